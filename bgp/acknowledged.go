@@ -1,21 +1,13 @@
 package bgp
 
 import (
-	"net/netip"
 	"time"
 
 	"github.com/tidegate/tidegate/bgp/wanted"
 )
 
-// What GoBGP has written may wait in the kernel for a router that reads nothing, megabytes of it. What the router has is what
+// What is written may wait in the kernel for a router that reads nothing, megabytes of it. What the router has is what
 // its side of the connection has acknowledged. Where the kernel does not say, what is written counts, and nothing better is known.
-
-// connection is the connection of a session.
-type connection struct {
-	router netip.AddrPort
-	port   uint16 // of our side
-	at     int    // the file by which this process has it; 0: not found yet
-}
 
 // outstanding is what the kernel says of a connection, in octets.
 type outstanding struct {
@@ -25,7 +17,7 @@ type outstanding struct {
 
 // receipt is how far a router has acknowledged what it was told in a session.
 type receipt struct {
-	connection
+	conn         *connection
 	known        bool // the kernel says it
 	last         outstanding
 	blockedSince time.Time // since when something waits and nothing was acknowledged; zero: nothing does
@@ -39,8 +31,6 @@ type receipt struct {
 }
 
 const (
-	// writing is how long GoBGP may take from making a message until it is written.
-	writing = wanted.Instant(50 * time.Millisecond)
 	// receiptEvery is how often the kernel is asked while the router has not acknowledged all that it was told.
 	receiptEvery = 25 * time.Millisecond
 	// lateAfter is how late this process may be for its own timers without being short of processor time.
@@ -52,7 +42,7 @@ func (r *receipt) look(now time.Time, at wanted.Instant, late bool, paid uint64)
 	if paid != r.paid {
 		r.paid, r.leftAt = paid, at
 	}
-	o, known := r.outstanding()
+	o, known := r.conn.outstanding()
 	r.known = known
 	if !known {
 		r.until, r.blockedSince = at, time.Time{}
@@ -65,12 +55,12 @@ func (r *receipt) look(now time.Time, at wanted.Instant, late bool, paid uint64)
 func (r *receipt) take(o outstanding, now time.Time, at wanted.Instant, late bool) {
 	switch {
 	case o.waits == 0:
-		r.until, r.mark = at-writing, 0
+		r.until, r.mark = at, 0
 	case r.mark != 0 && o.acknowledged >= r.mark:
 		r.until, r.mark = r.markAt, 0
 	}
 	if o.waits > 0 && r.mark == 0 {
-		r.mark, r.markAt = o.acknowledged+o.waits, at-writing
+		r.mark, r.markAt = o.acknowledged+o.waits, at
 	}
 	switch {
 	case o.waits == 0:

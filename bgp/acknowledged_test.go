@@ -18,14 +18,14 @@ func TestReceipt(t *testing.T) {
 		blocked      time.Duration
 		has          time.Duration // all that was written by then
 	}
-	const s, written = time.Second, time.Duration(writing)
+	const s = time.Second
 	rows := []struct {
 		name  string
 		looks []look
 	}{
-		{"reads all", []look{{1 * s, 100, 0, false, 0, 1*s - written}, {9 * s, 100, 0, false, 0, 9*s - written}}},
-		{"reads nothing", []look{{1 * s, 100, 0, false, 0, 1*s - written}, {2 * s, 100, 50, false, 0, 1*s - written}, {9 * s, 100, 90, false, 7 * s, 1*s - written}}},
-		{"reads slowly", []look{{1 * s, 100, 50, false, 0, 0}, {6 * s, 120, 80, false, 0, 0}, {11 * s, 150, 90, false, 0, 1*s - written}}},
+		{"reads all", []look{{1 * s, 100, 0, false, 0, 1 * s}, {9 * s, 100, 0, false, 0, 9 * s}}},
+		{"reads nothing", []look{{1 * s, 100, 0, false, 0, 1 * s}, {2 * s, 100, 50, false, 0, 1 * s}, {9 * s, 100, 90, false, 7 * s, 1 * s}}},
+		{"reads slowly", []look{{1 * s, 100, 50, false, 0, 0}, {6 * s, 120, 80, false, 0, 0}, {11 * s, 150, 90, false, 0, 1 * s}}},
 		{"the process did not run", []look{{1 * s, 100, 50, false, 0, 0}, {60 * s, 100, 50, true, 0, 0}, {61 * s, 100, 50, false, 1 * s, 0}}},
 	}
 	for _, row := range rows {

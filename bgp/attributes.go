@@ -1,18 +1,15 @@
 package bgp
 
 import (
-	"fmt"
 	"slices"
 
-	"github.com/osrg/gobgp/v4/pkg/apiutil"
 	gobgp "github.com/osrg/gobgp/v4/pkg/packet/bgp"
 
 	"github.com/tidegate/tidegate/bgp/community"
 	"github.com/tidegate/tidegate/bgp/wanted"
 )
 
-// attributes makes the path attributes of routes, once for all routers. GoBGP keeps them for each route and router, and does
-// not change them.
+// attributes makes the path attributes of routes, once for all routers. GoBGP does not change them.
 type attributes struct {
 	origin    gobgp.PathAttributeInterface
 	noExport  gobgp.PathAttributeInterface                           // NO_EXPORT (RFC 1997)
@@ -37,7 +34,7 @@ func newAttributes(cfg *Config) *attributes {
 	}
 }
 
-// of returns all path attributes of j but the NLRI and the next hop.
+// of returns all path attributes of j but those that depend on the router.
 func (c *attributes) of(j *judged) []gobgp.PathAttributeInterface {
 	attrs := []gobgp.PathAttributeInterface{c.origin, gobgp.NewPathAttributeMultiExitDisc(j.route.MED)}
 	switch j.route.Kind {
@@ -92,17 +89,4 @@ func (c *attributes) communities(e extendedCommunities) []gobgp.PathAttributeInt
 	}
 	c.extended[e] = a
 	return a
-}
-
-// path is what GoBGP is handed to announce or to withdraw a.
-func (a *announcement) path(withdraw bool) (*apiutil.Path, error) {
-	fam, nlri := familyOf(a.j.route.Kind, a.j.family()), a.forGoBGP()
-	// The NLRI has to stand in MP_REACH_NLRI too: GoBGP looks for it there, and makes NEXT_HOP of it for IPv4 unicast. A
-	// rule has no next hop (RFC 8955 section 4).
-	reach, err := gobgp.NewPathAttributeMpReachNLRI(fam, []gobgp.PathNLRI{{NLRI: nlri}}, a.nextHop())
-	if err != nil {
-		return nil, fmt.Errorf("cannot make path of %q: %w", a.j.route.Rule.Match, err)
-	}
-	attrs := append(make([]gobgp.PathAttributeInterface, 0, len(a.j.attrs)+1), a.j.attrs...)
-	return &apiutil.Path{Family: fam, Nlri: nlri, Attrs: append(attrs, reach), Withdrawal: withdraw}, nil
 }

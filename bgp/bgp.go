@@ -5,7 +5,7 @@
 // is announced, to whom and until when stands in the Set. It enforces by itself what must not depend on anybody being
 // alive: NotAfter, the lease, the guard, the routers' budgets. The controller's reconciler calls it.
 //
-// Each router is served by a goroutine and a GoBGP server of its own, so that no session ever waits for another. A
+// Each router is served by goroutines and a GoBGP server of its own, so that no session ever waits for another. A
 // router that has stopped reading is reported after Config.StuckAfter and its session reset after Config.ResetAfter
 // more; meanwhile the others go on.
 //
@@ -28,6 +28,7 @@ import (
 	"maps"
 	"net/netip"
 	"slices"
+	"strconv"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -44,7 +45,6 @@ type Speaker struct {
 
 	ran     atomic.Bool
 	woken   chan struct{}
-	started chan struct{} // closed when the stock of engines runs
 	refused atomic.Uint64 // routes refused before the wire, ever
 	late    lateness
 
@@ -85,7 +85,7 @@ func New(cfg Config, deps Deps) (*Speaker, error) {
 	}
 	return &Speaker{
 		cfg: cfg, deps: deps, log: log, out: readOut(cfg.OutFile), late: lateness{log: log},
-		woken: make(chan struct{}, 1), started: make(chan struct{}), neighbours: make(map[string]*member),
+		woken: make(chan struct{}, 1), neighbours: make(map[string]*member),
 	}, nil
 }
 
@@ -141,7 +141,7 @@ const recheck = time.Second
 
 // Run works until ctx is done, then ends every session with a Cease notification, upon which routers drop our rules,
 // and returns nil when all is down. It returns an error at once if the guard does not refuse what it must
-// (ErrGuardToothless), if GoBGP does not start, or if the Speaker has already run. Sessions are opened only after the
+// (ErrGuardToothless), or if the Speaker has already run. Sessions are opened only after the
 // first Set, with its routes loaded.
 func (s *Speaker) Run(ctx context.Context) error { return s.run(ctx, (*guard).judge) }
 
@@ -158,17 +158,11 @@ func (s *Speaker) run(ctx context.Context, judge judgeFunc) error {
 		return err
 	}
 	defer unregister()
-	pool, err := newEnginePool(ctx, s.cfg, s.log)
-	if err != nil {
-		return err
-	}
-	defer pool.stop()
-	close(s.started)
 	var wg sync.WaitGroup
 	defer wg.Wait() // the neighbours end because their contexts are children of ctx
 
 	wg.Go(func() { s.late.watch(ctx) })
-	b := &board{speaker: s, pool: pool, wg: &wg, attrs: newAttributes(&s.cfg)}
+	b := &board{speaker: s, wg: &wg, attrs: newAttributes(&s.cfg), turns: newTurns()}
 	timer := time.NewTimer(recheck)
 	defer timer.Stop()
 	for {
@@ -191,9 +185,10 @@ func (s *Speaker) markStopped() {
 // board turns Sets into plans. It belongs to Run's goroutine.
 type board struct {
 	speaker *Speaker
-	pool    *enginePool
 	wg      *sync.WaitGroup
 	attrs   *attributes
+	turns   turns
+	routers int // ever
 
 	set      *wanted.Set // the one that verdicts and sorted were made from
 	ordered  bool        // its routes are in order of key
@@ -444,9 +439,11 @@ func (b *board) publish(ctx context.Context, p *plan) {
 		names[r.Name] = true
 		m := s.neighbours[r.Name]
 		if m == nil {
-			m = &member{neighbour: newNeighbour(r.Name, s.cfg, s.deps, s.log, b.pool)}
-			memberCtx, cancel := context.WithCancelCause(ctx)
-			m.cancel = func() { cancel(errLeft) }
+			m = &member{neighbour: newNeighbour(r.Name, s.cfg, s.deps, s.log)}
+			b.routers++
+			m.number, m.turns = strconv.Itoa(b.routers), b.turns
+			memberCtx, cancel := context.WithCancel(ctx)
+			m.cancel = cancel
 			s.neighbours[r.Name] = m
 			b.wg.Go(func() { m.run(memberCtx) })
 		}

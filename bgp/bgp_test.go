@@ -9,7 +9,6 @@ import (
 	"net/netip"
 	"os"
 	"slices"
-	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -42,15 +41,12 @@ const ourASN = 65001
 // patience ends tests that hang. Nothing that works takes nearly as long, on a busy machine either.
 const patience = 2 * time.Minute
 
-// mostRouters is how many engines the speaker of a test needs at most, with those that are given back meanwhile.
-const mostRouters = 6
-
 // bench is a speaker at work with the routers that it talks to.
 type bench struct {
 	*bgp.Speaker
 	t     testing.TB
 	clock *clock
-	begin func() // starts the speaker and returns when its engines run
+	begin func() // starts the speaker
 	stop  func() // ends the speaker and waits
 }
 
@@ -61,16 +57,6 @@ func start(t testing.TB, change ...func(*bgp.Config, *bgp.Deps)) *bench {
 	b.begin()
 	return b
 }
-
-// fleet starts the speakers of tests that run side by side. Whenever a GoBGP server starts it writes two of GoBGP's
-// package variables, which others read: under the race detector no server may start while another is at work. So each
-// test enlists its speaker first, and those of all tests are started before the first of them goes on.
-type fleet struct {
-	mu      sync.Mutex
-	waiting []*bench
-}
-
-var together fleet
 
 // TestMain lets all tests that wait for routers do so at the same time: they use little of the processor.
 func TestMain(m *testing.M) {
@@ -83,18 +69,8 @@ func TestMain(m *testing.M) {
 // join makes t run side by side with the others that do, with a speaker at work.
 func join(t *testing.T, change ...func(*bgp.Config, *bgp.Deps)) *bench {
 	t.Helper()
-	b := inert(t, change...)
-	together.mu.Lock()
-	together.waiting = append(together.waiting, b)
-	together.mu.Unlock()
-	t.Parallel() // returns when all tests have enlisted
-	together.mu.Lock()
-	defer together.mu.Unlock()
-	for _, b := range together.waiting {
-		b.begin()
-	}
-	together.waiting = nil
-	return b
+	t.Parallel()
+	return start(t, change...)
 }
 
 // inert makes a speaker that does not run yet.
@@ -102,7 +78,6 @@ func inert(t testing.TB, change ...func(*bgp.Config, *bgp.Deps)) *bench {
 	t.Helper()
 	c := newClock()
 	cfg := bgp.Config{ASN: ourASN, RouterID: netip.MustParseAddr("192.0.2.101"), LocalAddress: netip.MustParseAddr("127.0.0.1")}
-	cfg.SpareEngines(mostRouters)
 	deps := bgp.Deps{Elapsed: c.now}
 	if os.Getenv("TIDEGATE_TEST_LOG") != "" {
 		deps.Logger = slog.New(slog.NewTextHandler(os.Stderr, nil))
@@ -121,12 +96,6 @@ func inert(t testing.TB, change ...func(*bgp.Config, *bgp.Deps)) *bench {
 	b.begin = func() {
 		running = true
 		go func() { done <- s.Run(ctx) }()
-		select {
-		case <-s.Started():
-		case err := <-done:
-			t.Errorf("Run: %v", err)
-			running = false
-		}
 	}
 	b.stop = func() {
 		cancel()

@@ -47,7 +47,7 @@ type Config struct {
 	// Quarantined says in a sentence why the router of that address is not dialled; empty if it may be. Nil for none. It is
 	// asked again before each attempt, from several goroutines.
 	Quarantined func(netip.Addr) string
-	// Connecting is told which engine is about to talk to which router; nil for nobody. The goroutines of GoBGP that read
+	// Connecting is told before each session which engine talks to the router; nil for nobody. The goroutines of GoBGP that read
 	// what the router sends have that engine's number as their label LabelEngine, which a crash report shows.
 	Connecting func(engine string, router wanted.Router)
 
@@ -56,13 +56,7 @@ type Config struct {
 	TrialAfter func() time.Duration
 
 	provenAfter    time.Duration // 0: defaultProvenAfter
-	slotRest       time.Duration // 0: slotRest
 	supersededWait time.Duration // 0: supersededWait
-
-	spareEngines int // started before the first router; see enginePool
-	atOnce       int // routes on their way to routers that open a session; 0: defaultAtOnce
-
-	fault func(w engineWork, do func() error) error // stands between the speaker and GoBGP in tests; nil otherwise
 }
 
 // Deps is what a Speaker needs from its surroundings.
@@ -92,12 +86,6 @@ const (
 
 // withDefaults fills what may be left zero.
 func (c Config) withDefaults() Config {
-	if c.spareEngines == 0 {
-		c.spareEngines = defaultSpareEngines
-	}
-	if c.atOnce == 0 {
-		c.atOnce = defaultAtOnce
-	}
 	if c.HoldTime == 0 {
 		c.HoldTime = defaultHoldTime
 	}

@@ -2,80 +2,46 @@ package bgp
 
 import (
 	"errors"
-	"net/netip"
-	"os"
-	"strconv"
 	"syscall"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/tidegate/tidegate/bgp/wanted"
 )
 
-// outstanding asks the kernel about the connection to a router. GoBGP does not hand its connections out, so this process's own
-// sockets are searched for the one between the two addresses; at is where it was found last.
+// outstanding asks the kernel about the connection.
 func (c *connection) outstanding() (o outstanding, known bool) {
-	if o, known = c.ask(c.at); known {
-		return o, true
-	}
-	open, err := os.ReadDir("/proc/self/fd")
+	raw, err := c.SyscallConn()
 	if err != nil {
-		return outstanding{}, false
+		return o, false
 	}
-	for _, f := range open {
-		fd, err := strconv.Atoi(f.Name())
+	err = raw.Control(func(fd uintptr) {
+		// In this order: what is acknowledged between the two questions is counted twice, and never left out.
+		waits, err := unix.IoctlGetInt(int(fd), unix.SIOCOUTQ)
 		if err != nil {
-			continue
+			return
 		}
-		if o, known = c.ask(fd); known {
-			c.at = fd
-			return o, true
+		if info, err := unix.GetsockoptTCPInfo(int(fd), unix.IPPROTO_TCP, unix.TCP_INFO); err == nil {
+			o, known = outstanding{acknowledged: info.Bytes_acked, waits: uint64(waits)}, true
 		}
-	}
-	return outstanding{}, false
+	})
+	return o, known && err == nil
 }
 
-// ask asks about one of this process's files, if it is the connection.
-func (c *connection) ask(fd int) (outstanding, bool) {
-	if fd <= 0 || !c.router.IsValid() {
-		return outstanding{}, false
+// limitHops sets the TTL with which a socket sends to r, and with TTL security the least that it takes (RFC 5082 section 3).
+func limitHops(c syscall.RawConn, r *wanted.Router, own *Config) error {
+	level, ttl, least := unix.IPPROTO_IP, unix.IP_TTL, unix.IP_MINTTL
+	if r.Address.Is6() {
+		level, ttl, least = unix.IPPROTO_IPV6, unix.IPV6_UNICAST_HOPS, unix.IPV6_MINHOPCOUNT
 	}
-	peer, err := unix.Getpeername(fd)
-	if err != nil || addrPortOf(peer) != c.router {
-		return outstanding{}, false
-	}
-	own, err := unix.Getsockname(fd)
-	if err != nil || addrPortOf(own).Port() != c.port {
-		return outstanding{}, false
-	}
-	// In this order: what is acknowledged between the two questions is counted twice, and never left out.
-	waits, err := unix.IoctlGetInt(fd, unix.SIOCOUTQ)
-	if err != nil {
-		return outstanding{}, false
-	}
-	info, err := unix.GetsockoptTCPInfo(fd, unix.IPPROTO_TCP, unix.TCP_INFO)
-	if err != nil {
-		return outstanding{}, false
-	}
-	return outstanding{acknowledged: info.Bytes_acked, waits: uint64(waits)}, true
-}
-
-// sendFromNearby has a socket send with TTL 255, as a router with TTL security wants it (RFC 5082 section 3).
-func sendFromNearby(c syscall.RawConn) error {
 	var set error
 	err := c.Control(func(fd uintptr) {
-		set = unix.SetsockoptInt(int(fd), unix.IPPROTO_IP, unix.IP_TTL, 255)
-		if v6 := unix.SetsockoptInt(int(fd), unix.IPPROTO_IPV6, unix.IPV6_UNICAST_HOPS, 255); v6 == nil { // only such a socket takes it
-			set = nil
+		switch {
+		case r.TTLSecurity:
+			set = errors.Join(unix.SetsockoptInt(int(fd), level, ttl, 255), unix.SetsockoptInt(int(fd), level, least, 255))
+		case r.ASN != own.ASN:
+			set = unix.SetsockoptInt(int(fd), level, ttl, max(1, int(r.Multihop)))
 		}
 	})
 	return errors.Join(err, set)
-}
-
-func addrPortOf(a unix.Sockaddr) netip.AddrPort {
-	switch a := a.(type) {
-	case *unix.SockaddrInet4:
-		return netip.AddrPortFrom(netip.AddrFrom4(a.Addr), uint16(a.Port))
-	case *unix.SockaddrInet6:
-		return netip.AddrPortFrom(netip.AddrFrom16(a.Addr).Unmap(), uint16(a.Port))
-	}
-	return netip.AddrPort{}
 }

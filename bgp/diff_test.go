@@ -1,9 +1,9 @@
 package bgp
 
 import (
-	"context"
 	"log/slog"
 	"math/rand/v2"
+	"net"
 	"net/netip"
 	"slices"
 	"strings"
@@ -111,12 +111,19 @@ type twin struct {
 
 func newTwin(t *testing.T, established bool) *twin {
 	b := newBoard(t)
-	w := &twin{b: b, n: newNeighbour("r", b.speaker.cfg, b.speaker.deps, slog.New(slog.DiscardHandler), nil)}
+	w := &twin{b: b, n: newNeighbour("r", b.speaker.cfg, b.speaker.deps, slog.New(slog.DiscardHandler))}
 	if established {
 		w.n.session.established, w.n.families = true, []flowspec.Family{flowspec.IPv4}
+		w.n.session.receipt.conn, w.n.session.outbox = unconnected(), &outbox{}
 	}
 	return w
 }
+
+// unconnected is a connection of which the kernel knows nothing.
+func unconnected() *connection { return &connection{TCPConn: &net.TCPConn{}} }
+
+// written does what the outbox does when it has written what a owes.
+func (n *neighbour) written(a *announcement) { n.ledger.pay(change{a, a.duty.Load()}, n.elapsed()) }
 
 // TestPropertyDiffEqualsWhole shows that a speaker that follows differences stands where one stands that looks at
 // every Set as if it were the first.
@@ -155,7 +162,7 @@ func TestPropertyDiffEqualsWhole(t *testing.T) {
 				}
 				before := w.n.sweep
 				w.n.mailbox.Store(&assignment{plan: p, router: wanted.Router{Name: "r", Group: "edge", Carries: wanted.FlowSpec, IPv4: four, IPv6: true, MaxRoutes: 40}})
-				w.n.takeAssignment(context.Background(), now)
+				w.n.takeAssignment(now)
 				if w == quick && w.n.sweep == before {
 					adjusted++
 				}
@@ -180,13 +187,14 @@ func work(rnd *rand.Rand, a, b *neighbour, now time.Time) {
 			n.nextBatch(now)
 		}
 		if pay {
-			for k, e := range n.table {
-				if k[len(k)-1]%3 != part {
-					e.a.settle()
+			for _, e := range n.unread { // in the order of the outbox
+				if k := e.j.route.Key; k[len(k)-1]%3 == part && e.a.duty.Load() == dutyAnnounce {
+					break
 				}
+				n.written(e.a)
 			}
 			for _, a := range n.leaving {
-				a.settle()
+				n.written(a)
 			}
 		}
 		n.reap(time.Now())
@@ -195,7 +203,7 @@ func work(rnd *rand.Rand, a, b *neighbour, now time.Time) {
 				if !n.mayLeave(e, now) {
 					return false
 				}
-				n.remove(e, now)
+				n.remove(e)
 				return true
 			})
 		}

@@ -2,47 +2,13 @@ package bgp
 
 import (
 	"context"
-	"errors"
 	"log/slog"
 	"strings"
-	"sync/atomic"
 	"time"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/bgp/wanted"
 )
-
-// Started is closed when the speaker has started what it starts before the first Set.
-func (s *Speaker) Started() <-chan struct{} { return s.started }
-
-// SpareEngines changes how many engines are started before the first router, which takes most of a short test's time.
-func (c *Config) SpareEngines(n int) { c.spareEngines = n }
-
-// AtOnce changes how many routes may be on their way to routers that open a session.
-func (c *Config) AtOnce(routes int) { c.atOnce = routes }
-
-// What an engine is told to do, for FailWhile.
-const (
-	Announcing    = workAnnounce
-	Withdrawing   = workWithdraw
-	Disconnecting = workDisconnect
-)
-
-// FailWhile makes engines fail at what they are told as often as left says.
-func FailWhile(c *Config, work string, left *atomic.Int32) {
-	c.fault = func(w engineWork, do func() error) error {
-		if string(w) != work || left.Add(-1) < 0 {
-			return do()
-		}
-		// To remove a neighbour and fail leaves it there; a failed batch may have been taken nevertheless.
-		if w != workDisconnect {
-			if err := do(); err != nil {
-				return err
-			}
-		}
-		return errors.New("no luck")
-	}
-}
 
 // Reminder makes a function that does what Run does at that instant for the reminders in the log, and tells said.
 func Reminder(s *Speaker, said func(string)) func(wanted.Instant) {
@@ -92,9 +58,6 @@ func (s *Speaker) Tally(router string) (kept, counted Numbers) {
 	n.standings(func(_ flowspec.Key, w standing) { count(&all, w.state) })
 	return numbers(&st), numbers(&all)
 }
-
-// SlotRest is how long a name in GoBGP's table is not used again.
-func (c *Config) SlotRest(d time.Duration) { c.slotRest = d }
 
 // Counted are the numbers of the routes at a router, without those at rest being looked at, and of all one by one. Not ok: the first way
 // has to wait for the router's goroutine.

@@ -31,7 +31,7 @@ type judged struct {
 	tags    []community.Community // of an Upstream route: those of its services
 	// refusedAt says why some of its routers must not hear an Upstream route, by their names.
 	refusedAt map[string]*refusal
-	attrs     []gobgp.PathAttributeInterface // all but the NLRI and the next hop; set by the board
+	attrs     []gobgp.PathAttributeInterface // all but those that depend on the router; set by the board
 }
 
 // extendedCommunities are the octets of a rule's actions.

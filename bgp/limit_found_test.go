@@ -42,7 +42,7 @@ func newLimited(t *testing.T, wants, most map[flowspec.Family]int, lag time.Dura
 		}
 	}
 	elapsed := func() wanted.Instant { return wanted.Instant(l.now.UnixNano()) }
-	l.n = newNeighbour("r1", Config{provenAfter: defaultProvenAfter}, Deps{Elapsed: elapsed}, slog.New(slog.DiscardHandler), nil)
+	l.n = newNeighbour("r1", Config{provenAfter: defaultProvenAfter}, Deps{Elapsed: elapsed}, slog.New(slog.DiscardHandler))
 	l.n.assigned = &assignment{plan: p, router: wanted.Router{Name: "r1", Group: "edge", Carries: wanted.FlowSpec, IPv4: true, IPv6: true, MaxRoutes: 100_000}}
 	l.n.chooseRules(l.now)
 	return l
@@ -62,23 +62,24 @@ func (l *limited) second() {
 	l.now = l.now.Add(time.Second)
 	n := l.n
 	if !n.session.established {
-		n.rise(peerEvent{families: []gobgp.Family{gobgp.RF_FS_IPv4_UC, gobgp.RF_FS_IPv6_UC}}, l.now)
+		n.rise(established{conn: unconnected(), offer: offer{families: []gobgp.Family{gobgp.RF_FS_IPv4_UC, gobgp.RF_FS_IPv6_UC}}}, l.now)
 	}
+	n.session.outbox = &outbox{}
 	n.reap(l.now)
 	for len(n.obsolete) > 0 {
-		n.remove(n.obsolete[0], l.now)
+		n.remove(n.obsolete[0])
 		n.obsolete = n.obsolete[1:]
 	}
 	for len(n.nextBatch(l.now)) > 0 {
 		for _, e := range n.table {
-			e.a.settle()
+			n.written(e.a)
 		}
 	}
 	for _, a := range n.leaving {
-		a.settle()
+		n.written(a)
 	}
 	for _, e := range n.table { // what was loaded before the session
-		e.a.settle()
+		n.written(e.a)
 	}
 	n.probe(l.now)
 	has := l.has()

@@ -9,7 +9,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tidegate/tidegate/bgp"
 	"github.com/tidegate/tidegate/bgp/bgptest"
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/bgp/wanted"
@@ -144,7 +143,7 @@ func TestMalformedUpdates(t *testing.T) {
 		})
 		all[i] = h
 	}
-	b := join(t, func(c *bgp.Config, _ *bgp.Deps) { c.SpareEngines(2 * routers) })
+	b := join(t)
 
 	// A router whose session is lost gets a new name, so that the speaker dials it at once.
 	var mu sync.Mutex

@@ -4,12 +4,10 @@ import (
 	"fmt"
 	"net/netip"
 	"runtime"
-	"runtime/debug"
 	"slices"
 	"testing"
 	"time"
 
-	"github.com/tidegate/tidegate/bgp"
 	"github.com/tidegate/tidegate/bgp/bgptest"
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/bgp/wanted"
@@ -34,10 +32,7 @@ func newCrowd(t *testing.T, routers, rules int) *crowd {
 		r.Rule.Actions = []flowspec.Action{flowspec.RateLimit(flowspec.BytesPerSecond(1000 + i))}
 		c.set.Routes = append(c.set.Routes, r)
 	}
-	c.bench = start(t, func(c *bgp.Config, _ *bgp.Deps) {
-		c.SpareEngines(1)
-		c.SlotRest(-time.Minute) // they are used again at once
-	})
+	c.bench = start(t)
 	return c
 }
 
@@ -64,7 +59,7 @@ func (c *crowd) heap(n int) float64 {
 func TestMemory(t *testing.T) {
 	const rules = 2000
 	c := newCrowd(t, 3, rules)
-	if each := (-c.heap(1) + c.heap(3)) / 2 / rules; each > 1100 {
+	if each := (-c.heap(1) + c.heap(3)) / 2 / rules; each > 250 {
 		t.Errorf("at another router a rule takes %.0f octets", each)
 	}
 }
@@ -92,12 +87,11 @@ func TestPropertyMemoryOfARouter(t *testing.T) {
 	}
 }
 
-// TestPropertyMemoryAtFullSize has the speaker's own limit (cmd/node/memory.go). Its name keeps it from the race detector, which takes
+// TestPropertyMemoryAtFullSize: 20,000 rules at 50 routers take less than a gigabyte. Its name keeps it from the race detector, which takes
 // several times the memory.
 //
 //suite:slow
 func TestPropertyMemoryAtFullSize(t *testing.T) {
-	defer debug.SetMemoryLimit(debug.SetMemoryLimit(900 << 20))
 	live := newCrowd(t, 50, 20_000).heap(50)
 	var m runtime.MemStats
 	runtime.ReadMemStats(&m)
@@ -139,12 +133,12 @@ func TestPropertyMemoryOfRulesThatAreGone(t *testing.T) {
 		return float64(m.HeapAlloc)
 	}
 	var early, late float64
-	for round := range rounds { // the first names are still in use when the next rules come
+	for round := range rounds {
 		if late = churn(round); round == warm {
 			early = late
 		}
 	}
-	if each := (late - early) / (rounds - 1 - warm) / rules / routers; each > 350 {
+	if each := (late - early) / (rounds - 1 - warm) / rules / routers; each > 50 {
 		t.Errorf("a rule that is gone takes %.0f octets at each router", each)
 	}
 }

@@ -41,7 +41,7 @@ func newCollector(s *Speaker) *collector {
 		phaseWaits:   perRouter("phase_waits_total", "Times that withdrawals waited until their replacements were sent."),
 		phaseSeconds: perRouter("phase_wait_seconds_total", "Seconds that withdrawals waited for their replacements."),
 		unusable:     perRouter("unusable_total", "Times that the router was found not to be usable as configured, and not dialled."),
-		engines:      perRouter("engine_failures_total", "Times that GoBGP failed and was replaced, with its session."),
+		engines:      perRouter("engine_failures_total", "Times that GoBGP failed, so that a session ended or did not begin."),
 		refused:      plain("guard_refusals_total", "Routes refused before the wire."),
 		revision:     plain("revision", "Revision of the newest Set."),
 		reached:      plain("revision_reached", "Newest revision that is sent completely on every session."),

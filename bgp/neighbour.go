@@ -2,7 +2,6 @@ package bgp
 
 import (
 	"context"
-	"errors"
 	"log/slog"
 	"slices"
 	"sync"
@@ -34,7 +33,7 @@ type plan struct {
 type planStep struct{ removed, added []*judged }
 
 // mostSteps is how many plans a router's goroutine may miss and still adjust its table.
-const mostSteps = 64
+const mostSteps = 512
 
 // follow notes how p differs from the plan before it. Steps that are together longer than the routes are of no use.
 func (p *plan) follow(last *plan, s planStep) {
@@ -104,7 +103,7 @@ type assignment struct {
 	keptOff []wanted.Withheld // of this router
 }
 
-// entry is a rule in one router's GoBGP. Like announcement, it is there for each rule and router.
+// entry is a rule in one router's table. Like announcement, it is there for each rule and router.
 type entry struct {
 	a      *announcement
 	j      *judged
@@ -120,35 +119,28 @@ type neighbour struct {
 	cfg     Config
 	elapsed func() wanted.Instant
 	log     *slog.Logger
-	pool    *enginePool
+	number  string // of its engines, see LabelEngine
+	turns   turns
 	ledger  ledger
-	turn    turn // of the router's goroutine
 	mailbox atomic.Pointer[assignment]
 	woken   chan struct{}
 
-	eventsMu sync.Mutex
-	events   []peerEvent // guarded by eventsMu
-
 	mu         sync.Mutex
-	eng        *engine
+	eng        *engine // nil while the router is not dialled
 	assigned   *assignment
 	families   []flowspec.Family // that the present session carries
 	table      map[flowspec.Key]*entry
 	leaving    map[flowspec.Key]*announcement // withdrawals of this session that have not left
-	slots      slots
-	todo       []*judged            // still to be announced, in order
-	inflight   []*entry             // handed over, not known to have left
-	unread     []*entry             // announced in this session, not known to be at the router
-	obsolete   []*entry             // in table, but no longer wanted
-	deadlines  map[*entry]time.Time // of obsolete: withdrawn by then even if what replaces it has not left
-	outdated   []*entry             // in table, some no more, with what takes their place in todo
+	todo       []*judged                      // still to be announced, in order
+	inflight   []*entry                       // handed over, not known to have left; in the order of the outbox
+	unread     []*entry                       // announced in this session, not known to be at the router; in the same order
+	obsolete   []*entry                       // in table, but no longer wanted
+	deadlines  map[*entry]time.Time           // of obsolete: withdrawn by then even if what replaces it has not left
+	outdated   []*entry                       // in table, some no more, with what takes their place in todo
 	overBudget []*judged
-	crossed    []lateAnnouncement
 	coverage   coverage
 	pace       pacer
 	late       bool      // this process was late for its own timer, and may have kept the session waiting
-	engineAt   time.Time // no new engine is taken before
-	handedAt   time.Time // when changes were last handed over
 	phaseSince time.Time // since when an obsolete rule waits; zero if none does
 	sweep      uint64
 	reached    uint64
@@ -171,15 +163,14 @@ type counts struct {
 	phaseWaited                                 time.Duration
 }
 
-func newNeighbour(name string, cfg Config, deps Deps, log *slog.Logger, pool *enginePool) *neighbour {
+func newNeighbour(name string, cfg Config, deps Deps, log *slog.Logger) *neighbour {
 	n := &neighbour{
-		name: name, cfg: cfg, elapsed: deps.Elapsed, pool: pool,
+		name: name, cfg: cfg, elapsed: deps.Elapsed,
 		log:     log.With("router", name),
 		woken:   make(chan struct{}, 1),
 		table:   make(map[flowspec.Key]*entry),
 		leaving: make(map[flowspec.Key]*announcement), deadlines: make(map[*entry]time.Time),
 	}
-	n.ledger.elapsed, n.ledger.wake = deps.Elapsed, n.wake
 	n.session.state, n.session.since = wanted.SessionIdle, deps.Elapsed()
 	return n
 }
@@ -197,13 +188,6 @@ func (n *neighbour) assign(a *assignment) {
 	n.wake()
 }
 
-func (n *neighbour) onEvent(ev peerEvent) {
-	n.eventsMu.Lock()
-	n.events = append(n.events, ev)
-	n.eventsMu.Unlock()
-	n.wake()
-}
-
 // run works until ctx is done and then ends the session.
 func (n *neighbour) run(ctx context.Context) {
 	timer := time.NewTimer(0)
@@ -212,7 +196,7 @@ func (n *neighbour) run(ctx context.Context) {
 	for {
 		select {
 		case <-ctx.Done():
-			n.close(context.WithoutCancel(ctx), errors.Is(context.Cause(ctx), errLeft))
+			n.disconnect()
 			return
 		case <-n.woken:
 		case <-timer.C:
@@ -230,41 +214,19 @@ const idle = 10 * time.Second
 
 // step does what can be done now and says when to look again at the latest.
 func (n *neighbour) step(ctx context.Context, now time.Time) time.Duration {
-	if !n.prepare(ctx, now) {
-		return time.Second
-	}
-	n.takeEvents(ctx, now)
 	n.releaseRules(now)
-	follow := true
-	if n.assigned != nil { // while changes have to wait no newer plan is taken, and nothing of the old one leaves
-		if d := n.mustWait(now); d > 0 {
-			return d
-		}
-		follow = n.mayFollow(now)
-	}
-	if follow {
-		n.takeAssignment(ctx, now)
-	}
-	switch {
-	case n.assigned == nil:
+	n.takeAssignment(now)
+	if n.assigned == nil {
 		return idle
-	case n.eng == nil:
-		return 0
 	}
-	if d := n.mustWait(now); d > 0 {
-		return d
-	}
+	n.takeEvents(now)
+	n.connect(ctx, now)
 	n.reap(now)
-	more := follow && n.handOver(now)
-	if n.eng != nil {
-		n.connect(ctx, now)
-		n.watch(ctx, now)
-		n.try(now)
-		n.probe(now)
-	}
-	if n.eng == nil {
-		return 0
-	}
+	more := n.handOver(now)
+	n.repeat()
+	n.watch(now)
+	n.try(now)
+	n.probe(now)
 	n.conclude()
 	if more {
 		return 0
@@ -272,106 +234,26 @@ func (n *neighbour) step(ctx context.Context, now time.Time) time.Duration {
 	return n.nextLook(now)
 }
 
-// mustWait is how long nothing may be handed over: a session is about to open, or it is another router's turn.
-func (n *neighbour) mustWait(now time.Time) time.Duration {
-	if d := n.session.holdUntil.Sub(now); d > 0 {
-		if n.session.opening != nil {
-			return openPoll
-		}
-		return d
-	}
-	if !n.mayOpen(now) {
-		return turnEvery
-	}
-	return 0
-}
-
-// followAfter is how long changes wait at most for those before them to be written.
-const followAfter = time.Second
-
-// mayFollow reports whether more may be handed over. GoBGP waits with what it has while more arrives, and on a busy machine that lasts for
-// seconds. So a few changes wait until those before them are written; many go in large batches, and the end of all rules waits for nothing.
-func (n *neighbour) mayFollow(now time.Time) bool {
-	return !n.session.established || n.ledger.owed.Load() <= 0 || len(n.todo) >= batchSize || now.Sub(n.handedAt) >= followAfter || n.mailbox.Load().plan.ended
-}
-
 // handOver withdraws and announces what may leave now. It reports whether more can follow at once.
 func (n *neighbour) handOver(now time.Time) (more bool) {
-	n.handedAt = now
-	if n.withdrawSome(now); n.eng == nil {
-		return false
-	}
-	if more = n.announceSome(now); n.eng == nil {
-		return false
-	}
+	n.withdrawSome(now)
+	more = n.announceSome(now)
 	n.withdrawSome(now)
 	return more
 }
 
-// prepare makes sure that there is a GoBGP.
-func (n *neighbour) prepare(ctx context.Context, now time.Time) bool {
-	if n.eng != nil {
-		return true
-	}
-	if n.mailbox.Load() == nil || now.Before(n.engineAt) {
-		return false
-	}
-	eng, err := n.pool.get(ctx)
-	if err != nil {
-		n.log.Error("cannot serve router", "err", err)
-		n.mu.Lock()
-		n.fail(err.Error())
-		n.mu.Unlock()
-		return false
-	}
-	eng.log.next.Store(n.log)
-	eng.log.last.Store(nil)
-	eng.listen(n.onEvent)
-	n.mu.Lock()
-	n.eng = eng
-	n.session.connectAt = now
-	n.mu.Unlock()
-	return true
-}
-
-// errLeft is why a router's goroutine ends when the router has left the Set.
-var errLeft = errors.New("the router has left the Set")
-
-// close ends the session. The engine is given back with an empty table if other routers may need it.
-func (n *neighbour) close(ctx context.Context, needed bool) {
-	defer n.turn.end()
-	if n.eng == nil {
-		return
-	}
-	n.eng.listen(nil)
-	if n.disconnect(ctx, time.Now()); n.eng == nil || !needed {
-		return
-	}
-	all := make([]*announcement, 0, len(n.table))
-	for _, e := range n.table {
-		all = append(all, e.a)
-	}
-	if err := n.eng.withdraw(all); err != nil {
-		n.log.Error("cannot clear table", "err", err)
-		n.pool.discard(n.eng)
-		return
-	}
-	n.pool.put(n.eng)
-}
-
 // takeAssignment begins a new plan, and a new session if the router's session parameters changed.
-func (n *neighbour) takeAssignment(ctx context.Context, now time.Time) {
+func (n *neighbour) takeAssignment(now time.Time) {
 	a := n.mailbox.Load()
 	if a == n.assigned {
 		return
 	}
-	if n.assigned != nil && !sameSession(&n.assigned.router, &a.router) && n.session.configured {
-		wasUp := n.session.established
-		if wasUp {
-			n.session.upSince = now.Add(-shortSession) // not the router's failure
-			n.down(ctx, "the router's configuration changed", now)
+	if n.assigned != nil && !sameSession(&n.assigned.router, &a.router) {
+		if n.session.established {
+			n.down("the router's configuration changed", now)
 		}
-		n.disconnect(ctx, now)
+		n.disconnect()
+		n.session.connectAt, n.session.failures, n.session.attempts = now, 0, 0 // it is not the router's failure
 	}
 	n.mu.Lock()
 	defer n.mu.Unlock()

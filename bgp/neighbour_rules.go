@@ -10,9 +10,9 @@ import (
 )
 
 const (
-	// batchSize is how many rules are handed to GoBGP at once; between two batches a newer plan is looked for.
+	// batchSize is how many rules are handed over at once; between two batches a newer plan is looked for.
 	batchSize = 1000
-	// window is how many duties may be unpaid before more is handed over. It bounds what waits in GoBGP for a router
+	// window is how many changes may wait in the outbox before more are announced. It bounds what waits for a router
 	// that does not read, and with it how long an urgent rule waits behind others.
 	window = 4096
 	// violatorWait is how long a rule that the newest guard would refuse may wait for what replaces it.
@@ -24,7 +24,7 @@ const (
 	forcedShare = 10
 )
 
-// chooseRules compares what is wanted with what GoBGP has, and fills todo, obsolete and coverage. It runs under mu.
+// chooseRules compares what is wanted with the table, and fills todo, obsolete and coverage. It runs under mu.
 func (n *neighbour) chooseRules(now time.Time) {
 	if n.assigned == nil {
 		return
@@ -134,7 +134,7 @@ func (n *neighbour) adjust(last *assignment, now time.Time) bool {
 // without a session has all of its rules loaded, unless it is paced.
 func (n *neighbour) adjustable(last *assignment, added int) bool {
 	r := &n.assigned.router
-	loaded := n.session.established || n.pace.rate == 0 && !n.session.unbounded
+	loaded := n.session.established || n.pace.rate == 0
 	return !n.suspicion.any() && len(n.limits) == 0 &&
 		slices.Equal(n.assigned.keptOff, last.keptOff) && r.Group == last.router.Group && r.Carries == last.router.Carries && r.DiscardIPv4 == last.router.DiscardIPv4 &&
 		r.DiscardIPv6 == last.router.DiscardIPv6 && r.MaxRoutes == last.router.MaxRoutes &&
@@ -183,13 +183,12 @@ func (n *neighbour) collectObsolete(seen int, now time.Time) {
 
 // collectInflight lists what was handed over in this session and has not left, and counts it as covering.
 func (n *neighbour) collectInflight() {
-	if len(n.inflight) == 0 && n.ledger.owed.Load() == 0 {
-		return
-	}
-	n.inflight = n.inflight[:0:0]
-	for _, e := range n.table {
+	for _, e := range n.inflight {
 		e.covers = false
-		if e.a.duty.Load() != dutyAnnounce || !n.session.established {
+	}
+	n.inflight = nil
+	for _, e := range n.unread {
+		if e.a.duty.Load() != dutyAnnounce {
 			continue
 		}
 		if e.seen == n.sweep {
@@ -204,42 +203,39 @@ func (n *neighbour) collectInflight() {
 func (n *neighbour) reap(now time.Time) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	at := n.elapsed()
 	if n.session.established {
-		n.session.receipt.look(now, at, n.late, n.ledger.paid.Load())
+		paid := n.ledger.paid.Load() // before the clock is read
+		n.session.receipt.look(now, n.elapsed(), n.late, paid)
 	}
-	// Not complete: where attacks come and go all the time something is always on its way.
-	if !n.session.established || n.ledger.owed.Load() <= 0 && n.session.receipt.has(at-wanted.Instant(slotLag)) {
-		n.slots.quiet = now.Add(-slotLag)
-	}
-	n.inflight = slices.DeleteFunc(n.inflight, func(e *entry) bool {
-		if e.a.duty.Load() == dutyAnnounce {
-			return false
-		}
-		if e.covers {
+	// Only the heads are looked at: a router that reads slowly has a whole table here, and this runs at each step.
+	for ; len(n.inflight) > 0 && n.inflight[0].a.duty.Load() != dutyAnnounce; n.inflight = rest(n.inflight) {
+		if e := n.inflight[0]; e.covers {
 			e.covers = false
 			n.coverage.remove(e.j.dst)
 		}
-		return true
-	})
-	if n.unread = slices.DeleteFunc(n.unread, func(e *entry) bool { return !e.unread(&n.session) }); len(n.unread) == 0 {
-		n.unread = nil // it may have been long
+	}
+	for len(n.unread) > 0 && !n.unread[0].unread(&n.session) {
+		n.unread = rest(n.unread)
 	}
 	for key, a := range n.leaving {
 		switch a.duty.Load() {
 		case dutyWithdraw:
 			continue
 		case dutyWithdrawn:
-			if a.withdrawnAt == 0 {
-				a.withdrawnAt = at
-			}
-			if !n.session.receipt.has(a.withdrawnAt) {
+			if !n.session.receipt.has(wanted.Instant(a.withdrawnAt.Load())) {
 				continue
 			}
 		}
 		delete(n.leaving, key)
-		n.slots.give(a.slot, now)
 	}
+}
+
+// rest is a list without its head. An empty one takes no memory, however long it was.
+func rest(list []*entry) []*entry {
+	if list[0] = nil; len(list) == 1 {
+		return nil
+	}
+	return list[1:]
 }
 
 // announceSome hands over the next announcements, as many as pacing, the router's budget and the window allow. It
@@ -248,21 +244,43 @@ func (n *neighbour) announceSome(now time.Time) bool {
 	n.mu.Lock()
 	batch := n.nextBatch(now)
 	n.mu.Unlock()
-	if len(batch) == 0 {
-		return false
+	n.send(batch, dutyAnnounce)
+	return len(batch) > 0 && len(n.todo) > 0
+}
+
+// send puts announcements into the outbox, if there is a session.
+func (n *neighbour) send(batch []*announcement, d duty) {
+	if n.session.outbox == nil || len(batch) == 0 {
+		return
 	}
-	if err := n.eng.announce(batch); err != nil {
-		n.replaceEngine(err, now)
-		return false
+	changes := make([]change, len(batch))
+	for i, a := range batch {
+		changes[i] = change{a, d}
 	}
-	return len(n.todo) > 0 && n.ledger.owed.Load() < window
+	n.session.outbox.add(changes)
+}
+
+// repeat announces once more what the router has asked for again. It waits while the outbox is full: a router may ask and not read.
+func (n *neighbour) repeat() {
+	s := &n.session
+	if len(s.refresh) == 0 || s.outbox.length() >= window {
+		return
+	}
+	var batch []*announcement
+	for _, e := range n.table {
+		if slices.Contains(s.refresh, familyOf(e.j.route.Kind, e.j.family())) {
+			batch = append(batch, e.a)
+		}
+	}
+	s.refresh = nil
+	n.send(batch, dutyAnnounced)
 }
 
 // nextBatch moves the head of todo into the table. It runs under mu.
 func (n *neighbour) nextBatch(now time.Time) []*announcement {
 	limit := min(batchSize, len(n.todo))
 	if n.session.established {
-		limit = min(limit, int(window-n.ledger.owed.Load()))
+		limit = min(limit, window-n.session.outbox.length())
 		limit = n.pace.available(limit, now)
 	}
 	r := &n.assigned.router
@@ -291,8 +309,7 @@ func (n *neighbour) nextBatch(now time.Time) []*announcement {
 
 // load puts j into the table in place of old, which may be nil. The caller hands it over.
 func (n *neighbour) load(old *entry, j *judged) *announcement {
-	e := &entry{a: newAnnouncement(j, &n.assigned.router, &n.ledger), j: j, seen: n.sweep}
-	e.a.slot = n.slotFor(old, j)
+	e := &entry{a: newAnnouncement(j, &n.assigned.router), j: j, seen: n.sweep}
 	n.replace(old, e)
 	return e.a
 }
@@ -333,12 +350,9 @@ func (n *neighbour) overdue() []*announcement {
 	return batch
 }
 
-// room is how many rules the table may hold. GoBGP sends what is loaded at once when the session comes up, so no more is
+// room is how many rules the table may hold. What is loaded is sent at once when the session comes up, so no more is
 // loaded than may leave at once.
 func (n *neighbour) room(maxRoutes, perSecond int) int {
-	if !n.session.established && n.session.unbounded {
-		return 0
-	}
 	if !n.session.established && n.pace.rate > 0 {
 		return min(maxRoutes, perSecond)
 	}
@@ -349,15 +363,14 @@ func (n *neighbour) room(maxRoutes, perSecond int) int {
 func (n *neighbour) replace(old, e *entry) {
 	key := e.j.route.Key
 	if old != nil {
-		old.a.release(dutySuperseded)
+		n.ledger.release(old.a, dutySuperseded)
 		if old.covers {
 			old.covers = false
 			n.coverage.remove(old.j.dst)
 		}
 	}
-	// GoBGP sends only the last of several changes of a key that wait together, so a withdrawal may never leave.
 	if a := n.leaving[key]; a != nil {
-		a.release(dutySuperseded)
+		n.ledger.release(a, dutySuperseded)
 		delete(n.leaving, key)
 	}
 	n.table[key] = e
@@ -365,7 +378,7 @@ func (n *neighbour) replace(old, e *entry) {
 		if n.ledger.owed.Load() <= 0 {
 			n.session.lastProgress = time.Now()
 		}
-		e.a.owe(dutyAnnounce)
+		n.ledger.owe(e.a, dutyAnnounce)
 		e.covers = true // todo's count of it goes over to the entry
 		n.inflight, n.unread = append(n.inflight, e), append(n.unread, e)
 		n.counts.announced++
@@ -382,24 +395,19 @@ func (n *neighbour) withdrawSome(now time.Time) {
 		if !n.mayLeave(e, now) {
 			return false
 		}
-		batch = append(batch, n.remove(e, now))
+		batch = append(batch, n.remove(e))
 		return true
 	})
 	if force := n.forceCount(len(batch)); force > 0 {
 		for _, e := range n.obsolete[:force] {
-			batch = append(batch, n.remove(e, now))
+			batch = append(batch, n.remove(e))
 		}
 		n.obsolete = n.obsolete[force:]
 		n.counts.forced += uint64(force)
 	}
 	n.timePhase(now)
 	n.mu.Unlock()
-	for part := range slices.Chunk(batch, batchSize) {
-		if err := n.eng.withdraw(part); err != nil {
-			n.replaceEngine(err, now)
-			return
-		}
-	}
+	n.send(slices.DeleteFunc(batch, func(a *announcement) bool { return !n.carries(a.j) }), dutyWithdraw)
 }
 
 // timePhase measures how long obsolete rules wait for what replaces them. It runs under mu.
@@ -440,7 +448,7 @@ func (n *neighbour) forceCount(leaving int) int {
 }
 
 // remove takes e out of the table. It runs under mu; the caller hands the withdrawal over.
-func (n *neighbour) remove(e *entry, now time.Time) *announcement {
+func (n *neighbour) remove(e *entry) *announcement {
 	key := e.j.route.Key
 	delete(n.table, key)
 	delete(n.deadlines, e)
@@ -448,16 +456,9 @@ func (n *neighbour) remove(e *entry, now time.Time) *announcement {
 		if n.ledger.owed.Load() <= 0 {
 			n.session.lastProgress = time.Now()
 		}
-		e.a.owe(dutyWithdraw)
+		n.ledger.owe(e.a, dutyWithdraw)
 		n.leaving[key] = e.a
 		n.counts.withdrawn++
-	} else {
-		e.a.release(dutyNone)
-		n.slots.give(e.a.slot, now)
-		n.crossed = slices.DeleteFunc(n.crossed, func(g lateAnnouncement) bool { return now.Sub(g.at) > crossedLife })
-		if !n.session.established && n.session.configured {
-			n.crossed = append(n.crossed, lateAnnouncement{e.a, now})
-		}
 	}
 	return e.a
 }

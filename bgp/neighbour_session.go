@@ -3,119 +3,91 @@ package bgp
 import (
 	"context"
 	"fmt"
-	"net/netip"
+	"maps"
 	"slices"
 	"time"
 
-	"github.com/osrg/gobgp/v4/api"
 	gobgp "github.com/osrg/gobgp/v4/pkg/packet/bgp"
 
-	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/bgp/wanted"
 )
 
 // session is the state of the connection.
 type session struct {
-	configured   bool // GoBGP has the neighbour
 	established  bool
 	stuck        bool
 	state        wanted.SessionState
 	since        wanted.Instant
 	upSince      time.Time
-	holdTime     time.Duration // negotiated; 0 for none
-	holdUntil    time.Time     // nothing is handed over before
-	opening      *peerEvent    // GoBGP's word that the session is up, not yet seen to be so; nil for none
-	noMarker     bool          // the router offers graceful restart, but sends no End-of-RIB
-	unbounded    bool          // the router proposed hold time 0 last: it gets no rule before it proposes another
-	openedAt     time.Time     // since when the OPENs are exchanged and the router's KEEPALIVE is awaited; zero if it is not
+	holdTime     time.Duration  // negotiated
+	outbox       *outbox        // nil unless it is established
+	refresh      []gobgp.Family // whose routes the router has asked for again
+	awaited      awaited
 	connectAt    time.Time
+	attempts     int // in a row that came to no session
 	failures     int // short sessions in a row
 	receipt      receipt
 	lastPaid     uint64
 	lastProgress time.Time
-	lastWritten  uint64 // messages, at the last look
-	writtenAt    time.Time
-	nextLook     time.Time
 	lastError    string
 	lastErrorAt  wanted.Instant
 	broken       bool // the session is about to end without a Cease; of the router's goroutine
 	ceased       bool // the last one ended with a Cease
 }
 
-// disconnect ends the session. The engine is given up if it fails to do so.
-func (n *neighbour) disconnect(ctx context.Context, now time.Time) {
-	if !n.session.configured {
-		return
+// disconnect ends the session, or the attempt at one. When it returns nothing is written any more.
+func (n *neighbour) disconnect() {
+	if n.eng != nil {
+		n.eng.stop()
 	}
-	if err := n.eng.disconnect(ctx, n.assigned.router.Address); err != nil {
-		n.dismiss(err, now)
-	}
-	n.session.configured, n.session.openedAt = false, time.Time{}
+	n.eng, n.session.awaited = nil, awaited{}
 }
 
 // takeEvents follows the session's changes of state.
-func (n *neighbour) takeEvents(ctx context.Context, now time.Time) {
-	n.eventsMu.Lock()
-	events := n.events
-	n.events = nil
-	n.eventsMu.Unlock()
-	for _, ev := range events {
-		n.session.openedAt = time.Time{}
-		switch {
-		case ev.state == gobgp.BGP_FSM_ESTABLISHED && !n.session.established:
-			n.session.opening, n.session.holdUntil = &ev, now.Add(openTimeout)
-			if n.cfg.RestartTime > 0 {
-				n.session.holdUntil = now.Add(deferral + openTimeout)
-			}
-		case ev.state == gobgp.BGP_FSM_OPENCONFIRM:
-			n.session.openedAt, n.session.holdUntil = now, now.Add(openTimeout)
-			n.turn.until = now.Add(turnTimeout)
-		case ev.state == gobgp.BGP_FSM_IDLE:
-			n.ended(ctx, ev, now)
-		}
-		if n.eng == nil {
-			return // the other events are of the engine that was given up
-		}
-	}
-	if n.session.opening != nil {
-		n.open(ctx, now)
-	}
-}
-
-// open takes the session up once GoBGP sends on it.
-func (n *neighbour) open(ctx context.Context, now time.Time) {
-	switch seen, err := n.eng.look(ctx); {
-	case err == nil && seen.established && seen.holdTime == 0:
-		n.session.unbounded, n.session.upSince = true, now
-		n.down(ctx, weEnded+"the router proposes hold time 0, so it would keep our rules for ever if the line broke: set a hold time for us on the router, for instance 30 s", now)
-	case err == nil && seen.established:
-		n.session.unbounded = false
-		n.session.holdTime = time.Duration(seen.holdTime) * time.Second
-		n.up(ctx, *n.session.opening, now)
-	case !now.Before(n.session.holdUntil) && err == nil && seen.deferring:
-		n.session.noMarker = true
-		n.down(ctx, "the router offers graceful restart but sends no End-of-RIB, so the session begins again without it", now)
-	case !now.Before(n.session.holdUntil):
-		n.session.opening = nil // a late word of a session that was ended meanwhile
-	}
-}
-
-// ended follows the end of a session, also of one that was not seen to be up before it ended.
-func (n *neighbour) ended(ctx context.Context, ev peerEvent, now time.Time) {
-	unseen := n.session.opening != nil && !n.session.established
-	n.session.opening, n.session.holdUntil = nil, time.Time{}
-	if !n.session.established && !unseen {
+func (n *neighbour) takeEvents(now time.Time) {
+	if n.eng == nil {
 		return
 	}
-	if unseen {
-		n.session.upSince = now
+	s, r := &n.session, &n.assigned.router
+	for _, ev := range n.eng.take() {
+		switch ev := ev.(type) {
+		case connected:
+			s.awaited = awaited{now, whyNoOpen(r)}
+		case opened:
+			s.awaited = awaited{now, whyUnconfirmed(r)}
+		case established:
+			s.awaited = awaited{}
+			n.up(ev, now)
+		case refreshAsked:
+			if s.established && !slices.Contains(s.refresh, ev.family) { // one that comes earlier is answered by the start of the session
+				s.refresh = append(s.refresh, ev.family)
+			}
+		case ending:
+			n.ended(ev, now)
+		}
+		if n.eng == nil {
+			return
+		}
 	}
-	why := whyDown(ev)
-	if ev.reason == api.PeerState_DISCONNECT_REASON_READ_FAILED && n.session.failures > 1 {
+}
+
+// ended follows the end of a session, or of an attempt at one.
+func (n *neighbour) ended(ev ending, now time.Time) {
+	n.disconnect()
+	if ev.failed != nil {
+		n.log.Error("GoBGP failed", "err", ev.failed)
+		n.mu.Lock()
+		n.counts.engines++
+		n.mu.Unlock()
+	}
+	if !n.session.established {
+		n.notUp(ev, now)
+		return
+	}
+	defer n.turns.take(len(n.table))()
+	why := whyDown(ev, &n.assigned.router, &n.cfg)
+	if ev.closed() && n.session.failures > 1 {
 		why += "; since it does so again and again, another session may have our address (" + sourceKey(&n.assigned.router) + ")" // some keep the newest connection
-	}
-	if f := n.eng.log.last.Load(); f != nil && f.message == "received notification" && ev.heard != nil {
-		why = whyNotUp(f, &n.assigned.router, &n.cfg)
 	}
 	blamed, limited := n.blame(ev, now), n.learnLimit(ev.heard, now)
 	if limited != "" {
@@ -124,65 +96,72 @@ func (n *neighbour) ended(ctx context.Context, ev peerEvent, now time.Time) {
 	if n.silentFromTheStart(ev, now) {
 		why = whySilent(&n.assigned.router)
 	}
-	n.session.broken = !ev.heard.is(gobgp.BGP_ERROR_CEASE)
-	n.down(ctx, why, now)
+	n.session.broken = ev.failed == nil && !ev.heard.is(gobgp.BGP_ERROR_CEASE)
+	n.fall(why, now)
 	if soon := now.Add(time.Second); (blamed || limited != "") && n.session.connectAt.After(soon) {
 		n.session.connectAt = soon // the others are waiting
 	}
 }
 
-// GoBGP says that a session is up, having read its table for it, a moment before it marks the session as up; a change
-// between the two reaches the router in neither way. So nothing is handed over from OPENCONFIRM on until the mark is
-// seen. What may have slipped in before the OPENCONFIRM was noticed is found out: an announcement stays owed, and a
-// withdrawal may have crossed the start of the session.
+// firstRetry and lastRetry bound how long it takes until a router is dialled again that lets no session come up.
 const (
-	openTimeout = time.Second      // bounds the wait for a session that is about to be up
-	openPoll    = time.Millisecond // between two looks for the mark
-	crossedLife = 5 * openTimeout  // how long a withdrawal without a session is remembered
+	firstRetry = 250 * time.Millisecond
+	lastRetry  = 2 * time.Second
 )
 
-// lateAnnouncement is an announcement that was withdrawn while no session was up. Should it leave nevertheless, the session that
-// was just coming up has got the rule and not its withdrawal.
-type lateAnnouncement struct {
-	a  *announcement
-	at time.Time
-}
-
-// up begins a session. GoBGP sends all that is loaded by itself.
-func (n *neighbour) up(ctx context.Context, ev peerEvent, now time.Time) {
-	n.session.opening, n.session.holdUntil = nil, time.Time{}
-	announced := slices.ContainsFunc(n.crossed, func(g lateAnnouncement) bool { return g.a.duty.Load() == dutyAnnounced })
-	n.crossed = nil
-	n.ledger.forget(n.table)
-	n.rise(ev, now)
-	if announced {
-		n.reset(ctx, "a withdrawal crossed the start of the session, so it was reset", now)
+// notUp notes why an attempt came to no session, and when the next one is made.
+func (n *neighbour) notUp(ev ending, now time.Time) {
+	s := &n.session
+	s.connectAt = now.Add(min(lastRetry, firstRetry<<min(s.attempts, 10)))
+	s.attempts++
+	if !n.followsSilence(ev) {
+		n.mu.Lock()
+		n.fail(whyNotUp(ev, &n.assigned.router, &n.cfg))
+		n.mu.Unlock()
 	}
 }
 
-func (n *neighbour) rise(ev peerEvent, now time.Time) {
+// up begins a session with all that may leave at once.
+func (n *neighbour) up(ev established, now time.Time) {
+	n.session.attempts = 0
+	if ev.holdTime == 0 {
+		n.session.upSince = now
+		n.down(weEnded+"the router proposes hold time 0, so it would keep our rules for ever if the line broke: set a hold time for us on the router, for instance 30 s", now)
+		return
+	}
+	endTurn := n.turns.take(len(n.table) + len(n.todo))
+	for n.handOver(now) { // a router that has kept our routes drops those that do not come before End-of-RIB
+	}
+	first := n.rise(ev, now)
+	n.session.outbox = &outbox{
+		conn: ev.conn, encoder: newEncoder(&n.cfg, &n.assigned.router, ev.offer), ledger: &n.ledger, elapsed: n.elapsed,
+		endTurn: endTurn, wrote: n.wake, woken: make(chan struct{}, 1),
+	}
+	n.eng.announce(n.session.outbox, first)
+}
+
+// rise makes the records those of a router with a session, and returns the routes that it begins with.
+func (n *neighbour) rise(ev established, now time.Time) (first []change) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.families = slices.DeleteFunc(n.assigned.router.Families(), func(f flowspec.Family) bool {
-		return !slices.Contains(ev.families, familyOf(n.assigned.router.Carries, f))
-	})
+	n.families = ev.offer.shared(&n.assigned.router)
 	s := &n.session
-	s.established = true
+	s.established, s.holdTime = true, ev.holdTime
 	n.returned(now)
-	s.receipt = receipt{connection: connection{router: netip.AddrPortFrom(n.assigned.router.Address, portOf(&n.assigned.router)), port: ev.port}, leftAt: n.elapsed()}
-	s.upSince, s.lastProgress, s.writtenAt, s.lastWritten = now, now, now, 0
+	s.receipt = receipt{conn: ev.conn, leftAt: n.elapsed()}
+	s.upSince, s.lastProgress = now, now
 	n.enter(wanted.SessionEstablished)
-	for _, e := range n.table {
-		if n.carries(e.j) {
-			n.unread = append(n.unread, e)
-			if e.a.duty.CompareAndSwap(dutyNone, dutyAnnounce) {
-				n.ledger.owed.Add(1)
-			}
-		}
-		n.counts.announced++
+	n.counts.announced += uint64(len(n.table))
+	n.unread = slices.DeleteFunc(slices.Collect(maps.Values(n.table)), func(e *entry) bool { return !n.carries(e.j) })
+	slices.SortFunc(n.unread, func(a, b *entry) int { return mostUrgent(a.j, b.j) })
+	first = make([]change, len(n.unread))
+	for i, e := range n.unread {
+		n.ledger.owe(e.a, dutyAnnounce)
+		first[i] = change{e.a, dutyAnnounce}
 	}
 	n.log.Info("session is up", "families", fmt.Sprint(n.families), "loaded", len(n.table))
 	n.chooseRules(now)
+	return first
 }
 
 // backoff bounds how often a router is dialled that lets the session come up and then ends it.
@@ -191,9 +170,10 @@ const (
 	maxBackoff   = 30 * time.Second
 )
 
-// down ends a session and dials anew. GoBGP would wait for 5 s by itself; a new neighbour is dialled within 2 s.
-func (n *neighbour) down(ctx context.Context, why string, now time.Time) {
-	n.disconnect(ctx, now)
+// down ends a session and dials anew.
+func (n *neighbour) down(why string, now time.Time) {
+	n.disconnect()
+	defer n.turns.take(len(n.table))()
 	n.fall(why, now)
 }
 
@@ -208,18 +188,17 @@ func (n *neighbour) fall(why string, now time.Time) {
 	} else {
 		s.connectAt, s.failures = now, 0
 	}
-	s.established, s.stuck, s.holdUntil, s.opening = false, false, time.Time{}, nil
+	s.established, s.stuck, s.outbox, s.refresh = false, false, nil, nil
 	s.ceased, s.broken = !s.broken, false
 	n.families, n.unread = nil, nil
 	n.fail(why)
 	n.enter(wanted.SessionConnecting)
 	for _, e := range n.table {
-		e.a.release(dutyNone)
+		n.ledger.release(e.a, dutyNone)
 		e.a.sentAt.Store(0)
 	}
 	for _, a := range n.leaving {
-		a.release(dutySuperseded)
-		n.slots.give(a.slot, now)
+		n.ledger.release(a, dutySuperseded)
 	}
 	clear(n.leaving)
 	n.log.Warn("session is down", "why", why)
@@ -227,11 +206,11 @@ func (n *neighbour) fall(why string, now time.Time) {
 }
 
 // reset ends a session that the router no longer reads.
-func (n *neighbour) reset(ctx context.Context, why string, now time.Time) {
+func (n *neighbour) reset(why string, now time.Time) {
 	n.mu.Lock()
 	n.counts.resets++
 	n.mu.Unlock()
-	n.down(ctx, why, now)
+	n.down(why, now)
 }
 
 func (n *neighbour) enter(state wanted.SessionState) {
@@ -256,33 +235,19 @@ func sameSession(a, b *wanted.Router) bool {
 		a.Password == b.Password && a.TTLSecurity == b.TTLSecurity && a.Multihop == b.Multihop && a.HoldTime == b.HoldTime && a.Unusable == b.Unusable
 }
 
-// connect begins to dial once everything that shall be there from the start is loaded.
+// connect dials the router when it is time to.
 func (n *neighbour) connect(ctx context.Context, now time.Time) {
 	if why := n.whyNot(); why != "" {
 		n.leaveAlone(why)
 		return
 	}
-	if n.session.configured || n.session.connectAt.After(now) || len(n.todo) > 0 && n.pace.rate == 0 && !n.session.unbounded {
+	if n.eng != nil || n.session.connectAt.After(now) {
 		return
 	}
-	if n.eng.spent && n.cfg.RestartTime > 0 { // a GoBGP server restarts gracefully once in its life
-		n.leaveEngine()
-		n.mu.Lock()
-		n.chooseRules(now)
-		n.mu.Unlock()
-		return
-	}
-	err := n.eng.connect(ctx, &n.assigned.router, &n.ledger, !n.session.noMarker)
+	n.eng = &engine{cfg: &n.cfg, router: n.assigned.router, log: n.log, wake: n.wake}
+	n.eng.start(ctx, n.number)
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if err != nil {
-		n.fail(err.Error())
-		n.enter(wanted.SessionInvalid)
-		n.session.connectAt = now.Add(maxBackoff)
-		n.log.Error("cannot configure router", "err", err)
-		return
-	}
-	n.session.configured, n.turn.until = true, now.Add(dialTimeout)
 	n.enter(wanted.SessionConnecting)
 }
 
@@ -312,35 +277,25 @@ func (n *neighbour) leaveAlone(why string) {
 
 // watch finds out that a router has stopped reading: something waits for it, and it acknowledges nothing. A session like that
 // would stay up for as long as the router sends keepalives. Where the kernel does not say what is acknowledged, a write that
-// blocks shows as duties that are not paid, or as keepalives that GoBGP does not write; it shows the same when this process is short
+// blocks shows as duties that are not paid; it shows the same when this process is short
 // of processor time, so time in which its timers are late does not count.
-func (n *neighbour) watch(ctx context.Context, now time.Time) {
+func (n *neighbour) watch(now time.Time) {
 	s := &n.session
 	if !s.established {
-		n.explain(ctx, now)
+		n.explain(now)
 		return
 	}
 	if paid := n.ledger.paid.Load(); n.late || n.ledger.owed.Load() <= 0 || paid != s.lastPaid {
 		s.lastPaid, s.lastProgress = paid, now
 	}
-	if n.late {
-		s.writtenAt = now
-	}
-	if !s.receipt.known && !now.Before(s.nextLook) {
-		s.nextLook = now.Add(n.lookEvery())
-		// Without a hold time nobody writes keepalives (RFC 4271 section 4.4).
-		if seen, err := n.eng.look(ctx); err == nil && (seen.written != s.lastWritten || seen.holdTime == 0) {
-			s.lastWritten, s.writtenAt = seen.written, now
-		}
-	}
 	waited := s.receipt.blocked(now)
 	if !s.receipt.known {
-		waited = max(now.Sub(s.lastProgress), now.Sub(s.writtenAt)-n.holdTime())
+		waited = now.Sub(s.lastProgress)
 	}
 	switch {
 	case waited >= n.cfg.StuckAfter+n.cfg.ResetAfter:
 		s.broken = true
-		n.reset(ctx, "the router stopped reading, so the session was reset", now)
+		n.reset("the router stopped reading, so the session was reset", now)
 	case waited >= n.cfg.StuckAfter && !s.stuck:
 		n.mu.Lock()
 		s.stuck = true
@@ -373,10 +328,10 @@ func (n *neighbour) lookEvery() time.Duration { return max(time.Second, n.holdTi
 func (n *neighbour) nextLook(now time.Time) time.Duration {
 	d := idle
 	s := &n.session
-	if !s.configured && n.whyNot() == "" {
+	if n.eng == nil && n.whyNot() == "" {
 		d = min(d, max(0, s.connectAt.Sub(now)))
 	}
-	if !s.established || n.ledger.owed.Load() > 0 || s.stuck {
+	if !s.established || n.ledger.owed.Load() > 0 || s.stuck || len(s.refresh) > 0 {
 		d = min(d, time.Second, max(n.cfg.StuckAfter/4, 10*time.Millisecond))
 	} else {
 		d = min(d, n.lookEvery())
@@ -393,9 +348,6 @@ func (n *neighbour) nextLook(now time.Time) time.Duration {
 	}
 	if len(n.limits) > 0 {
 		d = min(d, time.Second)
-	}
-	if !n.mayFollow(now) { // whatever is due has to wait; the last that is written wakes us
-		return min(d, followAfter-now.Sub(n.handedAt))
 	}
 	if s.established && len(n.todo) > 0 {
 		if w := n.pace.wait(); w > 0 {

@@ -2,7 +2,7 @@ package bgp
 
 import (
 	"encoding/binary"
-	"log/slog"
+	"fmt"
 	"slices"
 
 	gobgp "github.com/osrg/gobgp/v4/pkg/packet/bgp"
@@ -10,34 +10,33 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 )
 
-// notification is a NOTIFICATION that a router sent (RFC 4271 section 4.5).
+// notification is a NOTIFICATION (RFC 4271 section 4.5).
 type notification struct {
 	code, subcode uint8
 	data          []byte
 }
 
-// notificationOf reads a log record of GoBGP about a NOTIFICATION that was received; nil for any other. GoBGP tells the
-// codes as numbers, and the data, to its log only.
-func notificationOf(r slog.Record) *notification {
-	if r.Message != "received notification" {
+// notificationOf reads the body of a NOTIFICATION; nil if it is too short for one.
+func notificationOf(body []byte) *notification {
+	if len(body) < 2 {
 		return nil
 	}
-	n := &notification{}
-	r.Attrs(func(a slog.Attr) bool {
-		switch a.Key {
-		case "Code":
-			n.code = uint8(asInt(a.Value))
-		case "Subcode":
-			n.subcode = uint8(asInt(a.Value))
-		case "Data":
-			n.data, _ = a.Value.Any().([]byte)
-		}
-		return true
-	})
+	n := &notification{body[0], body[1], slices.Clone(body[2:])}
 	if n.is(gobgp.BGP_ERROR_CEASE, gobgp.BGP_ERROR_SUB_HARD_RESET) && len(n.data) >= 2 { // it carries the real one (RFC 8538 section 3.1)
 		return &notification{n.data[0], n.data[1], n.data[2:]}
 	}
 	return n
+}
+
+// codes are the code and the subcode, as in 6/2.
+func (n *notification) codes() string { return fmt.Sprintf("%d/%d", n.code, n.subcode) }
+
+// communication is what the router's operator says of a shutdown or reset (RFC 9003); empty for nothing.
+func (n *notification) communication() string {
+	if !n.is(gobgp.BGP_ERROR_CEASE, gobgp.BGP_ERROR_SUB_ADMINISTRATIVE_SHUTDOWN, gobgp.BGP_ERROR_SUB_ADMINISTRATIVE_RESET) || len(n.data) == 0 {
+		return ""
+	}
+	return string(n.data[1:min(len(n.data), 1+int(n.data[0]))])
 }
 
 // is reports whether n has that code and one of the subcodes; without subcodes any will do.

@@ -1,9 +1,7 @@
 package bgp
 
 import (
-	"log/slog"
 	"testing"
-	"time"
 
 	"github.com/google/go-cmp/cmp"
 
@@ -19,7 +17,7 @@ func TestNotification(t *testing.T) {
 	}
 	rows := []struct {
 		name          string
-		code, subcode int
+		code, subcode byte
 		data          []byte
 		want          meaning
 	}{
@@ -44,9 +42,7 @@ func TestNotification(t *testing.T) {
 	}
 	for _, row := range rows {
 		t.Run(row.name, func(t *testing.T) {
-			r := slog.NewRecord(time.Time{}, slog.LevelInfo, "received notification", 0)
-			r.AddAttrs(slog.Int("Code", row.code), slog.Int("Subcode", row.subcode), slog.Any("Data", row.data)) //nolint:sloglint // GoBGP's keys
-			n := notificationOf(r)
+			n := notificationOf(append([]byte{row.code, row.subcode}, row.data...))
 			got := meaning{Complains: n.complains(), OverLimit: n.overLimit(), ByOperator: n.byOperator()}
 			if f, most, known := n.limit(); known {
 				got.Family, got.Most = f, most
@@ -56,7 +52,7 @@ func TestNotification(t *testing.T) {
 			}
 		})
 	}
-	if n := notificationOf(slog.NewRecord(time.Time{}, slog.LevelInfo, "sent notification", 0)); n != nil || n.complains() || n.overLimit() {
-		t.Errorf("one of our own is taken for the router's: %+v", n)
+	if n := notificationOf([]byte{3}); n != nil || n.complains() || n.overLimit() {
+		t.Errorf("one octet is taken for a NOTIFICATION: %+v", n)
 	}
 }

@@ -2,83 +2,32 @@ package bgp
 
 import (
 	"fmt"
-	"log/slog"
 	"strings"
 
 	"github.com/osrg/gobgp/v4/api"
+	gobgp "github.com/osrg/gobgp/v4/pkg/packet/bgp"
 
 	"github.com/tidegate/tidegate/bgp/wanted"
 )
 
-// failureOf reads a log record of GoBGP that tells why a session did not come up; nil for any other. The messages are
-// those of GoBGP v4.12.0; TestReasons meets each of them on a real session, so that an update that changes one is noticed.
-func failureOf(r slog.Record) *connectFailure {
-	switch r.Message {
-	case "failed to connect", "outgoing connection IO error", "sent notification", "received notification",
-		"outgoing connection closing due to hold timer expired in OPEN SENT state":
-	default:
-		return nil
-	}
-	f := &connectFailure{message: r.Message}
-	var code, subcode int64
-	r.Attrs(func(a slog.Attr) bool {
-		switch a.Key {
-		case "Error", "reason":
-			f.detail = a.Value.String()
-		case "Code":
-			code = asInt(a.Value)
-		case "Subcode":
-			subcode = asInt(a.Value)
-		case "Communicated-Reason":
-			f.said = a.Value.String()
-		}
-		return true
-	})
-	if r.Message == "sent notification" && code == 6 {
-		return nil // a Cease of ours, perhaps for the session before this one
-	}
-	if strings.HasSuffix(r.Message, "notification") {
-		f.detail = fmt.Sprintf("%d/%d", code, subcode)
-	}
-	return f
-}
-
-func asInt(v slog.Value) int64 {
-	switch v.Kind() {
-	case slog.KindInt64:
-		return v.Int64()
-	case slog.KindUint64:
-		return int64(v.Uint64())
-	default:
-		var n int64
-		if _, err := fmt.Sscan(v.String(), &n); err != nil {
-			return -1
-		}
-		return n
-	}
-}
-
 // closed reports whether the router closed the connection without a word.
-func (f *connectFailure) closed() bool { return f.message == "outgoing connection IO error" }
+func (ev *ending) closed() bool {
+	return ev.unreachable == nil && ev.failed == nil && ev.heard == nil && ev.said == nil && ev.reason != api.PeerState_DISCONNECT_REASON_INVALID_MSG
+}
 
-// whyNotUp turns GoBGP's words about a session that never came up into a sentence for a network engineer.
-func whyNotUp(f *connectFailure, r *wanted.Router, own *Config) string {
-	switch f.message {
-	case "failed to connect":
-		return whyNoConnection(f.detail, r)
-	case "outgoing connection closing due to hold timer expired in OPEN SENT state":
-		return "the router accepts the connection but never sends an OPEN"
-	case "sent notification":
-		if f.detail == "4/0" {
-			return whySilent(r)
-		}
-		return weEnded + refusedText(f.detail, r)
-	case "received notification":
-		text := routerEnded + notificationText(f.detail, r, own)
-		if f.said != "" {
-			text += fmt.Sprintf("; its operator says %q", f.said)
-		}
-		return text
+// whyNotUp says to a network engineer why a session did not come up.
+func whyNotUp(ev ending, r *wanted.Router, own *Config) string {
+	switch {
+	case ev.unreachable != nil:
+		return whyNoConnection(ev.unreachable.Error(), r)
+	case ev.failed != nil || ev.heard != nil:
+		return whyDown(ev, r, own)
+	case ev.said.is(gobgp.BGP_ERROR_HOLD_TIMER_EXPIRED):
+		return whySilent(r)
+	case ev.said != nil:
+		return weEnded + refusedText(ev.said.codes(), r)
+	case !ev.closed():
+		return "the router sent another message than a KEEPALIVE after its OPEN"
 	default:
 		return "the router closed the connection before the session was up; " +
 			"it may not have us as a neighbour or have that shut down, may expect another source address, AS or TTL, or may have a session with our address already"
@@ -123,7 +72,7 @@ func refusedText(codes string, r *wanted.Router) string {
 	case "2/6":
 		return "the router proposes a hold time of 1 or 2 s; set 3 s or more on the router"
 	case "5/1":
-		return "the router answers our OPEN with another message, most likely a refusal; its log says why: check our address, AS and families on the router"
+		return "the router answers our OPEN with another message; its log says why: check our address, AS and families on the router"
 	default:
 		return "notification " + codes + " (RFC 4271 section 4.5)"
 	}
@@ -192,25 +141,24 @@ func asked(r *wanted.Router) string {
 	}
 }
 
-// whyDown turns GoBGP's reason for the end of an established session into a sentence.
-func whyDown(ev peerEvent) string {
-	switch ev.reason {
-	case api.PeerState_DISCONNECT_REASON_HOLD_TIMER_EXPIRED:
-		return "nothing was received from the router for the hold time"
-	case api.PeerState_DISCONNECT_REASON_READ_FAILED:
-		return "the connection broke: the router closed it or restarted"
-	case api.PeerState_DISCONNECT_REASON_WRITE_FAILED:
-		return "the connection broke while writing"
-	case api.PeerState_DISCONNECT_REASON_NOTIFICATION_RECEIVED:
-		return routerEnded + strings.TrimPrefix(ev.message, "notification-received ")
-	case api.PeerState_DISCONNECT_REASON_NOTIFICATION_SENT:
-		return weEnded + strings.TrimPrefix(ev.message, "notification-sent ")
-	case api.PeerState_DISCONNECT_REASON_INVALID_MSG:
-		return "the router sent a message that is not BGP"
-	default:
-		if ev.message == "" {
-			return "the session ended"
+// whyDown says to a network engineer why a session ended.
+func whyDown(ev ending, r *wanted.Router, own *Config) string {
+	switch {
+	case ev.failed != nil:
+		return "GoBGP failed: " + ev.failed.Error()
+	case ev.heard != nil:
+		text := routerEnded + notificationText(ev.heard.codes(), r, own)
+		if said := ev.heard.communication(); said != "" {
+			text += fmt.Sprintf("; its operator says %q", said)
 		}
-		return "the session ended: " + ev.message
+		return text
+	case ev.said.is(gobgp.BGP_ERROR_HOLD_TIMER_EXPIRED):
+		return "nothing was received from the router for the hold time"
+	case ev.said != nil:
+		return weEnded + gobgp.NewNotificationErrorCode(ev.said.code, ev.said.subcode).String()
+	case ev.closed():
+		return "the connection broke: the router closed it or restarted"
+	default:
+		return "the router sent a message that is not BGP"
 	}
 }

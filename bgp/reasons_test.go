@@ -1,7 +1,7 @@
 package bgp
 
 import (
-	"log/slog"
+	"errors"
 	"net/netip"
 	"strings"
 	"testing"
@@ -12,30 +12,29 @@ import (
 
 // What a router ends a session with is told with what to change, and in its operator's words if there are any.
 func TestWhyNotUp(t *testing.T) {
+	heard := func(body ...byte) ending { return ending{heard: notificationOf(body)} }
+	said := func(body ...byte) ending { return ending{said: notificationOf(body)} }
 	rows := []struct {
-		name, message string
-		attrs         []any
-		want          string
+		name string
+		ev   ending
+		want string
 	}{
-		{"our AS", "received notification", []any{"Code", 2, "Subcode", 2}, "set AS 65001 for us on the router"},
-		{"our hold time", "received notification", []any{"Code", 2, "Subcode", 6}, "longer hold time than our 30s"},
-		{"family", "received notification", []any{"Code", 2, "Subcode", 7}, "activate FlowSpec for us on the router"},
-		{"router id", "received notification", []any{"Code", 2, "Subcode", 3}, "change bgp.router_id"},
-		{"shut down", "received notification", []any{"Code", 6, "Subcode", 2, "Communicated-Reason", "until 4"}, `administrative shutdown; its operator says "until 4"`},
-		{"two speakers of one address", "received notification", []any{"Code", 6, "Subcode", 7}, "give each node a bgp.local_address of its own"},
-		{"its AS", "sent notification", []any{"Code", 2, "Subcode", 2}, "the router is not in AS 65010 as configured"},
-		{"no OPEN", "sent notification", []any{"Code", 5, "Subcode", 1}, "most likely a refusal"},
-		{"our own Cease", "sent notification", []any{"Code", 6, "Subcode", 3}, ""},
+		{"our AS", heard(2, 2), "set AS 65001 for us on the router"},
+		{"our AS, in place of an OPEN", ending{heard: heard(2, 2).heard, said: said(5, 1).said}, "set AS 65001 for us on the router"},
+		{"our hold time", heard(2, 6), "longer hold time than our 30s"},
+		{"family", heard(2, 7), "activate FlowSpec for us on the router"},
+		{"router id", heard(2, 3), "change bgp.router_id"},
+		{"shut down", heard([]byte("\x06\x02\x07until 4")...), `administrative shutdown; its operator says "until 4"`},
+		{"shut down, with a text that ends early", heard([]byte("\x06\x02\x07un")...), `its operator says "un"`},
+		{"two speakers of one address", heard(6, 7), "give each node a bgp.local_address of its own"},
+		{"its AS", said(2, 2), "the router is not in AS 65010 as configured"},
+		{"no OPEN", said(5, 1), "answers our OPEN with another message"},
+		{"closed", ending{}, "closed the connection"},
+		{"GoBGP", ending{failed: errors.New("no luck")}, "GoBGP failed: no luck"},
 	}
 	for _, r := range rows {
 		t.Run(r.name, func(t *testing.T) {
-			record := slog.NewRecord(time.Time{}, slog.LevelInfo, r.message, 0)
-			record.Add(r.attrs...)
-			got := ""
-			if f := failureOf(record); f != nil {
-				got = whyNotUp(f, &wanted.Router{ASN: 65010}, &Config{ASN: 65001, HoldTime: 30 * time.Second})
-			}
-			if !strings.Contains(got, r.want) || r.want == "" && got != "" {
+			if got := whyNotUp(r.ev, &wanted.Router{ASN: 65010}, &Config{ASN: 65001, HoldTime: 30 * time.Second}); !strings.Contains(got, r.want) {
 				t.Errorf("%q, want %q", got, r.want)
 			}
 		})
@@ -47,12 +46,12 @@ func TestWhyCollision(t *testing.T) {
 	for carries, want := range map[wanted.Kind]string{
 		wanted.FlowSpec: "bgp.local_address of its own", wanted.RTBH: "bgp.rtbh_address of its own", wanted.Upstream: "bgp.upstream_address of its own",
 	} {
-		f := &connectFailure{message: "received notification", detail: "6/7"}
+		f := ending{heard: &notification{code: 6, subcode: 7}}
 		if got := whyNotUp(f, &wanted.Router{Carries: carries}, &Config{}); !strings.Contains(got, want) {
 			t.Errorf("kind %d: %q, want %q", carries, got, want)
 		}
 	}
-	f := &connectFailure{message: "received notification", detail: "6/7"}
+	f := ending{heard: &notification{code: 6, subcode: 7}}
 	r := &wanted.Router{Carries: wanted.Upstream, Address: netip.MustParseAddr("2001:db8:1::31")}
 	if got, want := whyNotUp(f, r, &Config{}), "bgp.upstream_address_ipv6 of its own"; !strings.Contains(got, want) {
 		t.Errorf("router with an IPv6 address: %q, want %q", got, want)

@@ -13,8 +13,8 @@ import (
 // Status is Report of all routes.
 func (s *Speaker) Status() wanted.Status { return s.Report(wanted.AllRoutes()) }
 
-// Report says what is wanted, what was sent, and how the sessions are, with the routes of p. It reads the speaker's own records
-// and never asks GoBGP. Without routes it costs little however many there are, as long as none is on its way. A route of a Set that Set
+// Report says what is wanted, what was sent, and how the sessions are, with the routes of p.
+// Without routes it costs little however many there are, as long as none is on its way. A route of a Set that Set
 // has just accepted shows a moment later.
 func (s *Speaker) Report(p wanted.Part) wanted.Status {
 	st := s.summary()
@@ -43,6 +43,9 @@ func (s *Speaker) Report(p wanted.Part) wanted.Status {
 		out.Router.Password = ""
 		v.at(out, members, func(r *records) {
 			r.describe()
+			if p.Most == 0 {
+				r.catchUp()
+			}
 			r.count()
 			if p.Most > 0 && out.Withdrawing > 0 {
 				r.unwanted(p, func(k flowspec.Key, _ standing) { unwanted[k] = true })
@@ -196,7 +199,7 @@ func (n *neighbour) withdraws(k flowspec.Key, a *announcement) bool {
 // unread reports whether the rule is announced and not known to be at the router.
 func (e *entry) unread(s *session) bool {
 	d, at := e.a.duty.Load(), wanted.Instant(e.a.sentAt.Load())
-	return d == dutyAnnounce || d == dutyAnnounced && (at == 0 || !s.receipt.has(at)) // the time is noted a moment later
+	return d == dutyAnnounce || d == dutyAnnounced && !s.receipt.has(at)
 }
 
 // standing is that of a rule that is wanted.
@@ -303,6 +306,14 @@ func (v *view) of(k flowspec.Key) []*judged {
 		to++
 	}
 	return v.verdicts[from:to]
+}
+
+// catchUp takes the newest plan in place of the one with which the report began. The router's goroutine may be past that one, and
+// then each route would have to be counted.
+func (r *records) catchUp() {
+	if a := r.n.mailbox.Load(); a != nil && r.plan != nil && !r.plan.out {
+		r.view = &view{verdicts: a.plan.verdicts, plan: a.plan, wall: r.wall}
+	}
 }
 
 // describe fills in what is known of the session itself.

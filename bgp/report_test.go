@@ -25,7 +25,7 @@ func hearing(t *testing.T, w *wanted.Set, now wanted.Instant) (*Speaker, *neighb
 	}
 	b := &board{speaker: s, attrs: newAttributes(&s.cfg)}
 	b.take(w)
-	n := newNeighbour(w.Routers[0].Name, s.cfg, s.deps, slog.New(slog.DiscardHandler), nil)
+	n := newNeighbour(w.Routers[0].Name, s.cfg, s.deps, slog.New(slog.DiscardHandler))
 	n.assigned = &assignment{plan: b.plan(now), router: w.Routers[0]}
 	same := *n.assigned.plan
 	same.number++ // nobody knows how it came about: what tests put into the table by hand is counted whole
@@ -66,7 +66,7 @@ func TestStatusShowsEveryState(t *testing.T) {
 
 	of := func(last byte) *judged { return judge(n.assigned.plan.guard, hostRoute(last, "edge")) }
 	announced := func(last byte, d duty, at wanted.Instant) *announcement {
-		a := newAnnouncement(of(last), &n.assigned.router, &n.ledger)
+		a := newAnnouncement(of(last), &n.assigned.router)
 		a.duty.Store(d)
 		a.sentAt.Store(int64(at))
 		return a
@@ -208,7 +208,7 @@ func TestNumbersAreKept(t *testing.T) {
 	n.session.state, n.session.established, n.families = wanted.SessionEstablished, true, []flowspec.Family{flowspec.IPv4}
 	load := func(last byte, d duty) *announcement {
 		j := judge(n.assigned.plan.guard, hostRoute(last, "edge"))
-		a := newAnnouncement(j, &n.assigned.router, &n.ledger)
+		a := newAnnouncement(j, &n.assigned.router)
 		a.duty.Store(d)
 		a.sentAt.Store(30)
 		n.table[j.route.Key] = &entry{a: a, j: j}

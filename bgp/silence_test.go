@@ -3,44 +3,65 @@ package bgp
 import (
 	"log/slog"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
 	"github.com/tidegate/tidegate/bgp/wanted"
 )
 
+// dialling is a neighbour that has dialled its router.
+func dialling(r wanted.Router, elapsed func() wanted.Instant) *neighbour {
+	n := newNeighbour("r1", Config{HoldTime: time.Hour}, Deps{Elapsed: elapsed}, slog.New(slog.DiscardHandler))
+	n.assigned = &assignment{router: r}
+	return n
+}
+
+// hear has the router's goroutine take events of an attempt.
+func (n *neighbour) hear(now time.Time, events ...event) {
+	n.eng = &engine{events: events, cancel: func() {}}
+	n.takeEvents(now)
+}
+
 // A connection that the router closed is not a silent one, however late the next attempt is.
 func TestClosedIsNotSilent(t *testing.T) {
-	l := newEngineLog(slog.New(slog.DiscardHandler))
-	for _, message := range []string{openSent, "outgoing connection IO error"} {
-		if err := l.Handle(t.Context(), slog.NewRecord(time.Now(), slog.LevelDebug, message, 0)); err != nil {
-			t.Fatal(err)
-		}
+	n, begin := dialling(wanted.Router{}, func() wanted.Instant { return 1 }), time.Now()
+	n.hear(begin, connected{}, ending{})
+	if n.explain(begin.Add(time.Minute)); !strings.Contains(n.session.lastError, "closed the connection") {
+		t.Errorf("the last error is %q", n.session.lastError)
 	}
-	if l.greeted.Load() != nil {
-		t.Error("an OPEN is awaited on a closed connection")
+}
+
+// A router that lets no session come up is dialled again soon at first, and then every two seconds.
+func TestRetries(t *testing.T) {
+	n, now := dialling(wanted.Router{}, func() wanted.Instant { return 1 }), time.Now()
+	for i := range 100 {
+		n.hear(now, ending{})
+		want := []time.Duration{250 * time.Millisecond, 500 * time.Millisecond, time.Second, 2 * time.Second}[min(i, 3)]
+		if got := n.session.connectAt.Sub(now); got != want {
+			t.Fatalf("attempt %d is followed by another after %s, want %s", i+1, got, want)
+		}
 	}
 }
 
 // Many routers turn us away for a while after a session that we ended: the reason stays.
 func TestOurRefusalIsRemembered(t *testing.T) {
-	n := newNeighbour("r1", Config{}, Deps{Elapsed: func() wanted.Instant { return 1 }}, slog.New(slog.DiscardHandler), nil)
-	n.assigned = &assignment{router: wanted.Router{Name: "r1", ASN: 65010}}
-	n.fail(whyNotUp(&connectFailure{message: "sent notification", detail: "2/2"}, &n.assigned.router, &n.cfg))
-	if !n.followsSilence(&connectFailure{message: "outgoing connection IO error"}) {
-		t.Errorf("a closed connection hides %q", n.session.lastError)
+	n := dialling(wanted.Router{ASN: 65010}, func() wanted.Instant { return 1 })
+	n.hear(time.Now(), ending{said: &notification{code: 2, subcode: 2}})
+	if n.hear(time.Now(), ending{}); !strings.Contains(n.session.lastError, "wrong AS") {
+		t.Errorf("after a closed connection the last error is %q", n.session.lastError)
 	}
 }
 
 // A router that turns our next connections away after one that it left without an answer does not take the reason away:
 // the silence says more. What else goes wrong is told at once, and a router that goes on closing is told after a minute.
 func TestSilenceIsRemembered(t *testing.T) {
-	const closed, refused = "outgoing connection IO error", "failed to connect"
+	closed, refused := ending{}, ending{unreachable: syscall.ECONNREFUSED}
 	rows := []struct {
 		name    string
 		opened  bool          // the router's OPEN came, and no KEEPALIVE after it
-		before  time.Duration // from the silence to what GoBGP says
-		failure string
+		before  time.Duration // from the silence to the next failure
+		failure ending
 		want    string
 	}{
 		{"closed a second later", false, time.Second, closed, "no OPEN arrives"},
@@ -52,26 +73,18 @@ func TestSilenceIsRemembered(t *testing.T) {
 	for _, c := range rows {
 		t.Run(c.name, func(t *testing.T) {
 			now := wanted.Instant(1)
-			n := newNeighbour("r1", Config{HoldTime: time.Hour}, Deps{Elapsed: func() wanted.Instant { return now }}, slog.New(slog.DiscardHandler), nil)
-			n.assigned = &assignment{router: wanted.Router{Name: "r1", TTLSecurity: true}}
-			n.eng = &engine{log: newEngineLog(n.log)}
-			n.session.configured = true
-			begin := time.Now()
-			silence := "no OPEN arrives"
+			n, begin := dialling(wanted.Router{TTLSecurity: true}, func() wanted.Instant { return now }), time.Now()
+			silence, events := "no OPEN arrives", []event{connected{}}
 			if c.opened {
-				silence, n.session.openedAt = "does not confirm ours", begin
-			} else {
-				n.eng.log.greeted.Store(&begin)
+				silence, events = "does not confirm ours", append(events, opened{})
 			}
-			n.explain(t.Context(), begin.Add(openSilence))
+			n.hear(begin, events...)
+			n.explain(begin.Add(openSilence))
 			if got := n.session.lastError; !strings.Contains(got, silence) {
 				t.Fatalf("the silence is explained with %q", got)
 			}
 			now += wanted.Instant(c.before)
-			n.session.openedAt = time.Time{}
-			n.eng.log.greeted.Store(nil)
-			n.eng.log.last.Store(&connectFailure{message: c.failure, detail: "connection refused"})
-			n.explain(t.Context(), begin.Add(openSilence+c.before))
+			n.hear(begin.Add(openSilence+c.before), c.failure)
 			if got := n.session.lastError; !strings.Contains(got, c.want) {
 				t.Errorf("the last error is %q, want %q", got, c.want)
 			}

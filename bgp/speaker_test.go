@@ -82,7 +82,7 @@ func TestManyRulesOverExtendedMessages(t *testing.T) {
 		t.Fatal("extended messages were not negotiated")
 	}
 	for _, u := range r.Updates() {
-		if u.Length > 4300 {
+		if u.Length > 4096 {
 			t.Errorf("update %d has %d octets", u.Seq, u.Length)
 		}
 	}

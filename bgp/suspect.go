@@ -194,7 +194,7 @@ func (n *neighbour) prove(j *judged) {
 }
 
 // blame finds out which rules the router may have ended its session for, and keeps them back. It reports whether it did.
-func (n *neighbour) blame(ev peerEvent, now time.Time) bool {
+func (n *neighbour) blame(ev ending, now time.Time) bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	s := &n.suspicion

@@ -1,12 +1,9 @@
 package bgp
 
 import (
-	"bytes"
 	"errors"
 	"fmt"
 	"net/netip"
-
-	gobgp "github.com/osrg/gobgp/v4/pkg/packet/bgp"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/bgp/wanted"
@@ -78,27 +75,11 @@ func (j *judged) chainUnicast(g *guard) *refusal {
 	if wire != dst {
 		return refuse(wanted.RefusedRoundTrip, "the bytes decode to %q", wire)
 	}
-	if no := sameForGoBGP(wire, j.nlri); no != nil {
-		return no
-	}
 	j.dst = wire
 	if j.route.Kind == wanted.Upstream {
 		return j.judgeRouters(g)
 	}
 	return g.judge(wanted.RTBH, destinationOnly(wire), nil)
-}
-
-// sameForGoBGP refuses a prefix that GoBGP would write otherwise than as nlri: IPv4 unicast is the one kind of route for
-// which it takes no NLRI but its own.
-func sameForGoBGP(p netip.Prefix, nlri []byte) *refusal {
-	theirs, err := gobgp.NewIPAddrPrefix(p)
-	if err != nil {
-		return refuse(wanted.RefusedEncoding, "%v", err)
-	}
-	if b, err := theirs.Serialize(); err != nil || !bytes.Equal(b, nlri) {
-		return refuse(wanted.RefusedRoundTrip, "GoBGP would send %x instead of %x", b, nlri)
-	}
-	return nil
 }
 
 // discardOf is the next hop of RTBH or Upstream routes of family f at r; the zero one if it has none.
@@ -117,8 +98,7 @@ func nextHopOf(r *wanted.Router, j *judged) netip.Addr {
 	return discardOf(r, j.family())
 }
 
-// checkDiscard refuses next hops that could not reach the router as they are: GoBGP puts its own address in place of an
-// unspecified one, and a link-local one would need another form.
+// checkDiscard refuses next hops that a router cannot use; a link-local one would need another form (RFC 2545).
 func checkDiscard(r *wanted.Router) error {
 	for _, f := range [...]flowspec.Family{flowspec.IPv4, flowspec.IPv6} {
 		a := discardOf(r, f)

@@ -3,7 +3,6 @@ package bgp
 import (
 	"bytes"
 	"net/netip"
-	"strings"
 	"testing"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
@@ -31,12 +30,6 @@ func TestUnicastNLRI(t *testing.T) {
 		f := destinationOnly(p).Family
 		if back, err := decodeUnicast(f, got[1:]); err != nil || back != p {
 			t.Errorf("%s comes back as %s, %v", p, back, err)
-		}
-		if no := sameForGoBGP(p, got[1:]); no != nil {
-			t.Errorf("%s: %s", p, no.sentence)
-		}
-		if no := sameForGoBGP(p, append([]byte{got[1] ^ 1}, got[2:]...)); no == nil || no.code != wanted.RefusedRoundTrip {
-			t.Errorf("%s: other octets than GoBGP's pass", p)
 		}
 		// The border's key is these octets too.
 		if key := wanted.RTBHKey(p); string(key[2:]) != string(got[1:]) || key[0] != byte(f) || key[1] != 0 {
@@ -145,39 +138,5 @@ func TestJudgeRTBH(t *testing.T) {
 				t.Errorf("judge = %q, want %q (%+v)", got, c.want, j.refusal)
 			}
 		})
-	}
-}
-
-// The table of GoBGP tells RTBH routes and rules apart, whatever they match.
-func TestGoBGPKeys(t *testing.T) {
-	g, err := newGuard(prefixes("203.0.113.0/24", "2001:db8::/32"), nil, wanted.Lengths{IPv4: 24, IPv6: 32})
-	if err != nil {
-		t.Fatal(err)
-	}
-	seen := map[string]string{}
-	for _, p := range []string{"203.0.113.7/32", "203.0.113.0/32", "203.0.113.0/24", "2001:db8::/32", "2001:db8::/128"} {
-		p := netip.MustParsePrefix(p)
-		m := destinationOnly(p)
-		for _, r := range []wanted.Route{
-			{Kind: wanted.FlowSpec, Key: m.Key(), Rule: flowspec.Rule{Match: m, Actions: []flowspec.Action{flowspec.Discard()}}},
-			{Kind: wanted.RTBH, Key: wanted.RTBHKey(p), Rule: flowspec.Rule{Match: m}},
-		} {
-			j := judge(g, &r)
-			if j.refusal != nil {
-				t.Fatal(j.refusal.sentence)
-			}
-			a := newAnnouncement(j, &wanted.Router{}, &ledger{elapsed: func() wanted.Instant { return 1 }})
-			a.slot = uint32(len(seen))
-			what := p.String() + " of kind " + string('0'+rune(j.route.Kind))
-			key := a.forGoBGP().String()
-			if seen[key] != "" {
-				t.Errorf("%s and %s have the key %q", what, seen[key], key)
-			}
-			seen[key] = what
-			if b, err := a.forGoBGP().Serialize(); err != nil || !strings.HasSuffix(string(b), string(j.nlri)) ||
-				j.route.Kind == wanted.RTBH && len(b) != len(j.nlri) || a.forGoBGP().Len() != len(b) {
-				t.Errorf("%s is sent as %x, %v", what, b, err)
-			}
-		}
 	}
 }

@@ -201,7 +201,6 @@ func RunSpeaker(ctx context.Context, cfg Config, deps Deps) error {
 	log.Info("speaker starts", "version", deps.Version, "socket", cfg.SpeakerSocket())
 	err = runParts(ctx, []part{
 		{"claim", func(ctx context.Context) error { return server.Serve(ctx, claim) }}, // until the sessions are closed
-		{"memory", boundMemory},
 		{"bgp", s.Run},
 		follow,
 		{"keeper", feed.Run},

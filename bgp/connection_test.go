@@ -1,0 +1,180 @@
+package bgp
+
+import (
+	"bytes"
+	"encoding/binary"
+	"errors"
+	"io"
+	"log/slog"
+	"net"
+	"net/netip"
+	"runtime"
+	"slices"
+	"testing"
+
+	"github.com/google/go-cmp/cmp"
+	gobgp "github.com/osrg/gobgp/v4/pkg/packet/bgp"
+
+	"github.com/tidegate/tidegate/bgp/wanted"
+)
+
+func message(kind byte, body ...byte) []byte {
+	head := binary.BigEndian.AppendUint16(bytes.Repeat([]byte{0xff}, 16), uint16(gobgp.BGP_HEADER_LENGTH+len(body)))
+	return append(append(head, kind), body...)
+}
+
+// FuzzScanner: however the octets are cut into reads, the scanner finds the messages that a reader of the whole finds, and a connection
+// takes notice of any of them.
+func FuzzScanner(f *testing.F) {
+	f.Add(slices.Concat(message(1, 4, 0xfd, 0xf2, 0, 90, 192, 0, 2, 9, 0), message(4), message(5, 0, 1, 0, 133)), uint8(1))
+	f.Add(slices.Concat(message(2, make([]byte, 1000)...), message(3, 6, 2, 200, 'x'), message(3)), uint8(7))
+	f.Add(make([]byte, 40), uint8(255))
+	f.Fuzz(func(t *testing.T, stream []byte, step uint8) {
+		const header = gobgp.BGP_HEADER_LENGTH
+		var want, got [][]byte
+		for rest := stream; len(rest) >= header; {
+			length := max(header, int(binary.BigEndian.Uint16(rest[16:])))
+			if length > len(rest) {
+				break
+			}
+			want, rest = append(want, rest[header-1:min(length, scanned)]), rest[length:]
+		}
+		c := &connection{refresh: func(gobgp.Family) {}}
+		for part := range slices.Chunk(stream, int(step)+1) {
+			c.reading.scan(part, func(kind byte, body []byte) {
+				got = append(got, append([]byte{kind}, body...))
+				c.hear(kind, body)
+				c.heard.Load().communication()
+			})
+		}
+		if diff := cmp.Diff(want, got); diff != "" {
+			t.Errorf("(-want +got):\n%s", diff)
+		}
+	})
+}
+
+// overLoopback returns a connection, and a function that closes it and returns all that was written.
+func overLoopback(t *testing.T) (*connection, func() []byte) {
+	t.Helper()
+	l, err := new(net.ListenConfig).Listen(t.Context(), "tcp4", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer l.Close()
+	at := l.Addr().(*net.TCPAddr).AddrPort()
+	c, err := dial(t.Context(), &wanted.Router{Address: at.Addr(), Port: at.Port()}, &Config{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	other, err := l.Accept()
+	if err != nil {
+		t.Fatal(err)
+	}
+	return c, func() []byte {
+		defer other.Close()
+		c.Close()
+		all, err := io.ReadAll(other)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return all
+	}
+}
+
+// GoBGP's End-of-RIB does not reach the router, and nothing does after a NOTIFICATION of either side.
+func TestWhatIsWritten(t *testing.T) {
+	keepalive, marker, cease, ours := message(4), message(2, 0, 0, 0, 0), message(3, 6, 3), message(2, 1, 2, 3)
+	for name, row := range map[string]struct {
+		end  func(*connection)
+		last []byte
+	}{
+		"our NOTIFICATION": {func(c *connection) { _, _ = c.Write(cease) }, cease},
+		"the router's":     {func(c *connection) { c.reading.scan(cease, c.hear) }, nil},
+	} {
+		t.Run(name, func(t *testing.T) {
+			c, written := overLoopback(t)
+			_, _ = c.Write(keepalive)
+			_, _ = c.Write(marker)
+			if err := c.send(ours, false); err != nil {
+				t.Fatal(err)
+			}
+			row.end(c)
+			if err := c.send(ours, false); !errors.Is(err, errClosed) {
+				t.Errorf("an UPDATE after the end: %v", err)
+			}
+			if diff := cmp.Diff(slices.Concat(keepalive, ours, row.last), written()); diff != "" {
+				t.Errorf("(-want +got):\n%s", diff)
+			}
+		})
+	}
+}
+
+// An attempt can be ended at any moment of its start.
+func TestEngineStopsAtAnyMoment(t *testing.T) {
+	l, err := new(net.ListenConfig).Listen(t.Context(), "tcp4", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer l.Close()
+	at := l.Addr().(*net.TCPAddr).AddrPort()
+	for i := range 200 {
+		reached := make(chan struct{})
+		cfg := Config{ASN: 65001, RouterID: netip.MustParseAddr("192.0.2.1"), Connecting: func(string, wanted.Router) { close(reached) }}.withDefaults()
+		r := wanted.Router{Address: at.Addr(), Port: at.Port(), ASN: 65010, Carries: wanted.FlowSpec, IPv4: true}
+		e := &engine{cfg: &cfg, router: r, log: slog.New(slog.DiscardHandler), wake: func() {}}
+		e.start(t.Context(), "1")
+		<-reached
+		for range i {
+			runtime.Gosched()
+		}
+		e.stop()
+		for _, ev := range e.take() {
+			if end, is := ev.(ending); is && end.failed != nil {
+				t.Fatal(end.failed)
+			}
+		}
+		other, err := l.Accept()
+		if err != nil {
+			t.Fatal(err)
+		}
+		_, err = io.Copy(io.Discard, other) // until it is closed
+		if err := errors.Join(err, other.Close()); err != nil {
+			t.Fatal(err)
+		}
+	}
+}
+
+// What was replaced or withdrawn while it waited is not announced, and a withdrawal is written whatever followed it.
+func TestOutboxLeavesOut(t *testing.T) {
+	c, written := overLoopback(t)
+	o := &outbox{conn: c, ledger: &ledger{}, elapsed: func() wanted.Instant { return 7 }, wrote: func() {}, endTurn: func() {}}
+	var changes []change
+	owe := func(a *announcement, d duty) {
+		o.ledger.owe(a, d)
+		changes = append(changes, change{a, d})
+	}
+	host := func(dst string) *announcement {
+		a := routeTo(t, wanted.FlowSpec, dst, 1).announcement
+		a.duty.Store(dutyNone)
+		owe(a, dutyAnnounce)
+		return a
+	}
+	replaced, withdrawn, back, stays := host("10.0.0.1/32"), host("10.0.0.2/32"), host("10.0.0.3/32"), host("10.0.0.4/32")
+	o.ledger.release(replaced, dutySuperseded)
+	owe(withdrawn, dutyWithdraw)
+	owe(back, dutyWithdraw)
+	o.ledger.release(back, dutySuperseded)
+	if err := o.write(changes); err != nil {
+		t.Fatal(err)
+	}
+	want, err := o.encoder.append(nil, []change{{stays, dutyAnnounce}, {withdrawn, dutyWithdraw}, {back, dutyWithdraw}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if diff := cmp.Diff(want, written()); diff != "" {
+		t.Errorf("(-want +got):\n%s", diff)
+	}
+	if owed := o.ledger.owed.Load(); owed != 0 || stays.duty.Load() != dutyAnnounced || withdrawn.duty.Load() != dutyWithdrawn {
+		t.Errorf("%d duties are left; announcement in state %d, withdrawal in state %d", owed, stays.duty.Load(), withdrawn.duty.Load())
+	}
+}

@@ -1,0 +1,114 @@
+package bgp
+
+import (
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/tidegate/tidegate/bgp/wanted"
+)
+
+// change is something that a router is to be told.
+type change struct {
+	*announcement
+	duty duty // dutyAnnounce, dutyWithdraw, or dutyAnnounced for a repetition that the router asked for
+}
+
+// overtaken reports whether c need not be sent, since a later change of its key follows. A withdrawal always is: what follows it may
+// count on the room.
+func (c change) overtaken() bool {
+	return c.duty != dutyWithdraw && c.announcement.duty.Load() != c.duty
+}
+
+// outbox writes the changes of one session in order. It has a goroutine of its own, since a write waits for the router.
+type outbox struct {
+	conn    *connection
+	encoder encoder
+	ledger  *ledger
+	endTurn func() // of the routes with which the session begins
+	elapsed func() wanted.Instant
+	wrote   func() // called after each write
+	woken   chan struct{}
+
+	mu      sync.Mutex // guards waiting
+	waiting []change
+}
+
+const (
+	// writeSize is how many changes are encoded and written together.
+	writeSize = 512
+	// slowWrite is how long a write takes that waits for the router. Other routers do not wait with it.
+	slowWrite = 20 * time.Millisecond
+)
+
+// add queues changes, and never waits. The caller bounds how many wait: see window.
+func (o *outbox) add(changes []change) {
+	o.mu.Lock()
+	o.waiting = append(o.waiting, changes...)
+	o.mu.Unlock()
+	select {
+	case o.woken <- struct{}{}:
+	default:
+	}
+}
+
+// length is how many changes wait behind those that are being written.
+func (o *outbox) length() int {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	return len(o.waiting)
+}
+
+// run writes the routes with which the session begins, then End-of-RIB, then what is added, until stop is closed or it fails.
+func (o *outbox) run(stop <-chan struct{}, first []change) error {
+	err := o.write(first)
+	if o.endTurn(); err != nil {
+		return err
+	}
+	markers, err := o.encoder.endOfRIB()
+	if err == nil {
+		err = o.conn.send(markers, false)
+	}
+	for err == nil {
+		select {
+		case <-stop:
+			return nil
+		case <-o.woken:
+		}
+		o.mu.Lock()
+		changes := o.waiting
+		o.waiting = nil
+		o.mu.Unlock()
+		err = o.write(changes)
+	}
+	return err
+}
+
+func (o *outbox) write(changes []change) error {
+	var messages []byte
+	for part := range slices.Chunk(changes, writeSize) {
+		part = slices.DeleteFunc(part, change.overtaken)
+		var err error
+		if messages, err = o.encoder.append(messages[:0], part); err != nil {
+			return err
+		}
+		// The router may get a part of a write that fails, and have ended the session because of it.
+		at := o.elapsed()
+		for _, c := range part {
+			if c.duty == dutyAnnounce {
+				c.sentAt.Store(int64(at))
+			}
+		}
+		slow := time.AfterFunc(slowWrite, o.endTurn)
+		err = o.conn.send(messages, false)
+		if slow.Stop(); err != nil {
+			return err
+		}
+		at = o.elapsed()
+		for _, c := range part {
+			o.ledger.pay(c, at)
+		}
+		o.wrote()
+	}
+	return nil
+}

@@ -1,0 +1,98 @@
+package bgp_test
+
+import (
+	"fmt"
+	"net/netip"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/tidegate/tidegate/bgp"
+	"github.com/tidegate/tidegate/bgp/bgptest"
+	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/bgp/wanted"
+)
+
+// Routers are dialled at once. GoBGP by itself waits up to a second, at random.
+func TestSessionsAreUpAtOnce(t *testing.T) {
+	const routers, tries, within = 10, 5, 500 * time.Millisecond
+	quickest := time.Hour // of several tries: the machine may be busy
+	for try := 0; try < tries && quickest > within; try++ {
+		w := base(1)
+		var all []*bgptest.Router
+		for i := range routers {
+			all = append(all, router(t))
+			w.Routers = append(w.Routers, neighbour(fmt.Sprint("r", i), all[i]))
+		}
+		began, b := time.Now(), start(t)
+		b.set(w)
+		for _, r := range all {
+			if _, err := r.WaitSession(timeout(t, patience), netip.MustParseAddr("192.0.2.101")); err != nil {
+				t.Fatal(err)
+			}
+		}
+		quickest = min(quickest, time.Since(began))
+		b.stop()
+	}
+	if quickest > within {
+		t.Errorf("%d sessions were up after %s, want %s at most", routers, quickest, within)
+	}
+}
+
+// A session begins with the most urgent rule. End-of-RIB comes once for each family, after all rules, and only with graceful restart.
+func TestStartOfASession(t *testing.T) {
+	restarts := router(t, func(c *bgptest.Config) { c.Restart, c.KeepUpdates = time.Minute, true })
+	plain := router(t, func(c *bgptest.Config) { c.KeepUpdates = true })
+	b := join(t, func(c *bgp.Config, _ *bgp.Deps) { c.RestartTime = time.Minute })
+	w := base(1, neighbour("restarts", restarts), neighbour("plain", plain))
+	w.Routes = hosts(5000)
+	urgent := w.Routes[4321]
+	urgent.Urgency++
+	b.set(w)
+	for _, r := range []*bgptest.Router{restarts, plain} {
+		wait(t, r, "all rules", has(keysOf(w.Routes...)...))
+	}
+	w.Revision, w.Routes = 2, w.Routes[1:]
+	b.set(w)
+	for r, want := range map[*bgptest.Router][]flowspec.Family{restarts: {flowspec.IPv4, flowspec.IPv6}, plain: nil} {
+		wait(t, r, "a withdrawal", has(keysOf(w.Routes...)...))
+		var markers []flowspec.Family
+		for i, u := range r.Updates() {
+			switch {
+			case i == 0 && (len(u.Announced) == 0 || u.Announced[0].Key != urgent.Key):
+				t.Errorf("the first UPDATE does not begin with the urgent rule")
+			case u.EndOfRIB != 0:
+				markers = append(markers, u.EndOfRIB)
+			case len(u.Announced) > 0 && len(markers) > 0:
+				t.Errorf("UPDATE %d announces after End-of-RIB", u.Seq)
+			}
+		}
+		if !slices.Equal(markers, want) {
+			t.Errorf("End-of-RIB for %v, want %v", markers, want)
+		}
+	}
+}
+
+// A router that asks for the routes of a family again hears those that it has, and no others (RFC 2918).
+func TestRouteRefresh(t *testing.T) {
+	r := router(t, func(c *bgptest.Config) { c.RouteRefresh = true })
+	b := join(t)
+	w := base(1, neighbour("r1", r))
+	w.Routes = append(hosts(3), discard(t, "2001:db8::1/128"))
+	b.set(w)
+	wait(t, r, "four rules", has(keysOf(w.Routes...)...))
+	w.Revision, w.Routes = 2, w.Routes[1:]
+	b.set(w)
+	wait(t, r, "three rules", has(keysOf(w.Routes...)...))
+	waitStatus(t, b, "three rules sent", func() bool { return b.session("r1").Sent == 3 })
+	if err := r.Refresh(1, flowspec.IPv4); err != nil {
+		t.Fatal(err)
+	}
+	waitStatus(t, b, "two rules again", func() bool { announced, _ := r.Counts(); return announced >= 6 })
+	w.Revision, w.Routes = 3, []*wanted.Route{}
+	b.set(w)
+	wait(t, r, "nothing", has())
+	if announced, withdrawn := r.Counts(); announced != 6 || withdrawn != 4 {
+		t.Errorf("%d announcements and %d withdrawals, want 6 and 4", announced, withdrawn)
+	}
+}

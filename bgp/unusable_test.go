@@ -1,0 +1,70 @@
+package bgp_test
+
+import (
+	"testing"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/tidegate/tidegate/bgp"
+	"github.com/tidegate/tidegate/bgp/wanted"
+)
+
+// A router that must not be dialled is not, and says why; once it may be it is served like any other.
+func TestUnusableRouterIsNotDialled(t *testing.T) {
+	const why = `secret "edge" is not in this node's file; add it under secrets`
+	registry := prometheus.NewRegistry()
+	r, brisk := router(t), router(t)
+	b := join(t, func(_ *bgp.Config, d *bgp.Deps) { d.Registerer = registry })
+	to := neighbour("r1", r)
+	unusable := to
+	unusable.Unusable = why
+	w := base(1, unusable, neighbour("brisk", brisk))
+	w.Routes = []*wanted.Route{discard(t, "203.0.113.1/32")}
+	b.set(w)
+	wait(t, brisk, "the rule", has(w.Routes[0].Key))
+	waitStatus(t, b, "the reason", func() bool {
+		s := b.session("r1")
+		return s.State == wanted.SessionInvalid && s.LastError == why
+	})
+	// A renewed Set neither dials nor complains again.
+	w.Revision = 2
+	b.set(w)
+	waitReached(t, b, 2)
+	if s := b.session("r1"); s.State != wanted.SessionInvalid || s.LastError != why {
+		t.Errorf("session %+v", s)
+	}
+	if got := total(t, registry, "tidegate_bgp_unusable_total"); got != 1 {
+		t.Errorf("counted %v times, want 1", got)
+	}
+	if n := len(r.Sessions()); n != 0 {
+		t.Fatalf("%d sessions with a router that must not be dialled", n)
+	}
+
+	w.Revision, w.Routers = 3, []wanted.Router{to, w.Routers[1]}
+	b.set(w)
+	wait(t, r, "the rule", has(w.Routes[0].Key))
+
+	// The secret is gone again: the session ends.
+	w.Revision, w.Routers = 4, []wanted.Router{unusable, w.Routers[1]}
+	b.set(w)
+	wait(t, r, "the end of the session", has())
+	waitStatus(t, b, "the reason", func() bool { return b.session("r1").State == wanted.SessionInvalid })
+}
+
+// total is the sum of a metric over its labels.
+func total(t *testing.T, g prometheus.Gatherer, name string) (sum float64) {
+	t.Helper()
+	families, err := g.Gather()
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, f := range families {
+		if f.GetName() != name {
+			continue
+		}
+		for _, m := range f.GetMetric() {
+			sum += m.GetCounter().GetValue() + m.GetGauge().GetValue()
+		}
+	}
+	return sum
+}

@@ -1,0 +1,224 @@
+package bgp
+
+import (
+	"cmp"
+	"fmt"
+	"math"
+	"net/netip"
+	"slices"
+
+	gobgp "github.com/osrg/gobgp/v4/pkg/packet/bgp"
+
+	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/bgp/wanted"
+)
+
+// encoder has GoBGP make the UPDATEs of one session (RFC 4271 section 4.3, RFC 4760).
+type encoder struct {
+	path    []gobgp.PathAttributeInterface // what depends on the session: AS_PATH, and AS4_PATH or LOCAL_PREF
+	markers []gobgp.Family                 // that get an End-of-RIB
+}
+
+// newEncoder is that of a session with r, which has offered that.
+func newEncoder(own *Config, r *wanted.Router, o offer) encoder {
+	const sequence, localPref = gobgp.BGP_ASPATH_ATTR_TYPE_SEQ, 100
+	asPath := func(segments ...gobgp.AsPathParamInterface) gobgp.PathAttributeInterface {
+		return gobgp.NewPathAttributeAsPath(segments)
+	}
+	var e encoder
+	switch whole := gobgp.NewAs4PathParam(sequence, []uint32{uint32(own.ASN)}); {
+	case r.ASN == own.ASN:
+		e.path = append(e.path, asPath(), gobgp.NewPathAttributeLocalPref(localPref))
+	case o.fourOctetAS:
+		e.path = append(e.path, asPath(whole))
+	case own.ASN <= math.MaxUint16:
+		e.path = append(e.path, asPath(gobgp.NewAsPathParam(sequence, []uint16{uint16(own.ASN)})))
+	default: // RFC 6793 section 4.2.2
+		e.path = append(e.path, asPath(gobgp.NewAsPathParam(sequence, []uint16{gobgp.AS_TRANS})), gobgp.NewPathAttributeAs4Path([]*gobgp.As4PathParam{whole}))
+	}
+	if own.RestartTime > 0 && o.gracefulRestart {
+		for _, f := range o.shared(r) {
+			e.markers = append(e.markers, familyOf(r.Carries, f))
+		}
+	}
+	return e
+}
+
+// endOfRIB returns the markers upon which a router drops what it has kept of an earlier session and has not heard again (RFC 4724
+// section 4.2); none without graceful restart.
+func (e *encoder) endOfRIB() (messages []byte, err error) {
+	for _, f := range e.markers {
+		if messages, err = appendMessage(messages, gobgp.NewEndOfRib(f)); err != nil {
+			return nil, err
+		}
+	}
+	return messages, nil
+}
+
+// sharing is the same of routes that can stand in one UPDATE.
+type sharing struct {
+	family  flowspec.Family
+	med     uint32
+	actions extendedCommunities
+	alone   *judged // an Upstream route, which has tags of its own
+	nextHop netip.Addr
+}
+
+func (c change) sharing() sharing {
+	s := sharing{family: c.j.family()}
+	if c.duty == dutyWithdraw {
+		return s
+	}
+	s.med, s.actions, s.nextHop = c.j.route.MED, c.j.actions, c.nextHop()
+	if len(c.j.tags) > 0 {
+		s.alone = c.j
+	}
+	return s
+}
+
+// append appends the UPDATEs of changes. Announcements that follow each other share UPDATEs where they can, and so do withdrawals; none
+// passes one of the other kind.
+func (e *encoder) append(messages []byte, changes []change) (_ []byte, err error) {
+	var groups [][]change
+	groupOf := make(map[sharing]int)
+	for i, c := range changes {
+		if i > 0 && (c.duty == dutyWithdraw) != (changes[i-1].duty == dutyWithdraw) {
+			clear(groupOf)
+		}
+		s := c.sharing()
+		g, found := groupOf[s]
+		if !found {
+			g, groupOf[s], groups = len(groups), len(groups), append(groups, nil)
+		}
+		groups[g] = append(groups[g], c)
+	}
+	for _, g := range groups {
+		if messages, err = e.appendGroup(messages, g); err != nil {
+			return nil, err
+		}
+	}
+	return messages, nil
+}
+
+// framing is the most that an UPDATE takes beside its routes and the attributes that they share: the header, two lengths, and
+// MP_REACH_NLRI with an IPv6 next hop.
+const framing = gobgp.BGP_HEADER_LENGTH + 2 + 2 + 4 + 5 + 16
+
+// appendGroup appends the UPDATEs of changes that can share one. None is an extended message (RFC 8654), though GoBGP always offers
+// them: FRR ends the session at about 4,095 octets of FlowSpec NLRI.
+func (e *encoder) appendGroup(messages []byte, group []change) ([]byte, error) {
+	first := group[0]
+	var attrs []gobgp.PathAttributeInterface
+	if first.duty != dutyWithdraw {
+		attrs = slices.Concat(first.j.attrs, e.path)
+	}
+	room := gobgp.BGP_MAX_MESSAGE_LENGTH - framing
+	for _, a := range attrs {
+		room -= a.Len()
+	}
+	for len(group) > 0 {
+		var routes []gobgp.PathNLRI
+		for left := room; len(group) > 0; group = group[1:] {
+			route := nlri{group[0].j}
+			if left -= route.Len(); left < 0 && len(routes) > 0 {
+				break
+			}
+			routes = append(routes, gobgp.PathNLRI{NLRI: route})
+		}
+		m, err := first.update(attrs, routes)
+		if err == nil {
+			messages, err = appendMessage(messages, m)
+		}
+		if err != nil {
+			return nil, fmt.Errorf("cannot encode %q: %w", first.j.route.Rule.Match, err)
+		}
+	}
+	return messages, nil
+}
+
+// update is the UPDATE that does with routes what c does with its own.
+func (c change) update(attrs []gobgp.PathAttributeInterface, routes []gobgp.PathNLRI) (*gobgp.BGPMessage, error) {
+	with := func(a gobgp.PathAttributeInterface) []gobgp.PathAttributeInterface { // in order of type (RFC 4271 section 5)
+		all := append(slices.Clip(attrs), a)
+		slices.SortFunc(all, func(a, b gobgp.PathAttributeInterface) int { return cmp.Compare(a.GetType(), b.GetType()) })
+		return all
+	}
+	switch f := familyOf(c.j.route.Kind, c.j.family()); {
+	case f == gobgp.RF_IPv4_UC && c.duty == dutyWithdraw:
+		return gobgp.NewBGPUpdateMessage(routes, nil, nil), nil
+	case f == gobgp.RF_IPv4_UC:
+		nextHop, err := gobgp.NewPathAttributeNextHop(c.nextHop())
+		if err != nil {
+			return nil, err
+		}
+		return gobgp.NewBGPUpdateMessage(nil, with(nextHop), routes), nil
+	case c.duty == dutyWithdraw:
+		unreach, err := gobgp.NewPathAttributeMpUnreachNLRI(f, routes)
+		if err != nil {
+			return nil, err
+		}
+		return gobgp.NewBGPUpdateMessage(nil, with(unreach), nil), nil
+	default: // a rule has no next hop (RFC 8955 section 4)
+		reach, err := gobgp.NewPathAttributeMpReachNLRI(f, routes, c.nextHop())
+		if err != nil {
+			return nil, err
+		}
+		return gobgp.NewBGPUpdateMessage(nil, with(reach), nil), nil
+	}
+}
+
+func appendMessage(messages []byte, m *gobgp.BGPMessage) ([]byte, error) {
+	b, err := m.Serialize()
+	return append(messages, b...), err
+}
+
+// nlri passes the octets that the guard has judged through GoBGP as they are. GoBGP's own FlowSpec type writes IPv6 offsets by an old draft.
+type nlri struct{ *judged }
+
+var _ gobgp.NLRI = nlri{}
+
+// appendLength appends the length field: one octet below 240, else two with the upper four bits set (RFC 8955 section 4.1).
+func (n nlri) appendLength(b []byte) []byte {
+	switch size := len(n.nlri); {
+	case n.route.Kind != wanted.FlowSpec: // its first octet is the length
+		return b
+	case size < 240:
+		return append(b, byte(size))
+	default:
+		return append(b, 0xf0|byte(size>>8), byte(size))
+	}
+}
+
+// Serialize returns the NLRI with its length field.
+func (n nlri) Serialize(...*gobgp.MarshallingOption) ([]byte, error) {
+	return append(n.appendLength(make([]byte, 0, 2+len(n.nlri))), n.nlri...), nil
+}
+
+// Len is the length of the NLRI with its length field.
+func (n nlri) Len(...*gobgp.MarshallingOption) int {
+	var length [2]byte
+	return len(n.appendLength(length[:0])) + len(n.nlri)
+}
+
+// String is part of gobgp.NLRI.
+func (n nlri) String() string { return n.route.Key.String() }
+
+// MarshalJSON is part of gobgp.NLRI.
+func (n nlri) MarshalJSON() ([]byte, error) { return fmt.Appendf(nil, "%q", n.String()), nil }
+
+// Flat is part of gobgp.NLRI.
+func (n nlri) Flat() map[string]string { return nil }
+
+// familyOf is GoBGP's number for the routes of a kind and family.
+func familyOf(kind wanted.Kind, f flowspec.Family) gobgp.Family {
+	switch {
+	case kind != wanted.FlowSpec && f == flowspec.IPv4:
+		return gobgp.RF_IPv4_UC
+	case kind != wanted.FlowSpec:
+		return gobgp.RF_IPv6_UC
+	case f == flowspec.IPv4:
+		return gobgp.RF_FS_IPv4_UC
+	default:
+		return gobgp.RF_FS_IPv6_UC
+	}
+}

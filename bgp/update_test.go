@@ -1,0 +1,260 @@
+package bgp
+
+import (
+	"bytes"
+	"encoding/binary"
+	"encoding/hex"
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/google/go-cmp/cmp"
+	gobgp "github.com/osrg/gobgp/v4/pkg/packet/bgp"
+
+	"github.com/tidegate/tidegate/bgp/community"
+	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/bgp/wanted"
+)
+
+// protocols matches n protocols, whatever they mean, which takes 1 + 2n octets.
+func protocols(n int) flowspec.Component {
+	c := flowspec.Component{Type: flowspec.IPProtocol}
+	for i := range n {
+		c.Ops = append(c.Ops, flowspec.Op{Flags: flowspec.EQ, Value: uint64(i % 256)})
+	}
+	return c
+}
+
+// The length field has one octet below 240 and two from there on (RFC 8955 section 4.1).
+// The guard lets no rule come near (see TestLongestSafeRule), so the type is tested by itself.
+func TestLengthField(t *testing.T) {
+	for _, c := range []struct {
+		dst    string // 4 octets and those of the prefix
+		values int
+		length []byte
+	}{
+		{"203.0.113.0/24", 1, []byte{8}},
+		{"203.0.113.0/25", 116, []byte{239}},
+		{"203.0.113.0/24", 117, []byte{0xf0, 240}},
+		{"203.0.113.0/25", 117, []byte{0xf0, 241}},
+		{"203.0.113.0/25", 125, []byte{0xf1, 1}},
+		{"203.0.113.0/25", 2044, []byte{0xff, 0xff}}, // 4095, the longest there is
+	} {
+		m := destinationOnly(netip.MustParsePrefix(c.dst))
+		m.Components = append(m.Components, protocols(c.values))
+		octets, err := flowspec.AppendComponents(nil, m)
+		if err != nil {
+			t.Fatal(err)
+		}
+		t.Run(fmt.Sprint(len(octets)), func(t *testing.T) {
+			a := nlri{&judged{nlri: octets, route: wanted.Route{Kind: wanted.FlowSpec, Rule: flowspec.Rule{Match: m}}}}
+			got, err := a.Serialize()
+			if err != nil {
+				t.Fatal(err)
+			}
+			if want := append(c.length, octets...); !bytes.Equal(got, want) {
+				t.Errorf("%x\nwant %x", got, want)
+			}
+			if a.Len() != len(got) {
+				t.Errorf("Len = %d for %d octets", a.Len(), len(got))
+			}
+			// The codec reads back what went out.
+			back, n, err := flowspec.DecodeNLRI(flowspec.IPv4, got)
+			if err != nil || n != len(got) || !back.Equal(m) {
+				t.Errorf("decoded %d of %d octets to %q: %v", n, len(got), back, err)
+			}
+		})
+	}
+}
+
+// LongestSafe is the longest rule that the safe subset allows: every component there is, with as many values as may be.
+func LongestSafe() flowspec.Match {
+	m := destinationOnly(netip.MustParsePrefix("2001:db8::1/128"))
+	m.Components = append(m.Components, flowspec.Source(netip.MustParsePrefix("2001:db8::2/128")))
+	for c := flowspec.IPProtocol; c <= flowspec.FlowLabel; c++ {
+		values := flowspec.Component{Type: c}
+		for i := range flowspec.MaxSafeValues {
+			op := flowspec.Op{Flags: flowspec.EQ, Value: uint64(i + 1)}
+			switch c {
+			case flowspec.TCPFlags:
+				op.Flags = 0
+			case flowspec.Fragment:
+				op = flowspec.Op{Value: 2 << (i % 3)} // there is no don't-fragment in IPv6
+			default:
+			}
+			values.Ops = append(values.Ops, op)
+		}
+		m.Components = append(m.Components, values)
+	}
+	return m
+}
+
+// No rule that passes the border reaches the length at which the length field gets its second octet.
+func TestLongestSafeRule(t *testing.T) {
+	g, err := newGuard(prefixes("2001:db8::/32"), nil, wanted.Lengths{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	judgement := func(m flowspec.Match) *judged {
+		return judge(g, &wanted.Route{
+			Kind: wanted.FlowSpec, Key: m.Key(), Rule: flowspec.Rule{Match: m, Actions: []flowspec.Action{flowspec.Discard()}},
+		})
+	}
+	m := LongestSafe()
+	j := judgement(m)
+	if j.refusal != nil {
+		t.Fatal(j.refusal.sentence)
+	}
+	// Two prefixes with type, length and offset, four components of one octet a value, five of two, the label of four.
+	if want := 2*(3+16) + 5*(1+5*2) + 5*(1+5*3) + (1 + 5*5); len(j.nlri) != want || want >= 240 {
+		t.Errorf("%d octets, want %d", len(j.nlri), want)
+	}
+	for i := range m.Components {
+		if len(m.Components[i].Ops) == 0 {
+			continue
+		}
+		more := LongestSafe()
+		ops := &more.Components[i].Ops
+		*ops = append(*ops, (*ops)[0])
+		if j := judgement(more); j.refusal == nil || j.refusal.code != wanted.RefusedUnsafe {
+			t.Errorf("one more value of %s: %+v", m.Components[i].Type, j.refusal)
+		}
+	}
+}
+
+// routeTo is a change that announces a route of that kind to dst.
+func routeTo(t *testing.T, kind wanted.Kind, dst string, med uint32) change {
+	t.Helper()
+	p := netip.MustParsePrefix(dst)
+	r := &wanted.Route{Kind: kind, Key: wanted.RTBHKey(p), Rule: flowspec.Rule{Match: destinationOnly(p)}, MED: med}
+	if kind == wanted.FlowSpec {
+		r.Key, r.Rule.Actions = r.Rule.Match.Key(), []flowspec.Action{flowspec.Discard()}
+	}
+	g, err := newGuard(prefixes("10.0.0.0/8", "2001:db8::/32"), nil, wanted.Lengths{IPv4: 24, IPv6: 48})
+	if err != nil {
+		t.Fatal(err)
+	}
+	j := judge(g, r)
+	if j.refusal != nil {
+		t.Fatal(j.refusal.sentence)
+	}
+	j.attrs = newAttributes(&Config{ASN: 1}).of(j)
+	to := &wanted.Router{DiscardIPv4: netip.MustParseAddr("192.0.2.66"), DiscardIPv6: netip.MustParseAddr("100::66")}
+	a := newAnnouncement(j, to)
+	a.duty.Store(dutyAnnounce)
+	return change{a, dutyAnnounce}
+}
+
+func withdrawal(c change) change { return change{c.announcement, dutyWithdraw} }
+
+// TestUpdateOctets: what depends on the session and on the kind of route, octet by octet.
+func TestUpdateOctets(t *testing.T) {
+	const (
+		origin    = "400101 00 "
+		med       = "800404 00000007 "
+		noExport  = "c00804 ffffff01 "
+		blackhole = "c00808 ffff029a ffffff01 "
+		rule      = "800e0c 0001 85 00 00 06 01200a000001 " // IPv4 FlowSpec, no next hop, dst 10.0.0.1/32
+		discard   = "c01008 8006000000000000 "
+		large     = "c0200c 00000001 00007467 00000001 "
+		own       = "400206 0201 0000fde9 " // a sequence of AS 65001
+	)
+	flow := routeTo(t, wanted.FlowSpec, "10.0.0.1/32", 7)
+	four, six := routeTo(t, wanted.RTBH, "10.0.0.1/32", 7), routeTo(t, wanted.RTBH, "2001:db8:1::/48", 7)
+	rows := []struct {
+		name                     string
+		own                      flowspec.ASN
+		fourOctetAS              bool
+		change                   change
+		withdrawn, attrs, routes string
+	}{
+		{"eBGP", 65001, true, flow, "", origin + own + med + noExport + rule + discard + large, ""},
+		{"iBGP", 65010, true, flow, "", origin + "400200 " + med + "400504 00000064 " + noExport + rule + discard + large, ""},
+		{"a router without 4-octet AS numbers", 65001, false, flow, "", origin + "400204 0201 fde9 " + med + noExport + rule + discard + large, ""},
+		{"and ours has four", 65536, false, flow, "", origin + "400204 0201 5ba0 " + med + noExport + rule + discard + "c01106 0201 00010000 " + large, ""},
+		{"a rule is withdrawn", 65001, true, withdrawal(flow), "", "800f0a 0001 85 06 01200a000001", ""},
+		{"IPv4 blackhole", 65001, true, four, "", origin + own + "400304 c0000242 " + med + blackhole + large, "200a000001"},
+		{"IPv4 blackhole is withdrawn", 65001, true, withdrawal(four), "200a000001", "", ""},
+		{"IPv6 blackhole", 65001, true, six, "", origin + own + med + blackhole + "800e1c 0002 01 10 01000000000000000000000000000066 00 3020010db80001 " + large, ""},
+		{"IPv6 blackhole is withdrawn", 65001, true, withdrawal(six), "", "800f0a 0002 01 3020010db80001", ""},
+	}
+	for _, row := range rows {
+		t.Run(row.name, func(t *testing.T) {
+			e := newEncoder(&Config{ASN: row.own}, &wanted.Router{ASN: 65010}, offer{fourOctetAS: row.fourOctetAS})
+			got, err := e.append(nil, []change{row.change})
+			if err != nil {
+				t.Fatal(err)
+			}
+			withdrawn, attrs := row.withdrawn, strings.ReplaceAll(row.attrs, " ", "")
+			body := fmt.Sprintf("%04x%s%04x%s%s", len(withdrawn)/2, withdrawn, len(attrs)/2, attrs, row.routes)
+			want := fmt.Sprintf("%s%04x02%s", strings.Repeat("ff", 16), gobgp.BGP_HEADER_LENGTH+len(body)/2, body)
+			if diff := cmp.Diff(want, hex.EncodeToString(got)); diff != "" {
+				t.Errorf("(-want +got):\n%s", diff)
+			}
+		})
+	}
+}
+
+// TestUpdatesArePacked: routes share UPDATEs of at most 4,096 octets, and no withdrawal passes an announcement or is passed by one.
+func TestUpdatesArePacked(t *testing.T) {
+	host := func(i int, med uint32) change {
+		return routeTo(t, wanted.FlowSpec, fmt.Sprintf("10.0.%d.%d/32", i/256, i%256), med)
+	}
+	var many []change
+	for i := range 1000 {
+		many = append(many, host(i, 1))
+	}
+	rows := []struct {
+		name    string
+		changes []change
+		want    []int // routes in each UPDATE, negative for withdrawals
+	}{
+		{"by attributes", []change{host(1, 1), host(2, 2), host(3, 1)}, []int{2, 1}},
+		{"by family", []change{host(1, 1), routeTo(t, wanted.FlowSpec, "2001:db8::/48", 1)}, []int{1, 1}},
+		{"withdrawals of any attributes", []change{withdrawal(host(1, 1)), withdrawal(host(2, 2))}, []int{-2}},
+		{"in order", []change{host(1, 1), withdrawal(host(2, 1)), host(3, 1), withdrawal(host(1, 1))}, []int{1, -1, 1, -1}},
+		{"more than one takes", many, []int{570, 430}},
+	}
+	for _, row := range rows {
+		t.Run(row.name, func(t *testing.T) {
+			e := newEncoder(&Config{ASN: 65001}, &wanted.Router{ASN: 65010}, offer{fourOctetAS: true})
+			messages, err := e.append(nil, row.changes)
+			if err != nil {
+				t.Fatal(err)
+			}
+			var got []int
+			for len(messages) > 0 {
+				length := binary.BigEndian.Uint16(messages[16:])
+				m, err := gobgp.ParseBGPMessage(messages[:length])
+				if err != nil || length > 4096 {
+					t.Fatalf("an UPDATE of %d octets: %v", length, err)
+				}
+				for _, a := range m.Body.(*gobgp.BGPUpdate).PathAttributes {
+					switch a := a.(type) {
+					case *gobgp.PathAttributeMpReachNLRI:
+						got = append(got, len(a.Value))
+					case *gobgp.PathAttributeMpUnreachNLRI:
+						got = append(got, -len(a.Value))
+					}
+				}
+				messages = messages[length:]
+			}
+			if diff := cmp.Diff(row.want, got); diff != "" {
+				t.Errorf("(-want +got):\n%s", diff)
+			}
+		})
+	}
+}
+
+// A route with as many tags as are allowed fits into an UPDATE.
+func TestMostTagsFit(t *testing.T) {
+	c := routeTo(t, wanted.RTBH, "2001:db8::1/128", 1)
+	c.j.route.Kind, c.j.tags = wanted.Upstream, slices.Repeat([]community.Community{community.Tidegate(2)}, mostTags)
+	c.j.attrs = newAttributes(&Config{ASN: 1}).of(c.j)
+	e := newEncoder(&Config{ASN: 65536}, &wanted.Router{ASN: 65010}, offer{})
+	if _, err := e.append(nil, []change{c}); err != nil {
+		t.Error(err)
+	}
+}
