@@ -57,6 +57,10 @@ type Feed struct {
 	instance string
 	dirty    chan struct{}
 
+	reporting chan struct{}             // held while a report is made; guards what follows
+	summary   *speakerv1.ReportResponse // the last one without routes
+	goodUntil wanted.Instant            // it is given again
+
 	mu   sync.Mutex // guards held, and the order of sets
 	held *hashedSet // the set in force; nil before the first
 
@@ -73,7 +77,7 @@ func (f *Feed) Orphaned() bool {
 
 // NewFeed makes an inert Feed; Run keeps its sets, and a Server answers for it.
 func NewFeed(deps FeedDeps) *Feed {
-	f := &Feed{deps: deps, instance: rand.Text(), dirty: make(chan struct{}, 1)}
+	f := &Feed{deps: deps, instance: rand.Text(), dirty: make(chan struct{}, 1), reporting: make(chan struct{}, 1)}
 	f.noteAsked() // whoever started the speaker is about to ask
 	return f
 }
@@ -144,7 +148,7 @@ const (
 	// keepShare is how many times as long as the last set took to be written the next one waits, so that the disk and the processor
 	// remain free. A crash within that time brings a slightly older set back, which the controller replaces as soon as it sees
 	// the new process; if all speakers crash at once, routers lack until then what was announced in that time.
-	keepShare = 9
+	keepShare = 19
 	// keepWithin is the longest wait.
 	keepWithin = time.Second
 )
@@ -279,11 +283,32 @@ func (f *Feed) Standing(context.Context, *speakerv1.StandingRequest) (*speakerv1
 	return out, nil
 }
 
-// Report is part of speakerv1.FeedServiceServer.
-func (f *Feed) Report(_ context.Context, req *speakerv1.ReportRequest) (*speakerv1.ReportResponse, error) {
-	st := f.deps.Announcer.Report(unpackPart(req.GetPart()))
+// A summary is slow while whole tables are on their way to many routers. Then all who ask within summaryLasts get the same one.
+const (
+	slowSummary  = 50 * time.Millisecond
+	summaryLasts = time.Second
+)
+
+// Report is part of speakerv1.FeedServiceServer. It makes one at a time, and none for a caller that has given up: on a busy machine
+// they would pile up, and keep the rules waiting.
+func (f *Feed) Report(ctx context.Context, req *speakerv1.ReportRequest) (*speakerv1.ReportResponse, error) {
+	select {
+	case f.reporting <- struct{}{}:
+		defer func() { <-f.reporting }()
+	case <-ctx.Done():
+		return nil, status.FromContextError(ctx.Err()).Err()
+	}
+	part, began := unpackPart(req.GetPart()), f.deps.Elapsed()
+	if part.Most == 0 && began < f.goodUntil {
+		return f.summary, nil
+	}
+	st := f.deps.Announcer.Report(part)
 	b, err := packStatus(&st)
-	return &speakerv1.ReportResponse{Status: b}, err
+	out := &speakerv1.ReportResponse{Status: b}
+	if now := f.deps.Elapsed(); err == nil && part.Most == 0 && time.Duration(now-began) > slowSummary {
+		f.summary, f.goodUntil = out, now+wanted.Instant(summaryLasts)
+	}
+	return out, err
 }
 
 // Metrics is part of speakerv1.FeedServiceServer.
