@@ -21,6 +21,9 @@ const (
 	followEvery = 500 * time.Millisecond
 	// followTimeout is how long they may take to answer.
 	followTimeout = time.Second
+	// followLag is by how many questions a controller may be late that still makes progress. To follow the others takes all routes each time:
+	// on a busy machine that would keep the controller from catching up.
+	followLag = 10
 )
 
 // othersWanted has this node's speaker withdraw what the cluster wants no more, whatever the controller of this node does: it may be
@@ -34,7 +37,8 @@ type othersWanted struct {
 	// removed is called when the cluster has removed this node and everything is withdrawn.
 	removed func()
 
-	newest uint64 // the newest entry that another node told of
+	newest []uint64 // the entries that the other nodes told of at the last questions, the last one last
+	told   uint64   // the entry that the controller had told of at the last question
 }
 
 // run asks until ctx ends, and then tells the others that this speaker goes.
@@ -49,7 +53,7 @@ func (f *othersWanted) run(ctx context.Context) error {
 // first compares what an earlier process announced with what is wanted now.
 func (f *othersWanted) first(ctx context.Context) {
 	if at := f.speaker.Standing(); at.Told != 0 {
-		f.newest = at.Told + 1 // so that it asks for the routes
+		f.newest, f.told = []uint64{at.Told + 1}, at.Told // so that it asks for the routes
 		f.once(ctx)
 	}
 }
@@ -68,14 +72,13 @@ func (f *othersWanted) once(ctx context.Context) bool {
 	if at.Told == 0 {
 		return false
 	}
-	// A controller that has not told of an entry since the last question does not follow.
-	behind := at.Told < f.newest
+	behind := f.behind(at.Told)
 	asked := f.speaker.Elapsed() // before the others answer, so that no rule stays longer than they say
 	a := f.ask(ctx, &tidegatev1.WantedRoutesRequest{Revision: at.Withdrawn, WithRoutes: behind, WithRules: true, WithWithheld: true, Announced: uint32(at.Routes)})
 	if a.GetRevision() < at.Withdrawn {
 		return false // nobody answered who knows more
 	}
-	f.newest = a.GetRevision()
+	f.newest = append(f.newest[max(0, len(f.newest)+1-followLag):], a.GetRevision())
 	switch {
 	case a.GetRemoved() && at.Routes == 0:
 		f.removed()
@@ -95,6 +98,15 @@ func (f *othersWanted) once(ctx context.Context) bool {
 		f.log.Warn("went over to what the other nodes want, since this node's controller does not follow", "routes", now, "before", at.Routes, "revision", v.Revision)
 	}
 	return true
+}
+
+// behind reports whether a controller that has told of that entry does not follow: it stands still before what the others told of last, or
+// is far behind them.
+func (f *othersWanted) behind(told uint64) bool {
+	stands := told == f.told
+	f.told = told
+	n := len(f.newest)
+	return n > 0 && stands && told < f.newest[n-1] || n == followLag && told < f.newest[0]
 }
 
 // viewOf reads what another node wants, which was asked at that instant. One of an older version does not say what its rules do, or

@@ -105,6 +105,41 @@ func TestFollower(t *testing.T) {
 	}
 }
 
+// TestSlowControllerIsWaitedFor: the others are asked for all routes when the controller stands still or is seconds behind, not when it is a little late.
+func TestSlowControllerIsWaitedFor(t *testing.T) {
+	for _, tt := range []struct {
+		name string
+		told func(question uint64) uint64 // the others are at 100 times the question
+		want uint64                       // the first question after which the speaker follows them; 0: none
+	}{
+		{"two questions late", func(q uint64) uint64 { return 100*q - 200 }, 0},
+		{"stands still", func(q uint64) uint64 { return 100*min(q, 5) - 200 }, 6},
+		{"creeps", func(q uint64) uint64 { return q }, 3 + followLag},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			s, say := &sets{}, &tidegatev1.WantedRoutesResponse{}
+			narrowed := &remote.Narrowed{Announcer: s, Elapsed: func() wanted.Instant { return 100 }}
+			f := &othersWanted{
+				speaker: narrowed, log: slog.New(slog.DiscardHandler), members: func() []Member { return []Member{{ID: "n2"}} },
+				dial: func(controller.Member) (grpc.ClientConnInterface, error) { return answers{say: say}, nil },
+			}
+			got := uint64(0)
+			for q := uint64(3); q < 5*followLag && got == 0; q++ {
+				say.Revision = 100 * q
+				if err := narrowed.Set(t.Context(), wanted.Set{Revision: tt.told(q), Routes: routes("a")}); err != nil {
+					t.Fatal(err)
+				}
+				if f.follow(t.Context()); s.routes == 0 {
+					got = q
+				}
+			}
+			if got != tt.want {
+				t.Errorf("it follows the others after question %d, want %d", got, tt.want)
+			}
+		})
+	}
+}
+
 // TestViewOf: what another node wants arrives as it stands there, blackholes and what upstreams are asked too; one of an older version does not say the end, or only the key.
 func TestViewOf(t *testing.T) {
 	rule, err := flowspec.ParseRule("dst 203.0.113.9/32 proto udp => rate 10Mbps")
