@@ -4,10 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"time"
 
-	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
@@ -18,10 +16,6 @@ import (
 	"github.com/tidegate/tidegate/policy/reason"
 	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
-
-// prefetched is how many batches of a stream are read while one is being judged. Reading further ahead would only
-// move the queue from the detector into our memory.
-const prefetched = 1
 
 type signalService struct {
 	tidegatev1.UnimplementedSignalServiceServer
@@ -35,62 +29,6 @@ func (s *signalService) Report(ctx context.Context, req *tidegatev1.ReportReques
 		return nil, err
 	}
 	return &tidegatev1.ReportResponse{Verdicts: verdicts}, nil
-}
-
-// StreamSignals judges batch after batch, in order: the end of an attack must not overtake its start. One batch is
-// read while another is judged, and no more, so that a fast detector waits in its own memory and not in ours.
-func (s *signalService) StreamSignals(stream grpc.BidiStreamingServer[tidegatev1.StreamSignalsRequest, tidegatev1.StreamSignalsResponse]) error {
-	ctx, cancel := context.WithCancel(stream.Context())
-	defer cancel()
-	batches := make(chan *tidegatev1.StreamSignalsRequest, prefetched)
-	ended := make(chan error, 1)
-	// The reader is not waited for: Recv returns when this handler has returned, and not before. It holds nothing but
-	// the stream, and ends with it.
-	go func() {
-		defer close(batches)
-		for {
-			req, err := stream.Recv()
-			if err != nil {
-				ended <- err
-				return
-			}
-			select {
-			case batches <- req:
-			case <-ctx.Done():
-				ended <- ctx.Err()
-				return
-			}
-		}
-	}()
-	return s.answer(ctx, stream, batches, ended)
-}
-
-// answer judges what comes in until the detector has said all, or the stream ends.
-func (s *signalService) answer(ctx context.Context, stream grpc.BidiStreamingServer[tidegatev1.StreamSignalsRequest, tidegatev1.StreamSignalsResponse],
-	batches <-chan *tidegatev1.StreamSignalsRequest, ended <-chan error,
-) error {
-	for {
-		var req *tidegatev1.StreamSignalsRequest
-		var ok bool
-		select {
-		case <-ctx.Done():
-			return ctx.Err()
-		case req, ok = <-batches:
-		}
-		if !ok {
-			if err := <-ended; !errors.Is(err, io.EOF) {
-				return err
-			}
-			return nil
-		}
-		verdicts, err := s.judge(ctx, req.GetSignals())
-		if err != nil {
-			return err
-		}
-		if err := stream.Send(&tidegatev1.StreamSignalsResponse{BatchId: req.GetBatchId(), Verdicts: verdicts}); err != nil {
-			return err
-		}
-	}
 }
 
 // judge answers every signal of a batch. Its errors end a stream, so there are few: a batch that is too long, a

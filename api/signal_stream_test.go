@@ -1,0 +1,62 @@
+package api
+
+import (
+	"errors"
+	"io"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+
+	"github.com/google/go-cmp/cmp"
+
+	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+)
+
+// TestReadAhead: batches that wait are taken together and in order, as long as they make no more than one batch.
+func TestReadAhead(t *testing.T) {
+	of := func(signals int) *tidegatev1.StreamSignalsRequest {
+		return &tidegatev1.StreamSignalsRequest{Signals: slices.Repeat([]*tidegatev1.Signal{{}}, signals)}
+	}
+	large := &tidegatev1.StreamSignalsRequest{Signals: []*tidegatev1.Signal{{AttackId: strings.Repeat("x", MaxBatch*signalOctets)}}}
+	rows := []struct {
+		name string
+		sent []*tidegatev1.StreamSignalsRequest
+		want [][]int // signals of each batch, as they are taken
+	}{
+		{"small ones", []*tidegatev1.StreamSignalsRequest{of(1), of(0), of(2)}, [][]int{{1, 0, 2}}},
+		{"more than a batch", []*tidegatev1.StreamSignalsRequest{of(600), of(400), of(1)}, [][]int{{600, 400}, {1}}},
+		{"one that is too long is alone", []*tidegatev1.StreamSignalsRequest{of(1), of(MaxBatch + 1), of(0)}, [][]int{{1}, {MaxBatch + 1}, {0}}},
+		{"so is one of many octets", []*tidegatev1.StreamSignalsRequest{large, large}, [][]int{{1}, {1}}},
+	}
+	for _, row := range rows {
+		t.Run(row.name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				ahead, left := newReadAhead(), row.sent
+				go ahead.read(t.Context(), func() (next *tidegatev1.StreamSignalsRequest, _ error) {
+					if len(left) == 0 {
+						return nil, io.EOF
+					}
+					next, left = left[0], left[1:]
+					return next, nil
+				})
+				var got [][]int
+				for {
+					synctest.Wait()
+					batches, err := ahead.take(t.Context())
+					if errors.Is(err, io.EOF) {
+						break
+					}
+					var sizes []int
+					for _, b := range batches {
+						sizes = append(sizes, len(b.GetSignals()))
+					}
+					got = append(got, sizes)
+				}
+				if diff := cmp.Diff(row.want, got); diff != "" {
+					t.Errorf("(-want +got):\n%s", diff)
+				}
+			})
+		})
+	}
+}
