@@ -124,6 +124,11 @@ func (m *memory) merge(batch *memory, at time.Time) {
 	m.watched.note(batch.incidents, at)
 	m.told.note(batch.reported, at)
 	for k, s := range batch.young {
+		if s.verdict.Reason.Code == reason.AttackOver { // the end is in the State: past attacks need not take memory twice
+			delete(m.young, k)
+			delete(m.old, k)
+			continue
+		}
 		m.put(k, s)
 	}
 	for id, r := range batch.reported {
