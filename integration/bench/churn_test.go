@@ -15,6 +15,8 @@ import (
 	"testing"
 	"time"
 
+	"golang.org/x/sync/errgroup"
+
 	"github.com/tidegate/tidegate/api/auth"
 	"github.com/tidegate/tidegate/bgp/bgptest"
 	"github.com/tidegate/tidegate/bgp/flowspec"
@@ -24,22 +26,26 @@ import (
 
 const (
 	envMinutes   = "TIDEGATE_MINUTES"
-	envNodes     = "TIDEGATE_NODES" // 1 or 3, with 50 sessions together
 	churnPerSec  = 50
-	churnRouters = 50
+	churnRouters = 50               // each has a session with each node
+	churnTables  = 5                // so many of them keep the rules, and the others count them: all tables would take more than the nodes do
+	routersGC    = 500              // percent: the routers run in this process, and its garbage collector would take the nodes' processors for seconds
+	speakerMost  = 1 << 10          // MiB
 	churnLasts   = 10 * time.Second // from the start of an attack to its end
 	churnLate    = time.Second
-	startsWithin = 5 * time.Second
+	// sharedFlapLate is churnLate while routers come back to three nodes that share the processors with each other and with the routers.
+	sharedFlapLate = 5 * time.Second
+	startsWithin   = 5 * time.Second
 )
 
 // passed is what happened in one minute.
 type passed struct {
-	took []time.Duration // from when a detector was due to report a start or an end until the router heard of it
-	memory
+	took   []time.Duration // from when a detector was due to report a start or an end until the router heard of it
+	memory                 // of the node that takes the most
 }
 
-// BenchmarkChurn holds a node at full size for an hour, or for TIDEGATE_MINUTES: ten times the nation, 50 routers, and 50
-// attacks a second that begin and end. Its memory must not grow, and no rule may come late.
+// BenchmarkChurn holds a cluster of three at full size for an hour, or for TIDEGATE_MINUTES: ten times the nation, 50 routers, and 50
+// attacks a second that begin and end. The memory must not grow, and no rule may come late.
 func BenchmarkChurn(b *testing.B) {
 	minutes := 60
 	if text := os.Getenv(envMinutes); text != "" {
@@ -48,16 +54,16 @@ func BenchmarkChurn(b *testing.B) {
 			b.Fatalf("%s is %q, and must be a number from 3", envMinutes, text)
 		}
 	}
-	defer debug.SetGCPercent(debug.SetGCPercent(500)) // the routers run here, and would take the node's processors for seconds
+	defer debug.SetGCPercent(debug.SetGCPercent(routersGC))
 	s := &suite{ctx: b.Context(), binary: binary(b)}
-	c := newChurn(b, s)
+	c := newChurn(b, s, 3)
 	var all []passed
 	before := c.counts()
 	for m := range minutes {
 		p := c.minute(m)
 		all = append(all, p)
-		fmt.Printf("minute %d: %d changes, p50 %.1f ms, p99 %.1f ms, longest %.1f ms; resident %.0f MiB, live heap %.0f MiB\n", m+1, len(p.took),
-			milli(quantile(p.took, 0.5)), milli(quantile(p.took, 0.99)), milli(quantile(p.took, 1)), p.resident, p.live)
+		fmt.Printf("minute %d: %d changes, p50 %.1f ms, p99 %.1f ms, longest %.1f ms; a node with its speaker %.0f MiB, the speaker %.0f MiB, live heap of the node %.0f MiB\n", m+1, len(p.took),
+			milli(quantile(p.took, 0.5)), milli(quantile(p.took, 0.99)), milli(quantile(p.took, 1)), p.resident, p.speaker, p.live)
 		if late := quantile(p.took, 1); late > churnLate {
 			b.Errorf("minute %d: a change took %v", m+1, late)
 		}
@@ -68,7 +74,7 @@ func BenchmarkChurn(b *testing.B) {
 			}
 		}
 	}
-	c.flap(minutes)
+	c.flap(minutes, sharedFlapLate)
 	c.endAll((minutes + 1) * 60 * churnPerSec)
 	third := len(all) / 3
 	for _, m := range []struct {
@@ -82,22 +88,44 @@ func BenchmarkChurn(b *testing.B) {
 		most := func(part []passed) float64 {
 			return m.of(slices.MaxFunc(part, func(x, y passed) int { return cmp.Compare(m.of(x), m.of(y)) }))
 		}
-		if second, last := most(all[third:2*third]), most(all[2*third:]); last > m.most*second {
+		second, last := most(all[third:2*third]), most(all[2*third:])
+		fmt.Printf("%s: at most %.0f MiB in the second third of the time, and %.0f MiB in the last\n", m.name, second, last)
+		if last > m.most*second {
 			b.Errorf("%s grew from %.0f to %.0f MiB", m.name, second, last)
 		}
 	}
-	if up, resets := c.sessions(); int(up) != len(c.others)+1 || resets != 0 {
-		b.Errorf("%.0f of %d sessions are up, and %.0f were reset", up, len(c.others)+1, resets)
+	if up, resets := c.sessions(); int(up) != churnRouters*len(c.l.nodes) || resets != 0 {
+		b.Errorf("%.0f of %d sessions are up, and %.0f were reset", up, churnRouters*len(c.l.nodes), resets)
 	}
-	c.rest()
+	c.peak()
+	c.restart()
+}
+
+// BenchmarkFlap is the end of BenchmarkChurn with one node, which has the machine to itself as it would in a network.
+func BenchmarkFlap(b *testing.B) {
+	defer debug.SetGCPercent(debug.SetGCPercent(routersGC))
+	c := newChurn(b, &suite{ctx: b.Context(), binary: binary(b)}, 1)
+	c.flap(0, churnLate)
+	c.endAll(60 * churnPerSec)
+	c.peak()
 	c.restart()
 }
 
 // flap ends the sessions of all routers but one while the attacks go on. That one must not wait until the others have their rules again.
-func (c *churn) flap(m int) {
+func (c *churn) flap(m int, within time.Duration) {
 	c.b.Helper()
+	var back errgroup.Group
+	ctx, cancel := context.WithTimeout(c.s.ctx, time.Minute)
+	defer cancel()
+	began := time.Now()
 	for _, r := range c.others {
-		for _, s := range r.Sessions() {
+		sessions := r.Sessions()
+		if len(sessions) != len(c.l.nodes) {
+			c.b.Errorf("a router had %d sessions with %d nodes; the first ended with %q", len(sessions), len(c.l.nodes), sessions[0].Why)
+		}
+		heard, _ := r.Counts()
+		back.Go(func() error { return c.hears(ctx, r, heard) })
+		for _, s := range sessions {
 			if !s.Down.IsZero() {
 				continue
 			}
@@ -106,25 +134,54 @@ func (c *churn) flap(m int) {
 			}
 		}
 	}
+	took := make(chan time.Duration)
+	go func() {
+		if err := back.Wait(); err != nil {
+			c.b.Errorf("the routers do not have their rules again: %v", err)
+		}
+		took <- time.Since(began)
+	}()
 	late := quantile(c.minute(m).took, 1)
-	fmt.Printf("while %d other routers came back: longest %.1f ms\n", len(c.others), milli(late))
-	if late > churnLate {
+	fmt.Printf("%d routers had their rules again after %.1f s; meanwhile the longest change at the other one took %.1f ms\n", len(c.others), (<-took).Seconds(), milli(late))
+	if late > within {
 		c.b.Errorf("while other routers came back a change took %v", late)
 	}
 }
 
-// rest waits until the speaker has given back what it took while much changed.
-func (c *churn) rest() {
-	c.b.Helper()
-	const most, within = 1 << 10, 3 * time.Minute
-	began := time.Now()
-	takes := c.node.memory(c.b).speaker
-	for ; takes > most && time.Since(began) < within; takes = c.node.memory(c.b).speaker {
-		time.Sleep(time.Second) // between two looks
+// hears waits until a router has heard so many announcements more as all nodes have rules that are there throughout.
+func (c *churn) hears(ctx context.Context, r *router, before uint64) error {
+	look := time.NewTicker(100 * time.Millisecond)
+	defer look.Stop()
+	for {
+		if heard, _ := r.Counts(); heard-before >= uint64(customers*10*len(c.l.nodes)) {
+			return nil
+		}
+		select {
+		case <-look.C:
+		case <-ctx.Done():
+			return ctx.Err()
+		}
 	}
-	fmt.Printf("at rest: the speaker takes %.0f MiB after %.0f s\n", takes, time.Since(began).Seconds())
-	if takes > most {
-		c.b.Errorf("the speaker takes %.0f MiB at rest", takes)
+}
+
+// peak looks how much memory a speaker has ever taken.
+func (c *churn) peak() {
+	c.b.Helper()
+	most := 0
+	for _, n := range c.l.nodes {
+		for _, pid := range n.children(c.b) {
+			text, err := os.ReadFile("/proc/" + pid + "/status")
+			_, peak, _ := strings.Cut(string(text), "VmHWM:")
+			var kB int
+			if _, serr := fmt.Sscan(peak, &kB); err != nil || serr != nil {
+				c.b.Fatalf("cannot read the memory of a speaker: %v, %v", err, serr)
+			}
+			most = max(most, kB>>10)
+		}
+	}
+	fmt.Printf("a speaker took %d MiB at most\n", most)
+	if most == 0 || most > speakerMost {
+		c.b.Errorf("a speaker took %d MiB, want %d at most", most, speakerMost)
 	}
 }
 
@@ -155,7 +212,7 @@ func (c *churn) counts() (out []uint64) {
 	return out
 }
 
-// churn is a node at full size.
+// churn is a cluster at full size.
 type churn struct {
 	b       *testing.B
 	s       *suite
@@ -169,7 +226,7 @@ type churn struct {
 	took    []time.Duration
 }
 
-func newChurn(b *testing.B, s *suite) *churn {
+func newChurn(b *testing.B, s *suite, nodes int) *churn {
 	b.Helper()
 	const size = 10
 	docs := network(customers*size, links*size, blocks*size)
@@ -177,10 +234,6 @@ func newChurn(b *testing.B, s *suite) *churn {
 		if p, ok := d.(*inventory.Policy); ok {
 			p.Lifetime = 6 * time.Hour // nobody reports the attacks again that are there throughout
 		}
-	}
-	nodes := 1
-	if os.Getenv(envNodes) == "3" {
-		nodes = 3
 	}
 	c := &churn{b: b, s: s, l: newLab(b, s, nodes), router: newRouter(b, 1<<16), awaited: make(map[arrival]time.Time)}
 	c.l.speaker = "supervised" // as people run it
@@ -200,9 +253,10 @@ func newChurn(b *testing.B, s *suite) *churn {
 		}
 	})
 	text := yamlOf(docs) + unused(size) + "---\n" + routerYAML(c.router.Addr())
-	for i := range churnRouters/nodes - 1 {
+	for i := range churnRouters - 1 {
 		r := runRouter(b, 0, bgptest.Config{
-			ASN: routerASN, Families: []flowspec.Family{flowspec.IPv4}, HistoryLimit: 1, Addr: netip.AddrPortFrom(netip.AddrFrom4([4]byte{127, 0, 1, byte(i + 1)}), 0),
+			ASN: routerASN, Families: []flowspec.Family{flowspec.IPv4}, HistoryLimit: 1, Forgets: i+1 >= churnTables,
+			Addr: netip.AddrPortFrom(netip.AddrFrom4([4]byte{127, 0, 1, byte(i + 1)}), 0),
 		})
 		c.others = append(c.others, r)
 		text += "---\n" + strings.Replace(routerYAML(r.Addr()), "name: edge1\n", fmt.Sprintf("name: edge%d\n", i+2), 1)
@@ -227,16 +281,18 @@ func newChurn(b *testing.B, s *suite) *churn {
 
 // sessions returns how many sessions are up, and how many were reset so far.
 func (c *churn) sessions() (up, resets float64) {
-	m, err := c.node.metrics()
-	if err != nil {
-		c.b.Fatal(err)
-	}
-	for name, v := range m {
-		switch {
-		case strings.HasPrefix(name, "tidegate_bgp_session_established"):
-			up += v
-		case strings.HasPrefix(name, "tidegate_bgp_session_resets_total"):
-			resets += v
+	for _, n := range c.l.nodes {
+		m, err := n.metrics()
+		if err != nil {
+			c.b.Fatal(err)
+		}
+		for name, v := range m {
+			switch {
+			case strings.HasPrefix(name, "tidegate_bgp_session_established"):
+				up += v
+			case strings.HasPrefix(name, "tidegate_bgp_session_resets_total"):
+				resets += v
+			}
 		}
 	}
 	return up, resets
@@ -257,11 +313,15 @@ func (c *churn) minute(m int) passed {
 		}
 	}
 	c.hear(began.Add(time.Minute))
-	p := passed{took: c.took, memory: c.node.memory(c.b)}
+	p := passed{took: c.took}
 	for _, since := range c.awaited {
 		p.took = append(p.took, time.Since(since)) // so far
 	}
 	c.took = nil
+	for _, n := range c.l.nodes {
+		of := n.memory(c.b)
+		p.memory = memory{resident: max(p.resident, of.resident), live: max(p.live, of.live), speaker: max(p.speaker, of.speaker)}
+	}
 	return p
 }
 
@@ -313,9 +373,14 @@ func (c *churn) endAll(started int) {
 // settle waits until each router has the rules that are there throughout, and no other.
 func (c *churn) settle() {
 	c.b.Helper()
-	ctx, cancel := context.WithTimeout(c.s.ctx, 5*time.Minute) // at the start they get a million rules
+	ctx, cancel := context.WithTimeout(c.s.ctx, 5*time.Minute) // at the start they get three million rules
 	defer cancel()
 	for _, r := range append(c.others, c.router) {
+		if err := c.hears(ctx, r, 0); err != nil {
+			c.b.Fatalf("%v\n%s", err, c.l.logs())
+		}
+	}
+	for _, r := range append(slices.Clone(c.others[:churnTables-1]), c.router) {
 		if err := r.WaitRoutes(ctx, func(t bgptest.Table) bool { return t.Len() == customers*10 }); err != nil {
 			c.b.Fatalf("%v\n%s", err, c.l.logs())
 		}

@@ -50,6 +50,7 @@ type lab struct {
 // node is one process of the real binary.
 type node struct {
 	id, api, http, raft, routerID string
+	local                         string // its source address for BGP
 	cmd                           *exec.Cmd
 	ended                         chan struct{}
 }
@@ -64,7 +65,7 @@ func newLab(b *testing.B, s *suite, n int) *lab {
 	l := &lab{b: b, ctx: s.ctx, binary: s.binary, dir: b.TempDir(), ca: ca}
 	for i := range n {
 		p := freePorts(b, 3)
-		l.nodes = append(l.nodes, &node{id: fmt.Sprintf("n%d", i+1), api: p[0], http: p[1], raft: p[2], routerID: fmt.Sprintf("10.0.0.%d", i+1)})
+		l.nodes = append(l.nodes, &node{id: fmt.Sprintf("n%d", i+1), api: p[0], http: p[1], raft: p[2], routerID: fmt.Sprintf("10.0.0.%d", i+1), local: fmt.Sprintf("127.0.0.%d", i+1)})
 	}
 	for _, n := range l.nodes {
 		l.issue(auth.Member, n.id, "127.0.0.1")
@@ -84,9 +85,9 @@ func (l *lab) writeNodes() {
 
 func (l *lab) file(n *node) string {
 	tlsDir := l.tls(auth.Member, n.id)
-	text := fmt.Sprintf("node: %s\ndata_dir: %s/data\napi: %s\nhttp: %s\ntls: {ca: %s, cert: %s, key: %s}\nbgp: {asn: %d, router_id: %s}\n"+
+	text := fmt.Sprintf("node: %s\ndata_dir: %s/data\napi: %s\nhttp: %s\ntls: {ca: %s, cert: %s, key: %s}\nbgp: {asn: %d, router_id: %s, local_address: %s}\n"+
 		"speaker: {process: %s}\n",
-		n.id, n.id, n.api, n.http, auth.FilesIn(tlsDir).CA, auth.FilesIn(tlsDir).Cert, auth.FilesIn(tlsDir).Key, nodeASN, n.routerID, cmp.Or(l.speaker, "in-process"))
+		n.id, n.id, n.api, n.http, auth.FilesIn(tlsDir).CA, auth.FilesIn(tlsDir).Cert, auth.FilesIn(tlsDir).Key, nodeASN, n.routerID, n.local, cmp.Or(l.speaker, "in-process"))
 	text += fmt.Sprintf("cluster:\n  name: %s\n  raft: %s\n  timing: %s\n  members:\n", clusterName, n.raft, cmp.Or(l.timing, controller.TimingDefault))
 	for _, m := range l.nodes {
 		text += fmt.Sprintf("    - {id: %s, raft: %q, api: %q}\n", m.id, m.raft, m.api)

@@ -39,7 +39,7 @@ func measureStarts(b *testing.B, s *suite) {
 		took = append(took, up.Up.Sub(ready))
 	}
 	s.report.add(figure{
-		Chapter: chapter, Name: "a BGP session after its node is ready, longest", Value: quantile(took, 1).Seconds(), Unit: "s", AtMost: 1.1,
-		Definition: fmt.Sprintf("%d starts after a kill, p50 %.2f s. GoBGP waits up to a second, at random, before it connects", len(took), quantile(took, 0.5).Seconds()),
+		Chapter: chapter, Name: "a BGP session after its node is ready, longest", Value: quantile(took, 1).Seconds(), Unit: "s", AtMost: 0.5,
+		Definition: fmt.Sprintf("%d starts after a kill, p50 %.2f s", len(took), quantile(took, 0.5).Seconds()),
 	})
 }
