@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -57,9 +58,9 @@ type Feed struct {
 	instance string
 	dirty    chan struct{}
 
-	reporting chan struct{}             // held while a report is made; guards what follows
-	summary   *speakerv1.ReportResponse // the last one without routes
-	goodUntil wanted.Instant            // it is given again
+	summarising, listing chan struct{} // held while a report is made: without routes, and with them
+
+	encoded map[*wanted.Route][]byte // the routes that were saved last, each as a part of the file; of Run's goroutine
 
 	mu   sync.Mutex // guards held, and the order of sets
 	held *hashedSet // the set in force; nil before the first
@@ -77,7 +78,7 @@ func (f *Feed) Orphaned() bool {
 
 // NewFeed makes an inert Feed; Run keeps its sets, and a Server answers for it.
 func NewFeed(deps FeedDeps) *Feed {
-	f := &Feed{deps: deps, instance: rand.Text(), dirty: make(chan struct{}, 1), reporting: make(chan struct{}, 1)}
+	f := &Feed{deps: deps, instance: rand.Text(), dirty: make(chan struct{}, 1), summarising: make(chan struct{}, 1), listing: make(chan struct{}, 1)}
 	f.noteAsked() // whoever started the speaker is about to ask
 	return f
 }
@@ -136,19 +137,36 @@ func (f *Feed) decodeKept(data []byte) (*hashedSet, error) {
 	return newHashedSet(&w), nil
 }
 
-// encodeKept is a set as it is kept.
+// encodeKept is the file with h. Protobuf messages that follow each other are read as one, so a route is encoded only once.
 func (f *Feed) encodeKept(h *hashedSet) ([]byte, error) {
-	return proto.Marshal(&speakerv1.Kept{
-		Head: h.head(), Frame: packFrame(&h.set), Routes: each(h.set.Routes, packRoute),
+	head, err := proto.Marshal(&speakerv1.Kept{
+		Head: h.head(), Frame: packFrame(&h.set),
 		KeptOff: each(h.set.Withheld, packWithheld), BootId: f.deps.BootID, Elapsed: int64(f.deps.Elapsed()), Wall: f.deps.Now().UnixNano(),
 	})
+	if err != nil {
+		return nil, err
+	}
+	parts, encoded := append(make([][]byte, 0, 1+len(h.set.Routes)), head), make(map[*wanted.Route][]byte, len(h.set.Routes))
+	for _, r := range h.set.Routes {
+		part, known := f.encoded[r]
+		if !known {
+			if part, err = proto.Marshal(&speakerv1.Kept{Routes: []*speakerv1.Route{packRoute(r)}}); err != nil {
+				return nil, err
+			}
+		}
+		parts, encoded[r] = append(parts, part), part
+	}
+	f.encoded = encoded
+	return slices.Concat(parts...), nil
 }
 
 const (
 	// keepShare is how many times as long as the last set took to be written the next one waits, so that the disk and the processor
 	// remain free. A crash within that time brings a slightly older set back, which the controller replaces as soon as it sees
 	// the new process; if all speakers crash at once, routers lack until then what was announced in that time.
-	keepShare = 19
+	keepShare = 9
+	// keepPerRoute is how much longer it waits for each route.
+	keepPerRoute = 50 * time.Microsecond
 	// keepWithin is the longest wait.
 	keepWithin = time.Second
 )
@@ -164,7 +182,7 @@ func (f *Feed) Run(ctx context.Context) error {
 		}
 		began := f.deps.Elapsed()
 		f.keep()
-		t := time.NewTimer(min(keepWithin, keepShare*time.Duration(f.deps.Elapsed()-began)))
+		t := time.NewTimer(min(keepWithin, keepShare*time.Duration(f.deps.Elapsed()-began)+keepPerRoute*time.Duration(len(f.encoded))))
 		select {
 		case <-ctx.Done():
 			t.Stop()
@@ -283,32 +301,24 @@ func (f *Feed) Standing(context.Context, *speakerv1.StandingRequest) (*speakerv1
 	return out, nil
 }
 
-// A summary is slow while whole tables are on their way to many routers. Then all who ask within summaryLasts get the same one.
-const (
-	slowSummary  = 50 * time.Millisecond
-	summaryLasts = time.Second
-)
-
-// Report is part of speakerv1.FeedServiceServer. It makes one at a time, and none for a caller that has given up: on a busy machine
-// they would pile up, and keep the rules waiting.
+// Report is part of speakerv1.FeedServiceServer. It makes one summary and one list at a time, and none for a caller that has given up: on a
+// busy machine they would pile up, and keep the rules waiting.
 func (f *Feed) Report(ctx context.Context, req *speakerv1.ReportRequest) (*speakerv1.ReportResponse, error) {
-	select {
-	case f.reporting <- struct{}{}:
-		defer func() { <-f.reporting }()
-	case <-ctx.Done():
-		return nil, status.FromContextError(ctx.Err()).Err()
+	part, turn := unpackPart(req.GetPart()), f.listing
+	if part.Most == 0 {
+		turn = f.summarising
 	}
-	part, began := unpackPart(req.GetPart()), f.deps.Elapsed()
-	if part.Most == 0 && began < f.goodUntil {
-		return f.summary, nil
+	select {
+	case turn <- struct{}{}:
+		defer func() { <-turn }()
+	case <-ctx.Done():
+	}
+	if err := ctx.Err(); err != nil {
+		return nil, status.FromContextError(err).Err()
 	}
 	st := f.deps.Announcer.Report(part)
 	b, err := packStatus(&st)
-	out := &speakerv1.ReportResponse{Status: b}
-	if now := f.deps.Elapsed(); err == nil && part.Most == 0 && time.Duration(now-began) > slowSummary {
-		f.summary, f.goodUntil = out, now+wanted.Instant(summaryLasts)
-	}
-	return out, err
+	return &speakerv1.ReportResponse{Status: b}, err
 }
 
 // Metrics is part of speakerv1.FeedServiceServer.
