@@ -23,8 +23,8 @@ const (
 type announcement struct {
 	j           *judged      // as it was when it was announced: what is on the wire stays the same
 	via         *netip.Addr  // the next hop; nil for a rule
-	sentAt      atomic.Int64 // wanted.Instant at which it was written in this session; 0: it was not
-	withdrawnAt atomic.Int64 // the same of its withdrawal
+	sentAt      atomic.Int64 // wanted.Instant of its write in this session, which may have failed; 0: there was none
+	withdrawnAt atomic.Int64 // wanted.Instant at which its withdrawal was written
 	duty        atomic.Uint32
 }
 

@@ -1,11 +1,12 @@
 // Package bgp is tidegate's BGP speaker: it announces the FlowSpec rules and the blackhole routes of a wanted.Set to the
-// routers of that Set and withdraws them in time, through embedded GoBGP, which is imported here and nowhere else.
+// routers of that Set and withdraws them in time. Embedded GoBGP runs the sessions and encodes the messages; it is imported here and
+// nowhere else.
 //
 // It owns the sessions, the order in which routes leave, and the last guard before the wire. It decides nothing: what
 // is announced, to whom and until when stands in the Set. It enforces by itself what must not depend on anybody being
 // alive: NotAfter, the lease, the guard, the routers' budgets. The controller's reconciler calls it.
 //
-// Each router is served by goroutines and a GoBGP server of its own, so that no session ever waits for another. A
+// Each router is served by goroutines and a GoBGP server of its own, so that no session waits for another router. A
 // router that has stopped reading is reported after Config.StuckAfter and its session reset after Config.ResetAfter
 // more; meanwhile the others go on.
 //
@@ -47,6 +48,7 @@ type Speaker struct {
 	woken   chan struct{}
 	refused atomic.Uint64 // routes refused before the wire, ever
 	late    lateness
+	turns   turns
 
 	ordering   sync.Mutex         // held by StayOut and Resume; taken before mu
 	setting    sync.Mutex         // held by Set; taken before mu
@@ -85,7 +87,7 @@ func New(cfg Config, deps Deps) (*Speaker, error) {
 	}
 	return &Speaker{
 		cfg: cfg, deps: deps, log: log, out: readOut(cfg.OutFile), late: lateness{log: log},
-		woken: make(chan struct{}, 1), neighbours: make(map[string]*member),
+		woken: make(chan struct{}, 1), turns: newTurns(), neighbours: make(map[string]*member),
 	}, nil
 }
 
@@ -142,7 +144,7 @@ const recheck = time.Second
 // Run works until ctx is done, then ends every session with a Cease notification, upon which routers drop our rules,
 // and returns nil when all is down. It returns an error at once if the guard does not refuse what it must
 // (ErrGuardToothless), or if the Speaker has already run. Sessions are opened only after the
-// first Set, with its routes loaded.
+// first Set, and begin with its routes.
 func (s *Speaker) Run(ctx context.Context) error { return s.run(ctx, (*guard).judge) }
 
 func (s *Speaker) run(ctx context.Context, judge judgeFunc) error {
@@ -162,7 +164,7 @@ func (s *Speaker) run(ctx context.Context, judge judgeFunc) error {
 	defer wg.Wait() // the neighbours end because their contexts are children of ctx
 
 	wg.Go(func() { s.late.watch(ctx) })
-	b := &board{speaker: s, wg: &wg, attrs: newAttributes(&s.cfg), turns: newTurns()}
+	b := &board{speaker: s, wg: &wg, attrs: newAttributes(&s.cfg)}
 	timer := time.NewTimer(recheck)
 	defer timer.Stop()
 	for {
@@ -187,7 +189,6 @@ type board struct {
 	speaker *Speaker
 	wg      *sync.WaitGroup
 	attrs   *attributes
-	turns   turns
 	routers int // ever
 
 	set      *wanted.Set // the one that verdicts and sorted were made from
@@ -441,7 +442,7 @@ func (b *board) publish(ctx context.Context, p *plan) {
 		if m == nil {
 			m = &member{neighbour: newNeighbour(r.Name, s.cfg, s.deps, s.log)}
 			b.routers++
-			m.number, m.turns = strconv.Itoa(b.routers), b.turns
+			m.number, m.turns = strconv.Itoa(b.routers), s.turns
 			memberCtx, cancel := context.WithCancel(ctx)
 			m.cancel = cancel
 			s.neighbours[r.Name] = m

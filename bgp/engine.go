@@ -63,7 +63,7 @@ func (e *engine) start(ctx context.Context, number string) {
 // announce starts o, which begins with those routes.
 func (e *engine) announce(o *outbox, first []change) {
 	e.work.Go(func() {
-		if err := o.run(e.stopped, first); err != nil && !errors.Is(err, errClosed) { // of that GoBGP tells, with the reason
+		if err := o.run(e.stopped, first); err != nil && !errors.Is(err, errClosed) { // GoBGP reports a closed connection
 			e.tell(ending{failed: err})
 		}
 	})

@@ -33,7 +33,7 @@ type refreshAsked struct{ family gobgp.Family }
 // ending says that the session is over, or did not come up, and why.
 type ending struct {
 	unreachable error         // no connection was made
-	failed      error         // GoBGP did not do what it was told
+	failed      error         // GoBGP did not start, or did not encode an UPDATE
 	heard, said *notification // the router's, and ours; nil for none
 	reason      api.PeerState_DisconnectReason
 	message     string // GoBGP's words for the reason

@@ -4,11 +4,24 @@ import (
 	"context"
 	"log/slog"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/bgp/wanted"
 )
+
+// TakeTurns takes the turns in which routers get their tables, until the function that it returns is called.
+func (s *Speaker) TakeTurns() (end func()) {
+	for range cap(s.turns) {
+		s.turns <- struct{}{}
+	}
+	return sync.OnceFunc(func() {
+		for range cap(s.turns) {
+			<-s.turns
+		}
+	})
+}
 
 // Reminder makes a function that does what Run does at that instant for the reminders in the log, and tells said.
 func Reminder(s *Speaker, said func(string)) func(wanted.Instant) {

@@ -1,9 +1,15 @@
 package bgp_test
 
 import (
+	"bytes"
 	"fmt"
+	"net/netip"
+	"runtime"
+	"slices"
 	"testing"
+	"time"
 
+	"github.com/tidegate/tidegate/bgp"
 	"github.com/tidegate/tidegate/bgp/bgptest"
 	"github.com/tidegate/tidegate/bgp/wanted"
 )
@@ -48,3 +54,80 @@ func TestManyFlap(t *testing.T) {
 		}
 	}
 }
+
+// A router that waits for its turn hears nothing that was withdrawn meanwhile, and waits no longer once nothing is wanted.
+func TestPlanChangesWhileARouterWaits(t *testing.T) {
+	for name, left := range map[string]int{"some rules are withdrawn": 1500, "all are": 0} {
+		t.Run(name, func(t *testing.T) {
+			r := router(t, func(c *bgptest.Config) { c.Restart, c.KeepUpdates = time.Minute, true })
+			b := join(t, func(c *bgp.Config, _ *bgp.Deps) { c.RestartTime = time.Minute })
+			end := b.TakeTurns()
+			defer end()
+			w := base(1, neighbour("r1", r))
+			w.Routes = hosts(2000)
+			b.set(w)
+			if _, err := r.WaitSession(timeout(t, patience), netip.MustParseAddr("192.0.2.101")); err != nil {
+				t.Fatal(err)
+			}
+			w.Revision, w.Routes = 2, w.Routes[:left]
+			b.set(w)
+			if waitReached(t, b, 2); left > 0 {
+				end()
+			}
+			waitStatus(t, b, "End-of-RIB", func() bool {
+				return slices.ContainsFunc(r.Updates(), func(u bgptest.Update) bool { return u.EndOfRIB != 0 })
+			})
+			if announced, withdrawn := r.Counts(); announced != uint64(left) || withdrawn != 0 {
+				t.Errorf("%d announcements and %d withdrawals, want %d and 0", announced, withdrawn, left)
+			}
+		})
+	}
+}
+
+// A session that has ended is shown so while its router waits for a turn.
+func TestEndIsShownAtOnce(t *testing.T) {
+	r := router(t)
+	b := join(t)
+	w := base(1, neighbour("r1", r))
+	w.Routes = hosts(2000)
+	b.set(w)
+	waitStatus(t, b, "all rules sent", func() bool { s := b.Report(wanted.Part{}).Sessions; return len(s) == 1 && s[0].Sent == 2000 })
+	defer b.TakeTurns()()
+	if err := r.Cut(1); err != nil {
+		t.Fatal(err)
+	}
+	waitStatus(t, b, "no session", func() bool { s := b.session("r1"); return !s.State.Up() && s.Sent == 0 && s.LastError != "" })
+}
+
+// A router that reads nothing of its table keeps no other router from getting its own.
+func TestRouterThatDoesNotReadKeepsNoTurn(t *testing.T) {
+	b := join(t, func(c *bgp.Config, _ *bgp.Deps) { c.ResetAfter = time.Hour })
+	w := base(1)
+	w.Routes = hosts(60_000) // with an UPDATE each they are more than the kernel takes
+	for i, r := range w.Routes {
+		r.MED = uint32(i)
+	}
+	for i := range max(1, runtime.GOMAXPROCS(0)/2) { // as many as have a turn at once
+		at, _ := silentRouter(t, slices.Concat(openWithFlowSpec(), keepalive()))
+		w.Routers = append(w.Routers, wanted.Router{
+			Name: fmt.Sprint("deaf", i), Address: at.Addr(), Port: at.Port(), ASN: 65010, Group: "edge", Carries: wanted.FlowSpec, IPv4: true,
+			MaxRoutes: len(w.Routes), HoldTime: time.Hour,
+		})
+	}
+	b.set(w)
+	waitStatus(t, b, "sessions with the routers that do not read", func() bool {
+		sessions := b.Report(wanted.Part{}).Sessions
+		return !slices.ContainsFunc(sessions, func(s wanted.SessionStatus) bool { return !s.State.Up() })
+	})
+	r := router(t)
+	w.Revision, w.Routers = 2, append(slices.Clone(w.Routers), neighbour("reads", r, func(r *wanted.Router) { r.MaxRoutes = 2000 }))
+	b.set(w)
+	wait(t, r, "its rules", func(t bgptest.Table) bool { return t.Len() == 2000 })
+}
+
+// openWithFlowSpec is the OPEN of AS 65010 with a hold time of an hour that offers IPv4 FlowSpec (RFC 4271 section 4.2, RFC 4760 section 8).
+func openWithFlowSpec() []byte {
+	return append(bytes.Repeat([]byte{0xff}, 16), 0, 37, 1, 4, 0xfd, 0xf2, 0x0e, 0x10, 192, 0, 2, 9, 8, 2, 6, 1, 4, 0, 1, 0, 133)
+}
+
+func keepalive() []byte { return append(bytes.Repeat([]byte{0xff}, 16), 0, 19, 4) }

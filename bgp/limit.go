@@ -53,7 +53,7 @@ func (l *limit) why(f flowspec.Family, r *wanted.Router) string {
 
 // learnLimit learns from the end of a session for how many routes of a family it was. It returns why the session ended, and
 // nothing if it was not for that.
-func (n *neighbour) learnLimit(said *notification, now time.Time) (why string) {
+func (n *neighbour) learnLimit(said *notification, ended wanted.Instant, now time.Time) (why string) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if said.byOperator() {
@@ -67,7 +67,7 @@ func (n *neighbour) learnLimit(said *notification, now time.Time) (why string) {
 	for _, e := range n.table {
 		if at := wanted.Instant(e.a.sentAt.Load()); at != 0 {
 			had[e.j.family()]++
-			age := time.Duration(n.elapsed() - at)
+			age := time.Duration(ended - at)
 			newest = min(newest, age)
 			if age >= n.objectsAfter() {
 				borne[e.j.family()]++

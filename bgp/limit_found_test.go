@@ -95,7 +95,8 @@ func (l *limited) second() {
 	}
 	l.ended++
 	l.over = time.Time{}
-	n.learnLimit(&notification{code: gobgp.BGP_ERROR_CEASE, subcode: gobgp.BGP_ERROR_SUB_MAXIMUM_NUMBER_OF_PREFIXES_REACHED}, l.now)
+	n.learnLimit(&notification{code: gobgp.BGP_ERROR_CEASE, subcode: gobgp.BGP_ERROR_SUB_MAXIMUM_NUMBER_OF_PREFIXES_REACHED}, n.elapsed(), l.now)
+	n.lose("too many routes", true, l.now)
 	n.fall("too many routes", l.now)
 }
 

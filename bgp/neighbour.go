@@ -122,11 +122,11 @@ type neighbour struct {
 	number  string // of its engines, see LabelEngine
 	turns   turns
 	ledger  ledger
+	eng     *engine // nil while the router is not dialled; of the router's goroutine
 	mailbox atomic.Pointer[assignment]
 	woken   chan struct{}
 
 	mu         sync.Mutex
-	eng        *engine // nil while the router is not dialled
 	assigned   *assignment
 	families   []flowspec.Family // that the present session carries
 	table      map[flowspec.Key]*entry
@@ -223,6 +223,7 @@ func (n *neighbour) step(ctx context.Context, now time.Time) time.Duration {
 	n.connect(ctx, now)
 	n.reap(now)
 	more := n.handOver(now)
+	n.up(now)
 	n.repeat()
 	n.watch(now)
 	n.try(now)

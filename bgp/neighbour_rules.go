@@ -13,7 +13,7 @@ const (
 	// batchSize is how many rules are handed over at once; between two batches a newer plan is looked for.
 	batchSize = 1000
 	// window is how many changes may wait in the outbox before more are announced. It bounds what waits for a router
-	// that does not read, and with it how long an urgent rule waits behind others.
+	// that does not read, and with it how long an urgent rule waits behind others once the session has got its table.
 	window = 4096
 	// violatorWait is how long a rule that the newest guard would refuse may wait for what replaces it.
 	violatorWait = time.Second
@@ -260,20 +260,25 @@ func (n *neighbour) send(batch []*announcement, d duty) {
 	n.session.outbox.add(changes)
 }
 
-// repeat announces once more what the router has asked for again. It waits while the outbox is full: a router may ask and not read.
+// repeat announces once more what the router has asked for again, a batch at a time, so that changes need not wait for all of it.
 func (n *neighbour) repeat() {
 	s := &n.session
-	if len(s.refresh) == 0 || s.outbox.length() >= window {
+	if len(s.repeats) == 0 && len(s.refresh) > 0 {
+		for _, e := range n.table {
+			if slices.Contains(s.refresh, familyOf(e.j.route.Kind, e.j.family())) {
+				s.repeats = append(s.repeats, e.a)
+			}
+		}
+		s.refresh = nil
+	}
+	if len(s.repeats) == 0 || s.outbox.length() >= batchSize {
 		return
 	}
-	var batch []*announcement
-	for _, e := range n.table {
-		if slices.Contains(s.refresh, familyOf(e.j.route.Kind, e.j.family())) {
-			batch = append(batch, e.a)
-		}
+	size := min(batchSize, len(s.repeats))
+	n.send(s.repeats[:size], dutyAnnounced)
+	if s.repeats = s.repeats[size:]; len(s.repeats) == 0 {
+		s.repeats = nil
 	}
-	s.refresh = nil
-	n.send(batch, dutyAnnounced)
 }
 
 // nextBatch moves the head of todo into the table. It runs under mu.

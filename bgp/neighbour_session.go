@@ -19,20 +19,23 @@ type session struct {
 	state        wanted.SessionState
 	since        wanted.Instant
 	upSince      time.Time
-	holdTime     time.Duration  // negotiated
-	outbox       *outbox        // nil unless it is established
-	refresh      []gobgp.Family // whose routes the router has asked for again
-	awaited      awaited
+	holdTime     time.Duration // negotiated
 	connectAt    time.Time
-	attempts     int // in a row that came to no session
 	failures     int // short sessions in a row
 	receipt      receipt
 	lastPaid     uint64
 	lastProgress time.Time
 	lastError    string
 	lastErrorAt  wanted.Instant
-	broken       bool // the session is about to end without a Cease; of the router's goroutine
 	ceased       bool // the last one ended with a Cease
+
+	// What follows is of the router's goroutine alone.
+	attempts int // in a row that came to no session
+	awaited  awaited
+	rising   *established    // the session is up, and waits for its turn to get the routes; nil if it does not
+	outbox   *outbox         // nil unless it is established
+	refresh  []gobgp.Family  // whose routes the router has asked for again
+	repeats  []*announcement // still to be sent for an earlier such request
 }
 
 // disconnect ends the session, or the attempt at one. When it returns nothing is written any more.
@@ -40,7 +43,7 @@ func (n *neighbour) disconnect() {
 	if n.eng != nil {
 		n.eng.stop()
 	}
-	n.eng, n.session.awaited = nil, awaited{}
+	n.eng, n.session.awaited, n.session.rising = nil, awaited{}, nil
 }
 
 // takeEvents follows the session's changes of state.
@@ -56,8 +59,7 @@ func (n *neighbour) takeEvents(now time.Time) {
 		case opened:
 			s.awaited = awaited{now, whyUnconfirmed(r)}
 		case established:
-			s.awaited = awaited{}
-			n.up(ev, now)
+			n.confirmed(ev, now)
 		case refreshAsked:
 			if s.established && !slices.Contains(s.refresh, ev.family) { // one that comes earlier is answered by the start of the session
 				s.refresh = append(s.refresh, ev.family)
@@ -73,6 +75,7 @@ func (n *neighbour) takeEvents(now time.Time) {
 
 // ended follows the end of a session, or of an attempt at one.
 func (n *neighbour) ended(ev ending, now time.Time) {
+	wasUp, at := n.session.established || n.session.rising != nil, n.elapsed()
 	n.disconnect()
 	if ev.failed != nil {
 		n.log.Error("GoBGP failed", "err", ev.failed)
@@ -80,23 +83,26 @@ func (n *neighbour) ended(ev ending, now time.Time) {
 		n.counts.engines++
 		n.mu.Unlock()
 	}
-	if !n.session.established {
+	if !wasUp {
 		n.notUp(ev, now)
 		return
 	}
-	defer n.turns.take(len(n.table))()
 	why := whyDown(ev, &n.assigned.router, &n.cfg)
 	if ev.closed() && n.session.failures > 1 {
 		why += "; since it does so again and again, another session may have our address (" + sourceKey(&n.assigned.router) + ")" // some keep the newest connection
 	}
-	blamed, limited := n.blame(ev, now), n.learnLimit(ev.heard, now)
-	if limited != "" {
-		why = limited
-	}
 	if n.silentFromTheStart(ev, now) {
 		why = whySilent(&n.assigned.router)
 	}
-	n.session.broken = ev.failed == nil && !ev.heard.is(gobgp.BGP_ERROR_CEASE)
+	n.lose(why, ev.failed != nil || ev.heard.is(gobgp.BGP_ERROR_CEASE), now)
+	defer n.turns.take(len(n.table), true)()
+	blamed, limited := n.blame(ev, at, now), n.learnLimit(ev.heard, at, now)
+	if limited != "" {
+		n.mu.Lock()
+		n.fail(limited)
+		n.mu.Unlock()
+		why = limited
+	}
 	n.fall(why, now)
 	if soon := now.Add(time.Second); (blamed || limited != "") && n.session.connectAt.After(soon) {
 		n.session.connectAt = soon // the others are waiting
@@ -121,15 +127,26 @@ func (n *neighbour) notUp(ev ending, now time.Time) {
 	}
 }
 
-// up begins a session with all that may leave at once.
-func (n *neighbour) up(ev established, now time.Time) {
-	n.session.attempts = 0
+// confirmed follows the start of a session.
+func (n *neighbour) confirmed(ev established, now time.Time) {
+	s := &n.session
+	s.awaited, s.attempts, s.upSince, s.rising = awaited{}, 0, now, &ev
 	if ev.holdTime == 0 {
-		n.session.upSince = now
 		n.down(weEnded+"the router proposes hold time 0, so it would keep our rules for ever if the line broke: set a hold time for us on the router, for instance 30 s", now)
+	}
+}
+
+// up gives a new session all that may leave at once, if it is this router's turn. It does not wait: the plan may change meanwhile.
+func (n *neighbour) up(now time.Time) {
+	if n.session.rising == nil {
 		return
 	}
-	endTurn := n.turns.take(len(n.table) + len(n.todo))
+	endTurn := n.turns.take(len(n.table)+len(n.todo), false)
+	if endTurn == nil {
+		return
+	}
+	ev := *n.session.rising
+	n.session.rising = nil
 	for n.handOver(now) { // a router that has kept our routes drops those that do not come before End-of-RIB
 	}
 	first := n.rise(ev, now)
@@ -173,12 +190,12 @@ const (
 // down ends a session and dials anew.
 func (n *neighbour) down(why string, now time.Time) {
 	n.disconnect()
-	defer n.turns.take(len(n.table))()
+	n.lose(why, true, now)
 	n.fall(why, now)
 }
 
-// fall makes the records those of a router without a session.
-func (n *neighbour) fall(why string, now time.Time) {
+// lose notes that the session is over, and whether it ended with a Cease. fall has to follow.
+func (n *neighbour) lose(why string, ceased bool, now time.Time) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	s := &n.session
@@ -188,11 +205,16 @@ func (n *neighbour) fall(why string, now time.Time) {
 	} else {
 		s.connectAt, s.failures = now, 0
 	}
-	s.established, s.stuck, s.outbox, s.refresh = false, false, nil, nil
-	s.ceased, s.broken = !s.broken, false
+	s.established, s.stuck, s.ceased, s.outbox, s.refresh, s.repeats = false, false, ceased, nil, nil, nil
 	n.families, n.unread = nil, nil
 	n.fail(why)
 	n.enter(wanted.SessionConnecting)
+}
+
+// fall makes the table that of a router without a session.
+func (n *neighbour) fall(why string, now time.Time) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
 	for _, e := range n.table {
 		n.ledger.release(e.a, dutyNone)
 		e.a.sentAt.Store(0)
@@ -206,11 +228,14 @@ func (n *neighbour) fall(why string, now time.Time) {
 }
 
 // reset ends a session that the router no longer reads.
-func (n *neighbour) reset(why string, now time.Time) {
+func (n *neighbour) reset(now time.Time) {
+	const why = "the router stopped reading, so the session was reset"
 	n.mu.Lock()
 	n.counts.resets++
 	n.mu.Unlock()
-	n.down(why, now)
+	n.disconnect()
+	n.lose(why, false, now) // it does not read the Cease
+	n.fall(why, now)
 }
 
 func (n *neighbour) enter(state wanted.SessionState) {
@@ -294,8 +319,7 @@ func (n *neighbour) watch(now time.Time) {
 	}
 	switch {
 	case waited >= n.cfg.StuckAfter+n.cfg.ResetAfter:
-		s.broken = true
-		n.reset("the router stopped reading, so the session was reset", now)
+		n.reset(now)
 	case waited >= n.cfg.StuckAfter && !s.stuck:
 		n.mu.Lock()
 		s.stuck = true
@@ -328,10 +352,13 @@ func (n *neighbour) lookEvery() time.Duration { return max(time.Second, n.holdTi
 func (n *neighbour) nextLook(now time.Time) time.Duration {
 	d := idle
 	s := &n.session
+	if s.rising != nil {
+		return turnEvery
+	}
 	if n.eng == nil && n.whyNot() == "" {
 		d = min(d, max(0, s.connectAt.Sub(now)))
 	}
-	if !s.established || n.ledger.owed.Load() > 0 || s.stuck || len(s.refresh) > 0 {
+	if !s.established || n.ledger.owed.Load() > 0 || s.stuck {
 		d = min(d, time.Second, max(n.cfg.StuckAfter/4, 10*time.Millisecond))
 	} else {
 		d = min(d, n.lookEvery())

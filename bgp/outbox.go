@@ -14,8 +14,8 @@ type change struct {
 	duty duty // dutyAnnounce, dutyWithdraw, or dutyAnnounced for a repetition that the router asked for
 }
 
-// overtaken reports whether c need not be sent, since a later change of its key follows. A withdrawal always is: what follows it may
-// count on the room.
+// overtaken reports whether c need not be sent, since a later change of its key follows. A withdrawal is always sent: what
+// follows it may need the room.
 func (c change) overtaken() bool {
 	return c.duty != dutyWithdraw && c.announcement.duty.Load() != c.duty
 }

@@ -13,8 +13,8 @@ import (
 // Status is Report of all routes.
 func (s *Speaker) Status() wanted.Status { return s.Report(wanted.AllRoutes()) }
 
-// Report says what is wanted, what was sent, and how the sessions are, with the routes of p.
-// Without routes it costs little however many there are, as long as none is on its way. A route of a Set that Set
+// Report says what is wanted, what was sent, and how the sessions are, with the routes of p. Without routes it
+// costs little however many there are, as long as none is on its way. A route of a Set that Set
 // has just accepted shows a moment later.
 func (s *Speaker) Report(p wanted.Part) wanted.Status {
 	st := s.summary()

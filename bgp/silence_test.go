@@ -1,6 +1,7 @@
 package bgp
 
 import (
+	"errors"
 	"log/slog"
 	"strings"
 	"syscall"
@@ -29,6 +30,16 @@ func TestClosedIsNotSilent(t *testing.T) {
 	n.hear(begin, connected{}, ending{})
 	if n.explain(begin.Add(time.Minute)); !strings.Contains(n.session.lastError, "closed the connection") {
 		t.Errorf("the last error is %q", n.session.lastError)
+	}
+}
+
+// A failure of GoBGP ends the session, is said and counted, and the router is dialled again.
+func TestGoBGPFails(t *testing.T) {
+	n, now := dialling(wanted.Router{}, func() wanted.Instant { return 1 }), time.Now()
+	n.assigned.plan, n.session.established = &plan{}, true
+	n.hear(now, ending{failed: errors.New("no luck")})
+	if s := &n.session; s.established || n.eng != nil || s.lastError != "GoBGP failed: no luck" || n.counts.engines != 1 || s.connectAt.After(now) {
+		t.Errorf("%d failures counted; the session is %+v", n.counts.engines, s)
 	}
 }
 

@@ -153,14 +153,13 @@ func (s *suspicion) next() bool {
 	return true
 }
 
-// suspects are the keys of the rules that the router may have ended the session for, the most urgent first. It runs under mu.
-func (n *neighbour) suspects() []flowspec.Key {
-	now := n.elapsed()
+// suspects are the keys of the rules that the router may have ended the session for at now, the most urgent first. It runs under mu.
+func (n *neighbour) suspects(now wanted.Instant) []flowspec.Key {
 	var out []*judged
 	for _, e := range n.table {
 		at := wanted.Instant(e.a.sentAt.Load())
 		switch {
-		case at == 0 && e.a.duty.Load() != dutyAnnounce && n.session.established:
+		case at == 0:
 			continue // the router has not heard it
 		case n.isProven(e.j):
 			continue
@@ -194,11 +193,11 @@ func (n *neighbour) prove(j *judged) {
 }
 
 // blame finds out which rules the router may have ended its session for, and keeps them back. It reports whether it did.
-func (n *neighbour) blame(ev ending, now time.Time) bool {
+func (n *neighbour) blame(ev ending, at wanted.Instant, now time.Time) bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	s := &n.suspicion
-	keys := n.suspects()
+	keys := n.suspects(at)
 	if !ev.heard.complains() {
 		if s.trial != nil { // it is no answer: they are tried again
 			s.queue = slices.Insert(s.queue, 0, keysIn(s.trial))

@@ -45,7 +45,7 @@ func TestAcceptedIsNoSuspect(t *testing.T) {
 		n.table[key] = e
 	}
 	for _, end := range []string{"the first end", "the second end"} {
-		if got := n.suspects(); !slices.Equal(got, []flowspec.Key{"new"}) {
+		if got := n.suspects(n.elapsed()); !slices.Equal(got, []flowspec.Key{"new"}) {
 			t.Errorf("%s of the session: suspects are %q, want the new rule", end, got)
 		}
 		for _, e := range n.table {

@@ -55,7 +55,7 @@ func (e *encoder) endOfRIB() (messages []byte, err error) {
 	return messages, nil
 }
 
-// sharing is the same of routes that can stand in one UPDATE.
+// sharing is equal for routes that can share an UPDATE.
 type sharing struct {
 	family  flowspec.Family
 	med     uint32

@@ -242,6 +242,9 @@ func (r *Router) take(s *session, u update, length int) {
 	}
 	if r.cfg.Forgets {
 		r.heard, r.lost = r.heard+uint64(len(u.routes)), r.lost+uint64(len(u.withdrawn))
+		if r.cfg.OnUpdate != nil {
+			r.cfg.OnUpdate(Update{Seq: r.seq, At: now, Session: s.info.ID, Length: length, Announced: u.routes, Withdrawn: u.withdrawn}, r.table)
+		}
 		r.notify()
 		return
 	}

@@ -1,4 +1,4 @@
-// Package tcpmd5 signs BGP sessions by TCP-MD5 (RFC 2385), where GoBGP does not do it.
+// Package tcpmd5 signs BGP sessions by TCP-MD5 (RFC 2385).
 package tcpmd5
 
 import (
