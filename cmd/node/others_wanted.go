@@ -21,9 +21,9 @@ const (
 	followEvery = 500 * time.Millisecond
 	// followTimeout is how long they may take to answer.
 	followTimeout = time.Second
-	// followLag is by how many questions a controller may be late that still makes progress. To follow the others takes all routes each time:
-	// on a busy machine that would keep the controller from catching up.
-	followLag = 10
+	// followLag is how late a controller may be that still makes progress. To follow the others takes all routes each time: on a busy
+	// machine that would keep the controller from catching up.
+	followLag = wanted.Instant(2 * time.Second)
 )
 
 // othersWanted has this node's speaker withdraw what the cluster wants no more, whatever the controller of this node does: it may be
@@ -37,8 +37,11 @@ type othersWanted struct {
 	// removed is called when the cluster has removed this node and everything is withdrawn.
 	removed func()
 
-	newest []uint64 // the entries that the other nodes told of at the last questions, the last one last
-	told   uint64   // the entry that the controller had told of at the last question
+	newest uint64 // the newest entry that another node told of
+	told   uint64 // the entry that the controller had told of at the last question
+
+	due   uint64 // an entry that the controller must have told of by dueAt
+	dueAt wanted.Instant
 }
 
 // run asks until ctx ends, and then tells the others that this speaker goes.
@@ -53,7 +56,7 @@ func (f *othersWanted) run(ctx context.Context) error {
 // first compares what an earlier process announced with what is wanted now.
 func (f *othersWanted) first(ctx context.Context) {
 	if at := f.speaker.Standing(); at.Told != 0 {
-		f.newest, f.told = []uint64{at.Told + 1}, at.Told // so that it asks for the routes
+		f.newest, f.told = at.Told+1, at.Told // so that it asks for the routes
 		f.once(ctx)
 	}
 }
@@ -78,7 +81,7 @@ func (f *othersWanted) once(ctx context.Context) bool {
 	if a.GetRevision() < at.Withdrawn {
 		return false // nobody answered who knows more
 	}
-	f.newest = append(f.newest[max(0, len(f.newest)+1-followLag):], a.GetRevision())
+	f.newest = a.GetRevision()
 	switch {
 	case a.GetRemoved() && at.Routes == 0:
 		f.removed()
@@ -101,12 +104,13 @@ func (f *othersWanted) once(ctx context.Context) bool {
 }
 
 // behind reports whether a controller that has told of that entry does not follow: it stands still before what the others told of last, or
-// is far behind them.
+// is more than followLag behind them.
 func (f *othersWanted) behind(told uint64) bool {
-	stands := told == f.told
-	f.told = told
-	n := len(f.newest)
-	return n > 0 && stands && told < f.newest[n-1] || n == followLag && told < f.newest[0]
+	stands, now := told == f.told, f.speaker.Elapsed()
+	if f.told = told; told >= f.due {
+		f.due, f.dueAt = f.newest, now+followLag
+	}
+	return stands && told < f.newest || told < f.due && now >= f.dueAt
 }
 
 // viewOf reads what another node wants, which was asked at that instant. One of an older version does not say what its rules do, or

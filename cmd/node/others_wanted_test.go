@@ -114,17 +114,17 @@ func TestSlowControllerIsWaitedFor(t *testing.T) {
 	}{
 		{"two questions late", func(q uint64) uint64 { return 100*q - 200 }, 0},
 		{"stands still", func(q uint64) uint64 { return 100*min(q, 5) - 200 }, 6},
-		{"creeps", func(q uint64) uint64 { return q }, 3 + followLag},
+		{"creeps", func(q uint64) uint64 { return q }, 8},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			s, say := &sets{}, &tidegatev1.WantedRoutesResponse{}
-			narrowed := &remote.Narrowed{Announcer: s, Elapsed: func() wanted.Instant { return 100 }}
+			q, got := uint64(3), uint64(0)
+			narrowed := &remote.Narrowed{Announcer: s, Elapsed: func() wanted.Instant { return wanted.Instant(q) * wanted.Instant(followEvery) }}
 			f := &othersWanted{
 				speaker: narrowed, log: slog.New(slog.DiscardHandler), members: func() []Member { return []Member{{ID: "n2"}} },
 				dial: func(controller.Member) (grpc.ClientConnInterface, error) { return answers{say: say}, nil },
 			}
-			got := uint64(0)
-			for q := uint64(3); q < 5*followLag && got == 0; q++ {
+			for ; q < 50 && got == 0; q++ {
 				say.Revision = 100 * q
 				if err := narrowed.Set(t.Context(), wanted.Set{Revision: tt.told(q), Routes: routes("a")}); err != nil {
 					t.Fatal(err)
