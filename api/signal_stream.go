@@ -15,7 +15,7 @@ import (
 // signalStream is the stream of a detector.
 type signalStream = grpc.BidiStreamingServer[tidegatev1.StreamSignalsRequest, tidegatev1.StreamSignalsResponse]
 
-// StreamSignals judges batch after batch, in order: the end of an attack must not overtake its start. Batches that wait are judged together:
+// StreamSignals answers batch after batch; the end of an attack never overtakes its start. Batches that wait are judged as one:
 // a detector that sends each signal by itself is then not held to one signal for each entry of the log.
 func (s *signalService) StreamSignals(stream signalStream) error {
 	ctx, cancel := context.WithCancel(stream.Context())

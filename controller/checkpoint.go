@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"time"
 
 	"github.com/tidegate/tidegate/policy"
 )
@@ -69,7 +70,7 @@ func (c *checker) run(ctx context.Context) {
 		c.mu.Lock()
 		s := c.next
 		c.mu.Unlock()
-		digest := s.Digest()
+		digest := slowDigest(ctx, s)
 		c.mu.Lock()
 		c.own = append(c.own, Checkpoint{s.Index(), digest})
 		c.own = c.own[max(0, len(c.own)-checkpointsKept):]
@@ -79,6 +80,25 @@ func (c *checker) run(ctx context.Context) {
 			c.halt(err)
 		}
 	}
+}
+
+// A digest rests for digestRest after each digestRecords records, which is most of the time. That of a large State takes a second of a
+// processor, on all nodes at the same moment, and decisions would wait for it.
+const (
+	digestRecords = 256
+	digestRest    = 10 * time.Millisecond
+)
+
+func slowDigest(ctx context.Context, s *policy.State) [32]byte {
+	records := 0
+	return s.DigestPaced(func() {
+		if records++; records%digestRecords == 0 {
+			select {
+			case <-time.After(digestRest):
+			case <-ctx.Done():
+			}
+		}
+	})
 }
 
 // heard notes the checkpoints of another node.

@@ -190,6 +190,31 @@ func TestBatchMemoryIsDroppedWithTheBatch(t *testing.T) {
 	}
 }
 
+// TestEndedAttackIsNotRemembered: the leader's memory does not grow with attacks that are over, and a late signal of one starts nothing.
+func TestEndedAttackIsNotRemembered(t *testing.T) {
+	f, term := manyMitigations(t, 0), newMemory()
+	state := f.state.Load()
+	judge := func(sig attack.Signal) policy.Verdict {
+		b := newBatch(slog.New(slog.DiscardHandler), f.packer, state, state.At(), term)
+		v, _ := b.signal("detector/fnm", &sig)
+		state = b.state
+		term.merge(b.memory, b.at)
+		return v
+	}
+	start := signal("fnm", "x", 1, "10.201.0.1/32")
+	end := start
+	end.Kind, end.Seq = attack.SignalEnd, 2
+	if v := judge(start); v.Kind != policy.Mitigated || len(term.young) != 1 {
+		t.Fatalf("the start: %+v; %d attacks remembered", v, len(term.young))
+	}
+	if v := judge(end); v.Kind != policy.Ended || len(term.young) != 0 {
+		t.Errorf("the end: %+v; %d attacks remembered", v, len(term.young))
+	}
+	if v := judge(start); v.Reason.Code != reason.Stale {
+		t.Errorf("the start again: %+v", v)
+	}
+}
+
 func TestPropertyMemoryIsBounded(t *testing.T) {
 	m := newMemory()
 	for i := range maxMemory * 2 {

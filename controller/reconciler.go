@@ -21,8 +21,11 @@ const handoverLead = wanted.Instant(100 * time.Millisecond)
 // all the time, the node would do little else. Changes meanwhile go into the next Set together.
 const restPerRoute = time.Microsecond
 
-// routersPerRest is how many routers make a Set cost as much again.
-const routersPerRest = 25
+const (
+	// routersPerRest is how many routers add one restPerRoute.
+	routersPerRest = 25
+	longestRest    = 100 * time.Millisecond
+)
 
 // reconciler keeps this node's speaker at the newest State. It is one goroutine: while the speaker works on a Set,
 // States in between are passed over.
@@ -72,7 +75,7 @@ func (r *reconciler) run(ctx context.Context) {
 				}
 				done = s.Index()
 				r.tell(s)
-				rest := wanted.Instant(len(set.Routes)*(1+len(set.Routers)/routersPerRest)) * wanted.Instant(restPerRoute)
+				rest := wanted.Instant(min(longestRest, time.Duration(len(set.Routes)*(1+len(set.Routers)/routersPerRest))*restPerRoute))
 				if next != 0 {
 					rest = min(rest, next-r.elapsed())
 				}

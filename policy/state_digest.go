@@ -20,7 +20,10 @@ const digestVersion = "tidegate state 1\n"
 // States have the same digest if they yield the same records, where an empty list is the same as none and a time is
 // the instant alone. A field that is zero everywhere does not count, so that a new one does not set old nodes apart.
 // The cost is that of a walk over the whole State.
-func (s *State) Digest() [32]byte {
+func (s *State) Digest() [32]byte { return s.DigestPaced(func() {}) }
+
+// DigestPaced is Digest that calls pause after each record.
+func (s *State) DigestPaced(pause func()) [32]byte {
 	h := sha256.New()
 	buf := []byte(digestVersion)
 	for r := range s.Records() {
@@ -31,6 +34,7 @@ func (s *State) Digest() [32]byte {
 		buf = appendValue(buf, reflect.ValueOf(r).Elem())
 		h.Write(buf)
 		buf = buf[:0]
+		pause()
 	}
 	return [sha256.Size]byte(h.Sum(nil))
 }
