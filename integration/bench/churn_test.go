@@ -15,8 +15,6 @@ import (
 	"testing"
 	"time"
 
-	"golang.org/x/sync/errgroup"
-
 	"github.com/tidegate/tidegate/api/auth"
 	"github.com/tidegate/tidegate/bgp/bgptest"
 	"github.com/tidegate/tidegate/bgp/flowspec"
@@ -28,7 +26,6 @@ const (
 	envMinutes   = "TIDEGATE_MINUTES"
 	churnPerSec  = 50
 	churnRouters = 50               // each has a session with each node
-	churnTables  = 5                // so many of them keep the rules, and the others count them: all tables would take more than the nodes do
 	routersGC    = 500              // percent: the routers run in this process, and its garbage collector would take the nodes' processors for seconds
 	speakerMost  = 1 << 10          // MiB
 	churnLasts   = 10 * time.Second // from the start of an attack to its end
@@ -114,17 +111,14 @@ func BenchmarkFlap(b *testing.B) {
 // flap ends the sessions of all routers but one while the attacks go on. That one must not wait until the others have their rules again.
 func (c *churn) flap(m int, within time.Duration) {
 	c.b.Helper()
-	var back errgroup.Group
 	ctx, cancel := context.WithTimeout(c.s.ctx, time.Minute)
 	defer cancel()
 	began := time.Now()
 	for _, r := range c.others {
 		sessions := r.Sessions()
 		if len(sessions) != len(c.l.nodes) {
-			c.b.Errorf("a router had %d sessions with %d nodes; the first ended with %q", len(sessions), len(c.l.nodes), sessions[0].Why)
+			c.b.Errorf("a router had these sessions with %d nodes: %+v", len(c.l.nodes), sessions)
 		}
-		heard, _ := r.Counts()
-		back.Go(func() error { return c.hears(ctx, r, heard) })
 		for _, s := range sessions {
 			if !s.Down.IsZero() {
 				continue
@@ -136,7 +130,7 @@ func (c *churn) flap(m int, within time.Duration) {
 	}
 	took := make(chan time.Duration)
 	go func() {
-		if err := back.Wait(); err != nil {
+		if err := c.awaitOthers(ctx, len(c.base)); err != nil {
 			c.b.Errorf("the routers do not have their rules again: %v", err)
 		}
 		took <- time.Since(began)
@@ -148,20 +142,20 @@ func (c *churn) flap(m int, within time.Duration) {
 	}
 }
 
-// hears waits until a router has heard so many announcements more as all nodes have rules that are there throughout.
-func (c *churn) hears(ctx context.Context, r *router, before uint64) error {
+// awaitOthers waits until each of the other routers has the rules that are there throughout from each node, and at most so many more.
+func (c *churn) awaitOthers(ctx context.Context, more int) error {
 	look := time.NewTicker(100 * time.Millisecond)
 	defer look.Stop()
-	for {
-		if heard, _ := r.Counts(); heard-before >= uint64(customers*10*len(c.l.nodes)) {
-			return nil
-		}
-		select {
-		case <-look.C:
-		case <-ctx.Done():
-			return ctx.Err()
+	for i, r := range c.others {
+		for !r.holds(len(c.l.nodes), c.base, more) {
+			select {
+			case <-look.C:
+			case <-ctx.Done():
+				return fmt.Errorf("router %d: %w", i+2, ctx.Err())
+			}
 		}
 	}
+	return nil
 }
 
 // peak looks how much memory a speaker has ever taken.
@@ -205,10 +199,11 @@ func (c *churn) restart() {
 
 // counts are how many changes each router has heard, the first router last.
 func (c *churn) counts() (out []uint64) {
-	for _, r := range append(c.others[:len(c.others):len(c.others)], c.router) {
-		started, ended := r.Counts()
-		out = append(out, started+ended)
+	add := func(started, ended uint64) { out = append(out, started+ended) }
+	for _, r := range c.others {
+		add(r.Counts())
 	}
+	add(c.router.Counts())
 	return out
 }
 
@@ -219,7 +214,8 @@ type churn struct {
 	node    *node
 	l       *lab
 	router  *router
-	others  []*router
+	others  []*witness
+	base    []flowspec.Key // the rules that are there throughout
 	starts  *stream
 	ends    *stream
 	awaited map[arrival]time.Time // since when; arrivals without their time
@@ -254,10 +250,7 @@ func newChurn(b *testing.B, s *suite, nodes int) *churn {
 	})
 	text := yamlOf(docs) + unused(size) + "---\n" + routerYAML(c.router.Addr())
 	for i := range churnRouters - 1 {
-		r := runRouter(b, 0, bgptest.Config{
-			ASN: routerASN, Families: []flowspec.Family{flowspec.IPv4}, HistoryLimit: 1, Forgets: i+1 >= churnTables,
-			Addr: netip.AddrPortFrom(netip.AddrFrom4([4]byte{127, 0, 1, byte(i + 1)}), 0),
-		})
+		r := newWitness(b, netip.AddrFrom4([4]byte{127, 0, 1, byte(i + 1)}))
 		c.others = append(c.others, r)
 		text += "---\n" + strings.Replace(routerYAML(r.Addr()), "name: edge1\n", fmt.Sprintf("name: edge%d\n", i+2), 1)
 	}
@@ -269,6 +262,9 @@ func newChurn(b *testing.B, s *suite, nodes int) *churn {
 		if *st, err = openStream(s.ctx, detector); err != nil {
 			b.Fatal(err)
 		}
+	}
+	for i := range customers * size {
+		c.base = append(c.base, floodRule(b, target(i, 0)).Match.Key())
 	}
 	startAll(b, c.starts, customers*size)
 	c.settle()
@@ -375,15 +371,9 @@ func (c *churn) settle() {
 	c.b.Helper()
 	ctx, cancel := context.WithTimeout(c.s.ctx, 5*time.Minute) // at the start they get three million rules
 	defer cancel()
-	for _, r := range append(c.others, c.router) {
-		if err := c.hears(ctx, r, 0); err != nil {
-			c.b.Fatalf("%v\n%s", err, c.l.logs())
-		}
-	}
-	for _, r := range append(slices.Clone(c.others[:churnTables-1]), c.router) {
-		if err := r.WaitRoutes(ctx, func(t bgptest.Table) bool { return t.Len() == customers*10 }); err != nil {
-			c.b.Fatalf("%v\n%s", err, c.l.logs())
-		}
+	err := c.router.WaitRoutes(ctx, func(t bgptest.Table) bool { return t.Len() == len(c.base) })
+	if err = cmp.Or(err, c.awaitOthers(ctx, 0)); err != nil {
+		c.b.Fatalf("%v\n%s", err, c.l.logs())
 	}
 }
 

@@ -85,7 +85,7 @@ func measureDecisions(b *testing.B, s *suite) {
 			"Decide on a signal of an attack that has its mitigation: by far the most frequent one",
 		},
 		{
-			"a merge of a further attack", policy.Merged, 2,
+			"a merge of a further attack", policy.Merged, 20,
 			func(i int) attack.Signal { return flood(fmt.Sprint("x", i), target(first+i%few, 0)) },
 			func(sig *attack.Signal) { w.bareMerge(sig) },
 			"Decide on a new attack on an address that an active mitigation covers: it is judged, and becomes a further cause",

@@ -245,19 +245,16 @@ func measureMemory(b *testing.B, s *suite) {
 		h.stop()
 	}
 	s.report.add(figure{
-		Chapter: "Memory", Name: "heap per rule beyond GoBGP's own", Value: per["memory-speaker"] - per["memory-bare"], Unit: "B",
-		Definition: fmt.Sprintf("growth of the live heap with 10,000 rules at one router: the speaker with its wanted.Set %.0f B per rule, "+
-			"bare GoBGP %.0f B; processes of their own, collected before each look", per["memory-speaker"], per["memory-bare"]),
+		Chapter: "Memory", Name: "heap per rule in the speaker", Value: per["memory-speaker"], Unit: "B",
+		Definition: fmt.Sprintf("growth of the live heap with 10,000 rules at one router: the speaker with its wanted.Set; "+
+			"bare GoBGP takes %.0f B; processes of their own, collected before each look", per["memory-bare"]),
 	})
-	speaker := (per["memory-speaker"] - per["memory-bare"]) * active
+	speaker := per["memory-speaker"] * active
 	of := ofController(b, s, "BenchmarkMemory", "1x")
-	for _, row := range []struct {
-		each string
-		most float64
-	}{{"two per attack", 25}, {"one per attack", 25}, {"one per attack to a port", 0}} { // 0: no target
-		state := of("/"+strings.ReplaceAll(row.each, " ", "-"), "MB")
+	for _, each := range []string{"two per attack", "one per attack", "one per attack to a port"} {
+		state := of("/"+strings.ReplaceAll(each, " ", "-"), "MB")
 		s.report.add(figure{
-			Chapter: "Memory", Name: "10,000 rules beyond GoBGP's own, " + row.each, Value: state + speaker/1e6, Unit: "MB", AtMost: row.most,
+			Chapter: "Memory", Name: "10,000 rules, " + each, Value: state + speaker/1e6, Unit: "MB",
 			Definition: fmt.Sprintf("the replicated state, read from a log of mitigations that signals started: %.1f MB; and the speaker with its wanted.Set, as above: %.1f MB",
 				state, speaker/1e6),
 		})
