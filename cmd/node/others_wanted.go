@@ -24,6 +24,8 @@ const (
 	// followLag is how late a controller may be that still makes progress. To follow the others takes all routes each time: on a busy
 	// machine that would keep the controller from catching up.
 	followLag = wanted.Instant(2 * time.Second)
+	// standPerRoute is how long it may stand still for each route, up to followLag: the more there are, the more it costs to follow.
+	standPerRoute = wanted.Instant(100 * time.Microsecond)
 )
 
 // othersWanted has this node's speaker withdraw what the cluster wants no more, whatever the controller of this node does: it may be
@@ -37,8 +39,9 @@ type othersWanted struct {
 	// removed is called when the cluster has removed this node and everything is withdrawn.
 	removed func()
 
-	newest uint64 // the newest entry that another node told of
-	told   uint64 // the entry that the controller had told of at the last question
+	newest uint64         // the newest entry that another node told of
+	told   uint64         // the entry that the controller had told of at the last question
+	toldAt wanted.Instant // when it was first seen to have
 
 	due   uint64 // an entry that the controller must have told of by dueAt
 	dueAt wanted.Instant
@@ -56,7 +59,7 @@ func (f *othersWanted) run(ctx context.Context) error {
 // first compares what an earlier process announced with what is wanted now.
 func (f *othersWanted) first(ctx context.Context) {
 	if at := f.speaker.Standing(); at.Told != 0 {
-		f.newest, f.told = at.Told+1, at.Told // so that it asks for the routes
+		f.due = at.Told + 1 // so that it asks for the routes
 		f.once(ctx)
 	}
 }
@@ -75,7 +78,7 @@ func (f *othersWanted) once(ctx context.Context) bool {
 	if at.Told == 0 {
 		return false
 	}
-	behind := f.behind(at.Told)
+	behind := f.behind(at.Told, at.Routes)
 	asked := f.speaker.Elapsed() // before the others answer, so that no rule stays longer than they say
 	a := f.ask(ctx, &tidegatev1.WantedRoutesRequest{Revision: at.Withdrawn, WithRoutes: behind, WithRules: true, WithWithheld: true, Announced: uint32(at.Routes)})
 	if a.GetRevision() < at.Withdrawn {
@@ -105,9 +108,13 @@ func (f *othersWanted) once(ctx context.Context) bool {
 
 // behind reports whether a controller that has told of that entry does not follow: it stands still before what the others told of last, or
 // is more than followLag behind them.
-func (f *othersWanted) behind(told uint64) bool {
-	stands, now := told == f.told, f.speaker.Elapsed()
-	if f.told = told; told >= f.due {
+func (f *othersWanted) behind(told uint64, routes int) bool {
+	now := f.speaker.Elapsed()
+	stands := told == f.told && now-f.toldAt >= min(followLag, wanted.Instant(routes)*standPerRoute)
+	if told != f.told {
+		f.told, f.toldAt = told, now
+	}
+	if told >= f.due {
 		f.due, f.dueAt = f.newest, now+followLag
 	}
 	return stands && told < f.newest || told < f.due && now >= f.dueAt

@@ -4,6 +4,7 @@ import (
 	"context"
 	"log/slog"
 	"net/netip"
+	"slices"
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
@@ -78,7 +79,8 @@ func TestFollower(t *testing.T) {
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			s := &sets{}
-			narrowed := &remote.Narrowed{Announcer: s, Elapsed: func() wanted.Instant { return 100 }}
+			now := wanted.Instant(100)
+			narrowed := &remote.Narrowed{Announcer: s, Elapsed: func() wanted.Instant { return now }}
 			removed := false
 			f := &othersWanted{
 				speaker: narrowed, self: "n1", log: slog.New(slog.DiscardHandler), removed: func() { removed = true },
@@ -94,6 +96,7 @@ func TestFollower(t *testing.T) {
 			if s.routes != 2 && !tt.removed {
 				t.Errorf("%d routes after the first question: the controller may be about to follow", s.routes)
 			}
+			now += wanted.Instant(followEvery)
 			if tt.between != nil {
 				tt.between(narrowed)
 			}
@@ -108,13 +111,15 @@ func TestFollower(t *testing.T) {
 // TestSlowControllerIsWaitedFor: the others are asked for all routes when the controller stands still or is seconds behind, not when it is a little late.
 func TestSlowControllerIsWaitedFor(t *testing.T) {
 	for _, tt := range []struct {
-		name string
-		told func(question uint64) uint64 // the others are at 100 times the question
-		want uint64                       // the first question after which the speaker follows them; 0: none
+		name   string
+		routes int
+		told   func(question uint64) uint64 // the others are at 100 times the question
+		want   uint64                       // the first question after which the speaker follows them; 0: none
 	}{
-		{"two questions late", func(q uint64) uint64 { return 100*q - 200 }, 0},
-		{"stands still", func(q uint64) uint64 { return 100*min(q, 5) - 200 }, 6},
-		{"creeps", func(q uint64) uint64 { return q }, 8},
+		{"two questions late", 1, func(q uint64) uint64 { return 100*q - 200 }, 0},
+		{"stands still", 1, func(q uint64) uint64 { return 100*min(q, 5) - 200 }, 6},
+		{"stands still with many routes", 10_000, func(q uint64) uint64 { return 100*min(q, 5) - 200 }, 7},
+		{"creeps", 1, func(q uint64) uint64 { return q }, 8},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			s, say := &sets{}, &tidegatev1.WantedRoutesResponse{}
@@ -126,7 +131,7 @@ func TestSlowControllerIsWaitedFor(t *testing.T) {
 			}
 			for ; q < 50 && got == 0; q++ {
 				say.Revision = 100 * q
-				if err := narrowed.Set(t.Context(), wanted.Set{Revision: tt.told(q), Routes: routes("a")}); err != nil {
+				if err := narrowed.Set(t.Context(), wanted.Set{Revision: tt.told(q), Routes: slices.Repeat(routes("a"), tt.routes)}); err != nil {
 					t.Fatal(err)
 				}
 				if f.follow(t.Context()); s.routes == 0 {
