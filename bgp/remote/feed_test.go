@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -18,7 +19,50 @@ import (
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/bgp/wanted"
+	speakerv1 "github.com/tidegate/tidegate/proto/tidegate/speaker/v1"
 )
+
+// slowAnnouncer makes no list of routes until it is let.
+type slowAnnouncer struct {
+	fakeAnnouncer
+	let   chan struct{}
+	lists atomic.Int32
+}
+
+func (s *slowAnnouncer) Report(p wanted.Part) wanted.Status {
+	if p.Most > 0 {
+		s.lists.Add(1)
+		<-s.let
+	}
+	return wanted.Status{}
+}
+
+// TestReportsDoNotPileUp: while a list is made, none is begun for a caller that gives up, and a summary does not wait.
+func TestReportsDoNotPileUp(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a := &slowAnnouncer{let: make(chan struct{})}
+		f := NewFeed(FeedDeps{Announcer: a})
+		ask := func(p wanted.Part) error {
+			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+			defer cancel()
+			_, err := f.Report(ctx, &speakerv1.ReportRequest{Part: packPart(p)})
+			return err
+		}
+		first := make(chan error)
+		go func() { first <- ask(wanted.AllRoutes()) }()
+		synctest.Wait()
+		if err := ask(wanted.AllRoutes()); err == nil {
+			t.Error("a second list was made beside the first")
+		}
+		if err := ask(wanted.Part{}); err != nil {
+			t.Errorf("a summary: %v", err)
+		}
+		close(a.let)
+		if err := <-first; err != nil || a.lists.Load() != 1 {
+			t.Errorf("%d lists were made; the first: %v", a.lists.Load(), err)
+		}
+	})
+}
 
 // fakeAnnouncer remembers the sets that it was told, as package bgp's speaker judges them.
 type fakeAnnouncer struct {
