@@ -86,7 +86,7 @@ drill-repeat: build ## every scenario N=20 times: how steady they are (root)
 
 .PHONY: bench-hour
 bench-hour: build ## three nodes at full size with 50 attacks a second: no rule late, no memory lost
-	TIDEGATE_BIN=$(CURDIR)/bin/tidegate $(GO) test -run '^$$' -bench '^Benchmark(Churn|Flap)$$' -benchtime 1x -timeout 0 ./integration/bench
+	TIDEGATE_BIN=$(CURDIR)/bin/tidegate $(GO) test -run '^$$' -bench '^BenchmarkChurn$$' -benchtime 1x -timeout 0 ./integration/bench
 
 .PHONY: microbench
 microbench: ## the packages' own benchmarks (BENCH=pattern, BENCH_PACKAGES=./bgp)

@@ -24,6 +24,7 @@ import (
 
 const (
 	envMinutes   = "TIDEGATE_MINUTES"
+	envNodes     = "TIDEGATE_NODES" // 1 in place of 3
 	churnPerSec  = 50
 	churnRouters = 50               // each has a session with each node
 	routersGC    = 500              // percent: the routers run in this process, and its garbage collector would take the nodes' processors for seconds
@@ -53,7 +54,11 @@ func BenchmarkChurn(b *testing.B) {
 	}
 	defer debug.SetGCPercent(debug.SetGCPercent(routersGC))
 	s := &suite{ctx: b.Context(), binary: binary(b)}
-	c := newChurn(b, s, 3)
+	nodes, flapLate := 3, sharedFlapLate
+	if os.Getenv(envNodes) == "1" {
+		nodes, flapLate = 1, churnLate
+	}
+	c := newChurn(b, s, nodes)
 	var all []passed
 	before := c.counts()
 	for m := range minutes {
@@ -71,7 +76,7 @@ func BenchmarkChurn(b *testing.B) {
 			}
 		}
 	}
-	c.flap(minutes, sharedFlapLate)
+	c.flap(minutes, flapLate)
 	c.endAll((minutes + 1) * 60 * churnPerSec)
 	third := len(all) / 3
 	for _, m := range []struct {
@@ -94,16 +99,6 @@ func BenchmarkChurn(b *testing.B) {
 	if up, resets := c.sessions(); int(up) != churnRouters*len(c.l.nodes) || resets != 0 {
 		b.Errorf("%.0f of %d sessions are up, and %.0f were reset", up, churnRouters*len(c.l.nodes), resets)
 	}
-	c.peak()
-	c.restart()
-}
-
-// BenchmarkFlap is the end of BenchmarkChurn with one node, which has the machine to itself as it would in a network.
-func BenchmarkFlap(b *testing.B) {
-	defer debug.SetGCPercent(debug.SetGCPercent(routersGC))
-	c := newChurn(b, &suite{ctx: b.Context(), binary: binary(b)}, 1)
-	c.flap(0, churnLate)
-	c.endAll(60 * churnPerSec)
 	c.peak()
 	c.restart()
 }
