@@ -58,7 +58,7 @@ type Feed struct {
 	instance string
 	dirty    chan struct{}
 
-	summarising, listing chan struct{} // held while a report is made: without routes, and with them
+	summarising, listing chan struct{} // held while a report is made: without routes or of given ones, and a list of them
 
 	encoded map[*wanted.Route][]byte // the routes that were saved last, each as a part of the file; of Run's goroutine
 
@@ -163,10 +163,10 @@ func (f *Feed) encodeKept(h *hashedSet) ([]byte, error) {
 const (
 	// keepShare is how many times as long as the last set took to be written the next one waits, so that the disk and the processor
 	// remain free. A crash within that time brings a slightly older set back, which the controller replaces as soon as it sees
-	// the new process; if all speakers crash at once, routers lack until then what was announced in that time.
+	// the new process; if all speakers crash at once, routers have until then the rules of before that time.
 	keepShare = 9
-	// keepPerRoute is how much longer it waits for each route.
-	keepPerRoute = 50 * time.Microsecond
+	// keepPerRoute is how much longer it waits for each route, since the whole file is written each time.
+	keepPerRoute = 20 * time.Microsecond
 	// keepWithin is the longest wait.
 	keepWithin = time.Second
 )
@@ -305,7 +305,7 @@ func (f *Feed) Standing(context.Context, *speakerv1.StandingRequest) (*speakerv1
 // busy machine they would pile up, and keep the rules waiting.
 func (f *Feed) Report(ctx context.Context, req *speakerv1.ReportRequest) (*speakerv1.ReportResponse, error) {
 	part, turn := unpackPart(req.GetPart()), f.listing
-	if part.Most == 0 {
+	if part.Most == 0 || len(part.Keys) > 0 {
 		turn = f.summarising
 	}
 	select {
