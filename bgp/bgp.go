@@ -6,7 +6,7 @@
 // is announced, to whom and until when stands in the Set. It enforces by itself what must not depend on anybody being
 // alive: NotAfter, the lease, the guard, the routers' budgets. The controller's reconciler calls it.
 //
-// Each router is served by goroutines and a GoBGP server of its own, so that no session waits for another router. A
+// Each router is served by goroutines and a GoBGP server of its own, so that a slow one holds up no other. A
 // router that has stopped reading is reported after Config.StuckAfter and its session reset after Config.ResetAfter
 // more; meanwhile the others go on.
 //

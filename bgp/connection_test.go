@@ -144,6 +144,29 @@ func TestEngineStopsAtAnyMoment(t *testing.T) {
 	}
 }
 
+// A route that is replaced while the session begins is announced before End-of-RIB, and one that is withdrawn is not.
+func TestOutboxBegins(t *testing.T) {
+	c, written := overLoopback(t)
+	o := &outbox{conn: c, ledger: &ledger{}, elapsed: func() wanted.Instant { return 7 }, wrote: func() {}, endTurn: func() {}}
+	o.encoder.markers = []gobgp.Family{gobgp.RF_FS_IPv4_UC}
+	replaced, withdrawn := routeTo(t, wanted.FlowSpec, "10.0.0.1/32", 1), routeTo(t, wanted.FlowSpec, "10.0.0.2/32", 1)
+	o.ledger.release(replaced.announcement, dutySuperseded)
+	o.ledger.owe(withdrawn.announcement, dutyWithdraw)
+	stop := make(chan struct{})
+	close(stop)
+	if err := o.run(stop, []change{replaced, withdrawn}); err != nil {
+		t.Fatal(err)
+	}
+	want, err := o.encoder.append(nil, []change{replaced})
+	if err != nil {
+		t.Fatal(err)
+	}
+	marker := message(2, 0, 0, 0, 6, 0x80, 15, 3, 0, 1, 133) // MP_UNREACH_NLRI without routes
+	if diff := cmp.Diff(append(want, marker...), written()); diff != "" {
+		t.Errorf("(-want +got):\n%s", diff)
+	}
+}
+
 // What was replaced or withdrawn while it waited is not announced, and a withdrawal is written whatever followed it.
 func TestOutboxLeavesOut(t *testing.T) {
 	c, written := overLoopback(t)
@@ -164,7 +187,7 @@ func TestOutboxLeavesOut(t *testing.T) {
 	owe(withdrawn, dutyWithdraw)
 	owe(back, dutyWithdraw)
 	o.ledger.release(back, dutySuperseded)
-	if err := o.write(changes); err != nil {
+	if err := o.write(changes, change.overtaken); err != nil {
 		t.Fatal(err)
 	}
 	want, err := o.encoder.append(nil, []change{{stays, dutyAnnounce}, {withdrawn, dutyWithdraw}, {back, dutyWithdraw}})

@@ -23,6 +23,14 @@ func (s *Speaker) TakeTurns() (end func()) {
 	})
 }
 
+// Follows is the revision that a router's goroutine has taken over.
+func (s *Speaker) Follows(router string) uint64 {
+	n := s.members()[router]
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.assigned.plan.revision
+}
+
 // Reminder makes a function that does what Run does at that instant for the reminders in the log, and tells said.
 func Reminder(s *Speaker, said func(string)) func(wanted.Instant) {
 	s.log = slog.New(tellingHandler{said})

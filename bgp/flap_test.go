@@ -19,7 +19,7 @@ func TestManyFlap(t *testing.T) {
 	calm := router(t)
 	var flapping []*bgptest.Router
 	w := base(1, neighbour("calm", calm))
-	w.Routes = hosts(50)
+	w.Routes = hosts(1100) // so that they take turns
 	for i := range 12 {
 		r := router(t)
 		flapping = append(flapping, r)
@@ -71,7 +71,8 @@ func TestPlanChangesWhileARouterWaits(t *testing.T) {
 			}
 			w.Revision, w.Routes = 2, w.Routes[:left]
 			b.set(w)
-			if waitReached(t, b, 2); left > 0 {
+			waitStatus(t, b, "the new plan", func() bool { return b.Follows("r1") == 2 })
+			if left > 0 {
 				end()
 			}
 			waitStatus(t, b, "End-of-RIB", func() bool {
@@ -92,11 +93,14 @@ func TestEndIsShownAtOnce(t *testing.T) {
 	w.Routes = hosts(2000)
 	b.set(w)
 	waitStatus(t, b, "all rules sent", func() bool { s := b.Report(wanted.Part{}).Sessions; return len(s) == 1 && s[0].Sent == 2000 })
-	defer b.TakeTurns()()
+	end := b.TakeTurns()
+	defer end()
 	if err := r.Cut(1); err != nil {
 		t.Fatal(err)
 	}
 	waitStatus(t, b, "no session", func() bool { s := b.session("r1"); return !s.State.Up() && s.Sent == 0 && s.LastError != "" })
+	end()
+	wait(t, r, "all rules again", has(keysOf(w.Routes...)...))
 }
 
 // A router that reads nothing of its table keeps no other router from getting its own.

@@ -134,13 +134,13 @@ func (n *neighbour) setLimit(f flowspec.Family, l limit, now time.Time) string {
 	return why
 }
 
-// returned notes that the router has taken a session. It runs under mu.
+// returned notes that the router has taken a session, at session.upSince. It runs under mu.
 func (n *neighbour) returned(now time.Time) {
 	for _, l := range n.limits {
 		if l.probing {
 			l.probeAt = now.Add(2 * n.objectsAfter())
 		}
-		if !l.ended.IsZero() && now.Sub(l.ended) < soonBack {
+		if !l.ended.IsZero() && n.session.upSince.Sub(l.ended) < soonBack {
 			l.probeAt = now.Add(max(l.wait, 2*n.objectsAfter()))
 			if n.cfg.TrialAfter != nil {
 				l.probeAt = l.probeAt.Add(n.cfg.TrialAfter()) // one node after the other

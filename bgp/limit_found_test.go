@@ -62,7 +62,8 @@ func (l *limited) second() {
 	l.now = l.now.Add(time.Second)
 	n := l.n
 	if !n.session.established {
-		n.rise(established{conn: unconnected(), offer: offer{families: []gobgp.Family{gobgp.RF_FS_IPv4_UC, gobgp.RF_FS_IPv6_UC}}}, l.now)
+		n.session.upSince = l.now
+		n.markUp(established{conn: unconnected(), offer: offer{families: []gobgp.Family{gobgp.RF_FS_IPv4_UC, gobgp.RF_FS_IPv6_UC}}}, l.now)
 	}
 	n.session.outbox = &outbox{}
 	n.reap(l.now)
@@ -96,8 +97,8 @@ func (l *limited) second() {
 	l.ended++
 	l.over = time.Time{}
 	n.learnLimit(&notification{code: gobgp.BGP_ERROR_CEASE, subcode: gobgp.BGP_ERROR_SUB_MAXIMUM_NUMBER_OF_PREFIXES_REACHED}, n.elapsed(), l.now)
-	n.lose("too many routes", true, l.now)
-	n.fall("too many routes", l.now)
+	n.markDown("too many routes", true, l.now)
+	n.resetTable("too many routes", l.now)
 }
 
 // TestLimitIsFound: a router that does not say of which family it had too many routes soon has as many of each as it takes, and ends

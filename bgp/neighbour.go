@@ -223,7 +223,7 @@ func (n *neighbour) step(ctx context.Context, now time.Time) time.Duration {
 	n.connect(ctx, now)
 	n.reap(now)
 	more := n.handOver(now)
-	n.up(now)
+	n.sendTable(now)
 	n.repeat()
 	n.watch(now)
 	n.try(now)

@@ -473,7 +473,7 @@ func (n *neighbour) conclude() {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	loaded := len(n.todo) == 0 || !n.session.established
-	if loaded && len(n.obsolete) == 0 && len(n.leaving) == 0 && (len(n.inflight) == 0 || !n.session.established) {
+	if n.session.awaitsTurn == nil && loaded && len(n.obsolete) == 0 && len(n.leaving) == 0 && (len(n.inflight) == 0 || !n.session.established) {
 		n.reached = n.assigned.plan.revision
 	}
 }

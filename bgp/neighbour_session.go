@@ -30,12 +30,12 @@ type session struct {
 	ceased       bool // the last one ended with a Cease
 
 	// What follows is of the router's goroutine alone.
-	attempts int // in a row that came to no session
-	awaited  awaited
-	rising   *established    // the session is up, and waits for its turn to get the routes; nil if it does not
-	outbox   *outbox         // nil unless it is established
-	refresh  []gobgp.Family  // whose routes the router has asked for again
-	repeats  []*announcement // still to be sent for an earlier such request
+	attempts   int // in a row that came to no session
+	awaited    awaited
+	awaitsTurn *established    // the session is up, and waits for its turn to get the routes; nil if it does not
+	outbox     *outbox         // nil unless it is established
+	refresh    []gobgp.Family  // whose routes the router has asked for again
+	repeats    []*announcement // still to be sent for an earlier such request
 }
 
 // disconnect ends the session, or the attempt at one. When it returns nothing is written any more.
@@ -43,7 +43,7 @@ func (n *neighbour) disconnect() {
 	if n.eng != nil {
 		n.eng.stop()
 	}
-	n.eng, n.session.awaited, n.session.rising = nil, awaited{}, nil
+	n.eng, n.session.awaited, n.session.awaitsTurn = nil, awaited{}, nil
 }
 
 // takeEvents follows the session's changes of state.
@@ -75,7 +75,7 @@ func (n *neighbour) takeEvents(now time.Time) {
 
 // ended follows the end of a session, or of an attempt at one.
 func (n *neighbour) ended(ev ending, now time.Time) {
-	wasUp, at := n.session.established || n.session.rising != nil, n.elapsed()
+	wasUp, at := n.session.established || n.session.awaitsTurn != nil, n.elapsed()
 	n.disconnect()
 	if ev.failed != nil {
 		n.log.Error("GoBGP failed", "err", ev.failed)
@@ -94,7 +94,7 @@ func (n *neighbour) ended(ev ending, now time.Time) {
 	if n.silentFromTheStart(ev, now) {
 		why = whySilent(&n.assigned.router)
 	}
-	n.lose(why, ev.failed != nil || ev.heard.is(gobgp.BGP_ERROR_CEASE), now)
+	n.markDown(why, ev.failed != nil || ev.heard.is(gobgp.BGP_ERROR_CEASE), now)
 	defer n.turns.take(len(n.table), true)()
 	blamed, limited := n.blame(ev, at, now), n.learnLimit(ev.heard, at, now)
 	if limited != "" {
@@ -103,7 +103,7 @@ func (n *neighbour) ended(ev ending, now time.Time) {
 		n.mu.Unlock()
 		why = limited
 	}
-	n.fall(why, now)
+	n.resetTable(why, now)
 	if soon := now.Add(time.Second); (blamed || limited != "") && n.session.connectAt.After(soon) {
 		n.session.connectAt = soon // the others are waiting
 	}
@@ -130,26 +130,29 @@ func (n *neighbour) notUp(ev ending, now time.Time) {
 // confirmed follows the start of a session.
 func (n *neighbour) confirmed(ev established, now time.Time) {
 	s := &n.session
-	s.awaited, s.attempts, s.upSince, s.rising = awaited{}, 0, now, &ev
+	s.awaited, s.attempts, s.upSince, s.awaitsTurn = awaited{}, 0, now, &ev
 	if ev.holdTime == 0 {
 		n.down(weEnded+"the router proposes hold time 0, so it would keep our rules for ever if the line broke: set a hold time for us on the router, for instance 30 s", now)
 	}
 }
 
-// up gives a new session all that may leave at once, if it is this router's turn. It does not wait: the plan may change meanwhile.
-func (n *neighbour) up(now time.Time) {
-	if n.session.rising == nil {
+// sendTable gives a new session all that may leave at once, if it is this router's turn. It does not wait: the plan may change meanwhile.
+func (n *neighbour) sendTable(now time.Time) {
+	if n.session.awaitsTurn == nil {
 		return
 	}
 	endTurn := n.turns.take(len(n.table)+len(n.todo), false)
-	if endTurn == nil {
+	if endTurn == nil && now.Sub(n.session.upSince) < turnWait {
 		return
 	}
-	ev := *n.session.rising
-	n.session.rising = nil
+	if endTurn == nil {
+		endTurn = func() {}
+	}
+	ev := *n.session.awaitsTurn
+	n.session.awaitsTurn = nil
 	for n.handOver(now) { // a router that has kept our routes drops those that do not come before End-of-RIB
 	}
-	first := n.rise(ev, now)
+	first := n.markUp(ev, now)
 	n.session.outbox = &outbox{
 		conn: ev.conn, encoder: newEncoder(&n.cfg, &n.assigned.router, ev.offer), ledger: &n.ledger, elapsed: n.elapsed,
 		endTurn: endTurn, wrote: n.wake, woken: make(chan struct{}, 1),
@@ -157,8 +160,8 @@ func (n *neighbour) up(now time.Time) {
 	n.eng.announce(n.session.outbox, first)
 }
 
-// rise makes the records those of a router with a session, and returns the routes that it begins with.
-func (n *neighbour) rise(ev established, now time.Time) (first []change) {
+// markUp makes the records those of a router with a session, and returns the routes that it begins with.
+func (n *neighbour) markUp(ev established, now time.Time) (first []change) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.families = ev.offer.shared(&n.assigned.router)
@@ -190,12 +193,12 @@ const (
 // down ends a session and dials anew.
 func (n *neighbour) down(why string, now time.Time) {
 	n.disconnect()
-	n.lose(why, true, now)
-	n.fall(why, now)
+	n.markDown(why, true, now)
+	n.resetTable(why, now)
 }
 
-// lose notes that the session is over, and whether it ended with a Cease. fall has to follow.
-func (n *neighbour) lose(why string, ceased bool, now time.Time) {
+// markDown notes that the session is over, and whether it ended with a Cease. resetTable has to follow.
+func (n *neighbour) markDown(why string, ceased bool, now time.Time) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	s := &n.session
@@ -211,8 +214,8 @@ func (n *neighbour) lose(why string, ceased bool, now time.Time) {
 	n.enter(wanted.SessionConnecting)
 }
 
-// fall makes the table that of a router without a session.
-func (n *neighbour) fall(why string, now time.Time) {
+// resetTable makes the table that of a router without a session.
+func (n *neighbour) resetTable(why string, now time.Time) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	for _, e := range n.table {
@@ -234,8 +237,8 @@ func (n *neighbour) reset(now time.Time) {
 	n.counts.resets++
 	n.mu.Unlock()
 	n.disconnect()
-	n.lose(why, false, now) // it does not read the Cease
-	n.fall(why, now)
+	n.markDown(why, false, now) // it does not read the Cease
+	n.resetTable(why, now)
 }
 
 func (n *neighbour) enter(state wanted.SessionState) {
@@ -352,7 +355,7 @@ func (n *neighbour) lookEvery() time.Duration { return max(time.Second, n.holdTi
 func (n *neighbour) nextLook(now time.Time) time.Duration {
 	d := idle
 	s := &n.session
-	if s.rising != nil {
+	if s.awaitsTurn != nil {
 		return turnEvery
 	}
 	if n.eng == nil && n.whyNot() == "" {

@@ -20,6 +20,10 @@ func (c change) overtaken() bool {
 	return c.duty != dutyWithdraw && c.announcement.duty.Load() != c.duty
 }
 
+// withdrawn is overtaken for the routes with which a session begins. One that is replaced is sent all the same: what replaces it comes
+// after End-of-RIB, at which the router would drop the route that it has kept.
+func (c change) withdrawn() bool { return c.announcement.duty.Load() == dutyWithdraw }
+
 // outbox writes the changes of one session in order. It has a goroutine of its own, since a write waits for the router.
 type outbox struct {
 	conn    *connection
@@ -61,7 +65,7 @@ func (o *outbox) length() int {
 
 // run writes the routes with which the session begins, then End-of-RIB, then what is added, until stop is closed or it fails.
 func (o *outbox) run(stop <-chan struct{}, first []change) error {
-	err := o.write(first)
+	err := o.write(first, change.withdrawn)
 	if o.endTurn(); err != nil {
 		return err
 	}
@@ -79,15 +83,15 @@ func (o *outbox) run(stop <-chan struct{}, first []change) error {
 		changes := o.waiting
 		o.waiting = nil
 		o.mu.Unlock()
-		err = o.write(changes)
+		err = o.write(changes, change.overtaken)
 	}
 	return err
 }
 
-func (o *outbox) write(changes []change) error {
+func (o *outbox) write(changes []change, leaveOut func(change) bool) error {
 	var messages []byte
 	for part := range slices.Chunk(changes, writeSize) {
-		part = slices.DeleteFunc(part, change.overtaken)
+		part = slices.DeleteFunc(part, leaveOut)
 		var err error
 		if messages, err = o.encoder.append(messages[:0], part); err != nil {
 			return err

@@ -78,21 +78,22 @@ func TestRouteRefresh(t *testing.T) {
 	r := router(t, func(c *bgptest.Config) { c.RouteRefresh = true })
 	b := join(t)
 	w := base(1, neighbour("r1", r))
-	w.Routes = append(hosts(3), discard(t, "2001:db8::1/128"))
+	const rules = 2500 // more than two batches
+	w.Routes = append(hosts(rules+1), discard(t, "2001:db8::1/128"))
 	b.set(w)
-	wait(t, r, "four rules", has(keysOf(w.Routes...)...))
+	wait(t, r, "all rules", has(keysOf(w.Routes...)...))
 	w.Revision, w.Routes = 2, w.Routes[1:]
 	b.set(w)
-	wait(t, r, "three rules", has(keysOf(w.Routes...)...))
-	waitStatus(t, b, "three rules sent", func() bool { return b.session("r1").Sent == 3 })
+	wait(t, r, "one rule less", has(keysOf(w.Routes...)...))
+	waitStatus(t, b, "all rules sent", func() bool { return b.session("r1").Sent == rules+1 })
 	if err := r.Refresh(1, flowspec.IPv4); err != nil {
 		t.Fatal(err)
 	}
-	waitStatus(t, b, "two rules again", func() bool { announced, _ := r.Counts(); return announced >= 6 })
+	waitStatus(t, b, "the IPv4 rules again", func() bool { announced, _ := r.Counts(); return announced >= 2*rules+2 })
 	w.Revision, w.Routes = 3, []*wanted.Route{}
 	b.set(w)
 	wait(t, r, "nothing", has())
-	if announced, withdrawn := r.Counts(); announced != 6 || withdrawn != 4 {
-		t.Errorf("%d announcements and %d withdrawals, want 6 and 4", announced, withdrawn)
+	if announced, withdrawn := r.Counts(); announced != 2*rules+2 || withdrawn != rules+2 {
+		t.Errorf("%d announcements and %d withdrawals, want %d and %d", announced, withdrawn, 2*rules+2, rules+2)
 	}
 }

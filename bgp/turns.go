@@ -6,12 +6,16 @@ import (
 	"time"
 )
 
-// turns let few routers at a time work through a whole table, as they do when a session begins or ends. Go gives each goroutine 10 ms in
+// turns let few routers at a time work through a whole table, as they do when their sessions begin or break. Go gives each goroutine 10 ms in
 // turn: with 50 at work a new rule for another router would wait for half a second at each of its steps. With nil nobody waits.
 type turns chan struct{}
 
-// turnEvery is how often a router that is about to get its table looks whether it is its turn.
-const turnEvery = 20 * time.Millisecond
+const (
+	// turnEvery is how often a router that is about to get its table looks whether it is its turn.
+	turnEvery = 20 * time.Millisecond
+	// turnWait is when it goes ahead without one: others that flap all the time must not keep it waiting.
+	turnWait = 30 * time.Second
+)
 
 // newTurns leaves half of the processors to the rest.
 func newTurns() turns { return make(turns, max(1, runtime.GOMAXPROCS(0)/2)) }

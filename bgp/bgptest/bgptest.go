@@ -56,6 +56,7 @@ type Config struct {
 	// announces is as if it had never been heard.
 	HistoryLimit int
 	// Forgets makes the Router count the routes that it hears and keep none, so that a test can measure what the speaker keeps.
+	// OnUpdate then gets an empty table, and no EndOfRIB.
 	Forgets bool
 	// KeepUpdates records every UPDATE for Updates. It costs memory for as long as the Router lives.
 	KeepUpdates bool
