@@ -70,7 +70,7 @@ func (c *checker) run(ctx context.Context) {
 		c.mu.Lock()
 		s := c.next
 		c.mu.Unlock()
-		digest := slowDigest(ctx, s)
+		digest := c.digest(ctx, s)
 		c.mu.Lock()
 		c.own = append(c.own, Checkpoint{s.Index(), digest})
 		c.own = c.own[max(0, len(c.own)-checkpointsKept):]
@@ -82,17 +82,18 @@ func (c *checker) run(ctx context.Context) {
 	}
 }
 
-// A digest rests for digestRest after each digestRecords records, which is most of the time. That of a large State takes a second of a
-// processor, on all nodes at the same moment, and decisions would wait for it.
+// The digest of a large State takes a processor for a second, on all nodes at the same moment, and decisions would wait for it. So it
+// rests for digestRest after each digestRecords records.
 const (
 	digestRecords = 256
 	digestRest    = 10 * time.Millisecond
 )
 
-func slowDigest(ctx context.Context, s *policy.State) [32]byte {
+// digest rests no more once the next State waits: the nodes must not leave out different checkpoints.
+func (c *checker) digest(ctx context.Context, s *policy.State) [32]byte {
 	records := 0
 	return s.DigestPaced(func() {
-		if records++; records%digestRecords == 0 {
+		if records++; records%digestRecords == 0 && len(c.wake) == 0 {
 			select {
 			case <-time.After(digestRest):
 			case <-ctx.Done():

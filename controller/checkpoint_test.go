@@ -111,3 +111,23 @@ func TestTwoNodesThatDifferBothSaySo(t *testing.T) {
 		}
 	})
 }
+
+// TestDigestRests: the digest of a large State takes its time, unless the next State waits, and is the same either way.
+func TestDigestRests(t *testing.T) {
+	s := manyMitigations(t, 2*digestRecords).state.Load()
+	synctest.Test(t, func(t *testing.T) {
+		c := &checker{wake: make(chan struct{}, 1)}
+		for _, waits := range []bool{false, true} {
+			if waits {
+				c.wake <- struct{}{}
+			}
+			began := time.Now()
+			if c.digest(t.Context(), s) != s.Digest() {
+				t.Error("the digest is another one")
+			}
+			if rested := time.Since(began); waits != (rested == 0) {
+				t.Errorf("the next State waits: %t; it rested for %s", waits, rested)
+			}
+		}
+	})
+}

@@ -41,7 +41,7 @@ type othersWanted struct {
 
 	newest uint64         // the newest entry that another node told of
 	told   uint64         // the entry that the controller had told of at the last question
-	toldAt wanted.Instant // when it was first seen to have
+	toldAt wanted.Instant // since when it stands there, behind the others
 
 	due   uint64 // an entry that the controller must have told of by dueAt
 	dueAt wanted.Instant
@@ -111,7 +111,7 @@ func (f *othersWanted) once(ctx context.Context) bool {
 func (f *othersWanted) behind(told uint64, routes int) bool {
 	now := f.speaker.Elapsed()
 	stands := told == f.told && now-f.toldAt >= min(followLag, wanted.Instant(routes)*standPerRoute)
-	if told != f.told {
+	if told != f.told || told >= f.newest {
 		f.told, f.toldAt = told, now
 	}
 	if told >= f.due {
