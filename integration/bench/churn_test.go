@@ -55,8 +55,12 @@ func BenchmarkChurn(b *testing.B) {
 	defer debug.SetGCPercent(debug.SetGCPercent(routersGC))
 	s := &suite{ctx: b.Context(), binary: binary(b)}
 	nodes, flapLate := 3, sharedFlapLate
-	if os.Getenv(envNodes) == "1" {
+	switch text := os.Getenv(envNodes); text {
+	case "1":
 		nodes, flapLate = 1, churnLate
+	case "", "3":
+	default:
+		b.Fatalf("%s is %q, and must be 1 or 3", envNodes, text)
 	}
 	c := newChurn(b, s, nodes)
 	var all []passed
@@ -70,7 +74,7 @@ func BenchmarkChurn(b *testing.B) {
 			b.Errorf("minute %d: a change took %v", m+1, late)
 		}
 		now := c.counts()
-		for i := range now { // each second has as many starts as ends
+		for i := range now {
 			if lacks := int(now[len(now)-1]-before[len(now)-1]) - int(now[i]-before[i]); lacks > 2*churnPerSec*len(c.l.nodes) {
 				b.Errorf("minute %d: router %d lacks %d changes that the first one has", m+1, i+2, lacks)
 			}
@@ -125,7 +129,7 @@ func (c *churn) flap(m int, within time.Duration) {
 	}
 	took := make(chan time.Duration)
 	go func() {
-		if err := c.awaitOthers(ctx, len(c.base)); err != nil {
+		if err := c.awaitOthers(ctx, c.base, len(c.base)); err != nil {
 			c.b.Errorf("the routers do not have their rules again: %v", err)
 		}
 		took <- time.Since(began)
@@ -137,12 +141,12 @@ func (c *churn) flap(m int, within time.Duration) {
 	}
 }
 
-// awaitOthers waits until each of the other routers has the rules that are there throughout from each node, and at most so many more.
-func (c *churn) awaitOthers(ctx context.Context, more int) error {
+// awaitOthers waits until each of the other routers has these rules from each node, and at most so many more.
+func (c *churn) awaitOthers(ctx context.Context, keys []flowspec.Key, more int) error {
 	look := time.NewTicker(100 * time.Millisecond)
 	defer look.Stop()
 	for i, r := range c.others {
-		for !r.holds(len(c.l.nodes), c.base, more) {
+		for !r.holds(len(c.l.nodes), keys, more) {
 			select {
 			case <-look.C:
 			case <-ctx.Done():
@@ -316,6 +320,9 @@ func (c *churn) minute(m int) passed {
 	return p
 }
 
+// churnTarget is that of the attack with number i.
+func churnTarget(i int) netip.Prefix { return target(i%(customers*10), 1+i/(customers*10)) }
+
 // report tells of the start or the end of an attack, which was due then.
 func (c *churn) report(on *stream, i int, due time.Time) {
 	c.b.Helper()
@@ -323,7 +330,7 @@ func (c *churn) report(on *stream, i int, due time.Time) {
 	if on == c.ends {
 		kind, seq = pb.SignalKind_SIGNAL_KIND_END, 2
 	}
-	to := target(i%(customers*10), 1+i/(customers*10))
+	to := churnTarget(i)
 	c.awaited[arrival{key: floodRule(c.b, to).Match.Key(), gone: on == c.ends}] = due
 	on.batch++
 	if err := on.Send(&pb.StreamSignalsRequest{BatchId: on.batch, Signals: []*pb.Signal{floodSignal(fmt.Sprint("churn-", i), seq, kind, to)}}); err != nil {
@@ -352,10 +359,19 @@ func (c *churn) hear(until time.Time) {
 	}
 }
 
-// endAll ends the attacks that go on after so many.
+// endAll ends the attacks that go on after so many, once all routers have their rules.
 func (c *churn) endAll(started int) {
 	c.b.Helper()
-	for i := started - int(churnLasts/time.Second)*churnPerSec; i < started; i++ {
+	first, keys := started-int(churnLasts/time.Second)*churnPerSec, slices.Clone(c.base)
+	for i := first; i < started; i++ {
+		keys = append(keys, floodRule(c.b, churnTarget(i)).Match.Key())
+	}
+	ctx, cancel := context.WithTimeout(c.s.ctx, churnLasts)
+	defer cancel()
+	if err := c.awaitOthers(ctx, keys, 0); err != nil {
+		c.b.Errorf("the routers do not have the rules of the last attacks: %v", err)
+	}
+	for i := first; i < started; i++ {
 		c.report(c.ends, i, time.Now())
 	}
 	c.settle()
@@ -367,7 +383,7 @@ func (c *churn) settle() {
 	ctx, cancel := context.WithTimeout(c.s.ctx, 5*time.Minute) // at the start they get three million rules
 	defer cancel()
 	err := c.router.WaitRoutes(ctx, func(t bgptest.Table) bool { return t.Len() == len(c.base) })
-	if err = cmp.Or(err, c.awaitOthers(ctx, 0)); err != nil {
+	if err = cmp.Or(err, c.awaitOthers(ctx, c.base, 0)); err != nil {
 		c.b.Fatalf("%v\n%s", err, c.l.logs())
 	}
 }
