@@ -238,6 +238,7 @@ func (c *Controller) Run(ctx context.Context) (err error) {
 	g.Go(func() error {
 		select {
 		case <-c.fsm.stopped: // raft must not run past what the FSM could not apply
+			time.Sleep(lastAnswers)
 			r.stop()
 			<-gctx.Done()
 		case <-gctx.Done():

@@ -26,6 +26,9 @@ const (
 	expireEvery = 10 * time.Millisecond
 	// afterError is how long a leader waits that could not begin its term.
 	afterError = 100 * time.Millisecond
+	// lastAnswers is how long raft goes on after the FSM has stopped. It answers the barrier behind the entry that stopped it, which it
+	// would forget when it is shut down.
+	lastAnswers = 10 * time.Millisecond
 )
 
 // decider is the one goroutine that builds commands, and it does so on the leader only. One entry is in flight at a
