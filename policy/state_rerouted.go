@@ -13,13 +13,20 @@ import (
 type rerouted struct {
 	state  *table.Stamp // of the State itself; nil for one that was not made by Apply
 	before []earlier    // the States of the last entries, the newest last; none: unknown
-	keys   []flowspec.Key
+	last   *changedKey  // nil: none is remembered
+	noted  int          // how many keys were noted, ever
+}
+
+// changedKey is a link of a list that the States share: a batch has hundreds of them, and none copies it.
+type changedKey struct {
+	key    flowspec.Key
+	before *changedKey
 }
 
 // earlier is the State of an earlier entry.
 type earlier struct {
 	state *table.Stamp
-	keys  int // the first of the keys that changed since
+	noted int // by then
 }
 
 const (
@@ -35,38 +42,34 @@ func (r rerouted) next(further bool) rerouted {
 	if further && r.state == nil {
 		return rerouted{state: new(table.Stamp)}
 	}
-	r.before, r.keys = slices.Clip(r.before), slices.Clip(r.keys) // other States may follow the same one
-	if further {
-		if len(r.before) == maxEarlier {
-			r.forget()
-		}
-		r.before = append(r.before, earlier{r.state, len(r.keys)})
+	if further { // other States may follow the same one, so the list is a new one
+		r.before = slices.Concat(r.before[max(0, len(r.before)+1-maxEarlier):], []earlier{{r.state, r.noted}})
 	}
 	r.state = new(table.Stamp)
 	return r
 }
 
-// forget forgets the oldest entry.
-func (r *rerouted) forget() {
-	first := len(r.keys)
-	if len(r.before) > 1 {
-		first = r.before[1].keys
+// note adds a key, and now and then forgets those that are too many.
+func (r *rerouted) note(k flowspec.Key) {
+	r.last, r.noted = &changedKey{k, r.last}, r.noted+1
+	if r.noted%maxRerouted != 0 {
+		return
 	}
-	kept := make([]earlier, 0, maxEarlier)
-	for _, e := range r.before[1:] {
-		kept = append(kept, earlier{e.state, e.keys - first})
+	keys := r.newest(maxRerouted)
+	r.last = nil
+	for _, k := range keys {
+		r.last = &changedKey{k, r.last}
 	}
-	r.before, r.keys = kept, slices.Clone(r.keys[first:])
 }
 
-// note adds a key.
-func (r *rerouted) note(k flowspec.Key) {
-	for len(r.before) > 0 && len(r.keys) == maxRerouted {
-		r.forget()
+// newest returns the last n keys, in the order in which they changed.
+func (r *rerouted) newest(n int) []flowspec.Key {
+	keys := make([]flowspec.Key, n)
+	for c := r.last; n > 0; c = c.before {
+		n--
+		keys[n] = c.key
 	}
-	if len(r.before) > 0 {
-		r.keys = append(r.keys, k)
-	}
+	return keys
 }
 
 // since returns the keys of the routes that changed since the State with the stamp m; known is false if that is too long ago.
@@ -75,8 +78,8 @@ func (r *rerouted) since(m *table.Stamp) (keys []flowspec.Key, known bool) {
 		return nil, m != nil
 	}
 	i := slices.IndexFunc(r.before, func(e earlier) bool { return e.state == m })
-	if i < 0 {
+	if i < 0 || r.noted-r.before[i].noted > maxRerouted {
 		return nil, false
 	}
-	return r.keys[r.before[i].keys:], true
+	return r.newest(r.noted - r.before[i].noted), true
 }

@@ -1,10 +1,13 @@
 package policy
 
 import (
+	"fmt"
 	"math/rand/v2"
+	"slices"
 	"testing"
 	"time"
 
+	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/bgp/wanted"
 )
 
@@ -104,6 +107,28 @@ func TestReroutedOfSeveralEntries(t *testing.T) {
 			if want := ago <= maxEarlier; ok != want || ok && len(keys) != ago {
 				t.Fatalf("entry %d, %d entries ago: %d keys, known: %t, want %t", i, ago, len(keys), ok, want)
 			}
+		}
+	}
+}
+
+// TestReroutedForgets: the newest keys are known whenever older ones are forgotten, and no more than twice as many are kept.
+func TestReroutedForgets(t *testing.T) {
+	t.Parallel()
+	r := rerouted{}.next(true)
+	for entry := range 10 {
+		before := r.state
+		r = r.next(true)
+		var want []flowspec.Key
+		for i := range maxRerouted - entry {
+			want = append(want, flowspec.Key(fmt.Sprint(entry, "/", i)))
+			r.note(want[i])
+		}
+		kept := 0
+		for c := r.last; c != nil; c = c.before {
+			kept++
+		}
+		if got, ok := r.since(before); !ok || !slices.Equal(got, want) || kept > 2*maxRerouted {
+			t.Fatalf("entry %d: %d of %d keys, known: %t; %d are kept", entry, len(got), len(want), ok, kept)
 		}
 	}
 }

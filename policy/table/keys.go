@@ -11,7 +11,8 @@ import (
 // three times as much, and the collector would look at all of them.
 type keys struct {
 	octets []byte
-	n      int32
+	shared bool // an earlier version of the node has the same octets
+	n      int16
 	ends   [fanout + 1]uint32 // where each of the n keys ends; one more than a node keeps, until it is split
 }
 
@@ -47,10 +48,15 @@ func (k *keys) search(lo int, key []byte) (at int, found bool) {
 	return lo, false
 }
 
-// own makes k, a copy, independent of what it was copied from, with room for so many octets more.
-func (k *keys) own(more int) { k.octets = append(make([]byte, 0, len(k.octets)+more), k.octets...) }
+// own makes the octets k's alone, with room for so many more. Most nodes on the way to a change keep their keys, and never need it.
+func (k *keys) own(more int) {
+	if k.shared {
+		k.octets, k.shared = append(make([]byte, 0, len(k.octets)+more), k.octets...), false
+	}
+}
 
 func (k *keys) insert(i int, key []byte) {
+	k.own(len(key))
 	from := k.start(i)
 	k.octets = slices.Insert(k.octets, int(from), key...)
 	copy(k.ends[i+1:], k.ends[i:k.n])
@@ -60,6 +66,7 @@ func (k *keys) insert(i int, key []byte) {
 }
 
 func (k *keys) remove(i int) {
+	k.own(0)
 	from, end := k.start(i), k.ends[i]
 	k.octets = slices.Delete(k.octets, int(from), int(end))
 	copy(k.ends[i:], k.ends[i+1:k.n])
@@ -77,10 +84,10 @@ func (k *keys) shift(i, by int) {
 // cut takes the keys from i on away.
 func (k *keys) cut(i int) keys {
 	from := k.start(i)
-	end := keys{octets: slices.Clone(k.octets[from:]), n: k.n - int32(i)}
+	end := keys{octets: slices.Clone(k.octets[from:]), n: k.n - int16(i)}
 	copy(end.ends[:], k.ends[i:k.n])
 	end.shift(0, -int(from))
-	k.octets, k.n = k.octets[:from], int32(i)
+	k.octets, k.n = k.octets[:from], int16(i)
 	return end
 }
 

@@ -207,13 +207,13 @@ func (n *node[V]) child(k []byte) int {
 	return i
 }
 
-// writable returns n itself if owner may change it, or else a copy, with room for more entries whose keys have so many octets.
-func (n *node[V]) writable(owner *Stamp, more, octets int) *node[V] {
+// writable returns n itself if owner may change it, or else a copy, with room for more entries.
+func (n *node[V]) writable(owner *Stamp, more int) *node[V] {
 	if n.owner == owner {
 		return n
 	}
 	c := &node[V]{owner: owner, keys: n.keys}
-	c.keys.own(octets)
+	c.keys.shared = true
 	if n.children == nil {
 		c.values = append(make([]V, 0, len(n.values)+more), n.values...)
 	} else {
@@ -227,16 +227,16 @@ func (n *node[V]) insert(owner *Stamp, k []byte, v V) (next, right *node[V], add
 	if n.children == nil {
 		i, found := n.keys.search(0, k)
 		if found {
-			next = n.writable(owner, 0, 0)
+			next = n.writable(owner, 0)
 			next.values[i] = v
 			return next, nil, false
 		}
-		next = n.writable(owner, 1, len(k))
+		next = n.writable(owner, 1)
 		next.keys.insert(i, k)
 		next.values = slices.Insert(next.values, i, v)
 		return next, next.split(i), true
 	}
-	next = n.writable(owner, 0, 0)
+	next = n.writable(owner, 0)
 	i := next.child(k)
 	child, beside, added := next.children[i].insert(owner, k, v)
 	next.children[i] = child
@@ -276,7 +276,7 @@ func cut[T any](s []T, at int) (end, rest []T) {
 
 // remove returns what n becomes without the entry of k, which is there.
 func (n *node[V]) remove(owner *Stamp, k []byte) *node[V] {
-	next := n.writable(owner, 0, 0)
+	next := n.writable(owner, 0)
 	if n.children == nil {
 		i, _ := next.keys.search(0, k)
 		next.keys.remove(i)
@@ -312,7 +312,7 @@ func (n *node[V]) join(owner *Stamp, i int) {
 	if a.keys.len()+b.keys.len() > fanout*3/4 {
 		return
 	}
-	a = a.writable(owner, b.keys.len(), len(b.keys.octets))
+	a = a.writable(owner, b.keys.len())
 	for j := range b.keys.len() {
 		k := b.keys.at(j)
 		if j == 0 && b.children != nil {
