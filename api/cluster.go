@@ -180,7 +180,7 @@ func (s *Server) local(p wanted.Part) *tidegatev1.LocalStatusResponse {
 			}})
 		}
 	}
-	s.hearers.own.Store(&sessionReport{asked: s.deps.Elapsed(), peers: out.GetPeers()})
+	s.hearers.own.Store(&sessionReport{s.deps.Elapsed(), sessionsOf([]nodeAnswer{{speaker: out}})})
 	answer := &tidegatev1.LocalStatusResponse{Node: node, Speaker: out, Cut: []byte(speaker.Cut)}
 	if p.Most > 0 {
 		if speaker.Cut != "" {

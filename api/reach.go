@@ -29,23 +29,28 @@ func (s *Server) Unreached(ctx context.Context, st *policy.State, ms []*policy.M
 	peers := sessionsOf(s.askAll(ctx, wanted.Part{}))
 	doubtful := make(map[*policy.Mitigation][]string) // and its routers
 	var keys []flowspec.Key
+	found := make(map[policy.Audience]*reception)
 	for _, m := range ms {
 		if !m.Announced() {
 			continue
 		}
-		routers, why := receivers(st, m)
-		if why != "" {
-			out[m.ID] = traffic.Unreached{Why: why}
-			continue
+		r := found[m.Audience()]
+		if r == nil || len(receivers(st, m, r.hearers)) < len(r.hearers) {
+			r = peers.reception(st, m, s.deps.Now())
+			if len(r.routers) == len(r.hearers) {
+				found[m.Audience()] = r
+			}
 		}
-		up, all := peers.receive(routers, familyWord(m.Family()))
-		since, known := peers.since(routers, s.deps.Now())
 		switch {
-		case !known: // the speakers may have sessions, and do not answer
-		case !up:
-			out[m.ID] = traffic.Unreached{Since: since, Why: peers.why(m, routers)}
-		case !all && len(keys)+len(m.Rules) <= maxLookedUp:
-			doubtful[m] = routers
+		case len(r.hearers) == 0:
+			out[m.ID] = traffic.Unreached{Why: fmt.Sprintf("there is no router to receive %s", formatID(m.ID))}
+		case len(r.routers) == 0:
+			out[m.ID] = traffic.Unreached{Why: fmt.Sprintf("the rules of %s are quarantined at %s", formatID(m.ID), reason.List(r.hearers, strings.Clone))}
+		case !r.known: // the speakers may have sessions, and do not answer
+		case !r.up:
+			out[m.ID] = traffic.Unreached{Since: r.since, Why: peers.why(m, r.routers)}
+		case !r.all && len(keys)+len(m.Rules) <= maxLookedUp:
+			doubtful[m] = r.routers
 			for i := range m.Rules {
 				keys = append(keys, m.Action.Key(&m.Rules[i]))
 			}
@@ -66,20 +71,35 @@ func (s *Server) Unreached(ctx context.Context, st *policy.State, ms []*policy.M
 	return out
 }
 
-// receivers are the routers that are to receive a mitigation; none: why says why there is none.
-func receivers(st *policy.State, m *policy.Mitigation) (routers []string, why string) {
-	all := st.Hearers(m)
-	if len(all) == 0 {
-		return nil, fmt.Sprintf("there is no router to receive %s", formatID(m.ID))
+// reception is how the routers of a mitigation receive it.
+type reception struct {
+	hearers []string
+	routers []string // those of them at which not all of its rules are quarantined
+	up, all bool     // see receive
+	since   time.Time
+	known   bool // see since
+}
+
+func (s *sessions) reception(st *policy.State, m *policy.Mitigation, now time.Time) *reception {
+	r := &reception{hearers: st.Hearers(m)}
+	r.routers = receivers(st, m, r.hearers)
+	r.up, r.all = s.receive(r.routers, familyWord(m.Family()))
+	r.since, r.known = s.since(r.routers, now)
+	return r
+}
+
+// receivers are those of the hearers of a mitigation at which not all of its rules are quarantined.
+func receivers(st *policy.State, m *policy.Mitigation, hearers []string) []string {
+	if st.QuarantinedRuleCount() == 0 {
+		return hearers
 	}
-	routers = all
-	if st.QuarantinedRuleCount() > 0 {
-		routers = slices.DeleteFunc(slices.Clone(all), func(name string) bool { return acceptsNone(st, name, m) })
+	keys := make([]flowspec.Key, len(m.Rules))
+	for i := range m.Rules {
+		keys[i] = m.Action.Key(&m.Rules[i])
 	}
-	if len(routers) == 0 {
-		return nil, fmt.Sprintf("the rules of %s are quarantined at %s", formatID(m.ID), reason.List(all, strings.Clone))
-	}
-	return routers, ""
+	return slices.DeleteFunc(slices.Clone(hearers), func(router string) bool {
+		return !slices.ContainsFunc(keys, func(k flowspec.Key) bool { return !st.IsQuarantined(router, k) })
+	})
 }
 
 // sessions are those of all nodes.

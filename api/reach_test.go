@@ -102,11 +102,17 @@ func TestUnreached(t *testing.T) {
 	for _, name := range []string{"edge1", "edge2"} {
 		write(&policy.QuarantineRuleRequest{Router: name, Key: key, Said: "3/1"})
 	}
+	write(&policy.StartRequest{
+		Targets: []netip.Prefix{netip.MustParsePrefix("203.0.113.11/32")}, Match: flowspec.Match{Family: flowspec.IPv4}, Action: m.Action, Lifetime: time.Hour,
+	})
+	second, _ := c.State().Mitigation(2) // for the same routers
 	s, err := New(Config{Cluster: "lab"}, Deps{Controller: n1, Logger: slog.New(slog.DiscardHandler)})
 	if err != nil {
 		t.Fatal(err)
 	}
-	if got := s.Unreached(t.Context(), c.State(), []*policy.Mitigation{m})[1]; got.Why != "the rules of M1 are quarantined at edge1, edge2" {
-		t.Errorf("quarantined: %+v", got)
+	for _, both := range [][]*policy.Mitigation{{m, second}, {second, m}} {
+		if got := s.Unreached(t.Context(), c.State(), both); len(got) != 1 || got[1].Why != "the rules of M1 are quarantined at edge1, edge2" {
+			t.Errorf("quarantined: %+v", got)
+		}
 	}
 }

@@ -1,10 +1,8 @@
 package api
 
 import (
-	"cmp"
 	"context"
 	"fmt"
-	"slices"
 
 	"google.golang.org/protobuf/types/known/durationpb"
 
@@ -34,34 +32,21 @@ func (s *trafficService) ListAttacks(_ context.Context, req *tidegatev1.ListAtta
 	if _, leads, _ := s.ctrl.Leader(); leads { // it hears of each signal
 		out.AsOf = timeProto(now)
 	}
-	type attack struct {
-		*traffic.Attack
-		traffic.Standing
-	}
-	var all []attack
-	for _, a := range s.deps.Traffic.Attacks(st, now) {
-		if customer != "" && a.Customer != customer {
+	for _, a := range s.deps.Traffic.List(st, now) {
+		if customer != "" && a.Customer != customer || mitigation != 0 && a.Mitigation != mitigation {
 			continue
 		}
-		is := s.deps.Traffic.Standing(st, a)
-		if is.State == traffic.Gone || mitigation != 0 && is.Mitigation != mitigation {
-			continue
-		}
-		if is.State == traffic.Open {
+		if a.State == traffic.Open {
 			out.TotalOpen++
 		}
-		all = append(all, attack{a, is})
-	}
-	slices.SortFunc(all, func(a, b attack) int {
-		return cmp.Or(cmp.Compare(a.State, b.State), cmp.Compare(b.Bits, a.Bits), a.First.Compare(b.First), cmp.Compare(a.Source, b.Source), cmp.Compare(a.ID, b.ID))
-	})
-	out.Total = uint32(len(all))
-	for _, a := range all[:min(len(all), pageSize(req.GetLimit()))] {
+		if out.Total++; len(out.GetAttacks()) == pageSize(req.GetLimit()) {
+			continue
+		}
 		one := attackProto(a.Attack)
 		if c, ok := st.Customer(a.Customer); ok {
 			one.CustomerName = c.Name
 		}
-		one.State, one.Mitigation, one.WhyCode, one.Why = tidegatev1.AttackState(a.State), formatID(a.Standing.Mitigation), string(a.Why.Code), a.Why.Text
+		one.State, one.Mitigation, one.WhyCode, one.Why = tidegatev1.AttackState(a.State), formatID(a.Mitigation), string(a.Why.Code), a.Why.Text
 		if a.Share >= 0 && a.Bits > 0 {
 			one.ThroughBitsPerSecond = new(a.Bits * a.Share)
 		}

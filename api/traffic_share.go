@@ -82,12 +82,13 @@ func (s *Server) shareTraffic(ctx context.Context) {
 		step.Stop()
 		now := s.deps.Now()
 		whole := !now.Before(due)
+		looked := asked
 		asked = !whole && !now.Before(due.Add(-askBefore))
 		if whole {
 			due = nextStep(now)
 		}
 		if _, leads, _ := s.ctrl.Leader(); leads && ctx.Err() == nil {
-			if asked {
+			if asked && !looked {
 				sh.look(ctx)
 			}
 			sh.tell(ctx, whole)

@@ -9,8 +9,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/tidegate/tidegate/api/client"
-	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/bgp/wanted"
 	"github.com/tidegate/tidegate/policy"
 	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
@@ -25,9 +23,14 @@ const (
 
 // sessionReport is what the nodes said of their sessions. It never changes.
 type sessionReport struct {
-	asked  time.Duration
-	peers  []*tidegatev1.Peer
-	silent []string // nodes that did not answer
+	asked time.Duration
+	sessions
+}
+
+// receives reports whether a router receives rules of a family.
+func (r *sessionReport) receives(router, family string) bool {
+	up, _ := r.receive([]string{router}, family)
+	return up
 }
 
 // hearers remembers which routers receive what is announced, so that no verdict waits for it and many verdicts cost few questions.
@@ -64,33 +67,23 @@ func (s *signalService) caution(verdicts []*tidegatev1.Verdict) {
 
 // unreached says which routers of a mitigation do not receive it, by the last answer of the nodes; empty if all do, or if that is not known.
 func (s *Server) unreached(st *policy.State, m *policy.Mitigation) string {
-	var names []string
-	for _, name := range st.Hearers(m) {
-		if !acceptsNone(st, name, m) {
-			names = append(names, name)
-		}
-	}
-	if len(names) == 0 {
+	names := receivers(st, m, st.Hearers(m))
+	if len(names) == 0 || len(m.Rules) == 0 {
 		return fmt.Sprintf("%s is committed, but there is no router to receive it", formatID(m.ID))
 	}
 	h, age := s.hearing()
 	if h == nil {
 		return ""
 	}
-	peers := h.peers
-	if own := s.hearers.own.Load(); own != nil && own.asked > h.asked {
-		peers = slices.Concat(peers, own.peers)
-	}
+	own, family := s.hearers.own.Load(), familyWord(m.Family())
 	missing := slices.DeleteFunc(slices.Clone(names), func(name string) bool {
-		return slices.ContainsFunc(peers, func(p *tidegatev1.Peer) bool {
-			return p.GetRouter() == name && client.Hears(p, familyWord(m.Family()))
-		})
+		return h.receives(name, family) || own != nil && own.asked > h.asked && own.receives(name, family)
 	})
-	text := fmt.Sprintf("%s is committed, but no router receives it: no node announces %s rules to %s", formatID(m.ID), m.Family(), strings.Join(missing, ", "))
-	switch {
-	case len(missing) == 0:
+	if len(missing) == 0 {
 		return ""
-	case len(missing) < len(names):
+	}
+	text := fmt.Sprintf("%s is committed, but no router receives it: no node announces %s rules to %s", formatID(m.ID), m.Family(), strings.Join(missing, ", "))
+	if len(missing) < len(names) {
 		text = fmt.Sprintf("%s does not reach %s: no node announces %s rules there", formatID(m.ID), strings.Join(missing, ", "), m.Family())
 	}
 	since := "less than 1s"
@@ -102,11 +95,6 @@ func (s *Server) unreached(st *policy.State, m *policy.Mitigation) string {
 		text += fmt.Sprintf(", as far as is known: %s did not answer", strings.Join(h.silent, ", "))
 	}
 	return text
-}
-
-// acceptsNone reports whether all rules of a mitigation are quarantined at a router.
-func acceptsNone(st *policy.State, router string, m *policy.Mitigation) bool {
-	return !slices.ContainsFunc(m.Rules, func(r flowspec.Rule) bool { return !st.IsQuarantined(router, m.Action.Key(&r)) })
 }
 
 // hearing returns what the nodes said of their sessions last, and how long ago they were asked; nil: nothing lately. It does not wait:
@@ -131,14 +119,7 @@ func (s *Server) hearing() (*sessionReport, time.Duration) {
 
 // askHearing asks all nodes for their sessions.
 func (s *Server) askHearing(now time.Duration) {
-	last := &sessionReport{asked: now}
-	for _, n := range s.askAll(context.Background(), wanted.Part{}) {
-		if n.speaker == nil {
-			last.silent = append(last.silent, n.member.ID)
-			continue
-		}
-		last.peers = append(last.peers, n.speaker.GetPeers()...)
-	}
+	last := &sessionReport{now, sessionsOf(s.askAll(context.Background(), wanted.Part{}))}
 	h := &s.hearers
 	h.mu.Lock()
 	defer h.mu.Unlock()

@@ -3,8 +3,10 @@ package policy
 import (
 	"cmp"
 	"slices"
+	"strings"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/bgp/wanted"
 	"github.com/tidegate/tidegate/policy/space"
 )
 
@@ -14,6 +16,18 @@ func (m *Mitigation) Family() flowspec.Family {
 		return m.Rules[0].Match.Family
 	}
 	return cmp.Or(space.FamilyOfFirst(m.Targets), flowspec.IPv4)
+}
+
+// Audience is the same for mitigations that have the same Hearers in every State. It is a key for whoever asks about many.
+type Audience struct {
+	kind           wanted.Kind
+	family         flowspec.Family
+	groups, canary string
+}
+
+// Audience returns that of m.
+func (m *Mitigation) Audience() Audience {
+	return Audience{m.Action.RouteKind(), m.Family(), strings.Join(m.Reach(), " "), m.Canary.Router}
 }
 
 // Hearers names the routers that hear the rules of m: one, as long as they are tried there.

@@ -4,9 +4,11 @@ import (
 	"log/slog"
 	"net/http"
 	"net/http/httptest"
+	"net/netip"
 	"net/url"
 	"os"
 	"path/filepath"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -22,6 +24,8 @@ import (
 	"github.com/tidegate/tidegate/api/mail"
 	reported "github.com/tidegate/tidegate/api/traffic"
 	"github.com/tidegate/tidegate/controller"
+	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/attack"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -129,6 +133,22 @@ func TestPagesOfEachRole(t *testing.T) {
 				t.Errorf("%s has markup that somebody wrote", path)
 			}
 		}
+	}
+}
+
+// TestAlarmAmongMany: the alarm on each page names a customer who is hit, however many larger attacks on nobody's space there are.
+func TestAlarmAmongMany(t *testing.T) {
+	s := newSite(t)
+	refused := policy.Verdict{Kind: policy.Refused}
+	for i := range 2 * fewAttacks {
+		sig := &attack.Signal{Source: "fnm", AttackID: strconv.Itoa(i), BitsPerSecond: 1e9, Targets: []netip.Prefix{netip.MustParsePrefix("198.51.100.1/32")}}
+		if i == 0 {
+			sig.BitsPerSecond, sig.Targets = 1e6, []netip.Prefix{netip.MustParsePrefix("203.0.113.9/32")}
+		}
+		s.attacks.Judged(s.cluster.State(), sig, refused, time.Now())
+	}
+	if _, body, _ := s.do("viewer/vera", http.MethodGet, "/routers", nil); !strings.Contains(body, "is being hit.") {
+		t.Errorf("no alarm:\n%s", body)
 	}
 }
 

@@ -123,9 +123,15 @@ func (d *Desk) render(ctx context.Context, p *page, u signin.User, r *http.Reque
 	return f, err
 }
 
+// fewAttacks is how many attacks the alarm asks for first. Those that hit somebody are listed before the others, which may be thousands.
+const fewAttacks = 50
+
 // alarm finds who is being hit, but for the customer whose own page it is.
 func (f *frame) alarm(ctx context.Context, api *API, own string) error {
-	attacks, err := api.Traffic.ListAttacks(ctx, &pb.ListAttacksRequest{Limit: maxAttacks})
+	attacks, err := api.Traffic.ListAttacks(ctx, &pb.ListAttacksRequest{Limit: fewAttacks})
+	if list := attacks.GetAttacks(); len(list) == fewAttacks && isHit(list[fewAttacks-1]) {
+		attacks, err = api.Traffic.ListAttacks(ctx, &pb.ListAttacksRequest{Limit: maxAttacks})
+	}
 	if err != nil {
 		return err
 	}

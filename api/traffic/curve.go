@@ -2,7 +2,6 @@ package traffic
 
 import (
 	"cmp"
-	"maps"
 	"math"
 	"slices"
 	"sync"
@@ -229,7 +228,12 @@ func (c *curves) record(s *policy.State, step int64, sums []Sum, maxThrough floa
 		one.put(step, sum.Point)
 		if _, lasts := no.lasts(sum.Mitigation); lasts {
 			one.over, one.leaks = 0, false // nothing of it is measured
-		} else if m, ok := s.Mitigation(sum.Mitigation); ok && sum.Arrives > 0 && sum.Through >= 0 {
+			continue
+		}
+		if sum.Arrives <= 0 || sum.Through < 0 {
+			continue
+		}
+		if m, ok := s.Mitigation(sum.Mitigation); ok {
 			one.judge(sum.Through > maxThrough*sum.Arrives && sum.Through > allowed(s, m))
 		}
 	}
@@ -239,14 +243,34 @@ func (c *curves) record(s *policy.State, step int64, sums []Sum, maxThrough floa
 		*m = mean{step: long}
 	}
 	c.day[long%longPoints].add(all.point())
-	maps.DeleteFunc(c.of, func(_ curveKey, one *curve) bool { return one.last <= step-points })
-	if n := len(c.of) - maxCurves; n > 0 {
-		oldest := slices.SortedFunc(maps.Keys(c.of), func(a, b curveKey) int {
-			return cmp.Or(cmp.Compare(c.of[a].last, c.of[b].last), cmp.Compare(a.mitigation, b.mitigation), cmp.Compare(a.customer, b.customer))
-		})
-		for _, k := range oldest[:n] {
+	c.forget(step)
+}
+
+// forget drops the curves whose newest point is too old at a step, and the oldest of those that are too many.
+func (c *curves) forget(step int64) {
+	type aged struct {
+		curveKey
+		last int64
+	}
+	all := make([]aged, 0, len(c.of))
+	for k, one := range c.of {
+		if one.last <= step-points {
 			delete(c.of, k)
+		} else {
+			all = append(all, aged{k, one.last})
 		}
+	}
+	if len(all) <= maxCurves {
+		return
+	}
+	slices.SortFunc(all, func(a, b aged) int {
+		if a.last != b.last || a.mitigation != b.mitigation {
+			return cmp.Or(cmp.Compare(a.last, b.last), cmp.Compare(a.mitigation, b.mitigation))
+		}
+		return cmp.Compare(a.customer, b.customer)
+	})
+	for _, one := range all[:len(all)-maxCurves] {
+		delete(c.of, one.curveKey)
 	}
 }
 

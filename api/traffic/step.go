@@ -15,6 +15,7 @@ func (c Count) Add(o Count) Count { return Count{c.Met + o.Met, c.Passed + o.Pas
 
 // Step sums up the step that has just ended, on the leader, and returns what the other members are to hear.
 func (b *Book) Step(s *policy.State, counts map[policy.MitigationID]Count, now time.Time) News {
+	defer b.edits.Add(1)
 	b.Lead(s, now)
 	attacks := b.Attacks(s, now)
 	no := b.notReached()

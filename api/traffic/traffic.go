@@ -12,6 +12,7 @@ import (
 	"net/netip"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/tidegate/tidegate/policy"
@@ -72,6 +73,9 @@ type Book struct {
 	unreached unreached
 
 	curves curves
+
+	edits  atomic.Uint64 // counted after each change that List may show
+	listed atomic.Pointer[listing]
 }
 
 // New makes an empty Book.
@@ -87,6 +91,7 @@ func (b *Book) Judged(s *policy.State, sig *attack.Signal, v policy.Verdict, now
 	if sig.Drill || v.Reason.Code == reason.Malformed {
 		return
 	}
+	defer b.edits.Add(1)
 	k := Key{sig.Source, sig.AttackID}
 	if sig.Kind == attack.SignalEnd {
 		b.mu.Lock()
@@ -191,8 +196,18 @@ func (b *Book) Attacks(s *policy.State, now time.Time) []*Attack {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	lifetime := s.Safeguards().DefaultLifetime
-	maps.DeleteFunc(b.attacks, func(_ Key, a *Attack) bool { return now.Sub(a.Last) > lifetime && !a.discardedUpstream(s) })
+	b.forget(func(a *Attack) bool { return now.Sub(a.Last) > lifetime && !a.discardedUpstream(s) })
 	return slices.Collect(maps.Values(b.attacks))
+}
+
+// forget drops attacks; mu is held.
+func (b *Book) forget(over func(*Attack) bool) {
+	for k, a := range b.attacks {
+		if over(a) {
+			delete(b.attacks, k)
+			b.edits.Add(1)
+		}
+	}
 }
 
 // Lead is called while this node leads. After a long time without a leader it forgets the attacks that were not reported since: nobody
@@ -201,7 +216,7 @@ func (b *Book) Lead(s *policy.State, now time.Time) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if now.Sub(b.asOf) > StillReported {
-		maps.DeleteFunc(b.attacks, func(_ Key, a *Attack) bool { return !a.Last.After(b.asOf) && !a.discardedUpstream(s) })
+		b.forget(func(a *Attack) bool { return !a.Last.After(b.asOf) && !a.discardedUpstream(s) })
 	}
 }
 
@@ -241,6 +256,7 @@ func (b *Book) News(now time.Time) News {
 
 // Hear takes what the leader told.
 func (b *Book) Hear(s *policy.State, n News) {
+	defer b.edits.Add(1)
 	if n.Whole {
 		b.curves.record(s, stepBefore(n.At), n.Sums, b.cfg.MaxThrough, unreached{n.At, n.Unreached})
 	}

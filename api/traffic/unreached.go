@@ -32,26 +32,31 @@ func (u unreached) lasts(id policy.MitigationID) (why string, lasts bool) {
 
 // Announced returns the mitigations that are announced against attacks which detectors report, those of the largest attacks first.
 func (b *Book) Announced(s *policy.State, now time.Time) []*policy.Mitigation {
-	largest := make(map[policy.MitigationID]float64)
-	var out []*policy.Mitigation
-	for _, a := range b.Attacks(s, now) {
-		m, ok := a.mitigation(s)
-		if !ok || !acts(m) {
-			continue
-		}
-		if _, known := largest[m.ID]; !known {
-			out = append(out, m)
-		}
-		largest[m.ID] = max(largest[m.ID], a.Bits)
+	type sized struct {
+		id   policy.MitigationID
+		bits float64
+		m    *policy.Mitigation
 	}
-	slices.SortFunc(out, func(a, b *policy.Mitigation) int {
-		return cmp.Or(cmp.Compare(largest[b.ID], largest[a.ID]), cmp.Compare(a.ID, b.ID))
-	})
+	var all []sized
+	for _, a := range b.Attacks(s, now) {
+		if m, ok := a.mitigation(s); ok && acts(m) {
+			all = append(all, sized{m.ID, max(0, a.Bits), m})
+		}
+	}
+	slices.SortFunc(all, func(a, b sized) int { return cmp.Or(cmp.Compare(b.bits, a.bits), cmp.Compare(a.id, b.id)) })
+	listed := make(map[policy.MitigationID]bool, len(all))
+	var out []*policy.Mitigation
+	for _, one := range all {
+		if !listed[one.id] {
+			listed[one.id], out = true, append(out, one.m)
+		}
+	}
 	return out
 }
 
 // Reach takes which of the mitigations of Announced no router receives. The leader calls it once in each step.
 func (b *Book) Reach(found map[policy.MitigationID]Unreached, now time.Time) {
+	defer b.edits.Add(1)
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	next := unreached{now, make(map[policy.MitigationID]Unreached, len(found))}
