@@ -298,7 +298,7 @@ func (b *batch) stillReported(sig *attack.Signal, v policy.Verdict) {
 	if !ok {
 		last = b.term.reported[v.Mitigation]
 	}
-	last.renews = b.at
+	last.renews, last.due = b.at, time.Time{}
 	if v.Kind != policy.Observed {
 		last.at, last.confidence, last.source = b.at, sig.Confidence, sig.Source
 		of, rate := attackKey{sig.Source, sig.AttackID}, flowspec.BytesPerSecond(sig.BitsPerSecond/8)

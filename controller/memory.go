@@ -37,6 +37,7 @@ type memory struct {
 	young, old map[attackKey]seen
 	// reported is what was last reported of an attack of the mitigation.
 	reported map[policy.MitigationID]lastReport
+	looks    uint64 // at renewals
 	// renewSoon: a mitigation was reported that ends before the next look at renewals.
 	renewSoon bool
 	// incidents are what a batch adds to the conduct of detectors, watched in the term.
@@ -97,6 +98,7 @@ type lastReport struct {
 	rate       flowspec.BytesPerSecond // of the largest attack that was reported lately; 0: none states it
 	rateOf     attackKey               // that attack
 	rateAt     time.Time               // when it stated that
+	due        time.Time               // before it neither a renewal nor a step is due, by the last look; zero: there was none since the report
 	unstated   time.Time               // when an attack was last reported without a rate
 }
 
@@ -138,21 +140,38 @@ func (m *memory) merge(batch *memory, at time.Time) {
 	m.renewSoon = m.renewSoon || batch.renewSoon
 }
 
+// lookedAtOnce is about how many mitigations are looked up each second although nothing of them was due: an order may have changed that.
+// They take turns, since signals would wait 50 ms for 20,000.
+const lookedAtOnce = 2000
+
 // renewals returns the mitigations to be renewed: under half of their lifetime, and reported since that began. With them
 // go the newest sequence numbers of their attacks, of which the log knows nothing yet.
 func (m *memory) renewals(s *policy.State, now time.Time) *policy.RenewRequest {
-	r := &policy.RenewRequest{}
-	for _, id := range slices.Sorted(maps.Keys(m.reported)) { // in one order, so that the same leader writes the same entry
-		last := m.reported[id]
+	m.looks++
+	parts := uint64(1 + len(m.reported)/lookedAtOnce)
+	var due []*policy.Mitigation
+	for id, last := range m.reported {
+		if now.Before(last.due) && uint64(id)%parts != m.looks%parts {
+			continue
+		}
 		mit, ok := s.Mitigation(id)
 		if !ok || mit.Phase != policy.Active || mit.Origin != policy.FromPolicy {
 			delete(m.reported, id)
 			continue
 		}
-		if mit.RenewalDue(last.renews, now) {
-			r.IDs, r.Reported = append(r.IDs, id), append(r.Reported, last.renews)
-			r.Attacks = append(r.Attacks, m.heard(mit)...)
+		last.due = mit.Expires.Add(-mit.Lifetime / 2)
+		if step, ok := mit.StepDue(); ok {
+			last.due = minTime(last.due, step)
 		}
+		if m.reported[id] = last; mit.RenewalDue(last.renews, now) {
+			due = append(due, mit)
+		}
+	}
+	slices.SortFunc(due, func(a, b *policy.Mitigation) int { return cmp.Compare(a.ID, b.ID) }) // so that the same leader writes the same entry
+	r := &policy.RenewRequest{}
+	for _, mit := range due {
+		r.IDs, r.Reported = append(r.IDs, mit.ID), append(r.Reported, m.reported[mit.ID].renews)
+		r.Attacks = append(r.Attacks, m.heard(mit)...)
 	}
 	return r
 }
@@ -171,6 +190,9 @@ func (m *memory) escalations(s *policy.State, now time.Time, loads []policy.Link
 	full := s.FullUpstreams(loads, now)
 	var upstream []policy.AttackReport
 	for id, last := range m.reported {
+		if now.Before(last.due) {
+			continue
+		}
 		mit, ok := s.Mitigation(id)
 		if !ok {
 			continue
@@ -218,7 +240,7 @@ func (m *memory) attacks(s *policy.State, now time.Time) (all flowspec.BytesPerS
 	for id, last := range m.reported {
 		mit, ok := s.Mitigation(id)
 		switch {
-		case !ok || now.Sub(last.at) > policy.EscalationFreshness || mit.Action.Upstreams != "" && len(mit.NextAsks()) == 0:
+		case !ok || mit.Phase != policy.Active || now.Sub(last.at) > policy.EscalationFreshness || mit.Action.Upstreams != "" && len(mit.NextAsks()) == 0:
 		case last.rate == 0 || now.Sub(last.unstated) <= policy.EscalationFreshness:
 			return 0
 		default:

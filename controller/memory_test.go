@@ -42,3 +42,42 @@ func TestSizeOfMitigation(t *testing.T) {
 		})
 	}
 }
+
+// TestManyReportsTakeTurns: of many mitigations those that are due are renewed at the next look. What an order changed is found within as many
+// looks as there are parts.
+func TestManyReportsTakeTurns(t *testing.T) {
+	t.Parallel()
+	const n, parts = 2 * lookedAtOnce, 3
+	s, m := manyMitigations(t, n).state.Load(), newMemory()
+	began := s.At()
+	change := func(edit func(*policy.Mitigation)) {
+		t.Helper()
+		var changes []policy.Change
+		for old := range s.Active() {
+			cp := *old
+			edit(&cp)
+			changes = append(changes, &policy.PutMitigation{Mitigation: &cp})
+		}
+		var err error
+		if s, err = s.Apply(policy.Entry{Index: s.Index(), At: began}, changes); err != nil {
+			t.Fatal(err)
+		}
+	}
+	change(func(mit *policy.Mitigation) {
+		mit.Origin, m.reported[mit.ID] = policy.FromPolicy, lastReport{renews: began.Add(time.Minute)}
+	})
+	renewed := func(after time.Duration) int { return len(m.renewals(s, began.Add(after)).IDs) }
+	if early, due := renewed(2*time.Minute), renewed(9*time.Minute); early != 0 || due != n {
+		t.Errorf("%d renewals before half of the lifetime and %d after it, want 0 and %d", early, due, n)
+	}
+	change(func(mit *policy.Mitigation) { mit.Expires = began.Add(3 * time.Minute) })
+	if first := renewed(2 * time.Minute); first == 0 || first > lookedAtOnce {
+		t.Errorf("one look found %d of %d that were shortened", first, n)
+	}
+	for range parts - 2 {
+		renewed(2 * time.Minute)
+	}
+	if last := renewed(2 * time.Minute); last != n {
+		t.Errorf("%d looks found %d of %d that were shortened", parts, last, n)
+	}
+}
