@@ -16,6 +16,13 @@ import (
 // checkpointsKept is how many checkpoints a node remembers: the others may be some entries ahead or behind.
 const checkpointsKept = 8
 
+// While entries come fast, the digests of a large State would take a processor all the time. So after a digest a node leaves checkpoints out
+// for checkpointPause times as long as it took, but none at a multiple of checkpointsAlways: those all nodes have.
+const (
+	checkpointPause   = 20
+	checkpointsAlways = 8
+)
+
 // divergedKey is where a node notes for its next start that its state is not the cluster's.
 const divergedKey = "diverged"
 
@@ -40,6 +47,8 @@ type checker struct {
 
 	mu      sync.Mutex // guards the fields below
 	next    *policy.State
+	always  bool      // next is at a multiple of checkpointsAlways
+	pause   time.Time // until when checkpoints are left out
 	own     []Checkpoint
 	others  map[string][]Checkpoint // what each other node said last
 	differ  []string                // the nodes whose State differs from this one's
@@ -48,12 +57,16 @@ type checker struct {
 
 // applied is called by raft's FSM goroutine after each entry. A State never changes, so it can be digested later.
 func (c *checker) applied(before, now *policy.State) {
-	if uint64(before.Index())/c.every == uint64(now.Index())/c.every || before.Index() == 0 {
+	passes := func(every uint64) bool { return uint64(before.Index())/every != uint64(now.Index())/every }
+	if !passes(c.every) || before.Index() == 0 {
 		return
 	}
 	c.mu.Lock()
-	c.next = now
-	c.mu.Unlock()
+	defer c.mu.Unlock()
+	if !passes(checkpointsAlways*c.every) && (len(c.wake) > 0 && c.always || time.Now().Before(c.pause)) {
+		return
+	}
+	c.next, c.always = now, passes(checkpointsAlways*c.every)
 	select {
 	case c.wake <- struct{}{}:
 	default:
@@ -70,8 +83,10 @@ func (c *checker) run(ctx context.Context) {
 		c.mu.Lock()
 		s := c.next
 		c.mu.Unlock()
+		began := time.Now()
 		digest := c.digest(ctx, s)
 		c.mu.Lock()
+		c.pause = time.Now().Add(checkpointPause * time.Since(began))
 		c.own = append(c.own, Checkpoint{s.Index(), digest})
 		c.own = c.own[max(0, len(c.own)-checkpointsKept):]
 		err := c.judge()

@@ -2,6 +2,7 @@ package controller
 
 import (
 	"errors"
+	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -128,6 +129,34 @@ func TestDigestRests(t *testing.T) {
 			if rested := time.Since(began); waits != (rested == 0) {
 				t.Errorf("the next State waits: %t; it rested for %s", waits, rested)
 			}
+		}
+	})
+}
+
+// TestCheckpointsAreLeftOut: soon after a long digest a node takes only the checkpoints that all nodes take, and later all again.
+func TestCheckpointsAreLeftOut(t *testing.T) {
+	s := manyMitigations(t, digestRecords).state.Load()
+	synctest.Test(t, func(t *testing.T) {
+		c := &checker{every: 16, wake: make(chan struct{}, 1), members: func() []Member { return nil }}
+		go c.run(t.Context())
+		pass := func(index policy.Index, then time.Duration) {
+			next, err := s.Apply(policy.Entry{Index: index, At: s.At()}, nil)
+			if err != nil {
+				t.Fatal(err)
+			}
+			c.applied(s, next)
+			s = next
+			time.Sleep(then)
+		}
+		const soon = 5 * digestRest
+		pass(96, soon)
+		pass(112, soon)
+		pass(16*checkpointsAlways, time.Minute)
+		pass(144, soon)
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		if got := list(c.own, func(p Checkpoint) policy.Index { return p.Index }); !slices.Equal(got, []policy.Index{96, 128, 144}) {
+			t.Errorf("checkpoints at %v", got)
 		}
 	})
 }
