@@ -3,11 +3,11 @@ package remote
 import (
 	"context"
 	"crypto/rand"
+	"crypto/sha256"
 	"errors"
 	"fmt"
 	"io"
 	"log/slog"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -43,7 +43,7 @@ type FeedDeps struct {
 	Now     func() time.Time
 	BootID  string
 	// Keep writes the last set to the disk, so that it outlasts a crash of this process. It is called with at most one
-	// set at a time, the newest, some time after it was told.
+	// set at a time, the newest, some time after it was told, and does not keep data.
 	Keep func(data []byte) error
 	// Metrics returns the speaker's metrics, each family marshalled.
 	Metrics func() ([][]byte, error)
@@ -60,7 +60,7 @@ type Feed struct {
 
 	summarising, listing chan struct{} // held while a report is made: without routes or of given ones, and a list of them
 
-	encoded map[*wanted.Route][]byte // the routes that were saved last, each as a part of the file; of Run's goroutine
+	saved savedSet // of Run's goroutine
 
 	mu   sync.Mutex // guards held, and the order of sets
 	held *hashedSet // the set in force; nil before the first
@@ -79,6 +79,7 @@ func (f *Feed) Orphaned() bool {
 // NewFeed makes an inert Feed; Run keeps its sets, and a Server answers for it.
 func NewFeed(deps FeedDeps) *Feed {
 	f := &Feed{deps: deps, instance: rand.Text(), dirty: make(chan struct{}, 1), summarising: make(chan struct{}, 1), listing: make(chan struct{}, 1)}
+	f.saved.routes, f.saved.spare = make(map[*wanted.Route][]byte), make(map[*wanted.Route][]byte)
 	f.noteAsked() // whoever started the speaker is about to ask
 	return f
 }
@@ -137,27 +138,45 @@ func (f *Feed) decodeKept(data []byte) (*hashedSet, error) {
 	return newHashedSet(&w), nil
 }
 
-// encodeKept is the file with h. Protobuf messages that follow each other are read as one, so a route is encoded only once.
-func (f *Feed) encodeKept(h *hashedSet) ([]byte, error) {
-	head, err := proto.Marshal(&speakerv1.Kept{
-		Head: h.head(), Frame: packFrame(&h.set),
-		KeptOff: each(h.set.Withheld, packWithheld), BootId: f.deps.BootID, Elapsed: int64(f.deps.Elapsed()), Wall: f.deps.Now().UnixNano(),
+// savedSet is the file that was saved last, and its parts. Protobuf messages that follow each other are read as one, so a part is encoded
+// only once.
+type savedSet struct {
+	file      []byte
+	frameHash [sha256.Size]byte
+	frame     []byte
+	routes    map[*wanted.Route][]byte
+	spare     map[*wanted.Route][]byte // takes turns with routes
+}
+
+// encodeKept is the file with h. It is good until the next call.
+func (f *Feed) encodeKept(h *hashedSet) (_ []byte, err error) {
+	s := &f.saved
+	if s.frame == nil || s.frameHash != h.frame {
+		s.frameHash = h.frame
+		if s.frame, err = proto.Marshal(&speakerv1.Kept{Frame: packFrame(&h.set)}); err != nil {
+			s.frame = nil
+			return nil, err
+		}
+	}
+	s.file, err = proto.MarshalOptions{}.MarshalAppend(s.file[:0], &speakerv1.Kept{
+		Head: h.head(), KeptOff: each(h.set.Withheld, packWithheld), BootId: f.deps.BootID, Elapsed: int64(f.deps.Elapsed()), Wall: f.deps.Now().UnixNano(),
 	})
 	if err != nil {
 		return nil, err
 	}
-	parts, encoded := append(make([][]byte, 0, 1+len(h.set.Routes)), head), make(map[*wanted.Route][]byte, len(h.set.Routes))
+	s.file = append(s.file, s.frame...)
 	for _, r := range h.set.Routes {
-		part, known := f.encoded[r]
+		part, known := s.routes[r]
 		if !known {
 			if part, err = proto.Marshal(&speakerv1.Kept{Routes: []*speakerv1.Route{packRoute(r)}}); err != nil {
 				return nil, err
 			}
 		}
-		parts, encoded[r] = append(parts, part), part
+		s.file, s.spare[r] = append(s.file, part...), part
 	}
-	f.encoded = encoded
-	return slices.Concat(parts...), nil
+	clear(s.routes)
+	s.routes, s.spare = s.spare, s.routes
+	return s.file, nil
 }
 
 const (
@@ -182,7 +201,7 @@ func (f *Feed) Run(ctx context.Context) error {
 		}
 		began := f.deps.Elapsed()
 		f.keep()
-		t := time.NewTimer(min(keepWithin, keepShare*time.Duration(f.deps.Elapsed()-began)+keepPerRoute*time.Duration(len(f.encoded))))
+		t := time.NewTimer(min(keepWithin, keepShare*time.Duration(f.deps.Elapsed()-began)+keepPerRoute*time.Duration(len(f.saved.routes))))
 		select {
 		case <-ctx.Done():
 			t.Stop()
