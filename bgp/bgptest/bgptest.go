@@ -56,7 +56,7 @@ type Config struct {
 	// announces is as if it had never been heard.
 	HistoryLimit int
 	// Forgets makes the Router count the routes that it hears and keep none, so that a test can measure what the speaker keeps.
-	// OnUpdate then gets an empty table, and no EndOfRIB.
+	// It does not decode announced rules: OnUpdate gets their Keys, an empty table, and no EndOfRIB.
 	Forgets bool
 	// KeepUpdates records every UPDATE for Updates. It costs memory for as long as the Router lives.
 	KeepUpdates bool
@@ -81,6 +81,7 @@ type Update struct {
 	Session   SessionID
 	Length    int // octets, with the header
 	Announced []Route
+	Keys      []flowspec.Key // with Config.Forgets: those of the announced rules, which are not in Announced
 	Withdrawn []flowspec.Key
 	EndOfRIB  flowspec.Family // 0 if it is no End-of-RIB marker of FlowSpec
 }

@@ -209,13 +209,17 @@ func (o *open) multiprotocol(v [4]byte) {
 type update struct {
 	routes    []Route // announced; they share their attributes
 	withdrawn []flowspec.Key
+	keysOnly  bool           // announced rules are not decoded
+	keys      []flowspec.Key // of those
 	// endOfRIB and endOfUnicast are 0 if the message is no End-of-RIB marker of FlowSpec, or of unicast (RFC 4724 section 2).
 	endOfRIB, endOfUnicast flowspec.Family
 }
 
 // parseUpdate decodes the body of an UPDATE with four-octet AS numbers. The error tells which part is malformed.
-func parseUpdate(b []byte) (update, error) {
-	var u update
+func parseUpdate(b []byte) (update, error) { return update{}.parse(b) }
+
+// parse is parseUpdate with the settings of u.
+func (u update) parse(b []byte) (update, error) {
 	if bytes.Equal(b, make([]byte, 4)) {
 		u.endOfUnicast = flowspec.IPv4
 		return u, nil
@@ -408,6 +412,9 @@ func (u *update) reach(v []byte, shared Route) error {
 	if v[2] != flowspec.SAFI {
 		return fmt.Errorf("SAFI %d: %w", v[2], ErrMalformed)
 	}
+	if u.keysOnly {
+		return u.cutKeys(f, b)
+	}
 	for len(b) > 0 {
 		m, n, err := flowspec.DecodeNLRI(f, b)
 		if err != nil {
@@ -417,6 +424,21 @@ func (u *update) reach(v []byte, shared Route) error {
 		r.Rule.Match, r.Key = m, m.Key()
 		u.routes = append(u.routes, r)
 		b = b[n:]
+	}
+	return nil
+}
+
+// cutKeys takes the octets of each NLRI for its key, as they are (RFC 8955 section 4.1).
+func (u *update) cutKeys(f flowspec.Family, b []byte) error {
+	for len(b) > 0 {
+		n, at := int(b[0]), 1
+		if n >= 0xf0 && len(b) > 1 {
+			n, at = (n&0x0f)<<8|int(b[1]), 2
+		}
+		if len(b) < at+n {
+			return fmt.Errorf("length of an NLRI: %w", ErrMalformed)
+		}
+		u.keys, b = append(u.keys, flowspec.Key(string(rune(f))+string(b[at:at+n]))), b[at+n:]
 	}
 	return nil
 }

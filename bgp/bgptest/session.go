@@ -139,7 +139,7 @@ func (r *Router) listen(s *session, in *bufio.Reader) error {
 		switch kind {
 		case typeKeepalive, typeRefresh:
 		case typeUpdate:
-			u, err := parseUpdate(body)
+			u, err := update{keysOnly: r.cfg.Forgets}.parse(body)
 			if err != nil {
 				return errors.Join(fmt.Errorf("cannot read UPDATE %x: %w", body, err), Notification{3, 0})
 			}
@@ -241,9 +241,9 @@ func (r *Router) take(s *session, u update, length int) {
 		return // the neighbour speaks in another session by now
 	}
 	if r.cfg.Forgets {
-		r.heard, r.lost = r.heard+uint64(len(u.routes)), r.lost+uint64(len(u.withdrawn))
+		r.heard, r.lost = r.heard+uint64(len(u.routes)+len(u.keys)), r.lost+uint64(len(u.withdrawn))
 		if r.cfg.OnUpdate != nil {
-			r.cfg.OnUpdate(Update{Seq: r.seq, At: now, Session: s.info.ID, Length: length, Announced: u.routes, Withdrawn: u.withdrawn}, r.table)
+			r.cfg.OnUpdate(Update{Seq: r.seq, At: now, Session: s.info.ID, Length: length, Announced: u.routes, Keys: u.keys, Withdrawn: u.withdrawn}, r.table)
 		}
 		r.notify()
 		return

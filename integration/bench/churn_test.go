@@ -31,9 +31,7 @@ const (
 	speakerMost  = 1 << 10          // MiB
 	churnLasts   = 10 * time.Second // from the start of an attack to its end
 	churnLate    = time.Second
-	// sharedFlapLate is churnLate while routers come back to three nodes that share the processors with each other and with the routers.
-	sharedFlapLate = 5 * time.Second
-	startsWithin   = 5 * time.Second
+	startsWithin = 5 * time.Second
 )
 
 // passed is what happened in one minute.
@@ -54,10 +52,10 @@ func BenchmarkChurn(b *testing.B) {
 	}
 	defer debug.SetGCPercent(debug.SetGCPercent(routersGC))
 	s := &suite{ctx: b.Context(), binary: binary(b)}
-	nodes, flapLate := 3, sharedFlapLate
+	nodes := 3
 	switch text := os.Getenv(envNodes); text {
 	case "1":
-		nodes, flapLate = 1, churnLate
+		nodes = 1
 	case "", "3":
 	default:
 		b.Fatalf("%s is %q, and must be 1 or 3", envNodes, text)
@@ -80,7 +78,7 @@ func BenchmarkChurn(b *testing.B) {
 			}
 		}
 	}
-	c.flap(minutes, flapLate)
+	c.flap(minutes)
 	c.endAll((minutes + 1) * 60 * churnPerSec)
 	third := len(all) / 3
 	for _, m := range []struct {
@@ -91,11 +89,11 @@ func BenchmarkChurn(b *testing.B) {
 		{"the live heap of the node", func(p passed) float64 { return p.live }, 1.1},
 		{"the memory of node and speaker", func(p passed) float64 { return p.resident }, 1.2},
 	} {
-		most := func(part []passed) float64 {
-			return m.of(slices.MaxFunc(part, func(x, y passed) int { return cmp.Compare(m.of(x), m.of(y)) }))
+		usual := func(part []passed) float64 { // a snapshot or a digest holds an old State for a moment, which is no growth
+			return m.of(slices.SortedFunc(slices.Values(part), func(x, y passed) int { return cmp.Compare(m.of(x), m.of(y)) })[len(part)/2])
 		}
-		second, last := most(all[third:2*third]), most(all[2*third:])
-		fmt.Printf("%s: at most %.0f MiB in the second third of the time, and %.0f MiB in the last\n", m.name, second, last)
+		second, last := usual(all[third:2*third]), usual(all[2*third:])
+		fmt.Printf("%s, median: %.0f MiB in the second third of the time, and %.0f MiB in the last\n", m.name, second, last)
 		if last > m.most*second {
 			b.Errorf("%s grew from %.0f to %.0f MiB", m.name, second, last)
 		}
@@ -108,7 +106,7 @@ func BenchmarkChurn(b *testing.B) {
 }
 
 // flap ends the sessions of all routers but one while the attacks go on. That one must not wait until the others have their rules again.
-func (c *churn) flap(m int, within time.Duration) {
+func (c *churn) flap(m int) {
 	c.b.Helper()
 	ctx, cancel := context.WithTimeout(c.s.ctx, time.Minute)
 	defer cancel()
@@ -136,7 +134,7 @@ func (c *churn) flap(m int, within time.Duration) {
 	}()
 	late := quantile(c.minute(m).took, 1)
 	fmt.Printf("%d routers had their rules again after %.1f s; meanwhile the longest change at the other one took %.1f ms\n", len(c.others), (<-took).Seconds(), milli(late))
-	if late > within {
+	if late > churnLate {
 		c.b.Errorf("while other routers came back a change took %v", late)
 	}
 }
@@ -248,8 +246,9 @@ func newChurn(b *testing.B, s *suite, nodes int) *churn {
 		}
 	})
 	text := yamlOf(docs) + unused(size) + "---\n" + routerYAML(c.router.Addr())
+	numbers := &keyNumbers{of: make(map[flowspec.Key]int)}
 	for i := range churnRouters - 1 {
-		r := newWitness(b, netip.AddrFrom4([4]byte{127, 0, 1, byte(i + 1)}))
+		r := newWitness(b, netip.AddrFrom4([4]byte{127, 0, 1, byte(i + 1)}), numbers)
 		c.others = append(c.others, r)
 		text += "---\n" + strings.Replace(routerYAML(r.Addr()), "name: edge1\n", fmt.Sprintf("name: edge%d\n", i+2), 1)
 	}

@@ -29,9 +29,25 @@ type cost struct {
 // on the size may grow as the size does, the rest not at all.
 func measureScale(b *testing.B, s *suite) {
 	sizes := []float64{0.1, 1, 3, 10}
-	var all [][]cost
+	var nodes []*sized
 	for _, size := range sizes {
-		all = append(all, measureSize(b, s, size))
+		n := newSized(b, s, size)
+		defer n.l.stop()
+		nodes = append(nodes, n)
+	}
+	inTurns(nodes, cost{name: "apply of one customer", flat: true}, 11, (*sized).renameOne)
+	for _, n := range nodes {
+		n.attack()
+	}
+	answers(nodes)
+	for _, n := range nodes {
+		n.docs = inventoryOf(b, n.text)
+	}
+	inTurns(nodes, cost{name: "plan of the inventory"}, 3, (*sized).plan)
+	var all [][]cost
+	for _, n := range nodes {
+		n.strain()
+		all = append(all, n.costs)
 	}
 	chapter := fmt.Sprintf("Scale: %d customers, %d links and %d mitigations are size 1", customers, links, customers)
 	for i, c := range all[1] {
@@ -55,34 +71,77 @@ func measureScale(b *testing.B, s *suite) {
 	}
 }
 
-// measureSize takes the costs of a node with an inventory of that size, and as many mitigations as customers.
-func measureSize(b *testing.B, s *suite, size float64) []cost {
-	b.Helper()
-	var out []cost
-	add := func(name, unit string, flat bool, value float64) { out = append(out, cost{name, unit, flat, value}) }
-	n := int(customers * size)
-	docs := network(n, int(links*size), max(1, int(blocks*size)))
-	l, r := newLab(b, s, 1), newRouter(b, 4096)
-	l.start()
-	defer l.stop()
-	node := l.nodes[0]
-	text := yamlOf(docs) + unused(size) + "---\n" + routerYAML(r.Addr())
-	add("apply of the inventory", "s", false, l.apply(node, text).Seconds())
-	var one []time.Duration
-	for i := range 5 {
-		one = append(one, l.apply(node, strings.Replace(yamlOf(docs[len(docs)-1:]), "name: Customer", fmt.Sprint("name: Renamed ", i), 1)))
-	}
-	add("apply of one customer", "ms", true, milli(quantile(one, 0.5)))
+// sized is a node with an inventory of some size, and later with as many mitigations as customers.
+type sized struct {
+	b      *testing.B
+	s      *suite
+	size   float64
+	n      int // customers
+	l      *lab
+	node   *node
+	router *router
+	admin  *client.Client
+	stream *stream
+	text   string // of the inventory
+	docs   []*pb.Document
+	last   string // of its last customer
+	costs  []cost
+}
 
-	st, err := openStream(s.ctx, l.client(auth.Detector, "flowmon", node))
+func (z *sized) add(name, unit string, flat bool, value float64) {
+	z.costs = append(z.costs, cost{name, unit, flat, value})
+}
+
+func newSized(b *testing.B, s *suite, size float64) *sized {
+	b.Helper()
+	z := &sized{b: b, s: s, size: size, n: int(customers * size), l: newLab(b, s, 1), router: newRouter(b, 4096)}
+	docs := network(z.n, int(links*size), max(1, int(blocks*size)))
+	z.l.start()
+	z.node = z.l.nodes[0]
+	z.admin = z.l.client(auth.Admin, "root", z.node)
+	z.text, z.last = yamlOf(docs)+unused(size)+"---\n"+routerYAML(z.router.Addr()), yamlOf(docs[len(docs)-1:])
+	z.add("apply of the inventory", "s", false, z.l.apply(z.node, z.text).Seconds())
+	return z
+}
+
+// inTurns takes the median time of what can be done again. The nodes take turns, so that what else the machine does hits all alike.
+func inTurns(nodes []*sized, what cost, times int, do func(z *sized, i int)) {
+	took := make([][]time.Duration, len(nodes))
+	for i := range times {
+		for k, z := range nodes {
+			began := time.Now()
+			do(z, i)
+			took[k] = append(took[k], time.Since(began))
+		}
+	}
+	for k, z := range nodes {
+		z.add(what.name, "ms", what.flat, milli(quantile(took[k], 0.5)))
+	}
+}
+
+func (z *sized) renameOne(i int) {
+	z.l.apply(z.node, strings.Replace(z.last, "name: Customer", fmt.Sprint("name: Renamed ", i), 1))
+}
+
+func (z *sized) plan(int) {
+	if _, err := z.admin.Plan(z.s.ctx, &pb.PlanRequest{Documents: z.docs, Prune: true}); err != nil {
+		z.b.Fatal(err)
+	}
+}
+
+// attack starts the mitigations.
+func (z *sized) attack() {
+	b, s, r := z.b, z.s, z.router
+	st, err := openStream(s.ctx, z.l.client(auth.Detector, "flowmon", z.node))
 	if err != nil {
 		b.Fatal(err)
 	}
+	z.stream = st
 	began := time.Now()
-	startAll(b, st, n)
-	add("start of all mitigations", "s", false, time.Since(began).Seconds())
-	r.holds(s.ctx, b, n, 1)
-	add("rules at the router", "s", false, time.Since(began).Seconds())
+	startAll(b, st, z.n)
+	z.add("start of all mitigations", "s", false, time.Since(began).Seconds())
+	r.holds(s.ctx, b, z.n, 1)
+	z.add("rules at the router", "s", false, time.Since(began).Seconds())
 	r.forget()
 
 	var took []time.Duration
@@ -95,23 +154,22 @@ func measureSize(b *testing.B, s *suite, size float64) []cost {
 		}
 		took = append(took, at.Sub(t0))
 	}
-	add("signal to the router, p50", "ms", false, milli(quantile(took, 0.5)))
-	admin := l.client(auth.Admin, "root", node)
-	out = append(out, answers(s.ctx, b, admin)...)
-	began = time.Now()
-	if _, err := admin.Plan(s.ctx, &pb.PlanRequest{Documents: inventoryOf(b, text), Prune: true}); err != nil {
-		b.Fatal(err)
-	}
-	add("plan of the inventory", "s", false, time.Since(began).Seconds())
+	z.add("signal to the router, p50", "ms", false, milli(quantile(took, 0.5)))
+}
+
+// strain takes the costs of what is long, and ends the node.
+func (z *sized) strain() {
+	b, s, l, node, admin, text := z.b, z.s, z.l, z.node, z.admin, z.text
+	defer l.stop()
 	m, err := node.metrics()
 	if err != nil {
 		b.Fatal(err)
 	}
-	add("memory of the node", "MiB", false, m["process_resident_memory_bytes"]/(1<<20))
+	z.add("memory of the node", "MiB", false, m["process_resident_memory_bytes"]/(1<<20))
 
-	waited := beside(b, st, n, func() { l.apply(node, strings.ReplaceAll(text, "name: Customer", "name: Anew")) })
-	if size == 10 {
-		grown := greedy(s.ctx, b, node, admin, inventoryOf(b, text))
+	waited := beside(b, z.stream, z.n, func() { l.apply(node, strings.ReplaceAll(text, "name: Customer", "name: Anew")) })
+	if z.size == 10 {
+		grown := greedy(s.ctx, b, node, admin, z.docs)
 		const chapter = "Ten times the size, one node"
 		s.report.add(figure{
 			Chapter: chapter, Name: "a signal while all customers are applied anew, longest", Value: waited.Seconds(), Unit: "s", AtMost: 1,
@@ -124,13 +182,12 @@ func measureSize(b *testing.B, s *suite, size float64) []cost {
 	}
 
 	node.kill()
-	began = time.Now()
+	began := time.Now()
 	l.start()
-	add("start after a kill until ready", "s", false, time.Since(began).Seconds())
-	if _, err := r.WaitSession(s.ctx, netip.MustParseAddr(node.routerID)); err != nil {
+	z.add("start after a kill until ready", "s", false, time.Since(began).Seconds())
+	if _, err := z.router.WaitSession(s.ctx, netip.MustParseAddr(node.routerID)); err != nil {
 		b.Fatal(err)
 	}
-	return out
 }
 
 // beside is how long a signal waits for its verdict at most while f runs.
@@ -216,31 +273,30 @@ func inventoryOf(b *testing.B, text string) []*pb.Document {
 }
 
 // answers takes the time and the size of what people ask most.
-func answers(ctx context.Context, b *testing.B, c *client.Client) []cost {
-	b.Helper()
-	var out []cost
+func answers(nodes []*sized) {
+	ctx := nodes[0].s.ctx
 	for _, ask := range []struct {
 		name string
-		call func() (proto.Message, error)
+		call func(c *client.Client) (proto.Message, error)
 	}{
-		{"status", func() (proto.Message, error) { return c.Cluster.Status(ctx, &pb.StatusRequest{}) }},
-		{"first page of mitigations", func() (proto.Message, error) {
+		{"status", func(c *client.Client) (proto.Message, error) { return c.Cluster.Status(ctx, &pb.StatusRequest{}) }},
+		{"first page of mitigations", func(c *client.Client) (proto.Message, error) {
 			return c.Mitigations.List(ctx, &pb.ListRequest{Limit: 100})
 		}},
-		{"first page of rules", func() (proto.Message, error) { return c.ListRules(ctx, &pb.ListRulesRequest{PageSize: 50}) }},
-		{"peers", func() (proto.Message, error) { return c.ListPeers(ctx, &pb.ListPeersRequest{}) }},
+		{"first page of rules", func(c *client.Client) (proto.Message, error) {
+			return c.ListRules(ctx, &pb.ListRulesRequest{PageSize: 50})
+		}},
+		{"peers", func(c *client.Client) (proto.Message, error) { return c.ListPeers(ctx, &pb.ListPeersRequest{}) }},
 	} {
-		var took []time.Duration
-		octets := 0
-		for range 20 {
-			t0 := time.Now()
-			m, err := ask.call()
-			if err != nil {
-				b.Fatalf("%s: %v", ask.name, err)
+		last := make(map[*sized]proto.Message)
+		inTurns(nodes, cost{name: ask.name, flat: true}, 101, func(z *sized, _ int) {
+			var err error
+			if last[z], err = ask.call(z.admin); err != nil {
+				z.b.Fatalf("%s: %v", ask.name, err)
 			}
-			took, octets = append(took, time.Since(t0)), proto.Size(m)
+		})
+		for _, z := range nodes {
+			z.add(ask.name+", size", "octets", true, float64(proto.Size(last[z])))
 		}
-		out = append(out, cost{ask.name, "ms", true, milli(quantile(took, 0.5))}, cost{ask.name + ", size", "octets", true, float64(octets)})
 	}
-	return out
 }

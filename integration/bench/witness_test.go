@@ -1,7 +1,6 @@
 package bench_test
 
 import (
-	"hash/maphash"
 	"net/netip"
 	"sync"
 	"testing"
@@ -10,18 +9,54 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 )
 
-// witness is a router that keeps only hashes of its rules: the tables of 50 would take more of the machine than the nodes do.
+// witness is a router that keeps one bit for each rule: the tables of 50 would take more of the machine than the nodes do, and would hold up
+// the detector and the first router, which run in this process too.
 type witness struct {
 	*router
-	seed maphash.Seed
-
-	mu    sync.Mutex // guards rules
-	rules map[bgptest.SessionID]map[uint64]struct{}
+	*keyNumbers
+	rules map[bgptest.SessionID]*ruleSet // guarded by mu
 }
 
-func newWitness(b *testing.B, at netip.Addr) *witness {
+// keyNumbers gives each key a number, the same for all witnesses.
+type keyNumbers struct {
+	mu sync.Mutex // guards of, and the rules of the witnesses
+	of map[flowspec.Key]int
+}
+
+func (k *keyNumbers) number(key flowspec.Key) int {
+	n, known := k.of[key]
+	if !known {
+		n = len(k.of)
+		k.of[key] = n
+	}
+	return n
+}
+
+// ruleSet is the rules of one session.
+type ruleSet struct {
+	bits []uint64 // by their numbers
+	size int
+}
+
+func (s *ruleSet) has(number int) bool {
+	return number/64 < len(s.bits) && s.bits[number/64]&(1<<(number%64)) != 0
+}
+
+// put adds a rule, or with a change of -1 removes it.
+func (s *ruleSet) put(number, change int) {
+	if s.has(number) == (change > 0) {
+		return
+	}
+	for len(s.bits) <= number/64 {
+		s.bits = append(s.bits, 0)
+	}
+	s.bits[number/64] ^= 1 << (number % 64)
+	s.size += change
+}
+
+func newWitness(b *testing.B, at netip.Addr, numbers *keyNumbers) *witness {
 	b.Helper()
-	w := &witness{seed: maphash.MakeSeed(), rules: make(map[bgptest.SessionID]map[uint64]struct{})}
+	w := &witness{keyNumbers: numbers, rules: make(map[bgptest.SessionID]*ruleSet)}
 	w.router = runRouter(b, 0, bgptest.Config{
 		ASN: routerASN, Families: []flowspec.Family{flowspec.IPv4}, Addr: netip.AddrPortFrom(at, 0), Forgets: true, OnUpdate: w.hear,
 	})
@@ -33,14 +68,14 @@ func (w *witness) hear(u bgptest.Update, _ bgptest.Table) {
 	defer w.mu.Unlock()
 	rules := w.rules[u.Session]
 	if rules == nil {
-		rules = make(map[uint64]struct{})
+		rules = &ruleSet{}
 		w.rules[u.Session] = rules
 	}
 	for _, k := range u.Withdrawn {
-		delete(rules, maphash.Comparable(w.seed, k))
+		rules.put(w.number(k), -1)
 	}
-	for i := range u.Announced {
-		rules[maphash.Comparable(w.seed, u.Announced[i].Key)] = struct{}{}
+	for _, k := range u.Keys {
+		rules.put(w.number(k), 1)
 	}
 }
 
@@ -54,11 +89,11 @@ func (w *witness) holds(sessions int, keys []flowspec.Key, others int) bool {
 			continue
 		}
 		rules := w.rules[s.ID]
-		if sessions--; len(rules) < len(keys) || len(rules) > len(keys)+others {
+		if sessions--; rules == nil || rules.size < len(keys) || rules.size > len(keys)+others {
 			return false
 		}
 		for _, k := range keys {
-			if _, has := rules[maphash.Comparable(w.seed, k)]; !has {
+			if !rules.has(w.number(k)) {
 				return false
 			}
 		}
