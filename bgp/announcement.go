@@ -28,15 +28,6 @@ type announcement struct {
 	duty        atomic.Uint32
 }
 
-// newAnnouncement is that of j at r.
-func newAnnouncement(j *judged, r *wanted.Router) *announcement {
-	a := &announcement{j: j}
-	if j.route.Kind != wanted.FlowSpec {
-		a.via = new(nextHopOf(r, j))
-	}
-	return a
-}
-
 // nextHop is that of an RTBH or Upstream route; a rule has none.
 func (a *announcement) nextHop() netip.Addr {
 	if a.via == nil {

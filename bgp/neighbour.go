@@ -110,6 +110,20 @@ type entry struct {
 	seen   uint64 // the chooseRules that last wanted it
 	covers bool   // its destination is counted in coverage
 	hurry  bool   // obsolete, and to be withdrawn without waiting
+	proven bool   // the router has had it for long enough to be beyond suspicion
+}
+
+// newEntry is that of j at r. It is one object with its announcement, since the garbage collector visits a million of them.
+func newEntry(j *judged, r *wanted.Router) *entry {
+	both := &struct {
+		e entry
+		a announcement
+	}{}
+	both.e.a, both.e.j, both.a.j = &both.a, j, j
+	if j.route.Kind != wanted.FlowSpec {
+		both.a.via = new(nextHopOf(r, j))
+	}
+	return &both.e
 }
 
 // neighbour keeps one router up to date. All of its fields below mu belong to the goroutine of run, which holds mu
@@ -260,6 +274,7 @@ func (n *neighbour) takeAssignment(now time.Time) {
 	defer n.mu.Unlock()
 	if n.assigned != nil && !sameSession(&n.assigned.router, &a.router) {
 		n.suspicion, n.taken, n.slowness = suspicion{}, nil, 0 // another router, perhaps
+		n.forgetProofs()
 	}
 	if n.assigned != nil && n.assigned.router != a.router {
 		n.limits = nil // its document was corrected

@@ -314,7 +314,8 @@ func (n *neighbour) nextBatch(now time.Time) []*announcement {
 
 // load puts j into the table in place of old, which may be nil. The caller hands it over.
 func (n *neighbour) load(old *entry, j *judged) *announcement {
-	e := &entry{a: newAnnouncement(j, &n.assigned.router), j: j, seen: n.sweep}
+	e := newEntry(j, &n.assigned.router)
+	e.seen = n.sweep
 	n.replace(old, e)
 	return e.a
 }
@@ -369,6 +370,9 @@ func (n *neighbour) replace(old, e *entry) {
 	key := e.j.route.Key
 	if old != nil {
 		n.ledger.release(old.a, dutySuperseded)
+		if old.proven {
+			n.prove(old.j)
+		}
 		if old.covers {
 			old.covers = false
 			n.coverage.remove(old.j.dst)
@@ -457,6 +461,9 @@ func (n *neighbour) remove(e *entry) *announcement {
 	key := e.j.route.Key
 	delete(n.table, key)
 	delete(n.deadlines, e)
+	if e.proven {
+		n.prove(e.j)
+	}
 	if n.carries(e.j) {
 		if n.ledger.owed.Load() <= 0 {
 			n.session.lastProgress = time.Now()

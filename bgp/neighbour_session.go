@@ -95,7 +95,7 @@ func (n *neighbour) ended(ev ending, now time.Time) {
 		why = whySilent(&n.assigned.router)
 	}
 	n.markDown(why, ev.failed != nil || ev.heard.is(gobgp.BGP_ERROR_CEASE), now)
-	defer n.turns.take(len(n.table), true)()
+	defer n.turns.take(len(n.table), true)(true)
 	blamed, limited := n.blame(ev, at, now), n.learnLimit(ev.heard, at, now)
 	if limited != "" {
 		n.mu.Lock()
@@ -146,7 +146,7 @@ func (n *neighbour) sendTable(now time.Time) {
 		return
 	}
 	if endTurn == nil {
-		endTurn = func() {}
+		endTurn = func(bool) {}
 	}
 	ev := *n.session.awaitsTurn
 	n.session.awaitsTurn = nil
@@ -172,16 +172,29 @@ func (n *neighbour) markUp(ev established, now time.Time) (first []change) {
 	s.upSince, s.lastProgress = now, now
 	n.enter(wanted.SessionEstablished)
 	n.counts.announced += uint64(len(n.table))
-	n.unread = slices.DeleteFunc(slices.Collect(maps.Values(n.table)), func(e *entry) bool { return !n.carries(e.j) })
-	slices.SortFunc(n.unread, func(a, b *entry) int { return mostUrgent(a.j, b.j) })
+	n.unread = n.inOrder()
 	first = make([]change, len(n.unread))
 	for i, e := range n.unread {
 		n.ledger.owe(e.a, dutyAnnounce)
 		first[i] = change{e.a, dutyAnnounce}
 	}
 	n.log.Info("session is up", "families", fmt.Sprint(n.families), "loaded", len(n.table))
-	n.chooseRules(now)
+	n.chooseAgain(now)
 	return first
+}
+
+// inOrder are the entries of the table that the session carries, the most urgent first. It runs under mu.
+func (n *neighbour) inOrder() []*entry {
+	out := make([]*entry, 0, len(n.table))
+	for _, j := range n.assigned.plan.routes { // they are in order already
+		if e := n.table[j.route.Key]; e != nil && e.j == j {
+			out = append(out, e)
+		}
+	}
+	if len(out) < len(n.table) {
+		out = slices.SortedFunc(maps.Values(n.table), func(a, b *entry) int { return mostUrgent(a.j, b.j) })
+	}
+	return slices.DeleteFunc(out, func(e *entry) bool { return !n.carries(e.j) })
 }
 
 // backoff bounds how often a router is dialled that lets the session come up and then ends it.
@@ -227,7 +240,22 @@ func (n *neighbour) resetTable(why string, now time.Time) {
 	}
 	clear(n.leaving)
 	n.log.Warn("session is down", "why", why)
-	n.chooseRules(now)
+	n.chooseAgain(now)
+}
+
+// chooseAgain is chooseRules when a session has begun or ended. Mostly the table has all routes that are for the router, and keeps them. It
+// runs under mu.
+func (n *neighbour) chooseAgain(now time.Time) {
+	a := n.assigned
+	whole := len(n.todo)+len(n.obsolete)+len(n.overBudget) == 0 && len(n.table) == a.plan.classes.heardBy(&a.router)
+	stays := !n.suspicion.any() && len(n.limits) == 0 && n.pace.rate == 0 && (!n.session.established || len(n.unread) == len(n.table))
+	if !whole || !stays {
+		n.chooseRules(now)
+		return
+	}
+	n.outdated = nil
+	n.coverage.clear()
+	n.collectInflight()
 }
 
 // reset ends a session that the router no longer reads.

@@ -86,15 +86,12 @@ func (r *records) countMoving() bool {
 		return false
 	}
 	n, p := r.n, r.plan
-	single := make(map[flowspec.Key]bool, len(r.pending)+len(n.unread)+len(r.withheld)+len(p.gone))
+	single := make(map[flowspec.Key]bool, len(r.pending)+len(r.withheld)+len(p.gone))
 	for _, j := range slices.Concat(ahead.removed, ahead.added) {
 		single[j.route.Key] = true
 	}
 	for k := range r.pending {
 		single[k] = true
-	}
-	for _, e := range n.unread {
-		single[e.j.route.Key] = true
 	}
 	for k := range r.withheld {
 		single[k] = true
@@ -104,11 +101,13 @@ func (r *records) countMoving() bool {
 	}
 	numbers := wanted.SessionStatus{Wanted: p.classes.heardBy(&r.out.Router)}
 	rest, resting := numbers.Wanted, len(n.table)
+	counted := make(map[*entry]bool, len(single))
 	for k := range single {
 		e, mine := n.table[k], false
 		w := r.standing(k, e)
 		if e != nil {
 			resting--
+			counted[e] = true
 		}
 		for _, j := range r.of(k) {
 			if r.mine(j) {
@@ -126,9 +125,15 @@ func (r *records) countMoving() bool {
 		return false
 	}
 	if n.session.established {
-		numbers.Sent += resting
+		sent := resting
+		for _, e := range n.unread { // a whole table, after a session has begun
+			if !counted[e] && e.unread(&n.session) {
+				sent--
+			}
+		}
+		numbers.Sent += sent
 		numbers.Heard += resting
-		rest -= resting
+		rest -= sent
 	}
 	numbers.Queued += rest
 	copyNumbers(r.out, &numbers)

@@ -66,7 +66,7 @@ func TestStatusShowsEveryState(t *testing.T) {
 
 	of := func(last byte) *judged { return judge(n.assigned.plan.guard, hostRoute(last, "edge")) }
 	announced := func(last byte, d duty, at wanted.Instant) *announcement {
-		a := newAnnouncement(of(last), &n.assigned.router)
+		a := newEntry(of(last), &n.assigned.router).a
 		a.duty.Store(d)
 		a.sentAt.Store(int64(at))
 		return a
@@ -208,7 +208,7 @@ func TestNumbersAreKept(t *testing.T) {
 	n.session.state, n.session.established, n.families = wanted.SessionEstablished, true, []flowspec.Family{flowspec.IPv4}
 	load := func(last byte, d duty) *announcement {
 		j := judge(n.assigned.plan.guard, hostRoute(last, "edge"))
-		a := newAnnouncement(j, &n.assigned.router)
+		a := newEntry(j, &n.assigned.router).a
 		a.duty.Store(d)
 		a.sentAt.Store(30)
 		n.table[j.route.Key] = &entry{a: a, j: j}

@@ -33,7 +33,8 @@ type suspicion struct {
 	quarantined map[flowspec.Key]string // kept off the router, and what it said
 	why         string                  // what the router said last
 	since       time.Time               // when the first of trial and queue came under suspicion
-	proven      map[flowspec.Key]*judged
+	// proven are rules beyond suspicion that have left the table. Of those in the table the entries say it.
+	proven map[flowspec.Key]*judged
 }
 
 // any reports whether anything is or was under suspicion.
@@ -158,13 +159,10 @@ func (n *neighbour) suspects(now wanted.Instant) []flowspec.Key {
 	var out []*judged
 	for _, e := range n.table {
 		at := wanted.Instant(e.a.sentAt.Load())
-		switch {
-		case at == 0:
-			continue // the router has not heard it
-		case n.isProven(e.j):
+		if at == 0 || e.proven { // the router has not heard it, or has accepted it before
 			continue
-		case at != 0 && time.Duration(now-at) >= n.cfg.provenAfter:
-			n.prove(e.j)
+		}
+		if e.proven = time.Duration(now-at) >= n.cfg.provenAfter || n.isProven(e.j); e.proven {
 			continue
 		}
 		out = append(out, e.j)
@@ -182,6 +180,15 @@ func (n *neighbour) isProven(j *judged) bool {
 	return p != nil && p.sameCommunities(j)
 }
 
+// forgetProofs makes every rule one that can be suspected again. It runs under mu.
+func (n *neighbour) forgetProofs() {
+	n.suspicion.proven = nil
+	for _, e := range n.table {
+		e.proven = false
+	}
+}
+
+// prove remembers that the router accepts j, whose entry leaves the table.
 func (n *neighbour) prove(j *judged) {
 	if n.suspicion.proven == nil {
 		n.suspicion.proven = make(map[flowspec.Key]*judged)
@@ -206,7 +213,7 @@ func (n *neighbour) blame(ev ending, at wanted.Instant, now time.Time) bool {
 		return false
 	}
 	if len(keys) == 0 {
-		clear(s.proven) // one of them was not
+		n.forgetProofs() // one of them was not
 	}
 	why := strings.TrimPrefix(ev.message, "notification-received ")
 	banned, is := s.suspect(keys, why, now)
@@ -247,7 +254,7 @@ func (n *neighbour) try(now time.Time) {
 	}
 	for k := range s.trial {
 		if e := n.table[k]; e != nil {
-			n.prove(e.j)
+			e.proven = true
 		}
 	}
 	switch had := s.trial != nil; {
@@ -283,6 +290,7 @@ func (n *neighbour) releaseRules(now time.Time) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.suspicion, n.limits, n.slowness = suspicion{}, nil, 0
+	n.forgetProofs()
 	n.chooseRules(now)
 }
 

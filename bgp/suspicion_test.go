@@ -54,3 +54,28 @@ func TestAcceptedIsNoSuspect(t *testing.T) {
 		now += wanted.Instant(time.Second)
 	}
 }
+
+// TestAcceptedStaysAccepted: also when the rule leaves the table and comes back, until all proofs are forgotten.
+func TestAcceptedStaysAccepted(t *testing.T) {
+	now, j := wanted.Instant(time.Minute), &judged{route: wanted.Route{Kind: wanted.FlowSpec, Key: "rule"}}
+	n := &neighbour{cfg: Config{provenAfter: 5 * time.Second}, assigned: &assignment{}, table: map[flowspec.Key]*entry{}}
+	suspected := func(sent wanted.Instant) bool {
+		n.table["rule"].a.sentAt.Store(int64(sent))
+		return len(n.suspects(now)) > 0
+	}
+	for name, again := range map[string]func(){
+		"withdrawn and announced": func() { n.remove(n.table["rule"]); n.load(nil, j) },
+		"replaced":                func() { n.load(n.table["rule"], j) },
+	} {
+		n.load(nil, j)
+		if suspected(1) {
+			t.Errorf("%s: a rule is suspected after a minute", name)
+		}
+		if again(); suspected(now) {
+			t.Errorf("%s: an accepted rule is suspected", name)
+		}
+		if n.forgetProofs(); !suspected(now) {
+			t.Errorf("%s: a proof is not forgotten", name)
+		}
+	}
+}
