@@ -191,7 +191,7 @@ func work(rnd *rand.Rand, a, b *neighbour, now time.Time) {
 				if k := e.j.route.Key; k[len(k)-1]%3 == part && e.a.duty.Load() == dutyAnnounce {
 					break
 				}
-				n.written(e.a)
+				n.written(&e.a)
 			}
 			for _, a := range n.leaving {
 				n.written(a)

@@ -73,14 +73,14 @@ func (l *limited) second() {
 	}
 	for len(n.nextBatch(l.now)) > 0 {
 		for _, e := range n.table {
-			n.written(e.a)
+			n.written(&e.a)
 		}
 	}
 	for _, a := range n.leaving {
 		n.written(a)
 	}
 	for _, e := range n.table { // what was loaded before the session
-		n.written(e.a)
+		n.written(&e.a)
 	}
 	n.probe(l.now)
 	has := l.has()

@@ -105,7 +105,7 @@ type assignment struct {
 
 // entry is a rule in one router's table. Like announcement, it is there for each rule and router.
 type entry struct {
-	a      *announcement
+	a      announcement
 	j      *judged
 	seen   uint64 // the chooseRules that last wanted it
 	covers bool   // its destination is counted in coverage
@@ -113,17 +113,13 @@ type entry struct {
 	proven bool   // the router has had it for long enough to be beyond suspicion
 }
 
-// newEntry is that of j at r. It is one object with its announcement, since the garbage collector visits a million of them.
+// newEntry is that of j at r.
 func newEntry(j *judged, r *wanted.Router) *entry {
-	both := &struct {
-		e entry
-		a announcement
-	}{}
-	both.e.a, both.e.j, both.a.j = &both.a, j, j
+	e := &entry{a: announcement{j: j}, j: j}
 	if j.route.Kind != wanted.FlowSpec {
-		both.a.via = new(nextHopOf(r, j))
+		e.a.via = new(nextHopOf(r, j))
 	}
-	return &both.e
+	return e
 }
 
 // neighbour keeps one router up to date. All of its fields below mu belong to the goroutine of run, which holds mu

@@ -266,7 +266,7 @@ func (n *neighbour) repeat() {
 	if len(s.repeats) == 0 && len(s.refresh) > 0 {
 		for _, e := range n.table {
 			if slices.Contains(s.refresh, familyOf(e.j.route.Kind, e.j.family())) {
-				s.repeats = append(s.repeats, e.a)
+				s.repeats = append(s.repeats, &e.a)
 			}
 		}
 		s.refresh = nil
@@ -317,7 +317,7 @@ func (n *neighbour) load(old *entry, j *judged) *announcement {
 	e := newEntry(j, &n.assigned.router)
 	e.seen = n.sweep
 	n.replace(old, e)
-	return e.a
+	return &e.a
 }
 
 // overdue moves those of todo into the table that take the place of a rule whose time has passed. They wait for nothing,
@@ -369,7 +369,7 @@ func (n *neighbour) room(maxRoutes, perSecond int) int {
 func (n *neighbour) replace(old, e *entry) {
 	key := e.j.route.Key
 	if old != nil {
-		n.ledger.release(old.a, dutySuperseded)
+		n.ledger.release(&old.a, dutySuperseded)
 		if old.proven {
 			n.prove(old.j)
 		}
@@ -387,7 +387,7 @@ func (n *neighbour) replace(old, e *entry) {
 		if n.ledger.owed.Load() <= 0 {
 			n.session.lastProgress = time.Now()
 		}
-		n.ledger.owe(e.a, dutyAnnounce)
+		n.ledger.owe(&e.a, dutyAnnounce)
 		e.covers = true // todo's count of it goes over to the entry
 		n.inflight, n.unread = append(n.inflight, e), append(n.unread, e)
 		n.counts.announced++
@@ -468,11 +468,11 @@ func (n *neighbour) remove(e *entry) *announcement {
 		if n.ledger.owed.Load() <= 0 {
 			n.session.lastProgress = time.Now()
 		}
-		n.ledger.owe(e.a, dutyWithdraw)
-		n.leaving[key] = e.a
+		n.ledger.owe(&e.a, dutyWithdraw)
+		n.leaving[key] = &e.a
 		n.counts.withdrawn++
 	}
-	return e.a
+	return &e.a
 }
 
 // conclude notes the revision if nothing of it is left to do.

@@ -175,8 +175,8 @@ func (n *neighbour) markUp(ev established, now time.Time) (first []change) {
 	n.unread = n.inOrder()
 	first = make([]change, len(n.unread))
 	for i, e := range n.unread {
-		n.ledger.owe(e.a, dutyAnnounce)
-		first[i] = change{e.a, dutyAnnounce}
+		n.ledger.owe(&e.a, dutyAnnounce)
+		first[i] = change{&e.a, dutyAnnounce}
 	}
 	n.log.Info("session is up", "families", fmt.Sprint(n.families), "loaded", len(n.table))
 	n.chooseAgain(now)
@@ -232,7 +232,7 @@ func (n *neighbour) resetTable(why string, now time.Time) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	for _, e := range n.table {
-		n.ledger.release(e.a, dutyNone)
+		n.ledger.release(&e.a, dutyNone)
 		e.a.sentAt.Store(0)
 	}
 	for _, a := range n.leaving {

@@ -168,13 +168,13 @@ func (n *neighbour) pending() map[flowspec.Key]standing {
 	for _, j := range n.todo {
 		var a *announcement
 		if e := n.table[j.route.Key]; e != nil {
-			a = e.a
+			a = &e.a
 		}
 		tell(j.route.Key, waiting, a)
 	}
 	for _, e := range n.obsolete {
 		if n.carries(e.j) {
-			tell(e.j.route.Key, wanted.RouteSuperseded, e.a)
+			tell(e.j.route.Key, wanted.RouteSuperseded, &e.a)
 		} else {
 			tell(e.j.route.Key, "", nil)
 		}

@@ -65,14 +65,15 @@ func TestStatusShowsEveryState(t *testing.T) {
 	s, n := hearing(t, w, 60*second)
 
 	of := func(last byte) *judged { return judge(n.assigned.plan.guard, hostRoute(last, "edge")) }
-	announced := func(last byte, d duty, at wanted.Instant) *announcement {
-		a := newEntry(of(last), &n.assigned.router).a
-		a.duty.Store(d)
-		a.sentAt.Store(int64(at))
-		return a
+	sent := func(last byte, d duty, at wanted.Instant) *entry {
+		e := newEntry(of(last), &n.assigned.router)
+		e.a.duty.Store(d)
+		e.a.sentAt.Store(int64(at))
+		return e
 	}
+	announced := func(last byte, d duty, at wanted.Instant) *announcement { return &sent(last, d, at).a }
 	load := func(last byte, d duty, at wanted.Instant) *entry {
-		e := &entry{a: announced(last, d, at), j: of(last)}
+		e := sent(last, d, at)
 		n.table[e.j.route.Key] = e
 		return e
 	}
@@ -208,12 +209,12 @@ func TestNumbersAreKept(t *testing.T) {
 	n.session.state, n.session.established, n.families = wanted.SessionEstablished, true, []flowspec.Family{flowspec.IPv4}
 	load := func(last byte, d duty) *announcement {
 		j := judge(n.assigned.plan.guard, hostRoute(last, "edge"))
-		a := newEntry(j, &n.assigned.router).a
-		a.duty.Store(d)
-		a.sentAt.Store(30)
-		n.table[j.route.Key] = &entry{a: a, j: j}
+		e := newEntry(j, &n.assigned.router)
+		e.a.duty.Store(d)
+		e.a.sentAt.Store(30)
+		n.table[j.route.Key] = e
 		n.counts.announced++
-		return a
+		return &e.a
 	}
 	numbers := func() [3]int {
 		out := s.Report(wanted.Part{}).Sessions[0]

@@ -40,7 +40,7 @@ func TestAcceptedIsNoSuspect(t *testing.T) {
 	now := wanted.Instant(time.Minute)
 	n := &neighbour{cfg: Config{provenAfter: 5 * time.Second}, elapsed: func() wanted.Instant { return now }, table: map[flowspec.Key]*entry{}}
 	for key, at := range map[flowspec.Key]time.Duration{"old": 50 * time.Second, "new": 59 * time.Second} {
-		e := &entry{a: &announcement{}, j: &judged{route: wanted.Route{Key: key}}}
+		e := &entry{j: &judged{route: wanted.Route{Key: key}}}
 		e.a.sentAt.Store(int64(at))
 		n.table[key] = e
 	}

@@ -142,7 +142,7 @@ func routeTo(t *testing.T, kind wanted.Kind, dst string, med uint32) change {
 	}
 	j.attrs = newAttributes(&Config{ASN: 1}).of(j)
 	to := &wanted.Router{DiscardIPv4: netip.MustParseAddr("192.0.2.66"), DiscardIPv6: netip.MustParseAddr("100::66")}
-	a := newEntry(j, to).a
+	a := &newEntry(j, to).a
 	a.duty.Store(dutyAnnounce)
 	return change{a, dutyAnnounce}
 }

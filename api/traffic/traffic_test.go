@@ -91,6 +91,44 @@ func curve(b *traffic.Book, customer inventory.CustomerID, id policy.MitigationI
 	return out
 }
 
+// TestListFollowsChanges: the list is made once while nothing changes, and anew after whatever it shows has changed.
+func TestListFollowsChanges(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	lists := func(b *traffic.Book, after string, want ...string) {
+		t.Helper()
+		first, again := b.List(w.State(), w.now), b.List(w.State(), w.now)
+		var got []string
+		for _, a := range first {
+			got = append(got, fmt.Sprint(traffic.Rate(a.Bits), " ", a.Why.Code))
+		}
+		if diff := cmp.Diff(want, got); diff != "" {
+			t.Errorf("after %s (-want +got)\n%s", after, diff)
+		}
+		if len(first) > 0 && &first[0] != &again[0] {
+			t.Errorf("after %s the list is made twice", after)
+		}
+	}
+	follower := traffic.New(traffic.Config{})
+	w.report("a", "1", "dns_amplification", 40, attack.SignalStart, "203.0.113.10/32")
+	lists(w.book, "a start", "40Gbps no_evidence")
+	lists(follower, "no news")
+	sig := attack.Signal{Source: "a", AttackID: "1", Kind: attack.SignalUpdate, BitsPerSecond: 50e9}
+	w.book.Judged(w.State(), &sig, policy.Verdict{Kind: policy.Merged, Mitigation: 1}, w.now)
+	lists(w.book, "a report that changes no State", "50Gbps no_evidence")
+	follower.Hear(w.State(), w.step(map[policy.MitigationID]float64{1: 0}))
+	lists(w.book, "a step", "50Gbps held")
+	lists(follower, "news", "50Gbps held")
+	w.book.Reach(map[policy.MitigationID]traffic.Unreached{1: {Since: w.now.Add(-time.Hour)}}, w.now)
+	lists(w.book, "a look at the routers", "50Gbps unreached")
+	if _, err := w.Node("n1").Write(t.Context(), controller.Command{By: "operator/ann", Reason: "test", Request: &policy.WithdrawRequest{ID: 1}}); err != nil {
+		t.Fatal(err)
+	}
+	lists(w.book, "a withdrawal", "50Gbps "+string(reason.MitigationOver))
+	w.now = w.now.Add(2 * time.Hour)
+	lists(w.book, "the lifetime")
+}
+
 // TestCurves: what arrives and gets through, and what is not known.
 func TestCurves(t *testing.T) {
 	t.Parallel()
