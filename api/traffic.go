@@ -32,8 +32,8 @@ func (s *trafficService) ListAttacks(_ context.Context, req *tidegatev1.ListAtta
 	if _, leads, _ := s.ctrl.Leader(); leads { // it hears of each signal
 		out.AsOf = timeProto(now)
 	}
-	for _, a := range s.deps.Traffic.List(st, now) {
-		if customer != "" && a.Customer != customer || mitigation != 0 && a.Mitigation != mitigation {
+	for _, a := range s.deps.Traffic.List(st, customer, now) {
+		if mitigation != 0 && a.Mitigation != mitigation {
 			continue
 		}
 		if a.State == traffic.Open {

@@ -7,6 +7,7 @@ import (
 	"weak"
 
 	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/inventory"
 )
 
 // Listed is an attack and what is done about it.
@@ -22,15 +23,23 @@ type listing struct {
 	all   []Listed
 }
 
-// List returns the attacks that are not gone, by their states and then the largest first. The caller must not change it: every open page asks,
-// and gets the same list until the State or the Book changes.
-func (b *Book) List(s *policy.State, now time.Time) []Listed {
+// List returns the attacks that are not gone, of a customer or of all, by their states and then the largest first. The caller must not change
+// it: every open page asks for all, and gets the same list until the State or the Book changes.
+func (b *Book) List(s *policy.State, of inventory.CustomerID, now time.Time) []Listed {
 	edits := b.edits.Load()
 	attacks := b.Attacks(s, now)
-	if last := b.listed.Load(); last != nil && last.state.Value() == s && last.edits == b.edits.Load() {
-		return last.all
+	if of != "" {
+		return b.list(s, slices.DeleteFunc(attacks, func(a *Attack) bool { return a.Customer != of }))
 	}
-	var all []Listed
+	last := b.listed.Load()
+	if last == nil || last.state.Value() != s || last.edits != b.edits.Load() {
+		last = &listing{weak.Make(s), edits, b.list(s, attacks)}
+		b.listed.Store(last)
+	}
+	return last.all
+}
+
+func (b *Book) list(s *policy.State, attacks []*Attack) (all []Listed) {
 	for _, a := range attacks {
 		if is := b.Standing(s, a); is.State != Gone {
 			all = append(all, Listed{a, is})
@@ -39,6 +48,5 @@ func (b *Book) List(s *policy.State, now time.Time) []Listed {
 	slices.SortFunc(all, func(a, b Listed) int {
 		return cmp.Or(cmp.Compare(a.State, b.State), cmp.Compare(b.Bits, a.Bits), a.First.Compare(b.First), cmp.Compare(a.Source, b.Source), cmp.Compare(a.ID, b.ID))
 	})
-	b.listed.Store(&listing{weak.Make(s), edits, all})
 	return all
 }

@@ -97,7 +97,7 @@ func TestListFollowsChanges(t *testing.T) {
 	w := newWorld(t)
 	lists := func(b *traffic.Book, after string, want ...string) {
 		t.Helper()
-		first, again := b.List(w.State(), w.now), b.List(w.State(), w.now)
+		first, again := b.List(w.State(), "", w.now), b.List(w.State(), "", w.now)
 		var got []string
 		for _, a := range first {
 			got = append(got, fmt.Sprint(traffic.Rate(a.Bits), " ", a.Why.Code))
