@@ -298,7 +298,7 @@ func (b *batch) stillReported(sig *attack.Signal, v policy.Verdict) {
 	if !ok {
 		last = b.term.reported[v.Mitigation]
 	}
-	last.renews, last.due = b.at, time.Time{}
+	last.renews = b.at
 	if v.Kind != policy.Observed {
 		last.at, last.confidence, last.source = b.at, sig.Confidence, sig.Source
 		of, rate := attackKey{sig.Source, sig.AttackID}, flowspec.BytesPerSecond(sig.BitsPerSecond/8)
@@ -308,10 +308,11 @@ func (b *batch) stillReported(sig *attack.Signal, v policy.Verdict) {
 			last.rate, last.rateOf, last.rateAt = rate, of, b.at
 		}
 	}
-	b.memory.reported[v.Mitigation] = last
-	if m, ok := b.state.Mitigation(v.Mitigation); ok && m.Expires.Sub(b.at) < 2*renewEvery {
-		b.memory.renewSoon = true
+	if m, ok := b.state.Mitigation(v.Mitigation); ok {
+		last.due = nextDue(m)
+		b.memory.renewSoon = b.memory.renewSoon || m.Expires.Sub(b.at) < 2*renewEvery
 	}
+	b.memory.reported[v.Mitigation] = last
 }
 
 // noteRepeated notes a signal that was answered from what was seen before.

@@ -47,7 +47,7 @@ type checker struct {
 
 	mu      sync.Mutex // guards the fields below
 	next    *policy.State
-	always  bool      // next is at a multiple of checkpointsAlways
+	always  bool      // next waits, and is at a multiple of checkpointsAlways
 	pause   time.Time // until when checkpoints are left out
 	own     []Checkpoint
 	others  map[string][]Checkpoint // what each other node said last
@@ -63,7 +63,7 @@ func (c *checker) applied(before, now *policy.State) {
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if !passes(checkpointsAlways*c.every) && (len(c.wake) > 0 && c.always || time.Now().Before(c.pause)) {
+	if !passes(checkpointsAlways*c.every) && (c.always || time.Now().Before(c.pause)) {
 		return
 	}
 	c.next, c.always = now, passes(checkpointsAlways*c.every)
@@ -82,6 +82,7 @@ func (c *checker) run(ctx context.Context) {
 		}
 		c.mu.Lock()
 		s := c.next
+		c.always = false
 		c.mu.Unlock()
 		began := time.Now()
 		digest := c.digest(ctx, s)
@@ -104,7 +105,7 @@ const (
 	digestRest    = 10 * time.Millisecond
 )
 
-// digest rests no more once the next State waits: the nodes must not leave out different checkpoints.
+// digest rests no more once the next State waits.
 func (c *checker) digest(ctx context.Context, s *policy.State) [32]byte {
 	records := 0
 	return s.DigestPaced(func() {
@@ -128,12 +129,12 @@ func (c *checker) heard(node string, theirs []Checkpoint) {
 	}
 }
 
-// judge compares the newest checkpoint that another node has too. A node gives way to a majority that agrees on something else;
+// judge compares the checkpoints that another node has too. A node gives way to a majority that agrees on something else;
 // without one nobody knows who is right, and all say so. The caller holds mu.
 func (c *checker) judge() error {
 	members := c.members()
 	differ := map[string]bool{}
-	for i, mine := range slices.Backward(c.own) {
+	for _, mine := range slices.Backward(c.own) {
 		votes := map[[32]byte][]string{}
 		for _, m := range members {
 			j := slices.IndexFunc(c.others[m.ID], func(o Checkpoint) bool { return o.Index == mine.Index })
@@ -149,9 +150,6 @@ func (c *checker) judge() error {
 			if len(names) > len(members)/2 {
 				return fmt.Errorf("%w: after entry %d it differs from that of %s, which agree", ErrDiverged, mine.Index, strings.Join(names, ", "))
 			}
-		}
-		if len(differ) > 0 || i == 0 {
-			break
 		}
 	}
 	var names []string

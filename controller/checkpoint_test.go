@@ -160,3 +160,16 @@ func TestCheckpointsAreLeftOut(t *testing.T) {
 		}
 	})
 }
+
+// TestMajorityAtAnOlderCheckpoint: a node gives way also if only one other node has its newest checkpoint.
+func TestMajorityAtAnOlderCheckpoint(t *testing.T) {
+	t.Parallel()
+	wrong, right := [32]byte{1}, [32]byte{2}
+	c := &checker{
+		self: "a", own: []Checkpoint{{8192, wrong}, {10240, wrong}}, members: func() []Member { return []Member{{ID: "a"}, {ID: "b"}, {ID: "c"}} },
+		others: map[string][]Checkpoint{"b": {{8192, right}, {10240, right}}, "c": {{8192, right}, {11264, right}}},
+	}
+	if err := c.judge(); !errors.Is(err, ErrDiverged) {
+		t.Errorf("got %v, want %v", err, ErrDiverged)
+	}
+}

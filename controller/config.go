@@ -94,7 +94,7 @@ type Config struct {
 	SnapshotSize uint64
 	// TrailingSize is how many octets of the log are kept behind a snapshot, for followers that lack them; 0: 32 MiB.
 	TrailingSize uint64
-	// CheckEvery is the number of entries after which nodes compare their states; 0: 1024.
+	// CheckEvery is the number of entries after which nodes compare their states, unless digests take long; 0: 1024.
 	CheckEvery uint64
 }
 

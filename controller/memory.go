@@ -98,7 +98,7 @@ type lastReport struct {
 	rate       flowspec.BytesPerSecond // of the largest attack that was reported lately; 0: none states it
 	rateOf     attackKey               // that attack
 	rateAt     time.Time               // when it stated that
-	due        time.Time               // before it neither a renewal nor a step is due, by the last look; zero: there was none since the report
+	due        time.Time               // nextDue, as of the last report or look
 	unstated   time.Time               // when an attack was last reported without a rate
 }
 
@@ -140,6 +140,15 @@ func (m *memory) merge(batch *memory, at time.Time) {
 	m.renewSoon = m.renewSoon || batch.renewSoon
 }
 
+// nextDue is when a renewal or a step of a mitigation is due at the earliest.
+func nextDue(mit *policy.Mitigation) time.Time {
+	due := mit.Expires.Add(-mit.Lifetime / 2)
+	if step, ok := mit.StepDue(); ok {
+		return minTime(due, step)
+	}
+	return due
+}
+
 // lookedAtOnce is about how many mitigations are looked up each second although nothing of them was due: an order may have changed that.
 // They take turns, since signals would wait 50 ms for 20,000.
 const lookedAtOnce = 2000
@@ -159,10 +168,7 @@ func (m *memory) renewals(s *policy.State, now time.Time) *policy.RenewRequest {
 			delete(m.reported, id)
 			continue
 		}
-		last.due = mit.Expires.Add(-mit.Lifetime / 2)
-		if step, ok := mit.StepDue(); ok {
-			last.due = minTime(last.due, step)
-		}
+		last.due = nextDue(mit)
 		if m.reported[id] = last; mit.RenewalDue(last.renews, now) {
 			due = append(due, mit)
 		}
