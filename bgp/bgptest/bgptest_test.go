@@ -196,7 +196,7 @@ func TestMessages(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	u, err := parseUpdate(body)
+	u, err := parseUpdate(body, false)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -206,11 +206,11 @@ func TestMessages(t *testing.T) {
 	if body, err = marshalWithdrawal(rule.Match); err != nil {
 		t.Fatal(err)
 	}
-	if u, err = parseUpdate(body); err != nil || !slices.Equal(u.withdrawn, []flowspec.Key{rule.Match.Key()}) {
+	if u, err = parseUpdate(body, false); err != nil || !slices.Equal(u.withdrawn, []flowspec.Key{rule.Match.Key()}) {
 		t.Errorf("withdrawal gives %+v, %v", u, err)
 	}
 	for n := range body {
-		if _, err := parseUpdate(body[:n]); err == nil {
+		if _, err := parseUpdate(body[:n], false); err == nil {
 			t.Errorf("the first %d octets of an UPDATE are taken for one", n)
 		}
 	}
@@ -226,7 +226,7 @@ func TestActionMessages(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	u, err := parseUpdate(body)
+	u, err := parseUpdate(body, false)
 	if err != nil || len(u.routes) != 1 {
 		t.Fatalf("%d routes, %v", len(u.routes), err)
 	}
@@ -235,7 +235,7 @@ func TestActionMessages(t *testing.T) {
 		t.Errorf("UPDATE gives %q with %x and %x", got.Rule, got.Extended, got.Extended6)
 	}
 	// 19 octets are no community of attribute 25.
-	if _, err := parseUpdate(append([]byte{0, 0, 0, 22, 0xc0, 25, 19}, make([]byte, 19)...)); err == nil {
+	if _, err := parseUpdate(append([]byte{0, 0, 0, 22, 0xc0, 25, 19}, make([]byte, 19)...), false); err == nil {
 		t.Error("a short community passes")
 	}
 }
@@ -289,7 +289,7 @@ func TestUnicastMessages(t *testing.T) {
 			if !want.Prefix.Addr().Is4() {
 				want.NextHopLength = 16
 			}
-			u, err := parseUpdate(body)
+			u, err := parseUpdate(body, false)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -297,7 +297,7 @@ func TestUnicastMessages(t *testing.T) {
 			if diff := cmp.Diff([]Route{want}, u.routes, same); diff != "" {
 				t.Errorf("routes (-want +got):\n%s", diff)
 			}
-			if u, err = parseUpdate(c.retract); err != nil || !slices.Equal(u.withdrawn, []flowspec.Key{want.Key}) || u.endOfRIB != 0 {
+			if u, err = parseUpdate(c.retract, false); err != nil || !slices.Equal(u.withdrawn, []flowspec.Key{want.Key}) || u.endOfRIB != 0 {
 				t.Errorf("withdrawal gives %+v, %v", u, err)
 			}
 		})
@@ -310,7 +310,7 @@ func TestUnicastMessages(t *testing.T) {
 		{0, 0, 0, 8, 0x80, 14, 5, 0, 1, 1, 0, 0}, // no next hop
 		{0, 0, 0, 8, 0x80, 14, 5, 0, 1, 2, 0, 0}, // multicast
 	} {
-		if u, err := parseUpdate(b); err == nil {
+		if u, err := parseUpdate(b, false); err == nil {
 			t.Errorf("%x is taken for %+v", b, u)
 		}
 	}
@@ -348,7 +348,7 @@ func TestUnicastSession(t *testing.T) {
 
 func FuzzParseUpdate(f *testing.F) {
 	f.Fuzz(func(t *testing.T, b []byte) {
-		u, err := parseUpdate(b)
+		u, err := parseUpdate(b, false)
 		if err != nil {
 			return
 		}

@@ -216,10 +216,8 @@ type update struct {
 }
 
 // parseUpdate decodes the body of an UPDATE with four-octet AS numbers. The error tells which part is malformed.
-func parseUpdate(b []byte) (update, error) { return update{}.parse(b) }
-
-// parse is parseUpdate with the settings of u.
-func (u update) parse(b []byte) (update, error) {
+func parseUpdate(b []byte, keysOnly bool) (update, error) {
+	u := update{keysOnly: keysOnly}
 	if bytes.Equal(b, make([]byte, 4)) {
 		u.endOfUnicast = flowspec.IPv4
 		return u, nil

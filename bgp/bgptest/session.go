@@ -139,7 +139,7 @@ func (r *Router) listen(s *session, in *bufio.Reader) error {
 		switch kind {
 		case typeKeepalive, typeRefresh:
 		case typeUpdate:
-			u, err := update{keysOnly: r.cfg.Forgets}.parse(body)
+			u, err := parseUpdate(body, r.cfg.Forgets)
 			if err != nil {
 				return errors.Join(fmt.Errorf("cannot read UPDATE %x: %w", body, err), Notification{3, 0})
 			}

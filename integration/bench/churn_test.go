@@ -31,6 +31,7 @@ const (
 	speakerMost  = 1 << 10          // MiB
 	churnLasts   = 10 * time.Second // from the start of an attack to its end
 	churnLate    = time.Second
+	backWithin   = 30 * time.Second // routers that flap have their rules again
 	startsWithin = 5 * time.Second
 )
 
@@ -84,16 +85,18 @@ func BenchmarkChurn(b *testing.B) {
 	for _, m := range []struct {
 		name string
 		of   func(p passed) float64
+		rank float64 // of the minute that counts in each third: 1 is the greatest
 		most float64 // growth
 	}{
-		{"the live heap of the node", func(p passed) float64 { return p.live }, 1.1},
-		{"the memory of node and speaker", func(p passed) float64 { return p.resident }, 1.2},
+		{"the median live heap of the node", func(p passed) float64 { return p.live }, 0.5, 1.1}, // a snapshot or a digest holds an old State for a moment
+		{"the greatest memory of node and speaker", func(p passed) float64 { return p.resident }, 1, 1.2},
 	} {
-		usual := func(part []passed) float64 { // a snapshot or a digest holds an old State for a moment, which is no growth
-			return m.of(slices.SortedFunc(slices.Values(part), func(x, y passed) int { return cmp.Compare(m.of(x), m.of(y)) })[len(part)/2])
+		of := func(part []passed) float64 {
+			sorted := slices.SortedFunc(slices.Values(part), func(x, y passed) int { return cmp.Compare(m.of(x), m.of(y)) })
+			return m.of(sorted[int(m.rank*float64(len(part)-1))])
 		}
-		second, last := usual(all[third:2*third]), usual(all[2*third:])
-		fmt.Printf("%s, median: %.0f MiB in the second third of the time, and %.0f MiB in the last\n", m.name, second, last)
+		second, last := of(all[third:2*third]), of(all[2*third:])
+		fmt.Printf("%s: %.0f MiB in the second third of the time, and %.0f MiB in the last\n", m.name, second, last)
 		if last > m.most*second {
 			b.Errorf("%s grew from %.0f to %.0f MiB", m.name, second, last)
 		}
@@ -108,7 +111,7 @@ func BenchmarkChurn(b *testing.B) {
 // flap ends the sessions of all routers but one while the attacks go on. That one must not wait until the others have their rules again.
 func (c *churn) flap(m int) {
 	c.b.Helper()
-	ctx, cancel := context.WithTimeout(c.s.ctx, time.Minute)
+	ctx, cancel := context.WithTimeout(c.s.ctx, backWithin)
 	defer cancel()
 	began := time.Now()
 	for _, r := range c.others {

@@ -42,16 +42,19 @@ func (s *ruleSet) has(number int) bool {
 	return number/64 < len(s.bits) && s.bits[number/64]&(1<<(number%64)) != 0
 }
 
-// put adds a rule, or with a change of -1 removes it.
-func (s *ruleSet) put(number, change int) {
-	if s.has(number) == (change > 0) {
+func (s *ruleSet) put(number int, there bool) {
+	if s.has(number) == there {
 		return
 	}
 	for len(s.bits) <= number/64 {
 		s.bits = append(s.bits, 0)
 	}
 	s.bits[number/64] ^= 1 << (number % 64)
-	s.size += change
+	if there {
+		s.size++
+	} else {
+		s.size--
+	}
 }
 
 func newWitness(b *testing.B, at netip.Addr, numbers *keyNumbers) *witness {
@@ -72,10 +75,10 @@ func (w *witness) hear(u bgptest.Update, _ bgptest.Table) {
 		w.rules[u.Session] = rules
 	}
 	for _, k := range u.Withdrawn {
-		rules.put(w.number(k), -1)
+		rules.put(w.number(k), false)
 	}
 	for _, k := range u.Keys {
-		rules.put(w.number(k), 1)
+		rules.put(w.number(k), true)
 	}
 }
 
