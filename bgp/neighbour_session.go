@@ -95,7 +95,7 @@ func (n *neighbour) ended(ev ending, now time.Time) {
 		why = whySilent(&n.assigned.router)
 	}
 	n.markDown(why, ev.failed != nil || ev.heard.is(gobgp.BGP_ERROR_CEASE), now)
-	defer n.turns.take(len(n.table), true)(true)
+	defer n.turns.take(len(n.table))()
 	blamed, limited := n.blame(ev, at, now), n.learnLimit(ev.heard, at, now)
 	if limited != "" {
 		n.mu.Lock()
@@ -141,12 +141,12 @@ func (n *neighbour) sendTable(now time.Time) {
 	if n.session.awaitsTurn == nil {
 		return
 	}
-	endTurn := n.turns.take(len(n.table)+len(n.todo), false)
+	endTurn := n.turns.try(len(n.table)+len(n.todo), processorWait)
 	if endTurn == nil && now.Sub(n.session.upSince) < turnWait {
 		return
 	}
 	if endTurn == nil {
-		endTurn = func(bool) {}
+		endTurn = func() {}
 	}
 	ev := *n.session.awaitsTurn
 	n.session.awaitsTurn = nil

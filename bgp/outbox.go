@@ -29,7 +29,7 @@ type outbox struct {
 	conn    *connection
 	encoder encoder
 	ledger  *ledger
-	endTurn func(rest bool) // of the routes with which the session begins
+	endTurn func() // of the routes with which the session begins
 	elapsed func() wanted.Instant
 	wrote   func() // called after each write
 	woken   chan struct{}
@@ -66,7 +66,7 @@ func (o *outbox) length() int {
 // run writes the routes with which the session begins, then End-of-RIB, then what is added, until stop is closed or it fails.
 func (o *outbox) run(stop <-chan struct{}, first []change) error {
 	err := o.write(first, change.withdrawn)
-	if o.endTurn(true); err != nil {
+	if o.endTurn(); err != nil {
 		return err
 	}
 	markers, err := o.encoder.endOfRIB()
@@ -103,7 +103,7 @@ func (o *outbox) write(changes []change, leaveOut func(change) bool) error {
 				c.sentAt.Store(int64(at))
 			}
 		}
-		slow := time.AfterFunc(slowWrite, func() { o.endTurn(false) })
+		slow := time.AfterFunc(slowWrite, o.endTurn)
 		err = o.conn.send(messages, false)
 		if slow.Stop(); err != nil {
 			return err

@@ -188,13 +188,17 @@ func (n *neighbour) forgetProofs() {
 	}
 }
 
+// fewProofs is how many are always kept of rules that nobody wants any more.
+const fewProofs = 64
+
 // prove remembers that the router accepts j, whose entry leaves the table.
 func (n *neighbour) prove(j *judged) {
 	if n.suspicion.proven == nil {
 		n.suspicion.proven = make(map[flowspec.Key]*judged)
 	}
-	if p := n.suspicion.proven; len(p) > 2*len(n.table)+64 {
-		maps.DeleteFunc(p, func(k flowspec.Key, _ *judged) bool { return n.table[k] == nil })
+	if p := n.suspicion.proven; len(p) > fewProofs && len(p) > 2*len(n.assigned.plan.verdicts) {
+		set := view{verdicts: n.assigned.plan.verdicts} // not the table: that of a paced router is cut when its session ends
+		maps.DeleteFunc(p, func(k flowspec.Key, _ *judged) bool { return len(set.of(k)) == 0 })
 	}
 	n.suspicion.proven[j.route.Key] = j
 }

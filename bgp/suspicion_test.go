@@ -1,6 +1,7 @@
 package bgp
 
 import (
+	"fmt"
 	"slices"
 	"testing"
 	"time"
@@ -77,5 +78,24 @@ func TestAcceptedStaysAccepted(t *testing.T) {
 		if n.forgetProofs(); !suspected(now) {
 			t.Errorf("%s: a proof is not forgotten", name)
 		}
+	}
+}
+
+// TestProofsOutlastTheTable: a rule stays accepted while it is wanted, however few the table holds. Proofs of others do not pile up.
+func TestProofsOutlastTheTable(t *testing.T) {
+	const wants = 4 * fewProofs
+	p := &plan{}
+	n := &neighbour{assigned: &assignment{plan: p}, table: map[flowspec.Key]*entry{}}
+	for i := range 10 * wants {
+		j := &judged{route: wanted.Route{Kind: wanted.FlowSpec, Key: flowspec.Key(fmt.Sprintf("%04d", i))}}
+		if i < wants {
+			p.verdicts = append(p.verdicts, j)
+		}
+		n.load(nil, j)
+		n.table[j.route.Key].proven = true
+		n.remove(n.table[j.route.Key])
+	}
+	if lost := slices.DeleteFunc(slices.Clone(p.verdicts), n.isProven); len(lost) > 0 || len(n.suspicion.proven) > 2*wants+1 {
+		t.Errorf("%d wanted rules have lost their proofs, and %d proofs are kept", len(lost), len(n.suspicion.proven))
 	}
 }

@@ -1,6 +1,9 @@
 package bgp
 
 import (
+	"fmt"
+	"os"
+	"path/filepath"
 	"runtime"
 	"sync"
 	"time"
@@ -15,38 +18,47 @@ const (
 	turnEvery = 20 * time.Millisecond
 	// turnWait is when it goes ahead without one: others that flap all the time must not keep it waiting.
 	turnWait = 30 * time.Second
-	// turnRest is for how many times as long a turn stays taken as its work has waited for a processor, up to longestRest. So a speaker on a
-	// busy machine leaves time to its controller, without which no new rule would come.
-	turnRest    = 8
+	// turnRest is for how many times as long a turn stays taken as the process has waited for processors during it, up to longestRest. So a
+	// speaker on a busy machine leaves time to its controller, without which no new rule would come.
+	turnRest    = 4
 	longestRest = 400 * time.Millisecond
 )
 
 // newTurns leaves half of the processors to the rest.
 func newTurns() turns { return make(turns, max(1, runtime.GOMAXPROCS(0)/2)) }
 
-// take takes a turn to work on so many routes; a few need none. If none is free it waits, or else returns nil. The turn must end before
-// the caller waits long for a router, and then without a rest; end may be called again.
-func (t turns) take(routes int, wait bool) (end func(rest bool)) {
+// take waits for a turn to work briefly on so many routes; a few need none.
+func (t turns) take(routes int) (end func()) {
 	if t == nil || routes <= batchSize {
-		return func(bool) {}
+		return func() {}
+	}
+	t <- struct{}{}
+	return func() { <-t }
+}
+
+// try takes a turn to send so many routes, or returns nil if none is free. waited is processorWait. The turn must end before the caller
+// waits long for a router; end may be called again.
+func (t turns) try(routes int, waited func() time.Duration) (end func()) {
+	if t == nil || routes <= batchSize {
+		return func() {}
 	}
 	select {
 	case t <- struct{}{}:
 	default:
-		if !wait {
-			return nil
-		}
-		t <- struct{}{}
+		return nil
 	}
-	began, used := time.Now(), processorTime()
-	var once sync.Once
-	return func(rest bool) {
-		once.Do(func() {
-			var pause time.Duration
-			if rest {
-				pause = min(turnRest*(time.Since(began)-(processorTime()-used)), longestRest)
-			}
-			time.AfterFunc(pause, func() { <-t })
-		})
+	before := waited()
+	return sync.OnceFunc(func() { time.AfterFunc(min(turnRest*(waited()-before), longestRest), func() { <-t }) })
+}
+
+// processorWait is how long the threads of this process have waited for a processor so far; 0 where the kernel does not say.
+func processorWait() (sum time.Duration) {
+	threads, _ := filepath.Glob("/proc/self/task/*/schedstat") // the pattern is well-formed
+	for _, name := range threads {
+		var ran, waited int64
+		text, _ := os.ReadFile(name) // a thread that has ended counts for nothing
+		_, _ = fmt.Sscan(string(text), &ran, &waited)
+		sum += time.Duration(waited)
 	}
+	return sum
 }

@@ -1,0 +1,26 @@
+package bgp
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+// A turn stays taken for a while if the process has waited for processors, and not because it was long.
+func TestTurnRests(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		for waits, want := range map[time.Duration]time.Duration{0: 0, time.Millisecond: turnRest * time.Millisecond, time.Second: longestRest} {
+			one, waited := make(turns, 1), time.Hour
+			end := one.try(2*batchSize, func() time.Duration { return waited })
+			time.Sleep(time.Minute)
+			waited += waits
+			end()
+			end()
+			ended := time.Now()
+			one.take(2 * batchSize)
+			if got := time.Since(ended); got != want {
+				t.Errorf("after %s of waiting the next turn came after %s, want %s", waits, got, want)
+			}
+		}
+	})
+}
