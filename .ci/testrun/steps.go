@@ -312,8 +312,8 @@ func (r *runner) interop(ctx context.Context, t *tally) error {
 		return err
 	}
 	limit := "-timeout=15m"
-	if !r.quick { // 100 leaders are killed, one after the other
-		limit = "-timeout=30m"
+	if !r.quick { // 100 leaders are killed, one after the other; the largest package takes half an hour
+		limit = "-timeout=50m"
 	}
 	return r.test(ctx, t, pkgs, "-count=1", "-p=1", limit, r.skip())
 }
