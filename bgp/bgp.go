@@ -376,6 +376,7 @@ func (b *board) plan(now wanted.Instant) *plan {
 		}
 		return p
 	}
+	p.incompleteUntil = b.set.IncompleteUntil
 	p.gone = make(map[flowspec.Key][]*judged)
 	if len(b.sorted) < len(b.verdicts) {
 		for _, j := range b.verdicts {

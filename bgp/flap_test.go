@@ -85,6 +85,37 @@ func TestPlanChangesWhileARouterWaits(t *testing.T) {
 	}
 }
 
+// A speaker whose routes may be incomplete sends End-of-RIB behind those of the next Set, or when its time is up.
+func TestEndOfRIBAwaitsTheNextSet(t *testing.T) {
+	for name, next := range map[string]bool{"a Set comes": true, "none does": false} {
+		t.Run(name, func(t *testing.T) {
+			var clock func() wanted.Instant
+			r := router(t, func(c *bgptest.Config) { c.Restart, c.KeepUpdates = time.Minute, true })
+			b := join(t, func(c *bgp.Config, d *bgp.Deps) { c.RestartTime, clock = time.Minute, d.Elapsed })
+			w, all := base(1, neighbour("r1", r)), hosts(3)
+			w.Routes, w.IncompleteUntil = all[:2], clock()+wanted.Instant(time.Second)
+			if next {
+				w.IncompleteUntil += wanted.Instant(time.Hour)
+			}
+			b.set(w)
+			wait(t, r, "the first rules", has(keysOf(w.Routes...)...))
+			if next {
+				w.Revision, w.Routes, w.IncompleteUntil = 2, all, 0
+				b.set(w)
+			}
+			isEnd := func(u bgptest.Update) bool { return u.EndOfRIB != 0 }
+			waitStatus(t, b, "End-of-RIB", func() bool { return slices.ContainsFunc(r.Updates(), isEnd) })
+			before, updates := 0, r.Updates()
+			for _, u := range updates[:slices.IndexFunc(updates, isEnd)] {
+				before += len(u.Announced)
+			}
+			if before != len(w.Routes) || clock() < w.IncompleteUntil {
+				t.Errorf("End-of-RIB came after %d of %d rules, %s before its time", before, len(w.Routes), time.Duration(w.IncompleteUntil-clock()))
+			}
+		})
+	}
+}
+
 // A session that has ended is shown so while its router waits for a turn.
 func TestEndIsShownAtOnce(t *testing.T) {
 	r := router(t)

@@ -25,6 +25,8 @@ type plan struct {
 	verdicts []*judged                  // of the Set, in order of key
 	classes  classes                    // of verdicts
 
+	incompleteUntil wanted.Instant // see wanted.Set
+
 	// steps lead from earlier plans to this one, under the same guard; the last one from the plan before it.
 	steps []planStep
 }
@@ -234,6 +236,9 @@ func (n *neighbour) step(ctx context.Context, now time.Time) time.Duration {
 	n.reap(now)
 	more := n.handOver(now)
 	n.sendTable(now)
+	if !more {
+		n.endTable()
+	}
 	n.repeat()
 	n.watch(now)
 	n.try(now)

@@ -34,6 +34,7 @@ type session struct {
 	awaited    awaited
 	awaitsTurn *established    // the session is up, and waits for its turn to get the routes; nil if it does not
 	outbox     *outbox         // nil unless it is established
+	endAwaited bool            // its End-of-RIB waits for a complete plan
 	refresh    []gobgp.Family  // whose routes the router has asked for again
 	repeats    []*announcement // still to be sent for an earlier such request
 }
@@ -157,7 +158,17 @@ func (n *neighbour) sendTable(now time.Time) {
 		conn: ev.conn, encoder: newEncoder(&n.cfg, &n.assigned.router, ev.offer), ledger: &n.ledger, elapsed: n.elapsed,
 		endTurn: endTurn, wrote: n.wake, woken: make(chan struct{}, 1),
 	}
+	n.session.endAwaited = n.elapsed() < n.assigned.plan.incompleteUntil
+	n.session.outbox.unmarked = n.session.endAwaited
 	n.eng.announce(n.session.outbox, first)
+}
+
+// endTable sends an End-of-RIB that has waited, once the plan is complete or nothing more is awaited.
+func (n *neighbour) endTable() {
+	if s := &n.session; s.established && s.endAwaited && n.elapsed() >= n.assigned.plan.incompleteUntil {
+		s.endAwaited = false
+		s.outbox.mark()
+	}
 }
 
 // markUp makes the records those of a router with a session, and returns the routes that it begins with.
@@ -400,6 +411,9 @@ func (n *neighbour) nextLook(now time.Time) time.Duration {
 			every = n.cfg.StuckAfter / 20
 		}
 		d = min(d, max(receiptEvery, every))
+	}
+	if s.established && s.endAwaited {
+		d = min(d, max(0, time.Duration(n.assigned.plan.incompleteUntil-n.elapsed())))
 	}
 	if len(n.suspicion.trial)+len(n.suspicion.queue) > 0 {
 		d = min(d, trialEvery)

@@ -34,8 +34,11 @@ type outbox struct {
 	wrote   func() // called after each write
 	woken   chan struct{}
 
-	mu      sync.Mutex // guards waiting
+	unmarked bool // End-of-RIB does not follow the first routes, but waits for mark
+
+	mu      sync.Mutex // guards what follows
 	waiting []change
+	marks   bool // End-of-RIB follows them
 }
 
 const (
@@ -56,6 +59,14 @@ func (o *outbox) add(changes []change) {
 	}
 }
 
+// mark queues End-of-RIB.
+func (o *outbox) mark() {
+	o.mu.Lock()
+	o.marks = true
+	o.mu.Unlock()
+	o.add(nil)
+}
+
 // length is how many changes wait behind those that are being written.
 func (o *outbox) length() int {
 	o.mu.Lock()
@@ -70,7 +81,7 @@ func (o *outbox) run(stop <-chan struct{}, first []change) error {
 		return err
 	}
 	markers, err := o.encoder.endOfRIB()
-	if err == nil {
+	if err == nil && !o.unmarked {
 		err = o.conn.send(markers, false)
 	}
 	for err == nil {
@@ -80,10 +91,12 @@ func (o *outbox) run(stop <-chan struct{}, first []change) error {
 		case <-o.woken:
 		}
 		o.mu.Lock()
-		changes := o.waiting
-		o.waiting = nil
+		changes, marks := o.waiting, o.marks
+		o.waiting, o.marks = nil, false
 		o.mu.Unlock()
-		err = o.write(changes, change.overtaken)
+		if err = o.write(changes, change.overtaken); err == nil && marks {
+			err = o.conn.send(markers, false)
+		}
 	}
 	return err
 }

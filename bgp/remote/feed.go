@@ -89,6 +89,10 @@ func (f *Feed) noteAsked() {
 	f.asked.Store(&now)
 }
 
+// controllerAwaited is how long routers keep what was announced too late to be saved, so that the controller can tell of it again. What is over
+// stays with them as much longer.
+const controllerAwaited = wanted.Instant(1500 * time.Millisecond)
+
 // Restore announces what Keep has kept, as far as its time is not over. It is for the start, before anything runs, so that
 // sessions open with all rules loaded. Data that is damaged is an error, and nothing is announced then: the controller
 // tells anew.
@@ -97,7 +101,9 @@ func (f *Feed) Restore(ctx context.Context, data []byte) error {
 	defer f.mu.Unlock()
 	h, err := f.decodeKept(data)
 	if err == nil {
-		err = f.deps.Announcer.Set(ctx, h.set)
+		set := h.set
+		set.IncompleteUntil = f.deps.Elapsed() + controllerAwaited
+		err = f.deps.Announcer.Set(ctx, set)
 	}
 	if err != nil {
 		return fmt.Errorf("cannot use what the last process announced: %w", err)

@@ -275,7 +275,9 @@ func TestProxy(t *testing.T) {
 		t.Errorf("status of nobody: %+v", st)
 	}
 	two := startFar(t, path, &kept, true)
-	if diff := cmp.Diff(set, two.sets[0], comparing()...); diff != "" {
+	restored := set
+	restored.IncompleteUntil = 5 + controllerAwaited
+	if diff := cmp.Diff(restored, two.sets[0], comparing()...); diff != "" {
 		t.Errorf("what was kept (-want +got):\n%s", diff)
 	}
 	set.Revision, set.Routes = 5, set.Routes[1:]

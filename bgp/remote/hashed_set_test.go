@@ -79,6 +79,9 @@ func fill(t testing.TB, v reflect.Value, r *rand.Rand) {
 func filled[T any](t testing.TB, r *rand.Rand) T {
 	var out T
 	fill(t, reflect.ValueOf(&out).Elem(), r)
+	if w, ok := any(&out).(*wanted.Set); ok {
+		w.IncompleteUntil = 0 // it is the speaker's own, and does not travel
+	}
 	return out
 }
 

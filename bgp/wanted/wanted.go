@@ -134,6 +134,9 @@ type Set struct {
 	Upstreams    []Service // by name
 	// LeaseUntil is when the speaker withdraws everything unless a later Set extends it.
 	LeaseUntil Instant
+	// IncompleteUntil is set by a speaker for what it has restored, which may lack the last routes that routers have kept of it. Until then,
+	// or until the next Set, sessions get no End-of-RIB.
+	IncompleteUntil Instant
 }
 
 // Withheld is one route that one router must not receive: it is quarantined there, or the canary has to accept it first.
