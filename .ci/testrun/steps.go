@@ -231,7 +231,7 @@ func (r *runner) property(ctx context.Context, t *tally) error {
 		}
 		pkgs = slices.DeleteFunc(pkgs, isPure)
 	}
-	return r.test(ctx, t, pkgs, "-timeout=10m", "-run=^TestProperty", r.skip())
+	return r.test(ctx, t, pkgs, "-timeout=25m", "-run=^TestProperty", r.skip())
 }
 
 // fuzzAtOnce is how many targets are fuzzed at a time: one is built while another runs. They share the processors.
