@@ -85,18 +85,16 @@ func BenchmarkChurn(b *testing.B) {
 	for _, m := range []struct {
 		name string
 		of   func(p passed) float64
-		rank float64 // of the minute that counts in each third: 1 is the greatest
 		most float64 // growth
 	}{
-		{"the median live heap of the node", func(p passed) float64 { return p.live }, 0.5, 1.1}, // a snapshot or a digest holds an old State for a moment
-		{"the greatest memory of node and speaker", func(p passed) float64 { return p.resident }, 1, 1.2},
+		{"the live heap of the node", func(p passed) float64 { return p.live }, 1.1},
+		{"the memory of node and speaker", func(p passed) float64 { return p.resident }, 1.2},
 	} {
-		of := func(part []passed) float64 {
-			sorted := slices.SortedFunc(slices.Values(part), func(x, y passed) int { return cmp.Compare(m.of(x), m.of(y)) })
-			return m.of(sorted[int(m.rank*float64(len(part)-1))])
+		most := func(part []passed) float64 {
+			return m.of(slices.MaxFunc(part, func(x, y passed) int { return cmp.Compare(m.of(x), m.of(y)) }))
 		}
-		second, last := of(all[third:2*third]), of(all[2*third:])
-		fmt.Printf("%s: %.0f MiB in the second third of the time, and %.0f MiB in the last\n", m.name, second, last)
+		second, last := most(all[third:2*third]), most(all[2*third:])
+		fmt.Printf("%s: at most %.0f MiB in the second third of the time, and %.0f MiB in the last\n", m.name, second, last)
 		if last > m.most*second {
 			b.Errorf("%s grew from %.0f to %.0f MiB", m.name, second, last)
 		}
