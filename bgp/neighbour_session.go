@@ -30,13 +30,13 @@ type session struct {
 	ceased       bool // the last one ended with a Cease
 
 	// What follows is of the router's goroutine alone.
-	attempts   int // in a row that came to no session
-	awaited    awaited
-	awaitsTurn *established    // the session is up, and waits for its turn to get the routes; nil if it does not
-	outbox     *outbox         // nil unless it is established
-	endAwaited bool            // its End-of-RIB waits for a complete plan
-	refresh    []gobgp.Family  // whose routes the router has asked for again
-	repeats    []*announcement // still to be sent for an earlier such request
+	attempts    int // in a row that came to no session
+	awaited     awaited
+	awaitsTurn  *established    // the session is up, and waits for its turn to get the routes; nil if it does not
+	outbox      *outbox         // nil unless it is established
+	endDeferred bool            // its End-of-RIB is deferred, and not queued yet
+	refresh     []gobgp.Family  // whose routes the router has asked for again
+	repeats     []*announcement // still to be sent for an earlier such request
 }
 
 // disconnect ends the session, or the attempt at one. When it returns nothing is written any more.
@@ -158,16 +158,16 @@ func (n *neighbour) sendTable(now time.Time) {
 		conn: ev.conn, encoder: newEncoder(&n.cfg, &n.assigned.router, ev.offer), ledger: &n.ledger, elapsed: n.elapsed,
 		endTurn: endTurn, wrote: n.wake, woken: make(chan struct{}, 1),
 	}
-	n.session.endAwaited = n.elapsed() < n.assigned.plan.incompleteUntil
-	n.session.outbox.unmarked = n.session.endAwaited
+	n.session.endDeferred = n.elapsed() < n.assigned.plan.incompleteUntil
+	n.session.outbox.defersEnd = n.session.endDeferred
 	n.eng.announce(n.session.outbox, first)
 }
 
-// endTable sends an End-of-RIB that has waited, once the plan is complete or nothing more is awaited.
+// endTable queues a deferred End-of-RIB, once the plan is complete or its time is up.
 func (n *neighbour) endTable() {
-	if s := &n.session; s.established && s.endAwaited && n.elapsed() >= n.assigned.plan.incompleteUntil {
-		s.endAwaited = false
-		s.outbox.mark()
+	if s := &n.session; s.established && s.endDeferred && n.elapsed() >= n.assigned.plan.incompleteUntil {
+		s.endDeferred = false
+		s.outbox.addEnd()
 	}
 }
 
@@ -412,7 +412,7 @@ func (n *neighbour) nextLook(now time.Time) time.Duration {
 		}
 		d = min(d, max(receiptEvery, every))
 	}
-	if s.established && s.endAwaited {
+	if s.established && s.endDeferred {
 		d = min(d, max(0, time.Duration(n.assigned.plan.incompleteUntil-n.elapsed())))
 	}
 	if len(n.suspicion.trial)+len(n.suspicion.queue) > 0 {

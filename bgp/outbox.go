@@ -34,11 +34,11 @@ type outbox struct {
 	wrote   func() // called after each write
 	woken   chan struct{}
 
-	unmarked bool // End-of-RIB does not follow the first routes, but waits for mark
+	defersEnd bool // End-of-RIB does not follow the first routes, but waits for addEnd
 
 	mu      sync.Mutex // guards what follows
 	waiting []change
-	marks   bool // End-of-RIB follows them
+	ends    bool // End-of-RIB follows them
 }
 
 const (
@@ -59,10 +59,10 @@ func (o *outbox) add(changes []change) {
 	}
 }
 
-// mark queues End-of-RIB.
-func (o *outbox) mark() {
+// addEnd queues End-of-RIB.
+func (o *outbox) addEnd() {
 	o.mu.Lock()
-	o.marks = true
+	o.ends = true
 	o.mu.Unlock()
 	o.add(nil)
 }
@@ -81,7 +81,7 @@ func (o *outbox) run(stop <-chan struct{}, first []change) error {
 		return err
 	}
 	markers, err := o.encoder.endOfRIB()
-	if err == nil && !o.unmarked {
+	if err == nil && !o.defersEnd {
 		err = o.conn.send(markers, false)
 	}
 	for err == nil {
@@ -91,10 +91,10 @@ func (o *outbox) run(stop <-chan struct{}, first []change) error {
 		case <-o.woken:
 		}
 		o.mu.Lock()
-		changes, marks := o.waiting, o.marks
-		o.waiting, o.marks = nil, false
+		changes, ends := o.waiting, o.ends
+		o.waiting, o.ends = nil, false
 		o.mu.Unlock()
-		if err = o.write(changes, change.overtaken); err == nil && marks {
+		if err = o.write(changes, change.overtaken); err == nil && ends {
 			err = o.conn.send(markers, false)
 		}
 	}

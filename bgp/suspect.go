@@ -33,7 +33,7 @@ type suspicion struct {
 	quarantined map[flowspec.Key]string // kept off the router, and what it said
 	why         string                  // what the router said last
 	since       time.Time               // when the first of trial and queue came under suspicion
-	// proven are rules beyond suspicion that have left the table. Of those in the table the entries say it.
+	// proven are rules beyond suspicion that have left the table. Those in the table have entry.proven.
 	proven map[flowspec.Key]*judged
 }
 
@@ -188,7 +188,7 @@ func (n *neighbour) forgetProofs() {
 	}
 }
 
-// fewProofs is how many are always kept of rules that nobody wants any more.
+// fewProofs is how many proofs are kept before those of unwanted rules are dropped.
 const fewProofs = 64
 
 // prove remembers that the router accepts j, whose entry leaves the table.

@@ -18,8 +18,8 @@ const (
 	turnEvery = 20 * time.Millisecond
 	// turnWait is when it goes ahead without one: others that flap all the time must not keep it waiting.
 	turnWait = 30 * time.Second
-	// turnRest is for how many times as long a turn stays taken as the process has waited for processors during it, up to longestRest. So a
-	// speaker on a busy machine leaves time to its controller, without which no new rule would come.
+	// turnRest multiplies the time that the process waited for a processor during a turn. The next turn is delayed by that, up to longestRest,
+	// so that a speaker on a busy machine leaves time to its controller.
 	turnRest    = 4
 	longestRest = 400 * time.Millisecond
 )

@@ -12,7 +12,7 @@ func TestTurnRests(t *testing.T) {
 		for waits, want := range map[time.Duration]time.Duration{0: 0, time.Millisecond: turnRest * time.Millisecond, time.Second: longestRest} {
 			one, waited := make(turns, 1), time.Hour
 			end := one.try(2*batchSize, func() time.Duration { return waited })
-			time.Sleep(time.Minute)
+			time.Sleep(time.Minute) // of the fake clock: a long turn
 			waited += waits
 			end()
 			end()

@@ -349,6 +349,9 @@ func TestUnicastSession(t *testing.T) {
 func FuzzParseUpdate(f *testing.F) {
 	f.Fuzz(func(t *testing.T, b []byte) {
 		u, err := parseUpdate(b, false)
+		if cut, cerr := parseUpdate(b, true); err == nil && (cerr != nil || len(cut.keys)+len(cut.routes) != len(u.routes)) {
+			t.Fatalf("%d routes, but without decoding %d keys and %d routes: %v", len(u.routes), len(cut.keys), len(cut.routes), cerr)
+		}
 		if err != nil {
 			return
 		}

@@ -43,7 +43,7 @@ type FeedDeps struct {
 	Now     func() time.Time
 	BootID  string
 	// Keep writes the last set to the disk, so that it outlasts a crash of this process. It is called with at most one
-	// set at a time, the newest, some time after it was told, and does not keep data.
+	// set at a time, the newest, some time after it was told, and must not use data after it returns.
 	Keep func(data []byte) error
 	// Metrics returns the speaker's metrics, each family marshalled.
 	Metrics func() ([][]byte, error)
@@ -89,8 +89,8 @@ func (f *Feed) noteAsked() {
 	f.asked.Store(&now)
 }
 
-// controllerAwaited is how long routers keep what was announced too late to be saved, so that the controller can tell of it again. What is over
-// stays with them as much longer.
+// controllerAwaited is how long a restored speaker defers End-of-RIB for its controller. Meanwhile routers keep the rules that were
+// announced and not saved, and also those that are over.
 const controllerAwaited = wanted.Instant(1500 * time.Millisecond)
 
 // Restore announces what Keep has kept, as far as its time is not over. It is for the start, before anything runs, so that

@@ -429,6 +429,26 @@ func TestSetIsKeptSoon(t *testing.T) {
 	})
 }
 
+// TestSavedPartsFollowTheSet: parts of the file are reused, and it must hold the newest protected space and routes all the same.
+func TestSavedPartsFollowTheSet(t *testing.T) {
+	f := NewFeed(FeedDeps{Elapsed: func() wanted.Instant { return 5 }, Now: time.Now})
+	routes := []*wanted.Route{host(1, 1), host(2, 1), host(3, 1), host(4, 1)}
+	for i, protected := range []string{"192.0.2.0/24", "192.0.2.0/24", "198.51.100.0/24"} {
+		set := wanted.Set{Revision: uint64(1 + i), Routes: routes[i : i+2], Protected: []netip.Prefix{netip.MustParsePrefix(protected)}}
+		data, err := f.encodeKept(newHashedSet(&set))
+		if err != nil {
+			t.Fatal(err)
+		}
+		got, err := f.decodeKept(data)
+		if err != nil {
+			t.Fatalf("set %d: %v", set.Revision, err)
+		}
+		if diff := cmp.Diff(set, got.set, comparing()...); diff != "" {
+			t.Errorf("set %d (-want +got):\n%s", set.Revision, diff)
+		}
+	}
+}
+
 // BenchmarkProxySet is one changed route among 10,000, to the other process and back: here over a socket of one process.
 func BenchmarkProxySet(b *testing.B) {
 	path := filepath.Join(b.TempDir(), "s")

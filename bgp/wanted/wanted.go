@@ -134,8 +134,8 @@ type Set struct {
 	Upstreams    []Service // by name
 	// LeaseUntil is when the speaker withdraws everything unless a later Set extends it.
 	LeaseUntil Instant
-	// IncompleteUntil is set by a speaker for what it has restored, which may lack the last routes that routers have kept of it. Until then,
-	// or until the next Set, sessions get no End-of-RIB.
+	// IncompleteUntil defers End-of-RIB (RFC 4724 section 4.1) until then, or until the next Set. A speaker sets it on a Set that it restored
+	// from disk, which may lack the last routes that it announced. It is neither sent between processes nor saved.
 	IncompleteUntil Instant
 }
 
