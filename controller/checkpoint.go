@@ -16,8 +16,8 @@ import (
 // checkpointsKept is how many checkpoints a node remembers: the others may be some entries ahead or behind.
 const checkpointsKept = 8
 
-// While entries come fast, the digests of a large State would take a processor all the time. So after a digest a node leaves checkpoints out
-// for checkpointPause times as long as it took, but none at a multiple of checkpointsAlways: those all nodes have.
+// Under load, the digests of a large State would keep a processor busy. So after a digest a node skips checkpoints for checkpointPause times
+// as long as it took. No node skips every checkpointsAlways-th one, so that all have some in common.
 const (
 	checkpointPause   = 20
 	checkpointsAlways = 8

@@ -146,7 +146,7 @@ func TestCheckpointsAreLeftOut(t *testing.T) {
 			}
 			c.applied(s, next)
 			s = next
-			time.Sleep(then)
+			time.Sleep(then) // of the fake clock
 		}
 		const soon = 5 * digestRest
 		pass(96, soon)

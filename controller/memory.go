@@ -37,7 +37,7 @@ type memory struct {
 	young, old map[attackKey]seen
 	// reported is what was last reported of an attack of the mitigation.
 	reported map[policy.MitigationID]lastReport
-	looks    uint64 // at renewals
+	looks    uint64 // how often renewals has run
 	// renewSoon: a mitigation was reported that ends before the next look at renewals.
 	renewSoon bool
 	// incidents are what a batch adds to the conduct of detectors, watched in the term.
@@ -149,8 +149,8 @@ func nextDue(mit *policy.Mitigation) time.Time {
 	return due
 }
 
-// lookedAtOnce is about how many mitigations are looked up each second although nothing of them was due: an order may have changed that.
-// They take turns, since signals would wait 50 ms for 20,000.
+// lookedAtOnce is about how many mitigations that are not due are looked up each second, since an order may have made them due. They take
+// turns: looking up 20,000 would keep signals waiting for 50 ms.
 const lookedAtOnce = 2000
 
 // renewals returns the mitigations to be renewed: under half of their lifetime, and reported since that began. With them

@@ -18,7 +18,7 @@ func (m *Mitigation) Family() flowspec.Family {
 	return cmp.Or(space.FamilyOfFirst(m.Targets), flowspec.IPv4)
 }
 
-// Audience is the same for mitigations that have the same Hearers in every State. It is a key for whoever asks about many.
+// Audience is the same for mitigations that have the same Hearers in every State. It can be the key of a map.
 type Audience struct {
 	kind           wanted.Kind
 	family         flowspec.Family

@@ -264,10 +264,7 @@ func (c *curves) forget(step int64) {
 		return
 	}
 	slices.SortFunc(all, func(a, b aged) int {
-		if a.last != b.last || a.mitigation != b.mitigation {
-			return cmp.Or(cmp.Compare(a.last, b.last), cmp.Compare(a.mitigation, b.mitigation))
-		}
-		return cmp.Compare(a.customer, b.customer)
+		return cmp.Or(cmp.Compare(a.last, b.last), cmp.Compare(a.mitigation, b.mitigation), cmp.Compare(a.customer, b.customer))
 	})
 	for _, one := range all[:len(all)-maxCurves] {
 		delete(c.of, one.curveKey)
