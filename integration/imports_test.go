@@ -128,10 +128,11 @@ var layers = []layer{
 // pureStandard is what a pure package may use of the standard library: no I/O, no clock to
 // read (time is there for durations; the linter forbids time.Now), no randomness, no
 // logging, nothing to wait on. What is missing here is refused until somebody adds it.
+// unique and weak must stay out: they may wait for a whole garbage collection, which takes half a second in a large network.
 var pureStandard = []string{
 	"bytes", "cmp", "container", "crypto/sha256", "encoding/base64", "encoding/binary", "encoding/hex",
 	"encoding/json", "errors", "fmt", "hash", "iter", "maps", "math", "math/big", "math/bits", "net/netip",
-	"regexp", "slices", "sort", "strconv", "strings", "time", "unicode", "unicode/utf8", "unique",
+	"regexp", "slices", "sort", "strconv", "strings", "time", "unicode", "unicode/utf8",
 }
 
 // confinedModule is a foreign module that one room holds, so that the rest of the house does not

@@ -4,7 +4,6 @@ import (
 	"encoding/binary"
 	"iter"
 	"time"
-	"unique"
 
 	"github.com/tidegate/tidegate/policy/table"
 )
@@ -35,7 +34,7 @@ func (p *pace) change(m *keyedMitigation, d int, now time.Time) {
 	}
 	for at, did := range m.policyStarts() {
 		p.minute.change(at, m.ID, did, d, now)
-		if !did.Value().step {
+		if !did.step {
 			p.hour.change(at, m.ID, did, d, now)
 		}
 	}
@@ -53,7 +52,7 @@ func samePace(old, next *keyedMitigation) bool {
 		len(old.Rules) == len(next.Rules) && old.Step == next.Step && old.StepSince.Equal(next.StepSince)
 }
 
-// policyStart is what a policy did at one moment. Many do the same, and it is kept once for all of them.
+// policyStart is what a policy did at one moment.
 type policyStart struct {
 	step           bool // a step of a ladder; else a start
 	source, policy string
@@ -61,15 +60,13 @@ type policyStart struct {
 }
 
 // policyStarts yields when what was done for m: its start, and the steps up its ladder.
-func (m *Mitigation) policyStarts() iter.Seq2[time.Time, unique.Handle[policyStart]] {
-	return func(yield func(time.Time, unique.Handle[policyStart]) bool) {
-		did := policyStart{source: m.Source, policy: m.Policy, rules: len(m.Rules)}
-		if !yield(m.Created, unique.Make(did)) {
+func (m *Mitigation) policyStarts() iter.Seq2[time.Time, *policyStart] {
+	return func(yield func(time.Time, *policyStart) bool) {
+		if !yield(m.Created, &policyStart{source: m.Source, policy: m.Policy, rules: len(m.Rules)}) {
 			return
 		}
-		did.step = true
 		for _, ev := range m.History {
-			if ev.What == EventEscalated && !yield(ev.At, unique.Make(did)) {
+			if ev.What == EventEscalated && !yield(ev.At, &policyStart{step: true, source: m.Source, policy: m.Policy, rules: len(m.Rules)}) {
 				return
 			}
 		}
@@ -112,12 +109,12 @@ func (x *policyStart) weight(s paceScope) int {
 // startCounts is what happened within a span before the State's time, and how much of it there is in each scope.
 type startCounts struct {
 	span   time.Duration
-	byTime table.Table[unique.Handle[policyStart]] // by time, then mitigation
+	byTime table.Table[*policyStart] // by time, then mitigation
 	counts table.Table[int]
 }
 
 func newStartCounts(span time.Duration) startCounts {
-	return startCounts{span: span, byTime: table.New[unique.Handle[policyStart]](), counts: table.New[int]()}
+	return startCounts{span: span, byTime: table.New[*policyStart](), counts: table.New[int]()}
 }
 
 func (w *startCounts) commit() {
@@ -126,7 +123,7 @@ func (w *startCounts) commit() {
 }
 
 // change adds what was done for a mitigation, or takes it away again. What is as old as the span is in neither case there.
-func (w *startCounts) change(at time.Time, id MitigationID, did unique.Handle[policyStart], d int, now time.Time) {
+func (w *startCounts) change(at time.Time, id MitigationID, did *policyStart, d int, now time.Time) {
 	if !at.After(now.Add(-w.span)) {
 		return
 	}
@@ -142,8 +139,7 @@ func (w *startCounts) change(at time.Time, id MitigationID, did unique.Handle[po
 	}
 }
 
-func (w *startCounts) count(did unique.Handle[policyStart], d int) {
-	x := did.Value()
+func (w *startCounts) count(x *policyStart, d int) {
 	for _, s := range [...]paceScope{paceAll, paceRules, paceOfSource(x.source), paceOfPolicy(x.policy)} {
 		if n := x.weight(s); n != 0 {
 			count(&w.counts, string(s), d*n)
@@ -171,8 +167,7 @@ func (w *startCounts) beyond(s paceScope, adds, limit int, now time.Time) (used 
 		return used, 0, false
 	}
 	old := now.Add(-w.span)
-	for k, did := range w.byTime.Under(nil) {
-		x := did.Value()
+	for k, x := range w.byTime.Under(nil) {
 		n := x.weight(s)
 		if n == 0 {
 			continue

@@ -32,8 +32,9 @@ func (b *Book) List(s *policy.State, of inventory.CustomerID, now time.Time) []L
 		return b.list(s, slices.DeleteFunc(attacks, func(a *Attack) bool { return a.Customer != of }))
 	}
 	last := b.listed.Load()
-	if last == nil || last.state.Value() != s || last.edits != b.edits.Load() {
-		last = &listing{weak.Make(s), edits, b.list(s, attacks)}
+	state := weak.Make(s) // compared as it is: its Value may wait until a garbage collection has ended
+	if last == nil || last.state != state || last.edits != b.edits.Load() {
+		last = &listing{state, edits, b.list(s, attacks)}
 		b.listed.Store(last)
 	}
 	return last.all
