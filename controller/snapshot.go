@@ -26,11 +26,14 @@ const (
 )
 
 // snapshot is a State that is being written down. The State never changes, so this is only a pointer.
-type snapshot struct{ state *policy.State }
+type snapshot struct {
+	state *policy.State
+	pause func() // called after each record, unless it is nil
+}
 
 // Persist implements raft.FSMSnapshot.
 func (s *snapshot) Persist(sink raft.SnapshotSink) error {
-	if err := writeSnapshot(sink, s.state); err != nil {
+	if err := s.write(sink); err != nil {
 		return errors.Join(fmt.Errorf("cannot write snapshot: %w", err), sink.Cancel())
 	}
 	if err := sink.Close(); err != nil {
@@ -67,6 +70,10 @@ func (w *recordWriter) put(r *raftv1.Record) error {
 }
 
 func writeSnapshot(out io.Writer, s *policy.State) error {
+	return (&snapshot{state: s}).write(out)
+}
+
+func (s *snapshot) write(out io.Writer) error {
 	if _, err := io.WriteString(out, snapshotMagic); err != nil {
 		return err
 	}
@@ -77,19 +84,22 @@ func writeSnapshot(out io.Writer, s *policy.State) error {
 	buf := bufio.NewWriterSize(z, 64<<10)
 	w := &recordWriter{w: buf, sum: sha256.New()}
 	err = w.put(&raftv1.Record{Record: &raftv1.Record_Header{Header: &raftv1.SnapshotHeader{
-		Format: snapshotFormat, Level: uint32(s.Level()),
+		Format: snapshotFormat, Level: uint32(s.state.Level()),
 	}}})
 	if err != nil {
 		return err
 	}
-	for r := range s.Records() {
-		c := codec{level: s.Level()}
+	for r := range s.state.Records() {
+		c := codec{level: s.state.Level()}
 		rec := c.packRecord(r)
 		if c.err != nil {
 			return c.err
 		}
 		if err := w.put(rec); err != nil {
 			return err
+		}
+		if s.pause != nil {
+			s.pause()
 		}
 	}
 	trailer := &raftv1.SnapshotTrailer{Count: w.n, Digest: w.sum.Sum(nil)}

@@ -132,3 +132,28 @@ func (c *Controller) snapshotTurn() bool {
 	now := c.tracker.last().now(c.State(), c.deps.Elapsed())
 	return int(now.Unix()/int64(snapshotTurn/time.Second))%len(members) == i
 }
+
+// The snapshot of a large State takes a processor for a second or two, and decisions would wait for it. So it rests for snapshotRest after
+// each snapshotRecords records, until no entry has come for snapshotQuiet.
+const (
+	snapshotRecords = 256
+	snapshotRest    = 10 * time.Millisecond
+	snapshotQuiet   = 100 * time.Millisecond
+)
+
+// yieldTo returns what a snapshot calls after each record. entries counts those that were carried out.
+func yieldTo(entries func() uint64) func() {
+	records, seen := 0, entries()
+	var busyUntil time.Time
+	return func() {
+		if records++; records%snapshotRecords != 0 {
+			return
+		}
+		if n := entries(); n != seen {
+			seen, busyUntil = n, time.Now().Add(snapshotQuiet)
+		}
+		if time.Now().Before(busyUntil) {
+			<-time.After(snapshotRest)
+		}
+	}
+}

@@ -42,6 +42,34 @@ func TestSnapshotDue(t *testing.T) {
 	}
 }
 
+// TestSnapshotYields: a snapshot rests while entries come, and for a moment after the last one. On an idle node it does not.
+func TestSnapshotYields(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		entries := uint64(7)
+		pause := yieldTo(func() uint64 { return entries })
+		for _, c := range []struct {
+			name    string
+			entries uint64 // between two rests
+			want    time.Duration
+		}{
+			{"idle", 0, 0},
+			{"entries come", 1, 100 * snapshotRest},
+			{"they have stopped", 0, snapshotQuiet - snapshotRest},
+		} {
+			began := time.Now()
+			for range 100 {
+				entries += c.entries
+				for range snapshotRecords {
+					pause()
+				}
+			}
+			if got := time.Since(began); got != c.want {
+				t.Errorf("%s: it rested for %v, want %v", c.name, got, c.want)
+			}
+		}
+	})
+}
+
 // TestTrailing: as much of the log stays as its size permits, and never more than so many entries.
 func TestTrailing(t *testing.T) {
 	store := raft.NewInmemStore()
