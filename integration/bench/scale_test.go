@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"net/netip"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -29,16 +30,7 @@ type cost struct {
 // on the size may grow as the size does, the rest not at all.
 func measureScale(b *testing.B, s *suite) {
 	sizes := []float64{0.1, 1, 3, 10}
-	var nodes []*sized
-	for _, size := range sizes {
-		n := newSized(b, s, size)
-		defer n.l.stop()
-		nodes = append(nodes, n)
-	}
-	inTurns(nodes, cost{name: "apply of one customer", flat: true}, 11, (*sized).renameOne)
-	for _, n := range nodes {
-		n.attack()
-	}
+	nodes := medianOfFresh(b, s, sizes)
 	answers(nodes)
 	for _, n := range nodes {
 		n.docs = inventoryOf(b, n.text)
@@ -69,6 +61,35 @@ func measureScale(b *testing.B, s *suite) {
 		f.Definition = strings.Join(each, ", ")
 		s.report.add(f)
 	}
+}
+
+// freshNodes is on how many nodes of each size the costs are taken that a node has only once. The shortest lasts 30 ms, and varies by a fifth.
+const freshNodes = 5
+
+// medianOfFresh returns a node of each size with all its mitigations. Its costs so far are the medians of freshNodes such nodes.
+func medianOfFresh(b *testing.B, s *suite, sizes []float64) []*sized {
+	b.Helper()
+	var nodes []*sized
+	values := make(map[[2]int][]float64) // by size and cost
+	for range freshNodes {
+		for _, z := range nodes {
+			z.l.stop()
+		}
+		nodes = nil
+		for _, size := range sizes {
+			nodes = append(nodes, newSized(b, s, size))
+		}
+		inTurns(nodes, cost{name: "apply of one customer", flat: true}, 11, (*sized).renameOne)
+		for k, z := range nodes {
+			z.attack()
+			for i, c := range z.costs {
+				all := append(values[[2]int{k, i}], c.value)
+				slices.Sort(all)
+				values[[2]int{k, i}], z.costs[i].value = all, all[len(all)/2]
+			}
+		}
+	}
+	return nodes
 }
 
 // sized is a node with an inventory of some size, and later with as many mitigations as customers.
