@@ -162,7 +162,7 @@ func (f *fsm) Snapshot() (raft.FSMSnapshot, error) {
 	if err := f.stoppedBy(); err != nil {
 		return nil, fmt.Errorf("cannot make snapshot: %w: %w", ErrStopped, err)
 	}
-	return &snapshot{state: f.state.Load(), pause: yieldTo(f.entries.Load)}, nil
+	return &snapshot{state: f.state.Load(), pause: yieldTo(f.octets.Load)}, nil
 }
 
 // Restore implements raft.FSM: it replaces the State by that of a snapshot.

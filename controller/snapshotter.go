@@ -125,7 +125,7 @@ func (s *snapshotter) due(now logged) bool {
 }
 
 // snapshotTurn reports whether it is this node's turn to take a snapshot. The members take turns by the clock of the log, which all of
-// them know, so that they are never all at it at once.
+// them know, so that they never begin at once.
 func (c *Controller) snapshotTurn() bool {
 	members := c.Members()
 	i := slices.IndexFunc(members, func(m Member) bool { return m.ID == c.cfg.NodeID })
@@ -133,26 +133,30 @@ func (c *Controller) snapshotTurn() bool {
 	return int(now.Unix()/int64(snapshotTurn/time.Second))%len(members) == i
 }
 
-// The snapshot of a large State takes a processor for a second or two, and decisions would wait for it. So it rests for snapshotRest after
-// each snapshotRecords records, until no entry has come for snapshotQuiet.
+// The snapshot of a large State takes a processor for a second or two, and decisions would wait for it. So on a busy node it rests for
+// snapshotRest after each snapshotRecords records.
 const (
 	snapshotRecords = 256
 	snapshotRest    = 10 * time.Millisecond
-	snapshotQuiet   = 100 * time.Millisecond
+	// snapshotQuiet is how long after its last entry a node counts as busy.
+	snapshotQuiet = 100 * time.Millisecond
+	// snapshotBehind is after how many more octets of decisions a snapshot rests no more: a start would have to repeat them all.
+	snapshotBehind = defaultSnapshotSize
 )
 
-// yieldTo returns what a snapshot calls after each record. entries counts those that were carried out.
-func yieldTo(entries func() uint64) func() {
-	records, seen := 0, entries()
+// yieldTo returns what a snapshot calls after each record. decided counts the octets of the decisions that this node carried out.
+func yieldTo(decided func() uint64) func() {
+	first := decided()
+	records, seen := 0, first
 	var busyUntil time.Time
 	return func() {
 		if records++; records%snapshotRecords != 0 {
 			return
 		}
-		if n := entries(); n != seen {
+		if n := decided(); n != seen {
 			seen, busyUntil = n, time.Now().Add(snapshotQuiet)
 		}
-		if time.Now().Before(busyUntil) {
+		if seen-first < snapshotBehind && time.Now().Before(busyUntil) {
 			<-time.After(snapshotRest)
 		}
 	}

@@ -42,32 +42,33 @@ func TestSnapshotDue(t *testing.T) {
 	}
 }
 
-// TestSnapshotYields: a snapshot rests while entries come, and for a moment after the last one. On an idle node it does not.
+// TestSnapshotYields: a snapshot rests for a while after each entry, unless the log has grown too much meanwhile.
 func TestSnapshotYields(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		entries := uint64(7)
-		pause := yieldTo(func() uint64 { return entries })
-		for _, c := range []struct {
-			name    string
-			entries uint64 // between two rests
-			want    time.Duration
-		}{
-			{"idle", 0, 0},
-			{"entries come", 1, 100 * snapshotRest},
-			{"they have stopped", 0, snapshotQuiet - snapshotRest},
-		} {
+	f := manyMitigations(t, 2000) // records for more rests than snapshotQuiet has room for
+	for _, c := range []struct {
+		name    string
+		decided uint64 // octets, since the snapshot began
+		want    time.Duration
+	}{
+		{"idle", 0, 0},
+		{"after an entry", 1, snapshotQuiet},
+		{"far behind", snapshotBehind, 0},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			snap, err := f.Snapshot()
+			if err != nil {
+				t.Fatal(err)
+			}
+			f.octets.Add(c.decided)
 			began := time.Now()
-			for range 100 {
-				entries += c.entries
-				for range snapshotRecords {
-					pause()
-				}
+			if err := snap.Persist(&raft.DiscardSnapshotSink{}); err != nil {
+				t.Fatal(err)
 			}
 			if got := time.Since(began); got != c.want {
 				t.Errorf("%s: it rested for %v, want %v", c.name, got, c.want)
 			}
-		}
-	})
+		})
+	}
 }
 
 // TestTrailing: as much of the log stays as its size permits, and never more than so many entries.
