@@ -32,7 +32,7 @@ func (b *Book) List(s *policy.State, of inventory.CustomerID, now time.Time) []L
 		return b.list(s, slices.DeleteFunc(attacks, func(a *Attack) bool { return a.Customer != of }))
 	}
 	last := b.listed.Load()
-	state := weak.Make(s) // compared as it is: its Value may wait until a garbage collection has ended
+	state := weak.Make(s) // compare weak pointers: Value can block during a garbage collection
 	if last == nil || last.state != state || last.edits != b.edits.Load() {
 		last = &listing{state, edits, b.list(s, attacks)}
 		b.listed.Store(last)

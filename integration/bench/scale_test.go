@@ -63,14 +63,15 @@ func measureScale(b *testing.B, s *suite) {
 	}
 }
 
-// freshNodes is on how many nodes of each size the costs are taken that a node has only once. The shortest lasts 30 ms, and varies by a fifth.
+// freshNodes is how many nodes of each size get their inventory and start their mitigations, which a node does only once. At the smallest
+// size that start lasts 30 ms, and varies by a fifth.
 const freshNodes = 5
 
 // medianOfFresh returns a node of each size with all its mitigations. Its costs so far are the medians of freshNodes such nodes.
 func medianOfFresh(b *testing.B, s *suite, sizes []float64) []*sized {
 	b.Helper()
 	var nodes []*sized
-	values := make(map[[2]int][]float64) // by size and cost
+	taken := make([][][]cost, len(sizes)) // by size and node
 	for range freshNodes {
 		for _, z := range nodes {
 			z.l.stop()
@@ -82,11 +83,17 @@ func medianOfFresh(b *testing.B, s *suite, sizes []float64) []*sized {
 		inTurns(nodes, cost{name: "apply of one customer", flat: true}, 11, (*sized).renameOne)
 		for k, z := range nodes {
 			z.attack()
-			for i, c := range z.costs {
-				all := append(values[[2]int{k, i}], c.value)
-				slices.Sort(all)
-				values[[2]int{k, i}], z.costs[i].value = all, all[len(all)/2]
+			taken[k] = append(taken[k], z.costs)
+		}
+	}
+	for k, z := range nodes {
+		for i := range z.costs {
+			var values []float64
+			for _, costs := range taken[k] {
+				values = append(values, costs[i].value)
 			}
+			slices.Sort(values)
+			z.costs[i].value = values[len(values)/2]
 		}
 	}
 	return nodes
