@@ -9,12 +9,11 @@ import (
 	"strings"
 	"time"
 
-	"github.com/gaissmai/bart"
-
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
 	"github.com/tidegate/tidegate/policy/space"
+	"github.com/tidegate/tidegate/policy/table"
 )
 
 // What is remembered of attacks that nothing was done about, because a policy wants more detectors or more confidence.
@@ -328,17 +327,9 @@ func (m *Mitigation) confidenceOf(s *State, r AttackReport) float64 {
 	return best.combined()
 }
 
-// attackSpace finds attacks by their targets: it maps each to the attacks that have it, in order. It is persistent like table; the lists
-// in it are never changed, only replaced.
-type attackSpace struct {
-	table *bart.Table[[]*Attack]
-	edits int
-	owned bool
-}
-
-func newAttackSpace() attackSpace { return attackSpace{table: new(bart.Table[[]*Attack])} }
-
-func (x *attackSpace) commit() { x.edits, x.owned = 0, false }
+// attackSpace finds attacks by their targets: it maps each to the attacks that have it, in order. The lists in it are never changed, only
+// replaced.
+type attackSpace struct{ table.Prefixes[[]*Attack] }
 
 // compare orders attacks by source, the shorter names first, then by attack id.
 func (a *Attack) compare(o *Attack) int {
@@ -355,13 +346,10 @@ func (x *attackSpace) put(a *Attack, there bool) {
 		if !ok {
 			continue
 		}
-		as, _ := x.table.Get(p)
+		as, _ := x.Get(p)
 		at, found := slices.BinarySearchFunc(as, a, (*Attack).compare)
 		if found == there {
 			continue
-		}
-		if x.edits++; !x.owned && x.edits > max(space.BulkPrefixes, x.table.Size()/64) { // see pieces.edit
-			x.table, x.owned = x.table.Clone(), true
 		}
 		next := make([]*Attack, 0, len(as)+1)
 		if next = append(next, as[:at]...); there {
@@ -369,20 +357,11 @@ func (x *attackSpace) put(a *Attack, there bool) {
 		} else {
 			at++
 		}
-		x.replace(p, append(next, as[at:]...))
-	}
-}
-
-func (x *attackSpace) replace(p netip.Prefix, as []*Attack) {
-	switch {
-	case len(as) == 0 && x.owned:
-		x.table.Delete(p)
-	case len(as) == 0:
-		x.table = x.table.DeletePersist(p)
-	case x.owned:
-		x.table.Insert(p, as)
-	default:
-		x.table = x.table.InsertPersist(p, as)
+		if next = append(next, as[at:]...); len(next) == 0 {
+			x.Remove(p)
+		} else {
+			x.Set(p, next)
+		}
 	}
 }
 
@@ -393,7 +372,7 @@ func (s *State) alike(m *Mitigation, a *Attack) (text string, yes bool) {
 	if len(m.Causes)+m.MoreCauses < maxAlike || len(a.Targets) == 0 || m.causedBy(a.Source, a.AttackID) {
 		return "", false
 	}
-	as, _ := s.attackSpace.table.Get(a.Targets[0])
+	as, _ := s.attackSpace.Get(a.Targets[0])
 	if len(as) < maxAlike {
 		return "", false
 	}
@@ -414,11 +393,11 @@ func (s *State) alike(m *Mitigation, a *Attack) (text string, yes bool) {
 // list is not to be changed.
 func (s *State) reportsNear(p netip.Prefix) []*Attack {
 	var near union[*Attack]
-	for _, as := range s.attackSpace.table.Supernets(p) { // with p itself
+	for as := range s.attackSpace.Supernets(p) { // with p itself
 		near.add(as)
 	}
 	if !p.IsSingleIP() {
-		for _, as := range s.attackSpace.table.Subnets(p) {
+		for as := range s.attackSpace.Subnets(p) {
 			near.add(as)
 		}
 	}

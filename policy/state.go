@@ -117,7 +117,6 @@ func NewState() *State {
 		byExpiry:         table.New[*keyedMitigation](),
 		ofCustomer:       table.New[int](),
 		ofPolicy:         table.New[int](),
-		pieces:           newPieces(),
 		routes:           table.New[*route](),
 		groupRoutes:      table.New[int](),
 		entries:          table.New[int](),
@@ -126,7 +125,6 @@ func NewState() *State {
 		endedByTime:      table.New[*Attack](),
 		unansweredByTime: table.New[*Attack](),
 		unanswered:       table.New[int](),
-		attackSpace:      newAttackSpace(),
 		pace:             newPace(),
 		usage:            newUsage(),
 		quarantines:      table.New[*Quarantine](),
@@ -247,7 +245,7 @@ func (s *State) commit() {
 	s.byExpiry.Commit()
 	s.ofCustomer.Commit()
 	s.ofPolicy.Commit()
-	s.pieces.commit()
+	s.pieces.Commit()
 	s.routes.Commit()
 	s.groupRoutes.Commit()
 	s.entries.Commit()
@@ -270,7 +268,7 @@ func (s *State) commit() {
 	s.quarantines.Commit()
 	s.unansweredByTime.Commit()
 	s.unanswered.Commit()
-	s.attackSpace.commit()
+	s.attackSpace.Commit()
 	s.results.Commit()
 	s.resultsByTime.Commit()
 	s.pending.Commit()

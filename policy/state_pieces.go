@@ -5,31 +5,14 @@ import (
 	"net/netip"
 	"slices"
 
-	"github.com/gaissmai/bart"
-
 	"github.com/tidegate/tidegate/policy/space"
+	"github.com/tidegate/tidegate/policy/table"
 )
 
 // pieces finds the active mitigations by what they act on: it maps each destination to the mitigations that have it
-// among the pieces of their cut, ids ascending. It holds ids, so that a renewal leaves it alone. It is persistent like
-// table; the lists in it are never changed, only replaced.
-type pieces struct {
-	table *bart.Table[[]MitigationID]
-	edits int  // of the Apply that is under way
-	owned bool // the table is a clone that nobody else has seen yet, so it may be changed in place
-}
-
-func newPieces() pieces { return pieces{table: new(bart.Table[[]MitigationID])} }
-
-func (x *pieces) commit() { x.edits, x.owned = 0, false }
-
-// edit is called before each change. A persistent change copies the path to its prefix, which takes about as long as
-// cloning 64 entries: from many changes on, one clone is cheaper.
-func (x *pieces) edit() {
-	if x.edits++; !x.owned && x.edits > max(space.BulkPrefixes, x.table.Size()/64) {
-		x.table, x.owned = x.table.Clone(), true
-	}
-}
+// among the pieces of their cut, ids ascending. It holds ids, so that a renewal leaves it alone. The lists in it are
+// never changed, only replaced.
+type pieces struct{ table.Prefixes[[]MitigationID] }
 
 // move replaces what is known of the mitigation id.
 func (x *pieces) move(id MitigationID, before, now []netip.Prefix) {
@@ -50,26 +33,20 @@ func (x *pieces) put(id MitigationID, p netip.Prefix, there bool) {
 	if !ok {
 		return
 	}
-	ids, _ := x.table.Get(p)
+	ids, _ := x.Get(p)
 	at, found := slices.BinarySearch(ids, id)
 	if found == there {
 		return
 	}
-	x.edit()
 	if there {
 		ids = slices.Insert(slices.Clone(ids), at, id)
 	} else {
 		ids = slices.Delete(slices.Clone(ids), at, at+1)
 	}
-	switch {
-	case len(ids) == 0 && x.owned:
-		x.table.Delete(p)
-	case len(ids) == 0:
-		x.table = x.table.DeletePersist(p)
-	case x.owned:
-		x.table.Insert(p, ids)
-	default:
-		x.table = x.table.InsertPersist(p, ids)
+	if len(ids) == 0 {
+		x.Remove(p)
+	} else {
+		x.Set(p, ids)
 	}
 }
 
@@ -78,11 +55,11 @@ func (x *pieces) put(id MitigationID, p netip.Prefix, there bool) {
 func (x *pieces) near(ps []netip.Prefix, inner bool) []MitigationID {
 	var near union[MitigationID]
 	for _, p := range ps {
-		for _, ids := range x.table.Supernets(p) {
+		for ids := range x.Supernets(p) {
 			near.add(ids)
 		}
 		if inner {
-			for _, ids := range x.table.Subnets(p) {
+			for ids := range x.Subnets(p) {
 				near.add(ids)
 			}
 		}

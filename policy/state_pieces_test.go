@@ -120,7 +120,7 @@ func surveyMitigation(r *rand.Rand, id MitigationID, variants [][]flowspec.Match
 	return m
 }
 
-// TestPiecesInPlace: an Apply with so many changes that the index is cloned leaves the old State as it was.
+// TestPiecesInPlace: an Apply with many changes leaves the old State as it was.
 func TestPiecesInPlace(t *testing.T) {
 	t.Parallel()
 	put := func(from, to int) (cs []Change) {
@@ -142,9 +142,4 @@ func TestPiecesInPlace(t *testing.T) {
 	same(t, "before", len(a.pieces.near(all, true)), n)
 	same(t, "with more", len(b.pieces.near(all, true)), n+more)
 	same(t, "after the end of some", len(c.pieces.near(all, true)), more)
-	for _, s := range []*State{a, b, c} {
-		if s.pieces.owned || s.pieces.edits != 0 {
-			t.Error("a State that was handed out would be changed in place")
-		}
-	}
 }

@@ -490,7 +490,7 @@ func agreeOnPieces(t *testing.T, s *State, active []*Mitigation, r *rand.Rand) {
 			distinct[p] = true
 		}
 	}
-	same(t, "number of pieces", s.pieces.table.Size(), len(distinct))
+	same(t, "number of pieces", s.pieces.Len(), len(distinct))
 }
 
 func agreeOnRoutes(t *testing.T, s *State, w *twin) {

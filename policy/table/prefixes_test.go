@@ -1,0 +1,59 @@
+package table
+
+import (
+	"math/rand/v2"
+	"net/netip"
+	"slices"
+	"testing"
+)
+
+// anyPrefix is one of few, so that many lie inside others. Some have host bits, and some are none.
+func anyPrefix(r *rand.Rand) netip.Prefix {
+	octets := make([]byte, []int{4, 16}[r.IntN(2)])
+	for _, i := range []int{0, len(octets) / 2, len(octets) - 1} {
+		octets[i] = []byte{0, 1, 0x80, 0xff}[r.IntN(4)]
+	}
+	a, _ := netip.AddrFromSlice(octets)
+	return netip.PrefixFrom(a, r.IntN(a.BitLen()+2))
+}
+
+// TestPrefixesEqualMap changes a table and a map alike, and asks both. The table of before each change must stay as it was.
+func TestPrefixesEqualMap(t *testing.T) {
+	r := rand.New(rand.NewPCG(1, 2))
+	var table Prefixes[netip.Prefix]
+	entries := map[netip.Prefix]bool{}
+	for range 2000 {
+		before, p := table, anyPrefix(r)
+		had := entries[p.Masked()]
+		if r.IntN(3) == 0 {
+			table.Remove(p)
+			delete(entries, p.Masked())
+		} else if table.Set(p, p.Masked()); p.IsValid() {
+			entries[p.Masked()] = true
+		}
+		table.Commit()
+		_, was := before.Get(p)
+		if _, is := table.Get(p); was != had || is != entries[p.Masked()] || table.Len() != len(entries) {
+			t.Fatalf("%v: there before %v, want %v; there now %v; %d entries, want %d", p, was, had, is, table.Len(), len(entries))
+		}
+
+		q := anyPrefix(r)
+		var around, inside []netip.Prefix
+		for e := range entries {
+			if e.Overlaps(q) && e.Bits() <= q.Bits() {
+				around = append(around, e)
+			}
+			if e.Overlaps(q) && e.Bits() >= q.Bits() {
+				inside = append(inside, e)
+			}
+		}
+		slices.SortFunc(around, func(a, b netip.Prefix) int { return b.Bits() - a.Bits() })
+		slices.SortFunc(inside, netip.Prefix.Compare)
+		if got := slices.Collect(table.Supernets(q)); !slices.Equal(got, around) {
+			t.Fatalf("around %v: %v, want %v", q, got, around)
+		}
+		if got := slices.Collect(table.Subnets(q)); !slices.Equal(got, inside) {
+			t.Fatalf("inside %v: %v, want %v", q, got, inside)
+		}
+	}
+}
