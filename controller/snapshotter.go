@@ -140,7 +140,7 @@ const (
 	snapshotRest    = 10 * time.Millisecond
 	// snapshotQuiet is how long after its last entry a node counts as busy.
 	snapshotQuiet = 100 * time.Millisecond
-	// snapshotBehind is after how many more octets of decisions a snapshot rests no more: a start would have to repeat them all.
+	// snapshotBehind ends the rests once so many octets were decided since the snapshot began: a start would have to repeat them all.
 	snapshotBehind = defaultSnapshotSize
 )
 

@@ -71,6 +71,25 @@ func TestSnapshotYields(t *testing.T) {
 	}
 }
 
+// TestSnapshotYieldsToMany: while entries keep coming a snapshot keeps resting, until all of them together are too much.
+func TestSnapshotYieldsToMany(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const entries = 64
+		decided := uint64(7)
+		pause := yieldTo(func() uint64 { return decided })
+		began := time.Now()
+		for range 2 * entries {
+			decided += snapshotBehind / entries
+			for range snapshotRecords {
+				pause()
+			}
+		}
+		if got, want := time.Since(began), (entries-1)*snapshotRest; got != want {
+			t.Errorf("it rested for %v, want %v", got, want)
+		}
+	})
+}
+
 // TestTrailing: as much of the log stays as its size permits, and never more than so many entries.
 func TestTrailing(t *testing.T) {
 	store := raft.NewInmemStore()

@@ -5,15 +5,15 @@ import (
 	"net/netip"
 )
 
-// Prefixes is a Table by IP prefix, for entries that change all the time. A change of a persistent trie copies nodes of up to 256 children,
-// and so costs more the fuller they are. Host bits are ignored, and what is no prefix has no entry.
+// Prefixes is a Table by IP prefix, for entries that change all the time. Unlike a persistent trie, which copies nodes of up to 256 children,
+// it copies only small nodes. Host bits and invalid prefixes are ignored.
 type Prefixes[V any] struct {
 	table Table[V]
 	// lengths has a bit for each length that an entry ever had, of IPv4 and of IPv6. Supernets looks up no others.
 	lengths [2][3]uint64
 }
 
-// prefixKeySize is that of an IPv6 prefix: the family, the address and the length.
+// prefixKeySize is the size of an IPv6 key: the family, the address and the length.
 const prefixKeySize = 1 + 16 + 1
 
 func family(p netip.Prefix) byte {
