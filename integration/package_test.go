@@ -91,6 +91,19 @@ func TestPackage(t *testing.T) {
 		t.Errorf("the speaker did not abort without a core dump:\n%s", log)
 	}
 
+	eventually(t, "End-of-RIB of the new speaker", func(context.Context) error { // until then the router has the rule from the old one
+		s := witness.Sessions()[1]
+		lacking := len(s.Families)
+		for _, u := range witness.Updates() {
+			if u.Session == s.ID && u.EndOfRIB != 0 {
+				lacking--
+			}
+		}
+		if lacking > 0 {
+			return fmt.Errorf("%d families lack it", lacking)
+		}
+		return nil
+	})
 	processes := func() string { return m.about("tidegate", "MainPID") + " " + m.about("tidegate-speaker", "MainPID") }
 	before, updates := processes(), len(witness.Updates())
 	const restart = "systemctl restart tidegate tidegate-speaker"
