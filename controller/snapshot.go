@@ -25,7 +25,7 @@ const (
 	maxRecord      = maxBody // a record is at most as large as the entry that it came from
 )
 
-// snapshot is a State that is being written down. The State never changes, so this is only a pointer.
+// snapshot is a State that is being written to disk. A State never changes, so it needs no copy.
 type snapshot struct {
 	state *policy.State
 	pause func() // called after each record, unless it is nil

@@ -44,7 +44,7 @@ func TestSnapshotDue(t *testing.T) {
 
 // TestSnapshotYields: a snapshot rests for a while after each entry, unless the log has grown too much meanwhile.
 func TestSnapshotYields(t *testing.T) {
-	f := manyMitigations(t, 2000) // records for more rests than snapshotQuiet has room for
+	f := manyMitigations(t, 2000) // enough records to rest for all of snapshotQuiet
 	for _, c := range []struct {
 		name    string
 		decided uint64 // octets, since the snapshot began
@@ -71,8 +71,8 @@ func TestSnapshotYields(t *testing.T) {
 	}
 }
 
-// TestSnapshotYieldsToMany: while entries keep coming a snapshot keeps resting, until all of them together are too much.
-func TestSnapshotYieldsToMany(t *testing.T) {
+// TestSnapshotYieldsUnderLoad: a snapshot keeps resting while entries come, until they add up to snapshotBehind.
+func TestSnapshotYieldsUnderLoad(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const entries = 64
 		decided := uint64(7)

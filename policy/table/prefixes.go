@@ -65,7 +65,7 @@ func (t *Prefixes[V]) Remove(p netip.Prefix) {
 	}
 }
 
-// Supernets walks the values of p and of the prefixes around it, the longest first.
+// Supernets walks the values of p and of the prefixes that contain it, the longest first.
 func (t *Prefixes[V]) Supernets(p netip.Prefix) iter.Seq[V] {
 	return func(yield func(V) bool) {
 		used := &t.lengths[family(p)]

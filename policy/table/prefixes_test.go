@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-// anyPrefix is one of few, so that many lie inside others. Some have host bits, and some are none.
+// anyPrefix picks from few addresses, so that many prefixes are nested. Some have host bits, and some are invalid.
 func anyPrefix(r *rand.Rand) netip.Prefix {
 	octets := make([]byte, []int{4, 16}[r.IntN(2)])
 	for _, i := range []int{0, len(octets) / 2, len(octets) - 1} {
@@ -17,7 +17,7 @@ func anyPrefix(r *rand.Rand) netip.Prefix {
 	return netip.PrefixFrom(a, r.IntN(a.BitLen()+2))
 }
 
-// TestPrefixesEqualMap changes a table and a map alike, and asks both. The table of before each change must stay as it was.
+// TestPrefixesEqualMap makes the same changes to a table and a map, and compares them. A change must leave the previous version alone.
 func TestPrefixesEqualMap(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 2))
 	var table Prefixes[netip.Prefix]
