@@ -129,6 +129,8 @@ func TestClickHouseSpeed(t *testing.T) {
 	e := startClickHouse(t)
 	end := time.Now().UTC().Truncate(time.Hour)
 	const minutes = 120
+	// The time is that of the whole process, so a merge in the background would count as part of a question.
+	e.do(t, "SYSTEM STOP MERGES flows")
 	// 5,000 customers at 20 routers. Each tenth sends a part of its traffic from its link, in one of 22 blocks.
 	e.do(t, fmt.Sprintf(`INSERT INTO flows
 		WITH cityHash64(number) AS a, cityHash64(a) AS b, a %% 5000 AS customer, b %% 50 = 0 AS attack
