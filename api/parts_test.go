@@ -2,6 +2,8 @@ package api_test
 
 import (
 	"context"
+	"crypto/rand"
+	"encoding/base64"
 	"fmt"
 	"net/http"
 	"strings"
@@ -129,6 +131,9 @@ func TestDocumentsInPartsOverREST(t *testing.T) {
 func TestTooManyDocuments(t *testing.T) {
 	l := newLab(t, "n1")
 	long := &tidegatev1.Document{Document: &tidegatev1.Document_ProtectedBlock{ProtectedBlock: &tidegatev1.ProtectedBlock{Name: "b", Note: strings.Repeat("x", 7<<20)}}}
+	noise := make([]byte, 3<<20)
+	_, _ = rand.Read(noise) // never fails
+	noisy := &tidegatev1.Document{Document: &tidegatev1.Document_ProtectedBlock{ProtectedBlock: &tidegatev1.ProtectedBlock{Name: "b", Note: base64.StdEncoding.EncodeToString(noise)}}}
 	empty := make([]*tidegatev1.Document, 100_000)
 	for i := range empty {
 		empty[i] = &tidegatev1.Document{}
@@ -137,9 +142,11 @@ func TestTooManyDocuments(t *testing.T) {
 		name string
 		part []*tidegatev1.Document
 		most int // parts that are taken
+		text string
 	}{
-		{"octets", []*tidegatev1.Document{long}, 9},
-		{"memory", empty, 3},
+		{"octets", []*tidegatev1.Document{long}, 9, "64 MiB uncompressed"},
+		{"compressed", []*tidegatev1.Document{noisy}, 2, "8 MiB compressed"},
+		{"memory", empty, 3, "more memory than one request may: 80 MiB"},
 	} {
 		stream, err := tidegatev1.NewInventoryServiceClient(l.dial("n1", auth.Viewer, "eve")).PlanParts(t.Context())
 		if err != nil {
@@ -150,7 +157,7 @@ func TestTooManyDocuments(t *testing.T) {
 				break
 			}
 		}
-		if _, err = stream.CloseAndRecv(); api.ErrorReason(err) != api.ReasonTooLarge || !strings.Contains(err.Error(), "64 MiB") {
+		if _, err = stream.CloseAndRecv(); api.ErrorReason(err) != api.ReasonTooLarge || !strings.Contains(err.Error(), row.text) {
 			t.Errorf("%s: %v", row.name, err)
 		}
 	}

@@ -65,16 +65,17 @@ func Load(path string, stdin io.Reader) (docs []*Document, passed []string, err 
 	if err != nil {
 		return nil, nil, err
 	}
-	docs, err = parse(files...)
+	docs, err = ParseFiles(files...)
 	return docs, passed, err
 }
 
 // Parse reads the documents in data. The name stands in positions. Errors are of type *strict.Error.
 func Parse(name string, data []byte) ([]*Document, error) {
-	return parse(strict.File{Name: name, Data: data})
+	return ParseFiles(strict.File{Name: name, Data: data})
 }
 
-func parse(files ...strict.File) ([]*Document, error) {
+// ParseFiles is Parse for several files. A document may stand in one of them only.
+func ParseFiles(files ...strict.File) ([]*Document, error) {
 	var docs []*Document
 	all := &strict.Error{}
 	first := map[string]*Document{}

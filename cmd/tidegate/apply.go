@@ -12,6 +12,7 @@ import (
 	"github.com/tidegate/tidegate/api"
 	"github.com/tidegate/tidegate/api/manifest"
 	"github.com/tidegate/tidegate/api/sources/routers"
+	"github.com/tidegate/tidegate/api/strict"
 	"github.com/tidegate/tidegate/bgp/profile"
 	"github.com/tidegate/tidegate/cmd/client"
 	"github.com/tidegate/tidegate/cmd/output"
@@ -59,18 +60,25 @@ func (f *documentFlags) add(c *cobra.Command) {
 	c.MarkFlagRequired("file") //nolint:errcheck // fails only for a flag that does not exist
 }
 
-// load reads the files; what is wrong in them is a matter of usage.
-func (f *documentFlags) load(a *app) ([]*pb.Document, error) {
-	for _, file := range f.files {
-		done := a.progress("reading " + file)
-		docs, passed, err := manifest.Load(file, a.stdin)
+// read returns the files of each -f. It refuses more than one apply may have, which would take seconds to parse.
+func (f *documentFlags) read(a *app) ([][]strict.File, error) {
+	var all [][]strict.File
+	var size api.ApplySize
+	for _, path := range f.files {
+		done := a.progress("reading " + path)
+		files, passed, err := strict.Read(path, a.stdin)
 		done()
 		if err != nil {
-			return nil, &client.UsageError{Text: err.Error()}
+			return nil, err
+		}
+		for _, file := range files {
+			if err := size.Add(file.Data); err != nil {
+				return nil, fmt.Errorf("%s: %w", path, err)
+			}
 		}
 		for _, name := range passed {
 			if f.prune && strings.HasPrefix(filepath.Base(name), ".") {
-				return nil, &client.UsageError{Text: fmt.Sprintf("%s is hidden and not read, so --prune would remove the documents in it; rename it, or move it out of %s", name, file)}
+				return nil, fmt.Errorf("%s is hidden and not read, so --prune would remove the documents in it; rename it, or move it out of %s", name, path)
 			}
 		}
 		if len(passed) > 0 {
@@ -79,6 +87,24 @@ func (f *documentFlags) load(a *app) ([]*pb.Document, error) {
 				text += fmt.Sprintf(" and %d more", more)
 			}
 			a.notice("not read, since they are hidden or do not end in .yaml, .yml or .json: " + text)
+		}
+		all = append(all, files)
+	}
+	return all, nil
+}
+
+// load returns the documents of the files; what is wrong in them is a matter of usage.
+func (f *documentFlags) load(a *app) ([]*pb.Document, error) {
+	all, err := f.read(a)
+	if err != nil {
+		return nil, &client.UsageError{Text: err.Error()}
+	}
+	for i, files := range all {
+		done := a.progress("reading " + f.files[i])
+		docs, err := manifest.ParseFiles(files...)
+		done()
+		if err != nil {
+			return nil, &client.UsageError{Text: err.Error()}
 		}
 		f.loaded = append(f.loaded, docs...)
 	}

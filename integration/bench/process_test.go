@@ -255,15 +255,21 @@ func (l *lab) leader() *node {
 // apply runs `tidegate apply` on a file, from its start to its end.
 func (l *lab) apply(to *node, text string) time.Duration {
 	l.b.Helper()
-	path := l.write("nation.yaml", text)
-	cmd := exec.CommandContext(l.ctx, l.binary, "apply", "-f", path, "--server", to.api, "--tls-dir", l.tls(auth.Admin, "root"))
-	t0 := time.Now()
-	out, err := cmd.CombinedOutput()
-	took := time.Since(t0)
+	out, took, err := l.tryApply(to, text)
 	if err != nil {
 		l.b.Fatalf("cannot apply: %v\n%s\n%s", err, out, l.logs())
 	}
 	return took
+}
+
+// tryApply is apply for a file that may be refused.
+func (l *lab) tryApply(to *node, text string) (out string, took time.Duration, err error) {
+	l.b.Helper()
+	path := l.write("nation.yaml", text)
+	cmd := exec.CommandContext(l.ctx, l.binary, "apply", "-f", path, "--server", to.api, "--tls-dir", l.tls(auth.Admin, "root"))
+	t0 := time.Now()
+	b, err := cmd.CombinedOutput()
+	return string(b), time.Since(t0), err
 }
 
 // metrics reads gauges and counters of a node; labels are part of the name.

@@ -2,6 +2,7 @@ package bench_test
 
 import (
 	"context"
+	"crypto/rand"
 	"fmt"
 	"net/netip"
 	"slices"
@@ -15,6 +16,7 @@ import (
 	"github.com/tidegate/tidegate/api/auth"
 	"github.com/tidegate/tidegate/api/manifest"
 	"github.com/tidegate/tidegate/cmd/client"
+	"github.com/tidegate/tidegate/policy/inventory"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -207,6 +209,10 @@ func (z *sized) strain() {
 			Chapter: chapter, Name: "memory of the node while one client asks for everything", Value: grown, Unit: "x", AtMost: 3,
 			Definition: "greatest resident memory during 40 lists and plans at once, by that before",
 		})
+		s.report.add(figure{
+			Chapter: chapter, Name: "refusal of an apply past the limit", Value: z.refusal().Seconds(), Unit: "s", AtMost: 2,
+			Definition: "the whole command, for six times the customers with random names: over 8 MiB compressed",
+		})
 	}
 
 	node.kill()
@@ -216,6 +222,21 @@ func (z *sized) strain() {
 	if _, err := z.router.WaitSession(s.ctx, netip.MustParseAddr(node.routerID)); err != nil {
 		b.Fatal(err)
 	}
+}
+
+// refusal is how long the command takes to refuse an inventory that is too large once it is compressed.
+func (z *sized) refusal() time.Duration {
+	docs := network(6*z.n, z.n, blocks)
+	for _, d := range docs {
+		if c, ok := d.(*inventory.Customer); ok {
+			c.Name = rand.Text() + rand.Text() + rand.Text() + rand.Text()
+		}
+	}
+	out, took, err := z.l.tryApply(z.node, yamlOf(docs))
+	if err == nil || !strings.Contains(out, "8 MiB compressed") {
+		z.b.Fatalf("an apply past the limit: %v\n%.1000s", err, out)
+	}
+	return took
 }
 
 // beside is how long a signal waits for its verdict at most while f runs.
