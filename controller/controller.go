@@ -274,7 +274,7 @@ func (c *Controller) start() (*running, error) {
 	}
 	d := newDisk(c.stores, c.deps.Elapsed)
 	r := &running{witness: w, disk: d}
-	r.raft, err = raft.NewRaft(conf, c.fsm, d, d, c.stores.Snapshots, w)
+	r.raft, err = raft.NewRaft(conf, c.fsm, &earlyLog{disk: d, witness: w}, d, c.stores.Snapshots, w)
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("cannot start raft: %w", err), w.Close())
 	}

@@ -173,6 +173,7 @@ func (w *witness) forget(id raft.ServerID) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	delete(w.contacts, id)
+	delete(w.ends, id)
 }
 
 // sends notes that a follower is sent entries.

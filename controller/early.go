@@ -1,0 +1,79 @@
+package controller
+
+import (
+	"sync/atomic"
+
+	"github.com/hashicorp/raft"
+)
+
+// maxEarlySize is up to how many octets entries are sent early. They travel twice, and for larger ones the line costs more than the disk.
+const maxEarlySize = 16 << 10
+
+// earlyLog is raft's log. A leader sends new entries to its followers while it writes them (section 10.2.1 of Ongaro's thesis on raft).
+// raft would begin only afterwards, so that a decision would wait for two disks in turn.
+//
+// The early request is a copy of the one that raft sends later, and its answer is ignored. So raft counts an entry as before: for the
+// leader when it is on its disk, for a follower when that answers raft's own request. A leader whose write fails steps down, and so
+// never puts another entry at that index in that term.
+type earlyLog struct {
+	*disk
+	witness *witness
+	commit  atomic.Uint64 // raft's commit index
+	members atomic.Uint64 // index of the last entry that changed the members
+}
+
+// StageCommitIndex implements raft.CommitTrackingLogStore. raft calls it before each StoreLogs.
+func (e *earlyLog) StageCommitIndex(index uint64) error {
+	e.commit.Store(index)
+	return e.disk.StageCommitIndex(index)
+}
+
+// StoreLogs implements raft.LogStore.
+func (e *earlyLog) StoreLogs(entries []*raft.Log) error {
+	size := 0
+	for _, l := range entries {
+		if size += len(l.Data); l.Type == raft.LogConfiguration {
+			e.members.Store(l.Index)
+		}
+	}
+	// Not right after a change of the members: a removed one has all entries up to there, too.
+	if len(entries) > 0 && size <= maxEarlySize && entries[0].Index > e.members.Load()+1 {
+		e.witness.sendEarly(entries, e.commit.Load())
+	}
+	return e.disk.StoreLogs(entries)
+}
+
+// logEnd is where the log of a follower ends, as a request without entries that would continue it.
+type logEnd struct {
+	address raft.ServerAddress
+	request raft.AppendEntriesRequest
+}
+
+// noteEnd notes that a follower took a request.
+func (w *witness) noteEnd(id raft.ServerID, address raft.ServerAddress, req raft.AppendEntriesRequest) {
+	if n := len(req.Entries); n > 0 {
+		req.PrevLogEntry, req.PrevLogTerm, req.Entries = req.Entries[n-1].Index, req.Entries[n-1].Term, nil
+	}
+	if req.PrevLogEntry == 0 { // a heartbeat says nothing of the log
+		return
+	}
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.ends[id] = logEnd{address, req}
+}
+
+// sendEarly sends entries to each follower that has all before them, if this node leads in their term.
+func (w *witness) sendEarly(entries []*raft.Log, commit uint64) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	for id, end := range w.ends {
+		req := end.request
+		if w.mute.Load() || req.Term != entries[0].Term || req.Term != entries[len(entries)-1].Term || req.PrevLogEntry+1 != entries[0].Index {
+			continue
+		}
+		req.Entries, req.LeaderCommitIndex = entries, commit
+		w.done.Go(func() {
+			_ = w.Transport.AppendEntries(id, end.address, &req, &raft.AppendEntriesResponse{}) // raft sends them again
+		})
+	}
+}
