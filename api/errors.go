@@ -31,7 +31,7 @@ const (
 	ReasonNotApplied     = "not_applied"      // certainly not done; try again
 	ReasonOverloaded     = "overloaded"       // too much is waiting; try again
 	ReasonStopped        = "stopped"          // the node does not decide any more; ask another one
-	ReasonTooLarge       = "too_large"        // more than one entry of the log can hold
+	ReasonTooLarge       = "too_large"        // more than one request, or one entry of the log, may have
 	ReasonAnswerTooLarge = "answer_too_large" // the answer does not fit into one message: ask in pages
 	ReasonRateLimited    = "rate_limited"     // more calls a second than one principal may make
 	ReasonStreamed       = "streamed"         // a stream cannot be linearizable

@@ -265,8 +265,7 @@ func inTime[Req any](ctx context.Context, next func() (Req, error)) func() (Req,
 // gather puts the parts of a request together until io.EOF. Most is their weight.
 func gather[Req proto.Message](next func() (Req, error), most int) (whole Req, err error) {
 	whole = whole.ProtoReflect().New().Interface().(Req) //nolint:errcheck,forcetypeassert // It is of its own type.
-	var size ApplySize
-	weight := 0
+	size, weight := NewApplySize(), 0
 	for {
 		part, err := next()
 		if errors.Is(err, io.EOF) {

@@ -317,7 +317,7 @@ func (c *Controller) transport() Transport {
 		return t
 	}
 	return raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
-		Stream: streamLayer{c.deps.Streams, c.memberAt}, MaxPool: 3, Timeout: 10 * time.Second, Logger: newRaftLog(c.log, c.deps.Elapsed),
+		Stream: streamLayer{c.deps.Streams, c.memberAt}, MaxPool: 4, Timeout: 10 * time.Second, Logger: newRaftLog(c.log, c.deps.Elapsed),
 		MaxRPCsInFlight: 1, // see witness.AppendEntriesPipeline
 	})
 }
@@ -381,7 +381,11 @@ func (c *Controller) leave(r *running) {
 // shutdown ends raft. With a hung disk that never ends, and the process must.
 func (c *Controller) shutdown(r *running, limit time.Duration) error {
 	done := make(chan error, 1)
-	go func() { done <- r.stop().Error() }()
+	go func() {
+		err := r.stop().Error()
+		r.witness.early.Wait()
+		done <- err
+	}()
 	t := time.NewTimer(limit)
 	defer t.Stop()
 	var err error

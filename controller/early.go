@@ -32,11 +32,12 @@ func (e *earlyLog) StageCommitIndex(index uint64) error {
 func (e *earlyLog) StoreLogs(entries []*raft.Log) error {
 	size := 0
 	for _, l := range entries {
-		if size += len(l.Data); l.Type == raft.LogConfiguration {
+		size += len(l.Data)
+		if l.Type == raft.LogConfiguration {
 			e.members.Store(l.Index)
 		}
 	}
-	// Not right after a change of the members: a removed one has all entries up to there, too.
+	// Not a change of the members: raft acts on one even if its write fails. Nor the entry after it, which a removed member would get.
 	if len(entries) > 0 && size <= maxEarlySize && entries[0].Index > e.members.Load()+1 {
 		e.witness.sendEarly(entries, e.commit.Load())
 	}
@@ -62,7 +63,8 @@ func (w *witness) noteEnd(id raft.ServerID, address raft.ServerAddress, req raft
 	w.ends[id] = logEnd{address, req}
 }
 
-// sendEarly sends entries to each follower that has all before them, if this node leads in their term.
+// sendEarly sends entries to each follower that has all before them, if this node was the leader of their term. Only that leader makes
+// such entries. If it has stepped down and gets them back from the next one, it sends what it sent before, and is refused.
 func (w *witness) sendEarly(entries []*raft.Log, commit uint64) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -72,7 +74,7 @@ func (w *witness) sendEarly(entries []*raft.Log, commit uint64) {
 			continue
 		}
 		req.Entries, req.LeaderCommitIndex = entries, commit
-		w.done.Go(func() {
+		w.early.Go(func() {
 			_ = w.Transport.AppendEntries(id, end.address, &req, &raft.AppendEntriesResponse{}) // raft sends them again
 		})
 	}

@@ -73,7 +73,8 @@ type witness struct {
 	stop  chan struct{}
 	once  sync.Once
 	done  sync.WaitGroup
-	mute  atomic.Bool // nothing is said any more
+	early sync.WaitGroup // requests of sendEarly
+	mute  atomic.Bool    // nothing is said any more
 
 	elapsed func() wanted.Instant
 

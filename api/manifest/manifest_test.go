@@ -204,7 +204,7 @@ func TestParseRefuses(t *testing.T) {
 			`f:6:7: port: "x" is not a whole number from 0 to 4294967295; write digits only`,
 		}},
 		{"not UTF-8", "kind: Customer\nid: \xff\n", []string{`f:2:5: this is not UTF-8 text, but perhaps Windows-1252 or a file of another program; save it as UTF-8`}},
-		{"too long", strings.Repeat("x", strict.MaxSize+1), []string{`f: the file has 67108865 octets, the most is 64 MiB; split it`}},
+		{"too long", strings.Repeat("x", strict.MaxSize+1), []string{`f: the file has 134217729 octets, the most is 128 MiB; split it`}},
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			docs, err := Parse("f", []byte(row.in))
@@ -306,7 +306,7 @@ func TestLoad(t *testing.T) {
 	if err := os.Truncate(filepath.Join(dir, "z.yaml"), 1<<30); err != nil { // refused by its size, nothing is read
 		t.Fatal(err)
 	}
-	if _, _, err := Load(dir, nil); err == nil || !strings.Contains(err.Error(), "this is longer than 64 MiB; split it") {
+	if _, _, err := Load(dir, nil); err == nil || !strings.Contains(err.Error(), "this is longer than 128 MiB; split it") {
 		t.Errorf("Load(1 GiB) = %.200v", err)
 	}
 	if _, _, err := Load(filepath.Join(dir, "missing"), nil); !errors.Is(err, os.ErrNotExist) {

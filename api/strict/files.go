@@ -10,6 +10,9 @@ import (
 	"strings"
 )
 
+// ErrTooLong says that a file, or all files of a directory together, have more than MaxSize octets.
+var ErrTooLong = fmt.Errorf("this is longer than %d MiB; split it, and give one part after the other", MaxSize>>20)
+
 // IsFile reports whether a name is that of a file in YAML or JSON.
 func IsFile(name string) bool {
 	return slices.Contains([]string{".yaml", ".yml", ".json"}, strings.ToLower(filepath.Ext(name)))
@@ -44,7 +47,7 @@ func Read(path string, stdin io.Reader) (files []File, passed []string, err erro
 	}
 	slices.Sort(names)
 	left := int64(MaxSize)
-	tooLong := &Error{[]Problem{{File: path, Text: fmt.Sprintf("this is longer than %d MiB; split it, and give one part after the other", MaxSize>>20)}}}
+	tooLong := fmt.Errorf("%s: %w", path, ErrTooLong)
 	for _, name := range names {
 		in, end := stdin, func() error { return nil }
 		if name != "-" {

@@ -15,8 +15,8 @@ import (
 	"golang.org/x/text/transform"
 )
 
-// MaxSize is how long a file, or all files of a directory together, may be, in octets: what one apply may have.
-const MaxSize = 64 << 20
+// MaxSize is how long a file, or all files of a directory together, may be, in octets: ten times what 20,000 customers take.
+const MaxSize = 128 << 20
 
 // Decode returns a text that was saved in UTF-16, or with a byte-order mark, as plain UTF-8. What is neither comes back as it is.
 func Decode(data []byte) []byte {

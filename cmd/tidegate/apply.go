@@ -47,7 +47,8 @@ type documentFlags struct {
 	allow uint32
 	// untested accepts profiles without a recorded run, as if each Router document said so.
 	untested bool
-	deletes  []string // KIND/NAME
+	deletes  []string       // KIND/NAME
+	size     *api.ApplySize // nil: the documents are for no apply, and may be more
 	loaded   []*manifest.Document
 }
 
@@ -60,21 +61,18 @@ func (f *documentFlags) add(c *cobra.Command) {
 	c.MarkFlagRequired("file") //nolint:errcheck // fails only for a flag that does not exist
 }
 
-// read returns the files of each -f. It refuses more than one apply may have, which would take seconds to parse.
+// read returns the files of each -f.
 func (f *documentFlags) read(a *app) ([][]strict.File, error) {
 	var all [][]strict.File
-	var size api.ApplySize
 	for _, path := range f.files {
 		done := a.progress("reading " + path)
 		files, passed, err := strict.Read(path, a.stdin)
 		done()
+		if tooLarge := f.measure(files, err); tooLarge != nil {
+			return nil, fmt.Errorf("%s: %w", path, tooLarge)
+		}
 		if err != nil {
 			return nil, err
-		}
-		for _, file := range files {
-			if err := size.Add(file.Data); err != nil {
-				return nil, fmt.Errorf("%s: %w", path, err)
-			}
 		}
 		for _, name := range passed {
 			if f.prune && strings.HasPrefix(filepath.Base(name), ".") {
@@ -91,6 +89,22 @@ func (f *documentFlags) read(a *app) ([][]strict.File, error) {
 		all = append(all, files)
 	}
 	return all, nil
+}
+
+// measure refuses files, with the error of reading them, that are more than one apply may have. To parse them would take seconds.
+func (f *documentFlags) measure(files []strict.File, err error) error {
+	if f.size == nil {
+		return nil
+	}
+	if errors.Is(err, strict.ErrTooLong) {
+		return api.ErrApplyTooLong
+	}
+	for _, file := range files {
+		if err := f.size.Add(file.Data); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // load returns the documents of the files; what is wrong in them is a matter of usage.
@@ -150,6 +164,7 @@ func (a *app) applyCommand() *cobra.Command {
 	var breakGlass bool
 	cmd := a.local("apply -f FILE|DIR", "change the inventory to what the files say", applyLong, exactly(),
 		func(ctx context.Context, p *output.Printer, _ []string) error {
+			f.size = api.NewApplySize()
 			docs, err := f.load(a)
 			if err != nil {
 				return err
@@ -190,6 +205,7 @@ func (a *app) planCommand() *cobra.Command {
 	var configurations []string
 	cmd := a.local("plan -f FILE|DIR", "show what apply would do, and change nothing", planLong, exactly(),
 		func(ctx context.Context, p *output.Printer, _ []string) error {
+			f.size = api.NewApplySize()
 			docs, err := f.load(a)
 			if err != nil {
 				return err

@@ -121,13 +121,12 @@ func edge(profile string) string {
 func TestCommands(t *testing.T) {
 	s := newShell(t)
 	admin, operator, detector := s.pki.Admin, s.pki.Operator, s.pki.Detector
-	noise := make([]byte, 5<<20)
-	_, _ = rand.Read(noise) // never fails
-	// Not even a document: it is refused before it is parsed.
-	half := filepath.Join(t.TempDir(), "half.yaml")
+	noise := make([]byte, 5<<20) // no document: it is refused before it is parsed
+	_, _ = rand.Read(noise)      // never fails
+	half, huge := filepath.Join(t.TempDir(), "half.yaml"), filepath.Join(t.TempDir(), "huge.yaml")
 	inventories := t.TempDir()
 	if err := errors.Join(os.MkdirAll(filepath.Join(inventories, ".generated"), 0o700),
-		os.WriteFile(half, noise, 0o600),
+		os.WriteFile(half, noise, 0o600), os.WriteFile(huge, nil, 0o600), os.Truncate(huge, 1<<30),
 		os.WriteFile(filepath.Join(inventories, "a.yaml"), []byte("kind: Customer\nid: a\n"), 0o600),
 		os.WriteFile(filepath.Join(inventories, ".generated", "b.yaml"), []byte("kind: Customer\nid: b\n"), 0o600)); err != nil {
 		t.Fatal(err)
@@ -182,6 +181,7 @@ func TestCommands(t *testing.T) {
 		{"delete it again", admin, "", "document|delete|Customer/old|--reason|gone", 2, "", "there is no document Customer/old"},
 		{"prune with documents in a hidden folder", admin, "", "plan|--prune|-f|" + inventories, 2, "", ".generated is hidden and not read, so --prune would remove"},
 		{"files that are too large together", admin, "", "apply|-f|" + half + "|-f|" + half, 2, "", "more than one apply may have, 8 MiB compressed; apply the documents in several steps"},
+		{"a file of 1 GiB", admin, "", "plan|-f|" + huge, 2, "", "64 MiB uncompressed; apply the documents in several steps, without --prune"},
 		{"half of the inventory", admin, inventory[strings.Index(inventory, "---")+4:], "apply|-f|-|--prune", 3, "", "removals_need_number"},
 		{"a link to a node without a desk", operator, "", "desk", 3, "", "this node serves no desk"},
 		{"sign somebody out", admin, "", "desk|revoke|alice|--reason|left", 0, "alice is signed out of the desk on every node, and can sign in again.", ""},
