@@ -4,12 +4,15 @@ import (
 	"context"
 	"crypto/tls"
 	"errors"
+	"fmt"
 	"net/http"
 	"net/http/httptest"
 	"net/http/httputil"
 	"net/url"
 	"strings"
+	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/chromedp/chromedp"
 )
@@ -23,6 +26,30 @@ func (b *tab) late() {
 		}
 		return nil
 	})
+}
+
+// signInBehindProxy signs the browser in through a proxy to the pages at a URL. Live gets each request for events, and reports whether it
+// has answered it.
+func (b *tab) signInBehindProxy(s *single, at string, live func(http.ResponseWriter, *http.Request) bool) {
+	b.t.Helper()
+	node, err := url.Parse(at)
+	if err != nil {
+		b.t.Fatal(err)
+	}
+	pass := httputil.NewSingleHostReverseProxy(node)
+	pass.Transport = &http.Transport{TLSClientConfig: &tls.Config{InsecureSkipVerify: true}} //nolint:gosec // the node is on this machine
+	proxy := httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Path != "/live" || !live(w, r) {
+			pass.ServeHTTP(w, r)
+		}
+	}))
+	b.t.Cleanup(func() {
+		b.run(chromedp.Navigate("about:blank")) // else the page asks again, and the proxy waits for it
+		proxy.CloseClientConnections()
+		proxy.Close()
+	})
+	link := strings.Fields(s.as("admin").ok("desk"))
+	b.run(chromedp.Navigate(strings.Replace(link[len(link)-1], at, proxy.URL, 1)), chromedp.Click(chromedp.CSS("main button")), chromedp.WaitVisible(chromedp.CSS("#pulse")))
 }
 
 // TestDeskHonest: what comes between a page and a press is said, and nothing is done that was not shown.
@@ -56,25 +83,10 @@ func TestDeskHonest(t *testing.T) {
 	})
 	t.Run("a proxy gathers events", func(t *testing.T) {
 		b.t = t
-		node, err := url.Parse(at)
-		if err != nil {
-			t.Fatal(err)
-		}
-		pass := httputil.NewSingleHostReverseProxy(node)
-		pass.Transport = &http.Transport{TLSClientConfig: &tls.Config{InsecureSkipVerify: true}} //nolint:gosec // the node is on this machine
-		proxy := httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-			if r.URL.Path == "/live" { // it never has enough to pass on
-				<-r.Context().Done()
-				return
-			}
-			pass.ServeHTTP(w, r)
-		}))
-		t.Cleanup(func() {
-			proxy.CloseClientConnections() // else it waits for the browser
-			proxy.Close()
+		b.signInBehindProxy(s, at, func(_ http.ResponseWriter, r *http.Request) bool {
+			<-r.Context().Done() // it never has enough to pass on
+			return true
 		})
-		link := strings.Fields(s.as("admin").ok("desk"))
-		b.run(chromedp.Navigate(strings.Replace(link[len(link)-1], at, proxy.URL, 1)), chromedp.Click(chromedp.CSS("main button")), chromedp.WaitVisible(chromedp.CSS("#pulse")))
 		b.late()
 		b.says(".late", "heard nothing for 20 seconds")
 	})
@@ -98,4 +110,29 @@ func TestDeskHonest(t *testing.T) {
 		s.process.Kill()
 		b.late()
 	})
+}
+
+// TestDeskAsksAgain: a page whose first requests for events fail comes alive by itself, with one stream.
+//
+//suite:slow
+func TestDeskAsksAgain(t *testing.T) {
+	s, b, at := startDesk(t, "admin")
+	var asked atomic.Int32
+	began := time.Now()
+	b.signInBehindProxy(s, at, func(w http.ResponseWriter, _ *http.Request) bool {
+		if time.Since(began) < 3*time.Second { // the browser itself repeats a request that breaks off
+			panic(http.ErrAbortHandler)
+		}
+		if asked.Add(1) > 1 {
+			return false
+		}
+		http.Error(w, "try later", http.StatusServiceUnavailable)
+		return true
+	})
+	for range 3 { // events, which come as often as the page would ask again
+		b.run(chromedp.WaitVisible(chromedp.Search(fmt.Sprintf(`//*[@id="pulse"]//time[. != %q]`, b.text("#pulse time")))))
+	}
+	if got := asked.Load(); got != 2 {
+		t.Errorf("the proxy answered %d requests for events, want one that fails and one stream", got)
+	}
 }

@@ -33,7 +33,8 @@ func openBrowser(t *testing.T) *tab {
 	if err != nil {
 		lab.Missing(t, "the Debian package chromium")
 	}
-	ctx, cancel := chromedp.NewExecAllocator(context.Background(), chromedp.ExecPath(path), chromedp.Headless, chromedp.NoSandbox, chromedp.IgnoreCertErrors, chromedp.UserDataDir(t.TempDir()))
+	ctx, cancel := chromedp.NewExecAllocator(context.Background(), chromedp.ExecPath(path), chromedp.Headless, chromedp.NoSandbox, chromedp.IgnoreCertErrors, chromedp.UserDataDir(t.TempDir()),
+		chromedp.Flag("disable-background-networking", true), chromedp.Flag("disable-component-update", true))
 	t.Cleanup(cancel)
 	b := &tab{t: t}
 	b.ctx, cancel = chromedp.NewContext(ctx)
@@ -63,6 +64,7 @@ func (b *tab) run(actions ...chromedp.Action[chromedp.Void]) {
 	defer cancel()
 	if err := chromedp.Do(ctx, actions...); err != nil {
 		b.keep("failed")
+		b.complained()
 		b.t.Fatalf("%v\non a page that says: %s", err, b.text("body"))
 	}
 }
