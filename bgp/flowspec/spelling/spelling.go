@@ -24,8 +24,13 @@ type Error struct {
 // Error returns the problem and the fix.
 func (e *Error) Error() string { return e.Problem + "; " + e.Fix }
 
-// refuse returns the error about a text.
+// refuse returns the error about a text. The arguments of the fix may be parts of that text, and are shortened like it.
 func refuse(text, problem, fix string, args ...any) error {
+	for i, arg := range args {
+		if s, ok := arg.(string); ok {
+			args[i] = Short(s)
+		}
+	}
 	return &Error{Problem: strconv.Quote(Short(text)) + " " + problem, Fix: fmt.Sprintf(fix, args...)}
 }
 

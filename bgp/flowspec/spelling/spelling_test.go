@@ -131,6 +131,9 @@ func FuzzValues(f *testing.F) {
 	for _, s := range []string{"10Mbps", "2,5 Gbit/s", "1h30m", "3 hours and 20 min", "PT3H", "1:30:00", "2026-12-21", "1797825822.5", "0x11", "8000-8100", "::ffff:1.2.3.4/120", "1 000", "-7", "M17", "90%", "\u00a0", "1e999"} {
 		f.Add(s)
 	}
+	long := strings.Repeat("0", 3000)
+	f.Add(long)
+	f.Add(long + "M")
 	kinds := []string{"rate", "rate, in packets", "measured bits", "measured packets", "duration", "time", "protocol", "AS number", "port", "prefix", "id", "whole number", "number", "share", "truth"}
 	f.Fuzz(func(t *testing.T, text string) {
 		for _, kind := range kinds {
