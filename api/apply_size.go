@@ -19,8 +19,8 @@ func pastLimit(most int, how string) error {
 	return fmt.Errorf("this is more than one apply may have, %d MiB %s; apply the documents in several steps, without --prune", most>>20, how)
 }
 
-// ApplySize measures an apply or a plan while its files or parts come in. Reading and judging so many documents takes seconds, so
-// that one past the limits is refused before. Compressed, documents take about as much in a file or a request as in an entry of the
+// ApplySize measures an apply or a plan while its files or parts come in. One past the limits is then refused without the seconds
+// that parsing and validation take. Compressed, documents take about as much in a file or a request as in an entry of the
 // log; the exact size of the entry is checked by the controller.
 type ApplySize struct {
 	plain      int

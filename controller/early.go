@@ -6,10 +6,10 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// maxEarlySize is up to how many octets entries are sent early. They travel twice, and for larger ones the line costs more than the disk.
+// maxEarlySize bounds the entries that are sent early, in octets, because they are sent twice.
 const maxEarlySize = 16 << 10
 
-// earlyLog is raft's log. A leader sends new entries to its followers while it writes them (section 10.2.1 of Ongaro's thesis on raft).
+// earlyLog is raft's log. A leader sends new entries to its followers while it writes them.
 // raft would begin only afterwards, so that a decision would wait for two disks in turn.
 //
 // The early request is a copy of the one that raft sends later, and its answer is ignored. So raft counts an entry as before: for the

@@ -48,7 +48,7 @@ type documentFlags struct {
 	// untested accepts profiles without a recorded run, as if each Router document said so.
 	untested bool
 	deletes  []string       // KIND/NAME
-	size     *api.ApplySize // nil: the documents are for no apply, and may be more
+	size     *api.ApplySize // nil: no limit, for commands other than apply and plan
 	loaded   []*manifest.Document
 }
 
@@ -91,7 +91,7 @@ func (f *documentFlags) read(a *app) ([][]strict.File, error) {
 	return all, nil
 }
 
-// measure refuses files, with the error of reading them, that are more than one apply may have. To parse them would take seconds.
+// measure refuses files past the limits of an apply, which would take seconds to parse. err is that of strict.Read.
 func (f *documentFlags) measure(files []strict.File, err error) error {
 	if f.size == nil {
 		return nil
