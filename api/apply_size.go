@@ -1,9 +1,14 @@
 package api
 
 import (
+	"errors"
 	"fmt"
 
 	"github.com/klauspost/compress/zstd"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/tidegate/tidegate/api/manifest"
+	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 // maxCompressed bounds an apply once it is compressed, in octets: what one entry of the log may take.
@@ -13,6 +18,8 @@ const maxCompressed = 8 << 20
 var (
 	ErrApplyTooLong      = pastLimit(MaxParts, "uncompressed")
 	errCompressedTooLong = pastLimit(maxCompressed, "compressed")
+	errTooHeavy          = fmt.Errorf("these documents take more memory than one request may: %d MiB, and %d MiB from an administrator; "+
+		"apply them in several steps, without --prune", maxPartsWeight>>20, maxPartsWeightAdmin>>20)
 )
 
 func pastLimit(most int, how string) error {
@@ -20,12 +27,11 @@ func pastLimit(most int, how string) error {
 }
 
 // ApplySize measures an apply or a plan while its files or parts come in. One past the limits is then refused without the seconds
-// that parsing and validation take. Compressed, documents take about as much in a file or a request as in an entry of the
-// log; the exact size of the entry is checked by the controller.
+// that parsing and validation take. The exact size of the entry is checked by the controller.
 type ApplySize struct {
-	plain      int
-	compressed counter
-	compressor *zstd.Encoder
+	plain, weight int
+	compressed    counter
+	compressor    *zstd.Encoder
 }
 
 // NewApplySize returns one that has counted nothing. It has no goroutine, and need not be closed.
@@ -35,15 +41,60 @@ func NewApplySize() *ApplySize {
 	return s
 }
 
-// Add counts a file or a part, and fails when all that was added is too much.
+// Add counts a file, and fails when all that was added is too much.
 func (s *ApplySize) Add(b []byte) error {
-	s.plain += len(b)
-	if s.plain > MaxParts {
-		return ErrApplyTooLong
+	if s.plain += len(b); s.plain <= MaxParts {
+		_, _ = s.compressor.Write(b) // a counter takes everything
 	}
+	return s.within(maxPartsWeightAdmin)
+}
+
+// addPart counts a part of a request.
+func (s *ApplySize) addPart(part proto.Message) error {
+	b, err := proto.Marshal(part)
+	s.plain += len(b)
+	s.weight += weigh(b, part.ProtoReflect().Descriptor(), maxNesting)
 	_, _ = s.compressor.Write(b) // a counter takes everything
-	if s.compressed > maxCompressed {
+	return err
+}
+
+// within fails if what was counted is past a limit.
+func (s *ApplySize) within(mostWeight int) error {
+	switch {
+	case s.plain > MaxParts:
+		return ErrApplyTooLong
+	case s.compressed > maxCompressed:
 		return errCompressedTooLong
+	case s.weight > mostWeight:
+		return errTooHeavy
+	}
+	return nil
+}
+
+// Estimate fails if the documents in the files that were added are past the limits, judged by a sample. The size of the files does not
+// tell: compressed, the same documents can take a fifth more in a request, and short ones take much memory.
+func (s *ApplySize) Estimate(sample manifest.Sample) error {
+	if len(sample.Documents) == 0 {
+		return nil
+	}
+	text, request := NewApplySize(), NewApplySize()
+	_, _ = text.compressor.Write(sample.Text) // a counter takes everything
+	for part := range partsOf((&tidegatev1.PlanRequest{Documents: sample.Documents}).ProtoReflect()) {
+		if err := request.addPart(part.Interface()); err != nil {
+			return err
+		}
+	}
+	if err := errors.Join(s.compressor.Flush(), text.compressor.Flush(), request.compressor.Flush()); err != nil {
+		return err
+	}
+	const margin = 1.05 // for the error of the estimate
+	whole := ApplySize{
+		plain:      int(margin * float64(request.plain) / sample.Share),
+		weight:     int(margin * float64(request.weight) / sample.Share),
+		compressed: counter(margin * float64(request.compressed) / float64(text.compressed) * float64(s.compressed)),
+	}
+	if err := whole.within(maxPartsWeightAdmin); err != nil {
+		return fmt.Errorf("estimated from a sample, %w", err)
 	}
 	return nil
 }

@@ -265,7 +265,7 @@ func inTime[Req any](ctx context.Context, next func() (Req, error)) func() (Req,
 // gather puts the parts of a request together until io.EOF. Most is their weight.
 func gather[Req proto.Message](next func() (Req, error), most int) (whole Req, err error) {
 	whole = whole.ProtoReflect().New().Interface().(Req) //nolint:errcheck,forcetypeassert // It is of its own type.
-	size, weight := NewApplySize(), 0
+	size := NewApplySize()
 	for {
 		part, err := next()
 		if errors.Is(err, io.EOF) {
@@ -274,16 +274,11 @@ func gather[Req proto.Message](next func() (Req, error), most int) (whole Req, e
 		if err != nil {
 			return whole, err
 		}
-		b, err := proto.Marshal(part)
-		if err != nil {
+		if err := size.addPart(part); err != nil {
 			return whole, err
 		}
-		if err := size.Add(b); err != nil {
+		if err := size.within(most); err != nil {
 			return whole, WithReason(codes.InvalidArgument, ReasonTooLarge, err.Error()).Err()
-		}
-		if weight += weigh(b, part.ProtoReflect().Descriptor(), maxNesting); weight > most {
-			return whole, WithReason(codes.InvalidArgument, ReasonTooLarge, fmt.Sprintf("these documents take more memory than one request may: %d MiB, "+
-				"and %d MiB from an administrator; apply them in several steps, without --prune", maxPartsWeight>>20, maxPartsWeightAdmin>>20)).Err()
 		}
 		add(whole.ProtoReflect(), part.ProtoReflect())
 	}

@@ -99,6 +99,24 @@ func ParseFiles(files ...strict.File) ([]*Document, error) {
 	return docs, nil
 }
 
+// Sample is a small part of some files.
+type Sample struct {
+	Text      []byte
+	Documents []*tidegatev1.Document // those in Text
+	Share     float64                // of the text of all files
+}
+
+// ParseSample parses about size octets of the files. What is wrong in them is passed over.
+func ParseSample(files []strict.File, size int) Sample {
+	pieces, share := strict.Sample(files, size)
+	s := Sample{Share: share}
+	for _, f := range pieces {
+		docs, _ := read(f.Reader(), f)
+		s.Text, s.Documents = append(s.Text, f.Data...), append(s.Documents, Protos(docs)...)
+	}
+	return s
+}
+
 // Protos returns the documents as a request holds them.
 func Protos(docs []*Document) []*tidegatev1.Document {
 	out := make([]*tidegatev1.Document, len(docs))

@@ -214,10 +214,16 @@ func merge(n *yaml.Node) {
 	}
 }
 
+// looksLikeJSON reports whether a text begins with a bracket.
+func looksLikeJSON(text []byte) bool {
+	text = bytes.TrimLeft(text, " \t\r\n")
+	return len(text) > 0 && (text[0] == '{' || text[0] == '[')
+}
+
 // parseJSON reads JSON, one value or several, and reports whether data is that. JSON is YAML but for some escapes, and for several
 // values one after the other.
 func parseJSON(data []byte) ([]*yaml.Node, bool) {
-	if first := bytes.TrimLeft(data, " \t\r\n"); len(first) == 0 || first[0] != '{' && first[0] != '[' {
+	if !looksLikeJSON(data) {
 		return nil, false
 	}
 	d := json.NewDecoder(bytes.NewReader(data))

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -88,7 +89,20 @@ func (f *documentFlags) read(a *app) ([][]strict.File, error) {
 		}
 		all = append(all, files)
 	}
-	return all, nil
+	return all, f.estimate(slices.Concat(all...))
+}
+
+// estimate refuses long files whose documents are past the limits of an apply, by a sample of them.
+func (f *documentFlags) estimate(files []strict.File) error {
+	const long, sample = 8 << 20, 1 << 20 // octets; shorter files are parsed in about a second
+	size := 0
+	for _, file := range files {
+		size += len(file.Data)
+	}
+	if f.size == nil || size <= long {
+		return nil
+	}
+	return f.size.Estimate(manifest.ParseSample(files, sample))
 }
 
 // measure refuses files past the limits of an apply, which would take seconds to parse. err is that of strict.Read.

@@ -181,6 +181,7 @@ func TestCommands(t *testing.T) {
 		{"delete it again", admin, "", "document|delete|Customer/old|--reason|gone", 2, "", "there is no document Customer/old"},
 		{"prune with documents in a hidden folder", admin, "", "plan|--prune|-f|" + inventories, 2, "", ".generated is hidden and not read, so --prune would remove"},
 		{"files that are too large together", admin, "", "apply|-f|" + half + "|-f|" + half, 2, "", "more than one apply may have, 8 MiB compressed; apply the documents in several steps"},
+		{"more short documents than a request may have, and a mistake that is not reached", admin, strings.Repeat("---\nkind: Customer\nid: a\n", 800_000) + "[", "apply|-f|-", 2, "", "more memory than one request may"},
 		{"a file of 1 GiB", admin, "", "plan|-f|" + huge, 2, "", "64 MiB uncompressed; apply the documents in several steps, without --prune"},
 		{"half of the inventory", admin, inventory[strings.Index(inventory, "---")+4:], "apply|-f|-|--prune", 3, "", "removals_need_number"},
 		{"a link to a node without a desk", operator, "", "desk", 3, "", "this node serves no desk"},

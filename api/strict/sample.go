@@ -1,0 +1,67 @@
+package strict
+
+import (
+	"bytes"
+	"math/rand/v2"
+	"slices"
+)
+
+// Sample returns about size octets of the files, and which share of their text that is: some of the short files, and the begin of each
+// part of the others. In the usual layouts a piece can be parsed by itself. Its last document may be incomplete.
+func Sample(files []File, size int) (pieces []File, share float64) {
+	var parts [][]byte
+	total := 1 // never zero
+	for _, f := range files {
+		for _, p := range f.Parts() {
+			text := Decode(p.Data)
+			parts, total = append(parts, text), total+len(text)
+		}
+	}
+	const short = 64 << 10
+	wanted, taken := min(1, float64(size)/float64(total)), 0
+	pick := rand.New(rand.NewPCG(1, 1)) // the same files give the same sample
+	for _, text := range parts {
+		n := len(text)
+		if n > short {
+			n = int(wanted * float64(n))
+		} else if pick.Float64() > wanted {
+			continue
+		}
+		pieces = append(pieces, File{Data: head(text, n)})
+		taken += n // with what head cuts off, so that a very long line cannot make the rest seem more
+	}
+	return pieces, float64(taken) / float64(total)
+}
+
+// head cuts a text to about n octets: YAML at the end of a line, and JSON at the end of an object, with the open brackets closed.
+func head(text []byte, n int) []byte {
+	if len(text) <= n {
+		return text
+	}
+	if !looksLikeJSON(text) {
+		return text[:bytes.LastIndexByte(text[:n], '\n')+1]
+	}
+	text = text[:bytes.LastIndexByte(text[:n], '}')+1]
+	var open []byte // the closing brackets, the innermost last
+	quoted := false
+	for i := 0; i < len(text); i++ {
+		switch c := text[i]; {
+		case c == '\\':
+			i++
+		case c == '"':
+			quoted = !quoted
+		case quoted:
+		case c == '{':
+			open = append(open, '}')
+		case c == '[':
+			open = append(open, ']')
+		case (c == '}' || c == ']') && len(open) > 0:
+			open = open[:len(open)-1]
+		}
+	}
+	if quoted {
+		open = append(open, '"')
+	}
+	slices.Reverse(open)
+	return slices.Concat(text, open)
+}

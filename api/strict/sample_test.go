@@ -1,0 +1,19 @@
+package strict
+
+import (
+	"encoding/json"
+	"testing"
+)
+
+// FuzzHead: JSON that is cut anywhere is still JSON.
+func FuzzHead(f *testing.F) {
+	for n := range uint16(50) {
+		f.Add([]byte(`{"documents": [{"a": "}\"]\\"}, {"b": [{}, "\\}"]}]}`), n)
+	}
+	f.Add([]byte("- a\n- b\n"), uint16(5))
+	f.Fuzz(func(t *testing.T, text []byte, n uint16) {
+		if got := head(text, int(n)); json.Valid(text) && looksLikeJSON(text) && len(got) > 0 && !json.Valid(got) {
+			t.Errorf("head(%q, %d) = %q", text, n, got)
+		}
+	})
+}
