@@ -173,6 +173,10 @@ func (c *Controller) open() error {
 		return c.withRemedy(err)
 	}
 	c.closers = append(c.closers, store)
+	store.UseJournal(func() bool { // older versions do not read it, and a single node is quick enough without
+		s := c.State()
+		return s.Level() >= policy.LevelRelease && s.MemberCount() > 1
+	})
 	snaps, err := raft.NewFileSnapshotStoreWithLogger(c.cfg.DataDir, 2, newRaftLog(c.log, c.deps.Elapsed))
 	if err != nil {
 		return fmt.Errorf("cannot open snapshots in %q: %w", c.cfg.DataDir, err)

@@ -5,9 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"hash/crc32"
-	"hash/fnv"
-	"io"
-	"os"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -16,15 +13,22 @@ import (
 	"go.etcd.io/bbolt"
 )
 
-// FileStore is raft's log, its stable store and its commit index in one bbolt file. One StoreLogs is one transaction.
+// FileStore is raft's log, its stable store and its commit index in one bbolt file, and the newest entries in a journal if it is told
+// to use one. One StoreLogs is written whole or not at all.
 // It implements raft.LogStore, raft.StableStore and raft.CommitTrackingLogStore.
 type FileStore struct {
 	db     *bbolt.DB
 	path   string
 	staged atomic.Uint64 // commit index to be written with the next entries
 
-	mu     sync.Mutex // guards recent
-	recent [recentLogs]*raft.Log
+	writing    sync.Mutex // held while entries are written or deleted; guards the two fields below
+	journal    journal
+	useJournal func() bool // nil: never
+
+	mu        sync.Mutex // guards the fields below
+	recent    [recentLogs]*raft.Log
+	journaled []*raft.Log // the entries that only the journal has
+	commit    uint64      // the commit index in the journal
 }
 
 const (
@@ -44,8 +48,9 @@ func logBucket() []byte    { return []byte("log") }
 func stableBucket() []byte { return []byte("stable") }
 func metaBucket() []byte   { return []byte("meta") }
 func commitKey() []byte    { return []byte("commit") }
+func markKey() []byte      { return []byte("journal") }
 
-// OpenFileStore opens or creates the store. It fails with ErrCorrupt when the file is shorter than it was, or its pages are damaged.
+// OpenFileStore opens or creates the store. It fails with ErrCorrupt when a file is shorter than it was or damaged, or the journal is missing.
 func OpenFileStore(path string) (*FileStore, error) {
 	err := checkLength(path)
 	if err == nil {
@@ -60,14 +65,20 @@ func OpenFileStore(path string) (*FileStore, error) {
 	if err != nil {
 		return nil, fmt.Errorf("cannot open log %q: %w", path, err)
 	}
-	s := &FileStore{db: db, path: path}
+	s := &FileStore{db: db, path: path, journal: journal{path: path + "-journal"}}
 	err = db.Update(func(tx *bbolt.Tx) error {
 		for _, b := range [][]byte{logBucket(), stableBucket(), metaBucket()} {
 			if _, err := tx.CreateBucketIfNotExists(b); err != nil {
 				return err
 			}
 		}
-		return nil
+		if mark := tx.Bucket(metaBucket()).Get(markKey()); mark != nil {
+			s.journaled, s.commit, err = s.journal.read(mark)
+		}
+		if len(s.journaled) > 0 && s.journaled[0].Index != edgeOf(tx, (*bbolt.Cursor).Last)+1 {
+			return fmt.Errorf("%w: its journal %q does not continue it", ErrCorrupt, s.journal.path)
+		}
+		return err
 	})
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("cannot prepare log %q: %w", path, err), db.Close())
@@ -75,19 +86,45 @@ func OpenFileStore(path string) (*FileStore, error) {
 	return s, nil
 }
 
-// Close closes the file.
+// UseJournal makes writes quicker once when reports true. From then on only versions that know the journal can read the store.
+func (s *FileStore) UseJournal(when func() bool) {
+	s.writing.Lock()
+	defer s.writing.Unlock()
+	s.useJournal = when
+}
+
+// Close moves the journal's entries to bbolt, and closes the files.
 func (s *FileStore) Close() error {
-	if err := s.db.Close(); err != nil {
+	s.writing.Lock()
+	defer s.writing.Unlock()
+	if journaled, _ := s.inJournal(); len(journaled) > 0 || s.journal.mark != nil {
+		_ = s.update(nil, func(*bbolt.Tx) error { return nil }) // on a full disk they stay in the journal
+	}
+	if err := errors.Join(s.journal.close(), s.db.Close()); err != nil {
 		return fmt.Errorf("cannot close log %q: %w", s.path, err)
 	}
 	return nil
 }
 
-// FirstIndex implements raft.LogStore.
+// FirstIndex implements raft.LogStore. The journal only ever continues what bbolt has.
 func (s *FileStore) FirstIndex() (uint64, error) { return s.edge((*bbolt.Cursor).First) }
 
 // LastIndex implements raft.LogStore.
-func (s *FileStore) LastIndex() (uint64, error) { return s.edge((*bbolt.Cursor).Last) }
+func (s *FileStore) LastIndex() (uint64, error) {
+	journaled, _ := s.inJournal() // first: entries move from there to bbolt
+	last, err := s.edge((*bbolt.Cursor).Last)
+	if n := len(journaled); n > 0 {
+		last = max(last, journaled[n-1].Index)
+	}
+	return last, err
+}
+
+// inJournal returns the entries and the commit index that bbolt does not have yet.
+func (s *FileStore) inJournal() (logs []*raft.Log, commit uint64) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.journaled, s.commit
+}
 
 func (s *FileStore) edge(move func(*bbolt.Cursor) ([]byte, []byte)) (n uint64, err error) {
 	err = s.db.View(func(tx *bbolt.Tx) error {
@@ -108,7 +145,11 @@ func edgeOf(tx *bbolt.Tx, move func(*bbolt.Cursor) ([]byte, []byte)) uint64 {
 // GetLog implements raft.LogStore.
 func (s *FileStore) GetLog(index uint64, log *raft.Log) error {
 	s.mu.Lock()
-	if l := s.recent[index%recentLogs]; l != nil && l.Index == index {
+	l := s.recent[index%recentLogs]
+	if j := s.journaled; len(j) > 0 && j[0].Index <= index && index <= j[len(j)-1].Index {
+		l = j[index-j[0].Index]
+	}
+	if l != nil && l.Index == index {
 		*log = *l
 		s.mu.Unlock()
 		return nil
@@ -128,25 +169,24 @@ func (s *FileStore) StoreLog(log *raft.Log) error { return s.StoreLogs([]*raft.L
 
 // StoreLogs implements raft.LogStore: the entries and the staged commit index are on disk when it returns.
 func (s *FileStore) StoreLogs(logs []*raft.Log) error {
-	err := s.db.Update(func(tx *bbolt.Tx) error {
-		b := tx.Bucket(logBucket())
-		b.FillPercent = 0.9 // entries are appended
-		for _, l := range logs {
-			if err := b.Put(indexKey(l.Index), encodeLog(l)); err != nil {
-				return err
-			}
-		}
-		commit := min(s.staged.Load(), edgeOf(tx, (*bbolt.Cursor).Last))
-		if commit <= commitOf(tx) {
-			return nil
-		}
-		return tx.Bucket(metaBucket()).Put(commitKey(), indexKey(commit))
-	})
+	if len(logs) == 0 {
+		return nil
+	}
+	s.writing.Lock()
+	defer s.writing.Unlock()
+	commit := min(s.staged.Load(), logs[len(logs)-1].Index)
+	taken, err := s.journal.append(logs, commit)
+	if err == nil && !taken {
+		err = s.storeInBolt(logs, commit)
+	}
 	if err != nil {
 		return fmt.Errorf("cannot store %d log entries: %w", len(logs), err)
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	if taken {
+		s.journaled, s.commit = append(s.journaled, logs...), max(s.commit, commit)
+	}
 	for _, l := range logs {
 		s.recent[l.Index%recentLogs] = nil
 		if len(l.Data) <= recentSize {
@@ -156,8 +196,64 @@ func (s *FileStore) StoreLogs(logs []*raft.Log) error {
 	return nil
 }
 
+// storeInBolt stores entries that the journal did not take, and begins its next round.
+func (s *FileStore) storeInBolt(logs []*raft.Log, commit uint64) error {
+	mark, last := s.journal.newMark(), uint64(0)
+	err := s.update(mark, func(tx *bbolt.Tx) error {
+		err := putLogs(tx, logs, commit)
+		last = edgeOf(tx, (*bbolt.Cursor).Last)
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	s.journal.begin(mark, last+1)
+	if mark == nil && s.useJournal != nil && s.useJournal() && s.journal.create() != nil {
+		s.useJournal = nil // the disk is full, most likely: bbolt takes all entries until the next start
+	}
+	return nil
+}
+
+// update moves the journal's entries to bbolt and calls f, in one transaction. Mark is that of the journal's next round; nil: none.
+func (s *FileStore) update(mark []byte, f func(*bbolt.Tx) error) error {
+	s.journal.stop() // after a failure it is unknown which mark the disk has
+	journaled, commit := s.inJournal()
+	err := s.db.Update(func(tx *bbolt.Tx) error {
+		meta := tx.Bucket(metaBucket())
+		if err := errors.Join(putLogs(tx, journaled, commit), f(tx)); err != nil {
+			return err
+		}
+		if mark == nil {
+			return meta.Delete(markKey())
+		}
+		return meta.Put(markKey(), mark)
+	})
+	if err == nil {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		s.journaled, s.commit = nil, 0
+	}
+	return err
+}
+
+func putLogs(tx *bbolt.Tx, logs []*raft.Log, commit uint64) error {
+	b := tx.Bucket(logBucket())
+	b.FillPercent = 0.9 // entries are appended
+	for _, l := range logs {
+		if err := b.Put(indexKey(l.Index), encodeLog(l)); err != nil {
+			return err
+		}
+	}
+	if commit = min(commit, edgeOf(tx, (*bbolt.Cursor).Last)); commit <= commitOf(tx) {
+		return nil
+	}
+	return tx.Bucket(metaBucket()).Put(commitKey(), indexKey(commit))
+}
+
 // DeleteRange implements raft.LogStore: both ends are included.
 func (s *FileStore) DeleteRange(from, to uint64) error {
+	s.writing.Lock()
+	defer s.writing.Unlock()
 	s.mu.Lock()
 	for i, l := range s.recent {
 		if l != nil && from <= l.Index && l.Index <= to {
@@ -165,10 +261,15 @@ func (s *FileStore) DeleteRange(from, to uint64) error {
 		}
 	}
 	s.mu.Unlock()
-	err := s.db.Update(func(tx *bbolt.Tx) error {
-		c := tx.Bucket(logBucket()).Cursor()
+	err := s.update(nil, func(tx *bbolt.Tx) error {
+		b := tx.Bucket(logBucket())
+		var keys [][]byte // a cursor that deletes skips keys in pages that the transaction has changed
+		c := b.Cursor()
 		for k, _ := c.Seek(indexKey(from)); k != nil && binary.BigEndian.Uint64(k) <= to; k, _ = c.Next() {
-			if err := c.Delete(); err != nil {
+			keys = append(keys, k)
+		}
+		for _, k := range keys {
+			if err := b.Delete(k); err != nil {
 				return err
 			}
 		}
@@ -188,8 +289,9 @@ func (s *FileStore) StageCommitIndex(idx uint64) error {
 
 // GetCommitIndex implements raft.CommitTrackingLogStore: the last index known to be committed, never beyond the log.
 func (s *FileStore) GetCommitIndex() (n uint64, err error) {
+	_, journaled := s.inJournal()
 	err = s.db.View(func(tx *bbolt.Tx) error {
-		n = min(commitOf(tx), edgeOf(tx, (*bbolt.Cursor).Last))
+		n = max(journaled, min(commitOf(tx), edgeOf(tx, (*bbolt.Cursor).Last)))
 		return nil
 	})
 	return n, err
@@ -289,71 +391,4 @@ func decodeLog(index uint64, b []byte, l *raft.Log) error {
 	}
 	l.Data = append([]byte{}, b[26+ext:]...)
 	return nil
-}
-
-// The head of a bbolt page and of its meta page: bbolt trusts it and maps the file, so that reading beyond the end of
-// a file that was cut short kills the process.
-const (
-	boltPageHead  = 16
-	boltMeta      = 64 // with the checksum
-	boltMagic     = 0xED0CDAED
-	boltHighWater = 40 // offset of the number of pages
-	boltTxID      = 48
-	boltSum       = 56
-)
-
-// checkLength reports whether the file has all the pages that its newest valid meta page counts.
-func checkLength(path string) error {
-	f, err := os.Open(path)
-	if errors.Is(err, os.ErrNotExist) {
-		return nil
-	}
-	if err != nil {
-		return err
-	}
-	defer func() { _ = f.Close() }() // only read from
-	info, err := f.Stat()
-	if err != nil {
-		return err
-	}
-	if info.Size() == 0 {
-		return nil // bbolt makes a new one
-	}
-	need, found := int64(0), false
-	var newest uint64
-	for _, at := range metaOffsets(f) {
-		m := make([]byte, boltMeta)
-		if _, err := f.ReadAt(m, at+boltPageHead); err != nil && !errors.Is(err, io.EOF) {
-			return err
-		}
-		if !validMeta(m) {
-			continue
-		}
-		if tx := binary.NativeEndian.Uint64(m[boltTxID:]); !found || tx > newest {
-			found, newest = true, tx
-			need = int64(binary.NativeEndian.Uint64(m[boltHighWater:])) * int64(binary.NativeEndian.Uint32(m[8:]))
-		}
-	}
-	if !found {
-		return fmt.Errorf("%w: it has no valid meta page", ErrCorrupt)
-	}
-	if info.Size() < need {
-		return fmt.Errorf("%w: it was cut short, to %d octets of %d", ErrCorrupt, info.Size(), need)
-	}
-	return nil
-}
-
-// metaOffsets returns where the two meta pages are: the second one page after the first.
-func metaOffsets(f io.ReaderAt) []int64 {
-	m := make([]byte, boltMeta)
-	if _, err := f.ReadAt(m, boltPageHead); err == nil && validMeta(m) {
-		return []int64{0, int64(binary.NativeEndian.Uint32(m[8:]))}
-	}
-	return []int64{0, int64(os.Getpagesize())}
-}
-
-func validMeta(m []byte) bool {
-	h := fnv.New64a()
-	_, _ = h.Write(m[:boltSum]) // never fails
-	return binary.NativeEndian.Uint32(m) == boltMagic && binary.NativeEndian.Uint64(m[boltSum:]) == h.Sum64()
 }

@@ -32,15 +32,21 @@ func entry(i uint64) *raft.Log {
 
 // TestPropertyFileStoreAgreesWithInmem runs random operations on the store and on raft's own one for tests, and reopens it.
 func TestPropertyFileStoreAgreesWithInmem(t *testing.T) {
+	t.Run("without journal", func(t *testing.T) { agreesWithInmem(t, openStore) })
+	t.Run("with journal", func(t *testing.T) { agreesWithInmem(t, openJournaled) })
+}
+
+func agreesWithInmem(t *testing.T, open func(testing.TB, string) *FileStore) {
+	t.Helper()
 	path := filepath.Join(t.TempDir(), "raft.db")
-	s := openStore(t, path)
+	s := open(t, path)
 	defer func() { _ = s.Close() }()
 	twin := raft.NewInmemStore()
 	r := rand.New(rand.NewPCG(5, 6))
 	next := uint64(1)
 	for step := range 300 {
-		switch r.IntN(6) {
-		case 0, 1, 2:
+		switch r.IntN(12) {
+		default:
 			var logs []*raft.Log
 			for range 1 + r.IntN(20) {
 				logs = append(logs, entry(next))
@@ -69,7 +75,10 @@ func TestPropertyFileStoreAgreesWithInmem(t *testing.T) {
 			if err := s.Close(); err != nil {
 				t.Fatal(err)
 			}
-			s = openStore(t, path)
+			s = open(t, path)
+		case 6:
+			crash(t, s)
+			s = open(t, path)
 		}
 		for _, f := range []func(raft.LogStore) (uint64, error){raft.LogStore.FirstIndex, raft.LogStore.LastIndex} {
 			a, err1 := f(s)

@@ -3,6 +3,8 @@ package integration_test
 import (
 	"context"
 	"fmt"
+	"os"
+	"path/filepath"
 	"testing"
 
 	"github.com/tidegate/tidegate/integration/compat"
@@ -62,6 +64,17 @@ func TestUpgrade(t *testing.T) {
 		ready(2)
 		order(fmt.Sprintf("203.0.113.%d", 201+i))
 	}
+	journals := func() (n int) {
+		for _, m := range c.members {
+			if _, err := os.Stat(filepath.Join(filepath.Dir(m.file), m.id, "data", "raft.db-journal")); err == nil {
+				n++
+			}
+		}
+		return n
+	}
+	if n := journals(); n > 0 {
+		t.Errorf("%d nodes have a journal, which the old version does not read", n)
+	}
 	eventually(t, "the upgrade is finished", func(context.Context) error { // it is refused while a node does not answer within a second
 		if r := c.as("admin").run("cluster", "finalize", "--reason", "all are upgraded"); r.Code != 0 {
 			return fmt.Errorf("exit code %d: %s", r.Code, oneLine(r))
@@ -70,6 +83,10 @@ func TestUpgrade(t *testing.T) {
 	})
 	ready(3)
 	order("203.0.113.204")
+	order("203.0.113.205")
+	if n := journals(); n != len(c.members) {
+		t.Errorf("%d nodes have a journal after the upgrade", n)
+	}
 	if gaps := c.witness.Absent(first.Match.Key()); len(gaps) > 0 {
 		t.Errorf("the witness was without %s: %v", first, gaps)
 	}

@@ -79,7 +79,7 @@ func moveAside(dir string, now time.Time) (string, error) {
 	if err := os.Mkdir(to, 0o700); err != nil {
 		return "", fmt.Errorf("cannot keep the old data: %w", err)
 	}
-	for _, name := range []string{"raft.db", "snapshots", "audit"} {
+	for _, name := range []string{"raft.db", "raft.db-journal", "snapshots", "audit"} {
 		if err := os.Rename(filepath.Join(dir, name), filepath.Join(to, name)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return to, fmt.Errorf("cannot keep the old data: %w", err)
 		}

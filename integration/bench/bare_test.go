@@ -188,6 +188,7 @@ func bareRaft(j job) (*raft.Raft, error) {
 	if err != nil {
 		return nil, err
 	}
+	store.UseJournal(func() bool { return len(j.Members) > 1 })
 	snaps, err := raft.NewFileSnapshotStore(j.Dir, 1, io.Discard)
 	if err != nil {
 		return nil, err

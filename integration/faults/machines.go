@@ -14,14 +14,24 @@ import (
 	"github.com/tidegate/tidegate/integration/lab"
 )
 
-// fillDisk fills the disk of the leader to the last block until its process has ended, or for some seconds.
+// roomLasts is how long a log may go on in the room that its files have.
+const roomLasts = 2 * time.Minute
+
+// fillDisk fills the disk of the leader to the last block, until another node leads.
 func fillDisk(ctx context.Context, w *World) error {
 	return w.onLeader(ctx, "disk full", func(leader *node) error {
 		filler := filepath.Join(leader.site.Disk(), "filler")
 		if err := leader.site.Do(func() error { return fill(filler) }); err != nil {
 			return err
 		}
-		err := lab.Pause(ctx, 6*time.Second) // the log has room inside of its file for some entries
+		full, cancel := context.WithTimeout(ctx, roomLasts)
+		defer cancel()
+		err := lab.Until(full, look, func(ctx context.Context) error {
+			if now, err := w.leader(ctx); err != nil || now == leader {
+				return errors.Join(err, fmt.Errorf("%s leads on with a full disk", leader.id))
+			}
+			return nil
+		})
 		_, silent := w.written(ctx, time.Now())
 		err = errors.Join(err, silent)
 		if e := leader.site.Do(func() error { return os.Remove(filler) }); e != nil {
