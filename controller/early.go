@@ -2,19 +2,27 @@ package controller
 
 import (
 	"sync/atomic"
+	"time"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/tidegate/tidegate/bgp/wanted"
 )
 
-// maxEarlySize bounds the entries that are sent early, in octets, because they are sent twice.
-const maxEarlySize = 16 << 10
+const (
+	// maxEarlySize bounds the entries that are sent early, in octets, because they may be sent twice.
+	maxEarlySize = 16 << 10
+	// maxEarlyAge is for how long an early request can stand for raft's own. raft takes an answer as proof that this node still leads,
+	// so it is far less than an election takes.
+	maxEarlyAge = 10 * time.Millisecond
+)
 
 // earlyLog is raft's log. A leader sends new entries to its followers while it writes them.
 // raft would begin only afterwards, so that a decision would wait for two disks in turn.
 //
-// The early request is a copy of the one that raft sends later, and its answer is ignored. So raft counts an entry as before: for the
-// leader when it is on its disk, for a follower when that answers raft's own request. A leader whose write fails steps down, and so
-// never puts another entry at that index in that term.
+// When raft then makes the same request, it gets the answer to the early one; otherwise that answer is ignored. So raft counts an entry
+// as before: for the leader when it is on its disk, and after that for each follower that has answered. A leader whose write fails
+// steps down, and so never puts another entry at that index in that term.
 type earlyLog struct {
 	*disk
 	witness *witness
@@ -74,8 +82,39 @@ func (w *witness) sendEarly(entries []*raft.Log, commit uint64) {
 			continue
 		}
 		req.Entries, req.LeaderCommitIndex = entries, commit
+		e := &earlyRequest{request: req, sent: w.elapsed(), done: make(chan struct{})}
+		w.sentEarly[id] = e
 		w.early.Go(func() {
-			_ = w.Transport.AppendEntries(id, end.address, &req, &raft.AppendEntriesResponse{}) // raft sends them again
+			defer close(e.done)
+			e.err = w.Transport.AppendEntries(id, end.address, &req, &e.response)
 		})
 	}
+}
+
+// earlyRequest is a request of sendEarly. Its response and error are there when done is closed.
+type earlyRequest struct {
+	request  raft.AppendEntriesRequest
+	sent     wanted.Instant
+	done     chan struct{}
+	response raft.AppendEntriesResponse
+	err      error
+}
+
+// sendOnce sends a request of raft, unless the same one was just sent early: then it waits for that one's answer.
+func (w *witness) sendOnce(id raft.ServerID, to raft.ServerAddress, req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
+	var e *earlyRequest
+	if len(req.Entries) > 0 {
+		w.mu.Lock()
+		e = w.sentEarly[id]
+		delete(w.sentEarly, id)
+		w.mu.Unlock()
+	}
+	// In one term an index has one entry.
+	if e == nil || time.Duration(w.elapsed()-e.sent) > maxEarlyAge || e.request.Term != req.Term || e.request.PrevLogEntry != req.PrevLogEntry ||
+		len(e.request.Entries) != len(req.Entries) || e.request.LeaderCommitIndex != req.LeaderCommitIndex {
+		return w.Transport.AppendEntries(id, to, req, resp)
+	}
+	<-e.done
+	*resp = e.response
+	return e.err
 }

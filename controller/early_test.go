@@ -159,3 +159,40 @@ func TestWhatIsSentEarly(t *testing.T) {
 		})
 	}
 }
+
+// TestEarlyRequestIsNotRepeated: raft's request gets the answer to the early one, if it is the same and that was just sent.
+func TestEarlyRequestIsNotRepeated(t *testing.T) {
+	for _, row := range []struct {
+		name   string
+		change func(*raft.AppendEntriesRequest)
+		after  time.Duration
+		sent   bool
+	}{
+		{"the same", func(*raft.AppendEntriesRequest) {}, maxEarlyAge, false},
+		{"later", func(*raft.AppendEntriesRequest) {}, maxEarlyAge + 1, true},
+		{"another term", func(r *raft.AppendEntriesRequest) { r.Term++ }, 0, true},
+		{"another entry", func(r *raft.AppendEntriesRequest) { r.PrevLogEntry++ }, 0, true},
+		{"more entries", func(r *raft.AppendEntriesRequest) { r.Entries = append(r.Entries, &raft.Log{Index: 9, Term: 3}) }, 0, true},
+		{"more is committed", func(r *raft.AppendEntriesRequest) { r.LeaderCommitIndex++ }, 0, true},
+	} {
+		t.Run(row.name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				_, inner := raft.NewInmemTransport("leader")
+				line, now := &agreeing{Transport: inner}, wanted.Instant(0)
+				w := newWitness(line, func() wanted.Instant { return now }, nil)
+				defer w.Close()
+				req := raft.AppendEntriesRequest{Term: 3, PrevLogEntry: 7, PrevLogTerm: 3, LeaderCommitIndex: 6}
+				w.noteEnd("n2", "raft-n2", req)
+				req.Entries = []*raft.Log{{Index: 8, Term: 3}}
+				w.sendEarly(req.Entries, req.LeaderCommitIndex)
+				synctest.Wait()
+				line.last, now = nil, wanted.Instant(row.after)
+				row.change(&req)
+				var resp raft.AppendEntriesResponse
+				if err := w.AppendEntries("n2", "raft-n2", &req, &resp); err != nil || !resp.Success || (line.last != nil) != row.sent {
+					t.Errorf("answer %+v, %v; sent %+v", resp, err, line.last)
+				}
+			})
+		})
+	}
+}

@@ -84,8 +84,9 @@ type witness struct {
 	due    due        // what this node is to apply next
 	// contacts are the followers that this node as leader has heard.
 	contacts map[raft.ServerID]contact
-	// ends are where their logs end: see earlyLog.
-	ends map[raft.ServerID]logEnd
+	// ends are where their logs end, and sentEarly the last early request to each: see earlyLog.
+	ends      map[raft.ServerID]logEnd
+	sentEarly map[raft.ServerID]*earlyRequest
 }
 
 // due is an entry that a leader has committed, and when this node heard of that without having applied it.
@@ -98,7 +99,7 @@ type due struct {
 func newWitness(t Transport, elapsed func() wanted.Instant, heard func(term uint64, made time.Time)) *witness {
 	w := &witness{
 		Transport: t, heard: heard, rpcs: make(chan raft.RPC), stop: make(chan struct{}), elapsed: elapsed, contacts: make(map[raft.ServerID]contact),
-		ends: make(map[raft.ServerID]logEnd),
+		ends: make(map[raft.ServerID]logEnd), sentEarly: make(map[raft.ServerID]*earlyRequest),
 	}
 	w.done.Add(1)
 	go w.relay()
@@ -134,7 +135,7 @@ func (w *witness) AppendEntries(id raft.ServerID, to raft.ServerAddress, req *ra
 	if len(req.Entries) > 0 {
 		w.sends(id)
 	}
-	err := w.Transport.AppendEntries(id, to, req, resp)
+	err := w.sendOnce(id, to, req, resp)
 	if err == nil && resp.Success {
 		w.answered(id, req)
 		w.noteEnd(id, to, *req)
