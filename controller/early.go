@@ -13,7 +13,7 @@ const (
 	// maxEarlySize bounds the entries that are sent early, in octets, because they may be sent twice.
 	maxEarlySize = 16 << 10
 	// maxEarlyAge is for how long an early request can stand for raft's own. raft takes an answer as proof that this node still leads,
-	// so it is far less than an election takes.
+	// as it does with one that was on its way. So this is far less than the others wait before they elect another.
 	maxEarlyAge = 10 * time.Millisecond
 )
 
@@ -109,12 +109,16 @@ func (w *witness) sendOnce(id raft.ServerID, to raft.ServerAddress, req *raft.Ap
 		delete(w.sentEarly, id)
 		w.mu.Unlock()
 	}
+	old := func() bool { return time.Duration(w.elapsed()-e.sent) > maxEarlyAge }
 	// In one term an index has one entry.
-	if e == nil || time.Duration(w.elapsed()-e.sent) > maxEarlyAge || e.request.Term != req.Term || e.request.PrevLogEntry != req.PrevLogEntry ||
+	if e == nil || old() || e.request.Term != req.Term || e.request.PrevLogEntry != req.PrevLogEntry ||
 		len(e.request.Entries) != len(req.Entries) || e.request.LeaderCommitIndex != req.LeaderCommitIndex {
 		return w.Transport.AppendEntries(id, to, req, resp)
 	}
 	<-e.done
+	if e.err != nil && !old() { // a connection that had ended, most likely
+		return w.Transport.AppendEntries(id, to, req, resp)
+	}
 	*resp = e.response
 	return e.err
 }

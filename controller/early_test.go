@@ -196,3 +196,53 @@ func TestEarlyRequestIsNotRepeated(t *testing.T) {
 		})
 	}
 }
+
+// slowLine is a transport whose first request takes a while and fails or is refused. Later ones succeed at once.
+type slowLine struct {
+	Transport
+	takes time.Duration
+	err   error
+	sent  atomic.Int32
+}
+
+func (s *slowLine) AppendEntries(_ raft.ServerID, _ raft.ServerAddress, _ *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
+	if s.sent.Add(1) > 1 {
+		resp.Success = true
+		return nil
+	}
+	time.Sleep(s.takes)
+	resp.Term = 4
+	return s.err
+}
+
+// TestEarlyRequestOnItsWay: raft waits for its answer, and hears of a newer term or a timeout. After a quick failure it is sent again.
+func TestEarlyRequestOnItsWay(t *testing.T) {
+	lost := errors.New("lost")
+	for _, row := range []struct {
+		name    string
+		line    *slowLine
+		want    raft.AppendEntriesResponse
+		wantErr error
+	}{
+		{"refused", &slowLine{takes: time.Second}, raft.AppendEntriesResponse{Term: 4}, nil},
+		{"a timeout", &slowLine{takes: time.Second, err: lost}, raft.AppendEntriesResponse{Term: 4}, lost},
+		{"a quick failure", &slowLine{takes: time.Millisecond, err: lost}, raft.AppendEntriesResponse{Success: true}, nil},
+	} {
+		t.Run(row.name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				_, row.line.Transport = raft.NewInmemTransport("leader")
+				began := time.Now()
+				w := newWitness(row.line, func() wanted.Instant { return wanted.Instant(time.Since(began)) }, nil)
+				defer w.Close()
+				req := raft.AppendEntriesRequest{Term: 3, PrevLogEntry: 7, PrevLogTerm: 3}
+				w.noteEnd("n2", "raft-n2", req)
+				req.Entries = []*raft.Log{{Index: 8, Term: 3}}
+				w.sendEarly(req.Entries, 0)
+				var resp raft.AppendEntriesResponse
+				if err := w.AppendEntries("n2", "raft-n2", &req, &resp); !errors.Is(err, row.wantErr) || !cmp.Equal(resp, row.want) {
+					t.Errorf("answer %+v, %v", resp, err)
+				}
+			})
+		})
+	}
+}

@@ -30,7 +30,8 @@ const (
 // first entry (8), and for each entry its length (4) and what encodeLog writes.
 type journal struct {
 	path string
-	file *os.File // nil: there was no round yet
+	used bool     // bbolt may have a mark
+	file *os.File // nil: it was not made for writing
 	mark []byte   // nil: it takes nothing until the next round
 	end  int      // offset of the next record
 	next uint64   // index of the next entry
@@ -61,7 +62,7 @@ func (j *journal) create() error {
 	if err = errors.Join(err, f.Sync(), dir.Sync()); err != nil {
 		return errors.Join(err, f.Close(), os.Remove(j.path))
 	}
-	j.file = f
+	j.file, j.used = f, true
 	return nil
 }
 
@@ -106,6 +107,7 @@ func recordSize(body int) int {
 
 // read returns the entries of the round with that mark, and their commit index.
 func (j *journal) read(mark []byte) (logs []*raft.Log, commit uint64, err error) {
+	j.used = true
 	f, err := os.OpenFile(j.path, os.O_RDWR, 0)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, 0, fmt.Errorf("%w: its journal %q is missing", ErrCorrupt, j.path)

@@ -110,6 +110,19 @@ func TestJournalAfterCrash(t *testing.T) {
 	}
 }
 
+// TestJournalIsNotNeededAfterClose: also after a crash, and without a write since.
+func TestJournalIsNotNeededAfterClose(t *testing.T) {
+	for _, last := range []uint64{2, 4} { // without and with entries in the journal
+		s := openJournaled(t, filepath.Join(t.TempDir(), "raft.db"))
+		storeEach(t, s, 1, last)
+		crash(t, s)
+		if err := errors.Join(openStore(t, s.path).Close(), os.Remove(s.journal.path)); err != nil {
+			t.Fatal(err)
+		}
+		reopened(t, s.path, last)
+	}
+}
+
 // TestJournalRounds: a full journal begins again, and a reader finds each entry meanwhile.
 func TestJournalRounds(t *testing.T) {
 	const n = journalSize/journalBlock + 20

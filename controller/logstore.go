@@ -23,7 +23,7 @@ type FileStore struct {
 
 	writing    sync.Mutex // held while entries are written or deleted; guards the two fields below
 	journal    journal
-	useJournal func() bool // nil: never
+	useJournal func() bool // nil: it is not asked, or no longer
 
 	mu        sync.Mutex // guards the fields below
 	recent    [recentLogs]*raft.Log
@@ -86,7 +86,8 @@ func OpenFileStore(path string) (*FileStore, error) {
 	return s, nil
 }
 
-// UseJournal makes writes quicker once when reports true. From then on only versions that know the journal can read the store.
+// UseJournal makes writes quicker from the first one at which when reports true. From then on only
+// versions that know the journal can read the store.
 func (s *FileStore) UseJournal(when func() bool) {
 	s.writing.Lock()
 	defer s.writing.Unlock()
@@ -97,7 +98,7 @@ func (s *FileStore) UseJournal(when func() bool) {
 func (s *FileStore) Close() error {
 	s.writing.Lock()
 	defer s.writing.Unlock()
-	if journaled, _ := s.inJournal(); len(journaled) > 0 || s.journal.mark != nil {
+	if s.journal.used {
 		_ = s.update(nil, func(*bbolt.Tx) error { return nil }) // on a full disk they stay in the journal
 	}
 	if err := errors.Join(s.journal.close(), s.db.Close()); err != nil {
@@ -208,8 +209,9 @@ func (s *FileStore) storeInBolt(logs []*raft.Log, commit uint64) error {
 		return err
 	}
 	s.journal.begin(mark, last+1)
-	if mark == nil && s.useJournal != nil && s.useJournal() && s.journal.create() != nil {
-		s.useJournal = nil // the disk is full, most likely: bbolt takes all entries until the next start
+	if s.useJournal != nil && s.useJournal() {
+		s.useJournal = nil
+		_ = s.journal.create() // if that fails, bbolt takes all entries until the next start
 	}
 	return nil
 }

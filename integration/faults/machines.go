@@ -17,21 +17,27 @@ import (
 // roomLasts is how long a log may go on in the room that its files have.
 const roomLasts = 2 * time.Minute
 
-// fillDisk fills the disk of the leader to the last block, until another node leads.
+// fillDisk fills the disk of the leader to the last block, until another node has led for some seconds.
 func fillDisk(ctx context.Context, w *World) error {
 	return w.onLeader(ctx, "disk full", func(leader *node) error {
 		filler := filepath.Join(leader.site.Disk(), "filler")
 		if err := leader.site.Do(func() error { return fill(filler) }); err != nil {
 			return err
 		}
+		filled := time.Now()
 		full, cancel := context.WithTimeout(ctx, roomLasts)
 		defer cancel()
+		var stalled error
 		err := lab.Until(full, look, func(ctx context.Context) error {
+			if time.Since(filled) > giveWay && w.book.firstWrite(time.Now().Add(-giveWay)).IsZero() {
+				stalled = fmt.Errorf("no write was answered for %v while the disk of %s was full", giveWay, leader.id)
+			}
 			if now, err := w.leader(ctx); err != nil || now == leader {
 				return errors.Join(err, fmt.Errorf("%s leads on with a full disk", leader.id))
 			}
 			return nil
 		})
+		err = errors.Join(err, stalled, lab.Pause(ctx, 6*time.Second))
 		_, silent := w.written(ctx, time.Now())
 		err = errors.Join(err, silent)
 		if e := leader.site.Do(func() error { return os.Remove(filler) }); e != nil {
