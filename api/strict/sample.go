@@ -33,7 +33,7 @@ func Sample(files []File, size int) (pieces []File, share float64) {
 	return pieces, float64(taken) / float64(total)
 }
 
-// head cuts a text to about n octets: YAML at the end of a line, and JSON at the end of an object, with the open brackets closed.
+// head cuts a text to about n octets: YAML at the end of a line, and JSON after a closing bracket, with the open brackets closed.
 func head(text []byte, n int) []byte {
 	if len(text) <= n {
 		return text
@@ -41,10 +41,9 @@ func head(text []byte, n int) []byte {
 	if !looksLikeJSON(text) {
 		return text[:bytes.LastIndexByte(text[:n], '\n')+1]
 	}
-	text = text[:bytes.LastIndexByte(text[:n], '}')+1]
 	var open []byte // the closing brackets, the innermost last
-	quoted := false
-	for i := 0; i < len(text); i++ {
+	quoted, end, depth := false, 0, 0
+	for i := 0; i < n; i++ {
 		switch c := text[i]; {
 		case c == '\\':
 			i++
@@ -56,12 +55,10 @@ func head(text []byte, n int) []byte {
 		case c == '[':
 			open = append(open, ']')
 		case (c == '}' || c == ']') && len(open) > 0:
-			open = open[:len(open)-1]
+			end, depth = i+1, len(open)-1
+			open = open[:depth]
 		}
 	}
-	if quoted {
-		open = append(open, '"')
-	}
-	slices.Reverse(open)
-	return slices.Concat(text, open)
+	slices.Reverse(open[:depth])
+	return slices.Concat(text[:end], open[:depth])
 }

@@ -8,7 +8,7 @@ import (
 // FuzzHead: JSON that is cut anywhere is still JSON.
 func FuzzHead(f *testing.F) {
 	for n := range uint16(50) {
-		f.Add([]byte(`{"documents": [{"a": "}\"]\\"}, {"b": [{}, "\\}"]}]}`), n)
+		f.Add([]byte(`{"documents": [{"a}": "}\"]\\"}, {"b": [{}, "\\}"]}]}`), n)
 	}
 	f.Add([]byte("- a\n- b\n"), uint16(5))
 	f.Fuzz(func(t *testing.T, text []byte, n uint16) {
