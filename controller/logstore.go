@@ -86,8 +86,8 @@ func OpenFileStore(path string) (*FileStore, error) {
 	return s, nil
 }
 
-// UseJournal makes writes quicker from the first one at which when reports true. From then on only
-// versions that know the journal can read the store.
+// UseJournal has the store begin a journal as soon as when reports true, which it asks after each write. Older versions do not read
+// the journal.
 func (s *FileStore) UseJournal(when func() bool) {
 	s.writing.Lock()
 	defer s.writing.Unlock()
