@@ -6,11 +6,11 @@ import (
 	"slices"
 )
 
-// Sample returns about size octets of the files, and which share of their text that is: some of the short files, and the begin of each
+// Sample returns about size octets of the files, and which share of their text that is: some of the short files, and the start of each
 // part of the others. In the usual layouts a piece can be parsed by itself. Its last document may be incomplete.
 func Sample(files []File, size int) (pieces []File, share float64) {
 	var parts [][]byte
-	total := 1 // never zero
+	total := 1 // avoids a division by zero
 	for _, f := range files {
 		for _, p := range f.Parts() {
 			text := Decode(p.Data)
