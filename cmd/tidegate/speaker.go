@@ -20,6 +20,7 @@ import (
 
 	"github.com/tidegate/tidegate/bgp/remote"
 	"github.com/tidegate/tidegate/cmd/client"
+	"github.com/tidegate/tidegate/cmd/heap"
 	"github.com/tidegate/tidegate/cmd/node"
 	"github.com/tidegate/tidegate/cmd/output"
 	speakerv1 "github.com/tidegate/tidegate/proto/tidegate/speaker/v1"
@@ -142,6 +143,7 @@ while the node is restarted or upgraded.`,
 			// The log may go to a pipe of a node that has been killed: the speaker goes on without anybody who reads it.
 			// SIGHUP makes the node read its certificates again, and often reaches both.
 			signal.Ignore(syscall.SIGPIPE, syscall.SIGHUP)
+			heap.CollectRarely() // with 20,000 rules at 50 routers a collection takes a quarter of a second of processor
 			return node.RunSpeaker(ctx, cfg, node.Deps{Logger: a.logger(cfg.Log), Version: version()})
 		})
 }
