@@ -38,6 +38,7 @@ const (
 // passed is what happened in one minute.
 type passed struct {
 	took   []time.Duration // from when a detector was due to report a start or an end until the router heard of it
+	ticks  []ticks         // read each second: they tell a slow machine from a slow node
 	memory                 // of the node that takes the most
 }
 
@@ -67,8 +68,10 @@ func BenchmarkChurn(b *testing.B) {
 	for m := range minutes {
 		p := c.minute(m)
 		all = append(all, p)
-		fmt.Printf("minute %d: %d changes, p50 %.1f ms, p99 %.1f ms, longest %.1f ms; a node with its speaker %.0f MiB, the speaker %.0f MiB, live heap of the node %.0f MiB\n", m+1, len(p.took),
-			milli(quantile(p.took, 0.5)), milli(quantile(p.took, 0.99)), milli(quantile(p.took, 1)), p.resident, p.speaker, p.live)
+		stolen, mostStolen := steal(p.ticks)
+		fmt.Printf("minute %d: %d changes, p50 %.1f ms, p99 %.1f ms, longest %.1f ms; steal time %.0f %%, in the worst second %.0f %%; "+
+			"a node with its speaker %.0f MiB, the speaker %.0f MiB, live heap of the node %.0f MiB\n", m+1, len(p.took),
+			milli(quantile(p.took, 0.5)), milli(quantile(p.took, 0.99)), milli(quantile(p.took, 1)), stolen, mostStolen, p.resident, p.speaker, p.live)
 		if late := quantile(p.took, 1); late > churnLate {
 			b.Errorf("minute %d: a change took %v", m+1, late)
 		}
@@ -299,6 +302,7 @@ func (c *churn) minute(m int) passed {
 	const each = 60 * churnPerSec
 	const lasts = int(churnLasts/time.Second) * churnPerSec
 	began := time.Now()
+	var p passed
 	for i := range each {
 		due := began.Add(time.Duration(i) * time.Second / churnPerSec)
 		c.hear(due)
@@ -306,9 +310,12 @@ func (c *churn) minute(m int) passed {
 		if old := m*each + i - lasts; old >= 0 {
 			c.report(c.ends, old, due)
 		}
+		if i%churnPerSec == 0 {
+			p.ticks = append(p.ticks, readTicks(c.b))
+		}
 	}
 	c.hear(began.Add(time.Minute))
-	p := passed{took: c.took}
+	p.took, p.ticks = c.took, append(p.ticks, readTicks(c.b))
 	for _, since := range c.awaited {
 		p.took = append(p.took, time.Since(since)) // so far
 	}

@@ -1,0 +1,36 @@
+package bench_test
+
+import (
+	"os"
+	"strconv"
+	"strings"
+	"testing"
+)
+
+// ticks is the time of all processors since the machine started, and the part that its host gave to other virtual machines.
+type ticks struct{ all, stolen float64 }
+
+func readTicks(b *testing.B) (t ticks) {
+	b.Helper()
+	text, err := os.ReadFile("/proc/stat")
+	if err != nil {
+		b.Fatal(err)
+	}
+	for _, field := range strings.Fields(string(text))[1:9] { // the last of them is steal
+		n, err := strconv.ParseFloat(field, 64)
+		if err != nil {
+			b.Fatal(err)
+		}
+		t = ticks{all: t.all + n, stolen: n}
+	}
+	return t
+}
+
+// steal returns the steal time over all readings, and the most between two of them, in percent.
+func steal(readings []ticks) (mean, most float64) {
+	between := func(a, b ticks) float64 { return 100 * (b.stolen - a.stolen) / max(1, b.all-a.all) }
+	for i := range len(readings) - 1 {
+		most = max(most, between(readings[i], readings[i+1]))
+	}
+	return between(readings[0], readings[len(readings)-1]), most
+}
