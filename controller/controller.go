@@ -176,6 +176,8 @@ func (c *Controller) open() error {
 	store.UseJournal(func() bool { // older versions do not read it, and a single node is quick enough without
 		s := c.State()
 		return s.Level() >= policy.LevelRelease && s.MemberCount() > 1
+	}, func(err error) {
+		c.log.Warn("cannot create the log's journal; writes are slower until the next start", "error", err)
 	})
 	snaps, err := raft.NewFileSnapshotStoreWithLogger(c.cfg.DataDir, 2, newRaftLog(c.log, c.deps.Elapsed))
 	if err != nil {

@@ -17,7 +17,7 @@ import (
 func openJournaled(t testing.TB, path string) *FileStore {
 	t.Helper()
 	s := openStore(t, path)
-	s.UseJournal(func() bool { return true })
+	s.UseJournal(func() bool { return true }, func(err error) { t.Error(err) })
 	return s
 }
 
@@ -150,11 +150,16 @@ func TestJournalRounds(t *testing.T) {
 
 // TestJournalFails: the log goes on in bbolt when the journal cannot be made or written.
 func TestJournalFails(t *testing.T) {
-	s := openJournaled(t, filepath.Join(t.TempDir(), "raft.db"))
+	s := openStore(t, filepath.Join(t.TempDir(), "raft.db"))
+	var reported []error
+	s.UseJournal(func() bool { return true }, func(err error) { reported = append(reported, err) })
 	if err := os.Mkdir(s.journal.path, 0o700); err != nil {
 		t.Fatal(err)
 	}
 	storeEach(t, s, 1, 4)
+	if len(reported) != 1 {
+		t.Errorf("reported %v, want one failure", reported)
+	}
 	crash(t, s)
 	reopened(t, s.path, 4)
 

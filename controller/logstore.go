@@ -21,9 +21,10 @@ type FileStore struct {
 	path   string
 	staged atomic.Uint64 // commit index to be written with the next entries
 
-	writing    sync.Mutex // held while entries are written or deleted; guards the two fields below
-	journal    journal
-	useJournal func() bool // nil: it is not asked, or no longer
+	writing       sync.Mutex // held while entries are written or deleted; guards the three fields below
+	journal       journal
+	useJournal    func() bool // nil: it is not asked, or no longer
+	journalFailed func(error)
 
 	mu        sync.Mutex // guards the fields below
 	recent    [recentLogs]*raft.Log
@@ -87,11 +88,11 @@ func OpenFileStore(path string) (*FileStore, error) {
 }
 
 // UseJournal has the store begin a journal as soon as when reports true, which it asks after each write. Older versions do not read
-// the journal.
-func (s *FileStore) UseJournal(when func() bool) {
+// the journal. If it cannot be created, the store calls failed, and bbolt takes all entries until the next start.
+func (s *FileStore) UseJournal(when func() bool, failed func(error)) {
 	s.writing.Lock()
 	defer s.writing.Unlock()
-	s.useJournal = when
+	s.useJournal, s.journalFailed = when, failed
 }
 
 // Close moves the journal's entries to bbolt, and closes the files.
@@ -211,7 +212,9 @@ func (s *FileStore) storeInBolt(logs []*raft.Log, commit uint64) error {
 	s.journal.begin(mark, last+1)
 	if s.useJournal != nil && s.useJournal() {
 		s.useJournal = nil
-		_ = s.journal.create() // if that fails, bbolt takes all entries until the next start
+		if err := s.journal.create(); err != nil {
+			s.journalFailed(err)
+		}
 	}
 	return nil
 }

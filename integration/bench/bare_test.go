@@ -188,7 +188,7 @@ func bareRaft(j job) (*raft.Raft, error) {
 	if err != nil {
 		return nil, err
 	}
-	store.UseJournal(func() bool { return len(j.Members) > 1 })
+	store.UseJournal(func() bool { return len(j.Members) > 1 }, func(err error) { panic(err) })
 	snaps, err := raft.NewFileSnapshotStore(j.Dir, 1, io.Discard)
 	if err != nil {
 		return nil, err
