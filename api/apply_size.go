@@ -8,16 +8,14 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/tidegate/tidegate/api/manifest"
+	"github.com/tidegate/tidegate/controller"
 	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
-
-// maxCompressed bounds an apply once it is compressed, in octets: what one entry of the log may take.
-const maxCompressed = 8 << 20
 
 // The refusals of an apply past its limits.
 var (
 	ErrApplyTooLong      = pastLimit(MaxParts, "uncompressed")
-	errCompressedTooLong = pastLimit(maxCompressed, "compressed")
+	errCompressedTooLong = pastLimit(controller.MaxEntry, "compressed")
 	errTooHeavy          = fmt.Errorf("these documents take more memory than one request may: %d MiB, and %d MiB from an administrator; "+
 		"apply them in several steps, without --prune", maxPartsWeight>>20, maxPartsWeightAdmin>>20)
 )
@@ -63,7 +61,7 @@ func (s *ApplySize) within(mostWeight int) error {
 	switch {
 	case s.plain > MaxParts:
 		return ErrApplyTooLong
-	case s.compressed > maxCompressed:
+	case s.compressed > controller.MaxEntry:
 		return errCompressedTooLong
 	case s.weight > mostWeight:
 		return errTooHeavy

@@ -140,7 +140,7 @@ func (p *packer) fits(level policy.Level, changes []policy.Change) error {
 			case len(raw) > mostBody:
 				return &tooLargeError{len(raw), mostBody, maxBody, "uncompressed"}
 			case int(compressed) > most+most/20:
-				return &tooLargeError{int(compressed), most, maxEntry, "compressed"}
+				return &tooLargeError{int(compressed), most, MaxEntry, "compressed"}
 			}
 		}
 	}
@@ -161,7 +161,7 @@ func compressedFits(raw []byte, most int) error {
 		return nil //nolint:nilerr // The decider finds out.
 	}
 	if n := len(own.enc.EncodeAll(raw, nil)); n > most { // the entry is larger still
-		return &tooLargeError{n, most, maxEntry, "compressed"}
+		return &tooLargeError{n, most, MaxEntry, "compressed"}
 	}
 	return nil
 }

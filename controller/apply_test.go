@@ -100,7 +100,7 @@ func TestFitsClosely(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	most := maxEntry * 4000 / len(p.enc.EncodeAll(some, nil))
+	most := MaxEntry * 4000 / len(p.enc.EncodeAll(some, nil))
 	for _, row := range []struct {
 		percent int
 		fits    bool

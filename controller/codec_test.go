@@ -360,7 +360,7 @@ func TestUnpackLimits(t *testing.T) {
 		t.Errorf("%d octets that become %d: %v", len(b), maxBody+1, err)
 	}
 	const way = "; apply some of the files first, without --prune: what is applied already takes no room after that"
-	noise := make([]byte, maxEntry+1)
+	noise := make([]byte, MaxEntry+1)
 	_, _ = rand.NewChaCha8([32]byte{}).Read(noise) // never fails
 	for _, row := range []struct {
 		name  string
@@ -370,7 +370,7 @@ func TestUnpackLimits(t *testing.T) {
 	}{
 		{"compressed", policy.LevelRelease, noise, "this takes 8.1 MiB compressed in the log, and one entry may take 8 MiB" + way},
 		{"uncompressed", policy.LevelRelease, make([]byte, maxBody), "this takes 64.1 MiB uncompressed in the log, and one entry may take 64 MiB" + way},
-		{"compressed, just", policy.LevelRelease, noise[:maxEntry-1<<10], ""},
+		{"compressed, just", policy.LevelRelease, noise[:MaxEntry-1<<10], ""},
 		{"compressed, before the release", policy.LevelMembers, noise[:600<<10], "this takes 0.6 MiB compressed in the log, and one entry may take 0.5 MiB; " +
 			"when every node runs this version, tidegate cluster finalize raises that to 8 MiB" + way},
 		{"uncompressed, before the release", policy.LevelMembers, make([]byte, 20<<20), "this takes 20.1 MiB uncompressed in the log, and one entry may take 16 MiB; " +

@@ -17,8 +17,8 @@ import (
 )
 
 const (
-	// maxEntry bounds one entry of the log, compressed: raft sends an entry in one piece.
-	maxEntry = 8 << 20
+	// MaxEntry bounds one entry of the log, compressed: raft sends an entry in one piece.
+	MaxEntry = 8 << 20
 	// maxBody bounds the same entry decompressed, so that a small entry cannot fill a node's memory.
 	maxBody = 64 << 20
 	// Before LevelRelease entries are smaller: older nodes take no larger ones.
@@ -109,7 +109,7 @@ func entryLimits(level policy.Level) (compressed, body int) {
 	if level < policy.LevelRelease {
 		return maxEntryBefore, maxBodyBefore
 	}
-	return maxEntry, maxBody
+	return MaxEntry, maxBody
 }
 
 // pack encodes an entry of packed items. It fails with ErrTooLarge beyond 8 MiB compressed or 64 MiB before; in a cluster below
@@ -138,7 +138,7 @@ func (p *packer) pack(base policy.Index, at time.Time, items [][]byte) ([]byte, 
 		e.Body = p.enc.EncodeAll(body, nil)
 	}
 	if len(e.GetBody()) > most {
-		return nil, &tooLargeError{len(e.GetBody()), most, maxEntry, "compressed"}
+		return nil, &tooLargeError{len(e.GetBody()), most, MaxEntry, "compressed"}
 	}
 	b, err := proto.MarshalOptions{Deterministic: true}.Marshal(e)
 	if err != nil {
