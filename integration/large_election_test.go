@@ -26,7 +26,10 @@ func TestApplyDuringElection(t *testing.T) {
 		file := c.write("changed.yaml", strings.ReplaceAll(network, "Institute", fmt.Sprint("Round ", i, ", institute")))
 		old := c.leader()
 		answer := make(chan lab.Result, 1)
-		go func() { answer <- admin.run("apply", "-f", file, "--request-id", id) }()
+		go func() {
+			defer close(answer) // also when run fails the test
+			answer <- admin.run("apply", "-f", file, "--request-id", id)
+		}()
 		time.Sleep(after) // the leader dies while the apply is at different stages
 		old.process.Kill()
 		first := <-answer

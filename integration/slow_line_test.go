@@ -1,15 +1,28 @@
 package integration_test
 
 import (
+	"errors"
 	"io"
 	"net"
 	"path/filepath"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
 	"github.com/tidegate/tidegate/integration/lab"
 )
+
+// narrow gives a socket a small buffer, or the kernel takes what the line does not, and segments that fit into it. Both must be set before
+// the handshake: else the kernel drops segments, and the sender waits ever longer to repeat them.
+func narrow(_, _ string, c syscall.RawConn) error {
+	var err error
+	cerr := c.Control(func(fd uintptr) {
+		err = errors.Join(syscall.SetsockoptInt(int(fd), syscall.SOL_SOCKET, syscall.SO_RCVBUF, 16<<10),
+			syscall.SetsockoptInt(int(fd), syscall.IPPROTO_TCP, syscall.TCP_MAXSEG, 1460))
+	})
+	return errors.Join(cerr, err)
+}
 
 // slowly passes connections on to an address, and what comes back at so many octets a second. It returns its own address.
 func slowly(t *testing.T, to string, perSecond int) string {
@@ -22,13 +35,11 @@ func slowly(t *testing.T, to string, perSecond int) string {
 	const step = 50 * time.Millisecond
 	serve := func(near net.Conn) {
 		defer near.Close()
-		far, err := net.Dial("tcp", to)
+		far, err := (&net.Dialer{Control: narrow}).Dial("tcp", to)
 		if err != nil {
 			return
 		}
 		defer far.Close()
-		// Small buffers, or the kernel takes what the line does not.
-		_ = far.(*net.TCPConn).SetReadBuffer(16 << 10) //nolint:forcetypeassert // It is TCP.
 		go func() {
 			_, _ = io.Copy(far, near)
 			_ = far.Close()
@@ -72,7 +83,10 @@ func TestListsOverSlowLine(t *testing.T) {
 		name := strings.Join(args, " ")
 		began := time.Now()
 		lists := make(chan lab.Result, 1)
-		go func() { lists <- far.run(args...) }()
+		go func() {
+			defer close(lists) // also when run fails the test
+			lists <- far.run(args...)
+		}()
 		longest, n := time.Duration(0), 0
 		var r lab.Result
 		for listed := false; !listed; n++ {
