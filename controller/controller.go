@@ -177,7 +177,7 @@ func (c *Controller) open() error {
 		s := c.State()
 		return s.Level() >= policy.LevelRelease && s.MemberCount() > 1
 	}, func(err error) {
-		c.log.Warn("cannot create the log's journal; writes are slower until the next start", "error", err)
+		c.log.Warn("cannot create the log's journal, so writes are slower; check space and permissions in data_dir, and restart the node", "error", err)
 	})
 	snaps, err := raft.NewFileSnapshotStoreWithLogger(c.cfg.DataDir, 2, newRaftLog(c.log, c.deps.Elapsed))
 	if err != nil {

@@ -17,7 +17,7 @@ import (
 )
 
 const (
-	// MaxEntry bounds one entry of the log, compressed: raft sends an entry in one piece.
+	// MaxEntry bounds one entry of the log, compressed, in octets: raft sends an entry in one piece.
 	MaxEntry = 8 << 20
 	// maxBody bounds the same entry decompressed, so that a small entry cannot fill a node's memory.
 	maxBody = 64 << 20

@@ -13,8 +13,8 @@ import (
 	"github.com/tidegate/tidegate/integration/lab"
 )
 
-// narrow gives a socket a small buffer, or the kernel takes what the line does not, and segments that fit into it. Both must be set before
-// the handshake: else the kernel drops segments, and the sender waits ever longer to repeat them.
+// narrow sets a small receive buffer, so that the kernel does not hide the slow line, and an MSS that fits into it. Both must be set before
+// the handshake, or the kernel drops segments and the sender backs off.
 func narrow(_, _ string, c syscall.RawConn) error {
 	var err error
 	cerr := c.Control(func(fd uintptr) {

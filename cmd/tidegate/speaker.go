@@ -143,7 +143,7 @@ while the node is restarted or upgraded.`,
 			// The log may go to a pipe of a node that has been killed: the speaker goes on without anybody who reads it.
 			// SIGHUP makes the node read its certificates again, and often reaches both.
 			signal.Ignore(syscall.SIGPIPE, syscall.SIGHUP)
-			heap.CollectRarely() // with 20,000 rules at 50 routers a collection takes a quarter of a second of processor
+			heap.CollectRarely() // with 20,000 rules at 50 routers a collection takes 0.25 s of processor time
 			return node.RunSpeaker(ctx, cfg, node.Deps{Logger: a.logger(cfg.Log), Version: version()})
 		})
 }
