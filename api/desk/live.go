@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net/http"
 	"net/url"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -50,9 +51,12 @@ type show struct {
 
 // region is a part of a page that is replaced as one.
 type region struct {
-	name    string
-	html    string
+	data    []byte // its HTML as an event has it: made once, not for each browser
 	version int
+}
+
+func newRegion(html string) region {
+	return region{data: []byte(strings.NewReplacer("\r\n", "\ndata: ", "\r", "\ndata: ", "\n", "\ndata: ").Replace(html))}
 }
 
 // regionNames are the templates that are sent when they change, and how htmx puts them in place: the pulse anew, so that the clock
@@ -156,8 +160,6 @@ func (l *live) close() {
 
 // play makes the page again and again until nobody watches it.
 func (d *Desk) play(ctx context.Context, s *show, p *page, u signin.User, r *http.Request) {
-	tick := time.NewTicker(look)
-	defer tick.Stop()
 	var made time.Time
 	var took time.Duration
 	var seen uint64
@@ -172,7 +174,7 @@ func (d *Desk) play(ctx context.Context, s *show, p *page, u signin.User, r *htt
 		select {
 		case <-ctx.Done():
 			return
-		case <-tick.C:
+		case <-time.After(time.Until(time.Now().Truncate(look).Add(look))): // all pages at the same time: waking up costs more than looking
 		}
 	}
 }
@@ -191,14 +193,14 @@ func (d *Desk) make(ctx context.Context, s *show, p *page, u signin.User, r *htt
 		d.deps.Logger.Error("cannot make page", "page", p.file, "region", "title", "error", err)
 		return
 	}
-	all := []region{{name: "title", html: "<title>" + title.String() + " – tidegate</title>"}}
+	all := []region{newRegion("<title>" + title.String() + " – tidegate</title>")}
 	for _, name := range regionNames() {
 		var b bytes.Buffer
 		if err := p.template.ExecuteTemplate(&b, name[0], f); err != nil {
 			d.deps.Logger.Error("cannot make page", "page", p.file, "region", name[0], "error", err)
 			return
 		}
-		all = append(all, region{name: name[0], html: fmt.Sprintf(`<hx-partial hx-target="#%s" hx-swap="%s">%s</hx-partial>`, name[0], name[1], b.String())})
+		all = append(all, newRegion(fmt.Sprintf(`<hx-partial hx-target="#%s" hx-swap="%s">%s</hx-partial>`, name[0], name[1], b.String())))
 	}
 	s.put(all)
 }
@@ -210,7 +212,7 @@ func (s *show) put(all []region) {
 	s.version++
 	for i := range all {
 		all[i].version = s.version
-		if i < len(s.regions) && s.regions[i].html == all[i].html {
+		if i < len(s.regions) && bytes.Equal(s.regions[i].data, all[i].data) {
 			all[i].version = s.regions[i].version
 		}
 	}
@@ -220,16 +222,15 @@ func (s *show) put(all []region) {
 }
 
 // since returns what changed after a version, the version now, and a channel that is closed at the next.
-func (s *show) since(version int) (html string, now int, next <-chan struct{}) {
+func (s *show) since(version int) (data [][]byte, now int, next <-chan struct{}) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	var b strings.Builder
 	for _, r := range s.regions {
 		if r.version > version {
-			b.WriteString(r.html)
+			data = append(data, r.data)
 		}
 	}
-	return b.String(), s.version, s.changed
+	return data, s.version, s.changed
 }
 
 // send writes events until the browser is gone, the session ends or the node stops. A browser that reads slowly gets only the newest.
@@ -243,10 +244,10 @@ func (d *Desk) send(w http.ResponseWriter, r *http.Request, s *show, u signin.Us
 	}
 	rc := http.NewResponseController(w)
 	for version := 0; ; {
-		html, now, next := s.since(version)
-		if html != "" {
+		data, now, next := s.since(version)
+		if len(data) > 0 {
 			_ = rc.SetWriteDeadline(time.Now().Add(slowReader)) // what cannot set it is no connection
-			if err := writeEvent(w, html); err != nil || rc.Flush() != nil {
+			if err := writeEvent(w, data); err != nil || rc.Flush() != nil {
 				return
 			}
 		}
@@ -264,15 +265,12 @@ func (d *Desk) send(w http.ResponseWriter, r *http.Request, s *show, u signin.Us
 	}
 }
 
-// writeEvent writes one event.
-func writeEvent(w http.ResponseWriter, html string) error {
-	var b strings.Builder
-	for line := range strings.Lines(html) {
-		b.WriteString("data: ")
-		b.WriteString(strings.TrimRight(line, "\r\n"))
-		b.WriteByte('\n')
+// writeEvent writes regions as one event.
+func writeEvent(w http.ResponseWriter, data [][]byte) error {
+	for _, b := range slices.Concat([][]byte{[]byte("data: ")}, data, [][]byte{[]byte("\n\n")}) {
+		if _, err := w.Write(b); err != nil {
+			return err
+		}
 	}
-	b.WriteByte('\n')
-	_, err := w.Write([]byte(b.String()))
-	return err
+	return nil
 }

@@ -1,0 +1,22 @@
+package desk
+
+import (
+	"net/http/httptest"
+	"testing"
+)
+
+// A line of a region must not end the event or be a field of its own, whatever ends it.
+func TestEventHasChangedRegions(t *testing.T) {
+	s := &show{changed: make(chan struct{})}
+	s.put([]region{newRegion("<a>"), newRegion("<same>"), newRegion("<b>")})
+	s.put([]region{newRegion("<c>\n\n1\r\n2\rid: 3</c>"), newRegion("<same>"), newRegion("<d>")})
+	data, _, _ := s.since(1)
+	w := httptest.NewRecorder()
+	if err := writeEvent(w, data); err != nil {
+		t.Fatal(err)
+	}
+	const want = "data: <c>\ndata: \ndata: 1\ndata: 2\ndata: id: 3</c><d>\n\n"
+	if got := w.Body.String(); got != want {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}
