@@ -149,7 +149,7 @@ func TestDeskUnderLoad(t *testing.T) {
 	shares := []float64{s.openShare(t, admin, at, pages), s.openShare(t, admin, at, pages), s.openShare(t, admin, at, pages)}
 	slices.Sort(shares)
 	share := shares[1]
-	t.Logf("%d open pages cost %.1f %% of a processor", openPages, 100*share)
+	t.Logf("%d open pages cost %.1f %% of a processor (%.1f to %.1f)", openPages, 100*share, 100*shares[0], 100*shares[2])
 	if share > openShare {
 		t.Errorf("%d open pages cost %.1f %% of a processor, at most %.0f", openPages, 100*share, 100*openShare)
 	}
