@@ -51,7 +51,7 @@ type show struct {
 
 // region is a part of a page that is replaced as one.
 type region struct {
-	data    []byte // its HTML as an event has it: made once, not for each browser
+	data    []byte // HTML with "data: " after each line break; shared by all browsers, never changed
 	version int
 }
 
@@ -174,7 +174,7 @@ func (d *Desk) play(ctx context.Context, s *show, p *page, u signin.User, r *htt
 		select {
 		case <-ctx.Done():
 			return
-		case <-time.After(time.Until(time.Now().Truncate(look).Add(look))): // all pages at the same time: waking up costs more than looking
+		case <-time.After(look - time.Duration(time.Now().UnixNano())%look): // all pages wake together: waking costs more than checking
 		}
 	}
 }
