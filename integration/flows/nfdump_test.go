@@ -3,9 +3,11 @@ package flows_test
 import (
 	"bufio"
 	"bytes"
+	"context"
 	"fmt"
 	"math/rand/v2"
 	"net"
+	"net/netip"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -23,13 +25,18 @@ import (
 	"github.com/tidegate/tidegate/integration/lab"
 )
 
+// captureLimit is how long one run of nfcapd may take.
+const captureLimit = 30 * time.Second
+
 // TestNfdump: nfcapd receives NetFlow of two routers, and nfdump adds it up.
 func TestNfdump(t *testing.T) {
 	t.Parallel()
 	if _, err := exec.LookPath("nfcapd"); err != nil {
 		lab.Missing(t, "nfdump")
 	}
-	hour := time.Now().UTC().Truncate(time.Hour)
+	// nfcapd names its file after the hour in which it runs, so both runs must fit in one.
+	hour := time.Now().UTC().Add(2 * captureLimit).Truncate(time.Hour)
+	time.Sleep(time.Until(hour.Add(time.Second)))
 	simple := &flowstest.Store{}
 	top := t.TempDir()
 	var dirs []string
@@ -46,7 +53,7 @@ func TestNfdump(t *testing.T) {
 	agree(t, nfdump.New(nfdump.Config{Directories: dirs, Zone: time.UTC}), simple, hour)
 }
 
-// capture runs nfcapd until it has received the flows, and gives its file the name of an hour.
+// capture runs nfcapd until it has written the flows to dir.
 func capture(t *testing.T, dir string, all []flows.Row) {
 	t.Helper()
 	if err := os.Mkdir(dir, 0o700); err != nil {
@@ -56,12 +63,13 @@ func capture(t *testing.T, dir string, all []flows.Row) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	to := socket.LocalAddr().String()
-	port := to[strings.LastIndex(to, ":")+1:]
+	to := netip.MustParseAddrPort(socket.LocalAddr().String())
 	if err := socket.Close(); err != nil {
 		t.Fatal(err)
 	}
-	cmd := exec.CommandContext(t.Context(), "nfcapd", "-b", "127.0.0.1", "-p", port, "-w", dir, "-t", "3600", "-s", strconv.Itoa(rate))
+	ctx, cancel := context.WithTimeout(t.Context(), captureLimit)
+	defer cancel()
+	cmd := exec.CommandContext(ctx, "nfcapd", "-b", "127.0.0.1", "-p", fmt.Sprint(to.Port()), "-w", dir, "-t", "3600", "-s", strconv.Itoa(rate))
 	cmd.Env = append(os.Environ(), "TZ=UTC")
 	log, err := cmd.StderrPipe()
 	if err == nil {
@@ -72,15 +80,41 @@ func capture(t *testing.T, dir string, all []flows.Row) {
 	}
 	lines := bufio.NewScanner(log)
 	for lines.Scan() && !strings.Contains(lines.Text(), "Startup") {
-		continue
+		t.Log(lines.Text())
 	}
-	conn, err := net.Dial("udp4", to)
+	conn, err := net.Dial("udp4", to.String())
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer conn.Close()
-	now := time.Now()
-	datagrams := [][]byte{decodetest.V9(now, 1, decodetest.Set(0, decodetest.Template(256, decodetest.FlowFields(true)...)))}
+	for _, d := range datagrams(all) {
+		if _, err := conn.Write(d); err != nil {
+			t.Fatal(err)
+		}
+	}
+	for !drained(t, to.Port()) {
+		if ctx.Err() != nil {
+			t.Fatalf("nfcapd has not read its datagrams after %s", captureLimit)
+		}
+		time.Sleep(time.Millisecond)
+	}
+	// nfcapd misses a signal that comes just before it reads its socket, so the signal is repeated.
+	go func() {
+		for cmd.Process.Signal(syscall.SIGTERM) == nil {
+			time.Sleep(100 * time.Millisecond)
+		}
+	}()
+	for lines.Scan() {
+		t.Log(lines.Text())
+	}
+	if err := cmd.Wait(); err != nil {
+		t.Fatalf("nfcapd: %v", err)
+	}
+}
+
+// datagrams encodes IPv4 flows as NetFlow v5 and IPv6 flows as v9.
+// The last datagram has no flows: nfcapd discards the one that it has just read when it gets SIGTERM.
+func datagrams(all []flows.Row) [][]byte {
 	var four []decodetest.Flow
 	var six [][]byte
 	for _, f := range all {
@@ -96,33 +130,24 @@ func capture(t *testing.T, dir string, all []flows.Row) {
 			six = append(six, decodetest.Record(one))
 		}
 	}
+	now := time.Now()
+	template := decodetest.V9(now, 1, decodetest.Set(0, decodetest.Template(256, decodetest.FlowFields(true)...)))
+	out := [][]byte{template}
 	for some := range slices.Chunk(four, 20) { // few datagrams, or the kernel has no room for them
-		datagrams = append(datagrams, decodetest.V5(now, rate, some...))
+		out = append(out, decodetest.V5(now, rate, some...))
 	}
 	for some := range slices.Chunk(six, 20) {
-		datagrams = append(datagrams, decodetest.V9(now, 1, decodetest.Set(256, some...)))
+		out = append(out, decodetest.V9(now, 1, decodetest.Set(256, some...)))
 	}
-	for _, d := range datagrams {
-		if _, err := conn.Write(d); err != nil {
-			t.Fatal(err)
-		}
-	}
-	number, _ := strconv.Atoi(port)
-	for received := false; !received; { // until the kernel holds nothing for it any more
-		table, err := os.ReadFile("/proc/net/udp")
-		if err != nil {
-			t.Fatal(err)
-		}
-		waiting := []byte(fmt.Sprintf("0100007F:%04X 00000000:0000 07 00000000:00000000", number))
-		received = bytes.Contains(table, waiting)
-	}
-	if err := cmd.Process.Signal(syscall.SIGTERM); err != nil {
+	return append(out, template)
+}
+
+// drained reports whether the kernel holds no datagram for a port on loopback.
+func drained(t *testing.T, port uint16) bool {
+	t.Helper()
+	table, err := os.ReadFile("/proc/net/udp")
+	if err != nil {
 		t.Fatal(err)
 	}
-	for lines.Scan() {
-		t.Log(lines.Text())
-	}
-	if err := cmd.Wait(); err != nil {
-		t.Fatal(err)
-	}
+	return bytes.Contains(table, fmt.Appendf(nil, "0100007F:%04X 00000000:0000 07 00000000:00000000", port))
 }
