@@ -112,8 +112,12 @@ func (n *node) stop() {
 	if n.cmd.ProcessState != nil {
 		return
 	}
+	kill := time.AfterFunc(patience, func() { _ = n.cmd.Process.Kill() })
 	_ = n.cmd.Process.Signal(os.Interrupt) // gone by now is what is wanted
 	_ = n.cmd.Wait()
+	if !kill.Stop() {
+		n.t.Errorf("the node did not end within %s of SIGINT", patience)
+	}
 }
 
 func pause(t *testing.T) {

@@ -362,7 +362,9 @@ func testCluster(t *testing.T, n *Network) {
 		t.Fatal(err)
 	}
 	until(t, "it goes on", ask("3"))
-	if err := n3.Stop(t.Context()); err != nil {
+	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	defer cancel()
+	if err := n3.Stop(ctx); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -371,8 +373,10 @@ func testCluster(t *testing.T, n *Network) {
 func TestLabOfCommand(t *testing.T) {
 	require(t)
 	program := binary(t)
+	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
+	defer cancel()
 	up := func() (*exec.Cmd, string) {
-		cmd := exec.CommandContext(t.Context(), program, "lab", "up", shipped)
+		cmd := exec.CommandContext(ctx, program, "lab", "up", shipped)
 		out, err := cmd.StdoutPipe()
 		if err == nil {
 			err = cmd.Start()
@@ -403,7 +407,7 @@ func TestLabOfCommand(t *testing.T) {
 	if !strings.Contains(text, "export TIDEGATE_SERVER=127.0.0.1:17401,127.0.0.1:17402,127.0.0.1:17403\n") {
 		t.Errorf("it does not say how to talk to the cluster:\n%s", text)
 	}
-	if out, err := exec.CommandContext(t.Context(), program, "lab", "up", shipped).CombinedOutput(); err == nil || !strings.Contains(string(out), "another lab") {
+	if out, err := exec.CommandContext(ctx, program, "lab", "up", shipped).CombinedOutput(); err == nil || !strings.Contains(string(out), "another lab") {
 		t.Errorf("a second lab at the same ports: %v\n%s", err, out)
 	}
 	if err := cmd.Process.Signal(syscall.SIGINT); err != nil {
