@@ -82,6 +82,7 @@ func start(t *testing.T, program, dir, speaker string) *node {
 	var log bytes.Buffer
 	n.cmd = exec.Command(program, "serve", "--config", filepath.Join(dir, "node.yaml"))
 	n.cmd.Stdout, n.cmd.Stderr = &log, &log
+	n.cmd.WaitDelay = time.Second // a child may still hold the pipe
 	if err := n.cmd.Start(); err != nil {
 		t.Fatal(err)
 	}

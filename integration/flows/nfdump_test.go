@@ -4,6 +4,7 @@ import (
 	"bufio"
 	"bytes"
 	"context"
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"net"
@@ -34,9 +35,9 @@ func TestNfdump(t *testing.T) {
 	if _, err := exec.LookPath("nfcapd"); err != nil {
 		lab.Missing(t, "nfdump")
 	}
-	// nfcapd names its file after the hour in which it runs, so both runs must fit in one.
-	hour := time.Now().UTC().Add(2 * captureLimit).Truncate(time.Hour)
-	time.Sleep(time.Until(hour.Add(time.Second)))
+	// nfcapd names its file after the hour in which it runs, so both runs must fit in one. Near the end of an hour, wait for the next.
+	hour := time.Now().UTC().Add(3 * captureLimit).Truncate(time.Hour)
+	time.Sleep(time.Until(hour.Add(time.Second))) // the clock that nfcapd reads can be a tick behind
 	simple := &flowstest.Store{}
 	top := t.TempDir()
 	var dirs []string
@@ -79,7 +80,10 @@ func capture(t *testing.T, dir string, all []flows.Row) {
 		t.Fatal(err)
 	}
 	lines := bufio.NewScanner(log)
-	for lines.Scan() && !strings.Contains(lines.Text(), "Startup") {
+	for !strings.Contains(lines.Text(), "Startup") {
+		if !lines.Scan() {
+			t.Fatalf("nfcapd does not start: %v", errors.Join(cmd.Wait(), ctx.Err()))
+		}
 		t.Log(lines.Text())
 	}
 	conn, err := net.Dial("udp4", to.String())
@@ -92,10 +96,7 @@ func capture(t *testing.T, dir string, all []flows.Row) {
 			t.Fatal(err)
 		}
 	}
-	for !drained(t, to.Port()) {
-		if ctx.Err() != nil {
-			t.Fatalf("nfcapd has not read its datagrams after %s", captureLimit)
-		}
+	for ctx.Err() == nil && !drained(t, to.Port()) {
 		time.Sleep(time.Millisecond)
 	}
 	// nfcapd misses a signal that comes just before it reads its socket, so the signal is repeated.
@@ -107,7 +108,7 @@ func capture(t *testing.T, dir string, all []flows.Row) {
 	for lines.Scan() {
 		t.Log(lines.Text())
 	}
-	if err := cmd.Wait(); err != nil {
+	if err := errors.Join(cmd.Wait(), ctx.Err()); err != nil {
 		t.Fatalf("nfcapd: %v", err)
 	}
 }

@@ -377,6 +377,8 @@ func TestLabOfCommand(t *testing.T) {
 	defer cancel()
 	up := func() (*exec.Cmd, string) {
 		cmd := exec.CommandContext(ctx, program, "lab", "up", shipped)
+		cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGINT) } // so that it removes its namespaces
+		cmd.WaitDelay = patience
 		out, err := cmd.StdoutPipe()
 		if err == nil {
 			err = cmd.Start()
@@ -428,7 +430,7 @@ func TestLabOfCommand(t *testing.T) {
 	if len(ours(cmd)) == 0 {
 		t.Error("a killed lab leaves nothing: this test tries nothing")
 	}
-	if out, err := exec.CommandContext(t.Context(), program, "lab", "down").CombinedOutput(); err != nil {
+	if out, err := exec.CommandContext(ctx, program, "lab", "down").CombinedOutput(); err != nil {
 		t.Errorf("lab down: %v\n%s", err, out)
 	}
 	if left := ours(cmd); len(left) > 0 {
