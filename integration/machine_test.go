@@ -93,7 +93,8 @@ func newMachine(t *testing.T, lower string) *machine {
 }
 
 // bootScript starts systemd in the root $0, with processes, mounts, name and control groups of its own. It changes no setting of the kernel.
-const bootScript = `mount -t proc proc "$0/proc"
+const bootScript = `touch "$0/booting"
+mount -t proc proc "$0/proc"
 mount --bind "$0/proc/sys" "$0/proc/sys"
 mount -o remount,bind,ro "$0/proc/sys"
 mount -t sysfs -o ro sysfs "$0/sys"
@@ -128,6 +129,10 @@ func (m *machine) boot() {
 	ctx, cancel := context.WithTimeoutCause(m.t.Context(), patience, errors.New("not in time"))
 	defer cancel()
 	if err := lab.Until(ctx, 100*time.Millisecond, func(ctx context.Context) error {
+		// A command that enters the PID namespace before the script becomes its first process, and kills all others when it ends.
+		if !m.has("/booting") {
+			return errors.Join(errors.New("the boot script has not started"), m.systemd.Check())
+		}
 		r, err := m.lab.Run(ctx, nil, m.inside("systemctl", "is-system-running", "--wait")...)
 		if state := strings.TrimSpace(r.Stdout); err == nil && state != "running" {
 			err = fmt.Errorf("the machine is %q: %s", state, r.Stderr)
