@@ -129,7 +129,7 @@ func (m *machine) boot() {
 	ctx, cancel := context.WithTimeoutCause(m.t.Context(), patience, errors.New("not in time"))
 	defer cancel()
 	if err := lab.Until(ctx, 100*time.Millisecond, func(ctx context.Context) error {
-		// A command that enters the PID namespace before the script becomes its first process, and kills all others when it ends.
+		// Wait for the boot script. A command that enters the PID namespace first becomes PID 1, and its exit kills systemd.
 		if !m.has("/booting") {
 			return errors.Join(errors.New("the boot script has not started"), m.systemd.Check())
 		}

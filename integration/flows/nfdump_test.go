@@ -96,8 +96,8 @@ func capture(t *testing.T, dir string, all []flows.Row) {
 			t.Fatal(err)
 		}
 	}
-	for ctx.Err() == nil && !drained(t, to.Port()) {
-		time.Sleep(time.Millisecond)
+	if err := lab.Until(ctx, time.Millisecond, func(context.Context) error { return drained(to.Port()) }); err != nil {
+		t.Error(err) // the log of nfcapd follows
 	}
 	// nfcapd misses a signal that comes just before it reads its socket, so the signal is repeated.
 	go func() {
@@ -143,12 +143,11 @@ func datagrams(all []flows.Row) [][]byte {
 	return append(out, template)
 }
 
-// drained reports whether the kernel holds no datagram for a port on loopback.
-func drained(t *testing.T, port uint16) bool {
-	t.Helper()
+// drained fails while the kernel holds a datagram for a port on loopback.
+func drained(port uint16) error {
 	table, err := os.ReadFile("/proc/net/udp")
-	if err != nil {
-		t.Fatal(err)
+	if err == nil && !bytes.Contains(table, fmt.Appendf(nil, "0100007F:%04X 00000000:0000 07 00000000:00000000", port)) {
+		err = fmt.Errorf("nfcapd has not read all datagrams on port %d", port)
 	}
-	return bytes.Contains(table, fmt.Appendf(nil, "0100007F:%04X 00000000:0000 07 00000000:00000000", port))
+	return err
 }
