@@ -6,7 +6,6 @@ import (
 	"runtime"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"google.golang.org/grpc"
@@ -14,6 +13,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/tidegate/tidegate/api/auth"
+	"github.com/tidegate/tidegate/integration/faketime"
 	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -24,7 +24,7 @@ func longAnswer(n int) *tidegatev1.ListResponse {
 
 // Who does not read its long answers gets no more of them, and others do.
 func TestUnreadAnswersAreBounded(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		l := newLimiter(Limits{Unread: 1 << 20}, func() time.Duration { return 0 })
 		greedy, other := by(auth.Viewer, "greedy"), by(auth.Viewer, "other")
 		count := func(c auth.Caller, n int) (any, error) { return l.count(t.Context(), c, longAnswer(n)) }

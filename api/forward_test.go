@@ -5,7 +5,6 @@ import (
 	"log/slog"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"google.golang.org/grpc"
@@ -14,6 +13,7 @@ import (
 	"github.com/tidegate/tidegate/api/apitest"
 	"github.com/tidegate/tidegate/api/auth"
 	"github.com/tidegate/tidegate/controller"
+	"github.com/tidegate/tidegate/integration/faketime"
 	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -46,7 +46,7 @@ func TestForwardedToAFrozenLeader(t *testing.T) {
 		{"very many documents, and another node leads", "n3", 3 * time.Second, []*tidegatev1.Document{long}},
 	} {
 		t.Run(row.name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			faketime.Test(t, func(t *testing.T) {
 				cluster := apitest.NewCluster(time.Now(), controller.Member{ID: "n1", APIAddress: "a:1"}, controller.Member{ID: "n2", APIAddress: "b:1"}, controller.Member{ID: "n3", APIAddress: "c:1"})
 				s, err := New(Config{Cluster: "lab"}, Deps{
 					Controller: cluster.Node("n2"), Logger: slog.New(slog.DiscardHandler),

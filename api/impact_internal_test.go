@@ -9,11 +9,12 @@ import (
 	"time"
 
 	"github.com/tidegate/tidegate/api/flows/whatif"
+	"github.com/tidegate/tidegate/integration/faketime"
 )
 
 // TestStoreThatHangs: a store that never returns holds nobody up for longer than the time for it, and no more calls than the turns.
 func TestStoreThatHangs(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		s, a := &Server{deps: Deps{Now: time.Now}, log: slog.New(slog.DiscardHandler)}, newAsker()
 		release, calls := make(chan struct{}), atomic.Int64{}
 		for range 3 * maxImpacts {

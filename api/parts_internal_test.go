@@ -6,8 +6,9 @@ import (
 	"io"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
+
+	"github.com/tidegate/tidegate/integration/faketime"
 )
 
 // TestPartsInTime: on a slow line a request may take minutes, as long as parts come.
@@ -24,7 +25,7 @@ func TestPartsInTime(t *testing.T) {
 		{"for ever", 20 * time.Second, 1000, "not all parts of the request came within 10m0s"},
 	} {
 		t.Run(row.name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			faketime.Test(t, func(t *testing.T) {
 				ctx, end := context.WithCancel(t.Context())
 				defer end()
 				sent := 0
@@ -53,7 +54,7 @@ func TestPartsInTime(t *testing.T) {
 // TestPartsOfNobody: when the caller is gone, nothing waits for its next part.
 func TestPartsOfNobody(t *testing.T) {
 	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		ctx, leave := context.WithCancel(t.Context())
 		ended := make(chan struct{})
 		defer close(ended)

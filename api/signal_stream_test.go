@@ -10,6 +10,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/tidegate/tidegate/integration/faketime"
 	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -31,7 +32,7 @@ func TestReadAhead(t *testing.T) {
 	}
 	for _, row := range rows {
 		t.Run(row.name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			faketime.Test(t, func(t *testing.T) {
 				ahead, left := newReadAhead(), row.sent
 				go ahead.read(t.Context(), func() (next *tidegatev1.StreamSignalsRequest, _ error) {
 					if len(left) == 0 {

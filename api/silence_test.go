@@ -16,6 +16,7 @@ import (
 	"github.com/tidegate/tidegate/api/apitest"
 	"github.com/tidegate/tidegate/bgp/wanted"
 	"github.com/tidegate/tidegate/controller"
+	"github.com/tidegate/tidegate/integration/faketime"
 )
 
 // wire is a connection to a node that answers, empty-handed, until it is cut.
@@ -36,7 +37,7 @@ func (w *wire) Invoke(context.Context, string, any, any, ...grpc.CallOption) err
 
 // A node is silent since it last answered, whether or not somebody asked for the status then.
 func TestSilentSince(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		members := []controller.Member{{ID: "n1"}, {ID: "n2"}, {ID: "n3"}}
 		w := &wire{}
 		s, err := New(Config{Cluster: "lab", ListenEvery: 2 * time.Second}, Deps{

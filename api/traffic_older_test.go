@@ -4,7 +4,6 @@ import (
 	"context"
 	"log/slog"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"google.golang.org/grpc"
@@ -13,6 +12,7 @@ import (
 
 	"github.com/tidegate/tidegate/api/apitest"
 	"github.com/tidegate/tidegate/controller"
+	"github.com/tidegate/tidegate/integration/faketime"
 )
 
 // refusing is the connection to a node that answers every stream with this code.
@@ -38,7 +38,7 @@ func TestOlderMember(t *testing.T) {
 		{"one that is gone", codes.Unavailable, 108},
 	} {
 		t.Run(row.name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			faketime.Test(t, func(t *testing.T) {
 				to := &refusing{code: row.code}
 				s, err := New(Config{Cluster: "lab"}, Deps{
 					Controller: apitest.NewCluster(time.Now(), controller.Member{ID: "n1"}, controller.Member{ID: "n2"}).Node("n1"),

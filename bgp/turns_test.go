@@ -2,13 +2,14 @@ package bgp
 
 import (
 	"testing"
-	"testing/synctest"
 	"time"
+
+	"github.com/tidegate/tidegate/integration/faketime"
 )
 
 // A turn stays taken for a while if the process has waited for processors, and not because it was long.
 func TestTurnRests(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		for waits, want := range map[time.Duration]time.Duration{0: 0, time.Millisecond: turnRest * time.Millisecond, time.Second: longestRest} {
 			one, waited := make(turns, 1), time.Hour
 			end := one.try(2*batchSize, func() time.Duration { return waited })

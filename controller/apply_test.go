@@ -8,8 +8,8 @@ import (
 	"net/netip"
 	"strings"
 	"testing"
-	"testing/synctest"
 
+	"github.com/tidegate/tidegate/integration/faketime"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
@@ -32,7 +32,7 @@ func noisy(n int) []inventory.Document {
 // TestLargeApply: one apply of more than earlier versions took is one entry, and all nodes have it. What is beyond the limit is refused,
 // by the plan as well, and nothing of it is there.
 func TestLargeApply(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		cl := newCluster(t, 3, nil).start()
 		defer cl.stop()
 		l := cl.leader()

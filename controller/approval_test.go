@@ -2,12 +2,12 @@ package controller
 
 import (
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/google/go-cmp/cmp"
 	"github.com/prometheus/client_golang/prometheus/testutil"
 
+	"github.com/tidegate/tidegate/integration/faketime"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/inventory"
@@ -23,7 +23,7 @@ func asking(id policy.RequestID) Command {
 // TestPendingOutlivesTheLeader: what awaits approval is there after an election, is announced by nobody, and is ended in time
 // or approved at the new leader; what goes past an approval is counted on every node.
 func TestPendingOutlivesTheLeader(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		cl := newCluster(t, 3, nil).start()
 		defer cl.stop()
 		l := cl.leader()

@@ -2,16 +2,16 @@ package controller
 
 import (
 	"testing"
-	"testing/synctest"
 	"time"
 
+	"github.com/tidegate/tidegate/integration/faketime"
 	"github.com/tidegate/tidegate/policy"
 )
 
 // TestAuditIsTheSameOnEveryNode: whatever a node lived through (a restart, a snapshot of another node), it holds the
 // same chain, from the first entry of the cluster on, and each write has its record.
 func TestAuditIsTheSameOnEveryNode(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		cl := newCluster(t, 3, func(c *Config) { c.SnapshotEvery = 16 }).start()
 		defer cl.stop()
 		l := cl.leader()

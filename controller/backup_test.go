@@ -5,12 +5,12 @@ import (
 	"errors"
 	"slices"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/raft"
 
 	"github.com/tidegate/tidegate/bgp/wanted"
+	"github.com/tidegate/tidegate/integration/faketime"
 	"github.com/tidegate/tidegate/policy"
 )
 
@@ -36,7 +36,7 @@ func (n *node) wipe() {
 
 // TestBackupAndRestore: a new cluster goes on where the backup was made, with its own members, and speakers take it for newer.
 func TestBackupAndRestore(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		cl := newCluster(t, 3, nil).start()
 		l := cl.leader()
 		l.write(apply("a"))
@@ -93,7 +93,7 @@ func TestBackupAndRestore(t *testing.T) {
 // TestRestoreInAnyOrder: nodes whose files list the members in another order come to the same state, or would stop each other
 // as soon as they compare.
 func TestRestoreInAnyOrder(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		cl := newCluster(t, 3, nil).start()
 		cl.leader().write(apply("a"))
 		var file bytes.Buffer
@@ -122,7 +122,7 @@ func TestRestoreInAnyOrder(t *testing.T) {
 
 // TestDamagedBackupIsRefused: whatever octet was changed, wherever it was cut.
 func TestDamagedBackupIsRefused(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		cl := newCluster(t, 1, nil).start()
 		defer cl.stop()
 		cl.leader().write(apply("a"))
@@ -154,7 +154,7 @@ func TestDamagedBackupIsRefused(t *testing.T) {
 
 // TestRecoverASurvivor: one node of three is left, and goes on alone; others join it anew.
 func TestRecoverASurvivor(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		cl := newCluster(t, 3, nil).start()
 		defer cl.stop()
 		l := cl.leader()

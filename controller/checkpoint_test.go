@@ -5,9 +5,9 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
+	"github.com/tidegate/tidegate/integration/faketime"
 	"github.com/tidegate/tidegate/policy"
 )
 
@@ -45,7 +45,7 @@ func (cl *cluster) work(n int) {
 func TestDivergentNodeFreezes(t *testing.T) {
 	for _, who := range []string{"a follower", "the leader"} {
 		t.Run(who, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			faketime.Test(t, func(t *testing.T) {
 				cl := newCluster(t, 3, func(c *Config) { c.CheckEvery = 16 }).start()
 				defer cl.stop()
 				l := cl.leader()
@@ -97,7 +97,7 @@ func TestDivergentNodeFreezes(t *testing.T) {
 
 // TestTwoNodesThatDifferBothSaySo: without a majority nobody knows who is right.
 func TestTwoNodesThatDifferBothSaySo(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		cl := newCluster(t, 2, func(c *Config) { c.CheckEvery = 16 }).start()
 		defer cl.stop()
 		cl.leader().write(apply("a"))
@@ -116,7 +116,7 @@ func TestTwoNodesThatDifferBothSaySo(t *testing.T) {
 // TestDigestRests: the digest of a large State takes its time, unless the next State waits, and is the same either way.
 func TestDigestRests(t *testing.T) {
 	s := manyMitigations(t, 2*digestRecords).state.Load()
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		c := &checker{wake: make(chan struct{}, 1)}
 		for _, waits := range []bool{false, true} {
 			if waits {
@@ -136,7 +136,7 @@ func TestDigestRests(t *testing.T) {
 // TestCheckpointsAreLeftOut: soon after a long digest a node takes only the checkpoints that all nodes take, and later all again.
 func TestCheckpointsAreLeftOut(t *testing.T) {
 	s := manyMitigations(t, digestRecords).state.Load()
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		c := &checker{every: 16, wake: make(chan struct{}, 1), members: func() []Member { return nil }}
 		go c.run(t.Context())
 		pass := func(index policy.Index, then time.Duration) {

@@ -2,10 +2,10 @@ package controller
 
 import (
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/tidegate/tidegate/bgp/wanted"
+	"github.com/tidegate/tidegate/integration/faketime"
 	"github.com/tidegate/tidegate/policy"
 )
 
@@ -24,7 +24,7 @@ func (cl *cluster) ends(id policy.MitigationID, began time.Time) time.Duration {
 func TestLifetimeOverElectionsAndRestarts(t *testing.T) {
 	for name, step := range map[string]time.Duration{"right clocks": 0, "clocks an hour ahead": time.Hour, "clocks an hour behind": -time.Hour} {
 		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			faketime.Test(t, func(t *testing.T) {
 				cl := newCluster(t, 3, nil)
 				cl.boot = time.Now()
 				cl.start()
@@ -62,7 +62,7 @@ func TestLifetimeOverElectionsAndRestarts(t *testing.T) {
 
 // TestIdleRestartTakesTheWallClock: while nothing is active, the log's time may be set right.
 func TestIdleRestartTakesTheWallClock(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		cl := newCluster(t, 1, nil)
 		cl.boot = time.Now()
 		n := cl.nodes[0]

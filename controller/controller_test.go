@@ -11,6 +11,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/integration/faketime"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/inventory"
@@ -18,7 +19,7 @@ import (
 )
 
 func TestWriteReachesEverySpeaker(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		cl := newCluster(t, 3, nil).start()
 		defer cl.stop()
 		l := cl.leader()
@@ -55,7 +56,7 @@ func isNotLeader(err error, id string) bool {
 }
 
 func TestLeaderPartitionedOutcomeUnknownThenOnce(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		cl := newCluster(t, 3, nil).start()
 		defer cl.stop()
 		l := cl.leader()
@@ -81,7 +82,7 @@ func TestLeaderPartitionedOutcomeUnknownThenOnce(t *testing.T) {
 
 // TestRequestIDs also covers repetitions within one batch: all calls below wait together.
 func TestRequestIDs(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		cl := newCluster(t, 1, nil).start()
 		defer cl.stop()
 		l := cl.leader()
@@ -131,7 +132,7 @@ func TestRequestIDOfSeveral(t *testing.T) {
 		{"another id", "q-M1", "r", time.Minute, false},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			faketime.Test(t, func(t *testing.T) {
 				cl := newCluster(t, 1, nil).start()
 				defer cl.stop()
 				l := cl.leader()
@@ -152,7 +153,7 @@ func TestRequestIDOfSeveral(t *testing.T) {
 }
 
 func TestDecisionWithoutChangeCostsNoEntry(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		cl := newCluster(t, 1, nil).start()
 		defer cl.stop()
 		l := cl.leader()
@@ -171,7 +172,7 @@ func TestDecisionWithoutChangeCostsNoEntry(t *testing.T) {
 }
 
 func TestBatchIsOneEntry(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		cl := newCluster(t, 3, nil).start()
 		defer cl.stop()
 		l := cl.leader()
@@ -193,7 +194,7 @@ func TestBatchIsOneEntry(t *testing.T) {
 }
 
 func TestSignalsThroughElections(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		cl := newCluster(t, 3, nil).start()
 		defer cl.stop()
 		l := cl.leader()
@@ -242,7 +243,7 @@ func TestSignalsThroughElections(t *testing.T) {
 
 // TestSequenceNumbersOfRefusedSignals: nothing of these signals is in the log, and the numbers bind nevertheless.
 func TestSequenceNumbersOfRefusedSignals(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		cl := newCluster(t, 1, nil).start()
 		defer cl.stop()
 		l := cl.leader()
@@ -272,7 +273,7 @@ func TestSequenceNumbersOfRefusedSignals(t *testing.T) {
 }
 
 func TestExpiryThroughTheLogAndDeadlines(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		cl := newCluster(t, 3, nil).start()
 		defer cl.stop()
 		cl.nodes[1].skew.Store(int64(3 * time.Hour)) // wall clocks do not matter
@@ -304,7 +305,7 @@ func TestExpiryThroughTheLogAndDeadlines(t *testing.T) {
 }
 
 func TestRenewal(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		cl := newCluster(t, 3, nil).start()
 		defer cl.stop()
 		l := cl.leader()
@@ -328,7 +329,7 @@ func TestRenewal(t *testing.T) {
 }
 
 func TestLeaseOnlyWithLiveLeader(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		cl := newCluster(t, 3, func(c *Config) { c.Lease = 10 * time.Minute }).start()
 		defer cl.stop()
 		l := cl.leader()
@@ -368,7 +369,7 @@ func TestLeaseOnlyWithLiveLeader(t *testing.T) {
 }
 
 func TestLoneRestartedNode(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		cl := newCluster(t, 3, nil).start()
 		defer cl.stop()
 		l := cl.leader()
@@ -409,7 +410,7 @@ func TestLoneRestartedNode(t *testing.T) {
 
 // TestRestartedFollowerSpeaksSoon: it need not wait for the next regular lease, and it is fed nothing stale before.
 func TestRestartedFollowerSpeaksSoon(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		cl := newCluster(t, 3, nil).start()
 		defer cl.stop()
 		l := cl.leader()
@@ -435,7 +436,7 @@ func TestRestartedFollowerSpeaksSoon(t *testing.T) {
 // TestCutOffLeaderRefusesToRead: a leader that was cut off does not know yet that another one decides. Its own state is old by
 // then, and whoever asks for all that was written is told so.
 func TestCutOffLeaderRefusesToRead(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		cl := newCluster(t, 3, nil).start()
 		defer cl.stop()
 		l := cl.leader()

@@ -8,7 +8,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -17,6 +16,7 @@ import (
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/bgp/wanted"
+	"github.com/tidegate/tidegate/integration/faketime"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/inventory"
@@ -90,7 +90,7 @@ func TestManyRenewalsSplit(t *testing.T) {
 
 // TestWallClockStepsDoNotMatter: within a term entry times follow the elapsed clock.
 func TestWallClockStepsDoNotMatter(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		cl := newCluster(t, 3, nil).start()
 		defer cl.stop()
 		l := cl.leader()
@@ -256,7 +256,7 @@ func TestRequestDigest(t *testing.T) {
 }
 
 func TestMetrics(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		cl := newCluster(t, 1, nil).start()
 		defer cl.stop()
 		l := cl.leader()

@@ -5,6 +5,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/tidegate/tidegate/integration/faketime"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
@@ -71,7 +72,7 @@ func TestWatchIsBounded(t *testing.T) {
 // TestQuarantineByItself: a detector that reports one protected address after the other is put into quarantine by the
 // leader, without an entry for each of its signals; another detector is heard as ever, and the quarantine ends in time.
 func TestQuarantineByItself(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		cl := newCluster(t, 3, nil).start()
 		defer cl.stop()
 		l := cl.leader()
@@ -126,7 +127,7 @@ func TestQuarantineByItself(t *testing.T) {
 // TestQuarantineKeepsWhatIsReported: a quarantine takes no protection away from an attack that is still reported, whatever
 // the numbers of the reports; it ends a lifetime after the last one.
 func TestQuarantineKeepsWhatIsReported(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		cl := newCluster(t, 1, nil).start()
 		defer cl.stop()
 		l := cl.leader()
@@ -157,7 +158,7 @@ func TestQuarantineKeepsWhatIsReported(t *testing.T) {
 
 // TestFreezeEndsByItself: a freeze that is limited in time ends by an entry of the leader, and the same signal counts then.
 func TestFreezeEndsByItself(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		cl := newCluster(t, 1, nil).start()
 		defer cl.stop()
 		l := cl.leader()

@@ -11,6 +11,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/tidegate/tidegate/bgp/wanted"
+	"github.com/tidegate/tidegate/integration/faketime"
 )
 
 // faultyDisk is a store that can be made slow, or full.
@@ -54,7 +55,7 @@ func TestDisksWriteTogether(t *testing.T) {
 		{"those of the followers are slower", 10 * ms, 40 * ms},
 	} {
 		t.Run(row.name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			faketime.Test(t, func(t *testing.T) {
 				cl, disks := onFaultyDisks(t)
 				defer cl.stop()
 				l := cl.leader()
@@ -74,7 +75,7 @@ func TestDisksWriteTogether(t *testing.T) {
 
 // TestEarlyEntryThatTheLeaderCannotWrite: the followers have it, and their next leader commits it. The same request again is not done twice.
 func TestEarlyEntryThatTheLeaderCannotWrite(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		cl, disks := onFaultyDisks(t)
 		defer cl.stop()
 		l := cl.leader()
@@ -132,7 +133,7 @@ func TestWhatIsSentEarly(t *testing.T) {
 		{name: "the leader gives way", entries: []*raft.Log{next}, mute: true},
 	} {
 		t.Run(row.name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			faketime.Test(t, func(t *testing.T) {
 				_, inner := raft.NewInmemTransport("leader")
 				line, elapsed := &agreeing{Transport: inner}, func() wanted.Instant { return 0 }
 				w := newWitness(line, elapsed, nil)
@@ -176,7 +177,7 @@ func TestEarlyRequestIsNotRepeated(t *testing.T) {
 		{"more is committed", func(r *raft.AppendEntriesRequest) { r.LeaderCommitIndex++ }, 0, true},
 	} {
 		t.Run(row.name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			faketime.Test(t, func(t *testing.T) {
 				_, inner := raft.NewInmemTransport("leader")
 				line, now := &agreeing{Transport: inner}, wanted.Instant(0)
 				w := newWitness(line, func() wanted.Instant { return now }, nil)
@@ -229,7 +230,7 @@ func TestEarlyRequestOnItsWay(t *testing.T) {
 		{"a quick failure", &slowLine{takes: time.Millisecond, err: lost}, raft.AppendEntriesResponse{Success: true}, nil},
 	} {
 		t.Run(row.name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			faketime.Test(t, func(t *testing.T) {
 				_, row.line.Transport = raft.NewInmemTransport("leader")
 				began := time.Now()
 				w := newWitness(row.line, func() wanted.Instant { return wanted.Instant(time.Since(began)) }, nil)

@@ -9,7 +9,6 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/google/go-cmp/cmp"
@@ -17,6 +16,7 @@ import (
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/bgp/wanted"
+	"github.com/tidegate/tidegate/integration/faketime"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/reason"
@@ -52,7 +52,7 @@ func (h *hungDisk) Set(key, value []byte) error {
 func TestHungDiskEndsTheLeader(t *testing.T) {
 	for name, busy := range map[string]bool{"while it writes": true, "while nobody writes": false} {
 		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) { hangLeader(t, busy) })
+			faketime.Test(t, func(t *testing.T) { hangLeader(t, busy) })
 		})
 	}
 }
@@ -107,7 +107,7 @@ func hangLeader(t *testing.T, busy bool) {
 
 // TestHungDiskOfALoneNode: there is nobody to give way to, and the end of the process would take every rule off the routers.
 func TestHungDiskOfALoneNode(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		cl := newCluster(t, 1, nil)
 		n := cl.nodes[0]
 		disk := &hungDisk{LogStore: n.store, StableStore: n.store, released: make(chan struct{})}
@@ -146,7 +146,7 @@ func (f *fullDisk) StoreLogs(logs []*raft.Log) error {
 // TestFollowerWithoutDiskDoesNotEndTheLeader: with one node dead and the disk of another one full nothing can be committed, whoever
 // leads. The third one has no fault, and must not take its rules off the routers for it.
 func TestFollowerWithoutDiskDoesNotEndTheLeader(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		disks := map[*node]*fullDisk{}
 		cl := newCluster(t, 3, nil)
 		for _, n := range cl.nodes {
@@ -179,7 +179,7 @@ func TestFollowerWithoutDiskDoesNotEndTheLeader(t *testing.T) {
 
 // TestFollowerWithAFullDiskSaysSo: a follower that cannot write its log lacks what is committed, and says so and why until it can again.
 func TestFollowerWithAFullDiskSaysSo(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		disks := map[*node]*fullDisk{}
 		cl := newCluster(t, 3, nil)
 		for _, n := range cl.nodes {
@@ -243,7 +243,7 @@ func TestReturningNodeDeposesNobody(t *testing.T) {
 
 // TestLeaderLostOnTheWay: a signal that was being judged when the leader lost its quorum may be sent again.
 func TestLeaderLostOnTheWay(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		cl := newCluster(t, 3, nil).start()
 		defer cl.stop()
 		l := cl.leader()
@@ -264,7 +264,7 @@ func TestLeaderLostOnTheWay(t *testing.T) {
 func TestHandover(t *testing.T) {
 	for name, cut := range map[string]bool{"with a leader": false, "cut off": true} {
 		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			faketime.Test(t, func(t *testing.T) {
 				cl := newCluster(t, 3, nil).start()
 				defer cl.stop()
 				l := cl.leader()
@@ -326,7 +326,7 @@ func checkHandover(t *testing.T, id string, past []pastSet) {
 
 // TestMembersChangedInTheFile: raft goes on with the members that are stored, and the node says so.
 func TestMembersChangedInTheFile(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		cl := newCluster(t, 3, nil).start()
 		defer cl.stop()
 		cl.leader().write(apply("a"))
@@ -361,7 +361,7 @@ func TestMembersChangedInTheFile(t *testing.T) {
 
 // TestSingleNodeNeedsNoNetwork: without other members nothing has to be given for raft to talk over.
 func TestSingleNodeNeedsNoNetwork(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		base := time.Now()
 		elapsed := func() wanted.Instant { return wanted.Instant(time.Since(base)) }
 		store := raft.NewInmemCommitTrackingStore()

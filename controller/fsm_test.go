@@ -8,7 +8,6 @@ import (
 	"log/slog"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -16,6 +15,7 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/tidegate/tidegate/integration/faketime"
 	"github.com/tidegate/tidegate/policy"
 	raftv1 "github.com/tidegate/tidegate/proto/tidegate/raft/v1"
 )
@@ -133,7 +133,7 @@ func TestPreparedIsWhatIsCommitted(t *testing.T) {
 
 // TestConflictIsDecidedAgain lets an entry that is not the decider's slip in between.
 func TestConflictIsDecidedAgain(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		cl := newCluster(t, 3, nil).start()
 		defer cl.stop()
 		l := cl.leader()
@@ -232,7 +232,7 @@ func TestPoisonStopsTheFSM(t *testing.T) {
 }
 
 func TestPoisonedClusterGoesOnAnnouncing(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		cl := newCluster(t, 3, nil).start()
 		defer cl.stop()
 		l := cl.leader()

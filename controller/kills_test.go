@@ -4,11 +4,11 @@ import (
 	"context"
 	"slices"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/bgp/wanted"
+	"github.com/tidegate/tidegate/integration/faketime"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/inventory"
 )
@@ -178,7 +178,7 @@ func (k *killing) check() {
 // killLeaders kills so many leaders of a cluster with the timing of a profile.
 func killLeaders(t *testing.T, profile string, kills int) *killing {
 	k := &killing{acked: make(map[policy.RequestID]policy.MitigationID)}
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		timing, ok := TimingProfile(profile)
 		if !ok {
 			t.Fatalf("no profile %q", profile)

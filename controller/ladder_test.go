@@ -2,9 +2,9 @@ package controller
 
 import (
 	"testing"
-	"testing/synctest"
 	"time"
 
+	"github.com/tidegate/tidegate/integration/faketime"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/inventory"
@@ -32,7 +32,7 @@ func (n *node) stepOf(id policy.MitigationID) int {
 
 // TestEscalation: the leader takes the next step by itself when it is due, once, and only for what is still reported.
 func TestEscalation(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		cl := newCluster(t, 3, nil).start()
 		defer cl.stop()
 		l := cl.leader()
@@ -81,7 +81,7 @@ func TestEscalation(t *testing.T) {
 
 // TestEscalationNeedsASignalInThisTerm: what the leader before has heard does not count.
 func TestEscalationNeedsASignalInThisTerm(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		cl := newCluster(t, 3, nil).start()
 		defer cl.stop()
 		l := cl.leader()
@@ -105,7 +105,7 @@ func TestEscalationNeedsASignalInThisTerm(t *testing.T) {
 
 // TestQuietTimeEnds: the leader, and the one after it, end a quiet time by themselves when it is over, not before.
 func TestQuietTimeEnds(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		cl := newCluster(t, 3, nil).start()
 		defer cl.stop()
 		l := cl.leader()

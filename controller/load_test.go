@@ -6,13 +6,13 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/bgp/wanted"
+	"github.com/tidegate/tidegate/integration/faketime"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/inventory"
@@ -52,7 +52,7 @@ func (n *node) asks(longer time.Duration) int {
 // TestFullLink: a step that asks a provider waits for a full link, and is taken as soon as somebody says that it is full. Then it holds over the
 // lifetime, on every node, whoever leads, and is taken again at once if the link fills again within the probe.
 func TestFullLink(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		cl := newCluster(t, 3, nil).start()
 		defer cl.stop()
 		l := cl.leader()
@@ -97,7 +97,7 @@ func TestFullLink(t *testing.T) {
 
 // TestStepsForTheLink: the leader asks for the largest attack first, and looks again a few seconds later.
 func TestStepsForTheLink(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		cl := newCluster(t, 1, nil).start()
 		defer cl.stop()
 		l := cl.leader()
@@ -150,7 +150,7 @@ func TestAttacksTogether(t *testing.T) {
 		{"that a person sees", "203.0.113.40/32", 0, true},
 	} {
 		t.Run(row.name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			faketime.Test(t, func(t *testing.T) {
 				cl := newCluster(t, 1, nil).start()
 				defer cl.stop()
 				l := cl.leader()
@@ -184,7 +184,7 @@ func TestAttacksTogether(t *testing.T) {
 
 // TestLoads: the last load of each upstream and source is kept for two minutes, by the clock of the node, and there are never too many.
 func TestLoads(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		cl := newCluster(t, 1, nil).start()
 		defer cl.stop()
 		l := cl.leader()

@@ -4,9 +4,9 @@ import (
 	"fmt"
 	"net/netip"
 	"testing"
-	"testing/synctest"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/integration/faketime"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/inventory"
@@ -15,7 +15,7 @@ import (
 // TestThousandAttacksAtOnce: a leader that is told of 1,000 attacks in one batch mitigates them all, with no more rules than one
 // detector may have on the router.
 func TestThousandAttacksAtOnce(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		cl := newCluster(t, 1, nil).start()
 		defer cl.stop()
 		l := cl.leader()

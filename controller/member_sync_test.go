@@ -4,15 +4,15 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
+	"github.com/tidegate/tidegate/integration/faketime"
 	"github.com/tidegate/tidegate/policy"
 )
 
 // TestMemberReplaced: the one that takes the place of a dead one may have its address, and join at once.
 func TestMemberReplaced(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		cl := newCluster(t, 3, nil).start()
 		defer cl.stop()
 		l := cl.leader()
@@ -37,7 +37,7 @@ func TestMemberReplaced(t *testing.T) {
 
 // TestFarewell: a member that cannot be reached when it is removed has a while to learn of it, however long it has been one.
 func TestFarewell(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		cl := newCluster(t, 3, nil).start()
 		defer cl.stop()
 		l := cl.leader()

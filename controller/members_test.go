@@ -6,11 +6,11 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/raft"
 
+	"github.com/tidegate/tidegate/integration/faketime"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/reason"
 )
@@ -57,7 +57,7 @@ func (n *node) suffrage() string {
 
 // TestMemberJoins: a new node has the state and announces it at once, and votes when it has kept up for a while.
 func TestMemberJoins(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		cl := newCluster(t, 3, nil).start()
 		defer cl.stop()
 		l := cl.leader()
@@ -103,7 +103,7 @@ func TestMemberJoins(t *testing.T) {
 // write after them the last entries are not known as committed when it starts again.
 func TestLoneNodeMoves(t *testing.T) {
 	for _, writes := range []bool{true, false} {
-		t.Run(fmt.Sprintf("writes %v", writes), func(t *testing.T) { synctest.Test(t, func(t *testing.T) { loneNodeMoves(t, writes) }) })
+		t.Run(fmt.Sprintf("writes %v", writes), func(t *testing.T) { faketime.Test(t, func(t *testing.T) { loneNodeMoves(t, writes) }) })
 	}
 }
 
@@ -135,7 +135,7 @@ func loneNodeMoves(t *testing.T, writes bool) {
 
 // TestMemberJoinsOnce: who did not get the answer and asks again, when nobody asks the new member for its address any more, gets it.
 func TestMemberJoinsOnce(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		cl := newCluster(t, 1, nil).start()
 		defer cl.stop()
 		l := cl.leader()
@@ -156,7 +156,7 @@ func TestMemberJoinsOnce(t *testing.T) {
 
 // TestUnsteadyMemberDoesNotVote: one that is not there has no vote to lose.
 func TestUnsteadyMemberDoesNotVote(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		cl := newCluster(t, 3, nil).start()
 		defer cl.stop()
 		l := cl.leader()
@@ -179,7 +179,7 @@ func TestUnsteadyMemberDoesNotVote(t *testing.T) {
 func TestMemberRemoved(t *testing.T) {
 	for _, who := range []string{"a follower", "the leader"} {
 		t.Run(who, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			faketime.Test(t, func(t *testing.T) {
 				cl := newCluster(t, 3, nil).start()
 				defer cl.stop()
 				l := cl.leader()
@@ -227,7 +227,7 @@ func TestMemberRemoved(t *testing.T) {
 
 // TestRemovalKeepsTheQuorum: with one node dead the other two cannot be parted, and the dead one can go.
 func TestRemovalKeepsTheQuorum(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		cl := newCluster(t, 3, nil).start()
 		defer cl.stop()
 		l := cl.leader()
@@ -249,7 +249,7 @@ func TestRemovalKeepsTheQuorum(t *testing.T) {
 // TestRemovalsInARow: whoever removes one member after the other, as fast as it goes, is left with a cluster that decides, also
 // if those that were removed are switched off at once.
 func TestRemovalsInARow(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		cl := newCluster(t, 3, nil).start()
 		defer cl.stop()
 		l := cl.leader()
@@ -280,7 +280,7 @@ func TestRemovalsInARow(t *testing.T) {
 }
 
 func TestTransfer(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		cl := newCluster(t, 3, nil).start()
 		defer cl.stop()
 		l := cl.leader()

@@ -6,8 +6,8 @@ import (
 	"reflect"
 	"slices"
 	"testing"
-	"testing/synctest"
 
+	"github.com/tidegate/tidegate/integration/faketime"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/inventory"
@@ -147,7 +147,7 @@ func TestDeciderSparesDocuments(t *testing.T) {
 
 // TestAppliesAtOnce: two large applies are judged at the same time, so that the second has to be judged again. Both are carried out, once.
 func TestAppliesAtOnce(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		cl := newCluster(t, 1, nil).start()
 		defer cl.stop()
 		l := cl.leader()

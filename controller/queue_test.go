@@ -3,8 +3,8 @@ package controller
 import (
 	"context"
 	"testing"
-	"testing/synctest"
 
+	"github.com/tidegate/tidegate/integration/faketime"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/reason"
@@ -32,7 +32,7 @@ func TestLanesAreFair(t *testing.T) {
 }
 
 func TestOverloadShedsBySource(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		cl := newCluster(t, 3, func(c *Config) { c.QueueLength = 512 }).start()
 		defer cl.stop()
 		l := cl.leader()

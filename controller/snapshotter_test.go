@@ -3,12 +3,12 @@ package controller
 import (
 	"context"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/raft"
 
 	"github.com/tidegate/tidegate/bgp/wanted"
+	"github.com/tidegate/tidegate/integration/faketime"
 	"github.com/tidegate/tidegate/policy"
 )
 
@@ -54,7 +54,7 @@ func TestSnapshotYields(t *testing.T) {
 		{"after an entry", 1, snapshotQuiet},
 		{"far behind", snapshotBehind, 0},
 	} {
-		synctest.Test(t, func(t *testing.T) {
+		faketime.Test(t, func(t *testing.T) {
 			snap, err := f.Snapshot()
 			if err != nil {
 				t.Fatal(err)
@@ -73,7 +73,7 @@ func TestSnapshotYields(t *testing.T) {
 
 // TestSnapshotYieldsUnderLoad: a snapshot keeps resting while entries come, until they add up to snapshotBehind.
 func TestSnapshotYieldsUnderLoad(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		const entries = 64
 		decided := uint64(7)
 		pause := yieldTo(func() uint64 { return decided })
@@ -116,7 +116,7 @@ func TestTrailing(t *testing.T) {
 // TestSnapshotsTakeTurns: few large entries are enough for a snapshot on every node, of which only one may begin one at a time. The log
 // behind it gets short, and a start then repeats only what was decided since.
 func TestSnapshotsTakeTurns(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		cl := newCluster(t, 3, func(c *Config) { c.SnapshotSize, c.TrailingSize = 4<<10, 1<<10 }).start()
 		defer cl.stop()
 		l := cl.leader()
@@ -160,7 +160,7 @@ func TestSnapshotsTakeTurns(t *testing.T) {
 
 // TestSingleNodeLeadsAtOnce: a node that talks to nobody does not listen for another leader for a second first.
 func TestSingleNodeLeadsAtOnce(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		began := time.Now()
 		store := raft.NewInmemCommitTrackingStore()
 		speaker := &fakeSpeaker{elapsed: func() wanted.Instant { return wanted.Instant(time.Since(began)) }}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/tidegate/tidegate/integration/faketime"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/inventory"
@@ -19,7 +20,7 @@ import (
 // inCluster runs f on a cluster of n nodes that has an inventory.
 func inCluster(t *testing.T, n int, f func(t *testing.T, cl *cluster, l *node)) {
 	t.Helper()
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		cl := newCluster(t, n, nil).start()
 		defer cl.stop()
 		l := cl.leader()

@@ -6,10 +6,11 @@ import (
 	"net"
 	"os"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/tidegate/tidegate/integration/faketime"
 )
 
 // TestFitting: what is sent to a follower at a time is bounded by its size, and is never nothing.
@@ -46,7 +47,7 @@ func TestSlowLine(t *testing.T) {
 		{"standing still", 11 * time.Second, os.ErrDeadlineExceeded},
 	} {
 		t.Run(row.name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			faketime.Test(t, func(t *testing.T) {
 				near, far := net.Pipe()
 				ended := make(chan struct{})
 				go func() {
@@ -70,7 +71,7 @@ func TestSlowLine(t *testing.T) {
 
 // TestAnswerToASnapshot: raft's own time for an answer is never made shorter.
 func TestAnswerToASnapshot(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		near, far := net.Pipe()
 		defer near.Close()
 		ended := make(chan struct{})

@@ -5,11 +5,11 @@ import (
 	"net/netip"
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/raft"
 
+	"github.com/tidegate/tidegate/integration/faketime"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
 )
@@ -24,7 +24,7 @@ func (d slowDisk) StoreLogs(logs []*raft.Log) error {
 
 // onSlowDisk runs f with a single node that leads.
 func onSlowDisk(t *testing.T, f func(l *node)) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		cl := newCluster(t, 1, nil)
 		cl.nodes[0].wrap = func(s LogStore) LogStore { return slowDisk{s} }
 		cl.start()
@@ -99,7 +99,7 @@ func TestFloodOfNewsDelaysNobody(t *testing.T) {
 
 // TestNewClusterKnowsItsLevel: the first thing that a new cluster answers is not judged by an old level.
 func TestNewClusterKnowsItsLevel(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		cl := newCluster(t, 1, nil)
 		cl.nodes[0].wrap = func(s LogStore) LogStore { return slowDisk{s} }
 		cl.start()

@@ -27,21 +27,26 @@ type goPackage struct {
 // selection says whether a package with these test functions belongs to a step.
 type selection func(pkg goPackage, functions []string) bool
 
-// unitTests selects what runs in this process's neighbourhood: all but integration.
+// isIntegration reports whether the package has integration tests.
+func isIntegration(pkg goPackage) bool {
+	return inside(pkg.ImportPath, integration) && pkg.ImportPath != faketime
+}
+
+// unitTests selects all but the integration tests.
 func unitTests(pkg goPackage, functions []string) bool {
-	return len(functions) > 0 && !inside(pkg.ImportPath, integration)
+	return len(functions) > 0 && !isIntegration(pkg)
 }
 
 // properties selects the packages with a TestProperty….
 func properties(pkg goPackage, functions []string) bool {
-	return !inside(pkg.ImportPath, integration) && slices.ContainsFunc(functions, func(f string) bool {
+	return !isIntegration(pkg) && slices.ContainsFunc(functions, func(f string) bool {
 		return strings.HasPrefix(f, "TestProperty")
 	})
 }
 
 // interopTests selects the integration tests, but neither the faults nor the drills.
 func interopTests(pkg goPackage, functions []string) bool {
-	return len(functions) > 0 && inside(pkg.ImportPath, integration) && !inside(pkg.ImportPath, faults) && !inside(pkg.ImportPath, drills)
+	return len(functions) > 0 && isIntegration(pkg) && !inside(pkg.ImportPath, faults) && !inside(pkg.ImportPath, drills)
 }
 
 // inside reports whether the package is root or below it.

@@ -28,6 +28,9 @@ const faults = integration + "/faults"
 // drills plays every scenario in a lab of namespaces: a step of its own as well, with the tests of what it is judged by.
 const drills = integration + "/lab/drill"
 
+// faketime lies in integration but needs neither the binary nor root, and its tests are about the race detector.
+const faketime = integration + "/faketime"
+
 // isPure reports whether a package starts no goroutine, as integration/imports_test.go demands of these.
 func isPure(pkg string) bool {
 	return slices.ContainsFunc([]string{"policy", "bgp/flowspec", "bgp/profile", "bgp/render", "bgp/wanted"}, func(pure string) bool {
@@ -81,7 +84,7 @@ type runner struct {
 //   - TestProperty… runs millions of cases and goes without the race detector;
 //   - integration/faults breaks a cluster of real processes;
 //   - integration/lab/drill plays the scenarios;
-//   - everything else in integration/ runs against the built binary;
+//   - everything else in integration/, except faketime, runs against the built binary;
 //   - every other test, example and fuzz seed runs once, under the race detector. In "test" those of pure packages go without
 //     it, in the step of the properties.
 func (r *runner) plan(target string) ([]step, error) {

@@ -215,6 +215,7 @@ func TestSelections(t *testing.T) {
 		{"faults", "github.com/tidegate/tidegate/integration/faults", []string{"TestPropertyB"}, row{}},
 		{"drills", "github.com/tidegate/tidegate/integration/lab/drill", []string{"TestA"}, row{}},
 		{"integration", "github.com/tidegate/tidegate/integration/lab", []string{"TestPropertyB"}, row{interop: true}},
+		{"faketime", "github.com/tidegate/tidegate/integration/faketime", []string{"TestA"}, row{unit: true}},
 		{"a name like integration", "github.com/tidegate/tidegate/integrations", []string{"TestA"}, row{unit: true}},
 	}
 	for _, tt := range tests {

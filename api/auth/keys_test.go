@@ -14,6 +14,7 @@ import (
 
 	"github.com/tidegate/tidegate/api/auth"
 	"github.com/tidegate/tidegate/api/auth/pki"
+	"github.com/tidegate/tidegate/integration/faketime"
 )
 
 func mustCA(t *testing.T) *pki.CA {
@@ -132,7 +133,7 @@ func TestKeysRun(t *testing.T) {
 	old, fresh := mustCA(t), mustCA(t)
 	dir := filepath.Join(t.TempDir(), "n1")
 	write(t, dir, old, "n1", "127.0.0.1")
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		var log bytes.Buffer
 		k, err := auth.LoadKeys(auth.FilesIn(dir), "lab", "n1", slog.New(slog.NewTextHandler(&log, nil)))
 		if err != nil {

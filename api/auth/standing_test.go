@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/tidegate/tidegate/api/auth"
+	"github.com/tidegate/tidegate/integration/faketime"
 )
 
 // pipes is a listener in memory.
@@ -77,7 +78,7 @@ func over(c <-chan struct{}) bool {
 func TestStandingConnectionsEnd(t *testing.T) {
 	for name, config := range map[string]func(*auth.Keys) *tls.Config{"api": (*auth.Keys).Server, "rest": (*auth.Keys).Gateway, "raft": (*auth.Keys).Raft} {
 		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			faketime.Test(t, func(t *testing.T) {
 				ca, other := mustCA(t), mustCA(t)
 				dir := filepath.Join(t.TempDir(), "n1")
 				write(t, dir, ca, "n1", "127.0.0.1")
@@ -126,7 +127,7 @@ func TestBound(t *testing.T) {
 		{"all are known and hold one", []string{"ann", "ben", "cy", "eve", "dan"}, -1},
 	} {
 		t.Run(row.name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			faketime.Test(t, func(t *testing.T) {
 				ca := mustCA(t)
 				dir := filepath.Join(t.TempDir(), "n1")
 				write(t, dir, ca, "n1", "127.0.0.1")

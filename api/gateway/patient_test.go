@@ -11,7 +11,6 @@ import (
 	"net/http"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"google.golang.org/grpc"
@@ -19,6 +18,7 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 
 	"github.com/tidegate/tidegate/api/auth"
+	"github.com/tidegate/tidegate/integration/faketime"
 	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -68,7 +68,7 @@ func TestSlowReader(t *testing.T) {
 		{"an octet now and then", 6 << 20, 1, 10 * time.Second, false, 2 * time.Minute},
 	} {
 		t.Run(row.name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			faketime.Test(t, func(t *testing.T) {
 				counted := context.Background()
 				inside := auth.NewInside(func(ctx context.Context, _ credentials.AuthInfo, _ []string, _ string) error {
 					counted = ctx

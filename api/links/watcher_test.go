@@ -17,6 +17,7 @@ import (
 	"github.com/tidegate/tidegate/api/flows"
 	"github.com/tidegate/tidegate/api/flows/flowstest"
 	"github.com/tidegate/tidegate/controller"
+	"github.com/tidegate/tidegate/integration/faketime"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/inventory"
 	ledger "github.com/tidegate/tidegate/policy/links"
@@ -139,8 +140,8 @@ func (w *world) want(judged int, school, library ledger.Stage) {
 
 // TestWatcher judges the days before it led, then each day, and notices within the hour that a link sends again.
 func TestWatcher(t *testing.T) {
-	t.Run("names", func(t *testing.T) { synctest.Test(t, func(t *testing.T) { testWatcher(t, false) }) })
-	t.Run("numbers", func(t *testing.T) { synctest.Test(t, func(t *testing.T) { testWatcher(t, true) }) })
+	t.Run("names", func(t *testing.T) { faketime.Test(t, func(t *testing.T) { testWatcher(t, false) }) })
+	t.Run("numbers", func(t *testing.T) { faketime.Test(t, func(t *testing.T) { testWatcher(t, true) }) })
 }
 
 func testWatcher(t *testing.T, numbers bool) {
@@ -174,7 +175,7 @@ func TestWatcherStore(t *testing.T) {
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			faketime.Test(t, func(t *testing.T) {
 				w := newWorld(t)
 				w.record()
 				tt.spoil(w)
@@ -199,7 +200,7 @@ func TestWatcherStore(t *testing.T) {
 
 // TestWatcherFollows: a node that does not lead asks nothing, and one that only believes that it does writes nothing.
 func TestWatcherFollows(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		w.Lead("n2")
 		w.run()

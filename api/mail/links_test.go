@@ -6,11 +6,11 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/tidegate/tidegate/integration/faketime"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/links"
@@ -98,7 +98,7 @@ func TestLinkLettersWait(t *testing.T) {
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			t.Parallel()
-			synctest.Test(t, func(t *testing.T) {
+			faketime.Test(t, func(t *testing.T) {
 				w, s := sending(t, func(c *inventory.Customer) { c.Mail = inventory.Mail{To: []string{noc}, QuietHours: row.quiet} }), &server{}
 				sender := w.sender("n1", s, row.address)
 				row.do(w, s)

@@ -25,6 +25,7 @@ import (
 	"github.com/tidegate/tidegate/api/traffic"
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/controller"
+	"github.com/tidegate/tidegate/integration/faketime"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/inventory"
@@ -371,7 +372,7 @@ func TestSender(t *testing.T) {
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			t.Parallel()
-			synctest.Test(t, func(t *testing.T) {
+			faketime.Test(t, func(t *testing.T) {
 				w, s := newWorld(t, nil), &server{}
 				ctx, stop := context.WithCancel(t.Context())
 				ended := make(chan error, 1)
@@ -516,7 +517,7 @@ func (d *deadDNS) LookupHost(ctx context.Context, _ string) ([]string, error) { 
 // TestDeadDNS: a resolver that does not answer is waited for once, however many mails are sent.
 func TestDeadDNS(t *testing.T) {
 	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		w, s, dns := newWorld(t, nil), &server{}, &deadDNS{}
 		w.limit("203.0.113.10/32")
 		w.Advance(2 * time.Minute)

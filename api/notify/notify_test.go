@@ -23,6 +23,7 @@ import (
 	"github.com/tidegate/tidegate/api/webhook"
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/controller"
+	"github.com/tidegate/tidegate/integration/faketime"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/inventory"
@@ -315,7 +316,7 @@ func (r *receiver) take() []string {
 
 func TestNotifier(t *testing.T) {
 	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		w, r := newWorld(t), &receiver{began: time.Now()}
 		n := New(Config{Cluster: "lab", Node: "n1", Receivers: []Receiver{Alertmanager("http://127.0.0.1:9093", "")}}, Deps{
 			Cluster: w.Node("n1"), Unready: func() []string { return nil }, Traffic: w.book, Logger: slog.New(slog.DiscardHandler), Client: &http.Client{Transport: r},

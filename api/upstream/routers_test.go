@@ -12,6 +12,7 @@ import (
 	"github.com/tidegate/tidegate/api/upstream"
 	"github.com/tidegate/tidegate/api/upstream/snmp"
 	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/integration/faketime"
 	"github.com/tidegate/tidegate/policy/inventory"
 )
 
@@ -59,7 +60,7 @@ func TestRouters(t *testing.T) {
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			t.Parallel()
-			synctest.Test(t, func(t *testing.T) {
+			faketime.Test(t, func(t *testing.T) {
 				u := transit("transit-a", "")
 				u.Routers = row.links
 				c := newCluster(t, time.Now(), u, &inventory.Router{Name: "edge1", Address: netip.MustParseAddr("192.0.2.11")}, &inventory.Router{Name: "edge2", Address: netip.MustParseAddr("192.0.2.12")})

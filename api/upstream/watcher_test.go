@@ -13,6 +13,7 @@ import (
 	"github.com/tidegate/tidegate/api/flows/flowstest"
 	"github.com/tidegate/tidegate/api/traffic"
 	"github.com/tidegate/tidegate/api/upstream"
+	"github.com/tidegate/tidegate/integration/faketime"
 	"github.com/tidegate/tidegate/policy/inventory"
 )
 
@@ -61,7 +62,7 @@ func TestWatcher(t *testing.T) {
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			t.Parallel()
-			synctest.Test(t, func(t *testing.T) {
+			faketime.Test(t, func(t *testing.T) {
 				store := &flowstest.Store{}
 				store.Spread(row.spread)
 				for _, r := range row.rows {
@@ -115,7 +116,7 @@ func TestStoreIsAskedLittle(t *testing.T) {
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			t.Parallel()
-			synctest.Test(t, func(t *testing.T) {
+			faketime.Test(t, func(t *testing.T) {
 				store := &flowstest.Store{}
 				c := newCluster(t, time.Now(), transit("transit-a", row.iface))
 				c.Lead(row.leader)

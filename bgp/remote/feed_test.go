@@ -19,6 +19,7 @@ import (
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/bgp/wanted"
+	"github.com/tidegate/tidegate/integration/faketime"
 	speakerv1 "github.com/tidegate/tidegate/proto/tidegate/speaker/v1"
 )
 
@@ -39,7 +40,7 @@ func (s *slowAnnouncer) Report(p wanted.Part) wanted.Status {
 
 // TestReportsDoNotPileUp: while a list is made, none is begun for a caller that gives up, and a summary does not wait.
 func TestReportsDoNotPileUp(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		a := &slowAnnouncer{let: make(chan struct{})}
 		f := NewFeed(FeedDeps{Announcer: a})
 		ask := func(p wanted.Part) error {
@@ -388,7 +389,7 @@ func FuzzRestore(f *testing.F) {
 
 // TestSetIsKeptSoon: what was announced is on disk as soon as the disk allows, for the case that all speakers crash.
 func TestSetIsKeptSoon(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		const write = 2 * time.Millisecond
 		start := time.Now()
 		var mu sync.Mutex // guards kept

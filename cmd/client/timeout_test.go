@@ -5,13 +5,13 @@ import (
 	"net"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 	"google.golang.org/grpc/test/bufconn"
 
+	"github.com/tidegate/tidegate/integration/faketime"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -74,7 +74,7 @@ func TestSlowLine(t *testing.T) {
 		{"two hang", []*answerer{{name: "n1", hangs: true}, {name: "n2", hangs: true}, {name: "n3", long: long}}, 35 * time.Second, 38 * time.Second},
 	} {
 		t.Run(row.name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			faketime.Test(t, func(t *testing.T) {
 				c, began := slowly(t, row.servers...), time.Now()
 				got, err := c.Cluster.Status(t.Context(), &pb.StatusRequest{})
 				if took := time.Since(began); err != nil || got.GetCluster() != long || took < row.least || took > row.most {
@@ -87,7 +87,7 @@ func TestSlowLine(t *testing.T) {
 
 // TestAllHang: nobody waits for longer than the timeout.
 func TestAllHang(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		c, began := slowly(t, &answerer{name: "n1", hangs: true}, &answerer{name: "n2", hangs: true}), time.Now()
 		_, err := c.Cluster.Status(t.Context(), &pb.StatusRequest{})
 		if took := time.Since(began); status.Code(err) != codes.DeadlineExceeded || took > 16*time.Second {
@@ -100,7 +100,7 @@ func TestAllHang(t *testing.T) {
 func TestStreamStandsStill(t *testing.T) {
 	for name, hangs := range map[string]bool{"it ends": false, "it hangs": true} {
 		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			faketime.Test(t, func(t *testing.T) {
 				c, began := slowly(t, &answerer{name: "n1", hangs: hangs}), time.Now()
 				stream, err := c.Cluster.Backup(t.Context(), &pb.BackupRequest{})
 				parts := 0

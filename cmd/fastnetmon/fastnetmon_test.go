@@ -11,7 +11,6 @@ import (
 	"strings"
 	"sync"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/google/go-cmp/cmp"
@@ -21,6 +20,7 @@ import (
 	"google.golang.org/protobuf/testing/protocmp"
 	"google.golang.org/protobuf/types/known/durationpb"
 
+	"github.com/tidegate/tidegate/integration/faketime"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -404,7 +404,7 @@ func TestNotifyOutlastsARestart(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		c := &cluster{t: t, down: 8}
 		n := &Notifier{Store: store, Reporter: c, Now: time.Now}
 		call := Call{Victim: netip.MustParseAddr("203.0.113.10"), Action: Ban}

@@ -3,8 +3,9 @@ package main
 import (
 	"bytes"
 	"testing"
-	"testing/synctest"
 	"time"
+
+	"github.com/tidegate/tidegate/integration/faketime"
 )
 
 // TestProgress: what takes less than a second says nothing, and what was said is gone in the end.
@@ -18,7 +19,7 @@ func TestProgress(t *testing.T) {
 		{"slow", 2500 * time.Millisecond, "\r\x1b[Kwaiting for n1, 1s\r\x1b[Kwaiting for n1, 2s\r\x1b[K"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			faketime.Test(t, func(t *testing.T) {
 				var out bytes.Buffer
 				done := tellProgress(&out, "waiting for n1")
 				time.Sleep(c.took)

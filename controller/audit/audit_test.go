@@ -18,6 +18,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/tidegate/tidegate/controller/audit"
+	"github.com/tidegate/tidegate/integration/faketime"
 	"github.com/tidegate/tidegate/policy"
 )
 
@@ -374,7 +375,7 @@ func upTo(from, to uint64) (out []uint64) {
 
 // TestOnceAcrossRestarts: each record stands in the files once, whatever is stopped when.
 func TestOnceAcrossRestarts(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		b := newBench(t)
 		b.cfg.MaxFile = 20_000 // some forty records
 		s := policy.NewState()
@@ -422,7 +423,7 @@ func TestOnceAcrossRestarts(t *testing.T) {
 
 // TestGap: what a snapshot skipped is said, and the chain goes on behind it.
 func TestGap(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		b := newBench(t)
 		b.start()
 		s := chain(t, policy.NewState(), 5)
@@ -459,7 +460,7 @@ func TestChangedFileIsLeftAsItIs(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			faketime.Test(t, func(t *testing.T) {
 				b := newBench(t)
 				b.start()
 				s := chain(t, policy.NewState(), 5)
@@ -512,7 +513,7 @@ func TestFileIsTouchedMeanwhile(t *testing.T) {
 		{"removed", func(name string, _ []byte) error { return os.Remove(name) }, 1},
 	} {
 		t.Run(row.name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			faketime.Test(t, func(t *testing.T) {
 				b := newBench(t)
 				b.start()
 				s := chain(t, policy.NewState(), 5)
@@ -575,7 +576,7 @@ func TestFinishedFileIsTouched(t *testing.T) {
 		{"removed", func(name string, _ []byte) error { return os.Remove(name) }, "somebody removed the audit file", false},
 	} {
 		t.Run(row.name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			faketime.Test(t, func(t *testing.T) {
 				b := newBench(t)
 				b.cfg.MaxFile = 3000
 				b.start()
@@ -637,7 +638,7 @@ func TestFinishedFileIsTouched(t *testing.T) {
 
 // TestFilesAreBounded: the oldest go.
 func TestFilesAreBounded(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		b := newBench(t)
 		b.cfg.MaxFile, b.cfg.Keep = 3000, 3
 		b.start()
@@ -659,7 +660,7 @@ func TestFilesAreBounded(t *testing.T) {
 
 // TestDiskFails: the node works on, says what is wrong, and writes all of it when the disk is back.
 func TestDiskFails(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		b := newBench(t)
 		if err := os.WriteFile(b.dir, nil, 0o600); err != nil { // a file where the directory should be
 			t.Fatal(err)
@@ -688,7 +689,7 @@ func TestDiskFails(t *testing.T) {
 
 // TestRefusalsAreCounted: by principal, code and minute, and never more than a bound of them.
 func TestRefusalsAreCounted(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		b := newBench(t)
 		b.start()
 		for range 100 {
@@ -710,7 +711,7 @@ func TestRefusalsAreCounted(t *testing.T) {
 // TestRefusalsAreKeptSoon: a node that is killed a second after a refusal has it on its disk, and somebody who is refused without
 // end does not fill the files.
 func TestRefusalsAreKeptSoon(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		b := newBench(t)
 		b.start()
 		defer func() { b.stop() }()

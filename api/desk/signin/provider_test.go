@@ -11,10 +11,10 @@ import (
 	"net/url"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/tidegate/tidegate/api/auth"
+	"github.com/tidegate/tidegate/integration/faketime"
 	"github.com/tidegate/tidegate/policy"
 )
 
@@ -189,7 +189,7 @@ func TestProvider(t *testing.T) {
 		},
 	} {
 		t.Run(row.name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			faketime.Test(t, func(t *testing.T) {
 				s := newSite(t, loginTest())
 				l := newLogin(t, s, row.claims)
 				if row.change != nil {
@@ -210,7 +210,7 @@ func TestProvider(t *testing.T) {
 
 // TestProviderComesBack: what it is like is asked again after a failure.
 func TestProviderComesBack(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		s := newSite(t, loginTest())
 		b := s.browser()
 		if code, _ := b.do(http.MethodGet, begin, nil); code != http.StatusServiceUnavailable {
@@ -246,7 +246,7 @@ func TestChooseRole(t *testing.T) {
 
 // TestCallback: an answer of the provider counts once, and in the browser that asked.
 func TestCallback(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		s := newSite(t, loginTest())
 		newLogin(t, s, map[string]any{"sub": "s1", "preferred_username": "alice", "groups": "noc"})
 		// callback signs in at the provider and returns where it sends the browser.

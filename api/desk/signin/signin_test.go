@@ -12,12 +12,12 @@ import (
 	"net/url"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/tidegate/tidegate/api/auth"
+	"github.com/tidegate/tidegate/integration/faketime"
 	"github.com/tidegate/tidegate/policy"
 )
 
@@ -175,7 +175,7 @@ func TestLink(t *testing.T) {
 		{name: "an unknown token", id: auth.Identity{Role: auth.Viewer, Name: "x", Token: "x"}, used: "nobody", later: "nobody"},
 	} {
 		t.Run(row.name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			faketime.Test(t, func(t *testing.T) {
 				s := newSite(t, nil)
 				s.apply(&policy.PutToken{Token: policy.Token{Name: "eyes", Role: "viewer", Hash: [32]byte{1}, Expires: time.Now().Add(20 * time.Minute)}})
 				var until time.Time
@@ -213,7 +213,7 @@ func TestLink(t *testing.T) {
 
 // TestSignInTime: a page that is kept up to date keeps nobody signed in, pages that are asked for do, and 12 hours are the end.
 func TestSignInTime(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		s := newSite(t, nil)
 		link, _ := s.Link(auth.Identity{Role: auth.Operator, Name: "alice"}, time.Time{})
 		b := s.browser()
@@ -301,7 +301,7 @@ func TestCertificate(t *testing.T) {
 
 // TestBook: who signs in again and again takes no room from others.
 func TestBook(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		b := newBook(policy.NewState, 12, time.Hour, time.Hour)
 		put := func(name string) string {
 			time.Sleep(time.Second)

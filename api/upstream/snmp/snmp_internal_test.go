@@ -7,12 +7,12 @@ import (
 	"net/netip"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/gosnmp/gosnmp"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/integration/faketime"
 )
 
 // router is an agent in memory, at which a gigabyte and a million packets arrive by ae20 each second, and little by ae20.0 and xe-0/0/1.
@@ -137,7 +137,7 @@ func TestLoad(t *testing.T) {
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			t.Parallel()
-			synctest.Test(t, func(t *testing.T) {
+			faketime.Test(t, func(t *testing.T) {
 				row.router.begin = time.Now()
 				if row.iface == "" {
 					row.iface = "ae20"

@@ -14,6 +14,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/tidegate/tidegate/integration/faketime"
 	"github.com/tidegate/tidegate/integration/lab/traffic"
 	"github.com/tidegate/tidegate/policy/attack"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
@@ -160,7 +161,7 @@ func (c *cluster) leave(away bool) {
 // TestReports: an attack is reported when it begins, while it lasts, and when it is over; a cluster that was away hears
 // the latest.
 func TestReports(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		cfg := defaults(t, Config{Inside: []netip.Prefix{netip.MustParsePrefix("203.0.113.0/24")}})
 		var c cluster
 		var out bytes.Buffer

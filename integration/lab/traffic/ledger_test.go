@@ -5,16 +5,17 @@ import (
 	"context"
 	"errors"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/google/go-cmp/cmp"
+
+	"github.com/tidegate/tidegate/integration/faketime"
 )
 
 // TestLedger holds the lines as others read them: one for each bucket, class and event, and the summary at the end. What
 // became of a question comes later, under the time at which it was asked.
 func TestLedger(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		l := newLedger(false)
 		var out bytes.Buffer
 		err := l.write(t.Context(), &out, func(context.Context) error {
@@ -50,7 +51,7 @@ func (closed) Write([]byte) (int, error) { return 0, errClosed }
 
 // TestLedgerEnds: without a reader nothing goes on.
 func TestLedgerEnds(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		l := newLedger(false)
 		err := l.write(t.Context(), closed{}, func(ctx context.Context) error {
 			l.add(time.Now(), "attack", Sent, 1, 40)

@@ -1,0 +1,44 @@
+package faketime
+
+import (
+	"runtime"
+	"sync"
+	"testing"
+	"time"
+)
+
+// TestTimersDueAtOnce crashes under the race detector if it calls synctest.Test directly.
+func TestTimersDueAtOnce(t *testing.T) {
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(4))
+	Test(t, func(t *testing.T) {
+		start := time.Now()
+		var wg sync.WaitGroup
+		for range 8 {
+			wg.Go(func() {
+				for range 20_000 {
+					select {
+					case <-time.After(0):
+					case <-t.Context().Done():
+					}
+				}
+			})
+		}
+		wg.Wait()
+		if passed := time.Since(start); passed != 0 {
+			t.Errorf("%v passed on the fake clock, want 0", passed)
+		}
+	})
+}
+
+func TestLastReleaseRestoresProcessors(t *testing.T) {
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(4))
+	first, second := oneProcessor(), oneProcessor()
+	first()
+	if got := runtime.GOMAXPROCS(0); got != 1 {
+		t.Errorf("%d processors while a test still runs, want 1", got)
+	}
+	second()
+	if got := runtime.GOMAXPROCS(0); got != 4 {
+		t.Errorf("%d processors after the last test, want 4", got)
+	}
+}
