@@ -1,0 +1,98 @@
+package controller
+
+import (
+	"bytes"
+	"encoding/hex"
+	"errors"
+	"os"
+	"path/filepath"
+	"reflect"
+	"strings"
+	"testing"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/tidegate/tidegate/policy"
+)
+
+// FuzzUnpack: whatever is accepted can be written and read again, and means the same.
+func FuzzUnpack(f *testing.F) {
+	p, err := newPacker()
+	if err != nil {
+		f.Fatal(err)
+	}
+	for name := range fixtures() {
+		text, err := os.ReadFile(filepath.Join("testdata", name+".log"))
+		if err != nil {
+			f.Fatal(err)
+		}
+		for line := range strings.Lines(string(text)) {
+			if _, hexed, ok := strings.Cut(strings.TrimSpace(line), " "); ok {
+				if data, err := hex.DecodeString(hexed); err == nil {
+					f.Add(data)
+				}
+			}
+		}
+	}
+	f.Fuzz(func(t *testing.T, data []byte) {
+		env, err := p.unpack(data)
+		if err != nil {
+			return
+		}
+		var items [][]byte
+		for _, it := range env.items {
+			b, err := packItem(policy.LevelMax, it)
+			if err != nil {
+				t.Fatalf("accepted, but cannot be written: %v", err)
+			}
+			items = append(items, b)
+		}
+		again, err := p.pack(env.base, env.at, items)
+		if errors.Is(err, ErrTooLarge) {
+			return
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+		env2, err := p.unpack(again)
+		if err != nil {
+			t.Fatal(err)
+		}
+		b2, err := packItems(env2.items)
+		if err != nil || !reflect.DeepEqual(items, b2) {
+			t.Fatalf("changed on the way: %v", err)
+		}
+		fsm := testFSM(t)
+		fsm.Apply(&raft.Log{Index: 1, Data: data}) // must not panic
+	})
+}
+
+func packItems(items []item) (out [][]byte, err error) {
+	for _, it := range items {
+		b, err := packItem(policy.LevelMax, it)
+		if err != nil {
+			return nil, err
+		}
+		out = append(out, b)
+	}
+	return out, nil
+}
+
+// FuzzSnapshot: no input makes the reader panic or hang.
+func FuzzSnapshot(f *testing.F) {
+	snap, err := os.ReadFile(filepath.Join("testdata", "level1.snapshot"))
+	if err != nil {
+		f.Fatal(err)
+	}
+	f.Add(snap)
+	f.Add(snap[:len(snap)/2])
+	f.Fuzz(func(t *testing.T, data []byte) {
+		s, err := readSnapshot(bytes.NewReader(data))
+		if err == nil {
+			var b bytes.Buffer
+			if err := writeSnapshot(&b, s); err != nil {
+				t.Fatalf("accepted, but cannot be written: %v", err)
+			}
+		}
+	})
+}

@@ -1,0 +1,379 @@
+package controller
+
+import (
+	"bytes"
+	"encoding/hex"
+	"flag"
+	"fmt"
+	"math/rand/v2"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"reflect"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/google/go-cmp/cmp"
+	"github.com/hashicorp/raft"
+
+	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/bgp/wanted"
+	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/attack"
+	"github.com/tidegate/tidegate/policy/inventory"
+)
+
+var update = flag.Bool("update", false, "write the golden files of the tests that run anew; those of TestGolden only for a new format")
+
+// fixture is a log in the making.
+type fixture struct {
+	t    *testing.T
+	f    *fsm
+	logs []*raft.Log
+}
+
+func (x *fixture) at() time.Time { return time.Date(2026, 1, 2, 3, 4, 5, 6, time.UTC) }
+
+func (x *fixture) add(changes ...policy.Change) {
+	x.t.Helper()
+	s := x.f.state.Load()
+	l := &raft.Log{Index: uint64(len(x.logs)*2 + 3), Term: 2, Data: x.f.mustPack(x.t, s.Index(), x.at().Add(time.Duration(len(x.logs))*time.Second), changes...)}
+	if r, _ := x.f.Apply(l).(applyResult); r.err != nil || r.conflict {
+		x.t.Fatalf("entry %d: %+v", len(x.logs), r)
+	}
+	x.logs = append(x.logs, l)
+}
+
+// decide adds what is decided on a request.
+func (x *fixture) decide(r policy.Request) {
+	x.t.Helper()
+	s := x.f.state.Load()
+	d := policy.Decide(s, r, policy.Entry{Index: s.Index() + 1, At: x.at().Add(9 * time.Second), By: operator, Reason: "golden"})
+	if len(d.Changes) == 0 {
+		x.t.Fatalf("%+v: %+v", r, d.Verdict)
+	}
+	x.add(d.Changes...)
+}
+
+// fixtures are the logs that are kept, by name.
+func fixtures() map[string]func(x *fixture) {
+	return map[string]func(x *fixture){"level1": everyChange, "rates": rateLimits, "actions": everyAction, "audit": audited, "approvals": approvals, "holds": holds, "level3": everyDocument, "links": everyLink}
+}
+
+// everyDocument has documents of every kind as level 3 writes them, also within an order.
+func everyDocument(x *fixture) {
+	x.add(&policy.PutLevel{Level: policy.LevelRelease}, &policy.BeginAudit{})
+	r := rand.New(rand.NewPCG(7, 8))
+	var all []inventory.Document
+	for _, kind := range documents() {
+		v := reflect.New(reflect.TypeOf(kind).Elem())
+		fill(x.t, v.Elem(), r)
+		d, _ := v.Interface().(inventory.Document)
+		all = append(all, d)
+		x.add(&policy.PutDocument{Document: d})
+	}
+	x.add(&policy.PutOrder{Order: policy.Order{ID: 1, Kind: policy.OrderApply, Documents: all, By: operator, At: x.at(), Until: x.at().Add(time.Hour), Status: policy.OrderPending}})
+}
+
+// holds has freezes and quarantines: with a limit and without, replaced, ended, released, over, and one that the leader began.
+func holds(x *fixture) {
+	x.add(&policy.BeginAudit{})
+	for _, d := range stock() {
+		x.add(&policy.PutDocument{Document: d})
+	}
+	x.decide(&policy.SignalRequest{Signal: signal("fnm", "one", 1, "203.0.113.40/32")})
+	x.decide(&policy.FreezeRequest{Duration: time.Hour})
+	x.decide(&policy.UnfreezeRequest{})
+	x.decide(&policy.QuarantineRequest{Source: "fnm", Duration: 2 * time.Hour})
+	x.decide(&policy.QuarantineRequest{Source: "tap"})
+	x.decide(&policy.QuarantineRequest{Source: "tap", Duration: time.Hour})
+	x.decide(&policy.QuarantineRequest{Source: "flow", Duration: time.Hour, Automatic: true})
+	x.decide(&policy.QuarantineRequest{Source: "gone"})
+	x.decide(&policy.ReleaseRequest{Source: "gone"})
+	x.decide(&policy.WithdrawAllRequest{Freeze: true})
+}
+
+// approvals has what awaits a second person and what was decided: starts, a step, a quiet time, orders, and one thing that
+// nobody waited for.
+func approvals(x *fixture) {
+	x.add(&policy.BeginAudit{})
+	for _, d := range stock() {
+		x.add(&policy.PutDocument{Document: d})
+	}
+	sg := inventory.DefaultSafeguards()
+	sg.ApprovalAddresses, sg.ApprovalWithdrawals, sg.ApprovalTimeout = 4, 1, 10*time.Minute
+	x.add(&policy.PutDocument{Document: sg}, &policy.PutDocument{Document: &inventory.Policy{
+		Name: "asks", Priority: 9, Vectors: []attack.Vector{"ntp_amplification"}, Mode: inventory.ModeApprove, Action: attack.Action{Kind: attack.Discard}, Lifetime: time.Hour,
+	}}, &policy.PutDocument{Document: &inventory.Policy{
+		Name: "climbs", Priority: 9, Vectors: []attack.Vector{"dns_amplification"}, Lifetime: time.Hour, Quiet: 5 * time.Minute, Relax: inventory.RelaxApprove,
+		Ladder: []inventory.Step{
+			{Action: attack.Action{Kind: attack.RateLimit, Rate: 1e6}},
+			{Action: attack.Action{Kind: attack.Discard}, After: time.Second, Mode: inventory.ModeApprove},
+		},
+	}})
+	asks := func(attack, target string) {
+		sig := signal("fnm", attack, 1, target)
+		sig.Vector = "ntp_amplification"
+		x.decide(&policy.SignalRequest{Signal: sig})
+	}
+	asks("one", "203.0.113.40/32")
+	asks("two", "203.0.113.44/32")
+	asks("three", "203.0.113.48/32")
+	second := func(r policy.Request) {
+		x.t.Helper()
+		s := x.f.state.Load()
+		d := policy.Decide(s, r, policy.Entry{Index: s.Index() + 1, At: x.at().Add(9 * time.Second), By: "approver/bob", Reason: "golden"})
+		if len(d.Changes) == 0 {
+			x.t.Fatalf("%+v: %+v", r, d.Verdict)
+		}
+		x.add(d.Changes...)
+	}
+	second(&policy.ApproveRequest{Mitigation: 1})
+	second(&policy.RejectRequest{Mitigation: 2})
+	for i, attack := range []string{"four", "five"} {
+		x.decide(&policy.SignalRequest{Signal: signal("fnm", attack, 1, "203.0.113."+itoa(52+4*i)+"/32")})
+	}
+	s := x.f.state.Load()
+	m, _ := s.Mitigation(5)
+	at := m.StepSince.Add(5 * time.Second)
+	d := policy.Decide(s, &policy.EscalateRequest{Reports: []policy.AttackReport{{ID: 4, At: at}, {ID: 5, At: at}}},
+		policy.Entry{Index: s.Index() + 1, At: at, By: "member/n1", Reason: "golden"})
+	x.add(d.Changes...)
+	second(&policy.ApproveRequest{Mitigation: 5})
+	over := signal("fnm", "five", 2, "203.0.113.56/32")
+	over.Kind = attack.SignalEnd
+	x.decide(&policy.SignalRequest{Signal: over})
+	x.decide(&policy.StartRequest{
+		Targets: []netip.Prefix{pfx("203.0.113.64/29")}, Match: flowspec.Match{Family: flowspec.IPv4}, Action: attack.Action{Kind: attack.Discard}, BreakGlass: true,
+	})
+	x.decide(&policy.WithdrawAllRequest{})
+	x.decide(&policy.WithdrawAllRequest{Customer: "uni"})
+	second(&policy.RejectRequest{Order: 1})
+}
+
+// everyChange uses every kind of change.
+func everyChange(x *fixture) {
+	x.add(&policy.PutLease{})
+	docs := []policy.Change{
+		&policy.PutDocument{Document: &inventory.ProtectedBlock{
+			Name: "resolvers", Kind: inventory.BlockResolver, Prefixes: []netip.Prefix{pfx("203.0.113.53/32")}, Note: "golden",
+		}},
+		&policy.PutDocument{Document: inventory.DefaultSafeguards()},
+	}
+	for _, d := range stock() {
+		docs = append(docs, &policy.PutDocument{Document: d})
+	}
+	x.add(docs...)
+	for i := range 5 {
+		s := x.f.state.Load()
+		sig := signal("fnm", "attack-"+itoa(i), 1, "203.0.113."+itoa(40+10*i)+"/32")
+		d := policy.Decide(s, &policy.SignalRequest{Signal: sig}, policy.Entry{Index: s.Index() + 1, At: x.at().Add(time.Second * 9), By: "detector/fnm"})
+		if d.Verdict.Kind != policy.Mitigated {
+			x.t.Fatalf("golden signal: %+v", d.Verdict)
+		}
+		x.add(append(d.Changes, &policy.PutResult{Result: policy.Result{RequestID: policy.RequestID(itoa(i)), By: operator, Verdict: d.Verdict}})...)
+	}
+	s := x.f.state.Load()
+	d := policy.Decide(s, &policy.WithdrawRequest{ID: 2}, policy.Entry{Index: s.Index() + 1, At: x.at().Add(time.Minute), By: operator})
+	x.add(d.Changes...)
+	x.add(&policy.DeleteDocument{Ref: inventory.DocumentRef{Kind: inventory.KindPolicy, Name: "all"}})
+}
+
+// rateLimits has two owners of one key, which were told apart by their kind of action and their rate.
+func rateLimits(x *fixture) {
+	for _, d := range stock() {
+		x.add(&policy.PutDocument{Document: d})
+	}
+	for i, a := range []attack.Action{{Kind: attack.RateLimit, Rate: 2e6}, {Kind: attack.RateLimit, Rate: 1e6}, {Kind: attack.Discard}} {
+		x.decide(&policy.StartRequest{
+			Targets: []netip.Prefix{pfx("203.0.113.40/32"), pfx("203.0.113.48/32")}, Match: flowspec.Match{Family: flowspec.IPv4},
+			Action: a, Lifetime: time.Duration(i+1) * 10 * time.Minute,
+		})
+	}
+	x.add(&policy.PutDocument{Document: &inventory.Policy{Name: "all", Action: attack.Action{Kind: attack.RateLimit, Rate: 125}, Lifetime: time.Hour}})
+	x.add(&policy.EndMitigation{ID: 3, Cause: policy.EndWithdrawn})
+}
+
+// everyAction has a mitigation of every kind of action, and routers and safeguards with blackholes.
+func everyAction(x *fixture) {
+	for _, d := range stock() {
+		x.add(&policy.PutDocument{Document: d})
+	}
+	sg := inventory.DefaultSafeguards()
+	sg.ShortestRTBHIPv4, sg.MaxRTBHRoutes = 30, 4
+	x.add(&policy.PutDocument{Document: sg}, &policy.PutDocument{Document: &inventory.Router{
+		Name: "bh", Address: netip.MustParseAddr("192.0.2.9"), ASN: 64500, Group: "edge", MaxPrefix: 100, Carries: wanted.RTBH,
+		DiscardIPv4: netip.MustParseAddr("192.0.2.1"), DiscardIPv6: netip.MustParseAddr("100::1"), AcceptUntested: true, MaxEntries: 9,
+	}})
+	for i, a := range []attack.Action{
+		{Kind: attack.RateLimitPackets, Packets: 5000, Sample: true, Continue: true},
+		{Kind: attack.Redirect, Target: flowspec.RouteTargetAS(64500, 666), Sample: true},
+		{Kind: attack.Redirect, Target: flowspec.RouteTargetAS(4200000000, 666)},
+		{Kind: attack.Redirect, Target: flowspec.RouteTargetAddress(netip.MustParseAddr("192.0.2.7"), 666)},
+		{Kind: attack.RedirectIP, Address: netip.MustParseAddr("192.0.2.8"), Copy: true},
+		{Kind: attack.Mark, DSCP: 46},
+		{Kind: attack.RTBH},
+	} {
+		x.decide(&policy.StartRequest{
+			Targets: []netip.Prefix{pfx("203.0.113." + itoa(40+4*i) + "/31")}, Match: flowspec.Match{Family: flowspec.IPv4}, Action: a,
+		})
+	}
+}
+
+// audited is a log whose entries are in the audit chain: who reads it under any later version comes to the same hashes.
+func audited(x *fixture) {
+	x.add(&policy.BeginAudit{}, &policy.PutLease{})
+	everyChange(x)
+}
+
+// TestGolden replays what earlier builds wrote. A format may be added to; these files stay readable for ever, and
+// what they mean stays the same.
+func TestGolden(t *testing.T) {
+	for name, build := range fixtures() {
+		t.Run(name, func(t *testing.T) {
+			if *update {
+				writeGolden(t, name, build)
+			}
+			checkGolden(t, name)
+		})
+	}
+}
+
+func checkGolden(t *testing.T, name string) {
+	t.Helper()
+	base := filepath.Join("testdata", name)
+	f := testFSM(t)
+	text, err := os.ReadFile(base + ".log")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for line := range strings.Lines(string(text)) {
+		var index uint64
+		var hexed string
+		if _, err := fmt.Sscanf(line, "%d %s", &index, &hexed); err != nil {
+			t.Fatal(err)
+		}
+		data, err := hex.DecodeString(hexed)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if r, _ := f.Apply(&raft.Log{Index: index, Data: data}).(applyResult); r.err != nil || r.conflict {
+			t.Fatalf("entry %d of an earlier build: %+v", index, r)
+		}
+	}
+	snap, err := os.ReadFile(base + ".snapshot")
+	if err != nil {
+		t.Fatal(err)
+	}
+	restored, err := readSnapshot(bytes.NewReader(snap))
+	if err != nil {
+		t.Fatalf("snapshot of an earlier build: %v", err)
+	}
+	want, err := os.ReadFile(base + ".summary")
+	if err != nil {
+		t.Fatal(err)
+	}
+	if diff := cmp.Diff(string(want), summary(f.state.Load())); diff != "" {
+		t.Errorf("the log means something else now (-want +got):\n%s", diff)
+	}
+	if diff := cmp.Diff(string(want), summary(restored)); diff != "" {
+		t.Errorf("the snapshot means something else now (-want +got):\n%s", diff)
+	}
+}
+
+// TestDocumentsAreWrittenAlike: other versions read what this one writes, so that it writes documents as the first release did.
+func TestDocumentsAreWrittenAlike(t *testing.T) {
+	p, err := newPacker()
+	if err != nil {
+		t.Fatal(err)
+	}
+	text, err := os.ReadFile(filepath.Join("testdata", "level3.log"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	for line := range strings.Lines(string(text)) {
+		_, hexed, _ := strings.Cut(strings.TrimSpace(line), " ")
+		data, err := hex.DecodeString(hexed)
+		if err != nil {
+			t.Fatal(err)
+		}
+		env, err := p.unpack(data)
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, it := range env.items {
+			got, err := packItem(policy.LevelRelease, it)
+			if err != nil || !bytes.Equal(got, it.raw) {
+				t.Errorf("%T: written as %x, error %v, want %x", it.changes[0], got, err, it.raw)
+			}
+		}
+	}
+}
+
+// summary says what a State means, in words that do not change with its representation.
+func summary(s *policy.State) string {
+	var b strings.Builder
+	fmt.Fprintf(&b, "index %d at %s, lease %s, next M%d\n", s.Index(), s.At().Format(time.RFC3339Nano), s.LeaseAt().Format(time.RFC3339Nano), s.NextID())
+	for r := range s.AuditFrom(0) {
+		fmt.Fprintf(&b, "audit %d at index %d by %s: %v %v, hash %x\n", r.Seq, r.Index, r.By, r.Kinds, r.Objects, r.Hash)
+	}
+	for _, k := range documentKinds() {
+		for d := range s.Documents(k) {
+			fmt.Fprintf(&b, "%s %s\n", d.Ref().Kind, d.Ref().Name)
+		}
+	}
+	for m := range s.Mitigations() {
+		fmt.Fprintf(&b, "M%d phase %d %s expires %s changed %d\n", m.ID, m.Phase, m.End, m.Expires.Format(time.RFC3339Nano), m.Changed)
+		for _, r := range m.Rules {
+			fmt.Fprintf(&b, "  %s\n", r)
+		}
+	}
+	for m := range s.Awaiting() {
+		fmt.Fprintf(&b, "M%d awaits %s, asked by %s, until %s\n", m.ID, m.Awaits.Kind, m.Awaits.By, m.Awaits.Until.Format(time.RFC3339Nano))
+	}
+	for m := range s.Unapproved() {
+		fmt.Fprintf(&b, "M%d is approved by nobody until %s\n", m.ID, m.BreakGlassUntil.Format(time.RFC3339Nano))
+	}
+	for o := range s.Orders() {
+		fmt.Fprintf(&b, "A%d %s %s: %s\n", o.ID, o.Kind, o.Status, o.What())
+	}
+	if z, ok := s.Frozen(); ok {
+		fmt.Fprintf(&b, "frozen by %s since %s until %s: %s\n", z.By, z.Since.Format(time.RFC3339Nano), z.Until.Format(time.RFC3339Nano), z.Reason)
+	}
+	for q := range s.Quarantines() {
+		fmt.Fprintf(&b, "%s is in quarantine by %s (automatic %v) since %s until %s: %s\n", q.Source, q.By, q.Automatic, q.Since.Format(time.RFC3339Nano), q.Until.Format(time.RFC3339Nano), q.Reason)
+	}
+	for _, r := range s.Routes() {
+		if r.Kind == wanted.RTBH {
+			fmt.Fprintf(&b, "blackhole %s changed %d\n", r.Rule.Match, r.Changed)
+			continue
+		}
+		fmt.Fprintf(&b, "route %s changed %d\n", r.Rule, r.Changed)
+	}
+	// Nodes of two versions compare digests while a cluster is upgraded: one that differs from the others stops.
+	fmt.Fprintf(&b, "digest %x\n", s.Digest())
+	return b.String()
+}
+
+func writeGolden(t *testing.T, name string, build func(x *fixture)) {
+	t.Helper()
+	x := &fixture{t: t, f: testFSM(t)}
+	build(x)
+	var b strings.Builder
+	for _, l := range x.logs {
+		fmt.Fprintf(&b, "%d %x\n", l.Index, l.Data)
+	}
+	var snap bytes.Buffer
+	if err := writeSnapshot(&snap, x.f.state.Load()); err != nil {
+		t.Fatal(err)
+	}
+	if err := os.MkdirAll("testdata", 0o755); err != nil {
+		t.Fatal(err)
+	}
+	for end, data := range map[string][]byte{".log": []byte(b.String()), ".snapshot": snap.Bytes(), ".summary": []byte(summary(x.f.state.Load()))} {
+		if err := os.WriteFile(filepath.Join("testdata", name+end), data, 0o644); err != nil {
+			t.Fatal(err)
+		}
+	}
+}
