@@ -17,7 +17,7 @@ commands say who still does, and help to move them (docs/how-to/free-links.md).
 
   tidegate links status                                            how many still send, and which block is due
   tidegate links notify                                            whom to write to, and what; --send sends it
-  tidegate links plan uni-a --due 2027-01-31 --reason "call"       what a customer agreed to
+  tidegate links plan uni-a --due YYYY-MM-DD --reason "call"       what a customer agreed to
   tidegate links filter lb-7 --format iosxr                        the access list for the edge, once a block is free`
 
 func (a *app) linksCommand() *cobra.Command {
@@ -115,8 +115,8 @@ func (a *app) linksPlan() *cobra.Command {
 	cmd = a.command("plan CUSTOMER|--block BLOCK --due DATE --reason TEXT", "record when a customer means to be done, or when a block has to be free",
 		`What is not given stays as it is; --due "" takes a date back.
 
-  tidegate links plan uni-a --due 2027-01-31 --owner ann --moves-to 203.0.113.64/28 --reason "call with its technician"
-  tidegate links plan --block links-4 --due 2027-03-31 --reason "project plan"`, cobra.MaximumNArgs(1),
+  tidegate links plan uni-a --due YYYY-MM-DD --owner ann --moves-to 203.0.113.64/28 --reason "call with its technician"
+  tidegate links plan --block links-4 --due YYYY-MM-DD --reason "project plan"`, cobra.MaximumNArgs(1),
 		func(ctx context.Context, c *client.Client, p *output.Printer, args []string) error {
 			reason, err := w.why()
 			if err != nil {
