@@ -254,6 +254,10 @@ func TestAuthentication(t *testing.T) {
 // TestManyMails: a leader that dies leaves few mails unrecorded, however many are due.
 func TestManyMails(t *testing.T) {
 	t.Parallel()
+	faketime.Test(t, testManyMails) // on the real clock a slow machine adds a record after each batchTime
+}
+
+func testManyMails(t *testing.T) {
 	w, s := newWorld(t, nil), &server{}
 	docs := make([]inventory.Document, 45)
 	for i := range docs {
