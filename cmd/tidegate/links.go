@@ -156,7 +156,7 @@ func (a *app) linksPlan() *cobra.Command {
 		})
 	f := cmd.Flags()
 	f.StringVar(&block, "block", "", "the protected block that has to be free")
-	f.StringVar(&due, "due", "", "the day, such as 2027-01-31")
+	f.StringVar(&due, "due", "", "the day, as YYYY-MM-DD")
 	f.StringVar(&plan.Owner, "owner", "", "who of you looks after the customer")
 	f.StringVar(&plan.Notes, "notes", "", "what else was agreed")
 	f.StringSliceVar(&plan.MovesTo, "moves-to", nil, "where it sends from then on, such as the pool of its NAT: no policy discards all traffic to it")
