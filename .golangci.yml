@@ -50,7 +50,7 @@ linters:
           msg: use netip.Addr and netip.Prefix
         - pattern: ^synctest\.Test$
           pkg: ^testing/synctest$
-          msg: use faketime.Test; this one can crash under the race detector
+          msg: use faketime.Test; synctest.Test can crash under the race detector
     gocyclo:
       # A hint, not an aim: one algorithm stays in one function, and a plain switch of 20 cases is simple.
       min-complexity: 25

@@ -121,7 +121,7 @@ var layers = []layer{
 	{path: "integration/lab/drill", may: []string{anything}},
 	// The routers and detectors of others, as processes.
 	{path: "integration/lab", may: []string{"integration/lab/netns", "bgp/flowspec", "bgp/setup", "bgp/wanted"}},
-	// The fake clock of everybody's tests; it ships nowhere.
+	// The fake clock for the tests of all packages.
 	{path: "integration/faketime"},
 	// All else are tests.
 	{path: "integration", may: []string{anything}},

@@ -28,7 +28,7 @@ const faults = integration + "/faults"
 // drills plays every scenario in a lab of namespaces: a step of its own as well, with the tests of what it is judged by.
 const drills = integration + "/lab/drill"
 
-// faketime lies in integration but needs neither the binary nor root, and its tests are about the race detector.
+// faketime is in integration, but its tests need the race detector, and neither the binary nor root.
 const faketime = integration + "/faketime"
 
 // isPure reports whether a package starts no goroutine, as integration/imports_test.go demands of these.

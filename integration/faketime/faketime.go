@@ -8,14 +8,17 @@ import (
 	"testing/synctest"
 )
 
-// Test is synctest.Test. Under the race detector the process has one processor until f ends.
+// Test is synctest.Test. Under the race detector the process has one processor until f ends; parallel tests share it.
 //
 // Go gives all timers of a bubble one context of the race detector. When two goroutines receive from timers that are already due,
-// two threads use that context at once, and the process crashes: https://go.dev/issue/78156. The detector works on one processor, too.
+// two threads use that context at once, and the process crashes: https://go.dev/issue/78156.
+// On one processor the detector still finds races, though it sees fewer interleavings. Delete this package when go.mod asks for a Go
+// without that bug.
 func Test(t *testing.T, f func(*testing.T)) {
 	t.Helper()
 	if raceDetector {
-		defer oneProcessor()()
+		release := oneProcessor()
+		defer release()
 	}
 	synctest.Test(t, f) //nolint:forbidigo // all other tests come through here
 }
