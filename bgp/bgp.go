@@ -49,6 +49,7 @@ type Speaker struct {
 	refused atomic.Uint64 // routes refused before the wire, ever
 	late    lateness
 	turns   turns
+	updates updateCache
 
 	ordering   sync.Mutex         // held by StayOut and Resume; taken before mu
 	setting    sync.Mutex         // held by Set; taken before mu
@@ -443,7 +444,7 @@ func (b *board) publish(ctx context.Context, p *plan) {
 		if m == nil {
 			m = &member{neighbour: newNeighbour(r.Name, s.cfg, s.deps, s.log)}
 			b.routers++
-			m.number, m.turns = strconv.Itoa(b.routers), s.turns
+			m.number, m.turns, m.updates = strconv.Itoa(b.routers), s.turns, &s.updates
 			memberCtx, cancel := context.WithCancel(ctx)
 			m.cancel = cancel
 			s.neighbours[r.Name] = m

@@ -20,7 +20,7 @@ type refusal struct {
 }
 
 // judged is a route together with what the border made of it: bytes that may go on the wire, or a refusal. It is not
-// changed after judge.
+// changed once a plan has it.
 type judged struct {
 	route   wanted.Route // a copy, so that an old Set is not kept alive by what is left of it
 	refusal *refusal     // nil: nlri, dst and actions are usable

@@ -133,6 +133,7 @@ type neighbour struct {
 	log     *slog.Logger
 	number  string // of its engines, see LabelEngine
 	turns   turns
+	updates *updateCache
 	ledger  ledger
 	eng     *engine // nil while the router is not dialled; of the router's goroutine
 	mailbox atomic.Pointer[assignment]

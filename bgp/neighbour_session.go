@@ -155,7 +155,7 @@ func (n *neighbour) sendTable(now time.Time) {
 	}
 	first := n.markUp(ev, now)
 	n.session.outbox = &outbox{
-		conn: ev.conn, encoder: newEncoder(&n.cfg, &n.assigned.router, ev.offer), ledger: &n.ledger, elapsed: n.elapsed,
+		conn: ev.conn, encoder: newEncoder(&n.cfg, &n.assigned.router, ev.offer, n.updates), ledger: &n.ledger, elapsed: n.elapsed,
 		endTurn: endTurn, wrote: n.wake, woken: make(chan struct{}, 1),
 	}
 	n.session.endDeferred = n.elapsed() < n.assigned.plan.incompleteUntil

@@ -16,20 +16,25 @@ import (
 // encoder has GoBGP make the UPDATEs of one session (RFC 4271 section 4.3, RFC 4760).
 type encoder struct {
 	path    []gobgp.PathAttributeInterface // what depends on the session: AS_PATH, and AS4_PATH or LOCAL_PREF
+	form    pathForm                       // of path
 	markers []gobgp.Family                 // that get an End-of-RIB
+	cache   *updateCache
 }
 
+// pathForm is all that path depends on, among the sessions of one speaker.
+type pathForm struct{ internal, fourOctetAS bool }
+
 // newEncoder is that of a session with r, which has offered that.
-func newEncoder(own *Config, r *wanted.Router, o offer) encoder {
+func newEncoder(own *Config, r *wanted.Router, o offer, cache *updateCache) encoder {
 	const sequence, localPref = gobgp.BGP_ASPATH_ATTR_TYPE_SEQ, 100
 	asPath := func(segments ...gobgp.AsPathParamInterface) gobgp.PathAttributeInterface {
 		return gobgp.NewPathAttributeAsPath(segments)
 	}
-	var e encoder
+	e := encoder{form: pathForm{r.ASN == own.ASN, o.fourOctetAS}, cache: cache}
 	switch whole := gobgp.NewAs4PathParam(sequence, []uint32{uint32(own.ASN)}); {
-	case r.ASN == own.ASN:
+	case e.form.internal:
 		e.path = append(e.path, asPath(), gobgp.NewPathAttributeLocalPref(localPref))
-	case o.fourOctetAS:
+	case e.form.fourOctetAS:
 		e.path = append(e.path, asPath(whole))
 	case own.ASN <= math.MaxUint16:
 		e.path = append(e.path, asPath(gobgp.NewAsPathParam(sequence, []uint16{uint16(own.ASN)})))
@@ -79,6 +84,10 @@ func (c change) sharing() sharing {
 // append appends the UPDATEs of changes. Announcements that follow each other share UPDATEs where they can, and so do withdrawals; none
 // passes one of the other kind.
 func (e *encoder) append(messages []byte, changes []change) (_ []byte, err error) {
+	if cached, found := e.cache.get(e.form, changes); found {
+		return append(messages, cached...), nil
+	}
+	start := len(messages)
 	var groups [][]change
 	groupOf := make(map[sharing]int)
 	for i, c := range changes {
@@ -97,6 +106,7 @@ func (e *encoder) append(messages []byte, changes []change) (_ []byte, err error
 			return nil, err
 		}
 	}
+	e.cache.put(e.form, changes, messages[start:])
 	return messages, nil
 }
 

@@ -182,7 +182,7 @@ func TestUpdateOctets(t *testing.T) {
 	}
 	for _, row := range rows {
 		t.Run(row.name, func(t *testing.T) {
-			e := newEncoder(&Config{ASN: row.own}, &wanted.Router{ASN: 65010}, offer{fourOctetAS: row.fourOctetAS})
+			e := newEncoder(&Config{ASN: row.own}, &wanted.Router{ASN: 65010}, offer{fourOctetAS: row.fourOctetAS}, nil)
 			got, err := e.append(nil, []change{row.change})
 			if err != nil {
 				t.Fatal(err)
@@ -219,7 +219,7 @@ func TestUpdatesArePacked(t *testing.T) {
 	}
 	for _, row := range rows {
 		t.Run(row.name, func(t *testing.T) {
-			e := newEncoder(&Config{ASN: 65001}, &wanted.Router{ASN: 65010}, offer{fourOctetAS: true})
+			e := newEncoder(&Config{ASN: 65001}, &wanted.Router{ASN: 65010}, offer{fourOctetAS: true}, nil)
 			messages, err := e.append(nil, row.changes)
 			if err != nil {
 				t.Fatal(err)
@@ -253,7 +253,7 @@ func TestMostTagsFit(t *testing.T) {
 	c := routeTo(t, wanted.RTBH, "2001:db8::1/128", 1)
 	c.j.route.Kind, c.j.tags = wanted.Upstream, slices.Repeat([]community.Community{community.Tidegate(2)}, mostTags)
 	c.j.attrs = newAttributes(&Config{ASN: 1}).of(c.j)
-	e := newEncoder(&Config{ASN: 65536}, &wanted.Router{ASN: 65010}, offer{})
+	e := newEncoder(&Config{ASN: 65536}, &wanted.Router{ASN: 65010}, offer{}, nil)
 	if _, err := e.append(nil, []change{c}); err != nil {
 		t.Error(err)
 	}
