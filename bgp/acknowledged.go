@@ -11,7 +11,7 @@ import (
 
 // outstanding is what the kernel says of a connection, in octets.
 type outstanding struct {
-	acknowledged uint64 // ever
+	acknowledged uint64 // ever; not asked for if nothing waits
 	waits        uint64 // written and not acknowledged, be it sent or not
 }
 

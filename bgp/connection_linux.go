@@ -18,7 +18,8 @@ func (c *connection) outstanding() (o outstanding, known bool) {
 	err = raw.Control(func(fd uintptr) {
 		// In this order: what is acknowledged between the two questions is counted twice, and never left out.
 		waits, err := unix.IoctlGetInt(int(fd), unix.SIOCOUTQ)
-		if err != nil {
+		if err != nil || waits == 0 {
+			known = err == nil
 			return
 		}
 		if info, err := unix.GetsockoptTCPInfo(int(fd), unix.IPPROTO_TCP, unix.TCP_INFO); err == nil {
