@@ -107,8 +107,6 @@ func (s *Speaker) Set(ctx context.Context, w wanted.Set) error {
 	if w.Revision == 0 {
 		return fmt.Errorf("cannot set: %w", ErrUnset)
 	}
-	// The next Set is compared with this one, so a caller that changes the list all the same must not hide what changed.
-	w.Routes = slices.Clone(w.Routes)
 	s.setting.Lock() // so that mu is not held while w is checked
 	defer s.setting.Unlock()
 	s.mu.Lock()

@@ -168,19 +168,29 @@ func allowed(js []*judged) []*judged {
 
 // resort returns a copy of sorted without the removed ones and with the added ones in their places.
 func resort(sorted, removed, added []*judged) []*judged {
-	out := make([]*judged, len(sorted), len(sorted)+len(added))
-	copy(out, sorted)
-	for _, j := range removed {
-		i, _ := slices.BinarySearchFunc(out, j, mostUrgent)
-		for out[i] != j { // others of the same key, for other groups
+	out := make([]*judged, 0, len(sorted)+len(added))
+	gone := make([]int, len(removed))
+	for k, j := range removed {
+		i, _ := slices.BinarySearchFunc(sorted, j, mostUrgent)
+		for sorted[i] != j { // others of the same key, for other groups
 			i++
 		}
-		out = slices.Delete(out, i, i+1)
+		gone[k] = i
 	}
-	for _, j := range added {
-		i, _ := slices.BinarySearchFunc(out, j, mostUrgent)
-		out = slices.Insert(out, i, j)
+	slices.Sort(gone)
+	at := 0
+	keepUpTo := func(end int) {
+		for ; len(gone) > 0 && gone[0] < end; gone = gone[1:] {
+			out, at = append(out, sorted[at:gone[0]]...), gone[0]+1
+		}
+		out, at = append(out, sorted[at:end]...), end
 	}
+	for _, j := range slices.SortedFunc(slices.Values(added), mostUrgent) {
+		i, _ := slices.BinarySearchFunc(sorted, j, mostUrgent)
+		keepUpTo(i)
+		out = append(out, j)
+	}
+	keepUpTo(len(sorted))
 	return out
 }
 

@@ -272,3 +272,31 @@ func saidEntry(n *neighbour, e *entry) string {
 	}
 	return s
 }
+
+// Plans share the array of their steps, and each keeps its own view of it.
+func TestPlansKeepTheirSteps(t *testing.T) {
+	routes := make([]*judged, 10)
+	plans, added := []*plan{{}}, []*judged{nil}
+	for i := 1; i <= 3*mostSteps; i++ {
+		p := &plan{number: uint64(i), routes: routes}
+		added = append(added, &judged{})
+		p.follow(plans[i-1], planStep{added: added[i : i+1]})
+		plans = append(plans, p)
+	}
+	for i := 1; i < len(plans); i++ {
+		if d, known := plans[i].since(plans[i-1]); !known || !slices.Equal(d.added, added[i:i+1]) {
+			t.Fatalf("plan %d has lost its step", i)
+		}
+	}
+	last := plans[len(plans)-1]
+	if d, known := last.since(plans[2*mostSteps]); !known || len(d.added) != mostSteps {
+		t.Errorf("%d plans back: %d routes, known: %t", mostSteps, len(d.added), known)
+	}
+	if _, known := last.since(plans[2*mostSteps-1]); known {
+		t.Errorf("more than %d steps are kept", mostSteps)
+	}
+	long := &plan{number: last.number + 1, routes: routes}
+	if long.follow(last, planStep{removed: added}); len(long.steps) > 0 {
+		t.Errorf("%d steps are kept that are longer than the routes", len(long.steps))
+	}
+}

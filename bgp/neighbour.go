@@ -37,16 +37,17 @@ type planStep struct{ removed, added []*judged }
 // mostSteps is how many plans a router's goroutine may miss and still adjust its table.
 const mostSteps = 512
 
-// follow notes how p differs from the plan before it. Steps that are together longer than the routes are of no use.
+// follow notes how p differs from the plan before it, which no other plan follows: the two share the array of their steps. Steps that are
+// together longer than the routes are of no use.
 func (p *plan) follow(last *plan, s planStep) {
-	steps, from, size := append(slices.Clip(last.steps), s), 0, 0
-	for i, s := range slices.Backward(steps) {
-		if size += len(s.removed) + len(s.added); size > len(p.routes)+mostSteps || len(steps)-i > mostSteps {
-			from = i + 1
-			break
+	p.steps = append(last.steps[max(0, len(last.steps)+1-mostSteps):], s)
+	size := 0
+	for i, s := range slices.Backward(p.steps) {
+		if size += len(s.removed) + len(s.added); size > len(p.routes)+mostSteps {
+			p.steps = slices.Clone(p.steps[i+1:])
+			return
 		}
 	}
-	p.steps = slices.Clone(steps[from:])
 }
 
 // since returns how the routes of p differ from those of an earlier plan; false: that is not known.

@@ -17,7 +17,7 @@ import (
 
 // Speaker announces rules. It is package bgp's in the binary.
 type Speaker interface {
-	// Set makes w all that is announced. It may take long; it is never called twice at a time.
+	// Set makes w all that is announced, and keeps it. It may take long; it is never called twice at a time.
 	Set(ctx context.Context, w wanted.Set) error
 	// Report says what is announced, to whom, with the routes of p.
 	Report(p wanted.Part) wanted.Status

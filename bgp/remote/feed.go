@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"math"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -23,7 +24,7 @@ import (
 
 // Announcer is what a Feed feeds. It is package bgp's Speaker.
 type Announcer interface {
-	// Set makes w all that is announced.
+	// Set makes w all that is announced, and keeps it.
 	Set(ctx context.Context, w wanted.Set) error
 	// Report says what is announced, to whom, with the routes of p.
 	Report(p wanted.Part) wanted.Status
@@ -79,7 +80,6 @@ func (f *Feed) Orphaned() bool {
 // NewFeed makes an inert Feed; Run keeps its sets, and a Server answers for it.
 func NewFeed(deps FeedDeps) *Feed {
 	f := &Feed{deps: deps, instance: rand.Text(), dirty: make(chan struct{}, 1), summarising: make(chan struct{}, 1), listing: make(chan struct{}, 1)}
-	f.saved.routes, f.saved.spare = make(map[*wanted.Route][]byte), make(map[*wanted.Route][]byte)
 	f.noteAsked() // whoever started the speaker is about to ask
 	return f
 }
@@ -150,8 +150,26 @@ type savedSet struct {
 	file      []byte
 	frameHash [sha256.Size]byte
 	frame     []byte
-	routes    map[*wanted.Route][]byte
-	spare     map[*wanted.Route][]byte // takes turns with routes
+	routes    []*wanted.Route
+	parts     [][]byte // beside routes
+}
+
+// follow takes these routes in place of the last ones, and encodes those that are new.
+func (s *savedSet) follow(routes []*wanted.Route) error {
+	hunks, _ := wanted.Diff(s.routes, routes, math.MaxInt)
+	parts, at := make([][]byte, 0, len(routes)), 0
+	for _, h := range hunks {
+		parts, at = append(parts, s.parts[at:h.Before.From]...), h.Before.To
+		for _, r := range routes[h.After.From:h.After.To] {
+			part, err := proto.Marshal(&speakerv1.Kept{Routes: []*speakerv1.Route{packRoute(r)}})
+			if err != nil {
+				return err
+			}
+			parts = append(parts, part)
+		}
+	}
+	s.routes, s.parts = routes, append(parts, s.parts[at:]...)
+	return nil
 }
 
 // encodeKept is the file with h. It is good until the next call.
@@ -170,18 +188,13 @@ func (f *Feed) encodeKept(h *hashedSet) (_ []byte, err error) {
 	if err != nil {
 		return nil, err
 	}
-	s.file = append(s.file, s.frame...)
-	for _, r := range h.set.Routes {
-		part, known := s.routes[r]
-		if !known {
-			if part, err = proto.Marshal(&speakerv1.Kept{Routes: []*speakerv1.Route{packRoute(r)}}); err != nil {
-				return nil, err
-			}
-		}
-		s.file, s.spare[r] = append(s.file, part...), part
+	if err := s.follow(h.set.Routes); err != nil {
+		return nil, err
 	}
-	clear(s.routes)
-	s.routes, s.spare = s.spare, s.routes
+	s.file = append(s.file, s.frame...)
+	for _, part := range s.parts {
+		s.file = append(s.file, part...)
+	}
 	return s.file, nil
 }
 

@@ -110,7 +110,11 @@ func (h *hashedSet) apply(req *speakerv1.ChangeRequest) (*hashedSet, error) {
 	}
 	before := h.set.Routes
 	if len(req.GetSplices()) > 0 {
-		routes := make([]*wanted.Route, 0, len(before)+8)
+		most := len(before)
+		for _, s := range req.GetSplices() {
+			most += len(s.GetRoutes())
+		}
+		routes := make([]*wanted.Route, 0, most)
 		at := 0
 		for _, s := range req.GetSplices() {
 			from, to := s.GetFrom(), s.GetTo()

@@ -8,7 +8,6 @@ import (
 	"log/slog"
 	"maps"
 	"net"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -72,12 +71,11 @@ func NewProxy(path string, log *slog.Logger) (*Proxy, error) {
 func (p *Proxy) Close() error { return p.conn.Close() }
 
 // Set makes w all that is announced. When it fails Run tells the speaker as soon as it can. The speaker's refusals come
-// back as errors with its words.
+// back as errors with its words. The caller does not change w afterwards.
 func (p *Proxy) Set(ctx context.Context, w wanted.Set) error {
 	if w.Revision == 0 {
 		return errors.New("cannot set: the set has no revision")
 	}
-	w.Routes = slices.Clone(w.Routes) // what the next one is compared with
 	ctx, cancel := context.WithTimeout(ctx, setTimeout)
 	defer cancel()
 	p.setting.Lock()
