@@ -36,6 +36,9 @@ const (
 	olderFor = 10 * time.Minute
 	// sharedAtOnce is how many attacks or sums one message holds.
 	sharedAtOnce = 2000
+	// shareRest follows each message that is full of attacks. Without it all nodes encode or decode 20,000 attacks at the same moment, and
+	// decisions wait. All rests together are shorter than sharePause.
+	shareRest = 50 * time.Millisecond
 )
 
 // sharer tells the other members what this node knows of traffic while it leads.
@@ -173,11 +176,7 @@ func (sh *sharer) tellOne(ctx context.Context, m controller.Member, requests []*
 	if err != nil {
 		return err
 	}
-	for _, r := range requests {
-		if err := stream.Send(r); err != nil {
-			break // CloseAndRecv says why
-		}
-	}
+	sendPaced(ctx, stream.Send, requests)
 	resp, err := stream.CloseAndRecv()
 	if err != nil {
 		return err
@@ -190,6 +189,21 @@ func (sh *sharer) tellOne(ctx context.Context, m controller.Member, requests []*
 	defer sh.mu.Unlock()
 	sh.counts[m.ID] = counts
 	return nil
+}
+
+// sendPaced sends until one fails; the end of the stream says why.
+func sendPaced(ctx context.Context, send func(*tidegatev1.ShareTrafficRequest) error, requests []*tidegatev1.ShareTrafficRequest) {
+	for _, r := range requests {
+		if send(r) != nil {
+			return
+		}
+		if len(r.GetAttacks()) == sharedAtOnce {
+			select {
+			case <-time.After(shareRest):
+			case <-ctx.Done():
+			}
+		}
+	}
 }
 
 // counted adds up what the routers count, whichever node they report to.

@@ -9,6 +9,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/tidegate/tidegate/api/traffic"
+	"github.com/tidegate/tidegate/integration/faketime"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/reason"
 	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
@@ -59,4 +60,23 @@ func TestNewsProto(t *testing.T) {
 			}
 		})
 	}
+}
+
+// A few attacks are told at once. Many are spread over some time, which ends before the next telling.
+func TestManyAttacksAreToldWithRests(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
+		for attacks, want := range map[int]time.Duration{sharedAtOnce - 1: 0, traffic.MaxAttacks: 10 * shareRest} {
+			news, began, told := traffic.News{Attacks: make([]*traffic.Attack, attacks)}, time.Now(), 0
+			for i := range news.Attacks {
+				news.Attacks[i] = &traffic.Attack{}
+			}
+			sendPaced(t.Context(), func(r *tidegatev1.ShareTrafficRequest) error {
+				told += len(r.GetAttacks())
+				return nil
+			}, newsProto(news))
+			if took := time.Since(began); told != attacks || took != want || took >= sharePause {
+				t.Errorf("%d of %d attacks were told in %v, want %v", told, attacks, took, want)
+			}
+		}
+	})
 }

@@ -27,7 +27,7 @@ type listing struct {
 // it: every open page asks for all, and gets the same list until the State or the Book changes.
 func (b *Book) List(s *policy.State, of inventory.CustomerID, now time.Time) []Listed {
 	edits := b.edits.Load()
-	attacks := b.Attacks(s, now)
+	attacks := b.current(s, now)
 	if of != "" {
 		return b.list(s, slices.DeleteFunc(attacks, func(a *Attack) bool { return a.Customer != of }))
 	}

@@ -8,6 +8,7 @@
 package traffic
 
 import (
+	"cmp"
 	"maps"
 	"net/netip"
 	"slices"
@@ -191,8 +192,15 @@ func whose(s *policy.State, targets []netip.Prefix) (inventory.CustomerID, netip
 }
 
 // Attacks returns the attacks whose end was not reported, and whose last report is no older than a mitigation lives without one. An attack that
-// providers discard stays: nobody can report it.
+// providers discard stays: nobody can report it. They are in the order of their mitigations, in which these are quickest to look up.
 func (b *Book) Attacks(s *policy.State, now time.Time) []*Attack {
+	all := b.current(s, now)
+	slices.SortFunc(all, func(a, b *Attack) int { return cmp.Compare(a.Verdict.Mitigation, b.Verdict.Mitigation) })
+	return all
+}
+
+// current is Attacks in any order.
+func (b *Book) current(s *policy.State, now time.Time) []*Attack {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	lifetime := s.Safeguards().DefaultLifetime
