@@ -23,7 +23,7 @@ const restPerRoute = time.Microsecond
 
 const (
 	// routersPerRest is how many routers add one restPerRoute.
-	routersPerRest = 25
+	routersPerRest = 12
 	longestRest    = 100 * time.Millisecond
 )
 
