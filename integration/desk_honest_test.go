@@ -28,9 +28,15 @@ func (b *tab) late() {
 	})
 }
 
-// signInBehindProxy signs the browser in through a proxy to the pages at a URL. Live gets each request for events, and reports whether it
-// has answered it.
-func (b *tab) signInBehindProxy(s *single, at string, live func(http.ResponseWriter, *http.Request) bool) {
+// nextEvent waits until an event changes the time that the page shows.
+func (b *tab) nextEvent() {
+	b.t.Helper()
+	b.run(chromedp.WaitVisible(chromedp.Search(fmt.Sprintf(`//*[@id="pulse"]//time[. != %q]`, b.text("#pulse time")))))
+}
+
+// signInBehindProxy signs the browser in through a proxy to the pages at a URL. Answer gets each request for the path, and reports
+// whether it has answered it.
+func (b *tab) signInBehindProxy(s *single, at, path string, answer func(http.ResponseWriter, *http.Request) bool) {
 	b.t.Helper()
 	node, err := url.Parse(at)
 	if err != nil {
@@ -39,7 +45,7 @@ func (b *tab) signInBehindProxy(s *single, at string, live func(http.ResponseWri
 	pass := httputil.NewSingleHostReverseProxy(node)
 	pass.Transport = &http.Transport{TLSClientConfig: &tls.Config{InsecureSkipVerify: true}} //nolint:gosec // the node is on this machine
 	proxy := httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if r.URL.Path != "/live" || !live(w, r) {
+		if r.URL.Path != path || !answer(w, r) {
 			pass.ServeHTTP(w, r)
 		}
 	}))
@@ -83,7 +89,7 @@ func TestDeskHonest(t *testing.T) {
 	})
 	t.Run("a proxy gathers events", func(t *testing.T) {
 		b.t = t
-		b.signInBehindProxy(s, at, func(_ http.ResponseWriter, r *http.Request) bool {
+		b.signInBehindProxy(s, at, "/live", func(_ http.ResponseWriter, r *http.Request) bool {
 			<-r.Context().Done() // it never has enough to pass on
 			return true
 		})
@@ -119,7 +125,7 @@ func TestDeskAsksAgain(t *testing.T) {
 	s, b, at := startDesk(t, "admin")
 	var asked atomic.Int32
 	began := time.Now()
-	b.signInBehindProxy(s, at, func(w http.ResponseWriter, _ *http.Request) bool {
+	b.signInBehindProxy(s, at, "/live", func(w http.ResponseWriter, _ *http.Request) bool {
 		if time.Since(began) < 3*time.Second { // the browser itself repeats a request that breaks off
 			panic(http.ErrAbortHandler)
 		}
@@ -130,9 +136,30 @@ func TestDeskAsksAgain(t *testing.T) {
 		return true
 	})
 	for range 3 { // events, which come as often as the page would ask again
-		b.run(chromedp.WaitVisible(chromedp.Search(fmt.Sprintf(`//*[@id="pulse"]//time[. != %q]`, b.text("#pulse time")))))
+		b.nextEvent()
 	}
 	if got := asked.Load(); got != 2 {
 		t.Errorf("the proxy answered %d requests for events, want one that fails and one stream", got)
+	}
+}
+
+// TestDeskLateScript: a page gets events whichever of its scripts arrives last.
+//
+//suite:slow
+func TestDeskLateScript(t *testing.T) {
+	for _, script := range []string{"htmx.min.js", "hx-sse.min.js"} {
+		t.Run(script, func(t *testing.T) {
+			s, b, at := startDesk(t, "admin")
+			var held atomic.Bool
+			b.signInBehindProxy(s, at, "/static/"+script, func(http.ResponseWriter, *http.Request) bool {
+				held.Store(true)
+				time.Sleep(time.Second)
+				return false
+			})
+			b.nextEvent()
+			if !held.Load() {
+				t.Error("the page did not ask for this script")
+			}
+		})
 	}
 }
