@@ -507,3 +507,18 @@ func TestUnjudged(t *testing.T) {
 		}
 	}
 }
+
+func TestAttacksInOrderOfMitigations(t *testing.T) {
+	w := newWorld(t)
+	var want, got []policy.MitigationID
+	for i := range 20 {
+		w.report("d1", fmt.Sprint("a", 20-i), attack.VectorDNSAmplification, 1, attack.SignalStart, fmt.Sprintf("203.0.113.%d/32", 200-10*i))
+		want = append(want, policy.MitigationID(i+1))
+	}
+	for _, a := range w.book.Attacks(w.State(), w.now) {
+		got = append(got, a.Verdict.Mitigation)
+	}
+	if diff := cmp.Diff(want, got); diff != "" {
+		t.Errorf("mitigations of the attacks (-want +got):\n%s", diff)
+	}
+}
