@@ -34,8 +34,8 @@ func (b *tab) nextEvent() {
 	b.run(chromedp.WaitVisible(chromedp.Search(fmt.Sprintf(`//*[@id="pulse"]//time[. != %q]`, b.text("#pulse time")))))
 }
 
-// signInBehindProxy signs the browser in through a proxy to the pages at a URL. Answer gets each request for the path, and reports
-// whether it has answered it.
+// signInBehindProxy signs the browser in through a proxy to the pages at a URL. The proxy passes each request for path to answer
+// first, which reports whether it has responded.
 func (b *tab) signInBehindProxy(s *single, at, path string, answer func(http.ResponseWriter, *http.Request) bool) {
 	b.t.Helper()
 	node, err := url.Parse(at)
@@ -153,7 +153,7 @@ func TestDeskLateScript(t *testing.T) {
 			var held atomic.Bool
 			b.signInBehindProxy(s, at, "/static/"+script, func(http.ResponseWriter, *http.Request) bool {
 				held.Store(true)
-				time.Sleep(time.Second)
+				time.Sleep(time.Second) // a slow line: the other script arrives first, and has time to start
 				return false
 			})
 			b.nextEvent()
