@@ -23,7 +23,7 @@ const (
 type announcement struct {
 	j           *judged      // as it was when it was announced: what is on the wire stays the same
 	via         *netip.Addr  // the next hop; nil for a rule
-	sentAt      atomic.Int64 // wanted.Instant of its write in this session, which may have failed; 0: there was none
+	sentAt      atomic.Int64 // wanted.Instant of its write in the latest session that got the table, which may have failed; 0: there was none
 	withdrawnAt atomic.Int64 // wanted.Instant at which its withdrawal was written
 	duty        atomic.Uint32
 }

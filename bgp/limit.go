@@ -65,7 +65,7 @@ func (n *neighbour) learnLimit(said *notification, ended wanted.Instant, now tim
 	had, borne := make(map[flowspec.Family]int), make(map[flowspec.Family]int)
 	newest := slowest
 	for _, e := range n.table {
-		if at := wanted.Instant(e.a.sentAt.Load()); at != 0 {
+		if at := n.session.sentAt(&e.a); at != 0 {
 			had[e.j.family()]++
 			age := time.Duration(ended - at)
 			newest = min(newest, age)

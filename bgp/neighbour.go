@@ -113,7 +113,7 @@ type entry struct {
 	seen   uint64 // the chooseRules that last wanted it
 	covers bool   // its destination is counted in coverage
 	hurry  bool   // obsolete, and to be withdrawn without waiting
-	proven bool   // the router has had it for long enough to be beyond suspicion
+	proven bool   // the router has had it for long enough to be beyond suspicion; see accepted
 }
 
 // newEntry is that of j at r.
@@ -229,11 +229,11 @@ const idle = 10 * time.Second
 // step does what can be done now and says when to look again at the latest.
 func (n *neighbour) step(ctx context.Context, now time.Time) time.Duration {
 	n.releaseRules(now)
+	n.takeEvents(now) // first: if a session ends while a new plan is half done, all rules are chosen again
 	n.takeAssignment(now)
 	if n.assigned == nil {
 		return idle
 	}
-	n.takeEvents(now)
 	n.connect(ctx, now)
 	n.reap(now)
 	more := n.handOver(now)

@@ -370,7 +370,7 @@ func (n *neighbour) replace(old, e *entry) {
 	key := e.j.route.Key
 	if old != nil {
 		n.ledger.release(&old.a, dutySuperseded)
-		if old.proven {
+		if n.accepted(old) {
 			n.prove(old.j)
 		}
 		if old.covers {
@@ -461,7 +461,7 @@ func (n *neighbour) remove(e *entry) *announcement {
 	key := e.j.route.Key
 	delete(n.table, key)
 	delete(n.deadlines, e)
-	if e.proven {
+	if n.accepted(e) {
 		n.prove(e.j)
 	}
 	if n.carries(e.j) {
@@ -471,6 +471,8 @@ func (n *neighbour) remove(e *entry) *announcement {
 		n.ledger.owe(&e.a, dutyWithdraw)
 		n.leaving[key] = &e.a
 		n.counts.withdrawn++
+	} else {
+		n.ledger.release(&e.a, dutyNone) // the last session may have owed it
 	}
 	return &e.a
 }

@@ -28,6 +28,7 @@ type session struct {
 	lastError    string
 	lastErrorAt  wanted.Instant
 	ceased       bool // the last one ended with a Cease
+	stale        bool // the table still has the records of an earlier one: see clearRecords
 
 	// What follows is of the router's goroutine alone.
 	attempts    int // in a row that came to no session
@@ -37,6 +38,14 @@ type session struct {
 	endDeferred bool            // its End-of-RIB is deferred, and not queued yet
 	refresh     []gobgp.Family  // whose routes the router has asked for again
 	repeats     []*announcement // still to be sent for an earlier such request
+}
+
+// sentAt is when a was written in this session; 0 if it was not.
+func (s *session) sentAt(a *announcement) wanted.Instant {
+	if s.stale {
+		return 0
+	}
+	return wanted.Instant(a.sentAt.Load())
 }
 
 // disconnect ends the session, or the attempt at one. When it returns nothing is written any more.
@@ -175,6 +184,7 @@ func (n *neighbour) endTable() {
 func (n *neighbour) markUp(ev established, now time.Time) (first []change) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
+	n.clearRecords()
 	n.families = ev.offer.shared(&n.assigned.router)
 	s := &n.session
 	s.established, s.holdTime = true, ev.holdTime
@@ -192,6 +202,17 @@ func (n *neighbour) markUp(ev established, now time.Time) (first []change) {
 	n.log.Info("session is up", "families", fmt.Sprint(n.families), "loaded", len(n.table))
 	n.chooseAgain(now)
 	return first
+}
+
+// clearRecords makes the table forget what the last session sent. That waits for the next session, which has a turn to go through the table:
+// many sessions may end at once, and the other routers must not wait for that. It runs under mu.
+func (n *neighbour) clearRecords() {
+	for _, e := range n.table {
+		e.proven = n.accepted(e)
+		e.a.sentAt.Store(0)
+		n.ledger.release(&e.a, dutyNone)
+	}
+	n.session.stale = false
 }
 
 // inOrder are the entries of the table that the session carries, the most urgent first. It runs under mu.
@@ -242,10 +263,7 @@ func (n *neighbour) markDown(why string, ceased bool, now time.Time) {
 func (n *neighbour) resetTable(why string, now time.Time) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	for _, e := range n.table {
-		n.ledger.release(&e.a, dutyNone)
-		e.a.sentAt.Store(0)
-	}
+	n.session.stale = true
 	for _, a := range n.leaving {
 		n.ledger.release(a, dutySuperseded)
 	}

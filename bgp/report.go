@@ -154,7 +154,7 @@ func (n *neighbour) pending() map[flowspec.Key]standing {
 		}
 		w := standing{state: state}
 		if a != nil {
-			w.sentAt = wanted.Instant(a.sentAt.Load())
+			w.sentAt = n.session.sentAt(a)
 		}
 		out[k] = w
 	}

@@ -35,6 +35,8 @@ type suspicion struct {
 	since       time.Time               // when the first of trial and queue came under suspicion
 	// proven are rules beyond suspicion that have left the table. Those in the table have entry.proven.
 	proven map[flowspec.Key]*judged
+	// acceptedUntil proves what the last session wrote by then: it lasted for long enough afterwards, and ended without a complaint.
+	acceptedUntil wanted.Instant
 }
 
 // any reports whether anything is or was under suspicion.
@@ -158,7 +160,7 @@ func (s *suspicion) next() bool {
 func (n *neighbour) suspects(now wanted.Instant) []flowspec.Key {
 	var out []*judged
 	for _, e := range n.table {
-		at := wanted.Instant(e.a.sentAt.Load())
+		at := n.session.sentAt(&e.a)
 		if at == 0 || e.proven { // the router has not heard it, or has accepted it before
 			continue
 		}
@@ -175,6 +177,12 @@ func (n *neighbour) suspects(now wanted.Instant) []flowspec.Key {
 	return keys
 }
 
+// accepted reports whether e is beyond suspicion, by what its own record says.
+func (n *neighbour) accepted(e *entry) bool {
+	at := wanted.Instant(e.a.sentAt.Load())
+	return e.proven || at != 0 && at <= n.suspicion.acceptedUntil
+}
+
 func (n *neighbour) isProven(j *judged) bool {
 	p := n.suspicion.proven[j.route.Key]
 	return p != nil && p.sameCommunities(j)
@@ -182,7 +190,7 @@ func (n *neighbour) isProven(j *judged) bool {
 
 // forgetProofs makes every rule one that can be suspected again. It runs under mu.
 func (n *neighbour) forgetProofs() {
-	n.suspicion.proven = nil
+	n.suspicion.proven, n.suspicion.acceptedUntil = nil, 0
 	for _, e := range n.table {
 		e.proven = false
 	}
@@ -208,14 +216,17 @@ func (n *neighbour) blame(ev ending, at wanted.Instant, now time.Time) bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	s := &n.suspicion
-	keys := n.suspects(at)
 	if !ev.heard.complains() {
+		if !n.session.stale {
+			s.acceptedUntil = at - wanted.Instant(n.cfg.provenAfter)
+		}
 		if s.trial != nil { // it is no answer: they are tried again
 			s.queue = slices.Insert(s.queue, 0, keysIn(s.trial))
 			s.trial = nil
 		}
 		return false
 	}
+	keys := n.suspects(at)
 	if len(keys) == 0 {
 		n.forgetProofs() // one of them was not
 	}

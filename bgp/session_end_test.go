@@ -1,0 +1,192 @@
+package bgp
+
+import (
+	"net/netip"
+	"slices"
+	"testing"
+	"time"
+
+	gobgp "github.com/osrg/gobgp/v4/pkg/packet/bgp"
+
+	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/bgp/wanted"
+)
+
+// Ends of a session.
+var (
+	lineBroke = ending{}
+	complaint = ending{heard: &notification{code: gobgp.BGP_ERROR_UPDATE_MESSAGE_ERROR}}
+	overLimit = ending{heard: &notification{code: gobgp.BGP_ERROR_CEASE, subcode: gobgp.BGP_ERROR_SUB_MAXIMUM_NUMBER_OF_PREFIXES_REACHED}}
+)
+
+// sessions takes a neighbour through sessions by hand. Its clock moves only by wait.
+type sessions struct {
+	*twin
+	t    *testing.T
+	last *difference
+	med  uint32 // of the rules from now on
+	at   wanted.Instant
+}
+
+func newSessions(t *testing.T) *sessions {
+	s := &sessions{t: t, twin: newTwin(t, false), at: wanted.Instant(time.Hour)}
+	s.n.elapsed, s.n.cfg.provenAfter = func() wanted.Instant { return s.at }, defaultProvenAfter
+	return s
+}
+
+func (s *sessions) wait(d time.Duration) { s.at += wanted.Instant(d) }
+
+func (s *sessions) now() time.Time { return time.Unix(0, int64(s.at)) }
+
+func hostMatch(host byte) flowspec.Match {
+	return destinationOnly(netip.PrefixFrom(netip.AddrFrom4([4]byte{10, 0, 0, host}), 32))
+}
+
+// offer puts a plan with a rule for each host into the mailbox.
+func (s *sessions) offer(hosts ...byte) {
+	const never = wanted.Instant(100 * time.Hour)
+	set := &wanted.Set{LeaseUntil: never, Official: prefixes("10.0.0.0/8")}
+	for _, h := range hosts {
+		m := hostMatch(h)
+		set.Routes = append(set.Routes, &wanted.Route{
+			Kind: wanted.FlowSpec, Key: m.Key(), MED: s.med, NotAfter: never, Groups: []string{"edge"},
+			Rule: flowspec.Rule{Match: m, Actions: []flowspec.Action{flowspec.Discard()}},
+		})
+	}
+	d, err := checkChange(s.last, set)
+	if err != nil {
+		s.t.Fatal(err)
+	}
+	s.b.follow(set, d)
+	s.last = d
+	s.n.assign(&assignment{plan: s.b.plan(s.at), router: wanted.Router{Name: "r", Group: "edge", Carries: wanted.FlowSpec, IPv4: true, MaxRoutes: 40}})
+}
+
+// want hands over a rule for each host, and withdraws the others.
+func (s *sessions) want(hosts ...byte) {
+	s.offer(hosts...)
+	s.n.takeAssignment(s.now())
+	s.n.handOver(s.now())
+}
+
+// up begins a session. Nothing is written yet.
+func (s *sessions) up() { s.upFor(gobgp.RF_FS_IPv4_UC) }
+
+func (s *sessions) upFor(f gobgp.Family) {
+	s.n.markUp(established{conn: unconnected(), offer: offer{families: []gobgp.Family{f}}}, s.now())
+	s.n.session.outbox = &outbox{}
+}
+
+// write does what the outbox does.
+func (s *sessions) write() {
+	for _, e := range s.n.unread {
+		s.n.written(&e.a)
+	}
+	s.n.reap(s.now())
+}
+
+func (s *sessions) end(ev ending) { s.n.ended(ev, s.now()) }
+
+// endWhileItWaits ends a session that has not had its turn.
+func (s *sessions) endWhileItWaits(ev ending) {
+	s.n.confirmed(established{holdTime: time.Minute}, s.now())
+	s.end(ev)
+}
+
+// A rule that a router had for long before its session broke is no suspect in the next session. One that it had only just got is.
+func TestSuspectsAfterABrokenSession(t *testing.T) {
+	for name, c := range map[string]struct {
+		meanwhile func(s *sessions)
+		suspects  []byte
+	}{
+		"nothing else happens":          {func(*sessions) {}, []byte{2}},
+		"the rules go and come back":    {func(s *sessions) { s.want(); s.want(1, 2) }, []byte{2}},
+		"the rules are replaced":        {func(s *sessions) { s.med++; s.want(1, 2) }, []byte{2}},
+		"a session breaks as it waits":  {func(s *sessions) { s.endWhileItWaits(lineBroke) }, []byte{2}},
+		"a session breaks before write": {func(s *sessions) { s.up(); s.wait(time.Minute); s.end(lineBroke) }, []byte{2}},
+		"a complaint as it waits":       {func(s *sessions) { s.endWhileItWaits(complaint) }, []byte{1, 2}},
+		"proofs are forgotten":          {func(s *sessions) { s.n.forgetProofs() }, []byte{1, 2}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := newSessions(t)
+			s.want(1)
+			s.up()
+			s.write()
+			s.wait(time.Minute)
+			s.want(1, 2)
+			s.write()
+			s.wait(time.Second)
+			s.end(lineBroke)
+			s.wait(time.Minute)
+			c.meanwhile(s)
+			s.up()
+			s.write()
+			s.end(complaint)
+			var want []flowspec.Key
+			for _, h := range c.suspects {
+				want = append(want, hostMatch(h).Key())
+			}
+			if got := slices.Concat(s.n.suspicion.queue...); !slices.Equal(got, want) {
+				t.Errorf("suspects are %s, want %s", got, want)
+			}
+		})
+	}
+}
+
+// A session that has not had its turn has sent nothing, whatever the one before it sent.
+func TestSessionThatWaitedSentNothing(t *testing.T) {
+	s := newSessions(t)
+	s.want(1, 2, 3)
+	s.up()
+	s.write()
+	s.end(lineBroke)
+	if s.endWhileItWaits(overLimit); len(s.n.limits) > 0 {
+		t.Errorf("a limit of %d routes was learned", s.n.limits[flowspec.IPv4].most)
+	}
+	if s.endWhileItWaits(complaint); s.n.suspicion.any() {
+		t.Errorf("suspects are %s", s.n.suspicion.queue)
+	}
+	s.med++
+	s.offer(1, 2, 3)
+	s.n.takeAssignment(s.now())
+	if got, want := s.n.pending()[hostMatch(1).Key()], (standing{state: wanted.RouteNoSession}); got != want {
+		t.Errorf("a rule that waits to be replaced stands at %+v, want %+v", got, want)
+	}
+}
+
+// What a broken session had not written is not owed in the next one: the router would count as one that has stopped reading.
+func TestNextSessionOwesOnlyItsOwn(t *testing.T) {
+	for family, want := range map[gobgp.Family]int64{gobgp.RF_FS_IPv4_UC: 2, gobgp.RF_FS_IPv6_UC: 0} {
+		s := newSessions(t)
+		s.want(1, 2, 3)
+		s.up()
+		s.want(1, 2)
+		s.end(lineBroke)
+		s.want(1, 4)
+		s.upFor(family)
+		if owed := s.n.ledger.owed.Load(); owed != want {
+			t.Errorf("%s: %d announcements are owed, want %d", family, owed, want)
+		}
+		if s.write(); s.n.ledger.owed.Load() != 0 {
+			t.Errorf("%s: %d are owed after all were written", family, s.n.ledger.owed.Load())
+		}
+	}
+}
+
+// The end of a session does not go through the table, even if a new plan comes with it: many sessions may end at once.
+func TestEndReadsNoEntry(t *testing.T) {
+	s := newSessions(t)
+	s.want(1)
+	s.up()
+	s.write()
+	s.n.table[hostMatch(1).Key()] = nil // whoever reads it panics, or loads the rule again
+	s.offer(1, 2)
+	s.n.eng = &engine{cancel: func() {}, events: []event{lineBroke}}
+	s.n.step(t.Context(), s.now())
+	if s.n.session.established || s.n.table[hostMatch(2).Key()] == nil {
+		t.Fatal("the step missed the end or the plan")
+	}
+	if s.n.table[hostMatch(1).Key()] != nil {
+		t.Error("all rules were chosen again")
+	}
+}
