@@ -28,7 +28,7 @@ type session struct {
 	lastError    string
 	lastErrorAt  wanted.Instant
 	ceased       bool // the last one ended with a Cease
-	stale        bool // the table still has the records of an earlier one: see clearRecords
+	oldRecords   bool // sentAt, duty and the ledger are still those of an earlier session: see clearRecords
 
 	// What follows is of the router's goroutine alone.
 	attempts    int // in a row that came to no session
@@ -42,7 +42,7 @@ type session struct {
 
 // sentAt is when a was written in this session; 0 if it was not.
 func (s *session) sentAt(a *announcement) wanted.Instant {
-	if s.stale {
+	if s.oldRecords {
 		return 0
 	}
 	return wanted.Instant(a.sentAt.Load())
@@ -105,7 +105,7 @@ func (n *neighbour) ended(ev ending, now time.Time) {
 		why = whySilent(&n.assigned.router)
 	}
 	n.markDown(why, ev.failed != nil || ev.heard.is(gobgp.BGP_ERROR_CEASE), now)
-	defer n.turns.take(len(n.table))()
+	defer n.turns.take(len(n.table))() // a complaint, a pace, a limit or a withheld rule makes what follows go through the table
 	blamed, limited := n.blame(ev, at, now), n.learnLimit(ev.heard, at, now)
 	if limited != "" {
 		n.mu.Lock()
@@ -114,6 +114,7 @@ func (n *neighbour) ended(ev ending, now time.Time) {
 		why = limited
 	}
 	n.resetTable(why, now)
+	n.withdrawSome(now) // a paced router loses most of its table
 	if soon := now.Add(time.Second); (blamed || limited != "") && n.session.connectAt.After(soon) {
 		n.session.connectAt = soon // the others are waiting
 	}
@@ -212,7 +213,7 @@ func (n *neighbour) clearRecords() {
 		e.a.sentAt.Store(0)
 		n.ledger.release(&e.a, dutyNone)
 	}
-	n.session.stale = false
+	n.session.oldRecords = false
 }
 
 // inOrder are the entries of the table that the session carries, the most urgent first. It runs under mu.
@@ -259,11 +260,11 @@ func (n *neighbour) markDown(why string, ceased bool, now time.Time) {
 	n.enter(wanted.SessionConnecting)
 }
 
-// resetTable makes the table that of a router without a session.
+// resetTable chooses the rules of a router without a session. The entries keep their records until clearRecords.
 func (n *neighbour) resetTable(why string, now time.Time) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.session.stale = true
+	n.session.oldRecords = true
 	for _, a := range n.leaving {
 		n.ledger.release(a, dutySuperseded)
 	}

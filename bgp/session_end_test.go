@@ -24,6 +24,7 @@ type sessions struct {
 	*twin
 	t    *testing.T
 	last *difference
+	pace int    // rules a second
 	med  uint32 // of the rules from now on
 	at   wanted.Instant
 }
@@ -59,7 +60,7 @@ func (s *sessions) offer(hosts ...byte) {
 	}
 	s.b.follow(set, d)
 	s.last = d
-	s.n.assign(&assignment{plan: s.b.plan(s.at), router: wanted.Router{Name: "r", Group: "edge", Carries: wanted.FlowSpec, IPv4: true, MaxRoutes: 40}})
+	s.n.assign(&assignment{plan: s.b.plan(s.at), router: wanted.Router{Name: "r", Group: "edge", Carries: wanted.FlowSpec, IPv4: true, MaxRoutes: 40, RulesPerSecond: s.pace}})
 }
 
 // want hands over a rule for each host, and withdraws the others.
@@ -105,6 +106,7 @@ func TestSuspectsAfterABrokenSession(t *testing.T) {
 		"a session breaks as it waits":  {func(s *sessions) { s.endWhileItWaits(lineBroke) }, []byte{2}},
 		"a session breaks before write": {func(s *sessions) { s.up(); s.wait(time.Minute); s.end(lineBroke) }, []byte{2}},
 		"a complaint as it waits":       {func(s *sessions) { s.endWhileItWaits(complaint) }, []byte{1, 2}},
+		"a session is reset":            {func(s *sessions) { s.up(); s.write(); s.wait(time.Minute); s.n.reset(s.now()) }, []byte{2}},
 		"proofs are forgotten":          {func(s *sessions) { s.n.forgetProofs() }, []byte{1, 2}},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -173,7 +175,7 @@ func TestNextSessionOwesOnlyItsOwn(t *testing.T) {
 	}
 }
 
-// The end of a session does not go through the table, even if a new plan comes with it: many sessions may end at once.
+// The end of a session does not go through the table of a router that hears all rules without a pace, even if a new plan comes with it.
 func TestEndReadsNoEntry(t *testing.T) {
 	s := newSessions(t)
 	s.want(1)
@@ -188,5 +190,18 @@ func TestEndReadsNoEntry(t *testing.T) {
 	}
 	if s.n.table[hostMatch(1).Key()] != nil {
 		t.Error("all rules were chosen again")
+	}
+}
+
+// The table of a paced router is cut in the turn in which its session ends. The plan after it does not have to sort those rules again.
+func TestEndCutsAPacedTable(t *testing.T) {
+	s := newSessions(t)
+	s.want(1, 2, 3)
+	s.up()
+	s.write()
+	s.pace = 1
+	s.want(1, 2, 3)
+	if s.end(lineBroke); len(s.n.table) != 1 || len(s.n.obsolete) > 0 {
+		t.Errorf("%d rules are in the table and %d are obsolete, want 1 and 0", len(s.n.table), len(s.n.obsolete))
 	}
 }

@@ -33,9 +33,10 @@ type suspicion struct {
 	quarantined map[flowspec.Key]string // kept off the router, and what it said
 	why         string                  // what the router said last
 	since       time.Time               // when the first of trial and queue came under suspicion
-	// proven are rules beyond suspicion that have left the table. Those in the table have entry.proven.
+	// proven are rules beyond suspicion that have left the table. For those in the table see accepted.
 	proven map[flowspec.Key]*judged
-	// acceptedUntil proves what the last session wrote by then: it lasted for long enough afterwards, and ended without a complaint.
+	// acceptedUntil is provenAfter before the last end of a session without a complaint. What that session wrote by then is proven. Later
+	// sessions write later, so it proves nothing of theirs.
 	acceptedUntil wanted.Instant
 }
 
@@ -177,7 +178,7 @@ func (n *neighbour) suspects(now wanted.Instant) []flowspec.Key {
 	return keys
 }
 
-// accepted reports whether e is beyond suspicion, by what its own record says.
+// accepted reports whether e is beyond suspicion. It reads the records of a session that has ended, too.
 func (n *neighbour) accepted(e *entry) bool {
 	at := wanted.Instant(e.a.sentAt.Load())
 	return e.proven || at != 0 && at <= n.suspicion.acceptedUntil
@@ -211,13 +212,14 @@ func (n *neighbour) prove(j *judged) {
 	n.suspicion.proven[j.route.Key] = j
 }
 
-// blame finds out which rules the router may have ended its session for, and keeps them back. It reports whether it did.
+// blame finds out which rules the router may have ended its session for, and keeps them back. It reports whether it did. An end without a
+// complaint proves the older rules instead.
 func (n *neighbour) blame(ev ending, at wanted.Instant, now time.Time) bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	s := &n.suspicion
 	if !ev.heard.complains() {
-		if !n.session.stale {
+		if !n.session.oldRecords { // else this session has sent nothing
 			s.acceptedUntil = at - wanted.Instant(n.cfg.provenAfter)
 		}
 		if s.trial != nil { // it is no answer: they are tried again
