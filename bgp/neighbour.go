@@ -229,7 +229,7 @@ const idle = 10 * time.Second
 // step does what can be done now and says when to look again at the latest.
 func (n *neighbour) step(ctx context.Context, now time.Time) time.Duration {
 	n.releaseRules(now)
-	n.takeEvents(now) // before the plan, to avoid ending a session with that half done: all rules would be chosen again
+	n.takeEvents(now) // before the plan: if a session ended with the plan half applied, all rules would be chosen again
 	n.takeAssignment(now)
 	if n.assigned == nil {
 		return idle
