@@ -1,16 +1,21 @@
 package bgp
 
 import (
+	"fmt"
 	"log/slog"
+	"maps"
 	"math/rand/v2"
 	"net"
 	"net/netip"
+	"reflect"
 	"slices"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/google/go-cmp/cmp"
+	"github.com/google/go-cmp/cmp/cmpopts"
+	gobgp "github.com/osrg/gobgp/v4/pkg/packet/bgp"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/bgp/wanted"
@@ -22,10 +27,18 @@ type mutation struct {
 	now wanted.Instant
 }
 
+// sixth is an IPv6 host.
+func sixth(n int) netip.Prefix {
+	return netip.PrefixFrom(netip.AddrFrom16([16]byte{0x20, 1, 0xd, 0xb8, 15: byte(n)}), 128)
+}
+
 func (m *mutation) route(n int) *wanted.Route {
 	p := netip.PrefixFrom(netip.AddrFrom4([4]byte{10, 0, 0, byte(n)}), 32)
 	if n%16 == 15 {
 		p = netip.PrefixFrom(netip.AddrFrom4([4]byte{10, 255, 0, byte(n)}), 32) // protected: refused
+	}
+	if n%4 == 2 {
+		p = sixth(n)
 	}
 	match := destinationOnly(p)
 	r := &wanted.Route{
@@ -109,14 +122,9 @@ type twin struct {
 	n *neighbour
 }
 
-func newTwin(t *testing.T, established bool) *twin {
+func newTwin(t *testing.T) *twin {
 	b := newBoard(t)
-	w := &twin{b: b, n: newNeighbour("r", b.speaker.cfg, b.speaker.deps, slog.New(slog.DiscardHandler))}
-	if established {
-		w.n.session.established, w.n.families = true, []flowspec.Family{flowspec.IPv4}
-		w.n.session.receipt.conn, w.n.session.outbox = unconnected(), &outbox{}
-	}
-	return w
+	return &twin{b: b, n: newNeighbour("r", b.speaker.cfg, b.speaker.deps, slog.New(slog.DiscardHandler))}
 }
 
 // unconnected is a connection of which the kernel knows nothing.
@@ -125,23 +133,28 @@ func unconnected() *connection { return &connection{TCPConn: &net.TCPConn{}} }
 // written does what the outbox does when it has written what a owes.
 func (n *neighbour) written(a *announcement) { n.ledger.pay(change{a, a.duty.Load()}, n.elapsed()) }
 
-// TestPropertyDiffEqualsWhole shows that a speaker that follows differences stands where one stands that looks at
-// every Set as if it were the first.
+// TestPropertyDiffEqualsWhole shows that a speaker that follows differences stands where one stands that looks at every Set as if it were
+// the first. The router may be paced, full or behind, and may end its sessions for any reason.
 func TestPropertyDiffEqualsWhole(t *testing.T) {
-	for seed := range uint64(20) {
+	met := map[string]int{}
+	for seed := range uint64(40) {
 		m := &mutation{rnd: rand.New(rand.NewPCG(seed, 1)), now: 1}
-		established := seed%4 != 0
-		quick, whole := newTwin(t, established), newTwin(t, established)
-		set := &wanted.Set{LeaseUntil: 1000, Official: prefixes("10.0.0.0/8"), Protected: prefixes("10.255.0.0/16")}
+		quick, whole := newTwin(t), newTwin(t)
+		for _, w := range []*twin{quick, whole} {
+			w.n.elapsed, w.n.cfg.provenAfter = func() wanted.Instant { return m.now }, 20
+		}
+		set := &wanted.Set{LeaseUntil: 1000, Official: prefixes("10.0.0.0/8", "2001:db8::/32"), Protected: prefixes("10.255.0.0/16")}
+		to := assignment{router: wanted.Router{
+			Name: "r", Group: "edge", Carries: wanted.FlowSpec, IPv4: true, IPv6: true, MaxRoutes: []int{5, 15, 60}[seed%3], RulesPerSecond: int(seed % 2 * 3),
+		}}
 		var last *difference
-		adjusted := 0
 		for step := range 400 {
 			m.now += wanted.Instant(m.rnd.IntN(5))
 			if m.rnd.IntN(10) > 0 { // else only time passes
 				set = m.next(set)
 			}
 			skip := step > 0 && m.rnd.IntN(12) == 0 // the router's goroutine is busy and misses the plan
-			now := time.Unix(0, int64(m.now))
+			now := time.Unix(0, 0).Add(time.Duration(m.now) * 50 * time.Millisecond)
 			d, err := checkChange(last, set)
 			if err != nil {
 				t.Fatal(err)
@@ -151,32 +164,107 @@ func TestPropertyDiffEqualsWhole(t *testing.T) {
 				whole.b.take(set)
 			}
 			last = d
-			four := established || m.rnd.IntN(20) > 0 // its document may change while it is not there
+			m.changeRouter(&to, quick.n.session.established)
+			before, states := quick.n.sweep, hardStates(quick.n)
 			for _, w := range []*twin{quick, whole} {
-				p := w.b.plan(m.now)
-				if w == whole {
-					p.steps = nil
+				a := to
+				if a.plan = w.b.plan(m.now); w == whole {
+					a.plan.steps = nil
 				}
-				if skip {
-					continue
+				if !skip {
+					w.n.mailbox.Store(&a)
+					w.n.takeAssignment(now)
 				}
-				before := w.n.sweep
-				w.n.mailbox.Store(&assignment{plan: p, router: wanted.Router{Name: "r", Group: "edge", Carries: wanted.FlowSpec, IPv4: four, IPv6: true, MaxRoutes: 40}})
-				w.n.takeAssignment(now)
-				if w == quick && w.n.sweep == before {
-					adjusted++
+			}
+			for state, is := range states {
+				if met[state] += 0; is && !skip && quick.n.sweep == before {
+					met[state]++
 				}
 			}
 			compareTwins(t, quick, whole)
+			compareCounts(t, quick)
+			work(m.rnd, quick.n, whole.n, now)
+			m.flap(quick.n, whole.n, now)
 			if t.Failed() {
 				t.Fatalf("seed %d, step %d", seed, step)
 			}
-			work(m.rnd, quick.n, whole.n, now)
-		}
-		if adjusted < 20 {
-			t.Fatalf("seed %d: only %d of 400 plans were taken over by their difference", seed, adjusted)
 		}
 	}
+	for state, plans := range met {
+		if plans < 100 {
+			t.Errorf("%s: only %d plans were taken over by their difference", state, plans)
+		}
+	}
+}
+
+// hardStates says in which ways the table of n is not just what the plan wants.
+func hardStates(n *neighbour) map[string]bool {
+	return map[string]bool{
+		"paced and behind": n.pace.rate > 0 && len(n.todo) > 0, "paced without a session": n.pace.rate > 0 && !n.session.established,
+		"full": n.budget.over() > 0, "at a learned limit": len(n.limits) > 0 && n.budget.over() > 0,
+		"withdrawals wait": len(n.obsolete) > 0, "replacements wait": len(n.outdated) > 0,
+		"suspects wait": len(n.suspicion.queue) > 0, "on trial": len(n.suspicion.trial) > 0, "quarantined": len(n.suspicion.quarantined) > 0,
+	}
+}
+
+// changeRouter changes the router's document or what the Set keeps off it, now and then.
+func (m *mutation) changeRouter(a *assignment, established bool) {
+	switch m.rnd.IntN(60) {
+	case 0:
+		if !established {
+			a.router.IPv4 = m.rnd.IntN(4) > 0
+		}
+	case 1:
+		a.keptOff = []wanted.Withheld{{Key: m.route(m.rnd.IntN(64)).Key, Code: wanted.RefusedQuarantined}}
+	}
+}
+
+// flap begins or ends the session of both routers, now and then, and goes on with trials and probes. whole then chooses all rules again.
+func (m *mutation) flap(quick, whole *neighbour, now time.Time) {
+	event, families := m.rnd.IntN(40), []gobgp.Family{gobgp.RF_FS_IPv4_UC, gobgp.RF_FS_IPv6_UC}[:1+min(1, m.rnd.IntN(4))]
+	ends := []ending{lineBroke, complaint, complaint, overLimit, {heard: &notification{code: gobgp.BGP_ERROR_CEASE, subcode: gobgp.BGP_ERROR_SUB_ADMINISTRATIVE_RESET}}}
+	for _, n := range []*neighbour{quick, whole} {
+		switch {
+		case !n.session.established && event < 16:
+			n.loadTable(now)
+			n.stale = n.stale || n == whole
+			n.markUp(established{conn: unconnected(), offer: offer{families: families}}, now)
+			n.session.outbox = &outbox{}
+		case n.session.established && event < len(ends):
+			n.stale = n == whole
+			n.ended(ends[event], now)
+		default:
+			n.try(now)
+			n.probe(now)
+		}
+	}
+}
+
+// compareCounts compares the numbers that are kept with those of all routes one by one.
+func compareCounts(t *testing.T, w *twin) {
+	t.Helper()
+	var inTable [flowspec.IPv6 + 1]int
+	for _, e := range w.n.table {
+		inTable[e.j.family()]++
+	}
+	if inTable != w.n.inTable {
+		t.Errorf("the table has %v routes of each family, and %v are counted", inTable, w.n.inTable)
+	}
+	v := view{verdicts: w.b.verdicts, plan: w.b.planned, wall: func(at wanted.Instant) time.Time { return time.Time{}.Add(time.Duration(at)) }}
+	out := wanted.SessionStatus{Router: w.n.assigned.router}
+	v.at(&out, map[string]*member{"r": {neighbour: w.n}}, func(r *records) {
+		r.describe()
+		start := out
+		if !r.countMoving() {
+			return
+		}
+		moving := out
+		out, w.n.counted = start, nil
+		r.countAll()
+		if d := cmp.Diff(out, moving, cmpopts.EquateComparable(netip.Addr{})); d != "" {
+			t.Errorf("numbers (-all +moving):\n%s", d)
+		}
+	})
 }
 
 // work lets both routers' goroutines hand over a part of what is to do, and some of it leave.
@@ -214,8 +302,8 @@ func compareTwins(t *testing.T, quick, whole *twin) {
 	t.Helper()
 	same := func(what string, a, b any) {
 		t.Helper()
-		if d := cmp.Diff(b, a); d != "" {
-			t.Errorf("%s (-whole +diff):\n%s", what, d)
+		if !reflect.DeepEqual(a, b) { // much quicker than Diff
+			t.Errorf("%s (-whole +diff):\n%s", what, cmp.Diff(b, a))
 		}
 	}
 	q, w := quick.b, whole.b
@@ -233,7 +321,13 @@ func compareTwins(t *testing.T, quick, whole *twin) {
 	same("gone", gone(q.planned), gone(w.planned))
 	x, y := quick.n, whole.n
 	same("todo", said(x.todo), said(y.todo))
-	same("over budget", said(x.overBudget), said(y.overBudget))
+	for i, s := range x.budget.shares {
+		same("over budget", said(s.over), said(y.budget.shares[i].over))
+		same("admitted", s.admitted, y.budget.shares[i].admitted)
+	}
+	same("withheld", slices.Sorted(maps.Keys(x.withheld.why)), slices.Sorted(maps.Keys(y.withheld.why)))
+	same("withheld and planned", x.withheld.planned, y.withheld.planned)
+	same("suspects", fmt.Sprint(x.suspicion.queue, x.suspicion.trial, x.suspicion.quarantined), fmt.Sprint(y.suspicion.queue, y.suspicion.trial, y.suspicion.quarantined))
 	entries := func(n *neighbour, es []*entry) (out []string) {
 		for _, e := range es {
 			out = append(out, saidEntry(n, e))
@@ -255,9 +349,11 @@ func compareTwins(t *testing.T, quick, whole *twin) {
 	}
 	same("outdated", outdated(x), outdated(y))
 	for i := range 64 {
-		p := netip.PrefixFrom(netip.AddrFrom4([4]byte{10, 0, 0, byte(i)}), 32)
-		if x.coverage.overlaps(p) != y.coverage.overlaps(p) {
-			t.Errorf("%s is covered: %t by diff", p, x.coverage.overlaps(p))
+		for _, p := range []netip.Prefix{netip.PrefixFrom(netip.AddrFrom4([4]byte{10, 0, 0, byte(i)}), 32), sixth(i)} {
+			by, _ := x.coverage.table.Get(p)
+			if want, _ := y.coverage.table.Get(p); by != want {
+				t.Errorf("%s is covered %d times by diff, want %d", p, by, want)
+			}
 		}
 	}
 }

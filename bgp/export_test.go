@@ -3,6 +3,7 @@ package bgp
 import (
 	"context"
 	"log/slog"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -77,6 +78,17 @@ func (s *Speaker) Tally(router string) (kept, counted Numbers) {
 	defer n.mu.Unlock()
 	var all wanted.SessionStatus
 	n.standings(func(_ flowspec.Key, w standing) { count(&all, w.state) })
+	for _, j := range n.todo {
+		if n.table[j.route.Key] == nil {
+			all.Queued++
+		}
+	}
+	pending := n.pending()
+	for _, j := range slices.Concat(n.budget.shares[0].over, n.budget.shares[1].over) {
+		if _, told := pending[j.route.Key]; !told {
+			all.OverBudget++
+		}
+	}
 	return numbers(&st), numbers(&all)
 }
 

@@ -2,7 +2,6 @@ package bgp
 
 import (
 	"fmt"
-	"slices"
 	"time"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
@@ -56,6 +55,7 @@ func (l *limit) why(f flowspec.Family, r *wanted.Router) string {
 func (n *neighbour) learnLimit(said *notification, ended wanted.Instant, now time.Time) (why string) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
+	n.stale = n.stale || said.overLimit() || said.byOperator() && len(n.limits) > 0
 	if said.byOperator() {
 		n.limits, n.slowness = nil, 0 // perhaps it was raised
 	}
@@ -162,7 +162,7 @@ func (n *neighbour) probe(now time.Time) {
 		if l.probeAt.IsZero() || now.Before(l.probeAt) {
 			continue
 		}
-		waits := slices.ContainsFunc(n.overBudget, func(j *judged) bool { return j.family() == f })
+		waits := len(n.budget.of(f).over) > 0
 		changed = changed || waits || l.probing
 		switch {
 		case !l.probing && waits:
@@ -186,19 +186,16 @@ func (n *neighbour) probe(now time.Time) {
 	}
 }
 
-// has is how many routes of each family the router has or may still have. They are counted only where there is a limit. It
-// runs under mu.
-func (n *neighbour) has() map[flowspec.Family]int {
-	out := make(map[flowspec.Family]int)
+// has is how many routes of each family the router has or may still have. Those that are leaving count only where there is a limit. It runs
+// under mu.
+func (n *neighbour) has() [flowspec.IPv6 + 1]int {
+	out := n.inTable
 	if len(n.limits) == 0 {
 		return out
 	}
-	for k := range n.table {
-		out[flowspec.Family(k[0])]++
-	}
-	for k := range n.leaving {
+	for k, a := range n.leaving {
 		if n.table[k] == nil {
-			out[flowspec.Family(k[0])]++
+			out[a.j.family()]++
 		}
 	}
 	return out

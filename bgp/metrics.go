@@ -108,7 +108,7 @@ func (c *collector) Collect(ch chan<- prometheus.Metric) {
 func (n *neighbour) tally() (wanted.SessionStatus, counts) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	st := wanted.SessionStatus{State: n.session.state, Queued: len(n.todo), OverBudget: len(n.overBudget)}
+	st := wanted.SessionStatus{State: n.session.state, Queued: len(n.todo), OverBudget: n.budget.over()}
 	told := make(map[*entry]bool, len(n.obsolete)+len(n.outdated)) // of the table
 	for _, e := range n.obsolete {
 		if told[e] = true; n.carries(e.j) {
@@ -136,7 +136,7 @@ func (n *neighbour) tally() (wanted.SessionStatus, counts) {
 		st.Sent -= unread
 	}
 	st.Queued += unread
-	for _, no := range n.withheld() {
+	for _, no := range n.withheld.why {
 		if no.code == wanted.RefusedQuarantined {
 			st.Refused++ // of the refused ones only these are known here
 		}

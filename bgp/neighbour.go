@@ -59,7 +59,7 @@ func (p *plan) since(last *plan) (d planStep, known bool) {
 	if len(missed) == 1 {
 		return missed[0], true
 	}
-	changed := make(map[*judged]int)
+	changed := make(tallies)
 	for _, s := range missed {
 		for _, j := range s.removed {
 			changed[j]--
@@ -68,7 +68,15 @@ func (p *plan) since(last *plan) (d planStep, known bool) {
 			changed[j]++
 		}
 	}
-	for j, n := range changed {
+	return changed.step(), true
+}
+
+// tallies count how often routes were added, less how often they were removed.
+type tallies map[*judged]int
+
+// step is what is left of all that.
+func (t tallies) step() (d planStep) {
+	for j, n := range t {
 		switch {
 		case n < 0:
 			d.removed = append(d.removed, j)
@@ -76,7 +84,19 @@ func (p *plan) since(last *plan) (d planStep, known bool) {
 			d.added = append(d.added, j)
 		}
 	}
-	return d, true
+	return d
+}
+
+// of are the routes of one key. The caller must not change the result.
+func (p *plan) of(k flowspec.Key) []*judged {
+	if p.ended {
+		return nil
+	}
+	all := (&view{verdicts: p.verdicts}).of(k)
+	if len(p.gone[k]) == 0 {
+		return all
+	}
+	return missing(p.gone[k], all)
 }
 
 // goneFor reports whether key may not be announced to group any more, whatever other groups hear.
@@ -110,7 +130,7 @@ type assignment struct {
 type entry struct {
 	a      announcement
 	j      *judged
-	seen   uint64 // the chooseRules that last wanted it
+	seen   uint64 // the chooseRules that last wanted it; 0 if it was dropped or replaced since
 	covers bool   // its destination is counted in coverage
 	hurry  bool   // obsolete, and to be withdrawn without waiting
 	proven bool   // the router has had it for long enough to be beyond suspicion; see accepted
@@ -144,6 +164,7 @@ type neighbour struct {
 	assigned   *assignment
 	families   []flowspec.Family // that the present session carries
 	table      map[flowspec.Key]*entry
+	inTable    [flowspec.IPv6 + 1]int         // how many routes of each family it has
 	leaving    map[flowspec.Key]*announcement // withdrawals of this session that have not left
 	todo       []*judged                      // still to be announced, in order
 	inflight   []*entry                       // handed over, not known to have left; in the order of the outbox
@@ -151,7 +172,9 @@ type neighbour struct {
 	obsolete   []*entry                       // in table, but no longer wanted
 	deadlines  map[*entry]time.Time           // of obsolete: withdrawn by then even if what replaces it has not left
 	outdated   []*entry                       // in table, some no more, with what takes their place in todo
-	overBudget []*judged
+	budget     budget
+	withheld   withheld
+	stale      bool // suspicion, limits or families have changed since chooseRules
 	coverage   coverage
 	pace       pacer
 	late       bool      // this process was late for its own timer, and may have kept the session waiting
@@ -229,7 +252,7 @@ const idle = 10 * time.Second
 // step does what can be done now and says when to look again at the latest.
 func (n *neighbour) step(ctx context.Context, now time.Time) time.Duration {
 	n.releaseRules(now)
-	n.takeEvents(now) // before the plan: if a session ended with the plan half applied, all rules would be chosen again
+	n.takeEvents(now)
 	n.takeAssignment(now)
 	if n.assigned == nil {
 		return idle

@@ -1,7 +1,6 @@
 package bgp
 
 import (
-	"cmp"
 	"slices"
 	"time"
 
@@ -24,181 +23,6 @@ const (
 	forcedShare = 10
 )
 
-// chooseRules compares what is wanted with the table, and fills todo, obsolete and coverage. It runs under mu.
-func (n *neighbour) chooseRules(now time.Time) {
-	if n.assigned == nil {
-		return
-	}
-	p, r := n.assigned.plan, &n.assigned.router
-	n.sweep++
-	n.todo, n.overBudget, n.outdated = n.todo[:0:0], n.overBudget[:0:0], n.outdated[:0:0]
-	n.coverage.clear()
-	limit := n.room(r.MaxRoutes, r.RulesPerSecond)
-	count, seen := 0, 0
-	given := make(map[flowspec.Family]int, 2)
-	mayHear := n.mayHear(n.stillWithheld(p))
-	for _, j := range p.routes {
-		if !mayHear(j) {
-			continue
-		}
-		f := j.family()
-		if count == r.MaxRoutes || n.limits[f].reached(given[f]) {
-			n.overBudget = append(n.overBudget, j)
-			continue
-		}
-		count++
-		given[f]++
-		if count > limit {
-			n.todo = append(n.todo, j)
-			continue
-		}
-		e := n.table[j.route.Key]
-		if e == nil || !j.sameOnWire(e.j) || e.a.nextHop() != nextHopOf(r, j) {
-			n.todo = append(n.todo, j)
-			n.coverage.add(j.dst)
-			if e != nil {
-				n.outdated = append(n.outdated, e)
-			}
-		} else {
-			e.j = j
-		}
-		if e != nil {
-			seen++
-			e.seen, e.hurry = n.sweep, false
-			delete(n.deadlines, e)
-		}
-	}
-	n.collectObsolete(seen, now)
-	n.collectInflight()
-}
-
-// mayHear returns which routes the router should hear, whatever its budget. It runs under mu.
-func (n *neighbour) mayHear(withheld map[flowspec.Key]*refusal) func(*judged) bool {
-	r := &n.assigned.router
-	return func(j *judged) bool {
-		return hears(r, &j.route) && n.wantsFamily(j) && withheld[j.route.Key] == nil && refusalAt(r, j) == nil
-	}
-}
-
-// adjust is chooseRules for a plan that differs from the last one in a few routes only, when the table is just what the
-// last one wanted; else it reports false. It runs under mu.
-func (n *neighbour) adjust(last *assignment, now time.Time) bool {
-	p := n.assigned.plan
-	if last == nil {
-		return false
-	}
-	d, known := p.since(last.plan)
-	if !known || !n.adjustable(last, len(d.added)) {
-		return false
-	}
-	n.outdated = n.outdated[:0:0]
-	mine := n.mayHear(n.withheld())
-	lost := make(map[flowspec.Key]bool, len(d.removed))
-	for _, j := range d.removed {
-		if mine(j) {
-			lost[j.route.Key] = true
-		}
-	}
-	for _, j := range d.added {
-		if !mine(j) {
-			continue
-		}
-		delete(lost, j.route.Key)
-		if e := n.table[j.route.Key]; e != nil {
-			if j.sameOnWire(e.j) {
-				e.j = j
-				continue
-			}
-			n.outdated = append(n.outdated, e)
-		}
-		n.todo = append(n.todo, j)
-		n.coverage.add(j.dst)
-	}
-	slices.SortFunc(n.todo, mostUrgent)
-	for key := range lost {
-		e := n.table[key]
-		if e == nil {
-			continue // it was never loaded
-		}
-		if e.covers {
-			e.covers = false
-			n.coverage.remove(e.j.dst)
-		}
-		n.addObsolete(key, e, now)
-	}
-	slices.SortFunc(n.obsolete, leastUrgent)
-	return true
-}
-
-// adjustable reports whether adjust can do what chooseRules does, with so many routes more: nothing is left to do of last's plan. A router
-// without a session has all of its rules loaded, unless it is paced.
-func (n *neighbour) adjustable(last *assignment, added int) bool {
-	r := &n.assigned.router
-	loaded := n.session.established || n.pace.rate == 0
-	return !n.suspicion.any() && len(n.limits) == 0 &&
-		slices.Equal(n.assigned.keptOff, last.keptOff) && r.Group == last.router.Group && r.Carries == last.router.Carries && r.DiscardIPv4 == last.router.DiscardIPv4 &&
-		r.DiscardIPv6 == last.router.DiscardIPv6 && r.MaxRoutes == last.router.MaxRoutes &&
-		sameSession(&last.router, r) && loaded && len(n.todo)+len(n.obsolete)+len(n.overBudget) == 0 && len(n.table)+added <= r.MaxRoutes
-}
-
-// addObsolete adds e, which is in the table under key, to what is no longer wanted.
-func (n *neighbour) addObsolete(key flowspec.Key, e *entry, now time.Time) {
-	p := n.assigned.plan
-	e.hurry = p.goneFor(key, n.assigned.router.Group)
-	wait := cmp.Or(n.cfg.supersededWait, supersededWait)
-	if p.guard.judge(e.j.route.Kind, destinationOnly(e.j.dst), e.j.request(n.assigned.router.Name)) != nil {
-		wait = violatorWait
-	}
-	if old, waits := n.deadlines[e]; !waits || now.Add(wait).Before(old) {
-		n.deadlines[e] = now.Add(wait)
-	}
-	n.obsolete = append(n.obsolete, e)
-}
-
-// leastUrgent is the order in which rules are withdrawn.
-func leastUrgent(a, b *entry) int { return mostUrgent(b.j, a.j) }
-
-// wantsFamily reports whether routes of the family of j are for this router: in a session those that both sides want.
-func (n *neighbour) wantsFamily(j *judged) bool {
-	if n.session.established {
-		return n.carries(j)
-	}
-	return slices.Contains(n.assigned.router.Families(), j.family())
-}
-
-// collectObsolete lists what is in the table and was not seen by chooseRules, the least urgent first.
-func (n *neighbour) collectObsolete(seen int, now time.Time) {
-	n.obsolete = n.obsolete[:0:0]
-	if len(n.table) == seen {
-		return
-	}
-	for key, e := range n.table {
-		if e.seen == n.sweep {
-			continue
-		}
-		n.addObsolete(key, e, now)
-	}
-	slices.SortFunc(n.obsolete, leastUrgent)
-}
-
-// collectInflight lists what was handed over in this session and has not left, and counts it as covering.
-func (n *neighbour) collectInflight() {
-	for _, e := range n.inflight {
-		e.covers = false
-	}
-	n.inflight = nil
-	for _, e := range n.unread {
-		if e.a.duty.Load() != dutyAnnounce {
-			continue
-		}
-		if e.seen == n.sweep {
-			e.covers = true
-			n.coverage.add(e.j.dst)
-		}
-		n.inflight = append(n.inflight, e)
-	}
-}
-
 // reap takes notice of what has left, and of what the router has acknowledged.
 func (n *neighbour) reap(now time.Time) {
 	n.mu.Lock()
@@ -209,10 +33,7 @@ func (n *neighbour) reap(now time.Time) {
 	}
 	// Only the heads are looked at: a router that reads slowly has a whole table here, and this runs at each step.
 	for ; len(n.inflight) > 0 && n.inflight[0].a.duty.Load() != dutyAnnounce; n.inflight = rest(n.inflight) {
-		if e := n.inflight[0]; e.covers {
-			e.covers = false
-			n.coverage.remove(e.j.dst)
-		}
+		n.uncover(n.inflight[0])
 	}
 	for len(n.unread) > 0 && !n.unread[0].unread(&n.session) {
 		n.unread = rest(n.unread)
@@ -231,7 +52,7 @@ func (n *neighbour) reap(now time.Time) {
 }
 
 // rest is a list without its head. An empty one takes no memory, however long it was.
-func rest(list []*entry) []*entry {
+func rest[T any](list []*T) []*T {
 	if list[0] = nil; len(list) == 1 {
 		return nil
 	}
@@ -286,9 +107,8 @@ func (n *neighbour) nextBatch(now time.Time) []*announcement {
 	limit := min(batchSize, len(n.todo))
 	if n.session.established {
 		limit = min(limit, window-n.session.outbox.length())
-		limit = n.pace.available(limit, now)
 	}
-	r := &n.assigned.router
+	limit = n.pace.available(limit, now)
 	batch := n.overdue()
 	limit = min(limit, len(batch)+len(n.todo))
 	has := n.has()
@@ -297,7 +117,7 @@ func (n *neighbour) nextBatch(now time.Time) []*announcement {
 		old := n.table[j.route.Key]
 		if old == nil {
 			f := j.family()
-			if len(n.table) >= n.room(r.MaxRoutes, r.RulesPerSecond) || n.limits[f].reached(has[f]) {
+			if len(n.table) >= n.assigned.router.MaxRoutes || n.limits[f].reached(has[f]) {
 				break
 			}
 			has[f]++
@@ -310,6 +130,18 @@ func (n *neighbour) nextBatch(now time.Time) []*announcement {
 	}
 	n.pace.take(len(batch))
 	return batch
+}
+
+// unload empties the table of a paced router that is about to get it. The table is sent at once, so it is loaded again with what may leave
+// at once: the most urgent rules, one second's worth.
+func (n *neighbour) unload(now time.Time) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	for _, e := range n.table {
+		n.remove(e)
+	}
+	n.pace.fill(now)
+	n.chooseRules(now)
 }
 
 // load puts j into the table in place of old, which may be nil. The caller hands it over.
@@ -356,15 +188,6 @@ func (n *neighbour) overdue() []*announcement {
 	return batch
 }
 
-// room is how many rules the table may hold. What is loaded is sent at once when the session comes up, so no more is
-// loaded than may leave at once.
-func (n *neighbour) room(maxRoutes, perSecond int) int {
-	if !n.session.established && n.pace.rate > 0 {
-		return min(maxRoutes, perSecond)
-	}
-	return maxRoutes
-}
-
 // replace puts e into the table in place of old, which may be nil.
 func (n *neighbour) replace(old, e *entry) {
 	key := e.j.route.Key
@@ -373,10 +196,10 @@ func (n *neighbour) replace(old, e *entry) {
 		if n.accepted(old) {
 			n.prove(old.j)
 		}
-		if old.covers {
-			old.covers = false
-			n.coverage.remove(old.j.dst)
-		}
+		n.uncover(old)
+		old.seen = 0
+	} else {
+		n.inTable[e.j.family()]++
 	}
 	if a := n.leaving[key]; a != nil {
 		n.ledger.release(a, dutySuperseded)
@@ -461,6 +284,7 @@ func (n *neighbour) remove(e *entry) *announcement {
 	key := e.j.route.Key
 	delete(n.table, key)
 	delete(n.deadlines, e)
+	n.inTable[e.j.family()]--
 	if n.accepted(e) {
 		n.prove(e.j)
 	}
@@ -485,17 +309,4 @@ func (n *neighbour) conclude() {
 	if n.session.awaitsTurn == nil && loaded && len(n.obsolete) == 0 && len(n.leaving) == 0 && (len(n.inflight) == 0 || !n.session.established) {
 		n.reached = n.assigned.plan.revision
 	}
-}
-
-// hears reports whether route is for r, as far as kind and group say.
-func hears(r *wanted.Router, route *wanted.Route) bool {
-	if r.Carries != route.Kind {
-		return false
-	}
-	for _, g := range route.Groups {
-		if g == r.Group {
-			return true
-		}
-	}
-	return false
 }

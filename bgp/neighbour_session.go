@@ -105,7 +105,7 @@ func (n *neighbour) ended(ev ending, now time.Time) {
 		why = whySilent(&n.assigned.router)
 	}
 	n.markDown(why, ev.failed != nil || ev.heard.is(gobgp.BGP_ERROR_CEASE), now)
-	defer n.turns.take(len(n.table))() // a complaint, a pace, a limit or a withheld rule makes what follows go through the table
+	defer n.turns.take(len(n.table))() // a complaint or a limit makes what follows go through the table
 	blamed, limited := n.blame(ev, at, now), n.learnLimit(ev.heard, at, now)
 	if limited != "" {
 		n.mu.Lock()
@@ -114,7 +114,7 @@ func (n *neighbour) ended(ev ending, now time.Time) {
 		why = limited
 	}
 	n.resetTable(why, now)
-	n.withdrawSome(now) // a paced router loses most of its table
+	n.withdrawSome(now) // the table loses what the router does not take
 	if soon := now.Add(time.Second); (blamed || limited != "") && n.session.connectAt.After(soon) {
 		n.session.connectAt = soon // the others are waiting
 	}
@@ -161,8 +161,7 @@ func (n *neighbour) sendTable(now time.Time) {
 	}
 	ev := *n.session.awaitsTurn
 	n.session.awaitsTurn = nil
-	for n.handOver(now) { // a router that has kept our routes drops those that do not come before End-of-RIB
-	}
+	n.loadTable(now)
 	first := n.markUp(ev, now)
 	n.session.outbox = &outbox{
 		conn: ev.conn, encoder: newEncoder(&n.cfg, &n.assigned.router, ev.offer, n.updates), ledger: &n.ledger, elapsed: n.elapsed,
@@ -171,6 +170,15 @@ func (n *neighbour) sendTable(now time.Time) {
 	n.session.endDeferred = n.elapsed() < n.assigned.plan.incompleteUntil
 	n.session.outbox.defersEnd = n.session.endDeferred
 	n.eng.announce(n.session.outbox, first)
+}
+
+// loadTable loads all that a new session may get at once: a router that has kept our routes drops those that do not come before End-of-RIB.
+func (n *neighbour) loadTable(now time.Time) {
+	if n.pace.rate > 0 {
+		n.unload(now)
+	}
+	for n.handOver(now) {
+	}
 }
 
 // endTable queues a deferred End-of-RIB, once the plan is complete or its time is up.
@@ -187,6 +195,7 @@ func (n *neighbour) markUp(ev established, now time.Time) (first []change) {
 	defer n.mu.Unlock()
 	n.clearRecords()
 	n.families = ev.offer.shared(&n.assigned.router)
+	n.stale = n.stale || n.lacksFamily()
 	s := &n.session
 	s.established, s.holdTime = true, ev.holdTime
 	n.returned(now)
@@ -254,6 +263,7 @@ func (n *neighbour) markDown(why string, ceased bool, now time.Time) {
 	} else {
 		s.connectAt, s.failures = now, 0
 	}
+	n.stale = n.stale || s.established && n.lacksFamily()
 	s.established, s.stuck, s.ceased, s.outbox, s.refresh, s.repeats = false, false, ceased, nil, nil, nil
 	n.families, n.unread = nil, nil
 	n.fail(why)
@@ -271,21 +281,6 @@ func (n *neighbour) resetTable(why string, now time.Time) {
 	clear(n.leaving)
 	n.log.Warn("session is down", "why", why)
 	n.chooseAgain(now)
-}
-
-// chooseAgain is chooseRules when a session has begun or ended. Mostly the table has all routes that are for the router, and keeps them. It
-// runs under mu.
-func (n *neighbour) chooseAgain(now time.Time) {
-	a := n.assigned
-	whole := len(n.todo)+len(n.obsolete)+len(n.overBudget) == 0 && len(n.table) == a.plan.classes.heardBy(&a.router)
-	stays := !n.suspicion.any() && len(n.limits) == 0 && n.pace.rate == 0 && (!n.session.established || len(n.unread) == len(n.table))
-	if !whole || !stays {
-		n.chooseRules(now)
-		return
-	}
-	n.outdated = nil
-	n.coverage.clear()
-	n.collectInflight()
 }
 
 // reset ends a session that the router no longer reads.
@@ -313,6 +308,9 @@ func (n *neighbour) fail(why string) {
 func (n *neighbour) carries(j *judged) bool {
 	return n.session.established && n.assigned.router.Carries == j.route.Kind && slices.Contains(n.families, j.family())
 }
+
+// lacksFamily reports whether the session carries fewer families than the router's document names.
+func (n *neighbour) lacksFamily() bool { return len(n.families) < len(n.assigned.router.Families()) }
 
 // sameSession reports whether a session made for a serves b.
 func sameSession(a, b *wanted.Router) bool {
@@ -441,7 +439,7 @@ func (n *neighbour) nextLook(now time.Time) time.Duration {
 		d = min(d, time.Second)
 	}
 	if s.established && len(n.todo) > 0 {
-		if w := n.pace.wait(); w > 0 {
+		if w := n.pace.wait(now); w > 0 {
 			d = min(d, w)
 		}
 	}

@@ -1,6 +1,7 @@
 package bgp
 
 import (
+	"cmp"
 	"maps"
 	"slices"
 
@@ -65,6 +66,11 @@ func (r *records) count() {
 	if !r.countMoving() {
 		r.countAll()
 	}
+	for _, s := range r.n.budget.shares {
+		if len(s.over) > 0 && r.out.OverBudget > 0 {
+			r.out.Limited = cmp.Or(r.out.Limited, r.limits[s.family])
+		}
+	}
 }
 
 // ahead is what the newest plan changes for the router's goroutine. It reports false if that is far behind, or if the router may
@@ -86,14 +92,11 @@ func (r *records) countMoving() bool {
 		return false
 	}
 	n, p := r.n, r.plan
-	single := make(map[flowspec.Key]bool, len(r.pending)+len(r.withheld)+len(p.gone))
+	single := make(map[flowspec.Key]bool, len(r.pending)+len(p.gone))
 	for _, j := range slices.Concat(ahead.removed, ahead.added) {
 		single[j.route.Key] = true
 	}
 	for k := range r.pending {
-		single[k] = true
-	}
-	for k := range r.withheld {
 		single[k] = true
 	}
 	for k := range p.gone {
@@ -121,7 +124,7 @@ func (r *records) countMoving() bool {
 			addNumber(&numbers, &wanted.RouteStatus{State: w.leaving(), Since: r.wall(w.sentAt)})
 		}
 	}
-	if resting > rest {
+	if rest -= r.countKeptOff(&numbers, single); resting > rest {
 		return false
 	}
 	if n.session.established {
@@ -140,6 +143,26 @@ func (r *records) countMoving() bool {
 	return true
 }
 
+// countKeptOff adds the routes that are withheld or over the budget to numbers, but for those of the single keys. It returns how many they are.
+func (r *records) countKeptOff(numbers *wanted.SessionStatus, single map[flowspec.Key]bool) int {
+	n := r.n
+	withheld, over := n.withheld.planned, n.budget.over()
+	if withheld+over == 0 {
+		return 0
+	}
+	for k := range single {
+		switch j := n.planned(k); {
+		case j != nil && n.withheld.why[k] != nil:
+			withheld--
+		case n.budget.excludes(j):
+			over--
+		}
+	}
+	numbers.Refused += withheld
+	numbers.OverBudget += over
+	return withheld + over
+}
+
 func sameList(a, b []*judged) bool { return len(a) == len(b) && (len(a) == 0 || &a[0] == &b[0]) }
 
 // countAll looks at each route. Of 20,000 it takes milliseconds, so the numbers are kept while nothing changes.
@@ -147,7 +170,7 @@ func (r *records) countAll() {
 	n, out := r.n, r.out
 	from := countedFrom{
 		plan: r.plan, state: n.session.state, since: n.session.since, announced: n.counts.announced, withdrawn: n.counts.withdrawn,
-		table: len(n.table), pending: len(r.pending), withheld: len(r.withheld), all: len(r.verdicts),
+		table: len(n.table), pending: len(r.pending) + len(n.todo) + n.budget.over(), withheld: len(n.withheld.why), all: len(r.verdicts),
 	}
 	if len(r.verdicts) > 0 {
 		from.first = &r.verdicts[0]
@@ -188,7 +211,7 @@ func (r *records) countAll() {
 
 func copyNumbers(to, from *wanted.SessionStatus) {
 	to.Wanted, to.Sent, to.Queued, to.Withdrawing, to.OverBudget = from.Wanted, from.Sent, from.Queued, from.Withdrawing, from.OverBudget
-	to.Refused, to.Expired, to.Out, to.Heard, to.Limited = from.Refused, from.Expired, from.Out, from.Heard, from.Limited
+	to.Refused, to.Expired, to.Out, to.Heard = from.Refused, from.Expired, from.Out, from.Heard
 }
 
 // addNumber adds a route to the numbers of a session.
@@ -196,9 +219,6 @@ func addNumber(out *wanted.SessionStatus, rs *wanted.RouteStatus) {
 	count(out, rs.State)
 	if rs.Heard() {
 		out.Heard++
-	}
-	if rs.State == wanted.RouteOverBudget && out.Limited == "" {
-		out.Limited = rs.Detail
 	}
 }
 

@@ -1,6 +1,7 @@
 package bgp
 
 import (
+	"math"
 	"net/netip"
 	"time"
 
@@ -12,19 +13,24 @@ type pacer struct {
 	rate   float64 // announcements per second; 0 is unpaced
 	tokens float64
 	last   time.Time
+	next   time.Time // the last batch took all tokens, and the next one waits until then
 }
 
-// set changes the rate; what was saved up stays, within the new bound.
+// set takes the rate of a new plan, whose urgent rules need not wait for the next batch. What was saved up stays, within the new bound.
 func (p *pacer) set(perSecond int, now time.Time) {
+	p.next = time.Time{}
 	if float64(perSecond) == p.rate {
 		return
 	}
 	fresh := p.rate == 0
 	p.rate = float64(perSecond)
 	if p.tokens = min(p.tokens, p.rate); fresh {
-		p.tokens, p.last = p.rate, now
+		p.fill(now)
 	}
 }
+
+// fill lets one second's worth leave at once.
+func (p *pacer) fill(now time.Time) { p.tokens, p.last, p.next = p.rate, now, time.Time{} }
 
 // available is how many announcements may leave now, at most limit.
 func (p *pacer) available(limit int, now time.Time) int {
@@ -33,24 +39,30 @@ func (p *pacer) available(limit int, now time.Time) int {
 	}
 	p.tokens = min(p.rate, p.tokens+now.Sub(p.last).Seconds()*p.rate)
 	p.last = now
+	if now.Before(p.next) {
+		return 0
+	}
 	return min(limit, int(p.tokens))
 }
 
 func (p *pacer) take(n int) {
-	if p.rate != 0 {
-		p.tokens -= float64(n)
+	if p.rate == 0 || n == 0 {
+		return
+	}
+	if p.tokens -= float64(n); p.tokens < 1 {
+		p.next = p.last.Add(paceStep)
 	}
 }
 
-// paceStep is how long a paced router's goroutine sleeps at least, so that a high rate is served in small batches.
-const paceStep = 20 * time.Millisecond
+// paceStep is the time between the batches of a paced router that is behind. Without it each rule would take a write of its own.
+const paceStep = 100 * time.Millisecond
 
-// wait is how long it takes until one more may leave.
-func (p *pacer) wait() time.Duration {
-	if p.rate == 0 || p.tokens >= 1 {
+// wait is how long it takes until one more may leave; 0 if it may now.
+func (p *pacer) wait(now time.Time) time.Duration {
+	if p.rate == 0 {
 		return 0
 	}
-	return max(paceStep, time.Duration((1-p.tokens)/p.rate*float64(time.Second)))
+	return max(0, p.next.Sub(now), time.Duration(math.Ceil((1-p.tokens)/p.rate*float64(time.Second))))
 }
 
 // coverage counts the destinations of announcements that have not left yet. A rule that is to be withdrawn waits while

@@ -129,7 +129,7 @@ func (w standing) announced() bool {
 	}
 }
 
-// standings calls f once for each rule that the router should hear or still hears. It runs under mu.
+// standings calls f once for each rule that is in the table or leaving. It runs under mu.
 func (n *neighbour) standings(f func(flowspec.Key, standing)) {
 	pending := n.pending()
 	for k, w := range pending {
@@ -144,10 +144,10 @@ func (n *neighbour) standings(f func(flowspec.Key, standing)) {
 	}
 }
 
-// pending are the rules of which the table alone does not tell where they stand: those that wait, and those that are announced though no
-// longer wanted. A zero standing is that of one which was only loaded. It runs under mu.
+// pending are the rules of which the table tells wrongly where they stand: those that wait to be replaced, and those that are announced though
+// no longer wanted. A zero standing is that of one which was only loaded. It runs under mu.
 func (n *neighbour) pending() map[flowspec.Key]standing {
-	out := make(map[flowspec.Key]standing, len(n.todo)+len(n.obsolete)+len(n.leaving)+len(n.overBudget))
+	out := make(map[flowspec.Key]standing, len(n.outdated)+len(n.obsolete)+len(n.leaving))
 	tell := func(k flowspec.Key, state wanted.RouteState, a *announcement) {
 		if _, told := out[k]; told {
 			return
@@ -158,19 +158,10 @@ func (n *neighbour) pending() map[flowspec.Key]standing {
 		}
 		out[k] = w
 	}
-	waiting := wanted.RouteQueued
-	switch {
-	case !n.session.established:
-		waiting = wanted.RouteNoSession
-	case n.pace.rate > 0:
-		waiting = wanted.RoutePaced
-	}
-	for _, j := range n.todo {
-		var a *announcement
-		if e := n.table[j.route.Key]; e != nil {
-			a = &e.a
+	for _, e := range n.outdated {
+		if k := e.j.route.Key; n.table[k] == e {
+			tell(k, n.waitingState(), &e.a)
 		}
-		tell(j.route.Key, waiting, a)
 	}
 	for _, e := range n.obsolete {
 		if n.carries(e.j) {
@@ -180,14 +171,28 @@ func (n *neighbour) pending() map[flowspec.Key]standing {
 		}
 	}
 	for k, a := range n.leaving {
-		if n.withdraws(k, a) {
+		if n.withdraws(k, a) && !n.queues(k) {
 			tell(k, wanted.RouteWithdrawing, a)
 		}
 	}
-	for _, j := range n.overBudget {
-		tell(j.route.Key, wanted.RouteOverBudget, nil)
-	}
 	return out
+}
+
+// queues reports whether a route of that key is in todo. It runs under mu.
+func (n *neighbour) queues(k flowspec.Key) bool {
+	return len(n.todo) > 0 && holds(n.todo, n.planned(k))
+}
+
+// waitingState is that of the routes in todo.
+func (n *neighbour) waitingState() wanted.RouteState {
+	switch {
+	case !n.session.established:
+		return wanted.RouteNoSession
+	case n.pace.rate > 0:
+		return wanted.RoutePaced
+	default:
+		return wanted.RouteQueued
+	}
 }
 
 // withdraws reports whether the router may still have the rule of a withdrawal, which is one of leaving.
@@ -224,11 +229,10 @@ type view struct {
 // records are what is known of one session. They are those of the router's goroutine, so they are read under its mu.
 type records struct {
 	*view
-	out      *wanted.SessionStatus
-	n        *neighbour
-	pending  map[flowspec.Key]standing
-	withheld map[flowspec.Key]*refusal  // kept off this router, though not refused
-	limits   map[flowspec.Family]string // why the router hears no more routes of a family than it does
+	out     *wanted.SessionStatus
+	n       *neighbour
+	pending map[flowspec.Key]standing
+	limits  map[flowspec.Family]string // why the router hears no more routes of a family than it does
 }
 
 // at calls f with the records of the session that out is about.
@@ -239,7 +243,7 @@ func (v *view) at(out *wanted.SessionStatus, members map[string]*member, f func(
 	}
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	r := &records{view: v, out: out, n: n, pending: n.pending(), withheld: n.withheld(), limits: make(map[flowspec.Family]string, len(n.limits))}
+	r := &records{view: v, out: out, n: n, pending: n.pending(), limits: make(map[flowspec.Family]string, len(n.limits))}
 	for f, l := range n.limits {
 		r.limits[f] = l.why(f, &n.assigned.router)
 	}
@@ -331,10 +335,7 @@ func (r *records) describe() {
 }
 
 // mine reports whether the router should hear j.
-func (r *records) mine(j *judged) bool {
-	f, to := j.family(), &r.out.Router
-	return hears(to, &j.route) && (f != flowspec.IPv4 || to.IPv4) && (f != flowspec.IPv6 || to.IPv6)
-}
+func (r *records) mine(j *judged) bool { return isFor(&r.out.Router, j) }
 
 // standing is where the session has a route of that key, and e is what the table has of it; zero: nowhere.
 func (r *records) standing(k flowspec.Key, e *entry) standing {
@@ -343,15 +344,21 @@ func (r *records) standing(k flowspec.Key, e *entry) standing {
 			return w
 		}
 	}
-	if e == nil {
+	switch n := r.n; {
+	case e != nil:
+		return e.standing(&n.session)
+	case n.queues(k):
+		return standing{state: n.waitingState()}
+	case n.budget.over() > 0 && n.budget.excludes(n.planned(k)):
+		return standing{state: wanted.RouteOverBudget}
+	default:
 		return standing{}
 	}
-	return e.standing(&r.n.session)
 }
 
 // status is that of a route of the Set that the router should hear, and that stands at w.
 func (r *records) status(j *judged, w standing) wanted.RouteStatus {
-	no := cmp.Or(refusalAt(&r.out.Router, j), r.withheld[j.route.Key])
+	no := cmp.Or(refusalAt(&r.out.Router, j), r.n.withheld.why[j.route.Key])
 	rs := wanted.RouteStatus{Key: j.route.Key, State: j.state(w, r.out, r.plan.heldBack(j, no)), Since: r.wall(w.sentAt)}
 	if no != nil {
 		rs.Refusal, rs.Detail = no.code, no.sentence

@@ -1,6 +1,7 @@
 package bgp
 
 import (
+	"maps"
 	"net/netip"
 	"slices"
 	"testing"
@@ -30,7 +31,7 @@ type sessions struct {
 }
 
 func newSessions(t *testing.T) *sessions {
-	s := &sessions{t: t, twin: newTwin(t, false), at: wanted.Instant(time.Hour)}
+	s := &sessions{t: t, twin: newTwin(t), at: wanted.Instant(time.Hour)}
 	s.n.elapsed, s.n.cfg.provenAfter = func() wanted.Instant { return s.at }, defaultProvenAfter
 	return s
 }
@@ -74,6 +75,7 @@ func (s *sessions) want(hosts ...byte) {
 func (s *sessions) up() { s.upFor(gobgp.RF_FS_IPv4_UC) }
 
 func (s *sessions) upFor(f gobgp.Family) {
+	s.n.loadTable(s.now())
 	s.n.markUp(established{conn: unconnected(), offer: offer{families: []gobgp.Family{f}}}, s.now())
 	s.n.session.outbox = &outbox{}
 }
@@ -175,7 +177,7 @@ func TestNextSessionOwesOnlyItsOwn(t *testing.T) {
 	}
 }
 
-// The end of a session does not go through the table of a router that hears all rules without a pace, even if a new plan comes with it.
+// The end of a session does not go through the table of a router that does not complain, even if a new plan comes with it.
 func TestEndReadsNoEntry(t *testing.T) {
 	s := newSessions(t)
 	s.want(1)
@@ -193,15 +195,46 @@ func TestEndReadsNoEntry(t *testing.T) {
 	}
 }
 
-// The table of a paced router is cut in the turn in which its session ends. The plan after it does not have to sort those rules again.
-func TestEndCutsAPacedTable(t *testing.T) {
+// A paced router's session begins with one second's worth of the most urgent rules, whatever it had before. The others follow in batches.
+func TestPacedSessionBegins(t *testing.T) {
+	hosts := func(from, to byte) (out []byte) {
+		for h := from; h <= to; h++ {
+			out = append(out, h)
+		}
+		return out
+	}
 	s := newSessions(t)
-	s.want(1, 2, 3)
+	s.want(hosts(11, 35)...)
 	s.up()
 	s.write()
-	s.pace = 1
-	s.want(1, 2, 3)
-	if s.end(lineBroke); len(s.n.table) != 1 || len(s.n.obsolete) > 0 {
-		t.Errorf("%d rules are in the table and %d are obsolete, want 1 and 0", len(s.n.table), len(s.n.obsolete))
+	s.pace = 20
+	s.want(hosts(11, 35)...)
+	s.end(lineBroke)
+	s.want(hosts(1, 35)...)
+	has := func(when string, last byte) {
+		t.Helper()
+		var want []flowspec.Key
+		for _, h := range hosts(1, last) {
+			want = append(want, hostMatch(h).Key())
+		}
+		if got := slices.Sorted(maps.Keys(s.n.table)); !slices.Equal(got, want) {
+			t.Errorf("%s: the table has %s, want the first %d", when, got, last)
+		}
 	}
+	after := func(d time.Duration) {
+		s.wait(d)
+		s.n.handOver(s.now())
+	}
+	s.up()
+	has("at the start", 20)
+	after(paceStep * 6 / 10)
+	has("between two batches", 20)
+	if got := s.n.pace.wait(s.now()); got != paceStep*4/10 {
+		t.Errorf("the next batch is due in %v", got)
+	}
+	after(paceStep * 5 / 10)
+	has("after a batch", 22)
+	s.wait(paceStep * 6 / 10)
+	s.want(hosts(1, 35)...)
+	has("after a new plan", 23)
 }

@@ -43,12 +43,8 @@ type suspicion struct {
 // any reports whether anything is or was under suspicion.
 func (s *suspicion) any() bool { return len(s.trial)+len(s.queue)+len(s.quarantined) > 0 }
 
-// withheld are the rules that the router must not hear now, each with the reason.
-func (s *suspicion) withheld() map[flowspec.Key]*refusal {
-	if len(s.queue)+len(s.quarantined) == 0 {
-		return nil
-	}
-	out := make(map[flowspec.Key]*refusal)
+// withhold adds the rules that the router must not hear now, each with the reason.
+func (s *suspicion) withhold(out map[flowspec.Key]*refusal) {
 	for k, why := range s.quarantined {
 		out[k] = quarantined(why)
 	}
@@ -58,64 +54,20 @@ func (s *suspicion) withheld() map[flowspec.Key]*refusal {
 			out[k] = waits
 		}
 	}
-	return out
 }
 
 func quarantined(why string) *refusal {
 	return refuse(wanted.RefusedQuarantined, "quarantined at this router: it ended the session after this rule (%s)", why)
 }
 
-// keep forgets all keys but those that are still wanted.
-func (s *suspicion) keep(wanted map[flowspec.Key]bool) {
-	for k := range s.quarantined {
-		if !wanted[k] {
-			delete(s.quarantined, k)
-		}
-	}
-	for k := range s.trial {
-		if !wanted[k] {
-			delete(s.trial, k)
-		}
-	}
+// forget ends the suspicion of the keys that are gone.
+func (s *suspicion) forget(gone func(flowspec.Key) bool) {
+	maps.DeleteFunc(s.quarantined, func(k flowspec.Key, _ string) bool { return gone(k) })
+	maps.DeleteFunc(s.trial, func(k flowspec.Key, _ bool) bool { return gone(k) })
 	for i := range s.queue {
-		s.queue[i] = slices.DeleteFunc(s.queue[i], func(k flowspec.Key) bool { return !wanted[k] })
+		s.queue[i] = slices.DeleteFunc(s.queue[i], gone)
 	}
 	s.queue = slices.DeleteFunc(s.queue, func(part []flowspec.Key) bool { return len(part) == 0 })
-}
-
-// stillWithheld forgets suspicions of what p does not want any more, or of what is known to be true by now, and returns what
-// the router must not hear. It runs under mu.
-func (n *neighbour) stillWithheld(p *plan) map[flowspec.Key]*refusal {
-	if n.suspicion.any() {
-		keys := make(map[flowspec.Key]bool, len(p.routes))
-		for _, j := range p.routes {
-			keys[j.route.Key] = true
-		}
-		for _, k := range n.assigned.keptOff {
-			delete(keys, k.Key)
-		}
-		n.suspicion.keep(keys)
-	}
-	return n.withheld()
-}
-
-// withheld are the rules that the router must not hear: those that this node suspects, and those that the Set names. It runs
-// under mu.
-func (n *neighbour) withheld() map[flowspec.Key]*refusal {
-	out := n.suspicion.withheld()
-	if n.assigned == nil || len(n.assigned.keptOff) == 0 {
-		return out
-	}
-	if out == nil {
-		out = make(map[flowspec.Key]*refusal, len(n.assigned.keptOff))
-	}
-	for _, k := range n.assigned.keptOff {
-		out[k.Key] = refuse(k.Code, "%s", k.Why)
-		if k.Code == wanted.RefusedQuarantined {
-			out[k.Key] = quarantined(k.Why)
-		}
-	}
-	return out
 }
 
 // suspect takes keys, the most urgent first, to be what the router did not accept. It returns the one that is kept off from
@@ -206,7 +158,7 @@ func (n *neighbour) prove(j *judged) {
 		n.suspicion.proven = make(map[flowspec.Key]*judged)
 	}
 	if p := n.suspicion.proven; len(p) > fewProofs && len(p) > 2*len(n.assigned.plan.verdicts) {
-		set := view{verdicts: n.assigned.plan.verdicts} // not the table: that of a paced router is cut when its session ends
+		set := view{verdicts: n.assigned.plan.verdicts} // not the table: that of a paced router is emptied when its session begins
 		maps.DeleteFunc(p, func(k flowspec.Key, _ *judged) bool { return len(set.of(k)) == 0 })
 	}
 	n.suspicion.proven[j.route.Key] = j
@@ -224,10 +176,11 @@ func (n *neighbour) blame(ev ending, at wanted.Instant, now time.Time) bool {
 		}
 		if s.trial != nil { // it is no answer: they are tried again
 			s.queue = slices.Insert(s.queue, 0, keysIn(s.trial))
-			s.trial = nil
+			s.trial, n.stale = nil, true
 		}
 		return false
 	}
+	n.stale = true
 	keys := n.suspects(at)
 	if len(keys) == 0 {
 		n.forgetProofs() // one of them was not
@@ -286,7 +239,7 @@ func (n *neighbour) try(now time.Time) {
 func (n *neighbour) passedTrial(at wanted.Instant) bool {
 	for k := range n.suspicion.trial {
 		e := n.table[k]
-		if e == nil && !slices.ContainsFunc(n.todo, func(j *judged) bool { return j.route.Key == k }) {
+		if e == nil && !n.queues(k) {
 			continue // over budget, or not wanted any more
 		}
 		if e == nil {
@@ -340,7 +293,7 @@ func (s *Speaker) ReleaseRules(router string) int {
 			n += len(part)
 		}
 		if len(m.limits) > 0 {
-			n += len(m.overBudget)
+			n += m.budget.over()
 		}
 		m.mu.Unlock()
 		if found && n > 0 {

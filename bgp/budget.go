@@ -1,0 +1,108 @@
+package bgp
+
+import (
+	"github.com/tidegate/tidegate/bgp/flowspec"
+)
+
+// budget admits the most urgent of the routes that are for a router, as many as it takes: in all, and of each family.
+type budget struct {
+	most   int
+	shares [2]share // see of
+}
+
+// share is a budget's part for one family. Each route that is admitted is more urgent than those of over.
+type share struct {
+	family         flowspec.Family
+	most, admitted int
+	over           []*judged // in order
+}
+
+// newBudget is an empty one for so many routes.
+func newBudget(most int, limits map[flowspec.Family]*limit) budget {
+	b := budget{most: most, shares: [2]share{{family: flowspec.IPv4, most: most}, {family: flowspec.IPv6, most: most}}}
+	for f, l := range limits {
+		b.of(f).most = l.most
+	}
+	return b
+}
+
+func (b *budget) of(f flowspec.Family) *share { return &b.shares[f-flowspec.IPv4] }
+
+// over is how many routes are not admitted.
+func (b *budget) over() int { return len(b.shares[0].over) + len(b.shares[1].over) }
+
+// excludes reports whether j, which may be nil, is over the budget.
+func (b *budget) excludes(j *judged) bool { return j != nil && holds(b.of(j.family()).over, j) }
+
+// room is how many more routes of a share fit.
+func (b *budget) room(s *share) int {
+	return min(s.most-s.admitted, b.most-b.shares[0].admitted-b.shares[1].admitted)
+}
+
+// admit reports whether j fits. It must be less urgent than all routes before it.
+func (b *budget) admit(j *judged) bool {
+	s := b.of(j.family())
+	if b.room(s) <= 0 {
+		s.over = append(s.over, j)
+		return false
+	}
+	s.admitted++
+	return true
+}
+
+// follow takes over a change of the routes, and returns how it changes those that are admitted. before are the routes until now, in order.
+// Of them and of d only those count that are mine.
+//
+// Each added route displaces at most one, the least urgent of its family. So that many are put back, and the budget is filled again.
+func (b *budget) follow(before []*judged, d planStep, mine func(*judged) bool) planStep {
+	displaced := len(d.added) - min(b.room(&b.shares[0]), b.room(&b.shares[1]))
+	changed := make(tallies)
+	for i := range b.shares {
+		s := &b.shares[i]
+		ours := func(j *judged) bool { return j.family() == s.family && mine(j) }
+		var left, joined []*judged // over
+		for _, j := range d.removed {
+			switch {
+			case !ours(j):
+			case holds(s.over, j):
+				left = append(left, j)
+			default:
+				s.admitted--
+				changed[j]--
+			}
+		}
+		at := len(before)
+		if len(s.over) > 0 {
+			at = place(before, s.over[0])
+		}
+		for ; len(joined) < displaced && s.admitted > 0; at-- {
+			if j := before[at-1]; ours(j) && changed[j] == 0 {
+				s.admitted--
+				changed[j]--
+				joined = append(joined, j)
+			}
+		}
+		for _, j := range d.added {
+			if ours(j) {
+				joined = append(joined, j)
+			}
+		}
+		s.over = resort(s.over, left, joined)
+	}
+	for s := b.next(); s != nil; s = b.next() {
+		s.admitted++
+		changed[s.over[0]]++
+		s.over = rest(s.over)
+	}
+	return changed.step()
+}
+
+// next is the share with the most urgent route that is over the budget and fits; nil if none does.
+func (b *budget) next() (best *share) {
+	for i := range b.shares {
+		if s := &b.shares[i]; len(s.over) > 0 && b.room(s) > 0 && (best == nil || mostUrgent(s.over[0], best.over[0]) < 0) {
+			best = s
+		}
+	}
+	return best
+}
