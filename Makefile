@@ -88,6 +88,10 @@ drill-repeat: build ## every scenario N=20 times: how steady they are (root)
 bench-hour: build ## three nodes at full size with 50 attacks a second: no rule late, no memory lost
 	TIDEGATE_BIN=$(CURDIR)/bin/tidegate $(GO) test -run '^$$' -bench '^BenchmarkChurn$$' -benchtime 1x -timeout 0 ./integration/bench
 
+.PHONY: bench-flap
+bench-flap: build ## the same size: 49 routers flap that are paced, full or reject a rule, and the 50th must not wait (BENCH=case)
+	TIDEGATE_BIN=$(CURDIR)/bin/tidegate $(GO) test -run '^$$' -bench '^BenchmarkFlap$$/$(BENCH)' -benchtime 1x -timeout 1h ./integration/bench
+
 .PHONY: microbench
 microbench: ## the packages' own benchmarks (BENCH=pattern, BENCH_PACKAGES=./bgp)
 	$(GO) test -run '^$$' -bench '$(BENCH)' -benchmem -timeout 30m $(BENCH_PACKAGES)

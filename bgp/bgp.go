@@ -48,7 +48,7 @@ type Speaker struct {
 	woken   chan struct{}
 	refused atomic.Uint64 // routes refused before the wire, ever
 	late    lateness
-	turns   turns
+	turns   *turns
 	updates updateCache
 
 	ordering   sync.Mutex         // held by StayOut and Resume; taken before mu

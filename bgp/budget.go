@@ -50,17 +50,17 @@ func (b *budget) admit(j *judged) bool {
 	return true
 }
 
-// follow takes over a change of the routes, and returns how it changes those that are admitted. before are the routes until now, in order.
-// Of them and of d only those count that are mine.
+// follow takes over a change of the plan, and returns how it changes the routes that are admitted. before are the routes of the last plan.
+// hears selects those that are for the router.
 //
 // Each added route displaces at most one, the least urgent of its family. So that many are put back, and the budget is filled again.
-func (b *budget) follow(before []*judged, d planStep, mine func(*judged) bool) planStep {
+func (b *budget) follow(before []*judged, d planStep, hears func(*judged) bool) planStep {
 	displaced := len(d.added) - min(b.room(&b.shares[0]), b.room(&b.shares[1]))
 	changed := make(tallies)
 	for i := range b.shares {
 		s := &b.shares[i]
-		ours := func(j *judged) bool { return j.family() == s.family && mine(j) }
-		var left, joined []*judged // over
+		ours := func(j *judged) bool { return j.family() == s.family && hears(j) }
+		var left, joined []*judged // these leave over, and those join it
 		for _, j := range d.removed {
 			switch {
 			case !ours(j):

@@ -147,7 +147,7 @@ func TestEngineStopsAtAnyMoment(t *testing.T) {
 // A route that is replaced while the session begins is announced before End-of-RIB, and one that is withdrawn is not.
 func TestOutboxBegins(t *testing.T) {
 	c, written := overLoopback(t)
-	o := &outbox{conn: c, ledger: &ledger{}, elapsed: func() wanted.Instant { return 7 }, wrote: func() {}, endTurn: func() {}}
+	o := &outbox{conn: c, ledger: &ledger{}, elapsed: func() wanted.Instant { return 7 }, wrote: func() {}}
 	o.encoder.markers = []gobgp.Family{gobgp.RF_FS_IPv4_UC}
 	replaced, withdrawn := routeTo(t, wanted.FlowSpec, "10.0.0.1/32", 1), routeTo(t, wanted.FlowSpec, "10.0.0.2/32", 1)
 	o.ledger.release(replaced.announcement, dutySuperseded)
@@ -170,7 +170,7 @@ func TestOutboxBegins(t *testing.T) {
 // What was replaced or withdrawn while it waited is not announced, and a withdrawal is written whatever followed it.
 func TestOutboxLeavesOut(t *testing.T) {
 	c, written := overLoopback(t)
-	o := &outbox{conn: c, ledger: &ledger{}, elapsed: func() wanted.Instant { return 7 }, wrote: func() {}, endTurn: func() {}}
+	o := &outbox{conn: c, ledger: &ledger{}, elapsed: func() wanted.Instant { return 7 }, wrote: func() {}}
 	var changes []change
 	owe := func(a *announcement, d duty) {
 		o.ledger.owe(a, d)

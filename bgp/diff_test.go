@@ -233,6 +233,7 @@ func (m *mutation) flap(quick, whole *neighbour, now time.Time) {
 		case n.session.established && event < len(ends):
 			n.stale = n == whole
 			n.ended(ends[event], now)
+			n.followEnd(now)
 		default:
 			n.try(now)
 			n.probe(now)

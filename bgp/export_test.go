@@ -14,12 +14,15 @@ import (
 
 // TakeTurns takes the turns in which routers get their tables, until the function that it returns is called.
 func (s *Speaker) TakeTurns() (end func()) {
-	for range cap(s.turns) {
-		s.turns <- struct{}{}
-	}
+	s.turns.mu.Lock()
+	defer s.turns.mu.Unlock()
+	all := newTurns().free
+	s.turns.free -= all
 	return sync.OnceFunc(func() {
-		for range cap(s.turns) {
-			<-s.turns
+		s.turns.mu.Lock()
+		defer s.turns.mu.Unlock()
+		for range all {
+			s.turns.pass()
 		}
 	})
 }

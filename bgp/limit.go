@@ -44,6 +44,11 @@ func (l *limit) reached(routes int) bool { return l != nil && routes >= l.most }
 // open reports whether the router may take more than it hears, without having raised its limit.
 func (l *limit) open() bool { return l.most+1 < l.over }
 
+// due reports whether a probe ends now, or begins since routes of the family's share wait for room.
+func (l *limit) due(now time.Time, s *share) bool {
+	return !l.probeAt.IsZero() && !now.Before(l.probeAt) && (l.probing || len(s.over) > 0)
+}
+
 // why says what the router did, and what to do.
 func (l *limit) why(f flowspec.Family, r *wanted.Router) string {
 	return fmt.Sprintf("the router's own limit of prefixes is lower than the max_prefix of its document: it ended the session when it had %d %s routes, so it receives %d at most; "+
@@ -55,7 +60,6 @@ func (l *limit) why(f flowspec.Family, r *wanted.Router) string {
 func (n *neighbour) learnLimit(said *notification, ended wanted.Instant, now time.Time) (why string) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.stale = n.stale || said.overLimit() || said.byOperator() && len(n.limits) > 0
 	if said.byOperator() {
 		n.limits, n.slowness = nil, 0 // perhaps it was raised
 	}
@@ -152,23 +156,23 @@ func (n *neighbour) returned(now time.Time) {
 
 // probe finds out whether the router takes more routes by now, where some wait for room.
 func (n *neighbour) probe(now time.Time) {
-	if len(n.limits) == 0 || !n.session.established {
+	for _, l := range n.limits {
+		if l.probing && n.backlog > 0 { // the router cannot object to what it has not heard
+			l.probeAt = now.Add(2 * n.objectsAfter())
+		}
+	}
+	if !n.session.established || n.backlog > 0 || !n.probeDue(now) || !n.inTurn() {
 		return
 	}
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	changed := false
 	for f, l := range n.limits {
-		if l.probeAt.IsZero() || now.Before(l.probeAt) {
-			continue
-		}
-		waits := len(n.budget.of(f).over) > 0
-		changed = changed || waits || l.probing
 		switch {
-		case !l.probing && waits:
+		case !l.due(now, n.budget.of(f)):
+		case !l.probing:
 			l.most, l.probing, l.probeAt = (l.most+l.over+1)/2, true, now.Add(2*n.objectsAfter())
 			n.log.Info("the router is tried with more routes", "family", f, "routes", l.most)
-		case l.probing:
+		default:
 			l.probing, l.wait, l.probeAt = false, firstProbe, now.Add(firstProbe)
 			if l.open() {
 				l.probeAt = now
@@ -181,9 +185,18 @@ func (n *neighbour) probe(now time.Time) {
 			}
 		}
 	}
-	if changed {
-		n.chooseRules(now)
+	n.chooseRules(now)
+	n.postpone()
+}
+
+// probeDue reports whether a probe begins or ends now.
+func (n *neighbour) probeDue(now time.Time) bool {
+	for f, l := range n.limits {
+		if l.due(now, n.budget.of(f)) {
+			return true
+		}
 	}
+	return false
 }
 
 // has is how many routes of each family the router has or may still have. Those that are leaving count only where there is a limit. It runs

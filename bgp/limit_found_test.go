@@ -96,9 +96,8 @@ func (l *limited) second() {
 	}
 	l.ended++
 	l.over = time.Time{}
-	n.learnLimit(&notification{code: gobgp.BGP_ERROR_CEASE, subcode: gobgp.BGP_ERROR_SUB_MAXIMUM_NUMBER_OF_PREFIXES_REACHED}, n.elapsed(), l.now)
-	n.markDown("too many routes", true, l.now)
-	n.resetTable("too many routes", l.now)
+	n.ended(overLimit, l.now)
+	n.followEnd(l.now)
 }
 
 // TestLimitIsFound: a router that does not say of which family it had too many routes soon has as many of each as it takes, and ends

@@ -103,8 +103,8 @@ func (c *collector) Collect(ch chan<- prometheus.Metric) {
 	}
 }
 
-// tally is the state of the session with its numbers of routes, and the counters. What has come to rest is not looked at one by one: it
-// costs the same however many rules there are.
+// tally is the state of the session with its numbers of routes, and the counters. Rules that are sent, queued or over the budget are not
+// looked at one by one.
 func (n *neighbour) tally() (wanted.SessionStatus, counts) {
 	n.mu.Lock()
 	defer n.mu.Unlock()

@@ -33,6 +33,7 @@ func (n *neighbour) chooseRules(now time.Time) {
 			n.todo = append(n.todo, j)
 		}
 	}
+	n.backlog = min(n.backlog, len(n.todo))
 	n.collectObsolete(seen, now)
 	n.collectInflight()
 }
@@ -88,7 +89,7 @@ func (n *neighbour) planned(k flowspec.Key) *judged {
 }
 
 // adjust does what chooseRules does, from how the plan differs from that of last. It reports false if that is not known, or if more than the
-// routes changed. A busy speaker gives each router ten plans a second, so the cost must not grow with the routes that stay. It runs under mu.
+// routes changed. A busy speaker gives each router ten plans a second, so this looks up only the routes that change. It runs under mu.
 func (n *neighbour) adjust(last *assignment, now time.Time) bool {
 	a := n.assigned
 	if last == nil || n.stale || a.router != last.router || !slices.Equal(a.keptOff, last.keptOff) {
@@ -101,7 +102,7 @@ func (n *neighbour) adjust(last *assignment, now time.Time) bool {
 	admitted := n.budget.follow(last.plan.routes, d, n.mayHear)
 	n.adjustWithheld(d)
 	var lost []*entry
-	var dropped, queued []*judged // todo
+	var dropped, queued []*judged // these leave todo, and those join it
 	for _, j := range admitted.removed {
 		if holds(n.todo, j) {
 			dropped = append(dropped, j)
@@ -124,6 +125,7 @@ func (n *neighbour) adjust(last *assignment, now time.Time) bool {
 		}
 	}
 	n.todo = resort(n.todo, dropped, queued)
+	n.backlog = max(0, n.backlog-len(dropped))
 	n.adjustObsolete(lost, now)
 	return true
 }

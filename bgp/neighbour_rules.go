@@ -66,7 +66,7 @@ func (n *neighbour) announceSome(now time.Time) bool {
 	batch := n.nextBatch(now)
 	n.mu.Unlock()
 	n.send(batch, dutyAnnounce)
-	return len(batch) > 0 && len(n.todo) > 0
+	return len(batch) > 0 && len(n.todo) > n.backlog
 }
 
 // send puts announcements into the outbox, if there is a session.
@@ -104,7 +104,7 @@ func (n *neighbour) repeat() {
 
 // nextBatch moves the head of todo into the table. It runs under mu.
 func (n *neighbour) nextBatch(now time.Time) []*announcement {
-	limit := min(batchSize, len(n.todo))
+	limit := min(batchSize, len(n.todo)-n.backlog)
 	if n.session.established {
 		limit = min(limit, window-n.session.outbox.length())
 	}
@@ -128,20 +128,9 @@ func (n *neighbour) nextBatch(now time.Time) []*announcement {
 	if len(n.todo) == 0 {
 		n.todo = nil // it may have been long
 	}
+	n.backlog = min(n.backlog, len(n.todo))
 	n.pace.take(len(batch))
 	return batch
-}
-
-// unload empties the table of a paced router that is about to get it. The table is sent at once, so it is loaded again with what may leave
-// at once: the most urgent rules, one second's worth.
-func (n *neighbour) unload(now time.Time) {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	for _, e := range n.table {
-		n.remove(e)
-	}
-	n.pace.fill(now)
-	n.chooseRules(now)
 }
 
 // load puts j into the table in place of old, which may be nil. The caller hands it over.

@@ -1,6 +1,7 @@
 package bgp
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -9,6 +10,7 @@ import (
 
 	gobgp "github.com/osrg/gobgp/v4/pkg/packet/bgp"
 
+	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/bgp/wanted"
 )
 
@@ -34,10 +36,18 @@ type session struct {
 	attempts    int // in a row that came to no session
 	awaited     awaited
 	awaitsTurn  *established    // the session is up, and waits for its turn to get the routes; nil if it does not
+	end         *sessionEnd     // of the last session, until followEnd has had its turn
 	outbox      *outbox         // nil unless it is established
 	endDeferred bool            // its End-of-RIB is deferred, and not queued yet
 	refresh     []gobgp.Family  // whose routes the router has asked for again
 	repeats     []*announcement // still to be sent for an earlier such request
+}
+
+// sessionEnd is how and when a session ended.
+type sessionEnd struct {
+	ending
+	why string
+	at  wanted.Instant
 }
 
 // sentAt is when a was written in this session; 0 if it was not.
@@ -105,19 +115,33 @@ func (n *neighbour) ended(ev ending, now time.Time) {
 		why = whySilent(&n.assigned.router)
 	}
 	n.markDown(why, ev.failed != nil || ev.heard.is(gobgp.BGP_ERROR_CEASE), now)
-	defer n.turns.take(len(n.table))() // a complaint or a limit makes what follows go through the table
-	blamed, limited := n.blame(ev, at, now), n.learnLimit(ev.heard, at, now)
-	if limited != "" {
-		n.mu.Lock()
-		n.fail(limited)
-		n.mu.Unlock()
-		why = limited
+	n.session.end = &sessionEnd{ev, why, at}
+}
+
+// followEnd learns from the end of a session which rules the router takes. Unless the line just broke, that goes through all rules and needs a
+// turn. It reports false while it waits for one: until then the table stays as the session left it, and the router is not dialled.
+func (n *neighbour) followEnd(now time.Time) bool {
+	end := n.session.end
+	if end == nil {
+		return true
 	}
-	n.resetTable(why, now)
-	n.withdrawSome(now) // the table loses what the router does not take
+	said := end.heard
+	changes := said.complains() || said.overLimit() || said.byOperator() && len(n.limits) > 0 || n.suspicion.trial != nil || n.stale
+	if changes && !n.inTurn() {
+		return false
+	}
+	n.session.end = nil
+	blamed, limited := n.blame(end.ending, end.at, now), n.learnLimit(said, end.at, now)
+	n.mu.Lock()
+	if n.stale = changes; limited != "" {
+		n.fail(limited)
+	}
+	n.mu.Unlock()
+	n.resetTable(cmp.Or(limited, end.why), now)
 	if soon := now.Add(time.Second); (blamed || limited != "") && n.session.connectAt.After(soon) {
 		n.session.connectAt = soon // the others are waiting
 	}
+	return true
 }
 
 // firstRetry and lastRetry bound how long it takes until a router is dialled again that lets no session come up.
@@ -149,15 +173,8 @@ func (n *neighbour) confirmed(ev established, now time.Time) {
 
 // sendTable gives a new session all that may leave at once, if it is this router's turn. It does not wait: the plan may change meanwhile.
 func (n *neighbour) sendTable(now time.Time) {
-	if n.session.awaitsTurn == nil {
+	if n.session.awaitsTurn == nil || !n.inTurn() {
 		return
-	}
-	endTurn := n.turns.try(len(n.table)+len(n.todo), processorWait)
-	if endTurn == nil && now.Sub(n.session.upSince) < turnWait {
-		return
-	}
-	if endTurn == nil {
-		endTurn = func() {}
 	}
 	ev := *n.session.awaitsTurn
 	n.session.awaitsTurn = nil
@@ -165,7 +182,7 @@ func (n *neighbour) sendTable(now time.Time) {
 	first := n.markUp(ev, now)
 	n.session.outbox = &outbox{
 		conn: ev.conn, encoder: newEncoder(&n.cfg, &n.assigned.router, ev.offer, n.updates), ledger: &n.ledger, elapsed: n.elapsed,
-		endTurn: endTurn, wrote: n.wake, woken: make(chan struct{}, 1),
+		wrote: n.wake, woken: make(chan struct{}, 1),
 	}
 	n.session.endDeferred = n.elapsed() < n.assigned.plan.incompleteUntil
 	n.session.outbox.defersEnd = n.session.endDeferred
@@ -177,8 +194,10 @@ func (n *neighbour) loadTable(now time.Time) {
 	if n.pace.rate > 0 {
 		n.unload(now)
 	}
+	n.backlog = 0
 	for n.handOver(now) {
 	}
+	n.postpone()
 }
 
 // endTable queues a deferred End-of-RIB, once the plan is complete or its time is up.
@@ -266,6 +285,10 @@ func (n *neighbour) markDown(why string, ceased bool, now time.Time) {
 	n.stale = n.stale || s.established && n.lacksFamily()
 	s.established, s.stuck, s.ceased, s.outbox, s.refresh, s.repeats = false, false, ceased, nil, nil, nil
 	n.families, n.unread = nil, nil
+	for _, a := range n.leaving {
+		n.ledger.release(a, dutySuperseded)
+	}
+	clear(n.leaving)
 	n.fail(why)
 	n.enter(wanted.SessionConnecting)
 }
@@ -275,12 +298,9 @@ func (n *neighbour) resetTable(why string, now time.Time) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.session.oldRecords = true
-	for _, a := range n.leaving {
-		n.ledger.release(a, dutySuperseded)
-	}
-	clear(n.leaving)
 	n.log.Warn("session is down", "why", why)
 	n.chooseAgain(now)
+	n.postpone()
 }
 
 // reset ends a session that the router no longer reads.
@@ -309,8 +329,13 @@ func (n *neighbour) carries(j *judged) bool {
 	return n.session.established && n.assigned.router.Carries == j.route.Kind && slices.Contains(n.families, j.family())
 }
 
-// lacksFamily reports whether the session carries fewer families than the router's document names.
-func (n *neighbour) lacksFamily() bool { return len(n.families) < len(n.assigned.router.Families()) }
+// lacksFamily reports whether the plan has routes for the router of a family that its session does not carry.
+func (n *neighbour) lacksFamily() bool {
+	r := &n.assigned.router
+	return slices.ContainsFunc(r.Families(), func(f flowspec.Family) bool {
+		return !slices.Contains(n.families, f) && n.assigned.plan.classes[class{r.Carries, f, r.Group}] > 0
+	})
+}
 
 // sameSession reports whether a session made for a serves b.
 func sameSession(a, b *wanted.Router) bool {
@@ -411,9 +436,6 @@ func (n *neighbour) lookEvery() time.Duration { return max(time.Second, n.holdTi
 func (n *neighbour) nextLook(now time.Time) time.Duration {
 	d := idle
 	s := &n.session
-	if s.awaitsTurn != nil {
-		return turnEvery
-	}
 	if n.eng == nil && n.whyNot() == "" {
 		d = min(d, max(0, s.connectAt.Sub(now)))
 	}
@@ -439,7 +461,7 @@ func (n *neighbour) nextLook(now time.Time) time.Duration {
 		d = min(d, time.Second)
 	}
 	if s.established && len(n.todo) > 0 {
-		if w := n.pace.wait(now); w > 0 {
+		if w := n.pace.wait(n.nextSize(), now); w > 0 {
 			d = min(d, w)
 		}
 	}

@@ -124,7 +124,7 @@ func (r *records) countMoving() bool {
 			addNumber(&numbers, &wanted.RouteStatus{State: w.leaving(), Since: r.wall(w.sentAt)})
 		}
 	}
-	if rest -= r.countKeptOff(&numbers, single); resting > rest {
+	if rest -= r.countExcluded(&numbers, single); resting > rest {
 		return false
 	}
 	if n.session.established {
@@ -143,8 +143,8 @@ func (r *records) countMoving() bool {
 	return true
 }
 
-// countKeptOff adds the routes that are withheld or over the budget to numbers, but for those of the single keys. It returns how many they are.
-func (r *records) countKeptOff(numbers *wanted.SessionStatus, single map[flowspec.Key]bool) int {
+// countExcluded adds the routes that are withheld or over the budget to numbers, but for those of the single keys. It returns how many they are.
+func (r *records) countExcluded(numbers *wanted.SessionStatus, single map[flowspec.Key]bool) int {
 	n := r.n
 	withheld, over := n.withheld.planned, n.budget.over()
 	if withheld+over == 0 {

@@ -29,7 +29,6 @@ type outbox struct {
 	conn    *connection
 	encoder encoder
 	ledger  *ledger
-	endTurn func() // of the routes with which the session begins
 	elapsed func() wanted.Instant
 	wrote   func() // called after each write
 	woken   chan struct{}
@@ -38,7 +37,8 @@ type outbox struct {
 
 	mu      sync.Mutex // guards what follows
 	waiting []change
-	ends    bool // End-of-RIB follows them
+	ends    bool   // End-of-RIB follows them
+	endTurn func() // of the turn that queued them; nil if none did
 }
 
 const (
@@ -67,6 +67,26 @@ func (o *outbox) addEnd() {
 	o.add(nil)
 }
 
+// then has endTurn called once all is written that was queued so far, or when a write waits for the router.
+func (o *outbox) then(endTurn func()) {
+	o.release()
+	o.mu.Lock()
+	o.endTurn = endTurn
+	o.mu.Unlock()
+	o.add(nil)
+}
+
+// release ends the turn, if there is one.
+func (o *outbox) release() {
+	o.mu.Lock()
+	end := o.endTurn
+	o.endTurn = nil
+	o.mu.Unlock()
+	if end != nil {
+		end()
+	}
+}
+
 // length is how many changes wait behind those that are being written.
 func (o *outbox) length() int {
 	o.mu.Lock()
@@ -76,8 +96,9 @@ func (o *outbox) length() int {
 
 // run writes the routes with which the session begins, then End-of-RIB, then what is added, until stop is closed or it fails.
 func (o *outbox) run(stop <-chan struct{}, first []change) error {
+	defer o.release()
 	err := o.write(first, change.withdrawn)
-	if o.endTurn(); err != nil {
+	if err != nil {
 		return err
 	}
 	markers, err := o.encoder.endOfRIB()
@@ -91,11 +112,14 @@ func (o *outbox) run(stop <-chan struct{}, first []change) error {
 		case <-o.woken:
 		}
 		o.mu.Lock()
-		changes, ends := o.waiting, o.ends
+		changes, ends, releases := o.waiting, o.ends, o.endTurn != nil
 		o.waiting, o.ends = nil, false
 		o.mu.Unlock()
 		if err = o.write(changes, change.overtaken); err == nil && ends {
 			err = o.conn.send(markers, false)
+		}
+		if releases {
+			o.release()
 		}
 	}
 	return err
@@ -116,7 +140,7 @@ func (o *outbox) write(changes []change, leaveOut func(change) bool) error {
 				c.sentAt.Store(int64(at))
 			}
 		}
-		slow := time.AfterFunc(slowWrite, o.endTurn)
+		slow := time.AfterFunc(slowWrite, o.release)
 		err = o.conn.send(messages, false)
 		if slow.Stop(); err != nil {
 			return err

@@ -13,12 +13,11 @@ type pacer struct {
 	rate   float64 // announcements per second; 0 is unpaced
 	tokens float64
 	last   time.Time
-	next   time.Time // the last batch took all tokens, and the next one waits until then
+	next   time.Time // the last batch took all tokens, so another one that does waits until then
 }
 
-// set takes the rate of a new plan, whose urgent rules need not wait for the next batch. What was saved up stays, within the new bound.
+// set changes the rate; what was saved up stays, within the new bound.
 func (p *pacer) set(perSecond int, now time.Time) {
-	p.next = time.Time{}
 	if float64(perSecond) == p.rate {
 		return
 	}
@@ -32,17 +31,22 @@ func (p *pacer) set(perSecond int, now time.Time) {
 // fill lets one second's worth leave at once.
 func (p *pacer) fill(now time.Time) { p.tokens, p.last, p.next = p.rate, now, time.Time{} }
 
-// available is how many announcements may leave now, at most limit.
-func (p *pacer) available(limit int, now time.Time) int {
+// saved is how many announcements the rate allows now.
+func (p *pacer) saved(now time.Time) int {
 	if p.rate == 0 {
-		return limit
+		return math.MaxInt
 	}
 	p.tokens = min(p.rate, p.tokens+now.Sub(p.last).Seconds()*p.rate)
 	p.last = now
-	if now.Before(p.next) {
-		return 0
+	return int(p.tokens)
+}
+
+// available is how many announcements may leave now, at most limit.
+func (p *pacer) available(limit int, now time.Time) int {
+	if saved := p.saved(now); saved >= limit || !now.Before(p.next) {
+		return min(limit, saved)
 	}
-	return min(limit, int(p.tokens))
+	return 0
 }
 
 func (p *pacer) take(n int) {
@@ -55,14 +59,14 @@ func (p *pacer) take(n int) {
 }
 
 // paceStep is the time between the batches of a paced router that is behind. Without it each rule would take a write of its own.
-const paceStep = 100 * time.Millisecond
+const paceStep = 20 * time.Millisecond
 
-// wait is how long it takes until one more may leave; 0 if it may now.
-func (p *pacer) wait(now time.Time) time.Duration {
+// wait is how long it takes until so many more may leave; 0 if they may now.
+func (p *pacer) wait(n int, now time.Time) time.Duration {
 	if p.rate == 0 {
 		return 0
 	}
-	return max(0, p.next.Sub(now), time.Duration(math.Ceil((1-p.tokens)/p.rate*float64(time.Second))))
+	return max(0, p.next.Sub(now), time.Duration(math.Ceil((float64(n)-p.tokens)/p.rate*float64(time.Second))))
 }
 
 // coverage counts the destinations of announcements that have not left yet. A rule that is to be withdrawn waits while

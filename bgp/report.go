@@ -144,7 +144,7 @@ func (n *neighbour) standings(f func(flowspec.Key, standing)) {
 	}
 }
 
-// pending are the rules of which the table tells wrongly where they stand: those that wait to be replaced, and those that are announced though
+// pending are the rules whose entries do not show where they stand: those that wait to be replaced, and those that are announced though
 // no longer wanted. A zero standing is that of one which was only loaded. It runs under mu.
 func (n *neighbour) pending() map[flowspec.Key]standing {
 	out := make(map[flowspec.Key]standing, len(n.outdated)+len(n.obsolete)+len(n.leaving))

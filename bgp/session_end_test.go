@@ -88,7 +88,10 @@ func (s *sessions) write() {
 	s.n.reap(s.now())
 }
 
-func (s *sessions) end(ev ending) { s.n.ended(ev, s.now()) }
+func (s *sessions) end(ev ending) {
+	s.n.ended(ev, s.now())
+	s.n.followEnd(s.now())
+}
 
 // endWhileItWaits ends a session that has not had its turn.
 func (s *sessions) endWhileItWaits(ev ending) {
@@ -227,14 +230,21 @@ func TestPacedSessionBegins(t *testing.T) {
 	}
 	s.up()
 	has("at the start", 20)
-	after(paceStep * 6 / 10)
-	has("between two batches", 20)
-	if got := s.n.pace.wait(s.now()); got != paceStep*4/10 {
-		t.Errorf("the next batch is due in %v", got)
+	after(time.Second / 10)
+	has("after a tenth of a second", 22)
+}
+
+// A pace that is used up lets the next batch leave after paceStep, not each rule by itself. A few rules that are all that waits leave at once.
+func TestPaceMakesBatches(t *testing.T) {
+	var p pacer
+	now := time.Unix(1000, 0)
+	p.set(1000, now)
+	p.take(p.available(5000, now))
+	now = now.Add(paceStep / 4)
+	if many, few, wait := p.available(4000, now), p.available(2, now), p.wait(1, now); many != 0 || few != 2 || wait != paceStep*3/4 {
+		t.Errorf("%d of many may leave, and %d of 2; the next batch is due in %v", many, few, wait)
 	}
-	after(paceStep * 5 / 10)
-	has("after a batch", 22)
-	s.wait(paceStep * 6 / 10)
-	s.want(hosts(1, 35)...)
-	has("after a new plan", 23)
+	if got := p.available(4000, now.Add(paceStep*3/4)); got != 20 {
+		t.Errorf("the next batch has %d rules, want 20", got)
+	}
 }

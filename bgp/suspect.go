@@ -29,7 +29,7 @@ const trialEvery = 250 * time.Millisecond
 // suspicion is what one router is suspected not to accept. The zero value is none.
 type suspicion struct {
 	trial       map[flowspec.Key]bool   // announced like any other, to see whether the router bears them; nil: none
-	queue       [][]flowspec.Key        // kept back until their turn
+	queue       [][]flowspec.Key        // kept back until their trial; each part is in order of key
 	quarantined map[flowspec.Key]string // kept off the router, and what it said
 	why         string                  // what the router said last
 	since       time.Time               // when the first of trial and queue came under suspicion
@@ -60,14 +60,21 @@ func quarantined(why string) *refusal {
 	return refuse(wanted.RefusedQuarantined, "quarantined at this router: it ended the session after this rule (%s)", why)
 }
 
-// forget ends the suspicion of the keys that are gone.
-func (s *suspicion) forget(gone func(flowspec.Key) bool) {
-	maps.DeleteFunc(s.quarantined, func(k flowspec.Key, _ string) bool { return gone(k) })
-	maps.DeleteFunc(s.trial, func(k flowspec.Key, _ bool) bool { return gone(k) })
-	for i := range s.queue {
-		s.queue[i] = slices.DeleteFunc(s.queue[i], gone)
+// forget ends the suspicion of one key.
+func (s *suspicion) forget(k flowspec.Key) {
+	delete(s.quarantined, k)
+	delete(s.trial, k)
+	for i, part := range s.queue {
+		if at, found := slices.BinarySearch(part, k); found {
+			s.queue[i] = slices.Delete(part, at, at+1)
+		}
 	}
 	s.queue = slices.DeleteFunc(s.queue, func(part []flowspec.Key) bool { return len(part) == 0 })
+}
+
+// keys are all that are under suspicion.
+func (s *suspicion) keys() []flowspec.Key {
+	return slices.AppendSeq(slices.AppendSeq(slices.Concat(s.queue...), maps.Keys(s.trial)), maps.Keys(s.quarantined))
 }
 
 // suspect takes keys, the most urgent first, to be what the router did not accept. It returns the one that is kept off from
@@ -90,6 +97,8 @@ func (s *suspicion) suspect(keys []flowspec.Key, why string, now time.Time) (ban
 		s.queue = slices.Insert(s.queue, 0, keys)
 	default:
 		half := (len(keys) + 1) / 2
+		slices.Sort(keys[:half])
+		slices.Sort(keys[half:])
 		s.queue = slices.Insert(s.queue, 0, keys[:half:half], keys[half:])
 	}
 	return "", false
@@ -176,11 +185,10 @@ func (n *neighbour) blame(ev ending, at wanted.Instant, now time.Time) bool {
 		}
 		if s.trial != nil { // it is no answer: they are tried again
 			s.queue = slices.Insert(s.queue, 0, keysIn(s.trial))
-			s.trial, n.stale = nil, true
+			s.trial = nil
 		}
 		return false
 	}
-	n.stale = true
 	keys := n.suspects(at)
 	if len(keys) == 0 {
 		n.forgetProofs() // one of them was not
@@ -210,18 +218,17 @@ func (n *neighbour) try(now time.Time) {
 	if !n.session.established || len(s.trial)+len(s.queue) == 0 || n.late { // when this process was late the router's answer may still be unread
 		return
 	}
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	at := n.elapsed()
 	if s.trial == nil && now.Sub(n.session.upSince) < time.Second {
 		return // the rest goes first
 	}
 	if s.trial == nil && n.cfg.TrialAfter != nil && now.Sub(s.since) < n.cfg.TrialAfter() {
 		return // another node does
 	}
-	if !n.passedTrial(at) {
+	if !n.passedTrial(n.elapsed()) || !n.inTurn() {
 		return
 	}
+	n.mu.Lock()
+	defer n.mu.Unlock()
 	for k := range s.trial {
 		if e := n.table[k]; e != nil {
 			e.proven = true
@@ -230,12 +237,13 @@ func (n *neighbour) try(now time.Time) {
 	switch had := s.trial != nil; {
 	case s.next():
 		n.chooseRules(now)
+		n.postpone()
 	case had:
 		n.log.Info("the router accepted all other suspect rules", "quarantined", len(s.quarantined))
 	}
 }
 
-// passedTrial reports whether the router has had what is on trial for long enough. It runs under mu.
+// passedTrial reports whether the router has had what is on trial for long enough.
 func (n *neighbour) passedTrial(at wanted.Instant) bool {
 	for k := range n.suspicion.trial {
 		e := n.table[k]

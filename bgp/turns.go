@@ -5,50 +5,123 @@ import (
 	"os"
 	"path/filepath"
 	"runtime"
+	"slices"
 	"sync"
 	"time"
 )
 
-// turns let few routers at a time work through a whole table, as they do when their sessions begin or break. Go gives each goroutine 10 ms in
-// turn: with 50 at work a new rule for another router would wait for half a second at each of its steps. With nil nobody waits.
-type turns chan struct{}
+// turns let few routers at a time do bulk work, as they do when their sessions begin or break. Go gives each goroutine 10 ms in
+// turn: with 50 at work a new rule for another router would wait for half a second at each of its steps. Who asks first gets the next turn.
+type turns struct {
+	mu      sync.Mutex
+	free    int
+	waiting []*neighbour
+	called  []*neighbour // they have a turn, and have not begun it
+}
 
 const (
-	// turnEvery is how often a router that is about to get its table looks whether it is its turn.
-	turnEvery = 20 * time.Millisecond
-	// turnWait is when it goes ahead without one: others that flap all the time must not keep it waiting.
-	turnWait = 30 * time.Second
 	// turnRest multiplies the time that the process waited for a processor during a turn. The next turn is delayed by that, up to longestRest,
 	// so that a speaker on a busy machine leaves time to its controller.
 	turnRest    = 4
 	longestRest = 400 * time.Millisecond
+	// longestWrite is how long a turn waits at most until its routes are written.
+	longestWrite = time.Second
 )
 
 // newTurns leaves half of the processors to the rest.
-func newTurns() turns { return make(turns, max(1, runtime.GOMAXPROCS(0)/2)) }
+func newTurns() *turns { return &turns{free: max(1, runtime.GOMAXPROCS(0)/2)} }
 
-// take waits for a turn to work briefly on so many routes; a few need none.
-func (t turns) take(routes int) (end func()) {
-	if t == nil || routes <= batchSize {
-		return func() {}
-	}
-	t <- struct{}{}
-	return func() { <-t }
-}
-
-// try takes a turn to send so many routes, or returns nil if none is free. waited is processorWait. The turn must end before the caller
-// waits long for a router; end may be called again.
-func (t turns) try(routes int, waited func() time.Duration) (end func()) {
-	if t == nil || routes <= batchSize {
-		return func() {}
-	}
-	select {
-	case t <- struct{}{}:
-	default:
+// try begins a turn of n. If it is not its turn it returns nil, and wakes n when it is; n must then try again or leave. waited is
+// processorWait. end may be called more than once.
+func (t *turns) try(n *neighbour, waited func() time.Duration) (end func()) {
+	if !t.claim(n) {
 		return nil
 	}
 	before := waited()
-	return sync.OnceFunc(func() { time.AfterFunc(min(turnRest*(waited()-before), longestRest), func() { <-t }) })
+	return sync.OnceFunc(func() {
+		time.AfterFunc(min(turnRest*(waited()-before), longestRest), func() {
+			t.mu.Lock()
+			defer t.mu.Unlock()
+			t.pass()
+		})
+	})
+}
+
+// claim takes a turn for n, or puts it among those that wait.
+func (t *turns) claim(n *neighbour) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	switch {
+	case takeOut(&t.called, n):
+		return true
+	case t.free > 0:
+		t.free--
+		return true
+	case !slices.Contains(t.waiting, n):
+		t.waiting = append(t.waiting, n)
+	}
+	return false
+}
+
+// leave gives up the place of n, or the turn that it has not begun.
+func (t *turns) leave(n *neighbour) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if takeOut(&t.waiting, n); takeOut(&t.called, n) {
+		t.pass()
+	}
+}
+
+// pass gives a turn to the next router. It runs under mu.
+func (t *turns) pass() {
+	if len(t.waiting) == 0 {
+		t.free++
+		return
+	}
+	next := t.waiting[0]
+	t.waiting, t.called = rest(t.waiting), append(t.called, next)
+	next.wake()
+}
+
+// takeOut removes n from a list, and reports whether it was there.
+func takeOut(list *[]*neighbour, n *neighbour) bool {
+	i := slices.Index(*list, n)
+	if i >= 0 {
+		*list = slices.Delete(*list, i, i+1)
+	}
+	return i >= 0
+}
+
+// turn is where a neighbour stands with the turns. It is of the router's goroutine alone.
+type turn struct {
+	end    func() // of the turn that this step has; nil if it has none
+	asked  bool   // in this step
+	queued bool   // it has a place among those that wait
+}
+
+// inTurn reports whether this step may go through all routes of the router. If not, the router is woken when it may. Few routes need no turn.
+func (n *neighbour) inTurn() bool {
+	if n.turn.end != nil || n.turns == nil || max(len(n.table), n.assigned.plan.classes.heardBy(&n.assigned.router)) <= batchSize {
+		return true
+	}
+	n.turn.end = n.turns.try(n, processorWait)
+	n.turn.asked, n.turn.queued = true, n.turn.end == nil
+	return n.turn.end != nil
+}
+
+// endTurn ends the turn of a step, once what it handed over is written. A step that did not ask for a turn gives up its place.
+func (n *neighbour) endTurn() {
+	t := n.turn
+	n.turn = turn{queued: t.queued && t.asked}
+	switch {
+	case t.end != nil && n.session.outbox != nil:
+		n.session.outbox.then(t.end)
+		time.AfterFunc(longestWrite, t.end)
+	case t.end != nil:
+		t.end()
+	case t.queued && !t.asked:
+		n.turns.leave(n)
+	}
 }
 
 // processorWait is how long the threads of this process have waited for a processor so far; 0 where the kernel does not say.

@@ -11,14 +11,17 @@ import (
 func TestTurnRests(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		for waits, want := range map[time.Duration]time.Duration{0: 0, time.Millisecond: turnRest * time.Millisecond, time.Second: longestRest} {
-			one, waited := make(turns, 1), time.Hour
-			end := one.try(2*batchSize, func() time.Duration { return waited })
+			one, waited := &turns{free: 1}, time.Hour
+			end := one.try(&neighbour{}, func() time.Duration { return waited })
 			time.Sleep(time.Minute) // of the fake clock: a long turn
 			waited += waits
 			end()
 			end()
 			ended := time.Now()
-			one.take(2 * batchSize)
+			next := &neighbour{woken: make(chan struct{}, 1)}
+			if !one.claim(next) {
+				<-next.woken
+			}
 			if got := time.Since(ended); got != want {
 				t.Errorf("after %s of waiting the next turn came after %s, want %s", waits, got, want)
 			}

@@ -1,6 +1,8 @@
 package bgp
 
 import (
+	"slices"
+
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/bgp/wanted"
 )
@@ -15,17 +17,22 @@ type withheld struct {
 // It runs under mu.
 func (n *neighbour) withhold() {
 	a := n.assigned
-	named := make(map[flowspec.Key]*refusal, len(a.keptOff))
+	why := make(map[flowspec.Key]*refusal, len(a.keptOff))
 	for _, k := range a.keptOff {
-		named[k.Key] = refuse(k.Code, "%s", k.Why)
+		n.suspicion.forget(k.Key)
+		why[k.Key] = refuse(k.Code, "%s", k.Why)
 		if k.Code == wanted.RefusedQuarantined {
-			named[k.Key] = quarantined(k.Why)
+			why[k.Key] = quarantined(k.Why)
 		}
 	}
-	n.suspicion.forget(func(k flowspec.Key) bool { return named[k] != nil || len(a.plan.of(k)) == 0 })
-	n.suspicion.withhold(named)
-	n.withheld = withheld{why: named}
-	for k := range named {
+	for _, k := range n.suspicion.keys() {
+		if len(a.plan.of(k)) == 0 {
+			n.suspicion.forget(k)
+		}
+	}
+	n.suspicion.withhold(why)
+	n.withheld = withheld{why: why}
+	for k := range why {
 		if n.planned(k) != nil {
 			n.withheld.planned++
 		}
@@ -43,23 +50,16 @@ func (n *neighbour) adjustWithheld(d planStep) {
 			w.planned++
 		}
 	}
-	cleared := make(map[flowspec.Key]bool)
 	for _, j := range d.removed {
-		k := j.route.Key
-		if w.why[k] != nil && isFor(&a.router, j) {
+		if w.why[j.route.Key] != nil && isFor(&a.router, j) {
 			w.planned--
 		}
-		if (w.why[k] != nil || n.suspicion.trial[k]) && len(a.plan.of(k)) == 0 {
-			cleared[k] = true
+	}
+	for _, j := range d.removed {
+		k := j.route.Key
+		if len(a.plan.of(k)) == 0 && !slices.ContainsFunc(a.keptOff, func(o wanted.Withheld) bool { return o.Key == k }) {
+			delete(w.why, k)
+			n.suspicion.forget(k)
 		}
-	}
-	for _, k := range a.keptOff {
-		delete(cleared, k.Key)
-	}
-	for k := range cleared {
-		delete(w.why, k)
-	}
-	if len(cleared) > 0 {
-		n.suspicion.forget(func(k flowspec.Key) bool { return cleared[k] })
 	}
 }

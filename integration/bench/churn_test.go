@@ -62,11 +62,11 @@ func BenchmarkChurn(b *testing.B) {
 	default:
 		b.Fatalf("%s is %q, and must be 1 or 3", envNodes, text)
 	}
-	c := newChurn(b, s, nodes)
+	c := newChurn(b, s, nodes, 0)
 	var all []passed
 	before := c.counts()
 	for m := range minutes {
-		p := c.minute(m)
+		p := c.minute()
 		all = append(all, p)
 		stolen, mostStolen := steal(p.ticks)
 		fmt.Printf("minute %d: %d changes, p50 %.1f ms, p99 %.1f ms, longest %.1f ms; steal time %.0f %%, in the worst second %.0f %%; "+
@@ -82,8 +82,13 @@ func BenchmarkChurn(b *testing.B) {
 			}
 		}
 	}
-	c.flap(minutes)
-	c.endAll((minutes + 1) * 60 * churnPerSec)
+	for _, r := range c.others {
+		if sessions := r.Sessions(); len(sessions) != nodes {
+			b.Errorf("a router had these sessions with %d nodes: %+v", nodes, sessions)
+		}
+	}
+	c.flap(backWithin, c.base)
+	c.endAll()
 	third := len(all) / 3
 	for _, m := range []struct {
 		name string
@@ -107,40 +112,6 @@ func BenchmarkChurn(b *testing.B) {
 	}
 	c.peak()
 	c.restart()
-}
-
-// flap ends the sessions of all routers but one while the attacks go on. That one must not wait until the others have their rules again.
-func (c *churn) flap(m int) {
-	c.b.Helper()
-	ctx, cancel := context.WithTimeout(c.s.ctx, backWithin)
-	defer cancel()
-	began := time.Now()
-	for _, r := range c.others {
-		sessions := r.Sessions()
-		if len(sessions) != len(c.l.nodes) {
-			c.b.Errorf("a router had these sessions with %d nodes: %+v", len(c.l.nodes), sessions)
-		}
-		for _, s := range sessions {
-			if !s.Down.IsZero() {
-				continue
-			}
-			if err := r.Cut(s.ID); err != nil {
-				c.b.Fatal(err)
-			}
-		}
-	}
-	took := make(chan time.Duration)
-	go func() {
-		if err := c.awaitOthers(ctx, c.base, len(c.base)); err != nil {
-			c.b.Errorf("the routers do not have their rules again: %v", err)
-		}
-		took <- time.Since(began)
-	}()
-	late := quantile(c.minute(m).took, 1)
-	fmt.Printf("%d routers had their rules again after %.1f s; meanwhile the longest change at the other one took %.1f ms\n", len(c.others), (<-took).Seconds(), milli(late))
-	if late > churnLate {
-		c.b.Errorf("while other routers came back a change took %v", late)
-	}
 }
 
 // awaitOthers waits until each of the other routers has these rules from each node, and at most so many more.
@@ -217,13 +188,15 @@ type churn struct {
 	router  *router
 	others  []*witness
 	base    []flowspec.Key // the rules that are there throughout
+	started int            // attacks of the churn so far
 	starts  *stream
 	ends    *stream
 	awaited map[arrival]time.Time // since when; arrivals without their time
 	took    []time.Duration
 }
 
-func newChurn(b *testing.B, s *suite, nodes int) *churn {
+// newChurn starts one. All routers but the first take pace rules a second; 0: any number.
+func newChurn(b *testing.B, s *suite, nodes int, pace int) *churn {
 	b.Helper()
 	const size = 10
 	docs := network(customers*size, links*size, blocks*size)
@@ -254,7 +227,7 @@ func newChurn(b *testing.B, s *suite, nodes int) *churn {
 	for i := range churnRouters - 1 {
 		r := newWitness(b, netip.AddrFrom4([4]byte{127, 0, 1, byte(i + 1)}), numbers)
 		c.others = append(c.others, r)
-		text += "---\n" + strings.Replace(routerYAML(r.Addr()), "name: edge1\n", fmt.Sprintf("name: edge%d\n", i+2), 1)
+		text += "---\n" + strings.Replace(routerYAML(r.Addr()), "name: edge1\n", fmt.Sprintf("name: edge%d\nrules_per_second: %d\n", i+2, pace), 1)
 	}
 	// The routers share the machine with the node, and must not end sessions when it is busy.
 	c.l.apply(c.node, strings.ReplaceAll(text, "kind: Router\n", "kind: Router\nhold_time: 90s\n"))
@@ -297,7 +270,7 @@ func (c *churn) sessions() (up, resets float64) {
 }
 
 // minute starts an attack every 20 ms, and ends each after a while. It waits for no answer, so that a slow node cannot slow down the attacks.
-func (c *churn) minute(m int) passed {
+func (c *churn) minute() passed {
 	c.b.Helper()
 	const each = 60 * churnPerSec
 	const lasts = int(churnLasts/time.Second) * churnPerSec
@@ -306,10 +279,11 @@ func (c *churn) minute(m int) passed {
 	for i := range each {
 		due := began.Add(time.Duration(i) * time.Second / churnPerSec)
 		c.hear(due)
-		c.report(c.starts, m*each+i, due)
-		if old := m*each + i - lasts; old >= 0 {
+		c.report(c.starts, c.started, due)
+		if old := c.started - lasts; old >= 0 {
 			c.report(c.ends, old, due)
 		}
+		c.started++
 		if i%churnPerSec == 0 {
 			p.ticks = append(p.ticks, readTicks(c.b))
 		}
@@ -366,11 +340,11 @@ func (c *churn) hear(until time.Time) {
 	}
 }
 
-// endAll ends the attacks that go on after so many, once all routers have their rules.
-func (c *churn) endAll(started int) {
+// endAll ends the attacks that go on, once all routers have their rules.
+func (c *churn) endAll() {
 	c.b.Helper()
-	first, keys := started-int(churnLasts/time.Second)*churnPerSec, slices.Clone(c.base)
-	for i := first; i < started; i++ {
+	first, keys := c.started-int(churnLasts/time.Second)*churnPerSec, slices.Clone(c.base)
+	for i := first; i < c.started; i++ {
 		keys = append(keys, floodRule(c.b, churnTarget(i)).Match.Key())
 	}
 	ctx, cancel := context.WithTimeout(c.s.ctx, churnLasts)
@@ -378,7 +352,7 @@ func (c *churn) endAll(started int) {
 	if err := c.awaitOthers(ctx, keys, 0); err != nil {
 		c.b.Errorf("the routers do not have the rules of the last attacks: %v", err)
 	}
-	for i := first; i < started; i++ {
+	for i := first; i < c.started; i++ {
 		c.report(c.ends, i, time.Now())
 	}
 	c.settle()

@@ -14,7 +14,15 @@ import (
 type witness struct {
 	*router
 	*keyNumbers
-	rules map[bgptest.SessionID]*ruleSet // guarded by mu
+	rules   map[bgptest.SessionID]*ruleSet // guarded by mu, as is objects
+	objects objection
+}
+
+// objection is how a router ends sessions. The zero value ends none.
+type objection struct {
+	says  bgptest.Notification
+	to    func(u bgptest.Update, rules int) bool // an UPDATE that brings its session to so many rules
+	after bgptest.SessionID                      // it ends only later ones
 }
 
 // keyNumbers gives each key a number, the same for all witnesses.
@@ -36,6 +44,7 @@ func (k *keyNumbers) number(key flowspec.Key) int {
 type ruleSet struct {
 	bits []uint64 // by their numbers
 	size int
+	ends bool // the router has objected
 }
 
 func (s *ruleSet) has(number int) bool {
@@ -80,6 +89,16 @@ func (w *witness) hear(u bgptest.Update, _ bgptest.Table) {
 	for _, k := range u.Keys {
 		rules.put(w.number(k), true)
 	}
+	if o := w.objects; o.to != nil && u.Session > o.after && !rules.ends && o.to(u, rules.size) {
+		rules.ends = true
+		go w.Reset(u.Session, o.says) //nolint:errcheck // the session may have ended meanwhile
+	}
+}
+
+func (w *witness) object(o objection) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.objects = o
 }
 
 // holds reports whether the router has so many sessions, each with all of these rules and at most so many others.
@@ -92,7 +111,7 @@ func (w *witness) holds(sessions int, keys []flowspec.Key, others int) bool {
 			continue
 		}
 		rules := w.rules[s.ID]
-		if sessions--; rules == nil || rules.size < len(keys) || rules.size > len(keys)+others {
+		if sessions--; rules == nil || rules.ends || rules.size < len(keys) || rules.size > len(keys)+others {
 			return false
 		}
 		for _, k := range keys {

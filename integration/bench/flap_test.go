@@ -1,0 +1,133 @@
+package bench_test
+
+import (
+	"context"
+	"fmt"
+	"runtime/debug"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/tidegate/tidegate/bgp/bgptest"
+	"github.com/tidegate/tidegate/bgp/flowspec"
+)
+
+// BenchmarkFlap has 49 routers of a cluster at full size lose their sessions at once, while 50 attacks a second begin and end. No change at
+// the 50th may come late. BenchmarkChurn ends with the same for routers that take all rules without a pace.
+func BenchmarkFlap(b *testing.B) {
+	for _, row := range []struct {
+		name string
+		pace int
+		run  func(c *churn, pace int)
+	}{
+		{"paced-2000", 2000, flapPaced}, {"paced-250", 250, flapPaced}, {"full", 0, flapFull}, {"full-paced", 2000, flapFull}, {"rejecting", 0, flapRejecting},
+	} {
+		b.Run(row.name, func(b *testing.B) {
+			defer debug.SetGCPercent(debug.SetGCPercent(routersGC))
+			c := newChurn(b, &suite{ctx: b.Context(), binary: binary(b)}, 3, row.pace)
+			row.run(c, row.pace)
+			if _, resets := c.sessions(); resets != 0 {
+				b.Errorf("%.0f sessions were reset", resets)
+			}
+			c.peak()
+		})
+	}
+}
+
+// flapPaced: the routers get all rules again, and no faster than their pace.
+func flapPaced(c *churn, pace int) {
+	least := time.Duration(len(c.base)/pace-1) * time.Second
+	if took := c.flap(least+2*time.Minute, c.base); took < least {
+		c.b.Errorf("the routers had their rules after %v, and their pace takes %v", took, least)
+	}
+	c.endAll()
+}
+
+// flapFull: the routers come back with a limit of prefixes that their documents do not name. The speakers go on looking for it for a minute
+// after the routers have the most urgent rules.
+func flapFull(c *churn, _ int) {
+	c.object(bgptest.Notification{Code: 6, Subcode: 1}, func(_ bgptest.Update, rules int) bool { return rules > len(c.base)*3/4 })
+	c.flap(3*time.Minute, slices.Sorted(slices.Values(c.base))[:len(c.base)/3])
+	c.judge("the speakers tried more rules", quantile(c.minute().took, 1))
+	c.said("over_budget")
+}
+
+// flapRejecting: the routers come back and reject one rule that they had accepted, so that all rules become suspects. They get all others.
+func flapRejecting(c *churn, _ int) {
+	at := len(c.base) / 3
+	c.object(bgptest.Notification{Code: 3, Subcode: 10}, func(u bgptest.Update, _ int) bool { return slices.Contains(u.Keys, c.base[at]) })
+	c.flap(15*time.Minute, slices.Delete(slices.Clone(c.base), at, at+1))
+	c.judge("the speakers finished their trials", quantile(c.minute().took, 1))
+	c.said("quarantined")
+}
+
+// flap ends the sessions of all routers but one, and returns how long it takes until they have these rules again. The attacks go on, and the
+// one router must not wait for the others.
+func (c *churn) flap(within time.Duration, keys []flowspec.Key) time.Duration {
+	c.b.Helper()
+	ctx, cancel := context.WithTimeout(c.s.ctx, within)
+	defer cancel()
+	began := time.Now()
+	for _, r := range c.others {
+		for _, s := range r.Sessions() {
+			if err := r.Cut(s.ID); err != nil && s.Down.IsZero() {
+				c.b.Error(err)
+			}
+		}
+	}
+	back := make(chan time.Duration, 1)
+	go func() {
+		if err := c.awaitOthers(ctx, keys, len(c.base)); err != nil {
+			c.b.Errorf("the routers do not have their rules again: %v", err)
+		}
+		back <- time.Since(began)
+	}()
+	late := quantile(c.minute().took, 1)
+	for len(back) == 0 {
+		late = max(late, quantile(c.minute().took, 1))
+	}
+	took := <-back
+	c.judge(fmt.Sprintf("%d routers had their rules again after %.1f s", len(c.others), took.Seconds()), late)
+	return took
+}
+
+// judge prints the longest change at the first router while something happened to the others.
+func (c *churn) judge(happened string, late time.Duration) {
+	c.b.Helper()
+	sessions := 0
+	for _, r := range c.others {
+		sessions += len(r.Sessions())
+	}
+	fmt.Printf("%s, with %d sessions so far; meanwhile the longest change at the other router took %.1f ms\n", happened, sessions, milli(late))
+	if late > churnLate {
+		c.b.Errorf("while other routers came back a change took %v", late)
+	}
+}
+
+// object makes all routers but one end their later sessions with n, upon an UPDATE that they do not take.
+func (c *churn) object(n bgptest.Notification, to func(u bgptest.Update, rules int) bool) {
+	for _, r := range c.others {
+		r.object(objection{n, to, bgptest.SessionID(len(r.Sessions()))})
+	}
+}
+
+// said checks that each node's metrics show routes in that state at all routers but one.
+func (c *churn) said(state string) {
+	c.b.Helper()
+	for i, n := range c.l.nodes {
+		m, err := n.metrics()
+		if err != nil {
+			c.b.Fatal(err)
+		}
+		routers := 0
+		for name, v := range m {
+			if strings.HasPrefix(name, "tidegate_bgp_routes{") && strings.Contains(name, state) && v > 0 {
+				routers++
+			}
+		}
+		if routers != len(c.others) {
+			c.b.Errorf("node %d shows routes that are %s at %d routers, want %d", i+1, state, routers, len(c.others))
+		}
+	}
+}
