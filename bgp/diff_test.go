@@ -176,13 +176,13 @@ func TestPropertyDiffEqualsWhole(t *testing.T) {
 					w.n.takeAssignment(now)
 				}
 			}
+			compareTwins(t, quick, whole)
+			compareCounts(t, quick)
 			for state, is := range states {
-				if met[state] += 0; is && !skip && quick.n.sweep == before {
+				if is && !skip && quick.n.sweep == before {
 					met[state]++
 				}
 			}
-			compareTwins(t, quick, whole)
-			compareCounts(t, quick)
 			work(m.rnd, quick.n, whole.n, now)
 			m.flap(quick.n, whole.n, now)
 			if t.Failed() {
@@ -190,9 +190,9 @@ func TestPropertyDiffEqualsWhole(t *testing.T) {
 			}
 		}
 	}
-	for state, plans := range met {
-		if plans < 100 {
-			t.Errorf("%s: only %d plans were taken over by their difference", state, plans)
+	for state := range hardStates(&neighbour{}) {
+		if met[state] < 100 {
+			t.Errorf("%s: only %d plans were taken over by their difference", state, met[state])
 		}
 	}
 }
@@ -256,8 +256,11 @@ func compareCounts(t *testing.T, w *twin) {
 	v.at(&out, map[string]*member{"r": {neighbour: w.n}}, func(r *records) {
 		r.describe()
 		start := out
-		if !r.countMoving() {
+		if _, known := r.ahead(); !known {
 			return
+		}
+		if !r.countMoving() {
+			t.Error("the routes had to be counted one by one")
 		}
 		moving := out
 		out, w.n.counted = start, nil

@@ -12,19 +12,31 @@ import (
 	"github.com/tidegate/tidegate/bgp/wanted"
 )
 
-// TakeTurns takes the turns in which routers get their tables, until the function that it returns is called.
-func (s *Speaker) TakeTurns() (end func()) {
+// TakeTurn takes a turn after the routers that wait for one now, and keeps it until end is called. See OneTurn.
+func (s *Speaker) TakeTurn() (end func()) {
+	n := &neighbour{woken: make(chan struct{}, 1)}
+	if s.turns.claim(n) {
+		return sync.OnceFunc(func() {
+			s.turns.mu.Lock()
+			defer s.turns.mu.Unlock()
+			s.turns.pass()
+		})
+	}
+	return func() { s.turns.leave(n) }
+}
+
+// OneTurn makes a speaker that has not begun to work one that has a single turn, however many processors there are.
+func (s *Speaker) OneTurn() {
 	s.turns.mu.Lock()
 	defer s.turns.mu.Unlock()
-	all := newTurns().free
-	s.turns.free -= all
-	return sync.OnceFunc(func() {
-		s.turns.mu.Lock()
-		defer s.turns.mu.Unlock()
-		for range all {
-			s.turns.pass()
-		}
-	})
+	s.turns.free = 1
+}
+
+// WaitForTurns is how many routers wait for a turn.
+func (s *Speaker) WaitForTurns() int {
+	s.turns.mu.Lock()
+	defer s.turns.mu.Unlock()
+	return len(s.turns.waiting)
 }
 
 // Follows is the revision that a router's goroutine has taken over.

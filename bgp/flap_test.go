@@ -61,7 +61,8 @@ func TestPlanChangesWhileARouterWaits(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			r := router(t, func(c *bgptest.Config) { c.Restart, c.KeepUpdates = time.Minute, true })
 			b := join(t, func(c *bgp.Config, _ *bgp.Deps) { c.RestartTime = time.Minute })
-			end := b.TakeTurns()
+			b.OneTurn()
+			end := b.TakeTurn()
 			defer end()
 			w := base(1, neighbour("r1", r))
 			w.Routes = hosts(2000)
@@ -116,15 +117,16 @@ func TestEndOfRIBAwaitsTheNextSet(t *testing.T) {
 	}
 }
 
-// A session that has ended is shown so while its router waits for a turn.
+// A session that has broken is shown so, whatever the turns do.
 func TestEndIsShownAtOnce(t *testing.T) {
 	r := router(t)
 	b := join(t)
+	b.OneTurn()
 	w := base(1, neighbour("r1", r))
 	w.Routes = hosts(2000)
 	b.set(w)
 	waitStatus(t, b, "all rules sent", func() bool { s := b.Report(wanted.Part{}).Sessions; return len(s) == 1 && s[0].Sent == 2000 })
-	end := b.TakeTurns()
+	end := b.TakeTurn()
 	defer end()
 	if err := r.Cut(1); err != nil {
 		t.Fatal(err)

@@ -156,12 +156,11 @@ func (n *neighbour) returned(now time.Time) {
 
 // probe finds out whether the router takes more routes by now, where some wait for room.
 func (n *neighbour) probe(now time.Time) {
-	for _, l := range n.limits {
-		if l.probing && n.backlog > 0 { // the router cannot object to what it has not heard
-			l.probeAt = now.Add(2 * n.objectsAfter())
-		}
+	if n.backlog > 0 {
+		n.prolongProbes(now)
+		return
 	}
-	if !n.session.established || n.backlog > 0 || !n.probeDue(now) || !n.inTurn() {
+	if !n.session.established || !n.probeDue(now) || !n.inTurn() {
 		return
 	}
 	n.mu.Lock()
@@ -187,6 +186,17 @@ func (n *neighbour) probe(now time.Time) {
 	}
 	n.chooseRules(now)
 	n.postpone()
+}
+
+// prolongProbes counts the time of the probes from now: the router cannot object to routes that it has not heard.
+func (n *neighbour) prolongProbes(now time.Time) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	for _, l := range n.limits {
+		if l.probing {
+			l.probeAt = now.Add(2 * n.objectsAfter())
+		}
+	}
 }
 
 // probeDue reports whether a probe begins or ends now.

@@ -154,7 +154,8 @@ type neighbour struct {
 	log     *slog.Logger
 	number  string // of its engines, see LabelEngine
 	turns   *turns
-	turn    turn
+	turn    turn // of the router's goroutine
+	backlog int  // so many of todo leave only in a turn; of the router's goroutine
 	updates *updateCache
 	ledger  ledger
 	eng     *engine // nil while the router is not dialled; of the router's goroutine
@@ -168,7 +169,6 @@ type neighbour struct {
 	inTable    [flowspec.IPv6 + 1]int         // how many routes of each family it has
 	leaving    map[flowspec.Key]*announcement // withdrawals of this session that have not left
 	todo       []*judged                      // still to be announced, in order
-	backlog    int                            // so many of todo leave only in a turn; see catchUp
 	inflight   []*entry                       // handed over, not known to have left; in the order of the outbox
 	unread     []*entry                       // announced in this session, not known to be at the router; in the same order
 	obsolete   []*entry                       // in table, but no longer wanted
@@ -236,7 +236,7 @@ func (n *neighbour) run(ctx context.Context) {
 		select {
 		case <-ctx.Done():
 			n.disconnect()
-			n.endTurn()
+			n.turns.leave(n)
 			return
 		case <-n.woken:
 		case <-timer.C:
@@ -255,11 +255,11 @@ const idle = 10 * time.Second
 // step does what can be done now and says when to look again at the latest.
 func (n *neighbour) step(ctx context.Context, now time.Time) time.Duration {
 	defer n.endTurn()
-	n.releaseRules(now)
 	n.takeEvents(now)
 	if !n.followEnd(now) {
 		return idle
 	}
+	n.releaseRules(now) // after the end: that must not undo it
 	n.takeAssignment(now)
 	if n.assigned == nil {
 		return idle
@@ -275,7 +275,7 @@ func (n *neighbour) step(ctx context.Context, now time.Time) time.Duration {
 	n.watch(now)
 	n.try(now)
 	n.probe(now)
-	n.catchUp(now)
+	n.sendBacklog(now)
 	n.conclude()
 	if more {
 		return 0
@@ -311,13 +311,13 @@ func (n *neighbour) takeAssignment(now time.Time) {
 		n.forgetProofs()
 	}
 	if n.assigned != nil && n.assigned.router != a.router {
-		n.limits = nil // its document was corrected
+		n.limits, n.backlog = nil, 0 // its document was corrected
 	}
 	last := n.assigned
 	n.assigned = a
 	n.pace.set(a.router.RulesPerSecond, now)
 	if !n.adjust(last, now) {
 		n.chooseRules(now)
-		n.backlog = max(0, n.backlog-batchSize) // which of todo are new is not known, and those must not wait
+		n.backlog = max(0, n.backlog-batchSize) // some of it may have made way for new rules, which must not wait
 	}
 }

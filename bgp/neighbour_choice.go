@@ -124,10 +124,20 @@ func (n *neighbour) adjust(last *assignment, now time.Time) bool {
 			n.cover(e)
 		}
 	}
-	n.todo = resort(n.todo, dropped, queued)
-	n.backlog = max(0, n.backlog-len(dropped))
+	n.requeue(dropped, queued)
 	n.adjustObsolete(lost, now)
 	return true
+}
+
+// requeue changes todo. A route that is only renewed keeps its place, so it stays a part of the backlog.
+func (n *neighbour) requeue(dropped, queued []*judged) {
+	gone := len(dropped)
+	for _, j := range queued {
+		if holds(n.todo, j) {
+			gone--
+		}
+	}
+	n.todo, n.backlog = resort(n.todo, dropped, queued), max(0, n.backlog-gone)
 }
 
 // wants reports whether e is in the table and not obsolete.

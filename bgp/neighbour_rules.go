@@ -104,13 +104,13 @@ func (n *neighbour) repeat() {
 
 // nextBatch moves the head of todo into the table. It runs under mu.
 func (n *neighbour) nextBatch(now time.Time) []*announcement {
-	limit := min(batchSize, len(n.todo)-n.backlog)
+	batch := n.overdue()
+	n.backlog = max(0, n.backlog-len(batch))
+	limit := min(batchSize, len(batch)+len(n.todo)-n.backlog)
 	if n.session.established {
 		limit = min(limit, window-n.session.outbox.length())
 	}
 	limit = n.pace.available(limit, now)
-	batch := n.overdue()
-	limit = min(limit, len(batch)+len(n.todo))
 	has := n.has()
 	for len(batch) < limit {
 		j := n.todo[0]
@@ -128,7 +128,6 @@ func (n *neighbour) nextBatch(now time.Time) []*announcement {
 	if len(n.todo) == 0 {
 		n.todo = nil // it may have been long
 	}
-	n.backlog = min(n.backlog, len(n.todo))
 	n.pace.take(len(batch))
 	return batch
 }

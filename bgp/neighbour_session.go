@@ -1,7 +1,6 @@
 package bgp
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -46,8 +45,7 @@ type session struct {
 // sessionEnd is how and when a session ended.
 type sessionEnd struct {
 	ending
-	why string
-	at  wanted.Instant
+	at wanted.Instant
 }
 
 // sentAt is when a was written in this session; 0 if it was not.
@@ -115,11 +113,12 @@ func (n *neighbour) ended(ev ending, now time.Time) {
 		why = whySilent(&n.assigned.router)
 	}
 	n.markDown(why, ev.failed != nil || ev.heard.is(gobgp.BGP_ERROR_CEASE), now)
-	n.session.end = &sessionEnd{ev, why, at}
+	n.session.end = &sessionEnd{ev, at}
 }
 
-// followEnd learns from the end of a session which rules the router takes. Unless the line just broke, that goes through all rules and needs a
-// turn. It reports false while it waits for one: until then the table stays as the session left it, and the router is not dialled.
+// followEnd learns from the end of a session which rules the router takes. If that may change them, it goes through all rules and needs a
+// turn. It reports false while it waits for one: until then the table stays as the session left it, and the router is not dialled. So the
+// router's time to take the next session counts from the turn.
 func (n *neighbour) followEnd(now time.Time) bool {
 	end := n.session.end
 	if end == nil {
@@ -133,11 +132,12 @@ func (n *neighbour) followEnd(now time.Time) bool {
 	n.session.end = nil
 	blamed, limited := n.blame(end.ending, end.at, now), n.learnLimit(said, end.at, now)
 	n.mu.Lock()
-	if n.stale = changes; limited != "" {
+	n.stale = changes
+	if limited != "" {
 		n.fail(limited)
 	}
 	n.mu.Unlock()
-	n.resetTable(cmp.Or(limited, end.why), now)
+	n.resetTable(now)
 	if soon := now.Add(time.Second); (blamed || limited != "") && n.session.connectAt.After(soon) {
 		n.session.connectAt = soon // the others are waiting
 	}
@@ -268,7 +268,7 @@ const (
 func (n *neighbour) down(why string, now time.Time) {
 	n.disconnect()
 	n.markDown(why, true, now)
-	n.resetTable(why, now)
+	n.resetTable(now)
 }
 
 // markDown notes that the session is over, and whether it ended with a Cease. resetTable has to follow.
@@ -291,14 +291,14 @@ func (n *neighbour) markDown(why string, ceased bool, now time.Time) {
 	clear(n.leaving)
 	n.fail(why)
 	n.enter(wanted.SessionConnecting)
+	n.log.Warn("session is down", "why", why)
 }
 
 // resetTable chooses the rules of a router without a session. The entries keep their records until clearRecords.
-func (n *neighbour) resetTable(why string, now time.Time) {
+func (n *neighbour) resetTable(now time.Time) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.session.oldRecords = true
-	n.log.Warn("session is down", "why", why)
 	n.chooseAgain(now)
 	n.postpone()
 }
@@ -311,7 +311,7 @@ func (n *neighbour) reset(now time.Time) {
 	n.mu.Unlock()
 	n.disconnect()
 	n.markDown(why, false, now) // it does not read the Cease
-	n.resetTable(why, now)
+	n.resetTable(now)
 }
 
 func (n *neighbour) enter(state wanted.SessionState) {
@@ -461,7 +461,7 @@ func (n *neighbour) nextLook(now time.Time) time.Duration {
 		d = min(d, time.Second)
 	}
 	if s.established && len(n.todo) > 0 {
-		if w := n.pace.wait(n.nextSize(), now); w > 0 {
+		if w := n.pace.wait(n.awaitedTokens(), now); w > 0 {
 			d = min(d, w)
 		}
 	}

@@ -3,6 +3,7 @@ package bgp
 import (
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/tidegate/tidegate/bgp/wanted"
@@ -32,6 +33,7 @@ type outbox struct {
 	elapsed func() wanted.Instant
 	wrote   func() // called after each write
 	woken   chan struct{}
+	writing atomic.Pointer[time.Time] // since when; nil between writes
 
 	defersEnd bool // End-of-RIB does not follow the first routes, but waits for addEnd
 
@@ -67,12 +69,15 @@ func (o *outbox) addEnd() {
 	o.add(nil)
 }
 
-// then has endTurn called once all is written that was queued so far, or when a write waits for the router.
-func (o *outbox) then(endTurn func()) {
+// keepTurn has endTurn called once all is written that was queued so far, or when a write waits for the router.
+func (o *outbox) keepTurn(endTurn func()) {
 	o.release()
 	o.mu.Lock()
 	o.endTurn = endTurn
 	o.mu.Unlock()
+	if since := o.writing.Load(); since != nil && time.Since(*since) >= slowWrite {
+		o.release()
+	}
 	o.add(nil)
 }
 
@@ -140,8 +145,10 @@ func (o *outbox) write(changes []change, leaveOut func(change) bool) error {
 				c.sentAt.Store(int64(at))
 			}
 		}
+		o.writing.Store(new(time.Now()))
 		slow := time.AfterFunc(slowWrite, o.release)
 		err = o.conn.send(messages, false)
+		o.writing.Store(nil)
 		if slow.Stop(); err != nil {
 			return err
 		}

@@ -25,13 +25,14 @@ type sessions struct {
 	*twin
 	t    *testing.T
 	last *difference
+	most int    // routes
 	pace int    // rules a second
 	med  uint32 // of the rules from now on
 	at   wanted.Instant
 }
 
 func newSessions(t *testing.T) *sessions {
-	s := &sessions{t: t, twin: newTwin(t), at: wanted.Instant(time.Hour)}
+	s := &sessions{t: t, twin: newTwin(t), most: 40, at: wanted.Instant(time.Hour)}
 	s.n.elapsed, s.n.cfg.provenAfter = func() wanted.Instant { return s.at }, defaultProvenAfter
 	return s
 }
@@ -61,7 +62,7 @@ func (s *sessions) offer(hosts ...byte) {
 	}
 	s.b.follow(set, d)
 	s.last = d
-	s.n.assign(&assignment{plan: s.b.plan(s.at), router: wanted.Router{Name: "r", Group: "edge", Carries: wanted.FlowSpec, IPv4: true, MaxRoutes: 40, RulesPerSecond: s.pace}})
+	s.n.assign(&assignment{plan: s.b.plan(s.at), router: wanted.Router{Name: "r", Group: "edge", Carries: wanted.FlowSpec, IPv4: true, MaxRoutes: s.most, RulesPerSecond: s.pace}})
 }
 
 // want hands over a rule for each host, and withdraws the others.
@@ -180,21 +181,33 @@ func TestNextSessionOwesOnlyItsOwn(t *testing.T) {
 	}
 }
 
-// The end of a session does not go through the table of a router that does not complain, even if a new plan comes with it.
+// Neither a broken line nor a new plan makes a router go through its table, whatever keeps rules from it.
 func TestEndReadsNoEntry(t *testing.T) {
-	s := newSessions(t)
-	s.want(1)
-	s.up()
-	s.write()
-	s.n.table[hostMatch(1).Key()] = nil // whoever reads it panics, or loads the rule again
-	s.offer(1, 2)
-	s.n.eng = &engine{cancel: func() {}, events: []event{lineBroke}}
-	s.n.step(t.Context(), s.now())
-	if s.n.session.established || s.n.table[hostMatch(2).Key()] == nil {
-		t.Fatal("the step missed the end or the plan")
-	}
-	if s.n.table[hostMatch(1).Key()] != nil {
-		t.Error("all rules were chosen again")
+	for name, prepare := range map[string]func(s *sessions){
+		"it hears all rules": func(*sessions) {},
+		"it is paced":        func(s *sessions) { s.pace = 2 },
+		"it is full":         func(s *sessions) { s.most = 2 },
+		"it has a limit":     func(s *sessions) { s.want(1, 3, 4, 5); s.up(); s.write(); s.end(overLimit) },
+		"it has suspects":    func(s *sessions) { s.want(4, 5); s.up(); s.write(); s.end(complaint) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := newSessions(t)
+			prepare(s)
+			s.want(1, 3, 4, 5)
+			s.up()
+			s.write()
+			s.wait(time.Second)
+			s.n.table[hostMatch(1).Key()] = nil // whoever reads it panics, or loads the rule again
+			s.offer(1, 2, 3, 4, 5)
+			s.n.eng = &engine{cancel: func() {}, events: []event{lineBroke}}
+			s.n.step(t.Context(), s.now())
+			if s.n.session.established || s.n.table[hostMatch(2).Key()] == nil {
+				t.Fatal("the step missed the end or the plan")
+			}
+			if s.n.table[hostMatch(1).Key()] != nil {
+				t.Error("all rules were chosen again")
+			}
+		})
 	}
 }
 
@@ -246,5 +259,32 @@ func TestPaceMakesBatches(t *testing.T) {
 	}
 	if got := p.available(4000, now.Add(paceStep*3/4)); got != 20 {
 		t.Errorf("the next batch has %d rules, want 20", got)
+	}
+}
+
+// A route of the backlog that is renewed stays in it. A new one, or one that has become more urgent, lets one more leave without a turn.
+func TestRenewalKeepsTheBacklog(t *testing.T) {
+	route := func(key flowspec.Key, urgency uint32) *judged {
+		return &judged{route: wanted.Route{Key: key, Urgency: urgency}}
+	}
+	a, b, c := route("a", 0), route("b", 0), route("c", 0)
+	n := &neighbour{todo: []*judged{a, b, c}, backlog: 3}
+	n.requeue([]*judged{a, b, c}, []*judged{route("a", 0), route("c", 1), route("d", 0)})
+	if len(n.todo) != 3 || n.backlog != 1 || n.todo[0].route.Key != "c" {
+		t.Errorf("%d of %d routes are the backlog, and the first is %q", n.backlog, len(n.todo), string(n.todo[0].route.Key))
+	}
+}
+
+// An operator's release is not undone by the end of a session that was not followed yet.
+func TestReleaseOutlastsAnEnd(t *testing.T) {
+	s := newSessions(t)
+	s.want(1, 2, 3)
+	s.up()
+	s.write()
+	s.n.ended(overLimit, s.now())
+	s.n.released.Store(true)
+	s.n.step(t.Context(), s.now())
+	if len(s.n.limits) > 0 || s.n.budget.over() > 0 {
+		t.Errorf("%d routes are over a limit", s.n.budget.over())
 	}
 }

@@ -60,13 +60,24 @@ func quarantined(why string) *refusal {
 	return refuse(wanted.RefusedQuarantined, "quarantined at this router: it ended the session after this rule (%s)", why)
 }
 
-// forget ends the suspicion of one key.
-func (s *suspicion) forget(k flowspec.Key) {
-	delete(s.quarantined, k)
-	delete(s.trial, k)
+// forget ends the suspicion of some keys.
+func (s *suspicion) forget(keys []flowspec.Key) {
+	for _, k := range keys {
+		delete(s.quarantined, k)
+		delete(s.trial, k)
+	}
 	for i, part := range s.queue {
-		if at, found := slices.BinarySearch(part, k); found {
-			s.queue[i] = slices.Delete(part, at, at+1)
+		var found []int
+		for _, k := range keys {
+			if at, is := slices.BinarySearch(part, k); is {
+				found = append(found, at)
+			}
+		}
+		for _, at := range found {
+			part[at] = ""
+		}
+		if len(found) > 0 {
+			s.queue[i] = slices.DeleteFunc(part, func(k flowspec.Key) bool { return k == "" })
 		}
 	}
 	s.queue = slices.DeleteFunc(s.queue, func(part []flowspec.Key) bool { return len(part) == 0 })

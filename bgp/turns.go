@@ -31,7 +31,7 @@ const (
 // newTurns leaves half of the processors to the rest.
 func newTurns() *turns { return &turns{free: max(1, runtime.GOMAXPROCS(0)/2)} }
 
-// try begins a turn of n. If it is not its turn it returns nil, and wakes n when it is; n must then try again or leave. waited is
+// try begins a turn of n. If it is not its turn it returns nil, and wakes n when it is; n must then try again, decline or leave. waited is
 // processorWait. end may be called more than once.
 func (t *turns) try(n *neighbour, waited func() time.Duration) (end func()) {
 	if !t.claim(n) {
@@ -63,13 +63,23 @@ func (t *turns) claim(n *neighbour) bool {
 	return false
 }
 
+// decline passes on the turn for which n was woken. It reports false if n is still waiting, and keeps its place then.
+func (t *turns) decline(n *neighbour) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	called := takeOut(&t.called, n)
+	if called {
+		t.pass()
+	}
+	return called
+}
+
 // leave gives up the place of n, or the turn that it has not begun.
 func (t *turns) leave(n *neighbour) {
 	t.mu.Lock()
-	defer t.mu.Unlock()
-	if takeOut(&t.waiting, n); takeOut(&t.called, n) {
-		t.pass()
-	}
+	takeOut(&t.waiting, n)
+	t.mu.Unlock()
+	t.decline(n)
 }
 
 // pass gives a turn to the next router. It runs under mu.
@@ -109,18 +119,18 @@ func (n *neighbour) inTurn() bool {
 	return n.turn.end != nil
 }
 
-// endTurn ends the turn of a step, once what it handed over is written. A step that did not ask for a turn gives up its place.
+// endTurn ends the turn of a step, once what it handed over is written. A turn that the step did not ask for is passed on.
 func (n *neighbour) endTurn() {
 	t := n.turn
-	n.turn = turn{queued: t.queued && t.asked}
+	n.turn = turn{queued: t.queued}
 	switch {
 	case t.end != nil && n.session.outbox != nil:
-		n.session.outbox.then(t.end)
+		n.session.outbox.keepTurn(t.end)
 		time.AfterFunc(longestWrite, t.end)
 	case t.end != nil:
 		t.end()
 	case t.queued && !t.asked:
-		n.turns.leave(n)
+		n.turn.queued = !n.turns.decline(n)
 	}
 }
 

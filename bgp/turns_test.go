@@ -28,3 +28,27 @@ func TestTurnRests(t *testing.T) {
 		}
 	})
 }
+
+// Routers get their turns in the order of asking, however often they ask. One that leaves passes its turn on.
+func TestTurnsAreInOrder(t *testing.T) {
+	one := &turns{free: 1}
+	var ns []*neighbour
+	for i := range 5 {
+		ns = append(ns, &neighbour{woken: make(chan struct{}, 1)})
+		if got := one.claim(ns[i]); got != (i == 0) {
+			t.Fatalf("router %d has a turn: %t", i, got)
+		}
+	}
+	one.claim(ns[1])
+	one.leave(ns[2])
+	one.pass()
+	one.leave(ns[1])
+	if one.claim(ns[4]) || len(ns[3].woken) == 0 || !one.claim(ns[3]) {
+		t.Error("the fourth router is not next after the second and the third have left")
+	}
+	one.pass()
+	one.leave(ns[4])
+	if one.free != 1 || len(one.waiting)+len(one.called) > 0 {
+		t.Errorf("in the end %d turns are free, %d routers wait and %d are called", one.free, len(one.waiting), len(one.called))
+	}
+}

@@ -19,17 +19,12 @@ func (n *neighbour) withhold() {
 	a := n.assigned
 	why := make(map[flowspec.Key]*refusal, len(a.keptOff))
 	for _, k := range a.keptOff {
-		n.suspicion.forget(k.Key)
 		why[k.Key] = refuse(k.Code, "%s", k.Why)
 		if k.Code == wanted.RefusedQuarantined {
 			why[k.Key] = quarantined(k.Why)
 		}
 	}
-	for _, k := range n.suspicion.keys() {
-		if len(a.plan.of(k)) == 0 {
-			n.suspicion.forget(k)
-		}
-	}
+	n.suspicion.forget(slices.DeleteFunc(n.suspicion.keys(), func(k flowspec.Key) bool { return why[k] == nil && len(a.plan.of(k)) > 0 }))
 	n.suspicion.withhold(why)
 	n.withheld = withheld{why: why}
 	for k := range why {
@@ -55,11 +50,13 @@ func (n *neighbour) adjustWithheld(d planStep) {
 			w.planned--
 		}
 	}
+	var unwanted []flowspec.Key
 	for _, j := range d.removed {
 		k := j.route.Key
 		if len(a.plan.of(k)) == 0 && !slices.ContainsFunc(a.keptOff, func(o wanted.Withheld) bool { return o.Key == k }) {
 			delete(w.why, k)
-			n.suspicion.forget(k)
+			unwanted = append(unwanted, k)
 		}
 	}
+	n.suspicion.forget(unwanted)
 }

@@ -367,6 +367,7 @@ func (s *session) keepAlive(every time.Duration) {
 
 // end sends a NOTIFICATION and closes the connection.
 func (s *session) end(n Notification) error {
+	_ = s.conn.SetWriteDeadline(time.Now().Add(writeTimeout)) // that of the last write may have passed; the write fails too if this does
 	_, err := s.conn.Write(message(typeNotification, append([]byte{n.Code, n.Subcode}, s.says...)))
 	// The other side may have answered by hanging up, so that the connection is closed already.
 	if closing := s.conn.Close(); !errors.Is(closing, net.ErrClosed) {

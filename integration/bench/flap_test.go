@@ -27,8 +27,8 @@ func BenchmarkFlap(b *testing.B) {
 			defer debug.SetGCPercent(debug.SetGCPercent(routersGC))
 			c := newChurn(b, &suite{ctx: b.Context(), binary: binary(b)}, 3, row.pace)
 			row.run(c, row.pace)
-			if _, resets := c.sessions(); resets != 0 {
-				b.Errorf("%.0f sessions were reset", resets)
+			if _, resets := c.sessions(); resets != 0 || len(c.router.Sessions()) != len(c.l.nodes) {
+				b.Errorf("%.0f sessions were reset, and the other router had %d", resets, len(c.router.Sessions()))
 			}
 			c.peak()
 		})
@@ -50,7 +50,7 @@ func flapFull(c *churn, _ int) {
 	c.object(bgptest.Notification{Code: 6, Subcode: 1}, func(_ bgptest.Update, rules int) bool { return rules > len(c.base)*3/4 })
 	c.flap(3*time.Minute, slices.Sorted(slices.Values(c.base))[:len(c.base)/3])
 	c.judge("the speakers tried more rules", quantile(c.minute().took, 1))
-	c.said("over_budget")
+	c.said("over_budget", len(c.base)/4, len(c.base)*2/3)
 }
 
 // flapRejecting: the routers come back and reject one rule that they had accepted, so that all rules become suspects. They get all others.
@@ -59,7 +59,7 @@ func flapRejecting(c *churn, _ int) {
 	c.object(bgptest.Notification{Code: 3, Subcode: 10}, func(u bgptest.Update, _ int) bool { return slices.Contains(u.Keys, c.base[at]) })
 	c.flap(15*time.Minute, slices.Delete(slices.Clone(c.base), at, at+1))
 	c.judge("the speakers finished their trials", quantile(c.minute().took, 1))
-	c.said("quarantined")
+	c.said("quarantined", 1, 1)
 }
 
 // flap ends the sessions of all routers but one, and returns how long it takes until they have these rules again. The attacks go on, and the
@@ -112,8 +112,8 @@ func (c *churn) object(n bgptest.Notification, to func(u bgptest.Update, rules i
 	}
 }
 
-// said checks that each node's metrics show routes in that state at all routers but one.
-func (c *churn) said(state string) {
+// said checks that each node's metrics show so many routes in that state at all routers but one.
+func (c *churn) said(state string, least, most int) {
 	c.b.Helper()
 	for i, n := range c.l.nodes {
 		m, err := n.metrics()
@@ -122,12 +122,12 @@ func (c *churn) said(state string) {
 		}
 		routers := 0
 		for name, v := range m {
-			if strings.HasPrefix(name, "tidegate_bgp_routes{") && strings.Contains(name, state) && v > 0 {
+			if strings.HasPrefix(name, "tidegate_bgp_routes{") && strings.Contains(name, state) && int(v) >= least && int(v) <= most {
 				routers++
 			}
 		}
 		if routers != len(c.others) {
-			c.b.Errorf("node %d shows routes that are %s at %d routers, want %d", i+1, state, routers, len(c.others))
+			c.b.Errorf("node %d shows %d to %d routes that are %s at %d routers, want %d", i+1, least, most, state, routers, len(c.others))
 		}
 	}
 }

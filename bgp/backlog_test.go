@@ -1,0 +1,71 @@
+package bgp_test
+
+import (
+	"slices"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/tidegate/tidegate/bgp"
+	"github.com/tidegate/tidegate/bgp/bgptest"
+	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/bgp/wanted"
+)
+
+// The backlog of a paced router waits for turns. An urgent rule and a withdrawal do not.
+func TestBacklogLeavesInTurns(t *testing.T) {
+	const pace, all = 1500, 6000
+	r := router(t)
+	b := join(t)
+	b.OneTurn()
+	w := base(1, neighbour("r1", r, func(w *wanted.Router) { w.RulesPerSecond, w.MaxRoutes = pace, 2*all }))
+	w.Routes = hosts(all)
+	first := b.TakeTurn()
+	b.set(w)
+	waitStatus(t, b, "a router that waits", func() bool { return b.WaitForTurns() == 1 })
+	second := b.TakeTurn()
+	first()
+	defer second()
+	waitStatus(t, b, "the backlog to wait for a turn", func() bool { return r.Table().Len() >= pace && b.WaitForTurns() == 1 })
+	before := r.Table().Keys()
+
+	urgent := discard(t, "203.0.113.9/32")
+	urgent.Urgency = 1
+	w.Revision, w.Routes = 2, append(slices.DeleteFunc(slices.Clone(w.Routes), func(r *wanted.Route) bool { return r.Key == before[0] }), urgent)
+	b.set(w)
+	wait(t, r, "the urgent rule and the withdrawal", func(t bgptest.Table) bool { return t.Has(urgent.Key) && !t.Has(before[0]) })
+	if s := b.session("r1"); len(before) != pace || s.Heard != pace || s.Queued < all-pace {
+		t.Errorf("without a turn the router had %d rules; now it has %d, and %d are queued", len(before), s.Heard, s.Queued)
+	}
+	second()
+	wait(t, r, "all rules", has(keysOf(w.Routes...)...))
+}
+
+// A router that rejected a rule is not dialled before it has had its turn to find the suspects. It would hear the rule again.
+func TestComplaintWaitsForATurn(t *testing.T) {
+	bad := discard(t, "203.0.113.9/32")
+	var heard atomic.Int32
+	r := router(t, func(c *bgptest.Config) {
+		c.Chokes = func(k flowspec.Key) bool { return k == bad.Key && heard.Add(1) > 0 }
+	})
+	b := join(t, func(c *bgp.Config, _ *bgp.Deps) { c.TrialAfter = func() time.Duration { return time.Hour } })
+	b.OneTurn()
+	w := base(1, neighbour("r1", r))
+	w.Routes = hosts(1100)
+	b.set(w)
+	wait(t, r, "all rules", has(keysOf(w.Routes...)...))
+	end := b.TakeTurn()
+	defer end()
+	waitStatus(t, b, "the turn", func() bool { return b.WaitForTurns() == 0 })
+	w.Revision, w.Routes = 2, append(w.Routes, bad)
+	b.set(w)
+	waitStatus(t, b, "the end to wait for a turn", func() bool { return b.WaitForTurns() == 1 })
+	if s := b.session("r1"); s.State.Up() || s.Heard > 0 || s.Refused > 0 || s.LastError == "" || len(r.Sessions()) > 1 {
+		t.Errorf("after %d sessions: %s, %d rules heard, %d held back, last error %q", len(r.Sessions()), s.State, s.Heard, s.Refused, s.LastError)
+	}
+	end()
+	waitStatus(t, b, "a session without the suspects", func() bool { s := b.session("r1"); return s.State.Up() && s.Refused > 0 })
+	if n := heard.Load(); n != 1 {
+		t.Errorf("the router heard the bad rule %d times", n)
+	}
+}
