@@ -17,6 +17,9 @@ import (
 // some seconds is cleared; a rule that is alone on trial when the router ends the session again stays off that router. One
 // that was the only suspect from the start is tried once more, alone, before that is said of it.
 //
+// New rules go on during a trial, and become suspects with it. They are tried first, as a part of their own, so that the search gets on. A
+// rule that is never the only suspect stays off the router when it has failed mostFailures trials and the router took everything between them.
+//
 // Each node has a session of its own with the router, and all of them end. Config.TrialAfter has one node try first. What it
 // finds comes to the others in their Sets (wanted.KeptOff), and is then theirs to keep off without a trial.
 
@@ -26,6 +29,9 @@ const defaultProvenAfter = 5 * time.Second
 // trialEvery is how often a trial is looked at.
 const trialEvery = 250 * time.Millisecond
 
+// mostFailures is how many trials in a row a rule may fail together with new rules.
+const mostFailures = 3
+
 // suspicion is what one router is suspected not to accept. The zero value is none.
 type suspicion struct {
 	trial       map[flowspec.Key]bool   // announced like any other, to see whether the router bears them; nil: none
@@ -33,6 +39,8 @@ type suspicion struct {
 	quarantined map[flowspec.Key]string // kept off the router, and what it said
 	why         string                  // what the router said last
 	since       time.Time               // when the first of trial and queue came under suspicion
+	failed      flowspec.Key            // it was alone on trial at each of the last complaints
+	failures    int                     // how many those were
 	// proven are rules beyond suspicion that have left the table. For those in the table see accepted.
 	proven map[flowspec.Key]*judged
 	// acceptedUntil is provenAfter before the last end of a session without a complaint. What that session wrote by then is proven. Later
@@ -89,30 +97,56 @@ func (s *suspicion) keys() []flowspec.Key {
 }
 
 // suspect takes keys, the most urgent first, to be what the router did not accept. It returns the one that is kept off from
-// now on, if they are one that was alone on trial.
+// now on, if it was alone on trial and no other can be the cause.
 func (s *suspicion) suspect(keys []flowspec.Key, why string, now time.Time) (banned flowspec.Key, is bool) {
-	alone := len(keys) == 1 && len(s.trial) == 1 && s.trial[keys[0]]
 	if len(s.trial)+len(s.queue) == 0 {
 		s.since = now
 	}
+	var tried, others []flowspec.Key
+	for _, k := range keys {
+		if s.trial[k] {
+			tried = append(tried, k)
+		} else {
+			others = append(others, k)
+		}
+	}
+	alone := len(s.trial) == 1 && len(tried) == 1
+	if !alone || s.failed != tried[0] {
+		s.failures = 0
+	}
 	s.trial, s.why = nil, why
+	if alone {
+		s.failed, s.failures = tried[0], s.failures+1
+	}
 	switch {
-	case len(keys) == 0:
-	case alone:
+	case alone && (len(others) == 0 || s.failures == mostFailures):
 		if s.quarantined == nil {
 			s.quarantined = make(map[flowspec.Key]string)
 		}
-		s.quarantined[keys[0]] = why
-		return keys[0], true
-	case len(keys) == 1:
-		s.queue = slices.Insert(s.queue, 0, keys)
+		s.quarantined[tried[0]], s.failures = why, 0
+		s.holdBack(others)
+		return tried[0], true
+	case len(tried) == 0:
+		s.holdBack(halves(others))
 	default:
-		half := (len(keys) + 1) / 2
-		slices.Sort(keys[:half])
-		slices.Sort(keys[half:])
-		s.queue = slices.Insert(s.queue, 0, keys[:half:half], keys[half:])
+		s.holdBack(halves(tried))
+		s.holdBack(others)
 	}
 	return "", false
+}
+
+func halves(keys []flowspec.Key) (first, second []flowspec.Key) {
+	half := (len(keys) + 1) / 2
+	return keys[:half:half], keys[half:]
+}
+
+// holdBack puts parts at the head of the queue. Empty ones are left out.
+func (s *suspicion) holdBack(parts ...[]flowspec.Key) {
+	for _, part := range slices.Backward(parts) {
+		if len(part) > 0 {
+			s.queue = slices.Insert(s.queue, 0, slices.Sorted(slices.Values(part)))
+		}
+	}
 }
 
 // next puts the first of the queue on trial. It reports whether there was any.
@@ -195,7 +229,7 @@ func (n *neighbour) blame(ev ending, at wanted.Instant, now time.Time) bool {
 			s.acceptedUntil = at - wanted.Instant(n.cfg.provenAfter)
 		}
 		if s.trial != nil { // it is no answer: they are tried again
-			s.queue = slices.Insert(s.queue, 0, keysIn(s.trial))
+			s.holdBack(slices.Collect(maps.Keys(s.trial)))
 			s.trial = nil
 		}
 		return false
@@ -212,15 +246,6 @@ func (n *neighbour) blame(ev ending, at wanted.Instant, now time.Time) bool {
 		n.log.Warn("the router ended the session after some rules, which are held back and tried part by part", "rules", len(keys), "why", why)
 	}
 	return len(keys) > 0
-}
-
-func keysIn(m map[flowspec.Key]bool) []flowspec.Key {
-	out := make([]flowspec.Key, 0, len(m))
-	for k := range m {
-		out = append(out, k)
-	}
-	slices.Sort(out)
-	return out
 }
 
 // try goes on with the trial: what the router has accepted for long enough is cleared, and the next part is announced.

@@ -2,6 +2,7 @@ package bgp
 
 import (
 	"fmt"
+	"maps"
 	"slices"
 	"testing"
 	"time"
@@ -97,5 +98,46 @@ func TestProofsOutlastTheTable(t *testing.T) {
 	}
 	if lost := slices.DeleteFunc(slices.Clone(p.verdicts), n.isProven); len(lost) > 0 || len(n.suspicion.proven) > 2*wants+1 {
 		t.Errorf("%d wanted rules have lost their proofs, and %d proofs are kept", len(lost), len(n.suspicion.proven))
+	}
+}
+
+// TestSearchAmongNewRules: new rules come during each trial. The bad rule is found all the same, and no other is quarantined.
+func TestSearchAmongNewRules(t *testing.T) {
+	var s suspicion
+	count := 0
+	fresh := func(n int) (keys []flowspec.Key) {
+		for range n {
+			count++
+			keys = append(keys, flowspec.Key(fmt.Sprint(count)))
+		}
+		return keys
+	}
+	first := fresh(256)
+	bad, ends := first[99], 1
+	s.suspect(first, "code 3", time.Time{})
+	for ends < 100 && s.next() {
+		if s.trial[bad] {
+			ends++
+			s.suspect(append(fresh(250), slices.Collect(maps.Keys(s.trial))...), "code 3", time.Time{})
+		}
+	}
+	if want := 8 + mostFailures; ends != want || len(s.quarantined) != 1 || s.quarantined[bad] == "" {
+		t.Errorf("after %d sessions, want %d, these are quarantined: %q", ends, want, s.quarantined)
+	}
+}
+
+// TestBadNewRulesBlameNoOther: a rule is not quarantined for bad ones that come during its trials, since those fail their own trials.
+func TestBadNewRulesBlameNoOther(t *testing.T) {
+	var s suspicion
+	s.suspect([]flowspec.Key{"good"}, "code 3", time.Time{})
+	for i := 0; i < 10*mostFailures && s.next(); i++ {
+		keys := slices.Collect(maps.Keys(s.trial))
+		if s.trial["good"] {
+			keys = append(keys, flowspec.Key(fmt.Sprint("bad", i)))
+		}
+		s.suspect(keys, "code 3", time.Time{})
+	}
+	if s.quarantined["good"] != "" || len(s.quarantined) < mostFailures {
+		t.Errorf("these are quarantined: %q", s.quarantined)
 	}
 }

@@ -313,8 +313,14 @@ func (c *churn) report(on *stream, i int, due time.Time) {
 	}
 	to := churnTarget(i)
 	c.awaited[arrival{key: floodRule(c.b, to).Match.Key(), gone: on == c.ends}] = due
+	c.signal(on, floodSignal(fmt.Sprint("churn-", i), seq, kind, to))
+}
+
+// signal sends one, and waits for no answer.
+func (c *churn) signal(on *stream, s *pb.Signal) {
+	c.b.Helper()
 	on.batch++
-	if err := on.Send(&pb.StreamSignalsRequest{BatchId: on.batch, Signals: []*pb.Signal{floodSignal(fmt.Sprint("churn-", i), seq, kind, to)}}); err != nil {
+	if err := on.Send(&pb.StreamSignalsRequest{BatchId: on.batch, Signals: []*pb.Signal{s}}); err != nil {
 		c.b.Fatalf("%v\n%s", err, c.l.logs())
 	}
 }

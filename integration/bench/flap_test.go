@@ -11,6 +11,7 @@ import (
 
 	"github.com/tidegate/tidegate/bgp/bgptest"
 	"github.com/tidegate/tidegate/bgp/flowspec"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 // BenchmarkFlap has 49 routers of a cluster at full size lose their sessions at once, while 50 attacks a second begin and end. No change at
@@ -50,16 +51,25 @@ func flapFull(c *churn, _ int) {
 	c.object(bgptest.Notification{Code: 6, Subcode: 1}, func(_ bgptest.Update, rules int) bool { return rules > len(c.base)*3/4 })
 	c.flap(3*time.Minute, slices.Sorted(slices.Values(c.base))[:len(c.base)/3])
 	c.judge("the speakers tried more rules", quantile(c.minute().took, 1))
-	c.said("over_budget", len(c.base)/4, len(c.base)*2/3)
+	if err := c.said("over_budget", len(c.base)/4, len(c.base)*2/3); err != nil {
+		c.b.Error(err)
+	}
 }
 
-// flapRejecting: the routers come back and reject one rule that they had accepted, so that all rules become suspects. They get all others.
+// flapRejecting: the routers come back and reject the rule of a new attack. They get all others, and in the end that one is quarantined.
 func flapRejecting(c *churn, _ int) {
-	at := len(c.base) / 3
-	c.object(bgptest.Notification{Code: 3, Subcode: 10}, func(u bgptest.Update, _ int) bool { return slices.Contains(u.Keys, c.base[at]) })
-	c.flap(15*time.Minute, slices.Delete(slices.Clone(c.base), at, at+1))
-	c.judge("the speakers finished their trials", quantile(c.minute().took, 1))
-	c.said("quarantined", 1, 1)
+	c.judge("the routers accepted their rules", quantile(c.minute().took, 1))
+	to := target(0, 20) // no other attack has it
+	bad := floodRule(c.b, to).Match.Key()
+	c.object(bgptest.Notification{Code: 3, Subcode: 10}, func(u bgptest.Update, _ int) bool { return slices.Contains(u.Keys, bad) })
+	c.signal(c.starts, floodSignal("rejected", 1, pb.SignalKind_SIGNAL_KIND_START, to))
+	c.flap(5*time.Minute, c.base)
+	for minutes := 0; c.said("quarantined", 1, 1) != nil && minutes < 10; minutes++ {
+		c.judge("the speakers looked for the rule", quantile(c.minute().took, 1))
+	}
+	if err := c.said("quarantined", 1, 1); err != nil {
+		c.b.Error(err)
+	}
 }
 
 // flap ends the sessions of all routers but one, and returns how long it takes until they have these rules again. The attacks go on, and the
@@ -113,12 +123,11 @@ func (c *churn) object(n bgptest.Notification, to func(u bgptest.Update, rules i
 }
 
 // said checks that each node's metrics show so many routes in that state at all routers but one.
-func (c *churn) said(state string, least, most int) {
-	c.b.Helper()
+func (c *churn) said(state string, least, most int) error {
 	for i, n := range c.l.nodes {
 		m, err := n.metrics()
 		if err != nil {
-			c.b.Fatal(err)
+			return err
 		}
 		routers := 0
 		for name, v := range m {
@@ -127,7 +136,8 @@ func (c *churn) said(state string, least, most int) {
 			}
 		}
 		if routers != len(c.others) {
-			c.b.Errorf("node %d shows %d to %d routes that are %s at %d routers, want %d", i+1, least, most, state, routers, len(c.others))
+			return fmt.Errorf("node %d shows %d to %d routes that are %s at %d routers, want %d", i+1, least, most, state, routers, len(c.others))
 		}
 	}
+	return nil
 }
