@@ -184,8 +184,7 @@ func (n *neighbour) probe(now time.Time) {
 			}
 		}
 	}
-	n.chooseRules(now)
-	n.postpone()
+	n.chooseMore(now)
 }
 
 // prolongProbes counts the time of the probes from now: the router cannot object to routes that it has not heard.

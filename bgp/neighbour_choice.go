@@ -217,6 +217,13 @@ func (n *neighbour) uncover(e *entry) {
 	}
 }
 
+// chooseMore is chooseRules when a trial or a probe lets the router hear more. The next step hands that over. It runs under mu.
+func (n *neighbour) chooseMore(now time.Time) {
+	n.chooseRules(now)
+	n.postpone()
+	n.wake()
+}
+
 // chooseAgain is chooseRules when a session has begun or ended. Mostly the choice stays, and only what is in flight changes. It runs under mu.
 func (n *neighbour) chooseAgain(now time.Time) {
 	if n.stale {

@@ -18,7 +18,8 @@ import (
 // that was the only suspect from the start is tried once more, alone, before that is said of it.
 //
 // New rules go on during a trial, and become suspects with it. They are tried first, as a part of their own, so that the search gets on. A
-// rule that is never the only suspect stays off the router when it has failed mostFailures trials and the router took everything between them.
+// rule that is never the only suspect stays off the router when it was alone on trial at mostFailures complaints in a row. That is no proof: bad
+// rules may have come during each of those trials, and gone before their own.
 //
 // Each node has a session of its own with the router, and all of them end. Config.TrialAfter has one node try first. What it
 // finds comes to the others in their Sets (wanted.KeptOff), and is then theirs to keep off without a trial.
@@ -97,7 +98,7 @@ func (s *suspicion) keys() []flowspec.Key {
 }
 
 // suspect takes keys, the most urgent first, to be what the router did not accept. It returns the one that is kept off from
-// now on, if it was alone on trial and no other can be the cause.
+// now on, if there is one.
 func (s *suspicion) suspect(keys []flowspec.Key, why string, now time.Time) (banned flowspec.Key, is bool) {
 	if len(s.trial)+len(s.queue) == 0 {
 		s.since = now
@@ -240,6 +241,9 @@ func (n *neighbour) blame(ev ending, at wanted.Instant, now time.Time) bool {
 	}
 	why := strings.TrimPrefix(ev.message, "notification-received ")
 	banned, is := s.suspect(keys, why, now)
+	if is && len(keys) > 1 {
+		n.forgetProofs() // the cause may be a rule that it accepted once, and that must not get one rule after the other quarantined
+	}
 	if is {
 		n.log.Error("the router ended the session after a rule, which is quarantined at this router", "rule", banned.String(), "why", why)
 	} else if len(keys) > 0 {
@@ -272,8 +276,7 @@ func (n *neighbour) try(now time.Time) {
 	}
 	switch had := s.trial != nil; {
 	case s.next():
-		n.chooseRules(now)
-		n.postpone()
+		n.chooseMore(now)
 	case had:
 		n.log.Info("the router accepted all other suspect rules", "quarantined", len(s.quarantined))
 	}

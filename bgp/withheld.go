@@ -24,7 +24,11 @@ func (n *neighbour) withhold() {
 			why[k.Key] = quarantined(k.Why)
 		}
 	}
-	n.suspicion.forget(slices.DeleteFunc(n.suspicion.keys(), func(k flowspec.Key) bool { return why[k] == nil && len(a.plan.of(k)) > 0 }))
+	suspects := n.suspicion.keys()
+	if slices.ContainsFunc(suspects, func(k flowspec.Key) bool { return why[k] != nil }) {
+		n.suspicion.failures = 0 // the rule that another node has found may explain them
+	}
+	n.suspicion.forget(slices.DeleteFunc(suspects, func(k flowspec.Key) bool { return why[k] == nil && len(a.plan.of(k)) > 0 }))
 	n.suspicion.withhold(why)
 	n.withheld = withheld{why: why}
 	for k := range why {
