@@ -27,14 +27,14 @@ func (n *neighbour) unload(now time.Time) {
 // postpone makes todo the backlog, if it is long and the router is paced.
 func (n *neighbour) postpone() {
 	n.backlog = 0
-	if n.pace.rate > 0 && len(n.todo) > batchSize {
-		n.backlog = len(n.todo)
+	if n.pace.rate > 0 && n.todo.size > batchSize {
+		n.backlog = n.todo.size
 	}
 }
 
 // awaitedTokens is how many announcements the pace must allow before more of todo leaves.
 func (n *neighbour) awaitedTokens() int {
-	if len(n.todo) > n.backlog {
+	if n.todo.size > n.backlog {
 		return 1
 	}
 	return n.backlogPart()
@@ -56,5 +56,5 @@ func (n *neighbour) sendBacklog(now time.Time) {
 	n.backlog = 0
 	for n.handOver(now) {
 	}
-	n.backlog = min(before, len(n.todo))
+	n.backlog = min(before, n.todo.size)
 }

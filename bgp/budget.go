@@ -1,6 +1,8 @@
 package bgp
 
 import (
+	"slices"
+
 	"github.com/tidegate/tidegate/bgp/flowspec"
 )
 
@@ -14,7 +16,7 @@ type budget struct {
 type share struct {
 	family         flowspec.Family
 	most, admitted int
-	over           []*judged // in order
+	over           ranked
 }
 
 // newBudget is an empty one for so many routes.
@@ -29,10 +31,10 @@ func newBudget(most int, limits map[flowspec.Family]*limit) budget {
 func (b *budget) of(f flowspec.Family) *share { return &b.shares[f-flowspec.IPv4] }
 
 // over is how many routes are not admitted.
-func (b *budget) over() int { return len(b.shares[0].over) + len(b.shares[1].over) }
+func (b *budget) over() int { return b.shares[0].over.size + b.shares[1].over.size }
 
 // excludes reports whether j, which may be nil, is over the budget.
-func (b *budget) excludes(j *judged) bool { return j != nil && holds(b.of(j.family()).over, j) }
+func (b *budget) excludes(j *judged) bool { return j != nil && b.of(j.family()).over.has(j) }
 
 // room is how many more routes of a share fit.
 func (b *budget) room(s *share) int {
@@ -43,7 +45,7 @@ func (b *budget) room(s *share) int {
 func (b *budget) admit(j *judged) bool {
 	s := b.of(j.family())
 	if b.room(s) <= 0 {
-		s.over = append(s.over, j)
+		s.over.push(j)
 		return false
 	}
 	s.admitted++
@@ -60,39 +62,32 @@ func (b *budget) follow(before []*judged, d planStep, hears func(*judged) bool) 
 	for i := range b.shares {
 		s := &b.shares[i]
 		ours := func(j *judged) bool { return j.family() == s.family && hears(j) }
-		var left, joined []*judged // these leave over, and those join it
+		at := len(before) // the admitted ones stand before it
+		if s.over.size > 0 {
+			at, _ = slices.BinarySearchFunc(before, s.over.first(), mostUrgent)
+		}
 		for _, j := range d.removed {
-			switch {
-			case !ours(j):
-			case holds(s.over, j):
-				left = append(left, j)
-			default:
+			if ours(j) && !s.over.remove(j) {
 				s.admitted--
 				changed[j]--
 			}
 		}
-		at := len(before)
-		if len(s.over) > 0 {
-			at = place(before, s.over[0])
-		}
-		for ; len(joined) < displaced && s.admitted > 0; at-- {
+		for stay := max(0, s.admitted-displaced); s.admitted > stay; at-- {
 			if j := before[at-1]; ours(j) && changed[j] == 0 {
 				s.admitted--
 				changed[j]--
-				joined = append(joined, j)
+				s.over.add(j)
 			}
 		}
 		for _, j := range d.added {
 			if ours(j) {
-				joined = append(joined, j)
+				s.over.add(j)
 			}
 		}
-		s.over = resort(s.over, left, joined)
 	}
 	for s := b.next(); s != nil; s = b.next() {
 		s.admitted++
-		changed[s.over[0]]++
-		s.over = rest(s.over)
+		changed[s.over.pop()]++
 	}
 	return changed.step()
 }
@@ -100,7 +95,7 @@ func (b *budget) follow(before []*judged, d planStep, hears func(*judged) bool) 
 // next is the share with the most urgent route that is over the budget and fits; nil if none does.
 func (b *budget) next() (best *share) {
 	for i := range b.shares {
-		if s := &b.shares[i]; len(s.over) > 0 && b.room(s) > 0 && (best == nil || mostUrgent(s.over[0], best.over[0]) < 0) {
+		if s := &b.shares[i]; s.over.size > 0 && b.room(s) > 0 && (best == nil || mostUrgent(s.over.first(), best.over.first()) < 0) {
 			best = s
 		}
 	}

@@ -157,11 +157,39 @@ func (b *board) change(d *difference) {
 	b.classes = b.classes.with(removed, -1).with(added, 1)
 	b.removed, b.added = allowed(removed), allowed(added)
 	if len(b.removed)+len(b.added) > 0 {
-		b.sorted = resort(append(make([]*judged, 0, len(b.sorted)+len(b.added)), b.sorted...), b.removed, b.added)
+		b.sorted = resort(b.sorted, b.removed, b.added)
 	}
 }
 
 // allowed leaves out what is refused.
 func allowed(js []*judged) []*judged {
 	return slices.DeleteFunc(js, func(j *judged) bool { return j.refusal != nil })
+}
+
+// resort returns a copy of sorted without the removed ones and with the added ones in their places.
+func resort(sorted, removed, added []*judged) []*judged {
+	out := make([]*judged, 0, len(sorted)+len(added))
+	gone := make([]int, len(removed))
+	for k, j := range removed {
+		i, _ := slices.BinarySearchFunc(sorted, j, mostUrgent)
+		for sorted[i] != j { // others of the same key, for other groups
+			i++
+		}
+		gone[k] = i
+	}
+	slices.Sort(gone)
+	at := 0
+	keepUpTo := func(end int) {
+		for ; len(gone) > 0 && gone[0] < end; gone = gone[1:] {
+			out, at = append(out, sorted[at:gone[0]]...), gone[0]+1
+		}
+		out, at = append(out, sorted[at:end]...), end
+	}
+	for _, j := range slices.SortedFunc(slices.Values(added), mostUrgent) {
+		i, _ := slices.BinarySearchFunc(sorted, j, mostUrgent)
+		keepUpTo(i)
+		out = append(out, j)
+	}
+	keepUpTo(len(sorted))
+	return out
 }

@@ -200,7 +200,7 @@ func TestPropertyDiffEqualsWhole(t *testing.T) {
 // hardStates says in which ways the table of n is not just what the plan wants.
 func hardStates(n *neighbour) map[string]bool {
 	return map[string]bool{
-		"paced and behind": n.pace.rate > 0 && len(n.todo) > 0, "paced without a session": n.pace.rate > 0 && !n.session.established,
+		"paced and behind": n.pace.rate > 0 && n.todo.size > 0, "paced without a session": n.pace.rate > 0 && !n.session.established,
 		"full": n.budget.over() > 0, "at a learned limit": len(n.limits) > 0 && n.budget.over() > 0,
 		"withdrawals wait": len(n.obsolete) > 0, "replacements wait": len(n.outdated) > 0,
 		"suspects wait": len(n.suspicion.queue) > 0, "on trial": len(n.suspicion.trial) > 0, "quarantined": len(n.suspicion.quarantined) > 0,
@@ -324,9 +324,9 @@ func compareTwins(t *testing.T, quick, whole *twin) {
 	}
 	same("gone", gone(q.planned), gone(w.planned))
 	x, y := quick.n, whole.n
-	same("todo", said(x.todo), said(y.todo))
+	same("todo", said(x.todo.all()), said(y.todo.all()))
 	for i, s := range x.budget.shares {
-		same("over budget", said(s.over), said(y.budget.shares[i].over))
+		same("over budget", said(s.over.all()), said(y.budget.shares[i].over.all()))
 		same("admitted", s.admitted, y.budget.shares[i].admitted)
 	}
 	same("withheld", slices.Sorted(maps.Keys(x.withheld.why)), slices.Sorted(maps.Keys(y.withheld.why)))

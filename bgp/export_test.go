@@ -93,13 +93,13 @@ func (s *Speaker) Tally(router string) (kept, counted Numbers) {
 	defer n.mu.Unlock()
 	var all wanted.SessionStatus
 	n.standings(func(_ flowspec.Key, w standing) { count(&all, w.state) })
-	for _, j := range n.todo {
+	for _, j := range n.todo.all() {
 		if n.table[j.route.Key] == nil {
 			all.Queued++
 		}
 	}
 	pending := n.pending()
-	for _, j := range slices.Concat(n.budget.shares[0].over, n.budget.shares[1].over) {
+	for _, j := range slices.Concat(n.budget.shares[0].over.all(), n.budget.shares[1].over.all()) {
 		if _, told := pending[j.route.Key]; !told {
 			all.OverBudget++
 		}

@@ -46,7 +46,7 @@ func (l *limit) open() bool { return l.most+1 < l.over }
 
 // due reports whether a probe ends now, or begins since routes of the family's share wait for room.
 func (l *limit) due(now time.Time, s *share) bool {
-	return !l.probeAt.IsZero() && !now.Before(l.probeAt) && (l.probing || len(s.over) > 0)
+	return !l.probeAt.IsZero() && !now.Before(l.probeAt) && (l.probing || s.over.size > 0)
 }
 
 // why says what the router did, and what to do.

@@ -108,7 +108,7 @@ func (c *collector) Collect(ch chan<- prometheus.Metric) {
 func (n *neighbour) tally() (wanted.SessionStatus, counts) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	st := wanted.SessionStatus{State: n.session.state, Queued: len(n.todo), OverBudget: n.budget.over()}
+	st := wanted.SessionStatus{State: n.session.state, Queued: n.todo.size, OverBudget: n.budget.over()}
 	told := make(map[*entry]bool, len(n.obsolete)+len(n.outdated)) // of the table
 	for _, e := range n.obsolete {
 		if told[e] = true; n.carries(e.j) {

@@ -168,7 +168,7 @@ type neighbour struct {
 	table      map[flowspec.Key]*entry
 	inTable    [flowspec.IPv6 + 1]int         // how many routes of each family it has
 	leaving    map[flowspec.Key]*announcement // withdrawals of this session that have not left
-	todo       []*judged                      // still to be announced, in order
+	todo       ranked                         // still to be announced, in order
 	inflight   []*entry                       // handed over, not known to have left; in the order of the outbox
 	unread     []*entry                       // announced in this session, not known to be at the router; in the same order
 	obsolete   []*entry                       // in table, but no longer wanted

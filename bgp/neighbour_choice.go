@@ -16,7 +16,7 @@ func (n *neighbour) chooseRules(now time.Time) {
 	}
 	p, r := n.assigned.plan, &n.assigned.router
 	n.sweep++
-	n.todo, n.outdated, n.stale = nil, nil, false
+	n.todo, n.outdated, n.stale = ranked{}, nil, false
 	n.budget = newBudget(r.MaxRoutes, n.limits)
 	n.coverage.clear()
 	n.withhold()
@@ -30,10 +30,10 @@ func (n *neighbour) chooseRules(now time.Time) {
 			seen++
 		}
 		if n.want(j, e) {
-			n.todo = append(n.todo, j)
+			n.todo.push(j)
 		}
 	}
-	n.backlog = min(n.backlog, len(n.todo))
+	n.backlog = min(n.backlog, n.todo.size)
 	n.collectObsolete(seen, now)
 	n.collectInflight()
 }
@@ -104,7 +104,7 @@ func (n *neighbour) adjust(last *assignment, now time.Time) bool {
 	var lost []*entry
 	var dropped, queued []*judged // these leave todo, and those join it
 	for _, j := range admitted.removed {
-		if holds(n.todo, j) {
+		if n.todo.has(j) {
 			dropped = append(dropped, j)
 			n.coverage.remove(j.dst)
 		}
@@ -133,11 +133,17 @@ func (n *neighbour) adjust(last *assignment, now time.Time) bool {
 func (n *neighbour) requeue(dropped, queued []*judged) {
 	gone := len(dropped)
 	for _, j := range queued {
-		if holds(n.todo, j) {
+		if n.todo.has(j) {
 			gone--
 		}
 	}
-	n.todo, n.backlog = resort(n.todo, dropped, queued), max(0, n.backlog-gone)
+	n.backlog = max(0, n.backlog-gone)
+	for _, j := range dropped {
+		n.todo.remove(j)
+	}
+	for _, j := range queued {
+		n.todo.add(j)
+	}
 }
 
 // wants reports whether e is in the table and not obsolete.

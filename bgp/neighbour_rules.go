@@ -4,7 +4,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/bgp/wanted"
 )
 
@@ -66,7 +65,7 @@ func (n *neighbour) announceSome(now time.Time) bool {
 	batch := n.nextBatch(now)
 	n.mu.Unlock()
 	n.send(batch, dutyAnnounce)
-	return len(batch) > 0 && len(n.todo) > n.backlog
+	return len(batch) > 0 && n.todo.size > n.backlog
 }
 
 // send puts announcements into the outbox, if there is a session.
@@ -106,14 +105,14 @@ func (n *neighbour) repeat() {
 func (n *neighbour) nextBatch(now time.Time) []*announcement {
 	batch := n.overdue()
 	n.backlog = max(0, n.backlog-len(batch))
-	limit := min(batchSize, len(batch)+len(n.todo)-n.backlog)
+	limit := min(batchSize, len(batch)+n.todo.size-n.backlog)
 	if n.session.established {
 		limit = min(limit, window-n.session.outbox.length())
 	}
 	limit = n.pace.available(limit, now)
 	has := n.has()
 	for len(batch) < limit {
-		j := n.todo[0]
+		j := n.todo.first()
 		old := n.table[j.route.Key]
 		if old == nil {
 			f := j.family()
@@ -122,11 +121,7 @@ func (n *neighbour) nextBatch(now time.Time) []*announcement {
 			}
 			has[f]++
 		}
-		n.todo = n.todo[1:]
-		batch = append(batch, n.load(old, j))
-	}
-	if len(n.todo) == 0 {
-		n.todo = nil // it may have been long
+		batch = append(batch, n.load(old, n.todo.pop()))
 	}
 	n.pace.take(len(batch))
 	return batch
@@ -147,7 +142,7 @@ func (n *neighbour) overdue() []*announcement {
 		return nil
 	}
 	at := n.elapsed()
-	var due map[flowspec.Key]bool
+	var due []*judged
 	n.outdated = slices.DeleteFunc(n.outdated, func(e *entry) bool {
 		key := e.j.route.Key
 		if n.table[key] != e {
@@ -156,23 +151,15 @@ func (n *neighbour) overdue() []*announcement {
 		if e.j.route.NotAfter > at {
 			return false
 		}
-		if due == nil {
-			due = make(map[flowspec.Key]bool)
-		}
-		due[key] = true
+		due = append(due, n.planned(key))
 		return true
 	})
-	if due == nil {
-		return nil
-	}
+	slices.SortFunc(due, mostUrgent)
 	var batch []*announcement
-	n.todo = slices.DeleteFunc(n.todo, func(j *judged) bool {
-		if !due[j.route.Key] {
-			return false
-		}
+	for _, j := range due {
+		n.todo.remove(j)
 		batch = append(batch, n.load(n.table[j.route.Key], j))
-		return true
-	})
+	}
 	return batch
 }
 
@@ -251,20 +238,20 @@ func (n *neighbour) mayLeave(e *entry, now time.Time) bool {
 // forceCount is how many obsolete rules have to make room although what replaces them has not left: when the router
 // is full, nothing else can leave and nothing is on its way. A gap of one message cannot be avoided then.
 func (n *neighbour) forceCount(leaving int) int {
-	if leaving > 0 || !n.session.established || len(n.todo) == 0 || len(n.obsolete) == 0 ||
-		len(n.inflight) > 0 || n.table[n.todo[0].route.Key] != nil {
+	if leaving > 0 || !n.session.established || n.todo.size == 0 || len(n.obsolete) == 0 ||
+		len(n.inflight) > 0 || n.table[n.todo.first().route.Key] != nil {
 		return 0
 	}
 	most := n.assigned.router.MaxRoutes
 	if len(n.table) < most {
-		f := n.todo[0].family()
+		f := n.todo.first().family()
 		l := n.limits[f]
 		if len(n.leaving) > 0 || !l.reached(n.has()[f]) {
 			return 0
 		}
 		most = l.most
 	}
-	return min(len(n.todo), len(n.obsolete), max(1, most/forcedShare))
+	return min(n.todo.size, len(n.obsolete), max(1, most/forcedShare))
 }
 
 // remove takes e out of the table. It runs under mu; the caller hands the withdrawal over.
@@ -293,7 +280,7 @@ func (n *neighbour) remove(e *entry) *announcement {
 func (n *neighbour) conclude() {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	loaded := len(n.todo) == 0 || !n.session.established
+	loaded := n.todo.size == 0 || !n.session.established
 	if n.session.awaitsTurn == nil && loaded && len(n.obsolete) == 0 && len(n.leaving) == 0 && (len(n.inflight) == 0 || !n.session.established) {
 		n.reached = n.assigned.plan.revision
 	}

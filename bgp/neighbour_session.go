@@ -460,7 +460,7 @@ func (n *neighbour) nextLook(now time.Time) time.Duration {
 	if len(n.limits) > 0 {
 		d = min(d, time.Second)
 	}
-	if s.established && len(n.todo) > 0 {
+	if s.established && n.todo.size > 0 {
 		if w := n.pace.wait(n.awaitedTokens(), now); w > 0 {
 			d = min(d, w)
 		}

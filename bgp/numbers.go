@@ -67,7 +67,7 @@ func (r *records) count() {
 		r.countAll()
 	}
 	for _, s := range r.n.budget.shares {
-		if len(s.over) > 0 && r.out.OverBudget > 0 {
+		if s.over.size > 0 && r.out.OverBudget > 0 {
 			r.out.Limited = cmp.Or(r.out.Limited, r.limits[s.family])
 		}
 	}
@@ -170,7 +170,7 @@ func (r *records) countAll() {
 	n, out := r.n, r.out
 	from := countedFrom{
 		plan: r.plan, state: n.session.state, since: n.session.since, announced: n.counts.announced, withdrawn: n.counts.withdrawn,
-		table: len(n.table), pending: len(r.pending) + len(n.todo) + n.budget.over(), withheld: len(n.withheld.why), all: len(r.verdicts),
+		table: len(n.table), pending: len(r.pending) + n.todo.size + n.budget.over(), withheld: len(n.withheld.why), all: len(r.verdicts),
 	}
 	if len(r.verdicts) > 0 {
 		from.first = &r.verdicts[0]

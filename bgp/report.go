@@ -180,7 +180,7 @@ func (n *neighbour) pending() map[flowspec.Key]standing {
 
 // queues reports whether a route of that key is in todo. It runs under mu.
 func (n *neighbour) queues(k flowspec.Key) bool {
-	return len(n.todo) > 0 && holds(n.todo, n.planned(k))
+	return n.todo.size > 0 && n.todo.has(n.planned(k))
 }
 
 // waitingState is that of the routes in todo.

@@ -84,9 +84,9 @@ func TestStatusShowsEveryState(t *testing.T) {
 	n.reached = 4
 	load(1, dutyAnnounced, 30*second)
 	load(2, dutyAnnounce, 0)
-	n.todo = []*judged{of(3), of(4)}
+	n.todo = rankedOf(of(3), of(4))
 	n.outdated = []*entry{load(4, dutyAnnounced, 31*second)} // with an earlier action
-	n.budget.of(flowspec.IPv4).over = []*judged{of(5)}
+	n.budget.of(flowspec.IPv4).over = rankedOf(of(5))
 	load(6, dutyAnnounced, 32*second)
 	// 7 is refused, but its withdrawal has not left yet; 8 has expired and is gone; 9 has not been taken up.
 	n.leaving[of(7).route.Key] = announced(7, dutyWithdraw, 33*second)

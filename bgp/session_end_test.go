@@ -268,10 +268,10 @@ func TestRenewalKeepsTheBacklog(t *testing.T) {
 		return &judged{route: wanted.Route{Key: key, Urgency: urgency}}
 	}
 	a, b, c := route("a", 0), route("b", 0), route("c", 0)
-	n := &neighbour{todo: []*judged{a, b, c}, backlog: 3}
+	n := &neighbour{todo: rankedOf(a, b, c), backlog: 3}
 	n.requeue([]*judged{a, b, c}, []*judged{route("a", 0), route("c", 1), route("d", 0)})
-	if len(n.todo) != 3 || n.backlog != 1 || n.todo[0].route.Key != "c" {
-		t.Errorf("%d of %d routes are the backlog, and the first is %q", n.backlog, len(n.todo), string(n.todo[0].route.Key))
+	if n.todo.size != 3 || n.backlog != 1 || n.todo.first().route.Key != "c" {
+		t.Errorf("%d of %d routes are the backlog, and the first is %q", n.backlog, n.todo.size, string(n.todo.first().route.Key))
 	}
 }
 

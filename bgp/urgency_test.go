@@ -1,0 +1,57 @@
+package bgp
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"testing"
+
+	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/bgp/wanted"
+)
+
+func rankedOf(js ...*judged) (r ranked) {
+	for _, j := range js {
+		r.add(j)
+	}
+	return r
+}
+
+func (r *ranked) all() []*judged { return slices.Concat(r.blocks...) }
+
+// Routes in blocks are what they are in one sorted slice, while they grow to many blocks and shrink to none.
+func TestRankedIsASortedList(t *testing.T) {
+	rnd := rand.New(rand.NewPCG(1, 2))
+	routes := make([]*judged, 10*blockSize)
+	var r ranked
+	for i := range routes {
+		routes[i] = &judged{route: wanted.Route{Key: flowspec.Key(fmt.Sprint(i)), Urgency: rnd.Uint32N(3)}}
+	}
+	slices.SortFunc(routes, mostUrgent)
+	list := slices.Clone(routes[:2*blockSize+1])
+	for _, j := range list {
+		r.push(j)
+	}
+	for step := range 20_000 {
+		grows := step/5000%2 == 0
+		j := routes[rnd.IntN(len(routes))]
+		at, has := slices.BinarySearchFunc(list, j, mostUrgent)
+		switch {
+		case r.has(j) != has:
+			t.Fatalf("step %d: has: %t", step, !has)
+		case grows && !has:
+			r.add(j)
+			list = slices.Insert(list, at, j)
+		case (!grows || step%4 == 0) && r.remove(j):
+			list = slices.Delete(list, at, at+1)
+		case !grows && len(list) > 0:
+			if r.pop() != list[0] {
+				t.Fatalf("step %d: another route was first", step)
+			}
+			list = list[1:]
+		}
+		if r.size != len(list) || !slices.Equal(r.all(), list) || slices.ContainsFunc(r.blocks, func(b []*judged) bool { return len(b) == 0 || len(b) > blockSize }) {
+			t.Fatalf("step %d: %d routes in %d blocks are not the %d of the list", step, r.size, len(r.blocks), len(list))
+		}
+	}
+}
