@@ -34,8 +34,8 @@ func TestBacklogLeavesInTurns(t *testing.T) {
 	w.Revision, w.Routes = 2, append(slices.DeleteFunc(slices.Clone(w.Routes), func(r *wanted.Route) bool { return r.Key == before[0] }), urgent)
 	b.set(w)
 	wait(t, r, "the urgent rule and the withdrawal", func(t bgptest.Table) bool { return t.Has(urgent.Key) && !t.Has(before[0]) })
-	if s := b.session("r1"); len(before) != pace || s.Heard != pace || s.Queued < all-pace {
-		t.Errorf("without a turn the router had %d rules; now it has %d, and %d are queued", len(before), s.Heard, s.Queued)
+	if now, queued := r.Table().Len(), b.session("r1").Queued; len(before) != pace || now != pace || queued < all-pace {
+		t.Errorf("without a turn the router had %d rules; now it has %d, and %d are queued", len(before), now, queued)
 	}
 	second()
 	wait(t, r, "all rules", has(keysOf(w.Routes...)...))

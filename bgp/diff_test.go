@@ -345,6 +345,10 @@ func compareTwins(t *testing.T, quick, whole *twin) {
 		}
 		return out
 	}
+	if !x.session.established { // then they are in no order
+		slices.SortFunc(x.obsolete, leastUrgent)
+		slices.SortFunc(y.obsolete, leastUrgent)
+	}
 	same("obsolete", entries(x, x.obsolete), entries(y, y.obsolete))
 	same("table", table(x), table(y))
 	outdated := func(n *neighbour) []string {
@@ -364,7 +368,7 @@ func compareTwins(t *testing.T, quick, whole *twin) {
 
 func saidEntry(n *neighbour, e *entry) string {
 	s := saidOne(e.j) + " " + n.deadlines[e].String()
-	if e.hurry {
+	if e.hurry && n.session.established {
 		s += " hurry"
 	}
 	if e.covers {

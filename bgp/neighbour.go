@@ -257,7 +257,8 @@ func (n *neighbour) step(ctx context.Context, now time.Time) time.Duration {
 	defer n.endTurn()
 	n.takeEvents(now)
 	if !n.followEnd(now) {
-		return idle
+		n.takeAssignment(now) // it leaves the table alone, and status need not count what the router has missed
+		return time.Second
 	}
 	n.releaseRules(now) // after the end: that must not undo it
 	n.takeAssignment(now)
@@ -312,6 +313,9 @@ func (n *neighbour) takeAssignment(now time.Time) {
 	}
 	if n.assigned != nil && n.assigned.router != a.router {
 		n.limits, n.backlog = nil, 0 // its document was corrected
+		if n.session.end != nil {
+			n.session.end.heard = nil // that was said before
+		}
 	}
 	last := n.assigned
 	n.assigned = a

@@ -161,10 +161,10 @@ func (n *neighbour) adjustObsolete(lost []*entry, now time.Time) {
 	for _, e := range lost {
 		n.addObsolete(e, now)
 	}
-	slices.SortFunc(n.obsolete, leastUrgent)
+	n.sortObsolete()
 }
 
-// collectObsolete lists what is in the table and was not seen by chooseRules, the least urgent first.
+// collectObsolete lists what is in the table and was not seen by chooseRules.
 func (n *neighbour) collectObsolete(seen int, now time.Time) {
 	n.obsolete = nil
 	if len(n.table) == seen {
@@ -175,11 +175,22 @@ func (n *neighbour) collectObsolete(seen int, now time.Time) {
 			n.addObsolete(e, now)
 		}
 	}
-	slices.SortFunc(n.obsolete, leastUrgent)
+	n.sortObsolete()
+}
+
+// sortObsolete puts the least urgent first. Without a session they all leave at once.
+func (n *neighbour) sortObsolete() {
+	if n.session.established {
+		slices.SortFunc(n.obsolete, leastUrgent)
+	}
 }
 
 // addObsolete adds e, which is in the table, to what is no longer wanted.
 func (n *neighbour) addObsolete(e *entry, now time.Time) {
+	n.obsolete = append(n.obsolete, e)
+	if !n.session.established {
+		return
+	}
 	p := n.assigned.plan
 	e.hurry = p.goneFor(e.j.route.Key, n.assigned.router.Group)
 	wait := cmp.Or(n.cfg.supersededWait, supersededWait)
@@ -189,7 +200,6 @@ func (n *neighbour) addObsolete(e *entry, now time.Time) {
 	if old, waits := n.deadlines[e]; !waits || now.Add(wait).Before(old) {
 		n.deadlines[e] = now.Add(wait)
 	}
-	n.obsolete = append(n.obsolete, e)
 }
 
 // collectInflight lists what was handed over in this session and has not left, and counts it as covering. coverage must not count any of it yet.

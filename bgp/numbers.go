@@ -96,8 +96,10 @@ func (r *records) countMoving() bool {
 	for _, j := range slices.Concat(ahead.removed, ahead.added) {
 		single[j.route.Key] = true
 	}
-	for k := range r.pending {
-		single[k] = true
+	if n.session.established { // else no route is on its way
+		for k := range r.pending {
+			single[k] = true
+		}
 	}
 	for k := range p.gone {
 		single[k] = true
@@ -124,10 +126,11 @@ func (r *records) countMoving() bool {
 			addNumber(&numbers, &wanted.RouteStatus{State: w.leaving(), Since: r.wall(w.sentAt)})
 		}
 	}
-	if rest -= r.countExcluded(&numbers, single); resting > rest {
-		return false
-	}
+	rest -= r.countExcluded(&numbers, single)
 	if n.session.established {
+		if resting > rest {
+			return false
+		}
 		sent := resting
 		for _, e := range n.unread { // a whole table, after a session has begun
 			if !counted[e] && e.unread(&n.session) {

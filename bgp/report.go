@@ -340,8 +340,12 @@ func (r *records) mine(j *judged) bool { return isFor(&r.out.Router, j) }
 // standing is where the session has a route of that key, and e is what the table has of it; zero: nowhere.
 func (r *records) standing(k flowspec.Key, e *entry) standing {
 	if len(r.pending) > 0 {
-		if w, told := r.pending[k]; told {
+		w, told := r.pending[k]
+		if w.state != "" {
 			return w
+		}
+		if told {
+			e = nil // it was only loaded
 		}
 	}
 	switch n := r.n; {

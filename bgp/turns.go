@@ -23,7 +23,7 @@ const (
 	// turnRest multiplies the time that the process waited for a processor during a turn. The next turn is delayed by that, up to longestRest,
 	// so that a speaker on a busy machine leaves time to its controller.
 	turnRest    = 4
-	longestRest = 400 * time.Millisecond
+	longestRest = time.Second
 	// longestWrite is how long a turn waits at most until its routes are written.
 	longestWrite = time.Second
 )
