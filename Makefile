@@ -89,7 +89,7 @@ bench-hour: build ## three nodes at full size with 50 attacks a second: no rule 
 	TIDEGATE_BIN=$(CURDIR)/bin/tidegate $(GO) test -run '^$$' -bench '^BenchmarkChurn$$' -benchtime 1x -timeout 0 ./integration/bench
 
 .PHONY: bench-flap
-bench-flap: build ## the same size: 49 routers flap that are paced, full or reject a rule, and the 50th must not wait (BENCH=case)
+bench-flap: build ## the same size: 49 paced, full or rejecting routers flap; the 50th must not wait (BENCH=case)
 	TIDEGATE_BIN=$(CURDIR)/bin/tidegate $(GO) test -run '^$$' -bench '^BenchmarkFlap$$/$(BENCH)' -benchtime 1x -timeout 1h ./integration/bench
 
 .PHONY: microbench
