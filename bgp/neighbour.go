@@ -257,7 +257,7 @@ func (n *neighbour) step(ctx context.Context, now time.Time) time.Duration {
 	defer n.endTurn()
 	n.takeEvents(now)
 	if !n.followEnd(now) {
-		n.takeAssignment(now) // it leaves the table alone, and status need not count what the router has missed
+		n.takeAssignment(now) // it adds and removes no entry, and status need not count what the router has missed
 		return time.Second
 	}
 	n.releaseRules(now) // after the end: that must not undo it
@@ -310,11 +310,12 @@ func (n *neighbour) takeAssignment(now time.Time) {
 	if n.assigned != nil && !sameSession(&n.assigned.router, &a.router) {
 		n.suspicion, n.taken, n.slowness = suspicion{}, nil, 0 // another router, perhaps
 		n.forgetProofs()
+		n.session.end, n.session.oldRecords = nil, true // nothing is learned from its last session
 	}
 	if n.assigned != nil && n.assigned.router != a.router {
 		n.limits, n.backlog = nil, 0 // its document was corrected
-		if n.session.end != nil {
-			n.session.end.heard = nil // that was said before
+		if end := n.session.end; end != nil && end.heard.overLimit() {
+			end.heard = nil // the NOTIFICATION was about the old document
 		}
 	}
 	last := n.assigned

@@ -328,3 +328,43 @@ func TestFailuresInARow(t *testing.T) {
 		})
 	}
 }
+
+// What the Set says while an end waits for its turn decides what is learned from that end.
+func TestSetChangesWhileAnEndWaits(t *testing.T) {
+	paced := func(a *assignment) { a.router.RulesPerSecond = 9 }
+	old := hostMatch(1).Key()
+	for name, c := range map[string]struct {
+		end    ending
+		change func(*assignment)
+		holds  func(*neighbour) bool
+	}{
+		"a complaint outlasts an edit": {complaint, paced, func(n *neighbour) bool { return n.suspicion.any() }},
+		"a limit does not":             {overLimit, paced, func(n *neighbour) bool { return len(n.limits) == 0 }},
+		"another router has proven nothing": {complaint, func(a *assignment) { a.router.ASN++ }, func(n *neighbour) bool {
+			return !n.suspicion.any() && !n.accepted(n.table[old])
+		}},
+		"a rule that another node found explains a failure": {complaint, func(a *assignment) {
+			a.keptOff = []wanted.Withheld{{Key: hostMatch(3).Key(), Code: wanted.RefusedQuarantined}}
+		}, func(n *neighbour) bool { return len(n.suspicion.quarantined) == 0 }},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := newSessions(t)
+			s.want(1)
+			s.up()
+			s.write()
+			s.wait(time.Minute)
+			s.want(1, 2, 3)
+			s.write()
+			tried := hostMatch(2).Key()
+			s.n.suspicion = suspicion{trial: map[flowspec.Key]bool{tried: true}, failed: tried, failures: mostFailures - 1}
+			s.n.ended(c.end, s.now())
+			a := *s.n.assigned
+			c.change(&a)
+			s.n.assign(&a)
+			s.n.takeAssignment(s.now())
+			if s.n.followEnd(s.now()); !c.holds(s.n) {
+				t.Errorf("suspicion is %+v, and %d limits are known", s.n.suspicion, len(s.n.limits))
+			}
+		})
+	}
+}

@@ -239,6 +239,11 @@ func (n *neighbour) blame(ev ending, at wanted.Instant, now time.Time) bool {
 	if len(keys) == 0 {
 		n.forgetProofs() // one of them was not
 	}
+	if slices.ContainsFunc(keys, func(k flowspec.Key) bool {
+		return n.withheld.why[k] != nil && n.withheld.why[k].code == wanted.RefusedQuarantined
+	}) {
+		s.failures = 0 // another node has found one of them meanwhile
+	}
 	why := strings.TrimPrefix(ev.message, "notification-received ")
 	banned, is := s.suspect(keys, why, now)
 	if is && len(keys) > 1 {
