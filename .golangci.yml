@@ -3,7 +3,8 @@
 version: "2"
 
 run:
-  timeout: 15m
+  # With an empty cache it compiles everything, on processors that it shares with the tests.
+  timeout: 45m
   # go.mod may not change because somebody ran the linter.
   modules-download-mode: readonly
 
