@@ -58,7 +58,7 @@ func (b *budget) admit(j *judged) bool {
 // Each added route displaces at most one, the least urgent of its family. So that many are put back, and the budget is filled again.
 func (b *budget) follow(before []*judged, d planStep, hears func(*judged) bool) planStep {
 	displaced := len(d.added) - min(b.room(&b.shares[0]), b.room(&b.shares[1]))
-	changed := make(tallies)
+	changed := make(netChanges)
 	for i := range b.shares {
 		s := &b.shares[i]
 		ours := func(j *judged) bool { return j.family() == s.family && hears(j) }

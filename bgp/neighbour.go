@@ -59,7 +59,7 @@ func (p *plan) since(last *plan) (d planStep, known bool) {
 	if len(missed) == 1 {
 		return missed[0], true
 	}
-	changed := make(tallies)
+	changed := make(netChanges)
 	for _, s := range missed {
 		for _, j := range s.removed {
 			changed[j]--
@@ -71,12 +71,12 @@ func (p *plan) since(last *plan) (d planStep, known bool) {
 	return changed.step(), true
 }
 
-// tallies count how often routes were added, less how often they were removed.
-type tallies map[*judged]int
+// netChanges are how often each route was added, minus how often it was removed.
+type netChanges map[*judged]int
 
-// step is what is left of all that.
-func (t tallies) step() (d planStep) {
-	for j, n := range t {
+// step returns the routes that were added or removed in the end.
+func (c netChanges) step() (d planStep) {
+	for j, n := range c {
 		switch {
 		case n < 0:
 			d.removed = append(d.removed, j)
@@ -323,6 +323,6 @@ func (n *neighbour) takeAssignment(now time.Time) {
 	n.pace.set(a.router.RulesPerSecond, now)
 	if !n.adjust(last, now) {
 		n.chooseRules(now)
-		n.backlog = max(0, n.backlog-batchSize) // some of it may have made way for new rules, which must not wait
+		n.backlog = max(0, n.backlog-batchSize) // new rules may have replaced some of it, and must not wait for a turn
 	}
 }

@@ -17,7 +17,7 @@ import (
 // some seconds is cleared; a rule that is alone on trial when the router ends the session again stays off that router. One
 // that was the only suspect from the start is tried once more, alone, before that is said of it.
 //
-// New rules go on during a trial, and become suspects with it. They are tried first, as a part of their own, so that the search gets on. A
+// New rules go on during a trial, and become suspects with it. They are tried first, as a part of their own, so that the search makes progress. A
 // rule that is never the only suspect stays off the router when it was alone on trial at mostFailures complaints in a row. That is no proof: bad
 // rules may have come during each of those trials, and gone before their own.
 //
@@ -247,7 +247,7 @@ func (n *neighbour) blame(ev ending, at wanted.Instant, now time.Time) bool {
 	why := strings.TrimPrefix(ev.message, "notification-received ")
 	banned, is := s.suspect(keys, why, now)
 	if is && len(keys) > 1 {
-		n.forgetProofs() // the cause may be a rule that it accepted once, and that must not get one rule after the other quarantined
+		n.forgetProofs() // the cause may be a rule that it once accepted; with the proofs, good rules would be quarantined one by one
 	}
 	if is {
 		n.log.Error("the router ended the session after a rule, which is quarantined at this router", "rule", banned.String(), "why", why)
