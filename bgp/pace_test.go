@@ -1,0 +1,75 @@
+package bgp
+
+import (
+	"maps"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/bgp/wanted"
+)
+
+// A paced router's session begins with one second's worth of the most urgent rules, whatever it had before. The others follow in batches.
+func TestPacedSessionBegins(t *testing.T) {
+	hosts := func(from, to byte) (out []byte) {
+		for h := from; h <= to; h++ {
+			out = append(out, h)
+		}
+		return out
+	}
+	s := newSessions(t)
+	s.want(hosts(11, 35)...)
+	s.up()
+	s.write()
+	s.pace = 20
+	s.want(hosts(11, 35)...)
+	s.end(lineBroke)
+	s.want(hosts(1, 35)...)
+	has := func(when string, last byte) {
+		t.Helper()
+		var want []flowspec.Key
+		for _, h := range hosts(1, last) {
+			want = append(want, hostMatch(h).Key())
+		}
+		if got := slices.Sorted(maps.Keys(s.n.table)); !slices.Equal(got, want) {
+			t.Errorf("%s: the table has %s, want the first %d", when, got, last)
+		}
+	}
+	after := func(d time.Duration) {
+		s.wait(d)
+		s.n.handOver(s.now())
+	}
+	s.up()
+	has("at the start", 20)
+	after(time.Second / 10)
+	has("after a tenth of a second", 22)
+}
+
+// A pace that is used up lets the next batch leave after paceStep, not each rule by itself. A few rules that are all that waits leave at once.
+func TestPaceMakesBatches(t *testing.T) {
+	var p pacer
+	now := time.Unix(1000, 0)
+	p.set(1000, now)
+	p.take(p.available(5000, now))
+	now = now.Add(paceStep / 4)
+	if many, few, wait := p.available(4000, now), p.available(2, now), p.wait(1, now); many != 0 || few != 2 || wait != paceStep*3/4 {
+		t.Errorf("%d of many may leave, and %d of 2; the next batch is due in %v", many, few, wait)
+	}
+	if got := p.available(4000, now.Add(paceStep*3/4)); got != 20 {
+		t.Errorf("the next batch has %d rules, want 20", got)
+	}
+}
+
+// A route of the backlog that is renewed stays in it. A new one, or one that has become more urgent, lets one more leave without a turn.
+func TestRenewalKeepsTheBacklog(t *testing.T) {
+	route := func(key flowspec.Key, urgency uint32) *judged {
+		return &judged{route: wanted.Route{Key: key, Urgency: urgency}}
+	}
+	a, b, c := route("a", 0), route("b", 0), route("c", 0)
+	n := &neighbour{todo: rankedOf(a, b, c), backlog: 3}
+	n.requeue([]*judged{a, b, c}, []*judged{route("a", 0), route("c", 1), route("d", 0)})
+	if n.todo.size != 3 || n.backlog != 1 || n.todo.first().route.Key != "c" {
+		t.Errorf("%d of %d routes are the backlog, and the first is %q", n.backlog, n.todo.size, string(n.todo.first().route.Key))
+	}
+}
