@@ -139,6 +139,8 @@ type Deps struct {
 	Stores     *Stores
 	Secret     func(name string) (string, bool) // nil: there are no secrets
 	Registerer prometheus.Registerer            // nil: no metrics
+	// Restoring, unless it is nil, is called before Run reads the State from disk, and done after that.
+	Restoring func() (done func())
 }
 
 // LevelMax is the newest level of log entries that this version writes and understands. A higher one stops the node.

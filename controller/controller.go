@@ -204,6 +204,22 @@ func (c *Controller) Close() error {
 	return err
 }
 
+// restore reads the State from this node's disk.
+func (c *Controller) restore() error {
+	if c.deps.Restoring != nil {
+		done := c.deps.Restoring()
+		defer done()
+	}
+	began := time.Now()
+	if err := c.fsm.warmUp(c.stores.Log, c.stores.Snapshots); err != nil {
+		return err
+	}
+	if index := c.State().Index(); index > 0 {
+		c.log.Info("state is restored", "index", index, "log_entries", c.fsm.entries.Load(), "took", time.Since(began).Round(time.Millisecond))
+	}
+	return nil
+}
+
 // Run takes part in the cluster until ctx ends, or until this node cannot go on. When the log holds something that
 // this node does not understand, Run does not end: the node leaves the cluster and goes on announcing to the lifetime
 // of each rule or to the end of the lease, and Status tells why.
@@ -215,7 +231,7 @@ func (c *Controller) Run(ctx context.Context) (err error) {
 			err = errors.Join(err, c.Close())
 		}
 	}()
-	if err := c.fsm.warmUp(c.stores.Log, c.stores.Snapshots); err != nil {
+	if err := c.restore(); err != nil {
 		return c.withRemedy(err)
 	}
 	c.stillDiverged()

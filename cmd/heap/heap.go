@@ -7,6 +7,7 @@ import (
 	"os"
 	"runtime"
 	"runtime/debug"
+	"sync"
 )
 
 // Values of GOGC.
@@ -15,18 +16,27 @@ const (
 	rare    = 200
 )
 
-var _ = runtime.AddCleanup(new([64]byte), endDelay, debug.SetGCPercent(delayed))
+var (
+	usual    = debug.SetGCPercent(delayed) // the setting of the start
+	delayEnd sync.Once
+	_        = runtime.AddCleanup(new([64]byte), func(struct{}) { endDelay() }, struct{}{})
+)
 
-// endDelay returns to the setting of the start, unless CollectRarely came first.
-func endDelay(percent int) {
-	if debug.SetGCPercent(percent) == rare {
-		debug.SetGCPercent(rare)
+// endDelay returns to the setting of the start. Only its first call does anything.
+func endDelay() { delayEnd.Do(func() { debug.SetGCPercent(usual) }) }
+
+// set changes the setting, and returns what undoes that. GOGC overrides it.
+func set(percent int) (undo func()) {
+	if os.Getenv("GOGC") != "" {
+		return func() {}
 	}
+	endDelay()
+	before := debug.SetGCPercent(percent)
+	return func() { debug.SetGCPercent(before) }
 }
 
-// CollectRarely halves the number of collections, and lets the heap grow to three times its live size, not two. GOGC overrides it.
-func CollectRarely() {
-	if os.Getenv("GOGC") == "" {
-		debug.SetGCPercent(rare)
-	}
-}
+// CollectRarely halves the number of collections, and lets the heap grow to three times its live size, not two.
+func CollectRarely() { set(rare) }
+
+// Delay delays collections until done is called. While a node reads its state from disk, they would mark the same objects again and again.
+func Delay() (done func()) { return set(delayed) }

@@ -42,6 +42,8 @@ type Deps struct {
 	Speaker []string
 	// Listening is called once, from Run, when the ports are open: tests ask for port 0.
 	Listening func(Addresses)
+	// Restoring, unless it is nil, is called before the node reads its state from disk, and done after that.
+	Restoring func() (done func())
 }
 
 // Addresses are those that a node really listens on; REST and Desk are empty without one.
@@ -132,6 +134,7 @@ type wiring struct {
 	registry   *prometheus.Registry
 	members    []controller.Member
 	controller *controller.Controller
+	restored   chan struct{} // closed when the controller has read its state from disk
 	speaker    speaker
 	own        *bgp.Speaker     // the speaker, in this process
 	narrowed   *remote.Narrowed // what feeds own
@@ -158,14 +161,14 @@ func (n *Node) wire() (*wiring, error) {
 	if err != nil {
 		return nil, err
 	}
-	w := &wiring{n: n, registry: prometheus.NewRegistry()}
+	w := &wiring{n: n, registry: prometheus.NewRegistry(), restored: make(chan struct{})}
 	w.registry.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 	if err := w.makeSpeaker(elapsed); err != nil {
 		return nil, err
 	}
 	deps := controller.Deps{
 		Logger: n.log.With("part", "controller"), Elapsed: elapsed, Boot: boot, Now: wallClock(), Speaker: w.speaker,
-		Secret: n.secret, Registerer: w.registry,
+		Secret: n.secret, Registerer: w.registry, Restoring: w.restoring,
 	}
 	if err := w.network(&deps); err != nil {
 		return nil, err
@@ -271,7 +274,8 @@ func (w *wiring) parts() ([]part, error) {
 			return serveHTTP(ctx, w.http, handler(w.unready, w.gatherer()))
 		}},
 		{"tls", func(ctx context.Context) error { return w.keys.Run(ctx, w.n.deps.Reload, time.Now) }},
-		{"audit", trail.Run}, // before what makes records, so that it stops after that
+		// Before what makes records, so that it stops after that. It first verifies its newest file, which takes seconds.
+		{"audit", w.afterRestore(trail.Run)},
 	}
 	parts = append(parts, w.speakerParts()...)
 	parts = append(parts, []part{

@@ -16,6 +16,7 @@ import (
 	"google.golang.org/grpc/grpclog"
 
 	"github.com/tidegate/tidegate/cmd/client"
+	"github.com/tidegate/tidegate/cmd/heap"
 	"github.com/tidegate/tidegate/cmd/node"
 	"github.com/tidegate/tidegate/cmd/output"
 )
@@ -43,7 +44,7 @@ certificates at its first start and prints how to use them. "tidegate check" loo
 			reload := make(chan os.Signal, 1)
 			signal.Notify(reload, syscall.SIGHUP)
 			defer signal.Stop(reload)
-			deps := node.Deps{Logger: a.logger(cfg.Log), Version: version(), Reload: reload}
+			deps := node.Deps{Logger: a.logger(cfg.Log), Version: version(), Reload: reload, Restoring: heap.Delay}
 			if deps.Speaker, err = speakerProcess(file); err != nil {
 				return err
 			}
