@@ -169,16 +169,21 @@ func (w *Writer) batch(last bool) error {
 		w.tell(w.name, "somebody else wrote to the audit file, replaced or removed it; compare it with the files of other nodes")
 		w.closeFile()
 	}
+	var states []*policy.State
 	if w.file == nil {
-		if err := w.open(); err != nil {
+		stop := hold(w.deps.Source)
+		err := w.open()
+		if states = stop(); err != nil {
 			return err
 		}
 	}
 	w.lookBack()
 	defer w.leave()
 	before := w.enc.size
-	if err := w.records(w.deps.Source.State()); err != nil {
-		return err
+	for _, s := range append(states, w.deps.Source.State()) {
+		if err := w.records(s); err != nil {
+			return err
+		}
 	}
 	for _, r := range w.deps.Refusals.take(last) {
 		if err := w.enc.Refusal(r); err != nil {

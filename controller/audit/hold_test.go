@@ -1,0 +1,53 @@
+package audit_test
+
+import (
+	"context"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/tidegate/tidegate/controller/audit"
+	"github.com/tidegate/tidegate/integration/faketime"
+	"github.com/tidegate/tidegate/policy"
+)
+
+// polled is a Source that wakes nobody.
+type polled struct{ atomic.Pointer[policy.State] }
+
+func (p *polled) State() *policy.State     { return p.Load() }
+func (p *polled) Updated() <-chan struct{} { return nil }
+
+// More records come than the State keeps, while the Writer opens its file. The file gets all of them.
+func TestBurstWhileTheFileOpens(t *testing.T) {
+	const bursts, each = 4, 8000
+	faketime.Test(t, func(t *testing.T) {
+		var source polled
+		source.Store(policy.NewState())
+		ctx, stop := context.WithCancel(t.Context())
+		defer stop()
+		slow := sync.OnceValue(func() time.Time { // the first line of a file asks for the time
+			defer stop()
+			for range bursts {
+				source.Store(chain(t, source.Load(), each))
+				<-time.After(time.Second)
+			}
+			return epoch()
+		})
+		dir := t.TempDir()
+		deps := audit.Deps{Source: &source, Refusals: audit.NewRefusals(epoch), Logger: slog.New(slog.DiscardHandler), Now: slow}
+		if err := audit.NewWriter(audit.Config{Dir: dir}, deps).Run(ctx); err != nil {
+			t.Fatal(err)
+		}
+		text, err := os.ReadFile(filepath.Join(dir, "audit-000001.jsonl"))
+		if err != nil {
+			t.Fatal(err)
+		}
+		if r := verify(t, text); !r.OK() || r.Records != bursts*each {
+			t.Errorf("the file has %d records, and the gaps %v", r.Records, r.Gaps)
+		}
+	})
+}
