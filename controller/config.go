@@ -139,7 +139,7 @@ type Deps struct {
 	Stores     *Stores
 	Secret     func(name string) (string, bool) // nil: there are no secrets
 	Registerer prometheus.Registerer            // nil: no metrics
-	// Restoring, unless it is nil, is called before Run reads the State from disk, and done after that.
+	// Restoring is called before Run reads the State from disk; its result is called when that ends, even if it fails. It may be nil.
 	Restoring func() (done func())
 }
 

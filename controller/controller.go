@@ -214,7 +214,7 @@ func (c *Controller) restore() error {
 	if err := c.fsm.warmUp(c.stores.Log, c.stores.Snapshots); err != nil {
 		return err
 	}
-	if index := c.State().Index(); index > 0 {
+	if index := c.State().Index(); index > 0 && c.fsm.stoppedBy() == nil {
 		c.log.Info("state is restored", "index", index, "log_entries", c.fsm.entries.Load(), "took", time.Since(began).Round(time.Millisecond))
 	}
 	return nil

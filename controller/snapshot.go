@@ -137,7 +137,7 @@ type recordReader struct {
 // readAhead is how many records may wait to be restored.
 const readAhead = 1024
 
-// records yields those between header and trailer. Another goroutine reads them, since that takes as long as restoring them.
+// records yields the records between header and trailer. Another goroutine reads them, since that takes as long as restoring them.
 func (r *recordReader) records() iter.Seq2[policy.Record, error] {
 	return func(yield func(policy.Record, error) bool) {
 		read, stop := make(chan *raftv1.Record, readAhead), make(chan struct{})

@@ -1,6 +1,6 @@
-// Package heap sets when the garbage collector runs. Importing it delays the first collection until the heap has 16 MB, not 4: most commands end
-// before that, and would be a tenth slower with it. It needs next to nothing itself, so that it is initialized before the packages that ask for
-// most of the memory.
+// Package heap sets how often the garbage collector runs; GOGC overrides what its functions set. Importing it delays the first collection until
+// the heap has 16 MB, not 4: most commands end before that, and would be a tenth slower with it. It needs next to nothing itself, so that it is
+// initialized before the packages that ask for most of the memory.
 package heap
 
 import (
@@ -14,29 +14,35 @@ import (
 const (
 	delayed = 400
 	rare    = 200
+	growing = 400
 )
 
-var (
-	usual    = debug.SetGCPercent(delayed) // the setting of the start
-	delayEnd sync.Once
-	_        = runtime.AddCleanup(new([64]byte), func(struct{}) { endDelay() }, struct{}{})
-)
+// collector is the setting of the garbage collector.
+type collector struct {
+	given int // GOGC as the process got it
+	delay sync.Once
+}
 
-// endDelay returns to the setting of the start. Only its first call does anything.
-func endDelay() { delayEnd.Do(func() { debug.SetGCPercent(usual) }) }
+var process = &collector{given: debug.SetGCPercent(delayed)} //nolint:gochecknoglobals // a process has one garbage collector
 
-// set changes the setting, and returns what undoes that. GOGC overrides it.
-func set(percent int) (undo func()) {
+var _ = runtime.AddCleanup(new([64]byte), (*collector).endDelay, process)
+
+// endDelay ends the delay of the first collection. Later calls do nothing.
+func (c *collector) endDelay() { c.delay.Do(func() { debug.SetGCPercent(c.given) }) }
+
+// set changes GOGC until undo is called.
+func (c *collector) set(percent int) (undo func()) {
 	if os.Getenv("GOGC") != "" {
 		return func() {}
 	}
-	endDelay()
-	before := debug.SetGCPercent(percent)
-	return func() { debug.SetGCPercent(before) }
+	c.endDelay()
+	debug.SetGCPercent(percent)
+	return func() { debug.SetGCPercent(c.given) }
 }
 
 // CollectRarely halves the number of collections, and lets the heap grow to three times its live size, not two.
-func CollectRarely() { set(rare) }
+func CollectRarely() { process.set(rare) }
 
-// Delay delays collections until done is called. While a node reads its state from disk, they would mark the same objects again and again.
-func Delay() (done func()) { return set(delayed) }
+// LetGrow lets the heap grow to five times its live size until undo is called. While a node restores its state, each collection would mark the
+// same objects again.
+func LetGrow() (undo func()) { return process.set(growing) }

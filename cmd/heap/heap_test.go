@@ -2,32 +2,30 @@ package heap
 
 import (
 	"runtime/debug"
-	"sync"
 	"testing"
 )
 
 func TestSettingAfterFirstCollection(t *testing.T) {
-	defer debug.SetGCPercent(debug.SetGCPercent(delayed))
-	endDelay()
-	usual = 100
-	first := endDelay
-	var done func()
-	delay, end := func() { done = Delay() }, func() { done() }
+	process.endDelay()
+	defer debug.SetGCPercent(process.given)
+	var c *collector
+	var undo func()
+	first, set, unset := func() { c.endDelay() }, func() { undo = c.set(rare) }, func() { undo() }
 	for _, tt := range []struct {
 		name, gogc string
 		steps      []func()
 		want       int
 	}{
 		{"a command", "", []func(){first}, 100},
-		{"rarely, before it", "", []func(){CollectRarely, first}, 200},
-		{"rarely, after it", "", []func(){first, CollectRarely}, 200},
-		{"rarely, with GOGC", "100", []func(){CollectRarely, first}, 100},
-		{"delayed", "", []func(){delay, first}, 400},
-		{"delay ends before it", "", []func(){delay, end}, 100},
-		{"delay ends after it", "", []func(){delay, first, end}, 100},
-		{"delayed, with GOGC", "100", []func(){first, delay}, 100},
+		{"set before it", "", []func(){set, first}, rare},
+		{"set after it", "", []func(){first, set}, rare},
+		{"set with GOGC", "100", []func(){set, first}, 100},
+		{"undone before it", "", []func(){set, unset}, 100},
+		{"undone after it", "", []func(){set, first, unset}, 100},
+		{"rarely", "", []func(){CollectRarely}, rare},
+		{"growing", "", []func(){first, func() { LetGrow() }}, growing},
 	} {
-		delayEnd = sync.Once{}
+		c = &collector{given: 100}
 		t.Setenv("GOGC", tt.gogc)
 		for _, step := range tt.steps {
 			step()

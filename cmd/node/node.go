@@ -42,7 +42,7 @@ type Deps struct {
 	Speaker []string
 	// Listening is called once, from Run, when the ports are open: tests ask for port 0.
 	Listening func(Addresses)
-	// Restoring, unless it is nil, is called before the node reads its state from disk, and done after that.
+	// Restoring is called before the node reads its state from disk; its result is called when that ends, even if it fails. It may be nil.
 	Restoring func() (done func())
 }
 
@@ -274,8 +274,7 @@ func (w *wiring) parts() ([]part, error) {
 			return serveHTTP(ctx, w.http, handler(w.unready, w.gatherer()))
 		}},
 		{"tls", func(ctx context.Context) error { return w.keys.Run(ctx, w.n.deps.Reload, time.Now) }},
-		// Before what makes records, so that it stops after that. It first verifies its newest file, which takes seconds.
-		{"audit", w.afterRestore(trail.Run)},
+		{"audit", w.afterRestore(trail.Run)}, // before what makes records, so that it stops after that
 	}
 	parts = append(parts, w.speakerParts()...)
 	parts = append(parts, []part{

@@ -2,7 +2,7 @@ package node
 
 import "context"
 
-// restoring is called before the controller reads its state from disk, and done after that.
+// restoring is controller.Deps.Restoring.
 func (w *wiring) restoring() (done func()) {
 	tell := func() {}
 	if w.n.deps.Restoring != nil {
@@ -14,8 +14,8 @@ func (w *wiring) restoring() (done func()) {
 	}
 }
 
-// afterRestore delays a part until the state is restored, so that it takes no processor from that. If the node stops before, the part
-// still runs, to do what it does at a stop.
+// afterRestore has the audit writer wait until the state is restored: it verifies its newest file first, which would slow the restore by
+// seconds. If the node stops before, the writer still runs, to write its last records.
 func (w *wiring) afterRestore(run func(context.Context) error) func(context.Context) error {
 	return func(ctx context.Context) error {
 		select {

@@ -5,12 +5,14 @@ import (
 	"slices"
 	"testing"
 	"testing/synctest"
+
+	"github.com/tidegate/tidegate/integration/faketime"
 )
 
 func TestPartWaitsForTheState(t *testing.T) {
 	for name, stops := range map[string]bool{"the state is restored": false, "the node stops": true} {
 		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			faketime.Test(t, func(t *testing.T) {
 				var steps []string
 				w := &wiring{restored: make(chan struct{}), n: &Node{deps: Deps{Restoring: func() func() {
 					steps = append(steps, "restoring")

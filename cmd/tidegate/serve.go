@@ -44,7 +44,7 @@ certificates at its first start and prints how to use them. "tidegate check" loo
 			reload := make(chan os.Signal, 1)
 			signal.Notify(reload, syscall.SIGHUP)
 			defer signal.Stop(reload)
-			deps := node.Deps{Logger: a.logger(cfg.Log), Version: version(), Reload: reload, Restoring: heap.Delay}
+			deps := node.Deps{Logger: a.logger(cfg.Log), Version: version(), Reload: reload, Restoring: heap.LetGrow}
 			if deps.Speaker, err = speakerProcess(file); err != nil {
 				return err
 			}
