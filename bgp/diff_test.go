@@ -356,6 +356,8 @@ func compareTwins(t *testing.T, quick, whole *twin) {
 		return slices.Sorted(slices.Values(entries(n, live)))
 	}
 	same("outdated", outdated(x), outdated(y))
+	x.coverage.index()
+	y.coverage.index()
 	for i := range 64 {
 		for _, p := range []netip.Prefix{netip.PrefixFrom(netip.AddrFrom4([4]byte{10, 0, 0, byte(i)}), 32), sixth(i)} {
 			by, _ := x.coverage.table.Get(p)

@@ -2,10 +2,7 @@ package bgp
 
 import (
 	"math"
-	"net/netip"
 	"time"
-
-	"github.com/gaissmai/bart"
 )
 
 // pacer is a token bucket that holds one second's worth. The zero pacer does not pace.
@@ -68,26 +65,3 @@ func (p *pacer) wait(n int, now time.Time) time.Duration {
 	}
 	return max(0, p.next.Sub(now), time.Duration(math.Ceil((float64(n)-p.tokens)/p.rate*float64(time.Second))))
 }
-
-// coverage counts the destinations of announcements that have not left yet. A rule that is to be withdrawn waits while
-// it overlaps one: whatever replaces a rule acts on some packet that the rule acts on, so their destinations overlap.
-type coverage struct {
-	table bart.Table[int]
-}
-
-func (c *coverage) add(p netip.Prefix) {
-	n, _ := c.table.Get(p)
-	c.table.Insert(p, n+1)
-}
-
-func (c *coverage) remove(p netip.Prefix) {
-	if n, ok := c.table.Get(p); ok && n > 1 {
-		c.table.Insert(p, n-1)
-		return
-	}
-	c.table.Delete(p)
-}
-
-func (c *coverage) overlaps(p netip.Prefix) bool { return c.table.OverlapsPrefix(p) }
-
-func (c *coverage) clear() { c.table = bart.Table[int]{} }

@@ -1,0 +1,62 @@
+package bgp
+
+import (
+	"math/rand/v2"
+	"net/netip"
+	"slices"
+	"testing"
+)
+
+// Listed or indexed, a coverage answers as a plain list of its destinations does.
+func TestCoverage(t *testing.T) {
+	random := rand.New(rand.NewPCG(1, 2))
+	pick := func() netip.Prefix {
+		a := netip.AddrFrom4([4]byte{10, 0, 0, byte(random.IntN(256))})
+		if random.IntN(4) == 0 {
+			a = netip.AddrFrom16([16]byte{0x20, 0x01, 0x0d, 0xb8, 15: byte(random.IntN(256))})
+		}
+		return netip.PrefixFrom(a, a.BitLen()-random.IntN(3)).Masked()
+	}
+	var c coverage
+	var want []netip.Prefix
+	both := 0
+	for step := range 50_000 {
+		if random.IntN(80) >= len(want) {
+			want = append(want, pick())
+			c.add(want[len(want)-1])
+		} else {
+			i := random.IntN(2) * random.IntN(len(want))
+			c.remove(want[i])
+			want = slices.Delete(want, i, i+1)
+		}
+		if p := pick(); c.overlaps(p) != slices.ContainsFunc(want, p.Overlaps) {
+			t.Fatalf("step %d: the answer for %s is wrong, with %s", step, p, want)
+		}
+		if len(c.listed) > 0 && c.table.Size() > 0 {
+			both++
+		}
+	}
+	if both == 0 {
+		t.Error("list and table were never used together")
+	}
+}
+
+// The rules of a new session are not indexed, although some of them end before they are written.
+func TestCoverageOfANewSession(t *testing.T) {
+	var c coverage
+	host := func(i int) netip.Prefix {
+		return netip.PrefixFrom(netip.AddrFrom4([4]byte{10, 0, byte(i >> 8), byte(i)}), 32)
+	}
+	for i := range 1000 {
+		c.add(host(i))
+	}
+	c.remove(host(999))
+	for i := range 999 {
+		if c.remove(host(i)); c.table.Size() > 0 {
+			t.Fatalf("indexed after %d rules", i)
+		}
+	}
+	if c.overlaps(netip.MustParsePrefix("10.0.0.0/8")) {
+		t.Error("a destination is left")
+	}
+}
