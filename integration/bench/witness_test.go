@@ -2,6 +2,7 @@ package bench_test
 
 import (
 	"net/netip"
+	"slices"
 	"sync"
 	"testing"
 
@@ -106,19 +107,20 @@ func (w *witness) holds(sessions int, keys []flowspec.Key, others int) bool {
 	all := w.Sessions()
 	w.mu.Lock()
 	defer w.mu.Unlock()
+	var up []*ruleSet
 	for _, s := range all {
 		if !s.Down.IsZero() {
 			continue
 		}
 		rules := w.rules[s.ID]
-		if sessions--; rules == nil || rules.ends || rules.size < len(keys) || rules.size > len(keys)+others {
+		if rules == nil || rules.ends || rules.size < len(keys) || rules.size > len(keys)+others {
 			return false
 		}
-		for _, k := range keys {
-			if !rules.has(w.number(k)) {
-				return false
-			}
-		}
+		up = append(up, rules)
 	}
-	return sessions == 0
+	// The keys come last: looking them up holds up all routers.
+	return len(up) == sessions && !slices.ContainsFunc(keys, func(k flowspec.Key) bool {
+		number := w.number(k)
+		return slices.ContainsFunc(up, func(rules *ruleSet) bool { return !rules.has(number) })
+	})
 }
