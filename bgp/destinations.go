@@ -7,14 +7,14 @@ import (
 	"github.com/gaissmai/bart"
 )
 
-// mostScans is how often the list of a coverage is searched before it is indexed. Indexing costs about as much as that many searches.
+// mostScans is how often the list of a coverage is searched before it is indexed.
 const mostScans = 64
 
 // coverage counts the destinations of announcements that have not left yet. A rule that is to be withdrawn waits while
 // it overlaps one: whatever replaces a rule acts on some packet that the rule acts on, so their destinations overlap.
 //
 // A new session adds all its rules, and removes them in the same order as they are written. So destinations are listed first, and indexed
-// only if they stay.
+// only after mostScans searches. All prefixes are valid and masked.
 type coverage struct {
 	table  bart.Table[int]
 	listed []netip.Prefix // not in table; the oldest first
@@ -46,7 +46,7 @@ func (c *coverage) overlaps(p netip.Prefix) bool {
 	return slices.ContainsFunc(c.scan(), p.Overlaps) || c.table.OverlapsPrefix(p)
 }
 
-// scan returns the list for a search. It is empty if the destinations were indexed instead.
+// scan counts a search, and returns the list for it. After mostScans it indexes the list, which is then empty.
 func (c *coverage) scan() []netip.Prefix {
 	if c.scans++; c.scans > mostScans {
 		c.index()

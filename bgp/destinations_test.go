@@ -15,6 +15,9 @@ func TestCoverage(t *testing.T) {
 		if random.IntN(4) == 0 {
 			a = netip.AddrFrom16([16]byte{0x20, 0x01, 0x0d, 0xb8, 15: byte(random.IntN(256))})
 		}
+		if random.IntN(200) == 0 {
+			return netip.PrefixFrom(a, random.IntN(a.BitLen())).Masked()
+		}
 		return netip.PrefixFrom(a, a.BitLen()-random.IntN(3)).Masked()
 	}
 	var c coverage

@@ -1,6 +1,6 @@
-// Package heap sets how often the garbage collector runs; GOGC overrides what its functions set. Importing it delays the first collection until
-// the heap has 16 MB, not 4: most commands end before that, and would be a tenth slower with it. It needs next to nothing itself, so that it is
-// initialized before the packages that ask for most of the memory.
+// Package heap sets how often the garbage collector runs. Importing it delays the first collection until the heap has 16 MB, not 4: most commands
+// end before that, and would be a tenth slower with it. It needs next to nothing itself, so that it is initialized before the packages that ask
+// for most of the memory. The functions do nothing if GOGC is set, and a process calls only one of them.
 package heap
 
 import (
@@ -30,7 +30,7 @@ var _ = runtime.AddCleanup(new([64]byte), (*collector).endDelay, process)
 // endDelay ends the delay of the first collection. Later calls do nothing.
 func (c *collector) endDelay() { c.delay.Do(func() { debug.SetGCPercent(c.given) }) }
 
-// set changes GOGC until undo is called.
+// set changes GOGC. undo returns to the given value.
 func (c *collector) set(percent int) (undo func()) {
 	if os.Getenv("GOGC") != "" {
 		return func() {}

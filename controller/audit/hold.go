@@ -9,7 +9,8 @@ import (
 // mostHeld bounds the States that hold keeps, in case the disk hangs. They cover 15 s.
 const mostHeld = 60
 
-// hold keeps a State after each pause, and stop returns them. Verifying a large file takes seconds, in which records may leave the State.
+// hold saves the State now and four times a second, until stop returns them. Verifying a large file takes seconds, in which records may
+// leave the State.
 func hold(from Source) (stop func() []*policy.State) {
 	ctx, cancel := context.WithCancel(context.Background())
 	held := make(chan []*policy.State, 1)
