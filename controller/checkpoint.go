@@ -98,24 +98,24 @@ func (c *checker) run(ctx context.Context) {
 	}
 }
 
-// The digest of a large State takes a processor for a second, on all nodes at the same moment, and decisions would wait for it. So it
-// rests for digestRest after each digestRecords records.
-const (
-	digestRecords = 256
-	digestRest    = 10 * time.Millisecond
-)
-
-// digest rests no more once the next State waits.
+// digest rests no more once a State waits that must not be left out.
 func (c *checker) digest(ctx context.Context, s *policy.State) [32]byte {
-	records := 0
+	var p pace
 	return s.DigestPaced(func() {
-		if records++; records%digestRecords == 0 && len(c.wake) == 0 {
+		if rest := p.after(); rest > 0 && !c.behind() {
 			select {
-			case <-time.After(digestRest):
+			case <-time.After(rest):
 			case <-ctx.Done():
 			}
 		}
 	})
+}
+
+// behind reports whether a State waits that all nodes digest.
+func (c *checker) behind() bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.always
 }
 
 // heard notes the checkpoints of another node.

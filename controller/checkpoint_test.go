@@ -113,21 +113,19 @@ func TestTwoNodesThatDifferBothSaySo(t *testing.T) {
 	})
 }
 
-// TestDigestRests: the digest of a large State takes its time, unless the next State waits, and is the same either way.
+// TestDigestRests: the digest of a large State takes its time, unless a State waits that all nodes digest. It is the same either way.
 func TestDigestRests(t *testing.T) {
-	s := manyMitigations(t, 2*digestRecords).state.Load()
+	s := manyMitigations(t, 2*pacedRecords).state.Load()
 	faketime.Test(t, func(t *testing.T) {
-		c := &checker{wake: make(chan struct{}, 1)}
 		for _, waits := range []bool{false, true} {
-			if waits {
-				c.wake <- struct{}{}
-			}
+			c := &checker{wake: make(chan struct{}, 1), always: waits}
+			c.wake <- struct{}{}
 			began := time.Now()
 			if c.digest(t.Context(), s) != s.Digest() {
 				t.Error("the digest is another one")
 			}
 			if rested := time.Since(began); waits != (rested == 0) {
-				t.Errorf("the next State waits: %t; it rested for %s", waits, rested)
+				t.Errorf("such a State waits: %t; it rested for %s", waits, rested)
 			}
 		}
 	})
@@ -135,7 +133,7 @@ func TestDigestRests(t *testing.T) {
 
 // TestCheckpointsAreLeftOut: soon after a long digest a node takes only the checkpoints that all nodes take, and later all again.
 func TestCheckpointsAreLeftOut(t *testing.T) {
-	s := manyMitigations(t, digestRecords).state.Load()
+	s := manyMitigations(t, pacedRecords).state.Load()
 	faketime.Test(t, func(t *testing.T) {
 		c := &checker{every: 16, wake: make(chan struct{}, 1), members: func() []Member { return nil }}
 		go c.run(t.Context())
@@ -148,7 +146,7 @@ func TestCheckpointsAreLeftOut(t *testing.T) {
 			s = next
 			time.Sleep(then) // of the fake clock
 		}
-		const soon = 5 * digestRest
+		const soon = 5 * leastPacedRest
 		pass(96, soon)
 		pass(112, soon)
 		pass(16*checkpointsAlways, time.Minute)

@@ -133,11 +133,8 @@ func (c *Controller) snapshotTurn() bool {
 	return int(now.Unix()/int64(snapshotTurn/time.Second))%len(members) == i
 }
 
-// The snapshot of a large State takes a processor for a second or two, and decisions would wait for it. So on a busy node it rests for
-// snapshotRest after each snapshotRecords records.
+// A snapshot rests on a busy node only; see pace.
 const (
-	snapshotRecords = 256
-	snapshotRest    = 10 * time.Millisecond
 	// snapshotQuiet is how long after its last entry a node counts as busy.
 	snapshotQuiet = 100 * time.Millisecond
 	// snapshotBehind ends the rests once so many octets were decided since the snapshot began: a start would have to repeat them all.
@@ -147,17 +144,19 @@ const (
 // yieldTo returns what a snapshot calls after each record. decided counts the octets of the decisions that this node carried out.
 func yieldTo(decided func() uint64) func() {
 	first := decided()
-	records, seen := 0, first
+	seen := first
+	var p pace
 	var busyUntil time.Time
 	return func() {
-		if records++; records%snapshotRecords != 0 {
+		rest := p.after()
+		if rest == 0 {
 			return
 		}
 		if n := decided(); n != seen {
 			seen, busyUntil = n, time.Now().Add(snapshotQuiet)
 		}
 		if seen-first < snapshotBehind && time.Now().Before(busyUntil) {
-			<-time.After(snapshotRest)
+			<-time.After(rest)
 		}
 	}
 }

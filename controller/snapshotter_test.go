@@ -80,11 +80,11 @@ func TestSnapshotYieldsUnderLoad(t *testing.T) {
 		began := time.Now()
 		for range 2 * entries {
 			decided += snapshotBehind / entries
-			for range snapshotRecords {
+			for range pacedRecords {
 				pause()
 			}
 		}
-		if got, want := time.Since(began), (entries-1)*snapshotRest; got != want {
+		if got, want := time.Since(began), (entries-1)*leastPacedRest; got != want {
 			t.Errorf("it rested for %v, want %v", got, want)
 		}
 	})

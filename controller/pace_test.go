@@ -1,0 +1,33 @@
+package controller
+
+import (
+	"testing"
+	"time"
+
+	"github.com/tidegate/tidegate/integration/faketime"
+)
+
+// TestPace: the slower the records, the longer the rest after them, within bounds. A rest does not count as work.
+func TestPace(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
+		var p pace
+		for _, c := range []struct{ work, want time.Duration }{
+			{0, leastPacedRest},
+			{5 * time.Millisecond, 40 * time.Millisecond},
+			{time.Minute, mostPacedRest},
+			{2 * time.Millisecond, 16 * time.Millisecond},
+		} {
+			for i := range pacedRecords - 1 {
+				if rest := p.after(); rest != 0 {
+					t.Fatalf("a rest of %v after %d records", rest, i+1)
+				}
+			}
+			time.Sleep(c.work) // of the fake clock
+			rest := p.after()
+			if rest != c.want {
+				t.Errorf("after %v of work it rests for %v, want %v", c.work, rest, c.want)
+			}
+			time.Sleep(rest) // of the fake clock
+		}
+	})
+}
