@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"iter"
 	"log/slog"
 	"runtime"
 	"sync"
@@ -50,7 +51,25 @@ func newFSM(log *slog.Logger, p *packer, applied func(uint64, *policy.State)) *f
 }
 
 // Apply implements raft.FSM. It never panics.
-func (f *fsm) Apply(l *raft.Log) any {
+func (f *fsm) Apply(l *raft.Log) any { return f.apply(&logEntry{Log: l}) }
+
+// logEntry is an entry of the log, which may be decoded already.
+type logEntry struct {
+	*raft.Log
+	env *envelope
+	err error
+}
+
+// decode decodes the entry once.
+func (l *logEntry) decode(p *packer) (*envelope, error) {
+	if l.env == nil {
+		env, err := p.unpack(l.Data)
+		l.env, l.err = &env, err
+	}
+	return l.env, l.err
+}
+
+func (f *fsm) apply(l *logEntry) applyResult {
 	if err := f.stoppedBy(); err != nil {
 		return applyResult{err: err}
 	}
@@ -86,12 +105,12 @@ type step struct {
 }
 
 // follow returns the state after a committed entry, or that the entry was decided on another state than s.
-func (f *fsm) follow(s *policy.State, l *raft.Log) (next *policy.State, conflict bool, err error) {
+func (f *fsm) follow(s *policy.State, l *logEntry) (next *policy.State, conflict bool, err error) {
 	if a := f.ahead.Swap(nil); a != nil && a.from == s && a.index == l.Index && bytes.Equal(a.data, l.Data) {
 		f.octets.Add(uint64(a.size))
 		return a.next, false, nil
 	}
-	env, err := f.packer.unpack(l.Data)
+	env, err := l.decode(f.packer)
 	if err != nil {
 		return nil, false, err
 	}
@@ -201,16 +220,38 @@ func (f *fsm) warmUp(logs LogStore, snaps raft.SnapshotStore) error {
 	if err != nil {
 		return fmt.Errorf("cannot read last index: %w", err)
 	}
-	for i := from; i <= min(commit, last); i++ {
-		var l raft.Log
-		if err := logs.GetLog(i, &l); err != nil {
-			return fmt.Errorf("cannot read log entry %d: %w", i, err)
+	for l, err := range f.decoded(logs, from, min(commit, last)) {
+		if err != nil {
+			return err
 		}
-		if l.Type == raft.LogCommand {
-			f.Apply(&l) // an error is kept as the reason why the FSM stopped
-		}
+		f.apply(l) // an error is kept as the reason why the FSM stopped
 	}
 	return nil
+}
+
+// decodedAhead is the size of the largest entry that is decoded ahead, in octets: an apply may take 64 MiB unpacked.
+const decodedAhead = 4 << 10
+
+// decoded yields the commands of a log from one index up to another.
+func (f *fsm) decoded(logs LogStore, from, to uint64) iter.Seq2[*logEntry, error] {
+	return readAhead(func(put func(*logEntry) bool) error {
+		for i := from; i <= to; i++ {
+			l := &logEntry{Log: new(raft.Log)}
+			if err := logs.GetLog(i, l.Log); err != nil {
+				return fmt.Errorf("cannot read log entry %d: %w", i, err)
+			}
+			if l.Type != raft.LogCommand {
+				continue
+			}
+			if len(l.Data) <= decodedAhead {
+				_, _ = l.decode(f.packer) // the entry keeps the error
+			}
+			if !put(l) {
+				break
+			}
+		}
+		return nil
+	})
 }
 
 // restoreNewest restores the newest snapshot. An older one would do, if its log entries were still there, but raft

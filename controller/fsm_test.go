@@ -68,7 +68,7 @@ func TestBaseMismatchIsNoOp(t *testing.T) {
 // prepare computes what the entry makes of the State, as the decider does.
 func prepare(t *testing.T, f *fsm, from *policy.State, index uint64, data []byte) {
 	t.Helper()
-	next, _, err := f.follow(from, &raft.Log{Index: index, Data: data})
+	next, _, err := f.follow(from, &logEntry{Log: &raft.Log{Index: index, Data: data}})
 	if err != nil {
 		t.Fatal(err)
 	}

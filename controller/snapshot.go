@@ -9,7 +9,6 @@ import (
 	"hash"
 	"io"
 	"iter"
-	"sync"
 
 	"github.com/hashicorp/raft"
 	"github.com/klauspost/compress/zstd"
@@ -134,55 +133,35 @@ type recordReader struct {
 	buf []byte
 }
 
-// readAhead is how many records may wait to be restored.
-const readAhead = 1024
-
-// records yields the records between header and trailer. Another goroutine reads them, since that takes as long as restoring them.
+// records yields the records between header and trailer.
 func (r *recordReader) records() iter.Seq2[policy.Record, error] {
 	return func(yield func(policy.Record, error) bool) {
-		read, stop := make(chan *raftv1.Record, readAhead), make(chan struct{})
-		var reader sync.WaitGroup
-		defer reader.Wait()
-		defer close(stop)
-		var err error
-		reader.Go(func() {
-			defer close(read)
-			err = r.send(read, stop)
-		})
-		for rec := range read {
+		for rec, err := range readAhead(r.read) {
+			if err != nil {
+				yield(nil, err)
+				return
+			}
 			var c codec
 			out := c.record(rec)
 			if !yield(out, c.err) || c.err != nil {
 				return
 			}
 		}
-		if err != nil {
-			yield(nil, err)
-		}
 	}
 }
 
-// send reads the snapshot to its end, or until stop is closed.
-func (r *recordReader) send(to chan<- *raftv1.Record, stop <-chan struct{}) (err error) {
-	defer func() { // a snapshot that we cannot read must not end the process
-		if p := recover(); p != nil {
-			err = fmt.Errorf("cannot read record %d: %w: %v", r.n, ErrCorrupt, p)
-		}
-	}()
+// read reads the snapshot to its end, or until put reports false.
+func (r *recordReader) read(put func(*raftv1.Record) bool) error {
 	if err := r.header(); err != nil {
 		return err
 	}
 	for {
-		rec, err := r.next()
-		if err != nil {
+		switch rec, err := r.next(); {
+		case err != nil:
 			return err
-		}
-		if rec.GetTrailer() != nil {
+		case rec.GetTrailer() != nil:
 			return r.end()
-		}
-		select {
-		case to <- rec:
-		case <-stop:
+		case !put(rec):
 			return nil
 		}
 	}
