@@ -221,6 +221,9 @@ func (f *fsm) warmUp(logs LogStore, snaps raft.SnapshotStore) error {
 		return fmt.Errorf("cannot read last index: %w", err)
 	}
 	for l, err := range f.decoded(logs, from, min(commit, last)) {
+		if err == nil && l.env == nil {
+			err = readLog(logs, l.Index, l.Log)
+		}
 		if err != nil {
 			return err
 		}
@@ -229,22 +232,32 @@ func (f *fsm) warmUp(logs LogStore, snaps raft.SnapshotStore) error {
 	return nil
 }
 
-// decodedAhead is the size of the largest entry that is decoded ahead, in octets: an apply may take 64 MiB unpacked.
+func readLog(logs LogStore, index uint64, l *raft.Log) error {
+	if err := logs.GetLog(index, l); err != nil {
+		return fmt.Errorf("cannot read log entry %d: %w", index, err)
+	}
+	return nil
+}
+
+// decodedAhead is the size in the log of the largest entry that is decoded ahead, in octets. A thousand entries may wait, and an apply may
+// take 8 MiB.
 const decodedAhead = 4 << 10
 
-// decoded yields the commands of a log from one index up to another.
+// decoded yields the commands of a log from one index up to another. Large ones come without their data.
 func (f *fsm) decoded(logs LogStore, from, to uint64) iter.Seq2[*logEntry, error] {
 	return readAhead(func(put func(*logEntry) bool) error {
 		for i := from; i <= to; i++ {
 			l := &logEntry{Log: new(raft.Log)}
-			if err := logs.GetLog(i, l.Log); err != nil {
-				return fmt.Errorf("cannot read log entry %d: %w", i, err)
+			if err := readLog(logs, i, l.Log); err != nil {
+				return err
 			}
 			if l.Type != raft.LogCommand {
 				continue
 			}
 			if len(l.Data) <= decodedAhead {
 				_, _ = l.decode(f.packer) // the entry keeps the error
+			} else {
+				l.Data = nil
 			}
 			if !put(l) {
 				break

@@ -1,7 +1,6 @@
 package controller
 
 import (
-	"fmt"
 	"iter"
 	"sync"
 )
@@ -40,7 +39,7 @@ func readAhead[T any](read func(put func(T) bool) error) iter.Seq2[T, error] {
 }
 
 // inBatches sends what read puts, until stop is closed.
-func inBatches[T any](read func(put func(T) bool) error, to chan<- []T, stop <-chan struct{}) (err error) {
+func inBatches[T any](read func(put func(T) bool) error, to chan<- []T, stop <-chan struct{}) error {
 	var batch []T
 	send := func() bool {
 		select {
@@ -52,11 +51,6 @@ func inBatches[T any](read func(put func(T) bool) error, to chan<- []T, stop <-c
 		}
 	}
 	defer send()
-	defer func() { // data that we cannot read must not end the process
-		if p := recover(); p != nil {
-			err = fmt.Errorf("cannot decode: %w: %v", ErrCorrupt, p)
-		}
-	}()
 	return read(func(v T) bool {
 		batch = append(batch, v)
 		return len(batch) < batchAhead || send()

@@ -6,19 +6,17 @@ import (
 	"testing"
 )
 
-// TestReadAhead: all values come in their order, and before the error or the panic that ends them.
+// TestReadAhead: all values come in their order, and before the error that ends them.
 func TestReadAhead(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		name string
 		n    int
-		end  func() error
-		want error
+		end  error
 	}{
-		{"none", 0, func() error { return nil }, nil},
-		{"whole batches", 2 * batchesAhead * batchAhead, func() error { return nil }, nil},
-		{"an error", batchAhead + 1, func() error { return io.ErrUnexpectedEOF }, io.ErrUnexpectedEOF},
-		{"a panic", 3, func() error { panic("index out of range") }, ErrCorrupt},
+		{"none", 0, nil},
+		{"whole batches", 2 * batchesAhead * batchAhead, nil},
+		{"an error", batchAhead + 1, io.ErrUnexpectedEOF},
 	} {
 		got := 0
 		var last error
@@ -26,7 +24,7 @@ func TestReadAhead(t *testing.T) {
 			for i := range c.n {
 				put(i)
 			}
-			return c.end()
+			return c.end
 		}) {
 			if last = err; err != nil {
 				break
@@ -36,8 +34,8 @@ func TestReadAhead(t *testing.T) {
 			}
 			got++
 		}
-		if got != c.n || !errors.Is(last, c.want) {
-			t.Errorf("%s: %d values and %v, want %d and %v", c.name, got, last, c.n, c.want)
+		if got != c.n || !errors.Is(last, c.end) {
+			t.Errorf("%s: %d values and %v, want %d and %v", c.name, got, last, c.n, c.end)
 		}
 	}
 }

@@ -151,7 +151,12 @@ func (r *recordReader) records() iter.Seq2[policy.Record, error] {
 }
 
 // read reads the snapshot to its end, or until put reports false.
-func (r *recordReader) read(put func(*raftv1.Record) bool) error {
+func (r *recordReader) read(put func(*raftv1.Record) bool) (err error) {
+	defer func() { // a snapshot that we cannot read must not end the process
+		if p := recover(); p != nil {
+			err = fmt.Errorf("cannot read record %d: %w: %v", r.n, ErrCorrupt, p)
+		}
+	}()
 	if err := r.header(); err != nil {
 		return err
 	}
