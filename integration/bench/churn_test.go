@@ -160,12 +160,13 @@ func (c *churn) restart() {
 	}
 	c.b.Cleanup(func() { _ = exec.Command("kill", speakers...).Run() })
 	c.node.kill()
-	began := time.Now()
+	began, before := time.Now(), readTicks(c.b)
 	c.l.start()
 	took := time.Since(began)
-	fmt.Printf("ready %.1f s after it was started again\n", took.Seconds())
+	stolen, _ := steal([]ticks{before, readTicks(c.b)})
+	fmt.Printf("ready %.1f s after it was started again; steal time %.0f %%\n", took.Seconds(), stolen)
 	if took > startsWithin {
-		c.b.Errorf("a start took %v", took)
+		c.b.Errorf("a start took %v\n%s", took, c.l.logs())
 	}
 }
 
