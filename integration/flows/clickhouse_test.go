@@ -11,6 +11,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"sync/atomic"
@@ -120,6 +121,37 @@ func TestClickHouse(t *testing.T) {
 	e.do(t, `CREATE TABLE flows_1h0m0s ENGINE = SummingMergeTree((Bytes, Packets)) ORDER BY (TimeReceived, ExporterName, EType, Proto, InIfName, OutIfName, SamplingRate) AS
 		SELECT toStartOfHour(f.TimeReceived) AS TimeReceived, ExporterName, EType, Proto, InIfName, OutIfName, SamplingRate, f.Bytes AS Bytes, f.Packets AS Packets FROM flows AS f`)
 	agree(t, store, simple, hour)
+}
+
+// TestClickHouseNames: flows whose names differ only in their order stay apart, also if the exporters have no names.
+//
+//suite:slow
+func TestClickHouseNames(t *testing.T) {
+	t.Parallel()
+	e := startClickHouse(t)
+	now := time.Now()
+	e.do(t, fmt.Sprintf(`INSERT INTO flows (TimeReceived, Packets, Bytes, ExporterAddress, ExporterName, InIfName, OutIfName) VALUES
+		(%[1]d, 1, 400, '::ffff:203.0.113.1', 'pe1', 'a', 'b'), (%[1]d, 1, 400, '::ffff:203.0.113.1', 'pe1', 'a', 'b'),
+		(%[1]d, 1, 300, '::ffff:203.0.113.1', 'pe1', 'b', 'a'), (%[1]d, 1, 200, '::ffff:203.0.113.2', 'pe2', 'a', 'b')`, now.Unix()))
+	check := func(first, second string) {
+		t.Helper()
+		answer, err := clickhouse.New(clickhouse.Config{URL: e.url}).Sum(t.Context(), flows.Question{
+			From: now.Add(-time.Minute), To: now.Add(time.Minute), By: []flows.Column{flows.Exporter, flows.Input, flows.Output},
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+		var got []string
+		for _, r := range answer.Rows {
+			got = append(got, fmt.Sprintf("%s %s %s %d", r.Exporter, r.Input, r.Output, r.Bytes))
+		}
+		if want := []string{first + " a b 800", first + " b a 300", second + " a b 200"}; !slices.Equal(got, want) {
+			t.Errorf("got %q, want %q", got, want)
+		}
+	}
+	check("pe1", "pe2")
+	e.do(t, "ALTER TABLE flows DROP COLUMN ExporterName")
+	check("203.0.113.1", "203.0.113.2")
 }
 
 // TestClickHouseSpeed: each question about 10 million flows costs a second of processor time at most.

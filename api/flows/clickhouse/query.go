@@ -33,7 +33,7 @@ const rate = "greatest(SamplingRate, 1)"
 func (t table) query(q flows.Question) *query {
 	w := where{table: t}
 	var by []flows.Column
-	var columns, keys []string
+	var columns, keys, hashes []string
 	for _, c := range q.By {
 		expression := t.column(c, q.Step)
 		if expression == "" {
@@ -41,7 +41,18 @@ func (t table) query(q flows.Question) *query {
 			continue
 		}
 		key := fmt.Sprintf("k%d", len(by))
-		by, keys, columns = append(by, c), append(keys, key), append(columns, expression+" AS "+key)
+		switch c {
+		case flows.Exporter, flows.Input, flows.Output:
+			// Grouping by several names takes half as long again as grouping by one hash of them. Each name is hashed on its own, so that
+			// ClickHouse hashes its dictionary and not each flow. The position keeps the two directions between two interfaces apart.
+			hashes, expression = append(hashes, fmt.Sprintf("cityHash64(%s, %d)", expression, len(by))), "any("+expression+")"
+		default:
+			keys = append(keys, key)
+		}
+		by, columns = append(by, c), append(columns, expression+" AS "+key)
+	}
+	if len(hashes) > 0 {
+		keys = append(keys, strings.Join(hashes, " + "))
 	}
 	columns = append(columns, "sum(Packets * "+rate+") AS all_packets", "sum(Bytes * "+rate+") AS all_bytes", "sum(Packets) AS samples",
 		"if(min(SamplingRate) = 0, 0, max(SamplingRate)) AS rate")
