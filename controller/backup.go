@@ -238,8 +238,8 @@ func (c *Controller) replayAll() (last raft.Log, err error) {
 	}
 	for i := last.Index + 1; i <= end; i++ {
 		var l raft.Log
-		if err := c.stores.Log.GetLog(i, &l); err != nil {
-			return last, fmt.Errorf("cannot read log entry %d: %w", i, err)
+		if err := readLog(c.stores.Log, i, &l); err != nil {
+			return last, err
 		}
 		if l.Type == raft.LogCommand {
 			c.fsm.Apply(&l)

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"iter"
 	"log/slog"
 	"runtime"
 	"sync"
@@ -52,22 +51,6 @@ func newFSM(log *slog.Logger, p *packer, applied func(uint64, *policy.State)) *f
 
 // Apply implements raft.FSM. It never panics.
 func (f *fsm) Apply(l *raft.Log) any { return f.apply(&logEntry{Log: l}) }
-
-// logEntry is an entry of the log, which may be decoded already.
-type logEntry struct {
-	*raft.Log
-	env *envelope
-	err error
-}
-
-// decode decodes the entry once.
-func (l *logEntry) decode(p *packer) (*envelope, error) {
-	if l.env == nil {
-		env, err := p.unpack(l.Data)
-		l.env, l.err = &env, err
-	}
-	return l.env, l.err
-}
 
 func (f *fsm) apply(l *logEntry) applyResult {
 	if err := f.stoppedBy(); err != nil {
@@ -220,51 +203,7 @@ func (f *fsm) warmUp(logs LogStore, snaps raft.SnapshotStore) error {
 	if err != nil {
 		return fmt.Errorf("cannot read last index: %w", err)
 	}
-	for l, err := range f.decoded(logs, from, min(commit, last)) {
-		if err == nil && l.env == nil {
-			err = readLog(logs, l.Index, l.Log)
-		}
-		if err != nil {
-			return err
-		}
-		f.apply(l) // an error is kept as the reason why the FSM stopped
-	}
-	return nil
-}
-
-func readLog(logs LogStore, index uint64, l *raft.Log) error {
-	if err := logs.GetLog(index, l); err != nil {
-		return fmt.Errorf("cannot read log entry %d: %w", index, err)
-	}
-	return nil
-}
-
-// decodedAhead is the size in the log of the largest entry that is decoded ahead, in octets. A thousand entries may wait, and an apply may
-// take 8 MiB.
-const decodedAhead = 4 << 10
-
-// decoded yields the commands of a log from one index up to another. Large ones come without their data.
-func (f *fsm) decoded(logs LogStore, from, to uint64) iter.Seq2[*logEntry, error] {
-	return readAhead(func(put func(*logEntry) bool) error {
-		for i := from; i <= to; i++ {
-			l := &logEntry{Log: new(raft.Log)}
-			if err := readLog(logs, i, l.Log); err != nil {
-				return err
-			}
-			if l.Type != raft.LogCommand {
-				continue
-			}
-			if len(l.Data) <= decodedAhead {
-				_, _ = l.decode(f.packer) // the entry keeps the error
-			} else {
-				l.Data = nil
-			}
-			if !put(l) {
-				break
-			}
-		}
-		return nil
-	})
+	return f.replay(logs, from, min(commit, last))
 }
 
 // restoreNewest restores the newest snapshot. An older one would do, if its log entries were still there, but raft

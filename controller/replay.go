@@ -1,0 +1,71 @@
+package controller
+
+import (
+	"fmt"
+	"iter"
+
+	"github.com/hashicorp/raft"
+)
+
+// decodedAhead is the size in the log of the largest entry that is decoded ahead, in octets. A thousand entries may wait, and an apply may
+// take 8 MiB.
+const decodedAhead = 4 << 10
+
+// logEntry is an entry of the log, which may be decoded already.
+type logEntry struct {
+	*raft.Log
+	env *envelope // nil: not decoded
+}
+
+func (l *logEntry) decode(p *packer) (envelope, error) {
+	if l.env != nil {
+		return *l.env, nil
+	}
+	return p.unpack(l.Data)
+}
+
+// replay applies the commands of a log from one index up to another. It returns an error only if the log cannot be read.
+func (f *fsm) replay(logs raft.LogStore, from, to uint64) error {
+	for l, err := range f.decoded(logs, from, to) {
+		if err == nil && l.env == nil {
+			err = readLog(logs, l.Index, l.Log)
+		}
+		if err != nil {
+			return err
+		}
+		f.apply(l) // an error is kept as the reason why the FSM stopped
+	}
+	return nil
+}
+
+// decoded yields the commands of a log. Those that are large or cannot be decoded come with their index only, and must be read again.
+func (f *fsm) decoded(logs raft.LogStore, from, to uint64) iter.Seq2[*logEntry, error] {
+	return readAhead(func(put func(*logEntry) bool) error {
+		for i := from; i <= to; i++ {
+			l := new(raft.Log)
+			if err := readLog(logs, i, l); err != nil {
+				return err
+			}
+			if l.Type == raft.LogCommand && !put(f.decodeAhead(l)) {
+				break
+			}
+		}
+		return nil
+	})
+}
+
+func (f *fsm) decodeAhead(l *raft.Log) *logEntry {
+	if len(l.Data) <= decodedAhead {
+		if env, err := f.packer.unpack(l.Data); err == nil {
+			return &logEntry{Log: l, env: &env}
+		}
+	}
+	return &logEntry{Log: &raft.Log{Index: l.Index}}
+}
+
+func readLog(logs raft.LogStore, index uint64, l *raft.Log) error {
+	if err := logs.GetLog(index, l); err != nil {
+		return fmt.Errorf("cannot read log entry %d: %w", index, err)
+	}
+	return nil
+}

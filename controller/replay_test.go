@@ -1,0 +1,56 @@
+package controller
+
+import (
+	"crypto/rand"
+	"errors"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/tidegate/tidegate/policy"
+)
+
+// TestReplay: small and large entries give the State that Apply gives. A corrupt entry stops the FSM, and a missing one is an error; the
+// entries before them are applied.
+func TestReplay(t *testing.T) {
+	t.Parallel()
+	source, logs := testFSM(t), raft.NewInmemStore()
+	var long strings.Builder // random, so that it stays large when compressed
+	for long.Len() < 4*decodedAhead {
+		long.WriteString(rand.Text())
+	}
+	for i, reason := range []string{"small", long.String(), "small"} {
+		s := source.state.Load()
+		it, err := packItem(s.Level(), item{by: operator, reason: reason, changes: []policy.Change{&policy.PutLease{}}})
+		if err != nil {
+			t.Fatal(err)
+		}
+		data, err := source.packer.pack(s.Index(), time.Unix(1e9, 0).UTC(), [][]byte{it})
+		if err != nil || (len(data) > decodedAhead) != (i == 1) {
+			t.Fatalf("entry %d has %d octets: %v", i+1, len(data), err)
+		}
+		l := &raft.Log{Index: uint64(i + 1), Data: data}
+		source.Apply(l)
+		if err := logs.StoreLog(l); err != nil {
+			t.Fatal(err)
+		}
+	}
+	check := func(to uint64, want, stopped error) {
+		t.Helper()
+		f := testFSM(t)
+		if err := f.replay(logs, 1, to); !errors.Is(err, want) || !errors.Is(f.stoppedBy(), stopped) {
+			t.Errorf("up to %d: got %v and stopped by %v, want %v and %v", to, err, f.stoppedBy(), want, stopped)
+		}
+		if s := f.state.Load(); s.Index() != 3 || s.Digest() != source.state.Load().Digest() {
+			t.Errorf("up to %d: the State at %d differs from the source's at 3", to, s.Index())
+		}
+	}
+	check(3, nil, nil)
+	check(4, raft.ErrLogNotFound, nil)
+	if err := logs.StoreLog(&raft.Log{Index: 4, Data: []byte{0xff}}); err != nil {
+		t.Fatal(err)
+	}
+	check(4, nil, ErrCorrupt)
+}
