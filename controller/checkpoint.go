@@ -98,7 +98,7 @@ func (c *checker) run(ctx context.Context) {
 	}
 }
 
-// digest rests no more once a State waits that must not be left out.
+// digest stops resting when the node is behind.
 func (c *checker) digest(ctx context.Context, s *policy.State) [32]byte {
 	var p pace
 	return s.DigestPaced(func() {
@@ -111,7 +111,7 @@ func (c *checker) digest(ctx context.Context, s *policy.State) [32]byte {
 	})
 }
 
-// behind reports whether a State waits that all nodes digest.
+// behind reports whether a checkpoint that no node skips is waiting.
 func (c *checker) behind() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()

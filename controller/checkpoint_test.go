@@ -113,7 +113,7 @@ func TestTwoNodesThatDifferBothSaySo(t *testing.T) {
 	})
 }
 
-// TestDigestRests: the digest of a large State takes its time, unless a State waits that all nodes digest. It is the same either way.
+// TestDigestRests: the digest of a large State takes its time, unless the node is behind. It is the same either way.
 func TestDigestRests(t *testing.T) {
 	s := manyMitigations(t, 2*pacedRecords).state.Load()
 	faketime.Test(t, func(t *testing.T) {
@@ -125,7 +125,7 @@ func TestDigestRests(t *testing.T) {
 				t.Error("the digest is another one")
 			}
 			if rested := time.Since(began); waits != (rested == 0) {
-				t.Errorf("such a State waits: %t; it rested for %s", waits, rested)
+				t.Errorf("behind: %t; it rested for %s", waits, rested)
 			}
 		}
 	})

@@ -43,8 +43,8 @@ func (t table) query(q flows.Question) *query {
 		key := fmt.Sprintf("k%d", len(by))
 		switch c {
 		case flows.Exporter, flows.Input, flows.Output:
-			// Grouping by several names takes half as long again as grouping by one hash of them. Each name is hashed on its own, so that
-			// ClickHouse hashes its dictionary and not each flow. The position keeps the two directions between two interfaces apart.
+			// Grouping by one hash of the names is faster than grouping by the names. Each name is hashed on its own, so that ClickHouse
+			// hashes its dictionary and not each flow. The position in the hash keeps traffic from A to B apart from traffic from B to A.
 			hashes, expression = append(hashes, fmt.Sprintf("cityHash64(%s, %d)", expression, len(by))), "any("+expression+")"
 		default:
 			keys = append(keys, key)
