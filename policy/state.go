@@ -2,7 +2,6 @@ package policy
 
 import (
 	"fmt"
-	"slices"
 	"time"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
@@ -68,6 +67,7 @@ type State struct {
 	unansweredByTime table.Table[*Attack] // those that nothing was done about, by time of the last change
 	unanswered       table.Table[int]     // number of those, by source
 	attackSpace      attackSpace          // those that are not over, by target
+	neededAttacks    neededAttacks        // the oldest, if none of them may be forgotten
 
 	pace             pace  // what policies did lately
 	usage            usage // of the budgets
@@ -289,6 +289,7 @@ func (s *State) putAttack(a *Attack) {
 	s.attacks.Set(k, a)
 	t := append(table.AppendTime(nil, a.At), k...)
 	s.attacksByTime.Set(t, a)
+	s.neededAttacks.attackChanged(a)
 	if a.Ended {
 		s.endedByTime.Set(t, a)
 	}
@@ -304,6 +305,7 @@ func (s *State) removeAttack(a *Attack) {
 	s.attacks.Remove(k)
 	t := append(table.AppendTime(nil, a.At), k...)
 	s.attacksByTime.Remove(t)
+	s.neededAttacks.attackChanged(a)
 	if a.Ended {
 		s.endedByTime.Remove(t)
 	}
@@ -332,98 +334,4 @@ func (s *State) putResult(r *Result) {
 func (s *State) removeResult(r *Result) {
 	s.results.Remove([]byte(r.RequestID))
 	s.resultsByTime.Remove(append(table.AppendTime(nil, r.At), r.RequestID...))
-}
-
-// prune forgets what is beyond the bounds. What it does depends on the State alone.
-func (s *State) prune() {
-	s.pruneOrders()
-	s.pruneTokens()
-	s.pruneQuarantinedRules()
-	for _, m := range s.leastNeededOver(s.overTold.N - MaxOver) {
-		s.forget(m)
-	}
-	for s.over.N > 2*MaxOver {
-		_, m, _ := s.over.Min()
-		s.forget(m)
-	}
-	s.pace.prune(s.at)
-	for s.attacks.N > MaxAttacks {
-		s.removeAttack(s.leastNeededAttack())
-	}
-	limit := s.at.Add(-Memory)
-	for s.endedByTime.N > 0 {
-		_, a, _ := s.endedByTime.Min()
-		if !a.At.Before(limit) {
-			break
-		}
-		s.removeAttack(a)
-	}
-	for s.unansweredByTime.N > 0 {
-		_, a, _ := s.unansweredByTime.Min()
-		if s.at.Sub(a.At) < AttackWindow {
-			break
-		}
-		s.removeAttack(a)
-	}
-	for s.results.N > 0 {
-		_, r, _ := s.resultsByTime.Min()
-		if s.results.N <= MaxResults && !r.At.Before(limit) {
-			break
-		}
-		s.removeResult(r)
-	}
-}
-
-func (s *State) forget(m *keyedMitigation) {
-	s.unindex(m)
-	s.mitigations.Remove(table.NumberKey(uint64(m.ID)))
-	s.indexNotices(m, false)
-	s.pace.change(m, -1, s.at)
-}
-
-// leastNeededOver are the n mitigations to forget for want of room, the longest over first. What a person withdrew or rejected stays while the
-// attack goes on, whose next report would start it again: up to pruneWalk of them are passed over.
-func (s *State) leastNeededOver(n int) []*keyedMitigation {
-	if n <= 0 {
-		return nil
-	}
-	var out []*keyedMitigation
-	passed := 0
-	for m := range s.overTold.Values() { // MaxOver more than n, so there are enough
-		if s.Level() >= LevelRelease && passed < pruneWalk && s.outlivedByAttack(m.Mitigation) {
-			passed++
-		} else if out = append(out, m); len(out) == n {
-			break
-		}
-	}
-	return out
-}
-
-// outlivedByAttack reports whether a person ended m and one of its attacks goes on.
-func (s *State) outlivedByAttack(m *Mitigation) bool {
-	return m.endedByPerson() && (slices.ContainsFunc(m.Causes, func(c Cause) bool {
-		a, known := s.Attack(c.Source, c.AttackID)
-		return known && !a.Ended && a.Mitigation == m.ID
-	}) || m.MoreCauses > 0 && len(m.unlisted(s)) > 0)
-}
-
-// leastNeededAttack is the attack to forget for want of room: the end of one whose mitigation runs is still to come.
-func (s *State) leastNeededAttack() *Attack {
-	_, oldest, _ := s.attacksByTime.Min()
-	if s.Level() < LevelRelease {
-		return oldest
-	}
-	passed := 0
-	for a := range s.attacksByTime.Values() {
-		if m, ok := s.Mitigation(a.Mitigation); !ok || m.Phase == Over && !m.endedByPerson() {
-			return a
-		}
-		if passed++; passed == pruneWalk {
-			break
-		}
-	}
-	if _, ended, ok := s.endedByTime.Min(); ok {
-		return ended
-	}
-	return oldest
 }

@@ -335,6 +335,44 @@ func TestPruneKeepsWhatRuns(t *testing.T) {
 	}
 }
 
+// TestPruneAfterAChange: once the oldest attacks were all needed, a change to one of them or to its mitigation is still noticed.
+func TestPruneAfterAChange(t *testing.T) {
+	t.Parallel()
+	put := func(id string, m MitigationID) Change {
+		return &PutAttack{Attack{Source: "d", AttackID: id, Mitigation: m, Ended: m == 0}}
+	}
+	many := func(name string, n int, m MitigationID) (cs []Change) {
+		for i := range n {
+			cs = append(cs, put(fmt.Sprint(name, i), m))
+		}
+		return cs
+	}
+	mitigation := func(id MitigationID, phase Phase) Change {
+		return &PutMitigation{&Mitigation{ID: id, Phase: phase, Customer: "a"}}
+	}
+	full := apply(t, NewState(), 1, &PutLevel{LevelRelease}, mitigation(1, Active), mitigation(2, Active), mitigation(3, Over), mitigation(4, Active), put("first", 2))
+	full = apply(t, full, 2, many("running", pruneWalk-1, 1)...)
+	full = apply(t, full, 3, put("behind", 3), put("ended 1", 0), put("ended 2", 0))
+	full = apply(t, full, 4, many("later", MaxAttacks-full.attacks.N+1, 0)...)
+	for _, c := range []struct {
+		name      string
+		change    Change
+		cached    bool
+		forgotten string
+	}{
+		{"another mitigation ends", mitigation(4, Over), true, "ended 2"},
+		{"the mitigation of one ends", mitigation(2, Over), false, "first"},
+		{"one is reported again", put("first", 2), false, "behind"},
+	} {
+		s := apply(t, full, 5, c.change)
+		same(t, c.name+": cached", s.neededAttacks.known, c.cached)
+		s = apply(t, s, 6, put("new", 0))
+		_, remembered := s.Attack("d", c.forgotten)
+		same(t, c.name+": "+c.forgotten+" is remembered", remembered, false)
+		same(t, c.name+": attacks", s.attacks.N, MaxAttacks)
+	}
+}
+
 func TestPruneResults(t *testing.T) {
 	t.Parallel()
 	s := NewState()
