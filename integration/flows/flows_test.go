@@ -60,6 +60,7 @@ func agree(t *testing.T, store flows.Store, simple *flowstest.Store, from time.T
 		{"senders", links, []flows.Column{flows.Source, flows.Exporter, flows.Input, flows.Protocol, flows.SourceService, flows.DestinationService}},
 		{"long packets", []string{"dst 198.18.0.0/24 len >500"}, []flows.Column{flows.Destination, flows.Protocol, flows.SourcePort}},
 		{"networks", []string{"dst 192.0.2.0/24", "dst 203.0.113.0/24", "dst 2001:db8:2::/47"}, []flows.Column{flows.DestinationNet}},
+		{"several lengths", []string{"dst 192.0.2.128/25", "dst 192.0.2.64/28", "dst 192.0.2.1/32", "dst 198.18.0.0/15"}, []flows.Column{flows.Destination}},
 		{"a rule", []string{"dst 192.0.2.0/24 proto udp sport 53"}, []flows.Column{flows.DestinationPort}},
 		{"several rules", []string{"dst 192.0.2.1/32 proto 17|50", "dst 192.0.2.0/24 port 400-500", "ipv6 sport !=53"}, []flows.Column{flows.Protocol}},
 		{"flags", []string{"ipv4 tcp-flags syn"}, []flows.Column{flows.Source}},

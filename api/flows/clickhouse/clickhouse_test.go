@@ -225,6 +225,30 @@ func TestWhere(t *testing.T) {
 	}
 }
 
+// TestFewerLengths: prefixes are split to save lookups, but a query gains maxSplit of them at most.
+func TestFewerLengths(t *testing.T) {
+	t.Parallel()
+	for _, row := range []struct {
+		name, given, want string
+		split             int // by other conditions of the query
+	}{
+		{"none", "", "", 0},
+		{"three lengths", "192.0.2.128/27 192.0.2.0/25 192.0.2.192/26", "192.0.2.0/27 192.0.2.32/27 192.0.2.64/27 192.0.2.96/27 192.0.2.192/27 192.0.2.224/27 192.0.2.128/27", 0},
+		{"too far apart", "2001:db8::/48 2001:db8:1::/126 2001:db8:2::/127", "2001:db8::/48 2001:db8:1::/127 2001:db8:1::2/127 2001:db8:2::/127", 0},
+		{"room for one more", "192.0.2.0/25 192.0.2.128/26 192.0.2.192/27", "192.0.2.0/26 192.0.2.64/26 192.0.2.128/26 192.0.2.192/27", maxSplit - 1},
+		{"no room", "192.0.2.0/25 192.0.2.128/26", "192.0.2.0/25 192.0.2.128/26", maxSplit},
+	} {
+		var ps []netip.Prefix
+		for text := range strings.FieldsSeq(row.given) {
+			ps = append(ps, netip.MustParsePrefix(text))
+		}
+		w := where{split: row.split}
+		if got := fmt.Sprint(w.fewerLengths(ps)); got != "["+row.want+"]" || w.split > maxSplit {
+			t.Errorf("%s: got %s and %d more in all, want %s", row.name, got, w.split, row.want)
+		}
+	}
+}
+
 // TestHours: akvorado's sums of hours answer what they can, if they go back far enough.
 func TestHours(t *testing.T) {
 	t.Parallel()

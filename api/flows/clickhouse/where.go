@@ -8,6 +8,7 @@ import (
 
 	"github.com/tidegate/tidegate/api/flows"
 	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/policy/space"
 )
 
 // The values of the column EType.
@@ -16,10 +17,14 @@ const (
 	ethernetIPv6 = 0x86dd
 )
 
+// maxSplit is how many prefixes a query may gain by splitting. They take 12 KB at most.
+const maxSplit = 256
+
 // where translates matches.
 type where struct {
 	table   table
 	unknown []flows.Unknown
+	split   int // how many prefixes the query has gained
 }
 
 func (w *where) miss(u flows.Unknown) {
@@ -92,7 +97,7 @@ func (w *where) prefixes(t flowspec.ComponentType, ps []netip.Prefix) string {
 		return ""
 	}
 	var byLength [129][]string
-	for _, p := range ps {
+	for _, p := range w.fewerLengths(ps) {
 		// The column holds IPv4 addresses in their IPv6 form.
 		length := p.Bits() + 128 - p.Addr().BitLen()
 		byLength[length] = append(byLength[length], "'"+netip.AddrFrom16(p.Addr().As16()).String()+"'")
@@ -108,6 +113,39 @@ func (w *where) prefixes(t flowspec.ComponentType, ps []netip.Prefix) string {
 		}
 	}
 	return either(choices)
+}
+
+// fewerLengths returns prefixes of one family that hold the same addresses. Each length is one more lookup for each flow, so the prefixes of
+// a length are split to the next longer one, as far as maxSplit allows.
+func (w *where) fewerLengths(ps []netip.Prefix) []netip.Prefix {
+	var done, pending []netip.Prefix // pending has one length
+	for _, p := range slices.SortedStableFunc(slices.Values(ps), func(a, b netip.Prefix) int { return a.Bits() - b.Bits() }) {
+		if len(pending) > 0 && pending[0].Bits() < p.Bits() {
+			if parts := split(pending, p.Bits(), len(pending)+maxSplit-w.split); parts != nil {
+				w.split, pending = w.split+len(parts)-len(pending), parts
+			} else {
+				done, pending = append(done, pending...), nil
+			}
+		}
+		pending = append(pending, p)
+	}
+	return append(done, pending...)
+}
+
+// split splits prefixes of one length to a longer one; nil: that would make more than most.
+func split(ps []netip.Prefix, length, most int) []netip.Prefix {
+	for ps[0].Bits() < length {
+		if 2*len(ps) > most {
+			return nil
+		}
+		var halves []netip.Prefix
+		for _, p := range ps {
+			low, high := space.Halves(p)
+			halves = append(halves, low, high)
+		}
+		ps = halves
+	}
+	return ps
 }
 
 // component is one condition of m, which is the match that has c; empty: there is none, or the table cannot tell.
