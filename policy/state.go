@@ -67,7 +67,7 @@ type State struct {
 	unansweredByTime table.Table[*Attack] // those that nothing was done about, by time of the last change
 	unanswered       table.Table[int]     // number of those, by source
 	attackSpace      attackSpace          // those that are not over, by target
-	neededAttacks    neededAttacks        // the oldest, if none of them may be forgotten
+	neededAttacks    neededAttacks        // a cache; not in snapshots
 
 	pace             pace  // what policies did lately
 	usage            usage // of the budgets

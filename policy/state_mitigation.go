@@ -63,7 +63,7 @@ func (s *State) replace(old, next *keyedMitigation) {
 	s.indexNotices(next, true)
 	switch {
 	case next.Phase == Over:
-		s.neededAttacks.mitigationEnded(next.ID)
+		s.neededAttacks.mitigationChanged(next.ID)
 		s.over.Set(overKey(next.Mitigation), next)
 		if len(next.Notices) == 0 {
 			s.overTold.Set(overKey(next.Mitigation), next)

@@ -50,7 +50,7 @@ func (s *State) prune() {
 func (s *State) forget(m *keyedMitigation) {
 	s.unindex(m)
 	s.mitigations.Remove(table.NumberKey(uint64(m.ID)))
-	s.neededAttacks.mitigationEnded(m.ID)
+	s.neededAttacks.mitigationChanged(m.ID)
 	s.indexNotices(m, false)
 	s.pace.change(m, -1, s.at)
 }
@@ -96,9 +96,10 @@ func (s *State) leastNeededAttack() *Attack {
 	return oldest
 }
 
-// unneededAttack is the first of the pruneWalk oldest attacks that no mitigation needs, or nil.
+// unneededAttack is the first of the pruneWalk oldest attacks that no mitigation needs, or nil. Whatever can change its answer must clear
+// neededAttacks, or nodes would differ.
 func (s *State) unneededAttack() *Attack {
-	if s.neededAttacks.known {
+	if s.neededAttacks.valid {
 		return nil
 	}
 	passed, newest := 0, MitigationID(0)
@@ -108,21 +109,23 @@ func (s *State) unneededAttack() *Attack {
 		}
 		newest = max(newest, a.Mitigation)
 		if passed++; passed == pruneWalk {
-			s.neededAttacks = neededAttacks{known: true, until: a.At, newest: newest}
+			s.neededAttacks = neededAttacks{valid: true, until: a.At, newest: newest}
 			break
 		}
 	}
 	return nil
 }
 
-// neededAttacks caches that the pruneWalk oldest attacks are all needed. Without it a full State would look at all of them again for each new
-// attack, which takes longer than the rest of applying it. It never changes what is forgotten, so snapshots leave it out.
+// neededAttacks caches that the pruneWalk oldest attacks are all needed. While newer attacks are forgotten in their place, it saves a look at
+// all of them for each new attack. It never changes what is forgotten, so snapshots leave it out.
 type neededAttacks struct {
-	known  bool
-	until  time.Time    // the last change of the last one
-	newest MitigationID // the highest of their mitigations
+	valid  bool
+	until  time.Time    // when the newest of these attacks last changed
+	newest MitigationID // their highest mitigation ID
 }
 
-func (n *neededAttacks) attackChanged(a *Attack) { n.known = n.known && a.At.After(n.until) }
+// attackChanged is called for each attack that is added or removed.
+func (n *neededAttacks) attackChanged(a *Attack) { n.valid = n.valid && a.At.After(n.until) }
 
-func (n *neededAttacks) mitigationEnded(id MitigationID) { n.known = n.known && id > n.newest }
+// mitigationChanged is called for each mitigation that ends or is forgotten.
+func (n *neededAttacks) mitigationChanged(id MitigationID) { n.valid = n.valid && id > n.newest }

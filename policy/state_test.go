@@ -350,26 +350,37 @@ func TestPruneAfterAChange(t *testing.T) {
 	mitigation := func(id MitigationID, phase Phase) Change {
 		return &PutMitigation{&Mitigation{ID: id, Phase: phase, Customer: "a"}}
 	}
-	full := apply(t, NewState(), 1, &PutLevel{LevelRelease}, mitigation(1, Active), mitigation(2, Active), mitigation(3, Over), mitigation(4, Active), put("first", 2))
-	full = apply(t, full, 2, many("running", pruneWalk-1, 1)...)
-	full = apply(t, full, 3, put("behind", 3), put("ended 1", 0), put("ended 2", 0))
+	full := apply(t, NewState(), 1, &PutLevel{LevelRelease}, mitigation(1, Active), mitigation(2, Active), mitigation(4, Over), mitigation(5, Active),
+		&PutMitigation{&Mitigation{ID: 3, Phase: Over, End: EndWithdrawn}}, put("first", 2), put("withdrawn", 3))
+	full = apply(t, full, 2, many("running", pruneWalk-2, 1)...)
+	full = apply(t, full, 3, put("behind", 4), put("ended 1", 0), put("ended 2", 0))
 	full = apply(t, full, 4, many("later", MaxAttacks-full.attacks.N+1, 0)...)
+	var over []Change
+	for i := range MaxOver - 1 {
+		over = append(over, mitigation(MitigationID(10+i), Over))
+	}
 	for _, c := range []struct {
 		name      string
-		change    Change
+		changes   []Change
 		cached    bool
 		forgotten string
 	}{
-		{"another mitigation ends", mitigation(4, Over), true, "ended 2"},
-		{"the mitigation of one ends", mitigation(2, Over), false, "first"},
-		{"one is reported again", put("first", 2), false, "behind"},
+		{"another mitigation ends", []Change{mitigation(5, Over)}, true, "ended 2"},
+		{"the mitigation of one ends", []Change{mitigation(2, Over)}, false, "first"},
+		{"the mitigation of one is forgotten", over, false, "withdrawn"},
+		{"the oldest is reported again", []Change{put("first", 2)}, false, "behind"},
+		{"one of the newest is reported again", []Change{put("running0", 1)}, false, "behind"},
 	} {
-		s := apply(t, full, 5, c.change)
-		same(t, c.name+": cached", s.neededAttacks.known, c.cached)
-		s = apply(t, s, 6, put("new", 0))
-		_, remembered := s.Attack("d", c.forgotten)
-		same(t, c.name+": "+c.forgotten+" is remembered", remembered, false)
-		same(t, c.name+": attacks", s.attacks.N, MaxAttacks)
+		s := apply(t, full, 5, c.changes...)
+		same(t, c.name+": cached", s.neededAttacks.valid, c.cached)
+		uncached := *s // as after a snapshot
+		uncached.neededAttacks = neededAttacks{}
+		for _, s := range []*State{s, &uncached} {
+			s = apply(t, s, 6, put("new", 0))
+			_, remembered := s.Attack("d", c.forgotten)
+			same(t, c.name+": "+c.forgotten+" is remembered", remembered, false)
+			same(t, c.name+": attacks", s.attacks.N, MaxAttacks)
+		}
 	}
 }
 
