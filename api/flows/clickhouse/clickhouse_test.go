@@ -230,7 +230,7 @@ func TestFewerLengths(t *testing.T) {
 	t.Parallel()
 	for _, row := range []struct {
 		name, given, want string
-		split             int // by other conditions of the query
+		gained            int // by other conditions of the query
 	}{
 		{"none", "", "", 0},
 		{"three lengths", "192.0.2.128/27 192.0.2.0/25 192.0.2.192/26", "192.0.2.0/27 192.0.2.32/27 192.0.2.64/27 192.0.2.96/27 192.0.2.192/27 192.0.2.224/27 192.0.2.128/27", 0},
@@ -242,9 +242,9 @@ func TestFewerLengths(t *testing.T) {
 		for text := range strings.FieldsSeq(row.given) {
 			ps = append(ps, netip.MustParsePrefix(text))
 		}
-		w := where{split: row.split}
-		if got := fmt.Sprint(w.fewerLengths(ps)); got != "["+row.want+"]" || w.split > maxSplit {
-			t.Errorf("%s: got %s and %d more in all, want %s", row.name, got, w.split, row.want)
+		w := where{gained: row.gained}
+		if got := fmt.Sprint(w.fewerLengths(ps)); got != "["+row.want+"]" || w.gained > maxSplit {
+			t.Errorf("%s: got %s and %d more in all, want %s", row.name, got, w.gained, row.want)
 		}
 	}
 }

@@ -24,7 +24,7 @@ const maxSplit = 256
 type where struct {
 	table   table
 	unknown []flows.Unknown
-	split   int // how many prefixes the query has gained
+	gained  int // how many prefixes the query has gained
 }
 
 func (w *where) miss(u flows.Unknown) {
@@ -115,14 +115,15 @@ func (w *where) prefixes(t flowspec.ComponentType, ps []netip.Prefix) string {
 	return either(choices)
 }
 
-// fewerLengths returns prefixes of one family that hold the same addresses. Each length is one more lookup for each flow, so the prefixes of
-// a length are split to the next longer one, as far as maxSplit allows.
+// fewerLengths returns prefixes that hold the same addresses as ps, which must be masked and of one family. Each length is one more lookup for
+// each flow, so the prefixes of a length are split to the next longer one, shortest first, as far as maxSplit allows.
 func (w *where) fewerLengths(ps []netip.Prefix) []netip.Prefix {
 	var done, pending []netip.Prefix // pending has one length
 	for _, p := range slices.SortedStableFunc(slices.Values(ps), func(a, b netip.Prefix) int { return a.Bits() - b.Bits() }) {
 		if len(pending) > 0 && pending[0].Bits() < p.Bits() {
-			if parts := split(pending, p.Bits(), len(pending)+maxSplit-w.split); parts != nil {
-				w.split, pending = w.split+len(parts)-len(pending), parts
+			if parts := split(pending, p.Bits(), len(pending)+maxSplit-w.gained); parts != nil {
+				w.gained += len(parts) - len(pending)
+				pending = parts
 			} else {
 				done, pending = append(done, pending...), nil
 			}
@@ -132,10 +133,10 @@ func (w *where) fewerLengths(ps []netip.Prefix) []netip.Prefix {
 	return append(done, pending...)
 }
 
-// split splits prefixes of one length to a longer one; nil: that would make more than most.
-func split(ps []netip.Prefix, length, most int) []netip.Prefix {
+// split splits prefixes of one length to a longer one. It returns nil if the result would have more than limit prefixes.
+func split(ps []netip.Prefix, length, limit int) []netip.Prefix {
 	for ps[0].Bits() < length {
-		if 2*len(ps) > most {
+		if 2*len(ps) > limit {
 			return nil
 		}
 		var halves []netip.Prefix
