@@ -82,8 +82,11 @@ func (c *checker) run(ctx context.Context) {
 		}
 		c.mu.Lock()
 		s := c.next
-		c.always = false
+		c.next, c.always = nil, false // an old State takes memory
 		c.mu.Unlock()
+		if s == nil { // taken at the wake before
+			continue
+		}
 		began := time.Now()
 		digest := c.digest(ctx, s)
 		c.mu.Lock()
