@@ -50,7 +50,14 @@ func newFSM(log *slog.Logger, p *packer, applied func(uint64, *policy.State)) *f
 }
 
 // Apply implements raft.FSM. It never panics.
-func (f *fsm) Apply(l *raft.Log) any { return f.apply(&logEntry{Log: l}) }
+func (f *fsm) Apply(l *raft.Log) any {
+	before := f.state.Load()
+	result := f.apply(&logEntry{Log: l})
+	if f.state.Load() != before {
+		runtime.Gosched() // the reconciler was just woken: the routers hear of it before whoever reported it
+	}
+	return result
+}
 
 func (f *fsm) apply(l *logEntry) applyResult {
 	if err := f.stoppedBy(); err != nil {
@@ -73,7 +80,6 @@ func (f *fsm) apply(l *logEntry) applyResult {
 	f.entries.Add(1)
 	f.applied(l.Term, next) // first, so that whoever is woken by the new State finds this known
 	f.publish(next)
-	runtime.Gosched() // the reconciler was just woken: the routers hear of it before whoever reported it
 	return applyResult{state: next}
 }
 
