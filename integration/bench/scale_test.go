@@ -37,7 +37,7 @@ func measureScale(b *testing.B, s *suite) {
 	for _, n := range nodes {
 		n.docs = inventoryOf(b, n.text)
 	}
-	inTurns(nodes, cost{name: "plan of the inventory"}, 3, (*sized).plan)
+	inTurns(nodes, cost{name: "plan of the inventory"}, 9, (*sized).plan)
 	var all [][]cost
 	for _, n := range nodes {
 		n.strain()
