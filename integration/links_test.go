@@ -48,7 +48,7 @@ func clickHouseOfLinks(w http.ResponseWriter, r *http.Request) {
 		rows = []string{"[1]"}
 	case strings.Contains(q, "SrcAddr AS k0"):
 		add(`"::ffff:198.18.0.1", "pe1.example.net", "Gi0/0/1", 6, 0, 443`, 1e8*hours)
-	case strings.Contains(q, "ExporterName AS k0"):
+	case strings.Contains(q, "any(ExporterName) AS k0"):
 		add(`"pe1.example.net", "Gi0/0/1"`, 2e8*hours)
 		add(`"pe1.example.net", "Gi0/0/2"`, 2e8*hours)
 	}
