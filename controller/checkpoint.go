@@ -82,9 +82,9 @@ func (c *checker) run(ctx context.Context) {
 		}
 		c.mu.Lock()
 		s := c.next
-		c.next, c.always = nil, false // an old State takes memory
+		c.next, c.always = nil, false // so that the State can be freed after its digest
 		c.mu.Unlock()
-		if s == nil { // taken at the wake before
+		if s == nil { // the last round took it already
 			continue
 		}
 		began := time.Now()

@@ -54,7 +54,7 @@ func (f *fsm) Apply(l *raft.Log) any {
 	before := f.state.Load()
 	result := f.apply(&logEntry{Log: l})
 	if f.state.Load() != before {
-		runtime.Gosched() // the reconciler was just woken: the routers hear of it before whoever reported it
+		runtime.Gosched() // let the reconciler run first, so that the routers get the change before the client gets its answer
 	}
 	return result
 }

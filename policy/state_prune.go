@@ -116,8 +116,8 @@ func (s *State) unneededAttack() *Attack {
 	return nil
 }
 
-// neededAttacks caches that the pruneWalk oldest attacks are all needed. While newer attacks are forgotten in their place, it saves a look at
-// all of them for each new attack. It never changes what is forgotten, so snapshots leave it out.
+// neededAttacks caches that the pruneWalk oldest attacks are all needed. A full State then forgets a newer, ended attack without
+// checking them again. The cache never changes what is forgotten, so snapshots leave it out.
 type neededAttacks struct {
 	valid  bool
 	until  time.Time    // when the newest of these attacks last changed

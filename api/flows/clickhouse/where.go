@@ -17,7 +17,7 @@ const (
 	ethernetIPv6 = 0x86dd
 )
 
-// maxSplit is how many prefixes a query may gain by splitting. They take 12 KB at most.
+// maxSplit is how many prefixes splitting may add to a query. They take 12 KB at most.
 const maxSplit = 256
 
 // where translates matches.
