@@ -1,0 +1,261 @@
+package audit_test
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/google/go-cmp/cmp"
+
+	"github.com/tidegate/tidegate/controller/audit"
+	"github.com/tidegate/tidegate/policy"
+)
+
+func epoch() time.Time { return time.Date(2026, 1, 2, 3, 4, 5, 6, time.UTC) }
+
+// chain is a State with n audit records.
+func chain(t testing.TB, s *policy.State, n int) *policy.State {
+	t.Helper()
+	for range n {
+		i := s.Index() + 1
+		var cs []policy.Change
+		if i == 1 {
+			cs = append(cs, &policy.BeginAudit{})
+		}
+		next, err := s.Apply(policy.Entry{
+			Index: i, At: epoch().Add(time.Duration(i) * time.Second), By: "operator/alice", Reason: "ticket <4711> & \"more\"",
+			RequestID: policy.RequestID(fmt.Sprint("r", i)), Digest: [32]byte{1, byte(i), byte(i >> 8)},
+		}, append(cs, &policy.PutLease{}, &policy.PutAttack{Attack: policy.Attack{Source: "fnm", AttackID: fmt.Sprint(i)}}))
+		if err != nil {
+			t.Fatal(err)
+		}
+		s = next
+	}
+	return s
+}
+
+// file is an export of s.
+func file(t testing.TB, s *policy.State) []byte {
+	t.Helper()
+	var b bytes.Buffer
+	e, err := audit.NewEncoder(&b, audit.Begin{Cluster: "lab", Node: "n1", At: epoch()})
+	if err != nil {
+		t.Fatal(err)
+	}
+	for r := range s.AuditFrom(1) {
+		if err := e.Record(r); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if err := e.Refusal(audit.Refusal{Minute: epoch(), By: "viewer/eve", Code: "PermissionDenied", Count: 3}); err != nil {
+		t.Fatal(err)
+	}
+	return b.Bytes()
+}
+
+func verify(t testing.TB, files ...[]byte) *audit.Report {
+	t.Helper()
+	var in []audit.File
+	for i, f := range files {
+		in = append(in, audit.File{Name: fmt.Sprint("f", i+1), Data: bytes.NewReader(f)})
+	}
+	r, err := audit.Verify(nil, in...)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return r
+}
+
+// TestTampering: each way to change a file is found, at its line. Line 1 is the begin, line 2 record 1.
+func TestTampering(t *testing.T) {
+	lines := func(b []byte) [][]byte { return bytes.SplitAfter(bytes.TrimSuffix(b, []byte("\n")), []byte("\n")) }
+	good := file(t, chain(t, policy.NewState(), 6))
+	other := file(t, chain(t, chain(t, policy.NewState(), 1), 5))
+	if !bytes.Equal(good, other) {
+		t.Fatal("the same chain has two forms")
+	}
+	for _, row := range []struct {
+		name   string
+		tamper func(l [][]byte) [][]byte
+		want   []string
+		torn   bool
+	}{
+		{"nothing", func(l [][]byte) [][]byte { return l }, nil, false},
+		{"a reason is changed", func(l [][]byte) [][]byte {
+			l[3] = bytes.Replace(l[3], []byte("4711"), []byte("4712"), 1)
+			return l
+		}, []string{"f1:4: record 3 was changed: it does not have the hash that it states"}, false},
+		{"who did it is changed", func(l [][]byte) [][]byte {
+			l[3] = bytes.Replace(l[3], []byte("operator/alice"), []byte("operator/mallo"), 1)
+			return l
+		}, []string{"f1:4: record 3 was changed: it does not have the hash that it states"}, false},
+		{"a space is added", func(l [][]byte) [][]byte {
+			l[3] = bytes.Replace(l[3], []byte(`"seq":3`), []byte(`"seq": 3`), 1)
+			return l
+		}, []string{"f1:4: was changed, or the line before it was"}, false},
+		{"a refusal is changed", func(l [][]byte) [][]byte {
+			l[7] = bytes.Replace(l[7], []byte(`"count":3`), []byte(`"count":1`), 1)
+			return l
+		}, []string{"f1:8: was changed, or the line before it was"}, false},
+		{"the line field is changed", func(l [][]byte) [][]byte {
+			l[3] = bytes.Replace(l[3], []byte(`"line":"`), []byte(`"line":"00`), 1)
+			return l
+		}, []string{
+			"f1:4: was changed: it does not end in its line field",
+			"f1:5: record 4 follows record 2: records were removed, added or moved",
+		}, false},
+		{"a line is removed", func(l [][]byte) [][]byte { return append(l[:3:3], l[4:]...) }, []string{
+			"f1:4: states that it is line 5: lines before it were removed, added or moved",
+			"f1:5: states that it is line 6: lines before it were removed, added or moved",
+			"f1:6: states that it is line 7: lines before it were removed, added or moved",
+			"f1:7: states that it is line 8: lines before it were removed, added or moved",
+		}, false},
+		{"two lines are swapped", func(l [][]byte) [][]byte {
+			l[3], l[4] = l[4], l[3]
+			return l
+		}, []string{
+			"f1:4: states that it is line 5: lines before it were removed, added or moved",
+			"f1:5: states that it is line 4: lines before it were removed, added or moved",
+			"f1:6: record 5 follows record 3: records were removed, added or moved",
+		}, false},
+		{"a line is doubled", func(l [][]byte) [][]byte {
+			return append(l[:4:4], append([][]byte{l[3]}, l[4:]...)...)
+		}, []string{
+			"f1:5: states that it is line 4: lines before it were removed, added or moved",
+			"f1:6: states that it is line 5: lines before it were removed, added or moved",
+			"f1:7: states that it is line 6: lines before it were removed, added or moved",
+			"f1:8: states that it is line 7: lines before it were removed, added or moved",
+			"f1:9: states that it is line 8: lines before it were removed, added or moved",
+		}, false},
+		{"the begin is removed", func(l [][]byte) [][]byte { return l[1:2] }, []string{
+			"f1:1: states that it is line 2: lines before it were removed, added or moved",
+		}, false},
+		{"the last line is cut", func(l [][]byte) [][]byte {
+			l[7] = l[7][:40]
+			return l
+		}, nil, true},
+		{"everything is removed", func([][]byte) [][]byte { return nil }, []string{"f1:1: the file is empty"}, false},
+		{"a line of something else", func(l [][]byte) [][]byte { return append(l[:2:2], []byte("hello\n")) }, []string{
+			"f1:3: was changed: it does not end in its line field",
+		}, false},
+	} {
+		t.Run(row.name, func(t *testing.T) {
+			var l [][]byte
+			for _, line := range lines(good) {
+				l = append(l, bytes.Clone(line))
+			}
+			if n := len(l); n > 0 && !bytes.HasSuffix(l[n-1], []byte("\n")) {
+				l[n-1] = append(l[n-1], '\n')
+			}
+			r := verify(t, bytes.Join(row.tamper(l), nil))
+			var got []string
+			for _, p := range r.Problems {
+				got = append(got, p.String())
+			}
+			if diff := cmp.Diff(row.want, got); diff != "" || r.Torn != row.torn {
+				t.Errorf("torn %t (-want +got):\n%s", r.Torn, diff)
+			}
+			if r.OK() != (row.want == nil && !row.torn) {
+				t.Errorf("OK() = %t", r.OK())
+			}
+		})
+	}
+}
+
+// TestForged: whoever knows how lines are made can write some with the right fields; what they say must fit together all the same.
+func TestForged(t *testing.T) {
+	records := slices.Collect(chain(t, policy.NewState(), 4).AuditFrom(1))
+	write := func(b audit.Begin, lines ...any) []byte {
+		var out bytes.Buffer
+		b.Cluster, b.At = "lab", epoch()
+		e, err := audit.NewEncoder(&out, b)
+		for _, l := range lines {
+			switch l := l.(type) {
+			case *policy.AuditRecord:
+				err = errors.Join(err, e.Record(l))
+			case audit.Gap:
+				err = errors.Join(err, e.Gap(l))
+			case audit.Refusal:
+				err = errors.Join(err, e.Refusal(l))
+			}
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+		return out.Bytes()
+	}
+	cutLast := func(b []byte) (rest, last []byte) {
+		i := bytes.LastIndexByte(b[:len(b)-1], '\n') + 1
+		return b[:i:i], b[i:]
+	}
+	eve := audit.Refusal{Minute: epoch(), By: "viewer/eve", Code: "PermissionDenied", Count: 3}
+	whole := write(audit.Begin{Node: "n1"}, records[0], records[1], eve)
+	short, last := cutLast(whole)
+	var end audit.Digest
+	if err := end.UnmarshalText(last[len(last)-67 : len(last)-3]); err != nil {
+		t.Fatal(err)
+	}
+	_, others := cutLast(write(audit.Begin{Node: "n2"}, records[0], records[1], audit.Refusal{Minute: epoch(), By: "viewer/eve", Code: "PermissionDenied", Count: 1}))
+	changed := *records[1]
+	changed.By = "operator/mallory"
+	changed.Hash = changed.Sum()
+	next := audit.Begin{Node: "n1", After: end, Seq: 2, Hash: records[1].Hash}
+	skips := next
+	skips.Seq, skips.Hash = 3, records[2].Hash
+	for _, row := range []struct {
+		name  string
+		files [][]byte
+		want  string // empty: nothing is wrong
+	}{
+		{"two files", [][]byte{whole, write(next, records[2])}, ""},
+		{"a record with a new hash", [][]byte{write(audit.Begin{}, records[0], &changed, records[2])}, "f1:4: record 3 does not follow record 2 of this file: one of them was changed"},
+		{"a line of another node's file", [][]byte{append(short, others...)}, "f1:4: was changed, or the line before it was"},
+		{"a gap that is none", [][]byte{write(audit.Begin{}, records[0], audit.Gap{From: 3, To: 3}, records[3])}, "f1:3: states that records 3 to 3 are missing after record 1"},
+		{"the last line of a file is removed", [][]byte{short, write(next, records[2])}, "f2:1: does not continue the file before: lines at its end were removed or changed, or a file is missing"},
+		{"a file that skips a record", [][]byte{whole, write(skips, records[3])}, "f2:1: begins after record 3, and the file before ends with record 2"},
+	} {
+		got := ""
+		if r := verify(t, row.files...); len(r.Problems) > 0 {
+			got = r.Problems[0].String()
+		}
+		if got != row.want {
+			t.Errorf("%s: %q, want %q", row.name, got, row.want)
+		}
+	}
+}
+
+// TestRewritten: whoever writes the whole file anew is found by the cluster's head alone.
+func TestRewritten(t *testing.T) {
+	a := verify(t, file(t, chain(t, policy.NewState(), 6)))
+	s := policy.NewState()
+	for i := policy.Index(1); i <= 6; i++ {
+		cs := []policy.Change{&policy.PutLease{}}
+		if i == 1 {
+			cs = []policy.Change{&policy.BeginAudit{}}
+		}
+		s, _ = s.Apply(policy.Entry{Index: i, At: epoch(), By: "operator/mallory", Digest: [32]byte{1}}, cs)
+	}
+	b := verify(t, file(t, s))
+	if !a.OK() || !b.OK() || a.Last.Seq != b.Last.Seq || a.Last.Hash == b.Last.Hash {
+		t.Errorf("%+v\n%+v", a, b)
+	}
+}
+
+func FuzzVerify(f *testing.F) {
+	good := file(f, chain(f, policy.NewState(), 3))
+	f.Add(good)
+	f.Add(good[:len(good)-5])
+	f.Add([]byte("{}\n"))
+	f.Fuzz(func(t *testing.T, data []byte) {
+		r, err := audit.Verify(nil, audit.File{Name: "x", Data: bytes.NewReader(data)})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if r.OK() && r.Lines == 0 {
+			t.Fatal("a file without a line is in order")
+		}
+	})
+}
