@@ -207,7 +207,7 @@ func TestWhere(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			w := where{table: table{has: map[string]bool{}}}
+			w := where{table: table{has: map[string]bool{}}, spare: maxSplit}
 			for name := range strings.FieldsSeq(all + " " + row.more) {
 				w.table.has[name] = true
 			}
@@ -225,26 +225,45 @@ func TestWhere(t *testing.T) {
 	}
 }
 
-// TestFewerLengths: prefixes are split to save lookups, but a query gains maxSplit of them at most.
+// TestFewerLengths: prefixes are split to save lookups, but a query gains only so many of them.
 func TestFewerLengths(t *testing.T) {
 	t.Parallel()
 	for _, row := range []struct {
 		name, given, want string
-		gained            int // by other conditions of the query
+		spare             int
 	}{
-		{"none", "", "", 0},
-		{"three lengths", "192.0.2.128/27 192.0.2.0/25 192.0.2.192/26", "192.0.2.0/27 192.0.2.32/27 192.0.2.64/27 192.0.2.96/27 192.0.2.192/27 192.0.2.224/27 192.0.2.128/27", 0},
-		{"too far apart", "2001:db8::/48 2001:db8:1::/126 2001:db8:2::/127", "2001:db8::/48 2001:db8:1::/127 2001:db8:1::2/127 2001:db8:2::/127", 0},
-		{"room for one more", "192.0.2.0/25 192.0.2.128/26 192.0.2.192/27", "192.0.2.0/26 192.0.2.64/26 192.0.2.128/26 192.0.2.192/27", maxSplit - 1},
-		{"no room", "192.0.2.0/25 192.0.2.128/26", "192.0.2.0/25 192.0.2.128/26", maxSplit},
+		{"none", "", "", maxSplit},
+		{"three lengths", "192.0.2.128/27 192.0.2.0/25 192.0.2.192/26", "192.0.2.0/27 192.0.2.32/27 192.0.2.64/27 192.0.2.96/27 192.0.2.192/27 192.0.2.224/27 192.0.2.128/27", maxSplit},
+		{"too far apart", "2001:db8::/48 2001:db8:1::/126 2001:db8:2::/127", "2001:db8::/48 2001:db8:1::/127 2001:db8:1::2/127 2001:db8:2::/127", maxSplit},
+		{"room for one more", "192.0.2.0/25 192.0.2.128/26 192.0.2.192/27", "192.0.2.0/26 192.0.2.64/26 192.0.2.128/26 192.0.2.192/27", 1},
+		{"no room", "192.0.2.0/25 192.0.2.128/26", "192.0.2.0/25 192.0.2.128/26", 0},
 	} {
 		var ps []netip.Prefix
 		for text := range strings.FieldsSeq(row.given) {
 			ps = append(ps, netip.MustParsePrefix(text))
 		}
-		w := where{gained: row.gained}
-		if got := fmt.Sprint(w.fewerLengths(ps)); got != "["+row.want+"]" || w.gained > maxSplit {
-			t.Errorf("%s: got %s and %d more in all, want %s", row.name, got, w.gained, row.want)
+		w := where{spare: row.spare}
+		if got := fmt.Sprint(w.fewerLengths(ps)); got != "["+row.want+"]" || w.spare < 0 {
+			t.Errorf("%s: got %s and %d to spare, want %s", row.name, got, w.spare, row.want)
+		}
+	}
+}
+
+// TestSplitNearTheLimit: splitting never makes a query too long.
+func TestSplitNearTheLimit(t *testing.T) {
+	t.Parallel()
+	from := func(p netip.Prefix) flowspec.Match {
+		return flowspec.Match{Family: flowspec.IPv4, Components: []flowspec.Component{flowspec.Source(p)}}
+	}
+	for hosts, wantSplit := range map[int]bool{10_000: true, 10_400: false} { // a host takes 25 octets; no two are neighbours
+		q := hour
+		q.Where = []flowspec.Match{from(netip.MustParsePrefix("192.0.2.0/24"))}
+		for i := range hosts {
+			q.Where = append(q.Where, from(netip.PrefixFrom(netip.AddrFrom4([4]byte{198, 18, byte(100 + i/70), byte(100 + i%70*2)}), 32)))
+		}
+		query := table{has: map[string]bool{"SrcAddr": true}}.query(q).text
+		if isSplit := strings.Contains(query, "192.0.2.255"); isSplit != wantSplit || len(query) > maxQuery {
+			t.Errorf("%d hosts: the query has %d octets; split: %t, want %t", hosts, len(query), isSplit, wantSplit)
 		}
 	}
 }

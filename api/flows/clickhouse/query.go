@@ -29,9 +29,17 @@ const maxQuery = 256 << 10
 // rate is what samples are multiplied with. A rate of 0 means that the exporter did not say.
 const rate = "greatest(SamplingRate, 1)"
 
-// query translates a question.
+// query translates a question. Its prefixes are not split if the query would be too long then.
 func (t table) query(q flows.Question) *query {
-	w := where{table: t}
+	if fast := t.translate(q, maxSplit); len(fast.text) <= maxQuery {
+		return fast
+	}
+	return t.translate(q, 0)
+}
+
+// translate translates a question. Splitting may add spare prefixes to it.
+func (t table) translate(q flows.Question, spare int) *query {
+	w := where{table: t, spare: spare}
 	var by []flows.Column
 	var columns, keys, hashes []string
 	for _, c := range q.By {

@@ -24,7 +24,7 @@ const maxSplit = 256
 type where struct {
 	table   table
 	unknown []flows.Unknown
-	gained  int // how many prefixes the query has gained
+	spare   int // how many prefixes splitting may still add
 }
 
 func (w *where) miss(u flows.Unknown) {
@@ -116,13 +116,13 @@ func (w *where) prefixes(t flowspec.ComponentType, ps []netip.Prefix) string {
 }
 
 // fewerLengths returns prefixes that hold the same addresses as ps, which must be masked and of one family. Each length is one more lookup for
-// each flow, so the prefixes of a length are split to the next longer one, shortest first, as far as maxSplit allows.
+// each flow, so the prefixes of a length are split to the next longer one, shortest first, as far as spare allows.
 func (w *where) fewerLengths(ps []netip.Prefix) []netip.Prefix {
 	var done, pending []netip.Prefix // pending has one length
 	for _, p := range slices.SortedStableFunc(slices.Values(ps), func(a, b netip.Prefix) int { return a.Bits() - b.Bits() }) {
 		if len(pending) > 0 && pending[0].Bits() < p.Bits() {
-			if parts := split(pending, p.Bits(), len(pending)+maxSplit-w.gained); parts != nil {
-				w.gained += len(parts) - len(pending)
+			if parts := split(pending, p.Bits(), len(pending)+w.spare); parts != nil {
+				w.spare -= len(parts) - len(pending)
 				pending = parts
 			} else {
 				done, pending = append(done, pending...), nil
