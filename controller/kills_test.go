@@ -200,20 +200,25 @@ func killLeaders(t *testing.T, profile string, kills int) *killing {
 // TestLeaderKills is a short TestPropertyLeaderKills, for the race detector.
 func TestLeaderKills(t *testing.T) { killLeaders(t, TimingLAN, 30) }
 
-// TestPropertyLeaderKills kills a thousand leaders in virtual time, of ten clusters. Nothing that was acknowledged may be
+// TestPropertyLeaderKills kills 5,500 leaders in virtual time, 100 in each cluster. Nothing that was acknowledged may be
 // lost and no rule may be missing on a survivor; and the write gap keeps to what the timing profiles promise. Time in it
 // is virtual, so that a busy machine changes nothing.
 //
 //suite:slow
 func TestPropertyLeaderKills(t *testing.T) {
 	for _, row := range []struct {
-		profile string
-		most    time.Duration
-	}{{TimingDefault, 4 * time.Second}, {TimingLAN, 1600 * time.Millisecond}} {
+		profile  string
+		most     time.Duration
+		clusters int
+	}{
+		{TimingDefault, 4 * time.Second, 5},
+		// Election timeouts are random, and about 0.6 % of these gaps are longer. With 500 kills, one run in 16 would count more than 1 %.
+		{TimingLAN, 1600 * time.Millisecond, 50},
+	} {
 		t.Run(row.profile, func(t *testing.T) {
 			var gaps []time.Duration
 			acked, unknown, absent := 0, 0, 0
-			for range 5 {
+			for range row.clusters {
 				k := killLeaders(t, row.profile, 100)
 				gaps = append(gaps, k.gaps...)
 				acked, unknown, absent = acked+len(k.acked), unknown+k.unknown, absent+k.absent
