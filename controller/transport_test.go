@@ -10,6 +10,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/tidegate/tidegate/bgp/wanted"
 	"github.com/tidegate/tidegate/integration/faketime"
 )
 
@@ -30,8 +31,15 @@ func TestFitting(t *testing.T) {
 		for _, n := range row.sizes {
 			entries = append(entries, &raft.Log{Data: make([]byte, n)})
 		}
-		if got := len(fitting(entries)); got != row.want {
-			t.Errorf("%s: %d entries, want %d", row.name, got, row.want)
+		_, inner := raft.NewInmemTransport("leader")
+		line := &agreeing{Transport: inner}
+		w := newWitness(line, func() wanted.Instant { return 0 }, nil)
+		req := &raft.AppendEntriesRequest{Entries: entries}
+		if err := errors.Join(w.AppendEntries("n2", "raft-n2", req, &raft.AppendEntriesResponse{}), w.Close()); err != nil {
+			t.Fatal(err)
+		}
+		if sent := len(line.last.Entries); sent != row.want || len(req.Entries) != sent {
+			t.Errorf("%s: %d entries were sent and raft counts %d, want %d", row.name, sent, len(req.Entries), row.want)
 		}
 	}
 }
