@@ -50,7 +50,11 @@ func TestBusyDetector(t *testing.T) {
 		all.Go(func() {
 			time.Sleep(time.Duration(n) * time.Minute / batches) // whether the others are answered or not
 			r, _ := busy.Report(t.Context(), req)
-			answered.Add(int64(len(r.GetVerdicts())))
+			for _, v := range r.GetVerdicts() {
+				if v.GetKind() != pb.VerdictKind_VERDICT_KIND_UNSPECIFIED && v.GetText() != "" {
+					answered.Add(1)
+				}
+			}
 		})
 	}
 	longest, began := time.Duration(0), time.Now()
@@ -70,7 +74,13 @@ func TestBusyDetector(t *testing.T) {
 		t.Fatal(err, serr)
 	}
 	t.Logf("%d answers; the other detector waited %s at most; the node took %d MiB", answered.Load(), longest, kB>>10)
-	if answered.Load() != batches*each || longest > 5*time.Second || kB > 2<<20 {
-		t.Error("that is too much")
+	if answered.Load() != batches*each {
+		t.Errorf("%d signals got a verdict with a text, want %d", answered.Load(), batches*each)
+	}
+	if longest > time.Second {
+		t.Errorf("the other detector waited %s, want 1s at most", longest)
+	}
+	if kB > 2<<20 {
+		t.Errorf("the node took %d MiB, want 2048 at most", kB>>10)
 	}
 }

@@ -9,8 +9,7 @@ import (
 	"time"
 )
 
-// TestStartAtFullSize starts a node again that was killed with 20,000 mitigations and 120,000 audit records. The limit here only tells a
-// fault from a busy machine.
+// TestStartAtFullSize starts a node again that was killed with 20,000 mitigations and 120,000 audit records. It must be ready within 5 s.
 //
 //suite:slow
 func TestStartAtFullSize(t *testing.T) {
@@ -42,8 +41,8 @@ func TestStartAtFullSize(t *testing.T) {
 	c.waitReady()
 	took := time.Since(began)
 	t.Logf("ready after %s", took.Round(time.Millisecond))
-	if took > 15*time.Second {
-		t.Errorf("a start took %s", took)
+	if took > 5*time.Second {
+		t.Errorf("a start took %s, want 5s at most", took)
 	}
 	var after struct{ Mitigations []any } // in many pages
 	if admin.read(&after, "mitigation", "list", "--limit", "100000"); before.Total < fullSize || len(after.Mitigations) != before.Total {
