@@ -8,9 +8,12 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/tidegate/tidegate/api/auth"
@@ -269,13 +272,24 @@ func beside(b *testing.B, st *stream, n int, f func()) time.Duration {
 // greedy is by how much a node grows at most while one client asks for all that is long, many times at once.
 func greedy(ctx context.Context, b *testing.B, n *node, c *client.Client, docs []*pb.Document) float64 {
 	b.Helper()
-	before, most := n.memory(b).resident, 0.0
+	before := n.memory(b).resident
+	most := before
 	var all sync.WaitGroup
-	for range 10 { // to be refused is a good answer, too
-		all.Go(func() { _, _ = c.Mitigations.List(ctx, &pb.ListRequest{Limit: 10_000}) })
-		all.Go(func() { _, _ = c.ListRules(ctx, &pb.ListRulesRequest{PageSize: 10_000}) })
-		all.Go(func() { _, _ = c.ListDocuments(ctx, &pb.ListDocumentsRequest{}) })
-		all.Go(func() { _, _ = c.Plan(ctx, &pb.PlanRequest{Documents: docs}) })
+	var answered atomic.Int64
+	count := func(_ proto.Message, err error) {
+		switch status.Code(err) {
+		case codes.OK:
+			answered.Add(1)
+		case codes.ResourceExhausted: // a good answer, too
+		default:
+			b.Errorf("a call of the greedy client: %v", err)
+		}
+	}
+	for range 10 {
+		all.Go(func() { count(c.Mitigations.List(ctx, &pb.ListRequest{Limit: 10_000})) })
+		all.Go(func() { count(c.ListRules(ctx, &pb.ListRulesRequest{PageSize: 10_000})) })
+		all.Go(func() { count(c.ListDocuments(ctx, &pb.ListDocumentsRequest{})) })
+		all.Go(func() { count(c.Plan(ctx, &pb.PlanRequest{Documents: docs})) })
 	}
 	done := make(chan struct{})
 	go func() { all.Wait(); close(done) }()
@@ -286,7 +300,10 @@ func greedy(ctx context.Context, b *testing.B, n *node, c *client.Client, docs [
 		case <-look.C:
 			most = max(most, n.memory(b).resident)
 		case <-done:
-			return most / before
+			if answered.Load() == 0 {
+				b.Error("all calls of the greedy client were refused")
+			}
+			return max(most, n.memory(b).resident) / before
 		}
 	}
 }
