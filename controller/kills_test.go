@@ -212,7 +212,7 @@ func TestPropertyLeaderKills(t *testing.T) {
 		clusters int
 	}{
 		{TimingDefault, 4 * time.Second, 5},
-		// Election timeouts are random, and about 0.6 % of these gaps are longer. With 500 kills, one run in 16 would count more than 1 %.
+		// Election timeouts are random, and 0.5 to 0.6 % of these gaps are longer. With only 500 kills, some runs would count more than 1 %.
 		{TimingLAN, 1600 * time.Millisecond, 50},
 	} {
 		t.Run(row.profile, func(t *testing.T) {
@@ -225,7 +225,7 @@ func TestPropertyLeaderKills(t *testing.T) {
 			}
 			slices.Sort(gaps)
 			p := func(percent int) time.Duration { return gaps[(len(gaps)-1)*percent/100].Round(time.Millisecond) }
-			t.Logf("%d leader kills: %d writes acknowledged, none lost; %d not known; %d rules absent; write gap p50 %s, p99 %s, longest %s",
+			t.Logf("%d leader kills: %d writes acknowledged, %d not known; %d rules absent; write gap p50 %s, p99 %s, longest %s",
 				len(gaps), acked, unknown, absent, p(50), p(99), p(100))
 			if p(99) > row.most {
 				t.Errorf("99 of 100 write gaps end within %s, the profile promises %s", p(99), row.most)

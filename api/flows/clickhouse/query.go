@@ -37,7 +37,7 @@ func (t table) query(q flows.Question) *query {
 	return t.translate(q, 0)
 }
 
-// translate translates a question. Splitting may add spare prefixes to it.
+// translate translates a question. Spare is how many prefixes splitting may add to it.
 func (t table) translate(q flows.Question, spare int) *query {
 	w := where{table: t, spare: spare}
 	var by []flows.Column
