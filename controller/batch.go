@@ -16,6 +16,9 @@ import (
 // batchBody is the size at which an entry with several items is closed. A single larger item gets its own.
 const batchBody = 256 << 10
 
+// clockEvery is after how many signals a batch checks its time. Reading the clock is a system call.
+const clockEvery = 16
+
 var (
 	// errFull says that an item belongs into the next batch.
 	errFull = errors.New("batch is full")
@@ -37,6 +40,8 @@ type batch struct {
 	term   *memory // of the term
 	memory *memory // of this batch, merged into term when it is committed
 	loads  *linkLoads
+	late   func() bool // whether the time for signals is over; nil: it never is
+	judged int         // how many signals have their verdict
 
 	writes  []*write
 	reports []reported
@@ -230,15 +235,20 @@ func repeated(s *policy.State, r policy.Result, w *write) Outcome {
 // report judges the signals of r from where it stands; false: the rest belongs into the next batch.
 func (b *batch) report(r *report) bool {
 	done := r.next
-	for ; done < len(r.signals); done++ {
+	for ; done < len(r.signals) && !b.timeIsOver(); done++ {
 		v, ok := b.signal(r.by, &r.signals[done])
 		if !ok {
 			break
 		}
 		r.verdicts[done] = v
+		b.judged++
 	}
 	b.reports = append(b.reports, reported{report: r, from: r.next, upTo: done})
 	return done == len(r.signals)
+}
+
+func (b *batch) timeIsOver() bool {
+	return b.late != nil && b.judged > 0 && b.judged%clockEvery == 0 && b.late()
 }
 
 func (b *batch) signal(by policy.Principal, sig *attack.Signal) (policy.Verdict, bool) {
@@ -356,8 +366,8 @@ func (b *batch) answer(s *policy.State) {
 		}
 		w.finish(out, w.err)
 	}
-	for _, r := range b.reports {
-		r.next = r.upTo
+	for i, r := range b.reports {
+		r.next, r.hadTurn = r.upTo, i == 0 && r.upTo > r.from
 		if r.next == len(r.signals) {
 			r.finish(nil)
 		}

@@ -12,7 +12,6 @@ import (
 
 	"github.com/tidegate/tidegate/bgp/wanted"
 	"github.com/tidegate/tidegate/policy"
-	"github.com/tidegate/tidegate/policy/reason"
 )
 
 const (
@@ -24,6 +23,9 @@ const (
 	renewEvery = time.Second
 	// expireEvery is the least time between two looks at what is past its lifetime: what is found in between waits.
 	expireEvery = 10 * time.Millisecond
+	// A batch takes signals for as long as the last commit took, within these limits. None is answered before the commit, so a long batch
+	// delays all of them. With short batches between distant nodes, commits would take most of the time.
+	leastJudging, mostJudging = 20 * time.Millisecond, 100 * time.Millisecond
 	// afterError is how long a leader waits that could not begin its term.
 	afterError = 100 * time.Millisecond
 	// lastAnswers is how long raft goes on after the FSM has stopped. It answers the barrier behind the entry that stopped it, which it
@@ -58,15 +60,16 @@ type decider struct {
 // session is the decider's work in one term.
 type session struct {
 	*decider
-	anchor   time.Time      // entry time at start
-	start    wanted.Instant // elapsed clock at start
-	memory   *memory
-	leaseAt  time.Time // when the next lease is due, in entry time
-	renewAt  time.Time // when renewals may be looked at again
-	expireAt time.Time // when mitigations may be ended again
-	writes   []*write  // taken from the queue and not answered
-	reports  []*report
-	yields   bool // the next batch begins with what is left over, not with what the leader does by itself
+	anchor     time.Time      // entry time at start
+	start      wanted.Instant // elapsed clock at start
+	memory     *memory
+	leaseAt    time.Time     // when the next lease is due, in entry time
+	renewAt    time.Time     // when renewals may be looked at again
+	expireAt   time.Time     // when mitigations may be ended again
+	commitTook time.Duration // the last commit
+	writes     []*write      // taken from the queue and not answered
+	reports    []*report
+	yields     bool // the next batch begins with what is left over, not with what the leader does by itself
 }
 
 // run begins a session whenever this node leads, until ctx ends. Its error is fatal to the node.
@@ -322,8 +325,8 @@ func (s *session) round() error {
 	return fmt.Errorf("other entries came first twice: %w", ErrNotApplied)
 }
 
-// fill puts work into the batch until it is full, and returns how many writes and reports went in whole. Signals do not wait for a
-// write that has no room.
+// fill puts work into the batch until it is full or its time is over, and returns how many writes and reports went in whole. Signals do
+// not wait for a write that has no room.
 func (s *session) fill(b *batch) (writes, reports int) {
 	b.loads = s.loads
 	for w := range inTurn(s.queue, &s.queue.writes, &s.writes) {
@@ -332,13 +335,18 @@ func (s *session) fill(b *batch) (writes, reports int) {
 		}
 		writes++
 	}
-	signals := 0
+	// The rest of a report that had its turn goes behind the other sources. Only after a conflict are several left over; they keep their order.
+	if len(s.reports) == 1 && s.reports[0].hadTurn {
+		s.queue.putBack(s.reports[0])
+		s.reports = nil
+	}
+	until := s.elapsed() + wanted.Instant(min(max(s.commitTook, leastJudging), mostJudging))
+	b.late = func() bool { return s.elapsed() >= until }
 	for r := range inTurn(s.queue, &s.queue.reports, &s.reports) {
-		if signals >= maxSignals || !b.report(r) {
+		if b.judged >= maxSignals || !b.report(r) {
 			break
 		}
 		reports++
-		signals += len(r.signals)
 	}
 	return writes, reports
 }
@@ -363,7 +371,8 @@ func (s *session) commit(b *batch) (applyResult, error) {
 	if err := await(f, s.fsm.stopped, s.stalled); err != nil {
 		return applyResult{}, fmt.Errorf("cannot commit: %w", err)
 	}
-	s.metrics.commit.Observe(time.Duration(s.elapsed() - start).Seconds())
+	s.commitTook = time.Duration(s.elapsed() - start)
+	s.metrics.commit.Observe(s.commitTook.Seconds())
 	res, ok := f.Response().(applyResult)
 	if !ok {
 		return applyResult{}, fmt.Errorf("cannot commit: unexpected answer %T: %w", f.Response(), ErrOutcomeUnknown)
@@ -402,19 +411,9 @@ func (s *session) fail(writes, reports int, err error) {
 		}
 	}
 	for _, r := range s.reports[:reports] {
-		s.retry(r)
+		r.retry()
 	}
 	s.writes, s.reports = s.writes[writes:], s.reports[reports:]
-}
-
-// retry asks for the rest of a report again. Signals are recognised, so it does not matter whether they were judged.
-func (s *session) retry(r *report) {
-	for i := r.next; i < len(r.verdicts); i++ {
-		r.verdicts[i] = policy.Verdict{Kind: policy.Retry, RetryAfter: time.Second, Reason: reason.Reason{
-			Code: reason.LeaderLost, Text: "the leader changed while the signal was judged: send it again",
-		}}
-	}
-	r.finish(nil)
 }
 
 // abandon answers what is left of the session's work.
@@ -423,7 +422,7 @@ func (s *session) abandon() {
 		w.finish(Outcome{}, s.notLeader())
 	}
 	for _, r := range s.reports {
-		s.retry(r)
+		r.retry()
 	}
 	s.writes, s.reports = nil, nil
 }

@@ -2,17 +2,20 @@ package controller
 
 import (
 	"iter"
+	"slices"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
+	"github.com/tidegate/tidegate/policy/reason"
 )
 
 const (
 	// maxSources bounds how many sources may have work waiting at a time.
 	maxSources = 256
-	// chunk is how many signals of one source are taken before the next source's turn.
+	// chunk is how many signals of one source are taken before the next source's turn, at most: a turn also ends with its batch.
 	chunk = 256
 	// maxSignals and maxWrites bound what goes into one batch.
 	maxSignals = 4096
@@ -24,6 +27,7 @@ type claim struct{ v atomic.Int32 }
 
 func (c *claim) take() bool   { return c.v.CompareAndSwap(0, 1) }
 func (c *claim) cancel() bool { return c.v.CompareAndSwap(0, 2) }
+func (c *claim) release()     { c.v.Store(0) }
 
 // write is a Command that waits or is being decided.
 type write struct {
@@ -48,6 +52,7 @@ type report struct {
 	signals  []attack.Signal
 	verdicts []policy.Verdict // of the same length; written by the decider until done is closed
 	next     int              // the first signal without a verdict
+	hadTurn  bool             // it was first in the last batch, and some of its signals were judged
 	err      error
 	done     chan struct{}
 }
@@ -55,6 +60,16 @@ type report struct {
 func (r *report) finish(err error) {
 	r.err = err
 	close(r.done)
+}
+
+// retry asks for the rest of a report again. Signals are recognised, so it does not matter whether they were judged.
+func (r *report) retry() {
+	for i := r.next; i < len(r.verdicts); i++ {
+		r.verdicts[i] = policy.Verdict{Kind: policy.Retry, RetryAfter: time.Second, Reason: reason.Reason{
+			Code: reason.LeaderLost, Text: "the leader changed while the signal was judged: send it again",
+		}}
+	}
+	r.finish(nil)
 }
 
 // lanes holds work by source and hands it out in turns, so that one flooding source delays the others by its turn only.
@@ -113,6 +128,19 @@ func (l *lanes[T]) pop() (w T, ok bool) {
 	return w, true
 }
 
+// putBack returns work to the front of its lane, whatever the limits. All other sources have their turns before it.
+func (l *lanes[T]) putBack(from policy.Principal, w T, size int) {
+	ln := l.bySource[from]
+	if ln == nil {
+		ln = &lane[T]{}
+		l.bySource[from] = ln
+	}
+	ln.work, ln.sizes = slices.Insert(ln.work, 0, w), slices.Insert(ln.sizes, 0, size)
+	ln.weight += size
+	l.weight += size
+	l.turn = append(slices.DeleteFunc(l.turn, func(p policy.Principal) bool { return p == from }), from)
+}
+
 // queue is what waits for the decider. It is open only while this node leads.
 type queue struct {
 	limit int
@@ -140,7 +168,7 @@ func (q *queue) start() {
 	q.open = true
 }
 
-// stop closes the queue and answers everything in it with err: none of it was done.
+// stop closes the queue and answers everything in it with err: none of it was done. A report that was put back keeps its verdicts.
 func (q *queue) stop(err error) {
 	q.mu.Lock()
 	q.open = false
@@ -153,7 +181,11 @@ func (q *queue) stop(err error) {
 		}
 	}
 	for r, ok := reports.pop(); ok; r, ok = reports.pop() {
-		if r.take() {
+		switch {
+		case !r.take():
+		case r.next > 0:
+			r.retry()
+		default:
 			r.finish(err)
 		}
 	}
@@ -181,6 +213,15 @@ func (q *queue) addReport(r *report) (open, room bool) {
 	room = q.reports.push(r.by, r, len(r.signals), q.limit)
 	q.signal()
 	return true, room
+}
+
+// putBack returns a report that was taken and is judged in part. The rest waits for the next turn of its source.
+func (q *queue) putBack(r *report) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	r.hadTurn = false
+	r.release()
+	q.reports.putBack(r.by, r, len(r.signals)-r.next)
 }
 
 // inTurn yields what was taken before, then takes from the queue, piece by piece: what no batch has room for yet waits in its lane, where

@@ -3,12 +3,14 @@ package controller
 import (
 	"context"
 	"net/netip"
+	"slices"
 	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/hashicorp/raft"
 
+	"github.com/tidegate/tidegate/bgp/wanted"
 	"github.com/tidegate/tidegate/integration/faketime"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
@@ -111,4 +113,118 @@ func TestNewClusterKnowsItsLevel(t *testing.T) {
 			t.Errorf("level %d, want %d", got, policy.LevelMax)
 		}
 	})
+}
+
+// timedSession is a session without raft, on a clock that advances with each signal that is judged.
+type timedSession struct {
+	*session
+	fsm  *fsm
+	each time.Duration
+}
+
+func newTimedSession(t *testing.T, each time.Duration) *timedSession {
+	t.Helper()
+	s := &session{decider: &decider{queue: newQueue(4 * chunk)}, memory: newMemory()}
+	s.queue.start()
+	return &timedSession{session: s, fsm: manyMitigations(t, 0), each: each}
+}
+
+// send queues a piece of n signals.
+func (x *timedSession) send(source string, n int) *report {
+	r := &report{by: policy.Principal("detector/" + source), verdicts: make([]policy.Verdict, n), done: make(chan struct{})}
+	for i := range n {
+		r.signals = append(r.signals, signal(source, itoa(i), 1, "198.51.100.1/32"))
+	}
+	x.queue.addReport(r)
+	return r
+}
+
+// round fills one batch and answers it. It returns how many signals were judged.
+func (x *timedSession) round() int {
+	st := x.fsm.state.Load()
+	b := newBatch(x.fsm.log, x.fsm.packer, st, st.At(), x.memory)
+	x.elapsed = func() wanted.Instant { return wanted.Instant(time.Hour + time.Duration(b.judged)*x.each) }
+	_, whole := x.fill(b)
+	b.answer(b.state)
+	x.reports = x.reports[whole:]
+	return b.judged
+}
+
+// TestBatchEndsInTime: signals that take long to judge go into several batches, although one has room for all.
+func TestBatchEndsInTime(t *testing.T) {
+	for name, row := range map[string]struct {
+		each, commitTook time.Duration
+		want             int
+	}{
+		"quick signals":      {10 * time.Microsecond, 0, chunk},
+		"slow signals":       {time.Millisecond, 0, 32},
+		"a slow commit":      {time.Millisecond, 60 * time.Millisecond, 64},
+		"a commit that hung": {time.Millisecond, time.Minute, 112},
+		"very slow signals":  {time.Second, 0, clockEvery},
+	} {
+		t.Run(name, func(t *testing.T) {
+			x := newTimedSession(t, row.each)
+			x.commitTook = row.commitTook
+			x.send("fnm", chunk)
+			if got := x.round(); got != row.want {
+				t.Errorf("%d signals are in the batch, want %d", got, row.want)
+			}
+			if row.want < chunk && len(x.reports) == 0 {
+				t.Error("signals wait, and the session holds none of them: it would sleep")
+			}
+		})
+	}
+}
+
+// TestTurnEndsWithBatch: another detector is in the next batch, and the signals of the busy one keep their order.
+func TestTurnEndsWithBatch(t *testing.T) {
+	x := newTimedSession(t, time.Millisecond)
+	first, second := x.send("busy", chunk), x.send("busy", chunk)
+	judged := x.round()
+	quiet := x.send("quiet", 1)
+	if judged += x.round(); quiet.next != 1 {
+		t.Errorf("the other detector still waits after %d signals", judged)
+	}
+	for len(x.reports) > 0 {
+		if second.next > 0 && first.next < chunk {
+			t.Fatalf("the second piece was begun at signal %d of the first", first.next)
+		}
+		judged += x.round()
+	}
+	if judged != 2*chunk+1 || slices.ContainsFunc(slices.Concat(first.verdicts, second.verdicts), func(v policy.Verdict) bool { return v.Kind != policy.Refused }) {
+		t.Errorf("%d signals were judged, want %d, each with its verdict", judged, 2*chunk+1)
+	}
+	if _, waiting := x.queue.length(); waiting != 0 {
+		t.Errorf("the queue counts %d signals", waiting)
+	}
+}
+
+// TestEndOfBatchIsNoTurn: a report that got only the end of a batch begins the next one.
+func TestEndOfBatchIsNoTurn(t *testing.T) {
+	x := newTimedSession(t, time.Millisecond) // 32 signals in a batch
+	x.send("a", 30)
+	left := x.send("b", 20)
+	x.round()
+	x.send("c", chunk)
+	if x.round(); left.next != 20 {
+		t.Errorf("%d of its signals were judged, want 20", left.next)
+	}
+}
+
+// TestPutBackKeepsVerdicts: when the leader changes, only the rest of a report that waits for its next turn is asked for again.
+func TestPutBackKeepsVerdicts(t *testing.T) {
+	x := newTimedSession(t, time.Millisecond)
+	r := x.send("a", chunk)
+	judged := x.round()
+	x.send("b", chunk)
+	x.round()
+	x.queue.stop(ErrStopped)
+	select {
+	case <-r.done:
+	default:
+		t.Fatal("the report has no answer")
+	}
+	if before, after := r.verdicts[judged-1].Kind, r.verdicts[judged].Kind; r.err != nil || before != policy.Refused || after != policy.Retry {
+		t.Errorf("error %v, the last verdict %v, the next %v", r.err, before, after)
+	}
 }

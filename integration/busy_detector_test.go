@@ -5,6 +5,7 @@ import (
 	"net/netip"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -57,23 +58,26 @@ func TestBusyDetector(t *testing.T) {
 			}
 		})
 	}
-	longest, began := time.Duration(0), time.Now()
+	var waits []time.Duration
+	began := time.Now()
 	for n := 0; time.Since(began) < time.Minute; n++ {
 		sent := time.Now()
 		if err := other.begin(t.Context(), n, 1); err != nil {
 			t.Fatal(err)
 		}
-		longest = max(longest, time.Since(sent))
+		waits = append(waits, time.Since(sent))
 		time.Sleep(500 * time.Millisecond) // an attack now and then
 	}
 	all.Wait()
+	slices.Sort(waits)
+	median, longest := waits[len(waits)/2], waits[len(waits)-1]
 	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", s.process.PID()))
 	_, peak, _ := strings.Cut(string(text), "VmHWM:")
 	var kB int
 	if _, serr := fmt.Sscan(peak, &kB); err != nil || serr != nil {
 		t.Fatal(err, serr)
 	}
-	t.Logf("%d answers; the other detector waited %s at most; the node took %d MiB", answered.Load(), longest, kB>>10)
+	t.Logf("%d answers; the other detector waited %s (p50), %s at most; the node took %d MiB", answered.Load(), median, longest, kB>>10)
 	if answered.Load() != batches*each {
 		t.Errorf("%d signals got a verdict with a text, want %d", answered.Load(), batches*each)
 	}
