@@ -139,12 +139,18 @@ func (x *timedSession) send(source string, n int) *report {
 	return r
 }
 
+// filled returns the next batch, and how many reports are in it whole.
+func (x *timedSession) filled() (b *batch, whole int) {
+	st := x.fsm.state.Load()
+	b = newBatch(x.fsm.log, x.fsm.packer, st, st.At(), x.memory)
+	x.elapsed = func() wanted.Instant { return wanted.Instant(time.Hour + time.Duration(b.judged)*x.each) }
+	_, whole = x.fill(b)
+	return b, whole
+}
+
 // round fills one batch and answers it. It returns how many signals were judged.
 func (x *timedSession) round() int {
-	st := x.fsm.state.Load()
-	b := newBatch(x.fsm.log, x.fsm.packer, st, st.At(), x.memory)
-	x.elapsed = func() wanted.Instant { return wanted.Instant(time.Hour + time.Duration(b.judged)*x.each) }
-	_, whole := x.fill(b)
+	b, whole := x.filled()
 	b.answer(b.state)
 	x.reports = x.reports[whole:]
 	return b.judged
@@ -226,5 +232,41 @@ func TestPutBackKeepsVerdicts(t *testing.T) {
 	}
 	if before, after := r.verdicts[judged-1].Kind, r.verdicts[judged].Kind; r.err != nil || before != policy.Refused || after != policy.Retry {
 		t.Errorf("error %v, the last verdict %v, the next %v", r.err, before, after)
+	}
+}
+
+// TestCancelAfterPutBack: the rest of a report is not judged if its caller gives up between two turns.
+func TestCancelAfterPutBack(t *testing.T) {
+	x := newTimedSession(t, time.Millisecond)
+	r := x.send("a", chunk)
+	judged := x.round()
+	other := x.send("b", chunk)
+	x.round()
+	if !r.cancel() {
+		t.Fatal("a report that waits for its next turn cannot be cancelled")
+	}
+	for len(x.reports) > 0 {
+		x.round()
+	}
+	if _, waiting := x.queue.length(); r.next != judged || other.next != chunk || waiting != 0 {
+		t.Errorf("judged %d and %d signals, want %d and %d; %d wait", r.next, other.next, judged, chunk, waiting)
+	}
+}
+
+// TestConflictAfterPutBack: a batch that is filled again after a conflict loses no report and judges no signal twice.
+func TestConflictAfterPutBack(t *testing.T) {
+	x := newTimedSession(t, time.Millisecond)
+	busy := x.send("busy", chunk)
+	judged := x.round()
+	quiet := x.send("quiet", 1)
+	x.filled() // not answered, as after a conflict
+	if judged += x.round(); quiet.next != 1 {
+		t.Error("the other detector lost its turn")
+	}
+	for len(x.reports) > 0 {
+		judged += x.round()
+	}
+	if busy.next != chunk || judged != chunk+1 {
+		t.Errorf("judged %d signals, %d of the busy detector; want %d and %d", judged, busy.next, chunk+1, chunk)
 	}
 }
