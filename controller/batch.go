@@ -16,7 +16,7 @@ import (
 // batchBody is the size at which an entry with several items is closed. A single larger item gets its own.
 const batchBody = 256 << 10
 
-// clockEvery is after how many signals a batch checks its time. Reading the clock is a system call.
+// clockEvery is the number of signals between two checks of a batch's time limit. Reading the clock is a system call.
 const clockEvery = 16
 
 var (
@@ -40,7 +40,7 @@ type batch struct {
 	term   *memory // of the term
 	memory *memory // of this batch, merged into term when it is committed
 	loads  *linkLoads
-	late   func() bool // whether the time for signals is over; nil: it never is
+	late   func() bool // whether the time limit for signals has passed; nil: no limit
 	judged int         // how many signals have their verdict
 
 	writes  []*write

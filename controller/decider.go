@@ -23,8 +23,8 @@ const (
 	renewEvery = time.Second
 	// expireEvery is the least time between two looks at what is past its lifetime: what is found in between waits.
 	expireEvery = 10 * time.Millisecond
-	// A batch takes signals for as long as the last commit took, within these limits. None is answered before the commit, so a long batch
-	// delays all of them. With short batches between distant nodes, commits would take most of the time.
+	// A batch takes signals for as long as the last commit took, within these limits. No signal is answered before the commit, so a long
+	// batch delays all of them. With short batches between distant nodes, commits would take most of the time.
 	leastJudging, mostJudging = 20 * time.Millisecond, 100 * time.Millisecond
 	// afterError is how long a leader waits that could not begin its term.
 	afterError = 100 * time.Millisecond
@@ -66,7 +66,7 @@ type session struct {
 	leaseAt    time.Time     // when the next lease is due, in entry time
 	renewAt    time.Time     // when renewals may be looked at again
 	expireAt   time.Time     // when mitigations may be ended again
-	commitTook time.Duration // the last commit
+	commitTook time.Duration // how long the last commit took
 	writes     []*write      // taken from the queue and not answered
 	reports    []*report
 	yields     bool // the next batch begins with what is left over, not with what the leader does by itself

@@ -15,7 +15,7 @@ import (
 const (
 	// maxSources bounds how many sources may have work waiting at a time.
 	maxSources = 256
-	// chunk is how many signals of one source are taken before the next source's turn, at most: a turn also ends with its batch.
+	// chunk is the most signals of one source that are judged in one turn. A turn also ends when its batch does.
 	chunk = 256
 	// maxSignals and maxWrites bound what goes into one batch.
 	maxSignals = 4096
@@ -215,7 +215,7 @@ func (q *queue) addReport(r *report) (open, room bool) {
 	return true, room
 }
 
-// putBack returns a report that was taken and is judged in part. The rest waits for the next turn of its source.
+// putBack returns a report that is partly judged to the queue. The rest waits for the next turn of its source.
 func (q *queue) putBack(r *report) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
