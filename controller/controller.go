@@ -57,6 +57,16 @@ type running struct {
 	resumed  chan raft.Observation // a follower came back
 	once     sync.Once
 	ended    raft.Future
+	reloads  sync.Mutex // held by reload
+}
+
+// reload changes raft's settings.
+func (r *running) reload(change func(*raft.ReloadableConfig)) error {
+	r.reloads.Lock()
+	defer r.reloads.Unlock()
+	conf := r.raft.ReloadableConfig()
+	change(&conf)
+	return r.raft.ReloadConfig(conf)
 }
 
 // stop shuts raft down. Only the first future that raft hands out for that really waits.
@@ -197,6 +207,7 @@ func (c *Controller) Run(ctx context.Context) (err error) {
 		return r.decider.run(gctx)
 	})
 	g.Go(func() error { return r.watchdog.run(gctx) })
+	g.Go(func() error { r.watchLeader(gctx, c.log, c.cfg.Timing.Heartbeat); return nil })
 	g.Go(func() error { c.memberSync(r).run(gctx); return nil })
 	g.Go(func() error { c.checker.run(gctx); return nil })
 	g.Go(func() error { c.snapshotter(r).run(gctx); return nil })
@@ -234,7 +245,8 @@ func (c *Controller) Run(ctx context.Context) (err error) {
 
 // start starts raft.
 func (c *Controller) start() (*running, error) {
-	w := newWitness(c.transport(), c.deps.Elapsed, func(term uint64, made time.Time) { c.tracker.hear(term, made, c.deps.Elapsed()) })
+	t := electionTransport{Transport: c.transport(), awaitTurn: c.awaitElectionTurn, timeout: c.cfg.Timing.Election}
+	w := newWitness(t, c.deps.Elapsed, func(term uint64, made time.Time) { c.tracker.hear(term, made, c.deps.Elapsed()) })
 	c.witness.Store(w) // raft may apply entries before NewRaft returns
 	conf := c.raftConfig()
 	has, err := raft.HasExistingState(c.stores.Log, c.stores.Stable, c.stores.Snapshots)
@@ -290,7 +302,7 @@ func (c *Controller) transport() Transport {
 		return t
 	}
 	return raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
-		Stream: streamLayer{c.deps.Streams, c.memberAt}, MaxPool: 4, Timeout: 10 * time.Second, Logger: newRaftLog(c.log, c.deps.Elapsed),
+		Stream: streamLayer{c.deps.Streams, c.memberAt}, MaxPool: pooledConnections, Timeout: 10 * time.Second, Logger: newRaftLog(c.log, c.deps.Elapsed),
 		MaxRPCsInFlight: 1, // see witness.AppendEntriesPipeline
 	})
 }

@@ -200,7 +200,7 @@ func killLeaders(t *testing.T, profile string, kills int) *killing {
 // TestLeaderKills is a short TestPropertyLeaderKills, for the race detector.
 func TestLeaderKills(t *testing.T) { killLeaders(t, TimingLAN, 30) }
 
-// TestPropertyLeaderKills kills 5,500 leaders in virtual time, 100 in each cluster. Nothing that was acknowledged may be
+// TestPropertyLeaderKills kills 1,500 leaders in virtual time, 100 in each cluster. Nothing that was acknowledged may be
 // lost and no rule may be missing on a survivor; and the write gap keeps to what the timing profiles promise. Time in it
 // is virtual, so that a busy machine changes nothing.
 //
@@ -211,9 +211,8 @@ func TestPropertyLeaderKills(t *testing.T) {
 		most     time.Duration
 		clusters int
 	}{
-		{TimingDefault, 4 * time.Second, 5},
-		// Election timeouts are random, and 0.5 to 0.6 % of these gaps are longer. With only 500 kills, some runs would count more than 1 %.
-		{TimingLAN, 1600 * time.Millisecond, 50},
+		{TimingDefault, 1500 * time.Millisecond, 5},
+		{TimingLAN, 800 * time.Millisecond, 10},
 	} {
 		t.Run(row.profile, func(t *testing.T) {
 			var gaps []time.Duration
@@ -227,8 +226,8 @@ func TestPropertyLeaderKills(t *testing.T) {
 			p := func(percent int) time.Duration { return gaps[(len(gaps)-1)*percent/100].Round(time.Millisecond) }
 			t.Logf("%d leader kills: %d writes acknowledged, %d not known; %d rules absent; write gap p50 %s, p99 %s, longest %s",
 				len(gaps), acked, unknown, absent, p(50), p(99), p(100))
-			if p(99) > row.most {
-				t.Errorf("99 of 100 write gaps end within %s, the profile promises %s", p(99), row.most)
+			if p(100) > row.most {
+				t.Errorf("the longest write gap is %s, the profile promises %s", p(100), row.most)
 			}
 		})
 	}

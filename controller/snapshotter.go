@@ -42,7 +42,7 @@ func (c *Controller) snapshotter(r *running) *snapshotter {
 		every: logged{c.cfg.SnapshotEvery, c.cfg.SnapshotSize},
 		now:   func() logged { return logged{c.fsm.entries.Load(), c.fsm.octets.Load()} },
 		take: func() raft.Future {
-			if err := c.boundTrailing(r.raft); err != nil {
+			if err := c.boundTrailing(r); err != nil {
 				c.log.Warn("the log may take more room than it should", "error", err)
 			}
 			return r.raft.Snapshot()
@@ -53,14 +53,12 @@ func (c *Controller) snapshotter(r *running) *snapshotter {
 
 // boundTrailing has the next snapshot leave no more of the log behind it than TrailingSize. raft itself would go by the number of entries
 // alone, of which each may take megabytes, and a follower that lacks so much gets a snapshot sooner.
-func (c *Controller) boundTrailing(r *raft.Raft) error {
+func (c *Controller) boundTrailing(r *running) error {
 	n, err := trailing(c.stores.Log, raft.DefaultConfig().TrailingLogs, c.cfg.TrailingSize)
 	if err != nil {
 		return err
 	}
-	conf := r.ReloadableConfig()
-	conf.TrailingLogs = n
-	return r.ReloadConfig(conf)
+	return r.reload(func(conf *raft.ReloadableConfig) { conf.TrailingLogs = n })
 }
 
 // trailing returns how many of the last entries of a log, up to most, take so many octets together.

@@ -1,0 +1,105 @@
+package controller
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"slices"
+	"time"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/tidegate/tidegate/policy"
+)
+
+// raft checks a follower's heartbeat timeout at random intervals, so it notices a dead leader after one to three timeouts. A failed election
+// costs up to two more. This file makes the first election predictable: all followers time out punctually, and then ask for pre-votes one
+// after the other. Only the times change; raft decides who may lead. If that election fails, raft's random timeouts apply.
+
+// watchLeader makes raft check the heartbeat timeout when it expires. It returns when ctx ends.
+func (r *running) watchLeader(ctx context.Context, log *slog.Logger, timeout time.Duration) {
+	for wait := timeout; ; {
+		select {
+		case <-ctx.Done():
+			return
+		case <-time.After(wait):
+		}
+		last := r.raft.LastContact()
+		if wait = time.Until(last.Add(timeout)); wait > 0 {
+			continue
+		}
+		wait = timeout
+		if _, leader := r.raft.LeaderWithID(); leader == "" || r.raft.State() != raft.Follower {
+			continue
+		}
+		if err := r.checkHeartbeat(); err != nil {
+			log.Warn("cannot check the heartbeat timeout, so the election may start late", "error", err)
+		}
+	}
+}
+
+// checkHeartbeat makes a follower check its heartbeat timeout now. raft has no call for that, but does it when the timeout is lowered.
+func (r *running) checkHeartbeat() error {
+	add := func(d time.Duration) error {
+		return r.reload(func(c *raft.ReloadableConfig) {
+			c.HeartbeatTimeout += d
+			c.ElectionTimeout += d
+		})
+	}
+	return errors.Join(add(time.Nanosecond), add(-time.Nanosecond))
+}
+
+// awaitElectionTurn waits until this node may ask for pre-votes, and reports whether it is still a candidate.
+func (c *Controller) awaitElectionTurn() bool {
+	r := c.running.Load()
+	if r == nil {
+		return true
+	}
+	voters := c.voters()
+	if i := slices.IndexFunc(voters, func(v policy.Voter) bool { return v.Name == c.cfg.NodeID }); i >= 0 {
+		timedOut := minTime(r.raft.LastContact().Add(c.cfg.Timing.Heartbeat), time.Now())
+		<-time.After(time.Until(timedOut.Add(electionDelay(i, len(voters), c.cfg.Timing.Election))))
+	}
+	return r.raft.State() == raft.Candidate
+}
+
+// electionDelay is how long voter i of n waits after its heartbeat timeout. The turns share the first half of the election timeout. The first
+// is half a turn late: a node denies its pre-vote until it has timed out, too.
+func electionDelay(i, n int, timeout time.Duration) time.Duration {
+	turn := timeout / 2 / time.Duration(n)
+	return time.Duration(i)*turn + turn/2
+}
+
+// pooledConnections is how many idle connections raft keeps to each member.
+const pooledConnections = 4
+
+// electionTransport sends pre-vote requests at this node's turn, and repeats the requests of an election that fail at once.
+type electionTransport struct {
+	Transport
+	awaitTurn func() bool
+	timeout   time.Duration // of an election
+}
+
+// RequestPreVote implements raft.WithPreVote.
+func (t electionTransport) RequestPreVote(id raft.ServerID, to raft.ServerAddress, req *raft.RequestPreVoteRequest, resp *raft.RequestPreVoteResponse) error {
+	if !t.awaitTurn() {
+		return nil // the empty response is a denial
+	}
+	return t.repeat(func() error { return t.Transport.RequestPreVote(id, to, req, resp) })
+}
+
+// RequestVote implements raft.Transport.
+func (t electionTransport) RequestVote(id raft.ServerID, to raft.ServerAddress, req *raft.RequestVoteRequest, resp *raft.RequestVoteResponse) error {
+	return t.repeat(func() error { return t.Transport.RequestVote(id, to, req, resp) })
+}
+
+// repeat retries once per pooled connection, until it succeeds or the election times out. The idle connections to a member that has restarted
+// are dead, and raft would lose an election for each of them.
+func (t electionTransport) repeat(send func() error) error {
+	began := time.Now()
+	for failed := 0; ; failed++ {
+		if err := send(); err == nil || failed == pooledConnections || time.Since(began) >= t.timeout {
+			return err
+		}
+	}
+}

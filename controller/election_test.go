@@ -1,0 +1,141 @@
+package controller
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"testing"
+	"time"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/tidegate/tidegate/integration/faketime"
+)
+
+func withLAN(c *Config) { c.Timing, _ = TimingProfile(TimingLAN) }
+
+// TestElectionWithAShorterLog: a follower that lacks an entry does not delay the election, whichever turn it has.
+func TestElectionWithAShorterLog(t *testing.T) {
+	for _, size := range []int{3, 5} {
+		t.Run(fmt.Sprint(size, " nodes"), func(t *testing.T) {
+			faketime.Test(t, func(t *testing.T) {
+				cl := newCluster(t, size, withLAN).start()
+				defer cl.stop()
+				cl.leader().write(apply(""))
+				for i := range 4 {
+					cl.level()
+					l := cl.leader()
+					followers, behind := cl.others(l), i%(size-1)
+					l.trans.Disconnect(followers[behind].trans.LocalAddr())
+					l.write(start(fmt.Sprintf("203.0.113.%d/32", 100+i), ""))
+					killed := time.Now()
+					cl.kill(l)
+					cl.leader()
+					if took := time.Since(killed); took > 800*time.Millisecond {
+						t.Errorf("election %d took %s", i, took)
+					}
+					cl.up(l)
+				}
+			})
+		})
+	}
+}
+
+// TestElectionOrder: of followers with the same log, the first one wins, in the next term.
+func TestElectionOrder(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
+		cl := newCluster(t, 3, withLAN).start()
+		defer cl.stop()
+		for range 6 {
+			l := cl.leader()
+			time.Sleep(2 * time.Second) // until the lease for the node that came back is in all logs
+			cl.level()
+			want, term := cl.others(l)[0], l.c.leading()+1
+			cl.kill(l)
+			if got := cl.leader(); got != want || got.c.leading() != term {
+				t.Errorf("%s leads term %d, want %s and %d", got.id, got.c.leading(), want.id, term)
+			}
+			cl.up(l)
+		}
+	})
+}
+
+// TestNoNeedlessElection: the leader stays when it is silent for less than the timeout, or when only one follower misses it.
+func TestNoNeedlessElection(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
+		cl := newCluster(t, 3, withLAN).start()
+		defer cl.stop()
+		l := cl.leader()
+		term := l.c.leading()
+		for i := range 2 {
+			cl.cut(l)
+			time.Sleep(250 * time.Millisecond)
+			cl.heal(l)
+			time.Sleep(time.Second)
+			l.trans.Disconnect(cl.others(l)[i%2].trans.LocalAddr())
+			time.Sleep(2 * time.Second)
+			cl.heal(l)
+			time.Sleep(3 * time.Second)
+		}
+		if now := l.c.leading(); now != term {
+			t.Errorf("%s led term %d, and now %d", l.id, term, now)
+		}
+		for _, n := range cl.nodes {
+			conf := n.c.running.Load().raft.ReloadableConfig()
+			if conf.HeartbeatTimeout != n.cfg.Timing.Heartbeat || conf.ElectionTimeout != n.cfg.Timing.Election {
+				t.Errorf("the timeouts of %s have changed: %+v", n.id, conf)
+			}
+		}
+	})
+}
+
+// deadConnections is a transport whose first requests fail.
+type deadConnections struct {
+	Transport
+	dead, sent int
+	takes      time.Duration
+}
+
+func (d *deadConnections) send() error {
+	time.Sleep(d.takes)
+	if d.sent++; d.sent <= d.dead {
+		return io.EOF
+	}
+	return nil
+}
+
+func (d *deadConnections) RequestPreVote(raft.ServerID, raft.ServerAddress, *raft.RequestPreVoteRequest, *raft.RequestPreVoteResponse) error {
+	return d.send()
+}
+
+func (d *deadConnections) RequestVote(raft.ServerID, raft.ServerAddress, *raft.RequestVoteRequest, *raft.RequestVoteResponse) error {
+	return d.send()
+}
+
+func TestVotesAreRepeated(t *testing.T) {
+	for name, ask := range map[string]func(Transport) error{
+		"pre-vote": func(t Transport) error { return t.RequestPreVote("n2", "", nil, nil) },
+		"vote":     func(t Transport) error { return t.RequestVote("n2", "", nil, nil) },
+	} {
+		for _, row := range []struct {
+			name string
+			line deadConnections
+			sent int
+			err  error
+		}{
+			{"the member answers", deadConnections{}, 1, nil},
+			{"it has restarted", deadConnections{dead: pooledConnections}, pooledConnections + 1, nil},
+			{"it is down", deadConnections{dead: 100}, pooledConnections + 1, io.EOF},
+			{"it is silent", deadConnections{dead: 100, takes: 10 * time.Second}, 1, io.EOF},
+		} {
+			t.Run(name+", "+row.name, func(t *testing.T) {
+				faketime.Test(t, func(t *testing.T) {
+					err := ask(electionTransport{Transport: &row.line, awaitTurn: func() bool { return true }, timeout: time.Second})
+					if !errors.Is(err, row.err) || row.line.sent != row.sent {
+						t.Errorf("%d requests, %v; want %d, %v", row.line.sent, err, row.sent, row.err)
+					}
+				})
+			})
+		}
+	}
+}
