@@ -103,7 +103,7 @@ func (s *Server) forward(ctx context.Context, to *controller.NotLeaderError, met
 	var watch sync.WaitGroup
 	defer watch.Wait()
 	defer end(nil)
-	watch.Go(func() { s.whileLeading(ctx, to.Leader.ID, end) })
+	watch.Go(func() { s.whileLeading(ctx, to.Leader.ID, lastAnswerTime(method), end) })
 	err = Invoke(auth.Forward(ctx, caller), conn, method, req, resp, grpc.MaxCallRecvMsgSize(maxReplyMessage))
 	s.metrics.forwards.WithLabelValues(status.Code(err).String()).Inc()
 	cause := context.Cause(ctx)
@@ -123,13 +123,19 @@ var (
 	errDeposed        = errors.New("another node leads by now")
 )
 
-// lastAnswerTime is how long a leader that was replaced may take to answer what it was sent before.
-const lastAnswerTime = 500 * time.Millisecond
+// lastAnswerTime is how long a leader that was replaced may take to answer what it was sent before. Signals get a shorter wait: they are
+// urgent, and this node sends them to the new leader by itself.
+func lastAnswerTime(method string) time.Duration {
+	if method == tidegatev1.SignalService_Report_FullMethodName {
+		return lookForLeader
+	}
+	return 500 * time.Millisecond
+}
 
 // whileLeading ends a forwarded call when another node leads: one whose machine stands still keeps its connections, and would hold up
 // the caller long after the election.
-func (s *Server) whileLeading(ctx context.Context, leader string, end context.CancelCauseFunc) {
-	t := time.NewTicker(lastAnswerTime)
+func (s *Server) whileLeading(ctx context.Context, leader string, grace time.Duration, end context.CancelCauseFunc) {
+	t := time.NewTicker(grace)
 	defer t.Stop()
 	for replaced := false; ; {
 		select {

@@ -34,16 +34,20 @@ func (frozen) NewStream(ctx context.Context, _ *grpc.StreamDesc, _ string, _ ...
 // documents take time at a leader that works, too.
 func TestForwardedToAFrozenLeader(t *testing.T) {
 	long := &tidegatev1.Document{Document: &tidegatev1.Document_ProtectedBlock{ProtectedBlock: &tidegatev1.ProtectedBlock{Note: strings.Repeat("x", PartSize)}}}
+	const apply, report = tidegatev1.InventoryService_Apply_FullMethodName, tidegatev1.SignalService_Report_FullMethodName
+	many := &tidegatev1.ApplyRequest{Documents: []*tidegatev1.Document{long}}
 	for _, row := range []struct {
 		name   string
 		leads  string // after two seconds
 		within time.Duration
-		docs   []*tidegatev1.Document
+		method string
+		req    any
 	}{
-		{"another node leads", "n3", 3 * time.Second, nil},
-		{"nobody leads", "", 10 * time.Second, nil},
-		{"very many documents", "", time.Minute, []*tidegatev1.Document{long}},
-		{"very many documents, and another node leads", "n3", 3 * time.Second, []*tidegatev1.Document{long}},
+		{"another node leads", "n3", 3 * time.Second, apply, &tidegatev1.ApplyRequest{}},
+		{"nobody leads", "", 10 * time.Second, apply, &tidegatev1.ApplyRequest{}},
+		{"very many documents", "", time.Minute, apply, many},
+		{"very many documents, and another node leads", "n3", 3 * time.Second, apply, many},
+		{"signals, and another node leads", "n3", 2050 * time.Millisecond, report, &tidegatev1.ReportRequest{}},
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			faketime.Test(t, func(t *testing.T) {
@@ -59,8 +63,7 @@ func TestForwardedToAFrozenLeader(t *testing.T) {
 				start := time.Now()
 				time.AfterFunc(2*time.Second, func() { cluster.Lead(row.leads) })
 				leader, _, known := s.ctrl.Leader()
-				err = s.forward(ctx, &controller.NotLeaderError{Leader: leader, Known: known}, tidegatev1.InventoryService_Apply_FullMethodName,
-					&tidegatev1.ApplyRequest{Documents: row.docs}, &tidegatev1.ApplyResponse{})
+				err = s.forward(ctx, &controller.NotLeaderError{Leader: leader, Known: known}, row.method, row.req, &tidegatev1.ApplyResponse{})
 				if took := time.Since(start); ErrorReason(err) != ReasonNoLeader || took < row.within/2 || took > row.within {
 					t.Errorf("after %s: %v", took, err)
 				}
