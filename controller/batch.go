@@ -31,7 +31,9 @@ type batch struct {
 	log    *slog.Logger
 	packer *packer
 	base   *policy.State // as committed
-	state  *policy.State // as it will be
+	state  *policy.State // as it will be; invalid after the next item
+	draft  *policy.Batch // applies the items
+	undone bool          // an item failed, and draft took it back
 	index  policy.Index  // the lowest that the entry can get
 	at     time.Time
 	items  [][]byte
@@ -55,7 +57,8 @@ type reported struct {
 
 func newBatch(log *slog.Logger, p *packer, base *policy.State, at time.Time, term *memory) *batch {
 	return &batch{
-		log: log, packer: p, base: base, state: base, index: base.Index() + 1, at: at.Round(0).UTC(), term: term, memory: newMemory(),
+		log: log, packer: p, base: base, state: base, draft: policy.NewBatch(base), index: base.Index() + 1, at: at.Round(0).UTC(),
+		term: term, memory: newMemory(),
 	}
 }
 
@@ -132,11 +135,11 @@ func (b *batch) add(e policy.Entry, changes []policy.Change, some *packedDocumen
 	if err != nil {
 		return err
 	}
-	next, err := it.apply(b.state, b.index, b.at)
-	if err != nil {
+	if b.state, err = b.draft.Apply(it.entry(b.state, b.index, b.at), it.changes); err != nil {
+		b.undone = true
 		return err
 	}
-	b.state, b.items, b.size, b.data = next, append(b.items, packed), b.size+len(packed), data
+	b.items, b.size, b.data = append(b.items, packed), b.size+len(packed), data
 	return nil
 }
 

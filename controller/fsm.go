@@ -109,8 +109,9 @@ func (f *fsm) follow(s *policy.State, l *logEntry) (next *policy.State, conflict
 	if len(env.items) == 0 {
 		return nil, false, fmt.Errorf("cannot use entry without items: %w", ErrCorrupt)
 	}
+	b := policy.NewBatch(s)
 	for i, it := range env.items {
-		if s, err = it.apply(s, policy.Index(l.Index), env.at); err != nil {
+		if s, err = b.Apply(it.entry(s, policy.Index(l.Index), env.at), it.changes); err != nil {
 			return nil, false, fmt.Errorf("item %d of %d: %w", i+1, len(env.items), err)
 		}
 		f.octets.Add(uint64(len(it.raw)))
@@ -118,18 +119,11 @@ func (f *fsm) follow(s *policy.State, l *logEntry) (next *policy.State, conflict
 	return s, false, nil
 }
 
-// apply returns the state after one item of an entry.
-func (it *item) apply(s *policy.State, index policy.Index, at time.Time) (next *policy.State, err error) {
-	defer func() { // a panic here would be the same panic on every node, and again after each restart
-		if r := recover(); r != nil {
-			err = fmt.Errorf("panic: %v", r)
-		}
-	}()
-	if at.Before(s.At()) {
-		at = s.At()
+// entry describes an item of a log entry that follows s.
+func (it *item) entry(s *policy.State, index policy.Index, at time.Time) policy.Entry {
+	return policy.Entry{
+		Index: index, At: maxTime(at, s.At()), By: it.by, Reason: it.reason, RequestID: it.requestID, Digest: sha256.Sum256(it.raw), Tried: it.tried,
 	}
-	e := policy.Entry{Index: index, At: at, By: it.by, Reason: it.reason, RequestID: it.requestID, Digest: sha256.Sum256(it.raw), Tried: it.tried}
-	return s.Apply(e, it.changes)
 }
 
 func (f *fsm) publish(s *policy.State) {

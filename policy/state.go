@@ -24,7 +24,7 @@ const (
 
 // State is everything that is replicated, at one index of the log. It is immutable: Apply makes a new one that
 // shares almost all of its structure with the old one. All methods may be called from any goroutine; nothing that
-// they return may be changed.
+// they return may be changed. The States inside a Batch are the exception: each is valid until the next item.
 type State struct {
 	index   Index
 	at      time.Time
@@ -158,7 +158,10 @@ func NewState() *State {
 //
 // An error means that the entry cannot be what any version of Decide made, or that it needs a later version of this
 // program; then s itself is returned and the caller must stop applying. Apply never panics.
-func (s *State) Apply(e Entry, cs []Change) (next *State, err error) {
+func (s *State) Apply(e Entry, cs []Change) (*State, error) { return s.apply(e, cs, nil) }
+
+// apply is like Apply, but changes the table nodes of owner in place; see Batch. After the first change it may read only the inventory of s.
+func (s *State) apply(e Entry, cs []Change, owner *table.Stamp) (next *State, err error) {
 	// A panic would be replicated to all nodes, so a mistake of ours becomes an error here too.
 	defer func() {
 		if r := recover(); r != nil {
@@ -169,6 +172,7 @@ func (s *State) Apply(e Entry, cs []Change) (next *State, err error) {
 		return s, fmt.Errorf("cannot apply entry %d after entry %d: %w", e.Index, s.index, ErrOrder)
 	}
 	n := *s
+	n.resume(owner)
 	n.rerouted = s.rerouted.next(e.Index > s.index)
 	n.index = e.Index
 	if e.At.After(n.at) {

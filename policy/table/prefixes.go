@@ -39,6 +39,9 @@ func appendPrefix(k []byte, p netip.Prefix) []byte {
 // Commit ends the changes in place.
 func (t *Prefixes[V]) Commit() { t.table.Commit() }
 
+// Resume calls Table.Resume.
+func (t *Prefixes[V]) Resume(owner *Stamp) { t.table.Resume(owner) }
+
 // Len returns the number of entries.
 func (t *Prefixes[V]) Len() int { return t.table.N }
 

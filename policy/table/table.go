@@ -10,7 +10,8 @@ import (
 
 // Table is an ordered map of the State: persistent, so that a copy of the struct is a copy of the map. It is a B+tree
 // whose nodes are copied on the way to a change. A State that was handed out has no change under way; between the first
-// change and commit a table belongs to one Apply alone, which changes the nodes that it has copied in place.
+// change and commit a table belongs to one Apply alone, which changes the nodes that it has copied in place. Resume extends that
+// to several changes with commits between them.
 type Table[V any] struct {
 	Root  *node[V] // nil: empty
 	owner *Stamp   // of the Apply under way; nil: none
@@ -35,6 +36,10 @@ func New[V any]() Table[V] { return Table[V]{} }
 
 // Commit ends the changes in place.
 func (t *Table[V]) Commit() { t.owner = nil }
+
+// Resume makes the changes until Commit those of owner. Nodes that owner has copied before are changed in place, so the versions that owner
+// made before become invalid. Nil is a new owner.
+func (t *Table[V]) Resume(owner *Stamp) { t.owner = owner }
 
 // Get returns the value of a key.
 func (t *Table[V]) Get(k []byte) (v V, ok bool) {

@@ -77,6 +77,34 @@ func TestPropertyTableEqualsMap(t *testing.T) {
 	}
 }
 
+// TestResume grows and shrinks a table in batches, with a commit after each change. The version after each batch never changes.
+func TestResume(t *testing.T) {
+	rnd := rand.New(rand.NewPCG(1, 2))
+	now := tableTwin{entries: map[string]int{}}
+	var published []tableTwin
+	for batch := range 20 {
+		owner := new(Stamp)
+		for range 1000 {
+			k := fmt.Sprint(rnd.IntN(2000))
+			trial := now.table // without Resume it copies
+			trial.Set([]byte(k+"x"), -1)
+			now.table.Resume(owner)
+			if batch%10 < 4 {
+				now.table.Set([]byte(k), batch)
+				now.entries[k] = batch
+			} else {
+				now.table.Remove([]byte(k))
+				delete(now.entries, k)
+			}
+			now.table.Commit()
+		}
+		published = append(published, tableTwin{now.table, maps.Clone(now.entries)})
+	}
+	for i := range published {
+		checkTable(t, &published[i])
+	}
+}
+
 func checkTable(t *testing.T, w *tableTwin) {
 	t.Helper()
 	keys := slices.Sorted(maps.Keys(w.entries))
