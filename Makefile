@@ -63,9 +63,9 @@ images: build ## the images of the lab, for containerlab and compose, with this 
 	integration/lab/witness.sh
 
 .PHONY: bench
-bench: build ## every promised figure with its definition and target, in 7 minutes (BENCH=chapter)
+bench: build ## every promised figure with its definition and target, in 10 minutes (BENCH=chapter)
 	TIDEGATE_BIN=$(CURDIR)/bin/tidegate TIDEGATE_BENCH=$(CURDIR)/bin/bench.json \
-	  $(GO) test -run '^$$' -bench '^BenchmarkTargets$$/$(BENCH)' -benchtime 1x -timeout 8m ./integration/bench
+	  $(GO) test -run '^$$' -bench '^BenchmarkTargets$$/$(BENCH)' -benchtime 1x -timeout 11m ./integration/bench
 
 .PHONY: bench-edge
 bench-edge: ## the lab's edge router: 10,000 rules against one, in turns (root)

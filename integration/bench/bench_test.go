@@ -18,7 +18,7 @@ import (
 )
 
 // budget bounds the whole run.
-const budget = 7 * time.Minute
+const budget = 10 * time.Minute
 
 // The environment that `make bench` sets.
 const (

@@ -4,6 +4,8 @@ import (
 	"context"
 	"fmt"
 	"net/netip"
+	"slices"
+	"syscall"
 	"testing"
 	"time"
 
@@ -13,10 +15,11 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// failovers is how many leaders are killed.
+// failovers is how many leaders fail in each way.
 const failovers = 10
 
-// measureFailover kills the leader of three nodes again and again, and reports an attack in the second after.
+// measureFailover ends the leader of three nodes again and again, and reports an attack in the second after. A killed process closes its
+// connections. A frozen one does not, like a machine that lost power.
 func measureFailover(b *testing.B, s *suite) {
 	l, r := newLab(b, s, 3), newRouter(b, 64)
 	l.timing = controller.TimingLAN
@@ -31,48 +34,68 @@ func measureFailover(b *testing.B, s *suite) {
 	startAll(b, st, customers*size)
 	r.holds(s.ctx, b, customers*size, 1)
 	r.forget()
-	var servers []string
-	for _, n := range l.nodes {
-		servers = append(servers, n.api)
+	attacks := 0
+	for _, way := range []struct {
+		name   string
+		signal syscall.Signal
+	}{{"killed", syscall.SIGKILL}, {"frozen", syscall.SIGSTOP}} {
+		var took []time.Duration
+		for i := range failovers {
+			took = append(took, failover(l, r, way.signal, attacks, time.Duration(i)*time.Second/failovers))
+			attacks++
+		}
+		for _, f := range []struct {
+			name string
+			q    float64
+			most float64
+		}{{"p50", 0.5, 0}, {"longest", 1, 1.5}} {
+			s.report.add(figure{
+				Chapter: "A new attack in the second after a leader was " + way.name + ", three nodes, timing lan, 20,000 mitigations",
+				Name:    "until the router has its rule, " + f.name, Value: quantile(took, f.q).Seconds(), Unit: "s", AtMost: f.most,
+				Definition: fmt.Sprintf("from the call of api/client until the first UPDATE; %d leaders, the attacks begin 0 to 0.9 s later", failovers),
+			})
+		}
 	}
+}
+
+// failover kills or freezes the leader, reports attack number n after a delay, and returns how long its rule took. Then it restarts that node.
+func failover(l *lab, r *router, signal syscall.Signal, n int, delay time.Duration) time.Duration {
+	b := l.b
+	ctx, cancel := context.WithTimeout(l.ctx, patience)
+	defer cancel()
+	leader := l.leader()
+	var servers []string
+	for _, node := range l.nodes {
+		if _, err := r.WaitSession(ctx, netip.MustParseAddr(node.routerID)); err != nil {
+			b.Fatalf("%v\n%s", err, l.logs())
+		}
+		if node != leader {
+			servers = append(servers, node.api)
+		}
+	}
+	servers = slices.Insert(servers, 1-n%2, leader.api) // the detector asks the leader second or first
 	detector, err := client.New(client.Config{Servers: servers, TLSDir: l.tls(auth.Detector, "flowmon")})
 	if err != nil {
 		b.Fatal(err)
 	}
 	defer func() { _ = detector.Close() }()
-	var took []time.Duration
-	for i := range failovers {
-		for _, n := range l.nodes {
-			ctx, cancel := context.WithTimeout(s.ctx, patience)
-			if _, err := r.WaitSession(ctx, netip.MustParseAddr(n.routerID)); err != nil {
-				b.Fatalf("%v\n%s", err, l.logs())
-			}
-			cancel()
-		}
-		leader := l.leader()
-		leader.kill()
-		time.Sleep(time.Duration(i) * time.Second / failovers) // the attack may begin at any time
-		t0 := time.Now()
-		v, err := detector.Attack(fmt.Sprint("failover-", i), 0).Start(s.ctx, floodSignal("", 0, 0, sample(i)))
-		if err != nil || v.GetKind() != pb.VerdictKind_VERDICT_KIND_MITIGATED {
-			b.Fatalf("the attack was answered with %v, %v\n%s", v, err, l.logs())
-		}
-		at, err := r.await(s.ctx, floodRule(b, sample(i)).Match.Key(), false)
-		if err != nil {
-			b.Fatal(err)
-		}
-		took = append(took, at.Sub(t0))
-		l.start()
+	if _, err := detector.Attack(fmt.Sprint("connect-", n), 0).End(ctx); err != nil { // opens the connections
+		b.Fatal(err)
 	}
-	for _, f := range []struct {
-		name string
-		q    float64
-		most float64
-	}{{"p50", 0.5, 0}, {"longest", 1, 1.5}} {
-		s.report.add(figure{
-			Chapter: "A new attack in the second after a leader was killed, three nodes, timing lan, 20,000 mitigations", Name: "until the router has its rule, " + f.name,
-			Value: quantile(took, f.q).Seconds(), Unit: "s", AtMost: f.most,
-			Definition: fmt.Sprintf("from the call of api/client until the first UPDATE; %d leaders killed, the attacks begin 0 to 0.9 s later", failovers),
-		})
+	if err := leader.cmd.Process.Signal(signal); err != nil {
+		b.Fatal(err)
 	}
+	time.Sleep(delay)
+	began := time.Now()
+	v, err := detector.Attack(fmt.Sprint("failover-", n), 0).Start(ctx, floodSignal("", 0, 0, sample(n)))
+	if err != nil || v.GetKind() != pb.VerdictKind_VERDICT_KIND_MITIGATED {
+		b.Fatalf("the attack was answered with %v, %v\n%s", v, err, l.logs())
+	}
+	at, err := r.await(ctx, floodRule(b, sample(n)).Match.Key(), false)
+	if err != nil {
+		b.Fatal(err)
+	}
+	leader.kill()
+	l.start()
+	return at.Sub(began)
 }

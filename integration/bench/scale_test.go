@@ -23,6 +23,8 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
+const largestChapter = "Ten times the size, one node"
+
 // cost is what something costs at one size.
 type cost struct {
 	name  string
@@ -37,6 +39,7 @@ func measureScale(b *testing.B, s *suite) {
 	sizes := []float64{0.1, 1, 3, 10}
 	nodes := medianOfFresh(b, s, sizes)
 	answers(nodes)
+	statusBesideTen(nodes[len(nodes)-1])
 	for _, n := range nodes {
 		n.docs = inventoryOf(b, n.text)
 	}
@@ -87,6 +90,7 @@ func medianOfFresh(b *testing.B, s *suite, sizes []float64) []*sized {
 		}
 		inTurns(nodes, cost{name: "apply of one customer", flat: true}, 11, (*sized).renameOne)
 		for k, z := range nodes {
+			waitIdle(nodes)
 			z.attack()
 			taken[k] = append(taken[k], z.costs)
 		}
@@ -102,6 +106,27 @@ func medianOfFresh(b *testing.B, s *suite, sizes []float64) []*sized {
 		}
 	}
 	return nodes
+}
+
+// waitIdle waits until the nodes together use less than a fifth of a processor. Otherwise the snapshot that one takes after its turn would
+// count as a cost of the next.
+func waitIdle(nodes []*sized) {
+	const window = 600 * time.Millisecond
+	used := func() (seconds float64) {
+		for _, z := range nodes {
+			m, err := z.node.metrics()
+			if err != nil {
+				z.b.Fatal(err)
+			}
+			seconds += m["process_cpu_seconds_total"]
+		}
+		return seconds
+	}
+	nodes[0].l.until("the nodes are idle", func() bool {
+		before := used()
+		time.Sleep(window)
+		return used()-before < window.Seconds()/5
+	})
 }
 
 // sized is a node with an inventory of some size, and later with as many mitigations as customers.
@@ -137,8 +162,15 @@ func newSized(b *testing.B, s *suite, size float64) *sized {
 	return z
 }
 
-// inTurns takes the median time of what can be done again. The nodes take turns, so that what else the machine does hits all alike.
+// inTurns adds the cost of what can be done again.
 func inTurns(nodes []*sized, what cost, times int, do func(z *sized, i int)) {
+	for k, took := range mediansInTurns(nodes, times, do) {
+		nodes[k].add(what.name, "ms", what.flat, took)
+	}
+}
+
+// mediansInTurns returns each node's median time in ms. The nodes take turns, so that what else the machine does hits all alike.
+func mediansInTurns(nodes []*sized, times int, do func(z *sized, i int)) (medians []float64) {
 	took := make([][]time.Duration, len(nodes))
 	for i := range times {
 		for k, z := range nodes {
@@ -147,9 +179,10 @@ func inTurns(nodes []*sized, what cost, times int, do func(z *sized, i int)) {
 			took[k] = append(took[k], time.Since(began))
 		}
 	}
-	for k, z := range nodes {
-		z.add(what.name, "ms", what.flat, milli(quantile(took[k], 0.5)))
+	for _, samples := range took {
+		medians = append(medians, milli(quantile(samples, 0.5)))
 	}
+	return medians
 }
 
 func (z *sized) renameOne(i int) {
@@ -203,17 +236,16 @@ func (z *sized) strain() {
 	waited := beside(b, z.stream, z.n, func() { l.apply(node, strings.ReplaceAll(text, "name: Customer", "name: Anew")) })
 	if z.size == 10 {
 		grown := greedy(s.ctx, b, node, admin, z.docs)
-		const chapter = "Ten times the size, one node"
 		s.report.add(figure{
-			Chapter: chapter, Name: "a signal while all customers are applied anew, longest", Value: waited.Seconds(), Unit: "s", AtMost: 1,
+			Chapter: largestChapter, Name: "a signal while all customers are applied anew, longest", Value: waited.Seconds(), Unit: "s", AtMost: 1,
 			Definition: "from the detector's Send until its verdict; one signal after the other",
 		})
 		s.report.add(figure{
-			Chapter: chapter, Name: "memory of the node while one client asks for everything", Value: grown, Unit: "x", AtMost: 3,
+			Chapter: largestChapter, Name: "memory of the node while one client asks for everything", Value: grown, Unit: "x", AtMost: 3,
 			Definition: "greatest resident memory during 40 lists and plans at once, by that before",
 		})
 		s.report.add(figure{
-			Chapter: chapter, Name: "refusal of an apply past the limit", Value: z.refusal().Seconds(), Unit: "s", AtMost: 2,
+			Chapter: largestChapter, Name: "refusal of an apply past the limit", Value: z.refusal().Seconds(), Unit: "s", AtMost: 2,
 			Definition: "the whole command, for six times the customers with random names: over 8 MiB compressed",
 		})
 	}
@@ -365,4 +397,26 @@ func answers(nodes []*sized) {
 			z.add(ask.name+", size", "octets", true, float64(proto.Size(last[z])))
 		}
 	}
+}
+
+// statusBesideTen compares the status of a node with that of one that has 10 rules.
+func statusBesideTen(large *sized) {
+	b, s := large.b, large.s
+	small := newSized(b, s, 10.0/customers)
+	defer small.l.stop()
+	st, err := openStream(s.ctx, small.l.client(auth.Detector, "flowmon", small.node))
+	if err != nil {
+		b.Fatal(err)
+	}
+	startAll(b, st, small.n)
+	small.router.holds(s.ctx, b, small.n, 1)
+	took := mediansInTurns([]*sized{small, large}, 101, func(z *sized, _ int) {
+		if _, err := z.admin.Cluster.Status(s.ctx, &pb.StatusRequest{}); err != nil {
+			b.Fatal(err)
+		}
+	})
+	s.report.add(figure{
+		Chapter: largestChapter, Name: "status time, relative to 10 rules", Value: took[1] / took[0], Unit: "x", AtMost: 2,
+		Definition: fmt.Sprintf("%.3g ms with %d rules, %.3g ms with %d", took[0], small.n, took[1], large.n),
+	})
 }
