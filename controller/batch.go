@@ -33,7 +33,7 @@ type batch struct {
 	base   *policy.State // as committed
 	state  *policy.State // as it will be; invalid after the next item
 	draft  *policy.Batch // applies the items
-	undone bool          // an item failed, and draft took it back
+	undone bool          // an item failed and was rolled back
 	index  policy.Index  // the lowest that the entry can get
 	at     time.Time
 	items  [][]byte

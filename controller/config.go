@@ -32,7 +32,7 @@ type Member struct {
 
 // Timing sets raft's clocks; zero values are those of the profile default.
 type Timing struct {
-	Heartbeat     time.Duration // a follower that hears nothing for so long asks for an election
+	Heartbeat     time.Duration // a follower that hears nothing for this long starts an election
 	Election      time.Duration // not below Heartbeat: an election that nobody won is repeated after once to twice so long
 	LeaderLease   time.Duration // not above Heartbeat: a leader without a quorum for so long gives way
 	CommitTimeout time.Duration // followers hear of commits at least so often
@@ -47,7 +47,7 @@ const (
 // TimingProfile returns the clocks of a profile, and whether there is one of that name; empty: default.
 //
 // The profile default leaves room for round trips of 100 ms and for machines that stand still for half a second: after
-// the loss of a leader writes are usually back within 1.5 s and the round trips of one election. With lan it is 0.8 s.
+// the loss of a leader writes are usually back within 1.5 s plus the round trips of one election. With lan it is 0.8 s.
 //
 // Both give a leader's lease the whole heartbeat. A lost segment costs TCP some 200 ms, one that is lost twice 600 ms and
 // three times 1.4 s, and at 10 % loss one exchange in five loses one. A leader gives way only when a majority of the

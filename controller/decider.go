@@ -389,7 +389,7 @@ func (s *session) apply(b *batch) (raft.ApplyFuture, error) {
 			return nil, err
 		}
 	}
-	if !b.undone { // after a fault, the leader applies the entry as the followers do
+	if !b.undone { // after a rollback, the leader applies the entry as the followers do
 		s.fsm.ahead.Store(&step{from: b.base, index: uint64(b.index), data: data, size: b.size, next: b.state})
 	}
 	return s.raft.Apply(data, enqueueTimeout), nil

@@ -1,6 +1,7 @@
 package controller
 
 import (
+	"errors"
 	"fmt"
 	"log/slog"
 	"math/rand/v2"
@@ -113,6 +114,37 @@ func TestWallClockStepsDoNotMatter(t *testing.T) {
 		l2.write(start("203.0.113.10/32", "c"))
 		if l2.c.State().At().Before(last) {
 			t.Error("the time in the log went back")
+		}
+	})
+}
+
+// TestFailedItemIsRolledBack: an item that fails halfway leaves the others intact, and the leader applies that entry from the log.
+func TestFailedItemIsRolledBack(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
+		cl := newCluster(t, 1, nil).start()
+		defer cl.stop()
+		l := cl.leader()
+		l.write(apply(""))
+		s := &session{decider: l.c.running.Load().decider}
+		b := newBatch(s.log, s.packer, l.c.State(), l.c.State().At(), newMemory())
+		b.index = policy.Index(s.raft.LastIndex() + 1)
+		cmd := start("203.0.113.9/32", "")
+		if _, err := b.decide(cmd, [32]byte{}); err != nil {
+			t.Fatal(err)
+		}
+		end := &policy.EndMitigation{ID: 1, Cause: policy.EndExpired}
+		if err := b.add(cmd.entry(b.index, b.at), []policy.Change{end, end}, nil); !errors.Is(err, policy.ErrBadChange) {
+			t.Fatalf("ending a mitigation twice: %v", err)
+		}
+		res, err := s.commit(b)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if res.state == b.state {
+			t.Error("the leader published the State of the batch")
+		}
+		if res.state.ActiveCount() != 1 || res.state.Digest() != b.state.Digest() {
+			t.Errorf("%d active mitigations, want 1; digest %x, the batch has %x", res.state.ActiveCount(), res.state.Digest(), b.state.Digest())
 		}
 	})
 }

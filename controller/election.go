@@ -13,7 +13,7 @@ import (
 )
 
 // raft checks a follower's heartbeat timeout at random intervals, so it notices a dead leader after one to three timeouts. A failed election
-// costs up to two more. This file makes the first election predictable: all followers time out punctually, and then ask for pre-votes one
+// costs up to two more. This file makes the first election predictable: each follower notices after one timeout, and they ask for pre-votes one
 // after the other. Only the times change; raft decides who may lead. If that election fails, raft's random timeouts apply.
 
 // watchLeader makes raft check the heartbeat timeout when it expires. It returns when ctx ends.
@@ -58,6 +58,7 @@ func (c *Controller) awaitElectionTurn() bool {
 	voters := c.voters()
 	if i := slices.IndexFunc(voters, func(v policy.Voter) bool { return v.Name == c.cfg.NodeID }); i >= 0 {
 		timedOut := minTime(r.raft.LastContact().Add(c.cfg.Timing.Heartbeat), time.Now())
+		// At most half an election timeout. Shutdown waits for it.
 		<-time.After(time.Until(timedOut.Add(electionDelay(i, len(voters), c.cfg.Timing.Election))))
 	}
 	return r.raft.State() == raft.Candidate
@@ -73,7 +74,7 @@ func electionDelay(i, n int, timeout time.Duration) time.Duration {
 // pooledConnections is how many idle connections raft keeps to each member.
 const pooledConnections = 4
 
-// electionTransport sends pre-vote requests at this node's turn, and repeats the requests of an election that fail at once.
+// electionTransport sends pre-vote requests at this node's turn, and retries vote and pre-vote requests that fail.
 type electionTransport struct {
 	Transport
 	awaitTurn func() bool

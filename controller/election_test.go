@@ -12,9 +12,11 @@ import (
 	"github.com/tidegate/tidegate/integration/faketime"
 )
 
+// These tests run in virtual time: a sleep advances the clock and takes no real time.
+
 func withLAN(c *Config) { c.Timing, _ = TimingProfile(TimingLAN) }
 
-// TestElectionWithAShorterLog: a follower that lacks an entry does not delay the election, whichever turn it has.
+// TestElectionWithAShorterLog: a follower that lacks an entry does not cause a second election, whichever turn it has.
 func TestElectionWithAShorterLog(t *testing.T) {
 	for _, size := range []int{3, 5} {
 		t.Run(fmt.Sprint(size, " nodes"), func(t *testing.T) {
@@ -69,13 +71,13 @@ func TestNoNeedlessElection(t *testing.T) {
 		term := l.c.leading()
 		for i := range 2 {
 			cl.cut(l)
-			time.Sleep(250 * time.Millisecond)
+			time.Sleep(250 * time.Millisecond) // half the heartbeat timeout
 			cl.heal(l)
-			time.Sleep(time.Second)
+			time.Sleep(time.Second) // heartbeats resume
 			l.trans.Disconnect(cl.others(l)[i%2].trans.LocalAddr())
-			time.Sleep(2 * time.Second)
+			time.Sleep(2 * time.Second) // the follower times out and asks for pre-votes
 			cl.heal(l)
-			time.Sleep(3 * time.Second)
+			time.Sleep(3 * time.Second) // the leader retries after its backoff
 		}
 		if now := l.c.leading(); now != term {
 			t.Errorf("%s led term %d, and now %d", l.id, term, now)
@@ -97,7 +99,7 @@ type deadConnections struct {
 }
 
 func (d *deadConnections) send() error {
-	time.Sleep(d.takes)
+	time.Sleep(d.takes) // a request to a silent member fails only at its timeout
 	if d.sent++; d.sent <= d.dead {
 		return io.EOF
 	}

@@ -200,7 +200,7 @@ func killLeaders(t *testing.T, profile string, kills int) *killing {
 // TestLeaderKills is a short TestPropertyLeaderKills, for the race detector.
 func TestLeaderKills(t *testing.T) { killLeaders(t, TimingLAN, 30) }
 
-// TestPropertyLeaderKills kills 1,500 leaders in virtual time, 100 in each cluster. Nothing that was acknowledged may be
+// TestPropertyLeaderKills kills 5,500 leaders in virtual time, 100 in each cluster. Nothing that was acknowledged may be
 // lost and no rule may be missing on a survivor; and the write gap keeps to what the timing profiles promise. Time in it
 // is virtual, so that a busy machine changes nothing.
 //
@@ -212,7 +212,7 @@ func TestPropertyLeaderKills(t *testing.T) {
 		clusters int
 	}{
 		{TimingDefault, 1500 * time.Millisecond, 5},
-		{TimingLAN, 800 * time.Millisecond, 10},
+		{TimingLAN, 800 * time.Millisecond, 50},
 	} {
 		t.Run(row.profile, func(t *testing.T) {
 			var gaps []time.Duration

@@ -18,7 +18,7 @@ import (
 // failovers is how many leaders fail in each way.
 const failovers = 10
 
-// measureFailover ends the leader of three nodes again and again, and reports an attack in the second after. A killed process closes its
+// measureFailover kills or freezes the leader of three nodes, and reports an attack within the next second. A killed process closes its
 // connections. A frozen one does not, like a machine that lost power.
 func measureFailover(b *testing.B, s *suite) {
 	l, r := newLab(b, s, 3), newRouter(b, 64)
@@ -85,7 +85,7 @@ func failover(l *lab, r *router, signal syscall.Signal, n int, delay time.Durati
 	if err := leader.cmd.Process.Signal(signal); err != nil {
 		b.Fatal(err)
 	}
-	time.Sleep(delay)
+	time.Sleep(delay) // the attack may begin at any time during the election
 	began := time.Now()
 	v, err := detector.Attack(fmt.Sprint("failover-", n), 0).Start(ctx, floodSignal("", 0, 0, sample(n)))
 	if err != nil || v.GetKind() != pb.VerdictKind_VERDICT_KIND_MITIGATED {

@@ -39,7 +39,7 @@ func measureScale(b *testing.B, s *suite) {
 	sizes := []float64{0.1, 1, 3, 10}
 	nodes := medianOfFresh(b, s, sizes)
 	answers(nodes)
-	statusBesideTen(nodes[len(nodes)-1])
+	measureStatus(nodes[len(nodes)-1])
 	for _, n := range nodes {
 		n.docs = inventoryOf(b, n.text)
 	}
@@ -124,7 +124,7 @@ func waitIdle(nodes []*sized) {
 	}
 	nodes[0].l.until("the nodes are idle", func() bool {
 		before := used()
-		time.Sleep(window)
+		time.Sleep(window) // the sampling interval; a node checks every 500 ms whether a snapshot is due
 		return used()-before < window.Seconds()/5
 	})
 }
@@ -399,8 +399,8 @@ func answers(nodes []*sized) {
 	}
 }
 
-// statusBesideTen compares the status of a node with that of one that has 10 rules.
-func statusBesideTen(large *sized) {
+// measureStatus compares the status of a node with that of one that has 10 rules.
+func measureStatus(large *sized) {
 	b, s := large.b, large.s
 	small := newSized(b, s, 10.0/customers)
 	defer small.l.stop()

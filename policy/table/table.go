@@ -37,7 +37,7 @@ func New[V any]() Table[V] { return Table[V]{} }
 // Commit ends the changes in place.
 func (t *Table[V]) Commit() { t.owner = nil }
 
-// Resume makes the changes until Commit those of owner. Nodes that owner has copied before are changed in place, so the versions that owner
+// Resume sets the owner of all changes until Commit. Nodes that owner has copied before are changed in place, so the versions that owner
 // made before become invalid. Nil is a new owner.
 func (t *Table[V]) Resume(owner *Stamp) { t.owner = owner }
 
