@@ -30,6 +30,7 @@ type ApplySize struct {
 	plain, weight int
 	compressed    counter
 	compressor    *zstd.Encoder
+	pending       []byte // parts that are not compressed yet
 }
 
 // NewApplySize returns one that has counted nothing. It has no goroutine, and need not be closed.
@@ -47,13 +48,21 @@ func (s *ApplySize) Add(b []byte) error {
 	return s.within(maxPartsWeightAdmin)
 }
 
-// addPart counts a part of a request.
+// addPart counts a part of a request. Compression starts only once the plain size exceeds the compressed limit.
 func (s *ApplySize) addPart(part proto.Message) error {
 	b, err := proto.Marshal(part)
 	s.plain += len(b)
 	s.weight += weigh(b, part.ProtoReflect().Descriptor(), maxNesting)
-	_, _ = s.compressor.Write(b) // a counter takes everything
+	s.pending = append(s.pending, b...)
+	if s.plain > controller.MaxEntry {
+		s.compressPending()
+	}
 	return err
+}
+
+func (s *ApplySize) compressPending() {
+	_, _ = s.compressor.Write(s.pending) // a counter takes everything
+	s.pending = nil
 }
 
 // within fails if what was counted is past a limit.
@@ -82,6 +91,7 @@ func (s *ApplySize) Estimate(sample manifest.Sample) error {
 			return err
 		}
 	}
+	request.compressPending()
 	if err := errors.Join(s.compressor.Flush(), text.compressor.Flush(), request.compressor.Flush()); err != nil {
 		return err
 	}
