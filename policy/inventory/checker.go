@@ -17,9 +17,8 @@ import (
 
 // checker collects what is wrong with one document.
 type checker struct {
-	builtIn []space.Exemption // nil: not asked for yet
-	ref     DocumentRef
-	found   []reason.Violation
+	ref   DocumentRef
+	found []reason.Violation
 }
 
 func (c *checker) add(field, problem, fix string) {
@@ -182,11 +181,10 @@ func (c *checker) breadth(field string, p netip.Prefix, widest breadth) {
 	}
 }
 
+var builtIn = BuiltInProtected() //nolint:gochecknoglobals // never changed, and read for every prefix
+
 func (c *checker) notBuiltIn(field string, p netip.Prefix) {
-	if c.builtIn == nil {
-		c.builtIn = BuiltInProtected()
-	}
-	for _, b := range c.builtIn {
+	for _, b := range builtIn {
 		if p.IsValid() && p.Overlaps(b.Prefix) {
 			c.add(field, fmt.Sprintf("%s overlaps %s, which is %s space", p, b.Prefix, b.Name), "list the customer's own prefixes only")
 			return
