@@ -17,10 +17,6 @@ const (
 	snapshotTurn = 2 * time.Second
 	// busyLeader is how many octets of decisions between two looks make a leader put off its snapshot, until twice as much is due.
 	busyLeader = 32 << 10
-	// burstStarts is how many more active mitigations between two looks make a burst. A leader then waits for burstFactor times the octets:
-	// the new rules go first, and a snapshot would save a restart little, since it must hold the new mitigations too.
-	burstStarts = 500
-	burstFactor = 6
 )
 
 // logged is how much this process has carried out of the log.
@@ -34,20 +30,17 @@ type logged struct {
 type snapshotter struct {
 	every       logged // either of which makes a snapshot due
 	now         func() logged
-	active      func() int // mitigations
 	take        func() raft.Future
 	leads, turn func() bool
 
-	kept       logged // at the last snapshot; what was repeated at the start counts, since the next start would repeat it again
-	last       logged // at the last look
-	lastActive int
+	kept logged // at the last snapshot; what was repeated at the start counts, since the next start would repeat it again
+	last logged // at the last look
 }
 
 func (c *Controller) snapshotter(r *running) *snapshotter {
 	return &snapshotter{
-		every:  logged{c.cfg.SnapshotEvery, c.cfg.SnapshotSize},
-		now:    func() logged { return logged{c.fsm.entries.Load(), c.fsm.octets.Load()} },
-		active: func() int { return c.State().ActiveCount() },
+		every: logged{c.cfg.SnapshotEvery, c.cfg.SnapshotSize},
+		now:   func() logged { return logged{c.fsm.entries.Load(), c.fsm.octets.Load()} },
 		take: func() raft.Future {
 			if err := c.boundTrailing(r); err != nil {
 				c.log.Warn("the log may take more room than it should", "error", err)
@@ -103,7 +96,7 @@ func (s *snapshotter) run(ctx context.Context) {
 		}
 		wait = snapshotLook
 		now := s.now()
-		if !s.due(now, s.active()) {
+		if !s.due(now) {
 			continue
 		}
 		done := make(chan error, 1)
@@ -122,17 +115,11 @@ func (s *snapshotter) run(ctx context.Context) {
 }
 
 // due reports whether to take a snapshot now.
-func (s *snapshotter) due(now logged, active int) bool {
+func (s *snapshotter) due(now logged) bool {
 	busy := now.octets-s.last.octets > busyLeader && s.leads()
-	limit := s.every
-	switch {
-	case busy && active-s.lastActive >= burstStarts:
-		limit = logged{2 * limit.entries, burstFactor * limit.octets}
-	case busy:
-		limit = logged{2 * limit.entries, 2 * limit.octets}
-	}
-	s.last, s.lastActive = now, active
-	return (now.entries-s.kept.entries >= limit.entries || now.octets-s.kept.octets >= limit.octets) && s.turn()
+	s.last = now
+	times := max((now.entries-s.kept.entries)/s.every.entries, (now.octets-s.kept.octets)/s.every.octets)
+	return (times >= 2 || times == 1 && !busy) && s.turn()
 }
 
 // snapshotTurn reports whether it is this node's turn to take a snapshot. The members take turns by the clock of the log, which all of

@@ -19,7 +19,6 @@ func TestSnapshotDue(t *testing.T) {
 		name            string
 		now, kept, last logged
 		leads, others   bool // whether it leads, and whether it is the turn of others
-		started         int  // mitigations, since the last look
 		want            bool
 	}{
 		{name: "little was decided", now: logged{99, every.octets - 1}},
@@ -31,32 +30,15 @@ func TestSnapshotDue(t *testing.T) {
 		{name: "leader at work", now: logged{1, every.octets}, leads: true},
 		{name: "leader at rest", now: logged{1, every.octets}, last: logged{1, every.octets - 1}, leads: true, want: true},
 		{name: "leader at work for long", now: logged{1, 2 * every.octets}, leads: true, want: true},
-		{name: "leader in a burst", now: logged{1, burstFactor*every.octets - 1}, started: burstStarts, leads: true},
-		{name: "leader in a long burst", now: logged{1, burstFactor * every.octets}, started: burstStarts, leads: true, want: true},
-		{name: "burst in many entries", now: logged{200, every.octets}, started: burstStarts, leads: true, want: true},
-		{name: "too few starts for a burst", now: logged{1, 2 * every.octets}, started: burstStarts - 1, leads: true, want: true},
-		{name: "follower in a burst", now: logged{1, every.octets}, started: burstStarts, want: true},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			s := &snapshotter{
 				every: every, kept: c.kept, last: c.last, leads: func() bool { return c.leads }, turn: func() bool { return !c.others },
 			}
-			if got := s.due(c.now, c.started); got != c.want {
+			if got := s.due(c.now); got != c.want {
 				t.Errorf("due: %v, want %v", got, c.want)
 			}
 		})
-	}
-}
-
-// TestSnapshotAfterBurst: the snapshot that a burst has put off is due once the mitigations stop growing, even if the leader stays busy.
-func TestSnapshotAfterBurst(t *testing.T) {
-	yes := func() bool { return true }
-	s := &snapshotter{every: logged{100, 1 << 20}, leads: yes, turn: yes}
-	if s.due(logged{1, 2 << 20}, burstStarts) {
-		t.Error("it is due during the burst")
-	}
-	if !s.due(logged{2, 3 << 20}, burstStarts) {
-		t.Error("it is not due after the burst")
 	}
 }
 
