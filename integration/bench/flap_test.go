@@ -45,13 +45,15 @@ func flapPaced(c *churn, pace int) {
 	c.endAll()
 }
 
-// flapFull: the routers come back with a limit of prefixes that their documents do not name. The speakers go on looking for it after the
-// routers have the most urgent rules. A probe exceeds the limit on purpose, so the metrics show too few routes over budget while it lasts.
+// flapFull: the routers come back with a limit of prefixes that their documents do not name. The speakers go on looking for it for a minute
+// after the routers have the most urgent rules.
 func flapFull(c *churn, _ int) {
 	c.object(bgptest.Notification{Code: 6, Subcode: 1}, func(_ bgptest.Update, rules int) bool { return rules > len(c.base)*3/4 })
 	c.flap(3*time.Minute, slices.Sorted(slices.Values(c.base))[:len(c.base)/3])
 	c.judge("the speakers tried more rules", quantile(c.minute().took, 1))
-	c.continueUntil("the speakers looked for the limit", 3, func() error { return c.said("over_budget", len(c.base)/4, len(c.base)*2/3) })
+	if err := c.said("over_budget", len(c.base)/4, len(c.base)*2/3); err != nil {
+		c.b.Error(err)
+	}
 }
 
 // flapRejecting: the routers come back and reject the rule of a new attack. They get all others, and in the end that one is quarantined.
@@ -62,18 +64,10 @@ func flapRejecting(c *churn, _ int) {
 	c.object(bgptest.Notification{Code: 3, Subcode: 10}, func(u bgptest.Update, _ int) bool { return slices.Contains(u.Keys, bad) })
 	c.signal(c.starts, floodSignal("rejected", 1, pb.SignalKind_SIGNAL_KIND_START, to))
 	c.flap(5*time.Minute, c.base)
-	c.continueUntil("the speakers looked for the rule", 10, func() error { return c.said("quarantined", 1, 1) })
-}
-
-// continueUntil keeps the attacks going until check passes, and fails if it does not within so many minutes. No change may be late meanwhile.
-func (c *churn) continueUntil(happened string, minutes int, check func() error) {
-	c.b.Helper()
-	err := check()
-	for ; err != nil && minutes > 0; minutes-- {
-		c.judge(happened, quantile(c.minute().took, 1))
-		err = check()
+	for minutes := 0; c.said("quarantined", 1, 1) != nil && minutes < 10; minutes++ {
+		c.judge("the speakers looked for the rule", quantile(c.minute().took, 1))
 	}
-	if err != nil {
+	if err := c.said("quarantined", 1, 1); err != nil {
 		c.b.Error(err)
 	}
 }
