@@ -90,7 +90,7 @@ type Config struct {
 	Restart time.Duration
 	// SnapshotEvery is the number of entries after which a snapshot is taken; 0: 8192.
 	SnapshotEvery uint64
-	// SnapshotSize is the size of their decisions, in octets, after which one is taken; 0: 4 MiB.
+	// SnapshotSize is the size of their decisions, in octets, after which one is taken; 0: 4 MiB. A busy leader waits for twice as much.
 	SnapshotSize uint64
 	// TrailingSize is how many octets of the log are kept behind a snapshot, for followers that lack them; 0: 32 MiB.
 	TrailingSize uint64
