@@ -12,6 +12,8 @@ GO ?= go
 # The product is a static binary. Lint and tests are built the same way, so that nothing is
 # compiled twice; only the race detector needs C, and its step asks for it.
 export CGO_ENABLED := 0
+# Without paths in the objects, clones and the earlier builds of integration/compat share one build cache.
+export GOFLAGS := $(sort $(GOFLAGS) -trimpath)
 # Seconds that each fuzz target gets; CI and `make test` use the default.
 FUZZTIME ?= 10s
 # How long `make soak` causes faults, and the seed of the first cluster; empty: a new one.
