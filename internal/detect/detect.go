@@ -72,6 +72,7 @@ type Detector struct {
 	episodes        int
 	orphans         []Report // ends of attacks whose prefix left the inventory
 	buffer, scratch []sample
+	stepper         *sender // of Step
 }
 
 // New returns a detector without customers.

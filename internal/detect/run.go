@@ -48,7 +48,7 @@ func (d *Detector) Run(ctx context.Context, cluster Cluster, file string) error 
 		select {
 		case <-ctx.Done():
 		case inventory := <-inventories:
-			d.setInventory(inventory)
+			d.SetInventory(inventory)
 		case <-ticker.C:
 			out.enqueue(d.Tick(time.Now()))
 			if d.now.After(nextSave) {
@@ -99,7 +99,26 @@ func (d *Detector) poll(ctx context.Context, cluster Cluster, out chan<- *tidega
 	}
 }
 
-func (d *Detector) setInventory(inventory *tidegatev1.ListTargetsResponse) {
+// Step does one second of Run's work at a simulated time, and waits for the verdicts. It is for replays, in place of Run and Tick.
+// It returns the reports that it sent.
+func (d *Detector) Step(ctx context.Context, now time.Time, cluster Cluster) ([]Report, error) {
+	if d.stepper == nil {
+		d.stepper = newSender(d, cluster)
+	}
+	reports := d.Tick(now)
+	for batch := range slices.Chunk(reports, maxBatch) {
+		if err := d.stepper.send(ctx, batch); err != nil {
+			return nil, err
+		}
+	}
+	return reports, nil
+}
+
+// Save writes the baselines to a file that Load reads.
+func (d *Detector) Save(file string) error { return d.snapshot().save(file) }
+
+// SetInventory replaces the customers and the routers' limits. Run calls it by itself.
+func (d *Detector) SetInventory(inventory *tidegatev1.ListTargetsResponse) {
 	var customers []Customer
 	for _, t := range inventory.GetTargets() {
 		c := Customer{ID: t.GetCustomer(), Capacity: t.GetCapacityBitsPerSecond()}

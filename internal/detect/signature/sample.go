@@ -5,6 +5,7 @@ import (
 	"net/netip"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/internal/flow/unknown"
 )
 
 const (
@@ -25,6 +26,8 @@ type Record struct {
 	FragmentKnown               bool
 	Packets, Bytes              uint64 // before scaling by Rate
 	Rate                        uint64 // one in Rate packets was sampled
+	Unknown                     unknown.Fields
+	LengthSlack                 uint8 // by how many octets a packet may be shorter than Bytes says
 }
 
 // Sample is a record with its weight in a Window.
@@ -38,6 +41,9 @@ type Sample struct {
 	NoFragmentInfo bool
 	// Forwarded and Dropped are the forwarding status, if it is exported.
 	Forwarded, Dropped bool
+	// Unknown are the fields that were not measured, and LengthSlack is by how many octets Length may be too large.
+	Unknown     unknown.Fields
+	LengthSlack uint8
 
 	unthinned float64 // Packets as FromRecord set it
 }
@@ -52,6 +58,7 @@ func FromRecord(r Record) Sample {
 			Length: uint32(min(r.Bytes/count, math.MaxUint16)),
 		},
 		Count: uint32(min(count, math.MaxUint32)), Packets: packets, NoFragmentInfo: !r.FragmentKnown, unthinned: packets,
+		Unknown: r.Unknown, LengthSlack: r.LengthSlack,
 	}
 	switch {
 	case s.laterFragment():

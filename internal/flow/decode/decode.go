@@ -13,6 +13,8 @@ import (
 	"time"
 
 	"github.com/netsampler/goflow2/v2/decoders/netflow"
+
+	"github.com/tidegate/tidegate/internal/flow/unknown"
 )
 
 // Flow is packets of the same addresses and ports, as an exporter reported them.
@@ -35,6 +37,11 @@ type Flow struct {
 	Forwarded     bool // the exporter says that it forwarded them; sFlow never does, as it may sample before the filter
 	Egress        bool // sampled on the output interface
 	ClockOff      bool // the exporter's clock is wrong; Duration and Age do not depend on it
+
+	Unknown unknown.Fields // what the exporter did not measure
+	// LengthSlack is by how many octets Bytes may exceed the IP length of each packet, because the exporter may count the link layer.
+	// It is 0 if Bytes is known to count IP only, or has been corrected.
+	LengthSlack uint8
 }
 
 // Config is what exporters do not say.
