@@ -92,6 +92,7 @@ type exporter struct {
 	clockOff   bool
 	sent       exportTime // of the current datagram
 	rateWarned bool
+	status     Status
 }
 
 // maxOff is how far an exporter's clock may be off without a word.
@@ -181,6 +182,7 @@ func (d *Decoder) exporter(address netip.Addr, protocol string) (*exporter, erro
 		address: address, templates: templates{known: map[templateKey]template{}}, rates: map[sampler]uint64{}, guessed: map[sampler]uint64{},
 		interfaces: map[uint32]string{}, streams: map[streamKey]stream{},
 	}
+	e.status = Status{Address: address, Protocol: protocol, RateOrigin: RateUnknown}
 	best := -1
 	for p, rate := range d.cfg.Sampling {
 		if p.Contains(address) && p.Bits() > best {
@@ -236,6 +238,13 @@ func (d *Decoder) emit(e *exporter, f *Flow) {
 		}
 	}
 	d.Counts.Flows++
+	e.status.Flows++
+	e.status.LastFlow = d.now
+	e.status.MinRate = f.Rate
+	e.status.MaxRate = f.Rate
+	if f.Rate > 0 {
+		e.status.RateOrigin = RateExported
+	}
 	d.flow(f)
 }
 

@@ -1,0 +1,47 @@
+package collector
+
+import (
+	"slices"
+	"time"
+
+	"github.com/tidegate/tidegate/internal/flow/decode"
+)
+
+// Status is the state of a collector. Its shares and rates are those of the last statusPeriod.
+type Status struct {
+	Load          float64 // share of the time in which the busiest socket's reader worked; near 1, datagrams are lost
+	Lost          float64 // share of the datagrams that the kernel dropped
+	LostDatagrams uint64  // since the start
+	Exporters     []ExporterStatus
+}
+
+// ExporterStatus is the state of an exporter that was heard since the start.
+type ExporterStatus struct {
+	decode.Status
+	LastDatagram   time.Time
+	FlowsPerSecond float64
+	Lost           float64 // share of its datagrams or records that did not arrive, by their sequence numbers
+	Corrected      bool    // the weight of its flows is raised to make up for loss
+}
+
+// statusPeriod is short enough for an alert within 90 s, and long enough to smooth the bursts of a flow cache.
+const statusPeriod = 30 * time.Second
+
+// Status returns the current state, with the exporters sorted by address. It is safe for concurrent use.
+func (c *Collector) Status() Status {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	now := c.now()
+	from := now.Add(-statusPeriod)
+	s := Status{Lost: 1 - c.deliveries.share(from, now), LostDatagrams: c.lost()}
+	for i := range c.exporters {
+		e := &c.exporters[i]
+		s.Exporters = append(s.Exporters, ExporterStatus{
+			Status:       c.decoder.Status(e.address),
+			LastDatagram: e.last,
+			Lost:         1 - e.deliveries.share(from, now),
+		})
+	}
+	slices.SortFunc(s.Exporters, func(a, b ExporterStatus) int { return a.Address.Compare(b.Address) })
+	return s
+}
