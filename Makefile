@@ -74,7 +74,7 @@ bench: build ## every promised figure with its definition and target, in 10 minu
 
 .PHONY: bench-edge
 bench-edge: ## the lab's edge router: 10,000 rules against one, in turns (root)
-	$(GO) test -run '^$$' -bench '^BenchmarkEdge$$' -benchtime 1x -timeout 10m ./integration/lab/edge
+	$(GO) test -run '^$$' -bench '^BenchmarkEdge$$' -benchtime 1x -timeout 10m ./internal/lab/edge
 
 .PHONY: soak
 soak: build ## faults at random for MINUTES=10, and a scoreboard (root; SEED=)

@@ -8,9 +8,9 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"github.com/tidegate/tidegate/bgp/bgptest"
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/bgp/wanted"
+	"github.com/tidegate/tidegate/internal/lab/bgprouter"
 )
 
 // wireRow is the actions of a rule and their octets, in hexadecimal with blanks between the fields.
@@ -60,7 +60,7 @@ func wireRows() []wireRow {
 // eBGP as over iBGP, alone and with others.
 func TestActionsOnTheWire(t *testing.T) {
 	rows := wireRows()
-	ebgp, ibgp := router(t), router(t, func(c *bgptest.Config) { c.ASN = ourASN })
+	ebgp, ibgp := router(t), router(t, func(c *bgprouter.Config) { c.ASN = ourASN })
 	w := base(1, neighbour("ebgp", ebgp), neighbour("ibgp", ibgp, func(w *wanted.Router) { w.ASN = ourASN }))
 	for i, c := range rows {
 		p := netip.PrefixFrom(netip.AddrFrom4([4]byte{203, 0, 113, byte(i)}), 32)
@@ -73,7 +73,7 @@ func TestActionsOnTheWire(t *testing.T) {
 	}
 	b := join(t)
 	b.set(w)
-	for _, r := range []*bgptest.Router{ebgp, ibgp} {
+	for _, r := range []*bgprouter.Router{ebgp, ibgp} {
 		wait(t, r, "every rule", has(keysOf(w.Routes...)...))
 		for i, c := range rows {
 			got, _ := r.Table().Best(w.Routes[i].Key)
@@ -95,7 +95,7 @@ func TestActionsOnTheWire(t *testing.T) {
 	next := base(2, w.Routers...)
 	next.Routes = append(next.Routes, &target)
 	b.set(next)
-	wait(t, ebgp, "the mark in place of the redirect", func(t bgptest.Table) bool {
+	wait(t, ebgp, "the mark in place of the redirect", func(t bgprouter.Table) bool {
 		best, ok := t.Best(target.Key)
 		return ok && best.Rule.Equal(target.Rule) && len(best.Extended6) == 0
 	})

@@ -7,9 +7,9 @@ import (
 	"time"
 
 	"github.com/tidegate/tidegate/bgp"
-	"github.com/tidegate/tidegate/bgp/bgptest"
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/bgp/wanted"
+	"github.com/tidegate/tidegate/internal/lab/bgprouter"
 )
 
 // The backlog of a paced router waits for turns. An urgent rule and a withdrawal do not.
@@ -33,7 +33,7 @@ func TestBacklogLeavesInTurns(t *testing.T) {
 	urgent.Urgency = 1
 	w.Revision, w.Routes = 2, append(slices.DeleteFunc(slices.Clone(w.Routes), func(r *wanted.Route) bool { return r.Key == before[0] }), urgent)
 	b.set(w)
-	wait(t, r, "the urgent rule and the withdrawal", func(t bgptest.Table) bool { return t.Has(urgent.Key) && !t.Has(before[0]) })
+	wait(t, r, "the urgent rule and the withdrawal", func(t bgprouter.Table) bool { return t.Has(urgent.Key) && !t.Has(before[0]) })
 	if now, queued := r.Table().Len(), b.session("r1").Queued; len(before) != pace || now != pace || queued < all-pace {
 		t.Errorf("without a turn the router had %d rules; now it has %d, and %d are queued", len(before), now, queued)
 	}
@@ -45,7 +45,7 @@ func TestBacklogLeavesInTurns(t *testing.T) {
 func TestComplaintWaitsForATurn(t *testing.T) {
 	bad := discard(t, "203.0.113.9/32")
 	var heard atomic.Int32
-	r := router(t, func(c *bgptest.Config) {
+	r := router(t, func(c *bgprouter.Config) {
 		c.Chokes = func(k flowspec.Key) bool { return k == bad.Key && heard.Add(1) > 0 }
 	})
 	b := join(t, func(c *bgp.Config, _ *bgp.Deps) { c.TrialAfter = func() time.Duration { return time.Hour } })

@@ -15,14 +15,14 @@ import (
 	gobgp "github.com/osrg/gobgp/v4/pkg/packet/bgp"
 	"github.com/osrg/gobgp/v4/pkg/server"
 
-	"github.com/tidegate/tidegate/bgp/bgptest"
 	"github.com/tidegate/tidegate/bgp/wanted"
+	"github.com/tidegate/tidegate/internal/lab/bgprouter"
 )
 
 // bareGoBGP is GoBGP as its own documentation uses it, with its own FlowSpec type: what the speaker is measured against.
 type bareGoBGP struct{ *server.BgpServer }
 
-func startBare(t testing.TB, r *bgptest.Router) bareGoBGP {
+func startBare(t testing.TB, r *bgprouter.Router) bareGoBGP {
 	t.Helper()
 	s := server.NewBgpServer(server.LoggerOption(slog.New(slog.DiscardHandler), nil))
 	go s.Serve()
@@ -110,8 +110,8 @@ func BenchmarkAll(b *testing.B) {
 			}
 			routes := hosts(n)
 			paths := bare.paths(b, routes)
-			all := func(t bgptest.Table) bool { return t.Len() == n }
-			none := func(t bgptest.Table) bool { return t.Len() == 0 }
+			all := func(t bgprouter.Table) bool { return t.Len() == n }
+			none := func(t bgprouter.Table) bool { return t.Len() == 0 }
 			var bareTimes, ownTimes []time.Duration
 			for b.Loop() {
 				runtime.GC()
@@ -160,7 +160,7 @@ func BenchmarkOneRule(b *testing.B) {
 			w := base(1, to)
 			w.Routes = hosts(n)
 			s.set(w)
-			wait(b, r2, "speaker", func(t bgptest.Table) bool { return t.Len() == n })
+			wait(b, r2, "speaker", func(t bgprouter.Table) bool { return t.Len() == n })
 			if _, err := r2.WaitSession(timeout(b, 15*time.Second), netip.MustParseAddr("192.0.2.101")); err != nil {
 				b.Fatal(err)
 			}
@@ -169,8 +169,8 @@ func BenchmarkOneRule(b *testing.B) {
 			onePath := bare.paths(b, []*wanted.Route{one})
 			with := w
 			with.Routes = append(slices.Clone(w.Routes), one)
-			there := func(t bgptest.Table) bool { return t.Has(one.Key) }
-			gone := func(t bgptest.Table) bool { return !t.Has(one.Key) }
+			there := func(t bgprouter.Table) bool { return t.Has(one.Key) }
+			gone := func(t bgprouter.Table) bool { return !t.Has(one.Key) }
 			rev := uint64(1)
 			var bareTimes, ownTimes []time.Duration
 			for b.Loop() {
@@ -223,9 +223,9 @@ func BenchmarkMemory(b *testing.B) {
 		w.Routes = routes
 		s.set(w)
 		// The witness is in this process too: its own share is measured after the speaker has gone quiet.
-		wait(b, r, "all", func(t bgptest.Table) bool { return t.Len() == n })
+		wait(b, r, "all", func(t bgprouter.Table) bool { return t.Len() == n })
 		b.ReportMetric((heap()-before)/n, "B/rule-with-witness")
 		s.set(base(w.Revision+1, to))
-		wait(b, r, "none", func(t bgptest.Table) bool { return t.Len() == 0 })
+		wait(b, r, "none", func(t bgprouter.Table) bool { return t.Len() == 0 })
 	}
 }

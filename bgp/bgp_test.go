@@ -14,9 +14,9 @@ import (
 	"time"
 
 	"github.com/tidegate/tidegate/bgp"
-	"github.com/tidegate/tidegate/bgp/bgptest"
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/bgp/wanted"
+	"github.com/tidegate/tidegate/internal/lab/bgprouter"
 )
 
 // clock is an elapsed clock that goes on by itself and can be moved forward.
@@ -151,13 +151,13 @@ func (b *bench) set(w wanted.Set) {
 }
 
 // router starts a witness.
-func router(t testing.TB, change ...func(*bgptest.Config)) *bgptest.Router {
+func router(t testing.TB, change ...func(*bgprouter.Config)) *bgprouter.Router {
 	t.Helper()
-	cfg := bgptest.Config{ASN: 65010, RouterID: netip.MustParseAddr("192.0.2.1")}
+	cfg := bgprouter.Config{ASN: 65010, RouterID: netip.MustParseAddr("192.0.2.1")}
 	for _, f := range change {
 		f(&cfg)
 	}
-	r, err := bgptest.NewRouter(cfg)
+	r, err := bgprouter.NewRouter(cfg)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -174,7 +174,7 @@ func router(t testing.TB, change ...func(*bgptest.Config)) *bgptest.Router {
 }
 
 // neighbour describes r for a Set.
-func neighbour(name string, r *bgptest.Router, change ...func(*wanted.Router)) wanted.Router {
+func neighbour(name string, r *bgprouter.Router, change ...func(*wanted.Router)) wanted.Router {
 	w := wanted.Router{
 		Name: name, Address: r.Addr().Addr(), Port: r.Addr().Port(), ASN: 65010, Group: "edge", Carries: wanted.FlowSpec,
 		IPv4: true, IPv6: true, MaxRoutes: 100_000,
@@ -232,7 +232,7 @@ func timeout(t testing.TB, d time.Duration) context.Context {
 }
 
 // wait fails the test unless cond holds at r in the end.
-func wait(t testing.TB, r *bgptest.Router, what string, cond func(bgptest.Table) bool) {
+func wait(t testing.TB, r *bgprouter.Router, what string, cond func(bgprouter.Table) bool) {
 	t.Helper()
 	if err := r.WaitRoutes(timeout(t, patience), cond); err != nil {
 		t.Fatalf("%s: %v; the router has %d keys", what, err, r.Table().Len())
@@ -240,15 +240,15 @@ func wait(t testing.TB, r *bgptest.Router, what string, cond func(bgptest.Table)
 }
 
 // lost waits until the session of that number has ended. By the time that a test looks the router may have all rules again.
-func lost(t testing.TB, r *bgptest.Router, number int) {
+func lost(t testing.TB, r *bgprouter.Router, number int) {
 	t.Helper()
-	if err := r.Wait(timeout(t, patience), func(_ bgptest.Table, s []bgptest.Session) bool { return !s[number-1].Down.IsZero() }); err != nil {
+	if err := r.Wait(timeout(t, patience), func(_ bgprouter.Table, s []bgprouter.Session) bool { return !s[number-1].Down.IsZero() }); err != nil {
 		t.Fatalf("the end of session %d: %v", number, err)
 	}
 }
 
-func has(keys ...flowspec.Key) func(bgptest.Table) bool {
-	return func(t bgptest.Table) bool {
+func has(keys ...flowspec.Key) func(bgprouter.Table) bool {
+	return func(t bgprouter.Table) bool {
 		for _, k := range keys {
 			if !t.Has(k) {
 				return false

@@ -7,14 +7,14 @@ import (
 	"time"
 
 	"github.com/tidegate/tidegate/bgp"
-	"github.com/tidegate/tidegate/bgp/bgptest"
+	"github.com/tidegate/tidegate/internal/lab/bgprouter"
 )
 
 // A speaker that gets a small part of one processor is late and says so. It takes no router for one that has stopped reading.
 //
 //suite:slow
 func TestShortOfProcessor(t *testing.T) {
-	var routers []*bgptest.Router
+	var routers []*bgprouter.Router
 	w := base(1)
 	w.Routes = hosts(100)
 	for i := range 10 {
@@ -57,7 +57,7 @@ func TestShortOfProcessor(t *testing.T) {
 		t.Error("the speaker does not say that it is late")
 	}
 	for i, r := range routers {
-		wait(t, r, "the newest action", func(table bgptest.Table) bool {
+		wait(t, r, "the newest action", func(table bgprouter.Table) bool {
 			best, _ := table.Best(w.Routes[99].Key)
 			return best.MED == w.Routes[99].MED
 		})

@@ -11,9 +11,9 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/tidegate/tidegate/bgp"
-	"github.com/tidegate/tidegate/bgp/bgptest"
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/bgp/wanted"
+	"github.com/tidegate/tidegate/internal/lab/bgprouter"
 )
 
 func outFile(path string) func(*bgp.Config, *bgp.Deps) {
@@ -100,7 +100,7 @@ func TestStayOut(t *testing.T) {
 	if now, _ := rules.Counts(); now != announced+1 {
 		t.Errorf("%d announcements since the order, want 1", now-announced)
 	}
-	for _, r := range []*bgptest.Router{rules, holes} {
+	for _, r := range []*bgprouter.Router{rules, holes} {
 		if all := r.Sessions(); len(all) != 1 {
 			t.Errorf("sessions: %+v", all)
 		}
@@ -117,7 +117,7 @@ func TestStayOutOverRestart(t *testing.T) {
 	if _, already := before.StayOut(order()); already {
 		t.Error("it was out before")
 	}
-	r := router(t, func(c *bgptest.Config) { c.KeepUpdates = true })
+	r := router(t, func(c *bgprouter.Config) { c.KeepUpdates = true })
 	b := join(t, outFile(file))
 	got, out := b.Out()
 	if diff := cmp.Diff(order(), got); diff != "" || !out {
@@ -253,7 +253,7 @@ func TestStayOutAtAnyMoment(t *testing.T) {
 		set, _ := recutSet(i, hole, w.Routers...)
 		b.set(set)
 		if i > 3 { // the first ones find no session
-			wait(t, r, "some of it", func(t bgptest.Table) bool { return t.Len() > 0 })
+			wait(t, r, "some of it", func(t bgprouter.Table) bool { return t.Len() > 0 })
 		}
 		b.StayOut(order())
 		wait(t, r, "nothing", has())
@@ -281,7 +281,7 @@ func TestStayOutMany(t *testing.T) {
 	w := base(1, neighbour("r1", r, func(r *wanted.Router) { r.RulesPerSecond = 100_000 }))
 	w.Routes = hosts(10_000)
 	b.set(w)
-	wait(t, r, "all", func(t bgptest.Table) bool { return t.Len() == 10_000 })
+	wait(t, r, "all", func(t bgprouter.Table) bool { return t.Len() == 10_000 })
 	asked := time.Now()
 	b.StayOut(order())
 	wait(t, r, "none", has())

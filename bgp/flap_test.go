@@ -10,14 +10,14 @@ import (
 	"time"
 
 	"github.com/tidegate/tidegate/bgp"
-	"github.com/tidegate/tidegate/bgp/bgptest"
 	"github.com/tidegate/tidegate/bgp/wanted"
+	"github.com/tidegate/tidegate/internal/lab/bgprouter"
 )
 
 // Many routers that lose their sessions at once all have their rules again soon, and the one that does not notices nothing.
 func TestManyFlap(t *testing.T) {
 	calm := router(t)
-	var flapping []*bgptest.Router
+	var flapping []*bgprouter.Router
 	w := base(1, neighbour("calm", calm))
 	w.Routes = hosts(1100) // so that they take turns
 	for i := range 12 {
@@ -29,7 +29,7 @@ func TestManyFlap(t *testing.T) {
 	b.set(w)
 	all := has(keysOf(w.Routes...)...)
 	wait(t, calm, "all rules", all)
-	for id := range bgptest.SessionID(2) {
+	for id := range bgprouter.SessionID(2) {
 		for _, r := range flapping {
 			wait(t, r, "all rules", all)
 			if err := r.Cut(id + 1); err != nil {
@@ -59,7 +59,7 @@ func TestManyFlap(t *testing.T) {
 func TestPlanChangesWhileARouterWaits(t *testing.T) {
 	for name, left := range map[string]int{"some rules are withdrawn": 1500, "all are": 0} {
 		t.Run(name, func(t *testing.T) {
-			r := router(t, func(c *bgptest.Config) { c.Restart, c.KeepUpdates = time.Minute, true })
+			r := router(t, func(c *bgprouter.Config) { c.Restart, c.KeepUpdates = time.Minute, true })
 			b := join(t, func(c *bgp.Config, _ *bgp.Deps) { c.RestartTime = time.Minute })
 			b.OneTurn()
 			end := b.TakeTurn()
@@ -77,7 +77,7 @@ func TestPlanChangesWhileARouterWaits(t *testing.T) {
 				end()
 			}
 			waitStatus(t, b, "End-of-RIB", func() bool {
-				return slices.ContainsFunc(r.Updates(), func(u bgptest.Update) bool { return u.EndOfRIB != 0 })
+				return slices.ContainsFunc(r.Updates(), func(u bgprouter.Update) bool { return u.EndOfRIB != 0 })
 			})
 			if announced, withdrawn := r.Counts(); announced != uint64(left) || withdrawn != 0 {
 				t.Errorf("%d announcements and %d withdrawals, want %d and 0", announced, withdrawn, left)
@@ -91,7 +91,7 @@ func TestEndOfRIBAwaitsTheNextSet(t *testing.T) {
 	for name, next := range map[string]bool{"a Set comes": true, "none does": false} {
 		t.Run(name, func(t *testing.T) {
 			var clock func() wanted.Instant
-			r := router(t, func(c *bgptest.Config) { c.Restart, c.KeepUpdates = time.Minute, true })
+			r := router(t, func(c *bgprouter.Config) { c.Restart, c.KeepUpdates = time.Minute, true })
 			b := join(t, func(c *bgp.Config, d *bgp.Deps) { c.RestartTime, clock = time.Minute, d.Elapsed })
 			w, all := base(1, neighbour("r1", r)), hosts(3)
 			w.Routes, w.IncompleteUntil = all[:2], clock()+wanted.Instant(time.Second)
@@ -104,7 +104,7 @@ func TestEndOfRIBAwaitsTheNextSet(t *testing.T) {
 				w.Revision, w.Routes, w.IncompleteUntil = 2, all, 0
 				b.set(w)
 			}
-			isEnd := func(u bgptest.Update) bool { return u.EndOfRIB != 0 }
+			isEnd := func(u bgprouter.Update) bool { return u.EndOfRIB != 0 }
 			waitStatus(t, b, "End-of-RIB", func() bool { return slices.ContainsFunc(r.Updates(), isEnd) })
 			before, updates := 0, r.Updates()
 			for _, u := range updates[:slices.IndexFunc(updates, isEnd)] {
@@ -160,7 +160,7 @@ func TestRouterThatDoesNotReadKeepsNoTurn(t *testing.T) {
 	r := router(t)
 	w.Revision, w.Routers = 2, append(slices.Clone(w.Routers), neighbour("reads", r, func(r *wanted.Router) { r.MaxRoutes = 2000 }))
 	b.set(w)
-	wait(t, r, "its rules", func(t bgptest.Table) bool { return t.Len() == 2000 })
+	wait(t, r, "its rules", func(t bgprouter.Table) bool { return t.Len() == 2000 })
 }
 
 // openWithFlowSpec is the OPEN of AS 65010 with a hold time of an hour that offers IPv4 FlowSpec (RFC 4271 section 4.2, RFC 4760 section 8).

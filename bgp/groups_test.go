@@ -8,15 +8,15 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tidegate/tidegate/bgp/bgptest"
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/bgp/wanted"
+	"github.com/tidegate/tidegate/internal/lab/bgprouter"
 )
 
 // hears waits until the router hears k with that action, in words, or not at all when action is empty.
-func hears(t *testing.T, r *bgptest.Router, k flowspec.Key, action string) {
+func hears(t *testing.T, r *bgprouter.Router, k flowspec.Key, action string) {
 	t.Helper()
-	wait(t, r, "action "+action, func(t bgptest.Table) bool {
+	wait(t, r, "action "+action, func(t bgprouter.Table) bool {
 		best, ok := t.Best(k)
 		if !ok || action == "" {
 			return !ok && action == ""

@@ -9,9 +9,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tidegate/tidegate/bgp/bgptest"
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/bgp/wanted"
+	"github.com/tidegate/tidegate/internal/lab/bgprouter"
 )
 
 // badUpdate is the body of an UPDATE that no router should send.
@@ -118,9 +118,9 @@ func badUpdates() []badUpdate {
 
 // hostile is a router that sends malformed UPDATEs, one after the other.
 type hostile struct {
-	*bgptest.Router
+	*bgprouter.Router
 	// heard counts announcements of our rule, by session; it is read and written under the Router's lock.
-	heard map[bgptest.SessionID]int
+	heard map[bgprouter.SessionID]int
 }
 
 // A router that sends malformed UPDATEs, of every kind and one after the other, costs at most its own session (RFC 7606,
@@ -129,14 +129,14 @@ type hostile struct {
 func TestMalformedUpdates(t *testing.T) {
 	const routers = 16
 	ours := []*wanted.Route{discard(t, "203.0.113.0/25"), discard(t, "2001:db8:1::/48")}
-	honest := router(t, func(c *bgptest.Config) { c.KeepUpdates = true })
+	honest := router(t, func(c *bgprouter.Config) { c.KeepUpdates = true })
 	all := make([]*hostile, routers)
 	for i := range all {
-		h := &hostile{heard: map[bgptest.SessionID]int{}}
-		h.Router = router(t, func(c *bgptest.Config) {
+		h := &hostile{heard: map[bgprouter.SessionID]int{}}
+		h.Router = router(t, func(c *bgprouter.Config) {
 			c.RouteRefresh = true
-			c.OnUpdate = func(u bgptest.Update, _ bgptest.Table) {
-				if slices.ContainsFunc(u.Announced, func(r bgptest.Route) bool { return r.Key == ours[0].Key }) {
+			c.OnUpdate = func(u bgprouter.Update, _ bgprouter.Table) {
+				if slices.ContainsFunc(u.Announced, func(r bgprouter.Route) bool { return r.Key == ours[0].Key }) {
 					h.heard[u.Session]++
 				}
 			}
@@ -216,9 +216,9 @@ func TestMalformedUpdates(t *testing.T) {
 func (h *hostile) send(body []byte) (stays bool, err error) {
 	ctx, cancel := context.WithTimeout(context.Background(), 20*time.Second)
 	defer cancel()
-	var session bgptest.SessionID
+	var session bgprouter.SessionID
 	before := 0
-	err = h.Wait(ctx, func(_ bgptest.Table, all []bgptest.Session) bool {
+	err = h.Wait(ctx, func(_ bgprouter.Table, all []bgprouter.Session) bool {
 		if n := len(all); n > 0 && all[n-1].Down.IsZero() {
 			session = all[n-1].ID
 			before = h.heard[session]
@@ -234,7 +234,7 @@ func (h *hostile) send(body []byte) (stays bool, err error) {
 	if err := h.Refresh(session, flowspec.IPv4); err != nil {
 		return false, nil
 	}
-	err = h.Wait(ctx, func(_ bgptest.Table, all []bgptest.Session) bool {
+	err = h.Wait(ctx, func(_ bgprouter.Table, all []bgprouter.Session) bool {
 		stays = h.heard[session] > before
 		return stays || !all[session-1].Down.IsZero()
 	})

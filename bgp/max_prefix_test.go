@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/tidegate/tidegate/bgp"
-	"github.com/tidegate/tidegate/bgp/bgptest"
 	"github.com/tidegate/tidegate/bgp/wanted"
+	"github.com/tidegate/tidegate/internal/lab/bgprouter"
 )
 
 // TestRouterLimit: a router whose limit of prefixes is lower than its document says ends the session. No rule is blamed; the
@@ -23,7 +23,7 @@ func TestRouterLimit(t *testing.T) {
 		t.Run(row.name, func(t *testing.T) {
 			var most atomic.Int32
 			most.Store(3)
-			r := router(t, func(c *bgptest.Config) {
+			r := router(t, func(c *bgprouter.Config) {
 				c.Limit, c.TellsLimit = func() int { return int(most.Load()) }, row.told
 			})
 			const proven = 500 * time.Millisecond // a busy machine notices a limit late
@@ -65,7 +65,7 @@ func TestRouterLimit(t *testing.T) {
 			w.Revision, w.Routers = 5, slices.Clone(w.Routers) // the speaker reads those of before
 			w.Routers[0].MaxRoutes = 4
 			b.set(w)
-			wait(t, r, "what the document says", func(t bgptest.Table) bool { return t.Len() == 4 })
+			wait(t, r, "what the document says", func(t bgprouter.Table) bool { return t.Len() == 4 })
 			w.Revision, w.Routers = 6, slices.Clone(w.Routers)
 			w.Routers[0].MaxRoutes = 100
 			b.set(w)

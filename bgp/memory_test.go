@@ -8,15 +8,15 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tidegate/tidegate/bgp/bgptest"
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/bgp/wanted"
+	"github.com/tidegate/tidegate/internal/lab/bgprouter"
 )
 
 // crowd is a speaker with many routers, all of which hear the same rules. Each rule has an action of its own.
 type crowd struct {
 	*bench
-	routers []*bgptest.Router
+	routers []*bgprouter.Router
 	set     wanted.Set
 }
 
@@ -24,7 +24,7 @@ func newCrowd(t *testing.T, routers, rules int) *crowd {
 	t.Helper()
 	c := &crowd{set: base(0)}
 	for i := range routers {
-		r := router(t, func(c *bgptest.Config) { c.Forgets = true })
+		r := router(t, func(c *bgprouter.Config) { c.Forgets = true })
 		c.routers = append(c.routers, r)
 		c.set.Routers = append(c.set.Routers, neighbour(fmt.Sprint("r", i), r))
 	}

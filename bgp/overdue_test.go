@@ -6,9 +6,9 @@ import (
 	"time"
 
 	"github.com/tidegate/tidegate/bgp"
-	"github.com/tidegate/tidegate/bgp/bgptest"
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/bgp/wanted"
+	"github.com/tidegate/tidegate/internal/lab/bgprouter"
 )
 
 // hostsIn is n rules inside of 203.0.113.0/24, most urgent of all.
@@ -30,7 +30,7 @@ func waiting(d time.Duration) func(*bgp.Config, *bgp.Deps) {
 
 // outstay puts a wide discard on a router that takes one rule a second, then wants what then says and 200 rules that
 // overlap it, and lets life pass. What done waits for must come long before the pace is through with the rest.
-func outstay(t *testing.T, life, waits time.Duration, then func(first *wanted.Route) []*wanted.Route, done func(flowspec.Key) func(bgptest.Table) bool) {
+func outstay(t *testing.T, life, waits time.Duration, then func(first *wanted.Route) []*wanted.Route, done func(flowspec.Key) func(bgprouter.Table) bool) {
 	t.Helper()
 	r := router(t)
 	b := join(t, waiting(waits))
@@ -56,8 +56,8 @@ func outstay(t *testing.T, life, waits time.Duration, then func(first *wanted.Ro
 	wait(t, r, "the end of the wide rule", done(first.Key))
 }
 
-func gone(k flowspec.Key) func(bgptest.Table) bool {
-	return func(t bgptest.Table) bool { return !t.Has(k) }
+func gone(k flowspec.Key) func(bgprouter.Table) bool {
+	return func(t bgprouter.Table) bool { return !t.Has(k) }
 }
 
 func nothing(*wanted.Route) []*wanted.Route { return nil }
@@ -73,8 +73,8 @@ func TestPacedActionEndsWithItsLifetime(t *testing.T) {
 		func(first *wanted.Route) []*wanted.Route {
 			return []*wanted.Route{route(first.Rule.Match.Components[0].Prefix, flowspec.RateLimit(1e6))}
 		},
-		func(k flowspec.Key) func(bgptest.Table) bool {
-			return func(t bgptest.Table) bool {
+		func(k flowspec.Key) func(bgprouter.Table) bool {
+			return func(t bgprouter.Table) bool {
 				best, ok := t.Best(k)
 				return !ok || !best.Rule.Actions[0].Discards()
 			}
@@ -107,5 +107,5 @@ func TestUnrelatedAnnouncementsHoldNothingUp(t *testing.T) {
 	w = base(2, to)
 	w.Routes = hostsIn(t, 200)
 	b.set(w)
-	wait(t, r, "the withdrawal", func(t bgptest.Table) bool { return !t.Has(first.Key) })
+	wait(t, r, "the withdrawal", func(t bgprouter.Table) bool { return !t.Has(first.Key) })
 }

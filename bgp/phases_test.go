@@ -8,9 +8,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tidegate/tidegate/bgp/bgptest"
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/bgp/wanted"
+	"github.com/tidegate/tidegate/internal/lab/bgprouter"
 )
 
 // carve is whole without hole, as the fewest prefixes.
@@ -38,7 +38,7 @@ type gapWitness struct {
 	problems []string
 }
 
-func (w *gapWitness) watch(u bgptest.Update, t bgptest.Table) {
+func (w *gapWitness) watch(u bgprouter.Update, t bgprouter.Table) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if !w.on {
@@ -112,7 +112,7 @@ func TestPropertyRecutsLeaveNoGap(t *testing.T) { testRecuts(t, 1000) }
 // the two holes is ever uncovered. Neither is one when half as many more overtake each other.
 func testRecuts(t *testing.T, n uint64) {
 	witness := &gapWitness{}
-	r := router(t, func(c *bgptest.Config) { c.OnUpdate = witness.watch })
+	r := router(t, func(c *bgprouter.Config) { c.OnUpdate = witness.watch })
 	b := join(t)
 	to := neighbour("r1", r)
 	rng := rand.New(rand.NewPCG(1, 2))
@@ -158,8 +158,8 @@ func TestBudget(t *testing.T) {
 	const budget = 20
 	var mu sync.Mutex
 	most := 0
-	r := router(t, func(c *bgptest.Config) {
-		c.OnUpdate = func(_ bgptest.Update, t bgptest.Table) {
+	r := router(t, func(c *bgprouter.Config) {
+		c.OnUpdate = func(_ bgprouter.Update, t bgprouter.Table) {
 			mu.Lock()
 			most = max(most, t.Len())
 			mu.Unlock()
@@ -210,7 +210,7 @@ func TestBudget(t *testing.T) {
 
 // The same key with another action or MED is one UPDATE without a withdrawal.
 func TestImplicitReplace(t *testing.T) {
-	r := router(t, func(c *bgptest.Config) { c.KeepUpdates = true })
+	r := router(t, func(c *bgprouter.Config) { c.KeepUpdates = true })
 	b := join(t)
 	to := neighbour("r1", r)
 	w := base(1, to)
@@ -223,7 +223,7 @@ func TestImplicitReplace(t *testing.T) {
 	w.Routes = []*wanted.Route{route(netip.MustParsePrefix("203.0.113.0/25"), flowspec.RateLimit(125_000))}
 	w.Routes[0].MED--
 	b.set(w)
-	wait(t, r, "the new action", func(t bgptest.Table) bool {
+	wait(t, r, "the new action", func(t bgprouter.Table) bool {
 		best, ok := t.Best(w.Routes[0].Key)
 		return ok && best.MED == w.Routes[0].MED && !best.Rule.Actions[0].Discards()
 	})
@@ -273,7 +273,7 @@ func waitStatus(t testing.TB, b *bench, what string, cond func() bool) {
 // running for a minute and still tell.
 func TestPacing(t *testing.T) {
 	const perSecond, all, busy = 5, 2000, 60 * 5
-	r := router(t, func(c *bgptest.Config) { c.KeepUpdates = true })
+	r := router(t, func(c *bgprouter.Config) { c.KeepUpdates = true })
 	b := join(t)
 	to := neighbour("r1", r, func(w *wanted.Router) { w.RulesPerSecond = perSecond })
 	w := base(1, to)
@@ -283,14 +283,14 @@ func TestPacing(t *testing.T) {
 	}
 	began := time.Now()
 	b.set(w)
-	wait(t, r, "the first second's worth", func(t bgptest.Table) bool { return t.Len() >= perSecond })
+	wait(t, r, "the first second's worth", func(t bgprouter.Table) bool { return t.Len() >= perSecond })
 
 	urgent := discard(t, "203.0.113.9/32")
 	urgent.Urgency = 1 << 20
 	w.Revision, w.Routes = 2, append(w.Routes[:all:all], urgent)
 	before := r.Table().Len()
 	b.set(w)
-	wait(t, r, "the urgent rule", func(t bgptest.Table) bool { return t.Has(urgent.Key) })
+	wait(t, r, "the urgent rule", func(t bgprouter.Table) bool { return t.Has(urgent.Key) })
 	if got := r.Table().Len(); got > before+busy {
 		t.Errorf("the urgent rule came after %d others", got-before)
 	}
@@ -299,7 +299,7 @@ func TestPacing(t *testing.T) {
 	w.Revision, w.Routes = 3, append(w.Routes[:all-1:all-1], urgent)
 	before = r.Table().Len()
 	b.set(w)
-	wait(t, r, "a withdrawal", func(t bgptest.Table) bool { return !t.Has(first.Key) })
+	wait(t, r, "a withdrawal", func(t bgprouter.Table) bool { return !t.Has(first.Key) })
 	if got := r.Table().Len(); got > before+busy {
 		t.Errorf("the withdrawal waited for %d announcements", got-before)
 	}

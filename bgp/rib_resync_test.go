@@ -6,13 +6,13 @@ import (
 	"time"
 
 	"github.com/tidegate/tidegate/bgp"
-	"github.com/tidegate/tidegate/bgp/bgptest"
 	"github.com/tidegate/tidegate/bgp/wanted"
+	"github.com/tidegate/tidegate/internal/lab/bgprouter"
 )
 
 // End-of-RIB follows the whole paced table. The withdrawal of a rule that the router may have kept does not wait for it.
 func TestEndOfRIBFollowsThePacedTable(t *testing.T) {
-	r := router(t, func(c *bgptest.Config) { c.Restart, c.KeepUpdates = time.Minute, true })
+	r := router(t, func(c *bgprouter.Config) { c.Restart, c.KeepUpdates = time.Minute, true })
 	b := join(t, func(c *bgp.Config, _ *bgp.Deps) { c.RestartTime, c.Restarted = time.Minute, true })
 	all := hosts(300)
 	set := func(revision uint64, pace int, routes []*wanted.Route) {
@@ -21,16 +21,16 @@ func TestEndOfRIBFollowsThePacedTable(t *testing.T) {
 		b.set(w)
 	}
 	set(1, 1, all)
-	wait(t, r, "the first rule", func(t bgptest.Table) bool { return t.Len() > 0 })
+	wait(t, r, "the first rule", func(t bgprouter.Table) bool { return t.Len() > 0 })
 	set(2, 1, all[:299])
 	waitStatus(t, b, "the withdrawal", func() bool {
-		return slices.ContainsFunc(r.Updates(), func(u bgptest.Update) bool { return slices.Contains(u.Withdrawn, all[299].Key) })
+		return slices.ContainsFunc(r.Updates(), func(u bgprouter.Update) bool { return slices.Contains(u.Withdrawn, all[299].Key) })
 	})
 	if got := b.Status().Unconfirmed; len(got) != 1 || got[0].Revision != 0 {
 		t.Errorf("before End-of-RIB: %+v", got)
 	}
 	set(3, 1000, all[:299])
-	isEnd := func(u bgptest.Update) bool { return u.EndOfRIB != 0 }
+	isEnd := func(u bgprouter.Update) bool { return u.EndOfRIB != 0 }
 	waitStatus(t, b, "End-of-RIB", func() bool { return slices.ContainsFunc(r.Updates(), isEnd) && len(b.Status().Unconfirmed) == 0 })
 	before, updates := 0, r.Updates()
 	for _, u := range updates[:slices.IndexFunc(updates, isEnd)] {

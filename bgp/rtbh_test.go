@@ -10,9 +10,9 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"github.com/tidegate/tidegate/bgp/bgptest"
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/bgp/wanted"
+	"github.com/tidegate/tidegate/internal/lab/bgprouter"
 )
 
 func bothFamilies() []flowspec.Family { return []flowspec.Family{flowspec.IPv4, flowspec.IPv6} }
@@ -21,7 +21,7 @@ func bothFamilies() []flowspec.Family { return []flowspec.Family{flowspec.IPv4, 
 const discard4, discard6 = "192.0.2.66", "100::1"
 
 // offersUnicast makes a witness offer both families of unicast, and FlowSpec too.
-func offersUnicast(c *bgptest.Config) { c.Families, c.Unicast = bothFamilies(), bothFamilies() }
+func offersUnicast(c *bgprouter.Config) { c.Families, c.Unicast = bothFamilies(), bothFamilies() }
 
 // carriesRTBH makes a router's session one for RTBH.
 func carriesRTBH(w *wanted.Router) {
@@ -44,17 +44,17 @@ func TestRTBHAttributes(t *testing.T) {
 		name string
 		asn  flowspec.ASN
 		hops uint8
-		want bgptest.Route
+		want bgprouter.Route
 	}{
-		{"eBGP", 65010, 0, bgptest.Route{ASPath: []flowspec.ASN{ourASN}, External: true}},
-		{"eBGP over several hops", 65010, 8, bgptest.Route{ASPath: []flowspec.ASN{ourASN}, External: true}},
-		{"iBGP", ourASN, 0, bgptest.Route{LocalPref: 100}},
+		{"eBGP", 65010, 0, bgprouter.Route{ASPath: []flowspec.ASN{ourASN}, External: true}},
+		{"eBGP over several hops", 65010, 8, bgprouter.Route{ASPath: []flowspec.ASN{ourASN}, External: true}},
+		{"iBGP", ourASN, 0, bgprouter.Route{LocalPref: 100}},
 	}
 	w := base(1)
 	w.ShortestRTBH = wanted.Lengths{IPv4: 25, IPv6: 48}
-	routers := make([]*bgptest.Router, len(rows))
+	routers := make([]*bgprouter.Router, len(rows))
 	for i, c := range rows {
-		routers[i] = router(t, offersUnicast, func(cfg *bgptest.Config) { cfg.ASN = c.asn })
+		routers[i] = router(t, offersUnicast, func(cfg *bgprouter.Config) { cfg.ASN = c.asn })
 		w.Routers = append(w.Routers, neighbour(c.name, routers[i], carriesRTBH, func(w *wanted.Router) { w.ASN, w.Multihop = c.asn, c.hops }))
 	}
 	for i, text := range []string{"203.0.113.7/32", "203.0.113.128/25", "2001:db8::1/128", "2001:db8:1::/48"} {
@@ -122,14 +122,14 @@ func TestRTBH(t *testing.T) {
 	newest.MED--
 	newer := []*wanted.Route{&newest, routes[1]}
 	set(newer...)
-	wait(t, r, "the newer route", func(t bgptest.Table) bool {
+	wait(t, r, "the newer route", func(t bgprouter.Table) bool {
 		best, ok := t.Best(newer[0].Key)
 		return ok && best.MED == newer[0].MED
 	})
 	// Another discard next hop replaces all routes of the family, on the same session.
 	to.DiscardIPv4 = netip.MustParseAddr("192.0.2.77")
 	set(newer...)
-	wait(t, r, "the other next hop", func(t bgptest.Table) bool {
+	wait(t, r, "the other next hop", func(t bgprouter.Table) bool {
 		for _, n := range newer {
 			if best, ok := t.Best(n.Key); !ok || best.NextHop != to.DiscardIPv4 {
 				return false
@@ -166,10 +166,10 @@ func TestKindsNeverShareASession(t *testing.T) {
 	waitReached(t, b, 1)
 	for _, c := range []struct {
 		name string
-		r    *bgptest.Router
-		want bgptest.Session
+		r    *bgprouter.Router
+		want bgprouter.Session
 	}{
-		{"rules", rules, bgptest.Session{Families: bothFamilies()}}, {"holes", holes, bgptest.Session{Unicast: bothFamilies()}},
+		{"rules", rules, bgprouter.Session{Families: bothFamilies()}}, {"holes", holes, bgprouter.Session{Unicast: bothFamilies()}},
 	} {
 		s := c.r.Sessions()[0]
 		if !slices.Equal(s.Families, c.want.Families) || !slices.Equal(s.Unicast, c.want.Unicast) {
@@ -268,7 +268,7 @@ func TestRTBHBudgetAndPace(t *testing.T) {
 	wait(t, r, "the wider route", has(both.Key))
 	at := func(k flowspec.Key, announce bool) uint64 {
 		h := r.History(k)
-		i := slices.IndexFunc(h, func(c bgptest.Change) bool { return c.Announce == announce })
+		i := slices.IndexFunc(h, func(c bgprouter.Change) bool { return c.Announce == announce })
 		if i < 0 {
 			t.Fatalf("no such change in %v", h)
 		}
@@ -283,12 +283,12 @@ func TestRTBHBudgetAndPace(t *testing.T) {
 // passed on, and takes nothing away from what we announce, though the router is an iBGP neighbour and prefers its own.
 func TestRTBHLocalOnly(t *testing.T) {
 	const many = 20_000
-	rival, full := router(t, offersUnicast, func(c *bgptest.Config) { c.ASN = ourASN }), router(t, offersUnicast)
+	rival, full := router(t, offersUnicast, func(c *bgprouter.Config) { c.ASN = ourASN }), router(t, offersUnicast)
 	b := join(t)
 	ours, ours6 := blackhole(t, "203.0.113.7/32"), blackhole(t, "2001:db8::1/128")
-	announce := func(r *bgptest.Router, p netip.Prefix, hop string) {
+	announce := func(r *bgprouter.Router, p netip.Prefix, hop string) {
 		t.Helper()
-		if err := r.Announce(bgptest.Route{Unicast: true, Prefix: p, NextHop: netip.MustParseAddr(hop), LocalPref: 200}); err != nil {
+		if err := r.Announce(bgprouter.Route{Unicast: true, Prefix: p, NextHop: netip.MustParseAddr(hop), LocalPref: 200}); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -303,7 +303,7 @@ func TestRTBHLocalOnly(t *testing.T) {
 	w := base(1, neighbour("rival", rival, carriesRTBH, func(w *wanted.Router) { w.ASN = ourASN }), neighbour("full", full, carriesRTBH))
 	w.Routes = []*wanted.Route{ours, ours6}
 	b.set(w)
-	for _, r := range []*bgptest.Router{rival, full} {
+	for _, r := range []*bgprouter.Router{rival, full} {
 		wait(t, r, "our routes", has(ours.Key, ours6.Key))
 	}
 	// A change after their routes came in still goes out, and theirs never do.
@@ -311,7 +311,7 @@ func TestRTBHLocalOnly(t *testing.T) {
 	w = base(2, w.Routers...)
 	w.Routes = []*wanted.Route{ours, ours6, more}
 	b.set(w)
-	for _, r := range []*bgptest.Router{rival, full} {
+	for _, r := range []*bgprouter.Router{rival, full} {
 		wait(t, r, "our routes and one more", has(ours.Key, ours6.Key, more.Key))
 		for _, k := range []flowspec.Key{ours.Key, more.Key} {
 			if best, _ := r.Table().Best(k); best.NextHop != netip.MustParseAddr(discard4) {
@@ -320,7 +320,7 @@ func TestRTBHLocalOnly(t *testing.T) {
 		}
 	}
 	b.set(base(3, w.Routers...))
-	for _, r := range []*bgptest.Router{rival, full} {
+	for _, r := range []*bgprouter.Router{rival, full} {
 		wait(t, r, "nothing", has())
 		if announced, withdrawn := r.Counts(); announced != 3 || withdrawn != 3 {
 			t.Errorf("%d routes announced and %d withdrawn, want 3 and 3", announced, withdrawn)
@@ -335,7 +335,7 @@ func TestRTBHLocalOnly(t *testing.T) {
 
 // A router without a discard next hop hears no RTBH route of that family, and is told why; without any it is not dialled.
 func TestRTBHWithoutNextHop(t *testing.T) {
-	half, none, only4 := router(t, offersUnicast), router(t, offersUnicast), router(t, func(c *bgptest.Config) { c.Unicast = bothFamilies()[:1] })
+	half, none, only4 := router(t, offersUnicast), router(t, offersUnicast), router(t, func(c *bgprouter.Config) { c.Unicast = bothFamilies()[:1] })
 	b := join(t)
 	w := base(1,
 		neighbour("half", half, carriesRTBH, func(w *wanted.Router) { w.DiscardIPv4 = netip.Addr{} }),

@@ -9,9 +9,9 @@ import (
 	"github.com/google/go-cmp/cmp/cmpopts"
 
 	"github.com/tidegate/tidegate/bgp"
-	"github.com/tidegate/tidegate/bgp/bgptest"
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/bgp/wanted"
+	"github.com/tidegate/tidegate/internal/lab/bgprouter"
 )
 
 // TestSessionSettings: a router is proposed the hold time that is set for it, and sees blackholes come from an address of their own, and
@@ -20,7 +20,7 @@ func TestSessionSettings(t *testing.T) {
 	b := join(t, func(c *bgp.Config, _ *bgp.Deps) {
 		c.RTBHAddress, c.UpstreamAddress = netip.MustParseAddr("127.0.0.2"), netip.MustParseAddr("127.0.0.3")
 	})
-	rules, holes := router(t), router(t, func(c *bgptest.Config) { c.Unicast = []flowspec.Family{flowspec.IPv4} })
+	rules, holes := router(t), router(t, func(c *bgprouter.Config) { c.Unicast = []flowspec.Family{flowspec.IPv4} })
 	asks, toAsks := edge(t, "edge1")
 	b.set(base(1, toAsks, neighbour("rules", rules, func(r *wanted.Router) { r.HoldTime = 9 * time.Second }), neighbour("holes", holes, func(r *wanted.Router) {
 		r.Carries, r.DiscardIPv4 = wanted.RTBH, netip.MustParseAddr("192.0.2.1")
@@ -31,7 +31,7 @@ func TestSessionSettings(t *testing.T) {
 	}
 	for _, row := range []struct {
 		name   string
-		router *bgptest.Router
+		router *bgprouter.Router
 		want   seen
 	}{
 		{"rules", rules, seen{netip.MustParseAddr("127.0.0.1"), 9 * time.Second}},

@@ -8,9 +8,9 @@ import (
 	"time"
 
 	"github.com/tidegate/tidegate/bgp"
-	"github.com/tidegate/tidegate/bgp/bgptest"
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/bgp/wanted"
+	"github.com/tidegate/tidegate/internal/lab/bgprouter"
 )
 
 // Routers are dialled at once. GoBGP by itself waits up to a second, at random.
@@ -19,7 +19,7 @@ func TestSessionsAreUpAtOnce(t *testing.T) {
 	quickest := time.Hour // of several tries: the machine may be busy
 	for try := 0; try < tries && quickest > within; try++ {
 		w := base(1)
-		var all []*bgptest.Router
+		var all []*bgprouter.Router
 		for i := range routers {
 			all = append(all, router(t))
 			w.Routers = append(w.Routers, neighbour(fmt.Sprint("r", i), all[i]))
@@ -41,20 +41,20 @@ func TestSessionsAreUpAtOnce(t *testing.T) {
 
 // A session begins with the most urgent rule. End-of-RIB comes once for each family, after all rules, and only with graceful restart.
 func TestStartOfASession(t *testing.T) {
-	restarts := router(t, func(c *bgptest.Config) { c.Restart, c.KeepUpdates = time.Minute, true })
-	plain := router(t, func(c *bgptest.Config) { c.KeepUpdates = true })
+	restarts := router(t, func(c *bgprouter.Config) { c.Restart, c.KeepUpdates = time.Minute, true })
+	plain := router(t, func(c *bgprouter.Config) { c.KeepUpdates = true })
 	b := join(t, func(c *bgp.Config, _ *bgp.Deps) { c.RestartTime = time.Minute })
 	w := base(1, neighbour("restarts", restarts), neighbour("plain", plain))
 	w.Routes = hosts(5000)
 	urgent := w.Routes[4321]
 	urgent.Urgency++
 	b.set(w)
-	for _, r := range []*bgptest.Router{restarts, plain} {
+	for _, r := range []*bgprouter.Router{restarts, plain} {
 		wait(t, r, "all rules", has(keysOf(w.Routes...)...))
 	}
 	w.Revision, w.Routes = 2, w.Routes[1:]
 	b.set(w)
-	for r, want := range map[*bgptest.Router][]flowspec.Family{restarts: {flowspec.IPv4, flowspec.IPv6}, plain: nil} {
+	for r, want := range map[*bgprouter.Router][]flowspec.Family{restarts: {flowspec.IPv4, flowspec.IPv6}, plain: nil} {
 		wait(t, r, "a withdrawal", has(keysOf(w.Routes...)...))
 		var markers []flowspec.Family
 		for i, u := range r.Updates() {
@@ -75,7 +75,7 @@ func TestStartOfASession(t *testing.T) {
 
 // A router that asks for the routes of a family again hears those that it has, and no others (RFC 2918).
 func TestRouteRefresh(t *testing.T) {
-	r := router(t, func(c *bgptest.Config) { c.RouteRefresh = true })
+	r := router(t, func(c *bgprouter.Config) { c.RouteRefresh = true })
 	b := join(t)
 	w := base(1, neighbour("r1", r))
 	const rules = 2500 // more than two batches

@@ -15,9 +15,9 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/tidegate/tidegate/bgp"
-	"github.com/tidegate/tidegate/bgp/bgptest"
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/bgp/wanted"
+	"github.com/tidegate/tidegate/internal/lab/bgprouter"
 )
 
 // Every path carries what keeps it inside: NO_EXPORT and the tidegate community, and the MED that fences stale nodes.
@@ -25,15 +25,15 @@ func TestAttributes(t *testing.T) {
 	rows := []struct {
 		name string
 		asn  flowspec.ASN
-		want bgptest.Route
+		want bgprouter.Route
 	}{
-		{"eBGP", 65010, bgptest.Route{ASPath: []flowspec.ASN{ourASN}, External: true}},
-		{"iBGP", ourASN, bgptest.Route{LocalPref: 100}},
+		{"eBGP", 65010, bgprouter.Route{ASPath: []flowspec.ASN{ourASN}, External: true}},
+		{"iBGP", ourASN, bgprouter.Route{LocalPref: 100}},
 	}
 	w := base(1)
-	routers := make([]*bgptest.Router, len(rows))
+	routers := make([]*bgprouter.Router, len(rows))
 	for i, c := range rows {
-		routers[i] = router(t, func(cfg *bgptest.Config) { cfg.ASN = c.asn })
+		routers[i] = router(t, func(cfg *bgprouter.Config) { cfg.ASN = c.asn })
 		w.Routers = append(w.Routers, neighbour(c.name, routers[i], func(w *wanted.Router) { w.ASN = c.asn }))
 	}
 	for i, text := range []string{"203.0.113.0/25", "2001:db8:1::/48"} {
@@ -64,7 +64,7 @@ func TestAttributes(t *testing.T) {
 // Many rules, the longest safe one among them, arrive over a session with extended messages, with no UPDATE beyond
 // what routers survive.
 func TestManyRulesOverExtendedMessages(t *testing.T) {
-	r := router(t, func(c *bgptest.Config) { c.ExtendedMessages, c.KeepUpdates = true, true })
+	r := router(t, func(c *bgprouter.Config) { c.ExtendedMessages, c.KeepUpdates = true, true })
 	b := join(t)
 	w := base(1, neighbour("r1", r))
 	w.Routes = hosts(3000)
@@ -73,7 +73,7 @@ func TestManyRulesOverExtendedMessages(t *testing.T) {
 	longest.Key = longest.Rule.Match.Key()
 	w.Routes = append(w.Routes, longest)
 	b.set(w)
-	wait(t, r, "3,001 rules", func(t bgptest.Table) bool { return t.Len() == 3001 })
+	wait(t, r, "3,001 rules", func(t bgprouter.Table) bool { return t.Len() == 3001 })
 	if best, ok := r.Table().Best(longest.Key); !ok || !best.Rule.Equal(longest.Rule) {
 		t.Errorf("the longest rule arrives as %q", best.Rule)
 	}
@@ -92,37 +92,37 @@ func TestManyRulesOverExtendedMessages(t *testing.T) {
 //
 // The router is an iBGP neighbour and prefers its own rules, which would win over ours if they were used.
 func TestLocalOnly(t *testing.T) {
-	r1 := router(t, func(c *bgptest.Config) { c.ASN = ourASN })
+	r1 := router(t, func(c *bgprouter.Config) { c.ASN = ourASN })
 	r2 := router(t)
 	b := join(t)
 	theirs := discard(t, "203.0.113.128/25")
 	ours := discard(t, "203.0.113.0/25")
 	for _, route := range []*wanted.Route{theirs, ours} {
-		if err := r1.Announce(bgptest.Route{Rule: route.Rule, LocalPref: 200}); err != nil {
+		if err := r1.Announce(bgprouter.Route{Rule: route.Rule, LocalPref: 200}); err != nil {
 			t.Fatal(err)
 		}
 	}
 	w := base(1, neighbour("r1", r1, func(w *wanted.Router) { w.ASN = ourASN }), neighbour("r2", r2))
 	w.Routes = []*wanted.Route{ours}
 	b.set(w)
-	for _, r := range []*bgptest.Router{r1, r2} {
+	for _, r := range []*bgprouter.Router{r1, r2} {
 		wait(t, r, "our rule", has(ours.Key))
 	}
 	// A change after their routes came in still goes out, and theirs never do.
-	if err := r1.Announce(bgptest.Route{Rule: discard(t, "203.0.113.200/32").Rule}); err != nil {
+	if err := r1.Announce(bgprouter.Route{Rule: discard(t, "203.0.113.200/32").Rule}); err != nil {
 		t.Fatal(err)
 	}
 	more := discard(t, "2001:db8:1::/48")
 	w.Revision, w.Routes = 2, []*wanted.Route{ours, more}
 	b.set(w)
-	for _, r := range []*bgptest.Router{r1, r2} {
+	for _, r := range []*bgprouter.Router{r1, r2} {
 		wait(t, r, "our rules", has(ours.Key, more.Key))
 	}
 	if h := append(r1.History(theirs.Key), r2.History(theirs.Key)...); len(h) > 0 {
 		t.Errorf("a router's rule was passed on: %v", h)
 	}
 	b.set(base(3, w.Routers...))
-	for _, r := range []*bgptest.Router{r1, r2} {
+	for _, r := range []*bgprouter.Router{r1, r2} {
 		wait(t, r, "nothing", has())
 		if announced, withdrawn := r.Counts(); announced != 2 || withdrawn != 2 {
 			t.Errorf("%d rules announced and %d withdrawn, want 2 and 2", announced, withdrawn)
@@ -165,7 +165,7 @@ func TestGroupsAndFamilies(t *testing.T) {
 	// A router that leaves the Set is told goodbye; one that comes back hears everything.
 	w.Revision, w.Routers = 3, routers[:1]
 	b.set(w)
-	if err := r2.Wait(timeout(t, patience), func(_ bgptest.Table, s []bgptest.Session) bool { return !s[0].Down.IsZero() }); err != nil {
+	if err := r2.Wait(timeout(t, patience), func(_ bgprouter.Table, s []bgprouter.Session) bool { return !s[0].Down.IsZero() }); err != nil {
 		t.Fatal(err)
 	}
 	if got := r2.Sessions()[0].Why; !strings.Contains(got, "notification 6/3") {
@@ -267,7 +267,7 @@ func TestRefusedIsWithdrawn(t *testing.T) {
 
 // One router that stops reading is noticed and reset; meanwhile another one is served as ever.
 func TestStoppedReaderIsNoticed(t *testing.T) {
-	lazy := router(t, func(c *bgptest.Config) { c.ReadBuffer = 4096 })
+	lazy := router(t, func(c *bgprouter.Config) { c.ReadBuffer = 4096 })
 	brisk := router(t)
 	b := join(t, func(c *bgp.Config, _ *bgp.Deps) { c.StuckAfter, c.ResetAfter = time.Second, 5*time.Second })
 	routers := []wanted.Router{
@@ -283,9 +283,9 @@ func TestStoppedReaderIsNoticed(t *testing.T) {
 		w.Routes[n].Groups = []string{"brisk"}
 		return w
 	}
-	newest := func(w wanted.Set) func(bgptest.Table) bool {
+	newest := func(w wanted.Set) func(bgprouter.Table) bool {
 		last := w.Routes[len(w.Routes)-1]
-		return func(t bgptest.Table) bool {
+		return func(t bgprouter.Table) bool {
 			best, ok := t.Best(last.Key)
 			return ok && best.MED == last.MED
 		}
@@ -317,7 +317,7 @@ func TestStoppedReaderIsNoticed(t *testing.T) {
 		t.Errorf("last error %q", got)
 	}
 	lazy.StartReading()
-	wait(t, lazy, "all rules after the reset", func(t bgptest.Table) bool {
+	wait(t, lazy, "all rules after the reset", func(t bgprouter.Table) bool {
 		best, ok := t.Best(w.Routes[999].Key)
 		return t.Len() == 1000 && ok && best.MED == w.Routes[999].MED
 	})
@@ -330,18 +330,18 @@ func TestSessionLoss(t *testing.T) {
 	w := base(1, neighbour("r1", r))
 	w.Routes = hosts(100)
 	b.set(w)
-	all := func(t bgptest.Table) bool { return t.Len() == 100 }
+	all := func(t bgprouter.Table) bool { return t.Len() == 100 }
 	wait(t, r, "100 rules", all)
 	quickest := time.Hour
 	for i, c := range []struct {
-		end  func(bgptest.SessionID) error
+		end  func(bgprouter.SessionID) error
 		want string
 	}{
-		{func(id bgptest.SessionID) error { return r.Reset(id, bgptest.Notification{Code: 6, Subcode: 4}) }, "the router ended the session"},
+		{func(id bgprouter.SessionID) error { return r.Reset(id, bgprouter.Notification{Code: 6, Subcode: 4}) }, "the router ended the session"},
 		{r.Cut, "the connection broke"},
 	} {
 		begin := time.Now()
-		if err := c.end(bgptest.SessionID(i + 1)); err != nil {
+		if err := c.end(bgprouter.SessionID(i + 1)); err != nil {
 			t.Fatal(err)
 		}
 		lost(t, r, i+1)
@@ -364,17 +364,17 @@ func TestSessionLoss(t *testing.T) {
 
 // A router that restarts gracefully keeps the rules over each broken session, not only the first.
 func TestBrokenSessionsKeepRules(t *testing.T) {
-	r := router(t, func(c *bgptest.Config) { c.Restart = time.Minute })
+	r := router(t, func(c *bgprouter.Config) { c.Restart = time.Minute })
 	b := join(t, func(c *bgp.Config, _ *bgp.Deps) { c.RestartTime = time.Minute })
 	w := base(1, neighbour("r1", r))
 	w.Routes = hosts(100)
 	b.set(w)
 	wait(t, r, "100 rules", has(keysOf(w.Routes...)...))
-	for id := range bgptest.SessionID(3) {
+	for id := range bgprouter.SessionID(3) {
 		if err := r.Cut(id + 1); err != nil {
 			t.Fatal(err)
 		}
-		wait(t, r, "100 rules of the next session", func(table bgptest.Table) bool {
+		wait(t, r, "100 rules of the next session", func(table bgprouter.Table) bool {
 			return !slices.ContainsFunc(w.Routes, func(route *wanted.Route) bool {
 				paths := table.Paths(route.Key)
 				return len(paths) != 1 || paths[0].Session != id+2
@@ -390,7 +390,7 @@ func TestBrokenSessionsKeepRules(t *testing.T) {
 
 // A router that offers graceful restart and never says that it has announced everything hears the rules all the same.
 func TestRouterWithoutEndOfRIB(t *testing.T) {
-	r := router(t, func(c *bgptest.Config) { c.Restart, c.NoEndOfRIB = time.Minute, true })
+	r := router(t, func(c *bgprouter.Config) { c.Restart, c.NoEndOfRIB = time.Minute, true })
 	b := join(t, func(c *bgp.Config, _ *bgp.Deps) { c.RestartTime = time.Minute })
 	w := base(1, neighbour("r1", r))
 	w.Routes = hosts(3)
@@ -403,9 +403,9 @@ func TestReasons(t *testing.T) {
 	closed := router(t)
 	quiet := neighbour("refusing", closed)
 	quiet.Address = netip.MustParseAddr("127.0.0.99") // nobody listens there
-	wrongAS := router(t, func(c *bgptest.Config) { c.ASN = 65099 })
+	wrongAS := router(t, func(c *bgprouter.Config) { c.ASN = 65099 })
 	password := router(t)
-	noFlowSpec := router(t, func(c *bgptest.Config) { c.Families = []flowspec.Family{flowspec.IPv6} })
+	noFlowSpec := router(t, func(c *bgprouter.Config) { c.Families = []flowspec.Family{flowspec.IPv6} })
 	b := join(t)
 	w := base(1, quiet, neighbour("wrong-as", wrongAS),
 		neighbour("password", password, func(r *wanted.Router) { r.Password = "s3cret" }),
@@ -450,7 +450,7 @@ func TestReasons(t *testing.T) {
 func TestStaleNodeLoses(t *testing.T) {
 	r := router(t)
 	// The stale node: lower router id, and heard first, so that it would win at equal MED.
-	stale, err := bgptest.NewRouter(bgptest.Config{ASN: ourASN, RouterID: netip.MustParseAddr("192.0.2.50")})
+	stale, err := bgprouter.NewRouter(bgprouter.Config{ASN: ourASN, RouterID: netip.MustParseAddr("192.0.2.50")})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -464,7 +464,7 @@ func TestStaleNodeLoses(t *testing.T) {
 	p := netip.MustParsePrefix("203.0.113.0/24")
 	old := route(p, flowspec.RateLimit(125_000))
 	old.MED = 1<<32 - 1 - 100
-	if err := stale.Announce(bgptest.Route{Rule: old.Rule, MED: old.MED, HasMED: true}); err != nil {
+	if err := stale.Announce(bgprouter.Route{Rule: old.Rule, MED: old.MED, HasMED: true}); err != nil {
 		t.Fatal(err)
 	}
 	if err := stale.Dial(ctx, r.Addr()); err != nil {
@@ -475,7 +475,7 @@ func TestStaleNodeLoses(t *testing.T) {
 	b := join(t)
 	w := base(1, neighbour("r1", r))
 	w.Routes = []*wanted.Route{old}
-	both := func(t bgptest.Table) bool { return len(t.Paths(old.Key)) == 2 }
+	both := func(t bgprouter.Table) bool { return len(t.Paths(old.Key)) == 2 }
 	b.set(w)
 	wait(t, r, "both nodes at the older action", both)
 	if best, _ := r.Table().Best(old.Key); best.From != netip.MustParseAddr("192.0.2.50") {
@@ -485,7 +485,7 @@ func TestStaleNodeLoses(t *testing.T) {
 	newer.MED = 1<<32 - 1 - 101
 	w.Revision, w.Routes = 2, []*wanted.Route{newer}
 	b.set(w)
-	wait(t, r, "the newer action as best path", func(t bgptest.Table) bool {
+	wait(t, r, "the newer action as best path", func(t bgprouter.Table) bool {
 		best, ok := t.Best(old.Key)
 		return ok && best.Rule.Actions[0].Discards() && best.MED == newer.MED
 	})

@@ -10,9 +10,9 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/tidegate/tidegate/bgp"
-	"github.com/tidegate/tidegate/bgp/bgptest"
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/bgp/wanted"
+	"github.com/tidegate/tidegate/internal/lab/bgprouter"
 )
 
 // suspicionPatience is for some rounds of 5 s on a busy machine.
@@ -24,7 +24,7 @@ func TestRuleThatEndsTheSession(t *testing.T) {
 	routes := hosts(12)
 	bad := []flowspec.Key{routes[3].Key, routes[8].Key}
 	var mended atomic.Bool
-	choking := router(t, func(c *bgptest.Config) {
+	choking := router(t, func(c *bgprouter.Config) {
 		c.Chokes = func(k flowspec.Key) bool { return slices.Contains(bad, k) && !mended.Load() }
 	})
 	sane := router(t)
@@ -77,14 +77,14 @@ func TestEndsThatBlameNoRule(t *testing.T) {
 	w := base(1, neighbour("r1", r))
 	w.Routes = hosts(3)
 	b.set(w)
-	for i, end := range []func(bgptest.SessionID) error{
-		func(id bgptest.SessionID) error { return r.Reset(id, bgptest.Notification{Code: 6, Subcode: 8}) },
-		func(id bgptest.SessionID) error { return r.Reset(id, bgptest.Notification{Code: 4}) },
+	for i, end := range []func(bgprouter.SessionID) error{
+		func(id bgprouter.SessionID) error { return r.Reset(id, bgprouter.Notification{Code: 6, Subcode: 8}) },
+		func(id bgprouter.SessionID) error { return r.Reset(id, bgprouter.Notification{Code: 4}) },
 		r.Cut,
 	} {
 		wait(t, r, "all rules", has(keysOf(w.Routes...)...))
 		waitStatus(t, b, "all sent", func() bool { return b.session("r1").Sent == 3 })
-		if err := end(bgptest.SessionID(i + 1)); err != nil {
+		if err := end(bgprouter.SessionID(i + 1)); err != nil {
 			t.Fatal(err)
 		}
 		lost(t, r, i+1)
@@ -104,7 +104,7 @@ func TestKeptOff(t *testing.T) {
 	routes := hosts(4)
 	bad := routes[2].Key
 	var mended atomic.Bool
-	choking := router(t, func(c *bgptest.Config) { c.Chokes = func(k flowspec.Key) bool { return k == bad && !mended.Load() } })
+	choking := router(t, func(c *bgprouter.Config) { c.Chokes = func(k flowspec.Key) bool { return k == bad && !mended.Load() } })
 	sane := router(t)
 	metrics := prometheus.NewRegistry()
 	b := join(t, func(c *bgp.Config, d *bgp.Deps) {
@@ -134,7 +134,7 @@ func TestKeptOff(t *testing.T) {
 	// Released too early: the router ends the session, the rule is tried once more, alone, and then this node says so.
 	w.Revision, w.Withheld = 2, nil
 	b.set(w)
-	if err := choking.WaitRoutes(timeout(t, suspicionPatience), func(bgptest.Table) bool { return len(b.OwnQuarantined()) == 1 }); err != nil {
+	if err := choking.WaitRoutes(timeout(t, suspicionPatience), func(bgprouter.Table) bool { return len(b.OwnQuarantined()) == 1 }); err != nil {
 		t.Fatal(err)
 	}
 	if got := b.OwnQuarantined()[0]; got.Router != "choking" || got.Key != bad || !strings.Contains(got.Why, "code 3(") {

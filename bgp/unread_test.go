@@ -5,14 +5,14 @@ import (
 	"time"
 
 	"github.com/tidegate/tidegate/bgp"
-	"github.com/tidegate/tidegate/bgp/bgptest"
 	"github.com/tidegate/tidegate/bgp/wanted"
+	"github.com/tidegate/tidegate/internal/lab/bgprouter"
 )
 
 // TestUnread: a router that keeps its session and reads nothing is stuck, though the kernel has taken all that was written. What is
 // withdrawn from it counts as announced until the router has acknowledged the withdrawal.
 func TestUnread(t *testing.T) {
-	r := router(t, func(c *bgptest.Config) { c.ReadBuffer = 2048 })
+	r := router(t, func(c *bgprouter.Config) { c.ReadBuffer = 2048 })
 	b := join(t, func(c *bgp.Config, _ *bgp.Deps) { c.StuckAfter, c.ResetAfter = time.Second, time.Hour })
 	w := base(1, neighbour("r1", r))
 	w.Routes = hosts(2)

@@ -9,10 +9,10 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"github.com/tidegate/tidegate/bgp/bgptest"
 	"github.com/tidegate/tidegate/bgp/community"
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/bgp/wanted"
+	"github.com/tidegate/tidegate/internal/lab/bgprouter"
 )
 
 // providers are three services: both routers reach transit-a and its class, only edge1 reaches transit-b.
@@ -37,9 +37,9 @@ const (
 )
 
 // edge starts an edge router in our AS and describes its session for Upstream routes.
-func edge(t *testing.T, name string) (*bgptest.Router, wanted.Router) {
+func edge(t *testing.T, name string) (*bgprouter.Router, wanted.Router) {
 	t.Helper()
-	r := router(t, offersUnicast, func(c *bgptest.Config) { c.ASN = ourASN })
+	r := router(t, offersUnicast, func(c *bgprouter.Config) { c.ASN = ourASN })
 	return r, neighbour(name, r, carriesRTBH, func(w *wanted.Router) { w.Carries, w.Group, w.ASN = wanted.Upstream, name, ourASN })
 }
 
@@ -59,9 +59,9 @@ func heardAs(r *wanted.Route) flowspec.Key {
 }
 
 // hasTags waits until the router has the route with these standard communities and no others.
-func hasTags(t *testing.T, r *bgptest.Router, what string, route *wanted.Route, standard ...uint32) {
+func hasTags(t *testing.T, r *bgprouter.Router, what string, route *wanted.Route, standard ...uint32) {
 	t.Helper()
-	wait(t, r, what, func(t bgptest.Table) bool {
+	wait(t, r, what, func(t bgprouter.Table) bool {
 		best, ok := t.Best(heardAs(route))
 		return ok && slices.Equal(best.Communities, standard)
 	})
@@ -77,7 +77,7 @@ func TestUpstreamAttributes(t *testing.T) {
 	b.set(w)
 	wait(t, r, "both routes", has(heardAs(w.Routes[0]), heardAs(w.Routes[1])))
 	own, class := [3]uint32{ourASN, 0x7467, 1}, [3]uint32{4200000000, 9001, 123}
-	for i, want := range []bgptest.Route{
+	for i, want := range []bgprouter.Route{
 		{NextHop: netip.MustParseAddr(discard4), Communities: []uint32{noExport, tagA, tagB}, Large: [][3]uint32{own, class}},
 		{NextHop: netip.MustParseAddr(discard6), NextHopLength: 16, Communities: []uint32{noExport, tagB}, Large: [][3]uint32{own}},
 	} {
@@ -117,7 +117,7 @@ func TestUpstreamsChange(t *testing.T) {
 	b.set(w)
 	hasTags(t, r, "another tag", w.Routes[0], noExport, tagB+1)
 	waitReached(t, b, w.Revision)
-	if h := r.History(heardAs(w.Routes[0])); len(h) != 4 || slices.ContainsFunc(h, func(c bgptest.Change) bool { return !c.Announce }) {
+	if h := r.History(heardAs(w.Routes[0])); len(h) != 4 || slices.ContainsFunc(h, func(c bgprouter.Change) bool { return !c.Announce }) {
 		t.Errorf("history %+v, want four announcements", h)
 	}
 
@@ -151,7 +151,7 @@ func TestUpstreamAtItsEdgeOnly(t *testing.T) {
 		got.Routes[i].Refusal != wanted.RefusedUpstream || !strings.Contains(got.Routes[i].Detail, `router "edge2" does not reach upstream "transit-b"`) {
 		t.Errorf("status %+v", got)
 	}
-	for name, r := range map[string]*bgptest.Router{"edge2": r2, "holes": holes} {
+	for name, r := range map[string]*bgprouter.Router{"edge2": r2, "holes": holes} {
 		if announced, _ := r.Counts(); announced != 1 {
 			t.Errorf("%s heard %d routes, want 1", name, announced)
 		}

@@ -11,15 +11,15 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"github.com/tidegate/tidegate/bgp/bgptest"
 	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/internal/lab/bgprouter"
 )
 
 // TestActionsEndToEnd orders every action by the command line and reads what two routers hear: one for rules, one for
 // blackhole routes. Then protection is added, and a policy blackholes what a detector reports.
 func TestActionsEndToEnd(t *testing.T) {
 	s := startSingle(t)
-	holes, err := bgptest.NewRouter(bgptest.Config{
+	holes, err := bgprouter.NewRouter(bgprouter.Config{
 		Addr: netip.AddrPortFrom(netip.AddrFrom4([4]byte{127, 0, 0, 2}), 0), ASN: 65020, Unicast: []flowspec.Family{flowspec.IPv4, flowspec.IPv6},
 	})
 	if err != nil {
@@ -88,13 +88,13 @@ action: {rtbh: true}
 }
 
 // waitHoles waits until a router hears exactly these blackhole routes, each with the communities that make it one.
-func waitHoles(t *testing.T, r *bgptest.Router, want ...string) {
+func waitHoles(t *testing.T, r *bgprouter.Router, want ...string) {
 	t.Helper()
 	const blackhole, noExport = 0xffff029a, 0xffffff01 // RFC 7999 section 5, RFC 1997
 	var last string
 	ctx, cancel := context.WithTimeoutCause(t.Context(), patience, errors.New("the blackhole routes are not those"))
 	defer cancel()
-	err := r.Wait(ctx, func(table bgptest.Table, _ []bgptest.Session) bool {
+	err := r.Wait(ctx, func(table bgprouter.Table, _ []bgprouter.Session) bool {
 		var got []string
 		for _, k := range table.Keys() {
 			for _, p := range table.Paths(k) {

@@ -14,7 +14,7 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"github.com/tidegate/tidegate/integration/lab"
+	"github.com/tidegate/tidegate/integration/routers"
 )
 
 // TestAlertmanager: the files of docs/reference/webhooks.md, with a real Prometheus and two real Alertmanagers, one with a token
@@ -22,7 +22,7 @@ import (
 func TestAlertmanager(t *testing.T) {
 	for _, program := range []string{"prometheus", "prometheus-alertmanager"} {
 		if _, err := exec.LookPath(program); err != nil {
-			lab.Missing(t, "the Debian package "+program)
+			routers.Missing(t, "the Debian package "+program)
 		}
 	}
 	r := startREST(t)

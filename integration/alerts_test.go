@@ -10,13 +10,13 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/tidegate/tidegate/integration/lab"
+	"github.com/tidegate/tidegate/integration/routers"
 )
 
 // TestPeopleOnCall: a real Alertmanager has a page about a link that is attacked, until the attack is over.
 func TestPeopleOnCall(t *testing.T) {
 	if _, err := exec.LookPath("prometheus-alertmanager"); err != nil {
-		lab.Missing(t, "the Debian package prometheus-alertmanager")
+		routers.Missing(t, "the Debian package prometheus-alertmanager")
 	}
 	at := freePort(t)
 	s := startSingleWith(t, func(*single) string { return fmt.Sprintf("alerts: {alertmanager: [%q]}\n", "http://"+at) })

@@ -18,9 +18,9 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"github.com/google/go-cmp/cmp/cmpopts"
 
-	"github.com/tidegate/tidegate/bgp/bgptest"
 	"github.com/tidegate/tidegate/bgp/flowspec"
-	"github.com/tidegate/tidegate/integration/lab"
+	"github.com/tidegate/tidegate/integration/routers"
+	"github.com/tidegate/tidegate/internal/lab/bgprouter"
 )
 
 const (
@@ -40,18 +40,18 @@ type member struct {
 	http     string
 	raft     string
 	file     string
-	process  *lab.Process
+	process  *routers.Process
 	restarts int
 }
 
 // cluster is real nodes, and the routers that hear them.
 type cluster struct {
 	t       *testing.T
-	lab     *lab.Lab
+	lab     *routers.Lab
 	members []*member
-	routers []lab.Router
-	witness *bgptest.Router // a router that remembers every UPDATE
-	more    string          // of each node's file
+	routers []routers.Router
+	witness *bgprouter.Router // a router that remembers every UPDATE
+	more    string            // of each node's file
 }
 
 const nodeFile = `node: %[1]s
@@ -64,7 +64,7 @@ speaker: {process: %[5]s}
 `
 
 // newLab makes a lab that ends with the test; if the test fails, the logs of all its processes are printed.
-func newLab(t *testing.T, open func() (*lab.Lab, error)) *lab.Lab {
+func newLab(t *testing.T, open func() (*routers.Lab, error)) *routers.Lab {
 	t.Helper()
 	l, err := open()
 	if err != nil {
@@ -112,7 +112,7 @@ func startClusterWith(t *testing.T, speakers string) *cluster {
 // newCluster makes a lab for three nodes that are yet to be started.
 func newCluster(t *testing.T) *cluster {
 	t.Helper()
-	lab.Require(t)
+	routers.Require(t)
 	c := &cluster{t: t}
 	var addresses []netip.Addr
 	for i := range 3 {
@@ -121,8 +121,8 @@ func newCluster(t *testing.T) *cluster {
 		c.members = append(c.members, m)
 		addresses = append(addresses, m.address)
 	}
-	c.lab = newLab(t, func() (*lab.Lab, error) {
-		return lab.New(lab.Config{Neighbours: addresses, ASN: nodeASN})
+	c.lab = newLab(t, func() (*routers.Lab, error) {
+		return routers.New(routers.Config{Neighbours: addresses, ASN: nodeASN})
 	})
 	return c
 }
@@ -145,8 +145,8 @@ func (c *cluster) startNodes(speakers string) {
 func (c *cluster) startWitness() {
 	c.t.Helper()
 	err := c.lab.Namespace().Do(func() (err error) {
-		c.witness, err = bgptest.NewRouter(bgptest.Config{
-			Addr: netip.AddrPortFrom(netip.AddrFrom4([4]byte{127, 0, 0, 15}), lab.Port), ASN: 65050, KeepUpdates: true,
+		c.witness, err = bgprouter.NewRouter(bgprouter.Config{
+			Addr: netip.AddrPortFrom(netip.AddrFrom4([4]byte{127, 0, 0, 15}), routers.Port), ASN: 65050, KeepUpdates: true,
 			RouterID: netip.AddrFrom4([4]byte{127, 0, 0, 15}), ExtendedMessages: true,
 		})
 		return err
@@ -159,7 +159,7 @@ func (c *cluster) startWitness() {
 }
 
 // runWitness runs w until the test ends.
-func runWitness(t *testing.T, w *bgptest.Router) {
+func runWitness(t *testing.T, w *bgprouter.Router) {
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan error, 1)
 	go func() { done <- w.Run(ctx) }()
@@ -200,7 +200,7 @@ func (c *cluster) start(m *member) {
 // write puts a file into the lab's directory.
 func (c *cluster) write(name, text string) string { return writeFile(c.t, c.lab, name, text) }
 
-func writeFile(t *testing.T, l *lab.Lab, name, text string) string {
+func writeFile(t *testing.T, l *routers.Lab, name, text string) string {
 	t.Helper()
 	path := filepath.Join(l.Dir(), name)
 	if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
@@ -213,7 +213,7 @@ func writeFile(t *testing.T, l *lab.Lab, name, text string) string {
 func (c *cluster) routerDocuments() string {
 	var b strings.Builder
 	for _, r := range c.routers {
-		fmt.Fprintf(&b, routerDocument, r.Name(), r.Address(), lab.Port, r.ASN())
+		fmt.Fprintf(&b, routerDocument, r.Name(), r.Address(), routers.Port, r.ASN())
 	}
 	return b.String()
 }
@@ -249,13 +249,13 @@ func (c *cluster) as(role string) *cli {
 // cli runs the command line.
 type cli struct {
 	t       testing.TB
-	lab     *lab.Lab
+	lab     *routers.Lab
 	servers []string
 	tlsDir  string
 }
 
 // run runs one command to its end.
-func (c *cli) run(args ...string) lab.Result {
+func (c *cli) run(args ...string) routers.Result {
 	c.t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), patience)
 	defer cancel()
@@ -271,7 +271,7 @@ func (c *cli) run(args ...string) lab.Result {
 // 5 s, and an election may take longer on a busy machine.
 func (c *cli) ok(args ...string) string {
 	c.t.Helper()
-	var r lab.Result
+	var r routers.Result
 	eventually(c.t, "tidegate "+strings.Join(args, " "), func(context.Context) error {
 		if r = c.run(args...); r.Code == 5 {
 			return errors.New(oneLine(r))
@@ -288,7 +288,7 @@ func (c *cli) ok(args ...string) string {
 // it does. Other than that it wants exit code 0.
 func (c *cli) signal(args ...string) {
 	c.t.Helper()
-	var r lab.Result
+	var r routers.Result
 	eventually(c.t, "the signal is judged", func(context.Context) error {
 		if r = c.run(append([]string{"signal"}, args...)...); r.Code == 5 {
 			return fmt.Errorf("tidegate signal %s: %s%s", strings.Join(args, " "), r.Stdout, r.Stderr)
@@ -391,7 +391,7 @@ func eventually(t testing.TB, what string, cond func(context.Context) error) {
 	t.Helper()
 	ctx, cancel := context.WithTimeoutCause(context.Background(), patience, errors.New("not in time"))
 	defer cancel()
-	if err := lab.Until(ctx, look, cond); err != nil {
+	if err := routers.Until(ctx, look, cond); err != nil {
 		t.Fatalf("%s: %v", what, err)
 	}
 }
@@ -419,11 +419,11 @@ func (c *cluster) waitTables(texts []string, from ...*member) {
 }
 
 // expected is what a router should show of rules that each of the members announces.
-func expected(r lab.Router, rules []flowspec.Rule, from []*member) []lab.Seen {
-	var out []lab.Seen
+func expected(r routers.Router, rules []flowspec.Rule, from []*member) []routers.Seen {
+	var out []routers.Seen
 	for _, rule := range rules {
 		for _, m := range from {
-			s := lab.Seen{Rule: r.Shown(rule)}
+			s := routers.Seen{Rule: r.Shown(rule)}
 			if r.ShowsFrom() {
 				s.From = m.address
 			}
@@ -450,7 +450,7 @@ func parseRules(t testing.TB, texts []string) []flowspec.Rule {
 func anyOrder() []cmp.Option {
 	return []cmp.Option{
 		cmpopts.EquateComparable(netip.Addr{}, netip.Prefix{}),
-		cmpopts.SortSlices(func(a, b lab.Seen) bool {
+		cmpopts.SortSlices(func(a, b routers.Seen) bool {
 			if x, y := a.Rule.String(), b.Rule.String(); x != y {
 				return x < y
 			}
@@ -460,7 +460,7 @@ func anyOrder() []cmp.Option {
 }
 
 // spared is an error if a rule acts on protected space, or outside of what is official: the inventory's, by hand.
-func spared(seen []lab.Seen) error {
+func spared(seen []routers.Seen) error {
 	for _, s := range seen {
 		d, ok := s.Rule.Match.Destination()
 		if !ok {
@@ -485,20 +485,20 @@ func spared(seen []lab.Seen) error {
 }
 
 // witnessRouter shows the witness like the others.
-type witnessRouter struct{ *bgptest.Router }
+type witnessRouter struct{ *bgprouter.Router }
 
 func (w witnessRouter) Name() string                        { return "witness" }
 func (w witnessRouter) Address() netip.Addr                 { return w.Addr().Addr() }
 func (w witnessRouter) ASN() flowspec.ASN                   { return 65050 }
 func (w witnessRouter) ShowsFrom() bool                     { return true }
-func (w witnessRouter) Shown(r flowspec.Rule) flowspec.Rule { return lab.Plain(r) }
+func (w witnessRouter) Shown(r flowspec.Rule) flowspec.Rule { return routers.Plain(r) }
 
-func (w witnessRouter) Table(context.Context) ([]lab.Seen, error) {
+func (w witnessRouter) Table(context.Context) ([]routers.Seen, error) {
 	t := w.Router.Table()
-	var out []lab.Seen
+	var out []routers.Seen
 	for _, k := range t.Keys() {
 		for _, path := range t.Paths(k) {
-			out = append(out, lab.Seen{Rule: lab.Plain(path.Rule), From: path.From})
+			out = append(out, routers.Seen{Rule: routers.Plain(path.Rule), From: path.From})
 		}
 	}
 	return out, nil

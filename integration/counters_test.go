@@ -17,7 +17,7 @@ import (
 	gnmi "github.com/openconfig/gnmi/proto/gnmi"
 	"google.golang.org/grpc"
 
-	"github.com/tidegate/tidegate/integration/lab"
+	"github.com/tidegate/tidegate/integration/routers"
 )
 
 // One edge router is polled twice: as edge1 by SNMP, and as xr1 by gNMI. Nothing listens for dead1, and xr2 has the wrong password.
@@ -58,10 +58,10 @@ max_prefix: 3000
 //suite:slow
 func TestPolledCounters(t *testing.T) {
 	if _, err := exec.LookPath("snmpd"); err != nil {
-		lab.Missing(t, "the Debian package snmpd")
+		routers.Missing(t, "the Debian package snmpd")
 	}
 	s := newStreet(t)
-	start := func(name string, argv ...string) *lab.Process {
+	start := func(name string, argv ...string) *routers.Process {
 		p, err := s.edge.Start(name, argv...)
 		if err != nil {
 			t.Fatal(err)

@@ -14,7 +14,7 @@ import (
 
 	"github.com/chromedp/chromedp"
 
-	"github.com/tidegate/tidegate/integration/lab"
+	"github.com/tidegate/tidegate/integration/routers"
 )
 
 // longName is what somebody may have typed into an inventory: it is text, and as long as a sentence.
@@ -118,7 +118,7 @@ func axe(t *testing.T) string {
 	}
 	packed, err := os.Open(filepath.Join(cache, "tidegate", "axe-core-4.14.1.tgz"))
 	if errors.Is(err, fs.ErrNotExist) {
-		lab.Missing(t, "axe-core (make axe)")
+		routers.Missing(t, "axe-core (make axe)")
 	}
 	if err != nil {
 		t.Fatal(err)

@@ -13,9 +13,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tidegate/tidegate/integration/lab"
-	"github.com/tidegate/tidegate/integration/lab/detector"
-	"github.com/tidegate/tidegate/integration/lab/traffic"
+	"github.com/tidegate/tidegate/integration/routers"
+	"github.com/tidegate/tidegate/internal/lab/detector"
+	"github.com/tidegate/tidegate/internal/lab/traffic"
 	"github.com/tidegate/tidegate/policy/attack"
 )
 
@@ -93,7 +93,7 @@ func (s *street) attacked(n *single, vector attack.Vector, target string) {
 func TestDetection(t *testing.T) {
 	s := newStreet(t)
 	if _, err := exec.LookPath("fastnetmon"); err != nil {
-		lab.Missing(t, "the Debian package fastnetmon")
+		routers.Missing(t, "the Debian package fastnetmon")
 	}
 	n := s.startNode()
 	keys := filepath.Join(s.edge.Dir(), "n1", "pki", "detector")

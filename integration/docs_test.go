@@ -105,7 +105,7 @@ func TestExamplesInDocs(t *testing.T) {
 // last block "yaml inventory" before it on the page in the place of those of the same name.
 func TestCasesInDocs(t *testing.T) {
 	t.Parallel()
-	sample, _, err := manifest.Load("../integration/lab/demo/sample", nil)
+	sample, _, err := manifest.Load("../internal/lab/demo/sample", nil)
 	if err != nil {
 		t.Fatal(err)
 	}

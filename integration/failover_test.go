@@ -12,9 +12,9 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"github.com/tidegate/tidegate/bgp/bgptest"
 	"github.com/tidegate/tidegate/bgp/flowspec"
-	"github.com/tidegate/tidegate/integration/lab"
+	"github.com/tidegate/tidegate/integration/routers"
+	"github.com/tidegate/tidegate/internal/lab/bgprouter"
 )
 
 // TestLeaderKilled kills the leader in the middle of mitigations. No router may be without any of the rules at any
@@ -111,7 +111,7 @@ func TestNodeHeldBack(t *testing.T) {
 			return nil
 		})
 		chooser, ok := r.(interface {
-			Best(context.Context) ([]lab.Seen, error)
+			Best(context.Context) ([]routers.Seen, error)
 		})
 		if !ok {
 			continue
@@ -170,7 +170,7 @@ type tableWatch struct {
 
 // watchTables begins to look at every router's table, one look after the other, and reports each rule that is in none
 // of a router's paths.
-func watchTables(t *testing.T, routers []lab.Router, rules []flowspec.Rule) *tableWatch {
+func watchTables(t *testing.T, routers []routers.Router, rules []flowspec.Rule) *tableWatch {
 	ctx, cancel := context.WithCancel(context.Background())
 	w := &tableWatch{t: t, cancel: cancel, looks: make(map[string][]time.Time)}
 	t.Cleanup(w.stop)
@@ -188,8 +188,8 @@ func watchTables(t *testing.T, routers []lab.Router, rules []flowspec.Rule) *tab
 }
 
 // look looks once; it reports whether to go on.
-func (w *tableWatch) look(ctx context.Context, r lab.Router, rules []flowspec.Rule) bool {
-	if err := lab.Pause(ctx, 10*time.Millisecond); err != nil {
+func (w *tableWatch) look(ctx context.Context, r routers.Router, rules []flowspec.Rule) bool {
+	if err := routers.Pause(ctx, 10*time.Millisecond); err != nil {
 		return false
 	}
 	seen, err := r.Table(ctx)
@@ -269,7 +269,7 @@ func TestLinkAddedUnderAttack(t *testing.T) {
 	// Replay what the witness heard, session by session: after each UPDATE every address that is to be covered before
 	// and after the cut must be covered.
 	attacked := netip.MustParsePrefix("203.0.113.128/25")
-	tables := make(map[bgptest.SessionID]map[flowspec.Key]netip.Prefix)
+	tables := make(map[bgprouter.SessionID]map[flowspec.Key]netip.Prefix)
 	cuts := 0
 	for i, u := range c.witness.Updates() {
 		table := tables[u.Session]

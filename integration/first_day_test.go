@@ -13,8 +13,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/tidegate/tidegate/integration/lab"
-	"github.com/tidegate/tidegate/integration/lab/netns"
+	"github.com/tidegate/tidegate/integration/routers"
+	"github.com/tidegate/tidegate/internal/lab/netns"
 )
 
 // What docs/how-to/first-day.md promises.
@@ -33,7 +33,7 @@ const (
 //suite:slow
 func TestFirstDay(t *testing.T) {
 	requirePackages(t)
-	lab.Require(t)
+	routers.Require(t)
 	m, router := newMachine(t, cleanDebian(t)), newMachine(t, "/")
 	connect(t, m, router)
 	m.boot()
@@ -51,7 +51,7 @@ func TestFirstDay(t *testing.T) {
 			start := time.Now()
 			out := m.typed(ctx, dir, text)
 			for i == len(blocks)-1 && !matches(b.shown, out) { // the page says to look again
-				if err := lab.Pause(ctx, time.Second); err != nil {
+				if err := routers.Pause(ctx, time.Second); err != nil {
 					t.Fatalf("%s: %v\n%s", text, err, out)
 				}
 				out = m.typed(ctx, dir, text)
@@ -74,7 +74,7 @@ func TestFirstDay(t *testing.T) {
 func connect(t *testing.T, m, router *machine) {
 	t.Helper()
 	for _, one := range []*machine{m, router} {
-		one.lab = newLab(t, func() (*lab.Lab, error) { return lab.New(lab.Config{}) })
+		one.lab = newLab(t, func() (*routers.Lab, error) { return routers.New(routers.Config{}) })
 	}
 	node, edge := m.lab.Namespace().Name(), router.lab.Namespace().Name()
 	for _, args := range [][]string{

@@ -12,9 +12,9 @@ import (
 	"time"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
-	"github.com/tidegate/tidegate/integration/lab"
+	"github.com/tidegate/tidegate/integration/routers"
 	"github.com/tidegate/tidegate/internal/flow"
-	"github.com/tidegate/tidegate/internal/flow/decode/decodetest"
+	"github.com/tidegate/tidegate/internal/lab/sim"
 )
 
 // flowExporter is a program that tells of flows, from an address of its own.
@@ -31,7 +31,7 @@ type flowExporter struct {
 func TestFlowCollector(t *testing.T) {
 	for _, name := range []string{"softflowd", "pmacctd"} {
 		if _, err := exec.LookPath(name); err != nil {
-			lab.Missing(t, "the Debian packages softflowd and pmacct ("+name+" is not in PATH)")
+			routers.Missing(t, "the Debian packages softflowd and pmacct ("+name+" is not in PATH)")
 		}
 	}
 	s := newStreet(t)
@@ -138,14 +138,14 @@ sampling_rate[sflow]: 10
 	}
 
 	// 5,000 datagrams a second, each with 25 flows.
-	flow := decodetest.Flow{Source: netip.MustParseAddr("198.51.100.1"), Destination: netip.MustParseAddr("203.0.113.1"), Protocol: 17, Packets: 1, Bytes: 100}
-	var list []decodetest.Flow
+	flow := sim.Flow{Source: netip.MustParseAddr("198.51.100.1"), Destination: netip.MustParseAddr("203.0.113.1"), Protocol: 17, Packets: 1, Bytes: 100}
+	var list []sim.Flow
 	for i := range 25 {
 		flow.SourcePort = uint16(i)
 		list = append(list, flow)
 	}
 	full := s.dialFrom(s.edge, "10.9.0.1:2055")
-	datagram, began := decodetest.V5(time.Now(), 1, list...), time.Now()
+	datagram, began := sim.V5(time.Now(), 1, list...), time.Now()
 	const all = 15_000
 	for i := range all {
 		if _, err := full.Write(datagram); err != nil {
@@ -184,7 +184,7 @@ func (s *street) askCollector(q flow.Question) flow.Answer {
 }
 
 // dialFrom opens a UDP socket on one of the machines.
-func (s *street) dialFrom(on *lab.Lab, address string) (c net.Conn) {
+func (s *street) dialFrom(on *routers.Lab, address string) (c net.Conn) {
 	s.t.Helper()
 	err := on.Namespace().Do(func() (err error) {
 		c, err = net.Dial("udp", address)

@@ -162,14 +162,17 @@ var layers = []layer{
 	{path: "internal/config/manifest", may: []string{"bgp/flowspec", "internal/config/strict", "policy/reason", "proto/tidegate/v1"}},
 	{path: "internal/detect", may: []string{
 		"bgp/flowspec", "internal/config/strict", "internal/detect/signature", "internal/flow/decode", "policy/attack", "policy/space",
-		"proto/tidegate/v1",
+		"proto/tidegate/v1", "bgp/profile",
 	}},
-	{path: "internal/detect/detecttest", may: []string{"bgp/flowspec", "internal/detect/signature", "internal/flow"}},
 	{path: "internal/detect/refine", may: []string{
 		"bgp/flowspec", "internal/detect/signature", "internal/detect/suggest", "internal/flow", "internal/monitor/traffic", "policy",
 		"policy/attack", "policy/inventory", "policy/reason", "policy/space",
 	}},
-	{path: "internal/detect/signature", may: []string{"bgp/flowspec", "internal/format", "policy/attack"}, pure: true, libraries: []string{"sync"}},
+	{
+		path: "internal/detect/signature",
+		may:  []string{"bgp/flowspec", "bgp/profile", "internal/format", "policy/attack"},
+		pure: true, libraries: []string{"sync"},
+	},
 	{path: "internal/detect/suggest", may: []string{
 		"bgp/flowspec", "internal/detect/signature", "internal/flow", "internal/flow/capture", "policy", "policy/attack",
 		"policy/inventory", "policy/space", "proto/tidegate/v1",
@@ -179,9 +182,9 @@ var layers = []layer{
 	{path: "internal/flow/clickhouse", may: []string{"bgp/flowspec", "internal/flow", "policy/space"}},
 	{path: "internal/flow/collector", may: []string{"api/auth", "bgp/flowspec", "internal/flow", "internal/flow/decode", "policy/space"}},
 	{path: "internal/flow/decode", may: []string{"bgp/flowspec", "internal/flow/capture"}},
-	{path: "internal/flow/decode/decodetest"},
 	{path: "internal/flow/flowstest", may: []string{"bgp/flowspec", "internal/flow"}},
 	{path: "internal/flow/nfdump", may: []string{"bgp/flowspec", "internal/flow"}},
+	{path: "internal/flow/unknown", pure: true},
 	{path: "internal/format", pure: true},
 	{path: "internal/importer", may: []string{"bgp/flowspec", "policy/inventory", "policy/reason", "proto/tidegate/v1"}},
 	{path: "internal/importer/netbox", may: []string{"bgp/flowspec", "internal/importer", "policy/inventory", "policy/reason", "proto/tidegate/v1"}},
@@ -230,27 +233,33 @@ var layers = []layer{
 	{path: "internal/telemetry/gnmi", may: []string{"bgp/flowspec", "internal/telemetry"}},
 	{path: "internal/telemetry/snmp", may: []string{"bgp/flowspec", "internal/flow", "internal/telemetry", "policy"}},
 	// The laboratory, which ships as `tidegate demo`, `lab` and `drill`, from the ground up.
-	{path: "integration/lab/netns"},
-	{path: "integration/lab/scenarios"},
-	{path: "integration/lab/traffic", may: []string{"internal/config/strict", "bgp/flowspec", "policy/...", "internal/flow/capture"}},
-	{path: "integration/lab/detector", may: []string{"integration/lab/traffic", "bgp/flowspec", "policy/...", "proto/tidegate/v1"}},
-	{path: "integration/lab/edge", may: []string{"internal/config/strict", "bgp", "bgp/flowspec", "bgp/wanted"}},
+	{path: "internal/lab/netns"},
+	{path: "internal/lab/bgprouter", may: []string{"bgp", "bgp/flowspec"}},
+	{path: "internal/lab/sim", may: []string{"bgp/flowspec", "internal/detect/signature", "internal/flow"}},
+	{path: "internal/lab/traffic", may: []string{"internal/config/strict", "bgp/flowspec", "policy/...", "internal/flow/capture"}},
+	{path: "internal/lab/detector", may: []string{"internal/lab/traffic", "internal/lab/sim", "bgp/flowspec", "policy/...", "proto/tidegate/v1"}},
+	{path: "internal/lab/edge", may: []string{"internal/config/strict", "internal/lab/bgprouter", "bgp", "bgp/flowspec", "bgp/wanted"}},
 	// Random rules and packets for the tests of the edge router; as flowspectest, it ships nowhere.
-	{path: "integration/lab/edge/edgetest", may: []string{"bgp/flowspec", "bgp/flowspec/flowspectest"}},
-	{path: "integration/lab/topology", may: []string{"integration/lab/netns", "api", "internal/config/strict", "api/auth", "api/auth/pki"}},
-	{path: "integration/lab/demo", may: []string{
+	{path: "internal/lab/edge/edgetest", may: []string{"bgp/flowspec", "bgp/flowspec/flowspectest"}},
+	{path: "internal/lab/topology", may: []string{"internal/lab/netns", "api", "internal/config/strict", "api/auth", "api/auth/pki"}},
+	{path: "internal/lab/demo", may: []string{
 		"api", "bgp", "bgp/flowspec", "internal/cli/client", "internal/cli/output", "proto/tidegate/v1",
 		"api/auth", "api/auth/pki", "internal/config/manifest", "internal/format",
-		"internal/detect/detecttest", "internal/detect/signature", "internal/flow/decode/decodetest",
+		"internal/lab/bgprouter", "internal/lab/sim", "internal/detect/signature",
 	}},
-	{path: "integration/lab/drill", may: []string{anything}},
+	{path: "internal/lab/drill", may: []string{anything}},
+	// The lab's topology and scenarios: embedded files, and no code.
+	{path: "integration/lab"},
 	// The routers and detectors of others, as processes.
-	{path: "integration/lab", may: []string{"integration/lab/netns", "bgp/flowspec", "bgp/setup", "bgp/wanted"}},
+	{path: "integration/routers", may: []string{"internal/lab/netns", "bgp/flowspec", "bgp/setup", "bgp/wanted"}},
 	// The fake clock for the tests of all packages.
 	{path: "integration/faketime"},
 	// All else are tests.
 	{path: "integration", may: []string{anything}},
 }
+
+// helpers are small packages that import nothing of ours. Every layer may use them; a pure layer only the pure ones.
+var helpers = []string{"internal/flow/unknown", "internal/format"}
 
 // pureStandard is what a pure package may use of the standard library: no I/O, no clock to
 // read (time is there for durations; the linter forbids time.Now), no randomness, no
@@ -359,6 +368,8 @@ func forbidden(from layer, imp string) string {
 		switch {
 		case !ok:
 			return "that is in no layer"
+		case slices.Contains(helpers, to.path) && (to.pure || !from.pure):
+			return ""
 		case to.path == from.path, slices.Contains(from.may, anything), slices.ContainsFunc(from.may, func(may string) bool { return permits(may, to.path) }):
 			return ""
 		default:
@@ -587,8 +598,8 @@ func TestImportRulesBite(t *testing.T) {
 		},
 		{name: "the session holds GoBGP", path: "bgp/internal/session", imp: []string{gobgp, modulePath + "bgp/wanted"}},
 		{
-			name: "bgp's rooms do not", path: "bgp/bgptest", imp: []string{gobgp},
-			want: []string{"bgp/bgptest imports " + gobgp + ": only bgp/internal/session does"},
+			name: "bgp's rooms do not", path: "bgp/remote", imp: []string{gobgp},
+			want: []string{"bgp/remote imports " + gobgp + ": only bgp/internal/session does"},
 		},
 		{
 			name: "bgp knows no policy", path: "bgp", imp: []string{modulePath + "policy"},

@@ -10,15 +10,15 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/tidegate/tidegate/bgp/bgptest"
-	"github.com/tidegate/tidegate/integration/lab"
+	"github.com/tidegate/tidegate/integration/routers"
+	"github.com/tidegate/tidegate/internal/lab/bgprouter"
 )
 
 // beginning is somebody who begins with tidegate, and runs what `tidegate init` prints.
 type beginning struct {
 	t       *testing.T
-	lab     *lab.Lab
-	witness *bgptest.Router
+	lab     *routers.Lab
+	witness *bgprouter.Router
 	dir     string
 	admin   *cli
 }
@@ -31,10 +31,10 @@ func ownLoopback(node byte) string {
 
 func begin(t *testing.T) *beginning {
 	t.Helper()
-	b := &beginning{t: t, lab: newLab(t, lab.NewLocal)}
+	b := &beginning{t: t, lab: newLab(t, routers.NewLocal)}
 	b.dir = filepath.Join(b.lab.Dir(), "tidegate")
 	var err error
-	if b.witness, err = bgptest.NewRouter(bgptest.Config{ASN: 65010, ExtendedMessages: true}); err != nil {
+	if b.witness, err = bgprouter.NewRouter(bgprouter.Config{ASN: 65010, ExtendedMessages: true}); err != nil {
 		t.Fatal(err)
 	}
 	runWitness(t, b.witness)
@@ -54,7 +54,7 @@ func (b *beginning) tidegate(args ...string) (printed string, next [][]string) {
 }
 
 // serve starts a node in the background.
-func (b *beginning) serve(name string, args ...string) *lab.Process {
+func (b *beginning) serve(name string, args ...string) *routers.Process {
 	b.t.Helper()
 	p, err := b.lab.Start(name, append([]string{binary}, args...)...)
 	if err != nil {
@@ -84,7 +84,7 @@ func (b *beginning) announced(nodes int) {
 	key := parseRules(b.t, []string{oneRule})[0].Match.Key()
 	ctx, cancel := context.WithTimeoutCause(b.t.Context(), patience, errors.New("not in time"))
 	defer cancel()
-	if err := b.witness.WaitRoutes(ctx, func(t bgptest.Table) bool { return len(t.Paths(key)) == nodes }); err != nil {
+	if err := b.witness.WaitRoutes(ctx, func(t bgprouter.Table) bool { return len(t.Paths(key)) == nodes }); err != nil {
 		b.t.Fatalf("%d nodes announce the rule: %v; sessions: %+v", nodes, err, b.witness.Sessions())
 	}
 }
@@ -111,15 +111,15 @@ func TestInit(t *testing.T) {
 func TestFromOneNodeToThree(t *testing.T) {
 	for _, tt := range []struct {
 		name string
-		one  func(b *beginning) *lab.Process // starts the first node
-		more []string                        // for init
+		one  func(b *beginning) *routers.Process // starts the first node
+		more []string                            // for init
 	}{
-		{"made by init", func(b *beginning) *lab.Process {
+		{"made by init", func(b *beginning) *routers.Process {
 			_, next := b.tidegate("init", "--dir", b.dir, "--name", "n1", "--asn", "65001", "--address", ownLoopback(11))
 			b.admin = &cli{t: b.t, lab: b.lab, servers: []string{next[1][1]}, tlsDir: next[1][3]}
 			return b.serve("n1", next[0]...)
 		}, nil},
-		{"a file without a cluster section", func(b *beginning) *lab.Process {
+		{"a file without a cluster section", func(b *beginning) *routers.Process {
 			file := filepath.Join(b.dir, "node.yaml")
 			text := fmt.Sprintf("node: n1\ndata_dir: data\nhttp: %s:7401\nbgp: {asn: 65001, router_id: 192.0.2.251, local_address: 127.0.0.1}\n", ownLoopback(11))
 			if err := errors.Join(os.Mkdir(b.dir, 0o700), os.WriteFile(file, []byte(text+"api: "+ownLoopback(11)+":7400\n"), 0o600)); err != nil {

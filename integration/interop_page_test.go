@@ -9,7 +9,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"github.com/tidegate/tidegate/integration/lab"
+	"github.com/tidegate/tidegate/integration/routers"
 )
 
 const (
@@ -21,19 +21,19 @@ const (
 // page is docs/interop.md while it is written.
 type page struct {
 	strings.Builder
-	routers []lab.Router
+	routers []routers.Router
 	cells   []*cell
 	results map[string]map[*cell]result // by router
 }
 
 // pageOf is what docs/interop.md must be.
-func pageOf(t *testing.T, routers []lab.Router, all []*cell, results map[string]map[*cell]result, beyond map[string][]result) string {
+func pageOf(t *testing.T, tested []routers.Router, all []*cell, results map[string]map[*cell]result, beyond map[string][]result) string {
 	t.Helper()
-	versions, err := lab.Versions(t.Context())
+	versions, err := routers.Versions(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}
-	p := &page{routers: routers, cells: all, results: results}
+	p := &page{routers: tested, cells: all, results: results}
 	p.head(versions)
 	p.matrix()
 	p.known()
@@ -154,7 +154,7 @@ func (p *page) table(table, names, values string, name, value func(*cell) string
 }
 
 // outcome is a cell of a table.
-func (p *page) outcome(r lab.Router, c *cell) string {
+func (p *page) outcome(r routers.Router, c *cell) string {
 	got := p.results[r.Name()][c]
 	if got.outcome == equal {
 		return string(equal)

@@ -18,7 +18,7 @@ import (
 	"github.com/tidegate/tidegate/bgp"
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/bgp/wanted"
-	"github.com/tidegate/tidegate/integration/lab"
+	"github.com/tidegate/tidegate/integration/routers"
 )
 
 // What a router makes of a cell.
@@ -40,8 +40,8 @@ type result struct {
 // line is one session of the speaker with a router: for many cells, or, where a cell ends the session, for that one.
 type line struct {
 	name   string
-	router lab.Lister
-	relay  *lab.Relay
+	router routers.Lister
+	relay  *routers.Relay
 	cells  []*cell
 	// marks are announced last, one of each family: what is in the router's table when they are is all there will be.
 	marks []flowspec.Rule
@@ -72,14 +72,14 @@ const mostNeighbours = 120
 // came of it: a difference from that page fails the test. A bad cell has its reason in interopKnown; a new one fails, and
 // so does one that has become good.
 func TestInterop(t *testing.T) {
-	lab.Require(t)
-	l, routers := interopLab(t)
+	routers.Require(t)
+	l, tested := interopLab(t)
 	all := cells(t)
 	var lines []*line
-	add := func(name string, r lab.Router, which []*cell) {
+	add := func(name string, r routers.Router, which []*cell) {
 		lines = append(lines, newLine(t, l, name, len(lines), r, which))
 	}
-	for _, r := range routers {
+	for _, r := range tested {
 		batch := slices.DeleteFunc(slices.Clone(all), func(c *cell) bool { return expectedOf(r.Name(), c).outcome == lost })
 		add(r.Name(), r, batch)
 		for _, c := range all {
@@ -105,20 +105,20 @@ func TestInterop(t *testing.T) {
 			t.Fatalf("%s: a session was lost, which nobody has explained: %s\n%s", ln.name, ln.why, culprit(t, l, ln, len(lines)))
 		}
 	}
-	for _, r := range routers {
+	for _, r := range tested {
 		checkKnown(t, r.Name(), all, results[r.Name()])
 	}
-	comparePage(t, pageOf(t, routers, all, results, measureUnsafe(t)))
+	comparePage(t, pageOf(t, tested, all, results, measureUnsafe(t)))
 }
 
 // interopLab is a lab with all routers, which have many neighbours.
-func interopLab(t *testing.T) (*lab.Lab, []lab.Router) {
+func interopLab(t *testing.T) (*routers.Lab, []routers.Router) {
 	t.Helper()
 	var neighbours []netip.Addr
 	for i := range mostNeighbours {
 		neighbours = append(neighbours, neighbour(i))
 	}
-	l := newLab(t, func() (*lab.Lab, error) { return lab.New(lab.Config{Neighbours: neighbours, ASN: nodeASN}) })
+	l := newLab(t, func() (*routers.Lab, error) { return routers.New(routers.Config{Neighbours: neighbours, ASN: nodeASN}) })
 	routers, err := l.StartRouters(t.Context())
 	if err != nil {
 		t.Fatal(err)
@@ -127,13 +127,13 @@ func interopLab(t *testing.T) (*lab.Lab, []lab.Router) {
 }
 
 // newLine opens the relay of a line, as the neighbour of that number.
-func newLine(t *testing.T, l *lab.Lab, name string, number int, r lab.Router, which []*cell) *line {
+func newLine(t *testing.T, l *routers.Lab, name string, number int, r routers.Router, which []*cell) *line {
 	t.Helper()
-	lister, ok := r.(lab.Lister)
+	lister, ok := r.(routers.Lister)
 	if !ok {
 		t.Fatalf("%s has no entries", r.Name())
 	}
-	relay, err := l.Relay(neighbour(number), netip.AddrPortFrom(r.Address(), lab.Port))
+	relay, err := l.Relay(neighbour(number), netip.AddrPortFrom(r.Address(), routers.Port))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -174,7 +174,7 @@ func startInterop(t *testing.T, lines []*line) *interop {
 
 // culprit names the cell that ends the session of a line with many, found by halves, each over a session of its own. number is
 // the first neighbour that is free.
-func culprit(t *testing.T, l *lab.Lab, ln *line, number int) string {
+func culprit(t *testing.T, l *routers.Lab, ln *line, number int) string {
 	t.Helper()
 	ends := func(which []*cell) bool {
 		try := newLine(t, l, "some", number, ln.router, which)
@@ -298,7 +298,7 @@ func (l *line) broken() bool { return l.connections > 0 && l.relay.Accepted() > 
 func (i *interop) read(ln *line) map[*cell]result {
 	i.t.Helper()
 	out := map[*cell]result{}
-	var entries []lab.Entry
+	var entries []routers.Entry
 	eventually(i.t, ln.name+" has all rules", func(ctx context.Context) error {
 		i.sessions()
 		if ln.broken() {
@@ -312,7 +312,7 @@ func (i *interop) read(ln *line) map[*cell]result {
 			return err
 		}
 		for _, mark := range ln.marks {
-			if !slices.ContainsFunc(entries, func(e lab.Entry) bool { return e.Err == nil && e.Rule.Equal(lab.Plain(mark)) }) {
+			if !slices.ContainsFunc(entries, func(e routers.Entry) bool { return e.Err == nil && e.Rule.Equal(routers.Plain(mark)) }) {
 				return fmt.Errorf("no %s", mark)
 			}
 		}
@@ -329,8 +329,8 @@ func (i *interop) read(ln *line) map[*cell]result {
 }
 
 // judge compares a cell with what the router has under its destination.
-func judge(r lab.Router, c *cell, entries []lab.Entry) result {
-	at := slices.IndexFunc(entries, func(e lab.Entry) bool {
+func judge(r routers.Router, c *cell, entries []routers.Entry) result {
+	at := slices.IndexFunc(entries, func(e routers.Entry) bool {
 		dst, ok := e.Rule.Match.Destination()
 		return ok && dst == c.destination()
 	})

@@ -10,9 +10,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tidegate/tidegate/bgp/bgptest"
 	"github.com/tidegate/tidegate/bgp/flowspec"
-	"github.com/tidegate/tidegate/integration/lab"
+	"github.com/tidegate/tidegate/integration/routers"
+	"github.com/tidegate/tidegate/internal/lab/bgprouter"
 )
 
 // unsafeRule is an encoding outside of the safe subset, which tidegate does not send: what would happen if it did.
@@ -74,8 +74,8 @@ func measureUnsafe(t *testing.T) map[string][]result {
 	t.Helper()
 	out := map[string][]result{}
 	for i, name := range unsafeRouters() {
-		var l *lab.Lab
-		var r lab.Router
+		var l *routers.Lab
+		var r routers.Router
 		for n, u := range unsafeRules() {
 			if l == nil { // at first, and when the daemon has not survived the row before
 				l, r = unsafeLab(t, i)
@@ -93,14 +93,14 @@ func measureUnsafe(t *testing.T) map[string][]result {
 const daemonEnded = "the daemon ends"
 
 // unsafeLab starts one of FRR and BIRD.
-func unsafeLab(t *testing.T, which int) (*lab.Lab, lab.Router) {
+func unsafeLab(t *testing.T, which int) (*routers.Lab, routers.Router) {
 	t.Helper()
 	var neighbours []netip.Addr
 	for n := range unsafeRules() {
 		neighbours = append(neighbours, neighbour(n))
 	}
-	l := newLab(t, func() (*lab.Lab, error) { return lab.New(lab.Config{Neighbours: neighbours, ASN: nodeASN}) })
-	start := []func(context.Context, netip.Addr, flowspec.ASN) (lab.Router, error){l.StartFRR, l.StartBIRD}[which]
+	l := newLab(t, func() (*routers.Lab, error) { return routers.New(routers.Config{Neighbours: neighbours, ASN: nodeASN}) })
+	start := []func(context.Context, netip.Addr, flowspec.ASN) (routers.Router, error){l.StartFRR, l.StartBIRD}[which]
 	r, err := start(t.Context(), netip.MustParseAddr("127.0.0.11"), 65010)
 	if err != nil {
 		t.Fatal(err)
@@ -162,10 +162,10 @@ func (u unsafeRule) update(t *testing.T, n int) []byte {
 }
 
 // sendUnsafe opens a session, announces the rule and then a plain one, and says what became of the first.
-func sendUnsafe(t *testing.T, l *lab.Lab, r lab.Router, n int, u unsafeRule) result {
+func sendUnsafe(t *testing.T, l *routers.Lab, r routers.Router, n int, u unsafeRule) result {
 	t.Helper()
 	from := neighbour(n)
-	w, err := bgptest.NewRouter(bgptest.Config{ASN: nodeASN, RouterID: from, Addr: netip.AddrPortFrom(from, 0)})
+	w, err := bgprouter.NewRouter(bgprouter.Config{ASN: nodeASN, RouterID: from, Addr: netip.AddrPortFrom(from, 0)})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -178,7 +178,7 @@ func sendUnsafe(t *testing.T, l *lab.Lab, r lab.Router, n int, u unsafeRule) res
 			t.Errorf("cannot run the speaker: %v", err)
 		}
 	}()
-	err = l.Namespace().Do(func() error { return w.Dial(ctx, netip.AddrPortFrom(r.Address(), lab.Port)) })
+	err = l.Namespace().Do(func() error { return w.Dial(ctx, netip.AddrPortFrom(r.Address(), routers.Port)) })
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -190,11 +190,11 @@ func sendUnsafe(t *testing.T, l *lab.Lab, r lab.Router, n int, u unsafeRule) res
 		t.Fatal(err)
 	}
 	mark := parseRules(t, []string{fmt.Sprintf("dst 198.51.100.%d/32 => discard", n)})[0]
-	if err := w.Announce(bgptest.Route{Rule: mark}); err != nil {
+	if err := w.Announce(bgprouter.Route{Rule: mark}); err != nil {
 		t.Fatal(err)
 	}
-	lister, _ := r.(lab.Lister)
-	var entries []lab.Entry
+	lister, _ := r.(routers.Lister)
+	var entries []routers.Entry
 	var end string
 	eventually(t, r.Name()+" has taken "+u.what, func(ctx context.Context) error {
 		if end = w.Sessions()[0].Why; end != "" {
@@ -203,7 +203,7 @@ func sendUnsafe(t *testing.T, l *lab.Lab, r lab.Router, n int, u unsafeRule) res
 		if entries, err = lister.Entries(ctx); err != nil {
 			return err
 		}
-		if !slices.ContainsFunc(entries, func(e lab.Entry) bool { return e.Err == nil && e.Rule.Equal(lab.Plain(mark)) }) {
+		if !slices.ContainsFunc(entries, func(e routers.Entry) bool { return e.Err == nil && e.Rule.Equal(routers.Plain(mark)) }) {
 			return fmt.Errorf("no %s", mark)
 		}
 		return nil
@@ -215,14 +215,14 @@ func sendUnsafe(t *testing.T, l *lab.Lab, r lab.Router, n int, u unsafeRule) res
 }
 
 // whyLost says how a session ended: with a NOTIFICATION, without a word, or with the daemon itself.
-func whyLost(ctx context.Context, l *lab.Lab, r lab.Router, end string) string {
+func whyLost(ctx context.Context, l *routers.Lab, r routers.Router, end string) string {
 	if _, code, ok := strings.Cut(end, "notification "); ok {
 		return "NOTIFICATION " + code
 	}
 	// A daemon that is about to be gone has closed its connections already.
 	wait, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
-	gone := lab.Until(wait, look, func(context.Context) error {
+	gone := routers.Until(wait, look, func(context.Context) error {
 		if l.Check(r.Name()) == nil {
 			return fmt.Errorf("it runs")
 		}
@@ -235,9 +235,9 @@ func whyLost(ctx context.Context, l *lab.Lab, r lab.Router, end string) string {
 }
 
 // judge says what a router made of a rule whose session it kept.
-func (u unsafeRule) judge(t *testing.T, r lab.Lister, n int, entries []lab.Entry) result {
+func (u unsafeRule) judge(t *testing.T, r routers.Lister, n int, entries []routers.Entry) result {
 	t.Helper()
-	at := slices.IndexFunc(entries, func(e lab.Entry) bool {
+	at := slices.IndexFunc(entries, func(e routers.Entry) bool {
 		dst, ok := e.Rule.Match.Destination()
 		return ok && dst == unsafeDestination(u.family, n)
 	})

@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tidegate/tidegate/integration/lab"
+	"github.com/tidegate/tidegate/integration/routers"
 )
 
 // TestApplyDuringElection kills the leader while a large network is applied. The apply is done or not done, and the same request again ends
@@ -25,7 +25,7 @@ func TestApplyDuringElection(t *testing.T) {
 		id := fmt.Sprint("round-", i)
 		file := c.write("changed.yaml", strings.ReplaceAll(network, "Institute", fmt.Sprint("Round ", i, ", institute")))
 		old := c.leader()
-		answer := make(chan lab.Result, 1)
+		answer := make(chan routers.Result, 1)
 		go func() {
 			defer close(answer) // also when run fails the test
 			answer <- admin.run("apply", "-f", file, "--request-id", id)

@@ -14,15 +14,15 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/tidegate/tidegate/integration/lab"
+	"github.com/tidegate/tidegate/integration/routers"
 )
 
 // machine is a system to install packages in. What is written there is gone after the test.
 type machine struct {
 	t       *testing.T
-	lab     *lab.Lab
+	lab     *routers.Lab
 	root    string
-	systemd *lab.Process // nil: it was not booted, and only commands run there
+	systemd *routers.Process // nil: it was not booted, and only commands run there
 }
 
 // making bounds what is built or fetched first, on a machine at work.
@@ -89,7 +89,7 @@ func newMachine(t *testing.T, lower string) *machine {
 			t.Fatal(err)
 		}
 	}
-	return &machine{t: t, root: root, lab: newLab(t, lab.NewLocal)}
+	return &machine{t: t, root: root, lab: newLab(t, routers.NewLocal)}
 }
 
 // bootScript starts systemd in the root $0, with processes, mounts, name and control groups of its own. It changes no setting of the kernel.
@@ -122,13 +122,13 @@ func (m *machine) boot() {
 		ctx, cancel := context.WithTimeoutCause(context.Background(), patience, errors.New("not in time"))
 		defer cancel()
 		m.systemd.Kill()
-		if err := lab.Until(ctx, 50*time.Millisecond, func(context.Context) error { return removeGroups(group) }); err != nil {
+		if err := routers.Until(ctx, 50*time.Millisecond, func(context.Context) error { return removeGroups(group) }); err != nil {
 			m.t.Errorf("systemd does not end: %v", err)
 		}
 	})
 	ctx, cancel := context.WithTimeoutCause(m.t.Context(), patience, errors.New("not in time"))
 	defer cancel()
-	if err := lab.Until(ctx, 100*time.Millisecond, func(ctx context.Context) error {
+	if err := routers.Until(ctx, 100*time.Millisecond, func(ctx context.Context) error {
 		// Wait for the boot script. A command that enters the PID namespace first becomes PID 1, and its exit kills systemd.
 		if !m.has("/booting") {
 			return errors.Join(errors.New("the boot script has not started"), m.systemd.Check())
@@ -231,6 +231,6 @@ func requirePackages(t *testing.T) {
 		missing = append(missing, "the Debian package debootstrap")
 	}
 	if len(missing) > 0 {
-		lab.Missing(t, missing...)
+		routers.Missing(t, missing...)
 	}
 }

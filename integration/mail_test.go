@@ -17,15 +17,15 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tidegate/tidegate/integration/lab"
+	"github.com/tidegate/tidegate/integration/routers"
 )
 
 // startMailServer starts a mail server that keeps what it takes in a directory, and returns that.
-func startMailServer(t *testing.T, l *lab.Lab, address string) string {
+func startMailServer(t *testing.T, l *routers.Lab, address string) string {
 	t.Helper()
 	const python = "/usr/bin/python3" // Debian's, whichever comes first in PATH
 	if exec.CommandContext(t.Context(), python, "-c", "import aiosmtpd").Run() != nil {
-		lab.Missing(t, "the Debian package python3-aiosmtpd")
+		routers.Missing(t, "the Debian package python3-aiosmtpd")
 	}
 	dir := filepath.Join(l.Dir(), "mail")
 	if _, err := l.Start("smtp", python, "-m", "aiosmtpd", "-n", "-l", address, "-c", "aiosmtpd.handlers.Mailbox", dir); err != nil {
@@ -119,7 +119,7 @@ func TestLeaderKilledWhileMailWaits(t *testing.T) {
 	}
 	ctx, cancel := context.WithTimeoutCause(t.Context(), 5*time.Minute, errors.New("no mail"))
 	defer cancel()
-	if err := lab.Until(ctx, look, func(context.Context) error {
+	if err := routers.Until(ctx, look, func(context.Context) error {
 		if arrived() == 0 {
 			return errors.New("none yet")
 		}
@@ -136,7 +136,7 @@ func TestLeaderKilledWhileMailWaits(t *testing.T) {
 			wait = 1500 * time.Millisecond
 		}
 		ctx, cancel := context.WithTimeout(t.Context(), wait)
-		_ = lab.Until(ctx, time.Millisecond, func(context.Context) error { // without mail it is killed all the same
+		_ = routers.Until(ctx, time.Millisecond, func(context.Context) error { // without mail it is killed all the same
 			if kill%2 == 0 && arrived() > now {
 				return nil
 			}
@@ -151,7 +151,7 @@ func TestLeaderKilledWhileMailWaits(t *testing.T) {
 	var all toldOf
 	ctx, cancel = context.WithTimeoutCause(t.Context(), 10*time.Minute, errors.New("somebody is not told"))
 	defer cancel()
-	if err := lab.Until(ctx, time.Second, func(context.Context) error {
+	if err := routers.Until(ctx, time.Second, func(context.Context) error {
 		c.as("viewer").read(&all, "mitigation", "list", "--all")
 		told := 0
 		for _, m := range all.Mitigations {

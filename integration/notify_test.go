@@ -10,14 +10,14 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/tidegate/tidegate/integration/lab"
+	"github.com/tidegate/tidegate/integration/routers"
 )
 
 // TestAlertsArrive: a real Alertmanager takes what a node tells it, with the route of docs/how-to/monitoring.md.
 func TestAlertsArrive(t *testing.T) {
 	t.Parallel()
 	if _, err := exec.LookPath("prometheus-alertmanager"); err != nil {
-		lab.Missing(t, "the Debian package prometheus-alertmanager")
+		routers.Missing(t, "the Debian package prometheus-alertmanager")
 	}
 	manager := freePort(t)
 	s := startSingleWith(t, func(s *single) string {

@@ -9,8 +9,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tidegate/tidegate/bgp/bgptest"
-	"github.com/tidegate/tidegate/integration/lab"
+	"github.com/tidegate/tidegate/integration/routers"
+	"github.com/tidegate/tidegate/internal/lab/bgprouter"
 )
 
 // startCommand starts the services of a package.
@@ -41,7 +41,7 @@ func TestPackage(t *testing.T) {
 		}
 	}
 
-	witness, err := bgptest.NewRouter(bgptest.Config{ASN: 65010, KeepUpdates: true, ExtendedMessages: true, Restart: time.Minute, Password: "secret"})
+	witness, err := bgprouter.NewRouter(bgprouter.Config{ASN: 65010, KeepUpdates: true, ExtendedMessages: true, Restart: time.Minute, Password: "secret"})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -51,7 +51,7 @@ func TestPackage(t *testing.T) {
 		t.Helper()
 		ctx, cancel := context.WithTimeoutCause(t.Context(), patience, errors.New("not in time"))
 		defer cancel()
-		if err := witness.Wait(ctx, func(table bgptest.Table, all []bgptest.Session) bool {
+		if err := witness.Wait(ctx, func(table bgprouter.Table, all []bgprouter.Session) bool {
 			up := n == 0 || len(all) > 0 && all[len(all)-1].Down.IsZero()
 			for _, r := range rules[:n] {
 				up = up && table.Has(r.Match.Key())
@@ -81,7 +81,7 @@ func TestPackage(t *testing.T) {
 		t.Helper()
 		ctx, cancel := context.WithTimeoutCause(t.Context(), patience, errors.New("not in time"))
 		defer cancel()
-		if err := witness.Wait(ctx, func(_ bgptest.Table, all []bgptest.Session) bool { return len(all) >= n }); err != nil {
+		if err := witness.Wait(ctx, func(_ bgprouter.Table, all []bgprouter.Session) bool { return len(all) >= n }); err != nil {
 			t.Fatalf("%d sessions: %v", n, err)
 		}
 	}
@@ -147,7 +147,7 @@ func protects(t *testing.T, m *machine, api string, tidegate func(...string) str
 	m.ok("systemctl", "enable", "--now", "tidegate-import.timer")
 	ctx, cancel := context.WithTimeoutCause(t.Context(), patience, errors.New("not in time"))
 	defer cancel()
-	if err := lab.Until(ctx, 200*time.Millisecond, func(context.Context) error {
+	if err := routers.Until(ctx, 200*time.Millisecond, func(context.Context) error {
 		if list := tidegate("document", "list"); !strings.Contains(list, "100.64.0.0/31") {
 			return errors.New(list)
 		}
@@ -193,7 +193,7 @@ func TestPackageRPM(t *testing.T) {
 // TestUnitsAreHardened: systemd itself judges the sandbox of the services.
 func TestUnitsAreHardened(t *testing.T) {
 	if _, err := exec.LookPath("systemd-analyze"); err != nil {
-		lab.Missing(t, "the Debian package systemd (systemd-analyze is not in PATH)")
+		routers.Missing(t, "the Debian package systemd (systemd-analyze is not in PATH)")
 	}
 	for _, name := range []string{"tidegate", "tidegate-speaker", "tidegate-import", "tidegate-flows"} {
 		out, err := exec.CommandContext(t.Context(), "systemd-analyze", "security", "--offline=true", "--threshold=20", "--no-pager",

@@ -14,7 +14,7 @@ import (
 
 	"github.com/tidegate/tidegate/bgp"
 	"github.com/tidegate/tidegate/bgp/wanted"
-	"github.com/tidegate/tidegate/integration/lab"
+	"github.com/tidegate/tidegate/integration/routers"
 )
 
 // protectedBIRD is BIRD with one session for each of the addresses 127.0.0.71 to 127.0.0.77, all with the same neighbour. The
@@ -39,8 +39,8 @@ protocol bgp p77 from guarded { local 127.0.0.77 port %[1]d as 65020; neighbor 1
 // TestProtectedSessions: TCP-MD5 (RFC 2385) and TTL security (RFC 5082) with a router of somebody else's making. With what is
 // agreed a session comes up; with another password, or a protection on one side only, it does not, and the status says why.
 func TestProtectedSessions(t *testing.T) {
-	lab.Require(t)
-	l := newLab(t, lab.NewLocal)
+	routers.Require(t)
+	l := newLab(t, routers.NewLocal)
 	_, text, _ := strings.Cut(freePort(t), ":")
 	var port uint16
 	if _, err := fmt.Sscan(text, &port); err != nil {
@@ -51,7 +51,7 @@ func TestProtectedSessions(t *testing.T) {
 	}
 	ctx, cancel := context.WithTimeoutCause(t.Context(), patience, errors.New("the sessions are not what they should be"))
 	defer cancel()
-	err := lab.Until(ctx, 50*time.Millisecond, func(ctx context.Context) error { // then it listens
+	err := routers.Until(ctx, 50*time.Millisecond, func(ctx context.Context) error { // then it listens
 		return exec.CommandContext(ctx, "birdc", "-r", "-s", filepath.Join(l.Dir(), "bird.ctl"), "show", "protocols").Run()
 	})
 	if err != nil {
@@ -105,7 +105,7 @@ func TestProtectedSessions(t *testing.T) {
 		"wrong": "MD5 passwords differ", "absent": "it wants an MD5 password", "ours": "TTL security is set on our side only",
 		"theirs": "the router wants TTL security that we do not use",
 	}
-	err = lab.Until(ctx, 50*time.Millisecond, func(context.Context) error {
+	err = routers.Until(ctx, 50*time.Millisecond, func(context.Context) error {
 		established, whys := state()
 		for _, name := range up {
 			if !slices.Contains(established, name) {

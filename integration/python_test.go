@@ -11,7 +11,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"github.com/tidegate/tidegate/integration/lab"
+	"github.com/tidegate/tidegate/integration/routers"
 )
 
 // python finds one that has what the example needs: the first in PATH may be another than Debian's.
@@ -23,7 +23,7 @@ func python(t *testing.T) string {
 			return path
 		}
 	}
-	lab.Missing(t, "the Debian packages python3-grpcio and python3-grpc-tools")
+	routers.Missing(t, "the Debian packages python3-grpcio and python3-grpc-tools")
 	return ""
 }
 

@@ -13,9 +13,9 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"github.com/tidegate/tidegate/bgp/bgptest"
 	"github.com/tidegate/tidegate/bgp/setup"
-	"github.com/tidegate/tidegate/integration/lab"
+	"github.com/tidegate/tidegate/integration/routers"
+	"github.com/tidegate/tidegate/internal/lab/bgprouter"
 )
 
 // reflectorDocument is the document of a reflector in the AS of the nodes: its profile, and the number of its clients.
@@ -38,7 +38,7 @@ func reflectorProfiles() map[setup.Format]string {
 }
 
 // startReflector starts a daemon with what `tidegate router setup` prints for it, and its clients.
-func startReflector(t *testing.T, l *lab.Lab, f setup.Format, nodes []netip.Addr, n int) (document string, reflector lab.Router, clients []*bgptest.Router) {
+func startReflector(t *testing.T, l *routers.Lab, f setup.Format, nodes []netip.Addr, n int) (document string, reflector routers.Router, clients []*bgprouter.Router) {
 	t.Helper()
 	document = writeFile(t, l, "rr1.yaml", fmt.Sprintf(reflectorDocument, reflectorProfiles()[f], n))
 	args := []string{"router", "setup", "rr1", "--format", string(f), "-f", document, "--asn", fmt.Sprint(nodeASN)}
@@ -58,9 +58,9 @@ func startReflector(t *testing.T, l *lab.Lab, f setup.Format, nodes []netip.Addr
 		t.Fatal(err)
 	}
 	for _, a := range addresses {
-		var r *bgptest.Router
+		var r *bgprouter.Router
 		if err := l.Namespace().Do(func() (err error) {
-			r, err = bgptest.NewRouter(bgptest.Config{Addr: netip.AddrPortFrom(a, 0), ASN: nodeASN, RouterID: a})
+			r, err = bgprouter.NewRouter(bgprouter.Config{Addr: netip.AddrPortFrom(a, 0), ASN: nodeASN, RouterID: a})
 			return err
 		}); err != nil {
 			t.Fatal(err)
@@ -70,7 +70,7 @@ func startReflector(t *testing.T, l *lab.Lab, f setup.Format, nodes []netip.Addr
 	}
 	for _, r := range clients {
 		eventually(t, "a client has a session", func(ctx context.Context) error {
-			if err := l.Namespace().Do(func() error { return r.Dial(ctx, netip.AddrPortFrom(at, lab.Port)) }); err != nil {
+			if err := l.Namespace().Do(func() error { return r.Dial(ctx, netip.AddrPortFrom(at, routers.Port)) }); err != nil {
 				return err
 			}
 			soon, cancel := context.WithTimeoutCause(ctx, 3*time.Second, errors.New("the reflector does not answer"))
@@ -83,22 +83,22 @@ func startReflector(t *testing.T, l *lab.Lab, f setup.Format, nodes []netip.Addr
 }
 
 // waitClients waits until every client has exactly these rules.
-func waitClients(t *testing.T, clients []*bgptest.Router, texts ...string) {
+func waitClients(t *testing.T, clients []*bgprouter.Router, texts ...string) {
 	t.Helper()
 	want := make([]string, 0, len(texts))
 	for _, r := range parseRules(t, texts) {
-		want = append(want, lab.Plain(r).String())
+		want = append(want, routers.Plain(r).String())
 	}
 	slices.Sort(want)
 	ctx, cancel := context.WithTimeout(t.Context(), 2*patience) // a reflector may keep the rules of a dead speaker for 60 s
 	defer cancel()
 	for i, r := range clients {
 		var got []string
-		if err := r.WaitRoutes(ctx, func(table bgptest.Table) bool {
+		if err := r.WaitRoutes(ctx, func(table bgprouter.Table) bool {
 			got = got[:0]
 			for _, k := range table.Keys() {
 				best, _ := table.Best(k)
-				got = append(got, lab.Plain(best.Rule).String())
+				got = append(got, routers.Plain(best.Rule).String())
 			}
 			slices.Sort(got)
 			return slices.Equal(want, got)
@@ -119,7 +119,7 @@ func throughReflector(t *testing.T, f setup.Format, speakers string) {
 	}
 	c.startNodes(speakers)
 	document, reflector, clients := startReflector(t, c.lab, f, nodes, 20)
-	c.routers = []lab.Router{reflector}
+	c.routers = []routers.Router{reflector}
 	c.as("admin").ok("apply", "-f", c.write("inventory.yaml", inventory), "-f", document, "--reason", "first inventory")
 	c.waitSessions(c.members...)
 
@@ -131,7 +131,7 @@ func throughReflector(t *testing.T, f setup.Format, speakers string) {
 	operator.mitigation("--target", "203.0.113.20", "--match", "proto udp len 1000-1500", "--discard")
 	operator.mitigation("--target", "2001:db8:a:2::/64", "--rate", "1000pps")
 	waitClients(t, clients, append(stays, mild)...)
-	if err := clients[0].Announce(bgptest.Route{Rule: parseRules(t, []string{"dst 203.0.113.99/32 => discard"})[0]}); err != nil {
+	if err := clients[0].Announce(bgprouter.Route{Rule: parseRules(t, []string{"dst 203.0.113.99/32 => discard"})[0]}); err != nil {
 		t.Fatal(err)
 	}
 

@@ -7,12 +7,12 @@ import (
 	"time"
 
 	"github.com/tidegate/tidegate/bgp"
-	"github.com/tidegate/tidegate/bgp/bgptest"
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/bgp/profile"
 	"github.com/tidegate/tidegate/bgp/setup"
 	"github.com/tidegate/tidegate/bgp/wanted"
-	"github.com/tidegate/tidegate/integration/lab"
+	"github.com/tidegate/tidegate/integration/routers"
+	"github.com/tidegate/tidegate/internal/lab/bgprouter"
 )
 
 // TestReflector: an edge behind FRR as a route reflector has all rules that the profile's budget lets in, and loses all of them when
@@ -72,13 +72,13 @@ func TestReflectorReach(t *testing.T) {
 type reflected struct {
 	speaker *bgp.Speaker
 	set     wanted.Set
-	clients []*bgptest.Router
+	clients []*bgprouter.Router
 }
 
 func newReflected(t *testing.T, f setup.Format, clients int) *reflected {
 	t.Helper()
-	lab.Require(t)
-	l := newLab(t, lab.NewLocal)
+	routers.Require(t)
+	l := newLab(t, routers.NewLocal)
 	ours := netip.MustParseAddr("127.0.0.1")
 	_, reflector, edges := startReflector(t, l, f, []netip.Addr{ours}, clients)
 	began := time.Now()
@@ -98,7 +98,7 @@ func newReflected(t *testing.T, f setup.Format, clients int) *reflected {
 	return &reflected{speaker: speaker, clients: edges, set: wanted.Set{
 		Revision: 1, LeaseUntil: 1 << 62, Official: []netip.Prefix{netip.MustParsePrefix("10.0.0.0/8")},
 		Routers: []wanted.Router{{
-			Name: "rr1", Address: reflector.Address(), Port: lab.Port, ASN: nodeASN, Group: "edge", Carries: wanted.FlowSpec, IPv4: true, MaxRoutes: 1 << 20,
+			Name: "rr1", Address: reflector.Address(), Port: routers.Port, ASN: nodeASN, Group: "edge", Carries: wanted.FlowSpec, IPv4: true, MaxRoutes: 1 << 20,
 		}},
 	}}
 }
@@ -126,7 +126,7 @@ func (s *reflected) announce(t *testing.T, what string, rules int) {
 		t.Fatal(err)
 	}
 	for i, r := range s.clients {
-		if err := r.WaitRoutes(ctx, func(table bgptest.Table) bool { return table.Len() == rules }); err != nil {
+		if err := r.WaitRoutes(ctx, func(table bgprouter.Table) bool { return table.Len() == rules }); err != nil {
 			t.Fatalf("%s: %v; client %d has %d rules", what, err, i+1, r.Table().Len())
 		}
 	}

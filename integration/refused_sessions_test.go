@@ -15,7 +15,7 @@ import (
 	"github.com/tidegate/tidegate/bgp"
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/bgp/wanted"
-	"github.com/tidegate/tidegate/integration/lab"
+	"github.com/tidegate/tidegate/integration/routers"
 )
 
 // refusedSessions are ways in which FRR, BIRD and gobgpd refuse a neighbour that says its name rightly. Each has an address of
@@ -47,11 +47,11 @@ var refusedSessions = []struct {
 }
 
 // refusingRouters starts a router of each kind that refuses what refusedSessions say.
-func refusingRouters(t *testing.T, l *lab.Lab) {
+func refusingRouters(t *testing.T, l *routers.Lab) {
 	t.Helper()
 	frr := "router bgp 65010\n bgp router-id 127.0.0.11\n no bgp ebgp-requires-policy\n no bgp default ipv4-unicast\n bgp minimum-holdtime 20\n"
 	bird := "router id 127.0.0.12;\nflow4 table ft4;\nprotocol device {}\n"
-	gobgpd := fmt.Sprintf("[global.config]\nas = 65010\nrouter-id = \"127.0.0.14\"\nport = %d\nlocal-address-list = [\"127.0.0.14\"]\n", lab.Port)
+	gobgpd := fmt.Sprintf("[global.config]\nas = 65010\nrouter-id = \"127.0.0.14\"\nport = %d\nlocal-address-list = [\"127.0.0.14\"]\n", routers.Port)
 	for i, r := range refusedSessions {
 		us := fmt.Sprintf("127.0.1.%d", i+1)
 		frr += fmt.Sprintf(" neighbor %[1]s remote-as %[2]s\n neighbor %[1]s passive\n neighbor %[1]s disable-connected-check\n", us, r.asn)
@@ -61,7 +61,7 @@ func refusingRouters(t *testing.T, l *lab.Lab) {
 		frr += fmt.Sprintf(" address-family ipv4 %s\n  neighbor %s activate\n exit-address-family\n", r.family, us)
 		channel := map[string]string{"flowspec": "flow4 { table ft4; import all; export none; };", "unicast": "ipv4 { import none; export none; };"}[r.family]
 		bird += fmt.Sprintf("protocol bgp p%d { local 127.0.0.12 port %d as 65010; neighbor %s port %d as %s; multihop; strict bind on; passive on; error wait time 1, 5; %s %s }\n",
-			i, lab.Port, us, 1001+i, r.asn, channel, r.bird)
+			i, routers.Port, us, 1001+i, r.asn, channel, r.bird)
 		gobgpd += fmt.Sprintf("[[neighbors]]\n[neighbors.transport.config]\npassive-mode = true\n[neighbors.config]\nneighbor-address = %q\npeer-as = %s\n"+
 			"[[neighbors.afi-safis]]\n[neighbors.afi-safis.config]\nafi-safi-name = \"ipv4-%s\"\n", us, r.asn, r.family)
 	}
@@ -69,7 +69,7 @@ func refusingRouters(t *testing.T, l *lab.Lab) {
 	err := os.Mkdir(sockets, 0o700)
 	for name, argv := range map[string][]string{
 		"frr": {
-			"/usr/lib/frr/bgpd", "-S", "-Z", "-n", "-p", fmt.Sprint(lab.Port), "-l", "127.0.0.11", "-f", writeFile(t, l, "bgpd.conf", frr),
+			"/usr/lib/frr/bgpd", "-S", "-Z", "-n", "-p", fmt.Sprint(routers.Port), "-l", "127.0.0.11", "-f", writeFile(t, l, "bgpd.conf", frr),
 			"-i", filepath.Join(sockets, "pid"), "--vty_socket", sockets, "-P", "0", "--log", "stdout",
 		},
 		"bird":   {"bird", "-f", "-c", writeFile(t, l, "bird.conf", bird), "-s", filepath.Join(l.Dir(), "bird.ctl")},
@@ -86,8 +86,8 @@ func refusingRouters(t *testing.T, l *lab.Lab) {
 // TestRefusedSessions: whatever a real router refuses a session for, the status says what to change, and goes on
 // to say it while the router turns us away.
 func TestRefusedSessions(t *testing.T) {
-	lab.Require(t)
-	l := newLab(t, lab.NewLocal)
+	routers.Require(t)
+	l := newLab(t, routers.NewLocal)
 	refusingRouters(t, l)
 	start := time.Now()
 	running, stop := context.WithCancel(context.Background())
@@ -125,7 +125,7 @@ func TestRefusedSessions(t *testing.T) {
 	ready, cancel := context.WithTimeoutCause(t.Context(), patience, errors.New("the routers do not listen"))
 	defer cancel()
 	for _, address := range []string{"127.0.0.11", "127.0.0.12", "127.0.0.14"} {
-		if err := lab.Until(ready, 50*time.Millisecond, listens(address)); err != nil {
+		if err := routers.Until(ready, 50*time.Millisecond, listens(address)); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -134,7 +134,7 @@ func TestRefusedSessions(t *testing.T) {
 		for name, last := range map[string]byte{"frr": 11, "bird": 12, "gobgpd": 14} {
 			if r.want[name] != "" {
 				set.Routers = append(set.Routers, wanted.Router{
-					Name: name, Address: netip.AddrFrom4([4]byte{127, 0, 0, last}), Port: lab.Port, ASN: flowspec.ASN(65010),
+					Name: name, Address: netip.AddrFrom4([4]byte{127, 0, 0, last}), Port: routers.Port, ASN: flowspec.ASN(65010),
 					Group: "edge", Carries: wanted.FlowSpec, IPv4: true, MaxRoutes: 100,
 				})
 			}
@@ -145,7 +145,7 @@ func TestRefusedSessions(t *testing.T) {
 	}
 	eventually(t, "the status says what to change", said)
 	for range 20 { // the next attempts
-		if err := errors.Join(lab.Pause(t.Context(), 200*time.Millisecond), said(t.Context())); err != nil {
+		if err := errors.Join(routers.Pause(t.Context(), 200*time.Millisecond), said(t.Context())); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -154,7 +154,7 @@ func TestRefusedSessions(t *testing.T) {
 // listens reports whether somebody listens for BGP at an address.
 func listens(address string) func(context.Context) error {
 	return func(ctx context.Context) error {
-		conn, err := new(net.Dialer).DialContext(ctx, "tcp", fmt.Sprintf("%s:%d", address, lab.Port))
+		conn, err := new(net.Dialer).DialContext(ctx, "tcp", fmt.Sprintf("%s:%d", address, routers.Port))
 		if err != nil {
 			return err
 		}

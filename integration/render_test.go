@@ -14,10 +14,10 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"github.com/tidegate/tidegate/bgp/bgptest"
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/bgp/render"
-	"github.com/tidegate/tidegate/integration/lab"
+	"github.com/tidegate/tidegate/integration/routers"
+	"github.com/tidegate/tidegate/internal/lab/bgprouter"
 )
 
 // The speaker that loads a rendering, and the router that hears it.
@@ -38,7 +38,7 @@ const (
 // renderCases are the formats whose daemons run here, and how a rendering gets into them.
 var renderCases = []struct {
 	format render.Format
-	load   func(t *testing.T, l *lab.Lab, config string) func(undo string)
+	load   func(t *testing.T, l *routers.Lab, config string) func(undo string)
 	random int // rules made at random, beside those of the golden files; gobgp takes a program start for each
 }{
 	{render.BIRD, loadBIRD, 400},
@@ -49,7 +49,7 @@ var renderCases = []struct {
 // TestRenderedConfigurationsLoad loads what is rendered for BIRD, ExaBGP and GoBGP into these daemons and compares what
 // they announce, by its octets, with the rules that were rendered: match, actions and NO_EXPORT. Then it undoes it.
 func TestRenderedConfigurationsLoad(t *testing.T) {
-	lab.Require(t)
+	routers.Require(t)
 	t.Parallel()
 	for _, c := range renderCases {
 		t.Run(c.format.String(), func(t *testing.T) {
@@ -65,7 +65,7 @@ func TestRenderedConfigurationsLoad(t *testing.T) {
 
 			ctx, cancel := context.WithTimeout(t.Context(), 2*patience)
 			defer cancel()
-			err := witness.WaitRoutes(ctx, func(table bgptest.Table) bool { return table.Len() >= len(want) })
+			err := witness.WaitRoutes(ctx, func(table bgprouter.Table) bool { return table.Len() >= len(want) })
 			got := heardRules(t, witness.Table())
 			if d := cmp.Diff(want, got); d != "" {
 				t.Errorf("what the daemon announces of the rendered rules (-want +got):\n%s", d)
@@ -76,7 +76,7 @@ func TestRenderedConfigurationsLoad(t *testing.T) {
 
 			text, _ = render.Undo(c.format, items, renderOptions)
 			undo(string(text))
-			if err := witness.WaitRoutes(ctx, func(table bgptest.Table) bool { return table.Len() == 0 }); err != nil {
+			if err := witness.WaitRoutes(ctx, func(table bgprouter.Table) bool { return table.Len() == 0 }); err != nil {
 				t.Errorf("after the undo %d rules are left: %v", witness.Table().Len(), err)
 			}
 		})
@@ -186,7 +186,7 @@ func renderedRules(f render.Format, items []render.Item, problems []render.Probl
 		case i.RTBH:
 			out = append(out, fmt.Sprintf("rtbh %s over %s", dst, renderOptions.DiscardIPv6))
 		default:
-			r := lab.Plain(i.Rule)
+			r := routers.Plain(i.Rule)
 			for n, a := range r.Actions {
 				r.Actions[n].ASN = a.ASN & 0xffff // what the wire has room for
 				if f == render.ExaBGP {
@@ -201,7 +201,7 @@ func renderedRules(f render.Format, items []render.Item, problems []render.Probl
 }
 
 // heardRules are the texts of the rules in a table, read from the octets of their communities.
-func heardRules(t *testing.T, table bgptest.Table) []string {
+func heardRules(t *testing.T, table bgprouter.Table) []string {
 	t.Helper()
 	var out []string
 	for _, key := range table.Keys() {
@@ -224,7 +224,7 @@ func heardRules(t *testing.T, table bgptest.Table) []string {
 }
 
 // heardRule is the text of a rule, with its actions read from the octets of its communities.
-func heardRule(t *testing.T, route bgptest.Route) string {
+func heardRule(t *testing.T, route bgprouter.Route) string {
 	t.Helper()
 	r := flowspec.Rule{Match: route.Rule.Match}
 	add := func(a flowspec.Action, known bool, err error) {
@@ -240,13 +240,13 @@ func heardRule(t *testing.T, route bgptest.Route) string {
 		add(flowspec.DecodeCommunity6(c))
 	}
 	slices.SortFunc(r.Actions, func(a, b flowspec.Action) int { return int(a.Type) - int(b.Type) })
-	return lab.Plain(r).String()
+	return routers.Plain(r).String()
 }
 
 // renderLab is a namespace with a router that hears the speaker.
-func renderLab(t *testing.T) (*lab.Lab, *bgptest.Router) {
+func renderLab(t *testing.T) (*routers.Lab, *bgprouter.Router) {
 	t.Helper()
-	l, err := lab.New(lab.Config{ASN: renderASN, Neighbours: []netip.Addr{renderSpeaker}})
+	l, err := routers.New(routers.Config{ASN: renderASN, Neighbours: []netip.Addr{renderSpeaker}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -260,10 +260,10 @@ func renderLab(t *testing.T) (*lab.Lab, *bgptest.Router) {
 			t.Errorf("cannot close the lab: %v", err)
 		}
 	})
-	var witness *bgptest.Router
+	var witness *bgprouter.Router
 	families := []flowspec.Family{flowspec.IPv4, flowspec.IPv6}
 	err = l.Namespace().Do(func() (err error) {
-		witness, err = bgptest.NewRouter(bgptest.Config{Addr: renderWitness, ASN: renderWitnessASN, RouterID: renderWitness.Addr(), ExtendedMessages: true, Families: families, Unicast: families})
+		witness, err = bgprouter.NewRouter(bgprouter.Config{Addr: renderWitness, ASN: renderWitnessASN, RouterID: renderWitness.Addr(), ExtendedMessages: true, Families: families, Unicast: families})
 		return err
 	})
 	if err != nil {
@@ -273,7 +273,7 @@ func renderLab(t *testing.T) (*lab.Lab, *bgptest.Router) {
 	return l, witness
 }
 
-func loadBIRD(t *testing.T, l *lab.Lab, config string) func(string) {
+func loadBIRD(t *testing.T, l *routers.Lab, config string) func(string) {
 	t.Helper()
 	socket := filepath.Join(l.Dir(), "bird.ctl")
 	rules := writeIn(t, l, "tidegate.conf", config)
@@ -299,7 +299,7 @@ protocol bgp edge {
 	}
 }
 
-func loadGoBGP(t *testing.T, l *lab.Lab, config string) func(string) {
+func loadGoBGP(t *testing.T, l *routers.Lab, config string) func(string) {
 	t.Helper()
 	main := writeIn(t, l, "gobgpd.toml", fmt.Sprintf(`[global.config]
   as = %d
@@ -345,7 +345,7 @@ neighbor %s {
 
 // loadExaBGP runs the rendered script with an exabgpcli that hands its argument to ExaBGP as any process of its can. The
 // real one starts an interpreter for each rule, which takes ten times as long; TestRenderedScriptWithExabgpcli has it.
-func loadExaBGP(t *testing.T, l *lab.Lab, config string) func(string) {
+func loadExaBGP(t *testing.T, l *routers.Lab, config string) func(string) {
 	t.Helper()
 	commands := writeIn(t, l, "commands", "")
 	main := writeIn(t, l, "exabgp.conf", exabgpConfig(
@@ -362,7 +362,7 @@ func loadExaBGP(t *testing.T, l *lab.Lab, config string) func(string) {
 
 // TestRenderedScriptWithExabgpcli runs a rendered script of a few rules, and its undo, with ExaBGP's own client.
 func TestRenderedScriptWithExabgpcli(t *testing.T) {
-	lab.Require(t)
+	routers.Require(t)
 	t.Parallel()
 	items := renderItems(t)[:2]
 	text, problems := render.Rules(render.ExaBGP, items, renderOptions)
@@ -387,19 +387,19 @@ func TestRenderedScriptWithExabgpcli(t *testing.T) {
 		t.Fatal(err)
 	}
 	runIn(t, l, env, "sh", writeIn(t, l, "rules.sh", string(text)))
-	err := witness.WaitRoutes(ctx, func(table bgptest.Table) bool { return table.Len() >= len(want) })
+	err := witness.WaitRoutes(ctx, func(table bgprouter.Table) bool { return table.Len() >= len(want) })
 	if d := cmp.Diff(want, heardRules(t, witness.Table())); d != "" || err != nil {
 		t.Fatalf("%v; what ExaBGP announces (-want +got):\n%s", err, d)
 	}
 	text, _ = render.Undo(render.ExaBGP, items, renderOptions)
 	runIn(t, l, env, "sh", writeIn(t, l, "undo.sh", string(text)))
-	if err := witness.WaitRoutes(ctx, func(table bgptest.Table) bool { return table.Len() == 0 }); err != nil {
+	if err := witness.WaitRoutes(ctx, func(table bgprouter.Table) bool { return table.Len() == 0 }); err != nil {
 		t.Errorf("after the undo %d rules are left: %v", witness.Table().Len(), err)
 	}
 }
 
 // writeIn writes a file into the directory of a lab.
-func writeIn(t *testing.T, l *lab.Lab, name, text string) string {
+func writeIn(t *testing.T, l *routers.Lab, name, text string) string {
 	t.Helper()
 	path := filepath.Join(l.Dir(), name)
 	if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
@@ -408,7 +408,7 @@ func writeIn(t *testing.T, l *lab.Lab, name, text string) string {
 	return path
 }
 
-func start(t *testing.T, l *lab.Lab, name string, argv ...string) {
+func start(t *testing.T, l *routers.Lab, name string, argv ...string) {
 	t.Helper()
 	if _, err := l.Start(name, argv...); err != nil {
 		t.Fatal(err)
@@ -416,7 +416,7 @@ func start(t *testing.T, l *lab.Lab, name string, argv ...string) {
 }
 
 // run runs a program in the lab to its end, which must be a good one.
-func runIn(t *testing.T, l *lab.Lab, env []string, program string, args ...string) {
+func runIn(t *testing.T, l *routers.Lab, env []string, program string, args ...string) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
@@ -425,7 +425,7 @@ func runIn(t *testing.T, l *lab.Lab, env []string, program string, args ...strin
 	}
 }
 
-func succeeds(r lab.Result, err error) error {
+func succeeds(r routers.Result, err error) error {
 	if err == nil && r.Code != 0 {
 		err = fmt.Errorf("exit code %d: %s%s", r.Code, r.Stdout, r.Stderr)
 	}
@@ -436,7 +436,7 @@ func until(t *testing.T, cond func(context.Context) error) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), patience)
 	defer cancel()
-	if err := lab.Until(ctx, 50*time.Millisecond, cond); err != nil {
+	if err := routers.Until(ctx, 50*time.Millisecond, cond); err != nil {
 		t.Fatal(err)
 	}
 }

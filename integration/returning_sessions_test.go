@@ -15,7 +15,7 @@ import (
 	"github.com/tidegate/tidegate/bgp"
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/bgp/wanted"
-	"github.com/tidegate/tidegate/integration/lab"
+	"github.com/tidegate/tidegate/integration/routers"
 )
 
 // The sessions of TestSessionsThatChange begin at these addresses: one is a speaker's own, two speakers share the other.
@@ -25,15 +25,15 @@ const (
 )
 
 // dialingRouters starts FRR, BIRD and gobgpd. They dial us while we dial them, and carry FlowSpec of these families.
-func dialingRouters(t *testing.T, l *lab.Lab, families ...string) []*lab.Process {
+func dialingRouters(t *testing.T, l *routers.Lab, families ...string) []*routers.Process {
 	t.Helper()
 	frr := "router bgp 65010\n bgp router-id 127.0.0.11\n no bgp ebgp-requires-policy\n no bgp default ipv4-unicast\n"
 	bird := "router id 127.0.0.12;\nflow4 table ft4;\nflow6 table ft6;\nprotocol device {}\n"
-	gobgpd := fmt.Sprintf("[global.config]\nas = 65010\nrouter-id = \"127.0.0.14\"\nport = %d\nlocal-address-list = [\"127.0.0.14\"]\n", lab.Port)
+	gobgpd := fmt.Sprintf("[global.config]\nas = 65010\nrouter-id = \"127.0.0.14\"\nport = %d\nlocal-address-list = [\"127.0.0.14\"]\n", routers.Port)
 	for i, us := range []string{ownAddress, sharedAddress} {
 		frr += fmt.Sprintf(" neighbor %[1]s remote-as 65001\n neighbor %[1]s disable-connected-check\n neighbor %[1]s timers connect 1\n", us)
 		bird += fmt.Sprintf("protocol bgp p%d { local 127.0.0.12 port %d as 65010; neighbor %s port %d as 65001; multihop; strict bind on; connect delay time 1; connect retry time 1; error wait time 1, 5; ",
-			i, lab.Port, us, 1001+i)
+			i, routers.Port, us, 1001+i)
 		gobgpd += fmt.Sprintf("[[neighbors]]\n[neighbors.config]\nneighbor-address = %q\npeer-as = 65001\n[neighbors.timers.config]\nconnect-retry = 1\n", us)
 		for _, f := range families {
 			frr += fmt.Sprintf(" address-family %s flowspec\n  neighbor %s activate\n exit-address-family\n", f, us)
@@ -45,10 +45,10 @@ func dialingRouters(t *testing.T, l *lab.Lab, families ...string) []*lab.Process
 	}
 	sockets := filepath.Join(l.Dir(), "frr")
 	err := os.MkdirAll(sockets, 0o700)
-	var out []*lab.Process
+	var out []*routers.Process
 	for name, argv := range map[string][]string{
 		"frr": {
-			"/usr/lib/frr/bgpd", "-S", "-Z", "-n", "-p", fmt.Sprint(lab.Port), "-l", "127.0.0.11", "-f", writeFile(t, l, "bgpd.conf", frr),
+			"/usr/lib/frr/bgpd", "-S", "-Z", "-n", "-p", fmt.Sprint(routers.Port), "-l", "127.0.0.11", "-f", writeFile(t, l, "bgpd.conf", frr),
 			"-i", filepath.Join(sockets, "pid"), "--vty_socket", sockets, "-P", "0", "--log", "stdout",
 		},
 		"bird":   {"bird", "-f", "-c", writeFile(t, l, "bird.conf", bird), "-s", filepath.Join(l.Dir(), "bird.ctl")},
@@ -66,9 +66,9 @@ func dialingRouters(t *testing.T, l *lab.Lab, families ...string) []*lab.Process
 // TestSessionsThatChange: with real routers that dial us too, the sessions come up and stay. A router that comes back with other
 // families has the rules of those, and the status says which it lacks. Where two speakers have one address, it says that.
 func TestSessionsThatChange(t *testing.T) {
-	lab.Require(t)
-	l := newLab(t, lab.NewLocal)
-	routers := dialingRouters(t, l, "ipv4", "ipv6")
+	routers.Require(t)
+	l := newLab(t, routers.NewLocal)
+	all := dialingRouters(t, l, "ipv4", "ipv6")
 	start := time.Now()
 	running, stop := context.WithCancel(context.Background())
 	done := make(chan error, 3)
@@ -87,7 +87,7 @@ func TestSessionsThatChange(t *testing.T) {
 	}
 	for name, last := range map[string]byte{"frr": 11, "bird": 12, "gobgpd": 14} {
 		set.Routers = append(set.Routers, wanted.Router{
-			Name: name, Address: netip.AddrFrom4([4]byte{127, 0, 0, last}), Port: lab.Port, ASN: flowspec.ASN(65010),
+			Name: name, Address: netip.AddrFrom4([4]byte{127, 0, 0, last}), Port: routers.Port, ASN: flowspec.ASN(65010),
 			Group: "edge", Carries: wanted.FlowSpec, IPv4: true, IPv6: true, MaxRoutes: 100,
 		})
 	}
@@ -133,10 +133,10 @@ func TestSessionsThatChange(t *testing.T) {
 		for _, f := range families {
 			names = append(names, strings.ToLower(f.String()))
 		}
-		for _, p := range routers {
+		for _, p := range all {
 			p.Kill()
 		}
-		routers = dialingRouters(t, l, names...)
-		carry("the routers come back with "+strings.Join(names, " and "), families...)
+		all = dialingRouters(t, l, names...)
+		carry("the all come back with "+strings.Join(names, " and "), families...)
 	}
 }

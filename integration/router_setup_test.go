@@ -10,8 +10,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/tidegate/tidegate/integration/lab"
-	"github.com/tidegate/tidegate/integration/lab/netns"
+	"github.com/tidegate/tidegate/integration/routers"
+	"github.com/tidegate/tidegate/internal/lab/netns"
 )
 
 // setupNode is a node that connects from loopback addresses: one for each family, and others for blackholes and for upstreams.
@@ -58,8 +58,8 @@ const setupRouters = `
 // providers are enabled. All hear a rule, and FRR and BIRD a blackhole and one for a provider. The sessions are between loopback addresses, one of
 // them IPv6.
 func TestRouterSetup(t *testing.T) {
-	lab.Require(t)
-	l := newLab(t, func() (*lab.Lab, error) { return lab.New(lab.Config{}) })
+	routers.Require(t)
+	l := newLab(t, func() (*routers.Lab, error) { return routers.New(routers.Config{}) })
 	for _, a := range []string{
 		"192.0.2.201/32", "192.0.2.202/32", "192.0.2.203/32", "192.0.2.211/32", "192.0.2.212/32", "192.0.2.213/32",
 		"192.0.2.214/32", "192.0.2.215/32", "192.0.2.216/32", "2001:db8:ffff::201/128", "2001:db8:ffff::213/128",
@@ -109,8 +109,8 @@ func TestRouterSetup(t *testing.T) {
 	admin.mitigation("--target", "203.0.113.10", "--match", "proto udp", "--discard")
 	admin.mitigation("--target", "203.0.113.20", "--rtbh")
 	admin.mitigation("--target", "203.0.113.30", "--upstream", "transit-a")
-	rule := lab.Plain(parseRules(t, []string{"dst 203.0.113.10/32 proto udp => discard"})[0])
-	for _, r := range []lab.Router{frr, bird, gobgpd} {
+	rule := routers.Plain(parseRules(t, []string{"dst 203.0.113.10/32 proto udp => discard"})[0])
+	for _, r := range []routers.Router{frr, bird, gobgpd} {
 		eventually(t, r.Name()+" has the rule", func(ctx context.Context) error {
 			table, err := r.Table(ctx)
 			if err == nil && (len(table) != 1 || !table[0].Rule.Equal(r.Shown(rule))) {
@@ -119,8 +119,8 @@ func TestRouterSetup(t *testing.T) {
 			return err
 		})
 	}
-	for _, r := range []lab.Router{frr, bird} {
-		holes, err := lab.Blackholes(r)
+	for _, r := range []routers.Router{frr, bird} {
+		holes, err := routers.Blackholes(r)
 		if err != nil {
 			t.Fatal(err)
 		}

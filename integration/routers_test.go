@@ -4,8 +4,8 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/tidegate/tidegate/bgp/bgptest"
-	"github.com/tidegate/tidegate/integration/lab"
+	"github.com/tidegate/tidegate/integration/routers"
+	"github.com/tidegate/tidegate/internal/lab/bgprouter"
 )
 
 // TestRouters drives a three-node cluster like a user, with documents, a detector's signals and an operator's commands,
@@ -103,4 +103,4 @@ func (c *cluster) neverBeyond() {
 	}
 }
 
-func seenOf(r bgptest.Route) []lab.Seen { return []lab.Seen{{Rule: r.Rule, From: r.From}} }
+func seenOf(r bgprouter.Route) []routers.Seen { return []routers.Seen{{Rule: r.Rule, From: r.From}} }

@@ -15,18 +15,18 @@ import (
 	"github.com/tidegate/tidegate/bgp"
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/bgp/wanted"
-	"github.com/tidegate/tidegate/integration/lab"
+	"github.com/tidegate/tidegate/integration/routers"
 )
 
 // TestRTBHRouters drives the speaker alone, with BIRD and FRR as routers that take RTBH routes and nothing else: they
 // hear the routes with BLACKHOLE, NO_EXPORT and their own discard next hops, BIRD discards, and what is withdrawn, has
 // come to its end or is refused by the guard leaves their tables.
 func TestRTBHRouters(t *testing.T) {
-	lab.Require(t)
+	routers.Require(t)
 	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Minute)
 	defer cancel()
 	inside := netip.MustParseAddr("127.0.0.1")
-	l, err := lab.New(lab.Config{Neighbours: []netip.Addr{inside}, ASN: 65001})
+	l, err := routers.New(routers.Config{Neighbours: []netip.Addr{inside}, ASN: 65001})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -83,19 +83,19 @@ type holes struct {
 	ctx     context.Context
 	began   time.Time
 	set     wanted.Set
-	routers map[string]lab.BlackholeRouter
+	routers map[string]routers.BlackholeRouter
 }
 
 // startHoles runs a speaker in this process, with a relay to each router.
-func startHoles(ctx context.Context, t *testing.T, l *lab.Lab, from netip.Addr, routers ...lab.BlackholeRouter) *holes {
+func startHoles(ctx context.Context, t *testing.T, l *routers.Lab, from netip.Addr, all ...routers.BlackholeRouter) *holes {
 	t.Helper()
-	s := &holes{t: t, ctx: ctx, began: time.Now(), routers: make(map[string]lab.BlackholeRouter)}
+	s := &holes{t: t, ctx: ctx, began: time.Now(), routers: make(map[string]routers.BlackholeRouter)}
 	s.set = wanted.Set{
 		LeaseUntil: 1 << 62, ShortestRTBH: wanted.Lengths{IPv4: 25, IPv6: 48},
 		Official: []netip.Prefix{netip.MustParsePrefix("203.0.113.0/24"), netip.MustParsePrefix("2001:db8::/32")},
 	}
-	for i, r := range routers {
-		relay, err := l.Relay(from, netip.AddrPortFrom(r.Address(), lab.Port))
+	for i, r := range all {
+		relay, err := l.Relay(from, netip.AddrPortFrom(r.Address(), routers.Port))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -163,18 +163,18 @@ func (s *holes) see(routes ...*wanted.Route) {
 	for i := range s.set.Routers {
 		to := &s.set.Routers[i]
 		r := s.routers[to.Name]
-		var want []lab.Hole
+		var want []routers.Hole
 		for _, route := range routes {
 			p, _ := route.Rule.Match.Destination()
-			h := lab.Hole{Prefix: p, NextHop: to.DiscardIPv4, Blackhole: true, NoExport: true, MED: route.MED, Discards: r.ShowsDiscard()}
+			h := routers.Hole{Prefix: p, NextHop: to.DiscardIPv4, Blackhole: true, NoExport: true, MED: route.MED, Discards: r.ShowsDiscard()}
 			if p.Addr().Is6() {
 				h.NextHop = to.DiscardIPv6
 			}
 			want = append(want, h)
 		}
-		slices.SortFunc(want, func(a, b lab.Hole) int { return a.Prefix.Compare(b.Prefix) })
+		slices.SortFunc(want, func(a, b routers.Hole) int { return a.Prefix.Compare(b.Prefix) })
 		ctx, cancel := context.WithTimeout(s.ctx, 30*time.Second)
-		err := lab.Until(ctx, 100*time.Millisecond, func(ctx context.Context) error {
+		err := routers.Until(ctx, 100*time.Millisecond, func(ctx context.Context) error {
 			got, err := r.Holes(ctx)
 			if err != nil {
 				return err

@@ -11,20 +11,20 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"github.com/tidegate/tidegate/bgp/bgptest"
-	"github.com/tidegate/tidegate/integration/lab"
+	"github.com/tidegate/tidegate/integration/routers"
+	"github.com/tidegate/tidegate/internal/lab/bgprouter"
 )
 
 // single is one node without a cluster section, and a witness as its router. It needs no root.
 type single struct {
 	t       *testing.T
-	lab     *lab.Lab
+	lab     *routers.Lab
 	file    string
 	api     string
 	http    string
 	more    string // of the node's file
-	process *lab.Process
-	witness *bgptest.Router
+	process *routers.Process
+	witness *bgprouter.Router
 }
 
 // startSingle starts a node with the inventory and a router that listens.
@@ -36,12 +36,12 @@ func startSingle(t *testing.T) *single {
 // startSingleWith is startSingle with more in the node's file.
 func startSingleWith(t *testing.T, more func(*single) string) *single {
 	t.Helper()
-	s := &single{t: t, api: freePort(t), http: freePort(t), lab: newLab(t, lab.NewLocal)}
+	s := &single{t: t, api: freePort(t), http: freePort(t), lab: newLab(t, routers.NewLocal)}
 	s.more = more(s)
 	s.file = writeFile(t, s.lab, "n1.yaml", s.config("n1"))
 	s.start("n1")
 	var err error
-	s.witness, err = bgptest.NewRouter(bgptest.Config{ASN: 65010, KeepUpdates: true, ExtendedMessages: true})
+	s.witness, err = bgprouter.NewRouter(bgprouter.Config{ASN: 65010, KeepUpdates: true, ExtendedMessages: true})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -50,7 +50,7 @@ func startSingleWith(t *testing.T, more func(*single) string) *single {
 	s.as("admin").ok("apply", "-f", writeFile(t, s.lab, "inventory.yaml", inventory+router))
 	ctx, cancel := context.WithTimeoutCause(context.Background(), patience, errors.New("no session"))
 	defer cancel()
-	if err := s.witness.Wait(ctx, func(_ bgptest.Table, all []bgptest.Session) bool { return len(all) > 0 }); err != nil {
+	if err := s.witness.Wait(ctx, func(_ bgprouter.Table, all []bgprouter.Session) bool { return len(all) > 0 }); err != nil {
 		t.Fatal(err)
 	}
 	return s
@@ -95,14 +95,14 @@ func (s *single) as(role string) *cli {
 func (s *single) waitTable(texts ...string) {
 	s.t.Helper()
 	w := witnessRouter{s.witness}
-	var want []lab.Seen
+	var want []routers.Seen
 	for _, r := range parseRules(s.t, texts) {
-		want = append(want, lab.Seen{Rule: lab.Plain(r)})
+		want = append(want, routers.Seen{Rule: routers.Plain(r)})
 	}
 	eventually(s.t, "the witness has what is wanted", func(ctx context.Context) error {
 		got, err := w.Table(ctx)
 		for i := range got {
-			got[i].From = [1]lab.Seen{}[0].From // there is one node only
+			got[i].From = [1]routers.Seen{}[0].From // there is one node only
 		}
 		if diff := cmp.Diff(want, got, anyOrder()...); diff != "" {
 			return fmt.Errorf("(-want +got)\n%s", diff)
@@ -172,4 +172,6 @@ func TestRefusesToStart(t *testing.T) {
 }
 
 // oneLine is all that a command printed, without line breaks.
-func oneLine(r lab.Result) string { return strings.Join(strings.Fields(r.Stdout+" "+r.Stderr), " ") }
+func oneLine(r routers.Result) string {
+	return strings.Join(strings.Fields(r.Stdout+" "+r.Stderr), " ")
+}

@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tidegate/tidegate/integration/lab"
+	"github.com/tidegate/tidegate/integration/routers"
 )
 
 // narrow sets a small receive buffer, so that the kernel does not hide the slow line, and an MSS that fits into it. Both must be set before
@@ -82,13 +82,13 @@ func TestListsOverSlowLine(t *testing.T) {
 	} {
 		name := strings.Join(args, " ")
 		began := time.Now()
-		lists := make(chan lab.Result, 1)
+		lists := make(chan routers.Result, 1)
 		go func() {
 			defer close(lists) // also when run fails the test
 			lists <- far.run(args...)
 		}()
 		longest, n := time.Duration(0), 0
-		var r lab.Result
+		var r routers.Result
 		for listed := false; !listed; n++ {
 			sent := time.Now()
 			if err := detector.begin(t.Context(), 2000, 1); err != nil { // a repetition

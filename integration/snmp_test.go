@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tidegate/tidegate/integration/lab"
+	"github.com/tidegate/tidegate/integration/routers"
 )
 
 const snmpd = `agentAddress udp:127.0.0.1:1161
@@ -44,7 +44,7 @@ communities: ["65535:666"]
 //suite:slow
 func TestLoadBySNMP(t *testing.T) {
 	if _, err := exec.LookPath("snmpd"); err != nil {
-		lab.Missing(t, "the Debian package snmpd")
+		routers.Missing(t, "the Debian package snmpd")
 	}
 	s := newStreet(t)
 	dir := s.edge.Dir()

@@ -13,10 +13,10 @@ import (
 	"time"
 
 	"github.com/tidegate/tidegate/bgp"
-	"github.com/tidegate/tidegate/bgp/bgptest"
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/bgp/remote"
 	"github.com/tidegate/tidegate/bgp/wanted"
+	"github.com/tidegate/tidegate/internal/lab/bgprouter"
 )
 
 // benchRules is how many rules are active while one is added.
@@ -70,7 +70,7 @@ func BenchmarkSpeakerProcess(b *testing.B) {
 
 // side is a speaker and its router.
 type side struct {
-	router  *bgptest.Router
+	router  *bgprouter.Router
 	speaker interface {
 		Set(context.Context, wanted.Set) error
 	}
@@ -79,7 +79,7 @@ type side struct {
 }
 
 func newSide(b *testing.B) *side {
-	r, err := bgptest.NewRouter(bgptest.Config{ASN: 65010, ExtendedMessages: true})
+	r, err := bgprouter.NewRouter(bgprouter.Config{ASN: 65010, ExtendedMessages: true})
 	if err != nil {
 		b.Fatal(err)
 	}
@@ -125,7 +125,7 @@ func (s *side) tell(b *testing.B) time.Duration {
 	if err := s.speaker.Set(ctx, s.set); err != nil {
 		b.Fatal(err)
 	}
-	if err := s.router.WaitRoutes(ctx, func(t bgptest.Table) bool { return t.Has(last) }); err != nil {
+	if err := s.router.WaitRoutes(ctx, func(t bgprouter.Table) bool { return t.Has(last) }); err != nil {
 		b.Fatal(fmt.Errorf("rule %d: %w", len(s.set.Routes), err))
 	}
 	return time.Since(began)

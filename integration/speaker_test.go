@@ -14,9 +14,9 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/tidegate/tidegate/bgp/bgptest"
 	"github.com/tidegate/tidegate/bgp/flowspec"
-	"github.com/tidegate/tidegate/integration/lab"
+	"github.com/tidegate/tidegate/integration/routers"
+	"github.com/tidegate/tidegate/internal/lab/bgprouter"
 )
 
 // speaker asks the speaker of the node.
@@ -233,7 +233,7 @@ func TestCrashingRouter(t *testing.T) {
 	binary = faulty
 	t.Cleanup(func() { binary = good })
 	s := startSingle(t)
-	other, err := bgptest.NewRouter(bgptest.Config{Addr: netip.MustParseAddrPort("127.0.0.2:0"), ASN: 65011, ExtendedMessages: true})
+	other, err := bgprouter.NewRouter(bgprouter.Config{Addr: netip.MustParseAddrPort("127.0.0.2:0"), ASN: 65011, ExtendedMessages: true})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -243,7 +243,7 @@ func TestCrashingRouter(t *testing.T) {
 	s.discard("203.0.113.10")
 	s.waitTable(oneRule)
 	rule := parseRules(t, []string{otherRule})[0]
-	if err := s.witness.Announce(bgptest.Route{Rule: rule, MED: 64999666, HasMED: true}); err != nil {
+	if err := s.witness.Announce(bgprouter.Route{Rule: rule, MED: 64999666, HasMED: true}); err != nil {
 		t.Fatal(err)
 	}
 	// It crashes, is started again, and crashes once more: the witness says it again.
@@ -266,7 +266,7 @@ func TestCrashingRouter(t *testing.T) {
 	}
 	ctx, cancel := context.WithTimeoutCause(context.Background(), patience, errors.New("not in time"))
 	defer cancel()
-	if err := other.WaitRoutes(ctx, func(table bgptest.Table) bool {
+	if err := other.WaitRoutes(ctx, func(table bgprouter.Table) bool {
 		for k := range want {
 			if !table.Has(k) {
 				return false
@@ -297,7 +297,7 @@ func TestGracefulRestart(t *testing.T) {
 	c.as("operator").mitigation("--target", "203.0.113.10", "--discard")
 	c.waitTables([]string{oneRule}, c.members...)
 	first := c.members[0]
-	var bird lab.Router
+	var bird routers.Router
 	for _, r := range c.routers {
 		if r.Name() == "bird" {
 			bird = r

@@ -13,21 +13,21 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"github.com/tidegate/tidegate/integration/lab"
-	"github.com/tidegate/tidegate/integration/lab/traffic"
+	"github.com/tidegate/tidegate/integration/routers"
+	"github.com/tidegate/tidegate/internal/lab/traffic"
 )
 
 // street is three machines in a row: a visitor from the Internet, the edge, and a customer whose office leaves through NAT
 // on the link address. The way from the edge to the visitor is narrow.
 type street struct {
 	t                       *testing.T
-	visitor, edge, customer *lab.Lab
+	visitor, edge, customer *routers.Lab
 }
 
 func newStreet(t *testing.T) *street {
 	t.Helper()
-	lab.Require(t)
-	open := func() (*lab.Lab, error) { return lab.New(lab.Config{}) }
+	routers.Require(t)
+	open := func() (*routers.Lab, error) { return routers.New(routers.Config{}) }
 	s := &street{t: t, visitor: newLab(t, open), edge: newLab(t, open), customer: newLab(t, open)}
 	v, c := s.visitor.Namespace().Name(), s.customer.Namespace().Name()
 	s.run(s.edge, fmt.Sprintf(`
@@ -56,7 +56,7 @@ func newStreet(t *testing.T) *street {
 }
 
 // run runs commands, one a line.
-func (s *street) run(on *lab.Lab, commands string) {
+func (s *street) run(on *routers.Lab, commands string) {
 	s.t.Helper()
 	for line := range strings.Lines(commands) {
 		if argv := strings.Fields(line); len(argv) > 0 {
@@ -67,7 +67,7 @@ func (s *street) run(on *lab.Lab, commands string) {
 	}
 }
 
-func (s *street) command(on *lab.Lab, argv ...string) lab.Result {
+func (s *street) command(on *routers.Lab, argv ...string) routers.Result {
 	s.t.Helper()
 	ctx, cancel := context.WithTimeoutCause(context.Background(), patience, errors.New("it does not end"))
 	defer cancel()
@@ -79,7 +79,7 @@ func (s *street) command(on *lab.Lab, argv ...string) lab.Result {
 }
 
 // receive counts on a machine until the returned function is called, which returns the totals.
-func (s *street) receive(on *lab.Lab, name, spec string) func() map[string]uint64 {
+func (s *street) receive(on *routers.Lab, name, spec string) func() map[string]uint64 {
 	s.t.Helper()
 	p, err := on.Start(name, binary, "lab", "traffic", "receive", "--totals", "--interface", "eth0", writeFile(s.t, on, name+".yaml", spec))
 	if err != nil {
@@ -98,7 +98,7 @@ func (s *street) receive(on *lab.Lab, name, spec string) func() map[string]uint6
 }
 
 // capturing waits until somebody on the machine sees packets; p is who should.
-func (s *street) capturing(on *lab.Lab, p *lab.Process) {
+func (s *street) capturing(on *routers.Lab, p *routers.Process) {
 	s.t.Helper()
 	eventually(s.t, p.Name()+" sees packets", func(context.Context) error {
 		if r := s.command(on, "cat", "/proc/net/packet"); strings.Count(r.Stdout, "\n") < 2 {
@@ -109,7 +109,7 @@ func (s *street) capturing(on *lab.Lab, p *lab.Process) {
 }
 
 // send sends from a machine, and returns the totals.
-func (s *street) send(on *lab.Lab, spec string) map[string]uint64 {
+func (s *street) send(on *routers.Lab, spec string) map[string]uint64 {
 	s.t.Helper()
 	r := s.command(on, binary, "lab", "traffic", "send", "--totals", writeFile(s.t, on, "send.yaml", spec))
 	if r.Code != 0 {
@@ -194,14 +194,14 @@ trips:
 		if err != nil {
 			t.Fatal(err)
 		}
-		c, err := lab.NewCapture(file)
+		c, err := routers.NewCapture(file)
 		for range 50 {
 			err = errors.Join(err, c.Update([]byte{0x40, 1, 1, 0}))
 		}
 		if err := errors.Join(err, file.Close()); err != nil {
 			t.Fatal(err)
 		}
-		got := s.receive(s.customer, "recording", fmt.Sprintf("watches: [{class: replayed, match: dst 203.0.113.20/32 proto tcp dport %d}]", lab.Port))
+		got := s.receive(s.customer, "recording", fmt.Sprintf("watches: [{class: replayed, match: dst 203.0.113.20/32 proto tcp dport %d}]", routers.Port))
 		r := s.command(s.visitor, binary, "lab", "traffic", "replay", path, "--to", "203.0.113.20", "--from", "198.18.0.0/24", "--speed", "100", "--totals")
 		if sent := totals(t, r.Stdout)["attack sent"]; r.Code != 0 || sent != 50 {
 			t.Errorf("exit code %d, %d packets sent: %s", r.Code, sent, r.Stderr)
@@ -222,8 +222,8 @@ trips:
 
 // TestTrafficRefuses: what cannot be sent or seen is said in one sentence, with the exit code of its kind.
 func TestTrafficRefuses(t *testing.T) {
-	lab.Require(t)
-	l := newLab(t, func() (*lab.Lab, error) { return lab.New(lab.Config{}) })
+	routers.Require(t)
+	l := newLab(t, func() (*routers.Lab, error) { return routers.New(routers.Config{}) })
 	s := &street{t: t}
 	flow := "flows: [{class: attack, vector: udp_flood, destinations: [203.0.113.10], pps: 10, duration: 1s}]"
 	rows := []struct {

@@ -17,7 +17,7 @@ import (
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/bgp/flowspec/flowspectest"
-	"github.com/tidegate/tidegate/integration/lab"
+	"github.com/tidegate/tidegate/integration/routers"
 )
 
 // The octets of package flowspec, read by tshark, whose decoder knows nothing of ours. What tshark 4.0 does not read is
@@ -95,7 +95,7 @@ func tsharkReads(t *testing.T, rules []flowspec.Rule) []map[string]any {
 	t.Helper()
 	tshark, err := exec.LookPath("tshark")
 	if err != nil {
-		lab.Missing(t, "the Debian package tshark")
+		routers.Missing(t, "the Debian package tshark")
 	}
 	file := filepath.Join(t.TempDir(), "updates.pcap")
 	f, err := os.Create(file)
@@ -103,7 +103,7 @@ func tsharkReads(t *testing.T, rules []flowspec.Rule) []map[string]any {
 		t.Fatal(err)
 	}
 	defer f.Close() // Read back below.
-	capture, err := lab.NewCapture(f)
+	capture, err := routers.NewCapture(f)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -112,7 +112,7 @@ func tsharkReads(t *testing.T, rules []flowspec.Rule) []map[string]any {
 			t.Fatal(err)
 		}
 	}
-	cmd := exec.CommandContext(t.Context(), tshark, "-r", file, "-d", fmt.Sprintf("tcp.port==%d,bgp", lab.Port),
+	cmd := exec.CommandContext(t.Context(), tshark, "-r", file, "-d", fmt.Sprintf("tcp.port==%d,bgp", routers.Port),
 		"-T", "json", "--no-duplicate-keys", "-J", "bgp")
 	var stderr strings.Builder
 	cmd.Stderr = &stderr

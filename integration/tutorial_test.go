@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tidegate/tidegate/integration/lab"
+	"github.com/tidegate/tidegate/integration/routers"
 )
 
 // tutorialPatience bounds the whole tutorial.
@@ -32,12 +32,12 @@ exit $code
 // what is printed with the ```text block that follows. There, … stands for anything within a line, and on a line of its
 // own for any lines.
 func TestTutorial(t *testing.T) {
-	lab.Require(t)
+	routers.Require(t)
 	blocks := readBlocks(t, "tutorial.md")
 	if len(blocks) < 10 {
 		t.Fatalf("the tutorial has %d blocks only: its form has changed", len(blocks))
 	}
-	l := newLab(t, func() (*lab.Lab, error) { return lab.New(lab.Config{}) })
+	l := newLab(t, func() (*routers.Lab, error) { return routers.New(routers.Config{}) })
 	path := filepath.Join(l.Dir(), "bin")
 	if err := errors.Join(os.Mkdir(path, 0o700), os.WriteFile(filepath.Join(path, "tidegate"), fmt.Appendf(nil, typedAgain, binary), 0o700)); err != nil {
 		t.Fatal(err)

@@ -14,7 +14,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"github.com/tidegate/tidegate/integration/lab"
+	"github.com/tidegate/tidegate/integration/routers"
 )
 
 // does says what a neighbour does with packets to a prefix.
@@ -56,7 +56,7 @@ protocol bgp peer from neighbour { local 127.0.0.23 port 1790 as 64530; neighbor
 `
 
 // heardByBIRD reads the tables of birdNeighbours.
-func heardByBIRD(l *lab.Lab) hearers {
+func heardByBIRD(l *routers.Lab) hearers {
 	return func(ctx context.Context) (map[string][]string, error) {
 		out := map[string][]string{}
 		for _, name := range []string{"transit-a", "transit-b", "peer"} {
@@ -100,7 +100,7 @@ func heardByBIRD(l *lab.Lab) hearers {
 }
 
 // withdrawnFromBIRD counts the routes that each of the providers of birdNeighbours has lost since it runs, also those that came back.
-func withdrawnFromBIRD(ctx context.Context, t *testing.T, l *lab.Lab) map[string]int {
+func withdrawnFromBIRD(ctx context.Context, t *testing.T, l *routers.Lab) map[string]int {
 	t.Helper()
 	out := map[string]int{}
 	for _, name := range []string{"transit_a", "transit_b"} {
@@ -166,7 +166,7 @@ exit
 `
 
 // heardByFRR reads the tables of frrNeighbours.
-func heardByFRR(l *lab.Lab) hearers {
+func heardByFRR(l *routers.Lab) hearers {
 	names := map[string]string{"127.0.0.12": "transit-a", "127.0.0.13": "transit-b", "127.0.0.14": "peer"}
 	show := func(ctx context.Context, what string, into any) error {
 		r, err := l.Run(ctx, nil, "vtysh", "--vty_socket", filepath.Join(l.Dir(), "frr"), "-d", "bgpd", "-c", "show bgp "+what+" json")

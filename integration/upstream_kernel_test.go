@@ -12,7 +12,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/tidegate/tidegate/bgp/setup"
-	"github.com/tidegate/tidegate/integration/lab"
+	"github.com/tidegate/tidegate/integration/routers"
 )
 
 // onLink has the neighbours of an edge router on a network of their own, and not on loopback addresses.
@@ -22,11 +22,11 @@ func onLink(text string) string { return strings.ReplaceAll(text, "127.0.0.", "1
 //
 //suite:slow
 func TestUpstreamKernel(t *testing.T) {
-	lab.Require(t)
+	routers.Require(t)
 	ctx, cancel := context.WithTimeout(t.Context(), 2*patience)
 	defer cancel()
-	others := newLab(t, func() (*lab.Lab, error) { return lab.New(lab.Config{}) })
-	l := newLab(t, func() (*lab.Lab, error) { return lab.New(lab.Config{}) })
+	others := newLab(t, func() (*routers.Lab, error) { return routers.New(routers.Config{}) })
+	l := newLab(t, func() (*routers.Lab, error) { return routers.New(routers.Config{}) })
 	if err := errors.Join(
 		l.Namespace().Batch("link add uplink type veth peer name edge netns "+others.Namespace().Name(),
 			"address add 198.51.100.11/24 dev uplink", "address add 198.51.100.12/24 dev uplink", "address add 198.51.100.13/24 dev uplink",

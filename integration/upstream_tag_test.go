@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"github.com/tidegate/tidegate/bgp/setup"
-	"github.com/tidegate/tidegate/integration/lab"
+	"github.com/tidegate/tidegate/integration/routers"
 )
 
 // frrTagged is a route of somebody else in the table of the edge router, with the tag for transit-a.
@@ -32,9 +32,9 @@ protocol static tagged { ipv4 { import filter { bgp_community.add((65010, 9001))
 //
 //suite:slow
 func TestUpstreamTagOfOthers(t *testing.T) {
-	lab.Require(t)
+	routers.Require(t)
 	edge := netip.MustParseAddr("127.0.0.11")
-	providers := func(ctx context.Context, t *testing.T, l *lab.Lab) hearers {
+	providers := func(ctx context.Context, t *testing.T, l *routers.Lab) hearers {
 		if _, err := l.StartBIRDWith(ctx, birdNeighbours, 64510, netip.MustParseAddr("127.0.0.21")); err != nil {
 			t.Fatal(err)
 		}
@@ -42,9 +42,9 @@ func TestUpstreamTagOfOthers(t *testing.T) {
 	}
 	for _, tt := range []struct {
 		format setup.Format
-		start  func(ctx context.Context, t *testing.T, l *lab.Lab) hearers
+		start  func(ctx context.Context, t *testing.T, l *routers.Lab) hearers
 	}{
-		{setup.FRR, func(ctx context.Context, t *testing.T, l *lab.Lab) hearers {
+		{setup.FRR, func(ctx context.Context, t *testing.T, l *routers.Lab) hearers {
 			text, _ := setup.Print(setup.FRR, upstreamEdge(t))
 			text = frrOperator + frrTagged + exports(sessionUp(t, text, " neighbor tidegate-edge shutdown\n"))
 			if _, err := l.StartFRRWith(ctx, text, 65010, edge, netip.MustParseAddr("127.0.0.12"), netip.MustParseAddr("127.0.0.13")); err != nil {
@@ -52,7 +52,7 @@ func TestUpstreamTagOfOthers(t *testing.T) {
 			}
 			return providers(ctx, t, l)
 		}},
-		{setup.BIRD, func(ctx context.Context, t *testing.T, l *lab.Lab) hearers {
+		{setup.BIRD, func(ctx context.Context, t *testing.T, l *routers.Lab) hearers {
 			if _, err := l.StartFRRWith(ctx, frrNeighbours, 64510, netip.MustParseAddr("127.0.0.21"), netip.MustParseAddr("127.0.0.22"), netip.MustParseAddr("127.0.0.23")); err != nil {
 				t.Fatal(err)
 			}
@@ -64,7 +64,7 @@ func TestUpstreamTagOfOthers(t *testing.T) {
 			}
 			return heardByFRR(l)
 		}},
-		{setup.GoBGP, func(ctx context.Context, t *testing.T, l *lab.Lab) hearers {
+		{setup.GoBGP, func(ctx context.Context, t *testing.T, l *routers.Lab) hearers {
 			c := upstreamEdge(t)
 			for i := range c.Upstreams {
 				c.Upstreams[i].Neighbours = []netip.Addr{netip.AddrFrom4([4]byte{127, 0, 0, byte(21 + i)})}
@@ -85,7 +85,7 @@ func TestUpstreamTagOfOthers(t *testing.T) {
 		}},
 	} {
 		t.Run(string(tt.format), func(t *testing.T) {
-			l := newLab(t, func() (*lab.Lab, error) { return lab.New(lab.Config{}) })
+			l := newLab(t, func() (*routers.Lab, error) { return routers.New(routers.Config{}) })
 			ctx, cancel := context.WithTimeout(t.Context(), patience)
 			defer cancel()
 			heard := tt.start(ctx, t, l)

@@ -16,7 +16,7 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/bgp/setup"
 	"github.com/tidegate/tidegate/bgp/wanted"
-	"github.com/tidegate/tidegate/integration/lab"
+	"github.com/tidegate/tidegate/integration/routers"
 	"github.com/tidegate/tidegate/policy/space"
 )
 
@@ -47,7 +47,7 @@ func upstreamEdge(t *testing.T) setup.Config {
 	address := netip.MustParseAddr
 	return setup.Config{
 		Router: wanted.Router{
-			Name: "edge", Address: address("127.0.0.11"), Port: lab.Port, ASN: 65010, Carries: wanted.Upstream, IPv4: true, IPv6: true,
+			Name: "edge", Address: address("127.0.0.11"), Port: routers.Port, ASN: 65010, Carries: wanted.Upstream, IPv4: true, IPv6: true,
 			DiscardIPv4: address("192.0.2.66"), DiscardIPv6: address("100::1"),
 		},
 		MaxPrefix: 100, NodeASN: 65010, Nodes: []setup.Node{{Name: "n1", Address: address("127.0.0.1")}},
@@ -63,7 +63,7 @@ func upstreamEdge(t *testing.T) setup.Config {
 // announcer is gobgpd in the place of a node: it announces what a node would, and what it never would.
 type announcer struct {
 	t   *testing.T
-	lab *lab.Lab
+	lab *routers.Lab
 }
 
 const announcerConfig = `[global.config]
@@ -87,9 +87,9 @@ const announcerConfig = `[global.config]
       afi-safi-name = "ipv6-unicast"
 `
 
-func startAnnouncer(ctx context.Context, t *testing.T, l *lab.Lab, edge string) announcer {
+func startAnnouncer(ctx context.Context, t *testing.T, l *routers.Lab, edge string) announcer {
 	t.Helper()
-	if _, err := l.StartGoBGPWith(ctx, fmt.Sprintf(announcerConfig, edge, lab.Port), 65010, netip.MustParseAddr("127.0.0.1")); err != nil {
+	if _, err := l.StartGoBGPWith(ctx, fmt.Sprintf(announcerConfig, edge, routers.Port), 65010, netip.MustParseAddr("127.0.0.1")); err != nil {
 		t.Fatal(err)
 	}
 	return announcer{t, l}
@@ -276,8 +276,8 @@ func sessionUp(t *testing.T, text, shut string) string {
 //
 //suite:slow
 func TestUpstreamFRR(t *testing.T) {
-	lab.Require(t)
-	l := newLab(t, func() (*lab.Lab, error) { return lab.New(lab.Config{}) })
+	routers.Require(t)
+	l := newLab(t, func() (*routers.Lab, error) { return routers.New(routers.Config{}) })
 	ctx, cancel := context.WithTimeout(t.Context(), 2*patience)
 	defer cancel()
 	address := netip.MustParseAddr
@@ -336,8 +336,8 @@ func TestUpstreamFRR(t *testing.T) {
 //
 //suite:slow
 func TestUpstreamBIRD(t *testing.T) {
-	lab.Require(t)
-	l := newLab(t, func() (*lab.Lab, error) { return lab.New(lab.Config{}) })
+	routers.Require(t)
+	l := newLab(t, func() (*routers.Lab, error) { return routers.New(routers.Config{}) })
 	ctx, cancel := context.WithTimeout(t.Context(), 2*patience)
 	defer cancel()
 	address := netip.MustParseAddr
@@ -406,8 +406,8 @@ const gobgpOperator = `
 //
 //suite:slow
 func TestUpstreamGoBGP(t *testing.T) {
-	lab.Require(t)
-	l := newLab(t, func() (*lab.Lab, error) { return lab.New(lab.Config{}) })
+	routers.Require(t)
+	l := newLab(t, func() (*routers.Lab, error) { return routers.New(routers.Config{}) })
 	ctx, cancel := context.WithTimeout(t.Context(), 2*patience)
 	defer cancel()
 	c := upstreamEdge(t)
@@ -429,7 +429,7 @@ func TestUpstreamGoBGP(t *testing.T) {
 }
 
 // startSpeaker starts tidegate's own speaker in the place of a node: it speaks to the edge router from an address in the lab.
-func startSpeaker(ctx context.Context, t *testing.T, l *lab.Lab, edge setup.Config, node netip.Addr) (announce func(...*wanted.Route), now func() wanted.Instant) {
+func startSpeaker(ctx context.Context, t *testing.T, l *routers.Lab, edge setup.Config, node netip.Addr) (announce func(...*wanted.Route), now func() wanted.Instant) {
 	t.Helper()
 	relay, err := l.Relay(node, netip.AddrPortFrom(edge.Router.Address, edge.Router.Port))
 	if err != nil {
@@ -492,12 +492,12 @@ func upstreamRoute(t *testing.T, prefix string, notAfter wanted.Instant, upstrea
 //
 //suite:slow
 func TestUpstreamSpeaker(t *testing.T) {
-	lab.Require(t)
+	routers.Require(t)
 	ctx, cancel := context.WithTimeout(t.Context(), 2*patience)
 	defer cancel()
 	address := netip.MustParseAddr
 	node := address("127.0.0.1")
-	l := newLab(t, func() (*lab.Lab, error) { return lab.New(lab.Config{}) })
+	l := newLab(t, func() (*routers.Lab, error) { return routers.New(routers.Config{}) })
 	edge := upstreamEdge(t)
 	text, _ := setup.Print(setup.FRR, edge)
 	text = exports(enable(t, sessionUp(t, text, " neighbor tidegate-edge shutdown\n")))

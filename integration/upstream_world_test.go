@@ -14,10 +14,10 @@ import (
 
 	"google.golang.org/protobuf/types/known/durationpb"
 
-	"github.com/tidegate/tidegate/bgp/bgptest"
 	"github.com/tidegate/tidegate/bgp/flowspec"
-	"github.com/tidegate/tidegate/integration/lab"
+	"github.com/tidegate/tidegate/integration/routers"
 	"github.com/tidegate/tidegate/internal/cli/client"
+	"github.com/tidegate/tidegate/internal/lab/bgprouter"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -217,8 +217,8 @@ func (a *asking) startRouters(edge string) {
 	}
 	at := netip.AddrFrom4([4]byte{127, 0, 0, 15})
 	err := a.lab.Namespace().Do(func() (err error) {
-		a.witness, err = bgptest.NewRouter(bgptest.Config{
-			Addr: netip.AddrPortFrom(at, lab.Port), ASN: nodeASN, RouterID: at, Unicast: []flowspec.Family{flowspec.IPv4, flowspec.IPv6},
+		a.witness, err = bgprouter.NewRouter(bgprouter.Config{
+			Addr: netip.AddrPortFrom(at, routers.Port), ASN: nodeASN, RouterID: at, Unicast: []flowspec.Family{flowspec.IPv4, flowspec.IPv6},
 		})
 		return err
 	})

@@ -9,14 +9,14 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tidegate/tidegate/internal/detect/detecttest"
+	"github.com/tidegate/tidegate/internal/lab/sim"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 // The attack's page leads to the suggestion, and that to a filled-in start form.
 func TestSuggest(t *testing.T) {
 	began := time.Now().Truncate(time.Second).Add(-20 * time.Second)
-	s := newSiteWithFlows(t, &detecttest.Store{Since: began.Add(-5 * time.Minute), Streams: detecttest.OfficeWith(began, detecttest.Reflection())})
+	s := newSiteWithFlows(t, &sim.Store{Since: began.Add(-5 * time.Minute), Streams: sim.OfficeWith(began, sim.Reflection())})
 	if _, err := s.api.Mitigations.Start(t.Context(), &pb.StartRequest{
 		RequestId: "m", Reason: "test", Targets: []string{"203.0.113.9"}, Match: "proto tcp", Action: &pb.Action{Rate: "1Gbps"},
 	}); err != nil {

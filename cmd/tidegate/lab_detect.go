@@ -7,10 +7,10 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/tidegate/tidegate/api/client"
-	"github.com/tidegate/tidegate/integration/lab/detector"
-	"github.com/tidegate/tidegate/integration/lab/traffic"
 	usage "github.com/tidegate/tidegate/internal/cli/client" // the command line's own, beside that of detectors
 	"github.com/tidegate/tidegate/internal/cli/output"
+	"github.com/tidegate/tidegate/internal/lab/detector"
+	"github.com/tidegate/tidegate/internal/lab/traffic"
 )
 
 const labDetectLong = `Counts what comes in at an interface, before any firewall, and reports every address and vector above the threshold to the

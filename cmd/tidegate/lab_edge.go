@@ -8,9 +8,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	router "github.com/tidegate/tidegate/integration/lab/edge"
 	"github.com/tidegate/tidegate/internal/cli/client"
 	"github.com/tidegate/tidegate/internal/cli/output"
+	router "github.com/tidegate/tidegate/internal/lab/edge"
 )
 
 const labEdgeLong = `Runs an edge router: it waits for the BGP sessions of the controllers and has this machine's kernel enforce the rules that they

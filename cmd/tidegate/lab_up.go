@@ -6,10 +6,10 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/tidegate/tidegate/integration/lab/drill"
-	"github.com/tidegate/tidegate/integration/lab/topology"
 	"github.com/tidegate/tidegate/internal/cli/client"
 	"github.com/tidegate/tidegate/internal/cli/output"
+	"github.com/tidegate/tidegate/internal/lab/drill"
+	"github.com/tidegate/tidegate/internal/lab/topology"
 )
 
 func (a *app) labUp() *cobra.Command {

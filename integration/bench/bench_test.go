@@ -1,5 +1,5 @@
 // Package bench_test measures the latency, throughput and memory that users notice. `make bench` runs it and prints each figure with its
-// definition. Nodes are processes of the real binary with raft on disk and mutual TLS; routers are bgptest's, over loopback TCP.
+// definition. Nodes are processes of the real binary with raft on disk and mutual TLS; routers are bgprouter's, over loopback TCP.
 package bench_test
 
 import (

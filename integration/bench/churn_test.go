@@ -16,8 +16,8 @@ import (
 	"time"
 
 	"github.com/tidegate/tidegate/api/auth"
-	"github.com/tidegate/tidegate/bgp/bgptest"
 	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/internal/lab/bgprouter"
 	"github.com/tidegate/tidegate/policy/inventory"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
@@ -370,7 +370,7 @@ func (c *churn) settle() {
 	c.b.Helper()
 	ctx, cancel := context.WithTimeout(c.s.ctx, 5*time.Minute) // at the start they get three million rules
 	defer cancel()
-	err := c.router.WaitRoutes(ctx, func(t bgptest.Table) bool { return t.Len() == len(c.base) })
+	err := c.router.WaitRoutes(ctx, func(t bgprouter.Table) bool { return t.Len() == len(c.base) })
 	if err = cmp.Or(err, c.awaitOthers(ctx, c.base, 0)); err != nil {
 		c.b.Fatalf("%v\n%s", err, c.l.logs())
 	}

@@ -9,8 +9,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tidegate/tidegate/bgp/bgptest"
 	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/internal/lab/bgprouter"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -48,7 +48,7 @@ func flapPaced(c *churn, pace int) {
 // flapFull: the routers come back with a limit of prefixes that their documents do not name. The speakers go on looking for it for a minute
 // after the routers have the most urgent rules.
 func flapFull(c *churn, _ int) {
-	c.object(bgptest.Notification{Code: 6, Subcode: 1}, func(_ bgptest.Update, rules int) bool { return rules > len(c.base)*3/4 })
+	c.object(bgprouter.Notification{Code: 6, Subcode: 1}, func(_ bgprouter.Update, rules int) bool { return rules > len(c.base)*3/4 })
 	c.flap(3*time.Minute, slices.Sorted(slices.Values(c.base))[:len(c.base)/3])
 	c.judge("the speakers tried more rules", quantile(c.minute().took, 1))
 	if err := c.said("over_budget", len(c.base)/4, len(c.base)*2/3); err != nil {
@@ -61,7 +61,7 @@ func flapRejecting(c *churn, _ int) {
 	c.judge("the routers accepted their rules", quantile(c.minute().took, 1))
 	to := target(0, 20) // no other attack has it
 	bad := floodRule(c.b, to).Match.Key()
-	c.object(bgptest.Notification{Code: 3, Subcode: 10}, func(u bgptest.Update, _ int) bool { return slices.Contains(u.Keys, bad) })
+	c.object(bgprouter.Notification{Code: 3, Subcode: 10}, func(u bgprouter.Update, _ int) bool { return slices.Contains(u.Keys, bad) })
 	c.signal(c.starts, floodSignal("rejected", 1, pb.SignalKind_SIGNAL_KIND_START, to))
 	c.flap(5*time.Minute, c.base)
 	for minutes := 0; c.said("quarantined", 1, 1) != nil && minutes < 10; minutes++ {
@@ -116,9 +116,9 @@ func (c *churn) judge(happened string, late time.Duration) {
 }
 
 // object makes all routers but one end their later sessions with n, upon an UPDATE that they do not take.
-func (c *churn) object(n bgptest.Notification, to func(u bgptest.Update, rules int) bool) {
+func (c *churn) object(n bgprouter.Notification, to func(u bgprouter.Update, rules int) bool) {
 	for _, r := range c.others {
-		r.object(objection{n, to, bgptest.SessionID(len(r.Sessions()))})
+		r.object(objection{n, to, bgprouter.SessionID(len(r.Sessions()))})
 	}
 }
 

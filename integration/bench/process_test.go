@@ -19,10 +19,10 @@ import (
 
 	"github.com/tidegate/tidegate/api/auth"
 	"github.com/tidegate/tidegate/api/auth/pki"
-	"github.com/tidegate/tidegate/bgp/bgptest"
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/controller"
 	"github.com/tidegate/tidegate/internal/cli/client"
+	"github.com/tidegate/tidegate/internal/lab/bgprouter"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -294,7 +294,7 @@ func (n *node) metrics() (map[string]float64, error) {
 
 // router is an edge router that tells when a key arrives.
 type router struct {
-	*bgptest.Router
+	*bgprouter.Router
 	heard chan arrival
 }
 
@@ -309,15 +309,15 @@ type arrival struct {
 // key is sent to heard, which holds tell of them.
 func newRouter(b *testing.B, tell int) *router {
 	b.Helper()
-	return runRouter(b, tell, bgptest.Config{ASN: routerASN, Families: []flowspec.Family{flowspec.IPv4}})
+	return runRouter(b, tell, bgprouter.Config{ASN: routerASN, Families: []flowspec.Family{flowspec.IPv4}})
 }
 
-func runRouter(b *testing.B, tell int, cfg bgptest.Config) *router {
+func runRouter(b *testing.B, tell int, cfg bgprouter.Config) *router {
 	b.Helper()
 	r := &router{heard: make(chan arrival, tell)}
 	if tell > 0 {
 		known := make(map[flowspec.Key]bool)
-		cfg.OnUpdate = func(u bgptest.Update, t bgptest.Table) {
+		cfg.OnUpdate = func(u bgprouter.Update, t bgprouter.Table) {
 			for _, a := range u.Announced {
 				if !known[a.Key] {
 					known[a.Key] = true
@@ -333,7 +333,7 @@ func runRouter(b *testing.B, tell int, cfg bgptest.Config) *router {
 		}
 	}
 	var err error
-	if r.Router, err = bgptest.NewRouter(cfg); err != nil {
+	if r.Router, err = bgprouter.NewRouter(cfg); err != nil {
 		b.Fatal(err)
 	}
 	ctx, cancel := context.WithCancel(context.Background())
@@ -388,7 +388,7 @@ func (r *router) holds(ctx context.Context, b *testing.B, n, sessions int) {
 	b.Helper()
 	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
-	err := r.WaitRoutes(ctx, func(t bgptest.Table) bool {
+	err := r.WaitRoutes(ctx, func(t bgprouter.Table) bool {
 		if t.Len() != n {
 			return false
 		}

@@ -9,9 +9,9 @@ import (
 	"time"
 
 	"github.com/tidegate/tidegate/bgp"
-	"github.com/tidegate/tidegate/bgp/bgptest"
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/bgp/wanted"
+	"github.com/tidegate/tidegate/internal/lab/bgprouter"
 )
 
 // The figures that are bounds: what is promised of a resync, of a node's start and of its size.
@@ -47,7 +47,7 @@ func measureResync(b *testing.B, s *suite) {
 			b.Fatal(err)
 		}
 	}
-	heard := func(what string, cond func(bgptest.Table) bool) {
+	heard := func(what string, cond func(bgprouter.Table) bool) {
 		ctx, cancel := context.WithTimeout(s.ctx, patience)
 		defer cancel()
 		if err := r.WaitRoutes(ctx, cond); err != nil {
@@ -55,12 +55,12 @@ func measureResync(b *testing.B, s *suite) {
 		}
 	}
 	set(routes)
-	heard("the first rules", func(t bgptest.Table) bool { return t.Len() >= 2*resyncPace })
-	if err := r.Cut(bgptest.SessionID(1)); err != nil {
+	heard("the first rules", func(t bgprouter.Table) bool { return t.Len() >= 2*resyncPace })
+	if err := r.Cut(bgprouter.SessionID(1)); err != nil {
 		b.Fatal(err)
 	}
-	heard("the loss", func(t bgptest.Table) bool { return t.Len() == 0 })
-	heard("the resync", func(t bgptest.Table) bool { return t.Len() > 0 })
+	heard("the loss", func(t bgprouter.Table) bool { return t.Len() == 0 })
+	heard("the resync", func(t bgprouter.Table) bool { return t.Len() > 0 })
 	r.forget()
 	var took []time.Duration
 	next := time.NewTicker(50 * time.Millisecond)

@@ -6,8 +6,8 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/tidegate/tidegate/bgp/bgptest"
 	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/internal/lab/bgprouter"
 )
 
 // witness is a router that keeps one bit for each rule: the tables of 50 would take more of the machine than the nodes do, and would hold up
@@ -15,15 +15,15 @@ import (
 type witness struct {
 	*router
 	*keyNumbers
-	rules   map[bgptest.SessionID]*ruleSet // guarded by mu, as is objects
+	rules   map[bgprouter.SessionID]*ruleSet // guarded by mu, as is objects
 	objects objection
 }
 
 // objection is how a router ends sessions. The zero value ends none.
 type objection struct {
-	says  bgptest.Notification
-	to    func(u bgptest.Update, rules int) bool // an UPDATE that brings its session to so many rules
-	after bgptest.SessionID                      // it ends only later ones
+	says  bgprouter.Notification
+	to    func(u bgprouter.Update, rules int) bool // an UPDATE that brings its session to so many rules
+	after bgprouter.SessionID                      // it ends only later ones
 }
 
 // keyNumbers gives each key a number, the same for all witnesses.
@@ -69,14 +69,14 @@ func (s *ruleSet) put(number int, there bool) {
 
 func newWitness(b *testing.B, at netip.Addr, numbers *keyNumbers) *witness {
 	b.Helper()
-	w := &witness{keyNumbers: numbers, rules: make(map[bgptest.SessionID]*ruleSet)}
-	w.router = runRouter(b, 0, bgptest.Config{
+	w := &witness{keyNumbers: numbers, rules: make(map[bgprouter.SessionID]*ruleSet)}
+	w.router = runRouter(b, 0, bgprouter.Config{
 		ASN: routerASN, Families: []flowspec.Family{flowspec.IPv4}, Addr: netip.AddrPortFrom(at, 0), Forgets: true, OnUpdate: w.hear,
 	})
 	return w
 }
 
-func (w *witness) hear(u bgptest.Update, _ bgptest.Table) {
+func (w *witness) hear(u bgprouter.Update, _ bgprouter.Table) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	rules := w.rules[u.Session]

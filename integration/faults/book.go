@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
-	"github.com/tidegate/tidegate/integration/lab"
+	"github.com/tidegate/tidegate/integration/routers"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -38,7 +38,7 @@ type witness struct {
 	book   *book
 	name   string
 	clears bool // its rules go with the session, without a word on each of them
-	heard  []lab.Heard
+	heard  []routers.Heard
 	up     map[netip.Addr]bool
 }
 
@@ -78,16 +78,16 @@ func (b *book) witness(name string, clears bool) *witness {
 	return v
 }
 
-func (v *witness) hear(h lab.Heard) {
+func (v *witness) hear(h routers.Heard) {
 	v.book.mu.Lock()
 	defer v.book.mu.Unlock()
 	v.heard = append(v.heard, h)
 	switch h.Kind {
-	case lab.SessionUp:
+	case routers.SessionUp:
 		v.up[h.From] = true
-	case lab.SessionDown:
+	case routers.SessionDown:
 		v.up[h.From] = false
-	case lab.Announced, lab.Withdrawn, lab.Lost:
+	case routers.Announced, routers.Withdrawn, routers.Lost:
 	}
 }
 

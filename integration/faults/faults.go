@@ -6,7 +6,7 @@
 //
 // It owns the cluster (World), the faults (Faults), the workload and the judgement (Score). TestFaults runs each fault
 // in `make test`; command soak draws them at random for as long as it is told. It needs root, Linux and what
-// lab.RequireFaults names.
+// routers.RequireFaults names.
 package faults
 
 import (
@@ -25,9 +25,9 @@ import (
 
 	"github.com/tidegate/tidegate/api"
 	"github.com/tidegate/tidegate/api/auth"
-	"github.com/tidegate/tidegate/bgp/bgptest"
 	"github.com/tidegate/tidegate/bgp/flowspec"
-	"github.com/tidegate/tidegate/integration/lab"
+	"github.com/tidegate/tidegate/integration/routers"
+	"github.com/tidegate/tidegate/internal/lab/bgprouter"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -58,10 +58,10 @@ type Config struct {
 type node struct {
 	id       string
 	address  netip.Addr
-	site     *lab.Site
+	site     *routers.Site
 	file     string // its configuration
 	binary   string
-	process  *lab.Process
+	process  *routers.Process
 	starts   int
 	api      *grpc.ClientConn // of operators
 	admin    *grpc.ClientConn
@@ -72,9 +72,9 @@ type node struct {
 type World struct {
 	cfg      Config
 	rng      *rand.Rand // of the goroutine that injects
-	lab      *lab.Lab
+	lab      *routers.Lab
 	nodes    []*node
-	recorder *bgptest.Router
+	recorder *bgprouter.Router
 	book     *book
 	stop     context.CancelFunc // of everything that runs here
 	wg       sync.WaitGroup
@@ -107,7 +107,7 @@ func (w *World) start(ctx, run context.Context) error {
 		addresses = append(addresses, w.nodes[i].address)
 	}
 	var err error
-	if w.lab, err = lab.New(lab.Config{Neighbours: addresses, ASN: nodeASN}); err != nil {
+	if w.lab, err = routers.New(routers.Config{Neighbours: addresses, ASN: nodeASN}); err != nil {
 		return err
 	}
 	if err := w.lab.Bridge(subnetBits, hub(12), hub(14), hub(15), hub(254)); err != nil {
@@ -131,7 +131,7 @@ func (w *World) start(ctx, run context.Context) error {
 	return w.work.begin(ctx, run)
 }
 
-// startRouters starts the three that record. Only the one of package bgptest tells each UPDATE as it was on the wire; what
+// startRouters starts the three that record. Only the one of package bgprouter tells each UPDATE as it was on the wire; what
 // BIRD and gobgpd tell comes from their own logs.
 func (w *World) startRouters(run context.Context) error {
 	bird, gobgpd, own := w.book.witness("bird", false), w.book.witness("gobgpd", true), w.book.witness("recorder", true)
@@ -141,33 +141,33 @@ func (w *World) startRouters(run context.Context) error {
 	if _, err := w.lab.RecordGoBGP(run, hub(14), 65040, gobgpd.hear); err != nil {
 		return err
 	}
-	from, live := make(map[bgptest.SessionID]netip.Addr), make(map[netip.Addr]bgptest.SessionID)
+	from, live := make(map[bgprouter.SessionID]netip.Addr), make(map[netip.Addr]bgprouter.SessionID)
 	err := w.lab.Namespace().Do(func() (err error) {
-		w.recorder, err = bgptest.NewRouter(bgptest.Config{
-			Addr: netip.AddrPortFrom(hub(15), lab.Port), ASN: 65050, RouterID: hub(15), HoldTime: 30 * time.Second,
+		w.recorder, err = bgprouter.NewRouter(bgprouter.Config{
+			Addr: netip.AddrPortFrom(hub(15), routers.Port), ASN: 65050, RouterID: hub(15), HoldTime: 30 * time.Second,
 			ExtendedMessages: true, HistoryLimit: 1,
-			OnSession: func(s bgptest.Session) {
+			OnSession: func(s bgprouter.Session) {
 				// A node may reconnect before the end of its last session is reported.
 				old, up := live[s.RouterID], s.Down.IsZero()
 				if old != 0 && up != (old == s.ID) {
 					delete(live, s.RouterID)
 					delete(from, old)
-					own.hear(lab.Heard{At: time.Now(), From: s.RouterID, Kind: lab.SessionDown})
+					own.hear(routers.Heard{At: time.Now(), From: s.RouterID, Kind: routers.SessionDown})
 				}
 				if up {
 					live[s.RouterID], from[s.ID] = s.ID, s.RouterID
-					own.hear(lab.Heard{At: time.Now(), From: s.RouterID, Kind: lab.SessionUp})
+					own.hear(routers.Heard{At: time.Now(), From: s.RouterID, Kind: routers.SessionUp})
 				}
 			},
-			OnUpdate: func(u bgptest.Update, _ bgptest.Table) {
+			OnUpdate: func(u bgprouter.Update, _ bgprouter.Table) {
 				if !from[u.Session].IsValid() {
 					return
 				}
 				for _, r := range u.Announced {
-					own.hear(lab.Heard{At: u.At, From: from[u.Session], Key: r.Key})
+					own.hear(routers.Heard{At: u.At, From: from[u.Session], Key: r.Key})
 				}
 				for _, k := range u.Withdrawn {
-					own.hear(lab.Heard{At: u.At, From: from[u.Session], Kind: lab.Withdrawn, Key: k})
+					own.hear(routers.Heard{At: u.At, From: from[u.Session], Kind: routers.Withdrawn, Key: k})
 				}
 			},
 		})
@@ -281,7 +281,7 @@ func (w *World) configure(ctx context.Context) error {
 	}
 	ctx, cancel := context.WithTimeoutCause(ctx, calmWithin, errors.New("the documents cannot be applied"))
 	defer cancel()
-	return lab.Until(ctx, look, func(ctx context.Context) error {
+	return routers.Until(ctx, look, func(ctx context.Context) error {
 		return w.command(ctx, "apply", "-f", path, "--reason", "first inventory")
 	})
 }
@@ -379,7 +379,7 @@ func (w *World) leader(ctx context.Context) (*node, error) {
 	ctx, cancel := context.WithTimeoutCause(ctx, calmWithin, errors.New("nobody leads"))
 	defer cancel()
 	var found *node
-	err := lab.Until(ctx, look, func(ctx context.Context) error {
+	err := routers.Until(ctx, look, func(ctx context.Context) error {
 		var term uint64
 		for _, n := range w.nodes {
 			s, err := n.status(ctx)
@@ -400,7 +400,7 @@ func (w *World) leader(ctx context.Context) (*node, error) {
 func (w *World) calm(ctx context.Context) error {
 	ctx, cancel := context.WithTimeoutCause(ctx, calmWithin, fmt.Errorf("the cluster is not whole again after %v", calmWithin))
 	defer cancel()
-	return lab.Until(ctx, look, func(ctx context.Context) error {
+	return routers.Until(ctx, look, func(ctx context.Context) error {
 		leader := ""
 		var newest uint64
 		for _, n := range w.nodes {

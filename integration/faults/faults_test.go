@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/tidegate/tidegate/integration/faults"
-	"github.com/tidegate/tidegate/integration/lab"
+	"github.com/tidegate/tidegate/integration/routers"
 )
 
 // writeGap is how long nobody may be able to write after the leader is lost. An election takes a second or two; the rest
@@ -24,7 +24,7 @@ const writeGap = 30 * time.Second
 // and what three routers heard, over the whole run. FAULTS_SEED repeats a run, FAULTS_ONLY, an expression,
 // chooses faults by name, FAULTS_SCORE is a file for the scoreboard. FAULTS_PREVIOUS and FAULTS_FAULTY name programs that need not be built then.
 func TestFaults(t *testing.T) {
-	lab.RequireFaults(t)
+	routers.RequireFaults(t)
 	chosen := os.Getenv("FAULTS_ONLY")
 	if testing.Short() {
 		chosen = "^leader killed$"

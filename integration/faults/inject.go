@@ -11,7 +11,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/tidegate/tidegate/integration/lab"
+	"github.com/tidegate/tidegate/integration/routers"
 )
 
 // Fault is one way in which things break.
@@ -101,7 +101,7 @@ func (w *World) lost(ctx context.Context, t time.Time) error {
 func (w *World) written(ctx context.Context, t time.Time) (first time.Time, err error) {
 	ctx, cancel := context.WithTimeoutCause(ctx, settleWithin, errors.New("no write was answered"))
 	defer cancel()
-	err = lab.Until(ctx, look, func(context.Context) error {
+	err = routers.Until(ctx, look, func(context.Context) error {
 		if first = w.book.firstWrite(t); first.IsZero() {
 			return errors.New("none yet")
 		}
@@ -200,7 +200,7 @@ func killControllers(ctx context.Context, w *World) error {
 	for _, n := range w.nodes {
 		n.process.Kill()
 	}
-	if err := lab.Pause(ctx, 3*time.Second); err != nil {
+	if err := routers.Pause(ctx, 3*time.Second); err != nil {
 		return err
 	}
 	order := w.rng.Perm(len(w.nodes))
@@ -216,7 +216,7 @@ const settled = 500 * time.Millisecond
 func killAll(ctx context.Context, w *World) error {
 	defer w.impair("all processes killed", all)()
 	w.work.calls.Lock()
-	err := lab.Pause(ctx, settled)
+	err := routers.Pause(ctx, settled)
 	defer w.book.during(&w.book.dark, "all processes killed", all)()
 	for _, n := range w.nodes {
 		err = errors.Join(err, signal(n, syscall.SIGKILL))
@@ -266,7 +266,7 @@ func signalSpeaker(n *node, s syscall.Signal) error {
 func (w *World) gone(ctx context.Context, at netip.Addr, t time.Time) error {
 	ctx, cancel := context.WithTimeoutCause(ctx, calmWithin, errors.New("the session does not end"))
 	defer cancel()
-	return lab.Until(ctx, look/5, func(context.Context) error {
+	return routers.Until(ctx, look/5, func(context.Context) error {
 		w.book.mu.Lock()
 		defer w.book.mu.Unlock()
 		recorder := w.book.witnesses[len(w.book.witnesses)-1]
@@ -274,7 +274,7 @@ func (w *World) gone(ctx context.Context, at netip.Addr, t time.Time) error {
 			if h.At.Before(t) {
 				break
 			}
-			if h.Kind == lab.SessionDown && h.From == at {
+			if h.Kind == routers.SessionDown && h.From == at {
 				return nil
 			}
 		}
@@ -286,7 +286,7 @@ func (w *World) gone(ctx context.Context, at netip.Addr, t time.Time) error {
 func stopLeader(ctx context.Context, w *World) error {
 	return w.onLeader(ctx, "stopped", func(leader *node) error {
 		err := signal(leader, syscall.SIGSTOP)
-		err = errors.Join(err, w.lost(ctx, time.Now()), w.work.newLink(ctx), lab.Pause(ctx, 2*time.Second))
+		err = errors.Join(err, w.lost(ctx, time.Now()), w.work.newLink(ctx), routers.Pause(ctx, 2*time.Second))
 		return errors.Join(err, signal(leader, syscall.SIGCONT), w.calm(ctx))
 	})
 }

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
-	"github.com/tidegate/tidegate/integration/lab"
+	"github.com/tidegate/tidegate/integration/routers"
 )
 
 const (
@@ -121,7 +121,7 @@ type trace struct {
 	nodes  map[netip.Addr]bool   // now
 	twice  time.Time             // when two nodes announced it first
 	thrice time.Time             // when three did
-	pulled []lab.Heard           // withdrawals in so many words
+	pulled []routers.Heard       // withdrawals in so many words
 }
 
 // edge is a change: from then on it is announced, or is not.
@@ -156,12 +156,12 @@ func (t *trace) set(at time.Time, node netip.Addr, on bool) {
 func (v *witness) traces() map[flowspec.Key]*trace {
 	out := make(map[flowspec.Key]*trace)
 	for _, h := range v.heard {
-		if h.Kind == lab.SessionDown && v.clears {
+		if h.Kind == routers.SessionDown && v.clears {
 			for _, t := range out {
 				t.set(h.At, h.From, false)
 			}
 		}
-		if h.Kind == lab.SessionUp || h.Kind == lab.SessionDown {
+		if h.Kind == routers.SessionUp || h.Kind == routers.SessionDown {
 			continue
 		}
 		t := out[h.Key]
@@ -169,8 +169,8 @@ func (v *witness) traces() map[flowspec.Key]*trace {
 			t = &trace{of: make(map[netip.Addr][]edge), nodes: make(map[netip.Addr]bool)}
 			out[h.Key] = t
 		}
-		t.set(h.At, h.From, h.Kind == lab.Announced)
-		if h.Kind == lab.Withdrawn {
+		t.set(h.At, h.From, h.Kind == routers.Announced)
+		if h.Kind == routers.Withdrawn {
 			t.pulled = append(t.pulled, h)
 		}
 	}
@@ -208,7 +208,7 @@ func (w *World) Finish(ctx context.Context) (Score, error) {
 	last, cancel := context.WithTimeout(ctx, calmWithin)
 	defer cancel()
 	for _, n := range w.nodes {
-		if err := lab.Until(last, look, func(ctx context.Context) error {
+		if err := routers.Until(last, look, func(ctx context.Context) error {
 			if !w.work.readAt(ctx, n) {
 				return fmt.Errorf("%s does not tell what is active at the end", n.id)
 			}
@@ -232,7 +232,7 @@ func (w *World) Finish(ctx context.Context) (Score, error) {
 func (w *World) settle(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, 2*grace)
 	defer cancel()
-	return lab.Until(ctx, look, func(context.Context) error {
+	return routers.Until(ctx, look, func(context.Context) error {
 		w.book.mu.Lock()
 		defer w.book.mu.Unlock()
 		now := time.Now()

@@ -9,7 +9,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
-	"github.com/tidegate/tidegate/integration/lab"
+	"github.com/tidegate/tidegate/integration/routers"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -32,11 +32,13 @@ func TestJudgeFinds(t *testing.T) {
 		}
 		return r
 	}
-	up := func(s int, from netip.Addr) lab.Heard { return lab.Heard{At: at(s), From: from, Key: key} }
-	down := func(s int, from netip.Addr) lab.Heard {
-		return lab.Heard{At: at(s), From: from, Kind: lab.Withdrawn, Key: key}
+	up := func(s int, from netip.Addr) routers.Heard { return routers.Heard{At: at(s), From: from, Key: key} }
+	down := func(s int, from netip.Addr) routers.Heard {
+		return routers.Heard{At: at(s), From: from, Kind: routers.Withdrawn, Key: key}
 	}
-	session := func(s int, from netip.Addr) lab.Heard { return lab.Heard{At: at(s), From: from, Kind: lab.SessionDown} }
+	session := func(s int, from netip.Addr) routers.Heard {
+		return routers.Heard{At: at(s), From: from, Kind: routers.SessionDown}
+	}
 	type verdict struct {
 		Lost, Wrong, Unasked int
 		Absent, PastBound    time.Duration
@@ -48,39 +50,39 @@ func TestJudgeFinds(t *testing.T) {
 		name     string
 		writes   []*write
 		reads    []read
-		heard    []lab.Heard
+		heard    []routers.Heard
 		impaired []span
 		dark     []span
 		want     verdict
 	}{
 		{
 			name: "all is well", writes: good, reads: []read{shows(4), shows(5, "M1"), shows(8, "M1"), shows(9)},
-			heard: []lab.Heard{up(11, n1), up(12, n2), session(50, n1), up(60, n1), down(101, n1), down(102, n2)}, want: verdict{Linearizable: true},
+			heard: []routers.Heard{up(11, n1), up(12, n2), session(50, n1), up(60, n1), down(101, n1), down(102, n2)}, want: verdict{Linearizable: true},
 		},
-		{name: "a write is lost", writes: good[:1], reads: []read{shows(6)}, heard: []lab.Heard{up(11, n1)}, want: verdict{Lost: 1, Linearizable: true}},
-		{name: "a withdrawal is lost", writes: good, reads: []read{shows(9, "M1")}, heard: []lab.Heard{up(11, n1), down(101, n1)}, want: verdict{Lost: 1, Linearizable: true}},
+		{name: "a write is lost", writes: good[:1], reads: []read{shows(6)}, heard: []routers.Heard{up(11, n1)}, want: verdict{Lost: 1, Linearizable: true}},
+		{name: "a withdrawal is lost", writes: good, reads: []read{shows(9, "M1")}, heard: []routers.Heard{up(11, n1), down(101, n1)}, want: verdict{Lost: 1, Linearizable: true}},
 		{
 			name: "one node withdraws what is due", writes: good,
-			heard: []lab.Heard{up(11, n1), up(11, n2), down(50, n1), down(101, n2)}, want: verdict{Wrong: 1, Linearizable: true},
+			heard: []routers.Heard{up(11, n1), up(11, n2), down(50, n1), down(101, n2)}, want: verdict{Wrong: 1, Linearizable: true},
 		},
 		{
 			name: "all nodes' sessions end", writes: good,
-			heard: []lab.Heard{up(11, n1), up(11, n2), session(50, n1), session(52, n2), up(55, n1), down(101, n1)},
+			heard: []routers.Heard{up(11, n1), up(11, n2), session(50, n1), session(52, n2), up(55, n1), down(101, n1)},
 			want:  verdict{Absent: 3 * time.Second, Linearizable: true},
 		},
 		{
 			name: "and none of them runs, by the fault's own doing", writes: good,
-			heard: []lab.Heard{up(11, n1), session(50, n1), up(55, n1), down(101, n1)},
+			heard: []routers.Heard{up(11, n1), session(50, n1), up(55, n1), down(101, n1)},
 			dark:  []span{{start: at(49), end: at(56)}}, want: verdict{Linearizable: true},
 		},
 		{
 			name: "two sessions are ended at once, before the third node had it", writes: good,
-			heard:    []lab.Heard{up(11, n1), up(11, n2), session(13, n1), session(13, n2), up(14, n3), up(20, n1), down(101, n1), down(101, n3)},
+			heard:    []routers.Heard{up(11, n1), up(11, n2), session(13, n1), session(13, n2), up(14, n3), up(20, n1), down(101, n1), down(101, n3)},
 			impaired: []span{{node: n1, start: at(12), end: at(20)}, {node: n2, start: at(13), end: at(20)}}, want: verdict{Linearizable: true},
 		},
 		{
 			name: "and when the third node had it, too, but loses it", writes: good,
-			heard: []lab.Heard{
+			heard: []routers.Heard{
 				up(11, n1), up(11, n2), up(12, n3), session(13, n1), session(13, n2), session(15, n3), up(18, n3), down(101, n3),
 			},
 			impaired: []span{{node: n1, start: at(12), end: at(20)}, {node: n2, start: at(13), end: at(20)}},
@@ -88,41 +90,41 @@ func TestJudgeFinds(t *testing.T) {
 		},
 		{
 			name: "one session is ended by a fault and the other by itself", writes: good,
-			heard:    []lab.Heard{up(11, n1), up(11, n2), session(13, n1), session(13, n2), up(14, n3), down(101, n3)},
+			heard:    []routers.Heard{up(11, n1), up(11, n2), session(13, n1), session(13, n2), up(14, n3), down(101, n3)},
 			impaired: []span{{node: n1, start: at(12), end: at(20)}}, want: verdict{Absent: time.Second, Linearizable: true},
 		},
 		{
 			name: "it comes too late", writes: good,
-			heard: []lab.Heard{up(41, n1), down(101, n1)}, want: verdict{Absent: 10 * time.Second, Linearizable: true},
+			heard: []routers.Heard{up(41, n1), down(101, n1)}, want: verdict{Absent: 10 * time.Second, Linearizable: true},
 		},
 		{name: "it never comes", writes: good, want: verdict{Absent: 69 * time.Second, Linearizable: true}},
 		{
 			name: "it stays", writes: good,
-			heard: []lab.Heard{up(11, n1), down(131, n1)}, want: verdict{PastBound: 10 * time.Second, Linearizable: true},
+			heard: []routers.Heard{up(11, n1), down(131, n1)}, want: verdict{PastBound: 10 * time.Second, Linearizable: true},
 		},
 		{
 			name: "it stays at a node that is cut off", writes: good, impaired: []span{{node: n1, start: at(90), end: at(125)}},
-			heard: []lab.Heard{up(11, n1), down(131, n1)}, want: verdict{Linearizable: true},
+			heard: []routers.Heard{up(11, n1), down(131, n1)}, want: verdict{Linearizable: true},
 		},
 		{
 			name: "it stays while another node is cut off", writes: good, impaired: []span{{node: n2, start: at(90), end: at(125)}},
-			heard: []lab.Heard{up(11, n1), down(131, n1)}, want: verdict{PastBound: 10 * time.Second, Linearizable: true},
+			heard: []routers.Heard{up(11, n1), down(131, n1)}, want: verdict{PastBound: 10 * time.Second, Linearizable: true},
 		},
 		{
 			name: "nobody asked for it", writes: nil,
-			heard: []lab.Heard{up(11, n1)}, want: verdict{Unasked: 1, Linearizable: true},
+			heard: []routers.Heard{up(11, n1)}, want: verdict{Unasked: 1, Linearizable: true},
 		},
 		{
 			name:   "two starts win",
-			writes: []*write{begin(1, 10, "M1", 5), begin(2, 20, "M2", 6)}, heard: []lab.Heard{up(11, n1)}, want: verdict{},
+			writes: []*write{begin(1, 10, "M1", 5), begin(2, 20, "M2", 6)}, heard: []routers.Heard{up(11, n1)}, want: verdict{},
 		},
 		{
 			name:   "a withdrawal finds it over while it is active",
-			writes: []*write{begin(1, 10, "M1", 5), end(2, 20, "M1", "mitigation_over", 0)}, heard: []lab.Heard{up(11, n1)}, want: verdict{},
+			writes: []*write{begin(1, 10, "M1", 5), end(2, 20, "M1", "mitigation_over", 0)}, heard: []routers.Heard{up(11, n1)}, want: verdict{},
 		},
 		{
 			name:   "a start that overlaps finds it",
-			writes: []*write{begin(1, 10, "M1", 5), begin(2, 10, "M1", 0)}, heard: []lab.Heard{up(11, n1)}, want: verdict{Linearizable: true},
+			writes: []*write{begin(1, 10, "M1", 5), begin(2, 10, "M1", 0)}, heard: []routers.Heard{up(11, n1)}, want: verdict{Linearizable: true},
 		},
 	}
 	for _, tt := range tests {
@@ -206,9 +208,9 @@ func TestEveryUpdateIsJudged(t *testing.T) {
 			}
 			v := b.witness("recorder", true)
 			for _, second := range row.updates {
-				h := lab.Heard{At: at(max(second, -second)), From: hub(1), Key: key}
+				h := routers.Heard{At: at(max(second, -second)), From: hub(1), Key: key}
 				if second < 0 {
-					h.Kind = lab.Withdrawn
+					h.Kind = routers.Withdrawn
 				}
 				v.hear(h)
 			}

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
-	"github.com/tidegate/tidegate/integration/lab"
+	"github.com/tidegate/tidegate/integration/routers"
 )
 
 const (
@@ -48,7 +48,7 @@ func (b *book) judgeUpdates(s *Score, v *witness, byKey map[flowspec.Key]*life) 
 			advertised[p] = true
 			continue
 		}
-		if withdrawn[p] = withdrawn[p] || h.Kind == lab.Withdrawn; h.Kind != lab.Announced {
+		if withdrawn[p] = withdrawn[p] || h.Kind == routers.Withdrawn; h.Kind != routers.Announced {
 			continue
 		}
 		end, dst := m.end, destination(h.Key)

@@ -15,7 +15,7 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/types/known/durationpb"
 
-	"github.com/tidegate/tidegate/integration/lab"
+	"github.com/tidegate/tidegate/integration/routers"
 	"github.com/tidegate/tidegate/internal/config/manifest"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
@@ -165,7 +165,7 @@ func pauseSpeaker(_ context.Context, _ *World, n *node, during func() error) err
 
 // cutRouters restarts a speaker that cannot reach the routers. BIRD keeps the rules of its predecessor.
 func cutRouters(_ context.Context, _ *World, n *node, during func() error) error {
-	return errors.Join(n.site.Filter(fmt.Sprint("tcp sport ", lab.Port)), signalSpeaker(n, syscall.SIGKILL), during(), n.site.Filter())
+	return errors.Join(n.site.Filter(fmt.Sprint("tcp sport ", routers.Port)), signalSpeaker(n, syscall.SIGKILL), during(), n.site.Filter())
 }
 
 // restartAlone cuts a controller off from raft, so that its speaker follows the other nodes. Then the speaker restarts and reaches only
@@ -178,7 +178,7 @@ func restartAlone(diskFull bool) impairment {
 			defer func() { err = errors.Join(err, n.site.Do(func() error { return os.Remove(filler) })) }()
 		}
 		return errors.Join(err, n.site.Filter("tcp dport 7500"), during(), isolate(ctx, w, n, func() error {
-			return errors.Join(signalSpeaker(n, syscall.SIGKILL), lab.Pause(ctx, 5*time.Second))
+			return errors.Join(signalSpeaker(n, syscall.SIGKILL), routers.Pause(ctx, 5*time.Second))
 		}))
 	}
 }

@@ -11,7 +11,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/tidegate/tidegate/integration/lab"
+	"github.com/tidegate/tidegate/integration/routers"
 )
 
 // roomLasts is how long a log may go on in the room that its files have.
@@ -28,7 +28,7 @@ func fillDisk(ctx context.Context, w *World) error {
 		full, cancel := context.WithTimeout(ctx, roomLasts)
 		defer cancel()
 		var stalled error
-		err := lab.Until(full, look, func(context.Context) error {
+		err := routers.Until(full, look, func(context.Context) error {
 			if time.Since(filled) > giveWay && w.book.firstWrite(time.Now().Add(-giveWay)).IsZero() {
 				stalled = fmt.Errorf("no write was answered for %v while the disk of %s was full", giveWay, leader.id)
 			}
@@ -37,7 +37,7 @@ func fillDisk(ctx context.Context, w *World) error {
 			}
 			return nil
 		})
-		err = errors.Join(err, stalled, w.work.newLink(ctx), lab.Pause(ctx, 6*time.Second))
+		err = errors.Join(err, stalled, w.work.newLink(ctx), routers.Pause(ctx, 6*time.Second))
 		_, silent := w.written(ctx, time.Now())
 		err = errors.Join(err, silent)
 		if e := leader.site.Do(func() error { return os.Remove(filler) }); e != nil {

@@ -7,8 +7,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/tidegate/tidegate/bgp/bgptest"
-	"github.com/tidegate/tidegate/integration/lab"
+	"github.com/tidegate/tidegate/integration/routers"
+	"github.com/tidegate/tidegate/internal/lab/bgprouter"
 )
 
 // silence lets nodes lose what matches of the packets that others send them, until the returned function is called. That fails
@@ -42,7 +42,7 @@ func (w *World) cut(ctx context.Context, deaf map[*node][]*node) error {
 	if err != nil {
 		return err
 	}
-	return errors.Join(w.lost(ctx, time.Now()), w.work.newLink(ctx), lab.Pause(ctx, 2*time.Second), end(), w.calm(ctx))
+	return errors.Join(w.lost(ctx, time.Now()), w.work.newLink(ctx), routers.Pause(ctx, 2*time.Second), end(), w.calm(ctx))
 }
 
 // isolateLeader cuts the leader off from the other nodes; clients and routers reach it.
@@ -87,7 +87,7 @@ func bridgePartition(ctx context.Context, w *World) error {
 		return err
 	}
 	_, err = w.written(ctx, time.Now())
-	return errors.Join(err, w.work.newLink(ctx), lab.Pause(ctx, 2*time.Second), end(), w.calm(ctx))
+	return errors.Join(err, w.work.newLink(ctx), routers.Pause(ctx, 2*time.Second), end(), w.calm(ctx))
 }
 
 // term is the one in which the leader leads.
@@ -99,7 +99,7 @@ func (w *World) term(ctx context.Context) (uint64, error) {
 	ctx, cancel := context.WithTimeoutCause(ctx, calmWithin, errors.New("the leader does not answer"))
 	defer cancel()
 	var term uint64
-	err = lab.Until(ctx, look, func(ctx context.Context) error {
+	err = routers.Until(ctx, look, func(ctx context.Context) error {
 		s, err := leader.status(ctx)
 		term = s.GetTerm()
 		return err
@@ -122,7 +122,7 @@ func loseTenth(ctx context.Context, w *World) error {
 	if err != nil {
 		return err
 	}
-	err = lab.Pause(ctx, 8*time.Second)
+	err = routers.Pause(ctx, 8*time.Second)
 	after, e := w.term(ctx)
 	w.cfg.Log("  terms begun in 8 s under loss: %d", after-before)
 	_, silent := w.written(ctx, time.Now())
@@ -130,7 +130,7 @@ func loseTenth(ctx context.Context, w *World) error {
 }
 
 // live is the session of the recorder with a node.
-func (w *World) live(n *node) (bgptest.SessionID, error) {
+func (w *World) live(n *node) (bgprouter.SessionID, error) {
 	for _, s := range slices.Backward(w.recorder.Sessions()) {
 		if s.RouterID == n.address && s.Down.IsZero() {
 			return s.ID, nil
@@ -150,7 +150,7 @@ func resetSessions(ctx context.Context, w *World) error {
 			}
 			t := time.Now()
 			if i == 0 {
-				err = w.recorder.Reset(id, bgptest.Notification{Code: 6, Subcode: 4})
+				err = w.recorder.Reset(id, bgprouter.Notification{Code: 6, Subcode: 4})
 			} else {
 				err = w.recorder.Cut(id)
 			}
@@ -180,7 +180,7 @@ func sendMalformed(ctx context.Context, w *World) error {
 					return fmt.Errorf("update %d: %w", i+j, err)
 				}
 			}
-			return errors.Join(lab.Pause(ctx, 200*time.Millisecond), w.calm(ctx))
+			return errors.Join(routers.Pause(ctx, 200*time.Millisecond), w.calm(ctx))
 		}()
 		if err != nil {
 			return fmt.Errorf("after update %d: %w", i, err)

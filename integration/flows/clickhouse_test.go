@@ -19,7 +19,7 @@ import (
 	"time"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
-	"github.com/tidegate/tidegate/integration/lab"
+	"github.com/tidegate/tidegate/integration/routers"
 	"github.com/tidegate/tidegate/internal/flow"
 	"github.com/tidegate/tidegate/internal/flow/clickhouse"
 	"github.com/tidegate/tidegate/internal/flow/flowstest"
@@ -47,7 +47,7 @@ func startClickHouse(t *testing.T) *engine {
 	}
 	module := filepath.Join(cache, "tidegate", "clickhouse-26.7.3", "package")
 	if _, err := os.Stat(module); err != nil {
-		lab.Missing(t, "the engine of ClickHouse (make clickhouse)")
+		routers.Missing(t, "the engine of ClickHouse (make clickhouse)")
 	}
 	cmd := exec.CommandContext(t.Context(), "node", "testdata/clickhouse.js", module, t.TempDir())
 	cmd.Stderr = os.Stderr

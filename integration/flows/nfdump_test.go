@@ -19,11 +19,11 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tidegate/tidegate/integration/lab"
+	"github.com/tidegate/tidegate/integration/routers"
 	"github.com/tidegate/tidegate/internal/flow"
-	"github.com/tidegate/tidegate/internal/flow/decode/decodetest"
 	"github.com/tidegate/tidegate/internal/flow/flowstest"
 	"github.com/tidegate/tidegate/internal/flow/nfdump"
+	"github.com/tidegate/tidegate/internal/lab/sim"
 )
 
 // captureLimit is how long one run of nfcapd may take.
@@ -33,7 +33,7 @@ const captureLimit = 30 * time.Second
 func TestNfdump(t *testing.T) {
 	t.Parallel()
 	if _, err := exec.LookPath("nfcapd"); err != nil {
-		lab.Missing(t, "nfdump")
+		routers.Missing(t, "nfdump")
 	}
 	// nfcapd names its file after the hour in which it runs, so all runs must fit in one. Near the end of an hour, wait for the next.
 	hour := time.Now().UTC().Add(4 * captureLimit).Truncate(time.Hour)
@@ -69,11 +69,11 @@ func TestNfdump(t *testing.T) {
 func statusDatagrams() [][]byte {
 	var records [][]byte
 	for status := range forwardingStatuses {
-		f := decodetest.Flow{Source: netip.MustParseAddr("198.18.0.1"), Destination: netip.MustParseAddr("192.0.2.1"), Protocol: 17, SourcePort: status, Packets: 1, Bytes: 100}
-		records = append(records, append(decodetest.Record(f), byte(status)))
+		f := sim.Flow{Source: netip.MustParseAddr("198.18.0.1"), Destination: netip.MustParseAddr("192.0.2.1"), Protocol: 17, SourcePort: status, Packets: 1, Bytes: 100}
+		records = append(records, append(sim.Record(f), byte(status)))
 	}
-	template := decodetest.Set(0, decodetest.Template(256, append(decodetest.FlowFields(false), decodetest.Field{Element: 89, Length: 1})...))
-	return [][]byte{decodetest.V9(time.Now(), 1, template, decodetest.Set(256, records...)), decodetest.V9(time.Now(), 1, template)}
+	template := sim.Set(0, sim.Template(256, append(sim.FlowFields(false), sim.Field{Element: 89, Length: 1})...))
+	return [][]byte{sim.V9(time.Now(), 1, template, sim.Set(256, records...)), sim.V9(time.Now(), 1, template)}
 }
 
 // capture runs nfcapd until it has written the flows of some datagrams to dir.
@@ -119,7 +119,7 @@ func capture(t *testing.T, dir string, all [][]byte, options ...string) {
 			t.Fatal(err)
 		}
 	}
-	if err := lab.Until(ctx, time.Millisecond, func(context.Context) error { return drained(to.Port()) }); err != nil {
+	if err := routers.Until(ctx, time.Millisecond, func(context.Context) error { return drained(to.Port()) }); err != nil {
 		t.Error(err) // the log of nfcapd follows
 	}
 	// nfcapd misses a signal that comes just before it reads its socket, so the signal is repeated.
@@ -139,29 +139,29 @@ func capture(t *testing.T, dir string, all [][]byte, options ...string) {
 // datagrams encodes IPv4 flows as NetFlow v5 and IPv6 flows as v9.
 // The last datagram has no flows: nfcapd discards the one that it has just read when it gets SIGTERM.
 func datagrams(all []flow.Row) [][]byte {
-	var four []decodetest.Flow
+	var four []sim.Flow
 	var six [][]byte
 	for _, f := range all {
 		input, _ := strconv.Atoi(f.Input)
 		output, _ := strconv.Atoi(f.Output)
-		one := decodetest.Flow{
+		one := sim.Flow{
 			Source: f.Source, Destination: f.Destination, Protocol: f.Protocol, TCPFlags: f.TCPFlags, SourcePort: f.SourcePort, DestinationPort: f.DestinationPort,
 			Input: uint16(input), Output: uint16(output), Packets: uint32(f.Packets / rate), Bytes: uint32(f.Bytes / rate),
 		}
 		if f.Source.Is4() {
 			four = append(four, one)
 		} else {
-			six = append(six, decodetest.Record(one))
+			six = append(six, sim.Record(one))
 		}
 	}
 	now := time.Now()
-	template := decodetest.V9(now, 1, decodetest.Set(0, decodetest.Template(256, decodetest.FlowFields(true)...)))
+	template := sim.V9(now, 1, sim.Set(0, sim.Template(256, sim.FlowFields(true)...)))
 	out := [][]byte{template}
 	for some := range slices.Chunk(four, 20) { // few datagrams, or the kernel has no room for them
-		out = append(out, decodetest.V5(now, rate, some...))
+		out = append(out, sim.V5(now, rate, some...))
 	}
 	for some := range slices.Chunk(six, 20) {
-		out = append(out, decodetest.V9(now, 1, decodetest.Set(256, some...)))
+		out = append(out, sim.V9(now, 1, sim.Set(256, some...)))
 	}
 	return append(out, template)
 }

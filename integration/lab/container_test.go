@@ -14,8 +14,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tidegate/tidegate/integration/lab/netns"
-	"github.com/tidegate/tidegate/integration/lab/topology"
+	"github.com/tidegate/tidegate/integration/routers"
+	"github.com/tidegate/tidegate/internal/lab/netns"
+	"github.com/tidegate/tidegate/internal/lab/topology"
 )
 
 // engine is Docker's, in a network, a process tree and mounts of its own: neither its bridge nor what it does to the
@@ -39,7 +40,7 @@ func startEngine(t *testing.T, options ...string) *engine {
 		}
 	}
 	if len(missing) > 0 {
-		Missing(t, missing...)
+		routers.Missing(t, missing...)
 	}
 	ns, err := netns.NewWithMounts()
 	if err != nil {
@@ -131,7 +132,7 @@ func (e *engine) until(t *testing.T, patience time.Duration, try func(context.Co
 	t.Helper()
 	ctx, cancel := context.WithTimeoutCause(t.Context(), patience, fmt.Errorf("waited %s in vain", patience))
 	defer cancel()
-	if err := Until(ctx, 200*time.Millisecond, try); err != nil {
+	if err := routers.Until(ctx, 200*time.Millisecond, try); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -206,7 +207,7 @@ func program(t *testing.T) string {
 	t.Helper()
 	path := os.Getenv("TIDEGATE_BIN")
 	if path == "" {
-		Missing(t, "TIDEGATE_BIN, the path of a program that make build made")
+		routers.Missing(t, "TIDEGATE_BIN, the path of a program that make build made")
 	}
 	return path
 }

@@ -14,7 +14,8 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/tidegate/tidegate/bgp/profile"
-	"github.com/tidegate/tidegate/integration/lab/topology"
+	"github.com/tidegate/tidegate/integration/routers"
+	"github.com/tidegate/tidegate/internal/lab/topology"
 )
 
 // frrImage makes an image of this machine's bgpd, as witness.sh does of BIRD.
@@ -73,15 +74,15 @@ expect:
 //
 //suite:slow
 func TestDeployedAttack(t *testing.T) {
-	Require(t)
+	routers.Require(t)
 	e := startEngine(t, "--bridge=none", "--iptables=false")
 	dir := copyLab(t, e)
-	file, routers := filepath.Join(dir, TopologyFile), filepath.Join(dir, "inventory", "routers.yaml")
+	file, documents := filepath.Join(dir, TopologyFile), filepath.Join(dir, "inventory", "routers.yaml")
 	before, rest, _ := strings.Cut(read(t, file), "    witness:\n")
 	_, after, _ := strings.Cut(rest, "    # eth1 has")
 	write(t, file, before+"    witness: {mgmt-ipv4: 10.250.0.13}\n    # eth1 has"+after)
-	edges, _, _ := strings.Cut(read(t, routers), "---\n# Hears")
-	write(t, routers, edges)
+	edges, _, _ := strings.Cut(read(t, documents), "---\n# Hears")
+	write(t, documents, edges)
 	deploy(t, e, file, nil)
 	scenario := filepath.Join(dir, "attack.yaml")
 	write(t, scenario, oneAttack)
@@ -94,7 +95,7 @@ func TestDeployedAttack(t *testing.T) {
 
 // TestDeployedContainers is TestDeployedAttack with a router of another make: FRR, which runs what "tidegate router setup" prints.
 func TestDeployedContainers(t *testing.T) {
-	Require(t)
+	routers.Require(t)
 	e := startEngine(t)
 	e.must(t, "./witness.sh")
 	e.must(t, "sh", "-c", frrImage)
@@ -148,7 +149,7 @@ func ownLab(t *testing.T, e *engine) string {
 	if err := os.Symlink(program(t), filepath.Join(dir, "tidegate")); err != nil {
 		t.Fatal(err)
 	}
-	file, routers := filepath.Join(dir, TopologyFile), filepath.Join(dir, "inventory", "routers.yaml")
+	file, documents := filepath.Join(dir, TopologyFile), filepath.Join(dir, "inventory", "routers.yaml")
 	text := read(t, file)
 	before, rest, _ := strings.Cut(text, "    edge2:\n")
 	_, after, _ := strings.Cut(rest, "    # Hears what")
@@ -157,9 +158,9 @@ func ownLab(t *testing.T, e *engine) string {
 		"--route 2001:db8:100::/48=2001:db8:fffe::3 ", "--mirror eth3=eth5 --mirror eth4=eth5 --route 2001:db8:100::/48=2001:db8:fffe::3 ",
 	).Replace(after)
 	write(t, file, strings.ReplaceAll(before, " --mirror eth1=eth3", "")+frrEdge+"    # Hears what"+after)
-	edge1, edge2, _ := strings.Cut(read(t, routers), "name: edge2")
-	write(t, routers, edge1+"name: edge2"+strings.Replace(edge2, "profile: linux-edge-pbr", "profile: frr", 1))
-	side := e.must(t, program(t), "router", "setup", "edge2", "--format", "frr", "-f", routers, "--asn", "65001",
+	edge1, edge2, _ := strings.Cut(read(t, documents), "name: edge2")
+	write(t, documents, edge1+"name: edge2"+strings.Replace(edge2, "profile: linux-edge-pbr", "profile: frr", 1))
+	side := e.must(t, program(t), "router", "setup", "edge2", "--format", "frr", "-f", documents, "--asn", "65001",
 		"--node", "n1=10.250.0.1", "--node", "n2=10.250.0.2", "--node", "n3=10.250.0.3")
 	write(t, filepath.Join(dir, "frr.conf"), "router bgp 65010\n bgp router-id 10.250.0.12\n"+side)
 	return dir

@@ -1,3 +1,4 @@
+// Package lab holds the topology of the drills, as files for `tidegate lab`, containerlab and compose.
 package lab
 
 import "embed"

@@ -13,6 +13,8 @@ import (
 	"time"
 
 	"github.com/google/go-cmp/cmp"
+
+	"github.com/tidegate/tidegate/integration/routers"
 )
 
 // shell runs a script of bash in a directory, for 30 minutes at most, and returns what it printed.
@@ -34,7 +36,7 @@ func shell(t *testing.T, dir, script string, args ...string) string {
 //suite:slow
 func TestRelease(t *testing.T) {
 	if _, err := os.Stat("../../bin/tools/nfpm"); err != nil {
-		Missing(t, "nfpm (make tools)")
+		routers.Missing(t, "nfpm (make tools)")
 	}
 	e := startEngine(t)
 	dir := shell(t, ".", "git rev-parse --show-toplevel")
@@ -110,7 +112,7 @@ func TestGoInstall(t *testing.T) {
 	if err := os.WriteFile(filepath.Join(empty, "node.yaml"), []byte(file), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	l, err := NewLocal()
+	l, err := routers.NewLocal()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -121,7 +123,7 @@ func TestGoInstall(t *testing.T) {
 	}
 	ctx, cancel := context.WithTimeoutCause(t.Context(), time.Minute, errors.New("it does not lead"))
 	defer cancel()
-	if err := Until(ctx, 100*time.Millisecond, func(ctx context.Context) error {
+	if err := routers.Until(ctx, 100*time.Millisecond, func(ctx context.Context) error {
 		r, err := l.Run(ctx, []string{"TIDEGATE_SERVER=127.0.0.1:7400", "TIDEGATE_TLS_DIR=" + filepath.Join(empty, "data", "pki", "admin")}, tidegate, "cluster", "status")
 		if err == nil && (r.Code != 0 || !strings.Contains(r.Stdout, "serving")) {
 			err = errors.New(r.Stdout + r.Stderr)

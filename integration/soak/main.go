@@ -16,7 +16,7 @@ import (
 	"time"
 
 	"github.com/tidegate/tidegate/integration/faults"
-	"github.com/tidegate/tidegate/integration/lab"
+	"github.com/tidegate/tidegate/integration/routers"
 )
 
 // epoch is how long one cluster lives: then it is judged, and the next one begins with the next seed.
@@ -43,7 +43,7 @@ func run(ctx context.Context, args []string) error {
 	if err := flags.Parse(args); err != nil {
 		return fmt.Errorf("cannot read flags: %w", err)
 	}
-	if missing := lab.AbsentForFaults(); len(missing) > 0 {
+	if missing := routers.AbsentForFaults(); len(missing) > 0 {
 		return fmt.Errorf("cannot run: needs %s (see make setup)", strings.Join(missing, ", "))
 	}
 	dir, err := os.MkdirTemp("", "tidegate-soak-")

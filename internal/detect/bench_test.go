@@ -9,8 +9,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tidegate/tidegate/internal/detect/detecttest"
 	"github.com/tidegate/tidegate/internal/flow/decode"
+	"github.com/tidegate/tidegate/internal/lab/sim"
 )
 
 // BenchmarkDetect plays 100,000 flows/s from random sources to random addresses of 20,000 customers: two minutes of learning, then a
@@ -21,8 +21,8 @@ func BenchmarkDetect(b *testing.B) {
 	for i := range all {
 		all[i] = Customer{ID: strconv.Itoa(i), Capacity: 5e8, Prefixes: []netip.Prefix{netip.PrefixFrom(netip.AddrFrom4([4]byte{10, byte(i >> 8), byte(i)}), 24)}}
 	}
-	office := detecttest.Office()
-	usual, floods := []detecttest.Stream{office[0].Imitation(0), office[4].Imitation(0)}, []detecttest.Stream{detecttest.Reflection(), detecttest.Resets()}
+	office := sim.Office()
+	usual, floods := []sim.Stream{office[0].Imitation(0), office[4].Imitation(0)}, []sim.Stream{sim.Reflection(), sim.Resets()}
 	for b.Loop() {
 		d, r := New(Config{Memory: 320 << 20}, slog.New(slog.DiscardHandler)), rand.New(rand.NewPCG(1, 1))
 		d.SetCustomers(all)

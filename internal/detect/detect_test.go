@@ -13,9 +13,9 @@ import (
 	"time"
 	"unsafe"
 
-	"github.com/tidegate/tidegate/internal/detect/detecttest"
 	"github.com/tidegate/tidegate/internal/detect/signature"
 	"github.com/tidegate/tidegate/internal/flow/decode"
+	"github.com/tidegate/tidegate/internal/lab/sim"
 )
 
 var (
@@ -38,7 +38,7 @@ type world struct {
 	clock  time.Time
 	random *rand.Rand
 	output bytes.Buffer
-	usual  []detecttest.Stream
+	usual  []sim.Stream
 	export func(*decode.Flow)
 }
 
@@ -48,7 +48,7 @@ func newWorld(t *testing.T, config string) *world {
 	if err != nil {
 		t.Fatal(err)
 	}
-	w := &world{clock: time.Unix(1e9, 0), random: rand.New(rand.NewPCG(1, 1)), usual: detecttest.Office(), export: func(*decode.Flow) {}}
+	w := &world{clock: time.Unix(1e9, 0), random: rand.New(rand.NewPCG(1, 1)), usual: sim.Office(), export: func(*decode.Flow) {}}
 	w.Detector = New(Config{Settings: settings, Memory: 32 << 20}, slog.New(slog.NewTextHandler(&w.output, nil)))
 	w.SetCustomers(customers)
 	return w
@@ -61,15 +61,15 @@ func learned(t *testing.T, config string) *world {
 	return w
 }
 
-func (w *world) send(target netip.Prefix, streams ...detecttest.Stream) {
-	for _, r := range detecttest.Sample(w.random, target, 2000, 1, streams...) {
+func (w *world) send(target netip.Prefix, streams ...sim.Stream) {
+	for _, r := range sim.Sample(w.random, target, 2000, 1, streams...) {
 		f := flowOf(r)
 		w.export(f)
 		w.Add(w.clock, f)
 	}
 }
 
-func (w *world) play(seconds int, target netip.Prefix, event ...detecttest.Stream) (reports []Report) {
+func (w *world) play(seconds int, target netip.Prefix, event ...sim.Stream) (reports []Report) {
 	for range seconds {
 		w.send(host, w.usual...)
 		w.send(target, event...)
@@ -90,7 +90,7 @@ func silent(t *testing.T, reports []Report) {
 }
 
 // defended checks that the last report stops the vectors and spares the office.
-func defended(t *testing.T, reports []Report, target netip.Prefix, vectors ...detecttest.Stream) Report {
+func defended(t *testing.T, reports []Report, target netip.Prefix, vectors ...sim.Stream) Report {
 	t.Helper()
 	if len(reports) == 0 {
 		t.Fatal("no report")
@@ -99,7 +99,7 @@ func defended(t *testing.T, reports []Report, target netip.Prefix, vectors ...de
 	if r.Ended || !slices.Equal(r.Targets, []netip.Prefix{target}) {
 		t.Fatalf("got %+v, want an attack on %s", r, target)
 	}
-	for i, s := range append(vectors, detecttest.Office()...) {
+	for i, s := range append(vectors, sim.Office()...) {
 		if share := s.Matched(target, r.Result.Matches()); i < len(vectors) && share < 0.95 || i >= len(vectors) && share > 0.05 {
 			t.Fatalf("%v matches %.0f %% of %s", r.Result.Matches(), 100*share, s.Name)
 		}
@@ -114,14 +114,14 @@ func ended(reports []Report) bool {
 func TestHostsAndCarpets(t *testing.T) {
 	for _, target := range []string{"10.1.2.9/32", "10.1.2.8/30", "10.1.2.0/24", "10.1.7.7/32", "2001:db8::9/128", "2001:db8::/120"} {
 		t.Run(target, func(t *testing.T) {
-			defended(t, learned(t, "{}").play(3, prefix(target), detecttest.Reflection()), prefix(target), detecttest.Reflection())
+			defended(t, learned(t, "{}").play(3, prefix(target), sim.Reflection()), prefix(target), sim.Reflection())
 		})
 	}
-	silent(t, learned(t, "{}").play(5, prefix("198.51.100.1/32"), detecttest.Reflection()))
+	silent(t, learned(t, "{}").play(5, prefix("198.51.100.1/32"), sim.Reflection()))
 }
 
 func TestCarpetBelowTheThresholdOfEachZone(t *testing.T) {
-	w, flood, targets := learned(t, "{}"), detecttest.Reflection(), map[netip.Prefix]bool{}
+	w, flood, targets := learned(t, "{}"), sim.Reflection(), map[netip.Prefix]bool{}
 	flood.PPS = 8000
 	for range 40 {
 		for i := range byte(16) {
@@ -137,30 +137,30 @@ func TestCarpetBelowTheThresholdOfEachZone(t *testing.T) {
 }
 
 func TestReportedRateFollowsTheRamp(t *testing.T) {
-	w, weak := learned(t, "{}"), detecttest.Reflection()
+	w, weak := learned(t, "{}"), sim.Reflection()
 	weak.PPS /= 5
 	defended(t, w.play(3, host, weak), host, weak)
-	if r := defended(t, w.play(5, host, detecttest.Reflection()), host); r.Result.Excess.Bits < 1.5e9 {
+	if r := defended(t, w.play(5, host, sim.Reflection()), host); r.Result.Excess.Bits < 1.5e9 {
 		t.Errorf("got %s", r.Result.Explanation)
 	}
 }
 
 func TestSurgeNextToAnAttack(t *testing.T) {
 	w := learned(t, "{}")
-	backup := detecttest.Stream{PPS: 50e3, Protocol: 6, Size: detecttest.Values{{1500}}, Flags: detecttest.Values{{16}}, Sources: 1, Flows: 1}
+	backup := sim.Stream{PPS: 50e3, Protocol: 6, Size: sim.Values{{1500}}, Flags: sim.Values{{16}}, Sources: 1, Flows: 1}
 	silent(t, w.play(10, prefix("10.1.2.77/32"), backup))
 	var reports []Report
 	for range 12 {
 		w.send(prefix("10.1.2.77/32"), backup)
-		reports = append(reports, w.play(1, host, detecttest.Reflection())...)
+		reports = append(reports, w.play(1, host, sim.Reflection())...)
 	}
-	if r := defended(t, reports, host, detecttest.Reflection()); len(r.Result.Signatures) != 1 {
+	if r := defended(t, reports, host, sim.Reflection()); len(r.Result.Signatures) != 1 {
 		t.Errorf("got %v", r.Result.Matches())
 	}
 }
 
 func TestPulsesShiftAndEnd(t *testing.T) {
-	w, first, second := learned(t, "{}"), detecttest.Reflection(), detecttest.Resets()
+	w, first, second := learned(t, "{}"), sim.Reflection(), sim.Resets()
 	reports := slices.Concat(w.play(8, host, first), w.play(50, host), w.play(8, host, first))
 	for i := range reports {
 		defended(t, reports[:i+1], host, first)
@@ -178,7 +178,7 @@ func TestPulsesShiftAndEnd(t *testing.T) {
 func TestAttackOutlastsBlindness(t *testing.T) {
 	t.Run("sampled behind the filter", func(t *testing.T) {
 		w := learned(t, "{}")
-		w.play(4, host, detecttest.Reflection())
+		w.play(4, host, sim.Reflection())
 		if r := defended(t, w.play(blindHold, host), host); !strings.Contains(r.Result.Explanation, "may hide") || !ended(w.play(60, host)) {
 			t.Errorf("got %q, want it held and then ended", r.Result.Explanation)
 		}
@@ -186,17 +186,17 @@ func TestAttackOutlastsBlindness(t *testing.T) {
 	t.Run("silent exporter", func(t *testing.T) {
 		w := learned(t, "{}")
 		w.export = func(f *decode.Flow) { f.Dropped = f.SourcePort == 19 }
-		w.play(6, host, detecttest.Reflection())
+		w.play(6, host, sim.Reflection())
 		w.usual = nil
 		r := defended(t, w.play(2*blindHold, host), host)
-		if w.usual = detecttest.Office(); !strings.Contains(r.Result.Explanation, "silent") || !ended(w.play(endAfter, host)) {
+		if w.usual = sim.Office(); !strings.Contains(r.Result.Explanation, "silent") || !ended(w.play(endAfter, host)) {
 			t.Errorf("got %q, want it held until the exporter is back", r.Result.Explanation)
 		}
 	})
 }
 
 func TestImitationIsReportedWithoutSignatures(t *testing.T) {
-	reports := learned(t, "{}").play(12, host, detecttest.Office()[1].Imitation(600e3))
+	reports := learned(t, "{}").play(12, host, sim.Office()[1].Imitation(600e3))
 	if r := defended(t, reports, host); r.Result.Verdict != signature.Inseparable || r.Result.Signatures != nil {
 		t.Errorf("got %+v", r)
 	}
@@ -204,11 +204,11 @@ func TestImitationIsReportedWithoutSignatures(t *testing.T) {
 
 func TestShiftToImitationKeepsRulesAndAlerts(t *testing.T) {
 	w, last := learned(t, "{}"), map[string]Report{}
-	first := defended(t, w.play(3, host, detecttest.Reflection()), host)
-	for _, r := range w.play(25, host, detecttest.Office()[1].Imitation(600e3)) {
+	first := defended(t, w.play(3, host, sim.Reflection()), host)
+	for _, r := range w.play(25, host, sim.Office()[1].Imitation(600e3)) {
 		last[r.ID] = r
 	}
-	defended(t, []Report{last[first.ID]}, host, detecttest.Reflection())
+	defended(t, []Report{last[first.ID]}, host, sim.Reflection())
 	if rest := last[first.ID+restSuffix]; rest.Result.Verdict != signature.Inseparable || rest.Result.Vector != "syn_flood" {
 		t.Errorf("got %+v", rest)
 	}
@@ -219,8 +219,8 @@ func TestShiftToImitationKeepsRulesAndAlerts(t *testing.T) {
 
 func TestReflectionAtStartIsNotLearned(t *testing.T) {
 	w := newWorld(t, "{}")
-	silent(t, w.play(85, host, detecttest.Reflection()))
-	defended(t, w.play(15, host, detecttest.Reflection()), host, detecttest.Reflection())
+	silent(t, w.play(85, host, sim.Reflection()))
+	defended(t, w.play(15, host, sim.Reflection()), host, sim.Reflection())
 }
 
 func TestUnreliableFigures(t *testing.T) {
@@ -238,7 +238,7 @@ func TestUnreliableFigures(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			w := learned(t, "{}")
 			w.export = tt.export
-			silent(t, append(w.play(1, host, detecttest.Reflection()), w.play(10, host)...))
+			silent(t, append(w.play(1, host, sim.Reflection()), w.play(10, host)...))
 			if !strings.Contains(w.output.String(), tt.warning) {
 				t.Errorf("no warning with %q in %q", tt.warning, w.output.String())
 			}
@@ -256,7 +256,7 @@ func TestSettings(t *testing.T) {
 		"{observe: true, customers: [{id: office, observe: false}]}": "mitigated",
 	} {
 		got := "ignored"
-		for _, r := range learned(t, config).play(3, host, detecttest.Reflection()) {
+		for _, r := range learned(t, config).play(3, host, sim.Reflection()) {
 			got = map[bool]string{true: "observed", false: "mitigated"}[r.Observe]
 		}
 		if got != want {
@@ -285,7 +285,7 @@ func FuzzParseSettings(f *testing.F) {
 
 func TestRestart(t *testing.T) {
 	w, file := learned(t, "{}"), filepath.Join(t.TempDir(), "baselines")
-	before := defended(t, w.play(3, host, detecttest.Reflection()), host)
+	before := defended(t, w.play(3, host, sim.Reflection()), host)
 	if err := w.snapshot().save(file); err != nil {
 		t.Fatal(err)
 	}
@@ -294,8 +294,8 @@ func TestRestart(t *testing.T) {
 		t.Fatal(err)
 	}
 	w.SetCustomers(customers)
-	reports := w.play(3, host, detecttest.Resets(), detecttest.Office()[4].Imitation(100e3))
-	if r := defended(t, reports, host, detecttest.Reflection(), detecttest.Resets()); r.ID != before.ID {
+	reports := w.play(3, host, sim.Resets(), sim.Office()[4].Imitation(100e3))
+	if r := defended(t, reports, host, sim.Reflection(), sim.Resets()); r.ID != before.ID {
 		t.Errorf("the attack %s became %s", before.ID, r.ID)
 	}
 	if w.SetCustomers(nil); !ended(w.play(1, host)) {
@@ -325,7 +325,7 @@ func TestRandomDestinationsStayWithinMemory(t *testing.T) {
 	w := newWorld(t, "learn: 30s")
 	w.Detector = New(Config{Settings: w.settings, Memory: memory}, w.log)
 	w.SetCustomers([]Customer{{ID: "large", Prefixes: []netip.Prefix{prefix("10.0.0.0/8")}}})
-	scan := detecttest.Resets()
+	scan := sim.Resets()
 	for range 60 {
 		w.send(host, w.usual...)
 		for range 500 {
@@ -340,5 +340,5 @@ func TestRandomDestinationsStayWithinMemory(t *testing.T) {
 	if used > memory {
 		t.Errorf("%d bytes in use", used)
 	}
-	defended(t, w.play(3, host, detecttest.Reflection()), host, detecttest.Reflection())
+	defended(t, w.play(3, host, sim.Reflection()), host, sim.Reflection())
 }

@@ -11,7 +11,7 @@ import (
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/integration/faketime"
-	"github.com/tidegate/tidegate/internal/detect/detecttest"
+	"github.com/tidegate/tidegate/internal/lab/sim"
 	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -48,7 +48,7 @@ func TestRunAcrossAnOutage(t *testing.T) {
 		done := make(chan error)
 		go func() { done <- w.Run(ctx, c, file) }()
 		<-time.After(time.Second / 2)
-		play := func(seconds int, event ...detecttest.Stream) {
+		play := func(seconds int, event ...sim.Stream) {
 			for range seconds {
 				w.clock = <-time.After(time.Second)
 				w.send(host, append(event, w.usual...)...)
@@ -59,10 +59,10 @@ func TestRunAcrossAnOutage(t *testing.T) {
 			t.Errorf("nothing was saved after learning: %v", err)
 		}
 		c.down.Store(true)
-		play(20, detecttest.Reflection())
-		play(20, detecttest.Resets())
+		play(20, sim.Reflection())
+		play(20, sim.Resets())
 		c.down.Store(false)
-		play(60, detecttest.Resets())
+		play(60, sim.Resets())
 		play(endAfter + 30)
 		stop()
 		if err := <-done; err != nil || len(c.signals) < 2 {

@@ -15,8 +15,8 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/controller"
 	"github.com/tidegate/tidegate/integration/faketime"
-	"github.com/tidegate/tidegate/internal/detect/detecttest"
 	"github.com/tidegate/tidegate/internal/detect/refine"
+	"github.com/tidegate/tidegate/internal/lab/sim"
 	"github.com/tidegate/tidegate/internal/monitor/traffic"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
@@ -36,7 +36,7 @@ type world struct {
 }
 
 // run plays a test in which one flood has just begun, and another replaces it after ten seconds.
-func run(t *testing.T, first, then []detecttest.Stream, test func(*world)) {
+func run(t *testing.T, first, then []sim.Stream, test func(*world)) {
 	faketime.Test(t, func(t *testing.T) {
 		start := time.Now()
 		w := &world{Cluster: apitest.NewCluster(start, controller.Member{ID: "n1"}), t: t, book: traffic.New(traffic.Config{}), signal: attack.Signal{
@@ -54,11 +54,11 @@ func run(t *testing.T, first, then []detecttest.Stream, test func(*world)) {
 				Validation: inventory.ValidationDisabled, Profile: "bird", MaxPrefix: 1000,
 			},
 		}})
-		store := &detecttest.Store{Since: start.Add(-3 * time.Minute), Fault: w.fault, Streams: func(at time.Time) []detecttest.Stream {
+		store := &sim.Store{Since: start.Add(-3 * time.Minute), Fault: w.fault, Streams: func(at time.Time) []sim.Stream {
 			if at.Sub(start) >= 10*time.Second {
-				return append(detecttest.Office(), then...)
+				return append(sim.Office(), then...)
 			}
-			return detecttest.OfficeWith(start.Add(-3*time.Second), first...)(at)
+			return sim.OfficeWith(start.Add(-3*time.Second), first...)(at)
 		}}
 		w.refiner = refine.New(refine.Deps{
 			Store: store, State: w.State, Leads: func() bool { return !w.follows.Load() }, Traffic: w.book, Now: time.Now, Logger: slog.New(slog.DiscardHandler),
@@ -112,7 +112,7 @@ func (w *world) pass(seconds int) {
 }
 
 // want checks which policy's mitigation is active, and what it matches.
-func (w *world) want(name string, stopped ...detecttest.Stream) {
+func (w *world) want(name string, stopped ...sim.Stream) {
 	w.t.Helper()
 	var got string
 	var matches []flowspec.Match
@@ -129,15 +129,15 @@ func (w *world) want(name string, stopped ...detecttest.Stream) {
 			w.t.Errorf("%v misses %s", matches, s.Name)
 		}
 	}
-	for _, s := range detecttest.Office() {
+	for _, s := range sim.Office() {
 		if name == "signature" && s.Matched(w.signal.Targets[0], matches) > 0.05 {
 			w.t.Errorf("%v hits %s", matches, s.Name)
 		}
 	}
 }
 
-func reflection() []detecttest.Stream { return []detecttest.Stream{detecttest.Reflection()} }
-func resets() []detecttest.Stream     { return []detecttest.Stream{detecttest.Resets()} }
+func reflection() []sim.Stream { return []sim.Stream{sim.Reflection()} }
+func resets() []sim.Stream     { return []sim.Stream{sim.Resets()} }
 
 func TestVectorShift(t *testing.T) {
 	for name, between := range map[string]func(*world){
@@ -192,7 +192,7 @@ func TestFilterHidesAttack(t *testing.T) {
 }
 
 func TestSurge(t *testing.T) {
-	surge := detecttest.Office()
+	surge := sim.Office()
 	for i := range surge {
 		surge[i].PPS *= 7
 	}

@@ -9,13 +9,13 @@ import (
 	"testing"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
-	"github.com/tidegate/tidegate/internal/detect/detecttest"
 	"github.com/tidegate/tidegate/internal/detect/signature"
+	"github.com/tidegate/tidegate/internal/lab/sim"
 )
 
 type (
-	stream = detecttest.Stream
-	values = detecttest.Values
+	stream = sim.Stream
+	values = sim.Values
 )
 
 var hosts = []netip.Prefix{netip.MustParsePrefix("203.0.113.9/32"), netip.MustParsePrefix("2001:db8::9/128")}
@@ -25,17 +25,17 @@ func input(seed uint64, event ...stream) signature.Input {
 	r := rand.New(rand.NewPCG(seed, 1))
 	window := func(seconds float64, streams []stream) signature.Window {
 		w := signature.Window{Seconds: seconds}
-		for _, record := range detecttest.Sample(r, hosts[seed%2], 1500, seconds, streams...) {
+		for _, record := range sim.Sample(r, hosts[seed%2], 1500, seconds, streams...) {
 			w.Samples = append(w.Samples, signature.FromRecord(record))
 		}
 		return w
 	}
-	return signature.Input{Baseline: window(90, detecttest.Office()), Current: window(3, append(detecttest.Office(), event...)), Capacity: 8e8}
+	return signature.Input{Baseline: window(90, sim.Office()), Current: window(3, append(sim.Office(), event...)), Capacity: 8e8}
 }
 
 func checkSpared(t *testing.T, seed uint64, r signature.Result) {
 	t.Helper()
-	for _, s := range detecttest.Office() {
+	for _, s := range sim.Office() {
 		if lost := s.Matched(hosts[seed%2], r.Matches()); lost > 0.05 {
 			t.Errorf("seed %d: %v matches %.0f %% of %s", seed, r.Matches(), 100*lost, s.Name)
 		}
@@ -43,14 +43,14 @@ func checkSpared(t *testing.T, seed uint64, r signature.Result) {
 }
 
 func TestPropertySeparable(t *testing.T) {
-	few := detecttest.Office()[0].Imitation(400e3)
+	few := sim.Office()[0].Imitation(400e3)
 	few.Sources, few.Crowd = 5, 8
 	for name, tt := range map[string]struct {
 		rules   int
 		vectors []stream
 	}{
-		"reflection":                    {1, []stream{detecttest.Reflection()}},
-		"two protocols":                 {2, []stream{detecttest.Reflection(), detecttest.Resets()}},
+		"reflection":                    {1, []stream{sim.Reflection()}},
+		"two protocols":                 {2, []stream{sim.Reflection(), sim.Resets()}},
 		"few flows with changing ports": {1, []stream{{PPS: 200e3, Protocol: 17, To: values{{9}}, Size: values{{1300}}, Sources: 2, Flows: 3}}},
 		"few sources":                   {5, []stream{few}},
 		"one size to the tunnel":        {1, []stream{{PPS: 300e3, Protocol: 17, To: values{{1194}}, Size: values{{777}}}}},
@@ -85,7 +85,7 @@ func TestPropertySeparable(t *testing.T) {
 }
 
 func TestPropertyImitationIsNeverDiscarded(t *testing.T) {
-	for _, s := range detecttest.Office() {
+	for _, s := range sim.Office() {
 		for seed := range uint64(16) {
 			if r := signature.Derive(input(seed, s.Imitation(700e3))); r.Verdict != signature.Inseparable || r.Signatures != nil {
 				t.Errorf("%s, seed %d: %s, %v", s.Name, seed, r.Verdict, r.Matches())
@@ -98,7 +98,7 @@ func TestPropertyImitationIsNeverDiscarded(t *testing.T) {
 func TestPropertyOverlapSparesServices(t *testing.T) {
 	for seed := range uint64(150) {
 		r := rand.New(rand.NewPCG(seed, 2))
-		flood, low := detecttest.Office()[seed%5].Imitation(400e3), 40+r.IntN(500)
+		flood, low := sim.Office()[seed%5].Imitation(400e3), 40+r.IntN(500)
 		flood.Size = values{{low, low + r.IntN(900)}}
 		if r.IntN(3) == 0 {
 			flood.To = values{{1, 2000 + r.IntN(60000)}}
@@ -108,7 +108,7 @@ func TestPropertyOverlapSparesServices(t *testing.T) {
 }
 
 func TestVerdictsWithoutSignatures(t *testing.T) {
-	office := detecttest.Office()
+	office := sim.Office()
 	busy, spoofed := office[0], office[4]
 	busy.PPS, spoofed.PPS, spoofed.Flows, spoofed.Sources = 90e3, 400e3, 0, 3
 	with := func(in signature.Input, change func(*signature.Input)) signature.Input {
@@ -128,7 +128,7 @@ func TestVerdictsWithoutSignatures(t *testing.T) {
 			func(in *signature.Input) { in.Capacity = 0 }), signature.Surge},
 		"spoofed partners": {input(0, spoofed), signature.Inseparable},
 		"a weak flood":     {input(0, stream{PPS: 12e3, Protocol: 47, Size: values{{900}}}), signature.TooFewSamples},
-		"no baseline":      {signature.Input{Current: input(0, detecttest.Reflection()).Current}, signature.NoBaseline},
+		"no baseline":      {signature.Input{Current: input(0, sim.Reflection()).Current}, signature.NoBaseline},
 		"ordinary SYNs to a host without samples": {with(input(0, stream{PPS: 500e3, Protocol: 6, To: values{{8448}}, Size: values{{60}}, Flags: values{{2}}}),
 			func(in *signature.Input) {
 				in.Baseline.Samples = nil
@@ -142,7 +142,7 @@ func TestVerdictsWithoutSignatures(t *testing.T) {
 				in.Baseline.Samples[i].Count, in.Baseline.Samples[i].Length = 9, 1085
 			}
 		}), signature.Inseparable},
-		"invalid weights": {with(input(0, detecttest.Reflection()), func(in *signature.Input) {
+		"invalid weights": {with(input(0, sim.Reflection()), func(in *signature.Input) {
 			for i := range in.Current.Samples {
 				in.Current.Samples[i].Packets = []float64{0, -1, math.NaN(), math.Inf(1)}[i%4]
 			}

@@ -13,11 +13,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tidegate/tidegate/internal/detect/detecttest"
 	"github.com/tidegate/tidegate/internal/detect/signature"
 	"github.com/tidegate/tidegate/internal/detect/suggest"
 	"github.com/tidegate/tidegate/internal/flow"
-	"github.com/tidegate/tidegate/internal/flow/decode/decodetest"
+	"github.com/tidegate/tidegate/internal/lab/sim"
 )
 
 func at(second int) time.Time { return time.Date(2026, 12, 21, 3, 0, second, 0, time.UTC) }
@@ -27,8 +26,8 @@ func victim() *suggest.Victim {
 }
 
 // attacked returns a store in which a reflection begins at second 0.
-func attacked(since int) *detecttest.Store {
-	return &detecttest.Store{Since: at(since), Streams: detecttest.OfficeWith(at(0), detecttest.Reflection())}
+func attacked(since int) *sim.Store {
+	return &sim.Store{Since: at(since), Streams: sim.OfficeWith(at(0), sim.Reflection())}
 }
 
 type samplerFunc func(context.Context, flow.SampleQuery) (*flow.Samples, error)
@@ -42,11 +41,11 @@ func wantDefended(t *testing.T, r *suggest.Result, err error, packets float64) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	flood, target := detecttest.Reflection(), victim().Targets[0]
+	flood, target := sim.Reflection(), victim().Targets[0]
 	if flood.Matched(target, r.Matches()) < 0.95 || math.Abs(r.Excess.Packets/packets-1) > 0.15 {
 		t.Errorf("the attack is not stopped, or its rate is wrong: %+v", r)
 	}
-	for _, s := range detecttest.Office() {
+	for _, s := range sim.Office() {
 		if s.Matched(target, r.Matches()) > 0.05 {
 			t.Errorf("%v hits %s", r.Matches(), s.Name)
 		}
@@ -54,13 +53,13 @@ func wantDefended(t *testing.T, r *suggest.Result, err error, packets float64) {
 }
 
 func TestDerive(t *testing.T) {
-	during := func(floods func(second float64) bool) *detecttest.Store {
+	during := func(floods func(second float64) bool) *sim.Store {
 		s := attacked(-900)
-		s.Streams = func(t time.Time) []detecttest.Stream {
+		s.Streams = func(t time.Time) []sim.Stream {
 			if floods(t.Sub(at(0)).Seconds()) {
-				return append(detecttest.Office(), detecttest.Reflection())
+				return append(sim.Office(), sim.Reflection())
 			}
-			return detecttest.Office()
+			return sim.Office()
 		}
 		return s
 	}
@@ -122,7 +121,7 @@ func captureOf(t *testing.T, from, to int, link uint32) string {
 	}
 	words(0xa1b2c3d4, 4<<16|2, 0, 0, 128, link)
 	for _, r := range s.Records {
-		frame := decodetest.Frame(decodetest.Flow{
+		frame := sim.Frame(sim.Flow{
 			Source: r.Source, Destination: r.Destination, Protocol: r.Protocol, TCPFlags: r.TCPFlags, SourcePort: r.SourcePort, DestinationPort: r.DestinationPort,
 		}, 0)
 		binary.BigEndian.PutUint16(frame[16:], uint16(r.Bytes))

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/tidegate/tidegate/internal/flow"
-	"github.com/tidegate/tidegate/internal/flow/decode/decodetest"
+	"github.com/tidegate/tidegate/internal/lab/sim"
 )
 
 // TestCrash restarts a collector without a shutdown: within an hour, and between writing an hour and the next checkpoint.
@@ -15,7 +15,7 @@ func TestCrash(t *testing.T) {
 	dir := t.TempDir()
 	b := newBench(t, dir, noon)
 	for minute := 1; minute <= 60; minute++ {
-		b.hear(1, decodetest.Flow{Source: link, Destination: web, Protocol: 6, Input: 3, Packets: 1, Bytes: 100})
+		b.hear(1, sim.Flow{Source: link, Destination: web, Protocol: 6, Input: 3, Packets: 1, Bytes: 100})
 		b.until(b.clock.Add(time.Minute))
 		if minute < 60 {
 			b.checkpoint()

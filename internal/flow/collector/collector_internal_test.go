@@ -18,8 +18,8 @@ import (
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/internal/flow"
-	"github.com/tidegate/tidegate/internal/flow/decode/decodetest"
 	"github.com/tidegate/tidegate/internal/flow/flowstest"
+	"github.com/tidegate/tidegate/internal/lab/sim"
 )
 
 var (
@@ -51,9 +51,9 @@ func newBench(t testing.TB, dir string, at time.Time) *bench {
 }
 
 // hear receives a datagram of NetFlow v5 at a sampling rate.
-func (b *bench) hear(rate uint16, list ...decodetest.Flow) {
+func (b *bench) hear(rate uint16, list ...sim.Flow) {
 	b.mu.Lock()
-	b.receive(router, decodetest.V5(b.clock, rate, list...))
+	b.receive(router, sim.V5(b.clock, rate, list...))
 	b.mu.Unlock()
 	for _, f := range list {
 		b.twin.Add(flow.Row{
@@ -111,7 +111,7 @@ func TestPropertyAnswers(t *testing.T) {
 	for minute := range 8 {
 		b.until(noon.Add(time.Duration(minute) * time.Minute))
 		for range 10 {
-			f := decodetest.Flow{
+			f := sim.Flow{
 				Source: netip.AddrFrom4([4]byte{198, 18, byte(r.IntN(3)), byte(r.IntN(4))}), Destination: netip.AddrFrom4([4]byte{203, 0, 113, byte(r.IntN(4))}),
 				Protocol: []uint8{1, 6, 17}[r.IntN(3)], SourcePort: ports[r.IntN(5)], DestinationPort: ports[r.IntN(5)],
 				Output: uint16(r.IntN(2) + 1), Packets: uint32(r.IntN(9) + 1),
@@ -152,8 +152,8 @@ func TestPropertyAnswers(t *testing.T) {
 func TestEarlierMinutes(t *testing.T) {
 	b := newBench(t, t.TempDir(), noon)
 	for range 20 {
-		b.hear(10, decodetest.Flow{Source: web, Destination: server, Protocol: 6, TCPFlags: 2, SourcePort: 443, DestinationPort: 40000, Packets: 2, Bytes: 2000},
-			decodetest.Flow{Source: link, Destination: server, Protocol: 17, SourcePort: 40000, DestinationPort: 53, Packets: 1, Bytes: 80})
+		b.hear(10, sim.Flow{Source: web, Destination: server, Protocol: 6, TCPFlags: 2, SourcePort: 443, DestinationPort: 40000, Packets: 2, Bytes: 2000},
+			sim.Flow{Source: link, Destination: server, Protocol: 17, SourcePort: 40000, DestinationPort: 53, Packets: 1, Bytes: 80})
 		b.until(b.clock.Add(time.Minute))
 	}
 	b.until(noon.Add(3 * time.Hour))
@@ -173,7 +173,7 @@ func TestEarlierMinutes(t *testing.T) {
 
 func TestFlagsOfFlows(t *testing.T) {
 	b := newBench(t, t.TempDir(), noon)
-	single := decodetest.Flow{Source: link, Destination: server, Protocol: 6, TCPFlags: uint8(flowspec.SYN | flowspec.ACK), SourcePort: 443, DestinationPort: 40000, Packets: 1, Bytes: 40}
+	single := sim.Flow{Source: link, Destination: server, Protocol: 6, TCPFlags: uint8(flowspec.SYN | flowspec.ACK), SourcePort: 443, DestinationPort: 40000, Packets: 1, Bytes: 40}
 	several := single
 	several.Packets, several.Bytes, several.DestinationPort = 2, 80, 50000
 	b.hear(1, single, several)
@@ -213,10 +213,10 @@ func TestPastHours(t *testing.T) {
 	dir, links := t.TempDir(), []string{"198.18.0.0/22", "198.18.8.0/31"}
 	b := newBench(t, dir, noon)
 	traffic := func() {
-		b.hear(100, decodetest.Flow{Source: link, Destination: web, Protocol: 6, SourcePort: 40000, DestinationPort: 443, Input: 3, Packets: 10, Bytes: 9000},
-			decodetest.Flow{Source: web, Destination: link, Protocol: 6, SourcePort: 443, DestinationPort: 40000, Input: 1, Packets: 10, Bytes: 14000},
-			decodetest.Flow{Source: web, Destination: link, Protocol: 6, SourcePort: 80, DestinationPort: 40000, Input: 1, Packets: 10, Bytes: 400},
-			decodetest.Flow{Source: server, Destination: web, Protocol: 17, SourcePort: 500, DestinationPort: 500, Input: 2, Packets: 1, Bytes: 100})
+		b.hear(100, sim.Flow{Source: link, Destination: web, Protocol: 6, SourcePort: 40000, DestinationPort: 443, Input: 3, Packets: 10, Bytes: 9000},
+			sim.Flow{Source: web, Destination: link, Protocol: 6, SourcePort: 443, DestinationPort: 40000, Input: 1, Packets: 10, Bytes: 14000},
+			sim.Flow{Source: web, Destination: link, Protocol: 6, SourcePort: 80, DestinationPort: 40000, Input: 1, Packets: 10, Bytes: 400},
+			sim.Flow{Source: server, Destination: web, Protocol: 17, SourcePort: 500, DestinationPort: 500, Input: 2, Packets: 1, Bytes: 100})
 	}
 	traffic()
 	b.until(noon.Add(time.Hour + 5*time.Minute))
@@ -288,9 +288,9 @@ func TestTooManySums(t *testing.T) {
 		return b.Sum(t.Context(), q)
 	}
 	_, _ = ask(0)
-	b.hear(1, decodetest.Flow{Source: link, Destination: web, Protocol: 6, Packets: 1, Bytes: 40})
+	b.hear(1, sim.Flow{Source: link, Destination: web, Protocol: 6, Packets: 1, Bytes: 40})
 	for i := range 1000 {
-		b.hear(1, decodetest.Flow{Source: netip.AddrFrom4([4]byte{198, 18, byte(4 + i>>8), byte(i)}), Destination: web, Protocol: 6, Packets: 1, Bytes: 40})
+		b.hear(1, sim.Flow{Source: netip.AddrFrom4([4]byte{198, 18, byte(4 + i>>8), byte(i)}), Destination: web, Protocol: 6, Packets: 1, Bytes: 40})
 	}
 	for _, c := range b.hours.all {
 		if c.Shape.Of != 0 {
@@ -377,14 +377,14 @@ func BenchmarkReceive(b *testing.B) {
 	r := rand.New(rand.NewPCG(1, 2))
 	var datagrams [][]byte
 	for range 20_000 {
-		var list []decodetest.Flow
+		var list []sim.Flow
 		for range 25 {
-			list = append(list, decodetest.Flow{
+			list = append(list, sim.Flow{
 				Source: netip.AddrFrom4([4]byte{198, byte(18 + r.IntN(8)), byte(r.IntN(256)), byte(r.IntN(256))}), Destination: netip.AddrFrom4([4]byte{203, 0, byte(r.IntN(256)), byte(r.IntN(256))}),
 				Protocol: 6, SourcePort: uint16(r.IntN(60000)), DestinationPort: 443, Input: uint16(r.IntN(100)), Packets: 1, Bytes: uint32(40 + r.IntN(1400)),
 			})
 		}
-		datagrams = append(datagrams, decodetest.V5(noon, 1000, list...))
+		datagrams = append(datagrams, sim.V5(noon, 1000, list...))
 	}
 	used, n := processorTime(b), 0
 	b.ReportAllocs()

@@ -9,7 +9,7 @@ import (
 
 	"github.com/tidegate/tidegate/internal/flow"
 	"github.com/tidegate/tidegate/internal/flow/decode"
-	"github.com/tidegate/tidegate/internal/flow/decode/decodetest"
+	"github.com/tidegate/tidegate/internal/lab/sim"
 )
 
 // vantage is a simulated observation point.
@@ -101,7 +101,7 @@ func TestDuplicateLongFlow(t *testing.T) {
 
 func TestRepeatedDatagram(t *testing.T) {
 	b := newBench(t, t.TempDir(), noon)
-	datagram := decodetest.V5(noon, 10, decodetest.Flow{Source: web, Destination: server, Packets: 1, Bytes: 100})
+	datagram := sim.V5(noon, 10, sim.Flow{Source: web, Destination: server, Packets: 1, Bytes: 100})
 	for _, sequence := range []byte{1, 1, 2, 2, 3} {
 		datagram[19] = sequence
 		b.receive(router, datagram)

@@ -20,12 +20,12 @@ import (
 	"github.com/tidegate/tidegate/api/auth/pki"
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/internal/flow"
-	"github.com/tidegate/tidegate/internal/flow/decode/decodetest"
+	"github.com/tidegate/tidegate/internal/lab/sim"
 )
 
 func TestStore(t *testing.T) {
 	b := newBench(t, t.TempDir(), noon)
-	b.hear(100, decodetest.Flow{Source: link, Destination: web, Protocol: 6, SourcePort: 40000, DestinationPort: 443, Input: 3, Packets: 10, Bytes: 9000})
+	b.hear(100, sim.Flow{Source: link, Destination: web, Protocol: 6, SourcePort: 40000, DestinationPort: 443, Input: 3, Packets: 10, Bytes: 9000})
 	s := httptest.NewServer(b.handler(""))
 	defer s.Close()
 	store := NewStore(s.URL, nil)
@@ -93,7 +93,7 @@ func TestOnlyMembersAsk(t *testing.T) {
 		t.Fatal(err)
 	}
 	b := newBench(t, t.TempDir(), noon)
-	b.hear(1, decodetest.Flow{Source: link, Destination: web, Packets: 1, Bytes: 40})
+	b.hear(1, sim.Flow{Source: link, Destination: web, Packets: 1, Bytes: 40})
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)

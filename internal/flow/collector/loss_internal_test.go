@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/tidegate/tidegate/internal/flow"
-	"github.com/tidegate/tidegate/internal/flow/decode/decodetest"
+	"github.com/tidegate/tidegate/internal/lab/sim"
 )
 
 // Two exporters send to a target each. One loses half of its datagrams for ten seconds; later the kernel drops a fifth of all.
@@ -22,7 +22,7 @@ func TestLostDatagrams(t *testing.T) {
 	for i := range 400 {
 		b.advanceTo(noon.Add(time.Duration(i) * time.Second / 10))
 		for exporter, target := range map[netip.Addr]netip.Addr{router: server, other: web} {
-			datagram := decodetest.V5(b.clock, 1, decodetest.Flow{Source: nth(i), Destination: target, Packets: 1, Bytes: 100})
+			datagram := sim.V5(b.clock, 1, sim.Flow{Source: nth(i), Destination: target, Packets: 1, Bytes: 100})
 			if exporter == router {
 				binary.BigEndian.PutUint32(datagram[16:], uint32(1+i)) // the other has no sequence numbers
 			}

@@ -16,7 +16,7 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/internal/flow"
 	"github.com/tidegate/tidegate/internal/flow/decode"
-	"github.com/tidegate/tidegate/internal/flow/decode/decodetest"
+	"github.com/tidegate/tidegate/internal/lab/sim"
 )
 
 // nth returns an address of 10.0.0.0/8.
@@ -107,18 +107,18 @@ func BenchmarkEstimates(b *testing.B) {
 		if c.Collector, err = newAt(cfg, slog.New(slog.DiscardHandler), func() time.Time { return c.clock }); err != nil {
 			b.Fatal(err)
 		}
-		c.receive(router, decodetest.IPFIX(noon, 1, decodetest.Set(2, decodetest.Template(256, decodetest.FlowFields(false)...))))
+		c.receive(router, sim.IPFIX(noon, 1, sim.Set(2, sim.Template(256, sim.FlowFields(false)...))))
 		used, records := processorTime(b), make([][]byte, perDatagram)
 		for range rate * seconds / perDatagram {
 			for i := range records {
-				f := decodetest.Flow{Source: nth(r.Int()), Destination: nth(r.IntN(20_000 << 8)), Protocol: 6, Input: 1, Packets: 1, Bytes: uint32(40 + r.IntN(1460))}
+				f := sim.Flow{Source: nth(r.Int()), Destination: nth(r.IntN(20_000 << 8)), Protocol: 6, Input: 1, Packets: 1, Bytes: uint32(40 + r.IntN(1460))}
 				if r.IntN(2) == 0 {
 					f.Destination, f.Protocol = nth(r.IntN(victims)<<8), 17
 				}
-				records[i] = decodetest.Record(f)
+				records[i] = sim.Record(f)
 			}
 			c.clock = c.clock.Add(time.Second * perDatagram / rate)
-			c.receive(router, decodetest.IPFIX(c.clock, 1, decodetest.Set(256, records...)))
+			c.receive(router, sim.IPFIX(c.clock, 1, sim.Set(256, records...)))
 		}
 		b.ReportMetric(rate*seconds/(processorTime(b)-used).Seconds(), "flows/cpu-s")
 		used, worst := processorTime(b), 0.0
@@ -136,7 +136,7 @@ func BenchmarkEstimates(b *testing.B) {
 
 func TestSampleHasStatusAndSilentExporters(t *testing.T) {
 	b, other := newBench(t, t.TempDir(), noon), router.Next()
-	b.hear(100, decodetest.Flow{Source: web, Destination: server, Packets: 1, Bytes: 100})
+	b.hear(100, sim.Flow{Source: web, Destination: server, Packets: 1, Bytes: 100})
 	for _, row := range []struct{ minute, silent int }{{1, 0}, {2, 1}, {11, 0}} { // within an active timeout, silent, and rerouted long ago
 		b.until(noon.Add(time.Duration(row.minute) * time.Minute))
 		at := b.clock

@@ -14,24 +14,24 @@ import (
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/internal/flow/decode"
-	"github.com/tidegate/tidegate/internal/flow/decode/decodetest"
+	"github.com/tidegate/tidegate/internal/lab/sim"
 )
 
 var (
 	router = netip.MustParseAddr("192.0.2.1")
 	noon   = time.Date(2026, 12, 21, 12, 0, 0, 0, time.UTC)
-	udp    = decodetest.Flow{
+	udp    = sim.Flow{
 		Source: netip.MustParseAddr("198.51.100.1"), Destination: netip.MustParseAddr("203.0.113.7"), Protocol: 17,
 		SourcePort: 53, DestinationPort: 40000, Input: 7, Output: 9, Packets: 2, Bytes: 3000,
 	}
-	tcp6 = decodetest.Flow{
+	tcp6 = sim.Flow{
 		Source: netip.MustParseAddr("2001:db8:1::1"), Destination: netip.MustParseAddr("2001:db8:2::2"), Protocol: 6, TCPFlags: 0x12,
 		SourcePort: 443, DestinationPort: 50000, Input: 1, Output: 2, Packets: 3, Bytes: 180,
 	}
 )
 
 // want is a flow as it is expected of the router.
-func want(f decodetest.Flow, rate uint64) decode.Flow {
+func want(f sim.Flow, rate uint64) decode.Flow {
 	return decode.Flow{
 		Exporter: router, Source: f.Source, Destination: f.Destination, Protocol: f.Protocol, TCPFlags: f.TCPFlags,
 		SourcePort: f.SourcePort, DestinationPort: f.DestinationPort, Input: uint32(f.Input), Output: uint32(f.Output),
@@ -46,21 +46,21 @@ type arrival struct {
 }
 
 func TestNetFlow(t *testing.T) {
-	v4, v6 := decodetest.Template(256, decodetest.FlowFields(false)...), decodetest.Template(257, decodetest.FlowFields(true)...)
-	data := decodetest.Set(256, decodetest.Record(udp))
+	v4, v6 := sim.Template(256, sim.FlowFields(false)...), sim.Template(257, sim.FlowFields(true)...)
+	data := sim.Set(256, sim.Record(udp))
 	// What tells the sampling rates: of a sampler in NetFlow v9, of selectors by packets in IPFIX.
-	samplers := decodetest.Set(1, decodetest.OptionsV9(300, decodetest.Field{Element: 1, Length: 4}, decodetest.Field{Element: 48, Length: 2}, decodetest.Field{Element: 50, Length: 4}))
-	selectors := decodetest.Set(3, decodetest.Options(300, decodetest.Field{Element: 302, Length: 4}, decodetest.Field{Element: 305, Length: 4}, decodetest.Field{Element: 306, Length: 4}))
+	samplers := sim.Set(1, sim.OptionsV9(300, sim.Field{Element: 1, Length: 4}, sim.Field{Element: 48, Length: 2}, sim.Field{Element: 50, Length: 4}))
+	selectors := sim.Set(3, sim.Options(300, sim.Field{Element: 302, Length: 4}, sim.Field{Element: 305, Length: 4}, sim.Field{Element: 306, Length: 4}))
 	sampler := func(id byte, rate uint16) []byte {
-		return decodetest.Set(300, []byte{0, 0, 0, 0, 0, id, 0, 0, byte(rate >> 8), byte(rate)})
+		return sim.Set(300, []byte{0, 0, 0, 0, 0, id, 0, 0, byte(rate >> 8), byte(rate)})
 	}
 	selector := func(taken, left byte) []byte {
-		return decodetest.Set(300, []byte{0, 0, 0, 0, 0, 0, 0, taken, 0, 0, 0, left})
+		return sim.Set(300, []byte{0, 0, 0, 0, 0, 0, 0, taken, 0, 0, 0, left})
 	}
 	by := func(id uint16) []byte {
 		f := udp
 		f.Sampler = id
-		return decodetest.Set(256, decodetest.Record(f))
+		return sim.Set(256, sim.Record(f))
 	}
 	for _, row := range []struct {
 		name      string
@@ -68,79 +68,79 @@ func TestNetFlow(t *testing.T) {
 		want      []decode.Flow
 		counts    decode.Counts
 	}{
-		{"v5", []arrival{{0, decodetest.V5(noon, 100, udp)}}, []decode.Flow{want(udp, 100)}, decode.Counts{Datagrams: 1, Flows: 1}},
-		{"v5 without a rate", []arrival{{0, decodetest.V5(noon, 0, udp)}}, []decode.Flow{want(udp, 0)}, decode.Counts{Datagrams: 1, Flows: 1, UnknownRate: 1}},
+		{"v5", []arrival{{0, sim.V5(noon, 100, udp)}}, []decode.Flow{want(udp, 100)}, decode.Counts{Datagrams: 1, Flows: 1}},
+		{"v5 without a rate", []arrival{{0, sim.V5(noon, 0, udp)}}, []decode.Flow{want(udp, 0)}, decode.Counts{Datagrams: 1, Flows: 1, UnknownRate: 1}},
 		{
 			"v5 with fewer flows than it announces",
-			[]arrival{{0, decodetest.V5(noon, 1, udp, udp, udp)[:24+48+20]}},
+			[]arrival{{0, sim.V5(noon, 1, udp, udp, udp)[:24+48+20]}},
 			[]decode.Flow{want(udp, 1)},
 			decode.Counts{Datagrams: 1, Flows: 1, Bad: 1},
 		},
-		{"v5 from a clock that is off", []arrival{{time.Hour, decodetest.V5(noon, 1, udp)}}, []decode.Flow{want(udp, 1)}, decode.Counts{Datagrams: 1, Flows: 1, ClockOff: 1}},
+		{"v5 from a clock that is off", []arrival{{time.Hour, sim.V5(noon, 1, udp)}}, []decode.Flow{want(udp, 1)}, decode.Counts{Datagrams: 1, Flows: 1, ClockOff: 1}},
 		{
 			"v9, both families",
-			[]arrival{{0, decodetest.V9(noon, 1, decodetest.Set(0, v4, v6), data, decodetest.Set(257, decodetest.Record(tcp6)))}},
+			[]arrival{{0, sim.V9(noon, 1, sim.Set(0, v4, v6), data, sim.Set(257, sim.Record(tcp6)))}},
 			[]decode.Flow{want(udp, 0), want(tcp6, 0)},
 			decode.Counts{Datagrams: 1, Flows: 2, UnknownRate: 2},
 		},
 		{
 			"the template follows in the datagram",
-			[]arrival{{0, decodetest.V9(noon, 1, data, decodetest.Set(0, v4))}},
+			[]arrival{{0, sim.V9(noon, 1, data, sim.Set(0, v4))}},
 			[]decode.Flow{want(udp, 0)},
 			decode.Counts{Datagrams: 1, Flows: 1, UnknownRate: 1},
 		},
 		{
 			"the template comes later",
-			[]arrival{{0, decodetest.IPFIX(noon, 1, data)}, {time.Second, decodetest.IPFIX(noon, 1, decodetest.Set(2, v4))}},
+			[]arrival{{0, sim.IPFIX(noon, 1, data)}, {time.Second, sim.IPFIX(noon, 1, sim.Set(2, v4))}},
 			[]decode.Flow{want(udp, 0)},
 			decode.Counts{Datagrams: 2, Flows: 1, UnknownRate: 1},
 		},
 		{
 			"the template comes too late",
-			[]arrival{{0, decodetest.IPFIX(noon, 1, data)}, {time.Minute, decodetest.IPFIX(noon, 1, decodetest.Set(2, v4))}},
+			[]arrival{{0, sim.IPFIX(noon, 1, data)}, {time.Minute, sim.IPFIX(noon, 1, sim.Set(2, v4))}},
 			nil,
 			decode.Counts{Datagrams: 2, WithoutTemplate: 1},
 		},
 		{
 			"a template of another domain",
-			[]arrival{{0, decodetest.IPFIX(noon, 2, decodetest.Set(2, v4))}, {0, decodetest.IPFIX(noon, 1, data)}},
+			[]arrival{{0, sim.IPFIX(noon, 2, sim.Set(2, v4))}, {0, sim.IPFIX(noon, 1, data)}},
 			nil,
 			decode.Counts{Datagrams: 2},
 		},
 		{"a template that changes", []arrival{
-			{0, decodetest.V9(noon, 1, decodetest.Set(0, v4), data)},
-			{0, decodetest.V9(noon, 1, decodetest.Set(0, decodetest.Template(256, decodetest.FlowFields(true)...)), decodetest.Set(256, decodetest.Record(tcp6)))},
+			{0, sim.V9(noon, 1, sim.Set(0, v4), data)},
+			{0, sim.V9(noon, 1, sim.Set(0, sim.Template(256, sim.FlowFields(true)...)), sim.Set(256, sim.Record(tcp6)))},
 		}, []decode.Flow{want(udp, 0), want(tcp6, 0)}, decode.Counts{Datagrams: 2, Flows: 2, UnknownRate: 2}},
 		{
 			"rates of samplers",
-			[]arrival{{0, decodetest.V9(noon, 1, decodetest.Set(0, v4), samplers, sampler(1, 100), sampler(2, 2000), by(1), by(2))}},
+			[]arrival{{0, sim.V9(noon, 1, sim.Set(0, v4), samplers, sampler(1, 100), sampler(2, 2000), by(1), by(2))}},
 			[]decode.Flow{want(udp, 100), want(udp, 2000)},
 			decode.Counts{Datagrams: 1, Flows: 2},
 		},
 		{
 			"a flow that names no sampler, while they differ",
-			[]arrival{{0, decodetest.V9(noon, 1, decodetest.Set(0, v4), samplers, sampler(1, 100), sampler(2, 2000), data)}},
+			[]arrival{{0, sim.V9(noon, 1, sim.Set(0, v4), samplers, sampler(1, 100), sampler(2, 2000), data)}},
 			[]decode.Flow{want(udp, 0)},
 			decode.Counts{Datagrams: 1, Flows: 1, UnknownRate: 1},
 		},
 		{
 			"a flow that names no sampler, while there is one",
-			[]arrival{{0, decodetest.V9(noon, 1, decodetest.Set(0, v4), samplers, sampler(1, 100), data)}},
+			[]arrival{{0, sim.V9(noon, 1, sim.Set(0, v4), samplers, sampler(1, 100), data)}},
 			[]decode.Flow{want(udp, 100)},
 			decode.Counts{Datagrams: 1, Flows: 1},
 		},
 		{
 			"rates told in another domain",
-			[]arrival{{0, decodetest.V9(noon, 0, samplers, sampler(1, 100))}, {0, decodetest.V9(noon, 1, decodetest.Set(0, v4), by(1))}},
+			[]arrival{{0, sim.V9(noon, 0, samplers, sampler(1, 100))}, {0, sim.V9(noon, 1, sim.Set(0, v4), by(1))}},
 			[]decode.Flow{want(udp, 100)},
 			decode.Counts{Datagrams: 2, Flows: 1},
 		},
 		{"sampling that changes", []arrival{
-			{0, decodetest.V9(noon, 1, decodetest.Set(0, v4), samplers, sampler(1, 100), by(1))}, {0, decodetest.V9(noon, 1, sampler(1, 500), by(1))},
+			{0, sim.V9(noon, 1, sim.Set(0, v4), samplers, sampler(1, 100), by(1))}, {0, sim.V9(noon, 1, sampler(1, 500), by(1))},
 		}, []decode.Flow{want(udp, 100), want(udp, 500)}, decode.Counts{Datagrams: 2, Flows: 2, SamplingChanged: 1}},
 		{
 			"packets taken and left",
-			[]arrival{{0, decodetest.IPFIX(noon, 1, decodetest.Set(2, v4), selectors, selector(1, 99), data)}},
+			[]arrival{{0, sim.IPFIX(noon, 1, sim.Set(2, v4), selectors, selector(1, 99), data)}},
 			[]decode.Flow{want(udp, 100)},
 			decode.Counts{Datagrams: 1, Flows: 1},
 		},
@@ -168,17 +168,17 @@ func TestNetFlow(t *testing.T) {
 
 func TestSampledHeaders(t *testing.T) {
 	vlan, mpls := []byte{0x81, 0, 0, 5}, []byte{0x88, 0x47, 0, 0, 0x10, 0, 0, 0, 0x21, 0} // two labels, the second at the bottom
-	one := func(f decodetest.Flow, octets int) decode.Flow {
+	one := func(f sim.Flow, octets int) decode.Flow {
 		w := want(f, 1000)
 		w.Packets, w.Bytes, w.Output, w.FragmentKnown = 1, uint64(octets), 0, true
 		return w
 	}
-	labelled := decodetest.Frame(udp, 100, mpls...)
+	labelled := sim.Frame(udp, 100, mpls...)
 	labelled = append(labelled[:22], labelled[24:]...) // no type after a label
-	behind := decodetest.Frame(tcp6, 100)
+	behind := sim.Frame(tcp6, 100)
 	behind = append(behind[:54:54], append([]byte{6, 0, 0, 0, 0, 0, 0, 0}, behind[54:]...)...) // options for all hops
 	behind[20], behind[19] = 0, behind[19]+8
-	fragment := decodetest.Frame(udp, 100)
+	fragment := sim.Frame(udp, 100)
 	fragment[21] = 100
 	portless := one(udp, 128)
 	portless.SourcePort, portless.DestinationPort = 0, 0
@@ -189,14 +189,14 @@ func TestSampledHeaders(t *testing.T) {
 		frame []byte
 		want  []decode.Flow
 	}{
-		{"IPv4", decodetest.Frame(udp, 100), []decode.Flow{one(udp, 128)}},
-		{"IPv6", decodetest.Frame(tcp6, 100), []decode.Flow{one(tcp6, 160)}},
-		{"two VLAN tags", decodetest.Frame(udp, 100, append(vlan, vlan...)...), []decode.Flow{one(udp, 128)}},
+		{"IPv4", sim.Frame(udp, 100), []decode.Flow{one(udp, 128)}},
+		{"IPv6", sim.Frame(tcp6, 100), []decode.Flow{one(tcp6, 160)}},
+		{"two VLAN tags", sim.Frame(udp, 100, append(vlan, vlan...)...), []decode.Flow{one(udp, 128)}},
 		{"MPLS labels", labelled, []decode.Flow{one(udp, 128)}},
 		{"an extension header", behind, []decode.Flow{one(tcp6, 168)}},
 		{"a later fragment", fragment, []decode.Flow{last}},
-		{"cut off before the ports", decodetest.Frame(udp, 100)[:34], []decode.Flow{portless}},
-		{"cut off in the addresses", decodetest.Frame(udp, 100)[:30], nil},
+		{"cut off before the ports", sim.Frame(udp, 100)[:34], []decode.Flow{portless}},
+		{"cut off in the addresses", sim.Frame(udp, 100)[:30], nil},
 		{"ARP", append(make([]byte, 12), 8, 6, 0, 1, 8, 0), nil},
 	} {
 		t.Run(row.name, func(t *testing.T) {
@@ -206,7 +206,7 @@ func TestSampledHeaders(t *testing.T) {
 			if len(row.want) > 0 {
 				input = int(row.want[0].Input)
 			}
-			g, err := d.Decode(netip.MustParseAddr("127.0.0.1"), noon, decodetest.Sampled(router, 1000, input, row.frame))
+			g, err := d.Decode(netip.MustParseAddr("127.0.0.1"), noon, sim.Sampled(router, 1000, input, row.frame))
 			if err != nil || g.Exporter != router || !g.Whole {
 				t.Errorf("got %+v, %v", g, err)
 			}
@@ -219,7 +219,7 @@ func TestSampledHeaders(t *testing.T) {
 
 // A sample that announces more records than it has room for must not make room for them.
 func TestSampleWithTooManyRecords(t *testing.T) {
-	b := decodetest.Sampled(router, 1000, 1, decodetest.Frame(udp, 100))
+	b := sim.Sampled(router, 1000, 1, sim.Frame(udp, 100))
 	copy(b[28+8+28:], []byte{0xff, 0xff, 0xff, 0xff})
 	d := decode.New(decode.Config{}, slog.New(slog.DiscardHandler), func(f *decode.Flow) { t.Errorf("flow %+v", f) })
 	if _, err := d.Decode(router, noon, b); err == nil || !strings.Contains(err.Error(), "cut off") {
@@ -232,7 +232,7 @@ func TestConfiguredSampling(t *testing.T) {
 	got := map[string]uint64{}
 	d := decode.New(cfg, slog.New(slog.DiscardHandler), func(f *decode.Flow) { got[f.Exporter.String()] = f.Rate })
 	for _, from := range []string{"192.0.2.1", "::ffff:192.0.2.2", "192.0.2.3"} {
-		if _, err := d.Decode(netip.MustParseAddr(from), noon, decodetest.V5(noon, 0, udp)); err != nil != (from == "192.0.2.3") {
+		if _, err := d.Decode(netip.MustParseAddr(from), noon, sim.V5(noon, 0, udp)); err != nil != (from == "192.0.2.3") {
 			t.Errorf("%s: %v", from, err)
 		}
 	}
@@ -243,8 +243,8 @@ func TestConfiguredSampling(t *testing.T) {
 
 func TestInterfaceNames(t *testing.T) {
 	d := decode.New(decode.Config{}, slog.New(slog.DiscardHandler), func(*decode.Flow) {})
-	names := decodetest.OptionsV9(300, decodetest.Field{Element: 1, Length: 4}, decodetest.Field{Element: 10, Length: 4}, decodetest.Field{Element: 82, Length: 8})
-	if _, err := d.Decode(router, noon, decodetest.V9(noon, 1, decodetest.Set(1, names), decodetest.Set(300, []byte("\x00\x00\x00\x00\x00\x00\x00\x07xe-0/0/1")))); err != nil {
+	names := sim.OptionsV9(300, sim.Field{Element: 1, Length: 4}, sim.Field{Element: 10, Length: 4}, sim.Field{Element: 82, Length: 8})
+	if _, err := d.Decode(router, noon, sim.V9(noon, 1, sim.Set(1, names), sim.Set(300, []byte("\x00\x00\x00\x00\x00\x00\x00\x07xe-0/0/1")))); err != nil {
 		t.Fatal(err)
 	}
 	if got := fmt.Sprintf("%q", []string{d.Interface(router, 7), d.Interface(router, 8), d.Interface(router, 0)}); got != `["xe-0/0/1" "8" ""]` {
@@ -254,12 +254,12 @@ func TestInterfaceNames(t *testing.T) {
 
 // FuzzDecode sends two datagrams, of which the second may use what the first has defined.
 func FuzzDecode(f *testing.F) {
-	v9 := decodetest.V9(noon, 1, decodetest.Set(0, decodetest.Template(256, decodetest.FlowFields(false)...)))
-	f.Add(v9, decodetest.V9(noon, 1, decodetest.Set(256, decodetest.Record(udp))))
-	f.Add(decodetest.V5(noon, 1, udp, udp), decodetest.IPFIX(noon, 1, decodetest.Set(2, decodetest.Template(257, decodetest.FlowFields(true)...))))
-	f.Add(decodetest.Sampled(router, 1000, 1, decodetest.Frame(tcp6, 10), decodetest.Frame(udp, 9, 0x81, 0, 0, 1)), []byte{0, 10})
-	f.Add(decodetest.IPFIX(noon, 1, decodetest.Set(2, decodetest.Template(256, decodetest.Field{Element: 315, Length: 0xffff}))),
-		decodetest.IPFIX(noon, 1, decodetest.Set(256, append([]byte{60}, decodetest.Frame(udp, 100)...))))
+	v9 := sim.V9(noon, 1, sim.Set(0, sim.Template(256, sim.FlowFields(false)...)))
+	f.Add(v9, sim.V9(noon, 1, sim.Set(256, sim.Record(udp))))
+	f.Add(sim.V5(noon, 1, udp, udp), sim.IPFIX(noon, 1, sim.Set(2, sim.Template(257, sim.FlowFields(true)...))))
+	f.Add(sim.Sampled(router, 1000, 1, sim.Frame(tcp6, 10), sim.Frame(udp, 9, 0x81, 0, 0, 1)), []byte{0, 10})
+	f.Add(sim.IPFIX(noon, 1, sim.Set(2, sim.Template(256, sim.Field{Element: 315, Length: 0xffff}))),
+		sim.IPFIX(noon, 1, sim.Set(256, append([]byte{60}, sim.Frame(udp, 100)...))))
 	f.Fuzz(func(t *testing.T, a, b []byte) {
 		flows := uint64(0)
 		d := decode.New(decode.Config{}, slog.New(slog.DiscardHandler), func(f *decode.Flow) {
@@ -283,12 +283,12 @@ func FuzzDecode(f *testing.F) {
 func BenchmarkDecode(b *testing.B) {
 	var records [][]byte
 	for range 25 {
-		records = append(records, decodetest.Record(udp))
+		records = append(records, sim.Record(udp))
 	}
 	n := 0
 	d := decode.New(decode.Config{}, slog.New(slog.DiscardHandler), func(*decode.Flow) { n++ })
-	_, _ = d.Decode(router, noon, decodetest.V9(noon, 1, decodetest.Set(0, decodetest.Template(256, decodetest.FlowFields(false)...))))
-	v9 := decodetest.V9(noon, 1, decodetest.Set(256, records...))
+	_, _ = d.Decode(router, noon, sim.V9(noon, 1, sim.Set(0, sim.Template(256, sim.FlowFields(false)...))))
+	v9 := sim.V9(noon, 1, sim.Set(256, records...))
 	b.ReportAllocs()
 	for b.Loop() {
 		_, _ = d.Decode(router, noon, v9)

@@ -12,7 +12,7 @@ import (
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/internal/flow/decode"
-	"github.com/tidegate/tidegate/internal/flow/decode/decodetest"
+	"github.com/tidegate/tidegate/internal/lab/sim"
 )
 
 func decodeOne(t *testing.T, at time.Time, datagram []byte) (got decode.Flow) {
@@ -50,15 +50,15 @@ func TestOptionalFields(t *testing.T) {
 		"ICMP type and code":  {values{4: 1, 176: 3, 177: 4}, decode.Flow{Protocol: 1, DestinationPort: 0x304}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			fields, record := decodetest.FlowFields(false), decodetest.Record(decodetest.Flow{Source: udp.Source, Destination: udp.Destination, Packets: 1})
+			fields, record := sim.FlowFields(false), sim.Record(sim.Flow{Source: udp.Source, Destination: udp.Destination, Packets: 1})
 			for element, v := range row.values {
-				fields, record = append(fields, decodetest.Field{Element: element, Length: 8}), binary.BigEndian.AppendUint64(record, uint64(v))
+				fields, record = append(fields, sim.Field{Element: element, Length: 8}), binary.BigEndian.AppendUint64(record, uint64(v))
 			}
-			w, template, data := row.want, decodetest.Template(256, fields...), decodetest.Set(256, record)
+			w, template, data := row.want, sim.Template(256, fields...), sim.Set(256, record)
 			w.Packets, w.Domain, w.ClockOff = 1, 3, true
 			for _, b := range [][]byte{
-				decodetest.IPFIX(noon, 3, decodetest.Set(2, template), data, make([]byte, 64)),
-				decodetest.V9(noon, 3, decodetest.Set(0, template), data, make([]byte, 7)),
+				sim.IPFIX(noon, 3, sim.Set(2, template), data, make([]byte, 64)),
+				sim.V9(noon, 3, sim.Set(0, template), data, make([]byte, 7)),
 			} {
 				if diff := cmp.Diff(w, decodeOne(t, noon.Add(24*time.Hour), b), cmpopts.IgnoreTypes(netip.Addr{})); diff != "" {
 					t.Errorf("version %d (-want +got):\n%s", b[1], diff)
@@ -70,7 +70,7 @@ func TestOptionalFields(t *testing.T) {
 
 func TestSFlowDirectionAndDrops(t *testing.T) {
 	const source, output = 40, 60 // offsets in the datagram
-	b := decodetest.Sampled(router, 1000, 7, decodetest.Frame(udp, 100))
+	b := sim.Sampled(router, 1000, 7, sim.Frame(udp, 100))
 	for _, row := range []struct {
 		source, output  uint32
 		egress, dropped bool

@@ -6,23 +6,23 @@ import (
 	"testing"
 
 	"github.com/tidegate/tidegate/internal/flow/decode"
-	"github.com/tidegate/tidegate/internal/flow/decode/decodetest"
+	"github.com/tidegate/tidegate/internal/lab/sim"
 )
 
 func TestDelivery(t *testing.T) {
-	template, record := decodetest.Template(256, decodetest.FlowFields(false)...), decodetest.Record(udp)
-	data := decodetest.Set(256, record, record)
-	options := decodetest.Set(3, decodetest.Options(300, decodetest.Field{Element: 149, Length: 4}, decodetest.Field{Element: 34, Length: 4}))
+	template, record := sim.Template(256, sim.FlowFields(false)...), sim.Record(udp)
+	data := sim.Set(256, record, record)
+	options := sim.Set(3, sim.Options(300, sim.Field{Element: 149, Length: 4}, sim.Field{Element: 34, Length: 4}))
 	for _, p := range []struct {
 		name             string
 		datagram         []byte
 		sequence, stream int    // offsets
 		step             uint32 // of the sequence number
 	}{
-		{"sFlow", decodetest.Sampled(router, 1, 1, decodetest.Frame(udp, 9), decodetest.Frame(udp, 9)), 16, 15, 1},
-		{"NetFlow v5", decodetest.V5(noon, 1, udp, udp), 16, 21, 2},
-		{"NetFlow v9", decodetest.V9(noon, 0, decodetest.Set(0, template), data), 12, 19, 1},
-		{"IPFIX", decodetest.IPFIX(noon, 0, decodetest.Set(2, template), options, decodetest.Set(300, []byte{0, 0, 0, 1, 0, 0, 0, 1}), data), 8, 15, 3},
+		{"sFlow", sim.Sampled(router, 1, 1, sim.Frame(udp, 9), sim.Frame(udp, 9)), 16, 15, 1},
+		{"NetFlow v5", sim.V5(noon, 1, udp, udp), 16, 21, 2},
+		{"NetFlow v9", sim.V9(noon, 0, sim.Set(0, template), data), 12, 19, 1},
+		{"IPFIX", sim.IPFIX(noon, 0, sim.Set(2, template), options, sim.Set(300, []byte{0, 0, 0, 1, 0, 0, 0, 1}), data), 8, 15, 3},
 	} {
 		for _, row := range []struct {
 			name    string
@@ -60,18 +60,18 @@ func TestDelivery(t *testing.T) {
 
 // TestDeliveryOfIPFIX: neither a short message nor records that wait for their template count as loss, or hide it.
 func TestDeliveryOfIPFIX(t *testing.T) {
-	template, record := decodetest.Set(2, decodetest.Template(256, decodetest.FlowFields(false)...)), decodetest.Record(udp)
+	template, record := sim.Set(2, sim.Template(256, sim.FlowFields(false)...)), sim.Record(udp)
 	d := decode.New(decode.Config{}, slog.New(slog.DiscardHandler), func(*decode.Flow) {})
 	for _, row := range []struct {
 		name           string
 		datagram       []byte
 		sequence, lost uint32
 	}{
-		{"first", decodetest.IPFIX(noon, 0, template, decodetest.Set(256, record)), 5000, 0},
-		{"without a template", decodetest.IPFIX(noon, 0, decodetest.Set(257, record, record)), 5001, 0},
-		{"after that", decodetest.IPFIX(noon, 0, decodetest.Set(256, record)), 5003, 0},
-		{"without records", decodetest.IPFIX(noon, 0), 5004, 0},
-		{"after a gap", decodetest.IPFIX(noon, 0, decodetest.Set(256, record)), 5010, 6},
+		{"first", sim.IPFIX(noon, 0, template, sim.Set(256, record)), 5000, 0},
+		{"without a template", sim.IPFIX(noon, 0, sim.Set(257, record, record)), 5001, 0},
+		{"after that", sim.IPFIX(noon, 0, sim.Set(256, record)), 5003, 0},
+		{"without records", sim.IPFIX(noon, 0), 5004, 0},
+		{"after a gap", sim.IPFIX(noon, 0, sim.Set(256, record)), 5010, 6},
 	} {
 		binary.BigEndian.PutUint32(row.datagram[8:], row.sequence)
 		if g, err := d.Decode(router, noon, row.datagram); err != nil || g.Sent-g.Received != row.lost {

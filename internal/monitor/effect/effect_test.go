@@ -21,9 +21,9 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/controller"
 	"github.com/tidegate/tidegate/integration/faketime"
-	"github.com/tidegate/tidegate/internal/detect/detecttest"
 	"github.com/tidegate/tidegate/internal/detect/signature"
 	"github.com/tidegate/tidegate/internal/flow"
+	"github.com/tidegate/tidegate/internal/lab/sim"
 	"github.com/tidegate/tidegate/internal/monitor/effect"
 	"github.com/tidegate/tidegate/internal/monitor/traffic"
 	"github.com/tidegate/tidegate/policy"
@@ -48,7 +48,7 @@ type world struct {
 	*apitest.Cluster
 	t       testing.TB
 	book    *traffic.Book
-	store   *detecttest.Store
+	store   *sim.Store
 	queries atomic.Int64
 
 	mu      sync.Mutex // guards the fields below
@@ -59,7 +59,7 @@ type world struct {
 
 type change struct {
 	at      time.Time
-	streams []detecttest.Stream
+	streams []sim.Stream
 }
 
 func (w *world) Sample(ctx context.Context, q flow.SampleQuery) (*flow.Samples, error) {
@@ -91,13 +91,13 @@ func (w *world) set(f func()) {
 
 func newWorld(t testing.TB) *world {
 	w := &world{Cluster: apitest.NewCluster(time.Now(), controller.Member{ID: "n1"}), t: t, book: traffic.New(traffic.Config{})}
-	w.store = &detecttest.Store{Since: time.Now().Truncate(time.Second).Add(-2 * time.Minute), Streams: func(at time.Time) []detecttest.Stream {
+	w.store = &sim.Store{Since: time.Now().Truncate(time.Second).Add(-2 * time.Minute), Streams: func(at time.Time) []sim.Stream {
 		for _, c := range slices.Backward(w.changes) {
 			if !at.Before(c.at) {
-				return append(detecttest.Office(), c.streams...)
+				return append(sim.Office(), c.streams...)
 			}
 		}
-		return detecttest.Office()
+		return sim.Office()
 	}}
 	w.write(&policy.ApplyRequest{Documents: []inventory.Document{
 		&inventory.Customer{ID: "uni-a", Official: []netip.Prefix{netip.MustParsePrefix("203.0.113.0/24")}},
@@ -134,7 +134,7 @@ func (w *world) write(r policy.Request) {
 	}
 }
 
-func (w *world) flood(streams ...detecttest.Stream) {
+func (w *world) flood(streams ...sim.Stream) {
 	w.set(func() { w.changes = append(w.changes, change{time.Now(), streams}) })
 }
 
@@ -216,9 +216,9 @@ func (w *world) metrics() (out []string) {
 }
 
 func TestEstimates(t *testing.T) {
-	reflection, resets := detecttest.Reflection(), detecttest.Resets() // 2.59 Gbit/s in 350 kpps, and 128 Mbit/s in 400 kpps
-	answers := detecttest.Stream{PPS: 200e3, Protocol: 17, From: detecttest.Values{{53}}, Size: detecttest.Values{{1200, 1400}}, Crowd: 8, Sources: 900}
-	begin := func(w *world, streams ...detecttest.Stream) {
+	reflection, resets := sim.Reflection(), sim.Resets() // 2.59 Gbit/s in 350 kpps, and 128 Mbit/s in 400 kpps
+	answers := sim.Stream{PPS: 200e3, Protocol: 17, From: sim.Values{{53}}, Size: sim.Values{{1200, 1400}}, Crowd: 8, Sources: 900}
+	begin := func(w *world, streams ...sim.Stream) {
 		w.flood(streams...)
 		w.wait(3 * time.Second)
 		w.report(host, 2.5)
@@ -243,7 +243,7 @@ func TestEstimates(t *testing.T) {
 			w.start(host, "proto udp sport 53", limit(50))
 		}, figures{2.08, 1, 0.024, 0.014, 0.976}, "udp/53 replies", traffic.Held, true, "M1 drops 98 % of legitimate udp/53 replies"},
 		{"a limit on SYNs refuses new connections", func(w *world) {
-			begin(w, detecttest.Stream{PPS: 300e3, Protocol: 6, To: detecttest.Values{{587}}, Size: detecttest.Values{{40}}, Flags: detecttest.Values{{2}}})
+			begin(w, sim.Stream{PPS: 300e3, Protocol: 6, To: sim.Values{{587}}, Size: sim.Values{{40}}, Flags: sim.Values{{2}}})
 			w.start(host, "proto tcp tcp-flags syn", limit(5))
 		}, figures{0.096, 1, 0.05, 0.007, 0.95}, "new tcp/587 connections", traffic.Held, true, "M1 drops"},
 		{"a wide rate limit stops only a part", func(w *world) {
@@ -366,7 +366,7 @@ func TestWithoutReport(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		w.run(w)
-		w.flood(detecttest.Reflection())
+		w.flood(sim.Reflection())
 		w.wait(20 * time.Second)
 		w.start(host, "proto udp", discard)
 		w.wait(30 * time.Second)
@@ -387,7 +387,7 @@ func TestEstimateOfOtherRulesExpires(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		w.run(w)
-		w.flood(detecttest.Reflection())
+		w.flood(sim.Reflection())
 		w.report(host, 2.5)
 		w.wait(8 * time.Second)
 		before := w.book.List(w.State(), "", time.Now())[0].Effect
@@ -432,14 +432,14 @@ func TestManyAttacks(t *testing.T) {
 // BenchmarkEstimate is the leader's work for one victim, once it has the baseline and the store's answer.
 func BenchmarkEstimate(b *testing.B) {
 	r, target := rand.New(rand.NewPCG(1, 1)), netip.MustParsePrefix(host)
-	window := func(seconds float64, streams ...detecttest.Stream) signature.Window {
+	window := func(seconds float64, streams ...sim.Stream) signature.Window {
 		w := signature.Window{Seconds: seconds}
-		for _, record := range detecttest.Sample(r, target, 2000, seconds, streams...) {
+		for _, record := range sim.Sample(r, target, 2000, seconds, streams...) {
 			w.Samples = append(w.Samples, signature.FromRecord(record))
 		}
 		return w
 	}
-	legitimate, current := signature.NewLegitimate(window(600, detecttest.Office()...), target.Addr()), window(8, append(detecttest.Office(), detecttest.Reflection())...)
+	legitimate, current := signature.NewLegitimate(window(600, sim.Office()...), target.Addr()), window(8, append(sim.Office(), sim.Reflection())...)
 	var rules []signature.Rule
 	for port := range 8 {
 		m, err := flowspec.ParseMatch(fmt.Sprintf("ipv4 dst %s proto udp sport %d", host, 12+port))

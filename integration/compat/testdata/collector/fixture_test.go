@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/tidegate/tidegate/api/flows"
-	"github.com/tidegate/tidegate/api/flows/decode/decodetest"
+	"github.com/tidegate/tidegate/api/flows/decode/sim"
 	"github.com/tidegate/tidegate/bgp/flowspec"
 )
 
@@ -22,7 +22,7 @@ func TestFixture(t *testing.T) {
 	earlier.From, earlier.To = q.From.Add(-48*time.Hour), q.To.Add(-48*time.Hour)
 	_, _ = b.Sum(t.Context(), earlier) // registers the query
 	for b.until(noon); b.clock.Before(noon.Add(4 * time.Hour)); b.until(b.clock.Add(time.Minute)) {
-		b.hear(100, decodetest.Flow{Source: link, Destination: web, Protocol: 6, SourcePort: 443, DestinationPort: 40000, Packets: 2, Bytes: 3000})
+		b.hear(100, sim.Flow{Source: link, Destination: web, Protocol: 6, SourcePort: 443, DestinationPort: 40000, Packets: 2, Bytes: 3000})
 	}
 	b.compare(q)
 }

@@ -1,0 +1,69 @@
+package routers
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"net/netip"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"time"
+
+	"github.com/tidegate/tidegate/internal/lab/netns"
+)
+
+// Namespace is a network namespace with its loopback interface up.
+type Namespace = netns.Namespace
+
+// Process is a program at work in the namespace.
+type Process = netns.Process
+
+// Relay leads connections from this process's own network into the lab.
+type Relay = netns.Relay
+
+// Relay opens a Relay whose connections come from the address from, and lead to to, both inside of the lab. Close it
+// before the Lab.
+func (l *Lab) Relay(from netip.Addr, to netip.AddrPort) (*Relay, error) {
+	return l.ns.Relay(netip.AddrPortFrom(netip.AddrFrom4([4]byte{127, 0, 0, 1}), 0), from, to)
+}
+
+// Result is what a program that has ended left behind.
+type Result struct {
+	Code           int
+	Stdout, Stderr string
+}
+
+// Run runs a program in the namespace to its end. An exit code other than 0 is no error; a program that cannot be
+// started, or that ctx had to kill, is one. env is added to the environment.
+func (l *Lab) Run(ctx context.Context, env []string, argv ...string) (Result, error) {
+	var stdout, stderr bytes.Buffer
+	cmd := exec.CommandContext(ctx, argv[0], argv[1:]...)
+	cmd.Stdout, cmd.Stderr, cmd.Dir = &stdout, &stderr, l.dir
+	cmd.Env = append(os.Environ(), env...)
+	cmd.WaitDelay = time.Second
+	if err := l.ns.Start(cmd); err != nil {
+		return Result{}, fmt.Errorf("cannot run %s: %w", filepath.Base(argv[0]), err)
+	}
+	err := cmd.Wait()
+	r := Result{Code: cmd.ProcessState.ExitCode(), Stdout: stdout.String(), Stderr: stderr.String()}
+	if ctx.Err() != nil {
+		return r, fmt.Errorf("cannot run %s: %w: %s", filepath.Base(argv[0]), context.Cause(ctx), r.Stderr)
+	}
+	if err != nil && r.Code < 0 {
+		return r, fmt.Errorf("cannot run %s: %w: %s", filepath.Base(argv[0]), err, r.Stderr)
+	}
+	return r, nil
+}
+
+// output is Run for a router's control program: its standard output, and an error unless it ended well.
+func (l *Lab) output(ctx context.Context, argv ...string) ([]byte, error) {
+	r, err := l.Run(ctx, nil, argv...)
+	if err != nil {
+		return nil, err
+	}
+	if r.Code != 0 {
+		return nil, fmt.Errorf("cannot run %s: exit code %d: %s%s", filepath.Base(argv[0]), r.Code, r.Stderr, r.Stdout)
+	}
+	return []byte(r.Stdout), nil
+}

@@ -1,0 +1,46 @@
+package routers
+
+import (
+	"context"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"testing"
+	"time"
+
+	"github.com/google/go-cmp/cmp"
+	"github.com/google/go-cmp/cmp/cmpopts"
+)
+
+// TestRulesOfAnEndedSession: gobgpd tells of sessions in one file and of rules in another. A rule of a session that ended at
+// once, of which its file tells last, is not there.
+func TestRulesOfAnEndedSession(t *testing.T) {
+	const (
+		up   = `{"Key":"10.99.0.3","msg":"Peer Up"}` + "\n"
+		down = `{"Key":"10.99.0.3","msg":"Peer Down"}` + "\n"
+		rule = `[{"nlri":{"value":[{"type":3,"value":[{"op":129,"value":17}]}]},"neighbor-ip":"10.99.0.3"},` +
+			`{"nlri":{"value":[{"type":1,"value":{"prefix":"203.0.113.9/32"}}]},"neighbor-ip":"10.99.0.4"}]` + "\n"
+	)
+	dir := t.TempDir()
+	for name, text := range map[string]string{
+		"gobgpd.log":        `{"Key":"10.99.0.4","msg":"Peer Up"}` + "\n" + up + down,
+		"gobgp-monitor.log": rule,
+	} {
+		if err := os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
+	defer cancel()
+	var got []Heard
+	followGoBGP(ctx, dir, func(h Heard) {
+		if got = append(got, h); h.Kind == Announced {
+			cancel()
+		}
+	})
+	three, four := netip.MustParseAddr("10.99.0.3"), netip.MustParseAddr("10.99.0.4")
+	want := []Heard{{From: four, Kind: SessionUp}, {From: three, Kind: SessionUp}, {From: three, Kind: SessionDown}, {From: four, Kind: Announced}}
+	if diff := cmp.Diff(want, got, cmpopts.IgnoreFields(Heard{}, "At", "Key"), cmpopts.EquateComparable(netip.Addr{})); diff != "" {
+		t.Errorf("(-want +got)\n%s", diff)
+	}
+}

@@ -1,0 +1,24 @@
+package routers
+
+import (
+	"context"
+	"fmt"
+	"net/netip"
+
+	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/bgp/setup"
+)
+
+// StartReflector starts the daemon of a format with a configuration for its sessions, those with clients too, and waits until they may connect.
+func (l *Lab) StartReflector(ctx context.Context, f setup.Format, text string, asn flowspec.ASN, address netip.Addr) (Router, error) {
+	switch f {
+	case setup.FRR:
+		return l.StartFRRWith(ctx, text, asn, address)
+	case setup.BIRD:
+		return l.StartBIRDWith(ctx, text, asn, address)
+	case setup.GoBGP:
+		return l.StartGoBGPWith(ctx, text, asn, address)
+	default:
+		return nil, fmt.Errorf("there is no daemon for %q", f)
+	}
+}

@@ -1,0 +1,131 @@
+package bgprouter
+
+import (
+	"bufio"
+	"net"
+	"testing"
+	"time"
+
+	"github.com/tidegate/tidegate/bgp/flowspec"
+)
+
+// restarter is a neighbour that asks for graceful restart, by hand: a Router never restarts so itself.
+type restarter struct {
+	net.Conn
+	t *testing.T
+}
+
+// connect opens a session. With kept the neighbour says that its routes are still good.
+func connect(t *testing.T, r *Router, seconds byte, kept bool) *restarter {
+	t.Helper()
+	conn, err := net.Dial("tcp", r.Addr().String())
+	if err != nil {
+		t.Fatal(err)
+	}
+	n := &restarter{conn, t}
+	o := open{asn: 65001, holdTime: 90 * time.Second, routerID: id("192.0.2.2"), families: []flowspec.Family{flowspec.IPv4}, restarts: true}
+	b := o.marshal() // ends with the capability: time in two octets, AFI in two, SAFI, flags
+	b[len(b)-5] = seconds
+	if kept {
+		b[len(b)-1] = forwardingKept
+	}
+	n.write(typeOpen, b)
+	in := bufio.NewReader(conn)
+	for _, want := range []byte{typeOpen, typeKeepalive} {
+		if kind, _, err := readMessage(in, maxMessageLength); err != nil || kind != want {
+			t.Fatalf("message of type %d, %v; want %d", kind, err, want)
+		}
+		n.write(typeKeepalive, nil)
+	}
+	return n
+}
+
+func (n *restarter) write(kind byte, body []byte) {
+	n.t.Helper()
+	if _, err := n.Write(message(kind, body)); err != nil {
+		n.t.Fatal(err)
+	}
+}
+
+func (n *restarter) announce(med uint32, rules ...flowspec.Rule) {
+	n.t.Helper()
+	for _, rule := range rules {
+		b, err := marshalAnnouncement(Route{Rule: rule, MED: med, HasMED: true}, 65001, true)
+		if err != nil {
+			n.t.Fatal(err)
+		}
+		n.write(typeUpdate, b)
+	}
+}
+
+func (n *restarter) breakOff() {
+	n.t.Helper()
+	if err := n.Close(); err != nil {
+		n.t.Fatal(err)
+	}
+}
+
+// TestGracefulRestart: RFC 4724 section 4.2, as far as there is something to wait for.
+func TestGracefulRestart(t *testing.T) {
+	a, b := discard(t, "203.0.113.1/32"), discard(t, "203.0.113.2/32")
+	begin := func(t *testing.T, seconds byte) (*Router, *restarter) {
+		t.Helper()
+		r := run(t, Config{ASN: 65010, Restart: time.Minute})
+		n := connect(t, r, seconds, true)
+		n.announce(100, a, b)
+		wait(t, r, func(tab Table, _ []Session) bool { return tab.Len() == 2 })
+		return r, n
+	}
+	broken := func(_ Table, s []Session) bool { return !s[0].Down.IsZero() }
+
+	t.Run("back with all", func(t *testing.T) {
+		r, n := begin(t, 60)
+		n.breakOff()
+		wait(t, r, broken)
+		if s := r.Sessions()[0]; r.Table().Len() != 2 || s.KeptUntil.IsZero() {
+			t.Fatalf("%d rules are left, kept until %v: want 2, for a minute", r.Table().Len(), s.KeptUntil)
+		}
+		n = connect(t, r, 60, true)
+		n.announce(200, a)
+		wait(t, r, func(tab Table, _ []Session) bool { best, _ := tab.Best(a.Match.Key()); return best.MED == 200 })
+		if !r.Table().Has(b.Match.Key()) {
+			t.Error("a rule is gone before the neighbour has said all")
+		}
+		n.write(typeUpdate, updateBody([]byte{0x80, attrUnreach, 3, 0, 1, flowspec.SAFI}))
+		wait(t, r, func(tab Table, _ []Session) bool { return tab.Len() == 1 && len(tab.Paths(a.Match.Key())) == 1 })
+		n.breakOff()
+	})
+	t.Run("back with nothing kept", func(t *testing.T) {
+		r, n := begin(t, 60)
+		n.breakOff()
+		wait(t, r, broken)
+		n = connect(t, r, 60, false)
+		wait(t, r, func(tab Table, _ []Session) bool { return tab.Len() == 0 })
+		n.breakOff()
+	})
+	t.Run("never back", func(t *testing.T) {
+		r, n := begin(t, 1)
+		n.breakOff()
+		wait(t, r, broken)
+		if r.Table().Len() != 2 {
+			t.Error("nothing is kept")
+		}
+		wait(t, r, func(tab Table, s []Session) bool { return tab.Len() == 0 && s[0].KeptUntil.IsZero() })
+	})
+	t.Run("a farewell", func(t *testing.T) {
+		r, n := begin(t, 60)
+		n.write(typeNotification, []byte{6, 2})
+		wait(t, r, broken)
+		if r.Table().Len() != 0 {
+			t.Error("rules outlive a session that was closed in order")
+		}
+		n.breakOff()
+	})
+}
+
+func wait(t *testing.T, r *Router, cond func(Table, []Session) bool) {
+	t.Helper()
+	if err := r.Wait(within(t), cond); err != nil {
+		t.Fatal(err)
+	}
+}

@@ -1,0 +1,383 @@
+package bgprouter
+
+import (
+	"bufio"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"net"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/tidegate/tidegate/bgp/flowspec"
+)
+
+// session is one conversation. Its messages go out through a queue of their own goroutine, so that nobody who holds
+// the Router's lock waits for a neighbour.
+type session struct {
+	conn     net.Conn
+	info     Session
+	external bool
+	restart  *restart // what the neighbour says of graceful restart; nil for nothing
+	says     []byte   // data of the NOTIFICATION that ends it
+	retired  bool     // it is known to be over; guarded by the Router's mu
+
+	mu    sync.Mutex // guards queue
+	queue [][]byte
+	more  chan struct{} // holds one token when queue may have grown
+	over  chan struct{} // closed by finish
+}
+
+// writeTimeout bounds one write; a neighbour that takes longer is given up.
+const writeTimeout = 10 * time.Second
+
+// converse leads a session from OPEN to its end (RFC 4271 section 8, without the states that a test needs not).
+func (r *Router) converse(conn net.Conn) {
+	s := &session{conn: conn, more: make(chan struct{}, 1), over: make(chan struct{})}
+	if tcp, ok := conn.(*net.TCPConn); ok && r.cfg.ReadBuffer > 0 {
+		tcp.SetReadBuffer(r.cfg.ReadBuffer) //nolint:errcheck // The kernel's default does as well.
+	}
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	wg.Go(s.write)
+	defer s.finish()
+
+	in := bufio.NewReaderSize(conn, 64<<10)
+	if r.cfg.ReadBuffer > 0 {
+		in = bufio.NewReaderSize(conn, 512) // do not read on what the kernel would have to keep
+	}
+	err := r.open(s, in)
+	if err == nil {
+		wg.Go(func() { s.keepAlive(s.info.HoldTime / 3) })
+		r.begin(s)
+		err = r.listen(s, in)
+		r.finish(s, err)
+	}
+	var n Notification
+	if errors.As(err, &n) && !errors.Is(err, errHeard) {
+		s.end(n) //nolint:errcheck // The session ends either way.
+	}
+}
+
+// errHeard marks a Notification that came from the other side.
+var errHeard = errors.New("received")
+
+// open exchanges OPEN and the first KEEPALIVE.
+func (r *Router) open(s *session, in *bufio.Reader) error {
+	own := open{
+		asn: r.cfg.ASN, holdTime: r.cfg.HoldTime, routerID: r.cfg.RouterID,
+		families: r.cfg.Families, unicast: r.cfg.Unicast, extended: r.cfg.ExtendedMessages, refresh: r.cfg.RouteRefresh,
+		restarts: r.cfg.Restart > 0,
+	}
+	s.send(typeOpen, own.marshal())
+	if err := s.conn.SetReadDeadline(time.Now().Add(r.cfg.HoldTime)); err != nil {
+		return err
+	}
+	kind, body, err := readMessage(in, maxMessageLength)
+	if err != nil {
+		return err
+	}
+	if kind != typeOpen {
+		return Notification{5, 1}
+	}
+	theirs, err := parseOpen(body)
+	if err != nil {
+		return err
+	}
+	if theirs.routerID == r.cfg.RouterID {
+		return Notification{2, 3}
+	}
+	s.external, s.restart = theirs.asn != r.cfg.ASN, theirs.restart
+	s.info = Session{
+		RouterID: theirs.routerID, ASN: theirs.asn,
+		Local: addrPort(s.conn.LocalAddr()), Remote: addrPort(s.conn.RemoteAddr()),
+		HoldTime: min(own.holdTime, theirs.holdTime), Extended: own.extended && theirs.extended,
+		Families: common(own.families, theirs.families), Unicast: common(own.unicast, theirs.unicast),
+	}
+	s.send(typeKeepalive, nil)
+	if kind, _, err = readMessage(in, maxMessageLength); err != nil {
+		return err
+	}
+	if kind != typeKeepalive {
+		return Notification{5, 2}
+	}
+	return nil
+}
+
+// common is what is in both of a and b.
+func common(a, b []flowspec.Family) []flowspec.Family {
+	return slices.DeleteFunc(slices.Clone(a), func(f flowspec.Family) bool { return !slices.Contains(b, f) })
+}
+
+// carries reports whether r can be announced in s.
+func (s *session) carries(r *Route) bool {
+	if r.Unicast {
+		return slices.Contains(s.info.Unicast, flowspec.Family(afiOf(r.Prefix)))
+	}
+	return slices.Contains(s.info.Families, r.Rule.Match.Family)
+}
+
+// listen reads messages until the session ends, and returns why.
+func (r *Router) listen(s *session, in *bufio.Reader) error {
+	limit := maxMessageLength
+	if s.info.Extended {
+		limit = maxExtendedMessage
+	}
+	for {
+		if err := r.pass(s); err != nil {
+			return err
+		}
+		kind, body, err := readMessage(in, limit)
+		var timeout net.Error
+		if errors.As(err, &timeout) && timeout.Timeout() {
+			return Notification{4, 0}
+		}
+		if err != nil {
+			return err
+		}
+		switch kind {
+		case typeKeepalive, typeRefresh:
+		case typeUpdate:
+			u, err := parseUpdate(body, r.cfg.Forgets)
+			if err != nil {
+				return errors.Join(fmt.Errorf("cannot read UPDATE %x: %w", body, err), Notification{3, 0})
+			}
+			if r.cfg.Chokes != nil && slices.ContainsFunc(u.routes, func(x Route) bool { return r.cfg.Chokes(x.Key) }) {
+				return Notification{3, 10}
+			}
+			r.take(s, u, headerLength+len(body))
+			if r.overLimit(s) {
+				return Notification{6, 1}
+			}
+		case typeNotification:
+			if len(body) < 2 {
+				return Notification{1, 2}
+			}
+			return errors.Join(errHeard, Notification{body[0], body[1]})
+		default:
+			return Notification{1, 3}
+		}
+	}
+}
+
+// pass waits while the Router does not read, and arms the hold timer.
+func (r *Router) pass(s *session) error {
+	r.mu.Lock()
+	gate := r.gate
+	r.mu.Unlock()
+	<-gate
+	if s.info.HoldTime == 0 {
+		return s.conn.SetReadDeadline(time.Time{})
+	}
+	return s.conn.SetReadDeadline(time.Now().Add(s.info.HoldTime))
+}
+
+// begin makes the session known, ends an older one of the same speaker, and sends what the Router announces itself.
+func (r *Router) begin(s *session) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for _, old := range r.live {
+		if old.info.neighbour() == s.info.neighbour() {
+			if r.cfg.Restart > 0 {
+				r.retire(old, errReplaced) // before the new one is asked what it kept
+			}
+			old.conn.Close() //nolint:errcheck // Its conversation sees the read error.
+		}
+	}
+	s.info.ID, s.info.Up = SessionID(len(r.sessions)+1), time.Now()
+	r.sessions = append(r.sessions, s.info)
+	r.live[s.info.ID] = s
+	r.resume(s)
+	for _, route := range r.own {
+		if !s.carries(&route) {
+			continue
+		}
+		if b, err := marshalAnnouncement(route, r.cfg.ASN, s.external); err == nil {
+			s.send(typeUpdate, b)
+		}
+	}
+	if r.cfg.Restart > 0 && !r.cfg.NoEndOfRIB {
+		s.endMarkers()
+	}
+	r.tell(s.info)
+}
+
+// errReplaced is why a session ends when its neighbour opens another one.
+var errReplaced = errors.New("the neighbour opened another session")
+
+// finish forgets what the session announced, unless it is to be kept.
+func (r *Router) finish(s *session, why error) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.retire(s, why)
+}
+
+// retire is finish for who holds mu. The second time it does nothing.
+func (r *Router) retire(s *session, why error) {
+	if s.retired {
+		return
+	}
+	s.retired = true
+	now := time.Now()
+	delete(r.live, s.info.ID)
+	s.info.Down, s.info.Why = now, why.Error()
+	if r.keeps(s, why) {
+		r.keep(s)
+	} else {
+		r.forgetWhere(s.info.ID, func(*Route) bool { return true })
+	}
+	r.sessions[s.info.ID-1] = s.info
+	r.tell(s.info)
+}
+
+// take brings an UPDATE into the table.
+func (r *Router) take(s *session, u update, length int) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	now := time.Now()
+	r.seq++
+	if s.retired {
+		return // the neighbour speaks in another session by now
+	}
+	if r.cfg.Forgets {
+		r.heard, r.lost = r.heard+uint64(len(u.routes)+len(u.keys)), r.lost+uint64(len(u.withdrawn))
+		if r.cfg.OnUpdate != nil {
+			r.cfg.OnUpdate(Update{Seq: r.seq, At: now, Session: s.info.ID, Length: length, Announced: u.routes, Keys: u.keys, Withdrawn: u.withdrawn}, r.table)
+		}
+		r.notify()
+		return
+	}
+	for _, k := range u.withdrawn {
+		r.lost++
+		if _, ok := r.table.routes[k][s.info.ID]; ok {
+			r.forget(k, s.info.ID, r.seq, now)
+		}
+	}
+	for i := range u.routes {
+		route := &u.routes[i]
+		route.Session, route.From, route.External, route.Since = s.info.ID, s.info.RouterID, s.external, now
+		paths := r.table.routes[route.Key]
+		if paths == nil {
+			paths = make(map[SessionID]Route, 1)
+			r.table.routes[route.Key] = paths
+		}
+		paths[s.info.ID] = *route
+		r.history.add(route.Key, Change{At: now, Seq: r.seq, Session: s.info.ID, Announce: true})
+		r.heard++
+	}
+	r.renewed(s, &u)
+	ev := Update{
+		Seq: r.seq, At: now, Session: s.info.ID, Length: length,
+		Announced: u.routes, Withdrawn: u.withdrawn, EndOfRIB: u.endOfRIB,
+	}
+	if r.cfg.KeepUpdates {
+		r.updates = append(r.updates, ev)
+	}
+	if r.cfg.OnUpdate != nil {
+		r.cfg.OnUpdate(ev, r.table)
+	}
+	r.notify()
+}
+
+// overLimit reports whether a session has brought more routes of one family than it may.
+func (r *Router) overLimit(s *session) bool {
+	if r.cfg.Limit == nil {
+		return false
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	most, brought := r.cfg.Limit(), make(map[flowspec.Family]int)
+	for k, paths := range r.table.routes {
+		if _, ok := paths[s.info.ID]; ok {
+			brought[flowspec.Family(k[0])]++
+		}
+	}
+	for f, n := range brought {
+		if n <= most {
+			continue
+		}
+		if r.cfg.TellsLimit {
+			s.says = binary.BigEndian.AppendUint32([]byte{0, byte(f), 133}, uint32(most))
+		}
+		return true
+	}
+	return false
+}
+
+// forget takes one session's route of k out of the table. It runs under mu.
+func (r *Router) forget(k flowspec.Key, id SessionID, seq uint64, now time.Time) {
+	delete(r.table.routes[k], id)
+	if len(r.table.routes[k]) == 0 {
+		delete(r.table.routes, k)
+	}
+	r.history.add(k, Change{At: now, Seq: seq, Session: id})
+}
+
+// send queues a message.
+func (s *session) send(kind byte, body []byte) {
+	s.mu.Lock()
+	s.queue = append(s.queue, message(kind, body))
+	s.mu.Unlock()
+	select {
+	case s.more <- struct{}{}:
+	default:
+	}
+}
+
+// write sends what is queued until finish.
+func (s *session) write() {
+	for {
+		s.mu.Lock()
+		queue := s.queue
+		s.queue = nil
+		s.mu.Unlock()
+		for _, m := range queue {
+			if err := s.conn.SetWriteDeadline(time.Now().Add(writeTimeout)); err != nil {
+				break
+			}
+			if _, err := s.conn.Write(m); err != nil {
+				s.conn.Close() //nolint:errcheck // The reader sees it.
+				break
+			}
+		}
+		select {
+		case <-s.more:
+		case <-s.over:
+			return
+		}
+	}
+}
+
+func (s *session) keepAlive(every time.Duration) {
+	if every == 0 {
+		return
+	}
+	t := time.NewTicker(every)
+	defer t.Stop()
+	for {
+		select {
+		case <-t.C:
+			s.send(typeKeepalive, nil)
+		case <-s.over:
+			return
+		}
+	}
+}
+
+// end sends a NOTIFICATION and closes the connection.
+func (s *session) end(n Notification) error {
+	_ = s.conn.SetWriteDeadline(time.Now().Add(writeTimeout)) // that of the last write may have passed; the write fails too if this does
+	_, err := s.conn.Write(message(typeNotification, append([]byte{n.Code, n.Subcode}, s.says...)))
+	// The other side may have answered by hanging up, so that the connection is closed already.
+	if closing := s.conn.Close(); !errors.Is(closing, net.ErrClosed) {
+		err = errors.Join(err, closing)
+	}
+	return err
+}
+
+// finish closes the connection and ends the goroutines.
+func (s *session) finish() {
+	close(s.over)
+	s.conn.Close() //nolint:errcheck // It may be closed already.
+}

@@ -1,0 +1,192 @@
+package demo
+
+import (
+	"context"
+	"io"
+	"maps"
+	"math/rand/v2"
+	"net/netip"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/internal/detect/signature"
+	"github.com/tidegate/tidegate/internal/lab/bgprouter"
+	"github.com/tidegate/tidegate/internal/lab/sim"
+)
+
+const (
+	samplingRate   = 200
+	exportInterval = 100 * time.Millisecond
+	// maxCatchUp bounds the burst after the process was suspended, which would look like an attack.
+	maxCatchUp = time.Second
+	// samplesPerDatagram keeps a datagram below 1,500 bytes.
+	samplesPerDatagram = 12
+)
+
+// exporter simulates the data plane of the edge router. It draws sampled packets, exports them as sFlow before any rule acts, and
+// applies the router's rules to them. The traffic itself is never sent.
+type exporter struct {
+	collector  io.Writer // one datagram per write
+	random     *rand.Rand
+	portFilter flowspec.RuleSet // for comparison; never announced
+
+	mu       sync.Mutex // guards the fields below
+	services []service
+	counted  measurement
+}
+
+// measurement is the exported traffic of some time.
+type measurement struct {
+	seconds float64
+	tallies map[string]tally // by service
+}
+
+// tally counts the sampled packets of a service.
+type tally struct {
+	packets         int
+	bytes           float64
+	rules, portRule fate
+}
+
+// fate is the bytes that a rule set discards, and those that it leaves untouched. Rate-limited bytes count as neither.
+type fate struct{ stopped, kept float64 }
+
+func (f *fate) add(rules flowspec.RuleSet, p *flowspec.Packet) {
+	if o := rules.Evaluate(p); o.Discarded {
+		f.stopped += float64(p.Length)
+	} else if len(o.Actions) == 0 {
+		f.kept += float64(p.Length)
+	}
+}
+
+func newExporter(collector io.Writer, seed uint64) (*exporter, error) {
+	var rules []flowspec.Rule
+	for _, match := range []string{"proto udp sport 53", "proto udp frag any:is-fragment"} {
+		r, err := flowspec.ParseRule("dst " + university + " " + match + " => discard")
+		if err != nil {
+			return nil, err
+		}
+		rules = append(rules, r)
+	}
+	portFilter, err := flowspec.NewRuleSet(rules)
+	return &exporter{
+		collector: collector, random: rand.New(rand.NewPCG(seed, 0)), portFilter: portFilter,
+		services: slices.Concat(universityTraffic(), otherTraffic()), counted: measurement{tallies: map[string]tally{}},
+	}, err
+}
+
+// run exports in real time until ctx ends.
+func (e *exporter) run(ctx context.Context, router *bgprouter.Router) error {
+	ticker := time.NewTicker(exportInterval)
+	defer ticker.Stop()
+	for last := time.Now(); ; {
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-ticker.C:
+		}
+		now := time.Now()
+		// The lock keeps a measurement from starting between reading the rules and applying them.
+		e.mu.Lock()
+		rules, err := installed(router.Table())
+		if err == nil {
+			e.export(min(now.Sub(last), maxCatchUp), rules)
+		}
+		e.mu.Unlock()
+		if err != nil {
+			return err
+		}
+		last = now
+	}
+}
+
+// installed returns the rules that a router with this table enforces.
+func installed(t bgprouter.Table) (flowspec.RuleSet, error) {
+	var rules []flowspec.Rule
+	for _, k := range t.Keys() {
+		if r, ok := t.Best(k); ok && !r.Unicast {
+			rules = append(rules, r.Rule)
+		}
+	}
+	return flowspec.NewRuleSet(rules)
+}
+
+// export sends and counts the samples of an interval. The caller holds mu.
+func (e *exporter) export(interval time.Duration, rules flowspec.RuleSet) {
+	var frames [][]byte
+	e.counted.seconds += interval.Seconds()
+	for _, s := range e.services {
+		t := e.counted.tallies[s.name]
+		for _, r := range sim.Sample(e.random, s.target, samplingRate, interval.Seconds(), s.streams...) {
+			p := signature.FromRecord(r).Packet
+			t.packets, t.bytes = t.packets+1, t.bytes+float64(p.Length)
+			t.rules.add(rules, &p)
+			t.portRule.add(e.portFilter, &p)
+			frames = append(frames, frame(r))
+		}
+		e.counted.tallies[s.name] = t
+	}
+	const transitInterface = 1
+	for some := range slices.Chunk(frames, samplesPerDatagram) {
+		// Like a router, it ignores an absent collector.
+		_, _ = e.collector.Write(sim.Sampled(netip.AddrFrom4([4]byte{127, 0, 0, 1}), samplingRate, transitInterface, some...))
+	}
+}
+
+// frame returns the headers of an IPv4 packet.
+func frame(r signature.Record) []byte {
+	f := sim.Flow{
+		Source: r.Source, Destination: r.Destination, Protocol: r.Protocol, TCPFlags: r.TCPFlags, SourcePort: r.SourcePort, DestinationPort: r.DestinationPort,
+	}
+	switch {
+	case r.Fragment&flowspec.FirstFragment != 0:
+		f.FragmentField = 0x2000 // more fragments
+	case r.Fragment&flowspec.LastFragment != 0:
+		f.FragmentField = 1480 / 8
+	}
+	headers := 20 + 8
+	if r.Protocol == tcp {
+		headers = 20 + 20
+	}
+	return sim.Frame(f, int(r.Bytes)-headers)
+}
+
+// add starts more traffic.
+func (e *exporter) add(services ...service) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	e.services = append(e.services, services...)
+}
+
+// reset starts a new measurement.
+func (e *exporter) reset() {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	e.counted = measurement{tallies: map[string]tally{}}
+}
+
+// measured returns the traffic since the last reset.
+func (e *exporter) measured() measurement {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	return measurement{e.counted.seconds, maps.Clone(e.counted.tallies)}
+}
+
+// rate returns the bits per second of a service.
+func (m measurement) rate(s service) float64 {
+	return m.tallies[s.name].bytes * 8 * samplingRate / m.seconds
+}
+
+// effect returns the share of the attack that the rules stopped, and the share that they kept of the worst-hit legitimate service.
+// A share is NaN if a service had no traffic.
+func (m measurement) effect() (stopped, kept float64) {
+	kept = 1
+	for _, s := range universityTraffic() {
+		t := m.tallies[s.name]
+		kept = min(kept, t.rules.kept/t.bytes)
+	}
+	t := m.tallies[amplification().name]
+	return t.rules.stopped / t.bytes, kept
+}

@@ -1,0 +1,84 @@
+package demo
+
+import (
+	"net/netip"
+
+	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/internal/lab/sim"
+)
+
+// Addresses of the sample inventory.
+const (
+	university = "203.0.113.0/24"
+	resolver   = "203.0.113.10/32"
+	natAddress = "203.0.113.6/32" // the university's end of its link
+	mailServer = "203.0.113.25/32"
+	schoolLink = "198.51.100.3/32"
+	webServer  = "192.0.2.44/32"
+)
+
+// service is one kind of generated traffic to one address.
+type service struct {
+	name    string
+	target  netip.Prefix
+	streams []sim.Stream
+}
+
+func newService(name, target string, streams ...sim.Stream) service {
+	return service{name, netip.MustParsePrefix(target), streams}
+}
+
+const (
+	tcp, udp      = 6, 17
+	syn, psh, ack = int(flowspec.SYN), int(flowspec.PSH), int(flowspec.ACK)
+)
+
+type values = sim.Values
+
+func dnsResponses(pps float64) sim.Stream {
+	return sim.Stream{PPS: pps, Protocol: udp, From: values{{53}}, Size: values{{70, 200}, {70, 200}, {200, 540}}, Crowd: 1, Sources: 3000}
+}
+
+// connections are packets of established TCP connections.
+func connections(pps float64, from, to values) sim.Stream {
+	return sim.Stream{
+		PPS: pps, Protocol: tcp, From: from, To: to, Size: values{{52}, {1500}, {1500}, {70, 1400}},
+		Flags: values{{ack}, {ack}, {ack | psh}}, Crowd: 2, Sources: 900, Flows: 2000,
+	}
+}
+
+// universityTraffic is the legitimate traffic whose fate the demo measures.
+func universityTraffic() []service {
+	return []service{
+		newService("DNS responses to the resolver", resolver, dnsResponses(8000)),
+		newService("DNS responses to the link (NAT)", natAddress, dnsResponses(4000)),
+		newService("HTTPS to the link (NAT)", natAddress, connections(9000, values{{443}}, nil)),
+		newService("SMTP to the mail server", mailServer, connections(4000, nil, values{{25}})),
+	}
+}
+
+// otherTraffic is the legitimate traffic of the other customers.
+func otherTraffic() []service {
+	handshakes := sim.Stream{PPS: 3000, Protocol: tcp, To: values{{443}}, Size: values{{52}, {60}, {64}}, Flags: values{{syn}}, Crowd: 2, Sources: 900}
+	return []service{
+		newService("HTTPS to the school", schoolLink, connections(4000, values{{443}}, nil)),
+		newService("HTTPS to the web server", webServer, connections(8000, nil, values{{443}}), handshakes),
+	}
+}
+
+// amplification is about 2.4 Gbps of large DNS responses, some of them fragmented.
+func amplification() service {
+	whole := sim.Stream{PPS: 120e3, Protocol: udp, From: values{{53}}, Size: values{{1200, 1500}}, Crowd: 3, Sources: 4000}
+	first, rest := whole, whole
+	first.PPS, first.Size, first.Fragment = 60e3, values{{1500}}, flowspec.FirstFragment
+	rest.PPS, rest.Size, rest.Fragment = 60e3, values{{300, 1400}}, flowspec.IsFragment|flowspec.LastFragment
+	return newService("DNS amplification", resolver, whole, first, rest)
+}
+
+// laterAttacks start when the demo is kept: one that is mitigated, and one on a link, which needs an operator.
+func laterAttacks() []service {
+	return []service{
+		newService("SYN flood", webServer, sim.Stream{PPS: 120e3, Protocol: tcp, To: values{{443}}, Size: values{{40}}, Flags: values{{syn}}}),
+		newService("NTP amplification", schoolLink, sim.Stream{PPS: 80e3, Protocol: udp, From: values{{123}}, Size: values{{468}}, Crowd: 4, Sources: 1500}),
+	}
+}

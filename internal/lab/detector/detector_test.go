@@ -1,0 +1,226 @@
+package detector
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"fmt"
+	"net/netip"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/google/go-cmp/cmp"
+
+	"github.com/tidegate/tidegate/integration/faketime"
+	"github.com/tidegate/tidegate/internal/lab/traffic"
+	"github.com/tidegate/tidegate/policy/attack"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
+)
+
+// packets are those of a flow, as a capture shows them.
+func packets(t *testing.T, vector attack.Vector, to string, datagrams int) []traffic.Packet {
+	t.Helper()
+	f := traffic.Flow{Class: "attack", Vector: vector, PPS: 1, Duration: time.Second, Destinations: make([]traffic.Prefix, 1)}
+	if err := f.Destinations[0].UnmarshalText([]byte(to)); err != nil {
+		t.Fatal(err)
+	}
+	all, err := f.Packets(datagrams)
+	if err != nil {
+		t.Fatal(err)
+	}
+	var out []traffic.Packet
+	for _, b := range all {
+		p, ok := traffic.Parse(b)
+		if !ok {
+			t.Fatalf("% x", b)
+		}
+		out = append(out, p)
+	}
+	return out
+}
+
+func defaults(t *testing.T, c Config) Config {
+	t.Helper()
+	c, err := c.withDefaults()
+	if err != nil {
+		t.Fatal(err)
+	}
+	return c
+}
+
+// TestNames: the detector gives each attack the name under which it was made, fragments included.
+func TestNames(t *testing.T) {
+	for _, vector := range traffic.Vectors() {
+		for _, to := range []string{"203.0.113.10", "2001:db8:a::10"} {
+			t.Run(fmt.Sprint(vector, " ", to), func(t *testing.T) {
+				m := newMeter(defaults(t, Config{}))
+				now := time.Unix(1000, 0)
+				m.judge(now)
+				for _, p := range packets(t, vector, to, 300) {
+					m.add(&p)
+				}
+				want := vector
+				if vector == attack.VectorCarpetBombing || vector == attack.VectorUnknown {
+					want = attack.VectorUDPFlood // what they are made of here, to one address
+				}
+				var got []attack.Vector
+				for _, c := range m.judge(now.Add(100 * time.Millisecond)) {
+					got = append(got, c.vector)
+				}
+				if diff := cmp.Diff([]attack.Vector{want}, got); diff != "" {
+					t.Errorf("(-want +got):\n%s", diff)
+				}
+			})
+		}
+	}
+}
+
+// TestService: a flood of one service is told with its port although others are in use too, and one of many ports without.
+func TestService(t *testing.T) {
+	for _, row := range []struct {
+		name string
+		port func(packet int) uint16
+		want string
+	}{
+		{"one port", func(int) uint16 { return 443 }, "443-443"},
+		{"one port, and somebody else", func(n int) uint16 { return []uint16{80, 443, 443, 443, 443, 443, 443, 443, 443, 443}[n%10] }, "443-443"},
+		{"begun among others", func(n int) uint16 {
+			if n < 10 {
+				return uint16(80 + n%2)
+			}
+			return 443
+		}, "443-443"},
+		{"two ports", func(n int) uint16 { return uint16(80 + n%2) }, ""},
+		{"all ports", func(n int) uint16 { return uint16(1 + n*37) }, ""},
+	} {
+		t.Run(row.name, func(t *testing.T) {
+			cfg := defaults(t, Config{})
+			m, now := newMeter(cfg), time.Unix(1000, 0)
+			m.judge(now)
+			for n, p := range packets(t, attack.VectorSYNFlood, "203.0.113.10", 300) {
+				p.DstPort = row.port(n)
+				m.add(&p)
+			}
+			changes := m.judge(now.Add(100 * time.Millisecond))
+			if len(changes) != 1 {
+				t.Fatalf("%d changes, want 1", len(changes))
+			}
+			got := ""
+			for _, r := range newQueue(cfg, nil, nil).signal(&changes[0], now).GetDestinationPorts() {
+				got += fmt.Sprintf("%d-%d", r.GetLow(), r.GetHigh())
+			}
+			if got != row.want {
+				t.Errorf("ports %q, want %q", got, row.want)
+			}
+		})
+	}
+}
+
+// cluster answers like one, and notes what it was told.
+type cluster struct {
+	mu   sync.Mutex // guards what follows
+	got  []string
+	away bool
+}
+
+func (c *cluster) Report(ctx context.Context, signals ...*pb.Signal) ([]*pb.Verdict, error) {
+	c.mu.Lock()
+	away := c.away
+	c.mu.Unlock()
+	if away {
+		<-ctx.Done()
+		return nil, fmt.Errorf("%w: nobody", ctx.Err())
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	var out []*pb.Verdict
+	for _, s := range signals {
+		c.got = append(c.got, fmt.Sprintf("%s %d %s %s %.0f", strings.TrimPrefix(s.GetKind().String(), "SIGNAL_KIND_"), s.GetSeq(), s.GetVector(), strings.Join(s.GetTargets(), ","), s.GetPacketsPerSecond()))
+		out = append(out, &pb.Verdict{Kind: pb.VerdictKind_VERDICT_KIND_MITIGATED, Code: "mitigated"})
+	}
+	return out, nil
+}
+
+func (c *cluster) heard() []string {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	out := c.got
+	c.got = nil
+	return out
+}
+
+func (c *cluster) leave(away bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.away = away
+}
+
+// TestReports: an attack is reported when it begins, while it lasts, and when it is over; a cluster that was away hears
+// the latest.
+func TestReports(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
+		cfg := defaults(t, Config{Inside: []netip.Prefix{netip.MustParsePrefix("203.0.113.0/24")}})
+		var c cluster
+		var out bytes.Buffer
+		m, q := newMeter(cfg), newQueue(cfg, &c, &out)
+		ctx, cancel := context.WithCancel(t.Context())
+		done := make(chan error, 1)
+		go func() { done <- q.run(ctx) }()
+		attack, elsewhere := packets(t, attack.VectorSYNFlood, "203.0.113.10", 1)[0], packets(t, attack.VectorSYNFlood, "198.51.100.1", 1)[0]
+		// pass lets time go by with so many packets every 10 ms.
+		pass := func(d time.Duration, each int) {
+			for range d / tick {
+				for range each {
+					m.add(&attack)
+					m.add(&elsewhere)
+				}
+				q.put(m.judge(time.Now()))
+				time.Sleep(tick)
+			}
+			synctest.Wait()
+		}
+		expect := func(what string, want ...string) {
+			t.Helper()
+			if diff := cmp.Diff(want, c.heard()); diff != "" {
+				t.Errorf("%s (-want +got):\n%s", what, diff)
+			}
+		}
+		pass(time.Second, 5)
+		expect("below the threshold")
+		pass(time.Second, 50)
+		expect("it begins", "START 1 syn_flood 203.0.113.10 1153")
+		pass(10*time.Second, 50)
+		expect("it lasts", "UPDATE 2 syn_flood 203.0.113.10 5000")
+		pass(4*time.Second, 0)
+		expect("a pause")
+		pass(time.Second, 50)
+		pass(6*time.Second, 0)
+		expect("it is over", "END 3   0")
+		c.leave(true)
+		pass(13*time.Second, 50)
+		c.leave(false)
+		pass(3*time.Second, 50)
+		expect("while the cluster was away it began, and lasted", "START 8 syn_flood 203.0.113.10 5000")
+		cancel()
+		if err := <-done; err != nil {
+			t.Error(err)
+		}
+		var first Line
+		if err := json.NewDecoder(&out).Decode(&first); err != nil || first.Kind != "start" || first.Verdict != "mitigated" || first.Target != "203.0.113.10" {
+			t.Errorf("%+v, %v", first, err)
+		}
+	})
+}
+
+func TestConfigRefuses(t *testing.T) {
+	for want, cfg := range map[string]Config{
+		"window 1ms": {Window: time.Millisecond}, "quiet -1s": {Quiet: -time.Second}, "threshold 0.5": {Threshold: 0.5}, "confidence 2": {Confidence: 2},
+	} {
+		if _, err := cfg.withDefaults(); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%v, want %q", err, want)
+		}
+	}
+}

@@ -1,0 +1,118 @@
+package drill
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"io/fs"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"strings"
+	"time"
+
+	"github.com/tidegate/tidegate/internal/lab/detector"
+	"github.com/tidegate/tidegate/internal/lab/topology"
+)
+
+// binary is the program as the nodes see it.
+const binary = "/tidegate"
+
+// detect starts the detector of the scenario, which sees copies of what comes in at the edge, before any rule.
+func (p *play) detect(ctx context.Context) (*process, error) {
+	node := p.arena.net.Node(DetectorNode)
+	switch p.scenario.Detector {
+	case Threshold:
+		return p.arena.listen(ctx, node, nil, func(line []byte) error { return p.reported(ctx, line) }, node.Path(binary), "lab", "detect",
+			"--server", p.arena.servers[0]+","+p.arena.servers[1]+","+p.arena.servers[2], "--tls-dir", node.Path("/lab/tls"),
+			"--interface", "eth1,eth2", "--threshold", "300", "--update", "1s")
+	case FastNetMon:
+		return p.fastNetMon(ctx, node)
+	case Flows:
+		return p.flowDetector(ctx, node)
+	default:
+		return nil, nil
+	}
+}
+
+// reported tells of a line that the detector wrote about a signal.
+func (p *play) reported(ctx context.Context, line []byte) error {
+	if !p.running(ctx) {
+		return nil
+	}
+	var l detector.Line
+	if err := json.Unmarshal(line, &l); err != nil {
+		return fmt.Errorf("cannot read what the detector says: %w", err)
+	}
+	e := Event{At: Offset(l.At.Sub(p.began)), Kind: Signalled, Who: p.scenario.Detector.words(), Code: l.Code}
+	if l.Target != "" {
+		e.Targets = []string{l.Target}
+	}
+	switch {
+	case l.Kind == "end":
+		e.Kind, e.Text = Noted, "reports that an attack is over"
+	case l.Kind == "update" && l.Verdict != "mitigated":
+		return nil
+	default:
+		e.Text = fmt.Sprintf("reports %s on %s, %.0f packets/s: %s (%s)", l.Vector, l.Target, l.PacketsPerSecond, l.Verdict, l.Code)
+	}
+	p.happen(e)
+	return nil
+}
+
+// warm is how long FastNetMon looks at traffic before it bans anybody.
+const warm = 4 * time.Second
+
+// fastNetMon starts FastNetMon Community, which calls `tidegate signal fastnetmon` on the node.
+func (p *play) fastNetMon(ctx context.Context, node *topology.Node) (*process, error) {
+	f := detector.FastNetMon{
+		Dir: filepath.Join(node.Dir(), "fastnetmon-"+p.scenario.Name), Interfaces: []string{"eth1", "eth2"}, Threshold: 500,
+		Program: node.Path(binary), Servers: p.arena.servers, TLSDir: node.Path("/lab/tls"),
+	}
+	for _, official := range []string{"203.0.113.0/24", "198.51.100.0/24", "2001:db8:113::/48", "2001:db8:100::/48"} {
+		f.Inside = append(f.Inside, netip.MustParsePrefix(official))
+	}
+	if err := os.RemoveAll(f.Dir); err != nil { // what it remembers of an earlier run would not be news any more
+		return nil, fmt.Errorf("cannot begin again with FastNetMon: %w", err)
+	}
+	argv, err := f.Write()
+	if err != nil {
+		return nil, err
+	}
+	started, err := p.arena.listen(ctx, node, nil, func([]byte) error { return nil }, argv...)
+	if err != nil {
+		return nil, err
+	}
+	go p.watchBans(ctx, filepath.Join(f.Dir, "attacks"))
+	return started, wait(ctx, warm)
+}
+
+// watchBans tells when FastNetMon has called: before anything is sent, a file about the victim is written.
+func (p *play) watchBans(ctx context.Context, dir string) {
+	if !p.running(ctx) {
+		return
+	}
+	told := map[string]bool{}
+	t := time.NewTicker(lookEvery / 2)
+	defer t.Stop()
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-t.C:
+		}
+		// A file that is gone again, or not whole, is looked at the next time.
+		files, _ := fs.Glob(os.DirFS(dir), "[0-9a-f]*.json")
+		for _, name := range files {
+			info, err := os.Stat(filepath.Join(dir, name))
+			if err != nil || told[name] {
+				continue
+			}
+			told[name] = true
+			victim := strings.ReplaceAll(strings.TrimSuffix(name, ".json"), "-", ":")
+			p.happen(Event{
+				At: Offset(info.ModTime().Sub(p.began)), Kind: Signalled, Who: FastNetMon.words(), Targets: []string{victim}, Text: "bans " + victim + " and calls tidegate",
+			})
+		}
+	}
+}

@@ -1,0 +1,65 @@
+package drill
+
+import (
+	"context"
+	"fmt"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync"
+
+	"github.com/tidegate/tidegate/internal/lab/detector"
+	"github.com/tidegate/tidegate/internal/lab/topology"
+)
+
+const (
+	sflowPort    = 6343
+	samplingRate = 4
+	// detectConfig scales the detector to the lab's low rates and short scenarios.
+	detectConfig = "learn: 15s\nmin_rate: 5Mbps\nmin_packets: 1kpps\n"
+)
+
+// flowDetector starts `tidegate flows --detect` with no baseline.
+func (p *play) flowDetector(ctx context.Context, node *topology.Node) (*process, error) {
+	dir, err := os.MkdirTemp(node.Dir(), "flows-")
+	if err != nil {
+		return nil, fmt.Errorf("cannot create the detector's directory: %w", err)
+	}
+	config := filepath.Join(dir, "detect.yaml")
+	if err := os.WriteFile(config, []byte(detectConfig), 0o600); err != nil {
+		return nil, fmt.Errorf("cannot configure the detector: %w", err)
+	}
+	var from []string
+	exporters, _ := p.exporters()
+	for _, name := range exporters {
+		from = append(from, p.arena.net.Node(name).Address().String())
+	}
+	return p.arena.listen(ctx, node, nil, func([]byte) error { return nil }, node.Path(binary), "flows", "--detect", "--detect-config", config,
+		"--listen", netip.AddrPortFrom(node.Address(), sflowPort).String(), "--from", strings.Join(from, ","), "--data", filepath.Join(dir, "data"),
+		"--server", strings.Join(p.arena.servers, ","), "--tls-dir", node.Path("/lab/tls"))
+}
+
+// exporters returns where packets are sampled. The routers of a deployed lab may be of any make, so there it is the detector's mirror ports.
+func (p *play) exporters() (nodes, interfaces []string) {
+	if p.arena.deployed {
+		return []string{DetectorNode}, []string{"eth1", "eth2"}
+	}
+	return edges(), []string{"eth1"}
+}
+
+// exportFlows sends sFlow to the built-in detector, if the scenario uses it, until ctx ends.
+func (p *play) exportFlows(ctx context.Context) {
+	if p.scenario.Detector != Flows {
+		return
+	}
+	var agents sync.WaitGroup
+	collector := netip.AddrPortFrom(p.arena.net.Node(DetectorNode).Address(), sflowPort)
+	nodes, interfaces := p.exporters()
+	for _, name := range nodes {
+		node := p.arena.net.Node(name)
+		agent := detector.SFlow{Agent: node.Address(), Collector: collector, Interfaces: interfaces, Rate: samplingRate}
+		agents.Go(func() { p.fail(node.Run(func() error { return agent.Run(ctx) })) })
+	}
+	agents.Wait()
+}

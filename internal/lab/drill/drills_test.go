@@ -1,0 +1,157 @@
+package drill_test
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/tidegate/tidegate/integration/routers"
+	"github.com/tidegate/tidegate/internal/cli/client"
+	"github.com/tidegate/tidegate/internal/lab/drill"
+	"github.com/tidegate/tidegate/internal/lab/topology"
+)
+
+// program is the binary under test: $TIDEGATE_BIN, or one that is built.
+func program(t *testing.T) string {
+	t.Helper()
+	if given := os.Getenv("TIDEGATE_BIN"); given != "" {
+		path, err := filepath.Abs(given)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return path
+	}
+	out := filepath.Join(t.TempDir(), "tidegate")
+	build := exec.Command("go", "build", "-buildvcs=false", "-o", out, "github.com/tidegate/tidegate/cmd/tidegate")
+	build.Env = append(os.Environ(), "CGO_ENABLED=0")
+	if text, err := build.CombinedOutput(); err != nil {
+		t.Fatalf("cannot build tidegate: %v\n%s", err, text)
+	}
+	return out
+}
+
+// possible skips where no lab can be, and fails there in CI.
+func possible(t *testing.T) {
+	t.Helper()
+	if err := topology.Possible(); err != nil {
+		routers.Missing(t, strings.TrimPrefix(err.Error(), "cannot make a lab here: it needs "))
+	}
+	for _, each := range []string{"fastnetmon", "bird"} {
+		if _, err := exec.LookPath(each); err != nil {
+			routers.Missing(t, each)
+		}
+	}
+}
+
+// TestScenarios plays every scenario in one lab, two of them with -short. Each must meet its objectives, and all together what is promised. The
+// report stays in $TIDEGATE_DRILLS, if that is set.
+func TestScenarios(t *testing.T) {
+	possible(t)
+	where, remove, err := drill.Topology("")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer func() { _ = remove() }()
+	names := []string{"all"}
+	if testing.Short() {
+		names = []string{"leader-killed", "fastnetmon-dns"} // an attack on a link is in TestDeployedAttack
+	}
+	all, err := drill.Find(names, drill.LabOf(where))
+	if err != nil {
+		t.Fatal(err)
+	}
+	store := drill.Store{Dir: t.TempDir()}
+	if kept := os.Getenv("TIDEGATE_DRILLS"); kept != "" {
+		store.Dir = kept
+	}
+	s := drill.Session{
+		Config: drill.Config{Binary: program(t), Version: "under test"}, Store: store, Scenarios: all, Screen: &drill.Screen{W: t.Output()},
+	}
+	r, page, err := s.Run(t.Context(), where)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, run := range r.Runs {
+		t.Run(run.Record.Scenario, func(t *testing.T) {
+			if run.Record.Broken != "" {
+				t.Error(run.Record.Broken)
+			}
+			for _, o := range run.Result.Outcomes {
+				if !o.Met {
+					t.Errorf("%s: %s", o.Text, o.Got)
+				}
+			}
+		})
+	}
+	var figures strings.Builder
+	for _, f := range r.Figures() {
+		t.Run(f.Name, func(t *testing.T) {
+			if !f.Met {
+				t.Errorf("%s, promised is %s", f.Got, f.Target)
+			}
+		})
+		fmt.Fprintf(&figures, "%s: %s", f.Name, f.Got)
+		if f.Target != "" {
+			fmt.Fprintf(&figures, " (promised: %s)", f.Target)
+		}
+		fmt.Fprintln(&figures)
+	}
+	t.Logf("%s\n%s", page, figures.String())
+	if err := os.WriteFile(filepath.Join(store.Dir, "figures.txt"), []byte(figures.String()), 0o600); err != nil {
+		t.Error(err)
+	}
+}
+
+// TestGuide does what docs/how-to/drills.md says: its scenario is put into the file that the page names, and its shell blocks
+// are run one after the other.
+//
+//suite:slow
+func TestGuide(t *testing.T) {
+	text, err := os.ReadFile("../../../docs/how-to/drills.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	block := func(kind string) []string {
+		var out []string
+		for _, m := range regexp.MustCompile("(?s)```"+kind+"\n(.*?)```").FindAllStringSubmatch(string(text), -1) {
+			out = append(out, m[1])
+		}
+		return out
+	}
+	scenarios, commands := block("yaml scenario"), block("sh")
+	if len(scenarios) != 1 || len(commands) < 2 {
+		t.Fatalf("%d scenarios and %d blocks of commands: the form of the page has changed", len(scenarios), len(commands))
+	}
+	where, remove, err := drill.Topology("")
+	if err != nil {
+		t.Fatal(err)
+	}
+	_, err = drill.Read("our-spring.yaml", []byte(scenarios[0]), drill.LabOf(where))
+	if err := errors.Join(err, remove()); err != nil {
+		t.Fatal(err)
+	}
+	possible(t)
+	dir := t.TempDir()
+	if err := errors.Join(os.WriteFile(filepath.Join(dir, "our-spring.yaml"), []byte(scenarios[0]), 0o600), os.Symlink(program(t), filepath.Join(dir, "tidegate"))); err != nil {
+		t.Fatal(err)
+	}
+	cmd := exec.CommandContext(t.Context(), "bash", "-e", "-c", strings.Join(commands, ""))
+	cmd.Dir, cmd.Env = dir, append(os.Environ(), "PATH="+dir+":"+os.Getenv("PATH"))
+	if out, err := cmd.CombinedOutput(); err != nil {
+		t.Errorf("%v\n%s", err, out)
+	}
+}
+
+// TestTargets: a scenario's addresses become those of a real network.
+func TestTargets(t *testing.T) {
+	for _, bad := range []string{"203.0.113.10", "203.0.113.10=x", "203.0.113.0/24=192.0.2.0/25", "203.0.113.10=2001:db8::1"} {
+		if _, err := drill.ParseTargets([]string{bad}); client.ExitOf(err) != client.ExitUsage {
+			t.Errorf("%q: %v", bad, err)
+		}
+	}
+}

@@ -1,0 +1,155 @@
+package drill
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/internal/flow"
+	"github.com/tidegate/tidegate/internal/lab/traffic"
+	"github.com/tidegate/tidegate/internal/monitor/whatif"
+)
+
+// Impact compares what an estimate says of the wanted traffic that the rules of a mitigation take with what they took, in percent.
+type Impact struct {
+	Mitigation string  `json:"mitigation"`
+	Low        float64 `json:"low"`
+	High       float64 `json:"high"`
+	Lost       float64 `json:"lost"`
+}
+
+// Holds reports whether the estimate was right.
+func (i Impact) Holds() bool { return i.Low <= i.Lost && i.Lost <= i.High }
+
+// packetsOf are packets as a rule sees them that a trip needs: those to its goal and, if it says where it comes from, the answers.
+func packetsOf(t *traffic.Trip) []flowspec.Packet {
+	port := t.Port
+	var out []flowspec.Packet
+	add := func(protocol uint8, usual uint16, flags ...uint16) {
+		if port == 0 {
+			port = usual
+		}
+		if len(flags) == 0 {
+			flags = []uint16{0}
+		}
+		for _, f := range flags {
+			out = append(out, flowspec.Packet{Src: t.From, Dst: t.To, Protocol: protocol, HasPorts: true, SrcPort: 40000, DstPort: port, TCPFlags: f, Length: 60})
+		}
+	}
+	const syn, ack, push = 0x02, 0x10, 0x08
+	switch t.Kind {
+	case traffic.TCP:
+		add(6, 80, syn, ack, push|ack)
+	case traffic.BGP:
+		add(6, 179, syn, ack, push|ack)
+	case traffic.DNS:
+		add(17, 53)
+	case traffic.PMTUD, traffic.Traceroute:
+		add(17, 33434)
+	case traffic.Ping:
+		ping := flowspec.Packet{Src: t.From, Dst: t.To, Protocol: 1, HasPorts: true, ICMPType: 8, Length: 84}
+		if t.To.Is6() {
+			ping.Protocol, ping.ICMPType = 58, 128
+		}
+		return []flowspec.Packet{ping}
+	}
+	if t.From.IsValid() {
+		for _, p := range slices.Clone(out) {
+			p.Src, p.Dst, p.SrcPort, p.DstPort = p.Dst, p.Src, p.DstPort, p.SrcPort
+			out = append(out, p)
+		}
+	}
+	return out
+}
+
+// impacts judges the estimate for each mitigation that began while nothing was broken. The packets that were sent before the first attack are
+// what a store would know.
+func impacts(r *Record) []Impact {
+	var out []Impact
+	if len(r.Attacks) == 0 || r.Transit != nil { // what a full link takes is not the rules' doing
+		return nil
+	}
+	first := slices.MinFunc(r.Attacks, func(a, b Attacked) int { return int(a.From - b.From) }).From
+	for _, e := range r.Events {
+		if e.Kind != Decided || len(e.Rules) == 0 || first < Offset(time.Second) || slices.ContainsFunc(out, func(i Impact) bool { return i.Mitigation == e.Mitigation }) {
+			continue
+		}
+		from, until := e.At, r.Lasted
+		for _, other := range r.Events {
+			switch {
+			case other.Mitigation != e.Mitigation:
+			case other.Kind == Installed:
+				from = max(from, other.At)
+			case other.Kind == Removed:
+				until = other.At
+			}
+		}
+		// Another mitigation takes packets as well, and so does a fault.
+		alone := !slices.ContainsFunc(r.Events, func(o Event) bool {
+			return o.Kind == Broke || o.Kind == Decided && len(o.Rules) > 0 && o.Mitigation != e.Mitigation
+		})
+		if i, ok := impactOf(r, e, first, from, until); ok && alone {
+			out = append(out, i)
+		}
+	}
+	return out
+}
+
+func impactOf(r *Record, e Event, before, from, until Offset) (Impact, bool) {
+	o := &whatif.Order{Routers: 1}
+	for _, text := range e.Rules {
+		rule, err := flowspec.ParseRule(text)
+		if err != nil {
+			return Impact{}, false
+		}
+		o.Rules = append(o.Rules, rule)
+	}
+	begin := r.Began.Truncate(time.Second)
+	at := func(o Offset) time.Time { return begin.Add(time.Duration(o)) }
+	t := whatif.Times{Before: begin, Until: at(before), From: at(from), To: at(max(until, from+Offset(time.Second))), Step: time.Second, Reported: true}
+	s := &whatif.Sums{
+		Arriving: &flow.Answer{}, Taken: &flow.Answer{}, WantedTargets: &flow.Answer{}, WantedTaken: &flow.Answer{}, WantedAll: &flow.Answer{}, Services: &flow.Answer{},
+	}
+	var sent, arrived uint64
+	for _, x := range r.Traffic {
+		if x.Side == Attack || len(x.Packets) == 0 {
+			continue
+		}
+		hit := slices.ContainsFunc(x.Packets, func(p flowspec.Packet) bool {
+			return slices.ContainsFunc(o.Rules, func(rule flowspec.Rule) bool { return rule.Match.Matches(&p) })
+		})
+		for i, n := range x.Sent {
+			switch now := Offset(i) * Bucket; {
+			case now < before && n > 0:
+				row := flow.Row{Time: at(now), Bytes: uint64(n) * 1500, Packets: uint64(n), Samples: uint64(n), Rate: 1}
+				s.WantedAll.Rows = append(s.WantedAll.Rows, row)
+				if hit {
+					s.WantedTaken.Rows = append(s.WantedTaken.Rows, row)
+				}
+			case now >= from && now < until:
+				sent, arrived = sent+uint64(n), arrived+uint64(min(x.Arrived[i], n))
+			}
+		}
+	}
+	estimate := whatif.Estimate(o, t, s).GetWantedPercent()
+	if estimate == nil || sent == 0 {
+		return Impact{}, false
+	}
+	return Impact{Mitigation: e.Mitigation, Low: estimate.GetLow(), High: estimate.GetHigh(), Lost: 100 * float64(sent-arrived) / float64(sent)}, true
+}
+
+// estimated is how often the estimates were right.
+func (r *Report) estimated() Figure {
+	out := Figure{Name: "legitimate traffic that rules took, within its estimate", Target: "9 of 10"}
+	held := 0
+	for _, run := range r.Runs {
+		for _, i := range run.Result.Impacts {
+			if out.Over++; i.Holds() {
+				held++
+			}
+		}
+	}
+	out.Got, out.Met = fmt.Sprintf("%d of %d", held, out.Over), held*10 >= out.Over*9
+	return out
+}

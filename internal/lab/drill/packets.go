@@ -1,0 +1,328 @@
+package drill
+
+import (
+	"bufio"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/netip"
+	"os"
+	"os/exec"
+	"slices"
+	"sync"
+	"time"
+
+	"go.yaml.in/yaml/v4"
+
+	"github.com/tidegate/tidegate/internal/lab/topology"
+	"github.com/tidegate/tidegate/internal/lab/traffic"
+)
+
+// counts gathers what senders and receivers say, class by class.
+type counts struct {
+	began  time.Time
+	lasted time.Duration
+
+	mu     sync.Mutex // guards the series
+	series []*Series
+}
+
+func (a *Arena) newCounts(s *Scenario, standard []Flowing) *counts {
+	c := &counts{lasted: s.Lasts}
+	add := func(f Flowing) {
+		n := int(Offset(s.Lasts)/Bucket) + 1
+		x := &Series{Class: f.class(), Side: f.Side, What: f.words(), Asks: f.Trip != nil, Sent: make([]uint32, n), Arrived: make([]uint32, n)}
+		if f.Trip != nil {
+			x.Packets = packetsOf(f.Trip)
+		}
+		if node := a.at(f.to()); slices.Contains(customers(), node) {
+			x.Customer = node
+		}
+		c.series = append(c.series, x)
+	}
+	for _, step := range s.Steps {
+		if step.Attack != nil {
+			add(Flowing{From: step.Attack.From, Side: Attack, Flow: &step.Attack.Flow})
+		}
+	}
+	for _, f := range slices.Concat(standard, s.Wanted) {
+		add(f)
+	}
+	return c
+}
+
+// begin says when the run begins. What was counted before is not of it.
+func (c *counts) begin(now time.Time) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.began = now
+}
+
+// add counts a sample. What came after the end of the run still belongs to its last bucket.
+func (c *counts) add(s *traffic.Sample) {
+	if s.Total {
+		return
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	i := slices.IndexFunc(c.series, func(x *Series) bool { return x.Class == s.Class })
+	if i < 0 || c.began.IsZero() {
+		return
+	}
+	x := c.series[i]
+	bucket := min(max(int(Offset(s.At.Sub(c.began))/Bucket), 0), len(x.Sent)-1)
+	switch {
+	case s.Event == traffic.Sent:
+		x.Sent[bucket] += uint32(s.Packets)
+	case s.Event == traffic.Answered && x.Asks, s.Event == traffic.Received && !x.Asks:
+		x.Arrived[bucket] += uint32(s.Packets)
+	default:
+	}
+}
+
+// whole returns the series, which nobody adds to any more.
+func (c *counts) whole() []Series {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	out := make([]Series, len(c.series))
+	for i, s := range c.series {
+		out[i] = *s
+	}
+	return out
+}
+
+// Live is the state of a run for those who watch it: packets in the last whole second.
+type Live struct {
+	At, Lasts Offset
+	Sides     []LiveSide
+}
+
+// LiveSide is what a side sent and what of it arrived.
+type LiveSide struct {
+	Side          Side
+	Sent, Arrived int
+}
+
+// live sums up the second that ended a moment ago: answers need their time.
+func (c *counts) live(now time.Time) Live {
+	const behind = Offset(300 * time.Millisecond)
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	out := Live{At: Offset(now.Sub(c.began)), Lasts: Offset(c.lasted)}
+	until := max(int((out.At-behind)/Bucket), 0)
+	from := max(until-int(Offset(time.Second)/Bucket), 0)
+	for _, side := range []Side{Attack, Wanted, Link} {
+		l := LiveSide{Side: side}
+		for _, s := range c.series {
+			if s.Side == side {
+				l.Sent += int(sum(s.Sent[min(from, len(s.Sent)):min(until, len(s.Sent))]))
+				l.Arrived += int(sum(s.Arrived[min(from, len(s.Arrived)):min(until, len(s.Arrived))]))
+			}
+		}
+		out.Sides = append(out.Sides, l)
+	}
+	return out
+}
+
+// specFor is the file of a node, which is made when it is first asked for.
+func specFor(all map[string]*traffic.Spec, node string) *traffic.Spec {
+	if all[node] == nil {
+		all[node] = &traffic.Spec{}
+	}
+	return all[node]
+}
+
+// senders are the files of the nodes that send.
+func senders(s *Scenario, standard []Flowing) map[string]*traffic.Spec {
+	out := map[string]*traffic.Spec{}
+	for _, step := range s.Steps {
+		if step.Attack != nil {
+			sender := specFor(out, step.Attack.From)
+			sender.Flows = append(sender.Flows, step.Attack.Flow)
+		}
+	}
+	for _, f := range slices.Concat(standard, s.Wanted) {
+		sender := specFor(out, f.From)
+		if f.Flow != nil {
+			flow := *f.Flow
+			flow.Duration = min(flow.Duration, s.Lasts-flow.Start)
+			sender.Flows = append(sender.Flows, flow)
+			continue
+		}
+		trip := *f.Trip
+		trip.Duration = s.Lasts - time.Second // the last answers are awaited
+		sender.Trips = append(sender.Trips, trip)
+	}
+	return out
+}
+
+// receivers are the files of the nodes that count what senders send, and answer.
+func (a *Arena) receivers(senders map[string]*traffic.Spec) map[string]*traffic.Spec {
+	out := map[string]*traffic.Spec{}
+	var classes []string
+	for _, sender := range senders {
+		for _, f := range sender.Flows {
+			classes = append(classes, f.Class)
+		}
+		for _, t := range sender.Trips {
+			at, needed := answer(t)
+			if node := a.at(t.To); needed && node != "" {
+				if r := specFor(out, node); !slices.Contains(r.Answers, at) {
+					r.Answers = append(r.Answers, at)
+				}
+			}
+		}
+	}
+	for _, customer := range customers() {
+		specFor(out, customer).Classes = classes
+	}
+	return out
+}
+
+// customers are the nodes behind the links, where what is left of an attack is counted.
+func customers() []string { return []string{"customer1", "customer2"} }
+
+// answer is the service that a trip needs at its other end; the kernel answers the rest.
+func answer(t traffic.Trip) (traffic.Answer, bool) {
+	port := t.Port
+	switch {
+	case t.Kind == traffic.TCP && port == 0:
+		port = 80
+	case t.Kind == traffic.BGP && port == 0:
+		port = 179
+	case t.Kind == traffic.DNS && port == 0:
+		port = 53
+	case t.Kind != traffic.TCP && t.Kind != traffic.BGP && t.Kind != traffic.DNS:
+		return traffic.Answer{}, false
+	}
+	return traffic.Answer{Kind: t.Kind, At: netip.AddrPortFrom(t.To, port)}, true
+}
+
+// process is a sender or receiver at work.
+type process struct {
+	cmd   *exec.Cmd
+	stdin *os.File
+	words *tail
+	ended chan error
+}
+
+// traffic starts `tidegate lab traffic` on a node; what it says goes to c.
+func (a *Arena) traffic(ctx context.Context, node, what string, spec *traffic.Spec, c *counts) (*process, error) {
+	text, err := yaml.Dump(spec)
+	if err != nil {
+		return nil, fmt.Errorf("cannot write the traffic of %s: %w", node, err)
+	}
+	n := a.net.Node(node)
+	if n == nil {
+		return nil, fmt.Errorf("cannot send from %s: there is no such node", node)
+	}
+	return a.listen(ctx, n, text, func(line []byte) error {
+		var s traffic.Sample
+		if err := json.Unmarshal(line, &s); err != nil {
+			return err
+		}
+		c.add(&s)
+		return nil
+	}, n.Path(binary), "lab", "traffic", what, "-")
+}
+
+// listen starts a command on a node, and hands over each line that it prints. It has read text, but does not begin before
+// begin is called: how long programs take to start must not shift what they do. The process ends with ctx: it is asked to, so
+// that it can say its last words.
+func (a *Arena) listen(ctx context.Context, n *topology.Node, text []byte, each func([]byte) error, argv ...string) (*process, error) {
+	p := &process{cmd: n.Command(ctx, argv...), words: &tail{}, ended: make(chan error, 1)}
+	p.cmd.Cancel = func() error { return p.cmd.Process.Signal(os.Interrupt) }
+	p.cmd.WaitDelay = 5 * time.Second
+	p.cmd.Stderr = p.words
+	in, stdin, err := os.Pipe()
+	if err != nil {
+		return nil, fmt.Errorf("cannot start %v on %s: %w", argv[1:], n.Name(), err)
+	}
+	p.stdin, p.cmd.Stdin = stdin, in
+	out, err := p.cmd.StdoutPipe()
+	if err == nil {
+		err = n.StartCommand(p.cmd)
+	}
+	err = errors.Join(err, in.Close())
+	if err == nil {
+		_, err = stdin.Write(text)
+	}
+	if err != nil {
+		return nil, errors.Join(fmt.Errorf("cannot start %v on %s: %w", argv[1:], n.Name(), err), stdin.Close())
+	}
+	go func() {
+		lines := bufio.NewScanner(out)
+		var err error
+		for lines.Scan() {
+			err = errors.Join(err, each(lines.Bytes()))
+		}
+		err = errors.Join(err, lines.Err())
+		err = errors.Join(err, exit(ctx, p.cmd.Wait()))
+		if err != nil {
+			err = fmt.Errorf("%v on %s: %w: %s", argv[1:min(len(argv), 4)], n.Name(), err, p.words)
+		}
+		p.ended <- err
+	}()
+	return p, nil
+}
+
+// lastWords is what a process complained of when it had been told to end. A receiver that has lost packets says so then, and
+// its counts are worth nothing.
+type lastWords struct{ error }
+
+// exit is the error with which a process ended; nil if it only did as it was told.
+func exit(ctx context.Context, err error) error {
+	if ctx.Err() == nil {
+		return err
+	}
+	if code, failed := errors.AsType[*exec.ExitError](err); failed && code.Exited() {
+		return lastWords{err}
+	}
+	return nil
+}
+
+// ready waits until the process has read its text.
+func (p *process) ready(ctx context.Context) error {
+	t := time.NewTicker(lookEvery / 5)
+	defer t.Stop()
+	for {
+		left, err := unread(p.stdin)
+		if err != nil || left == 0 {
+			return err
+		}
+		select {
+		case <-ctx.Done():
+			return context.Cause(ctx)
+		case err := <-p.ended:
+			p.ended <- err
+			return errors.Join(errors.New("a process of the lab ended before it began"), err)
+		case <-t.C:
+		}
+	}
+}
+
+// begin lets it do what it has read.
+func (p *process) begin() error { return p.stdin.Close() }
+
+// tail keeps the end of what a process says.
+type tail struct {
+	mu   sync.Mutex // guards text
+	text []byte
+}
+
+// Write implements io.Writer.
+func (t *tail) Write(b []byte) (int, error) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.text = append(t.text, b...)
+	t.text = t.text[max(0, len(t.text)-1000):]
+	return len(b), nil
+}
+
+// String is what was kept.
+func (t *tail) String() string {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return string(t.text)
+}

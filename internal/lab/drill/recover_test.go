@@ -1,0 +1,121 @@
+package drill
+
+import (
+	"bytes"
+	"net/netip"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/tidegate/tidegate/internal/lab/traffic"
+)
+
+// congested is flood, with a link that is full from 1 s to 3 s, when the provider discards the flood. It loses every other packet then, and what
+// goes to the attacked address stays away.
+func congested() *Record {
+	r := flood()
+	r.Events = append(r.Events, Event{At: seconds(3), Kind: Installed, Who: theProvider, Text: "discards all packets to 203.0.113.10/32"})
+	r.Transit = &Load{Limit: 8e6, Rates: make([]float64, int(r.Lasted/LoadBucket))}
+	for i := range r.Transit.Rates {
+		if r.Transit.Rates[i] = 1e5; i >= 10 && i < 30 {
+			r.Transit.Rates[i] = 7.9e6
+		}
+	}
+	to := func(address string) []Series {
+		s := Series{Side: Wanted, Asks: true, Customer: "customer1", Packets: packetsOf(&traffic.Trip{Kind: traffic.TCP, To: netip.MustParseAddr(address)})}
+		s.Class, s.Sent, s.Arrived = address, steady(0, 8, 1), steady(0, 8, 1)
+		return []Series{s}
+	}
+	r.Traffic = slices.Concat(r.Traffic, to("203.0.113.80"), to("203.0.113.10"))
+	for i := range r.Traffic[1:] {
+		s := &r.Traffic[1+i]
+		for k := int(seconds(1) / Bucket); k < int(seconds(3)/Bucket); k += 2 {
+			s.Arrived[k] = 0
+		}
+	}
+	clear(r.Traffic[4].Arrived[int(seconds(3)/Bucket):])
+	return r
+}
+
+func TestRecover(t *testing.T) {
+	unlimited := congested()
+	clear(unlimited.Transit.Rates)
+	never := congested()
+	for i := range never.Traffic[2].Arrived { // the web
+		never.Traffic[2].Arrived[i] = uint32(i % 2)
+	}
+	later := congested()
+	later.Traffic[1].Arrived[600] = 0 // to a link address
+	unharmed := congested()
+	for i := range unharmed.Traffic[1:] {
+		unharmed.Traffic[1+i].Arrived = unharmed.Traffic[1+i].Sent
+	}
+	sooner, alone := congested(), congested()
+	sooner.Events[len(sooner.Events)-1].At = seconds(4)
+	alone.Events = alone.Events[:len(alone.Events)-1]
+	for _, tt := range []struct {
+		name, recovered, link string
+		record                *Record
+	}{
+		{"all but the attacked address", "2.09 s", "0 % (0 of 1600)", congested()},
+		{"one class does not", "never", "0 % (0 of 1600)", never},
+		{"a link address loses a packet later", "2.09 s", "0.13 % (2 of 1600)", later},
+		{"nobody suffers", "nobody else lost a packet while the link was full", "0 % (0 of 1600)", unharmed},
+		{"the rule of the edge router helps", "the others recovered before the provider discarded anything", "0 % (0 of 1600)", sooner},
+		{"the provider discards nothing", "the others recovered before the provider discarded anything", "0 % (0 of 1600)", alone},
+		{"the link was never full", "the link was never full", "12.5 % (200 of 1600)", unlimited},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			tt.record.Objectives = []Objective{{Measure: Recover, Within: seconds(10)}, {Measure: Loss, Of: "office"}}
+			got := Judge(tt.record)
+			if o := got.Outcomes[0]; o.Got != tt.recovered || o.Met != strings.HasSuffix(tt.recovered, " s") {
+				t.Errorf("recovered: %s, met %t; want %s", o.Got, o.Met, tt.recovered)
+			}
+			if o := got.Outcomes[1]; o.Got != tt.link || o.Met != strings.HasPrefix(tt.link, "0 %") {
+				t.Errorf("lost at links: %s, met %t; want %s", o.Got, o.Met, tt.link)
+			}
+		})
+	}
+}
+
+func TestArrives(t *testing.T) {
+	r := congested()
+	for _, tt := range []struct {
+		name string
+		Objective
+		got string
+		met bool
+	}{
+		{"given up", Objective{Of: "203.0.113.10", From: seconds(4), Until: seconds(6), Most: 0}, "0 % (0 of 200)", true},
+		{"not back", Objective{Of: "203.0.113.10", From: seconds(4), Until: seconds(6), Least: 99, Most: 100}, "0 % (0 of 200)", false},
+		{"as before", Objective{Of: "203.0.113.80", From: seconds(4), Until: seconds(6), Least: 99, Most: 100}, "100 % (200 of 200)", true},
+		{"not given up", Objective{Of: "203.0.113.80", From: seconds(4), Until: seconds(6), Most: 0}, "100 % (200 of 200)", false},
+		{"after the end", Objective{Of: "203.0.113.80", From: seconds(9), Until: seconds(10), Most: 100}, "nothing was sent", false},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			tt.Measure = Arrives
+			r.Objectives = []Objective{tt.Objective}
+			if o := Judge(r).Outcomes[0]; o.Got != tt.got || o.Met != tt.met {
+				t.Errorf("%s: %s, met %t; want %s", o.Text, o.Got, o.Met, tt.got)
+			}
+		})
+	}
+}
+
+// TestCurves: the report has a curve for the link, for each customer and for the attacked address, and the figure that is promised.
+func TestCurves(t *testing.T) {
+	r := congested()
+	report := &Report{Runs: []Run{{Record: r, Result: Judge(r)}}}
+	var b bytes.Buffer
+	if err := report.HTML(&b); err != nil {
+		t.Fatal(err)
+	}
+	for _, title := range []string{"the transit circuit and its limit, Mbps", "customer1, packets per second", "legitimate traffic to 203.0.113.10, which is attacked, packets per second"} {
+		if !strings.Contains(b.String(), ">"+title+": at most ") {
+			t.Errorf("there is no curve %q", title)
+		}
+	}
+	if f := measured(t, report, "the others recovered"); f.Got != "2.09 s" || f.Target != "10.00 s" || !f.Met {
+		t.Errorf("%+v", f)
+	}
+}

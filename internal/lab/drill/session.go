@@ -1,0 +1,153 @@
+package drill
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/tidegate/tidegate/internal/cli/client"
+	"github.com/tidegate/tidegate/internal/lab/topology"
+)
+
+// Session is one call of `tidegate drill run`: some scenarios in one lab, kept in a Store.
+type Session struct {
+	Config
+	Store     Store
+	Scenarios []*Scenario
+	// Repeat plays all of them so many times; 0 is once.
+	Repeat int
+	Screen *Screen
+}
+
+// Run plays the scenarios one after the other, and returns the report and the name of its page. The lab is gone when it
+// returns. What was played before ctx ended is kept.
+func (s *Session) Run(ctx context.Context, t *topology.Topology) (*Report, string, error) {
+	if err := s.possible(t); err != nil {
+		return nil, "", err
+	}
+	s.Tell, s.Watch = s.Screen.event, s.Screen.live
+	// Whether something can be kept is known before anything is played.
+	dir, abandon, err := s.Store.Begin(time.Now())
+	if err != nil {
+		return nil, "", err
+	}
+	defer abandon()
+	// Each round has a lab of its own: a cluster remembers what it did within the hour.
+	for round := range max(s.Repeat, 1) {
+		began := time.Now()
+		if t.Deployed() {
+			s.Screen.Say("The drill enters lab %s: %d nodes.", t.Name, len(t.Nodes))
+		} else {
+			s.Screen.Say("The lab starts: %d nodes, three of them the cluster.", len(t.Nodes))
+		}
+		arena, err := Open(ctx, t, s.Config)
+		if err != nil {
+			return nil, "", err
+		}
+		s.Screen.Say("It is whole after %s.", Offset(time.Since(began)))
+		if s.People {
+			s.Screen.Say("%s", arena.Welcome())
+		}
+		err = s.play(ctx, dir, arena, round*len(s.Scenarios))
+		// That somebody has had enough must not keep the lab from being removed.
+		if cerr := arena.Close(); cerr != nil {
+			err = errors.Join(err, fmt.Errorf("cannot remove the lab: %w", cerr))
+		}
+		if err != nil {
+			if kept, _ := s.Store.records(filepath.Base(dir)); len(kept) > 0 {
+				s.Screen.Say("\nWhat was played to its end is kept (%d); its report: tidegate drill report --dir %s", len(kept), s.Store.Dir)
+			}
+			return nil, "", err
+		}
+	}
+	r, page, err := s.Store.finish(dir)
+	if err == nil {
+		s.Screen.Sum(r)
+	}
+	return r, page, err
+}
+
+// possible is an error if this machine lacks what the lab or one of the scenarios needs.
+func (s *Session) possible(t *topology.Topology) error {
+	if err := topology.Possible(); err != nil {
+		return err
+	}
+	needed := map[string]string{}
+	if t.Deployed() {
+		if err := playable(t, s.Scenarios, s.Repeat); err != nil {
+			return err
+		}
+	} else {
+		needed["bird"] = "bird2" // the witness
+	}
+	if slices.ContainsFunc(s.Scenarios, func(x *Scenario) bool { return x.Detector == FastNetMon }) {
+		needed["fastnetmon"] = "fastnetmon"
+	}
+	if slices.ContainsFunc(s.Scenarios, func(x *Scenario) bool { return x.Transit != nil }) {
+		needed["tc"] = "iproute2"
+	}
+	var missing []string
+	for _, program := range slices.Sorted(maps.Keys(needed)) {
+		if _, err := exec.LookPath(program); err != nil {
+			missing = append(missing, fmt.Sprintf("the program %s (Debian package %s)", program, needed[program]))
+		}
+	}
+	if len(missing) > 0 {
+		return fmt.Errorf("cannot play that here: it needs %s", strings.Join(missing, ", "))
+	}
+	return nil
+}
+
+// play plays each scenario once; before is how many were played already.
+func (s *Session) play(ctx context.Context, dir string, arena *Arena, before int) error {
+	for n, x := range s.Scenarios {
+		s.Screen.begin(before+n+1, max(s.Repeat, 1)*len(s.Scenarios), x, fmt.Sprintf("%s, %s reports", x.Lasts, x.Detector.words()))
+		r, err := arena.Play(ctx, x)
+		if r != nil {
+			s.Screen.end(Run{Record: r, Result: Judge(r)})
+			err = errors.Join(err, s.Store.Save(dir, r))
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// Ask is Run against a cluster at work, which is only asked; see Against.
+func (s *Session) Ask(ctx context.Context, c *client.Client, where, source string, targets Targets) (*Report, string, error) {
+	dir, abandon, err := s.Store.Begin(time.Now())
+	if err != nil {
+		return nil, "", err
+	}
+	defer abandon()
+	for n, x := range s.Scenarios {
+		s.Screen.begin(n+1, len(s.Scenarios), x, "the cluster is only asked")
+		r, err := Against(ctx, c, where, source, x, targets, s.Screen.event)
+		if err != nil {
+			return nil, "", err
+		}
+		r.Program = s.Version
+		s.Screen.end(Run{Record: r, Result: Judge(r)})
+		if err := s.Store.Save(dir, r); err != nil {
+			return nil, "", err
+		}
+	}
+	return s.Store.finish(dir)
+}
+
+// finish writes the report of a session.
+func (s Store) finish(dir string) (*Report, string, error) {
+	r, err := s.Report(dir)
+	if err != nil {
+		return nil, "", err
+	}
+	page, err := s.Write(dir, r)
+	return r, page, err
+}

@@ -1,0 +1,143 @@
+package drill
+
+import (
+	"encoding/json"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/tidegate/tidegate/bgp/profile"
+	"github.com/tidegate/tidegate/internal/lab/topology"
+)
+
+// Tried is an edge router of another make that took part in a run.
+type Tried struct {
+	Router  string `json:"router"`
+	Profile string `json:"profile"` // as in the lab's inventory
+	Image   string `json:"image"`
+	System  string `json:"system"` // what it ran on
+	// Attacks are those on customers behind this router.
+	Attacks []string `json:"attacks,omitempty"`
+}
+
+// tried are the edge routers of another make, if containerlab has deployed the lab.
+func (a *Arena) tried(attacks []Attacked) []Tried {
+	var out []Tried
+	for _, name := range edges() {
+		if !a.deployed || slices.Contains(a.telling(), name) {
+			continue
+		}
+		t := Tried{Router: name, Image: a.net.Node(name).Image(), System: "containerlab"}
+		if kernel, err := os.ReadFile("/proc/sys/kernel/osrelease"); err == nil {
+			t.System += ", Linux " + strings.TrimSpace(string(kernel))
+		}
+		for _, d := range a.base {
+			if r := d.GetRouter(); r.GetName() == name {
+				t.Profile = r.GetProfile()
+			}
+		}
+		for _, x := range attacks {
+			if slices.ContainsFunc(x.Targets, func(target string) bool { return a.behind(name, target) }) {
+				t.Attacks = append(t.Attacks, x.Name)
+			}
+		}
+		out = append(out, t)
+	}
+	return out
+}
+
+// behind reports whether a router has a link to the node with that address.
+func (a *Arena) behind(router, target string) bool {
+	p, err := prefix(target)
+	if err != nil {
+		return false
+	}
+	node := a.at(p.Addr())
+	return slices.ContainsFunc(a.links, func(l topology.Link) bool {
+		return l.A.Node == router && l.B.Node == node || l.B.Node == router && l.A.Node == node
+	})
+}
+
+// Evidence is what the runs showed of each edge router of another make, by its name, as a record for its profile.
+func (r *Report) Evidence() map[string]profile.Evidence {
+	out := map[string]profile.Evidence{}
+	for _, run := range r.Runs {
+		for _, t := range run.Record.Routers {
+			if _, there := out[t.Router]; !there && run.Record.Broken == "" {
+				out[t.Router] = r.evidence(run.Record, t)
+			}
+		}
+	}
+	return out
+}
+
+func (r *Report) evidence(first *Record, t Tried) profile.Evidence {
+	e := profile.Evidence{
+		Profile: t.Profile, Software: t.Image, System: t.System, Date: first.Began.UTC().Format("2006-01-02"), Where: "tidegate drill run --deployed",
+	}
+	enforcement := r.enforcement(t.Router)
+	e.Enforced = enforcement.Result == profile.Passed
+	received := profile.Step{Name: "received", Result: profile.Skipped, Seen: "a drill does not read the router's table: docs/how-to/record-a-router-run does"}
+	if e.Enforced {
+		received = profile.Step{Name: "received", Result: profile.Passed, Seen: "the router enforced the rules"}
+	}
+	e.Steps = []profile.Step{{Name: "session", Result: profile.Passed, Seen: "the sessions with all nodes were established"}, received, enforcement}
+	return e
+}
+
+// enforcement says whether the attacks on customers behind a router were stopped: nothing else on their way discards packets.
+func (r *Report) enforcement(router string) profile.Step {
+	step := profile.Step{Name: "enforcement", Result: profile.Skipped, Seen: "no attack on a customer behind the router was answered with a rule"}
+	var seen []string
+	for _, run := range r.Runs {
+		i := slices.IndexFunc(run.Record.Routers, func(t Tried) bool { return t.Router == router })
+		if i < 0 || run.Record.Broken != "" {
+			continue
+		}
+		for _, t := range run.Result.Times {
+			if !slices.Contains(run.Record.Routers[i].Attacks, t.Attack) || t.Decided == nil || t.Mitigation == "" || t.Unseen {
+				continue
+			}
+			from := orElse(t.Effective, *t.Decided)
+			sent, arrived := run.Record.since(t.Attack, from)
+			if step.Result != profile.Failed {
+				step.Result = profile.Passed
+			}
+			if t.Effective == nil {
+				step.Result = profile.Failed
+			}
+			seen = append(seen, fmt.Sprintf("%s, %s: %d of %d packets arrived from %s after the decision on", run.Record.Scenario, t.Attack, arrived, sent, from-*t.Decided))
+		}
+	}
+	if len(seen) > 0 {
+		step.Seen = strings.Join(seen, "; ")
+	}
+	return step
+}
+
+// since counts the packets of a class from a moment on.
+func (r *Record) since(class string, from Offset) (sent, arrived uint64) {
+	for _, s := range r.Traffic {
+		if s.Class == class {
+			at := min(max(int(from/Bucket), 0), len(s.Sent))
+			sent, arrived = sent+sum(s.Sent[at:]), arrived+sum(s.Arrived[at:])
+		}
+	}
+	return sent, arrived
+}
+
+// writeEvidence writes a record for the profile of each router of another make, as bgp/profile/evidence has them.
+func writeEvidence(dir string, r *Report) error {
+	for router, e := range r.Evidence() {
+		text, err := json.MarshalIndent(e, "", "  ")
+		if err == nil {
+			err = os.WriteFile(filepath.Join(dir, router+".profile.json"), append(text, '\n'), 0o640)
+		}
+		if err != nil {
+			return fmt.Errorf("cannot write what the drill showed of router %s: %w", router, err)
+		}
+	}
+	return nil
+}

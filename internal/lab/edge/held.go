@@ -1,0 +1,239 @@
+package edge
+
+import (
+	"net/netip"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/internal/lab/bgprouter"
+)
+
+// held is a rule that at least one controller announces.
+type held struct {
+	best      bgprouter.Route
+	from      []netip.Addr
+	reason    string    // it is refused
+	installed time.Time // zero: it is not in the kernel
+	matched   total
+	discarded total
+	lastHit   time.Time
+	names     [2]string // of the kernel's counters
+}
+
+// total goes on when the kernel's counter begins anew.
+type total struct{ sum, last Counts }
+
+// add takes a reading, and reports whether there was anything new.
+func (t *total) add(now Counts) bool {
+	if now.Packets < t.last.Packets || now.Bytes < t.last.Bytes {
+		t.last = Counts{}
+	}
+	grown := now.Packets > t.last.Packets
+	t.sum.Packets += now.Packets - t.last.Packets
+	t.sum.Bytes += now.Bytes - t.last.Bytes
+	t.last = now
+	return grown
+}
+
+// blackhole is the community of routes whose traffic is to be discarded (RFC 7999).
+const blackhole = 65535<<16 | 666
+
+// program brings the kernel to the best routes of all sessions.
+func (e *Edge) program() error {
+	table := e.router.Table()
+	set, rtbh, same := e.take(table)
+	if same {
+		return nil
+	}
+	plan := Compile(set, rtbh)
+	changed, err := e.kernel.Program(&plan)
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	defer poke(e.news)
+	now := time.Now()
+	if err != nil {
+		e.trouble = err.Error()
+		for _, h := range e.rules {
+			h.installed = time.Time{} // nobody knows
+		}
+		return err
+	}
+	if e.trouble = ""; changed {
+		e.changed = now
+	}
+	e.order = e.order[:0]
+	for i := range plan.Rules {
+		p := &plan.Rules[i]
+		h := e.rules[p.Key]
+		if h == nil {
+			continue
+		}
+		e.order = append(e.order, p.Key)
+		h.reason, h.names = p.Refused, [2]string{p.Matched, p.Discarded}
+		if h.reason != "" {
+			h.installed = time.Time{}
+		} else if h.installed.IsZero() {
+			h.installed = now
+		}
+	}
+	return nil
+}
+
+// take notes what is announced, and returns the rules to enforce, or that they are those of the last time.
+func (e *Edge) take(table bgprouter.Table) (set flowspec.RuleSet, rtbh []netip.Prefix, same bool) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	var rules []flowspec.Rule
+	keys := table.Keys()
+	same = len(keys) == len(e.rules) && !e.changed.IsZero() && e.trouble == ""
+	next := make(map[flowspec.Key]*held, len(keys))
+	for _, k := range keys {
+		paths := table.Paths(k)
+		h := e.rules[k]
+		if h == nil || !slices.Equal(h.best.Rule.Actions, paths[0].Rule.Actions) || h.best.Unicast && !slices.Equal(h.best.Communities, paths[0].Communities) {
+			same = false
+			fresh := &held{}
+			if h != nil { // its counter goes on
+				fresh.matched, fresh.lastHit = h.matched, h.lastHit
+			}
+			h = fresh
+		}
+		h.best, h.from = paths[0], h.from[:0]
+		for _, p := range paths {
+			h.from = append(h.from, p.From)
+		}
+		next[k] = h
+		switch {
+		case !h.best.Unicast:
+			if err := h.best.Rule.Validate(); err != nil {
+				h.reason = err.Error()
+				continue
+			}
+			rules = append(rules, h.best.Rule)
+		case slices.Contains(h.best.Communities, blackhole):
+			rtbh = append(rtbh, h.best.Prefix)
+		default:
+			h.reason = "a route without the community BLACKHOLE: this router has no other use for routes"
+		}
+	}
+	e.rules = next
+	if same {
+		return set, nil, true
+	}
+	set, err := flowspec.NewRuleSet(rules)
+	if err != nil { // each was valid, and no key is there twice
+		e.trouble = err.Error()
+	}
+	return set, rtbh, false
+}
+
+func (e *Edge) troubled() bool {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	return e.trouble != ""
+}
+
+// count reads the counters.
+func (e *Edge) count() {
+	now, err := e.kernel.Counters()
+	if err != nil {
+		e.log.Warn("cannot count", "error", err)
+		return
+	}
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	at := time.Now()
+	for _, h := range e.rules {
+		if h.installed.IsZero() {
+			continue
+		}
+		if h.matched.add(now[h.names[0]]) {
+			if at.Sub(h.lastHit) >= HitFor {
+				poke(e.news)
+			}
+			h.lastHit = at
+		}
+		if h.names[1] != "" {
+			h.discarded.add(now[h.names[1]])
+		}
+	}
+}
+
+// Status returns what the router knows of itself now.
+func (e *Edge) Status() Status {
+	now := time.Now()
+	s := Status{At: now, RouterID: e.cfg.RouterID.String(), Sessions: e.sessions(now)}
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	s.Programmed, s.Trouble, s.Reported, s.ReportTrouble = e.changed, e.trouble, e.reported, e.unheard
+	seen := make(map[flowspec.Key]bool, len(e.rules))
+	for _, k := range e.order {
+		if h := e.rules[k]; h != nil && !seen[k] {
+			seen[k] = true
+			s.Rules = append(s.Rules, h.status(k, now))
+		}
+	}
+	var rest []Rule // not in the plan: refused before, or not programmed yet
+	for k, h := range e.rules {
+		if !seen[k] {
+			rest = append(rest, h.status(k, now))
+		}
+	}
+	slices.SortFunc(rest, func(a, b Rule) int { return strings.Compare(a.Key, b.Key) })
+	s.Rules = append(s.Rules, rest...)
+	return s
+}
+
+func (h *held) status(k flowspec.Key, now time.Time) Rule {
+	r := Rule{
+		Key: k.String(), Rule: h.best.Rule.String(), Kind: "flowspec", State: Accepted, Reason: h.reason, From: slices.Clone(h.from), MED: h.best.MED,
+		Heard: h.best.Since, Installed: h.installed, Packets: h.matched.sum.Packets, Bytes: h.matched.sum.Bytes, LastHit: h.lastHit,
+	}
+	if h.best.Unicast {
+		r.Rule, r.Kind = "dst "+h.best.Prefix.String()+" => discard", "rtbh"
+	}
+	if h.names[1] != "" {
+		r.DiscardedPackets, r.DiscardedBytes = h.discarded.sum.Packets, h.discarded.sum.Bytes
+	} else if h.best.Unicast || slices.ContainsFunc(h.best.Rule.Actions, flowspec.Action.Discards) {
+		r.DiscardedPackets, r.DiscardedBytes = r.Packets, r.Bytes
+	}
+	switch {
+	case h.reason != "":
+		r.State = Refused
+	case h.installed.IsZero():
+	case !h.lastHit.IsZero() && now.Sub(h.lastHit) < HitFor:
+		r.State = Hitting
+	default:
+		r.State = Installed
+	}
+	return r
+}
+
+// sessions are those that matter now.
+func (e *Edge) sessions(now time.Time) []Session {
+	if e.router == nil {
+		return nil
+	}
+	var out []Session
+	table, all := e.router.Table(), e.router.Sessions()
+	count := map[bgprouter.SessionID]int{}
+	for _, k := range table.Keys() {
+		for _, p := range table.Paths(k) {
+			count[p.Session]++
+		}
+	}
+	for i := range all {
+		s := &all[i]
+		if !s.Down.IsZero() && !s.KeptUntil.After(now) {
+			continue
+		}
+		one := Session{RouterID: s.RouterID, Remote: s.Remote.String(), ASN: s.ASN, Up: s.Up, Down: s.Down, Why: s.Why, Rules: count[s.ID]}
+		if !s.KeptUntil.IsZero() {
+			one.KeptUntil = s.KeptUntil
+		}
+		out = append(out, one)
+	}
+	return out
+}

@@ -1,0 +1,198 @@
+package edge
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"sync"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/internal/lab/bgprouter"
+)
+
+// Deps are the neighbours of an Edge.
+type Deps struct {
+	Logger *slog.Logger
+	// Reporter takes the router's evidence to a cluster; nil: nobody asks for it.
+	Reporter Reporter
+	// Kernel enforces the rules; nil: a Table of this machine.
+	Kernel Kernel
+}
+
+// Reporter gives what the router knows of itself to a cluster.
+type Reporter interface {
+	Report(ctx context.Context, s *Status) error
+}
+
+// Kernel enforces plans and counts; *Table is one. One call is made at a time.
+type Kernel interface {
+	Program(p *Plan) (changed bool, err error)
+	Counters() (map[string]Counts, error)
+	Close() error
+}
+
+// How often the router looks at its counters and reports, and how long after a change it does at once.
+const (
+	countEvery  = time.Second
+	reportEvery = 5 * time.Second
+	reportPause = 100 * time.Millisecond
+	reportWait  = 3 * time.Second
+	// keepAtMost bounds how long the rules of a controller that broke off are kept, whatever it asked for.
+	keepAtMost = 5 * time.Minute
+)
+
+// Edge is the edge router. Make one with New; it runs once.
+type Edge struct {
+	cfg    Config
+	log    *slog.Logger
+	report Reporter
+	kernel Kernel
+	router *bgprouter.Router
+
+	heard chan struct{} // holds a token when the routes may have changed
+	news  chan struct{} // holds a token when there is something to report
+
+	mu       sync.Mutex // guards what follows
+	rules    map[flowspec.Key]*held
+	order    []flowspec.Key
+	changed  time.Time // when the kernel was
+	trouble  string
+	reported time.Time
+	unheard  string // why the last report failed
+}
+
+// New returns an edge router that does nothing yet.
+func New(cfg Config, deps Deps) (*Edge, error) {
+	if err := cfg.validate(); err != nil {
+		return nil, fmt.Errorf("cannot make an edge router: %w", err)
+	}
+	if deps.Logger == nil {
+		return nil, errors.New("cannot make an edge router without a logger")
+	}
+	cfg = cfg.withDefaults()
+	if deps.Kernel == nil {
+		deps.Kernel = NewTable(cfg.Table, cfg.Interfaces)
+	}
+	return &Edge{
+		cfg: cfg, log: deps.Logger, report: deps.Reporter, kernel: deps.Kernel, rules: map[flowspec.Key]*held{},
+		heard: make(chan struct{}, 1), news: make(chan struct{}, 1),
+	}, nil
+}
+
+// Run listens for controllers and enforces what they announce until ctx ends. Then it removes its table and returns nil.
+// An error is about the listener, the socket of the status, or a kernel that does not let it program anything.
+func (e *Edge) Run(ctx context.Context) (err error) {
+	password, err := e.cfg.password()
+	if err != nil {
+		return fmt.Errorf("cannot start the edge router: %w", err)
+	}
+	e.router, err = bgprouter.NewRouter(bgprouter.Config{
+		Addr: e.cfg.Listen, Password: password, ASN: e.cfg.ASN, RouterID: e.cfg.RouterID, HoldTime: time.Duration(e.cfg.HoldTime),
+		Families: both(), Unicast: both(), ExtendedMessages: true, Restart: keepAtMost, HistoryLimit: 1,
+		OnUpdate:  func(bgprouter.Update, bgprouter.Table) { poke(e.heard) },
+		OnSession: func(s bgprouter.Session) { e.session(s) },
+	})
+	if err != nil {
+		return fmt.Errorf("cannot start the edge router: %w", err)
+	}
+	// Before any session: who may not program the kernel finds out now.
+	if err := e.program(); err != nil {
+		return errors.Join(fmt.Errorf("cannot start the edge router (it takes root, or CAP_NET_ADMIN, and a kernel with nf_tables): %w", err), e.stopped())
+	}
+	e.log.Info("edge router runs", "listen", e.router.Addr().String(), "asn", uint32(e.cfg.ASN), "table", e.cfg.Table, "interfaces", e.cfg.Interfaces)
+	g, ctx := errgroup.WithContext(ctx)
+	g.Go(func() error { return e.router.Run(ctx) })
+	g.Go(func() error { return e.serve(ctx) })
+	g.Go(func() error { e.enforce(ctx); return nil })
+	if e.report != nil {
+		g.Go(func() error { e.reports(ctx); return nil })
+	}
+	return errors.Join(g.Wait(), e.kernel.Close())
+}
+
+// stopped closes the listener of a router that never ran.
+func (e *Edge) stopped() error {
+	ctx, cancel := context.WithCancel(context.Background())
+	cancel()
+	return e.router.Run(ctx)
+}
+
+func both() []flowspec.Family { return []flowspec.Family{flowspec.IPv4, flowspec.IPv6} }
+
+// poke leaves a token, if there is none yet.
+func poke(c chan struct{}) {
+	select {
+	case c <- struct{}{}:
+	default:
+	}
+}
+
+func (e *Edge) session(s bgprouter.Session) {
+	if s.Down.IsZero() {
+		e.log.Info("session is up", "controller", s.RouterID.String(), "remote", s.Remote.String())
+	} else {
+		e.log.Warn("session is down", "controller", s.RouterID.String(), "why", s.Why, "rules_kept_until", s.KeptUntil)
+	}
+	poke(e.heard)
+}
+
+// enforce brings the kernel to what the controllers announce, again and again, and counts.
+func (e *Edge) enforce(ctx context.Context) {
+	count := time.NewTicker(countEvery)
+	defer count.Stop()
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-e.heard:
+			if err := e.program(); err != nil {
+				e.log.Error("the kernel is not as it should be", "error", err)
+			}
+		case <-count.C:
+			if e.count(); e.troubled() {
+				poke(e.heard) // try again
+			}
+		}
+	}
+}
+
+// reports gives the evidence to the cluster: soon after a change, and now and then to show that it still holds.
+func (e *Edge) reports(ctx context.Context) {
+	again := time.NewTicker(reportEvery)
+	defer again.Stop()
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-e.news:
+		case <-again.C:
+		}
+		s := e.Status()
+		limited, cancel := context.WithTimeout(ctx, reportWait)
+		err := e.report.Report(limited, &s)
+		cancel()
+		e.noteReport(err)
+		select { // many changes are one report
+		case <-ctx.Done():
+			return
+		case <-time.After(reportPause):
+		}
+	}
+}
+
+func (e *Edge) noteReport(err error) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	if err == nil {
+		e.reported, e.unheard = time.Now(), ""
+		return
+	}
+	if e.unheard == "" {
+		e.log.Warn("no node takes the evidence", "error", err)
+	}
+	e.unheard = err.Error()
+}

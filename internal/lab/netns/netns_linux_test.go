@@ -1,0 +1,46 @@
+package netns_test
+
+import (
+	"errors"
+	"os"
+	"os/exec"
+	"sync"
+	"testing"
+
+	"github.com/tidegate/tidegate/integration/routers"
+	"github.com/tidegate/tidegate/internal/lab/netns"
+)
+
+// TestSideBySide: a lab that starts, and so looks for what killed ones have left, is not disturbed by one that ends in the
+// same moment.
+func TestSideBySide(t *testing.T) {
+	if _, err := exec.LookPath("ip"); err != nil || os.Geteuid() != 0 {
+		routers.Missing(t, "root", "the Debian package iproute2")
+	}
+	var others sync.WaitGroup
+	defer others.Wait()
+	ended := make(chan struct{})
+	others.Go(func() {
+		defer close(ended)
+		for range 30 {
+			ns, err := netns.New()
+			if err == nil {
+				err = ns.Close()
+			}
+			if err != nil {
+				t.Error(err)
+				return
+			}
+		}
+	})
+	for {
+		if err := netns.RemoveLeftovers(); err != nil {
+			t.Fatal(errors.Join(errors.New("a lab cannot start"), err))
+		}
+		select {
+		case <-ended:
+			return
+		default:
+		}
+	}
+}

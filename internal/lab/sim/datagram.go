@@ -1,0 +1,157 @@
+package sim
+
+import (
+	"encoding/binary"
+	"net/netip"
+	"time"
+)
+
+// Flow is what a datagram says of a flow.
+type Flow struct {
+	Source, Destination         netip.Addr
+	Protocol, TCPFlags          uint8
+	SourcePort, DestinationPort uint16
+	Input, Output               uint16
+	Packets, Bytes              uint32
+	Sampler                     uint16 // NetFlow v9 and IPFIX only
+	FragmentField               uint16 // flags and offset of an IPv4 Frame
+}
+
+// Field is one of a template: an information element and its length.
+type Field struct{ Element, Length uint16 }
+
+func u16(b []byte, n ...int) []byte {
+	for _, v := range n {
+		b = binary.BigEndian.AppendUint16(b, uint16(v))
+	}
+	return b
+}
+
+func u32(b []byte, n ...int) []byte {
+	for _, v := range n {
+		b = binary.BigEndian.AppendUint32(b, uint32(v))
+	}
+	return b
+}
+
+// V5 is a datagram of NetFlow v5 with a sampling rate, or 0.
+func V5(at time.Time, rate uint16, flows ...Flow) []byte {
+	b := u32(u16(nil, 5, len(flows)), 0, int(at.Unix()), 0, 0)
+	b = u16(b, 0, 1<<14|int(rate))
+	for _, f := range flows {
+		b = append(append(b, f.Source.AsSlice()...), f.Destination.AsSlice()...)
+		b = u32(b, 0)
+		b = u16(b, int(f.Input), int(f.Output))
+		b = u32(b, int(f.Packets), int(f.Bytes), 0, 0)
+		b = u16(b, int(f.SourcePort), int(f.DestinationPort))
+		b = append(b, 0, f.TCPFlags, f.Protocol, 0)
+		b = u16(b, 0, 0, 0, 0)
+	}
+	return b
+}
+
+// V9 is a datagram of NetFlow v9.
+func V9(at time.Time, domain int, sets ...[]byte) []byte {
+	b := u32(u16(nil, 9, len(sets)), 0, int(at.Unix()), 0, domain)
+	for _, s := range sets {
+		b = append(b, s...)
+	}
+	return b
+}
+
+// IPFIX is a message of IPFIX.
+func IPFIX(at time.Time, domain int, sets ...[]byte) []byte {
+	b := u32(u16(nil, 10, 0), int(at.Unix()), 0, domain)
+	for _, s := range sets {
+		b = append(b, s...)
+	}
+	binary.BigEndian.PutUint16(b[2:], uint16(len(b)))
+	return b
+}
+
+// Set is a set of a datagram: 0 and 2 are templates, 1 and 3 those of options, in NetFlow v9 and IPFIX; above 255 are data.
+func Set(id int, records ...[]byte) []byte {
+	b := u16(nil, id, 0)
+	for _, r := range records {
+		b = append(b, r...)
+	}
+	for len(b)%4 != 0 {
+		b = append(b, 0)
+	}
+	binary.BigEndian.PutUint16(b[2:], uint16(len(b)))
+	return b
+}
+
+// Template is a record of a set of templates.
+func Template(id int, fields ...Field) []byte {
+	b := u16(nil, id, len(fields))
+	for _, f := range fields {
+		b = u16(b, int(f.Element), int(f.Length))
+	}
+	return b
+}
+
+// OptionsV9 is a record of a set of templates of options in NetFlow v9.
+func OptionsV9(id int, scope Field, fields ...Field) []byte {
+	b := u16(nil, id, 4, 4*len(fields), int(scope.Element), int(scope.Length))
+	for _, f := range fields {
+		b = u16(b, int(f.Element), int(f.Length))
+	}
+	return b
+}
+
+// Options is a record of a set of templates of options in IPFIX.
+func Options(id int, scope Field, fields ...Field) []byte {
+	b := u16(nil, id, 1+len(fields), 1, int(scope.Element), int(scope.Length))
+	for _, f := range fields {
+		b = u16(b, int(f.Element), int(f.Length))
+	}
+	return b
+}
+
+// FlowFields is the template of the records that Record makes.
+func FlowFields(v6 bool) []Field {
+	source, destination, length := uint16(8), uint16(12), uint16(4)
+	if v6 {
+		source, destination, length = 27, 28, 16
+	}
+	return []Field{{source, length}, {destination, length}, {7, 2}, {11, 2}, {4, 1}, {6, 1}, {10, 4}, {14, 4}, {2, 4}, {1, 4}, {48, 2}}
+}
+
+// Record is a flow in a set of data, as FlowFields says.
+func Record(f Flow) []byte {
+	b := append(f.Source.AsSlice(), f.Destination.AsSlice()...)
+	b = append(u16(b, int(f.SourcePort), int(f.DestinationPort)), f.Protocol, f.TCPFlags)
+	return u16(u32(b, int(f.Input), int(f.Output), int(f.Packets), int(f.Bytes)), int(f.Sampler))
+}
+
+// Sampled is a datagram of sFlow v5 with one sample for each beginning of an Ethernet frame.
+func Sampled(agent netip.Addr, rate, input int, frames ...[]byte) []byte {
+	b := append(u32(nil, 5, 1), agent.AsSlice()...)
+	b = u32(b, 0, 0, 0, len(frames))
+	for _, f := range frames {
+		padded := (len(f) + 3) / 4 * 4
+		b = u32(b, 1, 32+8+16+padded, 0, 0, rate, 0, 0, input, 0, 1, 1, 16+padded, 1, len(f)+4, 4, len(f))
+		b = append(append(b, f...), make([]byte, padded-len(f))...)
+	}
+	return b
+}
+
+// Frame is an Ethernet frame with headers and so much payload, which is not filled in. Between are tags in front of the IP header.
+func Frame(f Flow, payload int, between ...byte) []byte {
+	b := append(make([]byte, 12, 128), between...)
+	transport := []byte{}
+	if f.Protocol == 6 {
+		transport = append(u16(nil, int(f.SourcePort), int(f.DestinationPort), 0, 0, 0, 0), 0x50, f.TCPFlags, 0, 0, 0, 0, 0, 0)
+	} else {
+		transport = u16(transport, int(f.SourcePort), int(f.DestinationPort), 0, 0)
+	}
+	if f.Source.Is6() {
+		b = append(u16(u16(b, 0x86dd, 0x6000, 0), len(transport)+payload), f.Protocol, 64)
+		b = append(append(b, f.Source.AsSlice()...), f.Destination.AsSlice()...)
+		return append(b, transport...)
+	}
+	b = append(u16(u16(b, 0x0800, 0x4500), 20+len(transport)+payload, 0, int(f.FragmentField)), 64, f.Protocol, 0, 0)
+	b = append(append(b, f.Source.AsSlice()...), f.Destination.AsSlice()...)
+	return append(b, transport...)
+}

@@ -1,0 +1,112 @@
+// Package sim simulates sampled traffic, and the datagrams in which exporters send it, for the demo, drills and tests.
+package sim
+
+import (
+	"encoding/binary"
+	"math/rand/v2"
+	"net/netip"
+	"slices"
+
+	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/internal/detect/signature"
+)
+
+// Values are equally likely inclusive ranges. An upper bound of 0 makes a single value. No ranges mean any user port.
+type Values [][2]int
+
+func (v Values) draw(r *rand.Rand) int {
+	if v == nil {
+		v = Values{{1024, 65535}}
+	}
+	one := v[r.IntN(len(v))]
+	return one[0] + r.IntN(max(one[1]-one[0], 0)+1)
+}
+
+// Stream is packets of one kind.
+type Stream struct {
+	Name                  string
+	PPS                   float64
+	Protocol              uint8
+	From, To, Size, Flags Values // source and destination port, IPv4 length, TCP flags
+	Fragment              uint8
+	Crowd                 uint64 // streams with the same crowd have the same sources
+	Sources, Flows        uint64 // 0: a new one for each packet
+}
+
+// Draw returns a packet to one of the first 256 addresses of a prefix, sampled at one in rate.
+func (s *Stream) Draw(r *rand.Rand, target netip.Prefix, rate uint64) signature.Record {
+	flow := r
+	if s.Flows > 0 {
+		flow = rand.New(rand.NewPCG(s.Crowd, r.Uint64N(s.Flows)))
+	}
+	source := flow.Uint64()
+	if s.Sources > 0 {
+		source = rand.NewPCG(source%s.Sources, s.Crowd).Uint64()
+	}
+	dst, src := target.Addr().AsSlice(), binary.BigEndian.AppendUint64(nil, source)
+	dst[len(dst)-1] += byte(flow.IntN(1 << min(8*len(dst)-target.Bits(), 8)))
+	out := signature.Record{
+		Protocol: s.Protocol, SourcePort: uint16(s.From.draw(flow)), DestinationPort: uint16(s.To.draw(flow)),
+		Fragment: s.Fragment, FragmentKnown: true, Packets: 1, Bytes: uint64(s.Size.draw(r)), Rate: rate,
+	}
+	out.Source, _ = netip.AddrFromSlice(append(src, src...)[:len(dst)])
+	out.Destination, _ = netip.AddrFromSlice(dst)
+	if out.Destination.Is6() {
+		out.Bytes += 20
+	}
+	if s.Flags != nil {
+		out.TCPFlags = uint8(s.Flags.draw(r))
+	}
+	return out
+}
+
+// Sample returns what a router picks from the streams in some seconds, as a Poisson process.
+func Sample(r *rand.Rand, target netip.Prefix, rate uint64, seconds float64, streams ...Stream) (out []signature.Record) {
+	for _, s := range streams {
+		for left := s.PPS*seconds/float64(rate) - r.ExpFloat64(); left > 0; left -= r.ExpFloat64() {
+			out = append(out, s.Draw(r, target, rate))
+		}
+	}
+	return out
+}
+
+// Matched returns the share of a stream's packets that the matches hit, from fresh draws.
+func (s *Stream) Matched(target netip.Prefix, matches []flowspec.Match) float64 {
+	const draws = 1000
+	r, hits := rand.New(rand.NewPCG(0, 0)), 0.0
+	for range draws {
+		p := signature.FromRecord(s.Draw(r, target, 1)).Packet
+		if slices.ContainsFunc(matches, func(m flowspec.Match) bool { return m.Matches(&p) }) {
+			hits++
+		}
+	}
+	return hits / draws
+}
+
+// Office returns the legitimate traffic, about 70 Mbps, of a site with a mail server, telephony and a tunnel.
+func Office() []Stream {
+	return []Stream{
+		{Name: "mail", PPS: 7000, Protocol: 6, To: Values{{587}}, Size: Values{{52}, {1500}, {70, 1100}}, Flags: Values{{16}, {16}, {24}}, Crowd: 1, Sources: 800, Flows: 900},
+		{Name: "new connections", PPS: 120, Protocol: 6, To: Values{{587}}, Size: Values{{52}, {60}, {64}}, Flags: Values{{2}}, Crowd: 1, Sources: 800},
+		{Name: "DNS answers", PPS: 250, Protocol: 17, From: Values{{53}}, Size: Values{{70, 420}}, Crowd: 2, Sources: 200},
+		{Name: "voice", PPS: 6000, Protocol: 17, To: Values{{16384, 18000}}, Size: Values{{200}, {70, 180}}, Crowd: 3, Sources: 60, Flows: 120},
+		{Name: "tunnel", PPS: 4000, Protocol: 17, To: Values{{1194}}, Size: Values{{1420}, {100, 1400}}, Crowd: 4, Sources: 8, Flows: 40},
+	}
+}
+
+// Reflection returns about 2.6 Gbps of CharGen answers.
+func Reflection() Stream {
+	return Stream{Name: "reflection", PPS: 350e3, Protocol: 17, From: Values{{19}}, Size: Values{{700, 1150}}, Crowd: 9, Sources: 1500}
+}
+
+// Resets returns a spoofed flood of TCP resets to the Office's mail server.
+func Resets() Stream {
+	return Stream{Name: "resets", PPS: 400e3, Protocol: 6, To: Values{{587}}, Size: Values{{40}}, Flags: Values{{4}}}
+}
+
+// Imitation returns a spoofed flood with the headers of the stream.
+func (s *Stream) Imitation(pps float64) Stream {
+	out := *s
+	out.PPS, out.Sources, out.Flows = pps, 0, 0
+	return out
+}

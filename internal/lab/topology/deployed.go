@@ -1,0 +1,288 @@
+package topology
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"maps"
+	"net"
+	"net/netip"
+	"os"
+	"os/exec"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/tidegate/tidegate/internal/lab/netns"
+)
+
+// The labels that containerlab gives its containers.
+const (
+	labLabel  = "containerlab"
+	nodeLabel = "clab-node-name"
+	rootLabel = "clab-root-node-name" // the node's name, if each of its cards has a container
+	kindLabel = "clab-node-kind"
+	fileLabel = "clab-topo-file"
+	toolLabel = "tool-type" // on what is no node
+)
+
+// container is what `docker inspect` says of one.
+type container struct {
+	Name  string
+	State struct {
+		Running bool
+		Pid     int
+	}
+	Config struct {
+		Image  string
+		Labels map[string]string
+	}
+}
+
+// Deployed reads the topology of a lab that containerlab has deployed: from file, or from the one that it was deployed with. Nodes may
+// be of any kind there. Up then enters the lab in place of making one, and Close leaves it as it is.
+func Deployed(ctx context.Context, lab, file string) (*Topology, error) {
+	if err := Possible(); err != nil {
+		return nil, err
+	}
+	all, err := containers(ctx, lab)
+	if err != nil {
+		return nil, err
+	}
+	deployed := map[string][]container{}
+	for _, c := range all {
+		labels := c.Config.Labels
+		node := cmp.Or(labels[rootLabel], labels[nodeLabel])
+		deployed[node] = append(deployed[node], c)
+		file = cmp.Or(file, labels[fileLabel])
+	}
+	t, err := LoadAny(file)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, fmt.Errorf("%w; --topology says where the file of lab %q is now", err, lab)
+	}
+	if err != nil {
+		return nil, err
+	}
+	t.deployed = deployed
+	for _, n := range t.Nodes {
+		if len(deployed[n.Name]) == 0 {
+			return nil, fmt.Errorf("lab %q has no container of node %s: deploy it whole, with containerlab deploy --reconfigure -t %s", lab, n.Name, file)
+		}
+		for _, c := range deployed[n.Name] {
+			switch kind := c.Config.Labels[kindLabel]; {
+			case !c.State.Running:
+				return nil, fmt.Errorf("node %s of lab %q does not run: see docker logs %s", n.Name, lab, c.name())
+			case kind != cmp.Or(n.Kind, linux):
+				return nil, fmt.Errorf("node %s of lab %q is of kind %q, and of another one in %s: deploy it again", n.Name, lab, kind, file)
+			}
+		}
+	}
+	return t, nil
+}
+
+func (c *container) name() string { return strings.TrimPrefix(c.Name, "/") }
+
+// containers asks Docker for those of a lab.
+func containers(ctx context.Context, lab string) ([]container, error) {
+	ids, err := docker(ctx, "ps", "--all", "--quiet", "--no-trunc", "--filter", "label="+labLabel)
+	if errors.Is(err, exec.ErrNotFound) {
+		return nil, fmt.Errorf("cannot find lab %q: this machine has no docker command; play on the machine where containerlab deployed the lab, or without --deployed", lab)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("cannot find lab %q: the Docker engine that containerlab deployed it with must run here: %w", lab, err)
+	}
+	var all, out []container
+	if names := strings.Fields(string(ids)); len(names) > 0 {
+		text, err := docker(ctx, append([]string{"inspect", "--type", "container"}, names...)...)
+		if err != nil {
+			return nil, err
+		}
+		if err := json.Unmarshal(text, &all); err != nil {
+			return nil, fmt.Errorf("cannot read what docker inspect says: %w", err)
+		}
+	}
+	labs := map[string]bool{}
+	for _, c := range all {
+		if c.Config.Labels[toolLabel] != "" {
+			continue
+		}
+		labs[c.Config.Labels[labLabel]] = true
+		if c.Config.Labels[labLabel] == lab {
+			out = append(out, c)
+		}
+	}
+	switch {
+	case len(labs) == 0:
+		return nil, fmt.Errorf("cannot find lab %q: containerlab has deployed none here; begin with containerlab deploy -t FILE", lab)
+	case len(out) == 0:
+		return nil, fmt.Errorf("cannot find lab %q: deployed here: %s (the name at the top of the file)", lab, strings.Join(slices.Sorted(maps.Keys(labs)), ", "))
+	}
+	return out, nil
+}
+
+func docker(ctx context.Context, args ...string) ([]byte, error) {
+	cmd := exec.CommandContext(ctx, "docker", args...)
+	var complaint bytes.Buffer
+	cmd.Stderr = &complaint
+	out, err := cmd.Output()
+	if err != nil {
+		return nil, fmt.Errorf("cannot run docker %s: %w: %s", args[0], err, bytes.TrimSpace(complaint.Bytes()))
+	}
+	return out, nil
+}
+
+// docker does something to the node's containers.
+func (n *Node) docker(verb string, options ...string) (string, error) {
+	out, err := docker(context.Background(), slices.Concat([]string{verb}, options, n.containers)...)
+	return string(out), err
+}
+
+// restart starts the containers again after Kill. They have another network then, and no links.
+func (n *Node) restart() error {
+	_, err := n.docker("start")
+	if err != nil {
+		return err
+	}
+	out, err := n.docker("inspect", "--format", "{{.State.Pid}}")
+	if err != nil {
+		return err
+	}
+	pid, err := strconv.ParseInt(strings.Fields(out + " ?")[0], 10, 64)
+	if err != nil || pid == 0 {
+		return fmt.Errorf("node %s ended again: see docker logs %s", n.Name(), n.containers[0])
+	}
+	n.pid.Store(pid)
+	return nil
+}
+
+// Image is what the node's containers were made of; empty if containerlab has not deployed the lab.
+func (n *Node) Image() string {
+	for _, c := range n.network.topology.deployed[n.Name()] {
+		return c.Config.Image
+	}
+	return ""
+}
+
+// Foreign reports whether the node is a router of another maker: only its neighbours are entered.
+func (n *Node) Foreign() bool { return n.spec.Kind != "" }
+
+// Deployed reports whether containerlab has deployed the lab.
+func (t *Topology) Deployed() bool { return t.deployed != nil }
+
+// enter makes a Network of a deployed lab.
+func enter(t *Topology, o Options) (*Network, error) {
+	o.Dir = t.LabDir()
+	if o.Binary == "" {
+		var err error
+		if o.Binary, err = os.Executable(); err != nil {
+			return nil, fmt.Errorf("cannot find this program: %w", err)
+		}
+	}
+	n := &Network{topology: t, options: o}
+	for _, spec := range t.Nodes {
+		node := &Node{spec: spec, network: n}
+		for _, c := range t.deployed[spec.Name] {
+			node.containers = append(node.containers, c.name())
+		}
+		node.pid.Store(int64(t.deployed[spec.Name][0].State.Pid))
+		n.nodes = append(n.nodes, node)
+		if node.Foreign() {
+			continue
+		}
+		var err error
+		if node.ns, err = netns.Of(t.deployed[spec.Name][0].State.Pid); err != nil {
+			node.ns = nil
+			return nil, errors.Join(fmt.Errorf("node %s: %w", spec.Name, err), n.Close())
+		}
+		if err := node.ns.Do(node.hasAddress); err != nil {
+			return nil, errors.Join(err, n.Close())
+		}
+	}
+	return n, nil
+}
+
+// hasAddress is an error if this network is not the node's: with an engine on another machine, the process with that id here is
+// somebody else.
+func (n *Node) hasAddress() error {
+	all, err := net.InterfaceAddrs()
+	if err != nil {
+		return fmt.Errorf("cannot list the addresses of %s: %w", n.Name(), err)
+	}
+	if !slices.ContainsFunc(all, func(a net.Addr) bool {
+		p, err := netip.ParsePrefix(a.String())
+		return err == nil && p.Addr() == n.spec.Management
+	}) {
+		return fmt.Errorf("node %s does not have its address %s: run this on the machine of the Docker engine, and deploy the lab with the same file", n.Name(), n.spec.Management)
+	}
+	return nil
+}
+
+// filterLinks discards, or no longer, what passes the links between two nodes, or a's place in the management network. Where both ends
+// are linux, both do, so that no copy is made of a packet either.
+func (n *Network) filterLinks(a, b string, on bool) error {
+	var ends []Endpoint
+	if b == ManagementLAN {
+		ends = append(ends, Endpoint{a, managementInterface})
+	}
+	for _, l := range n.topology.Links {
+		if l.A.Node == a && l.B.Node == b || l.A.Node == b && l.B.Node == a {
+			ends = append(ends, l.A, l.B)
+		}
+	}
+	ends = slices.DeleteFunc(ends, func(e Endpoint) bool { return n.Node(e.Node) == nil || n.Node(e.Node).Foreign() })
+	if len(ends) == 0 {
+		return fmt.Errorf("cannot cut the link between %q and %q: there is none with an end at a node of kind linux", a, b)
+	}
+	var errs []error
+	for _, e := range ends {
+		errs = append(errs, n.Node(e.Node).discard("tidegate_cut_"+strings.NewReplacer("-", "_", ".", "_").Replace(e.Interface), e.Interface, "", "", on))
+	}
+	return errors.Join(errs...)
+}
+
+// filterPair discards, or no longer, what two nodes send each other over the management network. Both do it: one of them may have been
+// killed, and have another network when it is back.
+func (n *Network) filterPair(a, b string, on bool) error {
+	ends := []*Node{n.Node(a), n.Node(b)}
+	if ends[0] == nil || ends[1] == nil || ends[0] == ends[1] {
+		return fmt.Errorf("cannot part %q and %q: these are not two nodes", a, b)
+	}
+	var errs []error
+	done := false
+	for i, here := range ends {
+		there := ends[1-i]
+		if _, err := os.Stat(fmt.Sprintf("/proc/%d/ns/net", here.pid.Load())); err != nil || here.Foreign() {
+			continue
+		}
+		address := there.spec.Management.String()
+		errs = append(errs, here.discard("tidegate_part_"+strings.ReplaceAll(there.Name(), "-", "_"), managementInterface, "ip saddr "+address, "ip daddr "+address, on))
+		done = true
+	}
+	if !done {
+		return fmt.Errorf("cannot part %q and %q: neither is a running node of kind linux", a, b)
+	}
+	return errors.Join(errs...)
+}
+
+// discard has the node's kernel discard what comes in and goes out at an interface, in a table of its own, or ends that.
+func (n *Node) discard(table, device, in, out string, on bool) error {
+	rules := fmt.Sprintf("add table netdev %[1]s\ndelete table netdev %[1]s\n", table) // to delete it, it has to be there
+	if on {
+		rules += fmt.Sprintf(`add table netdev %[1]s
+add chain netdev %[1]s comes { type filter hook ingress device "%[2]s" priority -450; }
+add chain netdev %[1]s goes { type filter hook egress device "%[2]s" priority -450; }
+add rule netdev %[1]s comes %[3]s drop
+add rule netdev %[1]s goes %[4]s drop
+`, table, device, in, out)
+	}
+	cmd := exec.Command("nsenter", "--target", fmt.Sprint(n.pid.Load()), "--net", "--", "nft", "-f", "-")
+	cmd.Stdin = strings.NewReader(rules)
+	if text, err := cmd.CombinedOutput(); err != nil {
+		return fmt.Errorf("cannot filter at %s of node %s: %w: %s", device, n.Name(), err, text)
+	}
+	return nil
+}

@@ -1,0 +1,439 @@
+package topology
+
+import (
+	"bufio"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/netip"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/tidegate/tidegate/integration/routers"
+	"github.com/tidegate/tidegate/internal/lab/netns"
+)
+
+// binary is the program under test: $TIDEGATE_BIN, or one that is built for the test.
+func binary(t *testing.T) string {
+	t.Helper()
+	if path := os.Getenv("TIDEGATE_BIN"); path != "" {
+		return path
+	}
+	path := filepath.Join(t.TempDir(), "tidegate")
+	build := exec.CommandContext(t.Context(), "go", "build", "-o", path, "github.com/tidegate/tidegate/cmd/tidegate")
+	build.Env = append(os.Environ(), "CGO_ENABLED=0")
+	if out, err := build.CombinedOutput(); err != nil {
+		t.Fatalf("cannot build tidegate: %v\n%s", err, out)
+	}
+	return path
+}
+
+// require skips, or fails in CI, where no lab can be.
+func require(t *testing.T) {
+	t.Helper()
+	if missing := absent(); len(missing) > 0 {
+		routers.Missing(t, missing...)
+	}
+	if _, err := exec.LookPath("bird"); err != nil {
+		routers.Missing(t, "the Debian package bird2 (bird is not in PATH)")
+	}
+}
+
+// patience is far beyond what anything here takes.
+const patience = 30 * time.Second
+
+// until tries until it works.
+func until(t *testing.T, what string, try func(context.Context) error) {
+	t.Helper()
+	ctx, cancel := context.WithTimeoutCause(t.Context(), patience, errors.New("waited in vain: "+what))
+	defer cancel()
+	if err := routers.Until(ctx, 50*time.Millisecond, try); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// TestLab has the shipped topology at work, and everything that a drill does to it.
+func TestLab(t *testing.T) {
+	require(t)
+	shape, err := Load(shipped)
+	if err != nil {
+		t.Fatal(err)
+	}
+	start := time.Now()
+	n, err := Up(t.Context(), shape, Options{Binary: binary(t)})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Logf("up after %v", time.Since(start))
+	defer func() {
+		if err := n.Close(); err != nil {
+			t.Error(err)
+		}
+		nothingLeft(t, n)
+	}()
+	t.Run("addresses", func(t *testing.T) { testAddresses(t, n) })
+	t.Run("copies", func(t *testing.T) { testCopies(t, n) })
+	t.Run("cut", func(t *testing.T) { testCut(t, n) })
+	t.Run("limit", func(t *testing.T) { testLimit(t, n) })
+	t.Run("edge routers", func(t *testing.T) { testEdges(t, n) })
+	t.Run("cluster", func(t *testing.T) { testCluster(t, n) })
+}
+
+// nothingLeft looks for namespaces and files of a lab that has ended.
+func nothingLeft(t *testing.T, n *Network) {
+	t.Helper()
+	for _, node := range n.Nodes() {
+		if _, err := os.Stat(node.ns.Path()); !errors.Is(err, os.ErrNotExist) {
+			t.Errorf("namespace %s is still there: %v", node.ns.Name(), err)
+		}
+	}
+	if _, err := os.Stat(n.Dir()); !errors.Is(err, os.ErrNotExist) {
+		t.Errorf("%s is still there: %v", n.Dir(), err)
+	}
+}
+
+// greet connects from one node to an address of another, and returns which source the other one saw.
+func greet(ctx context.Context, from, at *Node, address string) (netip.Addr, error) {
+	var l net.Listener
+	err := at.Do(func() (err error) {
+		l, err = net.Listen("tcp", ":0") // a prefix is answered for without being an address to listen at
+		return err
+	})
+	if err != nil {
+		return netip.Addr{}, err
+	}
+	defer l.Close()
+	_, port, err := net.SplitHostPort(l.Addr().String())
+	if err != nil {
+		return netip.Addr{}, err
+	}
+	ctx, cancel := context.WithTimeout(ctx, time.Second)
+	defer cancel()
+	out, err := from.Dial(ctx, net.JoinHostPort(address, port))
+	if err != nil {
+		return netip.Addr{}, err
+	}
+	defer out.Close()
+	in, err := l.Accept()
+	if err != nil {
+		return netip.Addr{}, err
+	}
+	defer in.Close()
+	seen, err := netip.ParseAddrPort(in.RemoteAddr().String())
+	return seen.Addr().Unmap(), err
+}
+
+func testAddresses(t *testing.T, n *Network) {
+	for _, tt := range []struct{ name, from, to, address, seen string }{
+		{"the visitor reaches a customer", "visitor", "customer1", "203.0.113.10", "198.19.0.2"},
+		{"at every official address", "visitor", "customer1", "203.0.113.200", "198.19.0.2"},
+		{"over IPv6", "visitor", "customer1", "2001:db8:113:7::9", "2001:db8:900d::2"},
+		{"and the other customer", "visitor", "customer2", "198.51.100.77", "198.19.0.2"},
+		{"over IPv6 too", "visitor", "customer2", "2001:db8:100::9", "2001:db8:900d::2"},
+		{"its second half by way of edge1", "visitor", "customer2", "198.51.100.200", "198.19.0.2"},
+		{"the link answers", "visitor", "customer1", "192.0.2.1", "198.19.0.2"},
+		{"customers reach each other", "customer2", "customer1", "203.0.113.10", "192.0.2.3"},
+		{"the office leaves with the address of the link", "office", "visitor", "198.19.0.2", "192.0.2.1"},
+		{"the attacker reaches everybody", "attacker", "customer1", "203.0.113.10", "198.18.0.2"},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			var seen netip.Addr
+			until(t, tt.name, func(ctx context.Context) (err error) {
+				seen, err = greet(ctx, n.Node(tt.from), n.Node(tt.to), tt.address)
+				return err
+			})
+			if seen.String() != tt.seen {
+				t.Errorf("%s saw %s, want %s", tt.to, seen, tt.seen)
+			}
+		})
+	}
+}
+
+// testCopies wants the detector to see a packet that nobody sent to it.
+func testCopies(t *testing.T, n *Network) {
+	for port, customer := range map[string]string{"eth1": "203.0.113.99", "eth2": "198.51.100.99"} {
+		const word = "a packet of the attacker"
+		var sniffer int
+		err := n.Node("detector").Do(func() (err error) {
+			sniffer, err = listenPackets(port)
+			return err
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+		file := os.NewFile(uintptr(sniffer), port)
+		defer file.Close()
+		err = n.Node("attacker").Do(func() error {
+			c, err := net.Dial("udp", net.JoinHostPort(customer, "9"))
+			if err != nil {
+				return err
+			}
+			_, err = io.WriteString(c, word)
+			return errors.Join(err, c.Close())
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if err := file.SetReadDeadline(time.Now().Add(patience / 6)); err != nil {
+			t.Fatal(err)
+		}
+		for frame := make([]byte, 2000); ; {
+			size, err := file.Read(frame)
+			if err != nil {
+				t.Fatalf("%s: %v", port, err)
+			}
+			const protocol, udp = 14 + 9, 17 // the customer's ICMP error has the word too
+			if size > protocol && frame[protocol] == udp && strings.Contains(string(frame[:size]), word) {
+				break
+			}
+		}
+	}
+}
+
+// testLimit sends more than a limited link carries in that time.
+func testLimit(t *testing.T, n *Network) {
+	const packets, size = 200, 1000
+	// arrived is how many octets come over the link of a burst. What follows the burst is behind it in the queue.
+	arrived := func() uint64 {
+		count := func() (octets uint64) {
+			err := n.Node("edge1").Do(func() (err error) {
+				octets, err = netns.Received("eth1")
+				return err
+			})
+			if err != nil {
+				t.Fatal(err)
+			}
+			return octets
+		}
+		before := count()
+		err := n.Node("attacker").Do(func() error {
+			c, err := net.ListenPacket("udp4", ":0")
+			for i := 0; i < packets && err == nil; i++ {
+				_, err = c.WriteTo(make([]byte, size), net.UDPAddrFromAddrPort(netip.MustParseAddrPort("203.0.113.99:9")))
+			}
+			return errors.Join(err, c.Close())
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+		until(t, "the queue is empty", func(ctx context.Context) error {
+			_, err := greet(ctx, n.Node("visitor"), n.Node("customer1"), "203.0.113.10")
+			return err
+		})
+		return count() - before
+	}
+	if err := n.Limit(t.Context(), "upstream", "edge1", 1_000_000); err != nil {
+		t.Fatal(err)
+	}
+	if got := arrived(); got > packets*size/2 || got < 10*size {
+		t.Errorf("%d octets of %d pass a link that is limited", got, packets*size)
+	}
+	if err := n.Limit(t.Context(), "upstream", "edge1", 0); err != nil {
+		t.Fatal(err)
+	}
+	if got := arrived(); got < packets*size {
+		t.Errorf("%d octets of %d pass a link that is not limited any more", got, packets*size)
+	}
+	if err := n.Limit(t.Context(), "edge1", "attacker", 1_000_000); err == nil {
+		t.Error("a link that is not there can be limited")
+	}
+}
+
+func testCut(t *testing.T, n *Network) {
+	reach := func(ctx context.Context) error {
+		_, err := greet(ctx, n.Node("visitor"), n.Node("customer1"), "203.0.113.10")
+		return err
+	}
+	if err := n.Cut("customer1", "edge1"); err != nil {
+		t.Fatal(err)
+	}
+	if err := reach(t.Context()); err == nil {
+		t.Error("the customer is reached over a link that is cut")
+	}
+	if err := n.Join("edge1", "customer1"); err != nil {
+		t.Fatal(err)
+	}
+	until(t, "the link works again", reach)
+	if err := n.Cut("customer1", "customer2"); err == nil {
+		t.Error("a link that is not there can be cut")
+	}
+
+	meet := func(to string) error {
+		_, err := greet(t.Context(), n.Node("attacker"), n.Node(to), n.Node(to).Address().String())
+		return err
+	}
+	if err := n.Partition("attacker", "visitor"); err != nil {
+		t.Fatal(err)
+	}
+	if err := meet("visitor"); err == nil {
+		t.Error("two that are parted meet")
+	}
+	if err := meet("detector"); err != nil {
+		t.Errorf("a third node is not reached: %v", err)
+	}
+	if err := n.Partition("attacker", "detector"); err != nil {
+		t.Fatal(err)
+	}
+	if err := n.Heal("visitor", "attacker"); err != nil {
+		t.Fatal(err)
+	}
+	if err := meet("visitor"); err != nil {
+		t.Errorf("they do not meet again: %v", err)
+	}
+	if err := meet("detector"); err == nil {
+		t.Error("to heal one partition ends another one")
+	}
+	if err := n.Heal("attacker", "detector"); err != nil {
+		t.Fatal(err)
+	}
+	if err := n.Cut("detector", ManagementLAN); err != nil {
+		t.Fatal(err)
+	}
+	if err := meet("detector"); err == nil {
+		t.Error("a node is reached without its cable")
+	}
+	if err := n.Join("detector", ManagementLAN); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// testEdges wants sessions of all three controllers at both edge routers, once the inventory names them.
+func testEdges(t *testing.T, n *Network) {
+	inventory, err := filepath.Abs("../../../integration/lab/inventory")
+	if err != nil {
+		t.Fatal(err)
+	}
+	until(t, "the inventory is taken", func(ctx context.Context) error {
+		out, err := n.Node("witness").Command(ctx, "/tidegate", "apply", "-f", inventory, "--reason", "test",
+			"--server", "10.250.0.1:7400", "--tls-dir", n.TLSDir("admin")).CombinedOutput()
+		if err != nil {
+			return fmt.Errorf("%w: %s", err, out)
+		}
+		return nil
+	})
+	for _, name := range []string{"edge1", "edge2"} {
+		until(t, name+" has three sessions", func(ctx context.Context) error {
+			out, err := n.Node(name).Command(ctx, "/tidegate", "lab", "edge", "status", "--config", "/lab/edge.yaml").Output()
+			if got := strings.Count(string(out), `"remote"`); err != nil || got != 3 {
+				return fmt.Errorf("%d sessions (%w): %s", got, err, out)
+			}
+			return nil
+		})
+	}
+}
+
+// testCluster asks the cluster from a node, and kills, stops and pauses one of its members.
+func testCluster(t *testing.T, n *Network) {
+	ask := func(words string) func(context.Context) error {
+		return func(ctx context.Context) error {
+			out, err := n.Node("witness").Command(ctx, "/tidegate", "cluster", "status",
+				"--server", "10.250.0.1:7400", "--server", "10.250.0.2:7400", "--tls-dir", n.TLSDir("operator")).CombinedOutput()
+			if got := strings.Count(string(out), "serving"); err != nil || fmt.Sprint(got) != words {
+				return fmt.Errorf("%d nodes serve, want %s (%w):\n%s", got, words, err, out)
+			}
+			return nil
+		}
+	}
+	until(t, "three nodes serve", ask("3"))
+	n3 := n.Node("n3")
+	if err := n3.Kill(); err != nil {
+		t.Fatal(err)
+	}
+	until(t, "two nodes serve", ask("2"))
+	if n3.Running() {
+		t.Error("a node runs after it was killed")
+	}
+	if err := n3.Start(); err != nil {
+		t.Fatal(err)
+	}
+	until(t, "the node is back", ask("3"))
+	if err := n3.Pause(); err != nil {
+		t.Fatal(err)
+	}
+	until(t, "a paused node is missed", ask("2"))
+	if err := n3.Resume(); err != nil {
+		t.Fatal(err)
+	}
+	until(t, "it goes on", ask("3"))
+	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	defer cancel()
+	if err := n3.Stop(ctx); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// TestLabOfCommand starts the lab as a person does: Ctrl-C removes it, and after SIGKILL the next command does.
+func TestLabOfCommand(t *testing.T) {
+	require(t)
+	program := binary(t)
+	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
+	defer cancel()
+	up := func() (*exec.Cmd, string) {
+		cmd := exec.CommandContext(ctx, program, "lab", "up", shipped)
+		cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGINT) } // so that it removes its namespaces
+		cmd.WaitDelay = patience
+		out, err := cmd.StdoutPipe()
+		if err == nil {
+			err = cmd.Start()
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+		var text strings.Builder
+		for lines := bufio.NewScanner(out); lines.Scan(); {
+			text.WriteString(lines.Text() + "\n")
+			if strings.HasPrefix(lines.Text(), "Ctrl-C") {
+				return cmd, text.String()
+			}
+		}
+		t.Fatalf("the lab does not come up: %v\n%s", cmd.Wait(), text.String())
+		return nil, ""
+	}
+	ours := func(cmd *exec.Cmd) []string {
+		found, err := filepath.Glob(fmt.Sprintf("/run/netns/tidegate-lab-%d-*", cmd.Process.Pid))
+		more, err2 := filepath.Glob(fmt.Sprintf("%s/tidegate-lab-%d-*", os.TempDir(), cmd.Process.Pid))
+		if err := errors.Join(err, err2); err != nil {
+			t.Fatal(err)
+		}
+		return append(found, more...)
+	}
+
+	cmd, text := up()
+	if !strings.Contains(text, "export TIDEGATE_SERVER=127.0.0.1:17401,127.0.0.1:17402,127.0.0.1:17403\n") {
+		t.Errorf("it does not say how to talk to the cluster:\n%s", text)
+	}
+	if out, err := exec.CommandContext(ctx, program, "lab", "up", shipped).CombinedOutput(); err == nil || !strings.Contains(string(out), "another lab") {
+		t.Errorf("a second lab at the same ports: %v\n%s", err, out)
+	}
+	if err := cmd.Process.Signal(syscall.SIGINT); err != nil {
+		t.Fatal(err)
+	}
+	if err := cmd.Wait(); err != nil {
+		t.Errorf("after Ctrl-C: %v", err)
+	}
+	if left := ours(cmd); len(left) > 0 {
+		t.Errorf("Ctrl-C leaves %s", left)
+	}
+
+	cmd, _ = up()
+	if err := cmd.Process.Kill(); err != nil {
+		t.Fatal(err)
+	}
+	_ = cmd.Wait() // it was killed
+	if len(ours(cmd)) == 0 {
+		t.Error("a killed lab leaves nothing: this test tries nothing")
+	}
+	if out, err := exec.CommandContext(ctx, program, "lab", "down").CombinedOutput(); err != nil {
+		t.Errorf("lab down: %v\n%s", err, out)
+	}
+	if left := ours(cmd); len(left) > 0 {
+		t.Errorf("lab down leaves %s", left)
+	}
+}
