@@ -21,8 +21,9 @@ const (
 	LevelMembers Level = 2 // the audit chain from the first entry on, bearer tokens, quarantined rules, canaries, and members that come and go
 	LevelRelease Level = 3 // the link ledger, customer mail, upstream blackholing, web sign-ins
 	LevelDefence Level = 4 // attack signatures, composed mitigations, customer capacity, certificate revocation, scrubbers
+	LevelOutcome Level = 5 // proposals of detectors, packet capacity, shared circuits, extra matches of routers
 	// LevelMax is the newest level that this version knows. A new cluster has it at once.
-	LevelMax = LevelDefence
+	LevelMax = LevelOutcome
 )
 
 // LevelOf returns the level from which on a change may be decided. What stands in a log is carried out at any level: some of it

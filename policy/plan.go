@@ -47,6 +47,7 @@ type plan struct {
 	base     []flowspec.Match // the variants as the routers take them
 	gathered []*Mitigation    // what ends because the plan takes its place
 	extra    bool             // it may go beyond the share of its detector
+	sole     bool             // its detector is the only one and measured the outcome: it may fill the routers' tables
 	quiet    time.Duration
 	relax    inventory.Relax
 	// confidence is that of all detectors together, floor what the first step asks for.
@@ -111,6 +112,7 @@ func (c *chosen) plan(s *State, sig *reportedAttack) (*plan, Decision) {
 		variants: c.variants, attacked: c.attacked, action: first.Action, groups: pol.Groups, lifetime: pol.LifetimeUnder(sg), notes: c.notes,
 		confidence: sig.confidence, floor: first.MinConfidence, quiet: pol.Quiet, relax: pol.Relax,
 	}
+	p.sole = sig.measuresOutcome() && s.soleDetector(sig.Source)
 	for _, w := range sig.warnings {
 		if !slices.Contains(p.notes, w) {
 			p.notes = append(p.notes, w)

@@ -20,7 +20,10 @@ type usage struct{ counts table.Table[int] }
 
 func newUsage() usage { return usage{counts: table.New[int]()} }
 
-const usageRules = "r"
+const (
+	usageRules       = "r"
+	usageOfDetectors = "d" // the mitigations of all detectors together
+)
 
 func usageOfCustomer(id inventory.CustomerID) string { return "c" + string(id) }
 func usageOfSource(name string) string               { return "s" + name }
@@ -80,6 +83,9 @@ func (u *usage) count(m *keyedMitigation, d int) {
 		return
 	}
 	u.add(usageOfSource(m.Source), d)
+	if !isCustomers(m.Source) {
+		u.add(usageOfDetectors, d)
+	}
 	k, f, reach := m.Action.RouteKind(), space.FamilyOfFirst(m.Targets), m.Reach()
 	if len(reach) == 0 {
 		u.add(usageOnGroup(m.Source, k, f, "", true), rules)
@@ -209,7 +215,8 @@ func (p *plan) fills(quota bool) bool { return p.extra || quota && !isCustomers(
 // beyondSource says that a detector fills more of the budget than one may. Used is what it fills, without what ends by
 // the decision.
 func (b *demand) beyondSource(sg *inventory.Safeguards, p *plan, used int) reason.Reason {
-	quota := b.code == reason.CustomerQuota
+	table := b.code == reason.RouterBudget || b.code == reason.RouterEntries
+	quota := b.code == reason.CustomerQuota || (table && p.sole)
 	most, bounded := p.shareOf(sg, b.limit, b.reserve, quota)
 	why, raise := fmt.Sprintf("%s %% of what is left to policies of %d", number(sg.SourceShare), b.limit), "source_share"
 	if p.fills(quota) {

@@ -36,8 +36,8 @@ func (p *plan) fullness(s *State) float64 {
 	for r := range s.Holders() {
 		if r.Hears(k, p.groups, space.FamilyOf(p.targets[0])) {
 			room := s.Room(r)
-			budget(room.Routes, s.routesOfSource(p.source, r), room.RoutesStop)
-			budget(room.Entries, s.entriesOfSource(p.source, r), room.EntriesStop)
+			shared(room.Routes, s.routesOfSource(p.source, r), room.RoutesStop, 0, p.sole)
+			shared(room.Entries, s.entriesOfSource(p.source, r), room.EntriesStop, 0, p.sole)
 		}
 	}
 

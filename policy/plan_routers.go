@@ -30,7 +30,13 @@ func knownProfiles() map[string]*profile.Profile {
 }
 
 // Profile returns what is known of the router's model; nil if nothing is.
-func (s *State) Profile(r *inventory.Router) *profile.Profile { return s.profiles[r.Profile] }
+func (s *State) Profile(r *inventory.Router) *profile.Profile {
+	p := s.profiles[r.Profile]
+	if p == nil {
+		return nil
+	}
+	return p.With(r.ExtraComponents()...)
+}
 
 // Room is how much a router may hold and how much it holds. A stop of 0 means that there is no limit to hold to.
 type Room struct {
@@ -176,13 +182,13 @@ func (p *plan) fit(s *State) reason.Reason {
 
 // fitRouters is fit for the plan's matches.
 func (p *plan) fitRouters(s *State) reason.Reason {
-	var seen []*profile.Profile
+	var seen []*inventory.Router
 	for r := range s.Holders() {
 		prof := s.Profile(r)
-		if prof == nil || r.Clients > 0 || slices.Contains(seen, prof) || !r.Hears(wanted.FlowSpec, p.groups, space.FamilyOf(p.targets[0])) {
+		if prof == nil || r.Clients > 0 || slices.ContainsFunc(seen, r.MatchesLike) || !r.Hears(wanted.FlowSpec, p.groups, space.FamilyOf(p.targets[0])) {
 			continue
 		}
-		seen = append(seen, prof)
+		seen = append(seen, r)
 		if reason := p.fitRouter(r, prof); reason.Code != "" {
 			return reason
 		}
@@ -290,13 +296,13 @@ const maxSuggestions = 3
 // suggestions names cheaper cuts of the plan's matches, for an engineer who may choose another one.
 func (p *plan) suggestions(s *State) []string {
 	var out []string
-	var seen []*profile.Profile
+	var seen []*inventory.Router
 	for r := range s.Holders() {
 		prof := s.Profile(r)
-		if prof == nil || r.Clients > 0 || slices.Contains(seen, prof) || !r.Hears(p.action.RouteKind(), p.groups, space.FamilyOf(p.targets[0])) {
+		if prof == nil || r.Clients > 0 || slices.ContainsFunc(seen, r.MatchesLike) || !r.Hears(p.action.RouteKind(), p.groups, space.FamilyOf(p.targets[0])) {
 			continue
 		}
-		seen = append(seen, prof)
+		seen = append(seen, r)
 		for _, v := range p.variants {
 			m, err := v.WithDestination(p.cut.Pieces[0])
 			if err != nil {
@@ -343,7 +349,7 @@ func unfitFor(s *State, changed map[string]bool) reason.Reason {
 	var routers []*inventory.Router // one of those that hear the same and have one profile
 	for r := range s.Holders() {
 		if !changed[r.Name] || s.Profile(r) == nil || r.Clients > 0 || r.Kind() != wanted.FlowSpec || slices.ContainsFunc(routers, func(o *inventory.Router) bool {
-			return o.Profile == r.Profile && o.Group == r.Group && slices.Equal(o.Families, r.Families)
+			return o.MatchesLike(r) && o.Group == r.Group && slices.Equal(o.Families, r.Families)
 		}) {
 			continue
 		}
@@ -355,7 +361,7 @@ func unfitFor(s *State, changed map[string]bool) reason.Reason {
 			hears := func(r *inventory.Router) bool {
 				return r.Hears(m.Action.RouteKind(), m.Groups, space.FamilyOf(m.Targets[0]))
 			}
-			if !hears(r) || slices.ContainsFunc(routers[:i], func(o *inventory.Router) bool { return o.Profile == r.Profile && hears(o) }) {
+			if !hears(r) || slices.ContainsFunc(routers[:i], func(o *inventory.Router) bool { return o.MatchesLike(r) && hears(o) }) {
 				continue
 			}
 			for j := range m.Rules {

@@ -39,7 +39,10 @@ func CheckSignal(sig *attack.Signal) []reason.Violation {
 	if sig.Source == "" {
 		vs.add("source", "the source is the name in the detector's certificate", "it is missing")
 	}
-	vs.attackID(sig.AttackID)
+	vs.attackID("attack_id", sig.AttackID)
+	if sig.PartOf != "" {
+		vs.attackID("part_of", sig.PartOf)
+	}
 	ends := sig.Kind == attack.SignalEnd
 	switch {
 	case sig.Kind == 0:
@@ -67,6 +70,7 @@ func CheckSignal(sig *attack.Signal) []reason.Violation {
 	vs.rate("bits_per_second", sig.BitsPerSecond)
 	vs.rate("packets_per_second", sig.PacketsPerSecond)
 	vs.analysis(sig)
+	vs.proposal(sig)
 	if c := sig.Confidence; !(c >= 0 && c <= 1) { // NaN is refused too
 		vs.add("confidence", "write a number from 0 to 1, or 0 for not stated", "%v is not between 0 and 1", c)
 	}
@@ -93,6 +97,34 @@ func (vs *violations) analysis(sig *attack.Signal) {
 		vs.share(at+"attack_share", g.AttackShare)
 		vs.share(at+"legitimate_share", g.LegitimateShare)
 		vs.rate(at+"legitimate_bits_per_second", g.LegitimateBitsPerSecond)
+	}
+}
+
+// proposal checks a signal's proposal, and the marks that go with one.
+func (vs *violations) proposal(sig *attack.Signal) {
+	if sig.Doubtful && !sig.Inseparable {
+		vs.add("doubtful", "set inseparable too, so that older nodes announce nothing", "the signal is not inseparable")
+	}
+	p := sig.Proposal
+	if p == nil {
+		return
+	}
+	if !sig.Inseparable {
+		vs.add("proposal", "set inseparable too, or send signatures", "the signal is not inseparable")
+	}
+	vs.rate("proposal.limit_bits_per_second", p.LimitBitsPerSecond)
+	vs.share("proposal.delivered_with", p.DeliveredWith)
+	vs.share("proposal.delivered_without", p.DeliveredWithout)
+	vs.share("proposal.legitimate_share", p.LegitimateShare)
+	switch n := len(p.Matches); {
+	case n == 0:
+		vs.add("proposal.matches", "name at least one match, or leave the proposal out", "there is none")
+	case n > attack.MaxProposed:
+		vs.add("proposal.matches", fmt.Sprintf("send at most %d", attack.MaxProposed), "there are too many")
+	default:
+		for i, m := range p.Matches {
+			vs.signatureMatch(fmt.Sprintf("proposal.matches[%d]", i), m, space.FamilyOfFirst(sig.Targets))
+		}
 	}
 }
 
@@ -127,14 +159,14 @@ func CheckStart(r *StartRequest) []reason.Violation {
 	return vs
 }
 
-func (vs *violations) attackID(id string) {
+func (vs *violations) attackID(field, id string) {
 	switch {
 	case strings.TrimSpace(id) == "":
-		vs.add("attack_id", "name the attack, as in later signals about it", "it is missing")
+		vs.add(field, "name the attack, as in later signals about it", "it is missing")
 	case len(id) > MaxAttackID:
-		vs.add("attack_id", fmt.Sprintf("use at most %d", MaxAttackID), "it has %d bytes", len(id))
+		vs.add(field, fmt.Sprintf("use at most %d", MaxAttackID), "it has %d bytes", len(id))
 	case !utf8.ValidString(id) || strings.ContainsFunc(id, unicode.IsControl):
-		vs.add("attack_id", "write one line of plain text in UTF-8", "%q has characters that cannot be printed", id)
+		vs.add(field, "write one line of plain text in UTF-8", "%q has characters that cannot be printed", id)
 	}
 }
 

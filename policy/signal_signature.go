@@ -48,6 +48,11 @@ func (seen *reportedAttack) meets(r inventory.Requirement) bool {
 	return seen.HasDistinctHints()
 }
 
+// measuresOutcome reports whether the detector has measured what its rules cost.
+func (seen *reportedAttack) measuresOutcome() bool {
+	return seen.Proposal != nil || seen.HasCleanSignatures()
+}
+
 // match sets the matches with which the chosen policy answers the signal.
 func (c *chosen) match(s *State, sig *reportedAttack) (r reason.Reason) {
 	pol, family := c.policy, space.FamilyOf(c.targets[0])

@@ -151,6 +151,7 @@ var (
 		{inventory.Customer{}, "ID Name Official Within Links Tags Contacts MaxMitigations Services MaxRules Mitigation ManualVectors SelfService"},
 		{inventory.Link{}, "Prefix PE Interface Block State"},
 		{inventory.Mail{}, ""},
+		{inventory.Circuit{}, ""},
 		{attack.Service{}, "Prefixes Protocol Ports Note"},
 		{inventory.ProtectedBlock{}, "Name Kind Prefixes Note"},
 		{inventory.Router{}, "Name Address Port ASN Group Families Validation Profile MaxPrefix RulesPerSecond PasswordSecret TTLSecurity Multihop " +
@@ -204,6 +205,7 @@ var (
 			"BitsPerSecond PacketsPerSecond Confidence DetectedAt Drill"},
 		{attack.Estimate{}, ""},
 		{attack.Signature{}, ""},
+		{attack.Proposal{}, ""},
 		{StartRequest{}, "Targets Match Action Lifetime Groups BreakGlass AtOnce"},
 		{ExtendRequest{}, "ID Lifetime"},
 		{ChangeRequest{}, "ID Targets Vector Match Action Lifetime BreakGlass AtOnce"},

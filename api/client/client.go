@@ -152,6 +152,27 @@ func (c *Client) Report(ctx context.Context, signals ...*tidegatev1.Signal) ([]*
 	}
 }
 
+// ReportOnce sends a batch to the first server that answers, and returns the verdicts as they are, in the order of the signals.
+// Unlike Report it repeats nothing, so a verdict RETRY delays no other: the caller sends that signal again after its retry_after.
+// If no server answers, the error has the code Unavailable.
+func (c *Client) ReportOnce(ctx context.Context, signals ...*tidegatev1.Signal) ([]*tidegatev1.Verdict, error) {
+	if len(signals) == 0 {
+		return nil, nil
+	}
+	req := &tidegatev1.ReportRequest{Signals: signals}
+	resp, err := c.once(ctx, silence, req)
+	if status.Code(err) == codes.Unavailable && ctx.Err() == nil {
+		resp, err = c.once(ctx, longest, req) // all servers may be slow, as during an election
+	}
+	if err != nil {
+		return nil, err
+	}
+	if len(resp.GetVerdicts()) != len(signals) {
+		return nil, fmt.Errorf("cannot use %d verdicts on %d signals", len(resp.GetVerdicts()), len(signals))
+	}
+	return resp.GetVerdicts(), nil
+}
+
 // place puts verdicts in their places, and returns those that ask to come again, and when.
 func place(verdicts []*tidegatev1.Verdict, at []int, out []*tidegatev1.Verdict) (again []int, wait time.Duration) {
 	wait = longest

@@ -15,11 +15,16 @@ func (c *Client) Targets(ctx context.Context) (*tidegatev1.ListTargetsResponse, 
 	for all == nil || all.GetNextPageToken() != "" {
 		err := c.ask(ctx, longest, func(ctx context.Context, conn *grpc.ClientConn) error {
 			page, err := tidegatev1.NewSignalServiceClient(conn).ListTargets(ctx, &tidegatev1.ListTargetsRequest{PageToken: all.GetNextPageToken()})
-			if err == nil {
-				page.Targets = append(all.GetTargets(), page.GetTargets()...)
-				all = page
+			if err != nil {
+				return err
 			}
-			return err
+			if all == nil {
+				all = page // only the first page has the routers and the protected space
+				return nil
+			}
+			all.Targets = append(all.Targets, page.GetTargets()...)
+			all.NextPageToken = page.GetNextPageToken()
+			return nil
 		})
 		if err != nil {
 			return nil, fmt.Errorf("cannot list targets: %w", err)

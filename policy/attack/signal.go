@@ -53,6 +53,14 @@ type Signal struct {
 	// Surge means that flow data shows a legitimate surge. The node sets it, never a detector.
 	Surge       bool   `level:"4"`
 	Explanation string `level:"4"` // one line for the operator
+	// Doubtful means that the traffic is new, may be legitimate, and overloads nothing.
+	Doubtful bool `level:"5"`
+	// Proposal is the best option for inseparable traffic; nil: nothing helps.
+	Proposal *Proposal `level:"5"`
+	// PartOf is the AttackID of the first signal about the same attack, if that needs several actions.
+	PartOf string `level:"5"`
+	// RenewOnly means that the detector has no fresh samples. The signal renews a mitigation, and never starts or changes one.
+	RenewOnly bool `level:"5"`
 }
 
 // Estimate is how much wanted traffic rules take.

@@ -36,7 +36,27 @@ func SignalDigest(s Signal) [32]byte {
 	if s.Drill {
 		drill = 1
 	}
-	return sha256.Sum256(appendAnalysis(append(b, drill), &s))
+	return sha256.Sum256(appendProposal(appendAnalysis(append(b, drill), &s), &s))
+}
+
+// appendProposal appends the fields of level 5. A signal without them keeps the digest that older versions compute.
+func appendProposal(b []byte, s *Signal) []byte {
+	if s.Doubtful || s.RenewOnly || s.PartOf != "" {
+		b = appendCounted(b, fmt.Sprintf("%t %t %q", s.Doubtful, s.RenewOnly, s.PartOf))
+	}
+	p := s.Proposal
+	if p == nil {
+		return b
+	}
+	b = appendCounted(b, fmt.Sprintln(p.LimitBitsPerSecond, p.IngressRouters, p.DeliveredWith, p.DeliveredWithout, p.LegitimateShare))
+	var matches []string
+	for _, m := range p.Matches {
+		matches = append(matches, m.String())
+	}
+	for _, text := range space.SortedSet(matches, cmp.Compare[string]) {
+		b = appendCounted(b, text)
+	}
+	return b
 }
 
 // appendAnalysis appends signatures, baseline and classification. A signal without them keeps the digest that older versions compute.

@@ -35,6 +35,7 @@ func (inv *Inventory) Check(touched []DocumentRef) []reason.Violation {
 		}
 	}
 	c.dependants()
+	c.circuits()
 	c.routers()
 	c.upstreams()
 	c.policies()

@@ -77,6 +77,9 @@ type Customer struct {
 	Mail          Mail            `level:"3"` // how it is told of attacks
 	// Capacity is the bandwidth of its access circuits; 0: not stated.
 	Capacity flowspec.BytesPerSecond `level:"4"`
+	// PacketCapacity is the packet rate at which its equipment fails; 0: not stated.
+	PacketCapacity flowspec.PacketsPerSecond `level:"5"`
+	Circuit        Circuit                   `level:"5"` // zero: it shares none
 }
 
 // LinkState says how far a link is on its way from carrying customer traffic to joining two routers only.
@@ -121,6 +124,9 @@ type ProtectedBlock struct {
 	Note     string
 }
 
+// IsInfrastructure reports whether the block is the network's own space, and not that of customers' equipment.
+func (d *ProtectedBlock) IsInfrastructure() bool { return d.Kind != BlockCustomerEdge }
+
 // Validation says how a router is kept from dropping a central controller's rules (RFC 8955 section 6).
 type Validation string
 
@@ -158,6 +164,8 @@ type Router struct {
 	// weakest of them, and MaxEntries is about that one too.
 	Clients       int    `level:"3"`
 	ClientProfile string `level:"3"`
+	// ExtraMatches are what it can match although its profile says otherwise, by the names of profile.MatchNames.
+	ExtraMatches []string `level:"5"`
 }
 
 // Policy answers signals: those that its selectors and its condition take get its action for its lifetime. An empty

@@ -131,6 +131,7 @@ func (d *Customer) Validate() []reason.Violation {
 	if d.Capacity != 0 && !(d.Capacity >= leastCapacity && d.Capacity <= maxThreshold) { // NaN is refused too
 		c.add("capacity", fmt.Sprintf("%s is not a plausible capacity", d.Capacity), "write the bandwidth of the access circuits, at least 1Mbps")
 	}
+	c.capacities(d)
 	return c.found
 }
 
@@ -214,6 +215,7 @@ func (d *Router) Validate() []reason.Violation {
 		c.add("validation", fmt.Sprintf("%q is not a way of validation", d.Validation), "write ibgp-9117 or disabled-by-import-policy")
 	}
 	c.profile(d)
+	c.extraMatches(d)
 	if d.MaxPrefix == 0 {
 		c.add("max_prefix", "it is missing", "write how many routes the router may take on the session, such as 1000")
 	} else {

@@ -115,6 +115,11 @@ func customerFrom(v *Violations, in *tidegatev1.Customer) *inventory.Customer {
 		MaxRules:       int(in.GetMaxRules()),
 		Mitigation:     consent(in.GetMitigation()),
 		Capacity:       v.capacity("capacity", in.GetCapacity()),
+		PacketCapacity: v.packets("packet_capacity", in.GetPacketCapacity()),
+		Circuit: inventory.Circuit{
+			Name:     in.GetCircuit().GetName(),
+			Capacity: v.capacity("circuit.capacity", in.GetCircuit().GetCapacity()),
+		},
 		Mail: inventory.Mail{
 			To: slices.Clone(in.GetMail().GetTo()), Language: in.GetMail().GetLanguage(), QuietHours: in.GetMail().GetQuietHours(),
 		},
@@ -168,6 +173,7 @@ func routerFrom(v *Violations, in *tidegatev1.Router) *inventory.Router {
 		HoldTime:       v.pause("hold_time", in.GetHoldTime()),
 		Clients:        int(in.GetClients()),
 		ClientProfile:  in.GetClientProfile(),
+		ExtraMatches:   slices.Clone(in.GetExtraMatches()),
 		DiscardIPv4:    v.nextHop("discard_ipv4", in.GetDiscardIpv4()),
 		DiscardIPv6:    v.nextHop("discard_ipv6", in.GetDiscardIpv6()),
 	}
@@ -304,6 +310,12 @@ func customerProto(x *inventory.Customer) *tidegatev1.Customer {
 	if x.Capacity != 0 {
 		out.Capacity = x.Capacity.String()
 	}
+	if x.PacketCapacity != 0 {
+		out.PacketCapacity = x.PacketCapacity.String()
+	}
+	if x.Circuit != (inventory.Circuit{}) {
+		out.Circuit = &tidegatev1.Circuit{Name: x.Circuit.Name, Capacity: x.Circuit.Capacity.String()}
+	}
 	if m := x.Mail; len(m.To) > 0 || m.Language != "" || m.QuietHours != "" {
 		out.Mail = &tidegatev1.Mail{To: m.To, Language: m.Language, QuietHours: m.QuietHours}
 	}
@@ -334,7 +346,7 @@ func routerProto(x *inventory.Router) *tidegatev1.Router {
 		Validation: string(x.Validation), Profile: x.Profile, MaxPrefix: uint32(x.MaxPrefix),
 		RulesPerSecond: uint32(x.RulesPerSecond), PasswordSecret: x.PasswordSecret, TtlSecurity: x.TTLSecurity,
 		Multihop: uint32(x.Multihop), AcceptUntested: x.AcceptUntested, MaxEntries: uint32(x.MaxEntries),
-		Clients: uint32(x.Clients), ClientProfile: x.ClientProfile,
+		Clients: uint32(x.Clients), ClientProfile: x.ClientProfile, ExtraMatches: x.ExtraMatches,
 	}
 	if x.HoldTime != 0 {
 		out.HoldTime = DurationProto(x.HoldTime)

@@ -35,7 +35,11 @@ func (v *Violations) Signal(source string, in *tidegatev1.Signal) attack.Signal 
 		BaselinePacketsPerSecond: in.GetBaselinePacketsPerSecond(),
 		Inseparable:              in.GetInseparable(),
 		Explanation:              in.GetExplanation(),
+		Doubtful:                 in.GetDoubtful(),
+		PartOf:                   in.GetPartOf(),
+		RenewOnly:                in.GetRenewOnly(),
 	}
+	out.Proposal = v.proposal(in.GetProposal(), cmp.Or(space.FamilyOfFirst(out.Targets), flowspec.IPv4))
 	for i, g := range in.GetSignatures()[:min(len(in.GetSignatures()), attack.MaxSignatures+1)] {
 		out.Signatures = append(out.Signatures, attack.Signature{
 			Match:       v.match(item("signatures", i)+".match", g.GetMatch(), cmp.Or(space.FamilyOfFirst(out.Targets), flowspec.IPv4)),
@@ -56,6 +60,24 @@ func (v *Violations) Signal(source string, in *tidegatev1.Signal) attack.Signal 
 		out.DetectedAt = at.AsTime()
 	}
 	v.judged(policy.CheckSignal(&out))
+	return out
+}
+
+// proposal reads a proposal, which may be missing. One match beyond the limit is enough for policy to refuse it.
+func (v *Violations) proposal(in *tidegatev1.Proposal, family flowspec.Family) *attack.Proposal {
+	if in == nil {
+		return nil
+	}
+	out := &attack.Proposal{
+		LimitBitsPerSecond: in.GetLimitBitsPerSecond(),
+		IngressRouters:     int(min(in.GetIngressRouters(), math.MaxInt32)),
+		DeliveredWith:      in.GetDeliveredWith(),
+		DeliveredWithout:   in.GetDeliveredWithout(),
+		LegitimateShare:    in.GetLegitimateShare(),
+	}
+	for i, text := range in.GetMatches()[:min(len(in.GetMatches()), attack.MaxProposed+1)] {
+		out.Matches = append(out.Matches, v.match(item("proposal.matches", i), text, family))
+	}
 	return out
 }
 

@@ -227,7 +227,11 @@ type Customer struct {
 	SelfService []string `protobuf:"bytes,80,rep,name=self_service,json=selfService,proto3" json:"self_service,omitempty"`
 	Mail        *Mail    `protobuf:"bytes,81,opt,name=mail,proto3" json:"mail,omitempty"`
 	// Bandwidth of the customer's access circuits, e.g. "1000Mbps". Optional; rate limits and detection follow it.
-	Capacity      string `protobuf:"bytes,82,opt,name=capacity,proto3" json:"capacity,omitempty"`
+	Capacity string `protobuf:"bytes,82,opt,name=capacity,proto3" json:"capacity,omitempty"`
+	// The packet rate at which the customer's equipment fails, e.g. "500kpps". Optional; detection follows it.
+	PacketCapacity string `protobuf:"bytes,83,opt,name=packet_capacity,json=packetCapacity,proto3" json:"packet_capacity,omitempty"`
+	// Set if the customer shares a circuit with other customers.
+	Circuit       *Circuit `protobuf:"bytes,84,opt,name=circuit,proto3" json:"circuit,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -367,6 +371,74 @@ func (x *Customer) GetCapacity() string {
 	return ""
 }
 
+func (x *Customer) GetPacketCapacity() string {
+	if x != nil {
+		return x.PacketCapacity
+	}
+	return ""
+}
+
+func (x *Customer) GetCircuit() *Circuit {
+	if x != nil {
+		return x.Circuit
+	}
+	return nil
+}
+
+// Circuit is a line that several customers share. All of them state the same name and capacity.
+type Circuit struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Name  string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	// For all of its customers together, e.g. "10Gbps".
+	Capacity      string `protobuf:"bytes,2,opt,name=capacity,proto3" json:"capacity,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Circuit) Reset() {
+	*x = Circuit{}
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Circuit) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Circuit) ProtoMessage() {}
+
+func (x *Circuit) ProtoReflect() protoreflect.Message {
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Circuit.ProtoReflect.Descriptor instead.
+func (*Circuit) Descriptor() ([]byte, []int) {
+	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *Circuit) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *Circuit) GetCapacity() string {
+	if x != nil {
+		return x.Capacity
+	}
+	return ""
+}
+
 // Mail says how a customer is told of what is done about attacks on it. Nobody is told unless the nodes' files have a section mail.
 type Mail struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -382,7 +454,7 @@ type Mail struct {
 
 func (x *Mail) Reset() {
 	*x = Mail{}
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[2]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -394,7 +466,7 @@ func (x *Mail) String() string {
 func (*Mail) ProtoMessage() {}
 
 func (x *Mail) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[2]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -407,7 +479,7 @@ func (x *Mail) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Mail.ProtoReflect.Descriptor instead.
 func (*Mail) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{2}
+	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *Mail) GetTo() []string {
@@ -447,7 +519,7 @@ type Service struct {
 
 func (x *Service) Reset() {
 	*x = Service{}
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[3]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -459,7 +531,7 @@ func (x *Service) String() string {
 func (*Service) ProtoMessage() {}
 
 func (x *Service) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[3]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -472,7 +544,7 @@ func (x *Service) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Service.ProtoReflect.Descriptor instead.
 func (*Service) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{3}
+	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *Service) GetPrefixes() []string {
@@ -518,7 +590,7 @@ type Link struct {
 
 func (x *Link) Reset() {
 	*x = Link{}
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[4]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -530,7 +602,7 @@ func (x *Link) String() string {
 func (*Link) ProtoMessage() {}
 
 func (x *Link) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[4]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -543,7 +615,7 @@ func (x *Link) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Link.ProtoReflect.Descriptor instead.
 func (*Link) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{4}
+	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *Link) GetPrefix() string {
@@ -595,7 +667,7 @@ type ProtectedBlock struct {
 
 func (x *ProtectedBlock) Reset() {
 	*x = ProtectedBlock{}
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[5]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -607,7 +679,7 @@ func (x *ProtectedBlock) String() string {
 func (*ProtectedBlock) ProtoMessage() {}
 
 func (x *ProtectedBlock) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[5]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -620,7 +692,7 @@ func (x *ProtectedBlock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ProtectedBlock.ProtoReflect.Descriptor instead.
 func (*ProtectedBlock) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{5}
+	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *ProtectedBlock) GetName() string {
@@ -687,13 +759,15 @@ type Router struct {
 	// A route reflector's clients: how many routers hear through it, and the profile of the weakest of them, which max_entries is about too.
 	Clients       uint32 `protobuf:"varint,20,opt,name=clients,proto3" json:"clients,omitempty"`
 	ClientProfile string `protobuf:"bytes,21,opt,name=client_profile,json=clientProfile,proto3" json:"client_profile,omitempty"`
+	// Matches that the router has although its profile lacks them, e.g. packet-length. On a route reflector they are those of its clients.
+	ExtraMatches  []string `protobuf:"bytes,22,rep,name=extra_matches,json=extraMatches,proto3" json:"extra_matches,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Router) Reset() {
 	*x = Router{}
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[6]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -705,7 +779,7 @@ func (x *Router) String() string {
 func (*Router) ProtoMessage() {}
 
 func (x *Router) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[6]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -718,7 +792,7 @@ func (x *Router) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Router.ProtoReflect.Descriptor instead.
 func (*Router) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{6}
+	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *Router) GetName() string {
@@ -868,6 +942,13 @@ func (x *Router) GetClientProfile() string {
 	return ""
 }
 
+func (x *Router) GetExtraMatches() []string {
+	if x != nil {
+		return x.ExtraMatches
+	}
+	return nil
+}
+
 // Policy answers signals. An empty selector takes all.
 type Policy struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
@@ -913,7 +994,7 @@ type Policy struct {
 	// approval. 0: any.
 	MaxCollateral float64 `protobuf:"fixed64,52,opt,name=max_collateral,json=maxCollateral,proto3" json:"max_collateral,omitempty"`
 	// Selects only signals whose match spares legitimate traffic: clean_signature (the detector measured that) or distinct_hints (the match
-	// is unlike common services).
+	// is unlike common services). Or proposal: the signal proposes rules that deliver more than none; such a policy needs no action.
 	Require string `protobuf:"bytes,53,opt,name=require,proto3" json:"require,omitempty"`
 	// From this confidence on all hints are used, whatever match_on says. 0 means never.
 	TrustHints float64 `protobuf:"fixed64,54,opt,name=trust_hints,json=trustHints,proto3" json:"trust_hints,omitempty"`
@@ -925,7 +1006,7 @@ type Policy struct {
 
 func (x *Policy) Reset() {
 	*x = Policy{}
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[7]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -937,7 +1018,7 @@ func (x *Policy) String() string {
 func (*Policy) ProtoMessage() {}
 
 func (x *Policy) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[7]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -950,7 +1031,7 @@ func (x *Policy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Policy.ProtoReflect.Descriptor instead.
 func (*Policy) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{7}
+	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *Policy) GetName() string {
@@ -1158,7 +1239,7 @@ type Aggregate struct {
 
 func (x *Aggregate) Reset() {
 	*x = Aggregate{}
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[8]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1170,7 +1251,7 @@ func (x *Aggregate) String() string {
 func (*Aggregate) ProtoMessage() {}
 
 func (x *Aggregate) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[8]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1183,7 +1264,7 @@ func (x *Aggregate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Aggregate.ProtoReflect.Descriptor instead.
 func (*Aggregate) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{8}
+	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *Aggregate) GetMinTargets() uint32 {
@@ -1228,7 +1309,7 @@ type Detector struct {
 
 func (x *Detector) Reset() {
 	*x = Detector{}
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[9]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1240,7 +1321,7 @@ func (x *Detector) String() string {
 func (*Detector) ProtoMessage() {}
 
 func (x *Detector) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[9]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1253,7 +1334,7 @@ func (x *Detector) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Detector.ProtoReflect.Descriptor instead.
 func (*Detector) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{9}
+	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *Detector) GetName() string {
@@ -1310,7 +1391,7 @@ type Upstream struct {
 
 func (x *Upstream) Reset() {
 	*x = Upstream{}
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[10]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1322,7 +1403,7 @@ func (x *Upstream) String() string {
 func (*Upstream) ProtoMessage() {}
 
 func (x *Upstream) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[10]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1335,7 +1416,7 @@ func (x *Upstream) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Upstream.ProtoReflect.Descriptor instead.
 func (*Upstream) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{10}
+	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *Upstream) GetName() string {
@@ -1460,7 +1541,7 @@ type UpstreamRouter struct {
 
 func (x *UpstreamRouter) Reset() {
 	*x = UpstreamRouter{}
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[11]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1472,7 +1553,7 @@ func (x *UpstreamRouter) String() string {
 func (*UpstreamRouter) ProtoMessage() {}
 
 func (x *UpstreamRouter) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[11]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1485,7 +1566,7 @@ func (x *UpstreamRouter) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpstreamRouter.ProtoReflect.Descriptor instead.
 func (*UpstreamRouter) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{11}
+	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *UpstreamRouter) GetRouter() string {
@@ -1534,7 +1615,7 @@ type UpstreamClass struct {
 
 func (x *UpstreamClass) Reset() {
 	*x = UpstreamClass{}
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[12]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1546,7 +1627,7 @@ func (x *UpstreamClass) String() string {
 func (*UpstreamClass) ProtoMessage() {}
 
 func (x *UpstreamClass) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[12]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1559,7 +1640,7 @@ func (x *UpstreamClass) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpstreamClass.ProtoReflect.Descriptor instead.
 func (*UpstreamClass) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{12}
+	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *UpstreamClass) GetName() string {
@@ -1659,7 +1740,7 @@ type Safeguards struct {
 
 func (x *Safeguards) Reset() {
 	*x = Safeguards{}
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[13]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1671,7 +1752,7 @@ func (x *Safeguards) String() string {
 func (*Safeguards) ProtoMessage() {}
 
 func (x *Safeguards) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[13]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1684,7 +1765,7 @@ func (x *Safeguards) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Safeguards.ProtoReflect.Descriptor instead.
 func (*Safeguards) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{13}
+	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *Safeguards) GetName() string {
@@ -1902,7 +1983,7 @@ type Scrubber struct {
 
 func (x *Scrubber) Reset() {
 	*x = Scrubber{}
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[14]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1914,7 +1995,7 @@ func (x *Scrubber) String() string {
 func (*Scrubber) ProtoMessage() {}
 
 func (x *Scrubber) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[14]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1927,7 +2008,7 @@ func (x *Scrubber) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Scrubber.ProtoReflect.Descriptor instead.
 func (*Scrubber) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{14}
+	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *Scrubber) GetName() string {
@@ -1991,7 +2072,7 @@ type ScrubberTarget struct {
 
 func (x *ScrubberTarget) Reset() {
 	*x = ScrubberTarget{}
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[15]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2003,7 +2084,7 @@ func (x *ScrubberTarget) String() string {
 func (*ScrubberTarget) ProtoMessage() {}
 
 func (x *ScrubberTarget) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[15]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2016,7 +2097,7 @@ func (x *ScrubberTarget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScrubberTarget.ProtoReflect.Descriptor instead.
 func (*ScrubberTarget) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{15}
+	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *ScrubberTarget) GetRouteTarget() string {
@@ -2048,7 +2129,7 @@ type HealthCheck struct {
 
 func (x *HealthCheck) Reset() {
 	*x = HealthCheck{}
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[16]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2060,7 +2141,7 @@ func (x *HealthCheck) String() string {
 func (*HealthCheck) ProtoMessage() {}
 
 func (x *HealthCheck) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[16]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2073,7 +2154,7 @@ func (x *HealthCheck) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HealthCheck.ProtoReflect.Descriptor instead.
 func (*HealthCheck) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{16}
+	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *HealthCheck) GetUrl() string {
@@ -2108,7 +2189,7 @@ type Widths struct {
 
 func (x *Widths) Reset() {
 	*x = Widths{}
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[17]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2120,7 +2201,7 @@ func (x *Widths) String() string {
 func (*Widths) ProtoMessage() {}
 
 func (x *Widths) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[17]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2133,7 +2214,7 @@ func (x *Widths) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Widths.ProtoReflect.Descriptor instead.
 func (*Widths) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{17}
+	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *Widths) GetIpv4() uint32 {
@@ -2166,7 +2247,7 @@ type WidestByAction struct {
 
 func (x *WidestByAction) Reset() {
 	*x = WidestByAction{}
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[18]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2178,7 +2259,7 @@ func (x *WidestByAction) String() string {
 func (*WidestByAction) ProtoMessage() {}
 
 func (x *WidestByAction) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[18]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2191,7 +2272,7 @@ func (x *WidestByAction) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WidestByAction.ProtoReflect.Descriptor instead.
 func (*WidestByAction) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{18}
+	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *WidestByAction) GetDiscard() *Widths {
@@ -2243,7 +2324,7 @@ type ConfidenceByAction struct {
 
 func (x *ConfidenceByAction) Reset() {
 	*x = ConfidenceByAction{}
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[19]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2255,7 +2336,7 @@ func (x *ConfidenceByAction) String() string {
 func (*ConfidenceByAction) ProtoMessage() {}
 
 func (x *ConfidenceByAction) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[19]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2268,7 +2349,7 @@ func (x *ConfidenceByAction) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConfidenceByAction.ProtoReflect.Descriptor instead.
 func (*ConfidenceByAction) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{19}
+	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *ConfidenceByAction) GetDiscard() float64 {
@@ -2323,7 +2404,7 @@ type QuarantineThresholds struct {
 
 func (x *QuarantineThresholds) Reset() {
 	*x = QuarantineThresholds{}
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[20]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2335,7 +2416,7 @@ func (x *QuarantineThresholds) String() string {
 func (*QuarantineThresholds) ProtoMessage() {}
 
 func (x *QuarantineThresholds) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[20]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2348,7 +2429,7 @@ func (x *QuarantineThresholds) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QuarantineThresholds.ProtoReflect.Descriptor instead.
 func (*QuarantineThresholds) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{20}
+	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *QuarantineThresholds) GetWrongTargets() uint32 {
@@ -2391,7 +2472,7 @@ type DocumentRef struct {
 
 func (x *DocumentRef) Reset() {
 	*x = DocumentRef{}
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[21]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2403,7 +2484,7 @@ func (x *DocumentRef) String() string {
 func (*DocumentRef) ProtoMessage() {}
 
 func (x *DocumentRef) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[21]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2416,7 +2497,7 @@ func (x *DocumentRef) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DocumentRef.ProtoReflect.Descriptor instead.
 func (*DocumentRef) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{21}
+	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *DocumentRef) GetKind() string {
@@ -2466,7 +2547,7 @@ type Plan struct {
 
 func (x *Plan) Reset() {
 	*x = Plan{}
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[22]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2478,7 +2559,7 @@ func (x *Plan) String() string {
 func (*Plan) ProtoMessage() {}
 
 func (x *Plan) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[22]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2491,7 +2572,7 @@ func (x *Plan) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Plan.ProtoReflect.Descriptor instead.
 func (*Plan) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{22}
+	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *Plan) GetAdded() []*DocumentRef {
@@ -2627,7 +2708,7 @@ type Difference struct {
 
 func (x *Difference) Reset() {
 	*x = Difference{}
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[23]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2639,7 +2720,7 @@ func (x *Difference) String() string {
 func (*Difference) ProtoMessage() {}
 
 func (x *Difference) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[23]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2652,7 +2733,7 @@ func (x *Difference) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Difference.ProtoReflect.Descriptor instead.
 func (*Difference) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{23}
+	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *Difference) GetDocument() *DocumentRef {
@@ -2696,7 +2777,7 @@ type PlanRequest struct {
 
 func (x *PlanRequest) Reset() {
 	*x = PlanRequest{}
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[24]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2708,7 +2789,7 @@ func (x *PlanRequest) String() string {
 func (*PlanRequest) ProtoMessage() {}
 
 func (x *PlanRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[24]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2721,7 +2802,7 @@ func (x *PlanRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlanRequest.ProtoReflect.Descriptor instead.
 func (*PlanRequest) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{24}
+	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *PlanRequest) GetDocuments() []*Document {
@@ -2763,7 +2844,7 @@ type PlanPartsRequest struct {
 
 func (x *PlanPartsRequest) Reset() {
 	*x = PlanPartsRequest{}
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[25]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2775,7 +2856,7 @@ func (x *PlanPartsRequest) String() string {
 func (*PlanPartsRequest) ProtoMessage() {}
 
 func (x *PlanPartsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[25]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2788,7 +2869,7 @@ func (x *PlanPartsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlanPartsRequest.ProtoReflect.Descriptor instead.
 func (*PlanPartsRequest) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{25}
+	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *PlanPartsRequest) GetPart() *PlanRequest {
@@ -2807,7 +2888,7 @@ type PlanPartsResponse struct {
 
 func (x *PlanPartsResponse) Reset() {
 	*x = PlanPartsResponse{}
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[26]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2819,7 +2900,7 @@ func (x *PlanPartsResponse) String() string {
 func (*PlanPartsResponse) ProtoMessage() {}
 
 func (x *PlanPartsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[26]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2832,7 +2913,7 @@ func (x *PlanPartsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlanPartsResponse.ProtoReflect.Descriptor instead.
 func (*PlanPartsResponse) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{26}
+	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *PlanPartsResponse) GetResponse() *PlanResponse {
@@ -2855,7 +2936,7 @@ type PlanResponse struct {
 
 func (x *PlanResponse) Reset() {
 	*x = PlanResponse{}
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[27]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2867,7 +2948,7 @@ func (x *PlanResponse) String() string {
 func (*PlanResponse) ProtoMessage() {}
 
 func (x *PlanResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[27]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2880,7 +2961,7 @@ func (x *PlanResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlanResponse.ProtoReflect.Descriptor instead.
 func (*PlanResponse) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{27}
+	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *PlanResponse) GetVerdict() *Verdict {
@@ -2930,7 +3011,7 @@ type ApplyRequest struct {
 
 func (x *ApplyRequest) Reset() {
 	*x = ApplyRequest{}
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[28]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2942,7 +3023,7 @@ func (x *ApplyRequest) String() string {
 func (*ApplyRequest) ProtoMessage() {}
 
 func (x *ApplyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[28]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2955,7 +3036,7 @@ func (x *ApplyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ApplyRequest.ProtoReflect.Descriptor instead.
 func (*ApplyRequest) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{28}
+	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *ApplyRequest) GetRequestId() string {
@@ -3017,7 +3098,7 @@ type ApplyPartsRequest struct {
 
 func (x *ApplyPartsRequest) Reset() {
 	*x = ApplyPartsRequest{}
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[29]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3029,7 +3110,7 @@ func (x *ApplyPartsRequest) String() string {
 func (*ApplyPartsRequest) ProtoMessage() {}
 
 func (x *ApplyPartsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[29]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3042,7 +3123,7 @@ func (x *ApplyPartsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ApplyPartsRequest.ProtoReflect.Descriptor instead.
 func (*ApplyPartsRequest) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{29}
+	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *ApplyPartsRequest) GetPart() *ApplyRequest {
@@ -3061,7 +3142,7 @@ type ApplyPartsResponse struct {
 
 func (x *ApplyPartsResponse) Reset() {
 	*x = ApplyPartsResponse{}
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[30]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3073,7 +3154,7 @@ func (x *ApplyPartsResponse) String() string {
 func (*ApplyPartsResponse) ProtoMessage() {}
 
 func (x *ApplyPartsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[30]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3086,7 +3167,7 @@ func (x *ApplyPartsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ApplyPartsResponse.ProtoReflect.Descriptor instead.
 func (*ApplyPartsResponse) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{30}
+	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *ApplyPartsResponse) GetResponse() *ApplyResponse {
@@ -3110,7 +3191,7 @@ type ApplyResponse struct {
 
 func (x *ApplyResponse) Reset() {
 	*x = ApplyResponse{}
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[31]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3122,7 +3203,7 @@ func (x *ApplyResponse) String() string {
 func (*ApplyResponse) ProtoMessage() {}
 
 func (x *ApplyResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[31]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3135,7 +3216,7 @@ func (x *ApplyResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ApplyResponse.ProtoReflect.Descriptor instead.
 func (*ApplyResponse) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{31}
+	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *ApplyResponse) GetPlan() *Plan {
@@ -3175,7 +3256,7 @@ type GetDocumentRequest struct {
 
 func (x *GetDocumentRequest) Reset() {
 	*x = GetDocumentRequest{}
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[32]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3187,7 +3268,7 @@ func (x *GetDocumentRequest) String() string {
 func (*GetDocumentRequest) ProtoMessage() {}
 
 func (x *GetDocumentRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[32]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3200,7 +3281,7 @@ func (x *GetDocumentRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetDocumentRequest.ProtoReflect.Descriptor instead.
 func (*GetDocumentRequest) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{32}
+	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *GetDocumentRequest) GetRef() *DocumentRef {
@@ -3220,7 +3301,7 @@ type GetDocumentResponse struct {
 
 func (x *GetDocumentResponse) Reset() {
 	*x = GetDocumentResponse{}
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[33]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3232,7 +3313,7 @@ func (x *GetDocumentResponse) String() string {
 func (*GetDocumentResponse) ProtoMessage() {}
 
 func (x *GetDocumentResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[33]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3245,7 +3326,7 @@ func (x *GetDocumentResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetDocumentResponse.ProtoReflect.Descriptor instead.
 func (*GetDocumentResponse) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{33}
+	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *GetDocumentResponse) GetDocument() *Document {
@@ -3279,7 +3360,7 @@ type ListDocumentsRequest struct {
 
 func (x *ListDocumentsRequest) Reset() {
 	*x = ListDocumentsRequest{}
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[34]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3291,7 +3372,7 @@ func (x *ListDocumentsRequest) String() string {
 func (*ListDocumentsRequest) ProtoMessage() {}
 
 func (x *ListDocumentsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[34]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3304,7 +3385,7 @@ func (x *ListDocumentsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListDocumentsRequest.ProtoReflect.Descriptor instead.
 func (*ListDocumentsRequest) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{34}
+	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *ListDocumentsRequest) GetKind() string {
@@ -3347,7 +3428,7 @@ type ListDocumentsResponse struct {
 
 func (x *ListDocumentsResponse) Reset() {
 	*x = ListDocumentsResponse{}
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[35]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3359,7 +3440,7 @@ func (x *ListDocumentsResponse) String() string {
 func (*ListDocumentsResponse) ProtoMessage() {}
 
 func (x *ListDocumentsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[35]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3372,7 +3453,7 @@ func (x *ListDocumentsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListDocumentsResponse.ProtoReflect.Descriptor instead.
 func (*ListDocumentsResponse) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{35}
+	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *ListDocumentsResponse) GetDocuments() []*Document {
@@ -3405,7 +3486,7 @@ type LookupRequest struct {
 
 func (x *LookupRequest) Reset() {
 	*x = LookupRequest{}
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[36]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3417,7 +3498,7 @@ func (x *LookupRequest) String() string {
 func (*LookupRequest) ProtoMessage() {}
 
 func (x *LookupRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[36]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3430,7 +3511,7 @@ func (x *LookupRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LookupRequest.ProtoReflect.Descriptor instead.
 func (*LookupRequest) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{36}
+	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *LookupRequest) GetAddress() string {
@@ -3462,7 +3543,7 @@ type LookupResponse struct {
 
 func (x *LookupResponse) Reset() {
 	*x = LookupResponse{}
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[37]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3474,7 +3555,7 @@ func (x *LookupResponse) String() string {
 func (*LookupResponse) ProtoMessage() {}
 
 func (x *LookupResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[37]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3487,7 +3568,7 @@ func (x *LookupResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LookupResponse.ProtoReflect.Descriptor instead.
 func (*LookupResponse) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{37}
+	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *LookupResponse) GetCustomer() string {
@@ -3577,7 +3658,7 @@ const file_tidegate_v1_inventory_proto_rawDesc = "" +
 	"\bupstream\x18\a \x01(\v2\x15.tidegate.v1.UpstreamH\x00R\bupstream\x123\n" +
 	"\bscrubber\x18\b \x01(\v2\x15.tidegate.v1.ScrubberH\x00R\bscrubberB\n" +
 	"\n" +
-	"\bdocument\"\xe0\x03\n" +
+	"\bdocument\"\xb9\x04\n" +
 	"\bCustomer\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x1a\n" +
@@ -3595,7 +3676,12 @@ const file_tidegate_v1_inventory_proto_rawDesc = "" +
 	"\bservices\x18\x19 \x03(\v2\x14.tidegate.v1.ServiceR\bservices\x12!\n" +
 	"\fself_service\x18P \x03(\tR\vselfService\x12%\n" +
 	"\x04mail\x18Q \x01(\v2\x11.tidegate.v1.MailR\x04mail\x12\x1a\n" +
-	"\bcapacity\x18R \x01(\tR\bcapacity\"S\n" +
+	"\bcapacity\x18R \x01(\tR\bcapacity\x12'\n" +
+	"\x0fpacket_capacity\x18S \x01(\tR\x0epacketCapacity\x12.\n" +
+	"\acircuit\x18T \x01(\v2\x14.tidegate.v1.CircuitR\acircuit\"9\n" +
+	"\aCircuit\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1a\n" +
+	"\bcapacity\x18\x02 \x01(\tR\bcapacity\"S\n" +
 	"\x04Mail\x12\x0e\n" +
 	"\x02to\x18\x01 \x03(\tR\x02to\x12\x1a\n" +
 	"\blanguage\x18\x02 \x01(\tR\blanguage\x12\x1f\n" +
@@ -3616,7 +3702,7 @@ const file_tidegate_v1_inventory_proto_rawDesc = "" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
 	"\apurpose\x18\x02 \x01(\tR\apurpose\x12\x1a\n" +
 	"\bprefixes\x18\x03 \x03(\tR\bprefixes\x12\x12\n" +
-	"\x04note\x18\x04 \x01(\tR\x04note\"\x9c\x05\n" +
+	"\x04note\x18\x04 \x01(\tR\x04note\"\xc1\x05\n" +
 	"\x06Router\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
 	"\aaddress\x18\x02 \x01(\tR\aaddress\x12\x12\n" +
@@ -3643,7 +3729,8 @@ const file_tidegate_v1_inventory_proto_rawDesc = "" +
 	"maxEntries\x126\n" +
 	"\thold_time\x18\x13 \x01(\v2\x19.google.protobuf.DurationR\bholdTime\x12\x18\n" +
 	"\aclients\x18\x14 \x01(\rR\aclients\x12%\n" +
-	"\x0eclient_profile\x18\x15 \x01(\tR\rclientProfile\"\xf5\x06\n" +
+	"\x0eclient_profile\x18\x15 \x01(\tR\rclientProfile\x12#\n" +
+	"\rextra_matches\x18\x16 \x03(\tR\fextraMatches\"\xf5\x06\n" +
 	"\x06Policy\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1a\n" +
 	"\bpriority\x18\x02 \x01(\x05R\bpriority\x12\x18\n" +
@@ -3935,144 +4022,146 @@ func file_tidegate_v1_inventory_proto_rawDescGZIP() []byte {
 	return file_tidegate_v1_inventory_proto_rawDescData
 }
 
-var file_tidegate_v1_inventory_proto_msgTypes = make([]protoimpl.MessageInfo, 38)
+var file_tidegate_v1_inventory_proto_msgTypes = make([]protoimpl.MessageInfo, 39)
 var file_tidegate_v1_inventory_proto_goTypes = []any{
 	(*Document)(nil),              // 0: tidegate.v1.Document
 	(*Customer)(nil),              // 1: tidegate.v1.Customer
-	(*Mail)(nil),                  // 2: tidegate.v1.Mail
-	(*Service)(nil),               // 3: tidegate.v1.Service
-	(*Link)(nil),                  // 4: tidegate.v1.Link
-	(*ProtectedBlock)(nil),        // 5: tidegate.v1.ProtectedBlock
-	(*Router)(nil),                // 6: tidegate.v1.Router
-	(*Policy)(nil),                // 7: tidegate.v1.Policy
-	(*Aggregate)(nil),             // 8: tidegate.v1.Aggregate
-	(*Detector)(nil),              // 9: tidegate.v1.Detector
-	(*Upstream)(nil),              // 10: tidegate.v1.Upstream
-	(*UpstreamRouter)(nil),        // 11: tidegate.v1.UpstreamRouter
-	(*UpstreamClass)(nil),         // 12: tidegate.v1.UpstreamClass
-	(*Safeguards)(nil),            // 13: tidegate.v1.Safeguards
-	(*Scrubber)(nil),              // 14: tidegate.v1.Scrubber
-	(*ScrubberTarget)(nil),        // 15: tidegate.v1.ScrubberTarget
-	(*HealthCheck)(nil),           // 16: tidegate.v1.HealthCheck
-	(*Widths)(nil),                // 17: tidegate.v1.Widths
-	(*WidestByAction)(nil),        // 18: tidegate.v1.WidestByAction
-	(*ConfidenceByAction)(nil),    // 19: tidegate.v1.ConfidenceByAction
-	(*QuarantineThresholds)(nil),  // 20: tidegate.v1.QuarantineThresholds
-	(*DocumentRef)(nil),           // 21: tidegate.v1.DocumentRef
-	(*Plan)(nil),                  // 22: tidegate.v1.Plan
-	(*Difference)(nil),            // 23: tidegate.v1.Difference
-	(*PlanRequest)(nil),           // 24: tidegate.v1.PlanRequest
-	(*PlanPartsRequest)(nil),      // 25: tidegate.v1.PlanPartsRequest
-	(*PlanPartsResponse)(nil),     // 26: tidegate.v1.PlanPartsResponse
-	(*PlanResponse)(nil),          // 27: tidegate.v1.PlanResponse
-	(*ApplyRequest)(nil),          // 28: tidegate.v1.ApplyRequest
-	(*ApplyPartsRequest)(nil),     // 29: tidegate.v1.ApplyPartsRequest
-	(*ApplyPartsResponse)(nil),    // 30: tidegate.v1.ApplyPartsResponse
-	(*ApplyResponse)(nil),         // 31: tidegate.v1.ApplyResponse
-	(*GetDocumentRequest)(nil),    // 32: tidegate.v1.GetDocumentRequest
-	(*GetDocumentResponse)(nil),   // 33: tidegate.v1.GetDocumentResponse
-	(*ListDocumentsRequest)(nil),  // 34: tidegate.v1.ListDocumentsRequest
-	(*ListDocumentsResponse)(nil), // 35: tidegate.v1.ListDocumentsResponse
-	(*LookupRequest)(nil),         // 36: tidegate.v1.LookupRequest
-	(*LookupResponse)(nil),        // 37: tidegate.v1.LookupResponse
-	(*durationpb.Duration)(nil),   // 38: google.protobuf.Duration
-	(*Action)(nil),                // 39: tidegate.v1.Action
-	(*Step)(nil),                  // 40: tidegate.v1.Step
-	(*Verdict)(nil),               // 41: tidegate.v1.Verdict
-	(*ReadInfo)(nil),              // 42: tidegate.v1.ReadInfo
-	(*Carrier)(nil),               // 43: tidegate.v1.Carrier
-	(*WriteInfo)(nil),             // 44: tidegate.v1.WriteInfo
-	(*Exemption)(nil),             // 45: tidegate.v1.Exemption
+	(*Circuit)(nil),               // 2: tidegate.v1.Circuit
+	(*Mail)(nil),                  // 3: tidegate.v1.Mail
+	(*Service)(nil),               // 4: tidegate.v1.Service
+	(*Link)(nil),                  // 5: tidegate.v1.Link
+	(*ProtectedBlock)(nil),        // 6: tidegate.v1.ProtectedBlock
+	(*Router)(nil),                // 7: tidegate.v1.Router
+	(*Policy)(nil),                // 8: tidegate.v1.Policy
+	(*Aggregate)(nil),             // 9: tidegate.v1.Aggregate
+	(*Detector)(nil),              // 10: tidegate.v1.Detector
+	(*Upstream)(nil),              // 11: tidegate.v1.Upstream
+	(*UpstreamRouter)(nil),        // 12: tidegate.v1.UpstreamRouter
+	(*UpstreamClass)(nil),         // 13: tidegate.v1.UpstreamClass
+	(*Safeguards)(nil),            // 14: tidegate.v1.Safeguards
+	(*Scrubber)(nil),              // 15: tidegate.v1.Scrubber
+	(*ScrubberTarget)(nil),        // 16: tidegate.v1.ScrubberTarget
+	(*HealthCheck)(nil),           // 17: tidegate.v1.HealthCheck
+	(*Widths)(nil),                // 18: tidegate.v1.Widths
+	(*WidestByAction)(nil),        // 19: tidegate.v1.WidestByAction
+	(*ConfidenceByAction)(nil),    // 20: tidegate.v1.ConfidenceByAction
+	(*QuarantineThresholds)(nil),  // 21: tidegate.v1.QuarantineThresholds
+	(*DocumentRef)(nil),           // 22: tidegate.v1.DocumentRef
+	(*Plan)(nil),                  // 23: tidegate.v1.Plan
+	(*Difference)(nil),            // 24: tidegate.v1.Difference
+	(*PlanRequest)(nil),           // 25: tidegate.v1.PlanRequest
+	(*PlanPartsRequest)(nil),      // 26: tidegate.v1.PlanPartsRequest
+	(*PlanPartsResponse)(nil),     // 27: tidegate.v1.PlanPartsResponse
+	(*PlanResponse)(nil),          // 28: tidegate.v1.PlanResponse
+	(*ApplyRequest)(nil),          // 29: tidegate.v1.ApplyRequest
+	(*ApplyPartsRequest)(nil),     // 30: tidegate.v1.ApplyPartsRequest
+	(*ApplyPartsResponse)(nil),    // 31: tidegate.v1.ApplyPartsResponse
+	(*ApplyResponse)(nil),         // 32: tidegate.v1.ApplyResponse
+	(*GetDocumentRequest)(nil),    // 33: tidegate.v1.GetDocumentRequest
+	(*GetDocumentResponse)(nil),   // 34: tidegate.v1.GetDocumentResponse
+	(*ListDocumentsRequest)(nil),  // 35: tidegate.v1.ListDocumentsRequest
+	(*ListDocumentsResponse)(nil), // 36: tidegate.v1.ListDocumentsResponse
+	(*LookupRequest)(nil),         // 37: tidegate.v1.LookupRequest
+	(*LookupResponse)(nil),        // 38: tidegate.v1.LookupResponse
+	(*durationpb.Duration)(nil),   // 39: google.protobuf.Duration
+	(*Action)(nil),                // 40: tidegate.v1.Action
+	(*Step)(nil),                  // 41: tidegate.v1.Step
+	(*Verdict)(nil),               // 42: tidegate.v1.Verdict
+	(*ReadInfo)(nil),              // 43: tidegate.v1.ReadInfo
+	(*Carrier)(nil),               // 44: tidegate.v1.Carrier
+	(*WriteInfo)(nil),             // 45: tidegate.v1.WriteInfo
+	(*Exemption)(nil),             // 46: tidegate.v1.Exemption
 }
 var file_tidegate_v1_inventory_proto_depIdxs = []int32{
 	1,  // 0: tidegate.v1.Document.customer:type_name -> tidegate.v1.Customer
-	5,  // 1: tidegate.v1.Document.protected_block:type_name -> tidegate.v1.ProtectedBlock
-	6,  // 2: tidegate.v1.Document.router:type_name -> tidegate.v1.Router
-	7,  // 3: tidegate.v1.Document.policy:type_name -> tidegate.v1.Policy
-	13, // 4: tidegate.v1.Document.safeguards:type_name -> tidegate.v1.Safeguards
-	9,  // 5: tidegate.v1.Document.detector:type_name -> tidegate.v1.Detector
-	10, // 6: tidegate.v1.Document.upstream:type_name -> tidegate.v1.Upstream
-	14, // 7: tidegate.v1.Document.scrubber:type_name -> tidegate.v1.Scrubber
-	4,  // 8: tidegate.v1.Customer.links:type_name -> tidegate.v1.Link
-	3,  // 9: tidegate.v1.Customer.services:type_name -> tidegate.v1.Service
-	2,  // 10: tidegate.v1.Customer.mail:type_name -> tidegate.v1.Mail
-	38, // 11: tidegate.v1.Router.hold_time:type_name -> google.protobuf.Duration
-	39, // 12: tidegate.v1.Policy.action:type_name -> tidegate.v1.Action
-	38, // 13: tidegate.v1.Policy.lifetime:type_name -> google.protobuf.Duration
-	40, // 14: tidegate.v1.Policy.ladder:type_name -> tidegate.v1.Step
-	38, // 15: tidegate.v1.Policy.quiet:type_name -> google.protobuf.Duration
-	8,  // 16: tidegate.v1.Policy.aggregate:type_name -> tidegate.v1.Aggregate
-	11, // 17: tidegate.v1.Upstream.routers:type_name -> tidegate.v1.UpstreamRouter
-	12, // 18: tidegate.v1.Upstream.classes:type_name -> tidegate.v1.UpstreamClass
-	38, // 19: tidegate.v1.Safeguards.default_lifetime:type_name -> google.protobuf.Duration
-	38, // 20: tidegate.v1.Safeguards.max_lifetime:type_name -> google.protobuf.Duration
-	38, // 21: tidegate.v1.Safeguards.max_operator_lifetime:type_name -> google.protobuf.Duration
-	38, // 22: tidegate.v1.Safeguards.approval_timeout:type_name -> google.protobuf.Duration
-	38, // 23: tidegate.v1.Safeguards.break_glass_lifetime:type_name -> google.protobuf.Duration
-	38, // 24: tidegate.v1.Safeguards.canary_time:type_name -> google.protobuf.Duration
-	18, // 25: tidegate.v1.Safeguards.widest:type_name -> tidegate.v1.WidestByAction
-	19, // 26: tidegate.v1.Safeguards.min_confidence:type_name -> tidegate.v1.ConfidenceByAction
-	20, // 27: tidegate.v1.Safeguards.quarantine:type_name -> tidegate.v1.QuarantineThresholds
-	15, // 28: tidegate.v1.Scrubber.ipv4:type_name -> tidegate.v1.ScrubberTarget
-	15, // 29: tidegate.v1.Scrubber.ipv6:type_name -> tidegate.v1.ScrubberTarget
-	16, // 30: tidegate.v1.Scrubber.health_check:type_name -> tidegate.v1.HealthCheck
-	38, // 31: tidegate.v1.HealthCheck.interval:type_name -> google.protobuf.Duration
-	38, // 32: tidegate.v1.HealthCheck.hold_down:type_name -> google.protobuf.Duration
-	17, // 33: tidegate.v1.WidestByAction.discard:type_name -> tidegate.v1.Widths
-	17, // 34: tidegate.v1.WidestByAction.rate:type_name -> tidegate.v1.Widths
-	17, // 35: tidegate.v1.WidestByAction.redirect:type_name -> tidegate.v1.Widths
-	17, // 36: tidegate.v1.WidestByAction.rtbh:type_name -> tidegate.v1.Widths
-	17, // 37: tidegate.v1.WidestByAction.mark:type_name -> tidegate.v1.Widths
-	38, // 38: tidegate.v1.QuarantineThresholds.duration:type_name -> google.protobuf.Duration
-	21, // 39: tidegate.v1.Plan.added:type_name -> tidegate.v1.DocumentRef
-	21, // 40: tidegate.v1.Plan.changed:type_name -> tidegate.v1.DocumentRef
-	21, // 41: tidegate.v1.Plan.removed:type_name -> tidegate.v1.DocumentRef
-	23, // 42: tidegate.v1.Plan.differences:type_name -> tidegate.v1.Difference
-	21, // 43: tidegate.v1.Difference.document:type_name -> tidegate.v1.DocumentRef
-	0,  // 44: tidegate.v1.PlanRequest.documents:type_name -> tidegate.v1.Document
-	21, // 45: tidegate.v1.PlanRequest.deletes:type_name -> tidegate.v1.DocumentRef
-	24, // 46: tidegate.v1.PlanPartsRequest.part:type_name -> tidegate.v1.PlanRequest
-	27, // 47: tidegate.v1.PlanPartsResponse.response:type_name -> tidegate.v1.PlanResponse
-	41, // 48: tidegate.v1.PlanResponse.verdict:type_name -> tidegate.v1.Verdict
-	22, // 49: tidegate.v1.PlanResponse.plan:type_name -> tidegate.v1.Plan
-	42, // 50: tidegate.v1.PlanResponse.read:type_name -> tidegate.v1.ReadInfo
-	43, // 51: tidegate.v1.PlanResponse.still_carried:type_name -> tidegate.v1.Carrier
-	0,  // 52: tidegate.v1.ApplyRequest.documents:type_name -> tidegate.v1.Document
-	21, // 53: tidegate.v1.ApplyRequest.deletes:type_name -> tidegate.v1.DocumentRef
-	28, // 54: tidegate.v1.ApplyPartsRequest.part:type_name -> tidegate.v1.ApplyRequest
-	31, // 55: tidegate.v1.ApplyPartsResponse.response:type_name -> tidegate.v1.ApplyResponse
-	22, // 56: tidegate.v1.ApplyResponse.plan:type_name -> tidegate.v1.Plan
-	44, // 57: tidegate.v1.ApplyResponse.write:type_name -> tidegate.v1.WriteInfo
-	41, // 58: tidegate.v1.ApplyResponse.verdict:type_name -> tidegate.v1.Verdict
-	43, // 59: tidegate.v1.ApplyResponse.still_carried:type_name -> tidegate.v1.Carrier
-	21, // 60: tidegate.v1.GetDocumentRequest.ref:type_name -> tidegate.v1.DocumentRef
-	0,  // 61: tidegate.v1.GetDocumentResponse.document:type_name -> tidegate.v1.Document
-	42, // 62: tidegate.v1.GetDocumentResponse.read:type_name -> tidegate.v1.ReadInfo
-	0,  // 63: tidegate.v1.ListDocumentsResponse.documents:type_name -> tidegate.v1.Document
-	42, // 64: tidegate.v1.ListDocumentsResponse.read:type_name -> tidegate.v1.ReadInfo
-	45, // 65: tidegate.v1.LookupResponse.protection:type_name -> tidegate.v1.Exemption
-	4,  // 66: tidegate.v1.LookupResponse.link:type_name -> tidegate.v1.Link
-	42, // 67: tidegate.v1.LookupResponse.read:type_name -> tidegate.v1.ReadInfo
-	43, // 68: tidegate.v1.LookupResponse.still_carried:type_name -> tidegate.v1.Carrier
-	24, // 69: tidegate.v1.InventoryService.Plan:input_type -> tidegate.v1.PlanRequest
-	28, // 70: tidegate.v1.InventoryService.Apply:input_type -> tidegate.v1.ApplyRequest
-	25, // 71: tidegate.v1.InventoryService.PlanParts:input_type -> tidegate.v1.PlanPartsRequest
-	29, // 72: tidegate.v1.InventoryService.ApplyParts:input_type -> tidegate.v1.ApplyPartsRequest
-	32, // 73: tidegate.v1.InventoryService.GetDocument:input_type -> tidegate.v1.GetDocumentRequest
-	34, // 74: tidegate.v1.InventoryService.ListDocuments:input_type -> tidegate.v1.ListDocumentsRequest
-	36, // 75: tidegate.v1.InventoryService.Lookup:input_type -> tidegate.v1.LookupRequest
-	27, // 76: tidegate.v1.InventoryService.Plan:output_type -> tidegate.v1.PlanResponse
-	31, // 77: tidegate.v1.InventoryService.Apply:output_type -> tidegate.v1.ApplyResponse
-	26, // 78: tidegate.v1.InventoryService.PlanParts:output_type -> tidegate.v1.PlanPartsResponse
-	30, // 79: tidegate.v1.InventoryService.ApplyParts:output_type -> tidegate.v1.ApplyPartsResponse
-	33, // 80: tidegate.v1.InventoryService.GetDocument:output_type -> tidegate.v1.GetDocumentResponse
-	35, // 81: tidegate.v1.InventoryService.ListDocuments:output_type -> tidegate.v1.ListDocumentsResponse
-	37, // 82: tidegate.v1.InventoryService.Lookup:output_type -> tidegate.v1.LookupResponse
-	76, // [76:83] is the sub-list for method output_type
-	69, // [69:76] is the sub-list for method input_type
-	69, // [69:69] is the sub-list for extension type_name
-	69, // [69:69] is the sub-list for extension extendee
-	0,  // [0:69] is the sub-list for field type_name
+	6,  // 1: tidegate.v1.Document.protected_block:type_name -> tidegate.v1.ProtectedBlock
+	7,  // 2: tidegate.v1.Document.router:type_name -> tidegate.v1.Router
+	8,  // 3: tidegate.v1.Document.policy:type_name -> tidegate.v1.Policy
+	14, // 4: tidegate.v1.Document.safeguards:type_name -> tidegate.v1.Safeguards
+	10, // 5: tidegate.v1.Document.detector:type_name -> tidegate.v1.Detector
+	11, // 6: tidegate.v1.Document.upstream:type_name -> tidegate.v1.Upstream
+	15, // 7: tidegate.v1.Document.scrubber:type_name -> tidegate.v1.Scrubber
+	5,  // 8: tidegate.v1.Customer.links:type_name -> tidegate.v1.Link
+	4,  // 9: tidegate.v1.Customer.services:type_name -> tidegate.v1.Service
+	3,  // 10: tidegate.v1.Customer.mail:type_name -> tidegate.v1.Mail
+	2,  // 11: tidegate.v1.Customer.circuit:type_name -> tidegate.v1.Circuit
+	39, // 12: tidegate.v1.Router.hold_time:type_name -> google.protobuf.Duration
+	40, // 13: tidegate.v1.Policy.action:type_name -> tidegate.v1.Action
+	39, // 14: tidegate.v1.Policy.lifetime:type_name -> google.protobuf.Duration
+	41, // 15: tidegate.v1.Policy.ladder:type_name -> tidegate.v1.Step
+	39, // 16: tidegate.v1.Policy.quiet:type_name -> google.protobuf.Duration
+	9,  // 17: tidegate.v1.Policy.aggregate:type_name -> tidegate.v1.Aggregate
+	12, // 18: tidegate.v1.Upstream.routers:type_name -> tidegate.v1.UpstreamRouter
+	13, // 19: tidegate.v1.Upstream.classes:type_name -> tidegate.v1.UpstreamClass
+	39, // 20: tidegate.v1.Safeguards.default_lifetime:type_name -> google.protobuf.Duration
+	39, // 21: tidegate.v1.Safeguards.max_lifetime:type_name -> google.protobuf.Duration
+	39, // 22: tidegate.v1.Safeguards.max_operator_lifetime:type_name -> google.protobuf.Duration
+	39, // 23: tidegate.v1.Safeguards.approval_timeout:type_name -> google.protobuf.Duration
+	39, // 24: tidegate.v1.Safeguards.break_glass_lifetime:type_name -> google.protobuf.Duration
+	39, // 25: tidegate.v1.Safeguards.canary_time:type_name -> google.protobuf.Duration
+	19, // 26: tidegate.v1.Safeguards.widest:type_name -> tidegate.v1.WidestByAction
+	20, // 27: tidegate.v1.Safeguards.min_confidence:type_name -> tidegate.v1.ConfidenceByAction
+	21, // 28: tidegate.v1.Safeguards.quarantine:type_name -> tidegate.v1.QuarantineThresholds
+	16, // 29: tidegate.v1.Scrubber.ipv4:type_name -> tidegate.v1.ScrubberTarget
+	16, // 30: tidegate.v1.Scrubber.ipv6:type_name -> tidegate.v1.ScrubberTarget
+	17, // 31: tidegate.v1.Scrubber.health_check:type_name -> tidegate.v1.HealthCheck
+	39, // 32: tidegate.v1.HealthCheck.interval:type_name -> google.protobuf.Duration
+	39, // 33: tidegate.v1.HealthCheck.hold_down:type_name -> google.protobuf.Duration
+	18, // 34: tidegate.v1.WidestByAction.discard:type_name -> tidegate.v1.Widths
+	18, // 35: tidegate.v1.WidestByAction.rate:type_name -> tidegate.v1.Widths
+	18, // 36: tidegate.v1.WidestByAction.redirect:type_name -> tidegate.v1.Widths
+	18, // 37: tidegate.v1.WidestByAction.rtbh:type_name -> tidegate.v1.Widths
+	18, // 38: tidegate.v1.WidestByAction.mark:type_name -> tidegate.v1.Widths
+	39, // 39: tidegate.v1.QuarantineThresholds.duration:type_name -> google.protobuf.Duration
+	22, // 40: tidegate.v1.Plan.added:type_name -> tidegate.v1.DocumentRef
+	22, // 41: tidegate.v1.Plan.changed:type_name -> tidegate.v1.DocumentRef
+	22, // 42: tidegate.v1.Plan.removed:type_name -> tidegate.v1.DocumentRef
+	24, // 43: tidegate.v1.Plan.differences:type_name -> tidegate.v1.Difference
+	22, // 44: tidegate.v1.Difference.document:type_name -> tidegate.v1.DocumentRef
+	0,  // 45: tidegate.v1.PlanRequest.documents:type_name -> tidegate.v1.Document
+	22, // 46: tidegate.v1.PlanRequest.deletes:type_name -> tidegate.v1.DocumentRef
+	25, // 47: tidegate.v1.PlanPartsRequest.part:type_name -> tidegate.v1.PlanRequest
+	28, // 48: tidegate.v1.PlanPartsResponse.response:type_name -> tidegate.v1.PlanResponse
+	42, // 49: tidegate.v1.PlanResponse.verdict:type_name -> tidegate.v1.Verdict
+	23, // 50: tidegate.v1.PlanResponse.plan:type_name -> tidegate.v1.Plan
+	43, // 51: tidegate.v1.PlanResponse.read:type_name -> tidegate.v1.ReadInfo
+	44, // 52: tidegate.v1.PlanResponse.still_carried:type_name -> tidegate.v1.Carrier
+	0,  // 53: tidegate.v1.ApplyRequest.documents:type_name -> tidegate.v1.Document
+	22, // 54: tidegate.v1.ApplyRequest.deletes:type_name -> tidegate.v1.DocumentRef
+	29, // 55: tidegate.v1.ApplyPartsRequest.part:type_name -> tidegate.v1.ApplyRequest
+	32, // 56: tidegate.v1.ApplyPartsResponse.response:type_name -> tidegate.v1.ApplyResponse
+	23, // 57: tidegate.v1.ApplyResponse.plan:type_name -> tidegate.v1.Plan
+	45, // 58: tidegate.v1.ApplyResponse.write:type_name -> tidegate.v1.WriteInfo
+	42, // 59: tidegate.v1.ApplyResponse.verdict:type_name -> tidegate.v1.Verdict
+	44, // 60: tidegate.v1.ApplyResponse.still_carried:type_name -> tidegate.v1.Carrier
+	22, // 61: tidegate.v1.GetDocumentRequest.ref:type_name -> tidegate.v1.DocumentRef
+	0,  // 62: tidegate.v1.GetDocumentResponse.document:type_name -> tidegate.v1.Document
+	43, // 63: tidegate.v1.GetDocumentResponse.read:type_name -> tidegate.v1.ReadInfo
+	0,  // 64: tidegate.v1.ListDocumentsResponse.documents:type_name -> tidegate.v1.Document
+	43, // 65: tidegate.v1.ListDocumentsResponse.read:type_name -> tidegate.v1.ReadInfo
+	46, // 66: tidegate.v1.LookupResponse.protection:type_name -> tidegate.v1.Exemption
+	5,  // 67: tidegate.v1.LookupResponse.link:type_name -> tidegate.v1.Link
+	43, // 68: tidegate.v1.LookupResponse.read:type_name -> tidegate.v1.ReadInfo
+	44, // 69: tidegate.v1.LookupResponse.still_carried:type_name -> tidegate.v1.Carrier
+	25, // 70: tidegate.v1.InventoryService.Plan:input_type -> tidegate.v1.PlanRequest
+	29, // 71: tidegate.v1.InventoryService.Apply:input_type -> tidegate.v1.ApplyRequest
+	26, // 72: tidegate.v1.InventoryService.PlanParts:input_type -> tidegate.v1.PlanPartsRequest
+	30, // 73: tidegate.v1.InventoryService.ApplyParts:input_type -> tidegate.v1.ApplyPartsRequest
+	33, // 74: tidegate.v1.InventoryService.GetDocument:input_type -> tidegate.v1.GetDocumentRequest
+	35, // 75: tidegate.v1.InventoryService.ListDocuments:input_type -> tidegate.v1.ListDocumentsRequest
+	37, // 76: tidegate.v1.InventoryService.Lookup:input_type -> tidegate.v1.LookupRequest
+	28, // 77: tidegate.v1.InventoryService.Plan:output_type -> tidegate.v1.PlanResponse
+	32, // 78: tidegate.v1.InventoryService.Apply:output_type -> tidegate.v1.ApplyResponse
+	27, // 79: tidegate.v1.InventoryService.PlanParts:output_type -> tidegate.v1.PlanPartsResponse
+	31, // 80: tidegate.v1.InventoryService.ApplyParts:output_type -> tidegate.v1.ApplyPartsResponse
+	34, // 81: tidegate.v1.InventoryService.GetDocument:output_type -> tidegate.v1.GetDocumentResponse
+	36, // 82: tidegate.v1.InventoryService.ListDocuments:output_type -> tidegate.v1.ListDocumentsResponse
+	38, // 83: tidegate.v1.InventoryService.Lookup:output_type -> tidegate.v1.LookupResponse
+	77, // [77:84] is the sub-list for method output_type
+	70, // [70:77] is the sub-list for method input_type
+	70, // [70:70] is the sub-list for extension type_name
+	70, // [70:70] is the sub-list for extension extendee
+	0,  // [0:70] is the sub-list for field type_name
 }
 
 func init() { file_tidegate_v1_inventory_proto_init() }
@@ -4091,17 +4180,17 @@ func file_tidegate_v1_inventory_proto_init() {
 		(*Document_Upstream)(nil),
 		(*Document_Scrubber)(nil),
 	}
-	file_tidegate_v1_inventory_proto_msgTypes[8].OneofWrappers = []any{}
 	file_tidegate_v1_inventory_proto_msgTypes[9].OneofWrappers = []any{}
-	file_tidegate_v1_inventory_proto_msgTypes[13].OneofWrappers = []any{}
-	file_tidegate_v1_inventory_proto_msgTypes[20].OneofWrappers = []any{}
+	file_tidegate_v1_inventory_proto_msgTypes[10].OneofWrappers = []any{}
+	file_tidegate_v1_inventory_proto_msgTypes[14].OneofWrappers = []any{}
+	file_tidegate_v1_inventory_proto_msgTypes[21].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_tidegate_v1_inventory_proto_rawDesc), len(file_tidegate_v1_inventory_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   38,
+			NumMessages:   39,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

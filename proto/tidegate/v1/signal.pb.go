@@ -163,7 +163,17 @@ type Signal struct {
 	// No match separates the attack from legitimate traffic. Not allowed with signatures.
 	Inseparable bool `protobuf:"varint,19,opt,name=inseparable,proto3" json:"inseparable,omitempty"`
 	// One line for the operator, at most 512 bytes.
-	Explanation   string `protobuf:"bytes,20,opt,name=explanation,proto3" json:"explanation,omitempty"`
+	Explanation string `protobuf:"bytes,20,opt,name=explanation,proto3" json:"explanation,omitempty"`
+	// The traffic is new, may be legitimate, and overloads nothing. It is listed with its proposal, pages nobody, and gets no
+	// automatic rule. Set inseparable too, so that older nodes announce nothing.
+	Doubtful bool `protobuf:"varint,21,opt,name=doubtful,proto3" json:"doubtful,omitempty"`
+	// The best option for traffic without a clean signature. Only with inseparable.
+	Proposal *Proposal `protobuf:"bytes,22,opt,name=proposal,proto3" json:"proposal,omitempty"`
+	// The attack_id of the first signal about the same attack, if the attack needs several actions. Each signal states the rate of
+	// the whole attack.
+	PartOf string `protobuf:"bytes,23,opt,name=part_of,json=partOf,proto3" json:"part_of,omitempty"`
+	// The detector has no fresh samples of the attack. The signal renews a running mitigation, and never starts or changes one.
+	RenewOnly     bool `protobuf:"varint,24,opt,name=renew_only,json=renewOnly,proto3" json:"renew_only,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -338,6 +348,124 @@ func (x *Signal) GetExplanation() string {
 	return ""
 }
 
+func (x *Signal) GetDoubtful() bool {
+	if x != nil {
+		return x.Doubtful
+	}
+	return false
+}
+
+func (x *Signal) GetProposal() *Proposal {
+	if x != nil {
+		return x.Proposal
+	}
+	return nil
+}
+
+func (x *Signal) GetPartOf() string {
+	if x != nil {
+		return x.PartOf
+	}
+	return ""
+}
+
+func (x *Signal) GetRenewOnly() bool {
+	if x != nil {
+		return x.RenewOnly
+	}
+	return false
+}
+
+// Proposal is rules with one action that may cost legitimate traffic, and their estimated outcome.
+type Proposal struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// At most 128 FlowSpec matches without a destination.
+	Matches []string `protobuf:"bytes,1,rep,name=matches,proto3" json:"matches,omitempty"`
+	// What all matches together may pass, on all routers together. 0 discards.
+	LimitBitsPerSecond float64 `protobuf:"fixed64,2,opt,name=limit_bits_per_second,json=limitBitsPerSecond,proto3" json:"limit_bits_per_second,omitempty"`
+	// At how many routers the traffic enters; 0 means not stated. Each router polices on its own.
+	IngressRouters uint32 `protobuf:"varint,3,opt,name=ingress_routers,json=ingressRouters,proto3" json:"ingress_routers,omitempty"`
+	// Share of the customer's legitimate traffic that arrives with all rules of the attack, and without the proposed ones, 0 to 1.
+	DeliveredWith    float64 `protobuf:"fixed64,4,opt,name=delivered_with,json=deliveredWith,proto3" json:"delivered_with,omitempty"`
+	DeliveredWithout float64 `protobuf:"fixed64,5,opt,name=delivered_without,json=deliveredWithout,proto3" json:"delivered_without,omitempty"`
+	// Share of the worst-hit legitimate service that the proposed rules drop, 0 to 1.
+	LegitimateShare float64 `protobuf:"fixed64,6,opt,name=legitimate_share,json=legitimateShare,proto3" json:"legitimate_share,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
+}
+
+func (x *Proposal) Reset() {
+	*x = Proposal{}
+	mi := &file_tidegate_v1_signal_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Proposal) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Proposal) ProtoMessage() {}
+
+func (x *Proposal) ProtoReflect() protoreflect.Message {
+	mi := &file_tidegate_v1_signal_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Proposal.ProtoReflect.Descriptor instead.
+func (*Proposal) Descriptor() ([]byte, []int) {
+	return file_tidegate_v1_signal_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *Proposal) GetMatches() []string {
+	if x != nil {
+		return x.Matches
+	}
+	return nil
+}
+
+func (x *Proposal) GetLimitBitsPerSecond() float64 {
+	if x != nil {
+		return x.LimitBitsPerSecond
+	}
+	return 0
+}
+
+func (x *Proposal) GetIngressRouters() uint32 {
+	if x != nil {
+		return x.IngressRouters
+	}
+	return 0
+}
+
+func (x *Proposal) GetDeliveredWith() float64 {
+	if x != nil {
+		return x.DeliveredWith
+	}
+	return 0
+}
+
+func (x *Proposal) GetDeliveredWithout() float64 {
+	if x != nil {
+		return x.DeliveredWithout
+	}
+	return 0
+}
+
+func (x *Proposal) GetLegitimateShare() float64 {
+	if x != nil {
+		return x.LegitimateShare
+	}
+	return 0
+}
+
 // Signature is a match for a part of an attack.
 type Signature struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -355,7 +483,7 @@ type Signature struct {
 
 func (x *Signature) Reset() {
 	*x = Signature{}
-	mi := &file_tidegate_v1_signal_proto_msgTypes[2]
+	mi := &file_tidegate_v1_signal_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -367,7 +495,7 @@ func (x *Signature) String() string {
 func (*Signature) ProtoMessage() {}
 
 func (x *Signature) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_signal_proto_msgTypes[2]
+	mi := &file_tidegate_v1_signal_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -380,7 +508,7 @@ func (x *Signature) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Signature.ProtoReflect.Descriptor instead.
 func (*Signature) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_signal_proto_rawDescGZIP(), []int{2}
+	return file_tidegate_v1_signal_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *Signature) GetMatch() string {
@@ -421,7 +549,7 @@ type ReportRequest struct {
 
 func (x *ReportRequest) Reset() {
 	*x = ReportRequest{}
-	mi := &file_tidegate_v1_signal_proto_msgTypes[3]
+	mi := &file_tidegate_v1_signal_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -433,7 +561,7 @@ func (x *ReportRequest) String() string {
 func (*ReportRequest) ProtoMessage() {}
 
 func (x *ReportRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_signal_proto_msgTypes[3]
+	mi := &file_tidegate_v1_signal_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -446,7 +574,7 @@ func (x *ReportRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportRequest.ProtoReflect.Descriptor instead.
 func (*ReportRequest) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_signal_proto_rawDescGZIP(), []int{3}
+	return file_tidegate_v1_signal_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *ReportRequest) GetSignals() []*Signal {
@@ -465,7 +593,7 @@ type ReportResponse struct {
 
 func (x *ReportResponse) Reset() {
 	*x = ReportResponse{}
-	mi := &file_tidegate_v1_signal_proto_msgTypes[4]
+	mi := &file_tidegate_v1_signal_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -477,7 +605,7 @@ func (x *ReportResponse) String() string {
 func (*ReportResponse) ProtoMessage() {}
 
 func (x *ReportResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_signal_proto_msgTypes[4]
+	mi := &file_tidegate_v1_signal_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -490,7 +618,7 @@ func (x *ReportResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportResponse.ProtoReflect.Descriptor instead.
 func (*ReportResponse) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_signal_proto_rawDescGZIP(), []int{4}
+	return file_tidegate_v1_signal_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *ReportResponse) GetVerdicts() []*Verdict {
@@ -511,7 +639,7 @@ type StreamSignalsRequest struct {
 
 func (x *StreamSignalsRequest) Reset() {
 	*x = StreamSignalsRequest{}
-	mi := &file_tidegate_v1_signal_proto_msgTypes[5]
+	mi := &file_tidegate_v1_signal_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -523,7 +651,7 @@ func (x *StreamSignalsRequest) String() string {
 func (*StreamSignalsRequest) ProtoMessage() {}
 
 func (x *StreamSignalsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_signal_proto_msgTypes[5]
+	mi := &file_tidegate_v1_signal_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -536,7 +664,7 @@ func (x *StreamSignalsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StreamSignalsRequest.ProtoReflect.Descriptor instead.
 func (*StreamSignalsRequest) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_signal_proto_rawDescGZIP(), []int{5}
+	return file_tidegate_v1_signal_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *StreamSignalsRequest) GetBatchId() uint64 {
@@ -563,7 +691,7 @@ type StreamSignalsResponse struct {
 
 func (x *StreamSignalsResponse) Reset() {
 	*x = StreamSignalsResponse{}
-	mi := &file_tidegate_v1_signal_proto_msgTypes[6]
+	mi := &file_tidegate_v1_signal_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -575,7 +703,7 @@ func (x *StreamSignalsResponse) String() string {
 func (*StreamSignalsResponse) ProtoMessage() {}
 
 func (x *StreamSignalsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_signal_proto_msgTypes[6]
+	mi := &file_tidegate_v1_signal_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -588,7 +716,7 @@ func (x *StreamSignalsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StreamSignalsResponse.ProtoReflect.Descriptor instead.
 func (*StreamSignalsResponse) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_signal_proto_rawDescGZIP(), []int{6}
+	return file_tidegate_v1_signal_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *StreamSignalsResponse) GetBatchId() uint64 {
@@ -616,7 +744,7 @@ type SignalServicePreviewRequest struct {
 
 func (x *SignalServicePreviewRequest) Reset() {
 	*x = SignalServicePreviewRequest{}
-	mi := &file_tidegate_v1_signal_proto_msgTypes[7]
+	mi := &file_tidegate_v1_signal_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -628,7 +756,7 @@ func (x *SignalServicePreviewRequest) String() string {
 func (*SignalServicePreviewRequest) ProtoMessage() {}
 
 func (x *SignalServicePreviewRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_signal_proto_msgTypes[7]
+	mi := &file_tidegate_v1_signal_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -641,7 +769,7 @@ func (x *SignalServicePreviewRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SignalServicePreviewRequest.ProtoReflect.Descriptor instead.
 func (*SignalServicePreviewRequest) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_signal_proto_rawDescGZIP(), []int{7}
+	return file_tidegate_v1_signal_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *SignalServicePreviewRequest) GetSignal() *Signal {
@@ -671,7 +799,7 @@ type SignalServicePreviewResponse struct {
 
 func (x *SignalServicePreviewResponse) Reset() {
 	*x = SignalServicePreviewResponse{}
-	mi := &file_tidegate_v1_signal_proto_msgTypes[8]
+	mi := &file_tidegate_v1_signal_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -683,7 +811,7 @@ func (x *SignalServicePreviewResponse) String() string {
 func (*SignalServicePreviewResponse) ProtoMessage() {}
 
 func (x *SignalServicePreviewResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_signal_proto_msgTypes[8]
+	mi := &file_tidegate_v1_signal_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -696,7 +824,7 @@ func (x *SignalServicePreviewResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SignalServicePreviewResponse.ProtoReflect.Descriptor instead.
 func (*SignalServicePreviewResponse) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_signal_proto_rawDescGZIP(), []int{8}
+	return file_tidegate_v1_signal_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *SignalServicePreviewResponse) GetVerdict() *Verdict {
@@ -737,7 +865,7 @@ type ListTargetsRequest struct {
 
 func (x *ListTargetsRequest) Reset() {
 	*x = ListTargetsRequest{}
-	mi := &file_tidegate_v1_signal_proto_msgTypes[9]
+	mi := &file_tidegate_v1_signal_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -749,7 +877,7 @@ func (x *ListTargetsRequest) String() string {
 func (*ListTargetsRequest) ProtoMessage() {}
 
 func (x *ListTargetsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_signal_proto_msgTypes[9]
+	mi := &file_tidegate_v1_signal_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -762,7 +890,7 @@ func (x *ListTargetsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTargetsRequest.ProtoReflect.Descriptor instead.
 func (*ListTargetsRequest) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_signal_proto_rawDescGZIP(), []int{9}
+	return file_tidegate_v1_signal_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *ListTargetsRequest) GetPageToken() string {
@@ -780,13 +908,22 @@ type ListTargetsResponse struct {
 	// FlowSpec component types (RFC 8955 section 4.2.2) that some router cannot match. Signatures should avoid them.
 	UnsupportedIpv4 []uint32 `protobuf:"varint,3,rep,packed,name=unsupported_ipv4,json=unsupportedIpv4,proto3" json:"unsupported_ipv4,omitempty"`
 	UnsupportedIpv6 []uint32 `protobuf:"varint,4,rep,packed,name=unsupported_ipv6,json=unsupportedIpv6,proto3" json:"unsupported_ipv6,omitempty"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// The log level of the cluster. Below 5, nodes may ignore doubtful, proposal, part_of and renew_only.
+	Level uint32 `protobuf:"varint,5,opt,name=level,proto3" json:"level,omitempty"`
+	// One entry for each kind of router that receives FlowSpec rules. On the first page only, like the fields below.
+	Routers []*RouterLimits `protobuf:"bytes,6,rep,name=routers,proto3" json:"routers,omitempty"`
+	// The network's own protected prefixes. Attacks on them are reported, and get no rule.
+	Infrastructure []string `protobuf:"bytes,7,rep,name=infrastructure,proto3" json:"infrastructure,omitempty"`
+	// Customers' other protected prefixes, and the built-in ones such as multicast.
+	// The source of a rule must overlap neither these, nor infrastructure, nor a link.
+	Protected     []string `protobuf:"bytes,8,rep,name=protected,proto3" json:"protected,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ListTargetsResponse) Reset() {
 	*x = ListTargetsResponse{}
-	mi := &file_tidegate_v1_signal_proto_msgTypes[10]
+	mi := &file_tidegate_v1_signal_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -798,7 +935,7 @@ func (x *ListTargetsResponse) String() string {
 func (*ListTargetsResponse) ProtoMessage() {}
 
 func (x *ListTargetsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_signal_proto_msgTypes[10]
+	mi := &file_tidegate_v1_signal_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -811,7 +948,7 @@ func (x *ListTargetsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTargetsResponse.ProtoReflect.Descriptor instead.
 func (*ListTargetsResponse) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_signal_proto_rawDescGZIP(), []int{10}
+	return file_tidegate_v1_signal_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *ListTargetsResponse) GetTargets() []*DetectionTarget {
@@ -842,6 +979,122 @@ func (x *ListTargetsResponse) GetUnsupportedIpv6() []uint32 {
 	return nil
 }
 
+func (x *ListTargetsResponse) GetLevel() uint32 {
+	if x != nil {
+		return x.Level
+	}
+	return 0
+}
+
+func (x *ListTargetsResponse) GetRouters() []*RouterLimits {
+	if x != nil {
+		return x.Routers
+	}
+	return nil
+}
+
+func (x *ListTargetsResponse) GetInfrastructure() []string {
+	if x != nil {
+		return x.Infrastructure
+	}
+	return nil
+}
+
+func (x *ListTargetsResponse) GetProtected() []string {
+	if x != nil {
+		return x.Protected
+	}
+	return nil
+}
+
+// RouterLimits is what some routers can match, and how much of their tables the calling detector may fill.
+type RouterLimits struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The name of the router profile.
+	Profile string `protobuf:"bytes,1,opt,name=profile,proto3" json:"profile,omitempty"`
+	// FlowSpec component types that the operator states these routers to have, although the profile lacks them.
+	ExtraComponents []uint32 `protobuf:"varint,2,rep,packed,name=extra_components,json=extraComponents,proto3" json:"extra_components,omitempty"`
+	Ipv4            bool     `protobuf:"varint,3,opt,name=ipv4,proto3" json:"ipv4,omitempty"`
+	Ipv6            bool     `protobuf:"varint,4,opt,name=ipv6,proto3" json:"ipv6,omitempty"`
+	// Rules and table entries that the detector may hold, including those that it holds now. Unset means no known limit.
+	Rules         *wrapperspb.UInt32Value `protobuf:"bytes,5,opt,name=rules,proto3" json:"rules,omitempty"`
+	Entries       *wrapperspb.UInt32Value `protobuf:"bytes,6,opt,name=entries,proto3" json:"entries,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RouterLimits) Reset() {
+	*x = RouterLimits{}
+	mi := &file_tidegate_v1_signal_proto_msgTypes[12]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RouterLimits) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RouterLimits) ProtoMessage() {}
+
+func (x *RouterLimits) ProtoReflect() protoreflect.Message {
+	mi := &file_tidegate_v1_signal_proto_msgTypes[12]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RouterLimits.ProtoReflect.Descriptor instead.
+func (*RouterLimits) Descriptor() ([]byte, []int) {
+	return file_tidegate_v1_signal_proto_rawDescGZIP(), []int{12}
+}
+
+func (x *RouterLimits) GetProfile() string {
+	if x != nil {
+		return x.Profile
+	}
+	return ""
+}
+
+func (x *RouterLimits) GetExtraComponents() []uint32 {
+	if x != nil {
+		return x.ExtraComponents
+	}
+	return nil
+}
+
+func (x *RouterLimits) GetIpv4() bool {
+	if x != nil {
+		return x.Ipv4
+	}
+	return false
+}
+
+func (x *RouterLimits) GetIpv6() bool {
+	if x != nil {
+		return x.Ipv6
+	}
+	return false
+}
+
+func (x *RouterLimits) GetRules() *wrapperspb.UInt32Value {
+	if x != nil {
+		return x.Rules
+	}
+	return nil
+}
+
+func (x *RouterLimits) GetEntries() *wrapperspb.UInt32Value {
+	if x != nil {
+		return x.Entries
+	}
+	return nil
+}
+
 // DetectionTarget is what a detector needs to know about a customer.
 type DetectionTarget struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
@@ -850,14 +1103,20 @@ type DetectionTarget struct {
 	Prefixes []string `protobuf:"bytes,2,rep,name=prefixes,proto3" json:"prefixes,omitempty"`
 	Links    []string `protobuf:"bytes,3,rep,name=links,proto3" json:"links,omitempty"`
 	// 0 means not stated.
-	CapacityBitsPerSecond float64 `protobuf:"fixed64,4,opt,name=capacity_bits_per_second,json=capacityBitsPerSecond,proto3" json:"capacity_bits_per_second,omitempty"`
-	unknownFields         protoimpl.UnknownFields
-	sizeCache             protoimpl.SizeCache
+	CapacityBitsPerSecond    float64 `protobuf:"fixed64,4,opt,name=capacity_bits_per_second,json=capacityBitsPerSecond,proto3" json:"capacity_bits_per_second,omitempty"`
+	CapacityPacketsPerSecond float64 `protobuf:"fixed64,5,opt,name=capacity_packets_per_second,json=capacityPacketsPerSecond,proto3" json:"capacity_packets_per_second,omitempty"`
+	// The circuit that the customer shares with others, and its capacity. Empty if it shares none.
+	Circuit              string  `protobuf:"bytes,6,opt,name=circuit,proto3" json:"circuit,omitempty"`
+	CircuitBitsPerSecond float64 `protobuf:"fixed64,7,opt,name=circuit_bits_per_second,json=circuitBitsPerSecond,proto3" json:"circuit_bits_per_second,omitempty"`
+	// The services that the customer declares, as FlowSpec matches without a destination.
+	Services      []string `protobuf:"bytes,8,rep,name=services,proto3" json:"services,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *DetectionTarget) Reset() {
 	*x = DetectionTarget{}
-	mi := &file_tidegate_v1_signal_proto_msgTypes[11]
+	mi := &file_tidegate_v1_signal_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -869,7 +1128,7 @@ func (x *DetectionTarget) String() string {
 func (*DetectionTarget) ProtoMessage() {}
 
 func (x *DetectionTarget) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_signal_proto_msgTypes[11]
+	mi := &file_tidegate_v1_signal_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -882,7 +1141,7 @@ func (x *DetectionTarget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DetectionTarget.ProtoReflect.Descriptor instead.
 func (*DetectionTarget) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_signal_proto_rawDescGZIP(), []int{11}
+	return file_tidegate_v1_signal_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *DetectionTarget) GetCustomer() string {
@@ -913,6 +1172,34 @@ func (x *DetectionTarget) GetCapacityBitsPerSecond() float64 {
 	return 0
 }
 
+func (x *DetectionTarget) GetCapacityPacketsPerSecond() float64 {
+	if x != nil {
+		return x.CapacityPacketsPerSecond
+	}
+	return 0
+}
+
+func (x *DetectionTarget) GetCircuit() string {
+	if x != nil {
+		return x.Circuit
+	}
+	return ""
+}
+
+func (x *DetectionTarget) GetCircuitBitsPerSecond() float64 {
+	if x != nil {
+		return x.CircuitBitsPerSecond
+	}
+	return 0
+}
+
+func (x *DetectionTarget) GetServices() []string {
+	if x != nil {
+		return x.Services
+	}
+	return nil
+}
+
 var File_tidegate_v1_signal_proto protoreflect.FileDescriptor
 
 const file_tidegate_v1_signal_proto_rawDesc = "" +
@@ -920,7 +1207,7 @@ const file_tidegate_v1_signal_proto_rawDesc = "" +
 	"\x18tidegate/v1/signal.proto\x12\vtidegate.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x1egoogle/protobuf/wrappers.proto\x1a\x1ctidegate/v1/mitigation.proto\"-\n" +
 	"\x05Range\x12\x10\n" +
 	"\x03low\x18\x01 \x01(\rR\x03low\x12\x12\n" +
-	"\x04high\x18\x02 \x01(\rR\x04high\"\xcd\x06\n" +
+	"\x04high\x18\x02 \x01(\rR\x04high\"\xd4\a\n" +
 	"\x06Signal\x12\x1b\n" +
 	"\tattack_id\x18\x01 \x01(\tR\battackId\x12\x10\n" +
 	"\x03seq\x18\x02 \x01(\x04R\x03seq\x12+\n" +
@@ -947,7 +1234,19 @@ const file_tidegate_v1_signal_proto_rawDesc = "" +
 	"\x18baseline_bits_per_second\x18\x11 \x01(\x01R\x15baselineBitsPerSecond\x12=\n" +
 	"\x1bbaseline_packets_per_second\x18\x12 \x01(\x01R\x18baselinePacketsPerSecond\x12 \n" +
 	"\vinseparable\x18\x13 \x01(\bR\vinseparable\x12 \n" +
-	"\vexplanation\x18\x14 \x01(\tR\vexplanation\"\xca\x01\n" +
+	"\vexplanation\x18\x14 \x01(\tR\vexplanation\x12\x1a\n" +
+	"\bdoubtful\x18\x15 \x01(\bR\bdoubtful\x121\n" +
+	"\bproposal\x18\x16 \x01(\v2\x15.tidegate.v1.ProposalR\bproposal\x12\x17\n" +
+	"\apart_of\x18\x17 \x01(\tR\x06partOf\x12\x1d\n" +
+	"\n" +
+	"renew_only\x18\x18 \x01(\bR\trenewOnly\"\xff\x01\n" +
+	"\bProposal\x12\x18\n" +
+	"\amatches\x18\x01 \x03(\tR\amatches\x121\n" +
+	"\x15limit_bits_per_second\x18\x02 \x01(\x01R\x12limitBitsPerSecond\x12'\n" +
+	"\x0fingress_routers\x18\x03 \x01(\rR\x0eingressRouters\x12%\n" +
+	"\x0edelivered_with\x18\x04 \x01(\x01R\rdeliveredWith\x12+\n" +
+	"\x11delivered_without\x18\x05 \x01(\x01R\x10deliveredWithout\x12)\n" +
+	"\x10legitimate_share\x18\x06 \x01(\x01R\x0flegitimateShare\"\xca\x01\n" +
 	"\tSignature\x12\x14\n" +
 	"\x05match\x18\x01 \x01(\tR\x05match\x12!\n" +
 	"\fattack_share\x18\x02 \x01(\x01R\vattackShare\x12G\n" +
@@ -973,17 +1272,32 @@ const file_tidegate_v1_signal_proto_rawDesc = "" +
 	"\x05would\x18\xc8\x01 \x01(\v2\x14.tidegate.v1.VerdictR\x05would\"3\n" +
 	"\x12ListTargetsRequest\x12\x1d\n" +
 	"\n" +
-	"page_token\x18\x01 \x01(\tR\tpageToken\"\xcb\x01\n" +
+	"page_token\x18\x01 \x01(\tR\tpageToken\"\xdc\x02\n" +
 	"\x13ListTargetsResponse\x126\n" +
 	"\atargets\x18\x01 \x03(\v2\x1c.tidegate.v1.DetectionTargetR\atargets\x12&\n" +
 	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\x12)\n" +
 	"\x10unsupported_ipv4\x18\x03 \x03(\rR\x0funsupportedIpv4\x12)\n" +
-	"\x10unsupported_ipv6\x18\x04 \x03(\rR\x0funsupportedIpv6\"\x98\x01\n" +
+	"\x10unsupported_ipv6\x18\x04 \x03(\rR\x0funsupportedIpv6\x12\x14\n" +
+	"\x05level\x18\x05 \x01(\rR\x05level\x123\n" +
+	"\arouters\x18\x06 \x03(\v2\x19.tidegate.v1.RouterLimitsR\arouters\x12&\n" +
+	"\x0einfrastructure\x18\a \x03(\tR\x0einfrastructure\x12\x1c\n" +
+	"\tprotected\x18\b \x03(\tR\tprotected\"\xe7\x01\n" +
+	"\fRouterLimits\x12\x18\n" +
+	"\aprofile\x18\x01 \x01(\tR\aprofile\x12)\n" +
+	"\x10extra_components\x18\x02 \x03(\rR\x0fextraComponents\x12\x12\n" +
+	"\x04ipv4\x18\x03 \x01(\bR\x04ipv4\x12\x12\n" +
+	"\x04ipv6\x18\x04 \x01(\bR\x04ipv6\x122\n" +
+	"\x05rules\x18\x05 \x01(\v2\x1c.google.protobuf.UInt32ValueR\x05rules\x126\n" +
+	"\aentries\x18\x06 \x01(\v2\x1c.google.protobuf.UInt32ValueR\aentries\"\xc4\x02\n" +
 	"\x0fDetectionTarget\x12\x1a\n" +
 	"\bcustomer\x18\x01 \x01(\tR\bcustomer\x12\x1a\n" +
 	"\bprefixes\x18\x02 \x03(\tR\bprefixes\x12\x14\n" +
 	"\x05links\x18\x03 \x03(\tR\x05links\x127\n" +
-	"\x18capacity_bits_per_second\x18\x04 \x01(\x01R\x15capacityBitsPerSecond*m\n" +
+	"\x18capacity_bits_per_second\x18\x04 \x01(\x01R\x15capacityBitsPerSecond\x12=\n" +
+	"\x1bcapacity_packets_per_second\x18\x05 \x01(\x01R\x18capacityPacketsPerSecond\x12\x18\n" +
+	"\acircuit\x18\x06 \x01(\tR\acircuit\x125\n" +
+	"\x17circuit_bits_per_second\x18\a \x01(\x01R\x14circuitBitsPerSecond\x12\x1a\n" +
+	"\bservices\x18\b \x03(\tR\bservices*m\n" +
 	"\n" +
 	"SignalKind\x12\x1b\n" +
 	"\x17SIGNAL_KIND_UNSPECIFIED\x10\x00\x12\x15\n" +
@@ -1009,58 +1323,65 @@ func file_tidegate_v1_signal_proto_rawDescGZIP() []byte {
 }
 
 var file_tidegate_v1_signal_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_tidegate_v1_signal_proto_msgTypes = make([]protoimpl.MessageInfo, 12)
+var file_tidegate_v1_signal_proto_msgTypes = make([]protoimpl.MessageInfo, 14)
 var file_tidegate_v1_signal_proto_goTypes = []any{
 	(SignalKind)(0),                      // 0: tidegate.v1.SignalKind
 	(*Range)(nil),                        // 1: tidegate.v1.Range
 	(*Signal)(nil),                       // 2: tidegate.v1.Signal
-	(*Signature)(nil),                    // 3: tidegate.v1.Signature
-	(*ReportRequest)(nil),                // 4: tidegate.v1.ReportRequest
-	(*ReportResponse)(nil),               // 5: tidegate.v1.ReportResponse
-	(*StreamSignalsRequest)(nil),         // 6: tidegate.v1.StreamSignalsRequest
-	(*StreamSignalsResponse)(nil),        // 7: tidegate.v1.StreamSignalsResponse
-	(*SignalServicePreviewRequest)(nil),  // 8: tidegate.v1.SignalServicePreviewRequest
-	(*SignalServicePreviewResponse)(nil), // 9: tidegate.v1.SignalServicePreviewResponse
-	(*ListTargetsRequest)(nil),           // 10: tidegate.v1.ListTargetsRequest
-	(*ListTargetsResponse)(nil),          // 11: tidegate.v1.ListTargetsResponse
-	(*DetectionTarget)(nil),              // 12: tidegate.v1.DetectionTarget
-	(*timestamppb.Timestamp)(nil),        // 13: google.protobuf.Timestamp
-	(*wrapperspb.DoubleValue)(nil),       // 14: google.protobuf.DoubleValue
-	(*Verdict)(nil),                      // 15: tidegate.v1.Verdict
-	(*Mitigation)(nil),                   // 16: tidegate.v1.Mitigation
-	(*ReadInfo)(nil),                     // 17: tidegate.v1.ReadInfo
+	(*Proposal)(nil),                     // 3: tidegate.v1.Proposal
+	(*Signature)(nil),                    // 4: tidegate.v1.Signature
+	(*ReportRequest)(nil),                // 5: tidegate.v1.ReportRequest
+	(*ReportResponse)(nil),               // 6: tidegate.v1.ReportResponse
+	(*StreamSignalsRequest)(nil),         // 7: tidegate.v1.StreamSignalsRequest
+	(*StreamSignalsResponse)(nil),        // 8: tidegate.v1.StreamSignalsResponse
+	(*SignalServicePreviewRequest)(nil),  // 9: tidegate.v1.SignalServicePreviewRequest
+	(*SignalServicePreviewResponse)(nil), // 10: tidegate.v1.SignalServicePreviewResponse
+	(*ListTargetsRequest)(nil),           // 11: tidegate.v1.ListTargetsRequest
+	(*ListTargetsResponse)(nil),          // 12: tidegate.v1.ListTargetsResponse
+	(*RouterLimits)(nil),                 // 13: tidegate.v1.RouterLimits
+	(*DetectionTarget)(nil),              // 14: tidegate.v1.DetectionTarget
+	(*timestamppb.Timestamp)(nil),        // 15: google.protobuf.Timestamp
+	(*wrapperspb.DoubleValue)(nil),       // 16: google.protobuf.DoubleValue
+	(*Verdict)(nil),                      // 17: tidegate.v1.Verdict
+	(*Mitigation)(nil),                   // 18: tidegate.v1.Mitigation
+	(*ReadInfo)(nil),                     // 19: tidegate.v1.ReadInfo
+	(*wrapperspb.UInt32Value)(nil),       // 20: google.protobuf.UInt32Value
 }
 var file_tidegate_v1_signal_proto_depIdxs = []int32{
 	0,  // 0: tidegate.v1.Signal.kind:type_name -> tidegate.v1.SignalKind
 	1,  // 1: tidegate.v1.Signal.source_ports:type_name -> tidegate.v1.Range
 	1,  // 2: tidegate.v1.Signal.destination_ports:type_name -> tidegate.v1.Range
 	1,  // 3: tidegate.v1.Signal.packet_lengths:type_name -> tidegate.v1.Range
-	13, // 4: tidegate.v1.Signal.detected_at:type_name -> google.protobuf.Timestamp
-	3,  // 5: tidegate.v1.Signal.signatures:type_name -> tidegate.v1.Signature
-	14, // 6: tidegate.v1.Signature.legitimate_share:type_name -> google.protobuf.DoubleValue
-	2,  // 7: tidegate.v1.ReportRequest.signals:type_name -> tidegate.v1.Signal
-	15, // 8: tidegate.v1.ReportResponse.verdicts:type_name -> tidegate.v1.Verdict
-	2,  // 9: tidegate.v1.StreamSignalsRequest.signals:type_name -> tidegate.v1.Signal
-	15, // 10: tidegate.v1.StreamSignalsResponse.verdicts:type_name -> tidegate.v1.Verdict
-	2,  // 11: tidegate.v1.SignalServicePreviewRequest.signal:type_name -> tidegate.v1.Signal
-	15, // 12: tidegate.v1.SignalServicePreviewResponse.verdict:type_name -> tidegate.v1.Verdict
-	16, // 13: tidegate.v1.SignalServicePreviewResponse.mitigations:type_name -> tidegate.v1.Mitigation
-	17, // 14: tidegate.v1.SignalServicePreviewResponse.read:type_name -> tidegate.v1.ReadInfo
-	15, // 15: tidegate.v1.SignalServicePreviewResponse.would:type_name -> tidegate.v1.Verdict
-	12, // 16: tidegate.v1.ListTargetsResponse.targets:type_name -> tidegate.v1.DetectionTarget
-	4,  // 17: tidegate.v1.SignalService.Report:input_type -> tidegate.v1.ReportRequest
-	6,  // 18: tidegate.v1.SignalService.StreamSignals:input_type -> tidegate.v1.StreamSignalsRequest
-	8,  // 19: tidegate.v1.SignalService.Preview:input_type -> tidegate.v1.SignalServicePreviewRequest
-	10, // 20: tidegate.v1.SignalService.ListTargets:input_type -> tidegate.v1.ListTargetsRequest
-	5,  // 21: tidegate.v1.SignalService.Report:output_type -> tidegate.v1.ReportResponse
-	7,  // 22: tidegate.v1.SignalService.StreamSignals:output_type -> tidegate.v1.StreamSignalsResponse
-	9,  // 23: tidegate.v1.SignalService.Preview:output_type -> tidegate.v1.SignalServicePreviewResponse
-	11, // 24: tidegate.v1.SignalService.ListTargets:output_type -> tidegate.v1.ListTargetsResponse
-	21, // [21:25] is the sub-list for method output_type
-	17, // [17:21] is the sub-list for method input_type
-	17, // [17:17] is the sub-list for extension type_name
-	17, // [17:17] is the sub-list for extension extendee
-	0,  // [0:17] is the sub-list for field type_name
+	15, // 4: tidegate.v1.Signal.detected_at:type_name -> google.protobuf.Timestamp
+	4,  // 5: tidegate.v1.Signal.signatures:type_name -> tidegate.v1.Signature
+	3,  // 6: tidegate.v1.Signal.proposal:type_name -> tidegate.v1.Proposal
+	16, // 7: tidegate.v1.Signature.legitimate_share:type_name -> google.protobuf.DoubleValue
+	2,  // 8: tidegate.v1.ReportRequest.signals:type_name -> tidegate.v1.Signal
+	17, // 9: tidegate.v1.ReportResponse.verdicts:type_name -> tidegate.v1.Verdict
+	2,  // 10: tidegate.v1.StreamSignalsRequest.signals:type_name -> tidegate.v1.Signal
+	17, // 11: tidegate.v1.StreamSignalsResponse.verdicts:type_name -> tidegate.v1.Verdict
+	2,  // 12: tidegate.v1.SignalServicePreviewRequest.signal:type_name -> tidegate.v1.Signal
+	17, // 13: tidegate.v1.SignalServicePreviewResponse.verdict:type_name -> tidegate.v1.Verdict
+	18, // 14: tidegate.v1.SignalServicePreviewResponse.mitigations:type_name -> tidegate.v1.Mitigation
+	19, // 15: tidegate.v1.SignalServicePreviewResponse.read:type_name -> tidegate.v1.ReadInfo
+	17, // 16: tidegate.v1.SignalServicePreviewResponse.would:type_name -> tidegate.v1.Verdict
+	14, // 17: tidegate.v1.ListTargetsResponse.targets:type_name -> tidegate.v1.DetectionTarget
+	13, // 18: tidegate.v1.ListTargetsResponse.routers:type_name -> tidegate.v1.RouterLimits
+	20, // 19: tidegate.v1.RouterLimits.rules:type_name -> google.protobuf.UInt32Value
+	20, // 20: tidegate.v1.RouterLimits.entries:type_name -> google.protobuf.UInt32Value
+	5,  // 21: tidegate.v1.SignalService.Report:input_type -> tidegate.v1.ReportRequest
+	7,  // 22: tidegate.v1.SignalService.StreamSignals:input_type -> tidegate.v1.StreamSignalsRequest
+	9,  // 23: tidegate.v1.SignalService.Preview:input_type -> tidegate.v1.SignalServicePreviewRequest
+	11, // 24: tidegate.v1.SignalService.ListTargets:input_type -> tidegate.v1.ListTargetsRequest
+	6,  // 25: tidegate.v1.SignalService.Report:output_type -> tidegate.v1.ReportResponse
+	8,  // 26: tidegate.v1.SignalService.StreamSignals:output_type -> tidegate.v1.StreamSignalsResponse
+	10, // 27: tidegate.v1.SignalService.Preview:output_type -> tidegate.v1.SignalServicePreviewResponse
+	12, // 28: tidegate.v1.SignalService.ListTargets:output_type -> tidegate.v1.ListTargetsResponse
+	25, // [25:29] is the sub-list for method output_type
+	21, // [21:25] is the sub-list for method input_type
+	21, // [21:21] is the sub-list for extension type_name
+	21, // [21:21] is the sub-list for extension extendee
+	0,  // [0:21] is the sub-list for field type_name
 }
 
 func init() { file_tidegate_v1_signal_proto_init() }
@@ -1075,7 +1396,7 @@ func file_tidegate_v1_signal_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_tidegate_v1_signal_proto_rawDesc), len(file_tidegate_v1_signal_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   12,
+			NumMessages:   14,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -1,0 +1,115 @@
+package convert
+
+import (
+	"slices"
+
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/wrapperspb"
+
+	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/inventory"
+	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+)
+
+// A page of targets ends at whichever comes first. Both are far below the largest gRPC message.
+const (
+	targetsPerPage    = 10_000
+	targetBytesOfPage = 1 << 20
+)
+
+// Targets returns a page of what the detector named source needs to know: the customers' prefixes and capacities, and on the
+// first page the routers' limits and the protected space. Detectors see nothing else of the inventory.
+func Targets(st *policy.State, source, pageToken string) *tidegatev1.ListTargetsResponse {
+	out := &tidegatev1.ListTargetsResponse{
+		UnsupportedIpv4: componentNumbers(st.UnsupportedComponents(flowspec.IPv4)),
+		UnsupportedIpv6: componentNumbers(st.UnsupportedComponents(flowspec.IPv6)),
+		Level:           uint32(st.Level()),
+	}
+	if pageToken == "" {
+		for _, limits := range st.RouterLimits(source) {
+			out.Routers = append(out.Routers, routerLimitsProto(limits))
+		}
+		out.Infrastructure, out.Protected = protectedSpace(st)
+	}
+	size := proto.Size(out)
+	for c := range st.Customers() {
+		if string(c.ID) < pageToken {
+			continue
+		}
+		if size > targetBytesOfPage || len(out.GetTargets()) == targetsPerPage {
+			out.NextPageToken = string(c.ID)
+			break
+		}
+		target := targetProto(c)
+		out.Targets = append(out.Targets, target)
+		size += proto.Size(target)
+	}
+	return out
+}
+
+func targetProto(c *inventory.Customer) *tidegatev1.DetectionTarget {
+	out := &tidegatev1.DetectionTarget{
+		Customer:                 string(c.ID),
+		Prefixes:                 PrefixText(c.Official),
+		CapacityBitsPerSecond:    8 * float64(c.Capacity),
+		CapacityPacketsPerSecond: float64(c.PacketCapacity),
+		Circuit:                  c.Circuit.Name,
+		CircuitBitsPerSecond:     8 * float64(c.Circuit.Capacity),
+	}
+	for _, l := range c.Links {
+		out.Links = append(out.Links, l.Prefix.String())
+	}
+	for _, service := range c.Services {
+		match := flowspec.Proto(service.Protocol).String()
+		if len(service.Ports) > 0 {
+			match += " " + flowspec.Ports(flowspec.DestinationPort, service.Ports...).String()
+		}
+		if !slices.Contains(out.GetServices(), match) {
+			out.Services = append(out.Services, match)
+		}
+	}
+	return out
+}
+
+// protectedSpace returns the prefixes of the network's own protected blocks, and the other protected prefixes but for links.
+func protectedSpace(st *policy.State) (infrastructure, others []string) {
+	for doc := range st.Documents(inventory.KindProtectedBlock) {
+		block, ok := doc.(*inventory.ProtectedBlock)
+		switch {
+		case !ok:
+		case block.IsInfrastructure():
+			infrastructure = append(infrastructure, PrefixText(block.Prefixes)...)
+		default:
+			others = append(others, PrefixText(block.Prefixes)...)
+		}
+	}
+	for _, builtIn := range inventory.BuiltInProtected() {
+		others = append(others, builtIn.Prefix.String())
+	}
+	return infrastructure, others
+}
+
+func routerLimitsProto(in policy.RouterLimits) *tidegatev1.RouterLimits {
+	out := &tidegatev1.RouterLimits{
+		Profile:         in.Router.Profile,
+		ExtraComponents: componentNumbers(in.Router.ExtraComponents()),
+		Ipv4:            in.Router.Speaks(flowspec.IPv4),
+		Ipv6:            in.Router.Speaks(flowspec.IPv6),
+	}
+	if in.Rules != policy.NoLimit {
+		out.Rules = wrapperspb.UInt32(uint32(in.Rules))
+	}
+	if in.Entries != policy.NoLimit {
+		out.Entries = wrapperspb.UInt32(uint32(in.Entries))
+	}
+	return out
+}
+
+func componentNumbers(types []flowspec.ComponentType) []uint32 {
+	var out []uint32
+	for _, t := range types {
+		out = append(out, uint32(t))
+	}
+	return out
+}

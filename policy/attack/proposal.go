@@ -1,0 +1,23 @@
+package attack
+
+import "github.com/tidegate/tidegate/bgp/flowspec"
+
+// MaxProposed is how many matches a proposal may have. All sources but a dozen networks take about 100 prefixes.
+const MaxProposed = 128
+
+// Proposal is rules with one action that may cost legitimate traffic, and their outcome as the detector estimates it.
+type Proposal struct {
+	Matches []flowspec.Match `level:"5"` // without a destination
+	// LimitBitsPerSecond is what all matches together may pass, on all routers together; 0: they are discarded.
+	LimitBitsPerSecond float64 `level:"5"`
+	// IngressRouters is at how many routers the traffic enters; 0: not stated.
+	IngressRouters int `level:"5"`
+	// DeliveredWith and DeliveredWithout are the share of the customer's legitimate traffic that arrives, 0 to 1.
+	DeliveredWith    float64 `level:"5"`
+	DeliveredWithout float64 `level:"5"`
+	// LegitimateShare is the dropped share of the worst-hit legitimate service, 0 to 1.
+	LegitimateShare float64 `level:"5"`
+}
+
+// Helps reports whether more legitimate traffic arrives with the rules than without them.
+func (p *Proposal) Helps() bool { return p.DeliveredWith > p.DeliveredWithout }

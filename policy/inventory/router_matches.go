@@ -1,0 +1,46 @@
+package inventory
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/bgp/profile"
+	"github.com/tidegate/tidegate/bgp/wanted"
+)
+
+// ExtraComponents returns the components that ExtraMatches names, sorted. It skips a name that only a later version knows.
+func (d *Router) ExtraComponents() []flowspec.ComponentType {
+	var types []flowspec.ComponentType
+	for _, name := range d.ExtraMatches {
+		if t, ok := profile.MatchNamed(name); ok {
+			types = append(types, t)
+		}
+	}
+	slices.Sort(types)
+	return types
+}
+
+// MatchesLike reports whether both routers carry out the same rules.
+func (d *Router) MatchesLike(other *Router) bool {
+	return d.Profile == other.Profile && slices.Equal(d.ExtraComponents(), other.ExtraComponents())
+}
+
+func (c *checker) extraMatches(d *Router) {
+	if len(d.ExtraMatches) > 0 && d.Kind() != wanted.FlowSpec {
+		c.add("extra_matches", "it is about FlowSpec rules, and the session carries blackhole routes", "leave it out")
+		return
+	}
+	c.count("extra_matches", len(d.ExtraMatches), int(flowspec.FlowLabel))
+	for i, name := range d.ExtraMatches[:min(len(d.ExtraMatches), int(flowspec.FlowLabel))] {
+		_, known := profile.MatchNamed(name)
+		switch {
+		case !known:
+			c.add(item("extra_matches", i), fmt.Sprintf("%q is not a match", Clip(name)),
+				"write one of "+strings.Join(profile.MatchNames(), ", "))
+		case slices.Contains(d.ExtraMatches[:i], name):
+			c.add(item("extra_matches", i), "the match is listed twice", "remove one of the two")
+		}
+	}
+}
