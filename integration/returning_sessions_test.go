@@ -137,6 +137,6 @@ func TestSessionsThatChange(t *testing.T) {
 			p.Kill()
 		}
 		all = dialingRouters(t, l, names...)
-		carry("the all come back with "+strings.Join(names, " and "), families...)
+		carry("the routers come back with "+strings.Join(names, " and "), families...)
 	}
 }
