@@ -117,9 +117,9 @@ func refuseSamePerson(s *State, what string, asked Principal, e Entry) Decision 
 	var why []string
 	switch {
 	case asked == e.By:
-	case asked.samePerson(e.By) && asked.account() != "" && strings.EqualFold(asked.account(), e.By.account()):
+	case samePerson(asked, e.By) && asked.Account() != "" && strings.EqualFold(asked.Account(), e.By.Account()):
 		why = append(why, "both are one account at the provider")
-	case asked.samePerson(e.By):
+	case samePerson(asked, e.By):
 		why = append(why, "the same name is the same person, whatever the role")
 	default:
 		for _, p := range []Principal{asked, e.By} {
@@ -145,13 +145,13 @@ func refuseSamePerson(s *State, what string, asked Principal, e Entry) Decision 
 // A detector, a node or somebody of a customer is nobody of these. Of two accounts at the provider the names do not count: one
 // account may be renamed, and two may have one name. But an account is SUBJECT.CLIENT, and a provider may give one person another
 // subject for each OIDC client, so across clients the names count too.
-func (p Principal) samePerson(q Principal) bool {
+func samePerson(p, q Principal) bool {
 	if strings.EqualFold(string(p), string(q)) {
 		return true
 	}
-	mine, ok := p.person()
-	other, also := q.person()
-	if a, b := p.account(), q.account(); ok && also && a != "" && b != "" {
+	mine, ok := personOf(p)
+	other, also := personOf(q)
+	if a, b := p.Account(), q.Account(); ok && also && a != "" && b != "" {
 		subjectA, clientA, _ := strings.Cut(strings.ToLower(a), ".")
 		subjectB, clientB, _ := strings.Cut(strings.ToLower(b), ".")
 		return subjectA == subjectB || clientA != clientB && mine == other
@@ -159,8 +159,8 @@ func (p Principal) samePerson(q Principal) bool {
 	return ok && also && mine == other
 }
 
-// person returns the name of an operator, an approver or an admin; false for everybody else.
-func (p Principal) person() (name string, ok bool) {
+// personOf returns the name of an operator, an approver or an admin; false for everybody else.
+func personOf(p Principal) (name string, ok bool) {
 	role, name, _ := strings.Cut(strings.ToLower(p.Who()), "/")
 	return name, name != "" && slices.Contains([]string{"operator", "approver", "admin"}, role)
 }
@@ -583,10 +583,10 @@ func (d Decision) cap(s *State, m *Mitigation, e Entry) Decision {
 // mayBeSamePerson reports whether who approves may be who asked: the same person in any role, who made the token that asked or
 // approves, or who uses it. What is not known any more counts against it.
 func (s *State) mayBeSamePerson(asked, approves Principal) bool {
-	if asked.samePerson(approves) || s.uses(asked.Token(), approves) || s.uses(approves.Token(), asked) {
+	if samePerson(asked, approves) || s.uses(asked.Token(), approves) || s.uses(approves.Token(), asked) {
 		return true
 	}
 	asker, ok := s.behind(asked)
 	other, also := s.behind(approves)
-	return !ok || !also || asker.samePerson(other)
+	return !ok || !also || samePerson(asker, other)
 }

@@ -6,6 +6,7 @@ import (
 
 	"github.com/tidegate/tidegate/internal/format"
 	"github.com/tidegate/tidegate/policy/attack"
+	"github.com/tidegate/tidegate/policy/ident"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
 	"github.com/tidegate/tidegate/policy/space"
@@ -15,23 +16,8 @@ import (
 // have no bound for one source.
 const MaxCustomerStarts = 10
 
-// ofCustomer is how a principal of a customer begins: customer/CUSTOMER/NAME. So begins also the source of what a
-// customer started by itself; no detector's name has a slash.
-const ofCustomer = "customer/"
-
-// Scope returns the customer that p speaks for, and whether it speaks for one at all: then nothing but what is that
-// customer's own may be shown to it or done for it. The id is empty if p names none, and no customer has that.
-func (p Principal) Scope() (id inventory.CustomerID, scoped bool) {
-	rest, scoped := strings.CutPrefix(string(p), ofCustomer)
-	if !scoped {
-		return "", false
-	}
-	name, _, ok := strings.Cut(rest, "/")
-	if !ok {
-		return "", true
-	}
-	return inventory.CustomerID(name), true
-}
+// ofCustomer is how the source of what a customer started by itself begins; no detector's name has a slash.
+const ofCustomer = ident.CustomerPrefix
 
 // sourceOf is the source of what a customer started by itself.
 func sourceOf(id inventory.CustomerID) string { return ofCustomer + string(id) }

@@ -6,14 +6,18 @@
 // State with State.Apply. Nothing that comes out of a State is ever changed.
 package policy
 
-import "time"
+import (
+	"time"
+
+	"github.com/tidegate/tidegate/policy/ident"
+)
 
 // Index is the position of an entry in the replicated log.
 type Index uint64
 
 // Principal is who asks: the name from the certificate, in the form role/name, e.g. "operator/alice", or of a customer
 // customer/CUSTOMER/NAME.
-type Principal string
+type Principal = ident.Principal
 
 // RequestID is chosen by the caller of a write, so that a repetition is answered and not done twice.
 type RequestID string

@@ -7,30 +7,14 @@ import (
 	"strings"
 	"time"
 
+	"github.com/tidegate/tidegate/policy/ident"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
 	"github.com/tidegate/tidegate/policy/table"
 )
 
-// Token is a bearer token: what stands in place of a certificate for those who cannot hold one. The State has its hash, and
-// never the token.
-type Token struct {
-	Name     string
-	Role     string               // one of TokenRoles
-	Customer inventory.CustomerID // whose, of role customer
-	Source   string               // the detector that it reports as, of role detector; empty: its name
-	// PerSecond bounds its calls on each node; 0: what its role has.
-	PerSecond int
-	Hash      [32]byte // SHA-256 of the token
-	By        Principal
-	Reason    string
-	Created   time.Time
-	Expires   time.Time
-	Revoked   time.Time // zero: it is not
-	RevokedBy Principal
-	// Person is the name of whoever uses it, if that is not who made it: neither approves what was asked with it.
-	Person string `level:"3"`
-}
+// Token is a bearer token, of which the State has the hash.
+type Token = ident.Token
 
 // TokenRoles are the roles that a token may have. A member shows a certificate, since it speaks for everybody; so do an
 // admin, who makes tokens, and an approver, who must be somebody else than who asked.
@@ -46,48 +30,8 @@ const (
 // maxCalls bounds what may be written as calls per second.
 const maxCalls = 100_000
 
-// What follows in a principal says by what it is known, if that is no certificate: the name of a token, or the account at the
-// provider of OpenID Connect.
-const (
-	byToken   = ";token="
-	byAccount = ";account="
-)
-
-// Principal is who calls with the token.
-func (t *Token) Principal() Principal {
-	who := t.Name
-	switch {
-	case t.Customer != "":
-		who = string(t.Customer) + "/" + t.Name
-	case t.Source != "":
-		who = t.Source
-	}
-	return Principal(t.Role + "/" + who + byToken + t.Name)
-}
-
-// Token returns the name of the token by which p is known; empty for a certificate.
-func (p Principal) Token() string {
-	_, name, _ := strings.Cut(string(p), byToken)
-	return name
-}
-
-// account returns the account at the provider by which p is known; empty for others.
-func (p Principal) account() string {
-	_, account, _ := strings.Cut(string(p), byAccount)
-	return account
-}
-
-// Who returns p as role/name, without what it is known by: for sentences that people read in a hurry.
-func (p Principal) Who() string {
-	who, _, _ := strings.Cut(string(p), ";")
-	return who
-}
-
-// Good reports whether the token may be used at now.
-func (t *Token) Good(now time.Time) bool { return t.Revoked.IsZero() && now.Before(t.Expires) }
-
-// forgotten is when the token is forgotten.
-func (t *Token) forgotten() time.Time {
+// forgottenAt is when the token is forgotten.
+func forgottenAt(t *Token) time.Time {
 	if !t.Revoked.IsZero() && t.Revoked.Before(t.Expires) {
 		return t.Revoked.Add(TokenMemory)
 	}
@@ -142,7 +86,7 @@ func (s *State) Tokens() iter.Seq[Token] {
 // TokenCount returns how many tokens are remembered.
 func (s *State) TokenCount() int { return s.tokens.N }
 
-func tokenEndKey(t *Token) []byte { return append(table.AppendTime(nil, t.forgotten()), t.Name...) }
+func tokenEndKey(t *Token) []byte { return append(table.AppendTime(nil, forgottenAt(t)), t.Name...) }
 
 func (s *State) putToken(t *Token) error {
 	if t.Name == "" || t.Hash == [32]byte{} {
@@ -184,7 +128,7 @@ func (s *State) changeToken(c Change, e Entry) error {
 func (s *State) pruneTokens() {
 	for s.tokensByEnd.N > 0 {
 		k, t, _ := s.tokensByEnd.Min()
-		if s.at.Before(t.forgotten()) {
+		if s.at.Before(forgottenAt(t)) {
 			return
 		}
 		s.tokensByEnd.Remove(k)
@@ -243,7 +187,7 @@ func decideCreateToken(s *State, r *CreateTokenRequest, e Entry) Decision {
 	t := r.Token
 	if old, ok := s.tokens.Get([]byte(t.Name)); ok {
 		return refusef(reason.TokenExists, "token %s exists, or did until lately: made by %s at %s, remembered until %s; choose another name",
-			t.Name, old.By, old.Created.UTC().Format(time.RFC3339), old.forgotten().UTC().Format(time.RFC3339))
+			t.Name, old.By, old.Created.UTC().Format(time.RFC3339), forgottenAt(old).UTC().Format(time.RFC3339))
 	}
 	for old := range s.tokens.Values() {
 		if old.Hash == t.Hash {
@@ -279,7 +223,7 @@ func decideRevokeToken(s *State, r *RevokeTokenRequest) Decision {
 // uses reports whether a token was made for the person p.
 func (s *State) uses(token string, p Principal) bool {
 	t, ok := s.tokens.Get([]byte(token))
-	name, isPerson := p.person()
+	name, isPerson := personOf(p)
 	return ok && isPerson && strings.EqualFold(t.Person, name)
 }
 

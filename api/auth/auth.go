@@ -19,8 +19,7 @@ import (
 	"strings"
 
 	"github.com/tidegate/tidegate/bgp/flowspec/spelling"
-	"github.com/tidegate/tidegate/policy"
-	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/ident"
 )
 
 // Scheme is the scheme of the URI that names an identity.
@@ -69,13 +68,13 @@ type Identity struct {
 }
 
 // CustomerID returns the customer that somebody of role customer belongs to; empty for every other role.
-func (i Identity) CustomerID() inventory.CustomerID {
+func (i Identity) CustomerID() ident.CustomerID {
 	id, _ := i.Principal().Scope()
 	return id
 }
 
 // Principal returns the identity as the domain knows it: role/name.
-func (i Identity) Principal() policy.Principal { return policy.Principal(i.String()) }
+func (i Identity) Principal() ident.Principal { return ident.Principal(i.String()) }
 
 // String returns role/name; of a bearer token role/name;token=TOKEN, of an account at the provider role/name;account=ACCOUNT.
 func (i Identity) String() string {

@@ -12,7 +12,7 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/peer"
 
-	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/ident"
 )
 
 // serialKey is the metadata in which a forwarded call names the serial number of the caller's certificate.
@@ -23,9 +23,9 @@ var ErrRevoked = errors.New("the certificate is revoked")
 
 // Certificate describes a certificate of the cluster.
 type Certificate struct {
-	Identity policy.Principal `json:"identity"`
-	Serial   string           `json:"serial"`  // lowercase hexadecimal
-	Expires  time.Time        `json:"expires"` // of the certificate or its CA, whichever is earlier
+	Identity ident.Principal `json:"identity"`
+	Serial   string          `json:"serial"`  // lowercase hexadecimal
+	Expires  time.Time       `json:"expires"` // of the certificate or its CA, whichever is earlier
 }
 
 // Describe returns the certificate at the start of verified chains. It is zero if there is none, or if it has no identity.

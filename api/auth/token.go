@@ -19,7 +19,7 @@ import (
 	"google.golang.org/grpc/metadata"
 
 	"github.com/tidegate/tidegate/internal/config/strict"
-	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/ident"
 )
 
 // TokenFile is the name of the file in a TLS directory that holds a bearer token in place of a certificate and a key.
@@ -66,7 +66,7 @@ func ParseToken(token string) (cluster, name string, err error) {
 
 // TokenBook knows the tokens of the cluster by their hashes.
 type TokenBook interface {
-	Token(name string) (policy.Token, bool)
+	Token(name string) (ident.Token, bool)
 }
 
 // errToken is the one answer to every token that is not good, whatever it lacks.
@@ -89,7 +89,7 @@ func (a *Authenticator) byToken(ctx context.Context) (Identity, int, error) {
 	if cluster != a.Cluster {
 		return Identity{}, 0, fmt.Errorf("cannot use token: %w: it belongs to cluster %q, this is %q", ErrIdentity, cluster, a.Cluster)
 	}
-	hash, known := TokenHash(text), policy.Token{}
+	hash, known := TokenHash(text), ident.Token{}
 	if a.Tokens != nil {
 		known, _ = a.Tokens.Token(name)
 	}
@@ -101,7 +101,7 @@ func (a *Authenticator) byToken(ctx context.Context) (Identity, int, error) {
 }
 
 // tokenIdentity is who calls with a token, if it is good now.
-func (a *Authenticator) tokenIdentity(t *policy.Token) (Identity, int, error) {
+func (a *Authenticator) tokenIdentity(t *ident.Token) (Identity, int, error) {
 	if !t.Good(a.now()) {
 		return Identity{}, 0, errToken
 	}

@@ -12,6 +12,7 @@ import (
 	"github.com/tidegate/tidegate/bgp/wanted"
 	"github.com/tidegate/tidegate/internal/format"
 	"github.com/tidegate/tidegate/policy/attack"
+	"github.com/tidegate/tidegate/policy/ident"
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
@@ -53,7 +54,7 @@ type Document interface {
 }
 
 // CustomerID is the stable name of a customer.
-type CustomerID string
+type CustomerID = ident.CustomerID
 
 // Customer is an organisation that the operator serves, and the space that may be scrubbed for it.
 type Customer struct {
