@@ -39,8 +39,7 @@ linters:
         - fmt.Fprintf
         - fmt.Fprintln
     exhaustive:
-      # A default clause is an answer for the unknown, and the design asks for one
-      # ("unknown means stop"); without default every constant must be named.
+      # A default clause is an answer for the unknown; without one every constant must be named.
       default-signifies-exhaustive: true
     forbidigo:
       analyze-types: true
@@ -104,7 +103,7 @@ linters:
     # Code that bears the "Code generated … DO NOT EDIT." line: its form is protoc's.
     generated: strict
     rules:
-      # The clock is forbidden where the design says "pure", and only there.
+      # The clock is forbidden in the pure packages, and only there.
       - linters: [forbidigo]
         text: this package is pure
         path-except: ^(policy|bgp/flowspec|bgp/wanted|bgp/profile|bgp/render)/

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/tidegate/tidegate/bgp/wanted"
+	"github.com/tidegate/tidegate/internal/atomicfile"
 )
 
 // remindEvery is how often the log is told that the speaker stays out.
@@ -179,8 +180,8 @@ func writeOut(path string, o wanted.Out) error {
 	if err != nil {
 		return fmt.Errorf("cannot write %q: %w", path, err)
 	}
-	if err = ReplaceFile(path, data); errors.Is(err, syscall.ENOSPC) && os.WriteFile(path, nil, 0o600) == nil {
-		return syncDir(filepath.Dir(path)) // an empty file needs no space, and keeps the speaker out too
+	if err = atomicfile.Write(path, data); errors.Is(err, syscall.ENOSPC) && os.WriteFile(path, nil, 0o600) == nil {
+		return atomicfile.SyncDir(filepath.Dir(path)) // an empty file needs no space, and keeps the speaker out too
 	}
 	return err
 }
@@ -193,38 +194,5 @@ func removeOut(path string) error {
 	if err := os.Remove(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("cannot remove the request to stay out: %w", err)
 	}
-	return syncDir(filepath.Dir(path))
-}
-
-// ReplaceFile makes data the content of the file at path, for its owner alone, or leaves it as it is: when it returns nil
-// the content is on the disk, whole.
-func ReplaceFile(path string, data []byte) error {
-	dir := filepath.Dir(path)
-	f, err := os.CreateTemp(dir, filepath.Base(path)+".*")
-	if err != nil {
-		return fmt.Errorf("cannot write %q: %w", path, err)
-	}
-	_, err = f.Write(data)
-	if err == nil {
-		err = f.Sync()
-	}
-	err = errors.Join(err, f.Close())
-	if err == nil {
-		err = os.Rename(f.Name(), path)
-	}
-	if err != nil {
-		return errors.Join(fmt.Errorf("cannot write %q: %w", path, err), os.Remove(f.Name()))
-	}
-	return syncDir(dir)
-}
-
-func syncDir(dir string) error {
-	d, err := os.Open(dir)
-	if err != nil {
-		return fmt.Errorf("cannot sync directory %q: %w", dir, err)
-	}
-	if err := errors.Join(d.Sync(), d.Close()); err != nil {
-		return fmt.Errorf("cannot sync directory %q: %w", dir, err)
-	}
-	return nil
+	return atomicfile.SyncDir(filepath.Dir(path))
 }

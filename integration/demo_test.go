@@ -14,6 +14,7 @@ import (
 	"github.com/chromedp/chromedp"
 
 	"github.com/tidegate/tidegate/integration/routers"
+	"github.com/tidegate/tidegate/internal/sleep"
 )
 
 // TestDemoKeep: the demo passes its checks, and its sign-in URL leads to a first page with the live attacks. `make screenshot` runs it
@@ -32,7 +33,7 @@ func TestDemoKeep(t *testing.T) {
 	instructions := regexp.MustCompile(`(?s)checks passed.*(https://\S+).*TIDEGATE_SERVER=(\S+).*TIDEGATE_TLS_DIR=(\S+).*Ctrl-C`)
 	for kept == nil {
 		printed := strings.Join(demo.Tail(200), "\n")
-		if err := errors.Join(demo.Check(), routers.Pause(ctx, look)); err != nil {
+		if err := errors.Join(demo.Check(), sleep.For(ctx, look)); err != nil {
 			t.Fatalf("%v\n%s", err, printed)
 		}
 		kept = instructions.FindStringSubmatch(printed)
@@ -56,7 +57,7 @@ func TestDemoKeep(t *testing.T) {
 	})
 	if os.Getenv("TIDEGATE_SHOTS") != "" {
 		const untilCurvesShow = 3 * time.Minute
-		if err := routers.Pause(ctx, untilCurvesShow); err != nil {
+		if err := sleep.For(ctx, untilCurvesShow); err != nil {
 			t.Fatal(err)
 		}
 		b.keep("web-ui")

@@ -15,6 +15,7 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/integration/routers"
 	"github.com/tidegate/tidegate/internal/lab/bgprouter"
+	"github.com/tidegate/tidegate/internal/sleep"
 )
 
 // TestLeaderKilled kills the leader in the middle of mitigations. No router may be without any of the rules at any
@@ -189,7 +190,7 @@ func watchTables(t *testing.T, routers []routers.Router, rules []flowspec.Rule) 
 
 // look looks once; it reports whether to go on.
 func (w *tableWatch) look(ctx context.Context, r routers.Router, rules []flowspec.Rule) bool {
-	if err := routers.Pause(ctx, 10*time.Millisecond); err != nil {
+	if err := sleep.For(ctx, 10*time.Millisecond); err != nil {
 		return false
 	}
 	seen, err := r.Table(ctx)

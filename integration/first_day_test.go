@@ -15,6 +15,7 @@ import (
 
 	"github.com/tidegate/tidegate/integration/routers"
 	"github.com/tidegate/tidegate/internal/lab/netns"
+	"github.com/tidegate/tidegate/internal/sleep"
 )
 
 // What docs/how-to/first-day.md promises.
@@ -51,7 +52,7 @@ func TestFirstDay(t *testing.T) {
 			start := time.Now()
 			out := m.typed(ctx, dir, text)
 			for i == len(blocks)-1 && !matches(b.shown, out) { // the page says to look again
-				if err := routers.Pause(ctx, time.Second); err != nil {
+				if err := sleep.For(ctx, time.Second); err != nil {
 					t.Fatalf("%s: %v\n%s", text, err, out)
 				}
 				out = m.typed(ctx, dir, text)

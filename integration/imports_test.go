@@ -29,7 +29,7 @@ const anything = "*"
 // layer is refused, which makes a new room a decision.
 type layer struct {
 	path string
-	// may lists the other layers that it may import: design, "Imports go one way". NAME/... includes those below.
+	// may lists the other layers that it may import (CONTRIBUTING.md, "Imports go one way"). NAME/... includes those below.
 	may []string
 	// pure layers are functions of their arguments: pureStandard and their own libraries
 	// are all that they may import from elsewhere.
@@ -53,6 +53,7 @@ var layers = []layer{
 	// A router's own side of its sessions.
 	{path: "bgp/setup", may: []string{"bgp/flowspec", "bgp/wanted", "bgp/community"}, pure: true},
 	// The decisions, from the ground up.
+	{path: "policy/ident", pure: true},
 	{path: "policy/reason", pure: true},
 	{path: "policy/space", may: []string{"policy/reason", "bgp/flowspec"}, pure: true, libraries: []string{"github.com/gaissmai/bart"}},
 	{path: "policy/table", pure: true},
@@ -132,7 +133,7 @@ var layers = []layer{
 	},
 	// Each package of the API and each internal package has a rule of its own.
 	{path: "api/apitest", may: []string{"bgp/wanted", "controller", "policy", "policy/attack", "policy/reason"}},
-	{path: "api/auth", may: []string{"bgp/flowspec", "internal/config/strict", "policy", "policy/inventory", "proto/tidegate/v1"}},
+	{path: "api/auth", may: []string{"bgp/flowspec", "internal/config/strict", "proto/tidegate/v1"}},
 	{path: "api/auth/pki", may: []string{"api/auth", "internal/config/strict"}},
 	{path: "api/client", may: []string{"api/auth", "proto/tidegate/v1"}},
 	{path: "api/desk", may: []string{
@@ -229,6 +230,8 @@ var layers = []layer{
 	{path: "internal/report", may: []string{"internal/format", "internal/report/plot", "proto/tidegate/v1"}},
 	{path: "internal/report/plot", may: []string{"internal/format", "proto/tidegate/v1"}},
 	{path: "internal/signing"},
+	{path: "internal/atomicfile"},
+	{path: "internal/sleep"},
 	{path: "internal/telemetry", may: []string{"bgp/flowspec"}},
 	{path: "internal/telemetry/gnmi", may: []string{"bgp/flowspec", "internal/telemetry"}},
 	{path: "internal/telemetry/snmp", may: []string{"bgp/flowspec", "internal/flow", "internal/telemetry", "policy"}},
@@ -259,7 +262,7 @@ var layers = []layer{
 }
 
 // helpers are small packages that import nothing of ours. Every layer may use them; a pure layer only the pure ones.
-var helpers = []string{"internal/flow/unknown", "internal/format"}
+var helpers = []string{"internal/atomicfile", "internal/flow/unknown", "internal/format", "internal/sleep", "policy/ident"}
 
 // pureStandard is what a pure package may use of the standard library: no I/O, no clock to
 // read (time is there for durations; the linter forbids time.Now), no randomness, no
@@ -329,7 +332,7 @@ func violations(pkg listed) []string {
 	path := strings.TrimPrefix(pkg.ImportPath, modulePath)
 	from, ok := layerOf(path)
 	if !ok {
-		return []string{fmt.Sprintf("%s is in no layer: add it to the design and to this table, or move it", pkg.ImportPath)}
+		return []string{fmt.Sprintf("%s is in no layer: add it to this table and to CONTRIBUTING.md, or move it", pkg.ImportPath)}
 	}
 	var found []string
 	for _, imp := range pkg.Imports {
@@ -445,6 +448,40 @@ func TestImports(t *testing.T) {
 	}
 }
 
+// dependencies returns all that a package of ours links, directly or not.
+func dependencies(t *testing.T, pkg string) []string {
+	t.Helper()
+	out, err := exec.CommandContext(t.Context(), "go", "list", "-deps", modulePath+pkg).Output()
+	if err != nil {
+		t.Fatalf("cannot list the dependencies of %s: %v", pkg, err)
+	}
+	list := strings.Fields(string(out))
+	if !slices.Contains(list, modulePath+"api/auth") {
+		t.Fatalf("the dependencies of %s lack api/auth: %q", pkg, list)
+	}
+	return list
+}
+
+func TestBinaryLinksNoTestCode(t *testing.T) {
+	embeddedFiles := []string{"integration/lab", "integration/lab/scenarios"}
+	for _, dependency := range dependencies(t, "cmd/tidegate") {
+		path, ours := strings.CutPrefix(dependency, modulePath)
+		forTests := below(path, "integration") || strings.HasSuffix(path, "test")
+		if ours && forTests && !slices.Contains(embeddedFiles, path) {
+			t.Errorf("the binary links %s, which is for tests", path)
+		}
+	}
+}
+
+func TestClientLinksNoPolicyEngine(t *testing.T) {
+	for _, dependency := range dependencies(t, "api/client") {
+		engine := below(dependency, modulePath+"policy") && dependency != modulePath+"policy/ident"
+		if engine || below(dependency, "cel.dev") {
+			t.Errorf("api/client links %s, and so does every detector that uses it", dependency)
+		}
+	}
+}
+
 func TestPurePackagesStartNoGoroutine(t *testing.T) {
 	checked := 0
 	for _, pkg := range listPackages(t) {
@@ -480,7 +517,7 @@ func TestTopFolders(t *testing.T) {
 		}
 		names[e.Name()] = true
 		if !slices.Contains(topFolders, e.Name()) {
-			t.Errorf("%s: no such folder in the design; it must earn itself there and in this list", e.Name())
+			t.Errorf("%s: no such top-level folder is allowed: move it, or add it to topFolders", e.Name())
 		}
 	}
 	if !names["bgp"] || !names["integration"] {
@@ -628,11 +665,11 @@ func TestImportRulesBite(t *testing.T) {
 		},
 		{
 			name: "a room that nobody drew", path: "util",
-			want: []string{modulePath + "util is in no layer: add it to the design and to this table, or move it"},
+			want: []string{modulePath + "util is in no layer: add it to this table and to CONTRIBUTING.md, or move it"},
 		},
 		{
 			name: "a name that only begins like a layer", path: "policymaker",
-			want: []string{modulePath + "policymaker is in no layer: add it to the design and to this table, or move it"},
+			want: []string{modulePath + "policymaker is in no layer: add it to this table and to CONTRIBUTING.md, or move it"},
 		},
 		{
 			name: "an import of such a room", path: "internal/node", imp: []string{modulePath + "util"},

@@ -16,6 +16,7 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/bgp/wanted"
 	"github.com/tidegate/tidegate/integration/routers"
+	"github.com/tidegate/tidegate/internal/sleep"
 )
 
 // refusedSessions are ways in which FRR, BIRD and gobgpd refuse a neighbour that says its name rightly. Each has an address of
@@ -145,7 +146,7 @@ func TestRefusedSessions(t *testing.T) {
 	}
 	eventually(t, "the status says what to change", said)
 	for range 20 { // the next attempts
-		if err := errors.Join(routers.Pause(t.Context(), 200*time.Millisecond), said(t.Context())); err != nil {
+		if err := errors.Join(sleep.For(t.Context(), 200*time.Millisecond), said(t.Context())); err != nil {
 			t.Fatal(err)
 		}
 	}

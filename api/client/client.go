@@ -29,6 +29,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/tidegate/tidegate/api/auth"
+	"github.com/tidegate/tidegate/internal/sleep"
 	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -143,11 +144,11 @@ func (c *Client) Report(ctx context.Context, signals ...*tidegatev1.Signal) ([]*
 		default:
 			last = err
 		}
-		if err := sleep(ctx, wait); err != nil {
+		if sleep.For(ctx, wait) != nil {
 			if out[left[0]] == nil {
 				out = nil
 			}
-			return out, fmt.Errorf("%w: %w", err, last)
+			return out, fmt.Errorf("%w: %w", ctx.Err(), last)
 		}
 	}
 }
@@ -184,17 +185,6 @@ func place(verdicts []*tidegatev1.Verdict, at []int, out []*tidegatev1.Verdict) 
 		}
 	}
 	return again, wait
-}
-
-func sleep(ctx context.Context, d time.Duration) error {
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-ctx.Done():
-		return ctx.Err()
-	case <-t.C:
-		return nil
-	}
 }
 
 // once has one server judge signals.

@@ -2,7 +2,6 @@ package desk
 
 import (
 	"cmp"
-	"fmt"
 	"strings"
 
 	"github.com/tidegate/tidegate/internal/format"
@@ -86,17 +85,8 @@ func unstopped(a *pb.Attack) bool {
 
 const unknown = "unknown"
 
-// percent never rounds to none or to all.
-func percent(share float64) string {
-	switch {
-	case share > 0 && share < 0.01:
-		return "<1\u00a0%"
-	case share > 0.99 && share < 1:
-		return ">99\u00a0%"
-	default:
-		return fmt.Sprintf("%.0f\u00a0%%", 100*share)
-	}
-}
+// percent keeps a number and its sign on one line.
+func percent(share float64) string { return strings.ReplaceAll(format.Percent(share), " ", "\u00a0") }
 
 // Rate is the inbound rate.
 func (f figures) Rate() string { return cmp.Or(format.KnownRate(f.Inbound), unknown) }

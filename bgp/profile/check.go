@@ -2,7 +2,6 @@ package profile
 
 import (
 	"fmt"
-	"slices"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
 )
@@ -182,9 +181,4 @@ func (p *Profile) Admit(acceptUntested bool) (Finding, bool) {
 		Text: fmt.Sprintf("profile %q is untested: what it says is published or assumed, no run is recorded", p.Name),
 		Fix:  "record a run (docs/how-to/record-a-router-run), or set accept_untested: true, or apply with --accept-untested",
 	}, false
-}
-
-// Splittable reports whether all findings may be mended by Split.
-func Splittable(findings []Finding) bool {
-	return !slices.ContainsFunc(findings, func(f Finding) bool { return !f.Splits })
 }

@@ -175,13 +175,7 @@ func TestSplit(t *testing.T) {
 			if diff := cmp.Diff(want, got); diff != "" {
 				t.Errorf("pieces (-want +got):\n%s", diff)
 			}
-			if Policers(pieces) != len(pieces) {
-				t.Errorf("%d policers of %d pieces", Policers(pieces), len(pieces))
-			}
 		})
-	}
-	if n := Policers([]flowspec.Rule{mustRule(t, dst+"=> discard")}); n != 0 {
-		t.Errorf("a discard counts as %d policers", n)
 	}
 }
 

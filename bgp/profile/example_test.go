@@ -66,12 +66,12 @@ func ExampleProfile_Split() {
 		return
 	}
 	pieces, err := p.Split(r)
-	fmt.Println(len(pieces), profile.Policers(pieces), err) // two policers: whoever wants 10Mbps in all halves the rate
+	fmt.Println(len(pieces), err) // two policers: whoever wants 10Mbps in all halves the rate
 	for _, piece := range pieces {
 		fmt.Println(piece)
 	}
 	// Output:
-	// 2 2 <nil>
+	// 2 <nil>
 	// dst 203.0.113.0/24 proto udp dport 53 => rate 10Mbps
 	// dst 203.0.113.0/24 proto udp sport 53 => rate 10Mbps
 }

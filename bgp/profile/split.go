@@ -14,7 +14,7 @@ const maxPieces = 64
 // port, long lists into several, flags into one mask each. The error is a Finding that says what cannot be split.
 //
 // Each piece bears r's own actions. If they police a rate, every piece is a policer of its own and together they let
-// through so many times the rate: the caller divides it (see Policers). Pieces of "port" overlap, since a packet may have
+// through so many times the rate: the caller divides it. Pieces of "port" overlap, since a packet may have
 // the port on both sides; where a rule lets later rules act (traffic-action continue) such a packet would be acted on
 // twice, so that this split is refused. No other pieces overlap.
 //
@@ -69,20 +69,6 @@ func tooMany(p *Profile, m flowspec.Match) Finding {
 		Code: CodeValues, Text: fmt.Sprintf("%q would have to be split into more than %d rules for %s", m.String(), maxPieces, p.Name),
 		Fix: "shorten the lists",
 	}
-}
-
-// Policers returns how many of the rules police a rate: so many times the rate passes, unless the caller divides it.
-func Policers(rules []flowspec.Rule) int {
-	n := 0
-	for _, r := range rules {
-		for _, a := range r.Actions {
-			if (a.Type == flowspec.TrafficRateBytes || a.Type == flowspec.TrafficRatePackets) && a.Rate > 0 {
-				n++
-				break
-			}
-		}
-	}
-	return n
 }
 
 func continues(r flowspec.Rule) bool {

@@ -13,6 +13,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/tidegate/tidegate/internal/atomicfile"
 	"github.com/tidegate/tidegate/policy"
 )
 
@@ -378,7 +379,7 @@ func (w *Writer) head(f *os.File, b Begin) (err error) {
 	if w.enc, err = NewEncoder(f, b); err != nil {
 		return err
 	}
-	return syncDir(w.cfg.Dir)
+	return atomicfile.SyncDir(w.cfg.Dir)
 }
 
 // forget removes the oldest files beyond those that are kept.
@@ -395,13 +396,4 @@ func (w *Writer) forget() error {
 		w.log.Info("removed the oldest audit file", "file", f)
 	}
 	return nil
-}
-
-// syncDir brings a new name to the disk.
-func syncDir(dir string) error {
-	d, err := os.Open(dir)
-	if err != nil {
-		return fmt.Errorf("cannot open audit directory: %w", err)
-	}
-	return errors.Join(d.Sync(), d.Close())
 }

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/tidegate/tidegate/integration/routers"
+	"github.com/tidegate/tidegate/internal/sleep"
 )
 
 // Fault is one way in which things break.
@@ -200,7 +201,7 @@ func killControllers(ctx context.Context, w *World) error {
 	for _, n := range w.nodes {
 		n.process.Kill()
 	}
-	if err := routers.Pause(ctx, 3*time.Second); err != nil {
+	if err := sleep.For(ctx, 3*time.Second); err != nil {
 		return err
 	}
 	order := w.rng.Perm(len(w.nodes))
@@ -216,7 +217,7 @@ const settled = 500 * time.Millisecond
 func killAll(ctx context.Context, w *World) error {
 	defer w.impair("all processes killed", all)()
 	w.work.calls.Lock()
-	err := routers.Pause(ctx, settled)
+	err := sleep.For(ctx, settled)
 	defer w.book.during(&w.book.dark, "all processes killed", all)()
 	for _, n := range w.nodes {
 		err = errors.Join(err, signal(n, syscall.SIGKILL))
@@ -286,7 +287,7 @@ func (w *World) gone(ctx context.Context, at netip.Addr, t time.Time) error {
 func stopLeader(ctx context.Context, w *World) error {
 	return w.onLeader(ctx, "stopped", func(leader *node) error {
 		err := signal(leader, syscall.SIGSTOP)
-		err = errors.Join(err, w.lost(ctx, time.Now()), w.work.newLink(ctx), routers.Pause(ctx, 2*time.Second))
+		err = errors.Join(err, w.lost(ctx, time.Now()), w.work.newLink(ctx), sleep.For(ctx, 2*time.Second))
 		return errors.Join(err, signal(leader, syscall.SIGCONT), w.calm(ctx))
 	})
 }

@@ -17,6 +17,7 @@ import (
 
 	"github.com/tidegate/tidegate/integration/routers"
 	"github.com/tidegate/tidegate/internal/config/manifest"
+	"github.com/tidegate/tidegate/internal/sleep"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -178,7 +179,7 @@ func restartAlone(diskFull bool) impairment {
 			defer func() { err = errors.Join(err, n.site.Do(func() error { return os.Remove(filler) })) }()
 		}
 		return errors.Join(err, n.site.Filter("tcp dport 7500"), during(), isolate(ctx, w, n, func() error {
-			return errors.Join(signalSpeaker(n, syscall.SIGKILL), routers.Pause(ctx, 5*time.Second))
+			return errors.Join(signalSpeaker(n, syscall.SIGKILL), sleep.For(ctx, 5*time.Second))
 		}))
 	}
 }

@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/tidegate/tidegate/integration/routers"
+	"github.com/tidegate/tidegate/internal/sleep"
 )
 
 // roomLasts is how long a log may go on in the room that its files have.
@@ -37,7 +38,7 @@ func fillDisk(ctx context.Context, w *World) error {
 			}
 			return nil
 		})
-		err = errors.Join(err, stalled, w.work.newLink(ctx), routers.Pause(ctx, 6*time.Second))
+		err = errors.Join(err, stalled, w.work.newLink(ctx), sleep.For(ctx, 6*time.Second))
 		_, silent := w.written(ctx, time.Now())
 		err = errors.Join(err, silent)
 		if e := leader.site.Do(func() error { return os.Remove(filler) }); e != nil {

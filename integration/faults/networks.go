@@ -9,6 +9,7 @@ import (
 
 	"github.com/tidegate/tidegate/integration/routers"
 	"github.com/tidegate/tidegate/internal/lab/bgprouter"
+	"github.com/tidegate/tidegate/internal/sleep"
 )
 
 // silence lets nodes lose what matches of the packets that others send them, until the returned function is called. That fails
@@ -42,7 +43,7 @@ func (w *World) cut(ctx context.Context, deaf map[*node][]*node) error {
 	if err != nil {
 		return err
 	}
-	return errors.Join(w.lost(ctx, time.Now()), w.work.newLink(ctx), routers.Pause(ctx, 2*time.Second), end(), w.calm(ctx))
+	return errors.Join(w.lost(ctx, time.Now()), w.work.newLink(ctx), sleep.For(ctx, 2*time.Second), end(), w.calm(ctx))
 }
 
 // isolateLeader cuts the leader off from the other nodes; clients and routers reach it.
@@ -87,7 +88,7 @@ func bridgePartition(ctx context.Context, w *World) error {
 		return err
 	}
 	_, err = w.written(ctx, time.Now())
-	return errors.Join(err, w.work.newLink(ctx), routers.Pause(ctx, 2*time.Second), end(), w.calm(ctx))
+	return errors.Join(err, w.work.newLink(ctx), sleep.For(ctx, 2*time.Second), end(), w.calm(ctx))
 }
 
 // term is the one in which the leader leads.
@@ -122,7 +123,7 @@ func loseTenth(ctx context.Context, w *World) error {
 	if err != nil {
 		return err
 	}
-	err = routers.Pause(ctx, 8*time.Second)
+	err = sleep.For(ctx, 8*time.Second)
 	after, e := w.term(ctx)
 	w.cfg.Log("  terms begun in 8 s under loss: %d", after-before)
 	_, silent := w.written(ctx, time.Now())
@@ -180,7 +181,7 @@ func sendMalformed(ctx context.Context, w *World) error {
 					return fmt.Errorf("update %d: %w", i+j, err)
 				}
 			}
-			return errors.Join(routers.Pause(ctx, 200*time.Millisecond), w.calm(ctx))
+			return errors.Join(sleep.For(ctx, 200*time.Millisecond), w.calm(ctx))
 		}()
 		if err != nil {
 			return fmt.Errorf("after update %d: %w", i, err)

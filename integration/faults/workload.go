@@ -14,7 +14,7 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/types/known/durationpb"
 
-	"github.com/tidegate/tidegate/integration/routers"
+	"github.com/tidegate/tidegate/internal/sleep"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -325,7 +325,7 @@ func (l *workload) call(ctx context.Context, client int, f func(context.Context,
 			l.w.book.problem("client %d: %v within %v; last: %v", client, errUnanswered, settleWithin, err)
 			return nil, errUnanswered
 		}
-		if routers.Pause(ctx, 50*time.Millisecond) != nil {
+		if sleep.For(ctx, 50*time.Millisecond) != nil {
 			return nil, ctx.Err()
 		}
 	}

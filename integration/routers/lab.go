@@ -173,19 +173,6 @@ func Until(ctx context.Context, every time.Duration, cond func(context.Context) 
 	}
 }
 
-// Pause waits that long, and returns early with ctx's error when ctx is done. It spares a router that is looked at
-// again and again; it is no way of waiting for something to happen (Until).
-func Pause(ctx context.Context, d time.Duration) error {
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-t.C:
-		return nil
-	case <-ctx.Done():
-		return context.Cause(ctx)
-	}
-}
-
 // Check is an error if the process that was started last under that name is gone, or if there is none.
 func (l *Lab) Check(name string) error {
 	l.mu.Lock()

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/internal/sleep"
 )
 
 // Heard is one event at a router that records.
@@ -247,7 +248,7 @@ func (t *tail) read() {
 // ahead of the last, and never the other way round. A line that cannot be read ends it with an event of no neighbour, which
 // nobody can take for a rule.
 func follow(ctx context.Context, heard func(Heard), files ...*tail) {
-	for Pause(ctx, followEvery) == nil {
+	for sleep.For(ctx, followEvery) == nil {
 		for _, t := range slices.Backward(files) {
 			t.read()
 		}

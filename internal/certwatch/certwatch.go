@@ -8,6 +8,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"log/slog"
 	"maps"
@@ -19,6 +20,7 @@ import (
 	"time"
 
 	"github.com/tidegate/tidegate/api/auth"
+	"github.com/tidegate/tidegate/internal/atomicfile"
 	"github.com/tidegate/tidegate/policy"
 )
 
@@ -130,13 +132,9 @@ func (w *Watcher) save() {
 	if !changed {
 		return
 	}
-	data, err := json.Marshal(w.InUse())
-	if err == nil {
-		err = os.WriteFile(w.path+".new", data, 0o600)
-	}
-	if err == nil {
-		err = os.Rename(w.path+".new", w.path)
-	}
+	err := atomicfile.Stream(w.path, atomicfile.NoSync, func(out io.Writer) error {
+		return json.NewEncoder(out).Encode(w.InUse())
+	})
 	if err != nil {
 		w.log.Warn("cannot save the list of certificates in use", "error", err)
 	}

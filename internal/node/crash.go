@@ -19,6 +19,7 @@ import (
 
 	"github.com/tidegate/tidegate/bgp"
 	"github.com/tidegate/tidegate/bgp/wanted"
+	"github.com/tidegate/tidegate/internal/atomicfile"
 )
 
 // A message from a router may crash the speaker: GoBGP decodes it in a goroutine of its own, where nobody can recover. The
@@ -68,7 +69,7 @@ func newCrashWatch(dir string, log *slog.Logger, now func() time.Time) (*crashWa
 		log.Error("cannot read why the last speaker crashed", "err", err)
 	}
 	if len(text) > 0 {
-		if err := bgp.ReplaceFile(lastCrashFile(dir), text); err != nil {
+		if err := atomicfile.Write(lastCrashFile(dir), text); err != nil {
 			log.Error("cannot save the report of the last crash", "err", err)
 		}
 		w.blame(text, engines, now())
@@ -108,7 +109,7 @@ func (w *crashWatch) read(file string, into any) {
 func (w *crashWatch) write(file string, v any) {
 	data, err := json.Marshal(v)
 	if err == nil {
-		err = bgp.ReplaceFile(file, append(data, '\n'))
+		err = atomicfile.Write(file, append(data, '\n'))
 	}
 	if err != nil {
 		w.log.Error("cannot record which router to blame for a crash", "file", file, "err", err)
@@ -161,7 +162,7 @@ func (w *crashWatch) release(router string) (what string, was bool, err error) {
 	}
 	data, err := json.Marshal(left)
 	if err == nil {
-		err = bgp.ReplaceFile(crashesFile(w.dir), append(data, '\n'))
+		err = atomicfile.Write(crashesFile(w.dir), append(data, '\n'))
 	}
 	if err != nil {
 		return "", true, fmt.Errorf("cannot forget the crashes of %q: %w", router, err)

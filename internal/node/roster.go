@@ -9,8 +9,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/tidegate/tidegate/bgp"
 	"github.com/tidegate/tidegate/bgp/remote"
+	"github.com/tidegate/tidegate/internal/atomicfile"
 )
 
 // roster is who belongs to the cluster, as this node's speaker knows it. The node's file has the members with which the cluster
@@ -79,7 +79,7 @@ func (r *roster) others() []remote.Other {
 func (r *roster) keep(list []Member) error {
 	data, err := json.Marshal(list)
 	if err == nil {
-		err = bgp.ReplaceFile(r.cfg.rosterFile(), data)
+		err = atomicfile.Write(r.cfg.rosterFile(), data)
 	}
 	return err
 }

@@ -3,6 +3,7 @@ package report
 import (
 	"cmp"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/tidegate/tidegate/internal/format"
@@ -54,17 +55,12 @@ func outcome(s Source, curve *Traffic) Outcome {
 
 const unknown = "unknown"
 
-// percent never rounds to all or nothing.
+// percent spells the signs out, which Markdown would have to escape.
 func percent(share *float64) string {
-	switch {
-	case share == nil:
+	if share == nil {
 		return unknown
-	case *share > 0 && *share < 0.01:
-		return "under 1 %"
-	case *share > 0.99 && *share < 1:
-		return "over 99 %"
 	}
-	return fmt.Sprintf("%.0f %%", 100**share)
+	return strings.NewReplacer("<", "under ", ">", "over ").Replace(format.Percent(*share))
 }
 
 func estimate(text string, estimated bool) string {

@@ -13,6 +13,8 @@ import (
 	"strings"
 	"syscall"
 	"time"
+
+	"github.com/tidegate/tidegate/internal/atomicfile"
 )
 
 // Store remembers which attack each victim is under, in a directory of one file for each. Processes that FastNetMon
@@ -132,41 +134,17 @@ func (e *entry) save() error {
 		if err := os.Remove(e.path); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return fmt.Errorf("cannot forget an attack: %w", err)
 		}
-		return syncDir(filepath.Dir(e.path))
+		return atomicfile.SyncDir(filepath.Dir(e.path))
 	}
 	e.Active, e.Ending = e.Active[max(len(e.Active)-maxAttacks, 0):], e.Ending[max(len(e.Ending)-maxAttacks, 0):]
 	b, err := json.Marshal(e.memory)
 	if err == nil {
-		err = writeFile(e.path, append(b, '\n'))
+		err = atomicfile.Write(e.path, append(b, '\n'))
 	}
 	if err != nil {
 		return fmt.Errorf("cannot remember an attack: %w", err)
 	}
 	return nil
-}
-
-func writeFile(path string, b []byte) error {
-	tmp := path + ".new" // only one process writes it: the lock is held
-	f, err := os.OpenFile(tmp, os.O_CREATE|os.O_WRONLY|os.O_TRUNC, memoryMode)
-	if err != nil {
-		return err
-	}
-	_, err = f.Write(b)
-	if err = errors.Join(err, f.Sync(), f.Close()); err != nil {
-		return errors.Join(err, os.Remove(tmp))
-	}
-	if err := os.Rename(tmp, path); err != nil {
-		return err
-	}
-	return syncDir(filepath.Dir(path))
-}
-
-func syncDir(dir string) error {
-	d, err := os.Open(dir)
-	if err != nil {
-		return err
-	}
-	return errors.Join(d.Sync(), d.Close())
 }
 
 // close gives the lock back.

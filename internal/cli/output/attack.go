@@ -143,12 +143,9 @@ func share(v *float64, estimated bool) cell {
 		return cell{text: "-"}
 	}
 	if estimated {
-		return cell{text: fmt.Sprintf("~%.0f %%", 100**v)}
+		return cell{text: "~" + format.Percent(*v)}
 	}
-	if 0 < *v && *v < 0.01 {
-		return cell{text: "<1 %"}
-	}
-	return cell{text: fmt.Sprintf("%.0f %%", 100**v)}
+	return cell{text: format.Percent(*v)}
 }
 
 // heldBy is what holds an attack.

@@ -140,8 +140,8 @@ func (d *demo) checkEffect(m measurement, subject string) error {
 		subject, percent(stopped), percent(kept), percent(target))
 }
 
-// percent rounds down, so that 100 % means all.
-func percent(share float64) string { return fmt.Sprintf("%.0f %%", math.Floor(100*share)) }
+// percent rounds down, so that "at least" stays true.
+func percent(share float64) string { return format.Percent(math.Floor(100*share) / 100) }
 
 // summary prints the outcome of the whole demo.
 func (d *demo) summary() {

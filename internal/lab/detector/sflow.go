@@ -10,6 +10,7 @@ import (
 	"net/netip"
 	"time"
 
+	"github.com/tidegate/tidegate/internal/lab/sim"
 	"github.com/tidegate/tidegate/internal/lab/traffic"
 )
 
@@ -27,7 +28,8 @@ func (s SFlow) Run(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("cannot export sFlow to %s: %w", s.Collector, err)
 	}
-	began, sequence := time.Now(), uint32(0)
+	began := time.Now()
+	sequence := 0
 	err = traffic.Capture(ctx, s.Interfaces, func(at time.Time, packet []byte) {
 		const shortestHeader = 20
 		if len(packet) >= shortestHeader && rand.N(s.Rate) == 0 {
@@ -39,22 +41,23 @@ func (s SFlow) Run(ctx context.Context) error {
 }
 
 // datagram is one flow sample with the first bytes of an IP packet in an Ethernet frame.
-func (s SFlow) datagram(sequence uint32, uptime time.Duration, packet []byte) []byte {
-	const ethernet, checksum, input, output = 14, 4, 1, 2
-	etherType, length := uint16(0x0800), uint32(binary.BigEndian.Uint16(packet[2:]))
+func (s SFlow) datagram(sequence int, uptime time.Duration, packet []byte) []byte {
+	const (
+		macAddresses = 12
+		ipv6Header   = 40
+		input        = 1
+		output       = 2
+	)
+	etherType := uint16(0x0800)
+	length := int(binary.BigEndian.Uint16(packet[2:]))
 	if packet[0]>>4 == 6 {
-		etherType, length = 0x86dd, 40+uint32(binary.BigEndian.Uint16(packet[4:]))
+		etherType = 0x86dd
+		length = ipv6Header + int(binary.BigEndian.Uint16(packet[4:]))
 	}
-	header := append(binary.BigEndian.AppendUint16(make([]byte, ethernet-2), etherType), packet...)
-	size := uint32(len(header))
-	padded := (size + 3) &^ 3
-	var out []byte
-	for _, word := range []uint32{
-		5, 1, binary.BigEndian.Uint32(s.Agent.AsSlice()), 0, sequence, uint32(uptime.Milliseconds()), 1, // datagram
-		1, 56 + padded, sequence, input, s.Rate, sequence * s.Rate, 0, input, output, 1, // flow sample
-		1, 16 + padded, 1, ethernet + length + checksum, checksum, size, // raw packet header
-	} {
-		out = binary.BigEndian.AppendUint32(out, word)
+	ethernet := binary.BigEndian.AppendUint16(make([]byte, macAddresses), etherType)
+	sample := sim.FlowSample{
+		Sequence: sequence, Source: input, Rate: int(s.Rate), Pool: sequence * int(s.Rate), Input: input, Output: output,
+		Header: append(ethernet, packet...), Length: len(ethernet) + length,
 	}
-	return append(append(out, header...), make([]byte, padded-size)...)
+	return sim.SFlow{Agent: s.Agent, Sequence: sequence, Uptime: uptime, Samples: []sim.FlowSample{sample}}.Bytes()
 }

@@ -13,6 +13,7 @@ import (
 
 	"github.com/tidegate/tidegate/internal/lab/detector"
 	"github.com/tidegate/tidegate/internal/lab/topology"
+	"github.com/tidegate/tidegate/internal/sleep"
 )
 
 // binary is the program as the nodes see it.
@@ -84,7 +85,7 @@ func (p *play) fastNetMon(ctx context.Context, node *topology.Node) (*process, e
 		return nil, err
 	}
 	go p.watchBans(ctx, filepath.Join(f.Dir, "attacks"))
-	return started, wait(ctx, warm)
+	return started, sleep.For(ctx, warm)
 }
 
 // watchBans tells when FastNetMon has called: before anything is sent, a file about the victim is written.

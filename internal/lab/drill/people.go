@@ -9,6 +9,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/tidegate/tidegate/internal/sleep"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -28,7 +29,7 @@ func (p *play) call(ctx context.Context, c *CallStep) error {
 			return err
 		}
 		over := at + Offset(c.Within)
-		if err := wait(ctx, time.Duration(over-p.now())); err != nil {
+		if err := sleep.For(ctx, time.Duration(over-p.now())); err != nil {
 			return err
 		}
 		p.nothingDone(called, over)
@@ -37,7 +38,7 @@ func (p *play) call(ctx context.Context, c *CallStep) error {
 	if p.arena.cfg.People {
 		return nil
 	}
-	if err := wait(ctx, playsAfter); err != nil {
+	if err := sleep.For(ctx, playsAfter); err != nil {
 		return err
 	}
 	if err := p.act(ctx, c); err != nil {

@@ -16,6 +16,7 @@ import (
 
 	"github.com/tidegate/tidegate/internal/cli/client"
 	"github.com/tidegate/tidegate/internal/lab/traffic"
+	"github.com/tidegate/tidegate/internal/sleep"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -201,7 +202,7 @@ func (p *play) run(ctx context.Context, standard []Flowing) error {
 	if err := begin(ctx, append(listening, p.detector)); err != nil {
 		return err
 	}
-	if err := wait(ctx, settle); err != nil {
+	if err := sleep.For(ctx, settle); err != nil {
 		return err
 	}
 	p.began = time.Now()
@@ -221,7 +222,7 @@ func (p *play) run(ctx context.Context, standard []Flowing) error {
 	for _, step := range s.Steps {
 		steps.Go(func() { p.fail(p.step(ctx, step)) })
 	}
-	err = wait(ctx, time.Until(p.began.Add(s.Lasts)))
+	err = sleep.For(ctx, time.Until(p.began.Add(s.Lasts)))
 	steps.Wait()
 	err = errors.Join(err, drain(sending))
 	stop()
@@ -286,21 +287,9 @@ func drain(all []*process) error {
 	return errors.Join(errs...)
 }
 
-// wait returns early, with an error, when ctx ends.
-func wait(ctx context.Context, d time.Duration) error {
-	t := time.NewTimer(max(d, 0))
-	defer t.Stop()
-	select {
-	case <-ctx.Done():
-		return context.Cause(ctx)
-	case <-t.C:
-		return nil
-	}
-}
-
 // step does one thing of the timeline at its time. Attacks are in the files of the senders.
 func (p *play) step(ctx context.Context, s Step) error {
-	if err := wait(ctx, time.Until(p.began.Add(s.At))); err != nil {
+	if err := sleep.For(ctx, time.Until(p.began.Add(s.At))); err != nil {
 		return err
 	}
 	switch {
@@ -375,7 +364,7 @@ func (p *play) fault(ctx context.Context, f *FaultStep) error {
 	if f.Lasts == 0 {
 		return nil
 	}
-	if err := wait(ctx, f.Lasts); err != nil {
+	if err := sleep.For(ctx, f.Lasts); err != nil {
 		return err
 	}
 	if err := whole(ctx); err != nil {

@@ -125,18 +125,6 @@ func Record(f Flow) []byte {
 	return u16(u32(b, int(f.Input), int(f.Output), int(f.Packets), int(f.Bytes)), int(f.Sampler))
 }
 
-// Sampled is a datagram of sFlow v5 with one sample for each beginning of an Ethernet frame.
-func Sampled(agent netip.Addr, rate, input int, frames ...[]byte) []byte {
-	b := append(u32(nil, 5, 1), agent.AsSlice()...)
-	b = u32(b, 0, 0, 0, len(frames))
-	for _, f := range frames {
-		padded := (len(f) + 3) / 4 * 4
-		b = u32(b, 1, 32+8+16+padded, 0, 0, rate, 0, 0, input, 0, 1, 1, 16+padded, 1, len(f)+4, 4, len(f))
-		b = append(append(b, f...), make([]byte, padded-len(f))...)
-	}
-	return b
-}
-
 // Frame is an Ethernet frame with headers and so much payload, which is not filled in. Between are tags in front of the IP header.
 func Frame(f Flow, payload int, between ...byte) []byte {
 	b := append(make([]byte, 12, 128), between...)

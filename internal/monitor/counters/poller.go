@@ -10,6 +10,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/tidegate/tidegate/bgp/wanted"
+	"github.com/tidegate/tidegate/internal/sleep"
 	"github.com/tidegate/tidegate/internal/telemetry"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/inventory"
@@ -100,20 +101,11 @@ func (p *Poller) Run(ctx context.Context) error {
 // await waits until this node leads, or until it does not. It returns false when ctx ends.
 func (p *Poller) await(ctx context.Context, leads bool) bool {
 	for p.deps.Leads() != leads {
-		if !sleep(ctx, leaderCheck) {
+		if sleep.For(ctx, leaderCheck) != nil {
 			return false
 		}
 	}
 	return ctx.Err() == nil
-}
-
-func sleep(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-ctx.Done():
-		return false
-	case <-time.After(d):
-		return true
-	}
 }
 
 // follow polls one router until ctx ends, first after a pause that spreads the routers over the interval.
@@ -121,7 +113,7 @@ func (p *Poller) follow(ctx context.Context, t *Target, pause time.Duration) {
 	defer t.Reader.Close()
 	var history tracker
 	var answered *time.Duration
-	for failures := 0; sleep(ctx, pause); {
+	for failures := 0; sleep.For(ctx, pause) == nil; {
 		slots := p.polls
 		if failures > 0 {
 			slots = p.retries

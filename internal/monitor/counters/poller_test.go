@@ -23,6 +23,7 @@ import (
 	"github.com/tidegate/tidegate/controller"
 	"github.com/tidegate/tidegate/integration/faketime"
 	"github.com/tidegate/tidegate/internal/monitor/traffic"
+	"github.com/tidegate/tidegate/internal/sleep"
 	"github.com/tidegate/tidegate/internal/telemetry"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
@@ -318,7 +319,7 @@ func TestDeadRouters(t *testing.T) {
 		running.Go(func() { _ = p.Run(ctx) })
 		defer running.Wait()
 		defer stop()
-		pass := func(d time.Duration) { sleep(ctx, d); synctest.Wait() }
+		pass := func(d time.Duration) { _ = sleep.For(ctx, d); synctest.Wait() }
 
 		pass(3 * time.Minute) // each has failed once
 		before := answers.Load()

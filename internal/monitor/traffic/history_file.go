@@ -14,6 +14,8 @@ import (
 	"os"
 	"slices"
 	"time"
+
+	"github.com/tidegate/tidegate/internal/atomicfile"
 )
 
 const (
@@ -129,14 +131,4 @@ func (f *File) Run(ctx context.Context) error {
 	}
 }
 
-// save does not sync, which would delay the raft log on the same disk.
-func (f *File) save() error {
-	out, err := os.OpenFile(f.path+".new", os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
-	if err != nil {
-		return err
-	}
-	if err := errors.Join(f.book.Save(out), out.Close()); err != nil {
-		return errors.Join(err, os.Remove(out.Name()))
-	}
-	return os.Rename(out.Name(), f.path)
-}
+func (f *File) save() error { return atomicfile.Stream(f.path, atomicfile.NoSync, f.book.Save) }

@@ -4,10 +4,10 @@ import (
 	"fmt"
 	"net/netip"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
+	"github.com/tidegate/tidegate/internal/format"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/inventory"
@@ -141,14 +141,10 @@ func acts(m *policy.Mitigation) bool { return m.Announced() && m.Step >= 0 && !m
 
 // Percent is a share in words.
 func Percent(share float64) string {
-	switch {
-	case share <= 0:
+	if share <= 0 {
 		return "nothing"
-	case share < 0.01:
-		return "less than 1 %"
-	default:
-		return strconv.FormatFloat(100*share, 'f', 0, 64) + " %"
 	}
+	return format.Percent(share)
 }
 
 // mitigation returns what holds the attack, or would: what was started for it, else what somebody started against it by hand.

@@ -1,0 +1,74 @@
+// Package atomicfile replaces files so that a reader finds the old content or the new, and never a part of either.
+// The files are readable by their owner alone.
+package atomicfile
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+)
+
+// Durability says whether a file must survive a power failure.
+type Durability bool
+
+const (
+	// Sync returns once the content and the name are on the disk.
+	Sync Durability = true
+	// NoSync is for files that may be lost. Syncing them would delay the raft log on the same disk.
+	NoSync Durability = false
+)
+
+// Write replaces the file at path with data, and syncs it. Several processes may write the same path at once.
+func Write(path string, data []byte) error {
+	temporary, err := os.CreateTemp(filepath.Dir(path), filepath.Base(path)+".*")
+	if err != nil {
+		return fmt.Errorf("cannot write %q: %w", path, err)
+	}
+	return replace(path, temporary, Sync, func(w io.Writer) error {
+		_, err := w.Write(data)
+		return err
+	})
+}
+
+// Stream replaces the file at path with what write produces; w is not buffered. It is for large files with one writer:
+// the temporary file is always path.new, so that crashes leave at most one behind.
+func Stream(path string, durability Durability, write func(w io.Writer) error) error {
+	temporary, err := os.OpenFile(path+".new", os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
+	if err != nil {
+		return fmt.Errorf("cannot write %q: %w", path, err)
+	}
+	return replace(path, temporary, durability, write)
+}
+
+// replace fills temporary and renames it to path. If either fails, it removes temporary.
+func replace(path string, temporary *os.File, durability Durability, write func(io.Writer) error) error {
+	err := write(temporary)
+	if err == nil && durability == Sync {
+		err = temporary.Sync()
+	}
+	err = errors.Join(err, temporary.Close())
+	if err == nil {
+		err = os.Rename(temporary.Name(), path)
+	}
+	if err != nil {
+		return errors.Join(fmt.Errorf("cannot write %q: %w", path, err), os.Remove(temporary.Name()))
+	}
+	if durability == NoSync {
+		return nil
+	}
+	return SyncDir(filepath.Dir(path))
+}
+
+// SyncDir brings the creation, renaming or removal of a file in dir to the disk.
+func SyncDir(dir string) error {
+	d, err := os.Open(dir)
+	if err == nil {
+		err = errors.Join(d.Sync(), d.Close())
+	}
+	if err != nil {
+		return fmt.Errorf("cannot sync directory %q: %w", dir, err)
+	}
+	return nil
+}

@@ -1,0 +1,17 @@
+package format_test
+
+import (
+	"testing"
+
+	"github.com/tidegate/tidegate/internal/format"
+)
+
+func TestPercent(t *testing.T) {
+	for share, want := range map[float64]string{
+		0: "0 %", 1e-9: "<1 %", 0.009: "<1 %", 0.01: "1 %", 0.494: "49 %", 0.99: "99 %", 0.996: ">99 %", 1: "100 %", 1.5: "150 %",
+	} {
+		if got := format.Percent(share); got != want {
+			t.Errorf("Percent(%v) = %q, want %q", share, got, want)
+		}
+	}
+}
