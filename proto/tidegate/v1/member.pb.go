@@ -1176,8 +1176,10 @@ type MitigationCount struct {
 	state      protoimpl.MessageState `protogen:"open.v1"`
 	Mitigation uint64                 `protobuf:"varint,1,opt,name=mitigation,proto3" json:"mitigation,omitempty"`
 	// Packets that met the rules, and those of them that were not discarded: -1 if a router gives no rate for one of the rules.
-	Met           float64 `protobuf:"fixed64,2,opt,name=met,proto3" json:"met,omitempty"`
-	Passed        float64 `protobuf:"fixed64,3,opt,name=passed,proto3" json:"passed,omitempty"`
+	Met    float64 `protobuf:"fixed64,2,opt,name=met,proto3" json:"met,omitempty"`
+	Passed float64 `protobuf:"fixed64,3,opt,name=passed,proto3" json:"passed,omitempty"`
+	// How many routers give a rate for each of the rules, which may be zero.
+	Routers       uint32 `protobuf:"varint,4,opt,name=routers,proto3" json:"routers,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1229,6 +1231,13 @@ func (x *MitigationCount) GetMet() float64 {
 func (x *MitigationCount) GetPassed() float64 {
 	if x != nil {
 		return x.Passed
+	}
+	return 0
+}
+
+func (x *MitigationCount) GetRouters() uint32 {
+	if x != nil {
+		return x.Routers
 	}
 	return 0
 }
@@ -1390,13 +1399,14 @@ const file_tidegate_v1_member_proto_rawDesc = "" +
 	"\x05point\x18\x03 \x01(\v2\x19.tidegate.v1.TrafficPointR\x05point\x12\x1c\n" +
 	"\testimated\x18\x04 \x01(\bR\testimated\"L\n" +
 	"\x14ShareTrafficResponse\x124\n" +
-	"\x06counts\x18\x01 \x03(\v2\x1c.tidegate.v1.MitigationCountR\x06counts\"[\n" +
+	"\x06counts\x18\x01 \x03(\v2\x1c.tidegate.v1.MitigationCountR\x06counts\"u\n" +
 	"\x0fMitigationCount\x12\x1e\n" +
 	"\n" +
 	"mitigation\x18\x01 \x01(\x04R\n" +
 	"mitigation\x12\x10\n" +
 	"\x03met\x18\x02 \x01(\x01R\x03met\x12\x16\n" +
-	"\x06passed\x18\x03 \x01(\x01R\x06passed2\x86\x04\n" +
+	"\x06passed\x18\x03 \x01(\x01R\x06passed\x12\x18\n" +
+	"\arouters\x18\x04 \x01(\rR\arouters2\x86\x04\n" +
 	"\rMemberService\x12P\n" +
 	"\vLocalStatus\x12\x1f.tidegate.v1.LocalStatusRequest\x1a .tidegate.v1.LocalStatusResponse\x12P\n" +
 	"\vCheckpoints\x12\x1f.tidegate.v1.CheckpointsRequest\x1a .tidegate.v1.CheckpointsResponse\x12P\n" +

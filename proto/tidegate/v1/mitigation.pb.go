@@ -303,9 +303,12 @@ type Verdict struct {
 	// With VERDICT_KIND_PENDING: what a second person approves or rejects, e.g. "M17" or "A3".
 	Approval string `protobuf:"bytes,20,opt,name=approval,proto3" json:"approval,omitempty"`
 	// On a reported signal: what must not be overlooked although the attack is mitigated, e.g. that no router receives the rules yet.
-	Caution       string `protobuf:"bytes,180,opt,name=caution,proto3" json:"caution,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Caution string `protobuf:"bytes,180,opt,name=caution,proto3" json:"caution,omitempty"`
+	// On a reported signal: the matches of its signatures, verbatim, if routers say that their rules miss the traffic that flow samples show.
+	// The detector should derive them again without packet lengths, TCP flags and fragment bits, which exporters may report wrongly.
+	ContradictedSignatures []string `protobuf:"bytes,181,rep,name=contradicted_signatures,json=contradictedSignatures,proto3" json:"contradicted_signatures,omitempty"`
+	unknownFields          protoimpl.UnknownFields
+	sizeCache              protoimpl.SizeCache
 }
 
 func (x *Verdict) Reset() {
@@ -392,6 +395,13 @@ func (x *Verdict) GetCaution() string {
 		return x.Caution
 	}
 	return ""
+}
+
+func (x *Verdict) GetContradictedSignatures() []string {
+	if x != nil {
+		return x.ContradictedSignatures
+	}
+	return nil
 }
 
 // Action is what is done to matching traffic: exactly one of discard, rate, redirect, redirect_ip, mark, rtbh, upstream and scrubber.
@@ -2233,8 +2243,13 @@ type SuggestResponse struct {
 	// FlowSpec component types (RFC 8955) that some router lacks, and the rules avoid.
 	UnsupportedComponents []uint32  `protobuf:"varint,6,rep,packed,name=unsupported_components,json=unsupportedComponents,proto3" json:"unsupported_components,omitempty"`
 	Read                  *ReadInfo `protobuf:"bytes,7,opt,name=read,proto3" json:"read,omitempty"`
-	unknownFields         protoimpl.UnknownFields
-	sizeCache             protoimpl.SizeCache
+	// The profiles of the routers that would receive the rules.
+	Profiles []string `protobuf:"bytes,8,rep,name=profiles,proto3" json:"profiles,omitempty"`
+	// The link that the targets are in. No rule is ever announced toward it, so there are access lists in place of commands.
+	Link          string        `protobuf:"bytes,9,opt,name=link,proto3" json:"link,omitempty"`
+	AccessLists   []*AccessList `protobuf:"bytes,10,rep,name=access_lists,json=accessLists,proto3" json:"access_lists,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *SuggestResponse) Reset() {
@@ -2316,10 +2331,86 @@ func (x *SuggestResponse) GetRead() *ReadInfo {
 	return nil
 }
 
+func (x *SuggestResponse) GetProfiles() []string {
+	if x != nil {
+		return x.Profiles
+	}
+	return nil
+}
+
+func (x *SuggestResponse) GetLink() string {
+	if x != nil {
+		return x.Link
+	}
+	return ""
+}
+
+func (x *SuggestResponse) GetAccessLists() []*AccessList {
+	if x != nil {
+		return x.AccessLists
+	}
+	return nil
+}
+
+// AccessList is router configuration that drops an attack on a link, to be applied by hand.
+type AccessList struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// As in `tidegate links filter --format`.
+	Format string `protobuf:"bytes,1,opt,name=format,proto3" json:"format,omitempty"`
+	// Its comments say how to apply and remove it.
+	Text          string `protobuf:"bytes,2,opt,name=text,proto3" json:"text,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AccessList) Reset() {
+	*x = AccessList{}
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[23]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AccessList) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AccessList) ProtoMessage() {}
+
+func (x *AccessList) ProtoReflect() protoreflect.Message {
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[23]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AccessList.ProtoReflect.Descriptor instead.
+func (*AccessList) Descriptor() ([]byte, []int) {
+	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{23}
+}
+
+func (x *AccessList) GetFormat() string {
+	if x != nil {
+		return x.Format
+	}
+	return ""
+}
+
+func (x *AccessList) GetText() string {
+	if x != nil {
+		return x.Text
+	}
+	return ""
+}
+
 // Suggestion compares current traffic with a baseline from before the attack.
 type Suggestion struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// One of separable, inseparable, surge, no_excess, too_few_samples, no_baseline. Only separable has rules.
+	// One of separable, doubtful, inseparable, surge, no_excess, too_few_samples, no_baseline. Only separable has rules.
 	Verdict     string           `protobuf:"bytes,1,opt,name=verdict,proto3" json:"verdict,omitempty"`
 	Explanation string           `protobuf:"bytes,2,opt,name=explanation,proto3" json:"explanation,omitempty"`
 	Rules       []*SuggestedRule `protobuf:"bytes,3,rep,name=rules,proto3" json:"rules,omitempty"`
@@ -2331,15 +2422,19 @@ type Suggestion struct {
 	From                  *timestamppb.Timestamp `protobuf:"bytes,8,opt,name=from,proto3" json:"from,omitempty"`
 	To                    *timestamppb.Timestamp `protobuf:"bytes,9,opt,name=to,proto3" json:"to,omitempty"`
 	// Unset without a baseline: the legitimate traffic is then unknown.
-	BaselineFrom  *timestamppb.Timestamp `protobuf:"bytes,10,opt,name=baseline_from,json=baselineFrom,proto3" json:"baseline_from,omitempty"`
-	BaselineTo    *timestamppb.Timestamp `protobuf:"bytes,11,opt,name=baseline_to,json=baselineTo,proto3" json:"baseline_to,omitempty"`
+	BaselineFrom *timestamppb.Timestamp `protobuf:"bytes,10,opt,name=baseline_from,json=baselineFrom,proto3" json:"baseline_from,omitempty"`
+	BaselineTo   *timestamppb.Timestamp `protobuf:"bytes,11,opt,name=baseline_to,json=baselineTo,proto3" json:"baseline_to,omitempty"`
+	// Options that may cost legitimate traffic, the best first.
+	Options []*SuggestedOption `protobuf:"bytes,12,rep,name=options,proto3" json:"options,omitempty"`
+	// For a link: the largest services of the baseline.
+	Legitimate    []*TakenService `protobuf:"bytes,13,rep,name=legitimate,proto3" json:"legitimate,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Suggestion) Reset() {
 	*x = Suggestion{}
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[23]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2351,7 +2446,7 @@ func (x *Suggestion) String() string {
 func (*Suggestion) ProtoMessage() {}
 
 func (x *Suggestion) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[23]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2364,7 +2459,7 @@ func (x *Suggestion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Suggestion.ProtoReflect.Descriptor instead.
 func (*Suggestion) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{23}
+	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *Suggestion) GetVerdict() string {
@@ -2444,6 +2539,109 @@ func (x *Suggestion) GetBaselineTo() *timestamppb.Timestamp {
 	return nil
 }
 
+func (x *Suggestion) GetOptions() []*SuggestedOption {
+	if x != nil {
+		return x.Options
+	}
+	return nil
+}
+
+func (x *Suggestion) GetLegitimate() []*TakenService {
+	if x != nil {
+		return x.Legitimate
+	}
+	return nil
+}
+
+// SuggestedOption is rules with one action, and their estimated outcome.
+type SuggestedOption struct {
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Matches []string               `protobuf:"bytes,1,rep,name=matches,proto3" json:"matches,omitempty"`
+	// What all matches together pass. 0 discards.
+	LimitBitsPerSecond float64 `protobuf:"fixed64,2,opt,name=limit_bits_per_second,json=limitBitsPerSecond,proto3" json:"limit_bits_per_second,omitempty"`
+	// Share of the legitimate traffic that arrives with the rules and without, 0 to 1.
+	DeliveredWith    float64 `protobuf:"fixed64,3,opt,name=delivered_with,json=deliveredWith,proto3" json:"delivered_with,omitempty"`
+	DeliveredWithout float64 `protobuf:"fixed64,4,opt,name=delivered_without,json=deliveredWithout,proto3" json:"delivered_without,omitempty"`
+	// Share of the worst-hit legitimate service that the rules drop, 0 to 1.
+	LegitimateShare float64 `protobuf:"fixed64,5,opt,name=legitimate_share,json=legitimateShare,proto3" json:"legitimate_share,omitempty"`
+	// Shell commands that start the rules.
+	Commands      []string `protobuf:"bytes,6,rep,name=commands,proto3" json:"commands,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SuggestedOption) Reset() {
+	*x = SuggestedOption{}
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[25]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SuggestedOption) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SuggestedOption) ProtoMessage() {}
+
+func (x *SuggestedOption) ProtoReflect() protoreflect.Message {
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[25]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SuggestedOption.ProtoReflect.Descriptor instead.
+func (*SuggestedOption) Descriptor() ([]byte, []int) {
+	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{25}
+}
+
+func (x *SuggestedOption) GetMatches() []string {
+	if x != nil {
+		return x.Matches
+	}
+	return nil
+}
+
+func (x *SuggestedOption) GetLimitBitsPerSecond() float64 {
+	if x != nil {
+		return x.LimitBitsPerSecond
+	}
+	return 0
+}
+
+func (x *SuggestedOption) GetDeliveredWith() float64 {
+	if x != nil {
+		return x.DeliveredWith
+	}
+	return 0
+}
+
+func (x *SuggestedOption) GetDeliveredWithout() float64 {
+	if x != nil {
+		return x.DeliveredWithout
+	}
+	return 0
+}
+
+func (x *SuggestedOption) GetLegitimateShare() float64 {
+	if x != nil {
+		return x.LegitimateShare
+	}
+	return 0
+}
+
+func (x *SuggestedOption) GetCommands() []string {
+	if x != nil {
+		return x.Commands
+	}
+	return nil
+}
+
 // SuggestedRule is traffic to discard.
 type SuggestedRule struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -2461,7 +2659,7 @@ type SuggestedRule struct {
 
 func (x *SuggestedRule) Reset() {
 	*x = SuggestedRule{}
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[24]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2473,7 +2671,7 @@ func (x *SuggestedRule) String() string {
 func (*SuggestedRule) ProtoMessage() {}
 
 func (x *SuggestedRule) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[24]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2486,7 +2684,7 @@ func (x *SuggestedRule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SuggestedRule.ProtoReflect.Descriptor instead.
 func (*SuggestedRule) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{24}
+	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *SuggestedRule) GetMatches() []string {
@@ -2535,7 +2733,7 @@ type GetRequest struct {
 
 func (x *GetRequest) Reset() {
 	*x = GetRequest{}
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[25]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2547,7 +2745,7 @@ func (x *GetRequest) String() string {
 func (*GetRequest) ProtoMessage() {}
 
 func (x *GetRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[25]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2560,7 +2758,7 @@ func (x *GetRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetRequest.ProtoReflect.Descriptor instead.
 func (*GetRequest) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{25}
+	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *GetRequest) GetId() string {
@@ -2588,7 +2786,7 @@ type GetResponse struct {
 
 func (x *GetResponse) Reset() {
 	*x = GetResponse{}
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[26]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2600,7 +2798,7 @@ func (x *GetResponse) String() string {
 func (*GetResponse) ProtoMessage() {}
 
 func (x *GetResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[26]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2613,7 +2811,7 @@ func (x *GetResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetResponse.ProtoReflect.Descriptor instead.
 func (*GetResponse) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{26}
+	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *GetResponse) GetMitigation() *Mitigation {
@@ -2657,7 +2855,7 @@ type ListRequest struct {
 
 func (x *ListRequest) Reset() {
 	*x = ListRequest{}
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[27]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2669,7 +2867,7 @@ func (x *ListRequest) String() string {
 func (*ListRequest) ProtoMessage() {}
 
 func (x *ListRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[27]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2682,7 +2880,7 @@ func (x *ListRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRequest.ProtoReflect.Descriptor instead.
 func (*ListRequest) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{27}
+	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *ListRequest) GetCustomer() string {
@@ -2743,7 +2941,7 @@ type ListResponse struct {
 
 func (x *ListResponse) Reset() {
 	*x = ListResponse{}
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[28]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2755,7 +2953,7 @@ func (x *ListResponse) String() string {
 func (*ListResponse) ProtoMessage() {}
 
 func (x *ListResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[28]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2768,7 +2966,7 @@ func (x *ListResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListResponse.ProtoReflect.Descriptor instead.
 func (*ListResponse) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{28}
+	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *ListResponse) GetMitigations() []*Mitigation {
@@ -2815,7 +3013,7 @@ type WatchRequest struct {
 
 func (x *WatchRequest) Reset() {
 	*x = WatchRequest{}
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[29]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2827,7 +3025,7 @@ func (x *WatchRequest) String() string {
 func (*WatchRequest) ProtoMessage() {}
 
 func (x *WatchRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[29]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2840,7 +3038,7 @@ func (x *WatchRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchRequest.ProtoReflect.Descriptor instead.
 func (*WatchRequest) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{29}
+	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *WatchRequest) GetCustomer() string {
@@ -2860,7 +3058,7 @@ type WatchResponse struct {
 
 func (x *WatchResponse) Reset() {
 	*x = WatchResponse{}
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[30]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2872,7 +3070,7 @@ func (x *WatchResponse) String() string {
 func (*WatchResponse) ProtoMessage() {}
 
 func (x *WatchResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[30]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2885,7 +3083,7 @@ func (x *WatchResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchResponse.ProtoReflect.Descriptor instead.
 func (*WatchResponse) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{30}
+	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *WatchResponse) GetMitigation() *Mitigation {
@@ -2917,7 +3115,7 @@ type ExtendRequest struct {
 
 func (x *ExtendRequest) Reset() {
 	*x = ExtendRequest{}
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[31]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2929,7 +3127,7 @@ func (x *ExtendRequest) String() string {
 func (*ExtendRequest) ProtoMessage() {}
 
 func (x *ExtendRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[31]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2942,7 +3140,7 @@ func (x *ExtendRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExtendRequest.ProtoReflect.Descriptor instead.
 func (*ExtendRequest) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{31}
+	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *ExtendRequest) GetRequestId() string {
@@ -2996,7 +3194,7 @@ type ExtendResponse struct {
 
 func (x *ExtendResponse) Reset() {
 	*x = ExtendResponse{}
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[32]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3008,7 +3206,7 @@ func (x *ExtendResponse) String() string {
 func (*ExtendResponse) ProtoMessage() {}
 
 func (x *ExtendResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[32]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3021,7 +3219,7 @@ func (x *ExtendResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExtendResponse.ProtoReflect.Descriptor instead.
 func (*ExtendResponse) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{32}
+	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *ExtendResponse) GetMitigation() *Mitigation {
@@ -3081,7 +3279,7 @@ type ChangeRequest struct {
 
 func (x *ChangeRequest) Reset() {
 	*x = ChangeRequest{}
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[33]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3093,7 +3291,7 @@ func (x *ChangeRequest) String() string {
 func (*ChangeRequest) ProtoMessage() {}
 
 func (x *ChangeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[33]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3106,7 +3304,7 @@ func (x *ChangeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeRequest.ProtoReflect.Descriptor instead.
 func (*ChangeRequest) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{33}
+	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *ChangeRequest) GetRequestId() string {
@@ -3186,7 +3384,7 @@ type ChangeResponse struct {
 
 func (x *ChangeResponse) Reset() {
 	*x = ChangeResponse{}
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[34]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3198,7 +3396,7 @@ func (x *ChangeResponse) String() string {
 func (*ChangeResponse) ProtoMessage() {}
 
 func (x *ChangeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[34]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3211,7 +3409,7 @@ func (x *ChangeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeResponse.ProtoReflect.Descriptor instead.
 func (*ChangeResponse) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{34}
+	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *ChangeResponse) GetVerdict() *Verdict {
@@ -3253,7 +3451,7 @@ type WithdrawRequest struct {
 
 func (x *WithdrawRequest) Reset() {
 	*x = WithdrawRequest{}
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[35]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3265,7 +3463,7 @@ func (x *WithdrawRequest) String() string {
 func (*WithdrawRequest) ProtoMessage() {}
 
 func (x *WithdrawRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[35]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3278,7 +3476,7 @@ func (x *WithdrawRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WithdrawRequest.ProtoReflect.Descriptor instead.
 func (*WithdrawRequest) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{35}
+	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *WithdrawRequest) GetRequestId() string {
@@ -3317,7 +3515,7 @@ type WithdrawResponse struct {
 
 func (x *WithdrawResponse) Reset() {
 	*x = WithdrawResponse{}
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[36]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3329,7 +3527,7 @@ func (x *WithdrawResponse) String() string {
 func (*WithdrawResponse) ProtoMessage() {}
 
 func (x *WithdrawResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[36]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3342,7 +3540,7 @@ func (x *WithdrawResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WithdrawResponse.ProtoReflect.Descriptor instead.
 func (*WithdrawResponse) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{36}
+	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *WithdrawResponse) GetMitigation() *Mitigation {
@@ -3389,7 +3587,7 @@ type Carrier struct {
 
 func (x *Carrier) Reset() {
 	*x = Carrier{}
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[37]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3401,7 +3599,7 @@ func (x *Carrier) String() string {
 func (*Carrier) ProtoMessage() {}
 
 func (x *Carrier) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[37]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3414,7 +3612,7 @@ func (x *Carrier) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Carrier.ProtoReflect.Descriptor instead.
 func (*Carrier) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{37}
+	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *Carrier) GetNode() string {
@@ -3463,7 +3661,7 @@ type WithdrawAllRequest struct {
 
 func (x *WithdrawAllRequest) Reset() {
 	*x = WithdrawAllRequest{}
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[38]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3475,7 +3673,7 @@ func (x *WithdrawAllRequest) String() string {
 func (*WithdrawAllRequest) ProtoMessage() {}
 
 func (x *WithdrawAllRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[38]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3488,7 +3686,7 @@ func (x *WithdrawAllRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WithdrawAllRequest.ProtoReflect.Descriptor instead.
 func (*WithdrawAllRequest) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{38}
+	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *WithdrawAllRequest) GetRequestId() string {
@@ -3550,7 +3748,7 @@ type WithdrawAllResponse struct {
 
 func (x *WithdrawAllResponse) Reset() {
 	*x = WithdrawAllResponse{}
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[39]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3562,7 +3760,7 @@ func (x *WithdrawAllResponse) String() string {
 func (*WithdrawAllResponse) ProtoMessage() {}
 
 func (x *WithdrawAllResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[39]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3575,7 +3773,7 @@ func (x *WithdrawAllResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WithdrawAllResponse.ProtoReflect.Descriptor instead.
 func (*WithdrawAllResponse) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{39}
+	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *WithdrawAllResponse) GetIds() []string {
@@ -3620,12 +3818,12 @@ func (x *WithdrawAllResponse) GetVerdict() *Verdict {
 	return nil
 }
 
-// Impact is what the rules of a mitigation would take of traffic that flow records or a capture tell of. Rates are in bits per second.
+// Impact is an estimate of what the rules of a mitigation would take, from flow samples or a capture. Rates are in bits per second.
 type Impact struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Why nothing is known, e.g. "the flow store did not answer"; empty: something is.
 	Unknown string `protobuf:"bytes,1,opt,name=unknown,proto3" json:"unknown,omitempty"`
-	// The traffic that the rules are held against: the last ten minutes, or less if the attack is younger.
+	// The traffic that the rules are held against: the latest that has enough samples.
 	From *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=from,proto3" json:"from,omitempty"`
 	To   *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=to,proto3" json:"to,omitempty"`
 	// What arrived for the targets, and what the rules would have taken of it.
@@ -3644,15 +3842,25 @@ type Impact struct {
 	// What of it is most, at most five.
 	Most []*TakenService `protobuf:"bytes,12,rep,name=most,proto3" json:"most,omitempty"`
 	// What makes the intervals wider than usual.
-	Notes         []string `protobuf:"bytes,13,rep,name=notes,proto3" json:"notes,omitempty"`
-	CustomerName  string   `protobuf:"bytes,14,opt,name=customer_name,json=customerName,proto3" json:"customer_name,omitempty"`
+	Notes        []string `protobuf:"bytes,13,rep,name=notes,proto3" json:"notes,omitempty"`
+	CustomerName string   `protobuf:"bytes,14,opt,name=customer_name,json=customerName,proto3" json:"customer_name,omitempty"`
+	// The legitimate service that loses the most, and its loss from 0 to 1, as in Effect.
+	Service          string   `protobuf:"bytes,15,opt,name=service,proto3" json:"service,omitempty"`
+	ServiceLostShare *float64 `protobuf:"fixed64,16,opt,name=service_lost_share,json=serviceLostShare,proto3,oneof" json:"service_lost_share,omitempty"`
+	// New traffic that the rules take although it may be legitimate. It is not part of wanted.
+	DoubtfulBitsPerSecond float64 `protobuf:"fixed64,17,opt,name=doubtful_bits_per_second,json=doubtfulBitsPerSecond,proto3" json:"doubtful_bits_per_second,omitempty"`
+	// The customer's capacity. If it is 0, or the rules redirect, the fields below are unset.
+	CapacityBitsPerSecond float64 `protobuf:"fixed64,18,opt,name=capacity_bits_per_second,json=capacityBitsPerSecond,proto3" json:"capacity_bits_per_second,omitempty"`
+	// What arrives of all legitimate traffic to the targets, and of its services: at most ten, those that differ most first.
+	Delivered     *Delivery   `protobuf:"bytes,19,opt,name=delivered,proto3" json:"delivered,omitempty"`
+	Services      []*Delivery `protobuf:"bytes,20,rep,name=services,proto3" json:"services,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Impact) Reset() {
 	*x = Impact{}
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[40]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3664,7 +3872,7 @@ func (x *Impact) String() string {
 func (*Impact) ProtoMessage() {}
 
 func (x *Impact) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[40]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3677,7 +3885,7 @@ func (x *Impact) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Impact.ProtoReflect.Descriptor instead.
 func (*Impact) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{40}
+	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *Impact) GetUnknown() string {
@@ -3778,6 +3986,119 @@ func (x *Impact) GetCustomerName() string {
 	return ""
 }
 
+func (x *Impact) GetService() string {
+	if x != nil {
+		return x.Service
+	}
+	return ""
+}
+
+func (x *Impact) GetServiceLostShare() float64 {
+	if x != nil && x.ServiceLostShare != nil {
+		return *x.ServiceLostShare
+	}
+	return 0
+}
+
+func (x *Impact) GetDoubtfulBitsPerSecond() float64 {
+	if x != nil {
+		return x.DoubtfulBitsPerSecond
+	}
+	return 0
+}
+
+func (x *Impact) GetCapacityBitsPerSecond() float64 {
+	if x != nil {
+		return x.CapacityBitsPerSecond
+	}
+	return 0
+}
+
+func (x *Impact) GetDelivered() *Delivery {
+	if x != nil {
+		return x.Delivered
+	}
+	return nil
+}
+
+func (x *Impact) GetServices() []*Delivery {
+	if x != nil {
+		return x.Services
+	}
+	return nil
+}
+
+// Delivery is the share of some legitimate traffic, from 0 to 1, that arrives through the rules in force and the customer's line.
+type Delivery struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// As in Effect; empty for all services together.
+	Service string `protobuf:"bytes,1,opt,name=service,proto3" json:"service,omitempty"`
+	// Its usual rate.
+	BitsPerSecond float64 `protobuf:"fixed64,2,opt,name=bits_per_second,json=bitsPerSecond,proto3" json:"bits_per_second,omitempty"`
+	WithRules     float64 `protobuf:"fixed64,3,opt,name=with_rules,json=withRules,proto3" json:"with_rules,omitempty"`
+	WithoutRules  float64 `protobuf:"fixed64,4,opt,name=without_rules,json=withoutRules,proto3" json:"without_rules,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Delivery) Reset() {
+	*x = Delivery{}
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[43]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Delivery) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Delivery) ProtoMessage() {}
+
+func (x *Delivery) ProtoReflect() protoreflect.Message {
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[43]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Delivery.ProtoReflect.Descriptor instead.
+func (*Delivery) Descriptor() ([]byte, []int) {
+	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{43}
+}
+
+func (x *Delivery) GetService() string {
+	if x != nil {
+		return x.Service
+	}
+	return ""
+}
+
+func (x *Delivery) GetBitsPerSecond() float64 {
+	if x != nil {
+		return x.BitsPerSecond
+	}
+	return 0
+}
+
+func (x *Delivery) GetWithRules() float64 {
+	if x != nil {
+		return x.WithRules
+	}
+	return 0
+}
+
+func (x *Delivery) GetWithoutRules() float64 {
+	if x != nil {
+		return x.WithoutRules
+	}
+	return 0
+}
+
 // Interval holds a value in at least nine of ten cases.
 type Interval struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -3789,7 +4110,7 @@ type Interval struct {
 
 func (x *Interval) Reset() {
 	*x = Interval{}
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[41]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3801,7 +4122,7 @@ func (x *Interval) String() string {
 func (*Interval) ProtoMessage() {}
 
 func (x *Interval) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[41]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3814,7 +4135,7 @@ func (x *Interval) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Interval.ProtoReflect.Descriptor instead.
 func (*Interval) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{41}
+	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *Interval) GetLow() float64 {
@@ -3846,7 +4167,7 @@ type TakenService struct {
 
 func (x *TakenService) Reset() {
 	*x = TakenService{}
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[42]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3858,7 +4179,7 @@ func (x *TakenService) String() string {
 func (*TakenService) ProtoMessage() {}
 
 func (x *TakenService) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[42]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3871,7 +4192,7 @@ func (x *TakenService) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TakenService.ProtoReflect.Descriptor instead.
 func (*TakenService) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{42}
+	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *TakenService) GetDestination() string {
@@ -3919,7 +4240,7 @@ const file_tidegate_v1_mitigation_proto_rawDesc = "" +
 	"\bdocument\x18\x01 \x01(\tR\bdocument\x12\x14\n" +
 	"\x05field\x18\x02 \x01(\tR\x05field\x12\x18\n" +
 	"\aproblem\x18\x03 \x01(\tR\aproblem\x12\x10\n" +
-	"\x03fix\x18\x04 \x01(\tR\x03fix\"\xaf\x02\n" +
+	"\x03fix\x18\x04 \x01(\tR\x03fix\"\xe9\x02\n" +
 	"\aVerdict\x12,\n" +
 	"\x04kind\x18\x01 \x01(\x0e2\x18.tidegate.v1.VerdictKindR\x04kind\x12\x12\n" +
 	"\x04code\x18\x02 \x01(\tR\x04code\x12\x12\n" +
@@ -3933,7 +4254,8 @@ const file_tidegate_v1_mitigation_proto_rawDesc = "" +
 	"violations\x18\x06 \x03(\v2\x1b.tidegate.v1.FieldViolationR\n" +
 	"violations\x12\x1a\n" +
 	"\bapproval\x18\x14 \x01(\tR\bapproval\x12\x19\n" +
-	"\acaution\x18\xb4\x01 \x01(\tR\acaution\"\x9b\x02\n" +
+	"\acaution\x18\xb4\x01 \x01(\tR\acaution\x128\n" +
+	"\x17contradicted_signatures\x18\xb5\x01 \x03(\tR\x16contradictedSignatures\"\x9b\x02\n" +
 	"\x06Action\x12\x18\n" +
 	"\adiscard\x18\x01 \x01(\bR\adiscard\x12\x12\n" +
 	"\x04rate\x18\x02 \x01(\tR\x04rate\x12\x1a\n" +
@@ -4117,7 +4439,7 @@ const file_tidegate_v1_mitigation_proto_rawDesc = "" +
 	"\x0eSuggestRequest\x12\x18\n" +
 	"\atargets\x18\x01 \x03(\tR\atargets\x12/\n" +
 	"\x05since\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\x05since\x12%\n" +
-	"\x0einventory_only\x18\x03 \x01(\bR\rinventoryOnly\"\xb1\x02\n" +
+	"\x0einventory_only\x18\x03 \x01(\bR\rinventoryOnly\"\x9d\x03\n" +
 	"\x0fSuggestResponse\x127\n" +
 	"\n" +
 	"suggestion\x18\x01 \x01(\v2\x17.tidegate.v1.SuggestionR\n" +
@@ -4127,7 +4449,15 @@ const file_tidegate_v1_mitigation_proto_rawDesc = "" +
 	"\x06exempt\x18\x04 \x03(\tR\x06exempt\x127\n" +
 	"\x18capacity_bits_per_second\x18\x05 \x01(\x01R\x15capacityBitsPerSecond\x125\n" +
 	"\x16unsupported_components\x18\x06 \x03(\rR\x15unsupportedComponents\x12)\n" +
-	"\x04read\x18\a \x01(\v2\x15.tidegate.v1.ReadInfoR\x04read\"\xf4\x03\n" +
+	"\x04read\x18\a \x01(\v2\x15.tidegate.v1.ReadInfoR\x04read\x12\x1a\n" +
+	"\bprofiles\x18\b \x03(\tR\bprofiles\x12\x12\n" +
+	"\x04link\x18\t \x01(\tR\x04link\x12:\n" +
+	"\faccess_lists\x18\n" +
+	" \x03(\v2\x17.tidegate.v1.AccessListR\vaccessLists\"8\n" +
+	"\n" +
+	"AccessList\x12\x16\n" +
+	"\x06format\x18\x01 \x01(\tR\x06format\x12\x12\n" +
+	"\x04text\x18\x02 \x01(\tR\x04text\"\xe7\x04\n" +
 	"\n" +
 	"Suggestion\x12\x18\n" +
 	"\averdict\x18\x01 \x01(\tR\averdict\x12 \n" +
@@ -4142,7 +4472,18 @@ const file_tidegate_v1_mitigation_proto_rawDesc = "" +
 	"\rbaseline_from\x18\n" +
 	" \x01(\v2\x1a.google.protobuf.TimestampR\fbaselineFrom\x12;\n" +
 	"\vbaseline_to\x18\v \x01(\v2\x1a.google.protobuf.TimestampR\n" +
-	"baselineTo\"\xe9\x01\n" +
+	"baselineTo\x126\n" +
+	"\aoptions\x18\f \x03(\v2\x1c.tidegate.v1.SuggestedOptionR\aoptions\x129\n" +
+	"\n" +
+	"legitimate\x18\r \x03(\v2\x19.tidegate.v1.TakenServiceR\n" +
+	"legitimate\"\xf9\x01\n" +
+	"\x0fSuggestedOption\x12\x18\n" +
+	"\amatches\x18\x01 \x03(\tR\amatches\x121\n" +
+	"\x15limit_bits_per_second\x18\x02 \x01(\x01R\x12limitBitsPerSecond\x12%\n" +
+	"\x0edelivered_with\x18\x03 \x01(\x01R\rdeliveredWith\x12+\n" +
+	"\x11delivered_without\x18\x04 \x01(\x01R\x10deliveredWithout\x12)\n" +
+	"\x10legitimate_share\x18\x05 \x01(\x01R\x0flegitimateShare\x12\x1a\n" +
+	"\bcommands\x18\x06 \x03(\tR\bcommands\"\xe9\x01\n" +
 	"\rSuggestedRule\x12\x18\n" +
 	"\amatches\x18\x01 \x03(\tR\amatches\x12!\n" +
 	"\fattack_share\x18\x02 \x01(\x01R\vattackShare\x123\n" +
@@ -4247,7 +4588,7 @@ const file_tidegate_v1_mitigation_proto_rawDesc = "" +
 	"\x0egone_at_latest\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\fgoneAtLatest\x129\n" +
 	"\rstill_carried\x18F \x03(\v2\x14.tidegate.v1.CarrierR\fstillCarried\x12+\n" +
 	"\x06freeze\x18\x14 \x01(\v2\x13.tidegate.v1.FreezeR\x06freeze\x12.\n" +
-	"\averdict\x18\x1e \x01(\v2\x14.tidegate.v1.VerdictR\averdict\"\xf9\x04\n" +
+	"\averdict\x18\x1e \x01(\v2\x14.tidegate.v1.VerdictR\averdict\"\xb7\a\n" +
 	"\x06Impact\x12\x18\n" +
 	"\aunknown\x18\x01 \x01(\tR\aunknown\x12.\n" +
 	"\x04from\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x04from\x12*\n" +
@@ -4264,7 +4605,20 @@ const file_tidegate_v1_mitigation_proto_rawDesc = "" +
 	"\x0ewanted_percent\x18\v \x01(\v2\x15.tidegate.v1.IntervalR\rwantedPercent\x12-\n" +
 	"\x04most\x18\f \x03(\v2\x19.tidegate.v1.TakenServiceR\x04most\x12\x14\n" +
 	"\x05notes\x18\r \x03(\tR\x05notes\x12#\n" +
-	"\rcustomer_name\x18\x0e \x01(\tR\fcustomerName\"0\n" +
+	"\rcustomer_name\x18\x0e \x01(\tR\fcustomerName\x12\x18\n" +
+	"\aservice\x18\x0f \x01(\tR\aservice\x121\n" +
+	"\x12service_lost_share\x18\x10 \x01(\x01H\x00R\x10serviceLostShare\x88\x01\x01\x127\n" +
+	"\x18doubtful_bits_per_second\x18\x11 \x01(\x01R\x15doubtfulBitsPerSecond\x127\n" +
+	"\x18capacity_bits_per_second\x18\x12 \x01(\x01R\x15capacityBitsPerSecond\x123\n" +
+	"\tdelivered\x18\x13 \x01(\v2\x15.tidegate.v1.DeliveryR\tdelivered\x121\n" +
+	"\bservices\x18\x14 \x03(\v2\x15.tidegate.v1.DeliveryR\bservicesB\x15\n" +
+	"\x13_service_lost_share\"\x90\x01\n" +
+	"\bDelivery\x12\x18\n" +
+	"\aservice\x18\x01 \x01(\tR\aservice\x12&\n" +
+	"\x0fbits_per_second\x18\x02 \x01(\x01R\rbitsPerSecond\x12\x1d\n" +
+	"\n" +
+	"with_rules\x18\x03 \x01(\x01R\twithRules\x12#\n" +
+	"\rwithout_rules\x18\x04 \x01(\x01R\fwithoutRules\"0\n" +
 	"\bInterval\x12\x10\n" +
 	"\x03low\x18\x01 \x01(\x01R\x03low\x12\x12\n" +
 	"\x04high\x18\x02 \x01(\x01R\x04high\"\x8c\x01\n" +
@@ -4307,7 +4661,7 @@ func file_tidegate_v1_mitigation_proto_rawDescGZIP() []byte {
 }
 
 var file_tidegate_v1_mitigation_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_tidegate_v1_mitigation_proto_msgTypes = make([]protoimpl.MessageInfo, 43)
+var file_tidegate_v1_mitigation_proto_msgTypes = make([]protoimpl.MessageInfo, 46)
 var file_tidegate_v1_mitigation_proto_goTypes = []any{
 	(VerdictKind)(0),               // 0: tidegate.v1.VerdictKind
 	(*ReadInfo)(nil),               // 1: tidegate.v1.ReadInfo
@@ -4333,152 +4687,160 @@ var file_tidegate_v1_mitigation_proto_goTypes = []any{
 	(*PreviewResponse)(nil),        // 21: tidegate.v1.PreviewResponse
 	(*SuggestRequest)(nil),         // 22: tidegate.v1.SuggestRequest
 	(*SuggestResponse)(nil),        // 23: tidegate.v1.SuggestResponse
-	(*Suggestion)(nil),             // 24: tidegate.v1.Suggestion
-	(*SuggestedRule)(nil),          // 25: tidegate.v1.SuggestedRule
-	(*GetRequest)(nil),             // 26: tidegate.v1.GetRequest
-	(*GetResponse)(nil),            // 27: tidegate.v1.GetResponse
-	(*ListRequest)(nil),            // 28: tidegate.v1.ListRequest
-	(*ListResponse)(nil),           // 29: tidegate.v1.ListResponse
-	(*WatchRequest)(nil),           // 30: tidegate.v1.WatchRequest
-	(*WatchResponse)(nil),          // 31: tidegate.v1.WatchResponse
-	(*ExtendRequest)(nil),          // 32: tidegate.v1.ExtendRequest
-	(*ExtendResponse)(nil),         // 33: tidegate.v1.ExtendResponse
-	(*ChangeRequest)(nil),          // 34: tidegate.v1.ChangeRequest
-	(*ChangeResponse)(nil),         // 35: tidegate.v1.ChangeResponse
-	(*WithdrawRequest)(nil),        // 36: tidegate.v1.WithdrawRequest
-	(*WithdrawResponse)(nil),       // 37: tidegate.v1.WithdrawResponse
-	(*Carrier)(nil),                // 38: tidegate.v1.Carrier
-	(*WithdrawAllRequest)(nil),     // 39: tidegate.v1.WithdrawAllRequest
-	(*WithdrawAllResponse)(nil),    // 40: tidegate.v1.WithdrawAllResponse
-	(*Impact)(nil),                 // 41: tidegate.v1.Impact
-	(*Interval)(nil),               // 42: tidegate.v1.Interval
-	(*TakenService)(nil),           // 43: tidegate.v1.TakenService
-	(*durationpb.Duration)(nil),    // 44: google.protobuf.Duration
-	(*timestamppb.Timestamp)(nil),  // 45: google.protobuf.Timestamp
-	(*RuleOnRouters)(nil),          // 46: tidegate.v1.RuleOnRouters
-	(*wrapperspb.StringValue)(nil), // 47: google.protobuf.StringValue
+	(*AccessList)(nil),             // 24: tidegate.v1.AccessList
+	(*Suggestion)(nil),             // 25: tidegate.v1.Suggestion
+	(*SuggestedOption)(nil),        // 26: tidegate.v1.SuggestedOption
+	(*SuggestedRule)(nil),          // 27: tidegate.v1.SuggestedRule
+	(*GetRequest)(nil),             // 28: tidegate.v1.GetRequest
+	(*GetResponse)(nil),            // 29: tidegate.v1.GetResponse
+	(*ListRequest)(nil),            // 30: tidegate.v1.ListRequest
+	(*ListResponse)(nil),           // 31: tidegate.v1.ListResponse
+	(*WatchRequest)(nil),           // 32: tidegate.v1.WatchRequest
+	(*WatchResponse)(nil),          // 33: tidegate.v1.WatchResponse
+	(*ExtendRequest)(nil),          // 34: tidegate.v1.ExtendRequest
+	(*ExtendResponse)(nil),         // 35: tidegate.v1.ExtendResponse
+	(*ChangeRequest)(nil),          // 36: tidegate.v1.ChangeRequest
+	(*ChangeResponse)(nil),         // 37: tidegate.v1.ChangeResponse
+	(*WithdrawRequest)(nil),        // 38: tidegate.v1.WithdrawRequest
+	(*WithdrawResponse)(nil),       // 39: tidegate.v1.WithdrawResponse
+	(*Carrier)(nil),                // 40: tidegate.v1.Carrier
+	(*WithdrawAllRequest)(nil),     // 41: tidegate.v1.WithdrawAllRequest
+	(*WithdrawAllResponse)(nil),    // 42: tidegate.v1.WithdrawAllResponse
+	(*Impact)(nil),                 // 43: tidegate.v1.Impact
+	(*Delivery)(nil),               // 44: tidegate.v1.Delivery
+	(*Interval)(nil),               // 45: tidegate.v1.Interval
+	(*TakenService)(nil),           // 46: tidegate.v1.TakenService
+	(*durationpb.Duration)(nil),    // 47: google.protobuf.Duration
+	(*timestamppb.Timestamp)(nil),  // 48: google.protobuf.Timestamp
+	(*RuleOnRouters)(nil),          // 49: tidegate.v1.RuleOnRouters
+	(*wrapperspb.StringValue)(nil), // 50: google.protobuf.StringValue
 }
 var file_tidegate_v1_mitigation_proto_depIdxs = []int32{
-	44,  // 0: tidegate.v1.ReadInfo.age:type_name -> google.protobuf.Duration
+	47,  // 0: tidegate.v1.ReadInfo.age:type_name -> google.protobuf.Duration
 	0,   // 1: tidegate.v1.Verdict.kind:type_name -> tidegate.v1.VerdictKind
-	44,  // 2: tidegate.v1.Verdict.retry_after:type_name -> google.protobuf.Duration
+	47,  // 2: tidegate.v1.Verdict.retry_after:type_name -> google.protobuf.Duration
 	3,   // 3: tidegate.v1.Verdict.violations:type_name -> tidegate.v1.FieldViolation
-	45,  // 4: tidegate.v1.Cause.since:type_name -> google.protobuf.Timestamp
+	48,  // 4: tidegate.v1.Cause.since:type_name -> google.protobuf.Timestamp
 	5,   // 5: tidegate.v1.Step.action:type_name -> tidegate.v1.Action
-	44,  // 6: tidegate.v1.Step.after:type_name -> google.protobuf.Duration
-	45,  // 7: tidegate.v1.Event.at:type_name -> google.protobuf.Timestamp
+	47,  // 6: tidegate.v1.Step.after:type_name -> google.protobuf.Duration
+	48,  // 7: tidegate.v1.Event.at:type_name -> google.protobuf.Timestamp
 	5,   // 8: tidegate.v1.Mitigation.action:type_name -> tidegate.v1.Action
 	6,   // 9: tidegate.v1.Mitigation.exempt:type_name -> tidegate.v1.Exemption
-	44,  // 10: tidegate.v1.Mitigation.lifetime:type_name -> google.protobuf.Duration
-	45,  // 11: tidegate.v1.Mitigation.created:type_name -> google.protobuf.Timestamp
-	45,  // 12: tidegate.v1.Mitigation.expires:type_name -> google.protobuf.Timestamp
+	47,  // 10: tidegate.v1.Mitigation.lifetime:type_name -> google.protobuf.Duration
+	48,  // 11: tidegate.v1.Mitigation.created:type_name -> google.protobuf.Timestamp
+	48,  // 12: tidegate.v1.Mitigation.expires:type_name -> google.protobuf.Timestamp
 	8,   // 13: tidegate.v1.Mitigation.causes:type_name -> tidegate.v1.Cause
-	45,  // 14: tidegate.v1.Mitigation.ended_at:type_name -> google.protobuf.Timestamp
+	48,  // 14: tidegate.v1.Mitigation.ended_at:type_name -> google.protobuf.Timestamp
 	7,   // 15: tidegate.v1.Mitigation.overridden:type_name -> tidegate.v1.Override
 	9,   // 16: tidegate.v1.Mitigation.ladder:type_name -> tidegate.v1.Step
-	45,  // 17: tidegate.v1.Mitigation.step_since:type_name -> google.protobuf.Timestamp
-	45,  // 18: tidegate.v1.Mitigation.next_step:type_name -> google.protobuf.Timestamp
+	48,  // 17: tidegate.v1.Mitigation.step_since:type_name -> google.protobuf.Timestamp
+	48,  // 18: tidegate.v1.Mitigation.next_step:type_name -> google.protobuf.Timestamp
 	10,  // 19: tidegate.v1.Mitigation.history:type_name -> tidegate.v1.Event
-	44,  // 20: tidegate.v1.Mitigation.quiet_time:type_name -> google.protobuf.Duration
-	45,  // 21: tidegate.v1.Mitigation.ends_at:type_name -> google.protobuf.Timestamp
-	45,  // 22: tidegate.v1.Mitigation.held_until:type_name -> google.protobuf.Timestamp
+	47,  // 20: tidegate.v1.Mitigation.quiet_time:type_name -> google.protobuf.Duration
+	48,  // 21: tidegate.v1.Mitigation.ends_at:type_name -> google.protobuf.Timestamp
+	48,  // 22: tidegate.v1.Mitigation.held_until:type_name -> google.protobuf.Timestamp
 	14,  // 23: tidegate.v1.Mitigation.awaits:type_name -> tidegate.v1.Awaiting
-	45,  // 24: tidegate.v1.Mitigation.approved_at:type_name -> google.protobuf.Timestamp
-	45,  // 25: tidegate.v1.Mitigation.break_glass_until:type_name -> google.protobuf.Timestamp
+	48,  // 24: tidegate.v1.Mitigation.approved_at:type_name -> google.protobuf.Timestamp
+	48,  // 25: tidegate.v1.Mitigation.break_glass_until:type_name -> google.protobuf.Timestamp
 	16,  // 26: tidegate.v1.Mitigation.prices:type_name -> tidegate.v1.Price
 	13,  // 27: tidegate.v1.Mitigation.collateral:type_name -> tidegate.v1.Collateral
 	15,  // 28: tidegate.v1.Mitigation.near_misses:type_name -> tidegate.v1.NearMiss
-	45,  // 29: tidegate.v1.Freeze.since:type_name -> google.protobuf.Timestamp
-	45,  // 30: tidegate.v1.Freeze.until:type_name -> google.protobuf.Timestamp
-	45,  // 31: tidegate.v1.Awaiting.at:type_name -> google.protobuf.Timestamp
-	45,  // 32: tidegate.v1.Awaiting.until:type_name -> google.protobuf.Timestamp
+	48,  // 29: tidegate.v1.Freeze.since:type_name -> google.protobuf.Timestamp
+	48,  // 30: tidegate.v1.Freeze.until:type_name -> google.protobuf.Timestamp
+	48,  // 31: tidegate.v1.Awaiting.at:type_name -> google.protobuf.Timestamp
+	48,  // 32: tidegate.v1.Awaiting.until:type_name -> google.protobuf.Timestamp
 	17,  // 33: tidegate.v1.Price.routers:type_name -> tidegate.v1.RouterRoom
 	5,   // 34: tidegate.v1.StartRequest.action:type_name -> tidegate.v1.Action
-	44,  // 35: tidegate.v1.StartRequest.lifetime:type_name -> google.protobuf.Duration
+	47,  // 35: tidegate.v1.StartRequest.lifetime:type_name -> google.protobuf.Duration
 	4,   // 36: tidegate.v1.StartResponse.verdict:type_name -> tidegate.v1.Verdict
 	11,  // 37: tidegate.v1.StartResponse.mitigation:type_name -> tidegate.v1.Mitigation
 	2,   // 38: tidegate.v1.StartResponse.write:type_name -> tidegate.v1.WriteInfo
-	38,  // 39: tidegate.v1.StartResponse.still_carried:type_name -> tidegate.v1.Carrier
+	40,  // 39: tidegate.v1.StartResponse.still_carried:type_name -> tidegate.v1.Carrier
 	18,  // 40: tidegate.v1.PreviewRequest.start:type_name -> tidegate.v1.StartRequest
-	34,  // 41: tidegate.v1.PreviewRequest.change:type_name -> tidegate.v1.ChangeRequest
+	36,  // 41: tidegate.v1.PreviewRequest.change:type_name -> tidegate.v1.ChangeRequest
 	4,   // 42: tidegate.v1.PreviewResponse.verdict:type_name -> tidegate.v1.Verdict
 	11,  // 43: tidegate.v1.PreviewResponse.mitigation:type_name -> tidegate.v1.Mitigation
 	1,   // 44: tidegate.v1.PreviewResponse.read:type_name -> tidegate.v1.ReadInfo
-	41,  // 45: tidegate.v1.PreviewResponse.impact:type_name -> tidegate.v1.Impact
-	44,  // 46: tidegate.v1.SuggestRequest.since:type_name -> google.protobuf.Duration
-	24,  // 47: tidegate.v1.SuggestResponse.suggestion:type_name -> tidegate.v1.Suggestion
+	43,  // 45: tidegate.v1.PreviewResponse.impact:type_name -> tidegate.v1.Impact
+	47,  // 46: tidegate.v1.SuggestRequest.since:type_name -> google.protobuf.Duration
+	25,  // 47: tidegate.v1.SuggestResponse.suggestion:type_name -> tidegate.v1.Suggestion
 	1,   // 48: tidegate.v1.SuggestResponse.read:type_name -> tidegate.v1.ReadInfo
-	25,  // 49: tidegate.v1.Suggestion.rules:type_name -> tidegate.v1.SuggestedRule
-	45,  // 50: tidegate.v1.Suggestion.from:type_name -> google.protobuf.Timestamp
-	45,  // 51: tidegate.v1.Suggestion.to:type_name -> google.protobuf.Timestamp
-	45,  // 52: tidegate.v1.Suggestion.baseline_from:type_name -> google.protobuf.Timestamp
-	45,  // 53: tidegate.v1.Suggestion.baseline_to:type_name -> google.protobuf.Timestamp
-	11,  // 54: tidegate.v1.GetResponse.mitigation:type_name -> tidegate.v1.Mitigation
-	1,   // 55: tidegate.v1.GetResponse.read:type_name -> tidegate.v1.ReadInfo
-	46,  // 56: tidegate.v1.GetResponse.evidence:type_name -> tidegate.v1.RuleOnRouters
-	11,  // 57: tidegate.v1.ListResponse.mitigations:type_name -> tidegate.v1.Mitigation
-	1,   // 58: tidegate.v1.ListResponse.read:type_name -> tidegate.v1.ReadInfo
-	12,  // 59: tidegate.v1.ListResponse.freeze:type_name -> tidegate.v1.Freeze
-	11,  // 60: tidegate.v1.WatchResponse.mitigation:type_name -> tidegate.v1.Mitigation
-	1,   // 61: tidegate.v1.WatchResponse.read:type_name -> tidegate.v1.ReadInfo
-	44,  // 62: tidegate.v1.ExtendRequest.lifetime:type_name -> google.protobuf.Duration
-	44,  // 63: tidegate.v1.ExtendRequest.by:type_name -> google.protobuf.Duration
-	11,  // 64: tidegate.v1.ExtendResponse.mitigation:type_name -> tidegate.v1.Mitigation
-	2,   // 65: tidegate.v1.ExtendResponse.write:type_name -> tidegate.v1.WriteInfo
-	4,   // 66: tidegate.v1.ExtendResponse.verdict:type_name -> tidegate.v1.Verdict
-	38,  // 67: tidegate.v1.ExtendResponse.still_carried:type_name -> tidegate.v1.Carrier
-	47,  // 68: tidegate.v1.ChangeRequest.match:type_name -> google.protobuf.StringValue
-	5,   // 69: tidegate.v1.ChangeRequest.action:type_name -> tidegate.v1.Action
-	44,  // 70: tidegate.v1.ChangeRequest.lifetime:type_name -> google.protobuf.Duration
-	4,   // 71: tidegate.v1.ChangeResponse.verdict:type_name -> tidegate.v1.Verdict
-	11,  // 72: tidegate.v1.ChangeResponse.mitigation:type_name -> tidegate.v1.Mitigation
-	2,   // 73: tidegate.v1.ChangeResponse.write:type_name -> tidegate.v1.WriteInfo
-	38,  // 74: tidegate.v1.ChangeResponse.still_carried:type_name -> tidegate.v1.Carrier
-	11,  // 75: tidegate.v1.WithdrawResponse.mitigation:type_name -> tidegate.v1.Mitigation
-	2,   // 76: tidegate.v1.WithdrawResponse.write:type_name -> tidegate.v1.WriteInfo
-	45,  // 77: tidegate.v1.WithdrawResponse.gone_at_latest:type_name -> google.protobuf.Timestamp
-	38,  // 78: tidegate.v1.WithdrawResponse.still_carried:type_name -> tidegate.v1.Carrier
-	45,  // 79: tidegate.v1.Carrier.until:type_name -> google.protobuf.Timestamp
-	44,  // 80: tidegate.v1.WithdrawAllRequest.freeze_for:type_name -> google.protobuf.Duration
-	2,   // 81: tidegate.v1.WithdrawAllResponse.write:type_name -> tidegate.v1.WriteInfo
-	45,  // 82: tidegate.v1.WithdrawAllResponse.gone_at_latest:type_name -> google.protobuf.Timestamp
-	38,  // 83: tidegate.v1.WithdrawAllResponse.still_carried:type_name -> tidegate.v1.Carrier
-	12,  // 84: tidegate.v1.WithdrawAllResponse.freeze:type_name -> tidegate.v1.Freeze
-	4,   // 85: tidegate.v1.WithdrawAllResponse.verdict:type_name -> tidegate.v1.Verdict
-	45,  // 86: tidegate.v1.Impact.from:type_name -> google.protobuf.Timestamp
-	45,  // 87: tidegate.v1.Impact.to:type_name -> google.protobuf.Timestamp
-	42,  // 88: tidegate.v1.Impact.taken:type_name -> tidegate.v1.Interval
-	42,  // 89: tidegate.v1.Impact.attack_percent:type_name -> tidegate.v1.Interval
-	45,  // 90: tidegate.v1.Impact.wanted_from:type_name -> google.protobuf.Timestamp
-	45,  // 91: tidegate.v1.Impact.wanted_to:type_name -> google.protobuf.Timestamp
-	42,  // 92: tidegate.v1.Impact.wanted:type_name -> tidegate.v1.Interval
-	42,  // 93: tidegate.v1.Impact.wanted_percent:type_name -> tidegate.v1.Interval
-	43,  // 94: tidegate.v1.Impact.most:type_name -> tidegate.v1.TakenService
-	18,  // 95: tidegate.v1.MitigationService.Start:input_type -> tidegate.v1.StartRequest
-	20,  // 96: tidegate.v1.MitigationService.Preview:input_type -> tidegate.v1.PreviewRequest
-	22,  // 97: tidegate.v1.MitigationService.Suggest:input_type -> tidegate.v1.SuggestRequest
-	26,  // 98: tidegate.v1.MitigationService.Get:input_type -> tidegate.v1.GetRequest
-	28,  // 99: tidegate.v1.MitigationService.List:input_type -> tidegate.v1.ListRequest
-	30,  // 100: tidegate.v1.MitigationService.Watch:input_type -> tidegate.v1.WatchRequest
-	32,  // 101: tidegate.v1.MitigationService.Extend:input_type -> tidegate.v1.ExtendRequest
-	34,  // 102: tidegate.v1.MitigationService.Change:input_type -> tidegate.v1.ChangeRequest
-	36,  // 103: tidegate.v1.MitigationService.Withdraw:input_type -> tidegate.v1.WithdrawRequest
-	39,  // 104: tidegate.v1.MitigationService.WithdrawAll:input_type -> tidegate.v1.WithdrawAllRequest
-	19,  // 105: tidegate.v1.MitigationService.Start:output_type -> tidegate.v1.StartResponse
-	21,  // 106: tidegate.v1.MitigationService.Preview:output_type -> tidegate.v1.PreviewResponse
-	23,  // 107: tidegate.v1.MitigationService.Suggest:output_type -> tidegate.v1.SuggestResponse
-	27,  // 108: tidegate.v1.MitigationService.Get:output_type -> tidegate.v1.GetResponse
-	29,  // 109: tidegate.v1.MitigationService.List:output_type -> tidegate.v1.ListResponse
-	31,  // 110: tidegate.v1.MitigationService.Watch:output_type -> tidegate.v1.WatchResponse
-	33,  // 111: tidegate.v1.MitigationService.Extend:output_type -> tidegate.v1.ExtendResponse
-	35,  // 112: tidegate.v1.MitigationService.Change:output_type -> tidegate.v1.ChangeResponse
-	37,  // 113: tidegate.v1.MitigationService.Withdraw:output_type -> tidegate.v1.WithdrawResponse
-	40,  // 114: tidegate.v1.MitigationService.WithdrawAll:output_type -> tidegate.v1.WithdrawAllResponse
-	105, // [105:115] is the sub-list for method output_type
-	95,  // [95:105] is the sub-list for method input_type
-	95,  // [95:95] is the sub-list for extension type_name
-	95,  // [95:95] is the sub-list for extension extendee
-	0,   // [0:95] is the sub-list for field type_name
+	24,  // 49: tidegate.v1.SuggestResponse.access_lists:type_name -> tidegate.v1.AccessList
+	27,  // 50: tidegate.v1.Suggestion.rules:type_name -> tidegate.v1.SuggestedRule
+	48,  // 51: tidegate.v1.Suggestion.from:type_name -> google.protobuf.Timestamp
+	48,  // 52: tidegate.v1.Suggestion.to:type_name -> google.protobuf.Timestamp
+	48,  // 53: tidegate.v1.Suggestion.baseline_from:type_name -> google.protobuf.Timestamp
+	48,  // 54: tidegate.v1.Suggestion.baseline_to:type_name -> google.protobuf.Timestamp
+	26,  // 55: tidegate.v1.Suggestion.options:type_name -> tidegate.v1.SuggestedOption
+	46,  // 56: tidegate.v1.Suggestion.legitimate:type_name -> tidegate.v1.TakenService
+	11,  // 57: tidegate.v1.GetResponse.mitigation:type_name -> tidegate.v1.Mitigation
+	1,   // 58: tidegate.v1.GetResponse.read:type_name -> tidegate.v1.ReadInfo
+	49,  // 59: tidegate.v1.GetResponse.evidence:type_name -> tidegate.v1.RuleOnRouters
+	11,  // 60: tidegate.v1.ListResponse.mitigations:type_name -> tidegate.v1.Mitigation
+	1,   // 61: tidegate.v1.ListResponse.read:type_name -> tidegate.v1.ReadInfo
+	12,  // 62: tidegate.v1.ListResponse.freeze:type_name -> tidegate.v1.Freeze
+	11,  // 63: tidegate.v1.WatchResponse.mitigation:type_name -> tidegate.v1.Mitigation
+	1,   // 64: tidegate.v1.WatchResponse.read:type_name -> tidegate.v1.ReadInfo
+	47,  // 65: tidegate.v1.ExtendRequest.lifetime:type_name -> google.protobuf.Duration
+	47,  // 66: tidegate.v1.ExtendRequest.by:type_name -> google.protobuf.Duration
+	11,  // 67: tidegate.v1.ExtendResponse.mitigation:type_name -> tidegate.v1.Mitigation
+	2,   // 68: tidegate.v1.ExtendResponse.write:type_name -> tidegate.v1.WriteInfo
+	4,   // 69: tidegate.v1.ExtendResponse.verdict:type_name -> tidegate.v1.Verdict
+	40,  // 70: tidegate.v1.ExtendResponse.still_carried:type_name -> tidegate.v1.Carrier
+	50,  // 71: tidegate.v1.ChangeRequest.match:type_name -> google.protobuf.StringValue
+	5,   // 72: tidegate.v1.ChangeRequest.action:type_name -> tidegate.v1.Action
+	47,  // 73: tidegate.v1.ChangeRequest.lifetime:type_name -> google.protobuf.Duration
+	4,   // 74: tidegate.v1.ChangeResponse.verdict:type_name -> tidegate.v1.Verdict
+	11,  // 75: tidegate.v1.ChangeResponse.mitigation:type_name -> tidegate.v1.Mitigation
+	2,   // 76: tidegate.v1.ChangeResponse.write:type_name -> tidegate.v1.WriteInfo
+	40,  // 77: tidegate.v1.ChangeResponse.still_carried:type_name -> tidegate.v1.Carrier
+	11,  // 78: tidegate.v1.WithdrawResponse.mitigation:type_name -> tidegate.v1.Mitigation
+	2,   // 79: tidegate.v1.WithdrawResponse.write:type_name -> tidegate.v1.WriteInfo
+	48,  // 80: tidegate.v1.WithdrawResponse.gone_at_latest:type_name -> google.protobuf.Timestamp
+	40,  // 81: tidegate.v1.WithdrawResponse.still_carried:type_name -> tidegate.v1.Carrier
+	48,  // 82: tidegate.v1.Carrier.until:type_name -> google.protobuf.Timestamp
+	47,  // 83: tidegate.v1.WithdrawAllRequest.freeze_for:type_name -> google.protobuf.Duration
+	2,   // 84: tidegate.v1.WithdrawAllResponse.write:type_name -> tidegate.v1.WriteInfo
+	48,  // 85: tidegate.v1.WithdrawAllResponse.gone_at_latest:type_name -> google.protobuf.Timestamp
+	40,  // 86: tidegate.v1.WithdrawAllResponse.still_carried:type_name -> tidegate.v1.Carrier
+	12,  // 87: tidegate.v1.WithdrawAllResponse.freeze:type_name -> tidegate.v1.Freeze
+	4,   // 88: tidegate.v1.WithdrawAllResponse.verdict:type_name -> tidegate.v1.Verdict
+	48,  // 89: tidegate.v1.Impact.from:type_name -> google.protobuf.Timestamp
+	48,  // 90: tidegate.v1.Impact.to:type_name -> google.protobuf.Timestamp
+	45,  // 91: tidegate.v1.Impact.taken:type_name -> tidegate.v1.Interval
+	45,  // 92: tidegate.v1.Impact.attack_percent:type_name -> tidegate.v1.Interval
+	48,  // 93: tidegate.v1.Impact.wanted_from:type_name -> google.protobuf.Timestamp
+	48,  // 94: tidegate.v1.Impact.wanted_to:type_name -> google.protobuf.Timestamp
+	45,  // 95: tidegate.v1.Impact.wanted:type_name -> tidegate.v1.Interval
+	45,  // 96: tidegate.v1.Impact.wanted_percent:type_name -> tidegate.v1.Interval
+	46,  // 97: tidegate.v1.Impact.most:type_name -> tidegate.v1.TakenService
+	44,  // 98: tidegate.v1.Impact.delivered:type_name -> tidegate.v1.Delivery
+	44,  // 99: tidegate.v1.Impact.services:type_name -> tidegate.v1.Delivery
+	18,  // 100: tidegate.v1.MitigationService.Start:input_type -> tidegate.v1.StartRequest
+	20,  // 101: tidegate.v1.MitigationService.Preview:input_type -> tidegate.v1.PreviewRequest
+	22,  // 102: tidegate.v1.MitigationService.Suggest:input_type -> tidegate.v1.SuggestRequest
+	28,  // 103: tidegate.v1.MitigationService.Get:input_type -> tidegate.v1.GetRequest
+	30,  // 104: tidegate.v1.MitigationService.List:input_type -> tidegate.v1.ListRequest
+	32,  // 105: tidegate.v1.MitigationService.Watch:input_type -> tidegate.v1.WatchRequest
+	34,  // 106: tidegate.v1.MitigationService.Extend:input_type -> tidegate.v1.ExtendRequest
+	36,  // 107: tidegate.v1.MitigationService.Change:input_type -> tidegate.v1.ChangeRequest
+	38,  // 108: tidegate.v1.MitigationService.Withdraw:input_type -> tidegate.v1.WithdrawRequest
+	41,  // 109: tidegate.v1.MitigationService.WithdrawAll:input_type -> tidegate.v1.WithdrawAllRequest
+	19,  // 110: tidegate.v1.MitigationService.Start:output_type -> tidegate.v1.StartResponse
+	21,  // 111: tidegate.v1.MitigationService.Preview:output_type -> tidegate.v1.PreviewResponse
+	23,  // 112: tidegate.v1.MitigationService.Suggest:output_type -> tidegate.v1.SuggestResponse
+	29,  // 113: tidegate.v1.MitigationService.Get:output_type -> tidegate.v1.GetResponse
+	31,  // 114: tidegate.v1.MitigationService.List:output_type -> tidegate.v1.ListResponse
+	33,  // 115: tidegate.v1.MitigationService.Watch:output_type -> tidegate.v1.WatchResponse
+	35,  // 116: tidegate.v1.MitigationService.Extend:output_type -> tidegate.v1.ExtendResponse
+	37,  // 117: tidegate.v1.MitigationService.Change:output_type -> tidegate.v1.ChangeResponse
+	39,  // 118: tidegate.v1.MitigationService.Withdraw:output_type -> tidegate.v1.WithdrawResponse
+	42,  // 119: tidegate.v1.MitigationService.WithdrawAll:output_type -> tidegate.v1.WithdrawAllResponse
+	110, // [110:120] is the sub-list for method output_type
+	100, // [100:110] is the sub-list for method input_type
+	100, // [100:100] is the sub-list for extension type_name
+	100, // [100:100] is the sub-list for extension extendee
+	0,   // [0:100] is the sub-list for field type_name
 }
 
 func init() { file_tidegate_v1_mitigation_proto_init() }
@@ -4487,13 +4849,14 @@ func file_tidegate_v1_mitigation_proto_init() {
 		return
 	}
 	file_tidegate_v1_evidence_proto_init()
+	file_tidegate_v1_mitigation_proto_msgTypes[42].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_tidegate_v1_mitigation_proto_rawDesc), len(file_tidegate_v1_mitigation_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   43,
+			NumMessages:   46,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -362,8 +362,13 @@ type Effect struct {
 	Leaks bool `protobuf:"varint,17,opt,name=leaks,proto3" json:"leaks,omitempty"`
 	Harms bool `protobuf:"varint,18,opt,name=harms,proto3" json:"harms,omitempty"`
 	// The mitigations that drop the most of the attack and of the service; empty: none.
-	StoppedBy     string `protobuf:"bytes,19,opt,name=stopped_by,json=stoppedBy,proto3" json:"stopped_by,omitempty"`
-	HarmedBy      string `protobuf:"bytes,20,opt,name=harmed_by,json=harmedBy,proto3" json:"harmed_by,omitempty"`
+	StoppedBy string `protobuf:"bytes,19,opt,name=stopped_by,json=stoppedBy,proto3" json:"stopped_by,omitempty"`
+	HarmedBy  string `protobuf:"bytes,20,opt,name=harmed_by,json=harmedBy,proto3" json:"harmed_by,omitempty"`
+	// New traffic that the rules drop although it may be legitimate: it is not of a kind that nobody wants. It counts as attack above, and
+	// not as loss. 0: there is none, or that is not known.
+	DoubtfulBitsPerSecond float64 `protobuf:"fixed64,40,opt,name=doubtful_bits_per_second,json=doubtfulBitsPerSecond,proto3" json:"doubtful_bits_per_second,omitempty"`
+	// What routers say against the estimate, as a clause; empty: nothing. The shares above then are those of the routers.
+	Contradiction string `protobuf:"bytes,41,opt,name=contradiction,proto3" json:"contradiction,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -534,6 +539,20 @@ func (x *Effect) GetStoppedBy() string {
 func (x *Effect) GetHarmedBy() string {
 	if x != nil {
 		return x.HarmedBy
+	}
+	return ""
+}
+
+func (x *Effect) GetDoubtfulBitsPerSecond() float64 {
+	if x != nil {
+		return x.DoubtfulBitsPerSecond
+	}
+	return 0
+}
+
+func (x *Effect) GetContradiction() string {
+	if x != nil {
+		return x.Contradiction
 	}
 	return ""
 }
@@ -962,9 +981,11 @@ type TrafficSummary struct {
 	Leaked *durationpb.Duration `protobuf:"bytes,9,opt,name=leaked,proto3" json:"leaked,omitempty"`
 	Harmed *durationpb.Duration `protobuf:"bytes,10,opt,name=harmed,proto3" json:"harmed,omitempty"`
 	// The mean of Effect.matched_share, weighted by the attack's rate.
-	MatchedShare  *float64 `protobuf:"fixed64,11,opt,name=matched_share,json=matchedShare,proto3,oneof" json:"matched_share,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	MatchedShare *float64 `protobuf:"fixed64,11,opt,name=matched_share,json=matchedShare,proto3,oneof" json:"matched_share,omitempty"`
+	// The highest Effect.doubtful_bits_per_second.
+	DoubtfulBitsPerSecond float64 `protobuf:"fixed64,40,opt,name=doubtful_bits_per_second,json=doubtfulBitsPerSecond,proto3" json:"doubtful_bits_per_second,omitempty"`
+	unknownFields         protoimpl.UnknownFields
+	sizeCache             protoimpl.SizeCache
 }
 
 func (x *TrafficSummary) Reset() {
@@ -1074,6 +1095,13 @@ func (x *TrafficSummary) GetMatchedShare() float64 {
 	return 0
 }
 
+func (x *TrafficSummary) GetDoubtfulBitsPerSecond() float64 {
+	if x != nil {
+		return x.DoubtfulBitsPerSecond
+	}
+	return 0
+}
+
 // TrafficPoint is a mean, in bits per second. What is unset is not known: a gap in the curve, not a zero.
 type TrafficPoint struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1175,7 +1203,7 @@ const file_tidegate_v1_traffic_proto_rawDesc = "" +
 	"mitigation\x12\x1a\n" +
 	"\bcustomer\x18\x02 \x01(\tR\bcustomer\x12\x18\n" +
 	"\atargets\x18\x03 \x03(\tR\atargets\x12+\n" +
-	"\x06effect\x18\x04 \x01(\v2\x13.tidegate.v1.EffectR\x06effect\"\xc3\b\n" +
+	"\x06effect\x18\x04 \x01(\v2\x13.tidegate.v1.EffectR\x06effect\"\xa2\t\n" +
 	"\x06Effect\x12\x18\n" +
 	"\aunknown\x18\x01 \x01(\tR\aunknown\x12/\n" +
 	"\x05as_of\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x04asOf\x128\n" +
@@ -1198,7 +1226,9 @@ const file_tidegate_v1_traffic_proto_rawDesc = "" +
 	"\x05harms\x18\x12 \x01(\bR\x05harms\x12\x1d\n" +
 	"\n" +
 	"stopped_by\x18\x13 \x01(\tR\tstoppedBy\x12\x1b\n" +
-	"\tharmed_by\x18\x14 \x01(\tR\bharmedByB\x19\n" +
+	"\tharmed_by\x18\x14 \x01(\tR\bharmedBy\x127\n" +
+	"\x18doubtful_bits_per_second\x18( \x01(\x01R\x15doubtfulBitsPerSecond\x12$\n" +
+	"\rcontradiction\x18) \x01(\tR\rcontradictionB\x19\n" +
 	"\x17_attack_bits_per_secondB\x1c\n" +
 	"\x1a_attack_packets_per_secondB\x10\n" +
 	"\x0e_matched_shareB\x0f\n" +
@@ -1251,7 +1281,7 @@ const file_tidegate_v1_traffic_proto_rawDesc = "" +
 	"\x06points\x18\x03 \x03(\v2\x19.tidegate.v1.TrafficPointR\x06points\x12\x1c\n" +
 	"\testimated\x18\x04 \x01(\bR\testimated\x12+\n" +
 	"\x06effect\x18\x05 \x01(\v2\x13.tidegate.v1.EffectR\x06effect\x125\n" +
-	"\asummary\x18\x06 \x01(\v2\x1b.tidegate.v1.TrafficSummaryR\asummary\"\x9c\x05\n" +
+	"\asummary\x18\x06 \x01(\v2\x1b.tidegate.v1.TrafficSummaryR\asummary\"\xd5\x05\n" +
 	"\x0eTrafficSummary\x124\n" +
 	"\x14peak_bits_per_second\x18\x01 \x01(\x01H\x00R\x11peakBitsPerSecond\x88\x01\x01\x123\n" +
 	"\apeak_at\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x06peakAt\x12:\n" +
@@ -1264,7 +1294,8 @@ const file_tidegate_v1_traffic_proto_rawDesc = "" +
 	"\x06leaked\x18\t \x01(\v2\x19.google.protobuf.DurationR\x06leaked\x121\n" +
 	"\x06harmed\x18\n" +
 	" \x01(\v2\x19.google.protobuf.DurationR\x06harmed\x12(\n" +
-	"\rmatched_share\x18\v \x01(\x01H\x05R\fmatchedShare\x88\x01\x01B\x17\n" +
+	"\rmatched_share\x18\v \x01(\x01H\x05R\fmatchedShare\x88\x01\x01\x127\n" +
+	"\x18doubtful_bits_per_second\x18( \x01(\x01R\x15doubtfulBitsPerSecondB\x17\n" +
 	"\x15_peak_bits_per_secondB\x1a\n" +
 	"\x18_peak_packets_per_secondB\x0f\n" +
 	"\r_passed_shareB\x18\n" +
