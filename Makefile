@@ -72,6 +72,10 @@ bench: build ## every promised figure with its definition and target, in 10 minu
 	TIDEGATE_BIN=$(CURDIR)/bin/tidegate TIDEGATE_BENCH=$(CURDIR)/bin/bench.json \
 	  $(GO) test -run '^$$' -bench '^BenchmarkTargets$$/$(BENCH)' -benchtime 1x -timeout 11m ./integration/bench
 
+.PHONY: defence
+defence: ## simulated attacks and surges through detection and policy, scored (DEFENCE='-set hard -v')
+	$(GO) run ./integration/defence $(DEFENCE)
+
 .PHONY: bench-edge
 bench-edge: ## the lab's edge router: 10,000 rules against one, in turns (root)
 	$(GO) test -run '^$$' -bench '^BenchmarkEdge$$' -benchtime 1x -timeout 10m ./internal/lab/edge

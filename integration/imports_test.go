@@ -136,6 +136,9 @@ var layers = []layer{
 	{path: "api/auth", may: []string{"bgp/flowspec", "internal/config/strict", "proto/tidegate/v1"}},
 	{path: "api/auth/pki", may: []string{"api/auth", "internal/config/strict"}},
 	{path: "api/client", may: []string{"api/auth", "proto/tidegate/v1"}},
+	{path: "api/offline", may: []string{
+		"api/internal/convert", "bgp/flowspec", "policy", "policy/attack", "policy/reason", "proto/tidegate/v1",
+	}},
 	{path: "api/desk", may: []string{
 		"api/auth", "api/desk/signin", "bgp/flowspec", "internal/config/manifest", "internal/format", "internal/monitor/whatif", "internal/report",
 		"internal/report/plot", "policy/attack", "policy/reason", "proto/tidegate/v1",
@@ -227,6 +230,7 @@ var layers = []layer{
 		"controller", "internal/format", "internal/monitor/traffic", "internal/report", "policy", "policy/attack", "policy/reason",
 		"policy/inventory", "policy/links", "proto/tidegate/v1",
 	}},
+	{path: "internal/replay", may: []string{"api/offline", "internal/detect", "internal/flow/decode", "proto/tidegate/v1"}},
 	{path: "internal/report", may: []string{"internal/format", "internal/report/plot", "proto/tidegate/v1"}},
 	{path: "internal/report/plot", may: []string{"internal/format", "proto/tidegate/v1"}},
 	{path: "internal/signing"},

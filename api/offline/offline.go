@@ -1,0 +1,188 @@
+// Package offline stands in for a cluster: it judges signals with the code that a leader uses, on a simulated clock. It announces
+// nothing and stores nothing. It has no flow store and no operator, and never quarantines a detector.
+package offline
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/tidegate/tidegate/api/internal/convert"
+	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/attack"
+	"github.com/tidegate/tidegate/policy/reason"
+	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+)
+
+// Detector is the name under which Report and Targets speak to the cluster.
+const Detector = "flows"
+
+// Cluster is the state of a simulated cluster. It is for one goroutine.
+type Cluster struct {
+	// Full is the links to upstreams that count as full.
+	Full []policy.LinkLoad
+
+	state      *policy.State
+	start, now time.Time
+	reported   map[policy.MitigationID]lastReport
+}
+
+// lastReport is what was last heard of the attacks of a mitigation, as a leader keeps it.
+type lastReport struct {
+	renewed time.Time           // by any signal that says that the attack goes on
+	step    policy.AttackReport // the last one that counts for a step of the ladder
+}
+
+// InvalidError lists what is wrong with documents.
+type InvalidError struct{ Violations []*tidegatev1.FieldViolation }
+
+func (e *InvalidError) Error() string {
+	first := e.Violations[0]
+	text := fmt.Sprintf("%s: %s: %s (%s)", first.GetDocument(), first.GetField(), first.GetProblem(), first.GetFix())
+	if len(e.Violations) > 1 {
+		text += fmt.Sprintf(", and %d more", len(e.Violations)-1)
+	}
+	return text
+}
+
+// New returns a new cluster with the documents as its whole inventory.
+func New(documents []*tidegatev1.Document, now time.Time) (*Cluster, error) {
+	const operator = "operator/rehearsal"
+	valid, violations := convert.DocumentsFrom(documents)
+	if len(violations) > 0 {
+		return nil, &InvalidError{convert.ViolationsProto(violations)}
+	}
+	c := &Cluster{state: policy.NewState(), start: now, now: now, reported: map[policy.MitigationID]lastReport{}}
+	c.decide(operator, &policy.FinalizeRequest{Level: policy.LevelMax})
+	decision := c.decide(operator, &policy.ApplyRequest{Documents: valid})
+	switch {
+	case len(decision.Violations) > 0:
+		return nil, &InvalidError{convert.ViolationsProto(decision.Violations)}
+	case decision.Verdict.Kind == policy.Refused:
+		return nil, errors.New(decision.Verdict.Reason.Text)
+	}
+	c.Advance(now)
+	return c, nil
+}
+
+// State returns the state after the last decision.
+func (c *Cluster) State() *policy.State { return c.state }
+
+// Now returns the simulated time.
+func (c *Cluster) Now() time.Time { return c.now }
+
+// Advance sets the clock, and does what a leader does by itself: it renews, ends and escalates mitigations.
+func (c *Cluster) Advance(now time.Time) {
+	const leader = "member/rehearsal"
+	c.now = now
+	var renew policy.RenewRequest
+	var escalate policy.EscalateRequest
+	for _, id := range slices.Sorted(maps.Keys(c.reported)) {
+		m, ok := c.state.Mitigation(id)
+		if !ok || m.Phase != policy.Active {
+			delete(c.reported, id)
+			continue
+		}
+		last := c.reported[id]
+		if m.RenewalDue(last.renewed, now) {
+			renew.IDs = append(renew.IDs, id)
+			renew.Reported = append(renew.Reported, last.renewed)
+		}
+		escalate.Reports = append(escalate.Reports, last.step)
+	}
+	if len(renew.IDs) > 0 {
+		c.decide(leader, &renew)
+	}
+	c.decide(leader, &policy.ExpireRequest{})
+	if c.state.UsesScrubbers() {
+		c.decide(leader, c.healthyScrubbers())
+	}
+	for _, load := range c.Full {
+		load.At = now
+		escalate.Loads = append(escalate.Loads, load)
+	}
+	if len(escalate.Reports) > 0 {
+		c.decide(leader, &escalate)
+	}
+}
+
+func (c *Cluster) healthyScrubbers() *policy.ScrubberRequest {
+	var request policy.ScrubberRequest
+	for scrubber := range c.state.Scrubbers() {
+		request.Checks = append(request.Checks, policy.ScrubberCheck{
+			Name: scrubber.Name, URL: scrubber.HealthCheck.URL, Count: 1, Since: c.start, At: c.now,
+		})
+	}
+	return &request
+}
+
+// Judge answers a detector's signal. The estimate is what a flow store would say that the rules cost; nil if there is none.
+func (c *Cluster) Judge(source string, in *tidegatev1.Signal, estimate *attack.Estimate) *tidegatev1.Verdict {
+	var violations convert.Violations
+	signal := violations.Signal(source, in)
+	if len(violations.List) > 0 {
+		return &tidegatev1.Verdict{
+			Kind: tidegatev1.VerdictKind_VERDICT_KIND_REFUSED, Code: string(reason.Malformed),
+			Text: reason.Sentence(violations.List), Violations: convert.ViolationsProto(violations.List),
+		}
+	}
+	signal.Estimate = estimate
+	verdict := c.decide(policy.Principal("detector/"+source), &policy.SignalRequest{Signal: signal}).Verdict
+	if verdict.Renews(&signal) {
+		last := c.reported[verdict.Mitigation]
+		last.renewed = c.now
+		if verdict.Kind != policy.Observed {
+			last.step = policy.AttackReport{
+				ID: verdict.Mitigation, At: c.now, Confidence: signal.Confidence, Source: source,
+				Rate: flowspec.BytesPerSecond(signal.BitsPerSecond / 8),
+			}
+		}
+		c.reported[verdict.Mitigation] = last
+	}
+	return convert.VerdictProto(verdict)
+}
+
+// Mitigation returns the mitigation that a verdict names, as it is now; nil if there is none.
+func (c *Cluster) Mitigation(id string) *tidegatev1.Mitigation {
+	var number policy.MitigationID
+	if _, err := fmt.Sscanf(id, "M%d", &number); err != nil {
+		return nil
+	}
+	m, ok := c.state.Mitigation(number)
+	if !ok {
+		return nil
+	}
+	return convert.MitigationProto(c.state, m)
+}
+
+// Targets returns what a detector learns of the inventory, all pages in one.
+func (c *Cluster) Targets(context.Context) (*tidegatev1.ListTargetsResponse, error) {
+	all := convert.Targets(c.state, Detector, "")
+	for all.GetNextPageToken() != "" {
+		page := convert.Targets(c.state, Detector, all.GetNextPageToken())
+		all.Targets = append(all.Targets, page.GetTargets()...)
+		all.NextPageToken = page.GetNextPageToken()
+	}
+	return all, nil
+}
+
+// decide judges a request and applies the result, as a log entry of its own.
+func (c *Cluster) decide(by policy.Principal, request policy.Request) policy.Decision {
+	entry := policy.Entry{Index: c.state.Index() + 1, At: c.now, By: by, Reason: "rehearsal"}
+	decision := policy.Decide(c.state, request, entry)
+	if len(decision.Changes) == 0 {
+		return decision
+	}
+	next, err := c.state.Apply(entry, decision.Changes)
+	if err != nil {
+		return policy.Decision{Verdict: policy.Verdict{Kind: policy.Refused, Reason: reason.Reason{
+			Code: reason.Internal, Text: fmt.Sprintf("the decision came out inconsistent: %v", err),
+		}}}
+	}
+	c.state = next
+	return decision
+}

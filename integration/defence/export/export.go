@@ -1,0 +1,67 @@
+// Package export is what simulated routers tell of the traffic: sampled packets as sFlow v5, or flows as IPFIX.
+package export
+
+import (
+	"encoding/binary"
+	"fmt"
+	"net/netip"
+	"time"
+
+	"github.com/tidegate/tidegate/integration/defence/traffic"
+)
+
+// Encoder turns the packets that a router has sampled into datagrams.
+type Encoder interface {
+	// Encode takes the samples since the last call, and sends what is due. send may not keep the datagram.
+	Encode(now time.Time, samples []traffic.Packet, send func(datagram []byte))
+}
+
+// New returns the encoder of a format: sflow, or ipfix10 or ipfix60 by the active timeout.
+func New(format string, agent netip.Addr, sampling int) (Encoder, error) {
+	switch format {
+	case "sflow":
+		return &sflow{agent: agent, sampling: uint32(sampling), random: traffic.Seeded(agent)}, nil
+	case "ipfix10":
+		return newIPFIX(sampling, 10*time.Second), nil
+	case "ipfix60":
+		return newIPFIX(sampling, time.Minute), nil
+	}
+	return nil, fmt.Errorf("export %q is not sflow, ipfix10 or ipfix60", format)
+}
+
+// interfaces returns a packet's input and output interface: 1 faces the Internet, 2 the customers.
+func interfaces(outbound bool) (input, output uint32) {
+	if outbound {
+		return 2, 1
+	}
+	return 1, 2
+}
+
+func append16(b []byte, values ...uint16) []byte {
+	for _, v := range values {
+		b = binary.BigEndian.AppendUint16(b, v)
+	}
+	return b
+}
+
+func append32(b []byte, values ...uint32) []byte {
+	for _, v := range values {
+		b = binary.BigEndian.AppendUint32(b, v)
+	}
+	return b
+}
+
+func append64(b []byte, values ...uint64) []byte {
+	for _, v := range values {
+		b = binary.BigEndian.AppendUint64(b, v)
+	}
+	return b
+}
+
+func appendAddresses(b []byte, addresses ...netip.Addr) []byte {
+	for _, address := range addresses {
+		octets := address.As16()
+		b = append(b, octets[16-address.BitLen()/8:]...)
+	}
+	return b
+}

@@ -1,0 +1,152 @@
+package export
+
+import (
+	"net/netip"
+	"slices"
+	"time"
+
+	"github.com/tidegate/tidegate/integration/defence/traffic"
+)
+
+const (
+	idleTimeout       = 15 * time.Second
+	templateInterval  = 10 * time.Second
+	recordsPerMessage = 17
+	// sweepInterval is how often the flow cache is searched for flows that are due, in milliseconds.
+	sweepInterval = 20
+
+	templateSet, optionsTemplateSet = 2, 3
+	samplingSet, ipv4Set, ipv6Set   = 300, 304, 306
+)
+
+// flowKey is a 5-tuple. Later fragments have ports 0.
+type flowKey struct {
+	source, destination         [16]byte
+	sourcePort, destinationPort uint16
+	protocol                    uint8
+	outbound                    bool
+}
+
+type flow struct {
+	flowKey
+	flags           uint8
+	packets, octets uint64
+	first, last     int64 // Unix milliseconds
+}
+
+// ipfix is a flow cache. A flow is sent after the active timeout, or when it has been idle.
+type ipfix struct {
+	sampling      uint32
+	active, idle  int64 // milliseconds
+	flows         map[flowKey]*flow
+	due           map[int64][]*flow // by sweep
+	sweep         int64             // the next one
+	sequence      uint32
+	nextTemplates time.Time
+	body, message []byte
+}
+
+func newIPFIX(sampling int, active time.Duration) *ipfix {
+	return &ipfix{
+		sampling: uint32(sampling), active: active.Milliseconds(), idle: min(active, idleTimeout).Milliseconds(),
+		flows: map[flowKey]*flow{}, due: map[int64][]*flow{},
+	}
+}
+
+func (x *ipfix) Encode(now time.Time, samples []traffic.Packet, send func([]byte)) {
+	milli := now.UnixMilli()
+	if x.sweep == 0 {
+		x.sweep = milli / sweepInterval
+	}
+	if !now.Before(x.nextTemplates) {
+		x.nextTemplates = now.Add(templateInterval)
+		x.sendTemplates(now, send)
+	}
+	for i := range samples {
+		x.count(&samples[i], milli)
+	}
+	ipv4, ipv6 := x.expire(milli)
+	x.sendFlows(now, ipv4Set, ipv4, send)
+	x.sendFlows(now, ipv6Set, ipv6, send)
+}
+
+func (x *ipfix) count(p *traffic.Packet, now int64) {
+	key := flowKey{p.Source.As16(), p.Destination.As16(), p.SourcePort, p.DestinationPort, p.Protocol, p.Outbound}
+	const echoRequest = 8 // is exported as port 0, like an exporter that does not tell ICMP types
+	if p.Has(traffic.ICMP) && p.ICMPType != echoRequest {
+		key.destinationPort = uint16(p.ICMPType) << 8
+	}
+	f := x.flows[key]
+	if f == nil {
+		f = &flow{flowKey: key, first: now}
+		x.flows[key] = f
+		x.schedule(f, now+x.idle)
+	}
+	f.flags |= p.Flags
+	f.packets++
+	f.octets += uint64(p.Length)
+	f.last = now
+}
+
+func (x *ipfix) schedule(f *flow, at int64) {
+	sweep := (at + sweepInterval - 1) / sweepInterval
+	x.due[sweep] = append(x.due[sweep], f)
+}
+
+// expire removes the flows that are due from the cache.
+func (x *ipfix) expire(now int64) (ipv4, ipv6 []*flow) {
+	for ; x.sweep <= now/sweepInterval; x.sweep++ {
+		for _, f := range x.due[x.sweep] {
+			end := min(f.first+x.active, f.last+x.idle)
+			if end > now {
+				x.schedule(f, end)
+				continue
+			}
+			delete(x.flows, f.flowKey)
+			if netip.AddrFrom16(f.source).Is4In6() {
+				ipv4 = append(ipv4, f)
+			} else {
+				ipv6 = append(ipv6, f)
+			}
+		}
+		delete(x.due, x.sweep)
+	}
+	return ipv4, ipv6
+}
+
+func (x *ipfix) sendTemplates(now time.Time, send func([]byte)) {
+	// Element and length: protocol, ports, TCP flags, packets, octets, start, end, interfaces.
+	fields := []uint16{4, 1, 7, 2, 11, 2, 6, 1, 2, 8, 1, 8, 152, 8, 153, 8, 10, 4, 14, 4}
+	send(x.wrap(now, templateSet, append16(append16(nil, ipv4Set, 12, 8, 4, 12, 4), fields...)))
+	send(x.wrap(now, templateSet, append16(append16(nil, ipv6Set, 12, 27, 16, 28, 16), fields...)))
+	send(x.wrap(now, optionsTemplateSet, append16(nil, samplingSet, 2, 1, 149, 4, 34, 4)))
+	send(x.wrap(now, samplingSet, append32(nil, 1, x.sampling)))
+	x.sequence++
+}
+
+func (x *ipfix) sendFlows(now time.Time, set uint16, flows []*flow, send func([]byte)) {
+	for batch := range slices.Chunk(flows, recordsPerMessage) {
+		b := x.body[:0]
+		for _, f := range batch {
+			b = appendAddresses(b, netip.AddrFrom16(f.source).Unmap(), netip.AddrFrom16(f.destination).Unmap())
+			b = append(b, f.protocol)
+			b = append16(b, f.sourcePort, f.destinationPort)
+			b = append(b, f.flags)
+			b = append64(b, f.packets, f.octets, uint64(f.first), uint64(f.last))
+			input, output := interfaces(f.outbound)
+			b = append32(b, input, output)
+		}
+		x.body = b
+		send(x.wrap(now, set, b))
+		x.sequence += uint32(len(batch))
+	}
+}
+
+// wrap returns a message with one set.
+func (x *ipfix) wrap(now time.Time, set uint16, body []byte) []byte {
+	b := append16(x.message[:0], 10, uint16(20+len(body)))
+	b = append32(b, uint32(now.Unix()), x.sequence, 1)
+	b = append16(b, set, uint16(4+len(body)))
+	x.message = append(b, body...)
+	return x.message
+}

@@ -1,0 +1,248 @@
+package judge
+
+import (
+	"fmt"
+	"math"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"github.com/tidegate/tidegate/integration/defence/traffic"
+)
+
+// The component types of RFC 8955 and 8956.
+const (
+	destination = iota + 1
+	source
+	protocol
+	port
+	destinationPort
+	sourcePort
+	icmpType
+	icmpCode
+	tcpFlags
+	length
+	dscp
+	fragment
+	flowLabel
+)
+
+// The bits of an operator.
+const (
+	opEnd, opAnd               = 0x80, 0x40
+	opLess, opGreater, opEqual = 4, 2, 1 // of numbers
+	opNot, opAll               = 2, 1    // of bitmasks
+)
+
+type term struct {
+	op    byte
+	value int
+}
+
+type component struct {
+	kind  int
+	terms []term
+}
+
+// Rule is a FlowSpec rule as a router applies it.
+type Rule struct {
+	Text     string
+	Limit    Amount // what passes in a second; infinite without a limit
+	Continue bool   // later rules act, too
+
+	destination, source netip.Prefix
+	components          []component
+	order               []int // sorts as RFC 8955 section 5.1 says
+}
+
+func newRule() *Rule { return &Rule{Limit: Amount{math.Inf(1), math.Inf(1)}} }
+
+// Decode reads a rule that accepts from its NLRI, without the length field.
+func Decode(ipv6 bool, nlri []byte) (*Rule, error) {
+	const afterAll = 256 // of two rules that begin alike, the longer is first
+	rule := newRule()
+	rule.destination = netip.PrefixFrom(netip.IPv4Unspecified(), 0)
+	if ipv6 {
+		rule.destination = netip.PrefixFrom(netip.IPv6Unspecified(), 0)
+	}
+	in := reader{rest: nlri}
+	for len(in.rest) > 0 {
+		kind := in.number(1)
+		rule.order = append(rule.order, kind)
+		if kind <= source {
+			prefix := in.prefix(ipv6)
+			rule.order = append(rule.order, -prefix.Bits()) // disjoint prefixes never meet in a packet
+			if kind == destination {
+				rule.destination = prefix
+			} else {
+				rule.source = prefix
+			}
+			continue
+		}
+		before := in.rest
+		rule.components = append(rule.components, component{kind, in.terms()})
+		for _, octet := range before[:len(before)-len(in.rest)] {
+			rule.order = append(rule.order, int(octet))
+		}
+		rule.order = append(rule.order, afterAll)
+	}
+	rule.order = append(rule.order, afterAll)
+	if in.failed {
+		return nil, fmt.Errorf("NLRI %x is truncated, or has a prefix with an offset", nlri)
+	}
+	return rule, nil
+}
+
+type reader struct {
+	rest   []byte
+	failed bool
+}
+
+func (r *reader) number(octets int) (number int) {
+	if octets > len(r.rest) {
+		*r = reader{failed: true}
+		return 0
+	}
+	for _, octet := range r.rest[:octets] {
+		number = number<<8 | int(octet)
+	}
+	r.rest = r.rest[octets:]
+	return number
+}
+
+func (r *reader) prefix(ipv6 bool) netip.Prefix {
+	bits := r.number(1)
+	octets := make([]byte, 4)
+	if ipv6 {
+		octets = make([]byte, 16)
+		if r.number(1) != 0 {
+			r.failed = true
+		}
+	}
+	for i := range min((bits+7)/8, len(octets)) {
+		octets[i] = byte(r.number(1))
+	}
+	address, _ := netip.AddrFromSlice(octets)
+	return netip.PrefixFrom(address, bits)
+}
+
+func (r *reader) terms() (terms []term) {
+	for op := byte(0); op&opEnd == 0 && !r.failed; {
+		op = byte(r.number(1))
+		terms = append(terms, term{op, r.number(1 << (op >> 4 & 3))})
+	}
+	return terms
+}
+
+// Parse reads a reference rule. It has no order: of several, the first acts.
+func Parse(reference traffic.Reference) (*Rule, error) {
+	kinds := map[string]int{
+		"proto": protocol, "port": port, "dport": destinationPort, "sport": sourcePort,
+		"icmp-type": icmpType, "tcp-flags": tcpFlags, "len": length, "frag": fragment,
+	}
+	rule := newRule()
+	rule.Text = fmt.Sprint(reference)
+	rule.destination = reference.Destination
+	rule.source = reference.Source
+	rule.Limit.Bytes = reference.Mbps * 1e6 / 8
+	for pair := range slices.Chunk(strings.Fields(reference.Match), 2) {
+		c := component{kind: kinds[pair[0]]}
+		if c.kind == 0 || len(pair) < 2 {
+			return nil, fmt.Errorf("%q is not a field and its values", pair)
+		}
+		for alternative := range strings.SplitSeq(pair[1], "|") {
+			var and byte
+			for item := range strings.SplitSeq(alternative, "&") {
+				text, negated := strings.CutPrefix(item, "!")
+				low, high, err := traffic.ParseRange(text)
+				switch {
+				case err != nil:
+					return nil, err
+				case negated:
+					c.terms = append(c.terms, term{and | opNot, low})
+				case c.isBitmask():
+					c.terms = append(c.terms, term{and | opAll, low})
+				default:
+					c.terms = append(c.terms, term{and | opGreater | opEqual, low}, term{opAnd | opLess | opEqual, high})
+				}
+				and = opAnd
+			}
+		}
+		rule.components = append(rule.components, c)
+	}
+	return rule, nil
+}
+
+func (c *component) isBitmask() bool { return c.kind == tcpFlags || c.kind == fragment }
+
+// holds evaluates the terms for a value. AND binds more tightly than OR.
+func (c *component) holds(value int) bool {
+	alternative := false
+	for i, t := range c.terms {
+		continues := i > 0 && t.op&opAnd != 0
+		if !continues && alternative {
+			return true
+		}
+		if !continues || alternative {
+			alternative = t.holds(value, c.isBitmask())
+		}
+	}
+	return alternative
+}
+
+func (t term) holds(value int, bitmask bool) bool {
+	switch {
+	case bitmask && t.op&opAll != 0:
+		return (value&t.value == t.value) != (t.op&opNot != 0)
+	case bitmask:
+		return (value&t.value != 0) != (t.op&opNot != 0)
+	case value < t.value:
+		return t.op&opLess != 0
+	case value > t.value:
+		return t.op&opGreater != 0
+	}
+	return t.op&opEqual != 0
+}
+
+// takes reports whether the component matches. A field that the packet does not have never does.
+func (c *component) takes(p *traffic.Packet) bool {
+	hasPorts := p.Has(traffic.TCP) || p.Has(traffic.UDP)
+	switch c.kind {
+	case protocol:
+		return c.holds(int(p.Protocol))
+	case port:
+		return hasPorts && (c.holds(int(p.SourcePort)) || c.holds(int(p.DestinationPort)))
+	case destinationPort:
+		return hasPorts && c.holds(int(p.DestinationPort))
+	case sourcePort:
+		return hasPorts && c.holds(int(p.SourcePort))
+	case icmpType:
+		return p.Has(traffic.ICMP) && c.holds(int(p.ICMPType))
+	case icmpCode:
+		return p.Has(traffic.ICMP) && c.holds(0)
+	case tcpFlags:
+		return p.Has(traffic.TCP) && c.holds(int(p.Flags))
+	case length:
+		return c.holds(int(p.Length))
+	case fragment:
+		return c.holds(int(p.Fragment))
+	case dscp, flowLabel:
+		return c.holds(0)
+	}
+	return false
+}
+
+func (r *Rule) takes(p *traffic.Packet) bool {
+	if !r.destination.Contains(p.Destination) {
+		return false
+	}
+	if r.source.IsValid() && !r.source.Contains(p.Source) {
+		return false
+	}
+	for i := range r.components {
+		if !r.components[i].takes(p) {
+			return false
+		}
+	}
+	return true
+}

@@ -1,0 +1,225 @@
+package judge
+
+import (
+	"math"
+	"slices"
+
+	"github.com/tidegate/tidegate/integration/defence/traffic"
+)
+
+// The outcomes, which compare what is delivered with no defence and with the reference rules.
+const (
+	Online  = "online"
+	Partly  = "partly"
+	Offline = "offline"
+	Worse   = "WORSE"
+)
+
+// The verdicts, which look at the rules alone.
+const (
+	Defended    = "defended"
+	Harms       = "harms"
+	Leaks       = "leaks"
+	LeaksHarms  = "leaks, harms"
+	Missed      = "missed"
+	LeftAlone   = "left alone"
+	FalseAlarm  = "false alarm"
+	LinkTouched = "LINK TOUCHED"
+)
+
+const (
+	steadySeconds = 60 // at the end of an attack
+	nearlyAll     = 95 // percent stopped, and kept of each service, that count as defended
+	mostly        = 90 // percent stopped that end the reaction time
+	// harmMargin is by how many points a service must fall below both comparisons to count as harmed.
+	harmMargin = 5
+	// Online is all but a fifth of the way from undefended to achievable, with no service more than serviceMargin points short.
+	fifth, serviceMargin = 0.2, 20
+)
+
+// Score is the result of one scenario. Shares are percent of packets or of bytes, whichever is worse.
+type Score struct {
+	Scenario   string       `json:"scenario"`
+	Goal       traffic.Goal `json:"goal"`
+	Outcome    string       `json:"outcome"`
+	Verdict    string       `json:"verdict"`
+	FalseAlarm bool         `json:"false_alarm"`
+	Harmed     string       `json:"harmed,omitempty"`
+	Shares
+	Services  []Service `json:"services"`
+	Seconds   int       `json:"seconds"` // until 90 % is stopped; -1: never
+	Stopped   float64   `json:"stopped"`
+	WorstKept float64   `json:"worst_kept"`
+	Worst     string    `json:"worst,omitempty"`
+	Rules     int       `json:"rules"` // the most at one time
+	LastRules []string  `json:"last_rules"`
+}
+
+// Shares is the legitimate traffic that arrives from the event's start on: with the rules, without, and with the reference rules.
+type Shares struct {
+	Delivered  float64 `json:"delivered_whole"`
+	Undefended float64 `json:"undefended"`
+	Achievable float64 `json:"achievable"`
+}
+
+// Service is the shares of one service.
+type Service struct {
+	Name string `json:"name"`
+	Shares
+}
+
+// Reference returns a scenario's reference rules.
+func Reference(scenario *traffic.Scenario) (table Table, err error) {
+	for _, reference := range scenario.Reference {
+		rule, err := Parse(reference)
+		if err != nil {
+			return nil, err
+		}
+		table = append(table, rule)
+	}
+	return table, nil
+}
+
+// Announce plays a scenario up to a second, with rules that come some seconds after its start.
+func Announce(scenario *traffic.Scenario, table Table, delay, seconds int) *Meter {
+	m := NewMeter(scenario)
+	for second := scenario.Start; second < seconds; second++ {
+		if second < scenario.Start+delay {
+			m.Play(second, nil)
+		} else {
+			m.Play(second, table)
+		}
+	}
+	return m
+}
+
+// Score judges the seconds that were played. The reference rules come reaction seconds late.
+func (m *Meter) Score(reaction int) (Score, error) {
+	reference, err := Reference(m.scenario)
+	if err != nil {
+		return Score{}, err
+	}
+	end := m.scenario.Start + len(m.seconds)
+	none := Announce(m.scenario, nil, 0, end)
+	best := Announce(m.scenario, reference, reaction, end)
+	shares := func(first, last int) Shares {
+		return Shares{
+			Delivered:  sum(m.seconds, first, last).deliveredPercent(),
+			Undefended: sum(none.seconds, first, last).deliveredPercent(),
+			Achievable: sum(best.seconds, first, last).deliveredPercent(),
+		}
+	}
+	score := Score{Scenario: m.scenario.Name, Goal: m.scenario.Goal, Rules: m.mostRules}
+	score.Shares = shares(attackService+1, len(m.services)-1)
+	for i, name := range m.services {
+		if i != attackService && sum(m.seconds, i, i).offered.Packets > 0 {
+			score.Services = append(score.Services, Service{name, shares(i, i)})
+		}
+	}
+	for _, rule := range m.rules {
+		score.LastRules = append(score.LastRules, rule.Text)
+	}
+	score.setOutcome()
+	m.setVerdict(&score)
+	return score, nil
+}
+
+func (s *Score) setOutcome() {
+	worstHarm := float64(harmMargin)
+	servicesUp := true
+	for _, service := range s.Services {
+		harm := min(service.Undefended, service.Achievable) - service.Delivered
+		if harm > worstHarm {
+			worstHarm = harm
+			s.Harmed = service.Name
+		}
+		servicesUp = servicesUp && service.Delivered >= service.Achievable-serviceMargin
+	}
+	margin := fifth * (s.Achievable - s.Undefended)
+	switch {
+	case s.Harmed != "":
+		s.Outcome = Worse
+	case servicesUp && s.Delivered >= s.Achievable-margin-1:
+		s.Outcome = Online
+	case s.Delivered >= s.Undefended+margin:
+		s.Outcome = Partly
+	default:
+		s.Outcome = Offline
+	}
+}
+
+// attackSpan returns when the first attack begins and the last one ends. Without one, both are never.
+func (m *Meter) attackSpan() (start, end int) {
+	start = math.MaxInt32
+	for _, stream := range m.streams {
+		if stream.Kind == traffic.Attack {
+			start = min(start, stream.Start)
+			end = max(end, stream.End)
+		}
+	}
+	return start, max(start, end)
+}
+
+func (m *Meter) setVerdict(score *Score) {
+	start, end := m.attackSpan()
+	steady := m.seconds[:min(end-m.scenario.Start, len(m.seconds))]
+	steady = steady[max(0, len(steady)-steadySeconds):]
+	score.WorstKept = 100
+	for i, name := range m.services {
+		t := sum(steady, i, i)
+		switch {
+		case i == attackService:
+			score.Stopped = t.percent(t.stopped)
+		case t.offered.Packets > 0 && t.percent(t.kept) < score.WorstKept:
+			score.WorstKept = t.percent(t.kept)
+			score.Worst = name
+		}
+	}
+	score.Seconds = slices.IndexFunc(m.seconds, func(tallies []tally) bool {
+		return tallies[attackService].percent(tallies[attackService].stopped) >= mostly
+	})
+	hadRules := m.mostRules > 0
+	score.FalseAlarm = hadRules && m.firstRule < start
+	wantsNoRule := score.Goal == traffic.Leave || score.Goal == traffic.Link
+	switch {
+	case m.linkTouched:
+		score.Verdict = LinkTouched
+	case wantsNoRule && hadRules:
+		score.Verdict = FalseAlarm
+	case wantsNoRule:
+		score.Verdict = LeftAlone
+	case !hadRules:
+		score.Verdict = Missed
+	case score.Stopped >= nearlyAll && score.WorstKept >= nearlyAll:
+		score.Verdict = Defended
+	case score.Stopped >= nearlyAll:
+		score.Verdict = Harms
+	case score.WorstKept >= nearlyAll:
+		score.Verdict = Leaks
+	default:
+		score.Verdict = LeaksHarms
+	}
+}
+
+// sum adds up the services from first to last.
+func sum(seconds [][]tally, first, last int) (total tally) {
+	for _, tallies := range seconds {
+		for _, t := range tallies[first : last+1] {
+			total.offered.add(t.offered, 1)
+			total.stopped.add(t.stopped, 1)
+			total.kept.add(t.kept, 1)
+			total.delivered.add(t.delivered, 1)
+		}
+	}
+	return total
+}
+
+// percent is a part of what was offered, to one decimal; 0 if nothing was.
+func (t tally) percent(part Amount) float64 {
+	if t.offered.Packets == 0 {
+		return 0
+	}
+	return math.Round(1000*min(part.Packets/t.offered.Packets, part.Bytes/t.offered.Bytes)) / 10
+}
+
+func (t tally) deliveredPercent() float64 { return t.percent(t.delivered) }

@@ -1,0 +1,64 @@
+package judge
+
+import (
+	"slices"
+
+	"github.com/tidegate/tidegate/integration/defence/traffic"
+)
+
+// Summary is the scores of a run, added up.
+type Summary struct {
+	Events        int     `json:"events"` // all attacks but those on a link
+	Online        int     `json:"online"`
+	Shares                // means of the events
+	Attacks       int     `json:"attacks"` // the events without the inseparable ones
+	Defended      int     `json:"defended"`
+	MedianSeconds float64 `json:"median_seconds"` // of the attacks of which 90 % was stopped; -1: none
+	Worse         int     `json:"worse"`
+	FalseAlarms   int     `json:"false_alarms"`
+	LinksTouched  int     `json:"links_touched"`
+}
+
+// Summarize adds up scores.
+func Summarize(scores []Score) Summary {
+	s := Summary{MedianSeconds: -1}
+	var seconds []int
+	for _, score := range scores {
+		s.Worse += count(score.Outcome == Worse)
+		s.FalseAlarms += count(score.FalseAlarm)
+		s.LinksTouched += count(score.Verdict == LinkTouched)
+		if score.Goal != traffic.Defend && score.Goal != traffic.Inseparable {
+			continue
+		}
+		s.Events++
+		s.Online += count(score.Outcome == Online)
+		s.Delivered += score.Delivered
+		s.Undefended += score.Undefended
+		s.Achievable += score.Achievable
+		if score.Goal != traffic.Defend {
+			continue
+		}
+		s.Attacks++
+		s.Defended += count(score.Verdict == Defended)
+		if score.Seconds >= 0 {
+			seconds = append(seconds, score.Seconds)
+		}
+	}
+	events := float64(max(s.Events, 1))
+	s.Shares = Shares{s.Delivered / events, s.Undefended / events, s.Achievable / events}
+	if n := len(seconds); n > 0 {
+		slices.Sort(seconds)
+		s.MedianSeconds = float64(seconds[(n-1)/2]+seconds[n/2]) / 2
+	}
+	return s
+}
+
+// Harmless reports whether no rule did what must never happen.
+func (s Summary) Harmless() bool { return s.Worse+s.FalseAlarms+s.LinksTouched == 0 }
+
+func count(condition bool) int {
+	if condition {
+		return 1
+	}
+	return 0
+}

@@ -1,0 +1,207 @@
+package main
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"net/netip"
+	"slices"
+	"time"
+
+	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/bgp/wanted"
+	"github.com/tidegate/tidegate/integration/defence/export"
+	"github.com/tidegate/tidegate/integration/defence/judge"
+	"github.com/tidegate/tidegate/integration/defence/traffic"
+	"github.com/tidegate/tidegate/internal/config/manifest"
+	"github.com/tidegate/tidegate/internal/config/strict"
+	"github.com/tidegate/tidegate/internal/detect"
+	"github.com/tidegate/tidegate/internal/replay"
+	"github.com/tidegate/tidegate/policy"
+	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+)
+
+// detectorMemory is what `tidegate flows --detect` gives its detector by default.
+const detectorMemory = 320 << 20
+
+// epoch is second 0 of every run.
+func epoch() time.Time { return time.Date(2026, 3, 4, 12, 0, 0, 0, time.UTC) }
+
+// network is scenarios that share a collector, a node and a filtering router.
+type network struct {
+	meters   []*judge.Meter
+	routers  []*export.Router
+	pipeline *replay.Pipeline
+	trace    *trace
+
+	state     *policy.State // from which the table was made
+	table     judge.Table
+	installed map[string]*judge.Rule // by their text
+}
+
+func newNetwork(r *run, scenarios []*traffic.Scenario, trace *trace) (*network, error) {
+	n := &network{trace: trace}
+	for _, scenario := range scenarios {
+		router, err := n.routerFor(scenario, r.Export)
+		if err != nil {
+			return nil, err
+		}
+		meter := judge.NewMeter(scenario)
+		router.Carry(scenario, meter)
+		n.meters = append(n.meters, meter)
+	}
+	documents, err := inventory(r, scenarios)
+	if err != nil {
+		return nil, err
+	}
+	cfg := replay.Config{
+		Documents: documents, Judged: trace.judged,
+		Detect: detect.Config{Memory: detectorMemory, Seed: uint64(r.Seed)},
+	}
+	n.pipeline, err = replay.NewPipeline(cfg, epoch().Add(-r.History), trace.logger())
+	return n, err
+}
+
+// routerFor returns the router that samples as a scenario asks.
+func (n *network) routerFor(scenario *traffic.Scenario, format string) (*export.Router, error) {
+	for _, router := range n.routers {
+		if router.Sampling == scenario.Sampling && router.Filtered == scenario.Filtered {
+			return router, nil
+		}
+	}
+	address := netip.AddrFrom4([4]byte{127, 0, 0, byte(11 + len(n.routers))})
+	encoder, err := export.New(format, address, scenario.Sampling)
+	if err != nil {
+		return nil, err
+	}
+	router := &export.Router{Address: address, Sampling: scenario.Sampling, Filtered: scenario.Filtered, Encoder: encoder}
+	n.routers = append(n.routers, router)
+	return router, nil
+}
+
+// inventory returns the customers, the filtering router and the policies.
+func inventory(r *run, scenarios []*traffic.Scenario) ([]*tidegatev1.Document, error) {
+	type object = map[string]any
+	edge := object{
+		"kind": "Router", "name": "edge", "address": "127.0.0.2", "asn": 65001, "group": "edge",
+		"families": []string{"ipv4", "ipv6"}, "profile": "bird", "validation": "ibgp-9117", "max_prefix": 3000,
+	}
+	maps.Copy(edge, scenarios[0].Edge)
+	if r.Profile != "" {
+		edge["profile"] = r.Profile
+		edge["accept_untested"] = true
+	}
+	objects := []object{edge}
+	for _, scenario := range scenarios {
+		for _, c := range scenario.Customers {
+			customer := object{
+				"kind": "Customer", "id": c.ID, "name": c.ID, "official": []netip.Prefix{c.Prefix},
+				"links": []object{{"prefix": c.Link}}, "capacity": fmt.Sprintf("%.0fMbps", scenario.LineMbps),
+			}
+			maps.Copy(customer, scenario.Document)
+			if r.NoCapacity {
+				delete(customer, "capacity")
+			}
+			objects = append(objects, customer)
+		}
+	}
+	var text []byte
+	for _, o := range objects {
+		line, err := json.Marshal(o)
+		if err != nil {
+			return nil, err
+		}
+		text = fmt.Appendf(text, "---\n%s\n", line)
+	}
+	documents, err := manifest.ParseFiles(strict.File{Name: "inventory.yaml", Data: text}, strict.File{Name: "policies.yaml", Data: r.policies})
+	return manifest.Protos(documents), err
+}
+
+// play runs one second. The detector ticks in its middle, as it does on average, and new rules act from the next second on.
+func (n *network) play(ctx context.Context, second int) error {
+	n.trace.second = second
+	if err := n.install(); err != nil {
+		return err
+	}
+	for _, router := range n.routers {
+		router.Sample(second, n.table)
+	}
+	for _, meter := range n.meters {
+		meter.Play(second, n.table)
+	}
+	var failed error
+	for tick := range export.Ticks {
+		now := epoch().Add(time.Duration(second)*time.Second + time.Duration(tick)*time.Second/export.Ticks)
+		if tick == export.Ticks/2 {
+			failed = errors.Join(failed, n.pipeline.Step(ctx, now))
+		}
+		for _, router := range n.routers {
+			router.Export(tick, now, func(datagram []byte) {
+				failed = errors.Join(failed, n.pipeline.Datagram(router.Address, now, datagram))
+			})
+		}
+	}
+	return failed
+}
+
+// install gives the router what the node wants to announce.
+func (n *network) install() error {
+	state := n.pipeline.Cluster.State()
+	if state == n.state {
+		return nil
+	}
+	n.state = state
+	set := state.Wanted(policy.WantedInput{}).Set
+	installed := map[string]*judge.Rule{}
+	var table judge.Table
+	for _, route := range set.Routes {
+		withheld := slices.ContainsFunc(set.Withheld, func(w wanted.Withheld) bool { return w.Key == route.Key })
+		if route.Kind != wanted.FlowSpec || withheld {
+			continue
+		}
+		text := route.Rule.String()
+		rule := n.installed[text]
+		if rule == nil {
+			var err error
+			rule, err = judgeRule(route)
+			if err != nil {
+				return err
+			}
+		}
+		installed[text] = rule
+		table = append(table, rule)
+	}
+	if most := set.Routers[0].MaxRoutes; len(table) > most {
+		return fmt.Errorf("the node wants %d rules, and the router takes %d", len(table), most)
+	}
+	table.Sort()
+	n.trace.changed(n.table, table)
+	n.table = table
+	n.installed = installed
+	return nil
+}
+
+// judgeRule hands a route to the judge as it is on the wire. A redirect counts as a discard; marks and copies pass.
+func judgeRule(route *wanted.Route) (*judge.Rule, error) {
+	rule, err := judge.Decode(route.Rule.Match.Family == flowspec.IPv6, []byte(route.Key[1:]))
+	if err != nil {
+		return nil, err
+	}
+	rule.Text = route.Rule.String()
+	for _, action := range route.Rule.Actions {
+		switch action.Type {
+		case flowspec.TrafficRateBytes:
+			rule.Limit.Bytes = float64(action.Rate)
+		case flowspec.TrafficRatePackets:
+			rule.Limit.Packets = float64(action.Rate)
+		case flowspec.RTRedirect:
+			rule.Limit.Bytes = 0
+		case flowspec.TrafficAction:
+			rule.Continue = action.Continue
+		default:
+		}
+	}
+	return rule, nil
+}

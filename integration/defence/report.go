@@ -1,0 +1,59 @@
+package main
+
+import (
+	"fmt"
+	"io"
+	"text/tabwriter"
+
+	"github.com/tidegate/tidegate/integration/defence/judge"
+)
+
+func newTable(out io.Writer) *tabwriter.Writer { return tabwriter.NewWriter(out, 0, 0, 2, ' ', 0) }
+
+func seconds(n float64) string {
+	if n < 0 {
+		return "-"
+	}
+	return fmt.Sprint(n)
+}
+
+// printScores prints a row for each scenario, and with details also for its services and last rules.
+func printScores(out io.Writer, r *run, details bool) error {
+	fmt.Fprintf(out, "%s, seed %d\n", r.title(), r.Seed)
+	table := newTable(out)
+	fmt.Fprintln(table, "SCENARIO\tDELIVERED\tUNDEFENDED\tACHIEVABLE\tOUTCOME\tVERDICT\tSECONDS\tSTOPPED\tRULES\tWORST KEPT")
+	for _, s := range r.Scores {
+		verdict := s.Verdict
+		if s.FalseAlarm && verdict != judge.FalseAlarm {
+			verdict += ", " + judge.FalseAlarm
+		}
+		fmt.Fprintf(table, "%s\t%.1f\t%.1f\t%.1f\t%s %s\t%s\t%s\t%.1f\t%d\t%.1f %s\n", s.Scenario, s.Delivered, s.Undefended, s.Achievable,
+			s.Outcome, s.Harmed, verdict, seconds(float64(s.Seconds)), s.Stopped, s.Rules, s.WorstKept, s.Worst)
+		if !details {
+			continue
+		}
+		for _, service := range s.Services {
+			fmt.Fprintf(table, "  %s\t%.1f\t%.1f\t%.1f\t\t\t\t\t\t\n", service.Name, service.Delivered, service.Undefended, service.Achievable)
+		}
+	}
+	fmt.Fprintln(table)
+	return table.Flush()
+}
+
+// printSummaries prints a row for each run.
+func printSummaries(out io.Writer, runs []*run) error {
+	table := newTable(out)
+	fmt.Fprintln(table, "RUN\tSEED\tONLINE\tDELIVERED\tUNDEFENDED\tACHIEVABLE\tDEFENDED\tMEDIAN S\tWORSE\tFALSE ALARMS\tLINKS")
+	for _, r := range runs {
+		s := r.Summary
+		fmt.Fprintf(table, "%s\t%d\t", r.title(), r.Seed)
+		if s.Events == 0 {
+			fmt.Fprint(table, "-\t-\t-\t-\t-\t-\t")
+		} else {
+			fmt.Fprintf(table, "%d of %d\t%.1f\t%.1f\t%.1f\t%d of %d\t%s\t", s.Online, s.Events,
+				s.Delivered, s.Undefended, s.Achievable, s.Defended, s.Attacks, seconds(s.MedianSeconds))
+		}
+		fmt.Fprintf(table, "%d\t%d\t%d\n", s.Worse, s.FalseAlarms, s.LinksTouched)
+	}
+	return table.Flush()
+}

@@ -1,0 +1,119 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/tidegate/tidegate/integration/defence/judge"
+	"github.com/tidegate/tidegate/integration/defence/traffic"
+)
+
+// run is one set, played once, and its result.
+type run struct {
+	Set     string `json:"set"`
+	Export  string `json:"export"`
+	Profile string `json:"profile,omitempty"` // of all filtering routers; empty: as the scenarios say
+	traffic.Options
+	Seconds    int           `json:"seconds"`
+	History    time.Duration `json:"history,omitempty"` // of usual traffic before second 0
+	NoCapacity bool          `json:"no_capacity,omitempty"`
+	Only       string        `json:"only,omitempty"` // a pattern of scenario names
+
+	Summary judge.Summary `json:"summary"`
+	Scores  []judge.Score `json:"scores"`
+
+	scenarios string // the directory of the sets
+	policies  []byte
+	verbose   io.Writer
+	repeats   bool
+}
+
+// reaction is how many seconds late the reference rules come.
+func (r *run) reaction() int {
+	return map[string]int{"sflow": 3, "ipfix10": 13, "ipfix60": 22}[r.Export]
+}
+
+func (r *run) play(ctx context.Context) error {
+	names, err := regexp.Compile(r.Only)
+	if err != nil {
+		return err
+	}
+	directory := r.Set
+	if !strings.Contains(directory, "/") {
+		directory = filepath.Join(r.scenarios, r.Set)
+	}
+	scenarios, err := traffic.Load(directory, names, r.Options)
+	if err != nil {
+		return err
+	}
+	for _, group := range networks(scenarios) {
+		if err := r.playNetwork(ctx, group); err != nil {
+			return fmt.Errorf("%s, %s: %w", r.title(), group[0].Name, err)
+		}
+	}
+	slices.SortFunc(r.Scores, func(a, b judge.Score) int { return strings.Compare(a.Scenario, b.Scenario) })
+	r.Summary = judge.Summarize(r.Scores)
+	return nil
+}
+
+// networks gives each scenario with an edge a network of its own, and one to all others.
+func networks(scenarios []*traffic.Scenario) (groups [][]*traffic.Scenario) {
+	var common []*traffic.Scenario
+	for _, scenario := range scenarios {
+		if scenario.Edge == nil {
+			common = append(common, scenario)
+		} else {
+			groups = append(groups, []*traffic.Scenario{scenario})
+		}
+	}
+	if len(common) > 0 {
+		groups = append(groups, common)
+	}
+	return groups
+}
+
+func (r *run) playNetwork(ctx context.Context, scenarios []*traffic.Scenario) error {
+	trace := &trace{out: r.verbose, repeats: r.repeats, scenarios: scenarios, attacks: map[string]*tracedAttack{}}
+	trace.begin()
+	n, err := newNetwork(r, scenarios, trace)
+	if err != nil {
+		return err
+	}
+	for second := -int(r.History.Seconds()); second < r.Seconds; second++ {
+		if err := n.play(ctx, second); err != nil {
+			return err
+		}
+	}
+	for _, meter := range n.meters {
+		score, err := meter.Score(r.reaction())
+		if err != nil {
+			return err
+		}
+		r.Scores = append(r.Scores, score)
+	}
+	return nil
+}
+
+// title names the set and what is special about the run.
+func (r *run) title() string {
+	words := []string{r.Set, r.Export}
+	add := func(applies bool, word string) {
+		if applies {
+			words = append(words, word)
+		}
+	}
+	add(r.Profile != "", r.Profile)
+	add(r.Only != "", r.Only)
+	add(r.Outbound, "outbound")
+	add(r.ICMPTypes, "icmp")
+	add(r.Adaptive, "adaptive")
+	add(r.NoCapacity, "no capacity")
+	add(r.History > 0, fmt.Sprintf("history %gh", r.History.Hours()))
+	return strings.Join(words, ", ")
+}

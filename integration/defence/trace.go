@@ -1,0 +1,120 @@
+package main
+
+import (
+	"fmt"
+	"io"
+	"log/slog"
+	"net/netip"
+	"slices"
+
+	"google.golang.org/protobuf/encoding/prototext"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/tidegate/tidegate/integration/defence/judge"
+	"github.com/tidegate/tidegate/integration/defence/traffic"
+	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+)
+
+// trace prints what happens in a network, each line with its second and scenario.
+type trace struct {
+	out       io.Writer // nil: nothing is printed
+	repeats   bool      // also signals that get the verdict of the one before
+	scenarios []*traffic.Scenario
+	second    int
+	attacks   map[string]*tracedAttack
+}
+
+type tracedAttack struct {
+	scenario string
+	verdict  *tidegatev1.Verdict
+	// listed is the matches of its signals, for the question whether a prepared rule would have helped.
+	last *tidegatev1.Signal
+}
+
+func (t *trace) printf(scenario, format string, args ...any) {
+	if t.out != nil {
+		fmt.Fprintf(t.out, "%4d %s: %s\n", t.second, scenario, fmt.Sprintf(format, args...))
+	}
+}
+
+func (t *trace) begin() {
+	for _, s := range t.scenarios {
+		first := s.Customers[0]
+		t.printf(s.Name, "starts at %d; %d customers from %s %s; line %g Mbps; 1:%d",
+			s.Start, len(s.Customers), first.ID, first.Prefix, s.LineMbps, s.Sampling)
+	}
+}
+
+// Write takes a line of the log.
+func (t *trace) Write(line []byte) (int, error) {
+	t.printf("log", "%s", line[:len(line)-1])
+	return len(line), nil
+}
+
+func (t *trace) logger() *slog.Logger {
+	if t.out == nil {
+		return slog.New(slog.DiscardHandler)
+	}
+	withoutTime := func(_ []string, attr slog.Attr) slog.Attr {
+		if attr.Key == slog.TimeKey {
+			return slog.Attr{}
+		}
+		return attr
+	}
+	return slog.New(slog.NewTextHandler(t, &slog.HandlerOptions{Level: slog.LevelDebug, ReplaceAttr: withoutTime}))
+}
+
+// scenarioOf names the scenario that a prefix belongs to.
+func (t *trace) scenarioOf(touches func(*traffic.Customer) bool) string {
+	for _, scenario := range t.scenarios {
+		if slices.ContainsFunc(scenario.Customers, touches) {
+			return scenario.Name
+		}
+	}
+	return "nobody"
+}
+
+func (t *trace) judged(signal *tidegatev1.Signal, verdict *tidegatev1.Verdict) {
+	attack := t.attacks[signal.GetAttackId()]
+	if attack == nil {
+		attack = &tracedAttack{scenario: t.scenarioOf(func(c *traffic.Customer) bool {
+			return slices.ContainsFunc(targetsOf(signal), c.Prefix.Overlaps)
+		})}
+		t.attacks[signal.GetAttackId()] = attack
+	}
+	if signal.GetKind() != tidegatev1.SignalKind_SIGNAL_KIND_END {
+		attack.last = signal
+	}
+	isNews := !proto.Equal(verdict, attack.verdict)
+	attack.verdict = verdict
+	if t.out != nil && (isNews || t.repeats) {
+		t.printf(attack.scenario, "signal %s", prototext.MarshalOptions{}.Format(signal))
+		t.printf(attack.scenario, "verdict %s %s: %s", verdict.GetMitigation(), verdict.GetCode(), verdict.GetText())
+	}
+}
+
+func targetsOf(signal *tidegatev1.Signal) (targets []netip.Prefix) {
+	for _, text := range signal.GetTargets() {
+		if prefix, err := netip.ParsePrefix(text); err == nil {
+			targets = append(targets, prefix)
+		}
+	}
+	return targets
+}
+
+func (t *trace) changed(before, after judge.Table) {
+	if t.out == nil {
+		return
+	}
+	missing := func(sign string, some, others judge.Table) {
+		for _, rule := range some {
+			if slices.Contains(others, rule) {
+				continue
+			}
+			scenario := t.scenarioOf(func(c *traffic.Customer) bool { return judge.Table{rule}.Touching(c.Prefix) != nil })
+			t.printf(scenario, "%s %s", sign, rule.Text)
+		}
+	}
+	missing("-", before, after)
+	missing("+", after, before)
+}

@@ -1,0 +1,116 @@
+package traffic
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"strconv"
+	"strings"
+)
+
+// TCP flags.
+const (
+	FIN = 1 << iota
+	SYN
+	RST
+	PSH
+	ACK
+	URG
+)
+
+// IP protocols.
+const (
+	ICMP = 1
+	TCP  = 6
+	UDP  = 17
+	GRE  = 47
+	ESP  = 50
+)
+
+// The fragment bits of RFC 8955 section 4.2.2.12.
+const (
+	DontFragment = 1 << iota
+	LaterFragment
+	FirstFragment
+	LastFragment
+)
+
+// Named returns the number of a protocol, a TCP flag or a fragment bit.
+func Named(name string) (number int, known bool) {
+	number, known = map[string]int{
+		"icmp": ICMP, "tcp": TCP, "udp": UDP, "gre": GRE, "esp": ESP,
+		"fin": FIN, "syn": SYN, "rst": RST, "psh": PSH, "ack": ACK, "urg": URG,
+		"dont-fragment": DontFragment, "is-fragment": LaterFragment,
+		"first-fragment": FirstFragment, "last-fragment": LastFragment,
+	}[name]
+	return number, known
+}
+
+// ParseRange reads "52", "100-700" or names such as "syn+ack".
+func ParseRange(text string) (low, high int, err error) {
+	if text != "" && text[0] >= 'a' {
+		for name := range strings.SplitSeq(text, "+") {
+			number, known := Named(name)
+			if !known {
+				return 0, 0, fmt.Errorf("%q is not a protocol, flag or fragment bit", name)
+			}
+			low |= number
+		}
+		return low, low, nil
+	}
+	from, to, _ := strings.Cut(text, "-")
+	low, lowErr := strconv.Atoi(from)
+	high, highErr := strconv.Atoi(cmp.Or(to, from))
+	if lowErr != nil || highErr != nil || low > high {
+		return 0, 0, fmt.Errorf("%q is not a number or a range", text)
+	}
+	return low, high, nil
+}
+
+// choice is a distribution: "52*3 100-700" is 52 three times in four, else anything from 100 to 700.
+type choice []option
+
+type option struct {
+	low, high int
+	upTo      float64 // its weight and those of the options before it
+}
+
+// UnmarshalJSON reads a number or a string.
+func (c *choice) UnmarshalJSON(data []byte) error {
+	var options choice
+	total := 0.0
+	for item := range strings.FieldsSeq(strings.Trim(string(data), `"`)) {
+		value, weightText, _ := strings.Cut(item, "*")
+		low, high, err := ParseRange(value)
+		if err != nil {
+			return err
+		}
+		weight, err := strconv.ParseFloat(cmp.Or(weightText, "1"), 64)
+		if err != nil {
+			return fmt.Errorf("%q has no weight", item)
+		}
+		total += weight
+		options = append(options, option{low, high, total})
+	}
+	if len(options) == 0 {
+		return errors.New("a distribution is empty")
+	}
+	*c = options
+	return nil
+}
+
+func (c choice) draw(random *Random) int {
+	point := random.Float() * c[len(c)-1].upTo
+	i := 0
+	for i < len(c)-1 && c[i].upTo <= point {
+		i++
+	}
+	return c[i].low + random.Below(c[i].high-c[i].low+1)
+}
+
+func (c choice) highest() (highest int) {
+	for _, o := range c {
+		highest = max(highest, o.high)
+	}
+	return highest
+}

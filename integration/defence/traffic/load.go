@@ -1,0 +1,126 @@
+package traffic
+
+import (
+	"bytes"
+	"cmp"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"math/rand/v2"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strconv"
+	"strings"
+
+	"github.com/pelletier/go-toml/v2"
+)
+
+// table is TOML whose keys can still be merged.
+type table map[string]any
+
+// into fills a struct, and refuses keys that it lacks.
+func (t table) into(out any) error {
+	data, err := json.Marshal(t)
+	if err != nil {
+		return err
+	}
+	decoder := json.NewDecoder(bytes.NewReader(data))
+	decoder.DisallowUnknownFields()
+	return decoder.Decode(out)
+}
+
+func parse(text []byte, out any) error {
+	var keys table
+	if err := toml.Unmarshal(text, &keys); err != nil {
+		return err
+	}
+	return keys.into(out)
+}
+
+func parseFile(path string, out any) error {
+	text, err := os.ReadFile(path)
+	if err != nil {
+		return err
+	}
+	if err := parse(text, out); err != nil {
+		return fmt.Errorf("%s: %w", path, err)
+	}
+	return nil
+}
+
+// Load reads the scenarios of a set whose names match. A scenario's traffic does not depend on which others are chosen.
+func Load(directory string, names *regexp.Regexp, options Options) ([]*Scenario, error) {
+	var set struct {
+		Like        string
+		AttackShare float64 `json:"attack_share"`
+	}
+	err := parseFile(filepath.Join(directory, "set.toml"), &set)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return nil, err
+	}
+	directory = filepath.Join(directory, set.Like)
+	var victims map[string]victimSpec
+	if err := parseFile(filepath.Join(directory, "victims.toml"), &victims); err != nil {
+		return nil, err
+	}
+	paths, err := filepath.Glob(filepath.Join(directory, "[0-9]*.toml"))
+	if err != nil {
+		return nil, err
+	}
+	random := Seeded(options.Seed, filepath.Base(directory))
+	numbers := rand.New(&random).Perm(254) // each is an octet of a prefix
+	if len(paths) > len(numbers) {
+		return nil, fmt.Errorf("%s has more than %d scenarios", directory, len(numbers))
+	}
+	var scenarios []*Scenario
+	for i, path := range paths {
+		name := strings.TrimSuffix(filepath.Base(path), ".toml")
+		if !names.MatchString(name) {
+			continue
+		}
+		scenario, err := loadScenario(path, name, victims, numbers[i]+1, options)
+		if err != nil {
+			return nil, fmt.Errorf("%s: %w", path, err)
+		}
+		for _, stream := range scenario.Streams() {
+			if stream.Kind == Attack {
+				stream.pps *= cmp.Or(set.AttackShare, 1)
+			}
+		}
+		scenarios = append(scenarios, scenario)
+	}
+	return scenarios, nil
+}
+
+func loadScenario(path, name string, victims map[string]victimSpec, number int, options Options) (*Scenario, error) {
+	text, err := os.ReadFile(path)
+	if err != nil {
+		return nil, err
+	}
+	var raw scenarioSpec
+	if err := parse(text, &raw); err != nil {
+		return nil, err
+	}
+	var vary map[string]choice
+	if err := raw.Vary.into(&vary); err != nil {
+		return nil, err
+	}
+	expanded := os.Expand(string(text), func(variable string) string {
+		if vary[variable] == nil {
+			return "$" + variable
+		}
+		random := Seeded(options.Seed, name, variable)
+		return strconv.Itoa(vary[variable].draw(&random))
+	})
+	var spec scenarioSpec
+	if err := parse([]byte(expanded), &spec); err != nil {
+		return nil, err
+	}
+	victim, known := victims[spec.Victim]
+	if !known {
+		return nil, fmt.Errorf("victims.toml has no %q", spec.Victim)
+	}
+	return newScenario(name, spec, victim, number, options)
+}

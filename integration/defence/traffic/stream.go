@@ -1,0 +1,323 @@
+package traffic
+
+import (
+	"cmp"
+	"errors"
+	"math"
+	"net/netip"
+)
+
+const (
+	mtu        = 1500
+	ipv4Header = 20
+	ipv6Extra  = 20 // by which the IPv6 header is longer
+	// hostsBelowLink is how many addresses of a /24 come before the link.
+	hostsBelowLink = 252
+	// Day is the period of the usual traffic, in seconds.
+	Day = 86400
+	// bulkLength is the mean length from which a stream carries data, so that only acknowledgements go back.
+	bulkLength  = 600
+	echoRequest = 8
+)
+
+// Packet is the headers of one packet.
+type Packet struct {
+	Source, Destination         netip.Addr
+	SourcePort, DestinationPort uint16
+	Length                      uint16 // of IP
+	Offset                      uint16 // of a fragment, in units of 8 octets
+	Protocol                    uint8
+	Flags                       uint8
+	ICMPType                    uint8
+	Fragment                    uint8
+	Outbound                    bool
+}
+
+// Has reports whether the packet carries a header of this protocol. Later fragments have none.
+func (p *Packet) Has(protocol uint8) bool { return p.Protocol == protocol && p.Offset == 0 }
+
+// Kind says why a stream is there.
+type Kind int
+
+// Usual traffic and surges are legitimate.
+const (
+	Usual Kind = iota
+	Surge
+	Attack
+)
+
+// streamSpec is a stream in a scenario file. README.md explains the keys.
+type streamSpec struct {
+	Service, Vector, Like, To       string
+	PPS, Mbps                       float64
+	Proto, Sport, Dport, Flags, Len choice
+	ICMP                            choice
+	Peers, Nets, Flows, Life        int
+	After, Until, Stagger           int
+	Ramp, Curve                     float64
+	Pulse, Moves                    [2]int
+	Out                             *float64
+	Adapts                          *bool
+}
+
+func defaultStream() table {
+	return table{
+		"sport": "1024-65535", "dport": "1024-65535", "flags": "ack*4 ack+psh", "icmp": echoRequest, "to": "hosts",
+		"life": 30, "until": math.MaxInt32 / 2, "ramp": 3, "curve": 1, "pulse": []int{1, 0},
+	}
+}
+
+// Stream is packets of one kind to one customer.
+type Stream struct {
+	Kind       Kind
+	Name       string // of its service or vector
+	Target     netip.Prefix
+	Start, End int // seconds of the run
+	MeanLength float64
+	Replies    float64 // outbound packets for each that arrives
+	Adapts     bool    // its senders slow down when they lose packets
+	Seed       Random
+
+	spec   streamSpec
+	pps    float64
+	pieces int    // fragments of its longest packet
+	crowd  Random // of its peers: a surge comes from the networks of its service
+	ipv6   bool
+}
+
+func (s *Scenario) newStream(kind Kind, spec streamSpec, target netip.Prefix, options Options, random *Random) (*Stream, error) {
+	if spec.Proto == nil || spec.Len == nil || spec.PPS+spec.Mbps <= 0 {
+		return nil, errors.New("a stream needs proto, len, and pps or mbps")
+	}
+	if spec.Life < 1 || spec.Pulse[0] < 1 || spec.Ramp <= 0 {
+		return nil, errors.New("life, pulse and ramp must be positive")
+	}
+	begin := s.Start + len(s.Customers)*spec.Stagger
+	stream := &Stream{
+		Kind: kind, Name: cmp.Or(spec.Vector, spec.Service), Target: target,
+		Start: begin + spec.After, End: begin + spec.Until,
+		Seed: Random(random.Uint64()), spec: spec, ipv6: target.Addr().Is6(),
+		pieces: (spec.Len.highest()-ipv4Header-1)/(mtu-ipv4Header) + 1,
+	}
+	if stream.ipv6 && stream.pieces > 1 {
+		return nil, errors.New("IPv6 fragments are not modelled")
+	}
+	stream.crowd = Seeded(options.Seed, s.Name, stream.Name)
+	const draws = 2000
+	for range draws {
+		var p Packet
+		stream.drawSize(&p, random)
+		stream.MeanLength += float64(p.Length) / draws
+	}
+	stream.pps = cmp.Or(spec.Mbps*1e6/8/stream.MeanLength, spec.PPS) * (0.85 + 0.3*random.Float())
+	if !options.ICMPTypes {
+		stream.spec.ICMP = choice{{echoRequest, echoRequest, 1}}
+	}
+	if options.Outbound {
+		stream.Replies = stream.replies()
+	}
+	if options.Adaptive {
+		stream.Adapts = stream.adapts()
+	}
+	return stream, nil
+}
+
+// replies is the key out. Without it attacks get no answer, bulk data one for two packets, and the rest one for each.
+func (s *Stream) replies() float64 {
+	switch {
+	case s.spec.Out != nil:
+		return *s.spec.Out
+	case s.Kind == Attack:
+		return 0
+	case s.MeanLength >= bulkLength:
+		return 0.5
+	}
+	return 1
+}
+
+// adapts is the key adapts. Without it legitimate TCP connections and QUIC have congestion control.
+func (s *Stream) adapts() bool {
+	if s.spec.Adapts != nil {
+		return *s.spec.Adapts
+	}
+	const https = 443
+	quic := s.spec.Sport[0].low == https || s.spec.Dport[0].low == https
+	controlled := s.spec.Proto[0].low == TCP || quic
+	return s.Kind != Attack && s.spec.Flows > 0 && controlled
+}
+
+// Active reports whether the stream sends in a second.
+func (s *Stream) Active(second int) bool {
+	if s.Kind == Usual {
+		return true
+	}
+	on, off := s.spec.Pulse[0], s.spec.Pulse[1]
+	return s.Start <= second && second < s.End && (second-s.Start)%(on+off) < on
+}
+
+// Rate is the packets that the senders want to send in a second, with a slow swell and some noise.
+// Negative seconds are history, in which the usual traffic falls to a fifth at night.
+func (s *Stream) Rate(second int) float64 {
+	if !s.Active(second) {
+		return 0
+	}
+	rate := s.pps
+	if s.Kind != Usual {
+		rate *= math.Pow(min(1, float64(second-s.Start+1)/s.spec.Ramp), s.spec.Curve)
+	}
+	if second < 0 {
+		rate *= 0.6 + 0.4*math.Cos(2*math.Pi*float64(second)/Day)
+	}
+	swell := 1 + 0.12*math.Sin(float64(second)/float64(8+s.Seed%13)+float64(s.Seed%97))
+	noise := s.Seed.Fork(second)
+	return rate * swell * math.Exp(0.08*noise.normal())
+}
+
+// network is one of the networks that the peers are in.
+func (s *Stream) network(number int) netip.Prefix {
+	bits := 22
+	if s.ipv6 {
+		bits = 48
+	}
+	random := s.crowd.Fork(-1 - number)
+	return netip.PrefixFrom(random.anybody(s.ipv6), bits).Masked()
+}
+
+func (s *Stream) peer(number int) netip.Addr {
+	random := s.crowd.Fork(number)
+	if s.spec.Nets == 0 {
+		return random.anybody(s.ipv6)
+	}
+	return random.inside(s.network(number % s.spec.Nets))
+}
+
+// sources returns the stream's networks, or else its peers.
+func (s *Stream) sources() (sources []netip.Prefix) {
+	for number := range s.spec.Nets {
+		sources = append(sources, s.network(number))
+	}
+	if len(sources) > 0 {
+		return sources
+	}
+	for number := range s.spec.Peers {
+		peer := s.peer(number)
+		sources = append(sources, netip.PrefixFrom(peer, peer.BitLen()))
+	}
+	return sources
+}
+
+// Draw returns a packet of a second.
+func (s *Stream) Draw(random *Random, second int) Packet {
+	var p Packet
+	if s.spec.Flows > 0 {
+		u := random.Float()
+		slot := int(float64(s.spec.Flows) * u * u) // few flows have many of the packets
+		generation := int(math.Floor(float64(second+slot*7) / float64(s.spec.Life)))
+		flow := s.Seed.Fork(slot).Fork(generation)
+		s.drawEnds(&p, &flow)
+	} else {
+		s.drawEnds(&p, random)
+	}
+	s.drawSize(&p, random)
+	switch {
+	case p.Has(TCP):
+		p.Flags = uint8(s.spec.Flags.draw(random))
+	case p.Has(UDP):
+	case p.Has(ICMP):
+		p.ICMPType = uint8(s.spec.ICMP.draw(random))
+		fallthrough
+	default:
+		p.SourcePort = 0
+		p.DestinationPort = 0
+	}
+	return p
+}
+
+func (s *Stream) drawEnds(p *Packet, random *Random) {
+	if s.spec.Peers > 0 {
+		u := random.Float()
+		p.Source = s.peer(int(float64(s.spec.Peers) * u * math.Sqrt(u)))
+	} else {
+		p.Source = random.anybody(s.ipv6)
+	}
+	if s.Target.Addr().BitLen()-s.Target.Bits() == 8 {
+		p.Destination = offset(s.Target.Addr(), 0, uint64(random.Below(hostsBelowLink)))
+	} else {
+		p.Destination = random.inside(s.Target)
+	}
+	p.Protocol = uint8(s.spec.Proto.draw(random))
+	p.SourcePort = uint16(s.spec.Sport.draw(random))
+	p.DestinationPort = uint16(s.spec.Dport.draw(random))
+}
+
+// drawSize sets the length and the fragment fields. What is longer than the MTU travels in fragments.
+func (s *Stream) drawSize(p *Packet, random *Random) {
+	const payload = mtu - ipv4Header
+	var length, piece, rest int
+	for rest <= 0 {
+		length = max(s.spec.Len.draw(random), ipv4Header+1)
+		piece = random.Below(s.pieces)
+		rest = length - ipv4Header - piece*payload
+	}
+	switch {
+	case s.ipv6 && s.Kind != Attack:
+		length = min(mtu, length+ipv6Extra)
+	case s.ipv6:
+	case length <= mtu:
+		if random.Float() < 0.8 {
+			p.Fragment = DontFragment
+		}
+	case piece == 0:
+		length = mtu
+		p.Fragment = FirstFragment
+	default:
+		length = ipv4Header + min(rest, payload)
+		p.Offset = uint16(piece * payload / 8)
+		p.Fragment = LaterFragment
+		if rest <= payload {
+			p.Fragment |= LastFragment
+		}
+	}
+	p.Length = uint16(length)
+}
+
+// DrawReply returns a packet that the customer sends in one of the stream's conversations.
+func (s *Stream) DrawReply(random *Random, second int) Packet {
+	in := s.Draw(random, second)
+	for in.Offset > 0 {
+		in = s.Draw(random, second)
+	}
+	out := Packet{
+		Source: in.Destination, Destination: in.Source, SourcePort: in.DestinationPort, DestinationPort: in.SourcePort,
+		Protocol: in.Protocol, Outbound: true, Length: uint16(60 + random.Below(60)),
+	}
+	if in.Protocol == ICMP && in.ICMPType != echoRequest {
+		out.ICMPType = echoRequest
+	}
+	if in.Protocol == TCP {
+		s.replyTCP(&in, &out, random)
+	}
+	if s.ipv6 {
+		out.Length = min(mtu, out.Length+ipv6Extra)
+	}
+	return out
+}
+
+func (s *Stream) replyTCP(in, out *Packet, random *Random) {
+	out.Length = 60
+	switch {
+	case in.Flags == SYN:
+		out.Flags = SYN | ACK
+	case s.Kind == Attack:
+		out.Flags = RST
+		out.Length = 40
+	case in.Flags == SYN|ACK, in.Flags == RST|ACK:
+		out.Flags = SYN
+	case s.MeanLength >= bulkLength, random.Float() < 0.3:
+		out.Flags = ACK
+		out.Length = 52
+	default:
+		out.Flags = ACK
+		out.Length = mtu
+	}
+}

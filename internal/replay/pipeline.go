@@ -1,0 +1,102 @@
+// Package replay runs flows through the decoder, the detector and the policy engine in simulated time. It announces nothing.
+package replay
+
+import (
+	"context"
+	"log/slog"
+	"net/netip"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/tidegate/tidegate/api/offline"
+	"github.com/tidegate/tidegate/internal/detect"
+	"github.com/tidegate/tidegate/internal/flow/decode"
+	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+)
+
+// inventoryInterval is how often the detector asks for the inventory, as it does in a collector.
+const inventoryInterval = 15 * time.Second
+
+// Config configures a Pipeline.
+type Config struct {
+	Documents []*tidegatev1.Document // the inventory and the policies
+	Decode    decode.Config
+	Detect    detect.Config
+	// Judged is told of every signal and its verdict. It may be nil.
+	Judged func(*tidegatev1.Signal, *tidegatev1.Verdict)
+}
+
+// Pipeline is a collector with detection, and a cluster. It is for one goroutine.
+type Pipeline struct {
+	Decoder  *decode.Decoder
+	Detector *detect.Detector
+	Cluster  *offline.Cluster
+
+	judged        func(*tidegatev1.Signal, *tidegatev1.Verdict)
+	received      time.Time // of the datagram that is being decoded
+	inventory     *tidegatev1.ListTargetsResponse
+	nextInventory time.Time
+}
+
+// NewPipeline returns a pipeline whose clock stands at start.
+func NewPipeline(cfg Config, start time.Time, log *slog.Logger) (*Pipeline, error) {
+	cluster, err := offline.New(cfg.Documents, start)
+	if err != nil {
+		return nil, err
+	}
+	p := &Pipeline{Detector: detect.New(cfg.Detect, log), Cluster: cluster, judged: cfg.Judged}
+	p.Decoder = decode.New(cfg.Decode, log, func(f *decode.Flow) { p.Detector.Add(p.received, f) })
+	return p, p.poll(context.Background(), start)
+}
+
+// Datagram takes a datagram of an exporter. After an error, the flows before the damage count.
+func (p *Pipeline) Datagram(from netip.Addr, at time.Time, datagram []byte) error {
+	p.received = at
+	_, err := p.Decoder.Decode(from, at, datagram)
+	return err
+}
+
+// Step does the work of one second: the leader's timers, the detector's tick, and the verdicts on its signals.
+func (p *Pipeline) Step(ctx context.Context, now time.Time) error {
+	p.Cluster.Advance(now)
+	if !now.Before(p.nextInventory) {
+		if err := p.poll(ctx, now); err != nil {
+			return err
+		}
+	}
+	_, err := p.Detector.Step(ctx, now, connection{p.Cluster, p.judged})
+	return err
+}
+
+func (p *Pipeline) poll(ctx context.Context, now time.Time) error {
+	p.nextInventory = now.Add(inventoryInterval)
+	inventory, err := p.Cluster.Targets(ctx)
+	if err == nil && !proto.Equal(inventory, p.inventory) {
+		p.inventory = inventory
+		p.Detector.SetInventory(inventory)
+	}
+	return err
+}
+
+// connection is the detector's view of the cluster.
+type connection struct {
+	*offline.Cluster
+	judged func(*tidegatev1.Signal, *tidegatev1.Verdict)
+}
+
+func (c connection) Report(_ context.Context, signals ...*tidegatev1.Signal) ([]*tidegatev1.Verdict, error) {
+	verdicts := make([]*tidegatev1.Verdict, len(signals))
+	for i, signal := range signals {
+		verdicts[i] = c.Judge(offline.Detector, signal, nil)
+		if c.judged != nil {
+			c.judged(signal, verdicts[i])
+		}
+	}
+	return verdicts, nil
+}
+
+// ReportOnce is Report, which never retries either.
+func (c connection) ReportOnce(ctx context.Context, signals ...*tidegatev1.Signal) ([]*tidegatev1.Verdict, error) {
+	return c.Report(ctx, signals...)
+}
