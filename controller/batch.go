@@ -305,6 +305,9 @@ func (b *batch) signal(by policy.Principal, sig *attack.Signal) (policy.Verdict,
 	}
 	if m, ok := b.state.Mitigation(now.last.Mitigation); ok && m.Diversion.Scrubber != "" {
 		now.diverted = &divertedSignal{by, *sig}
+		if sig.RenewOnly { // it could not start a fallback
+			now.diverted = s.diverted
+		}
 	}
 	b.memory.put(k, now)
 	b.stillReported(sig, d.Verdict)
@@ -321,7 +324,7 @@ func (b *batch) stillReported(sig *attack.Signal, v policy.Verdict) {
 		last = b.term.reported[v.Mitigation]
 	}
 	last.renews = b.at
-	if v.Kind != policy.Observed {
+	if v.Kind != policy.Observed && !sig.RenewOnly {
 		last.at, last.confidence, last.source = b.at, sig.Confidence, sig.Source
 		of, rate := attackKey{sig.Source, sig.AttackID}, flowspec.BytesPerSecond(sig.BitsPerSecond/8)
 		if rate == 0 {

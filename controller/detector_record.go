@@ -51,7 +51,7 @@ func (c *detectorRecord) note(code reason.Code, now time.Time) {
 	case reason.SeqConflict:
 		c.now.conflicts++
 		return
-	case reason.TargetNotOfficial, reason.TargetProtected, reason.TargetBuiltIn, reason.TargetEverything:
+	case reason.TargetNotOfficial, reason.TargetBuiltIn, reason.TargetEverything: // links and infrastructure are really attacked
 		c.now.wrong++
 	case reason.StartRate:
 		switch minute := now.Unix() / 60; minute {

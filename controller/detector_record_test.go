@@ -14,7 +14,7 @@ import (
 // TestDetectorRecord: what is held against a detector, for how long, and what is not.
 func TestDetectorRecord(t *testing.T) {
 	limits := &inventory.QuarantineThresholds{WrongTargets: 4, SeqConflicts: 3, TooFastMinutes: 3}
-	wrong, right, conflict, fast := reason.TargetProtected, reason.Mitigated, reason.SeqConflict, reason.StartRate
+	wrong, right, conflict, fast := reason.TargetNotOfficial, reason.Mitigated, reason.SeqConflict, reason.StartRate
 	at := func(after time.Duration) time.Time { return time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC).Add(after) }
 	type noted struct {
 		after time.Duration

@@ -66,6 +66,9 @@ func (m *Mitigation) forecast(before, after *State, cause Cause, e Entry) string
 		if p.Mode == inventory.ModeObserve {
 			return fmt.Sprintf("%s no longer be renewed or escalated: policy %s only observes", verb, p.Name)
 		}
+		if p.Require == inventory.RequireProposal {
+			continue // the signal has to carry one, and then it says what is done
+		}
 		first := p.First().Action
 		return fmt.Sprintf("%s be replaced at the next report of its attack: policy %s starts with %s%s", verb, p.Name, first, comparedTo(first, m.Action))
 	}

@@ -50,6 +50,8 @@ type Attack struct {
 	Mitigation MitigationID // what it caused; zero after the end
 	Seq        uint64       // of the last signal that changed something, or that was known when it was last renewed
 	Digest     [32]byte     // of that signal's body (SHA-256)
+
+	Signatures AttackSignatures `level:"5"`
 }
 
 // PutAttack adds or replaces what is remembered of an attack.

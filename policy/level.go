@@ -21,7 +21,7 @@ const (
 	LevelMembers Level = 2 // the audit chain from the first entry on, bearer tokens, quarantined rules, canaries, and members that come and go
 	LevelRelease Level = 3 // the link ledger, customer mail, upstream blackholing, web sign-ins
 	LevelDefence Level = 4 // attack signatures, composed mitigations, customer capacity, certificate revocation, scrubbers
-	LevelOutcome Level = 5 // proposals of detectors, packet capacity, shared circuits, extra matches of routers
+	LevelOutcome Level = 5 // proposals and remembered signatures, packet capacity, shared circuits, extra matches of routers
 	// LevelMax is the newest level that this version knows. A new cluster has it at once.
 	LevelMax = LevelOutcome
 )
@@ -74,6 +74,9 @@ func levelOfWords(d inventory.Document) Level {
 			return LevelRelease
 		}
 	case *inventory.Policy:
+		if d.Require == inventory.RequireProposal || d.TakesDoubtful() {
+			return LevelOutcome
+		}
 		if strings.Contains(d.When, "inseparable") { // older nodes cannot compile that variable
 			return LevelDefence
 		}

@@ -47,6 +47,7 @@ type plan struct {
 	base     []flowspec.Match // the variants as the routers take them
 	gathered []*Mitigation    // what ends because the plan takes its place
 	extra    bool             // it may go beyond the share of its detector
+	proposed bool             // its rules cost legitimate traffic, so it is never joined with neighbours
 	sole     bool             // its detector is the only one and measured the outcome: it may fill the routers' tables
 	quiet    time.Duration
 	relax    inventory.Relax
@@ -64,6 +65,8 @@ type chosen struct {
 	targets  []netip.Prefix // outermost
 	customer *inventory.Customer
 	policy   *inventory.Policy
+	action   attack.Action // of the first step
+	proposed bool          // the variants are those of the signal's proposal
 	variants []flowspec.Match
 	attacked []flowspec.Match // see plan
 	notes    []string
@@ -77,7 +80,7 @@ func chosenFor(s *State, sig *reportedAttack) (chosen, Decision, bool) {
 	c := chosen{targets: space.Outermost(sig.Targets)}
 	var r reason.Reason
 	if c.customer, r = customerOf(s, c.targets, s.Safeguards()); r.Code != "" {
-		return c, refuse(r), false
+		return c, refuse(sig.onInfrastructure(s, r)), false
 	}
 	if r = c.customer.OptedOut(sig.Vector); r.Code != "" {
 		return c, observed(r), false
@@ -85,7 +88,11 @@ func chosenFor(s *State, sig *reportedAttack) (chosen, Decision, bool) {
 	if c.policy = policyFor(s, sig, c.customer); c.policy == nil {
 		return c, noPolicy(s, sig, c.customer), false
 	}
-	action, family := c.policy.First().Action, space.FamilyOf(c.targets[0])
+	c.action = c.policy.First().Action
+	if c.policy.Require == inventory.RequireProposal {
+		c.action = proposedAction(s, sig.Signal, c.policy.Groups)
+	}
+	action, family := c.action, space.FamilyOf(c.targets[0])
 	if text := action.Mismatch(family); text != "" {
 		return c, refuse(reason.ActionFamily.Textf("policy %s: %s", c.policy.Name, text)), false
 	}
@@ -109,10 +116,14 @@ func (c *chosen) plan(s *State, sig *reportedAttack) (*plan, Decision) {
 	p := &plan{
 		observes: pol.Mode == inventory.ModeObserve, asks: pol.AsksAtStart(), seen: sig, taken: pol,
 		origin: FromPolicy, policy: pol.Name, source: sig.Source, perHour: pol.MaxPerHour, vector: sig.Vector, customer: c.customer, targets: c.targets,
-		variants: c.variants, attacked: c.attacked, action: first.Action, groups: pol.Groups, lifetime: pol.LifetimeUnder(sg), notes: c.notes,
+		variants: c.variants, attacked: c.attacked, action: c.action, groups: pol.Groups, lifetime: pol.LifetimeUnder(sg), notes: c.notes,
 		confidence: sig.confidence, floor: first.MinConfidence, quiet: pol.Quiet, relax: pol.Relax,
 	}
-	p.sole = sig.measuresOutcome() && s.soleDetector(sig.Source)
+	p.proposed = c.proposed
+	if p.proposed && p.action.Kind == attack.Discard {
+		p.quiet = min(p.quiet, proposedDiscardQuiet)
+	}
+	p.sole = sig.MeasuresOutcome() && s.soleDetector(sig.Source)
 	for _, w := range sig.warnings {
 		if !slices.Contains(p.notes, w) {
 			p.notes = append(p.notes, w)

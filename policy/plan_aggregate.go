@@ -114,7 +114,7 @@ func shareOfPrefix(targets []netip.Prefix, p netip.Prefix) float64 {
 func (p *plan) aggregate(s *State) reason.Reason {
 	sg, j := s.Safeguards(), p.joiner(s)
 	reported := p.targets
-	joins := p.action.Kind != attack.RTBH // nobody is blackholed for the neighbours' sake
+	joins := p.action.Kind != attack.RTBH && !p.proposed // nobody is blackholed for the neighbours' sake
 	if _, always := p.taken.Aggregates(p.vector); always && joins {
 		p.targets = space.Outermost(j.dense(reported))
 	}

@@ -25,7 +25,7 @@ func lacksRoom(c reason.Code) bool {
 // one with fewer destinations, or one together with its neighbours. Plain is p before it was fitted, found what stands around
 // p. What would await a second person gathers nothing: the addresses around would wait with it.
 func (p *plan) findRoom(s *State, plain *plan, found surveyed, current *Mitigation, alone bool) (*plan, surveyed, reason.Reason) {
-	if p.taken == nil || p.action.Kind == attack.RTBH { // nobody is blackholed for the neighbours' sake
+	if p.taken == nil || p.action.Kind == attack.RTBH || p.proposed { // nobody is blackholed for the neighbours' sake
 		return p, found, found.admit(s, p)
 	}
 	j, full := plain.joiner(s), p.fullness(s)

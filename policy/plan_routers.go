@@ -235,9 +235,9 @@ func (p *plan) fitRouter(r *inventory.Router, prof *profile.Profile) reason.Reas
 	slices.SortFunc(out, flowspec.Compare)
 	out = slices.CompactFunc(out, flowspec.Match.Equal)
 	switch before := len(p.variants); {
-	case len(out) > attack.MaxVariants:
+	case len(out) > attack.MatchLimit(p.variants):
 		return reason.TooManyVariants.Textf("router %s (profile %s) needs %d matches for each destination in place of %d, at most %d are permitted: "+
-			"name fewer values", r.Name, prof.Name, len(out), before, attack.MaxVariants)
+			"name fewer values", r.Name, prof.Name, len(out), before, attack.MatchLimit(p.variants))
 	case len(out) > before:
 		p.notes = append(p.notes, fmt.Sprintf("split for router %s (profile %s): %d matches for each destination in place of %d, which take the same packets",
 			r.Name, prof.Name, len(out), before))

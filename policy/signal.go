@@ -22,6 +22,7 @@ type signalCase struct {
 	att       Attack
 	attack    *PutAttack  // what is to be remembered of it
 	current   *Mitigation // what the attack keeps active so far; nil if nothing
+	peers     []*Attack   // other collectors' reports of the same attack
 	withdrawn *Mitigation // what an operator withdrew of it
 	alone     bool        // current has no other attack, and ends without this one
 
@@ -32,7 +33,8 @@ type signalCase struct {
 	found  surveyed        // the active mitigations around it
 
 	fallback     fallback
-	fallbackNote string // why the more precise attempt failed
+	fallbackNote string   // why the more precise attempt failed
+	remarks      []string // what was taken out of the signal's matches, and why
 
 	// See detour.
 	imitates  bool
@@ -54,6 +56,7 @@ func (c *signalCase) decide() Decision {
 		c.ends,        // 4. Is the attack over?
 		c.quarantined, // 5. Is its detector in quarantine?
 		c.repeated,    // 6. Is the attack mitigated already, or did an operator withdraw that?
+		c.reviewed,    // What of its matches was withdrawn, or cuts what another collector spares?
 	); done {
 		return d
 	}
@@ -63,11 +66,13 @@ func (c *signalCase) decide() Decision {
 // answer plans and settles the signal, with less precision if that is the only way. The verdict then says so.
 func (c *signalCase) answer() Decision {
 	c.seen = gatherReports(c.s, c.sig, c.e.At)
-	c.seen.imitates, c.seen.skipped, c.seen.warnings = c.imitates, c.skipped, slices.Clone(c.skipNotes)
+	c.seen.imitates, c.seen.skipped, c.seen.warnings = c.imitates, c.skipped, slices.Concat(c.remarks, c.skipNotes)
 	if c.seen.fallback = c.fallback; c.fallbackNote != "" {
 		c.seen.warnings = append(c.seen.warnings, c.fallbackNote)
 	}
 	d, done := firstAnswer(
+		c.renewsOnly,  // May the signal only renew?
+		c.doubtful,    // Is it harmless, and perhaps legitimate?
 		c.inseparable, // Does the signal itself rule out a filter?
 		c.unanswered,  // 7. Whose are the targets, and which policy answers?
 		c.nothingLeft, // 8. What of the targets may be acted on?
@@ -83,7 +88,8 @@ func (c *signalCase) answer() Decision {
 		again := *c
 		again.fallback, again.chosen, again.plan = next, chosen{}, nil
 		again.fallbackNote = fmt.Sprintf("fallback to a wider match or milder action, because policy %s could not act: %s", c.chosen.policy.Name, d.Verdict.Reason.Text)
-		if wider := again.answer(); slices.Contains([]VerdictKind{Mitigated, Merged, AwaitsApproval, Retry}, wider.Verdict.Kind) {
+		wider := again.answer()
+		if slices.Contains([]VerdictKind{Mitigated, Merged, AwaitsApproval, Retry}, wider.Verdict.Kind) && !again.widensMeasured() {
 			return wider
 		}
 	}
@@ -138,6 +144,7 @@ func (c *signalCase) outdated() (Decision, bool) {
 		Source: c.sig.Source, AttackID: c.sig.AttackID, Seq: c.sig.Seq, Digest: attack.SignalDigest(*c.sig), At: c.e.At,
 		Vector: c.sig.Vector, Confidence: c.sig.Confidence, Targets: space.Fewest(c.sig.Targets),
 	}}
+	c.rememberSignatures()
 	if !c.known {
 		return Decision{}, false
 	}
@@ -183,8 +190,13 @@ func (c *signalCase) repeated() (Decision, bool) {
 		return repetition(m), true
 	case m.Phase == Active:
 		c.current, c.alone = m, len(m.Causes) == 1 && m.MoreCauses == 0 && !m.Hold.Until.After(c.e.At)
-	case m.endedByPerson() && space.Covered(space.Outermost(c.sig.Targets), m.Targets):
-		return staysWithdrawn(c.sig, m), true
+	case m.endedByPerson() && targetsWithin(space.Outermost(c.sig.Targets), m.Targets):
+		if !c.remembersSignatures() {
+			return staysWithdrawn(c.sig, m), true
+		}
+		c.noteWithdrawal(withdrawalOf(m))
+	case m.endedByPerson() && c.hasOtherVector(m):
+		c.noteWithdrawal(withdrawalOf(m))
 	case m.endedByPerson():
 		c.withdrawn = m
 	}
@@ -207,6 +219,9 @@ func (c *signalCase) nothingLeft() (Decision, bool) {
 	if c.plan, d = c.chosen.plan(c.s, c.seen); c.plan == nil {
 		return c.unplanned(d), true
 	}
+	if w := c.withdrawalHitBy(c.plan.variants); w != nil { // its policy does not follow the signatures
+		return c.staysWithdrawn(w), true
+	}
 	return c.plan.neverWiden(c.s, c.sig, c.current, c.withdrawn)
 }
 
@@ -220,6 +235,8 @@ func (c *signalCase) observes() (Decision, bool) {
 
 func (c *signalCase) unfit() (Decision, bool) {
 	c.reuseSignatures()
+	c.reuseProposedLimit()
+	c.replaceWider()
 	c.before = *c.plan
 	c.before.notes = slices.Clip(c.before.notes) // both are added to
 	if c.current != nil && c.current.Customer == c.plan.customer.ID && c.plan.action.SparesServices() {

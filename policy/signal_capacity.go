@@ -176,17 +176,18 @@ func (c *signalCase) inseparable() (Decision, bool) {
 	if !c.sig.Inseparable && !c.sig.Surge {
 		return Decision{}, false
 	}
-	customer, r := customerOf(c.s, space.Outermost(c.sig.Targets), c.s.Safeguards())
+	customer, r := customerOf(c.s, space.Outermost(c.seen.Targets), c.s.Safeguards())
 	if r.Code != "" || customer.OptedOut(c.sig.Vector).Code != "" {
 		return Decision{}, false // the next step says so
 	}
 	if c.sig.Surge {
 		return c.standDown(reason.LegitimateSurge.Textf("no rule: the traffic to %s looks like a legitimate surge%s", space.List(c.sig.Targets), explained(c.sig))), true
 	}
-	if pol := policyFor(c.s, c.seen, customer); pol != nil && pol.Diverts() {
+	pol := policyFor(c.s, c.seen, customer)
+	if pol != nil && (pol.Diverts() || c.seen.usesProposal(pol)) {
 		return Decision{}, false
 	}
-	return c.noSafeRule(customer, "it is inseparable from legitimate traffic"), true
+	return c.noSafeRule(customer, "it is inseparable from legitimate traffic"+c.whyNotProposed(pol, customer)), true
 }
 
 // noSafeRule announces nothing, and lists the operator's options. The attack counts as not mitigated, which raises an alert.
@@ -212,7 +213,7 @@ func (c *signalCase) standDown(why reason.Reason) Decision {
 	d.leavePending(c.s, c.attack, 0, EndSuperseded, note, c.e)
 	if len(d.Changes) > 0 {
 		d.Verdict.Reason.Text += fmt.Sprintf("; it no longer keeps %s", mitigationList(idsOf(d.Mitigations)))
-		c.attack.Attack.Unanswered = true
+		c.attack.Attack.Unanswered = !c.keepWithdrawn()
 		d.Changes = append(d.Changes, c.attack)
 	}
 	return d

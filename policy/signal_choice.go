@@ -92,6 +92,9 @@ func policyFor(s *State, sig *reportedAttack, c *inventory.Customer) *inventory.
 
 // takes reports whether the policy takes a signal, whose vector and customer it is known to select.
 func (c *candidate) takes(s *State, sig *reportedAttack, of *inventory.Customer) bool {
+	if sig.Doubtful && !c.TakesDoubtful() {
+		return false
+	}
 	if !inventory.Selects(c.Sources, sig.Source) || !c.SelectsTags(of) ||
 		sig.BitsPerSecond < float64(c.MinRate)*8 || sig.PacketsPerSecond < float64(c.MinPackets) || sig.confidence < c.MinConfidence || !sig.meets(c.Require) ||
 		slices.Contains(sig.skipped, c.Name) {

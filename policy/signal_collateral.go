@@ -15,11 +15,12 @@ func (s *State) LimitsCollateralOf(sig *attack.Signal, now time.Time) bool {
 	if !s.LimitsCollateral() || sig.Kind == attack.SignalEnd || len(CheckSignal(sig)) > 0 {
 		return false
 	}
-	customer, r := customerOf(s, space.Outermost(sig.Targets), s.Safeguards())
+	seen := gatherReports(s, sig, now)
+	customer, r := customerOf(s, space.Outermost(seen.Targets), s.Safeguards())
 	if r.Code != "" {
 		return false
 	}
-	p := policyFor(s, gatherReports(s, sig, now), customer)
+	p := policyFor(s, seen, customer)
 	return p != nil && p.LimitsCollateral()
 }
 

@@ -31,6 +31,8 @@ func conditionValues(s *State, sig *reportedAttack, customer *inventory.Customer
 			return sig.sourceCount()
 		case "attack.inseparable":
 			return sig.inseparable()
+		case "signal.doubtful":
+			return sig.Doubtful
 		case "signal.family":
 			if sig.Targets[0].Addr().Is4() {
 				return 4

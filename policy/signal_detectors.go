@@ -49,6 +49,7 @@ type reportedAttack struct {
 
 // gatherReports finds what else is reported of the signal's targets at the time now.
 func gatherReports(s *State, sig *attack.Signal, now time.Time) *reportedAttack {
+	sig = s.splitWideTargets(sig)
 	seen := &reportedAttack{Signal: sig}
 	var stack [4]weighedReport
 	best := weighedReports(append(stack[:0], weighedReport{sig.Source, s.trust(sig.Source) * sig.Confidence}))
@@ -309,6 +310,8 @@ func (a *Attack) worthNoting(next *Attack, shares bool, now time.Time) bool {
 	switch {
 	case next.Seq < a.Seq: // the detector counts anew
 		return true
+	case a.Signatures.differ(&next.Signatures), len(next.Signatures.Discards) > 0 && since >= AttackWindow/2:
+		return true // they bound other collectors' rules, for an AttackWindow
 	case a.Unanswered != next.Unanswered, next.Unanswered && since >= AttackWindow/2:
 		return true
 	case since < noteEvery:

@@ -38,7 +38,11 @@ func (seen *reportedAttack) meets(r inventory.Requirement) bool {
 	switch {
 	case r == "":
 		return true
-	case seen.fallback != noFallback || seen.Inseparable:
+	case seen.fallback != noFallback:
+		return false
+	case r == inventory.RequireProposal: // doubtful traffic harms nothing, so no rule against it delivers more
+		return seen.Proposal != nil && (seen.Proposal.Helps() || seen.Doubtful)
+	case seen.Inseparable:
 		return false
 	case r == inventory.RequireCleanSignature:
 		return seen.HasCleanSignatures()
@@ -46,11 +50,6 @@ func (seen *reportedAttack) meets(r inventory.Requirement) bool {
 		return !slices.ContainsFunc(seen.Signatures, func(g attack.Signature) bool { return g.Collateral() > attack.CleanShare })
 	}
 	return seen.HasDistinctHints()
-}
-
-// measuresOutcome reports whether the detector has measured what its rules cost.
-func (seen *reportedAttack) measuresOutcome() bool {
-	return seen.Proposal != nil || seen.HasCleanSignatures()
 }
 
 // match sets the matches with which the chosen policy answers the signal.
@@ -62,6 +61,8 @@ func (c *chosen) match(s *State, sig *reportedAttack) (r reason.Reason) {
 		c.variants = everything(family)
 	case action.RouteKind() != wanted.FlowSpec:
 		c.variants, c.notes, r = matchesOf(sig.Signal, action, family)
+	case sig.usesProposal(pol):
+		return c.matchProposal(s, sig)
 	case len(sig.Signatures) > 0 && (trusts || len(pol.MatchOn) == 0):
 		c.trusted = trusts
 		return c.matchSignatures(s, sig)
@@ -110,6 +111,11 @@ func (c *chosen) usable(s *State, sig *attack.Signal, g attack.Signature) ([]flo
 	if c.policy.Require != "" && g.Collateral() > attack.CleanShare {
 		return nil, reason.NoSafeRule.Textf("it matches too much legitimate traffic")
 	}
+	return c.permitted(s, sig, g)
+}
+
+// permitted returns the matches of a signature unless an opt-out, protected space or a router rules it out.
+func (c *chosen) permitted(s *State, sig *attack.Signal, g attack.Signature) ([]flowspec.Match, reason.Reason) {
 	matches, r := g.Matches()
 	if r.Code != "" {
 		return nil, r
@@ -125,7 +131,7 @@ func (c *chosen) usable(s *State, sig *attack.Signal, g attack.Signature) ([]flo
 	if r := checkSources(s, matches); r.Code != "" {
 		return nil, r
 	}
-	trial := plan{origin: FromPolicy, targets: c.targets, cut: Cut{Pieces: c.targets}, variants: matches, action: c.policy.First().Action, groups: c.policy.Groups}
+	trial := plan{origin: FromPolicy, targets: c.targets, cut: Cut{Pieces: c.targets}, variants: matches, action: c.action, groups: c.policy.Groups}
 	return matches, trial.fitRouters(s)
 }
 
@@ -149,7 +155,7 @@ func (c *signalCase) nextFallback(d *Decision) (fallback, bool) {
 	if pol == nil || pol.Mode == inventory.ModeObserve || pol.Require != "" && pol.AsksSomewhere() {
 		return 0, false
 	}
-	hints := len(c.sig.Signatures) == 0
+	hints := len(c.sig.Signatures) == 0 && c.sig.Proposal == nil
 	var widen bool
 	switch d.Verdict.Reason.Code {
 	case reason.TooWide, reason.LowConfidence: // the safeguards may permit a milder action on the same match
@@ -165,8 +171,14 @@ func (c *signalCase) nextFallback(d *Decision) (fallback, bool) {
 	return withoutTrust, widen && (pol.Require != "" || c.chosen.trusted)
 }
 
+// widensMeasured reports whether a fallback would filter by a match that the detector has not measured, in place of a clean one.
+func (c *signalCase) widensMeasured() bool {
+	diverts := c.chosen.policy != nil && c.chosen.policy.First().Action.Diverts()
+	return c.sig.HasCleanSignatures() && len(c.chosen.signatures) == 0 && !diverts
+}
+
 // reuseSignatures gives the plan the matches of a running mitigation that differ only by sampling noise, so that rules do not churn. If
-// another attack leads that mitigation, it only has to cover the plan: two collectors then share it, and it follows the first.
+// another attack leads that mitigation, two collectors share it, and it follows the first.
 func (c *signalCase) reuseSignatures() {
 	p := c.plan
 	if len(c.chosen.signatures) == 0 {
@@ -177,7 +189,9 @@ func (c *signalCase) reuseSignatures() {
 			continue
 		}
 		follows := m.Phase == Active && len(m.Causes) > 0 && !c.attack.Attack.is(m.Causes[0])
-		if follows || c.e.At.Sub(m.Created) < narrowEvery && attack.NearlyCovers(p.variants, m.matches()) {
+		alike := attack.NearlyCovers(p.variants, m.matches())
+		mayBeWider := follows && len(c.attack.Attack.Signatures.Discards) == 0 // a wider rule may cut what only this detector sees
+		if mayBeWider || (alike && (follows || c.e.At.Sub(m.Created) < narrowEvery)) {
 			trial := *p
 			if trial.variants = m.matches(); trial.fit(c.s).Code == "" && trial.fits(m) {
 				p.variants = m.matches()

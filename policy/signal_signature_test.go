@@ -68,7 +68,7 @@ func TestSignatureUpdates(t *testing.T) {
 	if d := w.must(policy.Merged, reason.Repetition, w.signed("a", "ipv4 proto udp len 602-903")); len(d.Changes) > 0 {
 		t.Error("sampling noise changed the state")
 	}
-	w.must(policy.Merged, reason.Merged, w.signed("b", "ipv4 proto udp len 650-901"))
+	w.must(policy.Merged, reason.Merged, w.signed("b", "ipv4 proto udp len 603-901"))
 	w.expectRules("proto udp len 600-900 => discard")
 
 	w.now = w.now.Add(10 * time.Second)
@@ -96,7 +96,11 @@ func TestSignatureIsNeverWidenedSilently(t *testing.T) {
 	}
 	expectText(t, w.decide(w.signed("a", long, port)).Verdict.Reason, "NOT mitigated", "len 900", "edge-1")
 	w.expectRules("proto udp sport 7000 => discard")
-	expectText(t, w.decide(w.signed("a", long)).Verdict.Reason, "fallback to a wider match", "edge-1")
+	w.must(policy.Refused, reason.RouterProfile, w.signed("a", long))
+	w.expectRules("proto udp sport 7000 => discard")
+	unmeasured := w.signed("a", long)
+	unmeasured.Signal.Signatures[0].Measured = false
+	expectText(t, w.decide(unmeasured).Verdict.Reason, "fallback to a wider match", "edge-1")
 	w.expectRules("proto udp => rate 600Mbps")
 
 	w = signatureWorld(t, func(c *inventory.Customer, r *inventory.Router, p *inventory.Policy) { xr(c, r, p); c.Capacity = 0 })

@@ -135,6 +135,8 @@ var (
 		{Notice{}, ""},
 		{reason.Reason{}, "Code Text"},
 		{Attack{}, "Source AttackID Seq Digest Mitigation Ended Unanswered At Targets Vector Confidence"},
+		{AttackSignatures{}, ""},
+		{Withdrawal{}, ""},
 		{Result{}, "RequestID By Digest Index At Verdict Mitigations"},
 		{Verdict{}, "Kind Reason Mitigation RetryAfter Approval"},
 		{Order{}, "ID Kind Customer UpTo Documents Prune Effect By Reason At Until Why Status DecidedBy DecidedAt Note Changed"},

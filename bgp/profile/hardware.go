@@ -106,6 +106,7 @@ func xrQuirks() []Quirk {
 			"Above maximum-prefix the session closes until an operator clears it, and all rules are gone. discard-extra-paths or warning-only avoid that.",
 			ncs5500Tests("Session limit configuration"),
 		},
+		{"It is assumed that a rule can ask for cleared TCP flags, as in syn&!ack: no published rule has one. Test one.", noStatement()},
 	}
 }
 

@@ -21,3 +21,21 @@ type Proposal struct {
 
 // Helps reports whether more legitimate traffic arrives with the rules than without them.
 func (p *Proposal) Helps() bool { return p.DeliveredWith > p.DeliveredWithout }
+
+// MatchLimit is how many matches these may become when routers or a customer's services need them split. Only a proposal has
+// that many matches or sources, and each of its matches may become two.
+func MatchLimit(matches []flowspec.Match) int {
+	sources := 0
+	for _, m := range matches {
+		if _, ok := m.Source(); ok {
+			sources++
+		}
+	}
+	if len(matches) > MaxVariants || sources > MaxSignatures {
+		return 2 * MaxProposed
+	}
+	return MaxVariants
+}
+
+// MeasuresOutcome reports whether the detector has measured what its rules cost.
+func (s *Signal) MeasuresOutcome() bool { return s.Proposal != nil || s.HasCleanSignatures() }

@@ -227,9 +227,9 @@ func exceptServices(variants []flowspec.Match, services []flowspec.Exception) ([
 	}
 	slices.SortFunc(out, flowspec.Compare)
 	out = slices.CompactFunc(out, flowspec.Match.Equal)
-	if len(out) > MaxVariants {
+	if len(out) > MatchLimit(variants) {
 		return nil, reason.TooManyVariants.Textf("leaving the allowed services out needs %d matches for a destination, at most %d are permitted: "+
-			"allow fewer ports or ranges, or name fewer in the signal", len(out), MaxVariants)
+			"allow fewer ports or ranges, or name fewer in the signal", len(out), MatchLimit(variants))
 	}
 	return out, reason.Reason{}
 }

@@ -91,7 +91,7 @@ func (g Signature) Matches() ([]flowspec.Match, reason.Reason) {
 		return nil, reason.Contradiction.Textf("no packet matches %q: its components exclude each other", g.Match)
 	}
 	if len(out) == 0 {
-		return nil, reason.Contradiction.Textf("%q matches nothing that may be filtered: %s", g.Match, sparedNote(g.Match.Family))
+		return nil, reason.Contradiction.Textf("%q matches nothing that may be filtered: path MTU and neighbour discovery are exempt", g.Match)
 	}
 	return out, reason.Reason{}
 }
@@ -111,10 +111,35 @@ func withoutVitalICMP(m flowspec.Match) []flowspec.Match {
 	}
 	others := flowspec.CommonRanges(protocols, []flowspec.Range{{Hi: n - 1}, {Lo: n + 1, Hi: 255}})
 	out := []flowspec.Match{with(m, flowspec.Values(flowspec.IPProtocol, others...)), with(icmp, flowspec.Values(flowspec.ICMPType, allowed...))}
+	if codes := harmlessUnreachables(m); len(codes) > 0 {
+		unreachable := with(icmp, flowspec.Values(flowspec.ICMPType, flowspec.One(icmpUnreachable)))
+		out = append(out, with(unreachable, flowspec.Values(flowspec.ICMPCode, codes...)))
+	}
 	if later := with(icmp, flowspec.Fragments(flowspec.IsFragment)); later.Inside(m) {
 		out = append(out, later)
 	}
 	return out
+}
+
+// Of ICMP destination unreachable, path MTU discovery needs only fragmentation needed (RFC 1191 section 4).
+const (
+	icmpUnreachable         = 3
+	icmpFragmentationNeeded = 4
+	lastUnreachableCode     = 15 // RFC 1812 section 5.2.7.1
+)
+
+// harmlessUnreachables returns the codes of destination unreachable that m takes and that may be filtered. If m names no code,
+// they are the assigned ones: a router that takes a single code in a rule can hold these.
+func harmlessUnreachables(m flowspec.Match) []flowspec.Range {
+	if m.Family != flowspec.IPv4 || overlap(m.Takes(flowspec.ICMPType), flowspec.One(icmpUnreachable)) == 0 {
+		return nil
+	}
+	last := uint64(lastUnreachableCode)
+	if _, named := m.Component(flowspec.ICMPCode); named {
+		last = 255
+	}
+	harmless := []flowspec.Range{{Hi: icmpFragmentationNeeded - 1}, {Lo: icmpFragmentationNeeded + 1, Hi: last}}
+	return flowspec.CommonRanges(m.Takes(flowspec.ICMPCode), harmless)
 }
 
 // with returns m with c in place of its component of that type.

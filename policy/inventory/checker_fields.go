@@ -127,6 +127,12 @@ func (c *checker) selfService(d *Customer) {
 
 // ladder checks the steps of a policy.
 func (c *checker) ladder(d *Policy) {
+	if d.Require == RequireProposal {
+		if d.Action != (attack.Action{}) || len(d.Ladder) > 0 || d.CapacityShare != 0 {
+			c.add("action", "with require: proposal the signal states the action and its rate", "leave out action, ladder and capacity_share")
+		}
+		return
+	}
 	if len(d.Ladder) == 0 {
 		c.action("action", d.Action)
 		c.firstUpstream(d, "action")

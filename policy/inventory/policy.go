@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
@@ -114,6 +115,7 @@ type Requirement string
 const (
 	RequireCleanSignature Requirement = "clean_signature" // the detector measured it
 	RequireDistinctHints  Requirement = "distinct_hints"  // the match is unlike common services
+	RequireProposal       Requirement = "proposal"        // the detector proposes rules and an action that deliver more than none
 )
 
 // Hint is a part of a signal that narrows what a mitigation matches.
@@ -203,7 +205,11 @@ func (d *Policy) validateChoice(c *checker) {
 	}
 	d.validateHints(c)
 	d.validatePrecision(c)
-	c.between("max_matches", d.MaxMatches, 0, attack.MaxVariants)
+	if d.Require == RequireProposal {
+		c.between("max_matches", d.MaxMatches, 0, attack.MaxProposed)
+	} else {
+		c.between("max_matches", d.MaxMatches, 0, attack.MaxVariants)
+	}
 	c.between("max_mitigations", d.MaxMitigations, 0, maxCount)
 	c.between("max_per_hour", d.MaxPerHour, 0, maxCount)
 	c.aggregate(d.Aggregate)
@@ -219,8 +225,8 @@ func (d *Policy) validateChoice(c *checker) {
 func (d *Policy) validatePrecision(c *checker) {
 	switch {
 	case d.Require == "":
-	case d.Require != RequireCleanSignature && d.Require != RequireDistinctHints:
-		c.add("require", fmt.Sprintf("%q is not a requirement", Clip(string(d.Require))), "write clean_signature or distinct_hints")
+	case d.Require != RequireCleanSignature && d.Require != RequireDistinctHints && d.Require != RequireProposal:
+		c.add("require", fmt.Sprintf("%q is not a requirement", Clip(string(d.Require))), "write clean_signature, distinct_hints or proposal")
 	case len(d.MatchOn) > 0:
 		c.add("match_on", "it would widen the match that require has checked", "remove one of the two")
 	}
@@ -231,6 +237,9 @@ func (d *Policy) validatePrecision(c *checker) {
 		c.add("capacity_share", fmt.Sprintf("%v is not a percentage", v), "write one such as 5%")
 	}
 }
+
+// TakesDoubtful reports whether the policy opts in to doubtful signals, which it does by naming them in its condition.
+func (d *Policy) TakesDoubtful() bool { return strings.Contains(d.When, "signal.doubtful") }
 
 // Scales reports whether the policy's first step is a rate limit that follows capacity and baseline.
 func (d *Policy) Scales() bool {
@@ -319,13 +328,16 @@ func (d *Policy) steps() []Step {
 	if len(d.Ladder) > 0 {
 		return d.Ladder
 	}
-	return []Step{{Action: d.Action}}
+	return []Step{d.First()}
 }
 
-// First is the first of the steps.
+// First is the first of the steps. A policy that takes its action from a proposal counts as the most that it may do, a discard.
 func (d *Policy) First() Step {
 	if len(d.Ladder) > 0 {
 		return d.Ladder[0]
+	}
+	if d.Require == RequireProposal {
+		return Step{Action: attack.Action{Kind: attack.Discard}}
 	}
 	return Step{Action: d.Action}
 }

@@ -64,8 +64,8 @@ type ConfidenceByAction struct{ Discard, Rate, Redirect, RTBH, Mark float64 }
 // QuarantineThresholds say when the leader puts a detector into quarantine by itself. It counts anew in each term, and
 // looks at what a detector reported in the last ten minutes. 0 of each: never for that reason.
 type QuarantineThresholds struct {
-	// WrongTargets are attacks on addresses that nobody may act on (outside official space, protected), if they are more
-	// than half of the attacks that the detector reported.
+	// WrongTargets are attacks on addresses outside official and protected space, if they are more than half of the attacks
+	// that the detector reported. An attack on a link or a protected block is a correct report.
 	WrongTargets   int
 	SeqConflicts   int           // signals with the sequence number of another one
 	TooFastMinutes int           // minutes in a row in which it went beyond MaxStartsPerMinutePerSource

@@ -56,6 +56,12 @@ const (
 	NoSafeRule Code = "no_safe_rule"
 	// LegitimateSurge is a reported attack that flow data shows to be legitimate traffic.
 	LegitimateSurge Code = "legitimate_surge"
+	// Doubtful is new traffic that may be legitimate and overloads nothing.
+	Doubtful Code = "doubtful"
+	// Infrastructure is an analysed attack on the network's own protected space.
+	Infrastructure Code = "target_infrastructure"
+	// NothingToRenew is a signal that may only renew, of an attack without a mitigation to renew.
+	NothingToRenew Code = "nothing_to_renew"
 	// Contradiction is a signal or a match whose parts exclude each other, so that no packet could match.
 	Contradiction Code = "contradiction"
 	// PolicyLimit is a policy that has as many active mitigations as it may have.
@@ -325,6 +331,9 @@ func All() []Info {
 		{TooVague, true, "unknown vector without a protocol"},
 		{NoSafeRule, false, "the attack looks like legitimate traffic: an operator must choose"},
 		{LegitimateSurge, false, "flow data shows a legitimate surge, not an attack"},
+		{Doubtful, false, "new traffic that may be legitimate and overloads nothing: listed, no rule"},
+		{Infrastructure, true, "attack on the network's own protected space: reported, no rule"},
+		{NothingToRenew, false, "a renew_only signal without a mitigation to renew"},
 		{Contradiction, true, "parts of the signal or match exclude each other"},
 		{PolicyLimit, true, "the policy has as many active mitigations as it may"},
 		{PolicyObserves, false, "the policy only observes"},

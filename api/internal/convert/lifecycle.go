@@ -14,7 +14,8 @@ import (
 
 // policyAction reads what a policy does: an action, or else a ladder. With both it is for policy to say so.
 func (v *Violations) policyAction(in *tidegatev1.Policy) attack.Action {
-	if in.GetAction() == nil && len(in.GetLadder()) > 0 {
+	statedElsewhere := len(in.GetLadder()) > 0 || in.GetRequire() == string(inventory.RequireProposal)
+	if in.GetAction() == nil && statedElsewhere {
 		return attack.Action{}
 	}
 	return v.action(in.GetAction())

@@ -83,7 +83,7 @@ func policyProto(x *inventory.Policy) *tidegatev1.Policy {
 		Ladder: laddersProto(x.Ladder), Groups: x.Groups, MaxCollateral: x.MaxCollateral,
 		Require: string(x.Require), TrustHints: x.TrustHints, CapacityShare: x.CapacityShare,
 	}
-	if len(x.Ladder) == 0 {
+	if len(x.Ladder) == 0 && x.Require != inventory.RequireProposal {
 		out.Action = actionProto(x.Action)
 	}
 	out.Relax, out.Aggregate = string(x.Relax), aggregateProto(x.Aggregate)

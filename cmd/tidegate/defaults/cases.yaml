@@ -836,6 +836,7 @@
     verdict: mitigated
     rules:
       - dst 198.18.0.10/32 proto icmp icmp-type 0-2|4-255 => discard
+      - dst 198.18.0.10/32 proto icmp icmp-type 3 icmp-code 0-3|5-15 => discard
       - dst 198.18.0.10/32 proto icmp frag any:is-fragment => discard
 - name: a signature goes around the link
   signals:
@@ -856,6 +857,28 @@
   expect:
     verdict: observed
     code: no_safe_rule
+- name: a proposal that delivers more is announced
+  signals:
+    - targets: ['198.18.0.10/32']
+      vector: ack_flood
+      confidence: 0.7
+      inseparable: true
+      proposal: {matches: ["proto tcp dport 443"], limit_bits_per_second: 300000000, delivered_with: 0.9, delivered_without: 0.2}
+  expect:
+    verdict: mitigated
+    rules:
+      - dst 198.18.0.10/32 proto tcp dport 443 => rate 300Mbps
+- name: doubtful traffic gets no rule
+  signals:
+    - targets: ['198.18.0.10/32']
+      vector: esp_flood
+      confidence: 0.3
+      inseparable: true
+      doubtful: true
+      proposal: {matches: ["proto esp"]}
+  expect:
+    verdict: observed
+    code: doubtful
 
 # Hints of a confident detector: right, wrong and stale.
 

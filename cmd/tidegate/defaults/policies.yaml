@@ -8,8 +8,8 @@
 # What holds for all of them
 #
 # priority   Below 0, so that each policy of your own, whose priority is 0 if it states none, is asked first.
-# precision  The first two policies discard traffic that is known to differ from legitimate traffic, whatever the vector. To only
-#            observe a vector, write a policy of your own for it. The others answer coarser signals.
+# precision  The first three policies follow what a detector has measured, whatever the vector. To only observe a vector, write a
+#            policy of your own for it. The others answer coarser signals.
 # rates      Give each customer a capacity. With capacity_share the limit then follows capacity, baseline, packet size and the number
 #            of routers, and later limits and discards are skipped (docs/policies.md). Without one the rates below apply, on each
 #            router; they suit 1Gbps. The rules of a mitigation share its rate. Not every router can limit packets, so bytes are limited.
@@ -54,6 +54,17 @@ require: clean_signature
 when: 'signal.confidence == 0.0 || attack.confidence >= 0.5'
 action: {discard: true}
 quiet: 5m
+lifetime: 1h
+max_mitigations: 2000
+---
+# No clean signature exists and the customer is overloaded. The detector proposes a discard or a rate limit that costs some
+# legitimate traffic, and less than the congestion does. With `mode: approve` a person decides.
+kind: Policy
+name: default-proposal
+priority: -35
+require: proposal
+min_confidence: 0.6
+quiet: 5m                   # of a limit; a proposed discard ends 15 seconds after its attack
 lifetime: 1h
 max_mitigations: 2000
 ---

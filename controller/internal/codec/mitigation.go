@@ -273,6 +273,7 @@ func (c *codec) packAttack(a policy.Attack) *raftv1.Attack {
 		Source: a.Source, AttackId: a.AttackID, Seq: a.Seq, Digest: packDigest(a.Digest),
 		Mitigation: uint64(a.Mitigation), Ended: a.Ended, At: stamp(a.At),
 		Targets: list(a.Targets, packPrefix), Vector: string(a.Vector), Confidence: a.Confidence, Unanswered: a.Unanswered,
+		Signatures: c.packFields(&a.Signatures),
 	}
 }
 
@@ -281,6 +282,7 @@ func (c *codec) attack(a *raftv1.Attack) policy.Attack {
 		Source: a.GetSource(), AttackID: a.GetAttackId(), Seq: a.GetSeq(), Digest: c.digest(a.GetDigest()),
 		Mitigation: policy.MitigationID(a.GetMitigation()), Ended: a.GetEnded(), At: c.time(a.GetAt()),
 		Targets: c.prefixes(a.GetTargets()), Vector: attack.Vector(a.GetVector()), Confidence: a.GetConfidence(), Unanswered: a.GetUnanswered(),
+		Signatures: unpackFields[policy.AttackSignatures](c, a.GetSignatures()),
 	}
 }
 

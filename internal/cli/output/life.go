@@ -10,6 +10,9 @@ import (
 
 // policyAction is what a policy does, in words.
 func policyAction(q *pb.Policy) string {
+	if q.GetRequire() == "proposal" {
+		return "as proposed"
+	}
 	if len(q.GetLadder()) == 0 {
 		return Action(q.GetAction())
 	}

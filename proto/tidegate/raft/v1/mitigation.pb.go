@@ -2109,7 +2109,9 @@ type Attack struct {
 	Vector     string   `protobuf:"bytes,21,opt,name=vector,proto3" json:"vector,omitempty"`
 	Confidence float64  `protobuf:"fixed64,22,opt,name=confidence,proto3" json:"confidence,omitempty"`
 	// Nothing was done about it.
-	Unanswered    bool `protobuf:"varint,23,opt,name=unanswered,proto3" json:"unanswered,omitempty"`
+	Unanswered bool `protobuf:"varint,23,opt,name=unanswered,proto3" json:"unanswered,omitempty"`
+	// Level 5: what is remembered of its signatures, written as the fields of a StoredDocument are.
+	Signatures    []byte `protobuf:"bytes,24,opt,name=signatures,proto3" json:"signatures,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2219,6 +2221,13 @@ func (x *Attack) GetUnanswered() bool {
 		return x.Unanswered
 	}
 	return false
+}
+
+func (x *Attack) GetSignatures() []byte {
+	if x != nil {
+		return x.Signatures
+	}
+	return nil
 }
 
 // Verdict is the answer to a signal or a write.
@@ -2703,7 +2712,7 @@ const file_tidegate_raft_v1_mitigation_proto_rawDesc = "" +
 	"\x05added\x18\x02 \x01(\x03R\x05added\x12\x18\n" +
 	"\achanged\x18\x03 \x01(\x03R\achanged\x12\x18\n" +
 	"\aremoved\x18\x04 \x01(\x03R\aremoved\x12\x1a\n" +
-	"\bremovals\x18\x05 \x01(\x03R\bremovals\"\xbb\x02\n" +
+	"\bremovals\x18\x05 \x01(\x03R\bremovals\"\xdb\x02\n" +
 	"\x06Attack\x12\x16\n" +
 	"\x06source\x18\x01 \x01(\tR\x06source\x12\x1b\n" +
 	"\tattack_id\x18\x02 \x01(\tR\battackId\x12\x10\n" +
@@ -2721,7 +2730,10 @@ const file_tidegate_raft_v1_mitigation_proto_rawDesc = "" +
 	"confidence\x12\x1e\n" +
 	"\n" +
 	"unanswered\x18\x17 \x01(\bR\n" +
-	"unanswered\"\xe6\x01\n" +
+	"unanswered\x12\x1e\n" +
+	"\n" +
+	"signatures\x18\x18 \x01(\fR\n" +
+	"signatures\"\xe6\x01\n" +
 	"\aVerdict\x121\n" +
 	"\x04kind\x18\x01 \x01(\x0e2\x1d.tidegate.raft.v1.VerdictKindR\x04kind\x120\n" +
 	"\x06reason\x18\x02 \x01(\v2\x18.tidegate.raft.v1.ReasonR\x06reason\x12\x1e\n" +

@@ -1,0 +1,80 @@
+package policy
+
+import (
+	"slices"
+
+	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/policy/attack"
+)
+
+// Collectors that get the flows of different routers know different services. Each one's signature holds the attack and spares the
+// services that it knows, so only the packets that both would discard are known to be safe to discard.
+
+// agreeWith narrows the signal's discards to what the other reporters of the same attack discard too.
+func (c *signalCase) agreeWith(peers, siblings []*Attack) {
+	mine := slices.Clone(c.attack.Attack.Signatures.Discards)
+	for _, a := range siblings {
+		mine = append(mine, a.Signatures.Discards...)
+	}
+	narrowed := false
+	for i, peer := range peers {
+		if slices.ContainsFunc(peers[:i], peer.sameReporter) {
+			continue
+		}
+		var theirs []flowspec.Match
+		for _, a := range peers[i:] {
+			if a.sameReporter(peer) {
+				theirs = append(theirs, a.Signatures.Discards...)
+			}
+		}
+		changed, _ := c.rewriteMatches(func(m flowspec.Match) []flowspec.Match { return agreed(m, mine, theirs) })
+		narrowed = narrowed || changed
+	}
+	if narrowed {
+		c.remarks = append(c.remarks, "narrowed to what another collector's signatures match too, since it may know other services")
+	}
+	c.peers = peers
+}
+
+// agreed returns what is left of m, one of mine, beside another reporter's matches. A match about a vector that the other has not
+// reported stays whole.
+func agreed(m flowspec.Match, mine, theirs []flowspec.Match) []flowspec.Match {
+	if attack.NearlyCovers(theirs, []flowspec.Match{m}) {
+		return []flowspec.Match{m}
+	}
+	var out []flowspec.Match
+	for _, other := range meeting(m, theirs) {
+		aboutAnotherVector := !nested(m, other) && slices.ContainsFunc(mine, func(own flowspec.Match) bool { return nested(own, other) })
+		if !aboutAnotherVector {
+			out = append(out, attack.Common(m, other))
+		}
+	}
+	if len(out) == 0 {
+		return []flowspec.Match{m}
+	}
+	return out
+}
+
+// nested reports whether one match lies in the other, but for sampling noise.
+func nested(a, b flowspec.Match) bool {
+	one, other := []flowspec.Match{a}, []flowspec.Match{b}
+	return attack.NearlyCovers(one, other) || attack.NearlyCovers(other, one)
+}
+
+// replaceWider has the plan take the place of the peers' mitigations that only widen its matches. Otherwise these would go on cutting
+// a service until their own collectors report again.
+func (c *signalCase) replaceWider() {
+	p := c.plan
+	for _, a := range c.peers {
+		m, ok := c.s.Mitigation(a.Mitigation)
+		if !ok || m == c.current || m.Phase != Active || m.Policy != p.policy || m.Action != p.action || slices.Contains(p.gathered, m) {
+			continue
+		}
+		hasOtherVector := slices.ContainsFunc(m.matches(), func(wide flowspec.Match) bool {
+			return !slices.ContainsFunc(p.variants, func(own flowspec.Match) bool { return nested(wide, own) })
+		})
+		if !hasOtherVector && targetsWithin(m.Targets, p.targets) && !attack.NearlyCovers(p.variants, m.matches()) {
+			p.gathered = append(p.gathered, m)
+		}
+	}
+}
