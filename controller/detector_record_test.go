@@ -1,6 +1,7 @@
 package controller
 
 import (
+	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -28,6 +29,7 @@ func TestDetectorRecord(t *testing.T) {
 	}{
 		{"nothing", nil, 0, false},
 		{"wrong targets", []noted{{0, []reason.Code{wrong, wrong, wrong, right, wrong}}}, time.Second, true},
+		{"links and infrastructure", []noted{{0, slices.Repeat([]reason.Code{reason.TargetProtected, reason.Infrastructure}, 9)}}, time.Second, false},
 		{"too few", []noted{{0, []reason.Code{wrong, wrong, wrong}}}, time.Second, false},
 		{"half of what it reports is right", []noted{{0, []reason.Code{wrong, wrong, wrong, wrong, right, right, right, right}}}, time.Second, false},
 		{"over two halves of the window", []noted{{0, []reason.Code{wrong, wrong}}, {6 * time.Minute, []reason.Code{wrong, wrong}}}, 7 * time.Minute, true},

@@ -57,7 +57,7 @@ func (k *book) heard(w *world, key attackKey, s *attack.Signal, v policy.Verdict
 		return
 	case reason.Stale:
 		return
-	case reason.TargetNotOfficial, reason.TargetProtected, reason.TargetBuiltIn, reason.TargetEverything:
+	case reason.TargetNotOfficial, reason.TargetBuiltIn, reason.TargetEverything:
 		if c.wrong = append(c.wrong, now); c.last[key] != v.Reason.Code { // the same answer again is not held against it
 			c.wrongOf[key] = now
 		}
