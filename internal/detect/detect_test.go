@@ -75,7 +75,7 @@ func (w *world) play(seconds int, target netip.Prefix, event ...sim.Stream) (rep
 		w.send(target, event...)
 		w.clock = w.clock.Add(time.Second)
 		for _, r := range w.Tick(w.clock) {
-			w.SetMitigated(r.ID, !r.Ended && len(r.Result.Signatures) > 0)
+			w.inbox.setAnswer(r.ID, answer{known: !r.Ended, mitigated: len(allMatches(&r.Result)) > 0 && r.Result.Verdict != signature.Doubtful})
 			reports = append(reports, r)
 		}
 	}
@@ -209,7 +209,7 @@ func TestShiftToImitationKeepsRulesAndAlerts(t *testing.T) {
 		last[r.ID] = r
 	}
 	defended(t, []Report{last[first.ID]}, host, sim.Reflection())
-	if rest := last[first.ID+restSuffix]; rest.Result.Verdict != signature.Inseparable || rest.Result.Vector != "syn_flood" {
+	if rest := last[partID(first.ID, restPart)]; rest.Result.Verdict != signature.Inseparable || rest.Result.Vector != "syn_flood" {
 		t.Errorf("got %+v", rest)
 	}
 	if !ended(w.play(endAfter+40, host)) {

@@ -1,184 +1,179 @@
 package detect
 
 import (
-	"net/netip"
 	"slices"
 
 	"github.com/tidegate/tidegate/internal/detect/signature"
-	"github.com/tidegate/tidegate/policy/space"
+)
+
+// In seconds.
+const (
+	// The short window reacts quickly. The long one finds weak vectors, and works with sparse sampling.
+	shortWindow, longWindow = 3, 30
+	// eagerTime is how long a site is analyzed at every tick after its excess has begun or grown, and calmInterval how often after that.
+	eagerTime, calmInterval = 8, 4
+	// surveyInterval is how often the long window is used although the short one has enough samples.
+	surveyInterval = 8
 )
 
 const (
-	// The short window reacts quickly. The long one finds weak vectors, and works with sparse sampling. In seconds.
-	shortWindow, longWindow = 3, 30
 	// windowSamples is how many samples of a window are analyzed.
 	windowSamples = 2000
-	// maxHosts is how many hosts of a zone are targeted one by one. More make a carpet.
-	maxHosts = 16
+	// enoughSamples is how many make a window long enough: the lower confidence bound of a load is then 80 % of it.
+	enoughSamples = 800
+	// newGrowth is the factor by which excess must grow to call for a closer look.
+	newGrowth = 1.25
 )
 
-// episode is a time in which a zone has excess traffic, which may or may not be an attack. Times are seconds since its start.
+// episode is a time in which a site has excess traffic, which may or may not be an attack. Times are seconds since its start.
 type episode struct {
-	age        float64
-	batches    []pool // one per tick, oldest first
-	triggered  float64
-	eagerUntil float64 // analyzed at every tick until then
-	peak       signature.Rate
-	analyzed   float64
-	surveyed   float64 // last use of the long window
-	floods     int     // successive results with an inseparable flood
-	logged     bool    // as a surge
-	sparse     bool    // the last window had too few samples
-	last       signature.Result
-	attack     *incident
+	thinner
+	age      float64
+	batches  []batch // one per tick, oldest first
+	waiting  bool    // a trigger waits for the tick's samples
+	meters   [classes]meter
+	full     bool           // the meters show a load above the capacity
+	excess   signature.Rate // at the last trigger
+	peak     signature.Rate
+	load     siteLoad // at the last analysis
+	logged   bool     // as a surge
+	flood    suspicion
+	doubtful suspicion
+
+	triggered, eagerUntil, analyzed, surveyed float64
 }
 
-// record keeps the samples of a tick for as long as they count.
-func (e *episode) record(batch pool) {
-	e.age += batch.Seconds
-	e.batches = append(e.batches, batch)
+// batch is the samples of one tick.
+type batch struct {
+	inbound, outbound []sample
+	seconds           float64
+}
+
+// suspicion is a verdict that must persist before it is reported.
+type suspicion struct{ since, last float64 }
+
+// lasts notes the verdict at a time, and reports whether it has held for so long.
+func (s *suspicion) lasts(now, seconds float64) bool {
+	if s.last == 0 || now-s.last > reportInterval {
+		s.since = now
+	}
+	s.last = now
+	return now-s.since >= seconds
+}
+
+// trigger notes that the site has excess traffic. Call it before the tick's record.
+func (e *episode) trigger(excess signature.Rate) {
+	if e.waiting {
+		excess = signature.Rate{Bits: max(excess.Bits, e.excess.Bits), Packets: max(excess.Packets, e.excess.Packets)}
+	}
+	e.waiting = true
+	e.excess = excess
+}
+
+// record keeps about so many samples of a tick, for as long as they count.
+func (e *episode) record(inbound, outbound []sample, limit int, seconds float64) {
+	e.age += seconds
+	e.batches = append(e.batches, batch{slices.Clone(e.thin(inbound, limit)), slices.Clone(e.thin(outbound, limit/4)), seconds})
 	age := 0.0
 	for i := len(e.batches) - 1; i >= 0; i-- {
 		if age >= usualTimeout {
 			e.batches = slices.Delete(e.batches, 0, i+1)
 			break
 		}
-		age += e.batches[i].Seconds
+		age += e.batches[i].seconds
 	}
-}
-
-// trigger notes that the zone has excess traffic. Growth calls for a closer look.
-func (e *episode) trigger(excess signature.Rate) {
-	if e.age-e.triggered > shortWindow || excess.Reaches(e.peak.Times(1.25)) {
-		e.peak, e.eagerUntil = excess, e.age+8
+	if !e.waiting {
+		return
+	}
+	e.waiting = false
+	if e.triggered == 0 || e.age-e.triggered > shortWindow || e.excess.Reaches(e.peak.Times(newGrowth)) {
+		e.peak = e.excess
+		e.eagerUntil = e.age + eagerTime
 	}
 	e.triggered = e.age
 }
 
+// due reports whether excess that no rule matches needs an analysis.
 func (e *episode) due() bool {
-	switch {
-	case e.attack != nil && e.age-e.analyzed > shortWindow && e.attack.matched.Packets > 1.5*e.attack.Result.Excess.Packets:
-		return true // the reported rate is from the ramp-up
-	case e.triggered < e.age:
-		return e.attack != nil && e.attack.quiet == 0 && e.age-e.analyzed >= 2*reportInterval
-	case e.age <= e.eagerUntil:
-		return true
-	}
-	return e.age-e.analyzed >= 4
+	return e.triggered > e.analyzed && (e.age <= e.eagerUntil || e.age-e.analyzed >= calmInterval)
 }
 
-// current returns the traffic of the last seconds. A flow counts at its mean rate, for as long after its arrival as it lasted:
-// the result lags by up to the exporter's active timeout, and a long flow never looks like a burst.
-func (e *episode) current(seconds float64, buffer []sample) pool {
-	out := pool{Samples: buffer[:0]}
+// windowLength returns the shortest time that has enough samples, and now and then the long window.
+func (e *episode) windowLength() float64 {
+	if e.triggered == e.age && e.age-e.surveyed >= surveyInterval {
+		e.surveyed = e.age
+		return longWindow
+	}
+	var seconds float64
+	var samples int
+	for _, b := range slices.Backward(e.batches) {
+		seconds += b.seconds
+		samples += len(b.inbound)
+		if samples >= enoughSamples {
+			break
+		}
+	}
+	return min(max(seconds, shortWindow), longWindow)
+}
+
+// current returns the inbound traffic of the last seconds.
+func (e *episode) current(seconds float64) pool {
+	return e.recent(seconds, func(b *batch) []sample { return b.inbound })
+}
+
+// recent returns the traffic of the last seconds in one direction. A flow counts at its mean rate, for as long after its arrival as it
+// lasted: the result lags by up to the exporter's active timeout, and a long flow never looks like a burst.
+func (e *episode) recent(seconds float64, direction func(*batch) []sample) (out pool) {
 	for i := len(e.batches) - 1; i >= 0 && out.Seconds < seconds-0.5; i-- {
-		out.Seconds += e.batches[i].Seconds
+		out.Seconds += e.batches[i].seconds
 	}
 	out.Seconds = max(out.Seconds, 1)
 	age := 0.0
-	for _, batch := range slices.Backward(e.batches) {
-		for i := range batch.Samples {
-			if span := max(float64(batch.Samples[i].span), out.Seconds); age+batch.Seconds/2 < span {
-				s := batch.Samples[i]
+	for _, b := range slices.Backward(e.batches) {
+		for _, s := range direction(&b) {
+			span := max(float64(s.span), out.Seconds)
+			if age+b.seconds/2 < span {
 				s.Weight *= float32(out.Seconds / span)
 				out.Samples = append(out.Samples, s)
 			}
 		}
-		age += batch.Seconds
+		age += b.seconds
 	}
 	return out
 }
 
-// analyze derives the signatures of a zone's excess, and starts or updates its attack.
-func (d *Detector) analyze(z *zone, elsewhere signature.Rate) {
-	e, seconds := z.episode, float64(shortWindow)
-	if e.sparse || e.triggered == e.age && e.age-e.surveyed >= 8 {
-		seconds, e.surveyed = longWindow, e.age
-	}
-	e.analyzed = e.age
-	current := e.current(seconds, d.scratch)
-	d.scratch, current.Samples = current.Samples, d.thin(current.Samples, windowSamples)
-
-	in := signature.Input{Capacity: z.owner.Capacity, Elsewhere: elsewhere, Without: d.unsupported[z.prefix.Addr().BitLen()]}
-	var known []netip.Prefix
-	if a := e.attack; a != nil && len(a.matches) > 0 {
-		known, in.Previous = a.Targets, a.matches
-	}
-	derive := func(targets []netip.Prefix) signature.Result {
-		in.Baseline, in.Current = z.baseline.window(targets), current.window(targets)
-		return signature.Derive(in)
-	}
-	uncovered := func(s *sample) bool { return !s.passive && !contains(known, s.destination()) }
-	targets := space.Fewest(slices.Concat(known, z.victims(current, uncovered)))
-	r := derive(targets)
-	// A neighbor with a surge of its own needs no rule, and must not cost the victims theirs.
-	matches := r.Matches()
-	hit := space.Fewest(slices.Concat(known, space.Intersect(targets, z.victims(current, func(s *sample) bool { return uncovered(s) && s.matches(matches) }))))
-	if len(hit) > 0 && !slices.Equal(hit, targets) {
-		targets, r = hit, derive(hit)
-	}
-	if e.sparse = r.Verdict == signature.TooFewSamples; e.sparse {
-		return
-	}
-	e.last = r
-	if r.Verdict == signature.Surge && e.attack == nil && e.age > longWindow && !e.logged && r.Excess.Reaches(z.owner.threshold) {
-		e.logged = true
-		d.log.Info("excess traffic is left alone", "customer", z.owner.ID, "targets", targets, "explanation", r.Explanation)
-	}
-	if e.floods++; !r.Flooded {
-		e.floods = 0
-	}
-	// The first seconds of a flood may be too few to separate it.
-	if (r.Verdict == signature.Separable || e.floods > shortWindow) && r.Excess.Plus(elsewhere).Reaches(z.owner.threshold) {
-		d.confirm(z, targets, r, current)
-	}
-}
-
-// victims returns the hosts that get the excess among the selected samples, or the prefix around them if it is spread widely.
-func (z *zone) victims(current pool, selected func(*sample) bool) []netip.Prefix {
-	type key struct {
-		host  [16]byte
-		class class
-	}
-	usual, now := map[key]float64{}, map[key]float64{}
-	for i := range z.baseline.Samples {
-		if s := &z.baseline.Samples[i]; selected(s) {
-			usual[key{s.Dst, s.class}] += float64(s.Weight) / z.baseline.Seconds
+// peakBits returns the highest bit rate over any period of the given length, with each flow at the time when it really ran.
+// It returns 0 if no flow is older than that period, since the window then shows the same.
+func (e *episode) peakBits(seconds float64) float64 {
+	// steps[i] is by how much the rate is higher i seconds ago than a second later.
+	var steps [4 * usualTimeout]float64
+	late := false
+	age := 0.0
+	for _, b := range slices.Backward(e.batches) {
+		for i := range b.inbound {
+			s := &b.inbound[i]
+			late = late || float64(s.span) > seconds
+			duration := max(int(s.span)-int(s.waited), int(b.seconds+0.5), 1)
+			end := min(int(age+0.5)+int(s.waited), len(steps)-1)
+			steps[end] += s.volume().Bits / float64(duration)
+			steps[min(end+duration, len(steps)-1)] -= s.volume().Bits / float64(duration)
 		}
+		age += b.seconds
 	}
-	var candidates []*sample
-	for i := range current.Samples {
-		if s := &current.Samples[i]; selected(s) && z.meters[s.class].excess().Packets > 0 {
-			now[key{s.Dst, s.class}] += float64(s.Weight) / current.Seconds
-			candidates = append(candidates, s)
-		}
+	if !late {
+		return 0
 	}
-	excess, sampled := map[netip.Addr]float64{}, map[netip.Addr]int{}
-	total := 0.0
-	for _, s := range candidates {
-		if k := (key{s.Dst, s.class}); now[k] > 1.5*usual[k] {
-			packets := float64(s.Weight) * (1 - usual[k]/now[k])
-			excess[s.destination()] += packets
-			sampled[s.destination()] += int(s.Count)
-			total += packets
+	width := max(int(seconds+0.5), 1)
+	var rates [len(steps)]float64
+	var rate, sum, peak float64
+	for i, step := range steps {
+		rate += step
+		rates[i] = rate
+		sum += rate
+		if i >= width {
+			sum -= rates[i-width]
 		}
+		peak = max(peak, sum/float64(width))
 	}
-	var hosts []netip.Prefix
-	var around netip.Prefix
-	named := 0.0
-	for host, packets := range excess {
-		if packets >= total/(4*maxHosts) && sampled[host] >= 5 {
-			hosts, named = append(hosts, netip.PrefixFrom(host, host.BitLen())), named+packets
-		}
-		if !around.IsValid() {
-			around = netip.PrefixFrom(host, host.BitLen())
-		}
-		for !around.Contains(host) {
-			around = netip.PrefixFrom(around.Addr(), around.Bits()-1).Masked()
-		}
-	}
-	if len(hosts) > maxHosts || len(excess) > maxHosts && named < 0.8*total {
-		return []netip.Prefix{around}
-	}
-	return space.Fewest(hosts)
+	return peak
 }

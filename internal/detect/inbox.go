@@ -1,7 +1,9 @@
 package detect
 
 import (
+	"encoding/binary"
 	"math"
+	"math/rand/v2"
 	"net/netip"
 	"sync"
 	"time"
@@ -9,13 +11,28 @@ import (
 	"github.com/tidegate/tidegate/internal/flow/decode"
 )
 
+const (
+	// exporterSilence is how long an exporter may send nothing before it counts as silent.
+	exporterSilence = (usualTimeout + 10) * time.Second
+	// backlogPause is the silence after which an exporter's next flows may have waited for all of it.
+	backlogPause = 2 * time.Second
+
+	// hostBuckets is the size of the table that counts the samples of a tick by destination.
+	hostBuckets = 1 << 14
+	// hostQuota is how many samples of a destination a tick keeps for certain: an analysis uses no more.
+	hostQuota = 1000
+)
+
 // inbox is what other goroutines share with the one that ticks.
 type inbox struct {
 	mu        sync.Mutex // guards all fields
 	samples   []sample
+	capacity  int
+	random    *rand.Rand
+	byHost    [hostBuckets]uint32 // samples offered since the last tick
 	exporters []exporter
 	index     map[netip.Addr]uint16
-	mitigated map[string]bool // by attack ID
+	answers   map[string]answer // by attack ID
 }
 
 // exporter is a source of flows. Its exported fields are saved.
@@ -27,10 +44,24 @@ type exporter struct {
 	pause   uint16    // seconds of its last pause
 	resumed time.Time // the end of that pause
 	warned  time.Time
+
+	counts         sampleCounts
+	ignored        uint64
+	reason, advice string // for the last flow that was ignored
 }
 
-// exporterSilence is how long an exporter may send nothing before it counts as silent.
-const exporterSilence = (usualTimeout + 10) * time.Second
+// sampleCounts counts an exporter's usable samples.
+type sampleCounts struct{ all, forCustomers uint64 }
+
+// answer is what the cluster has said about a report.
+type answer struct{ known, mitigated, contradicted bool }
+
+func (in *inbox) init(seed uint64, capacity int) {
+	in.capacity = capacity
+	in.random = rand.New(rand.NewPCG(seed, 1))
+	in.index = map[netip.Addr]uint16{}
+	in.answers = map[string]answer{}
+}
 
 // Add takes a flow that was received at a time. It keeps nothing of f, does not wait for analysis, and is safe for concurrent use.
 func (d *Detector) Add(at time.Time, f *decode.Flow) {
@@ -43,72 +74,120 @@ func (d *Detector) Add(at time.Time, f *decode.Flow) {
 			return
 		}
 		i = uint16(len(in.exporters))
-		in.index[f.Exporter], in.exporters = i, append(in.exporters, exporter{Address: f.Exporter})
+		in.index[f.Exporter] = i
+		in.exporters = append(in.exporters, exporter{Address: f.Exporter})
 	}
 	e := &in.exporters[i]
-	if reason, advice := d.unusable(f); reason != "" {
+	if reason, advice := in.unusable(f); reason != "" {
 		d.metrics.ignored.WithLabelValues(reason).Inc()
+		e.ignored++
+		e.reason = reason
+		e.advice = advice
 		if at.Sub(e.warned) > 10*time.Minute {
 			e.warned = at
 			d.log.Warn("detection ignores flows from an exporter", "exporter", f.Exporter, "reason", reason, "advice", advice)
 		}
 		return
 	}
-	if e.First.IsZero() {
-		e.First = at
-	} else if pause := at.Sub(e.last); pause > 2*time.Second && !e.last.IsZero() {
-		e.pause, e.resumed = uint16(min(pause.Seconds(), usualTimeout)), at
+	e.hear(at)
+	keep := in.keepShare(f)
+	if keep < 1 && in.random.Float64() >= keep {
+		return
 	}
-	e.last = at
 	s := newSample(f)
-	if s.exporter = i; e.pause > s.span && at.Sub(e.resumed) < 2*time.Second {
-		s.span = e.pause // it may be a backlog
+	s.Weight /= float32(keep)
+	s.exporter = i
+	if e.pause > s.span && at.Sub(e.resumed) < backlogPause {
+		s.span = e.pause
 	}
 	in.samples = append(in.samples, s)
 }
 
+func (e *exporter) hear(at time.Time) {
+	pause := at.Sub(e.last)
+	switch {
+	case e.First.IsZero():
+		e.First = at
+	case pause > backlogPause && !e.last.IsZero():
+		e.pause = uint16(min(pause.Seconds(), usualTimeout))
+		e.resumed = at
+	}
+	e.last = at
+}
+
+// keepShare returns the probability with which a flow is kept; its weight rises to match. The busiest destinations are thinned first, so
+// that one flood costs precision and hides no other. Each halving of the free room halves the rest too.
+func (in *inbox) keepShare(f *decode.Flow) float64 {
+	address := f.Destination.As16()
+	hash := (binary.BigEndian.Uint64(address[:8]) ^ binary.BigEndian.Uint64(address[8:])) * 0x9e3779b97f4a7c15
+	offered := &in.byHost[hash>>50%hostBuckets]
+	*offered++
+	room := min(2*float64(in.capacity-len(in.samples))/float64(in.capacity), 1)
+	// A record of many packets stands for as many samples.
+	return min(room*room*float64(f.Packets)*hostQuota/float64(*offered), 1, room*float64(f.Packets))
+}
+
 // unusable says why a flow gives no reliable figure, as a metric label, and what to do about it.
-func (d *Detector) unusable(f *decode.Flow) (reason, advice string) {
+func (in *inbox) unusable(f *decode.Flow) (reason, advice string) {
+	const mostPackets, highestRate, shortestPacket = 1 << 40, 1 << 24, 20
 	switch {
 	case f.Rate == 0:
 		return "unknown_sampling_rate", "export the sampling rate, or set it with --sampling"
-	case f.Packets == 0 || f.Packets > 1<<40 || f.Rate > 1<<24 || f.Bytes/f.Packets < 20 || f.Bytes/f.Packets > math.MaxUint16:
+	case f.Rate > highestRate:
+		return "invalid_counters", "the exported sampling rate is implausible; set the right one with --sampling"
+	case f.Packets == 0 || f.Packets > mostPackets || f.Bytes/f.Packets < shortestPacket || f.Bytes/f.Packets > math.MaxUint16:
 		return "invalid_counters", "export both packet and byte counts"
-	case len(d.inbox.samples) >= d.maxSamples/4:
+	case len(in.samples) >= in.capacity:
 		return "overload", "sample fewer packets, or raise --memory"
 	}
 	return "", ""
 }
 
-// take swaps the waiting samples for an empty buffer, and returns when each exporter was first heard.
-func (in *inbox) take(buffer []sample) (samples []sample, first []time.Time) {
+// take swaps the waiting samples for an empty buffer.
+func (in *inbox) take(buffer []sample) []sample {
 	in.mu.Lock()
 	defer in.mu.Unlock()
-	samples, in.samples = in.samples, buffer[:0]
-	for i := range in.exporters {
-		first = append(first, in.exporters[i].First)
-	}
-	return samples, first
+	samples := in.samples
+	in.samples = buffer[:0]
+	clear(in.byHost[:])
+	return samples
 }
 
-// SetMitigated records whether rules are in force against an attack. It is safe for concurrent use.
-func (d *Detector) SetMitigated(id string, mitigated bool) {
-	d.inbox.mu.Lock()
-	defer d.inbox.mu.Unlock()
-	if mitigated {
-		d.inbox.mitigated[id] = true
+// count adds the samples of a tick to their exporters' totals.
+func (in *inbox) count(byExporter map[uint16]*sampleCounts) {
+	in.mu.Lock()
+	defer in.mu.Unlock()
+	for i, counts := range byExporter {
+		in.exporters[i].counts.all += counts.all
+		in.exporters[i].counts.forCustomers += counts.forCustomers
+	}
+}
+
+// setAnswer records the cluster's answer to a report; the zero answer forgets it.
+func (in *inbox) setAnswer(id string, a answer) {
+	in.mu.Lock()
+	defer in.mu.Unlock()
+	if a.known {
+		in.answers[id] = a
 	} else {
-		delete(d.inbox.mitigated, id)
+		delete(in.answers, id)
 	}
 }
 
-// status reports whether an attack is mitigated, and whether all exporters that have seen it are still heard.
-func (in *inbox) status(a *incident, now time.Time) (mitigated, heard bool) {
+func (in *inbox) answer(id string) answer {
 	in.mu.Lock()
 	defer in.mu.Unlock()
-	heard = true
-	for i := range a.exporters {
-		heard = heard && now.Sub(in.exporters[i].last) < exporterSilence
+	return in.answers[id]
+}
+
+// heard reports whether all of some exporters still send.
+func (in *inbox) heard(exporters map[uint16]bool, now time.Time) bool {
+	in.mu.Lock()
+	defer in.mu.Unlock()
+	for i := range exporters {
+		if now.Sub(in.exporters[i].last) >= exporterSilence {
+			return false
+		}
 	}
-	return in.mitigated[a.ID], heard
+	return true
 }

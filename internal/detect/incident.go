@@ -1,161 +1,306 @@
 package detect
 
 import (
-	"fmt"
+	"math"
 	"net/netip"
 	"slices"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/internal/detect/signature"
+	"github.com/tidegate/tidegate/policy/space"
 )
 
-// In seconds.
-const (
-	reportInterval = 10
-	// endAfter bridges the pauses of a pulse wave. Longer ones are left to the policy's hold-down.
-	endAfter = 90
-	// blindHold is how long an attack lasts after it vanished behind its filter. Some routers sample only what they forward.
-	blindHold = 30 * 60
-	// silentHold is how long an attack lasts while an exporter that saw it is silent.
-	silentHold = 6 * 3600
-	// filterDelay is how long routers may take to program a rule.
-	filterDelay = 30
-)
-
-// Report is the state of an attack, to be sent as a signal.
+// Report is the state of an attack, or of one part of it, to be sent as a signal.
 type Report struct {
-	ID       string
-	Customer string
-	Targets  []netip.Prefix
-	Result   signature.Result
-	Observe  bool // nothing is to be announced
-	Ended    bool
+	ID        string
+	PartOf    string // the attack's ID, if this is a further part of it
+	Customer  string
+	Targets   []netip.Prefix
+	Result    signature.Result // with at most one proposal
+	Ingress   int              // routers at which the attack enters
+	Observe   bool             // nothing is to be announced
+	RenewOnly bool             // there are no fresh samples, so no mitigation may start
+	Ended     bool
 }
 
-// incident is a confirmed attack on a zone.
+// The parts of an attack. Each is a signal of its own, since a mitigation has one action.
+const (
+	signaturePart = iota // discards that spare every service
+	restPart             // what they leave: discards that cost something, doubtful traffic, or a flood against which nothing helps
+	limitPart            // a rate limit
+	partCount
+)
+
+// partID returns the ID under which a part of an attack is reported.
+func partID(attack string, kind int) string {
+	return attack + [partCount]string{"", "-rest", "-limit"}[kind]
+}
+
+// incident is an attack on some targets of a site.
 type incident struct {
-	Report
-	matches   []flowspec.Match
-	exporters map[uint16]bool // that have seen it
+	id           string
+	targets      []netip.Prefix
+	link         bool // the targets get no rule
+	parts        [partCount]*part
+	ended        []Report        // parts that others have replaced
+	exporters    map[uint16]bool // that have seen it
+	ingress      int
+	destinations int               // of its rules
+	costs        map[string][2]int // rules and entries for one destination, by router profile
 
-	matched      signature.Rate // moving average
-	behindFilter signature.Rate // the same, of packets sampled while the filter was in place
-	visible      bool           // the exporters show it in spite of the filter
-
-	rest *signature.Result // an inseparable flood next to the signatures
+	moves        int
+	contradicted bool // routers show that its rules miss the traffic
+	reconsider   bool // it needs an analysis now
 
 	// In seconds:
-	restLeft   float64
-	filtered   float64 // since the present signatures were accepted
-	quiet      float64 // without the attack, while its exporters were heard
-	unseen     float64 // without the attack
-	nextReport float64
+	age, sinceAnalysis, sinceTargeted float64
 }
 
-func (a *incident) covers(s *sample) bool {
-	return contains(a.Targets, s.destination()) && s.matches(a.matches)
+func newIncident(id string, link bool) *incident {
+	return &incident{id: id, link: link, exporters: map[uint16]bool{}, destinations: 1}
 }
 
-func (a *incident) count(s *sample, r signature.Rate) {
-	a.matched, a.exporters[s.exporter] = a.matched.Plus(r), true
-	if s.dropped || a.filtered > filterDelay+float64(s.span) {
-		a.behindFilter = a.behindFilter.Plus(r)
+func (a *incident) family() flowspec.Family { return space.FamilyOf(a.targets[0]) }
+
+func (a *incident) overlaps(g group) bool {
+	return a.link == g.link && len(space.Intersect(a.targets, g.targets)) > 0
+}
+
+// acts reports whether the attack, which may be nil, asks for rules.
+func (a *incident) acts() bool { return a != nil && len(a.matches()) > 0 }
+
+// doubtful reports whether the attack is only listed.
+func (a *incident) doubtful() bool {
+	rest := a.parts[restPart]
+	return !a.acts() && (rest == nil || rest.Result.Verdict == signature.Doubtful)
+}
+
+func (a *incident) matches() (out []flowspec.Match) {
+	for _, p := range a.parts {
+		if p != nil {
+			out = append(out, p.matches...)
+		}
+	}
+	return out
+}
+
+// rules returns the signatures and the proposals in force.
+func (a *incident) rules() (signatures []flowspec.Match, proposals []signature.Proposal) {
+	for kind, p := range a.parts {
+		switch {
+		case p == nil || len(p.matches) == 0:
+		case kind == signaturePart:
+			signatures = p.matches
+		default:
+			proposals = append(proposals, p.Result.Proposals...)
+		}
+	}
+	return signatures, proposals
+}
+
+// partFor returns the part whose rules match a sample toward the targets, or nil.
+func (a *incident) partFor(s *sample) *part {
+	for _, p := range a.parts {
+		if p != nil && len(p.matches) > 0 && s.matches(p.matches) {
+			return p
+		}
+	}
+	return nil
+}
+
+// passing returns what the attack's rules let pass of the traffic that they match.
+func (a *incident) passing() (r signature.Rate) {
+	for _, p := range a.parts {
+		if p != nil {
+			r = r.Plus(p.matched.Times(p.passes(a.link)))
+		}
+	}
+	return r
+}
+
+// fade ages the moving averages before the samples of a tick are counted.
+func (a *incident) fade(elapsed float64) {
+	a.age += elapsed
+	a.sinceAnalysis += elapsed
+	a.sinceTargeted += elapsed
+	for _, p := range a.parts {
+		if p != nil {
+			p.fade(elapsed)
+		}
 	}
 }
 
-// confirm starts a zone's attack, or updates it.
-func (d *Detector) confirm(z *zone, targets []netip.Prefix, r signature.Result, current pool) {
-	a := z.attack()
-	if a == nil {
-		a = &incident{exporters: map[uint16]bool{}}
-		a.ID = fmt.Sprintf("flows-%s-%d-%04x", z.prefix.Addr(), d.now.Unix(), d.random.Uint32N(1<<16))
-		z.episode.attack = a
+// due reports whether the rules in force need another look.
+func (a *incident) due() bool {
+	running := false
+	var matched, reported signature.Rate
+	for _, p := range a.parts {
+		if p != nil && len(p.matches) > 0 {
+			running = running || (p.quiet == 0 && !p.restored)
+			matched = matched.Plus(p.matched)
+			reported.Packets = max(reported.Packets, p.Result.Excess.Packets)
+		}
 	}
-	a.quiet, a.unseen = 0, 0
-	if r.Verdict == signature.Inseparable && len(a.matches) > 0 { // the earlier vectors may return, so their rules stay
-		a.rest, a.restLeft = &r, endAfter
+	interval := 2.0 * reportInterval
+	switch {
+	case matched.Packets > 1.5*reported.Packets: // the reported rate is from the ramp-up
+		interval = shortWindow
+	case a.parts[limitPart] != nil && a.age < longWindow: // more samples may show a better rule
+		interval = calmInterval
+	case a.parts[limitPart] != nil:
+		interval = reportInterval
+	}
+	return a.reconsider || (running && a.sinceAnalysis >= interval)
+}
+
+// retarget moves all parts to other targets.
+func (a *incident) retarget(targets []netip.Prefix) {
+	if slices.Equal(targets, a.targets) {
 		return
 	}
-	if r.Rest != nil && z.episode.floods > shortWindow {
-		a.rest, a.restLeft = r.Rest, endAfter
-	}
-	a.visible = a.visible || a.filtered > filterDelay+usualTimeout
-	matches := r.Matches()
-	added := func(m flowspec.Match) bool { return !slices.ContainsFunc(a.matches, m.Equal) }
-	if !slices.Equal(targets, a.Targets) || len(matches) != len(a.matches) || slices.ContainsFunc(matches, added) {
-		a.nextReport, a.filtered, a.visible, a.behindFilter = 0, 0, false, signature.Rate{}
-		for i := range z.meters { // from now on they measure what the signatures leave
-			z.meters[i] = meter{recent: z.meters[i].usual, usual: z.meters[i].usual}
-		}
-		z.episode.peak = signature.Rate{}
-	}
-	if r.Excess.Reaches(a.Result.Excess.Times(1.5)) {
-		a.nextReport = 0
-	}
-	a.Targets, a.Result, a.matches = targets, r, matches
-	for i := range current.Samples {
-		if s := &current.Samples[i]; len(matches) == 0 || a.covers(s) {
-			a.exporters[s.exporter] = true
+	a.targets = targets
+	a.sinceTargeted = 0
+	for _, p := range a.parts {
+		if p != nil {
+			p.restart()
 		}
 	}
 }
 
-// follow advances a zone's attack, and returns its reports if they are due.
-func (d *Detector) follow(z *zone, elapsed float64) []Report {
-	a := z.attack()
-	floor := z.owner.threshold.Times(0.25)
-	if !a.Result.Excess.Reaches(z.owner.threshold) { // part of a wider carpet
-		floor = a.Result.Excess.Times(0.25)
+// setSignatures updates the signatures, and reports whether the rules change. They replace a report that has no rules.
+func (a *incident) setSignatures(r signature.Result) bool {
+	if rest := a.parts[restPart]; rest != nil && len(rest.matches) == 0 && r.Rest == nil {
+		a.end(restPart)
 	}
-	for _, s := range a.Result.Signatures {
-		floor = floor.Plus(s.Legitimate.Times(3))
+	r.Rest = nil
+	return a.set(signaturePart, r, r.Matches())
+}
+
+// setRest updates what the signatures leave, and reports whether the rules change.
+func (a *incident) setRest(r signature.Result) (changed bool) {
+	proposals := r.Proposals
+	if r.Verdict == signature.Doubtful || len(proposals) == 0 {
+		// A rate limit in force stays: it costs nothing while the line has room.
+		if a.parts[limitPart] == nil {
+			return a.set(restPart, r, nil)
+		}
+		return false
 	}
-	mitigated, heard := d.inbox.status(a, d.now)
-	if a.filtered += elapsed; !mitigated {
-		a.filtered = 0
+	var wanted [partCount]bool
+	for _, p := range proposals {
+		kind := restPart
+		if p.Limit > 0 {
+			kind = limitPart
+		}
+		wanted[kind] = true
+		r.Proposals = []signature.Proposal{p}
+		changed = a.set(kind, r, p.Matches) || changed
 	}
-	a.visible = a.visible || a.behindFilter.Reaches(floor)
-	if a.unseen += elapsed; a.matched.Reaches(floor) {
-		a.quiet, a.unseen = 0, 0
-	} else if heard {
-		a.quiet += elapsed
+	for _, kind := range []int{restPart, limitPart} {
+		if !wanted[kind] {
+			a.end(kind)
+		}
 	}
-	if heard {
-		a.restLeft -= elapsed
+	return changed
+}
+
+// set updates one part, and reports whether its rules change.
+func (a *incident) set(kind int, r signature.Result, matches []flowspec.Match) bool {
+	p := a.parts[kind]
+	if p == nil {
+		p = &part{Report: Report{ID: partID(a.id, kind)}}
+		if kind != signaturePart {
+			p.PartOf = a.id
+		}
+		a.parts[kind] = p
+		a.ended = slices.DeleteFunc(a.ended, func(old Report) bool { return old.ID == p.ID })
 	}
-	hidden := mitigated && !a.visible
-	a.Customer, a.Observe = z.owner.ID, z.owner.observe
-	a.Ended = a.quiet > blindHold || a.quiet > endAfter && !hidden || a.unseen > silentHold
-	if a.nextReport -= elapsed; a.nextReport > 0 && !a.Ended {
-		return nil
+	added := func(m flowspec.Match) bool { return !slices.ContainsFunc(p.matches, m.Equal) }
+	changed := len(matches) != len(p.matches) || slices.ContainsFunc(matches, added)
+	if changed {
+		a.costs = nil
+		p.restart()
 	}
-	a.nextReport = reportInterval
-	reports := a.reports()
-	r := &reports[0]
+	p.update(r, matches)
+	return changed
+}
+
+// end ends a part, if the attack has it.
+func (a *incident) end(kind int) {
+	if p := a.parts[kind]; p != nil {
+		p.Ended = true
+		p.Targets = a.targets
+		a.ended = append(a.ended, p.Report)
+		a.parts[kind] = nil
+		a.costs = nil
+	}
+}
+
+// endAll ends the attack, and returns its last reports.
+func (a *incident) endAll() []Report {
+	for kind := range a.parts {
+		a.end(kind)
+	}
+	return a.ended
+}
+
+// follow advances a site's attacks, and returns the reports that are due. Ends come last, so that new rules are out before old ones go.
+func (d *Detector) follow(s *site, elapsed float64) (reports []Report) {
+	for _, a := range s.attacks {
+		heard := d.inbox.heard(a.exporters, d.now)
+		for kind, p := range a.parts {
+			if p == nil {
+				continue
+			}
+			answer := d.inbox.answer(p.ID)
+			p.advance(elapsed, p.floor(s.threshold), answer, heard)
+			if (answer.contradicted || p.leaks()) && !a.contradicted {
+				d.log.Warn("routers show that a rule misses its attack; deriving it again without lengths and TCP flags",
+					"attack", p.ID, "customer", s.ID)
+				a.contradicted = true
+				a.reconsider = true
+			}
+			p.Customer = s.ID
+			p.Observe = s.observe
+			if p.over() {
+				a.end(kind)
+			} else if p.nextReport <= 0 {
+				reports = d.appendReport(reports, a, p, heard)
+			}
+		}
+		reports = append(reports, a.ended...)
+		a.ended = nil
+	}
+	s.attacks = slices.DeleteFunc(s.attacks, func(a *incident) bool { return a.parts == [partCount]*part{} })
+	return reports
+}
+
+func (d *Detector) appendReport(reports []Report, a *incident, p *part, heard bool) []Report {
+	p.nextReport = reportInterval
+	r := p.Report
+	r.Targets = a.targets
+	r.Ingress = a.ingress
+	r.RenewOnly = p.restored || p.unseen >= reportInterval
 	switch {
-	case a.Ended:
-		z.episode = nil
-	case a.unseen < reportInterval:
+	case !r.RenewOnly:
 	case !heard:
 		r.Result.Explanation += " These are the last known figures: an exporter is silent."
-	case hidden:
+	case p.hidden():
 		r.Result.Explanation += " These are the last known figures: the rules may hide the attack from sampling."
 	default:
 		r.Result.Explanation += " The attack has paused."
 	}
-	return reports
-}
-
-const restSuffix = "-rest"
-
-// reports returns the attack's report. An inseparable rest is an attack of its own, since a signal cannot say both.
-func (a *incident) reports() []Report {
-	if a.rest == nil {
-		return []Report{a.Report}
+	switch {
+	case p.restored && (d.cluster.legacy || !p.mitigated):
+		return reports // older nodes would start a mitigation
+	case d.cluster.legacy && r.Result.Verdict == signature.Doubtful:
+		if !p.logged {
+			d.log.Info("doubtful traffic is left alone; it is listed after tidegate cluster finalize",
+				"customer", r.Customer, "targets", r.Targets, "explanation", r.Result.Explanation)
+		}
+		p.logged = true
+		p.nextReport = math.Inf(1)
+		return reports
 	}
-	rest := a.Report
-	if rest.ID, rest.Result = a.ID+restSuffix, *a.rest; a.restLeft <= 0 {
-		rest.Ended, a.rest = true, nil
-	}
-	return []Report{a.Report, rest}
+	return append(reports, r)
 }

@@ -3,14 +3,12 @@ package detect
 import (
 	"context"
 	"fmt"
-	"net/netip"
 	"slices"
 	"sync"
 	"time"
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/tidegate/tidegate/bgp/flowspec"
 	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -18,11 +16,15 @@ const (
 	pollInterval = 15 * time.Second
 	saveInterval = 5 * time.Minute
 	callTimeout  = 10 * time.Second
+	// analysisTime is the part of a second after which a tick starts no further analysis.
+	analysisTime = 700 * time.Millisecond
+	// busyTicks is over how many ticks their share of the time is averaged.
+	busyTicks = 10
 )
 
 // Cluster is the part of api/client that the detector uses.
 type Cluster interface {
-	Report(ctx context.Context, signals ...*tidegatev1.Signal) ([]*tidegatev1.Verdict, error)
+	ReportOnce(ctx context.Context, signals ...*tidegatev1.Signal) ([]*tidegatev1.Verdict, error)
 	Targets(ctx context.Context) (*tidegatev1.ListTargetsResponse, error)
 }
 
@@ -50,7 +52,10 @@ func (d *Detector) Run(ctx context.Context, cluster Cluster, file string) error 
 		case inventory := <-inventories:
 			d.SetInventory(inventory)
 		case <-ticker.C:
-			out.enqueue(d.Tick(time.Now()))
+			began := time.Now()
+			d.overdue = func() bool { return time.Since(began) > analysisTime }
+			out.enqueue(d.Tick(began))
+			d.busy += (min(time.Since(began).Seconds(), 1) - d.busy) / busyTicks
 			if d.now.After(nextSave) {
 				nextSave = d.now.Add(saveInterval)
 				select {
@@ -116,34 +121,3 @@ func (d *Detector) Step(ctx context.Context, now time.Time, cluster Cluster) ([]
 
 // Save writes the baselines to a file that Load reads.
 func (d *Detector) Save(file string) error { return d.snapshot().save(file) }
-
-// SetInventory replaces the customers and the routers' limits. Run calls it by itself.
-func (d *Detector) SetInventory(inventory *tidegatev1.ListTargetsResponse) {
-	var customers []Customer
-	for _, t := range inventory.GetTargets() {
-		c := Customer{ID: t.GetCustomer(), Capacity: t.GetCapacityBitsPerSecond()}
-		for _, text := range slices.Concat(t.GetPrefixes(), t.GetLinks()) {
-			if p, err := netip.ParsePrefix(text); err == nil {
-				c.Prefixes = append(c.Prefixes, p.Masked())
-			}
-		}
-		customers = append(customers, c)
-	}
-	if len(customers) == 0 { // also the answer of a node that is still joining, which must not cost the baselines
-		d.log.Warn("the cluster lists no customers; import them to detect attacks")
-		return
-	}
-	d.SetCustomers(customers)
-	d.unsupported = map[int][]flowspec.ComponentType{}
-	for bits, types := range map[int][]uint32{32: inventory.GetUnsupportedIpv4(), 128: inventory.GetUnsupportedIpv6()} {
-		for _, t := range types {
-			d.unsupported[bits] = append(d.unsupported[bits], flowspec.ComponentType(t))
-		}
-	}
-	d.log.Info("monitoring customers", "customers", len(customers), "learning_time", d.settings.Learn)
-	for _, o := range d.settings.Customers {
-		if !slices.ContainsFunc(customers, func(c Customer) bool { return c.ID == o.ID }) {
-			d.log.Warn("the detection config names an unknown customer", "customer", o.ID)
-		}
-	}
-}

@@ -20,7 +20,7 @@ type cluster struct {
 	signals []*tidegatev1.Signal
 }
 
-func (c *cluster) Report(ctx context.Context, signals ...*tidegatev1.Signal) (verdicts []*tidegatev1.Verdict, err error) {
+func (c *cluster) ReportOnce(ctx context.Context, signals ...*tidegatev1.Signal) (verdicts []*tidegatev1.Verdict, err error) {
 	if c.down.Load() {
 		<-ctx.Done()
 		return nil, ctx.Err()

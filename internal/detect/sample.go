@@ -9,6 +9,7 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/internal/detect/signature"
 	"github.com/tidegate/tidegate/internal/flow/decode"
+	"github.com/tidegate/tidegate/internal/flow/unknown"
 )
 
 // sample is a flow in sampleSize bytes, without pointers. Its exported fields are saved.
@@ -20,15 +21,20 @@ type sample struct {
 	Length, Count                uint16
 	Protocol, TCPFlags, Fragment uint8
 	FragmentKnown                bool
+	Learned                      uint32 // Detector.observed when it arrived, from 1; 0 in the files of earlier versions
+	Unknown                      unknown.Fields
+	LengthSlack                  uint8
 
-	span     uint16 // seconds over which its packets are spread
-	exporter uint16
-	class    class
-	dropped  bool // by the router
-	passive  bool // it is learned, and raises no alarm
+	span               uint16 // seconds over which its packets are spread
+	exporter           uint16
+	waited             uint8 // of those, the seconds between its last packet and its export
+	class              class
+	dropped, forwarded bool // by the router
+	passive            bool // it is learned, and raises no alarm
+	link               bool // its destination gets no rule; set in episodes only
 }
 
-const sampleSize = 60
+const sampleSize = 68
 
 // usualTimeout is the active timeout, in seconds, that is assumed for long flows without timestamps.
 const usualTimeout = 60
@@ -38,9 +44,12 @@ func newSample(f *decode.Flow) sample {
 		Src: f.Source.As16(), Dst: f.Destination.As16(), Weight: float32(f.Packets) * float32(f.Rate), Rate: float32(f.Rate),
 		SrcPort: f.SourcePort, DstPort: f.DestinationPort, Length: uint16(f.Bytes / f.Packets), Count: uint16(min(f.Packets, math.MaxUint16)),
 		Protocol: f.Protocol, TCPFlags: f.TCPFlags, Fragment: f.Fragment, FragmentKnown: f.FragmentKnown, dropped: f.Dropped,
+		forwarded: f.Forwarded, Unknown: f.Unknown, LengthSlack: f.LengthSlack,
 	}
 	// Flows that waited in the exporter's cache may arrive in a burst, so the wait counts too.
-	span := max(f.Duration.Seconds(), 0) + min(max(f.Age.Seconds(), 0), usualTimeout)
+	waited := min(max(f.Age.Seconds(), 0), usualTimeout)
+	span := max(f.Duration.Seconds(), 0) + waited
+	s.waited = uint8(waited)
 	if f.Duration <= 0 && f.Packets > 4 {
 		span = usualTimeout
 	}
@@ -61,15 +70,20 @@ func (s *sample) expand() signature.Sample {
 		Source: s.source(), Destination: s.destination(), Protocol: s.Protocol, TCPFlags: s.TCPFlags,
 		SourcePort: s.SrcPort, DestinationPort: s.DstPort, Fragment: s.Fragment, FragmentKnown: s.FragmentKnown,
 		Packets: uint64(s.Count), Bytes: uint64(s.Count) * uint64(s.Length), Rate: uint64(s.Rate),
+		Unknown: s.Unknown, LengthSlack: s.LengthSlack,
 	})
+	if s.Learned > 0 {
+		out.Last = float64(s.Learned)
+		out.First = out.Last - float64(s.span)
+	}
 	out.Packets = float64(s.Weight)
 	return out
 }
 
 func (s *sample) matches(matches []flowspec.Match) bool {
-	p := s.expand().Packet
-	for _, m := range matches {
-		if m.Matches(&p) {
+	expanded := s.expand()
+	for i := range matches {
+		if expanded.MayMatch(&matches[i]) {
 			return true
 		}
 	}
@@ -82,23 +96,26 @@ type class uint8
 const (
 	classOther class = iota
 	classFragment
-	classAmplified
+	classUnwanted // see signature.Suspect
 	classTCPControl
 	classTCP // and the next two, by size
 	classUDP = classTCP + 3
 	classes  = classUDP + 3
 )
 
-func (s *sample) classify() {
+// classify sets the sample's class. What the customer declares is never unwanted.
+func (s *sample) classify(declared []flowspec.Match) {
 	const tcp, udp = 6, 17
 	size := class(min((int(s.Length)+800)/1000, 2)) // below 200 bytes, below 1,200, above
-	switch flags := uint16(s.TCPFlags); {
+	flags := uint16(s.TCPFlags)
+	established := s.Protocol == tcp && flags&^flowspec.PSH == flowspec.ACK // most traffic, and never suspect
+	switch {
+	case !established && s.suspect() && !s.matches(declared):
+		s.class = classUnwanted
 	case s.Protocol != tcp && s.Protocol != udp:
 		s.class = classOther
 	case s.Fragment&flowspec.IsFragment != 0 || s.SrcPort == 0 && s.DstPort == 0:
 		s.class = classFragment
-	case s.Protocol == udp && signature.Amplified(s.SrcPort, uint32(s.Length)):
-		s.class = classAmplified
 	case s.Protocol == udp:
 		s.class = classUDP + size
 	case flags&flowspec.ACK == 0 || flags&(flowspec.SYN|flowspec.RST) != 0 && size == 0:
@@ -106,6 +123,11 @@ func (s *sample) classify() {
 	default:
 		s.class = classTCP + size
 	}
+}
+
+func (s *sample) suspect() bool {
+	expanded := s.expand()
+	return signature.Suspect(&expanded)
 }
 
 // stratum hashes the host, the class and the system port, if any, into a byte.
@@ -161,8 +183,36 @@ type pool struct {
 	Seconds float64
 }
 
+// add adds the samples of another period at their own rate. The pool then stands for the longer of both.
+func (p *pool) add(o pool) {
+	if o.Seconds <= 0 {
+		return
+	}
+	if o.Seconds > p.Seconds {
+		for i := range p.Samples {
+			p.Samples[i].Weight *= float32(o.Seconds / p.Seconds)
+		}
+		p.Seconds = o.Seconds
+	}
+	for _, s := range o.Samples {
+		s.Weight *= float32(p.Seconds / o.Seconds)
+		p.Samples = append(p.Samples, s)
+	}
+}
+
+// from returns the samples that the targets have sent.
+func (p *pool) from(targets []netip.Prefix) signature.Window {
+	w := signature.Window{Seconds: p.Seconds}
+	for i := range p.Samples {
+		if s := &p.Samples[i]; contains(targets, s.source()) {
+			w.Samples = append(w.Samples, s.expand())
+		}
+	}
+	return w
+}
+
 // window returns the samples toward the targets.
-func (p pool) window(targets []netip.Prefix) signature.Window {
+func (p *pool) window(targets []netip.Prefix) signature.Window {
 	w := signature.Window{Seconds: p.Seconds, Samples: make([]signature.Sample, 0, len(p.Samples))}
 	for i := range p.Samples {
 		if s := &p.Samples[i]; contains(targets, s.destination()) {

@@ -10,14 +10,11 @@ import (
 
 	"github.com/tidegate/tidegate/internal/detect/signature"
 	"github.com/tidegate/tidegate/policy/attack"
+	"github.com/tidegate/tidegate/policy/reason"
 	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-const (
-	maxBatch = 100
-	// confidence is stated in every signal, for policies with min_confidence: doubtful traffic is not reported at all.
-	confidence = 0.9
-)
+const maxBatch = 100
 
 // sender turns reports into signals. Only the latest report of each attack waits, so an outage leaves no backlog of stale rules.
 type sender struct {
@@ -27,12 +24,15 @@ type sender struct {
 	seq      uint64
 	logged   map[string]string // the last outcome of each attack that has started
 
-	mu      sync.Mutex // guards waiting
+	mu      sync.Mutex // guards the fields below
 	waiting map[string]Report
+	retryAt map[string]time.Time // of attacks whose last verdict was to try again
 }
 
 func newSender(d *Detector, cluster Cluster) *sender {
-	return &sender{detector: d, cluster: cluster, wake: make(chan struct{}, 1), logged: map[string]string{}, waiting: map[string]Report{}}
+	return &sender{
+		detector: d, cluster: cluster, wake: make(chan struct{}, 1), logged: map[string]string{}, waiting: map[string]Report{}, retryAt: map[string]time.Time{},
+	}
 }
 
 // enqueue is called at every tick, which also paces retries.
@@ -48,16 +48,29 @@ func (s *sender) enqueue(reports []Report) {
 	}
 }
 
+// take returns the next reports. Ends come last, so that the rules that replace others are out first.
 func (s *sender) take() (batch []Report) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for id, r := range s.waiting {
-		delete(s.waiting, id)
-		if batch = append(batch, r); len(batch) == maxBatch {
-			break
+	now := time.Now()
+	for _, ended := range []bool{false, true} {
+		for id, r := range s.waiting {
+			if r.Ended == ended && len(batch) < maxBatch && !now.Before(s.retryAt[id]) {
+				delete(s.waiting, id)
+				delete(s.retryAt, id)
+				batch = append(batch, r)
+			}
 		}
 	}
 	return batch
+}
+
+// retry lets one report wait, and no other.
+func (s *sender) retry(r Report, after time.Duration) {
+	s.putBack([]Report{r})
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.retryAt[r.ID] = time.Now().Add(min(max(after, time.Second/2), reportInterval*time.Second))
 }
 
 func (s *sender) putBack(batch []Report) {
@@ -96,27 +109,53 @@ func (s *sender) send(ctx context.Context, batch []Report) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
-	verdicts, err := s.cluster.Report(ctx, signals...)
+	verdicts, err := s.cluster.ReportOnce(ctx, signals...)
 	if err != nil {
 		return err
 	}
 	for i, v := range verdicts {
-		r, log := batch[i], s.detector.log
-		mitigated := v.GetKind() == tidegatev1.VerdictKind_VERDICT_KIND_MITIGATED || v.GetKind() == tidegatev1.VerdictKind_VERDICT_KIND_MERGED
-		// A refused update leaves the earlier rules in force.
-		if mitigated || r.Ended {
-			s.detector.SetMitigated(r.ID, !r.Ended)
-		}
-		if r.Ended {
-			delete(s.logged, r.ID)
-			log.Info("attack ended", "attack", r.ID, "customer", r.Customer)
-		} else if outcome := fmt.Sprint(mitigated, r.Targets, r.Result.Matches()); outcome != s.logged[r.ID] {
-			s.logged[r.ID] = outcome
-			log.Warn("attack detected", "attack", r.ID, "customer", r.Customer, "targets", r.Targets, "explanation", r.Result.Explanation,
-				"signatures", fmt.Sprint(r.Result.Matches()), "verdict", v.GetText())
-		}
+		s.note(batch[i], v)
 	}
 	return nil
+}
+
+// note tells the detector and the log of a verdict.
+func (s *sender) note(r Report, v *tidegatev1.Verdict) {
+	in := &s.detector.inbox
+	log := s.detector.log
+	kind := v.GetKind()
+	if kind == tidegatev1.VerdictKind_VERDICT_KIND_RETRY {
+		s.retry(r, v.GetRetryAfter().AsDuration())
+	} else if r.Ended {
+		in.setAnswer(r.ID, answer{})
+		if s.logged[r.ID] != "" {
+			log.Info("attack ended", "attack", r.ID, "customer", r.Customer)
+		}
+		delete(s.logged, r.ID)
+	}
+	if r.Ended {
+		return
+	}
+	accepted := kind == tidegatev1.VerdictKind_VERDICT_KIND_MITIGATED || kind == tidegatev1.VerdictKind_VERDICT_KIND_MERGED
+	// A refused update leaves the earlier rules in force.
+	stays := in.answer(r.ID).mitigated && v.GetCode() != string(reason.NothingToRenew)
+	in.setAnswer(r.ID, answer{known: true, mitigated: accepted || stays, contradicted: len(v.GetContradictedSignatures()) > 0})
+
+	matches := allMatches(&r.Result)
+	outcome := fmt.Sprint(accepted, r.Result.Verdict, r.Targets, matches)
+	if outcome == s.logged[r.ID] {
+		return
+	}
+	s.logged[r.ID] = outcome
+	details := []any{
+		"attack", r.ID, "customer", r.Customer, "targets", r.Targets, "explanation", r.Result.Explanation,
+		"signatures", fmt.Sprint(matches), "verdict", v.GetText(),
+	}
+	if r.Result.Verdict == signature.Doubtful {
+		log.Info("doubtful traffic is listed", details...)
+	} else {
+		log.Warn("attack detected", details...)
+	}
 }
 
 func (r *Report) signal(seq uint64, started bool) *tidegatev1.Signal {
@@ -124,8 +163,9 @@ func (r *Report) signal(seq uint64, started bool) *tidegatev1.Signal {
 		return &tidegatev1.Signal{AttackId: r.ID, Seq: seq, Kind: tidegatev1.SignalKind_SIGNAL_KIND_END}
 	}
 	s := &tidegatev1.Signal{
-		AttackId: r.ID, Seq: seq, Kind: tidegatev1.SignalKind_SIGNAL_KIND_START, Drill: r.Observe, Confidence: confidence,
-		Vector: string(r.Result.Vector), Inseparable: r.Result.Verdict == signature.Inseparable, Explanation: r.Result.Explanation,
+		AttackId: r.ID, Seq: seq, Kind: tidegatev1.SignalKind_SIGNAL_KIND_START, Drill: r.Observe, Confidence: r.Result.Confidence,
+		Vector: string(r.Result.Vector), Explanation: r.Result.Explanation, PartOf: r.PartOf, RenewOnly: r.RenewOnly,
+		Inseparable: r.Result.Verdict != signature.Separable, Doubtful: r.Result.Verdict == signature.Doubtful,
 		BitsPerSecond: r.Result.Excess.Bits, PacketsPerSecond: r.Result.Excess.Packets,
 		BaselineBitsPerSecond: r.Result.Baseline.Bits, BaselinePacketsPerSecond: r.Result.Baseline.Packets,
 	}
@@ -143,6 +183,15 @@ func (r *Report) signal(seq uint64, started bool) *tidegatev1.Signal {
 			Match: one.Match.String(), AttackShare: one.Share,
 			LegitimateShare: wrapperspb.Double(one.ServiceShare), LegitimateBitsPerSecond: one.Legitimate.Bits,
 		})
+	}
+	for _, p := range r.Result.Proposals {
+		s.Proposal = &tidegatev1.Proposal{
+			LimitBitsPerSecond: p.Limit, IngressRouters: uint32(r.Ingress),
+			DeliveredWith: p.With, DeliveredWithout: p.Without, LegitimateShare: p.ServiceShare,
+		}
+		for _, m := range p.Matches {
+			s.Proposal.Matches = append(s.Proposal.Matches, m.String())
+		}
 	}
 	return s
 }

@@ -2,6 +2,7 @@ package detect
 
 import (
 	"bufio"
+	"cmp"
 	"compress/gzip"
 	"encoding/gob"
 	"errors"
@@ -12,7 +13,9 @@ import (
 	"net/netip"
 	"os"
 	"slices"
+	"time"
 
+	"github.com/tidegate/tidegate/internal/atomicfile"
 	"github.com/tidegate/tidegate/internal/detect/signature"
 )
 
@@ -26,17 +29,28 @@ type state struct {
 	Since     map[netip.Prefix]float64
 	Exporters []exporter
 	Mitigated map[string]bool
+	Attacks   []savedAttack
+	LastSeen  map[string]time.Time // by customer
 
 	zones []savedZone
 }
 
 type savedZone struct {
-	Prefix    netip.Prefix
-	Age       float64
-	Usual     [classes]signature.Rate
-	Baseline  pool
+	Prefix   netip.Prefix
+	Age      float64
+	Usual    [classes]signature.Rate
+	Baseline pool
+	// Earlier versions kept each attack with its zone. They are read, and no longer written.
 	Attack    *Report
-	Exporters []uint16 // that have seen the attack
+	Exporters []uint16
+}
+
+type savedAttack struct {
+	ID        string
+	Targets   []netip.Prefix
+	Link      bool
+	Parts     []Report
+	Exporters []uint16 // that have seen it
 }
 
 // snapshot returns the state, which another goroutine may then save.
@@ -53,29 +67,33 @@ func (d *Detector) snapshot() *state {
 		for i := range z.meters {
 			saved.Usual[i] = z.meters[i].usual
 		}
-		if a := z.attack(); a != nil {
-			report := a.Report
-			saved.Attack, saved.Exporters = &report, slices.Collect(maps.Keys(a.exporters))
-		}
 		s.zones = append(s.zones, saved)
+	}
+	s.LastSeen = map[string]time.Time{}
+	for _, site := range d.sites {
+		s.LastSeen[site.ID] = site.lastSeen
+		for _, a := range site.attacks {
+			saved := savedAttack{ID: a.id, Targets: a.targets, Link: a.link, Exporters: slices.Collect(maps.Keys(a.exporters))}
+			for _, p := range a.parts {
+				if p != nil {
+					saved.Parts = append(saved.Parts, p.Report)
+				}
+			}
+			s.Attacks = append(s.Attacks, saved)
+		}
 	}
 	d.inbox.mu.Lock()
 	defer d.inbox.mu.Unlock()
-	s.Exporters, s.Mitigated = slices.Clone(d.inbox.exporters), maps.Clone(d.inbox.mitigated)
+	s.Exporters = slices.Clone(d.inbox.exporters)
+	s.Mitigated = map[string]bool{}
+	for id, a := range d.inbox.answers {
+		s.Mitigated[id] = a.mitigated
+	}
 	return s
 }
 
 // save replaces the file atomically.
-func (s *state) save(file string) error {
-	f, err := os.OpenFile(file+".new", os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
-	if err != nil {
-		return err
-	}
-	if err := errors.Join(s.write(f), f.Sync(), f.Close()); err != nil {
-		return errors.Join(err, os.Remove(f.Name()))
-	}
-	return os.Rename(f.Name(), file)
-}
+func (s *state) save(file string) error { return atomicfile.Stream(file, atomicfile.Sync, s.write) }
 
 func (s *state) write(w io.Writer) error {
 	framed, err := gzip.NewWriterLevel(w, gzip.NoCompression)
@@ -126,35 +144,68 @@ func (d *Detector) Load(file string) error {
 	if err = errors.Join(err, f.Close()); err != nil {
 		return errors.Join(fmt.Errorf("cannot read %q: %w", file, err), os.Rename(file, file+".bad"))
 	}
-	d.observed, d.inbox.exporters = s.Observed, s.Exporters
-	maps.Copy(d.inbox.mitigated, s.Mitigated)
+	d.restore(s)
+	return nil
+}
+
+func (d *Detector) restore(s *state) {
+	d.observed = s.Observed
+	d.inbox.exporters = s.Exporters
 	for i, e := range s.Exporters {
 		d.inbox.index[e.Address] = uint16(i)
 	}
 	d.SetCustomers(s.Customers)
 	for prefix, a := range d.allocations.All() {
 		a.since = s.Since[prefix]
+		a.lastSeen = s.LastSeen[a.ID]
 	}
 	for _, saved := range s.zones {
 		owner, ok := d.allocations.LookupPrefix(saved.Prefix)
 		if !ok {
 			continue
 		}
-		z := &zone{prefix: saved.Prefix, owner: owner, age: saved.Age, baseline: saved.Baseline}
+		z := &zone{prefix: saved.Prefix, owner: owner, age: saved.Age}
 		for i, usual := range saved.Usual {
 			z.meters[i].usual = usual
 		}
-		for i := range z.baseline.Samples {
-			z.baseline.Samples[i].classify()
+		for i := range saved.Baseline.Samples {
+			saved.Baseline.Samples[i].classify(owner.Services)
 		}
-		if saved.Attack != nil {
-			a := &incident{Report: *saved.Attack, matches: saved.Attack.Result.Matches(), exporters: map[uint16]bool{}}
-			for _, i := range saved.Exporters {
-				a.exporters[i] = true
-			}
-			z.episode = &episode{attack: a}
+		z.setBaseline(saved.Baseline)
+		d.addZone(z)
+		if old := saved.Attack; old != nil {
+			s.Attacks = append(s.Attacks, savedAttack{ID: old.ID, Targets: old.Targets, Parts: []Report{*old}, Exporters: saved.Exporters})
 		}
-		d.zones, d.byPrefix[z.prefix] = append(d.zones, z), z
 	}
-	return nil
+	for _, saved := range s.Attacks {
+		d.restoreAttack(saved, s.Mitigated)
+	}
+}
+
+// restoreAttack resumes an attack. Until samples show it again, it only keeps the rules that it has.
+func (d *Detector) restoreAttack(saved savedAttack, mitigated map[string]bool) {
+	a := newIncident(saved.ID, saved.Link)
+	a.targets = saved.Targets
+	for _, i := range saved.Exporters {
+		if int(i) < len(d.inbox.exporters) {
+			a.exporters[i] = true
+		}
+	}
+	for _, r := range saved.Parts {
+		p := &part{Report: r, restored: true}
+		if r.Result.Verdict != signature.Doubtful {
+			p.matches = allMatches(&r.Result)
+		}
+		p.Result.Confidence = cmp.Or(r.Result.Confidence, signature.ConfidenceOverload)
+		switch {
+		case r.Result.Verdict == signature.Separable:
+			a.parts[signaturePart] = p
+		case p.limits() && len(p.matches) > 0:
+			a.parts[limitPart] = p
+		default:
+			a.parts[restPart] = p
+		}
+		d.inbox.setAnswer(r.ID, answer{known: true, mitigated: mitigated[r.ID]})
+	}
+	d.moveAttack(a)
 }

@@ -10,12 +10,15 @@ import (
 
 // Time constants, in seconds.
 const (
-	recentTime   = 3
+	recentTime = 3
+	// usualTime is also how long a surge must last to be learned while it goes on.
 	usualTime    = 600
 	baselineTime = 24 * 3600
+	// pendingTime is the longest that samples stay in each pending pool.
+	pendingTime = 15
 )
 
-// zone is the unit of learning and detection: a /24 or /48 of a customer, a smaller prefix, or a link.
+// zone is the unit of learning: a /24 or /48 of a customer, a smaller prefix, or a link.
 type zone struct {
 	prefix netip.Prefix
 	owner  *allocation
@@ -23,9 +26,14 @@ type zone struct {
 	age    float64  // seconds that the meters have learned
 	fresh  []sample // since the last tick
 	// Samples pass through both pending pools, so that the start of an attack can still be kept out of the baseline.
-	pending  [2]pool
-	baseline pool // its samples are replaced and never modified, so that they can be saved concurrently
-	episode  *episode
+	pending      [2]pool
+	baseline     pool // its samples are replaced and never modified, so that others can read them
+	baselineRate signature.Rate
+
+	attacked     bool    // it has rules, or its line is overloaded
+	excited      float64 // seconds since its excess began
+	calm         float64 // seconds since it was last seen
+	doubtfulSeen bool    // the excess was reported as doubtful
 }
 
 // zoneSize is the approximate memory of a zone without samples, in bytes.
@@ -46,96 +54,135 @@ type meter struct {
 	variance      float64 // of recent.Packets, from sampling
 }
 
+func (m *meter) add(o *meter) {
+	m.recent = m.recent.Plus(o.recent)
+	m.usual = m.usual.Plus(o.usual)
+	m.variance += o.variance
+}
+
 // excess returns the rate above the usual one, if that is beyond ordinary fluctuation and three standard errors.
 func (m *meter) excess() signature.Rate {
 	if m.recent.Packets <= 1.5*m.usual.Packets+3*math.Sqrt(m.variance)+1 {
 		return signature.Rate{}
 	}
+	return m.growth()
+}
+
+// growth returns the rate above the usual one, however uncertain.
+func (m *meter) growth() signature.Rate {
+	if m.recent.Packets <= m.usual.Packets {
+		return signature.Rate{}
+	}
 	return m.recent.Times(1 - m.usual.Packets/m.recent.Packets)
 }
 
-func (z *zone) excess() (total signature.Rate) {
-	for i := range z.meters {
-		total = total.Plus(z.meters[i].excess())
+func excessOf(meters *[classes]meter) (total signature.Rate) {
+	for i := range meters {
+		total = total.Plus(meters[i].excess())
 	}
 	return total
 }
 
-func (z *zone) attack() *incident {
-	if z.episode == nil {
-		return nil
-	}
-	return z.episode.attack
+// excite notes that the zone has excess traffic.
+func (z *zone) excite() {
+	z.excited = max(z.excited, math.SmallestNonzeroFloat64)
+	z.calm = 0
 }
 
-// learning reports whether the present traffic may become the usual one. A surge does once it has lasted.
+// learning reports whether the present traffic may become the usual one. A surge does once it has ended or lasted.
 func (z *zone) learning() bool {
-	return z.episode == nil || z.episode.attack == nil && z.episode.age > usualTime
+	return !z.attacked && (z.excited == 0 || z.excited > usualTime)
 }
 
-// measure adds the fresh samples to the meters. Traffic that a signature matches counts toward its attack instead.
+// measure adds the fresh samples to the meters. Traffic that a rule matches counts toward its attack instead.
 func (z *zone) measure(elapsed float64) {
-	fast, slow := elapsed/(elapsed+recentTime), 0.0
+	fast := elapsed / (elapsed + recentTime)
+	slow := 0.0
 	if z.learning() {
 		z.age += elapsed
 		slow = elapsed / min(z.age, usualTime+elapsed)
 	}
 	for i := range z.meters {
 		m := &z.meters[i]
-		m.recent, m.usual, m.variance = m.recent.Times(1-fast), m.usual.Times(1-slow), m.variance*(1-fast)*(1-fast)
-		if m.recent.Packets < 1e-6 {
-			m.recent, m.variance = signature.Rate{}, 0 // subnormal numbers are slow
+		m.recent = m.recent.Times(1 - fast)
+		m.usual = m.usual.Times(1 - slow)
+		m.variance *= (1 - fast) * (1 - fast)
+		if m.recent.Packets < 1e-6 { // subnormal numbers are slow
+			m.recent = signature.Rate{}
+			m.variance = 0
 		}
-	}
-	a := z.attack()
-	if a != nil {
-		a.matched, a.behindFilter = a.matched.Times(1-fast), a.behindFilter.Times(1-fast)
 	}
 	for i := range z.fresh {
 		s := &z.fresh[i]
 		if s.passive {
 			continue
 		}
-		m, r := &z.meters[s.class], s.volume().Times(fast/elapsed)
-		if a != nil && a.covers(s) {
-			a.count(s, r)
+		r := s.volume().Times(fast / elapsed)
+		if attack, part := z.owner.covering(s, z.owner.link); part != nil {
+			attack.exporters[s.exporter] = true
+			part.count(s, r)
 			continue
 		}
-		m.recent, m.usual = m.recent.Plus(r), m.usual.Plus(s.volume().Times(slow/elapsed))
+		m := &z.meters[s.class]
+		m.recent = m.recent.Plus(r)
+		m.usual = m.usual.Plus(s.volume().Times(slow / elapsed))
 		m.variance += r.Packets * r.Packets / float64(s.Count)
 	}
 }
 
 // learn moves the fresh samples toward the baseline.
 func (d *Detector) learn(z *zone, elapsed float64) {
-	if z.attack() != nil {
+	if z.excited > 0 {
+		z.excited += elapsed
+		z.calm += elapsed
+	}
+	if z.calm > reportInterval {
+		if z.doubtfulSeen && z.excited <= usualTime { // it has not lasted, so it may have been a probe
+			z.pending = [2]pool{}
+		}
+		z.excited = 0
+		z.calm = 0
+		z.doubtfulSeen = false
+	}
+	if z.attacked {
 		z.pending = [2]pool{}
+		if z.baseline.Seconds == 0 { // the meters have seen nothing but the attack
+			z.age = 0
+			for i := range z.meters {
+				z.meters[i].usual = signature.Rate{}
+			}
+		}
 		return
 	}
-	// Nothing is detected yet, so a reflection attack that is already running would pass for a service.
-	if m := &z.meters[classAmplified]; !d.ready(z.owner) && m.recent.Reaches(z.owner.threshold) {
-		reflected := func(s sample) bool { return s.class == classAmplified || s.class == classFragment }
-		z.fresh, z.pending[0].Samples = slices.DeleteFunc(z.fresh, reflected), slices.DeleteFunc(z.pending[0].Samples, reflected)
-		z.pending[1].Samples = slices.DeleteFunc(z.pending[1].Samples, reflected)
-		m.usual, z.meters[classFragment].usual = signature.Rate{}, signature.Rate{}
-	}
 	z.fresh = slices.DeleteFunc(z.fresh, func(s sample) bool { return s.dropped }) // what a filter discards is no service
-	young, old := &z.pending[0], z.pending[1]
-	young.Samples, young.Seconds = append(young.Samples, d.thin(z.fresh, d.perZone/4)...), young.Seconds+elapsed
+	young := &z.pending[0]
+	young.Samples = append(young.Samples, d.thin(z.fresh, d.perZone/4)...)
+	young.Seconds += elapsed
 	if len(young.Samples) > d.perZone/2 {
 		young.Samples = d.thin(young.Samples, d.perZone/4)
 	}
-	if young.Seconds < min(d.settings.Learn.Seconds()/6, 15) || !z.learning() {
+	if young.Seconds < min(d.settings.Learn.Seconds()/6, pendingTime) || !z.learning() {
 		return
 	}
+	old := z.pending[1]
 	z.pending = [2]pool{{}, {slices.Clone(young.Samples), young.Seconds}}
-	all, seconds := append(append(d.scratch[:0], z.baseline.Samples...), old.Samples...), z.baseline.Seconds+old.Seconds
-	d.scratch = all
+	d.scratch = append(append(d.scratch[:0], z.baseline.Samples...), old.Samples...)
+	all := d.scratch
+	seconds := z.baseline.Seconds + old.Seconds
 	if seconds > baselineTime {
 		for i := range all {
 			all[i].Weight *= float32(baselineTime / seconds)
 		}
-		all, seconds = slices.DeleteFunc(all, func(s sample) bool { return s.Weight < s.Rate/1000 }), baselineTime // about a week old
+		all = slices.DeleteFunc(all, func(s sample) bool { return s.Weight < s.Rate/1000 }) // about a week old
+		seconds = baselineTime
 	}
-	z.baseline = pool{slices.Clone(d.thin(all, d.perZone)), seconds}
+	z.setBaseline(pool{slices.Clone(d.thin(all, d.perZone)), seconds})
+}
+
+func (z *zone) setBaseline(p pool) {
+	z.baseline = p
+	z.baselineRate = signature.Rate{}
+	for i := range p.Samples {
+		z.baselineRate = z.baselineRate.Plus(p.Samples[i].volume().Times(1 / p.Seconds))
+	}
 }

@@ -1,6 +1,9 @@
 package signature
 
-import "github.com/tidegate/tidegate/bgp/flowspec"
+import (
+	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/internal/flow/unknown"
+)
 
 const (
 	// thinBaseline is the number of samples below which a baseline does not show which services a target runs.
@@ -10,9 +13,9 @@ const (
 )
 
 // assumeUnseen adds legitimate traffic that sampling is likely to have missed.
-func (b *baseline) assumeUnseen(current []*point, thin bool) {
+func (b *baseline) assumeUnseen(current []*point) {
 	blank := Sample{Packet: flowspec.Packet{Dst: current[0].Dst, HasPorts: true}, Count: 1}
-	if thin {
+	if b.thin {
 		b.assumeCommonServices(blank)
 		// Attackers aim SYN floods at open ports.
 		syns := map[uint16]int{}
@@ -32,9 +35,15 @@ func (b *baseline) assumeUnseen(current []*point, thin bool) {
 	}
 	for _, blank.ICMPType = range types {
 		b.assume(serviceKey{protocol: blank.Protocol, side: noField}, blank, wellSampled, func(_ int, p *point) {
-			p.Length, p.anyLength = 576, true
+			p.anyLength()
 		})
 	}
+}
+
+// anyLength makes an assumed packet stand for all lengths.
+func (p *point) anyLength() {
+	p.Length = 576
+	p.Unknown |= unknown.Length
 }
 
 // assume adds a service of n packets, which shape completes.
@@ -59,18 +68,21 @@ func (b *baseline) assumeCommonServices(blank Sample) {
 	for _, side := range []field{sourcePort, destinationPort} {
 		for _, port := range []uint16{22, 25, 53, 80, 443, 993} {
 			b.assume(serviceKey{protocol: protoTCP, side: side, port: port}, blank, wellSampled, func(i int, p *point) {
-				p.Length, p.anyLength, p.TCPFlags = 576, true, flowspec.ACK|flowspec.PSH*uint16(i%2)
+				p.anyLength()
+				p.TCPFlags = flowspec.ACK | flowspec.PSH*uint16(i%2)
 			})
 		}
 		b.assume(serviceKey{protocol: protoUDP, side: side, port: 443}, blank, wellSampled, func(_ int, p *point) {
-			p.Length, p.anyLength = 576, true
+			p.anyLength()
 		})
 		b.assume(serviceKey{protocol: protoUDP, side: side, port: 123}, blank, wellSampled, func(_ int, p *point) {
 			p.Length = p.ipHeader() + 8 + 48 // RFC 5905 section 7.3
 		})
 		b.assume(serviceKey{protocol: protoUDP, side: side, port: 53}, blank, 100, func(i int, p *point) {
 			p.Length = p.ipHeader() + 8 + 30 + uint32(i*i/20) // mostly short, up to about 512 bytes
-			p.anyLength = side == destinationPort
+			if side == destinationPort {
+				p.Unknown |= unknown.Length
+			}
 		})
 	}
 }

@@ -4,9 +4,9 @@ import (
 	"math"
 	"math/bits"
 	"net/netip"
-	"slices"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/internal/flow/unknown"
 )
 
 const (
@@ -39,11 +39,26 @@ type baseline struct {
 	points   []*point
 	flows    map[serviceKey]int // distinct flows per port
 	services map[serviceKey]*service
+	thin     bool                  // it has too few samples to show which services there are
+	sources  map[netip.Prefix]bool // see networks
 }
 
-// newBaseline models a window. The current points, at least one, say what to assume about a quiet target.
-func newBaseline(w Window, current []*point) *baseline {
-	b := &baseline{points: w.points(), flows: map[serviceKey]int{}, services: map[serviceKey]*service{}}
+// networks returns the networks (/22, IPv6 /48) that the legitimate traffic comes from.
+func (b *baseline) networks() map[netip.Prefix]bool {
+	if b.sources == nil {
+		b.sources = map[netip.Prefix]bool{}
+		for _, p := range b.points {
+			if !p.assumed {
+				b.sources[p.network(22, 48)] = true
+			}
+		}
+	}
+	return b.sources
+}
+
+// newBaseline models the points of some seconds. The current points, at least one, say what to assume about a quiet target.
+func newBaseline(points []*point, seconds float64, declared []flowspec.Match, current []*point) *baseline {
+	b := &baseline{points: withoutUnwanted(points, declared, seconds), flows: map[serviceKey]int{}, services: map[serviceKey]*service{}}
 	seen := make(map[flowKey]bool, len(b.points))
 	for _, p := range b.points {
 		if p.ports() && !seen[p.flow()] {
@@ -52,13 +67,12 @@ func newBaseline(w Window, current []*point) *baseline {
 			b.flows[serviceKey{protocol: p.Protocol, side: destinationPort, port: p.DstPort}]++
 		}
 	}
-	// Scanners send SYNs without options to every address, and operating systems do not.
-	b.points = filter(b.points, func(p *point) bool { return p.handshake() != flowspec.SYN || p.Length > p.ipHeader()+20 })
+	b.dropBursts(declared, seconds)
 	b.assignServices()
-	thin := len(b.points) < thinBaseline
+	b.thin = len(b.points) < thinBaseline
 	b.unpackRecords()
 	b.smooth()
-	b.assumeUnseen(current, thin)
+	b.assumeUnseen(current)
 	return b
 }
 
@@ -167,8 +181,11 @@ func (b *baseline) unpackRecords() {
 				d.next++
 				c.Length, c.TCPFlags = donor.Length, donor.TCPFlags
 				c.rate.Bits = c.rate.Packets * 8 * float64(c.Length)
-			} else if c.anyLength = true; c.TCPFlags&flowspec.ACK != 0 {
-				c.TCPFlags &= flowspec.ACK | flowspec.PSH*uint16(i%2)
+			} else {
+				c.Unknown |= unknown.Length // only a mean is known, so no length condition is sure to spare it
+				if c.TCPFlags&flowspec.ACK != 0 {
+					c.TCPFlags &= flowspec.ACK | flowspec.PSH*uint16(i%2)
+				}
 			}
 			out = append(out, &c)
 		}
@@ -178,20 +195,37 @@ func (b *baseline) unpackRecords() {
 
 // matchedBy returns the baseline points that any of the matches may hit.
 func (b *baseline) matchedBy(matches ...flowspec.Match) []*point {
-	anyLength := slices.Clone(matches)
-	for i, m := range matches {
-		anyLength[i].Components = slices.DeleteFunc(slices.Clone(m.Components), func(c flowspec.Component) bool { return c.Type == flowspec.PacketLength })
-	}
-	return filter(b.points, func(p *point) bool {
-		if p.anyLength {
-			return matchesAny(anyLength, p)
-		}
-		return matchesAny(matches, p)
-	})
+	return filter(b.points, func(p *point) bool { return matchesAny(matches, p) })
 }
 
 func matchesAny(matches []flowspec.Match, p *point) bool {
-	return slices.ContainsFunc(matches, func(m flowspec.Match) bool { return m.Matches(&p.Packet) })
+	for i := range matches {
+		if p.MayMatch(&matches[i]) {
+			return true
+		}
+	}
+	return false
+}
+
+// thinServices keeps at most 500 points of each service, with their sum of rates.
+func thinServices(points []*point) (out []*point) {
+	const perService = 500
+	counts := map[*service]int{}
+	for _, p := range points {
+		counts[p.service]++
+	}
+	seen := map[*service]int{}
+	for _, p := range points {
+		stride := (counts[p.service] + perService - 1) / perService
+		stride |= 1 // smoothing makes an even number of copies, and an even stride would always pick the same one
+		seen[p.service]++
+		if seen[p.service]%stride == 0 {
+			kept := *p
+			kept.rate = p.rate.Times(float64(stride))
+			out = append(out, &kept)
+		}
+	}
+	return out
 }
 
 // loss returns the largest share that the points have of any service, and whether every service can bear to lose them.

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/internal/flow/unknown"
 )
 
 // field is a numeric header field. For ICMP, type and code take the place of the ports.
@@ -39,12 +40,13 @@ const tcpFlags = flowspec.FIN | flowspec.SYN | flowspec.RST | flowspec.PSH | flo
 type class struct {
 	protocol                    uint8
 	ipv6, ports, icmp, fragment bool
+	anyProtocol                 bool // the exporter names an extension header
 }
 
 func (p *point) class() class {
 	c := class{protocol: p.Protocol, ipv6: p.Dst.Is6(), ports: p.ports(), icmp: p.icmp()}
-	switch p.Protocol {
-	case protoTCP, protoUDP, protoICMP, protoICMPv6:
+	c.anyProtocol = p.Unknown.Has(unknown.Protocol)
+	if c.anyProtocol || slices.Contains([]uint8{protoTCP, protoUDP, protoICMP, protoICMPv6}, p.Protocol) {
 		c.fragment = p.laterFragment()
 	}
 	return c
@@ -66,10 +68,20 @@ func (c class) component(f field) flowspec.ComponentType {
 // box is a candidate signature: a conjunction of conditions. An empty condition holds for all packets.
 type box struct {
 	class
-	ranges        [noField]spans
-	set, unset    uint16 // TCP flags
-	firstFragment bool
-	sources       []netip.Prefix // each costs a rule
+	ranges     [noField]spans
+	set, unset uint16         // TCP flags
+	sources    []netip.Prefix // each costs a rule
+	slack      uint8          // the lengths are as exported, and the real ones up to so much shorter
+}
+
+// narrow reports whether the box names sources, or single ports or lengths. A broad box is likely to hit a service that no sample shows.
+func (b *box) narrow() bool {
+	for _, r := range b.ranges {
+		if values, _ := r.size(); r != nil && values <= flowspec.MaxSafeValues {
+			return true
+		}
+	}
+	return b.sources != nil
 }
 
 // allowed returns the values of a field that the box admits.
@@ -83,26 +95,41 @@ func (b *box) allowed(f field) spans {
 	return spans{{0, math.MaxUint16}}
 }
 
-// contains reports whether a point of the box's class meets all conditions.
+// contains reports whether a point of the box's class may meet all conditions. An unknown field meets any.
 func (b *box) contains(p *point) bool {
-	for f := range noField {
-		if b.ranges[f] != nil && (f != length || !p.anyLength) && b.ranges[f].index(p.value(f)) < 0 {
+	for f := range length {
+		if b.ranges[f] != nil && b.ranges[f].index(p.value(f)) < 0 {
 			return false
 		}
 	}
-	return p.TCPFlags&(b.set|b.unset) == b.set && (!b.firstFragment || p.Fragment&flowspec.FirstFragment != 0) &&
-		(b.sources == nil || slices.ContainsFunc(b.sources, func(s netip.Prefix) bool { return s.Contains(p.Src) }))
+	if b.ranges[length] != nil && !p.Unknown.Has(unknown.Length) {
+		overlaps := func(s span) bool { return s.lo-int32(b.slack) <= int32(p.Length) && int32(p.shortest()) <= s.hi }
+		if !slices.ContainsFunc(b.ranges[length], overlaps) {
+			return false
+		}
+	}
+	if p.TCPFlags&(b.set|b.unset) != b.set && !p.Unknown.Has(unknown.TCPFlags) {
+		return false
+	}
+	return b.sources == nil || slices.ContainsFunc(b.sources, func(s netip.Prefix) bool { return s.Contains(p.Src) })
 }
 
 // matches returns the box as FlowSpec matches without a destination, or nothing if routers cannot safely be sent them.
 func (b *box) matches() []flowspec.Match {
-	family, components := flowspec.IPv4, []flowspec.Component{flowspec.Proto(b.protocol)}
+	family := flowspec.IPv4
 	if b.ipv6 {
 		family = flowspec.IPv6
+	}
+	var components []flowspec.Component
+	if !b.anyProtocol {
+		components = append(components, flowspec.Proto(b.protocol))
 	}
 	for f := range noField {
 		var ranges []flowspec.Range
 		for _, s := range b.ranges[f] {
+			if f == length {
+				s.lo = max(s.lo-int32(b.slack), 0)
+			}
 			ranges = append(ranges, flowspec.Range{Lo: uint64(s.lo), Hi: uint64(s.hi)})
 		}
 		if ranges != nil {
@@ -114,8 +141,9 @@ func (b *box) matches() []flowspec.Match {
 	}
 	if b.fragment {
 		components = append(components, flowspec.Fragments(flowspec.IsFragment))
-	} else if b.firstFragment {
-		components = append(components, flowspec.Fragments(flowspec.FirstFragment))
+	}
+	if b.anyProtocol && !b.fragment && b.sources == nil {
+		return nil // lengths alone would hit every protocol
 	}
 	var out []flowspec.Match
 	for i := range max(1, len(b.sources)) {

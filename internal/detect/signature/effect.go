@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/internal/flow/unknown"
 	"github.com/tidegate/tidegate/policy/attack"
 )
 
@@ -24,37 +25,20 @@ type Rule struct {
 func (r *Rule) acts() bool { return r.Redirect || !math.IsInf(r.Limit, 1) }
 
 // Legitimate is a baseline against which rules are measured. It is not safe for concurrent use.
-type Legitimate struct {
-	*baseline
-	thin bool
-}
+type Legitimate struct{ *baseline }
 
 // NewLegitimate models the traffic to a target before an attack. It keeps at most 500 samples of each service.
 func NewLegitimate(w Window, target netip.Addr) *Legitimate {
-	const perService = 500
-	b := newBaseline(w, []*point{{Sample: Sample{Packet: flowspec.Packet{Dst: target}}}})
-	l := &Legitimate{b, len(w.Samples) < thinBaseline}
+	b := newBaseline(w.points(), w.Seconds, nil, []*point{{Sample: Sample{Packet: flowspec.Packet{Dst: target}}}})
 	// Assumed services are spared by derivations, but nobody knows that they exist. The handshakes of observed ones must.
-	points := filter(b.points, func(p *point) bool { return !p.assumed || !l.thin && p.service.handshake != 0 })
-	counts, seen := map[*service]int{}, map[*service]int{}
-	for _, p := range points {
-		counts[p.service]++
-	}
-	b.points = nil
-	for _, p := range points {
-		stride := (counts[p.service] + perService - 1) / perService
-		if seen[p.service]++; seen[p.service]%stride == 0 {
-			kept := *p
-			kept.rate = p.rate.Times(float64(stride))
-			b.points = append(b.points, &kept)
-		}
-	}
-	return l
+	b.points = thinServices(filter(b.points, func(p *point) bool { return !p.assumed || (!b.thin && p.service.handshake != 0) }))
+	return &Legitimate{b}
 }
 
 // Effect is what rules do to the traffic of a target. Shares are from 0 to 1, of packets or of bytes, whichever is worse.
 type Effect struct {
 	Total, Dropped Rate // of all current traffic
+	Passing        Rate // what goes on to the targets' line
 	// AtLimit says that a rate limit is about full, which is how an overrun one looks in samples from behind the filter.
 	AtLimit bool
 	// BeforeFilter says that the samples hold traffic that the rules drop.
@@ -72,13 +56,16 @@ type Effect struct {
 	Redirected     float64 // not part of PassedShare
 	PassedVector   attack.Vector
 	StoppedBy      uint64
+	// Doubtful is the attack that the rules match, as far as it may be legitimate: it is new, but not of a kind that nobody wants.
+	Doubtful Rate
 
 	Usual, Kept, Lost Rate // of the baseline
 	Loss              Loss // of all of it
 	Worst             Loss // of the service that loses the most
 	Service           Service
 	HarmedBy          uint64
-	Thin              bool // the baseline has too few samples for the losses
+	Services          []ServiceEffect // the observed ones; see Outcome
+	Thin              bool            // the baseline has too few samples for the losses
 }
 
 // Sampled reports whether there is an attack with enough samples to tell its rate.
@@ -126,11 +113,11 @@ type fate struct {
 	by                           uint64 // owner of the first rule that acts on it; 0: none does
 }
 
-func (c *chain) fate(p *flowspec.Packet) fate {
+func (c *chain) fate(p *point) fate {
 	f := fate{passes: 1, intended: 1}
 	for i := range c.rules {
 		r := &c.rules[i]
-		if !r.Match.Matches(p) {
+		if !p.MayMatch(&r.Match) {
 			continue
 		}
 		if f.by == 0 && r.acts() {
@@ -160,7 +147,7 @@ func newChain(rules []Rule, load []*point, e *Effect) *chain {
 		var forwarded, dropped, all float64
 		hits = hits[:0]
 		for i, p := range load {
-			if left[i] == 0 || !r.Match.Matches(&p.Packet) {
+			if left[i] == 0 || !p.MayMatch(&r.Match) {
 				continue
 			}
 			amount := left[i] * p.rate.Bits
@@ -217,15 +204,18 @@ func Measure(l *Legitimate, current, load Window, rules []Rule) Effect {
 	fates := make(map[*point]fate, len(points))
 	var beforeFilter float64
 	for _, p := range points {
-		f := c.fate(&p.Packet)
-		fates[p], e.Total, e.Dropped = f, e.Total.Plus(p.rate), e.Dropped.Plus(p.rate.Times(1-f.passes-f.redirected))
+		f := c.fate(p)
+		fates[p] = f
 		if f.intended < overrun {
 			beforeFilter += float64(p.Count)
 		}
 	}
-	if e.BeforeFilter = beforeFilter >= minSamples/2; l == nil {
+	e.BeforeFilter = beforeFilter >= minSamples/2
+	if l == nil {
+		e.measurePassage(c, points, nil)
 		return e
 	}
+	e.measurePassage(c, points, filter(l.points, func(p *point) bool { return !p.assumed && !p.service.stray }))
 	for _, p := range points {
 		p.service = l.serviceOf(&p.Sample)
 	}
@@ -237,7 +227,7 @@ func Measure(l *Legitimate, current, load Window, rules []Rule) Effect {
 	}
 	usual := make([]fate, len(l.points))
 	for i, p := range l.points {
-		usual[i] = c.fate(&p.Packet)
+		usual[i] = c.fate(p.asExported())
 		before[side(usual[i])] = append(before[side(usual[i])], p)
 	}
 	e.measureAttack(slices.Concat(weigh(now[0], before[0]), weigh(now[1], before[1])), fates)
@@ -255,8 +245,12 @@ func (r Rate) worstShareOf(total Rate) float64 {
 
 func (e *Effect) measureAttack(excess []*point, fates map[*point]fate) {
 	var unmatched, escaped, redirected Rate
+	markUnwanted(excess, nil, func([]*point) evidence { return noEvidence })
 	for _, p := range excess {
 		f := fates[p]
+		if f.by != 0 && !p.unwanted {
+			e.Doubtful = e.Doubtful.Plus(p.excess)
+		}
 		e.Attack, e.Passed, e.Samples = e.Attack.Plus(p.excess), e.Passed.Plus(p.excess.Times(f.passes)), e.Samples+float64(p.Count)
 		redirected = redirected.Plus(p.excess.Times(f.redirected))
 		if f.by == 0 {
@@ -279,6 +273,17 @@ func (e *Effect) measureAttack(excess []*point, fates map[*point]fate) {
 	if e.PassedShare >= 0.01 {
 		e.PassedVector, _ = mode(excess, (*point).vector)
 	}
+}
+
+// asExported returns the point with its length taken at face value, which is the best guess where MayMatch gives the upper bound.
+func (p *point) asExported() *point {
+	if !p.Unknown.Has(unknown.Length) && p.LengthSlack == 0 {
+		return p
+	}
+	exact := *p
+	exact.Unknown &^= unknown.Length
+	exact.LengthSlack = 0
+	return &exact
 }
 
 // damage adds up what rules drop of some legitimate traffic.
@@ -313,11 +318,12 @@ func (d *damage) loss() Loss {
 
 func (e *Effect) measureLoss(l *Legitimate, fates []fate, c *chain) {
 	// A flow record's mean length says little of its packets: rules on the length match none of them, or all.
-	narrow, wide := &chain{}, &chain{slices.Clone(c.rules), c.passes, c.intended}
+	narrow := &chain{}
 	for i, r := range c.rules {
-		wide.rules[i].Match.Components = slices.DeleteFunc(slices.Clone(r.Match.Components), func(c flowspec.Component) bool { return c.Type == flowspec.PacketLength })
-		if len(wide.rules[i].Match.Components) == len(r.Match.Components) {
-			narrow.rules, narrow.passes, narrow.intended = append(narrow.rules, r), append(narrow.passes, c.passes[i]), append(narrow.intended, c.intended[i])
+		if _, byLength := r.Match.Component(flowspec.PacketLength); !byLength {
+			narrow.rules = append(narrow.rules, r)
+			narrow.passes = append(narrow.passes, c.passes[i])
+			narrow.intended = append(narrow.intended, c.intended[i])
 		}
 	}
 	total := newDamage(Service{})
@@ -327,9 +333,10 @@ func (e *Effect) measureLoss(l *Legitimate, fates []fate, c *chain) {
 		f := fates[i]
 		lost := 1 - f.passes - f.redirected
 		least, most := lost, 1-f.passes // what a scrubber returns is unknown
-		if p.anyLength {
-			n := narrow.fate(&p.Packet)
-			least, most = min(least, 1-n.passes-n.redirected), max(most, 1-wide.fate(&p.Packet).passes)
+		if p.Unknown != 0 || p.LengthSlack > 0 {
+			n := narrow.fate(p.asExported())
+			least = min(least, 1-n.passes-n.redirected)
+			most = max(most, 1-c.fate(p).passes)
 		}
 		s := p.service
 		kind := Service{Protocol: s.protocol, Replies: s.side == sourcePort, Handshake: s.handshake != 0}

@@ -12,6 +12,7 @@ const (
 	protoICMP   = 1
 	protoTCP    = 6
 	protoUDP    = 17
+	protoFrag   = 44 // the IPv6 fragment header
 	protoGRE    = 47
 	protoESP    = 50
 	protoICMPv6 = 58
@@ -44,6 +45,8 @@ type Sample struct {
 	// Unknown are the fields that were not measured, and LengthSlack is by how many octets Length may be too large.
 	Unknown     unknown.Fields
 	LengthSlack uint8
+	// First and Last are the times of the packets, in seconds on any one clock; 0 if unknown. They tell services from bursts.
+	First, Last float64
 
 	unthinned float64 // Packets as FromRecord set it
 }
@@ -59,6 +62,13 @@ func FromRecord(r Record) Sample {
 		},
 		Count: uint32(min(count, math.MaxUint32)), Packets: packets, NoFragmentInfo: !r.FragmentKnown, unthinned: packets,
 		Unknown: r.Unknown, LengthSlack: r.LengthSlack,
+	}
+	if s.Protocol == protoFrag && s.Dst.Is6() {
+		// Routers match the upper-layer protocol (RFC 8956 section 3.3). Most fragments are not the first.
+		s.Unknown |= unknown.Protocol | unknown.Ports
+		if s.Fragment == 0 {
+			s.Fragment = flowspec.IsFragment
+		}
 	}
 	switch {
 	case s.laterFragment():
@@ -79,12 +89,85 @@ func (s *Sample) laterFragment() bool { return s.Fragment&flowspec.IsFragment !=
 
 // ports reports whether the packet has a TCP or UDP header.
 func (s *Sample) ports() bool {
-	return (s.Protocol == protoTCP || s.Protocol == protoUDP) && !s.laterFragment()
+	return (s.Protocol == protoTCP || s.Protocol == protoUDP) && s.hasHeader()
 }
 
 // icmp reports whether the packet has the ICMP header of its address family.
 func (s *Sample) icmp() bool {
-	return (s.Protocol == protoICMP && s.Dst.Is4() || s.Protocol == protoICMPv6 && s.Dst.Is6()) && !s.laterFragment()
+	return (s.Protocol == protoICMP && s.Dst.Is4() || s.Protocol == protoICMPv6 && s.Dst.Is6()) && s.hasHeader()
+}
+
+// hasHeader reports whether the sample shows a transport header.
+func (s *Sample) hasHeader() bool { return !s.laterFragment() && !s.Unknown.Has(unknown.Ports) }
+
+// shortest returns the least that the IP length can be.
+func (s *Sample) shortest() uint32 {
+	if s.Unknown.Has(unknown.Length) {
+		return 0
+	}
+	return s.Length - min(uint32(s.LengthSlack), s.Length)
+}
+
+// keptShare returns the probability with which thinning kept the sample.
+func (s *Sample) keptShare() float64 {
+	if s.unthinned <= 0 {
+		return 1
+	}
+	return min(s.unthinned/s.Packets, 1)
+}
+
+// Variance returns the sampling variance of a rate that the sample stands for.
+func (s *Sample) Variance(r Rate) Rate {
+	factor := max(1/float64(max(s.Count, 1)), 1-s.keptShare())
+	return Rate{r.Bits * r.Bits * factor, r.Packets * r.Packets * factor}
+}
+
+// MayMatch reports whether a match may apply to the sample's packets. An unknown field meets any condition.
+func (s *Sample) MayMatch(m *flowspec.Match) bool {
+	if s.Unknown == 0 && s.LengthSlack == 0 {
+		return m.Matches(&s.Packet)
+	}
+	if (m.Family == flowspec.IPv4) != s.Dst.Is4() {
+		return false
+	}
+	for i, c := range m.Components {
+		one := flowspec.Match{Family: m.Family, Components: m.Components[i : i+1]}
+		if !s.lacks(c.Type) && !one.Matches(&s.Packet) && !s.mayBeShorter(&one) {
+			return false
+		}
+	}
+	return true
+}
+
+// lacks reports whether the packets have the field of a component, and the sample does not show it.
+func (s *Sample) lacks(t flowspec.ComponentType) bool {
+	switch t {
+	case flowspec.IPProtocol:
+		return s.Unknown.Has(unknown.Protocol)
+	case flowspec.Port, flowspec.SourcePort, flowspec.DestinationPort, flowspec.ICMPType, flowspec.ICMPCode:
+		return s.Unknown.Has(unknown.Ports) && !s.laterFragment()
+	case flowspec.TCPFlags:
+		return s.Unknown.Has(unknown.TCPFlags|unknown.Ports) && !s.laterFragment()
+	case flowspec.PacketLength:
+		return s.Unknown.Has(unknown.Length)
+	default:
+		return false
+	}
+}
+
+// mayBeShorter reports whether a match of one component takes a length within the sample's slack.
+func (s *Sample) mayBeShorter(m *flowspec.Match) bool {
+	if m.Components[0].Type != flowspec.PacketLength {
+		return false
+	}
+	shorter := s.Packet
+	for shorter.Length > s.shortest() {
+		shorter.Length--
+		if m.Matches(&shorter) {
+			return true
+		}
+	}
+	return false
 }
 
 // ipHeader returns the length of an IP header without options.
@@ -156,14 +239,14 @@ type point struct {
 	service *service
 
 	// In the baseline:
-	evidence  float64 // independent observations; the copies of a record share 1
-	anyLength bool    // only a mean is known, so no length condition is sure to spare it
-	assumed   bool    // not observed, and not part of reported rates
+	evidence float64 // independent observations; the copies of a record share 1
+	assumed  bool    // not observed, and not part of reported rates
 
 	// In the current window:
-	repeat bool    // an earlier point has the same 5-tuple
-	excess Rate    // the part of rate that the baseline does not explain
-	gain   float64 // its share of all excess
+	unwanted bool    // see markUnwanted
+	repeat   bool    // an earlier point has the same 5-tuple
+	excess   Rate    // the part of rate that the baseline does not explain
+	gain     float64 // its share of all excess
 }
 
 // points returns the usable samples of a window.
@@ -196,6 +279,7 @@ func filter(points []*point, keep func(*point) bool) []*point {
 // totals are sums over points.
 type totals struct {
 	rate, excess Rate
+	variance     Rate // of rate, from sampling
 	gain         float64
 	sampled      float64 // packets
 }
@@ -204,6 +288,7 @@ func sum(points []*point) (t totals) {
 	for _, p := range points {
 		if !p.assumed {
 			t.rate, t.excess = t.rate.Plus(p.rate), t.excess.Plus(p.excess)
+			t.variance = t.variance.Plus(p.Variance(p.rate))
 			t.gain += p.gain
 			t.sampled += float64(p.Count)
 		}

@@ -1,12 +1,13 @@
 package signature
 
 import (
-	"cmp"
+	"math"
 	"math/bits"
 	"net/netip"
 	"slices"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/internal/flow/unknown"
 )
 
 // search narrows a box around the excess of one class until it spares the baseline.
@@ -18,16 +19,34 @@ type search struct {
 	box
 	attack, usual []*point // inside the box
 	lost          []*point // legitimate traffic that earlier signatures match
-	without       []flowspec.ComponentType
-	room          int  // rules left
-	selective     bool // a cut gave up part of the excess
+	abilities     *abilities
+	protected     func(netip.Prefix) bool
+	unknown       unknown.Fields // that the excess lacks
+	room          int            // rules left
+	selective     bool           // a cut gave up part of the excess
 }
 
 const (
 	maxCuts = 10
 	// nearlyAll is the share of the excess that must agree for a condition to count as free.
 	nearlyAll = 0.99
+	// fewUnknown is the share of the excess that may lack a field without barring conditions on it.
+	fewUnknown = 0.04
 )
+
+// newSearch returns a search for the excess of one class, without conditions.
+func (d *derivation) newSearch(c class, excess, usual []*point) search {
+	inClass := func(p *point) bool { return p.class() == c }
+	s := search{box: box{class: c, slack: d.slack}, attack: filter(excess, inClass), usual: filter(usual, inClass)}
+	s.abilities = &d.abilities
+	s.protected = func(p netip.Prefix) bool { return d.Protected != nil && d.Protected(p) }
+	for _, f := range []unknown.Fields{unknown.TCPFlags, unknown.Length} {
+		if share(s.attack, func(p *point) bool { return p.Unknown.Has(f) }) > fewUnknown {
+			s.unknown |= f
+		}
+	}
+	return s
+}
 
 // run returns the finished search, and whether its box spares the baseline.
 func (s search) run() (search, bool) {
@@ -60,9 +79,7 @@ func (s search) run() (search, bool) {
 			}
 		}
 	}
-	if cheap := start.inside(s.cheaper()); len(cheap.usual) == len(s.usual) {
-		s = cheap
-	}
+	s.sidestep(start.usual)
 	return s, true
 }
 
@@ -78,25 +95,58 @@ func (s *search) clean() bool {
 	return bearable && (!s.selective || own < maxLoss/4)
 }
 
+// usable reports whether the routers can match a component, and the samples show what it is for the excess.
 func (s *search) usable(t flowspec.ComponentType) bool {
-	return t != 0 && !slices.Contains(s.without, t) && (t != flowspec.TCPFlags || s.ports && s.protocol == protoTCP)
+	switch t {
+	case flowspec.TCPFlags:
+		return s.abilities.has(t) && s.ports && s.protocol == protoTCP && !s.unknown.Has(unknown.TCPFlags)
+	case flowspec.PacketLength:
+		return s.abilities.has(t) && !s.unknown.Has(unknown.Length)
+	default:
+		return s.abilities.has(t)
+	}
 }
 
-// cheaper returns the box without ranges, which are expensive in TCAM, if its other conditions identify the attack.
-func (s *search) cheaper() box {
-	b := s.box
-	if b.sources != nil {
-		return box{class: b.class, sources: b.sources}
+// sidestep leaves the ports around thinly sampled services out of a box with random ports. One sample is too little for a cut, but
+// sparing its neighbourhood lets next to nothing of the flood pass. Usual is the baseline of the box's class, whatever its lengths.
+func (s *search) sidestep(usual []*point) {
+	const (
+		reach    = 64   // services use blocks of adjacent ports
+		mostCost = 0.03 // of the excess, as a few samples show it
+	)
+	if !s.ports || s.narrow() {
+		return
 	}
-	ports, _ := b.allowed(sourcePort).size()
-	if b.fragment || ports <= flowspec.MaxSafeValues && share(s.attack, (*point).unsolicited) == 1 {
-		for f := range noField {
-			if values, _ := b.ranges[f].size(); f == length || values > flowspec.MaxSafeValues {
-				b.ranges[f] = nil
+	portsOnly := s.box
+	portsOnly.ranges[length] = nil
+	exposed := filter(usual, func(p *point) bool { return !p.assumed && portsOnly.contains(p) })
+	for f := range length {
+		var best span
+		var most float64
+		for _, p := range exposed[:min(len(exposed), thinBaseline*wellSampled)] {
+			around := span{max(int32(p.value(f))-reach, 0), min(int32(p.value(f))+reach, math.MaxUint16)}
+			var evidence float64
+			for _, q := range exposed[:min(len(exposed), thinBaseline*wellSampled)] {
+				if around.lo <= int32(q.value(f)) && int32(q.value(f)) <= around.hi {
+					evidence += q.evidence
+				}
+			}
+			if evidence > most {
+				best = around
+				most = evidence
 			}
 		}
+		if most == 0 || !s.usable(s.component(f)) {
+			continue
+		}
+		b := s.box
+		b.ranges[f] = s.allowed(f).minus(best)
+		narrower := s.inside(b)
+		_, operators := b.ranges[f].size()
+		if len(b.ranges[f]) > 0 && operators <= flowspec.MaxSafeValues && sum(narrower.attack).gain >= (1-mostCost)*sum(s.attack).gain {
+			*s = narrower
+		}
 	}
-	return b
 }
 
 // bins returns a bin for each attack point, then for each usual point. All services cost the same, whatever their size.
@@ -123,11 +173,13 @@ func (s *search) histogram(f field) histogram {
 		if p.service.side == f {
 			b.usual *= wellSampled // one sample is proof of a service's own port
 		}
-		if f != length || !p.anyLength {
+		if f != length || !p.Unknown.Has(unknown.Length) {
 			out = append(out, b)
 		}
 	}
-	return newHistogram(out)
+	// A sample whose length is uncertain can be inside the box with a value outside of it.
+	allowed := s.allowed(f)
+	return newHistogram(slices.DeleteFunc(out, func(b bin) bool { return allowed.index(uint16(b.value)) < 0 }))
 }
 
 // tighten adds the conditions that nearly all of the excess meets.
@@ -142,13 +194,15 @@ func (s *search) tighten() {
 		}
 	}
 	for flag := flowspec.FIN; flag <= flowspec.URG && s.usable(flowspec.TCPFlags); flag <<= 1 {
-		if set := share(s.attack, func(p *point) bool { return p.TCPFlags&flag != 0 }); set >= nearlyAll {
+		set := share(s.attack, func(p *point) bool { return p.TCPFlags&flag != 0 })
+		switch {
+		case s.abilities.flags&flag == 0:
+		case set >= nearlyAll:
 			b.set |= flag
-		} else if set <= 1-nearlyAll {
+		case set <= 1-nearlyAll && s.abilities.negation:
 			b.unset |= flag
 		}
 	}
-	b.firstFragment = s.usable(flowspec.Fragment) && share(s.attack, func(p *point) bool { return p.Fragment&flowspec.FirstFragment != 0 }) >= nearlyAll
 	// A flood with random ports and sizes has little else to set it apart from unsampled services on system ports.
 	if s.ports && !slices.ContainsFunc(b.ranges[:], func(r spans) bool { return len(r) > 0 && r[0].lo == r[0].hi }) {
 		for f := range length {
@@ -232,7 +286,7 @@ func (s *search) cut() (box, bool) {
 		if s.usable(flowspec.TCPFlags) {
 			s.cutFlags(offer)
 		}
-		if !clean && s.sources == nil && s.usable(flowspec.SourcePrefix) {
+		if !clean && s.room > 0 && s.sources == nil && s.usable(flowspec.SourcePrefix) {
 			s.cutSources(offer)
 		}
 		if most > 0 || clean {
@@ -271,11 +325,11 @@ func (s *search) cutValues(f field, h histogram, price float64) (box, bin) {
 func (s *search) cutFlags(offer func(box, bin)) {
 	h := newHistogram(s.bins(func(p *point) uint16 { return p.TCPFlags & tcpFlags }))
 	for mask := uint16(1); mask <= tcpFlags; mask++ {
-		if mask&(s.set|s.unset) != 0 || bits.OnesCount16(mask) > 3 {
+		if mask&(s.set|s.unset) != 0 || mask&^s.abilities.flags != 0 || bits.OnesCount16(mask) > 3 {
 			continue
 		}
 		for set := range mask + 1 {
-			if set&^mask != 0 {
+			if set&^mask != 0 || (set != mask && !s.abilities.negation) {
 				continue
 			}
 			var kept, removed bin
@@ -293,76 +347,4 @@ func (s *search) cutFlags(offer func(box, bin)) {
 			}
 		}
 	}
-}
-
-// cutSources offers the heaviest source hosts, and the heaviest source networks, if they send most of the excess. Sources that the
-// baseline knows are never named: anybody can spoof them.
-func (s *search) cutSources(offer func(box, bin)) {
-	type group struct {
-		prefix netip.Prefix
-		gain   float64
-	}
-	total := sum(s.attack).gain
-	for _, size := range [][2]int{{16, 32}, {20, 48}, {24, 64}, {32, 128}} {
-		members := map[netip.Prefix][]*point{}
-		for _, p := range s.attack {
-			n := p.network(size[0], size[1])
-			members[n] = append(members[n], p)
-		}
-		var groups []group
-		for n, points := range members {
-			if t := sum(points); t.gain >= total/100 && t.sampled >= 4 {
-				groups = append(groups, group{shrink(n, points), t.gain})
-			}
-		}
-		if len(groups) == 0 {
-			return
-		}
-		slices.SortFunc(groups, func(a, b group) int {
-			return cmp.Or(cmp.Compare(b.gain, a.gain), a.prefix.Addr().Compare(b.prefix.Addr()))
-		})
-		b := s.box
-		for _, g := range groups {
-			if len(b.sources) < s.room && !s.knows(g.prefix) {
-				b.sources = append(b.sources, g.prefix)
-			}
-		}
-		var sides [2]bin
-		for _, one := range s.bins(func(p *point) uint16 {
-			if b.contains(p) {
-				return 0
-			}
-			return 1
-		}) {
-			sides[one.value].add(one)
-		}
-		if sides[0].gain >= 0.5 && significant(sides[0], sides[1]) {
-			offer(b, sides[1])
-		}
-	}
-}
-
-// knows reports whether legitimate traffic comes from a host, or more than a stray sample from a network.
-func (s *search) knows(sources netip.Prefix) bool {
-	seen := 0.0
-	for _, p := range s.usual {
-		if sources.Contains(p.Src) {
-			seen += p.evidence
-		}
-	}
-	return seen > 2.5 || seen > 0 && sources.IsSingleIP()
-}
-
-// shrink returns the longest prefix within n that holds nearly all of the points' sources.
-func shrink(n netip.Prefix, points []*point) netip.Prefix {
-	slices.SortStableFunc(points, func(a, b *point) int { return a.Src.Compare(b.Src) })
-	median := points[len(points)/2].Src
-	for n.Bits() < median.BitLen() {
-		half := netip.PrefixFrom(median, n.Bits()+1).Masked()
-		if share(points, func(p *point) bool { return half.Contains(p.Src) }) < 0.97 {
-			break
-		}
-		n = half
-	}
-	return n
 }

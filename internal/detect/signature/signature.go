@@ -1,15 +1,19 @@
-// Package signature derives FlowSpec matches that stop an attack and spare the victim's legitimate traffic, from samples taken before
-// and during the attack. It is pure: no clock, I/O or randomness. The detector and the node's refinement of signals call it.
+// Package signature derives the FlowSpec rules that serve an attacked customer best, from samples taken before and during the attack,
+// and estimates what any rules do to its services. It is pure: no clock, I/O or randomness.
 //
 // The baseline is divided into services (baseline.go), and the current traffic beyond it is the excess. A greedy cover takes one box
-// of header values after another from the excess (search.go), and keeps those that behave like an attack (hostile.go).
+// of header values after another from the excess (search.go). A box that spares every service becomes a signature if there is a reason
+// to discard it (cover.go): nobody wants such traffic (unwanted.go), or it overloads the customer (line.go). If the line is still
+// overloaded, rate limits and source rules are compared with doing nothing (relief.go), by the estimator (outcome.go, effect.go).
 package signature
 
 import (
 	"fmt"
+	"net/netip"
 	"slices"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/internal/flow/unknown"
 	"github.com/tidegate/tidegate/policy/attack"
 )
 
@@ -18,20 +22,52 @@ const (
 	MaxSignatures = 8
 	// minSamples is the number of sampled excess packets that a verdict needs. Their rate is then known to about 30 %.
 	minSamples = 40
+	// minPooledSamples is how many samples show that a target gets its part of an attack whose signature is known.
+	minPooledSamples = 6
+)
+
+// DefaultThreshold returns the excess below which traffic is not worth a rule: any host takes that much.
+func DefaultThreshold() Rate { return Rate{Bits: 100e6, Packets: 20e3} }
+
+// The confidences of a Result. Policies choose their caution by them.
+const (
+	ConfidenceUnwanted  = 0.95 // nobody wants the traffic
+	ConfidenceOverload  = 0.85 // it overloads the customer, and the signatures spare every known service
+	ConfidenceRelief    = 0.7  // it overloads the customer, and every rule may cost legitimate traffic
+	ConfidenceNoHistory = 0.6  // the same without a baseline
+	ConfidenceDoubtful  = 0.3  // it is new, and harms nothing for certain
 )
 
 // Input is what is known about one target.
 type Input struct {
 	// Baseline must end before the attack began. With seconds but no samples, the target was quiet, and common services are assumed.
 	Baseline, Current Window
-	// Capacity is the customer's, in bits per second; 0 if unknown.
-	Capacity float64
-	// Elsewhere is the excess toward other targets that share the capacity.
-	Elsewhere Rate
-	// Previous are the matches in force. They stay, also while idle, unless they harm a service or better ones need their place.
+	// Learning says that the baseline is too short to show the services. Only unwanted traffic is discarded then.
+	Learning bool
+	// Outbound is what the targets send at present, if that is sampled. BothDirections says that it usually is, so that missing
+	// requests count as evidence.
+	Outbound       Window
+	BothDirections bool
+
+	// Line is the customer's, and Circuit is one that it shares with others, if any.
+	Line, Circuit Line
+	// Threshold is the excess from which unwanted traffic gets a rule; zero means DefaultThreshold.
+	Threshold Rate
+	// Services are what the customer declares, as matches without a destination.
+	Services []flowspec.Match
+
+	// Previous are the signatures in force. They stay, also while idle, unless they harm a service or better ones need their place.
 	Previous []flowspec.Match
-	// Without are components that the routers lack.
+	// Proposed are the proposals in force. They stay unless others deliver clearly more.
+	Proposed []Proposal
+	// Pooled are signatures that were derived, with a reason, from the samples of many customers. A few samples are enough for them.
+	Pooled []flowspec.Match
+
+	// Routers get the rules. Without are components that must not be used anyway.
+	Routers []Router
 	Without []flowspec.ComponentType
+	// Protected reports whether a prefix overlaps space that no rule may name as its source. It may be nil.
+	Protected func(netip.Prefix) bool
 }
 
 // Verdict classifies the current traffic.
@@ -40,7 +76,8 @@ type Verdict string
 // The verdicts. Only Separable comes with signatures.
 const (
 	Separable     Verdict = "separable"
-	Inseparable   Verdict = "inseparable" // a flood that looks like the target's legitimate traffic
+	Inseparable   Verdict = "inseparable" // a flood without a clean signature; the proposals, if any, deliver more than no rule
+	Doubtful      Verdict = "doubtful"    // new traffic that may be legitimate; the proposal would stop it
 	Surge         Verdict = "surge"       // more traffic than usual, and probably legitimate
 	NoExcess      Verdict = "no_excess"
 	TooFewSamples Verdict = "too_few_samples"
@@ -60,12 +97,15 @@ type Signature struct {
 type Result struct {
 	Verdict          Verdict
 	Signatures       []Signature
+	Proposals        []Proposal // at most a discard and a rate limit
+	Confidence       float64
 	Vector           attack.Vector // the dominant one
 	Protocol         uint8         // the dominant one
 	Excess, Baseline Rate
 	Coverage         float64 // sum of the shares
+	Overloaded       bool    // without rules, the line is offered more than it takes
 	Flooded          bool    // what the signatures leave is still a flood
-	Rest             *Result // that flood, if the verdict is Separable
+	Rest             *Result // what they leave, if the verdict is Separable and that is a flood or doubtful
 	Sources          int     // distinct addresses in the samples, so a lower bound
 	Explanation      string  // one line
 }
@@ -81,43 +121,101 @@ func (r *Result) Matches() []flowspec.Match {
 
 type derivation struct {
 	Input
-	baseline      *baseline
-	current       []*point
-	usual, excess Rate
+	abilities         abilities
+	baseline          *baseline
+	current, outbound []*point
+	usual, excess     Rate
+	slack             uint8 // by how much the lengths of the excess may be too large
 }
 
-// Derive finds the signatures of the excess traffic. It does not modify its input.
+// Derive finds the rules for the excess traffic. It does not modify its input.
 func Derive(in Input) Result {
 	if !(in.Baseline.Seconds > 0) {
 		return Result{Verdict: NoBaseline, Explanation: "There are no samples from before the attack, so the legitimate traffic is unknown."}
 	}
-	d := &derivation{Input: in, current: in.Current.points()}
+	d := &derivation{Input: in, current: in.Current.points(), outbound: in.Outbound.points()}
 	if len(d.current) == 0 {
 		return tooFew(Result{Baseline: sum(in.Baseline.points()).rate}, 0)
 	}
-	d.baseline = newBaseline(in.Baseline, d.current)
-	flows := make(map[flowKey]bool, len(d.current))
-	for i, p := range d.current {
-		p.repeat, flows[p.flow()] = flows[p.flow()], true
-		p.service = d.baseline.serviceOf(&p.Sample)
-		p.allowForExport(i)
-	}
-	all, excess := sum(d.current), sum(weigh(d.current, d.baseline.points))
-	d.usual, d.excess = sum(d.baseline.points).rate, excess.excess
-	r := Result{Excess: d.excess, Baseline: d.usual}
+	excess := d.prepare()
+	all := sum(d.current)
+	r := Result{Excess: d.excess, Baseline: d.usual, Overloaded: d.overload(all) > plainOverload}
+	pooled := d.adopt(excess)
+	sampled := sum(excess).sampled
 	switch {
-	case excess.sampled >= minSamples:
-		d.conclude(&r, d.choose())
-		return r
-	case all.sampled < minSamples || excess.sampled > all.sampled/4:
-		return tooFew(r, excess.sampled)
+	case sampled >= minSamples:
+		d.conclude(&r, d.choose(pooled))
+	case len(pooled) > 0:
+		d.conclude(&r, cover{signatures: d.keep(slices.Concat(d.Previous, pooled))})
+	case all.sampled < minSamples || sampled > all.sampled/4:
+		return tooFew(r, sampled)
+	default:
+		r.Verdict = NoExcess
+		r.Explanation = "The traffic is within its usual range."
 	}
-	r.Verdict, r.Explanation = NoExcess, "The traffic is within its usual range."
 	return r
 }
 
+// prepare models the baseline, and returns the excess.
+func (d *derivation) prepare() []*point {
+	if d.Threshold == (Rate{}) {
+		d.Threshold = DefaultThreshold()
+	}
+	family := flowspec.IPv4
+	if d.current[0].Dst.Is6() {
+		family = flowspec.IPv6
+	}
+	d.abilities = newAbilities(&d.Input, family)
+	usual := d.Baseline.points()
+	distrustZeroFlags(slices.Concat(usual, d.current))
+	d.slack = commonSlack(d.current)
+	if d.slack == 0 { // the exporter's overhead is known by now, and was nothing or has been corrected
+		for _, p := range slices.Concat(usual, d.current) {
+			p.LengthSlack = 0
+		}
+	}
+	d.baseline = newBaseline(usual, d.Baseline.Seconds, d.Services, d.current)
+	flows := make(map[flowKey]bool, len(d.current))
+	for i, p := range d.current {
+		p.repeat = flows[p.flow()]
+		flows[p.flow()] = true
+		p.service = d.baseline.serviceOf(&p.Sample)
+		p.allowForExport(i)
+	}
+	excess := weigh(d.current, d.baseline.points)
+	markUnwanted(excess, d.Services, d.requests)
+	d.usual = sum(d.baseline.points).rate
+	d.excess = sum(excess).excess
+	return excess
+}
+
+// distrustZeroFlags takes TCP flags for unknown if no segment has any: some exporters send the field and never fill it.
+func distrustZeroFlags(points []*point) {
+	if slices.ContainsFunc(points, func(p *point) bool { return p.TCPFlags != 0 }) {
+		return
+	}
+	for _, p := range points {
+		if p.Protocol == protoTCP {
+			p.Unknown |= unknown.TCPFlags
+		}
+	}
+}
+
+// commonSlack returns the largest length slack of the points, unless hardly any has one.
+func commonSlack(points []*point) (slack uint8) {
+	uncertain := filter(points, func(p *point) bool { return p.LengthSlack > 0 })
+	if sum(uncertain).rate.Packets <= fewUnknown*sum(points).rate.Packets {
+		return 0
+	}
+	for _, p := range uncertain {
+		slack = max(slack, p.LengthSlack)
+	}
+	return slack
+}
+
 func tooFew(r Result, n float64) Result {
-	r.Verdict, r.Explanation = TooFewSamples, fmt.Sprintf("Too few samples of excess traffic: %.0f, and %d are needed.", n, minSamples)
+	r.Verdict = TooFewSamples
+	r.Explanation = fmt.Sprintf("Too few samples of excess traffic: %.0f, and %d are needed.", n, minSamples)
 	return r
 }
 
@@ -133,126 +231,92 @@ func (p *point) allowForExport(i int) {
 	}
 }
 
-// choose returns the previous matches if nothing worth a rule escapes them, and otherwise changes as few of them as it can.
-func (d *derivation) choose() []flowspec.Match {
-	var kept []flowspec.Match
-	for _, m := range d.Previous {
-		unusable := slices.ContainsFunc(m.Components, func(c flowspec.Component) bool { return slices.Contains(d.Without, c.Type) })
-		if !unusable && d.fits(kept, m) {
-			kept = append(kept, m)
-		}
+// Spares reports whether discarding the matches leaves every service of a baseline working.
+func Spares(w Window, declared, matches []flowspec.Match) bool {
+	points := w.points()
+	if len(points) == 0 {
+		return true
 	}
-	extended := d.cover(kept)
-	if len(kept) == 0 {
-		return extended
-	}
-	excess := weigh(d.current, d.baseline.points)
-	matched := func(matches ...flowspec.Match) []*point {
-		return filter(excess, func(p *point) bool { return matchesAny(matches, p) })
-	}
-	// Starting afresh must gain more if the alternative is no change at all.
-	needed := sum(matched(extended...)).gain - 0.005
-	if len(extended) == len(kept) {
-		needed += 0.03
-	}
-	if needed > 1 {
-		return extended
-	}
-	fresh := d.cover(nil)
-	excess = weigh(d.current, d.baseline.points)
-	if sum(matched(fresh...)).gain < needed {
-		return extended
-	}
-	var out []flowspec.Match
-	for _, m := range fresh {
-		points := matched(m)
-		if i := slices.IndexFunc(kept, func(old flowspec.Match) bool {
-			return share(points, func(p *point) bool { return old.Matches(&p.Packet) }) >= 0.995
-		}); i >= 0 {
-			m = kept[i]
-		}
-		if d.fits(out, m) {
-			out = append(out, m)
-		}
-	}
-	for _, m := range kept { // attackers return to earlier vectors
-		if share(matched(m), func(p *point) bool { return matchesAny(out, p) }) < 0.9 && d.fits(out, m) {
-			out = append(out, m)
-		}
-	}
-	return out
-}
-
-// fits reports whether a match adds something to a list, within the limits on rules and on legitimate traffic.
-func (d *derivation) fits(list []flowspec.Match, m flowspec.Match) bool {
-	return len(list) < MaxSignatures && !slices.ContainsFunc(list, m.Inside) && d.baseline.spares(append(slices.Clip(list), m)...)
-}
-
-// cover adds matches for the largest part of the remaining excess, until none is worth a rule.
-func (d *derivation) cover(matches []flowspec.Match) []flowspec.Match {
-	exhausted := map[class]bool{}
-	var benign []flowspec.Match
-	unmatched := func(p *point) bool { return !matchesAny(matches, p) }
-	for tries := 0; len(matches) < MaxSignatures && tries < 2*MaxSignatures; tries++ {
-		rest, usual := filter(d.current, unmatched), filter(d.baseline.points, unmatched)
-		excess := filter(weigh(rest, usual), func(p *point) bool { return !exhausted[p.class()] && !matchesAny(benign, p) })
-		if !d.worthRule(excess) {
-			break
-		}
-		c, _ := mode(excess, (*point).class)
-		inClass := func(p *point) bool { return p.class() == c }
-		s, clean := search{
-			box: box{class: c}, attack: filter(excess, inClass), usual: filter(usual, inClass),
-			lost: d.baseline.matchedBy(matches...), without: d.Without, room: MaxSignatures - len(matches),
-		}.run()
-		found := s.matches()
-		underAttack := sum(rest).rate.shareOf(sum(d.current).rate) < 0.7
-		switch {
-		case !clean || found == nil || c.fragment && !s.usable(flowspec.Fragment) || !d.worthRule(s.attack) ||
-			!d.baseline.spares(slices.Concat(matches, found)...):
-			exhausted[c] = true
-		case d.hostile(s.attack, sum(rest), underAttack):
-			matches, benign = slices.Concat(matches, found), nil
-		default:
-			benign = append(benign, found...)
-		}
-	}
-	return matches
-}
-
-// worthRule reports whether points are a noticeable part of the excess or of the capacity, and enough to tell their shape.
-func (d *derivation) worthRule(points []*point) bool {
-	t := sum(points)
-	return t.sampled >= minSamples/2 && (t.excess.Reaches(d.excess.Times(0.015)) || d.Capacity > 0 && t.excess.Bits > d.Capacity/10)
+	b := newBaseline(points, w.Seconds, declared, points[:1])
+	return b.spares(matches...)
 }
 
 // conclude fills in the verdict and the figures.
-func (d *derivation) conclude(r *Result, matches []flowspec.Match) {
+func (d *derivation) conclude(r *Result, c cover) {
 	excess := weigh(d.current, d.baseline.points)
 	rest := excess
-	for _, m := range matches {
-		t := sum(filter(rest, func(p *point) bool { return m.Matches(&p.Packet) }))
-		rest = filter(rest, func(p *point) bool { return !m.Matches(&p.Packet) })
+	for _, m := range c.signatures {
+		t := sum(filter(rest, func(p *point) bool { return p.MayMatch(&m) }))
+		rest = filter(rest, func(p *point) bool { return !p.MayMatch(&m) })
 		hit := d.baseline.matchedBy(m)
 		worst, _ := loss(hit)
 		s := Signature{Match: m, Share: min(t.gain, 1-r.Coverage), Attack: t.excess, Legitimate: sum(hit).rate, ServiceShare: worst}
-		r.Signatures, r.Coverage = append(r.Signatures, s), r.Coverage+s.Share
+		r.Signatures = append(r.Signatures, s)
+		r.Coverage += s.Share
 	}
-	r.Flooded = sum(rest).sampled >= minSamples && d.flood(rest, sum(filter(d.current, func(p *point) bool { return !matchesAny(matches, p) })).rate)
-	stopped := filter(excess, func(p *point) bool { return matchesAny(matches, p) })
-	// Any large surge has a fringe that the baseline has not seen.
-	if r.Coverage >= 0.2 || d.worthRule(stopped) && (len(d.Previous) > 0 || d.heavy(sum(stopped).excess)) {
-		r.Verdict = Separable
-		d.explain(r, stopped)
-		if r.Flooded {
-			r.Rest = &Result{Verdict: Inseparable, Excess: sum(rest).excess, Baseline: d.usual, Flooded: true}
-			d.explain(r.Rest, rest)
-		}
+	stopped := filter(excess, func(p *point) bool { return matchesAny(c.signatures, p) })
+	if sum(stopped).sampled < minPooledSamples {
+		// Idle signatures are the caller's to keep or to end.
+		*r = d.judgeRest(*r, c)
 		return
 	}
-	r.Verdict, r.Signatures, r.Coverage = Surge, nil, 0
-	if r.Flooded {
-		r.Verdict = Inseparable
+	r.Verdict = Separable
+	r.Confidence = ConfidenceOverload
+	if share(stopped, func(p *point) bool { return p.unwanted }) > nearlyAll-fewUnknown {
+		r.Confidence = ConfidenceUnwanted
 	}
-	d.explain(r, excess)
+	d.explain(r, stopped)
+	left := d.judgeRest(Result{Excess: sum(rest).excess, Baseline: d.usual, Overloaded: r.Overloaded}, c)
+	if left.Verdict != Surge {
+		r.Rest = &left
+		r.Flooded = left.Flooded
+	}
+}
+
+// judgeRest decides on the excess that the signatures leave: a flood, doubtful traffic or a surge.
+func (d *derivation) judgeRest(r Result, c cover) Result {
+	r.Verdict = Surge
+	r.Signatures = nil
+	r.Coverage = 0
+	unmatched := func(p *point) bool { return !matchesAny(c.signatures, p) }
+	load := filter(d.current, unmatched)
+	excess := weigh(load, filter(d.baseline.points, unmatched))
+	if sum(excess).sampled < minSamples/2 {
+		r.Explanation = "The traffic is within its usual range."
+		return r
+	}
+	t := d.traitsOf(excess)
+	overload := d.overload(sum(load))
+	// Without a baseline, connections above the capacity more likely mean that the capacity is stated too low.
+	severe := overload > severeOverload && !(d.Learning && t.adaptive())
+	unlimited := t.flowless && !t.familiar && d.exceedsAssumedCapacity(t.totals)
+	planner := d.newPlanner(c.signatures)
+	switch {
+	case severe || unlimited || len(c.limitable) > 0:
+		r.Verdict = Inseparable
+		r.Flooded = true
+		r.Confidence = ConfidenceRelief
+		if d.Learning {
+			r.Confidence = ConfidenceNoHistory
+		}
+		floods := c.limitable
+		if severe {
+			floods = d.floods(c, excess, sum(load).rate)
+		}
+		r.Proposals = planner.relieve(floods)
+	case len(c.doubtful) > 0:
+		r.Verdict = Doubtful
+		r.Confidence = ConfidenceDoubtful
+		excess = filter(excess, func(p *point) bool { return matchesAny(c.doubtful, p) })
+		prepared := planner.evaluate(plan{discards: c.doubtful})
+		nothing := planner.evaluate(plan{})
+		r.Proposals = planner.proposals(&prepared, &nothing)
+	case overload > plainOverload:
+		r.Verdict = Doubtful
+		r.Confidence = ConfidenceDoubtful
+		r.Proposals = planner.relieve(d.floods(c, excess, sum(load).rate))
+		r.Proposals = r.Proposals[max(len(r.Proposals)-1, 0):] // the rate limit, if there is one
+	}
+	d.explain(&r, excess)
+	return r
 }

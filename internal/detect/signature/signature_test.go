@@ -30,7 +30,7 @@ func input(seed uint64, event ...stream) signature.Input {
 		}
 		return w
 	}
-	return signature.Input{Baseline: window(90, sim.Office()), Current: window(3, append(sim.Office(), event...)), Capacity: 8e8}
+	return signature.Input{Baseline: window(90, sim.Office()), Current: window(3, append(sim.Office(), event...)), Line: line(8e8)}
 }
 
 func checkSpared(t *testing.T, seed uint64, r signature.Result) {
@@ -125,7 +125,7 @@ func TestVerdictsWithoutSignatures(t *testing.T) {
 		"a new download swarm": {input(0, stream{PPS: 50e3, Protocol: 17, To: values{{6881}}, Size: values{{1400}}, Sources: 900, Flows: 900}), signature.Surge},
 		"downloads from many servers, capacity unknown": {with(
 			input(0, stream{PPS: 150e3, Protocol: 6, From: values{{8080}}, Size: values{{1500}}, Flags: values{{16}}, Sources: 300, Flows: 900}),
-			func(in *signature.Input) { in.Capacity = 0 }), signature.Surge},
+			func(in *signature.Input) { in.Line = line(0) }), signature.Surge},
 		"spoofed partners": {input(0, spoofed), signature.Inseparable},
 		"a weak flood":     {input(0, stream{PPS: 12e3, Protocol: 47, Size: values{{900}}}), signature.TooFewSamples},
 		"no baseline":      {signature.Input{Current: input(0, sim.Reflection()).Current}, signature.NoBaseline},
@@ -180,7 +180,7 @@ func TestIdleSignaturesMakeRoom(t *testing.T) {
 func FuzzDerive(f *testing.F) {
 	f.Add([]byte("\x06\x02\x00\x01\x50\x3c\x01\x11\x00\x00\x13\x99\xff\xff\x01\x00\x02\x00\x00\x40\x90"))
 	f.Fuzz(func(t *testing.T, data []byte) {
-		in := signature.Input{Baseline: signature.Window{Seconds: 60}, Current: signature.Window{Seconds: 1}, Capacity: 1e6}
+		in := signature.Input{Baseline: signature.Window{Seconds: 60}, Current: signature.Window{Seconds: 1}, Line: line(1e6)}
 		for b := data; len(b) >= 7; b = b[7:] {
 			w := &in.Current
 			if b[6] < 4 {
@@ -199,3 +199,5 @@ func FuzzDerive(f *testing.F) {
 		}
 	})
 }
+
+func line(bits float64) signature.Line { return signature.Line{Capacity: signature.Rate{Bits: bits}} }

@@ -57,6 +57,19 @@ func (s spans) without(subset spans) (out spans) {
 	return out
 }
 
+// minus returns s without the values of a span.
+func (s spans) minus(cut span) (out spans) {
+	for _, r := range s {
+		if r.lo < cut.lo {
+			out = append(out, span{r.lo, min(r.hi, cut.lo-1)})
+		}
+		if r.hi > cut.hi {
+			out = append(out, span{max(r.lo, cut.hi+1), r.hi})
+		}
+	}
+	return out
+}
+
 // bin is the traffic with one value of a field.
 type bin struct {
 	value         int32

@@ -23,27 +23,6 @@ var amplifiers = sync.OnceValue(func() map[uint16]attack.Vector {
 	return ports
 })
 
-// Amplified reports whether a UDP packet looks like the answer of a known amplifier. Short DNS and NTP answers and RDP are everyday traffic.
-func Amplified(sourcePort uint16, length uint32) bool {
-	switch amplifiers()[sourcePort] {
-	case "", attack.VectorRDPAmplification:
-		return false
-	case attack.VectorDNSAmplification:
-		return length > 40+8+512 // RFC 1035 section 4.2.1
-	case attack.VectorNTPAmplification:
-		return length > 40+8+48+24 // with a message authentication code
-	default:
-		return true
-	}
-}
-
-func (p *point) reflected() bool {
-	return p.Protocol == protoUDP && (p.laterFragment() || Amplified(p.SrcPort, p.Length))
-}
-
-// unsolicited reports whether the source port is that of an amplifier that is not used across the Internet.
-func (p *point) unsolicited() bool { return p.Protocol == protoUDP && Amplified(p.SrcPort, 0) }
-
 func (p *point) vector() attack.Vector {
 	switch {
 	case p.class().fragment:
@@ -52,7 +31,7 @@ func (p *point) vector() attack.Vector {
 		return amplifiers()[p.SrcPort]
 	case p.Protocol == protoUDP:
 		return attack.VectorUDPFlood
-	case p.icmp():
+	case p.Protocol == protoICMP || p.Protocol == protoICMPv6:
 		return attack.VectorICMPFlood
 	case p.Protocol == protoGRE:
 		return attack.VectorGREFlood
@@ -110,12 +89,36 @@ func (d *derivation) explain(r *Result, points []*point) {
 		before = "usually " + format.Rate(usual.Bits)
 	}
 	r.Explanation = fmt.Sprintf("%s, %s from %s; %s.", strings.Join(names, " and "), format.Rate(t.rate.Bits), format.Plural(t.sources, "sampled source"), before)
-	switch {
-	case r.Verdict == Surge:
-		r.Explanation += " It looks like a legitimate surge."
-	case r.Verdict == Inseparable:
-		r.Explanation += " No rule separates it from legitimate traffic."
-	case r.Coverage < 0.9:
-		r.Explanation += fmt.Sprintf(" The rules match %.0f %% of the excess traffic.", 100*r.Coverage)
+	r.Explanation += d.conclusion(r, points)
+}
+
+// conclusion says why the traffic gets its rules, or none.
+func (d *derivation) conclusion(r *Result, points []*point) string {
+	switch r.Verdict {
+	case Surge:
+		return " It looks like a legitimate surge."
+	case Doubtful:
+		if !r.Overloaded {
+			return " It may be legitimate, and overloads nothing for certain."
+		}
+		return " It may be legitimate, although the line is overloaded: check the customer's capacity."
+	case Inseparable:
+		if len(r.Proposals) == 0 {
+			return " No rule separates it from legitimate traffic, and none delivers more than doing nothing."
+		}
+		p := r.Proposals[0]
+		return fmt.Sprintf(" It overloads the line, and no rule is sure to spare all legitimate traffic: an estimated %s of that arrives "+
+			"with the proposed rules, %s without.", format.Percent(p.With), format.Percent(p.Without))
+	default:
 	}
+	text := " It overloads the customer."
+	if share(points, func(p *point) bool { return p.unwanted }) > mostly {
+		text = " Nobody asks for such traffic."
+	} else if len(d.Pooled) > 0 && !r.Overloaded {
+		text = " It is part of an attack on many customers."
+	}
+	if r.Coverage < 0.9 {
+		text += fmt.Sprintf(" The rules match %s of the excess traffic.", format.Percent(r.Coverage))
+	}
+	return text
 }

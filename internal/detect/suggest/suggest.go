@@ -157,7 +157,7 @@ func between(s *flow.Samples, from, to time.Time) *flow.Samples {
 
 func derive(v *Victim, baseline, current *flow.Samples, previous []flowspec.Match) (r *Result, err error) {
 	r = &Result{From: current.From, To: current.To}
-	in := signature.Input{Capacity: v.Capacity, Without: v.Without, Previous: previous}
+	in := signature.Input{Line: signature.Line{Capacity: signature.Rate{Bits: v.Capacity}}, Without: v.Without, Previous: previous}
 	if in.Current, err = v.window(current.Records, current.To.Sub(current.From)); err != nil {
 		return nil, err
 	}

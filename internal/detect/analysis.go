@@ -1,0 +1,412 @@
+package detect
+
+import (
+	"fmt"
+	"net/netip"
+	"slices"
+
+	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/internal/detect/signature"
+	"github.com/tidegate/tidegate/policy/space"
+)
+
+// In seconds.
+const (
+	// floodDelay is how long a flood must stay inseparable: its first samples may be too few for a signature.
+	floodDelay = 2
+	// doubtDelay is how long traffic must stay doubtful: every flood is, until its samples prove the overload.
+	doubtDelay = 8
+	// moveTime is how long after its last victim an attack must reach another for that to count as a move.
+	moveTime = 4
+)
+
+// followShare is the part of an attack's rate from which the same traffic to another victim belongs to it.
+const followShare = 0.25
+
+// analysis is one look at a site's recent samples. It reads the detector, and changes only the site.
+type analysis struct {
+	*Detector
+	site              *site
+	current, outbound pool
+	peak              float64
+	pooled            []flowspec.Match
+}
+
+// analyze derives the rules for a site's victims, and starts or updates its attacks.
+func (d *Detector) analyze(s *site) {
+	e := s.episode
+	a := &analysis{Detector: d, site: s, pooled: d.pooledFor(s)}
+	a.current = e.current(e.windowLength())
+	a.current.Samples = e.thin(a.current.Samples, windowSamples)
+	a.outbound = e.recent(a.current.Seconds, func(b *batch) []sample { return b.outbound })
+	a.peak = e.peakBits(a.current.Seconds)
+	if e.triggered > e.analyzed {
+		for _, g := range a.victims() {
+			a.examine(g)
+		}
+	}
+	for _, attack := range s.attacks {
+		if attack.due() {
+			a.apply(attack, group{targets: attack.targets, link: attack.link}, a.derive(attack.targets, attack.link, attack))
+		}
+	}
+	e.analyzed = e.age
+	e.load = a.load()
+}
+
+// examine derives the rules for victims whose excess no rule matches yet. They join an attack if that has reached them.
+func (a *analysis) examine(g group) {
+	if attack := a.reached(g); attack != nil && a.extend(attack, g) {
+		return
+	}
+	var attack *incident
+	var known []netip.Prefix
+	for _, other := range a.site.attacks {
+		// A new vector on one host of a carpet is an attack of its own.
+		if other.acts() && other.overlaps(g) && (isWide(g.targets) || !isWide(other.targets)) {
+			attack = other
+			known = other.targets
+		}
+	}
+	g.targets = space.Fewest(slices.Concat(known, g.targets))
+	r := a.derive(g.targets, g.link, attack)
+	// A neighbour with a surge of its own needs no rule, and must not cost the victims theirs.
+	if matches := allMatches(&r); len(matches) > 0 {
+		hit := a.hit(g.targets, g.link, func(s *sample) bool { return !contains(known, s.destination()) && s.matches(matches) })
+		hit = space.Fewest(slices.Concat(known, hit))
+		if len(hit) > 0 && !slices.Equal(hit, g.targets) {
+			g.targets = hit
+			r = a.derive(hit, g.link, attack)
+		}
+	}
+	if attack == nil {
+		i := slices.IndexFunc(a.site.attacks, func(other *incident) bool { return !other.acts() && other.overlaps(g) })
+		if i >= 0 {
+			attack = a.site.attacks[i]
+		}
+	}
+	a.apply(attack, g, r)
+}
+
+// reached returns the attack whose signatures match a comparable rate toward a group outside its targets.
+func (a *analysis) reached(g group) *incident {
+	for _, attack := range a.site.attacks {
+		p := attack.parts[signaturePart]
+		if p == nil || attack.link || g.link || attack.family() != space.FamilyOf(g.targets[0]) {
+			continue
+		}
+		var matched []*sample
+		for i := range a.current.Samples {
+			s := &a.current.Samples[i]
+			if !s.link && contains(g.targets, s.destination()) && !contains(attack.targets, s.destination()) && s.matches(p.matches) {
+				matched = append(matched, s)
+			}
+		}
+		least := p.Result.Excess.Times(followShare)
+		if p.Result.Confidence == signature.ConfidenceUnwanted {
+			least = a.site.threshold
+		}
+		if len(matched) >= hostSamples && rateOf(matched, a.current.Seconds).Reaches(least) {
+			return attack
+		}
+	}
+	return nil
+}
+
+// extend adds a group to an attack's targets, unless its signatures would then harm a service. An attack that keeps moving gets rules
+// for the blocks around its victims: with flow records, each rule for a single host would arrive after the flood has left.
+func (a *analysis) extend(attack *incident, g group) bool {
+	if attack.sinceTargeted >= moveTime {
+		attack.moves++
+	}
+	joined := space.Fewest(slices.Concat(attack.targets, g.targets))
+	candidates := [][]netip.Prefix{joined}
+	// Discarding unwanted traffic costs nothing, so one move is enough for it.
+	unwanted := attack.parts[signaturePart].Result.Confidence == signature.ConfidenceUnwanted
+	if attack.moves >= 2 || (attack.moves == 1 && unwanted) || len(joined) > maxHosts {
+		candidates = slices.Insert(candidates, 0, a.widen(joined))
+	}
+	for _, targets := range candidates {
+		r := a.derive(targets, false, attack)
+		if r.Verdict == signature.Separable && r.Coverage >= concentrated {
+			a.apply(attack, group{targets: targets}, r)
+			return true
+		}
+	}
+	return false
+}
+
+// isWide reports whether targets are more than a few hosts.
+func isWide(targets []netip.Prefix) bool {
+	hosts := 0
+	for _, t := range targets {
+		hosts += 1 << min(t.Addr().BitLen()-t.Bits(), 8)
+	}
+	return hosts > maxHosts
+}
+
+// allMatches returns the matches of a result's signatures and proposals.
+func allMatches(r *signature.Result) []flowspec.Match {
+	matches := r.Matches()
+	for _, p := range r.Proposals {
+		matches = append(matches, p.Matches...)
+	}
+	if r.Rest != nil && r.Rest.Verdict == signature.Inseparable {
+		matches = append(matches, allMatches(r.Rest)...)
+	}
+	return matches
+}
+
+// derive asks for the rules for some targets. Attack is the one that has rules for them so far, or nil.
+func (a *analysis) derive(targets []netip.Prefix, link bool, attack *incident) signature.Result {
+	s := a.site
+	family := space.FamilyOf(targets[0])
+	baseline := s.baselineOf(targets, link, maxPerZone, &s.episode.thinner)
+	in := signature.Input{
+		Learning:       a.tooShort(baseline) || slices.ContainsFunc(a.allocationsIn(targets[0]), func(o *allocation) bool { return !a.ready(o) }),
+		BothDirections: s.seesBothDirections(),
+		Threshold:      s.threshold,
+		Services:       s.Services,
+		Protected:      a.cluster.isProtected,
+	}
+	baseline.Seconds = max(baseline.Seconds, 1)
+	in.Baseline = baseline.window(targets)
+	in.Outbound = a.outbound.from(targets)
+	in.Current, in.Line = a.divide(targets, link, attack)
+	in.Line.Neighbours = a.neighbours(baseline)
+	if s.circuit != nil {
+		in.Circuit = s.circuit.lineWithout(s.load())
+		in.Circuit.Elsewhere = in.Circuit.Elsewhere.Plus(in.Line.Elsewhere)
+		in.Circuit.Neighbours = in.Circuit.Neighbours.Plus(in.Line.Neighbours)
+	}
+	if !link { // a link gets no rule, so the routers' tables do not limit its signature
+		in.Pooled = a.pooled
+		in.Routers = a.cluster.room(family, a.destinations(targets), attack)
+		in.Without = a.cluster.unsupported[family]
+	}
+	if attack != nil {
+		in.Previous, in.Proposed = attack.rules()
+		if attack.contradicted {
+			in.Without = append(slices.Clip(in.Without), flowspec.PacketLength, flowspec.TCPFlags)
+		}
+	}
+	return signature.Derive(in)
+}
+
+// tooShort reports whether a baseline is too short to show the services.
+func (d *Detector) tooShort(baseline pool) bool {
+	// At the end of the learning time, a third of it is still pending.
+	return baseline.Seconds < d.settings.Learn.Seconds()/4
+}
+
+// divide returns the targets' traffic, and the line with the load of everything else: other targets, trusted sources, and what the
+// rules of other attacks leave.
+func (a *analysis) divide(targets []netip.Prefix, link bool, attack *incident) (signature.Window, signature.Line) {
+	own := signature.Window{Seconds: a.current.Seconds}
+	line := a.site.line()
+	line.Peak = a.peak
+	for i := range a.current.Samples {
+		s := &a.current.Samples[i]
+		other, p := a.site.covering(s, s.link)
+		if other == attack {
+			p = nil
+		}
+		if p == nil && s.link == link && !s.passive && contains(targets, s.destination()) {
+			own.Samples = append(own.Samples, s.expand())
+			continue
+		}
+		offered := s.volume().Times(1 / a.current.Seconds)
+		passing := offered.Times(p.passes(s.link))
+		expanded := s.expand()
+		line.Elsewhere = line.Elsewhere.Plus(passing)
+		line.Variance = line.Variance.Plus(expanded.Variance(passing))
+		if z := a.zoneAt(s.destination()); !s.link && !s.passive && z != nil && (p.limits() || (p == nil && z.isFlooded(s.class))) {
+			line.RivalsOffered += offered.Bits
+			line.RivalsPassed += passing.Bits
+		}
+	}
+	return own, line
+}
+
+// isFlooded reports whether most of a class's traffic in the zone is excess.
+func (z *zone) isFlooded(c class) bool {
+	m := &z.meters[c]
+	return m.excess().Packets > concentrated*m.recent.Packets
+}
+
+// neighbours returns the site's usual traffic beside a part of its baseline.
+func (a *analysis) neighbours(part pool) signature.Rate {
+	var all signature.Rate
+	for _, z := range a.site.zones {
+		all = all.Plus(z.baselineRate)
+	}
+	rest := all
+	for i := range part.Samples {
+		rest = rest.Plus(part.Samples[i].volume().Times(-1 / part.Seconds))
+	}
+	// What is left below that is the error of thinning.
+	if rest.Bits <= strayShare*all.Bits || rest.Packets <= 0 {
+		return signature.Rate{}
+	}
+	return rest
+}
+
+// load returns what the rules in force leave of the site's traffic.
+func (a *analysis) load() (l siteLoad) {
+	_, line := a.divide(nil, false, nil)
+	scale := 1.0
+	if a.peak > 0 && line.Elsewhere.Bits > a.peak {
+		scale = a.peak / line.Elsewhere.Bits
+	}
+	l.passing = line.Elsewhere.Times(scale)
+	l.variance = line.Variance
+	l.offered = l.passing.Bits + line.RivalsOffered - line.RivalsPassed
+	return l
+}
+
+// destinations returns how many prefixes are left of the targets when the links are cut out.
+func (a *analysis) destinations(targets []netip.Prefix) int {
+	return max(len(space.Subtract(targets, space.Fewest(a.site.Links))), 1)
+}
+
+// apply starts or updates an attack, which may be nil, with the result for a group.
+func (a *analysis) apply(attack *incident, g group, r signature.Result) {
+	e := a.site.episode
+	if attack != nil {
+		attack.sinceAnalysis = 0
+		attack.reconsider = false
+	}
+	rest := r.Rest
+	if r.Verdict == signature.Inseparable || r.Verdict == signature.Doubtful {
+		rest = &r
+	}
+	if rest != nil && rest.Overloaded {
+		a.site.overloadedLeft = overloadMemory
+	}
+	separable := r.Verdict == signature.Separable && (attack.acts() || a.worthReport(&r))
+	switch {
+	case rest == nil:
+	case rest.Verdict == signature.Inseparable && !e.flood.lasts(e.age, floodDelay):
+		rest = nil
+	case rest.Verdict == signature.Doubtful && !(rest.Excess.Reaches(a.site.threshold) && e.doubtful.lasts(e.age, doubtDelay)):
+		rest = nil
+	}
+	if !separable && rest == nil {
+		a.logSurge(g, &r)
+		return
+	}
+	if separable && isWide(g.targets) {
+		g.targets = a.spareZones(g, r.Matches())
+		if len(g.targets) == 0 {
+			return
+		}
+	}
+
+	if attack == nil {
+		id := fmt.Sprintf("flows-%s-%d-%04x", g.targets[0].Addr(), a.now.Unix(), e.random.Uint32N(1<<16))
+		attack = newIncident(id, g.link)
+		a.site.attacks = append(a.site.attacks, attack)
+	}
+	if !separable && attack.acts() { // the rules in force keep their targets
+		g.targets = space.Fewest(slices.Concat(attack.targets, g.targets))
+		if rest.Verdict == signature.Doubtful {
+			g.targets = attack.targets
+		}
+	}
+	attack.retarget(g.targets)
+	attack.destinations = a.destinations(g.targets)
+	changed := false
+	if separable {
+		changed = attack.setSignatures(r)
+	}
+	if rest != nil {
+		rest.Excess = r.Excess
+		changed = attack.setRest(*rest) || changed
+	}
+	a.noteExporters(attack)
+	if changed {
+		a.resetMeters(attack)
+	}
+}
+
+// worthReport reports whether signatures match enough traffic to start an attack.
+func (a *analysis) worthReport(r *signature.Result) bool {
+	var matched signature.Rate
+	pooled := false
+	for _, s := range r.Signatures {
+		matched = matched.Plus(s.Attack)
+		pooled = pooled || slices.ContainsFunc(a.pooled, s.Match.Equal)
+	}
+	if pooled {
+		return matched.Reaches(a.site.threshold.Times(memberShare))
+	}
+	return matched.Reaches(a.site.threshold)
+}
+
+func (a *analysis) logSurge(g group, r *signature.Result) {
+	e := a.site.episode
+	if r.Verdict == signature.Surge && len(a.site.attacks) == 0 && e.age > longWindow && !e.logged && r.Excess.Reaches(a.site.threshold) {
+		e.logged = true
+		a.log.Info("excess traffic is left alone", "customer", a.site.ID, "targets", g.targets, "explanation", r.Explanation)
+	}
+}
+
+// spareZones checks signatures against the whole baseline of each zone of a wide target, since the derivation has seen only a part of
+// each. It returns the targets without the zones in which they would harm a service.
+func (a *analysis) spareZones(g group, matches []flowspec.Match) []netip.Prefix {
+	var harmed []netip.Prefix
+	zones := 0
+	for _, z := range a.site.zones {
+		if z.owner.link != g.link || !slices.ContainsFunc(g.targets, z.prefix.Overlaps) {
+			continue
+		}
+		zones++
+		hits := 0
+		for i := range z.baseline.Samples {
+			if z.baseline.Samples[i].matches(matches) {
+				hits++
+			}
+		}
+		if hits >= hostSamples && !signature.Spares(z.baseline.window(g.targets), a.site.Services, matches) {
+			harmed = append(harmed, z.prefix)
+		}
+	}
+	if zones == 1 { // the derivation has seen all of it
+		return g.targets
+	}
+	return space.Subtract(g.targets, space.Fewest(harmed))
+}
+
+// noteExporters notes which exporters see an attack, and at how many routers it enters.
+func (a *analysis) noteExporters(attack *incident) {
+	bits := map[uint16]float64{}
+	most := 0.0
+	for i := range a.current.Samples {
+		s := &a.current.Samples[i]
+		if contains(attack.targets, s.destination()) && (!attack.acts() || attack.partFor(s) != nil) {
+			attack.exporters[s.exporter] = true
+			bits[s.exporter] += s.volume().Bits
+			most = max(most, bits[s.exporter])
+		}
+	}
+	// A router that sees only a trickle never fills its rate limit.
+	attack.ingress = 0
+	for _, one := range bits {
+		if one >= most/10 {
+			attack.ingress++
+		}
+	}
+}
+
+// resetMeters lets the meters of an attack's zones measure what the new rules leave.
+func (a *analysis) resetMeters(attack *incident) {
+	for _, z := range a.site.zones {
+		if z.owner.link == attack.link && slices.ContainsFunc(attack.targets, z.prefix.Overlaps) {
+			z.attacked = true
+			for i := range z.meters {
+				z.meters[i] = meter{recent: z.meters[i].usual, usual: z.meters[i].usual}
+			}
+		}
+	}
+	a.site.episode.peak = signature.Rate{}
+}

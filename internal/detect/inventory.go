@@ -1,0 +1,263 @@
+package detect
+
+import (
+	"math"
+	"net/netip"
+	"reflect"
+	"slices"
+
+	"github.com/gaissmai/bart"
+
+	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/internal/detect/signature"
+	"github.com/tidegate/tidegate/policy/space"
+	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+)
+
+// Infrastructure stands in place of a customer's ID for the network's own addresses. No customer can have it.
+const Infrastructure = "(infrastructure)"
+
+// Customer is what detection needs from the inventory. Capacities are 0 if they are not stated.
+type Customer struct {
+	ID       string
+	Prefixes []netip.Prefix // official prefixes and links; each is watched on its own
+	Links    []netip.Prefix // those of the prefixes that get no rule
+	Capacity float64        // bits per second
+
+	PacketCapacity  float64
+	Circuit         string  // the name of a circuit that it shares with others
+	CircuitCapacity float64 // bits per second
+	Services        []flowspec.Match
+}
+
+// allocation is one prefix of a customer.
+type allocation struct {
+	*site
+	prefix netip.Prefix
+	link   bool
+	since  float64 // Detector.observed when its addresses were first watched
+}
+
+// SetInventory replaces the customers and the routers' limits. Run calls it by itself.
+func (d *Detector) SetInventory(inventory *tidegatev1.ListTargetsResponse) {
+	if len(inventory.GetTargets()) == 0 { // also the answer of a node that is still joining, which must not cost the baselines
+		d.log.Warn("the cluster lists no customers; import them to detect attacks")
+		return
+	}
+	var customers []Customer
+	if own := parsePrefixes(inventory.GetInfrastructure()); len(own) > 0 {
+		customers = append(customers, Customer{ID: Infrastructure, Prefixes: own, Links: own})
+	}
+	for _, t := range inventory.GetTargets() {
+		customers = append(customers, customerOf(t))
+	}
+	first := d.cluster.protected == nil
+	d.cluster = newClusterLimits(inventory, customers)
+	if reflect.DeepEqual(customers, d.customers) && !first {
+		return
+	}
+	d.SetCustomers(customers)
+	d.log.Info("monitoring customers", "customers", len(inventory.GetTargets()), "learning_time", d.settings.Learn)
+	for _, o := range d.settings.Customers {
+		if !slices.ContainsFunc(customers, func(c Customer) bool { return c.ID == o.ID }) {
+			d.log.Warn("the detection config names an unknown customer", "customer", o.ID)
+		}
+	}
+}
+
+func customerOf(t *tidegatev1.DetectionTarget) Customer {
+	c := Customer{
+		ID:              t.GetCustomer(),
+		Links:           parsePrefixes(t.GetLinks()),
+		Capacity:        t.GetCapacityBitsPerSecond(),
+		PacketCapacity:  t.GetCapacityPacketsPerSecond(),
+		Circuit:         t.GetCircuit(),
+		CircuitCapacity: t.GetCircuitBitsPerSecond(),
+	}
+	c.Prefixes = slices.Concat(parsePrefixes(t.GetPrefixes()), c.Links)
+	for _, text := range t.GetServices() {
+		m, err := flowspec.ParseMatch(text)
+		if err != nil {
+			continue
+		}
+		for _, m.Family = range []flowspec.Family{flowspec.IPv4, flowspec.IPv6} {
+			c.Services = append(c.Services, m)
+		}
+	}
+	return c
+}
+
+func parsePrefixes(texts []string) (out []netip.Prefix) {
+	for _, text := range texts {
+		p, err := netip.ParsePrefix(text)
+		if err == nil {
+			out = append(out, p.Masked())
+		}
+	}
+	return out
+}
+
+// SetCustomers replaces the inventory. Baselines and attacks follow their addresses; addresses that are new are learned first.
+func (d *Detector) SetCustomers(customers []Customer) {
+	before := map[string]*site{}
+	var attacks []*incident
+	for _, s := range d.sites {
+		before[s.ID] = s
+		attacks = append(attacks, s.attacks...)
+	}
+	table := &bart.Table[*allocation]{}
+	d.sites = nil
+	for _, c := range customers {
+		s := before[c.ID]
+		if s == nil {
+			s = &site{}
+		}
+		s.profile = d.settings.profile(c)
+		s.zones = nil
+		s.attacks = nil
+		d.sites = append(d.sites, s)
+		for _, prefix := range c.Prefixes {
+			table.Insert(prefix, &allocation{site: s, prefix: prefix, link: slices.Contains(c.Links, prefix), since: d.watchedSince(prefix)})
+		}
+	}
+	d.customers = customers
+	d.allocations = table
+	d.network.members = nil
+	d.joinCircuits()
+	d.moveZones()
+	for _, a := range attacks {
+		d.moveAttack(a)
+	}
+}
+
+// watchedSince returns since when all addresses of a prefix have been watched, under whichever prefixes.
+func (d *Detector) watchedSince(prefix netip.Prefix) float64 {
+	if outer, ok := d.allocations.LookupPrefix(prefix); ok {
+		return outer.since
+	}
+	var parts []netip.Prefix
+	since := 0.0
+	for p, a := range d.allocations.Subnets(prefix) {
+		parts = append(parts, p)
+		since = max(since, a.since)
+	}
+	if !space.Covered([]netip.Prefix{prefix}, space.Fewest(parts)) {
+		return d.observed
+	}
+	return since
+}
+
+// moveZones gives each zone its new owner. A zone whose addresses are now divided differently hands its samples to their new zones.
+func (d *Detector) moveZones() {
+	old := d.zones
+	d.zones = nil
+	d.byPrefix = make(map[netip.Prefix]*zone, len(old))
+	var divided []*zone
+	for _, z := range old {
+		owner, ok := d.allocations.LookupPrefix(z.prefix)
+		same := ok && zoneOf(owner.prefix, z.prefix.Addr()) == z.prefix
+		strayed := func(s sample) bool {
+			now, _ := d.allocations.Lookup(s.destination())
+			return now != owner
+		}
+		if same && (!d.hasSubnets(z.prefix) || !slices.ContainsFunc(z.baseline.Samples, strayed)) {
+			z.owner = owner
+			d.addZone(z)
+		} else {
+			divided = append(divided, z)
+		}
+	}
+	for _, z := range divided {
+		d.inherit(z)
+	}
+}
+
+// hasSubnets reports whether some allocation lies strictly inside a prefix.
+func (d *Detector) hasSubnets(prefix netip.Prefix) bool {
+	for p := range d.allocations.Subnets(prefix) {
+		if p != prefix {
+			return true
+		}
+	}
+	return false
+}
+
+// inherit hands the baseline of a former zone to the zones that have its addresses now.
+func (d *Detector) inherit(from *zone) {
+	heirs := map[*zone][]sample{}
+	var order []*zone
+	for _, s := range from.baseline.Samples {
+		owner, ok := d.allocations.Lookup(s.destination())
+		if !ok {
+			continue
+		}
+		z := d.zoneFor(owner, s.destination())
+		if z == nil {
+			continue
+		}
+		if len(z.baseline.Samples) == 0 && heirs[z] == nil {
+			z.age = from.age
+			z.baseline.Seconds = from.baseline.Seconds
+		}
+		if heirs[z] == nil {
+			order = append(order, z)
+		}
+		meter := &z.meters[s.class]
+		meter.usual = meter.usual.Plus(s.volume().Times(1 / from.baseline.Seconds))
+		s.Weight *= float32(z.baseline.Seconds / from.baseline.Seconds)
+		heirs[z] = append(heirs[z], s)
+	}
+	for _, z := range order {
+		z.setBaseline(pool{slices.Concat(z.baseline.Samples, heirs[z]), z.baseline.Seconds})
+	}
+}
+
+// moveAttack gives an attack to the customer that has most of its targets, and ends it if nobody has any.
+func (d *Detector) moveAttack(a *incident) {
+	var owner *site
+	var owned []netip.Prefix
+	for _, target := range a.targets {
+		for _, candidate := range d.allocationsIn(target) {
+			part := space.Intersect(space.Fewest(candidate.Prefixes), a.targets)
+			if space.SizeOf(part) > space.SizeOf(owned) {
+				owner = candidate.site
+				owned = part
+			}
+		}
+	}
+	if owner == nil {
+		d.orphans = append(d.orphans, a.endAll()...)
+		return
+	}
+	a.retarget(space.Fewest(owned))
+	owner.attacks = append(owner.attacks, a)
+	d.openEpisode(owner)
+}
+
+// allocationsIn returns the allocation that holds a prefix, or else those inside it.
+func (d *Detector) allocationsIn(prefix netip.Prefix) (out []*allocation) {
+	if outer, ok := d.allocations.LookupPrefix(prefix); ok {
+		return []*allocation{outer}
+	}
+	for _, a := range d.allocations.Subnets(prefix) {
+		out = append(out, a)
+	}
+	return out
+}
+
+// line returns the customer's line without any load.
+func (c *Customer) line() signature.Line {
+	return signature.Line{Capacity: signature.Rate{Bits: c.Capacity, Packets: c.PacketCapacity}}
+}
+
+// limit returns the capacity as a threshold, which nothing reaches in a unit that is not stated.
+func (c *Customer) limit() signature.Rate {
+	limit := c.line().Capacity
+	if limit.Bits == 0 {
+		limit.Bits = math.Inf(1)
+	}
+	if limit.Packets == 0 {
+		limit.Packets = math.Inf(1)
+	}
+	return limit
+}

@@ -1,0 +1,254 @@
+package signature
+
+import (
+	"slices"
+
+	"github.com/tidegate/tidegate/bgp/flowspec"
+)
+
+const (
+	// noticeableShare is the part of the excess from which a box is worth a rule; so is a tenth of the capacity.
+	noticeableShare = 0.015
+	// fringeShare is the part of the excess below which new traffic may be the fringe of a surge that the baseline has not seen.
+	fringeShare = 0.2
+	// causeShare is the part of the load from which recurring flows count as a cause of an overload, and not as its victims.
+	causeShare = 1.0 / 3
+	// nearlyFull is the utilization down to which further vectors are discarded, once an overload is certain.
+	nearlyFull = 0.9
+)
+
+// cover is the excess, divided into boxes that spare the baseline.
+type cover struct {
+	signatures []flowspec.Match // there is a reason to discard them
+	limitable  []search         // they overload the line, but a discard might hit what the baseline does not show
+	doubtful   []flowspec.Match // there is no reason
+}
+
+// adopt returns the pooled signatures that match the target's excess and spare its services.
+func (d *derivation) adopt(excess []*point) (out []flowspec.Match) {
+	for _, m := range d.Pooled {
+		matched := sum(filter(excess, func(p *point) bool { return p.MayMatch(&m) }))
+		if matched.sampled >= minPooledSamples && d.fits(out, m) {
+			out = append(out, m)
+		}
+	}
+	return out
+}
+
+// keep returns those of the matches that still fit.
+func (d *derivation) keep(matches []flowspec.Match) (kept []flowspec.Match) {
+	for _, m := range matches {
+		if d.fits(kept, m) {
+			kept = append(kept, m)
+		}
+	}
+	return kept
+}
+
+// fits reports whether a match adds something to a list, within the limits on rules and on legitimate traffic.
+func (d *derivation) fits(list []flowspec.Match, m flowspec.Match) bool {
+	all := append(slices.Clip(list), m)
+	return len(list) < MaxSignatures && !slices.ContainsFunc(list, m.Inside) && d.affordable(all) && d.baseline.spares(all...)
+}
+
+// choose keeps the previous signatures if nothing worth a rule escapes them, and otherwise changes as few of them as it can.
+func (d *derivation) choose(pooled []flowspec.Match) cover {
+	const (
+		sameGain   = 0.005 // differences below it are sampling noise
+		renewGain  = 0.03  // starting afresh must gain more if the alternative is no change at all
+		sameMatch  = 0.995 // an old signature that matches this share of a new one's traffic stands in for it
+		superseded = 0.9   // an old signature goes if the new ones match this share of its traffic
+	)
+	kept := d.keep(slices.Concat(d.Previous, pooled))
+	extended := d.cover(kept)
+	if len(kept) == 0 {
+		return extended
+	}
+	excess := weigh(d.current, d.baseline.points)
+	matched := func(matches ...flowspec.Match) []*point {
+		return filter(excess, func(p *point) bool { return matchesAny(matches, p) })
+	}
+	needed := sum(matched(extended.signatures...)).gain - sameGain
+	if len(extended.signatures) == len(kept) {
+		needed += renewGain
+	}
+	if needed > 1 {
+		return extended
+	}
+	fresh := d.cover(nil)
+	excess = weigh(d.current, d.baseline.points)
+	// Without the previous signatures the line is overloaded again, which is no reason against traffic that has come since.
+	widened := sum(filter(matched(fresh.signatures...), func(p *point) bool { return matchesAny(extended.doubtful, p) })).gain
+	if sum(matched(fresh.signatures...)).gain-widened < needed || widened > renewGain {
+		return extended
+	}
+	var out []flowspec.Match
+	for _, m := range fresh.signatures {
+		points := matched(m)
+		i := slices.IndexFunc(kept, func(old flowspec.Match) bool {
+			return share(points, func(p *point) bool { return p.MayMatch(&old) }) >= sameMatch
+		})
+		if i >= 0 {
+			m = kept[i]
+		}
+		if d.fits(out, m) {
+			out = append(out, m)
+		}
+	}
+	for _, m := range kept { // attackers return to earlier vectors
+		if share(matched(m), func(p *point) bool { return matchesAny(out, p) }) < superseded && d.fits(out, m) {
+			out = append(out, m)
+		}
+	}
+	fresh.signatures = out
+	return fresh
+}
+
+// cover adds signatures for the unwanted excess first, so that the rest is judged by the load that these leave.
+func (d *derivation) cover(signatures []flowspec.Match) cover {
+	c := cover{signatures: slices.Clip(signatures)}
+	unwanted := sum(filter(weigh(d.current, d.baseline.points), func(p *point) bool { return p.unwanted }))
+	if unwanted.gain >= fringeShare || unwanted.excess.Reaches(d.Threshold) {
+		d.eachBox(&c, true, func(_ search, found []flowspec.Match, _ totals) bool {
+			c.signatures = slices.Concat(c.signatures, found)
+			return true
+		})
+	}
+	certain := false // of an overload
+	d.eachBox(&c, false, func(s search, found []flowspec.Match, load totals) bool {
+		t := d.traitsOf(s.attack)
+		switch d.judge(&s, &t, load, certain) {
+		case discard:
+			c.signatures = slices.Concat(c.signatures, found)
+			certain = true
+			return true
+		case limit:
+			c.limitable = append(c.limitable, s)
+		case list:
+			c.doubtful = append(c.doubtful, found...)
+		case leave:
+		}
+		return false
+	})
+	return c
+}
+
+// eachBox searches the largest part of the remaining excess, unwanted or not, until none is worth a rule. It calls visit for each box
+// that spares the baseline, with the load that the signatures leave. Visit reports whether it has made the box a signature.
+func (d *derivation) eachBox(c *cover, unwanted bool, visit func(s search, found []flowspec.Match, load totals) bool) {
+	exhausted := map[class]bool{}
+	var passed []flowspec.Match
+	unmatched := func(p *point) bool { return !matchesAny(c.signatures, p) }
+	for tries := 0; len(c.signatures) < MaxSignatures && tries < 2*MaxSignatures; tries++ {
+		rest := filter(d.current, unmatched)
+		usual := filter(d.baseline.points, unmatched)
+		excess := filter(weigh(rest, usual), func(p *point) bool {
+			return (p.unwanted || !unwanted) && !exhausted[p.class()] && !matchesAny(passed, p)
+		})
+		if !d.worthRule(excess) {
+			return
+		}
+		largest, _ := mode(excess, (*point).class)
+		s, found := d.searchClass(largest, excess, usual, c.signatures)
+		if found == nil {
+			exhausted[largest] = true
+		} else if !visit(s, found, sum(rest)) {
+			passed = append(passed, found...)
+		}
+	}
+}
+
+// searchClass returns the best box of a class and its matches, or no matches if none spares the baseline and suits the routers.
+func (d *derivation) searchClass(c class, excess, usual []*point, signatures []flowspec.Match) (search, []flowspec.Match) {
+	s := d.newSearch(c, excess, usual)
+	s.lost = d.baseline.matchedBy(signatures...)
+	s.room = MaxSignatures - len(signatures)
+	s, clean := s.run()
+	if !clean || !d.worthRule(s.attack) {
+		return s, nil
+	}
+	s.box = d.prune(s.box, signatures)
+	found := s.matches()
+	all := slices.Concat(signatures, found)
+	if !d.affordable(all) || !d.baseline.spares(all...) {
+		return s, nil
+	}
+	return s, found
+}
+
+// worthRule reports whether points are a noticeable part of the excess or of the capacity, and enough to tell their shape.
+func (d *derivation) worthRule(points []*point) bool {
+	t := sum(points)
+	noticeable := t.excess.Reaches(d.excess.Times(noticeableShare)) || d.Line.utilization(t.excess) > floodShare
+	return t.sampled >= minSamples/2 && noticeable
+}
+
+// action is what becomes of a box of traffic that someone may want.
+type action uint8
+
+const (
+	leave action = iota
+	list
+	limit
+	discard
+)
+
+// judge decides on a box that spares the baseline. Being new is no reason: so is a first backup, or a failover. The more the traffic
+// behaves like those, the more harm it must do. Load is what the signatures leave; certain says that it has been an overload.
+func (d *derivation) judge(s *search, t *traits, load totals, certain bool) action {
+	line := d.bottleneck(load.rate)
+	utilization := line.utilization(load.rate.Plus(line.Elsewhere))
+	own := line.utilization(t.excess)
+	overload := d.overload(load)
+	requested := d.requests(s.attack) == asked && !t.flowless
+	cause := own >= causeShare*utilization || (t.flowless && own >= floodShare)
+	fringe := t.gain < fringeShare && !certain
+
+	needed := plainOverload
+	switch {
+	case t.adaptive() || t.familiar || fringe:
+		needed = severeOverload
+	case t.flowless:
+		needed = flowlessOverload
+	}
+	lastVector := certain && !t.adaptive() && !t.familiar && utilization > nearlyFull
+	overloads := cause && (overload > needed || lastVector)
+	unknowable := d.Learning || t.familiar || requested || (d.baseline.thin && !s.narrow())
+
+	switch {
+	case overloads && !unknowable:
+		return discard
+	case overloads && !(d.Learning && t.adaptive()):
+		return limit
+	case t.flowless && !t.familiar && !d.Learning && d.exceedsAssumedCapacity(t.totals) && d.requests(s.attack) != asked:
+		return discard
+	case cause && overload > plainOverload && !t.tcp && !fringe && !d.Learning:
+		return limit // a transfer still gets all that is free
+	case d.Learning || fringe || t.familiar:
+		return leave
+	case t.adaptive() && t.bulk && overload <= plainOverload:
+		return leave // transfers, and there is room for them
+	}
+	return list
+}
+
+// floods returns a box around each large class of the excess.
+func (d *derivation) floods(c cover, excess []*point, load Rate) []search {
+	usual := filter(d.baseline.points, func(p *point) bool { return !matchesAny(c.signatures, p) })
+	var out []search
+	for len(out) < maxLimitedClasses && len(excess) > 0 {
+		largest, _ := mode(excess, (*point).class)
+		s := d.newSearch(largest, excess, usual)
+		t := sum(s.attack)
+		if t.excess.worstShareOf(load) < floodShare || t.sampled < minSamples/2 {
+			break
+		}
+		s.tighten()
+		s.sidestep(filter(usual, func(p *point) bool { return p.class() == largest }))
+		if len(s.attack) > 0 && s.matches() != nil {
+			out = append(out, s)
+		}
+		excess = filter(excess, func(p *point) bool { return p.class() != largest })
+	}
+	return out
+}

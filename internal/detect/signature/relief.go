@@ -1,0 +1,345 @@
+package signature
+
+import (
+	"math"
+	"slices"
+
+	"github.com/tidegate/tidegate/bgp/flowspec"
+)
+
+// MaxProposalMatches is the most matches that a Proposal holds.
+const MaxProposalMatches = 128
+
+const (
+	// targetUtilization is how full a rate limit lets the line be. The imitated service gets more with every bit that passes.
+	targetUtilization = 0.97
+	// smallestLimit is the share of the capacity that a rate limit always passes.
+	smallestLimit = 0.02
+	// floodShare is the part of the load from which a class of traffic is limited. What is smaller is left alone.
+	floodShare = 0.1
+	// maxLimitedClasses and maxNarrowings bound the search.
+	maxLimitedClasses = 3
+	maxNarrowings     = 4
+
+	// clearGain is by how much rules must raise the score, or by which factor where little arrives anyway.
+	clearGain       = 0.1
+	clearGainFactor = 1.5
+	// changeGain is by how much a plan must beat a simpler one, or the one in force.
+	changeGain = 0.03
+	// discardPenalty is the price of each share of a service that is discarded instead of limited. A rate limit costs nothing once
+	// the flood has gone, and a discard does until it is withdrawn.
+	discardPenalty = 0.25
+	// harmTolerance is how much less than under a plain rate limit, or under no rule, any service may get.
+	harmTolerance = 0.03
+)
+
+// Proposal is rules with one action that may cost legitimate traffic, or that lack a reason.
+type Proposal struct {
+	Matches []flowspec.Match // without a destination
+	// Limit is what all matches together pass, in bits per second, in equal parts. 0 discards.
+	Limit float64
+	// With and Without are the shares of the legitimate traffic that arrive with all proposals and without them.
+	With, Without float64
+	Legitimate    Rate    // baseline traffic that the matches hit
+	ServiceShare  float64 // what the rules drop of the worst-hit service, 0 to 1
+}
+
+// plan is a candidate for the relief of an overloaded line. Where a discard and the limit overlap, the discard acts.
+type plan struct {
+	discards, limits []flowspec.Match
+	limit            float64
+
+	outcome Outcome
+	score   float64 // mean of the delivered share of all traffic and of the mean service, after the penalty
+	blind   bool    // it discards a service that is assumed: nobody knows what that costs
+}
+
+// option is what a plan does about one class of traffic.
+type option struct{ discards, limits []flowspec.Match }
+
+// planner compares plans by what they deliver.
+type planner struct {
+	*derivation
+	line      Line
+	load      []*point // the current traffic that the signatures leave
+	observed  []*point // the baseline that they leave, thinned
+	assumed   []*point
+	signature []flowspec.Match
+}
+
+func (d *derivation) newPlanner(signatures []flowspec.Match) *planner {
+	unmatched := func(p *point) bool { return !matchesAny(signatures, p) }
+	r := &planner{derivation: d, signature: signatures, load: filter(d.current, unmatched)}
+	usual := thinServices(filter(d.baseline.points, unmatched))
+	r.observed = filter(usual, func(p *point) bool { return !p.assumed && !p.service.stray })
+	r.assumed = filter(usual, func(p *point) bool { return p.assumed })
+
+	load := sum(r.load).rate
+	r.line = d.bottleneck(load)
+	r.line.Elsewhere.Bits -= r.line.RivalsPassed
+	// Sparse or late samples understate the neighbours.
+	r.line.Elsewhere.Bits = max(r.line.Elsewhere.Bits, r.line.Neighbours.Bits)
+	if own := load.Bits - d.usual.Bits; r.line.RivalsOffered > 0 && own > 0 {
+		free := max(r.line.Capacity.Bits-r.line.Elsewhere.Bits-d.usual.Bits, 0)
+		r.line.Capacity.Bits -= free * r.line.RivalsOffered / (own + r.line.RivalsOffered)
+	}
+	return r
+}
+
+// relieve returns the rules that deliver most, or nothing if no rule is clearly better than none. Floods are the boxes of the excess
+// that may be limited.
+func (r *planner) relieve(floods []search) []Proposal {
+	nothing := r.evaluate(plan{})
+	choices := make([][]option, len(floods))
+	chosen := make([]option, len(floods))
+	for i, s := range floods {
+		choices[i] = slices.Concat(r.options(s), r.sourceOptions(s))
+		chosen[i] = choices[i][0]
+	}
+	plain := r.evaluate(r.combine(chosen))
+	best := nothing
+	if r.usable(&plain) {
+		best = plain
+	}
+	for i := range floods {
+		for _, o := range choices[i][1:] {
+			trial := slices.Clone(chosen)
+			trial[i] = o
+			p := r.combine(trial)
+			if !r.usable(&p) {
+				continue
+			}
+			p = r.evaluate(p)
+			if p.score > best.score+changeGain && !p.blind && !harms(&p, &plain) {
+				best = p
+				chosen = trial
+			}
+		}
+	}
+	if running := r.running(); len(r.Proposed) > 0 && r.usable(&running) {
+		retuned := running
+		retuned.limit = 0
+		for _, p := range []plan{r.evaluate(retuned), r.evaluate(running)} {
+			if p.score > best.score-changeGain && !harms(&p, &plain) {
+				best = p
+			}
+		}
+	}
+	gain := best.score - nothing.score
+	worthIt := gain >= clearGain || (gain >= changeGain && best.score >= clearGainFactor*nothing.score)
+	if !worthIt {
+		return nil
+	}
+	return r.proposals(&best, &nothing)
+}
+
+// running returns the proposals in force as a plan.
+func (r *planner) running() (p plan) {
+	for _, one := range r.Proposed {
+		if one.Limit == 0 {
+			p.discards = one.Matches
+		} else {
+			p.limits = one.Matches
+			p.limit = one.Limit
+		}
+	}
+	return p
+}
+
+// options returns what can be done about one flood. The first is a rate limit on all of it.
+func (r *planner) options(s search) []option {
+	matches := func(b box) []flowspec.Match {
+		b = r.prune(b, r.signature)
+		return b.matches()
+	}
+	whole := matches(s.box)
+	out := []option{{limits: whole}}
+
+	// Each narrower box has less legitimate traffic for its share of the flood.
+	outer := whole
+	for range maxNarrowings {
+		next, ok := s.cut()
+		if !ok {
+			break
+		}
+		narrower := s.inside(next)
+		narrower.tighten()
+		if len(narrower.attack) == 0 {
+			break
+		}
+		inner := matches(narrower.box)
+		out = append(out, option{limits: inner}, option{discards: inner, limits: outer}, option{discards: inner, limits: whole})
+		outer = inner
+		s = narrower
+	}
+	return out
+}
+
+// sourceOptions returns the options that tell a flood from a service by its sources.
+func (r *planner) sourceOptions(s search) []option {
+	if !s.usable(flowspec.SourcePrefix) {
+		return nil
+	}
+	var out []option
+	b := r.prune(s.box, r.signature)
+	whole := b.matches()
+	for _, size := range sourceSizes() {
+		b.sources = s.heaviestSources(size, MaxProposalMatches)
+		if len(b.sources) > 0 && share(s.attack, b.contains) > floodShare {
+			named := r.prune(b, r.signature)
+			out = append(out, option{discards: named.matches(), limits: whole})
+		}
+	}
+	for _, size := range []prefixLengths{{8, 16}, {12, 24}, {16, 32}} {
+		b.sources = s.strangers(size, MaxProposalMatches)
+		if len(b.sources) > 0 {
+			named := r.prune(b, r.signature)
+			out = append(out, option{limits: named.matches()})
+		}
+	}
+	return out
+}
+
+func (r *planner) combine(options []option) (p plan) {
+	for _, o := range options {
+		p.discards = append(p.discards, o.discards...)
+		p.limits = append(p.limits, o.limits...)
+	}
+	return p
+}
+
+func (r *planner) usable(p *plan) bool {
+	if len(p.discards) > MaxProposalMatches || len(p.limits) > MaxProposalMatches || len(p.discards)+len(p.limits) == 0 {
+		return false
+	}
+	return r.affordable(slices.Concat(r.signature, p.discards, p.limits))
+}
+
+// harms reports whether a plan gives some service less than both no rule and the plain rate limit would.
+func harms(p, plain *plan) bool {
+	for i, s := range p.outcome.Services {
+		if s.With < min(s.Without, plain.outcome.Services[i].With)-harmTolerance {
+			return true
+		}
+	}
+	return false
+}
+
+// evaluate sets a plan's rate limit to the free capacity, unless it has one, and asks the estimator what arrives.
+func (r *planner) evaluate(p plan) plan {
+	if p.limit == 0 && len(p.limits) > 0 {
+		r.setLimit(&p)
+	}
+	rules := p.rules()
+	var observed, assumed, discarded Effect
+	c := newChain(rules, r.load, &observed)
+	observed.measurePassage(c, r.load, r.observed)
+	assumed.measurePassage(c, nil, r.assumed)
+	assumed.Total = observed.Total
+	assumed.Passing = observed.Passing
+	p.outcome = observed.Outcome(r.line)
+
+	// The neighbours count as one service. So do all assumed ones together, and only where nothing else is known.
+	var shares []float64
+	for _, s := range p.outcome.Services {
+		shares = append(shares, s.With)
+	}
+	if r.line.Neighbours.Packets > 0 {
+		shares = append(shares, r.line.fits(observed.Passing))
+	}
+	if r.baseline.thin {
+		var guessed []float64
+		for _, s := range assumed.Outcome(r.line).Services {
+			guessed = append(guessed, s.With)
+		}
+		shares = append(shares, mean(guessed, p.outcome.With))
+	}
+	p.score = (p.outcome.With + mean(shares, p.outcome.With)) / 2
+
+	if len(p.discards) > 0 {
+		onlyDiscards := newChain(rules[:len(p.discards)], nil, &discarded)
+		discarded.measurePassage(onlyDiscards, nil, r.observed)
+		var lost []float64
+		for _, s := range discarded.Services {
+			lost = append(lost, 1-keptShare(s.Kept, s.Usual))
+		}
+		p.score -= discardPenalty * mean(lost, 0)
+		_, bearable := loss(filter(r.assumed, func(a *point) bool { return a.service.handshake == 0 && matchesAny(p.discards, a) }))
+		p.blind = !bearable
+	}
+	return p
+}
+
+func mean(values []float64, ifNone float64) float64 {
+	if len(values) == 0 {
+		return ifNone
+	}
+	total := 0.0
+	for _, v := range values {
+		total += v
+	}
+	return total / float64(len(values))
+}
+
+// setLimit gives the limited traffic what the rest leaves free, and drops a limit that the discards make needless.
+func (r *planner) setLimit(p *plan) {
+	limited := func(q *point) bool { return !matchesAny(p.discards, q) && matchesAny(p.limits, q) }
+	passing := func(q *point) bool { return !matchesAny(p.discards, q) && !matchesAny(p.limits, q) }
+	offered := sum(filter(r.load, limited)).rate
+	now := sum(filter(r.load, passing)).rate
+	usual := sum(filter(r.observed, passing)).rate
+	taken := Rate{max(now.Bits, usual.Bits), max(now.Packets, usual.Packets)}.Plus(r.line.Elsewhere)
+
+	free := math.Inf(1)
+	floor := 0.0
+	if capacity := r.line.Capacity.Bits; capacity > 0 {
+		free = targetUtilization*capacity - taken.Bits
+		floor = smallestLimit * capacity
+	}
+	if capacity := r.line.Capacity.Packets; capacity > 0 && offered.Packets > 0 {
+		bitsPerPacket := offered.Bits / offered.Packets
+		free = min(free, (targetUtilization*capacity-taken.Packets)*bitsPerPacket)
+		floor = smallestLimit * capacity * bitsPerPacket
+	}
+	p.limit = max(free, floor)
+	if offered.Bits <= p.limit {
+		p.limits = nil
+		p.limit = 0
+	}
+}
+
+// rules returns the plan as the estimator takes it.
+func (p *plan) rules() []Rule {
+	var out []Rule
+	for _, m := range p.discards {
+		out = append(out, Rule{Match: m, Owner: 1})
+	}
+	for _, m := range p.limits {
+		out = append(out, Rule{Match: m, Owner: 1, Limit: p.limit / float64(len(p.limits))})
+	}
+	return out
+}
+
+// proposals returns the discards and the limit of a plan, with their figures.
+func (r *planner) proposals(p, nothing *plan) []Proposal {
+	var out []Proposal
+	for _, part := range []plan{{discards: p.discards}, {limits: p.limits, limit: p.limit}} {
+		matches := slices.Concat(part.discards, part.limits)
+		if len(matches) == 0 {
+			continue
+		}
+		var e Effect
+		load := r.load
+		if part.limit > 0 {
+			load = filter(load, func(q *point) bool { return !matchesAny(p.discards, q) })
+		}
+		e.measurePassage(newChain(part.rules(), load, &e), nil, r.observed)
+		one := Proposal{Matches: matches, Limit: part.limit, With: p.outcome.With, Without: nothing.outcome.With}
+		one.Legitimate = sum(r.baseline.matchedBy(matches...)).rate
+		for _, s := range e.Services {
+			one.ServiceShare = max(one.ServiceShare, 1-keptShare(s.Kept, s.Usual))
+		}
+		out = append(out, one)
+	}
+	return out
+}

@@ -1,0 +1,116 @@
+package signature
+
+import (
+	"net/netip"
+
+	"github.com/tidegate/tidegate/bgp/flowspec"
+)
+
+const (
+	// manyReflectors is more servers than a client gets bulk answers from.
+	manyReflectors = 20
+	// manyNetworks is more source networks (/16, IPv6 /32) than a CDN or a set of partners sends from.
+	manyNetworks = 100
+	// manyFlows is the effective number of 5-tuples from which packets no longer look like parts of conversations.
+	manyFlows = 20000
+	// bulkLength is the mean packet length from which traffic can be a data transfer.
+	bulkLength = 600
+	// unseenPairs are added to the pairs of samples that share a flow or a network, so that a few samples do not pass for diverse.
+	unseenPairs = 2
+	// fewReplies is the number of outbound packets for each inbound one below which nobody has asked for the inbound ones.
+	// Bulk TCP with delayed and aggregated acknowledgements stays above it.
+	fewReplies = 0.03
+)
+
+// traits is how traffic behaves, as opposed to what its headers say.
+type traits struct {
+	totals
+	sources     int  // in the samples
+	distributed bool // it comes from all over the Internet
+	flowless    bool // 5-tuples hardly repeat
+	familiar    bool // most of it comes from a few networks that the baseline knows
+	bulk        bool // its packets are large
+	tcp         bool
+}
+
+// adaptive reports whether the traffic may be conversations that slow down on a full line: connections, or transfers from few networks.
+func (t *traits) adaptive() bool { return !t.flowless && (t.tcp || !t.distributed) }
+
+// traitsOf estimates the number of flows and networks from how often two samples share one, which does not depend on the sampling rate.
+func (d *derivation) traitsOf(points []*point) traits {
+	flows := map[flowKey]float64{}
+	networks := map[netip.Prefix]float64{}
+	var packets, flowPairs, networkPairs float64
+	for _, p := range points {
+		inRecord := p.Packets * p.Packets * (1 - 1/float64(p.Count)) / 2 * p.keptShare()
+		flow := p.flow()
+		network := p.network(16, 32)
+		flowPairs += p.Packets*flows[flow] + inRecord
+		networkPairs += p.Packets*networks[network] + inRecord
+		flows[flow] += p.Packets
+		networks[network] += p.Packets
+		packets += p.Packets
+	}
+	pairs := packets * packets / 2
+	unseen := unseenPairs * packets * packets / float64(len(points)*len(points))
+	known := d.baseline.networks()
+
+	t := traits{totals: sum(points), sources: countSources(points)}
+	t.distributed = pairs > manyNetworks*(networkPairs+unseen)
+	t.flowless = pairs > manyFlows*(flowPairs+unseen)
+	t.familiar = !t.distributed && share(points, func(p *point) bool { return known[p.network(22, 48)] }) > 0.5
+	t.bulk = t.excess.Bits > 8*bulkLength*t.excess.Packets
+	t.tcp = share(points, func(p *point) bool { return p.Protocol == protoTCP }) > 0.5
+	return t
+}
+
+func countSources(points []*point) int {
+	sources := map[netip.Addr]bool{}
+	for _, p := range points {
+		sources[p.Src] = true
+	}
+	return len(sources)
+}
+
+// evidence is what outbound samples say about inbound traffic.
+type evidence uint8
+
+const (
+	noEvidence evidence = iota // outbound traffic is not sampled, or too thinly
+	unasked                    // the targets send next to nothing to these ports
+	asked                      // they send requests or acknowledgements in proportion
+)
+
+// requests tells whether the targets have asked for answers from the points' source ports. It takes the usual answers for the usual
+// requests, so that a busy resolver's queries do not vouch for a flood.
+func (d *derivation) requests(answers []*point) evidence {
+	type port struct {
+		protocol uint8
+		number   uint16
+	}
+	ports := map[port]bool{}
+	for _, p := range answers {
+		if p.ports() {
+			ports[port{p.Protocol, p.SrcPort}] = true
+		}
+	}
+	// Hosts answer unexpected segments with resets, which ask for nothing.
+	sent := sum(filter(d.outbound, func(p *point) bool {
+		return p.ports() && ports[port{p.Protocol, p.DstPort}] && p.TCPFlags&flowspec.RST == 0
+	}))
+	usual := sum(filter(d.baseline.points, func(p *point) bool { return p.ports() && ports[port{p.Protocol, p.SrcPort}] }))
+	received := sum(answers)
+	growth := sent.rate.Packets - usual.rate.Packets
+	needed := fewReplies * received.excess.Packets
+	// With three samples expected, seeing none happens once in twenty times; with ten, once in 20,000.
+	const expectedSamples = 10
+	switch {
+	case len(ports) == 0:
+		return noEvidence
+	case lowerBound(sent.rate, sent.variance).Packets-usual.rate.Packets > needed:
+		return asked
+	case d.BothDirections && growth < needed/3 && fewReplies*received.sampled >= expectedSamples:
+		return unasked
+	}
+	return noEvidence
+}

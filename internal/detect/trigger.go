@@ -1,0 +1,112 @@
+package detect
+
+import (
+	"hash/fnv"
+	"math/rand/v2"
+
+	"github.com/tidegate/tidegate/internal/detect/signature"
+)
+
+// earlyShare is the part of the threshold at which the meters trigger, since they lag. The samples are held against all of it.
+const earlyShare = 0.5
+
+// trigger opens episodes and records their samples. It returns the sites that have one.
+func (d *Detector) trigger(elapsed float64) (active []*site) {
+	for _, s := range d.sites {
+		d.triggerSite(s)
+	}
+	d.triggerCampaigns(elapsed)
+
+	// The samples of a minute take at most a quarter of the memory.
+	const leastPerTick, mostPerTick = 8, 600
+	perTick := min(max(d.maxSamples/4/usualTimeout/(d.episodes+1), leastPerTick), mostPerTick)
+	for _, s := range d.sites {
+		if s.episode == nil {
+			continue
+		}
+		d.scratch = d.scratch[:0]
+		for _, z := range s.zones {
+			for _, x := range z.fresh {
+				x.link = z.owner.link
+				d.scratch = append(d.scratch, x)
+			}
+		}
+		s.episode.record(d.scratch, s.outbound, perTick, elapsed)
+		s.outbound = nil
+		active = append(active, s)
+	}
+	return active
+}
+
+// triggerSite opens an episode for excess in a zone, for excess that is spread over the zones, and for a load above the capacity.
+// The last, and unwanted traffic, need no baseline: they also trigger while the site is learned, and after a slow ramp.
+func (d *Detector) triggerSite(s *site) {
+	early := s.threshold.Times(earlyShare)
+	var all, learned [classes]meter
+	var excess signature.Rate
+	triggered := false
+	for _, z := range s.zones {
+		ready := d.ready(z.owner)
+		for c := range classes {
+			all[c].add(&z.meters[c])
+			if ready {
+				learned[c].add(&z.meters[c])
+			}
+		}
+		if own := excessOf(&z.meters); ready && own.Reaches(early) {
+			z.excite()
+			excess = excess.Plus(own)
+			triggered = true
+		}
+	}
+	s.recent = signature.Rate{}
+	s.usual = signature.Rate{}
+	for c := range classes {
+		s.recent = s.recent.Plus(all[c].recent)
+		s.usual = s.usual.Plus(all[c].usual)
+	}
+	s.unwanted = all[classUnwanted]
+
+	if spread := excessOf(&learned); !triggered && spread.Reaches(early) {
+		d.exciteAll(s)
+		excess = spread
+		triggered = true
+	}
+	if s.unwanted.recent.Reaches(early) && !triggered {
+		excess = s.unwanted.recent
+		triggered = true
+	}
+	load := s.recent
+	for _, a := range s.attacks {
+		load = load.Plus(a.passing())
+	}
+	// A rate limit fills the line on purpose, and its attack is analyzed anyway.
+	full := load.Reaches(s.limit()) && s.recent.Reaches(s.limit().Times(earlyShare))
+	if full && !triggered {
+		excess = s.recent
+	}
+	if triggered || full {
+		d.openEpisode(s)
+		s.episode.trigger(excess)
+		s.episode.meters = all
+		s.episode.full = full
+	}
+}
+
+func (d *Detector) exciteAll(s *site) {
+	for _, z := range s.zones {
+		if d.ready(z.owner) {
+			z.excite()
+		}
+	}
+}
+
+// openEpisode gives a site an episode, unless it has one. Each has its own random numbers, so that analyses can run in any order.
+func (d *Detector) openEpisode(s *site) {
+	if s.episode != nil {
+		return
+	}
+	name := fnv.New64a()
+	name.Write([]byte(s.ID))
+	s.episode = &episode{thinner: thinner{random: rand.New(rand.NewPCG(d.seed+uint64(d.observed), name.Sum64()))}}
+}
