@@ -192,9 +192,15 @@ func (k *book) answered(w *world, s *attack.Signal, v policy.Verdict) error {
 	if err := w.consented(s, v, m); err != nil {
 		return err
 	}
+	if err := w.asProposed(s, v, m); err != nil {
+		return err
+	}
 	rec := k.of[v.Mitigation]
 	if rec == nil {
 		page := pageOf(w.land.policies[m.Policy])
+		if m.Policy == proposalPolicy && m.Action.Kind == attack.Discard {
+			page.quiet = min(page.quiet, proposedDiscardQuiet)
+		}
 		rec = &page
 		rec.stepAt, rec.wideAt, rec.source = w.logTime(), w.logTime(), s.Source
 		k.of[v.Mitigation] = rec
@@ -259,6 +265,9 @@ func (k *book) leave(w *world, key attackKey, but policy.MitigationID) {
 
 // promised checks that a new mitigation acts on the packets that the signal tells of, where it may act at all.
 func (w *world) promised(s *attack.Signal, m *policy.Mitigation) error {
+	if m.Policy == proposalPolicy { // see asProposed
+		return nil
+	}
 	p, ok := packetOf(s)
 	var keeps []attack.Service
 	if c, known := w.land.docs[inventory.DocumentRef{Kind: inventory.KindCustomer, Name: string(m.Customer)}].(*inventory.Customer); known {

@@ -248,6 +248,9 @@ func (w *world) populate() {
 	if w.fault.scrubbers {
 		w.addScrubbers()
 	}
+	if w.fault.proposals {
+		w.addProposals()
+	}
 	w.enliven()
 }
 

@@ -288,6 +288,9 @@ func (w *world) report(v *view, k attack.SignalKind) {
 		s.Targets = s.Targets[:1]
 	}
 	s.Drill = r.IntN(60) == 0
+	if w.fault.proposals {
+		w.propose(v, &s)
+	}
 	if v.by.liar && r.IntN(5) == 0 {
 		w.lie(&s)
 	}

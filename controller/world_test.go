@@ -112,6 +112,8 @@ type faults struct {
 	latest bool
 	// scrubbers is no fault either: see addScrubbers.
 	scrubbers bool
+	// proposals is none either: see addProposals.
+	proposals bool
 }
 
 // heeds reports whether an error ends the world.

@@ -489,6 +489,10 @@ func TestReasons(t *testing.T) {
 	seen[reason.PartlyEnforced], seen[reason.NoRelief] = true, true
 	// Reached in scrubber_test.go.
 	seen[reason.UnknownScrubber], seen[reason.ScrubberUnavailable], seen[reason.ScrubberFull], seen[reason.Scrubbers] = true, true, true, true
+	// Reached in signal_proposal_test.go.
+	for _, code := range []reason.Code{reason.Doubtful, reason.Infrastructure, reason.NothingToRenew} {
+		seen[code] = true
+	}
 	// Reached in canary_test.go.
 	seen[reason.CanaryAccepted], seen[reason.CanaryFailed], seen[reason.CanaryMoved] = true, true, true
 	// Given by the controller, whose tests reach them.

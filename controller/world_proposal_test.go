@@ -1,0 +1,131 @@
+package controller
+
+import (
+	"net/netip"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/attack"
+	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/reason"
+)
+
+const (
+	proposalPolicy       = "proposal"
+	proposedDiscardQuiet = 15 * time.Second
+	onlyAsProposed       = "only what was proposed is announced"
+)
+
+// addProposals raises the log to the newest level, and adds a policy for proposals that is asked first.
+func (w *world) addProposals() {
+	w.decided(&policy.FinalizeRequest{Level: policy.LevelMax})
+	w.adopt(&inventory.Policy{Name: proposalPolicy, Priority: 99, Require: inventory.RequireProposal, Quiet: w.quiet(), Lifetime: w.lifetime()})
+}
+
+// propose makes every other attack inseparable, with a proposal that changes now and then.
+func (w *world) propose(v *view, s *attack.Signal) {
+	if slices.Index(w.attacks, v.of)%2 == 1 {
+		return
+	}
+	r := w.r
+	family := familyOf(s.Targets[0])
+	p := &attack.Proposal{
+		LimitBitsPerSecond: pick(r, 0, 1e8, 1e8, 1e8, 1e9),
+		IngressRouters:     r.IntN(3),
+		DeliveredWith:      pick(r, 0.9, 0.9, 0.9, 0.9, 0.1),
+		DeliveredWithout:   0.2,
+	}
+	for i := range pick(r, 1, 1, 3) {
+		m := flowspec.Match{Family: family, Components: []flowspec.Component{flowspec.Proto(attack.ProtoUDP)}}
+		if i > 0 { // perhaps protected, or overlapping another detector's
+			m.Components = slices.Insert(m.Components, 0, flowspec.Source(narrower(r, region(family), 2, 8)))
+		} else {
+			m.Components = append(m.Components, flowspec.Ports(flowspec.DestinationPort, flowspec.Range{Lo: pick[uint64](r, 400, 443), Hi: 500}))
+		}
+		p.Matches = append(p.Matches, m)
+	}
+	s.Inseparable = true
+	s.Proposal = p
+	s.Doubtful = r.IntN(12) == 0
+	s.RenewOnly = r.IntN(12) == 0
+}
+
+// asProposed checks a mitigation that a signal with a proposal began: it helps, takes nothing else, and passes no more than the limit.
+func (w *world) asProposed(s *attack.Signal, v policy.Verdict, m *policy.Mitigation) error {
+	p := s.Proposal
+	if p == nil || v.Reason.Code != reason.Mitigated {
+		return nil
+	}
+	if s.Doubtful || s.RenewOnly {
+		return broken(onlyAsProposed, "M%d began for %q of %s, which is doubtful or may only renew", m.ID, s.AttackID, s.Source)
+	}
+	if m.Policy != proposalPolicy {
+		return nil // a diversion
+	}
+	w.count["proposal announced"]++
+	if p.DeliveredWith <= p.DeliveredWithout {
+		return broken(onlyAsProposed, "M%d delivers no more than no rule", m.ID)
+	}
+	passed := 0.0
+	for i := range m.Rules {
+		rule := &m.Rules[i]
+		dst, _ := rule.Match.Destination()
+		if !slices.ContainsFunc(p.Matches, rule.Match.Inside) || !within([]netip.Prefix{dst}, s.Targets) {
+			return broken(onlyAsProposed, "M%d has %s, proposed were %v to %v", m.ID, rule, p.Matches, s.Targets)
+		}
+		passed += 8 * passes(rule)
+	}
+	const tolerance = 1.05 // a running limit that is this close stays
+	if passed > tolerance*p.LimitBitsPerSecond || (passed == 0) != (p.LimitBitsPerSecond == 0) {
+		return broken(onlyAsProposed, "M%d passes %v bit/s on each router, proposed were %v", m.ID, passed, p.LimitBitsPerSecond)
+	}
+	return nil
+}
+
+// TestPropertyWorldProposals runs worlds with proposals: from -world.first on, or only that of -world.seed.
+func TestPropertyWorldProposals(t *testing.T) {
+	first := flagged[uint64](flagFirst)
+	worlds := uint64(6)
+	if testing.Short() {
+		worlds = 2
+	}
+	if seed := flagged[uint64](flagSeed); seed != 0 {
+		first = seed
+		worlds = 1
+	}
+	total := map[string]int{}
+	for seed := first; seed < first+worlds; seed++ {
+		w, err := live(seed, 0, faults{proposals: true})
+		if err != nil {
+			t.Errorf("seed %d, step %d: %v\n\n%s", seed, w.steps, err, w.story(30))
+		}
+		for k, n := range w.count {
+			total[k] += n
+		}
+	}
+	for _, k := range []string{"proposal announced", "doubtful", "nothing_to_renew", "no_safe_rule"} {
+		if worlds > 1 && total[k] == 0 {
+			t.Errorf("%q never happened", k)
+		}
+	}
+}
+
+// TestPropertyWorldProposalFaults is TestPropertyWorldFaults for proposals.
+func TestPropertyWorldProposalFaults(t *testing.T) {
+	for name, spoil := range map[string]func(*attack.Signal){
+		"doubt is lost":              func(s *attack.Signal) { s.Doubtful = false },
+		"a renewal starts something": func(s *attack.Signal) { s.RenewOnly = false },
+		"a limit becomes a discard": func(s *attack.Signal) {
+			if s.Proposal != nil {
+				discard := *s.Proposal
+				discard.LimitBitsPerSecond = 0
+				s.Proposal = &discard
+			}
+		},
+	} {
+		t.Run(name, func(t *testing.T) { noticed(t, onlyAsProposed, faults{proposals: true, signal: spoil}) })
+	}
+}
