@@ -168,7 +168,8 @@ func (k *book) done(w *world, o *write) error {
 func (k *book) answered(w *world, s *attack.Signal, v policy.Verdict) error {
 	key := attackKey{s.Source, s.AttackID}
 	k.heard(w, key, s, v)
-	if v.Kind == policy.Ended {
+	standsDown := v.Reason.Code == reason.NoSafeRule || v.Reason.Code == reason.Doubtful
+	if v.Kind == policy.Ended || standsDown {
 		k.leave(w, key, 0)
 		return nil
 	}
