@@ -5,6 +5,7 @@ import (
 	"net/netip"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/internal/flow/unknown"
 )
 
 // Seen says how much of a packet can be judged.
@@ -120,6 +121,24 @@ func afterLabels(b []byte) []byte {
 // FlowPorts returns a packet's ports as flow records have them: for ICMP, the destination port is 256*type + code.
 func FlowPorts(p *flowspec.Packet) (source, destination uint16) {
 	return p.SrcPort, p.DstPort | uint16(p.ICMPType)<<8 | uint16(p.ICMPCode)
+}
+
+// Unknown returns the fields that a packet's captured part does not show.
+func Unknown(p *flowspec.Packet) unknown.Fields {
+	fields := unknown.OfProtocol(p.Protocol, p.Dst.Is6()) | unknown.OfLength(p.Length)
+	if p.HasPorts || p.Fragment&flowspec.IsFragment != 0 {
+		return fields
+	}
+	switch p.Protocol {
+	case 1, 17, 58:
+		fields |= unknown.Ports
+	case 6:
+		fields |= unknown.TCPFlags
+		if p.SrcPort == 0 && p.DstPort == 0 {
+			fields |= unknown.Ports
+		}
+	}
+	return fields
 }
 
 func readIPv4(b []byte, rest uint32) (p flowspec.Packet, seen Seen) {

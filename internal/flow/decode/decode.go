@@ -1,18 +1,16 @@
 // Package decode turns the datagrams of exporters into flows: sFlow v5, NetFlow v5 and v9, IPFIX. It owns what has to be remembered between
-// datagrams (templates, sampling rates, names of interfaces), for each exporter, and bounded. The wire formats are read by goflow2's
-// decoders. Its caller is internal/flow/collector.
+// datagrams (templates, sampling rates, names of interfaces, what an exporter measures), for each exporter, and bounded. It allocates
+// nothing for a flow. Its caller is internal/flow/collector.
 package decode
 
 import (
-	"encoding/binary"
+	"cmp"
 	"errors"
 	"fmt"
 	"log/slog"
+	"math/rand/v2"
 	"net/netip"
-	"strconv"
 	"time"
-
-	"github.com/netsampler/goflow2/v2/decoders/netflow"
 
 	"github.com/tidegate/tidegate/internal/flow/unknown"
 )
@@ -26,7 +24,7 @@ type Flow struct {
 	SourcePort, DestinationPort uint16 // of ICMP, the destination port is 256*type + code, as in NetFlow
 	Input, Output               uint32 // numbers of interfaces; 0: not known
 	Packets, Bytes              uint64 // of the packets that were sampled; bytes of IP
-	Rate                        uint64 // one of so many packets was sampled; 0: not known
+	Rate                        uint64 // how many packets each sampled one stands for, also for those in lost datagrams; 0: not known
 
 	Duration      time.Duration // from the first packet to the last; 0 if unknown
 	Age           time.Duration // from the last packet to the export; 0 if unknown
@@ -46,10 +44,12 @@ type Flow struct {
 
 // Config is what exporters do not say.
 type Config struct {
-	// Sampling has the rates of exporters that do not tell theirs. The longest prefix counts.
+	// Sampling has sampling rates that override those of the exporters. The longest prefix counts.
 	Sampling map[netip.Prefix]uint64
 	// Exporters is how many are heard, so that forged addresses do not fill the memory.
 	Exporters int
+	// Memory bounds what is kept for all exporters together, in octets; 0: 64 MiB. The table of long flows takes a quarter more.
+	Memory int
 }
 
 // Counts says how much was decoded, and what could not be.
@@ -61,10 +61,11 @@ type Counts struct {
 	UnknownRate     uint64 // flows whose sampling rate is not known
 	ClockOff        uint64 // datagrams whose time is more than five minutes off; the time of receipt counts for all
 	SamplingChanged uint64
+	Corrected       uint64 // flows whose weight was raised to make up for lost datagrams
 	TooMany         uint64 // datagrams of new exporters beyond Config.Exporters
 }
 
-// Decoder remembers what exporters say once for many datagrams. It is not safe for concurrent use.
+// Decoder remembers what exporters say once for many datagrams. Only Interface is safe for concurrent use.
 type Decoder struct {
 	Counts Counts
 
@@ -72,55 +73,115 @@ type Decoder struct {
 	log       *slog.Logger
 	flow      func(*Flow) // called for each flow, which it may not keep
 	exporters map[netip.Addr]*exporter
+	names     names
+	memory    memory
+	longFlows []longFlow // made when first needed
+	crowds    *crowds    // likewise
+	seed      uint64
+	swept     time.Time
+	remainder float64 // of rounding a corrected rate, for the next flow
 
 	// Of the datagram at hand:
+	in       Input
 	now      time.Time
-	sequence uint32
 	delivery Delivery
+	weight   float64 // of its flows; above 1 if datagrams are being lost
+	sets     []dataSet
+	fields   []field // of the template that is being read
+	record   record
+	current  Flow
 }
 
 // exporter is what is known of one.
 type exporter struct {
 	address    netip.Addr
-	configured uint64 // sampling rate; 0: none
-	templates  templates
-	rates      map[sampler]uint64 // told in options data
-	guessed    map[sampler]uint64 // what rate found
-	interfaces map[uint32]string
-	streams    map[streamKey]stream
-	waiting    []waiting
-	clockOff   bool
+	hash       uint64
+	protocol   string
+	configured uint64     // sampling rate; 0: none
 	sent       exportTime // of the current datagram
-	rateWarned bool
-	status     Status
+
+	templates        map[templateKey]*template
+	waiting          []waiting
+	waitingSize      int
+	active, inactive time.Duration // timeouts; 0: not exported
+	names            int           // of interfaces
+
+	samplers    map[scope]sampler      // from options data
+	rates       map[scope]samplingRate // of flows, found in samplers
+	ratePerLink bool
+	pools       map[poolKey]*pool
+
+	streams      map[streamKey]*stream
+	lastStream   *stream
+	nextSequence uint32 // after the last datagram, of any stream
+
+	learners learners
+	activity activity
+
+	clockOff                                   bool
+	rateWarned, overrideLogged, samplersWarned bool
+	changeLogged                               time.Time
 }
 
-// maxOff is how far an exporter's clock may be off without a word.
-const maxOff = 5 * time.Minute
+const (
+	// maxOff is how far an exporter's clock may be off without a word.
+	maxOff = 5 * time.Minute
+	// exporterSize is about the memory of an exporter that has sent nothing to keep, in octets.
+	exporterSize = 2048
+)
 
 // ErrTooMany says that there are already as many exporters as are heard.
 var ErrTooMany = errors.New("too many exporters")
 
+// errShort says that a datagram ends too early.
+var errShort = errors.New("it is cut off")
+
 // New makes a decoder that hands each flow to a function.
 func New(cfg Config, log *slog.Logger, flow func(*Flow)) *Decoder {
-	return &Decoder{cfg: cfg, log: log, flow: flow, exporters: map[netip.Addr]*exporter{}}
+	return &Decoder{
+		cfg: cfg, log: log, flow: flow, exporters: map[netip.Addr]*exporter{}, seed: rand.Uint64(),
+		memory: memory{limit: cmp.Or(cfg.Memory, defaultMemory)}, fields: make([]field, 0, maxFields),
+	}
+}
+
+// Input is a datagram as a socket received it.
+type Input struct {
+	From netip.AddrPort
+	At   time.Time
+	Data []byte
+	// Repeated says that the same datagram was received before, as through a second relay.
+	Repeated bool
+	// Dropping says that the socket has lately dropped datagrams, and Weight is what makes up for them; 0 counts as 1.
+	Dropping bool
+	Weight   float64
 }
 
 // Datagram says whose a datagram was and whether all of its flows could be read.
 type Datagram struct {
-	Exporter netip.Addr // of sFlow the address of its agent, else the sender
-	Protocol string     // such as "sFlow v5"; empty: it is none that an exporter sends
-	Whole    bool       // no flow of it waits for its template
-	Delivery            // since the datagram before
+	Exporter  netip.Addr // of sFlow the address of its agent, else the sender
+	Protocol  string     // such as "sFlow v5"; empty: it is none that an exporter sends
+	Whole     bool       // no flow of it waits for its template
+	Corrected bool       // its flows make up for lost datagrams too
+	Delivery             // since the datagram before
 }
 
-// Decode reads a datagram that was received from an address. It keeps nothing of b. An error says what could not be read; the flows before
-// that count.
+// Decode is Read for a datagram of which only the sender's address is known.
 func (d *Decoder) Decode(from netip.Addr, at time.Time, b []byte) (Datagram, error) {
+	return d.Read(Input{From: netip.AddrPortFrom(from, 0), At: at, Data: b})
+}
+
+// Read decodes a datagram. It keeps nothing of its data. An error says what could not be read; the flows before that count.
+func (d *Decoder) Read(in Input) (Datagram, error) {
 	d.Counts.Datagrams++
-	d.now, d.sequence, d.delivery = at, Sequence(b), Delivery{}
-	g, err := d.decode(from.Unmap().WithZone(""), b)
-	switch g.Delivery = d.delivery; {
+	d.in = in
+	d.now = in.At
+	d.delivery = Delivery{}
+	d.weight = max(in.Weight, 1)
+	d.sweep()
+	g, err := d.decode(in.From.Addr().Unmap().WithZone(""), in.Data)
+	g.Delivery = d.delivery
+	g.Corrected = d.weight > 1
+	switch {
 	case errors.Is(err, ErrTooMany):
 		d.Counts.TooMany++
 	case err != nil:
@@ -129,60 +190,62 @@ func (d *Decoder) Decode(from netip.Addr, at time.Time, b []byte) (Datagram, err
 	return g, err
 }
 
-func (d *Decoder) decode(from netip.Addr, b []byte) (Datagram, error) {
+func (d *Decoder) decode(from netip.Addr, b []byte) (g Datagram, err error) {
+	g.Exporter = from
 	if len(b) < 16 {
-		return Datagram{Exporter: from}, fmt.Errorf("cannot read a datagram of %d octets: it is too short", len(b))
+		return g, fmt.Errorf("cannot read a datagram of %d octets: it is too short", len(b))
 	}
-	switch version := binary.BigEndian.Uint16(b); {
-	case version == 0 && binary.BigEndian.Uint32(b) == 5:
-		agent, rest, err := sflowAgent(b)
-		if err != nil {
-			return Datagram{Exporter: from}, err
-		}
-		g := Datagram{Exporter: agent, Protocol: "sFlow v5", Whole: true}
-		if !agent.IsValid() || agent.IsUnspecified() {
-			g.Exporter = from
-		}
-		e, err := d.exporter(g.Exporter, g.Protocol)
-		if err != nil {
+	version := be16(b)
+	switch {
+	case be32(b) == 5:
+		var agent netip.Addr
+		if agent, b, err = sflowAgent(b); err != nil {
 			return g, err
 		}
-		return g, d.sflow(e, rest)
+		if !agent.IsUnspecified() {
+			g.Exporter = agent
+		}
+		g.Protocol = "sFlow v5"
 	case version == 5:
-		g := Datagram{Exporter: from, Protocol: "NetFlow v5", Whole: true}
-		e, err := d.exporter(from, g.Protocol)
-		if err != nil {
-			return g, err
-		}
-		return g, d.netflow5(e, b)
-	case version == 9, version == 10:
-		g := Datagram{Exporter: from, Protocol: "NetFlow v9"}
-		if version == 10 {
-			g.Protocol = "IPFIX"
-		}
-		e, err := d.exporter(from, g.Protocol)
-		if err != nil {
-			return g, err
-		}
-		g.Whole, err = d.templated(e, b)
-		return g, err
+		g.Protocol = "NetFlow v5"
+	case version == 9:
+		g.Protocol = "NetFlow v9"
+	case version == 10:
+		g.Protocol = "IPFIX"
 	default:
-		return Datagram{Exporter: from}, fmt.Errorf("cannot read a datagram that begins with %x: neither sFlow v5, NetFlow v5 or v9, nor IPFIX", b[:4])
+		return g, fmt.Errorf("cannot read a datagram that begins with %x: neither sFlow v5, NetFlow v5 or v9, nor IPFIX", b[:4])
 	}
+	e, err := d.exporter(g.Exporter, g.Protocol)
+	if err != nil {
+		return g, err
+	}
+	e.protocol = g.Protocol
+	e.activity.advance(d.now)
+	e.learners.advance(d.now)
+	g.Whole = true
+	switch version {
+	case 0:
+		err = d.sflow(e, b)
+	case 5:
+		err = d.netflow5(e, b)
+	default:
+		g.Whole, err = d.templated(e, b)
+	}
+	return g, err
 }
 
 func (d *Decoder) exporter(address netip.Addr, protocol string) (*exporter, error) {
 	if e := d.exporters[address]; e != nil {
 		return e, nil
 	}
-	if d.cfg.Exporters > 0 && len(d.exporters) >= d.cfg.Exporters {
+	full := d.cfg.Exporters > 0 && len(d.exporters) >= d.cfg.Exporters
+	if full || !d.memory.take(exporterSize) {
 		return nil, ErrTooMany
 	}
 	e := &exporter{
-		address: address, templates: templates{known: map[templateKey]template{}}, rates: map[sampler]uint64{}, guessed: map[sampler]uint64{},
-		interfaces: map[uint32]string{}, streams: map[streamKey]stream{},
+		address: address, hash: hashAddress(d.seed, address), templates: map[templateKey]*template{},
+		samplers: map[scope]sampler{}, rates: map[scope]samplingRate{}, pools: map[poolKey]*pool{}, streams: map[streamKey]*stream{},
 	}
-	e.status = Status{Address: address, Protocol: protocol, RateOrigin: RateUnknown}
 	best := -1
 	for p, rate := range d.cfg.Sampling {
 		if p.Contains(address) && p.Bits() > best {
@@ -194,15 +257,16 @@ func (d *Decoder) exporter(address netip.Addr, protocol string) (*exporter, erro
 	return e, nil
 }
 
-// Interface is the name of an exporter's interface, if it told one, or else its number; empty for 0.
-func (d *Decoder) Interface(address netip.Addr, number uint32) string {
-	if e := d.exporters[address]; e != nil && e.interfaces[number] != "" {
-		return e.interfaces[number]
+// sweep gives up the sets that have waited too long for their templates, also those of exporters that have fallen silent.
+func (d *Decoder) sweep() {
+	const every = 5 * time.Second
+	if d.now.Sub(d.swept).Abs() < every {
+		return
 	}
-	if number == 0 {
-		return ""
+	d.swept = d.now
+	for _, e := range d.exporters {
+		d.arrived(e) // there are none: each was read with its template
 	}
-	return strconv.FormatUint(uint64(number), 10)
 }
 
 // clock notes whether the exporter's time is right.
@@ -219,34 +283,62 @@ func (d *Decoder) clock(e *exporter, seconds, uptime uint32) {
 	e.clockOff = is
 }
 
-// emit hands on a flow, with the sampling rate that is configured if there is no other.
-func (d *Decoder) emit(e *exporter, f *Flow) {
-	if f.Packets == 0 && f.Bytes == 0 || !f.Source.IsValid() || f.Source.BitLen() != f.Destination.BitLen() ||
-		f.Source.Is4In6() || f.Destination.Is4In6() ||
-		f.Source.IsUnspecified() && f.Destination.IsUnspecified() {
-		return // not about IP, or a flow that only begins
+// aboutIP reports whether a flow has two addresses of one family, and traffic: some exporters also report that a flow begins.
+func (f *Flow) aboutIP() bool {
+	empty := f.Packets == 0 && f.Bytes == 0
+	unspecified := f.Source.IsUnspecified() && f.Destination.IsUnspecified()
+	mapped := f.Source.Is4In6() || f.Destination.Is4In6()
+	return f.Source.IsValid() && f.Source.BitLen() == f.Destination.BitLen() && !empty && !unspecified && !mapped
+}
+
+// emit hands on a flow with its weight.
+func (d *Decoder) emit(e *exporter, f *Flow, exported samplingRate) {
+	if !f.aboutIP() {
+		return
 	}
-	f.Exporter, f.ClockOff = e.address, e.clockOff
-	if f.Rate == 0 {
-		f.Rate = e.configured
+	f.Exporter = e.address
+	f.ClockOff = e.clockOff
+	rate := d.chooseRate(e, exported.oneIn)
+	f.Rate = rate
+	if exported.pool > 1 {
+		rate = uint64(float64(rate) * exported.pool)
 	}
-	if f.Rate == 0 {
-		d.Counts.UnknownRate++
-		if !e.rateWarned {
-			e.rateWarned = true
-			d.log.Warn("the exporter has not sent its sampling rate, so its traffic cannot be estimated: export the rate, or set --sampling", "exporter", e.address)
-		}
+	e.activity.add(d.now, f, rate, exported)
+	if exported.flows && f.Rate > 1 && !d.representative(e, f) {
+		f.Rate = 1
+	}
+	if weight := d.weight * max(exported.pool, 1); weight > 1 && f.Rate > 0 {
+		exact := float64(f.Rate)*weight + d.remainder
+		d.remainder = exact - float64(uint64(exact))
+		f.Rate = min(uint64(exact), max(f.Rate, maxRate))
+	}
+	if d.weight > 1 {
+		d.Counts.Corrected++
 	}
 	d.Counts.Flows++
-	e.status.Flows++
-	e.status.LastFlow = d.now
-	e.status.MinRate = f.Rate
-	e.status.MaxRate = f.Rate
-	if f.Rate > 0 {
-		e.status.RateOrigin = RateExported
-	}
 	d.flow(f)
 }
 
-// isMissing reports whether an error only says that a template has not come yet.
-func isMissing(err error) bool { return errors.Is(err, netflow.ErrorTemplateNotFound) }
+// chooseRate returns the configured sampling rate, or else the exported one; 0 if there is neither.
+func (d *Decoder) chooseRate(e *exporter, exported uint64) uint64 {
+	if e.configured > 0 {
+		if exported > 0 && exported != e.configured && !e.overrideLogged {
+			e.overrideLogged = true
+			d.log.Warn("--sampling overrides the rate that the exporter sends", "exporter", e.address, "exported", exported, "rate", e.configured)
+		}
+		return e.configured
+	}
+	if exported > 0 && exported <= maxRate {
+		return exported
+	}
+	d.Counts.UnknownRate++
+	switch {
+	case e.rateWarned:
+	case exported == 0:
+		d.log.Warn("the exporter has not sent its sampling rate, so its traffic cannot be estimated: export the rate, or set --sampling", "exporter", e.address)
+	default:
+		d.log.Warn("the exporter sends an impossible sampling rate, so its traffic cannot be estimated: set --sampling", "exporter", e.address, "exported", exported)
+	}
+	e.rateWarned = true
+	return 0
+}

@@ -31,5 +31,6 @@ func readFrame(f *Flow, protocol uint32, b []byte, length uint32) bool {
 	f.Source, f.Destination, f.Protocol, f.Bytes = p.Src, p.Dst, p.Protocol, uint64(p.Length)
 	f.SourcePort, f.DestinationPort = capture.FlowPorts(&p)
 	f.TCPFlags, f.Fragment, f.FragmentKnown = uint8(p.TCPFlags), p.Fragment, true
+	f.Unknown = capture.Unknown(&p)
 	return true
 }

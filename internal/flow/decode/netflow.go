@@ -1,190 +1,234 @@
 package decode
 
 import (
-	"bytes"
+	"cmp"
 	"encoding/binary"
 	"errors"
 	"fmt"
 	"net/netip"
 	"strings"
-
-	"github.com/netsampler/goflow2/v2/decoders/netflow"
-	"github.com/netsampler/goflow2/v2/decoders/netflowlegacy"
+	"time"
 )
 
-// netflow5 reads NetFlow v5, whose header of 24 octets is followed by records of 48.
+// netflow5 reads NetFlow v5 (Cisco, "NetFlow Export Datagram Format", tables B-3 and B-4).
 func (d *Decoder) netflow5(e *exporter, b []byte) error {
-	var p netflowlegacy.PacketNetFlowV5
-	if err := netflowlegacy.DecodeMessageVersion(bytes.NewBuffer(b), &p); err != nil {
-		return fmt.Errorf("cannot read NetFlow v5: %w", err)
+	const headerSize, recordSize = 24, 48
+	if len(b) < headerSize {
+		return fmt.Errorf("cannot read NetFlow v5: %w", errShort)
 	}
-	d.clock(e, p.UnixSecs, p.SysUptime)
-	whole := min(len(p.Records), (len(b)-24)/48)
-	d.follow(e, streamKey{5, uint32(p.EngineType)<<8 | uint32(p.EngineId)}, whole)
-	for i := range p.Records[:whole] {
-		r := &p.Records[i]
-		t := times{start: timestamp{sinceBoot, int64(r.First)}, end: timestamp{sinceBoot, int64(r.Last)}}
-		duration, age := t.resolve(e.sent)
-		d.emit(e, &Flow{
-			Duration: duration, Age: age,
-			Source: ipv4(uint32(r.SrcAddr)), Destination: ipv4(uint32(r.DstAddr)), Protocol: r.Proto, TCPFlags: r.TCPFlags,
-			SourcePort: r.SrcPort, DestinationPort: r.DstPort, Input: uint32(r.Input), Output: uint32(r.Output),
-			Packets: uint64(r.DPkts), Bytes: uint64(r.DOctets), Rate: uint64(p.SamplingInterval & 0x3fff), // above is the mode
-		})
+	announced := int(be16(b[2:]))
+	whole := min(announced, (len(b)-headerSize)/recordSize)
+	engine := uint32(be16(b[20:]))
+	rate := samplingRate{oneIn: uint64(be16(b[22:]) & 0x3fff)} // above is the mode
+	d.clock(e, be32(b[8:]), be32(b[4:]))
+	d.follow(e, streamKey{5, engine}, whole, whole)
+	for i := range whole {
+		r := b[headerSize+i*recordSize:][:recordSize]
+		f := &d.current
+		*f = Flow{
+			Source: netip.AddrFrom4([4]byte(r)), Destination: netip.AddrFrom4([4]byte(r[4:])),
+			Input: uint32(be16(r[12:])), Output: uint32(be16(r[14:])),
+			Packets: uint64(be32(r[16:])), Bytes: uint64(be32(r[20:])),
+			SourcePort: be16(r[32:]), DestinationPort: be16(r[34:]), TCPFlags: r[37], Protocol: r[38],
+		}
+		t := times{start: timestamp{sinceBoot, int64(be32(r[24:]))}, end: timestamp{sinceBoot, int64(be32(r[28:]))}}
+		f.Duration, f.Age = t.resolve(e.sent)
+		d.bound(e, f, &t, uint64(engine)<<8|uint64(r[39]))
+		d.mark(e, f)
+		d.emit(e, f, rate)
 	}
-	if whole < len(p.Records) {
-		return fmt.Errorf("cannot read all of NetFlow v5: %d of %d flows are there", whole, len(p.Records))
+	if whole < announced {
+		return fmt.Errorf("cannot read all of NetFlow v5: %d of %d flows are there", whole, announced)
 	}
 	return nil
 }
 
-func ipv4(a uint32) netip.Addr {
-	return netip.AddrFrom4([4]byte(binary.BigEndian.AppendUint32(nil, a)))
+func be16(b []byte) uint16 { return binary.BigEndian.Uint16(b) }
+func be32(b []byte) uint32 { return binary.BigEndian.Uint32(b) }
+
+// firstDataSet is the lowest ID of a template, and so of a set of records.
+const firstDataSet = 256
+
+// dataSet is records with their template.
+type dataSet struct {
+	key      templateKey
+	template *template
+	records  []byte
+	sent     exportTime
 }
 
-// templated reads NetFlow v9 and IPFIX. Whole says that no flow of the datagram waits for its template.
+// templated reads NetFlow v9 (RFC 3954) and IPFIX (RFC 7011). Whole says that no flow of the datagram waits for its template.
 func (d *Decoder) templated(e *exporter, b []byte) (whole bool, err error) {
-	var v9 netflow.NFv9Packet
-	var fix netflow.IPFIXPacket
-	e.templates.now = d.now
-	err = netflow.DecodeMessageVersion(bytes.NewBuffer(unpadded(b)), &e.templates, &v9, &fix)
-	version, domain, seconds, sets := uint16(9), v9.SourceId, v9.UnixSeconds, v9.FlowSets
-	if fix.Version == 10 {
-		version, domain, seconds, sets = 10, fix.ObservationDomainId, fix.ExportTime, fix.FlowSets
+	s := session{version: be16(b), port: d.in.From.Port()}
+	switch {
+	case s.version == 10:
+		s.domain = be32(b[12:])
+		d.clock(e, be32(b[4:]), 0)
+		b = b[16:max(16, min(len(b), int(be16(b[2:]))))]
+	case len(b) < 20:
+		return false, fmt.Errorf("cannot read NetFlow v9: %w", errShort)
+	default:
+		s.domain = be32(b[16:])
+		d.clock(e, be32(b[8:]), be32(b[4:]))
+		b = b[20:]
 	}
-	if isMissing(err) {
-		err = nil
+	defined, complete, err := d.split(e, s, b)
+	records := 0
+	for _, set := range d.sets {
+		records += set.template.count(set.records)
 	}
-	d.clock(e, seconds, v9.SystemUptime)
-	whole = true
-	numbered := 0
-	for _, set := range sets {
-		switch set := set.(type) {
-		case netflow.RawFlowSet:
-			d.wait(e, templateKey{version, domain, set.Id}, set.Records)
-			whole = false
-		case netflow.DataFlowSet:
-			numbered += len(set.Records)
-		case netflow.OptionsDataFlowSet:
-			numbered += len(set.Records)
+	switch key := (streamKey{s.version, s.domain}); {
+	case s.version == 9:
+		d.follow(e, key, 1, records)
+	case complete && err == nil:
+		d.follow(e, key, records, records)
+	default:
+		e.skip(key)
+	}
+	sets := d.sets
+	if defined && len(e.waiting) > 0 { // also those of this datagram, if the template follows the data
+		sets = append(d.arrived(e), sets...)
+	}
+	// Options come first: they may have the sampling rate of the flows before them.
+	for i := range sets {
+		if sets[i].template.options {
+			err = cmp.Or(err, d.readSet(e, &sets[i]))
 		}
 	}
-	switch key := (streamKey{version, domain}); {
-	case version == 9:
-		d.follow(e, key, 1)
-	case whole && err == nil:
-		d.follow(e, key, numbered)
-	default: // the records cannot be counted, so the next number is not known
-		delete(e.streams, key)
-	}
-	late := d.come(e) // of this datagram, too, if the template follows the data
-	for _, set := range sets {
-		d.options(e, domain, set)
-	}
-	for _, w := range late {
-		set, bad := w.read(e.templates.known[w.template].record)
-		err = errors.Join(err, bad)
-		d.options(e, w.template.domain, set)
-		err = errors.Join(err, d.data(e, w.template, set))
-	}
-	for _, set := range sets {
-		if data, ok := set.(netflow.DataFlowSet); ok {
-			err = errors.Join(err, d.data(e, templateKey{version, domain, data.Id}, set))
+	for i := range sets {
+		if !sets[i].template.options {
+			err = cmp.Or(err, d.readSet(e, &sets[i]))
 		}
 	}
+	clear(d.sets)
 	if err != nil {
 		return false, fmt.Errorf("cannot read all of a datagram: %w", err)
 	}
-	return whole || len(e.waiting) == 0, nil
+	return complete || len(e.waiting) == 0, nil
 }
 
-// unpadded removes zeros after the last set, which Cisco ACI sends.
-func unpadded(b []byte) []byte {
-	ipfix, end := b[1] == 10, 20
-	if ipfix {
-		end = 16
+// split reads the templates of a message, and puts its records into d.sets. Complete says that none of them lacks its template.
+func (d *Decoder) split(e *exporter, s session, b []byte) (defined, complete bool, err error) {
+	templateSet := uint16(0) // the next ID is that of options templates
+	if s.version == 10 {
+		templateSet = 2
 	}
-	for end+4 <= len(b) && binary.BigEndian.Uint16(b[end+2:]) >= 4 {
-		end += int(binary.BigEndian.Uint16(b[end+2:]))
-	}
-	if end >= len(b) || len(bytes.TrimLeft(b[end:], "\x00")) > 0 {
-		return b
-	}
-	if ipfix {
-		b = bytes.Clone(b)
-		binary.BigEndian.PutUint16(b[2:], uint16(end))
-	}
-	return b[:end]
-}
-
-// options reads sampling rates and names of interfaces.
-func (d *Decoder) options(e *exporter, domain uint32, set any) {
-	o, _ := set.(netflow.OptionsDataFlowSet)
-	for _, r := range o.Records {
-		var s sampling
-		var index uint64
-		var name string
-		for _, f := range r.ScopesValues {
-			b, _ := f.Value.([]byte)
-			// In NetFlow v9 scopes have types of their own, of which 2 is an interface (RFC 3954 section 6.1).
-			if f.Type == scopeInterface || f.Type == netflow.IPFIX_FIELD_ingressInterface {
-				index = number(b)
-			}
-			s.read(f.Type, b)
+	d.sets = d.sets[:0]
+	complete = true
+	for len(b) >= 4 {
+		id := be16(b)
+		length := int(be16(b[2:]))
+		if id == 0 && length == 0 { // Cisco ACI pads its datagrams with zeros
+			break
 		}
-		for _, f := range r.OptionsValues {
-			b, _ := f.Value.([]byte)
-			switch {
-			case f.PenProvided:
-			case f.Type == netflow.IPFIX_FIELD_interfaceName, f.Type == netflow.IPFIX_FIELD_interfaceDescription && name == "":
-				name = strings.ToValidUTF8(strings.TrimRight(string(b), "\x00 "), "") // IOS XR sends only what is called a description
-			case f.Type == netflow.IPFIX_FIELD_ingressInterface:
-				index = number(b)
-			default:
-				s.read(f.Type, b)
+		if length < 4 || length > len(b) {
+			return defined, false, fmt.Errorf("set %d has a length of %d, and %d octets are left", id, length, len(b))
+		}
+		body := b[4:length]
+		b = b[length:]
+		switch {
+		case id == templateSet, id == templateSet+1:
+			err = cmp.Or(err, d.define(e, s, id != templateSet, body))
+			defined = true
+		case id < firstDataSet:
+			err = cmp.Or(err, fmt.Errorf("set %d is of no known kind", id))
+		default:
+			key := templateKey{s, id}
+			if t := e.template(key, body); t != nil {
+				d.sets = append(d.sets, dataSet{key, t, body, e.sent})
+			} else {
+				d.wait(e, key, body)
+				complete = false
 			}
 		}
-		d.learn(e, domain, &s)
-		if _, known := e.interfaces[uint32(index)]; index > 0 && index < 1<<32 && name != "" && len(name) <= 64 && (known || len(e.interfaces) < maxInterfaces) {
-			e.interfaces[uint32(index)] = name
-		}
 	}
+	return defined, complete, err
 }
 
-// scopeInterface is the type of a scope.
-const scopeInterface = 2
+var errRecordCut = errors.New("a record is cut off")
 
-// maxInterfaces bounds the names that are kept of an exporter.
-const maxInterfaces = 8192
-
-// data reads the flows of a set.
-func (d *Decoder) data(e *exporter, key templateKey, set any) error {
-	data, _ := set.(netflow.DataFlowSet)
-	if len(data.Records) == 0 {
-		return nil
-	}
-	template, _ := e.templates.known[key].record.(netflow.TemplateRecord)
-	var cut int
-	var r record // escapes, so it is allocated once
-	for _, values := range data.Records {
-		r = record{}
-		if !r.read(values.Values, template.Fields) {
-			cut++
-			continue
+// readSet reads the records of a set. What is shorter than a record is padding.
+func (d *Decoder) readSet(e *exporter, set *dataSet) error {
+	r := &d.record
+	for b := set.records; len(b) >= set.template.least; {
+		var whole bool
+		if b, whole = r.read(set.template, b); !whole {
+			return errRecordCut
 		}
-		rate := r.sampling.oneIn()
-		if rate == 0 {
-			rate = e.rate(key.domain, r.sampling.id)
+		if set.template.options {
+			d.options(e, set, r)
+		} else {
+			d.flows(e, set, r)
 		}
-		r.flow.Domain = key.domain
-		r.flow.Duration, r.flow.Age = r.times.resolve(e.sent)
-		r.finish()
-		r.flow.Rate, r.back.Rate = rate, rate
-		d.emit(e, &r.flow)
-		d.emit(e, &r.back)
-	}
-	if cut > 0 {
-		return fmt.Errorf("%d records are cut off", cut)
 	}
 	return nil
+}
+
+// options reads sampling rates, timeouts and names of interfaces.
+func (d *Decoder) options(e *exporter, set *dataSet, r *record) {
+	d.learnRate(e, set, r)
+	if r.present.has(slotActiveTimeout) {
+		e.setTimeouts(set.template, seconds(r.values[slotActiveTimeout]), seconds(r.values[slotInactiveTimeout]))
+	}
+	name := r.name
+	if len(name) == 0 || name[0] == 0 {
+		name = r.description // IOS XR sends only that
+	}
+	if index := r.values[slotInput]; index > 0 && index < 1<<32 && len(name) > 0 {
+		d.setName(e, uint32(index), strings.ToValidUTF8(strings.TrimRight(string(name), "\x00 "), ""))
+	}
+}
+
+func seconds(n uint64) time.Duration { return time.Duration(min(n, 1<<16)) * time.Second }
+
+// setTimeouts notes the timeouts in an options record. The exporter's are the longest that any of its templates has brought.
+func (e *exporter) setTimeouts(t *template, active, inactive time.Duration) {
+	if t.active == active && t.inactive == inactive {
+		return
+	}
+	t.active = active
+	t.inactive = inactive
+	e.active = 0
+	e.inactive = 0
+	for _, other := range e.templates {
+		e.active = max(e.active, other.active)
+		e.inactive = max(e.inactive, other.inactive)
+	}
+}
+
+// flows hands on both directions of a record.
+func (d *Decoder) flows(e *exporter, set *dataSet, r *record) {
+	f := &d.current
+	exact := r.forward(f)
+	f.Domain = set.key.domain
+	f.Duration, f.Age = r.times.resolve(set.sent)
+	rate := r.rate()
+	if rate.oneIn == 0 {
+		rate = e.rate(set.key, r.values[slotSampler], f)
+	}
+	var back Flow
+	twoWay := r.backward(f, &back)
+	// Exporters keep flows apart by more than addresses and ports.
+	extra := uint64(set.key.id)<<32 | r.values[slotVLAN]<<8&0xffffff00 | r.values[slotClass]&0xff
+	d.direction(e, r, extra, rate, exact)
+	if twoWay {
+		*f = back
+		d.direction(e, r, ^extra, rate, false)
+	}
+}
+
+// direction hands on d.current. Exact says that it was read from a packet's header.
+func (d *Decoder) direction(e *exporter, r *record, extra uint64, rate samplingRate, exact bool) {
+	f := &d.current
+	if exact {
+		d.emit(e, f, rate)
+		return
+	}
+	if r.counters() == totalCounters {
+		d.difference(e, f, r, extra)
+	} else {
+		d.bound(e, f, &r.times, extra)
+	}
+	d.mark(e, f)
+	d.emit(e, f, rate)
 }

@@ -4,172 +4,254 @@ import (
 	"cmp"
 	"net/netip"
 
-	"github.com/netsampler/goflow2/v2/decoders/netflow"
-
 	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/internal/flow/unknown"
 )
 
-// reverse is the enterprise number of the other direction of a flow (RFC 5103 section 6.1).
-const reverse = 29305
+const icmp, tcp, udp, icmpv6 = 1, 6, 17, 58
 
-// record is what one record of NetFlow v9 or IPFIX says.
+// record is one record of NetFlow v9 or IPFIX. Its slices point into the datagram.
 type record struct {
-	flow Flow
-	back Flow // the other direction, where a record has both
-	// sums since the flow began, from exporters that tell no others
-	totalBytes, totalPackets      uint64
-	icmp                          bool
-	frame                         []byte
-	sampling                      sampling
-	times                         times
-	physicalInput, physicalOutput uint32
-	fragmentFlags                 uint8
-	fragmentOffset                uint16
-	hasFlags, hasOffset           bool
-	icmpTypeCode                  uint16 // from separate fields
+	present             slots
+	values              [numbers]uint64
+	source, destination netip.Addr
+	times               times
+	frame, ipHeader     []byte
+	name, description   []byte
 }
 
-// read reports whether the record is whole: goflow2 shortens the last fields of one that is cut off.
-func (r *record) read(values []netflow.DataField, fields []netflow.Field) bool {
-	if len(values) != len(fields) {
-		return false
-	}
-	for i := range values {
-		f := &values[i]
-		b, _ := f.Value.([]byte)
-		if fields[i].Length != variable && len(b) != int(fields[i].Length) {
-			return false
+// read fills in the record from the beginning of b, and returns what follows. Where a slot has several fields, the first that is not
+// zero counts: exporters fill those of the other family or protocol with zeros.
+func (r *record) read(t *template, b []byte) (rest []byte, whole bool) {
+	*r = record{present: t.present}
+	for _, f := range t.fields {
+		length := int(f.length)
+		if f.length == variable {
+			length, b = variableLength(b)
 		}
-		switch {
-		case f.PenProvided && f.Pen == reverse:
-			r.counts(&r.back, f.Type, b)
-		case f.PenProvided:
-		case r.key(f.Type, b), r.counts(&r.flow, f.Type, b), r.times.read(f.Type, b), r.detail(f.Type, b):
+		if length > len(b) {
+			return nil, false
+		}
+		value := b[:length]
+		b = b[length:]
+		switch f.slot {
+		case ignored:
+		case slotSource:
+			setAddress(&r.source, value)
+		case slotDestination:
+			setAddress(&r.destination, value)
+		case slotTime:
+			r.times.read(f.element, value)
+		case slotFrame:
+			r.frame = value
+		case slotIPHeader:
+			r.ipHeader = value
+		case slotName:
+			r.name = value
+		case slotDescription:
+			r.description = value
 		default:
-			r.sampling.read(f.Type, b)
+			if r.values[f.slot] == 0 {
+				r.values[f.slot] = number(value)
+			}
 		}
 	}
-	return true
+	return b, true
 }
 
-// variable is the length of a field in a template that stands before each value (RFC 7011 section 7).
-const variable = 0xffff
+// variableLength reads the length that stands before a value (RFC 7011 section 7). If it is cut off, it exceeds the rest.
+func variableLength(b []byte) (length int, rest []byte) {
+	switch {
+	case len(b) >= 1 && b[0] < 255:
+		return int(b[0]), b[1:]
+	case len(b) >= 3:
+		return int(be16(b[1:])), b[3:]
+	default:
+		return 1, nil
+	}
+}
 
-// key reads what tells flows apart.
-func (r *record) key(field uint16, b []byte) bool {
-	switch f := &r.flow; field {
-	case netflow.IPFIX_FIELD_sourceIPv4Address, netflow.IPFIX_FIELD_sourceIPv6Address:
-		setAddress(&f.Source, b)
-	case netflow.IPFIX_FIELD_destinationIPv4Address, netflow.IPFIX_FIELD_destinationIPv6Address:
-		setAddress(&f.Destination, b)
-	case netflow.IPFIX_FIELD_protocolIdentifier:
-		f.Protocol = uint8(number(b))
-	case netflow.IPFIX_FIELD_sourceTransportPort, netflow.IPFIX_FIELD_udpSourcePort, netflow.IPFIX_FIELD_tcpSourcePort:
-		f.SourcePort = uint16(number(b))
-	case netflow.IPFIX_FIELD_destinationTransportPort, netflow.IPFIX_FIELD_udpDestinationPort, netflow.IPFIX_FIELD_tcpDestinationPort:
-		if !r.icmp {
-			f.DestinationPort = uint16(number(b))
+// count returns how many whole records a set has.
+func (t *template) count(b []byte) (n int) {
+	if t.fixed {
+		return len(b) / t.least
+	}
+	for ; len(b) >= t.least; n++ {
+		for _, f := range t.fields {
+			length := int(f.length)
+			if f.length == variable {
+				length, b = variableLength(b)
+			}
+			if length > len(b) {
+				return n
+			}
+			b = b[length:]
 		}
-	case netflow.IPFIX_FIELD_icmpTypeCodeIPv4, netflow.IPFIX_FIELD_icmpTypeCodeIPv6:
-		if n := number(b); n != 0 { // 0 stands there in flows of other protocols, too
-			f.DestinationPort, r.icmp = uint16(n), true
-		}
-	case netflow.IPFIX_FIELD_ingressInterface:
-		f.Input = uint32(number(b))
-	case netflow.IPFIX_FIELD_egressInterface:
-		f.Output = uint32(number(b))
-	case netflow.IPFIX_FIELD_dataLinkFrameSection:
-		r.frame = b
-	default:
-		return false
 	}
-	return true
+	return n
 }
 
-// detail reads optional fields (RFC 5102; forwardingStatus: RFC 7270 section 4.12).
-func (r *record) detail(field uint16, b []byte) bool {
-	switch n := number(b); field {
-	case netflow.IPFIX_FIELD_ingressPhysicalInterface:
-		r.physicalInput = uint32(n)
-	case netflow.IPFIX_FIELD_egressPhysicalInterface:
-		r.physicalOutput = uint32(n)
-	case netflow.IPFIX_FIELD_flowDirection:
-		r.flow.Egress = n == 1
-	case netflow.IPFIX_FIELD_forwardingStatus:
-		r.flow.Forwarded, r.flow.Dropped = n>>6&3 == 1, n>>6&3 == 2
-	case netflow.IPFIX_FIELD_fragmentFlags:
-		r.fragmentFlags, r.hasFlags = uint8(n), true
-	case netflow.IPFIX_FIELD_fragmentOffset:
-		r.fragmentOffset, r.hasOffset = uint16(n)&0x1fff, true
-	case netflow.IPFIX_FIELD_icmpTypeIPv4, netflow.IPFIX_FIELD_icmpTypeIPv6:
-		r.icmpTypeCode |= uint16(n) << 8
-	case netflow.IPFIX_FIELD_icmpCodeIPv4, netflow.IPFIX_FIELD_icmpCodeIPv6:
-		r.icmpTypeCode |= uint16(n) & 0xff
-	default:
-		return false
+// number is an unsigned integer of up to 8 octets (RFC 7011 section 6.2).
+func number(b []byte) uint64 {
+	switch {
+	case len(b) == 4:
+		return uint64(be32(b))
+	case len(b) == 8:
+		return uint64(be32(b))<<32 | uint64(be32(b[4:]))
+	case len(b) > 8:
+		return 0
 	}
-	return true
+	var n uint64
+	for _, c := range b {
+		n = n<<8 | uint64(c)
+	}
+	return n
 }
 
-// fragment sets the flow's fragment bits. Without an offset, TCP and UDP without ports are non-initial fragments.
-func (r *record) fragment() {
-	f, offset := &r.flow, r.fragmentOffset
-	if !r.hasFlags && offset == 0 {
-		return
-	}
-	if !r.hasOffset && (f.Protocol == 6 || f.Protocol == 17) && f.SourcePort == 0 && f.DestinationPort == 0 {
-		offset = 1
-	}
-	f.Fragment = flowspec.FragmentBits(r.fragmentFlags&0x40 != 0 && f.Source.Is4(), r.fragmentFlags&0x20 != 0 || !r.hasFlags, offset)
-	f.FragmentKnown = true
-}
-
-// counts reads how much one direction had.
-func (r *record) counts(f *Flow, field uint16, b []byte) bool {
-	switch field {
-	case netflow.IPFIX_FIELD_octetDeltaCount, netflow.IPFIX_FIELD_initiatorOctets:
-		f.Bytes = number(b)
-	case netflow.IPFIX_FIELD_packetDeltaCount, netflow.IPFIX_FIELD_initiatorPackets:
-		f.Packets = number(b)
-	case netflow.IPFIX_FIELD_responderOctets:
-		r.back.Bytes = number(b)
-	case netflow.IPFIX_FIELD_responderPackets:
-		r.back.Packets = number(b)
-	case netflow.IPFIX_FIELD_octetTotalCount:
-		r.totalBytes = number(b)
-	case netflow.IPFIX_FIELD_packetTotalCount:
-		r.totalPackets = number(b)
-	case netflow.IPFIX_FIELD_tcpControlBits:
-		f.TCPFlags = uint8(number(b))
-	default:
-		return false
-	}
-	return true
-}
-
-// finish puts together what stood in several fields.
-func (r *record) finish() {
-	f := &r.flow
-	f.Input, f.Output = cmp.Or(f.Input, r.physicalInput), cmp.Or(f.Output, r.physicalOutput)
-	if f.Protocol == 1 || f.Protocol == 58 {
-		f.DestinationPort = cmp.Or(r.icmpTypeCode, f.DestinationPort)
-	}
-	r.fragment()
-	if r.frame != nil && !f.Source.IsValid() && readFrame(f, etherFrame, r.frame, uint32(len(r.frame))) {
-		f.Packets = max(f.Packets, 1) // the frame is one
-	}
-	if f.Bytes == 0 && f.Packets == 0 && r.back.Bytes == 0 {
-		f.Bytes, f.Packets = r.totalBytes, r.totalPackets
-	}
-	b := &r.back
-	b.Duration, b.Age, b.Domain = f.Duration, f.Age, f.Domain
-	b.Source, b.Destination, b.Protocol, b.Input, b.Output = f.Destination, f.Source, f.Protocol, f.Output, f.Input
-	b.SourcePort, b.DestinationPort = f.DestinationPort, f.SourcePort
-}
-
-// setAddress takes an address unless there is a better one: exporters fill the fields of the other family with zeros.
 func setAddress(to *netip.Addr, b []byte) {
 	if a, ok := netip.AddrFromSlice(b); ok && (!to.IsValid() || to.IsUnspecified()) {
 		*to = a.Unmap()
 	}
+}
+
+// counters says which of its counters a record is read by.
+type counters uint8
+
+const (
+	deltaCounters      counters = iota
+	connectionCounters          // of initiator and responder, as from a Cisco ASA
+	totalCounters               // since the flow began
+	postCounters                // after the exporter has treated the packets
+)
+
+func (r *record) counters() counters {
+	has := r.present.has
+	switch {
+	case has(slotInitiatorBytes) && (has(slotInitiatorPackets) || !has(slotBytes)):
+		return connectionCounters
+	case has(slotBytes) || has(slotPackets):
+		return deltaCounters
+	case has(slotTotalBytes) || has(slotTotalPackets):
+		return totalCounters
+	default:
+		return postCounters
+	}
+}
+
+// forward sets f to the record's own direction, and reports whether it was read from a packet's header.
+func (r *record) forward(f *Flow) (exact bool) {
+	v := &r.values
+	const forwarded, dropped = 1, 2 // RFC 7270 section 4.12
+	status := v[slotForwarding] >> 6 & 3
+	*f = Flow{
+		Input: uint32(cmp.Or(v[slotInput], v[slotPhysicalInput])), Output: uint32(cmp.Or(v[slotOutput], v[slotPhysicalOutput])),
+		Egress: v[slotDirection] == 1, Forwarded: status == forwarded, Dropped: status == dropped,
+	}
+	if !r.source.IsValid() {
+		length := uint32(v[slotFrameLength])
+		if !readFrame(f, etherFrame, r.frame, length) && !readFrame(f, ipv4Frame, r.ipHeader, 0) {
+			return false
+		}
+		f.Packets = max(v[slotPackets], 1)
+		f.Bytes *= f.Packets
+		return true
+	}
+	f.Source = r.source
+	f.Destination = r.destination
+	r.transport(f)
+	r.fragment(f)
+	switch r.counters() {
+	case deltaCounters:
+		f.setCounts(v[slotPackets], v[slotBytes])
+	case totalCounters:
+		f.setCounts(v[slotTotalPackets], v[slotTotalBytes])
+	case postCounters:
+		f.setCounts(v[slotPostPackets], v[slotPostBytes])
+	case connectionCounters:
+		f.setCounts(cmp.Or(v[slotInitiatorPackets], v[slotPackets]), v[slotInitiatorBytes])
+		f.Unknown |= unknown.Length // IANA defines initiatorOctets as the payload of layer 4
+	}
+	return false
+}
+
+func (f *Flow) setCounts(packets, bytes uint64) {
+	f.Packets = packets
+	f.Bytes = bytes
+}
+
+// transport sets the protocol, ports and flags, or marks them as unknown.
+func (r *record) transport(f *Flow) {
+	v := &r.values
+	has := r.present.has
+	f.Protocol = uint8(v[slotProtocol])
+	f.SourcePort = uint16(v[slotSourcePort])
+	f.DestinationPort = uint16(v[slotDestinationPort])
+	f.TCPFlags = uint8(v[slotTCPFlags])
+	switch {
+	case !has(slotProtocol):
+		f.Unknown = unknown.Protocol | unknown.Ports | unknown.TCPFlags
+	case f.Protocol == icmp || f.Protocol == icmpv6:
+		separate := v[slotICMPType]<<8 | v[slotICMPCode]&0xff
+		f.DestinationPort = uint16(cmp.Or(separate, v[slotICMP], v[slotDestinationPort]))
+	case f.Protocol != tcp && f.Protocol != udp:
+	case !has(slotSourcePort) || !has(slotDestinationPort):
+		f.Unknown = unknown.Ports
+	}
+	if f.Protocol == tcp && !has(slotTCPFlags) {
+		f.Unknown |= unknown.TCPFlags
+	}
+}
+
+// fragment sets the flow's fragment bits. Without an offset, TCP and UDP without ports are non-initial fragments.
+func (r *record) fragment(f *Flow) {
+	const dontFragment, moreFragments = 0x40, 0x20 // RFC 5102 section 5.4.25
+	hasFlags := r.present.has(slotFragmentFlags)
+	flags := r.values[slotFragmentFlags]
+	offset := uint16(r.values[slotFragmentOffset]) & 0x1fff
+	if !hasFlags && offset == 0 {
+		return
+	}
+	portless := (f.Protocol == tcp || f.Protocol == udp) && f.SourcePort == 0 && f.DestinationPort == 0
+	if portless && !r.present.has(slotFragmentOffset) && !f.Unknown.Has(unknown.Ports) {
+		offset = 1
+	}
+	f.Fragment = flowspec.FragmentBits(flags&dontFragment != 0 && f.Source.Is4(), flags&moreFragments != 0 || !hasFlags, offset)
+	f.FragmentKnown = true
+}
+
+// backward sets back to the other direction of a biflow (RFC 5103), and reports whether that has traffic. Flags, ICMP type, fragment
+// bits and forwarding status of the forward direction say nothing about it.
+func (r *record) backward(f, back *Flow) bool {
+	v := &r.values
+	var packets, bytes uint64
+	switch r.counters() {
+	case connectionCounters:
+		packets = v[slotResponderPackets]
+		bytes = v[slotResponderBytes]
+	case totalCounters:
+		packets = v[slotReverseTotalPackets]
+		bytes = v[slotReverseTotalBytes]
+	default:
+		packets = v[slotReversePackets]
+		bytes = v[slotReverseBytes]
+	}
+	if packets == 0 && bytes == 0 {
+		return false
+	}
+	*back = Flow{
+		Source: f.Destination, Destination: f.Source, Protocol: f.Protocol, TCPFlags: uint8(v[slotReverseTCPFlags]),
+		SourcePort: f.DestinationPort, DestinationPort: f.SourcePort, Input: f.Output, Output: f.Input,
+		Packets: packets, Bytes: bytes, Duration: f.Duration, Age: f.Age, Domain: f.Domain, Unknown: f.Unknown &^ unknown.TCPFlags,
+	}
+	switch {
+	case f.Protocol == tcp && !r.present.has(slotReverseTCPFlags):
+		back.Unknown |= unknown.TCPFlags
+	case f.Protocol == icmp || f.Protocol == icmpv6:
+		back.SourcePort = 0
+		back.DestinationPort = uint16(v[slotReverseICMP])
+		if !r.present.has(slotReverseICMP) {
+			back.Unknown |= unknown.Ports
+		}
+	}
+	return true
 }

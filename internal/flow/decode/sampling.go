@@ -1,125 +1,219 @@
 package decode
 
 import (
+	"cmp"
 	"math"
-
-	"github.com/netsampler/goflow2/v2/decoders/netflow"
+	"slices"
 )
 
-// sampler is one of an exporter's, which has its own rate.
-type sampler struct {
-	domain uint32
-	id     uint64 // 0: that of the whole domain
+const (
+	// maxSamplers bounds the rates that are kept of an exporter.
+	maxSamplers = 4096
+	// samplerSize is about the memory of a rate, in octets.
+	samplerSize = 96
+	// maxRate is the highest sampling rate that is believed. RouterOS 6 sends its rate in the wrong byte order (akvorado's issue 417),
+	// which mostly gives a higher one.
+	maxRate = 1 << 24
+)
+
+// samplingRate is how an exporter chose what it reports.
+type samplingRate struct {
+	oneIn uint64 // 0: it does not say
+	flows bool   // it chose whole flows (RFC 7014), not packets
+	// pool is by how much an sFlow agent's sample pool shows the rate to be higher; 0: it does not.
+	pool float64
 }
 
-// maxSamplers bounds what is kept of an exporter.
-const maxSamplers = 4096
-
-// sampling is what a record says of how packets were chosen (RFC 5477 section 8.2).
-type sampling struct {
-	id               uint64
-	rate             uint64
-	interval, space  uint64 // of interval+space packets, interval are taken
-	size, population uint64 // of population packets, size are taken
-	probability      float64
-}
-
-func (s *sampling) read(field uint16, b []byte) {
-	switch field {
-	case netflow.IPFIX_FIELD_samplingInterval, netflow.IPFIX_FIELD_samplerRandomInterval:
-		s.rate = max(s.rate, number(b))
-	case netflow.IPFIX_FIELD_samplerId, netflow.IPFIX_FIELD_selectorId:
-		s.id = number(b)
-	case netflow.IPFIX_FIELD_samplingPacketInterval:
-		s.interval = number(b)
-	case netflow.IPFIX_FIELD_samplingPacketSpace:
-		s.space = number(b)
-	case netflow.IPFIX_FIELD_samplingSize:
-		s.size = number(b)
-	case netflow.IPFIX_FIELD_samplingPopulation:
-		s.population = number(b)
-	case netflow.IPFIX_FIELD_samplingProbability:
-		if len(b) == 8 {
-			s.probability = math.Float64frombits(number(b))
+// rate returns the sampling rate that a record states (RFC 5477 section 8.2). A formula counts only if all of its fields are there,
+// as in pmacct (src/nfacctd.c): IOS XR sends an interval of 1 without a space, beside its size and population.
+func (r *record) rate() samplingRate {
+	const anyRate = 1<<slotRate | 1<<slotInterval | 1<<slotSize | 1<<slotProbability | 1<<slotFlowInterval
+	if r.present&anyRate == 0 {
+		return samplingRate{}
+	}
+	v := &r.values
+	var systematic, probable uint64
+	if r.present.has(slotSpace) {
+		systematic = quotient(v[slotInterval]+v[slotSpace], v[slotInterval])
+	}
+	random := quotient(v[slotPopulation], v[slotSize])
+	if p := probability(v[slotProbability]); p > 1e-9 && p <= 1 {
+		probable = uint64(math.Round(1 / p))
+	}
+	const randomAlgorithm = 3 // n out of N
+	if v[slotAlgorithm] == randomAlgorithm && random > 0 {
+		systematic = 0
+	}
+	// ipt_NETFLOW sends its rate as the spacing (ipt_NETFLOW.c, samplingFlowSpacing).
+	ofFlows := quotient(v[slotFlowSpacing], v[slotFlowInterval])
+	rate := samplingRate{flows: r.present.has(slotFlowAlgorithm) || ofFlows > 0}
+	// Fields that do not apply are filled with values that mean 1.
+	for _, oneIn := range [...]uint64{systematic, random, probable, ofFlows, v[slotRate]} {
+		if rate.oneIn <= 1 {
+			rate.oneIn = max(rate.oneIn, oneIn)
 		}
 	}
+	return rate
 }
 
-// oneIn is the sampling rate; 0: the record does not say.
-func (s *sampling) oneIn() uint64 {
-	switch {
-	case s.interval > 0 && s.space < math.MaxUint32 && s.interval < math.MaxUint32:
-		return (s.interval + s.space + s.interval/2) / s.interval
-	case s.size > 0 && s.population >= s.size:
-		return (s.population + s.size/2) / s.size
-	case s.probability > 1e-9 && s.probability <= 1:
-		return uint64(math.Round(1 / s.probability))
-	case s.rate <= math.MaxUint32:
-		return s.rate
-	default:
+// quotient returns all/taken, rounded, or 0 if that is no sampling rate.
+func quotient(all, taken uint64) uint64 {
+	if taken == 0 || all < taken || all > math.MaxUint32 {
 		return 0
 	}
+	return (all + taken/2) / taken
 }
 
-// learn keeps a rate that options data tell.
-func (d *Decoder) learn(e *exporter, domain uint32, s *sampling) {
-	rate, key := s.oneIn(), sampler{domain, s.id}
-	before, known := e.rates[key]
-	if rate == 0 || before == rate || !known && len(e.rates) >= maxSamplers {
+// probability reads a float64, which may be sent as a float32 (RFC 7011 section 6.2).
+func probability(bits uint64) float64 {
+	if bits <= math.MaxUint32 {
+		return float64(math.Float32frombits(uint32(bits)))
+	}
+	return math.Float64frombits(bits)
+}
+
+// isIptNetflowSampler recognises the NetFlow v9 options of ipt_NETFLOW by their layout (ipt_NETFLOW.c, template_sampler). It samples
+// whole flows (its README, "sampler"), and NetFlow v9 has no field to say so. Routers send a longer interval, or a name as well.
+func (t *template) isIptNetflowSampler() bool {
+	return slices.Equal(t.fields, []field{{1, 4, ignored}, {48, 1, slotSampler}, {49, 1, ignored}, {50, 2, slotRate}})
+}
+
+// scope is what a sampling rate applies to (RFC 3954 section 6.1, RFC 7011 section 3.4.2.1), or what is known of a flow whose rate is
+// looked up. Zero stands for any.
+type scope struct {
+	session
+	sampler  uint64
+	link     uint32 // interface
+	lineCard uint32
+	template uint16
+}
+
+// sampler is a rate from options data, with the port that it came from.
+type sampler struct {
+	samplingRate
+	port uint16
+}
+
+// learnRate keeps the rate of an options record.
+func (d *Decoder) learnRate(e *exporter, set *dataSet, r *record) {
+	rate := r.rate()
+	if rate.oneIn == 0 {
 		return
 	}
-	e.rates[key] = rate
-	clear(e.guessed)
-	if known {
-		d.Counts.SamplingChanged++
-		d.log.Info("the exporter samples at another rate", "exporter", e.address, "domain", domain, "sampler", s.id, "before", before, "rate", rate)
+	rate.flows = rate.flows || set.template.isIptNetflowSampler()
+	v := &r.values
+	own := scope{set.key.session, v[slotSampler], uint32(cmp.Or(v[slotInput], v[slotOutput])), uint32(v[slotLineCard]), uint16(v[slotTemplate])}
+	shared := own
+	shared.port = 0
+	before, known := e.samplers[shared]
+	if earlier, kept := e.samplers[own]; kept && own != shared {
+		delete(e.samplers, own)
+		d.memory.release(samplerSize)
+		clear(e.rates)
+		d.logChange(e, own, earlier.oneIn, rate.oneIn)
+	} else if known {
+		d.logChange(e, own, before.oneIn, rate.oneIn)
+	}
+	if !known && !d.roomForSampler(e) {
+		return
+	}
+	e.samplers[shared] = sampler{rate, own.port}
+	e.ratePerLink = e.ratePerLink || own.link != 0
+	if before.samplingRate == rate {
+		return
+	}
+	clear(e.rates)
+	if known && before.port != own.port && before.port != 0 && d.roomForSampler(e) {
+		shared.port = before.port
+		e.samplers[shared] = before
 	}
 }
 
-// rate is that of a flow which does not have it itself. Where the flow names no sampler, or none is known by that name in its domain, it is
-// known only if all samplers that can be meant have the same rate: a guess would be a wrong figure.
-func (e *exporter) rate(domain uint32, id uint64) uint64 {
-	key := sampler{domain, id}
-	if r := e.rates[key]; r > 0 {
-		return r
+func (d *Decoder) roomForSampler(e *exporter) bool {
+	if len(e.samplers) < maxSamplers && d.memory.take(samplerSize) {
+		return true
 	}
-	r, known := e.guessed[key]
-	if known {
-		return r
+	if !e.samplersWarned {
+		e.samplersWarned = true
+		d.log.Warn("the exporter has too many sampling rates; further ones are ignored", "exporter", e.address, "limit", maxSamplers)
 	}
-	r, some := e.common(func(s sampler) bool { return s.domain == domain && (id == 0 || s.id == 0) })
-	if !some { // some tell the rate in one domain, and flows in another
-		r, _ = e.common(func(s sampler) bool { return id == 0 || s.id == 0 || s.id == id })
-	}
-	if len(e.guessed) >= maxSamplers {
-		clear(e.guessed)
-	}
-	e.guessed[key] = r
-	return r
+	return false
 }
 
-// common is the rate of the samplers that are meant; 0 if they differ.
-func (e *exporter) common(meant func(sampler) bool) (rate uint64, some bool) {
-	for s, r := range e.rates {
-		switch {
-		case !meant(s):
-		case some && r != rate:
-			return 0, true
-		default:
-			rate, some = r, true
+func (d *Decoder) logChange(e *exporter, s scope, before, rate uint64) {
+	if before == rate {
+		return
+	}
+	d.Counts.SamplingChanged++
+	if d.now.Sub(e.changeLogged) >= statusPeriod {
+		e.changeLogged = d.now
+		d.log.Info("the exporter samples at another rate",
+			"exporter", e.address, "domain", s.domain, "sampler", s.sampler, "interface", s.link, "before", before, "rate", rate)
+	}
+}
+
+// rate returns the rate of a flow that does not state its own.
+func (e *exporter) rate(key templateKey, sampler uint64, f *Flow) samplingRate {
+	if len(e.samplers) == 0 {
+		return samplingRate{}
+	}
+	flow := scope{session: key.session, sampler: sampler, template: key.id}
+	switch {
+	case e.ratePerLink && f.Egress:
+		flow.link = f.Output
+	case e.ratePerLink:
+		flow.link = f.Input
+	}
+	rate, cached := e.rates[flow]
+	if !cached {
+		rate = e.closestRate(flow)
+		// The cache stays in proportion to the samplers, whose memory is counted.
+		if len(e.rates) >= 16+4*len(e.samplers) {
+			clear(e.rates)
+		}
+		e.rates[flow] = rate
+	}
+	return rate
+}
+
+// closestRate returns the rate of the scopes that fit a flow best. If they differ there is none: a guess would be a wrong figure.
+func (e *exporter) closestRate(flow scope) (rate samplingRate) {
+	best := 0
+	for s, sampler := range e.samplers {
+		switch fit := s.fit(flow); {
+		case fit > best:
+			best = fit
+			rate = sampler.samplingRate
+		case fit == best && sampler.samplingRate != rate:
+			rate = samplingRate{}
 		}
 	}
-	return rate, some
+	return rate
 }
 
-// number is an unsigned integer of up to 8 octets (RFC 7011 section 6.2).
-func number(b []byte) uint64 {
-	if len(b) > 8 {
+// fit says how well a scope describes a flow; 0: it is that of other flows.
+func (s scope) fit(flow scope) int {
+	otherSampler := s.sampler != 0 && flow.sampler != 0 && s.sampler != flow.sampler
+	otherPort := s.port != 0 && s.port != flow.port
+	if otherSampler || otherPort {
 		return 0
 	}
-	var n uint64
-	for _, c := range b {
-		n = n<<8 | uint64(c)
+	sameLink := s.link == flow.link
+	sameTemplate := s.template == flow.template
+	fit := 1
+	for _, holds := range [...]bool{ // the weightiest first
+		(sameLink || s.link == 0) && (sameTemplate || s.template == 0),
+		s.version == flow.version,
+		s.domain == flow.domain, // IOS XE sends its samplers in another domain than its flows
+		s.sampler == flow.sampler,
+		sameLink,
+		sameTemplate,
+		s.port != 0,
+	} {
+		fit *= 2
+		if holds {
+			fit++
+		}
 	}
-	return n
+	return fit
 }

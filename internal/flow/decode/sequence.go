@@ -36,38 +36,76 @@ type streamKey struct {
 }
 
 type stream struct {
-	next   uint32
-	jumped time.Time
+	next    uint32
+	known   bool // next is
+	inOrder int  // datagrams that came exactly as expected, up to minInOrder
+	records int  // of the last datagram
+	jumped  time.Time
+	loss    Corrector
 }
 
 const (
 	maxStreams = 1024 // of an exporter
+	streamSize = 256  // about its memory in octets
 	// maxReordered is how far a sequence number may lag in a late datagram.
 	maxReordered = 1000
 	// maxGap is the longest gap that is taken for loss. A restart from a high number looks like a longer one.
 	maxGap = 1 << 20
 	// distrust is how long gaps are ignored after the numbers jumped further: several processes may share the stream.
 	distrust = time.Minute
+	// minInOrder is how many datagrams must have followed each other before a gap raises a weight. Until then the exporter may count
+	// something else, such as what it sends to all of its collectors.
+	minInOrder = 3
 )
 
-// follow sets d.delivery for a datagram that has n of what its sequence number counts.
-func (d *Decoder) follow(e *exporter, key streamKey, n int) {
-	d.delivery = Delivery{uint32(n), uint32(n)}
-	s, known := e.streams[key]
-	if !known && len(e.streams) >= maxStreams {
+// follow sets d.delivery and d.weight for a datagram that has n of what its sequence number counts, and so many records.
+func (d *Decoder) follow(e *exporter, key streamKey, n, records int) {
+	if d.in.Repeated {
 		return
 	}
-	next := d.sequence + uint32(n)
-	switch step := int32(next - s.next); {
-	case !known:
-	case step < -maxReordered || step > maxGap:
+	d.delivery = Delivery{uint32(n), uint32(n)}
+	s := e.streams[key]
+	if s == nil {
+		if len(e.streams) >= maxStreams || !d.memory.takeSpare(streamSize) {
+			return
+		}
+		s = &stream{}
+		e.streams[key] = s
+	}
+	sequence := Sequence(d.in.Data)
+	next := sequence + uint32(n)
+	step := int(int32(next - s.next))
+	// Against the RFCs, some exporters number all of their domains in one series, or count records in NetFlow v9.
+	oneSeries := step > n && e.lastStream != s && sequence == e.nextSequence
+	countsRecords := key.version == 9 && step > n && (step == records || step == s.records)
+	switch {
+	case !s.known, countsRecords:
+	case step < -maxReordered || step > maxGap || oneSeries:
 		s.jumped = d.now
 	case d.now.Sub(s.jumped) < distrust:
 	case step <= 0: // it was counted as sent with the gap that it left
-		d.delivery.Sent, next = 0, s.next
+		d.delivery.Sent = 0
+		next = s.next
 	default:
 		d.delivery.Sent = uint32(step)
+		if step == n {
+			s.inOrder = min(s.inOrder+1, minInOrder)
+		}
 	}
 	s.next = next
-	e.streams[key] = s
+	s.known = true
+	s.records = records
+	e.lastStream = s
+	e.nextSequence = sequence + uint32(n)
+	// Usable numbers show whose datagrams the socket dropped. Without them, all exporters are taken to lose the same share.
+	if s.inOrder >= minInOrder && d.now.Sub(s.jumped) >= distrust {
+		d.weight = s.loss.Add(d.now, float64(d.delivery.Sent), float64(n), d.in.Dropping)
+	}
+}
+
+// skip notes a datagram whose records cannot be counted, so that the next number is not known.
+func (e *exporter) skip(key streamKey) {
+	if s := e.streams[key]; s != nil {
+		s.known = false
+	}
 }

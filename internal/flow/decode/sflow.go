@@ -1,21 +1,32 @@
 package decode
 
 import (
-	"bytes"
-	"encoding/binary"
-	"errors"
+	"cmp"
 	"fmt"
 	"net/netip"
 
-	"github.com/netsampler/goflow2/v2/decoders/sflow"
+	"github.com/tidegate/tidegate/internal/flow/unknown"
 )
 
-// errShort says that a datagram ends too early.
-var errShort = errors.New("it is cut off")
+// The layouts are those of "sFlow Version 5" (sflow.org/sflow_version_5.txt), section 5.
+const (
+	flowSample, expandedFlowSample          = 1, 3
+	sampledHeader, sampledIPv4, sampledIPv6 = 1, 3, 4
+	// discarded is the format of an output interface that holds a drop reason.
+	discarded = 1
+)
+
+var errSampleCut = fmt.Errorf("cannot read a sample of sFlow: %w", errShort)
 
 // sflowAgent reads who samples, and returns what follows: the numbers of the agent's part, of the datagram, its uptime, how many samples there are.
 func sflowAgent(b []byte) (netip.Addr, []byte, error) {
-	length := map[uint32]int{1: 4, 2: 16}[binary.BigEndian.Uint32(b[4:])]
+	length := 0
+	switch be32(b[4:]) {
+	case 1:
+		length = 4
+	case 2:
+		length = 16
+	}
 	if length == 0 || len(b) < 8+length+16 {
 		return netip.Addr{}, nil, fmt.Errorf("cannot read sFlow: %w", errShort)
 	}
@@ -23,79 +34,79 @@ func sflowAgent(b []byte) (netip.Addr, []byte, error) {
 	return agent.Unmap(), b[8+length:], nil
 }
 
+// opaque splits off a sample or a record, which begins with its format and length.
+func opaque(b []byte) (format uint32, body, rest []byte, whole bool) {
+	if len(b) < 8 || uint64(be32(b[4:])) > uint64(len(b)-8) {
+		return 0, nil, nil, false
+	}
+	end := 8 + int(be32(b[4:]))
+	return be32(b), b[8:end], b[end:], true
+}
+
 // sflow reads the samples one by one, so that one that cannot be read costs no other.
 func (d *Decoder) sflow(e *exporter, b []byte) (err error) {
-	d.follow(e, streamKey{id: binary.BigEndian.Uint32(b)}, 1)
-	samples := binary.BigEndian.Uint32(b[12:])
+	subAgent := be32(b)
+	samples := be32(b[12:])
+	d.follow(e, streamKey{id: subAgent}, 1, 1)
 	b = b[16:]
 	for range samples {
-		if len(b) < 8 {
-			return errors.Join(err, fmt.Errorf("cannot read all of sFlow: %w", errShort))
+		format, body, rest, whole := opaque(b)
+		if !whole {
+			return fmt.Errorf("cannot read all of sFlow: %w", errShort)
 		}
-		h := sflow.SampleHeader{Format: binary.BigEndian.Uint32(b), Length: binary.BigEndian.Uint32(b[4:])}
-		b = b[8:]
-		if uint64(h.Length) > uint64(len(b)) {
-			return errors.Join(err, fmt.Errorf("cannot read all of sFlow: %w", errShort))
+		b = rest
+		if format == flowSample || format == expandedFlowSample { // others have counters or drop notifications
+			err = cmp.Or(err, d.sample(e, subAgent, format, body))
 		}
-		err = errors.Join(err, d.sample(e, &h, b[:h.Length]))
-		b = b[h.Length:]
 	}
 	return err
 }
 
-// sample reads one of packets; there are others, of counters.
-func (d *Decoder) sample(e *exporter, h *sflow.SampleHeader, b []byte) error {
-	// Where the number of records stands. goflow2 makes room for as many as are announced.
-	at := map[uint32]int{sflow.SAMPLE_FORMAT_FLOW: 28, sflow.SAMPLE_FORMAT_EXPANDED_FLOW: 40}[h.Format]
-	if at == 0 {
-		return nil
-	}
-	if len(b) < at+4 || uint64(binary.BigEndian.Uint32(b[at:])) > uint64(len(b)-at-4)/8 {
-		return fmt.Errorf("cannot read a sample of sFlow: %w", errShort)
-	}
-	sample, err := sflow.DecodeSample(h, bytes.NewBuffer(b))
-	var f Flow
-	var records []sflow.FlowRecord
-	switch s := sample.(type) {
-	case sflow.FlowSample:
-		records = s.Records
-		f = Flow{Rate: uint64(s.SamplingRate), Input: interfaceOf(s.Input>>30, s.Input&0x3fffffff), Output: interfaceOf(s.Output>>30, s.Output&0x3fffffff)}
-		f.Dropped = s.Output>>30 == discarded
-	case sflow.ExpandedFlowSample:
-		records = s.Records
-		f = Flow{Rate: uint64(s.SamplingRate), Input: interfaceOf(s.InputIfFormat, s.InputIfValue), Output: interfaceOf(s.OutputIfFormat, s.OutputIfValue)}
-		f.Dropped = s.OutputIfFormat == discarded
-	}
-	// The data source is the interface that took the sample.
-	f.Egress = h.SourceIdType == 0 && h.SourceIdValue == f.Output && f.Output != 0 && f.Output != f.Input
-	read := false
-	for _, r := range records {
-		switch p := r.Data.(type) {
-		case sflow.SampledHeader:
-			read = readFrame(&f, p.Protocol, p.HeaderData, p.FrameLength-min(p.FrameLength, p.Stripped)) || read
-		case sflow.SampledIPv4:
-			if !read {
-				read = sampledIP(&f, &p.SampledIPBase)
-			}
-		case sflow.SampledIPv6:
-			if !read {
-				read = sampledIP(&f, &p.SampledIPBase)
-			}
-		}
-		if _, whole := r.Data.(sflow.SampledHeader); read && whole {
-			break
-		}
-	}
-	if !read {
-		return err // of what is not IP nothing is kept
-	}
-	f.Packets = 1
-	d.emit(e, &f)
-	return nil
+// sampleHeader is what stands before the records of a flow sample.
+type sampleHeader struct {
+	sequence, sourceType, source uint32
+	rate, pool, drops            uint32
+	input, output                uint32 // 0: not known
+	dropped                      bool
+	records                      uint32
 }
 
-// discarded is the format of an output interface that holds a drop reason.
-const discarded = 1
+// read returns what follows the header, or nil if it is cut off.
+func (h *sampleHeader) read(format uint32, b []byte) []byte {
+	const index = 1<<30 - 1
+	var outputFormat uint32
+	switch {
+	case format == flowSample && len(b) >= 32:
+		h.sequence = be32(b)
+		h.sourceType = uint32(b[4])
+		h.source = be32(b[4:]) & 0xffffff
+		h.readCounts(b[8:])
+		h.input = interfaceOf(be32(b[20:])>>30, be32(b[20:])&index)
+		outputFormat = be32(b[24:]) >> 30
+		h.output = interfaceOf(outputFormat, be32(b[24:])&index)
+		b = b[28:]
+	case format == expandedFlowSample && len(b) >= 44:
+		h.sequence = be32(b)
+		h.sourceType = be32(b[4:])
+		h.source = be32(b[8:])
+		h.readCounts(b[12:])
+		h.input = interfaceOf(be32(b[24:]), be32(b[28:]))
+		outputFormat = be32(b[32:])
+		h.output = interfaceOf(outputFormat, be32(b[36:]))
+		b = b[40:]
+	default:
+		return nil
+	}
+	h.dropped = outputFormat == discarded
+	h.records = be32(b)
+	return b[4:]
+}
+
+func (h *sampleHeader) readCounts(b []byte) {
+	h.rate = be32(b)
+	h.pool = be32(b[4:])
+	h.drops = be32(b[8:])
+}
 
 // interfaceOf is the number of an interface: other formats tell why a packet was discarded, or how many interfaces it left by.
 func interfaceOf(format, value uint32) uint32 {
@@ -105,10 +116,86 @@ func interfaceOf(format, value uint32) uint32 {
 	return value
 }
 
-func sampledIP(f *Flow, p *sflow.SampledIPBase) bool {
-	f.Source, _ = netip.AddrFromSlice(p.SrcIP)
-	f.Destination, _ = netip.AddrFromSlice(p.DstIP)
-	f.Protocol, f.SourcePort, f.DestinationPort = uint8(p.Protocol), uint16(p.SrcPort), uint16(p.DstPort)
-	f.TCPFlags, f.Bytes = uint8(p.TcpFlags), uint64(p.Length)
-	return true
+// sample reads a flow sample.
+func (d *Decoder) sample(e *exporter, subAgent, format uint32, b []byte) (err error) {
+	var h sampleHeader
+	b = h.read(format, b)
+	if b == nil || uint64(h.records) > uint64(len(b))/8 {
+		return errSampleCut
+	}
+	f := &d.current
+	*f = Flow{Input: h.input, Output: h.output, Dropped: h.dropped, Packets: 1}
+	// The data source is the interface that took the sample.
+	f.Egress = h.sourceType == 0 && h.source == f.Output && f.Output != 0 && f.Output != f.Input
+	rate := samplingRate{oneIn: uint64(h.rate), pool: d.poolFactor(e, subAgent, &h)}
+	var summary []byte // the agent's own reading of the packet
+	exact := false
+	for range h.records {
+		format, body, rest, whole := opaque(b)
+		if !whole {
+			err = errSampleCut
+			break
+		}
+		b = rest
+		switch {
+		case format == sampledHeader && !exact && len(body) >= 16:
+			header := body[16:]
+			header = header[:min(uint64(len(header)), uint64(be32(body[12:])))]
+			length := be32(body[4:])
+			exact = readFrame(f, be32(body), header, length-min(length, be32(body[8:])))
+		case summary != nil:
+		case format == sampledIPv4 && len(body) >= ipv4Summary:
+			summary = body[:ipv4Summary]
+		case format == sampledIPv6 && len(body) >= ipv6Summary:
+			summary = body[:ipv6Summary]
+		}
+		if exact && f.Unknown == 0 {
+			break
+		}
+	}
+	switch {
+	case summary == nil && !exact:
+		return err // of what is not IP nothing is kept
+	case !exact:
+		readSummary(f, summary)
+		d.mark(e, f)
+	case summary != nil && f.Unknown != 0:
+		d.complete(e, f, summary)
+	}
+	d.emit(e, f, rate)
+	return nil
+}
+
+// The lengths of sampled_ipv4 and sampled_ipv6, without their last field.
+const ipv4Summary, ipv6Summary = 28, 52
+
+// readSummary fills in a flow from a sampled_ipv4 or sampled_ipv6.
+func readSummary(f *Flow, b []byte) {
+	size := (len(b) - 20) / 2 // of an address
+	f.Bytes = uint64(be32(b))
+	f.Protocol = uint8(be32(b[4:]))
+	f.Source, _ = netip.AddrFromSlice(b[8 : 8+size])
+	f.Destination, _ = netip.AddrFromSlice(b[8+size : 8+2*size])
+	b = b[8+2*size:]
+	f.SourcePort = uint16(be32(b))
+	f.DestinationPort = uint16(be32(b[4:]))
+	f.TCPFlags = uint8(be32(b[8:]))
+}
+
+// complete takes what a header that is cut off lacks from the agent's summary of the same packet.
+func (d *Decoder) complete(e *exporter, f *Flow, summary []byte) {
+	s := Flow{Input: f.Input, Output: f.Output, Egress: f.Egress, Packets: 1, Unknown: unknown.Length}
+	readSummary(&s, summary)
+	samePacket := s.Source == f.Source && s.Destination == f.Destination && (s.Protocol == f.Protocol || f.Unknown.Has(unknown.Protocol))
+	if !samePacket { // it describes a tunnel's payload
+		return
+	}
+	d.markFields(e, &s)
+	f.Protocol = s.Protocol
+	f.TCPFlags = s.TCPFlags
+	if f.Unknown.Has(unknown.Ports) {
+		f.SourcePort = s.SourcePort
+		f.DestinationPort = s.DestinationPort
+	}
+	f.Unknown &= s.Unknown
 }

@@ -28,7 +28,7 @@ type Status struct {
 
 	// MinRate and MaxRate are the sampling rates of its recent flows. They differ if its interfaces or samplers do. Zero is unknown.
 	MinRate, MaxRate uint64
-	RateOrigin       RateOrigin // RateUnknown if any recent flow had no rate
+	RateOrigin       RateOrigin // RateUnknown if over a tenth of its recent flows had no rate
 	ExportedRate     uint64     // the highest that it reported recently; 0: none
 	SamplesFlows     bool       // it samples whole flows instead of packets
 
@@ -42,10 +42,115 @@ type Status struct {
 	Missing       unknown.Fields // what most of its recent flows lack
 }
 
+// statusPeriod is how long a flow counts as recent, at least; at most, twice as long.
+const statusPeriod = 30 * time.Second
+
+// activity sums up the flows of an exporter. While it is silent, the last figures stay.
+type activity struct {
+	flows             uint64
+	last              time.Time
+	since             time.Time // the start of current
+	current, previous tally
+}
+
+// tally sums up the flows of a period.
+type tally struct {
+	flows, tcp                     int
+	withoutRate                    int
+	minRate, maxRate, exported     uint64
+	pool, samplesFlows             bool
+	longest                        time.Duration
+	counted, calibrated            int // flows whose length is from counters, and those of them with a known overhead
+	overhead                       uint8
+	protocol, ports, flags, length int // flows that lack them
+}
+
+func (a *activity) advance(now time.Time) {
+	if now.Sub(a.since).Abs() < statusPeriod {
+		return
+	}
+	a.since = now
+	if a.current.flows > 0 {
+		a.previous = a.current
+		a.current = tally{}
+	}
+}
+
+func (a *activity) add(now time.Time, f *Flow, rate uint64, exported samplingRate) {
+	a.flows++
+	a.last = now
+	t := &a.current
+	t.flows++
+	t.tcp += count(f.Protocol == tcp)
+	t.withoutRate += count(rate == 0)
+	t.minRate = lowestRate(t.minRate, rate)
+	t.maxRate = max(t.maxRate, rate)
+	t.exported = max(t.exported, exported.oneIn)
+	t.pool = t.pool || exported.pool > 1
+	t.samplesFlows = t.samplesFlows || exported.flows
+	t.longest = max(t.longest, f.Duration)
+	t.protocol += count(f.Unknown.Has(unknown.Protocol))
+	t.ports += count(f.Unknown.Has(unknown.Ports))
+	t.flags += count(f.Protocol == tcp && f.Unknown.Has(unknown.TCPFlags))
+	t.length += count(f.Unknown.Has(unknown.Length))
+}
+
+func count(holds bool) int {
+	if holds {
+		return 1
+	}
+	return 0
+}
+
+// lowestRate returns the lower of two rates that are known.
+func lowestRate(a, b uint64) uint64 {
+	if a == 0 || b == 0 {
+		return max(a, b)
+	}
+	return min(a, b)
+}
+
 // Status returns what is known of an exporter.
 func (d *Decoder) Status(address netip.Addr) Status {
-	if e := d.exporters[address]; e != nil {
-		return e.status
+	s := Status{Address: address, RateOrigin: RateUnknown}
+	e := d.exporters[address]
+	if e == nil {
+		return s
 	}
-	return Status{Address: address, RateOrigin: RateUnknown}
+	a := &e.activity.current
+	b := &e.activity.previous
+	flows := a.flows + b.flows
+	s.Protocol = e.protocol
+	s.Flows = e.activity.flows
+	s.LastFlow = e.activity.last
+	s.MinRate = lowestRate(a.minRate, b.minRate)
+	s.MaxRate = max(a.maxRate, b.maxRate)
+	s.ExportedRate = max(a.exported, b.exported)
+	s.SamplesFlows = a.samplesFlows || b.samplesFlows
+	s.ActiveTimeout = e.active
+	s.InactiveTimeout = e.inactive
+	s.LongestFlow = max(a.longest, b.longest)
+	s.Overhead = max(a.overhead, b.overhead)
+	s.OverheadKnown = flows > 0 && 2*(a.calibrated+b.calibrated) >= a.counted+b.counted
+	switch {
+	case e.configured > 0 && s.ExportedRate > 0 && s.ExportedRate != e.configured:
+		s.RateOrigin = RateOverridden
+	case a.pool || b.pool:
+		s.RateOrigin = RateSamplePool
+	case e.configured > 0:
+		s.RateOrigin = RateConfigured
+	case flows > 0 && 10*(a.withoutRate+b.withoutRate) <= flows:
+		s.RateOrigin = RateExported
+	}
+	for field, mostLackIt := range map[unknown.Fields]bool{
+		unknown.Protocol: 2*(a.protocol+b.protocol) > flows,
+		unknown.Ports:    2*(a.ports+b.ports) > flows,
+		unknown.TCPFlags: 2*(a.flags+b.flags) > a.tcp+b.tcp,
+		unknown.Length:   2*(a.length+b.length) > flows,
+	} {
+		if mostLackIt {
+			s.Missing |= field
+		}
+	}
+	return s
 }

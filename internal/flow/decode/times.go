@@ -1,14 +1,12 @@
 package decode
 
-import (
-	"time"
-
-	"github.com/netsampler/goflow2/v2/decoders/netflow"
-)
+import "time"
 
 const (
 	// maxDuration bounds a flow's duration and age. Active timeouts are shorter, so a larger value is the age of a connection, or wrong.
 	maxDuration = time.Hour
+	// maxLifetime bounds the time since a flow began, so that it fits a time.Duration.
+	maxLifetime = 365 * 24 * time.Hour
 	// ntpEpoch is the Unix epoch in NTP time, in milliseconds.
 	ntpEpoch = 2_208_988_800_000
 )
@@ -40,36 +38,33 @@ type times struct {
 	duration   int64 // milliseconds
 }
 
-func (t *times) read(field uint16, b []byte) bool {
+func (t *times) read(field uint16, b []byte) {
 	switch field {
-	case netflow.IPFIX_FIELD_flowStartSysUpTime:
+	case flowStartSysUpTime:
 		t.start = timestamp{sinceBoot, int64(number(b))}
-	case netflow.IPFIX_FIELD_flowEndSysUpTime:
+	case flowEndSysUpTime:
 		t.end = timestamp{sinceBoot, int64(number(b))}
-	case netflow.IPFIX_FIELD_flowStartSeconds:
+	case flowStartSeconds:
 		t.start = timestamp{sinceEpoch, int64(number(b)) * 1000}
-	case netflow.IPFIX_FIELD_flowEndSeconds:
+	case flowEndSeconds:
 		t.end = timestamp{sinceEpoch, int64(number(b)) * 1000}
-	case netflow.IPFIX_FIELD_flowStartMilliseconds:
+	case flowStartMilliseconds:
 		t.start = timestamp{sinceEpoch, int64(number(b))}
-	case netflow.IPFIX_FIELD_flowEndMilliseconds:
+	case flowEndMilliseconds:
 		t.end = timestamp{sinceEpoch, int64(number(b))}
-	case netflow.IPFIX_FIELD_flowStartMicroseconds, netflow.IPFIX_FIELD_flowStartNanoseconds:
+	case flowStartMicroseconds, flowStartNanoseconds:
 		t.start = fromNTP(number(b))
-	case netflow.IPFIX_FIELD_flowEndMicroseconds, netflow.IPFIX_FIELD_flowEndNanoseconds:
+	case flowEndMicroseconds, flowEndNanoseconds:
 		t.end = fromNTP(number(b))
-	case netflow.IPFIX_FIELD_flowStartDeltaMicroseconds:
+	case flowStartDeltaMicroseconds:
 		t.start = timestamp{sinceExport, -int64(number(b) / 1000)}
-	case netflow.IPFIX_FIELD_flowEndDeltaMicroseconds:
+	case flowEndDeltaMicroseconds:
 		t.end = timestamp{sinceExport, -int64(number(b) / 1000)}
-	case netflow.IPFIX_FIELD_flowDurationMilliseconds:
+	case flowDurationMilliseconds:
 		t.duration = int64(number(b))
-	case netflow.IPFIX_FIELD_flowDurationMicroseconds:
+	case flowDurationMicroseconds:
 		t.duration = int64(number(b) / 1000)
-	default:
-		return false
 	}
-	return true
 }
 
 // fromNTP converts seconds since 1900 with a 32-bit fraction (RFC 7011 section 6.1.9).
@@ -97,5 +92,5 @@ func (t *times) resolve(sent exportTime) (duration, age time.Duration) {
 	if since < 0 || since > maxDuration.Milliseconds() {
 		since = 0
 	}
-	return time.Duration(min(max(length, 0), maxDuration.Milliseconds())) * time.Millisecond, time.Duration(since) * time.Millisecond
+	return time.Duration(min(max(length, 0), maxLifetime.Milliseconds())) * time.Millisecond, time.Duration(since) * time.Millisecond
 }

@@ -1,0 +1,216 @@
+package decode
+
+// slot is where a record keeps the value of an information element. Elements that mean the same share one.
+type slot uint8
+
+const (
+	ignored slot = iota
+
+	// Numbers, in record.values.
+	slotProtocol
+	slotSourcePort
+	slotDestinationPort
+	slotTCPFlags
+	slotICMP // 256*type + code
+	slotICMPType
+	slotICMPCode
+	slotClass // of service
+	slotVLAN
+	slotInput
+	slotOutput
+	slotPhysicalInput
+	slotPhysicalOutput
+	slotDirection
+	slotForwarding
+	slotFragmentFlags
+	slotFragmentOffset
+	slotEndReason
+	slotFrameLength
+
+	slotBytes
+	slotPackets
+	slotTotalBytes
+	slotTotalPackets
+	slotPostBytes
+	slotPostPackets
+	slotInitiatorBytes
+	slotInitiatorPackets
+	slotResponderBytes
+	slotResponderPackets
+	slotReverseBytes
+	slotReversePackets
+	slotReverseTotalBytes
+	slotReverseTotalPackets
+	slotReverseTCPFlags
+	slotReverseICMP
+
+	slotSampler
+	slotRate
+	slotAlgorithm
+	slotInterval
+	slotSpace
+	slotSize
+	slotPopulation
+	slotProbability
+	slotFlowAlgorithm
+	slotFlowInterval
+	slotFlowSpacing
+	slotTemplate
+	slotLineCard
+	slotActiveTimeout
+	slotInactiveTimeout
+
+	numbers // how many slots the above are
+
+	slotSource
+	slotDestination
+	slotTime
+	slotFrame
+	slotIPHeader
+	slotName
+	slotDescription
+)
+
+// slots is a set of slots.
+type slots uint64
+
+func (s slots) has(one slot) bool { return s&(1<<one) != 0 }
+
+// The elements of time (RFC 5102 section 5.9).
+const (
+	flowEndSysUpTime           = 21
+	flowStartSysUpTime         = 22
+	flowStartSeconds           = 150
+	flowEndSeconds             = 151
+	flowStartMilliseconds      = 152
+	flowEndMilliseconds        = 153
+	flowStartMicroseconds      = 154
+	flowEndMicroseconds        = 155
+	flowStartNanoseconds       = 156
+	flowEndNanoseconds         = 157
+	flowStartDeltaMicroseconds = 158
+	flowEndDeltaMicroseconds   = 159
+	flowDurationMilliseconds   = 161
+	flowDurationMicroseconds   = 162
+)
+
+// elementSlots has the information elements that are read, by their numbers in IANA's IPFIX registry. NetFlow v9 uses the same.
+//
+//nolint:gochecknoglobals // a constant table
+var elementSlots = map[uint16]slot{
+	1:   slotBytes,           // octetDeltaCount
+	2:   slotPackets,         // packetDeltaCount
+	4:   slotProtocol,        // protocolIdentifier
+	5:   slotClass,           // ipClassOfService
+	6:   slotTCPFlags,        // tcpControlBits
+	7:   slotSourcePort,      // sourceTransportPort
+	8:   slotSource,          // sourceIPv4Address
+	10:  slotInput,           // ingressInterface
+	11:  slotDestinationPort, // destinationTransportPort
+	12:  slotDestination,     // destinationIPv4Address
+	14:  slotOutput,          // egressInterface
+	23:  slotPostBytes,       // postOctetDeltaCount
+	24:  slotPostPackets,     // postPacketDeltaCount
+	27:  slotSource,          // sourceIPv6Address
+	28:  slotDestination,     // destinationIPv6Address
+	32:  slotICMP,            // icmpTypeCodeIPv4
+	34:  slotRate,            // samplingInterval
+	36:  slotActiveTimeout,   // flowActiveTimeout
+	37:  slotInactiveTimeout, // flowIdleTimeout
+	48:  slotSampler,         // samplerId
+	50:  slotRate,            // samplerRandomInterval
+	58:  slotVLAN,            // vlanId
+	61:  slotDirection,       // flowDirection
+	82:  slotName,            // interfaceName
+	83:  slotDescription,     // interfaceDescription
+	85:  slotTotalBytes,      // octetTotalCount
+	86:  slotTotalPackets,    // packetTotalCount
+	88:  slotFragmentOffset,  // fragmentOffset
+	89:  slotForwarding,      // forwardingStatus
+	136: slotEndReason,       // flowEndReason
+	139: slotICMP,            // icmpTypeCodeIPv6
+	141: slotLineCard,        // lineCardId
+	145: slotTemplate,        // templateId
+	176: slotICMPType,        // icmpTypeIPv4
+	177: slotICMPCode,        // icmpCodeIPv4
+	178: slotICMPType,        // icmpTypeIPv6
+	179: slotICMPCode,        // icmpCodeIPv6
+	180: slotSourcePort,      // udpSourcePort
+	181: slotDestinationPort, // udpDestinationPort
+	182: slotSourcePort,      // tcpSourcePort
+	183: slotDestinationPort, // tcpDestinationPort
+	197: slotFragmentFlags,   // fragmentFlags
+
+	231: slotInitiatorBytes,   // initiatorOctets
+	232: slotResponderBytes,   // responderOctets
+	243: slotVLAN,             // dot1qVlanId
+	252: slotPhysicalInput,    // ingressPhysicalInterface
+	253: slotPhysicalOutput,   // egressPhysicalInterface
+	298: slotInitiatorPackets, // initiatorPackets
+	299: slotResponderPackets, // responderPackets
+	302: slotSampler,          // selectorId
+	304: slotAlgorithm,        // selectorAlgorithm
+	305: slotInterval,         // samplingPacketInterval
+	306: slotSpace,            // samplingPacketSpace
+	307: slotInterval,         // samplingTimeInterval
+	308: slotSpace,            // samplingTimeSpace
+	309: slotSize,             // samplingSize
+	310: slotPopulation,       // samplingPopulation
+	311: slotProbability,      // samplingProbability
+	312: slotFrameLength,      // dataLinkFrameSize
+	313: slotIPHeader,         // ipHeaderPacketSection
+	315: slotFrame,            // dataLinkFrameSection
+	390: slotFlowAlgorithm,    // flowSelectorAlgorithm
+	396: slotFlowInterval,     // samplingFlowInterval
+	397: slotFlowSpacing,      // samplingFlowSpacing
+}
+
+// reverse is the enterprise number of the other direction of a flow (RFC 5103 section 6.1).
+const reverse = 29305
+
+// slotOf returns the slot of an element. The enterprise is 0 for those of IANA.
+func slotOf(enterprise uint32, element uint16) slot {
+	s := elementSlots[element]
+	isTime := element == flowEndSysUpTime || element == flowStartSysUpTime ||
+		(element >= flowStartSeconds && element <= flowDurationMicroseconds)
+	switch {
+	case enterprise == 0 && isTime:
+		return slotTime
+	case enterprise == 0:
+		return s
+	case enterprise != reverse:
+		return ignored
+	}
+	switch s {
+	case slotBytes:
+		return slotReverseBytes
+	case slotPackets:
+		return slotReversePackets
+	case slotTotalBytes:
+		return slotReverseTotalBytes
+	case slotTotalPackets:
+		return slotReverseTotalPackets
+	case slotTCPFlags:
+		return slotReverseTCPFlags
+	case slotICMP:
+		return slotReverseICMP
+	default:
+		return ignored
+	}
+}
+
+// scopeSlot returns the slot of a scope of NetFlow v9, whose types 1 to 5 are not elements (RFC 3954 section 6.1).
+func scopeSlot(scope uint16) slot {
+	switch scope {
+	case 1, 4: // system, cache
+		return ignored
+	case 2:
+		return slotInput
+	case 3:
+		return slotLineCard
+	case 5:
+		return slotTemplate
+	default:
+		return slotOf(0, scope)
+	}
+}

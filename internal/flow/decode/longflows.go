@@ -1,0 +1,154 @@
+package decode
+
+import (
+	"encoding/binary"
+	"math/bits"
+	"net/netip"
+	"time"
+)
+
+// A long flow is exported at each active timeout. Some exporters do not start afresh then: Junos keeps the start time and resets the
+// counters (nfdump's issue 93), and a Juniper SRX keeps both (akvorado's issue 191). Such a record is read against the one before.
+
+// longFlow is the last record of a flow in one direction.
+type longFlow struct {
+	hash           uint64
+	start, end     int64 // milliseconds, on the exporter's clock
+	received       int64 // Unix milliseconds
+	packets, bytes uint64
+}
+
+const (
+	longFlowSize = 48 // octets
+	// ways is how many places of the table a flow may take.
+	ways = 4
+	// startJitter is by how many milliseconds the start of one flow may differ between records, if they are computed from an uptime.
+	startJitter = 1000
+	// minTimeout is the shortest active timeout of any exporter.
+	minTimeout = time.Second
+	// staleFlow is the age, in milliseconds, from which a record is replaced first. Active timeouts are seldom longer.
+	staleFlow = 5 * 60 * 1000
+)
+
+// previous returns the place of a flow in the table, and whether it holds that flow. Small flows are replaced first, so that a flood
+// of them does not displace a transfer.
+func (d *Decoder) previous(hash uint64) (place *longFlow, found bool) {
+	if d.longFlows == nil {
+		d.longFlows = make([]longFlow, max(d.memory.limit/4/longFlowSize, 2*ways))
+	}
+	first := hash % uint64(len(d.longFlows)-ways)
+	now := d.now.UnixMilli()
+	worth := func(l *longFlow) uint64 {
+		if now-l.received > staleFlow {
+			return 0
+		}
+		return l.packets
+	}
+	place = &d.longFlows[first]
+	for i := range uint64(ways) {
+		l := &d.longFlows[first+i]
+		if l.hash == hash {
+			return l, true
+		}
+		if worth(l) < worth(place) {
+			place = l
+		}
+	}
+	return place, false
+}
+
+// continuedBy reports whether a record with these times has the start of the earlier one. Without times, every record has.
+func (l *longFlow) continuedBy(t *times) bool {
+	sameStart := max(t.start.ms-l.start, l.start-t.start.ms) <= startJitter
+	return sameStart && (t.start.ms < l.end || t.start.ms == l.start)
+}
+
+// elapsed returns the time from the earlier record to one that continues it.
+func (l *longFlow) elapsed(t *times, now time.Time) time.Duration {
+	ms := t.end.ms - l.end
+	if ms <= 0 { // there are no times, or the uptime has wrapped
+		ms = now.UnixMilli() - l.received
+	}
+	return time.Duration(min(max(ms, 0), maxDuration.Milliseconds())) * time.Millisecond
+}
+
+// bound limits the duration of a record with delta counters to the time in which they were counted.
+func (d *Decoder) bound(e *exporter, f *Flow, t *times, extra uint64) {
+	if f.Duration < minTimeout/2 || !f.Source.IsValid() {
+		return
+	}
+	hash := hashFlow(e, f, extra)
+	last, found := d.previous(hash)
+	// Records that come together are of parallel flows, told apart by a field that is not read.
+	if found && last.continuedBy(t) && d.now.UnixMilli()-last.received >= minTimeout.Milliseconds()/2 {
+		f.Duration = min(f.Duration, last.elapsed(t, d.now))
+	}
+	*last = longFlow{hash, t.start.ms, t.end.ms, d.now.UnixMilli(), f.Packets, f.Bytes}
+	if e.overdue(f.Duration) {
+		f.Duration = e.active
+	}
+	f.Duration = min(f.Duration, maxDuration)
+}
+
+// overdue reports whether a duration is well above the exported active timeout. Exporters scan their caches a little late.
+func (e *exporter) overdue(duration time.Duration) bool {
+	return e.active > 0 && duration > e.active+e.active/2
+}
+
+// difference turns the total counters of a record into what was added since the flow's last one.
+func (d *Decoder) difference(e *exporter, f *Flow, r *record, extra uint64) {
+	t := &r.times
+	hash := hashFlow(e, f, extra)
+	last, found := d.previous(hash)
+	next := longFlow{hash, t.start.ms, t.end.ms, d.now.UnixMilli(), f.Packets, f.Bytes}
+	continued := found && last.continuedBy(t)
+	grown := f.Packets >= last.packets && f.Bytes >= last.bytes
+	switch {
+	case continued && grown:
+		f.setCounts(f.Packets-last.packets, f.Bytes-last.bytes)
+		f.Duration = last.elapsed(t, d.now)
+	case continued && t.end.ms < last.end: // reordered, and counted with its successor
+		f.setCounts(0, 0)
+		return
+	case e.overdue(f.Duration):
+		f.keepLast(e.active)
+	case f.Duration > maxDuration:
+		f.keepLast(maxDuration)
+	}
+	const idleTimeout, endOfFlow = 1, 3 // RFC 5102 section 5.11.3
+	if reason := r.values[slotEndReason]; reason != idleTimeout && reason != endOfFlow {
+		*last = next
+	} else if found {
+		*last = longFlow{}
+	}
+}
+
+// keepLast reduces totals whose earlier records were not seen to the share of a period, at their mean rate.
+func (f *Flow) keepLast(period time.Duration) {
+	if f.Packets > 0 {
+		packets := max(uint64(float64(f.Packets)*float64(period)/float64(f.Duration)), 1)
+		f.setCounts(packets, f.Bytes/f.Packets*packets)
+	}
+	f.Duration = period
+}
+
+// hashFlow identifies a flow of an exporter. The exporter's hash is seeded, so senders cannot choose collisions.
+func hashFlow(e *exporter, f *Flow, extra uint64) uint64 {
+	h := hashAddress(hashAddress(e.hash, f.Source), f.Destination)
+	transport := uint64(f.SourcePort)<<48 | uint64(f.DestinationPort)<<32 | uint64(f.Protocol)<<8
+	if f.Egress {
+		transport++
+	}
+	h = mix(mix(h, transport), uint64(f.Input)<<32|uint64(f.Output))
+	return mix(mix(h, uint64(f.Domain)), extra)
+}
+
+func hashAddress(h uint64, a netip.Addr) uint64 {
+	b := a.As16()
+	return mix(mix(h, binary.BigEndian.Uint64(b[:])), binary.BigEndian.Uint64(b[8:]))
+}
+
+func mix(h, value uint64) uint64 {
+	high, low := bits.Mul64(h^value, 0x9e3779b97f4a7c15)
+	return high ^ low
+}
