@@ -291,7 +291,6 @@ var confinedModules = []confinedModule{
 	{"github.com/hashicorp/raft", func(pkg string) bool { return below(pkg, "controller") }, "controller"},
 	{"github.com/hashicorp/raft-boltdb", func(pkg string) bool { return below(pkg, "controller") }, "controller"},
 	{"github.com/hashicorp/raft-wal", func(pkg string) bool { return below(pkg, "controller") }, "controller"},
-	{"github.com/netsampler/goflow2", func(pkg string) bool { return pkg == "internal/flow/decode" }, "internal/flow/decode"},
 	{"github.com/gosnmp/gosnmp", func(pkg string) bool { return pkg == "internal/telemetry/snmp" }, "internal/telemetry/snmp"},
 	{"github.com/openconfig/gnmi", func(pkg string) bool { return pkg == "internal/telemetry/gnmi" }, "internal/telemetry/gnmi"},
 	{"github.com/wneessen/go-mail", func(pkg string) bool { return pkg == "internal/notify/mail" }, "internal/notify/mail"},

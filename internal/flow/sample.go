@@ -50,8 +50,11 @@ type Samples struct {
 	Duplicates []string
 	// Silent names exporters that sent records to the targets until some minutes ago, and nothing at all since. Only our collector knows.
 	Silent []string `json:",omitempty"`
-	// Lost is the share of the traffic that the records lack because datagrams were lost. Only our collector knows, of its last two minutes.
+	// Lost is the share of the traffic whose datagrams were lost. The records' rates make up for sustained loss, but only as an estimate.
+	// Only our collector knows, of its last two minutes.
 	Lost float64 `json:",omitzero"`
+	// Marked says that a collector has set the records' Unknown and LengthSlack. Older ones do not.
+	Marked bool `json:",omitzero"`
 }
 
 // MaxLost is the Samples.Lost up to which an estimate is good. Sampling takes the rest of its tolerance of 10 points.

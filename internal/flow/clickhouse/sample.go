@@ -11,7 +11,7 @@ import (
 	"github.com/tidegate/tidegate/internal/flow"
 )
 
-// Sample implements flow.Sampler. Optional columns that are not enabled read as 0.
+// Sample implements flow.Sampler. Optional columns that are not enabled, such as TCPFlags by default, make their fields unknown.
 func (s *Store) Sample(ctx context.Context, q flow.SampleQuery) (*flow.Samples, error) {
 	if err := q.Check(); err != nil {
 		return nil, err
@@ -34,15 +34,18 @@ func (s *Store) Sample(ctx context.Context, q flow.SampleQuery) (*flow.Samples, 
 	}
 	port := fmt.Sprintf("multiIf(Proto = 1, 256 * %s + %s, Proto = 58, 256 * %s + %s, DstPort)",
 		t.or("ICMPv4Type", "0"), t.or("ICMPv4Code", "DstPort"), t.or("ICMPv6Type", "0"), t.or("ICMPv6Code", "DstPort"))
-	text := fmt.Sprintf("SELECT SrcAddr, DstAddr, toUnixTimestamp(TimeReceived), Proto, %s, SrcPort, %s, %s, Packets, Bytes, SamplingRate, %s%s ORDER BY rand() LIMIT %d",
-		t.or("TCPFlags", "0"), port, t.or("IPFragmentOffset", "0"), t.or("ForwardingStatus", "0"), t.selection(question), q.Limit)
+	text := fmt.Sprintf("SELECT SrcAddr, DstAddr, toUnixTimestamp(TimeReceived), Proto, %s, SrcPort, %s, %s, Packets, Bytes, SamplingRate, %s, "+
+		"cityHash64(%s), cityHash64(%s)%s ORDER BY rand() LIMIT %d",
+		t.or("TCPFlags", "0"), port, t.or("IPFragmentOffset", "0"), t.or("ForwardingStatus", "0"),
+		t.or("ExporterAddress", t.or("ExporterName", "0")), t.or("InIfName", "0"), t.selection(question), q.Limit)
+	var origins []flow.Origin
 	var bad error
 	address := func(c cell) netip.Addr {
 		a, err := netip.ParseAddr(string(c))
 		bad = cmp.Or(bad, err)
 		return a.Unmap()
 	}
-	err = s.values(ctx, text, 2, 10, func(c []cell, n []uint64) {
+	err = s.values(ctx, text, 2, 12, func(c []cell, n []uint64) {
 		r := flow.Record{
 			Source: address(c[0]), Destination: address(c[1]), Time: time.Unix(int64(n[0]), 0).UTC(), Protocol: uint8(n[1]), TCPFlags: uint8(n[2]),
 			SourcePort: uint16(n[3]), DestinationPort: uint16(n[4]), Packets: n[6], Bytes: n[7], Rate: n[8], Weight: 1, Status: flow.StatusOf(uint8(n[9])),
@@ -51,6 +54,7 @@ func (s *Store) Sample(ctx context.Context, q flow.SampleQuery) (*flow.Samples, 
 			r.Fragment, r.FragmentKnown = flowspec.IsFragment, true
 		}
 		out.Records = append(out.Records, r)
+		origins = append(origins, flow.Origin{Exporter: n[10], Input: n[11]})
 	})
 	if err == nil && len(out.Records) == q.Limit {
 		err = s.values(ctx, "SELECT count()"+t.selection(question), 0, 1, func(_ []cell, n []uint64) {
@@ -62,5 +66,6 @@ func (s *Store) Sample(ctx context.Context, q flow.SampleQuery) (*flow.Samples, 
 	if err = cmp.Or(err, bad); err != nil {
 		return nil, err
 	}
+	flow.MarkUnknown(out.Records, origins)
 	return out, nil
 }

@@ -156,7 +156,11 @@ func (s *Store) Sum(ctx context.Context, q flow.Question) (*flow.Answer, error) 
 
 // Sample implements flow.Sampler.
 func (s *Store) Sample(ctx context.Context, q flow.SampleQuery) (*flow.Samples, error) {
-	return query[flow.Samples](ctx, s, samplesPath, q)
+	samples, err := query[flow.Samples](ctx, s, samplesPath, q)
+	if err == nil && !samples.Marked {
+		flow.MarkUnknown(samples.Records, nil)
+	}
+	return samples, err
 }
 
 // Coverage implements flow.Live.

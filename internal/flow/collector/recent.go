@@ -113,12 +113,13 @@ func (c *Collector) Sample(ctx context.Context, q flow.SampleQuery) (*flow.Sampl
 			Source: netip.AddrFrom16(r.source).Unmap(), Destination: address(r.destination), Protocol: r.protocol, TCPFlags: r.flags,
 			SourcePort: r.sourcePort, DestinationPort: r.destinationPort, Fragment: r.fragment, FragmentKnown: r.fragmentKnown,
 			Packets: r.packets, Bytes: r.bytes, Rate: uint64(r.rate), Weight: float64(r.weight), Status: r.status,
+			Unknown: r.unknown, LengthSlack: r.lengthSlack,
 		})
 	}
 	return &flow.Samples{
 		Records: chosen.Records(), From: time.UnixMilli(v.from), To: time.UnixMilli(v.to),
 		Duplicates: c.exporterNames(duplicates), Silent: c.exporterNames(c.silentToward(q.Targets, time.UnixMilli(v.to))),
-		Lost: c.lostShare(volumes, time.UnixMilli(v.from), time.UnixMilli(v.to)),
+		Lost: c.lostShare(volumes, time.UnixMilli(v.from), time.UnixMilli(v.to)), Marked: true,
 	}, nil
 }
 

@@ -11,11 +11,12 @@ import (
 
 	"github.com/tidegate/tidegate/internal/flow"
 	"github.com/tidegate/tidegate/internal/flow/decode"
+	"github.com/tidegate/tidegate/internal/flow/unknown"
 )
 
 const (
 	// recordSize is the memory of a record with its bucket number, in bytes.
-	recordSize = 104
+	recordSize = 106
 	// retention is how long records are kept.
 	retention = 12 * time.Hour
 	// buckets is the number of hash values of destination networks.
@@ -34,12 +35,15 @@ type record struct {
 	fragment       uint8
 	fragmentKnown  bool
 	status         flow.Status
+	unknown        unknown.Fields
+	lengthSlack    uint8
 }
 
 func newRecord(k key, f *decode.Flow, at time.Time) record {
 	r := record{
 		key: k, at: at.UnixMilli(), packets: f.Packets, bytes: f.Bytes, rate: uint32(min(f.Rate, math.MaxUint32)), weight: 1,
 		duration: uint16(f.Duration / (time.Second / 10)), fragment: f.Fragment, fragmentKnown: f.FragmentKnown,
+		unknown: f.Unknown, lengthSlack: f.LengthSlack,
 	}
 	switch {
 	case f.Dropped:

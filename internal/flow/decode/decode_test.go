@@ -14,6 +14,7 @@ import (
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/internal/flow/decode"
+	"github.com/tidegate/tidegate/internal/flow/unknown"
 	"github.com/tidegate/tidegate/internal/lab/sim"
 )
 
@@ -156,7 +157,7 @@ func TestNetFlow(t *testing.T) {
 					t.Errorf("error %v", err)
 				}
 			}
-			if diff := cmp.Diff(row.want, got, cmpopts.EquateComparable(netip.Addr{}), cmpopts.IgnoreFields(decode.Flow{}, "Domain", "ClockOff")); diff != "" {
+			if diff := cmp.Diff(row.want, got, cmpopts.EquateComparable(netip.Addr{}), cmpopts.IgnoreFields(decode.Flow{}, "Domain", "ClockOff", "LengthSlack")); diff != "" {
 				t.Errorf("flows (-want +got):\n%s", diff)
 			}
 			if diff := cmp.Diff(row.counts, d.Counts); diff != "" {
@@ -182,6 +183,8 @@ func TestSampledHeaders(t *testing.T) {
 	fragment[21] = 100
 	portless := one(udp, 128)
 	portless.SourcePort, portless.DestinationPort = 0, 0
+	cut := portless
+	cut.Unknown = unknown.Ports
 	last := portless
 	last.Fragment = flowspec.IsFragment | flowspec.LastFragment
 	for _, row := range []struct {
@@ -195,7 +198,7 @@ func TestSampledHeaders(t *testing.T) {
 		{"MPLS labels", labelled, []decode.Flow{one(udp, 128)}},
 		{"an extension header", behind, []decode.Flow{one(tcp6, 168)}},
 		{"a later fragment", fragment, []decode.Flow{last}},
-		{"cut off before the ports", sim.Frame(udp, 100)[:34], []decode.Flow{portless}},
+		{"cut off before the ports", sim.Frame(udp, 100)[:34], []decode.Flow{cut}},
 		{"cut off in the addresses", sim.Frame(udp, 100)[:30], nil},
 		{"ARP", append(make([]byte, 12), 8, 6, 0, 1, 8, 0), nil},
 	} {
@@ -260,20 +263,32 @@ func FuzzDecode(f *testing.F) {
 	f.Add(sim.Sampled(router, 1000, 1, sim.Frame(tcp6, 10), sim.Frame(udp, 9, 0x81, 0, 0, 1)), []byte{0, 10})
 	f.Add(sim.IPFIX(noon, 1, sim.Set(2, sim.Template(256, sim.Field{Element: 315, Length: 0xffff}))),
 		sim.IPFIX(noon, 1, sim.Set(256, append([]byte{60}, sim.Frame(udp, 100)...))))
+	totals := newRouter(f, "8:4 12:4 4:1 6:1 7:2 11:2 10:4 85:8 86:8 29305/85:8 29305/86:8 152:8 153:8 136:1")
+	f.Add(totals.message(7, totals.record(values{8: 1, 12: 2, 4: 6, 85: 9000, 86: 6, 153: 5000, reverse + 85: 104, reverse + 86: 2})),
+		options(10, 7, "10:4 145:2 390:1 309:4 310:4 36:2 37:2 82:8", values{10: 5, 309: 1, 310: 100, 36: 10, 82: 0x6574}))
+	f.Add(totals.message(7), options(9, 7, "2:4 48:1 305:4 306:4 311:8", values{2: 5, 305: 1, 306: 99}))
+	f.Add(pooled(1, 1, 1000, 0), pooled(2, 2, 9000, 7))
 	f.Fuzz(func(t *testing.T, a, b []byte) {
 		flows := uint64(0)
-		d := decode.New(decode.Config{}, slog.New(slog.DiscardHandler), func(f *decode.Flow) {
+		d := decode.New(decode.Config{Memory: 64 << 10}, slog.New(slog.DiscardHandler), func(f *decode.Flow) {
 			flows++
+			if f.Rate > 1<<24 || f.Duration < 0 || f.Duration > time.Hour || f.LengthSlack > unknown.MaxOverhead {
+				t.Errorf("flow %+v", f)
+			}
 			if !f.Source.IsValid() || f.Source.Is4() != f.Destination.Is4() || f.Source.Is4In6() {
 				t.Errorf("flow %+v", f)
 			}
 		})
 		before := bytes.Clone(a)
-		for range 2 {
-			_, _ = d.Decode(router, noon, a)
-			_, _ = d.Decode(router, noon, b)
+		for i := range 4 { // time passes, and the second sender's port changes
+			at := noon.Add(time.Duration(i*i) * 4 * time.Second)
+			_, _ = d.Decode(router, at, a)
+			_, _ = d.Read(decode.Input{From: netip.AddrPortFrom(router, uint16(i)), At: at, Data: b})
 		}
-		if d.Counts.Flows != flows || d.Counts.Datagrams != 4 || !bytes.Equal(before, a) {
+		if s := d.Status(router); s.Flows > flows || s.MinRate > s.MaxRate {
+			t.Errorf("status %+v", s)
+		}
+		if d.Counts.Flows != flows || d.Counts.Datagrams != 8 || !bytes.Equal(before, a) {
 			t.Errorf("%d flows, counted %+v", flows, d.Counts)
 		}
 	})

@@ -12,6 +12,7 @@ import (
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/internal/flow/decode"
+	"github.com/tidegate/tidegate/internal/flow/unknown"
 	"github.com/tidegate/tidegate/internal/lab/sim"
 )
 
@@ -26,28 +27,28 @@ func decodeOne(t *testing.T, at time.Time, datagram []byte) (got decode.Flow) {
 
 // The exporter's clock is a day behind, and its datagrams end in zeros.
 func TestOptionalFields(t *testing.T) {
-	type values map[uint16]int64 // by information element
+	type signed = map[uint16]int64 // by information element
 	const ntp = 2_208_988_800
 	now := noon.Unix()
 	timed := decode.Flow{Duration: time.Minute, Age: 5 * time.Second}
 	for name, row := range map[string]struct {
-		values values
+		values map[uint16]int64
 		want   decode.Flow
 	}{
-		"seconds":             {values{150: now - 65, 151: now - 5}, timed},
-		"milliseconds":        {values{152: (now - 65) * 1000, 153: (now - 5) * 1000}, timed},
-		"NTP":                 {values{156: (now + ntp - 65) << 32, 157: (now + ntp - 5) << 32}, timed},
-		"deltas":              {values{158: 65e6, 159: 5e6}, timed},
-		"duration":            {values{161: 60_000, 151: now - 5}, timed},
-		"uptime wraps":        {values{22: 1<<32 - 1000, 21: 2000}, decode.Flow{Duration: 3 * time.Second}},
-		"end before start":    {values{150: now + 9, 151: now}, decode.Flow{}},
-		"no start":            {values{150: 0, 151: now}, decode.Flow{}},
-		"dropped on egress":   {values{89: 0x81, 61: 1}, decode.Flow{Dropped: true, Egress: true}},
-		"forwarded":           {values{89: 0x40, 61: 0}, decode.Flow{Forwarded: true}},
-		"first fragment":      {values{197: 0x20, 88: 0}, decode.Flow{Fragment: flowspec.FirstFragment, FragmentKnown: true}},
-		"offset only":         {values{88: 185}, decode.Flow{Fragment: flowspec.IsFragment, FragmentKnown: true}},
-		"physical interfaces": {values{252: 7, 253: 8, 14: 9}, decode.Flow{Input: 7, Output: 9}},
-		"ICMP type and code":  {values{4: 1, 176: 3, 177: 4}, decode.Flow{Protocol: 1, DestinationPort: 0x304}},
+		"seconds":             {signed{150: now - 65, 151: now - 5}, timed},
+		"milliseconds":        {signed{152: (now - 65) * 1000, 153: (now - 5) * 1000}, timed},
+		"NTP":                 {signed{156: (now + ntp - 65) << 32, 157: (now + ntp - 5) << 32}, timed},
+		"deltas":              {signed{158: 65e6, 159: 5e6}, timed},
+		"duration":            {signed{161: 60_000, 151: now - 5}, timed},
+		"uptime wraps":        {signed{22: 1<<32 - 1000, 21: 2000}, decode.Flow{Duration: 3 * time.Second}},
+		"end before start":    {signed{150: now + 9, 151: now}, decode.Flow{}},
+		"no start":            {signed{150: 0, 151: now}, decode.Flow{}},
+		"dropped on egress":   {signed{89: 0x81, 61: 1}, decode.Flow{Dropped: true, Egress: true}},
+		"forwarded":           {signed{89: 0x40, 61: 0}, decode.Flow{Forwarded: true}},
+		"first fragment":      {signed{197: 0x20, 88: 0}, decode.Flow{Fragment: flowspec.FirstFragment, FragmentKnown: true}},
+		"offset only":         {signed{88: 185}, decode.Flow{Fragment: flowspec.IsFragment, FragmentKnown: true}},
+		"physical interfaces": {signed{252: 7, 253: 8, 14: 9}, decode.Flow{Input: 7, Output: 9}},
+		"ICMP type and code":  {signed{4: 1, 176: 3, 177: 4}, decode.Flow{Protocol: 1, DestinationPort: 0x304}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			fields, record := sim.FlowFields(false), sim.Record(sim.Flow{Source: udp.Source, Destination: udp.Destination, Packets: 1})
@@ -60,7 +61,7 @@ func TestOptionalFields(t *testing.T) {
 				sim.IPFIX(noon, 3, sim.Set(2, template), data, make([]byte, 64)),
 				sim.V9(noon, 3, sim.Set(0, template), data, make([]byte, 7)),
 			} {
-				if diff := cmp.Diff(w, decodeOne(t, noon.Add(24*time.Hour), b), cmpopts.IgnoreTypes(netip.Addr{})); diff != "" {
+				if diff := cmp.Diff(w, decodeOne(t, noon.Add(24*time.Hour), b), cmpopts.IgnoreTypes(netip.Addr{}, unknown.Fields(0))); diff != "" {
 					t.Errorf("version %d (-want +got):\n%s", b[1], diff)
 				}
 			}

@@ -221,6 +221,7 @@ func (d *Decoder) flows(e *exporter, set *dataSet, r *record) {
 func (d *Decoder) direction(e *exporter, r *record, extra uint64, rate samplingRate, exact bool) {
 	f := &d.current
 	if exact {
+		f.Duration = min(f.Duration, maxDuration)
 		d.emit(e, f, rate)
 		return
 	}

@@ -79,7 +79,7 @@ func (d *Decoder) follow(e *exporter, key streamKey, n, records int) {
 	oneSeries := step > n && e.lastStream != s && sequence == e.nextSequence
 	countsRecords := key.version == 9 && step > n && (step == records || step == s.records)
 	switch {
-	case !s.known, countsRecords:
+	case !s.known:
 	case step < -maxReordered || step > maxGap || oneSeries:
 		s.jumped = d.now
 	case d.now.Sub(s.jumped) < distrust:
@@ -98,9 +98,14 @@ func (d *Decoder) follow(e *exporter, key streamKey, n, records int) {
 	e.lastStream = s
 	e.nextSequence = sequence + uint32(n)
 	// Usable numbers show whose datagrams the socket dropped. Without them, all exporters are taken to lose the same share.
-	if s.inOrder >= minInOrder && d.now.Sub(s.jumped) >= distrust {
-		d.weight = s.loss.Add(d.now, float64(d.delivery.Sent), float64(n), d.in.Dropping)
+	if s.inOrder < minInOrder || d.now.Sub(s.jumped) < distrust {
+		return
 	}
+	sent := float64(d.delivery.Sent)
+	if countsRecords {
+		sent = 1
+	}
+	d.weight = s.loss.Add(d.now, sent, float64(n), d.in.Dropping)
 }
 
 // skip notes a datagram whose records cannot be counted, so that the next number is not known.

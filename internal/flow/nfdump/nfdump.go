@@ -6,6 +6,7 @@ package nfdump
 import (
 	"cmp"
 	"context"
+	"hash/maphash"
 	"math"
 	"math/rand/v2"
 	"slices"
@@ -148,10 +149,14 @@ func (s *Store) Sample(ctx context.Context, q flow.SampleQuery) (*flow.Samples, 
 		return nil, err
 	}
 	out := &flow.Samples{From: result.since, To: cmp.Or(result.Until, q.To), Duplicates: result.Duplicates}
+	var origins []flow.Origin
+	seed := maphash.MakeSeed()
 	for i, r := range records[:min(seen, q.Limit)] {
 		if r.Weight *= max(1, float64(seen)/float64(q.Limit)); !result.copies[vantages[i]] {
 			out.Records = append(out.Records, r)
+			origins = append(origins, flow.Origin{Exporter: maphash.String(seed, vantages[i].Exporter), Input: maphash.String(seed, vantages[i].Input)})
 		}
 	}
+	flow.MarkUnknown(out.Records, origins)
 	return out, nil
 }

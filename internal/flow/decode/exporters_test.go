@@ -1,0 +1,415 @@
+package decode_test
+
+import (
+	"cmp"
+	"encoding/binary"
+	"fmt"
+	"log/slog"
+	"math"
+	"math/rand/v2"
+	"net/netip"
+	"runtime"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/tidegate/tidegate/internal/flow/decode"
+	"github.com/tidegate/tidegate/internal/flow/unknown"
+	"github.com/tidegate/tidegate/internal/lab/sim"
+)
+
+// values are those of a record, by information element.
+type values map[int]uint64
+
+// reverse is added to an element of the other direction.
+const reverse = 1 << 15
+
+const basic = "8:4 12:4 4:1 6:1 7:2 11:2 10:4 1:8 2:8"
+
+// layout reads a template such as "8:4 29305/1:8", and returns its field specifiers and a function that encodes a record.
+func layout(text string) (specifiers []byte, count int, record func(values) []byte) {
+	var fields [][2]int
+	for _, word := range strings.Fields(text) {
+		var element, length int
+		word, isReverse := strings.CutPrefix(word, "29305/")
+		if _, err := fmt.Sscanf(word, "%d:%d", &element, &length); err != nil {
+			panic(err)
+		}
+		if isReverse {
+			element += reverse
+		}
+		fields = append(fields, [2]int{element, length})
+		specifiers = binary.BigEndian.AppendUint32(specifiers, uint32(element<<16|length))
+		if isReverse {
+			specifiers = binary.BigEndian.AppendUint32(specifiers, 29305)
+		}
+	}
+	return specifiers, len(fields), func(v values) (b []byte) {
+		for _, f := range fields {
+			b = append(b, binary.BigEndian.AppendUint64(nil, v[f[0]])[8-f[1]:]...)
+		}
+		return b
+	}
+}
+
+// options is a datagram with an options template, whose first field is the scope, and its records.
+func options(version, domain int, template string, records ...values) []byte {
+	specifiers, count, record := layout(template)
+	var data [][]byte
+	for _, v := range records {
+		data = append(data, record(v))
+	}
+	if version == 9 {
+		return sim.V9(noon, domain, sim.Set(1, []byte{1, 44, 0, 4, 0, byte(4*count - 4)}, specifiers), sim.Set(300, data...))
+	}
+	return sim.IPFIX(noon, domain, sim.Set(3, []byte{1, 44, 0, byte(count), 0, 1}, specifiers), sim.Set(300, data...))
+}
+
+// simRouter exports IPFIX with one template to a decoder of its own.
+type simRouter struct {
+	*decode.Decoder
+	t        testing.TB
+	template []byte
+	record   func(values) []byte
+	now      time.Time
+	port     uint16
+	flows    []decode.Flow
+}
+
+func newRouter(t testing.TB, template string) *simRouter {
+	r := &simRouter{t: t, now: noon, port: 50000}
+	r.configure(decode.Config{})
+	r.define(template)
+	return r
+}
+
+func (r *simRouter) configure(cfg decode.Config) {
+	r.Decoder = decode.New(cfg, slog.New(slog.DiscardHandler), func(f *decode.Flow) { r.flows = append(r.flows, *f) })
+}
+
+func (r *simRouter) define(template string) {
+	specifiers, count, record := layout(template)
+	r.template = sim.Set(2, []byte{1, 0, byte(count >> 8), byte(count)}, specifiers)
+	r.record = record
+}
+
+func (r *simRouter) message(domain int, records ...[]byte) []byte {
+	return sim.IPFIX(r.now, domain, r.template, sim.Set(256, records...))
+}
+
+// send returns the flows of a datagram.
+func (r *simRouter) send(b []byte) []decode.Flow {
+	r.t.Helper()
+	r.flows = nil
+	if _, err := r.Read(decode.Input{From: netip.AddrPortFrom(router, r.port), At: r.now, Data: b}); err != nil {
+		r.t.Fatal(err)
+	}
+	return r.flows
+}
+
+// export sends a record, by default one packet of TCP, and returns its flows.
+func (r *simRouter) export(v values) []decode.Flow {
+	r.t.Helper()
+	for element, usual := range (values{8: 0xc6336401, 12: 0xcb007107, 4: 6, 7: 443, 11: 40000, 1: 1000, 2: 1}) {
+		v[element] = cmp.Or(v[element], usual)
+	}
+	return r.send(r.message(7, r.record(v)))
+}
+
+func TestRateByFieldsAndScope(t *testing.T) {
+	for name, row := range map[string]struct {
+		options []byte
+		want    uint64 // of a flow of template 256 that enters by interface 5
+	}{
+		"interval without space":  {options(10, 7, "302:4 305:4 309:4 310:4", values{305: 1, 309: 1, 310: 256}), 256},
+		"space of zero, not used": {options(10, 7, "302:4 305:4 306:4 309:4 310:4", values{305: 1, 309: 2, 310: 512}), 256},
+		"unsampled":               {options(10, 7, "302:4 305:4 306:4", values{305: 1}), 1},
+		"only an interval":        {options(10, 7, "302:4 305:4", values{305: 1}), 0},
+		"probability as float32":  {options(10, 7, "302:4 311:4", values{311: uint64(math.Float32bits(0.001))}), 1000},
+		"by interface in v9":      {options(9, 7, "2:4 34:4", values{2: 5, 34: 2000}, values{2: 6, 34: 100}), 2000},
+		"by interface in IPFIX":   {options(10, 7, "10:4 34:4", values{10: 6, 34: 100}, values{10: 5, 34: 50}, values{34: 9}), 50},
+		"default for interfaces":  {options(10, 7, "10:4 34:4", values{34: 9}, values{10: 6, 34: 100}), 9},
+		"other interfaces differ": {options(10, 7, "10:4 34:4", values{10: 4, 34: 9}, values{10: 6, 34: 100}), 0},
+		"by template":             {options(10, 7, "145:2 34:4", values{145: 256, 34: 64}, values{145: 257, 34: 8}), 64},
+		"line cards differ":       {options(9, 7, "3:4 34:4", values{3: 1, 34: 64}, values{3: 2, 34: 8}), 0},
+		"bytes swapped":           {options(10, 7, "149:4 34:4", values{34: 0xd0070000}), 0},
+	} {
+		r := newRouter(t, basic)
+		r.send(row.options)
+		if got := r.export(values{10: 5})[0].Rate; got != row.want {
+			t.Errorf("%s: rate %d, want %d", name, got, row.want)
+		}
+	}
+}
+
+func TestSamplingOverrides(t *testing.T) {
+	r := newRouter(t, basic+" 34:4")
+	r.configure(decode.Config{Sampling: map[netip.Prefix]uint64{netip.PrefixFrom(router, 32): 256}})
+	f := r.export(values{34: 65536})[0]
+	if s := r.Status(router); f.Rate != 256 || s.RateOrigin != decode.RateOverridden || s.ExportedRate != 65536 {
+		t.Errorf("rate %d, status %+v", f.Rate, s)
+	}
+}
+
+func TestTwoProcessesOnOneAddress(t *testing.T) {
+	r := newRouter(t, basic)
+	r.send(options(10, 7, "149:4 34:4", values{34: 100}))
+	r.send(r.message(7))
+	first := sim.IPFIX(noon, 7, sim.Set(256, r.record(values{8: 1, 12: 2, 1: 500, 2: 1})))
+	r.port++
+	r.define("2:8 1:8 " + strings.TrimSuffix(basic, " 1:8 2:8"))
+	r.send(options(10, 7, "149:4 34:4", values{34: 3000}))
+	second := r.export(values{1: 700})[0]
+	r.port--
+	if f := r.send(first)[0]; f.Bytes != 500 || f.Rate != 100 || second.Bytes != 700 || second.Rate != 3000 {
+		t.Errorf("got %+v and %+v", f, second)
+	}
+}
+
+// A transfer of 1,000 packets a second, with 100 the other way, is exported every 10 s.
+func TestLongFlows(t *testing.T) {
+	const times = "8:4 12:4 4:1 7:2 11:2 152:8 153:8 "
+	for name, row := range map[string]struct {
+		template      string
+		totals, fresh bool // counters go on; the start time does not
+		timeout       bool // is exported
+		age           int  // seconds of the flow before the first record that is seen
+		wrong         int  // records until the rate can be right
+	}{
+		"start kept":                    {template: times + "1:8 2:8 29305/1:8 29305/2:8"},
+		"start kept, joined late":       {template: times + "1:8 2:8 29305/1:8 29305/2:8", age: 7200, wrong: 1},
+		"start kept, timeout exported":  {template: times + "1:8 2:8 29305/1:8 29305/2:8", age: 1200, timeout: true},
+		"totals":                        {template: times + "85:8 86:8 29305/85:8 29305/86:8", totals: true},
+		"totals, joined late":           {template: times + "85:8 86:8 29305/85:8 29305/86:8", totals: true, age: 7200},
+		"totals without times":          {template: "8:4 12:4 4:1 7:2 11:2 85:8 86:8 29305/85:8 29305/86:8", totals: true, wrong: 1},
+		"totals of each record, as yaf": {template: times + "85:8 86:8 29305/85:8 29305/86:8", fresh: true},
+	} {
+		r := newRouter(t, row.template)
+		if row.timeout {
+			r.send(options(10, 7, "144:4 36:2 37:2", values{36: 10, 37: 15}))
+		}
+		start := noon.Add(-time.Duration(row.age) * time.Second)
+		for i := range 5 {
+			if row.fresh {
+				start = r.now
+			}
+			r.now = r.now.Add(10 * time.Second)
+			n := uint64(10_000)
+			if row.totals {
+				n = uint64(r.now.Sub(start).Milliseconds())
+			}
+			flows := r.export(values{
+				152: uint64(start.UnixMilli()), 153: uint64(r.now.UnixMilli()), 1: 900 * n, 2: n, 85: 900 * n, 86: n,
+				reverse + 1: 10 * n, reverse + 2: n / 10, reverse + 85: 10 * n, reverse + 86: n / 10,
+			})
+			for j, want := range []float64{1000, 100} {
+				if got := float64(flows[j].Packets) / flows[j].Duration.Seconds(); i >= row.wrong && math.Abs(got/want-1) > 0.01 {
+					t.Errorf("%s, record %d: %.0f packets a second, want %.0f", name, i, got, want)
+				}
+			}
+		}
+	}
+}
+
+func TestFlowSampling(t *testing.T) {
+	for name, sampler := range map[string][]byte{
+		"v9":         options(9, 7, "1:4 48:1 49:1 50:2", values{50: 100}),
+		"random":     options(10, 7, "149:4 302:1 390:1 309:1 310:2", values{390: 3, 309: 1, 310: 100}),
+		"systematic": options(10, 7, "149:4 302:1 390:1 396:1 397:2", values{390: 1, 396: 1, 397: 100}),
+	} {
+		r := newRouter(t, basic)
+		r.send(sampler)
+		transfer := r.export(values{2: 60_000, 1: 90e6})[0].Rate
+		spoofed := r.export(values{})[0].Rate
+		var reflected uint64
+		for source := range uint64(200) {
+			reflected += r.export(values{8: 1 + source, 2: 600, 1: 280_800})[0].Rate
+		}
+		again := r.export(values{2: 60_000, 1: 90e6})[0].Rate
+		if transfer != 1 || again != 1 || spoofed != 100 || reflected < 18_000 {
+			t.Errorf("%s: a transfer counts %d and %d times, a packet %d, 200 reflectors %d", name, transfer, again, spoofed, reflected)
+		}
+	}
+}
+
+func TestUnknownFields(t *testing.T) {
+	const all = unknown.Protocol | unknown.Ports | unknown.TCPFlags
+	for name, row := range map[string]struct {
+		template string
+		flags    uint64 // of earlier flows
+		record   values
+		want     unknown.Fields
+	}{
+		"no flags in the template": {"8:4 12:4 4:1 7:2 11:2 1:8 2:8", 16, values{}, unknown.TCPFlags},
+		"flags always zero":        {basic, 0, values{}, unknown.TCPFlags},
+		"a true null packet":       {basic, 16, values{}, 0},
+		"no ports":                 {"8:4 12:4 4:1 1:8 2:8", 16, values{4: 17}, unknown.Ports},
+		"no ICMP type":             {"8:4 12:4 4:1 1:8 2:8", 16, values{4: 1}, unknown.Ports},
+		"no protocol":              {"8:4 12:4 1:8 2:8", 16, values{}, all},
+		"reassembled":              {basic, 16, values{4: 17, 1: 3796}, unknown.Length},
+		"payload counters":         {"8:4 12:4 4:1 7:2 11:2 231:8 298:8", 16, values{4: 17, 231: 900, 298: 1}, unknown.Length},
+		"flags of one direction":   {basic + " 29305/1:8 29305/2:8", 16, values{6: 2, reverse + 1: 60, reverse + 2: 1}, unknown.TCPFlags},
+	} {
+		r := newRouter(t, row.template)
+		for source := range uint64(20) {
+			r.export(values{8: 1 + source, 6: row.flags, 231: 1})
+		}
+		flows := r.export(row.record)
+		if got := flows[len(flows)-1].Unknown; got != row.want {
+			t.Errorf("%s: unknown are %q, want %q", name, got, row.want)
+		}
+	}
+	fragment := tcp6
+	fragment.Protocol = 44
+	b := sim.IPFIX(noon, 1, sim.Set(2, sim.Template(256, sim.FlowFields(true)...)), sim.Set(256, sim.Record(fragment)))
+	if got := decodeOne(t, noon, b).Unknown; got != all {
+		t.Errorf("IPv6 fragment header: unknown are %q", got)
+	}
+}
+
+// One interface has a VLAN tag more than the other.
+func TestOverheadByInterface(t *testing.T) {
+	r := newRouter(t, basic)
+	overheads := map[uint64]uint64{1: 18, 2: 22}
+	for source := range uint64(60) {
+		for input, overhead := range overheads {
+			r.export(values{8: 1 + source, 10: input, 6: 16, 1: overhead + []uint64{40, 52, 1500}[source%3]})
+		}
+	}
+	for input, overhead := range overheads {
+		if f := r.export(values{10: input, 4: 17, 2: 3, 1: 3 * (1028 + overhead)})[0]; f.Bytes != 3*1028 || f.LengthSlack != 0 {
+			t.Errorf("interface %d: %d octets, slack %d", input, f.Bytes, f.LengthSlack)
+		}
+	}
+	if s := r.Status(router); !s.OverheadKnown || s.Overhead != 22 || s.Missing != 0 {
+		t.Errorf("status %+v", s)
+	}
+}
+
+func TestCutHeaderWithSummary(t *testing.T) {
+	syn := udp
+	syn.Protocol = 6
+	syn.TCPFlags = 2
+	b := sim.Sampled(router, 1000, 7, sim.Frame(syn, 0)[:40])
+	if f := decodeOne(t, noon, b); f.Unknown != unknown.TCPFlags || f.SourcePort != 53 {
+		t.Errorf("without a summary: %+v", f)
+	}
+	for _, word := range []uint32{3, 32, 58, 6, 0xc6336401, 0xcb007107, 53, 40000, 2, 0} {
+		b = binary.BigEndian.AppendUint32(b, word)
+	}
+	b[35] += 40 // the sample's length
+	b[67]++     // its records
+	if f := decodeOne(t, noon, b); f.Unknown != 0 || f.TCPFlags != 2 || f.Bytes != 40 || f.LengthSlack != 0 {
+		t.Errorf("with a summary: %+v", f)
+	}
+}
+
+// pooled is a datagram with one sample of 1:1000.
+func pooled(datagram, sample, pool, drops int) []byte {
+	s := sim.FlowSample{Sequence: sample, Rate: 1000, Pool: pool, Header: sim.Frame(udp, 100), Length: 142}
+	b := sim.SFlow{Agent: router, Sequence: datagram, Samples: []sim.FlowSample{s}}.Bytes()
+	binary.BigEndian.PutUint32(b[52:], uint32(drops))
+	return b
+}
+
+// An agent takes 1,000 samples a second. From second 2 to 12, it drops some, or the network loses some.
+func TestWeightsUnderLoss(t *testing.T) {
+	for name, row := range map[string]struct {
+		dropped, lost float64
+		tellsDrops    bool
+	}{
+		"nothing is lost":    {},
+		"the agent drops":    {dropped: 0.9, tellsDrops: true},
+		"only the pool says": {dropped: 0.8},
+		"the network loses":  {lost: 0.8},
+		"both":               {dropped: 0.5, lost: 0.5, tellsDrops: true},
+	} {
+		r := newRouter(t, basic)
+		random := rand.New(rand.NewPCG(1, 2))
+		var sent, pool, drops int
+		var seconds [16]float64
+		for ms := range 1000 * len(seconds) {
+			r.now = noon.Add(time.Duration(ms) * time.Millisecond)
+			pool += int(1000 * random.ExpFloat64())
+			trouble := ms >= 2000 && ms < 12_000
+			if trouble && random.Float64() < row.dropped {
+				if row.tellsDrops {
+					drops++
+				}
+				continue
+			}
+			sent++
+			if !trouble || random.Float64() >= row.lost {
+				seconds[ms/1000] += float64(r.send(pooled(sent, sent, pool, drops))[0].Rate) / 1e6
+			}
+		}
+		if slices.Min(seconds[4:]) < 0.8 || slices.Max(seconds[:]) > 1.25 {
+			t.Errorf("%s: shares of the traffic in each second: %.2f", name, seconds)
+		}
+	}
+}
+
+// No datagram is lost, so no flow may weigh more than its rate.
+func TestSequenceNumbersDoNotInflate(t *testing.T) {
+	for name, number := range map[string]func(i int) (sequence, domain int){
+		"restart":               func(i int) (int, int) { return i % 700, 1 },
+		"restart further on":    func(i int) (int, int) { return i + i/500*90_000, 1 },
+		"forged, far":           func(i int) (int, int) { return i + i%97/96*500_000, 1 },
+		"forged, near":          func(i int) (int, int) { return i + i%97/96*900, 1 },
+		"reordered":             func(i int) (int, int) { return i ^ (min(i/100, 1) * 31), 1 },
+		"two processes":         func(i int) (int, int) { return i/2 + i%2*300, 1 },
+		"counts two collectors": func(i int) (int, int) { return 2 * i, 1 },
+		"counts records":        func(i int) (int, int) { return min(i, 50) + 4*max(i-50, 0), 1 },
+		"domains share numbers": func(i int) (int, int) { return i, i / 3 % 4 },
+	} {
+		r := newRouter(t, basic)
+		template := sim.Set(0, sim.Template(256, sim.FlowFields(false)...))
+		r.send(options(9, 0, "1:4 34:4", values{34: 1000}))
+		heaviest := uint64(0)
+		for i := range 1500 {
+			r.now = r.now.Add(10 * time.Millisecond)
+			sequence, domain := number(i)
+			b := sim.V9(r.now, domain, template, sim.Set(256, slices.Repeat(sim.Record(udp), 4)))
+			binary.BigEndian.PutUint32(b[12:], uint32(sequence))
+			heaviest = max(heaviest, r.send(b)[0].Rate)
+		}
+		if heaviest != 1000 {
+			t.Errorf("%s: a flow has a rate of %d", name, heaviest)
+		}
+	}
+}
+
+func TestTemplateLimits(t *testing.T) {
+	for _, template := range []string{"4:1" + strings.Repeat(" 210:0", 2000), "210:0 4:0"} {
+		r := newRouter(t, template)
+		if _, err := r.Decode(router, noon, r.message(1, make([]byte, 8900))); err == nil || r.Counts.Flows > 0 {
+			t.Errorf("template %.20q: %v, %+v", template, err, r.Counts)
+		}
+	}
+	r := newRouter(t, basic+strings.Repeat(" 210:1", 500))
+	r.configure(decode.Config{Memory: 1 << 20})
+	var before, after runtime.MemStats
+	runtime.GC()
+	runtime.ReadMemStats(&before)
+	for i := range 5000 {
+		from := netip.AddrFrom4([4]byte{198, 18, 0, byte(i % 50)})
+		_, _ = r.Decode(from, noon, r.message(i))
+		_, _ = r.Decode(from, noon, sim.IPFIX(noon, i, sim.Set(999, make([]byte, 1400))))
+	}
+	runtime.GC()
+	runtime.ReadMemStats(&after)
+	if grown := int64(after.HeapAlloc) - int64(before.HeapAlloc); grown > 2<<20 || r.Counts.Bad == 0 {
+		t.Errorf("%d octets are kept, %+v", grown, r.Counts)
+	}
+}
+
+func TestNoAllocationForFlows(t *testing.T) {
+	r := newRouter(t, basic)
+	d := decode.New(decode.Config{}, slog.New(slog.DiscardHandler), func(*decode.Flow) {})
+	for _, b := range [][]byte{sim.V5(noon, 1, udp), pooled(1, 1, 1000, 0), r.message(1, r.record(values{8: 1, 12: 2, 1: 99, 2: 1}))} {
+		if n := testing.AllocsPerRun(20, func() { _, _ = d.Decode(router, noon, b) }); n > 0 {
+			t.Errorf("version %d: %v allocations", b[1], n)
+		}
+	}
+}

@@ -1,0 +1,71 @@
+package flow_test
+
+import (
+	"math/rand/v2"
+	"net/netip"
+	"testing"
+
+	"github.com/tidegate/tidegate/internal/flow"
+	"github.com/tidegate/tidegate/internal/flow/unknown"
+)
+
+// The true length of every packet must lie within the slack, whatever the flood; ordinary traffic must make it exact.
+func TestMarkUnknownLengths(t *testing.T) {
+	ordinary := []uint64{40, 52, 52, 700, 1492, 1500}
+	for name, row := range map[string]struct {
+		overhead, leastFrame uint64
+		usual, flood         []uint64 // IP lengths of TCP
+		exact                bool
+	}{
+		"IP lengths":                    {0, 0, ordinary, nil, true},
+		"IP lengths, ACKs only":         {0, 0, []uint64{52, 900}, nil, true},
+		"jumbo frames":                  {0, 0, []uint64{52, 1514, 9000}, nil, true},
+		"frames":                        {22, 0, ordinary, nil, true},
+		"padded frames":                 {14, 60, ordinary, nil, true},
+		"a flood that looks like 14":    {0, 0, ordinary, []uint64{54, 66, 74}, true},
+		"a flood that looks like 0":     {14, 60, ordinary, []uint64{46, 1486}, true},
+		"a flood that looks like less":  {22, 64, ordinary, []uint64{44, 1492}, true},
+		"a flood of impossible lengths": {0, 0, ordinary, []uint64{66, 1514}, false},
+		"a flood of malformed packets":  {14, 0, ordinary, []uint64{34}, false},
+		"nothing but a flood":           {18, 64, nil, []uint64{40}, false},
+	} {
+		random := rand.New(rand.NewPCG(1, 2))
+		var records []flow.Record
+		var truth []uint64
+		add := func(protocol uint8, length uint64) {
+			source := netip.AddrFrom4([4]byte{198, 18, byte(random.IntN(256)), byte(random.IntN(256))})
+			reported := max(length+row.overhead, row.leastFrame)
+			records = append(records, flow.Record{Source: source, Protocol: protocol, TCPFlags: 16, SourcePort: 443, Packets: 1, Bytes: reported})
+			truth = append(truth, length)
+		}
+		add(17, 1028)
+		for i := range 1000 * len(row.flood) {
+			add(6, row.flood[i%len(row.flood)])
+		}
+		for i := range 10 * len(row.usual) {
+			add(6, row.usual[i%len(row.usual)])
+		}
+		flow.MarkUnknown(records, nil)
+		for i, r := range records {
+			if !r.Unknown.Has(unknown.Length) && (truth[i] > r.Bytes || truth[i] < r.Bytes-uint64(r.LengthSlack)) {
+				t.Fatalf("%s: a packet of %d has length %d and slack %d", name, truth[i], r.Bytes, r.LengthSlack)
+			}
+		}
+		if exact := records[0].LengthSlack == 0 && records[0].Unknown == 0; exact != row.exact {
+			t.Errorf("%s: got %+v", name, records[0])
+		}
+	}
+}
+
+func TestMarkUnknownFlagsByExporter(t *testing.T) {
+	var records []flow.Record
+	var origins []flow.Origin
+	for i := range uint16(40) { // the second exporter reports flags, except in its last record
+		records = append(records, flow.Record{Protocol: 6, SourcePort: 1 + i, TCPFlags: uint8(i % 2 * (39 - i)), Packets: 1, Bytes: 40})
+		origins = append(origins, flow.Origin{Exporter: uint64(i % 2)})
+	}
+	flow.MarkUnknown(records, origins)
+	if records[38].Unknown != unknown.TCPFlags || records[39].Unknown != 0 {
+		t.Errorf("got %+v", records[38:])
+	}
+}
