@@ -8,7 +8,8 @@ import (
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/controller"
-	"github.com/tidegate/tidegate/internal/monitor/whatif"
+	"github.com/tidegate/tidegate/internal/flow"
+	"github.com/tidegate/tidegate/internal/impact"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/inventory"
@@ -92,7 +93,8 @@ func (s *signalService) estimate(ctx context.Context, m *policy.Mitigation, sig 
 		e.Matches = append(e.Matches, r.Match)
 	}
 	sig.Estimate = e
-	if s.deps.Flows == nil {
+	store, ok := s.deps.Flows.(flow.Sampler)
+	if !ok {
 		e.Unknown = "this node has no flow store"
 		return
 	}
@@ -103,23 +105,28 @@ func (s *signalService) estimate(ctx context.Context, m *policy.Mitigation, sig 
 	if first.IsZero() || first.After(now) {
 		first = now
 	}
-	order, times := widest(st, m), whatif.TimesOf(first, now)
-	sums, unknown := askFlows(ctx, s.Server, s.starts, func() (*whatif.Sums, error) { return whatif.AskWanted(ctx, s.deps.Flows, order, times) })
-	if e.Unknown = unknown; unknown == "" {
-		e.Percent, e.Unknown = whatif.WantedPercent(order, times, sums)
+	q := widest(st, m, first)
+	got, unknown := askFlows(ctx, s.Server, s.starts, func() (*attack.Estimate, error) {
+		percent, why, err := impact.Collateral(ctx, store, q, now)
+		return &attack.Estimate{Percent: percent, Unknown: why}, err
+	})
+	e.Unknown = unknown
+	if unknown == "" {
+		e.Percent = got.Percent
+		e.Unknown = got.Unknown
 	}
 }
 
-// widest is the order for the most that the steps of m take without a second person: all that its rules match, and if one of them is a
+// widest is the query for the most that the steps of m take without a second person: all that its rules match, and if one of them is a
 // blackhole everything to its destinations.
-func widest(st *policy.State, m *policy.Mitigation) *whatif.Order {
-	o := orderOf(st, m)
-	o.Rules = slices.Clone(o.Rules)
-	for i := range o.Rules {
-		o.Rules[i].Actions = []flowspec.Action{flowspec.Discard()}
+func widest(st *policy.State, m *policy.Mitigation, reported time.Time) *impact.Query {
+	q := queryOf(st, m, reported)
+	q.Rules = slices.Clone(q.Rules)
+	for i := range q.Rules {
+		q.Rules[i].Actions = []flowspec.Action{flowspec.Discard()}
 	}
 	if slices.ContainsFunc(m.Ladder, func(d inventory.Step) bool { return d.Action.Kind == attack.RTBH && d.Mode != inventory.ModeApprove }) {
-		o.Rules = whatif.Everything(m.Cut.Pieces)
+		q.Rules = impact.Everything(m.Cut.Pieces)
 	}
-	return o
+	return q
 }

@@ -4,15 +4,17 @@ import (
 	"context"
 	"errors"
 	"maps"
+	"net/netip"
 	"slices"
 	"strings"
 	"sync"
 	"time"
 
 	"github.com/tidegate/tidegate/api/internal/convert"
-	"github.com/tidegate/tidegate/internal/detect/suggest"
+	"github.com/tidegate/tidegate/internal/detect/signature"
 	"github.com/tidegate/tidegate/internal/flow"
-	"github.com/tidegate/tidegate/internal/monitor/whatif"
+	"github.com/tidegate/tidegate/internal/impact"
+	"github.com/tidegate/tidegate/internal/monitor/effect"
 	"github.com/tidegate/tidegate/policy"
 	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
@@ -60,7 +62,8 @@ func newImpacts() *impacts {
 
 // impact is what the rules of m would take of recent traffic; nil if there is no rule, or no flow store.
 func (s *Server) impact(ctx context.Context, st *policy.State, m *policy.Mitigation) *tidegatev1.Impact {
-	if s.deps.Flows == nil || m == nil || len(m.Rules) == 0 || m.Phase == policy.Over {
+	store, ok := s.deps.Flows.(flow.Sampler)
+	if !ok || m == nil || len(m.Rules) == 0 || m.Phase == policy.Over {
 		return nil
 	}
 	first := s.firstReport(st, m)
@@ -71,11 +74,12 @@ func (s *Server) impact(ctx context.Context, st *policy.State, m *policy.Mitigat
 	}
 	ctx, cancel := context.WithTimeout(ctx, impactTimeout)
 	defer cancel()
-	order, times := orderOf(st, m), whatif.TimesOf(first, now)
-	sums, unknown := askFlows(ctx, s, s.impacts.asker, func() (*whatif.Sums, error) { return whatif.Ask(ctx, s.deps.Flows, order, times) })
-	out := &tidegatev1.Impact{Unknown: unknown}
-	if unknown == "" {
-		out = whatif.Estimate(order, times, sums)
+	q := queryOf(st, m, first)
+	q.Before, q.Beside = inForce(st, m, q.Space)
+	out, unknown := askFlows(ctx, s, s.impacts.asker, func() (*tidegatev1.Impact, error) { return impact.Preview(ctx, store, q, now) })
+	if unknown != "" {
+		out = &tidegatev1.Impact{Unknown: unknown}
+	} else {
 		if c, ok := st.Customer(m.Customer); ok {
 			out.CustomerName = c.Name
 		}
@@ -86,19 +90,30 @@ func (s *Server) impact(ctx context.Context, st *policy.State, m *policy.Mitigat
 	return out
 }
 
-// orderOf is what is asked about the rules of m.
-func orderOf(st *policy.State, m *policy.Mitigation) *whatif.Order {
+// queryOf is what is asked about the rules of m, against an attack that was first reported at a time.
+func queryOf(st *policy.State, m *policy.Mitigation, reported time.Time) *impact.Query {
 	routers, clients := st.Enforcing(st.Hearers(m))
-	o := &whatif.Order{Rules: m.Rules, Targets: m.Targets, Routers: routers + clients}
-	if c, ok := st.Customer(m.Customer); ok {
-		o.Space = c.Official
+	q := &impact.Query{Victim: impact.Victim{Targets: m.Targets}, Rules: m.Rules, Routers: routers + clients}
+	if v, err := impact.VictimOf(st, m.Targets); err == nil {
+		q.Victim = *v
+	} else if c, ok := st.Customer(m.Customer); ok { // the targets span several prefixes or families
+		q.Space = c.Official
 	}
-	return o
+	q.Reported = reported
+	return q
+}
+
+// inForce returns the rules on a customer's space now, and those of them that stay once m is announced.
+func inForce(st *policy.State, m *policy.Mitigation, space []netip.Prefix) (before, beside []signature.Rule) {
+	all := slices.DeleteFunc(slices.Collect(st.ActiveOf(m.Customer)), func(o *policy.Mitigation) bool { return !o.Announced() })
+	before = effect.InForce(st, all, space)
+	all = slices.DeleteFunc(all, func(o *policy.Mitigation) bool { return o.ID == m.ID || o.ID == m.Replaces })
+	return before, effect.InForce(st, all, space)
 }
 
 // askFlows has ask ask the flow store, and says why there is no answer. It returns when ctx ends. Its turn goes on until ask returns, which a
 // store on a hung disk may never let it: so no more than the turns are ever lost.
-func askFlows[T any](ctx context.Context, s *Server, a *asker, ask func() (*T, error)) (sums *T, unknown string) {
+func askFlows[T any](ctx context.Context, s *Server, a *asker, ask func() (*T, error)) (value *T, unknown string) {
 	if a.rests(s.deps.Now()) {
 		return nil, silentStore
 	}
@@ -120,13 +135,13 @@ func askFlows[T any](ctx context.Context, s *Server, a *asker, ask func() (*T, e
 	var err error
 	select {
 	case got := <-done:
-		sums, err = got.value, got.error
+		value, err = got.value, got.error
 	case <-ctx.Done():
 		err = ctx.Err()
 	}
 	switch {
 	case err == nil:
-		return sums, ""
+		return value, ""
 	case errors.Is(err, context.Canceled): // who asked has gone
 		return nil, silentStore
 	case errors.Is(err, context.DeadlineExceeded):
@@ -135,7 +150,7 @@ func askFlows[T any](ctx context.Context, s *Server, a *asker, ask func() (*T, e
 		return nil, silentStore
 	case errors.Is(err, flow.ErrNoFlows):
 		return nil, "the flow store has no flows of that time"
-	case errors.Is(err, suggest.ErrUnknownRate):
+	case errors.Is(err, impact.ErrUnknownRate):
 		return nil, err.Error()
 	case errors.Is(err, errors.ErrUnsupported):
 		return nil, "the collector is older than this node: upgrade it"

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/tidegate/tidegate/integration/faketime"
-	"github.com/tidegate/tidegate/internal/monitor/whatif"
+	"github.com/tidegate/tidegate/internal/impact"
 )
 
 // TestStoreThatHangs: a store that never returns holds nobody up for longer than the time for it, and no more calls than the turns.
@@ -20,7 +20,7 @@ func TestStoreThatHangs(t *testing.T) {
 		for range 3 * maxImpacts {
 			start := time.Now()
 			ctx, cancel := context.WithTimeout(t.Context(), impactTimeout)
-			_, unknown := askFlows(ctx, s, a, func() (*whatif.Sums, error) {
+			_, unknown := askFlows(ctx, s, a, func() (*impact.Traffic, error) {
 				calls.Add(1)
 				<-release
 				return nil, context.Canceled
@@ -36,7 +36,7 @@ func TestStoreThatHangs(t *testing.T) {
 		}
 		close(release)
 		synctest.Wait()
-		if _, unknown := askFlows(t.Context(), s, a, func() (*whatif.Sums, error) { return &whatif.Sums{}, nil }); unknown != "" {
+		if _, unknown := askFlows(t.Context(), s, a, func() (*impact.Traffic, error) { return &impact.Traffic{}, nil }); unknown != "" {
 			t.Errorf("after it has returned: %s", unknown)
 		}
 	})

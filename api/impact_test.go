@@ -3,6 +3,7 @@ package api_test
 import (
 	"context"
 	"fmt"
+	"net/netip"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -10,28 +11,34 @@ import (
 
 	"github.com/tidegate/tidegate/api/auth"
 	"github.com/tidegate/tidegate/internal/flow"
-	"github.com/tidegate/tidegate/internal/monitor/whatif"
+	"github.com/tidegate/tidegate/internal/impact"
 	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
+
+// steady is a period of unchanging traffic to an address, a multiple of 4 Mbit/s.
+func steady(q flow.SampleQuery, to netip.Addr, protocol uint8, multiple float64) *flow.Samples {
+	const records = 200
+	out := &flow.Samples{From: q.From, To: q.To}
+	period := q.To.Sub(q.From)
+	for i := range time.Duration(records) {
+		out.Records = append(out.Records, flow.Record{
+			Time: q.From.Add(i * period / records), Source: netip.MustParseAddr("192.0.2.1"), Destination: to, Protocol: protocol, TCPFlags: 16,
+			SourcePort: 53, DestinationPort: 40000, Packets: 1, Bytes: 500, Rate: 1000, Weight: multiple * period.Seconds() / records,
+		})
+	}
+	return out
+}
 
 // TestImpact: previews and approvals say what the rules would take of real traffic, and are no worse without a store that answers.
 func TestImpact(t *testing.T) {
 	l, m, a := approvals(t)
 	var hangs atomic.Bool
-	answer := func(ctx context.Context, q flow.Question) (*flow.Answer, error) {
+	answer := func(ctx context.Context, q flow.SampleQuery) (*flow.Samples, error) {
 		if hangs.Load() {
 			<-ctx.Done()
 			return nil, ctx.Err()
 		}
-		row := flow.Row{Protocol: 17, Bytes: 75e7, Packets: 1e6, Samples: 1000, Rate: 1000}
-		if len(q.By) != 1 {
-			return &flow.Answer{Rows: []flow.Row{row}}, nil
-		}
-		out := &flow.Answer{}
-		for row.Time = q.From; row.Time.Before(q.To); row.Time = row.Time.Add(q.Step) {
-			out.Rows = append(out.Rows, row)
-		}
-		return out, nil
+		return steady(q, netip.MustParseAddr("203.0.113.8"), 17, 1), nil
 	}
 	l.flows.answer.Store(&answer)
 	preview := func(targets string, with bool) (p *tidegatev1.PreviewResponse) {
@@ -54,7 +61,7 @@ func TestImpact(t *testing.T) {
 		t.Errorf("nobody asked for it: %v", p.GetImpact())
 	}
 	p := preview("203.0.113.8/31", true)
-	if got := strings.Join(whatif.Lines(p.GetImpact(), p.GetMitigation()), "\n"); !strings.HasPrefix(got, "takes ") || !strings.Contains(got, "99 to 100 % of University A's") {
+	if got := strings.Join(impact.Lines(p.GetImpact(), p.GetMitigation()), "\n"); !strings.HasPrefix(got, "takes ") || !strings.Contains(got, " to 100 % of University A's") {
 		t.Errorf("%s\n%v", got, p.GetImpact())
 	}
 	if _, err := m.Start(t.Context(), wide("s", false)); err != nil {
@@ -86,7 +93,7 @@ func TestImpactIsCached(t *testing.T) {
 		t.Fatal(err)
 	}
 	var queries atomic.Int64
-	answer := func(context.Context, flow.Question) (*flow.Answer, error) { //nolint:unparam // the store's signature
+	answer := func(context.Context, flow.SampleQuery) (*flow.Samples, error) { //nolint:unparam // the store's signature
 		queries.Add(1)
 		return nil, flow.ErrTooLarge
 	}
@@ -126,8 +133,8 @@ func TestMaxCollateral(t *testing.T) {
 		t.Fatal(err)
 	}
 	asked := make(chan struct{}, 100)
-	answer := func(a func(context.Context, flow.Question) (*flow.Answer, error)) {
-		f := func(ctx context.Context, q flow.Question) (*flow.Answer, error) {
+	answer := func(a func(context.Context, flow.SampleQuery) (*flow.Samples, error)) {
+		f := func(ctx context.Context, q flow.SampleQuery) (*flow.Samples, error) {
 			asked <- struct{}{}
 			return a(ctx, q)
 		}
@@ -165,7 +172,7 @@ func TestMaxCollateral(t *testing.T) {
 		return "the flow store never answered in time"
 	}
 
-	answer(func(ctx context.Context, _ flow.Question) (*flow.Answer, error) {
+	answer(func(ctx context.Context, _ flow.SampleQuery) (*flow.Samples, error) {
 		<-ctx.Done()
 		return nil, ctx.Err()
 	})
@@ -178,16 +185,11 @@ func TestMaxCollateral(t *testing.T) {
 	l.wall.Add(int64(time.Minute))
 	var part atomic.Uint64
 	part.Store(1000)
-	answer(func(_ context.Context, q flow.Question) (*flow.Answer, error) {
-		row := flow.Row{Time: q.From, Bytes: 6e9, Packets: 6e6, Samples: 6000, Rate: 1000}
-		if len(q.Where[0].Components) > 1 { // the rules
-			row.Bytes /= part.Load()
+	answer(func(_ context.Context, q flow.SampleQuery) (*flow.Samples, error) {
+		if q.Targets[0].IsSingleIP() {
+			return steady(q, q.Targets[0].Addr(), 6, 1), nil
 		}
-		out := &flow.Answer{}
-		for ; row.Time.Before(q.To); row.Time = row.Time.Add(q.Step) {
-			out.Rows = append(out.Rows, row)
-		}
-		return out, nil
+		return steady(q, netip.MustParseAddr("203.0.113.1"), 6, float64(part.Load()-1)), nil
 	})
 	if got := flood("d", 80); got != "MITIGATED" {
 		t.Errorf("a thousandth: %s", got)

@@ -47,14 +47,18 @@ type lab struct {
 
 // flowStore answers as a test says; until then it has no flows.
 type flowStore struct {
-	answer atomic.Pointer[func(context.Context, flow.Question) (*flow.Answer, error)]
+	answer atomic.Pointer[func(context.Context, flow.SampleQuery) (*flow.Samples, error)]
 }
 
-func (f *flowStore) Sum(ctx context.Context, q flow.Question) (*flow.Answer, error) {
+func (*flowStore) Sum(context.Context, flow.Question) (*flow.Answer, error) {
+	return &flow.Answer{}, nil
+}
+
+func (f *flowStore) Sample(ctx context.Context, q flow.SampleQuery) (*flow.Samples, error) {
 	if answer := f.answer.Load(); answer != nil {
 		return (*answer)(ctx, q)
 	}
-	return &flow.Answer{}, nil
+	return nil, flow.ErrNoFlows
 }
 
 type node struct {

@@ -8,6 +8,7 @@ import (
 	"github.com/tidegate/tidegate/internal/detect/refine"
 	"github.com/tidegate/tidegate/internal/detect/suggest"
 	"github.com/tidegate/tidegate/internal/flow"
+	"github.com/tidegate/tidegate/internal/impact"
 	"github.com/tidegate/tidegate/policy"
 	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
@@ -41,7 +42,7 @@ func (s *mitigationService) Suggest(ctx context.Context, req *tidegatev1.Suggest
 		return nil, err
 	}
 	st, now := s.ctrl.State(), s.deps.Now()
-	victim, err := suggest.VictimOf(st, targets)
+	victim, err := impact.VictimOf(st, targets)
 	if err != nil {
 		v.Add("targets", err.Error(), "name official addresses of one customer and address family")
 		return nil, v.Err()
@@ -66,7 +67,7 @@ func (s *mitigationService) Suggest(ctx context.Context, req *tidegatev1.Suggest
 	ctx, cancel := context.WithTimeout(ctx, suggestTimeout)
 	defer cancel()
 	r, unknown := askFlows(ctx, s.Server, s.suggestions, func() (*suggest.Result, error) {
-		return (&suggest.Analysis{Store: store}).Derive(ctx, victim, nil, now)
+		return suggest.NewAnalysis(store).Derive(ctx, victim, nil, now)
 	})
 	if out.Unknown = unknown; unknown == "" {
 		out.Suggestion = r.Proto(victim.Targets)

@@ -98,8 +98,8 @@ var layers = []layer{
 	// What the speaker says of itself comes back through the controller as a value of the border, so api reads it.
 	{path: "api", may: []string{
 		"api/auth", "api/client", "api/internal/convert", "bgp/flowspec", "bgp/wanted", "controller",
-		"internal/certwatch", "internal/config/manifest", "internal/detect/refine", "internal/detect/suggest", "internal/flow", "internal/format",
-		"internal/monitor/canary", "internal/monitor/counters", "internal/monitor/links", "internal/monitor/traffic", "internal/monitor/upstream", "internal/monitor/whatif",
+		"internal/certwatch", "internal/config/manifest", "internal/detect/refine", "internal/detect/signature", "internal/detect/suggest", "internal/monitor/effect", "internal/flow", "internal/format",
+		"internal/monitor/canary", "internal/monitor/counters", "internal/monitor/links", "internal/monitor/traffic", "internal/monitor/upstream", "internal/impact",
 		"internal/notify/mail", "policy", "policy/attack", "policy/inventory", "policy/links", "policy/reason",
 		"policy/space", "proto/tidegate/v1",
 	}},
@@ -127,7 +127,7 @@ var layers = []layer{
 		path: "internal/cli/output",
 		may: []string{
 			"api/auth", "api/auth/pki", "api/client", "bgp/flowspec", "controller", "internal/cli/rehearse",
-			"internal/config/manifest", "internal/format", "internal/importer/routers", "internal/monitor/traffic", "internal/monitor/whatif", "policy/inventory",
+			"internal/config/manifest", "internal/format", "internal/importer/routers", "internal/monitor/traffic", "internal/impact", "policy/inventory",
 			"policy/reason", "proto/tidegate/speaker/v1", "proto/tidegate/v1",
 		},
 	},
@@ -140,7 +140,7 @@ var layers = []layer{
 		"api/internal/convert", "bgp/flowspec", "policy", "policy/attack", "policy/reason", "proto/tidegate/v1",
 	}},
 	{path: "api/desk", may: []string{
-		"api/auth", "api/desk/signin", "bgp/flowspec", "internal/config/manifest", "internal/format", "internal/monitor/whatif", "internal/report",
+		"api/auth", "api/desk/signin", "bgp/flowspec", "internal/config/manifest", "internal/format", "internal/impact", "internal/report",
 		"internal/report/plot", "policy/attack", "policy/reason", "proto/tidegate/v1",
 	}},
 	{path: "api/desk/signin", may: []string{"api/auth", "policy", "policy/inventory"}},
@@ -169,7 +169,7 @@ var layers = []layer{
 		"proto/tidegate/v1", "bgp/profile",
 	}},
 	{path: "internal/detect/refine", may: []string{
-		"bgp/flowspec", "internal/detect/signature", "internal/detect/suggest", "internal/flow", "internal/monitor/traffic", "policy",
+		"bgp/flowspec", "internal/detect/signature", "internal/flow", "internal/impact", "internal/monitor/traffic", "policy",
 		"policy/attack", "policy/inventory", "policy/reason", "policy/space",
 	}},
 	{
@@ -178,7 +178,7 @@ var layers = []layer{
 		pure: true, libraries: []string{"sync"},
 	},
 	{path: "internal/detect/suggest", may: []string{
-		"bgp/flowspec", "internal/detect/signature", "internal/flow", "internal/flow/capture", "policy", "policy/attack",
+		"bgp/flowspec", "internal/detect/signature", "internal/flow", "internal/impact", "policy", "policy/attack",
 		"policy/inventory", "policy/space", "proto/tidegate/v1",
 	}},
 	{path: "internal/flow", may: []string{"bgp/flowspec", "policy/space"}},
@@ -205,7 +205,7 @@ var layers = []layer{
 	}},
 	{path: "internal/monitor/effect", may: []string{
 		"bgp/flowspec", "bgp/wanted", "internal/detect/signature", "internal/detect/suggest", "internal/flow", "internal/monitor/traffic",
-		"internal/monitor/whatif", "policy", "policy/inventory", "policy/space",
+		"internal/impact", "policy", "policy/inventory", "policy/space",
 	}},
 	{path: "internal/monitor/links", may: []string{
 		"bgp/flowspec", "controller", "internal/flow", "policy", "policy/inventory", "policy/links",
@@ -219,8 +219,8 @@ var layers = []layer{
 		"bgp/flowspec", "bgp/wanted", "controller", "internal/flow", "internal/telemetry/snmp", "policy",
 		"policy/inventory",
 	}},
-	{path: "internal/monitor/whatif", may: []string{
-		"bgp/flowspec", "internal/flow", "internal/flow/capture", "internal/format", "policy/space", "proto/tidegate/v1",
+	{path: "internal/impact", may: []string{
+		"bgp/flowspec", "internal/detect/signature", "internal/flow", "internal/flow/capture", "policy", "policy/inventory", "internal/format", "policy/space", "proto/tidegate/v1",
 	}},
 	{path: "internal/notify", may: []string{
 		"controller", "internal/certwatch", "internal/format", "internal/monitor/traffic", "internal/monitor/upstream", "internal/signing",

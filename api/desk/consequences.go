@@ -4,7 +4,7 @@ import (
 	"regexp"
 	"slices"
 
-	"github.com/tidegate/tidegate/internal/monitor/whatif"
+	"github.com/tidegate/tidegate/internal/impact"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -16,9 +16,9 @@ type consequences struct {
 	Impact   []string // on recent traffic
 }
 
-func consequencesOf(m *pb.Mitigation, v *pb.Verdict, impact *pb.Impact) consequences {
+func consequencesOf(m *pb.Mitigation, v *pb.Verdict, estimate *pb.Impact) consequences {
 	warnings := slices.DeleteFunc(slices.Clone(m.GetNotes()), func(note string) bool { return note == v.GetCaution() })
-	return consequences{M: m, Caution: v.GetCaution(), Warnings: warnings, Impact: whatif.Lines(impact, m)}
+	return consequences{M: m, Caution: v.GetCaution(), Warnings: warnings, Impact: impact.Lines(estimate, m)}
 }
 
 // Routers is how many routers get the rules; 0: none, or the user does not see them.

@@ -14,7 +14,7 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/bgp/flowspec/spelling"
 	"github.com/tidegate/tidegate/internal/cli/client"
-	"github.com/tidegate/tidegate/internal/monitor/whatif"
+	"github.com/tidegate/tidegate/internal/impact"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -24,38 +24,37 @@ func addPcap(c *cobra.Command, file *string) {
 
 // impactOn says what the rules of m take of a capture. Nothing of the capture leaves this machine.
 func impactOn(ctx context.Context, c *client.Client, pcap string, m *pb.Mitigation) (*pb.Impact, error) {
-	f, err := os.Open(pcap)
-	if err != nil {
+	if _, err := os.Stat(pcap); err != nil {
 		return nil, &client.UsageError{Text: fmt.Sprintf("--pcap: %v", err)}
 	}
-	defer f.Close() //nolint:errcheck // only read
 	if len(m.GetRules()) == 0 {
 		return nil, nil
 	}
-	o := &whatif.Order{Routers: max(int(m.GetRouterCount()), len(m.GetRouters()))}
-	if o.Rules, err = rulesIn(m); err != nil {
+	var err error
+	q := &impact.Query{Routers: max(int(m.GetRouterCount()), len(m.GetRouters()))}
+	if q.Rules, err = rulesIn(m); err != nil {
 		return nil, err
 	}
-	if o.Targets, err = prefixesIn(m.GetTargets()); err != nil {
+	if q.Targets, err = prefixesIn(m.GetTargets()); err != nil {
 		return nil, err
 	}
-	owner, err := c.GetDocument(ctx, &pb.GetDocumentRequest{Ref: &pb.DocumentRef{Kind: "Customer", Name: m.GetCustomer()}})
+	document, err := c.GetDocument(ctx, &pb.GetDocumentRequest{Ref: &pb.DocumentRef{Kind: "Customer", Name: m.GetCustomer()}})
 	if err != nil {
 		return nil, err
 	}
-	if o.Space, err = prefixesIn(owner.GetDocument().GetCustomer().GetOfficial()); err != nil {
+	owner := document.GetDocument().GetCustomer()
+	if q.Space, err = prefixesIn(owner.GetOfficial()); err != nil {
 		return nil, err
 	}
-	first, err := firstReport(ctx, c, m.GetCustomer(), o.Targets)
-	if err != nil {
+	if q.Reported, err = firstReport(ctx, c, m.GetCustomer(), q.Targets); err != nil {
 		return nil, err
 	}
-	impact, err := whatif.OfCapture(f, o, first)
+	out, err := impact.PreviewCapture(q, pcap)
 	if err != nil {
-		return nil, &client.UsageError{Text: fmt.Sprintf("--pcap %s: %v", pcap, err)}
+		return nil, &client.UsageError{Text: fmt.Sprintf("--pcap: %v", err)}
 	}
-	impact.CustomerName = owner.GetDocument().GetCustomer().GetName()
-	return impact, nil
+	out.CustomerName = owner.GetName()
+	return out, nil
 }
 
 // rulesIn reads the rules of m, of which those of a blackhole have no action.

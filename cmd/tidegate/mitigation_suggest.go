@@ -13,6 +13,7 @@ import (
 	"github.com/tidegate/tidegate/internal/cli/client"
 	"github.com/tidegate/tidegate/internal/cli/output"
 	"github.com/tidegate/tidegate/internal/detect/suggest"
+	"github.com/tidegate/tidegate/internal/impact"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -56,7 +57,7 @@ func (a *app) mitigationSuggest() *cobra.Command {
 
 // suggestFromCapture completes a response that holds only what the inventory says.
 func suggestFromCapture(r *pb.SuggestResponse, pcap, baseline string) (err error) {
-	v := &suggest.Victim{Capacity: r.GetCapacityBitsPerSecond()}
+	v := &impact.Victim{Capacity: r.GetCapacityBitsPerSecond()}
 	if v.Targets, err = prefixesIn(r.GetTargets()); err != nil {
 		return err
 	}

@@ -5,7 +5,7 @@ import (
 	"slices"
 
 	"github.com/tidegate/tidegate/internal/format"
-	"github.com/tidegate/tidegate/internal/monitor/whatif"
+	"github.com/tidegate/tidegate/internal/impact"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -70,7 +70,7 @@ func (p *Printer) Approval(r *pb.GetApprovalResponse) error {
 	for i, m := range after {
 		notes[i] = p.cautions(r.GetVerdict(), m)
 	}
-	p.lines("impact", whatif.Lines(r.GetImpact(), r.GetMitigation()), shownRules)
+	p.lines("impact", impact.Lines(r.GetImpact(), r.GetMitigation()), shownRules)
 	p.asked(a)
 	p.Sentence("\nApproving it now would do this:")
 	if a.GetKind() != "apply" || explained(r.GetVerdict().GetKind()) { // else the plan says it

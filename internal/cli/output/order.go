@@ -9,7 +9,7 @@ import (
 
 	"github.com/tidegate/tidegate/bgp/flowspec/spelling"
 	"github.com/tidegate/tidegate/internal/format"
-	"github.com/tidegate/tidegate/internal/monitor/whatif"
+	"github.com/tidegate/tidegate/internal/impact"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -52,9 +52,9 @@ func (p *Printer) Previewed(r *pb.PreviewResponse) error {
 	return nil
 }
 
-func (p *Printer) previewed(v *pb.Verdict, m *pb.Mitigation, impact *pb.Impact) {
+func (p *Printer) previewed(v *pb.Verdict, m *pb.Mitigation, estimate *pb.Impact) {
 	notes := p.outcome(v, m, true)
-	p.lines("impact", whatif.Lines(impact, m), shownRules)
+	p.lines("impact", impact.Lines(estimate, m), shownRules)
 	p.brief(m, notes, shownRules)
 	if !p.Wide {
 		p.lines("table use", usageLines(m), briefLines)

@@ -12,6 +12,7 @@ import (
 	"github.com/tidegate/tidegate/internal/detect/signature"
 	"github.com/tidegate/tidegate/internal/detect/suggest"
 	"github.com/tidegate/tidegate/internal/flow"
+	"github.com/tidegate/tidegate/internal/impact"
 	"github.com/tidegate/tidegate/internal/monitor/traffic"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
@@ -184,7 +185,7 @@ func (r *Refiner) analyse(ctx context.Context, v *victim, before finding) {
 	defer cancel()
 	start := r.deps.Now()
 	var result *suggest.Result
-	about, err := suggest.VictimOf(r.deps.State(), v.targets)
+	about, err := impact.VictimOf(r.deps.State(), v.targets)
 	if err == nil {
 		about.Reported = v.first
 		result, err = v.analysis.Derive(limited, about, before.matches(), start)

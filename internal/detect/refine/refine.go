@@ -13,6 +13,7 @@ import (
 
 	"github.com/tidegate/tidegate/internal/detect/suggest"
 	"github.com/tidegate/tidegate/internal/flow"
+	"github.com/tidegate/tidegate/internal/impact"
 	"github.com/tidegate/tidegate/internal/monitor/traffic"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
@@ -58,7 +59,7 @@ type Refiner struct {
 type victim struct {
 	targets  []netip.Prefix
 	first    time.Time
-	analysis suggest.Analysis // used without the lock, while running
+	analysis *suggest.Analysis // used without the lock, while running
 	running  bool
 	due      time.Time
 	analysed chan struct{} // closed after the first attempt
@@ -201,10 +202,10 @@ func (r *Refiner) victimOf(targets []netip.Prefix, first time.Time) *victim {
 	if v := r.victims[key]; v != nil || len(r.victims) >= maxVictims {
 		return v
 	}
-	if _, err := suggest.VictimOf(r.deps.State(), targets); err != nil {
+	if _, err := impact.VictimOf(r.deps.State(), targets); err != nil {
 		return nil // the decider says why
 	}
-	v := &victim{targets: targets, first: first, analysis: suggest.Analysis{Store: r.deps.Store}, analysed: make(chan struct{})}
+	v := &victim{targets: targets, first: first, analysis: suggest.NewAnalysis(r.deps.Store), analysed: make(chan struct{})}
 	r.victims[key] = v
 	r.notify()
 	return v

@@ -16,13 +16,14 @@ import (
 	"github.com/tidegate/tidegate/internal/detect/signature"
 	"github.com/tidegate/tidegate/internal/detect/suggest"
 	"github.com/tidegate/tidegate/internal/flow"
+	"github.com/tidegate/tidegate/internal/impact"
 	"github.com/tidegate/tidegate/internal/lab/sim"
 )
 
 func at(second int) time.Time { return time.Date(2026, 12, 21, 3, 0, second, 0, time.UTC) }
 
-func victim() *suggest.Victim {
-	return &suggest.Victim{Targets: []netip.Prefix{netip.MustParsePrefix("203.0.113.9/32")}, Capacity: 1e9}
+func victim() *impact.Victim {
+	return &impact.Victim{Targets: []netip.Prefix{netip.MustParsePrefix("203.0.113.9/32")}, Capacity: 1e9}
 }
 
 // attacked returns a store in which a reflection begins at second 0.
@@ -85,7 +86,7 @@ func TestDerive(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			v := victim()
 			v.Reported = row.reported
-			r, err := (&suggest.Analysis{Store: row.store}).Derive(t.Context(), v, nil, row.now)
+			r, err := suggest.NewAnalysis(row.store).Derive(t.Context(), v, nil, row.now)
 			wantDefended(t, r, err, row.packets)
 		})
 	}
@@ -93,7 +94,7 @@ func TestDerive(t *testing.T) {
 
 func TestNoRuleWithoutEvidence(t *testing.T) {
 	for since, want := range map[int]signature.Verdict{95: signature.NoBaseline, 20: signature.NoExcess} {
-		r, err := (&suggest.Analysis{Store: attacked(since)}).Derive(t.Context(), victim(), nil, at(100))
+		r, err := suggest.NewAnalysis(attacked(since)).Derive(t.Context(), victim(), nil, at(100))
 		if err != nil || r.Verdict != want {
 			t.Errorf("the store began %d s into the attack: %+v, %v", since, r, err)
 		}
@@ -101,7 +102,7 @@ func TestNoRuleWithoutEvidence(t *testing.T) {
 	unscaled := samplerFunc(func(_ context.Context, q flow.SampleQuery) (*flow.Samples, error) {
 		return &flow.Samples{From: q.From, To: q.To, Records: []flow.Record{{Time: q.From, Packets: 1e6, Bytes: 1e9, Weight: 1}}}, nil
 	})
-	if _, err := (&suggest.Analysis{Store: unscaled}).Derive(t.Context(), victim(), nil, at(0)); !errors.Is(err, suggest.ErrUnknownRate) {
+	if _, err := suggest.NewAnalysis(unscaled).Derive(t.Context(), victim(), nil, at(0)); !errors.Is(err, impact.ErrUnknownRate) {
 		t.Errorf("without a sampling rate: %v", err)
 	}
 }

@@ -1,14 +1,16 @@
 package drill
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"time"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/internal/flow"
+	"github.com/tidegate/tidegate/internal/flow/capture"
+	"github.com/tidegate/tidegate/internal/impact"
 	"github.com/tidegate/tidegate/internal/lab/traffic"
-	"github.com/tidegate/tidegate/internal/monitor/whatif"
 )
 
 // Impact compares what an estimate says of the wanted traffic that the rules of a mitigation take with what they took, in percent.
@@ -97,46 +99,55 @@ func impacts(r *Record) []Impact {
 }
 
 func impactOf(r *Record, e Event, before, from, until Offset) (Impact, bool) {
-	o := &whatif.Order{Routers: 1}
+	at := func(o Offset) time.Time { return r.Began.Add(time.Duration(o)) }
+	q := &impact.Query{Routers: 1}
+	q.Reported = at(from)
 	for _, text := range e.Rules {
 		rule, err := flowspec.ParseRule(text)
 		if err != nil {
 			return Impact{}, false
 		}
-		o.Rules = append(o.Rules, rule)
+		target, _ := rule.Match.Destination()
+		q.Rules = append(q.Rules, rule)
+		q.Targets = append(q.Targets, target)
 	}
-	begin := r.Began.Truncate(time.Second)
-	at := func(o Offset) time.Time { return begin.Add(time.Duration(o)) }
-	t := whatif.Times{Before: begin, Until: at(before), From: at(from), To: at(max(until, from+Offset(time.Second))), Step: time.Second, Reported: true}
-	s := &whatif.Sums{
-		Arriving: &flow.Answer{}, Taken: &flow.Answer{}, WantedTargets: &flow.Answer{}, WantedTaken: &flow.Answer{}, WantedAll: &flow.Answer{}, Services: &flow.Answer{},
-	}
+	baseline := &impact.Baseline{From: r.Began, To: at(before), Duration: time.Duration(before)}
 	var sent, arrived uint64
 	for _, x := range r.Traffic {
 		if x.Side == Attack || len(x.Packets) == 0 {
 			continue
 		}
-		hit := slices.ContainsFunc(x.Packets, func(p flowspec.Packet) bool {
-			return slices.ContainsFunc(o.Rules, func(rule flowspec.Rule) bool { return rule.Match.Matches(&p) })
+		// A trip fails if any of its packets is dropped, so that packet stands for it.
+		hit := slices.IndexFunc(x.Packets, func(p flowspec.Packet) bool {
+			return slices.ContainsFunc(q.Rules, func(rule flowspec.Rule) bool { return rule.Match.Matches(&p) })
 		})
 		for i, n := range x.Sent {
 			switch now := Offset(i) * Bucket; {
 			case now < before && n > 0:
-				row := flow.Row{Time: at(now), Bytes: uint64(n) * 1500, Packets: uint64(n), Samples: uint64(n), Rate: 1}
-				s.WantedAll.Rows = append(s.WantedAll.Rows, row)
-				if hit {
-					s.WantedTaken.Rows = append(s.WantedTaken.Rows, row)
-				}
+				baseline.Records = append(baseline.Records, recordOf(x.Packets[max(hit, 0)], at(now), float64(n)))
 			case now >= from && now < until:
-				sent, arrived = sent+uint64(n), arrived+uint64(min(x.Arrived[i], n))
+				sent += uint64(n)
+				arrived += uint64(min(x.Arrived[i], n))
 			}
 		}
 	}
-	estimate := whatif.Estimate(o, t, s).GetWantedPercent()
-	if estimate == nil || sent == 0 {
+	estimate, err := impact.Estimate(q, &impact.Traffic{Baseline: baseline, Current: &flow.Samples{From: at(from), To: at(from).Add(time.Second)}})
+	percent := estimate.GetWantedPercent()
+	if err != nil || percent == nil || sent == 0 {
 		return Impact{}, false
 	}
-	return Impact{Mitigation: e.Mitigation, Low: estimate.GetLow(), High: estimate.GetHigh(), Lost: 100 * float64(sent-arrived) / float64(sent)}, true
+	return Impact{Mitigation: e.Mitigation, Low: percent.GetLow(), High: percent.GetHigh(), Lost: 100 * float64(sent-arrived) / float64(sent)}, true
+}
+
+// recordOf is the record of some trips. Each weighs the same, whatever the length of its packet.
+func recordOf(p flowspec.Packet, at time.Time, trips float64) flow.Record {
+	const tripBytes = 84 // the longest of packetsOf
+	r := flow.Record{
+		Time: at, Source: cmp.Or(p.Src, p.Dst), Destination: p.Dst, Protocol: p.Protocol, TCPFlags: uint8(p.TCPFlags), FragmentKnown: true,
+		Packets: 1, Bytes: uint64(p.Length), Rate: 1, Weight: trips * tripBytes / float64(p.Length),
+	}
+	r.SourcePort, r.DestinationPort = capture.FlowPorts(&p)
+	return r
 }
 
 // estimated is how often the estimates were right.

@@ -13,8 +13,8 @@ import (
 	"time"
 	"weak"
 
-	"github.com/tidegate/tidegate/internal/detect/suggest"
 	"github.com/tidegate/tidegate/internal/flow"
+	"github.com/tidegate/tidegate/internal/impact"
 	"github.com/tidegate/tidegate/internal/monitor/traffic"
 	"github.com/tidegate/tidegate/policy"
 )
@@ -83,7 +83,7 @@ type answer struct {
 	victim *victim
 	rules  *rules
 	began  time.Time
-	*suggest.Measurement
+	*impact.Measurement
 	err error
 }
 
@@ -161,7 +161,7 @@ func (e *Estimator) ask(ctx context.Context, answers chan<- answer, now time.Tim
 		return false
 	}
 	a := answer{victim: next, rules: next.rules, began: now}
-	about, err := suggest.VictimOf(e.deps.State(), next.targets)
+	about, err := impact.VictimOf(e.deps.State(), next.targets)
 	switch {
 	case err != nil:
 		a.err = unfit{errors.New("the targets are not official addresses of one customer")}
@@ -201,7 +201,7 @@ func (e *Estimator) take(a answer, now time.Time) {
 	}
 	why := "the flow store failed; see the leader's log"
 	switch {
-	case errors.As(a.err, &unfit{}), errors.Is(a.err, suggest.ErrUnknownRate):
+	case errors.As(a.err, &unfit{}), errors.Is(a.err, impact.ErrUnknownRate):
 		why = a.err.Error()
 	case errors.Is(a.err, flow.ErrNoFlows):
 		why = "the flow store has no recent flows"

@@ -1,15 +1,13 @@
 package effect
 
 import (
-	"fmt"
 	"slices"
 	"time"
 
 	"github.com/tidegate/tidegate/internal/detect/signature"
-	"github.com/tidegate/tidegate/internal/detect/suggest"
 	"github.com/tidegate/tidegate/internal/flow"
+	"github.com/tidegate/tidegate/internal/impact"
 	"github.com/tidegate/tidegate/internal/monitor/traffic"
-	"github.com/tidegate/tidegate/internal/monitor/whatif"
 	"github.com/tidegate/tidegate/policy"
 )
 
@@ -38,7 +36,7 @@ func (l *latch) set(on bool, now time.Time) bool {
 }
 
 // judge turns a measurement into the figures that it supports.
-func (v *victim) judge(cfg Config, m *suggest.Measurement, r *rules, now time.Time) *traffic.Effect {
+func (v *victim) judge(cfg Config, m *impact.Measurement, r *rules, now time.Time) *traffic.Effect {
 	v.beforeFilter = v.beforeFilter || m.BeforeFilter && m.Settled
 	v.peak = larger(v.peak, v.reported)
 	// Routers that sample after filtering show only what passes.
@@ -66,7 +64,7 @@ func (v *victim) judge(cfg Config, m *suggest.Measurement, r *rules, now time.Ti
 }
 
 // unusable says why a measurement shows nothing.
-func (v *victim) unusable(m *suggest.Measurement, r *rules) string {
+func (v *victim) unusable(m *impact.Measurement, r *rules) string {
 	switch {
 	case len(m.Silent) > 0:
 		return "an exporter is silent" // unnamed, since customers read this
@@ -81,7 +79,7 @@ func (v *victim) unusable(m *suggest.Measurement, r *rules) string {
 }
 
 // judgeAttack sets the figures of the attack, and reports whether too much of it passes.
-func (v *victim) judgeAttack(out *traffic.Effect, cfg Config, m *suggest.Measurement, r *rules, mayHide bool) (leaks bool) {
+func (v *victim) judgeAttack(out *traffic.Effect, cfg Config, m *impact.Measurement, r *rules, mayHide bool) (leaks bool) {
 	const afterFilter = "the routers may sample after filtering"
 	if !m.Sampled() {
 		if out.NoAttack = "too few samples of attack traffic"; mayHide {
@@ -122,7 +120,7 @@ func (v *victim) judgeAttack(out *traffic.Effect, cfg Config, m *suggest.Measure
 }
 
 // judgeLoss sets the figures of the legitimate traffic, and reports whether a service surely loses too much.
-func (v *victim) judgeLoss(out *traffic.Effect, cfg Config, m *suggest.Measurement, r *rules, mayHide bool) (harms bool) {
+func (v *victim) judgeLoss(out *traffic.Effect, cfg Config, m *impact.Measurement, r *rules, mayHide bool) (harms bool) {
 	switch {
 	case r.offline:
 		out.Lost, out.ServiceLost, out.HarmedBy = 1, 1, r.upstream
@@ -138,10 +136,10 @@ func (v *victim) judgeLoss(out *traffic.Effect, cfg Config, m *suggest.Measureme
 	default:
 		out.LegitimateBits, out.HarmedBy = m.Usual.Bits, policy.MitigationID(m.HarmedBy)
 		if m.Worst.Share > 0 {
-			out.Service = serviceName(m.Service)
+			out.Service = impact.ServiceName(m.Service)
 		}
 		// A rate limit is fuller than the samples show, so it may drop more. A harm that they show is real.
-		skewed := m.Gaps > flow.MaxLost && slices.ContainsFunc(r.Rules.Rules, limits)
+		skewed := m.Gaps > flow.MaxLost && slices.ContainsFunc(r.Rules.Rules, impact.Limits)
 		if skewed {
 			m.Loss.High += (1 - m.Loss.High) * m.Gaps
 			m.Worst.High += (1 - m.Worst.High) * m.Gaps
@@ -165,19 +163,6 @@ func (v *victim) judgeLoss(out *traffic.Effect, cfg Config, m *suggest.Measureme
 	return false
 }
 
-func lostDatagrams(m *suggest.Measurement) string {
+func lostDatagrams(m *impact.Measurement) string {
 	return traffic.Percent(m.Gaps) + " of the flow datagrams were lost"
-}
-
-func serviceName(s signature.Service) string {
-	name := whatif.ServiceName(s.Protocol, s.Port)
-	switch {
-	case s.Handshake && s.Replies:
-		return fmt.Sprintf("new outbound %s connections", name)
-	case s.Handshake:
-		return fmt.Sprintf("new %s connections", name)
-	case s.Replies:
-		return name + " replies"
-	}
-	return name
 }

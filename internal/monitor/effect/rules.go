@@ -1,14 +1,13 @@
 package effect
 
 import (
-	"math"
 	"net/netip"
 	"slices"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/bgp/wanted"
 	"github.com/tidegate/tidegate/internal/detect/signature"
-	"github.com/tidegate/tidegate/internal/detect/suggest"
+	"github.com/tidegate/tidegate/internal/impact"
 	"github.com/tidegate/tidegate/internal/monitor/traffic"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/space"
@@ -19,7 +18,7 @@ const maxRules = 1000
 
 // rules is all that acts on a victim. It is not changed once it is in use.
 type rules struct {
-	suggest.Rules
+	impact.Rules
 	upstream   policy.MitigationID          // asks a provider to discard, before any sample is taken
 	offline    bool                         // that provider is asked to discard everything
 	deliberate map[policy.MitigationID]bool // mitigations that are meant to take their targets offline
@@ -37,7 +36,7 @@ func rulesFor(s *policy.State, mitigations []*policy.Mitigation, v *victim) *rul
 	out := announced(s, mitigations, v.targets)
 	shared := slices.Clone(v.targets)
 	for _, r := range out.Rules.Rules {
-		if limits(r) {
+		if impact.Limits(r) {
 			shared = append(shared, destination(r.Match))
 		}
 	}
@@ -47,8 +46,6 @@ func rulesFor(s *policy.State, mitigations []*policy.Mitigation, v *victim) *rul
 	}
 	return out
 }
-
-func limits(r signature.Rule) bool { return r.Limit > 0 && !math.IsInf(r.Limit, 1) }
 
 func destination(m flowspec.Match) netip.Prefix {
 	c, _ := m.Component(flowspec.DestinationPrefix)
@@ -84,7 +81,7 @@ func announced(s *policy.State, mitigations []*policy.Mitigation, to []netip.Pre
 				case wanted.FlowSpec:
 					// Of mitigations with the same match, one decides the action.
 					if route, ok := s.Route(step.Action.Key(&all[i])); ok && route.Owners[0] == m.ID {
-						flowSpec = append(flowSpec, reduce(route.Rule, m.ID, routers+clients))
+						flowSpec = append(flowSpec, impact.RuleOf(route.Rule, uint64(m.ID), routers+clients))
 					}
 				default:
 					blackholes = append(blackholes, signature.Rule{Match: all[i].Match, Owner: uint64(m.ID)})
@@ -97,20 +94,7 @@ func announced(s *policy.State, mitigations []*policy.Mitigation, to []netip.Pre
 	return out
 }
 
-func reduce(r flowspec.Rule, owner policy.MitigationID, routers int) signature.Rule {
-	out := signature.Rule{Match: r.Match, Owner: uint64(owner), Limit: math.Inf(1), Routers: routers}
-	for _, a := range r.Actions {
-		switch a.Type {
-		case flowspec.TrafficRateBytes:
-			out.Limit = 8 * float64(a.Rate)
-		case flowspec.TrafficRatePackets:
-			out.Limit, out.Packets = float64(a.Rate), true
-		case flowspec.RTRedirect, flowspec.RedirectToIP:
-			out.Redirect = !a.Copy
-		case flowspec.TrafficAction:
-			out.Continue = a.Continue
-		case flowspec.TrafficMarking:
-		}
-	}
-	return out
+// InForce returns the rules of some announced mitigations that act on some destinations, in the order in which routers apply them.
+func InForce(s *policy.State, mitigations []*policy.Mitigation, to []netip.Prefix) []signature.Rule {
+	return announced(s, mitigations, to).Rules.Rules
 }

@@ -9,7 +9,7 @@ import (
 	"weak"
 
 	"github.com/tidegate/tidegate/internal/detect/signature"
-	"github.com/tidegate/tidegate/internal/detect/suggest"
+	"github.com/tidegate/tidegate/internal/impact"
 	"github.com/tidegate/tidegate/internal/monitor/traffic"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/inventory"
@@ -21,7 +21,7 @@ type victim struct {
 	customer inventory.CustomerID
 	targets  []netip.Prefix
 	since    time.Time // the baseline is from before
-	meter    *suggest.Meter
+	meter    *impact.Meter
 	rules    *rules
 	due      time.Time
 	asked    bool
@@ -179,7 +179,7 @@ func (r roster) victim(customer inventory.CustomerID, targets []netip.Prefix, si
 
 // begin continues with the estimate of the previous leader, or of the attack's previous targets, so that its alerts do not flap.
 func (r roster) begin(v *victim, since time.Time, heard *traffic.Effect) {
-	v.since, v.meter, v.due, v.effect = since, suggest.NewMeter(r.deps.Store), r.now, traffic.NoEffect(traffic.NotYet)
+	v.since, v.meter, v.due, v.effect = since, impact.NewMeter(r.deps.Store), r.now, traffic.NoEffect(traffic.NotYet)
 	if heard != nil && r.now.Sub(heard.At) < staleAfter {
 		v.effect, v.leaks.on, v.harms.on = heard, heard.Leaks, heard.Harms
 	}

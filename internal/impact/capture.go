@@ -1,0 +1,152 @@
+package impact
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"time"
+
+	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/internal/flow"
+	"github.com/tidegate/tidegate/internal/flow/capture"
+	"github.com/tidegate/tidegate/internal/flow/unknown"
+)
+
+// captureSamples is how many packets are kept of the targets, and how many of their neighbours. The baseline may be a part of them.
+const captureSamples = 2 * baselineSamples
+
+// ErrNoPackets says that a capture has nothing of interest.
+var ErrNoPackets = errors.New("it has no packet to the target")
+
+// FromCapture reads the traffic to a victim and its neighbours. The baseline is the file at baselinePath, or else what the capture holds from
+// before a steep rise or the attack's report. Packets whose headers are cut off have unknown fields.
+func FromCapture(v *Victim, path, baselinePath string) (*Traffic, error) {
+	whole, err := readCapture(v, path, time.Time{})
+	if err != nil {
+		return nil, err
+	}
+	all := whole.targets
+	onset := all.Onset()
+	began := onset
+	reportedWithin := v.Reported.After(all.From) && v.Reported.Before(all.To)
+	if reportedWithin && (began.IsZero() || v.Reported.Before(began)) {
+		began = v.Reported
+	}
+	t := &Traffic{Current: all, Neighbours: whole.neighbours, Onset: began, Notes: whole.notes}
+	if !began.IsZero() {
+		if !onset.IsZero() {
+			t.Onset = onset
+		}
+		t.Current = between(all, t.Onset, all.To)
+		t.Neighbours = between(whole.neighbours, t.Onset, all.To)
+	}
+	var before *captured
+	switch end := beforeRamp(all.From, began); {
+	case baselinePath != "":
+		before, err = readCapture(v, baselinePath, time.Time{})
+		if err == nil {
+			t.Notes = append(t.Notes, before.notes...)
+		}
+	case began.IsZero():
+		return t, nil
+	case !isRegular(path):
+		before = &captured{targets: between(all, all.From, end), neighbours: between(whole.neighbours, all.From, end)}
+	default: // the flood has crowded the earlier packets out of the sample
+		before, err = readCapture(v, path, end)
+	}
+	if err != nil {
+		return nil, err
+	}
+	t.Baseline = newBaseline(before.targets, nil)
+	t.NeighboursBaseline = newBaseline(before.neighbours, nil)
+	return t, nil
+}
+
+func isRegular(path string) bool {
+	info, err := os.Stat(path)
+	return err == nil && info.Mode().IsRegular()
+}
+
+// captured is a sample of a capture.
+type captured struct {
+	targets, neighbours *flow.Samples
+	notes               []string
+}
+
+// readCapture samples the packets up to a time, if that is not zero.
+func readCapture(v *Victim, path string, until time.Time) (*captured, error) {
+	f, err := os.Open(path)
+	if err != nil {
+		return nil, err
+	}
+	defer f.Close() //nolint:errcheck // only read
+	var span capture.Span
+	targets := flow.NewReservoir(captureSamples)
+	neighbours := flow.NewReservoir(captureSamples)
+	truncated := 0
+	notes, err := capture.Scan(f, func(at time.Time, p *flowspec.Packet, seen capture.Seen) error {
+		if !until.IsZero() && !at.Before(until) {
+			return nil
+		}
+		span.Add(at)
+		switch {
+		case contains(v.Targets, p.Dst):
+			targets.Add(recordOf(at, p, seen))
+			if seen == capture.CutOff {
+				truncated++
+			}
+		case contains(v.Space, p.Dst):
+			neighbours.Add(recordOf(at, p, seen))
+		}
+		return nil
+	})
+	if truncated > 0 {
+		notes = append(notes, fmt.Sprintf("%d packets were captured too short to be judged: capture at least 128 bytes of each", truncated))
+	}
+	from, to := span.Period()
+	if !until.IsZero() {
+		to = until
+	}
+	c := &captured{
+		targets:    &flow.Samples{Records: targets.Records(), From: from, To: to},
+		neighbours: &flow.Samples{Records: neighbours.Records(), From: from, To: to},
+		notes:      notes,
+	}
+	if err == nil && until.IsZero() {
+		err = c.check()
+	}
+	if err != nil {
+		return nil, fmt.Errorf("cannot use capture %q: %w", path, err)
+	}
+	return c, nil
+}
+
+// check says why no rate can be computed.
+func (c *captured) check() error {
+	if len(c.targets.Records)+len(c.neighbours.Records) == 0 {
+		err := ErrNoPackets
+		for _, note := range c.notes {
+			err = fmt.Errorf("%w; %s", err, note)
+		}
+		return err
+	}
+	if !c.targets.From.Before(c.targets.To) {
+		return capture.ErrNoDuration
+	}
+	return nil
+}
+
+func recordOf(at time.Time, p *flowspec.Packet, seen capture.Seen) flow.Record {
+	r := flow.Record{
+		Time: at, Source: p.Src, Destination: p.Dst, Protocol: p.Protocol, TCPFlags: uint8(p.TCPFlags),
+		Fragment: p.Fragment, FragmentKnown: true, Packets: 1, Bytes: uint64(p.Length), Rate: 1, Weight: 1,
+	}
+	r.SourcePort, r.DestinationPort = capture.FlowPorts(p)
+	if seen == capture.CutOff {
+		r.Unknown = unknown.Ports | unknown.TCPFlags
+		if p.Dst.Is6() { // an extension header may be what was cut
+			r.Unknown |= unknown.Protocol
+		}
+	}
+	return r
+}

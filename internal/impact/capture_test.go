@@ -1,0 +1,140 @@
+package impact_test
+
+import (
+	"encoding/binary"
+	"errors"
+	"math"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"testing"
+	"time"
+
+	"github.com/tidegate/tidegate/internal/flow/capture"
+	"github.com/tidegate/tidegate/internal/impact"
+)
+
+// wire is a capture that a test writes.
+type wire struct{ b []byte }
+
+func newWire() *wire {
+	le := binary.LittleEndian
+	w := &wire{le.AppendUint32(nil, 0xa1b2c3d4)}
+	for _, v := range []uint32{4<<16 | 2, 0, 0, 65535, 101} {
+		w.b = le.AppendUint32(w.b, v)
+	}
+	return w
+}
+
+// send adds a packet with the head of an IPv4 and a TCP or UDP header, of which a part was captured.
+func (w *wire) send(at time.Time, to string, protocol uint8, from, port uint16, length, captured uint32) {
+	p := make([]byte, 40)
+	p[0], p[8], p[9] = 0x45, 64, protocol
+	binary.BigEndian.PutUint16(p[2:], uint16(length))
+	copy(p[12:], []byte{192, 0, 2, 1})
+	copy(p[16:], netip.MustParseAddr(to).AsSlice())
+	binary.BigEndian.PutUint16(p[20:], from)
+	binary.BigEndian.PutUint16(p[22:], port)
+	for _, v := range []uint32{uint32(at.Unix()), uint32(at.Nanosecond() / 1000), captured, length} {
+		w.b = binary.LittleEndian.AppendUint32(w.b, v)
+	}
+	w.b = append(w.b, p[:captured]...)
+}
+
+func fileOf(t *testing.T, content []byte) string {
+	t.Helper()
+	path := filepath.Join(t.TempDir(), "test.pcap")
+	if err := os.WriteFile(path, content, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	return path
+}
+
+func TestPreviewCapture(t *testing.T) {
+	// Each second the customer gets 1,000 bytes of DNS answers, 3,000 to its web server and 6,000 elsewhere. The flood adds 100,000 of answers.
+	traffic := func(from, to int, captured uint32) []byte {
+		w := newWire()
+		for second := from; second < to; second++ {
+			w.send(at(second), "203.0.113.9", 17, 53, 4000, 1000, captured)
+			w.send(at(second), "203.0.113.9", 6, 50000, 443, 3000, 40)
+			w.send(at(second), "203.0.113.77", 6, 443, 50000, 6000, 40)
+			w.send(at(second), "198.51.100.1", 17, 53, 4000, 60000, 40)
+			for i := 0; i < 100 && second >= 0; i++ {
+				w.send(at(second), "203.0.113.9", 17, 53, 4000, 1000, 40)
+			}
+		}
+		return w.b
+	}
+	const none = -1
+	quiet := traffic(-100, 0, 40)
+	for _, row := range []struct {
+		name                       string
+		reported                   time.Time
+		file                       []byte
+		arriving, least, most      float64 // bits per second
+		wantedLeast, wantedAtWorst float64 // percent
+	}{
+		{"before and during", at(3), traffic(-100, 50, 40), 832e3, 808e3, 808e3, 10, 10},
+		{"the same, not reported", time.Time{}, traffic(-100, 50, 40), 832e3, 808e3, 808e3, 10, 10},
+		{"no attack", time.Time{}, quiet, 32e3, 8e3, 8e3, 10, 10},
+		{"from before the report", at(600), quiet, 32e3, 8e3, 8e3, 10, 10},
+		{"nothing from before", at(-3600), quiet, 32e3, 8e3, 8e3, none, none},
+		{"cut off", time.Time{}, quiet[:24+200*56+30], 32e3, 8e3, 8e3, 10, 10},
+		{"captured too short", time.Time{}, traffic(-100, 0, 20), 32e3, 0, 8e3, 0, 10},
+	} {
+		t.Run(row.name, func(t *testing.T) {
+			got, err := impact.PreviewCapture(query(t, row.reported, "proto udp sport 53 => discard"), fileOf(t, row.file))
+			if err != nil {
+				t.Fatal(err)
+			}
+			near := func(got, want float64) bool { return math.Abs(got-want) <= want/100 }
+			if !near(got.GetArriving(), row.arriving) || !near(got.GetTaken().GetLow(), row.least) || !near(got.GetTaken().GetHigh(), row.most) {
+				t.Errorf("%v", got)
+			}
+			if row.wantedLeast == none {
+				if got.GetWantedUnknown() == "" {
+					t.Errorf("%v", got)
+				}
+				return
+			}
+			holds(t, "the legitimate share", got.GetWantedPercent(), row.wantedLeast, 15)
+			holds(t, "the legitimate share", got.GetWantedPercent(), row.wantedAtWorst, 15)
+		})
+	}
+	q := query(t, time.Time{}, "=> discard")
+	if got, err := impact.PreviewCapture(q, fileOf(t, newWire().b)); err != nil || got.GetUnknown() == "" {
+		t.Errorf("an empty capture: %v, %v", got, err)
+	}
+	if _, err := impact.PreviewCapture(q, fileOf(t, []byte("no capture"))); !errors.Is(err, capture.ErrFormat) {
+		t.Errorf("no capture: %v", err)
+	}
+}
+
+// The rate is that of the flood, however short the capture is, and however long it was quiet before.
+func TestCaptureRate(t *testing.T) {
+	began := at(0).Add(time.Second / 2)
+	for name, row := range map[string]struct {
+		quiet, flood time.Duration
+		reported     time.Time
+	}{
+		"ten milliseconds":       {0, 10 * time.Millisecond, time.Time{}},
+		"across a second":        {0, time.Second, began},
+		"from before the attack": {90 * time.Second, 30 * time.Second, began.Add(4 * time.Second)},
+		"the same, not reported": {90 * time.Second, 30 * time.Second, time.Time{}},
+	} {
+		w := newWire()
+		for d := row.quiet; d > 0; d -= time.Second {
+			w.send(began.Add(-d), "203.0.113.9", 6, 40000, 443, 500, 40)
+		}
+		for i := range time.Duration(1000) {
+			w.send(began.Add(i*row.flood/1000), "203.0.113.9", 17, 53, 4000, 1250, 40)
+		}
+		got, err := impact.PreviewCapture(query(t, row.reported, "=> discard"), fileOf(t, w.b))
+		if err != nil || math.Abs(got.GetArriving()*row.flood.Seconds()/1e7-1) > 0.01 {
+			t.Errorf("%s: %v, %v", name, got, err)
+		}
+		if most := got.GetMost(); row.quiet > 0 && (len(most) != 1 || most[0].GetService() != "tcp/443") {
+			t.Errorf("%s: the legitimate traffic is %v", name, most)
+		}
+	}
+}

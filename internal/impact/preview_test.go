@@ -1,0 +1,270 @@
+package impact_test
+
+import (
+	"context"
+	"errors"
+	"math"
+	"math/rand/v2"
+	"net/netip"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/internal/detect/signature"
+	"github.com/tidegate/tidegate/internal/detect/suggest"
+	"github.com/tidegate/tidegate/internal/flow"
+	"github.com/tidegate/tidegate/internal/flow/unknown"
+	"github.com/tidegate/tidegate/internal/impact"
+	"github.com/tidegate/tidegate/internal/lab/sim"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
+)
+
+var (
+	host     = []netip.Prefix{netip.MustParsePrefix("203.0.113.9/32")}
+	official = []netip.Prefix{netip.MustParsePrefix("203.0.113.0/24")}
+)
+
+func at(second int) time.Time { return time.Date(2026, 12, 21, 3, 0, second, 0, time.UTC) }
+
+// store has an office on the host, and as much again on its neighbours. Some floods hit the host from second 0.
+type store struct {
+	sim.Store
+	export func(*flow.Samples) error // may be nil
+}
+
+func attacked(since int, floods ...sim.Stream) *store {
+	return &store{Store: sim.Store{Since: at(since), Streams: sim.OfficeWith(at(0), floods...)}}
+}
+
+func (s *store) Sample(ctx context.Context, q flow.SampleQuery) (*flow.Samples, error) {
+	from := s.Store
+	if q.Targets[0] != host[0] {
+		from.Streams = sim.OfficeWith(at(0))
+	}
+	out, err := from.Sample(ctx, q)
+	if err == nil && s.export != nil {
+		err = s.export(out)
+	}
+	return out, err
+}
+
+func query(t testing.TB, reported time.Time, texts ...string) *impact.Query {
+	t.Helper()
+	q := &impact.Query{Victim: impact.Victim{Targets: host, Space: official, Reported: reported}, Routers: 2}
+	for _, text := range texts {
+		rule, err := flowspec.ParseRule("dst 203.0.113.9/32 " + text)
+		if err != nil {
+			t.Fatal(err)
+		}
+		q.Rules = append(q.Rules, rule)
+	}
+	return q
+}
+
+// holds checks that an interval has a value, and is no wider than a width.
+func holds(t *testing.T, name string, i *pb.Interval, value, width float64) {
+	t.Helper()
+	if i == nil || i.GetLow() > value || i.GetHigh() < value*0.9999 || i.GetHigh()-i.GetLow() > width {
+		t.Errorf("%s is %v, want %g within %g", name, i, value, width)
+	}
+}
+
+func TestPreview(t *testing.T) {
+	// The office receives 85 Mbit/s, of which 0.49 are DNS answers and 0.056 open connections.
+	long := sim.Stream{PPS: 200e3, Protocol: 17, From: sim.Values{{53}}, Size: sim.Values{{1200, 1400}}, Crowd: 8, Sources: 900} // 2.08 Gbit/s
+	type span struct{ value, width float64 }
+	for _, row := range []struct {
+		name, rule     string
+		age            int
+		attack, wanted span // percent
+		service        string
+	}{
+		{"a clean discard", "proto udp sport 53 len >=1000 => discard", 30, span{100, 3}, span{0, 0.2}, ""},
+		{"a small service is lost whole", "proto udp sport 53 => discard", 30, span{100, 3}, span{0.29, 0.5}, "udp/53 replies"},
+		{"everything", "=> discard", 30, span{100, 3}, span{50, 25}, "any"},
+		{"a miss", "proto udp sport 123 => discard", 30, span{0, 3}, span{0, 0.2}, ""},
+		{"a limit passes its rate on one router or on both", "proto udp sport 53 => rate 500Mbps", 150, span{64, 35}, span{0.18, 0.5}, "udp/53 replies"},
+		{"a young attack may fill a wide limit", "proto udp sport 53 => rate 5Gbps", 30, span{100, 100}, span{0.29, 0.7}, ""},
+		{"an old one does not", "proto udp sport 53 => rate 5Gbps", 150, span{0, 1}, span{0, 0.2}, ""},
+		{"a mark takes nothing", "proto udp => mark 8", 30, span{0, 0}, span{0, 0}, ""},
+		{"a redirect takes all", "proto udp sport 53 => redirect 65001:666", 30, span{100, 3}, span{0.29, 0.5}, "udp/53 replies"},
+	} {
+		t.Run(row.name, func(t *testing.T) {
+			got, err := impact.Preview(t.Context(), attacked(-600, long), query(t, at(2), row.rule), at(row.age))
+			if err != nil {
+				t.Fatal(err)
+			}
+			if math.Abs(got.GetArriving()/2.165e9-1) > 0.1 {
+				t.Errorf("%g bit/s arrive", got.GetArriving())
+			}
+			holds(t, "the attack's share", got.GetAttackPercent(), row.attack.value, row.attack.width)
+			holds(t, "the legitimate share", got.GetWantedPercent(), row.wanted.value, row.wanted.width)
+			if got.GetService() != row.service && row.service != "any" {
+				t.Errorf("the worst-hit service is %q", got.GetService())
+			}
+		})
+	}
+}
+
+// A suggestion, its preview, max_collateral and the effect of the announced rule agree, however short the history is.
+func TestOneEstimator(t *testing.T) {
+	for _, since := range []int{-20, -90, -900} {
+		s := attacked(since, sim.Reflection())
+		q := query(t, at(2), "proto udp => discard")
+		suggested, err := suggest.NewAnalysis(s).Derive(t.Context(), &q.Victim, nil, at(60))
+		if err != nil {
+			t.Fatal(err)
+		}
+		preview, err := impact.Preview(t.Context(), s, q, at(60))
+		if err != nil {
+			t.Fatal(err)
+		}
+		collateral, why, err := impact.Collateral(t.Context(), s, q, at(60))
+		if err != nil || why != "" {
+			t.Fatal(why, err)
+		}
+		rules := impact.Rules{Rules: []signature.Rule{impact.RuleOf(q.Rules[0], 1, 2)}}
+		effect, err := impact.NewMeter(s).Measure(t.Context(), &q.Victim, rules, at(60))
+		if err != nil {
+			t.Fatal(err)
+		}
+		if !preview.GetWantedFrom().AsTime().Equal(suggested.BaselineFrom) || !preview.GetWantedTo().AsTime().Equal(suggested.BaselineTo) {
+			t.Errorf("history of %d s: the suggestion's baseline ends at %s, and the preview is %v", -since, suggested.BaselineTo, preview)
+		}
+		if preview.GetArriving() != effect.Total.Bits || preview.GetServiceLostShare() != effect.Worst.Share || effect.Worst.Share != 1 {
+			t.Errorf("history of %d s: the preview is %v, and the effect %+v", -since, preview, effect.Effect)
+		}
+		holds(t, "the lost traffic", preview.GetWanted(), effect.Lost.Bits, effect.Lost.Bits)
+		if collateral != preview.GetWantedPercent().GetHigh() {
+			t.Errorf("max_collateral sees %g %%, and the preview %v", collateral, preview.GetWantedPercent())
+		}
+	}
+}
+
+func TestPreviewOfPoorFlows(t *testing.T) {
+	each := func(change func(*flow.Record)) func(*flow.Samples) error {
+		return func(s *flow.Samples) error {
+			for i := range s.Records {
+				change(&s.Records[i])
+			}
+			return nil
+		}
+	}
+	preview := func(since int, export func(*flow.Samples) error, rule string) (*pb.Impact, error) {
+		s := attacked(since, sim.Resets())
+		s.export = export
+		return impact.Preview(t.Context(), s, query(t, at(2), rule), at(30))
+	}
+	const resets = "proto tcp tcp-flags rst => discard"
+
+	got, err := preview(-120, each(func(r *flow.Record) { r.TCPFlags, r.Unknown = 0, unknown.TCPFlags }), resets)
+	if err != nil || got.GetTaken().GetLow() != 0 || got.ServiceLostShare != nil {
+		t.Errorf("without TCP flags: %v, %v", got, err)
+	}
+	holds(t, "the legitimate share without TCP flags", got.GetWantedPercent(), 23, 40) // all of the host's TCP may be hit
+
+	got, err = preview(-120, each(func(r *flow.Record) { r.Packets, r.Bytes, r.Rate = 100, 100*600, 20 }), "proto tcp len 1500 => discard")
+	if err != nil || got.GetWantedPercent().GetLow() != 0 || got.GetWantedPercent().GetHigh() < 15 {
+		t.Errorf("with mean lengths: %v, %v", got, err)
+	}
+
+	if _, err = preview(-120, each(func(r *flow.Record) { r.Rate = 0 }), resets); !errors.Is(err, impact.ErrUnknownRate) {
+		t.Errorf("without a sampling rate: %v", err)
+	}
+
+	got, err = preview(0, nil, resets)
+	if err != nil || got.GetWantedUnknown() == "" || got.GetWantedPercent() != nil || got.GetTaken().GetLow() < 100e6 {
+		t.Errorf("without a baseline: %v, %v", got, err)
+	}
+	if percent, why, _ := impact.Collateral(t.Context(), attacked(0), query(t, at(2), resets), at(30)); percent != 100 || why == "" {
+		t.Errorf("max_collateral without a baseline sees %g %%", percent)
+	}
+
+	got, err = preview(-120, func(s *flow.Samples) error { s.Records = nil; return nil }, resets)
+	if err != nil || got.GetUnknown() == "" {
+		t.Errorf("without flows: %v, %v", got, err)
+	}
+
+	got, err = preview(-120, func(s *flow.Samples) error { s.Duplicates = []string{"pe1"}; return nil }, resets)
+	if err != nil || !strings.Contains(strings.Join(got.GetNotes(), " "), "pe1") {
+		t.Errorf("with duplicates: %v, %v", got, err)
+	}
+}
+
+// The time in which an exporter was silent does not make the usual traffic look smaller, so none of it counts as a leak.
+func TestBaselineAcrossSilence(t *testing.T) {
+	s := attacked(-900, sim.Reflection())
+	silent := func(when time.Time) bool { return !when.Before(at(-600)) && when.Before(at(-150)) }
+	s.export = func(s *flow.Samples) error {
+		if silent(s.From) && silent(s.To.Add(-time.Second)) {
+			return flow.ErrNoFlows
+		}
+		s.Records = slices.DeleteFunc(s.Records, func(r flow.Record) bool { return silent(r.Time) })
+		return nil
+	}
+	q := query(t, at(2), "proto udp sport 19 => discard")
+	rules := impact.Rules{Rules: []signature.Rule{impact.RuleOf(q.Rules[0], 1, 1)}}
+	got, err := impact.NewMeter(s).Measure(t.Context(), &q.Victim, rules, at(60))
+	if err != nil || math.Abs(got.Usual.Bits/85e6-1) > 0.15 || got.PassedShare > 0.005 {
+		t.Errorf("%+v, %v", got, err)
+	}
+}
+
+// TestPropertyInterval generates customers whose legitimate traffic is known and changes by the minute, and samples it. The interval must
+// hold what a rule takes of it during the attack in nine of ten cases, and be narrow enough to be of use.
+func TestPropertyInterval(t *testing.T) {
+	const cases, before, gap = 300, 10, 2
+	held := 0
+	var widths []float64
+	for i := range cases {
+		r := rand.New(rand.NewPCG(16, uint64(i)))
+		rate := []uint64{100, 1000, 10000}[r.IntN(3)]
+		baseline := &impact.Baseline{From: at(-60 * (before + gap)), To: at(-60 * gap), Duration: before * time.Minute}
+		var lost, all float64
+		for service := range 3 + r.IntN(5) {
+			samples := math.Exp(r.Float64() * 4) // a minute
+			small := r.Float64()
+			changes := r.Float64() * 0.4
+			memory := r.Float64() * 0.9
+			level := r.NormFloat64()
+			var bytes float64
+			for minute := range before + gap + 1 {
+				level = memory*level + math.Sqrt(1-memory*memory)*r.NormFloat64()
+				mean := samples * math.Exp(changes*level)
+				bytes = mean * (small*64 + (1-small)*1500)
+				for left := mean - r.ExpFloat64(); left > 0 && minute < before; left -= r.ExpFloat64() {
+					record := flow.Record{
+						Time: baseline.From.Add(time.Duration(minute) * time.Minute), Source: netip.MustParseAddr("192.0.2.1"), Destination: host[0].Addr(),
+						Protocol: 17, SourcePort: 40000, DestinationPort: uint16(100 + service), Packets: 1, Bytes: 1500, Rate: rate, Weight: 1,
+					}
+					if r.Float64() < small {
+						record.Bytes = 64
+					}
+					baseline.Records = append(baseline.Records, record)
+				}
+			}
+			all += bytes
+			if service == 0 {
+				lost = bytes
+			}
+		}
+		got, err := impact.Estimate(query(t, at(0), "proto udp dport 100 => discard"),
+			&impact.Traffic{Baseline: baseline, Current: &flow.Samples{From: at(0), To: at(60)}})
+		if err != nil {
+			t.Fatal(err)
+		}
+		percent := got.GetWantedPercent()
+		if percent.GetLow() <= 100*lost/all && 100*lost/all <= percent.GetHigh() {
+			held++
+		}
+		if len(baseline.Records) > 1000 && percent.GetLow() > 0 {
+			widths = append(widths, percent.GetHigh()/percent.GetLow())
+		}
+	}
+	slices.Sort(widths)
+	if median := widths[len(widths)/2]; held < cases*9/10 || median > 3 {
+		t.Errorf("the interval holds the value in %d of %d cases, and its ends differ by a factor of %.1f (median)", held, cases, median)
+	}
+}

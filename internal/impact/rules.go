@@ -1,0 +1,95 @@
+package impact
+
+import (
+	"math"
+	"net/netip"
+	"slices"
+	"time"
+
+	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/internal/detect/signature"
+	"github.com/tidegate/tidegate/policy/space"
+)
+
+// Rules are what acts on a victim.
+type Rules struct {
+	Rules  []signature.Rule
+	Since  time.Time      // when they were last changed
+	Shared []netip.Prefix // all destinations that share their rate limits, if those reach beyond the victim
+}
+
+// RuleOf reduces a rule to what decides the fate of a packet. A rule without an action is a blackhole. Owner is not 0.
+func RuleOf(r flowspec.Rule, owner uint64, routers int) signature.Rule {
+	out := signature.Rule{Match: r.Match, Owner: owner, Routers: routers}
+	if len(r.Actions) == 0 {
+		return out
+	}
+	out.Limit = math.Inf(1)
+	for _, a := range r.Actions {
+		switch a.Type {
+		case flowspec.TrafficRateBytes:
+			out.Limit = 8 * float64(a.Rate)
+		case flowspec.TrafficRatePackets:
+			out.Limit = float64(a.Rate)
+			out.Packets = true
+		case flowspec.RTRedirect, flowspec.RedirectToIP:
+			out.Redirect = !a.Copy
+		case flowspec.TrafficAction:
+			out.Continue = a.Continue
+		case flowspec.TrafficMarking:
+		}
+	}
+	return out
+}
+
+// Everything returns rules that discard all packets to some prefixes.
+func Everything(to []netip.Prefix) []flowspec.Rule {
+	out := make([]flowspec.Rule, len(to))
+	for i, p := range to {
+		out[i].Match = flowspec.Match{Family: space.FamilyOf(p), Components: []flowspec.Component{flowspec.Destination(p)}}
+	}
+	return out
+}
+
+// Limits reports whether a rule is a rate limit.
+func Limits(r signature.Rule) bool { return r.Limit > 0 && !math.IsInf(r.Limit, 1) }
+
+// takes reports whether a rule keeps packets from their destination.
+func takes(r signature.Rule) bool { return r.Redirect || !math.IsInf(r.Limit, 1) }
+
+// ordered sorts rules in place as routers apply them (RFC 8955 section 5.1).
+func ordered(rules []signature.Rule) []signature.Rule {
+	slices.SortStableFunc(rules, func(a, b signature.Rule) int { return flowspec.Compare(a.Match, b.Match) })
+	return rules
+}
+
+// changed returns a copy of rules, each changed by a function.
+func changed(rules []signature.Rule, change func(*signature.Rule)) []signature.Rule {
+	out := slices.Clone(rules)
+	for i := range out {
+		change(&out[i])
+	}
+	return out
+}
+
+// without returns a copy of rules in which those that take packets lack some components, and so match more.
+func without(rules []signature.Rule, types []flowspec.ComponentType) []signature.Rule {
+	return changed(rules, func(r *signature.Rule) {
+		if takes(*r) {
+			r.Match.Components = slices.DeleteFunc(slices.Clone(r.Match.Components), func(c flowspec.Component) bool {
+				return slices.Contains(types, c.Type)
+			})
+		}
+	})
+}
+
+// taken reports whether a rule takes packets like that of a sample.
+func taken(rules []signature.Rule, s *signature.Sample) bool {
+	for i := range rules {
+		r := &rules[i]
+		if r.Match.Matches(&s.Packet) && (takes(*r) || !r.Continue) {
+			return takes(*r)
+		}
+	}
+	return false
+}

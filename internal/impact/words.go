@@ -1,0 +1,134 @@
+package impact
+
+import (
+	"cmp"
+	"fmt"
+	"math"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"github.com/tidegate/tidegate/bgp/flowspec/spelling"
+	"github.com/tidegate/tidegate/internal/detect/signature"
+	"github.com/tidegate/tidegate/internal/format"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
+)
+
+// Lines says in a few lines what the rules of m would take; none if nobody asked.
+func Lines(i *pb.Impact, m *pb.Mitigation) []string {
+	if i == nil {
+		return nil
+	}
+	if i.GetUnknown() != "" {
+		return append([]string{"not known: " + i.GetUnknown()}, i.GetNotes()...)
+	}
+	targets := m.GetTargets()
+	where := strings.Join(targets[:min(len(targets), 1)], "")
+	if p, err := netip.ParsePrefix(where); err == nil && p.IsSingleIP() {
+		where = p.Addr().String()
+	}
+	if len(targets) > 1 {
+		where += fmt.Sprintf(" and %d more", len(targets)-1)
+	}
+	first := fmt.Sprintf("takes %s toward %s", rates(i), where)
+	if a := i.GetAttackPercent(); a != nil {
+		first += fmt.Sprintf(", %s of the attack", percent(a))
+	}
+	lines := []string{first, wanted(i, cmp.Or(i.GetCustomerName(), m.GetCustomer(), "the customer"))}
+	if i.GetServiceLostShare() > 0 {
+		lines = append(lines, fmt.Sprintf("worst-hit service: %s of %s", format.Percent(i.GetServiceLostShare()), i.GetService()))
+	}
+	if i.GetDoubtfulBitsPerSecond() > 0 {
+		lines = append(lines, fmt.Sprintf("also takes %s of new traffic that may be legitimate", format.Rate(i.GetDoubtfulBitsPerSecond())))
+	}
+	return slices.Concat(lines, deliveries(i), i.GetNotes())
+}
+
+// deliveries says how much legitimate traffic gets through the customer's line, and names the services that fare otherwise.
+func deliveries(i *pb.Impact) []string {
+	const (
+		differs   = 0.1 // a smaller difference from the total may be sampling error
+		mostShown = 3
+	)
+	all := i.GetDelivered()
+	if all == nil {
+		return nil
+	}
+	both := func(d *pb.Delivery) string {
+		return fmt.Sprintf("%s with the rules, %s without", format.Percent(d.GetWithRules()), format.Percent(d.GetWithoutRules()))
+	}
+	lines := []string{fmt.Sprintf("legitimate traffic delivered at %s: %s", format.Rate(i.GetCapacityBitsPerSecond()), both(all))}
+	for _, s := range i.GetServices() {
+		if math.Abs(s.GetWithRules()-all.GetWithRules()) > differs && len(lines) <= mostShown {
+			lines = append(lines, fmt.Sprintf("of %s: %s", s.GetService(), both(s)))
+		}
+	}
+	return lines
+}
+
+// ServiceName is a service as people say it, such as "udp/53 replies" or "new tcp/443 connections".
+func ServiceName(s signature.Service) string {
+	name := protocolName(s.Protocol, s.Port)
+	switch {
+	case s.Handshake && s.Replies:
+		return fmt.Sprintf("new outbound %s connections", name)
+	case s.Handshake:
+		return fmt.Sprintf("new %s connections", name)
+	case s.Replies:
+		return name + " replies"
+	}
+	return name
+}
+
+// protocolName is a protocol with its port, if that is not 0.
+func protocolName(protocol uint8, port uint16) string {
+	name := fmt.Sprintf("protocol %d", protocol)
+	if i := slices.IndexFunc(spelling.Protocols(), func(n spelling.Name) bool { return n.Value == uint64(protocol) }); i >= 0 {
+		name = spelling.Protocols()[i].Text
+	}
+	if port == 0 {
+		return name
+	}
+	return fmt.Sprintf("%s/%d", name, port)
+}
+
+func wanted(i *pb.Impact, customer string) string {
+	if i.GetWantedUnknown() != "" {
+		return "legitimate traffic hit: not known, " + i.GetWantedUnknown()
+	}
+	text := fmt.Sprintf("legitimate traffic hit: %s of %s's", percent(i.GetWantedPercent()), customer)
+	if most := i.GetMost(); len(most) > 0 && i.GetWanted().GetHigh() > 0 {
+		text += ", mostly " + most[0].GetService()
+		if most[0].GetAnswers() {
+			text += " answers"
+		}
+	}
+	return text
+}
+
+// rates says what is taken of what arrives, in one unit: 41.2 of 42.0 Gbit/s.
+func rates(i *pb.Impact) string {
+	prefix, per := format.Scale(i.GetArriving())
+	low, high := fmt.Sprintf("%.1f", i.GetTaken().GetLow()/per), fmt.Sprintf("%.1f", i.GetTaken().GetHigh()/per)
+	if low != high {
+		low += " to " + high
+	}
+	return fmt.Sprintf("%s of %.1f %sbit/s", low, i.GetArriving()/per, prefix)
+}
+
+// percent prints an interval no narrower than it is.
+func percent(i *pb.Interval) string {
+	low, high := rounded(i.GetLow(), math.Floor), rounded(i.GetHigh(), math.Ceil)
+	if low == high {
+		return low + " %"
+	}
+	return low + " to " + high + " %"
+}
+
+func rounded(v float64, to func(float64) float64) string {
+	v = math.Round(v*1e6) / 1e6 // what was computed may lie a little beside 100
+	if v < 10 {
+		return fmt.Sprint(to(v*10) / 10)
+	}
+	return fmt.Sprint(to(v))
+}
