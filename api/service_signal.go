@@ -112,6 +112,7 @@ func (s *signalService) decide(ctx context.Context, by auth.Caller, in []*tidega
 	said := make([]*tidegatev1.Verdict, len(verdicts))
 	for i, v := range verdicts {
 		said[i] = convert.VerdictProto(v)
+		said[i].ContradictedSignatures = s.contradicted(&good[i], in[at[i]])
 		out[at[i]] = said[i]
 		if v.Kind == policy.Refused {
 			s.refused(by, string(v.Reason.Code))

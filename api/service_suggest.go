@@ -8,7 +8,6 @@ import (
 	"github.com/tidegate/tidegate/internal/detect/refine"
 	"github.com/tidegate/tidegate/internal/detect/suggest"
 	"github.com/tidegate/tidegate/internal/flow"
-	"github.com/tidegate/tidegate/internal/impact"
 	"github.com/tidegate/tidegate/policy"
 	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
@@ -42,7 +41,7 @@ func (s *mitigationService) Suggest(ctx context.Context, req *tidegatev1.Suggest
 		return nil, err
 	}
 	st, now := s.ctrl.State(), s.deps.Now()
-	victim, err := impact.VictimOf(st, targets)
+	victim, err := suggest.RequestFor(st, targets, "")
 	if err != nil {
 		v.Add("targets", err.Error(), "name official addresses of one customer and address family")
 		return nil, v.Err()
@@ -52,6 +51,9 @@ func (s *mitigationService) Suggest(ctx context.Context, req *tidegatev1.Suggest
 	}
 	for _, t := range victim.Without {
 		out.UnsupportedComponents = append(out.UnsupportedComponents, uint32(t))
+	}
+	for _, r := range victim.Routers {
+		out.Profiles = append(out.Profiles, r.Profile.Name)
 	}
 	if req.GetInventoryOnly() {
 		return out, nil
@@ -67,7 +69,7 @@ func (s *mitigationService) Suggest(ctx context.Context, req *tidegatev1.Suggest
 	ctx, cancel := context.WithTimeout(ctx, suggestTimeout)
 	defer cancel()
 	r, unknown := askFlows(ctx, s.Server, s.suggestions, func() (*suggest.Result, error) {
-		return suggest.NewAnalysis(store).Derive(ctx, victim, nil, now)
+		return suggest.NewAnalysis(store).Derive(ctx, victim, now)
 	})
 	if out.Unknown = unknown; unknown == "" {
 		out.Suggestion = r.Proto(victim.Targets)

@@ -33,6 +33,7 @@ func effectProto(e *traffic.Effect) *tidegatev1.Effect {
 		PassedBitsPerSecond: figureProto(e.PassedBits), DroppedBitsPerSecond: figureProto(e.DroppedBits),
 		LegitimateBitsPerSecond: figureProto(e.LegitimateBits), LegitimateLostShare: figureProto(e.Lost),
 		Service: e.Service, ServiceLostShare: figureProto(e.ServiceLost),
+		DoubtfulBitsPerSecond: e.Doubtful, Contradiction: e.Contradiction,
 		ForwardingStatus: e.ForwardingStatus, Stopped: e.Stopped, Leaks: e.Leaks, Harms: e.Harms,
 		StoppedBy: convert.FormatID(e.StoppedBy), HarmedBy: convert.FormatID(e.HarmedBy),
 	}
@@ -53,6 +54,7 @@ func effectFrom(v *convert.Violations, in *tidegatev1.Effect) *traffic.Effect {
 		PassedBits: figureFrom(in.PassedBitsPerSecond), DroppedBits: figureFrom(in.DroppedBitsPerSecond),
 		LegitimateBits: figureFrom(in.LegitimateBitsPerSecond), Lost: figureFrom(in.LegitimateLostShare),
 		Service: in.GetService(), ServiceLost: figureFrom(in.ServiceLostShare),
+		Doubtful: in.GetDoubtfulBitsPerSecond(), Contradiction: in.GetContradiction(),
 		ForwardingStatus: in.GetForwardingStatus(), Stopped: in.GetStopped(), Leaks: in.GetLeaks(), Harms: in.GetHarms(),
 		StoppedBy: id("stopped_by", in.GetStoppedBy()), HarmedBy: id("harmed_by", in.GetHarmedBy()),
 	}
@@ -91,7 +93,7 @@ func summaryProto(s traffic.Summary) *tidegatev1.TrafficSummary {
 	out := &tidegatev1.TrafficSummary{
 		PeakBitsPerSecond: figureProto(s.PeakBits), PeakPacketsPerSecond: figureProto(s.PeakPackets), PeakAt: convert.TimeProto(s.PeakAt),
 		Estimated: s.Estimated, LegitimateLostShare: figureProto(s.Lost), Service: s.Service, ServiceLostShare: figureProto(s.ServiceLost),
-		Leaked: durationpb.New(s.Leaked), Harmed: durationpb.New(s.Harmed),
+		Leaked: durationpb.New(s.Leaked), Harmed: durationpb.New(s.Harmed), DoubtfulBitsPerSecond: s.Doubtful,
 	}
 	if s.Sampled > 0 {
 		out.MatchedShare = figureProto(s.Matched / s.Sampled)

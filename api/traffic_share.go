@@ -184,7 +184,7 @@ func (sh *sharer) tellOne(ctx context.Context, m controller.Member, requests []*
 	}
 	counts := memberCounts{sh.deps.Elapsed(), make(map[policy.MitigationID]traffic.Count)}
 	for _, c := range resp.GetCounts() {
-		counts.of[policy.MitigationID(c.GetMitigation())] = traffic.Count{Met: c.GetMet(), Passed: c.GetPassed()}
+		counts.of[policy.MitigationID(c.GetMitigation())] = traffic.Count{Met: c.GetMet(), Passed: c.GetPassed(), Routers: int(c.GetRouters())}
 	}
 	sh.mu.Lock()
 	defer sh.mu.Unlock()
@@ -254,7 +254,7 @@ func (s *memberService) ShareTraffic(stream grpc.ClientStreamingServer[tidegatev
 	}
 	out := &tidegatev1.ShareTrafficResponse{}
 	for id, c := range s.evidence.Rates(st, s.deps.Elapsed()) {
-		out.Counts = append(out.Counts, &tidegatev1.MitigationCount{Mitigation: uint64(id), Met: c.Met, Passed: c.Passed})
+		out.Counts = append(out.Counts, &tidegatev1.MitigationCount{Mitigation: uint64(id), Met: c.Met, Passed: c.Passed, Routers: uint32(c.Routers)})
 	}
 	return stream.SendAndClose(out)
 }

@@ -204,7 +204,7 @@ var layers = []layer{
 		"proto/tidegate/v1",
 	}},
 	{path: "internal/monitor/effect", may: []string{
-		"bgp/flowspec", "bgp/wanted", "internal/detect/signature", "internal/detect/suggest", "internal/flow", "internal/monitor/traffic",
+		"bgp/flowspec", "bgp/wanted", "internal/detect/signature", "internal/flow", "internal/monitor/traffic",
 		"internal/impact", "policy", "policy/inventory", "policy/space",
 	}},
 	{path: "internal/monitor/links", may: []string{

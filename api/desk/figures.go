@@ -30,7 +30,7 @@ func figuresOf(attacks ...*pb.Attack) figures {
 	counted := make(map[string]string) // by which detector
 	for _, a := range attacks {
 		e := a.GetEffect()
-		lossUnknown := e != nil && e.LegitimateLostShare == nil
+		lossUnknown := e != nil && (e.LegitimateLostShare == nil || e.GetDoubtfulBitsPerSecond() > 0)
 		if f.Effect == nil || e.GetServiceLostShare() > f.Effect.GetServiceLostShare() || lossUnknown && f.Effect.GetServiceLostShare() == 0 {
 			f.Effect = e
 		}
@@ -131,12 +131,18 @@ func (f figures) Lost() string {
 	if !f.LossKnown() {
 		return unknown
 	}
-	return percent(f.Effect.GetLegitimateLostShare())
+	if f.Effect.GetDoubtfulBitsPerSecond() > 0 && f.Effect.GetServiceLostShare() == 0 {
+		return "unsure"
+	}
+	return format.Percent(f.Effect.GetLegitimateLostShare())
 }
 
 // Service names the service that loses the most; empty: none does, or it is unknown.
 func (f figures) Service() string {
 	if f.Effect.GetService() == "" || f.Effect.GetServiceLostShare() == 0 {
+		if doubtful := f.Effect.GetDoubtfulBitsPerSecond(); doubtful > 0 {
+			return format.Rate(doubtful) + " of new traffic that may be legitimate"
+		}
 		return ""
 	}
 	text := percent(f.Effect.GetServiceLostShare()) + " of " + f.Effect.GetService()

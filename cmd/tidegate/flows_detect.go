@@ -11,12 +11,15 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"time"
 
 	"github.com/tidegate/tidegate/api/auth"
 	apiclient "github.com/tidegate/tidegate/api/client"
 	"github.com/tidegate/tidegate/internal/cli/client"
 	"github.com/tidegate/tidegate/internal/detect"
+	"github.com/tidegate/tidegate/internal/flow"
 	"github.com/tidegate/tidegate/internal/flow/collector"
+	"github.com/tidegate/tidegate/internal/impact"
 )
 
 // detectFlags are those of `tidegate flows --detect`.
@@ -93,6 +96,9 @@ func (a *app) detection(o *detectFlags, cfg *collector.Config, log *slog.Logger)
 		log.Warn("cannot load the baselines; learning starts again", "error", err)
 	}
 	cfg.Tap, cfg.Metrics = d.Add, d.Metrics()
+	cfg.Learned = func(targets []netip.Prefix) (*flow.Samples, error) {
+		return impact.SamplesOf(d.Baseline(targets), time.Now())
+	}
 	return func(ctx context.Context) error {
 		fmt.Fprintf(a.stdout, "Detects attacks and reports them to %s.\n", strings.Join(a.servers, ", "))
 		if o.settings.Observe {

@@ -46,6 +46,9 @@ func impactOn(ctx context.Context, c *client.Client, pcap string, m *pb.Mitigati
 	if q.Space, err = prefixesIn(owner.GetOfficial()); err != nil {
 		return nil, err
 	}
+	if capacity, err := spelling.Measured(owner.GetCapacity(), spelling.Bits); err == nil { // else none is stated
+		q.Capacity = capacity
+	}
 	if q.Reported, err = firstReport(ctx, c, m.GetCustomer(), q.Targets); err != nil {
 		return nil, err
 	}

@@ -10,8 +10,10 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/bgp/profile"
 	"github.com/tidegate/tidegate/internal/cli/client"
 	"github.com/tidegate/tidegate/internal/cli/output"
+	"github.com/tidegate/tidegate/internal/detect/signature"
 	"github.com/tidegate/tidegate/internal/detect/suggest"
 	"github.com/tidegate/tidegate/internal/impact"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
@@ -57,7 +59,12 @@ func (a *app) mitigationSuggest() *cobra.Command {
 
 // suggestFromCapture completes a response that holds only what the inventory says.
 func suggestFromCapture(r *pb.SuggestResponse, pcap, baseline string) (err error) {
-	v := &impact.Victim{Capacity: r.GetCapacityBitsPerSecond()}
+	v := &suggest.Request{Victim: impact.Victim{Capacity: r.GetCapacityBitsPerSecond()}}
+	for _, name := range r.GetProfiles() {
+		if p, known := profile.Lookup(name); known {
+			v.Routers = append(v.Routers, signature.Router{Profile: p})
+		}
+	}
 	if v.Targets, err = prefixesIn(r.GetTargets()); err != nil {
 		return err
 	}

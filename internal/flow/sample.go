@@ -21,6 +21,12 @@ type Sampler interface {
 	Sample(ctx context.Context, q SampleQuery) (*Samples, error)
 }
 
+// Learner is a store with a detector, which knows the usual traffic from before the store's oldest flow.
+type Learner interface {
+	// Learned returns ErrNoFlows if nothing is learned about the targets. The period says only how long the records stand for.
+	Learned(ctx context.Context, targets []netip.Prefix) (*Samples, error)
+}
+
 // SampleQuery selects the records to some targets that were received in [From, To).
 type SampleQuery struct {
 	From, To time.Time

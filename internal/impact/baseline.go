@@ -13,7 +13,11 @@ type Baseline struct {
 	From, To time.Time
 	// Duration is the time that the records stand for: the period, without earlier floods and the silence of exporters.
 	Duration time.Duration
+	Learned  bool // by the detector, at times that are not known
 }
+
+// LearnedNote explains a learned baseline.
+const LearnedNote = "the flow store has nothing from before the attack: the baseline is what the detector has learned"
 
 // newBaseline leaves out of a period what is not usual. Silent says whether the exporters sent nothing in a part of it; it may be nil.
 func newBaseline(s *flow.Samples, silent func(from, to time.Time) bool) *Baseline {

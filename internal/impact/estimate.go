@@ -117,7 +117,8 @@ func estimate(q *Query, t *Traffic, l *signature.Legitimate) (*pb.Impact, error)
 			out.Service = ServiceName(e.expected.Service)
 		}
 	}
-	return out, nil
+	out.DoubtfulBitsPerSecond = Doubtful(&e.expected)
+	return out, e.deliver(out)
 }
 
 // noBaseline says why the legitimate traffic is not known; empty if it is.
@@ -265,7 +266,9 @@ func (e *estimator) notes() []string {
 		}
 		out = append(out, fmt.Sprintf("the flows do not tell %s of each packet: the rules may take less", strings.Join(names, " and ")))
 	}
-	if e.Reported.IsZero() && e.noBaseline() == "" {
+	if b := e.traffic.Baseline; b != nil && b.Learned {
+		out = append(out, LearnedNote)
+	} else if e.Reported.IsZero() && e.noBaseline() == "" {
 		out = append(out, "no attack on the targets is reported: what arrived before counts as legitimate")
 	}
 	return out

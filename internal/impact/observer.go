@@ -48,8 +48,8 @@ func (o *Observer) Current(ctx context.Context, v *Victim, end time.Time, period
 	return o.sample(ctx, v, end.Add(-period), end, limit)
 }
 
-// Baseline finds the start of the attack, which may be long before its report, and samples the traffic before it. It returns nil if the store
-// has nothing from that time.
+// Baseline finds the start of the attack, which may be long before its report, and samples the traffic before it. If the store has nothing
+// from that time, it returns what the store's detector has learned, or nil.
 func (o *Observer) Baseline(ctx context.Context, v *Victim, now time.Time) (*Baseline, error) {
 	end, err := o.baselineEnd(ctx, v, now)
 	if err != nil {
@@ -86,7 +86,7 @@ func beforeRamp(historyFrom, began time.Time) time.Time {
 
 func (o *Observer) baselineUntil(ctx context.Context, v *Victim, end time.Time, limit int) (*Baseline, error) {
 	if end.IsZero() {
-		return nil, nil
+		return o.learned(ctx, v)
 	}
 	s, err := o.sample(ctx, v, end.Add(-BaselinePeriod), end, limit)
 	if err != nil {

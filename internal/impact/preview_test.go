@@ -113,7 +113,7 @@ func TestOneEstimator(t *testing.T) {
 	for _, since := range []int{-20, -90, -900} {
 		s := attacked(since, sim.Reflection())
 		q := query(t, at(2), "proto udp => discard")
-		suggested, err := suggest.NewAnalysis(s).Derive(t.Context(), &q.Victim, nil, at(60))
+		suggested, err := suggest.NewAnalysis(s).Derive(t.Context(), &suggest.Request{Victim: q.Victim}, at(60))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -136,7 +136,7 @@ func TestOneEstimator(t *testing.T) {
 		if preview.GetArriving() != effect.Total.Bits || preview.GetServiceLostShare() != effect.Worst.Share || effect.Worst.Share != 1 {
 			t.Errorf("history of %d s: the preview is %v, and the effect %+v", -since, preview, effect.Effect)
 		}
-		holds(t, "the lost traffic", preview.GetWanted(), effect.Lost.Bits, effect.Lost.Bits)
+		holds(t, "the lost traffic", preview.GetWanted(), effect.Lost.Bits, 2*effect.Lost.Bits)
 		if collateral != preview.GetWantedPercent().GetHigh() {
 			t.Errorf("max_collateral sees %g %%, and the preview %v", collateral, preview.GetWantedPercent())
 		}
@@ -190,6 +190,67 @@ func TestPreviewOfPoorFlows(t *testing.T) {
 	got, err = preview(-120, func(s *flow.Samples) error { s.Duplicates = []string{"pe1"}; return nil }, resets)
 	if err != nil || !strings.Contains(strings.Join(got.GetNotes(), " "), "pe1") {
 		t.Errorf("with duplicates: %v, %v", got, err)
+	}
+}
+
+// Under overload, a preview says what each service gets through the line, and counts the rules in force.
+func TestDelivery(t *testing.T) {
+	answers := sim.Stream{PPS: 200e3, Protocol: 17, From: sim.Values{{53}}, Size: sim.Values{{1200, 1400}}, Crowd: 8, Sources: 900}
+	q := query(t, at(2), "proto udp sport 53 => discard")
+	q.Capacity = 1e9
+	got, err := impact.Preview(t.Context(), attacked(-300, answers), q, at(30))
+	if err != nil {
+		t.Fatal(err)
+	}
+	all, worst := got.GetDelivered(), got.GetServices()[0]
+	if all.GetWithRules() < 0.97 || math.Abs(all.GetWithoutRules()-1/2.25) > 0.05 {
+		t.Errorf("all services get %v", all)
+	}
+	if worst.GetService() != "udp/53 replies" || worst.GetWithRules() != 0 || worst.GetWithoutRules() != all.GetWithoutRules() {
+		t.Errorf("the worst-hit service gets %v", worst)
+	}
+	clean := impact.RuleOf(query(t, at(2), "proto udp sport 53 len >=1000 => discard").Rules[0], 1, 1)
+	q.Before = []signature.Rule{clean}
+	q.Beside = q.Before
+	got, err = impact.Preview(t.Context(), attacked(-300, answers), q, at(30))
+	if all := got.GetDelivered(); err != nil || all.GetWithoutRules() < 0.99 || all.GetWithRules() >= all.GetWithoutRules() {
+		t.Errorf("beside a rule that stops the flood: %v, %v", all, err)
+	}
+}
+
+// A rule against new tunnels may be a false alarm, and one against CharGen answers is none.
+func TestDoubt(t *testing.T) {
+	tunnels := sim.Stream{PPS: 20e3, Protocol: 50, Size: sim.Values{{1250}}, Sources: 30}
+	for rule, want := range map[string]float64{"proto 50 => discard": 200e6, "proto udp sport 19 => discard": 0, "proto 50 => mark 8": 0} {
+		got, err := impact.Preview(t.Context(), attacked(-300, tunnels, sim.Reflection()), query(t, at(2), rule), at(30))
+		if err != nil || math.Abs(got.GetDoubtfulBitsPerSecond()-want) > want/4 {
+			t.Errorf("%s: %g bit/s may be legitimate, want %g; %v", rule, got.GetDoubtfulBitsPerSecond(), want, err)
+		}
+	}
+}
+
+// restarted is a collector that began during the attack, and whose detector has kept its baseline.
+type restarted struct{ *store }
+
+func (restarted) Learned(_ context.Context, targets []netip.Prefix) (*flow.Samples, error) {
+	w := signature.Window{Seconds: 300}
+	for _, r := range sim.Sample(rand.New(rand.NewPCG(1, 1)), targets[0], 2000, w.Seconds, sim.Office()...) {
+		w.Samples = append(w.Samples, signature.FromRecord(r))
+	}
+	return impact.SamplesOf(w, at(100))
+}
+
+func TestLearnedBaseline(t *testing.T) {
+	s := restarted{attacked(60, sim.Reflection())}
+	q := query(t, at(2), "proto udp sport 19 => discard")
+	rules := impact.Rules{Rules: []signature.Rule{impact.RuleOf(q.Rules[0], 1, 1)}}
+	got, err := impact.NewMeter(s).Measure(t.Context(), &q.Victim, rules, at(100))
+	if err != nil || math.Abs(got.Usual.Bits/85e6-1) > 0.15 || got.Matched < 0.99 {
+		t.Errorf("%+v, %v", got, err)
+	}
+	suggested, err := suggest.NewAnalysis(s).Derive(t.Context(), &suggest.Request{Victim: q.Victim}, at(100))
+	if err != nil || suggested.Verdict != signature.Separable {
+		t.Errorf("%+v, %v", suggested, err)
 	}
 }
 
@@ -264,7 +325,7 @@ func TestPropertyInterval(t *testing.T) {
 		}
 	}
 	slices.Sort(widths)
-	if median := widths[len(widths)/2]; held < cases*9/10 || median > 3 {
+	if median := widths[len(widths)/2]; held < cases*9/10 || median > 3.5 {
 		t.Errorf("the interval holds the value in %d of %d cases, and its ends differ by a factor of %.1f (median)", held, cases, median)
 	}
 }

@@ -10,7 +10,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/internal/detect/signature"
 	"github.com/tidegate/tidegate/internal/flow"
 	"github.com/tidegate/tidegate/policy"
@@ -23,12 +22,12 @@ var ErrUnknownRate = errors.New("an exporter does not send its sampling rate: co
 
 // Victim is what the cluster knows about the attacked addresses.
 type Victim struct {
-	Targets  []netip.Prefix           // of one address family
-	Exempt   []netip.Prefix           // no rule acts on these, so their traffic is ignored
-	Space    []netip.Prefix           // all official prefixes of the customer, which share its line
-	Capacity float64                  // bits per second; 0 if unknown
-	Without  []flowspec.ComponentType // components that the routers lack
-	Reported time.Time                // when the attack was first reported; zero if it was not
+	Targets        []netip.Prefix // of one address family
+	Exempt         []netip.Prefix // no rule acts on these, so their traffic is ignored
+	Space          []netip.Prefix // all official prefixes of the customer, which share its line
+	Capacity       float64        // bits per second; 0 if unknown
+	PacketCapacity float64        // packets per second; 0 if unknown
+	Reported       time.Time      // when the attack was first reported; zero if it was not
 }
 
 // VictimOf looks the targets up in the inventory. It fails if no single mitigation can act on them.
@@ -60,8 +59,13 @@ func VictimOf(s *policy.State, targets []netip.Prefix) (*Victim, error) {
 	}
 	v.Space = owner.Official
 	v.Capacity = 8 * float64(owner.Capacity)
-	v.Without = s.UnsupportedComponents(family)
+	v.PacketCapacity = float64(owner.PacketCapacity)
 	return v, nil
+}
+
+// Line is the customer's line, without the load of other targets.
+func (v *Victim) Line() signature.Line {
+	return signature.Line{Capacity: signature.Rate{Bits: v.Capacity, Packets: v.PacketCapacity}}
 }
 
 // neighbours returns the rest of the customer's space as a victim, or nil if there is none.

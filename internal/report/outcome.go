@@ -21,8 +21,10 @@ type Outcome struct {
 	LegitimateLost *float64 `json:"legitimate_lost_share"`
 	Service        string   `json:"service,omitempty"` // that lost the most
 	ServiceLost    *float64 `json:"service_lost_share"`
-	LeakedSeconds  float64  `json:"leaked_seconds,omitempty"`
-	HarmedSeconds  float64  `json:"harmed_seconds,omitempty"`
+	// Doubtful is the highest rate of new traffic that the rules dropped although it may have been legitimate.
+	Doubtful      float64 `json:"doubtful_bits_per_second,omitempty"`
+	LeakedSeconds float64 `json:"leaked_seconds,omitempty"`
+	HarmedSeconds float64 `json:"harmed_seconds,omitempty"`
 }
 
 // outcome prefers the figures of the whole life of a mitigation to the current ones.
@@ -31,7 +33,7 @@ func outcome(s Source, curve *Traffic) Outcome {
 	if sum := s.Traffic.GetSummary(); sum != nil {
 		o = Outcome{
 			Peak: sum.PeakBitsPerSecond, Matched: sum.MatchedShare, Passed: sum.PassedShare, Estimated: sum.GetEstimated(), LegitimateLost: sum.LegitimateLostShare,
-			Service: sum.GetService(), ServiceLost: sum.ServiceLostShare,
+			Service: sum.GetService(), ServiceLost: sum.ServiceLostShare, Doubtful: sum.GetDoubtfulBitsPerSecond(),
 			LeakedSeconds: sum.GetLeaked().AsDuration().Seconds(), HarmedSeconds: sum.GetHarmed().AsDuration().Seconds(),
 		}
 		if sum.GetPeakAt() != nil {
@@ -40,6 +42,7 @@ func outcome(s Source, curve *Traffic) Outcome {
 	}
 	if now := s.Traffic.GetEffect(); now != nil {
 		o.Matched, o.LegitimateLost = cmp.Or(o.Matched, now.MatchedShare), cmp.Or(o.LegitimateLost, now.LegitimateLostShare)
+		o.Doubtful = max(o.Doubtful, now.GetDoubtfulBitsPerSecond())
 		if o.Passed == nil && now.PassedShare != nil {
 			o.Passed, o.Estimated = now.PassedShare, true
 		}
@@ -89,6 +92,9 @@ func (o Outcome) LostText() string {
 	text := percent(o.LegitimateLost)
 	if o.Service != "" && o.ServiceLost != nil {
 		text += fmt.Sprintf("; %s of %s", percent(o.ServiceLost), o.Service)
+	}
+	if o.Doubtful > 0 {
+		text += fmt.Sprintf("; up to %s of new traffic that may have been legitimate", format.Rate(o.Doubtful))
 	}
 	return estimate(text, true)
 }

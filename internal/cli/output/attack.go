@@ -30,6 +30,7 @@ func (p *Printer) Attacks(r *pb.ListAttacksResponse) error {
 		t.empty = "Node " + r.GetRead().GetNode() + " has not heard of attacks from the leader yet."
 	}
 	estimates := false
+	doubts := false
 	add := func(a *pb.Attack, target string, state cell) {
 		e := cmp.Or(a.GetEffect(), &pb.Effect{})
 		inbound := orDash(format.KnownRate(cmp.Or(a.GetInboundBitsPerSecond(), a.GetBitsPerSecond())))
@@ -40,6 +41,10 @@ func (p *Printer) Attacks(r *pb.ListAttacksResponse) error {
 			t.optional = []string{"SINCE", "VECTOR"}
 		}
 		loss := share(e.ServiceLostShare, true)
+		if e.GetDoubtfulBitsPerSecond() > 0 && !e.GetHarms() {
+			loss = cell{"unsure", yellow}
+			doubts = true
+		}
 		if e.GetHarms() {
 			loss.tone = red
 		}
@@ -70,6 +75,9 @@ func (p *Printer) Attacks(r *pb.ListAttacksResponse) error {
 	}
 	if estimates {
 		p.Sentence("~ estimated from flow samples. LOSS: of the worst-hit legitimate service.")
+	}
+	if doubts {
+		p.Sentence("unsure: the rules drop new traffic that may be legitimate.")
 	}
 	if n := len(r.GetAttacks()); n < int(r.GetTotal()) {
 		p.Sentence("%s of %s shown: --limit shows more.", grouped(n), grouped(int(r.GetTotal())))
@@ -118,6 +126,9 @@ func (p *Printer) attackReasons(attacks []*pb.Attack) {
 		}
 		if e.GetHarms() && a.GetWhyCode() != string(traffic.HarmsCode) {
 			p.warn(red, "%s: %s drops legitimate %s (estimate).", about, e.GetHarmedBy(), e.GetService())
+		}
+		if doubtful := e.GetDoubtfulBitsPerSecond(); doubtful > 0 {
+			p.Sentence("%s: the rules drop up to %s of new traffic that may be legitimate (estimate).", about, format.Rate(doubtful))
 		}
 		if a.GetExplanation() != "" {
 			p.Sentence("%s: %s", about, a.GetExplanation())

@@ -33,10 +33,28 @@ func (p *Printer) Suggested(r *pb.SuggestResponse) error {
 		}
 		p.line("hits", fmt.Sprintf("%s of legitimate traffic, %.1f %% of the worst-hit service", format.Rate(rule.GetLegitimateBitsPerSecond()), 100*rule.GetLegitimateShare()))
 	}
-	if len(s.GetCommands()) == 0 {
-		p.Sentence("\nNo rule is suggested.")
-	} else {
+	var optional []string
+	for _, option := range s.GetOptions() {
+		action := "discard"
+		if limit := option.GetLimitBitsPerSecond(); limit > 0 {
+			action = "limit to " + format.Rate(limit) + " on all routers together"
+		}
+		p.Sentence("")
+		p.lines("option", option.GetMatches(), shownRules)
+		p.line("action", action)
+		p.line("hits", format.Percent(option.GetLegitimateShare())+" of the worst-hit service")
+		p.line("delivers", fmt.Sprintf("%s of the legitimate traffic, against %s without (estimate)",
+			format.Percent(option.GetDeliveredWith()), format.Percent(option.GetDeliveredWithout())))
+		optional = append(optional, option.GetCommands()...)
+	}
+	switch {
+	case len(s.GetCommands()) > 0:
 		p.Sentence("\nNothing was changed. To start the rules:\n  %s", strings.Join(s.GetCommands(), "\n  "))
+	case len(optional) == 0:
+		p.Sentence("\nNo rule is suggested.")
+	}
+	if len(optional) > 0 {
+		p.Sentence("\nThe options cost legitimate traffic, and each router passes the rate of a limit. To start them:\n  %s", strings.Join(optional, "\n  "))
 	}
 	p.stale(r.GetRead())
 	return nil

@@ -18,14 +18,33 @@ const marker = "Flow analysis: "
 type finding struct {
 	verdict          signature.Verdict
 	signatures       []attack.Signature
+	proposals        []signature.Proposal // at most one, since a signal carries one
 	excess, baseline signature.Rate
 	explanation      string
 }
 
 // next returns the finding after a derivation. Only other signatures replace signatures, because their rules may hide the attack.
 func (f finding) next(r *suggest.Result) finding {
-	if r.Verdict == signature.Separable || len(f.signatures) == 0 && (r.Verdict == signature.Surge || r.Verdict == signature.Inseparable) {
-		return finding{r.Verdict, r.SignalSignatures(), rounded(r.Excess), rounded(r.Baseline), r.Explanation}
+	next := finding{
+		verdict: r.Verdict, signatures: r.SignalSignatures(), excess: rounded(r.Excess), baseline: rounded(r.Baseline), explanation: r.Explanation,
+	}
+	switch {
+	case r.Verdict == signature.Separable:
+		return next
+	case len(f.signatures) > 0:
+		return f
+	case r.Verdict == signature.Inseparable:
+		if len(r.Proposals) == 1 { // the outcome of two is that of both together
+			next.proposals = r.Proposals
+		}
+		return next
+	case len(f.proposals) > 0:
+		return f
+	case r.Verdict == signature.Doubtful: // without a clean signature, or else it would be separable
+		next.verdict = signature.Inseparable
+		return next
+	case r.Verdict == signature.Surge:
+		return next
 	}
 	return f
 }
@@ -49,7 +68,11 @@ func (f finding) matches() (out []flowspec.Match) {
 // differs reports whether two findings call for different rules.
 func (f finding) differs(o finding) bool {
 	sorted := func(f finding) []flowspec.Match {
-		return slices.SortedFunc(slices.Values(f.matches()), flowspec.Compare)
+		matches := f.matches()
+		for _, p := range f.proposals {
+			matches = append(matches, p.Matches...)
+		}
+		return slices.SortedFunc(slices.Values(matches), flowspec.Compare)
 	}
 	return f.verdict != o.verdict || !slices.EqualFunc(sorted(f), sorted(o), flowspec.Match.Equal)
 }
@@ -66,6 +89,11 @@ func (f finding) apply(s attack.Signal) attack.Signal {
 		return s
 	}
 	s.Signatures, s.Surge, s.Inseparable = f.signatures, f.verdict == signature.Surge, f.verdict == signature.Inseparable
+	for _, p := range f.proposals {
+		s.Proposal = &attack.Proposal{
+			Matches: p.Matches, LimitBitsPerSecond: p.Limit, DeliveredWith: p.With, DeliveredWithout: p.Without, LegitimateShare: p.ServiceShare,
+		}
+	}
 	s.BitsPerSecond, s.PacketsPerSecond = max(s.BitsPerSecond, f.excess.Bits), max(s.PacketsPerSecond, f.excess.Packets)
 	s.BaselineBitsPerSecond, s.BaselinePacketsPerSecond = f.baseline.Bits, f.baseline.Packets
 	text := strings.TrimSpace(marker + f.explanation + " " + s.Explanation)

@@ -12,7 +12,6 @@ import (
 	"github.com/tidegate/tidegate/internal/detect/signature"
 	"github.com/tidegate/tidegate/internal/detect/suggest"
 	"github.com/tidegate/tidegate/internal/flow"
-	"github.com/tidegate/tidegate/internal/impact"
 	"github.com/tidegate/tidegate/internal/monitor/traffic"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
@@ -106,7 +105,7 @@ func (r *Refiner) adopt() {
 		if !refined || !known || stored.Ended {
 			continue
 		}
-		v := r.victimOf(stored.Targets, a.First)
+		v := r.victimOf(stored.Targets, a.Source, a.First)
 		if v == nil {
 			continue
 		}
@@ -175,20 +174,45 @@ func (r *Refiner) schedule(ctx context.Context) {
 		if !v.running {
 			v.running = true
 			r.running++
-			go r.analyse(ctx, v, v.finding) // not awaited: a store on a hung disk may never return
+			r.noteContradiction(v)
+			go r.analyse(ctx, v, v.finding, v.distrusted) // not awaited: a store on a hung disk may never return
 		}
 	}
 }
 
-func (r *Refiner) analyse(ctx context.Context, v *victim, before finding) {
+// noteContradiction distrusts a victim's samples for the rest of its attack, once routers have contradicted what they show.
+func (r *Refiner) noteContradiction(v *victim) {
+	effects := r.deps.Traffic.Effects()
+	for key, a := range r.attacks {
+		if e := effects.Attacks[key]; a.victim == v && e != nil && e.Contradiction != "" {
+			v.distrusted = true
+		}
+	}
+}
+
+func (r *Refiner) analyse(ctx context.Context, v *victim, before finding, distrusted bool) {
 	limited, cancel := context.WithTimeout(ctx, queryTimeout)
 	defer cancel()
 	start := r.deps.Now()
 	var result *suggest.Result
-	about, err := impact.VictimOf(r.deps.State(), v.targets)
+	state := r.deps.State()
+	about, err := suggest.RequestFor(state, v.targets, v.detector)
 	if err == nil {
 		about.Reported = v.first
-		result, err = v.analysis.Derive(limited, about, before.matches(), start)
+		about.Previous = before.matches()
+		about.Proposed = before.proposals
+		if distrusted {
+			about.Distrust()
+		}
+		result, err = v.analysis.Derive(limited, about, start)
+	}
+	if err == nil && state.Level() < policy.LevelOutcome {
+		result.Proposals = nil
+	}
+	if err == nil && distrusted && result.Verdict == signature.Inseparable {
+		before.signatures = slices.DeleteFunc(slices.Clone(before.signatures), func(g attack.Signature) bool {
+			return suggest.HasDoubtfulCondition(g.Match) // it hides no attack, since it matches none
+		})
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()

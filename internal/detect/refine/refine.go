@@ -58,6 +58,7 @@ type Refiner struct {
 // victim is the analysis that all attacks on the same targets share.
 type victim struct {
 	targets  []netip.Prefix
+	detector string // the first that reported it, whose share of the routers' tables bounds the rules
 	first    time.Time
 	analysis *suggest.Analysis // used without the lock, while running
 	running  bool
@@ -67,6 +68,8 @@ type victim struct {
 	finding  finding
 	version  int // counts the findings that call for other rules
 	waiting  int // signals that are being decided
+
+	distrusted bool // routers have contradicted the samples
 }
 
 // tracked is an attack whose signal is repeated when the finding changes.
@@ -174,7 +177,7 @@ func (r *Refiner) admit(signals []attack.Signal) (passages []passage, analyses, 
 			if p.attack != nil && p.attack.victim != nil { // its targets may have changed
 				first = p.attack.victim.first
 			}
-			p.victim = r.victimOf(s.Targets, first)
+			p.victim = r.victimOf(s.Targets, s.Source, first)
 		}
 		if p.attack == nil && p.victim == nil {
 			continue
@@ -197,7 +200,7 @@ func (r *Refiner) admit(signals []attack.Signal) (passages []passage, analyses, 
 }
 
 // victimOf returns nil if the targets cannot be analysed.
-func (r *Refiner) victimOf(targets []netip.Prefix, first time.Time) *victim {
+func (r *Refiner) victimOf(targets []netip.Prefix, detector string, first time.Time) *victim {
 	key := fmt.Sprint(space.Fewest(targets))
 	if v := r.victims[key]; v != nil || len(r.victims) >= maxVictims {
 		return v
@@ -205,7 +208,7 @@ func (r *Refiner) victimOf(targets []netip.Prefix, first time.Time) *victim {
 	if _, err := impact.VictimOf(r.deps.State(), targets); err != nil {
 		return nil // the decider says why
 	}
-	v := &victim{targets: targets, first: first, analysis: suggest.NewAnalysis(r.deps.Store), analysed: make(chan struct{})}
+	v := &victim{targets: targets, detector: detector, first: first, analysis: suggest.NewAnalysis(r.deps.Store), analysed: make(chan struct{})}
 	r.victims[key] = v
 	r.notify()
 	return v

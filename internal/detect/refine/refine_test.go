@@ -5,6 +5,7 @@ import (
 	"errors"
 	"log/slog"
 	"net/netip"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -16,6 +17,7 @@ import (
 	"github.com/tidegate/tidegate/controller"
 	"github.com/tidegate/tidegate/integration/faketime"
 	"github.com/tidegate/tidegate/internal/detect/refine"
+	"github.com/tidegate/tidegate/internal/detect/suggest"
 	"github.com/tidegate/tidegate/internal/lab/sim"
 	"github.com/tidegate/tidegate/internal/monitor/traffic"
 	"github.com/tidegate/tidegate/policy"
@@ -32,6 +34,7 @@ type world struct {
 	book                  *traffic.Book
 	signal                attack.Signal
 	decided               atomic.Int64
+	latest                atomic.Pointer[attack.Signal]
 	follows, hangs, fails atomic.Bool
 }
 
@@ -64,6 +67,7 @@ func run(t *testing.T, first, then []sim.Stream, test func(*world)) {
 			Store: store, State: w.State, Leads: func() bool { return !w.follows.Load() }, Traffic: w.book, Now: time.Now, Logger: slog.New(slog.DiscardHandler),
 			Decide: func(ctx context.Context, by policy.Principal, s []attack.Signal) ([]policy.Verdict, error) {
 				w.decided.Add(1)
+				w.latest.Store(&s[0])
 				return w.Node("n1").Report(ctx, by, s)
 			},
 		})
@@ -188,6 +192,28 @@ func TestFilterHidesAttack(t *testing.T) {
 		w.signal.Kind, w.signal.Seq = attack.SignalUpdate, 2
 		w.report()
 		w.want("signature", reflection()...)
+	})
+}
+
+// Once routers contradict the estimate, no rule rests on a packet length: the exporter may count more than the packets have.
+func TestContradiction(t *testing.T) {
+	long := []sim.Stream{{PPS: 400e3, Protocol: 17, From: sim.Values{{53}}, Size: sim.Values{{1200, 1400}}, Crowd: 8, Sources: 900}}
+	run(t, long, long, func(w *world) {
+		doubtful := func() bool {
+			return slices.ContainsFunc(w.latest.Load().Signatures, func(g attack.Signature) bool { return suggest.HasDoubtfulCondition(g.Match) })
+		}
+		w.report()
+		w.pass(5)
+		if !doubtful() {
+			w.t.Fatalf("the answers are not told apart by their length: %+v", w.latest.Load())
+		}
+		w.book.Publish(traffic.Effects{Attacks: map[traffic.Key]*traffic.Effect{{Source: "fnm", ID: "a"}: {Contradiction: "routers count nothing"}}})
+		w.pass(6)
+		w.book.Publish(traffic.Effects{})
+		w.pass(10)
+		if doubtful() {
+			w.t.Errorf("%+v", w.latest.Load())
+		}
 	})
 }
 

@@ -10,8 +10,8 @@ import (
 
 // FromCapture derives signatures from a capture file. The baseline is the file at baselinePath, or else what the capture holds from before
 // the attack. Without either, common services are assumed.
-func FromCapture(v *impact.Victim, path, baselinePath string) (*Result, error) {
-	t, err := impact.FromCapture(v, path, baselinePath)
+func FromCapture(req *Request, path, baselinePath string) (*Result, error) {
+	t, err := impact.FromCapture(&req.Victim, path, baselinePath)
 	if err != nil {
 		return nil, err
 	}
@@ -20,7 +20,7 @@ func FromCapture(v *impact.Victim, path, baselinePath string) (*Result, error) {
 		baseline = &impact.Baseline{Duration: impact.BaselinePeriod}
 	}
 	t.Current.Records = slices.DeleteFunc(t.Current.Records, func(r flow.Record) bool { return r.Unknown != 0 })
-	r, err := derive(v, baseline, t.Current, nil)
+	r, err := derive(req, baseline, t.Current)
 	if err != nil {
 		return nil, err
 	}
@@ -28,6 +28,8 @@ func FromCapture(v *impact.Victim, path, baselinePath string) (*Result, error) {
 	if t.Baseline == nil {
 		// The legitimate traffic is in the excess too, so only what dominates the capture gets a rule.
 		const dominant = 0.1
+		r.Proposals = nil
+		r.Rest = nil
 		r.Signatures = slices.DeleteFunc(r.Signatures, func(s signature.Signature) bool { return s.Share < dominant })
 		if len(r.Signatures) == 0 && r.Verdict != signature.TooFewSamples {
 			r.Verdict, r.Explanation = signature.NoBaseline, "Without a baseline, this traffic cannot be told from legitimate traffic."

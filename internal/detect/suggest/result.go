@@ -7,6 +7,9 @@ import (
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/internal/detect/signature"
+	"github.com/tidegate/tidegate/internal/format"
 	"github.com/tidegate/tidegate/policy/attack"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
@@ -45,11 +48,34 @@ func (r *Result) Proto(targets []netip.Prefix) *pb.Suggestion {
 		}
 		for _, m := range matches {
 			rule.Matches = append(rule.Matches, m.String())
-			// Single quotes, because an interactive shell expands the ! of TCP flags.
-			out.Commands = append(out.Commands, fmt.Sprintf("tidegate mitigation start --target %s --match '%s' --discard --reason 'suggested signature'",
-				strings.Join(texts, ","), m))
+			out.Commands = append(out.Commands, command(texts, m, 0))
 		}
 		out.Rules = append(out.Rules, rule)
 	}
+	if r.Doubtful {
+		out.Verdict = string(signature.Doubtful)
+	}
+	proposals := r.Proposals
+	if r.Rest != nil {
+		proposals = r.Rest.Proposals
+	}
+	for _, p := range proposals {
+		option := &pb.SuggestedOption{LimitBitsPerSecond: p.Limit, DeliveredWith: p.With, DeliveredWithout: p.Without, LegitimateShare: p.ServiceShare}
+		for _, m := range p.Matches {
+			option.Matches = append(option.Matches, m.String())
+			option.Commands = append(option.Commands, command(texts, m, p.Limit/float64(len(p.Matches))))
+		}
+		out.Options = append(out.Options, option)
+	}
 	return out
+}
+
+// command starts a rule that passes so many bits per second.
+func command(targets []string, m flowspec.Match, limit float64) string {
+	action := "--discard"
+	if limit > 0 {
+		action = "--rate " + format.Rate(limit)
+	}
+	// Single quotes, because an interactive shell expands the ! of TCP flags.
+	return fmt.Sprintf("tidegate mitigation start --target %s --match '%s' %s --reason 'suggested signature'", strings.Join(targets, ","), m, action)
 }

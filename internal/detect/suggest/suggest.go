@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
@@ -23,6 +24,10 @@ type Result struct {
 	From, To                 time.Time
 	BaselineFrom, BaselineTo time.Time // zero without a baseline
 	Notes                    []string
+	// Doubtful says that some signatures match new traffic which may be legitimate, and which overloads nothing.
+	Doubtful bool
+
+	baseline *impact.Baseline
 }
 
 // Analysis follows one attack. It keeps its first baseline, so the attack never becomes part of it. It is not safe for concurrent use.
@@ -36,8 +41,9 @@ func NewAnalysis(store flow.Sampler) *Analysis {
 	return &Analysis{observer: impact.Observer{Store: store}}
 }
 
-// Derive analyses the latest traffic. Previous are the matches in force, which stay while they fit.
-func (a *Analysis) Derive(ctx context.Context, v *impact.Victim, previous []flowspec.Match, now time.Time) (*Result, error) {
+// Derive analyses the latest traffic.
+func (a *Analysis) Derive(ctx context.Context, req *Request, now time.Time) (*Result, error) {
+	v := &req.Victim
 	end, period, err := a.observer.Latest(ctx, v, now)
 	if err != nil {
 		return nil, err
@@ -57,12 +63,12 @@ func (a *Analysis) Derive(ctx context.Context, v *impact.Victim, previous []flow
 	case current.Interval() > period:
 		longer = min(current.Interval(), impact.BaselinePeriod)
 	default:
-		r, err := derive(v, a.baseline, current, previous)
+		r, err := derive(req, a.baseline, current)
 		if err != nil {
 			return nil, err
 		}
 		sparseOrPaused := r.Verdict == signature.TooFewSamples || r.Verdict == signature.NoExcess
-		if len(previous) > 0 || !sparseOrPaused {
+		if len(req.Previous) > 0 || !sparseOrPaused {
 			return r, nil
 		}
 	}
@@ -70,22 +76,42 @@ func (a *Analysis) Derive(ctx context.Context, v *impact.Victim, previous []flow
 	if err != nil {
 		return nil, err
 	}
-	return derive(v, a.baseline, current, previous)
+	return derive(req, a.baseline, current)
 }
 
-func derive(v *impact.Victim, baseline *impact.Baseline, current *flow.Samples, previous []flowspec.Match) (r *Result, err error) {
-	r = &Result{From: current.From, To: current.To}
-	in := signature.Input{Line: signature.Line{Capacity: signature.Rate{Bits: v.Capacity}}, Without: v.Without, Previous: previous}
-	if in.Current, err = v.Window(current.Records, current.To.Sub(current.From)); err != nil {
+func derive(req *Request, baseline *impact.Baseline, current *flow.Samples) (*Result, error) {
+	r := &Result{From: current.From, To: current.To, baseline: baseline}
+	in := signature.Input{
+		Line: req.Line(), Routers: req.Routers, Without: req.Without, Services: req.Services, Protected: req.Protected,
+		Previous: req.Previous, Proposed: req.Proposed,
+	}
+	var err error
+	in.Current, err = req.Window(current.Records, current.To.Sub(current.From))
+	if err != nil {
 		return nil, err
 	}
 	if baseline != nil {
-		r.BaselineFrom, r.BaselineTo = baseline.From, baseline.To
-		if in.Baseline, err = v.Window(baseline.Records, baseline.Duration); err != nil {
+		r.BaselineFrom = baseline.From
+		r.BaselineTo = baseline.To
+		in.Baseline, err = req.Window(baseline.Records, baseline.Duration)
+		if err != nil {
 			return nil, err
+		}
+		if baseline.Learned {
+			r.Notes = append(r.Notes, impact.LearnedNote)
 		}
 	}
 	r.Result = signature.Derive(in)
+	// Somebody has called this traffic an attack, which is the reason that a doubtful discard lacks. As previous matches, the prepared
+	// ones become signatures if they spare every service.
+	if prepared := preparedDiscards(&r.Result); len(prepared) > 0 {
+		in.Previous = slices.Concat(r.Matches(), prepared)
+		if confirmed := signature.Derive(in); confirmed.Coverage > r.Coverage {
+			r.Result = confirmed
+			r.Doubtful = true
+			r.Notes = append(r.Notes, "the rules match new traffic that may be legitimate, and that does not overload the customer")
+		}
+	}
 	if r.Verdict == signature.Separable && len(in.Baseline.Samples) == 0 {
 		r.Notes = append(r.Notes, "no traffic from before the attack was seen: common services are assumed and spared, others may be hit")
 	}
@@ -96,4 +122,15 @@ func derive(v *impact.Victim, baseline *impact.Baseline, current *flow.Samples, 
 		r.Notes = append(r.Notes, flow.DuplicatesNote(current.Duplicates))
 	}
 	return r, nil
+}
+
+// preparedDiscards returns the matches that would stop doubtful traffic.
+func preparedDiscards(r *signature.Result) []flowspec.Match {
+	if r.Rest != nil {
+		r = r.Rest
+	}
+	if r.Verdict != signature.Doubtful || len(r.Proposals) == 0 || r.Proposals[0].Limit > 0 {
+		return nil
+	}
+	return r.Proposals[0].Matches
 }

@@ -22,8 +22,8 @@ import (
 
 func at(second int) time.Time { return time.Date(2026, 12, 21, 3, 0, second, 0, time.UTC) }
 
-func victim() *impact.Victim {
-	return &impact.Victim{Targets: []netip.Prefix{netip.MustParsePrefix("203.0.113.9/32")}, Capacity: 1e9}
+func victim() *suggest.Request {
+	return &suggest.Request{Victim: impact.Victim{Targets: []netip.Prefix{netip.MustParsePrefix("203.0.113.9/32")}, Capacity: 1e9}}
 }
 
 // attacked returns a store in which a reflection begins at second 0.
@@ -86,7 +86,7 @@ func TestDerive(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			v := victim()
 			v.Reported = row.reported
-			r, err := suggest.NewAnalysis(row.store).Derive(t.Context(), v, nil, row.now)
+			r, err := suggest.NewAnalysis(row.store).Derive(t.Context(), v, row.now)
 			wantDefended(t, r, err, row.packets)
 		})
 	}
@@ -94,7 +94,8 @@ func TestDerive(t *testing.T) {
 
 func TestNoRuleWithoutEvidence(t *testing.T) {
 	for since, want := range map[int]signature.Verdict{95: signature.NoBaseline, 20: signature.NoExcess} {
-		r, err := suggest.NewAnalysis(attacked(since)).Derive(t.Context(), victim(), nil, at(100))
+		store := &sim.Store{Since: at(since), Streams: sim.OfficeWith(at(0), sim.Stream{PPS: 50e3, Protocol: 17, To: sim.Values{{5000}}, Size: sim.Values{{900}}})}
+		r, err := suggest.NewAnalysis(store).Derive(t.Context(), victim(), at(100))
 		if err != nil || r.Verdict != want {
 			t.Errorf("the store began %d s into the attack: %+v, %v", since, r, err)
 		}
@@ -102,7 +103,7 @@ func TestNoRuleWithoutEvidence(t *testing.T) {
 	unscaled := samplerFunc(func(_ context.Context, q flow.SampleQuery) (*flow.Samples, error) {
 		return &flow.Samples{From: q.From, To: q.To, Records: []flow.Record{{Time: q.From, Packets: 1e6, Bytes: 1e9, Weight: 1}}}, nil
 	})
-	if _, err := suggest.NewAnalysis(unscaled).Derive(t.Context(), victim(), nil, at(0)); !errors.Is(err, impact.ErrUnknownRate) {
+	if _, err := suggest.NewAnalysis(unscaled).Derive(t.Context(), victim(), at(0)); !errors.Is(err, impact.ErrUnknownRate) {
 		t.Errorf("without a sampling rate: %v", err)
 	}
 }
@@ -152,5 +153,19 @@ func TestFromCapture(t *testing.T) {
 		if _, err := suggest.FromCapture(victim(), path, ""); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("got %v, want %q", err, want)
 		}
+	}
+}
+
+// Traffic that may be legitimate, and fits the line, gets rules too: somebody has asked for them. The verdict says that it is doubtful.
+func TestDoubtfulTraffic(t *testing.T) {
+	tunnels := sim.Stream{PPS: 30e3, Protocol: 47, Size: sim.Values{{900, 1400}}, Sources: 300}
+	store := &sim.Store{Since: at(-300), Streams: sim.OfficeWith(at(0), tunnels)}
+	r, err := suggest.NewAnalysis(store).Derive(t.Context(), victim(), at(30))
+	if err != nil {
+		t.Fatal(err)
+	}
+	got := r.Proto(victim().Targets)
+	if tunnels.Matched(victim().Targets[0], r.Matches()) < 0.95 || got.GetVerdict() != "doubtful" || len(got.GetCommands()) == 0 {
+		t.Errorf("%v", got)
 	}
 }

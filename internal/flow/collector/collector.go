@@ -36,6 +36,8 @@ type Config struct {
 
 	// Tap receives every flow except duplicates. It runs under the collector's lock, so it must not block, and must not keep f.
 	Tap func(at time.Time, f *decode.Flow)
+	// Learned answers for flow.Learner; nil if there is no detector.
+	Learned func(targets []netip.Prefix) (*flow.Samples, error)
 	// Metrics are served with the collector's own.
 	Metrics []prometheus.Collector
 }

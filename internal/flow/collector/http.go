@@ -72,6 +72,7 @@ func (c *Collector) handler(cluster string) http.Handler {
 	mux.Handle("POST "+questionPath, endpoint(cluster, c.Sum))
 	mux.Handle("POST "+samplesPath, endpoint(cluster, c.Sample))
 	mux.Handle("POST "+coveragePath, endpoint(cluster, c.Coverage))
+	mux.Handle("POST "+learnedPath, endpoint(cluster, c.Learned))
 	mux.Handle("GET /metrics", promhttp.HandlerFor(c.metrics(), promhttp.HandlerOpts{}))
 	mux.HandleFunc("GET /livez", func(w http.ResponseWriter, _ *http.Request) { fmt.Fprintln(w, "alive") })
 	return http.NewCrossOriginProtection().Handler(mux)

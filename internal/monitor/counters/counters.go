@@ -149,7 +149,7 @@ func (s *Store) Put(router string, req *pb.ReportEvidenceRequest, now time.Durat
 	return nil
 }
 
-// Rates sums the routers' rates by mitigation, and leaves out idle ones. A count is not Known if a router that is polled or reports should
+// Rates sums the routers' rates by mitigation, and leaves out those of which nothing is known. A count is not Known if a router that is polled or reports should
 // have one of the rules and gives no rate for it: the attack may pass there.
 func (s *Store) Rates(st *policy.State, now time.Duration) map[policy.MitigationID]traffic.Count {
 	out := make(map[policy.MitigationID]traffic.Count)
@@ -166,17 +166,22 @@ func (s *Store) Rates(st *policy.State, now time.Duration) map[policy.Mitigation
 		var sum traffic.Count
 		for i, r := range reports {
 			if c, known := r.counts[key]; known && r.valid(now) {
+				c.Routers = 1
 				sum = sum.Add(c)
 			} else if routers[i] != nil && routers[i].Hears(route.Kind, route.Groups, route.Rule.Match.Family) {
 				sum.Passed = traffic.Unknown
 			}
 		}
-		if sum != (traffic.Count{}) {
-			for _, id := range route.Owners {
-				out[id] = out[id].Add(sum)
+		for _, id := range route.Owners {
+			before, seen := out[id]
+			total := before.Add(sum)
+			if seen {
+				total.Routers = min(before.Routers, sum.Routers)
 			}
+			out[id] = total
 		}
 	}
+	maps.DeleteFunc(out, func(_ policy.MitigationID, c traffic.Count) bool { return c == traffic.Count{} })
 	return out
 }
 

@@ -120,7 +120,11 @@ func (w *world) poll(t telemetry.Table) *pb.RuleEvidence {
 }
 
 // rate is that of the first mitigation.
-func (w *world) rate() traffic.Count { return w.store.Rates(w.State(), w.now)[1] }
+func (w *world) rate() traffic.Count {
+	c := w.store.Rates(w.State(), w.now)[1]
+	c.Routers = 0
+	return c
+}
 
 func rows(rules ...telemetry.Rule) telemetry.Table { return telemetry.Table{Rules: rules} }
 

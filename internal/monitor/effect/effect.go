@@ -197,6 +197,7 @@ func (e *Estimator) take(a answer, now time.Time) {
 	}
 	if a.err == nil {
 		v.effect = v.judge(e.cfg, a.Measurement, a.rules, now)
+		v.believeRouters(v.effect, a.Measurement, a.rules, e.deps.Traffic, now)
 		return
 	}
 	why := "the flow store failed; see the leader's log"

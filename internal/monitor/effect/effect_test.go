@@ -383,6 +383,58 @@ func TestWithoutReport(t *testing.T) {
 	})
 }
 
+// Routers' counters overrule an estimate, but only if all routers report: the attack may enter at any of them.
+func TestCountersContradict(t *testing.T) {
+	for name, row := range map[string]struct {
+		count  traffic.Count
+		passed float64
+	}{
+		"the rule counts nothing":     {traffic.Count{Routers: 1}, 1},
+		"it counts a fifth":           {traffic.Count{Met: 0.52e9, Routers: 1}, 0.8},
+		"it counts a little less":     {traffic.Count{Met: 2e9, Routers: 1}, 0},
+		"the router does not report":  {traffic.Count{}, 0},
+		"it gives no rate for a rule": {traffic.Count{Passed: unknown, Routers: 1}, 0},
+	} {
+		t.Run(name, func(t *testing.T) {
+			faketime.Test(t, func(t *testing.T) {
+				w := newWorld(t)
+				w.run(w)
+				w.flood(sim.Reflection())
+				w.wait(3 * time.Second)
+				w.report(host, 2.5)
+				w.start(host, chargen, discard)
+				for range 4 {
+					w.wait(traffic.Step)
+					w.book.Step(w.State(), map[policy.MitigationID]traffic.Count{1: row.count}, time.Now())
+				}
+				got := w.book.List(w.State(), "", time.Now())[0]
+				leaks := row.passed > 0
+				if math.Abs(got.Share-row.passed) > 0.03 || (got.Effect.Contradiction != "") != leaks || got.Hit != leaks {
+					t.Errorf("%g passes: %s\n%+v", got.Share, got.Why.Text, got.Effect)
+				}
+			})
+		})
+	}
+}
+
+// A transfer dies under a false alarm's rule. The estimate goes on saying that the traffic may have been legitimate.
+func TestDoubtOutlastsTheTraffic(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
+		w := newWorld(t)
+		w.run(w)
+		w.flood(sim.Stream{PPS: 20e3, Protocol: 17, To: sim.Values{{4500}}, Size: sim.Values{{1250}}, Sources: 30})
+		w.wait(10 * time.Second)
+		w.report(host, 0.2)
+		w.start(host, "proto udp dport 4500", discard)
+		w.wait(5 * time.Second)
+		w.flood()
+		w.wait(90 * time.Second)
+		if e := w.book.List(w.State(), "", time.Now())[0].Effect; math.Abs(e.Doubtful/200e6-1) > 0.3 {
+			t.Errorf("%+v", e)
+		}
+	})
+}
+
 func TestEstimateOfOtherRulesExpires(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		w := newWorld(t)

@@ -53,6 +53,9 @@ func (v *victim) judge(cfg Config, m *impact.Measurement, r *rules, now time.Tim
 	if out.ForwardingStatus = m.Status; !mayHide && m.Gaps <= flow.MaxLost {
 		out.DroppedBits = m.Dropped.Bits
 	}
+	// A transfer dies under a discard, so the doubt stays while the rules do.
+	v.doubtful = max(v.doubtful, impact.Doubtful(&m.Effect))
+	out.Doubtful = v.doubtful
 	leaks := v.judgeAttack(out, cfg, m, r, mayHide)
 	harms := v.judgeLoss(out, cfg, m, r, mayHide)
 	// Without a reported attack, the harm is that of these mitigations only if their own rules cause it.

@@ -35,6 +35,8 @@ type victim struct {
 	sawAttack    bool
 	idle         bool // no attack was reported at the last look
 	leaks, harms latch
+	contradicted latch
+	doubtful     float64 // the highest rate of such traffic that the current rules have dropped
 }
 
 // concern is why a victim is estimated.
@@ -146,7 +148,11 @@ func (r roster) followRules() {
 			if v.rules != nil && v.outdated.IsZero() {
 				v.outdated = now
 			}
-			if next.Since, v.rules = now, next; v.due.After(now) {
+			next.Since = now
+			v.rules = next
+			v.contradicted = latch{}
+			v.doubtful = 0
+			if v.due.After(now) {
 				v.due = now
 			}
 		}

@@ -25,6 +25,8 @@ type Effect struct {
 	LegitimateBits, Lost    float64
 	Service                 string
 	ServiceLost             float64
+	Doubtful                float64 // bits per second of dropped new traffic that may be legitimate; 0: none is known
+	Contradiction           string  // what routers say against the estimate; empty: nothing
 	ForwardingStatus        bool
 	Stopped, Leaks, Harms   bool
 	StoppedBy, HarmedBy     policy.MitigationID
@@ -47,10 +49,21 @@ func (e *Effect) Leak() string {
 	if e.Passed >= 0 {
 		amount = Percent(e.Passed)
 	}
+	if e.Contradiction != "" {
+		return "lets " + amount + " through (estimate): " + e.Contradiction
+	}
+	if e.Stopped && e.Doubtful > 0 {
+		return "lets " + amount + " through, and " + e.Doubt()
+	}
 	if e.PassedVector == "" || e.Stopped {
 		return "lets " + amount + " through (estimate)"
 	}
 	return fmt.Sprintf("lets %s through (estimate), mostly %s", amount, e.PassedVector.Words())
+}
+
+// Doubt says what the rules drop without proof that nobody wants it, for a sentence that begins with the mitigation.
+func (e *Effect) Doubt() string {
+	return "drops " + format.Rate(e.Doubtful) + " of new traffic that may be legitimate (estimate)"
 }
 
 // Harm says which legitimate traffic is lost.

@@ -34,6 +34,7 @@ type Summary struct {
 	Lost, ServiceLost     float64
 	Service               string
 	Leaked, Harmed        time.Duration
+	Doubtful              float64 `json:",omitzero"` // the highest Effect.Doubtful
 }
 
 // HistoryPoint is a Point with the lost shares of all legitimate traffic and of the worst-hit service.
@@ -136,6 +137,7 @@ func (s *Summary) add(sum Sum, e *Effect, at time.Time) {
 	if s.Lost = max(s.Lost, e.Lost); e.ServiceLost > s.ServiceLost {
 		s.Service, s.ServiceLost = e.Service, e.ServiceLost
 	}
+	s.Doubtful = max(s.Doubtful, e.Doubtful)
 	if e.Leaks {
 		s.Leaked += Step
 	}

@@ -14,23 +14,36 @@ import (
 
 // Count is what routers count at the rules of a mitigation, in bits per second: packets that met them, and those that they let pass.
 // Passed is Unknown if a router gives no rate for one of the rules; Met is then a lower bound.
-type Count struct{ Met, Passed float64 }
+type Count struct {
+	Met, Passed float64
+	Routers     int // that give a rate for each of the rules, which may be zero
+}
 
 // Known reports whether the rules match traffic, and its rates are known.
 func (c Count) Known() bool { return c.Met > 0 && c.Passed >= 0 }
 
 // Add adds what other rules or routers count.
 func (c Count) Add(o Count) Count {
+	sum := Count{c.Met + o.Met, c.Passed + o.Passed, c.Routers + o.Routers}
 	if c.Passed < 0 || o.Passed < 0 {
-		return Count{c.Met + o.Met, Unknown}
+		sum.Passed = Unknown
 	}
-	return Count{c.Met + o.Met, c.Passed + o.Passed}
+	return sum
+}
+
+// Counted returns what routers counted at the rules of a mitigation in the last step, on the leader.
+func (b *Book) Counted(id policy.MitigationID) Count {
+	if counts := b.counts.Load(); counts != nil {
+		return (*counts)[id]
+	}
+	return Count{}
 }
 
 // Step sums up the step that has just ended, on the leader, and returns what the other members are to hear.
 func (b *Book) Step(s *policy.State, counts map[policy.MitigationID]Count, now time.Time) News {
 	defer b.edits.Add(1)
 	b.Lead(s, now)
+	b.counts.Store(&counts)
 	attacks := b.Attacks(s, now)
 	no, effects := b.notReached(), b.Effects()
 	sums := sumsOf(s, attacks, counts, effects, no, now)

@@ -78,6 +78,7 @@ type Book struct {
 	curves    curves
 	histories histories
 	effects   atomic.Pointer[Effects]
+	counts    atomic.Pointer[map[policy.MitigationID]Count]
 
 	edits  atomic.Uint64 // counted after each change that List may show
 	listed atomic.Pointer[listing]

@@ -1,0 +1,23 @@
+package collector
+
+import (
+	"context"
+	"net/netip"
+
+	"github.com/tidegate/tidegate/internal/flow"
+)
+
+const learnedPath = "/v1/learned"
+
+// Learned implements flow.Learner.
+func (c *Collector) Learned(_ context.Context, targets []netip.Prefix) (*flow.Samples, error) {
+	if c.cfg.Learned == nil || len(targets) == 0 {
+		return nil, flow.ErrNoFlows
+	}
+	return c.cfg.Learned(targets)
+}
+
+// Learned implements flow.Learner.
+func (s *Store) Learned(ctx context.Context, targets []netip.Prefix) (*flow.Samples, error) {
+	return query[flow.Samples](ctx, s, learnedPath, targets)
+}

@@ -1,0 +1,60 @@
+package impact
+
+import (
+	"cmp"
+	"math"
+	"slices"
+
+	"github.com/tidegate/tidegate/internal/detect/signature"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
+)
+
+// maxDeliveries bounds the services of a preview.
+const maxDeliveries = 10
+
+// deliver adds how much of each service gets through the customer's line, with the rules in force and with the new ones too.
+func (e *estimator) deliver(out *pb.Impact) error {
+	redirects := slices.ContainsFunc(e.rules, func(r signature.Rule) bool { return r.Redirect })
+	if e.Capacity == 0 || redirects || e.expected.Thin {
+		return nil
+	}
+	var neighbours signature.Window
+	if v := e.neighbours(); v != nil && e.traffic.Neighbours != nil {
+		var err error
+		neighbours, err = v.planned(e.traffic.Neighbours)
+		if err != nil {
+			return err
+		}
+	}
+	outcome := func(rules []signature.Rule) signature.Outcome {
+		line := e.Line()
+		line.Elsewhere = signature.Measure(nil, neighbours, signature.Window{}, rules).Passing
+		effect := e.measure(rules)
+		return effect.Outcome(line)
+	}
+	before := outcome(e.Before)
+	after := outcome(ordered(slices.Concat(e.rules, e.Beside)))
+	out.CapacityBitsPerSecond = e.Capacity
+	out.Delivered = &pb.Delivery{BitsPerSecond: e.expected.Usual.Bits, WithRules: after.With, WithoutRules: before.With}
+	for i, s := range after.Services { // both have the services of one baseline, in its order
+		out.Services = append(out.Services, &pb.Delivery{
+			Service: ServiceName(s.Service), BitsPerSecond: s.Usual.Bits, WithRules: s.With, WithoutRules: before.Services[i].With,
+		})
+	}
+	deviation := func(d *pb.Delivery) float64 { return math.Round(10 * math.Abs(d.GetWithRules()-after.With)) }
+	slices.SortStableFunc(out.GetServices(), func(a, b *pb.Delivery) int {
+		return cmp.Or(cmp.Compare(deviation(b), deviation(a)), cmp.Compare(b.GetBitsPerSecond(), a.GetBitsPerSecond()))
+	})
+	out.Services = out.GetServices()[:min(len(out.GetServices()), maxDeliveries)]
+	return nil
+}
+
+// Doubtful is the rate, in bits per second, of new traffic that rules drop although it may be legitimate.
+func Doubtful(e *signature.Effect) float64 {
+	const noise = 0.05 // any flood has a few packets of another kind
+	if !e.Sampled() || e.Doubtful.Packets <= noise*e.Attack.Packets {
+		return 0
+	}
+	dropped := max(e.Attack.Bits*(1-e.Redirected)-e.Passed.Bits, 0)
+	return min(e.Doubtful.Bits, dropped)
+}
