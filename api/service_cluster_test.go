@@ -141,7 +141,7 @@ func (l *lab) startNode(name string, ln net.Listener) {
 	}
 	n := &node{ctrl: l.fake.Node(name), addr: ln.Addr().String()}
 	n.clients = certwatch.New(filepath.Join(l.t.TempDir(), "certificates.json"), n.ctrl, slog.New(slog.DiscardHandler))
-	n.server, err = api.New(api.Config{Cluster: testCluster, Version: "v0-test", StatusTimeout: l.waits, LeaderWait: 2 * time.Second, ListenEvery: time.Hour}, api.Deps{
+	n.server, err = api.New(api.Config{NoRefinement: true, Cluster: testCluster, Version: "v0-test", StatusTimeout: l.waits, LeaderWait: 2 * time.Second, ListenEvery: time.Hour}, api.Deps{
 		Controller: n.ctrl, Logger: slog.New(slog.NewTextHandler(l.logs, nil)), Dial: dialer.Dial, Now: func() time.Time { return start0.Add(time.Duration(l.wall.Load())) }, Refused: n.refused.note,
 		Elapsed: func() time.Duration { return time.Since(began) + time.Duration(l.later.Load()) },
 		Links:   links(name),
