@@ -113,6 +113,9 @@ func (o owner) shadows(strong owner) bool {
 }
 
 func (o owner) meets(other owner) bool {
+	if o.keepsOrderWith(other) {
+		return false
+	}
 	return o.m.ID != other.m.ID && groupsMeet(o.m.Groups, other.m.Groups) && !o.rule.Match.Disjoint(other.rule.Match)
 }
 

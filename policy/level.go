@@ -151,6 +151,10 @@ func decideFinalize(s *State, r *FinalizeRequest) Decision {
 	if _, begun := s.AuditHead(); !begun {
 		d.Changes = append(d.Changes, &BeginAudit{})
 	}
+	if marks, ids := keepOverlaps(s, r.Level); len(ids) > 0 {
+		d.Changes = append(d.Changes, marks...)
+		d.Verdict.Reason.Text += fmt.Sprintf("; %s overlap, and keep their present rules", mitigationList(ids))
+	}
 	return d
 }
 

@@ -165,6 +165,10 @@ type Mitigation struct {
 	NarrowAt time.Time `level:"4"`
 	// Diversion is zero unless it redirects to a scrubber, or waits to.
 	Diversion Diversion `level:"4"`
+
+	// Uncomposed says that it overlapped another mitigation when the cluster began to compose them. Two such mitigations keep the order
+	// that they had, so that finalizing an upgrade changes no rule.
+	Uncomposed bool `level:"5"`
 }
 
 // Reach names those that the routes of m are for: router groups, none for all of them; or the edge routers of upstreams, each of which is a

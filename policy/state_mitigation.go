@@ -141,18 +141,12 @@ func expiryKey(m *Mitigation) []byte {
 	return binary.BigEndian.AppendUint64(table.AppendTime(nil, m.due()), uint64(m.ID))
 }
 
-// precedes orders the owners of a key, the one whose rule is announced first: the stronger action, then operator before policy, then the more
-// severe action, then the lower id of them. Of two rate limits the lower rate on the wire is more severe.
+// precedes orders two owners of a key: the stronger action first, then by origin.
 func (s *State) precedes(a, b owner) int {
 	if c := cmp.Compare(a.weakness(), b.weakness()); c != 0 && s.composes() {
 		return c
 	}
-	return cmp.Or(
-		cmp.Compare(b.m.precedence(), a.m.precedence()),
-		cmp.Compare(b.m.Action.Severity(), a.m.Action.Severity()),
-		cmp.Compare(a.rate(), b.rate()),
-		cmp.Compare(a.m.ID, b.m.ID),
-	)
+	return precedesByOrigin(a, b)
 }
 
 // countOfPolicy counts an active mitigation that a policy started.

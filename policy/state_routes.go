@@ -95,7 +95,7 @@ func (s *State) claim(k flowspec.Key, id MitigationID, claim *owner) {
 		}
 		return
 	}
-	slices.SortFunc(owners, s.precedes)
+	s.sortOwners(owners)
 	next := &route{key: k, owners: owners, changed: s.index}
 	if known && sameWire(old.owners, next.owners) {
 		next.changed = old.changed

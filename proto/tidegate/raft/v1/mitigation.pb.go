@@ -878,7 +878,9 @@ type Mitigation struct {
 	// When it narrows to the attacks that remain.
 	NarrowAt *timestamppb.Timestamp `protobuf:"bytes,172,opt,name=narrow_at,json=narrowAt,proto3" json:"narrow_at,omitempty"`
 	// Its tie to a scrubber, written as the fields of a StoredDocument are.
-	Diversion     []byte `protobuf:"bytes,173,opt,name=diversion,proto3" json:"diversion,omitempty"`
+	Diversion []byte `protobuf:"bytes,173,opt,name=diversion,proto3" json:"diversion,omitempty"`
+	// It keeps the order that it had with other such mitigations below level 4.
+	Uncomposed    bool `protobuf:"varint,190,opt,name=uncomposed,proto3" json:"uncomposed,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1289,6 +1291,13 @@ func (x *Mitigation) GetDiversion() []byte {
 		return x.Diversion
 	}
 	return nil
+}
+
+func (x *Mitigation) GetUncomposed() bool {
+	if x != nil {
+		return x.Uncomposed
+	}
+	return false
 }
 
 // Overlap is how a rule is composed with another mitigation at one destination.
@@ -2582,7 +2591,7 @@ const file_tidegate_raft_v1_mitigation_proto_rawDesc = "" +
 	"\x05index\x18\x02 \x01(\x04R\x05index\x12\x12\n" +
 	"\x04what\x18\x03 \x01(\tR\x04what\x12\x0e\n" +
 	"\x02by\x18\x04 \x01(\tR\x02by\x120\n" +
-	"\x06reason\x18\x05 \x01(\v2\x18.tidegate.raft.v1.ReasonR\x06reason\"\xc2\x11\n" +
+	"\x06reason\x18\x05 \x01(\v2\x18.tidegate.raft.v1.ReasonR\x06reason\"\xe3\x11\n" +
 	"\n" +
 	"Mitigation\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x1a\n" +
@@ -2646,7 +2655,10 @@ const file_tidegate_raft_v1_mitigation_proto_rawDesc = "" +
 	"\boverlaps\x18\xaa\x01 \x03(\v2\x19.tidegate.raft.v1.OverlapR\boverlaps\x12/\n" +
 	"\x04kept\x18\xab\x01 \x03(\v2\x1a.tidegate.raft.v1.KeptStepR\x04kept\x128\n" +
 	"\tnarrow_at\x18\xac\x01 \x01(\v2\x1a.google.protobuf.TimestampR\bnarrowAt\x12\x1d\n" +
-	"\tdiversion\x18\xad\x01 \x01(\fR\tdiversion\"\xaa\x01\n" +
+	"\tdiversion\x18\xad\x01 \x01(\fR\tdiversion\x12\x1f\n" +
+	"\n" +
+	"uncomposed\x18\xbe\x01 \x01(\bR\n" +
+	"uncomposed\"\xaa\x01\n" +
 	"\aOverlap\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\rR\x04kind\x12\x0e\n" +
 	"\x02at\x18\x02 \x01(\fR\x02at\x12\x12\n" +
