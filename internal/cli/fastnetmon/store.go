@@ -1,6 +1,7 @@
 package fastnetmon
 
 import (
+	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
@@ -10,6 +11,7 @@ import (
 	"net/netip"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"syscall"
 	"time"
@@ -31,10 +33,11 @@ type Attack struct {
 	Rule   string `json:"rule,omitempty"`
 }
 
-// memory is what is known of one victim.
+// memory is what is known of one victim. Its file has two lines: the memory as older versions can read it, who read no further, and the
+// whole memory. An older version that writes the file drops the second line.
 type memory struct {
 	Victim  netip.Addr `json:"victim"`
-	Current *Attack    `json:"current,omitempty"` // written by older versions, read into Active
+	Current *Attack    `json:"current,omitempty"` // the one attack of older versions, read into Active
 	Active  []Attack   `json:"active,omitempty"`
 	// Ending are attacks whose end has not been acknowledged.
 	Ending []Attack `json:"ending,omitempty"`
@@ -119,6 +122,12 @@ func readMemory(path string, victim netip.Addr) (memory, error) {
 	if err := d.Decode(&got); err != nil {
 		return m, fmt.Errorf("cannot read %q: %w", path, err)
 	}
+	if d.More() {
+		got = memory{}
+		if err := d.Decode(&got); err != nil {
+			return m, fmt.Errorf("cannot read %q: %w", path, err)
+		}
+	}
 	if got.Victim != victim || got.Current != nil && got.Current.ID == "" {
 		return m, fmt.Errorf("cannot read %q: it is about %s", path, got.Victim)
 	}
@@ -137,14 +146,30 @@ func (e *entry) save() error {
 		return atomicfile.SyncDir(filepath.Dir(e.path))
 	}
 	e.Active, e.Ending = e.Active[max(len(e.Active)-maxAttacks, 0):], e.Ending[max(len(e.Ending)-maxAttacks, 0):]
-	b, err := json.Marshal(e.memory)
+	var file bytes.Buffer
+	lines := json.NewEncoder(&file)
+	err := errors.Join(lines.Encode(e.forOlderVersions()), lines.Encode(e.memory))
 	if err == nil {
-		err = atomicfile.Write(e.path, append(b, '\n'))
+		err = atomicfile.Write(e.path, file.Bytes())
 	}
 	if err != nil {
 		return fmt.Errorf("cannot remember an attack: %w", err)
 	}
 	return nil
+}
+
+// forOlderVersions is the memory for a version that knows one attack of a victim. The first attack is that one. The others are listed as
+// ending, so that the next call of such a version ends them, and its unban leaves none.
+func (m *memory) forOlderVersions() memory {
+	old := memory{Victim: m.Victim, Ending: slices.Clone(m.Ending)}
+	for i, a := range m.Active {
+		if i == 0 {
+			old.Current = &Attack{ID: a.ID, Seq: a.Seq}
+		} else {
+			old.Ending = append(old.Ending, Attack{ID: a.ID, Seq: a.Seq + 1})
+		}
+	}
+	return old
 }
 
 // close gives the lock back.

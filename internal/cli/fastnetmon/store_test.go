@@ -1,0 +1,62 @@
+package fastnetmon
+
+import (
+	"bytes"
+	"encoding/json"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"testing"
+
+	"github.com/google/go-cmp/cmp"
+)
+
+// TestStateSurvivesDowngrade reads a state file as ba5567d7 does: one JSON value, with no unknown field.
+func TestStateSurvivesDowngrade(t *testing.T) {
+	type oldAttack struct {
+		ID  string
+		Seq uint64
+	}
+	type oldMemory struct {
+		Victim  string
+		Current *oldAttack
+		Ending  []oldAttack
+	}
+	victim := netip.MustParseAddr("203.0.113.10")
+	e := &entry{path: filepath.Join(t.TempDir(), "state.json"), memory: memory{
+		Victim: victim,
+		Active: []Attack{{ID: "dns", Seq: 2, Vector: "dns_amplification"}, {ID: "gre", Seq: 5, Block: "b", Rule: "proto gre"}},
+		Ending: []Attack{{ID: "over", Seq: 9}},
+	}}
+	if err := e.save(); err != nil {
+		t.Fatal(err)
+	}
+	text, err := os.ReadFile(e.path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	var old oldMemory
+	d := json.NewDecoder(bytes.NewReader(text))
+	d.DisallowUnknownFields()
+	if err := d.Decode(&old); err != nil {
+		t.Fatal(err)
+	}
+	want := oldMemory{victim.String(), &oldAttack{"dns", 2}, []oldAttack{{"over", 9}, {"gre", 6}}}
+	if diff := cmp.Diff(want, old); diff != "" {
+		t.Errorf("an older version reads (-want +got):\n%s", diff)
+	}
+
+	asOfLevel4, err := json.Marshal(e.memory)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for name, text := range map[string][]byte{"this version": text, "de3fddbd": asOfLevel4} {
+		if err := os.WriteFile(e.path, text, memoryMode); err != nil {
+			t.Fatal(err)
+		}
+		got, err := readMemory(e.path, victim)
+		if diff := cmp.Diff(e.memory, got, cmp.Comparer(func(a, b netip.Addr) bool { return a == b })); err != nil || diff != "" {
+			t.Errorf("the file of %s: %v (-written +read):\n%s", name, err, diff)
+		}
+	}
+}
