@@ -196,6 +196,9 @@ func (a *app) applyCommand() *cobra.Command {
 				return err
 			}
 			return a.ask(ctx, func(ctx context.Context, c *client.Client) error {
+				if err := a.dropImportedCapacity(ctx, c, docs); err != nil {
+					return err
+				}
 				r, err := c.Apply(ctx, &pb.ApplyRequest{RequestId: w.id(a), Reason: w.reason, Documents: docs, Deletes: deletes, Prune: f.prune, AllowRemovals: f.allow, BreakGlass: breakGlass})
 				if err != nil {
 					return client.Locate(err, f.loaded)
@@ -238,6 +241,9 @@ func (a *app) planCommand() *cobra.Command {
 				}
 			}
 			return a.ask(ctx, func(ctx context.Context, c *client.Client) error {
+				if err := a.dropImportedCapacity(ctx, c, docs); err != nil {
+					return err
+				}
 				plan := &pb.PlanRequest{Documents: docs, Deletes: deletes, Prune: f.prune, AllowRemovals: f.allow}
 				if err := a.warnOfSubnets(ctx, c, saved, plan); err != nil {
 					return err

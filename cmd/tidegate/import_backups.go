@@ -55,6 +55,10 @@ func (a *app) readRouters(args, ignore []string) (backups, error) {
 	interfaces := 0
 	for _, name := range names {
 		all, findings, err := a.readBackup(name)
+		if len(all) == 0 && isNoBackup(name) {
+			a.notice(name + " is skipped: it is not a router configuration")
+			continue
+		}
 		if err != nil {
 			damaged = append(damaged, importer.Finding{Text: err.Error()})
 		}
@@ -84,6 +88,16 @@ func (a *app) readRouters(args, ignore []string) (backups, error) {
 	}
 	a.notice(fmt.Sprintf("%s with %s", format.Plural(len(out.routers), "router"), format.Plural(interfaces, "interface")))
 	return out, nil
+}
+
+// isNoBackup reports whether a file is named like the notes and scripts that lie beside backups. Only the name can tell: a backup that
+// failed is empty or holds an error message, and must stay a problem.
+func isNoBackup(path string) bool {
+	name := strings.ToLower(filepath.Base(path))
+	stem, _, _ := strings.Cut(name, ".")
+	stems := []string{"readme", "license", "licence", "changelog", "notes", "todo", "makefile"}
+	extensions := []string{".md", ".rst", ".adoc", ".html", ".pdf", ".png", ".sh", ".py", ".db"} // router.db is RANCID's and Oxidized's
+	return slices.Contains(stems, stem) || slices.Contains(extensions, filepath.Ext(name))
 }
 
 // readBackup decompresses, decodes and reads one file, or standard input for "-".

@@ -56,6 +56,9 @@ func (a *app) reviewLeft(ctx context.Context, result *importer.Result) error {
 		return nil
 	}
 	return a.ask(ctx, func(ctx context.Context, c *client.Client) error {
+		if err := a.dropImportedCapacity(ctx, c, result.Documents); err != nil {
+			return err
+		}
 		r, err := c.Plan(ctx, &pb.PlanRequest{Documents: result.Documents})
 		if err != nil {
 			return err

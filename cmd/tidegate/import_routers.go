@@ -30,7 +30,7 @@ as65010) or a description with their id or name says so, and nothing says otherw
 a block; so are loopbacks, management and links between the routers.
 
 --check compares with --server or --dir, and exits with 3 if a subnet is unprotected. A truncated or empty backup, or a line that is not
-understood, gives exit code 2; the rest is still read.`
+understood, gives exit code 2; the rest is still read. A README or a script among the backups is skipped with a warning.`
 
 func (a *app) importRouters() *cobra.Command {
 	var f importFlags

@@ -25,6 +25,9 @@ func TestImport(t *testing.T) {
 	documents := filepath.Dir(file("documents/new.yaml", inventory))
 	renamed := filepath.Dir(file("renamed/all.yaml", "{kind: Customer, id: new, official: [198.19.0.0/24], tags: [import-table]}"))
 	cut, empty := file("pe2.cfg", "! Command: show running-config\nhostname pe2\n"), file("pe3.cfg", "")
+	withReadme := filepath.Dir(file("backups/README", "Saved every night.\nset up by the NOC\n"))
+	file("backups/notes.md", "# Routers\n")
+	file("backups/pe1.cfg", routerText)
 	table := "id;prefix;link\nnew;198.18.0.0/24;198.51.101.4/30\n"
 	for _, r := range []struct {
 		name, stdin    string
@@ -50,6 +53,12 @@ func TestImport(t *testing.T) {
 		{"nothing is left open", inventory, []string{"plan", "-f", "-", "--routers", routers}, 0, "", "all 3 subnets of the routers would be protected"},
 		{"a truncated backup", "", []string{"import", "routers", "--check", routers, cut}, 2, "", "pe2.cfg: the backup is truncated"},
 		{"an empty backup", "", []string{"import", "routers", "--protect", routers, empty}, 2, "", "pe3.cfg: no interfaces"},
+		{"a README among the backups", "", []string{"import", "routers", "--check", withReadme}, 0, "All subnets are protected", "README is skipped"},
+		{"a login that failed", "", []string{"import", "routers", "--check", routers, file("pe4.txt", "Permission denied\n")}, 2, "", "pe4.txt: no interfaces"},
+		{"a /30 taken for a link", "id;prefix\nsmall;198.18.9.0/30\n", []string{"import", "table", "-"}, 0, "prefix: 198.18.9.0/30", "column titled Official"},
+		{"a /30 kept official", "id;official\nsmall;198.18.9.0/30\n", []string{"import", "table", "-"}, 0, "official:", "1 official prefix and 0 links"},
+		{"apply the /30", "{kind: Customer, id: small, official: [198.18.9.0/30], tags: [import-table]}", []string{"apply", "-f", "-"}, 0, "1 document added", ""},
+		{"an official /30 becomes a link", "id;prefix\nsmall;198.18.9.0/30\n", []string{"import", "table", "-"}, 0, "", "small: 198.18.9.0/30 is official now"},
 		{"an accepted problem", "", []string{"import", "routers", "--check", "--ignore", "pe3.cfg", routers, empty}, 0, "All subnets are protected", "1 problem ignored"},
 		{"other files are still read", "", []string{"import", "routers", cut, cut + ".missing", routers}, 2, "prefix: 198.51.100.4/30", "2 problems"},
 		{"a plan with a truncated backup", inventory, []string{"plan", "-f", "-", "--routers", routers + "," + cut}, 2, "", "a link may be unprotected"},

@@ -239,6 +239,7 @@ func (c *Collection) Documents(known []*pb.Document) *Result {
 			}
 			continue
 		case old != nil:
+			c.warnOfLostOfficial(n, old)
 			c.keep(n, old, &said)
 		}
 		if !slices.Contains(n.GetTags(), Mark(c.name)) {
@@ -301,6 +302,18 @@ func (c *Collection) keepBlocks(known, customers []*pb.Document) {
 		if len(stay) > 0 {
 			c.Doubt("block "+b.GetName(), "not in the source any more, and still protected: %s; to end that, remove them from the block by hand", reason.List(stay, netip.Prefix.String))
 		}
+	}
+}
+
+// warnOfLostOfficial names official prefixes that the import turns into links. The warnings come first, so that no limit hides them.
+func (c *Collection) warnOfLostOfficial(n, old *pb.Customer) {
+	for _, l := range n.GetLinks() {
+		if !slices.Contains(old.GetOfficial(), l.GetPrefix()) {
+			continue
+		}
+		text := l.GetPrefix() + " is official now and becomes a link, where no attack is mitigated; " +
+			"to keep it official, put it in a column titled Official, or in NetBox select it by --official"
+		c.Doubts = slices.Insert(c.Doubts, 0, Finding{"customer " + n.GetId(), text})
 	}
 }
 

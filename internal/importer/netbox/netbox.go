@@ -341,6 +341,9 @@ func (r *reader) prefix(o prefix) {
 	case importer.LinkSized(p) && !selected(r.choice.Official, o.common, own) && (r.global(o.common) || !p.Addr().IsPrivate()):
 		r.Link(customer, p, &pb.Link{}, place) // whatever its role: there is room for two routers only
 		r.narrow[role]++
+		if customer != "" {
+			r.Doubt(place, "of %s is taken for a link by its size, so no rule acts there; if it is an official prefix, select it by --official", customer)
+		}
 	case len(r.choice.Official) > 0 && !selected(r.choice.Official, o.common, own):
 		r.left["not selected as official prefixes"]++
 	case !r.global(o.common):

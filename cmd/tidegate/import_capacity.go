@@ -1,0 +1,39 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/tidegate/tidegate/internal/cli/client"
+	"github.com/tidegate/tidegate/internal/format"
+	"github.com/tidegate/tidegate/internal/importer"
+	"github.com/tidegate/tidegate/policy"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
+)
+
+// dropImportedCapacity removes the capacity from imported customers while the cluster cannot store it. Builds below that level ignored
+// the column, and their import scripts must go on working during an upgrade. A capacity that was written by hand is still refused.
+func (a *app) dropImportedCapacity(ctx context.Context, c *client.Client, documents []*pb.Document) error {
+	isMark := func(tag string) bool { return strings.HasPrefix(tag, importer.Mark("")) }
+	var imported []*pb.Customer
+	for _, d := range documents {
+		if customer := d.GetCustomer(); customer.GetCapacity() != "" && slices.ContainsFunc(customer.GetTags(), isMark) {
+			imported = append(imported, customer)
+		}
+	}
+	if len(imported) == 0 {
+		return nil
+	}
+	status, err := c.Cluster.Status(ctx, &pb.StatusRequest{})
+	if err != nil || policy.Level(status.GetLevel()) >= policy.LevelDefence {
+		return err
+	}
+	for _, customer := range imported {
+		customer.Capacity = ""
+	}
+	a.notice(fmt.Sprintf("the capacity of %s is left out until the upgrade is finalized: run tidegate cluster finalize, then apply again",
+		format.Plural(len(imported), "imported customer")))
+	return nil
+}
