@@ -1,0 +1,94 @@
+package attack_test
+
+import (
+	"net/netip"
+	"slices"
+	"testing"
+
+	"github.com/google/go-cmp/cmp"
+
+	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/bgp/wanted"
+	"github.com/tidegate/tidegate/policy/attack"
+	"github.com/tidegate/tidegate/policy/reason"
+)
+
+// TestActionProperties lists the actions from the mildest to the most severe.
+func TestActionProperties(t *testing.T) {
+	nextHop := netip.MustParseAddr("192.0.2.1")
+	type properties struct {
+		Holds                   attack.Hold
+		Route                   wanted.Kind
+		SparesServices, GivesUp bool
+	}
+	var milder attack.Action
+	for _, row := range []struct {
+		name   string
+		action attack.Action
+		want   properties
+	}{
+		{"copy", attack.Action{Kind: attack.RedirectIP, Address: nextHop, Copy: true}, properties{attack.HoldNothing, wanted.FlowSpec, false, false}},
+		{"mark", attack.Action{Kind: attack.Mark, DSCP: 8}, properties{attack.HoldNothing, wanted.FlowSpec, false, false}},
+		{"packet rate", attack.Action{Kind: attack.RateLimitPackets, Packets: 10}, properties{attack.HoldSome, wanted.FlowSpec, false, false}},
+		{"byte rate", attack.Action{Kind: attack.RateLimit, Rate: 1e6}, properties{attack.HoldSome, wanted.FlowSpec, false, false}},
+		{"lower byte rate", attack.Action{Kind: attack.RateLimit, Rate: 1e3}, properties{attack.HoldSome, wanted.FlowSpec, false, false}},
+		{"discard", attack.Action{Kind: attack.Discard}, properties{attack.HoldAll, wanted.FlowSpec, true, false}},
+		{"redirect", attack.Action{Kind: attack.RedirectIP, Address: nextHop}, properties{attack.HoldAll, wanted.FlowSpec, true, false}},
+		{"scrubber", attack.Scrub("s1"), properties{attack.HoldAll, wanted.FlowSpec, false, false}},
+		{"blackhole", attack.Action{Kind: attack.RTBH}, properties{attack.HoldAll, wanted.RTBH, true, true}},
+		{"upstream blackhole", attack.AskUpstream("transit-a"), properties{attack.HoldAll, wanted.Upstream, true, true}},
+	} {
+		a := row.action
+		got := properties{a.Holds(), a.RouteKind(), a.SparesServices(), a.GivesUp()}
+		if diff := cmp.Diff(row.want, got); diff != "" {
+			t.Errorf("%s (-want +got):\n%s", row.name, diff)
+		}
+		if !a.MoreSevere(milder) || milder.MoreSevere(a) {
+			t.Errorf("%s is not more severe than the row above", row.name)
+		}
+		milder = a
+	}
+	if attack.AskUpstream("transit-a/ntp").GivesUp() {
+		t.Error("a provider that discards one class of packets takes the address offline")
+	}
+}
+
+func TestActionWire(t *testing.T) {
+	sample := flowspec.Action{Type: flowspec.TrafficAction, Sample: true}
+	for _, row := range []struct {
+		name   string
+		action attack.Action
+		parts  float64
+		want   []flowspec.Action
+		code   reason.Code
+	}{
+		{"a discard is not shared", attack.Action{Kind: attack.Discard}, 4, []flowspec.Action{flowspec.Discard()}, ""},
+		{"a rate is shared", attack.Action{Kind: attack.RateLimit, Rate: 1000}, 4, []flowspec.Action{flowspec.RateLimit(250)}, ""},
+		{"a share of one byte", attack.Action{Kind: attack.RateLimit, Rate: 4}, 4, []flowspec.Action{flowspec.RateLimit(1)}, ""},
+		{"a share that a router may round to 0", attack.Action{Kind: attack.RateLimit, Rate: 3}, 4, nil, reason.RateTooLow},
+		{"the same in packets", attack.Action{Kind: attack.RateLimitPackets, Packets: 3}, 4, nil, reason.RateTooLow},
+		{"sample after a discard", attack.Action{Kind: attack.Discard, Sample: true}, 1, []flowspec.Action{flowspec.Discard(), sample}, ""},
+		{
+			"sample before a mark", attack.Action{Kind: attack.Mark, DSCP: 8, Sample: true}, 1,
+			[]flowspec.Action{sample, {Type: flowspec.TrafficMarking, DSCP: 8}},
+			"",
+		},
+		{"a blackhole is no rule", attack.Action{Kind: attack.RTBH}, 1, nil, ""},
+	} {
+		got, why := row.action.Wire(row.parts)
+		if !slices.Equal(got, row.want) || why.Code != row.code {
+			t.Errorf("%s: got %v and code %q, want %v and %q", row.name, got, why.Code, row.want, row.code)
+		}
+	}
+}
+
+func TestSharesNeverExceedTheRate(t *testing.T) {
+	for _, total := range []float64{1000, 1.25e6, 1.25e10} {
+		for _, parts := range []float64{1, 3, 7, 31} {
+			sum := parts * float64(attack.ShareOf(total, parts))
+			if sum > total || sum < 0.999999*total {
+				t.Errorf("%v shares of %v add up to %v", parts, total, sum)
+			}
+		}
+	}
+}
