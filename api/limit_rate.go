@@ -70,8 +70,8 @@ type bucket struct {
 
 	documents, restDocuments int // requests that are open
 
-	lists, restLists, unread *semaphore.Weighted // see answers.go
-	long                     *semaphore.Weighted // see long.go
+	lists, restLists, unread *semaphore.Weighted // see limit_admission.go
+	long                     *semaphore.Weighted // see limit_apply_concurrency.go
 	waiting                  int                 // of calls that use one of them
 }
 

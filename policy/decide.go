@@ -87,7 +87,7 @@ func (*LeaseRequest) isRequest()       {}
 // Decision is the judgement of a request, before anything is logged. Verdict.Kind Refused means that Changes is empty.
 type Decision struct {
 	Verdict Verdict
-	// Violations says what is malformed, field by field; then Verdict is Refused with code CodeMalformed.
+	// Violations says what is malformed, field by field; then Verdict is Refused with code reason.Malformed.
 	Violations []reason.Violation
 	// Mitigations are the records as they will be after the changes: started, changed or ended by this decision.
 	Mitigations []*Mitigation

@@ -28,8 +28,8 @@ const (
 // of the fewest CIDRs, so keeping the largest of them keeps as much as any choice of that many could. What is given
 // up is listed in Unprotected.
 //
-// The reason is zero if the cut is fine, else CodeNothingLeft (the Cut still lists what was exempt) or
-// CodeTooManyPieces (more than a quarter would be given up). A nil sg stands for those of s.
+// The reason is zero if the cut is fine, else reason.NothingLeft (the Cut still lists what was exempt) or
+// reason.TooManyPieces (more than a quarter would be given up). A nil sg stands for those of s.
 func CutTarget(s *State, c inventory.CustomerID, targets []netip.Prefix, sg *inventory.Safeguards) (Cut, reason.Reason) {
 	if sg == nil {
 		sg = s.Safeguards()

@@ -10,7 +10,7 @@ import (
 )
 
 // Record is one piece of a State on its way to disk: one of *MetaRecord, *RouteRecord, *PutDocument, *PutMitigation,
-// *PutAttack, *PutResult, *PutOrder, *PutFreeze, *PutQuarantine, *PutToken, *PutMember, *PutUnborne,
+// *PutAttack, *PutResult, *PutOrder, *PutFreeze, *PutQuarantine, *PutToken, *PutMember, *PutQuarantinedRule,
 // *RevokeSignIns, *RevokeCertificate, *PutScrubberStatus, *PutLinks, *PutLinkPlan, *PutLinkBlock and *PutLetter.
 type Record interface{ isRecord() }
 

@@ -22,7 +22,7 @@ const SafeguardsName = "default"
 // DefaultSafeguards returns the bounds that hold while there is no Safeguards document: targets of at most /20 (IPv4)
 // and /40 (IPv6), 32 pieces, 10,000 mitigations, a lifetime of an hour and at most a day, a brake at 2 % of the links, and of
 // one mitigation eight blackhole routes for single addresses. Policies leave a tenth of each budget to operators, no detector
-// fills more than half of the rest with what does harm if it is wrong, and what policies start in a minute is bounded (see bounds.go).
+// fills more than half of the rest with what does harm if it is wrong, and what policies start in a minute is bounded.
 func DefaultSafeguards() *Safeguards {
 	return &Safeguards{
 		Name:                   SafeguardsName,
