@@ -14,7 +14,7 @@ GO ?= go
 export CGO_ENABLED := 0
 # Without paths in the objects, clones and the earlier builds of integration/compat share one build cache.
 export GOFLAGS := $(sort $(GOFLAGS) -trimpath)
-# Seconds that each fuzz target gets; CI and `make test` use the default.
+# Seconds that each fuzz target gets.
 FUZZTIME ?= 10s
 # How long `make soak` causes faults, and the seed of the first cluster; empty: a new one.
 MINUTES ?= 10
@@ -27,13 +27,16 @@ BENCH ?= .
 # What `make microbench` measures: the packages' own benchmarks.
 BENCH_PACKAGES ?= ./bgp/... ./policy/... ./controller/... ./api/... ./internal/...
 
+# Further targets that `make test` runs while its tests wait.
+WITH ?=
+
 TOOLS := bin/tools
 GENERATORS := $(addprefix $(TOOLS)/,buf protoc-gen-go protoc-gen-go-grpc protoc-gen-grpc-gateway protoc-gen-openapiv2)
 # The description of the API over HTTP, which the gateway serves.
 OPENAPI := api/gateway/openapi.swagger.json
 # Hidden from ./... by its dot, or a second copy of the packages would appear there.
 GENERATED := bin/.generated
-RUN = $(MAKE) --no-print-directory --silent $(TOOLS)/gotestsum && FUZZTIME=$(FUZZTIME) .ci/test
+RUN = $(MAKE) --no-print-directory --silent $(TOOLS)/gotestsum && FUZZTIME=$(FUZZTIME) WITH='$(WITH)' .ci/test
 
 ## For every day
 
@@ -55,7 +58,7 @@ screenshot: build ## docs/web-ui.png: the first page of the demo's web UI (chrom
 	CI=true TIDEGATE_BIN=$(CURDIR)/bin/tidegate TIDEGATE_SHOTS=$(CURDIR)/docs $(GO) test -count=1 -timeout 15m -run '^TestDemoKeep$$' ./integration
 
 .PHONY: test
-test: ## what CI runs: every kind of test in about 15 minutes (as root: installs the routers)
+test: ## all but the slow tests and fuzzing; WITH=lint adds the linters, as in CI (as root: installs the routers)
 	@$(RUN) test
 
 .PHONY: test-all
@@ -109,7 +112,7 @@ microbench: ## the packages' own benchmarks (BENCH=pattern, BENCH_PACKAGES=./bgp
 clean: ## remove everything that was built
 	rm -rf bin
 
-## Single steps of make test
+## Single steps of make test-all
 
 .PHONY: unit
 unit: ## what make race runs, without the race detector: the quick answer
@@ -257,7 +260,7 @@ TOOLS_CACHE = $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/tidegate/tools-$(shell \
 
 $(GENERATORS) $(TOOLS)/golangci-lint $(TOOLS)/nfpm: $(TOOLS)/%: .ci/tools.mod .ci/tools.sum
 	@mkdir -p $(TOOLS)
-	@kept=$(TOOLS_CACHE)/$*; [ -x $$kept ] || { echo "building $*"; $(GO) build -buildvcs=false -modfile=$(modfile) -o $$kept $(tool_$*); } \
+	@kept=$(TOOLS_CACHE)/$*; [ -x $$kept ] || { echo "building $*"; $(GO) build -buildvcs=false -ldflags=-w -modfile=$(modfile) -o $$kept $(tool_$*); } \
 	  && cp $$kept $@
 
 # These are built with the dependencies that their own go.mod names.

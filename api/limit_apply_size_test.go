@@ -12,6 +12,8 @@ import (
 )
 
 // TestEstimate: files within the limits whose documents are past one are told from a sample, and smaller ones are not refused.
+//
+//suite:norace
 func TestEstimate(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 2))
 	word := func() []byte {

@@ -245,6 +245,8 @@ func TestBadDocuments(t *testing.T) {
 }
 
 // More violations than a header can hold are counted.
+//
+//suite:norace
 func TestManyViolations(t *testing.T) {
 	l := newLab(t, "n1")
 	client := tidegatev1.NewInventoryServiceClient(l.dial("n1", auth.Admin, "root"))

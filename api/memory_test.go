@@ -92,6 +92,8 @@ func tooMuch(err error) bool {
 
 // TestNoRequestTakesMuchMemory sends the largest requests that are read, of each shape and by each way in. A tenth more is refused.
 // With -short it sends the one that takes the most.
+//
+//suite:norace
 func TestNoRequestTakesMuchMemory(t *testing.T) {
 	const most, secret = 200 << 20, "a secret of a webhook"
 	l := newLab(t, "n1")

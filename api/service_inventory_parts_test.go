@@ -128,6 +128,8 @@ func TestDocumentsInPartsOverREST(t *testing.T) {
 }
 
 // TestTooManyDocuments: what is too much is refused before all of it is there.
+//
+//suite:norace
 func TestTooManyDocuments(t *testing.T) {
 	l := newLab(t, "n1")
 	long := &tidegatev1.Document{Document: &tidegatev1.Document_ProtectedBlock{ProtectedBlock: &tidegatev1.ProtectedBlock{Name: "b", Note: strings.Repeat("x", 7<<20)}}}

@@ -56,6 +56,8 @@ func (c *crowd) heap(n int) float64 {
 }
 
 // What routers can share is there once: another router takes little.
+//
+//suite:norace
 func TestMemory(t *testing.T) {
 	const rules = 2000
 	c := newCrowd(t, 3, rules)

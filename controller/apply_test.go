@@ -34,6 +34,8 @@ func noisy(n int) []inventory.Document {
 
 // TestLargeApply: one apply of more than earlier versions took is one entry, and all nodes have it. What is beyond the limit is refused,
 // by the plan as well, and nothing of it is there.
+//
+//suite:norace
 func TestLargeApply(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		cl := newCluster(t, 3, nil).start()
@@ -78,6 +80,8 @@ func TestLargeApply(t *testing.T) {
 }
 
 // TestFitsByLevel: what fits into an entry depends on the level of the cluster.
+//
+//suite:norace
 func TestFitsByLevel(t *testing.T) {
 	changes := (&policy.ApplyRequest{Documents: noisy(4000)}).Changes(policy.NewState())
 	if err := codec.Fits(policy.LevelRelease, changes); err != nil {
@@ -89,6 +93,8 @@ func TestFitsByLevel(t *testing.T) {
 }
 
 // TestFitsClosely: what is a little too large is refused before it is judged, and what just fits is not.
+//
+//suite:norace
 func TestFitsClosely(t *testing.T) {
 	z, err := zstd.NewWriter(nil)
 	if err != nil {

@@ -46,6 +46,8 @@ func TestRenewalsAreInOrder(t *testing.T) {
 }
 
 // TestManyRenewalsSplit: what is renewed together may be too large for one entry, and must be renewed nevertheless.
+//
+//suite:norace
 func TestManyRenewalsSplit(t *testing.T) {
 	f := manyMitigations(t, 40)
 	at := f.state.Load().At()

@@ -51,6 +51,8 @@ func everyLink(x *fixture) {
 
 // TestLargeLinkReport: a day of 50,000 links, of which flows say nothing as the exporters are silent, is a small entry of the log. The next
 // such day is as small, and what is read from the log and from a snapshot is the same ledger.
+//
+//suite:norace
 func TestLargeLinkReport(t *testing.T) {
 	const customers, each = 1000, 50
 	p, err := codec.NewPacker()

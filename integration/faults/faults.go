@@ -5,7 +5,7 @@
 // advertise a rule that was withdrawn or covers a link.
 //
 // It owns the cluster (World), the faults (Faults), the workload and the judgement (Score). TestFaults runs each fault
-// in `make test`; command soak draws them at random for as long as it is told. It needs root, Linux and what
+// in `make faults`; command soak draws them at random for as long as it is told. It needs root, Linux and what
 // routers.RequireFaults names.
 package faults
 

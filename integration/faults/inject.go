@@ -19,7 +19,7 @@ import (
 type Fault struct {
 	// Name is that of the fault in the scoreboard and of the test.
 	Name string
-	// Times is how often `make test` causes it.
+	// Times is how often `make faults` causes it.
 	Times int
 	// once is set of what can be caused only once in a World.
 	once   bool
@@ -29,7 +29,7 @@ type Fault struct {
 // Upgrade is the name of the fault for which the cluster is started with the previous build.
 const Upgrade = "rolling upgrade"
 
-// Faults are all of them, in the order in which `make test` causes them.
+// Faults are all of them, in the order in which `make faults` causes them.
 func Faults() []Fault {
 	return []Fault{
 		{Name: Upgrade, Times: 1, once: true, inject: upgrade},

@@ -212,6 +212,8 @@ func TestTornFile(t *testing.T) {
 }
 
 // TestLargeEntriesAreNotKeptInMemory: entries that replace small ones of the same slot, too.
+//
+//suite:norace
 func TestLargeEntriesAreNotKeptInMemory(t *testing.T) {
 	s := openStore(t, filepath.Join(t.TempDir(), "raft.db"))
 	defer func() { _ = s.Close() }()
