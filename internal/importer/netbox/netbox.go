@@ -291,7 +291,11 @@ func (r *reader) capacities(all []tenant) {
 			if exists = exists || has; value == nil || value == "" || !r.Has(t.Slug) {
 				continue
 			}
-			if rate, err := importer.Capacity(fmt.Sprint(value), title); err != nil {
+			var mark importer.DecimalMark
+			if _, typed := value.(string); !typed {
+				mark = "." // a number of JSON
+			}
+			if rate, err := importer.Capacity(fmt.Sprint(value), title, mark); err != nil {
 				complain("tenant "+t.Name, "%v, or set --capacity cf.%s:UNIT", err, name)
 			} else if rate > 0 {
 				r.Customer(t.Slug).Capacity = rate.String()

@@ -22,8 +22,9 @@ type sheet struct {
 
 // cell is a text, and what the spreadsheet program took it for.
 type cell struct {
-	text string
-	date bool // text is a date in words, whatever was typed
+	text     string
+	date     bool // text is a date in words, whatever was typed
+	fraction bool // text is a number as the workbook stores it, with a decimal point
 }
 
 // at is a cell of a row, which may be shorter.

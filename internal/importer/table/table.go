@@ -169,9 +169,10 @@ type reader struct {
 	ids    map[string]string   // what the id was made of
 	stated map[string]bool     // ids that stand in a column for them
 
-	seen       map[fact]bool
-	left       map[string][]netip.Prefix // not imported, by the reason
-	capacities map[string]flowspec.BytesPerSecond
+	seen        map[fact]bool
+	left        map[string][]netip.Prefix // not imported, by the reason
+	capacities  map[string]flowspec.BytesPerSecond
+	decimalMark importer.DecimalMark // of the table at hand
 }
 
 // fact is one value of a customer's field.
@@ -287,6 +288,7 @@ func (r *reader) table(t table) {
 	}
 	r.rowsLeft(t)
 	r.columnsLeft(t)
+	r.decimalMark = importer.DecimalMarkOf(t.typedCapacities())
 	last, lastRow := "", -2
 	r.each(t, func(i int, row []cell) {
 		_, official := t.get(row, Official)
@@ -347,6 +349,8 @@ func (r *reader) row(t table, i int, row []cell, id string) {
 			continue
 		}
 		switch place := t.cellPlace(i, c); {
+		case c.field == Capacity && id != "":
+			r.capacity(id, c, value, place)
 		case c.field != Official && c.field != Link:
 			if id != "" {
 				r.property(id, c, value.text, place)
@@ -403,8 +407,6 @@ func (r *reader) property(id string, c *column, text, place string) {
 			text = same[0]
 		}
 		r.Customer(id).Within = text
-	case Capacity:
-		r.capacity(id, c, text, place)
 	case ID, Name, Official, Link, Mask, PE, Interface, State, Ignore:
 	}
 }
@@ -417,9 +419,28 @@ func withoutDecimals(text string) string {
 	return whole().ReplaceAllString(text, "$1")
 }
 
+// typedCapacities returns the capacities that stand in the table as somebody wrote them.
+func (t table) typedCapacities() (texts []string) {
+	for _, c := range t.columns {
+		if c.field != Capacity {
+			continue
+		}
+		for _, i := range t.body {
+			if value := at(t.rows[i], c.index); !value.fraction {
+				texts = append(texts, value.text)
+			}
+		}
+	}
+	return texts
+}
+
 // capacity sets the capacity of a customer. Several values may be a primary and a backup link, so they are not added up.
-func (r *reader) capacity(id string, c *column, text, place string) {
-	rate, err := importer.Capacity(text, c.title)
+func (r *reader) capacity(id string, c *column, value cell, place string) {
+	mark := r.decimalMark
+	if value.fraction {
+		mark = "."
+	}
+	rate, err := importer.Capacity(value.text, c.title, mark)
 	switch before := r.capacities[id]; {
 	case err != nil && c.sure:
 		r.Refuse(place, "%v", err)

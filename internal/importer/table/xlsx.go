@@ -372,5 +372,5 @@ func (b *book) value(c cellXML) cell {
 	case n == math.Trunc(n) && math.Abs(n) < 1e15:
 		return cell{text: fmt.Sprintf("%0*d", s.digits, int64(n))}
 	}
-	return cell{text: c.Value}
+	return cell{text: c.Value, fraction: true}
 }

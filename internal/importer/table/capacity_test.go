@@ -1,0 +1,33 @@
+package table
+
+import (
+	"fmt"
+	"regexp"
+	"strings"
+	"testing"
+)
+
+func TestCapacities(t *testing.T) {
+	for _, row := range []struct{ title, cells, want string }{
+		{"Capacity (Mbps)", "1.000|1,000|100", "100Mbps"},
+		{"Capacity (Mbps)", "1.000|2,5|2,048", "1Gbps 2.5Mbps 2.048Mbps"},
+		{"Capacity (Mbps)", "1,000|2.5|2.048", "1Gbps 2.5Mbps 2.048Mbps"},
+		{"Capacity (kbps)", "10.000|1.000.000", "10Mbps 1Gbps"},
+		{"Capacity (Mbps)", "1.000|2,5|3.5", "2.5Mbps 3.5Mbps"},
+		{"Capacity", "1.000 Mbit/s|0.500 Gbps|2x1.000M", "500Mbps"},
+		{"Capacity", "10 GB|100MB|10 Gb|1 GB/s", "10Gbps 8Gbps"},
+		{"Capacity (bit/s)", "10 GB", "10Gbps"},
+		{"Capacity", "10GE|100 GbE|2.5GigE|2x10G|4 × 10GE|10G x 3|2x10", "10Gbps 100Gbps 2.5Gbps 20Gbps 40Gbps 30Gbps"},
+	} {
+		file := "ID;Prefix;" + row.title + "\n"
+		cells := strings.Split(row.cells, "|")
+		for i, text := range cells {
+			file += fmt.Sprintf("c%d;203.0.113.%d/28;%s\n", i, 16*i, text)
+		}
+		text, wrong, doubts := documents(t, []byte(file), nil)
+		got := regexp.MustCompile(`[0-9.]+[kMGT]bps`).FindAllString(text, -1)
+		if strings.Join(got, " ") != row.want || len(got)+strings.Count(doubts, "left out") != len(cells) {
+			t.Errorf("%s, %s: got %q, want %q\n%s%s", row.title, row.cells, got, row.want, wrong, doubts)
+		}
+	}
+}
