@@ -50,7 +50,7 @@ func (a *app) flowsCommand() *cobra.Command {
 	f := c.Flags()
 	f.StringSliceVar(&o.cfg.Listen, "listen", []string{"127.0.0.1:2055", "127.0.0.1:4739", "127.0.0.1:6343"}, "UDP addresses to receive flows on, host:port")
 	f.StringSliceVar(&o.from, "from", nil, "addresses or prefixes that may send; default all")
-	f.StringSliceVar(&o.sampling, "sampling", nil, "ADDRESS=1000: the sampling rate 1:1000 of routers that do not export theirs; 1 for those that do not sample")
+	f.StringSliceVar(&o.sampling, "sampling", nil, "ADDRESS=1000: use the sampling rate 1:1000, whatever these routers export; 1 for those that do not sample")
 	f.StringVar(&o.answer, "answer", "127.0.0.1:7490", "query API address for nodes, host:port")
 	f.StringVar(&o.tls, "answer-tls", "", "directory with ca.pem, and cert.pem and key.pem of member/NAME, for nodes on other machines")
 	f.StringVar(&o.cfg.Dir, "data", filepath.Join(usualDataDir, "flows"), "directory for hourly sums and baselines")

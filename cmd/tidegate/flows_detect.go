@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"log/slog"
 	"math/rand/v2"
 	"net"
@@ -49,7 +50,7 @@ func (o *detectFlags) read(cfg *collector.Config) error {
 		}
 	}
 	if o.file != "" {
-		data, err := os.ReadFile(o.file)
+		data, err := readDetectConfig(o.file)
 		if err == nil {
 			o.settings, err = detect.ParseSettings(o.file, data)
 		}
@@ -61,6 +62,22 @@ func (o *detectFlags) read(cfg *collector.Config) error {
 		o.settings.ObserveAll()
 	}
 	return nil
+}
+
+// maxDetectConfig is how long the file of --detect-config may be, in octets: enough for settings of 20,000 customers.
+const maxDetectConfig = 2 << 20
+
+func readDetectConfig(name string) ([]byte, error) {
+	f, err := os.Open(name)
+	if err != nil {
+		return nil, err
+	}
+	defer f.Close() //nolint:errcheck // only read
+	data, err := io.ReadAll(io.LimitReader(f, maxDetectConfig+1))
+	if len(data) > maxDetectConfig {
+		return nil, fmt.Errorf("%q is longer than 2 MiB; is it a config file?", name)
+	}
+	return data, err
 }
 
 // checkRestricted rejects a list of exporters that admits everybody.

@@ -125,7 +125,7 @@ func TestRateByFieldsAndScope(t *testing.T) {
 		"interval without space":  {options(10, 7, "302:4 305:4 309:4 310:4", values{305: 1, 309: 1, 310: 256}), 256},
 		"space of zero, not used": {options(10, 7, "302:4 305:4 306:4 309:4 310:4", values{305: 1, 309: 2, 310: 512}), 256},
 		"unsampled":               {options(10, 7, "302:4 305:4 306:4", values{305: 1}), 1},
-		"only an interval":        {options(10, 7, "302:4 305:4", values{305: 1}), 0},
+		"only an interval":        {options(10, 7, "302:4 305:4", values{305: 500}), 500},
 		"probability as float32":  {options(10, 7, "302:4 311:4", values{311: uint64(math.Float32bits(0.001))}), 1000},
 		"by interface in v9":      {options(9, 7, "2:4 34:4", values{2: 5, 34: 2000}, values{2: 6, 34: 100}), 2000},
 		"by interface in IPFIX":   {options(10, 7, "10:4 34:4", values{10: 6, 34: 100}, values{10: 5, 34: 50}, values{34: 9}), 50},

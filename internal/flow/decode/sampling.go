@@ -47,8 +47,13 @@ func (r *record) rate() samplingRate {
 	// ipt_NETFLOW sends its rate as the spacing (ipt_NETFLOW.c, samplingFlowSpacing).
 	ofFlows := quotient(v[slotFlowSpacing], v[slotFlowInterval])
 	rate := samplingRate{flows: r.present.has(slotFlowAlgorithm) || ofFlows > 0}
+	// Older releases of IOS XR send the interval alone (pmacct's test 500), which nfdump takes for the rate (src/netflow/ipfix.c).
+	var alone uint64
+	if !r.present.has(slotSpace) {
+		alone = v[slotInterval]
+	}
 	// Fields that do not apply are filled with values that mean 1.
-	for _, oneIn := range [...]uint64{systematic, random, probable, ofFlows, v[slotRate]} {
+	for _, oneIn := range [...]uint64{systematic, random, probable, ofFlows, v[slotRate], alone} {
 		if rate.oneIn <= 1 {
 			rate.oneIn = max(rate.oneIn, oneIn)
 		}
