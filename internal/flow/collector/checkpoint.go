@@ -31,11 +31,7 @@ func (c *Collector) checkpoint() {
 	c.mu.Unlock()
 
 	for i := range blocks {
-		blocks[i].Rows = counters(copies[i].sums, &copies[i].grouping, func(exporter uint16, number uint32) (string, string) {
-			c.mu.Lock()
-			defer c.mu.Unlock()
-			return c.names(exporter, number)
-		})
+		blocks[i].Rows = counters(copies[i].sums, &copies[i].grouping, c.names)
 	}
 	b, err := encodeBlocks(blocks)
 	if err == nil {

@@ -10,11 +10,11 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"net"
 	"net/netip"
 	"os"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -28,13 +28,13 @@ import (
 type Config struct {
 	Listen   []string                // UDP addresses for datagrams of exporters, host:port
 	From     []netip.Prefix          // whose datagrams are read; empty: all
-	Sampling map[netip.Prefix]uint64 // rates of exporters that do not tell theirs
+	Sampling map[netip.Prefix]uint64 // rates that override those of the exporters
 	Dir      string                  // of the files; it is made
 	Minutes  int                     // flows of this period get most of the memory
 	Memory   int64                   // for those, in octets
 	Keep     time.Duration           // how long the files are kept
 
-	// Tap receives every flow except duplicates. It runs under the collector's lock, so it must not block, and must not keep f.
+	// Tap receives every flow except duplicates. It runs in a socket's reader, one call at a time, so it must not block, and must not keep f.
 	Tap func(at time.Time, f *decode.Flow)
 	// Learned answers for flow.Learner; nil if there is no detector.
 	Learned func(targets []netip.Prefix) (*flow.Samples, error)
@@ -56,42 +56,20 @@ type Collector struct {
 	cfg     Config
 	log     *slog.Logger
 	now     func() time.Time
-	sockets []*net.UDPConn
+	sockets []*socket
 	files   files
 	answers chan struct{} // holds one for each question that is answered
 	closed  chan []block  // hours that are over
 
-	mu         sync.Mutex // guards what follows
-	decoder    *decode.Decoder
-	ring       *ring
-	hours      *hours
-	exporters  []exporter
-	places     map[netip.Addr]uint16
-	drops      []uint32   // datagrams that the kernel threw away, of each socket
-	deliveries deliveries // datagrams, by the kernel's count
-	refused    uint64     // datagrams from addresses outside of Config.From
-	strange    bool       // something came that no exporter sends
-	writing    error      // why the last hour could not be written
+	in        intake
+	addresses atomic.Pointer[[]netip.Addr] // of the exporters, by their places
+	queue     chan []record                // from the readers to the store
+	free      chan []record                // and back, for reuse
 
-	dedup      *deduplicator
-	duplicates uint64 // flows
-	socket     int    // of the current datagram
-	feed       uint16 // its socket and protocol version
-	repeated   bool   // it was received before
-	lossLogged uint64 // lost datagrams at the last warning
-	lossWarned time.Time
-}
-
-// exporter is one that was heard.
-type exporter struct {
-	address netip.Addr
-	last    time.Time
-	warned  time.Time // about duplicates
-	silent  bool
-	bad     bool // its last datagram could not be read
-
-	deliveries deliveries
-	gapsWarned time.Time
+	mu      sync.Mutex // guards the store, which follows
+	ring    *ring
+	hours   *hours
+	writing error // why the last hour could not be written
 }
 
 // New opens the sockets and files of a collector.
@@ -102,14 +80,21 @@ func New(cfg Config, log *slog.Logger) (*Collector, error) {
 func newAt(cfg Config, log *slog.Logger, now func() time.Time) (*Collector, error) {
 	c := &Collector{
 		cfg: cfg, log: log, now: now, files: files{cfg.Dir, cfg.Keep}, answers: make(chan struct{}, maxAnswers), closed: make(chan []block, 1),
-		places: map[netip.Addr]uint16{},
 	}
+	chunks := min(max(cfg.Memory/16/recordSize/chunkSize, 16), maxChunks)
+	c.queue = make(chan []record, chunks)
+	c.free = make(chan []record, chunks)
+	c.addresses.Store(&[]netip.Addr{})
+	c.in.places = map[netip.Addr]uint16{}
+	c.in.dedup = newDeduplicator(min(cfg.Memory/16, 1<<30))
+	const leastForDecoder, mostForDecoder = 4 << 20, 256 << 20
+	decoderMemory := int(min(max(cfg.Memory/8, leastForDecoder), mostForDecoder))
+	c.in.decoder = decode.New(decode.Config{Sampling: cfg.Sampling, Exporters: maxExporters, Memory: decoderMemory}, log, c.add)
 	if err := os.MkdirAll(cfg.Dir, 0o700); err != nil {
 		return nil, fmt.Errorf("cannot make the directory of the collector: %w", err)
 	}
 	s := newServices()
-	c.decoder = decode.New(decode.Config{Sampling: cfg.Sampling, Exporters: maxExporters}, log, c.add)
-	c.ring, c.dedup = newRing(cfg.Minutes, cfg.Memory*7/8, s, now()), newDeduplicator(min(cfg.Memory/16, 1<<30))
+	c.ring = newRing(cfg.Minutes, cfg.Memory*7/8, s, now())
 	var err error
 	if c.hours, err = openHours(cfg.Dir, s, now(), log); err != nil {
 		return nil, err
@@ -122,7 +107,7 @@ func newAt(cfg Config, log *slog.Logger, now func() time.Time) (*Collector, erro
 		if err != nil {
 			return nil, errors.Join(err, c.close())
 		}
-		c.sockets, c.drops = append(c.sockets, s), append(c.drops, 0)
+		c.sockets = append(c.sockets, s)
 	}
 	return c, nil
 }
@@ -160,8 +145,14 @@ func (c *Collector) Run(ctx context.Context) error {
 			select {
 			case <-ctx.Done():
 				return nil
+			case chunk := <-c.queue:
+				c.store(chunk)
+				if len(c.queue) == 0 {
+					c.drain() // what the readers held back meanwhile
+				}
 			case <-t.C:
 				c.tick()
+				c.drain()
 			}
 		}
 	})
@@ -187,6 +178,7 @@ func (c *Collector) Run(ctx context.Context) error {
 
 // finish writes what there is of the hour at hand.
 func (c *Collector) finish() error {
+	c.drain()
 	select {
 	case blocks := <-c.closed:
 		c.write(blocks)
@@ -235,128 +227,6 @@ func (c *Collector) write(blocks []block) {
 	c.mu.Unlock()
 }
 
-// buffer is the room for datagrams that wait in the kernel, in octets: some hundred thousand flows.
-const buffer = 8 << 20
-
-func listen(address string, log *slog.Logger) (*net.UDPConn, error) {
-	a, err := net.ResolveUDPAddr("udp", address)
-	if err != nil {
-		return nil, fmt.Errorf("cannot listen for datagrams on %q: %w", address, err)
-	}
-	s, err := net.ListenUDP("udp", a)
-	if err != nil {
-		return nil, fmt.Errorf("cannot listen for datagrams on %q: %w", address, err)
-	}
-	if got, err := prepare(s, buffer); err != nil || got < buffer {
-		log.Warn("the socket's buffer is small, so that datagrams may be lost: run sysctl -w net.core.rmem_max=8388608, and start again",
-			"address", address, "octets", got, "error", err)
-	}
-	return s, nil
-}
-
-// read receives the datagrams of a socket.
-func (c *Collector) read(ctx context.Context, socket int) error {
-	s, b, control := c.sockets[socket], make([]byte, 1<<16), make([]byte, dropsSize)
-	for {
-		n, m, _, from, err := s.ReadMsgUDPAddrPort(b, control)
-		if ctx.Err() != nil {
-			return nil
-		}
-		if err != nil {
-			return fmt.Errorf("cannot receive datagrams on %s: %w", s.LocalAddr(), err)
-		}
-		c.mu.Lock()
-		c.socket = socket
-		c.countDrops(drops(control[:m]))
-		c.receive(from.Addr().Unmap(), b[:n])
-		c.mu.Unlock()
-	}
-}
-
-// countDrops takes the kernel's count of the datagrams that it dropped before the current one.
-func (c *Collector) countDrops(total uint32, known bool) {
-	var dropped uint32
-	if known {
-		dropped, c.drops[c.socket] = total-c.drops[c.socket], total
-	}
-	c.deliveries.add(c.now(), decode.Delivery{Sent: 1 + dropped, Received: 1})
-}
-
-// lost is how many datagrams the kernel threw away.
-func (c *Collector) lost() (n uint64) {
-	for _, d := range c.drops {
-		n += uint64(d)
-	}
-	return n
-}
-
-func (c *Collector) receive(from netip.Addr, b []byte) {
-	if len(c.cfg.From) > 0 && !slices.ContainsFunc(c.cfg.From, func(p netip.Prefix) bool { return p.Contains(from) }) {
-		c.refused++
-		return
-	}
-	now := c.now()
-	c.advance(now)
-	if len(b) > 1 {
-		c.feed, c.repeated = uint16(c.socket)<<4^uint16(b[1]), c.dedup.repeats(from.As16(), b, now)
-	}
-	g, err := c.decoder.Decode(from, now, b)
-	if errors.Is(err, decode.ErrTooMany) {
-		return // counted
-	}
-	if g.Protocol == "" {
-		if !c.strange {
-			c.log.Warn("received a datagram that is not sFlow, NetFlow or IPFIX; further ones are only counted", "from", from, "error", err)
-		}
-		c.strange = true
-		return
-	}
-	e := &c.exporters[c.place(g.Exporter)]
-	if e.silent {
-		c.log.Info("the exporter sends again", "exporter", e.address)
-	}
-	if err != nil && !e.bad {
-		c.log.Warn("cannot decode all data from an exporter", "exporter", e.address, "protocol", g.Protocol, "error", err)
-	}
-	e.last, e.silent, e.bad = now, false, err != nil
-	if !c.repeated {
-		e.deliveries.add(now, g.Delivery)
-	}
-}
-
-// place is where an exporter stands in the list.
-func (c *Collector) place(a netip.Addr) uint16 {
-	place, known := c.places[a]
-	if !known {
-		place = uint16(len(c.exporters))
-		c.places[a] = place
-		c.exporters = append(c.exporters, exporter{address: a})
-	}
-	return place
-}
-
-// add keeps a flow. The decoder calls it, inside of receive.
-func (c *Collector) add(f *decode.Flow) {
-	k, s := of(f, c.place(f.Exporter))
-	if k.duplicate = sameRouter; !c.repeated {
-		k.duplicate = c.dedup.classify(&k, f, c.feed, c.ring.now)
-	}
-	c.ring.add(k, f)
-	c.hours.add(&k, &s)
-	if k.duplicate == unique {
-		if c.cfg.Tap != nil {
-			c.cfg.Tap(c.ring.now, f)
-		}
-		return
-	}
-	c.duplicates++
-	if e := &c.exporters[k.exporter]; c.ring.now.Sub(e.warned) > time.Hour {
-		e.warned = c.ring.now
-		c.log.Warn("traffic is sampled or exported twice, and is counted once: for the best estimates, sample it only where it enters the network",
-			"exporter", e.address, "input", f.Input, "destination", flow.Network(f.Destination), "same_router", k.duplicate == sameRouter)
-	}
-}
-
 // advance begins a new minute and a new hour when it is time.
 func (c *Collector) advance(now time.Time) {
 	c.ring.advance(now)
@@ -373,30 +243,17 @@ func (c *Collector) advance(now time.Time) {
 
 // tick does what time asks for, datagrams or not.
 func (c *Collector) tick() {
+	now := c.now()
+	c.checkExporters(now)
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	now := c.now()
 	c.advance(now)
-	if lost := c.lost(); lost > c.lossLogged && now.Sub(c.lossWarned) >= time.Minute {
-		c.log.Warn("datagrams were lost, so rates are too low: give the collector more CPU, or sample fewer packets", "datagrams", lost-c.lossLogged)
-		c.lossLogged, c.lossWarned = lost, now
-	}
-	for i := range c.exporters {
-		e := &c.exporters[i]
-		if lost := 1 - e.deliveries.share(now.Add(-time.Minute), now); lost > flow.MaxLost && now.Sub(e.gapsWarned) > time.Hour {
-			e.gapsWarned = now
-			c.log.Warn("the exporter's sequence numbers have gaps, so rates are too low", "exporter", e.address, "lost_percent", int(100*lost))
-		}
-		if !e.silent && now.Sub(e.last) > quiet {
-			e.silent = true
-			c.log.Warn("an exporter has stopped sending", "exporter", e.address, "last", e.last.UTC().Format(time.RFC3339))
-		}
-	}
 }
 
+// names takes no lock of the collector.
 func (c *Collector) names(place uint16, number uint32) (name, port string) {
-	a := c.exporters[place].address
-	return a.String(), c.decoder.Interface(a, number)
+	a := (*c.addresses.Load())[place]
+	return a.String(), c.in.decoder.Interface(a, number)
 }
 
 // Sum implements flow.Store.

@@ -18,6 +18,7 @@ import (
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/internal/flow"
+	"github.com/tidegate/tidegate/internal/flow/decode"
 	"github.com/tidegate/tidegate/internal/flow/flowstest"
 	"github.com/tidegate/tidegate/internal/lab/sim"
 )
@@ -50,11 +51,22 @@ func newBench(t testing.TB, dir string, at time.Time) *bench {
 	return b
 }
 
+// receive takes a datagram all the way into the store.
+func (b *bench) receive(from netip.Addr, data []byte) {
+	b.Collector.receive(0, decode.Input{From: netip.AddrPortFrom(from, 0), At: b.clock, Data: data})
+	b.drain()
+}
+
+// add does the same for a flow.
+func (b *bench) add(f *decode.Flow) {
+	b.in.at = b.clock
+	b.Collector.add(f)
+	b.drain()
+}
+
 // hear receives a datagram of NetFlow v5 at a sampling rate.
 func (b *bench) hear(rate uint16, list ...sim.Flow) {
-	b.mu.Lock()
 	b.receive(router, sim.V5(b.clock, rate, list...))
-	b.mu.Unlock()
 	for _, f := range list {
 		b.twin.Add(flow.Row{
 			Time: b.clock, Source: f.Source, Destination: f.Destination, Protocol: f.Protocol, SourcePort: f.SourcePort, DestinationPort: f.DestinationPort,
@@ -389,9 +401,7 @@ func BenchmarkReceive(b *testing.B) {
 	used, n := processorTime(b), 0
 	b.ReportAllocs()
 	for b.Loop() {
-		c.mu.Lock()
 		c.receive(router, datagrams[n%len(datagrams)])
-		c.mu.Unlock()
 		n++
 	}
 	b.ReportMetric(float64(25*n)/(processorTime(b)-used).Seconds(), "flows/cpu-s")

@@ -113,7 +113,7 @@ func TestDeduplicatorIsBounded(t *testing.T) {
 	d := newDeduplicator(0)
 	for i := range 20_000 {
 		f := &decode.Flow{Source: web, Destination: nth(i / 2 << 8), Input: uint32(i), Packets: 5, Rate: 1}
-		k, _ := of(f, 0)
+		k := keyOf(f, 0)
 		d.classify(&k, f, 0, noon)
 	}
 	if len(d.networks) > len(d.flows)/3 || len(d.ingress) > len(d.flows)/4 {

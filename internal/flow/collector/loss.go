@@ -21,31 +21,42 @@ func (d *deliveries) add(at time.Time, more decode.Delivery) {
 	s.sent, s.received = s.sent+float32(more.Sent), s.received+float32(more.Received)
 }
 
-// share returns the share that was received in a period; 1 if nothing is known.
-func (d *deliveries) share(from, to time.Time) float64 {
-	var sent, received float64
+// sum adds up the seconds of a period, with both of its ends.
+func (d *deliveries) sum(from, to time.Time) (sent, received float64) {
 	for _, s := range d {
 		if from.Unix() <= int64(s.second) && int64(s.second) <= to.Unix() {
 			sent, received = sent+float64(s.sent), received+float64(s.received)
 		}
 	}
+	return sent, received
+}
+
+// perSecond returns the mean that was received in the whole seconds of a period.
+func (d *deliveries) perSecond(from, to time.Time) float64 {
+	_, received := d.sum(from, to.Add(-time.Second))
+	return received / float64(max(to.Unix()-from.Unix(), 1))
+}
+
+// share returns the share that was received in a period; 1 if nothing is known.
+func (d *deliveries) share(from, to time.Time) float64 {
+	sent, received := d.sum(from, to)
 	if sent <= received {
 		return 1
 	}
 	return max(received, 1) / sent
 }
 
-// lostShare returns the share of some traffic that is missing because datagrams were lost. Volumes has the received traffic, by exporter.
+// lostShare returns the share of some traffic whose datagrams or records were lost. Volumes has the received traffic, by exporter.
 func (c *Collector) lostShare(volumes map[uint16]float64, from, to time.Time) float64 {
-	c.mu.Lock()
-	defer c.mu.Unlock()
+	c.in.mu.Lock()
+	defer c.in.mu.Unlock()
 	var sent, received float64
 	for place, volume := range volumes {
-		sent, received = sent+volume/c.exporters[place].deliveries.share(from, to), received+volume
+		sent, received = sent+volume/c.in.exporters[place].deliveries.share(from, to), received+volume
 	}
-	share := c.deliveries.share(from, to) // sequence numbers show these drops too, if an exporter has usable ones
+	share := c.in.deliveries.share(from, to) // sequence numbers show these drops too, if an exporter has usable ones
 	if sent > 0 {
 		share = min(share, received/sent)
 	}
-	return 1 - share
+	return 1 - share*c.in.stored.share(from, to)
 }

@@ -14,10 +14,17 @@ import (
 	"github.com/tidegate/tidegate/internal/lab/sim"
 )
 
+// hearAfterDrops receives a datagram from a socket that has dropped so many in all.
+func (b *bench) hearAfterDrops(from netip.Addr, data []byte, drops int) {
+	b.receiveBatch(0, []datagram{{netip.AddrPortFrom(from, 0), data, uint32(drops)}}, b.clock)
+	b.drain()
+}
+
 // Two exporters send to a target each. One loses half of its datagrams for ten seconds; later the kernel drops a fifth of all.
 func TestLostDatagrams(t *testing.T) {
 	b, other, log := newBench(t, t.TempDir(), noon), router.Next(), &strings.Builder{}
-	b.drops, b.log = []uint32{0}, slog.New(slog.NewTextHandler(log, nil))
+	b.sockets = []*socket{{}}
+	b.log = slog.New(slog.NewTextHandler(log, nil))
 	at := func(second int) time.Time { return noon.Add(time.Duration(second) * time.Second) }
 	for i := range 400 {
 		b.advanceTo(noon.Add(time.Duration(i) * time.Second / 10))
@@ -27,8 +34,7 @@ func TestLostDatagrams(t *testing.T) {
 				binary.BigEndian.PutUint32(datagram[16:], uint32(1+i)) // the other has no sequence numbers
 			}
 			if exporter == other || i/100 != 1 || i%2 == 1 {
-				b.countDrops(uint32(max(i-300, 0)/2), i > 300)
-				b.receive(exporter, datagram)
+				b.hearAfterDrops(exporter, datagram, max(i-300, 0)/2)
 				b.receive(exporter, datagram) // through a second relay
 			}
 		}
@@ -47,7 +53,7 @@ func TestLostDatagrams(t *testing.T) {
 			t.Errorf("%s: %+v, %v", row.name, got, err)
 		}
 	}
-	if strings.Count(log.String(), "have gaps") != 1 || !strings.Contains(log.String(), `too low" exporter=192.0.2.1`) {
+	if strings.Count(log.String(), "have gaps") != 1 || !strings.Contains(log.String(), `otherwise" exporter=192.0.2.1`) {
 		t.Errorf("log:\n%s", log)
 	}
 }

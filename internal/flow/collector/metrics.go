@@ -8,36 +8,48 @@ func (c *Collector) metrics() *prometheus.Registry {
 	r.MustRegister(c.cfg.Metrics...)
 	read := func(f func() uint64) func() float64 {
 		return func() float64 {
+			c.in.mu.Lock()
+			defer c.in.mu.Unlock()
+			return float64(f())
+		}
+	}
+	readStore := func(f func() uint64) func() float64 {
+		return func() float64 {
 			c.mu.Lock()
 			defer c.mu.Unlock()
 			return float64(f())
 		}
 	}
-	counts := &c.decoder.Counts
+	counts := &c.in.decoder.Counts
 	for _, m := range []struct {
 		name, help string
 		value      func() uint64
 	}{
 		{"datagrams", "Datagrams received from exporters.", func() uint64 { return counts.Datagrams }},
 		{"received", "Flows received.", func() uint64 { return counts.Flows }},
-		{"lost_datagrams", "Datagrams that the kernel threw away because the socket's buffer was full.", c.lost},
-		{"refused_datagrams", "Datagrams from addresses outside of --from.", func() uint64 { return c.refused }},
+		{"lost_datagrams", "Datagrams that the kernel threw away because the socket's buffer was full.", func() uint64 { return c.in.lost }},
+		{"refused_datagrams", "Datagrams from addresses outside of --from.", func() uint64 { return c.in.refused }},
 		{"bad_datagrams", "Datagrams that could not be read, or only in part.", func() uint64 { return counts.Bad }},
 		{"without_template", "Sets of flows that were given up because their template did not come.", func() uint64 { return counts.WithoutTemplate }},
 		{"unknown_rate", "Flows whose sampling rate is not known: they count as not sampled.", func() uint64 { return counts.UnknownRate }},
 		{"clock_off", "Datagrams of exporters whose clock is more than five minutes off.", func() uint64 { return counts.ClockOff }},
 		{"sampling_changed", "Changes of a sampling rate.", func() uint64 { return counts.SamplingChanged }},
 		{"exporters_refused", "Datagrams of exporters beyond those that can be kept.", func() uint64 { return counts.TooMany }},
-		{"duplicates", "Flows left out of totals because their traffic was sampled or exported twice.", func() uint64 { return c.duplicates }},
-		{"merged", "Flows removed by downsampling because the memory was full.", func() uint64 { return c.ring.merged }},
+		{"duplicates", "Flows left out of totals because their traffic was sampled or exported twice.", func() uint64 { return c.in.duplicates }},
+		{"corrected", "Flows whose weight was raised to make up for lost datagrams.", func() uint64 { return counts.Corrected }},
+		{"shed", "Flows to the busiest destinations that were left out under overload; others carry their weight.", func() uint64 { return c.in.shedder.shed }},
+		{"unstored", "Flows that reached detection, but not the store, because that was too far behind.", func() uint64 { return c.in.unstored }},
 	} {
 		r.MustRegister(prometheus.NewCounterFunc(prometheus.CounterOpts{Namespace: "tidegate", Subsystem: "flows", Name: m.name + "_total", Help: m.help}, read(m.value)))
 	}
+	r.MustRegister(prometheus.NewCounterFunc(prometheus.CounterOpts{
+		Namespace: "tidegate", Subsystem: "flows", Name: "merged_total", Help: "Flows removed by downsampling because the memory was full.",
+	}, readStore(func() uint64 { return c.ring.merged })))
 	r.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 		Namespace: "tidegate", Subsystem: "flows", Name: "exporters", Help: "Exporters that sent something in the last five minutes.",
 	}, read(func() (n uint64) {
-		for i := range c.exporters {
-			if !c.exporters[i].silent {
+		for i := range c.in.exporters {
+			if !c.in.exporters[i].silent {
 				n++
 			}
 		}
@@ -45,7 +57,7 @@ func (c *Collector) metrics() *prometheus.Registry {
 	})))
 	r.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 		Namespace: "tidegate", Subsystem: "flows", Name: "write_failed", Help: "1 if the last hour could not be written.",
-	}, read(func() uint64 {
+	}, readStore(func() uint64 {
 		if c.writing != nil {
 			return 1
 		}

@@ -31,11 +31,9 @@ func (c *Collector) recent(q *flow.Question, v view, s *services, now time.Time)
 		}
 	}
 	t := tally{}
-	c.mu.Lock()
 	for k, s := range sums {
 		t.add(g.row(&k, c.names), s)
 	}
-	c.mu.Unlock()
 	a, err := best(q, t)
 	if err != nil {
 		return nil, err
@@ -48,10 +46,9 @@ func (c *Collector) recent(q *flow.Question, v view, s *services, now time.Time)
 }
 
 func (c *Collector) exporterNames(places map[uint16]bool) (out []string) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
+	addresses := *c.addresses.Load()
 	for place := range places {
-		out = append(out, c.exporters[place].address.String())
+		out = append(out, addresses[place].String())
 	}
 	slices.Sort(out)
 	return out
@@ -126,16 +123,19 @@ func (c *Collector) Sample(ctx context.Context, q flow.SampleQuery) (*flow.Sampl
 // silentToward returns the exporters that were silent at a time, and had records to the targets in their last minute.
 func (c *Collector) silentToward(targets []netip.Prefix, at time.Time) map[uint16]bool {
 	const activeTimeout, rerouted = 70 * time.Second, 10 * time.Minute
-	before := map[uint16]view{}
-	c.mu.Lock()
-	for place := range c.exporters {
-		if last := c.exporters[place].last; at.Sub(last) > activeTimeout && at.Sub(last) < rerouted {
-			before[uint16(place)] = c.ring.between(last.Add(-time.Minute), last.Add(time.Second))
+	lastHeard := map[uint16]time.Time{}
+	c.in.mu.Lock()
+	for place := range c.in.exporters {
+		if last := c.in.exporters[place].last; at.Sub(last) > activeTimeout && at.Sub(last) < rerouted {
+			lastHeard[uint16(place)] = last
 		}
 	}
-	c.mu.Unlock()
+	c.in.mu.Unlock()
 	silent := map[uint16]bool{}
-	for place, v := range before {
+	for place, last := range lastHeard {
+		c.mu.Lock()
+		v := c.ring.between(last.Add(-time.Minute), last.Add(time.Second))
+		c.mu.Unlock()
 		for r := range v.toward(targets) {
 			if r.exporter == place && r.duplicate == unique {
 				silent[place] = true

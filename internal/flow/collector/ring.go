@@ -39,9 +39,9 @@ type record struct {
 	lengthSlack    uint8
 }
 
-func newRecord(k key, f *decode.Flow, at time.Time) record {
+func newRecord(k key, f *decode.Flow) record {
 	r := record{
-		key: k, at: at.UnixMilli(), packets: f.Packets, bytes: f.Bytes, rate: uint32(min(f.Rate, math.MaxUint32)), weight: 1,
+		key: k, packets: f.Packets, bytes: f.Bytes, rate: uint32(min(f.Rate, math.MaxUint32)), weight: 1,
 		duration: uint16(f.Duration / (time.Second / 10)), fragment: f.Fragment, fragmentKnown: f.FragmentKnown,
 		unknown: f.Unknown, lengthSlack: f.LengthSlack,
 	}
@@ -128,8 +128,8 @@ func (r *ring) oldest(all bool) time.Time {
 	return latest(r.since, r.now.Truncate(time.Minute).Add(-r.preferred))
 }
 
-func (r *ring) add(k key, f *decode.Flow) {
-	rec := newRecord(k, f, r.now)
+func (r *ring) add(rec *record) {
+	rec.at = r.now.UnixMilli()
 	if n := len(r.segments); n == 0 || len(r.segments[n-1].records) >= r.size {
 		if n >= r.limit {
 			r.shrink()
@@ -137,7 +137,7 @@ func (r *ring) add(k key, f *decode.Flow) {
 		r.segments = append(r.segments, segment{first: rec.at, records: make([]record, 0, r.size), buckets: make([]uint16, 0, r.size)})
 	}
 	s := &r.segments[len(r.segments)-1]
-	s.last, s.records, s.buckets = rec.at, append(s.records, rec), append(s.buckets, bucketOf(k.destination))
+	s.last, s.records, s.buckets = rec.at, append(s.records, *rec), append(s.buckets, bucketOf(rec.destination))
 }
 
 // shrink thins the two segments that are the most detailed for their age.

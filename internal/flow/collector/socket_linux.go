@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"net"
 
+	"golang.org/x/net/ipv4"
 	"golang.org/x/sys/unix"
 )
 
@@ -36,11 +37,45 @@ func prepare(s *net.UDPConn, octets int) (got int, err error) {
 	return got / 2, failed // the kernel doubles it for its own notes
 }
 
+// batchSize is how many datagrams one system call reads.
+const batchSize = 32
+
+// batchReader reads with recvmmsg, which is the same for IPv4 and IPv6.
+type batchReader struct {
+	conn     *ipv4.PacketConn
+	messages []ipv4.Message
+	batch    []datagram
+}
+
+func newBatchReader(s *net.UDPConn) *batchReader {
+	r := &batchReader{conn: ipv4.NewPacketConn(s), messages: make([]ipv4.Message, batchSize)}
+	for i := range r.messages {
+		r.messages[i] = ipv4.Message{Buffers: [][]byte{make([]byte, maxDatagram)}, OOB: make([]byte, dropsSize)}
+	}
+	return r
+}
+
+// read waits for datagrams, and reports whether more may be there.
+func (r *batchReader) read() (batch []datagram, more bool, err error) {
+	n, err := r.conn.ReadBatch(r.messages, 0)
+	if err != nil {
+		return nil, false, err
+	}
+	r.batch = r.batch[:0]
+	for i := range n {
+		m := &r.messages[i]
+		if from, ok := m.Addr.(*net.UDPAddr); ok {
+			r.batch = append(r.batch, datagram{from.AddrPort(), m.Buffers[0][:m.N], drops(m.OOB[:m.NN])})
+		}
+	}
+	return r.batch, n == batchSize, nil
+}
+
 // drops reads how many datagrams the socket has lost so far; before the first one, the kernel says nothing.
-func drops(control []byte) (uint32, bool) {
+func drops(control []byte) uint32 {
 	at := unix.CmsgLen(0)
 	if len(control) < at+4 {
-		return 0, false
+		return 0
 	}
-	return binary.NativeEndian.Uint32(control[at:]), true
+	return binary.NativeEndian.Uint32(control[at:])
 }

@@ -4,8 +4,20 @@ package collector
 
 import "net"
 
-const dropsSize = 0
-
+// prepare asks for room in the kernel.
 func prepare(s *net.UDPConn, octets int) (int, error) { return octets, s.SetReadBuffer(octets) }
 
-func drops([]byte) (uint32, bool) { return 0, false }
+const batchSize = 1
+
+// batchReader reads one datagram at a time.
+type batchReader struct {
+	conn *net.UDPConn
+	data []byte
+}
+
+func newBatchReader(s *net.UDPConn) *batchReader { return &batchReader{s, make([]byte, maxDatagram)} }
+
+func (r *batchReader) read() (batch []datagram, more bool, err error) {
+	n, from, err := r.conn.ReadFromUDPAddrPort(r.data)
+	return []datagram{{from: from, data: r.data[:n]}}, false, err
+}

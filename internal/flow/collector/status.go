@@ -9,9 +9,10 @@ import (
 
 // Status is the state of a collector. Its shares and rates are those of the last statusPeriod.
 type Status struct {
-	Load          float64 // share of the time in which the busiest socket's reader worked; near 1, datagrams are lost
+	Load          float64 // share of the time in which datagrams were being read; near 1, datagrams are lost
 	Lost          float64 // share of the datagrams that the kernel dropped
 	LostDatagrams uint64  // since the start
+	Shedding      bool    // it is overloaded, and thins the flows to the busiest destinations
 	Exporters     []ExporterStatus
 }
 
@@ -29,17 +30,24 @@ const statusPeriod = 30 * time.Second
 
 // Status returns the current state, with the exporters sorted by address. It is safe for concurrent use.
 func (c *Collector) Status() Status {
-	c.mu.Lock()
-	defer c.mu.Unlock()
+	in := &c.in
+	in.mu.Lock()
+	defer in.mu.Unlock()
 	now := c.now()
 	from := now.Add(-statusPeriod)
-	s := Status{Lost: 1 - c.deliveries.share(from, now), LostDatagrams: c.lost()}
-	for i := range c.exporters {
-		e := &c.exporters[i]
+	s := Status{Lost: 1 - in.deliveries.share(from, now), LostDatagrams: in.lost, Shedding: in.shedder.active(now)}
+	for _, socket := range c.sockets {
+		s.Load += socket.busy.perSecond(from, now) / 1e6
+	}
+	s.Load = min(s.Load, 1)
+	for i := range in.exporters {
+		e := &in.exporters[i]
 		s.Exporters = append(s.Exporters, ExporterStatus{
-			Status:       c.decoder.Status(e.address),
-			LastDatagram: e.last,
-			Lost:         1 - e.deliveries.share(from, now),
+			Status:         in.decoder.Status(e.address),
+			LastDatagram:   e.last,
+			FlowsPerSecond: e.flows.perSecond(latest(from, e.first), now),
+			Lost:           1 - e.deliveries.share(from, now),
+			Corrected:      e.corrected.After(from),
 		})
 	}
 	slices.SortFunc(s.Exporters, func(a, b ExporterStatus) int { return a.Address.Compare(b.Address) })

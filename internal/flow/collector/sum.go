@@ -43,13 +43,11 @@ func add(to map[key]sum, k key, s sum) {
 	to[k] = s
 }
 
-// of is a flow as it is kept.
-func of(f *decode.Flow, exporter uint16) (key, sum) {
-	rate := max(f.Rate, 1)
+func keyOf(f *decode.Flow, exporter uint16) key {
 	return key{
 		source: f.Source.As16(), destination: f.Destination.As16(), input: f.Input, output: f.Output,
 		sourcePort: f.SourcePort, destinationPort: f.DestinationPort, exporter: exporter, protocol: f.Protocol, flags: f.TCPFlags,
-	}, sum{f.Packets * rate, f.Bytes * rate, f.Packets, f.Rate}
+	}
 }
 
 // address is one of a key; not valid if the key has none.

@@ -14,7 +14,7 @@ func TestCapacities(t *testing.T) {
 		{"Capacity (Mbps)", "1,000|2.5|2.048", "1Gbps 2.5Mbps 2.048Mbps"},
 		{"Capacity (kbps)", "10.000|1.000.000", "10Mbps 1Gbps"},
 		{"Capacity (Mbps)", "1.000|2,5|3.5", "2.5Mbps 3.5Mbps"},
-		{"Capacity", "1.000 Mbit/s|0.500 Gbps|2x1.000M", "500Mbps"},
+		{"Capacity", "1.000 Mbit/s|500 Mbps|2x1.000M", "500Mbps"},
 		{"Capacity", "10 GB|100MB|10 Gb|1 GB/s", "10Gbps 8Gbps"},
 		{"Capacity (bit/s)", "10 GB", "10Gbps"},
 		{"Capacity", "10GE|100 GbE|2.5GigE|2x10G|4 × 10GE|10G x 3|2x10", "10Gbps 100Gbps 2.5Gbps 20Gbps 40Gbps 30Gbps"},

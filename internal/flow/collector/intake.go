@@ -1,0 +1,243 @@
+package collector
+
+import (
+	"errors"
+	"net/netip"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/tidegate/tidegate/internal/flow"
+	"github.com/tidegate/tidegate/internal/flow/decode"
+)
+
+// The readers of the sockets decode datagrams, remove duplicates and feed the detector. They pass records to the store through a queue,
+// and never take the store's lock: so neither a query nor a checkpoint delays detection.
+
+const (
+	// chunkSize is how many records go to the store at once, at most.
+	chunkSize = 1024
+	// maxChunks is the length of the queue: half a second of the highest load.
+	maxChunks = 256
+)
+
+// intake is the state of the readers.
+type intake struct {
+	mu         sync.Mutex // guards all fields; others hold it only to copy figures
+	decoder    *decode.Decoder
+	dedup      *deduplicator
+	shedder    shedder
+	exporters  []exporter
+	places     map[netip.Addr]uint16
+	pending    []record   // for the store
+	deliveries deliveries // datagrams, by the kernel's count
+	stored     deliveries // records that the store's queue took
+
+	lost       uint64 // datagrams that the kernel threw away
+	refused    uint64 // datagrams from addresses outside of Config.From
+	duplicates uint64 // flows
+	unstored   uint64 // flows for which the store's queue had no room
+	strange    bool   // something came that no exporter sends
+	lossLogged uint64 // lost datagrams at the last warning
+	lossWarned time.Time
+
+	// Of the current datagram:
+	at       time.Time
+	feed     uint16     // its socket and protocol version
+	repeated bool       // it was received before
+	sender   netip.Addr // the exporter of its last flow
+	place    uint16     // of that exporter
+}
+
+// exporter is one that was heard.
+type exporter struct {
+	address   netip.Addr
+	first     time.Time
+	last      time.Time
+	corrected time.Time // when its flows last made up for lost ones
+	warned    time.Time // about duplicates
+	silent    bool
+	bad       bool // its last datagram could not be read
+
+	flows      deliveries // all as received
+	deliveries deliveries
+	gapsWarned time.Time
+}
+
+// receive takes a datagram. The caller holds c.in.mu.
+func (c *Collector) receive(socket int, datagram decode.Input) {
+	in := &c.in
+	from := datagram.From.Addr().Unmap().WithZone("")
+	if len(c.cfg.From) > 0 && !slices.ContainsFunc(c.cfg.From, func(p netip.Prefix) bool { return p.Contains(from) }) {
+		in.refused++
+		return
+	}
+	in.at = datagram.At
+	if len(datagram.Data) > 1 {
+		in.feed = uint16(socket)<<4 ^ uint16(datagram.Data[1])
+		in.repeated = in.dedup.repeats(from.As16(), datagram.Data, in.at)
+		datagram.Repeated = in.repeated
+	}
+	before := in.decoder.Counts.Flows
+	g, err := in.decoder.Read(datagram)
+	if errors.Is(err, decode.ErrTooMany) {
+		return // counted
+	}
+	if g.Protocol == "" {
+		if !in.strange {
+			c.log.Warn("received a datagram that is not sFlow, NetFlow or IPFIX; further ones are only counted", "from", from, "error", err)
+		}
+		in.strange = true
+		return
+	}
+	place := c.place(g.Exporter)
+	e := &in.exporters[place]
+	if e.silent {
+		c.log.Info("the exporter sends again", "exporter", e.address)
+	}
+	if err != nil && !e.bad {
+		c.log.Warn("cannot decode all data from an exporter", "exporter", e.address, "protocol", g.Protocol, "error", err)
+	}
+	e.last = in.at
+	e.silent = false
+	e.bad = err != nil
+	if g.Corrected {
+		e.corrected = in.at
+	}
+	if !in.repeated {
+		e.deliveries.add(in.at, g.Delivery)
+		e.flows.add(in.at, decode.Delivery{Received: uint32(in.decoder.Counts.Flows - before)})
+	}
+}
+
+// place is where an exporter stands in the list.
+func (c *Collector) place(a netip.Addr) uint16 {
+	in := &c.in
+	if a == in.sender {
+		return in.place
+	}
+	place, known := in.places[a]
+	if !known {
+		place = uint16(len(in.exporters))
+		in.places[a] = place
+		in.exporters = append(in.exporters, exporter{address: a, first: in.at})
+		addresses := append(*c.addresses.Load(), a) // readers of the shorter slice do not see the new element
+		c.addresses.Store(&addresses)
+	}
+	in.sender = a
+	in.place = place
+	return place
+}
+
+// add takes a flow. The decoder calls it, inside of receive.
+func (c *Collector) add(f *decode.Flow) {
+	in := &c.in
+	if !in.shedder.keeps(in.at, f) {
+		return
+	}
+	k := keyOf(f, c.place(f.Exporter))
+	k.duplicate = sameRouter
+	if !in.repeated {
+		k.duplicate = in.dedup.classify(&k, f, in.feed, in.at)
+	}
+	if len(in.pending) == chunkSize {
+		c.flush()
+	}
+	in.pending = append(in.pending, newRecord(k, f))
+	if k.duplicate == unique {
+		if c.cfg.Tap != nil {
+			c.cfg.Tap(in.at, f)
+		}
+		return
+	}
+	in.duplicates++
+	if e := &in.exporters[k.exporter]; in.at.Sub(e.warned) > time.Hour {
+		e.warned = in.at
+		c.log.Warn("traffic is sampled or exported twice, and is counted once: for the best estimates, sample it only where it enters the network",
+			"exporter", e.address, "input", f.Input, "destination", flow.Network(f.Destination), "same_router", k.duplicate == sameRouter)
+	}
+}
+
+// flush hands the pending records to the store. If that is too far behind they are left out, and detection goes on.
+func (c *Collector) flush() {
+	in := &c.in
+	n := uint32(len(in.pending))
+	if n == 0 {
+		return
+	}
+	if len(c.queue) > cap(c.queue)/2 {
+		in.shedder.overloaded(in.at)
+	}
+	select {
+	case c.queue <- in.pending:
+		in.stored.add(in.at, decode.Delivery{Sent: n, Received: n})
+	default:
+		in.stored.add(in.at, decode.Delivery{Sent: n})
+		in.unstored += uint64(n)
+		in.pending = in.pending[:0]
+		return
+	}
+	select {
+	case in.pending = <-c.free:
+	default:
+		in.pending = make([]record, 0, chunkSize)
+	}
+}
+
+// store keeps a chunk from the queue.
+func (c *Collector) store(chunk []record) {
+	c.mu.Lock()
+	c.advance(c.now())
+	for i := range chunk {
+		r := &chunk[i]
+		rate := uint64(max(r.rate, 1))
+		c.ring.add(r)
+		c.hours.add(&r.key, &sum{r.packets * rate, r.bytes * rate, r.packets, uint64(r.rate)})
+	}
+	c.mu.Unlock()
+	select {
+	case c.free <- chunk[:0]:
+	default:
+	}
+}
+
+// drain stores what is pending or in the queue.
+func (c *Collector) drain() {
+	c.in.mu.Lock()
+	c.flush()
+	c.in.mu.Unlock()
+	for range len(c.queue) {
+		c.store(<-c.queue)
+	}
+}
+
+// checkExporters warns of loss and silence.
+func (c *Collector) checkExporters(now time.Time) {
+	in := &c.in
+	in.mu.Lock()
+	defer in.mu.Unlock()
+	if in.lost > in.lossLogged && now.Sub(in.lossWarned) >= time.Minute {
+		c.log.Warn("datagrams were lost: give the collector more CPU, or sample fewer packets", "datagrams", in.lost-in.lossLogged)
+		in.lossLogged = in.lost
+		in.lossWarned = now
+	}
+	if s := &in.shedder; s.active(now) && s.shed > 0 && now.Sub(s.warned) >= time.Minute {
+		s.warned = now
+		c.log.Warn("the collector is overloaded: flows to the busiest destinations are thinned, and their rates are corrected")
+	}
+	for i := range in.exporters {
+		e := &in.exporters[i]
+		if e.silent {
+			continue
+		}
+		if lost := 1 - e.deliveries.share(now.Add(-time.Minute), now); lost > flow.MaxLost && now.Sub(e.gapsWarned) > time.Hour {
+			e.gapsWarned = now
+			c.log.Warn("the exporter's sequence numbers have gaps: its rates are corrected while the loss is steady, and are too low otherwise",
+				"exporter", e.address, "lost_percent", int(100*lost))
+		}
+		if now.Sub(e.last) > quiet {
+			e.silent = true
+			c.log.Warn("an exporter has stopped sending", "exporter", e.address, "last", e.last.UTC().Format(time.RFC3339))
+		}
+	}
+}

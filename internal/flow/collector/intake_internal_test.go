@@ -1,0 +1,103 @@
+package collector
+
+import (
+	"context"
+	"encoding/binary"
+	"log/slog"
+	"net"
+	"net/netip"
+	"testing"
+	"time"
+
+	"github.com/tidegate/tidegate/internal/flow/decode"
+	"github.com/tidegate/tidegate/internal/lab/sim"
+)
+
+// The kernel drops three of four datagrams of an exporter without sequence numbers, and none of one that has them.
+func TestKernelDropsAreCorrected(t *testing.T) {
+	b := newBench(t, t.TempDir(), noon)
+	b.sockets = []*socket{{}}
+	packets := map[netip.Addr]float64{}
+	b.cfg.Tap = func(at time.Time, f *decode.Flow) {
+		if !at.Before(noon.Add(2 * time.Second)) {
+			packets[f.Destination] += float64(f.Packets * f.Rate)
+		}
+	}
+	for i := range 1000 {
+		b.advanceTo(noon.Add(time.Duration(i) * 10 * time.Millisecond))
+		b.hearAfterDrops(router, sim.V5(b.clock, 100, sim.Flow{Source: nth(i), Destination: server, Packets: 1, Bytes: 100}), 3*i)
+		if i%20 == 0 {
+			numbered := sim.V5(b.clock, 100, sim.Flow{Source: nth(i), Destination: web, Packets: 1, Bytes: 100})
+			binary.BigEndian.PutUint32(numbered[16:], uint32(1+i/20))
+			b.hearAfterDrops(router.Next(), numbered, 3*i)
+		}
+	}
+	near(t, "with loss", packets[server], 4*800*100, 0.1)
+	near(t, "without loss", packets[web], 40*100, 0)
+	s := b.Status()
+	near(t, "flows a second", s.Exporters[0].FlowsPerSecond, 100, 0.01)
+	near(t, "lost", s.Lost, 0.74, 0.02)
+	if !s.Exporters[0].Corrected || !s.Shedding {
+		t.Errorf("status %+v", s)
+	}
+}
+
+func TestSheddingSparesSmallAttacks(t *testing.T) {
+	var s shedder
+	s.overloaded(noon)
+	kept := map[netip.Addr]float64{}
+	packets := map[netip.Addr]float64{}
+	for i := range 500_000 {
+		f := decode.Flow{Destination: server, Packets: 1, Rate: 1000}
+		if i%10_000 == 0 {
+			f.Destination = server.Next()
+		}
+		if s.keeps(noon, &f) {
+			kept[f.Destination]++
+			packets[f.Destination] += float64(f.Rate)
+		}
+	}
+	near(t, "the flood", packets[server], 500e6, 0.2) // six standard errors
+	near(t, "its neighbour's flows", kept[server.Next()], 50, 0)
+	transfer := decode.Flow{Destination: server, Packets: 5000, Rate: 1000}
+	if kept[server] > 10_000 || !s.keeps(noon, &transfer) || transfer.Rate != 1000 {
+		t.Errorf("%v flows of the flood are kept; a transfer has rate %d", kept[server], transfer.Rate)
+	}
+}
+
+// Detection gets its flows while a query or a checkpoint holds the store, which gets them afterwards.
+func TestStoreDoesNotStallTheReader(t *testing.T) {
+	const datagrams = 50
+	tapped := make(chan struct{}, datagrams)
+	cfg := Config{Listen: []string{"127.0.0.1:0"}, Dir: t.TempDir(), Minutes: 30, Memory: 16 << 20}
+	cfg.Tap = func(time.Time, *decode.Flow) { tapped <- struct{}{} }
+	c, err := New(cfg, slog.New(slog.DiscardHandler))
+	if err != nil {
+		t.Fatal(err)
+	}
+	sender, err := net.Dial("udp", c.Addresses()[0])
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer sender.Close()
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	done := make(chan error)
+	c.mu.Lock()
+	go func() { done <- c.Run(ctx) }()
+	for i := range datagrams {
+		if _, err := sender.Write(sim.V5(time.Now(), 1, sim.Flow{Source: nth(i), Destination: server, Packets: 1, Bytes: 100})); err != nil {
+			t.Fatal(err)
+		}
+		select {
+		case <-tapped:
+		case <-ctx.Done():
+			t.Fatalf("datagram %d did not reach detection", i)
+		}
+	}
+	c.mu.Unlock()
+	cancel()
+	if err := <-done; err != nil || len(c.ring.segments[0].records) != datagrams {
+		t.Errorf("%d flows are stored: %v", len(c.ring.segments[0].records), err)
+	}
+}

@@ -1,0 +1,125 @@
+package collector
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"net"
+	"net/netip"
+	"time"
+
+	"github.com/tidegate/tidegate/internal/flow/decode"
+)
+
+const (
+	// buffer is the room for datagrams that wait in the kernel, in octets: some hundred thousand flows.
+	buffer = 8 << 20
+	// maxDatagram is the size of the largest.
+	maxDatagram = 1 << 16
+	// pause is how long a reader that has emptied its socket lets datagrams gather. Waking for each one costs more than decoding it.
+	pause = 5 * time.Millisecond
+	// maxBacklog is how long a reader may go without emptying its socket before it counts as overloaded.
+	maxBacklog = 100 * time.Millisecond
+	// dropsConfirm is how long a drop by the kernel explains gaps in sequence numbers.
+	dropsConfirm = time.Second
+)
+
+// datagram is one that was read. Its data is valid until the next read.
+type datagram struct {
+	from  netip.AddrPort
+	data  []byte
+	drops uint32 // of the socket so far; 0 if the kernel does not say
+}
+
+// socket is one on which datagrams are received.
+type socket struct {
+	*net.UDPConn
+	roomy bool // it has the buffer that was asked for
+
+	// Guarded by the intake's lock:
+	drops   uint32
+	dropped time.Time // when that last grew
+	loss    decode.Corrector
+	busy    deliveries // microseconds of work, as received
+}
+
+func listen(address string, log *slog.Logger) (*socket, error) {
+	a, err := net.ResolveUDPAddr("udp", address)
+	if err != nil {
+		return nil, fmt.Errorf("cannot listen for datagrams on %q: %w", address, err)
+	}
+	s, err := net.ListenUDP("udp", a)
+	if err != nil {
+		return nil, fmt.Errorf("cannot listen for datagrams on %q: %w", address, err)
+	}
+	got, err := prepare(s, buffer)
+	roomy := err == nil && got >= buffer
+	if !roomy {
+		log.Warn("the socket's buffer is small, so that datagrams may be lost: run sysctl -w net.core.rmem_max=8388608, and start again",
+			"address", address, "octets", got, "error", err)
+	}
+	return &socket{UDPConn: s, roomy: roomy}, nil
+}
+
+// read receives the datagrams of a socket.
+func (c *Collector) read(ctx context.Context, number int) error {
+	s := c.sockets[number]
+	reader := newBatchReader(s.UDPConn)
+	var behind time.Time // since when the socket has not been empty
+	var worked time.Time // until when the reader was busy
+	for {
+		batch, more, err := reader.read()
+		if ctx.Err() != nil {
+			return nil
+		}
+		if err != nil {
+			return fmt.Errorf("cannot receive datagrams on %s: %w", s.LocalAddr(), err)
+		}
+		now := c.now()
+		if behind.IsZero() { // it may have waited
+			behind = now
+			worked = now
+		}
+		c.in.mu.Lock()
+		if now.Sub(behind) > maxBacklog {
+			c.in.shedder.overloaded(now)
+		}
+		c.receiveBatch(number, batch, now)
+		if !more && len(c.queue) == 0 { // while the store is busy, chunks fill up
+			c.flush()
+		}
+		done := c.now()
+		s.busy.add(now, decode.Delivery{Received: uint32(max(done.Sub(worked), 0).Microseconds())})
+		c.in.mu.Unlock()
+		worked = done
+		if more {
+			continue
+		}
+		behind = time.Time{}
+		if s.roomy && batchSize > 1 {
+			time.Sleep(pause)
+		}
+	}
+}
+
+// receiveBatch takes the datagrams of one read. The caller holds c.in.mu.
+func (c *Collector) receiveBatch(number int, batch []datagram, now time.Time) {
+	s := c.sockets[number]
+	for _, d := range batch {
+		var dropped uint32
+		if d.drops != 0 {
+			dropped = d.drops - s.drops
+			s.drops = d.drops
+		}
+		if dropped > 0 {
+			s.dropped = now
+			c.in.lost += uint64(dropped)
+			c.in.shedder.overloaded(now)
+		}
+		c.in.deliveries.add(now, decode.Delivery{Sent: 1 + dropped, Received: 1})
+		c.receive(number, decode.Input{
+			From: d.from, At: now, Data: d.data,
+			Dropping: now.Sub(s.dropped) < dropsConfirm, Weight: s.loss.Add(now, 1+float64(dropped), 1, true),
+		})
+	}
+}
