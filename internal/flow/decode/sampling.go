@@ -47,7 +47,7 @@ func (r *record) rate() samplingRate {
 	// ipt_NETFLOW sends its rate as the spacing (ipt_NETFLOW.c, samplingFlowSpacing).
 	ofFlows := quotient(v[slotFlowSpacing], v[slotFlowInterval])
 	rate := samplingRate{flows: r.present.has(slotFlowAlgorithm) || ofFlows > 0}
-	// Older releases of IOS XR send the interval alone (pmacct's test 500), which nfdump takes for the rate (src/netflow/ipfix.c).
+	// Some releases of IOS XR send the interval alone (pmacct's test 500, where it is 1). It is assumed to be the rate.
 	var alone uint64
 	if !r.present.has(slotSpace) {
 		alone = v[slotInterval]
