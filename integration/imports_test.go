@@ -97,7 +97,7 @@ var layers = []layer{
 	{path: "internal/config/strict", may: []string{"bgp/flowspec"}},
 	// What the speaker says of itself comes back through the controller as a value of the border, so api reads it.
 	{path: "api", may: []string{
-		"api/auth", "api/client", "api/internal/convert", "bgp/flowspec", "bgp/wanted", "controller",
+		"api/auth", "api/client", "api/internal/convert", "api/offline", "bgp/flowspec", "bgp/wanted", "controller",
 		"internal/certwatch", "internal/config/manifest", "internal/detect/refine", "internal/detect/signature", "internal/detect/suggest", "internal/monitor/effect", "internal/flow", "internal/format",
 		"internal/monitor/canary", "internal/monitor/counters", "internal/monitor/links", "internal/monitor/traffic", "internal/monitor/upstream", "internal/impact",
 		"internal/notify/mail", "policy", "policy/attack", "policy/inventory", "policy/links", "policy/reason",
@@ -126,7 +126,7 @@ var layers = []layer{
 	{
 		path: "internal/cli/output",
 		may: []string{
-			"api/auth", "api/auth/pki", "api/client", "bgp/flowspec", "controller", "internal/cli/rehearse",
+			"api/auth", "api/auth/pki", "api/client", "bgp/flowspec", "controller", "internal/cli/rehearse", "internal/replay",
 			"internal/config/manifest", "internal/format", "internal/importer/routers", "internal/monitor/traffic", "internal/impact", "policy/inventory",
 			"policy/reason", "proto/tidegate/speaker/v1", "proto/tidegate/v1",
 		},
@@ -183,11 +183,11 @@ var layers = []layer{
 	}},
 	{path: "internal/flow", may: []string{"bgp/flowspec", "policy/space"}},
 	{path: "internal/flow/capture", may: []string{"bgp/flowspec"}},
-	{path: "internal/flow/clickhouse", may: []string{"bgp/flowspec", "internal/flow", "policy/space"}},
+	{path: "internal/flow/clickhouse", may: []string{"bgp/flowspec", "internal/flow", "internal/flow/decode", "policy/space"}},
 	{path: "internal/flow/collector", may: []string{"api/auth", "bgp/flowspec", "internal/flow", "internal/flow/decode", "policy/space"}},
 	{path: "internal/flow/decode", may: []string{"bgp/flowspec", "internal/flow/capture"}},
 	{path: "internal/flow/flowstest", may: []string{"bgp/flowspec", "internal/flow"}},
-	{path: "internal/flow/nfdump", may: []string{"bgp/flowspec", "internal/flow"}},
+	{path: "internal/flow/nfdump", may: []string{"bgp/flowspec", "internal/flow", "internal/flow/decode"}},
 	{path: "internal/flow/unknown", pure: true},
 	{path: "internal/format", pure: true},
 	{path: "internal/importer", may: []string{"bgp/flowspec", "policy/inventory", "policy/reason", "proto/tidegate/v1"}},
@@ -230,7 +230,10 @@ var layers = []layer{
 		"controller", "internal/format", "internal/monitor/traffic", "internal/report", "policy", "policy/attack", "policy/reason",
 		"policy/inventory", "policy/links", "proto/tidegate/v1",
 	}},
-	{path: "internal/replay", may: []string{"api/offline", "internal/detect", "internal/flow/decode", "proto/tidegate/v1"}},
+	{path: "internal/replay", may: []string{
+		"api/offline", "internal/detect", "internal/flow", "internal/flow/capture", "internal/flow/clickhouse", "internal/flow/collector",
+		"internal/flow/decode", "internal/flow/nfdump", "proto/tidegate/v1",
+	}},
 	{path: "internal/report", may: []string{"internal/format", "internal/report/plot", "proto/tidegate/v1"}},
 	{path: "internal/report/plot", may: []string{"internal/format", "proto/tidegate/v1"}},
 	{path: "internal/signing"},

@@ -12,6 +12,7 @@ import (
 
 	"github.com/tidegate/tidegate/api/internal/convert"
 	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/bgp/flowspec/spelling"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/reason"
@@ -148,11 +149,11 @@ func (c *Cluster) Judge(source string, in *tidegatev1.Signal, estimate *attack.E
 
 // Mitigation returns the mitigation that a verdict names, as it is now; nil if there is none.
 func (c *Cluster) Mitigation(id string) *tidegatev1.Mitigation {
-	var number policy.MitigationID
-	if _, err := fmt.Sscanf(id, "M%d", &number); err != nil {
+	_, number, err := spelling.ID(id, "M")
+	if err != nil {
 		return nil
 	}
-	m, ok := c.state.Mitigation(number)
+	m, ok := c.state.Mitigation(policy.MitigationID(number))
 	if !ok {
 		return nil
 	}

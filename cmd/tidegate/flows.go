@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 	"golang.org/x/sync/errgroup"
 
 	"github.com/tidegate/tidegate/api/auth"
@@ -47,7 +48,13 @@ func (a *app) flowsCommand() *cobra.Command {
 		}
 		return a.collect(ctx, &o)
 	})
-	f := c.Flags()
+	o.define(c.Flags())
+	c.AddCommand(a.flowsReplayCommand())
+	return c
+}
+
+// define adds the flags to a set.
+func (o *flowsFlags) define(f *pflag.FlagSet) {
 	f.StringSliceVar(&o.cfg.Listen, "listen", []string{"127.0.0.1:2055", "127.0.0.1:4739", "127.0.0.1:6343"}, "UDP addresses to receive flows on, host:port")
 	f.StringSliceVar(&o.from, "from", nil, "addresses or prefixes that may send; default all")
 	f.StringSliceVar(&o.sampling, "sampling", nil, "ADDRESS=1000: use the sampling rate 1:1000, whatever these routers export; 1 for those that do not sample")
@@ -60,7 +67,6 @@ func (a *app) flowsCommand() *cobra.Command {
 	f.BoolVar(&o.detection.on, "detect", false, "detect attacks and report them to the cluster")
 	f.BoolVar(&o.detection.observe, "observe", false, "with --detect: log what would be mitigated, and announce nothing")
 	f.StringVar(&o.detection.file, "detect-config", "", "with --detect: YAML file with trusted sources and per-customer thresholds")
-	return c
 }
 
 // read checks the flags.

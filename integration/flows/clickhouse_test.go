@@ -22,6 +22,7 @@ import (
 	"github.com/tidegate/tidegate/integration/routers"
 	"github.com/tidegate/tidegate/internal/flow"
 	"github.com/tidegate/tidegate/internal/flow/clickhouse"
+	"github.com/tidegate/tidegate/internal/flow/decode"
 	"github.com/tidegate/tidegate/internal/flow/flowstest"
 )
 
@@ -118,6 +119,7 @@ func TestClickHouse(t *testing.T) {
 	store := clickhouse.New(clickhouse.Config{URL: e.url})
 	agree(t, store, simple, hour)
 	samplesAgree(t, store, simple, hour)
+	streamsAll(t, store, hour, len(all))
 	// The same with akvorado's sums of hours.
 	e.do(t, `CREATE TABLE flows_1h0m0s ENGINE = SummingMergeTree((Bytes, Packets)) ORDER BY (TimeReceived, ExporterName, EType, Proto, InIfName, OutIfName, SamplingRate) AS
 		SELECT toStartOfHour(f.TimeReceived) AS TimeReceived, ExporterName, EType, Proto, InIfName, OutIfName, SamplingRate, f.Bytes AS Bytes, f.Packets AS Packets FROM flows AS f`)
@@ -262,5 +264,22 @@ func TestClickHouseSpeed(t *testing.T) {
 		if len(got.Rows) < row.rows || used > limit {
 			t.Errorf("%s: %d rows and %s of CPU time, want %d and %s at most", row.name, len(got.Rows), used, row.rows, limit)
 		}
+	}
+}
+
+// streamsAll checks that a replay gets every flow, in the order of time.
+func streamsAll(t *testing.T, store *clickhouse.Store, hour time.Time, want int) {
+	t.Helper()
+	reader, err := store.NewReader(t.Context(), hour.Add(-24*time.Hour), hour.Add(24*time.Hour))
+	if err != nil {
+		t.Fatal(err)
+	}
+	var times []time.Time
+	err = reader.Stream(t.Context(), reader.From, reader.To, func(at time.Time, f *decode.Flow) bool {
+		times = append(times, at)
+		return f.Rate == rate && f.Exporter == netip.MustParseAddr("203.0.113.1")
+	})
+	if err != nil || len(times) != want || !slices.IsSortedFunc(times, time.Time.Compare) {
+		t.Errorf("%d flows, want %d in order: %v", len(times), want, err)
 	}
 }

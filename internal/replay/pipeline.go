@@ -11,12 +11,16 @@ import (
 
 	"github.com/tidegate/tidegate/api/offline"
 	"github.com/tidegate/tidegate/internal/detect"
+	"github.com/tidegate/tidegate/internal/flow/collector"
 	"github.com/tidegate/tidegate/internal/flow/decode"
 	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 // inventoryInterval is how often the detector asks for the inventory, as it does in a collector.
 const inventoryInterval = 15 * time.Second
+
+// duplicatesShare is the detector's memory divided by that of the duplicate filter, as in a collector.
+const duplicatesShare = 16
 
 // Config configures a Pipeline.
 type Config struct {
@@ -33,8 +37,13 @@ type Pipeline struct {
 	Detector *detect.Detector
 	Cluster  *offline.Cluster
 
+	// Flows counts those that were passed in or decoded, and Duplicates those of them that others account for.
+	Flows, Duplicates uint64
+
 	judged        func(*tidegatev1.Signal, *tidegatev1.Verdict)
+	duplicates    *collector.DuplicateFilter
 	received      time.Time // of the datagram that is being decoded
+	feed          uint16    // its protocol version
 	inventory     *tidegatev1.ListTargetsResponse
 	nextInventory time.Time
 }
@@ -46,15 +55,32 @@ func NewPipeline(cfg Config, start time.Time, log *slog.Logger) (*Pipeline, erro
 		return nil, err
 	}
 	p := &Pipeline{Detector: detect.New(cfg.Detect, log), Cluster: cluster, judged: cfg.Judged}
-	p.Decoder = decode.New(cfg.Decode, log, func(f *decode.Flow) { p.Detector.Add(p.received, f) })
+	p.duplicates = collector.NewDuplicateFilter(cfg.Detect.Memory / duplicatesShare)
+	p.Decoder = decode.New(cfg.Decode, log, func(f *decode.Flow) { p.Flow(p.received, f) })
 	return p, p.poll(context.Background(), start)
 }
 
 // Datagram takes a datagram of an exporter. After an error, the flows before the damage count.
 func (p *Pipeline) Datagram(from netip.Addr, at time.Time, datagram []byte) error {
+	if len(datagram) > 1 {
+		if p.duplicates.Repeats(from, at, datagram) {
+			return nil
+		}
+		p.feed = uint16(datagram[1])
+	}
 	p.received = at
 	_, err := p.Decoder.Decode(from, at, datagram)
 	return err
+}
+
+// Flow takes a flow that is decoded already.
+func (p *Pipeline) Flow(at time.Time, f *decode.Flow) {
+	p.Flows++
+	if p.duplicates.Unique(at, f, p.feed) {
+		p.Detector.Add(at, f)
+	} else {
+		p.Duplicates++
+	}
 }
 
 // Step does the work of one second: the leader's timers, the detector's tick, and the verdicts on its signals.

@@ -27,6 +27,7 @@ const (
 
 	legacySamplerRecord, flowRecord, samplerRecord                = 9, 11, 15
 	genericExtension, ipv4Extension, ipv6Extension, miscExtension = 1, 2, 3, 4
+	ipv4SenderExtension, ipv6SenderExtension                      = 12, 13
 
 	lzoCompressed, bzip2Compressed, lz4Compressed, zstdCompressed = 1, 2, 3, 4
 )
@@ -43,7 +44,8 @@ type record struct {
 	first, last     int64 // Unix milliseconds, by the exporter's clock
 	received        int64 // by nfcapd's clock
 	input, output   uint32
-	exporter        uint16 // nfcapd's number for an observation domain
+	exporter        uint16     // nfcapd's number for an observation domain
+	sender          netip.Addr // of the datagram; invalid if the file does not say
 	egress          bool
 	status          uint8  // forwardingStatus
 	scaled          bool   // nfcapd knew the sampling rate by then
@@ -101,7 +103,7 @@ func (d *decoder) decode(from io.Reader, each func(*record)) (samplers, error) {
 			err = rates.records(b, each)
 		}
 		if err != nil {
-			return nil, err
+			return rates, err
 		}
 	}
 	return rates, nil
@@ -208,6 +210,10 @@ func (r *record) decode(b []byte) bool {
 			r.Src, r.Dst = ipv4(v), ipv4(v[4:])
 		case kind == ipv6Extension && len(v) >= 32 && (!r.Dst.IsValid() || r.Dst.IsUnspecified()): // some templates have both families
 			r.Src, r.Dst = ipv6(v), ipv6(v[16:])
+		case kind == ipv4SenderExtension && len(v) >= 4:
+			r.sender = ipv4(v)
+		case kind == ipv6SenderExtension && len(v) >= 16:
+			r.sender = ipv6(v).Unmap()
 		case kind == miscExtension && len(v) >= 12:
 			r.input, r.output, r.egress = u32(v), u32(v[4:]), v[10] == 1
 		}

@@ -1,0 +1,265 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"net/url"
+	"os"
+	"runtime/debug"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"github.com/tidegate/tidegate/api"
+	"github.com/tidegate/tidegate/bgp/flowspec/spelling"
+	"github.com/tidegate/tidegate/internal/cli/client"
+	"github.com/tidegate/tidegate/internal/cli/output"
+	"github.com/tidegate/tidegate/internal/config/manifest"
+	"github.com/tidegate/tidegate/internal/flow/clickhouse"
+	"github.com/tidegate/tidegate/internal/format"
+	"github.com/tidegate/tidegate/internal/replay"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
+)
+
+const flowsReplayLong = `Runs past flows through detection and your policies, and lists each attack with its rules and their estimated effect.
+It announces nothing. It reads pcap or pcapng captures of flow datagrams, files of nfcapd and sfcapd, directories of
+these, or akvorado's ClickHouse. Damaged input is named, and the rest is used.
+
+The inventory and the policies come from --inventory, or else from the cluster. Without any policy the defaults apply.`
+
+// maxReplayedExporters bounds the decoder's memory, as in a collector.
+const maxReplayedExporters = 4096
+
+// replayFlags are those of `tidegate flows replay`.
+type replayFlags struct {
+	inventory    documentFlags
+	collector    flowsFlags // --sampling, --memory and --detect-config mean what they mean there
+	store        clickhouse.Config
+	passwordFile string
+	since, until string
+	baselines    string
+}
+
+func (a *app) flowsReplayCommand() *cobra.Command {
+	var o replayFlags
+	o.collector.define(pflag.NewFlagSet("", pflag.ContinueOnError)) // for its defaults
+	o.collector.detection.on = true
+	c := a.local("replay [FILE|DIR]...", "try detection on past flows, without announcing anything", flowsReplayLong, cobra.ArbitraryArgs,
+		func(ctx context.Context, p *output.Printer, paths []string) error {
+			return a.replayFlows(ctx, p, &o, paths)
+		})
+	f := c.Flags()
+	f.StringArrayVar(&o.inventory.files, "inventory", nil, "documents: a file, a directory, or -; repeat it for several (default: the cluster's)")
+	f.StringVar(&o.since, "since", "", "skip flows before this time, or this long ago, such as 24h")
+	f.StringVar(&o.until, "until", "", "stop at this time, or this long ago")
+	f.StringVar(&o.store.URL, "clickhouse", "", "URL of akvorado's ClickHouse, such as http://127.0.0.1:8123; needs --since")
+	f.StringVar(&o.store.User, "clickhouse-user", "", "its user")
+	f.StringVar(&o.passwordFile, "clickhouse-password-file", "", "file with that user's password")
+	f.StringVar(&o.store.Database, "clickhouse-database", "default", "its database")
+	f.StringVar(&o.store.Table, "clickhouse-table", "flows", "its table")
+	f.StringSliceVar(&o.collector.sampling, "sampling", nil, "ADDRESS=1000: the sampling rate of routers that do not export theirs")
+	f.StringVar(&o.collector.detection.file, "detect-config", "", "YAML file with trusted sources and per-customer thresholds")
+	f.Int64Var(&o.collector.memory, "memory", o.collector.memory, "memory limit in MiB")
+	f.StringVar(&o.baselines, "save-baselines", "", "write the baselines to this new file; a collector loads the file baselines in its --data")
+	return c
+}
+
+// options checks the flags.
+func (o *replayFlags) options(a *app, paths []string) (options replay.Options, err error) {
+	switch {
+	case (len(paths) > 0) == (o.store.URL != ""):
+		return options, errors.New("name either files and directories, or --clickhouse")
+	case o.store.URL != "" && o.since == "":
+		return options, errors.New("--clickhouse needs --since, such as --since 24h")
+	}
+	c := &o.collector
+	if err := c.read(); err != nil {
+		return options, err
+	}
+	// Nothing is announced anyway, and observe mode would hide the rules.
+	c.detection.settings.ObserveAll()
+	c.detection.settings.Observe = false
+	options.Detect.Settings = c.detection.settings
+	options.Detect.Memory = c.cfg.Memory / 2
+	options.Decode.Sampling = c.cfg.Sampling
+	options.Decode.Exporters = maxReplayedExporters
+	options.Since, err = a.pastTime("--since", o.since)
+	if err != nil {
+		return options, err
+	}
+	options.Until, err = a.pastTime("--until", o.until)
+	if err != nil {
+		return options, err
+	}
+	if !options.Until.IsZero() && !options.Since.Before(options.Until) {
+		return options, errors.New("--since is not before --until")
+	}
+	return options, checkNewFile(o.baselines)
+}
+
+// pastTime reads a time, or a duration before now.
+func (a *app) pastTime(flag, text string) (time.Time, error) {
+	if text == "" {
+		return time.Time{}, nil
+	}
+	at, err := spelling.Time(text, cmp.Or(a.location, time.UTC))
+	if err == nil {
+		return at, nil
+	}
+	ago, err := spelling.Duration(text)
+	if err != nil {
+		return time.Time{}, fmt.Errorf("%s %q is neither a time such as 2026-03-04T12:00:00Z nor a duration such as 24h", flag, text)
+	}
+	return a.now().Add(-ago), nil
+}
+
+// checkNewFile finds out before a long replay that its baselines could not be saved, or would replace others.
+func checkNewFile(path string) error {
+	if path == "" {
+		return nil
+	}
+	file, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
+	if errors.Is(err, fs.ErrExist) {
+		return fmt.Errorf("--save-baselines %q exists; remove it, or name a new file", path)
+	}
+	if err != nil {
+		return fmt.Errorf("--save-baselines: %w", err)
+	}
+	return errors.Join(file.Close(), os.Remove(path))
+}
+
+// replayDocuments returns the inventory and the policies, checked.
+func (a *app) replayDocuments(ctx context.Context, o *replayFlags, note replay.Note) (documents []*pb.Document, err error) {
+	switch {
+	case len(o.inventory.files) > 0:
+		documents, err = o.inventory.load(a)
+	case len(a.servers) == 0:
+		err = &client.UsageError{Text: "the customers are missing; name their files with --inventory, or a cluster with --server"}
+	default:
+		err = a.connect(ctx, func(ctx context.Context, c *client.Client) (err error) {
+			documents, err = a.documents(ctx, c)
+			return err
+		})
+	}
+	if err != nil {
+		return nil, err
+	}
+	if !slices.ContainsFunc(documents, func(d *pb.Document) bool { return d.GetCustomer() != nil }) {
+		return nil, &client.UsageError{Text: "the inventory has no customers, so there is nothing to watch"}
+	}
+	if !slices.ContainsFunc(documents, func(d *pb.Document) bool { return d.GetPolicy() != nil }) {
+		note("the inventory has no policies, so those of `tidegate policy defaults` were used")
+		defaults, err := manifest.Parse("defaults", []byte(defaultPolicies))
+		if err != nil {
+			return nil, err
+		}
+		documents = append(documents, manifest.Protos(defaults)...)
+	}
+	_, violations, refusal := api.NewRehearsal(documents)
+	if len(violations) > 0 {
+		return nil, client.LocateAll(violations, o.inventory.loaded)
+	}
+	if refusal != "" {
+		return nil, &client.UsageError{Text: "cannot use the inventory: " + refusal}
+	}
+	return documents, nil
+}
+
+func (a *app) replaySources(ctx context.Context, o *replayFlags, paths []string, options replay.Options, note replay.Note) ([]replay.Source, error) {
+	if len(paths) > 0 {
+		defer a.progress("surveying the files")()
+		sources, err := replay.Files(ctx, paths, note)
+		if err != nil && ctx.Err() == nil {
+			return nil, &client.UsageError{Text: err.Error()}
+		}
+		return sources, err
+	}
+	address, err := url.Parse(o.store.URL)
+	if err != nil || address.User != nil || address.Host == "" {
+		// The URL is not repeated: it may hold a password.
+		return nil, &client.UsageError{Text: "--clickhouse is not an address such as http://127.0.0.1:8123, without a user"}
+	}
+	if o.passwordFile != "" {
+		password, err := os.ReadFile(o.passwordFile)
+		if err != nil {
+			return nil, &client.UsageError{Text: "--clickhouse-password-file: " + err.Error()}
+		}
+		o.store.Password = strings.TrimRight(strings.TrimPrefix(string(password), "\ufeff"), "\r\n")
+	}
+	source, err := replay.ClickHouse(ctx, o.store, options.Since, cmp.Or(options.Until, a.now()))
+	return []replay.Source{source}, err
+}
+
+func (a *app) replayFlows(ctx context.Context, p *output.Printer, o *replayFlags, paths []string) error {
+	options, err := o.options(a, paths)
+	if err != nil {
+		return &client.UsageError{Text: err.Error()}
+	}
+	result := &replay.Result{Notes: []string{}}
+	defer func() {
+		for _, note := range result.Notes {
+			a.notice(note)
+		}
+	}()
+	options.Documents, err = a.replayDocuments(ctx, o, result.Note)
+	if err != nil {
+		return err
+	}
+	sources, err := a.replaySources(ctx, o, paths, options, result.Note)
+	if err != nil {
+		return err
+	}
+	defer debug.SetMemoryLimit(debug.SetMemoryLimit(o.collector.memory << 20))
+	progress := a.newReplayProgress()
+	options.Progress = progress.show
+	err = replay.Run(ctx, options, sources, result)
+	progress.clear()
+	if result.Flows == 0 {
+		return err
+	}
+	if err == nil && o.baselines != "" {
+		err = result.Detector.Save(o.baselines)
+	}
+	return errors.Join(err, p.Replay(result))
+}
+
+// replayProgress shows how far a replay is: on a terminal in one line, and elsewhere in a new line now and then.
+type replayProgress struct {
+	app      *app
+	terminal bool
+	next     time.Time
+}
+
+func (a *app) newReplayProgress() *replayProgress {
+	_, width := a.terminal(a.stderr)
+	return &replayProgress{app: a, terminal: width > 0}
+}
+
+func (p *replayProgress) show(result *replay.Result, done float64) {
+	const onTerminal, inLog = 250 * time.Millisecond, 10 * time.Second
+	now := time.Now()
+	if now.Before(p.next) {
+		return
+	}
+	text := fmt.Sprintf("replaying: %s, at %s, %s, %s", format.Percent(done), result.To.Format(time.RFC3339),
+		format.Plural(int(result.Flows), "flow"), format.Plural(len(result.Attacks), "attack"))
+	if p.terminal {
+		p.next = now.Add(onTerminal)
+		fmt.Fprint(p.app.stderr, clearLine, text)
+	} else {
+		p.next = now.Add(inLog)
+		fmt.Fprintln(p.app.stderr, text)
+	}
+}
+
+func (p *replayProgress) clear() {
+	if p.terminal {
+		fmt.Fprint(p.app.stderr, clearLine)
+	}
+}

@@ -1,0 +1,82 @@
+package output
+
+import (
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/tidegate/tidegate/internal/format"
+	"github.com/tidegate/tidegate/internal/replay"
+)
+
+// shownReplayRules is how many rules of a replayed attack are printed without -o wide.
+const shownReplayRules = 8
+
+// Replay prints the attacks of a replay: a table, and then the rules of each.
+func (p *Printer) Replay(r *replay.Result) error {
+	if done, err := p.Value(r); done {
+		return err
+	}
+	t := &table{
+		head:  []string{"#", "START", "LASTED", "CUSTOMER", "TARGET", "VECTOR", "PEAK", "VERDICT", "RULES"},
+		empty: "No attacks were detected.", elastic: []string{"CUSTOMER", "TARGET"},
+	}
+	for i, a := range r.Attacks {
+		target := strings.Join(a.Targets, ", ")
+		if len(a.Targets) > 1 && !p.Wide {
+			target = fmt.Sprintf("%s +%d", a.Targets[0], len(a.Targets)-1)
+		}
+		verdict := a.Verdict
+		if a.Doubtful {
+			verdict = "doubtful"
+		}
+		t.add(plainCells(fmt.Sprint(i+1), p.dateTime(a.Start), Short(a.End.Sub(a.Start)), a.Customer, target, a.Vector,
+			format.Rate(a.PeakBits), verdict, fmt.Sprint(len(a.Rules)))...)
+	}
+	p.table(t)
+	for i, a := range r.Attacks {
+		p.Sentence("\n%d. %s", i+1, a.Explanation)
+		if len(a.Rules) == 0 {
+			p.Sentence("   No rule: %s", a.Text)
+		}
+		p.replayedRules("", a.Rules)
+		p.replayedRules("suggested: ", a.Suggested)
+		if text := estimateText(a.Estimate); text != "" {
+			p.Sentence("   Estimate: %s.", text)
+		}
+	}
+	p.Sentence("\nReplayed %s from %s to %s. Nothing was announced.", format.Plural(int(r.Flows), "flow"), p.dateTime(r.From), p.dateTime(r.To))
+	return nil
+}
+
+func (p *Printer) dateTime(t time.Time) string {
+	if p.Location != nil {
+		t = t.In(p.Location)
+	}
+	return t.Format(time.DateTime)
+}
+
+func (p *Printer) replayedRules(label string, rules []string) {
+	for i, rule := range rules {
+		if i == shownReplayRules && !p.Wide {
+			p.Sentence("   and %d more: see -o wide", len(rules)-i)
+			return
+		}
+		p.Sentence("   %s%s", label, rule)
+	}
+}
+
+func estimateText(e replay.Estimate) string {
+	var parts []string
+	if e.AttackMatched != nil {
+		parts = append(parts, "matches "+format.Percent(*e.AttackMatched)+" of the attack")
+	}
+	if e.LegitimateMatched != nil {
+		parts = append(parts, "takes "+format.Percent(*e.LegitimateMatched)+" of the worst-hit known service")
+	}
+	if e.DeliveredWith != nil && e.DeliveredWithout != nil {
+		parts = append(parts, fmt.Sprintf("%s of the usual traffic arrives, instead of %s",
+			format.Percent(*e.DeliveredWith), format.Percent(*e.DeliveredWithout)))
+	}
+	return strings.Join(parts, "; ")
+}

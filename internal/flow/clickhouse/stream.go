@@ -1,0 +1,156 @@
+package clickhouse
+
+import (
+	"bufio"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"net/netip"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/internal/flow"
+	"github.com/tidegate/tidegate/internal/flow/decode"
+	"github.com/tidegate/tidegate/internal/flow/unknown"
+)
+
+// Reader reads all flows of a table, period by period.
+type Reader struct {
+	From, To time.Time // the part of the requested period that has flows
+
+	store *Store
+	table table
+}
+
+// NewReader checks the table, and finds its flows between two times.
+func (s *Store) NewReader(ctx context.Context, from, to time.Time) (*Reader, error) {
+	t, _, err := s.tables(ctx)
+	if err != nil {
+		return nil, err
+	}
+	for _, name := range []string{"SrcAddr", "DstAddr", "Proto", "SrcPort", "DstPort", "ExporterAddress"} {
+		if !t.has[name] {
+			return nil, fmt.Errorf("cannot read flows: table %s has no column %s; enable it in akvorado's schema", t.name, name)
+		}
+	}
+	r := &Reader{store: s, table: t}
+	r.From, r.To, err = s.period(ctx, t, from, to)
+	if err == nil && r.To.IsZero() {
+		err = fmt.Errorf("%w: table %s is empty from %s to %s", flow.ErrNoFlows, t.name, from.Format(time.RFC3339), to.Format(time.RFC3339))
+	}
+	return r, err
+}
+
+func (r *Reader) query(from, to time.Time) string {
+	t := r.table
+	port := fmt.Sprintf("multiIf(Proto = 1, 256 * %s + %s, Proto = 58, 256 * %s + %s, DstPort)",
+		t.or("ICMPv4Type", "0"), t.or("ICMPv4Code", "DstPort"), t.or("ICMPv6Type", "0"), t.or("ICMPv6Code", "DstPort"))
+	columns := []string{
+		"ExporterAddress", "SrcAddr", "DstAddr", "toUnixTimestamp(TimeReceived)", "Proto", t.or("TCPFlags", "0"), "SrcPort", port,
+		"Packets", "Bytes", "SamplingRate", t.or("IPFragmentOffset", "0"), t.or("ForwardingStatus", "0"),
+		"CRC32(" + t.or("InIfName", "''") + ")", t.or(direction, "''") + " = 'egress'",
+	}
+	return fmt.Sprintf("SELECT %s FROM %s WHERE %s ORDER BY TimeReceived FORMAT TabSeparated", strings.Join(columns, ", "), t.name, during(from, to))
+}
+
+// Stream passes on the flows of a period in the order of receipt, until each returns false. The flow is reused.
+// ClickHouse sorts the period in memory, so keep it short. Interfaces are numbered by a hash of their names.
+func (r *Reader) Stream(ctx context.Context, from, to time.Time, each func(time.Time, *decode.Flow) bool) error {
+	s := r.store
+	request, err := http.NewRequestWithContext(ctx, http.MethodPost, s.cfg.URL, strings.NewReader(r.query(from, to)))
+	if err != nil {
+		return err
+	}
+	if s.cfg.User != "" || s.cfg.Password != "" {
+		request.SetBasicAuth(cmp.Or(s.cfg.User, "default"), s.cfg.Password)
+	}
+	response, err := s.client.Do(request)
+	if err != nil {
+		return err
+	}
+	defer response.Body.Close() //nolint:errcheck // only read
+	body := &tail{from: response.Body}
+	if response.StatusCode != http.StatusOK {
+		return s.refusal(body.rest(), response.Status)
+	}
+	err = r.readLines(body, each)
+	if err == nil {
+		return nil
+	}
+	if text := body.rest(); exception.MatchString(text) { // it failed after it had begun to answer
+		return s.refusal(text, response.Status)
+	}
+	return err
+}
+
+func (r *Reader) readLines(body io.Reader, each func(time.Time, *decode.Flow) bool) error {
+	lines := bufio.NewReader(body)
+	var f decode.Flow
+	for {
+		line, err := lines.ReadSlice('\n')
+		if errors.Is(err, io.EOF) && len(line) == 0 {
+			return nil
+		}
+		if err != nil {
+			return fmt.Errorf("the answer was cut off: %w", err)
+		}
+		at, err := r.parse(string(line[:len(line)-1]), &f)
+		if err != nil {
+			return err
+		}
+		if !each(at, &f) {
+			return nil
+		}
+	}
+}
+
+// parse reads the columns of query.
+func (r *Reader) parse(line string, f *decode.Flow) (time.Time, error) {
+	const tcp = 6
+	var failed error
+	next := func() (cell string) {
+		cell, line, _ = strings.Cut(line, "\t")
+		return cell
+	}
+	address := func() netip.Addr {
+		text := strings.TrimPrefix(next(), "::ffff:")
+		a, err := netip.ParseAddr(text)
+		failed = cmp.Or(failed, err)
+		return a
+	}
+	number := func() uint64 {
+		n, err := strconv.ParseUint(next(), 10, 64)
+		failed = cmp.Or(failed, err)
+		return n
+	}
+	*f = decode.Flow{Exporter: address(), Source: address(), Destination: address()}
+	at := time.Unix(int64(number()), 0)
+	f.Protocol = uint8(number())
+	f.TCPFlags = uint8(number())
+	f.SourcePort = uint16(number())
+	f.DestinationPort = uint16(number())
+	f.Packets = number()
+	f.Bytes = number()
+	f.Rate = number()
+	if number() > 0 { // the offset does not tell a first fragment from a whole packet
+		f.Fragment = flowspec.IsFragment
+		f.FragmentKnown = true
+	}
+	status := flow.StatusOf(uint8(number()))
+	f.Dropped = status == flow.Dropped
+	f.Forwarded = status == flow.Forwarded
+	f.Input = uint32(number())
+	f.Egress = number() == 1
+	if f.Protocol == tcp && !r.table.has["TCPFlags"] {
+		f.Unknown |= unknown.TCPFlags
+	}
+	if failed != nil || line != "" {
+		return at, errAnswer
+	}
+	return at, nil
+}

@@ -1,0 +1,151 @@
+package nfdump
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"io"
+	"math"
+	"net/netip"
+	"time"
+
+	"github.com/tidegate/tidegate/internal/flow"
+	"github.com/tidegate/tidegate/internal/flow/decode"
+	"github.com/tidegate/tidegate/internal/flow/unknown"
+)
+
+// IsFile reports whether a file that begins with these bytes is one of nfdump.
+func IsFile(head []byte) bool { return len(head) >= 2 && u16(head) == magic }
+
+// File is one file of nfcapd or sfcapd, read from its first flow to its last.
+type File struct {
+	Start time.Time // of its earliest flow
+	Flows int       // that can be read
+
+	path      string
+	byFlowEnd bool // the times of receipt are missing, or are those of an import
+	rates     samplers
+	exporters map[uint16]*exporterSurvey
+}
+
+// exporterSurvey is what all flows of an exporter show.
+type exporterSurvey struct {
+	divisor  uint64 // of the packet counts that nfcapd has scaled; it stands in for a rate that a truncated file has lost
+	hasFlags bool
+}
+
+// Open surveys a file. If it is damaged, the error says so, and the File has the flows before the damage.
+func Open(ctx context.Context, path string) (*File, error) {
+	// A live file has about as many distinct flow ends as it lasts in seconds, plus the exporters' timeouts.
+	const importFactor, timeouts, maxEnds = 4, 120, 100_000
+	f := &File{path: path, exporters: map[uint16]*exporterSurvey{}}
+	var firstReceived, firstEnd int64 = math.MaxInt64, math.MaxInt64
+	var lastReceived int64
+	ends := map[int64]bool{}
+	var err error
+	f.rates, err = f.decode(ctx, func(r *record) {
+		f.Flows++
+		firstReceived = min(firstReceived, r.received)
+		lastReceived = max(lastReceived, r.received)
+		firstEnd = min(firstEnd, r.last)
+		if len(ends) < maxEnds {
+			ends[r.last/1000] = true
+		}
+		e := f.exporter(r.exporter)
+		e.hasFlags = e.hasFlags || r.TCPFlags != 0
+		if r.scaled {
+			e.divisor = gcd(e.divisor, r.packets)
+		}
+	})
+	imported := int64(len(ends)) > importFactor*(lastReceived-firstReceived)/1000+timeouts
+	f.byFlowEnd = lastReceived == 0 || imported
+	f.Start = time.UnixMilli(firstReceived)
+	if f.byFlowEnd {
+		f.Start = time.UnixMilli(firstEnd)
+	}
+	return f, err
+}
+
+func (f *File) exporter(id uint16) *exporterSurvey {
+	if f.exporters[id] == nil {
+		f.exporters[id] = &exporterSurvey{}
+	}
+	return f.exporters[id]
+}
+
+func gcd(a, b uint64) uint64 {
+	if b == 0 {
+		return a
+	}
+	return gcd(b, a%b)
+}
+
+// decode passes on the records, if need be of a copy in the layout of version 1.7.
+func (f *File) decode(ctx context.Context, each func(*record)) (samplers, error) {
+	d := newDecoder()
+	rates, err := d.file(ctx, f.path, each)
+	if errors.Is(err, errOldLayout) {
+		converted, remove, convertErr := New(Config{}).convert(ctx, f.path)
+		if convertErr != nil {
+			return nil, convertErr
+		}
+		defer remove()
+		rates, err = d.file(ctx, converted, each)
+	}
+	if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
+		err = errors.New("it is truncated")
+	}
+	return rates, err
+}
+
+// Stream passes on the flows that Open has counted, each with its time, until each returns false. The flow is reused.
+func (f *File) Stream(ctx context.Context, each func(time.Time, *decode.Flow) bool) error {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	var out decode.Flow
+	left := f.Flows
+	_, err := f.decode(ctx, func(r *record) {
+		if left == 0 {
+			return
+		}
+		left--
+		at := r.received
+		if f.byFlowEnd {
+			at = r.last
+		}
+		out = f.flow(r)
+		if !each(time.UnixMilli(at), &out) {
+			left = 0
+			cancel()
+		}
+	})
+	if left == 0 {
+		return nil // Open has reported any damage behind them
+	}
+	return err
+}
+
+func (f *File) flow(r *record) decode.Flow {
+	const tcp, icmpTypeShift = 6, 8
+	e := f.exporter(r.exporter)
+	status := flow.StatusOf(r.status)
+	out := decode.Flow{
+		Exporter: cmp.Or(r.sender, netip.IPv4Unspecified()), Domain: uint32(r.exporter), Source: r.Src, Destination: r.Dst,
+		Protocol: r.Protocol, TCPFlags: uint8(r.TCPFlags), SourcePort: r.SrcPort,
+		DestinationPort: r.DstPort | uint16(r.ICMPType)<<icmpTypeShift | uint16(r.ICMPCode),
+		Input:           r.input, Output: r.output, Egress: r.egress, Packets: r.packets, Bytes: r.bytes, Rate: f.rates[r.exporter],
+		Duration: time.Duration(max(0, r.last-r.first)) * time.Millisecond,
+		Dropped:  status == flow.Dropped, Forwarded: status == flow.Forwarded,
+	}
+	if r.scaled {
+		if out.Rate == 0 || r.packets%out.Rate != 0 {
+			out.Rate = max(e.divisor, 1)
+		}
+		out.Packets /= out.Rate
+		out.Bytes /= out.Rate
+	}
+	if r.Protocol == tcp && !e.hasFlags {
+		out.Unknown |= unknown.TCPFlags
+	}
+	return out
+}

@@ -1,0 +1,57 @@
+package replay
+
+import (
+	"context"
+	"time"
+
+	"github.com/tidegate/tidegate/internal/flow/clickhouse"
+	"github.com/tidegate/tidegate/internal/flow/decode"
+)
+
+const (
+	// queryPeriod is the flows of one query. ClickHouse sorts them in memory.
+	queryPeriod = time.Minute
+	// queryTimeout ends a query that hangs. It includes the replay of its flows.
+	queryTimeout = 5 * time.Minute
+	// maxFailures is how many queries in a row may fail before the store counts as gone.
+	maxFailures = 5
+)
+
+// ClickHouse returns the flows of akvorado between two times. A minute that cannot be read is noted and skipped.
+func ClickHouse(ctx context.Context, cfg clickhouse.Config, since, until time.Time) (Source, error) {
+	first, cancel := context.WithTimeout(ctx, queryTimeout)
+	defer cancel()
+	reader, err := clickhouse.New(cfg).NewReader(first, since, until)
+	if err != nil {
+		return Source{}, err
+	}
+	read := func(ctx context.Context, note Note, each func(*Event) bool) {
+		var event Event
+		wanted := true
+		pass := func(at time.Time, f *decode.Flow) bool {
+			event = Event{At: at, Flow: *f, Done: float64(at.Sub(reader.From)) / float64(reader.To.Sub(reader.From))}
+			wanted = each(&event)
+			return wanted
+		}
+		failures := 0
+		for from := reader.From; wanted && from.Before(reader.To); from = from.Add(queryPeriod) {
+			query, cancel := context.WithTimeout(ctx, queryTimeout)
+			err := reader.Stream(query, from, from.Add(min(queryPeriod, reader.To.Sub(from))), pass)
+			cancel()
+			switch {
+			case ctx.Err() != nil:
+				return
+			case err == nil:
+				failures = 0
+				continue
+			}
+			note("flows of the minute from %s are missing: %v", from.Format(time.RFC3339), err)
+			failures++
+			if failures == maxFailures {
+				note("%d queries in a row have failed, so all later flows are missing", failures)
+				return
+			}
+		}
+	}
+	return Source{Name: "ClickHouse", Start: reader.From, Size: 1, Read: read}, nil
+}

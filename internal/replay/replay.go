@@ -1,0 +1,226 @@
+package replay
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net/netip"
+	"time"
+
+	"github.com/tidegate/tidegate/internal/detect"
+	"github.com/tidegate/tidegate/internal/flow/decode"
+	"github.com/tidegate/tidegate/internal/format"
+)
+
+const (
+	// longestPause is how much of a gap in the flows is played second by second. The rest is skipped.
+	longestPause = 10 * time.Minute
+	// maxLateness is how far behind the clock a record may be and still count, as if it arrived now.
+	maxLateness = 5 * time.Minute
+	// maxNotes bounds the notes of a result.
+	maxNotes = 1000
+)
+
+// ErrNoFlows says that the input has no flow in the period.
+var ErrNoFlows = errors.New("the input has no flows to replay")
+
+// Options says what to replay.
+type Options struct {
+	Config
+	Since, Until time.Time // zero: no bound
+	// Progress is called for every simulated second. It may be nil.
+	Progress func(result *Result, done float64)
+}
+
+// Result is what a replay found.
+type Result struct {
+	From       time.Time `json:"from"`
+	To         time.Time `json:"to"`
+	Flows      uint64    `json:"flows"`
+	Duplicates uint64    `json:"duplicates"` // flows that others account for
+	Attacks    []*Attack `json:"attacks"`
+	Notes      []string  `json:"notes"` // what was left out, and what detection could not see
+
+	// Detector has the baselines at the end.
+	Detector *detect.Detector `json:"-"`
+}
+
+// Note adds to the notes.
+func (r *Result) Note(format string, args ...any) {
+	switch {
+	case len(r.Notes) < maxNotes:
+		r.Notes = append(r.Notes, fmt.Sprintf(format, args...))
+	case len(r.Notes) == maxNotes:
+		r.Notes = append(r.Notes, "further notes were left out")
+	}
+}
+
+// player feeds a pipeline, and keeps its clock.
+type player struct {
+	Options
+	result   *Result
+	input    *merger
+	pipeline *Pipeline
+	list     attackList
+	nextTick time.Time
+
+	late, bad int
+	firstBad  error
+}
+
+// Run replays the sources into the result. When ctx ends, the result has what was found until then.
+func Run(ctx context.Context, options Options, sources []Source, result *Result) error {
+	p := &player{Options: options, result: result, input: newMerger(sources)}
+	defer p.input.close()
+	err := p.play(ctx)
+	if p.pipeline == nil {
+		return cmp.Or(err, ErrNoFlows)
+	}
+	if err == nil {
+		err = p.tick(ctx)
+	}
+	p.noteGaps()
+	if err == nil && result.Flows == 0 {
+		return ErrNoFlows
+	}
+	return err
+}
+
+func (p *player) play(ctx context.Context) error {
+	for {
+		e := p.input.next(ctx, p.result.Note)
+		switch {
+		case e == nil:
+			return ctx.Err()
+		case e.At.Before(p.Since):
+			continue
+		case !p.Until.IsZero() && !e.At.Before(p.Until):
+			return nil
+		}
+		if err := p.advance(ctx, e.At); err != nil {
+			return err
+		}
+		p.take(e)
+	}
+}
+
+// advance plays the seconds up to a time.
+func (p *player) advance(ctx context.Context, to time.Time) error {
+	if p.pipeline == nil {
+		return p.begin(to.UTC())
+	}
+	if pause := to.Sub(p.result.To); pause > longestPause {
+		p.result.Note("there are no flows for %s after %s", pause.Round(time.Second), p.result.To.Format(time.RFC3339))
+	}
+	for !to.Before(p.nextTick) {
+		if p.nextTick.Sub(p.result.To) > longestPause {
+			p.nextTick = to.UTC().Truncate(time.Second)
+		}
+		if err := p.tick(ctx); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (p *player) begin(start time.Time) error {
+	cfg := p.Config
+	cfg.Judged = p.list.judged
+	pipeline, err := NewPipeline(cfg, start, slog.New(slog.DiscardHandler))
+	if err != nil {
+		return err
+	}
+	p.pipeline = pipeline
+	p.list = attackList{cluster: pipeline.Cluster, attacks: []*Attack{}, running: map[string]*Attack{}}
+	p.nextTick = start.Truncate(time.Second).Add(time.Second)
+	p.result.From = start
+	p.result.To = start
+	p.result.Detector = pipeline.Detector
+	return nil
+}
+
+func (p *player) tick(ctx context.Context) error {
+	if err := errors.Join(ctx.Err(), p.pipeline.Step(ctx, p.nextTick)); err != nil {
+		return err
+	}
+	p.nextTick = p.nextTick.Add(time.Second)
+	p.result.Flows = p.pipeline.Flows
+	p.result.Duplicates = p.pipeline.Duplicates
+	p.result.Attacks = p.list.attacks
+	if p.Progress != nil {
+		p.Progress(p.result, p.input.done())
+	}
+	return nil
+}
+
+func (p *player) take(e *Event) {
+	if e.At.After(p.result.To) {
+		p.result.To = e.At.UTC()
+	}
+	now := p.result.To
+	switch {
+	case now.Sub(e.At) > maxLateness:
+		p.late++
+	case e.Datagram == nil:
+		p.setRate(&e.Flow)
+		p.pipeline.Flow(now, &e.Flow)
+	default:
+		err := p.pipeline.Datagram(e.From, now, e.Datagram)
+		if err == nil {
+			return
+		}
+		p.bad++
+		if p.firstBad == nil {
+			p.firstBad = fmt.Errorf("from %s at %s: %w", e.From, now.Format(time.RFC3339), err)
+		}
+	}
+}
+
+// setRate gives a stored flow without a sampling rate the configured one.
+func (p *player) setRate(f *decode.Flow) {
+	if f.Rate != 0 {
+		return
+	}
+	var longest netip.Prefix
+	for prefix, rate := range p.Decode.Sampling {
+		if prefix.Contains(f.Exporter) && prefix.Bits() > longest.Bits() {
+			longest = prefix
+			f.Rate = rate
+		}
+	}
+}
+
+// noteGaps says what detection could not see, so that an empty list is not taken for a quiet network.
+func (p *player) noteGaps() {
+	note := p.result.Note
+	if p.bad > 0 {
+		note("%s could not be decoded, or only in part; the first %v", format.Plural(p.bad, "datagram"), p.firstBad)
+	}
+	if sets := p.pipeline.Decoder.Counts.WithoutTemplate; sets > 0 {
+		note("%d sets of flows were left out, because their template did not come in time", sets)
+	}
+	if p.late > 0 {
+		note("%d records were left out, because they come after flows that are more than %s newer", p.late, maxLateness)
+	}
+	if p.list.overflow {
+		note("only the first %d attacks are listed; replay a shorter period", maxAttacks)
+	}
+	status := p.pipeline.Detector.Status()
+	for _, e := range status.Exporters {
+		if e.Ignored > 0 {
+			note("%d flows of exporter %s were ignored (%s): %s", e.Ignored, e.Address, e.IgnoredReason, e.Advice)
+		}
+	}
+	states := map[detect.CustomerState]int{}
+	for _, customer := range status.Customers {
+		states[customer.State]++
+	}
+	if n := states[detect.Unseen]; n > 0 {
+		note("%d of %d customers had no flows at the end", n, len(status.Customers))
+	}
+	if n := states[detect.Learning]; n > 0 {
+		note("%d of %d customers were still being learned at the end; replay a longer period", n, len(status.Customers))
+	}
+}

@@ -1,0 +1,309 @@
+package replay_test
+
+import (
+	"bytes"
+	"compress/gzip"
+	"context"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"log/slog"
+	"math"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"runtime"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/integration/defence/export"
+	"github.com/tidegate/tidegate/integration/defence/traffic"
+	"github.com/tidegate/tidegate/internal/config/manifest"
+	"github.com/tidegate/tidegate/internal/detect"
+	"github.com/tidegate/tidegate/internal/flow/decode"
+	"github.com/tidegate/tidegate/internal/replay"
+)
+
+var (
+	noon   = time.Date(2026, 3, 4, 12, 0, 0, 0, time.UTC)
+	router = netip.MustParseAddr("192.0.2.1")
+	victim = netip.MustParseAddr("10.0.7.7")
+)
+
+const floodStart, floodEnd, lastSecond = 120, 140, 300
+
+func options(t testing.TB, customers int) replay.Options {
+	t.Helper()
+	text, err := os.ReadFile("../../cmd/tidegate/defaults/policies.yaml")
+	if err != nil {
+		t.Fatal(err)
+	}
+	text = append(text, `
+---
+{kind: Router, name: edge, address: 192.0.2.1, asn: 64500, group: edge, families: [ipv4], validation: ibgp-9117, profile: bird, max_prefix: 3000}
+`...)
+	for i := range customers {
+		text = fmt.Appendf(text, "---\n{kind: Customer, id: c%d, official: [10.%d.%d.0/24], capacity: 1Gbps}\n", i, i/256, i%256)
+	}
+	documents, err := manifest.Parse("inventory.yaml", text)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return replay.Options{Config: replay.Config{Documents: manifest.Protos(documents), Detect: detect.Config{Memory: 320 << 20}}}
+}
+
+type packet struct {
+	at   time.Time
+	data []byte
+}
+
+func anybody(random *traffic.Random) netip.Addr {
+	return netip.AddrFrom4([4]byte{byte(20 + random.Below(60)), byte(random.Below(256)), byte(random.Below(256)), 1})
+}
+
+// exported returns five minutes of web traffic with an NTP reflection of 1.9 Gbps in them, as sFlow in raw IP packets.
+func exported(t testing.TB) (packets []packet) {
+	t.Helper()
+	encoder, err := export.New("sflow", router, 10_000)
+	if err != nil {
+		t.Fatal(err)
+	}
+	random := traffic.Seeded(1)
+	for second := range lastSecond {
+		var samples []traffic.Packet
+		for range 5 {
+			samples = append(samples, traffic.Packet{
+				Source: anybody(&random), Destination: victim, Protocol: traffic.TCP, Flags: traffic.ACK,
+				SourcePort: uint16(30000 + random.Below(9000)), DestinationPort: 443, Length: 200,
+			})
+		}
+		for len(samples) < 55 && floodStart <= second && second < floodEnd {
+			samples = append(samples, traffic.Packet{
+				Source: anybody(&random), Destination: victim, Protocol: traffic.UDP,
+				SourcePort: 123, DestinationPort: uint16(1024 + random.Below(60000)), Length: 468,
+			})
+		}
+		at := noon.Add(time.Duration(second) * time.Second)
+		encoder.Encode(at, samples, func(datagram []byte) { packets = append(packets, packet{at, inUDP(datagram)}) })
+	}
+	return packets
+}
+
+func inUDP(payload []byte) []byte {
+	b := binary.BigEndian.AppendUint16([]byte{0x45, 0}, uint16(28+len(payload)))
+	b = append(b, 0, 0, 0, 0, 64, 17, 0, 0, 192, 0, 2, 1, 192, 0, 2, 2, 0x18, 0xc7, 0x18, 0xc7)
+	b = binary.BigEndian.AppendUint16(b, uint16(8+len(payload)))
+	return append(append(b, 0, 0), payload...)
+}
+
+func pcap(packets []packet) (b []byte) {
+	const magic, version, rawIP = 0xa1b2c3d4, 4<<16 | 2, 101
+	put := func(values ...uint32) {
+		for _, v := range values {
+			b = binary.LittleEndian.AppendUint32(b, v)
+		}
+	}
+	put(magic, version, 0, 0, 65535, rawIP)
+	for _, p := range packets {
+		put(uint32(p.at.Unix()), 0, uint32(len(p.data)), uint32(len(p.data)))
+		b = append(b, p.data...)
+	}
+	return b
+}
+
+func replayFiles(t testing.TB, o replay.Options, files ...[]byte) (*replay.Result, error) {
+	t.Helper()
+	dir := t.TempDir()
+	for i, data := range files {
+		if err := os.WriteFile(filepath.Join(dir, fmt.Sprint("file", i)), data, 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+	var result replay.Result
+	sources, err := replay.Files(t.Context(), []string{dir, dir}, result.Note)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return &result, replay.Run(t.Context(), o, sources, &result)
+}
+
+func TestCaptures(t *testing.T) {
+	const all = 5*lastSecond + 50*(floodEnd-floodStart)
+	packets := exported(t)
+	whole := pcap(packets)
+	changed := func(change func(p *packet)) []byte {
+		copied := slices.Clone(packets)
+		change(&copied[50])
+		return pcap(copied)
+	}
+	var zipped bytes.Buffer
+	zipper := gzip.NewWriter(&zipped)
+	_, err := zipper.Write(whole)
+	if err := errors.Join(err, zipper.Close()); err != nil {
+		t.Fatal(err)
+	}
+	for _, row := range []struct {
+		name  string
+		files [][]byte
+		flows uint64
+		note  string // a word of the one note about the input
+	}{
+		{"whole", [][]byte{whole}, all, ""},
+		{"gzip", [][]byte{zipped.Bytes()}, all, ""},
+		{"rotated, in the wrong order", [][]byte{pcap(packets[130:]), pcap(packets[:130])}, all, ""},
+		{"captured twice", [][]byte{whole, whole}, all, ""},
+		{"truncated", [][]byte{whole[:len(whole)-10]}, all - 5, "file0"},
+		{"a foreign file", [][]byte{whole, []byte("not a capture at all, but long enough")}, all, "file1"},
+		{"a time in the future", [][]byte{changed(func(p *packet) { p.at = p.at.AddDate(9, 0, 0) })}, all - 5, "file0"},
+		{"a damaged datagram", [][]byte{changed(func(p *packet) { p.data = inUDP(p.data[28:50]) })}, all - 5, router.String()},
+	} {
+		t.Run(row.name, func(t *testing.T) {
+			result, err := replayFiles(t, options(t, 8), row.files...)
+			if err != nil {
+				t.Fatal(err)
+			}
+			most := row.flows
+			if row.name == "captured twice" {
+				most += all / 10 // repeated datagrams are found in a small hash table, which misses a few
+			}
+			if unique := result.Flows - result.Duplicates; unique < row.flows || unique > most {
+				t.Errorf("%d flows, want %d", unique, row.flows)
+			}
+			notes := slices.DeleteFunc(result.Notes, func(note string) bool { return strings.Contains(note, "customers") })
+			if (len(notes) == 0) != (row.note == "") || !strings.Contains(strings.Join(notes, ""), row.note) {
+				t.Errorf("notes %q, want one about %q", notes, row.note)
+			}
+			checkFlood(t, result)
+		})
+	}
+}
+
+func checkFlood(t *testing.T, result *replay.Result) {
+	t.Helper()
+	if len(result.Attacks) != 1 {
+		t.Fatalf("%d attacks, want 1", len(result.Attacks))
+	}
+	a := result.Attacks[0]
+	delay := a.Start.Sub(noon).Seconds() - floodStart
+	endError := a.End.Sub(noon).Seconds() - floodEnd
+	if a.Customer != "c7" || a.Verdict != "mitigated" || delay < 0 || delay > 10 || math.Abs(endError) > 15 {
+		t.Errorf("%+v", a)
+	}
+	if a.PeakBits < 1e9 || a.PeakBits > 3e9 || a.Estimate == (replay.Estimate{}) {
+		t.Errorf("peak %v, estimate %+v", a.PeakBits, a.Estimate)
+	}
+	flood := flowspec.Packet{Src: router, Dst: victim, Protocol: 17, HasPorts: true, SrcPort: 123, DstPort: 5000, Length: 468}
+	if !slices.ContainsFunc(a.Rules, func(text string) bool {
+		rule, err := flowspec.ParseRule(text)
+		return err == nil && rule.Match.Matches(&flood)
+	}) {
+		t.Errorf("none of %q matches the flood", a.Rules)
+	}
+}
+
+func TestPeriod(t *testing.T) {
+	o := options(t, 8)
+	o.Since = noon.Add(10 * time.Second)
+	o.Until = noon.Add(110 * time.Second)
+	result, err := replayFiles(t, o, pcap(exported(t)))
+	if err != nil || result.Flows != 500 || len(result.Attacks) != 0 {
+		t.Errorf("%+v, %v; want 500 flows and no attack", result, err)
+	}
+	o.Since = noon.Add(time.Hour)
+	o.Until = time.Time{}
+	if _, err := replayFiles(t, o, pcap(exported(t))); !errors.Is(err, replay.ErrNoFlows) {
+		t.Errorf("an empty period gives %v", err)
+	}
+}
+
+// Saved baselines let a new detector watch its customer at once.
+func TestSavedBaselines(t *testing.T) {
+	o := options(t, 8)
+	result, err := replayFiles(t, o, pcap(exported(t)))
+	if err != nil {
+		t.Fatal(err)
+	}
+	file := filepath.Join(t.TempDir(), "baselines")
+	fresh := detect.New(o.Detect, slog.New(slog.DiscardHandler))
+	if err := errors.Join(result.Detector.Save(file), fresh.Load(file)); err != nil {
+		t.Fatal(err)
+	}
+	fresh.Add(noon.Add(time.Hour), &decode.Flow{Exporter: router, Source: router, Destination: victim, Packets: 1, Bytes: 100, Rate: 1})
+	fresh.Tick(noon.Add(time.Hour))
+	if !slices.ContainsFunc(fresh.Status().Customers, func(c detect.CustomerStatus) bool {
+		return c.ID == "c7" && c.State == detect.Watched && c.Usual.Bits > 40e6 && c.Usual.Bits < 120e6
+	}) {
+		t.Errorf("%+v; want c7 watched, at 80 Mbps", fresh.Status().Customers)
+	}
+}
+
+func TestGapIsSkipped(t *testing.T) {
+	packets := exported(t)[:20]
+	for i := 10; i < len(packets); i++ {
+		packets[i].at = packets[i].at.AddDate(1, 0, 0)
+	}
+	o := options(t, 1)
+	seconds := 0
+	o.Progress = func(*replay.Result, float64) { seconds++ }
+	result, err := replayFiles(t, o, pcap(packets))
+	if err != nil || result.Flows != 100 || seconds > 1000 {
+		t.Errorf("%d flows in %d steps, %v", result.Flows, seconds, err)
+	}
+}
+
+func FuzzCapture(f *testing.F) {
+	f.Add(pcap(exported(f)[:3]))
+	o := options(f, 1)
+	f.Fuzz(func(t *testing.T, data []byte) {
+		result, err := replayFiles(t, o, data)
+		if (err == nil) != (result.Flows > 0) {
+			t.Errorf("%d flows, and error %v", result.Flows, err)
+		}
+	})
+}
+
+// BenchmarkDay replays an hour of sFlow at 5,000 flows/s to 1,000 customers, and reports what a day would take.
+// The time includes making the datagrams.
+func BenchmarkDay(b *testing.B) {
+	const seconds, flowsPerSecond, customers = 3600, 5000, 1000
+	read := func(_ context.Context, _ replay.Note, each func(*replay.Event) bool) {
+		encoder, _ := export.New("sflow", router, 1000)
+		random := traffic.Seeded(1)
+		samples := make([]traffic.Packet, flowsPerSecond)
+		var event replay.Event
+		for second := range seconds {
+			for i := range samples {
+				customer := random.Below(customers)
+				samples[i] = traffic.Packet{
+					Source: anybody(&random), Destination: netip.AddrFrom4([4]byte{10, byte(customer / 256), byte(customer), byte(random.Below(8))}),
+					Protocol: traffic.TCP, Flags: traffic.ACK, SourcePort: 443, DestinationPort: uint16(32768 + random.Below(28000)),
+					Length: uint16(52 + random.Below(1448)),
+				}
+			}
+			at := noon.Add(time.Duration(second) * time.Second)
+			encoder.Encode(at, samples, func(datagram []byte) {
+				event = replay.Event{At: at, From: router, Datagram: datagram}
+				each(&event)
+			})
+		}
+	}
+	o := options(b, customers)
+	var result replay.Result
+	for b.Loop() {
+		result = replay.Result{}
+		if err := replay.Run(b.Context(), o, []replay.Source{{Read: read}}, &result); err != nil {
+			b.Fatal(err)
+		}
+	}
+	runtime.GC()
+	var memory runtime.MemStats
+	runtime.ReadMemStats(&memory)
+	b.ReportMetric(b.Elapsed().Minutes()/float64(b.N)*traffic.Day/seconds, "min/day")
+	b.ReportMetric(float64(memory.HeapAlloc>>20), "MiB-live")
+	if result.Flows != seconds*flowsPerSecond || len(result.Attacks) > 0 {
+		b.Errorf("%d flows, %d attacks", result.Flows, len(result.Attacks))
+	}
+}
