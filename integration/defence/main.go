@@ -3,6 +3,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -15,11 +16,15 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"golang.org/x/sync/errgroup"
 )
 
-var errHarm = errors.New("a run has an outcome WORSE, a false alarm or a touched link")
+// cesnetCalm is the seconds for which the rate before a peak is played.
+const cesnetCalm = 150
+
+var errHarm = errors.New("a run has an outcome WORSE, a false alarm, a touched link or a missed control")
 
 // flags is the command line.
 type flags struct {
@@ -53,6 +58,7 @@ func parseFlags(args []string) (*flags, error) {
 	set.BoolVar(&r.ICMPTypes, "icmp", false, "obey the key icmp; otherwise all ICMP is echo requests")
 	set.BoolVar(&r.Adaptive, "adaptive", false, "senders with congestion control slow down when they lose packets")
 	set.BoolVar(&r.NoCapacity, "no-capacity", false, "customers have no capacity in the inventory")
+	set.StringVar(&r.cesnet, "cesnet", "", "path of hosts.csv.gz, an extract of CESNET-TimeSeries24: replay its peaks")
 	set.StringVar(&r.scenarios, "scenarios", "integration/defence/scenarios", "directory of the sets")
 	set.StringVar(&f.policies, "policies", "cmd/tidegate/defaults/policies.yaml", "file of policies")
 	set.BoolVar(&f.verbose, "v", false, "print the log, signals, verdicts and rule changes by second, and every service's shares")
@@ -78,12 +84,22 @@ func parseFlags(args []string) (*flags, error) {
 
 // variants returns the runs that the flags ask for, without their seeds.
 func (f *flags) variants() (runs []run) {
-	add := func(set, export, profile string) {
+	// add returns the new run, which stays valid until the next call.
+	add := func(set, export, profile string) *run {
 		r := f.template
 		r.Set = set
 		r.Export = export
 		r.Profile = profile
 		runs = append(runs, r)
+		return &runs[len(runs)-1]
+	}
+	if f.template.cesnet != "" {
+		for _, noCapacity := range []bool{false, true} {
+			r := add("cesnet", f.exports, f.profiles)
+			r.NoCapacity = noCapacity
+			r.Calm = cesnetCalm
+		}
+		return runs
 	}
 	if f.sets != "" {
 		for set := range strings.SplitSeq(f.sets, ",") {
@@ -103,6 +119,17 @@ func (f *flags) variants() (runs []run) {
 		add("open", "sflow", profile)
 	}
 	add("small", "sflow", "")
+	add("other", "sflow", "")
+	for _, set := range []string{"hard", "surges"} {
+		r := add(set, "sflow", "")
+		r.Outbound = true
+		r.ICMPTypes = true
+		r.Adaptive = true
+	}
+	// A day takes long to play, so only a few customers with little traffic get one.
+	r := add("hard", "sflow", "")
+	r.History = 24 * time.Hour
+	r.Only = cmp.Or(r.Only, "probe|thin-service|schools")
 	return runs
 }
 
@@ -158,7 +185,7 @@ func execute(ctx context.Context, args []string, out io.Writer) (err error) {
 	if err := f.print(out, runs); err != nil {
 		return err
 	}
-	if slices.ContainsFunc(runs, func(r *run) bool { return !r.Summary.Harmless() }) {
+	if slices.ContainsFunc(runs, func(r *run) bool { return !r.passes() }) {
 		return errHarm
 	}
 	return nil

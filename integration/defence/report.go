@@ -27,6 +27,12 @@ func printScores(out io.Writer, r *run, details bool) error {
 		if s.FalseAlarm && verdict != judge.FalseAlarm {
 			verdict += ", " + judge.FalseAlarm
 		}
+		switch {
+		case s.WouldDefend:
+			verdict += ", listed with a rule that would"
+		case s.Reported && s.Rules == 0:
+			verdict += ", listed"
+		}
 		fmt.Fprintf(table, "%s\t%.1f\t%.1f\t%.1f\t%s %s\t%s\t%s\t%.1f\t%d\t%.1f %s\n", s.Scenario, s.Delivered, s.Undefended, s.Achievable,
 			s.Outcome, s.Harmed, verdict, seconds(float64(s.Seconds)), s.Stopped, s.Rules, s.WorstKept, s.Worst)
 		if !details {
@@ -43,15 +49,15 @@ func printScores(out io.Writer, r *run, details bool) error {
 // printSummaries prints a row for each run.
 func printSummaries(out io.Writer, runs []*run) error {
 	table := newTable(out)
-	fmt.Fprintln(table, "RUN\tSEED\tONLINE\tDELIVERED\tUNDEFENDED\tACHIEVABLE\tDEFENDED\tMEDIAN S\tWORSE\tFALSE ALARMS\tLINKS")
+	fmt.Fprintln(table, "RUN\tSEED\tONLINE\tDELIVERED\tUNDEFENDED\tACHIEVABLE\tDEFENDED\tOR LISTED\tMEDIAN S\tWORSE\tFALSE ALARMS\tLINKS")
 	for _, r := range runs {
 		s := r.Summary
 		fmt.Fprintf(table, "%s\t%d\t", r.title(), r.Seed)
 		if s.Events == 0 {
-			fmt.Fprint(table, "-\t-\t-\t-\t-\t-\t")
+			fmt.Fprint(table, "-\t-\t-\t-\t-\t-\t-\t")
 		} else {
-			fmt.Fprintf(table, "%d of %d\t%.1f\t%.1f\t%.1f\t%d of %d\t%s\t", s.Online, s.Events,
-				s.Delivered, s.Undefended, s.Achievable, s.Defended, s.Attacks, seconds(s.MedianSeconds))
+			fmt.Fprintf(table, "%d of %d\t%.1f\t%.1f\t%.1f\t%d of %d\t%d\t%s\t", s.Online, s.Events,
+				s.Delivered, s.Undefended, s.Achievable, s.Defended, s.Attacks, s.Defended+s.WouldDefend, seconds(s.MedianSeconds))
 		}
 		fmt.Fprintf(table, "%d\t%d\t%d\n", s.Worse, s.FalseAlarms, s.LinksTouched)
 	}

@@ -29,6 +29,7 @@ type run struct {
 	Scores  []judge.Score `json:"scores"`
 
 	scenarios string // the directory of the sets
+	cesnet    string // the path of an extract, in place of a set
 	policies  []byte
 	verbose   io.Writer
 	repeats   bool
@@ -39,16 +40,33 @@ func (r *run) reaction() int {
 	return map[string]int{"sflow": 3, "ipfix10": 13, "ipfix60": 22}[r.Export]
 }
 
-func (r *run) play(ctx context.Context) error {
+func (r *run) load() ([]*traffic.Scenario, error) {
 	names, err := regexp.Compile(r.Only)
 	if err != nil {
-		return err
+		return nil, err
+	}
+	if r.cesnet != "" {
+		scenarios, err := traffic.LoadCESNET(r.cesnet, r.Options)
+		if err != nil {
+			return nil, err
+		}
+		return slices.DeleteFunc(scenarios, func(s *traffic.Scenario) bool { return !names.MatchString(s.Name) }), nil
 	}
 	directory := r.Set
 	if !strings.Contains(directory, "/") {
 		directory = filepath.Join(r.scenarios, r.Set)
 	}
-	scenarios, err := traffic.Load(directory, names, r.Options)
+	return traffic.Load(directory, names, r.Options)
+}
+
+// passes reports whether no rule did harm, and whether the control, if there is one, was kept online.
+func (r *run) passes() bool {
+	missedControl := func(s judge.Score) bool { return s.Scenario == traffic.Control && s.Outcome != judge.Online }
+	return r.Summary.Harmless() && !slices.ContainsFunc(r.Scores, missedControl)
+}
+
+func (r *run) play(ctx context.Context) error {
+	scenarios, err := r.load()
 	if err != nil {
 		return err
 	}
@@ -90,10 +108,18 @@ func (r *run) playNetwork(ctx context.Context, scenarios []*traffic.Scenario) er
 			return err
 		}
 	}
-	for _, meter := range n.meters {
+	for i, meter := range n.meters {
 		score, err := meter.Score(r.reaction())
 		if err != nil {
 			return err
+		}
+		reports := trace.reports(score.Scenario)
+		score.Reported = len(reports) > 0
+		if score.Reported && score.Goal == traffic.Defend && score.Verdict != judge.Defended {
+			score.WouldDefend, err = wouldDefend(scenarios[i], reports, r.Seconds)
+			if err != nil {
+				return err
+			}
 		}
 		r.Scores = append(r.Scores, score)
 	}

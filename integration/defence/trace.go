@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"maps"
 	"net/netip"
 	"slices"
 
@@ -15,7 +16,7 @@ import (
 	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// trace prints what happens in a network, each line with its second and scenario.
+// trace keeps the signals, and prints what happens in a network, each line with its second and scenario.
 type trace struct {
 	out       io.Writer // nil: nothing is printed
 	repeats   bool      // also signals that get the verdict of the one before
@@ -27,8 +28,17 @@ type trace struct {
 type tracedAttack struct {
 	scenario string
 	verdict  *tidegatev1.Verdict
-	// listed is the matches of its signals, for the question whether a prepared rule would have helped.
-	last *tidegatev1.Signal
+	last     *tidegatev1.Signal // but for its end
+}
+
+// reports returns the last signal of each attack on a scenario.
+func (t *trace) reports(scenario string) (signals []*tidegatev1.Signal) {
+	for _, id := range slices.Sorted(maps.Keys(t.attacks)) {
+		if attack := t.attacks[id]; attack.scenario == scenario {
+			signals = append(signals, attack.last)
+		}
+	}
+	return signals
 }
 
 func (t *trace) printf(scenario, format string, args ...any) {

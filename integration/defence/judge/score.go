@@ -39,12 +39,14 @@ const (
 
 // Score is the result of one scenario. Shares are percent of packets or of bytes, whichever is worse.
 type Score struct {
-	Scenario   string       `json:"scenario"`
-	Goal       traffic.Goal `json:"goal"`
-	Outcome    string       `json:"outcome"`
-	Verdict    string       `json:"verdict"`
-	FalseAlarm bool         `json:"false_alarm"`
-	Harmed     string       `json:"harmed,omitempty"`
+	Scenario    string       `json:"scenario"`
+	Goal        traffic.Goal `json:"goal"`
+	Outcome     string       `json:"outcome"`
+	Verdict     string       `json:"verdict"`
+	FalseAlarm  bool         `json:"false_alarm"`
+	Reported    bool         `json:"reported"`     // by the detector, with or without a rule
+	WouldDefend bool         `json:"would_defend"` // it is not defended, and the rules that the reports name would
+	Harmed      string       `json:"harmed,omitempty"`
 	Shares
 	Services  []Service `json:"services"`
 	Seconds   int       `json:"seconds"` // until 90 % is stopped; -1: never
@@ -124,6 +126,9 @@ func (m *Meter) Score(reaction int) (Score, error) {
 	return score, nil
 }
 
+// Separates reports whether nearly all of the attack is stopped, and nearly all of each service kept.
+func (s *Score) Separates() bool { return s.Stopped >= nearlyAll && s.WorstKept >= nearlyAll }
+
 func (s *Score) setOutcome() {
 	worstHarm := float64(harmMargin)
 	servicesUp := true
@@ -190,7 +195,7 @@ func (m *Meter) setVerdict(score *Score) {
 		score.Verdict = LeftAlone
 	case !hadRules:
 		score.Verdict = Missed
-	case score.Stopped >= nearlyAll && score.WorstKept >= nearlyAll:
+	case score.Separates():
 		score.Verdict = Defended
 	case score.Stopped >= nearlyAll:
 		score.Verdict = Harms

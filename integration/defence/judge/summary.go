@@ -13,6 +13,7 @@ type Summary struct {
 	Shares                // means of the events
 	Attacks       int     `json:"attacks"` // the events without the inseparable ones
 	Defended      int     `json:"defended"`
+	WouldDefend   int     `json:"would_defend"`
 	MedianSeconds float64 `json:"median_seconds"` // of the attacks of which 90 % was stopped; -1: none
 	Worse         int     `json:"worse"`
 	FalseAlarms   int     `json:"false_alarms"`
@@ -40,6 +41,7 @@ func Summarize(scores []Score) Summary {
 		}
 		s.Attacks++
 		s.Defended += count(score.Verdict == Defended)
+		s.WouldDefend += count(score.WouldDefend)
 		if score.Seconds >= 0 {
 			seconds = append(seconds, score.Seconds)
 		}

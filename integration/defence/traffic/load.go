@@ -17,6 +17,9 @@ import (
 	"github.com/pelletier/go-toml/v2"
 )
 
+// maxScenarios bounds a set, since each scenario has a value of one octet in its prefixes.
+const maxScenarios = 254
+
 // table is TOML whose keys can still be merged.
 type table map[string]any
 
@@ -70,7 +73,7 @@ func Load(directory string, names *regexp.Regexp, options Options) ([]*Scenario,
 		return nil, err
 	}
 	random := Seeded(options.Seed, filepath.Base(directory))
-	numbers := rand.New(&random).Perm(254) // each is an octet of a prefix
+	numbers := rand.New(&random).Perm(maxScenarios)
 	if len(paths) > len(numbers) {
 		return nil, fmt.Errorf("%s has more than %d scenarios", directory, len(numbers))
 	}

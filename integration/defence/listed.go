@@ -1,0 +1,47 @@
+package main
+
+import (
+	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/bgp/wanted"
+	"github.com/tidegate/tidegate/integration/defence/judge"
+	"github.com/tidegate/tidegate/integration/defence/traffic"
+	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+)
+
+// wouldDefend reports whether the rules that the signals name would defend a scenario, if an operator announced them all.
+func wouldDefend(scenario *traffic.Scenario, signals []*tidegatev1.Signal, seconds int) (bool, error) {
+	var table judge.Table
+	for _, signal := range signals {
+		rules, err := namedRules(signal)
+		if err != nil {
+			return false, err
+		}
+		table = append(table, rules...)
+	}
+	table.Sort()
+	score, err := judge.Announce(scenario, table, 0, seconds).Score(0)
+	return score.Separates(), err
+}
+
+// namedRules returns a signal's proposal, or else its signatures as discards.
+func namedRules(signal *tidegatev1.Signal) (table judge.Table, err error) {
+	matches := signal.GetProposal().GetMatches()
+	for _, signature := range signal.GetSignatures() {
+		matches = append(matches, signature.GetMatch())
+	}
+	for _, target := range signal.GetTargets() {
+		for _, text := range matches {
+			match, err := flowspec.ParseMatch("dst " + target + " " + text)
+			if err != nil {
+				return nil, err
+			}
+			rule, err := judgeRule(&wanted.Route{Rule: flowspec.Rule{Match: match}, Key: match.Key()})
+			if err != nil {
+				return nil, err
+			}
+			rule.Limit.Bytes = signal.GetProposal().GetLimitBitsPerSecond() / 8 / float64(len(matches)*len(signal.GetTargets()))
+			table = append(table, rule)
+		}
+	}
+	return table, nil
+}

@@ -1,0 +1,130 @@
+package traffic
+
+import (
+	"compress/gzip"
+	"encoding/csv"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"slices"
+	"strconv"
+)
+
+const (
+	// peakMbps is the inbound rate from which ten minutes of a host count as a peak.
+	peakMbps = 100
+	// The data has no capacities, sampling or ports. These are our assumptions.
+	cesnetLineMbps, cesnetSampling, cesnetPort, flowsPerPeer = 1000, 1000, 443, 2
+	// Control is the scenario with an injected flood, which shows that the detector was watching.
+	Control = "control"
+)
+
+// slot is ten minutes of a host.
+type slot struct{ host, number, mbps, pps, tcpPercent, peers float64 }
+
+// peak is the busiest of some consecutive slots above peakMbps, and the slot before them.
+type peak struct{ before, top slot }
+
+// LoadCESNET returns a scenario for each peak in an extract of CESNET-TimeSeries24, and the control.
+func LoadCESNET(path string, options Options) ([]*Scenario, error) {
+	slots, err := readSlots(path)
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w", path, err)
+	}
+	peaks := findPeaks(slots)
+	if len(peaks) == 0 || len(peaks) >= maxScenarios {
+		return nil, fmt.Errorf("%s has %d peaks, not 1 to %d", path, len(peaks), maxScenarios-1)
+	}
+	var scenarios []*Scenario
+	add := func(name string, usual slot, spec scenarioSpec) error {
+		spec.Sampling = cesnetSampling
+		victim := victimSpec{LineMbps: cesnetLineMbps, Usual: usual.streams("usual")}
+		scenario, err := newScenario(name, spec, victim, len(scenarios)+1, options)
+		scenarios = append(scenarios, scenario)
+		return err
+	}
+	for _, p := range peaks {
+		rise := p.top
+		rise.mbps -= p.before.mbps
+		rise.pps -= p.before.pps
+		rise.peers -= p.before.peers
+		name := fmt.Sprintf("host-%.0f-slot-%.0f", p.top.host, p.top.number)
+		err = errors.Join(err, add(name, p.before, scenarioSpec{Surge: rise.streams("peak")}))
+	}
+	err = errors.Join(err, add(Control, peaks[0].before, scenarioSpec{
+		Attack:    []table{{"vector": "snmp", "mbps": 3 * cesnetLineMbps, "proto": "udp", "sport": 161, "len": "700-1400", "peers": 2000}},
+		Reference: []referenceSpec{{Match: "proto udp sport 161"}},
+	}))
+	return scenarios, err
+}
+
+// streams divides a slot into TCP and UDP with its mean packet length. The service's name chooses the peers.
+func (s slot) streams(name string) (streams []table) {
+	const shortest, leastMbps = 60, 0.01
+	length := min(max(s.mbps*1e6/8/max(s.pps, 1), shortest), mtu)
+	for i, percent := range []float64{s.tcpPercent, 100 - s.tcpPercent} {
+		if percent <= 0 {
+			continue
+		}
+		protocol := []string{"tcp", "udp"}[i]
+		peers := max(int(s.peers), 1)
+		streams = append(streams, table{
+			"service": name + "-" + protocol, "proto": protocol, "mbps": max(s.mbps*percent/100, leastMbps),
+			"sport": cesnetPort, "len": int(length), "peers": peers, "flows": flowsPerPeer * peers, "life": 600,
+		})
+	}
+	return streams
+}
+
+func findPeaks(slots []slot) (peaks []peak) {
+	inPeak := false
+	for i := 1; i < len(slots); i++ {
+		before, now := slots[i-1], slots[i]
+		switch {
+		case now.host != before.host || now.mbps < peakMbps:
+			inPeak = false
+		case !inPeak:
+			inPeak = true
+			peaks = append(peaks, peak{before, now})
+		case now.mbps > peaks[len(peaks)-1].top.mbps:
+			peaks[len(peaks)-1].top = now
+		}
+	}
+	return peaks
+}
+
+func readSlots(path string) (slots []slot, err error) {
+	file, err := os.Open(path)
+	if err != nil {
+		return nil, err
+	}
+	defer file.Close() //nolint:errcheck // only read
+	plain, err := gzip.NewReader(file)
+	if err != nil {
+		return nil, err
+	}
+	rows := csv.NewReader(plain)
+	columns := []string{"host", "slot", "in_mbps", "in_pps", "out_pps", "tcp_percent", "peers"}
+	head, err := rows.Read()
+	if err != nil || !slices.Equal(head, columns) {
+		return nil, fmt.Errorf("its columns are not %v", columns)
+	}
+	for {
+		row, err := rows.Read()
+		if errors.Is(err, io.EOF) {
+			return slots, nil
+		}
+		if err != nil {
+			return nil, err
+		}
+		values := make([]float64, len(row))
+		for i, cell := range row {
+			values[i], err = strconv.ParseFloat(cell, 64)
+			if err != nil {
+				return nil, err
+			}
+		}
+		slots = append(slots, slot{values[0], values[1], values[2], values[3], values[5], values[6]})
+	}
+}
