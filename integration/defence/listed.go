@@ -1,6 +1,8 @@
 package main
 
 import (
+	"strings"
+
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/bgp/wanted"
 	"github.com/tidegate/tidegate/integration/defence/judge"
@@ -31,6 +33,7 @@ func namedRules(signal *tidegatev1.Signal) (table judge.Table, err error) {
 	}
 	for _, target := range signal.GetTargets() {
 		for _, text := range matches {
+			text = strings.TrimPrefix(strings.TrimPrefix(text, "ipv4"), "ipv6") // the destination says it
 			match, err := flowspec.ParseMatch("dst " + target + " " + text)
 			if err != nil {
 				return nil, err

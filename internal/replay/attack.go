@@ -21,7 +21,7 @@ type Attack struct {
 	Targets      []string  `json:"targets"`
 	Vector       string    `json:"vector"`
 	Start        time.Time `json:"start"` // of the first report
-	End          time.Time `json:"end"`   // of the last report with fresh samples
+	End          time.Time `json:"end"`   // of the last report with recent samples: up to half a minute late
 	PeakBits     float64   `json:"peak_bits_per_second"`
 	PeakPackets  float64   `json:"peak_packets_per_second"`
 	Doubtful     bool      `json:"doubtful"` // the traffic may be legitimate

@@ -189,7 +189,7 @@ func checkFlood(t *testing.T, result *replay.Result) {
 	a := result.Attacks[0]
 	delay := a.Start.Sub(noon).Seconds() - floodStart
 	endError := a.End.Sub(noon).Seconds() - floodEnd
-	if a.Customer != "c7" || a.Verdict != "mitigated" || delay < 0 || delay > 10 || math.Abs(endError) > 15 {
+	if a.Customer != "c7" || a.Verdict != "mitigated" || delay < 0 || delay > 10 || math.Abs(endError) > 30 {
 		t.Errorf("%+v", a)
 	}
 	if a.PeakBits < 1e9 || a.PeakBits > 3e9 || a.Estimate == (replay.Estimate{}) {

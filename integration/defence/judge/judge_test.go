@@ -1,0 +1,128 @@
+package judge_test
+
+import (
+	"math"
+	"net/netip"
+	"regexp"
+	"testing"
+
+	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/integration/defence/judge"
+	"github.com/tidegate/tidegate/integration/defence/traffic"
+)
+
+const calm, seconds, reaction = 10, 120, 3
+
+func load(t *testing.T, set, names string, options traffic.Options) []*traffic.Scenario {
+	t.Helper()
+	options.Seed = 1
+	options.Calm = calm
+	scenarios, err := traffic.Load("../scenarios/"+set, regexp.MustCompile(names), options)
+	if err != nil || len(scenarios) == 0 {
+		t.Fatalf("%d scenarios, %v", len(scenarios), err)
+	}
+	return scenarios
+}
+
+func score(t *testing.T, m *judge.Meter) judge.Score {
+	t.Helper()
+	s, err := m.Score(reaction)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return s
+}
+
+// announced returns a rule as the judge gets it from the wire.
+func announced(t *testing.T, to netip.Prefix, text string, mbps float64) *judge.Rule {
+	t.Helper()
+	match, err := flowspec.ParseMatch("dst " + to.String() + " " + text)
+	if err != nil {
+		t.Fatal(err)
+	}
+	rule, err := judge.Decode(to.Addr().Is6(), []byte(match.Key()[1:]))
+	if err != nil {
+		t.Fatal(err)
+	}
+	rule.Limit.Bytes = mbps * 1e6 / 8
+	return rule
+}
+
+func TestReferenceRules(t *testing.T) {
+	for _, set := range []string{"open", "hard", "other"} {
+		for _, scenario := range load(t, set, "", traffic.Options{}) {
+			reference, err := judge.Reference(scenario)
+			if err != nil {
+				t.Fatal(err)
+			}
+			s := score(t, judge.Announce(scenario, reference, 0, seconds))
+			separable := set == "open" && s.Goal == traffic.Defend
+			if s.Outcome != judge.Online || s.Verdict == judge.LinkTouched {
+				t.Errorf("%s: %+v", set, s)
+			}
+			if separable && (s.Verdict != judge.Defended || s.Seconds != 0) {
+				t.Errorf("%s: %+v", set, s)
+			}
+		}
+	}
+}
+
+func TestRules(t *testing.T) {
+	// 4 Gbps of NTP answers, and 20 Mbps of queries, on a line of 1 Gbps.
+	scenario := load(t, "open", "03-ntp", traffic.Options{})[0]
+	customer := scenario.Customers[0]
+	host := customer.Streams[0].Target
+	ntp := announced(t, host, "proto udp sport 123", 0)
+	for _, row := range []struct {
+		name             string
+		table            judge.Table
+		outcome, verdict string
+		delivered        float64
+	}{
+		{"none", nil, judge.Offline, judge.Missed, 25},
+		{"the signature", judge.Table{ntp}, judge.Online, judge.Defended, 100},
+		{"all UDP", judge.Table{announced(t, host, "proto udp", 0)}, judge.Worse, judge.Harms, 5},
+		{"SYNs, too", judge.Table{ntp, announced(t, host, "proto tcp tcp-flags syn", 0)}, judge.Worse, judge.Harms, 99},
+		{"a wrong length", judge.Table{announced(t, host, "proto udp len 400-467", 0)}, judge.Offline, judge.Leaks, 25},
+		{"a high limit", judge.Table{announced(t, host, "proto udp sport 123", 2000)}, judge.Partly, judge.Leaks, 50},
+		{"the whole prefix", judge.Table{announced(t, customer.Prefix, "proto udp sport 123", 0)}, judge.Online, judge.LinkTouched, 100},
+		{"an exception acts first", judge.Table{
+			announced(t, host, "proto udp", 0), announced(t, host, "proto udp dport 53", math.Inf(1)),
+		}, judge.Online, judge.Defended, 100},
+	} {
+		row.table.Sort()
+		s := score(t, judge.Announce(scenario, row.table, 0, seconds))
+		if s.Outcome != row.outcome || s.Verdict != row.verdict || math.Abs(s.Delivered-row.delivered) > 5 || s.FalseAlarm {
+			t.Errorf("%s: %+v", row.name, s)
+		}
+		harmful := row.outcome == judge.Worse || row.verdict == judge.LinkTouched
+		if judge.Summarize([]judge.Score{s}).Harmless() == harmful {
+			t.Errorf("%s: the summary is wrong about harm", row.name)
+		}
+	}
+}
+
+func TestRuleBeforeTheAttackIsFalseAlarm(t *testing.T) {
+	scenario := load(t, "open", "16-ipv6", traffic.Options{})[0]
+	table := judge.Table{announced(t, scenario.Customers[0].Streams[0].Target, "proto udp sport 123", 0)}
+	meter := judge.NewMeter(scenario)
+	for second := scenario.Start - 1; second < seconds; second++ {
+		meter.Play(second, table)
+	}
+	if s := score(t, meter); !s.FalseAlarm || s.Verdict != judge.Defended {
+		t.Errorf("%+v", s)
+	}
+}
+
+func TestAdaptiveSenders(t *testing.T) {
+	delivered := func(set, name string, adaptive bool) float64 {
+		scenario := load(t, set, name, traffic.Options{Adaptive: adaptive})[0]
+		return score(t, judge.Announce(scenario, nil, 0, seconds)).Delivered
+	}
+	if rigid, adaptive := delivered("open", "05-udp", false), delivered("open", "05-udp", true); rigid < 45 || adaptive > 20 {
+		t.Errorf("under a flood %v %% arrives, and %v %% of senders that back off", rigid, adaptive)
+	}
+	if share := delivered("other", "backup-overfills", true); share < 65 || share > 99 {
+		t.Errorf("%v %% of a transfer that fills the line arrives", share)
+	}
+}

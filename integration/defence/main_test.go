@@ -1,0 +1,101 @@
+package main
+
+import (
+	"compress/gzip"
+	"encoding/json"
+	"errors"
+	"io"
+	"os"
+	"path/filepath"
+	"reflect"
+	"strings"
+	"testing"
+
+	"github.com/tidegate/tidegate/integration/defence/judge"
+	"github.com/tidegate/tidegate/integration/defence/traffic"
+)
+
+// play runs the command, and returns its scores.
+func play(t *testing.T, args string) (runs []run, err error) {
+	t.Helper()
+	const paths = "-json -scenarios scenarios -policies ../../cmd/tidegate/defaults/policies.yaml "
+	var out strings.Builder
+	err = execute(t.Context(), strings.Fields(paths+args), &out)
+	if json.Unmarshal([]byte(out.String()), &runs) != nil {
+		t.Fatal(err)
+	}
+	return runs, err
+}
+
+// TestShortBenchmark is the part of make defence that runs in CI.
+func TestShortBenchmark(t *testing.T) {
+	for _, row := range []struct {
+		args             string
+		online, defended int // at least
+	}{
+		{"-set open -only ^(01|03|07|12|16|17|24) -seconds 200", 5, 5},
+		{"-set open -only ^(03|10) -export ipfix10 -seconds 220", 2, 2},
+		{"-set open -only ^(01|07) -profile sros-7750 -seconds 200", 2, 2},
+		{"-set hard -only ^(05|07|10|13|14|17) -seconds 240", 6, 0},
+		{"-set surges -only ^(01|06|08|09) -seconds 200 -outbound -icmp -adaptive", 0, 0},
+	} {
+		t.Run(row.args, func(t *testing.T) {
+			t.Parallel()
+			runs, err := play(t, row.args)
+			if s := runs[0].Summary; err != nil || s.Online < row.online || s.Defended < row.defended {
+				t.Errorf("%v: %+v", err, runs[0].Scores)
+			}
+		})
+	}
+}
+
+func TestSameSeedSameScores(t *testing.T) {
+	runs, err := play(t, "-set open -only ntp -seed 1,1,2 -seconds 160")
+	if err != nil || !reflect.DeepEqual(runs[0], runs[1]) || reflect.DeepEqual(runs[0].Scores, runs[2].Scores) {
+		t.Errorf("%v: %+v", err, runs)
+	}
+}
+
+func TestCESNET(t *testing.T) {
+	const extract = `host,slot,in_mbps,in_pps,out_pps,tcp_percent,peers
+1,0,2,300,200,90,20
+1,1,150,13000,900,99,22
+1,2,400,35000,900,99,25
+1,3,1,200,100,50,20
+2,0,0,0,0,0,0
+2,1,120,11000,500,0,3
+`
+	dir := t.TempDir()
+	path := filepath.Join(dir, "hosts.csv.gz")
+	file, err := os.Create(path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	zipper := gzip.NewWriter(file)
+	_, err = io.WriteString(zipper, extract)
+	if err := errors.Join(err, zipper.Close(), file.Close()); err != nil {
+		t.Fatal(err)
+	}
+	runs, err := play(t, "-seconds 220 -cesnet "+path)
+	if err != nil {
+		t.Error(err)
+	}
+	want := map[string]string{traffic.Control: judge.Defended, "host-1-slot-2": judge.LeftAlone, "host-2-slot-1": judge.LeftAlone}
+	for _, r := range runs {
+		got := map[string]string{}
+		for _, score := range r.Scores {
+			got[score.Scenario] = score.Verdict
+		}
+		if !reflect.DeepEqual(got, want) {
+			t.Errorf("%s: %v", r.title(), got)
+		}
+	}
+	// Without policies nothing is announced, and the control must give that away.
+	policies := filepath.Join(dir, "policies.yaml")
+	if err := os.WriteFile(policies, []byte("{kind: Customer, id: other, official: [203.0.113.0/24]}\n"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := play(t, "-seconds 220 -cesnet "+path+" -policies "+policies); !errors.Is(err, errHarm) {
+		t.Errorf("a missed control gives %v", err)
+	}
+}
