@@ -63,7 +63,7 @@ func (a *app) flowsReplayCommand() *cobra.Command {
 	f.StringVar(&o.passwordFile, "clickhouse-password-file", "", "file with that user's password")
 	f.StringVar(&o.store.Database, "clickhouse-database", "default", "its database")
 	f.StringVar(&o.store.Table, "clickhouse-table", "flows", "its table")
-	f.StringSliceVar(&o.collector.sampling, "sampling", nil, "ADDRESS=1000: the sampling rate of routers that do not export theirs")
+	f.StringSliceVar(&o.collector.sampling, "sampling", nil, "ADDRESS=1000: use the sampling rate 1:1000, whatever these routers export")
 	f.StringVar(&o.collector.detection.file, "detect-config", "", "YAML file with trusted sources and per-customer thresholds")
 	f.Int64Var(&o.collector.memory, "memory", o.collector.memory, "memory limit in MiB")
 	f.StringVar(&o.baselines, "save-baselines", "", "write the baselines to this new file; a collector loads the file baselines in its --data")

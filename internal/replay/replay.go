@@ -6,11 +6,10 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"net/netip"
 	"time"
 
 	"github.com/tidegate/tidegate/internal/detect"
-	"github.com/tidegate/tidegate/internal/flow/decode"
+	"github.com/tidegate/tidegate/internal/flow/unknown"
 	"github.com/tidegate/tidegate/internal/format"
 )
 
@@ -64,6 +63,7 @@ type player struct {
 	input    *merger
 	pipeline *Pipeline
 	list     attackList
+	stored   storedFlows
 	nextTick time.Time
 
 	late, bad int
@@ -73,6 +73,7 @@ type player struct {
 // Run replays the sources into the result. When ctx ends, the result has what was found until then.
 func Run(ctx context.Context, options Options, sources []Source, result *Result) error {
 	p := &player{Options: options, result: result, input: newMerger(sources)}
+	p.stored = storedFlows{sampling: options.Decode.Sampling, learners: map[origin]*unknown.Learner{}}
 	defer p.input.close()
 	err := p.play(ctx)
 	if p.pipeline == nil {
@@ -164,7 +165,7 @@ func (p *player) take(e *Event) {
 	case now.Sub(e.At) > maxLateness:
 		p.late++
 	case e.Datagram == nil:
-		p.setRate(&e.Flow)
+		p.stored.complete(now, &e.Flow)
 		p.pipeline.Flow(now, &e.Flow)
 	default:
 		err := p.pipeline.Datagram(e.From, now, e.Datagram)
@@ -174,20 +175,6 @@ func (p *player) take(e *Event) {
 		p.bad++
 		if p.firstBad == nil {
 			p.firstBad = fmt.Errorf("from %s at %s: %w", e.From, now.Format(time.RFC3339), err)
-		}
-	}
-}
-
-// setRate gives a stored flow without a sampling rate the configured one.
-func (p *player) setRate(f *decode.Flow) {
-	if f.Rate != 0 {
-		return
-	}
-	var longest netip.Prefix
-	for prefix, rate := range p.Decode.Sampling {
-		if prefix.Contains(f.Exporter) && prefix.Bits() > longest.Bits() {
-			longest = prefix
-			f.Rate = rate
 		}
 	}
 }

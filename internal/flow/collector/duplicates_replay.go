@@ -33,6 +33,6 @@ func (d *DuplicateFilter) Unique(at time.Time, f *decode.Flow, feed uint16) bool
 		place = uint16(len(d.places))
 		d.places[f.Exporter] = place
 	}
-	k, _ := of(f, place)
+	k := keyOf(f, place)
 	return d.dedup.classify(&k, f, feed, at) == unique
 }

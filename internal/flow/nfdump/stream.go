@@ -11,7 +11,6 @@ import (
 
 	"github.com/tidegate/tidegate/internal/flow"
 	"github.com/tidegate/tidegate/internal/flow/decode"
-	"github.com/tidegate/tidegate/internal/flow/unknown"
 )
 
 // IsFile reports whether a file that begins with these bytes is one of nfdump.
@@ -25,20 +24,15 @@ type File struct {
 	path      string
 	byFlowEnd bool // the times of receipt are missing, or are those of an import
 	rates     samplers
-	exporters map[uint16]*exporterSurvey
-}
-
-// exporterSurvey is what all flows of an exporter show.
-type exporterSurvey struct {
-	divisor  uint64 // of the packet counts that nfcapd has scaled; it stands in for a rate that a truncated file has lost
-	hasFlags bool
+	// divisors divide all scaled packet counts of each exporter. They stand in for the rates that a truncated file has lost.
+	divisors samplers
 }
 
 // Open surveys a file. If it is damaged, the error says so, and the File has the flows before the damage.
 func Open(ctx context.Context, path string) (*File, error) {
 	// A live file has about as many distinct flow ends as it lasts in seconds, plus the exporters' timeouts.
 	const importFactor, timeouts, maxEnds = 4, 120, 100_000
-	f := &File{path: path, exporters: map[uint16]*exporterSurvey{}}
+	f := &File{path: path, divisors: samplers{}}
 	var firstReceived, firstEnd int64 = math.MaxInt64, math.MaxInt64
 	var lastReceived int64
 	ends := map[int64]bool{}
@@ -51,10 +45,8 @@ func Open(ctx context.Context, path string) (*File, error) {
 		if len(ends) < maxEnds {
 			ends[r.last/1000] = true
 		}
-		e := f.exporter(r.exporter)
-		e.hasFlags = e.hasFlags || r.TCPFlags != 0
 		if r.scaled {
-			e.divisor = gcd(e.divisor, r.packets)
+			f.divisors[r.exporter] = gcd(f.divisors[r.exporter], r.packets)
 		}
 	})
 	imported := int64(len(ends)) > importFactor*(lastReceived-firstReceived)/1000+timeouts
@@ -64,13 +56,6 @@ func Open(ctx context.Context, path string) (*File, error) {
 		f.Start = time.UnixMilli(firstEnd)
 	}
 	return f, err
-}
-
-func (f *File) exporter(id uint16) *exporterSurvey {
-	if f.exporters[id] == nil {
-		f.exporters[id] = &exporterSurvey{}
-	}
-	return f.exporters[id]
 }
 
 func gcd(a, b uint64) uint64 {
@@ -126,26 +111,21 @@ func (f *File) Stream(ctx context.Context, each func(time.Time, *decode.Flow) bo
 }
 
 func (f *File) flow(r *record) decode.Flow {
-	const tcp, icmpTypeShift = 6, 8
-	e := f.exporter(r.exporter)
 	status := flow.StatusOf(r.status)
 	out := decode.Flow{
 		Exporter: cmp.Or(r.sender, netip.IPv4Unspecified()), Domain: uint32(r.exporter), Source: r.Src, Destination: r.Dst,
 		Protocol: r.Protocol, TCPFlags: uint8(r.TCPFlags), SourcePort: r.SrcPort,
-		DestinationPort: r.DstPort | uint16(r.ICMPType)<<icmpTypeShift | uint16(r.ICMPCode),
+		DestinationPort: r.DstPort | uint16(r.ICMPType)<<8 | uint16(r.ICMPCode),
 		Input:           r.input, Output: r.output, Egress: r.egress, Packets: r.packets, Bytes: r.bytes, Rate: f.rates[r.exporter],
 		Duration: time.Duration(max(0, r.last-r.first)) * time.Millisecond,
 		Dropped:  status == flow.Dropped, Forwarded: status == flow.Forwarded,
 	}
 	if r.scaled {
 		if out.Rate == 0 || r.packets%out.Rate != 0 {
-			out.Rate = max(e.divisor, 1)
+			out.Rate = max(f.divisors[r.exporter], 1)
 		}
 		out.Packets /= out.Rate
 		out.Bytes /= out.Rate
-	}
-	if r.Protocol == tcp && !e.hasFlags {
-		out.Unknown |= unknown.TCPFlags
 	}
 	return out
 }
