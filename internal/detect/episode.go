@@ -10,7 +10,8 @@ import (
 const (
 	// The short window reacts quickly. The long one finds weak vectors, and works with sparse sampling.
 	shortWindow, longWindow = 3, 30
-	// eagerTime is how long a site is analyzed at every tick after its excess has begun or grown, and calmInterval how often after that.
+	// eagerTime is how long a site is analyzed at every tick after its excess has begun or grown. After that it is analyzed
+	// at every calmInterval while its line is full, and otherwise at every surveyInterval.
 	eagerTime, calmInterval = 8, 4
 	// surveyInterval is how often the long window is used although the short one has enough samples.
 	surveyInterval = 8
@@ -95,7 +96,14 @@ func (e *episode) record(inbound, outbound []sample, limit int, seconds float64)
 
 // due reports whether excess that no rule matches needs an analysis.
 func (e *episode) due() bool {
-	return e.triggered > e.analyzed && (e.age <= e.eagerUntil || e.age-e.analyzed >= calmInterval)
+	interval := float64(surveyInterval)
+	switch {
+	case e.age <= e.eagerUntil:
+		interval = 0
+	case e.full:
+		interval = calmInterval
+	}
+	return e.triggered > e.analyzed && e.age-e.analyzed >= interval
 }
 
 // windowLength returns the shortest time that has enough samples, and now and then the long window.

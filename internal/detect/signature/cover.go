@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/policy/attack"
 )
 
 const (
@@ -107,8 +108,9 @@ func (d *derivation) choose(pooled []flowspec.Match) cover {
 // cover adds signatures for the unwanted excess first, so that the rest is judged by the load that these leave.
 func (d *derivation) cover(signatures []flowspec.Match) cover {
 	c := cover{signatures: slices.Clip(signatures)}
-	unwanted := sum(filter(weigh(d.current, d.baseline.points), func(p *point) bool { return p.unwanted }))
-	if unwanted.gain >= fringeShare || unwanted.excess.Reaches(d.Threshold) {
+	unwanted := filter(weigh(d.current, d.baseline.points), func(p *point) bool { return p.unwanted })
+	if t := sum(unwanted); t.gain >= fringeShare || t.excess.Reaches(d.Threshold) {
+		c.signatures = d.listAmplifiers(c.signatures, unwanted)
 		d.eachBox(&c, true, func(_ search, found []flowspec.Match, _ totals) bool {
 			c.signatures = slices.Concat(c.signatures, found)
 			return true
@@ -136,20 +138,32 @@ func (d *derivation) cover(signatures []flowspec.Match) cover {
 // eachBox searches the largest part of the remaining excess, unwanted or not, until none is worth a rule. It calls visit for each box
 // that spares the baseline, with the load that the signatures leave. Visit reports whether it has made the box a signature.
 func (d *derivation) eachBox(c *cover, unwanted bool, visit func(s search, found []flowspec.Match, load totals) bool) {
-	exhausted := map[class]bool{}
+	// The answers of each amplifier get a box of their own: one around all of them would take the ports in between.
+	type kind struct {
+		class
+		amplifier attack.Vector
+	}
+	kindOf := func(p *point) kind {
+		if p.dnsAnswer() || p.amplified() {
+			return kind{p.class(), amplifiers()[p.SrcPort]}
+		}
+		return kind{class: p.class()}
+	}
+	exhausted := map[kind]bool{}
 	var passed []flowspec.Match
 	unmatched := func(p *point) bool { return !matchesAny(c.signatures, p) }
 	for tries := 0; len(c.signatures) < MaxSignatures && tries < 2*MaxSignatures; tries++ {
 		rest := filter(d.current, unmatched)
 		usual := filter(d.baseline.points, unmatched)
 		excess := filter(weigh(rest, usual), func(p *point) bool {
-			return (p.unwanted || !unwanted) && !exhausted[p.class()] && !matchesAny(passed, p)
+			return (p.unwanted || !unwanted) && !exhausted[kindOf(p)] && !matchesAny(passed, p)
 		})
 		if !d.worthRule(excess) {
 			return
 		}
-		largest, _ := mode(excess, (*point).class)
-		s, found := d.searchClass(largest, excess, usual, c.signatures)
+		largest, _ := mode(excess, kindOf)
+		excess = filter(excess, func(p *point) bool { return kindOf(p) == largest })
+		s, found := d.searchClass(largest.class, excess, usual, c.signatures)
 		if found == nil {
 			exhausted[largest] = true
 		} else if !visit(s, found, sum(rest)) {

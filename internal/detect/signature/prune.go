@@ -133,6 +133,9 @@ func (s spans) entries() (n int) {
 // tunnels between user ports, and a service on each port that the attack aims at.
 func typicalTraffic(b *box, like *point) []*point {
 	const packetsOfEach = 40
+	if b.fragment {
+		return nil // their lengths tell no service from another
+	}
 	model := &baseline{}
 	blank := Sample{Packet: flowspec.Packet{Dst: like.Dst, HasPorts: true}, Count: 1}
 	model.assumeCommonServices(blank)

@@ -184,6 +184,9 @@ func (r *planner) sourceOptions(s search) []option {
 	b := r.prune(s.box, r.signature)
 	whole := b.matches()
 	for _, size := range sourceSizes() {
+		if s.shareOfLargest(size, MaxProposalMatches) < causeShare {
+			break
+		}
 		b.sources = s.heaviestSources(size, MaxProposalMatches)
 		if len(b.sources) > 0 && share(s.attack, b.contains) > floodShare {
 			named := r.prune(b, r.signature)

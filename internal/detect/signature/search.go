@@ -121,22 +121,9 @@ func (s *search) sidestep(usual []*point) {
 	portsOnly.ranges[length] = nil
 	exposed := filter(usual, func(p *point) bool { return !p.assumed && portsOnly.contains(p) })
 	for f := range length {
-		var best span
-		var most float64
-		for _, p := range exposed[:min(len(exposed), thinBaseline*wellSampled)] {
-			around := span{max(int32(p.value(f))-reach, 0), min(int32(p.value(f))+reach, math.MaxUint16)}
-			var evidence float64
-			for _, q := range exposed[:min(len(exposed), thinBaseline*wellSampled)] {
-				if around.lo <= int32(q.value(f)) && int32(q.value(f)) <= around.hi {
-					evidence += q.evidence
-				}
-			}
-			if evidence > most {
-				best = around
-				most = evidence
-			}
-		}
-		if most == 0 || !s.usable(s.component(f)) {
+		best, share := densest(exposed, f, reach)
+		// The ports of clients are everywhere, and so no neighbourhood of theirs has a large share.
+		if share < causeShare || !s.usable(s.component(f)) {
 			continue
 		}
 		b := s.box
@@ -147,6 +134,29 @@ func (s *search) sidestep(usual []*point) {
 			*s = narrower
 		}
 	}
+}
+
+// densest returns the values of a field within reach of one point that hold most of the points' evidence, and that share.
+func densest(points []*point, f field, reach int32) (best span, share float64) {
+	sorted := slices.SortedFunc(slices.Values(points), func(a, b *point) int { return int(a.value(f)) - int(b.value(f)) })
+	var all, inside, most float64
+	first := 0
+	for _, p := range sorted {
+		all += p.evidence
+		inside += p.evidence
+		for int32(p.value(f))-int32(sorted[first].value(f)) > reach {
+			inside -= sorted[first].evidence
+			first++
+		}
+		if inside > most {
+			most = inside
+			best = span{max(int32(sorted[first].value(f))-reach, 0), min(int32(p.value(f))+reach, math.MaxUint16)}
+		}
+	}
+	if all == 0 {
+		return best, 0
+	}
+	return best, most / all
 }
 
 // bins returns a bin for each attack point, then for each usual point. All services cost the same, whatever their size.

@@ -2,6 +2,7 @@ package signature
 
 import (
 	"cmp"
+	"maps"
 	"net/netip"
 	"slices"
 
@@ -59,6 +60,9 @@ func sourceSizes() []prefixLengths { return []prefixLengths{{16, 32}, {20, 48}, 
 
 // cutSources offers the heaviest source hosts, and the heaviest source networks, if they send most of the excess.
 func (s *search) cutSources(offer func(box, bin)) {
+	if s.shareOfLargest(sourceSizes()[0], s.room) < mostly { // smaller networks hold even less
+		return
+	}
 	for _, size := range sourceSizes() {
 		b := s.box
 		b.sources = s.heaviestSources(size, s.room)
@@ -80,6 +84,19 @@ func (s *search) cutSources(offer func(box, bin)) {
 			offer(b, sides[outside])
 		}
 	}
+}
+
+// shareOfLargest returns the share of the excess that comes from the n heaviest networks of one size.
+func (s *search) shareOfLargest(size prefixLengths, n int) (share float64) {
+	gains := map[netip.Prefix]float64{}
+	for _, p := range s.attack {
+		gains[p.network(size.ipv4, size.ipv6)] += p.gain
+	}
+	sorted := slices.Sorted(maps.Values(gains))
+	for _, gain := range sorted[max(len(sorted)-n, 0):] {
+		share += gain
+	}
+	return share / sum(s.attack).gain
 }
 
 // knows reports whether legitimate traffic comes from a host, or more than a stray sample from a network.

@@ -84,6 +84,8 @@ func (s *Sample) invalidTCP() bool {
 		return false
 	case flags&flowspec.ACK == 0:
 		return true
+	case flags&flowspec.URG != 0: // applications should not use it (RFC 6093 section 5), and none does in volume
+		return s.Count == 1
 	}
 	return flags&flowspec.SYN != 0 && flags&(flowspec.FIN|flowspec.RST) != 0
 }

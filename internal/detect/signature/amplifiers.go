@@ -1,0 +1,63 @@
+package signature
+
+import (
+	"maps"
+	"slices"
+
+	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/policy/attack"
+)
+
+// portSamples is how many samples show that an amplifier takes part. One may be a client that happens to use its port.
+const portSamples = 3
+
+// unsolicited reports whether a packet comes from the port of an amplifier that is not used across the Internet at all.
+func (s *Sample) unsolicited() bool {
+	return s.amplified() && amplifiers()[s.SrcPort] != attack.VectorNTPAmplification
+}
+
+// listAmplifiers adds the source ports of unsolicited answers to the signatures. The port says enough, and attacks change the rest.
+// Ports share a signature, so that an attack of many vectors leaves room for the others.
+func (d *derivation) listAmplifiers(signatures []flowspec.Match, excess []*point) []flowspec.Match {
+	sampled := map[uint16]float64{}
+	for _, p := range excess {
+		if p.unwanted && p.unsolicited() && !matchesAny(signatures, p) {
+			sampled[p.SrcPort] += float64(p.Count)
+		}
+	}
+	for _, port := range slices.Sorted(maps.Keys(sampled)) {
+		if sampled[port] < portSamples {
+			continue
+		}
+		others := signatures
+		ports := spans{{int32(port), int32(port)}}
+		for i, m := range signatures {
+			if listed := amplifierPorts(m); listed != nil && len(listed) < flowspec.MaxSafeValues {
+				others = slices.Delete(slices.Clone(signatures), i, i+1)
+				ports = union(append(ports, listed...))
+				break
+			}
+		}
+		b := box{class: class{protocol: protoUDP, ports: true, ipv6: excess[0].Dst.Is6()}}
+		b.ranges[sourcePort] = ports
+		if found := b.matches(); len(found) == 1 && d.fits(others, found[0]) {
+			signatures = slices.Concat(others, found)
+		}
+	}
+	return signatures
+}
+
+// amplifierPorts returns the ports of a match that listAmplifiers has made, and nothing for any other.
+func amplifierPorts(m flowspec.Match) (ports spans) {
+	udp := slices.Equal(m.Takes(flowspec.IPProtocol), []flowspec.Range{flowspec.One(protoUDP)})
+	if _, bySource := m.Component(flowspec.SourcePort); !udp || !bySource || len(m.Components) != 2 {
+		return nil
+	}
+	for _, r := range m.Takes(flowspec.SourcePort) {
+		if r.Lo != r.Hi || amplifiers()[uint16(r.Lo)] == "" {
+			return nil
+		}
+		ports = append(ports, span{int32(r.Lo), int32(r.Lo)})
+	}
+	return ports
+}
