@@ -69,10 +69,13 @@ func (a *incident) overlaps(g group) bool {
 // acts reports whether the attack, which may be nil, asks for rules.
 func (a *incident) acts() bool { return a != nil && len(a.matches()) > 0 }
 
-// doubtful reports whether the attack is only listed.
-func (a *incident) doubtful() bool {
+// stopsLearning reports whether what the attack's rules leave might teach a baseline something wrong. What is left of unwanted traffic
+// cannot, and doubtful traffic is learned if it lasts.
+func (a *incident) stopsLearning() bool {
+	signatures := a.parts[signaturePart]
 	rest := a.parts[restPart]
-	return !a.acts() && (rest == nil || rest.Result.Verdict == signature.Doubtful)
+	wanted := signatures != nil && signatures.Result.Confidence != signature.ConfidenceUnwanted
+	return wanted || a.parts[limitPart] != nil || (rest != nil && !rest.doubtful())
 }
 
 func (a *incident) matches() (out []flowspec.Match) {

@@ -57,6 +57,9 @@ func (p *part) limit() float64 {
 // limits reports whether the part, which may be nil, is a rate limit.
 func (p *part) limits() bool { return p != nil && p.limit() > 0 }
 
+// doubtful reports whether the part, which may be nil, is only listed because it may be legitimate.
+func (p *part) doubtful() bool { return p != nil && p.Result.Verdict == signature.Doubtful }
+
 // passes returns the share of the matched traffic that reaches the line. The part may be nil. In observe mode the rules are taken to
 // act, so that the trial shows what would happen.
 func (p *part) passes(link bool) float64 {

@@ -3,6 +3,7 @@ package detect
 import (
 	"context"
 	"fmt"
+	"slices"
 	"sync"
 	"time"
 
@@ -138,7 +139,8 @@ func (s *sender) note(r Report, v *tidegatev1.Verdict) {
 	}
 	accepted := kind == tidegatev1.VerdictKind_VERDICT_KIND_MITIGATED || kind == tidegatev1.VerdictKind_VERDICT_KIND_MERGED
 	// A refused update leaves the earlier rules in force.
-	stays := in.answer(r.ID).mitigated && v.GetCode() != string(reason.NothingToRenew)
+	gone := slices.Contains([]reason.Code{reason.NothingToRenew, reason.StaysWithdrawn, reason.NotApproved}, reason.Code(v.GetCode()))
+	stays := in.answer(r.ID).mitigated && !gone
 	in.setAnswer(r.ID, answer{known: true, mitigated: accepted || stays, contradicted: len(v.GetContradictedSignatures()) > 0})
 
 	matches := allMatches(&r.Result)

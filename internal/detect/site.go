@@ -66,8 +66,8 @@ func (d *Detector) measure(s *site, elapsed float64) {
 		z.attacked = s.overloadedLeft > 0
 		for _, a := range s.attacks {
 			if a.link == z.owner.link && slices.ContainsFunc(a.targets, z.prefix.Overlaps) {
-				z.attacked = z.attacked || !a.doubtful()
-				z.doubtfulSeen = z.doubtfulSeen || a.doubtful()
+				z.attacked = z.attacked || a.stopsLearning()
+				z.doubtfulSeen = z.doubtfulSeen || a.parts[restPart].doubtful()
 			}
 		}
 	}

@@ -30,7 +30,7 @@ type zone struct {
 	baseline     pool // its samples are replaced and never modified, so that others can read them
 	baselineRate signature.Rate
 
-	attacked     bool    // it has rules, or its line is overloaded
+	attacked     bool    // nothing of its present traffic may be learned
 	excited      float64 // seconds since its excess began
 	calm         float64 // seconds since it was last seen
 	doubtfulSeen bool    // the excess was reported as doubtful
@@ -121,6 +121,7 @@ func (z *zone) measure(elapsed float64) {
 		if attack, part := z.owner.covering(s, z.owner.link); part != nil {
 			attack.exporters[s.exporter] = true
 			part.count(s, r)
+			s.dropped = true
 			continue
 		}
 		m := &z.meters[s.class]

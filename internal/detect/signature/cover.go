@@ -214,8 +214,10 @@ func (d *derivation) judge(s *search, t *traits, load totals, certain bool) acti
 	utilization := line.utilization(load.rate.Plus(line.Elsewhere))
 	own := line.utilization(t.excess)
 	overload := d.overload(load)
-	requested := d.requests(s.attack) == asked && !t.flowless
-	cause := own >= causeShare*utilization || (t.flowless && own >= floodShare)
+	// Connections cannot overload a line for long. If a download seems to, the capacity is more likely stated too low.
+	download := t.tcp && t.bulk && t.sources <= manyReflectors
+	requested := !t.flowless && (download || d.requests(s.attack) == asked)
+	cause := own >= min(causeShare*utilization, nearlyFull) || (t.flowless && own >= floodShare)
 	fringe := t.gain < fringeShare && !certain
 
 	needed := plainOverload

@@ -23,7 +23,7 @@ func (d *derivation) prune(b box, others []flowspec.Match) box {
 	for simplified := true; simplified; {
 		simplified = false
 		for _, wider := range r.simplifications() {
-			if r.sparesKnown(&wider) && count(r.typical, &wider) == count(r.typical, &r.box) {
+			if r.sparesTheSame(&wider) {
 				r.box = wider
 				simplified = true
 				break
@@ -40,6 +40,17 @@ func (d *derivation) prune(b box, others []flowspec.Match) box {
 		r.box = slices.MinFunc(options, func(a, b box) int { return count(r.typical, &a) - count(r.typical, &b) })
 	}
 	return r.box
+}
+
+// sparesTheSame reports whether a wider box hits no more legitimate traffic. A cleared flag must spare more than a trace.
+func (r *pruner) sparesTheSame(wider *box) bool {
+	const trace = maxLoss / 10
+	moreTypical := count(r.typical, wider) - count(r.typical, &r.box)
+	if wider.unset == r.unset {
+		return moreTypical == 0 && r.sparesKnown(wider)
+	}
+	worst, bearable := loss(filter(r.known, func(p *point) bool { return wider.contains(p) && !r.contains(p) }))
+	return bearable && worst <= trace && float64(moreTypical) <= trace*float64(len(r.typical))
 }
 
 func (r *pruner) sparesKnown(wider *box) bool { return count(r.known, wider) == count(r.known, &r.box) }
@@ -141,6 +152,18 @@ func typicalTraffic(b *box, like *point) []*point {
 	model.assumeCommonServices(blank)
 	model.assumeHandshakes(blank)
 	points := filter(model.points, func(p *point) bool { return p.class() == b.class })
+
+	if b.ports && b.protocol == protoTCP { // a few small stacks offer the maximum segment size only
+		for _, flags := range []uint16{flowspec.SYN, flowspec.SYN | flowspec.ACK} {
+			p := &point{Sample: blank}
+			p.Protocol = protoTCP
+			p.TCPFlags = flags
+			p.Length = blank.ipHeader() + bareHandshake
+			p.SrcPort = math.MaxUint16
+			p.DstPort = math.MaxUint16
+			points = append(points, p)
+		}
+	}
 
 	flags := []uint16{
 		flowspec.ACK, flowspec.ACK | flowspec.PSH, flowspec.ACK, flowspec.ACK | flowspec.FIN, flowspec.ACK | flowspec.PSH,

@@ -77,13 +77,21 @@ func (d *derivation) newPlanner(signatures []flowspec.Match) *planner {
 	load := sum(r.load).rate
 	r.line = d.bottleneck(load)
 	r.line.Elsewhere.Bits -= r.line.RivalsPassed
-	// Sparse or late samples understate the neighbours.
-	r.line.Elsewhere.Bits = max(r.line.Elsewhere.Bits, r.line.Neighbours.Bits)
+	r.line.Elsewhere = steadier(r.line.Elsewhere, r.line.Variance, r.line.Neighbours)
 	if own := load.Bits - d.usual.Bits; r.line.RivalsOffered > 0 && own > 0 {
 		free := max(r.line.Capacity.Bits-r.line.Elsewhere.Bits-d.usual.Bits, 0)
 		r.line.Capacity.Bits -= free * r.line.RivalsOffered / (own + r.line.RivalsOffered)
 	}
 	return r
+}
+
+// steadier returns a usual rate, or the current one as far as it is surely higher. The few samples of a short window would move a rate
+// limit up and down, and late flow records would understate what the other services need.
+func steadier(now, variance, usual Rate) Rate {
+	return Rate{
+		Bits:    max(now.Bits-math.Sqrt(variance.Bits), usual.Bits),
+		Packets: max(now.Packets-math.Sqrt(variance.Packets), usual.Packets),
+	}
 }
 
 // relieve returns the rules that deliver most, or nothing if no rule is clearly better than none. Floods are the boxes of the excess
@@ -100,6 +108,18 @@ func (r *planner) relieve(floods []search) []Proposal {
 	best := nothing
 	if r.usable(&plain) {
 		best = plain
+	}
+	// A smaller class may only be the busy hour of a service, and is left alone unless limiting it helps.
+	for i := len(floods) - 1; i > 0; i-- {
+		trial := slices.Clone(chosen)
+		trial[i] = option{}
+		p := r.evaluate(r.combine(trial))
+		if p.score >= best.score && r.usable(&p) {
+			best = p
+			plain = p
+			chosen = trial
+			choices[i] = choices[i][:1]
+		}
 	}
 	for i := range floods {
 		for _, o := range choices[i][1:] {
@@ -289,9 +309,9 @@ func (r *planner) setLimit(p *plan) {
 	limited := func(q *point) bool { return !matchesAny(p.discards, q) && matchesAny(p.limits, q) }
 	passing := func(q *point) bool { return !matchesAny(p.discards, q) && !matchesAny(p.limits, q) }
 	offered := sum(filter(r.load, limited)).rate
-	now := sum(filter(r.load, passing)).rate
+	now := sum(filter(r.load, passing))
 	usual := sum(filter(r.observed, passing)).rate
-	taken := Rate{max(now.Bits, usual.Bits), max(now.Packets, usual.Packets)}.Plus(r.line.Elsewhere)
+	taken := steadier(now.rate, now.variance, usual).Plus(r.line.Elsewhere)
 
 	free := math.Inf(1)
 	floor := 0.0

@@ -290,6 +290,8 @@ func (d *derivation) judgeRest(r Result, c cover) Result {
 	// Without a baseline, connections above the capacity more likely mean that the capacity is stated too low.
 	severe := overload > severeOverload && !(d.Learning && t.adaptive())
 	unlimited := t.flowless && !t.familiar && d.exceedsAssumedCapacity(t.totals)
+	// A crowd can pass for flowless if it is large enough, but it uses TCP.
+	severe = severe || (overload > plainOverload && t.flowless && (unlimited || !t.tcp))
 	planner := d.newPlanner(c.signatures)
 	switch {
 	case severe || unlimited || len(c.limitable) > 0:
