@@ -252,7 +252,9 @@ func loss(hit []*point) (worst float64, bearable bool) {
 			continue
 		}
 		worst = max(worst, min(fraction, 1))
-		bearable = bearable && fraction*(1+2/math.Sqrt(max(l.evidence, 1))) <= maxLoss
+		// The error of one or two samples says little, and would bar a single length from any service of many sizes.
+		const leastEvidence = 4
+		bearable = bearable && fraction*(1+2/math.Sqrt(max(l.evidence, leastEvidence))) <= maxLoss
 	}
 	return worst, bearable
 }
