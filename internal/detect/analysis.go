@@ -28,7 +28,7 @@ type analysis struct {
 	*Detector
 	site              *site
 	current, outbound pool
-	peak              float64
+	peak              peakLoad
 	pooled            []flowspec.Match
 }
 
@@ -39,7 +39,7 @@ func (d *Detector) analyze(s *site) {
 	a.current = e.current(e.windowLength())
 	a.current.Samples = e.thin(a.current.Samples, windowSamples)
 	a.outbound = e.recent(a.current.Seconds, func(b *batch) []sample { return b.outbound })
-	a.peak = e.peakBits(a.current.Seconds)
+	a.peak = e.peakOver(a.current.Seconds)
 	if e.triggered > e.analyzed {
 		for _, g := range a.victims() {
 			a.examine(g)
@@ -204,7 +204,7 @@ func (d *Detector) tooShort(baseline pool) bool {
 func (a *analysis) divide(targets []netip.Prefix, link bool, attack *incident) (signature.Window, signature.Line) {
 	own := signature.Window{Seconds: a.current.Seconds}
 	line := a.site.line()
-	line.Peak = a.peak
+	line.Peak = a.peak.bound
 	for i := range a.current.Samples {
 		s := &a.current.Samples[i]
 		other, p := a.site.covering(s, s.link)
@@ -255,8 +255,8 @@ func (a *analysis) neighbours(part pool) signature.Rate {
 func (a *analysis) load() (l siteLoad) {
 	_, line := a.divide(nil, false, nil)
 	scale := 1.0
-	if a.peak > 0 && line.Elsewhere.Bits > a.peak {
-		scale = a.peak / line.Elsewhere.Bits
+	if a.peak.bits > 0 && line.Elsewhere.Bits > a.peak.bits {
+		scale = a.peak.bits / line.Elsewhere.Bits
 	}
 	l.passing = line.Elsewhere.Times(scale)
 	l.variance = line.Variance

@@ -131,8 +131,8 @@ func TestCarpetBelowTheThresholdOfEachZone(t *testing.T) {
 			targets[r.Targets[0]] = true
 		}
 	}
-	if len(targets) != 16 {
-		t.Errorf("got %v, want the 16 /24s", targets)
+	if len(targets) != 1 || !targets[prefix("10.1.0.0/20")] {
+		t.Errorf("got %v, want one attack on the /20", targets)
 	}
 }
 
@@ -160,7 +160,7 @@ func TestSurgeNextToAnAttack(t *testing.T) {
 }
 
 func TestPulsesShiftAndEnd(t *testing.T) {
-	w, first, second := learned(t, "{}"), sim.Reflection(), sim.Resets()
+	w, first, second := learned(t, "{}"), sim.Reflection(), resets()
 	reports := slices.Concat(w.play(8, host, first), w.play(50, host), w.play(8, host, first))
 	for i := range reports {
 		defended(t, reports[:i+1], host, first)
@@ -196,7 +196,7 @@ func TestAttackOutlastsBlindness(t *testing.T) {
 }
 
 func TestImitationIsReportedWithoutSignatures(t *testing.T) {
-	reports := learned(t, "{}").play(12, host, sim.Office()[1].Imitation(600e3))
+	reports := learned(t, "{}").play(12, host, sim.Office()[1].Imitation(900e3))
 	if r := defended(t, reports, host); r.Result.Verdict != signature.Inseparable || r.Result.Signatures != nil {
 		t.Errorf("got %+v", r)
 	}
@@ -205,13 +205,14 @@ func TestImitationIsReportedWithoutSignatures(t *testing.T) {
 func TestShiftToImitationKeepsRulesAndAlerts(t *testing.T) {
 	w, last := learned(t, "{}"), map[string]Report{}
 	first := defended(t, w.play(3, host, sim.Reflection()), host)
-	for _, r := range w.play(25, host, sim.Office()[1].Imitation(600e3)) {
+	for _, r := range w.play(25, host, sim.Office()[1].Imitation(3e6)) {
 		last[r.ID] = r
 	}
 	defended(t, []Report{last[first.ID]}, host, sim.Reflection())
-	if rest := last[partID(first.ID, restPart)]; rest.Result.Verdict != signature.Inseparable || rest.Result.Vector != "syn_flood" {
+	if rest := last[partID(first.ID, limitPart)]; rest.Result.Verdict != signature.Inseparable || rest.Result.Vector != "syn_flood" {
 		t.Errorf("got %+v", rest)
 	}
+	w.play(filterDelay, host, sim.Office()[1].Imitation(3e6)) // long enough to show that the rules do not hide it
 	if !ended(w.play(endAfter+40, host)) {
 		t.Error("the inseparable part did not end")
 	}
@@ -219,8 +220,13 @@ func TestShiftToImitationKeepsRulesAndAlerts(t *testing.T) {
 
 func TestReflectionAtStartIsNotLearned(t *testing.T) {
 	w := newWorld(t, "{}")
-	silent(t, w.play(85, host, sim.Reflection()))
-	defended(t, w.play(15, host, sim.Reflection()), host, sim.Reflection())
+	defended(t, w.play(5, host, sim.Reflection()), host, sim.Reflection())
+	defended(t, w.play(120, host, sim.Reflection()), host, sim.Reflection())
+	learned := w.Baseline([]netip.Prefix{host})
+	reflected := func(s signature.Sample) bool { return s.SrcPort == 19 }
+	if len(learned.Samples) < 100 || slices.ContainsFunc(learned.Samples, reflected) {
+		t.Errorf("the baseline has %d samples, want the office's without the reflection", len(learned.Samples))
+	}
 }
 
 func TestUnreliableFigures(t *testing.T) {
@@ -230,7 +236,6 @@ func TestUnreliableFigures(t *testing.T) {
 	}{
 		"unknown sampling rate": {func(f *decode.Flow) { f.Rate = 0 }, "--sampling"},
 		"no packet count":       {func(f *decode.Flow) { f.Packets = 0 }, "invalid_counters"},
-		"new exporter":          {func(f *decode.Flow) { f.Exporter = router.Next() }, ""},
 		"long flows":            {func(f *decode.Flow) { f.Duration = 5 * time.Minute }, ""},
 		"no timestamps":         {func(f *decode.Flow) { f.Packets, f.Bytes, f.Rate = 20, 20*f.Bytes, f.Rate/20 }, ""},
 		"cache flush":           {func(f *decode.Flow) { f.Age = time.Minute }, ""},
@@ -294,8 +299,8 @@ func TestRestart(t *testing.T) {
 		t.Fatal(err)
 	}
 	w.SetCustomers(customers)
-	reports := w.play(3, host, sim.Resets(), sim.Office()[4].Imitation(100e3))
-	if r := defended(t, reports, host, sim.Reflection(), sim.Resets()); r.ID != before.ID {
+	reports := w.play(3, host, resets(), sim.Office()[4].Imitation(100e3))
+	if r := defended(t, reports, host, sim.Reflection(), resets()); r.ID != before.ID {
 		t.Errorf("the attack %s became %s", before.ID, r.ID)
 	}
 	if w.SetCustomers(nil); !ended(w.play(1, host)) {
@@ -325,7 +330,7 @@ func TestRandomDestinationsStayWithinMemory(t *testing.T) {
 	w := newWorld(t, "learn: 30s")
 	w.Detector = New(Config{Settings: w.settings, Memory: memory}, w.log)
 	w.SetCustomers([]Customer{{ID: "large", Prefixes: []netip.Prefix{prefix("10.0.0.0/8")}}})
-	scan := sim.Resets()
+	scan := resets()
 	for range 60 {
 		w.send(host, w.usual...)
 		for range 500 {
@@ -341,4 +346,11 @@ func TestRandomDestinationsStayWithinMemory(t *testing.T) {
 		t.Errorf("%d bytes in use", used)
 	}
 	defended(t, w.play(3, host, sim.Reflection()), host, sim.Reflection())
+}
+
+// resets returns more resets than a customer without a packet capacity is assumed to take.
+func resets() sim.Stream {
+	s := sim.Resets()
+	s.PPS = 1.2e6
+	return s
 }

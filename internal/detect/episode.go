@@ -112,12 +112,16 @@ func (e *episode) windowLength() float64 {
 		e.surveyed = e.age
 		return longWindow
 	}
+	needed := enoughSamples
+	if e.triggered < e.age { // rules match all excess, and only its rate is wanted
+		needed /= 4
+	}
 	var seconds float64
 	var samples int
 	for _, b := range slices.Backward(e.batches) {
 		seconds += b.seconds
 		samples += len(b.inbound)
-		if samples >= enoughSamples {
+		if samples >= needed {
 			break
 		}
 	}
@@ -150,11 +154,16 @@ func (e *episode) recent(seconds float64, direction func(*batch) []sample) (out 
 	return out
 }
 
-// peakBits returns the highest bit rate over any period of the given length, with each flow at the time when it really ran.
-// It returns 0 if no flow is older than that period, since the window then shows the same.
-func (e *episode) peakBits(seconds float64) float64 {
-	// steps[i] is by how much the rate is higher i seconds ago than a second later.
-	var steps [4 * usualTimeout]float64
+// peakLoad is the highest bit rate of a site, and the highest lower confidence bound of it. Both are 0 if they are not needed.
+type peakLoad struct{ bits, bound float64 }
+
+// peakOver returns the peak over any period of the given length, with each flow at the time when it really ran. It is not needed if no
+// flow is older than that period, since the window then shows the same.
+func (e *episode) peakOver(seconds float64) (peak peakLoad) {
+	type load struct{ bits, variance float64 }
+	// steps[i] is by how much the load is higher i seconds ago than a second later.
+	var steps [4 * usualTimeout]load
+	width := max(int(seconds+0.5), 1)
 	late := false
 	age := 0.0
 	for _, b := range slices.Backward(e.batches) {
@@ -162,26 +171,31 @@ func (e *episode) peakBits(seconds float64) float64 {
 			s := &b.inbound[i]
 			late = late || float64(s.span) > seconds
 			duration := max(int(s.span)-int(s.waited), int(b.seconds+0.5), 1)
+			bits := s.volume().Bits / float64(duration)
+			// The seconds of one flow err together.
+			variance := bits * bits / float64(s.Count) * float64(min(duration, width))
 			end := min(int(age+0.5)+int(s.waited), len(steps)-1)
-			steps[end] += s.volume().Bits / float64(duration)
-			steps[min(end+duration, len(steps)-1)] -= s.volume().Bits / float64(duration)
+			start := min(end+duration, len(steps)-1)
+			steps[end] = load{steps[end].bits + bits, steps[end].variance + variance}
+			steps[start] = load{steps[start].bits - bits, steps[start].variance - variance}
 		}
 		age += b.seconds
 	}
 	if !late {
-		return 0
+		return peak
 	}
-	width := max(int(seconds+0.5), 1)
-	var rates [len(steps)]float64
-	var rate, sum, peak float64
-	for i, step := range steps {
-		rate += step
-		rates[i] = rate
-		sum += rate
-		if i >= width {
-			sum -= rates[i-width]
+	for i := 1; i < len(steps); i++ { // from steps to loads
+		steps[i] = load{steps[i].bits + steps[i-1].bits, steps[i].variance + steps[i-1].variance}
+	}
+	peak.bound = 1
+	for i := range len(steps) - width {
+		var mean load
+		for _, second := range steps[i : i+width] {
+			mean.bits += second.bits / float64(width)
+			mean.variance += second.variance / float64(width*width)
 		}
-		peak = max(peak, sum/float64(width))
+		peak.bits = max(peak.bits, mean.bits)
+		peak.bound = max(peak.bound, signature.LowerBound(mean.bits, mean.variance))
 	}
 	return peak
 }

@@ -76,12 +76,11 @@ func customerOf(t *tidegatev1.DetectionTarget) Customer {
 	}
 	c.Prefixes = slices.Concat(parsePrefixes(t.GetPrefixes()), c.Links)
 	for _, text := range t.GetServices() {
-		m, err := flowspec.ParseMatch(text)
-		if err != nil {
-			continue
-		}
-		for _, m.Family = range []flowspec.Family{flowspec.IPv4, flowspec.IPv6} {
-			c.Services = append(c.Services, m)
+		for _, family := range []string{"ipv4 ", "ipv6 "} {
+			m, err := flowspec.ParseMatch(family + text)
+			if err == nil {
+				c.Services = append(c.Services, m)
+			}
 		}
 	}
 	return c

@@ -37,6 +37,7 @@ func (c *cluster) Targets(context.Context) (*tidegatev1.ListTargetsResponse, err
 	}
 	return &tidegatev1.ListTargetsResponse{
 		Targets:         []*tidegatev1.DetectionTarget{{Customer: "office", Prefixes: []string{"10.1.2.0/24"}}},
+		Level:           outcomeLevel,
 		UnsupportedIpv4: []uint32{uint32(flowspec.PacketLength)},
 	}, nil
 }
@@ -60,9 +61,9 @@ func TestRunAcrossAnOutage(t *testing.T) {
 		}
 		c.down.Store(true)
 		play(20, sim.Reflection())
-		play(20, sim.Resets())
+		play(20, resets())
 		c.down.Store(false)
-		play(60, sim.Resets())
+		play(60, resets())
 		play(endAfter + 30)
 		stop()
 		if err := <-done; err != nil || len(c.signals) < 2 {

@@ -36,8 +36,8 @@ type Line struct {
 	// RivalsOffered is the excess toward other victims that may need a rate limit too, and RivalsPassed is the part of Elsewhere
 	// that belongs to it. Both are in bits per second. The victims share the free capacity.
 	RivalsOffered, RivalsPassed float64
-	// Peak is the highest bit rate that the line was offered at one time; 0 if unknown. Long flow records that followed each other
-	// arrive together, and must not add up to an overload.
+	// Peak is a lower confidence bound of the highest bit rate that the line was offered at one time; 0 if unknown. Long flow records
+	// that followed each other arrive together, and must not add up to an overload.
 	Peak float64
 }
 
@@ -62,23 +62,24 @@ func (l *Line) utilization(load Rate) float64 {
 func (l *Line) surely(t totals) float64 {
 	load := t.rate.Plus(l.Elsewhere)
 	bound := lowerBound(load, t.variance.Plus(l.Variance))
-	if l.Peak > 0 && load.Bits > l.Peak {
-		bound = bound.Times(l.Peak / load.Bits)
+	if l.Peak > 0 && bound.Bits > l.Peak {
+		bound = bound.Times(l.Peak / bound.Bits)
 	}
 	return l.utilization(bound)
 }
 
-// lowerBound returns the lower confidence bounds of a sampled rate. The square root of a Poisson count has a constant variance,
+// LowerBound returns the lower confidence bound of a sampled rate. The square root of a Poisson count has a constant variance,
 // so the bound also holds for few samples.
-func lowerBound(r, variance Rate) Rate {
-	bound := func(rate, variance float64) float64 {
-		if rate <= 0 {
-			return 0
-		}
-		root := max(1-standardErrors/2*math.Sqrt(variance)/rate, 0)
-		return rate * root * root
+func LowerBound(rate, variance float64) float64 {
+	if rate <= 0 {
+		return 0
 	}
-	return Rate{bound(r.Bits, variance.Bits), bound(r.Packets, variance.Packets)}
+	root := max(1-standardErrors/2*math.Sqrt(max(variance, 0))/rate, 0)
+	return rate * root * root
+}
+
+func lowerBound(r, variance Rate) Rate {
+	return Rate{LowerBound(r.Bits, variance.Bits), LowerBound(r.Packets, variance.Packets)}
 }
 
 // overload returns the lower confidence bound of the utilization of the line or the circuit, whichever is fuller.

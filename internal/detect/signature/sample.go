@@ -261,9 +261,39 @@ func (w Window) points() []*point {
 			s.Count = max(s.Count, 1)
 			all[i] = point{Sample: s, rate: Rate{packets * 8 * float64(s.Length), packets}, evidence: 1}
 			out = append(out, &all[i])
+			if later := all[i].splitReassembled(i); later != nil {
+				out = append(out, later)
+			}
 		}
 	}
 	return out
+}
+
+// splitReassembled turns the record of a UDP datagram that an exporter has reassembled into its first fragment, and returns the later
+// ones. It returns nil for any other point. The first fragment is as long as some MTU, or whole if the path has jumbo frames, so the
+// i-th record stands for one of these lengths.
+func (p *point) splitReassembled(i int) *point {
+	const leastMTU, ethernetMTU = 1280, 1500
+	if !p.Unknown.Has(unknown.Length) || p.Length <= ethernetMTU || p.Protocol != protoUDP || !p.ports() {
+		return nil
+	}
+	later := *p
+	later.Fragment = flowspec.IsFragment
+	later.HasPorts = false
+	later.SrcPort = 0
+	later.DstPort = 0
+	later.rate = Rate{p.rate.Bits * (1 - ethernetMTU/float64(p.Length)), p.rate.Packets * float64(p.Length/ethernetMTU)}
+
+	p.rate.Bits -= later.rate.Bits
+	p.Fragment = flowspec.FirstFragment
+	p.NoFragmentInfo = false
+	p.Unknown &^= unknown.Length
+	if i%2 == 0 {
+		p.Length = ethernetMTU
+	}
+	p.Length = scatter(i, leastMTU, p.Length)
+	p.LengthSlack = 0
+	return &later
 }
 
 func filter(points []*point, keep func(*point) bool) []*point {

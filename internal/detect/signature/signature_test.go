@@ -50,7 +50,7 @@ func TestPropertySeparable(t *testing.T) {
 		vectors []stream
 	}{
 		"reflection":                    {1, []stream{sim.Reflection()}},
-		"two protocols":                 {2, []stream{sim.Reflection(), sim.Resets()}},
+		"two protocols":                 {2, []stream{sim.Reflection(), resets()}},
 		"few flows with changing ports": {1, []stream{{PPS: 200e3, Protocol: 17, To: values{{9}}, Size: values{{1300}}, Sources: 2, Flows: 3}}},
 		"few sources":                   {5, []stream{few}},
 		"one size to the tunnel":        {1, []stream{{PPS: 300e3, Protocol: 17, To: values{{1194}}, Size: values{{777}}}}},
@@ -64,7 +64,7 @@ func TestPropertySeparable(t *testing.T) {
 		}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			for seed := range uint64(8) {
+			for seed := range cases(8) {
 				in := input(seed, tt.vectors...)
 				r := signature.Derive(in)
 				checkSpared(t, seed, r)
@@ -86,7 +86,7 @@ func TestPropertySeparable(t *testing.T) {
 
 func TestPropertyImitationIsNeverDiscarded(t *testing.T) {
 	for _, s := range sim.Office() {
-		for seed := range uint64(16) {
+		for seed := range cases(16) {
 			if r := signature.Derive(input(seed, s.Imitation(700e3))); r.Verdict != signature.Inseparable || r.Signatures != nil {
 				t.Errorf("%s, seed %d: %s, %v", s.Name, seed, r.Verdict, r.Matches())
 			}
@@ -96,7 +96,7 @@ func TestPropertyImitationIsNeverDiscarded(t *testing.T) {
 
 // Floods that partly overlap the services may be stopped in part, but never at the services' cost.
 func TestPropertyOverlapSparesServices(t *testing.T) {
-	for seed := range uint64(150) {
+	for seed := range cases(150) {
 		r := rand.New(rand.NewPCG(seed, 2))
 		flood, low := sim.Office()[seed%5].Imitation(400e3), 40+r.IntN(500)
 		flood.Size = values{{low, low + r.IntN(900)}}
@@ -122,14 +122,14 @@ func TestVerdictsWithoutSignatures(t *testing.T) {
 		"usual traffic":        {with(input(0), func(in *signature.Input) { in.Current = input(2).Baseline }), signature.NoExcess},
 		"more of the same":     {input(0, busy), signature.Surge},
 		"a first backup":       {input(0, stream{PPS: 55e3, Protocol: 17, To: values{{9000}}, Size: values{{1450}}, Sources: 1, Flows: 2}), signature.Surge},
-		"a new download swarm": {input(0, stream{PPS: 50e3, Protocol: 17, To: values{{6881}}, Size: values{{1400}}, Sources: 900, Flows: 900}), signature.Surge},
+		"a new download swarm": {input(0, stream{PPS: 50e3, Protocol: 17, To: values{{6881}}, Size: values{{1400}}, Sources: 900, Flows: 900}), signature.Doubtful},
 		"downloads from many servers, capacity unknown": {with(
 			input(0, stream{PPS: 150e3, Protocol: 6, From: values{{8080}}, Size: values{{1500}}, Flags: values{{16}}, Sources: 300, Flows: 900}),
 			func(in *signature.Input) { in.Line = line(0) }), signature.Surge},
 		"spoofed partners": {input(0, spoofed), signature.Inseparable},
 		"a weak flood":     {input(0, stream{PPS: 12e3, Protocol: 47, Size: values{{900}}}), signature.TooFewSamples},
 		"no baseline":      {signature.Input{Current: input(0, sim.Reflection()).Current}, signature.NoBaseline},
-		"ordinary SYNs to a host without samples": {with(input(0, stream{PPS: 500e3, Protocol: 6, To: values{{8448}}, Size: values{{60}}, Flags: values{{2}}}),
+		"ordinary SYNs to a host without samples": {with(input(0, stream{PPS: 900e3, Protocol: 6, To: values{{8448}}, Size: values{{60}}, Flags: values{{2}}}),
 			func(in *signature.Input) {
 				in.Baseline.Samples = nil
 				in.Current.Samples = slices.DeleteFunc(in.Current.Samples, func(s signature.Sample) bool { return s.DstPort != 8448 })
@@ -159,7 +159,7 @@ func TestFigures(t *testing.T) {
 	if math.Abs(r.Excess.Bits/2e9-1) > 0.15 || math.Abs(r.Baseline.Packets/17370-1) > 0.1 || r.Coverage < 0.99 || r.Vector != "dns_amplification" {
 		t.Errorf("got %+v", r)
 	}
-	if !regexp.MustCompile(`^DNS answers, [\d.]+Gbps from 50 sampled sources; usually \d+kbps\.$`).MatchString(r.Explanation) {
+	if !regexp.MustCompile(`^DNS answers, [\d.]+Gbps from 50 sampled sources; usually \d+kbps\. It overloads the customer\.$`).MatchString(r.Explanation) {
 		t.Errorf("explanation: %s", r.Explanation)
 	}
 }
@@ -201,3 +201,18 @@ func FuzzDerive(f *testing.F) {
 }
 
 func line(bits float64) signature.Line { return signature.Line{Capacity: signature.Rate{Bits: bits}} }
+
+// resets returns more resets than a customer without a packet capacity is assumed to take.
+func resets() stream {
+	s := sim.Resets()
+	s.PPS = 900e3
+	return s
+}
+
+// cases returns how many seeds a property gets: a quarter of them under -short.
+func cases(n uint64) uint64 {
+	if testing.Short() {
+		return n / 4
+	}
+	return n
+}

@@ -1,0 +1,416 @@
+package detect
+
+import (
+	"context"
+	"math"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"runtime"
+	"slices"
+	"strconv"
+	"testing"
+	"time"
+
+	"github.com/google/go-cmp/cmp"
+	"google.golang.org/protobuf/types/known/durationpb"
+
+	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/internal/detect/signature"
+	"github.com/tidegate/tidegate/internal/flow/decode"
+	"github.com/tidegate/tidegate/internal/lab/sim"
+	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+)
+
+func tunnels(pps float64) sim.Stream {
+	return sim.Stream{PPS: pps, Protocol: 50, Size: sim.Values{{1000}}, Crowd: 5, Sources: 3000, Flows: 3000}
+}
+
+func last(t *testing.T, reports []Report) Report {
+	t.Helper()
+	running := slices.DeleteFunc(slices.Clone(reports), func(r Report) bool { return r.Ended })
+	if len(running) == 0 {
+		t.Fatal("no report")
+	}
+	return running[len(running)-1]
+}
+
+func TestDoubtfulTrafficIsListedAndThenLearned(t *testing.T) {
+	w := learned(t, "{}")
+	failover := tunnels(40e3)
+	reports := w.play(60, host, failover)
+	for _, r := range reports {
+		if r.Result.Verdict != signature.Doubtful || failover.Matched(host, r.Result.Proposals[0].Matches) < 0.95 {
+			t.Fatalf("got %+v, want it listed with a prepared rule", r)
+		}
+	}
+	if signal := last(t, reports); !signal.signal(1, false).GetInseparable() || !signal.signal(1, false).GetDoubtful() {
+		t.Error("a doubtful signal must be inseparable too, for older nodes")
+	}
+	if !ended(w.play(usualTime+2*listedEndAfter, host, failover)) {
+		t.Error("traffic that has lasted is still listed")
+	}
+	silent(t, w.play(60, host, failover))
+}
+
+func TestDoubtfulTrafficThatEndsIsNotLearned(t *testing.T) {
+	w := learned(t, "{}")
+	w.play(40, host, tunnels(40e3))
+	w.play(120, host)
+	if slices.ContainsFunc(w.Baseline([]netip.Prefix{host}).Samples, func(s signature.Sample) bool { return s.Protocol == 50 }) {
+		t.Error("a probe of 40 seconds is in the baseline")
+	}
+}
+
+func TestFloodAtStartIsLimitedAndNeverLearned(t *testing.T) {
+	w := newWorld(t, "learn: 20s")
+	flood := tunnels(400e3)
+	for _, seconds := range []int{10, 60} {
+		r := last(t, w.play(seconds, host, flood))
+		if len(r.Result.Proposals) != 1 || r.Result.Proposals[0].Limit < 6e8 || flood.Matched(host, r.Result.Proposals[0].Matches) < 0.95 {
+			t.Fatalf("got %+v, want a limit at the free capacity", r.Result)
+		}
+	}
+	if state := w.Status().Customers[0]; state.State != Learning || len(w.Baseline([]netip.Prefix{host}).Samples) > 0 {
+		t.Errorf("got %+v, want no baseline", state)
+	}
+}
+
+func TestNewExporterIsJudged(t *testing.T) {
+	w := learned(t, "{}")
+	w.export = func(f *decode.Flow) { f.Exporter = router.Next() }
+	defended(t, w.play(3, host, sim.Reflection()), host, sim.Reflection())
+}
+
+// crowd returns a world of many small customers that has learned them, and a function that plays some traffic to each.
+func crowd(t *testing.T, n int, circuit float64) (*world, func(seconds int, event ...sim.Stream) map[string]Report) {
+	t.Helper()
+	w := newWorld(t, "learn: 20s")
+	var all []Customer
+	for i := range n {
+		own := netip.PrefixFrom(netip.AddrFrom4([4]byte{10, 2, byte(i)}), 24)
+		all = append(all, Customer{ID: strconv.Itoa(i), Prefixes: []netip.Prefix{own}, Capacity: 3e8, Circuit: "ring", CircuitCapacity: circuit})
+	}
+	w.SetCustomers(all)
+	w.usual = nil
+	play := func(seconds int, event ...sim.Stream) map[string]Report {
+		reports := map[string]Report{}
+		for range seconds {
+			for _, c := range all {
+				w.send(netip.PrefixFrom(c.Prefixes[0].Addr(), 32), append(event, sim.Office()[0])...)
+			}
+			for _, r := range w.play(1, host) {
+				reports[r.Customer] = r
+			}
+		}
+		return reports
+	}
+	play(30)
+	return w, play
+}
+
+func TestEvidenceIsPooled(t *testing.T) {
+	const customers = 40
+	weak := sim.Reflection()
+	weak.PPS = 3000 // 22 Mbps, and 1.5 samples a second
+	for name, tt := range map[string]struct {
+		circuit float64
+		event   sim.Stream
+		want    int
+	}{
+		"unwanted traffic to many customers":   {0, weak, customers},
+		"doubtful traffic to many customers":   {0, tunnels(8000), 0},
+		"the same on a circuit with room":      {10e9, tunnels(8000), 0},
+		"the same on a circuit that overflows": {1.6e9, tunnels(8000), customers},
+	} {
+		t.Run(name, func(t *testing.T) {
+			_, play := crowd(t, customers, tt.circuit)
+			defended := 0
+			for _, r := range play(30, tt.event) {
+				if r.Result.Verdict == signature.Separable && tt.event.Matched(r.Targets[0], r.Result.Matches()) > 0.95 {
+					defended++
+				}
+			}
+			if defended != tt.want {
+				t.Errorf("%d customers got a signature, want %d", defended, tt.want)
+			}
+		})
+	}
+}
+
+func TestResultsDoNotDependOnTheProcessors(t *testing.T) {
+	play := func(processors int) map[string]string {
+		defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(processors))
+		_, play := crowd(t, 6, 0)
+		out := map[string]string{}
+		for customer, r := range play(4, tunnels(200e3), sim.Reflection()) {
+			out[customer] = r.signal(1, false).String()
+		}
+		return out
+	}
+	one := play(1)
+	if diff := cmp.Diff(one, play(4)); diff != "" || len(one) != 6 {
+		t.Errorf("%d attacks; with four processors (-want +got):\n%s", len(one), diff)
+	}
+}
+
+func TestMovingTargetGetsItsBlock(t *testing.T) {
+	w := learned(t, "{}")
+	first := defended(t, w.play(8, prefix("10.1.3.3/32"), sim.Reflection()), prefix("10.1.3.3/32"), sim.Reflection())
+	second := defended(t, w.play(8, prefix("10.1.9.9/32"), sim.Reflection()), prefix("10.1.0.0/20"), sim.Reflection())
+	if second.ID != first.ID {
+		t.Errorf("the attack %s became %s", first.ID, second.ID)
+	}
+}
+
+func TestCarpetSparesTheZoneThatUsesItsPort(t *testing.T) {
+	w := newWorld(t, "{}")
+	game := sim.Stream{PPS: 300, Protocol: 17, From: sim.Values{{28015}}, Size: sim.Values{{900}}, Crowd: 6, Sources: 5, Flows: 9}
+	player := prefix("10.1.5.5/32")
+	w.play(120, player, game)
+	flood := game.Imitation(30e3)
+	var reports []Report
+	for range 12 {
+		for i := range byte(16) {
+			w.send(netip.PrefixFrom(netip.AddrFrom4([4]byte{10, 1, i}), 24), flood)
+		}
+		reports = append(reports, w.play(1, player, game)...)
+	}
+	if len(reports) == 0 {
+		t.Fatal("no report")
+	}
+	for _, r := range reports {
+		if contains(r.Targets, player.Addr()) && game.Matched(player, r.Result.Matches()) > 0 {
+			t.Fatalf("%v to %v discards the game", r.Result.Matches(), r.Targets)
+		}
+	}
+}
+
+func TestInventoryChangesKeepBaselinesAndAttacks(t *testing.T) {
+	for name, changed := range map[string][]Customer{
+		"a prefix is split": {{ID: "office", Capacity: 8e8, Prefixes: []netip.Prefix{prefix("10.1.2.0/25"), prefix("10.1.2.128/25")}}},
+		"a link is added": {{
+			ID: "office", Capacity: 8e8, Prefixes: []netip.Prefix{prefix("10.1.0.0/20"), prefix("10.1.2.252/30")}, Links: []netip.Prefix{prefix("10.1.2.252/30")},
+		}},
+		"the customer is renamed": {{ID: "agency", Capacity: 8e8, Prefixes: []netip.Prefix{prefix("10.1.0.0/20")}}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			w := learned(t, "{}")
+			flood := tunnels(400e3)
+			before := defended(t, w.play(5, host, flood), host, flood)
+			w.SetCustomers(changed)
+			reports := w.play(12, host, flood, resets())
+			after := defended(t, reports, host, flood, resets())
+			if ended(reports) || after.ID != before.ID || after.Customer != changed[0].ID {
+				t.Errorf("%+v became %+v", before, after)
+			}
+		})
+	}
+}
+
+func TestLinksAndInfrastructureAreReportedApart(t *testing.T) {
+	w := newWorld(t, "{}")
+	w.SetInventory(&tidegatev1.ListTargetsResponse{
+		Level:          outcomeLevel,
+		Infrastructure: []string{"192.0.2.0/24"},
+		Targets:        []*tidegatev1.DetectionTarget{{Customer: "office", Prefixes: []string{"10.1.2.0/24"}, Links: []string{"10.1.2.252/30"}}},
+	})
+	w.play(120, host)
+	got := map[string]string{}
+	for range 4 {
+		w.send(prefix("10.1.2.254/32"), sim.Reflection())
+		w.send(prefix("192.0.2.7/32"), sim.Reflection())
+		for _, r := range w.play(1, host, sim.Reflection()) {
+			got[r.Targets[0].String()] = r.Customer
+		}
+	}
+	want := map[string]string{"10.1.2.9/32": "office", "10.1.2.254/32": "office", "192.0.2.7/32": Infrastructure}
+	if diff := cmp.Diff(want, got); diff != "" {
+		t.Errorf("(-want +got):\n%s", diff)
+	}
+}
+
+func TestDeclaredServicesApplyToBothFamilies(t *testing.T) {
+	c := customerOf(&tidegatev1.DetectionTarget{Services: []string{"proto udp dport 5000", "no such match"}})
+	if len(c.Services) != 2 || c.Services[0].Family == c.Services[1].Family {
+		t.Errorf("got %v", c.Services)
+	}
+}
+
+func TestContradictedRuleIsDerivedAgain(t *testing.T) {
+	flood := sim.Stream{PPS: 400e3, Protocol: 17, To: sim.Values{{7777}}, Size: sim.Values{{1050}}}
+	byLength := func(r Report) bool {
+		return slices.ContainsFunc(r.Result.Matches(), func(m flowspec.Match) bool {
+			_, has := m.Component(flowspec.PacketLength)
+			return has
+		})
+	}
+	for name, contradict := range map[string]func(*world, Report){
+		"by counters": func(w *world, r Report) {
+			w.inbox.setAnswer(r.ID, answer{known: true, mitigated: true, contradicted: true})
+		},
+		"by forwarding status": func(w *world, _ Report) { w.export = func(f *decode.Flow) { f.Forwarded = true } },
+	} {
+		t.Run(name, func(t *testing.T) {
+			w := learned(t, "{}")
+			first := defended(t, w.play(5, host, flood), host, flood)
+			contradict(w, first)
+			second := defended(t, w.play(filterDelay+15, host, flood), host, flood)
+			if !byLength(first) || byLength(second) {
+				t.Errorf("%v became %v", first.Result.Matches(), second.Result.Matches())
+			}
+		})
+	}
+}
+
+// A long download is exported when it ends, together with the short ones that follow it.
+func TestFlowsThatFollowedEachOtherAreNoOverload(t *testing.T) {
+	w := learned(t, "{}")
+	transfer := sim.Stream{PPS: 60e3, Protocol: 17, To: sim.Values{{9000}}, Size: sim.Values{{1500}}, Crowd: 8, Sources: 2000, Flows: 2000}
+	for range 500 {
+		f := flowOf(transfer.Draw(w.random, host, 2000))
+		f.Packets = 4
+		f.Bytes *= 4
+		f.Duration = time.Minute
+		w.Add(w.clock, f)
+	}
+	for _, r := range w.play(50, host, transfer) {
+		if r.Result.Verdict != signature.Doubtful {
+			t.Fatalf("got %s: %s", r.Result.Verdict, r.Result.Explanation)
+		}
+	}
+}
+
+func TestAFloodOfRecordsHidesNoOtherAttack(t *testing.T) {
+	w := learned(t, "{}")
+	w.inbox.capacity = 8000
+	large := sim.Reflection()
+	large.PPS = 100e6 // 50,000 records a second
+	small := prefix("2001:db8::9/128")
+	bits := map[netip.Prefix]float64{}
+	for range 4 {
+		w.send(host, large)
+		for _, r := range w.play(1, small, sim.Reflection()) {
+			bits[r.Targets[0]] = r.Result.Excess.Bits
+		}
+	}
+	if got := bits[host] / (large.PPS * 925 * 8); math.Abs(got-1) > 0.25 || bits[small] == 0 {
+		t.Errorf("got %v: the large flood at %.2f of its rate", bits, got)
+	}
+}
+
+func restored(t *testing.T, w *world, file string) {
+	t.Helper()
+	w.Detector = New(Config{Memory: 32 << 20}, w.log)
+	if err := w.Load(file); err != nil {
+		t.Fatal(err)
+	}
+	w.SetCustomers(customers)
+}
+
+func TestRestoredAttackNeedsFreshSamples(t *testing.T) {
+	for name, tt := range map[string]struct{ mitigated, legacy, renews bool }{
+		"mitigated":                  {mitigated: true, renews: true},
+		"mitigated, but older nodes": {mitigated: true, legacy: true},
+		"only observed":              {},
+	} {
+		t.Run(name, func(t *testing.T) {
+			w := learned(t, "{}")
+			file := filepath.Join(t.TempDir(), "baselines")
+			r := defended(t, w.play(3, host, sim.Reflection()), host)
+			w.inbox.setAnswer(r.ID, answer{known: true, mitigated: tt.mitigated})
+			if err := w.Save(file); err != nil {
+				t.Fatal(err)
+			}
+			restored(t, w, file)
+			w.cluster.legacy = tt.legacy
+			reports := w.play(15, host)
+			if (len(reports) > 0) != tt.renews || slices.ContainsFunc(reports, func(r Report) bool { return !r.RenewOnly }) {
+				t.Fatalf("without samples: %+v", reports)
+			}
+			if again := defended(t, w.play(3, host, sim.Reflection()), host); again.RenewOnly || again.ID != r.ID {
+				t.Errorf("with samples: %+v", again)
+			}
+		})
+	}
+}
+
+// The file has the office's baseline, and a running reflection.
+func TestBaselinesOfDe3fddbdLoad(t *testing.T) {
+	data, err := os.ReadFile("testdata/baselines-de3fddbd")
+	if err != nil {
+		t.Fatal(err)
+	}
+	file := filepath.Join(t.TempDir(), "baselines")
+	if err := os.WriteFile(file, data, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	w := newWorld(t, "{}")
+	restored(t, w, file)
+	if r := defended(t, w.play(1, host), host, sim.Reflection()); !r.RenewOnly {
+		t.Errorf("got %+v, want the attack renewed", r)
+	}
+	// Without the baseline the flood would only be limited.
+	defended(t, w.play(5, host, tunnels(400e3)), host, sim.Reflection(), tunnels(400e3))
+}
+
+func TestStatus(t *testing.T) {
+	w := newWorld(t, "{}")
+	w.SetCustomers(append(slices.Clone(customers), Customer{ID: "idle", Prefixes: []netip.Prefix{prefix("10.9.0.0/24")}}))
+	states := func() []CustomerState {
+		s := w.Status()
+		return []CustomerState{s.Customers[0].State, s.Customers[1].State}
+	}
+	w.play(10, host)
+	if diff := cmp.Diff([]CustomerState{Learning, Learning}, states()); diff != "" {
+		t.Errorf("at first (-want +got):\n%s", diff)
+	}
+	w.export = func(f *decode.Flow) {
+		if f.Protocol == 50 {
+			f.Exporter = router.Next()
+		}
+	}
+	w.play(100, prefix("198.51.100.1/32"), tunnels(2000))
+	if diff := cmp.Diff([]CustomerState{Watched, Unseen}, states()); diff != "" {
+		t.Errorf("after learning (-want +got):\n%s", diff)
+	}
+	s := w.Status()
+	if e := s.Exporters; len(e) != 2 || e[0].ForCustomers != e[0].Samples || e[1].ForCustomers != 0 || e[1].Samples == 0 {
+		t.Errorf("got %+v, want one exporter for customers and one for none", e)
+	}
+	if usual := s.Customers[0].Usual.Packets; math.Abs(usual/17370-1) > 0.15 {
+		t.Errorf("usually %.0f packets a second, want about 17,370", usual)
+	}
+}
+
+// busyCluster answers the attack "busy" with retry, and counts the signals of each.
+type busyCluster struct {
+	cluster
+	calls map[string]int
+}
+
+func (c *busyCluster) ReportOnce(_ context.Context, signals ...*tidegatev1.Signal) (verdicts []*tidegatev1.Verdict, err error) {
+	for _, s := range signals {
+		c.calls[s.GetAttackId()]++
+		v := &tidegatev1.Verdict{Kind: tidegatev1.VerdictKind_VERDICT_KIND_MITIGATED}
+		if s.GetAttackId() == "busy" {
+			v = &tidegatev1.Verdict{Kind: tidegatev1.VerdictKind_VERDICT_KIND_RETRY, RetryAfter: durationpb.New(time.Hour)}
+		}
+		verdicts = append(verdicts, v)
+	}
+	return verdicts, nil
+}
+
+func TestOneRetryDelaysNoOtherAttack(t *testing.T) {
+	c := &busyCluster{calls: map[string]int{}}
+	s := newSender(newWorld(t, "{}").Detector, c)
+	for range 3 {
+		s.enqueue([]Report{{ID: "busy"}, {ID: "other"}})
+		if err := s.send(t.Context(), s.take()); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if diff := cmp.Diff(map[string]int{"busy": 1, "other": 3}, c.calls); diff != "" || len(s.waiting) != 1 {
+		t.Errorf("%d reports wait; signals (-want +got):\n%s", len(s.waiting), diff)
+	}
+}

@@ -1,0 +1,394 @@
+package signature_test
+
+import (
+	"math"
+	"math/rand/v2"
+	"net/netip"
+	"slices"
+	"testing"
+
+	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/bgp/profile"
+	"github.com/tidegate/tidegate/internal/detect/signature"
+	"github.com/tidegate/tidegate/internal/flow/unknown"
+	"github.com/tidegate/tidegate/internal/lab/sim"
+)
+
+const tcp, udp = 6, 17
+
+// window samples streams toward the IPv4 host at 1:1500.
+func window(seed uint64, seconds float64, streams ...stream) signature.Window {
+	w := signature.Window{Seconds: seconds}
+	for _, record := range sim.Sample(rand.New(rand.NewPCG(seed, 3)), hosts[0], 1500, seconds, streams...) {
+		w.Samples = append(w.Samples, signature.FromRecord(record))
+	}
+	return w
+}
+
+// reversed returns what the host sends to the sources of some streams.
+func reversed(seconds float64, streams ...stream) signature.Window {
+	w := window(7, seconds, streams...)
+	for i := range w.Samples {
+		s := &w.Samples[i]
+		s.Src, s.Dst = s.Dst, s.Src
+		s.SrcPort, s.DstPort = s.DstPort, s.SrcPort
+	}
+	return w
+}
+
+func match(t *testing.T, text string) flowspec.Match {
+	t.Helper()
+	m, err := flowspec.ParseMatch("ipv4 " + text)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return m
+}
+
+func router(t *testing.T, name string) signature.Router {
+	t.Helper()
+	p, ok := profile.Lookup(name)
+	if !ok {
+		t.Fatalf("no profile %q", name)
+	}
+	return signature.Router{Profile: p}
+}
+
+// The office has a line of 800 Mbps, and uses 70.
+func TestADiscardNeedsAReason(t *testing.T) {
+	esp := func(pps float64) stream {
+		return stream{PPS: pps, Protocol: 50, Size: values{{1000}}, Sources: 3000, Flows: 3000}
+	}
+	synAcks := func(pps float64) stream {
+		return stream{PPS: pps, Protocol: tcp, From: values{{8443}}, Size: values{{44}}, Flags: values{{18}}}
+	}
+	answers := stream{PPS: 300e3, Protocol: udp, From: values{{53}}, Size: values{{500, 560}}}
+	polls := stream{PPS: 40e3, Protocol: udp, From: values{{161}}, To: values{{5000}}, Size: values{{900}}, Sources: 500}
+	roomy := func(in *signature.Input) { in.Line = line(10e9) }
+	for name, tt := range map[string]struct {
+		event      stream
+		change     func(*signature.Input)
+		verdict    signature.Verdict
+		confidence float64
+	}{
+		"amplifier answers on a line with room": {polls, nil, signature.Separable, signature.ConfidenceUnwanted},
+		"the same to a declared service": {polls, func(in *signature.Input) {
+			in.Services = []flowspec.Match{match(t, "proto udp dport 5000")}
+		}, signature.Doubtful, signature.ConfidenceDoubtful},
+		"the same when the host asks for them": {polls, func(in *signature.Input) {
+			in.Outbound = reversed(3, polls)
+		}, signature.Doubtful, signature.ConfidenceDoubtful},
+		"SYNs without options": {
+			stream{PPS: 60e3, Protocol: tcp, To: values{{587}}, Size: values{{40}}, Flags: values{{2}}},
+			nil, signature.Separable, signature.ConfidenceUnwanted,
+		},
+		"tunnels that fit":               {esp(50e3), nil, signature.Doubtful, signature.ConfidenceDoubtful},
+		"tunnels that just fill it":      {esp(95e3), nil, signature.Doubtful, signature.ConfidenceDoubtful},
+		"tunnels at three times it":      {esp(300e3), nil, signature.Separable, signature.ConfidenceOverload},
+		"the same without a capacity":    {esp(300e3), func(in *signature.Input) { in.Line = line(0) }, signature.Doubtful, signature.ConfidenceDoubtful},
+		"the answers of a port survey":   {synAcks(100e3), nil, signature.Doubtful, signature.ConfidenceDoubtful},
+		"above the assumed packet limit": {synAcks(900e3), nil, signature.Separable, signature.ConfidenceOverload},
+		"below a stated packet capacity": {synAcks(900e3), func(in *signature.Input) {
+			in.Line.Capacity.Packets = 2e6
+		}, signature.Doubtful, signature.ConfidenceDoubtful},
+		"above a stated packet capacity": {synAcks(200e3), func(in *signature.Input) {
+			in.Line.Capacity.Packets = 50e3
+		}, signature.Separable, signature.ConfidenceOverload},
+		"a shared circuit is overloaded": {esp(60e3), func(in *signature.Input) {
+			in.Circuit = line(2e8)
+		}, signature.Separable, signature.ConfidenceOverload},
+		"somebody else overloads the line": {esp(30e3), func(in *signature.Input) {
+			in.Line.Elsewhere = signature.Rate{Bits: 5e9, Packets: 5e5}
+		}, signature.Inseparable, signature.ConfidenceRelief},
+		"DNS answers, outbound not sampled": {answers, roomy, signature.Doubtful, signature.ConfidenceDoubtful},
+		"DNS answers that were asked for": {answers, func(in *signature.Input) {
+			roomy(in)
+			in.BothDirections = true
+			in.Outbound = reversed(3, answers)
+		}, signature.Doubtful, signature.ConfidenceDoubtful},
+		"DNS answers that nobody asked for": {answers, func(in *signature.Input) {
+			roomy(in)
+			in.BothDirections = true
+			in.Outbound = reversed(3, sim.Office()...)
+		}, signature.Separable, signature.ConfidenceUnwanted},
+	} {
+		t.Run(name, func(t *testing.T) {
+			in := input(0, tt.event)
+			if tt.change != nil {
+				tt.change(&in)
+			}
+			r := signature.Derive(in)
+			if r.Verdict != tt.verdict || r.Confidence != tt.confidence {
+				t.Fatalf("got %s with confidence %v, want %s with %v: %s", r.Verdict, r.Confidence, tt.verdict, tt.confidence, r.Explanation)
+			}
+			matches := r.Matches()
+			switch r.Verdict {
+			case signature.Doubtful:
+				matches = r.Proposals[0].Matches
+			case signature.Inseparable:
+				if len(r.Proposals) > 0 {
+					t.Errorf("rules that cannot help: %+v", r.Proposals)
+				}
+				return
+			default:
+			}
+			if stopped := tt.event.Matched(hosts[0], matches); stopped < 0.95 {
+				t.Errorf("%v matches %.2f of the event", matches, stopped)
+			}
+		})
+	}
+}
+
+// A download at 97 % of the line looks like 130 % in some windows of 40 samples.
+func TestPropertyAFullLineIsNoOverload(t *testing.T) {
+	download := stream{PPS: 16e3, Protocol: udp, To: values{{9000}}, Size: values{{1500}}, Sources: 2000, Flows: 2000}
+	baseline := window(0, 90, sim.Office()[2])
+	for seed := range cases(400) {
+		r := signature.Derive(signature.Input{Baseline: baseline, Current: window(seed, 4, download), Line: line(2e8)})
+		if r.Overloaded || r.Verdict == signature.Separable || r.Verdict == signature.Inseparable {
+			t.Fatalf("seed %d: %s at %.0f Mbps", seed, r.Verdict, r.Excess.Bits/1e6)
+		}
+	}
+}
+
+func TestReliefDeliversMoreThanNoRule(t *testing.T) {
+	mail := sim.Office()[0]
+	bots := mail.Imitation(600e3)
+	bots.Sources = 40
+	bots.Crowd = 77
+	for name, tt := range map[string]struct {
+		flood        stream
+		change       func(*signature.Input)
+		limit        bool
+		least        float64 // of the legitimate traffic that must arrive
+		fewest, most int     // matches
+	}{
+		"an imitation is limited, for the other services": {flood: mail.Imitation(600e3), limit: true, least: 0.5, fewest: 1, most: 1},
+		"forty bots are discarded by their addresses":     {flood: bots, least: 0.95, fewest: 38, most: 40},
+		"protected sources are never named": {flood: bots, limit: true, least: 0.5, fewest: 1, most: 1, change: func(in *signature.Input) {
+			in.Protected = func(netip.Prefix) bool { return true }
+		}},
+		"a table without room for source rules": {flood: bots, limit: true, least: 0.5, fewest: 1, most: 1, change: func(in *signature.Input) {
+			in.Routers = []signature.Router{{Profile: router(t, "bird").Profile, Rules: 8}}
+		}},
+		"without history a new protocol is limited": {
+			flood: stream{PPS: 500e3, Protocol: 47, Size: values{{600, 900}}, Sources: 5000}, limit: true, least: 0.9, fewest: 1, most: 1,
+			change: func(in *signature.Input) { in.Learning = true },
+		},
+		"a broad rule on a quiet host is a limit": {
+			flood: stream{PPS: 500e3, Protocol: udp, Size: values{{100, 1300}}}, limit: true, least: 0.9, fewest: 1, most: 1,
+			change: func(in *signature.Input) { in.Baseline = window(1, 90, sim.Office()[1]) },
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			in := input(0, tt.flood)
+			if tt.change != nil {
+				tt.change(&in)
+			}
+			r := signature.Derive(in)
+			if r.Verdict != signature.Inseparable || len(r.Proposals) == 0 {
+				t.Fatalf("got %s with %d proposals: %s", r.Verdict, len(r.Proposals), r.Explanation)
+			}
+			p := r.Proposals[0]
+			if (p.Limit > 0) != tt.limit || p.With < tt.least || p.Without > 0.4 || len(p.Matches) < tt.fewest || len(p.Matches) > tt.most {
+				t.Errorf("got %+v", p)
+			}
+			if tt.limit && (p.Limit < 6e8 || p.Limit > 8e8) {
+				t.Errorf("the limit is %.0f Mbps, want what is free of 800", p.Limit/1e6)
+			}
+			in.Proposed = r.Proposals
+			in.Current = input(2, tt.flood).Current
+			again := signature.Derive(in).Proposals
+			if len(again) == 0 || again[0].Limit != p.Limit || !slices.EqualFunc(again[0].Matches, p.Matches, flowspec.Match.Equal) {
+				t.Errorf("new samples changed %+v to %+v", p, again)
+			}
+		})
+	}
+}
+
+func TestNothingHelpsTheOnlyService(t *testing.T) {
+	mail := sim.Office()[0]
+	mail.PPS = 20e3
+	r := signature.Derive(signature.Input{Baseline: window(0, 90, mail), Current: window(1, 3, mail, mail.Imitation(900e3)), Line: line(8e8)})
+	if r.Verdict != signature.Inseparable || len(r.Proposals) > 0 {
+		t.Errorf("got %s, %+v", r.Verdict, r.Proposals)
+	}
+}
+
+func TestRulesStayWithinTheRouters(t *testing.T) {
+	floods := map[string][]stream{
+		"SYNs":         {{PPS: 600e3, Protocol: tcp, To: values{{587}}, Size: values{{40}}, Flags: values{{2}}}},
+		"ACKs":         {{PPS: 300e3, Protocol: tcp, To: values{{587}}, Size: values{{1234}}, Flags: values{{16}}}},
+		"random ports": {{PPS: 400e3, Protocol: udp, Size: values{{530, 740}}}},
+		"fragments": {
+			{PPS: 100e3, Protocol: udp, From: values{{53}}, Size: values{{1500}}, Fragment: flowspec.FirstFragment},
+			{PPS: 200e3, Protocol: udp, Size: values{{200, 1500}}, Fragment: flowspec.IsFragment},
+		},
+	}
+	for _, name := range []string{"generic", "junos-mx", "iosxr-ncs5500", "sros-7750"} {
+		for kind, flood := range floods {
+			t.Run(name+"/"+kind, func(t *testing.T) {
+				const thrifty = 64
+				r := router(t, name)
+				r.Thrifty = thrifty
+				in := input(0, flood...)
+				in.Routers = []signature.Router{r}
+				result := signature.Derive(in)
+				matches := result.Matches()
+				checkSpared(t, 0, result)
+				rules, entries := r.Cost(matches)
+				if rules != len(flood) || entries > thrifty {
+					t.Errorf("%v takes %d rules and %d entries", matches, rules, entries)
+				}
+				for _, vector := range flood {
+					if stopped := vector.Matched(hosts[0], matches); stopped < 0.95 {
+						t.Errorf("%v stops %.2f", matches, stopped)
+					}
+				}
+			})
+		}
+	}
+}
+
+func TestNoConditionThatSparesNothing(t *testing.T) {
+	for want, flood := range map[string]stream{
+		"proto udp sport 19":               sim.Reflection(),
+		"proto udp sport 123 len 468":      {PPS: 100e3, Protocol: udp, From: values{{123}}, Size: values{{468}}},
+		"proto udp sport 28015":            {PPS: 300e3, Protocol: udp, From: values{{28015}}, Size: values{{700, 900}}},
+		"proto tcp tcp-flags syn len 40":   {PPS: 100e3, Protocol: tcp, To: values{{587}}, Size: values{{40}}, Flags: values{{2}}},
+		"proto udp sport 17|1900|3702|389": {PPS: 300e3, Protocol: udp, From: values{{17}, {389}, {1900}, {3702}}, Size: values{{300, 1400}}},
+	} {
+		r := signature.Derive(input(0, flood))
+		if got := r.Matches(); len(got) != 1 || !got[0].Equal(match(t, want).Canonical()) {
+			t.Errorf("got %v, want %s", got, want)
+		}
+	}
+}
+
+// Each flood is exported wrongly in some way. The rules must match its real packets.
+func TestRulesUseOnlyWhatWasMeasured(t *testing.T) {
+	acks := stream{PPS: 300e3, Protocol: tcp, To: values{{8080}}, Size: values{{1000}}, Flags: values{{16}}}
+	oneSize := stream{PPS: 300e3, Protocol: udp, Size: values{{1028}}}
+	first := stream{PPS: 100e3, Protocol: udp, From: values{{53}}, Size: values{{1500}}, Fragment: flowspec.FirstFragment}
+	later := stream{PPS: 200e3, Protocol: udp, Size: values{{800, 1500}}, Fragment: flowspec.IsFragment}
+	for name, tt := range map[string]struct {
+		seed     uint64
+		exported stream
+		actual   []stream
+		export   func(*signature.Record)
+	}{
+		"flags that are absent": {0, acks, []stream{acks}, func(r *signature.Record) {
+			r.TCPFlags = 0
+			r.Unknown = unknown.TCPFlags
+		}},
+		"flags that are always 0": {0, acks, []stream{acks}, func(r *signature.Record) { r.TCPFlags = 0 }},
+		"frame lengths": {0, oneSize, []stream{oneSize}, func(r *signature.Record) {
+			r.Bytes += 22
+			r.LengthSlack = 26
+		}},
+		"reassembled datagrams": {
+			0,
+			stream{PPS: 100e3, Protocol: udp, From: values{{53}}, Size: values{{3796}}},
+			[]stream{first, later},
+			func(r *signature.Record) {
+				if r.Bytes > 1500 {
+					r.Unknown = unknown.Length
+				}
+			},
+		},
+		"the IPv6 fragment header as a protocol": {1, later, []stream{later}, func(r *signature.Record) {
+			if r.Fragment != 0 {
+				*r = signature.Record{Source: r.Source, Destination: r.Destination, Protocol: 44, Packets: 1, Bytes: r.Bytes, Rate: r.Rate}
+			}
+		}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			random := rand.New(rand.NewPCG(5, 5))
+			exported := func(seconds float64, streams ...stream) signature.Window {
+				w := signature.Window{Seconds: seconds}
+				for _, record := range sim.Sample(random, hosts[tt.seed], 1500, seconds, streams...) {
+					tt.export(&record)
+					w.Samples = append(w.Samples, signature.FromRecord(record))
+				}
+				return w
+			}
+			in := signature.Input{Baseline: exported(90, sim.Office()...), Line: line(8e8)}
+			in.Current = exported(3, append(sim.Office(), tt.exported)...)
+			r := signature.Derive(in)
+			checkSpared(t, tt.seed, r)
+			for _, actual := range tt.actual {
+				if stopped := actual.Matched(hosts[tt.seed], r.Matches()); stopped < 0.95 {
+					t.Errorf("%s, %v matches %.2f of the real packets", r.Verdict, r.Matches(), stopped)
+				}
+			}
+		})
+	}
+}
+
+func TestAProbeIsNoService(t *testing.T) {
+	ntp := stream{Protocol: udp, From: values{{123}}, Size: values{{468}}}
+	game := stream{Protocol: udp, To: values{{7777}}, Size: values{{468}}}
+	for name, tt := range map[string]struct {
+		probe    stream
+		sources  uint64
+		from, to float64 // seconds of the baseline
+		want     signature.Verdict
+	}{
+		"amplifier answers, briefly":      {ntp, 0, 20, 30, signature.Separable},
+		"amplifier answers, all the time": {ntp, 0, 0, 90, signature.Separable},
+		"the same from two steady peers":  {ntp, 2, 0, 90, signature.Inseparable},
+		"other traffic, briefly":          {game, 0, 20, 30, signature.Separable},
+		"other traffic, all the time":     {game, 0, 0, 90, signature.Inseparable},
+		"other traffic that has begun":    {game, 0, 75, 90, signature.Inseparable},
+	} {
+		flood := tt.probe
+		flood.PPS = 900e3
+		in := input(0, flood)
+		date := func(samples []signature.Sample, from, to float64) {
+			for i := range samples {
+				samples[i].First = 1 + from + math.Mod(float64(i)*7.3, to-from)
+				samples[i].Last = samples[i].First
+			}
+		}
+		date(in.Baseline.Samples, 0, 90)
+		tt.probe.PPS = 5e3
+		tt.probe.Sources = tt.sources
+		planted := window(9, tt.to-tt.from, tt.probe).Samples
+		date(planted, tt.from, tt.to)
+		in.Baseline.Samples = append(in.Baseline.Samples, planted...)
+		r := signature.Derive(in)
+		if r.Verdict != tt.want || (r.Verdict == signature.Inseparable && len(r.Proposals) == 0) {
+			t.Errorf("%s: got %s with %d proposals, want %s", name, r.Verdict, len(r.Proposals), tt.want)
+		}
+	}
+}
+
+func TestOutcome(t *testing.T) {
+	mail := stream{PPS: 20e3, Protocol: tcp, To: values{{587}}, Size: values{{625}}, Flags: values{{16}}} // 100 Mbps
+	tunnel := stream{PPS: 20e3, Protocol: udp, To: values{{1194}}, Size: values{{625}}}                   // 100 Mbps
+	legitimate := signature.NewLegitimate(window(0, 60, mail, tunnel), hosts[0].Addr())
+	current := window(1, 10, mail, tunnel, tunnel.Imitation(760e3)) // 4 Gbps in all
+	for name, tt := range map[string]struct {
+		rules             []signature.Rule
+		capacity          float64
+		all, mail, tunnel float64
+	}{
+		"no rule":                {nil, 1e9, 0.25, 0.25, 0.25},
+		"no rule, no capacity":   {nil, 0, 1, 1, 1},
+		"a discard":              {[]signature.Rule{{Match: match(t, "proto udp"), Owner: 1}}, 1e9, 0.5, 1, 0},
+		"a limit":                {[]signature.Rule{{Match: match(t, "proto udp"), Owner: 1, Limit: 7.8e8}}, 1e9, 0.6, 1, 0.2},
+		"a limit on two routers": {[]signature.Rule{{Match: match(t, "proto udp"), Owner: 1, Limit: 9.5e8, Routers: 2}}, 1e9, 0.37, 0.5, 0.24},
+	} {
+		e := signature.Measure(legitimate, current, signature.Window{}, tt.rules)
+		o := e.Outcome(line(tt.capacity))
+		got := map[uint8]float64{0: o.With}
+		for _, s := range o.Services {
+			got[s.Protocol] = s.With
+		}
+		for protocol, want := range map[uint8]float64{0: tt.all, tcp: tt.mail, udp: tt.tunnel} {
+			if math.Abs(got[protocol]-want) > 0.04 {
+				t.Errorf("%s: protocol %d gets %.2f, want %.2f", name, protocol, got[protocol], want)
+			}
+		}
+	}
+}
