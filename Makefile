@@ -79,6 +79,10 @@ bench: build ## every promised figure with its definition and target, in 10 minu
 defence: ## simulated attacks and surges through detection and policy, scored (DEFENCE='-set hard -v')
 	$(GO) run ./integration/defence $(DEFENCE)
 
+.PHONY: bench-flows
+bench-flows: build ## the same flows to tidegate and FastNetMon: CPU, loss, memory, time to a rule (TIDEGATE_FLOWS=40000)
+	TIDEGATE_BIN=$(CURDIR)/bin/tidegate $(GO) test -v -run '^$$' -bench '^BenchmarkFlows$$/$(BENCH)' -benchtime 1x -timeout 30m ./integration/bench
+
 .PHONY: bench-edge
 bench-edge: ## the lab's edge router: 10,000 rules against one, in turns (root)
 	$(GO) test -run '^$$' -bench '^BenchmarkEdge$$' -benchtime 1x -timeout 10m ./internal/lab/edge

@@ -35,7 +35,7 @@ func (s *Store) Sample(ctx context.Context, q flow.SampleQuery) (*flow.Samples, 
 	port := fmt.Sprintf("multiIf(Proto = 1, 256 * %s + %s, Proto = 58, 256 * %s + %s, DstPort)",
 		t.or("ICMPv4Type", "0"), t.or("ICMPv4Code", "DstPort"), t.or("ICMPv6Type", "0"), t.or("ICMPv6Code", "DstPort"))
 	text := fmt.Sprintf("SELECT SrcAddr, DstAddr, toUnixTimestamp(TimeReceived), Proto, %s, SrcPort, %s, %s, Packets, Bytes, SamplingRate, %s, "+
-		"cityHash64(%s), cityHash64(%s)%s ORDER BY rand() LIMIT %d",
+		"cityHash64(toString(%s)), cityHash64(toString(%s))%s ORDER BY rand() LIMIT %d",
 		t.or("TCPFlags", "0"), port, t.or("IPFragmentOffset", "0"), t.or("ForwardingStatus", "0"),
 		t.or("ExporterAddress", t.or("ExporterName", "0")), t.or("InIfName", "0"), t.selection(question), q.Limit)
 	var origins []flow.Origin

@@ -1,0 +1,324 @@
+package bench_test
+
+import (
+	"cmp"
+	wire "encoding/binary"
+	"fmt"
+	"math/rand/v2"
+	"net"
+	"net/netip"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/tidegate/tidegate/api/auth"
+	"github.com/tidegate/tidegate/internal/lab/sim"
+)
+
+const (
+	flowSampling = 1000
+	// flowLearning is how long ordinary traffic is sent before the measurement, so that the detector has its baselines.
+	flowLearning = 10 * time.Second
+	// floodRate is the samples a second of the SYN flood: 2 Mpps.
+	floodRate = 2000
+	// hostThreshold is FastNetMon's, in packets a second: above every host's ordinary traffic.
+	hostThreshold = 500_000
+	// maxTape is how many flows are encoded ahead, and then repeated.
+	maxTape = 500_000
+)
+
+// flowLoad is what both collectors get.
+type flowLoad struct {
+	protocol        string // sflow or ipfix
+	customers, rate int    // flows a second
+	duration        time.Duration
+}
+
+// flowCollector is a running collector under test.
+type flowCollector struct {
+	pid      int
+	defended func() bool
+}
+
+// BenchmarkFlows sends the same seeded flows to `tidegate flows --detect` and to FastNetMon, one after the other. It prints flows per CPU
+// second, the share of datagrams that the kernel dropped, peak memory, and the time from the start of a flood to a rule on the router
+// (FastNetMon: to the call of its script). TIDEGATE_CUSTOMERS, TIDEGATE_FLOWS (a second) and TIDEGATE_SECONDS change the load.
+func BenchmarkFlows(b *testing.B) {
+	setting := func(name, usual string) int {
+		n, err := strconv.Atoi(cmp.Or(os.Getenv(name), usual))
+		if err != nil || n < 1 {
+			b.Fatalf("%s must be a positive number", name)
+		}
+		return n
+	}
+	load := flowLoad{
+		customers: setting("TIDEGATE_CUSTOMERS", "2000"), rate: setting("TIDEGATE_FLOWS", "40000"),
+		duration: time.Duration(setting("TIDEGATE_SECONDS", "30")) * time.Second,
+	}
+	for _, load.protocol = range []string{"sflow", "ipfix"} {
+		var ours float64
+		b.Run(load.protocol+"/tidegate", func(b *testing.B) { ours = load.measure(b, load.startTidegate) })
+		b.Run(load.protocol+"/fastnetmon", func(b *testing.B) {
+			if theirs := load.measure(b, load.startFastNetMon); ours > 0 {
+				b.ReportMetric(ours/theirs, "tidegate/fastnetmon")
+			}
+		})
+	}
+}
+
+// measure returns the flows per CPU second.
+func (load flowLoad) measure(b *testing.B, start func(*testing.B, netip.AddrPort) flowCollector) float64 {
+	address := netip.MustParseAddrPort(freePorts(b, 1)[0])
+	c := start(b, address)
+	conn, err := net.DialUDP("udp", nil, net.UDPAddrFromAddrPort(address))
+	if err != nil {
+		b.Fatal(err)
+	}
+	defer conn.Close()
+	sender := &flowSender{conn: conn, ipfix: load.protocol == "ipfix"}
+	random := rand.New(rand.NewPCG(1, 2))
+	ordinary := sender.tape(load.rate, func() sim.Flow { return ordinaryFlow(random, load.customers) })
+	flood := sender.tape(floodRate, func() sim.Flow {
+		return sim.Flow{
+			Source: remoteHost(random.Uint32()), Destination: customerHost(0, 1), Protocol: 6, TCPFlags: 2,
+			SourcePort: uint16(1024 + random.IntN(60_000)), DestinationPort: 443, Bytes: 40,
+		}
+	})
+	sender.play(b, flowLearning, nil, ordinary)
+
+	sentBefore := sender.datagrams
+	flowsBefore := sender.flows
+	droppedBefore, _ := socketDrops(b, address)
+	usedBefore := processorSeconds(b, c.pid)
+	sender.play(b, load.duration/2, nil, ordinary)
+	onset := time.Now()
+	var toRule time.Duration
+	sender.play(b, load.duration/2, func() {
+		if toRule == 0 && c.defended() {
+			toRule = time.Since(onset)
+		}
+	}, ordinary, flood)
+	dropped, _ := socketDrops(b, address)
+	lost := float64(dropped-droppedBefore) / float64(sender.datagrams-sentBefore)
+	perSecond := float64(sender.flows-flowsBefore) * (1 - lost) / (processorSeconds(b, c.pid) - usedBefore)
+
+	b.ReportMetric(0, "ns/op")
+	b.ReportMetric(perSecond, "flows/cpu-s")
+	b.ReportMetric(100*lost, "lost-%")
+	b.ReportMetric(peakMiB(b, c.pid), "peak-MiB")
+	if toRule > 0 {
+		b.ReportMetric(toRule.Seconds(), "s-to-rule")
+	} else {
+		b.Logf("no rule within %v", load.duration/2)
+	}
+	return perSecond
+}
+
+func customerPrefix(customer int) netip.Prefix {
+	return netip.PrefixFrom(customerHost(customer, 0), 24)
+}
+
+func customerHost(customer, host int) netip.Addr {
+	return netip.AddrFrom4([4]byte{byte(20 + customer>>16), byte(customer >> 8), byte(customer), byte(host)})
+}
+
+func remoteHost(n uint32) netip.Addr {
+	return netip.AddrFrom4([4]byte{byte(40 + n>>24%50), byte(n >> 16), byte(n >> 8), byte(n)})
+}
+
+// ordinaryFlow is a packet of a download, or one to a web server.
+func ordinaryFlow(random *rand.Rand, customers int) sim.Flow {
+	peer := random.Uint32N(100_000) * 2654435761
+	f := sim.Flow{
+		Source: remoteHost(peer), Destination: customerHost(random.IntN(customers), 1+random.IntN(8)), Protocol: 6, TCPFlags: 16,
+		SourcePort: 443, DestinationPort: uint16(32768 + peer%28_000), Bytes: 1500,
+	}
+	if random.IntN(2) == 0 {
+		f.SourcePort = f.DestinationPort
+		f.DestinationPort = 443
+		f.Bytes = []uint32{52, 52, 52, 600}[random.IntN(4)]
+	}
+	return f
+}
+
+// flowSender is an exporter.
+type flowSender struct {
+	conn             *net.UDPConn
+	ipfix            bool
+	datagrams, flows int
+}
+
+// flowTape is datagrams that are sent in a loop.
+type flowTape struct {
+	datagrams [][]byte
+	rate      int // flows a second
+	next      int
+}
+
+// perDatagram is how many flows fit into one.
+func (s *flowSender) perDatagram() int {
+	if s.ipfix {
+		return 30
+	}
+	return 8
+}
+
+func (s *flowSender) tape(rate int, draw func() sim.Flow) *flowTape {
+	t := &flowTape{rate: rate}
+	template := sim.Set(2, sim.Template(256, append(sim.FlowFields(false), sim.Field{Element: 34, Length: 4})...))
+	for i := range min(60*rate, maxTape)/s.perDatagram() + 1 {
+		var records [][]byte
+		var samples []sim.FlowSample
+		for range s.perDatagram() {
+			f := draw()
+			f.Packets = 1
+			f.Input = 1
+			records = append(records, wire.BigEndian.AppendUint32(sim.Record(f), flowSampling))
+			header := sim.Frame(f, int(f.Bytes)-40)
+			header = append(header, make([]byte, min(int(f.Bytes)+14, 128)-len(header))...)
+			samples = append(samples, sim.FlowSample{Source: 1, Rate: flowSampling, Input: 1, Header: header, Length: int(f.Bytes) + 14})
+		}
+		switch {
+		case !s.ipfix:
+			t.datagrams = append(t.datagrams, sim.SFlow{Agent: netip.MustParseAddr("127.0.0.1"), Samples: samples}.Bytes())
+		case i%100 == 0:
+			t.datagrams = append(t.datagrams, sim.IPFIX(time.Now(), 1, template, sim.Set(256, records...)))
+		default:
+			t.datagrams = append(t.datagrams, sim.IPFIX(time.Now(), 1, sim.Set(256, records...)))
+		}
+	}
+	return t
+}
+
+// play sends the tapes at their rates, and calls look after each millisecond's datagrams.
+func (s *flowSender) play(b *testing.B, duration time.Duration, look func(), tapes ...*flowTape) {
+	ticker := time.NewTicker(time.Millisecond)
+	defer ticker.Stop()
+	sent := make([]int, len(tapes))
+	for start := time.Now(); time.Since(start) < duration; <-ticker.C {
+		for i, t := range tapes {
+			for due := int(time.Since(start).Seconds() * float64(t.rate)); sent[i] < due; sent[i] += s.perDatagram() {
+				s.send(b, t.datagrams[t.next%len(t.datagrams)])
+				t.next++
+			}
+		}
+		if look != nil {
+			look()
+		}
+	}
+}
+
+func (s *flowSender) send(b *testing.B, datagram []byte) {
+	if s.ipfix {
+		wire.BigEndian.PutUint32(datagram[4:], uint32(time.Now().Unix()))
+		wire.BigEndian.PutUint32(datagram[8:], uint32(s.flows))
+	} else {
+		wire.BigEndian.PutUint32(datagram[16:], uint32(s.datagrams))
+	}
+	if _, err := s.conn.Write(datagram); err != nil {
+		b.Fatal(err)
+	}
+	s.datagrams++
+	s.flows += s.perDatagram()
+}
+
+func (load flowLoad) startTidegate(b *testing.B, address netip.AddrPort) flowCollector {
+	l := newLab(b, &suite{ctx: b.Context(), binary: binary(b)}, 1)
+	r := newRouter(b, 1)
+	l.start()
+	leader := l.leader()
+	documents := []string{string(must(exec.Command(l.binary, "policy", "defaults").Output())), routerYAML(r.Addr())}
+	for i := range load.customers {
+		documents = append(documents, fmt.Sprintf("{kind: Customer, id: c%d, official: [%s], capacity: 10Gbps}", i, customerPrefix(i)))
+	}
+	l.apply(leader, strings.Join(documents, "\n---\n"))
+	pid := startCollector(b, address, l.binary, "flows", "--detect", "--detect-config", l.write("detect.yaml", "learn: 10s\n"),
+		"--server", leader.api, "--tls-dir", l.tls(auth.Detector, "flowmon"), "--data", filepath.Join(l.dir, "flows"),
+		"--listen", address.String(), "--answer", freePorts(b, 1)[0])
+	return flowCollector{pid, func() bool { return len(r.heard) > 0 }}
+}
+
+// startFastNetMon starts Debian's FastNetMon Community without connection tracking, which is its fastest setting.
+func (load flowLoad) startFastNetMon(b *testing.B, address netip.AddrPort) flowCollector {
+	l := &lab{b: b, dir: b.TempDir()}
+	var networks strings.Builder
+	for i := range load.customers {
+		fmt.Fprintln(&networks, customerPrefix(i))
+	}
+	banned := filepath.Join(l.dir, "banned")
+	script := l.write("notify.sh", "#!/bin/sh\ntouch "+banned+"\ncat >/dev/null\n")
+	if err := os.Chmod(script, 0o700); err != nil {
+		b.Fatal(err)
+	}
+	input := map[string]string{"sflow": "sflow", "ipfix": "netflow"}[load.protocol]
+	config := l.write("fastnetmon.conf", strings.Join([]string{
+		"disable_usage_report = on", "enable_api = off", "prometheus = off", "monitor_local_ip_addresses = off",
+		"networks_list_path = " + l.write("networks", networks.String()), "white_list_path = /dev/null",
+		"cli_stats_file_path = " + l.dir + "/stats4", "cli_stats_ipv6_file_path = " + l.dir + "/stats6",
+		input + " = on", input + "_host = 127.0.0.1", fmt.Sprint(input, "_port = ", address.Port()),
+		fmt.Sprint("netflow_sampling_ratio = ", flowSampling), // it does not read the rate in records
+		"average_calculation_time = 5", "enable_connection_tracking = off", "notify_script_path = " + script,
+		"enable_ban = on", "ban_for_pps = on", fmt.Sprint("threshold_pps = ", hostThreshold), "",
+	}, "\n"))
+	// It writes to /var/log whatever it is told, so it gets one of its own.
+	const isolated = `mount --bind "$1" /var/log && mkdir /var/log/fastnetmon_attacks && exec fastnetmon --disable_pid_logic --configuration_file "$2"`
+	pid := startCollector(b, address, "unshare", "--map-root-user", "--mount", "sh", "-c", isolated, "sh", l.dir, config)
+	return flowCollector{pid, func() bool {
+		_, err := os.Stat(banned)
+		return err == nil
+	}}
+}
+
+// startCollector returns the ID of a process once it listens. It ends with the benchmark.
+func startCollector(b *testing.B, address netip.AddrPort, argv ...string) int {
+	l := &lab{b: b, ctx: b.Context(), dir: b.TempDir(), nodes: []*node{{id: "collector"}}}
+	log := must(os.Create(filepath.Join(l.dir, "collector.log")))
+	defer log.Close()
+	cmd := exec.CommandContext(b.Context(), argv[0], argv[1:]...)
+	cmd.Stdout = log
+	cmd.Stderr = log
+	if err := cmd.Start(); err != nil {
+		b.Fatal(err)
+	}
+	b.Cleanup(func() { _ = cmd.Wait() }) // it is killed
+	l.until("the collector listens", func() bool {
+		_, listening := socketDrops(b, address)
+		return listening
+	})
+	return cmd.Process.Pid
+}
+
+func procFile(b *testing.B, name string) string {
+	text, err := os.ReadFile("/proc/" + name)
+	if err != nil {
+		b.Fatal(err)
+	}
+	return string(text)
+}
+
+// socketDrops returns how many datagrams the kernel has dropped at a port.
+func socketDrops(b *testing.B, address netip.AddrPort) (drops int, listening bool) {
+	for line := range strings.Lines(procFile(b, "net/udp")) {
+		if f := strings.Fields(line); strings.HasSuffix(f[1], fmt.Sprintf(":%04X", address.Port())) {
+			return must(strconv.Atoi(f[len(f)-1])), true
+		}
+	}
+	return 0, false
+}
+
+// processorSeconds returns the user and system time of a process (proc_pid_stat(5), fields 14 and 15).
+func processorSeconds(b *testing.B, pid int) float64 {
+	const ticksPerSecond = 100
+	_, afterName, _ := strings.Cut(procFile(b, fmt.Sprint(pid, "/stat")), ") ")
+	f := strings.Fields(afterName)
+	return float64(must(strconv.Atoi(f[11]))+must(strconv.Atoi(f[12]))) / ticksPerSecond
+}
+
+func peakMiB(b *testing.B, pid int) float64 {
+	_, rest, _ := strings.Cut(procFile(b, fmt.Sprint(pid, "/status")), "VmHWM:")
+	return float64(must(strconv.Atoi(strings.Fields(rest)[0]))) / 1024
+}
