@@ -148,5 +148,6 @@ func recordOf(at time.Time, p *flowspec.Packet, seen capture.Seen) flow.Record {
 			r.Unknown |= unknown.Protocol
 		}
 	}
+	r.Unknown |= capture.Unknown(p)
 	return r
 }

@@ -125,7 +125,7 @@ func FlowPorts(p *flowspec.Packet) (source, destination uint16) {
 
 // Unknown returns the fields that a packet's captured part does not show.
 func Unknown(p *flowspec.Packet) unknown.Fields {
-	fields := unknown.OfProtocol(p.Protocol, p.Dst.Is6()) | unknown.OfLength(p.Length)
+	fields := unknown.OfProtocol(p.Protocol, p.Dst.Is6()) | unknown.OfLength(p.Protocol, p.Length)
 	if p.HasPorts || p.Fragment&flowspec.IsFragment != 0 {
 		return fields
 	}

@@ -23,8 +23,9 @@ import (
 type Reader struct {
 	From, To time.Time // the part of the requested period that has flows
 
-	store *Store
-	table table
+	store  *Store
+	table  table
+	marker decode.Marker
 }
 
 // NewReader checks the table, and finds its flows between two times.
@@ -103,6 +104,7 @@ func (r *Reader) readLines(body io.Reader, each func(time.Time, *decode.Flow) bo
 		if err != nil {
 			return err
 		}
+		r.marker.Mark(at, &f)
 		if !each(at, &f) {
 			return nil
 		}

@@ -88,6 +88,7 @@ func (f *File) Stream(ctx context.Context, each func(time.Time, *decode.Flow) bo
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	var out decode.Flow
+	var marker decode.Marker
 	left := f.Flows
 	_, err := f.decode(ctx, func(r *record) {
 		if left == 0 {
@@ -99,6 +100,7 @@ func (f *File) Stream(ctx context.Context, each func(time.Time, *decode.Flow) bo
 			at = r.last
 		}
 		out = f.flow(r)
+		marker.Mark(time.UnixMilli(at), &out)
 		if !each(time.UnixMilli(at), &out) {
 			left = 0
 			cancel()

@@ -21,7 +21,7 @@ const (
 	paddedLength = 46
 	// fullLength is the largest packet that crosses the Internet.
 	fullLength = 1500
-	// jumboLength is the largest packet of any link. Hosts report longer ones, which their network cards cut up.
+	// jumboLength is the largest packet of any link.
 	jumboLength = 9216
 	// The IP lengths of TCP over IPv4 without data: no options, an ACK with timestamps, and Linux's SYN.
 	bareLength, ackLength, synLength = 40, 52, 60
@@ -261,9 +261,10 @@ func OfProtocol(protocol uint8, ipv6 bool) Fields {
 	return 0
 }
 
-// OfLength returns Length if the length in a captured IP header is not that of a packet on the wire.
-func OfLength(length uint32) Fields {
-	if length > jumboLength {
+// OfLength returns Length if the length in a captured IP header may not be that of a packet on the wire: hosts see TCP segments
+// that their network cards join or cut up.
+func OfLength(protocol uint8, length uint32) Fields {
+	if length > jumboLength || (protocol == tcp && length > fullLength) {
 		return Length
 	}
 	return 0
