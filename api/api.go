@@ -39,6 +39,7 @@ import (
 	"github.com/tidegate/tidegate/internal/detect/refine"
 	"github.com/tidegate/tidegate/internal/flow"
 	"github.com/tidegate/tidegate/internal/monitor/counters"
+	"github.com/tidegate/tidegate/internal/monitor/detection"
 	"github.com/tidegate/tidegate/internal/monitor/traffic"
 	"github.com/tidegate/tidegate/internal/notify/mail"
 	"github.com/tidegate/tidegate/policy"
@@ -158,6 +159,8 @@ type Deps struct {
 	Refused func(by, code string)
 	// Traffic knows the attacks that detectors report; nil: one of its own.
 	Traffic *traffic.Book
+	// Collectors knows the states of collectors; nil: one of its own.
+	Collectors *detection.Registry
 	// Counters has what routers count, on the clock Elapsed; nil: a store of its own.
 	Counters *counters.Store
 	// Certificate is the node's own, for ClusterService.Status; nil: nothing is said of it.
@@ -229,6 +232,9 @@ func New(cfg Config, deps Deps) (*Server, error) {
 	}
 	if deps.Traffic == nil {
 		deps.Traffic = traffic.New(traffic.Config{})
+	}
+	if deps.Collectors == nil {
+		deps.Collectors = detection.New(deps.Now)
 	}
 	if deps.Counters == nil {
 		deps.Counters = &counters.Store{}

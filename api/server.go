@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"sync"
 	"time"
 
 	"google.golang.org/grpc"
@@ -30,6 +31,7 @@ func Services() []string {
 		tidegatev1.UpstreamService_ServiceDesc.ServiceName,
 		tidegatev1.ScrubberService_ServiceDesc.ServiceName,
 		tidegatev1.TrafficService_ServiceDesc.ServiceName,
+		tidegatev1.DetectionService_ServiceDesc.ServiceName,
 		tidegatev1.ClusterService_ServiceDesc.ServiceName,
 		tidegatev1.AuditService_ServiceDesc.ServiceName,
 		tidegatev1.TokenService_ServiceDesc.ServiceName,
@@ -63,6 +65,7 @@ func (s *Server) Register(r grpc.ServiceRegistrar) {
 	tidegatev1.RegisterUpstreamServiceServer(r, &upstreamService{Server: s})
 	tidegatev1.RegisterScrubberServiceServer(r, &scrubberService{Server: s})
 	tidegatev1.RegisterTrafficServiceServer(r, &trafficService{Server: s})
+	tidegatev1.RegisterDetectionServiceServer(r, &detectionService{Server: s})
 	tidegatev1.RegisterClusterServiceServer(r, &clusterService{Server: s})
 	tidegatev1.RegisterAuditServiceServer(r, &auditService{Server: s})
 	tidegatev1.RegisterTokenServiceServer(r, &tokenService{Server: s})
@@ -142,6 +145,8 @@ func (s *Server) Serve(ctx context.Context, l net.Listener, cfg *tls.Config) err
 		defer close(confessed)
 		s.reportRules(listening)
 	}()
+	var synced sync.WaitGroup
+	synced.Go(func() { s.syncCollectors(listening) })
 	refined := make(chan struct{})
 	go func() {
 		defer close(refined)
@@ -151,6 +156,7 @@ func (s *Server) Serve(ctx context.Context, l net.Listener, cfg *tls.Config) err
 	}()
 	defer func() {
 		stop()
+		synced.Wait()
 		<-refined
 		<-ended
 		<-shared

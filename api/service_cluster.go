@@ -46,6 +46,9 @@ func (s *clusterService) Status(ctx context.Context, _ *tidegatev1.StatusRequest
 	for q := range st.Quarantines() {
 		out.Quarantines = append(out.Quarantines, convert.QuarantineProto(&q))
 	}
+	if summary := s.deps.Collectors.Summary(st); summary.GetCollectors() > 0 {
+		out.Detection = summary
+	}
 	leader, _, known := s.ctrl.Leader()
 	if known {
 		out.Leader = leader.ID

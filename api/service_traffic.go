@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"net/netip"
+	"slices"
 
 	"google.golang.org/protobuf/types/known/durationpb"
 
@@ -42,9 +43,9 @@ func (s *trafficService) ListAttacks(_ context.Context, req *tidegatev1.ListAtta
 	if m, ok := st.Mitigation(mitigation); ok && req.GetOverlapping() {
 		around = m.Targets
 	}
-	attacks, effects := s.deps.Traffic.List(st, customer, now), map[*traffic.Effect]*tidegatev1.Effect{}
+	attacks, effects := s.deps.Traffic.Merged(st, customer, now), map[*traffic.Effect]*tidegatev1.Effect{}
 	for _, a := range attacks {
-		if mitigation != 0 && a.Mitigation != mitigation && !traffic.Overlap(around, a.Targets) {
+		if mitigation != 0 && !slices.Contains(a.Mitigations, mitigation) && !traffic.Overlap(around, a.Targets) {
 			continue
 		}
 		if a.Hit {
@@ -68,9 +69,10 @@ func (s *trafficService) ListAttacks(_ context.Context, req *tidegatev1.ListAtta
 			effects[a.Effect] = effectProto(a.Effect)
 		}
 		one.Effect, one.Hit, one.Estimated, one.InboundBitsPerSecond, one.PassedShare = effects[a.Effect], a.Hit, a.Estimated, a.Inbound, figureProto(a.Share)
+		addMerged(one, &a)
 		out.Attacks = append(out.Attacks, one)
 	}
-	for _, m := range s.deps.Traffic.Unreported(st, attacks) {
+	for _, m := range s.deps.Traffic.Unreported(st, s.deps.Traffic.List(st, customer, now)) {
 		if (customer == "" || m.Customer == customer) && (mitigation == 0 || m.ID == mitigation) {
 			out.Unreported = append(out.Unreported, &tidegatev1.MitigationEffect{
 				Mitigation: convert.FormatID(m.ID), Customer: string(m.Customer), Targets: convert.PrefixText(m.Targets[:min(len(m.Targets), traffic.MaxTargets)]),
@@ -108,7 +110,7 @@ func attackProto(a *traffic.Attack) *tidegatev1.Attack {
 	out := &tidegatev1.Attack{
 		Source: a.Source, AttackId: a.ID, Customer: string(a.Customer), Vector: string(a.Vector), TargetCount: uint32(a.TargetCount), Explanation: a.Explanation,
 		BitsPerSecond: a.Bits, PacketsPerSecond: a.Packets, FirstReported: convert.TimeProto(a.First), LastReported: convert.TimeProto(a.Last),
-		PeakBitsPerSecond: a.Peak,
+		PeakBitsPerSecond: a.Peak, PartOf: a.PartOf, Signatures: a.Signatures, Proposal: proposalProto(a.Proposal),
 	}
 	if a.Link.IsValid() {
 		out.Link = a.Link.String()

@@ -99,7 +99,7 @@ var layers = []layer{
 	{path: "api", may: []string{
 		"api/auth", "api/client", "api/internal/convert", "api/offline", "bgp/flowspec", "bgp/wanted", "controller",
 		"internal/certwatch", "internal/config/manifest", "internal/detect/refine", "internal/detect/signature", "internal/detect/suggest", "internal/monitor/effect", "internal/flow", "internal/format",
-		"internal/monitor/canary", "internal/monitor/counters", "internal/monitor/links", "internal/monitor/traffic", "internal/monitor/upstream", "internal/impact",
+		"internal/monitor/canary", "internal/monitor/counters", "internal/monitor/links", "internal/monitor/detection", "internal/monitor/traffic", "internal/monitor/upstream", "internal/impact",
 		"internal/notify/mail", "policy", "policy/attack", "policy/inventory", "policy/links", "policy/reason",
 		"policy/space", "proto/tidegate/v1",
 	}},
@@ -119,7 +119,7 @@ var layers = []layer{
 			"api/webhook", "bgp", "bgp/flowspec", "bgp/remote", "bgp/wanted", "controller",
 			"internal/certwatch", "internal/config/strict", "internal/flow", "internal/flow/clickhouse", "internal/flow/collector", "internal/flow/nfdump",
 			"internal/format", "internal/monitor/effect", "internal/monitor/links", "internal/monitor/traffic", "internal/monitor/upstream", "internal/notify", "internal/notify/mail",
-			"internal/monitor/counters", "internal/monitor/scrubber", "internal/telemetry/...", "proto/tidegate/speaker/v1", "proto/tidegate/v1",
+			"internal/monitor/counters", "internal/monitor/detection", "internal/monitor/scrubber", "internal/telemetry/...", "proto/tidegate/speaker/v1", "proto/tidegate/v1",
 		},
 	},
 	{path: "internal/cli/newnode", may: []string{"api/auth", "api/auth/pki", "bgp/flowspec", "internal/node"}},
@@ -127,7 +127,7 @@ var layers = []layer{
 		path: "internal/cli/output",
 		may: []string{
 			"api/auth", "api/auth/pki", "api/client", "bgp/flowspec", "controller", "internal/cli/rehearse", "internal/replay",
-			"internal/config/manifest", "internal/format", "internal/importer/routers", "internal/monitor/traffic", "internal/impact", "policy/inventory",
+			"internal/config/manifest", "internal/format", "internal/importer/routers", "internal/monitor/detection", "internal/monitor/traffic", "internal/impact", "policy/inventory",
 			"policy/reason", "proto/tidegate/speaker/v1", "proto/tidegate/v1",
 		},
 	},
@@ -211,7 +211,11 @@ var layers = []layer{
 		"bgp/flowspec", "controller", "internal/flow", "policy", "policy/inventory", "policy/links",
 		"policy/space",
 	}},
-	{path: "internal/monitor/traffic", may: []string{"internal/format", "policy", "policy/attack", "policy/inventory", "policy/reason", "policy/space"}},
+	{path: "internal/monitor/detection", may: []string{"policy", "proto/tidegate/v1"}},
+	{path: "internal/detect/heartbeat", may: []string{
+		"internal/detect", "internal/flow", "internal/flow/collector", "internal/flow/decode", "internal/monitor/detection", "proto/tidegate/v1",
+	}},
+	{path: "internal/monitor/traffic", may: []string{"bgp/flowspec", "internal/format", "policy", "policy/attack", "policy/inventory", "policy/reason", "policy/space"}},
 	{path: "internal/monitor/scrubber", may: []string{
 		"bgp/flowspec", "controller", "internal/monitor/traffic", "policy", "policy/attack", "policy/inventory",
 	}},
@@ -223,6 +227,7 @@ var layers = []layer{
 		"bgp/flowspec", "internal/detect/signature", "internal/flow", "internal/flow/capture", "policy", "policy/inventory", "internal/format", "policy/space", "proto/tidegate/v1",
 	}},
 	{path: "internal/notify", may: []string{
+		"internal/monitor/detection",
 		"controller", "internal/certwatch", "internal/format", "internal/monitor/traffic", "internal/monitor/upstream", "internal/signing",
 		"policy", "policy/inventory", "policy/reason",
 	}},

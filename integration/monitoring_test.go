@@ -15,8 +15,11 @@ import (
 	"testing"
 
 	"go.yaml.in/yaml/v4"
+	"google.golang.org/protobuf/types/known/timestamppb"
 
+	apiclient "github.com/tidegate/tidegate/api/client"
 	"github.com/tidegate/tidegate/integration/routers"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 // monitoring is where the alerts and the dashboard are.
@@ -126,7 +129,16 @@ func TestMonitoredMetrics(t *testing.T) {
 	s.as("admin").ok("apply", "-f", writeFile(t, s.lab, "upstream.yaml", transit))
 	s.as("admin").ok("upstream", "load", "transit-a", "40Gbps")
 	promtool(t, "check", "rules", writeFile(t, s.lab, "dashboard.yml", records.String()))
+	collector, err := apiclient.New(apiclient.Config{Servers: []string{s.api}, TLSDir: s.as("detector").tlsDir})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer collector.Close()
 	eventually(t, "a node has the metrics", func(ctx context.Context) error {
+		state := &pb.Collector{Name: "c", Started: timestamppb.Now(), Exporters: []*pb.Exporter{{Address: "192.0.2.11"}}}
+		if err := collector.ReportCollector(ctx, &pb.ReportCollectorRequest{Collector: state, SentAt: timestamppb.Now()}); err != nil {
+			return err
+		}
 		has, err := s.series(ctx)
 		if err != nil {
 			return err

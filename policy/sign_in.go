@@ -42,11 +42,14 @@ func (*RevokeSignInsRequest) isRequest() {}
 // that was made at an earlier index has ended. The index is compared and not the time, as clocks differ.
 func (s *State) SignInsRevoked(p Principal) Index {
 	_, name, _ := strings.Cut(p.Who(), "/")
-	r, ok := s.signIns.Get([]byte(strings.ToLower(name)))
-	if !ok {
-		return 0
+	_, withoutCustomer, _ := strings.Cut(name, "/")
+	var last Index
+	for _, revoked := range []string{name, withoutCustomer} { // a bare name stands for customers' people too
+		if r, ok := s.signIns.Get([]byte(strings.ToLower(revoked))); ok {
+			last = max(last, r.Index)
+		}
 	}
-	return r.Index
+	return last
 }
 
 func (s *State) putRevokedSignIns(r *RevokeSignIns) error {

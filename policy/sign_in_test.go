@@ -27,7 +27,7 @@ func TestRevokeSignIns(t *testing.T) {
 		got[p] = w.s.SignInsRevoked(p)
 	}
 	if diff := cmp.Diff(map[policy.Principal]policy.Index{
-		"operator/alice": first, "approver/ALICE;account=x": first, "admin/alice;token=t": first, "customer/uni-a/alice": 0, "customer/uni-a/bob": customers,
+		"operator/alice": first, "approver/ALICE;account=x": first, "admin/alice;token=t": first, "customer/uni-a/alice": first, "customer/uni-a/bob": customers,
 		"operator/bob": 0, "viewer/carol": 0,
 	}, got); diff != "" {
 		t.Errorf("revoked at (-want +got):\n%s", diff)

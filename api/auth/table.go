@@ -68,6 +68,10 @@ func Table() Rights {
 		tidegatev1.TrafficService_ListAttacks_FullMethodName: ownToo,
 		tidegatev1.TrafficService_GetTraffic_FullMethodName:  ownToo,
 
+		tidegatev1.DetectionService_GetDetection_FullMethodName:    see,
+		tidegatev1.DetectionService_ReportCollector_FullMethodName: {Detector},
+		tidegatev1.DetectionService_ForgetCollector_FullMethodName: act,
+
 		// Who may withdraw everything by hand may also keep it from coming back by itself.
 		tidegatev1.ClusterService_Status_FullMethodName:             see,
 		tidegatev1.ClusterService_Freeze_FullMethodName:             act,
@@ -106,12 +110,13 @@ func Table() Rights {
 		tidegatev1.DeskService_CreateLink_FullMethodName:    ownToo,
 		tidegatev1.DeskService_RevokeSignIns_FullMethodName: {Admin},
 
-		tidegatev1.MemberService_Checkpoints_FullMethodName:  {Member},
-		tidegatev1.MemberService_LocalStatus_FullMethodName:  {Member},
-		tidegatev1.MemberService_ConvictRule_FullMethodName:  {Member},
-		tidegatev1.MemberService_ReportCanary_FullMethodName: {Member},
-		tidegatev1.MemberService_WantedRoutes_FullMethodName: {Member},
-		tidegatev1.MemberService_ShareTraffic_FullMethodName: {Member},
+		tidegatev1.MemberService_Checkpoints_FullMethodName:    {Member},
+		tidegatev1.MemberService_LocalStatus_FullMethodName:    {Member},
+		tidegatev1.MemberService_ConvictRule_FullMethodName:    {Member},
+		tidegatev1.MemberService_ReportCanary_FullMethodName:   {Member},
+		tidegatev1.MemberService_WantedRoutes_FullMethodName:   {Member},
+		tidegatev1.MemberService_SyncCollectors_FullMethodName: {Member},
+		tidegatev1.MemberService_ShareTraffic_FullMethodName:   {Member},
 
 		"/grpc.health.v1.Health/Check": AllRoles(),
 		"/grpc.health.v1.Health/List":  AllRoles(),

@@ -21,6 +21,7 @@ type alarm struct {
 	Transit []*pb.UpstreamStatus // all providers
 	Full    []*pb.UpstreamStatus
 	Failed  []*pb.ScrubberStatus // that should take traffic, and cannot
+	Own     *pb.Attack           // the largest on our own infrastructure; nil: none
 	Unowned string               // the rate of unmitigated attacks on no single customer; empty: below largeUnowned
 }
 
@@ -56,8 +57,11 @@ func alarmOf(ctx context.Context, api *API, list *pb.ListAttacksResponse) (alarm
 		return cmp.Or(cmp.Compare(y.GetInboundBitsPerSecond(), x.GetInboundBitsPerSecond()), cmp.Compare(x.GetCustomer(), y.GetCustomer()))
 	})}
 	unowned := filter(list.GetAttacks(), func(a *pb.Attack) bool {
-		return a.GetCustomer() == "" && a.GetState() == pb.AttackState_ATTACK_STATE_OPEN
+		return a.GetCustomer() == "" && a.GetState() == pb.AttackState_ATTACK_STATE_OPEN && !a.GetInfrastructure()
 	})
+	if i := slices.IndexFunc(list.GetAttacks(), (*pb.Attack).GetInfrastructure); i >= 0 {
+		out.Own = list.GetAttacks()[i]
+	}
 	if f := figuresOf(unowned...); f.Inbound >= largeUnowned || f.Packets >= largeUnownedPackets {
 		out.Unowned = f.Size()
 	}
@@ -106,6 +110,8 @@ func (a alarm) Headline() string {
 		return "Transit circuit " + a.Full[0].GetName() + " is full"
 	case len(a.Full) > 1:
 		return count(len(a.Full)) + " transit circuits are full"
+	case len(a.Hit) == 0 && a.Own != nil:
+		return "Our infrastructure is attacked"
 	case len(a.Hit) == 0 && a.Unowned != "":
 		return "A large attack is not mitigated"
 	case len(a.Hit) == 0 && len(a.Failed) > 0:
@@ -143,6 +149,9 @@ func (a alarm) Detail() string {
 }
 
 func customerName(a *pb.Attack) string {
+	if a.GetInfrastructure() && a.GetCustomer() == "" {
+		return "Our infrastructure"
+	}
 	return short(cmp.Or(a.GetCustomerName(), a.GetCustomer(), "No customer"))
 }
 

@@ -161,6 +161,7 @@ type system struct {
 	SessionsAll uint32
 	Rules       uint32
 	Freeze      *pb.Freeze
+	Detection   *pb.DetectionSummary // nil: there is no collector
 }
 
 // systemOf reads it from the status of the cluster; nil: the user does not see it.
@@ -199,6 +200,15 @@ func systemOf(st *pb.StatusResponse) system {
 	}
 	if s.Freeze != nil {
 		s.Problems = append(s.Problems, "policies are frozen")
+	}
+	s.Detection = st.GetDetection()
+	for _, p := range s.Detection.GetProblems() {
+		if p.GetKind() != "quarantine" { // told below, also without a collector
+			s.Problems = append(s.Problems, p.GetText())
+		}
+	}
+	if s.Detection.GetState() == unknown {
+		s.Problems = append(s.Problems, "no collector has reported since this node started")
 	}
 	for _, q := range st.GetQuarantines() {
 		s.Problems = append(s.Problems, "detector "+q.GetDetector()+" is quarantined")

@@ -26,6 +26,7 @@ type API struct {
 	Links       pb.LinkServiceClient
 	Upstreams   pb.UpstreamServiceClient
 	Scrubbers   pb.ScrubberServiceClient
+	Detection   pb.DetectionServiceClient
 }
 
 // maxReply is how long an answer may be, in octets.
@@ -80,7 +81,7 @@ func (c *conns) of(u signin.User) (*API, error) {
 		User: u, Mitigations: pb.NewMitigationServiceClient(one), Approvals: pb.NewApprovalServiceClient(one), Inventory: pb.NewInventoryServiceClient(one),
 		Rules: pb.NewRuleServiceClient(one), Cluster: pb.NewClusterServiceClient(one), Audit: pb.NewAuditServiceClient(one),
 		Traffic: pb.NewTrafficServiceClient(one), Links: pb.NewLinkServiceClient(one), Upstreams: pb.NewUpstreamServiceClient(one),
-		Scrubbers: pb.NewScrubberServiceClient(one),
+		Scrubbers: pb.NewScrubberServiceClient(one), Detection: pb.NewDetectionServiceClient(one),
 	}, nil
 }
 

@@ -3,6 +3,7 @@ package desk
 import (
 	"bytes"
 	"context"
+	"errors"
 	"fmt"
 	"net/http"
 	"net/url"
@@ -10,6 +11,9 @@ import (
 	"strings"
 	"sync"
 	"time"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 
 	"github.com/tidegate/tidegate/api/desk/signin"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
@@ -40,7 +44,7 @@ func newLive() *live { return &live{shows: make(map[string]*show), of: make(map[
 // show is one page as one kind of user sees it.
 type show struct {
 	key     string
-	watches int // how many browsers; 0: it ends. Guarded by live.mu
+	viewers []*signin.User // one for each browser; none: it ends. Guarded by live.mu
 	end     context.CancelFunc
 
 	mu      sync.Mutex // guards what is below
@@ -91,12 +95,12 @@ func (d *Desk) serveLive(w http.ResponseWriter, r *http.Request) {
 		key = u.String()
 	}
 	to.RawQuery = "" // no live page has one
-	s, ok := d.watch(key+" "+to.Path, p, u, asked)
+	s, ok := d.watch(key+" "+to.Path, p, &u, asked)
 	if !ok {
 		http.Error(w, "Too many pages are open on this node.", http.StatusServiceUnavailable)
 		return
 	}
-	defer d.unwatch(s, u)
+	defer d.unwatch(s, &u)
 	d.send(w, r, s, u)
 }
 
@@ -115,7 +119,7 @@ func setPathValues(r *http.Request, pattern string) {
 }
 
 // watch joins the page's show, or begins it.
-func (d *Desk) watch(key string, p *page, u signin.User, r *http.Request) (*show, bool) {
+func (d *Desk) watch(key string, p *page, u *signin.User, r *http.Request) (*show, bool) {
 	l := d.live
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -129,13 +133,13 @@ func (d *Desk) watch(key string, p *page, u signin.User, r *http.Request) (*show
 		ctx, end := context.WithCancel(context.Background())
 		s = &show{key: key, end: end, changed: make(chan struct{})}
 		l.shows[key] = s
-		go d.play(ctx, s, p, u, r)
+		go d.play(ctx, s, p, r)
 	}
-	s.watches++
+	s.viewers = append(s.viewers, u)
 	return s, true
 }
 
-func (d *Desk) unwatch(s *show, u signin.User) {
+func (d *Desk) unwatch(s *show, u *signin.User) {
 	l := d.live
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -143,7 +147,8 @@ func (d *Desk) unwatch(s *show, u signin.User) {
 	if l.of[u.String()]--; l.of[u.String()] == 0 {
 		delete(l.of, u.String())
 	}
-	if s.watches--; s.watches == 0 {
+	s.viewers = slices.DeleteFunc(s.viewers, func(other *signin.User) bool { return other == u })
+	if len(s.viewers) == 0 {
 		s.end()
 		delete(l.shows, s.key)
 	}
@@ -159,7 +164,7 @@ func (l *live) close() {
 }
 
 // play makes the page again and again until nobody watches it.
-func (d *Desk) play(ctx context.Context, s *show, p *page, u signin.User, r *http.Request) {
+func (d *Desk) play(ctx context.Context, s *show, p *page, r *http.Request) {
 	var made time.Time
 	var took time.Duration
 	var seen uint64
@@ -168,7 +173,7 @@ func (d *Desk) play(ctx context.Context, s *show, p *page, u signin.User, r *htt
 		// What takes long may do so because another node does not answer: the page must go on all the same.
 		if since >= beat || changes != seen && since >= max(settle, min(part*took, beat)) {
 			made, seen = time.Now(), changes
-			d.make(ctx, s, p, u, r)
+			d.make(ctx, s, p, r)
 			took = time.Since(made)
 		}
 		select {
@@ -180,10 +185,10 @@ func (d *Desk) play(ctx context.Context, s *show, p *page, u signin.User, r *htt
 }
 
 // make makes the regions once. When that fails nothing is sent, and the page says after a while that it is old.
-func (d *Desk) make(ctx context.Context, s *show, p *page, u signin.User, r *http.Request) {
+func (d *Desk) make(ctx context.Context, s *show, p *page, r *http.Request) {
 	ctx, cancel := context.WithTimeout(ctx, pageTimeout)
 	defer cancel()
-	f, err := d.render(ctx, p, u, r.Clone(ctx))
+	f, err := d.renderShared(ctx, s, p, r)
 	if err != nil {
 		d.deps.Logger.Debug("live page failed", "path", r.URL.Path, "error", err)
 		return
@@ -203,6 +208,23 @@ func (d *Desk) make(ctx context.Context, s *show, p *page, u signin.User, r *htt
 		all = append(all, newRegion(fmt.Sprintf(`<hx-partial hx-target="#%s" hx-swap="%s">%s</hx-partial>`, name[0], name[1], b.String())))
 	}
 	s.put(all)
+}
+
+// renderShared makes the page as the first of its viewers who still has access: one may have been revoked.
+func (d *Desk) renderShared(ctx context.Context, s *show, p *page, r *http.Request) (*frame, error) {
+	d.live.mu.Lock()
+	viewers := slices.Clone(s.viewers)
+	d.live.mu.Unlock()
+	err := errors.New("nobody watches the page")
+	for _, u := range viewers {
+		var f *frame
+		f, err = d.render(ctx, p, *u, r.Clone(ctx))
+		refused := slices.Contains([]codes.Code{codes.Unauthenticated, codes.PermissionDenied, codes.Unavailable}, status.Code(err))
+		if !refused {
+			return f, err
+		}
+	}
+	return nil, err
 }
 
 // put takes the regions that differ.

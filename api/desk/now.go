@@ -38,21 +38,22 @@ func nowPage() *page {
 }
 
 type nowView struct {
-	Alarm   alarm
-	Stale   bool       // who is attacked is not known
-	Largest *pb.Attack // that a provider could blackhole; nil: none
-	Hit     []hit      // the first of Alarm.Hit
-	All     []row      // the active mitigations, without names and curves
-	Rows    []row      // the first of them
-	Offline []string   // prefixes to which all traffic is discarded
-	Left    []*pb.Attack
-	LeftAll int // attacks that are not mitigated, and raise no alarm
-	Todo    []todo
-	TodoAll int
-	System  system
-	Last    *pb.Mitigation // that ended last; nil: none is remembered
-	Curve   plot.Curve     // of the one customer that is being hit, or else of all attacks
-	MayAct  bool
+	Alarm    alarm
+	Stale    bool       // who is attacked is not known
+	Largest  *pb.Attack // that a provider could blackhole; nil: none
+	Hit      []hit      // the first of Alarm.Hit
+	All      []row      // the active mitigations, without names and curves
+	Rows     []row      // the first of them
+	Offline  []string   // prefixes to which all traffic is discarded
+	Left     []*pb.Attack
+	LeftAll  int // attacks that are not mitigated, and raise no alarm
+	Doubtful int // of them
+	Todo     []todo
+	TodoAll  int
+	System   system
+	Last     *pb.Mitigation // that ended last; nil: none is remembered
+	Curve    plot.Curve     // of the one customer that is being hit, or else of all attacks
+	MayAct   bool
 }
 
 // hit is a customer that is being hit.
@@ -110,6 +111,7 @@ func showNow(ctx context.Context, api *API, r *request) (any, error) {
 			v.Largest = a
 		}
 	}
+	v.Doubtful = len(filter(v.Left, (*pb.Attack).GetDoubtful))
 	v.LeftAll, v.Left = len(v.Left), first(maxHit, v.Left)
 	asks, err := approvals(ctx, api)
 	if err == nil {
@@ -159,23 +161,31 @@ func (v *nowView) Quiet() bool {
 // Headline is the answer for somebody who reads nothing else. It says "mitigated" only of what is known to be.
 func (v *nowView) Headline() string {
 	attacked := filter(v.All, func(r row) bool { return len(r.Attacks) > 0 })
+	distinct := map[*pb.Attack]bool{} // one attack may have several mitigations
+	for _, r := range attacked {
+		distinct[r.Attacks[0]] = true
+	}
 	switch {
 	case v.Alarm.Headline() != "":
 		return v.Alarm.Headline()
 	case v.Stale:
 		return "Attack status is unknown"
+	case v.Quiet() && blindHeadline(v.System.Detection) != "":
+		return "Attack status is unknown"
 	case v.Quiet():
 		return "All quiet"
+	case v.LeftAll > 0 && v.Doubtful == v.LeftAll:
+		return subject(v.LeftAll, "attack") + " doubtful"
 	case v.LeftAll > 0:
 		return subject(v.LeftAll, "attack") + " not mitigated"
 	case len(attacked) == 0:
 		return "No attack is reported"
 	case v.Unconfirmed() > 0:
 		return subject(v.Unconfirmed(), "mitigation") + " unconfirmed"
-	case len(attacked) == 1:
+	case len(distinct) == 1:
 		return "The attack on " + customerName(attacked[0].Attacks[0]) + " is mitigated"
 	default:
-		return subject(len(attacked), "attack") + " mitigated"
+		return subject(len(distinct), "attack") + " mitigated"
 	}
 }
 
@@ -240,6 +250,11 @@ func (v *nowView) addRows(ctx context.Context, api *API, list *pb.ListAttacksRes
 	attacks := make(map[string][]*pb.Attack)
 	for _, a := range filter(list.GetAttacks(), actedOn) {
 		attacks[a.GetMitigation()] = append(attacks[a.GetMitigation()], a)
+		for _, id := range a.GetMitigations() {
+			if id != a.GetMitigation() {
+				attacks[id] = append(attacks[id], a)
+			}
+		}
 	}
 	culprits := overblocking(list)
 	for id, all := range attacks {

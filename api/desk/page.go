@@ -46,7 +46,7 @@ type action func(ctx context.Context, api *API, f *form) (next string, err error
 func allPages() []*page {
 	return []*page{
 		nowPage(), attacksPage(), attackPage(), storyPage(), mitigationsPage(), startPage(), changePage(), suggestPage(), approvalsPage(),
-		searchPage(), customerPage(), linksPage(), linkPage(), lettersPage(), routersPage(), policiesPage(), auditPage(),
+		searchPage(), customerPage(), linksPage(), linkPage(), lettersPage(), routersPage(), detectionPage(), policiesPage(), auditPage(),
 	}
 }
 
@@ -77,11 +77,12 @@ type frame struct {
 	Leader        string        // empty: there is none
 	Approvals     uint32        // that await somebody
 	Alarm         alarm
-	Stale         []*pb.Carrier // routers that may hold withdrawn rules
-	Drills        bool          // reports of drills are shown
-	Starts        bool          // the user may start mitigations
-	Links         bool          // so is which links still send
-	Page          any           // the page's own
+	Detection     *pb.DetectionSummary // nil: there is no collector, or the user does not see it
+	Stale         []*pb.Carrier        // routers that may hold withdrawn rules
+	Drills        bool                 // reports of drills are shown
+	Starts        bool                 // the user may start mitigations
+	Links         bool                 // so is which links still send
+	Page          any                  // the page's own
 }
 
 // Sees reports whether the user sees the cluster, and not only what is a customer's own.
@@ -116,6 +117,7 @@ func (d *Desk) render(ctx context.Context, p *page, u signin.User, r *http.Reque
 			return nil, err
 		}
 		f.Stale = asked.Status.GetStillCarried()
+		f.Detection = asked.Status.GetDetection()
 		f.Leader, f.Approvals, f.Age = asked.Status.GetLeader(), asked.Status.GetPendingApprovals(), asked.Status.GetRead().GetAge().AsDuration()
 	}
 	if p.path != "/{$}" { // that page has an alarm of its own

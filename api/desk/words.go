@@ -53,6 +53,8 @@ func functions() template.FuncMap {
 		"due":     due, "progress": progress, "lettersFor": lettersFor, "linkAt": linkAt,
 		"free":  func(n *pb.LinkCounts) string { return count(n.GetClean() + n.GetFiltered()) },
 		"title": title, "sentence": sentence, "planned": planned, "asks": asks, "place": place, "first": first[string],
+		"sampling": format.Sampling, "timeouts": format.Timeouts, "blind": blindHeadline,
+		"brief": format.WithoutOptions, "proposed": format.ProposalAction, "cost": format.ProposalCost,
 		"outcome": outcomeText, "reason": format.Reason, "happened": format.Happened, "packets": format.Packets,
 	}
 }

@@ -149,6 +149,7 @@ func (g *Gateway) register() error {
 		tidegatev1.RegisterEvidenceServiceHandlerClient(ctx, g.mux, tidegatev1.NewEvidenceServiceClient(conn)),
 		tidegatev1.RegisterUpstreamServiceHandlerClient(ctx, g.mux, tidegatev1.NewUpstreamServiceClient(conn)),
 		tidegatev1.RegisterScrubberServiceHandlerClient(ctx, g.mux, tidegatev1.NewScrubberServiceClient(conn)),
+		tidegatev1.RegisterDetectionServiceHandlerClient(ctx, g.mux, tidegatev1.NewDetectionServiceClient(conn)),
 		tidegatev1.RegisterTrafficServiceHandlerClient(ctx, g.mux, tidegatev1.NewTrafficServiceClient(conn)),
 		tidegatev1.RegisterClusterServiceHandlerClient(ctx, g.mux, tidegatev1.NewClusterServiceClient(conn)),
 		tidegatev1.RegisterTokenServiceHandlerClient(ctx, g.mux, tidegatev1.NewTokenServiceClient(conn)),

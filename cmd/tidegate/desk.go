@@ -50,7 +50,7 @@ func openBrowser(ctx context.Context, url string) error {
 func (a *app) deskRevoke() *cobra.Command {
 	var w writeFlags
 	c := a.command("revoke NAME", "sign somebody out of the web UI of all nodes",
-		`Ends every sign-in of whoever has the name, in any role; of somebody of a customer write CUSTOMER/NAME. It keeps nobody from
+		`Ends every sign-in of whoever has the name, in any role and at any customer; CUSTOMER/NAME ends those at one. It keeps nobody from
 signing in again: first close the account at the provider, or revoke the token.`, exactly("NAME"),
 		func(ctx context.Context, c *client.Client, p *output.Printer, args []string) error {
 			why, err := w.why()

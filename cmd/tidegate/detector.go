@@ -13,8 +13,8 @@ import (
 )
 
 func (a *app) detectorCommand() *cobra.Command {
-	return a.group("detector", "list, quarantine and release detectors", "",
-		a.detectorList(), a.detectorQuarantine(), a.detectorRelease())
+	return a.group("detector", "show the state of detection; quarantine and release detectors", "",
+		a.detectorStatus(), a.detectorForget(), a.detectorList(), a.detectorQuarantine(), a.detectorRelease())
 }
 
 func (a *app) detectorList() *cobra.Command {

@@ -14,10 +14,13 @@ import (
 	"strings"
 	"time"
 
+	"golang.org/x/sync/errgroup"
+
 	"github.com/tidegate/tidegate/api/auth"
 	apiclient "github.com/tidegate/tidegate/api/client"
 	"github.com/tidegate/tidegate/internal/cli/client"
 	"github.com/tidegate/tidegate/internal/detect"
+	"github.com/tidegate/tidegate/internal/detect/heartbeat"
 	"github.com/tidegate/tidegate/internal/flow"
 	"github.com/tidegate/tidegate/internal/flow/collector"
 	"github.com/tidegate/tidegate/internal/impact"
@@ -27,6 +30,7 @@ import (
 type detectFlags struct {
 	on, observe bool
 	file        string
+	name        string
 	settings    detect.Settings
 }
 
@@ -37,6 +41,13 @@ func (o *detectFlags) read(cfg *collector.Config) error {
 			return &client.UsageError{Text: "--observe and --detect-config need --detect"}
 		}
 		return nil
+	}
+	if o.name == "" {
+		host, _ := os.Hostname() // without one, the address alone tells most collectors apart
+		o.name = host + "/" + cfg.Listen[0]
+	}
+	if len(o.name) > maxCollectorName || strings.ContainsFunc(o.name, notInName) {
+		return &client.UsageError{Text: fmt.Sprintf("--name %q is not a short word; write one such as paris-1", o.name)}
 	}
 	for _, address := range cfg.Listen {
 		if host, _, err := net.SplitHostPort(address); err != nil || loopbackHost(host) {
@@ -80,6 +91,11 @@ func readDetectConfig(name string) ([]byte, error) {
 	return data, err
 }
 
+// maxCollectorName is what nodes accept.
+const maxCollectorName = 320
+
+func notInName(r rune) bool { return r <= ' ' || r > '~' }
+
 // checkRestricted rejects a list of exporters that admits everybody.
 func checkRestricted(flag string, exporters []netip.Prefix) error {
 	for _, p := range exporters {
@@ -91,9 +107,9 @@ func checkRestricted(flag string, exporters []netip.Prefix) error {
 }
 
 // detection attaches a detector to the collector's config if --detect is set, and returns the function that runs it.
-func (a *app) detection(o *detectFlags, cfg *collector.Config, log *slog.Logger) (func(context.Context) error, error) {
+func (a *app) detection(o *detectFlags, cfg *collector.Config, log *slog.Logger) (func(context.Context, *collector.Collector) error, error) {
 	if !o.on {
-		return func(context.Context) error { return nil }, nil
+		return func(context.Context, *collector.Collector) error { return nil }, nil
 	}
 	const advice = "a detector's certificate (tidegate pki issue detector/flows)"
 	if len(a.servers) == 0 || a.tlsDir == "" {
@@ -116,11 +132,16 @@ func (a *app) detection(o *detectFlags, cfg *collector.Config, log *slog.Logger)
 	cfg.Learned = func(targets []netip.Prefix) (*flow.Samples, error) {
 		return impact.SamplesOf(d.Baseline(targets), time.Now())
 	}
-	return func(ctx context.Context) error {
+	return func(ctx context.Context, c *collector.Collector) error {
 		fmt.Fprintf(a.stdout, "Detects attacks and reports them to %s.\n", strings.Join(a.servers, ", "))
 		if o.settings.Observe {
-			fmt.Fprintln(a.stdout, "Observe mode: attacks are logged, not mitigated.")
+			fmt.Fprintln(a.stdout, "Observe mode: attacks are listed, not mitigated.")
 		}
-		return errors.Join(d.Run(ctx, cluster, file), cluster.Close())
+		reporter := heartbeat.New(heartbeat.Config{Name: o.name, Version: version()},
+			heartbeat.Deps{Collector: c.Status, Detector: d.Status, Send: cluster.ReportCollector, Logger: log})
+		g, ctx := errgroup.WithContext(ctx)
+		g.Go(func() error { return d.Run(ctx, cluster, file) })
+		g.Go(func() error { return reporter.Run(ctx) })
+		return errors.Join(g.Wait(), cluster.Close())
 	}, nil
 }

@@ -99,6 +99,10 @@ func (a *app) newNodes(cmd *cobra.Command, p *output.Printer, plan *newnode.Plan
 		p.Sentence("Nothing was written.")
 		return nil
 	}
+	cautions, err := plan.InheritDetection()
+	if err != nil {
+		return &client.UsageError{Text: err.Error()}
+	}
 	lacks, err := plan.Add(there)
 	if err != nil {
 		return &client.UsageError{Text: err.Error()}
@@ -109,6 +113,9 @@ func (a *app) newNodes(cmd *cobra.Command, p *output.Printer, plan *newnode.Plan
 	}
 	added(p, plan, lacks, admin)
 	startDetection(p, plan)
+	for _, text := range cautions {
+		p.Sentence("%s", text)
+	}
 	return nil
 }
 

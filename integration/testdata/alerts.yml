@@ -35,6 +35,8 @@ tests:
       - {series: 'tidegate_upstream_capacity_bits_per_second{job="tidegate", instance="n1", upstream="transit-a"}', values: 100000000000x140}
       - {series: 'tidegate_mitigations_leaking{job="tidegate", instance="n1"}', values: 0x60 1 0x79}
       - {series: 'tidegate_mitigations_harming{job="tidegate", instance="n1"}', values: 0x140}
+      - {series: 'tidegate_detection_problems{job="tidegate", instance="n1", kind="collector_down", severity="page"}', values: 1x140}
+      - {series: 'tidegate_detection_problems{job="tidegate", instance="n2", kind="collector_down", severity="page"}', values: 0x140}
     promql_expr_test:
       - {expr: 'count_over_time(ALERTS{alertstate="firing"}[70m])', eval_time: 69m, exp_samples: []}
 
@@ -155,3 +157,17 @@ tests:
           - {labels: '{alertname="TidegateCountersDown", severity="warning"}', value: 1}
           - {labels: '{alertname="TidegateSlowDisk", severity="warning"}', value: 1}
           - {labels: '{alertname="TidegateAuditProblem", severity="warning"}', value: 2}
+
+  - name: all nodes miss an exporter, and a collector that another one covers
+    interval: 30s
+    input_series:
+      - {series: 'tidegate_detection_problems{job="tidegate", instance="n1", kind="exporter_silent", severity="page"}', values: 0 1x9}
+      - {series: 'tidegate_detection_problems{job="tidegate", instance="n1", kind="collector_down", severity="warning"}', values: 0 1x9}
+      - {series: 'tidegate_detection_problems{job="tidegate", instance="n2", kind="exporter_silent", severity="page"}', values: 0 1x9}
+      - {series: 'tidegate_detection_problems{job="tidegate", instance="n2", kind="collector_down", severity="warning"}', values: 0 1x9}
+    promql_expr_test:
+      - expr: sum by (alertname, severity) (ALERTS{alertstate="firing"})
+        eval_time: 30s
+        exp_samples:
+          - {labels: '{alertname="TidegateDetectionLost", severity="page"}', value: 1}
+          - {labels: '{alertname="TidegateDetectionDegraded", severity="warning"}', value: 1}

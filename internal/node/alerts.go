@@ -6,6 +6,7 @@ import (
 
 	"github.com/tidegate/tidegate/internal/config/strict"
 	"github.com/tidegate/tidegate/internal/flow"
+	"github.com/tidegate/tidegate/internal/monitor/detection"
 	"github.com/tidegate/tidegate/internal/monitor/effect"
 	"github.com/tidegate/tidegate/internal/monitor/traffic"
 	"github.com/tidegate/tidegate/internal/notify"
@@ -96,7 +97,7 @@ func (w *wiring) estimator(book *traffic.Book, store flow.Store) *effect.Estimat
 }
 
 // notifier returns what tells people on call.
-func (w *wiring) notifier(book *traffic.Book, mailer *mail.Sender) *notify.Notifier {
+func (w *wiring) notifier(book *traffic.Book, detectors *detection.Registry, mailer *mail.Sender) *notify.Notifier {
 	cfg := w.n.cfg
 	to := notify.Config{Cluster: cfg.Cluster.Name, Node: cfg.Node, Pages: cfg.Desk.URL}
 	token, _ := w.n.secret(cfg.Alerts.Token)
@@ -112,6 +113,6 @@ func (w *wiring) notifier(book *traffic.Book, mailer *mail.Sender) *notify.Notif
 	}
 	return notify.New(to, notify.Deps{
 		Cluster: w.controller, Unready: w.unready, Traffic: book, Logger: w.n.log.With("part", "alerts"),
-		Certificates: w.certificateWarnings, MailFailures: mailer.Failures,
+		Certificates: w.certificateWarnings, MailFailures: mailer.Failures, Collectors: detectors,
 	})
 }

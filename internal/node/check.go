@@ -53,6 +53,7 @@ func Check(cfg Config, now time.Time) []Finding {
 	c.snmp()
 	c.counters()
 	c.desk()
+	c.detection()
 	return c.out
 }
 

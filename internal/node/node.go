@@ -28,6 +28,7 @@ import (
 	"github.com/tidegate/tidegate/controller/audit"
 	"github.com/tidegate/tidegate/internal/certwatch"
 	"github.com/tidegate/tidegate/internal/config/strict"
+	"github.com/tidegate/tidegate/internal/monitor/detection"
 	"github.com/tidegate/tidegate/internal/monitor/scrubber"
 	"github.com/tidegate/tidegate/internal/monitor/traffic"
 	"github.com/tidegate/tidegate/internal/monitor/upstream"
@@ -236,6 +237,8 @@ func (w *wiring) parts() ([]part, error) {
 		return nil, err
 	}
 	book := traffic.New(traffic.Config{MaxThrough: cfg.Alerts.MaxThrough / 100})
+	detectors := detection.New(time.Now)
+	collectorsFile := detection.OpenFile(detectors, cfg.collectorsFile(), log.With("part", "detection"))
 	signIn, err := w.signIn()
 	if err != nil {
 		return nil, err
@@ -262,7 +265,7 @@ func (w *wiring) parts() ([]part, error) {
 		Controller: w.controller, Logger: log.With("part", "api"), Dial: w.dialer.Dial, Registerer: w.registry,
 		AuditFiles: trail, Refused: refusals.Note, Certificate: w.keys, Clients: w.clients, OwnQuarantined: w.speaker.OwnQuarantined,
 		Traffic: book, Links: links, Flows: store, FlowsProblem: watcher.Problem, LoadProblem: loads.Problem, Letters: w.letters(),
-		Counters: polled.Store, Elapsed: polled.Elapsed,
+		Counters: polled.Store, Elapsed: polled.Elapsed, Collectors: detectors,
 	})
 	if err != nil {
 		return nil, err
@@ -271,6 +274,7 @@ func (w *wiring) parts() ([]part, error) {
 		Name: "tidegate_certificate_end_seconds", Help: "Unix time at which the certificate that this node uses ends.",
 	}, func() float64 { return float64(w.keys.Expires().Unix()) }))
 	w.registry.MustRegister(upstream.NewCollector(w.controller), scrubber.NewCollector(w.controller.State))
+	w.registry.MustRegister(detection.NewMetrics(detectors, w.controller.State))
 	w.registry.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 		Name: "tidegate_ready", Help: "1 when this node is ready for work, as /readyz says; else 0.",
 	}, func() float64 {
@@ -291,6 +295,7 @@ func (w *wiring) parts() ([]part, error) {
 	parts = append(parts, w.speakerParts()...)
 	parts = append(parts, []part{
 		{"history", traffic.OpenFile(book, filepath.Join(cfg.DataDir, "traffic-history"), log.With("part", "effect")).Run}, // it stops after the API
+		{"detection", collectorsFile.Run},
 		{"controller", w.controller.Run},
 		{"api", func(ctx context.Context) error {
 			return errors.Join(server.Serve(ctx, w.api, w.keys.ServerWith(func() bool { return w.controller.State().TokenCount() > 0 })), w.dialer.Close())
@@ -303,7 +308,7 @@ func (w *wiring) parts() ([]part, error) {
 		{"effect", w.estimator(book, store).Run},
 		{"counters", poller.Run},
 		{"scrubbers", scrubber.NewWatcher(scrubber.Deps{Cluster: w.controller, Traffic: book, Probe: scrubber.Probe, Logger: log.With("part", "scrubbers")}).Run},
-		{"alerts", w.notifier(book, mailer).Run},
+		{"alerts", w.notifier(book, detectors, mailer).Run},
 	}...)
 	if w.own != nil && !cfg.ownsPKI() {
 		f := &othersWanted{speaker: w.narrowed, members: w.roster.members, self: cfg.Node, dial: w.dialer.Dial, log: log.With("part", "bgp"), removed: func() {}}

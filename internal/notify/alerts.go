@@ -52,6 +52,9 @@ func (a Alert) path() string {
 	if id := a.Labels["approval"]; id != "" {
 		return "/approvals#" + id
 	}
+	if a.Labels["incident"] == detectionIncident {
+		return "/detection"
+	}
 	if a.Labels["upstream"] != "" || a.Labels["scrubber"] != "" {
 		return "/routers"
 	}
@@ -74,17 +77,20 @@ func ofCluster(s *policy.State, book *traffic.Book, now time.Time) []Alert {
 	open := make(map[place]reported)                    // the largest that nothing holds
 	leaks := make(map[inventory.CustomerID]reported)    // the largest of which too much gets through
 	observed := make(map[inventory.CustomerID]reported) // the largest that hits, and is only observed
-	for _, a := range book.List(s, "", now) {
+	attacks := book.Merged(s, "", now)
+	for _, a := range attacks {
 		r := reported{a.Attack, a.Standing}
-		if id := r.Standing.Mitigation; id != 0 && r.largerThan(largest[id]) {
-			largest[id] = r
+		for _, id := range a.Mitigations {
+			if r.largerThan(largest[id]) {
+				largest[id] = r
+			}
 		}
 		switch p := (place{r.Customer, r.Link}); {
 		case r.State == traffic.Observed && r.Hit && !r.Effect.Harms && !byChoice(r.Why.Code):
 			if r.largerThan(observed[r.Customer]) {
 				observed[r.Customer] = r
 			}
-		case r.State != traffic.Open || r.Customer == "":
+		case r.State != traffic.Open || r.Customer == "" || r.Infrastructure():
 		case r.Why.Code == traffic.GetsThroughCode:
 			if r.largerThan(leaks[r.Customer]) {
 				leaks[r.Customer] = r
@@ -99,6 +105,7 @@ func ofCluster(s *policy.State, book *traffic.Book, now time.Time) []Alert {
 	for _, p := range slices.SortedFunc(maps.Keys(open), place.compare) {
 		out = append(out, notHeld(s, p, open[p]))
 	}
+	out = append(out, attackedInfrastructure(attacks)...)
 	out = append(out, partlyEnforced(s)...)
 	out = append(out, scrubbers(s, now)...)
 	for _, c := range slices.Sorted(maps.Keys(leaks)) {

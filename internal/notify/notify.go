@@ -20,6 +20,7 @@ import (
 
 	"github.com/tidegate/tidegate/controller"
 	"github.com/tidegate/tidegate/internal/certwatch"
+	"github.com/tidegate/tidegate/internal/monitor/detection"
 	"github.com/tidegate/tidegate/internal/monitor/traffic"
 	"github.com/tidegate/tidegate/internal/signing"
 	"github.com/tidegate/tidegate/policy"
@@ -81,6 +82,7 @@ type Deps struct {
 	Logger  *slog.Logger
 	Client  *http.Client // nil: one that follows no redirect
 
+	Collectors   *detection.Registry                      // the states of collectors; nil: none
 	Certificates func() []certwatch.Warning               // of this node and its clients; nil: none
 	MailFailures func() map[inventory.CustomerID][]string // why mail was not accepted lately; nil: none
 }
@@ -125,6 +127,9 @@ func (n *Notifier) Run(ctx context.Context) error {
 		updated, attacked := n.deps.Cluster.Updated(), n.deps.Traffic.Changed() // before the look
 		n.look(ctx, time.Now())
 		wait := resendEvery
+		if n.deps.Collectors != nil && !n.deps.Collectors.Empty() {
+			wait = detection.ReportEvery // silence announces itself by no event
+		}
 		if len(n.deaf) > 0 {
 			wait = retryEvery
 		}
@@ -208,6 +213,7 @@ func (n *Notifier) alerts(now time.Time) []Alert {
 		n.deps.Traffic.Lead(s, now)
 		out = append(ofCluster(s, n.deps.Traffic, now), fullLinks(s, n.deps.Cluster.Loads(), n.full, now)...)
 		out = append(out, n.untold(s)...)
+		out = append(out, n.detectionAlerts(s)...)
 	case now.Sub(n.ledAt) >= patience:
 		// Every node that finds no leader says so, in the same words: Alertmanager takes that as one alert.
 		out = append(out, newAlert("TidegateLeaderUnknown", page, "no leader", "A node finds no leader of tidegate: new attacks may not be mitigated.",

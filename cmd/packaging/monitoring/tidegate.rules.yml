@@ -91,6 +91,21 @@ groups:
           summary: "The signals of {{ $value }} detectors start nothing. `tidegate detector list` says why; when the detector is mended, run `tidegate detector release NAME`."
           runbook_url: https://github.com/tidegate/tidegate/blob/main/docs/troubleshooting.md#a-signal-is-not-mitigated
 
+      - alert: TidegateDetectionLost
+        # A node that is cut off misses collectors that the others hear. The nodes have waited long enough, so there is no "for".
+        expr: min by (job, kind) (tidegate_detection_problems{severity="page", kind!="quarantine"}) > 0
+        labels: {severity: page}
+        annotations:
+          summary: "Attacks may go undetected in {{ $labels.job }}: {{ $labels.kind }}. `tidegate detector status` says what to do."
+          runbook_url: https://github.com/tidegate/tidegate/blob/main/docs/troubleshooting.md#detection-is-lost
+
+      - alert: TidegateDetectionDegraded
+        expr: min by (job, kind) (tidegate_detection_problems{severity="warning", kind!="quarantine"}) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "Detection in {{ $labels.job }} still works, but has a fault: {{ $labels.kind }}. `tidegate detector status` says what to do."
+          runbook_url: https://github.com/tidegate/tidegate/blob/main/docs/troubleshooting.md#detection-is-lost
+
       - alert: TidegateNodeDown
         expr: up{job=~"tidegate.*"} == 0
         for: 5m

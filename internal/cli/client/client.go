@@ -59,6 +59,7 @@ type Client struct {
 	Links       pb.LinkServiceClient
 	Upstreams   pb.UpstreamServiceClient
 	Scrubbers   pb.ScrubberServiceClient
+	Detection   pb.DetectionServiceClient
 
 	pool *pool
 }
@@ -113,6 +114,7 @@ func New(cfg Config) (*Client, error) {
 		Links:                  pb.NewLinkServiceClient(p),
 		Upstreams:              pb.NewUpstreamServiceClient(p),
 		Scrubbers:              pb.NewScrubberServiceClient(p),
+		Detection:              pb.NewDetectionServiceClient(p),
 		pool:                   p,
 	}, nil
 }

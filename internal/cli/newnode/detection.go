@@ -44,6 +44,7 @@ func (p *Plan) FlowsOptions(n Node) string {
 	if p.Dir == SystemDir {
 		paths = "--tls-dir " + filepath.Join(SystemDir, detectorDir)
 	}
+	paths = strings.Join(append([]string{paths}, p.FlowsExtra...), " ")
 	return fmt.Sprintf("--detect --listen %s --from %s --answer %s --server %s %s",
 		strings.Join(listen, ","), strings.Join(from, ","), p.at(localAddress(n), collectorPort), strings.Join(servers, ","), paths)
 }

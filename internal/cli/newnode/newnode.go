@@ -55,7 +55,8 @@ type Plan struct {
 	Others  []Node
 	Person  string // whose name the admin's certificate has
 
-	Exporters []netip.Prefix // routers that send flows; if there are any, each node gets a collector that detects attacks
+	Exporters  []netip.Prefix // routers that send flows; if there are any, each node gets a collector that detects attacks
+	FlowsExtra []string       // further options of the collectors
 }
 
 // File is the path of the file of the node on this machine.

@@ -4,10 +4,12 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/tidegate/tidegate/internal/format"
 	"github.com/tidegate/tidegate/internal/monitor/traffic"
+	"github.com/tidegate/tidegate/policy/reason"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -54,7 +56,11 @@ func (p *Printer) Attacks(r *pb.ListAttacksResponse) error {
 			cell{text: p.ago(a.GetFirstReported())}, state)
 	}
 	for _, a := range r.GetAttacks() {
-		add(a, cmp.Or(a.GetLink(), firstTarget(a)), heldBy(a))
+		state := heldBy(a)
+		if n := len(a.GetMitigations()); n > 1 {
+			state.text += fmt.Sprintf(" +%d", n-1)
+		}
+		add(a, cmp.Or(a.GetLink(), firstTarget(a)), state)
 	}
 	for _, m := range r.GetUnreported() { // an idle standing rule is no attack
 		listed := slices.ContainsFunc(r.GetAttacks(), func(a *pb.Attack) bool { return slices.Equal(a.GetTargets(), m.GetTargets()) })
@@ -73,6 +79,7 @@ func (p *Printer) Attacks(r *pb.ListAttacksResponse) error {
 	case r.GetTotalHit() > 0 || r.GetTotalOpen() > 0:
 		p.warn(red, "%s the customer: -o wide says why.", hitting(int(max(r.GetTotalHit(), r.GetTotalOpen()))))
 	}
+	p.preparedRules(r.GetAttacks())
 	if estimates {
 		p.Sentence("~ estimated from flow samples. LOSS: of the worst-hit legitimate service.")
 	}
@@ -124,6 +131,9 @@ func (p *Printer) attackReasons(attacks []*pb.Attack) {
 		case a.GetState() == pb.AttackState_ATTACK_STATE_OBSERVED && a.GetWhy() != "":
 			p.Sentence("%s: %s.", about, a.GetWhy())
 		}
+		if ids := a.GetMitigations(); len(ids) > 1 {
+			p.Sentence("%s: mitigations %s.", about, strings.Join(ids, ", "))
+		}
 		if e.GetHarms() && a.GetWhyCode() != string(traffic.HarmsCode) {
 			p.warn(red, "%s: %s drops legitimate %s (estimate).", about, e.GetHarmedBy(), e.GetService())
 		}
@@ -163,6 +173,14 @@ func share(v *float64, estimated bool) cell {
 func heldBy(a *pb.Attack) cell {
 	m := a.GetMitigation()
 	switch e, leaks := a.GetEffect(), a.GetWhyCode() == string(traffic.GetsThroughCode); {
+	case a.GetDoubtful():
+		return cell{"no, doubtful", yellow}
+	case a.GetObserveMode():
+		return cell{"no, observe mode", yellow}
+	case a.GetInfrastructure():
+		return cell{"no, infrastructure", red}
+	case a.GetWhyCode() == string(reason.NoSafeRule) && m == "" && a.GetProposal() == nil:
+		return cell{"no, no safe rule", red}
 	case a.GetWhyCode() == string(traffic.HarmsCode):
 		return cell{e.GetHarmedBy() + " harms", red}
 	case a.GetState() != pb.AttackState_ATTACK_STATE_OPEN || !leaks:

@@ -327,6 +327,7 @@ func (p *Printer) Cluster(r *pb.StatusResponse) error {
 	p.level(r)
 	p.line("active", fmt.Sprintf("%s, %s", format.Plural(int(r.GetActiveMitigations()), "mitigation"), format.Plural(int(r.GetRules()), "rule")))
 	p.pending(r)
+	p.detectionLine(r.GetDetection())
 	p.line("inventory", fmt.Sprintf("%s, %s", format.Plural(int(r.GetCustomers()), "customer"), format.Plural(int(r.GetLinks()), "link")))
 	p.Sentence("")
 	var outs []*pb.SpeakerOut
@@ -345,6 +346,7 @@ func (p *Printer) Cluster(r *pb.StatusResponse) error {
 	}
 	p.table(t)
 	p.quarantined(r.GetQuarantines())
+	p.detectionProblems(r.GetDetection())
 	p.stillAnnouncing(r.GetStillCarried())
 	for _, n := range r.GetNodes() {
 		p.troubles(n)

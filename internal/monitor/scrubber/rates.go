@@ -1,7 +1,6 @@
 package scrubber
 
 import (
-	"maps"
 	"net/netip"
 	"slices"
 	"time"
@@ -13,7 +12,7 @@ import (
 	"github.com/tidegate/tidegate/policy/inventory"
 )
 
-// rates returns the reported attack rate behind each diversion. Detectors see the same traffic, so the one that reports most counts.
+// rates returns the reported attack rate behind each diversion. An attack counts once, however many report it.
 // Without a report a rate is 0 if the book is complete, and else left out.
 func rates(st *policy.State, book *traffic.Book, complete bool, now time.Time) []policy.DiversionRate {
 	all := slices.Collect(st.Diversions())
@@ -21,19 +20,20 @@ func rates(st *policy.State, book *traffic.Book, complete bool, now time.Time) [
 		return nil
 	}
 	byCustomer := map[inventory.CustomerID][]*policy.Mitigation{}
-	bits := map[policy.MitigationID]map[string]float64{} // by detector
+	carried := map[policy.MitigationID][]*traffic.Attack{}
 	for _, m := range all {
-		byCustomer[m.Customer], bits[m.ID] = append(byCustomer[m.Customer], m), map[string]float64{}
+		byCustomer[m.Customer] = append(byCustomer[m.Customer], m)
 	}
 	for _, a := range book.Attacks(st, now) {
 		for _, m := range carriers(st, a, byCustomer[a.Customer]) {
-			bits[m.ID][a.Source] += a.Bits
+			carried[m.ID] = append(carried[m.ID], a)
 		}
 	}
 	var out []policy.DiversionRate
 	for _, m := range all {
-		if reported := slices.Collect(maps.Values(bits[m.ID])); len(reported) > 0 || complete || m.Phase != policy.Active {
-			out = append(out, policy.DiversionRate{ID: m.ID, Rate: flowspec.BytesPerSecond(slices.Max(append(reported, 0)) / 8)})
+		if len(carried[m.ID]) > 0 || complete || m.Phase != policy.Active {
+			bits, _ := traffic.Total(carried[m.ID])
+			out = append(out, policy.DiversionRate{ID: m.ID, Rate: flowspec.BytesPerSecond(bits / 8)})
 		}
 	}
 	return out

@@ -41,7 +41,7 @@ func NoEffect(why string) *Effect {
 }
 
 // NotYet is why a new attack has no estimate.
-const NotYet = "it is not estimated yet"
+const NotYet = "the first samples are awaited"
 
 // Leak says what passes, for a sentence that begins with the mitigation.
 func (e *Effect) Leak() string {
@@ -170,7 +170,7 @@ func (l *Listed) observedLoad() float64 {
 		return 0
 	}
 	switch l.Why.Code {
-	case reason.LegitimateSurge, reason.Drill:
+	case reason.Doubtful, ObserveModeCode, reason.LegitimateSurge, reason.Drill:
 		return 0
 	case reason.SourceQuarantined: // its figures are not trusted
 		return max(l.Effect.Bits, 0)

@@ -232,7 +232,8 @@ func (a *Attack) unanswered() Standing {
 	}
 	switch a.Verdict.Reason.Code {
 	case reason.PolicyObserves, reason.StaysWithdrawn, reason.NotApproved, reason.CustomerOptedOut, reason.LowConfidence, reason.Quorum, reason.SourceQuarantined,
-		reason.UnknownAttack, reason.Drill, reason.Stale, reason.SeqConflict, reason.Overload, reason.LeaderLost, reason.AllAllowed, reason.LegitimateSurge:
+		reason.UnknownAttack, reason.Drill, reason.Stale, reason.SeqConflict, reason.Overload, reason.LeaderLost, reason.AllAllowed, reason.LegitimateSurge,
+		reason.Doubtful, ObserveModeCode:
 		out.State = Observed
 	default:
 	}

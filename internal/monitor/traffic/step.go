@@ -46,7 +46,7 @@ func (b *Book) Step(s *policy.State, counts map[policy.MitigationID]Count, now t
 	b.counts.Store(&counts)
 	attacks := b.Attacks(s, now)
 	no, effects := b.notReached(), b.Effects()
-	sums := sumsOf(s, attacks, counts, effects, no, now)
+	sums := sumsOf(s, Apportioned(attacks), counts, effects, no, now)
 	b.histories.record(s, stepBefore(now), sums, effects)
 	b.curves.record(s, stepBefore(now), sums, b.cfg.MaxThrough, no)
 	b.mu.Lock()

@@ -61,6 +61,10 @@ type Attack struct {
 	Explanation string // the detector's
 	// Unseen: its detector says that it is over. While a provider discards it that proves nothing: none of it arrives.
 	Unseen bool
+
+	PartOf     string    // the ID of the first report, if its detector sends several about this attack
+	Proposal   *Proposal // nil: none
+	Signatures []string  // in observe mode only
 }
 
 // Book is what a node knows of attacks and traffic. Make one with New.
@@ -97,7 +101,8 @@ func New(cfg Config) *Book {
 
 // Judged takes a signal that this node judged as the leader, and its verdict.
 func (b *Book) Judged(s *policy.State, sig *attack.Signal, v policy.Verdict, now time.Time) {
-	if sig.Drill || v.Reason.Code == reason.Malformed {
+	exercise := sig.Drill && !inObserveMode(sig)
+	if exercise || v.Reason.Code == reason.Malformed {
 		return
 	}
 	defer b.edits.Add(1)
@@ -122,21 +127,23 @@ func (b *Book) Judged(s *policy.State, sig *attack.Signal, v policy.Verdict, now
 	a := &Attack{
 		Key: k, First: now, Last: now, Vector: sig.Vector, Bits: sig.BitsPerSecond, Packets: sig.PacketsPerSecond, Peak: sig.BitsPerSecond,
 		Targets: slices.Clone(sig.Targets[:min(len(sig.Targets), MaxTargets)]), TargetCount: len(sig.Targets), Verdict: v, Explanation: sig.Explanation,
+		PartOf: sig.PartOf,
 	}
 	a.Customer, a.Link = whose(s, sig.Targets)
 	if !unjudged(v) {
+		a.prepare(sig)
 		b.histories.reported(s, a)
 	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	switch before, known := b.attacks[k]; {
-	case known && unjudged(v):
+	case known && (unjudged(v) || v.Reason.Code == reason.NothingToRenew):
 		same := *before
 		same.Last = now
 		a = &same
 	case known:
 		a.First, a.Peak = before.First, max(a.Peak, before.Peak)
-	case unjudged(v):
+	case unjudged(v), v.Reason.Code == reason.NothingToRenew: // a restored attack that no sample confirms
 		return
 	default:
 		b.makeRoom()

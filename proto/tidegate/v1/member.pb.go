@@ -1242,6 +1242,95 @@ func (x *MitigationCount) GetRouters() uint32 {
 	return 0
 }
 
+type SyncCollectorsRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// What the caller knows. Of a collector: only its name, detector, last contact, and the addresses of its exporters.
+	Known         *CollectorMemory `protobuf:"bytes,1,opt,name=known,proto3" json:"known,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SyncCollectorsRequest) Reset() {
+	*x = SyncCollectorsRequest{}
+	mi := &file_tidegate_v1_member_proto_msgTypes[18]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SyncCollectorsRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SyncCollectorsRequest) ProtoMessage() {}
+
+func (x *SyncCollectorsRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_tidegate_v1_member_proto_msgTypes[18]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SyncCollectorsRequest.ProtoReflect.Descriptor instead.
+func (*SyncCollectorsRequest) Descriptor() ([]byte, []int) {
+	return file_tidegate_v1_member_proto_rawDescGZIP(), []int{18}
+}
+
+func (x *SyncCollectorsRequest) GetKnown() *CollectorMemory {
+	if x != nil {
+		return x.Known
+	}
+	return nil
+}
+
+type SyncCollectorsResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Newer         *CollectorMemory       `protobuf:"bytes,1,opt,name=newer,proto3" json:"newer,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SyncCollectorsResponse) Reset() {
+	*x = SyncCollectorsResponse{}
+	mi := &file_tidegate_v1_member_proto_msgTypes[19]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SyncCollectorsResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SyncCollectorsResponse) ProtoMessage() {}
+
+func (x *SyncCollectorsResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_tidegate_v1_member_proto_msgTypes[19]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SyncCollectorsResponse.ProtoReflect.Descriptor instead.
+func (*SyncCollectorsResponse) Descriptor() ([]byte, []int) {
+	return file_tidegate_v1_member_proto_rawDescGZIP(), []int{19}
+}
+
+func (x *SyncCollectorsResponse) GetNewer() *CollectorMemory {
+	if x != nil {
+		return x.Newer
+	}
+	return nil
+}
+
 type WantedRoute_Withheld struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Router string                 `protobuf:"bytes,1,opt,name=router,proto3" json:"router,omitempty"`
@@ -1255,7 +1344,7 @@ type WantedRoute_Withheld struct {
 
 func (x *WantedRoute_Withheld) Reset() {
 	*x = WantedRoute_Withheld{}
-	mi := &file_tidegate_v1_member_proto_msgTypes[18]
+	mi := &file_tidegate_v1_member_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1267,7 +1356,7 @@ func (x *WantedRoute_Withheld) String() string {
 func (*WantedRoute_Withheld) ProtoMessage() {}
 
 func (x *WantedRoute_Withheld) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_member_proto_msgTypes[18]
+	mi := &file_tidegate_v1_member_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1308,7 +1397,7 @@ var File_tidegate_v1_member_proto protoreflect.FileDescriptor
 
 const file_tidegate_v1_member_proto_rawDesc = "" +
 	"\n" +
-	"\x18tidegate/v1/member.proto\x12\vtidegate.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x19tidegate/v1/cluster.proto\x1a\x1atidegate/v1/evidence.proto\x1a\x1ctidegate/v1/mitigation.proto\x1a\x16tidegate/v1/rule.proto\x1a\x19tidegate/v1/traffic.proto\"\x9f\x01\n" +
+	"\x18tidegate/v1/member.proto\x12\vtidegate.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x19tidegate/v1/cluster.proto\x1a\x1btidegate/v1/detection.proto\x1a\x1atidegate/v1/evidence.proto\x1a\x1ctidegate/v1/mitigation.proto\x1a\x16tidegate/v1/rule.proto\x1a\x19tidegate/v1/traffic.proto\"\x9f\x01\n" +
 	"\x12LocalStatusRequest\x12\x1d\n" +
 	"\n" +
 	"with_rules\x18\x01 \x01(\bR\twithRules\x12\x14\n" +
@@ -1406,14 +1495,19 @@ const file_tidegate_v1_member_proto_rawDesc = "" +
 	"mitigation\x12\x10\n" +
 	"\x03met\x18\x02 \x01(\x01R\x03met\x12\x16\n" +
 	"\x06passed\x18\x03 \x01(\x01R\x06passed\x12\x18\n" +
-	"\arouters\x18\x04 \x01(\rR\arouters2\x86\x04\n" +
+	"\arouters\x18\x04 \x01(\rR\arouters\"K\n" +
+	"\x15SyncCollectorsRequest\x122\n" +
+	"\x05known\x18\x01 \x01(\v2\x1c.tidegate.v1.CollectorMemoryR\x05known\"L\n" +
+	"\x16SyncCollectorsResponse\x122\n" +
+	"\x05newer\x18\x01 \x01(\v2\x1c.tidegate.v1.CollectorMemoryR\x05newer2\xe1\x04\n" +
 	"\rMemberService\x12P\n" +
 	"\vLocalStatus\x12\x1f.tidegate.v1.LocalStatusRequest\x1a .tidegate.v1.LocalStatusResponse\x12P\n" +
 	"\vCheckpoints\x12\x1f.tidegate.v1.CheckpointsRequest\x1a .tidegate.v1.CheckpointsResponse\x12P\n" +
 	"\vConvictRule\x12\x1f.tidegate.v1.ConvictRuleRequest\x1a .tidegate.v1.ConvictRuleResponse\x12S\n" +
 	"\fReportCanary\x12 .tidegate.v1.ReportCanaryRequest\x1a!.tidegate.v1.ReportCanaryResponse\x12S\n" +
 	"\fWantedRoutes\x12 .tidegate.v1.WantedRoutesRequest\x1a!.tidegate.v1.WantedRoutesResponse\x12U\n" +
-	"\fShareTraffic\x12 .tidegate.v1.ShareTrafficRequest\x1a!.tidegate.v1.ShareTrafficResponse(\x01B;Z9github.com/tidegate/tidegate/proto/tidegate/v1;tidegatev1b\x06proto3"
+	"\fShareTraffic\x12 .tidegate.v1.ShareTrafficRequest\x1a!.tidegate.v1.ShareTrafficResponse(\x01\x12Y\n" +
+	"\x0eSyncCollectors\x12\".tidegate.v1.SyncCollectorsRequest\x1a#.tidegate.v1.SyncCollectorsResponseB;Z9github.com/tidegate/tidegate/proto/tidegate/v1;tidegatev1b\x06proto3"
 
 var (
 	file_tidegate_v1_member_proto_rawDescOnce sync.Once
@@ -1427,78 +1521,85 @@ func file_tidegate_v1_member_proto_rawDescGZIP() []byte {
 	return file_tidegate_v1_member_proto_rawDescData
 }
 
-var file_tidegate_v1_member_proto_msgTypes = make([]protoimpl.MessageInfo, 19)
+var file_tidegate_v1_member_proto_msgTypes = make([]protoimpl.MessageInfo, 21)
 var file_tidegate_v1_member_proto_goTypes = []any{
-	(*LocalStatusRequest)(nil),    // 0: tidegate.v1.LocalStatusRequest
-	(*LocalStatusResponse)(nil),   // 1: tidegate.v1.LocalStatusResponse
-	(*CheckpointsRequest)(nil),    // 2: tidegate.v1.CheckpointsRequest
-	(*CheckpointsResponse)(nil),   // 3: tidegate.v1.CheckpointsResponse
-	(*Checkpoint)(nil),            // 4: tidegate.v1.Checkpoint
-	(*ConvictRuleRequest)(nil),    // 5: tidegate.v1.ConvictRuleRequest
-	(*ConvictRuleResponse)(nil),   // 6: tidegate.v1.ConvictRuleResponse
-	(*ReportCanaryRequest)(nil),   // 7: tidegate.v1.ReportCanaryRequest
-	(*ReportCanaryResponse)(nil),  // 8: tidegate.v1.ReportCanaryResponse
-	(*WantedRoutesRequest)(nil),   // 9: tidegate.v1.WantedRoutesRequest
-	(*WantedRoutesResponse)(nil),  // 10: tidegate.v1.WantedRoutesResponse
-	(*WantedRoute)(nil),           // 11: tidegate.v1.WantedRoute
-	(*ShareTrafficRequest)(nil),   // 12: tidegate.v1.ShareTrafficRequest
-	(*UnreachedMitigation)(nil),   // 13: tidegate.v1.UnreachedMitigation
-	(*ReportedAttack)(nil),        // 14: tidegate.v1.ReportedAttack
-	(*TrafficSum)(nil),            // 15: tidegate.v1.TrafficSum
-	(*ShareTrafficResponse)(nil),  // 16: tidegate.v1.ShareTrafficResponse
-	(*MitigationCount)(nil),       // 17: tidegate.v1.MitigationCount
-	(*WantedRoute_Withheld)(nil),  // 18: tidegate.v1.WantedRoute.Withheld
-	(*Node)(nil),                  // 19: tidegate.v1.Node
-	(*SpeakerStatus)(nil),         // 20: tidegate.v1.SpeakerStatus
-	(*RouterReport)(nil),          // 21: tidegate.v1.RouterReport
-	(*CounterSource)(nil),         // 22: tidegate.v1.CounterSource
-	(*UnconfirmedSession)(nil),    // 23: tidegate.v1.UnconfirmedSession
-	(*durationpb.Duration)(nil),   // 24: google.protobuf.Duration
-	(*timestamppb.Timestamp)(nil), // 25: google.protobuf.Timestamp
-	(*Attack)(nil),                // 26: tidegate.v1.Attack
-	(*MitigationEffect)(nil),      // 27: tidegate.v1.MitigationEffect
-	(VerdictKind)(0),              // 28: tidegate.v1.VerdictKind
-	(*TrafficPoint)(nil),          // 29: tidegate.v1.TrafficPoint
+	(*LocalStatusRequest)(nil),     // 0: tidegate.v1.LocalStatusRequest
+	(*LocalStatusResponse)(nil),    // 1: tidegate.v1.LocalStatusResponse
+	(*CheckpointsRequest)(nil),     // 2: tidegate.v1.CheckpointsRequest
+	(*CheckpointsResponse)(nil),    // 3: tidegate.v1.CheckpointsResponse
+	(*Checkpoint)(nil),             // 4: tidegate.v1.Checkpoint
+	(*ConvictRuleRequest)(nil),     // 5: tidegate.v1.ConvictRuleRequest
+	(*ConvictRuleResponse)(nil),    // 6: tidegate.v1.ConvictRuleResponse
+	(*ReportCanaryRequest)(nil),    // 7: tidegate.v1.ReportCanaryRequest
+	(*ReportCanaryResponse)(nil),   // 8: tidegate.v1.ReportCanaryResponse
+	(*WantedRoutesRequest)(nil),    // 9: tidegate.v1.WantedRoutesRequest
+	(*WantedRoutesResponse)(nil),   // 10: tidegate.v1.WantedRoutesResponse
+	(*WantedRoute)(nil),            // 11: tidegate.v1.WantedRoute
+	(*ShareTrafficRequest)(nil),    // 12: tidegate.v1.ShareTrafficRequest
+	(*UnreachedMitigation)(nil),    // 13: tidegate.v1.UnreachedMitigation
+	(*ReportedAttack)(nil),         // 14: tidegate.v1.ReportedAttack
+	(*TrafficSum)(nil),             // 15: tidegate.v1.TrafficSum
+	(*ShareTrafficResponse)(nil),   // 16: tidegate.v1.ShareTrafficResponse
+	(*MitigationCount)(nil),        // 17: tidegate.v1.MitigationCount
+	(*SyncCollectorsRequest)(nil),  // 18: tidegate.v1.SyncCollectorsRequest
+	(*SyncCollectorsResponse)(nil), // 19: tidegate.v1.SyncCollectorsResponse
+	(*WantedRoute_Withheld)(nil),   // 20: tidegate.v1.WantedRoute.Withheld
+	(*Node)(nil),                   // 21: tidegate.v1.Node
+	(*SpeakerStatus)(nil),          // 22: tidegate.v1.SpeakerStatus
+	(*RouterReport)(nil),           // 23: tidegate.v1.RouterReport
+	(*CounterSource)(nil),          // 24: tidegate.v1.CounterSource
+	(*UnconfirmedSession)(nil),     // 25: tidegate.v1.UnconfirmedSession
+	(*durationpb.Duration)(nil),    // 26: google.protobuf.Duration
+	(*timestamppb.Timestamp)(nil),  // 27: google.protobuf.Timestamp
+	(*Attack)(nil),                 // 28: tidegate.v1.Attack
+	(*MitigationEffect)(nil),       // 29: tidegate.v1.MitigationEffect
+	(VerdictKind)(0),               // 30: tidegate.v1.VerdictKind
+	(*TrafficPoint)(nil),           // 31: tidegate.v1.TrafficPoint
+	(*CollectorMemory)(nil),        // 32: tidegate.v1.CollectorMemory
 }
 var file_tidegate_v1_member_proto_depIdxs = []int32{
-	19, // 0: tidegate.v1.LocalStatusResponse.node:type_name -> tidegate.v1.Node
-	20, // 1: tidegate.v1.LocalStatusResponse.speaker:type_name -> tidegate.v1.SpeakerStatus
-	21, // 2: tidegate.v1.LocalStatusResponse.evidence:type_name -> tidegate.v1.RouterReport
-	21, // 3: tidegate.v1.LocalStatusResponse.incomplete_evidence:type_name -> tidegate.v1.RouterReport
-	22, // 4: tidegate.v1.LocalStatusResponse.counter_sources:type_name -> tidegate.v1.CounterSource
+	21, // 0: tidegate.v1.LocalStatusResponse.node:type_name -> tidegate.v1.Node
+	22, // 1: tidegate.v1.LocalStatusResponse.speaker:type_name -> tidegate.v1.SpeakerStatus
+	23, // 2: tidegate.v1.LocalStatusResponse.evidence:type_name -> tidegate.v1.RouterReport
+	23, // 3: tidegate.v1.LocalStatusResponse.incomplete_evidence:type_name -> tidegate.v1.RouterReport
+	24, // 4: tidegate.v1.LocalStatusResponse.counter_sources:type_name -> tidegate.v1.CounterSource
 	4,  // 5: tidegate.v1.CheckpointsResponse.checkpoints:type_name -> tidegate.v1.Checkpoint
-	23, // 6: tidegate.v1.WantedRoutesRequest.unconfirmed:type_name -> tidegate.v1.UnconfirmedSession
+	25, // 6: tidegate.v1.WantedRoutesRequest.unconfirmed:type_name -> tidegate.v1.UnconfirmedSession
 	11, // 7: tidegate.v1.WantedRoutesResponse.routes:type_name -> tidegate.v1.WantedRoute
-	24, // 8: tidegate.v1.WantedRoute.remaining:type_name -> google.protobuf.Duration
-	18, // 9: tidegate.v1.WantedRoute.withheld:type_name -> tidegate.v1.WantedRoute.Withheld
-	25, // 10: tidegate.v1.ShareTrafficRequest.at:type_name -> google.protobuf.Timestamp
+	26, // 8: tidegate.v1.WantedRoute.remaining:type_name -> google.protobuf.Duration
+	20, // 9: tidegate.v1.WantedRoute.withheld:type_name -> tidegate.v1.WantedRoute.Withheld
+	27, // 10: tidegate.v1.ShareTrafficRequest.at:type_name -> google.protobuf.Timestamp
 	14, // 11: tidegate.v1.ShareTrafficRequest.attacks:type_name -> tidegate.v1.ReportedAttack
-	26, // 12: tidegate.v1.ShareTrafficRequest.ended:type_name -> tidegate.v1.Attack
+	28, // 12: tidegate.v1.ShareTrafficRequest.ended:type_name -> tidegate.v1.Attack
 	15, // 13: tidegate.v1.ShareTrafficRequest.sums:type_name -> tidegate.v1.TrafficSum
 	13, // 14: tidegate.v1.ShareTrafficRequest.unreached:type_name -> tidegate.v1.UnreachedMitigation
-	27, // 15: tidegate.v1.ShareTrafficRequest.effects:type_name -> tidegate.v1.MitigationEffect
-	25, // 16: tidegate.v1.UnreachedMitigation.since:type_name -> google.protobuf.Timestamp
-	26, // 17: tidegate.v1.ReportedAttack.attack:type_name -> tidegate.v1.Attack
-	28, // 18: tidegate.v1.ReportedAttack.verdict:type_name -> tidegate.v1.VerdictKind
-	29, // 19: tidegate.v1.TrafficSum.point:type_name -> tidegate.v1.TrafficPoint
+	29, // 15: tidegate.v1.ShareTrafficRequest.effects:type_name -> tidegate.v1.MitigationEffect
+	27, // 16: tidegate.v1.UnreachedMitigation.since:type_name -> google.protobuf.Timestamp
+	28, // 17: tidegate.v1.ReportedAttack.attack:type_name -> tidegate.v1.Attack
+	30, // 18: tidegate.v1.ReportedAttack.verdict:type_name -> tidegate.v1.VerdictKind
+	31, // 19: tidegate.v1.TrafficSum.point:type_name -> tidegate.v1.TrafficPoint
 	17, // 20: tidegate.v1.ShareTrafficResponse.counts:type_name -> tidegate.v1.MitigationCount
-	0,  // 21: tidegate.v1.MemberService.LocalStatus:input_type -> tidegate.v1.LocalStatusRequest
-	2,  // 22: tidegate.v1.MemberService.Checkpoints:input_type -> tidegate.v1.CheckpointsRequest
-	5,  // 23: tidegate.v1.MemberService.ConvictRule:input_type -> tidegate.v1.ConvictRuleRequest
-	7,  // 24: tidegate.v1.MemberService.ReportCanary:input_type -> tidegate.v1.ReportCanaryRequest
-	9,  // 25: tidegate.v1.MemberService.WantedRoutes:input_type -> tidegate.v1.WantedRoutesRequest
-	12, // 26: tidegate.v1.MemberService.ShareTraffic:input_type -> tidegate.v1.ShareTrafficRequest
-	1,  // 27: tidegate.v1.MemberService.LocalStatus:output_type -> tidegate.v1.LocalStatusResponse
-	3,  // 28: tidegate.v1.MemberService.Checkpoints:output_type -> tidegate.v1.CheckpointsResponse
-	6,  // 29: tidegate.v1.MemberService.ConvictRule:output_type -> tidegate.v1.ConvictRuleResponse
-	8,  // 30: tidegate.v1.MemberService.ReportCanary:output_type -> tidegate.v1.ReportCanaryResponse
-	10, // 31: tidegate.v1.MemberService.WantedRoutes:output_type -> tidegate.v1.WantedRoutesResponse
-	16, // 32: tidegate.v1.MemberService.ShareTraffic:output_type -> tidegate.v1.ShareTrafficResponse
-	27, // [27:33] is the sub-list for method output_type
-	21, // [21:27] is the sub-list for method input_type
-	21, // [21:21] is the sub-list for extension type_name
-	21, // [21:21] is the sub-list for extension extendee
-	0,  // [0:21] is the sub-list for field type_name
+	32, // 21: tidegate.v1.SyncCollectorsRequest.known:type_name -> tidegate.v1.CollectorMemory
+	32, // 22: tidegate.v1.SyncCollectorsResponse.newer:type_name -> tidegate.v1.CollectorMemory
+	0,  // 23: tidegate.v1.MemberService.LocalStatus:input_type -> tidegate.v1.LocalStatusRequest
+	2,  // 24: tidegate.v1.MemberService.Checkpoints:input_type -> tidegate.v1.CheckpointsRequest
+	5,  // 25: tidegate.v1.MemberService.ConvictRule:input_type -> tidegate.v1.ConvictRuleRequest
+	7,  // 26: tidegate.v1.MemberService.ReportCanary:input_type -> tidegate.v1.ReportCanaryRequest
+	9,  // 27: tidegate.v1.MemberService.WantedRoutes:input_type -> tidegate.v1.WantedRoutesRequest
+	12, // 28: tidegate.v1.MemberService.ShareTraffic:input_type -> tidegate.v1.ShareTrafficRequest
+	18, // 29: tidegate.v1.MemberService.SyncCollectors:input_type -> tidegate.v1.SyncCollectorsRequest
+	1,  // 30: tidegate.v1.MemberService.LocalStatus:output_type -> tidegate.v1.LocalStatusResponse
+	3,  // 31: tidegate.v1.MemberService.Checkpoints:output_type -> tidegate.v1.CheckpointsResponse
+	6,  // 32: tidegate.v1.MemberService.ConvictRule:output_type -> tidegate.v1.ConvictRuleResponse
+	8,  // 33: tidegate.v1.MemberService.ReportCanary:output_type -> tidegate.v1.ReportCanaryResponse
+	10, // 34: tidegate.v1.MemberService.WantedRoutes:output_type -> tidegate.v1.WantedRoutesResponse
+	16, // 35: tidegate.v1.MemberService.ShareTraffic:output_type -> tidegate.v1.ShareTrafficResponse
+	19, // 36: tidegate.v1.MemberService.SyncCollectors:output_type -> tidegate.v1.SyncCollectorsResponse
+	30, // [30:37] is the sub-list for method output_type
+	23, // [23:30] is the sub-list for method input_type
+	23, // [23:23] is the sub-list for extension type_name
+	23, // [23:23] is the sub-list for extension extendee
+	0,  // [0:23] is the sub-list for field type_name
 }
 
 func init() { file_tidegate_v1_member_proto_init() }
@@ -1507,6 +1608,7 @@ func file_tidegate_v1_member_proto_init() {
 		return
 	}
 	file_tidegate_v1_cluster_proto_init()
+	file_tidegate_v1_detection_proto_init()
 	file_tidegate_v1_evidence_proto_init()
 	file_tidegate_v1_mitigation_proto_init()
 	file_tidegate_v1_rule_proto_init()
@@ -1517,7 +1619,7 @@ func file_tidegate_v1_member_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_tidegate_v1_member_proto_rawDesc), len(file_tidegate_v1_member_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   19,
+			NumMessages:   21,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -19,12 +19,13 @@ import (
 const _ = grpc.SupportPackageIsVersion9
 
 const (
-	MemberService_LocalStatus_FullMethodName  = "/tidegate.v1.MemberService/LocalStatus"
-	MemberService_Checkpoints_FullMethodName  = "/tidegate.v1.MemberService/Checkpoints"
-	MemberService_ConvictRule_FullMethodName  = "/tidegate.v1.MemberService/ConvictRule"
-	MemberService_ReportCanary_FullMethodName = "/tidegate.v1.MemberService/ReportCanary"
-	MemberService_WantedRoutes_FullMethodName = "/tidegate.v1.MemberService/WantedRoutes"
-	MemberService_ShareTraffic_FullMethodName = "/tidegate.v1.MemberService/ShareTraffic"
+	MemberService_LocalStatus_FullMethodName    = "/tidegate.v1.MemberService/LocalStatus"
+	MemberService_Checkpoints_FullMethodName    = "/tidegate.v1.MemberService/Checkpoints"
+	MemberService_ConvictRule_FullMethodName    = "/tidegate.v1.MemberService/ConvictRule"
+	MemberService_ReportCanary_FullMethodName   = "/tidegate.v1.MemberService/ReportCanary"
+	MemberService_WantedRoutes_FullMethodName   = "/tidegate.v1.MemberService/WantedRoutes"
+	MemberService_ShareTraffic_FullMethodName   = "/tidegate.v1.MemberService/ShareTraffic"
+	MemberService_SyncCollectors_FullMethodName = "/tidegate.v1.MemberService/SyncCollectors"
 )
 
 // MemberServiceClient is the client API for MemberService service.
@@ -47,6 +48,8 @@ type MemberServiceClient interface {
 	// ShareTraffic tells a member what the leader knows of attacks and traffic, in one or more messages, and asks what the routers count that
 	// report to that member.
 	ShareTraffic(ctx context.Context, opts ...grpc.CallOption) (grpc.ClientStreamingClient[ShareTrafficRequest, ShareTrafficResponse], error)
+	// SyncCollectors returns what the answering node knows of collectors, and the caller does not.
+	SyncCollectors(ctx context.Context, in *SyncCollectorsRequest, opts ...grpc.CallOption) (*SyncCollectorsResponse, error)
 }
 
 type memberServiceClient struct {
@@ -120,6 +123,16 @@ func (c *memberServiceClient) ShareTraffic(ctx context.Context, opts ...grpc.Cal
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type MemberService_ShareTrafficClient = grpc.ClientStreamingClient[ShareTrafficRequest, ShareTrafficResponse]
 
+func (c *memberServiceClient) SyncCollectors(ctx context.Context, in *SyncCollectorsRequest, opts ...grpc.CallOption) (*SyncCollectorsResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(SyncCollectorsResponse)
+	err := c.cc.Invoke(ctx, MemberService_SyncCollectors_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // MemberServiceServer is the server API for MemberService service.
 // All implementations must embed UnimplementedMemberServiceServer
 // for forward compatibility.
@@ -140,6 +153,8 @@ type MemberServiceServer interface {
 	// ShareTraffic tells a member what the leader knows of attacks and traffic, in one or more messages, and asks what the routers count that
 	// report to that member.
 	ShareTraffic(grpc.ClientStreamingServer[ShareTrafficRequest, ShareTrafficResponse]) error
+	// SyncCollectors returns what the answering node knows of collectors, and the caller does not.
+	SyncCollectors(context.Context, *SyncCollectorsRequest) (*SyncCollectorsResponse, error)
 	mustEmbedUnimplementedMemberServiceServer()
 }
 
@@ -167,6 +182,9 @@ func (UnimplementedMemberServiceServer) WantedRoutes(context.Context, *WantedRou
 }
 func (UnimplementedMemberServiceServer) ShareTraffic(grpc.ClientStreamingServer[ShareTrafficRequest, ShareTrafficResponse]) error {
 	return status.Error(codes.Unimplemented, "method ShareTraffic not implemented")
+}
+func (UnimplementedMemberServiceServer) SyncCollectors(context.Context, *SyncCollectorsRequest) (*SyncCollectorsResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method SyncCollectors not implemented")
 }
 func (UnimplementedMemberServiceServer) mustEmbedUnimplementedMemberServiceServer() {}
 func (UnimplementedMemberServiceServer) testEmbeddedByValue()                       {}
@@ -286,6 +304,24 @@ func _MemberService_ShareTraffic_Handler(srv interface{}, stream grpc.ServerStre
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type MemberService_ShareTrafficServer = grpc.ClientStreamingServer[ShareTrafficRequest, ShareTrafficResponse]
 
+func _MemberService_SyncCollectors_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(SyncCollectorsRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(MemberServiceServer).SyncCollectors(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: MemberService_SyncCollectors_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(MemberServiceServer).SyncCollectors(ctx, req.(*SyncCollectorsRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // MemberService_ServiceDesc is the grpc.ServiceDesc for MemberService service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -312,6 +348,10 @@ var MemberService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "WantedRoutes",
 			Handler:    _MemberService_WantedRoutes_Handler,
+		},
+		{
+			MethodName: "SyncCollectors",
+			Handler:    _MemberService_SyncCollectors_Handler,
 		},
 	},
 	Streams: []grpc.StreamDesc{

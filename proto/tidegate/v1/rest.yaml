@@ -61,6 +61,10 @@ http:
     - {selector: tidegate.v1.ClusterService.QuarantineDetector, post: "/v1/detectors/{detector}:quarantine", body: "*"}
     - {selector: tidegate.v1.ClusterService.ReleaseDetector, post: "/v1/detectors/{detector}:release", body: "*"}
 
+    - {selector: tidegate.v1.DetectionService.GetDetection, get: "/v1/detection"}
+    - {selector: tidegate.v1.DetectionService.ReportCollector, post: "/v1/detection:report", body: "*"}
+    - {selector: tidegate.v1.DetectionService.ForgetCollector, post: "/v1/detection:forget", body: "*"}
+
     - {selector: tidegate.v1.TokenService.CreateToken, post: "/v1/tokens", body: "*"}
     - {selector: tidegate.v1.TokenService.ListTokens, get: "/v1/tokens"}
     - {selector: tidegate.v1.TokenService.RevokeToken, post: "/v1/tokens/{name}:revoke", body: "*"}

@@ -557,7 +557,8 @@ func (x *Effect) GetContradiction() string {
 	return ""
 }
 
-// Attack is an attack that a detector reports.
+// Attack is an attack, however many collectors, detectors and signals report it. It has the highest rate among them, and the state of
+// the one that needs the most attention.
 type Attack struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The detector, and its own name of the attack.
@@ -600,8 +601,24 @@ type Attack struct {
 	PassedShare *float64 `protobuf:"fixed64,35,opt,name=passed_share,json=passedShare,proto3,oneof" json:"passed_share,omitempty"`
 	// The highest rate that its detector reported.
 	PeakBitsPerSecond float64 `protobuf:"fixed64,36,opt,name=peak_bits_per_second,json=peakBitsPerSecond,proto3" json:"peak_bits_per_second,omitempty"`
-	unknownFields     protoimpl.UnknownFields
-	sizeCache         protoimpl.SizeCache
+	// All mitigations of the attack, and all detectors that report it.
+	Mitigations []string `protobuf:"bytes,50,rep,name=mitigations,proto3" json:"mitigations,omitempty"`
+	Detectors   []string `protobuf:"bytes,51,rep,name=detectors,proto3" json:"detectors,omitempty"`
+	// The traffic is new, may be legitimate, and overloads nothing. It gets no automatic rule, and its state is observed.
+	Doubtful bool `protobuf:"varint,52,opt,name=doubtful,proto3" json:"doubtful,omitempty"`
+	// The detector's best option and its estimated cost, while no mitigation acts; unset: none.
+	Proposal *Proposal `protobuf:"bytes,53,opt,name=proposal,proto3" json:"proposal,omitempty"`
+	// The commands that start the proposal, or with observe_mode the signatures.
+	StartCommands []string `protobuf:"bytes,54,rep,name=start_commands,json=startCommands,proto3" json:"start_commands,omitempty"`
+	// The target is the network's own protected space, which gets no rule.
+	Infrastructure bool `protobuf:"varint,55,opt,name=infrastructure,proto3" json:"infrastructure,omitempty"`
+	// Its detector is in observe mode. Signatures are the matches that it would have had discarded.
+	ObserveMode bool     `protobuf:"varint,56,opt,name=observe_mode,json=observeMode,proto3" json:"observe_mode,omitempty"`
+	Signatures  []string `protobuf:"bytes,57,rep,name=signatures,proto3" json:"signatures,omitempty"`
+	// The attack_id of the first signal, if its detector sends several about this attack.
+	PartOf        string `protobuf:"bytes,58,opt,name=part_of,json=partOf,proto3" json:"part_of,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Attack) Reset() {
@@ -800,6 +817,69 @@ func (x *Attack) GetPeakBitsPerSecond() float64 {
 		return x.PeakBitsPerSecond
 	}
 	return 0
+}
+
+func (x *Attack) GetMitigations() []string {
+	if x != nil {
+		return x.Mitigations
+	}
+	return nil
+}
+
+func (x *Attack) GetDetectors() []string {
+	if x != nil {
+		return x.Detectors
+	}
+	return nil
+}
+
+func (x *Attack) GetDoubtful() bool {
+	if x != nil {
+		return x.Doubtful
+	}
+	return false
+}
+
+func (x *Attack) GetProposal() *Proposal {
+	if x != nil {
+		return x.Proposal
+	}
+	return nil
+}
+
+func (x *Attack) GetStartCommands() []string {
+	if x != nil {
+		return x.StartCommands
+	}
+	return nil
+}
+
+func (x *Attack) GetInfrastructure() bool {
+	if x != nil {
+		return x.Infrastructure
+	}
+	return false
+}
+
+func (x *Attack) GetObserveMode() bool {
+	if x != nil {
+		return x.ObserveMode
+	}
+	return false
+}
+
+func (x *Attack) GetSignatures() []string {
+	if x != nil {
+		return x.Signatures
+	}
+	return nil
+}
+
+func (x *Attack) GetPartOf() string {
+	if x != nil {
+		return x.PartOf
+	}
+	return ""
 }
 
 // GetTrafficRequest selects a customer or a mitigation; neither: all together.
@@ -1178,7 +1258,7 @@ var File_tidegate_v1_traffic_proto protoreflect.FileDescriptor
 
 const file_tidegate_v1_traffic_proto_rawDesc = "" +
 	"\n" +
-	"\x19tidegate/v1/traffic.proto\x12\vtidegate.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x1ctidegate/v1/mitigation.proto\"\x88\x01\n" +
+	"\x19tidegate/v1/traffic.proto\x12\vtidegate.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x1ctidegate/v1/mitigation.proto\x1a\x18tidegate/v1/signal.proto\"\x88\x01\n" +
 	"\x12ListAttacksRequest\x12\x1a\n" +
 	"\bcustomer\x18\x01 \x01(\tR\bcustomer\x12\x1e\n" +
 	"\n" +
@@ -1237,7 +1317,7 @@ const file_tidegate_v1_traffic_proto_rawDesc = "" +
 	"\x18_dropped_bits_per_secondB\x1d\n" +
 	"\x1b_legitimate_bits_per_secondB\x18\n" +
 	"\x16_legitimate_lost_shareB\x15\n" +
-	"\x13_service_lost_share\"\xb6\a\n" +
+	"\x13_service_lost_share\"\xf0\t\n" +
 	"\x06Attack\x12\x16\n" +
 	"\x06source\x18\x01 \x01(\tR\x06source\x12\x1b\n" +
 	"\tattack_id\x18\x02 \x01(\tR\battackId\x12\x1a\n" +
@@ -1265,7 +1345,18 @@ const file_tidegate_v1_traffic_proto_rawDesc = "" +
 	"\testimated\x18! \x01(\bR\testimated\x125\n" +
 	"\x17inbound_bits_per_second\x18\" \x01(\x01R\x14inboundBitsPerSecond\x12&\n" +
 	"\fpassed_share\x18# \x01(\x01H\x01R\vpassedShare\x88\x01\x01\x12/\n" +
-	"\x14peak_bits_per_second\x18$ \x01(\x01R\x11peakBitsPerSecondB\x1a\n" +
+	"\x14peak_bits_per_second\x18$ \x01(\x01R\x11peakBitsPerSecond\x12 \n" +
+	"\vmitigations\x182 \x03(\tR\vmitigations\x12\x1c\n" +
+	"\tdetectors\x183 \x03(\tR\tdetectors\x12\x1a\n" +
+	"\bdoubtful\x184 \x01(\bR\bdoubtful\x121\n" +
+	"\bproposal\x185 \x01(\v2\x15.tidegate.v1.ProposalR\bproposal\x12%\n" +
+	"\x0estart_commands\x186 \x03(\tR\rstartCommands\x12&\n" +
+	"\x0einfrastructure\x187 \x01(\bR\x0einfrastructure\x12!\n" +
+	"\fobserve_mode\x188 \x01(\bR\vobserveMode\x12\x1e\n" +
+	"\n" +
+	"signatures\x189 \x03(\tR\n" +
+	"signatures\x12\x17\n" +
+	"\apart_of\x18: \x01(\tR\x06partOfB\x1a\n" +
 	"\x18_through_bits_per_secondB\x0f\n" +
 	"\r_passed_share\"\x98\x01\n" +
 	"\x11GetTrafficRequest\x12\x1a\n" +
@@ -1352,7 +1443,8 @@ var file_tidegate_v1_traffic_proto_goTypes = []any{
 	(*TrafficPoint)(nil),          // 9: tidegate.v1.TrafficPoint
 	(*timestamppb.Timestamp)(nil), // 10: google.protobuf.Timestamp
 	(*ReadInfo)(nil),              // 11: tidegate.v1.ReadInfo
-	(*durationpb.Duration)(nil),   // 12: google.protobuf.Duration
+	(*Proposal)(nil),              // 12: tidegate.v1.Proposal
+	(*durationpb.Duration)(nil),   // 13: google.protobuf.Duration
 }
 var file_tidegate_v1_traffic_proto_depIdxs = []int32{
 	5,  // 0: tidegate.v1.ListAttacksResponse.attacks:type_name -> tidegate.v1.Attack
@@ -1365,24 +1457,25 @@ var file_tidegate_v1_traffic_proto_depIdxs = []int32{
 	10, // 7: tidegate.v1.Attack.last_reported:type_name -> google.protobuf.Timestamp
 	0,  // 8: tidegate.v1.Attack.state:type_name -> tidegate.v1.AttackState
 	4,  // 9: tidegate.v1.Attack.effect:type_name -> tidegate.v1.Effect
-	12, // 10: tidegate.v1.GetTrafficRequest.last:type_name -> google.protobuf.Duration
-	10, // 11: tidegate.v1.GetTrafficResponse.start:type_name -> google.protobuf.Timestamp
-	12, // 12: tidegate.v1.GetTrafficResponse.step:type_name -> google.protobuf.Duration
-	9,  // 13: tidegate.v1.GetTrafficResponse.points:type_name -> tidegate.v1.TrafficPoint
-	4,  // 14: tidegate.v1.GetTrafficResponse.effect:type_name -> tidegate.v1.Effect
-	8,  // 15: tidegate.v1.GetTrafficResponse.summary:type_name -> tidegate.v1.TrafficSummary
-	10, // 16: tidegate.v1.TrafficSummary.peak_at:type_name -> google.protobuf.Timestamp
-	12, // 17: tidegate.v1.TrafficSummary.leaked:type_name -> google.protobuf.Duration
-	12, // 18: tidegate.v1.TrafficSummary.harmed:type_name -> google.protobuf.Duration
-	1,  // 19: tidegate.v1.TrafficService.ListAttacks:input_type -> tidegate.v1.ListAttacksRequest
-	6,  // 20: tidegate.v1.TrafficService.GetTraffic:input_type -> tidegate.v1.GetTrafficRequest
-	2,  // 21: tidegate.v1.TrafficService.ListAttacks:output_type -> tidegate.v1.ListAttacksResponse
-	7,  // 22: tidegate.v1.TrafficService.GetTraffic:output_type -> tidegate.v1.GetTrafficResponse
-	21, // [21:23] is the sub-list for method output_type
-	19, // [19:21] is the sub-list for method input_type
-	19, // [19:19] is the sub-list for extension type_name
-	19, // [19:19] is the sub-list for extension extendee
-	0,  // [0:19] is the sub-list for field type_name
+	12, // 10: tidegate.v1.Attack.proposal:type_name -> tidegate.v1.Proposal
+	13, // 11: tidegate.v1.GetTrafficRequest.last:type_name -> google.protobuf.Duration
+	10, // 12: tidegate.v1.GetTrafficResponse.start:type_name -> google.protobuf.Timestamp
+	13, // 13: tidegate.v1.GetTrafficResponse.step:type_name -> google.protobuf.Duration
+	9,  // 14: tidegate.v1.GetTrafficResponse.points:type_name -> tidegate.v1.TrafficPoint
+	4,  // 15: tidegate.v1.GetTrafficResponse.effect:type_name -> tidegate.v1.Effect
+	8,  // 16: tidegate.v1.GetTrafficResponse.summary:type_name -> tidegate.v1.TrafficSummary
+	10, // 17: tidegate.v1.TrafficSummary.peak_at:type_name -> google.protobuf.Timestamp
+	13, // 18: tidegate.v1.TrafficSummary.leaked:type_name -> google.protobuf.Duration
+	13, // 19: tidegate.v1.TrafficSummary.harmed:type_name -> google.protobuf.Duration
+	1,  // 20: tidegate.v1.TrafficService.ListAttacks:input_type -> tidegate.v1.ListAttacksRequest
+	6,  // 21: tidegate.v1.TrafficService.GetTraffic:input_type -> tidegate.v1.GetTrafficRequest
+	2,  // 22: tidegate.v1.TrafficService.ListAttacks:output_type -> tidegate.v1.ListAttacksResponse
+	7,  // 23: tidegate.v1.TrafficService.GetTraffic:output_type -> tidegate.v1.GetTrafficResponse
+	22, // [22:24] is the sub-list for method output_type
+	20, // [20:22] is the sub-list for method input_type
+	20, // [20:20] is the sub-list for extension type_name
+	20, // [20:20] is the sub-list for extension extendee
+	0,  // [0:20] is the sub-list for field type_name
 }
 
 func init() { file_tidegate_v1_traffic_proto_init() }
@@ -1391,6 +1484,7 @@ func file_tidegate_v1_traffic_proto_init() {
 		return
 	}
 	file_tidegate_v1_mitigation_proto_init()
+	file_tidegate_v1_signal_proto_init()
 	file_tidegate_v1_traffic_proto_msgTypes[3].OneofWrappers = []any{}
 	file_tidegate_v1_traffic_proto_msgTypes[4].OneofWrappers = []any{}
 	file_tidegate_v1_traffic_proto_msgTypes[7].OneofWrappers = []any{}

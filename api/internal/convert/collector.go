@@ -1,0 +1,69 @@
+package convert
+
+import (
+	"fmt"
+	"math"
+	"net/netip"
+	"slices"
+
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
+)
+
+const (
+	// MaxCollectorName has room for a host name and an IPv6 address with a port.
+	MaxCollectorName = 320
+	// maxExporterTexts and maxExporterText are several times what a collector says about an exporter.
+	maxExporterTexts = 32
+	maxExporterText  = 1000
+)
+
+// CheckCollector refuses a report that could not be shown or judged.
+func CheckCollector(req *pb.ReportCollectorRequest, maxExporters int) error {
+	v := &Violations{}
+	c := req.GetCollector()
+	optional := func(field, text string) {
+		if text != "" {
+			v.Text(field, text, maxExporterText, "leave it out")
+		}
+	}
+	v.Text("collector.name", c.GetName(), MaxCollectorName, "name the collector")
+	optional("collector.version", c.GetVersion())
+	if !req.GetSentAt().IsValid() {
+		v.Add("sent_at", "it is missing", "write the collector's time")
+	}
+	if !c.GetStarted().IsValid() {
+		v.Add("collector.started", "it is missing", "write when the collector started")
+	}
+	if n := len(c.GetExporters()); n > maxExporters {
+		v.Add("collector.exporters", fmt.Sprintf("there are %d", n), fmt.Sprintf("send at most %d", maxExporters))
+		return v.Err()
+	}
+	figures := []float64{c.GetLoad(), c.GetLostShare()}
+	for i, e := range c.GetExporters() {
+		field := fmt.Sprintf("collector.exporters[%d]", i)
+		if address, err := netip.ParseAddr(e.GetAddress()); err != nil {
+			v.Add(field+".address", "it is not an IP address", "write one such as 192.0.2.11")
+		} else {
+			e.Address = address.WithZone("").String()
+		}
+		texts := slices.Concat([]string{e.GetProtocol(), e.GetSamplingOrigin()}, e.GetMissingFields(), e.GetAdvice())
+		if len(texts) > maxExporterTexts {
+			v.Add(field, "it has too many texts", "shorten advice and missing_fields")
+			continue
+		}
+		for _, text := range texts {
+			optional(field, text)
+		}
+		figures = append(figures, e.GetFlowsPerSecond(), e.GetCustomerShare(), e.GetLostShare())
+	}
+	for _, one := range c.GetCustomers() {
+		if !slices.Contains([]string{"learning", "watched", "unseen"}, one.GetState()) {
+			one.State = "unseen" // a newer collector may know more states
+		}
+		figures = append(figures, one.GetUsualBitsPerSecond(), one.GetUsualPacketsPerSecond())
+	}
+	if slices.ContainsFunc(figures, func(f float64) bool { return f < 0 || math.IsNaN(f) || math.IsInf(f, 0) }) {
+		v.Add("collector", "a rate or share is negative or not finite", "send numbers from 0")
+	}
+	return v.Err()
+}

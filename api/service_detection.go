@@ -1,0 +1,110 @@
+package api
+
+import (
+	"context"
+	"fmt"
+	"net/netip"
+	"sync"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/tidegate/tidegate/api/internal/convert"
+	"github.com/tidegate/tidegate/controller"
+	"github.com/tidegate/tidegate/internal/monitor/detection"
+	"github.com/tidegate/tidegate/internal/sleep"
+	"github.com/tidegate/tidegate/policy/inventory"
+	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+)
+
+type detectionService struct {
+	tidegatev1.UnimplementedDetectionServiceServer
+	*Server
+}
+
+// GetDetection shows collectors, exporters and customers as this node knows them.
+func (s *detectionService) GetDetection(_ context.Context, req *tidegatev1.GetDetectionRequest) (*tidegatev1.GetDetectionResponse, error) {
+	if req.GetLimit() > MaxListed {
+		v := &convert.Violations{}
+		v.Add("limit", fmt.Sprintf("%d is too great", req.GetLimit()), fmt.Sprintf("ask for at most %d, and for the rest with offset", MaxListed))
+		return nil, v.Err()
+	}
+	st := s.ctrl.State()
+	if _, known := st.Customer(inventory.CustomerID(req.GetCustomer())); req.GetCustomer() != "" && !known {
+		return nil, noCustomer(st, req.GetCustomer())
+	}
+	out := s.deps.Collectors.Status(st, req.GetCustomer())
+	rest := out.GetCustomers()[min(req.GetOffset(), uint32(len(out.GetCustomers()))):]
+	out.Customers = rest[:min(pageSize(req.GetLimit()), len(rest))]
+	out.Read = s.readInfo(st)
+	return out, nil
+}
+
+// ReportCollector takes the state of one of the caller's collectors.
+func (s *detectionService) ReportCollector(ctx context.Context, req *tidegatev1.ReportCollectorRequest) (*tidegatev1.ReportCollectorResponse, error) {
+	from, err := caller(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if err := convert.CheckCollector(req, detection.MaxExporters); err != nil {
+		return nil, err
+	}
+	if err := s.deps.Collectors.Report(from.Name, req.GetCollector(), req.GetSentAt().AsTime()); err != nil {
+		return nil, status.Error(codes.ResourceExhausted, err.Error())
+	}
+	return &tidegatev1.ReportCollectorResponse{}, nil
+}
+
+// ForgetCollector forgets a collector or an exporter here. The other nodes follow with their next exchange.
+func (s *detectionService) ForgetCollector(ctx context.Context, req *tidegatev1.ForgetCollectorRequest) (*tidegatev1.ForgetCollectorResponse, error) {
+	from, err := caller(ctx)
+	if err != nil {
+		return nil, err
+	}
+	v := &convert.Violations{}
+	name := req.GetName()
+	v.Text("name", name, convert.MaxCollectorName, "write the name of a collector, or the address of an exporter")
+	if err := v.Err(); err != nil {
+		return nil, err
+	}
+	if address, err := netip.ParseAddr(name); err == nil {
+		name = address.String()
+	}
+	if !s.deps.Collectors.Forget(name) {
+		return nil, WithReason(codes.NotFound, ReasonNotFound,
+			fmt.Sprintf("there is no collector or exporter %s; tidegate detector status lists them", convert.Quote(name))).Err()
+	}
+	s.log.InfoContext(ctx, "a collector or exporter was forgotten", "name", name, "by", from.String())
+	return &tidegatev1.ForgetCollectorResponse{Text: name + " is forgotten until it sends again"}, nil
+}
+
+// SyncCollectors answers another node.
+func (s *memberService) SyncCollectors(_ context.Context, req *tidegatev1.SyncCollectorsRequest) (*tidegatev1.SyncCollectorsResponse, error) {
+	return &tidegatev1.SyncCollectorsResponse{Newer: s.deps.Collectors.Newer(req.GetKnown())}, nil
+}
+
+// syncCollectors asks the other members about collectors until ctx ends.
+func (s *Server) syncCollectors(ctx context.Context) {
+	for sleep.For(ctx, detection.ReportEvery) == nil {
+		var calls sync.WaitGroup
+		for _, m := range s.others() {
+			calls.Go(func() { s.syncWith(ctx, m) })
+		}
+		calls.Wait()
+	}
+}
+
+// syncWith learns nothing from a member that is down, or too old to know the call.
+func (s *Server) syncWith(ctx context.Context, m controller.Member) {
+	ctx, cancel := context.WithTimeout(ctx, detection.SyncTimeout)
+	defer cancel()
+	conn, err := s.dial(m)
+	if err != nil {
+		return
+	}
+	req := &tidegatev1.SyncCollectorsRequest{Known: s.deps.Collectors.Digest()}
+	resp, err := tidegatev1.NewMemberServiceClient(conn).SyncCollectors(ctx, req)
+	if err == nil {
+		s.deps.Collectors.Merge(resp.GetNewer())
+	}
+}

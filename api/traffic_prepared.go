@@ -1,0 +1,45 @@
+package api
+
+import (
+	"github.com/tidegate/tidegate/api/internal/convert"
+	"github.com/tidegate/tidegate/internal/monitor/traffic"
+	"github.com/tidegate/tidegate/policy/reason"
+	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+)
+
+// addMerged adds what all reports of an attack say together, and the rules that an operator can start.
+func addMerged(out *tidegatev1.Attack, a *traffic.Merged) {
+	for _, id := range a.Mitigations {
+		out.Mitigations = append(out.Mitigations, convert.FormatID(id))
+	}
+	out.Detectors = a.Detectors
+	out.Doubtful = a.Why.Code == reason.Doubtful
+	out.ObserveMode = a.Why.Code == traffic.ObserveModeCode
+	out.Infrastructure = a.Infrastructure()
+	out.Proposal = nil
+	if p := a.Prepared; p != nil {
+		out.Proposal = proposalProto(p.Proposal)
+		out.Signatures = p.Signatures
+		out.StartCommands = p.StartCommands()
+	}
+}
+
+func proposalProto(p *traffic.Proposal) *tidegatev1.Proposal {
+	if p == nil {
+		return nil
+	}
+	return &tidegatev1.Proposal{
+		Matches: p.Matches, LimitBitsPerSecond: p.Limit, IngressRouters: uint32(p.IngressRouters),
+		DeliveredWith: p.DeliveredWith, DeliveredWithout: p.DeliveredWithout, LegitimateShare: p.LegitimateShare,
+	}
+}
+
+func proposalFrom(p *tidegatev1.Proposal) *traffic.Proposal {
+	if p == nil {
+		return nil
+	}
+	return &traffic.Proposal{
+		Matches: p.GetMatches(), Limit: p.GetLimitBitsPerSecond(), IngressRouters: int(p.GetIngressRouters()),
+		DeliveredWith: p.GetDeliveredWith(), DeliveredWithout: p.GetDeliveredWithout(), LegitimateShare: p.GetLegitimateShare(),
+	}
+}

@@ -1,0 +1,49 @@
+package main
+
+import (
+	"context"
+
+	"github.com/spf13/cobra"
+
+	"github.com/tidegate/tidegate/internal/cli/client"
+	"github.com/tidegate/tidegate/internal/cli/output"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
+)
+
+// customersShown fit on a screen below the collectors and exporters.
+const customersShown = 20
+
+func (a *app) detectorStatus() *cobra.Command {
+	var req pb.GetDetectionRequest
+	c := a.command("status", "show whether the collectors would detect an attack",
+		`Shows each collector, each exporter and each customer. CUSTOMERS is the share of
+an exporter's samples that reach a customer. -o wide adds the columns that do not
+fit. Customers are listed unseen first, then learning, then the fullest.`, exactly(),
+		func(ctx context.Context, c *client.Client, p *output.Printer, _ []string) error {
+			if req.GetLimit() == 0 && p.Format == output.Table {
+				req.Limit = customersShown
+			}
+			r, err := c.Detection.GetDetection(ctx, &req)
+			if err != nil {
+				return err
+			}
+			return p.Detection(r)
+		})
+	c.Flags().StringVar(&req.Customer, "customer", "", "only this customer")
+	c.Flags().Uint32Var(&req.Limit, "limit", 0, "list at most this many customers (default 20; 1000 in JSON and YAML)")
+	c.Flags().Uint32Var(&req.Offset, "offset", 0, "skip this many customers")
+	return c
+}
+
+func (a *app) detectorForget() *cobra.Command {
+	return a.command("forget NAME", "end the alerts about a retired collector or exporter",
+		"NAME is a collector's name or an exporter's address, as in tidegate detector\nstatus. Stop it first: one that sends again is watched again.",
+		exactly("NAME"),
+		func(ctx context.Context, c *client.Client, p *output.Printer, args []string) error {
+			r, err := c.Detection.ForgetCollector(ctx, &pb.ForgetCollectorRequest{Name: args[0]})
+			if err != nil {
+				return err
+			}
+			return p.Forgotten(r)
+		})
+}

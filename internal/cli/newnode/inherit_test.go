@@ -1,0 +1,42 @@
+package newnode
+
+import (
+	"fmt"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"testing"
+)
+
+func TestInheritDetection(t *testing.T) {
+	for _, tc := range []struct {
+		name, file string
+		named      []netip.Prefix
+		want       string
+	}{
+		{
+			name: "as init writes it, with additions",
+			file: `OPTIONS="--detect --listen 192.0.2.1:2055 --from 192.0.2.11/32,192.0.2.12 --name a --observe --memory=2048 --sampling 192.0.2.11=100"`,
+			want: "[192.0.2.11/32 192.0.2.12/32] [--observe --memory=2048 --sampling 192.0.2.11=100]",
+		},
+		{name: "edited by hand", file: "# OPTIONS=old\nOPTIONS='--detect \\\n --from=192.0.2.0/28'\n", want: "[192.0.2.0/28] []"},
+		{
+			name: "other exporters are named", file: `OPTIONS="--detect --from 192.0.2.11 --observe"`,
+			named: []netip.Prefix{netip.MustParsePrefix("192.0.2.99/32")}, want: "[192.0.2.99/32] [--observe]",
+		},
+		{name: "no detection", file: `OPTIONS="--from 192.0.2.11"`, want: "[] []"},
+	} {
+		t.Run(tc.name, func(t *testing.T) {
+			p := &Plan{Dir: t.TempDir(), Exporters: tc.named}
+			if err := os.WriteFile(filepath.Join(p.Dir, FlowsFile), []byte(tc.file), 0o600); err != nil {
+				t.Fatal(err)
+			}
+			if _, err := p.InheritDetection(); err != nil {
+				t.Fatal(err)
+			}
+			if got := fmt.Sprint(p.Exporters, p.FlowsExtra); got != tc.want {
+				t.Errorf("got %s, want %s", got, tc.want)
+			}
+		})
+	}
+}

@@ -1,0 +1,162 @@
+package output
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/tidegate/tidegate/internal/format"
+	"github.com/tidegate/tidegate/internal/monitor/detection"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
+)
+
+// Detection prints whether attacks would be detected: by which collectors, from which exporters, for which customers.
+func (p *Printer) Detection(r *pb.GetDetectionResponse) error {
+	if done, err := p.message(r); done {
+		return err
+	}
+	p.detectionLine(r.GetSummary())
+	p.detectionProblems(r.GetSummary())
+	if len(r.GetCollectors()) == 0 {
+		p.Sentence("To detect attacks in your routers' flows, see tidegate init --help. Other detectors: tidegate detector list")
+		return nil
+	}
+	p.Sentence("")
+	p.collectors(r.GetCollectors())
+	p.Sentence("")
+	p.exporters(r.GetCollectors())
+	p.Sentence("")
+	p.watchedCustomers(r)
+	return nil
+}
+
+func (p *Printer) detectionLine(s *pb.DetectionSummary) {
+	if s == nil {
+		return
+	}
+	working := fmt.Sprintf("%d of %s working", s.GetCollectorsWorking(), format.Plural(int(s.GetCollectors()), "collector"))
+	line := cell{s.GetState() + ", " + working, detectionTone(s.GetState())}
+	switch s.GetState() {
+	case detection.None:
+		line = cell{text: "no collector has reported"}
+	case detection.Unknown:
+		line.text = "unknown: the node has just started, and waits for its collectors"
+	}
+	if s.GetObserve() {
+		line.text += "; observe mode: attacks are listed, not mitigated"
+	}
+	p.toned("detection", line)
+}
+
+func (p *Printer) detectionProblems(s *pb.DetectionSummary) {
+	for _, problem := range s.GetProblems() {
+		colour := yellow
+		if problem.GetSeverity() == detection.Page {
+			colour = red
+		}
+		p.warn(colour, "%s. %s", oneLine(problem.GetText()), oneLine(problem.GetAdvice()))
+	}
+}
+
+func detectionTone(state string) tone {
+	switch state {
+	case detection.OK, "working", "watched":
+		return green
+	case detection.Degraded, detection.Unknown, "learning", "unseen", "idle":
+		return yellow
+	default:
+		return red
+	}
+}
+
+func mode(observe bool) cell {
+	if observe {
+		return cell{"observe", yellow}
+	}
+	return cell{text: "mitigate"}
+}
+
+func (p *Printer) collectors(all []*pb.Collector) {
+	t := &table{
+		head: []string{"COLLECTOR", "DETECTOR", "STATE", "LAST CONTACT", "MODE", "LOAD", "LOSS", "UP", "VERSION"},
+		wide: []string{"UP", "VERSION"}, optional: []string{"DETECTOR"},
+	}
+	for _, c := range all {
+		figures := plainCells("-", "-", "-")
+		if c.GetState() == "working" {
+			figures = plainCells(format.Percent(c.GetLoad()), format.Percent(c.GetLostShare()), p.ago(c.GetStarted()))
+		}
+		row := []cell{
+			{c.GetName(), bold}, {text: c.GetDetector()}, {c.GetState(), detectionTone(c.GetState())},
+			{text: p.ago(c.GetLastContact()) + " ago"}, mode(c.GetObserve()),
+		}
+		t.add(slices.Concat(row, figures, plainCells(orDash(c.GetVersion())))...)
+	}
+	p.table(t)
+}
+
+func (p *Printer) exporters(all []*pb.Collector) {
+	t := &table{
+		head: []string{
+			"EXPORTER", "COLLECTOR", "STATE", "PROTOCOL", "LAST FLOW", "FLOWS/S", "SAMPLING", "TIMEOUTS", "OVERHEAD", "MISSING", "LOSS", "CUSTOMERS",
+		},
+		empty: "No exporter has sent flows.", optional: []string{"PROTOCOL", "TIMEOUTS", "OVERHEAD", "MISSING", "LOSS"}, elastic: []string{"COLLECTOR"},
+	}
+	if len(all) == 1 {
+		t.wide = []string{"COLLECTOR"}
+	}
+	var advice []string
+	for _, c := range all {
+		for _, e := range c.GetExporters() {
+			sampling := format.Sampling(e.GetMinSamplingRate(), e.GetMaxSamplingRate())
+			if e.GetMaxSamplingRate() > 0 {
+				sampling += " " + e.GetSamplingOrigin()
+			}
+			overhead := "-"
+			if e.LengthOverhead != nil {
+				overhead = fmt.Sprint(e.GetLengthOverhead(), " B")
+			}
+			timeouts := format.Timeouts(e.GetActiveTimeout().AsDuration(), e.GetInactiveTimeout().AsDuration(), e.GetLongestFlow().AsDuration())
+			row := []cell{{e.GetAddress(), bold}, {text: c.GetName()}, {e.GetState(), detectionTone(e.GetState())}}
+			details := plainCells(orDash(e.GetProtocol()), p.ago(e.GetLastFlow()), fmt.Sprintf("%.1f", e.GetFlowsPerSecond()), sampling, timeouts,
+				overhead, orDash(strings.Join(e.GetMissingFields(), ", ")), format.Percent(e.GetLostShare()))
+			t.add(append(slices.Concat(row, details), share(e.CustomerShare, false))...)
+			for _, sentence := range e.GetAdvice() {
+				advice = append(advice, e.GetAddress()+": "+sentence)
+			}
+		}
+	}
+	p.table(t)
+	slices.Sort(advice)
+	for _, line := range slices.Compact(advice) {
+		p.warn(yellow, "%s", line)
+	}
+}
+
+func (p *Printer) watchedCustomers(r *pb.GetDetectionResponse) {
+	t := &table{head: []string{"CUSTOMER", "STATE", "MODE", "USUAL", "CAPACITY", "USED"}, empty: "No customers."}
+	for _, c := range r.GetCustomers() {
+		usual := c.GetUsualBitsPerSecond()
+		capacity := c.GetCapacityBitsPerSecond()
+		used := "-"
+		if usual > 0 && capacity > 0 {
+			used = format.Percent(usual / capacity)
+		}
+		row := []cell{{c.GetCustomer(), bold}, {c.GetState(), detectionTone(c.GetState())}, mode(c.GetObserve())}
+		t.add(append(row, plainCells(orDash(format.KnownRate(usual)), orDash(format.KnownRate(capacity)), used)...)...)
+	}
+	p.table(t)
+	if total := r.GetWatched() + r.GetLearning() + r.GetUnseen(); int(total) > len(r.GetCustomers()) {
+		p.Sentence("%s watched, %s learning, %s unseen. --limit shows more.",
+			grouped(int(r.GetWatched())), grouped(int(r.GetLearning())), grouped(int(r.GetUnseen())))
+	}
+}
+
+// Forgotten prints that a collector or an exporter was forgotten.
+func (p *Printer) Forgotten(r *pb.ForgetCollectorResponse) error {
+	if done, err := p.message(r); done {
+		return err
+	}
+	p.Sentence("%s.", r.GetText())
+	return nil
+}

@@ -1,0 +1,44 @@
+package output
+
+import (
+	"slices"
+
+	"github.com/tidegate/tidegate/internal/format"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
+)
+
+// preparedShown is how many attacks, and commands of each, are printed without -o wide.
+const preparedShown = 5
+
+// preparedRules prints the rules that an operator can start, what they cost, and their commands. A command is never wrapped.
+func (p *Printer) preparedRules(attacks []*pb.Attack) {
+	attacks = slices.DeleteFunc(slices.Clone(attacks), func(a *pb.Attack) bool {
+		return a.GetProposal() == nil && len(a.GetSignatures()) == 0
+	})
+	for i, a := range attacks {
+		if i == preparedShown && !p.Wide {
+			p.Sentence("%s with prepared rules: -o wide shows them.", format.Plural(len(attacks)-i, "more attack"))
+			return
+		}
+		about := orDash(a.GetCustomer()) + ", " + firstTarget(a)
+		matches := a.GetSignatures()
+		if rule := a.GetProposal(); rule != nil {
+			matches = rule.GetMatches()
+			cost := format.ProposalCost(rule.GetDeliveredWith(), rule.GetDeliveredWithout(), rule.GetLegitimateShare(), a.GetDoubtful())
+			p.warn(normal, "%s: prepared rule: %s. %s", about, format.ProposalAction(rule.GetLimitBitsPerSecond()), cost)
+		} else {
+			p.Sentence("%s: the detector would have this discarded:", about)
+		}
+		lines := a.GetStartCommands()
+		if len(lines) == 0 {
+			lines = matches
+		}
+		for j, line := range lines {
+			if j == preparedShown && !p.Wide {
+				p.Sentence("  and %d more: -o wide shows them.", len(lines)-j)
+				break
+			}
+			p.Sentence("  %s", line)
+		}
+	}
+}

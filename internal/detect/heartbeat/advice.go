@@ -1,0 +1,44 @@
+package heartbeat
+
+import (
+	"fmt"
+	"time"
+
+	"github.com/tidegate/tidegate/internal/detect"
+	"github.com/tidegate/tidegate/internal/flow/collector"
+	"github.com/tidegate/tidegate/internal/flow/decode"
+)
+
+// slowTimeout is the active timeout above which an attack of few long flows is seen more than a minute late.
+const slowTimeout = 65 * time.Second
+
+// advice says what to change about an exporter, the most important first. It says something of every unused one.
+func advice(e collector.ExporterStatus, counts detect.ExporterStatus, unused, ignoring bool) []string {
+	var out []string
+	add := func(format string, args ...any) { out = append(out, fmt.Sprintf(format, args...)) }
+	switch {
+	case ignoring:
+		add("Detection ignores flows (%s): %s.", counts.IgnoredReason, counts.Advice)
+	case unused:
+		add("Sample where customers' traffic is not in a tunnel (VXLAN, GRE, SRv6), or import the customers behind this router.")
+	case e.RateOrigin == decode.RateUnknown && e.Flows > 0:
+		add("Export the sampling rate, or start the collector with --sampling %s=RATE.", e.Address)
+	}
+	switch e.RateOrigin {
+	case decode.RateOverridden:
+		add("--sampling overrides the exported rate of 1:%d; remove it if that rate is right.", e.ExportedRate)
+	case decode.RateSamplePool:
+		add("The agent drops samples at 1:%d; sample fewer packets, or raise its sample limit.", e.ExportedRate)
+	default:
+	}
+	if e.SamplesFlows {
+		add("It samples whole flows, which makes rates unreliable; sample packets.")
+	}
+	if timeout := max(e.ActiveTimeout, e.LongestFlow); timeout > slowTimeout {
+		add("Long flows are exported after %s; set the active timeout to 10 s.", timeout.Round(time.Second))
+	}
+	if e.Missing != 0 {
+		add("Export %s, for narrower rules.", e.Missing)
+	}
+	return out
+}

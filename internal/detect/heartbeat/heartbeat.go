@@ -1,0 +1,180 @@
+// Package heartbeat reports the state of a collector and its detector to the nodes, which judge it (internal/monitor/detection).
+// It runs beside the detector, so that the nodes can tell a hung detector from a dead process. `tidegate flows --detect` starts it.
+package heartbeat
+
+import (
+	"context"
+	"log/slog"
+	"math"
+	"net/netip"
+	"time"
+
+	"google.golang.org/protobuf/types/known/durationpb"
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/tidegate/tidegate/internal/detect"
+	"github.com/tidegate/tidegate/internal/flow"
+	"github.com/tidegate/tidegate/internal/flow/collector"
+	"github.com/tidegate/tidegate/internal/monitor/detection"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
+)
+
+const (
+	// shareReports is how many reports the share of samples for customers looks back: a minute, which has a burst of any flow cache.
+	shareReports = 12
+	// enoughSamples in a row without a customer are no chance: a standby router samples only its own few packets.
+	enoughSamples = 50
+)
+
+// Config names the collector.
+type Config struct{ Name, Version string }
+
+// Deps are what a Reporter reads, and where it reports.
+type Deps struct {
+	Collector func() collector.Status
+	Detector  func() detect.Status
+	Send      func(context.Context, *pb.ReportCollectorRequest) error
+	Logger    *slog.Logger
+}
+
+// Reporter sends the reports.
+type Reporter struct {
+	cfg        Config
+	deps       Deps
+	started    time.Time
+	lossySince time.Time
+	exporters  map[netip.Addr]*history
+}
+
+// history is what the earlier reports saw of an exporter.
+type history struct {
+	counts     []detect.ExporterStatus // of the last reports, the oldest first
+	lastUsed   detect.ExporterStatus   // when a sample last reached a customer
+	unusedFrom time.Time               // the first report since then with further samples
+	lossySince time.Time
+	warned     bool
+}
+
+// New returns an inert Reporter.
+func New(cfg Config, deps Deps) *Reporter {
+	return &Reporter{cfg: cfg, deps: deps, started: time.Now(), exporters: map[netip.Addr]*history{}}
+}
+
+// Run reports until ctx ends.
+func (r *Reporter) Run(ctx context.Context) error {
+	tick := time.NewTicker(detection.ReportEvery)
+	defer tick.Stop()
+	failing := false
+	for {
+		call, cancel := context.WithTimeout(ctx, detection.ReportEvery)
+		err := r.deps.Send(call, r.report(time.Now()))
+		cancel()
+		if err != nil && !failing && ctx.Err() == nil {
+			r.deps.Logger.Warn("no node takes the collector's status: they are down, or older than this collector", "error", err)
+		}
+		failing = err != nil
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-tick.C:
+		}
+	}
+}
+
+func (r *Reporter) report(now time.Time) *pb.ReportCollectorRequest {
+	received := r.deps.Collector()
+	detector := r.deps.Detector()
+	r.lossySince = since(r.lossySince, received.Lost > flow.MaxLost, now)
+	stamp := func(t time.Time) *timestamppb.Timestamp { return relative(t, now) }
+	c := &pb.Collector{
+		Name: r.cfg.Name, Version: r.cfg.Version, Started: stamp(r.started), LastTick: stamp(detector.LastTick),
+		Observe: detector.Observe, Load: max(received.Load, detector.Busy), LostShare: received.Lost, LossySince: stamp(r.lossySince),
+	}
+	for _, one := range detector.Customers {
+		c.Customers = append(c.Customers, &pb.CustomerDetection{
+			Customer: one.ID, State: string(one.State), Observe: one.Observe,
+			UsualBitsPerSecond: max(one.Usual.Bits, 0), UsualPacketsPerSecond: max(one.Usual.Packets, 0),
+		})
+	}
+	counts := map[netip.Addr]detect.ExporterStatus{}
+	for _, e := range detector.Exporters {
+		counts[e.Address] = e
+	}
+	for _, e := range received.Exporters {
+		c.Exporters = append(c.Exporters, r.exporter(e, counts[e.Address], len(detector.Customers) > 0, now))
+	}
+	return &pb.ReportCollectorRequest{Collector: c, SentAt: timestamppb.New(now)}
+}
+
+func (r *Reporter) exporter(e collector.ExporterStatus, counts detect.ExporterStatus, hasCustomers bool, now time.Time) *pb.Exporter {
+	h := r.exporters[e.Address]
+	if h == nil {
+		h = &history{counts: make([]detect.ExporterStatus, 1)}
+		r.exporters[e.Address] = h
+	}
+	oldest := h.counts[0]
+	h.counts = append(h.counts[max(0, len(h.counts)+1-shareReports):], counts)
+	if counts.ForCustomers != h.lastUsed.ForCustomers || !hasCustomers {
+		h.lastUsed = counts
+	}
+	missed := flowsOf(counts) - flowsOf(h.lastUsed)
+	h.unusedFrom = since(h.unusedFrom, missed > 0, now)
+	h.lossySince = since(h.lossySince, e.Lost > flow.MaxLost, now)
+
+	out := &pb.Exporter{
+		Address: e.Address.String(), Protocol: e.Protocol, FlowsPerSecond: e.FlowsPerSecond,
+		LastDatagram: relative(e.LastDatagram, now), LastFlow: relative(e.LastFlow, now),
+		MinSamplingRate: uint32(min(e.MinRate, math.MaxUint32)), MaxSamplingRate: uint32(min(e.MaxRate, math.MaxUint32)),
+		SamplingOrigin: string(e.RateOrigin), MissingFields: e.Missing.Names(),
+		ActiveTimeout: duration(e.ActiveTimeout), InactiveTimeout: duration(e.InactiveTimeout), LongestFlow: duration(e.LongestFlow),
+		LostShare: e.Lost, LossySince: relative(h.lossySince, now), LossCorrected: e.Corrected,
+	}
+	if e.OverheadKnown {
+		out.LengthOverhead = new(uint32(e.Overhead))
+	}
+	if recent := flowsOf(counts) - flowsOf(oldest); recent > 0 {
+		out.CustomerShare = new(float64(counts.ForCustomers-oldest.ForCustomers) / float64(recent))
+	}
+	unused := missed >= enoughSamples && out.CustomerShare != nil
+	ignoring := counts.Ignored > oldest.Ignored
+	out.Advice = advice(e, counts, unused, ignoring)
+	if unused {
+		out.UnusedSince = relative(h.unusedFrom, now)
+	}
+	lasting := unused && now.Sub(h.unusedFrom) >= detection.UnusedAfter
+	if lasting && !h.warned {
+		r.deps.Logger.Warn("no sample of an exporter reaches a customer, so attacks through it are not detected",
+			"exporter", e.Address, "advice", out.GetAdvice()[0])
+	}
+	h.warned = lasting
+	return out
+}
+
+func flowsOf(e detect.ExporterStatus) uint64 { return e.Samples + e.Ignored }
+
+// since returns from when on a condition has held, or zero.
+func since(before time.Time, holds bool, now time.Time) time.Time {
+	switch {
+	case !holds:
+		return time.Time{}
+	case before.IsZero():
+		return now
+	default:
+		return before
+	}
+}
+
+// relative places t before now by the monotonic clock, so that a step of the wall clock ages nothing. Zero is nil.
+func relative(t, now time.Time) *timestamppb.Timestamp {
+	if t.IsZero() {
+		return nil
+	}
+	return timestamppb.New(now.Add(-now.Sub(t)))
+}
+
+func duration(d time.Duration) *durationpb.Duration {
+	if d == 0 {
+		return nil
+	}
+	return durationpb.New(d)
+}

@@ -1,0 +1,65 @@
+package heartbeat
+
+import (
+	"log/slog"
+	"net/netip"
+	"testing"
+	"time"
+
+	"github.com/tidegate/tidegate/internal/detect"
+	"github.com/tidegate/tidegate/internal/flow/collector"
+	"github.com/tidegate/tidegate/internal/flow/decode"
+	"github.com/tidegate/tidegate/internal/monitor/detection"
+	"github.com/tidegate/tidegate/policy"
+)
+
+// TestStates plays a minute of reports, and has a node judge the last one.
+func TestStates(t *testing.T) {
+	for _, tc := range []struct {
+		name                           string
+		samples, forCustomers, ignored uint64 // in each report
+		lost                           func(report int) float64
+		want                           string
+		advice                         int
+	}{
+		{name: "sound", samples: 100, forCustomers: 1, want: "ok"},
+		{name: "tunnelled", samples: 100, want: "unused", advice: 1},
+		{name: "all ignored", ignored: 100, want: "unused", advice: 1},
+		{name: "a standby router's own packets", samples: 1, want: "ok"},
+		{name: "steady loss", samples: 9, forCustomers: 9, lost: func(int) float64 { return 0.3 }, want: "lossy"},
+		{name: "a burst of loss", samples: 9, forCustomers: 9, lost: func(i int) float64 { return float64(i/6) * 0.3 }, want: "ok"},
+	} {
+		t.Run(tc.name, func(t *testing.T) {
+			now := time.Now()
+			counts := detect.ExporterStatus{Address: netip.MustParseAddr("192.0.2.11")}
+			lost := 0.0
+			r := New(Config{Name: "c"}, Deps{
+				Logger: slog.New(slog.DiscardHandler),
+				Collector: func() collector.Status {
+					status := decode.Status{Address: counts.Address, LastFlow: now, RateOrigin: decode.RateExported}
+					return collector.Status{Exporters: []collector.ExporterStatus{{Status: status, LastDatagram: now, Lost: lost}}}
+				},
+				Detector: func() detect.Status {
+					return detect.Status{LastTick: now, Customers: []detect.CustomerStatus{{ID: "a"}}, Exporters: []detect.ExporterStatus{counts}}
+				},
+			})
+			node := detection.New(func() time.Time { return now })
+			for i := range 12 {
+				now = now.Add(detection.ReportEvery)
+				counts.Samples += tc.samples
+				counts.ForCustomers += tc.forCustomers
+				counts.Ignored += tc.ignored
+				if tc.lost != nil {
+					lost = tc.lost(i)
+				}
+				if err := node.Report("flows", r.report(now).GetCollector(), now); err != nil {
+					t.Fatal(err)
+				}
+			}
+			e := node.Status(policy.NewState(), "").GetCollectors()[0].GetExporters()[0]
+			if e.GetState() != tc.want || len(e.GetAdvice()) != tc.advice {
+				t.Errorf("state %s with advice %q, want %s with %d", e.GetState(), e.GetAdvice(), tc.want, tc.advice)
+			}
+		})
+	}
+}

@@ -1,0 +1,30 @@
+package format
+
+import (
+	"fmt"
+	"strings"
+)
+
+// ProposalAction says what a prepared rule does: "discard" or "limit to 45Mbps".
+func ProposalAction(limitBits float64) string {
+	if limitBits > 0 {
+		return "limit to " + Rate(limitBits)
+	}
+	return "discard"
+}
+
+// ProposalCost says in a sentence what a prepared rule is estimated to cost. The arguments are shares of legitimate traffic.
+func ProposalCost(with, without, worstService float64, doubtful bool) string {
+	text := fmt.Sprintf("Estimate: %s of the legitimate traffic arrives with it, %s without; the worst-hit service loses %s.",
+		Percent(with), Percent(without), Percent(worstService))
+	if doubtful {
+		text += " The new traffic that it matches may be legitimate too."
+	}
+	return text
+}
+
+// WithoutOptions cuts from a verdict the list of commands that an operator could try.
+func WithoutOptions(verdict string) string {
+	text, _, _ := strings.Cut(verdict, ". Options: ")
+	return text
+}

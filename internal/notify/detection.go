@@ -1,0 +1,37 @@
+package notify
+
+import (
+	"github.com/tidegate/tidegate/internal/monitor/detection"
+	"github.com/tidegate/tidegate/policy"
+)
+
+// detectionIncident groups the alerts about collectors and exporters: one fault often raises several.
+const detectionIncident = "detection"
+
+// detectionAlerts page where detection is lost, and warn where it is covered.
+func (n *Notifier) detectionAlerts(s *policy.State) []Alert {
+	if n.deps.Collectors == nil {
+		return nil
+	}
+	var out []Alert
+	for _, p := range n.deps.Collectors.Summary(s).GetProblems() {
+		name := "TidegateDetectionDegraded"
+		summary := "Detection is degraded: "
+		if p.GetSeverity() == detection.Page {
+			name = "TidegateDetectionLost"
+			summary = "Attacks may go unmitigated: "
+		}
+		if p.GetKind() == detection.Quarantine {
+			name = "TidegateDetectorQuarantined"
+		}
+		a := newAlert(name, p.GetSeverity(), detectionIncident, summary+p.GetText()+".", p.GetAdvice())
+		labels := map[string]string{"kind": p.GetKind(), "detector": p.GetDetector(), "collector": p.GetCollector(), "exporter": p.GetExporter()}
+		for label, value := range labels {
+			if value != "" {
+				a = a.with(label, value)
+			}
+		}
+		out = append(out, a)
+	}
+	return out
+}
