@@ -2,6 +2,7 @@ package api
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	"github.com/tidegate/tidegate/api/internal/convert"
@@ -41,10 +42,14 @@ func (s *mitigationService) Suggest(ctx context.Context, req *tidegatev1.Suggest
 		return nil, err
 	}
 	st, now := s.ctrl.State(), s.deps.Now()
-	victim, err := suggest.RequestFor(st, targets, "")
-	if err != nil {
-		v.Add("targets", err.Error(), "name official addresses of one customer and address family")
-		return nil, v.Err()
+	victim, link := suggest.LinkRequest(st, targets)
+	if victim == nil || req.GetInventoryOnly() { // older clients would print commands that start rules
+		var err error
+		victim, err = suggest.RequestFor(st, targets, "")
+		if err != nil {
+			v.Add("targets", err.Error(), "name official addresses of one customer and address family")
+			return nil, v.Err()
+		}
 	}
 	out := &tidegatev1.SuggestResponse{
 		Targets: convert.PrefixText(victim.Targets), Exempt: convert.PrefixText(victim.Exempt), CapacityBitsPerSecond: victim.Capacity, Read: s.readInfo(st),
@@ -71,7 +76,18 @@ func (s *mitigationService) Suggest(ctx context.Context, req *tidegatev1.Suggest
 	r, unknown := askFlows(ctx, s.Server, s.suggestions, func() (*suggest.Result, error) {
 		return suggest.NewAnalysis(store).Derive(ctx, victim, now)
 	})
-	if out.Unknown = unknown; unknown == "" {
+	out.Unknown = unknown
+	switch {
+	case unknown != "":
+	case link.IsValid():
+		out.Link = link.String()
+		out.Suggestion, out.AccessLists = r.LinkProto(victim)
+		for router := range st.Holders() {
+			if !slices.Contains(out.GetProfiles(), router.Profile) {
+				out.Profiles = append(out.Profiles, router.Profile)
+			}
+		}
+	default:
 		out.Suggestion = r.Proto(victim.Targets)
 	}
 	return out, nil

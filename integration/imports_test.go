@@ -178,7 +178,7 @@ var layers = []layer{
 		pure: true, libraries: []string{"sync"},
 	},
 	{path: "internal/detect/suggest", may: []string{
-		"bgp/flowspec", "internal/detect/signature", "internal/flow", "internal/impact", "policy", "policy/attack",
+		"bgp/filter", "bgp/flowspec", "internal/detect/signature", "internal/flow", "internal/impact", "policy", "policy/attack",
 		"policy/inventory", "policy/space", "proto/tidegate/v1",
 	}},
 	{path: "internal/flow", may: []string{"bgp/flowspec", "policy/space"}},

@@ -190,6 +190,8 @@ func nextSteps(api *API, a *pb.Attack, all []*pb.Attack) []step {
 	suggest := step{template.URL("/suggest?target=" + strings.Join(a.GetTargets(), ",")), "Suggest rules from flows"}
 	mayChange := api.May(pb.MitigationService_Change_FullMethodName)
 	switch {
+	case a.GetLink() != "" && api.May(pb.MitigationService_Suggest_FullMethodName):
+		return []step{{suggest.Href, "Signature and access list"}, {template.URL("/customers/" + a.GetCustomer()), "Contacts and links"}}
 	case a.GetLink() != "":
 		return []step{{template.URL("/customers/" + a.GetCustomer()), "Contacts and links"}}
 	case a.GetState() == pb.AttackState_ATTACK_STATE_AWAITING:

@@ -19,6 +19,8 @@ type suggestView struct {
 	Target     string
 	Problem    string
 	Suggestion *pb.Suggestion
+	Link       string // that the target is in
+	Lists      []*pb.AccessList
 }
 
 // Percent converts a share for the template.
@@ -29,6 +31,8 @@ func showSuggestion(ctx context.Context, api *API, r *request) (any, error) {
 	targets := splitList(target)
 	got, err := api.Mitigations.Suggest(ctx, &pb.SuggestRequest{Targets: targets})
 	v := suggestView{Target: strings.Join(targets, " "), Problem: got.GetUnknown(), Suggestion: got.GetSuggestion()}
+	v.Link = got.GetLink()
+	v.Lists = got.GetAccessLists()
 	if status.Code(err) == codes.InvalidArgument {
 		v.Problem, err = status.Convert(err).Message(), nil
 	}

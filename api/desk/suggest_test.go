@@ -41,7 +41,7 @@ func TestSuggest(t *testing.T) {
 func TestSuggestRefuses(t *testing.T) {
 	s := newSite(t)
 	for target, want := range map[string]string{
-		"203.0.113.9": "no flow store", "203.0.113.5": "is a link", "100.99.0.1": "official prefixes", "": "no target", hostile: "&lt;script",
+		"203.0.113.9": "no flow store", "203.0.113.5": "no flow store", "100.99.0.1": "official prefixes", "": "no target", hostile: "&lt;script",
 	} {
 		code, body, _ := s.do("viewer/vera", http.MethodGet, "/suggest?target="+url.QueryEscape(target), nil)
 		if code != http.StatusOK || !strings.Contains(body, want) || strings.Contains(body, hostile) {

@@ -68,6 +68,10 @@ func Print(f Format, c Config) string {
 		}
 	}
 	p.Neighbours = slices.SortedFunc(slices.Values(c.Neighbours), netip.Addr.Compare)
+	return p.print(f)
+}
+
+func (p *page) print(f Format) string {
 	switch f {
 	case Junos:
 		p.mark = "#"
@@ -101,13 +105,14 @@ func (r ports) String() string {
 
 // match says which packets to the block are meant. Zero values match all.
 type match struct {
-	protocol    string // tcp, udp or icmp, which is ICMPv6 in IPv6
+	protocol    string // tcp, udp, icmp, which is ICMPv6 in IPv6, or a number
 	from        netip.Addr
 	sourcePort  uint16
 	port        ports
 	icmp        []uint8
 	established bool // TCP with ACK or RST
 	fragments   bool // all but the first, which have no ports
+	unlimited   bool // no rate limit applies, whoever sends it
 }
 
 // entry is a line of the table below.
@@ -119,13 +124,16 @@ type entry struct {
 }
 
 // limited reports whether a denying filter limits the rate: of what anybody may send.
-func (e entry) limited() bool { return e.needed && !e.from.IsValid() }
+func (e entry) limited() bool { return e.needed && !e.from.IsValid() && !e.unlimited }
 
 // limitMbps is how much of each kind a denying filter lets pass. Traceroute and ping need a thousandth of it.
 const limitMbps = 10
 
 // entries are the kinds of packets that are told apart, in order.
 func (p *page) entries(f flowspec.Family) []entry {
+	if p.attack != nil {
+		return p.attack
+	}
 	// Some routers take fragments for matches of any port: they come first.
 	out := []entry{{counter: "unexplained-fragments", note: "Fragments of packets.", match: match{fragments: true}}}
 	for _, n := range p.Neighbours {
@@ -168,8 +176,9 @@ func (p *page) entries(f flowspec.Family) []entry {
 type page struct {
 	Config
 	ordered []Block
-	denying bool   // for at least one block
-	mark    string // begins a comment
+	attack  []entry // of a filter against an attack; nil for one of blocks
+	denying bool    // for at least one block
+	mark    string  // begins a comment
 	b       strings.Builder
 }
 
@@ -200,6 +209,10 @@ func (p *page) show(format string, args ...any) {
 
 // top says what the filter does, and what is to be done with it. The functions write the commands of a format.
 func (p *page) top(source string, apply, read, remove func()) {
+	if p.attack != nil {
+		p.attackTop(source, apply, read, remove)
+		return
+	}
 	for _, b := range p.ordered {
 		p.say("tidegate: %s filter for the links in block %s.", b.kind(), b.Name)
 	}

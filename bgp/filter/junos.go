@@ -85,6 +85,9 @@ func (p *page) junosTerm(f flowspec.Family, b Block, e entry, n int) {
 		set("from next-header fragment")
 	case e.fragments:
 		set("from is-fragment")
+		if e.protocol != "" {
+			set("from protocol %s", e.protocol)
+		}
 	case e.protocol == "icmp" && f == flowspec.IPv6:
 		set("from next-header icmp6")
 	case e.protocol != "":

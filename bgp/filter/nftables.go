@@ -56,6 +56,9 @@ func (p *page) nftRule(f flowspec.Family, b Block, e entry) {
 	if e.from.IsValid() {
 		add("%s saddr %s", nftIP(f), e.from)
 	}
+	if e.fragments && e.protocol != "" {
+		add("meta l4proto %s", e.protocol)
+	}
 	switch {
 	case e.fragments && f == flowspec.IPv6:
 		add("frag frag-off != 0")
@@ -66,10 +69,14 @@ func (p *page) nftRule(f flowspec.Family, b Block, e entry) {
 		add("%s type { %s }", word, strings.ReplaceAll(strings.Trim(fmt.Sprint(e.icmp), "[]"), " ", ", "))
 	case e.established:
 		add("tcp flags & (ack | rst) != 0")
+	case e.sourcePort != 0 && e.port.lo != 0:
+		add("%s sport %d %[1]s dport %[3]s", e.protocol, e.sourcePort, e.port)
 	case e.sourcePort != 0:
 		add("%s sport %d", e.protocol, e.sourcePort)
 	case e.port.lo != 0:
 		add("%s dport %s", e.protocol, e.port)
+	case e.protocol == "icmp" && f == flowspec.IPv6:
+		add("meta l4proto ipv6-icmp")
 	case e.protocol != "":
 		add("meta l4proto %s", e.protocol)
 	}

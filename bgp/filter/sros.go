@@ -81,6 +81,9 @@ func (p *page) srosEntry(f flowspec.Family, b Block, number int, e entry, icmp u
 	switch {
 	case e.fragments:
 		set("match fragment non-first-only")
+		if e.protocol != "" {
+			set("match protocol %s", e.protocol)
+		}
 	case e.protocol == "icmp" && f == flowspec.IPv6:
 		set("match next-header ipv6-icmp")
 	case e.protocol != "" && f == flowspec.IPv6:

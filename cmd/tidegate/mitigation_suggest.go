@@ -3,12 +3,14 @@ package main
 import (
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
 	"google.golang.org/protobuf/types/known/durationpb"
 
+	"github.com/tidegate/tidegate/bgp/filter"
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/bgp/profile"
 	"github.com/tidegate/tidegate/internal/cli/client"
@@ -22,12 +24,13 @@ import (
 const suggestLong = `Compares the traffic to an address or prefix with that before the attack, and
 derives rules that stop the attack and spare legitimate traffic. It shows what
 each would match, and the commands that start them. Nothing is changed.
+For a link address it prints an access list, to be applied by hand.
 
   tidegate mitigation suggest 203.0.113.9
   tidegate mitigation suggest 203.0.113.9 --pcap now.pcap --baseline usual.pcap`
 
 func (a *app) mitigationSuggest() *cobra.Command {
-	var pcap, baseline string
+	var pcap, baseline, format string
 	var since time.Duration
 	cmd := a.command("suggest TARGET...", "derive rules against an attack from flows or a capture", suggestLong, atLeast("TARGET"),
 		func(ctx context.Context, c *client.Client, p *output.Printer, args []string) error {
@@ -36,6 +39,8 @@ func (a *app) mitigationSuggest() *cobra.Command {
 				return &client.UsageError{Text: "--baseline needs --pcap, the capture of the attack"}
 			case since != 0 && pcap != "":
 				return &client.UsageError{Text: "--since applies to the flow store: with --pcap, use --baseline"}
+			case format != "" && !slices.Contains(filter.Formats(), filter.Format(format)):
+				return &client.UsageError{Text: fmt.Sprintf("--format %q: use one of %s", format, filter.Formats())}
 			}
 			r, err := c.Mitigations.Suggest(ctx, &pb.SuggestRequest{
 				Targets: strings.Split(strings.Join(args, ","), ","), Since: durationpb.New(since), InventoryOnly: pcap != "",
@@ -49,10 +54,14 @@ func (a *app) mitigationSuggest() *cobra.Command {
 			if r.GetUnknown() != "" {
 				return fmt.Errorf("cannot suggest rules: %s", r.GetUnknown())
 			}
+			if format != "" {
+				r.AccessLists = slices.DeleteFunc(r.GetAccessLists(), func(l *pb.AccessList) bool { return l.GetFormat() != format })
+			}
 			return p.Suggested(r)
 		})
 	cmd.Flags().StringVar(&pcap, "pcap", "", "use this capture (pcap or pcapng) instead of the flow store; it stays on this machine")
 	cmd.Flags().StringVar(&baseline, "baseline", "", "with --pcap: a capture of the target's normal traffic")
+	cmd.Flags().StringVar(&format, "format", "", "for a link: junos, iosxr, eos, sros or nftables (default: by the routers' profiles)")
 	durationVar(cmd.Flags(), &since, "since", 0, "how long ago the attack began (default: found from reports and flows)")
 	return cmd
 }

@@ -204,11 +204,11 @@ func (e *estimator) wanted() (bits, percent interval) {
 
 // mostTaken names the baseline's traffic that the rules match.
 func (e *estimator) mostTaken() []*pb.TakenService {
-	return e.Services(e.traffic.Baseline, func(s *signature.Sample) bool { return taken(e.harshest, s) })
+	return e.Largest(e.traffic.Baseline, func(s *signature.Sample) bool { return taken(e.harshest, s) })
 }
 
-// Services returns the largest services of a baseline, at most five, of the samples that are selected.
-func (v *Victim) Services(b *Baseline, selected func(*signature.Sample) bool) []*pb.TakenService {
+// Largest returns the largest services of a baseline, at most five, of the samples that are selected.
+func (v *Victim) Largest(b *Baseline, selected func(*signature.Sample) bool) []*pb.TakenService {
 	const mostShown = 5
 	type key struct {
 		destination, service string

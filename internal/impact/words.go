@@ -98,12 +98,17 @@ func wanted(i *pb.Impact, customer string) string {
 	}
 	text := fmt.Sprintf("legitimate traffic hit: %s of %s's", percent(i.GetWantedPercent()), customer)
 	if most := i.GetMost(); len(most) > 0 && i.GetWanted().GetHigh() > 0 {
-		text += ", mostly " + most[0].GetService()
-		if most[0].GetAnswers() {
-			text += " answers"
-		}
+		text += ", mostly " + TakenName(most[0])
 	}
 	return text
+}
+
+// TakenName is a service in words, such as "udp/53 answers".
+func TakenName(s *pb.TakenService) string {
+	if s.GetAnswers() {
+		return s.GetService() + " answers"
+	}
+	return s.GetService()
 }
 
 // rates says what is taken of what arrives, in one unit: 41.2 of 42.0 Gbit/s.

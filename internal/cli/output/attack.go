@@ -83,6 +83,9 @@ func (p *Printer) Attacks(r *pb.ListAttacksResponse) error {
 	if estimates {
 		p.Sentence("~ estimated from flow samples. LOSS: of the worst-hit legitimate service.")
 	}
+	if i := slices.IndexFunc(r.GetAttacks(), func(a *pb.Attack) bool { return a.GetLink() != "" && len(a.GetTargets()) > 0 }); i >= 0 {
+		p.Sentence("A link gets no rule. For an access list: tidegate mitigation suggest %s", r.GetAttacks()[i].GetTargets()[0])
+	}
 	if doubts {
 		p.Sentence("unsure: the rules drop new traffic that may be legitimate.")
 	}

@@ -2,9 +2,11 @@ package output
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/tidegate/tidegate/internal/format"
+	"github.com/tidegate/tidegate/internal/impact"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -21,6 +23,11 @@ func (p *Printer) Suggested(r *pb.SuggestResponse) error {
 	if s.GetBaselineFrom() != nil {
 		p.line("baseline", fmt.Sprintf("%s to %s, %s", p.clock(s.GetBaselineFrom()), p.clock(s.GetBaselineTo()), format.Rate(s.GetBaselineBitsPerSecond())))
 	}
+	var used []string
+	for _, service := range s.GetLegitimate() {
+		used = append(used, fmt.Sprintf("%s, %s", impact.TakenName(service), format.Rate(service.GetBitsPerSecond())))
+	}
+	p.lines("in use", used, len(used))
 	p.lines("exempt", r.GetExempt(), shownRules)
 	p.lines("note", s.GetNotes(), len(s.GetNotes()))
 	for i, rule := range s.GetRules() {
@@ -48,6 +55,8 @@ func (p *Printer) Suggested(r *pb.SuggestResponse) error {
 		optional = append(optional, option.GetCommands()...)
 	}
 	switch {
+	case len(r.GetAccessLists()) > 0:
+		p.accessLists(r)
 	case len(s.GetCommands()) > 0:
 		p.Sentence("\nNothing was changed. To start the rules:\n  %s", strings.Join(s.GetCommands(), "\n  "))
 	case len(optional) == 0:
@@ -58,4 +67,22 @@ func (p *Printer) Suggested(r *pb.SuggestResponse) error {
 	}
 	p.stale(r.GetRead())
 	return nil
+}
+
+// accessLists prints those for the routers' operating systems against an attack on a link.
+func (p *Printer) accessLists(r *pb.SuggestResponse) {
+	p.Sentence("\n%s is a link: tidegate announces nothing toward it. Apply an access list by hand.", r.GetLink())
+	printed := false
+	var formats []string
+	for _, l := range r.GetAccessLists() {
+		formats = append(formats, l.GetFormat())
+		ours := slices.ContainsFunc(r.GetProfiles(), func(profile string) bool { return strings.HasPrefix(profile, l.GetFormat()) })
+		if ours || len(r.GetAccessLists()) == 1 {
+			fmt.Fprint(p.W, "\n"+l.GetText())
+			printed = true
+		}
+	}
+	if !printed {
+		p.Sentence("Add --format to print one: %s.", strings.Join(formats, ", "))
+	}
 }

@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/tidegate/tidegate/bgp/filter"
 	"github.com/tidegate/tidegate/internal/detect/signature"
 	"github.com/tidegate/tidegate/internal/detect/suggest"
 	"github.com/tidegate/tidegate/internal/flow"
@@ -167,5 +168,17 @@ func TestDoubtfulTraffic(t *testing.T) {
 	got := r.Proto(victim().Targets)
 	if tunnels.Matched(victim().Targets[0], r.Matches()) < 0.95 || got.GetVerdict() != "doubtful" || len(got.GetCommands()) == 0 {
 		t.Errorf("%v", got)
+	}
+}
+
+// For a link there are access lists and the traffic that they spare, and nothing that would start a rule.
+func TestLink(t *testing.T) {
+	req := victim()
+	req.Without = filter.Lacking()
+	r, err := suggest.NewAnalysis(attacked(-300)).Derive(t.Context(), req, at(30))
+	wantDefended(t, r, err, 350e3)
+	got, lists := r.LinkProto(req)
+	if len(got.GetCommands())+len(got.GetOptions()) > 0 || len(got.GetLegitimate()) == 0 || len(lists) != len(filter.Formats()) {
+		t.Errorf("%d access lists with %v", len(lists), got)
 	}
 }

@@ -1,0 +1,177 @@
+package filter
+
+import (
+	"fmt"
+	"net/netip"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/tidegate/tidegate/bgp/flowspec"
+)
+
+// maxPortEntries bounds the entries of one signature. Each source port, and each range of destination ports, takes one.
+const maxPortEntries = 32
+
+// Attack is what a filter against one attack on a link is made of.
+type Attack struct {
+	Targets    []netip.Prefix   // of one link
+	Signatures []flowspec.Match // without a destination, and without the components of Lacking
+	// Checked are sentences on what the signatures spare, for the top of the text.
+	Checked []string
+}
+
+// Lacking returns the components that not every format can say. Signatures for PrintAttack are derived without them.
+func Lacking() []flowspec.ComponentType {
+	return []flowspec.ComponentType{
+		flowspec.SourcePrefix, flowspec.Port, flowspec.ICMPCode, flowspec.TCPFlags, flowspec.PacketLength, flowspec.DSCP, flowspec.FlowLabel,
+	}
+}
+
+// PrintAttack writes a filter that discards the signatures toward the targets, and never BGP, BFD, ICMP errors or neighbour discovery.
+// A signature that the formats cannot say exactly is left out with a warning, never widened. Without any other, there is no text.
+func PrintAttack(f Format, a Attack) string {
+	if len(a.Targets) == 0 {
+		return ""
+	}
+	var fragments, others []entry
+	checked := slices.Clone(a.Checked)
+	for _, m := range a.Signatures {
+		matches := matchesOf(m)
+		if matches == nil {
+			checked = append(checked, fmt.Sprintf("WARNING: %q cannot be written as an access list, so that traffic still passes.", m))
+		}
+		for _, one := range matches {
+			if one.fragments {
+				fragments = append(fragments, entry{counter: "fragments", note: "Fragments of the attack.", match: one})
+			} else {
+				others = append(others, entry{counter: "attack", note: "The attack.", match: one})
+			}
+		}
+	}
+	if len(fragments)+len(others) == 0 {
+		return ""
+	}
+	address := a.Targets[0].Addr()
+	block := Block{Name: "attack-" + strings.NewReplacer(".", "-", ":", "-").Replace(address.String()), Prefixes: a.Targets, Denying: true}
+	p := &page{Config: Config{Blocks: []Block{block}, Outside: []string{"IFACE"}, Checked: checked}, mark: "!", ordered: []Block{block}}
+	// Some routers take fragments for matches of any port: they come first.
+	p.attack = slices.Concat(fragments, vital(address.Is6()), others)
+	return p.print(f)
+}
+
+// vital is what keeps a link and its sessions up. The neighbours are not known, so BGP and BFD pass from any source.
+func vital(ipv6 bool) []entry {
+	spare := func(counter, note string, m match) entry {
+		m.unlimited = true
+		return entry{counter, note, true, m}
+	}
+	icmp := []uint8{3, 11, 12}
+	if ipv6 {
+		icmp = []uint8{1, 2, 3, 4, 135, 136}
+	}
+	return []entry{
+		spare("bgp", "BGP.", match{protocol: "tcp", port: ports{179, 179}}),
+		spare("bgp", "BGP.", match{protocol: "tcp", sourcePort: 179}),
+		spare("bfd", "BFD.", match{protocol: "udp", port: ports{3784, 3785}}), // RFC 5881
+		spare("bfd", "BFD.", match{protocol: "udp", port: ports{4784, 4784}}), // RFC 5883
+		spare("icmp", "Errors, and neighbour discovery.", match{protocol: "icmp", icmp: icmp}),
+	}
+}
+
+// matchesOf returns nil if the formats cannot say a signature.
+func matchesOf(m flowspec.Match) []match {
+	has := func(t flowspec.ComponentType) bool {
+		_, ok := m.Component(t)
+		return ok
+	}
+	protocols := m.Takes(flowspec.IPProtocol)
+	if slices.ContainsFunc(Lacking(), has) || len(protocols) != 1 || protocols[0].Lo != protocols[0].Hi {
+		return nil
+	}
+	one := match{protocol: protocolWord(m.Family, protocols[0].Lo)}
+	if has(flowspec.Fragment) {
+		wholeOrFirst := slices.ContainsFunc(m.TakesFragments(), func(bits uint8) bool { return bits&flowspec.IsFragment == 0 })
+		if wholeOrFirst || m.Family == flowspec.IPv6 || len(m.Components) > 2 {
+			return nil
+		}
+		one.fragments = true
+		return []match{one}
+	}
+	if has(flowspec.ICMPType) {
+		for _, t := range singly(m.Takes(flowspec.ICMPType)) {
+			one.icmp = append(one.icmp, uint8(t))
+		}
+		if len(one.icmp) == 0 {
+			return nil
+		}
+	}
+	sources := []uint64{0}
+	if has(flowspec.SourcePort) {
+		sources = slices.DeleteFunc(singly(m.Takes(flowspec.SourcePort)), func(port uint64) bool { return port == 0 })
+	}
+	destinations := []ports{{}}
+	if has(flowspec.DestinationPort) {
+		destinations = nil
+		for _, r := range m.Takes(flowspec.DestinationPort) {
+			if r.Hi > 0 { // port 0 stands for any
+				destinations = append(destinations, ports{uint16(max(r.Lo, 1)), uint16(r.Hi)})
+			}
+		}
+	}
+	if len(sources)*len(destinations) > maxPortEntries {
+		return nil
+	}
+	var out []match
+	for _, source := range sources {
+		for _, destination := range destinations {
+			one.sourcePort = uint16(source)
+			one.port = destination
+			out = append(out, one)
+		}
+	}
+	return out
+}
+
+// singly returns the values of ranges, or nil if there are too many.
+func singly(ranges []flowspec.Range) (out []uint64) {
+	for _, r := range ranges {
+		if uint64(len(out))+r.Hi-r.Lo >= maxPortEntries {
+			return nil
+		}
+		for v := r.Lo; v <= r.Hi; v++ {
+			out = append(out, v)
+		}
+	}
+	return out
+}
+
+func protocolWord(f flowspec.Family, number uint64) string {
+	switch {
+	case number == 6:
+		return "tcp"
+	case number == 17:
+		return "udp"
+	case number == 1 && f == flowspec.IPv4, number == 58 && f == flowspec.IPv6:
+		return "icmp"
+	}
+	return strconv.FormatUint(number, 10)
+}
+
+// attackTop is top for a filter against an attack.
+func (p *page) attackTop(source string, apply, read, remove func()) {
+	p.say("tidegate: filter against an attack on %s. It DISCARDS the attack's packets, and passes all others.", p.ordered[0].Prefixes[0].Addr())
+	p.say("BGP, BFD and ICMP errors pass from any source, and so does a flood that imitates them.")
+	for _, c := range p.Checked {
+		p.say("%s", c)
+	}
+	p.say("")
+	p.say("%s", source)
+	p.say("WHERE: inbound, on each interface to transit providers and peers (IFACE).")
+	apply()
+	p.say("COUNTERS:")
+	read()
+	p.say("TO REMOVE IT:")
+	remove()
+	p.line("%s", p.mark)
+}
