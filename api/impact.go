@@ -22,6 +22,8 @@ import (
 const (
 	// impactTimeout is how long a preview waits for the flow store.
 	impactTimeout = time.Second
+	// diskTimeout is the same for a store on disk, whose queries take longer and follow each other.
+	diskTimeout = 3 * time.Second
 	// impactRest is how long a store that did not answer is left alone: a page with twenty requests waits for it once.
 	impactRest = 10 * time.Second
 	// impactKept is how long an answer is used again, since pages ask whenever something changes.
@@ -72,7 +74,11 @@ func (s *Server) impact(ctx context.Context, st *policy.State, m *policy.Mitigat
 	if known := s.impacts.known(key, now); known != nil {
 		return known
 	}
-	ctx, cancel := context.WithTimeout(ctx, impactTimeout)
+	timeout := diskTimeout
+	if _, live := store.(flow.Live); live {
+		timeout = impactTimeout
+	}
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	q := queryOf(st, m, first)
 	q.Before, q.Beside = inForce(st, m, q.Space)

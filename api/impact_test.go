@@ -73,7 +73,7 @@ func TestImpact(t *testing.T) {
 	}
 
 	hangs.Store(true)
-	for range 3 { // the first waits for a second, the others know
+	for range 3 { // the first waits, the others know
 		p := preview("203.0.113.16/31", true)
 		if len(p.GetMitigation().GetRules()) == 0 || p.GetImpact().GetUnknown() != "the flow store did not answer" {
 			t.Errorf("%v", p)

@@ -13,6 +13,8 @@ const (
 	BaselinePeriod = 10 * time.Minute
 	// lookBack is how long before its first report the start of an attack is looked for.
 	lookBack = 30 * time.Minute
+	// ramp is how long before it shows an attack may have begun.
+	ramp = 2 * time.Minute
 	// minBaseline is the shortest history that shows anything of a target's services.
 	minBaseline = 10 * time.Second
 	// currentPeriod is short enough to follow a changing attack, and has 40 samples of 4 kpps at 1:1000.
@@ -68,7 +70,7 @@ func (o *Observer) baselineEnd(ctx context.Context, v *Victim, now time.Time) (t
 	if err != nil {
 		return time.Time{}, unlessNoFlows(err)
 	}
-	o.onset = history.Onset()
+	o.onset = onsetOf(history)
 	if !o.onset.IsZero() && o.onset.Before(began) {
 		began = o.onset
 	}
@@ -79,9 +81,25 @@ func (o *Observer) baselineEnd(ctx context.Context, v *Victim, now time.Time) (t
 	return end, nil
 }
 
+// onsetOf is flow.Samples.Onset, unless so few records are missing before it that the history may begin with a lull by chance.
+func onsetOf(s *flow.Samples) time.Time {
+	const minExpected = 40 // of which chance leaves half or less once in 2,500 times
+	onset := s.Onset()
+	after := 0
+	for i := range s.Records {
+		if !s.Records[i].Time.Before(onset) {
+			after++
+		}
+	}
+	if onset.IsZero() || float64(after)*onset.Sub(s.From).Seconds() < minExpected*s.To.Sub(onset).Seconds() {
+		return time.Time{}
+	}
+	return onset
+}
+
 // beforeRamp leaves a gap for an attack that ramps up, as far as the history allows.
 func beforeRamp(historyFrom, began time.Time) time.Time {
-	return began.Add(-min(began.Sub(historyFrom)/4, 2*time.Minute))
+	return began.Add(-min(began.Sub(historyFrom)/4, ramp))
 }
 
 func (o *Observer) baselineUntil(ctx context.Context, v *Victim, end time.Time, limit int) (*Baseline, error) {

@@ -45,7 +45,11 @@ func Preview(ctx context.Context, store flow.Sampler, q *Query, now time.Time) (
 	if q.Reported.Sub(end) > currentPeriod {
 		return &pb.Impact{Unknown: fmt.Sprintf("the flow store has flows up to %s UTC only", end.UTC().Format(time.TimeOnly))}, nil
 	}
-	t, err := m.observer.baselines(ctx, &q.Victim, end)
+	until, err := m.observer.baselineEnd(ctx, &q.Victim, end)
+	if err != nil {
+		return nil, err
+	}
+	t, err := m.observer.baselines(ctx, &q.Victim, until)
 	if err != nil {
 		return nil, err
 	}
@@ -70,12 +74,8 @@ func Preview(ctx context.Context, store flow.Sampler, q *Query, now time.Time) (
 	return estimate(q, t, m.legitimate)
 }
 
-// baselines samples the victim and its neighbours before the attack, both at once.
-func (o *Observer) baselines(ctx context.Context, v *Victim, now time.Time) (*Traffic, error) {
-	end, err := o.baselineEnd(ctx, v, now)
-	if err != nil {
-		return nil, err
-	}
+// baselines samples the victim and its neighbours up to a time, both at once.
+func (o *Observer) baselines(ctx context.Context, v *Victim, end time.Time) (*Traffic, error) {
 	t := &Traffic{Onset: o.onset}
 	queries, ctx := errgroup.WithContext(ctx)
 	queries.Go(func() (err error) {
@@ -124,7 +124,15 @@ func Estimate(q *Query, t *Traffic) (*pb.Impact, error) {
 // Unknown says why there is no figure.
 func Collateral(ctx context.Context, store flow.Sampler, q *Query, now time.Time) (percent float64, unknown string, err error) {
 	m := NewMeter(store)
-	t, err := m.observer.baselines(ctx, &q.Victim, now)
+	// A signal waits for this, and a store on disk has time for one round of queries. There the report stands for the attack's start.
+	until := q.Reported.Add(-ramp)
+	if _, live := store.(flow.Live); live || q.Reported.IsZero() {
+		until, err = m.observer.baselineEnd(ctx, &q.Victim, now)
+		if err != nil {
+			return 0, "", err
+		}
+	}
+	t, err := m.observer.baselines(ctx, &q.Victim, until)
 	if err != nil {
 		return 0, "", err
 	}

@@ -254,6 +254,19 @@ func TestLearnedBaseline(t *testing.T) {
 	}
 }
 
+// A history that begins with a lull shows no attack's start, so the baseline is the usual one.
+func TestLullIsNoOnset(t *testing.T) {
+	s := attacked(-900)
+	s.export = func(s *flow.Samples) error {
+		s.Records = slices.DeleteFunc(s.Records, func(r flow.Record) bool { return r.Time.Before(at(-897)) })
+		return nil
+	}
+	got, err := impact.Preview(t.Context(), s, query(t, time.Time{}, "=> discard"), at(0))
+	if err != nil || got.GetWantedTo().AsTime().Sub(got.GetWantedFrom().AsTime()) != impact.BaselinePeriod {
+		t.Errorf("%v, %v", got, err)
+	}
+}
+
 // The time in which an exporter was silent does not make the usual traffic look smaller, so none of it counts as a leak.
 func TestBaselineAcrossSilence(t *testing.T) {
 	s := attacked(-900, sim.Reflection())
