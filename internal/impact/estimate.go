@@ -191,6 +191,11 @@ func (e *estimator) wanted() (bits, percent interval) {
 			hit.unseen = others.unseen
 		}
 	}
+	// Measure spreads the ports of clients beyond those that were seen. A discard may well meet exactly the seen ones again.
+	if !slices.ContainsFunc(e.harshest, Limits) {
+		seen, _ := tallies(&e.Victim, t.Baseline, func(s *signature.Sample) bool { return taken(e.harshest, s) })
+		lost.high = max(lost.high, seen.bits)
+	}
 	all := hit.bits + rest.bits
 	bits = interval{hit.interval(lost.low).low, hit.interval(lost.high).high}
 	left := interval{rest.interval(max(all-lost.high, 0)).low, rest.interval(max(all-lost.low, 0)).high}

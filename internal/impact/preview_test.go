@@ -170,6 +170,11 @@ func TestPreviewOfPoorFlows(t *testing.T) {
 		t.Errorf("with mean lengths: %v, %v", got, err)
 	}
 
+	got, err = preview(-120, each(func(r *flow.Record) { r.SourcePort = 1024 + r.SourcePort%10000 }), "sport 1024-6023 => discard")
+	if err != nil || got.GetWantedPercent().GetHigh() < 25 { // half of the host's traffic
+		t.Errorf("with clients that use few ports: %v, %v", got, err)
+	}
+
 	if _, err = preview(-120, each(func(r *flow.Record) { r.Rate = 0 }), resets); !errors.Is(err, impact.ErrUnknownRate) {
 		t.Errorf("without a sampling rate: %v", err)
 	}
