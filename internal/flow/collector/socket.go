@@ -76,7 +76,8 @@ func (c *Collector) read(ctx context.Context, number int) error {
 			return fmt.Errorf("cannot receive datagrams on %s: %w", s.LocalAddr(), err)
 		}
 		now := c.now()
-		if behind.IsZero() { // it may have waited
+		// A full batch may have emptied the socket too. Then the next read takes long.
+		if waited := behind.IsZero() || now.Sub(worked) > maxBacklog/2; waited {
 			behind = now
 			worked = now
 		}

@@ -267,6 +267,7 @@ func FuzzDecode(f *testing.F) {
 	f.Add(totals.message(7, totals.record(values{8: 1, 12: 2, 4: 6, 85: 9000, 86: 6, 153: 5000, reverse + 85: 104, reverse + 86: 2})),
 		options(10, 7, "10:4 145:2 390:1 309:4 310:4 36:2 37:2 82:8", values{10: 5, 309: 1, 310: 100, 36: 10, 82: 0x6574}))
 	f.Add(totals.message(7), options(9, 7, "2:4 48:1 305:4 306:4 311:8", values{2: 5, 305: 1, 306: 99}))
+	f.Add(options(10, 7, "144:4 36:2", values{36: 30_000}), totals.message(7, totals.record(values{8: 1, 12: 2, 85: 99, 86: 1, 152: 1, 153: 1e9})))
 	f.Add(pooled(1, 1, 1000, 0), pooled(2, 2, 9000, 7))
 	f.Fuzz(func(t *testing.T, a, b []byte) {
 		flows := uint64(0)

@@ -179,7 +179,10 @@ func (d *Decoder) options(e *exporter, set *dataSet, r *record) {
 	}
 }
 
-func seconds(n uint64) time.Duration { return time.Duration(min(n, 1<<16)) * time.Second }
+// seconds reads a timeout, up to the longest duration of a flow.
+func seconds(n uint64) time.Duration {
+	return time.Duration(min(n, uint64(maxDuration/time.Second))) * time.Second
+}
 
 // setTimeouts notes the timeouts in an options record. The exporter's are the longest that any of its templates has brought.
 func (e *exporter) setTimeouts(t *template, active, inactive time.Duration) {
