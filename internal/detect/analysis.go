@@ -1,12 +1,15 @@
 package detect
 
 import (
+	"cmp"
 	"fmt"
+	"math"
 	"net/netip"
 	"slices"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/internal/detect/signature"
+	policyattack "github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/space"
 )
 
@@ -19,6 +22,9 @@ const (
 	// moveTime is how long after its last victim an attack must reach another for that to count as a move.
 	moveTime = 4
 )
+
+// fullLine is the most that legitimate senders keep up, in multiples of the capacity. Nothing is learned above it.
+const fullLine = 1.1
 
 // followShare is the part of an attack's rate from which the same traffic to another victim belongs to it.
 const followShare = 0.25
@@ -52,6 +58,10 @@ func (d *Detector) analyze(s *site) {
 	}
 	e.analyzed = e.age
 	e.load = a.load()
+	// Not learning needs less proof than a rule: two standard errors above the capacity.
+	if s.Capacity > 0 && e.load.passing.Bits-2*math.Sqrt(e.load.variance.Bits) > s.Capacity*fullLine {
+		s.overloadedLeft = overloadMemory
+	}
 }
 
 // examine derives the rules for victims whose excess no rule matches yet. They join an attack if that has reached them.
@@ -88,10 +98,10 @@ func (a *analysis) examine(g group) {
 	a.apply(attack, g, r)
 }
 
-// reached returns the attack whose signatures match a comparable rate toward a group outside its targets.
+// reached returns the attack whose rules match a comparable rate toward a group outside its targets.
 func (a *analysis) reached(g group) *incident {
 	for _, attack := range a.site.attacks {
-		p := attack.parts[signaturePart]
+		p := cmp.Or(attack.parts[signaturePart], attack.parts[limitPart])
 		if p == nil || attack.link || g.link || attack.family() != space.FamilyOf(g.targets[0]) {
 			continue
 		}
@@ -113,7 +123,7 @@ func (a *analysis) reached(g group) *incident {
 	return nil
 }
 
-// extend adds a group to an attack's targets, unless its signatures would then harm a service. An attack that keeps moving gets rules
+// extend adds a group to an attack's targets, unless its rules would then harm a service. An attack that keeps moving gets rules
 // for the blocks around its victims: with flow records, each rule for a single host would arrive after the flood has left.
 func (a *analysis) extend(attack *incident, g group) bool {
 	if attack.sinceTargeted >= moveTime {
@@ -122,13 +132,15 @@ func (a *analysis) extend(attack *incident, g group) bool {
 	joined := space.Fewest(slices.Concat(attack.targets, g.targets))
 	candidates := [][]netip.Prefix{joined}
 	// Discarding unwanted traffic costs nothing, so one move is enough for it.
-	unwanted := attack.parts[signaturePart].Result.Confidence == signature.ConfidenceUnwanted
+	unwanted := !attack.stopsLearning()
 	if attack.moves >= 2 || (attack.moves == 1 && unwanted) || len(joined) > maxHosts {
 		candidates = slices.Insert(candidates, 0, a.widen(joined))
 	}
 	for _, targets := range candidates {
 		r := a.derive(targets, false, attack)
-		if r.Verdict == signature.Separable && r.Coverage >= concentrated {
+		separable := r.Verdict == signature.Separable && r.Coverage >= concentrated
+		harmless := r.Verdict == signature.Inseparable && len(r.Proposals) == 1 && r.Proposals[0].ServiceShare <= policyattack.CleanShare
+		if separable || (harmless && attack.parts[signaturePart] == nil) {
 			a.apply(attack, group{targets: targets}, r)
 			return true
 		}

@@ -10,6 +10,8 @@ import (
 const (
 	// The short window reacts quickly. The long one finds weak vectors, and works with sparse sampling.
 	shortWindow, longWindow = 3, 30
+	// longestWindow is for a small line that is sampled thinly, where minutes pass until the samples prove an overload.
+	longestWindow = 300
 	// eagerTime is how long a site is analyzed at every tick after its excess has begun or grown. After that it is analyzed
 	// at every calmInterval while its line is full, and otherwise at every surveyInterval.
 	eagerTime, calmInterval = 8, 4
@@ -76,12 +78,14 @@ func (e *episode) record(inbound, outbound []sample, limit int, seconds float64)
 	e.age += seconds
 	e.batches = append(e.batches, batch{slices.Clone(e.thin(inbound, limit)), slices.Clone(e.thin(outbound, limit/4)), seconds})
 	age := 0.0
+	samples := 0
 	for i := len(e.batches) - 1; i >= 0; i-- {
-		if age >= usualTimeout {
+		if age >= longestWindow || (age >= usualTimeout && samples >= windowSamples) {
 			e.batches = slices.Delete(e.batches, 0, i+1)
 			break
 		}
 		age += e.batches[i].seconds
+		samples += len(e.batches[i].inbound)
 	}
 	if !e.waiting {
 		return
@@ -106,26 +110,28 @@ func (e *episode) due() bool {
 	return e.triggered > e.analyzed && e.age-e.analyzed >= interval
 }
 
-// windowLength returns the shortest time that has enough samples, and now and then the long window.
+// windowLength returns the shortest time that has enough samples, and now and then a long one.
 func (e *episode) windowLength() float64 {
-	if e.triggered == e.age && e.age-e.surveyed >= surveyInterval {
+	switch {
+	case e.triggered < e.age: // rules match all excess, and only its rate is wanted
+		return min(max(e.timeFor(enoughSamples/4), shortWindow), longWindow)
+	case e.age-e.surveyed >= surveyInterval:
 		e.surveyed = e.age
-		return longWindow
+		return max(e.timeFor(windowSamples), longWindow)
 	}
-	needed := enoughSamples
-	if e.triggered < e.age { // rules match all excess, and only its rate is wanted
-		needed /= 4
-	}
-	var seconds float64
-	var samples int
+	return min(max(e.timeFor(enoughSamples), shortWindow), longWindow)
+}
+
+// timeFor returns in how many seconds the last n samples have arrived, or all if there are fewer.
+func (e *episode) timeFor(n int) (seconds float64) {
 	for _, b := range slices.Backward(e.batches) {
 		seconds += b.seconds
-		samples += len(b.inbound)
-		if samples >= needed {
+		n -= len(b.inbound)
+		if n <= 0 {
 			break
 		}
 	}
-	return min(max(seconds, shortWindow), longWindow)
+	return seconds
 }
 
 // current returns the inbound traffic of the last seconds.
@@ -162,8 +168,8 @@ type peakLoad struct{ bits, bound float64 }
 func (e *episode) peakOver(seconds float64) (peak peakLoad) {
 	type load struct{ bits, variance float64 }
 	// steps[i] is by how much the load is higher i seconds ago than a second later.
-	var steps [4 * usualTimeout]load
 	width := max(int(seconds+0.5), 1)
+	steps := make([]load, width+3*usualTimeout)
 	late := false
 	age := 0.0
 	for _, b := range slices.Backward(e.batches) {
@@ -174,7 +180,11 @@ func (e *episode) peakOver(seconds float64) (peak peakLoad) {
 			bits := s.volume().Bits / float64(duration)
 			// The seconds of one flow err together.
 			variance := bits * bits / float64(s.Count) * float64(min(duration, width))
-			end := min(int(age+0.5)+int(s.waited), len(steps)-1)
+			end := int(age+0.5) + int(s.waited)
+			if duration > 1 { // it may have ended at the beginning of its tick
+				end++
+			}
+			end = min(end, len(steps)-1)
 			start := min(end+duration, len(steps)-1)
 			steps[end] = load{steps[end].bits + bits, steps[end].variance + variance}
 			steps[start] = load{steps[start].bits - bits, steps[start].variance - variance}

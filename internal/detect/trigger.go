@@ -83,6 +83,7 @@ func (d *Detector) triggerSite(s *site) {
 	// A rate limit fills the line on purpose, and its attack is analyzed anyway.
 	full := load.Reaches(s.limit()) && s.recent.Reaches(s.limit().Times(earlyShare))
 	if full && !triggered {
+		d.exciteAll(s)
 		excess = s.recent
 	}
 	if triggered || full {

@@ -101,6 +101,9 @@ func (r *planner) relieve(floods []search) []Proposal {
 	choices := make([][]option, len(floods))
 	chosen := make([]option, len(floods))
 	for i, s := range floods {
+		if r.Learning {
+			s = s.dominant()
+		}
 		choices[i] = slices.Concat(r.options(s), r.sourceOptions(s))
 		chosen[i] = choices[i][0]
 	}
@@ -151,6 +154,21 @@ func (r *planner) relieve(floods []search) []Proposal {
 		return nil
 	}
 	return r.proposals(&best, &nothing)
+}
+
+// dominant returns the search without the ranges of lengths that hold few of its bits. Without a baseline all traffic is excess, and
+// the services are in what does not dominate it.
+func (s search) dominant() search {
+	all := sum(s.attack).rate.Bits
+	b := s.box
+	b.ranges[length] = slices.DeleteFunc(slices.Clone(b.ranges[length]), func(r span) bool {
+		inside := filter(s.attack, func(p *point) bool { return r.lo <= int32(p.Length) && int32(p.Length) <= r.hi })
+		return sum(inside).rate.Bits < floodShare*all
+	})
+	if len(b.ranges[length]) == 0 {
+		return s
+	}
+	return s.inside(b)
 }
 
 // running returns the proposals in force as a plan.
@@ -213,6 +231,10 @@ func (r *planner) sourceOptions(s search) []option {
 			out = append(out, option{discards: named.matches(), limits: whole})
 		}
 	}
+	// The clients of a service are the same whatever they send: its few SYNs show less of them than its other packets.
+	service := box{class: s.class, ranges: s.ranges}
+	service.ranges[length] = nil
+	s.usual = filter(r.baseline.points, func(p *point) bool { return p.class() == s.class && service.contains(p) })
 	for _, size := range []prefixLengths{{8, 16}, {12, 24}, {16, 32}} {
 		b.sources = s.strangers(size, MaxProposalMatches)
 		if len(b.sources) > 0 {
@@ -276,6 +298,9 @@ func (r *planner) evaluate(p plan) plan {
 			guessed = append(guessed, s.With)
 		}
 		shares = append(shares, mean(guessed, p.outcome.With))
+		if len(p.outcome.Services) == 0 && r.line.Neighbours.Packets == 0 {
+			p.outcome.With = shares[0]
+		}
 	}
 	p.score = (p.outcome.With + mean(shares, p.outcome.With)) / 2
 

@@ -106,6 +106,9 @@ func (d *derivation) conclusion(r *Result, points []*point) string {
 		if len(r.Proposals) == 0 {
 			return " No rule separates it from legitimate traffic, and none delivers more than doing nothing."
 		}
+		if d.Learning {
+			return " It overloads the line, and there is no baseline yet: what dominates it is limited to the free capacity."
+		}
 		p := r.Proposals[0]
 		return fmt.Sprintf(" It overloads the line, and no rule is sure to spare all legitimate traffic: an estimated %s of that arrives "+
 			"with the proposed rules, %s without.", format.Percent(p.With), format.Percent(p.Without))
