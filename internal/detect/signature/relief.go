@@ -234,9 +234,10 @@ func (r *planner) sourceOptions(s search) []option {
 	// The clients of a service are the same whatever they send: its few SYNs show less of them than its other packets.
 	service := box{class: s.class, ranges: s.ranges}
 	service.ranges[length] = nil
-	s.usual = filter(r.baseline.points, func(p *point) bool { return p.class() == s.class && service.contains(p) })
+	clients := filter(r.baseline.points, func(p *point) bool { return p.class() == s.class && service.contains(p) })
 	for _, size := range []prefixLengths{{8, 16}, {12, 24}, {16, 32}} {
-		b.sources = s.strangers(size, MaxProposalMatches)
+		known := slices.Concat(knownNetworks(s.usual, size), knownNetworks(clients, size))
+		b.sources = s.strangers(known, size, MaxProposalMatches)
 		if len(b.sources) > 0 {
 			named := r.prune(b, r.signature)
 			out = append(out, option{limits: named.matches()})

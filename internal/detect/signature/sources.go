@@ -15,8 +15,8 @@ const (
 	// heavyShare is the least part of a flood that is worth a rule for its source.
 	heavyShare = 0.003
 	// knownSamples and knownShare are the evidence and the share of the legitimate traffic from which a network counts as known.
-	// Both keep out networks that clients from everywhere hit by chance.
-	knownSamples = 4
+	// The share keeps out networks that clients from everywhere hit by chance.
+	knownSamples = 2
 	knownShare   = 0.02
 )
 
@@ -129,28 +129,33 @@ func shrink(n netip.Prefix, points []*point) netip.Prefix {
 	return n
 }
 
-// strangers returns the address space outside the networks of one size that most legitimate clients are in, as far as the excess
-// comes from there. It returns nothing if the clients are everywhere.
-func (s *search) strangers(size prefixLengths, limit int) []netip.Prefix {
+// knownNetworks returns the networks of one size that most of some legitimate traffic comes from, and nothing if it comes from everywhere.
+func knownNetworks(usual []*point, size prefixLengths) (known []netip.Prefix) {
 	evidence := map[netip.Prefix]float64{}
-	var all, covered float64
-	for _, p := range s.usual {
+	var all, recurring float64
+	for _, p := range usual {
 		if !p.assumed {
 			evidence[p.network(size.ipv4, size.ipv6)] += p.evidence
 			all += p.evidence
 		}
 	}
-	var known []netip.Prefix
 	for network, seen := range evidence {
-		if seen >= knownSamples && seen >= knownShare*all {
+		if seen > knownSamples-0.5 && seen >= knownShare*all {
 			known = append(known, network)
-			covered += seen
+			recurring += seen - 1 // the first sample of a network predicts nothing
 		}
 	}
-	if covered <= all/3 {
+	if recurring <= causeShare*all {
 		return nil
 	}
+	return known
+}
 
+// strangers returns the address space outside the known networks of one size, as far as the excess comes from there.
+func (s *search) strangers(known []netip.Prefix, size prefixLengths, limit int) []netip.Prefix {
+	if len(known) == 0 {
+		return nil
+	}
 	var out []netip.Prefix
 	var visit func(p netip.Prefix, points []*point)
 	visit = func(p netip.Prefix, points []*point) {
