@@ -23,6 +23,7 @@ import (
 	"github.com/tidegate/tidegate/api/desk/signin"
 	"github.com/tidegate/tidegate/controller"
 	"github.com/tidegate/tidegate/internal/flow"
+	"github.com/tidegate/tidegate/internal/monitor/detection"
 	reported "github.com/tidegate/tidegate/internal/monitor/traffic"
 	"github.com/tidegate/tidegate/internal/notify/mail"
 	"github.com/tidegate/tidegate/policy"
@@ -50,6 +51,8 @@ type site struct {
 	desk    *Desk
 	api     *API // of an admin
 	attacks *reported.Book
+
+	collectors *detection.Registry
 }
 
 // hostile is a name that must stay text.
@@ -70,8 +73,9 @@ func newSiteWithFlows(t testing.TB, flows flow.Store) *site {
 		t.Fatal(err)
 	}
 	attacks := reported.New(reported.Config{})
+	collectors := detection.New(time.Now)
 	limits := api.Limits{Customers: 1000} // a quick machine asks for more than 20 pages a second
-	server, err := api.New(api.Config{Cluster: "lab", Limits: limits}, api.Deps{Controller: cluster.Node("n1"), Logger: log, Traffic: attacks, Letters: texts, Flows: flows})
+	server, err := api.New(api.Config{Cluster: "lab", Limits: limits}, api.Deps{Controller: cluster.Node("n1"), Logger: log, Traffic: attacks, Collectors: collectors, Letters: texts, Flows: flows})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -79,7 +83,7 @@ func newSiteWithFlows(t testing.TB, flows flow.Store) *site {
 	server.Register(g)
 	go func() { _ = g.Serve(server.Inside()) }() // it ends with the server
 	t.Cleanup(g.Stop)
-	s := &site{t: t, cluster: cluster, attacks: attacks}
+	s := &site{t: t, cluster: cluster, attacks: attacks, collectors: collectors}
 	s.desk, err = New(Config{Cluster: "lab", Node: "n1"}, Deps{Inside: server.Inside(), SignIn: signedIn{http.NotFoundHandler()}, Logger: log, Changes: func() uint64 { return 0 }, Links: func() bool { return true }})
 	if err != nil {
 		t.Fatal(err)

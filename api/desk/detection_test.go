@@ -1,15 +1,12 @@
 package desk
 
 import (
-	"math"
 	"net/http"
 	"net/http/httptest"
 	"strings"
 	"testing"
 	"time"
 
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/tidegate/tidegate/api/auth"
@@ -17,9 +14,12 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-func (s *site) user(role auth.Role, name string) signin.User {
+func (s *site) user(who string) signin.User {
 	s.t.Helper()
-	id := auth.Identity{Role: role, Name: name}
+	id, err := auth.ParseIdentity(who)
+	if err != nil {
+		s.t.Fatal(err)
+	}
 	proof, err := auth.VouchFor(id)
 	if err != nil {
 		s.t.Fatal(err)
@@ -29,21 +29,10 @@ func (s *site) user(role auth.Role, name string) signin.User {
 
 func TestHungCollectorIsOnEveryPage(t *testing.T) {
 	s := newSite(t)
-	detector, err := s.desk.conns.of(s.user(auth.Detector, "flows"))
-	if err != nil {
-		t.Fatal(err)
+	hung := &pb.Collector{
+		Name: hostile, Started: timestamppb.New(time.Now().Add(-time.Hour)), Exporters: []*pb.Exporter{{Address: "192.0.2.11", Advice: []string{hostile}}},
 	}
-	report := func(c *pb.Collector) error {
-		c.Started = timestamppb.New(time.Now().Add(-time.Hour))
-		_, err := detector.Detection.ReportCollector(t.Context(), &pb.ReportCollectorRequest{Collector: c, SentAt: timestamppb.Now()})
-		return err
-	}
-	for _, bad := range []*pb.Collector{{}, {Name: "a\x1b[2J"}, {Name: "a", Load: math.NaN()}, {Name: "a", Exporters: []*pb.Exporter{{Address: "x"}}}} {
-		if err := report(bad); status.Code(err) != codes.InvalidArgument {
-			t.Errorf("%v: %v", bad, err)
-		}
-	}
-	if err := report(&pb.Collector{Name: hostile, Exporters: []*pb.Exporter{{Address: "192.0.2.11", Advice: []string{hostile}}}}); err != nil {
+	if err := s.collectors.Report("flows", hung, time.Now()); err != nil {
 		t.Fatal(err)
 	}
 	for _, path := range []string{"/", "/routers", "/attacks", "/detection"} {
@@ -65,10 +54,10 @@ func TestHungCollectorIsOnEveryPage(t *testing.T) {
 
 func TestLivePageOutlastsItsFirstViewer(t *testing.T) {
 	s := newSite(t)
-	refused := s.user(auth.Detector, "first") // it may not list attacks, as if its certificate were revoked
-	colleague := s.user(auth.Viewer, "vera")
-	r := httptest.NewRequestWithContext(t.Context(), http.MethodGet, "/", nil)
-	f, err := s.desk.renderShared(t.Context(), &show{viewers: []*signin.User{&refused, &colleague}}, s.desk.pages["GET /{$}"], r)
+	refused := s.user("customer/uni-a/carl") // the API refuses him this page, as if his certificate were revoked
+	colleague := s.user("viewer/vera")
+	r := httptest.NewRequestWithContext(t.Context(), http.MethodGet, "/policies", nil)
+	f, err := s.desk.renderShared(t.Context(), &show{viewers: []*signin.User{&refused, &colleague}}, s.desk.pages["GET /policies"], r)
 	if err != nil || f.User.Name != "vera" {
 		t.Errorf("%+v, %v", f, err)
 	}

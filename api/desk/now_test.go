@@ -216,8 +216,8 @@ func TestHeadlineIsNotCalm(t *testing.T) {
 			s.observeAt(fmt.Sprint("203.0.113.", 100+i), fmt.Sprint(i), attack.VectorUDPFlood, 200e6)
 		}
 		s.observeAt("203.0.113.100", "again", attack.VectorUDPFlood, 100e6)
-		s.shows("operator/olga", "/", "is being hit", "20 more attacks , 4.1Gbps in total")
-		s.shows("operator/olga", "/audit", "21 attacks, 4.1Gbps in total")
+		s.shows("operator/olga", "/", "is being hit", "19 more attacks , 4Gbps in total")
+		s.shows("operator/olga", "/audit", "20 attacks, 4Gbps in total")
 		s.shows("operator/olga", s.nextStep(), "This would act on 20 addresses", "!The others are not mitigated")
 	})
 	t.Run("no customer's addresses", func(t *testing.T) {

@@ -39,6 +39,9 @@ With --exporter it also sets up attack detection from these routers' flows, for 
 			if err != nil {
 				return err
 			}
+			if plan.Observe && len(plan.Exporters) == 0 {
+				return &client.UsageError{Text: "--observe needs --exporter"}
+			}
 			return a.newNodes(c, p, plan)
 		})
 	f := c.Flags()
@@ -48,6 +51,7 @@ With --exporter it also sets up attack detection from these routers' flows, for 
 	f.String("address", "", "address of this machine, at which routers, detectors and other nodes reach it")
 	f.StringSlice("member", nil, "address of another node, or NAME=ADDRESS; repeat it or separate by commas")
 	f.StringSliceVar(&exporters, "exporter", nil, "addresses or prefixes of routers that send sFlow, NetFlow or IPFIX")
+	f.BoolVar(&plan.Observe, "observe", false, "with --exporter: list attacks, and announce nothing")
 	f.StringVar(&plan.Cluster, "cluster", node.DefaultCluster, "name of the cluster")
 	f.Uint16Var(&plan.Port, "port", newnode.DefaultPort, "port of the API; metrics have the next one, and raft the hundredth after it")
 	return c
@@ -204,6 +208,10 @@ func startDetection(p *output.Printer, plan *newnode.Plan) {
 		where, command = "On each node", "systemctl enable --now tidegate-flows"
 	}
 	p.Sentence("\n%s, start attack detection:\n\n  %s\n\nHave the routers export to each node: sFlow to UDP port 6343, IPFIX to 4739, NetFlow to 2055.", where, command)
+	p.Sentence("Check that their flows arrive: tidegate detector status")
+	if plan.Observe {
+		p.Sentence("Observe mode announces nothing. To end it, remove --observe from %s and restart the collector.", newnode.FlowsFile)
+	}
 }
 
 // added is made for nodes that join. Admin is the --tls-dir of who makes them members.

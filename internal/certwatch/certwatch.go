@@ -56,7 +56,8 @@ type Use struct {
 type Warning struct {
 	Identity policy.Principal // empty: unknown, or several
 	Refused  bool             // false: it expires
-	Urgent   bool             // a detector or a node is locked out
+	Revoked  bool
+	Urgent   bool // a detector or a node is locked out
 	Text     string
 }
 
@@ -181,7 +182,7 @@ func (w *Watcher) Refused(c auth.Certificate, from string, why error) {
 		return
 	}
 	r.last, r.revoked = now, errors.Is(why, auth.ErrRevoked) || w.Revoked(c)
-	r.Warning = Warning{Identity: c.Identity, Refused: true, Urgent: !r.revoked && (hasRole(c, auth.Detector) || hasRole(c, auth.Member))}
+	r.Warning = Warning{Identity: c.Identity, Refused: true, Revoked: r.revoked, Urgent: !r.revoked && (hasRole(c, auth.Detector) || hasRole(c, auth.Member))}
 	if host, _, err := net.SplitHostPort(from); err == nil {
 		from = host
 	}

@@ -14,7 +14,11 @@ func (n *Notifier) certificateAlerts() []Alert {
 		if w.Urgent {
 			severity = page
 		}
-		a := newAlert(name, severity, "certificates", n.cfg.Node+": "+w.Text+".", "See tidegate pki status. Renew with: tidegate pki renew DIR")
+		advice := "Renew with: tidegate pki renew DIR"
+		if w.Revoked {
+			advice = "Find out who still uses it."
+		}
+		a := newAlert(name, severity, "certificates", n.cfg.Node+": "+w.Text+".", "See tidegate pki status. "+advice)
 		if w.Identity != "" {
 			a = a.with("identity", string(w.Identity))
 		}

@@ -6,6 +6,7 @@ import (
 	"net/netip"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"github.com/tidegate/tidegate/api/auth"
@@ -43,6 +44,9 @@ func (p *Plan) FlowsOptions(n Node) string {
 	paths := "--tls-dir " + detectorDir + " --data data/flows"
 	if p.Dir == SystemDir {
 		paths = "--tls-dir " + filepath.Join(SystemDir, detectorDir)
+	}
+	if p.Observe && !slices.Contains(p.FlowsExtra, "--observe") {
+		paths += " --observe"
 	}
 	paths = strings.Join(append([]string{paths}, p.FlowsExtra...), " ")
 	return fmt.Sprintf("--detect --listen %s --from %s --answer %s --server %s %s",

@@ -2,9 +2,11 @@ package newnode
 
 import (
 	"fmt"
+	"io"
 	"net/netip"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 )
 
@@ -38,5 +40,17 @@ func TestInheritDetection(t *testing.T) {
 				t.Errorf("got %s, want %s", got, tc.want)
 			}
 		})
+	}
+}
+
+func TestObserveOnlyWhenAsked(t *testing.T) {
+	p := &Plan{Exporters: []netip.Prefix{netip.MustParsePrefix("192.0.2.11/32")}}
+	questions := p.Questions(nil)
+	observes := func() bool { return strings.HasSuffix(p.FlowsOptions(p.Self), " --observe") }
+	if observes() {
+		t.Error("observe mode without the question")
+	}
+	if err := Ask(t.Context(), strings.NewReader("perhaps\n\n"), io.Discard, questions[len(questions)-1:]); err != nil || !observes() {
+		t.Errorf("the default answer gives %q, %v", p.FlowsOptions(p.Self), err)
 	}
 }

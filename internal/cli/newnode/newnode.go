@@ -57,6 +57,7 @@ type Plan struct {
 
 	Exporters  []netip.Prefix // routers that send flows; if there are any, each node gets a collector that detects attacks
 	FlowsExtra []string       // further options of the collectors
+	Observe    bool           // the collectors start in observe mode
 }
 
 // File is the path of the file of the node on this machine.

@@ -96,7 +96,30 @@ func (p *Plan) Questions(cfg *node.Config) []Question {
 		}
 		members.Need = Must
 	}
-	return []Question{name, asn, address, members}
+	all := []Question{name, asn, address, members}
+	if cfg == nil && len(p.Exporters) > 0 {
+		all = append(all, p.observeQuestion())
+	}
+	return all
+}
+
+// observeQuestion recommends observe mode. Whoever is not asked gets it only with the flag.
+func (p *Plan) observeQuestion() Question {
+	return Question{
+		Flag: "observe", Need: Offer, Ask: "Start in observe mode", Default: "yes",
+		Why: "In observe mode attacks are listed with their rules, and nothing is announced. It is recommended for the first days.",
+		Set: func(answer string) error {
+			switch strings.ToLower(answer) {
+			case "yes", "y", "true":
+				p.Observe = true
+			case "no", "n", "false":
+				p.Observe = false
+			default:
+				return fmt.Errorf("%q is no answer; write yes or no", answer)
+			}
+			return nil
+		},
+	}
 }
 
 // asTrans stands for a number above 65535 (RFC 6793).

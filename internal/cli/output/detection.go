@@ -118,8 +118,14 @@ func (p *Printer) exporters(all []*pb.Collector) {
 			}
 			timeouts := format.Timeouts(e.GetActiveTimeout().AsDuration(), e.GetInactiveTimeout().AsDuration(), e.GetLongestFlow().AsDuration())
 			row := []cell{{e.GetAddress(), bold}, {text: c.GetName()}, {e.GetState(), detectionTone(e.GetState())}}
-			details := plainCells(orDash(e.GetProtocol()), p.ago(e.GetLastFlow()), fmt.Sprintf("%.1f", e.GetFlowsPerSecond()), sampling, timeouts,
-				overhead, orDash(strings.Join(e.GetMissingFields(), ", ")), format.Percent(e.GetLostShare()))
+			flows := fmt.Sprintf("%.1f", e.GetFlowsPerSecond())
+			lost := format.Percent(e.GetLostShare())
+			if e.GetState() == detection.Unknown {
+				flows = "-"
+				lost = "-"
+			}
+			details := plainCells(orDash(e.GetProtocol()), p.ago(e.GetLastFlow()), flows, sampling, timeouts,
+				overhead, orDash(strings.Join(e.GetMissingFields(), ", ")), lost)
 			t.add(append(slices.Concat(row, details), share(e.CustomerShare, false))...)
 			for _, sentence := range e.GetAdvice() {
 				advice = append(advice, e.GetAddress()+": "+sentence)

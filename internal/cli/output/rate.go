@@ -65,12 +65,13 @@ func rateLine(m *pb.Mitigation) string {
 	return text
 }
 
-// rounded cuts a rate such as "119.99999Mbps", a sum of 32-bit floats, to four digits.
+// rounded cuts a rate such as "119.99999Mbps", a sum of 32-bit floats, to three digits.
 func rounded(rate string) string {
 	unit := strings.TrimLeft(rate, "0123456789.")
 	v, err := strconv.ParseFloat(strings.TrimSuffix(rate, unit), 64)
 	if err != nil {
 		return rate
 	}
-	return fmt.Sprintf("%.4g%s", v, unit)
+	v, _ = strconv.ParseFloat(fmt.Sprintf("%.3g", v), 64) // what was just printed
+	return strconv.FormatFloat(v, 'f', -1, 64) + unit
 }

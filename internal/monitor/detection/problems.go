@@ -69,6 +69,7 @@ func (r *Registry) judge(now time.Time, s *policy.State) *judgement {
 			}
 			if e.GetState() == silent || e.GetState() == Unknown {
 				e.FlowsPerSecond = 0
+				e.CustomerShare = nil
 			}
 			one.exporters[e.GetAddress()] = e
 		}

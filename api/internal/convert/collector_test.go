@@ -1,0 +1,32 @@
+package convert_test
+
+import (
+	"math"
+	"testing"
+
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/tidegate/tidegate/api/internal/convert"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
+)
+
+func TestCheckCollector(t *testing.T) {
+	exporter := &pb.Exporter{Address: "192.0.2.11"}
+	for name, c := range map[string]*pb.Collector{
+		"good":               {Name: "a", Exporters: []*pb.Exporter{exporter}},
+		"no name":            {},
+		"control characters": {Name: "a\x1b[2J"},
+		"not a number":       {Name: "a", Load: math.NaN()},
+		"no address":         {Name: "a", Exporters: []*pb.Exporter{{Address: "x"}}},
+		"too many exporters": {Name: "a", Exporters: []*pb.Exporter{exporter, exporter}},
+	} {
+		c.Started = timestamppb.Now()
+		err := convert.CheckCollector(&pb.ReportCollectorRequest{Collector: c, SentAt: timestamppb.Now()}, 1)
+		if (err == nil) != (name == "good") {
+			t.Errorf("%s: %v", name, err)
+		}
+	}
+	if convert.CheckCollector(&pb.ReportCollectorRequest{}, 1) == nil {
+		t.Error("an empty report is accepted")
+	}
+}
