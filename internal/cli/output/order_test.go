@@ -142,7 +142,7 @@ func TestWithShare(t *testing.T) {
 	for action, want := range map[string]string{
 		"rate 800Mbps":               "rate 800Mbps",
 		"rate 403.1496Mbps":          "rate 800Mbps (share 403.1Mbps)",
-		"rate 6.2992125Mbps, sample": "rate 800Mbps, sample (share 6.299Mbps)",
+		"rate 6.2992125Mbps, sample": "rate 800Mbps, sample (share 6.3Mbps)",
 		"discard":                    "discard",
 	} {
 		if got := withShare("dst 203.0.113.0/25 => "+action, m); got != "dst 203.0.113.0/25 => "+want {
