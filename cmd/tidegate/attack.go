@@ -26,7 +26,14 @@ estimate from flow samples, which does not prove that routers enforce the rules;
 			if err != nil {
 				return err
 			}
-			return p.Attacks(r)
+			if err := p.Attacks(r); err != nil || p.Format != output.Table {
+				return err
+			}
+			// Customers may not ask, and older nodes do not answer: they see the list alone.
+			if status, err := c.Detection.GetDetection(ctx, &pb.GetDetectionRequest{Limit: 1}); err == nil {
+				p.Blind(status.GetSummary())
+			}
+			return nil
 		})
 	c.Flags().StringVar(&req.Customer, "customer", "", "only those on this customer")
 	c.Flags().StringVar(&req.Mitigation, "mitigation", "", "only those that this mitigation is for")

@@ -58,6 +58,13 @@ func (p *Printer) detectionProblems(s *pb.DetectionSummary) {
 	}
 }
 
+// Blind warns below a list of attacks that it may lack some.
+func (p *Printer) Blind(s *pb.DetectionSummary) {
+	if s.GetState() == detection.Lost {
+		p.warn(red, "Attacks may be missing: %s. See tidegate detector status.", s.GetProblems()[0].GetText())
+	}
+}
+
 func detectionTone(state string) tone {
 	switch state {
 	case detection.OK, "working", "watched":

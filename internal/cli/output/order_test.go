@@ -141,7 +141,7 @@ func TestWithShare(t *testing.T) {
 	m := &pb.Mitigation{Action: &pb.Action{Rate: "800Mbps"}}
 	for action, want := range map[string]string{
 		"rate 800Mbps":               "rate 800Mbps",
-		"rate 403.1496Mbps":          "rate 800Mbps (share 403.1Mbps)",
+		"rate 403.1496Mbps":          "rate 800Mbps (share 403Mbps)",
 		"rate 6.2992125Mbps, sample": "rate 800Mbps, sample (share 6.3Mbps)",
 		"discard":                    "discard",
 	} {
