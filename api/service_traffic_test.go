@@ -226,6 +226,6 @@ func TestTrafficCurve(t *testing.T) {
 	step("n1", "n2", "gre_flood")
 	until("n2", "1.0/-", "2.0/1.1")
 	l.fake.Lead("n2")
-	step("n2", "n1", "gre_flood")
+	step("n2", "n1", "esp_flood")
 	until("n1", "1.0/-", "2.0/1.1", "3.0/2.1")
 }

@@ -20,6 +20,10 @@ attacks:
   hit: true
   estimated: true
   passed_share: 0.6
+  mitigations: []
+  detectors: []
+  start_commands: []
+  signatures: []
 - customer: uni-a
   vector: memcached_amplification
   targets:
@@ -43,6 +47,10 @@ attacks:
   hit: true
   estimated: true
   passed_share: 0.01
+  mitigations: []
+  detectors: []
+  start_commands: []
+  signatures: []
 - customer: polytechnic-institute
   vector: memcached_amplification
   targets:
@@ -62,6 +70,10 @@ attacks:
     harmed_by: M12
   estimated: true
   passed_share: 0
+  mitigations: []
+  detectors: []
+  start_commands: []
+  signatures: []
 - customer: uni-b
   vector: memcached_amplification
   targets:
@@ -74,6 +86,10 @@ attacks:
   effect:
     unknown: an exporter is silent
     as_of: '2026-11-23T03:04:05Z'
+  mitigations: []
+  detectors: []
+  start_commands: []
+  signatures: []
 total: 4
 total_open: 1
 as_of: '2026-11-23T03:04:05Z'

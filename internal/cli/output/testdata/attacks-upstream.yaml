@@ -8,6 +8,10 @@ attacks:
   mitigation: M7
   why_code: part
   why: M7 asks ix to discard it, and ix discards a part only
+  mitigations: []
+  detectors: []
+  start_commands: []
+  signatures: []
 total: 1
 as_of: '2026-11-23T03:04:05Z'
 read:

@@ -11,6 +11,10 @@ attacks:
   state: open
   why_code: no_policy
   why: no policy takes vector gre_flood
+  mitigations: []
+  detectors: []
+  start_commands: []
+  signatures: []
 - customer: uni-a
   vector: udp_flood
   targets:
@@ -23,12 +27,20 @@ attacks:
   mitigation: M7
   why_code: gets_through
   why: M7 lets 10 % through
+  mitigations: []
+  detectors: []
+  start_commands: []
+  signatures: []
 - customer: uni-b
   link: 100.64.0.0/30
   targets:
   - 100.64.0.2/32
   state: open
   why: 100.64.0.2/32 lies in a link
+  mitigations: []
+  detectors: []
+  start_commands: []
+  signatures: []
 - customer: uni-b
   vector: dns_amplification
   targets:
@@ -36,6 +48,10 @@ attacks:
   bits_per_second: 2.0e+06
   state: awaiting
   mitigation: M9
+  mitigations: []
+  detectors: []
+  start_commands: []
+  signatures: []
 - customer: uni-b
   vector: dns_amplification
   targets:
@@ -44,6 +60,10 @@ attacks:
   through_bits_per_second: 2000
   state: held
   mitigation: M8
+  mitigations: []
+  detectors: []
+  start_commands: []
+  signatures: []
 total: 6
 total_open: 3
 as_of: '2026-11-23T03:04:05Z'

@@ -30,12 +30,14 @@ documents:
   asn: 65010
   group: edge
   families: []
+  extra_matches: []
 - kind: Router
   name: edge1-upstream
   address: 192.0.2.31
   asn: 65010
   families: []
   carries: upstream
+  extra_matches: []
 - kind: Upstream
   name: transit-a
   asn: 64510

@@ -3,6 +3,7 @@ verdict:
   code: removals_need_number
   text: this removes 1 of 5 links
   violations: []
+  contradicted_signatures: []
 plan:
   added:
   - kind: Customer

@@ -4,6 +4,7 @@ verdict:
   text: 'M17: 2 rules for customer uni-a'
   mitigation: M17
   violations: []
+  contradicted_signatures: []
 mitigation:
   customer: uni-a
   origin: operator
@@ -101,3 +102,4 @@ impact:
     bits_per_second: 1.0e+06
   notes: []
   customer_name: University A
+  services: []

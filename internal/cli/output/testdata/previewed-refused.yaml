@@ -3,6 +3,7 @@ verdict:
   code: target_protected
   text: 203.0.113.5 is a link address of customer uni-a
   violations: []
+  contradicted_signatures: []
 read:
   index: 21
   age: 0s

@@ -4,6 +4,7 @@ verdict:
   text: 'M17: 2 rules for customer uni-a'
   mitigation: M17
   violations: []
+  contradicted_signatures: []
 mitigation:
   customer: uni-a
   origin: operator
