@@ -114,7 +114,7 @@ func ofCluster(s *policy.State, book *traffic.Book, now time.Time) []Alert {
 	for _, c := range slices.Sorted(maps.Keys(observed)) {
 		out = append(out, largeObserved(s, observed[c]))
 	}
-	out = slices.Concat(out, leakingUnreported(s, book, leaks, now), harmful(s, book.Effects()))
+	out = slices.Concat(out, leakingUnreported(s, book, leaks, now), harmful(s, book.Effects()), doubtful(s, book.Effects()))
 	for o := range s.OpenOrders() {
 		if id := fmt.Sprintf("A%d", o.ID); o.Until.After(now) {
 			out = append(out, newAlert("TidegateApprovalAwaited", page, "approval "+id,

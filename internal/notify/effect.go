@@ -50,6 +50,24 @@ func harmful(s *policy.State, effects traffic.Effects) []Alert {
 	return out
 }
 
+// doubtful returns an alert for each customer whose new traffic a policy's rules drop although it may be legitimate. It pages nobody: most
+// such traffic is an attack.
+func doubtful(s *policy.State, effects traffic.Effects) (out []Alert) {
+	told := map[inventory.CustomerID]bool{}
+	for _, id := range slices.Sorted(maps.Keys(effects.Mitigations)) {
+		e := effects.Mitigations[id]
+		m, ok := s.Mitigation(id)
+		if e.Doubtful <= 0 || !ok || !m.Announced() || m.Policy == "" || told[m.Customer] {
+			continue
+		}
+		told[m.Customer] = true
+		summary := fmt.Sprintf("%s: M%d %s.", nameOf(s, m.Customer), id, e.Doubt())
+		advice := fmt.Sprintf("If the customer expects this traffic, withdraw the rules: tidegate mitigation show M%d", id)
+		out = append(out, newAlert("TidegateMitigationDoubtful", info, incidentOf(m.Customer), summary, advice).with("customer", string(m.Customer)))
+	}
+	return out
+}
+
 // leakingUnreported returns the alerts of mitigations that leak an attack which no detector reports, for customers without such an alert.
 func leakingUnreported(s *policy.State, book *traffic.Book, told map[inventory.CustomerID]reported, now time.Time) (out []Alert) {
 	effects, done := book.Effects(), map[inventory.CustomerID]bool{}

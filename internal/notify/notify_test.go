@@ -137,6 +137,10 @@ func TestAlerts(t *testing.T) {
 			"page customer uni-a: University A: M1 lets 2Gbps through (estimate).",
 			"info customer uni-a: University A: M1 drops 100 % of legitimate udp/53 replies (estimate).",
 		}},
+		{"the rules drop traffic that may be legitimate", func(w *world) {
+			w.report("a", "dns_amplification", 42, start, "203.0.113.10/32")
+			w.book.Publish(traffic.Effects{Mitigations: map[policy.MitigationID]*traffic.Effect{1: {Doubtful: 2e8}}})
+		}, []string{"info customer uni-a: University A: M1 drops 200Mbps of new traffic that may be legitimate (estimate)."}},
 		{"too much got through for a moment", func(w *world) {
 			w.report("a", "dns_amplification", 42, start, "203.0.113.10/32")
 			w.count(1, 0.08, 2)
