@@ -36,6 +36,19 @@ The inventory and the policies come from --inventory, or else from the cluster. 
 // maxReplayedExporters bounds the decoder's memory, as in a collector.
 const maxReplayedExporters = 4096
 
+// assumedRouter lets an inventory of customers alone show its rules.
+const assumedRouter = `
+kind: Router
+name: assumed
+address: 192.0.2.1
+asn: 64500
+group: edge
+families: [ipv4, ipv6]
+validation: ibgp-9117
+profile: bird
+max_prefix: 3000
+`
+
 // replayFlags are those of `tidegate flows replay`.
 type replayFlags struct {
 	inventory    documentFlags
@@ -153,9 +166,17 @@ func (a *app) replayDocuments(ctx context.Context, o *replayFlags, note replay.N
 	if !slices.ContainsFunc(documents, func(d *pb.Document) bool { return d.GetCustomer() != nil }) {
 		return nil, &client.UsageError{Text: "the inventory has no customers, so there is nothing to watch"}
 	}
+	var assumed []string
 	if !slices.ContainsFunc(documents, func(d *pb.Document) bool { return d.GetPolicy() != nil }) {
 		note("the inventory has no policies, so those of `tidegate policy defaults` were used")
-		defaults, err := manifest.Parse("defaults", []byte(defaultPolicies))
+		assumed = append(assumed, defaultPolicies)
+	}
+	if !slices.ContainsFunc(documents, func(d *pb.Document) bool { return d.GetRouter() != nil }) {
+		note("the inventory has no routers, so one with the profile bird was assumed; yours may take fewer rules or matches")
+		assumed = append(assumed, assumedRouter)
+	}
+	for _, text := range assumed {
+		defaults, err := manifest.Parse("defaults.yaml", []byte(text))
 		if err != nil {
 			return nil, err
 		}
@@ -237,8 +258,12 @@ type replayProgress struct {
 }
 
 func (a *app) newReplayProgress() *replayProgress {
-	_, width := a.terminal(a.stderr)
-	return &replayProgress{app: a, terminal: width > 0}
+	p := &replayProgress{app: a}
+	if file, ok := a.stderr.(*os.File); ok {
+		_, width := output.Terminal(file, a.env)
+		p.terminal = width > 0
+	}
+	return p
 }
 
 func (p *replayProgress) show(result *replay.Result, done float64) {

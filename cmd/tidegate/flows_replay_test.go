@@ -9,7 +9,7 @@ import (
 
 func TestFlowsReplayRefusals(t *testing.T) {
 	dir := t.TempDir()
-	for name, text := range map[string]string{"inventory.yaml": massInventory + massRouter, "router.yaml": massRouter, "baselines": "kept"} {
+	for name, text := range map[string]string{"inventory.yaml": massInventory, "router.yaml": massRouter, "baselines": "kept"} {
 		if err := os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600); err != nil {
 			t.Fatal(err)
 		}

@@ -19,7 +19,7 @@ func (p *Printer) Replay(r *replay.Result) error {
 	}
 	t := &table{
 		head:  []string{"#", "START", "LASTED", "CUSTOMER", "TARGET", "VECTOR", "PEAK", "VERDICT", "RULES"},
-		empty: "No attacks were detected.", elastic: []string{"CUSTOMER", "TARGET"},
+		empty: "No attacks were detected.", optional: []string{"LASTED"}, elastic: []string{"CUSTOMER"},
 	}
 	for i, a := range r.Attacks {
 		target := strings.Join(a.Targets, ", ")
