@@ -19,6 +19,7 @@ import (
 const (
 	Level2 = "ace80b3"
 	Level3 = "ba5567d7"
+	Level4 = "de3fddbd"
 )
 
 // written are programs against the packages of those commits.
@@ -89,15 +90,14 @@ func build(ctx context.Context, commit, dir string) error {
 		return err
 	}
 	for _, name := range []string{"client", "flowspec"} {
-		at := filepath.Join(tree, "cmd", "compat"+name)
-		if err := errors.Join(os.Mkdir(at, 0o700), os.WriteFile(filepath.Join(at, "main.go"), program(name), 0o600)); err != nil {
+		at := filepath.Join(tree, "cmd", "compat", name)
+		if err := errors.Join(os.MkdirAll(at, 0o700), os.WriteFile(filepath.Join(at, "main.go"), program(name), 0o600)); err != nil {
 			return err
 		}
 	}
-	for name, pkg := range map[string]string{"tidegate": "./cmd/tidegate", "client": "./cmd/compatclient", "flowspec": "./cmd/compatflowspec"} {
-		if err := run(ctx, tree, "go", "build", "-trimpath", "-buildvcs=false", "-o", filepath.Join(out, name), pkg); err != nil {
-			return err
-		}
+	// With -trimpath the commits share their compiled dependencies with the present build. Nobody debugs them, so -w saves link time.
+	if err := run(ctx, tree, "go", "build", "-trimpath", "-buildvcs=false", "-ldflags=-w", "-o", out, "./cmd/tidegate", "./cmd/compat/..."); err != nil {
+		return err
 	}
 	if err := os.Rename(tree, filepath.Join(out, "source")); err != nil {
 		return err

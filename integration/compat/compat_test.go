@@ -28,7 +28,7 @@ const patience = 30 * time.Second
 
 // eachCommit runs a test against each commit that stays compatible.
 func eachCommit(t *testing.T, test func(t *testing.T, commit string)) {
-	for _, commit := range []string{Level2, Level3} {
+	for _, commit := range []string{Level2, Level3, Level4} {
 		t.Run(commit, func(t *testing.T) { test(t, commit) })
 	}
 }
@@ -297,6 +297,14 @@ var level3Commands = [][]string{
 	{"operator", "upstream", "list"},
 }
 
+// level4Commands are those that de3fddbd added, or answers differently.
+var level4Commands = [][]string{
+	{"operator", "document", "get", "Safeguards/default"},
+	{"operator", "mitigation", "start", "--target", "203.0.113.13", "--match", "proto udp sport 53", "--rate", "20Mbps", "--reason", "weaker than M4"},
+	{"operator", "scrubber", "list"},
+	{"admin", "cluster", "finalize", "--reason", "nothing to do"},
+}
+
 // requests are calls over HTTPS as they were documented: method, path, role or "token", body.
 var requests = [][4]string{
 	{"GET", "/v1/cluster", "operator", ""},
@@ -322,8 +330,11 @@ var requests = [][4]string{
 func drive(t *testing.T, commit, cli, server string) map[string]answer {
 	t.Helper()
 	p, list := programs(t, commit), commands
-	if commit == Level3 { // it refused to shorten without --shorten
+	if commit != Level2 { // they refuse to shorten without --shorten
 		list = slices.DeleteFunc(slices.Concat(commands, level3Commands), func(c []string) bool { return slices.Contains(c, "shorter") })
+	}
+	if commit == Level4 {
+		list = append(list, level4Commands...)
 	}
 	n := start(t, server, t.TempDir(), "in-process")
 	page, err := os.ReadFile(p.Tutorial)

@@ -118,7 +118,7 @@ func makeData(t *testing.T, commit string) {
 	for i, list := range orders {
 		n = start(t, program, dir, "supervised")
 		for _, o := range list {
-			if commit == Level3 && slices.Contains(o, "extend") {
+			if commit != Level2 && slices.Contains(o, "extend") {
 				o = append(slices.Clone(o), "--shorten")
 			}
 			n.ask(program, o[0], o[1:]...)

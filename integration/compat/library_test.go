@@ -27,7 +27,8 @@ func TestLibraries(t *testing.T) { eachCommit(t, testLibraries) }
 func testLibraries(t *testing.T, commit string) {
 	p := programs(t, commit)
 	const top = "../.."
-	list, err := exec.CommandContext(t.Context(), "go", "list", "-export", "-deps", "-f", "{{.ImportPath}} {{.Export}}", top+"/bgp/flowspec", top+"/api/client").Output()
+	list, err := exec.CommandContext(t.Context(), "go", "list", "-export", "-deps", "-f", "{{.ImportPath}} {{.Export}}",
+		top+"/bgp/flowspec", top+"/api/client", top+"/policy").Output()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -43,10 +44,13 @@ func testLibraries(t *testing.T, commit string) {
 	if commit != Level2 { // its api/auth needs the policy package of its time; testdata/client covers what clients use
 		packages = append(packages, "api/auth")
 	}
+	// The old sources are checked against the present policy packages, in which these names are aliases.
+	aliases := strings.NewReplacer("policy.Principal", "policy/ident.Principal", "policy.Token", "policy/ident.Token",
+		"policy/inventory.CustomerID", "policy/ident.CustomerID")
 	for _, name := range packages {
 		now := exported(t, fset, filepath.Join(top, name), imports)
 		for _, one := range exported(t, fset, filepath.Join(p.Source, name), imports) {
-			if !slices.Contains(now, one) {
+			if !slices.Contains(now, aliases.Replace(one)) {
 				t.Errorf("%s has no %s any more", name, one)
 			}
 		}

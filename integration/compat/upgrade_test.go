@@ -1,0 +1,91 @@
+package compat
+
+import (
+	"encoding/json"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/google/go-cmp/cmp"
+
+	"github.com/tidegate/tidegate/policy"
+)
+
+// must runs a command that has to succeed, and returns what it printed.
+func (n *node) must(program, role, command string) []byte {
+	n.t.Helper()
+	code, out := n.ask(program, role, strings.Fields(command)...)
+	if code != 0 {
+		n.t.Fatalf("%s: exit code %d: %s", command, code, out)
+	}
+	return out
+}
+
+func (n *node) write(name string, text []byte) {
+	n.t.Helper()
+	if err := os.WriteFile(filepath.Join(n.dir, name), text, 0o600); err != nil {
+		n.t.Fatal(err)
+	}
+}
+
+// read runs a command that prints JSON.
+func read[T any](n *node, program, command string) (out T) {
+	n.t.Helper()
+	if err := json.Unmarshal(n.must(program, "operator", command+" -o json"), &out); err != nil {
+		n.t.Fatal(err)
+	}
+	return out
+}
+
+// TestFinalize: a node is upgraded while an operator's limit and a policy's discard overlap. An import with capacities applies before the
+// upgrade is finalized, and neither finalizing nor a restart changes a rule.
+func TestFinalize(t *testing.T) {
+	type rules struct{ Rules []struct{ Rule string } }
+	type customer struct{ Customer struct{ Capacity string } }
+	now := present(t)
+	for commit, capacityBefore := range map[string]string{Level3: "", Level4: "1Gbps"} {
+		t.Run(commit, func(t *testing.T) {
+			old := programs(t, commit).Tidegate
+			n := start(t, old, t.TempDir(), "in-process")
+			n.write("inventory.yaml", []byte("{kind: Customer, id: uni-a, official: [203.0.113.0/24]}\n---\n"+
+				"{kind: Policy, name: floods, vectors: [udp_flood], action: {discard: true}}\n"))
+			n.must(old, "admin", "apply -f inventory.yaml")
+			if code, _ := n.ask(old, "operator", "mitigation", "start", "--target", "203.0.113.53", "--match", "proto udp", "--rate", "100Mbps", "--reason", "DNS"); code != 0 {
+				t.Fatalf("the limit is refused with exit code %d", code)
+			}
+			n.must(old, "detector", "signal send --attack a --target 203.0.113.53 --vector udp_flood")
+			want := read[rules](n, old, "rules")
+			if len(want.Rules) == 0 {
+				t.Fatal("there are no rules")
+			}
+			n.stop()
+
+			n = start(t, now, n.dir, "in-process")
+			n.write("customers.csv", []byte("id;prefix;capacity\nuni-b;198.51.100.0/24;1Gbps\n"))
+			n.write("imported.yaml", n.must(now, "admin", "import table customers.csv"))
+			applyImport := func(want string) {
+				t.Helper()
+				n.must(now, "admin", "plan -f imported.yaml")
+				n.must(now, "admin", "apply -f imported.yaml")
+				if got := read[customer](n, now, "customer show uni-b").Customer.Capacity; got != want {
+					t.Errorf("capacity %q, want %q", got, want)
+				}
+			}
+			applyImport(capacityBefore)
+			n.must(now, "admin", "cluster finalize --reason upgraded")
+			if got := read[struct{ Level policy.Level }](n, now, "cluster status").Level; got != policy.LevelMax {
+				t.Errorf("level %d, want %d", got, policy.LevelMax)
+			}
+			applyImport("1Gbps")
+			if diff := cmp.Diff(want, read[rules](n, now, "rules")); diff != "" {
+				t.Errorf("rules (-before the upgrade +finalized):\n%s", diff)
+			}
+			n.stop()
+			n = start(t, now, n.dir, "in-process")
+			if diff := cmp.Diff(want, read[rules](n, now, "rules --consistent")); diff != "" {
+				t.Errorf("rules (-before the upgrade +after a restart):\n%s", diff)
+			}
+		})
+	}
+}
