@@ -95,8 +95,11 @@ func build(ctx context.Context, commit, dir string) error {
 			return err
 		}
 	}
-	// With -trimpath the commits share their compiled dependencies with the present build. Nobody debugs them, so -w saves link time.
-	if err := run(ctx, tree, "go", "build", "-trimpath", "-buildvcs=false", "-ldflags=-w", "-o", out, "./cmd/tidegate", "./cmd/compat/..."); err != nil {
+	// With -trimpath the commits share their compiled dependencies with the present build. Their own packages are compiled without
+	// optimisation and debug information, which is quicker.
+	err = run(ctx, tree, "go", "build", "-trimpath", "-buildvcs=false", "-gcflags=./...=-N -l -dwarf=false", "-ldflags=-w",
+		"-o", out, "./cmd/tidegate", "./cmd/compat/...")
+	if err != nil {
 		return err
 	}
 	if err := os.Rename(tree, filepath.Join(out, "source")); err != nil {
