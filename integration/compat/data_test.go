@@ -221,6 +221,11 @@ func testData(t *testing.T, commit string) {
 		if err := proto.Unmarshal(data, &want); err != nil {
 			t.Fatal(err)
 		}
+		// A speaker appends changes to its file, and folds them in when it writes it anew. Those of the fixtures change no route.
+		for _, change := range want.GetChanges() {
+			want.Head = change.GetHead()
+		}
+		want.Changes = nil
 		s := &speaker{}
 		path := filepath.Join(t.TempDir(), "speaker-set")
 		if err := os.WriteFile(path, data, 0o600); err != nil {

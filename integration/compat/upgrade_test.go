@@ -2,6 +2,7 @@ package compat
 
 import (
 	"encoding/json"
+	"fmt"
 	"os"
 	"path/filepath"
 	"strings"
@@ -11,6 +12,14 @@ import (
 
 	"github.com/tidegate/tidegate/policy"
 )
+
+// overlapInventory takes the port of a router that never answers.
+const overlapInventory = `{kind: Customer, id: uni-a, official: [203.0.113.0/24]}
+---
+{kind: Policy, name: floods, vectors: [udp_flood], action: {discard: true}}
+---
+{kind: Router, name: edge1, address: 127.0.0.11, port: %s, asn: 65010, group: edge, validation: disabled-by-import-policy, profile: frr, max_prefix: 100}
+`
 
 // must runs a command that has to succeed, and returns what it printed.
 func (n *node) must(program, role, command string) []byte {
@@ -42,14 +51,14 @@ func read[T any](n *node, program, command string) (out T) {
 // upgrade is finalized, and neither finalizing nor a restart changes a rule.
 func TestFinalize(t *testing.T) {
 	type rules struct{ Rules []struct{ Rule string } }
-	type customer struct{ Customer struct{ Capacity string } }
+	type customer struct{ Document struct{ Capacity string } }
 	now := present(t)
 	for commit, capacityBefore := range map[string]string{Level3: "", Level4: "1Gbps"} {
 		t.Run(commit, func(t *testing.T) {
 			old := programs(t, commit).Tidegate
 			n := start(t, old, t.TempDir(), "in-process")
-			n.write("inventory.yaml", []byte("{kind: Customer, id: uni-a, official: [203.0.113.0/24]}\n---\n"+
-				"{kind: Policy, name: floods, vectors: [udp_flood], action: {discard: true}}\n"))
+			_, port, _ := strings.Cut(freePort(t), ":")
+			n.write("inventory.yaml", fmt.Appendf(nil, overlapInventory, port))
 			n.must(old, "admin", "apply -f inventory.yaml")
 			if code, _ := n.ask(old, "operator", "mitigation", "start", "--target", "203.0.113.53", "--match", "proto udp", "--rate", "100Mbps", "--reason", "DNS"); code != 0 {
 				t.Fatalf("the limit is refused with exit code %d", code)
@@ -68,7 +77,7 @@ func TestFinalize(t *testing.T) {
 				t.Helper()
 				n.must(now, "admin", "plan -f imported.yaml")
 				n.must(now, "admin", "apply -f imported.yaml")
-				if got := read[customer](n, now, "customer show uni-b").Customer.Capacity; got != want {
+				if got := read[customer](n, now, "customer show uni-b").Document.Capacity; got != want {
 					t.Errorf("capacity %q, want %q", got, want)
 				}
 			}
