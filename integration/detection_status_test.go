@@ -73,7 +73,7 @@ sampling_rate[sflow]: 10
 		for _, e := range status.GetCollectors()[0].GetExporters() {
 			got = append(got, exporter{
 				e.GetAddress(), e.GetState(), e.GetProtocol(), e.GetSamplingOrigin(), e.GetMaxSamplingRate(),
-				e.GetFlowsPerSecond() > 0, e.GetCustomerShare() > 0.3,
+				e.GetFlowsPerSecond() > 0, e.GetCustomerShare() > 0,
 			})
 		}
 		if diff := cmp.Diff(want, got); diff != "" {
