@@ -166,15 +166,15 @@ var layers = []layer{
 	{path: "internal/config/manifest", may: []string{"bgp/flowspec", "internal/config/strict", "policy/reason", "proto/tidegate/v1"}},
 	{path: "internal/detect", may: []string{
 		"bgp/flowspec", "internal/config/strict", "internal/detect/signature", "internal/flow/decode", "policy/attack", "policy/space",
-		"proto/tidegate/v1", "bgp/profile",
+		"proto/tidegate/v1", "bgp/profile", "policy/reason",
 	}},
 	{path: "internal/detect/refine", may: []string{
 		"bgp/flowspec", "internal/detect/signature", "internal/flow", "internal/impact", "internal/monitor/traffic", "policy",
-		"policy/attack", "policy/inventory", "policy/reason", "policy/space",
+		"policy/attack", "policy/inventory", "policy/reason", "policy/space", "internal/detect/suggest",
 	}},
 	{
 		path: "internal/detect/signature",
-		may:  []string{"bgp/flowspec", "bgp/profile", "internal/format", "policy/attack"},
+		may:  []string{"bgp/flowspec", "bgp/profile", "internal/format", "policy/attack", "policy/space"},
 		pure: true, libraries: []string{"sync"},
 	},
 	{path: "internal/detect/suggest", may: []string{
