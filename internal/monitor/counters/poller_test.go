@@ -120,6 +120,7 @@ func (w *world) poll(t telemetry.Table) *pb.RuleEvidence {
 }
 
 // rate is that of the first mitigation.
+// rate leaves out how many routers count.
 func (w *world) rate() traffic.Count {
 	c := w.store.Rates(w.State(), w.now)[1]
 	c.Routers = 0
@@ -270,6 +271,19 @@ func TestSecondRouter(t *testing.T) {
 		if got := w.rate(); got != row.want {
 			t.Errorf("it %s: %+v, want %+v", name, got, row.want)
 		}
+	}
+}
+
+// A rule that counts nothing is a measurement too: it may contradict an estimate.
+func TestIdleRuleIsCounted(t *testing.T) {
+	const match = "dst 198.18.0.7/32 proto udp"
+	w := newWorld(t)
+	w.start(match, discard)
+	for range 5 {
+		w.poll(rows(w.row(match, 0)))
+	}
+	if got := w.store.Rates(w.State(), w.now)[1]; got != (traffic.Count{Routers: 1}) {
+		t.Errorf("%+v", got)
 	}
 }
 
