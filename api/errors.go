@@ -185,7 +185,8 @@ func malformedStatus(e *convert.MalformedError) *status.Status {
 func refusedStatus(e *refusedError) *status.Status {
 	code := codes.FailedPrecondition
 	switch e.verdict.Reason.Code {
-	case reason.UnknownMitigation, reason.UnknownCustomer, reason.UnknownApproval, reason.UnknownToken, reason.UnknownMember, reason.UnknownBlock:
+	case reason.UnknownMitigation, reason.UnknownCustomer, reason.UnknownApproval, reason.UnknownToken, reason.UnknownMember, reason.UnknownBlock,
+		reason.UnknownException:
 		code = codes.NotFound
 	case reason.Internal:
 		code = codes.Internal

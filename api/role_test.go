@@ -32,6 +32,8 @@ var golden = map[string]string{
 	"/tidegate.v1.MitigationService/List":                            ".aov.pf.",
 	"/tidegate.v1.MitigationService/Watch":                           ".aov.pf.",
 	"/tidegate.v1.MitigationService/Extend":                          ".ao...f.",
+	"/tidegate.v1.MitigationService/ListExceptions":                  ".aov.p..",
+	"/tidegate.v1.MitigationService/RemoveException":                 ".ao.....",
 	"/tidegate.v1.MitigationService/Withdraw":                        ".ao...f.",
 	"/tidegate.v1.MitigationService/Change":                          ".ao.....",
 	"/tidegate.v1.MitigationService/WithdrawAll":                     ".ao.....",

@@ -94,13 +94,14 @@ func mutations() []struct {
 // audited without a request id: what cannot be told apart by one, and what needs more than one call.
 func unaudited() map[string]string {
 	return map[string]string{
-		tidegatev1.SignalService_StreamSignals_FullMethodName:   "judges as Report does",
-		tidegatev1.ClusterService_Join_FullMethodName:           "needs a node that waits: see TestMembership",
-		tidegatev1.ClusterService_Remove_FullMethodName:         "the same",
-		tidegatev1.ClusterService_TransferLeader_FullMethodName: "the same",
-		tidegatev1.ClusterService_FinalizeLevel_FullMethodName:  "changes nothing in a new cluster: see controller's TestOldClusterBeginsOnDemand",
-		tidegatev1.LinkService_NotifyLinks_FullMethodName:       "no role may call it",
-		tidegatev1.RuleService_ReleaseRules_FullMethodName:      "needs a rule that a router did not bear: see TestConvictions",
+		tidegatev1.SignalService_StreamSignals_FullMethodName:       "judges as Report does",
+		tidegatev1.ClusterService_Join_FullMethodName:               "needs a node that waits: see TestMembership",
+		tidegatev1.ClusterService_Remove_FullMethodName:             "the same",
+		tidegatev1.ClusterService_TransferLeader_FullMethodName:     "the same",
+		tidegatev1.ClusterService_FinalizeLevel_FullMethodName:      "changes nothing in a new cluster: see controller's TestOldClusterBeginsOnDemand",
+		tidegatev1.LinkService_NotifyLinks_FullMethodName:           "no role may call it",
+		tidegatev1.MitigationService_RemoveException_FullMethodName: "needs an exception: see TestExceptions",
+		tidegatev1.RuleService_ReleaseRules_FullMethodName:          "needs a rule that a router did not bear: see TestConvictions",
 	}
 }
 

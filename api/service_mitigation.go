@@ -334,12 +334,17 @@ func (s *mitigationService) Withdraw(ctx context.Context, req *tidegatev1.Withdr
 			return nil, err
 		}
 		id := v.MitigationID("id", req.GetId())
-		cmd.Request = &policy.WithdrawRequest{ID: id}
+		cmd.Request = &policy.WithdrawRequest{ID: id, LegitimateFor: v.ExceptionLifetime(req)}
 		out, shown, err := s.write(ctx, v, cmd)
 		if err != nil {
 			return nil, err
 		}
 		resp := &tidegatev1.WithdrawResponse{Mitigation: shown, Write: writeInfo(out)}
+		for x := range s.ctrl.State().Exceptions(s.deps.Now()) {
+			if x.Withdrawal.Mitigation == id {
+				resp.Exception = convert.ExceptionProto(x)
+			}
+		}
 		if m := decided(s.ctrl.State(), out.Decision); m != nil && !m.NeverAnnounced() {
 			until := s.ctrl.GoneAtLatest(m)
 			resp.GoneAtLatest, resp.StillCarried = convert.TimeProto(until), s.stillCarried(ctx, s.rulesOf([]*policy.Mitigation{m}), out.Index)

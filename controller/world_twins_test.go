@@ -5,6 +5,7 @@ import (
 	"maps"
 	"net/netip"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
@@ -386,7 +387,7 @@ func (sc *scene) shares() error {
 			most = max(most, left-max(1, left/20))
 		case key[1] == "rules of customer":
 			most = max(most, left-max(2, left/20))
-		case harmless[key[0]]:
+		case harmless[key[0]], sc.w.fault.proposals && strings.HasSuffix(key[1], "of router"): // it may be the sole detector
 			most = max(most, left-left/20)
 		}
 		if n := now[key]; bounded && n > before[key] && n > most {

@@ -40,7 +40,11 @@ type ExtendRequest struct {
 }
 
 // WithdrawRequest ends one mitigation.
-type WithdrawRequest struct{ ID MitigationID }
+type WithdrawRequest struct {
+	ID MitigationID
+	// LegitimateFor is how long an exception holds for its traffic; 0: none is stored.
+	LegitimateFor time.Duration `level:"5"`
+}
 
 // WithdrawAllRequest ends every active mitigation, or those of one customer.
 type WithdrawAllRequest struct {
@@ -197,6 +201,8 @@ func decideRule(s *State, r Request, e Entry) Decision {
 		return decideReleaseRules(s, r, e)
 	case *CanaryRequest:
 		return decideCanary(s, r, e)
+	case *RemoveExceptionRequest:
+		return decideRemoveException(s, r, e)
 	case *ApproveRequest:
 		return decideApprove(s, r, e)
 	case *RejectRequest:

@@ -40,6 +40,9 @@ func beyondCustomer(s *State, id inventory.CustomerID, r Request) (refused Decis
 		why = mayEnd(c, s, r.ID, true)
 	case *WithdrawRequest:
 		why = mayEnd(c, s, r.ID, false)
+		if why.Code == "" && r.LegitimateFor != 0 {
+			why = reason.NotYours.Textf("only the operator stores exceptions: withdraw without --legitimate, and ask the operator")
+		}
 	default:
 		why = reason.NotYours.Textf("customers do not ask for this: ask the operator")
 	}

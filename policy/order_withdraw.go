@@ -27,6 +27,9 @@ func decideWithdraw(s *State, r *WithdrawRequest, e Entry) Decision {
 		d.end(trial, EndWithdrawn, fmt.Sprintf("withdrawn with M%d, whose place it was to take", m.ID), e)
 		d.Verdict.Reason.Text += fmt.Sprintf("; so is M%d, which was to take its place", trial.ID)
 	}
+	if r.LegitimateFor != 0 {
+		return d.withException(s, m, r.LegitimateFor, e)
+	}
 	return d
 }
 

@@ -489,8 +489,8 @@ func TestReasons(t *testing.T) {
 	seen[reason.PartlyEnforced], seen[reason.NoRelief] = true, true
 	// Reached in scrubber_test.go.
 	seen[reason.UnknownScrubber], seen[reason.ScrubberUnavailable], seen[reason.ScrubberFull], seen[reason.Scrubbers] = true, true, true, true
-	// Reached in signal_proposal_test.go.
-	for _, code := range []reason.Code{reason.Doubtful, reason.Infrastructure, reason.NothingToRenew} {
+	// Reached in signal_proposal_test.go and exception_test.go.
+	for _, code := range []reason.Code{reason.Doubtful, reason.Infrastructure, reason.NothingToRenew, reason.UnknownException} {
 		seen[code] = true
 	}
 	// Reached in canary_test.go.

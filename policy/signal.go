@@ -57,6 +57,7 @@ func (c *signalCase) decide() Decision {
 		c.quarantined, // 5. Is its detector in quarantine?
 		c.repeated,    // 6. Is the attack mitigated already, or did an operator withdraw that?
 		c.reviewed,    // What of its matches was withdrawn, or cuts what another collector spares?
+		c.excepted,    // What of them was declared legitimate?
 	); done {
 		return d
 	}
@@ -221,6 +222,9 @@ func (c *signalCase) nothingLeft() (Decision, bool) {
 	}
 	if w := c.withdrawalHitBy(c.plan.variants); w != nil { // its policy does not follow the signatures
 		return c.staysWithdrawn(w), true
+	}
+	if d, done := c.sparesExceptions(); done {
+		return d, true
 	}
 	return c.plan.neverWiden(c.s, c.sig, c.current, c.withdrawn)
 }

@@ -83,6 +83,7 @@ type State struct {
 
 	scrubbers   table.Table[*ScrubberStatus]    // by name
 	revocations table.Table[*RevokeCertificate] // by identity, then serial number
+	exceptions  table.Table[*PutException]      // by mitigation
 
 	canaries table.Table[*keyedMitigation] // mitigations whose rules are with one router only, by id
 	audit    auditTrail
@@ -140,6 +141,7 @@ func NewState() *State {
 		quarantinedRules: table.New[*QuarantinedRule](),
 		signIns:          table.New[*RevokeSignIns](),
 		revocations:      table.New[*RevokeCertificate](),
+		exceptions:       table.New[*PutException](),
 		canaries:         table.New[*keyedMitigation](),
 		ledger:           links.New(),
 		linkPlans:        table.New[*links.Plan](),

@@ -90,6 +90,8 @@ func (s *State) changeHold(c Change, e Entry) error {
 		return nil
 	case *PutScrubberStatus:
 		return s.putScrubberStatus(c)
+	case *PutException:
+		return s.putException(c)
 	case *RevokeCertificate:
 		return s.revokeCertificate(c)
 	case *RevokeSignIns:

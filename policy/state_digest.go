@@ -72,6 +72,8 @@ func tagOf(r Record) byte {
 		return 151
 	case *PutScrubberStatus:
 		return 152
+	case *PutException:
+		return 153
 	case *PutLinks:
 		return 160
 	case *PutLinkPlan:

@@ -63,6 +63,7 @@ var (
 		reflect.TypeFor[*PutLinkBlock]():       "PutLinkBlock",
 		reflect.TypeFor[*PutLetter]():          "PutLetter",
 		reflect.TypeFor[*PutScrubberStatus]():  "PutScrubberStatus",
+		reflect.TypeFor[*PutException]():       "PutException",
 
 		reflect.TypeFor[*ApproveRequest]():            "ApproveRequest",
 		reflect.TypeFor[*RejectRequest]():             "RejectRequest",
@@ -99,6 +100,7 @@ var (
 		reflect.TypeFor[*FilterLinksRequest]():        "FilterLinksRequest",
 		reflect.TypeFor[*QueueLettersRequest]():       "QueueLettersRequest",
 		reflect.TypeFor[*ScrubberRequest]():           "ScrubberRequest",
+		reflect.TypeFor[*RemoveExceptionRequest]():    "RemoveExceptionRequest",
 	}
 
 	hashedFields = placesOfAll([]fieldOrder{
@@ -137,6 +139,9 @@ var (
 		{Attack{}, "Source AttackID Seq Digest Mitigation Ended Unanswered At Targets Vector Confidence"},
 		{AttackSignatures{}, ""},
 		{Withdrawal{}, ""},
+		{Exception{}, ""},
+		{PutException{}, ""},
+		{RemoveExceptionRequest{}, ""},
 		{Result{}, "RequestID By Digest Index At Verdict Mitigations"},
 		{Verdict{}, "Kind Reason Mitigation RetryAfter Approval"},
 		{Order{}, "ID Kind Customer UpTo Documents Prune Effect By Reason At Until Why Status DecidedBy DecidedAt Note Changed"},

@@ -32,7 +32,7 @@ func TestHashedNames(t *testing.T) {
 		"StartRequest ExtendRequest WithdrawRequest WithdrawAllRequest ApplyRequest ExpireRequest RenewRequest LeaseRequest FreezeRequest " +
 		"UnfreezeRequest FinalizeRequest JoinRequest RecordRequest RemoveRequest MoveLeaderRequest QuarantineRequest ReleaseRequest CanaryRequest ChangeRequest " +
 		"RevokeCertificate RevokeCertificatesRequest NoteMailed MailedRequest NoteLinkDay PutLinks PutLinkPlan PutLinkBlock PutLetter " +
-		"ReportLinksRequest PlanLinksRequest FilterLinksRequest QueueLettersRequest PutScrubberStatus ScrubberRequest")
+		"ReportLinksRequest PlanLinksRequest FilterLinksRequest QueueLettersRequest PutScrubberStatus ScrubberRequest PutException RemoveExceptionRequest")
 	var names, types []string
 	for typ, name := range hashedNames {
 		names, types = append(names, name), append(types, typ.Elem().Name())

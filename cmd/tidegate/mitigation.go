@@ -13,7 +13,7 @@ import (
 func (a *app) mitigationCommand() *cobra.Command {
 	return a.group("mitigation", "start, preview, list, show, change, extend and withdraw mitigations", "",
 		a.mitigationStart(), a.mitigationPreview(), a.mitigationSuggest(), a.mitigationList(), a.mitigationShow(),
-		a.mitigationChange(), a.mitigationExtend(), a.mitigationWithdraw(), a.mitigationWithdrawAll())
+		a.mitigationChange(), a.mitigationExtend(), a.mitigationWithdraw(), a.mitigationWithdrawAll(), a.mitigationException())
 }
 
 func (a *app) mitigationList() *cobra.Command {

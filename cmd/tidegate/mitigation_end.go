@@ -75,6 +75,8 @@ func shorteningWarning(ctx context.Context, c *client.Client, id string, lifetim
 
 func (a *app) mitigationWithdraw() *cobra.Command {
 	var w writeFlags
+	var legitimate bool
+	var lifetime time.Duration
 	cmd := a.command("withdraw ID... --reason TEXT", "end mitigations and withdraw their rules", "", atLeast("ID"),
 		func(ctx context.Context, c *client.Client, p *output.Printer, args []string) error {
 			reason, err := w.why()
@@ -82,13 +84,22 @@ func (a *app) mitigationWithdraw() *cobra.Command {
 				return err
 			}
 			return a.each(p, args, func(id string) error {
-				r, err := c.Mitigations.Withdraw(ctx, &pb.WithdrawRequest{RequestId: w.ofOne(a, args, id), Reason: reason, Id: id})
+				r, err := c.Mitigations.Withdraw(ctx, &pb.WithdrawRequest{
+					RequestId: w.ofOne(a, args, id), Reason: reason, Id: id, Legitimate: legitimate, LegitimateFor: within(lifetime),
+				})
 				if err != nil {
 					return err
+				}
+				if x := r.GetException(); x != nil {
+					a.notice(fmt.Sprintf("the traffic of %s counts as legitimate until %s", id, x.GetExpires().AsTime().Format(time.RFC3339)))
+				} else if legitimate {
+					a.notice("warning: no exception is confirmed; check tidegate mitigation exception list, and upgrade older nodes")
 				}
 				return p.Withdrawn(r)
 			})
 		})
+	cmd.Flags().BoolVar(&legitimate, "legitimate", false, "it was not an attack: policies leave this traffic alone, also in later reports")
+	durationVar(cmd.Flags(), &lifetime, "legitimate-for", 0, "with --legitimate: for how long, at most 90 days (default 7 days)")
 	w.add(cmd)
 	return cmd
 }

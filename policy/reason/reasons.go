@@ -60,6 +60,8 @@ const (
 	Doubtful Code = "doubtful"
 	// Infrastructure is an analysed attack on the network's own protected space.
 	Infrastructure Code = "target_infrastructure"
+	// UnknownException is a mitigation for which no exception holds.
+	UnknownException Code = "unknown_exception"
 	// NothingToRenew is a signal that may only renew, of an attack without a mitigation to renew.
 	NothingToRenew Code = "nothing_to_renew"
 	// Contradiction is a signal or a match whose parts exclude each other, so that no packet could match.
@@ -319,7 +321,7 @@ func All() []Info {
 		{SeqConflict, true, "sequence number seen before, with another body"},
 		{Drill, false, "drill: judged, never announced"},
 		{NoPolicy, false, "no policy takes the signal"},
-		{StaysWithdrawn, false, "an operator withdrew the mitigation of this attack"},
+		{StaysWithdrawn, false, "an operator withdrew the mitigation of this attack, or declared its traffic legitimate"},
 		{TargetNotOfficial, true, "no target is in official prefixes of a customer"},
 		{TargetProtected, true, "target inside a link or protected block"},
 		{TargetBuiltIn, true, "target is multicast, link-local, loopback or unspecified"},
@@ -333,6 +335,7 @@ func All() []Info {
 		{LegitimateSurge, false, "flow data shows a legitimate surge, not an attack"},
 		{Doubtful, false, "new traffic that may be legitimate and overloads nothing: listed, no rule"},
 		{Infrastructure, true, "attack on the network's own protected space: reported, no rule"},
+		{UnknownException, true, "no exception holds for that mitigation"},
 		{NothingToRenew, false, "a renew_only signal without a mitigation to renew"},
 		{Contradiction, true, "parts of the signal or match exclude each other"},
 		{PolicyLimit, true, "the policy has as many active mitigations as it may"},

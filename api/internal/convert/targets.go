@@ -32,6 +32,13 @@ func Targets(st *policy.State, source, pageToken string) *tidegatev1.ListTargets
 		}
 		out.Infrastructure, out.Protected = protectedSpace(st)
 	}
+	exceptions := map[inventory.CustomerID][]*tidegatev1.Exception{}
+	for x := range st.Exceptions(st.At()) {
+		one := ExceptionProto(x)
+		one.By = ""
+		one.Reason = ""
+		exceptions[x.Customer] = append(exceptions[x.Customer], one)
+	}
 	size := proto.Size(out)
 	for c := range st.Customers() {
 		if string(c.ID) < pageToken {
@@ -42,6 +49,7 @@ func Targets(st *policy.State, source, pageToken string) *tidegatev1.ListTargets
 			break
 		}
 		target := targetProto(c)
+		target.Exceptions = exceptions[c.ID]
 		out.Targets = append(out.Targets, target)
 		size += proto.Size(target)
 	}

@@ -38,6 +38,8 @@ func (c *codec) packChange(ch policy.Change) *raftv1.Change {
 		return &raftv1.Change{Change: &raftv1.Change_PutOrder{PutOrder: &raftv1.PutOrder{Order: c.packOrder(ch.Order)}}}
 	case *policy.PutScrubberStatus:
 		return &raftv1.Change{Change: &raftv1.Change_PutScrubberStatus{PutScrubberStatus: c.packFields(&ch.Status)}}
+	case *policy.PutException:
+		return &raftv1.Change{Change: &raftv1.Change_PutException{PutException: c.packFields(&ch.Exception)}}
 	case *policy.PutLease:
 		return &raftv1.Change{Change: &raftv1.Change_PutLease{PutLease: &raftv1.PutLease{}}}
 	}
@@ -92,6 +94,8 @@ func (c *codec) change(ch *raftv1.Change) policy.Change {
 		return &policy.PutOrder{Order: c.order(ch.PutOrder.GetOrder())}
 	case *raftv1.Change_PutScrubberStatus:
 		return &policy.PutScrubberStatus{Status: unpackFields[policy.ScrubberStatus](c, ch.PutScrubberStatus)}
+	case *raftv1.Change_PutException:
+		return &policy.PutException{Exception: unpackFields[policy.Exception](c, ch.PutException)}
 	case *raftv1.Change_PutLease:
 		return &policy.PutLease{}
 	case *raftv1.Change_NoteMailed:

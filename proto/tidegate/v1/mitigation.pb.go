@@ -3441,10 +3441,14 @@ func (x *ChangeResponse) GetStillCarried() []*Carrier {
 }
 
 type WithdrawRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	RequestId     string                 `protobuf:"bytes,1,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
-	Reason        string                 `protobuf:"bytes,2,opt,name=reason,proto3" json:"reason,omitempty"`
-	Id            string                 `protobuf:"bytes,3,opt,name=id,proto3" json:"id,omitempty"`
+	state     protoimpl.MessageState `protogen:"open.v1"`
+	RequestId string                 `protobuf:"bytes,1,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
+	Reason    string                 `protobuf:"bytes,2,opt,name=reason,proto3" json:"reason,omitempty"`
+	Id        string                 `protobuf:"bytes,3,opt,name=id,proto3" json:"id,omitempty"`
+	// It was not an attack: store an exception, so that policies leave this traffic alone under any attack id. Not for customers.
+	Legitimate bool `protobuf:"varint,4,opt,name=legitimate,proto3" json:"legitimate,omitempty"`
+	// How long the exception holds, at most 90 days. Unset: 7 days.
+	LegitimateFor *durationpb.Duration `protobuf:"bytes,5,opt,name=legitimate_for,json=legitimateFor,proto3" json:"legitimate_for,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3500,6 +3504,316 @@ func (x *WithdrawRequest) GetId() string {
 	return ""
 }
 
+func (x *WithdrawRequest) GetLegitimate() bool {
+	if x != nil {
+		return x.Legitimate
+	}
+	return false
+}
+
+func (x *WithdrawRequest) GetLegitimateFor() *durationpb.Duration {
+	if x != nil {
+		return x.LegitimateFor
+	}
+	return nil
+}
+
+// Exception is traffic that an operator declared legitimate.
+type Exception struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// That of the withdrawn mitigation, e.g. "M17".
+	Id       string   `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	Customer string   `protobuf:"bytes,2,opt,name=customer,proto3" json:"customer,omitempty"`
+	Targets  []string `protobuf:"bytes,3,rep,name=targets,proto3" json:"targets,omitempty"`
+	// FlowSpec matches without a destination.
+	Matches []string               `protobuf:"bytes,4,rep,name=matches,proto3" json:"matches,omitempty"`
+	Expires *timestamppb.Timestamp `protobuf:"bytes,5,opt,name=expires,proto3" json:"expires,omitempty"`
+	// Who declared it, and why. Detectors are not told.
+	By            string `protobuf:"bytes,6,opt,name=by,proto3" json:"by,omitempty"`
+	Reason        string `protobuf:"bytes,7,opt,name=reason,proto3" json:"reason,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Exception) Reset() {
+	*x = Exception{}
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[38]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Exception) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Exception) ProtoMessage() {}
+
+func (x *Exception) ProtoReflect() protoreflect.Message {
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[38]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Exception.ProtoReflect.Descriptor instead.
+func (*Exception) Descriptor() ([]byte, []int) {
+	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{38}
+}
+
+func (x *Exception) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *Exception) GetCustomer() string {
+	if x != nil {
+		return x.Customer
+	}
+	return ""
+}
+
+func (x *Exception) GetTargets() []string {
+	if x != nil {
+		return x.Targets
+	}
+	return nil
+}
+
+func (x *Exception) GetMatches() []string {
+	if x != nil {
+		return x.Matches
+	}
+	return nil
+}
+
+func (x *Exception) GetExpires() *timestamppb.Timestamp {
+	if x != nil {
+		return x.Expires
+	}
+	return nil
+}
+
+func (x *Exception) GetBy() string {
+	if x != nil {
+		return x.By
+	}
+	return ""
+}
+
+func (x *Exception) GetReason() string {
+	if x != nil {
+		return x.Reason
+	}
+	return ""
+}
+
+type ListExceptionsRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListExceptionsRequest) Reset() {
+	*x = ListExceptionsRequest{}
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[39]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListExceptionsRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListExceptionsRequest) ProtoMessage() {}
+
+func (x *ListExceptionsRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[39]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListExceptionsRequest.ProtoReflect.Descriptor instead.
+func (*ListExceptionsRequest) Descriptor() ([]byte, []int) {
+	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{39}
+}
+
+type ListExceptionsResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Exceptions    []*Exception           `protobuf:"bytes,1,rep,name=exceptions,proto3" json:"exceptions,omitempty"`
+	Read          *ReadInfo              `protobuf:"bytes,2,opt,name=read,proto3" json:"read,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListExceptionsResponse) Reset() {
+	*x = ListExceptionsResponse{}
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[40]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListExceptionsResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListExceptionsResponse) ProtoMessage() {}
+
+func (x *ListExceptionsResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[40]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListExceptionsResponse.ProtoReflect.Descriptor instead.
+func (*ListExceptionsResponse) Descriptor() ([]byte, []int) {
+	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{40}
+}
+
+func (x *ListExceptionsResponse) GetExceptions() []*Exception {
+	if x != nil {
+		return x.Exceptions
+	}
+	return nil
+}
+
+func (x *ListExceptionsResponse) GetRead() *ReadInfo {
+	if x != nil {
+		return x.Read
+	}
+	return nil
+}
+
+type RemoveExceptionRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	RequestId     string                 `protobuf:"bytes,1,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
+	Reason        string                 `protobuf:"bytes,2,opt,name=reason,proto3" json:"reason,omitempty"`
+	Id            string                 `protobuf:"bytes,3,opt,name=id,proto3" json:"id,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RemoveExceptionRequest) Reset() {
+	*x = RemoveExceptionRequest{}
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[41]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RemoveExceptionRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RemoveExceptionRequest) ProtoMessage() {}
+
+func (x *RemoveExceptionRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[41]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RemoveExceptionRequest.ProtoReflect.Descriptor instead.
+func (*RemoveExceptionRequest) Descriptor() ([]byte, []int) {
+	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{41}
+}
+
+func (x *RemoveExceptionRequest) GetRequestId() string {
+	if x != nil {
+		return x.RequestId
+	}
+	return ""
+}
+
+func (x *RemoveExceptionRequest) GetReason() string {
+	if x != nil {
+		return x.Reason
+	}
+	return ""
+}
+
+func (x *RemoveExceptionRequest) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+type RemoveExceptionResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Write         *WriteInfo             `protobuf:"bytes,1,opt,name=write,proto3" json:"write,omitempty"`
+	Text          string                 `protobuf:"bytes,2,opt,name=text,proto3" json:"text,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RemoveExceptionResponse) Reset() {
+	*x = RemoveExceptionResponse{}
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[42]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RemoveExceptionResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RemoveExceptionResponse) ProtoMessage() {}
+
+func (x *RemoveExceptionResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[42]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RemoveExceptionResponse.ProtoReflect.Descriptor instead.
+func (*RemoveExceptionResponse) Descriptor() ([]byte, []int) {
+	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{42}
+}
+
+func (x *RemoveExceptionResponse) GetWrite() *WriteInfo {
+	if x != nil {
+		return x.Write
+	}
+	return nil
+}
+
+func (x *RemoveExceptionResponse) GetText() string {
+	if x != nil {
+		return x.Text
+	}
+	return ""
+}
+
 type WithdrawResponse struct {
 	state      protoimpl.MessageState `protogen:"open.v1"`
 	Mitigation *Mitigation            `protobuf:"bytes,1,opt,name=mitigation,proto3" json:"mitigation,omitempty"`
@@ -3508,14 +3822,16 @@ type WithdrawResponse struct {
 	// lifetime and its lease.
 	GoneAtLatest *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=gone_at_latest,json=goneAtLatest,proto3" json:"gone_at_latest,omitempty"`
 	// Nodes that did not answer when the mitigation was withdrawn: their sessions may still carry the rules.
-	StillCarried  []*Carrier `protobuf:"bytes,70,rep,name=still_carried,json=stillCarried,proto3" json:"still_carried,omitempty"`
+	StillCarried []*Carrier `protobuf:"bytes,70,rep,name=still_carried,json=stillCarried,proto3" json:"still_carried,omitempty"`
+	// Set if the request said legitimate.
+	Exception     *Exception `protobuf:"bytes,71,opt,name=exception,proto3" json:"exception,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *WithdrawResponse) Reset() {
 	*x = WithdrawResponse{}
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[38]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3527,7 +3843,7 @@ func (x *WithdrawResponse) String() string {
 func (*WithdrawResponse) ProtoMessage() {}
 
 func (x *WithdrawResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[38]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3540,7 +3856,7 @@ func (x *WithdrawResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WithdrawResponse.ProtoReflect.Descriptor instead.
 func (*WithdrawResponse) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{38}
+	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *WithdrawResponse) GetMitigation() *Mitigation {
@@ -3571,6 +3887,13 @@ func (x *WithdrawResponse) GetStillCarried() []*Carrier {
 	return nil
 }
 
+func (x *WithdrawResponse) GetException() *Exception {
+	if x != nil {
+		return x.Exception
+	}
+	return nil
+}
+
 // Carrier is a node that may still announce what the cluster has withdrawn.
 type Carrier struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -3587,7 +3910,7 @@ type Carrier struct {
 
 func (x *Carrier) Reset() {
 	*x = Carrier{}
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[39]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3599,7 +3922,7 @@ func (x *Carrier) String() string {
 func (*Carrier) ProtoMessage() {}
 
 func (x *Carrier) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[39]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3612,7 +3935,7 @@ func (x *Carrier) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Carrier.ProtoReflect.Descriptor instead.
 func (*Carrier) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{39}
+	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *Carrier) GetNode() string {
@@ -3661,7 +3984,7 @@ type WithdrawAllRequest struct {
 
 func (x *WithdrawAllRequest) Reset() {
 	*x = WithdrawAllRequest{}
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[40]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3673,7 +3996,7 @@ func (x *WithdrawAllRequest) String() string {
 func (*WithdrawAllRequest) ProtoMessage() {}
 
 func (x *WithdrawAllRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[40]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3686,7 +4009,7 @@ func (x *WithdrawAllRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WithdrawAllRequest.ProtoReflect.Descriptor instead.
 func (*WithdrawAllRequest) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{40}
+	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *WithdrawAllRequest) GetRequestId() string {
@@ -3748,7 +4071,7 @@ type WithdrawAllResponse struct {
 
 func (x *WithdrawAllResponse) Reset() {
 	*x = WithdrawAllResponse{}
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[41]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3760,7 +4083,7 @@ func (x *WithdrawAllResponse) String() string {
 func (*WithdrawAllResponse) ProtoMessage() {}
 
 func (x *WithdrawAllResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[41]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3773,7 +4096,7 @@ func (x *WithdrawAllResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WithdrawAllResponse.ProtoReflect.Descriptor instead.
 func (*WithdrawAllResponse) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{41}
+	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *WithdrawAllResponse) GetIds() []string {
@@ -3860,7 +4183,7 @@ type Impact struct {
 
 func (x *Impact) Reset() {
 	*x = Impact{}
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[42]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3872,7 +4195,7 @@ func (x *Impact) String() string {
 func (*Impact) ProtoMessage() {}
 
 func (x *Impact) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[42]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3885,7 +4208,7 @@ func (x *Impact) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Impact.ProtoReflect.Descriptor instead.
 func (*Impact) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{42}
+	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *Impact) GetUnknown() string {
@@ -4043,7 +4366,7 @@ type Delivery struct {
 
 func (x *Delivery) Reset() {
 	*x = Delivery{}
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[43]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4055,7 +4378,7 @@ func (x *Delivery) String() string {
 func (*Delivery) ProtoMessage() {}
 
 func (x *Delivery) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[43]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4068,7 +4391,7 @@ func (x *Delivery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Delivery.ProtoReflect.Descriptor instead.
 func (*Delivery) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{43}
+	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *Delivery) GetService() string {
@@ -4110,7 +4433,7 @@ type Interval struct {
 
 func (x *Interval) Reset() {
 	*x = Interval{}
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[44]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4122,7 +4445,7 @@ func (x *Interval) String() string {
 func (*Interval) ProtoMessage() {}
 
 func (x *Interval) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[44]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4135,7 +4458,7 @@ func (x *Interval) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Interval.ProtoReflect.Descriptor instead.
 func (*Interval) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{44}
+	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *Interval) GetLow() float64 {
@@ -4167,7 +4490,7 @@ type TakenService struct {
 
 func (x *TakenService) Reset() {
 	*x = TakenService{}
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[45]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4179,7 +4502,7 @@ func (x *TakenService) String() string {
 func (*TakenService) ProtoMessage() {}
 
 func (x *TakenService) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[45]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4192,7 +4515,7 @@ func (x *TakenService) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TakenService.ProtoReflect.Descriptor instead.
 func (*TakenService) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{45}
+	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *TakenService) GetDestination() string {
@@ -4554,19 +4877,46 @@ const file_tidegate_v1_mitigation_proto_rawDesc = "" +
 	"mitigation\x18\x02 \x01(\v2\x17.tidegate.v1.MitigationR\n" +
 	"mitigation\x12,\n" +
 	"\x05write\x18\x03 \x01(\v2\x16.tidegate.v1.WriteInfoR\x05write\x12:\n" +
-	"\rstill_carried\x18\xd2\x01 \x03(\v2\x14.tidegate.v1.CarrierR\fstillCarried\"X\n" +
+	"\rstill_carried\x18\xd2\x01 \x03(\v2\x14.tidegate.v1.CarrierR\fstillCarried\"\xba\x01\n" +
 	"\x0fWithdrawRequest\x12\x1d\n" +
 	"\n" +
 	"request_id\x18\x01 \x01(\tR\trequestId\x12\x16\n" +
 	"\x06reason\x18\x02 \x01(\tR\x06reason\x12\x0e\n" +
-	"\x02id\x18\x03 \x01(\tR\x02id\"\xf6\x01\n" +
+	"\x02id\x18\x03 \x01(\tR\x02id\x12\x1e\n" +
+	"\n" +
+	"legitimate\x18\x04 \x01(\bR\n" +
+	"legitimate\x12@\n" +
+	"\x0elegitimate_for\x18\x05 \x01(\v2\x19.google.protobuf.DurationR\rlegitimateFor\"\xc9\x01\n" +
+	"\tException\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1a\n" +
+	"\bcustomer\x18\x02 \x01(\tR\bcustomer\x12\x18\n" +
+	"\atargets\x18\x03 \x03(\tR\atargets\x12\x18\n" +
+	"\amatches\x18\x04 \x03(\tR\amatches\x124\n" +
+	"\aexpires\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\aexpires\x12\x0e\n" +
+	"\x02by\x18\x06 \x01(\tR\x02by\x12\x16\n" +
+	"\x06reason\x18\a \x01(\tR\x06reason\"\x17\n" +
+	"\x15ListExceptionsRequest\"{\n" +
+	"\x16ListExceptionsResponse\x126\n" +
+	"\n" +
+	"exceptions\x18\x01 \x03(\v2\x16.tidegate.v1.ExceptionR\n" +
+	"exceptions\x12)\n" +
+	"\x04read\x18\x02 \x01(\v2\x15.tidegate.v1.ReadInfoR\x04read\"_\n" +
+	"\x16RemoveExceptionRequest\x12\x1d\n" +
+	"\n" +
+	"request_id\x18\x01 \x01(\tR\trequestId\x12\x16\n" +
+	"\x06reason\x18\x02 \x01(\tR\x06reason\x12\x0e\n" +
+	"\x02id\x18\x03 \x01(\tR\x02id\"[\n" +
+	"\x17RemoveExceptionResponse\x12,\n" +
+	"\x05write\x18\x01 \x01(\v2\x16.tidegate.v1.WriteInfoR\x05write\x12\x12\n" +
+	"\x04text\x18\x02 \x01(\tR\x04text\"\xac\x02\n" +
 	"\x10WithdrawResponse\x127\n" +
 	"\n" +
 	"mitigation\x18\x01 \x01(\v2\x17.tidegate.v1.MitigationR\n" +
 	"mitigation\x12,\n" +
 	"\x05write\x18\x02 \x01(\v2\x16.tidegate.v1.WriteInfoR\x05write\x12@\n" +
 	"\x0egone_at_latest\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\fgoneAtLatest\x129\n" +
-	"\rstill_carried\x18F \x03(\v2\x14.tidegate.v1.CarrierR\fstillCarried\"\x81\x01\n" +
+	"\rstill_carried\x18F \x03(\v2\x14.tidegate.v1.CarrierR\fstillCarried\x124\n" +
+	"\texception\x18G \x01(\v2\x16.tidegate.v1.ExceptionR\texception\"\x81\x01\n" +
 	"\aCarrier\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12\x18\n" +
 	"\arouters\x18\x02 \x03(\tR\arouters\x12\x16\n" +
@@ -4635,7 +4985,7 @@ const file_tidegate_v1_mitigation_proto_rawDesc = "" +
 	"\x12VERDICT_KIND_ENDED\x10\x04\x12\x18\n" +
 	"\x14VERDICT_KIND_REFUSED\x10\x05\x12\x16\n" +
 	"\x12VERDICT_KIND_RETRY\x10\x06\x12\x18\n" +
-	"\x14VERDICT_KIND_PENDING\x10\a2\xb9\x05\n" +
+	"\x14VERDICT_KIND_PENDING\x10\a2\xf2\x06\n" +
 	"\x11MitigationService\x12>\n" +
 	"\x05Start\x12\x19.tidegate.v1.StartRequest\x1a\x1a.tidegate.v1.StartResponse\x12D\n" +
 	"\aPreview\x12\x1b.tidegate.v1.PreviewRequest\x1a\x1c.tidegate.v1.PreviewResponse\x12D\n" +
@@ -4646,7 +4996,9 @@ const file_tidegate_v1_mitigation_proto_rawDesc = "" +
 	"\x06Extend\x12\x1a.tidegate.v1.ExtendRequest\x1a\x1b.tidegate.v1.ExtendResponse\x12A\n" +
 	"\x06Change\x12\x1a.tidegate.v1.ChangeRequest\x1a\x1b.tidegate.v1.ChangeResponse\x12G\n" +
 	"\bWithdraw\x12\x1c.tidegate.v1.WithdrawRequest\x1a\x1d.tidegate.v1.WithdrawResponse\x12P\n" +
-	"\vWithdrawAll\x12\x1f.tidegate.v1.WithdrawAllRequest\x1a .tidegate.v1.WithdrawAllResponseB;Z9github.com/tidegate/tidegate/proto/tidegate/v1;tidegatev1b\x06proto3"
+	"\vWithdrawAll\x12\x1f.tidegate.v1.WithdrawAllRequest\x1a .tidegate.v1.WithdrawAllResponse\x12Y\n" +
+	"\x0eListExceptions\x12\".tidegate.v1.ListExceptionsRequest\x1a#.tidegate.v1.ListExceptionsResponse\x12\\\n" +
+	"\x0fRemoveException\x12#.tidegate.v1.RemoveExceptionRequest\x1a$.tidegate.v1.RemoveExceptionResponseB;Z9github.com/tidegate/tidegate/proto/tidegate/v1;tidegatev1b\x06proto3"
 
 var (
 	file_tidegate_v1_mitigation_proto_rawDescOnce sync.Once
@@ -4661,186 +5013,201 @@ func file_tidegate_v1_mitigation_proto_rawDescGZIP() []byte {
 }
 
 var file_tidegate_v1_mitigation_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_tidegate_v1_mitigation_proto_msgTypes = make([]protoimpl.MessageInfo, 46)
+var file_tidegate_v1_mitigation_proto_msgTypes = make([]protoimpl.MessageInfo, 51)
 var file_tidegate_v1_mitigation_proto_goTypes = []any{
-	(VerdictKind)(0),               // 0: tidegate.v1.VerdictKind
-	(*ReadInfo)(nil),               // 1: tidegate.v1.ReadInfo
-	(*WriteInfo)(nil),              // 2: tidegate.v1.WriteInfo
-	(*FieldViolation)(nil),         // 3: tidegate.v1.FieldViolation
-	(*Verdict)(nil),                // 4: tidegate.v1.Verdict
-	(*Action)(nil),                 // 5: tidegate.v1.Action
-	(*Exemption)(nil),              // 6: tidegate.v1.Exemption
-	(*Override)(nil),               // 7: tidegate.v1.Override
-	(*Cause)(nil),                  // 8: tidegate.v1.Cause
-	(*Step)(nil),                   // 9: tidegate.v1.Step
-	(*Event)(nil),                  // 10: tidegate.v1.Event
-	(*Mitigation)(nil),             // 11: tidegate.v1.Mitigation
-	(*Freeze)(nil),                 // 12: tidegate.v1.Freeze
-	(*Collateral)(nil),             // 13: tidegate.v1.Collateral
-	(*Awaiting)(nil),               // 14: tidegate.v1.Awaiting
-	(*NearMiss)(nil),               // 15: tidegate.v1.NearMiss
-	(*Price)(nil),                  // 16: tidegate.v1.Price
-	(*RouterRoom)(nil),             // 17: tidegate.v1.RouterRoom
-	(*StartRequest)(nil),           // 18: tidegate.v1.StartRequest
-	(*StartResponse)(nil),          // 19: tidegate.v1.StartResponse
-	(*PreviewRequest)(nil),         // 20: tidegate.v1.PreviewRequest
-	(*PreviewResponse)(nil),        // 21: tidegate.v1.PreviewResponse
-	(*SuggestRequest)(nil),         // 22: tidegate.v1.SuggestRequest
-	(*SuggestResponse)(nil),        // 23: tidegate.v1.SuggestResponse
-	(*AccessList)(nil),             // 24: tidegate.v1.AccessList
-	(*Suggestion)(nil),             // 25: tidegate.v1.Suggestion
-	(*SuggestedOption)(nil),        // 26: tidegate.v1.SuggestedOption
-	(*SuggestedRule)(nil),          // 27: tidegate.v1.SuggestedRule
-	(*GetRequest)(nil),             // 28: tidegate.v1.GetRequest
-	(*GetResponse)(nil),            // 29: tidegate.v1.GetResponse
-	(*ListRequest)(nil),            // 30: tidegate.v1.ListRequest
-	(*ListResponse)(nil),           // 31: tidegate.v1.ListResponse
-	(*WatchRequest)(nil),           // 32: tidegate.v1.WatchRequest
-	(*WatchResponse)(nil),          // 33: tidegate.v1.WatchResponse
-	(*ExtendRequest)(nil),          // 34: tidegate.v1.ExtendRequest
-	(*ExtendResponse)(nil),         // 35: tidegate.v1.ExtendResponse
-	(*ChangeRequest)(nil),          // 36: tidegate.v1.ChangeRequest
-	(*ChangeResponse)(nil),         // 37: tidegate.v1.ChangeResponse
-	(*WithdrawRequest)(nil),        // 38: tidegate.v1.WithdrawRequest
-	(*WithdrawResponse)(nil),       // 39: tidegate.v1.WithdrawResponse
-	(*Carrier)(nil),                // 40: tidegate.v1.Carrier
-	(*WithdrawAllRequest)(nil),     // 41: tidegate.v1.WithdrawAllRequest
-	(*WithdrawAllResponse)(nil),    // 42: tidegate.v1.WithdrawAllResponse
-	(*Impact)(nil),                 // 43: tidegate.v1.Impact
-	(*Delivery)(nil),               // 44: tidegate.v1.Delivery
-	(*Interval)(nil),               // 45: tidegate.v1.Interval
-	(*TakenService)(nil),           // 46: tidegate.v1.TakenService
-	(*durationpb.Duration)(nil),    // 47: google.protobuf.Duration
-	(*timestamppb.Timestamp)(nil),  // 48: google.protobuf.Timestamp
-	(*RuleOnRouters)(nil),          // 49: tidegate.v1.RuleOnRouters
-	(*wrapperspb.StringValue)(nil), // 50: google.protobuf.StringValue
+	(VerdictKind)(0),                // 0: tidegate.v1.VerdictKind
+	(*ReadInfo)(nil),                // 1: tidegate.v1.ReadInfo
+	(*WriteInfo)(nil),               // 2: tidegate.v1.WriteInfo
+	(*FieldViolation)(nil),          // 3: tidegate.v1.FieldViolation
+	(*Verdict)(nil),                 // 4: tidegate.v1.Verdict
+	(*Action)(nil),                  // 5: tidegate.v1.Action
+	(*Exemption)(nil),               // 6: tidegate.v1.Exemption
+	(*Override)(nil),                // 7: tidegate.v1.Override
+	(*Cause)(nil),                   // 8: tidegate.v1.Cause
+	(*Step)(nil),                    // 9: tidegate.v1.Step
+	(*Event)(nil),                   // 10: tidegate.v1.Event
+	(*Mitigation)(nil),              // 11: tidegate.v1.Mitigation
+	(*Freeze)(nil),                  // 12: tidegate.v1.Freeze
+	(*Collateral)(nil),              // 13: tidegate.v1.Collateral
+	(*Awaiting)(nil),                // 14: tidegate.v1.Awaiting
+	(*NearMiss)(nil),                // 15: tidegate.v1.NearMiss
+	(*Price)(nil),                   // 16: tidegate.v1.Price
+	(*RouterRoom)(nil),              // 17: tidegate.v1.RouterRoom
+	(*StartRequest)(nil),            // 18: tidegate.v1.StartRequest
+	(*StartResponse)(nil),           // 19: tidegate.v1.StartResponse
+	(*PreviewRequest)(nil),          // 20: tidegate.v1.PreviewRequest
+	(*PreviewResponse)(nil),         // 21: tidegate.v1.PreviewResponse
+	(*SuggestRequest)(nil),          // 22: tidegate.v1.SuggestRequest
+	(*SuggestResponse)(nil),         // 23: tidegate.v1.SuggestResponse
+	(*AccessList)(nil),              // 24: tidegate.v1.AccessList
+	(*Suggestion)(nil),              // 25: tidegate.v1.Suggestion
+	(*SuggestedOption)(nil),         // 26: tidegate.v1.SuggestedOption
+	(*SuggestedRule)(nil),           // 27: tidegate.v1.SuggestedRule
+	(*GetRequest)(nil),              // 28: tidegate.v1.GetRequest
+	(*GetResponse)(nil),             // 29: tidegate.v1.GetResponse
+	(*ListRequest)(nil),             // 30: tidegate.v1.ListRequest
+	(*ListResponse)(nil),            // 31: tidegate.v1.ListResponse
+	(*WatchRequest)(nil),            // 32: tidegate.v1.WatchRequest
+	(*WatchResponse)(nil),           // 33: tidegate.v1.WatchResponse
+	(*ExtendRequest)(nil),           // 34: tidegate.v1.ExtendRequest
+	(*ExtendResponse)(nil),          // 35: tidegate.v1.ExtendResponse
+	(*ChangeRequest)(nil),           // 36: tidegate.v1.ChangeRequest
+	(*ChangeResponse)(nil),          // 37: tidegate.v1.ChangeResponse
+	(*WithdrawRequest)(nil),         // 38: tidegate.v1.WithdrawRequest
+	(*Exception)(nil),               // 39: tidegate.v1.Exception
+	(*ListExceptionsRequest)(nil),   // 40: tidegate.v1.ListExceptionsRequest
+	(*ListExceptionsResponse)(nil),  // 41: tidegate.v1.ListExceptionsResponse
+	(*RemoveExceptionRequest)(nil),  // 42: tidegate.v1.RemoveExceptionRequest
+	(*RemoveExceptionResponse)(nil), // 43: tidegate.v1.RemoveExceptionResponse
+	(*WithdrawResponse)(nil),        // 44: tidegate.v1.WithdrawResponse
+	(*Carrier)(nil),                 // 45: tidegate.v1.Carrier
+	(*WithdrawAllRequest)(nil),      // 46: tidegate.v1.WithdrawAllRequest
+	(*WithdrawAllResponse)(nil),     // 47: tidegate.v1.WithdrawAllResponse
+	(*Impact)(nil),                  // 48: tidegate.v1.Impact
+	(*Delivery)(nil),                // 49: tidegate.v1.Delivery
+	(*Interval)(nil),                // 50: tidegate.v1.Interval
+	(*TakenService)(nil),            // 51: tidegate.v1.TakenService
+	(*durationpb.Duration)(nil),     // 52: google.protobuf.Duration
+	(*timestamppb.Timestamp)(nil),   // 53: google.protobuf.Timestamp
+	(*RuleOnRouters)(nil),           // 54: tidegate.v1.RuleOnRouters
+	(*wrapperspb.StringValue)(nil),  // 55: google.protobuf.StringValue
 }
 var file_tidegate_v1_mitigation_proto_depIdxs = []int32{
-	47,  // 0: tidegate.v1.ReadInfo.age:type_name -> google.protobuf.Duration
+	52,  // 0: tidegate.v1.ReadInfo.age:type_name -> google.protobuf.Duration
 	0,   // 1: tidegate.v1.Verdict.kind:type_name -> tidegate.v1.VerdictKind
-	47,  // 2: tidegate.v1.Verdict.retry_after:type_name -> google.protobuf.Duration
+	52,  // 2: tidegate.v1.Verdict.retry_after:type_name -> google.protobuf.Duration
 	3,   // 3: tidegate.v1.Verdict.violations:type_name -> tidegate.v1.FieldViolation
-	48,  // 4: tidegate.v1.Cause.since:type_name -> google.protobuf.Timestamp
+	53,  // 4: tidegate.v1.Cause.since:type_name -> google.protobuf.Timestamp
 	5,   // 5: tidegate.v1.Step.action:type_name -> tidegate.v1.Action
-	47,  // 6: tidegate.v1.Step.after:type_name -> google.protobuf.Duration
-	48,  // 7: tidegate.v1.Event.at:type_name -> google.protobuf.Timestamp
+	52,  // 6: tidegate.v1.Step.after:type_name -> google.protobuf.Duration
+	53,  // 7: tidegate.v1.Event.at:type_name -> google.protobuf.Timestamp
 	5,   // 8: tidegate.v1.Mitigation.action:type_name -> tidegate.v1.Action
 	6,   // 9: tidegate.v1.Mitigation.exempt:type_name -> tidegate.v1.Exemption
-	47,  // 10: tidegate.v1.Mitigation.lifetime:type_name -> google.protobuf.Duration
-	48,  // 11: tidegate.v1.Mitigation.created:type_name -> google.protobuf.Timestamp
-	48,  // 12: tidegate.v1.Mitigation.expires:type_name -> google.protobuf.Timestamp
+	52,  // 10: tidegate.v1.Mitigation.lifetime:type_name -> google.protobuf.Duration
+	53,  // 11: tidegate.v1.Mitigation.created:type_name -> google.protobuf.Timestamp
+	53,  // 12: tidegate.v1.Mitigation.expires:type_name -> google.protobuf.Timestamp
 	8,   // 13: tidegate.v1.Mitigation.causes:type_name -> tidegate.v1.Cause
-	48,  // 14: tidegate.v1.Mitigation.ended_at:type_name -> google.protobuf.Timestamp
+	53,  // 14: tidegate.v1.Mitigation.ended_at:type_name -> google.protobuf.Timestamp
 	7,   // 15: tidegate.v1.Mitigation.overridden:type_name -> tidegate.v1.Override
 	9,   // 16: tidegate.v1.Mitigation.ladder:type_name -> tidegate.v1.Step
-	48,  // 17: tidegate.v1.Mitigation.step_since:type_name -> google.protobuf.Timestamp
-	48,  // 18: tidegate.v1.Mitigation.next_step:type_name -> google.protobuf.Timestamp
+	53,  // 17: tidegate.v1.Mitigation.step_since:type_name -> google.protobuf.Timestamp
+	53,  // 18: tidegate.v1.Mitigation.next_step:type_name -> google.protobuf.Timestamp
 	10,  // 19: tidegate.v1.Mitigation.history:type_name -> tidegate.v1.Event
-	47,  // 20: tidegate.v1.Mitigation.quiet_time:type_name -> google.protobuf.Duration
-	48,  // 21: tidegate.v1.Mitigation.ends_at:type_name -> google.protobuf.Timestamp
-	48,  // 22: tidegate.v1.Mitigation.held_until:type_name -> google.protobuf.Timestamp
+	52,  // 20: tidegate.v1.Mitigation.quiet_time:type_name -> google.protobuf.Duration
+	53,  // 21: tidegate.v1.Mitigation.ends_at:type_name -> google.protobuf.Timestamp
+	53,  // 22: tidegate.v1.Mitigation.held_until:type_name -> google.protobuf.Timestamp
 	14,  // 23: tidegate.v1.Mitigation.awaits:type_name -> tidegate.v1.Awaiting
-	48,  // 24: tidegate.v1.Mitigation.approved_at:type_name -> google.protobuf.Timestamp
-	48,  // 25: tidegate.v1.Mitigation.break_glass_until:type_name -> google.protobuf.Timestamp
+	53,  // 24: tidegate.v1.Mitigation.approved_at:type_name -> google.protobuf.Timestamp
+	53,  // 25: tidegate.v1.Mitigation.break_glass_until:type_name -> google.protobuf.Timestamp
 	16,  // 26: tidegate.v1.Mitigation.prices:type_name -> tidegate.v1.Price
 	13,  // 27: tidegate.v1.Mitigation.collateral:type_name -> tidegate.v1.Collateral
 	15,  // 28: tidegate.v1.Mitigation.near_misses:type_name -> tidegate.v1.NearMiss
-	48,  // 29: tidegate.v1.Freeze.since:type_name -> google.protobuf.Timestamp
-	48,  // 30: tidegate.v1.Freeze.until:type_name -> google.protobuf.Timestamp
-	48,  // 31: tidegate.v1.Awaiting.at:type_name -> google.protobuf.Timestamp
-	48,  // 32: tidegate.v1.Awaiting.until:type_name -> google.protobuf.Timestamp
+	53,  // 29: tidegate.v1.Freeze.since:type_name -> google.protobuf.Timestamp
+	53,  // 30: tidegate.v1.Freeze.until:type_name -> google.protobuf.Timestamp
+	53,  // 31: tidegate.v1.Awaiting.at:type_name -> google.protobuf.Timestamp
+	53,  // 32: tidegate.v1.Awaiting.until:type_name -> google.protobuf.Timestamp
 	17,  // 33: tidegate.v1.Price.routers:type_name -> tidegate.v1.RouterRoom
 	5,   // 34: tidegate.v1.StartRequest.action:type_name -> tidegate.v1.Action
-	47,  // 35: tidegate.v1.StartRequest.lifetime:type_name -> google.protobuf.Duration
+	52,  // 35: tidegate.v1.StartRequest.lifetime:type_name -> google.protobuf.Duration
 	4,   // 36: tidegate.v1.StartResponse.verdict:type_name -> tidegate.v1.Verdict
 	11,  // 37: tidegate.v1.StartResponse.mitigation:type_name -> tidegate.v1.Mitigation
 	2,   // 38: tidegate.v1.StartResponse.write:type_name -> tidegate.v1.WriteInfo
-	40,  // 39: tidegate.v1.StartResponse.still_carried:type_name -> tidegate.v1.Carrier
+	45,  // 39: tidegate.v1.StartResponse.still_carried:type_name -> tidegate.v1.Carrier
 	18,  // 40: tidegate.v1.PreviewRequest.start:type_name -> tidegate.v1.StartRequest
 	36,  // 41: tidegate.v1.PreviewRequest.change:type_name -> tidegate.v1.ChangeRequest
 	4,   // 42: tidegate.v1.PreviewResponse.verdict:type_name -> tidegate.v1.Verdict
 	11,  // 43: tidegate.v1.PreviewResponse.mitigation:type_name -> tidegate.v1.Mitigation
 	1,   // 44: tidegate.v1.PreviewResponse.read:type_name -> tidegate.v1.ReadInfo
-	43,  // 45: tidegate.v1.PreviewResponse.impact:type_name -> tidegate.v1.Impact
-	47,  // 46: tidegate.v1.SuggestRequest.since:type_name -> google.protobuf.Duration
+	48,  // 45: tidegate.v1.PreviewResponse.impact:type_name -> tidegate.v1.Impact
+	52,  // 46: tidegate.v1.SuggestRequest.since:type_name -> google.protobuf.Duration
 	25,  // 47: tidegate.v1.SuggestResponse.suggestion:type_name -> tidegate.v1.Suggestion
 	1,   // 48: tidegate.v1.SuggestResponse.read:type_name -> tidegate.v1.ReadInfo
 	24,  // 49: tidegate.v1.SuggestResponse.access_lists:type_name -> tidegate.v1.AccessList
 	27,  // 50: tidegate.v1.Suggestion.rules:type_name -> tidegate.v1.SuggestedRule
-	48,  // 51: tidegate.v1.Suggestion.from:type_name -> google.protobuf.Timestamp
-	48,  // 52: tidegate.v1.Suggestion.to:type_name -> google.protobuf.Timestamp
-	48,  // 53: tidegate.v1.Suggestion.baseline_from:type_name -> google.protobuf.Timestamp
-	48,  // 54: tidegate.v1.Suggestion.baseline_to:type_name -> google.protobuf.Timestamp
+	53,  // 51: tidegate.v1.Suggestion.from:type_name -> google.protobuf.Timestamp
+	53,  // 52: tidegate.v1.Suggestion.to:type_name -> google.protobuf.Timestamp
+	53,  // 53: tidegate.v1.Suggestion.baseline_from:type_name -> google.protobuf.Timestamp
+	53,  // 54: tidegate.v1.Suggestion.baseline_to:type_name -> google.protobuf.Timestamp
 	26,  // 55: tidegate.v1.Suggestion.options:type_name -> tidegate.v1.SuggestedOption
-	46,  // 56: tidegate.v1.Suggestion.legitimate:type_name -> tidegate.v1.TakenService
+	51,  // 56: tidegate.v1.Suggestion.legitimate:type_name -> tidegate.v1.TakenService
 	11,  // 57: tidegate.v1.GetResponse.mitigation:type_name -> tidegate.v1.Mitigation
 	1,   // 58: tidegate.v1.GetResponse.read:type_name -> tidegate.v1.ReadInfo
-	49,  // 59: tidegate.v1.GetResponse.evidence:type_name -> tidegate.v1.RuleOnRouters
+	54,  // 59: tidegate.v1.GetResponse.evidence:type_name -> tidegate.v1.RuleOnRouters
 	11,  // 60: tidegate.v1.ListResponse.mitigations:type_name -> tidegate.v1.Mitigation
 	1,   // 61: tidegate.v1.ListResponse.read:type_name -> tidegate.v1.ReadInfo
 	12,  // 62: tidegate.v1.ListResponse.freeze:type_name -> tidegate.v1.Freeze
 	11,  // 63: tidegate.v1.WatchResponse.mitigation:type_name -> tidegate.v1.Mitigation
 	1,   // 64: tidegate.v1.WatchResponse.read:type_name -> tidegate.v1.ReadInfo
-	47,  // 65: tidegate.v1.ExtendRequest.lifetime:type_name -> google.protobuf.Duration
-	47,  // 66: tidegate.v1.ExtendRequest.by:type_name -> google.protobuf.Duration
+	52,  // 65: tidegate.v1.ExtendRequest.lifetime:type_name -> google.protobuf.Duration
+	52,  // 66: tidegate.v1.ExtendRequest.by:type_name -> google.protobuf.Duration
 	11,  // 67: tidegate.v1.ExtendResponse.mitigation:type_name -> tidegate.v1.Mitigation
 	2,   // 68: tidegate.v1.ExtendResponse.write:type_name -> tidegate.v1.WriteInfo
 	4,   // 69: tidegate.v1.ExtendResponse.verdict:type_name -> tidegate.v1.Verdict
-	40,  // 70: tidegate.v1.ExtendResponse.still_carried:type_name -> tidegate.v1.Carrier
-	50,  // 71: tidegate.v1.ChangeRequest.match:type_name -> google.protobuf.StringValue
+	45,  // 70: tidegate.v1.ExtendResponse.still_carried:type_name -> tidegate.v1.Carrier
+	55,  // 71: tidegate.v1.ChangeRequest.match:type_name -> google.protobuf.StringValue
 	5,   // 72: tidegate.v1.ChangeRequest.action:type_name -> tidegate.v1.Action
-	47,  // 73: tidegate.v1.ChangeRequest.lifetime:type_name -> google.protobuf.Duration
+	52,  // 73: tidegate.v1.ChangeRequest.lifetime:type_name -> google.protobuf.Duration
 	4,   // 74: tidegate.v1.ChangeResponse.verdict:type_name -> tidegate.v1.Verdict
 	11,  // 75: tidegate.v1.ChangeResponse.mitigation:type_name -> tidegate.v1.Mitigation
 	2,   // 76: tidegate.v1.ChangeResponse.write:type_name -> tidegate.v1.WriteInfo
-	40,  // 77: tidegate.v1.ChangeResponse.still_carried:type_name -> tidegate.v1.Carrier
-	11,  // 78: tidegate.v1.WithdrawResponse.mitigation:type_name -> tidegate.v1.Mitigation
-	2,   // 79: tidegate.v1.WithdrawResponse.write:type_name -> tidegate.v1.WriteInfo
-	48,  // 80: tidegate.v1.WithdrawResponse.gone_at_latest:type_name -> google.protobuf.Timestamp
-	40,  // 81: tidegate.v1.WithdrawResponse.still_carried:type_name -> tidegate.v1.Carrier
-	48,  // 82: tidegate.v1.Carrier.until:type_name -> google.protobuf.Timestamp
-	47,  // 83: tidegate.v1.WithdrawAllRequest.freeze_for:type_name -> google.protobuf.Duration
-	2,   // 84: tidegate.v1.WithdrawAllResponse.write:type_name -> tidegate.v1.WriteInfo
-	48,  // 85: tidegate.v1.WithdrawAllResponse.gone_at_latest:type_name -> google.protobuf.Timestamp
-	40,  // 86: tidegate.v1.WithdrawAllResponse.still_carried:type_name -> tidegate.v1.Carrier
-	12,  // 87: tidegate.v1.WithdrawAllResponse.freeze:type_name -> tidegate.v1.Freeze
-	4,   // 88: tidegate.v1.WithdrawAllResponse.verdict:type_name -> tidegate.v1.Verdict
-	48,  // 89: tidegate.v1.Impact.from:type_name -> google.protobuf.Timestamp
-	48,  // 90: tidegate.v1.Impact.to:type_name -> google.protobuf.Timestamp
-	45,  // 91: tidegate.v1.Impact.taken:type_name -> tidegate.v1.Interval
-	45,  // 92: tidegate.v1.Impact.attack_percent:type_name -> tidegate.v1.Interval
-	48,  // 93: tidegate.v1.Impact.wanted_from:type_name -> google.protobuf.Timestamp
-	48,  // 94: tidegate.v1.Impact.wanted_to:type_name -> google.protobuf.Timestamp
-	45,  // 95: tidegate.v1.Impact.wanted:type_name -> tidegate.v1.Interval
-	45,  // 96: tidegate.v1.Impact.wanted_percent:type_name -> tidegate.v1.Interval
-	46,  // 97: tidegate.v1.Impact.most:type_name -> tidegate.v1.TakenService
-	44,  // 98: tidegate.v1.Impact.delivered:type_name -> tidegate.v1.Delivery
-	44,  // 99: tidegate.v1.Impact.services:type_name -> tidegate.v1.Delivery
-	18,  // 100: tidegate.v1.MitigationService.Start:input_type -> tidegate.v1.StartRequest
-	20,  // 101: tidegate.v1.MitigationService.Preview:input_type -> tidegate.v1.PreviewRequest
-	22,  // 102: tidegate.v1.MitigationService.Suggest:input_type -> tidegate.v1.SuggestRequest
-	28,  // 103: tidegate.v1.MitigationService.Get:input_type -> tidegate.v1.GetRequest
-	30,  // 104: tidegate.v1.MitigationService.List:input_type -> tidegate.v1.ListRequest
-	32,  // 105: tidegate.v1.MitigationService.Watch:input_type -> tidegate.v1.WatchRequest
-	34,  // 106: tidegate.v1.MitigationService.Extend:input_type -> tidegate.v1.ExtendRequest
-	36,  // 107: tidegate.v1.MitigationService.Change:input_type -> tidegate.v1.ChangeRequest
-	38,  // 108: tidegate.v1.MitigationService.Withdraw:input_type -> tidegate.v1.WithdrawRequest
-	41,  // 109: tidegate.v1.MitigationService.WithdrawAll:input_type -> tidegate.v1.WithdrawAllRequest
-	19,  // 110: tidegate.v1.MitigationService.Start:output_type -> tidegate.v1.StartResponse
-	21,  // 111: tidegate.v1.MitigationService.Preview:output_type -> tidegate.v1.PreviewResponse
-	23,  // 112: tidegate.v1.MitigationService.Suggest:output_type -> tidegate.v1.SuggestResponse
-	29,  // 113: tidegate.v1.MitigationService.Get:output_type -> tidegate.v1.GetResponse
-	31,  // 114: tidegate.v1.MitigationService.List:output_type -> tidegate.v1.ListResponse
-	33,  // 115: tidegate.v1.MitigationService.Watch:output_type -> tidegate.v1.WatchResponse
-	35,  // 116: tidegate.v1.MitigationService.Extend:output_type -> tidegate.v1.ExtendResponse
-	37,  // 117: tidegate.v1.MitigationService.Change:output_type -> tidegate.v1.ChangeResponse
-	39,  // 118: tidegate.v1.MitigationService.Withdraw:output_type -> tidegate.v1.WithdrawResponse
-	42,  // 119: tidegate.v1.MitigationService.WithdrawAll:output_type -> tidegate.v1.WithdrawAllResponse
-	110, // [110:120] is the sub-list for method output_type
-	100, // [100:110] is the sub-list for method input_type
-	100, // [100:100] is the sub-list for extension type_name
-	100, // [100:100] is the sub-list for extension extendee
-	0,   // [0:100] is the sub-list for field type_name
+	45,  // 77: tidegate.v1.ChangeResponse.still_carried:type_name -> tidegate.v1.Carrier
+	52,  // 78: tidegate.v1.WithdrawRequest.legitimate_for:type_name -> google.protobuf.Duration
+	53,  // 79: tidegate.v1.Exception.expires:type_name -> google.protobuf.Timestamp
+	39,  // 80: tidegate.v1.ListExceptionsResponse.exceptions:type_name -> tidegate.v1.Exception
+	1,   // 81: tidegate.v1.ListExceptionsResponse.read:type_name -> tidegate.v1.ReadInfo
+	2,   // 82: tidegate.v1.RemoveExceptionResponse.write:type_name -> tidegate.v1.WriteInfo
+	11,  // 83: tidegate.v1.WithdrawResponse.mitigation:type_name -> tidegate.v1.Mitigation
+	2,   // 84: tidegate.v1.WithdrawResponse.write:type_name -> tidegate.v1.WriteInfo
+	53,  // 85: tidegate.v1.WithdrawResponse.gone_at_latest:type_name -> google.protobuf.Timestamp
+	45,  // 86: tidegate.v1.WithdrawResponse.still_carried:type_name -> tidegate.v1.Carrier
+	39,  // 87: tidegate.v1.WithdrawResponse.exception:type_name -> tidegate.v1.Exception
+	53,  // 88: tidegate.v1.Carrier.until:type_name -> google.protobuf.Timestamp
+	52,  // 89: tidegate.v1.WithdrawAllRequest.freeze_for:type_name -> google.protobuf.Duration
+	2,   // 90: tidegate.v1.WithdrawAllResponse.write:type_name -> tidegate.v1.WriteInfo
+	53,  // 91: tidegate.v1.WithdrawAllResponse.gone_at_latest:type_name -> google.protobuf.Timestamp
+	45,  // 92: tidegate.v1.WithdrawAllResponse.still_carried:type_name -> tidegate.v1.Carrier
+	12,  // 93: tidegate.v1.WithdrawAllResponse.freeze:type_name -> tidegate.v1.Freeze
+	4,   // 94: tidegate.v1.WithdrawAllResponse.verdict:type_name -> tidegate.v1.Verdict
+	53,  // 95: tidegate.v1.Impact.from:type_name -> google.protobuf.Timestamp
+	53,  // 96: tidegate.v1.Impact.to:type_name -> google.protobuf.Timestamp
+	50,  // 97: tidegate.v1.Impact.taken:type_name -> tidegate.v1.Interval
+	50,  // 98: tidegate.v1.Impact.attack_percent:type_name -> tidegate.v1.Interval
+	53,  // 99: tidegate.v1.Impact.wanted_from:type_name -> google.protobuf.Timestamp
+	53,  // 100: tidegate.v1.Impact.wanted_to:type_name -> google.protobuf.Timestamp
+	50,  // 101: tidegate.v1.Impact.wanted:type_name -> tidegate.v1.Interval
+	50,  // 102: tidegate.v1.Impact.wanted_percent:type_name -> tidegate.v1.Interval
+	51,  // 103: tidegate.v1.Impact.most:type_name -> tidegate.v1.TakenService
+	49,  // 104: tidegate.v1.Impact.delivered:type_name -> tidegate.v1.Delivery
+	49,  // 105: tidegate.v1.Impact.services:type_name -> tidegate.v1.Delivery
+	18,  // 106: tidegate.v1.MitigationService.Start:input_type -> tidegate.v1.StartRequest
+	20,  // 107: tidegate.v1.MitigationService.Preview:input_type -> tidegate.v1.PreviewRequest
+	22,  // 108: tidegate.v1.MitigationService.Suggest:input_type -> tidegate.v1.SuggestRequest
+	28,  // 109: tidegate.v1.MitigationService.Get:input_type -> tidegate.v1.GetRequest
+	30,  // 110: tidegate.v1.MitigationService.List:input_type -> tidegate.v1.ListRequest
+	32,  // 111: tidegate.v1.MitigationService.Watch:input_type -> tidegate.v1.WatchRequest
+	34,  // 112: tidegate.v1.MitigationService.Extend:input_type -> tidegate.v1.ExtendRequest
+	36,  // 113: tidegate.v1.MitigationService.Change:input_type -> tidegate.v1.ChangeRequest
+	38,  // 114: tidegate.v1.MitigationService.Withdraw:input_type -> tidegate.v1.WithdrawRequest
+	46,  // 115: tidegate.v1.MitigationService.WithdrawAll:input_type -> tidegate.v1.WithdrawAllRequest
+	40,  // 116: tidegate.v1.MitigationService.ListExceptions:input_type -> tidegate.v1.ListExceptionsRequest
+	42,  // 117: tidegate.v1.MitigationService.RemoveException:input_type -> tidegate.v1.RemoveExceptionRequest
+	19,  // 118: tidegate.v1.MitigationService.Start:output_type -> tidegate.v1.StartResponse
+	21,  // 119: tidegate.v1.MitigationService.Preview:output_type -> tidegate.v1.PreviewResponse
+	23,  // 120: tidegate.v1.MitigationService.Suggest:output_type -> tidegate.v1.SuggestResponse
+	29,  // 121: tidegate.v1.MitigationService.Get:output_type -> tidegate.v1.GetResponse
+	31,  // 122: tidegate.v1.MitigationService.List:output_type -> tidegate.v1.ListResponse
+	33,  // 123: tidegate.v1.MitigationService.Watch:output_type -> tidegate.v1.WatchResponse
+	35,  // 124: tidegate.v1.MitigationService.Extend:output_type -> tidegate.v1.ExtendResponse
+	37,  // 125: tidegate.v1.MitigationService.Change:output_type -> tidegate.v1.ChangeResponse
+	44,  // 126: tidegate.v1.MitigationService.Withdraw:output_type -> tidegate.v1.WithdrawResponse
+	47,  // 127: tidegate.v1.MitigationService.WithdrawAll:output_type -> tidegate.v1.WithdrawAllResponse
+	41,  // 128: tidegate.v1.MitigationService.ListExceptions:output_type -> tidegate.v1.ListExceptionsResponse
+	43,  // 129: tidegate.v1.MitigationService.RemoveException:output_type -> tidegate.v1.RemoveExceptionResponse
+	118, // [118:130] is the sub-list for method output_type
+	106, // [106:118] is the sub-list for method input_type
+	106, // [106:106] is the sub-list for extension type_name
+	106, // [106:106] is the sub-list for extension extendee
+	0,   // [0:106] is the sub-list for field type_name
 }
 
 func init() { file_tidegate_v1_mitigation_proto_init() }
@@ -4849,14 +5216,14 @@ func file_tidegate_v1_mitigation_proto_init() {
 		return
 	}
 	file_tidegate_v1_evidence_proto_init()
-	file_tidegate_v1_mitigation_proto_msgTypes[42].OneofWrappers = []any{}
+	file_tidegate_v1_mitigation_proto_msgTypes[47].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_tidegate_v1_mitigation_proto_rawDesc), len(file_tidegate_v1_mitigation_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   46,
+			NumMessages:   51,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

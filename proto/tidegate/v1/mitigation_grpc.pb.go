@@ -19,16 +19,18 @@ import (
 const _ = grpc.SupportPackageIsVersion9
 
 const (
-	MitigationService_Start_FullMethodName       = "/tidegate.v1.MitigationService/Start"
-	MitigationService_Preview_FullMethodName     = "/tidegate.v1.MitigationService/Preview"
-	MitigationService_Suggest_FullMethodName     = "/tidegate.v1.MitigationService/Suggest"
-	MitigationService_Get_FullMethodName         = "/tidegate.v1.MitigationService/Get"
-	MitigationService_List_FullMethodName        = "/tidegate.v1.MitigationService/List"
-	MitigationService_Watch_FullMethodName       = "/tidegate.v1.MitigationService/Watch"
-	MitigationService_Extend_FullMethodName      = "/tidegate.v1.MitigationService/Extend"
-	MitigationService_Change_FullMethodName      = "/tidegate.v1.MitigationService/Change"
-	MitigationService_Withdraw_FullMethodName    = "/tidegate.v1.MitigationService/Withdraw"
-	MitigationService_WithdrawAll_FullMethodName = "/tidegate.v1.MitigationService/WithdrawAll"
+	MitigationService_Start_FullMethodName           = "/tidegate.v1.MitigationService/Start"
+	MitigationService_Preview_FullMethodName         = "/tidegate.v1.MitigationService/Preview"
+	MitigationService_Suggest_FullMethodName         = "/tidegate.v1.MitigationService/Suggest"
+	MitigationService_Get_FullMethodName             = "/tidegate.v1.MitigationService/Get"
+	MitigationService_List_FullMethodName            = "/tidegate.v1.MitigationService/List"
+	MitigationService_Watch_FullMethodName           = "/tidegate.v1.MitigationService/Watch"
+	MitigationService_Extend_FullMethodName          = "/tidegate.v1.MitigationService/Extend"
+	MitigationService_Change_FullMethodName          = "/tidegate.v1.MitigationService/Change"
+	MitigationService_Withdraw_FullMethodName        = "/tidegate.v1.MitigationService/Withdraw"
+	MitigationService_WithdrawAll_FullMethodName     = "/tidegate.v1.MitigationService/WithdrawAll"
+	MitigationService_ListExceptions_FullMethodName  = "/tidegate.v1.MitigationService/ListExceptions"
+	MitigationService_RemoveException_FullMethodName = "/tidegate.v1.MitigationService/RemoveException"
 )
 
 // MitigationServiceClient is the client API for MitigationService service.
@@ -52,6 +54,10 @@ type MitigationServiceClient interface {
 	Change(ctx context.Context, in *ChangeRequest, opts ...grpc.CallOption) (*ChangeResponse, error)
 	Withdraw(ctx context.Context, in *WithdrawRequest, opts ...grpc.CallOption) (*WithdrawResponse, error)
 	WithdrawAll(ctx context.Context, in *WithdrawAllRequest, opts ...grpc.CallOption) (*WithdrawAllResponse, error)
+	// ListExceptions lists the traffic that operators declared legitimate when they withdrew a mitigation.
+	ListExceptions(ctx context.Context, in *ListExceptionsRequest, opts ...grpc.CallOption) (*ListExceptionsResponse, error)
+	// RemoveException lets policies act on that traffic again.
+	RemoveException(ctx context.Context, in *RemoveExceptionRequest, opts ...grpc.CallOption) (*RemoveExceptionResponse, error)
 }
 
 type mitigationServiceClient struct {
@@ -171,6 +177,26 @@ func (c *mitigationServiceClient) WithdrawAll(ctx context.Context, in *WithdrawA
 	return out, nil
 }
 
+func (c *mitigationServiceClient) ListExceptions(ctx context.Context, in *ListExceptionsRequest, opts ...grpc.CallOption) (*ListExceptionsResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ListExceptionsResponse)
+	err := c.cc.Invoke(ctx, MitigationService_ListExceptions_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *mitigationServiceClient) RemoveException(ctx context.Context, in *RemoveExceptionRequest, opts ...grpc.CallOption) (*RemoveExceptionResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(RemoveExceptionResponse)
+	err := c.cc.Invoke(ctx, MitigationService_RemoveException_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // MitigationServiceServer is the server API for MitigationService service.
 // All implementations must embed UnimplementedMitigationServiceServer
 // for forward compatibility.
@@ -192,6 +218,10 @@ type MitigationServiceServer interface {
 	Change(context.Context, *ChangeRequest) (*ChangeResponse, error)
 	Withdraw(context.Context, *WithdrawRequest) (*WithdrawResponse, error)
 	WithdrawAll(context.Context, *WithdrawAllRequest) (*WithdrawAllResponse, error)
+	// ListExceptions lists the traffic that operators declared legitimate when they withdrew a mitigation.
+	ListExceptions(context.Context, *ListExceptionsRequest) (*ListExceptionsResponse, error)
+	// RemoveException lets policies act on that traffic again.
+	RemoveException(context.Context, *RemoveExceptionRequest) (*RemoveExceptionResponse, error)
 	mustEmbedUnimplementedMitigationServiceServer()
 }
 
@@ -231,6 +261,12 @@ func (UnimplementedMitigationServiceServer) Withdraw(context.Context, *WithdrawR
 }
 func (UnimplementedMitigationServiceServer) WithdrawAll(context.Context, *WithdrawAllRequest) (*WithdrawAllResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method WithdrawAll not implemented")
+}
+func (UnimplementedMitigationServiceServer) ListExceptions(context.Context, *ListExceptionsRequest) (*ListExceptionsResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method ListExceptions not implemented")
+}
+func (UnimplementedMitigationServiceServer) RemoveException(context.Context, *RemoveExceptionRequest) (*RemoveExceptionResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method RemoveException not implemented")
 }
 func (UnimplementedMitigationServiceServer) mustEmbedUnimplementedMitigationServiceServer() {}
 func (UnimplementedMitigationServiceServer) testEmbeddedByValue()                           {}
@@ -426,6 +462,42 @@ func _MitigationService_WithdrawAll_Handler(srv interface{}, ctx context.Context
 	return interceptor(ctx, in, info, handler)
 }
 
+func _MitigationService_ListExceptions_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ListExceptionsRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(MitigationServiceServer).ListExceptions(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: MitigationService_ListExceptions_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(MitigationServiceServer).ListExceptions(ctx, req.(*ListExceptionsRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _MitigationService_RemoveException_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(RemoveExceptionRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(MitigationServiceServer).RemoveException(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: MitigationService_RemoveException_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(MitigationServiceServer).RemoveException(ctx, req.(*RemoveExceptionRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // MitigationService_ServiceDesc is the grpc.ServiceDesc for MitigationService service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -468,6 +540,14 @@ var MitigationService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "WithdrawAll",
 			Handler:    _MitigationService_WithdrawAll_Handler,
+		},
+		{
+			MethodName: "ListExceptions",
+			Handler:    _MitigationService_ListExceptions_Handler,
+		},
+		{
+			MethodName: "RemoveException",
+			Handler:    _MitigationService_RemoveException_Handler,
 		},
 	},
 	Streams: []grpc.StreamDesc{

@@ -23,6 +23,8 @@ http:
     - {selector: tidegate.v1.MitigationService.Change, post: "/v1/mitigations/{id}:change", body: "*"}
     - {selector: tidegate.v1.MitigationService.Withdraw, post: "/v1/mitigations/{id}:withdraw", body: "*"}
     - {selector: tidegate.v1.MitigationService.WithdrawAll, post: "/v1/mitigations:withdraw_all", body: "*"}
+    - {selector: tidegate.v1.MitigationService.ListExceptions, get: "/v1/exceptions"}
+    - {selector: tidegate.v1.MitigationService.RemoveException, post: "/v1/exceptions/{id}:remove", body: "*"}
 
     - {selector: tidegate.v1.ApprovalService.ListApprovals, get: "/v1/approvals"}
     - {selector: tidegate.v1.ApprovalService.GetApproval, get: "/v1/approvals/{id}"}

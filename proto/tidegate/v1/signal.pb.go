@@ -1109,7 +1109,9 @@ type DetectionTarget struct {
 	Circuit              string  `protobuf:"bytes,6,opt,name=circuit,proto3" json:"circuit,omitempty"`
 	CircuitBitsPerSecond float64 `protobuf:"fixed64,7,opt,name=circuit_bits_per_second,json=circuitBitsPerSecond,proto3" json:"circuit_bits_per_second,omitempty"`
 	// The services that the customer declares, as FlowSpec matches without a destination.
-	Services      []string `protobuf:"bytes,8,rep,name=services,proto3" json:"services,omitempty"`
+	Services []string `protobuf:"bytes,8,rep,name=services,proto3" json:"services,omitempty"`
+	// Traffic that an operator declared legitimate. Nodes start no rule for it.
+	Exceptions    []*Exception `protobuf:"bytes,9,rep,name=exceptions,proto3" json:"exceptions,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1196,6 +1198,13 @@ func (x *DetectionTarget) GetCircuitBitsPerSecond() float64 {
 func (x *DetectionTarget) GetServices() []string {
 	if x != nil {
 		return x.Services
+	}
+	return nil
+}
+
+func (x *DetectionTarget) GetExceptions() []*Exception {
+	if x != nil {
+		return x.Exceptions
 	}
 	return nil
 }
@@ -1288,7 +1297,7 @@ const file_tidegate_v1_signal_proto_rawDesc = "" +
 	"\x04ipv4\x18\x03 \x01(\bR\x04ipv4\x12\x12\n" +
 	"\x04ipv6\x18\x04 \x01(\bR\x04ipv6\x122\n" +
 	"\x05rules\x18\x05 \x01(\v2\x1c.google.protobuf.UInt32ValueR\x05rules\x126\n" +
-	"\aentries\x18\x06 \x01(\v2\x1c.google.protobuf.UInt32ValueR\aentries\"\xc4\x02\n" +
+	"\aentries\x18\x06 \x01(\v2\x1c.google.protobuf.UInt32ValueR\aentries\"\xfc\x02\n" +
 	"\x0fDetectionTarget\x12\x1a\n" +
 	"\bcustomer\x18\x01 \x01(\tR\bcustomer\x12\x1a\n" +
 	"\bprefixes\x18\x02 \x03(\tR\bprefixes\x12\x14\n" +
@@ -1297,7 +1306,10 @@ const file_tidegate_v1_signal_proto_rawDesc = "" +
 	"\x1bcapacity_packets_per_second\x18\x05 \x01(\x01R\x18capacityPacketsPerSecond\x12\x18\n" +
 	"\acircuit\x18\x06 \x01(\tR\acircuit\x125\n" +
 	"\x17circuit_bits_per_second\x18\a \x01(\x01R\x14circuitBitsPerSecond\x12\x1a\n" +
-	"\bservices\x18\b \x03(\tR\bservices*m\n" +
+	"\bservices\x18\b \x03(\tR\bservices\x126\n" +
+	"\n" +
+	"exceptions\x18\t \x03(\v2\x16.tidegate.v1.ExceptionR\n" +
+	"exceptions*m\n" +
 	"\n" +
 	"SignalKind\x12\x1b\n" +
 	"\x17SIGNAL_KIND_UNSPECIFIED\x10\x00\x12\x15\n" +
@@ -1346,6 +1358,7 @@ var file_tidegate_v1_signal_proto_goTypes = []any{
 	(*Mitigation)(nil),                   // 18: tidegate.v1.Mitigation
 	(*ReadInfo)(nil),                     // 19: tidegate.v1.ReadInfo
 	(*wrapperspb.UInt32Value)(nil),       // 20: google.protobuf.UInt32Value
+	(*Exception)(nil),                    // 21: tidegate.v1.Exception
 }
 var file_tidegate_v1_signal_proto_depIdxs = []int32{
 	0,  // 0: tidegate.v1.Signal.kind:type_name -> tidegate.v1.SignalKind
@@ -1369,19 +1382,20 @@ var file_tidegate_v1_signal_proto_depIdxs = []int32{
 	13, // 18: tidegate.v1.ListTargetsResponse.routers:type_name -> tidegate.v1.RouterLimits
 	20, // 19: tidegate.v1.RouterLimits.rules:type_name -> google.protobuf.UInt32Value
 	20, // 20: tidegate.v1.RouterLimits.entries:type_name -> google.protobuf.UInt32Value
-	5,  // 21: tidegate.v1.SignalService.Report:input_type -> tidegate.v1.ReportRequest
-	7,  // 22: tidegate.v1.SignalService.StreamSignals:input_type -> tidegate.v1.StreamSignalsRequest
-	9,  // 23: tidegate.v1.SignalService.Preview:input_type -> tidegate.v1.SignalServicePreviewRequest
-	11, // 24: tidegate.v1.SignalService.ListTargets:input_type -> tidegate.v1.ListTargetsRequest
-	6,  // 25: tidegate.v1.SignalService.Report:output_type -> tidegate.v1.ReportResponse
-	8,  // 26: tidegate.v1.SignalService.StreamSignals:output_type -> tidegate.v1.StreamSignalsResponse
-	10, // 27: tidegate.v1.SignalService.Preview:output_type -> tidegate.v1.SignalServicePreviewResponse
-	12, // 28: tidegate.v1.SignalService.ListTargets:output_type -> tidegate.v1.ListTargetsResponse
-	25, // [25:29] is the sub-list for method output_type
-	21, // [21:25] is the sub-list for method input_type
-	21, // [21:21] is the sub-list for extension type_name
-	21, // [21:21] is the sub-list for extension extendee
-	0,  // [0:21] is the sub-list for field type_name
+	21, // 21: tidegate.v1.DetectionTarget.exceptions:type_name -> tidegate.v1.Exception
+	5,  // 22: tidegate.v1.SignalService.Report:input_type -> tidegate.v1.ReportRequest
+	7,  // 23: tidegate.v1.SignalService.StreamSignals:input_type -> tidegate.v1.StreamSignalsRequest
+	9,  // 24: tidegate.v1.SignalService.Preview:input_type -> tidegate.v1.SignalServicePreviewRequest
+	11, // 25: tidegate.v1.SignalService.ListTargets:input_type -> tidegate.v1.ListTargetsRequest
+	6,  // 26: tidegate.v1.SignalService.Report:output_type -> tidegate.v1.ReportResponse
+	8,  // 27: tidegate.v1.SignalService.StreamSignals:output_type -> tidegate.v1.StreamSignalsResponse
+	10, // 28: tidegate.v1.SignalService.Preview:output_type -> tidegate.v1.SignalServicePreviewResponse
+	12, // 29: tidegate.v1.SignalService.ListTargets:output_type -> tidegate.v1.ListTargetsResponse
+	26, // [26:30] is the sub-list for method output_type
+	22, // [22:26] is the sub-list for method input_type
+	22, // [22:22] is the sub-list for extension type_name
+	22, // [22:22] is the sub-list for extension extendee
+	0,  // [0:22] is the sub-list for field type_name
 }
 
 func init() { file_tidegate_v1_signal_proto_init() }

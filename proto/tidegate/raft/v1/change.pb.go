@@ -113,6 +113,7 @@ type Change struct {
 	//	*Change_RevokeCertificate
 	//	*Change_Link
 	//	*Change_PutScrubberStatus
+	//	*Change_PutException
 	Change        isChange_Change `protobuf_oneof:"change"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -398,6 +399,15 @@ func (x *Change) GetPutScrubberStatus() []byte {
 	return nil
 }
 
+func (x *Change) GetPutException() []byte {
+	if x != nil {
+		if x, ok := x.Change.(*Change_PutException); ok {
+			return x.PutException
+		}
+	}
+	return nil
+}
+
 type isChange_Change interface {
 	isChange_Change()
 }
@@ -511,6 +521,11 @@ type Change_PutScrubberStatus struct {
 	PutScrubberStatus []byte `protobuf:"bytes,240,opt,name=put_scrubber_status,json=putScrubberStatus,proto3,oneof"`
 }
 
+type Change_PutException struct {
+	// Level 5; written in the same way.
+	PutException []byte `protobuf:"bytes,250,opt,name=put_exception,json=putException,proto3,oneof"`
+}
+
 func (*Change_PutDocument) isChange_Change() {}
 
 func (*Change_DeleteDocument) isChange_Change() {}
@@ -564,6 +579,8 @@ func (*Change_RevokeCertificate) isChange_Change() {}
 func (*Change_Link) isChange_Change() {}
 
 func (*Change_PutScrubberStatus) isChange_Change() {}
+
+func (*Change_PutException) isChange_Change() {}
 
 // PutDocument adds or replaces a document.
 type PutDocument struct {
@@ -2225,7 +2242,7 @@ var File_tidegate_raft_v1_change_proto protoreflect.FileDescriptor
 
 const file_tidegate_raft_v1_change_proto_rawDesc = "" +
 	"\n" +
-	"\x1dtidegate/raft/v1/change.proto\x12\x10tidegate.raft.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x1ftidegate/raft/v1/document.proto\x1a!tidegate/raft/v1/mitigation.proto\"\x9c\x0e\n" +
+	"\x1dtidegate/raft/v1/change.proto\x12\x10tidegate.raft.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x1ftidegate/raft/v1/document.proto\x1a!tidegate/raft/v1/mitigation.proto\"\xc4\x0e\n" +
 	"\x06Change\x12B\n" +
 	"\fput_document\x18\x01 \x01(\v2\x1d.tidegate.raft.v1.PutDocumentH\x00R\vputDocument\x12K\n" +
 	"\x0fdelete_document\x18\x02 \x01(\v2 .tidegate.raft.v1.DeleteDocumentH\x00R\x0edeleteDocument\x12H\n" +
@@ -2264,7 +2281,8 @@ const file_tidegate_raft_v1_change_proto_rawDesc = "" +
 	"\x0frevoke_sign_ins\x18\xdc\x01 \x01(\v2\x1f.tidegate.raft.v1.RevokeSignInsH\x00R\rrevokeSignIns\x12U\n" +
 	"\x12revoke_certificate\x18\xdd\x01 \x01(\v2#.tidegate.raft.v1.RevokeCertificateH\x00R\x11revokeCertificate\x123\n" +
 	"\x04link\x18\xe6\x01 \x01(\v2\x1c.tidegate.raft.v1.LinkChangeH\x00R\x04link\x121\n" +
-	"\x13put_scrubber_status\x18\xf0\x01 \x01(\fH\x00R\x11putScrubberStatusB\b\n" +
+	"\x13put_scrubber_status\x18\xf0\x01 \x01(\fH\x00R\x11putScrubberStatus\x12&\n" +
+	"\rput_exception\x18\xfa\x01 \x01(\fH\x00R\fputExceptionB\b\n" +
 	"\x06change\"E\n" +
 	"\vPutDocument\x126\n" +
 	"\bdocument\x18\x01 \x01(\v2\x1a.tidegate.raft.v1.DocumentR\bdocument\"X\n" +
@@ -2540,6 +2558,7 @@ func file_tidegate_raft_v1_change_proto_init() {
 		(*Change_RevokeCertificate)(nil),
 		(*Change_Link)(nil),
 		(*Change_PutScrubberStatus)(nil),
+		(*Change_PutException)(nil),
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{

@@ -1,0 +1,55 @@
+package policy_test
+
+import (
+	"testing"
+	"time"
+
+	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/attack"
+	"github.com/tidegate/tidegate/policy/reason"
+)
+
+const survey = "ipv4 proto udp sport 53"
+
+// exceptionWorld has an exception of one day for the survey's answers to 198.51.100.7.
+func exceptionWorld(t *testing.T) *world {
+	t.Helper()
+	w := signatureWorld(t, nil)
+	w.must(policy.Mitigated, reason.Mitigated, w.signed("a", survey))
+	w.must(policy.Refused, reason.Malformed, &policy.WithdrawRequest{ID: 1, LegitimateFor: 365 * 24 * time.Hour})
+	w.must(policy.Ended, reason.Withdrawn, &policy.WithdrawRequest{ID: 1, LegitimateFor: 24 * time.Hour})
+	return w
+}
+
+func TestExceptionHoldsForOtherAttacks(t *testing.T) {
+	w := exceptionWorld(t)
+	w.must(policy.Observed, reason.StaysWithdrawn, w.signed("b", survey))
+	w.must(policy.Observed, reason.StaysWithdrawn, w.signed("without-signatures"))
+	w.must(policy.Mitigated, reason.Mitigated, w.signed("c", survey, "ipv4 proto udp len 900"))
+	same(t, "the survey", false, w.firstRule("dst 198.51.100.7/32 proto udp sport 53") != nil)
+	same(t, "another flood", true, w.firstRule("dst 198.51.100.7/32 proto udp sport 9 len 900") != nil)
+
+	carpet := w.signed("d", survey)
+	carpet.Signal.Targets = pfxs("198.51.100.0/24")
+	carpet.Signal.Vector = attack.VectorDNSAmplification
+	w.must(policy.Mitigated, reason.Mitigated, carpet)
+	same(t, "the survey under a carpet", false, w.firstRule("dst 198.51.100.7/32 proto udp sport 53") != nil)
+	same(t, "its neighbour", true, w.firstRule("dst 198.51.100.6/32 proto udp sport 53") != nil)
+}
+
+func TestExceptionEnds(t *testing.T) {
+	w := exceptionWorld(t)
+	w.now = w.now.Add(24 * time.Hour)
+	w.must(policy.Refused, reason.UnknownException, &policy.RemoveExceptionRequest{ID: 1})
+	w.must(policy.Mitigated, reason.Mitigated, w.signed("b", survey))
+
+	w = exceptionWorld(t)
+	w.must(policy.Ended, reason.Withdrawn, &policy.RemoveExceptionRequest{ID: 1})
+	w.must(policy.Mitigated, reason.Mitigated, w.signed("b", survey))
+}
+
+func TestExceptionNeedsLevelFive(t *testing.T) {
+	w := worldAt(t, policy.LevelDefence, oneRouter(100)...)
+	w.must(policy.Mitigated, reason.Mitigated, w.signed("a", survey))
+	w.must(policy.Refused, reason.Level, &policy.WithdrawRequest{ID: 1, LegitimateFor: time.Hour})
+}
