@@ -13,6 +13,7 @@ import (
 
 func TestExceptions(t *testing.T) {
 	l := newLab(t, "n1")
+	l.load()
 	if err := l.fake.Put(&policy.PutLevel{Level: policy.LevelMax}); err != nil {
 		t.Fatal(err)
 	}
