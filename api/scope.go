@@ -341,6 +341,7 @@ func (o *owner) mitigation(in *tidegatev1.Mitigation) *tidegatev1.Mitigation {
 		Ladder: in.GetLadder(), Step: in.GetStep(), StepSince: in.GetStepSince(), NextStep: in.GetNextStep(), Next: in.GetNext(), Pulses: in.GetPulses(),
 		QuietTime: in.GetQuietTime(), EndsAt: in.GetEndsAt(), HeldUntil: in.GetHeldUntil(), ApprovedAt: in.GetApprovedAt(), BreakGlass: in.GetBreakGlass(),
 		BreakGlassUntil: in.GetBreakGlassUntil(), Spared: in.GetSpared(), Confidence: in.GetConfidence(), Collateral: in.GetCollateral(),
+		FalseAlarm: in.GetFalseAlarm(),
 	}
 	if o.isOwn(in.GetBy()) {
 		out.Reason = in.GetReason()

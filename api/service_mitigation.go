@@ -39,7 +39,7 @@ func (s *mitigationService) Start(ctx context.Context, req *tidegatev1.StartRequ
 				return nil, err
 			}
 		}
-		r.AtOnce = s.atOnce(ctx, req.GetAtOnce(), &r.Match, r.Action)
+		r.AtOnce = s.atOnce(ctx, req.GetAtOnce(), r.CanaryMatch(), r.Action)
 		cmd.Request = r
 		out, m, err := s.write(ctx, v, cmd)
 		if err != nil {
@@ -128,7 +128,7 @@ func (s *mitigationService) Preview(ctx context.Context, req *tidegatev1.Preview
 		if d := s.sourcesNear(by, start.Match); d.Verdict.Kind == policy.Refused && v.Err() == nil {
 			return &tidegatev1.PreviewResponse{Verdict: convert.VerdictProto(d.Verdict), Read: s.readInfo(s.ctrl.State())}, nil
 		}
-		start.AtOnce = s.atOnce(ctx, req.GetStart().GetAtOnce(), &start.Match, start.Action)
+		start.AtOnce = s.atOnce(ctx, req.GetStart().GetAtOnce(), start.CanaryMatch(), start.Action)
 		order = start
 	case req.GetStart() != nil:
 		v.Add("change", "it stands beside start", "send one of the two")

@@ -69,7 +69,7 @@ func (s *trafficService) ListAttacks(_ context.Context, req *tidegatev1.ListAtta
 			effects[a.Effect] = effectProto(a.Effect)
 		}
 		one.Effect, one.Hit, one.Estimated, one.InboundBitsPerSecond, one.PassedShare = effects[a.Effect], a.Hit, a.Estimated, a.Inbound, figureProto(a.Share)
-		addMerged(one, &a)
+		addMerged(one, st, &a)
 		out.Attacks = append(out.Attacks, one)
 	}
 	for _, m := range s.deps.Traffic.Unreported(st, s.deps.Traffic.List(st, customer, now)) {

@@ -3,12 +3,13 @@ package api
 import (
 	"github.com/tidegate/tidegate/api/internal/convert"
 	"github.com/tidegate/tidegate/internal/monitor/traffic"
+	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/reason"
 	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 // addMerged adds what all reports of an attack say together, and the rules that an operator can start.
-func addMerged(out *tidegatev1.Attack, a *traffic.Merged) {
+func addMerged(out *tidegatev1.Attack, st *policy.State, a *traffic.Merged) {
 	for _, id := range a.Mitigations {
 		out.Mitigations = append(out.Mitigations, convert.FormatID(id))
 	}
@@ -20,7 +21,10 @@ func addMerged(out *tidegatev1.Attack, a *traffic.Merged) {
 	if p := a.Prepared; p != nil {
 		out.Proposal = proposalProto(p.Proposal)
 		out.Signatures = p.Signatures
-		out.StartCommands = p.StartCommands()
+		if order := p.Order(st); order != nil {
+			out.Prepared = convert.PreparedProto(order.Targets, order.Match(), order.Action)
+			out.StartCommands = []string{order.Command(a.ID)}
+		}
 	}
 }
 

@@ -30,6 +30,8 @@ type StartRequest struct {
 	// Vector has the policy for it say what the order leaves open: match, action, groups and lifetime. Conditions of Match stand in
 	// the place of those of the vector. Empty: the order says all by itself.
 	Vector attack.Vector `level:"3"`
+	// Others are further matches beside Match, for an order without a vector.
+	Others []flowspec.Match `level:"5"`
 }
 
 // ExtendRequest sets the remaining lifetime of an active mitigation: one of the two.

@@ -63,6 +63,12 @@ func (s *State) Exceptions(at time.Time) iter.Seq[*Exception] {
 	}
 }
 
+// HasException reports whether the exception that the withdrawal of a mitigation stored still holds.
+func (s *State) HasException(id MitigationID) bool {
+	c, ok := s.exceptions.Get(table.NumberKey(uint64(id)))
+	return ok && c.Exception.Until.After(s.at)
+}
+
 func (s *State) putException(c *PutException) error {
 	if c == nil || c.Exception.Withdrawal.Mitigation == 0 {
 		return fmt.Errorf("cannot store an exception without its mitigation: %w", ErrBadChange)
@@ -127,6 +133,14 @@ func (x *Exception) appliesTo(c *signalCase) bool {
 	return ok && slices.ContainsFunc(customer.Official, x.Withdrawal.Targets[0].Overlaps)
 }
 
+// matchesFor returns the matches of the exception that hold against a signal. An exception for all UDP must not let NTP amplification in.
+func (x *Exception) matchesFor(sig *attack.Signal) []flowspec.Match {
+	if len(sig.Signatures) == 0 || sig.Vector == x.Withdrawal.Vector {
+		return x.Withdrawal.Matches
+	}
+	return slices.DeleteFunc(slices.Clone(x.Withdrawal.Matches), attack.Unspecific)
+}
+
 // excepted takes legitimate traffic out of the matches of a signal whose targets lie in an exception. It has an answer if nothing
 // is left.
 func (c *signalCase) excepted() (Decision, bool) {
@@ -138,6 +152,7 @@ func (c *signalCase) excepted() (Decision, bool) {
 			continue
 		}
 		w := x.Withdrawal
+		w.Matches = x.matchesFor(c.sig)
 		w.Vector = "" // days later, an overlapping match of the same vector is another attack
 		if !c.leaveOutWithdrawn(&w) {
 			return c.standDown(x.why()), true
@@ -156,7 +171,7 @@ func (c *signalCase) sparesExceptions() (Decision, bool) {
 		if len(out) == 0 || x.Customer != p.customer.ID {
 			continue
 		}
-		overlaps := slices.ContainsFunc(p.variants, func(m flowspec.Match) bool { return len(meeting(m, w.Matches)) > 0 })
+		overlaps := slices.ContainsFunc(p.variants, func(m flowspec.Match) bool { return len(meeting(m, x.matchesFor(c.sig))) > 0 })
 		precise := len(c.chosen.signatures) > 0 || c.chosen.proposed
 		sameTraffic := precise || p.vector == w.Vector || attack.NearlyCovers(w.Matches, p.variants)
 		if !overlaps || !sameTraffic {
@@ -172,6 +187,6 @@ func (c *signalCase) sparesExceptions() (Decision, bool) {
 }
 
 func (x *Exception) why() reason.Reason {
-	return reason.StaysWithdrawn.Textf("no rule: %s declared this traffic legitimate until %s (tidegate mitigation exception remove M%d)",
+	return reason.Excepted.Textf("no rule: %s declared this traffic legitimate until %s (tidegate mitigation exception remove M%d)",
 		x.By, x.Until.UTC().Format(time.RFC3339), x.Withdrawal.Mitigation)
 }

@@ -23,8 +23,8 @@ func exceptionWorld(t *testing.T) *world {
 
 func TestExceptionHoldsForOtherAttacks(t *testing.T) {
 	w := exceptionWorld(t)
-	w.must(policy.Observed, reason.StaysWithdrawn, w.signed("b", survey))
-	w.must(policy.Observed, reason.StaysWithdrawn, w.signed("without-signatures"))
+	w.must(policy.Observed, reason.Excepted, w.signed("b", survey))
+	w.must(policy.Observed, reason.Excepted, w.signed("without-signatures"))
 	w.must(policy.Mitigated, reason.Mitigated, w.signed("c", survey, "ipv4 proto udp len 900"))
 	same(t, "the survey", false, w.firstRule("dst 198.51.100.7/32 proto udp sport 53") != nil)
 	same(t, "another flood", true, w.firstRule("dst 198.51.100.7/32 proto udp sport 9 len 900") != nil)
@@ -52,4 +52,23 @@ func TestExceptionNeedsLevelFive(t *testing.T) {
 	w := worldAt(t, policy.LevelDefence, oneRouter(100)...)
 	w.must(policy.Mitigated, reason.Mitigated, w.signed("a", survey))
 	w.must(policy.Refused, reason.Level, &policy.WithdrawRequest{ID: 1, LegitimateFor: time.Hour})
+}
+
+func TestFalseAlarmOutlastsItsException(t *testing.T) {
+	w := exceptionWorld(t)
+	same(t, "the exception holds", true, w.s.HasException(1))
+	w.must(policy.Ended, reason.Withdrawn, &policy.RemoveExceptionRequest{ID: 1})
+	m, _ := w.s.Mitigation(1)
+	same(t, "the exception holds", false, w.s.HasException(1))
+	same(t, "it was a false alarm", true, m.FalseAlarm)
+}
+
+func TestUnspecificExceptionLetsNoOtherVectorIn(t *testing.T) {
+	w := signatureWorld(t, nil)
+	w.must(policy.Mitigated, reason.Mitigated, w.signed("a", "ipv4 proto udp"))
+	w.must(policy.Ended, reason.Withdrawn, &policy.WithdrawRequest{ID: 1, LegitimateFor: time.Hour})
+	w.must(policy.Observed, reason.Excepted, w.signed("b", "ipv4 proto udp len 900"))
+	memcached := w.signed("c", "ipv4 proto udp sport 11211")
+	memcached.Signal.Vector = attack.VectorMemcachedAmplification
+	w.must(policy.Mitigated, reason.Mitigated, memcached)
 }

@@ -169,6 +169,8 @@ type Mitigation struct {
 	// Uncomposed says that it overlapped another mitigation when the cluster began to compose them. Two such mitigations keep the order
 	// that they had, so that finalizing an upgrade changes no rule.
 	Uncomposed bool `level:"5"`
+	// FalseAlarm says that it was withdrawn because its traffic was legitimate. It outlasts the exception.
+	FalseAlarm bool `level:"5"`
 }
 
 // Reach names those that the routes of m are for: router groups, none for all of them; or the edge routers of upstreams, each of which is a

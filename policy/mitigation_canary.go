@@ -125,7 +125,7 @@ func (m *Mitigation) tryAt(s *State, first string, rest int, e Entry) {
 	c.Until = e.At.Add(c.Trial() + canarySlack)
 	m.Canary = c
 	note := fmt.Sprintf("%s%s alone, the canary: it matches on %s, as no known vector does; %s when the canary has accepted it for %s, or at once with --at-once",
-		canaryNote, first, unusual(&m.Variants[0]), others(rest), reason.Span(m.Canary.Trial()))
+		canaryNote, first, unusual(firstUnusual(m.Variants)), others(rest), reason.Span(m.Canary.Trial()))
 	if !m.Expires.After(e.At.Add(m.Canary.Trial())) {
 		note += fmt.Sprintf("; caution: unless it is extended it ends before that, at %s", m.Expires.UTC().Format(time.RFC3339))
 	}

@@ -66,6 +66,8 @@ func mayOrder(d *inventory.Customer, s *State, r *StartRequest) reason.Reason {
 	switch {
 	case r.BreakGlass:
 		return reason.SelfService.Textf("a customer does not go past an approval: leave break_glass out")
+	case len(r.Others) > 0:
+		return reason.SelfService.Textf("a customer's request has one match: start a mitigation for each")
 	case len(r.Groups) > 0:
 		return reason.SelfService.Textf("a customer does not choose routers: leave groups out")
 	case r.Action.Sample || r.Action.Continue:

@@ -18,12 +18,12 @@ import (
 // decideStart judges an operator's order. An order that an active one already carries out to the letter (same
 // targets, match, action and groups) is merged into it: its lifetime stays, which is what Extend is for.
 func decideStart(s *State, r *StartRequest, e Entry) Decision {
-	match, vs := validateStart(r)
+	matches, vs := validateMatches(r)
 	vs = append(vs, unreasoned(r.BreakGlass, e)...)
 	if len(vs) > 0 {
 		return malformed(vs)
 	}
-	p, why := ordered(s, r, []flowspec.Match{match}, nil, e)
+	p, why := ordered(s, r, matches, nil, e)
 	if why.Code != "" {
 		return refuse(why)
 	}
@@ -92,8 +92,10 @@ func ordered(s *State, r *StartRequest, variants []flowspec.Match, old *Mitigati
 			p.attacked = old.attacked()
 		}
 	}
-	if text := variants[0].Conflict(); text != "" {
-		return nil, reason.Reason{Code: reason.Contradiction, Text: text}
+	for _, m := range variants {
+		if text := m.Conflict(); text != "" {
+			return nil, reason.Reason{Code: reason.Contradiction, Text: text}
+		}
 	}
 	switch {
 	case r.Vector != "":
@@ -140,7 +142,7 @@ func (p *plan) order(s *State, breakGlass bool, need reason.Reason, pending *Mit
 	}
 	proven := s.haveMatches(m)
 	if awaits := need.Code != "" && !breakGlass; awaits || !proven { // by the time of an approval the routers may lack them
-		m.canary(s, &p.variants[0], p.atOnce, e)
+		m.canary(s, firstUnusual(p.variants), p.atOnce, e)
 	}
 	if !proven {
 		if reason := found.keepUntilCanaryEnds(s, p, m); reason.Code != "" {

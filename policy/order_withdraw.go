@@ -22,6 +22,12 @@ func decideWithdraw(s *State, r *WithdrawRequest, e Entry) Decision {
 		text = fmt.Sprintf("M%d is withdrawn: it awaited approval and never was announced", m.ID)
 	}
 	d := Decision{Verdict: Verdict{Kind: Ended, Mitigation: m.ID, Reason: reason.Reason{Code: reason.Withdrawn, Text: text}}}
+	if r.LegitimateFor != 0 {
+		marked := *m
+		marked.FalseAlarm = true
+		m = &marked
+		d.Changes = append(d.Changes, &PutMitigation{m})
+	}
 	d.end(m, EndWithdrawn, e.Reason, e)
 	if trial := s.trialFor(m); trial != nil {
 		d.end(trial, EndWithdrawn, fmt.Sprintf("withdrawn with M%d, whose place it was to take", m.ID), e)

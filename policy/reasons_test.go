@@ -490,7 +490,7 @@ func TestReasons(t *testing.T) {
 	// Reached in scrubber_test.go.
 	seen[reason.UnknownScrubber], seen[reason.ScrubberUnavailable], seen[reason.ScrubberFull], seen[reason.Scrubbers] = true, true, true, true
 	// Reached in signal_proposal_test.go and exception_test.go.
-	for _, code := range []reason.Code{reason.Doubtful, reason.Infrastructure, reason.NothingToRenew, reason.UnknownException} {
+	for _, code := range []reason.Code{reason.Doubtful, reason.Infrastructure, reason.NothingToRenew, reason.UnknownException, reason.Excepted} {
 		seen[code] = true
 	}
 	// Reached in canary_test.go.

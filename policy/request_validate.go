@@ -155,7 +155,7 @@ func (vs *violations) signatureMatch(field string, m flowspec.Match, f flowspec.
 
 // CheckStart reports what is malformed in an order by itself, as Decide does.
 func CheckStart(r *StartRequest) []reason.Violation {
-	_, vs := validateStart(r)
+	_, vs := validateMatches(r)
 	return vs
 }
 

@@ -159,6 +159,7 @@ var (
 		{inventory.Link{}, "Prefix PE Interface Block State"},
 		{inventory.Mail{}, ""},
 		{inventory.Circuit{}, ""},
+		{inventory.Detection{}, ""},
 		{attack.Service{}, "Prefixes Protocol Ports Note"},
 		{inventory.ProtectedBlock{}, "Name Kind Prefixes Note"},
 		{inventory.Router{}, "Name Address Port ASN Group Families Validation Profile MaxPrefix RulesPerSecond PasswordSecret TTLSecurity Multihop " +

@@ -33,7 +33,7 @@ type attackView struct {
 	Enforcing   int
 	Since, Ends time.Time
 	Next        *pb.Step // of its escalation; nil: there is none
-	May         struct{ Change, Extend, Withdraw bool }
+	May         struct{ Change, Extend, Withdraw, Except bool }
 	Holders     string             // roles that may do what the user may not
 	Provider    *pb.UpstreamStatus // that can be asked to discard the attack, with a full circuit if there is one; nil: none
 	Blackholers string             // the providers that discard everything to the targets; empty: none does
@@ -79,6 +79,7 @@ func showAttack(ctx context.Context, api *API, r *request) (any, error) {
 	v.Now = v.Now.of(m.GetId(), overblocking(attacks))
 	v.Enforcing = len(filter(v.Routers, enforcer.enforces))
 	v.May.Extend, v.May.Withdraw = api.mayEnd(m)
+	v.May.Except = m.GetPolicy() != "" && api.May(pb.MitigationService_RemoveException_FullMethodName)
 	v.May.Change, v.Holders = api.May(pb.MitigationService_Change_FullMethodName), holders(pb.MitigationService_Withdraw_FullMethodName)
 	if m.GetAction().GetUpstream() == "" && api.May(pb.MitigationService_Start_FullMethodName) {
 		all, err := upstreams(ctx, api)

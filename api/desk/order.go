@@ -88,6 +88,14 @@ func (o order) Packets() string {
 	return strings.TrimSpace("vector " + o.Vector + " " + o.Match)
 }
 
+// Taken says on a button which packets the order is about.
+func (o order) Taken() string {
+	if others := strings.Count(o.Match, ";"); others > 0 {
+		return count(others+1) + " matches"
+	}
+	return cmp.Or(o.Packets(), "every packet")
+}
+
 // KeepsMatch reports whether a change leaves the match as it is.
 func (o order) KeepsMatch() bool { return o.Old != nil && o.Vector == keep && o.Match == "" }
 

@@ -47,6 +47,7 @@ func allPages() []*page {
 	return []*page{
 		nowPage(), attacksPage(), attackPage(), storyPage(), mitigationsPage(), startPage(), changePage(), suggestPage(), approvalsPage(),
 		searchPage(), customerPage(), linksPage(), linkPage(), lettersPage(), routersPage(), detectionPage(), policiesPage(), auditPage(),
+		exceptionsPage(),
 	}
 }
 

@@ -53,10 +53,15 @@ type startView struct {
 	Vectors   []attack.Vector
 	Providers []*pb.UpstreamStatus
 	Scrubbers []*pb.ScrubberStatus
+	Prepared  *pb.Attack // whose prepared rule this is; nil: none
 }
 
 func showStart(ctx context.Context, api *API, r *request) (any, error) {
 	q, method := r.URL.Query(), pb.MitigationService_Start_FullMethodName
+	prepared, err := fillPrepared(ctx, api, q)
+	if err != nil {
+		return nil, err
+	}
 	o, err := orderOf(ctx, api, r.PathValue("id"), q.Get)
 	if err != nil {
 		return nil, err
@@ -65,6 +70,7 @@ func showStart(ctx context.Context, api *API, r *request) (any, error) {
 		method = pb.MitigationService_Change_FullMethodName
 	}
 	v := startView{order: o, Of: q.Get("of"), May: api.May(method), Holders: holders(method), Once: rand.Text(), Vectors: attack.AllVectors()}
+	v.Prepared = prepared
 	v.Suggests = o.Target != "" && api.May(pb.MitigationService_Suggest_FullMethodName)
 	if v.Scrubbers, err = scrubbers(ctx, api); err != nil {
 		return nil, err

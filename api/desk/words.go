@@ -54,7 +54,7 @@ func functions() template.FuncMap {
 		"free":  func(n *pb.LinkCounts) string { return count(n.GetClean() + n.GetFiltered()) },
 		"title": title, "sentence": sentence, "planned": planned, "asks": asks, "place": place, "first": first[string],
 		"sampling": format.Sampling, "timeouts": format.Timeouts, "blind": blindHeadline,
-		"brief": format.WithoutOptions, "proposed": format.ProposalAction, "cost": format.ProposalCost,
+		"brief": format.WithoutOptions, "proposed": format.PreparedAction, "cost": format.ProposalCost,
 		"outcome": outcomeText, "reason": format.Reason, "happened": format.Happened, "packets": format.Packets,
 	}
 }

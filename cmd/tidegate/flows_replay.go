@@ -96,8 +96,7 @@ func (o *replayFlags) options(a *app, paths []string) (options replay.Options, e
 		return options, err
 	}
 	// Nothing is announced anyway, and observe mode would hide the rules.
-	c.detection.settings.ObserveAll()
-	c.detection.settings.Observe = false
+	c.detection.settings.MitigateAll()
 	options.Detect.Settings = c.detection.settings
 	options.Detect.Memory = c.cfg.Memory / 2
 	options.Decode.Sampling = c.cfg.Sampling

@@ -27,7 +27,8 @@ groups and lifetime. An action, --group or --lifetime take their place, and cond
 --vector syn_flood --match "dport 443" takes SYN packets to port 443. tidegate signal vectors lists the vectors.
 
 The match is written like a rule without its destination, see tidegate help match. Without --match and --vector every packet
-to the targets matches.
+to the targets matches. Semicolons separate several matches. --prepared takes targets, matches and action from the
+rules that tidegate attack list offers.
 
 Give exactly one action, or a vector:
 
@@ -52,6 +53,7 @@ mark, packet rate, byte rate, discard, redirect.`
 type startFlags struct {
 	targets, groups []string
 	vector, match   string
+	prepared        string // the ID of an attack
 	action          pb.Action
 	lifetime        time.Duration
 	write           writeFlags // not of preview, as the next one
@@ -63,7 +65,8 @@ type startFlags struct {
 func (f *startFlags) add(c *cobra.Command) {
 	f.addPackets(c)
 	c.Flags().StringSliceVar(&f.groups, "group", nil, "router groups that receive the rules (default: all)")
-	selects(c, "group")
+	c.Flags().StringVar(&f.prepared, "prepared", "", "the prepared rules of the attack with this ID, see tidegate attack list")
+	selects(c, "group", "prepared")
 }
 
 // addPackets adds the flags that say what is done to which packets.
@@ -158,6 +161,11 @@ func (a *app) mitigationStart() *cobra.Command {
 	var cmd *cobra.Command
 	cmd = a.local("start", "start a manual mitigation", fmt.Sprintf(startLong, "start", ` --reason "ticket 4711"`), exactly(),
 		func(ctx context.Context, p *output.Printer, _ []string) error {
+			if f.prepared != "" {
+				if err := a.ask(ctx, f.takePrepared); err != nil {
+					return err
+				}
+			}
 			if err := f.check(); err != nil {
 				return err
 			}
@@ -239,6 +247,11 @@ func (a *app) mitigationPreview() *cobra.Command {
 	var cmd *cobra.Command
 	cmd = a.command("preview", "show what start would do, and change nothing", fmt.Sprintf(startLong, "preview", ""), exactly(),
 		func(ctx context.Context, c *client.Client, p *output.Printer, _ []string) error {
+			if f.prepared != "" {
+				if err := f.takePrepared(ctx, c); err != nil {
+					return err
+				}
+			}
 			if err := f.check(); err != nil {
 				return err
 			}

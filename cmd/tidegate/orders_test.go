@@ -26,6 +26,10 @@ func TestOrders(t *testing.T) {
 			"a discard of all visitors", operator, "", "mitigation preview --match proto=tcp=dport=443=tcp-flags=syn --discard --target " + host, 0,
 			"Caution: this discards every new TCP connection to port 443 of " + host, "",
 		},
+		{"several matches", operator, "", "mitigation preview --match proto=gre;proto=esp --discard --target " + host, 0, "2 rules", ""},
+		{"an empty one of them", operator, "", "mitigation preview --match proto=gre; --discard --target " + host, 2, "", "takes every packet"},
+		{"nothing is prepared", operator, "", "mitigation start --prepared a --reason x", 3, "", "see tidegate attack list"},
+		{"prepared and an action", operator, "", "mitigation start --prepared a --discard --reason x", 2, "", "leave those flags out"},
 		{"a link", operator, "", "mitigation start --discard --target 203.0.113.5 --reason x", 3, "", "at pe1 xe-0/0/1): links are never acted on; official prefixes of uni-a: 203.0.113.0/24; use an infrastructure ACL and call noc@uni-a.example"},
 		{"whose link it is", operator, "", "customer lookup 203.0.113.5", 0, "The link is at pe1 xe-0/0/1. If it is attacked, call the contacts of tidegate customer show uni-a", ""},
 

@@ -26,6 +26,8 @@ type Settings struct {
 	Trusted    []source      `yaml:"trusted"`
 	Learn      time.Duration `yaml:"learn"`
 	Customers  []override    `yaml:"customers"`
+
+	ignoresMode bool // of the documents
 }
 
 // override is the settings of one customer.
@@ -67,6 +69,13 @@ func (s *Settings) ObserveAll() {
 	}
 }
 
+// MitigateAll takes every customer out of observe mode, whatever the file and the documents say. It is for replays.
+func (s *Settings) MitigateAll() {
+	s.ObserveAll()
+	s.Observe = false
+	s.ignoresMode = true
+}
+
 type (
 	bitRate    float64
 	packetRate float64
@@ -102,21 +111,26 @@ type profile struct {
 	trusted   [2][]source // by all customers, and by this one
 }
 
+// profile merges the file and the documents. In each, the customer's value overrides the network's. Observe mode in either wins,
+// trusted sources add up, and of two thresholds with the same scope that of the document wins.
 func (s *Settings) profile(c Customer) *profile {
 	var own override
 	if i := slices.IndexFunc(s.Customers, func(o override) bool { return o.ID == c.ID }); i >= 0 {
 		own = s.Customers[i]
 	}
+	documentsObserve := cmp.Or(c.Own.Mode, c.Network.Mode) == observeMode && !s.ignoresMode
 	return &profile{
-		Customer: c, observe: *cmp.Or(own.Observe, &s.Observe), trusted: [2][]source{s.Trusted, own.Trusted},
+		Customer: c, observe: *cmp.Or(own.Observe, &s.Observe) || documentsObserve, trusted: [2][]source{s.Trusted, own.Trusted},
 		threshold: signature.Rate{
-			Bits:    cmp.Or(float64(own.MinRate), float64(s.MinRate), min(c.Capacity/2, defaultMinRate), defaultMinRate),
-			Packets: cmp.Or(float64(own.MinPackets), float64(s.MinPackets), defaultMinPackets),
+			Bits: cmp.Or(c.Own.MinRate, float64(own.MinRate), c.Network.MinRate, float64(s.MinRate),
+				min(c.Capacity/2, defaultMinRate), defaultMinRate),
+			Packets: cmp.Or(c.Own.MinPackets, float64(own.MinPackets), c.Network.MinPackets, float64(s.MinPackets), defaultMinPackets),
 		},
 	}
 }
 
 func (p *profile) trusts(a netip.Addr) bool {
 	has := func(s source) bool { return netip.Prefix(s).Contains(a) }
-	return slices.ContainsFunc(p.trusted[0], has) || slices.ContainsFunc(p.trusted[1], has)
+	documented := contains(p.Network.Trusted, a) || contains(p.Own.Trusted, a)
+	return documented || slices.ContainsFunc(p.trusted[0], has) || slices.ContainsFunc(p.trusted[1], has)
 }

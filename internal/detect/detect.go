@@ -178,7 +178,7 @@ func (d *Detector) receive(owner *allocation, s *sample) {
 	}
 	s.Learned = uint32(d.observed) + 1
 	s.classify(owner.Services)
-	s.passive = owner.trusts(s.source())
+	s.passive = owner.trusts(s.source()) || owner.excepts(s, d.now)
 	owner.lastSeen = d.now
 	z.fresh = append(z.fresh, *s)
 }

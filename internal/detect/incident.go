@@ -264,6 +264,9 @@ func (d *Detector) follow(s *site, elapsed float64) (reports []Report) {
 				a.reconsider = true
 			}
 			p.Customer = s.ID
+			if p.Observe != s.observe {
+				p.nextReport = 0
+			}
 			p.Observe = s.observe
 			if p.over() {
 				a.end(kind)

@@ -28,6 +28,9 @@ type Customer struct {
 	Circuit         string  // the name of a circuit that it shares with others
 	CircuitCapacity float64 // bits per second
 	Services        []flowspec.Match
+
+	Own, Network Documented // the settings for this customer, and for all
+	Exceptions   []Exception
 }
 
 // allocation is one prefix of a customer.
@@ -51,6 +54,10 @@ func (d *Detector) SetInventory(inventory *tidegatev1.ListTargetsResponse) {
 	for _, t := range inventory.GetTargets() {
 		customers = append(customers, customerOf(t))
 	}
+	network := documentedOf(inventory.GetDetection())
+	for i := range customers {
+		customers[i].Network = network
+	}
 	first := d.cluster.protected == nil
 	d.cluster = newClusterLimits(inventory, customers)
 	if reflect.DeepEqual(customers, d.customers) && !first {
@@ -73,6 +80,10 @@ func customerOf(t *tidegatev1.DetectionTarget) Customer {
 		PacketCapacity:  t.GetCapacityPacketsPerSecond(),
 		Circuit:         t.GetCircuit(),
 		CircuitCapacity: t.GetCircuitBitsPerSecond(),
+		Own:             documentedOf(t.GetDetection()),
+	}
+	for _, x := range t.GetExceptions() {
+		c.Exceptions = append(c.Exceptions, exceptionOf(x))
 	}
 	c.Prefixes = slices.Concat(parsePrefixes(t.GetPrefixes()), c.Links)
 	for _, text := range t.GetServices() {
@@ -99,8 +110,10 @@ func parsePrefixes(texts []string) (out []netip.Prefix) {
 // SetCustomers replaces the inventory. Baselines and attacks follow their addresses; addresses that are new are learned first.
 func (d *Detector) SetCustomers(customers []Customer) {
 	before := map[string]*site{}
+	exceptions := map[*site][]Exception{}
 	var attacks []*incident
 	for _, s := range d.sites {
+		exceptions[s] = s.Exceptions
 		before[s.ID] = s
 		attacks = append(attacks, s.attacks...)
 	}
@@ -126,6 +139,9 @@ func (d *Detector) SetCustomers(customers []Customer) {
 	d.moveZones()
 	for _, a := range attacks {
 		d.moveAttack(a)
+	}
+	for _, s := range d.sites {
+		s.obeyNewExceptions(exceptions[s], d.now)
 	}
 }
 

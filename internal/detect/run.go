@@ -34,7 +34,7 @@ func (d *Detector) Run(ctx context.Context, cluster Cluster, file string) error 
 	inventories, snapshots := make(chan *tidegatev1.ListTargetsResponse), make(chan *state)
 	out := newSender(d, cluster)
 	var workers sync.WaitGroup
-	workers.Go(func() { d.poll(ctx, cluster, inventories) })
+	workers.Go(func() { d.poll(ctx, cluster, inventories, out.withdrawn) })
 	workers.Go(func() { out.run(ctx) })
 	workers.Go(func() {
 		for s := range snapshots {
@@ -74,8 +74,9 @@ func (d *Detector) Run(ctx context.Context, cluster Cluster, file string) error 
 	return nil
 }
 
-// poll fetches the inventory. While the cluster does not answer, the last one stays in use.
-func (d *Detector) poll(ctx context.Context, cluster Cluster, out chan<- *tidegatev1.ListTargetsResponse) {
+// poll fetches the inventory, and does so early after a withdrawal, which may have stored an exception.
+// While the cluster does not answer, the last one stays in use.
+func (d *Detector) poll(ctx context.Context, cluster Cluster, out chan<- *tidegatev1.ListTargetsResponse, withdrawn <-chan struct{}) {
 	var last *tidegatev1.ListTargetsResponse
 	for failing := false; ctx.Err() == nil; {
 		call, cancel := context.WithTimeout(ctx, 3*callTimeout)
@@ -99,6 +100,7 @@ func (d *Detector) poll(ctx context.Context, cluster Cluster, out chan<- *tidega
 		}
 		select {
 		case <-time.After(wait):
+		case <-withdrawn:
 		case <-ctx.Done():
 		}
 	}

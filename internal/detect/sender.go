@@ -3,7 +3,6 @@ package detect
 import (
 	"context"
 	"fmt"
-	"slices"
 	"sync"
 	"time"
 
@@ -19,11 +18,12 @@ const maxBatch = 100
 
 // sender turns reports into signals. Only the latest report of each attack waits, so an outage leaves no backlog of stale rules.
 type sender struct {
-	detector *Detector
-	cluster  Cluster
-	wake     chan struct{}
-	seq      uint64
-	logged   map[string]string // the last outcome of each attack that has started
+	detector  *Detector
+	cluster   Cluster
+	wake      chan struct{}
+	withdrawn chan struct{} // an operator has ended the rules of an attack
+	seq       uint64
+	logged    map[string]string // the last outcome of each attack that has started
 
 	mu      sync.Mutex // guards the fields below
 	waiting map[string]Report
@@ -33,6 +33,7 @@ type sender struct {
 func newSender(d *Detector, cluster Cluster) *sender {
 	return &sender{
 		detector: d, cluster: cluster, wake: make(chan struct{}, 1), logged: map[string]string{}, waiting: map[string]Report{}, retryAt: map[string]time.Time{},
+		withdrawn: make(chan struct{}, 1),
 	}
 }
 
@@ -139,7 +140,9 @@ func (s *sender) note(r Report, v *tidegatev1.Verdict) {
 	}
 	accepted := kind == tidegatev1.VerdictKind_VERDICT_KIND_MITIGATED || kind == tidegatev1.VerdictKind_VERDICT_KIND_MERGED
 	// A refused update leaves the earlier rules in force.
-	gone := slices.Contains([]reason.Code{reason.NothingToRenew, reason.StaysWithdrawn, reason.NotApproved}, reason.Code(v.GetCode()))
+	code := reason.Code(v.GetCode())
+	withdrawn := code == reason.StaysWithdrawn || code == reason.Excepted
+	gone := withdrawn || code == reason.NothingToRenew || code == reason.NotApproved
 	stays := in.answer(r.ID).mitigated && !gone
 	in.setAnswer(r.ID, answer{known: true, mitigated: accepted || stays, contradicted: len(v.GetContradictedSignatures()) > 0})
 
@@ -149,6 +152,12 @@ func (s *sender) note(r Report, v *tidegatev1.Verdict) {
 		return
 	}
 	s.logged[r.ID] = outcome
+	if withdrawn {
+		select {
+		case s.withdrawn <- struct{}{}:
+		default:
+		}
+	}
 	details := []any{
 		"attack", r.ID, "customer", r.Customer, "targets", r.Targets, "explanation", r.Result.Explanation,
 		"signatures", fmt.Sprint(matches), "verdict", v.GetText(),

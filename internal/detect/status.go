@@ -73,6 +73,7 @@ func (d *Detector) publish() {
 	}
 	v.LastTick = d.now
 	v.Busy = d.busy
+	v.Observe = d.documentsObserve()
 	if d.now.Sub(v.at).Abs() >= publishInterval || len(v.Customers) == 0 {
 		v.at = d.now
 		v.Customers = d.customerStates()
@@ -118,7 +119,7 @@ func (d *Detector) Status() Status {
 	if v := d.view.Load(); v != nil {
 		s = v.Status
 	}
-	s.Observe = d.settings.Observe
+	s.Observe = s.Observe || d.settings.Observe
 	d.inbox.mu.Lock()
 	defer d.inbox.mu.Unlock()
 	for i := range d.inbox.exporters {

@@ -13,6 +13,14 @@ func ProposalAction(limitBits float64) string {
 	return "discard"
 }
 
+// PreparedAction is ProposalAction with the rate that the rules will have, if that is known: "limit to 45Mbps on each router".
+func PreparedAction(limitBits float64, routerRate string) string {
+	if routerRate != "" {
+		return "limit to " + routerRate + " on each router"
+	}
+	return ProposalAction(limitBits)
+}
+
 // ProposalCost says in a sentence what a prepared rule is estimated to cost. The arguments are shares of legitimate traffic.
 func ProposalCost(with, without, worstService float64, doubtful bool) string {
 	text := fmt.Sprintf("Estimate: %s of the legitimate traffic arrives with it, %s without; the worst-hit service loses %s.",

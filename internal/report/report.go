@@ -66,6 +66,7 @@ type Mitigation struct {
 	Expires    *time.Time `json:"expires,omitempty"` // of an active one that no detector renews
 	CutOff     bool       `json:"cut_off,omitempty"` // the targets receive nothing
 	Outcome    Outcome    `json:"outcome"`
+	FalseAlarm bool       `json:"false_alarm,omitempty"` // an operator declared its traffic legitimate
 
 	begun bool
 }
@@ -149,7 +150,11 @@ func New(cluster string, made time.Time, sources []Source) *Report {
 		m := s.Mitigation
 		out := common(s)
 		out.ID, out.Rules, out.ApprovedBy, out.Notes = m.GetId(), m.GetRules(), m.GetApprovedBy(), m.GetNotes()
-		if out.End = m.GetEnd(); m.GetEndNote() != "" {
+		out.End = m.GetEnd()
+		if out.FalseAlarm {
+			out.End += " as a false alarm"
+		}
+		if m.GetEndNote() != "" {
 			out.End += ": " + m.GetEndNote()
 		}
 		for _, e := range m.GetExempt() {
@@ -178,6 +183,9 @@ func ForCustomer(cluster string, c Customer, made time.Time, sources []Source) *
 		}
 		out := common(s)
 		out.ID, out.End = m.GetId(), endWords(m.GetEnd())
+		if out.FalseAlarm {
+			out.End = "it was a false alarm: the traffic was legitimate"
+		}
 		out.Targets = slices.DeleteFunc(slices.Clone(out.Targets), func(t string) bool { return !c.owns(t) })
 		for _, e := range m.GetExempt() {
 			if e.GetKind() == "link" && e.GetName() == c.ID {
@@ -240,6 +248,7 @@ func common(s Source) Mitigation {
 	out.Outcome = outcome(s, out.Traffic)
 	out.Manual = strings.HasPrefix(m.GetBy(), "customer/") || m.GetPolicy() == "" && m.GetVector() == "" && len(m.GetCauses()) == 0
 	out.Matches, _ = matches(m.GetRules())
+	out.FalseAlarm = m.GetFalseAlarm()
 	out.CutOff = out.begun && CutsOff(m)
 	if !out.begun {
 		out.Done = "nothing"

@@ -193,3 +193,16 @@ func (v Vector) Overlaps(m flowspec.Match) bool {
 func (v Vector) Within(other Vector, f flowspec.Family) bool {
 	return !slices.ContainsFunc(v.matches(f), func(m flowspec.Match) bool { return !other.Contains(m) })
 }
+
+// Unspecific reports whether a match takes TCP or UDP packets whatever their ports, flags and sources are.
+func Unspecific(m flowspec.Match) bool {
+	narrows := func(c flowspec.Component) bool {
+		return c.Type != flowspec.IPProtocol && c.Type != flowspec.PacketLength
+	}
+	transport := func(r flowspec.Range) bool {
+		const tcp, udp = 6, 17
+		return (r.Lo <= tcp && tcp <= r.Hi) || (r.Lo <= udp && udp <= r.Hi)
+	}
+	_, named := m.Component(flowspec.IPProtocol)
+	return !slices.ContainsFunc(m.Components, narrows) && (!named || slices.ContainsFunc(m.Takes(flowspec.IPProtocol), transport))
+}

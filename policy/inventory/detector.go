@@ -12,6 +12,8 @@ type Detector struct {
 	// Trust, from 0 to 1, weighs the confidence of its signals; at 0 they confirm nothing.
 	Trust float64
 	Note  string
+	// Detection is for all customers. Only the built-in detector reads it.
+	Detection Detection `level:"5"`
 }
 
 // Ref returns the kind and the name of d.
@@ -25,5 +27,6 @@ func (d *Detector) Validate() []reason.Violation {
 		c.add("trust", fmt.Sprintf("%v is not from 0 to 1", t), "write a number such as 0.7, or leave it out for 1")
 	}
 	c.text("note", d.Note)
+	c.detection(&d.Detection)
 	return c.found
 }

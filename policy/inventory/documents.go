@@ -81,6 +81,7 @@ type Customer struct {
 	// PacketCapacity is the packet rate at which its equipment fails; 0: not stated.
 	PacketCapacity flowspec.PacketsPerSecond `level:"5"`
 	Circuit        Circuit                   `level:"5"` // zero: it shares none
+	Detection      Detection                 `level:"5"`
 }
 
 // LinkState says how far a link is on its way from carrying customer traffic to joining two routers only.

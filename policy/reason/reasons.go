@@ -32,6 +32,8 @@ const (
 	NoPolicy Code = "no_policy"
 	// StaysWithdrawn is a signal of an attack whose mitigation an operator withdrew.
 	StaysWithdrawn Code = "stays_withdrawn"
+	// Excepted is a signal about traffic that an operator declared legitimate.
+	Excepted Code = "excepted"
 
 	// TargetNotOfficial is a target outside of every customer's official space.
 	TargetNotOfficial Code = "target_not_official"
@@ -321,7 +323,8 @@ func All() []Info {
 		{SeqConflict, true, "sequence number seen before, with another body"},
 		{Drill, false, "drill: judged, never announced"},
 		{NoPolicy, false, "no policy takes the signal"},
-		{StaysWithdrawn, false, "an operator withdrew the mitigation of this attack, or declared its traffic legitimate"},
+		{StaysWithdrawn, false, "an operator withdrew the mitigation of this attack"},
+		{Excepted, false, "an operator declared this traffic legitimate"},
 		{TargetNotOfficial, true, "no target is in official prefixes of a customer"},
 		{TargetProtected, true, "target inside a link or protected block"},
 		{TargetBuiltIn, true, "target is multicast, link-local, loopback or unspecified"},

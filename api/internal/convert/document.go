@@ -92,7 +92,7 @@ func documentFrom(v *Violations, d *tidegatev1.Document) inventory.Document {
 		return safeguardsFrom(v, x.Safeguards)
 	case *tidegatev1.Document_Detector:
 		name(inventory.KindDetector, x.Detector.GetName())
-		return detectorFrom(x.Detector)
+		return detectorFrom(v, x.Detector)
 	case *tidegatev1.Document_Upstream:
 		name(inventory.KindUpstream, x.Upstream.GetName())
 		return upstreamFrom(v, x.Upstream)
@@ -116,6 +116,7 @@ func customerFrom(v *Violations, in *tidegatev1.Customer) *inventory.Customer {
 		Mitigation:     consent(in.GetMitigation()),
 		Capacity:       v.capacity("capacity", in.GetCapacity()),
 		PacketCapacity: v.packets("packet_capacity", in.GetPacketCapacity()),
+		Detection:      v.detection(in.GetDetection()),
 		Circuit: inventory.Circuit{
 			Name:     in.GetCircuit().GetName(),
 			Capacity: v.capacity("circuit.capacity", in.GetCircuit().GetCapacity()),
@@ -305,7 +306,7 @@ func customerProto(x *inventory.Customer) *tidegatev1.Customer {
 	out := &tidegatev1.Customer{
 		Id: string(x.ID), Name: x.Name, Official: PrefixText(x.Official), Within: string(x.Within),
 		Contacts: x.Contacts, Tags: x.Tags, MaxMitigations: uint32(x.MaxMitigations), MaxRules: uint32(x.MaxRules),
-		Mitigation: string(x.Mitigation), Services: servicesProto(x.Services),
+		Mitigation: string(x.Mitigation), Services: servicesProto(x.Services), Detection: detectionProto(&x.Detection),
 	}
 	if x.Capacity != 0 {
 		out.Capacity = x.Capacity.String()

@@ -29,6 +29,7 @@ func ExceptionProto(x *policy.Exception) *tidegatev1.Exception {
 		Expires:  TimeProto(x.Until),
 		By:       string(x.By),
 		Reason:   x.Reason,
+		Vector:   string(x.Withdrawal.Vector),
 	}
 	for _, m := range x.Withdrawal.Matches {
 		out.Matches = append(out.Matches, m.String())

@@ -1,6 +1,7 @@
 package convert
 
 import (
+	"fmt"
 	"net/netip"
 	"slices"
 	"strings"
@@ -27,12 +28,28 @@ func StartRequest(v *Violations, in *tidegatev1.StartRequest) *policy.StartReque
 		Groups:     slices.Clone(in.GetGroups()),
 		BreakGlass: in.GetBreakGlass(),
 	}
-	out.Vector, out.Match = v.whichPackets(in.GetMatch(), space.FamilyOfFirst(out.Targets))
+	family := space.FamilyOfFirst(out.Targets)
+	texts := strings.SplitN(in.GetMatch(), ";", policy.MaxOrderedMatches+1)
+	if len(texts) > policy.MaxOrderedMatches {
+		v.Add("match", "there are too many matches", fmt.Sprintf("write at most %d", policy.MaxOrderedMatches))
+		texts = texts[:1]
+	}
+	out.Vector, out.Match = v.whichPackets(texts[0], family)
+	for _, text := range texts[1:] {
+		if family != 0 {
+			out.Others = append(out.Others, v.match("match", text, family))
+		}
+	}
 	if out.Vector == "" || proto.Size(in.GetAction()) > 0 { // else the policy says it
 		out.Action = v.action(in.GetAction())
 	}
 	v.judged(policy.CheckStart(out))
 	return out
+}
+
+// PreparedProto writes the request for prepared rules.
+func PreparedProto(targets []netip.Prefix, match string, action attack.Action) *tidegatev1.StartRequest {
+	return &tidegatev1.StartRequest{Targets: PrefixText(targets), Match: match, Action: actionProto(action)}
 }
 
 // ChangeRequest reads what a mitigation is to become. Policy judges it together with what the mitigation is.
@@ -152,6 +169,7 @@ func MitigationProto(s *policy.State, m *policy.Mitigation) *tidegatev1.Mitigati
 		EndedAt:     TimeProto(m.EndedAt),
 		EndedBy:     string(m.EndedBy),
 		EndNote:     m.EndNote,
+		FalseAlarm:  m.FalseAlarm,
 		Changed:     uint64(m.Changed),
 		NearMisses:  nearMissesProto(m.NearMisses),
 

@@ -94,8 +94,8 @@ func ServicesText(list []attack.Service) string {
 	return strings.Join(words, ", ")
 }
 
-func detectorFrom(in *tidegatev1.Detector) *inventory.Detector {
-	out := &inventory.Detector{Name: in.GetName(), Trust: 1, Note: in.GetNote()}
+func detectorFrom(v *Violations, in *tidegatev1.Detector) *inventory.Detector {
+	out := &inventory.Detector{Name: in.GetName(), Trust: 1, Note: in.GetNote(), Detection: v.detection(in.GetDetection())}
 	if in.Trust != nil {
 		out.Trust = in.GetTrust()
 	}
@@ -104,7 +104,7 @@ func detectorFrom(in *tidegatev1.Detector) *inventory.Detector {
 
 func detectorProto(x *inventory.Detector) *tidegatev1.Detector {
 	trust := x.Trust
-	return &tidegatev1.Detector{Name: x.Name, Trust: &trust, Note: x.Note}
+	return &tidegatev1.Detector{Name: x.Name, Trust: &trust, Note: x.Note, Detection: detectionProto(&x.Detection)}
 }
 
 // shapeOf says what the rules leave alone, and how sure the detectors are.

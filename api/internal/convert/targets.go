@@ -31,6 +31,9 @@ func Targets(st *policy.State, source, pageToken string) *tidegatev1.ListTargets
 			out.Routers = append(out.Routers, routerLimitsProto(limits))
 		}
 		out.Infrastructure, out.Protected = protectedSpace(st)
+		if own, ok := st.Detector(source); ok {
+			out.Detection = detectionProto(&own.Detection)
+		}
 	}
 	exceptions := map[inventory.CustomerID][]*tidegatev1.Exception{}
 	for x := range st.Exceptions(st.At()) {
@@ -64,6 +67,7 @@ func targetProto(c *inventory.Customer) *tidegatev1.DetectionTarget {
 		CapacityPacketsPerSecond: float64(c.PacketCapacity),
 		Circuit:                  c.Circuit.Name,
 		CircuitBitsPerSecond:     8 * float64(c.Circuit.Capacity),
+		Detection:                detectionProto(&c.Detection),
 	}
 	for _, l := range c.Links {
 		out.Links = append(out.Links, l.Prefix.String())

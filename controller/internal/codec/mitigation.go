@@ -64,6 +64,7 @@ func (c *codec) packMitigation(m *policy.Mitigation) *raftv1.Mitigation {
 		Diversion: c.packFields(&m.Diversion),
 
 		Uncomposed: m.Uncomposed,
+		FalseAlarm: m.FalseAlarm,
 		Targets:    list(m.Targets, packPrefix),
 		Variants:   list(m.Variants, c.packMatch),
 		Action:     c.packAction(m.Action),
@@ -168,6 +169,7 @@ func (c *codec) mitigation(m *raftv1.Mitigation) *policy.Mitigation {
 		NarrowAt:        c.time(m.GetNarrowAt()),
 		Diversion:       unpackFields[policy.Diversion](c, m.GetDiversion()),
 		Uncomposed:      m.GetUncomposed(),
+		FalseAlarm:      m.GetFalseAlarm(),
 		End:             enumToWord(c, m.GetEnd(), endCauses(), "end"),
 		EndedAt:         c.time(m.GetEndedAt()),
 		EndedBy:         policy.Principal(m.GetEndedBy()),

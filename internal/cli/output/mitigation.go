@@ -474,6 +474,9 @@ func (p *Printer) phase(m *pb.Mitigation) {
 	if m.GetEndedBy() != "" {
 		text += " by " + m.GetEndedBy()
 	}
+	if m.GetFalseAlarm() {
+		text += " as a false alarm"
+	}
 	if m.GetEndNote() != "" {
 		text += ", " + m.GetEndNote()
 	}

@@ -25,7 +25,8 @@ func (p *Printer) preparedRules(attacks []*pb.Attack) {
 		if rule := a.GetProposal(); rule != nil {
 			matches = rule.GetMatches()
 			cost := format.ProposalCost(rule.GetDeliveredWith(), rule.GetDeliveredWithout(), rule.GetLegitimateShare(), a.GetDoubtful())
-			p.warn(normal, "%s: prepared rule: %s. %s", about, format.ProposalAction(rule.GetLimitBitsPerSecond()), cost)
+			action := format.PreparedAction(rule.GetLimitBitsPerSecond(), a.GetPrepared().GetAction().GetRate())
+			p.warn(normal, "%s: prepared rule: %s. %s", about, action, cost)
 		} else {
 			p.Sentence("%s: the detector would have this discarded:", about)
 		}

@@ -170,7 +170,7 @@ func (l *Listed) observedLoad() float64 {
 		return 0
 	}
 	switch l.Why.Code {
-	case reason.Doubtful, ObserveModeCode, reason.LegitimateSurge, reason.Drill:
+	case reason.Doubtful, reason.Excepted, ObserveModeCode, reason.LegitimateSurge, reason.Drill:
 		return 0
 	case reason.SourceQuarantined: // its figures are not trusted
 		return max(l.Effect.Bits, 0)

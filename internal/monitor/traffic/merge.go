@@ -119,7 +119,7 @@ func (l *Listed) startable(s *policy.State) bool {
 	m, known := s.Mitigation(l.Mitigation)
 	answered := known && m.Phase != policy.Over
 	protected := l.Link.IsValid() || l.Infrastructure() || l.Customer == ""
-	return (l.Proposal != nil || len(l.Signatures) > 0) && !answered && !protected
+	return (l.Proposal != nil || len(l.Signatures) > 0) && !answered && !protected && l.Why.Code != reason.Excepted
 }
 
 // Infrastructure reports whether the target is the network's own protected space.

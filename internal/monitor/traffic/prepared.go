@@ -2,12 +2,15 @@ package traffic
 
 import (
 	"fmt"
+	"net/netip"
 	"strings"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/internal/format"
+	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/space"
 )
 
 // ObserveModeCode is why nothing is done about an attack whose detector is in observe mode.
@@ -53,30 +56,76 @@ func matchText(m flowspec.Match) string {
 	return strings.TrimSpace(strings.TrimPrefix(m.String(), strings.ToLower(m.Family.String())))
 }
 
-// StartCommands returns the commands that start the prepared rules, one for each match; none if not all targets are known.
-func (a *Attack) StartCommands() []string {
-	if a.TargetCount > len(a.Targets) {
+// preparedMatches returns the matches of the prepared rules as routers take them. Like a policy, it leaves out unsafe ones.
+func (a *Attack) preparedMatches() []flowspec.Match {
+	if len(a.Targets) == 0 {
 		return nil
 	}
-	var targets []string
-	for _, t := range a.Targets {
-		targets = append(targets, t.String())
+	texts := a.Signatures
+	if a.Proposal != nil {
+		texts = a.Proposal.Matches
 	}
-	matches := a.Signatures
-	action := "--discard"
-	if p := a.Proposal; p != nil {
-		matches = p.Matches
-		if p.Limit > 0 { // each rule on each router polices by itself
-			action = "--rate " + format.Rate(p.Limit/float64(max(len(matches), 1)*max(p.IngressRouters, 1)))
+	family := strings.ToLower(space.FamilyOf(a.Targets[0]).String())
+	var out []flowspec.Match
+	for _, text := range texts {
+		if !strings.Contains(text, "src ") { // else the source tells the family
+			text = family + " " + text
 		}
-	}
-	var out []string
-	for _, m := range matches {
-		command := "tidegate mitigation start --target " + strings.Join(targets, ",")
-		if m != "" {
-			command += " --match '" + m + "'" // the text of a match has no quotes
+		m, err := flowspec.ParseMatch(text)
+		if err != nil {
+			continue
 		}
-		out = append(out, fmt.Sprintf("%s %s --reason 'prepared rule'", command, action))
+		safe, _ := attack.Signature{Match: m}.Matches()
+		out = append(out, safe...)
 	}
 	return out
+}
+
+// preparedIn reports whether a mitigation takes the packets of the prepared rules.
+func (a *Attack) preparedIn(m *policy.Mitigation) bool {
+	matches := a.preparedMatches()
+	return len(matches) > 0 && attack.NearlyCovers(m.Variants, matches)
+}
+
+// Order is the one mitigation that starts the prepared rules of an attack.
+type Order struct {
+	Targets []netip.Prefix
+	Matches []string
+	Action  attack.Action // a rate is that of each router
+}
+
+// Order returns the prepared rules; nil if there are none, or not all targets are known.
+func (a *Attack) Order(s *policy.State) *Order {
+	out := &Order{Targets: a.Targets, Action: attack.Action{Kind: attack.Discard}}
+	for _, m := range a.preparedMatches() {
+		out.Matches = append(out.Matches, matchText(m))
+	}
+	if len(out.Matches) == 0 || a.TargetCount > len(a.Targets) {
+		return nil
+	}
+	if p := a.Proposal; p != nil {
+		proposal := &attack.Proposal{LimitBitsPerSecond: p.Limit, IngressRouters: p.IngressRouters}
+		out.Action = s.ProposedAction(&attack.Signal{Targets: a.Targets, Proposal: proposal})
+	}
+	return out
+}
+
+// Match returns all matches as --match takes them.
+func (o *Order) Match() string { return strings.Join(o.Matches, "; ") }
+
+// spelledMatches is how many matches a command spells out before it is too long to read.
+const spelledMatches = 3
+
+// Command returns the shell command that starts the order. Instead of many matches it names the attack.
+func (o *Order) Command(attackID string) string {
+	what := "--prepared '" + strings.ReplaceAll(attackID, "'", `'\''`) + "'"
+	if len(o.Matches) <= spelledMatches {
+		var targets []string
+		for _, t := range o.Targets {
+			targets = append(targets, t.String())
+		}
+		// The text of a match has no quotes, and that of an action is its flag.
+		what = fmt.Sprintf("--target %s --match '%s' --%s", strings.Join(targets, ","), o.Match(), o.Action)
+	}
+	return "tidegate mitigation start " + what + " --reason 'prepared rule'"
 }

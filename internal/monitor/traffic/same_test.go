@@ -121,13 +121,18 @@ func TestPreparedRules(t *testing.T) {
 		{
 			"doubtful",
 			attack.Signal{AttackID: "a", Inseparable: true, Doubtful: true, Proposal: limit},
-			[]row{{reason.Doubtful, false, []string{start + "--rate 45Mbps --reason 'prepared rule'"}}},
+			[]row{{reason.Doubtful, false, []string{start + "--rate 90Mbps --reason 'prepared rule'"}}},
 		},
 		{"nothing helps", attack.Signal{AttackID: "a", Inseparable: true}, []row{{reason.NoSafeRule, true, nil}}},
 		{
 			"observe mode",
 			attack.Signal{AttackID: "flows-a", Drill: true, Signatures: []attack.Signature{{Match: udp}}},
 			[]row{{traffic.ObserveModeCode, false, []string{start + "--discard --reason 'prepared rule'"}}},
+		},
+		{
+			"many matches",
+			attack.Signal{AttackID: "it's", Inseparable: true, Doubtful: true, Proposal: &attack.Proposal{Matches: []flowspec.Match{udp, udp, udp, udp}}},
+			[]row{{reason.Doubtful, false, []string{`tidegate mitigation start --prepared 'it'\''s' --reason 'prepared rule'`}}},
 		},
 		{"an exercise", attack.Signal{AttackID: "a", Drill: true}, nil},
 		{"a restored attack without samples", attack.Signal{AttackID: "flows-a", RenewOnly: true}, nil},
@@ -140,7 +145,7 @@ func TestPreparedRules(t *testing.T) {
 			for _, m := range w.book.Merged(w.State(), "", w.now) {
 				one := row{Code: m.Why.Code, Hit: m.Hit}
 				if m.Prepared != nil {
-					one.Commands = m.Prepared.StartCommands()
+					one.Commands = []string{m.Prepared.Order(w.State()).Command(m.ID)}
 				}
 				got = append(got, one)
 			}

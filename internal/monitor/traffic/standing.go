@@ -164,13 +164,13 @@ func (a *Attack) mitigation(s *policy.State) (*policy.Mitigation, bool) {
 }
 
 // byHand returns the mitigation, or the request for one, with which somebody answered the attack; nil: nobody did. It has the vector of
-// the attack, or takes every packet, and acts on all of its targets.
+// the attack or its prepared rules, or takes every packet, and acts on all of its targets.
 func (a *Attack) byHand(s *policy.State) *policy.Mitigation {
 	if len(a.Targets) == 0 || a.TargetCount > len(a.Targets) {
 		return nil
 	}
 	against := func(m *policy.Mitigation) bool {
-		return m.Policy == "" && (m.Vector == a.Vector || m.TakesAll() || m.ScrubsAll()) && !slices.ContainsFunc(a.Targets, func(target netip.Prefix) bool {
+		return m.Policy == "" && (m.Vector == a.Vector || m.TakesAll() || m.ScrubsAll() || a.preparedIn(m)) && !slices.ContainsFunc(a.Targets, func(target netip.Prefix) bool {
 			return !slices.ContainsFunc(m.Cut.Pieces, func(p netip.Prefix) bool { return space.Inside(target, p) })
 		})
 	}
@@ -209,6 +209,10 @@ func (a *Attack) standing(s *policy.State) Standing {
 		why := UnprovenCode.Textf("M%d is announced, and router counters do not prove its effect", id)
 		return Standing{State: Unproven, Mitigation: id, Why: why, Share: Unknown}
 	}
+	sameTraffic := a.Vector == m.Vector || a.Verdict.Reason.Code == reason.Excepted
+	if sameTraffic && s.HasException(id) {
+		return Standing{State: Observed, Share: 1, Why: reason.Excepted.Textf("M%d was a false alarm: this traffic is legitimate", id)}
+	}
 	out := Standing{State: Observed, Share: 1, Why: reason.Reason{Code: reason.MitigationOver, Text: fmt.Sprintf("M%d ended (%s) while the attack lasts", id, m.End)}}
 	switch m.End {
 	case policy.EndExpired:
@@ -233,7 +237,7 @@ func (a *Attack) unanswered() Standing {
 	switch a.Verdict.Reason.Code {
 	case reason.PolicyObserves, reason.StaysWithdrawn, reason.NotApproved, reason.CustomerOptedOut, reason.LowConfidence, reason.Quorum, reason.SourceQuarantined,
 		reason.UnknownAttack, reason.Drill, reason.Stale, reason.SeqConflict, reason.Overload, reason.LeaderLost, reason.AllAllowed, reason.LegitimateSurge,
-		reason.Doubtful, ObserveModeCode:
+		reason.Doubtful, reason.Excepted, ObserveModeCode:
 		out.State = Observed
 	default:
 	}

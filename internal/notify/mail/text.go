@@ -49,6 +49,7 @@ type Mail struct {
 	Active     bool     // some of them are active; then the next two describe only those
 	Attacked   bool     // some of them answer an attack
 	Own        bool     // the customer requested all of them
+	FalseAlarm bool     // all of them were false alarms
 }
 
 // Attack is one mitigation, which need not answer an attack. Times are in the time zone of the config file.
@@ -71,6 +72,8 @@ type Attack struct {
 	Own      bool     // that person is the customer's
 	Paused   bool     // it is not over, but has no rule at present
 	Expires  string   // empty: it lasts while the attack does
+	// FalseAlarm says that it was withdrawn because the traffic was legitimate.
+	FalseAlarm bool
 }
 
 // Text is a mail's subject, without a line end, and its body.
@@ -264,6 +267,7 @@ func samples() []Mail {
 
 // summarise sets what the subject and the first sentence depend on.
 func (m *Mail) summarise(all []Attack) {
+	m.FalseAlarm = len(all) > 0 && !slices.ContainsFunc(all, func(a Attack) bool { return !a.FalseAlarm })
 	active := slices.DeleteFunc(slices.Clone(all), func(a Attack) bool { return a.Ended != "" })
 	if m.Active = len(active) > 0; m.Active {
 		all = active
@@ -305,7 +309,7 @@ func about(l *letter, zone *time.Location) Mail {
 		a := Attack{
 			ID: r.ID, Targets: r.Targets, Vector: r.Vector, Began: clock(r.Began, zone), End: string(m.End), Why: r.End,
 			Action: actionCode(m.Action.Kind), Rules: r.Done, CutOff: m.TakesAll(), Provider: strings.Join(m.Action.Upstream(), ", "),
-			Matches: r.Matches, Manual: r.Manual, Paused: r.Ended == nil && len(m.Rules) == 0,
+			Matches: r.Matches, Manual: r.Manual, Paused: r.Ended == nil && len(m.Rules) == 0, FalseAlarm: r.FalseAlarm,
 		}
 		if _, a.Own = m.By.Scope(); r.Expires != nil {
 			a.Expires = clock(*r.Expires, zone)
@@ -335,6 +339,7 @@ func about(l *letter, zone *time.Location) Mail {
 func source(id string, m *policy.Mitigation) report.Source {
 	out := &pb.Mitigation{Id: id, Customer: string(m.Customer), Vector: string(m.Vector), Created: timestamppb.New(m.Created), Phase: "active", End: string(m.End)}
 	out.Action, out.Policy, out.By, out.Expires = &pb.Action{Upstream: m.Action.Upstreams}, m.Policy, string(m.By), timestamppb.New(m.Expires)
+	out.FalseAlarm = m.FalseAlarm
 	if rate, ok := strings.CutPrefix(m.Action.String(), "rate "); ok {
 		out.Action.Rate = rate
 	}

@@ -70,6 +70,29 @@ func TestOver(t *testing.T) {
 	}
 }
 
+func TestFalseAlarm(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t, nil)
+	if err := w.Put(&policy.PutLevel{Level: policy.LevelMax}); err != nil {
+		t.Fatal(err)
+	}
+	w.attack("203.0.113.10/32")
+	w.write(&policy.WithdrawRequest{ID: 1, LegitimateFor: time.Hour})
+	texts, err := ReadTexts("", "")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for language, words := range map[string]string{"en": "false alarm", "fr": "fausse alerte"} {
+		c, _ := w.State().Customer("uni-a")
+		reader := *c
+		reader.Mail.Language = language
+		got := texts.letter(w.State(), &letter{customer: &reader, notices: slices.Collect(w.State().Notices())}, time.UTC, slog.New(slog.DiscardHandler))
+		if !strings.Contains(strings.ToLower(got.Subject), words) || !strings.Contains(got.Body, words) || strings.Contains(got.Body, "amplification") {
+			t.Errorf("%s: %+v", language, got)
+		}
+	}
+}
+
 // TestUpstream: who discards is named, and that the address cannot be reached.
 func TestUpstream(t *testing.T) {
 	t.Parallel()

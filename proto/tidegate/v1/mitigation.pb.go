@@ -971,8 +971,10 @@ type Mitigation struct {
 	RouterCount uint32 `protobuf:"varint,240,opt,name=router_count,json=routerCount,proto3" json:"router_count,omitempty"`
 	// Why it is not diverted to its scrubber, and what applies instead: the action, or nothing if there are no rules. Empty otherwise.
 	ScrubberFallback string `protobuf:"bytes,250,opt,name=scrubber_fallback,json=scrubberFallback,proto3" json:"scrubber_fallback,omitempty"`
-	unknownFields    protoimpl.UnknownFields
-	sizeCache        protoimpl.SizeCache
+	// An operator withdrew it because its traffic was legitimate.
+	FalseAlarm    bool `protobuf:"varint,260,opt,name=false_alarm,json=falseAlarm,proto3" json:"false_alarm,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Mitigation) Reset() {
@@ -1409,6 +1411,13 @@ func (x *Mitigation) GetScrubberFallback() string {
 		return x.ScrubberFallback
 	}
 	return ""
+}
+
+func (x *Mitigation) GetFalseAlarm() bool {
+	if x != nil {
+		return x.FalseAlarm
+	}
+	return false
 }
 
 // Freeze says that nothing starts by itself.
@@ -1860,6 +1869,7 @@ type StartRequest struct {
 	Targets []string `protobuf:"bytes,3,rep,name=targets,proto3" json:"targets,omitempty"`
 	// Match in text form without a destination, e.g. "proto udp sport 53"; empty for every packet to the targets. With "vector syn_flood"
 	// in front, it is what the policy for this vector matches; further conditions stand in the place of the vector's.
+	// Without a vector, semicolons separate several matches.
 	Match string `protobuf:"bytes,4,opt,name=match,proto3" json:"match,omitempty"`
 	// May be unset if the match begins with a vector: then it is what the policy does first.
 	Action *Action `protobuf:"bytes,5,opt,name=action,proto3" json:"action,omitempty"`
@@ -3529,8 +3539,10 @@ type Exception struct {
 	Matches []string               `protobuf:"bytes,4,rep,name=matches,proto3" json:"matches,omitempty"`
 	Expires *timestamppb.Timestamp `protobuf:"bytes,5,opt,name=expires,proto3" json:"expires,omitempty"`
 	// Who declared it, and why. Detectors are not told.
-	By            string `protobuf:"bytes,6,opt,name=by,proto3" json:"by,omitempty"`
-	Reason        string `protobuf:"bytes,7,opt,name=reason,proto3" json:"reason,omitempty"`
+	By     string `protobuf:"bytes,6,opt,name=by,proto3" json:"by,omitempty"`
+	Reason string `protobuf:"bytes,7,opt,name=reason,proto3" json:"reason,omitempty"`
+	// What it was taken for; empty for a manual mitigation without a vector.
+	Vector        string `protobuf:"bytes,8,opt,name=vector,proto3" json:"vector,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3610,6 +3622,13 @@ func (x *Exception) GetBy() string {
 func (x *Exception) GetReason() string {
 	if x != nil {
 		return x.Reason
+	}
+	return ""
+}
+
+func (x *Exception) GetVector() string {
+	if x != nil {
+		return x.Vector
 	}
 	return ""
 }
@@ -4616,7 +4635,7 @@ const file_tidegate_v1_mitigation_proto_rawDesc = "" +
 	"\x04what\x18\x03 \x01(\tR\x04what\x12\x0e\n" +
 	"\x02by\x18\x04 \x01(\tR\x02by\x12\x12\n" +
 	"\x04code\x18\x05 \x01(\tR\x04code\x12\x12\n" +
-	"\x04text\x18\x06 \x01(\tR\x04text\"\xc7\x10\n" +
+	"\x04text\x18\x06 \x01(\tR\x04text\"\xe9\x10\n" +
 	"\n" +
 	"Mitigation\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1a\n" +
@@ -4692,7 +4711,9 @@ const file_tidegate_v1_mitigation_proto_rawDesc = "" +
 	"\x06source\x18P \x01(\tR\x06source\x12\x1a\n" +
 	"\breplaces\x18Q \x01(\tR\breplaces\x12\"\n" +
 	"\frouter_count\x18\xf0\x01 \x01(\rR\vrouterCount\x12,\n" +
-	"\x11scrubber_fallback\x18\xfa\x01 \x01(\tR\x10scrubberFallback\"\x94\x01\n" +
+	"\x11scrubber_fallback\x18\xfa\x01 \x01(\tR\x10scrubberFallback\x12 \n" +
+	"\vfalse_alarm\x18\x84\x02 \x01(\bR\n" +
+	"falseAlarm\"\x94\x01\n" +
 	"\x06Freeze\x12\x0e\n" +
 	"\x02by\x18\x01 \x01(\tR\x02by\x12\x16\n" +
 	"\x06reason\x18\x02 \x01(\tR\x06reason\x120\n" +
@@ -4886,7 +4907,7 @@ const file_tidegate_v1_mitigation_proto_rawDesc = "" +
 	"\n" +
 	"legitimate\x18\x04 \x01(\bR\n" +
 	"legitimate\x12@\n" +
-	"\x0elegitimate_for\x18\x05 \x01(\v2\x19.google.protobuf.DurationR\rlegitimateFor\"\xc9\x01\n" +
+	"\x0elegitimate_for\x18\x05 \x01(\v2\x19.google.protobuf.DurationR\rlegitimateFor\"\xe1\x01\n" +
 	"\tException\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1a\n" +
 	"\bcustomer\x18\x02 \x01(\tR\bcustomer\x12\x18\n" +
@@ -4894,7 +4915,8 @@ const file_tidegate_v1_mitigation_proto_rawDesc = "" +
 	"\amatches\x18\x04 \x03(\tR\amatches\x124\n" +
 	"\aexpires\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\aexpires\x12\x0e\n" +
 	"\x02by\x18\x06 \x01(\tR\x02by\x12\x16\n" +
-	"\x06reason\x18\a \x01(\tR\x06reason\"\x17\n" +
+	"\x06reason\x18\a \x01(\tR\x06reason\x12\x16\n" +
+	"\x06vector\x18\b \x01(\tR\x06vector\"\x17\n" +
 	"\x15ListExceptionsRequest\"{\n" +
 	"\x16ListExceptionsResponse\x126\n" +
 	"\n" +

@@ -916,7 +916,9 @@ type ListTargetsResponse struct {
 	Infrastructure []string `protobuf:"bytes,7,rep,name=infrastructure,proto3" json:"infrastructure,omitempty"`
 	// Customers' other protected prefixes, and the built-in ones such as multicast.
 	// The source of a rule must overlap neither these, nor infrastructure, nor a link.
-	Protected     []string `protobuf:"bytes,8,rep,name=protected,proto3" json:"protected,omitempty"`
+	Protected []string `protobuf:"bytes,8,rep,name=protected,proto3" json:"protected,omitempty"`
+	// From the Detector document of the caller.
+	Detection     *DetectionSettings `protobuf:"bytes,9,opt,name=detection,proto3" json:"detection,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1003,6 +1005,13 @@ func (x *ListTargetsResponse) GetInfrastructure() []string {
 func (x *ListTargetsResponse) GetProtected() []string {
 	if x != nil {
 		return x.Protected
+	}
+	return nil
+}
+
+func (x *ListTargetsResponse) GetDetection() *DetectionSettings {
+	if x != nil {
+		return x.Detection
 	}
 	return nil
 }
@@ -1111,7 +1120,9 @@ type DetectionTarget struct {
 	// The services that the customer declares, as FlowSpec matches without a destination.
 	Services []string `protobuf:"bytes,8,rep,name=services,proto3" json:"services,omitempty"`
 	// Traffic that an operator declared legitimate. Nodes start no rule for it.
-	Exceptions    []*Exception `protobuf:"bytes,9,rep,name=exceptions,proto3" json:"exceptions,omitempty"`
+	Exceptions []*Exception `protobuf:"bytes,9,rep,name=exceptions,proto3" json:"exceptions,omitempty"`
+	// From the customer's document.
+	Detection     *DetectionSettings `protobuf:"bytes,10,opt,name=detection,proto3" json:"detection,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1209,11 +1220,18 @@ func (x *DetectionTarget) GetExceptions() []*Exception {
 	return nil
 }
 
+func (x *DetectionTarget) GetDetection() *DetectionSettings {
+	if x != nil {
+		return x.Detection
+	}
+	return nil
+}
+
 var File_tidegate_v1_signal_proto protoreflect.FileDescriptor
 
 const file_tidegate_v1_signal_proto_rawDesc = "" +
 	"\n" +
-	"\x18tidegate/v1/signal.proto\x12\vtidegate.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x1egoogle/protobuf/wrappers.proto\x1a\x1ctidegate/v1/mitigation.proto\"-\n" +
+	"\x18tidegate/v1/signal.proto\x12\vtidegate.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x1egoogle/protobuf/wrappers.proto\x1a\x1btidegate/v1/inventory.proto\x1a\x1ctidegate/v1/mitigation.proto\"-\n" +
 	"\x05Range\x12\x10\n" +
 	"\x03low\x18\x01 \x01(\rR\x03low\x12\x12\n" +
 	"\x04high\x18\x02 \x01(\rR\x04high\"\xd4\a\n" +
@@ -1281,7 +1299,7 @@ const file_tidegate_v1_signal_proto_rawDesc = "" +
 	"\x05would\x18\xc8\x01 \x01(\v2\x14.tidegate.v1.VerdictR\x05would\"3\n" +
 	"\x12ListTargetsRequest\x12\x1d\n" +
 	"\n" +
-	"page_token\x18\x01 \x01(\tR\tpageToken\"\xdc\x02\n" +
+	"page_token\x18\x01 \x01(\tR\tpageToken\"\x9a\x03\n" +
 	"\x13ListTargetsResponse\x126\n" +
 	"\atargets\x18\x01 \x03(\v2\x1c.tidegate.v1.DetectionTargetR\atargets\x12&\n" +
 	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\x12)\n" +
@@ -1290,14 +1308,15 @@ const file_tidegate_v1_signal_proto_rawDesc = "" +
 	"\x05level\x18\x05 \x01(\rR\x05level\x123\n" +
 	"\arouters\x18\x06 \x03(\v2\x19.tidegate.v1.RouterLimitsR\arouters\x12&\n" +
 	"\x0einfrastructure\x18\a \x03(\tR\x0einfrastructure\x12\x1c\n" +
-	"\tprotected\x18\b \x03(\tR\tprotected\"\xe7\x01\n" +
+	"\tprotected\x18\b \x03(\tR\tprotected\x12<\n" +
+	"\tdetection\x18\t \x01(\v2\x1e.tidegate.v1.DetectionSettingsR\tdetection\"\xe7\x01\n" +
 	"\fRouterLimits\x12\x18\n" +
 	"\aprofile\x18\x01 \x01(\tR\aprofile\x12)\n" +
 	"\x10extra_components\x18\x02 \x03(\rR\x0fextraComponents\x12\x12\n" +
 	"\x04ipv4\x18\x03 \x01(\bR\x04ipv4\x12\x12\n" +
 	"\x04ipv6\x18\x04 \x01(\bR\x04ipv6\x122\n" +
 	"\x05rules\x18\x05 \x01(\v2\x1c.google.protobuf.UInt32ValueR\x05rules\x126\n" +
-	"\aentries\x18\x06 \x01(\v2\x1c.google.protobuf.UInt32ValueR\aentries\"\xfc\x02\n" +
+	"\aentries\x18\x06 \x01(\v2\x1c.google.protobuf.UInt32ValueR\aentries\"\xba\x03\n" +
 	"\x0fDetectionTarget\x12\x1a\n" +
 	"\bcustomer\x18\x01 \x01(\tR\bcustomer\x12\x1a\n" +
 	"\bprefixes\x18\x02 \x03(\tR\bprefixes\x12\x14\n" +
@@ -1309,7 +1328,9 @@ const file_tidegate_v1_signal_proto_rawDesc = "" +
 	"\bservices\x18\b \x03(\tR\bservices\x126\n" +
 	"\n" +
 	"exceptions\x18\t \x03(\v2\x16.tidegate.v1.ExceptionR\n" +
-	"exceptions*m\n" +
+	"exceptions\x12<\n" +
+	"\tdetection\x18\n" +
+	" \x01(\v2\x1e.tidegate.v1.DetectionSettingsR\tdetection*m\n" +
 	"\n" +
 	"SignalKind\x12\x1b\n" +
 	"\x17SIGNAL_KIND_UNSPECIFIED\x10\x00\x12\x15\n" +
@@ -1357,8 +1378,9 @@ var file_tidegate_v1_signal_proto_goTypes = []any{
 	(*Verdict)(nil),                      // 17: tidegate.v1.Verdict
 	(*Mitigation)(nil),                   // 18: tidegate.v1.Mitigation
 	(*ReadInfo)(nil),                     // 19: tidegate.v1.ReadInfo
-	(*wrapperspb.UInt32Value)(nil),       // 20: google.protobuf.UInt32Value
-	(*Exception)(nil),                    // 21: tidegate.v1.Exception
+	(*DetectionSettings)(nil),            // 20: tidegate.v1.DetectionSettings
+	(*wrapperspb.UInt32Value)(nil),       // 21: google.protobuf.UInt32Value
+	(*Exception)(nil),                    // 22: tidegate.v1.Exception
 }
 var file_tidegate_v1_signal_proto_depIdxs = []int32{
 	0,  // 0: tidegate.v1.Signal.kind:type_name -> tidegate.v1.SignalKind
@@ -1380,22 +1402,24 @@ var file_tidegate_v1_signal_proto_depIdxs = []int32{
 	17, // 16: tidegate.v1.SignalServicePreviewResponse.would:type_name -> tidegate.v1.Verdict
 	14, // 17: tidegate.v1.ListTargetsResponse.targets:type_name -> tidegate.v1.DetectionTarget
 	13, // 18: tidegate.v1.ListTargetsResponse.routers:type_name -> tidegate.v1.RouterLimits
-	20, // 19: tidegate.v1.RouterLimits.rules:type_name -> google.protobuf.UInt32Value
-	20, // 20: tidegate.v1.RouterLimits.entries:type_name -> google.protobuf.UInt32Value
-	21, // 21: tidegate.v1.DetectionTarget.exceptions:type_name -> tidegate.v1.Exception
-	5,  // 22: tidegate.v1.SignalService.Report:input_type -> tidegate.v1.ReportRequest
-	7,  // 23: tidegate.v1.SignalService.StreamSignals:input_type -> tidegate.v1.StreamSignalsRequest
-	9,  // 24: tidegate.v1.SignalService.Preview:input_type -> tidegate.v1.SignalServicePreviewRequest
-	11, // 25: tidegate.v1.SignalService.ListTargets:input_type -> tidegate.v1.ListTargetsRequest
-	6,  // 26: tidegate.v1.SignalService.Report:output_type -> tidegate.v1.ReportResponse
-	8,  // 27: tidegate.v1.SignalService.StreamSignals:output_type -> tidegate.v1.StreamSignalsResponse
-	10, // 28: tidegate.v1.SignalService.Preview:output_type -> tidegate.v1.SignalServicePreviewResponse
-	12, // 29: tidegate.v1.SignalService.ListTargets:output_type -> tidegate.v1.ListTargetsResponse
-	26, // [26:30] is the sub-list for method output_type
-	22, // [22:26] is the sub-list for method input_type
-	22, // [22:22] is the sub-list for extension type_name
-	22, // [22:22] is the sub-list for extension extendee
-	0,  // [0:22] is the sub-list for field type_name
+	20, // 19: tidegate.v1.ListTargetsResponse.detection:type_name -> tidegate.v1.DetectionSettings
+	21, // 20: tidegate.v1.RouterLimits.rules:type_name -> google.protobuf.UInt32Value
+	21, // 21: tidegate.v1.RouterLimits.entries:type_name -> google.protobuf.UInt32Value
+	22, // 22: tidegate.v1.DetectionTarget.exceptions:type_name -> tidegate.v1.Exception
+	20, // 23: tidegate.v1.DetectionTarget.detection:type_name -> tidegate.v1.DetectionSettings
+	5,  // 24: tidegate.v1.SignalService.Report:input_type -> tidegate.v1.ReportRequest
+	7,  // 25: tidegate.v1.SignalService.StreamSignals:input_type -> tidegate.v1.StreamSignalsRequest
+	9,  // 26: tidegate.v1.SignalService.Preview:input_type -> tidegate.v1.SignalServicePreviewRequest
+	11, // 27: tidegate.v1.SignalService.ListTargets:input_type -> tidegate.v1.ListTargetsRequest
+	6,  // 28: tidegate.v1.SignalService.Report:output_type -> tidegate.v1.ReportResponse
+	8,  // 29: tidegate.v1.SignalService.StreamSignals:output_type -> tidegate.v1.StreamSignalsResponse
+	10, // 30: tidegate.v1.SignalService.Preview:output_type -> tidegate.v1.SignalServicePreviewResponse
+	12, // 31: tidegate.v1.SignalService.ListTargets:output_type -> tidegate.v1.ListTargetsResponse
+	28, // [28:32] is the sub-list for method output_type
+	24, // [24:28] is the sub-list for method input_type
+	24, // [24:24] is the sub-list for extension type_name
+	24, // [24:24] is the sub-list for extension extendee
+	0,  // [0:24] is the sub-list for field type_name
 }
 
 func init() { file_tidegate_v1_signal_proto_init() }
@@ -1403,6 +1427,7 @@ func file_tidegate_v1_signal_proto_init() {
 	if File_tidegate_v1_signal_proto != nil {
 		return
 	}
+	file_tidegate_v1_inventory_proto_init()
 	file_tidegate_v1_mitigation_proto_init()
 	type x struct{}
 	out := protoimpl.TypeBuilder{

@@ -608,8 +608,10 @@ type Attack struct {
 	Doubtful bool `protobuf:"varint,52,opt,name=doubtful,proto3" json:"doubtful,omitempty"`
 	// The detector's best option and its estimated cost, while no mitigation acts; unset: none.
 	Proposal *Proposal `protobuf:"bytes,53,opt,name=proposal,proto3" json:"proposal,omitempty"`
-	// The commands that start the proposal, or with observe_mode the signatures.
+	// The command that starts the proposal, or with observe_mode the signatures.
 	StartCommands []string `protobuf:"bytes,54,rep,name=start_commands,json=startCommands,proto3" json:"start_commands,omitempty"`
+	// The request that does the same; it lacks request_id and reason. A rate is that of each router.
+	Prepared *StartRequest `protobuf:"bytes,90,opt,name=prepared,proto3" json:"prepared,omitempty"`
 	// The target is the network's own protected space, which gets no rule.
 	Infrastructure bool `protobuf:"varint,55,opt,name=infrastructure,proto3" json:"infrastructure,omitempty"`
 	// Its detector is in observe mode. Signatures are the matches that it would have had discarded.
@@ -850,6 +852,13 @@ func (x *Attack) GetProposal() *Proposal {
 func (x *Attack) GetStartCommands() []string {
 	if x != nil {
 		return x.StartCommands
+	}
+	return nil
+}
+
+func (x *Attack) GetPrepared() *StartRequest {
+	if x != nil {
+		return x.Prepared
 	}
 	return nil
 }
@@ -1317,7 +1326,8 @@ const file_tidegate_v1_traffic_proto_rawDesc = "" +
 	"\x18_dropped_bits_per_secondB\x1d\n" +
 	"\x1b_legitimate_bits_per_secondB\x18\n" +
 	"\x16_legitimate_lost_shareB\x15\n" +
-	"\x13_service_lost_share\"\xf0\t\n" +
+	"\x13_service_lost_share\"\xa7\n" +
+	"\n" +
 	"\x06Attack\x12\x16\n" +
 	"\x06source\x18\x01 \x01(\tR\x06source\x12\x1b\n" +
 	"\tattack_id\x18\x02 \x01(\tR\battackId\x12\x1a\n" +
@@ -1350,7 +1360,8 @@ const file_tidegate_v1_traffic_proto_rawDesc = "" +
 	"\tdetectors\x183 \x03(\tR\tdetectors\x12\x1a\n" +
 	"\bdoubtful\x184 \x01(\bR\bdoubtful\x121\n" +
 	"\bproposal\x185 \x01(\v2\x15.tidegate.v1.ProposalR\bproposal\x12%\n" +
-	"\x0estart_commands\x186 \x03(\tR\rstartCommands\x12&\n" +
+	"\x0estart_commands\x186 \x03(\tR\rstartCommands\x125\n" +
+	"\bprepared\x18Z \x01(\v2\x19.tidegate.v1.StartRequestR\bprepared\x12&\n" +
 	"\x0einfrastructure\x187 \x01(\bR\x0einfrastructure\x12!\n" +
 	"\fobserve_mode\x188 \x01(\bR\vobserveMode\x12\x1e\n" +
 	"\n" +
@@ -1444,7 +1455,8 @@ var file_tidegate_v1_traffic_proto_goTypes = []any{
 	(*timestamppb.Timestamp)(nil), // 10: google.protobuf.Timestamp
 	(*ReadInfo)(nil),              // 11: tidegate.v1.ReadInfo
 	(*Proposal)(nil),              // 12: tidegate.v1.Proposal
-	(*durationpb.Duration)(nil),   // 13: google.protobuf.Duration
+	(*StartRequest)(nil),          // 13: tidegate.v1.StartRequest
+	(*durationpb.Duration)(nil),   // 14: google.protobuf.Duration
 }
 var file_tidegate_v1_traffic_proto_depIdxs = []int32{
 	5,  // 0: tidegate.v1.ListAttacksResponse.attacks:type_name -> tidegate.v1.Attack
@@ -1458,24 +1470,25 @@ var file_tidegate_v1_traffic_proto_depIdxs = []int32{
 	0,  // 8: tidegate.v1.Attack.state:type_name -> tidegate.v1.AttackState
 	4,  // 9: tidegate.v1.Attack.effect:type_name -> tidegate.v1.Effect
 	12, // 10: tidegate.v1.Attack.proposal:type_name -> tidegate.v1.Proposal
-	13, // 11: tidegate.v1.GetTrafficRequest.last:type_name -> google.protobuf.Duration
-	10, // 12: tidegate.v1.GetTrafficResponse.start:type_name -> google.protobuf.Timestamp
-	13, // 13: tidegate.v1.GetTrafficResponse.step:type_name -> google.protobuf.Duration
-	9,  // 14: tidegate.v1.GetTrafficResponse.points:type_name -> tidegate.v1.TrafficPoint
-	4,  // 15: tidegate.v1.GetTrafficResponse.effect:type_name -> tidegate.v1.Effect
-	8,  // 16: tidegate.v1.GetTrafficResponse.summary:type_name -> tidegate.v1.TrafficSummary
-	10, // 17: tidegate.v1.TrafficSummary.peak_at:type_name -> google.protobuf.Timestamp
-	13, // 18: tidegate.v1.TrafficSummary.leaked:type_name -> google.protobuf.Duration
-	13, // 19: tidegate.v1.TrafficSummary.harmed:type_name -> google.protobuf.Duration
-	1,  // 20: tidegate.v1.TrafficService.ListAttacks:input_type -> tidegate.v1.ListAttacksRequest
-	6,  // 21: tidegate.v1.TrafficService.GetTraffic:input_type -> tidegate.v1.GetTrafficRequest
-	2,  // 22: tidegate.v1.TrafficService.ListAttacks:output_type -> tidegate.v1.ListAttacksResponse
-	7,  // 23: tidegate.v1.TrafficService.GetTraffic:output_type -> tidegate.v1.GetTrafficResponse
-	22, // [22:24] is the sub-list for method output_type
-	20, // [20:22] is the sub-list for method input_type
-	20, // [20:20] is the sub-list for extension type_name
-	20, // [20:20] is the sub-list for extension extendee
-	0,  // [0:20] is the sub-list for field type_name
+	13, // 11: tidegate.v1.Attack.prepared:type_name -> tidegate.v1.StartRequest
+	14, // 12: tidegate.v1.GetTrafficRequest.last:type_name -> google.protobuf.Duration
+	10, // 13: tidegate.v1.GetTrafficResponse.start:type_name -> google.protobuf.Timestamp
+	14, // 14: tidegate.v1.GetTrafficResponse.step:type_name -> google.protobuf.Duration
+	9,  // 15: tidegate.v1.GetTrafficResponse.points:type_name -> tidegate.v1.TrafficPoint
+	4,  // 16: tidegate.v1.GetTrafficResponse.effect:type_name -> tidegate.v1.Effect
+	8,  // 17: tidegate.v1.GetTrafficResponse.summary:type_name -> tidegate.v1.TrafficSummary
+	10, // 18: tidegate.v1.TrafficSummary.peak_at:type_name -> google.protobuf.Timestamp
+	14, // 19: tidegate.v1.TrafficSummary.leaked:type_name -> google.protobuf.Duration
+	14, // 20: tidegate.v1.TrafficSummary.harmed:type_name -> google.protobuf.Duration
+	1,  // 21: tidegate.v1.TrafficService.ListAttacks:input_type -> tidegate.v1.ListAttacksRequest
+	6,  // 22: tidegate.v1.TrafficService.GetTraffic:input_type -> tidegate.v1.GetTrafficRequest
+	2,  // 23: tidegate.v1.TrafficService.ListAttacks:output_type -> tidegate.v1.ListAttacksResponse
+	7,  // 24: tidegate.v1.TrafficService.GetTraffic:output_type -> tidegate.v1.GetTrafficResponse
+	23, // [23:25] is the sub-list for method output_type
+	21, // [21:23] is the sub-list for method input_type
+	21, // [21:21] is the sub-list for extension type_name
+	21, // [21:21] is the sub-list for extension extendee
+	0,  // [0:21] is the sub-list for field type_name
 }
 
 func init() { file_tidegate_v1_traffic_proto_init() }

@@ -880,7 +880,9 @@ type Mitigation struct {
 	// Its tie to a scrubber, written as the fields of a StoredDocument are.
 	Diversion []byte `protobuf:"bytes,173,opt,name=diversion,proto3" json:"diversion,omitempty"`
 	// It keeps the order that it had with other such mitigations below level 4.
-	Uncomposed    bool `protobuf:"varint,190,opt,name=uncomposed,proto3" json:"uncomposed,omitempty"`
+	Uncomposed bool `protobuf:"varint,190,opt,name=uncomposed,proto3" json:"uncomposed,omitempty"`
+	// Level 5.
+	FalseAlarm    bool `protobuf:"varint,191,opt,name=false_alarm,json=falseAlarm,proto3" json:"false_alarm,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1296,6 +1298,13 @@ func (x *Mitigation) GetDiversion() []byte {
 func (x *Mitigation) GetUncomposed() bool {
 	if x != nil {
 		return x.Uncomposed
+	}
+	return false
+}
+
+func (x *Mitigation) GetFalseAlarm() bool {
+	if x != nil {
+		return x.FalseAlarm
 	}
 	return false
 }
@@ -2591,7 +2600,7 @@ const file_tidegate_raft_v1_mitigation_proto_rawDesc = "" +
 	"\x05index\x18\x02 \x01(\x04R\x05index\x12\x12\n" +
 	"\x04what\x18\x03 \x01(\tR\x04what\x12\x0e\n" +
 	"\x02by\x18\x04 \x01(\tR\x02by\x120\n" +
-	"\x06reason\x18\x05 \x01(\v2\x18.tidegate.raft.v1.ReasonR\x06reason\"\xe3\x11\n" +
+	"\x06reason\x18\x05 \x01(\v2\x18.tidegate.raft.v1.ReasonR\x06reason\"\x85\x12\n" +
 	"\n" +
 	"Mitigation\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x1a\n" +
@@ -2658,7 +2667,9 @@ const file_tidegate_raft_v1_mitigation_proto_rawDesc = "" +
 	"\tdiversion\x18\xad\x01 \x01(\fR\tdiversion\x12\x1f\n" +
 	"\n" +
 	"uncomposed\x18\xbe\x01 \x01(\bR\n" +
-	"uncomposed\"\xaa\x01\n" +
+	"uncomposed\x12 \n" +
+	"\vfalse_alarm\x18\xbf\x01 \x01(\bR\n" +
+	"falseAlarm\"\xaa\x01\n" +
 	"\aOverlap\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\rR\x04kind\x12\x0e\n" +
 	"\x02at\x18\x02 \x01(\fR\x02at\x12\x12\n" +

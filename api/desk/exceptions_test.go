@@ -1,0 +1,102 @@
+package desk
+
+import (
+	"fmt"
+	"net/http"
+	"net/netip"
+	"strings"
+	"testing"
+
+	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/attack"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
+)
+
+func newSiteAtNewestLevel(t *testing.T) *site {
+	t.Helper()
+	s := newSite(t)
+	if err := s.cluster.Put(&policy.PutLevel{Level: policy.LevelMax}); err != nil {
+		t.Fatal(err)
+	}
+	return s
+}
+
+func (s *site) listedAttacks() *pb.ListAttacksResponse {
+	s.t.Helper()
+	list, err := s.api.Traffic.ListAttacks(s.t.Context(), &pb.ListAttacksRequest{})
+	if err != nil {
+		s.t.Fatal(err)
+	}
+	return list
+}
+
+func TestNotAnAttack(t *testing.T) {
+	s := newSiteAtNewestLevel(t)
+	s.apply(&pb.Document{Document: &pb.Document_Policy{Policy: &pb.Policy{Name: "all", Action: &pb.Action{Discard: true}}}})
+	s.reportVector("a", attack.VectorNTPAmplification, "203.0.113.10")
+	for _, who := range []string{"viewer/vera", "customer/uni-a/carl"} {
+		if _, body, _ := s.do(who, http.MethodGet, "/attacks/M1", nil); strings.Contains(body, "/legitimate") {
+			t.Errorf("%s has the button", who)
+		}
+	}
+	s.press("operator/olga", "/attacks/M1", "/attacks/M1/legitimate")
+	s.reportVector("b", attack.VectorNTPAmplification, "203.0.113.10")
+	list := s.listedAttacks()
+	if list.GetTotal() == 0 || list.GetTotalHit() != 0 || list.GetAttacks()[0].GetWhyCode() != "excepted" {
+		t.Errorf("the excepted traffic is listed as %v", list)
+	}
+	s.shows("customer/uni-a/carl", "/attacks/M1", "false alarm")
+	s.shows("customer/uni-a/carl", "/attacks/M1/report", "false alarm")
+	s.shows("viewer/vera", "/attacks/M1/report", "false alarm")
+	if code, _, _ := s.do("customer/uni-a/carl", http.MethodGet, "/exceptions", nil); code != http.StatusNotFound {
+		t.Errorf("a customer gets %d for the exceptions", code)
+	}
+
+	s.press("operator/olga", "/exceptions", "/exceptions/M1/remove", "sport 123", "operator/olga")
+	s.reportVector("c", attack.VectorNTPAmplification, "203.0.113.10")
+	if active := s.cluster.State().ActiveCount(); active != 1 {
+		t.Errorf("%d mitigations are active after the removal, want 1", active)
+	}
+}
+
+func TestPreparedRuleIsOneMitigation(t *testing.T) {
+	for _, tc := range []struct {
+		matches int
+		limit   float64
+		action  string
+	}{{2, 92.34e6, "rate 92.3Mbps"}, {attack.MaxProposed, 0, "discard"}} {
+		t.Run(tc.action, func(t *testing.T) {
+			s := newSiteAtNewestLevel(t)
+			proposal := &attack.Proposal{LimitBitsPerSecond: tc.limit, IngressRouters: 3, DeliveredWith: 0.83, DeliveredWithout: 0.2}
+			for i := range tc.matches {
+				m, err := flowspec.ParseMatch(fmt.Sprintf("src 198.18.%d.0/24 proto udp", i))
+				if err != nil {
+					t.Fatal(err)
+				}
+				proposal.Matches = append(proposal.Matches, m)
+			}
+			s.signal(attack.Signal{
+				Source: "flowmon", AttackID: "a&b", Seq: 1, Kind: attack.SignalStart, Vector: attack.VectorUDPFlood, BitsPerSecond: 2e9,
+				Targets: []netip.Prefix{netip.MustParsePrefix("203.0.113.10/32")}, Inseparable: true, Proposal: proposal,
+			})
+			const link = "/start?prepared=a%26b&target=203.0.113.10%2f32"
+			figure := strings.TrimPrefix(tc.action, "rate ")
+			s.shows("operator/olga", "/attacks", figure, "83 %")
+			if _, body, _ := s.do("operator/olga", http.MethodGet, "/attacks", nil); !strings.Contains(body, strings.ReplaceAll(link, "&", "&amp;")) {
+				t.Errorf("there is no button:\n%s", body)
+			}
+			s.press("operator/olga", link, "/start", figure, "83 %")
+			m, ok := s.cluster.State().Mitigation(1)
+			if !ok || len(m.Rules) != tc.matches || m.Action.String() != tc.action {
+				t.Fatalf("started %+v", m)
+			}
+			if a := s.listedAttacks().GetAttacks()[0]; a.GetMitigation() != "M1" || a.GetPrepared() != nil {
+				t.Errorf("afterwards the attack is %v", a)
+			}
+			if code, _, _ := s.do("operator/olga", http.MethodGet, link, nil); code != http.StatusNotFound {
+				t.Errorf("the button of a mitigated attack gives %d", code)
+			}
+		})
+	}
+}

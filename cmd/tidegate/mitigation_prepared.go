@@ -1,0 +1,33 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/tidegate/tidegate/api"
+	"github.com/tidegate/tidegate/internal/cli/client"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
+)
+
+// takePrepared fills in the flags from the prepared rules of the attack that --prepared names.
+func (f *startFlags) takePrepared(ctx context.Context, c *client.Client) error {
+	if len(f.targets) > 0 || f.vector != "" || f.match != "" || len(f.actions()) > 0 {
+		return &client.UsageError{Text: "--prepared brings its own targets, matches and action; leave those flags out"}
+	}
+	list, err := c.Traffic.ListAttacks(ctx, &pb.ListAttacksRequest{Limit: api.MaxListed})
+	if err != nil {
+		return err
+	}
+	found := slices.DeleteFunc(list.GetAttacks(), func(a *pb.Attack) bool { return a.GetAttackId() != f.prepared || a.GetPrepared() == nil })
+	if len(found) != 1 {
+		text := fmt.Sprintf("no single attack %q has prepared rules now: it may be over or mitigated; see tidegate attack list", f.prepared)
+		return &client.RefusedError{Verdict: &pb.Verdict{Code: "unknown_attack", Text: text}}
+	}
+	order := found[0].GetPrepared()
+	f.targets = order.GetTargets()
+	f.match = order.GetMatch()
+	f.action.Discard = order.GetAction().GetDiscard()
+	f.action.Rate = order.GetAction().GetRate()
+	return nil
+}

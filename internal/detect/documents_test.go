@@ -1,0 +1,61 @@
+package detect
+
+import (
+	"net/netip"
+	"testing"
+
+	"github.com/tidegate/tidegate/internal/lab/sim"
+	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+)
+
+func TestDocumentsAndFile(t *testing.T) {
+	type document = tidegatev1.DetectionSettings
+	type outcome struct {
+		observe, trusts bool
+		minRate         float64
+	}
+	const ownRate = "customers: [{id: office, min_rate: 3Gbps}]"
+	for name, tt := range map[string]struct {
+		file         string
+		network, own *document
+		want         outcome
+	}{
+		"defaults":                      {"{}", nil, nil, outcome{false, false, 100e6}},
+		"the network observes":          {"observe: false", &document{Mode: "observe"}, nil, outcome{true, false, 100e6}},
+		"but not this customer":         {"{}", &document{Mode: "observe"}, &document{Mode: "mitigate"}, outcome{false, false, 100e6}},
+		"the file observes":             {"observe: true", &document{Mode: "mitigate"}, &document{Mode: "mitigate"}, outcome{true, false, 100e6}},
+		"the document's threshold wins": {"min_rate: 1Gbps", &document{MinRate: "2Gbps"}, nil, outcome{false, false, 2e9}},
+		"the customer's wins":           {ownRate, &document{MinRate: "2Gbps"}, nil, outcome{false, false, 3e9}},
+		"of those, the document's":      {ownRate, nil, &document{MinRate: "4Gbps"}, outcome{false, false, 4e9}},
+		"trusted sources add up": {
+			"trusted: [192.0.2.0/24]", &document{Trusted: []string{"198.51.100.0/24"}}, &document{Trusted: []string{"203.0.113.0/24"}},
+			outcome{false, true, 100e6},
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			w := newWorld(t, tt.file)
+			inventory := officeInventory()
+			inventory.Detection = tt.network
+			inventory.GetTargets()[0].Detection = tt.own
+			w.SetInventory(inventory)
+			s := w.sites[0]
+			if got := (outcome{s.observe, s.trusts(netip.MustParseAddr("198.51.100.1")), s.threshold.Bits}); got != tt.want {
+				t.Errorf("got %+v, want %+v", got, tt.want)
+			}
+		})
+	}
+}
+
+func TestModeChangesDuringAnAttack(t *testing.T) {
+	w := learned(t, "{}")
+	w.play(5, host, sim.Reflection())
+	for _, mode := range []string{"observe", "mitigate"} {
+		inventory := officeInventory()
+		inventory.Detection = &tidegatev1.DetectionSettings{Mode: mode}
+		w.SetInventory(inventory)
+		r := defended(t, w.play(1, host, sim.Reflection()), host, sim.Reflection())
+		if want := mode == "observe"; r.Observe != want || w.Status().Observe != want {
+			t.Errorf("%s: the report has observe %t, the status %t", mode, r.Observe, w.Status().Observe)
+		}
+	}
+}

@@ -1,0 +1,108 @@
+package detect
+
+import (
+	"net/netip"
+	"slices"
+	"testing"
+	"time"
+
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/tidegate/tidegate/internal/detect/signature"
+	"github.com/tidegate/tidegate/internal/lab/sim"
+	"github.com/tidegate/tidegate/policy/reason"
+	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+)
+
+func officeInventory() *tidegatev1.ListTargetsResponse {
+	return &tidegatev1.ListTargetsResponse{
+		Level:   outcomeLevel,
+		Targets: []*tidegatev1.DetectionTarget{{Customer: "office", Prefixes: []string{"10.1.0.0/20"}, CapacityBitsPerSecond: 8e8}},
+	}
+}
+
+// except stores an exception for the host, for ten minutes.
+func (w *world) except(vector string, matches ...string) {
+	inventory := officeInventory()
+	inventory.GetTargets()[0].Exceptions = []*tidegatev1.Exception{{
+		Id: "M1", Vector: vector, Targets: []string{host.String()}, Matches: matches, Expires: timestamppb.New(w.clock.Add(10 * time.Minute)),
+	}}
+	w.SetInventory(inventory)
+}
+
+func (w *world) exceptReport(r Report) {
+	var matches []string
+	for _, m := range allMatches(&r.Result) {
+		matches = append(matches, m.String())
+	}
+	w.except(string(r.Result.Vector), matches...)
+}
+
+func TestExceptionEndsTheAttackAndIsLearned(t *testing.T) {
+	for name, traffic := range map[string]sim.Stream{"an unwanted shape": sim.Reflection(), "above the capacity": tunnels(200e3)} {
+		t.Run(name, func(t *testing.T) {
+			w := learned(t, "{}")
+			w.exceptReport(last(t, w.play(12, host, traffic)))
+			if reports := w.play(1, host, traffic); len(reports) != 1 || !reports[0].Ended {
+				t.Fatalf("got %+v, want the end at the next tick", reports)
+			}
+			silent(t, w.play(90, host, traffic))
+			isTraffic := func(s signature.Sample) bool { return s.Protocol == traffic.Protocol && s.Length >= 900 && s.SrcPort != 443 }
+			if !slices.ContainsFunc(w.Baseline([]netip.Prefix{host}).Samples, isTraffic) {
+				t.Error("the traffic is not in the baseline")
+			}
+			r := defended(t, w.play(5, host, traffic, resets()), host, resets())
+			if share := traffic.Matched(host, allMatches(&r.Result)); share > 0 {
+				t.Errorf("the rules for a new vector match %.2f of the legitimate traffic", share)
+			}
+		})
+	}
+}
+
+func TestExceptionKeepsTheOtherVectorOfAnAttack(t *testing.T) {
+	w := learned(t, "{}")
+	first := last(t, w.play(5, host, sim.Reflection()))
+	w.play(5, host, sim.Reflection(), resets())
+	w.exceptReport(first)
+	reports := w.play(3, host, sim.Reflection(), resets())
+	r := defended(t, reports, host, resets())
+	reflection := sim.Reflection()
+	if ended(reports) || reflection.Matched(host, r.Result.Matches()) > 0 {
+		t.Errorf("got %+v, want the attack to go on without the excepted signature", reports)
+	}
+}
+
+func TestExceptionIsBounded(t *testing.T) {
+	t.Run("by its target", func(t *testing.T) {
+		w := learned(t, "{}")
+		w.except("chargen_amplification", "ipv4 proto udp sport 19")
+		other := prefix("10.1.7.7/32")
+		defended(t, w.play(3, other, sim.Reflection()), other, sim.Reflection())
+	})
+	t.Run("by its expiry", func(t *testing.T) {
+		w := learned(t, "{}")
+		w.except("chargen_amplification", "ipv4 proto udp sport 19")
+		w.play(595, host)
+		silent(t, w.play(4, host, sim.Reflection()))
+		defended(t, w.play(5, host, sim.Reflection()), host, sim.Reflection())
+	})
+	t.Run("by its vector, if it takes a whole protocol", func(t *testing.T) {
+		w := learned(t, "{}")
+		w.except("udp_flood", "ipv4 proto udp")
+		defended(t, w.play(3, host, sim.Reflection()), host, sim.Reflection())
+	})
+}
+
+func TestExceptedVerdictFetchesTheInventory(t *testing.T) {
+	w := learned(t, "{}")
+	r := last(t, w.play(3, host, sim.Reflection()))
+	out := newSender(w.Detector, nil)
+	out.note(r, &tidegatev1.Verdict{Kind: tidegatev1.VerdictKind_VERDICT_KIND_MITIGATED})
+	if len(out.withdrawn) != 0 {
+		t.Error("a mitigation fetches the inventory")
+	}
+	out.note(r, &tidegatev1.Verdict{Kind: tidegatev1.VerdictKind_VERDICT_KIND_OBSERVED, Code: string(reason.Excepted)})
+	if len(out.withdrawn) != 1 || w.inbox.answer(r.ID).mitigated {
+		t.Error("the exception is not noticed")
+	}
+}
