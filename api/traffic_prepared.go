@@ -18,6 +18,9 @@ func addMerged(out *tidegatev1.Attack, st *policy.State, a *traffic.Merged) {
 	out.ObserveMode = a.Why.Code == traffic.ObserveModeCode
 	out.Infrastructure = a.Infrastructure()
 	out.Proposal = nil
+	if len(a.Mitigations) > 0 { // observe mode began during the attack
+		out.Signatures = nil
+	}
 	if p := a.Prepared; p != nil {
 		out.Proposal = proposalProto(p.Proposal)
 		out.Signatures = p.Signatures

@@ -176,6 +176,8 @@ func share(v *float64, estimated bool) cell {
 func heldBy(a *pb.Attack) cell {
 	m := a.GetMitigation()
 	switch e, leaks := a.GetEffect(), a.GetWhyCode() == string(traffic.GetsThroughCode); {
+	case a.GetWhyCode() == string(reason.Excepted):
+		return cell{"no, false alarm", dim}
 	case a.GetDoubtful():
 		return cell{"no, doubtful", yellow}
 	case a.GetObserveMode():

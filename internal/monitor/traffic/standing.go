@@ -170,7 +170,8 @@ func (a *Attack) byHand(s *policy.State) *policy.Mitigation {
 		return nil
 	}
 	against := func(m *policy.Mitigation) bool {
-		return m.Policy == "" && (m.Vector == a.Vector || m.TakesAll() || m.ScrubsAll() || a.preparedIn(m)) && !slices.ContainsFunc(a.Targets, func(target netip.Prefix) bool {
+		answers := m.Policy == "" && (m.Vector == a.Vector || m.TakesAll() || m.ScrubsAll() || a.preparedIn(m))
+		return answers && !slices.ContainsFunc(a.Targets, func(target netip.Prefix) bool {
 			return !slices.ContainsFunc(m.Cut.Pieces, func(p netip.Prefix) bool { return space.Inside(target, p) })
 		})
 	}
