@@ -5,6 +5,7 @@ import (
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/policy/attack"
+	"github.com/tidegate/tidegate/policy/space"
 )
 
 // Collectors that get the flows of different routers know different services. Each one's signature holds the attack and spares the
@@ -77,4 +78,48 @@ func (c *signalCase) replaceWider() {
 			p.gathered = append(p.gathered, m)
 		}
 	}
+}
+
+// mayNarrowTo reports whether a's discards still stop its flood if they are narrowed to those of another report on some of its targets.
+// A report of another vector, or on only a part of the targets, may be about another flood, so its matches must show that it is not.
+func (a *Attack) mayNarrowTo(other *Attack) bool {
+	covered := space.Covered(a.Targets, other.Targets)
+	if covered && a.Vector == other.Vector {
+		return true
+	}
+	met := false
+	for _, own := range a.Signatures.Discards {
+		theirs := meeting(own, other.Signatures.Discards)
+		sameFlood := func(m flowspec.Match) bool { return onlySpares(own, m) || (covered && sameLengths(own, m)) }
+		if len(theirs) > 0 && !slices.ContainsFunc(theirs, sameFlood) {
+			return false
+		}
+		met = met || len(theirs) > 0
+	}
+	return met
+}
+
+// maxSparedPorts is more than the services of a host, and less than the system ports, from which reflected floods come.
+const maxSparedPorts = 256
+
+// onlySpares reports whether other takes all packets of own, but for those of a few ports.
+func onlySpares(own, other flowspec.Match) bool {
+	rest := other
+	rest.Components = slices.DeleteFunc(slices.Clone(other.Components), func(c flowspec.Component) bool {
+		if c.Type != flowspec.DestinationPort && c.Type != flowspec.SourcePort {
+			return false
+		}
+		spared := uint64(1 << 16)
+		for _, r := range other.Takes(c.Type) {
+			spared -= r.Hi - r.Lo + 1
+		}
+		return spared <= maxSparedPorts
+	})
+	return attack.NearlyCovers([]flowspec.Match{rest}, []flowspec.Match{own})
+}
+
+// sameLengths reports whether one match lies in the other and both name the same packet lengths, which two floods seldom have.
+func sameLengths(a, b flowspec.Match) bool {
+	_, named := a.Component(flowspec.PacketLength)
+	return named && slices.Equal(a.Takes(flowspec.PacketLength), b.Takes(flowspec.PacketLength)) && nested(a, b)
 }

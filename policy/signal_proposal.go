@@ -50,6 +50,9 @@ func (c *chosen) matchProposal(s *State, sig *reportedAttack) reason.Reason {
 	for _, m := range sig.Proposal.Matches {
 		matches, r := c.permitted(s, sig.Signal, attack.Signature{Match: m})
 		if r.Code == "" {
+			if sig.Proposal.LimitBitsPerSecond > 0 && sig.Vector != attack.VectorICMPFlood {
+				matches = withoutICMPParts(matches)
+			}
 			c.variants = append(c.variants, matches...)
 			continue
 		}
@@ -73,6 +76,20 @@ func (c *chosen) matchProposal(s *State, sig *reportedAttack) reason.Reason {
 	c.proposed = true
 	c.notes = append(c.notes, "proposed by the detector, which "+proposedOutcome(sig.Proposal))
 	return reason.Reason{}
+}
+
+// withoutICMPParts leaves out the ICMP parts of a match that also takes other protocols. The rules of a limit share its rate equally,
+// so these parts would take most of it from TCP and UDP.
+func withoutICMPParts(parts []flowspec.Match) []flowspec.Match {
+	const icmp, icmpv6 = 1, 58
+	others := slices.DeleteFunc(slices.Clone(parts), func(m flowspec.Match) bool {
+		protocols := m.Takes(flowspec.IPProtocol)
+		return slices.Equal(protocols, []flowspec.Range{{Lo: icmp, Hi: icmp}}) || slices.Equal(protocols, []flowspec.Range{{Lo: icmpv6, Hi: icmpv6}})
+	})
+	if len(others) == 0 {
+		return parts
+	}
+	return others
 }
 
 func proposedOutcome(p *attack.Proposal) string {

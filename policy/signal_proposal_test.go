@@ -297,3 +297,18 @@ func TestSignatureSparesOnlyPathMTUDiscovery(t *testing.T) {
 	same(t, "fragmentation needed", false, w.firstRule("ipv4 proto icmp icmp-type 3 icmp-code 4") != nil)
 	w.must(policy.Refused, reason.Contradiction, w.signed("b", "ipv4 proto icmp icmp-type 3 icmp-code 4"))
 }
+
+func TestProposedLimitWithoutProtocolIsNotSplit(t *testing.T) {
+	for _, match := range []string{"ipv4 len 100-1500", "ipv6 len 100-1500"} {
+		w := signatureWorld(t, nil, proposalPolicy())
+		w.decide(w.proposed("a", 300e6, match))
+		rules := 0
+		for m := range w.s.Active() {
+			rules += len(m.Rules)
+		}
+		same(t, match, 1, rules)
+	}
+	w := signatureWorld(t, nil, proposalPolicy())
+	w.decide(w.proposed("a", 300e6, "ipv4 proto icmp"))
+	same(t, "a limit on ICMP stays", true, w.firstRule("ipv4 proto icmp icmp-type 8") != nil)
+}

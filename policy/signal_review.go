@@ -92,7 +92,7 @@ func (c *signalCase) reviewed() (Decision, bool) {
 }
 
 // neighbours returns the other attacks on the signal's targets: the parts of the same attack, and the recent discards of the same
-// vector by other detectors or collectors.
+// flood by other detectors or collectors.
 func (c *signalCase) neighbours() (siblings, peers []*Attack) {
 	mine := &c.attack.Attack
 	for _, t := range mine.Targets {
@@ -103,8 +103,8 @@ func (c *signalCase) neighbours() (siblings, peers []*Attack) {
 			case itself || slices.Contains(siblings, a) || slices.Contains(peers, a):
 			case a.sameReporter(mine):
 				siblings = append(siblings, a)
-			case recent && a.Vector == mine.Vector && len(a.Signatures.Discards) > 0 && len(peers) < MaxCauses:
-				if space.Covered(mine.Targets, a.Targets) {
+			case recent && len(a.Signatures.Discards) > 0 && len(peers) < MaxCauses:
+				if mine.mayNarrowTo(a) {
 					peers = append(peers, a)
 				}
 			}

@@ -84,3 +84,33 @@ func TestCollectorsFollowTheAttack(t *testing.T) {
 	w.decide(w.signed("two", "ipv4 proto udp"))
 	same(t, "a silent collector no longer counts", true, w.firstRule("ipv4 proto udp sport 9 len 100") != nil)
 }
+
+func TestCollectorsAgreeAcrossVectorsAndTargets(t *testing.T) {
+	const flood, vpn = "ipv4 proto udp sport 123 dport 4000 len 468", "ipv4 proto udp sport 999 dport 51820 len 468"
+	const host, network = "198.51.100.7/32", "198.51.100.0/28"
+	for _, tc := range []struct {
+		name, target, wide, narrow string
+		vector                     attack.Vector // of the narrow report, which is on the host
+		spared                     bool
+	}{
+		{"another name", host, "ipv4 proto udp", "ipv4 proto udp dport !=51820", attack.VectorNTPAmplification, true},
+		{"the same lengths", host, "ipv4 proto udp len 468", "ipv4 proto udp sport 123 len 468", attack.VectorNTPAmplification, true},
+		{"wider targets", network, "ipv4 proto udp", "ipv4 proto udp dport !=51820", attack.VectorUDPFlood, true},
+		{"another flood", host, "ipv4 proto udp", "ipv4 proto udp sport 123", attack.VectorNTPAmplification, false},
+		{"another flood on one host", network, "ipv4 proto udp", "ipv4 proto udp dport 4000", attack.VectorUDPFlood, false},
+	} {
+		w := signatureWorld(t, nil)
+		for round := range 3 {
+			wide := w.signed("one", tc.wide)
+			wide.Signal.Targets = pfxs(tc.target)
+			narrow := w.signed("two", tc.narrow)
+			narrow.Signal.Vector = tc.vector
+			w.decide(wide)
+			w.decide(narrow)
+			if round > 0 && (w.firstRule(flood) == nil || (w.firstRule(vpn) == nil) != tc.spared) {
+				t.Errorf("%s, round %d: flood %v, VPN %v", tc.name, round, w.firstRule(flood), w.firstRule(vpn))
+			}
+			w.now = w.now.Add(time.Minute)
+		}
+	}
+}
