@@ -57,7 +57,14 @@ func newSample(f *decode.Flow) sample {
 	return s
 }
 
-func (s *sample) source() netip.Addr      { return netip.AddrFrom16(s.Src).Unmap() }
+// source is in the family of the destination: an IPv6 packet may claim to come from ::ffff:192.0.2.1.
+func (s *sample) source() netip.Addr {
+	if s.destination().Is6() {
+		return netip.AddrFrom16(s.Src)
+	}
+	return netip.AddrFrom16(s.Src).Unmap()
+}
+
 func (s *sample) destination() netip.Addr { return netip.AddrFrom16(s.Dst).Unmap() }
 
 // volume returns the sample's bits and packets.

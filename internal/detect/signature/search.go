@@ -39,7 +39,8 @@ func (d *derivation) newSearch(c class, excess, usual []*point) search {
 	inClass := func(p *point) bool { return p.class() == c }
 	s := search{box: box{class: c, slack: d.slack}, attack: filter(excess, inClass), usual: filter(usual, inClass)}
 	s.abilities = &d.abilities
-	s.protected = func(p netip.Prefix) bool { return d.Protected != nil && d.Protected(p) }
+	// Nodes would read an IPv4-mapped source as IPv4.
+	s.protected = func(p netip.Prefix) bool { return p.Addr().Is4In6() || (d.Protected != nil && d.Protected(p)) }
 	for _, f := range []unknown.Fields{unknown.TCPFlags, unknown.Length} {
 		if share(s.attack, func(p *point) bool { return p.Unknown.Has(f) }) > fewUnknown {
 			s.unknown |= f

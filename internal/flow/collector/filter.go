@@ -87,7 +87,7 @@ func (f *filter) takes(k *key, s *sum) bool {
 	if f.all {
 		return true
 	}
-	p := flowspec.Packet{Src: address(k.source), Dst: address(k.destination), Protocol: k.protocol, HasPorts: true, SrcPort: k.sourcePort, DstPort: k.destinationPort}
+	p := flowspec.Packet{Src: keySource(k.source, k.destination), Dst: address(k.destination), Protocol: k.protocol, HasPorts: true, SrcPort: k.sourcePort, DstPort: k.destinationPort}
 	for i := range f.groups {
 		if f.groups[i].takes(k, s, p) {
 			return true

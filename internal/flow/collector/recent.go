@@ -107,7 +107,7 @@ func (c *Collector) Sample(ctx context.Context, q flow.SampleQuery) (*flow.Sampl
 		volumes[r.exporter] += r.volume()
 		chosen.Add(flow.Record{
 			Time: time.UnixMilli(r.at).UTC(), Duration: time.Duration(r.duration) * time.Second / 10,
-			Source: netip.AddrFrom16(r.source).Unmap(), Destination: address(r.destination), Protocol: r.protocol, TCPFlags: r.flags,
+			Source: sourceAddress(r.source, r.destination), Destination: address(r.destination), Protocol: r.protocol, TCPFlags: r.flags,
 			SourcePort: r.sourcePort, DestinationPort: r.destinationPort, Fragment: r.fragment, FragmentKnown: r.fragmentKnown,
 			Packets: r.packets, Bytes: r.bytes, Rate: uint64(r.rate), Weight: float64(r.weight), Status: r.status,
 			Unknown: r.unknown, LengthSlack: r.lengthSlack,

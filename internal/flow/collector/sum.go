@@ -58,6 +58,22 @@ func address(a [16]byte) netip.Addr {
 	return netip.AddrFrom16(a).Unmap()
 }
 
+// sourceAddress returns a source in the family of its destination: an IPv6 packet may claim to come from ::ffff:192.0.2.1.
+func sourceAddress(source, destination [16]byte) netip.Addr {
+	if address(destination).Is6() {
+		return netip.AddrFrom16(source)
+	}
+	return netip.AddrFrom16(source).Unmap()
+}
+
+// keySource is the source of a key; not valid if the key has none.
+func keySource(source, destination [16]byte) netip.Addr {
+	if source == [16]byte{} {
+		return netip.Addr{}
+	}
+	return sourceAddress(source, destination)
+}
+
 // services says for each port whether flow.IsService knows it.
 type services [1 << 16]bool
 
@@ -142,7 +158,7 @@ type names func(exporter uint16, number uint32) (string, string)
 // row is a group in words.
 func (g *grouping) row(k *key, in names) flow.Row {
 	r := flow.Row{
-		Source: address(k.source), Destination: address(k.destination), Protocol: k.protocol, SourcePort: k.sourcePort,
+		Source: keySource(k.source, k.destination), Destination: address(k.destination), Protocol: k.protocol, SourcePort: k.sourcePort,
 		DestinationPort: k.destinationPort, TCPFlags: k.flags,
 	}
 	r.Time = time.Unix(int64(k.step)*60, 0)

@@ -97,12 +97,14 @@ type exporter struct {
 	address    netip.Addr
 	hash       uint64
 	protocol   string
+	first      time.Time  // when it was first heard
 	configured uint64     // sampling rate; 0: none
 	sent       exportTime // of the current datagram
 
 	templates        map[templateKey]*template
 	waiting          []waiting
 	waitingSize      int
+	templateMissed   time.Time     // when a set was last given up
 	active, inactive time.Duration // timeouts; 0: not exported
 	names            int           // of interfaces
 
@@ -243,7 +245,7 @@ func (d *Decoder) exporter(address netip.Addr, protocol string) (*exporter, erro
 		return nil, ErrTooMany
 	}
 	e := &exporter{
-		address: address, hash: hashAddress(d.seed, address), templates: map[templateKey]*template{},
+		address: address, first: d.now, hash: hashAddress(d.seed, address), templates: map[templateKey]*template{},
 		samplers: map[scope]sampler{}, rates: map[scope]samplingRate{}, pools: map[poolKey]*pool{}, streams: map[streamKey]*stream{},
 	}
 	best := -1
@@ -287,7 +289,7 @@ func (d *Decoder) clock(e *exporter, seconds, uptime uint32) {
 func (f *Flow) aboutIP() bool {
 	empty := f.Packets == 0 && f.Bytes == 0
 	unspecified := f.Source.IsUnspecified() && f.Destination.IsUnspecified()
-	mapped := f.Source.Is4In6() || f.Destination.Is4In6()
+	mapped := f.Destination.Is4In6() // no router forwards that, but a flood may have any source
 	return f.Source.IsValid() && f.Source.BitLen() == f.Destination.BitLen() && !empty && !unspecified && !mapped
 }
 

@@ -40,6 +40,11 @@ func want(f sim.Flow, rate uint64) decode.Flow {
 	}
 }
 
+func aged(f decode.Flow, age time.Duration) decode.Flow {
+	f.Age = age
+	return f
+}
+
 // arrival is a datagram that comes so long after noon.
 type arrival struct {
 	after time.Duration
@@ -93,7 +98,7 @@ func TestNetFlow(t *testing.T) {
 		{
 			"the template comes later",
 			[]arrival{{0, sim.IPFIX(noon, 1, data)}, {time.Second, sim.IPFIX(noon, 1, sim.Set(2, v4))}},
-			[]decode.Flow{want(udp, 0)},
+			[]decode.Flow{aged(want(udp, 0), time.Second)},
 			decode.Counts{Datagrams: 2, Flows: 1, UnknownRate: 1},
 		},
 		{
@@ -276,7 +281,7 @@ func FuzzDecode(f *testing.F) {
 			if f.Rate > 1<<24 || f.Duration < 0 || f.Duration > time.Hour || f.LengthSlack > unknown.MaxOverhead {
 				t.Errorf("flow %+v", f)
 			}
-			if !f.Source.IsValid() || f.Source.Is4() != f.Destination.Is4() || f.Source.Is4In6() {
+			if !f.Source.IsValid() || f.Source.Is4() != f.Destination.Is4() || f.Destination.Is4In6() {
 				t.Errorf("flow %+v", f)
 			}
 		})

@@ -413,3 +413,53 @@ func TestNoAllocationForFlows(t *testing.T) {
 		}
 	}
 }
+
+func TestTotalsWithoutTimes(t *testing.T) {
+	r := newRouter(t, "8:4 12:4 4:1 7:2 11:2 85:8 86:8")
+	for _, step := range []struct {
+		name              string
+		after             time.Duration
+		port, total, want uint64
+	}{
+		{"an old flow after a restart", 0, 1, 1_000_000, 100},
+		{"its next record", 10 * time.Second, 1, 1_020_000, 20_000},
+		{"a late record", time.Second, 1, 1_010_000, 100},
+		{"a short flow", time.Second, 2, 30, 30},
+		{"a flow that began since", 6 * time.Minute, 3, 50_000, 50_000},
+	} {
+		r.now = r.now.Add(step.after)
+		flows := r.export(values{11: step.port, 85: 900 * step.total, 86: step.total})
+		if len(flows) != 1 || flows[0].Packets != step.want || flows[0].Bytes != 900*step.want {
+			t.Errorf("%s: %+v, want %d packets", step.name, flows, step.want)
+		}
+	}
+}
+
+func TestRecordsBeforeTheirTemplate(t *testing.T) {
+	for _, wait := range []time.Duration{20 * time.Second, 40 * time.Second} {
+		r := newRouter(t, basic)
+		r.send(sim.IPFIX(r.now, 7, sim.Set(256, r.record(values{8: 1, 12: 2, 4: 17, 1: 100, 2: 1}))))
+		r.now = r.now.Add(wait)
+		flows := r.send(sim.IPFIX(r.now, 7, r.template))
+		missed := !r.Status(router).TemplateMissed.IsZero()
+		if wait > 30*time.Second {
+			if len(flows) != 0 || !missed {
+				t.Errorf("after %s: %+v, missed: %t", wait, flows, missed)
+			}
+		} else if len(flows) != 1 || flows[0].Age != wait || missed {
+			t.Errorf("after %s: %+v, missed: %t", wait, flows, missed)
+		}
+	}
+}
+
+func TestMappedAddresses(t *testing.T) {
+	source := netip.MustParseAddr("::ffff:198.51.100.1")
+	for destination, want := range map[string]netip.Addr{"2001:db8::7": source, "::ffff:203.0.113.7": source.Unmap()} {
+		r := newRouter(t, "27:16 28:16 4:1 1:1 2:1")
+		record := append(source.AsSlice(), netip.MustParseAddr(destination).AsSlice()...)
+		flows := r.send(r.message(7, append(record, 17, 100, 1)))
+		if len(flows) != 1 || flows[0].Source != want {
+			t.Errorf("to %s: %+v", destination, flows)
+		}
+	}
+}

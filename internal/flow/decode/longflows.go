@@ -28,6 +28,8 @@ const (
 	minTimeout = time.Second
 	// staleFlow is the age, in milliseconds, from which a record is replaced first. Active timeouts are seldom longer.
 	staleFlow = 5 * 60 * 1000
+	// shortFlow is how many packets count of totals whose period is not known. The flows of a flood from many sources have fewer.
+	shortFlow = 100
 )
 
 // previous returns the place of a flow in the table, and whether it holds that flow. Small flows are replaced first, so that a flood
@@ -95,6 +97,15 @@ func (e *exporter) overdue(duration time.Duration) bool {
 	return e.active > 0 && duration > e.active+e.active/2
 }
 
+// heardAllFlows reports whether the exporter has been heard for so long that each of its older flows has had a record.
+func (e *exporter) heardAllFlows(now time.Time) bool {
+	heard := now.Sub(e.first)
+	if e.active > 0 {
+		return e.overdue(heard)
+	}
+	return heard > staleFlow*time.Millisecond
+}
+
 // difference turns the total counters of a record into what was added since the flow's last one.
 func (d *Decoder) difference(e *exporter, f *Flow, r *record, extra uint64) {
 	t := &r.times
@@ -103,6 +114,7 @@ func (d *Decoder) difference(e *exporter, f *Flow, r *record, extra uint64) {
 	next := longFlow{hash, t.start.ms, t.end.ms, d.now.UnixMilli(), f.Packets, f.Bytes}
 	continued := found && last.continuedBy(t)
 	grown := f.Packets >= last.packets && f.Bytes >= last.bytes
+	mayBeOld := f.Duration == 0 && !e.heardAllFlows(d.now)
 	switch {
 	case continued && grown:
 		f.setCounts(f.Packets-last.packets, f.Bytes-last.bytes)
@@ -110,6 +122,11 @@ func (d *Decoder) difference(e *exporter, f *Flow, r *record, extra uint64) {
 	case continued && t.end.ms < last.end: // reordered, and counted with its successor
 		f.setCounts(0, 0)
 		return
+	case t.start.base == 0 && (found || mayBeOld): // late, begun anew, or counted since long ago
+		if f.Packets > shortFlow {
+			f.setCounts(shortFlow, f.Bytes/f.Packets*shortFlow)
+		}
+		f.Duration = min(f.Duration, maxDuration)
 	case e.overdue(f.Duration):
 		f.keepLast(e.active)
 	case f.Duration > maxDuration:

@@ -55,6 +55,7 @@ type dataSet struct {
 	template *template
 	records  []byte
 	sent     exportTime
+	waited   time.Duration // for the template
 }
 
 // templated reads NetFlow v9 (RFC 3954) and IPFIX (RFC 7011). Whole says that no flow of the datagram waits for its template.
@@ -135,7 +136,7 @@ func (d *Decoder) split(e *exporter, s session, b []byte) (defined, complete boo
 		default:
 			key := templateKey{s, id}
 			if t := e.template(key, body); t != nil {
-				d.sets = append(d.sets, dataSet{key, t, body, e.sent})
+				d.sets = append(d.sets, dataSet{key, t, body, e.sent, 0})
 			} else {
 				d.wait(e, key, body)
 				complete = false
@@ -205,6 +206,7 @@ func (d *Decoder) flows(e *exporter, set *dataSet, r *record) {
 	exact := r.forward(f)
 	f.Domain = set.key.domain
 	f.Duration, f.Age = r.times.resolve(set.sent)
+	f.Age += set.waited
 	rate := r.rate()
 	if rate.oneIn == 0 {
 		rate = e.rate(set.key, r.values[slotSampler], f)

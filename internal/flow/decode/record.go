@@ -109,8 +109,8 @@ func number(b []byte) uint64 {
 }
 
 func setAddress(to *netip.Addr, b []byte) {
-	if a, ok := netip.AddrFromSlice(b); ok && (!to.IsValid() || to.IsUnspecified()) {
-		*to = a.Unmap()
+	if a, ok := netip.AddrFromSlice(b); ok && (!to.IsValid() || to.Unmap().IsUnspecified()) {
+		*to = a
 	}
 }
 
@@ -157,7 +157,10 @@ func (r *record) forward(f *Flow) (exact bool) {
 		return true
 	}
 	f.Source = r.source
-	f.Destination = r.destination
+	f.Destination = r.destination.Unmap()
+	if f.Destination.Is4() { // some exporters write IPv4 into the fields of IPv6
+		f.Source = r.source.Unmap()
+	}
 	r.transport(f)
 	r.fragment(f)
 	switch r.counters() {

@@ -26,6 +26,8 @@ type Status struct {
 	Flows    uint64    // since the start
 	LastFlow time.Time // zero if it has sent none, or only flows whose template is missing
 
+	TemplateMissed time.Time // when its records were last dropped for lack of their template; zero: never
+
 	// MinRate and MaxRate are the sampling rates of its recent flows. They differ if its interfaces or samplers do. Zero is unknown.
 	MinRate, MaxRate uint64
 	RateOrigin       RateOrigin // RateUnknown if over a tenth of its recent flows had no rate
@@ -123,6 +125,7 @@ func (d *Decoder) Status(address netip.Addr) Status {
 	s.Protocol = e.protocol
 	s.Flows = e.activity.flows
 	s.LastFlow = e.activity.last
+	s.TemplateMissed = e.templateMissed
 	s.MinRate = lowestRate(a.minRate, b.minRate)
 	s.MaxRate = max(a.maxRate, b.maxRate)
 	s.ExportedRate = max(a.exported, b.exported)

@@ -243,7 +243,7 @@ func (w *waiting) size() int { return 96 + len(w.records) }
 func (d *Decoder) wait(e *exporter, key templateKey, records []byte) {
 	w := waiting{key, records, d.now, e.sent}
 	if e.waitingSize+w.size() > maxWaiting || !d.memory.takeSpare(w.size()) {
-		d.Counts.WithoutTemplate++
+		d.giveUp(e)
 		return
 	}
 	w.records = bytes.Clone(records)
@@ -251,16 +251,22 @@ func (d *Decoder) wait(e *exporter, key templateKey, records []byte) {
 	e.waitingSize += w.size()
 }
 
+// giveUp notes a set that is dropped for lack of its template.
+func (d *Decoder) giveUp(e *exporter) {
+	d.Counts.WithoutTemplate++
+	e.templateMissed = d.now
+}
+
 // arrived returns the sets whose templates are known by now, and gives up those that waited too long.
 func (d *Decoder) arrived(e *exporter) (sets []dataSet) {
 	e.waiting = slices.DeleteFunc(e.waiting, func(w waiting) bool {
 		switch t := e.template(w.key, w.records); {
 		case d.now.Sub(w.came) > maxWait:
-			d.Counts.WithoutTemplate++
+			d.giveUp(e)
 		case t == nil:
 			return false
 		default:
-			sets = append(sets, dataSet{w.key, t, w.records, w.sent})
+			sets = append(sets, dataSet{w.key, t, w.records, w.sent, max(d.now.Sub(w.came), 0)})
 		}
 		e.waitingSize -= w.size()
 		d.memory.release(w.size())
