@@ -131,6 +131,21 @@ tests:
           - {labels: '{alertname="TidegateDetectorQuarantined", severity="page"}', value: 1}
           - {labels: '{alertname="TidegateFrozen", severity="page"}', value: 1}
 
+  - name: a detector is in quarantine, and another collector covers it in one of two clusters
+    interval: 30s
+    input_series:
+      - {series: 'tidegate_quarantined_detectors{job="tidegate", instance="n1"}', values: 1x10}
+      - {series: 'tidegate_detection_problems{job="tidegate", instance="n1", kind="quarantine", severity="page"}', values: 0x10}
+      - {series: 'tidegate_detection_problems{job="tidegate", instance="n1", kind="quarantine", severity="warning"}', values: 1x10}
+      - {series: 'tidegate_quarantined_detectors{job="tidegate-b", instance="n1"}', values: 1x10}
+      - {series: 'tidegate_detection_problems{job="tidegate-b", instance="n1", kind="quarantine", severity="page"}', values: 1x10}
+    promql_expr_test:
+      - expr: sum by (alertname, job) (ALERTS{alertstate="firing", alertname=~"TidegateDetect.*"})
+        eval_time: 1m
+        exp_samples:
+          - {labels: '{alertname="TidegateDetectionDegraded", job="tidegate"}', value: 1}
+          - {labels: '{alertname="TidegateDetectorQuarantined", job="tidegate-b"}', value: 1}
+
   - name: what can wait until the morning
     interval: 30s
     input_series:

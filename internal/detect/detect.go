@@ -160,6 +160,7 @@ func (d *Detector) distribute() {
 		counts.all++
 		if owner, ok := d.allocations.Lookup(s.destination()); ok {
 			counts.forCustomers++
+			counts.inbound++
 			d.receive(owner, s)
 		} else if sender, ok := d.allocations.Lookup(s.source()); ok {
 			counts.forCustomers++

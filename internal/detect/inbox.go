@@ -51,7 +51,7 @@ type exporter struct {
 }
 
 // sampleCounts counts an exporter's usable samples.
-type sampleCounts struct{ all, forCustomers uint64 }
+type sampleCounts struct{ all, forCustomers, inbound uint64 }
 
 // answer is what the cluster has said about a report.
 type answer struct{ known, mitigated, contradicted bool }
@@ -160,6 +160,7 @@ func (in *inbox) count(byExporter map[uint16]*sampleCounts) {
 	for i, counts := range byExporter {
 		in.exporters[i].counts.all += counts.all
 		in.exporters[i].counts.forCustomers += counts.forCustomers
+		in.exporters[i].counts.inbound += counts.inbound
 	}
 }
 

@@ -49,6 +49,7 @@ type ExporterStatus struct {
 	Address               netip.Addr
 	Samples               uint64 // usable ones, after thinning
 	ForCustomers          uint64 // those of them to or from a customer
+	Inbound               uint64 // those of them to a customer
 	Ignored               uint64
 	IgnoredReason, Advice string // of the last flow that was ignored
 }
@@ -125,7 +126,7 @@ func (d *Detector) Status() Status {
 	for i := range d.inbox.exporters {
 		e := &d.inbox.exporters[i]
 		s.Exporters = append(s.Exporters, ExporterStatus{
-			Address: e.Address, Samples: e.counts.all, ForCustomers: e.counts.forCustomers,
+			Address: e.Address, Samples: e.counts.all, ForCustomers: e.counts.forCustomers, Inbound: e.counts.inbound,
 			Ignored: e.ignored, IgnoredReason: e.reason, Advice: e.advice,
 		})
 	}

@@ -85,7 +85,10 @@ groups:
           runbook_url: https://github.com/tidegate/tidegate/blob/main/docs/troubleshooting.md#a-signal-is-not-mitigated
 
       - alert: TidegateDetectorQuarantined
-        expr: max by (job) (tidegate_quarantined_detectors) > 0
+        # Where another collector covers it, TidegateDetectionDegraded warns instead.
+        expr: |
+          max by (job) (tidegate_quarantined_detectors) > 0
+            unless max by (job) (tidegate_detection_problems{severity="page", kind="quarantine"}) == 0
         labels: {severity: page}
         annotations:
           summary: "The signals of {{ $value }} detectors start nothing. `tidegate detector list` says why; when the detector is mended, run `tidegate detector release NAME`."
@@ -100,7 +103,7 @@ groups:
           runbook_url: https://github.com/tidegate/tidegate/blob/main/docs/troubleshooting.md#detection-is-lost
 
       - alert: TidegateDetectionDegraded
-        expr: min by (job, kind) (tidegate_detection_problems{severity="warning", kind!="quarantine"}) > 0
+        expr: min by (job, kind) (tidegate_detection_problems{severity="warning"}) > 0
         labels: {severity: warning}
         annotations:
           summary: "Detection in {{ $labels.job }} still works, but has a fault: {{ $labels.kind }}. `tidegate detector status` says what to do."

@@ -13,16 +13,25 @@ import (
 const slowTimeout = 65 * time.Second
 
 // advice says what to change about an exporter, the most important first. It says something of every unused one.
-func advice(e collector.ExporterStatus, counts detect.ExporterStatus, unused, ignoring bool) []string {
+func advice(e collector.ExporterStatus, counts detect.ExporterStatus, f faults) []string {
 	var out []string
 	add := func(format string, args ...any) { out = append(out, fmt.Sprintf(format, args...)) }
+	if f.noTemplate {
+		add("Its records are dropped for lack of their template; have it send templates every 30 s.")
+	}
+	if f.onlyOutbound {
+		add("Only traffic from customers is sampled; sample ingress on the transit and peering interfaces.")
+	}
 	switch {
-	case ignoring:
+	case f.ignoring:
 		add("Detection ignores flows (%s): %s.", counts.IgnoredReason, counts.Advice)
-	case unused:
+	case f.noCustomer:
 		add("Sample where customers' traffic is not in a tunnel (VXLAN, GRE, SRv6), or import the customers behind this router.")
 	case e.RateOrigin == decode.RateUnknown && e.Flows > 0:
 		add("Export the sampling rate, or start the collector with --sampling %s=RATE.", e.Address)
+	}
+	if f.shedding {
+		add("The collector is overloaded and thins the flows to the busiest destinations; give it more CPU, or sample fewer packets.")
 	}
 	switch e.RateOrigin {
 	case decode.RateOverridden:

@@ -24,6 +24,13 @@ const (
 	shareReports = 12
 	// enoughSamples in a row without a customer are no chance: a standby router samples only its own few packets.
 	enoughSamples = 50
+	// recentReports is how many reports the share of ignored flows looks back: 30 s, so that it alerts within 90 s.
+	recentReports = 6
+	// templateMemory is how long dropped records count as a fault: a little more than the usual active timeout.
+	templateMemory = 65 * time.Second
+	// flowlessAfter is the time without a flow from which a missing template is taken for that of all flows. With
+	// detection.UnusedAfter, it exceeds the usual active timeout.
+	flowlessAfter = 45 * time.Second
 )
 
 // Config names the collector.
@@ -44,6 +51,21 @@ type Reporter struct {
 	started    time.Time
 	lossySince time.Time
 	exporters  map[netip.Addr]*history
+
+	inbound      uint64    // samples to customers, of all exporters
+	outboundThen uint64    // samples from customers when inbound last rose
+	outboundFrom time.Time // since when there are enough of these, and none to a customer
+}
+
+// overall is what holds for the whole collector.
+type overall struct {
+	hasCustomers, shedding bool
+	outboundFrom           time.Time // since when it gets only samples from customers; zero: it does not
+}
+
+// faults is what keeps an exporter's flows from detection.
+type faults struct {
+	noCustomer, onlyOutbound, ignoring, noTemplate, shedding bool
 }
 
 // history is what the earlier reports saw of an exporter.
@@ -51,6 +73,7 @@ type history struct {
 	counts     []detect.ExporterStatus // of the last reports, the oldest first
 	lastUsed   detect.ExporterStatus   // when a sample last reached a customer
 	unusedFrom time.Time               // the first report since then with further samples
+	blindFrom  time.Time               // since when most of its flows are ignored, or lack their template
 	lossySince time.Time
 	warned     bool
 }
@@ -100,13 +123,37 @@ func (r *Reporter) report(now time.Time) *pb.ReportCollectorRequest {
 	for _, e := range detector.Exporters {
 		counts[e.Address] = e
 	}
+	r.followDirections(detector.Exporters, now)
+	all := overall{hasCustomers: len(detector.Customers) > 0, shedding: received.Shedding, outboundFrom: r.outboundFrom}
 	for _, e := range received.Exporters {
-		c.Exporters = append(c.Exporters, r.exporter(e, counts[e.Address], len(detector.Customers) > 0, now))
+		c.Exporters = append(c.Exporters, r.exporter(e, counts[e.Address], all, now))
 	}
 	return &pb.ReportCollectorRequest{Collector: c, SentAt: timestamppb.New(now)}
 }
 
-func (r *Reporter) exporter(e collector.ExporterStatus, counts detect.ExporterStatus, hasCustomers bool, now time.Time) *pb.Exporter {
+// followDirections notes whether only outbound traffic is sampled. One exporter may do so, if another samples the inbound traffic.
+func (r *Reporter) followDirections(exporters []detect.ExporterStatus, now time.Time) {
+	var inbound, outbound uint64
+	for _, e := range exporters {
+		inbound += e.Inbound
+		outbound += e.ForCustomers - e.Inbound
+	}
+	if inbound != r.inbound {
+		r.inbound = inbound
+		r.outboundThen = outbound
+	}
+	r.outboundFrom = since(r.outboundFrom, outbound-r.outboundThen >= enoughSamples, now)
+}
+
+// mostlyIgnored reports whether the detector has ignored most of the recent flows.
+func (h *history) mostlyIgnored() bool {
+	first := h.counts[max(0, len(h.counts)-1-recentReports)]
+	last := h.counts[len(h.counts)-1]
+	ignored := last.Ignored - first.Ignored
+	return ignored >= enoughSamples && ignored > last.Samples-first.Samples
+}
+
+func (r *Reporter) exporter(e collector.ExporterStatus, counts detect.ExporterStatus, all overall, now time.Time) *pb.Exporter {
 	h := r.exporters[e.Address]
 	if h == nil {
 		h = &history{counts: make([]detect.ExporterStatus, 1)}
@@ -114,7 +161,7 @@ func (r *Reporter) exporter(e collector.ExporterStatus, counts detect.ExporterSt
 	}
 	oldest := h.counts[0]
 	h.counts = append(h.counts[max(0, len(h.counts)+1-shareReports):], counts)
-	if counts.ForCustomers != h.lastUsed.ForCustomers || !hasCustomers {
+	if counts.ForCustomers != h.lastUsed.ForCustomers || !all.hasCustomers {
 		h.lastUsed = counts
 	}
 	missed := flowsOf(counts) - flowsOf(h.lastUsed)
@@ -135,15 +182,29 @@ func (r *Reporter) exporter(e collector.ExporterStatus, counts detect.ExporterSt
 	if recent := flowsOf(counts) - flowsOf(oldest); recent > 0 {
 		out.CustomerShare = new(float64(counts.ForCustomers-oldest.ForCustomers) / float64(recent))
 	}
-	unused := missed >= enoughSamples && out.CustomerShare != nil
-	ignoring := counts.Ignored > oldest.Ignored
-	out.Advice = advice(e, counts, unused, ignoring)
-	if unused {
-		out.UnusedSince = relative(h.unusedFrom, now)
+	f := faults{
+		noCustomer:   missed >= enoughSamples && out.CustomerShare != nil,
+		onlyOutbound: !all.outboundFrom.IsZero() && counts.ForCustomers > oldest.ForCustomers,
+		ignoring:     counts.Ignored > oldest.Ignored,
+		noTemplate:   now.Sub(e.TemplateMissed) < templateMemory,
+		shedding:     all.shedding,
 	}
-	lasting := unused && now.Sub(h.unusedFrom) >= detection.UnusedAfter
+	out.Advice = advice(e, counts, f)
+	undecoded := f.noTemplate && now.Sub(e.LastFlow) >= flowlessAfter
+	h.blindFrom = since(h.blindFrom, undecoded || (f.ignoring && h.mostlyIgnored()), now)
+	var unusedFrom time.Time
+	switch {
+	case f.noCustomer:
+		unusedFrom = h.unusedFrom
+	case f.onlyOutbound:
+		unusedFrom = all.outboundFrom
+	default:
+		unusedFrom = h.blindFrom
+	}
+	out.UnusedSince = relative(unusedFrom, now)
+	lasting := !unusedFrom.IsZero() && now.Sub(unusedFrom) >= detection.UnusedAfter
 	if lasting && !h.warned {
-		r.deps.Logger.Warn("no sample of an exporter reaches a customer, so attacks through it are not detected",
+		r.deps.Logger.Warn("few or no samples of an exporter reach a customer, so attacks through it are not detected",
 			"exporter", e.Address, "advice", out.GetAdvice()[0])
 	}
 	h.warned = lasting

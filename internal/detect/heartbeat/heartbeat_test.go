@@ -18,6 +18,9 @@ func TestStates(t *testing.T) {
 	for _, tc := range []struct {
 		name                           string
 		samples, forCustomers, ignored uint64 // in each report
+		outbound                       uint64 // of forCustomers
+		inboundElsewhere               uint64
+		noTemplate, noFlows, shedding  bool
 		lost                           func(report int) float64
 		want                           string
 		advice                         int
@@ -25,6 +28,14 @@ func TestStates(t *testing.T) {
 		{name: "sound", samples: 100, forCustomers: 1, want: "ok"},
 		{name: "tunnelled", samples: 100, want: "unused", advice: 1},
 		{name: "all ignored", ignored: 100, want: "unused", advice: 1},
+		{name: "most ignored", samples: 1, forCustomers: 1, ignored: 99, want: "unused", advice: 1},
+		{name: "some ignored", samples: 90, forCustomers: 90, ignored: 10, want: "ok", advice: 1},
+		{name: "only outbound", samples: 100, forCustomers: 100, outbound: 100, want: "unused", advice: 1},
+		{name: "outbound beside inbound", samples: 100, forCustomers: 100, outbound: 100, inboundElsewhere: 1, want: "ok"},
+		{name: "no template", noTemplate: true, noFlows: true, want: "unused", advice: 1},
+		{name: "one template of several is missing", samples: 9, forCustomers: 9, noTemplate: true, want: "ok", advice: 1},
+		{name: "no flows", noFlows: true, want: "idle"},
+		{name: "shedding", samples: 9, forCustomers: 9, shedding: true, want: "ok", advice: 1},
 		{name: "a standby router's own packets", samples: 1, want: "ok"},
 		{name: "steady loss", samples: 9, forCustomers: 9, lost: func(int) float64 { return 0.3 }, want: "lossy"},
 		{name: "a burst of loss", samples: 9, forCustomers: 9, lost: func(i int) float64 { return float64(i/6) * 0.3 }, want: "ok"},
@@ -32,15 +43,23 @@ func TestStates(t *testing.T) {
 		t.Run(tc.name, func(t *testing.T) {
 			now := time.Now()
 			counts := detect.ExporterStatus{Address: netip.MustParseAddr("192.0.2.11")}
+			other := detect.ExporterStatus{Address: netip.MustParseAddr("192.0.2.12")}
+			lastFlow := now.Add(-time.Hour)
 			lost := 0.0
 			r := New(Config{Name: "c"}, Deps{
 				Logger: slog.New(slog.DiscardHandler),
 				Collector: func() collector.Status {
 					status := decode.Status{Address: counts.Address, LastFlow: now, RateOrigin: decode.RateExported}
-					return collector.Status{Exporters: []collector.ExporterStatus{{Status: status, LastDatagram: now, Lost: lost}}}
+					if tc.noFlows {
+						status.LastFlow = lastFlow
+					}
+					if tc.noTemplate {
+						status.TemplateMissed = now
+					}
+					return collector.Status{Shedding: tc.shedding, Exporters: []collector.ExporterStatus{{Status: status, LastDatagram: now, Lost: lost}}}
 				},
 				Detector: func() detect.Status {
-					return detect.Status{LastTick: now, Customers: []detect.CustomerStatus{{ID: "a"}}, Exporters: []detect.ExporterStatus{counts}}
+					return detect.Status{LastTick: now, Customers: []detect.CustomerStatus{{ID: "a"}}, Exporters: []detect.ExporterStatus{counts, other}}
 				},
 			})
 			node := detection.New(func() time.Time { return now })
@@ -48,6 +67,9 @@ func TestStates(t *testing.T) {
 				now = now.Add(detection.ReportEvery)
 				counts.Samples += tc.samples
 				counts.ForCustomers += tc.forCustomers
+				counts.Inbound += tc.forCustomers - tc.outbound
+				other.ForCustomers += tc.inboundElsewhere
+				other.Inbound += tc.inboundElsewhere
 				counts.Ignored += tc.ignored
 				if tc.lost != nil {
 					lost = tc.lost(i)

@@ -35,7 +35,7 @@ const (
 	maxForgotten = 4096
 )
 
-// ErrTooMany is returned for a collector beyond MaxCollectors.
+// ErrTooMany is returned for a collector beyond MaxCollectors that all report.
 var ErrTooMany = errors.New("the detector has too many collectors; forget retired ones with: tidegate detector forget NAME")
 
 // key names a collector. A detector cannot speak for the collectors of another.
@@ -75,11 +75,30 @@ func (r *Registry) Report(detector string, c *pb.Collector, sentAt time.Time) er
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	old := r.collectors[keyOf(c)]
-	if old == nil && r.countOf(detector) >= MaxCollectors {
-		return ErrTooMany
+	for old == nil && r.countOf(detector) >= MaxCollectors {
+		if !r.evict(detector) {
+			return ErrTooMany
+		}
 	}
 	r.put(c, old)
 	return nil
+}
+
+// evict forgets the collector of a detector that has been down for longest, and reports whether there is one. mu is held.
+func (r *Registry) evict(detector string) bool {
+	var oldest *pb.Collector
+	contact := r.now().Add(-downAfter)
+	for k, c := range r.collectors {
+		if k.detector == detector && c.GetLastContact().AsTime().Before(contact) {
+			oldest = c
+			contact = c.GetLastContact().AsTime()
+		}
+	}
+	if oldest == nil {
+		return false
+	}
+	r.forget(oldest.GetName(), contact.Add(newerBy)) // other nodes may know a slightly later time
+	return true
 }
 
 func (r *Registry) countOf(detector string) int {

@@ -218,6 +218,9 @@ func TestQuarantinePagesUnlessCovered(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	if got := New(c.now).Summary(s).GetProblems(); len(got) > 0 {
+		t.Errorf("without collectors: %v", got)
+	}
 	if got := r.Summary(s).GetState(); got != Lost {
 		t.Errorf("alone: %s", got)
 	}
@@ -237,4 +240,36 @@ func TestCollectorsAreBounded(t *testing.T) {
 	if r.Report("flows", sound("more"), sent) == nil || r.Report("other", sound("more"), sent) != nil {
 		t.Error("the bound is not that of one detector")
 	}
+}
+
+func TestLongestDeadCollectorGivesWay(t *testing.T) {
+	c := newClock()
+	r := New(c.now)
+	for i := range MaxCollectors {
+		report(t, r, sound(fmt.Sprint(i)))
+		c.pass(1)
+	}
+	other := New(c.now)
+	exchange(r, other)
+	report(t, r, sound("live"))
+	exchange(other, r)
+	exchange(r, other)
+	for _, node := range []*Registry{r, other} {
+		if all := node.all(); len(all) != MaxCollectors || all[0].GetName() != "1" || all[len(all)-1].GetName() != "live" {
+			t.Errorf("%d collectors, from %s to %s", len(all), all[0].GetName(), all[len(all)-1].GetName())
+		}
+	}
+}
+
+func TestMissingTemplateIsNoStandby(t *testing.T) {
+	r := New(newClock().now)
+	c := sound("a")
+	c.Exporters[0].LastFlow = nil
+	report(t, r, proto.CloneOf(c))
+	want(t, r, Degraded, "exporter_silent warning")
+	c.Exporters[0].UnusedSince = ago(21)
+	report(t, r, c)
+	want(t, r, Lost, "exporter_unused page")
+	report(t, r, sound("b"))
+	want(t, r, Degraded, "exporter_unused warning")
 }

@@ -138,7 +138,7 @@ func (j *judgement) checkExporter(c *judged, e *pb.Exporter) {
 			"If the router carries traffic, check that its interfaces are sampled and that it sends templates.")
 	case unused:
 		if len(c.customers) > 0 { // else that is the problem
-			j.add(ExporterUnused, covered, c, e, fmt.Sprintf("no sample that %s sends to %s reaches a customer", name, at),
+			j.add(ExporterUnused, covered, c, e, fmt.Sprintf("few or no samples that %s sends to %s reach a customer", name, at),
 				strings.Join(e.GetAdvice(), " "))
 		}
 	case lossy:
@@ -152,7 +152,7 @@ func (j *judgement) checkExporter(c *judged, e *pb.Exporter) {
 }
 
 func (j *judgement) checkQuarantines() {
-	if j.state == nil {
+	if j.state == nil || len(j.collectors) == 0 { // an installation without collectors gets no alarm from here
 		return
 	}
 	for q := range j.state.Quarantines() {

@@ -67,10 +67,10 @@ func exporterState(c *pb.Collector, e *pb.Exporter) string {
 	switch {
 	case sinceOrStart(c, e.GetLastDatagram()) >= limit:
 		return silent
+	case lasts(c, e.GetUnusedSince(), UnusedAfter): // also without flows, if their template is missing
+		return unused
 	case sinceOrStart(c, e.GetLastFlow()) >= silentAfter:
 		return idle
-	case lasts(c, e.GetUnusedSince(), UnusedAfter):
-		return unused
 	case lasts(c, e.GetLossySince(), sustained):
 		return lossy
 	default:

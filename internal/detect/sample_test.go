@@ -1,0 +1,34 @@
+package detect
+
+import (
+	"net/netip"
+	"testing"
+
+	"github.com/tidegate/tidegate/internal/flow/decode"
+)
+
+func TestSourceHasTheFamilyOfTheDestination(t *testing.T) {
+	for source, destination := range map[string]string{"198.51.100.1": "203.0.113.9", "::ffff:198.51.100.1": "2001:db8::9"} {
+		f := decode.Flow{Source: netip.MustParseAddr(source), Destination: netip.MustParseAddr(destination), Packets: 1}
+		if s := newSample(&f); s.source() != f.Source {
+			t.Errorf("to %s: %s, want %s", destination, s.source(), source)
+		}
+	}
+}
+
+func TestOutboundSamplesAreNotInbound(t *testing.T) {
+	w := newWorld(t, "{}")
+	w.export = func(f *decode.Flow) {
+		f.Source = host.Addr()
+		f.Destination = netip.MustParseAddr("20.0.0.1")
+	}
+	w.play(3, host, tunnels(2000))
+	if e := w.Status().Exporters[0]; e.ForCustomers == 0 || e.Inbound != 0 {
+		t.Errorf("only outbound: %+v", e)
+	}
+	w.export = func(*decode.Flow) {}
+	w.play(3, host, tunnels(2000))
+	if e := w.Status().Exporters[0]; e.Inbound == 0 {
+		t.Errorf("inbound too: %+v", e)
+	}
+}
