@@ -65,7 +65,7 @@ func (o *flowsFlags) define(f *pflag.FlagSet) {
 	f.IntVar(&o.cfg.Minutes, "minutes", 30, "the flows of this many minutes get most of the memory")
 	f.Int64Var(&o.memory, "memory", 1024, "memory limit in MiB; when it is full, older flows are sampled down")
 	f.BoolVar(&o.detection.on, "detect", false, "detect attacks and report them to the cluster")
-	f.StringVar(&o.detection.name, "name", "", "with --detect: name in tidegate detector status (default: HOST/first --listen address)")
+	f.StringVar(&o.detection.name, "name", "", "with --detect: name in tidegate detector status (default: generated, and kept in --data)")
 	f.BoolVar(&o.detection.observe, "observe", false, "with --detect: list what would be mitigated, and announce nothing")
 	f.StringVar(&o.detection.file, "detect-config", "", "with --detect: YAML file with trusted sources and per-customer thresholds")
 }

@@ -18,6 +18,7 @@ import (
 
 	"github.com/tidegate/tidegate/api/auth"
 	apiclient "github.com/tidegate/tidegate/api/client"
+	"github.com/tidegate/tidegate/internal/atomicfile"
 	"github.com/tidegate/tidegate/internal/cli/client"
 	"github.com/tidegate/tidegate/internal/detect"
 	"github.com/tidegate/tidegate/internal/detect/heartbeat"
@@ -42,11 +43,7 @@ func (o *detectFlags) read(cfg *collector.Config) error {
 		}
 		return nil
 	}
-	if o.name == "" {
-		host, _ := os.Hostname() // without one, the address alone tells most collectors apart
-		o.name = host + "/" + cfg.Listen[0]
-	}
-	if len(o.name) > maxCollectorName || strings.ContainsFunc(o.name, notInName) {
+	if o.name != "" && !isCollectorName(o.name) {
 		return &client.UsageError{Text: fmt.Sprintf("--name %q is not a short word; write one such as paris-1", o.name)}
 	}
 	for _, address := range cfg.Listen {
@@ -94,7 +91,32 @@ func readDetectConfig(name string) ([]byte, error) {
 // maxCollectorName is what nodes accept.
 const maxCollectorName = 320
 
-func notInName(r rune) bool { return r <= ' ' || r > '~' }
+func isCollectorName(name string) bool {
+	notInName := func(r rune) bool { return r <= ' ' || r > '~' }
+	return name != "" && len(name) <= maxCollectorName && !strings.ContainsFunc(name, notInName)
+}
+
+// storedCollectorName returns the name in a data directory, which it generates at first. Host names change with containers, and
+// need not be unique.
+func storedCollectorName(dir string) (string, error) {
+	file := filepath.Join(dir, "name")
+	data, err := os.ReadFile(file)
+	if err != nil && !errors.Is(err, os.ErrNotExist) {
+		return "", err
+	}
+	if name := strings.TrimSpace(string(data)); isCollectorName(name) {
+		return name, nil
+	}
+	host, _ := os.Hostname() // only helps people to find it
+	if !isCollectorName(host) {
+		host = "collector"
+	}
+	name := fmt.Sprintf("%s-%06x", host, rand.N(1<<24))
+	if err := os.MkdirAll(dir, 0o700); err != nil {
+		return "", err
+	}
+	return name, atomicfile.Write(file, []byte(name+"\n"))
+}
 
 // checkRestricted rejects a list of exporters that admits everybody.
 func checkRestricted(flag string, exporters []netip.Prefix) error {
@@ -117,6 +139,13 @@ func (a *app) detection(o *detectFlags, cfg *collector.Config, log *slog.Logger)
 	}
 	if id, _, err := auth.FilesIn(a.tlsDir).Identity(); err == nil && id.Role != auth.Detector {
 		return nil, &client.UsageError{Text: fmt.Sprintf("--tls-dir %q has role %s, which cannot report attacks; use %s", a.tlsDir, id.Role, advice)}
+	}
+	if o.name == "" {
+		name, err := storedCollectorName(cfg.Dir)
+		if err != nil {
+			return nil, fmt.Errorf("cannot keep the collector's name in --data: %w", err)
+		}
+		o.name = name
 	}
 	cluster, err := apiclient.New(apiclient.Config{Servers: a.servers, TLSDir: a.tlsDir})
 	if err != nil {

@@ -43,3 +43,18 @@ func TestDetectionSetup(t *testing.T) {
 		}
 	}
 }
+
+func TestCollectorNameFollowsItsData(t *testing.T) {
+	name := func(dir string) string {
+		got, err := storedCollectorName(dir)
+		if err != nil || !isCollectorName(got) {
+			t.Fatalf("%q, %v", got, err)
+		}
+		return got
+	}
+	dir := filepath.Join(t.TempDir(), "flows")
+	first := name(dir)
+	if again, other := name(dir), name(t.TempDir()); again != first || other == first {
+		t.Errorf("first %q, after a restart %q, another collector %q", first, again, other)
+	}
+}
