@@ -59,6 +59,9 @@ func VictimOf(s *policy.State, targets []netip.Prefix) (*Victim, error) {
 	}
 	v.Space = owner.Official
 	v.Capacity = 8 * float64(owner.Capacity)
+	if shared := 8 * float64(owner.Circuit.Capacity); shared > 0 && (v.Capacity == 0 || shared < v.Capacity) {
+		v.Capacity = shared
+	}
 	v.PacketCapacity = float64(owner.PacketCapacity)
 	return v, nil
 }
