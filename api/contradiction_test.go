@@ -1,0 +1,44 @@
+package api_test
+
+import (
+	"testing"
+
+	"github.com/google/go-cmp/cmp"
+
+	"github.com/tidegate/tidegate/api/auth"
+	"github.com/tidegate/tidegate/internal/monitor/traffic"
+	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+)
+
+func TestVerdictNamesContradictedMatches(t *testing.T) {
+	const plain, doubtful = "proto udp sport 123", "proto udp sport 53 len 1400-1500"
+	for name, sig := range map[string]*tidegatev1.Signal{
+		"signatures": {Signatures: []*tidegatev1.Signature{{Match: plain}, {Match: doubtful}}},
+		"proposal":   {Inseparable: true, Proposal: &tidegatev1.Proposal{Matches: []string{plain, doubtful}, DeliveredWith: 0.9}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			l := newLab(t, "n1")
+			l.load()
+			sig.AttackId = "a"
+			sig.Kind = tidegatev1.SignalKind_SIGNAL_KIND_START
+			sig.Targets = []string{"203.0.113.77"}
+			sig.Vector = "dns_amplification"
+			client := tidegatev1.NewSignalServiceClient(l.dial("n1", auth.Detector, "fnm"))
+			expect := func(want []string) {
+				t.Helper()
+				sig.Seq++
+				r, err := client.Report(t.Context(), &tidegatev1.ReportRequest{Signals: []*tidegatev1.Signal{sig}})
+				if err != nil {
+					t.Fatal(err)
+				}
+				if diff := cmp.Diff(want, r.GetVerdicts()[0].GetContradictedSignatures()); diff != "" {
+					t.Errorf("%v (-want +got):\n%s", r, diff)
+				}
+			}
+			expect(nil)
+			effects := map[traffic.Key]*traffic.Effect{{Source: "fnm", ID: "a"}: {Contradiction: "routers count nothing"}}
+			l.nodes["n1"].attacks.Publish(traffic.Effects{Attacks: effects})
+			expect([]string{doubtful})
+		})
+	}
+}
