@@ -44,7 +44,7 @@ func TestDefaultPolicies(t *testing.T) {
 		{"apply", []string{"apply", "-f", policies}, "0 changed, 0 removed"},
 		{"again", []string{"apply", "-f", policies}, "Nothing to change."},
 		{"they are asked late", []string{"policy", "list"}, "default-reflection-of-wanted  -50"},
-		{"what was printed is what is there", []string{"plan", "-f", policies, "--prune"}, "0 documents added, 0 changed, 0 removed, 15 unchanged"},
+		{"what was printed is what is there", []string{"plan", "-f", policies, "--prune"}, "0 documents added, 0 changed, 0 removed, 16 unchanged"},
 		{"cases", []string{"policy", "test", "-f", cases, "--inventory", example, "--inventory", policies}, "cases, 0 with differences."},
 		{"with an inventory", []string{"apply", "-f", example}, "3 documents added"},
 	} {

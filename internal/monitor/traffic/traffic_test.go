@@ -527,7 +527,7 @@ func TestAttacksInOrderOfMitigations(t *testing.T) {
 func TestOmittedSignatureLeavesAttackOpen(t *testing.T) {
 	w := newWorld(t)
 	s := attack.Signal{Source: "d", AttackID: "a", Kind: attack.SignalStart, Vector: attack.VectorDNSAmplification, Targets: []netip.Prefix{netip.MustParsePrefix("203.0.113.9/32")}}
-	for _, text := range []string{"ipv4 proto udp sport 53", "ipv4 proto icmp icmp-type 3"} {
+	for _, text := range []string{"ipv4 proto udp sport 53", "ipv4 proto icmp icmp-type 3 icmp-code 4"} {
 		m, err := flowspec.ParseMatch(text)
 		if err != nil {
 			t.Fatal(err)
