@@ -361,7 +361,7 @@ func (x *DetectionProblem) GetAdvice() string {
 // Collector is a collector as of its last report. Times are by the clock of the sender of the message.
 type Collector struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Tells apart the collectors of one detector: --name, or else its host name and first listen address.
+	// Tells apart the collectors of one detector: --name, or else a generated name that it keeps in --data.
 	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	// Set by the node: the name in its certificate, when it last reported, and "working", "hung", "down" or "unknown".
 	Detector    string                 `protobuf:"bytes,2,opt,name=detector,proto3" json:"detector,omitempty"`
