@@ -47,7 +47,9 @@ func TestExceptionEndsTheAttackAndIsLearned(t *testing.T) {
 				t.Fatalf("got %+v, want the end at the next tick", reports)
 			}
 			silent(t, w.play(90, host, traffic))
-			isTraffic := func(s signature.Sample) bool { return s.Protocol == traffic.Protocol && s.Length >= 900 && s.SrcPort != 443 }
+			isTraffic := func(s signature.Sample) bool {
+				return s.Protocol == traffic.Protocol && s.Length >= 900 && s.SrcPort != 443
+			}
 			if !slices.ContainsFunc(w.Baseline([]netip.Prefix{host}).Samples, isTraffic) {
 				t.Error("the traffic is not in the baseline")
 			}
