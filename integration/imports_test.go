@@ -149,7 +149,7 @@ var layers = []layer{
 	}},
 	{path: "api/internal/convert", may: []string{
 		"api/auth", "bgp/community", "bgp/flowspec", "bgp/wanted", "policy", "policy/attack",
-		"policy/inventory", "policy/links", "policy/reason", "policy/space", "proto/tidegate/v1",
+		"policy/inventory", "policy/links", "policy/reason", "policy/space", "proto/tidegate/v1", "internal/detect/shard",
 	}},
 	{path: "api/webhook", may: []string{
 		"api", "api/auth", "api/gateway", "bgp/flowspec", "internal/config/strict", "internal/signing",
@@ -165,7 +165,7 @@ var layers = []layer{
 	{path: "internal/certwatch", may: []string{"api/auth", "policy"}},
 	{path: "internal/config/manifest", may: []string{"bgp/flowspec", "internal/config/strict", "policy/reason", "proto/tidegate/v1"}},
 	{path: "internal/detect", may: []string{
-		"bgp/flowspec", "internal/config/strict", "internal/detect/signature", "internal/flow/decode", "policy/attack", "policy/space",
+		"bgp/flowspec", "internal/config/strict", "internal/detect/shard", "internal/detect/signature", "internal/flow/decode", "policy/attack", "policy/space",
 		"proto/tidegate/v1", "bgp/profile", "policy/reason",
 	}},
 	{path: "internal/detect/refine", may: []string{
@@ -177,6 +177,7 @@ var layers = []layer{
 		may:  []string{"bgp/flowspec", "bgp/profile", "internal/format", "policy/attack", "policy/space"},
 		pure: true, libraries: []string{"sync"},
 	},
+	{path: "internal/detect/shard"},
 	{path: "internal/detect/suggest", may: []string{
 		"bgp/filter", "bgp/flowspec", "internal/detect/signature", "internal/flow", "internal/impact", "policy", "policy/attack",
 		"policy/inventory", "policy/space", "proto/tidegate/v1",
@@ -187,6 +188,7 @@ var layers = []layer{
 	{path: "internal/flow/collector", may: []string{"api/auth", "bgp/flowspec", "internal/flow", "internal/flow/decode", "policy/space"}},
 	{path: "internal/flow/decode", may: []string{"bgp/flowspec", "internal/flow/capture"}},
 	{path: "internal/flow/flowstest", may: []string{"bgp/flowspec", "internal/flow"}},
+	{path: "internal/flow/kafka", may: []string{"internal/flow/decode"}},
 	{path: "internal/flow/nfdump", may: []string{"bgp/flowspec", "internal/flow", "internal/flow/decode"}},
 	{path: "internal/flow/unknown", pure: true},
 	{path: "internal/format", pure: true},
@@ -211,9 +213,10 @@ var layers = []layer{
 		"bgp/flowspec", "controller", "internal/flow", "policy", "policy/inventory", "policy/links",
 		"policy/space",
 	}},
-	{path: "internal/monitor/detection", may: []string{"policy", "proto/tidegate/v1"}},
+	{path: "internal/monitor/detection", may: []string{"internal/detect/shard", "policy", "proto/tidegate/v1"}},
 	{path: "internal/detect/heartbeat", may: []string{
 		"internal/detect", "internal/flow", "internal/flow/collector", "internal/flow/decode", "internal/monitor/detection", "proto/tidegate/v1",
+		"internal/detect/shard", "internal/flow/kafka",
 	}},
 	{path: "internal/monitor/traffic", may: []string{"bgp/flowspec", "internal/format", "policy", "policy/attack", "policy/inventory", "policy/reason", "policy/space"}},
 	{path: "internal/monitor/scrubber", may: []string{
@@ -237,7 +240,7 @@ var layers = []layer{
 	}},
 	{path: "internal/replay", may: []string{
 		"api/offline", "internal/detect", "internal/flow", "internal/flow/capture", "internal/flow/clickhouse", "internal/flow/collector",
-		"internal/flow/decode", "internal/flow/nfdump", "proto/tidegate/v1",
+		"internal/flow/decode", "internal/flow/kafka", "internal/flow/nfdump", "proto/tidegate/v1",
 	}},
 	{path: "internal/report", may: []string{"internal/format", "internal/report/plot", "proto/tidegate/v1"}},
 	{path: "internal/report/plot", may: []string{"internal/format", "proto/tidegate/v1"}},

@@ -20,6 +20,7 @@ import (
 	"github.com/tidegate/tidegate/internal/cli/client"
 	"github.com/tidegate/tidegate/internal/cli/output"
 	"github.com/tidegate/tidegate/internal/flow/collector"
+	"github.com/tidegate/tidegate/internal/flow/kafka"
 	"github.com/tidegate/tidegate/internal/node"
 )
 
@@ -38,6 +39,8 @@ type flowsFlags struct {
 	from, sampling []string
 	memory         int64 // MiB
 	detection      detectFlags
+	kafka          kafkaFlags
+	flags          *pflag.FlagSet
 }
 
 func (a *app) flowsCommand() *cobra.Command {
@@ -55,7 +58,9 @@ func (a *app) flowsCommand() *cobra.Command {
 
 // define adds the flags to a set.
 func (o *flowsFlags) define(f *pflag.FlagSet) {
-	f.StringSliceVar(&o.cfg.Listen, "listen", []string{"127.0.0.1:2055", "127.0.0.1:4739", "127.0.0.1:6343"}, "UDP addresses to receive flows on, host:port")
+	o.flags = f
+	o.kafka.define(f)
+	f.StringSliceVar(&o.cfg.Listen, "listen", []string{"127.0.0.1:2055", "127.0.0.1:4739", "127.0.0.1:6343"}, "UDP addresses to receive flows on, host:port; with --kafka, none by default")
 	f.StringSliceVar(&o.from, "from", nil, "addresses or prefixes that may send; default all")
 	f.StringSliceVar(&o.sampling, "sampling", nil, "ADDRESS=1000: use the sampling rate 1:1000, whatever these routers export; 1 for those that do not sample")
 	f.StringVar(&o.answer, "answer", "127.0.0.1:7490", "query API address for nodes, host:port")
@@ -66,6 +71,7 @@ func (o *flowsFlags) define(f *pflag.FlagSet) {
 	f.Int64Var(&o.memory, "memory", 1024, "memory limit in MiB; when it is full, older flows are sampled down")
 	f.BoolVar(&o.detection.on, "detect", false, "detect attacks and report them to the cluster")
 	f.StringVar(&o.detection.name, "name", "", "with --detect: name in tidegate detector status (default: generated, and kept in --data)")
+	f.StringVar(&o.detection.shardText, "shard", "", "with --detect: I/N, such as 2/4: watch only that part of the customers")
 	f.BoolVar(&o.detection.observe, "observe", false, "with --detect: list what would be mitigated, and announce nothing")
 	f.StringVar(&o.detection.file, "detect-config", "", "with --detect: YAML file with trusted sources and per-customer thresholds")
 }
@@ -88,8 +94,14 @@ func (o *flowsFlags) read() error {
 			return wrong("--sampling %q has no sampling rate (%v); write ADDRESS=1000", text, err)
 		}
 	}
+	if err := o.kafka.check(); err != nil {
+		return err
+	}
+	if o.kafka.on() && !o.flags.Changed("listen") {
+		o.cfg.Listen = nil
+	}
 	switch {
-	case len(o.cfg.Listen) == 0:
+	case len(o.cfg.Listen) == 0 && !o.kafka.on():
 		return wrong("--listen is empty; write an address such as 127.0.0.1:2055")
 	case o.cfg.Minutes < 1 || o.cfg.Minutes > 24*60:
 		return wrong("--minutes %d is not between 1 and 1440", o.cfg.Minutes)
@@ -107,7 +119,7 @@ func (o *flowsFlags) read() error {
 	}
 	// Half of the rest is what the runtime needs to collect garbage, the other what is counted for the hour.
 	o.cfg.Memory = o.memory << 20 * 5 / 8
-	return o.detection.read(&o.cfg)
+	return o.detection.read(&o.cfg, o.kafka.on())
 }
 
 func loopbackHost(host string) bool {
@@ -141,7 +153,12 @@ func (a *app) collect(ctx context.Context, o *flowsFlags) error {
 			return &client.UsageError{Text: "--answer-tls: " + err.Error()}
 		}
 	}
-	detect, err := a.detection(&o.detection, &o.cfg, log)
+	var topic *kafka.Reader
+	if o.kafka.on() {
+		topic = kafka.NewReader(o.kafka.Config, log)
+		o.cfg.Metrics = topic.Metrics()
+	}
+	detect, err := a.detection(&o.detection, &o.cfg, topic, log)
 	if err != nil {
 		return err
 	}
@@ -158,8 +175,13 @@ func (a *app) collect(ctx context.Context, o *flowsFlags) error {
 	if keys != nil {
 		scheme = "https"
 	}
-	fmt.Fprintf(a.stdout, "Receives sFlow v5, NetFlow v5 and v9, and IPFIX on %s (UDP).\nAnswers nodes at %s://%s.\nKeeps what it counts in %s.\n",
-		strings.Join(c.Addresses(), ", "), scheme, l.Addr(), o.cfg.Dir)
+	if len(o.cfg.Listen) > 0 {
+		fmt.Fprintf(a.stdout, "Receives sFlow v5, NetFlow v5 and v9, and IPFIX on %s (UDP).\n", strings.Join(c.Addresses(), ", "))
+	}
+	if topic != nil {
+		fmt.Fprintf(a.stdout, "Reads the Kafka topic %s from %s.\n", o.kafka.Topic, strings.Join(o.kafka.Brokers, ", "))
+	}
+	fmt.Fprintf(a.stdout, "Answers nodes at %s://%s.\nKeeps what it counts in %s.\n", scheme, l.Addr(), o.cfg.Dir)
 	if err := a.tellServiceManager("READY=1"); err != nil {
 		log.Warn("cannot tell the service manager that the collector runs", "err", err)
 	}
@@ -167,6 +189,12 @@ func (a *app) collect(ctx context.Context, o *flowsFlags) error {
 	g.Go(func() error { return c.Run(ctx) })
 	g.Go(func() error { return c.Serve(ctx, l, cluster, keys) })
 	g.Go(func() error { return detect(ctx, c) })
+	if topic != nil {
+		g.Go(func() error {
+			topic.Run(ctx, c.Feed)
+			return nil
+		})
+	}
 	if keys != nil {
 		g.Go(func() error { return keys.Run(ctx, nil, time.Now) })
 	}

@@ -22,8 +22,10 @@ import (
 	"github.com/tidegate/tidegate/internal/cli/client"
 	"github.com/tidegate/tidegate/internal/detect"
 	"github.com/tidegate/tidegate/internal/detect/heartbeat"
+	"github.com/tidegate/tidegate/internal/detect/shard"
 	"github.com/tidegate/tidegate/internal/flow"
 	"github.com/tidegate/tidegate/internal/flow/collector"
+	"github.com/tidegate/tidegate/internal/flow/kafka"
 	"github.com/tidegate/tidegate/internal/impact"
 )
 
@@ -32,19 +34,36 @@ type detectFlags struct {
 	on, observe bool
 	file        string
 	name        string
+	shardText   string
+	shard       shard.Shard
 	settings    detect.Settings
 }
 
 // read checks the flags and reads the config file.
-func (o *detectFlags) read(cfg *collector.Config) error {
+func (o *detectFlags) read(cfg *collector.Config, fromKafka bool) error {
 	if !o.on {
-		if o.observe || o.file != "" {
-			return &client.UsageError{Text: "--observe and --detect-config need --detect"}
+		if o.observe || o.file != "" || o.shardText != "" {
+			return &client.UsageError{Text: "--observe, --shard and --detect-config need --detect"}
 		}
 		return nil
 	}
+	if o.shardText != "" {
+		var err error
+		o.shard, err = shard.Parse(o.shardText)
+		if err != nil {
+			return &client.UsageError{Text: "--shard " + err.Error()}
+		}
+	}
 	if o.name != "" && !isCollectorName(o.name) {
 		return &client.UsageError{Text: fmt.Sprintf("--name %q is not a short word; write one such as paris-1", o.name)}
+	}
+	if fromKafka && len(cfg.From) == 0 {
+		return &client.UsageError{Text: "--detect with --kafka needs --from: akvorado passes on forged flows too; list the routers' addresses"}
+	}
+	if fromKafka {
+		if err := checkRestricted("--from", cfg.From); err != nil {
+			return err
+		}
 	}
 	for _, address := range cfg.Listen {
 		if host, _, err := net.SplitHostPort(address); err != nil || loopbackHost(host) {
@@ -129,7 +148,10 @@ func checkRestricted(flag string, exporters []netip.Prefix) error {
 }
 
 // detection attaches a detector to the collector's config if --detect is set, and returns the function that runs it.
-func (a *app) detection(o *detectFlags, cfg *collector.Config, log *slog.Logger) (func(context.Context, *collector.Collector) error, error) {
+// Topic may be nil.
+func (a *app) detection(
+	o *detectFlags, cfg *collector.Config, topic *kafka.Reader, log *slog.Logger,
+) (func(context.Context, *collector.Collector) error, error) {
 	if !o.on {
 		return func(context.Context, *collector.Collector) error { return nil }, nil
 	}
@@ -152,12 +174,13 @@ func (a *app) detection(o *detectFlags, cfg *collector.Config, log *slog.Logger)
 		return nil, &client.UsageError{Text: "--detect: " + err.Error()}
 	}
 	cfg.Memory /= 2
-	d := detect.New(detect.Config{Settings: o.settings, Memory: cfg.Memory, Seed: rand.Uint64()}, log)
+	d := detect.New(detect.Config{Settings: o.settings, Memory: cfg.Memory, Seed: rand.Uint64(), Shard: o.shard}, log)
 	file := filepath.Join(cfg.Dir, "baselines")
 	if err := d.Load(file); err != nil {
 		log.Warn("cannot load the baselines; learning starts again", "error", err)
 	}
-	cfg.Tap, cfg.Metrics = d.Add, d.Metrics()
+	cfg.Tap = d.Add
+	cfg.Metrics = append(cfg.Metrics, d.Metrics()...)
 	cfg.Learned = func(targets []netip.Prefix) (*flow.Samples, error) {
 		return impact.SamplesOf(d.Baseline(targets), time.Now())
 	}
@@ -166,8 +189,14 @@ func (a *app) detection(o *detectFlags, cfg *collector.Config, log *slog.Logger)
 		if o.settings.Observe {
 			fmt.Fprintln(a.stdout, "Observe mode: attacks are listed, not mitigated.")
 		}
-		reporter := heartbeat.New(heartbeat.Config{Name: o.name, Version: version()},
-			heartbeat.Deps{Collector: c.Status, Detector: d.Status, Send: cluster.ReportCollector, Logger: log})
+		if !o.shard.Whole() {
+			fmt.Fprintf(a.stdout, "Watches the customers of shard %s.\n", o.shard)
+		}
+		deps := heartbeat.Deps{Collector: c.Status, Detector: d.Status, Send: cluster.ReportCollector, Logger: log}
+		if topic != nil {
+			deps.Kafka = topic.Status
+		}
+		reporter := heartbeat.New(heartbeat.Config{Name: o.name, Version: version(), Shard: o.shard}, deps)
 		g, ctx := errgroup.WithContext(ctx)
 		g.Go(func() error { return d.Run(ctx, cluster, file) })
 		g.Go(func() error { return reporter.Run(ctx) })

@@ -29,6 +29,13 @@ func TestDetectionSetup(t *testing.T) {
 	for line, want := range map[string]string{
 		"init --dir DIR --exporter 127.0.1.0/24":                      "exists with other options",
 		"init --dir DIR --exporter ::/0":                              "forged flows",
+		"flows --shard 1/2":                                           "need --detect",
+		"flows --detect --shard 0/2":                                  "from 1 to N",
+		"flows --kafka-user me":                                       "need --kafka",
+		"flows --kafka 127.0.0.1":                                     "host:port",
+		"flows --kafka 127.0.0.1:1 --kafka-user me":                   "password file",
+		"flows --kafka 127.0.0.1:1 --kafka-ca DIR/node.yaml":          "no certificate",
+		"flows --kafka 127.0.0.1:1 --detect":                          "needs --from",
 		"flows --observe":                                             "need --detect",
 		"flows --detect --listen :0":                                  "needs --from",
 		"flows --detect --listen :0 --from 0.0.0.0/0":                 "forged flows",

@@ -29,7 +29,7 @@ import (
 
 const flowsReplayLong = `Runs past flows through detection and your policies, and lists each attack with its rules and their estimated effect.
 It announces nothing. It reads pcap or pcapng captures of flow datagrams, files of nfcapd and sfcapd, directories of
-these, or akvorado's ClickHouse. Damaged input is named, and the rest is used.
+these, or akvorado's ClickHouse or Kafka topic. Damaged input is named, and the rest is used.
 
 The inventory and the policies come from --inventory, or else from the cluster. Without any policy the defaults apply.`
 
@@ -54,6 +54,7 @@ type replayFlags struct {
 	inventory    documentFlags
 	collector    flowsFlags // --sampling, --memory and --detect-config mean what they mean there
 	store        clickhouse.Config
+	kafka        kafkaFlags
 	passwordFile string
 	since, until string
 	baselines    string
@@ -68,6 +69,7 @@ func (a *app) flowsReplayCommand() *cobra.Command {
 			return a.replayFlows(ctx, p, &o, paths)
 		})
 	f := c.Flags()
+	o.kafka.define(f)
 	f.StringArrayVar(&o.inventory.files, "inventory", nil, "documents: a file, a directory, or -; repeat it for several (default: the cluster's)")
 	f.StringVar(&o.since, "since", "", "skip flows before this time, or this long ago, such as 24h")
 	f.StringVar(&o.until, "until", "", "stop at this time, or this long ago")
@@ -85,11 +87,17 @@ func (a *app) flowsReplayCommand() *cobra.Command {
 
 // options checks the flags.
 func (o *replayFlags) options(a *app, paths []string) (options replay.Options, err error) {
+	inputs := slices.DeleteFunc([]bool{len(paths) > 0, o.store.URL != "", o.kafka.on()}, func(named bool) bool { return !named })
 	switch {
-	case (len(paths) > 0) == (o.store.URL != ""):
-		return options, errors.New("name either files and directories, or --clickhouse")
+	case len(inputs) != 1:
+		return options, errors.New("name either files and directories, or --clickhouse, or --kafka")
+	case o.kafka.on() && o.since == "":
+		return options, errors.New("--kafka needs --since, such as --since 1h")
 	case o.store.URL != "" && o.since == "":
 		return options, errors.New("--clickhouse needs --since, such as --since 24h")
+	}
+	if err := o.kafka.check(); err != nil {
+		return options, err
 	}
 	c := &o.collector
 	if err := c.read(); err != nil {
@@ -199,6 +207,9 @@ func (a *app) replaySources(ctx context.Context, o *replayFlags, paths []string,
 			return nil, &client.UsageError{Text: err.Error()}
 		}
 		return sources, err
+	}
+	if o.kafka.on() {
+		return replay.Kafka(ctx, &o.kafka.Config, options.Since)
 	}
 	address, err := url.Parse(o.store.URL)
 	if err != nil || address.User != nil || address.Host == "" {

@@ -29,6 +29,8 @@ func TestFlowsReplayRefusals(t *testing.T) {
 		{"DIR --save-baselines DIR/baselines" + inventory, 2, "exists"},
 		{"--clickhouse http://127.0.0.1:8123" + inventory, 2, "--since"},
 		{"--clickhouse user:hunter2 --since 1h" + inventory, 2, "--clickhouse"},
+		{"--kafka 127.0.0.1:1" + inventory, 2, "--since"},
+		{"--kafka user:hunter2@127.0.0.1:1 --since 1h" + inventory, 2, "host:port"},
 		{"DIR/baselines" + inventory, 1, "baselines"},
 	} {
 		args := strings.Fields("flows replay " + strings.ReplaceAll(row.args, "DIR", dir))

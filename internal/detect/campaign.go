@@ -113,7 +113,8 @@ func (d *Detector) triggerCampaigns(elapsed float64) {
 			touched++
 		}
 	}
-	hot := touched >= campaignSites && all.excess().Reaches(campaignThreshold())
+	leastSites, threshold := d.campaignFloor()
+	hot := touched >= leastSites && all.excess().Reaches(threshold)
 	d.advance(&d.network, hot, elapsed, d.sites, func(s *site) signature.Rate { return s.unwanted.growth() })
 
 	for _, c := range d.circuits {

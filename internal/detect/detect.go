@@ -19,6 +19,8 @@ import (
 	"time"
 
 	"github.com/gaissmai/bart"
+
+	"github.com/tidegate/tidegate/internal/detect/shard"
 )
 
 const (
@@ -33,12 +35,14 @@ type Config struct {
 	Settings Settings
 	Memory   int64  // for samples and zones, in bytes
 	Seed     uint64 // of thinning and of attack IDs
+	Shard    shard.Shard
 }
 
 // Detector learns baselines and finds attacks. Its methods are for one goroutine, unless they say otherwise.
 type Detector struct {
 	settings             Settings
 	seed                 uint64
+	shard                shard.Shard
 	log                  *slog.Logger
 	metrics              *metrics
 	maxSamples, maxZones int
@@ -74,6 +78,7 @@ func New(cfg Config, log *slog.Logger) *Detector {
 	d := &Detector{
 		settings:    cfg.Settings,
 		seed:        cfg.Seed,
+		shard:       cfg.Shard,
 		log:         log,
 		metrics:     newMetrics(),
 		maxSamples:  int(cfg.Memory * 5 / 8 / sampleSize),
@@ -146,7 +151,8 @@ func (d *Detector) Tick(now time.Time) []Report {
 // distribute hands the waiting samples to their zones.
 func (d *Detector) distribute() {
 	d.buffer = d.inbox.take(d.buffer)
-	if len(d.buffer) > 0 {
+	others := d.inbox.heardOthers()
+	if len(d.buffer) > 0 || others {
 		d.lastFlow = d.now
 	}
 	usable := map[uint16]*sampleCounts{}

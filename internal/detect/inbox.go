@@ -8,6 +8,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/gaissmai/bart"
+
 	"github.com/tidegate/tidegate/internal/flow/decode"
 )
 
@@ -33,6 +35,8 @@ type inbox struct {
 	exporters []exporter
 	index     map[netip.Addr]uint16
 	answers   map[string]answer // by attack ID
+	ours      *bart.Table[bool] // whether a customer's prefix is in this shard; nil: all are
+	others    bool              // flows of other shards have come
 }
 
 // exporter is a source of flows. Its exported fields are saved.
@@ -90,6 +94,12 @@ func (d *Detector) Add(at time.Time, f *decode.Flow) {
 		return
 	}
 	e.hear(at)
+	if in.elsewhere(f) {
+		in.others = true
+		e.counts.all++
+		e.counts.forCustomers++
+		return
+	}
 	keep := in.keepShare(f)
 	if keep < 1 && in.random.Float64() >= keep {
 		return

@@ -60,13 +60,18 @@ func (d *Detector) SetInventory(inventory *tidegatev1.ListTargetsResponse) {
 	}
 	first := d.cluster.protected == nil
 	d.cluster = newClusterLimits(inventory, customers)
+	customers = d.ownCustomers(customers)
 	if reflect.DeepEqual(customers, d.customers) && !first {
 		return
 	}
 	d.SetCustomers(customers)
-	d.log.Info("monitoring customers", "customers", len(inventory.GetTargets()), "learning_time", d.settings.Learn)
+	watched := len(customers)
+	if watched > 0 && customers[0].ID == Infrastructure {
+		watched--
+	}
+	d.log.Info("monitoring customers", "customers", watched, "learning_time", d.settings.Learn)
 	for _, o := range d.settings.Customers {
-		if !slices.ContainsFunc(customers, func(c Customer) bool { return c.ID == o.ID }) {
+		if !slices.ContainsFunc(inventory.GetTargets(), func(t *tidegatev1.DetectionTarget) bool { return t.GetCustomer() == o.ID }) {
 			d.log.Warn("the detection config names an unknown customer", "customer", o.ID)
 		}
 	}

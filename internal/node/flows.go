@@ -22,7 +22,8 @@ import (
 type Flows struct {
 	ClickHouse ClickHouse
 	Nfdump     Nfdump
-	Collector  string // URL of a `tidegate flows`
+	Collector  string   // URL of a `tidegate flows`
+	Shards     []string // URLs of the collectors that divide the customers with it
 
 	NoRefinement bool // signals are not refined from the store
 }
@@ -70,6 +71,12 @@ func readFlows(s *strict.Section, dir string, secrets map[string]string) Flows {
 		if f.Collector = c.Text("url"); !isURL(f.Collector) {
 			c.Bad("url", "is not an address such as http://127.0.0.1:7490")
 		}
+		for _, item := range c.Texts("shards") {
+			if !isURL(item.Value) {
+				item.Bad("is not an address such as http://127.0.0.1:7490")
+			}
+			f.Shards = append(f.Shards, item.Value)
+		}
 		c.Done()
 	}
 	if stores != 1 {
@@ -115,6 +122,9 @@ func (f Flows) open(password string, keys func() *tls.Config) flow.Store {
 	}
 	if n := f.Nfdump; len(n.Directories) > 0 {
 		return nfdump.New(nfdump.Config{Directories: n.Directories, Zone: n.Zone})
+	}
+	if len(f.Shards) > 0 {
+		return collector.NewShards(f.Collector, f.Shards, keys)
 	}
 	if f.Collector != "" {
 		return collector.NewStore(f.Collector, keys)

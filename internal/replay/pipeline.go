@@ -62,14 +62,18 @@ func NewPipeline(cfg Config, start time.Time, log *slog.Logger) (*Pipeline, erro
 
 // Datagram takes a datagram of an exporter. After an error, the flows before the damage count.
 func (p *Pipeline) Datagram(from netip.Addr, at time.Time, datagram []byte) error {
-	if len(datagram) > 1 {
-		if p.duplicates.Repeats(from, at, datagram) {
+	return p.read(decode.Input{From: netip.AddrPortFrom(from, 0), At: at, Data: datagram})
+}
+
+func (p *Pipeline) read(in decode.Input) error {
+	if len(in.Data) > 1 {
+		if p.duplicates.Repeats(in.From.Addr(), in.At, in.Data) {
 			return nil
 		}
-		p.feed = uint16(datagram[1])
+		p.feed = uint16(in.Data[1])
 	}
-	p.received = at
-	_, err := p.Decoder.Decode(from, at, datagram)
+	p.received = in.At
+	_, err := p.Decoder.Read(in)
 	return err
 }
 

@@ -6,9 +6,11 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"net/netip"
 	"time"
 
 	"github.com/tidegate/tidegate/internal/detect"
+	"github.com/tidegate/tidegate/internal/flow/decode"
 	"github.com/tidegate/tidegate/internal/flow/unknown"
 	"github.com/tidegate/tidegate/internal/format"
 )
@@ -168,7 +170,9 @@ func (p *player) take(e *Event) {
 		p.stored.complete(now, &e.Flow)
 		p.pipeline.Flow(now, &e.Flow)
 	default:
-		err := p.pipeline.Datagram(e.From, now, e.Datagram)
+		err := p.pipeline.read(decode.Input{
+			From: netip.AddrPortFrom(e.From, 0), At: now, Data: e.Datagram, Unordered: e.Unordered, SenderIsExporter: e.SenderIsExporter,
+		})
 		if err == nil {
 			return
 		}

@@ -18,6 +18,8 @@ type Event struct {
 	Datagram []byte // nil: the event is Flow
 	Flow     decode.Flow
 	Done     float64 // the share of its source that has been read
+
+	Unordered, SenderIsExporter bool // as in decode.Input
 }
 
 // Source is a file or a period of a flow store.

@@ -6,6 +6,7 @@ import (
 	"net/netip"
 	"slices"
 
+	"github.com/tidegate/tidegate/internal/detect/shard"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -28,6 +29,10 @@ func CheckCollector(req *pb.ReportCollectorRequest, maxExporters int) error {
 	}
 	v.Text("collector.name", c.GetName(), MaxCollectorName, "name the collector")
 	optional("collector.version", c.GetVersion())
+	optional("collector.kafka_problem", c.GetKafkaProblem())
+	if s := (shard.Shard{Index: c.GetShard(), Count: c.GetShards()}); !s.Valid() {
+		v.Add("collector.shard", "there is no shard "+s.String(), fmt.Sprintf("count from 1 to shards, which is at most %d", shard.Max))
+	}
 	if !req.GetSentAt().IsValid() {
 		v.Add("sent_at", "it is missing", "write the collector's time")
 	}

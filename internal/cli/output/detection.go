@@ -88,6 +88,14 @@ func (p *Printer) collectors(all []*pb.Collector) {
 		head: []string{"COLLECTOR", "DETECTOR", "STATE", "LAST CONTACT", "MODE", "LOAD", "LOSS", "UP", "VERSION"},
 		wide: []string{"UP", "VERSION"}, optional: []string{"DETECTOR"},
 	}
+	sharded := slices.ContainsFunc(all, func(c *pb.Collector) bool { return c.GetShards() > 0 })
+	if sharded {
+		t.head = append(t.head, "SHARD")
+	}
+	fromKafka := slices.ContainsFunc(all, func(c *pb.Collector) bool { return c.GetKafkaLag() != nil })
+	if fromKafka {
+		t.head = append(t.head, "KAFKA LAG")
+	}
 	for _, c := range all {
 		figures := plainCells("-", "-", "-")
 		if c.GetState() == "working" {
@@ -97,7 +105,14 @@ func (p *Printer) collectors(all []*pb.Collector) {
 			{c.GetName(), bold}, {text: c.GetDetector()}, {c.GetState(), detectionTone(c.GetState())},
 			{text: p.ago(c.GetLastContact()) + " ago"}, mode(c.GetObserve()),
 		}
-		t.add(slices.Concat(row, figures, plainCells(orDash(c.GetVersion())))...)
+		row = slices.Concat(row, figures, plainCells(orDash(c.GetVersion())))
+		if sharded {
+			row = append(row, cell{text: detection.ShardText(c)})
+		}
+		if fromKafka {
+			row = append(row, cell{text: detection.LagText(c)})
+		}
+		t.add(row...)
 	}
 	p.table(t)
 }

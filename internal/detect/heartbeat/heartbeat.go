@@ -7,14 +7,17 @@ import (
 	"log/slog"
 	"math"
 	"net/netip"
+	"strings"
 	"time"
 
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/tidegate/tidegate/internal/detect"
+	"github.com/tidegate/tidegate/internal/detect/shard"
 	"github.com/tidegate/tidegate/internal/flow"
 	"github.com/tidegate/tidegate/internal/flow/collector"
+	"github.com/tidegate/tidegate/internal/flow/kafka"
 	"github.com/tidegate/tidegate/internal/monitor/detection"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
@@ -31,15 +34,23 @@ const (
 	// flowlessAfter is the time without a flow from which a missing template is taken for that of all flows. With
 	// detection.UnusedAfter, it exceeds the usual active timeout.
 	flowlessAfter = 45 * time.Second
+	// kafkaPatience is how long a fault of Kafka must last to alert. The election of a new leader takes less.
+	kafkaPatience = 20 * time.Second
+	// maxProblem is within what nodes accept.
+	maxProblem = 500
 )
 
 // Config names the collector.
-type Config struct{ Name, Version string }
+type Config struct {
+	Name, Version string
+	Shard         shard.Shard
+}
 
 // Deps are what a Reporter reads, and where it reports.
 type Deps struct {
 	Collector func() collector.Status
 	Detector  func() detect.Status
+	Kafka     func() kafka.Status // nil: it reads no topic
 	Send      func(context.Context, *pb.ReportCollectorRequest) error
 	Logger    *slog.Logger
 }
@@ -112,6 +123,10 @@ func (r *Reporter) report(now time.Time) *pb.ReportCollectorRequest {
 	c := &pb.Collector{
 		Name: r.cfg.Name, Version: r.cfg.Version, Started: stamp(r.started), LastTick: stamp(detector.LastTick),
 		Observe: detector.Observe, Load: max(received.Load, detector.Busy), LostShare: received.Lost, LossySince: stamp(r.lossySince),
+		Shard: r.cfg.Shard.Index, Shards: r.cfg.Shard.Count,
+	}
+	if r.deps.Kafka != nil {
+		describeKafka(c, r.deps.Kafka())
 	}
 	for _, one := range detector.Customers {
 		c.Customers = append(c.Customers, &pb.CustomerDetection{
@@ -209,6 +224,17 @@ func (r *Reporter) exporter(e collector.ExporterStatus, counts detect.ExporterSt
 	}
 	h.warned = lasting
 	return out
+}
+
+func describeKafka(c *pb.Collector, s kafka.Status) {
+	c.KafkaLag = durationpb.New(s.Lag)
+	if s.Problem == nil || s.Lasted < kafkaPatience {
+		return
+	}
+	// A broker's words may have any length, and any characters.
+	words := strings.FieldsFunc(s.Problem.Error(), func(r rune) bool { return r <= ' ' || r > '~' })
+	text := strings.Join(words, " ")
+	c.KafkaProblem = text[:min(len(text), maxProblem)]
 }
 
 func flowsOf(e detect.ExporterStatus) uint64 { return e.Samples + e.Ignored }

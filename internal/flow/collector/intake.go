@@ -32,6 +32,7 @@ type intake struct {
 	pending    []record   // for the store
 	deliveries deliveries // datagrams, by the kernel's count
 	stored     deliveries // records that the store's queue took
+	feeding    deliveries // microseconds of work in Feed, as received
 
 	lost       uint64 // datagrams that the kernel threw away
 	refused    uint64 // datagrams from addresses outside of Config.From
@@ -43,10 +44,11 @@ type intake struct {
 
 	// Of the current datagram:
 	at       time.Time
-	feed     uint16     // its socket and protocol version
-	repeated bool       // it was received before
-	sender   netip.Addr // the exporter of its last flow
-	place    uint16     // of that exporter
+	delay    time.Duration // since another program received it
+	feed     uint16        // its socket and protocol version
+	repeated bool          // it was received before
+	sender   netip.Addr    // the exporter of its last flow
+	place    uint16        // of that exporter
 }
 
 // exporter is one that was heard.
@@ -89,6 +91,9 @@ func (c *Collector) receive(socket int, datagram decode.Input) {
 		}
 		in.strange = true
 		return
+	}
+	if datagram.Stale {
+		return // it does not show that the exporter is alive
 	}
 	place := c.place(g.Exporter)
 	e := &in.exporters[place]
@@ -146,6 +151,7 @@ func (c *Collector) add(f *decode.Flow) {
 	in.pending = append(in.pending, newRecord(k, f))
 	if k.duplicate == unique {
 		if c.cfg.Tap != nil {
+			f.Age += in.delay // so that a backlog is not taken for a burst
 			c.cfg.Tap(in.at, f)
 		}
 		return

@@ -39,7 +39,7 @@ func (c *Collector) Status() Status {
 	for _, socket := range c.sockets {
 		s.Load += socket.busy.perSecond(from, now) / 1e6
 	}
-	s.Load = min(s.Load, 1)
+	s.Load = min(s.Load+in.feeding.perSecond(from, now)/1e6, 1)
 	for i := range in.exporters {
 		e := &in.exporters[i]
 		s.Exporters = append(s.Exporters, ExporterStatus{

@@ -156,6 +156,13 @@ type Input struct {
 	// Dropping says that the socket has lately dropped datagrams, and Weight is what makes up for them; 0 counts as 1.
 	Dropping bool
 	Weight   float64
+	// Unordered says that datagrams overtake each other by seconds, as in the partitions of a Kafka topic. A gap in their sequence
+	// numbers then raises no weight.
+	Unordered bool
+	// Stale says that its flows are too old to count. Only its templates and options are read.
+	Stale bool
+	// SenderIsExporter says that sFlow's agent address is to be ignored.
+	SenderIsExporter bool
 }
 
 // Datagram says whose a datagram was and whether all of its flows could be read.
@@ -204,7 +211,7 @@ func (d *Decoder) decode(from netip.Addr, b []byte) (g Datagram, err error) {
 		if agent, b, err = sflowAgent(b); err != nil {
 			return g, err
 		}
-		if !agent.IsUnspecified() {
+		if !agent.IsUnspecified() && !d.in.SenderIsExporter {
 			g.Exporter = agent
 		}
 		g.Protocol = "sFlow v5"
@@ -225,6 +232,9 @@ func (d *Decoder) decode(from netip.Addr, b []byte) (g Datagram, err error) {
 	e.activity.advance(d.now)
 	e.learners.advance(d.now)
 	g.Whole = true
+	if hasTemplates := version >= 9; d.in.Stale && !hasTemplates {
+		return g, nil
+	}
 	switch version {
 	case 0:
 		err = d.sflow(e, b)
@@ -274,6 +284,9 @@ func (d *Decoder) sweep() {
 // clock notes whether the exporter's time is right.
 func (d *Decoder) clock(e *exporter, seconds, uptime uint32) {
 	e.sent = exportTime{int64(seconds) * 1000, uptime}
+	if d.in.Stale {
+		return
+	}
 	off := d.now.Sub(time.Unix(int64(seconds), 0))
 	is := off.Abs() > maxOff
 	if is {

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"net/netip"
+	"slices"
 	"strings"
 	"time"
 )
@@ -74,11 +75,15 @@ func (d *Decoder) templated(e *exporter, b []byte) (whole bool, err error) {
 		b = b[20:]
 	}
 	defined, complete, err := d.split(e, s, b)
+	if d.in.Stale {
+		d.sets = slices.DeleteFunc(d.sets, func(set dataSet) bool { return !set.template.options })
+	}
 	records := 0
 	for _, set := range d.sets {
 		records += set.template.count(set.records)
 	}
 	switch key := (streamKey{s.version, s.domain}); {
+	case d.in.Stale:
 	case s.version == 9:
 		d.follow(e, key, 1, records)
 	case complete && err == nil:
@@ -137,7 +142,7 @@ func (d *Decoder) split(e *exporter, s session, b []byte) (defined, complete boo
 			key := templateKey{s, id}
 			if t := e.template(key, body); t != nil {
 				d.sets = append(d.sets, dataSet{key, t, body, e.sent, 0})
-			} else {
+			} else if !d.in.Stale {
 				d.wait(e, key, body)
 				complete = false
 			}

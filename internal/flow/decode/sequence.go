@@ -78,9 +78,15 @@ func (d *Decoder) follow(e *exporter, key streamKey, n, records int) {
 	// Against the RFCs, some exporters number all of their domains in one series, or count records in NetFlow v9.
 	oneSeries := step > n && e.lastStream != s && sequence == e.nextSequence
 	countsRecords := key.version == 9 && step > n && (step == records || step == s.records)
+	reordered := maxReordered
+	if d.in.Unordered {
+		reordered = maxGap
+	}
 	switch {
+	case d.in.Unordered && len(e.waiting) > 0: // the records that overtook their template were not counted
+		s.jumped = d.now
 	case !s.known:
-	case step < -maxReordered || step > maxGap || oneSeries:
+	case step < -reordered || step > maxGap || oneSeries:
 		s.jumped = d.now
 	case d.now.Sub(s.jumped) < distrust:
 	case step <= 0: // it was counted as sent with the gap that it left
@@ -98,7 +104,7 @@ func (d *Decoder) follow(e *exporter, key streamKey, n, records int) {
 	e.lastStream = s
 	e.nextSequence = sequence + uint32(n)
 	// Usable numbers show whose datagrams the socket dropped. Without them, all exporters are taken to lose the same share.
-	if s.inOrder < minInOrder || d.now.Sub(s.jumped) < distrust {
+	if d.in.Unordered || s.inOrder < minInOrder || d.now.Sub(s.jumped) < distrust {
 		return
 	}
 	sent := float64(d.delivery.Sent)

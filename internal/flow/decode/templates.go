@@ -239,10 +239,20 @@ type waiting struct {
 // size is about its memory in octets.
 func (w *waiting) size() int { return 96 + len(w.records) }
 
+// Among unordered datagrams, so many octets may overtake their template for so long.
+const (
+	maxOvertaking = 16 << 20
+	overtaking    = 2 * time.Second
+)
+
 // wait keeps a set for a moment.
 func (d *Decoder) wait(e *exporter, key templateKey, records []byte) {
 	w := waiting{key, records, d.now, e.sent}
-	if e.waitingSize+w.size() > maxWaiting || !d.memory.takeSpare(w.size()) {
+	room := maxWaiting
+	if d.in.Unordered && len(e.waiting) > 0 && d.now.Sub(e.waiting[0].came) < overtaking {
+		room = maxOvertaking
+	}
+	if e.waitingSize+w.size() > room || !d.memory.takeSpare(w.size()) {
 		d.giveUp(e)
 		return
 	}

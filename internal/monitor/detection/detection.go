@@ -177,6 +177,7 @@ func shallow(c *pb.Collector) *pb.Collector {
 		Name: c.GetName(), Detector: c.GetDetector(), LastContact: c.GetLastContact(), Version: c.GetVersion(),
 		Started: c.GetStarted(), LastTick: c.GetLastTick(), Observe: c.GetObserve(), Load: c.GetLoad(),
 		LostShare: c.GetLostShare(), LossySince: c.GetLossySince(), Exporters: c.GetExporters(), Customers: c.GetCustomers(),
+		Shard: c.GetShard(), Shards: c.GetShards(), KafkaLag: c.GetKafkaLag(), KafkaProblem: c.GetKafkaProblem(),
 	}
 }
 

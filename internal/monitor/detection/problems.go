@@ -36,6 +36,8 @@ const (
 	Loss           = "loss"
 	ExporterSilent = "exporter_silent"
 	ExporterUnused = "exporter_unused"
+	Kafka          = "kafka"
+	ShardUnserved  = "shard_unserved"
 	Quarantine     = "quarantine"
 )
 
@@ -81,6 +83,7 @@ func (r *Registry) judge(now time.Time, s *policy.State) *judgement {
 			j.checkExporter(c, e)
 		}
 	}
+	j.checkShards()
 	j.checkQuarantines()
 	slices.SortStableFunc(j.problems, func(a, b *pb.DetectionProblem) int { return cmp.Compare(a.GetSeverity(), b.GetSeverity()) })
 	return j
@@ -109,11 +112,14 @@ func (j *judgement) checkCollector(c *judged) {
 		j.add(CollectorHung, j.covered(c), c, nil,
 			name+" runs, but has not examined flows for "+seconds(sinceOrStart(c.Collector, c.GetLastTick())),
 			"Restart it. SIGQUIT first writes its stack traces to the log.")
+	case c.GetKafkaProblem() != "":
+		j.add(Kafka, j.covered(c), c, nil, name+" misses flows from Kafka: "+c.GetKafkaProblem(),
+			"Reading resumes by itself. Check the brokers and the --kafka flags; for old messages, the clocks and the collector's load.")
 	case len(c.GetExporters()) == 0 && sinceOrStart(c.Collector, nil) >= silentAfter:
 		j.add(NoFlows, j.covered(c), c, nil, name+" receives no flows",
-			"Check that the routers export to its --listen address, and that --from lists them.")
+			"Check that the routers export to its --listen address or to akvorado, and that --from lists them.")
 	case len(c.customers) == 0 && sinceOrStart(c.Collector, nil) >= silentAfter:
-		nothingToDefend := j.state != nil && j.state.CustomerCount() == 0
+		nothingToDefend := j.state != nil && !j.hasCustomers(ShardOf(c.Collector))
 		j.add(NoCustomers, nothingToDefend || j.covered(c), c, nil, name+" knows no customers",
 			"Import the customers. If there are some, its log says why it cannot fetch them.")
 	case c.overloaded():
@@ -125,6 +131,9 @@ func (j *judgement) checkCollector(c *judged) {
 func (j *judgement) checkExporter(c *judged, e *pb.Exporter) {
 	name := "exporter " + e.GetAddress()
 	at := "collector " + c.GetName()
+	if c.GetKafkaProblem() != "" { // that is the problem
+		return
+	}
 	covered := j.coveredAt(c, e.GetAddress())
 	switch e.GetState() {
 	case silent:
@@ -181,9 +190,9 @@ func usable(e *pb.Exporter) bool { return e.GetState() == OK }
 
 // standsIn reports whether other would start the mitigations that c cannot.
 func (j *judgement) standsIn(other, c *judged) bool {
-	sound := other.GetState() == working && len(other.customers) > 0 && !other.overloaded()
+	sound := other.GetState() == working && len(other.customers) > 0 && !other.overloaded() && other.GetKafkaProblem() == ""
 	acts := !other.GetObserve() || c.GetObserve()
-	return other != c && sound && acts && !j.quarantined(other.GetDetector())
+	return other != c && sound && acts && other.watchesAllOf(c) && !j.quarantined(other.GetDetector())
 }
 
 // coveredAt reports whether another collector stands in for c at an exporter.

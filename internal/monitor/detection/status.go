@@ -2,6 +2,7 @@ package detection
 
 import (
 	"cmp"
+	"fmt"
 	"slices"
 
 	"github.com/tidegate/tidegate/policy"
@@ -89,7 +90,6 @@ func (r *Registry) Status(s *policy.State, customer string) *pb.GetDetectionResp
 
 // bestViews returns each customer as the collector sees it that is furthest with it. One without flows sees nobody.
 func (j *judgement) bestViews() map[string]*pb.CustomerDetection {
-	delivers := func(e *pb.Exporter) bool { return usable(e) || e.GetState() == lossy }
 	best := map[string]*pb.CustomerDetection{}
 	for _, c := range j.collectors {
 		if !slices.ContainsFunc(c.GetExporters(), delivers) {
@@ -105,6 +105,17 @@ func (j *judgement) bestViews() map[string]*pb.CustomerDetection {
 	}
 	return best
 }
+
+// LagText returns a collector's lag behind Kafka for a table. It is a dash unless the collector is reading.
+func LagText(c *pb.Collector) string {
+	reading := c.GetKafkaProblem() != "" || slices.ContainsFunc(c.GetExporters(), delivers)
+	if c.GetKafkaLag().AsDuration() == 0 || c.GetState() != working || !reading {
+		return "-"
+	}
+	return fmt.Sprintf("%.1fs", c.GetKafkaLag().AsDuration().Seconds())
+}
+
+func delivers(e *pb.Exporter) bool { return usable(e) || e.GetState() == lossy }
 
 func readiness(c *pb.CustomerDetection) int {
 	return slices.Index([]string{unseen, learning, watched}, c.GetState())

@@ -264,7 +264,8 @@ func (x *DetectionSummary) GetCollectorsWorking() uint32 {
 // DetectionProblem is a fault that alerts.
 type DetectionProblem struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// collector_down, collector_hung, no_flows, no_customers, loss, exporter_silent, exporter_unused or quarantine.
+	// collector_down, collector_hung, no_flows, no_customers, loss, exporter_silent, exporter_unused, kafka, shard_unserved or
+	// quarantine.
 	Kind string `protobuf:"bytes,1,opt,name=kind,proto3" json:"kind,omitempty"`
 	// "page": detection is lost, for some traffic or for all. "warning": it is not, for example thanks to another collector.
 	Severity string `protobuf:"bytes,2,opt,name=severity,proto3" json:"severity,omitempty"`
@@ -379,7 +380,14 @@ type Collector struct {
 	LossySince *timestamppb.Timestamp `protobuf:"bytes,11,opt,name=lossy_since,json=lossySince,proto3" json:"lossy_since,omitempty"`
 	Exporters  []*Exporter            `protobuf:"bytes,12,rep,name=exporters,proto3" json:"exporters,omitempty"`
 	// Not in GetDetectionResponse, which merges them.
-	Customers     []*CustomerDetection `protobuf:"bytes,13,rep,name=customers,proto3" json:"customers,omitempty"`
+	Customers []*CustomerDetection `protobuf:"bytes,13,rep,name=customers,proto3" json:"customers,omitempty"`
+	// It watches part `shard` of `shards` parts of the customers, counted from 1; both 0: all customers.
+	Shard  uint32 `protobuf:"varint,14,opt,name=shard,proto3" json:"shard,omitempty"`
+	Shards uint32 `protobuf:"varint,15,opt,name=shards,proto3" json:"shards,omitempty"`
+	// How old the messages are that it reads from Kafka; unset: it does not read Kafka.
+	KafkaLag *durationpb.Duration `protobuf:"bytes,16,opt,name=kafka_lag,json=kafkaLag,proto3" json:"kafka_lag,omitempty"`
+	// Why it cannot read all of the topic, as a clause; empty: it can.
+	KafkaProblem  string `protobuf:"bytes,17,opt,name=kafka_problem,json=kafkaProblem,proto3" json:"kafka_problem,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -503,6 +511,34 @@ func (x *Collector) GetCustomers() []*CustomerDetection {
 		return x.Customers
 	}
 	return nil
+}
+
+func (x *Collector) GetShard() uint32 {
+	if x != nil {
+		return x.Shard
+	}
+	return 0
+}
+
+func (x *Collector) GetShards() uint32 {
+	if x != nil {
+		return x.Shards
+	}
+	return 0
+}
+
+func (x *Collector) GetKafkaLag() *durationpb.Duration {
+	if x != nil {
+		return x.KafkaLag
+	}
+	return nil
+}
+
+func (x *Collector) GetKafkaProblem() string {
+	if x != nil {
+		return x.KafkaProblem
+	}
+	return ""
 }
 
 // Exporter is a router as one collector sees it.
@@ -1085,7 +1121,7 @@ const file_tidegate_v1_detection_proto_rawDesc = "" +
 	"\tcollector\x18\x04 \x01(\tR\tcollector\x12\x1a\n" +
 	"\bexporter\x18\x05 \x01(\tR\bexporter\x12\x12\n" +
 	"\x04text\x18\x06 \x01(\tR\x04text\x12\x16\n" +
-	"\x06advice\x18\a \x01(\tR\x06advice\"\x96\x04\n" +
+	"\x06advice\x18\a \x01(\tR\x06advice\"\xa1\x05\n" +
 	"\tCollector\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1a\n" +
 	"\bdetector\x18\x02 \x01(\tR\bdetector\x12=\n" +
@@ -1102,7 +1138,11 @@ const file_tidegate_v1_detection_proto_rawDesc = "" +
 	"\vlossy_since\x18\v \x01(\v2\x1a.google.protobuf.TimestampR\n" +
 	"lossySince\x123\n" +
 	"\texporters\x18\f \x03(\v2\x15.tidegate.v1.ExporterR\texporters\x12<\n" +
-	"\tcustomers\x18\r \x03(\v2\x1e.tidegate.v1.CustomerDetectionR\tcustomers\"\xc3\a\n" +
+	"\tcustomers\x18\r \x03(\v2\x1e.tidegate.v1.CustomerDetectionR\tcustomers\x12\x14\n" +
+	"\x05shard\x18\x0e \x01(\rR\x05shard\x12\x16\n" +
+	"\x06shards\x18\x0f \x01(\rR\x06shards\x126\n" +
+	"\tkafka_lag\x18\x10 \x01(\v2\x19.google.protobuf.DurationR\bkafkaLag\x12#\n" +
+	"\rkafka_problem\x18\x11 \x01(\tR\fkafkaProblem\"\xc3\a\n" +
 	"\bExporter\x12\x18\n" +
 	"\aaddress\x18\x01 \x01(\tR\aaddress\x12\x14\n" +
 	"\x05state\x18\x02 \x01(\tR\x05state\x12\x1a\n" +
@@ -1202,30 +1242,31 @@ var file_tidegate_v1_detection_proto_depIdxs = []int32{
 	14, // 8: tidegate.v1.Collector.lossy_since:type_name -> google.protobuf.Timestamp
 	5,  // 9: tidegate.v1.Collector.exporters:type_name -> tidegate.v1.Exporter
 	6,  // 10: tidegate.v1.Collector.customers:type_name -> tidegate.v1.CustomerDetection
-	14, // 11: tidegate.v1.Exporter.last_datagram:type_name -> google.protobuf.Timestamp
-	14, // 12: tidegate.v1.Exporter.last_flow:type_name -> google.protobuf.Timestamp
-	15, // 13: tidegate.v1.Exporter.active_timeout:type_name -> google.protobuf.Duration
-	15, // 14: tidegate.v1.Exporter.inactive_timeout:type_name -> google.protobuf.Duration
-	15, // 15: tidegate.v1.Exporter.longest_flow:type_name -> google.protobuf.Duration
-	14, // 16: tidegate.v1.Exporter.unused_since:type_name -> google.protobuf.Timestamp
-	14, // 17: tidegate.v1.Exporter.lossy_since:type_name -> google.protobuf.Timestamp
-	4,  // 18: tidegate.v1.ReportCollectorRequest.collector:type_name -> tidegate.v1.Collector
-	14, // 19: tidegate.v1.ReportCollectorRequest.sent_at:type_name -> google.protobuf.Timestamp
-	14, // 20: tidegate.v1.CollectorMemory.sent_at:type_name -> google.protobuf.Timestamp
-	4,  // 21: tidegate.v1.CollectorMemory.collectors:type_name -> tidegate.v1.Collector
-	12, // 22: tidegate.v1.CollectorMemory.forgotten:type_name -> tidegate.v1.CollectorMemory.ForgottenEntry
-	14, // 23: tidegate.v1.CollectorMemory.ForgottenEntry.value:type_name -> google.protobuf.Timestamp
-	0,  // 24: tidegate.v1.DetectionService.GetDetection:input_type -> tidegate.v1.GetDetectionRequest
-	7,  // 25: tidegate.v1.DetectionService.ReportCollector:input_type -> tidegate.v1.ReportCollectorRequest
-	9,  // 26: tidegate.v1.DetectionService.ForgetCollector:input_type -> tidegate.v1.ForgetCollectorRequest
-	1,  // 27: tidegate.v1.DetectionService.GetDetection:output_type -> tidegate.v1.GetDetectionResponse
-	8,  // 28: tidegate.v1.DetectionService.ReportCollector:output_type -> tidegate.v1.ReportCollectorResponse
-	10, // 29: tidegate.v1.DetectionService.ForgetCollector:output_type -> tidegate.v1.ForgetCollectorResponse
-	27, // [27:30] is the sub-list for method output_type
-	24, // [24:27] is the sub-list for method input_type
-	24, // [24:24] is the sub-list for extension type_name
-	24, // [24:24] is the sub-list for extension extendee
-	0,  // [0:24] is the sub-list for field type_name
+	15, // 11: tidegate.v1.Collector.kafka_lag:type_name -> google.protobuf.Duration
+	14, // 12: tidegate.v1.Exporter.last_datagram:type_name -> google.protobuf.Timestamp
+	14, // 13: tidegate.v1.Exporter.last_flow:type_name -> google.protobuf.Timestamp
+	15, // 14: tidegate.v1.Exporter.active_timeout:type_name -> google.protobuf.Duration
+	15, // 15: tidegate.v1.Exporter.inactive_timeout:type_name -> google.protobuf.Duration
+	15, // 16: tidegate.v1.Exporter.longest_flow:type_name -> google.protobuf.Duration
+	14, // 17: tidegate.v1.Exporter.unused_since:type_name -> google.protobuf.Timestamp
+	14, // 18: tidegate.v1.Exporter.lossy_since:type_name -> google.protobuf.Timestamp
+	4,  // 19: tidegate.v1.ReportCollectorRequest.collector:type_name -> tidegate.v1.Collector
+	14, // 20: tidegate.v1.ReportCollectorRequest.sent_at:type_name -> google.protobuf.Timestamp
+	14, // 21: tidegate.v1.CollectorMemory.sent_at:type_name -> google.protobuf.Timestamp
+	4,  // 22: tidegate.v1.CollectorMemory.collectors:type_name -> tidegate.v1.Collector
+	12, // 23: tidegate.v1.CollectorMemory.forgotten:type_name -> tidegate.v1.CollectorMemory.ForgottenEntry
+	14, // 24: tidegate.v1.CollectorMemory.ForgottenEntry.value:type_name -> google.protobuf.Timestamp
+	0,  // 25: tidegate.v1.DetectionService.GetDetection:input_type -> tidegate.v1.GetDetectionRequest
+	7,  // 26: tidegate.v1.DetectionService.ReportCollector:input_type -> tidegate.v1.ReportCollectorRequest
+	9,  // 27: tidegate.v1.DetectionService.ForgetCollector:input_type -> tidegate.v1.ForgetCollectorRequest
+	1,  // 28: tidegate.v1.DetectionService.GetDetection:output_type -> tidegate.v1.GetDetectionResponse
+	8,  // 29: tidegate.v1.DetectionService.ReportCollector:output_type -> tidegate.v1.ReportCollectorResponse
+	10, // 30: tidegate.v1.DetectionService.ForgetCollector:output_type -> tidegate.v1.ForgetCollectorResponse
+	28, // [28:31] is the sub-list for method output_type
+	25, // [25:28] is the sub-list for method input_type
+	25, // [25:25] is the sub-list for extension type_name
+	25, // [25:25] is the sub-list for extension extendee
+	0,  // [0:25] is the sub-list for field type_name
 }
 
 func init() { file_tidegate_v1_detection_proto_init() }

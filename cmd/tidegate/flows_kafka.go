@@ -1,0 +1,42 @@
+package main
+
+import (
+	"github.com/spf13/pflag"
+
+	"github.com/tidegate/tidegate/internal/cli/client"
+	"github.com/tidegate/tidegate/internal/flow/kafka"
+)
+
+// kafkaFlags are those of `tidegate flows` and `tidegate flows replay` for akvorado's topic.
+type kafkaFlags struct{ kafka.Config }
+
+const defaultMechanism = "scram-sha-512"
+
+func (o *kafkaFlags) define(f *pflag.FlagSet) {
+	f.StringSliceVar(&o.Brokers, "kafka", nil, "read akvorado's topic of raw flows from these Kafka brokers, host:port")
+	f.StringVar(&o.Topic, "kafka-topic", kafka.DefaultTopic, "that topic, with its version")
+	f.BoolVar(&o.TLS, "kafka-tls", false, "connect with TLS; implied by --kafka-ca and --kafka-cert")
+	f.StringVar(&o.CAFile, "kafka-ca", "", "PEM file with the brokers' CA (default: the system's)")
+	f.StringVar(&o.CertFile, "kafka-cert", "", "PEM file with a client certificate")
+	f.StringVar(&o.KeyFile, "kafka-key", "", "PEM file with its key")
+	f.StringVar(&o.User, "kafka-user", "", "SASL user")
+	f.StringVar(&o.PasswordFile, "kafka-password-file", "", "file with that user's password")
+	f.StringVar(&o.Mechanism, "kafka-sasl", defaultMechanism, "SASL mechanism: plain, scram-sha-256 or scram-sha-512")
+}
+
+func (o *kafkaFlags) on() bool { return len(o.Brokers) > 0 }
+
+// check reads the files, and makes no connection.
+func (o *kafkaFlags) check() error {
+	if !o.on() {
+		texts := o.CAFile + o.CertFile + o.KeyFile + o.User + o.PasswordFile
+		if o.TLS || texts != "" || o.Topic != kafka.DefaultTopic || o.Mechanism != defaultMechanism {
+			return &client.UsageError{Text: "the --kafka-* flags need --kafka, such as --kafka 127.0.0.1:9092"}
+		}
+		return nil
+	}
+	if err := o.Check(); err != nil {
+		return &client.UsageError{Text: "--kafka: " + err.Error()}
+	}
+	return nil
+}

@@ -1,0 +1,117 @@
+package collector
+
+import (
+	"context"
+	"encoding/binary"
+	"errors"
+	"net/http/httptest"
+	"net/netip"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/tidegate/tidegate/internal/flow"
+	"github.com/tidegate/tidegate/internal/flow/decode"
+	"github.com/tidegate/tidegate/internal/lab/sim"
+)
+
+// numbered returns an IPFIX datagram with 30 flows at 1:1000. The first has the template.
+func numbered(n int, at time.Time) decode.Input {
+	var sets, records [][]byte
+	if n == 0 {
+		sets = append(sets, sim.Set(2, sim.Template(256, append(sim.FlowFields(false), sim.Field{Element: 34, Length: 4})...)))
+	}
+	for i := range 30 {
+		f := sim.Flow{Source: web, Destination: server, Protocol: 17, SourcePort: uint16(n), DestinationPort: uint16(i), Packets: 1, Bytes: 100}
+		records = append(records, binary.BigEndian.AppendUint32(sim.Record(f), 1000))
+	}
+	data := sim.IPFIX(at, 1, append(sets, sim.Set(256, records...))...)
+	binary.BigEndian.PutUint32(data[8:], uint32(30*n))
+	return decode.Input{From: netip.AddrPortFrom(router, 0), At: at, Data: data, Unordered: true}
+}
+
+func TestPartitionsNeitherLoseNorInflate(t *testing.T) {
+	const seconds, perSecond = 8, 300
+	// Every third datagram is late: in runs, so that the others look orderly, and with the template.
+	for _, late := range []int{1, 6} {
+		b := newBench(t, t.TempDir(), noon)
+		b.queue = make(chan []record, maxChunks) // as with the default memory, so that nothing is shed
+		var packets uint64
+		b.cfg.Tap = func(_ time.Time, f *decode.Flow) { packets += f.Packets * f.Rate }
+		arrivals := make([][]decode.Input, (seconds+late)*perSecond)
+		for n := range seconds * perSecond {
+			slot := n
+			if slow := n/5%3 == 0; slow && (n >= perSecond || late == 1) {
+				slot += late * perSecond
+			}
+			arrivals[slot] = append(arrivals[slot], numbered(n, noon.Add(time.Duration(n)*time.Second/perSecond)))
+		}
+		for _, batch := range arrivals {
+			b.Feed(batch, false)
+			b.drain()
+			b.clock = b.clock.Add(time.Second / perSecond)
+		}
+		if want := uint64(seconds * perSecond * 30 * 1000); packets != want {
+			t.Errorf("%d s late: %d packets, want %d", late, packets, want)
+		}
+		if lost := b.Status().Exporters[0].Lost; lost > flow.MaxLost {
+			t.Errorf("%d s late: a share of %v counts as lost", late, lost)
+		}
+	}
+}
+
+func TestOnlyFreshFlowsOfListedExportersCount(t *testing.T) {
+	b := newBench(t, t.TempDir(), noon)
+	b.cfg.From = []netip.Prefix{netip.PrefixFrom(router, 32)}
+	var ages []time.Duration
+	b.cfg.Tap = func(_ time.Time, f *decode.Flow) { ages = append(ages, f.Age) }
+	withoutTemplate := numbered(1, noon.Add(-time.Hour))
+	withTemplate := numbered(0, noon.Add(-time.Hour))
+	v5 := decode.Input{From: withTemplate.From, Data: sim.V5(noon, 1000, sim.Flow{Source: web, Destination: server, Packets: 1, Bytes: 99})}
+	for _, old := range []decode.Input{withoutTemplate, withTemplate, v5} {
+		old.Stale = true
+		b.Feed([]decode.Input{old}, false)
+	}
+	stranger := numbered(0, noon)
+	stranger.From = netip.AddrPortFrom(web, 0)
+	b.Feed([]decode.Input{stranger}, false)
+	if len(ages) > 0 || len(b.Status().Exporters) > 0 {
+		t.Fatalf("%d flows count, from %v", len(ages), b.Status().Exporters)
+	}
+	b.Feed([]decode.Input{numbered(2, noon.Add(-4*time.Second))}, false)
+	if len(ages) != 30 || slices.Min(ages) != 4*time.Second {
+		t.Errorf("with the old template, the ages of fresh flows are %v", ages)
+	}
+}
+
+func TestShardsFindTheBaseline(t *testing.T) {
+	var urls []string
+	for _, own := range []netip.Addr{server, link} {
+		b := newBench(t, t.TempDir(), noon)
+		b.cfg.Learned = func(targets []netip.Prefix) (*flow.Samples, error) {
+			if !targets[0].Contains(own) {
+				return nil, flow.ErrNoFlows
+			}
+			return &flow.Samples{Records: []flow.Record{{Destination: own}}}, nil
+		}
+		s := httptest.NewUnstartedServer(nil) // for its listener
+		done := make(chan error)
+		ctx, cancel := context.WithCancel(t.Context())
+		go func() { done <- b.Serve(ctx, s.Listener, "", nil) }()
+		t.Cleanup(func() {
+			cancel()
+			<-done
+		})
+		urls = append(urls, "http://"+s.Listener.Addr().String())
+	}
+	shards := NewShards(urls[0], urls, nil)
+	for _, target := range []netip.Addr{server, link} {
+		got, err := shards.Learned(t.Context(), []netip.Prefix{netip.PrefixFrom(target, 32)})
+		if err != nil || got.Records[0].Destination != target {
+			t.Errorf("the baseline of %s is %v, %v", target, got, err)
+		}
+	}
+	if _, err := shards.Learned(t.Context(), []netip.Prefix{netip.PrefixFrom(web, 32)}); !errors.Is(err, flow.ErrNoFlows) {
+		t.Errorf("nobody's baseline gives %v", err)
+	}
+}

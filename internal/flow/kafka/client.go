@@ -1,0 +1,227 @@
+// Package kafka reads the topic in which akvorado's inlet puts the datagrams of exporters: live for `tidegate flows --kafka`, and from
+// a past time for `tidegate flows replay`. It joins no consumer group and commits nothing, so akvorado's outlets are not affected.
+//
+// By default the inlet gives each datagram a random partition. So every reader takes all partitions, and none can rely on their order.
+package kafka
+
+import (
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"os"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+	"github.com/twmb/franz-go/pkg/sasl"
+	"github.com/twmb/franz-go/pkg/sasl/plain"
+	"github.com/twmb/franz-go/pkg/sasl/scram"
+)
+
+// DefaultTopic is akvorado's default name, to which it appends the version of its schema.
+const DefaultTopic = "flows-v5"
+
+const (
+	// requestTimeout bounds a question to a broker.
+	requestTimeout = 5 * time.Second
+	// retryPause is short, since every second without flows delays detection.
+	retryPause = 200 * time.Millisecond
+	// fetchBytes bounds one broker's answer, which is compressed.
+	fetchBytes = 4 << 20
+)
+
+// Config says where the topic is. The password and the client certificate are read for each connection, so they can be renewed.
+type Config struct {
+	Brokers []string // host:port
+	Topic   string
+
+	TLS               bool   // implied by each of the files
+	CAFile            string // empty: the system's authorities
+	CertFile, KeyFile string
+
+	User, PasswordFile string // empty: no SASL
+	Mechanism          string // plain, scram-sha-256 or scram-sha-512
+}
+
+// Check finds what is wrong without a connection.
+func (c *Config) Check() error {
+	_, err := c.options()
+	return err
+}
+
+func (c *Config) options() ([]kgo.Opt, error) {
+	for _, broker := range c.Brokers {
+		host, port, _ := net.SplitHostPort(broker)
+		_, err := strconv.ParseUint(port, 10, 16)
+		if err != nil || host == "" || strings.ContainsAny(host, "@/") {
+			return nil, errors.New("a broker is not host:port, such as 127.0.0.1:9092") // not repeated: it may hold a password
+		}
+	}
+	if c.Topic == "" {
+		return nil, errors.New("the topic is empty; akvorado's default is " + DefaultTopic)
+	}
+	options := []kgo.Opt{
+		kgo.SeedBrokers(c.Brokers...), kgo.ClientID("tidegate"), kgo.DisableClientMetrics(), kgo.FetchMaxBytes(fetchBytes),
+		kgo.DialTimeout(requestTimeout / 2), kgo.RequestRetries(1), kgo.MetadataMinAge(retryPause),
+		kgo.RetryBackoffFn(func(int) time.Duration { return retryPause }),
+	}
+	if c.TLS || c.CAFile != "" || c.CertFile != "" || c.KeyFile != "" {
+		config, err := c.tlsConfig()
+		if err != nil {
+			return nil, err
+		}
+		options = append(options, kgo.DialTLSConfig(config))
+	}
+	if c.User != "" || c.PasswordFile != "" {
+		mechanism, err := c.mechanism()
+		if err != nil {
+			return nil, err
+		}
+		options = append(options, kgo.SASL(mechanism))
+	}
+	return options, nil
+}
+
+func (c *Config) tlsConfig() (*tls.Config, error) {
+	config := &tls.Config{MinVersion: tls.VersionTLS12}
+	if c.CAFile != "" {
+		pem, err := readSmall(c.CAFile)
+		if err != nil {
+			return nil, fmt.Errorf("cannot read the CA: %w", err)
+		}
+		config.RootCAs = x509.NewCertPool()
+		if !config.RootCAs.AppendCertsFromPEM(pem) {
+			return nil, fmt.Errorf("%q has no certificate in PEM form", c.CAFile)
+		}
+	}
+	if c.CertFile == "" && c.KeyFile == "" {
+		return config, nil
+	}
+	config.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
+		pair, err := tls.LoadX509KeyPair(c.CertFile, c.KeyFile)
+		if err != nil {
+			return nil, fmt.Errorf("cannot read the client certificate and its key: %w", err)
+		}
+		return &pair, nil
+	}
+	_, err := config.GetClientCertificate(nil)
+	return config, err
+}
+
+func (c *Config) mechanism() (sasl.Mechanism, error) {
+	if c.User == "" || c.PasswordFile == "" {
+		return nil, errors.New("SASL needs both a user and a password file")
+	}
+	if _, err := c.password(); err != nil {
+		return nil, err
+	}
+	forScram := func(context.Context) (scram.Auth, error) {
+		password, err := c.password()
+		return scram.Auth{User: c.User, Pass: password}, err
+	}
+	switch strings.ToLower(c.Mechanism) {
+	case "plain":
+		return plain.Plain(func(context.Context) (plain.Auth, error) {
+			password, err := c.password()
+			return plain.Auth{User: c.User, Pass: password}, err
+		}), nil
+	case "scram-sha-256", "scram-sha256": // the second is akvorado's spelling
+		return scram.Sha256(forScram), nil
+	case "scram-sha-512", "scram-sha512":
+		return scram.Sha512(forScram), nil
+	default:
+		return nil, fmt.Errorf("the SASL mechanism %q is not plain, scram-sha-256 or scram-sha-512", c.Mechanism)
+	}
+}
+
+func (c *Config) password() (string, error) {
+	data, err := readSmall(c.PasswordFile)
+	if err != nil {
+		return "", fmt.Errorf("cannot read the password: %w", err)
+	}
+	password := strings.TrimRight(strings.TrimPrefix(string(data), "\ufeff"), "\r\n")
+	if password == "" {
+		return "", fmt.Errorf("the password file %q is empty", c.PasswordFile)
+	}
+	return password, nil
+}
+
+// readSmall reads a file that is at most as long as a system's bundle of authorities.
+func readSmall(name string) ([]byte, error) {
+	const limit = 4 << 20
+	f, err := os.Open(name)
+	if err != nil {
+		return nil, err
+	}
+	defer f.Close() //nolint:errcheck // only read
+	data, err := io.ReadAll(io.LimitReader(f, limit+1))
+	if len(data) > limit {
+		return nil, fmt.Errorf("%q is longer than 4 MiB", name)
+	}
+	return data, err
+}
+
+func (c *Config) connect(more ...kgo.Opt) (*kgo.Client, error) {
+	options, err := c.options()
+	if err != nil {
+		return nil, err
+	}
+	return kgo.NewClient(append(options, more...)...)
+}
+
+// describe returns the topic's partitions. It never creates the topic.
+func (c *Config) describe(ctx context.Context, client *kgo.Client) (*kmsg.MetadataResponseTopic, error) {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
+	request := kmsg.NewPtrMetadataRequest()
+	request.Topics = []kmsg.MetadataRequestTopic{{Topic: &c.Topic}}
+	response, err := request.RequestWith(ctx, client)
+	if err != nil {
+		return nil, c.explain(err)
+	}
+	if len(response.Topics) != 1 {
+		return nil, c.explain(kerr.UnknownTopicOrPartition)
+	}
+	if err := kerr.ErrorForCode(response.Topics[0].ErrorCode); err != nil {
+		return nil, c.explain(err)
+	}
+	return &response.Topics[0], nil
+}
+
+// The faults that an operator can tell apart.
+var (
+	errNoTopic     = errors.New("the topic does not exist")
+	errLogin       = errors.New("the broker refuses the login")
+	errUnreachable = errors.New("cannot reach a broker")
+	errForeign     = errors.New("a message is not from akvorado's inlet")
+	errOld         = errors.New("messages are too old for detection")
+)
+
+// explain puts an error of the client into an operator's words.
+func (c *Config) explain(err error) error {
+	var fromBroker *kerr.Error
+	var hangUp *kgo.ErrFirstReadEOF
+	switch {
+	case errors.Is(err, kerr.UnknownTopicOrPartition), errors.Is(err, kerr.UnknownTopicID):
+		return fmt.Errorf("%w: %q (akvorado appends its schema version, as in %s)", errNoTopic, c.Topic, DefaultTopic)
+	case errors.Is(err, kerr.SaslAuthenticationFailed), errors.Is(err, kerr.UnsupportedSaslMechanism):
+		return fmt.Errorf("%w of %q (check the password and the mechanism): %w", errLogin, c.User, err)
+	case errors.As(err, &fromBroker):
+		return fmt.Errorf("cannot read topic %q: %w", c.Topic, err)
+	case errors.As(err, &hangUp), errors.Is(err, io.EOF):
+		return fmt.Errorf("%w, or is stopping (check TLS, the user and the password): %w", errLogin, err)
+	default:
+		return fmt.Errorf("%w: %w", errUnreachable, err)
+	}
+}
+
+func foreign(r *kgo.Record, err error) error {
+	return fmt.Errorf("%w (partition %d, offset %d): %w", errForeign, r.Partition, r.Offset, err)
+}

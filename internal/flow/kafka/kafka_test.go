@@ -1,0 +1,413 @@
+package kafka
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"crypto/tls"
+	"encoding/pem"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net/http/httptest"
+	"net/netip"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kfake"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+	"google.golang.org/protobuf/encoding/protowire"
+
+	"github.com/tidegate/tidegate/internal/flow/decode"
+)
+
+const partitions = 6
+
+var router = netip.MustParseAddr("192.0.2.1")
+
+func number(b []byte, field protowire.Number, value uint64) []byte {
+	return protowire.AppendVarint(protowire.AppendTag(b, field, protowire.VarintType), value)
+}
+
+func octets(b []byte, field protowire.Number, value []byte) []byte {
+	return protowire.AppendBytes(protowire.AppendTag(b, field, protowire.BytesType), value)
+}
+
+// message is a RawFlow as the inlet writes it.
+func message(at time.Time, payload string) []byte {
+	source := router.As16()
+	return number(octets(octets(number(nil, 1, uint64(at.Unix())), 2, []byte(payload)), 3, source[:]), 5, 2)
+}
+
+func check(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+func write(t *testing.T, text string) string {
+	t.Helper()
+	name := filepath.Join(t.TempDir(), "file")
+	check(t, os.WriteFile(name, []byte(text), 0o600))
+	return name
+}
+
+// brokers is a cluster with a topic of its own: kfake with TLS and SCRAM, or the real one that TIDEGATE_KAFKA names. That one needs
+// two brokers, TIDEGATE_KAFKA_USER and TIDEGATE_KAFKA_PASSWORD_FILE (SCRAM-SHA-512), and in TIDEGATE_KAFKA_RESTART a shell command
+// that restarts the brokers. TIDEGATE_KAFKA_CA turns on TLS.
+type brokers struct {
+	*testing.T
+	cfg     Config
+	admin   *kgo.Client
+	fake    *kfake.Cluster // nil: they are real
+	options []kfake.Opt
+}
+
+func newBrokers(t *testing.T) *brokers {
+	t.Helper()
+	b := &brokers{T: t, cfg: Config{Topic: fmt.Sprint("tidegate-test-", time.Now().UnixNano()), Mechanism: "scram-sha-512"}}
+	if addresses := os.Getenv("TIDEGATE_KAFKA"); addresses != "" {
+		b.cfg.Brokers = strings.Split(addresses, ",")
+		b.cfg.User = os.Getenv("TIDEGATE_KAFKA_USER")
+		b.cfg.PasswordFile = os.Getenv("TIDEGATE_KAFKA_PASSWORD_FILE")
+		b.cfg.CAFile = os.Getenv("TIDEGATE_KAFKA_CA")
+	} else {
+		b.startFake()
+	}
+	var err error
+	b.admin, err = b.cfg.connect(kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.ProducerLinger(0), kgo.RequestRetries(20),
+		kgo.DisableIdempotentWrite())
+	check(t, err)
+	t.Cleanup(b.admin.Close)
+	b.createTopic()
+	t.Cleanup(b.deleteTopic)
+	return b
+}
+
+func (b *brokers) startFake() {
+	server := httptest.NewTLSServer(nil) // for its certificate
+	server.Close()
+	b.cfg.CAFile = write(b.T, string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: server.Certificate().Raw})))
+	b.cfg.User = "tidegate"
+	b.cfg.PasswordFile = write(b.T, "right\n")
+	b.options = []kfake.Opt{
+		kfake.DataDir(b.TempDir()), kfake.TLS(&tls.Config{Certificates: server.TLS.Certificates}),
+		kfake.EnableSASL(), kfake.Superuser("SCRAM-SHA-512", "tidegate", "right"),
+	}
+	b.fake = kfake.MustCluster(append(b.options, kfake.NumBrokers(3))...)
+	b.Cleanup(func() { b.fake.Close() })
+	b.cfg.Brokers = b.fake.ListenAddrs()
+}
+
+// restart restarts the brokers. Noticed returns once the reader has missed them.
+func (b *brokers) restart(noticed func()) {
+	if b.fake == nil {
+		command := exec.CommandContext(b.Context(), "sh", "-c", cmp.Or(os.Getenv("TIDEGATE_KAFKA_RESTART"), "false"))
+		check(b.T, command.Start())
+		noticed()
+		check(b.T, command.Wait())
+		return
+	}
+	var ports []int
+	for _, address := range b.cfg.Brokers {
+		ports = append(ports, int(netip.MustParseAddrPort(address).Port()))
+	}
+	b.fake.Close()
+	noticed()
+	b.fake = kfake.MustCluster(append(b.options, kfake.Ports(ports...))...)
+}
+
+func (b *brokers) createTopic() {
+	request := kmsg.NewPtrCreateTopicsRequest()
+	request.Topics = []kmsg.CreateTopicsRequestTopic{{Topic: b.cfg.Topic, NumPartitions: partitions, ReplicationFactor: 1}}
+	response, err := request.RequestWith(b.Context(), b.admin)
+	check(b.T, err)
+	check(b.T, kerr.ErrorForCode(response.Topics[0].ErrorCode))
+	b.admin.PurgeTopicsFromClient(b.cfg.Topic)
+}
+
+func (b *brokers) deleteTopic() {
+	request := kmsg.NewPtrDeleteTopicsRequest()
+	request.TopicNames = []string{b.cfg.Topic}
+	request.Topics = []kmsg.DeleteTopicsRequestTopic{{Topic: &b.cfg.Topic}}
+	_, err := request.RequestWith(context.WithoutCancel(b.Context()), b.admin)
+	check(b.T, err)
+}
+
+// moveLeader gives partition 0 to another broker.
+func (b *brokers) moveLeader() {
+	metadata, err := kmsg.NewPtrMetadataRequest().RequestWith(b.Context(), b.admin)
+	check(b.T, err)
+	topic, err := b.cfg.describe(b.Context(), b.admin)
+	check(b.T, err)
+	to := metadata.Brokers[0].NodeID
+	for _, p := range topic.Partitions {
+		if p.Partition == 0 && p.Leader == to {
+			to = metadata.Brokers[1].NodeID
+		}
+	}
+	if b.fake != nil {
+		check(b.T, b.fake.MoveTopicPartition(b.cfg.Topic, 0, to))
+		return
+	}
+	request := kmsg.NewPtrAlterPartitionAssignmentsRequest()
+	request.Topics = []kmsg.AlterPartitionAssignmentsRequestTopic{{
+		Topic: b.cfg.Topic, Partitions: []kmsg.AlterPartitionAssignmentsRequestTopicPartition{{Replicas: []int32{to}}},
+	}}
+	_, err = request.RequestWith(b.Context(), b.admin)
+	check(b.T, err)
+}
+
+// produce writes a value to every partition.
+func (b *brokers) produce(at time.Time, value []byte) {
+	var records []*kgo.Record
+	for p := range int32(partitions) {
+		records = append(records, &kgo.Record{Topic: b.cfg.Topic, Partition: p, Value: value, Timestamp: at})
+	}
+	check(b.T, b.admin.ProduceSync(b.Context(), records...).FirstErr())
+}
+
+// listener is a running Reader, with what it has logged and passed on.
+type listener struct {
+	*Reader
+	t *testing.T
+
+	mu           sync.Mutex
+	output       bytes.Buffer
+	fresh, stale map[string]int // by payload
+}
+
+func listen(t *testing.T, cfg Config) *listener {
+	l := &listener{t: t, fresh: map[string]int{}, stale: map[string]int{}}
+	l.Reader = NewReader(cfg, slog.New(slog.NewTextHandler(l, nil)))
+	l.probeEvery = 100 * time.Millisecond
+	l.health.hold = 300 * time.Millisecond
+	var running sync.WaitGroup
+	running.Go(func() { l.Run(t.Context(), l.take) })
+	t.Cleanup(running.Wait)
+	return l
+}
+
+func (l *listener) Write(p []byte) (int, error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.output.Write(p)
+}
+
+func (l *listener) take(batch []decode.Input, _ bool) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for _, in := range batch {
+		if in.Stale {
+			l.stale[string(in.Data)]++
+		} else {
+			l.fresh[string(in.Data)]++
+		}
+	}
+}
+
+func (l *listener) got(payload string) (fresh, stale int) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.fresh[payload], l.stale[payload]
+}
+
+func (l *listener) logged() string {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.output.String()
+}
+
+func (l *listener) until(what string, done func() bool) {
+	l.t.Helper()
+	tick := time.NewTicker(20 * time.Millisecond)
+	defer tick.Stop()
+	for deadline := time.Now().Add(time.Minute); !done(); <-tick.C {
+		if time.Now().After(deadline) {
+			l.t.Fatalf("never: %s; the status is %+v, the log:\n%s", what, l.Status(), l.logged())
+		}
+	}
+}
+
+func (l *listener) reports(problem error) {
+	l.t.Helper()
+	l.until(problem.Error(), func() bool { return errors.Is(l.Status().Problem, problem) })
+	l.t.Log(l.Status().Problem)
+}
+
+// reads waits until the reader is at the end of every partition, and says that all is well.
+func (l *listener) reads(b *brokers) {
+	l.t.Helper()
+	var sent []string
+	l.until("every partition is read", func() bool {
+		for _, payload := range sent {
+			if n, _ := l.got(payload); n == partitions {
+				return true
+			}
+		}
+		payload := time.Now().String()
+		sent = append(sent, payload)
+		b.produce(time.Now(), message(time.Now(), payload))
+		return false
+	})
+	l.until("no problem", func() bool { return l.Status().Problem == nil })
+}
+
+// missesNothing writes once to every partition, and waits for all of it. On a slow machine it may be old by then.
+func (l *listener) missesNothing(b *brokers, payload string) {
+	l.t.Helper()
+	b.produce(time.Now(), message(time.Now(), payload))
+	l.until(payload+" arrives once from each partition", func() bool {
+		fresh, stale := l.got(payload)
+		return fresh+stale == partitions
+	})
+}
+
+func TestReadingResumes(t *testing.T) {
+	for name, fault := range map[string]func(*brokers, *listener){
+		"broker restart": func(b *brokers, l *listener) {
+			b.restart(func() { l.reports(errUnreachable) })
+			l.missesNothing(b, "after the restart")
+		},
+		"moved leader": func(b *brokers, l *listener) {
+			b.moveLeader()
+			l.missesNothing(b, "after the move")
+			l.until("the move is logged", func() bool { return strings.Contains(l.logged(), "partition=0") })
+		},
+		"deleted topic": func(b *brokers, l *listener) {
+			b.deleteTopic()
+			l.reports(errNoTopic)
+			b.createTopic()
+		},
+		"foreign message": func(b *brokers, l *listener) {
+			l.until("foreign messages alone are a problem", func() bool {
+				b.produce(time.Now(), []byte(`{"SrcAddr": "192.0.2.9"}`))
+				return errors.Is(l.Status().Problem, errForeign)
+			})
+			l.missesNothing(b, "after the foreign ones")
+		},
+		"old messages": func(b *brokers, l *listener) {
+			b.produce(time.Now(), message(time.Now().Add(-time.Hour), "old"))
+			b.produce(time.Now(), message(time.Now().Add(time.Hour), "old"))
+			l.until("all are stale", func() bool {
+				_, stale := l.got("old")
+				return stale == 2*partitions
+			})
+			if s := l.Status(); s.Old < 2*partitions || s.Lag < time.Hour || !strings.Contains(l.logged(), errOld.Error()) {
+				b.Errorf("the status is %+v, the log:\n%s", s, l.logged())
+			}
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			if os.Getenv("TIDEGATE_KAFKA") == "" {
+				t.Parallel()
+			}
+			b := newBrokers(t)
+			b.produce(time.Now(), message(time.Now(), "before the start"))
+			l := listen(t, b.cfg)
+			l.reads(b)
+			fault(b, l)
+			l.reads(b)
+			if fresh, _ := l.got("before the start"); fresh > 0 {
+				t.Errorf("%d messages from before the start were read", fresh)
+			}
+		})
+	}
+}
+
+func TestCorrectedPasswordIsUsed(t *testing.T) {
+	b := newBrokers(t)
+	cfg := b.cfg
+	cfg.PasswordFile = write(t, "hunter2")
+	l := listen(t, cfg)
+	l.reports(errLogin)
+	right, err := os.ReadFile(b.cfg.PasswordFile)
+	check(t, err)
+	check(t, os.WriteFile(cfg.PasswordFile, right, 0o600))
+	l.reads(b)
+	if strings.Contains(l.logged(), "hunter2") {
+		t.Error("the password is in the log")
+	}
+}
+
+func TestPast(t *testing.T) {
+	b := newBrokers(t)
+	now := time.Now().Truncate(time.Second)
+	for _, minutes := range []time.Duration{30, 20, 10} {
+		at := now.Add(-minutes * time.Minute)
+		b.produce(at, message(at, fmt.Sprint(int(minutes))))
+	}
+	b.produce(now, []byte("foreign"))
+	spans, err := b.cfg.Past(t.Context(), now.Add(-25*time.Minute))
+	if err != nil || len(spans) != partitions {
+		t.Fatalf("the spans are %v, %v", spans, err)
+	}
+	b.produce(now, message(now, "after the end"))
+	var got []string
+	err = b.cfg.ReadSpan(t.Context(), spans[1], func(in decode.Input, _ float64) bool {
+		got = append(got, fmt.Sprintf("%s %s", in.Data, now.Sub(in.At)))
+		return true
+	})
+	if text := strings.Join(got, ", "); text != "20 20m0s, 10 10m0s" || !errors.Is(err, errForeign) {
+		t.Errorf("read %q, %v", text, err)
+	}
+	if spans, err := b.cfg.Past(t.Context(), now.Add(time.Hour)); err != nil || len(spans) > 0 {
+		t.Errorf("the future has the spans %v, %v", spans, err)
+	}
+}
+
+func TestBacklogIsOverloadButAClockIsNot(t *testing.T) {
+	now := time.Unix(1.8e9, 0)
+	for _, tt := range []struct {
+		age           time.Duration
+		end           int64
+		behind, skips bool
+	}{
+		{time.Second, 900, false, false},
+		{5 * time.Second, 900, true, false},
+		{time.Hour, 900, true, true},
+		{time.Hour, 1, false, false},
+	} {
+		partition := kgo.FetchPartition{HighWatermark: tt.end, Records: []*kgo.Record{{Value: message(now.Add(-tt.age), "x")}}}
+		fetches := kgo.Fetches{{Topics: []kgo.FetchTopic{{Partitions: []kgo.FetchPartition{partition}}}}}
+		var behind bool
+		backlog := NewReader(Config{}, slog.New(slog.DiscardHandler)).deliver(fetches, now, func(_ []decode.Input, b bool) { behind = b })
+		if behind != tt.behind || (backlog > skipLag) != tt.skips {
+			t.Errorf("%+v: behind is %v, the backlog %v", tt, behind, backlog)
+		}
+	}
+}
+
+func TestParse(t *testing.T) {
+	at := time.Unix(1.8e9, 0)
+	good := message(at, "datagram")
+	in, err := parse(&kgo.Record{Value: number(number(bytes.Clone(good), 4, 1), 99, 7), Timestamp: at.Add(time.Hour)})
+	if err != nil || string(in.Data) != "datagram" || in.From.Addr() != router || !in.At.Equal(at) || !in.SenderIsExporter || !in.Unordered {
+		t.Errorf("got %+v, %v", in, err)
+	}
+	for n := range good {
+		if _, err := parse(&kgo.Record{Value: good[:n]}); err == nil {
+			t.Errorf("the first %d octets are accepted", n)
+		}
+	}
+}
+
+func FuzzParse(f *testing.F) {
+	f.Add(message(time.Unix(1.8e9, 0), "datagram"))
+	f.Add([]byte(`{"SrcAddr": "192.0.2.9"}`))
+	f.Fuzz(func(t *testing.T, value []byte) {
+		in, err := parse(&kgo.Record{Value: value})
+		usable := len(in.Data) > 0 && bytes.Contains(value, in.Data) && in.From.IsValid() && in.At.Unix() > 0
+		if err == nil && !usable {
+			t.Errorf("accepted %+v", in)
+		}
+	})
+}

@@ -1,0 +1,181 @@
+package kafka
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/tidegate/tidegate/internal/flow/decode"
+	"github.com/tidegate/tidegate/internal/sleep"
+)
+
+const (
+	// MaxLag is the age from which a message's flows are left out. It covers the election of a new leader.
+	MaxLag = 10 * time.Second
+	// behindLag is the age from which a backlog is overload, and no longer batching.
+	behindLag = 2 * time.Second
+	// skipLag is the age from which a backlog is skipped, since reading it would keep detection from the present.
+	skipLag = 2 * MaxLag
+	// A broker answers when it has fetchAtLeast octets, or after fetchWait. A fetch for each datagram would cost more than decoding it.
+	fetchAtLeast = 64 << 10
+	fetchWait    = 100 * time.Millisecond
+	// probeEvery is how often the brokers are asked about the topic: the client retries most faults in silence.
+	probeEvery = 2 * time.Second
+)
+
+// Sink takes datagrams in the order of their receipt. Behind says that they come faster than it takes them.
+type Sink func(batch []decode.Input, behind bool)
+
+// Reader follows the end of the topic.
+type Reader struct {
+	cfg        Config
+	log        *slog.Logger
+	probeEvery time.Duration
+	health     health
+}
+
+// NewReader returns an inert Reader.
+func NewReader(cfg Config, log *slog.Logger) *Reader {
+	return &Reader{cfg: cfg, log: log, probeEvery: probeEvery, health: health{log: log, hold: faultHold}}
+}
+
+// Run reads until ctx ends. It outlasts every fault, which it logs and shows in Status.
+func (r *Reader) Run(ctx context.Context, sink Sink) {
+	for {
+		if err := r.session(ctx, sink); ctx.Err() == nil {
+			r.health.fault(err)
+		}
+		if sleep.For(ctx, r.probeEvery/2) != nil {
+			return
+		}
+	}
+}
+
+// session reads from the present end of the topic. The client follows leaders and reconnects by itself, without losing a message.
+// The session ends only when its offsets are of no more use.
+func (r *Reader) session(ctx context.Context, sink Sink) error {
+	client, err := r.cfg.connect(kgo.ConsumeTopics(r.cfg.Topic), kgo.ConsumeResetOffset(kgo.NewOffset().AtEnd()),
+		kgo.FetchMinBytes(fetchAtLeast), kgo.FetchMaxWait(fetchWait))
+	if err != nil {
+		return err
+	}
+	defer client.Close()
+	ctx, end := context.WithCancelCause(ctx)
+	var watcher sync.WaitGroup
+	watcher.Go(func() { end(r.watch(ctx, client)) })
+	defer watcher.Wait()
+	for ctx.Err() == nil {
+		fetches := client.PollFetches(ctx)
+		fetches.EachError(func(_ string, _ int32, err error) {
+			if ctx.Err() == nil {
+				r.health.fault(r.cfg.explain(err))
+			}
+		})
+		if lag := r.deliver(fetches, time.Now(), sink); lag > skipLag {
+			end(fmt.Errorf("%w: a backlog of %s is skipped", errOld, lag.Round(time.Second)))
+		}
+	}
+	return context.Cause(ctx)
+}
+
+// deliver passes on what was fetched. It returns the largest lag among the partitions that have more to fetch.
+func (r *Reader) deliver(fetches kgo.Fetches, now time.Time, sink Sink) (backlog time.Duration) {
+	batch := make([]decode.Input, 0, fetches.NumRecords())
+	var t tally
+	fetches.EachPartition(func(p kgo.FetchTopicPartition) {
+		var lag time.Duration
+		for _, record := range p.Records {
+			in, err := parse(record)
+			if err != nil {
+				t.foreign++
+				t.whyForeign = foreign(record, err)
+				continue
+			}
+			lag = now.Sub(in.At)
+			// A time in the future is a wrong clock, which could hide any age.
+			in.Stale = lag.Abs() > MaxLag
+			t.add(lag, in.Stale)
+			batch = append(batch, in)
+		}
+		if n := len(p.Records); n > 0 && p.Records[n-1].Offset+1 < p.HighWatermark {
+			backlog = max(backlog, lag)
+		}
+	})
+	slices.SortStableFunc(batch, func(a, b decode.Input) int { return a.At.Compare(b.At) })
+	r.health.count(t)
+	if len(batch) > 0 {
+		sink(batch, backlog > behindLag)
+	}
+	return backlog
+}
+
+// watch reports faults of the brokers until ctx ends, or the topic is gone.
+func (r *Reader) watch(ctx context.Context, client *kgo.Client) error {
+	var known *kmsg.MetadataResponseTopic
+	for {
+		topic, err := r.cfg.describe(ctx, client)
+		if errors.Is(err, errNoTopic) {
+			return err
+		}
+		if err == nil {
+			if known != nil && known.TopicID != topic.TopicID {
+				return fmt.Errorf("topic %q was deleted and created again", r.cfg.Topic)
+			}
+			r.noteChanges(client, known, topic)
+			known = topic
+			err = r.askLeaders(ctx, client, topic)
+		}
+		if err != nil && ctx.Err() == nil {
+			r.health.fault(err)
+		}
+		if err := sleep.For(ctx, r.probeEvery); err != nil {
+			return err
+		}
+	}
+}
+
+// noteChanges logs new leaders, and has the client read new partitions at once.
+func (r *Reader) noteChanges(client *kgo.Client, before, now *kmsg.MetadataResponseTopic) {
+	if before == nil {
+		return
+	}
+	leaders := map[int32]int32{}
+	for _, p := range before.Partitions {
+		leaders[p.Partition] = p.Leader
+	}
+	for _, p := range now.Partitions {
+		if leader, known := leaders[p.Partition]; !known || leader != p.Leader {
+			r.log.Info("a Kafka partition has a new leader", "partition", p.Partition, "broker", p.Leader)
+			client.ForceMetadataRefresh()
+		}
+	}
+}
+
+// askLeaders finds a partition that cannot be read while the others can. Its flows would be missing from every rate.
+func (r *Reader) askLeaders(ctx context.Context, client *kgo.Client, topic *kmsg.MetadataResponseTopic) error {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
+	asked := map[int32]bool{}
+	for _, p := range topic.Partitions {
+		if p.Leader < 0 {
+			return fmt.Errorf("%w: partition %d has no leader", errUnreachable, p.Partition)
+		}
+		if asked[p.Leader] {
+			continue
+		}
+		asked[p.Leader] = true
+		request := kmsg.NewPtrMetadataRequest()
+		request.Topics = []kmsg.MetadataRequestTopic{{Topic: &r.cfg.Topic}}
+		if _, err := client.Broker(int(p.Leader)).Request(ctx, request); err != nil {
+			return fmt.Errorf("broker %d, the leader of partition %d: %w", p.Leader, p.Partition, r.cfg.explain(err))
+		}
+	}
+	return nil
+}

@@ -1,0 +1,82 @@
+package detection
+
+import (
+	"fmt"
+	"net/netip"
+	"strings"
+	"testing"
+
+	"github.com/tidegate/tidegate/internal/detect/shard"
+	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/inventory"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
+)
+
+func part(name string, index, count uint32) *pb.Collector {
+	c := sound(name)
+	c.Shard = index
+	c.Shards = count
+	return c
+}
+
+func TestShardsDoNotStandInForEachOther(t *testing.T) {
+	clock := newClock()
+	r := New(clock.now)
+	starting := part("one", 1, 2)
+	starting.Started = ago(5)
+	report(t, r, starting)
+	want(t, r, OK)
+	report(t, r, part("one", 1, 2))
+	want(t, r, Lost, "shard_unserved page")
+	report(t, r, part("two", 2, 2))
+	want(t, r, OK)
+
+	clock.pass(31)
+	report(t, r, part("one", 1, 2))
+	want(t, r, Lost, "collector_down page", "shard_unserved page")
+	observer := sound("observer")
+	observer.Observe = true
+	report(t, r, observer)
+	want(t, r, Lost, "collector_down page", "shard_unserved page")
+	report(t, r, part("spare", 2, 2))
+	want(t, r, Degraded, "collector_down warning")
+}
+
+func TestUnservedShardNamesItsCustomers(t *testing.T) {
+	clock := newClock()
+	var ids []string
+	var changes []policy.Change
+	for i := range 8 {
+		ids = append(ids, fmt.Sprint("school-", i))
+		own := netip.PrefixFrom(netip.AddrFrom4([4]byte{20, 0, byte(i)}), 24)
+		customer := &inventory.Customer{ID: inventory.CustomerID(ids[i]), Official: []netip.Prefix{own}}
+		changes = append(changes, &policy.PutDocument{Document: customer})
+	}
+	s, err := policy.NewState().Apply(policy.Entry{Index: 1, At: clock.at}, changes)
+	if err != nil {
+		t.Fatal(err)
+	}
+	r := New(clock.now)
+	report(t, r, part("one", 1, 2))
+	problems := r.Summary(s).GetProblems()
+	if len(problems) != 1 || problems[0].GetSeverity() != Page {
+		t.Fatalf("the problems are %v", problems)
+	}
+	for _, id := range ids {
+		own := shard.Of(id, "", 2)
+		if named := strings.Contains(problems[0].GetText(), id); named != (own.Index == 2) {
+			t.Errorf("%s is in shard %s, and the text is %q", id, own, problems[0].GetText())
+		}
+	}
+}
+
+func TestKafkaFaultPagesOnce(t *testing.T) {
+	r := New(newClock().now)
+	c := sound("one")
+	c.KafkaProblem = "the topic does not exist"
+	c.Exporters[0].LastDatagram = ago(70)
+	report(t, r, c)
+	want(t, r, Lost, "kafka page")
+	report(t, r, sound("two"))
+	want(t, r, Degraded, "kafka warning")
+}

@@ -1,0 +1,37 @@
+package replay
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/tidegate/tidegate/internal/flow/decode"
+	"github.com/tidegate/tidegate/internal/flow/kafka"
+)
+
+// Kafka returns a source for each partition of akvorado's topic, from a past time to its present end.
+func Kafka(ctx context.Context, cfg *kafka.Config, since time.Time) ([]Source, error) {
+	spans, err := cfg.Past(ctx, since)
+	if err != nil {
+		return nil, err
+	}
+	var sources []Source
+	for _, span := range spans {
+		read := func(ctx context.Context, note Note, each func(*Event) bool) {
+			var event Event
+			err := cfg.ReadSpan(ctx, span, func(in decode.Input, done float64) bool {
+				event = Event{
+					At: in.At, From: in.From.Addr(), Datagram: in.Data, Done: done,
+					Unordered: in.Unordered, SenderIsExporter: in.SenderIsExporter,
+				}
+				return each(&event)
+			})
+			if err != nil && ctx.Err() == nil {
+				note("%v", err)
+			}
+		}
+		name := fmt.Sprintf("partition %d", span.Partition)
+		sources = append(sources, Source{Name: name, Start: since, Size: float64(span.End - span.First), Read: read})
+	}
+	return sources, nil
+}
