@@ -47,6 +47,7 @@ type flowCollector struct {
 // BenchmarkFlows sends the same seeded flows to `tidegate flows --detect` and to FastNetMon, one after the other. It prints flows per CPU
 // second, the share of datagrams that the kernel dropped, peak memory, and the time from the start of a flood to a rule on the router
 // (FastNetMon: to the call of its script). TIDEGATE_CUSTOMERS, TIDEGATE_FLOWS (a second) and TIDEGATE_SECONDS change the load.
+// Three scenarios of overload follow, at TIDEGATE_PERCENT of their size.
 func BenchmarkFlows(b *testing.B) {
 	setting := func(name, usual string) int {
 		n, err := strconv.Atoi(cmp.Or(os.Getenv(name), usual))
@@ -68,6 +69,7 @@ func BenchmarkFlows(b *testing.B) {
 			}
 		})
 	}
+	benchmarkScenarios(b, setting("TIDEGATE_PERCENT", "100"))
 }
 
 // measure returns the flows per CPU second.
@@ -82,12 +84,7 @@ func (load flowLoad) measure(b *testing.B, start func(*testing.B, netip.AddrPort
 	sender := &flowSender{conn: conn, ipfix: load.protocol == "ipfix"}
 	random := rand.New(rand.NewPCG(1, 2))
 	ordinary := sender.tape(load.rate, func() sim.Flow { return ordinaryFlow(random, load.customers) })
-	flood := sender.tape(floodRate, func() sim.Flow {
-		return sim.Flow{
-			Source: remoteHost(random.Uint32()), Destination: customerHost(0, 1), Protocol: 6, TCPFlags: 2,
-			SourcePort: uint16(1024 + random.IntN(60_000)), DestinationPort: 443, Bytes: 40,
-		}
-	})
+	flood := sender.tape(floodRate, func() sim.Flow { return synFlow(random, 0) })
 	sender.play(b, flowLearning, nil, ordinary)
 
 	sentBefore := sender.datagrams
@@ -143,6 +140,14 @@ func ordinaryFlow(random *rand.Rand, customers int) sim.Flow {
 		f.Bytes = []uint32{52, 52, 52, 600}[random.IntN(4)]
 	}
 	return f
+}
+
+// synFlow is a spoofed SYN to a customer's web server.
+func synFlow(random *rand.Rand, customer int) sim.Flow {
+	return sim.Flow{
+		Source: remoteHost(random.Uint32()), Destination: customerHost(customer, 1), Protocol: 6, TCPFlags: 2,
+		SourcePort: uint16(1024 + random.IntN(60_000)), DestinationPort: 443, Bytes: 40,
+	}
 }
 
 // flowSender is an exporter.
@@ -227,8 +232,14 @@ func (s *flowSender) send(b *testing.B, datagram []byte) {
 }
 
 func (load flowLoad) startTidegate(b *testing.B, address netip.AddrPort) flowCollector {
-	l := newLab(b, &suite{ctx: b.Context(), binary: binary(b)}, 1)
 	r := newRouter(b, 1)
+	_, pid := load.startDetection(b, address, r)
+	return flowCollector{pid, func() bool { return len(r.heard) > 0 }}
+}
+
+// startDetection starts a node that announces to a router, and a collector, whose process ID it returns.
+func (load flowLoad) startDetection(b *testing.B, address netip.AddrPort, r *router) (*lab, int) {
+	l := newLab(b, &suite{ctx: b.Context(), binary: binary(b)}, 1)
 	l.start()
 	leader := l.leader()
 	documents := []string{string(must(exec.Command(l.binary, "policy", "defaults").Output())), routerYAML(r.Addr())}
@@ -239,7 +250,7 @@ func (load flowLoad) startTidegate(b *testing.B, address netip.AddrPort) flowCol
 	pid := startCollector(b, address, l.binary, "flows", "--detect", "--detect-config", l.write("detect.yaml", "learn: 10s\n"),
 		"--server", leader.api, "--tls-dir", l.tls(auth.Detector, "flowmon"), "--data", filepath.Join(l.dir, "flows"),
 		"--listen", address.String(), "--answer", freePorts(b, 1)[0])
-	return flowCollector{pid, func() bool { return len(r.heard) > 0 }}
+	return l, pid
 }
 
 // startFastNetMon starts Debian's FastNetMon Community without connection tracking, which is its fastest setting.
