@@ -94,10 +94,13 @@ func (d *Detector) Add(at time.Time, f *decode.Flow) {
 		return
 	}
 	e.hear(at)
-	if in.elsewhere(f) {
+	if elsewhere, inbound := in.elsewhere(f); elsewhere {
 		in.others = true
 		e.counts.all++
 		e.counts.forCustomers++
+		if inbound {
+			e.counts.inbound++
+		}
 		return
 	}
 	keep := in.keepShare(f)

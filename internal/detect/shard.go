@@ -33,15 +33,16 @@ func (d *Detector) ownCustomers(all []Customer) []Customer {
 }
 
 // elsewhere reports whether a flow belongs to another shard: by its destination, or else by its source. mu is held.
-func (in *inbox) elsewhere(f *decode.Flow) bool {
+func (in *inbox) elsewhere(f *decode.Flow) (is, inbound bool) {
 	if in.ours == nil {
-		return false
+		return false, false
 	}
 	ours, known := in.ours.Lookup(f.Destination)
-	if !known {
-		ours, known = in.ours.Lookup(f.Source)
+	if known {
+		return !ours, true
 	}
-	return known && !ours
+	ours, known = in.ours.Lookup(f.Source)
+	return known && !ours, false
 }
 
 // heardOthers reports whether flows of other shards came since the last call. They show that quiet customers are really quiet.

@@ -43,8 +43,8 @@ func TestShardsShareACampaign(t *testing.T) {
 				defendedBy[id]++
 			}
 		}
-		if e := w.Status().Exporters[0]; e.ForCustomers != e.Samples {
-			t.Errorf("shard %s takes %d of %d samples for nobody's", w.shard, e.Samples-e.ForCustomers, e.Samples)
+		if e := w.Status().Exporters[0]; e.ForCustomers != e.Samples || e.Inbound != e.Samples {
+			t.Errorf("shard %s does not count all samples as inbound to customers: %+v", w.shard, e)
 		}
 	}
 	for _, c := range all {
