@@ -238,7 +238,7 @@ func (c *Collector) checkExporters(now time.Time) {
 		}
 		if lost := 1 - e.deliveries.share(now.Add(-time.Minute), now); lost > flow.MaxLost && now.Sub(e.gapsWarned) > time.Hour {
 			e.gapsWarned = now
-			c.log.Warn("the exporter's sequence numbers have gaps: its rates are too low, unless the loss is steady and not before Kafka",
+			c.log.Warn("the exporter's sequence numbers have gaps: its rates are corrected while loss over UDP is steady, and are too low otherwise",
 				"exporter", e.address, "lost_percent", int(100*lost))
 		}
 		if now.Sub(e.last) > quiet {
