@@ -40,6 +40,7 @@ import (
 	"github.com/tidegate/tidegate/internal/flow"
 	"github.com/tidegate/tidegate/internal/monitor/counters"
 	"github.com/tidegate/tidegate/internal/monitor/detection"
+	"github.com/tidegate/tidegate/internal/monitor/summary"
 	"github.com/tidegate/tidegate/internal/monitor/traffic"
 	"github.com/tidegate/tidegate/internal/notify/mail"
 	"github.com/tidegate/tidegate/policy"
@@ -159,6 +160,8 @@ type Deps struct {
 	Refused func(by, code string)
 	// Traffic knows the attacks that detectors report; nil: one of its own.
 	Traffic *traffic.Book
+	// Summaries has the composition and the history of attacks; nil: only current attacks are shown, without these.
+	Summaries *summary.Recorder
 	// Collectors knows the states of collectors; nil: one of its own.
 	Collectors *detection.Registry
 	// Counters has what routers count, on the clock Elapsed; nil: a store of its own.

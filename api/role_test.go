@@ -57,6 +57,7 @@ var golden = map[string]string{
 	"/tidegate.v1.UpstreamService/ReportLoad":                        ".ao.d..r",
 	"/tidegate.v1.UpstreamService/ListUpstreams":                     ".aov.p..",
 	"/tidegate.v1.TrafficService/ListAttacks":                        ".aov.pf.",
+	"/tidegate.v1.TrafficService/GetAttack":                          ".aov.pf.",
 	"/tidegate.v1.TrafficService/GetTraffic":                         ".aov.pf.",
 	"/tidegate.v1.ClusterService/Status":                             ".aov.p..",
 	"/tidegate.v1.ClusterService/Freeze":                             ".ao.....",

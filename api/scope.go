@@ -60,6 +60,13 @@ func (s *Server) scope(c auth.Caller, req any) error {
 			}
 		}
 		return narrow(&r.Customer, string(own))
+	case *tidegatev1.GetAttackRequest:
+		if r.GetMitigation() != "" {
+			if err := s.scopeGet(own, r.GetMitigation(), "mitigation"); err != nil {
+				return err
+			}
+		}
+		return narrow(&r.Customer, string(own))
 	case *tidegatev1.GetTrafficRequest:
 		if r.GetMitigation() != "" {
 			return s.scopeGet(own, r.GetMitigation(), "mitigation")
@@ -168,6 +175,8 @@ func (s *Server) scoped(c auth.Caller, resp any) (any, error) {
 			}
 		}
 		return out, nil
+	case *tidegatev1.GetAttackResponse: // the request was narrowed to the customer
+		return &tidegatev1.GetAttackResponse{Summary: o.summary(r.GetSummary()), Earlier: r.GetEarlier(), Read: r.GetRead()}, nil
 	case *tidegatev1.GetTrafficResponse, *tidegatev1.CreateLinkResponse: // of what the request was narrowed to, or of the caller
 		return r, nil
 	}

@@ -57,20 +57,10 @@ func (s *trafficService) ListAttacks(_ context.Context, req *tidegatev1.ListAtta
 		if out.Total++; len(out.GetAttacks()) == pageSize(req.GetLimit()) {
 			continue
 		}
-		one := attackProto(a.Attack)
-		if c, ok := st.Customer(a.Customer); ok {
-			one.CustomerName = c.Name
-		}
-		one.State, one.Mitigation, one.WhyCode, one.Why = tidegatev1.AttackState(a.State), convert.FormatID(a.Mitigation), string(a.Why.Code), a.Why.Text
-		if a.Share >= 0 && a.Bits > 0 && !a.Estimated {
-			one.ThroughBitsPerSecond = new(a.Bits * a.Share)
-		}
 		if effects[a.Effect] == nil {
 			effects[a.Effect] = effectProto(a.Effect)
 		}
-		one.Effect, one.Hit, one.Estimated, one.InboundBitsPerSecond, one.PassedShare = effects[a.Effect], a.Hit, a.Estimated, a.Inbound, figureProto(a.Share)
-		addMerged(one, st, &a)
-		out.Attacks = append(out.Attacks, one)
+		out.Attacks = append(out.Attacks, listedAttack(st, &a, effects[a.Effect]))
 	}
 	for _, m := range s.deps.Traffic.Unreported(st, s.deps.Traffic.List(st, customer, now)) {
 		if (customer == "" || m.Customer == customer) && (mitigation == 0 || m.ID == mitigation) {
@@ -81,6 +71,21 @@ func (s *trafficService) ListAttacks(_ context.Context, req *tidegatev1.ListAtta
 		}
 	}
 	return out, nil
+}
+
+// listedAttack is an attack and what is done about it.
+func listedAttack(st *policy.State, a *traffic.Merged, effect *tidegatev1.Effect) *tidegatev1.Attack {
+	one := attackProto(a.Attack)
+	if c, ok := st.Customer(a.Customer); ok {
+		one.CustomerName = c.Name
+	}
+	one.State, one.Mitigation, one.WhyCode, one.Why = tidegatev1.AttackState(a.State), convert.FormatID(a.Mitigation), string(a.Why.Code), convert.RoundRates(a.Why.Text)
+	if a.Share >= 0 && a.Bits > 0 && !a.Estimated {
+		one.ThroughBitsPerSecond = new(a.Bits * a.Share)
+	}
+	one.Effect, one.Hit, one.Estimated, one.InboundBitsPerSecond, one.PassedShare = effect, a.Hit, a.Estimated, a.Inbound, figureProto(a.Share)
+	addMerged(one, st, a)
+	return one
 }
 
 // trafficOf reads whose traffic is asked for, and refuses what there is not.
@@ -110,7 +115,7 @@ func attackProto(a *traffic.Attack) *tidegatev1.Attack {
 	out := &tidegatev1.Attack{
 		Source: a.Source, AttackId: a.ID, Customer: string(a.Customer), Vector: string(a.Vector), TargetCount: uint32(a.TargetCount), Explanation: a.Explanation,
 		BitsPerSecond: a.Bits, PacketsPerSecond: a.Packets, FirstReported: convert.TimeProto(a.First), LastReported: convert.TimeProto(a.Last),
-		PeakBitsPerSecond: a.Peak, PartOf: a.PartOf, Signatures: a.Signatures, Proposal: proposalProto(a.Proposal),
+		PeakBitsPerSecond: a.Peak, Confidence: a.Confidence, PartOf: a.PartOf, Signatures: a.Signatures, Proposal: proposalProto(a.Proposal),
 	}
 	if a.Link.IsValid() {
 		out.Link = a.Link.String()

@@ -72,6 +72,8 @@ func TestDeskLooks(t *testing.T) {
 	for _, p := range []struct{ name, path string }{
 		{"now", "/"},
 		{"attack", "/attacks/M2"},
+		{"summary", "/attack?mitigation=M2"},
+		{"unmitigated", "/attack?target=192.0.3.77"},
 		{"pending", "/attacks/M3"},
 		{"over", "/attacks/M1"},
 		{"story", "/attacks/M2/story"},

@@ -99,7 +99,7 @@ var layers = []layer{
 	{path: "api", may: []string{
 		"api/auth", "api/client", "api/internal/convert", "api/offline", "bgp/flowspec", "bgp/wanted", "controller",
 		"internal/certwatch", "internal/config/manifest", "internal/detect/refine", "internal/detect/signature", "internal/detect/suggest", "internal/monitor/effect", "internal/flow", "internal/format",
-		"internal/monitor/canary", "internal/monitor/counters", "internal/monitor/links", "internal/monitor/detection", "internal/monitor/traffic", "internal/monitor/upstream", "internal/impact",
+		"internal/monitor/canary", "internal/monitor/counters", "internal/monitor/summary", "internal/monitor/links", "internal/monitor/detection", "internal/monitor/traffic", "internal/monitor/upstream", "internal/impact",
 		"internal/notify/mail", "policy", "policy/attack", "policy/inventory", "policy/links", "policy/reason",
 		"policy/space", "proto/tidegate/v1",
 	}},
@@ -119,7 +119,7 @@ var layers = []layer{
 			"api/webhook", "bgp", "bgp/flowspec", "bgp/remote", "bgp/wanted", "controller",
 			"internal/certwatch", "internal/config/strict", "internal/flow", "internal/flow/clickhouse", "internal/flow/collector", "internal/flow/nfdump",
 			"internal/format", "internal/monitor/effect", "internal/monitor/links", "internal/monitor/traffic", "internal/monitor/upstream", "internal/notify", "internal/notify/mail",
-			"internal/monitor/counters", "internal/monitor/detection", "internal/monitor/scrubber", "internal/telemetry/...", "proto/tidegate/speaker/v1", "proto/tidegate/v1",
+			"internal/monitor/counters", "internal/monitor/detection", "internal/monitor/scrubber", "internal/monitor/summary", "internal/telemetry/...", "proto/tidegate/speaker/v1", "proto/tidegate/v1",
 		},
 	},
 	{path: "internal/cli/newnode", may: []string{"api/auth", "api/auth/pki", "bgp/flowspec", "internal/node"}},
@@ -217,6 +217,10 @@ var layers = []layer{
 	{path: "internal/detect/heartbeat", may: []string{
 		"internal/detect", "internal/flow", "internal/flow/collector", "internal/flow/decode", "internal/monitor/detection", "proto/tidegate/v1",
 		"internal/detect/shard", "internal/flow/kafka",
+	}},
+	{path: "internal/monitor/summary", may: []string{
+		"internal/flow", "internal/impact", "internal/monitor/effect", "internal/monitor/traffic", "policy", "policy/inventory", "policy/space",
+		"proto/tidegate/v1",
 	}},
 	{path: "internal/monitor/traffic", may: []string{"bgp/flowspec", "internal/format", "policy", "policy/attack", "policy/inventory", "policy/reason", "policy/space"}},
 	{path: "internal/monitor/scrubber", may: []string{

@@ -68,6 +68,7 @@ func Table() Rights {
 		tidegatev1.ScrubberService_ListScrubbers_FullMethodName: see,
 
 		tidegatev1.TrafficService_ListAttacks_FullMethodName: ownToo,
+		tidegatev1.TrafficService_GetAttack_FullMethodName:   ownToo,
 		tidegatev1.TrafficService_GetTraffic_FullMethodName:  ownToo,
 
 		tidegatev1.DetectionService_GetDetection_FullMethodName:    see,

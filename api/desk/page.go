@@ -45,7 +45,7 @@ type action func(ctx context.Context, api *API, f *form) (next string, err error
 // allPages are the pages of the desk.
 func allPages() []*page {
 	return []*page{
-		nowPage(), attacksPage(), attackPage(), storyPage(), mitigationsPage(), startPage(), changePage(), suggestPage(), approvalsPage(),
+		nowPage(), attacksPage(), attackPage(), summaryPage(), storyPage(), mitigationsPage(), startPage(), changePage(), suggestPage(), approvalsPage(),
 		searchPage(), customerPage(), linksPage(), linkPage(), lettersPage(), routersPage(), detectionPage(), policiesPage(), auditPage(),
 		exceptionsPage(),
 	}

@@ -40,7 +40,7 @@ func functions() template.FuncMap {
 		"vector": func(v string) string { return attack.Vector(v).Words() },
 		"done":   done, "ending": ending, "state": state, "startFor": startFor, "blackholeAt": blackholeAt,
 		"action": actionText, "rules": shownRules, "targets": targets, "name": customerName, "yaml": asYAML, "actedOn": actedOn,
-		"figures": figuresOf, "percent": percent, "plural": format.Plural, "subject": subject,
+		"figures": figuresOf, "summaryAt": summaryAt, "percent": percent, "plural": format.Plural, "subject": subject,
 		"match":   func(rule string) string { match, _, _ := strings.Cut(rule, " => "); return match },
 		"more":    func(n int, l []string) int { return max(0, len(l)-n) },
 		"through": through,

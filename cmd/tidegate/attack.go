@@ -11,7 +11,7 @@ import (
 )
 
 func (a *app) attackCommand() *cobra.Command {
-	return a.group("attack", "list the attacks that detectors report", "", a.attackList())
+	return a.group("attack", "list and show the attacks that detectors report", "", a.attackList(), a.attackShow())
 }
 
 func (a *app) attackList() *cobra.Command {

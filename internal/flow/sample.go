@@ -126,6 +126,8 @@ type Record struct {
 	Status                      Status         `json:",omitzero"`
 	Unknown                     unknown.Fields `json:",omitzero"` // what was not measured
 	LengthSlack                 uint8          `json:",omitzero"` // by how many octets a packet may be shorter than Bytes says
+	Exporter                    netip.Addr     `json:",omitzero"` // invalid if the store does not say
+	Input                       uint32         `json:",omitzero"` // the exporter's ifIndex; 0 if unknown
 }
 
 // Status says what the exporter did with the packets of a record. Zero is unknown.

@@ -2,12 +2,15 @@ package node
 
 import (
 	"net/url"
+	"path/filepath"
 	"strings"
 
+	"github.com/tidegate/tidegate/api"
 	"github.com/tidegate/tidegate/internal/config/strict"
 	"github.com/tidegate/tidegate/internal/flow"
 	"github.com/tidegate/tidegate/internal/monitor/detection"
 	"github.com/tidegate/tidegate/internal/monitor/effect"
+	"github.com/tidegate/tidegate/internal/monitor/summary"
 	"github.com/tidegate/tidegate/internal/monitor/traffic"
 	"github.com/tidegate/tidegate/internal/notify"
 	"github.com/tidegate/tidegate/internal/notify/mail"
@@ -94,6 +97,15 @@ func (w *wiring) estimator(book *traffic.Book, store flow.Store) *effect.Estimat
 	sampler, _ := store.(flow.Sampler)
 	return effect.New(effect.Config{MaxThrough: w.n.cfg.Alerts.MaxThrough / 100, MaxLoss: w.n.cfg.Alerts.MaxLoss / 100},
 		effect.Deps{Cluster: cluster, Store: sampler, Traffic: book, Logger: w.n.log.With("part", "effect")})
+}
+
+// summaries returns what records each attack.
+func (w *wiring) summaries(book *traffic.Book, store flow.Store) *summary.Recorder {
+	sampler, _ := store.(flow.Sampler)
+	return summary.New(summary.Deps{
+		State: w.controller.State, Traffic: book, Store: sampler, Listed: api.ListedAttack,
+		Path: filepath.Join(w.n.cfg.DataDir, "attack-summaries"), Logger: w.n.log.With("part", "effect"),
+	})
 }
 
 // notifier returns what tells people on call.

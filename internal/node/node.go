@@ -257,6 +257,7 @@ func (w *wiring) parts() ([]part, error) {
 	if err != nil {
 		return nil, err
 	}
+	summaries := w.summaries(book, store)
 	server, err := api.New(api.Config{
 		Cluster: cfg.Cluster.Name, Version: w.n.deps.Version, ASN: cfg.BGP.ASN, RouterID: cfg.BGP.RouterID, Limits: cfg.Limits,
 		BGPAddress: cfg.BGP.LocalAddress, BGPIPv6: cfg.BGP.LocalIPv6, RTBHAddress: cfg.BGP.RTBHAddress, RTBHIPv6: cfg.BGP.RTBHIPv6,
@@ -265,7 +266,7 @@ func (w *wiring) parts() ([]part, error) {
 		Controller: w.controller, Logger: log.With("part", "api"), Dial: w.dialer.Dial, Registerer: w.registry,
 		AuditFiles: trail, Refused: refusals.Note, Certificate: w.keys, Clients: w.clients, OwnQuarantined: w.speaker.OwnQuarantined,
 		Traffic: book, Links: links, Flows: store, FlowsProblem: watcher.Problem, LoadProblem: loads.Problem, Letters: w.letters(),
-		Counters: polled.Store, Elapsed: polled.Elapsed, Collectors: detectors,
+		Counters: polled.Store, Elapsed: polled.Elapsed, Collectors: detectors, Summaries: summaries,
 	})
 	if err != nil {
 		return nil, err
@@ -306,6 +307,7 @@ func (w *wiring) parts() ([]part, error) {
 		{"links", watcher.Run},
 		{"upstreams", loads.Run},
 		{"effect", w.estimator(book, store).Run},
+		{"summaries", summaries.Run},
 		{"counters", poller.Run},
 		{"scrubbers", scrubber.NewWatcher(scrubber.Deps{Cluster: w.controller, Traffic: book, Probe: scrubber.Probe, Logger: log.With("part", "scrubbers")}).Run},
 		{"alerts", w.notifier(book, detectors, mailer).Run},

@@ -83,6 +83,11 @@ func Collect(ctx context.Context, api API, q Question, now time.Time) (*Report, 
 				return nil, err
 			}
 		}
+		if i >= max(older, len(mitigations)-withAttack) {
+			if err := api.attack(ctx, &s); err != nil {
+				return nil, err
+			}
+		}
 		sources = append(sources, s)
 	}
 	out := New(st.GetCluster(), now, sources)
@@ -145,8 +150,21 @@ func (api API) caller(ctx context.Context, named string, denied error) (string, 
 // second.
 const inFull = 500
 
-// A node answers a customer 20 calls a second, and each mitigation takes up to two.
-const inFullForCustomer, customerPause = 50, 100 * time.Millisecond
+// A node answers a customer 20 calls a second, and each mitigation takes up to three.
+const inFullForCustomer, customerPause = 50, 150 * time.Millisecond
+
+// withAttack is how many mitigations, the newest, come with their attack's composition, which fills a page each.
+const withAttack = 20
+
+// attack adds the summary of the latest attack. A manual mitigation may have none, and an older node has none.
+func (api API) attack(ctx context.Context, s *Source) error {
+	r, err := api.Traffic.GetAttack(ctx, &pb.GetAttackRequest{Mitigation: s.Mitigation.GetId()})
+	if code := status.Code(err); code == codes.NotFound || code == codes.Unimplemented {
+		return nil
+	}
+	s.Attack = r.GetSummary()
+	return err
+}
 
 // effect adds what routers count, which they do only while they have the rules, and the history of the traffic. Of that, an older node has
 // only the last hour.

@@ -70,6 +70,10 @@ func (n *node) GetTraffic(context.Context, *pb.GetTrafficRequest, ...grpc.CallOp
 	return nil, n.call()
 }
 
+func (n *node) GetAttack(context.Context, *pb.GetAttackRequest, ...grpc.CallOption) (*pb.GetAttackResponse, error) {
+	return nil, n.call()
+}
+
 func (n *node) GetDocument(_ context.Context, req *pb.GetDocumentRequest, _ ...grpc.CallOption) (*pb.GetDocumentResponse, error) {
 	return &pb.GetDocumentResponse{Document: n.customer(req.GetRef().GetName())}, n.call()
 }

@@ -67,6 +67,7 @@ type Mitigation struct {
 	CutOff     bool       `json:"cut_off,omitempty"` // the targets receive nothing
 	Outcome    Outcome    `json:"outcome"`
 	FalseAlarm bool       `json:"false_alarm,omitempty"` // an operator declared its traffic legitimate
+	Attack     *Attack    `json:"attack,omitempty"`
 
 	begun bool
 }
@@ -135,6 +136,7 @@ type Source struct {
 	Audit      []*pb.AuditRecord
 	Customer   string // name
 	Traffic    *pb.GetTrafficResponse
+	Attack     *pb.AttackSummary // nil: none is recorded
 }
 
 // Customer is for whom a version is made.
@@ -149,6 +151,7 @@ func New(cluster string, made time.Time, sources []Source) *Report {
 	for _, s := range sources {
 		m := s.Mitigation
 		out := common(s)
+		out.Attack = attackOf(s.Attack)
 		out.ID, out.Rules, out.ApprovedBy, out.Notes = m.GetId(), m.GetRules(), m.GetApprovedBy(), m.GetNotes()
 		out.End = m.GetEnd()
 		if out.FalseAlarm {
@@ -182,6 +185,7 @@ func ForCustomer(cluster string, c Customer, made time.Time, sources []Source) *
 			continue
 		}
 		out := common(s)
+		out.Attack = attackOn(c, s.Attack)
 		out.ID, out.End = m.GetId(), endWords(m.GetEnd())
 		if out.FalseAlarm {
 			out.End = "it was a false alarm: the traffic was legitimate"

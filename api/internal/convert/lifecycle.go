@@ -95,7 +95,7 @@ func history(m *policy.Mitigation) []*tidegatev1.Event {
 	}}
 	for _, ev := range m.History {
 		out = append(out, &tidegatev1.Event{
-			At: TimeProto(ev.At), Index: uint64(ev.Index), What: string(ev.What), By: string(ev.By), Code: string(ev.Code), Text: ev.Text,
+			At: TimeProto(ev.At), Index: uint64(ev.Index), What: string(ev.What), By: string(ev.By), Code: string(ev.Code), Text: RoundRates(ev.Text),
 		})
 	}
 	if m.Phase == policy.Over {
@@ -135,7 +135,7 @@ func begun(m *policy.Mitigation) string {
 		text = fmt.Sprintf("step 1 of %d, %s", len(m.Ladder), text)
 	}
 	if m.Reason.Text != "" {
-		text += ": " + m.Reason.Text
+		text += ": " + RoundRates(m.Reason.Text)
 	}
 	return text
 }

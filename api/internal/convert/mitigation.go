@@ -163,7 +163,7 @@ func MitigationProto(s *policy.State, m *policy.Mitigation) *tidegatev1.Mitigati
 		Expires:     TimeProto(m.Expires),
 		By:          string(m.By),
 		ReasonCode:  string(m.Reason.Code),
-		Reason:      m.Reason.Text,
+		Reason:      RoundRates(m.Reason.Text),
 		Phase:       PhaseText(m.Phase),
 		End:         string(m.End),
 		EndedAt:     TimeProto(m.EndedAt),

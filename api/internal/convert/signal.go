@@ -94,7 +94,7 @@ func ranges(list []*tidegatev1.Range) []flowspec.Range {
 func VerdictProto(in policy.Verdict) *tidegatev1.Verdict {
 	out := &tidegatev1.Verdict{
 		Code:       string(in.Reason.Code),
-		Text:       in.Reason.Text,
+		Text:       RoundRates(in.Reason.Text),
 		Mitigation: FormatID(in.Mitigation),
 		Kind:       verdictKind(in.Kind),
 		Approval:   approvalOf(in),

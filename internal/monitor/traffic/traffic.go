@@ -62,6 +62,7 @@ type Attack struct {
 	// Unseen: its detector says that it is over. While a provider discards it that proves nothing: none of it arrives.
 	Unseen bool
 
+	Confidence float64   // the detector's, from 0 to 1; 0: not stated
 	PartOf     string    // the ID of the first report, if its detector sends several about this attack
 	Proposal   *Proposal // nil: none
 	Signatures []string  // in observe mode only
@@ -127,7 +128,7 @@ func (b *Book) Judged(s *policy.State, sig *attack.Signal, v policy.Verdict, now
 	a := &Attack{
 		Key: k, First: now, Last: now, Vector: sig.Vector, Bits: sig.BitsPerSecond, Packets: sig.PacketsPerSecond, Peak: sig.BitsPerSecond,
 		Targets: slices.Clone(sig.Targets[:min(len(sig.Targets), MaxTargets)]), TargetCount: len(sig.Targets), Verdict: v, Explanation: sig.Explanation,
-		PartOf: sig.PartOf,
+		PartOf: sig.PartOf, Confidence: sig.Confidence,
 	}
 	a.Customer, a.Link = whose(s, sig.Targets)
 	if !unjudged(v) {

@@ -20,7 +20,8 @@ type Curve struct {
 	Start            time.Time // zero: the axis shows seconds since the start, and no rate
 	Step             time.Duration
 	Marks            []Mark
-	Alt              string // what the plot says, for who does not see it
+	Usual, Capacity  float64 // bits per second; 0: not drawn
+	Alt              string  // what the plot says, for who does not see it
 }
 
 // Mark is a moment with a word.
@@ -55,6 +56,7 @@ func (c Curve) ceiling() float64 {
 	if !c.scaled() {
 		return cmp.Or(top*1.1, 1)
 	}
+	top = max(top, c.drawnCapacity(), c.Usual)
 	unit := math.Pow(10, math.Floor(math.Log10(top)))
 	for _, n := range []float64{1, 1.2, 1.6, 2, 3, 4, 5, 6, 8} {
 		if n*unit >= top {
@@ -92,7 +94,7 @@ func (c Curve) Legend() string {
 	if slices.ContainsFunc(c.Arrives, math.IsNaN) {
 		text += " Dotted: no data."
 	}
-	return text
+	return text + c.levelsLegend()
 }
 
 // gaps covers the steps without data with dots, at full height: a blank would read as zero.
@@ -172,6 +174,7 @@ func (c Curve) Draw() template.HTML {
 	fmt.Fprintf(&b, `<svg class="%s" role="img" aria-label="%s">`, class, template.HTMLEscapeString(c.Alt))
 	c.rateAxis(&b)
 	b.WriteString(c.inner(`y="14%" width="100%" height="70%"`, c.gaps()))
+	c.levels(&b)
 	b.WriteString(`<line class="mark" x1="0" x2="100%" y1="84%" y2="84%"/>`)
 	whole := c.Step * time.Duration(max(1, len(c.Arrives)-1))
 	last, y := -100.0, 12

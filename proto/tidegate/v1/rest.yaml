@@ -48,6 +48,7 @@ http:
     - {selector: tidegate.v1.RuleService.ListPeers, get: "/v1/peers"}
     - {selector: tidegate.v1.EvidenceService.ReportEvidence, post: "/v1/evidence", body: "*"}
     - {selector: tidegate.v1.TrafficService.ListAttacks, get: "/v1/attacks"}
+    - {selector: tidegate.v1.TrafficService.GetAttack, get: "/v1/attack"}
     - {selector: tidegate.v1.TrafficService.GetTraffic, get: "/v1/traffic"}
     - {selector: tidegate.v1.RuleService.ReleaseRules, post: "/v1/rules/{router}:release", body: "*"}
 

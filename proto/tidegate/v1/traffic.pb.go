@@ -618,7 +618,9 @@ type Attack struct {
 	ObserveMode bool     `protobuf:"varint,56,opt,name=observe_mode,json=observeMode,proto3" json:"observe_mode,omitempty"`
 	Signatures  []string `protobuf:"bytes,57,rep,name=signatures,proto3" json:"signatures,omitempty"`
 	// The attack_id of the first signal, if its detector sends several about this attack.
-	PartOf        string `protobuf:"bytes,58,opt,name=part_of,json=partOf,proto3" json:"part_of,omitempty"`
+	PartOf string `protobuf:"bytes,58,opt,name=part_of,json=partOf,proto3" json:"part_of,omitempty"`
+	// How sure its detector is, from 0 to 1; 0: not stated.
+	Confidence    float64 `protobuf:"fixed64,70,opt,name=confidence,proto3" json:"confidence,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -889,6 +891,13 @@ func (x *Attack) GetPartOf() string {
 		return x.PartOf
 	}
 	return ""
+}
+
+func (x *Attack) GetConfidence() float64 {
+	if x != nil {
+		return x.Confidence
+	}
+	return 0
 }
 
 // GetTrafficRequest selects a customer or a mitigation; neither: all together.
@@ -1263,6 +1272,472 @@ func (x *TrafficPoint) GetServiceLostShare() float64 {
 	return 0
 }
 
+// GetAttackRequest selects the latest attack on a target, or of a mitigation. Exactly one of the two is required.
+type GetAttackRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// An address or a prefix that overlaps the attack's targets.
+	Target string `protobuf:"bytes,1,opt,name=target,proto3" json:"target,omitempty"`
+	// Mitigation's id, e.g. "M17".
+	Mitigation string `protobuf:"bytes,2,opt,name=mitigation,proto3" json:"mitigation,omitempty"`
+	// Only attacks that were first reported by then, to the second.
+	At *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=at,proto3" json:"at,omitempty"`
+	// Only attacks on this customer.
+	Customer      string `protobuf:"bytes,4,opt,name=customer,proto3" json:"customer,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GetAttackRequest) Reset() {
+	*x = GetAttackRequest{}
+	mi := &file_tidegate_v1_traffic_proto_msgTypes[9]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GetAttackRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GetAttackRequest) ProtoMessage() {}
+
+func (x *GetAttackRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_tidegate_v1_traffic_proto_msgTypes[9]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GetAttackRequest.ProtoReflect.Descriptor instead.
+func (*GetAttackRequest) Descriptor() ([]byte, []int) {
+	return file_tidegate_v1_traffic_proto_rawDescGZIP(), []int{9}
+}
+
+func (x *GetAttackRequest) GetTarget() string {
+	if x != nil {
+		return x.Target
+	}
+	return ""
+}
+
+func (x *GetAttackRequest) GetMitigation() string {
+	if x != nil {
+		return x.Mitigation
+	}
+	return ""
+}
+
+func (x *GetAttackRequest) GetAt() *timestamppb.Timestamp {
+	if x != nil {
+		return x.At
+	}
+	return nil
+}
+
+func (x *GetAttackRequest) GetCustomer() string {
+	if x != nil {
+		return x.Customer
+	}
+	return ""
+}
+
+type GetAttackResponse struct {
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Summary *AttackSummary         `protobuf:"bytes,1,opt,name=summary,proto3" json:"summary,omitempty"`
+	// When the previous attacks that the request selects were first reported, the latest first; at most 10.
+	Earlier       []*timestamppb.Timestamp `protobuf:"bytes,2,rep,name=earlier,proto3" json:"earlier,omitempty"`
+	Read          *ReadInfo                `protobuf:"bytes,3,opt,name=read,proto3" json:"read,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GetAttackResponse) Reset() {
+	*x = GetAttackResponse{}
+	mi := &file_tidegate_v1_traffic_proto_msgTypes[10]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GetAttackResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GetAttackResponse) ProtoMessage() {}
+
+func (x *GetAttackResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_tidegate_v1_traffic_proto_msgTypes[10]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GetAttackResponse.ProtoReflect.Descriptor instead.
+func (*GetAttackResponse) Descriptor() ([]byte, []int) {
+	return file_tidegate_v1_traffic_proto_rawDescGZIP(), []int{10}
+}
+
+func (x *GetAttackResponse) GetSummary() *AttackSummary {
+	if x != nil {
+		return x.Summary
+	}
+	return nil
+}
+
+func (x *GetAttackResponse) GetEarlier() []*timestamppb.Timestamp {
+	if x != nil {
+		return x.Earlier
+	}
+	return nil
+}
+
+func (x *GetAttackResponse) GetRead() *ReadInfo {
+	if x != nil {
+		return x.Read
+	}
+	return nil
+}
+
+// AttackSummary describes an attack. Each node makes it from its own flow store, and keeps it on disk for 7 days after the attack.
+// What comes from flow samples is an estimate.
+type AttackSummary struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// As it was listed last, with all mitigations that acted on its targets.
+	Attack *Attack `protobuf:"bytes,1,opt,name=attack,proto3" json:"attack,omitempty"`
+	// Unset: it goes on.
+	Ended *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=ended,proto3" json:"ended,omitempty"`
+	// All traffic to the targets, before and during the attack. Without flow samples, it is the attack as its detector reports it.
+	Traffic *GetTrafficResponse `protobuf:"bytes,3,opt,name=traffic,proto3" json:"traffic,omitempty"`
+	// The baseline of the targets; unset: unknown.
+	UsualBitsPerSecond *float64 `protobuf:"fixed64,4,opt,name=usual_bits_per_second,json=usualBitsPerSecond,proto3,oneof" json:"usual_bits_per_second,omitempty"`
+	// The customer's; 0: not stated.
+	CapacityBitsPerSecond float64 `protobuf:"fixed64,5,opt,name=capacity_bits_per_second,json=capacityBitsPerSecond,proto3" json:"capacity_bits_per_second,omitempty"`
+	// What happened to its mitigations, in order.
+	Actions []*AttackAction `protobuf:"bytes,6,rep,name=actions,proto3" json:"actions,omitempty"`
+	// The time of composition and services: the last at which the traffic was at least half of its peak. Unset: there are no samples.
+	Sampled     *timestamppb.Timestamp `protobuf:"bytes,7,opt,name=sampled,proto3" json:"sampled,omitempty"`
+	Composition []*Breakdown           `protobuf:"bytes,8,rep,name=composition,proto3" json:"composition,omitempty"`
+	// The share of each legitimate service that gets through the customer's line, with the announced rules and without.
+	Services []*Delivery `protobuf:"bytes,9,rep,name=services,proto3" json:"services,omitempty"`
+	// What is missing or uncertain, and why, as clauses.
+	Missing       []string `protobuf:"bytes,10,rep,name=missing,proto3" json:"missing,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AttackSummary) Reset() {
+	*x = AttackSummary{}
+	mi := &file_tidegate_v1_traffic_proto_msgTypes[11]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AttackSummary) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AttackSummary) ProtoMessage() {}
+
+func (x *AttackSummary) ProtoReflect() protoreflect.Message {
+	mi := &file_tidegate_v1_traffic_proto_msgTypes[11]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AttackSummary.ProtoReflect.Descriptor instead.
+func (*AttackSummary) Descriptor() ([]byte, []int) {
+	return file_tidegate_v1_traffic_proto_rawDescGZIP(), []int{11}
+}
+
+func (x *AttackSummary) GetAttack() *Attack {
+	if x != nil {
+		return x.Attack
+	}
+	return nil
+}
+
+func (x *AttackSummary) GetEnded() *timestamppb.Timestamp {
+	if x != nil {
+		return x.Ended
+	}
+	return nil
+}
+
+func (x *AttackSummary) GetTraffic() *GetTrafficResponse {
+	if x != nil {
+		return x.Traffic
+	}
+	return nil
+}
+
+func (x *AttackSummary) GetUsualBitsPerSecond() float64 {
+	if x != nil && x.UsualBitsPerSecond != nil {
+		return *x.UsualBitsPerSecond
+	}
+	return 0
+}
+
+func (x *AttackSummary) GetCapacityBitsPerSecond() float64 {
+	if x != nil {
+		return x.CapacityBitsPerSecond
+	}
+	return 0
+}
+
+func (x *AttackSummary) GetActions() []*AttackAction {
+	if x != nil {
+		return x.Actions
+	}
+	return nil
+}
+
+func (x *AttackSummary) GetSampled() *timestamppb.Timestamp {
+	if x != nil {
+		return x.Sampled
+	}
+	return nil
+}
+
+func (x *AttackSummary) GetComposition() []*Breakdown {
+	if x != nil {
+		return x.Composition
+	}
+	return nil
+}
+
+func (x *AttackSummary) GetServices() []*Delivery {
+	if x != nil {
+		return x.Services
+	}
+	return nil
+}
+
+func (x *AttackSummary) GetMissing() []string {
+	if x != nil {
+		return x.Missing
+	}
+	return nil
+}
+
+// AttackAction is a change of the rules against an attack.
+type AttackAction struct {
+	state      protoimpl.MessageState `protogen:"open.v1"`
+	At         *timestamppb.Timestamp `protobuf:"bytes,1,opt,name=at,proto3" json:"at,omitempty"`
+	Mitigation string                 `protobuf:"bytes,2,opt,name=mitigation,proto3" json:"mitigation,omitempty"`
+	// As Event.what.
+	What          string `protobuf:"bytes,3,opt,name=what,proto3" json:"what,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AttackAction) Reset() {
+	*x = AttackAction{}
+	mi := &file_tidegate_v1_traffic_proto_msgTypes[12]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AttackAction) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AttackAction) ProtoMessage() {}
+
+func (x *AttackAction) ProtoReflect() protoreflect.Message {
+	mi := &file_tidegate_v1_traffic_proto_msgTypes[12]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AttackAction.ProtoReflect.Descriptor instead.
+func (*AttackAction) Descriptor() ([]byte, []int) {
+	return file_tidegate_v1_traffic_proto_rawDescGZIP(), []int{12}
+}
+
+func (x *AttackAction) GetAt() *timestamppb.Timestamp {
+	if x != nil {
+		return x.At
+	}
+	return nil
+}
+
+func (x *AttackAction) GetMitigation() string {
+	if x != nil {
+		return x.Mitigation
+	}
+	return ""
+}
+
+func (x *AttackAction) GetWhat() string {
+	if x != nil {
+		return x.What
+	}
+	return ""
+}
+
+// Breakdown divides the traffic by one property.
+type Breakdown struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// protocol, source_port, destination_port, packet_size, tcp_flags, source, source_network, router or interface.
+	// Customers see neither router nor interface.
+	Dimension string `protobuf:"bytes,1,opt,name=dimension,proto3" json:"dimension,omitempty"`
+	// The largest parts of the attacked targets' traffic, then the largest of their baseline.
+	Parts []*TrafficPart `protobuf:"bytes,2,rep,name=parts,proto3" json:"parts,omitempty"`
+	// How many different values the samples have.
+	Distinct      uint32 `protobuf:"varint,3,opt,name=distinct,proto3" json:"distinct,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Breakdown) Reset() {
+	*x = Breakdown{}
+	mi := &file_tidegate_v1_traffic_proto_msgTypes[13]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Breakdown) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Breakdown) ProtoMessage() {}
+
+func (x *Breakdown) ProtoReflect() protoreflect.Message {
+	mi := &file_tidegate_v1_traffic_proto_msgTypes[13]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Breakdown.ProtoReflect.Descriptor instead.
+func (*Breakdown) Descriptor() ([]byte, []int) {
+	return file_tidegate_v1_traffic_proto_rawDescGZIP(), []int{13}
+}
+
+func (x *Breakdown) GetDimension() string {
+	if x != nil {
+		return x.Dimension
+	}
+	return ""
+}
+
+func (x *Breakdown) GetParts() []*TrafficPart {
+	if x != nil {
+		return x.Parts
+	}
+	return nil
+}
+
+func (x *Breakdown) GetDistinct() uint32 {
+	if x != nil {
+		return x.Distinct
+	}
+	return 0
+}
+
+// TrafficPart is the traffic with one value of a property. Shares are of all packets to the targets, from 0 to 1.
+type TrafficPart struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Value         string                 `protobuf:"bytes,1,opt,name=value,proto3" json:"value,omitempty"`
+	BitsPerSecond float64                `protobuf:"fixed64,2,opt,name=bits_per_second,json=bitsPerSecond,proto3" json:"bits_per_second,omitempty"`
+	Share         float64                `protobuf:"fixed64,3,opt,name=share,proto3" json:"share,omitempty"`
+	// The same in the baseline; unset: unknown.
+	UsualBitsPerSecond *float64 `protobuf:"fixed64,4,opt,name=usual_bits_per_second,json=usualBitsPerSecond,proto3,oneof" json:"usual_bits_per_second,omitempty"`
+	UsualShare         *float64 `protobuf:"fixed64,5,opt,name=usual_share,json=usualShare,proto3,oneof" json:"usual_share,omitempty"`
+	unknownFields      protoimpl.UnknownFields
+	sizeCache          protoimpl.SizeCache
+}
+
+func (x *TrafficPart) Reset() {
+	*x = TrafficPart{}
+	mi := &file_tidegate_v1_traffic_proto_msgTypes[14]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TrafficPart) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TrafficPart) ProtoMessage() {}
+
+func (x *TrafficPart) ProtoReflect() protoreflect.Message {
+	mi := &file_tidegate_v1_traffic_proto_msgTypes[14]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TrafficPart.ProtoReflect.Descriptor instead.
+func (*TrafficPart) Descriptor() ([]byte, []int) {
+	return file_tidegate_v1_traffic_proto_rawDescGZIP(), []int{14}
+}
+
+func (x *TrafficPart) GetValue() string {
+	if x != nil {
+		return x.Value
+	}
+	return ""
+}
+
+func (x *TrafficPart) GetBitsPerSecond() float64 {
+	if x != nil {
+		return x.BitsPerSecond
+	}
+	return 0
+}
+
+func (x *TrafficPart) GetShare() float64 {
+	if x != nil {
+		return x.Share
+	}
+	return 0
+}
+
+func (x *TrafficPart) GetUsualBitsPerSecond() float64 {
+	if x != nil && x.UsualBitsPerSecond != nil {
+		return *x.UsualBitsPerSecond
+	}
+	return 0
+}
+
+func (x *TrafficPart) GetUsualShare() float64 {
+	if x != nil && x.UsualShare != nil {
+		return *x.UsualShare
+	}
+	return 0
+}
+
 var File_tidegate_v1_traffic_proto protoreflect.FileDescriptor
 
 const file_tidegate_v1_traffic_proto_rawDesc = "" +
@@ -1326,7 +1801,7 @@ const file_tidegate_v1_traffic_proto_rawDesc = "" +
 	"\x18_dropped_bits_per_secondB\x1d\n" +
 	"\x1b_legitimate_bits_per_secondB\x18\n" +
 	"\x16_legitimate_lost_shareB\x15\n" +
-	"\x13_service_lost_share\"\xa7\n" +
+	"\x13_service_lost_share\"\xc7\n" +
 	"\n" +
 	"\x06Attack\x12\x16\n" +
 	"\x06source\x18\x01 \x01(\tR\x06source\x12\x1b\n" +
@@ -1367,7 +1842,10 @@ const file_tidegate_v1_traffic_proto_rawDesc = "" +
 	"\n" +
 	"signatures\x189 \x03(\tR\n" +
 	"signatures\x12\x17\n" +
-	"\apart_of\x18: \x01(\tR\x06partOfB\x1a\n" +
+	"\apart_of\x18: \x01(\tR\x06partOf\x12\x1e\n" +
+	"\n" +
+	"confidence\x18F \x01(\x01R\n" +
+	"confidenceB\x1a\n" +
 	"\x18_through_bits_per_secondB\x0f\n" +
 	"\r_passed_share\"\x98\x01\n" +
 	"\x11GetTrafficRequest\x12\x1a\n" +
@@ -1414,16 +1892,60 @@ const file_tidegate_v1_traffic_proto_rawDesc = "" +
 	"\n" +
 	"\b_throughB\x18\n" +
 	"\x16_legitimate_lost_shareB\x15\n" +
-	"\x13_service_lost_share*\xaa\x01\n" +
+	"\x13_service_lost_share\"\x92\x01\n" +
+	"\x10GetAttackRequest\x12\x16\n" +
+	"\x06target\x18\x01 \x01(\tR\x06target\x12\x1e\n" +
+	"\n" +
+	"mitigation\x18\x02 \x01(\tR\n" +
+	"mitigation\x12*\n" +
+	"\x02at\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\x02at\x12\x1a\n" +
+	"\bcustomer\x18\x04 \x01(\tR\bcustomer\"\xaa\x01\n" +
+	"\x11GetAttackResponse\x124\n" +
+	"\asummary\x18\x01 \x01(\v2\x1a.tidegate.v1.AttackSummaryR\asummary\x124\n" +
+	"\aearlier\x18\x02 \x03(\v2\x1a.google.protobuf.TimestampR\aearlier\x12)\n" +
+	"\x04read\x18\x03 \x01(\v2\x15.tidegate.v1.ReadInfoR\x04read\"\xa6\x04\n" +
+	"\rAttackSummary\x12+\n" +
+	"\x06attack\x18\x01 \x01(\v2\x13.tidegate.v1.AttackR\x06attack\x120\n" +
+	"\x05ended\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x05ended\x129\n" +
+	"\atraffic\x18\x03 \x01(\v2\x1f.tidegate.v1.GetTrafficResponseR\atraffic\x126\n" +
+	"\x15usual_bits_per_second\x18\x04 \x01(\x01H\x00R\x12usualBitsPerSecond\x88\x01\x01\x127\n" +
+	"\x18capacity_bits_per_second\x18\x05 \x01(\x01R\x15capacityBitsPerSecond\x123\n" +
+	"\aactions\x18\x06 \x03(\v2\x19.tidegate.v1.AttackActionR\aactions\x124\n" +
+	"\asampled\x18\a \x01(\v2\x1a.google.protobuf.TimestampR\asampled\x128\n" +
+	"\vcomposition\x18\b \x03(\v2\x16.tidegate.v1.BreakdownR\vcomposition\x121\n" +
+	"\bservices\x18\t \x03(\v2\x15.tidegate.v1.DeliveryR\bservices\x12\x18\n" +
+	"\amissing\x18\n" +
+	" \x03(\tR\amissingB\x18\n" +
+	"\x16_usual_bits_per_second\"n\n" +
+	"\fAttackAction\x12*\n" +
+	"\x02at\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\x02at\x12\x1e\n" +
+	"\n" +
+	"mitigation\x18\x02 \x01(\tR\n" +
+	"mitigation\x12\x12\n" +
+	"\x04what\x18\x03 \x01(\tR\x04what\"u\n" +
+	"\tBreakdown\x12\x1c\n" +
+	"\tdimension\x18\x01 \x01(\tR\tdimension\x12.\n" +
+	"\x05parts\x18\x02 \x03(\v2\x18.tidegate.v1.TrafficPartR\x05parts\x12\x1a\n" +
+	"\bdistinct\x18\x03 \x01(\rR\bdistinct\"\xe9\x01\n" +
+	"\vTrafficPart\x12\x14\n" +
+	"\x05value\x18\x01 \x01(\tR\x05value\x12&\n" +
+	"\x0fbits_per_second\x18\x02 \x01(\x01R\rbitsPerSecond\x12\x14\n" +
+	"\x05share\x18\x03 \x01(\x01R\x05share\x126\n" +
+	"\x15usual_bits_per_second\x18\x04 \x01(\x01H\x00R\x12usualBitsPerSecond\x88\x01\x01\x12$\n" +
+	"\vusual_share\x18\x05 \x01(\x01H\x01R\n" +
+	"usualShare\x88\x01\x01B\x18\n" +
+	"\x16_usual_bits_per_secondB\x0e\n" +
+	"\f_usual_share*\xaa\x01\n" +
 	"\vAttackState\x12\x1c\n" +
 	"\x18ATTACK_STATE_UNSPECIFIED\x10\x00\x12\x15\n" +
 	"\x11ATTACK_STATE_OPEN\x10\x01\x12\x19\n" +
 	"\x15ATTACK_STATE_AWAITING\x10\x02\x12\x15\n" +
 	"\x11ATTACK_STATE_HELD\x10\x03\x12\x19\n" +
 	"\x15ATTACK_STATE_UNPROVEN\x10\x04\x12\x19\n" +
-	"\x15ATTACK_STATE_OBSERVED\x10\x052\xb1\x01\n" +
+	"\x15ATTACK_STATE_OBSERVED\x10\x052\xfd\x01\n" +
 	"\x0eTrafficService\x12P\n" +
-	"\vListAttacks\x12\x1f.tidegate.v1.ListAttacksRequest\x1a .tidegate.v1.ListAttacksResponse\x12M\n" +
+	"\vListAttacks\x12\x1f.tidegate.v1.ListAttacksRequest\x1a .tidegate.v1.ListAttacksResponse\x12J\n" +
+	"\tGetAttack\x12\x1d.tidegate.v1.GetAttackRequest\x1a\x1e.tidegate.v1.GetAttackResponse\x12M\n" +
 	"\n" +
 	"GetTraffic\x12\x1e.tidegate.v1.GetTrafficRequest\x1a\x1f.tidegate.v1.GetTrafficResponseB;Z9github.com/tidegate/tidegate/proto/tidegate/v1;tidegatev1b\x06proto3"
 
@@ -1440,7 +1962,7 @@ func file_tidegate_v1_traffic_proto_rawDescGZIP() []byte {
 }
 
 var file_tidegate_v1_traffic_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_tidegate_v1_traffic_proto_msgTypes = make([]protoimpl.MessageInfo, 9)
+var file_tidegate_v1_traffic_proto_msgTypes = make([]protoimpl.MessageInfo, 15)
 var file_tidegate_v1_traffic_proto_goTypes = []any{
 	(AttackState)(0),              // 0: tidegate.v1.AttackState
 	(*ListAttacksRequest)(nil),    // 1: tidegate.v1.ListAttacksRequest
@@ -1452,43 +1974,65 @@ var file_tidegate_v1_traffic_proto_goTypes = []any{
 	(*GetTrafficResponse)(nil),    // 7: tidegate.v1.GetTrafficResponse
 	(*TrafficSummary)(nil),        // 8: tidegate.v1.TrafficSummary
 	(*TrafficPoint)(nil),          // 9: tidegate.v1.TrafficPoint
-	(*timestamppb.Timestamp)(nil), // 10: google.protobuf.Timestamp
-	(*ReadInfo)(nil),              // 11: tidegate.v1.ReadInfo
-	(*Proposal)(nil),              // 12: tidegate.v1.Proposal
-	(*StartRequest)(nil),          // 13: tidegate.v1.StartRequest
-	(*durationpb.Duration)(nil),   // 14: google.protobuf.Duration
+	(*GetAttackRequest)(nil),      // 10: tidegate.v1.GetAttackRequest
+	(*GetAttackResponse)(nil),     // 11: tidegate.v1.GetAttackResponse
+	(*AttackSummary)(nil),         // 12: tidegate.v1.AttackSummary
+	(*AttackAction)(nil),          // 13: tidegate.v1.AttackAction
+	(*Breakdown)(nil),             // 14: tidegate.v1.Breakdown
+	(*TrafficPart)(nil),           // 15: tidegate.v1.TrafficPart
+	(*timestamppb.Timestamp)(nil), // 16: google.protobuf.Timestamp
+	(*ReadInfo)(nil),              // 17: tidegate.v1.ReadInfo
+	(*Proposal)(nil),              // 18: tidegate.v1.Proposal
+	(*StartRequest)(nil),          // 19: tidegate.v1.StartRequest
+	(*durationpb.Duration)(nil),   // 20: google.protobuf.Duration
+	(*Delivery)(nil),              // 21: tidegate.v1.Delivery
 }
 var file_tidegate_v1_traffic_proto_depIdxs = []int32{
 	5,  // 0: tidegate.v1.ListAttacksResponse.attacks:type_name -> tidegate.v1.Attack
-	10, // 1: tidegate.v1.ListAttacksResponse.as_of:type_name -> google.protobuf.Timestamp
-	11, // 2: tidegate.v1.ListAttacksResponse.read:type_name -> tidegate.v1.ReadInfo
+	16, // 1: tidegate.v1.ListAttacksResponse.as_of:type_name -> google.protobuf.Timestamp
+	17, // 2: tidegate.v1.ListAttacksResponse.read:type_name -> tidegate.v1.ReadInfo
 	3,  // 3: tidegate.v1.ListAttacksResponse.unreported:type_name -> tidegate.v1.MitigationEffect
 	4,  // 4: tidegate.v1.MitigationEffect.effect:type_name -> tidegate.v1.Effect
-	10, // 5: tidegate.v1.Effect.as_of:type_name -> google.protobuf.Timestamp
-	10, // 6: tidegate.v1.Attack.first_reported:type_name -> google.protobuf.Timestamp
-	10, // 7: tidegate.v1.Attack.last_reported:type_name -> google.protobuf.Timestamp
+	16, // 5: tidegate.v1.Effect.as_of:type_name -> google.protobuf.Timestamp
+	16, // 6: tidegate.v1.Attack.first_reported:type_name -> google.protobuf.Timestamp
+	16, // 7: tidegate.v1.Attack.last_reported:type_name -> google.protobuf.Timestamp
 	0,  // 8: tidegate.v1.Attack.state:type_name -> tidegate.v1.AttackState
 	4,  // 9: tidegate.v1.Attack.effect:type_name -> tidegate.v1.Effect
-	12, // 10: tidegate.v1.Attack.proposal:type_name -> tidegate.v1.Proposal
-	13, // 11: tidegate.v1.Attack.prepared:type_name -> tidegate.v1.StartRequest
-	14, // 12: tidegate.v1.GetTrafficRequest.last:type_name -> google.protobuf.Duration
-	10, // 13: tidegate.v1.GetTrafficResponse.start:type_name -> google.protobuf.Timestamp
-	14, // 14: tidegate.v1.GetTrafficResponse.step:type_name -> google.protobuf.Duration
+	18, // 10: tidegate.v1.Attack.proposal:type_name -> tidegate.v1.Proposal
+	19, // 11: tidegate.v1.Attack.prepared:type_name -> tidegate.v1.StartRequest
+	20, // 12: tidegate.v1.GetTrafficRequest.last:type_name -> google.protobuf.Duration
+	16, // 13: tidegate.v1.GetTrafficResponse.start:type_name -> google.protobuf.Timestamp
+	20, // 14: tidegate.v1.GetTrafficResponse.step:type_name -> google.protobuf.Duration
 	9,  // 15: tidegate.v1.GetTrafficResponse.points:type_name -> tidegate.v1.TrafficPoint
 	4,  // 16: tidegate.v1.GetTrafficResponse.effect:type_name -> tidegate.v1.Effect
 	8,  // 17: tidegate.v1.GetTrafficResponse.summary:type_name -> tidegate.v1.TrafficSummary
-	10, // 18: tidegate.v1.TrafficSummary.peak_at:type_name -> google.protobuf.Timestamp
-	14, // 19: tidegate.v1.TrafficSummary.leaked:type_name -> google.protobuf.Duration
-	14, // 20: tidegate.v1.TrafficSummary.harmed:type_name -> google.protobuf.Duration
-	1,  // 21: tidegate.v1.TrafficService.ListAttacks:input_type -> tidegate.v1.ListAttacksRequest
-	6,  // 22: tidegate.v1.TrafficService.GetTraffic:input_type -> tidegate.v1.GetTrafficRequest
-	2,  // 23: tidegate.v1.TrafficService.ListAttacks:output_type -> tidegate.v1.ListAttacksResponse
-	7,  // 24: tidegate.v1.TrafficService.GetTraffic:output_type -> tidegate.v1.GetTrafficResponse
-	23, // [23:25] is the sub-list for method output_type
-	21, // [21:23] is the sub-list for method input_type
-	21, // [21:21] is the sub-list for extension type_name
-	21, // [21:21] is the sub-list for extension extendee
-	0,  // [0:21] is the sub-list for field type_name
+	16, // 18: tidegate.v1.TrafficSummary.peak_at:type_name -> google.protobuf.Timestamp
+	20, // 19: tidegate.v1.TrafficSummary.leaked:type_name -> google.protobuf.Duration
+	20, // 20: tidegate.v1.TrafficSummary.harmed:type_name -> google.protobuf.Duration
+	16, // 21: tidegate.v1.GetAttackRequest.at:type_name -> google.protobuf.Timestamp
+	12, // 22: tidegate.v1.GetAttackResponse.summary:type_name -> tidegate.v1.AttackSummary
+	16, // 23: tidegate.v1.GetAttackResponse.earlier:type_name -> google.protobuf.Timestamp
+	17, // 24: tidegate.v1.GetAttackResponse.read:type_name -> tidegate.v1.ReadInfo
+	5,  // 25: tidegate.v1.AttackSummary.attack:type_name -> tidegate.v1.Attack
+	16, // 26: tidegate.v1.AttackSummary.ended:type_name -> google.protobuf.Timestamp
+	7,  // 27: tidegate.v1.AttackSummary.traffic:type_name -> tidegate.v1.GetTrafficResponse
+	13, // 28: tidegate.v1.AttackSummary.actions:type_name -> tidegate.v1.AttackAction
+	16, // 29: tidegate.v1.AttackSummary.sampled:type_name -> google.protobuf.Timestamp
+	14, // 30: tidegate.v1.AttackSummary.composition:type_name -> tidegate.v1.Breakdown
+	21, // 31: tidegate.v1.AttackSummary.services:type_name -> tidegate.v1.Delivery
+	16, // 32: tidegate.v1.AttackAction.at:type_name -> google.protobuf.Timestamp
+	15, // 33: tidegate.v1.Breakdown.parts:type_name -> tidegate.v1.TrafficPart
+	1,  // 34: tidegate.v1.TrafficService.ListAttacks:input_type -> tidegate.v1.ListAttacksRequest
+	10, // 35: tidegate.v1.TrafficService.GetAttack:input_type -> tidegate.v1.GetAttackRequest
+	6,  // 36: tidegate.v1.TrafficService.GetTraffic:input_type -> tidegate.v1.GetTrafficRequest
+	2,  // 37: tidegate.v1.TrafficService.ListAttacks:output_type -> tidegate.v1.ListAttacksResponse
+	11, // 38: tidegate.v1.TrafficService.GetAttack:output_type -> tidegate.v1.GetAttackResponse
+	7,  // 39: tidegate.v1.TrafficService.GetTraffic:output_type -> tidegate.v1.GetTrafficResponse
+	37, // [37:40] is the sub-list for method output_type
+	34, // [34:37] is the sub-list for method input_type
+	34, // [34:34] is the sub-list for extension type_name
+	34, // [34:34] is the sub-list for extension extendee
+	0,  // [0:34] is the sub-list for field type_name
 }
 
 func init() { file_tidegate_v1_traffic_proto_init() }
@@ -1502,13 +2046,15 @@ func file_tidegate_v1_traffic_proto_init() {
 	file_tidegate_v1_traffic_proto_msgTypes[4].OneofWrappers = []any{}
 	file_tidegate_v1_traffic_proto_msgTypes[7].OneofWrappers = []any{}
 	file_tidegate_v1_traffic_proto_msgTypes[8].OneofWrappers = []any{}
+	file_tidegate_v1_traffic_proto_msgTypes[11].OneofWrappers = []any{}
+	file_tidegate_v1_traffic_proto_msgTypes[14].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_tidegate_v1_traffic_proto_rawDesc), len(file_tidegate_v1_traffic_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   9,
+			NumMessages:   15,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

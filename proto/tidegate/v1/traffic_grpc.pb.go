@@ -20,6 +20,7 @@ const _ = grpc.SupportPackageIsVersion9
 
 const (
 	TrafficService_ListAttacks_FullMethodName = "/tidegate.v1.TrafficService/ListAttacks"
+	TrafficService_GetAttack_FullMethodName   = "/tidegate.v1.TrafficService/GetAttack"
 	TrafficService_GetTraffic_FullMethodName  = "/tidegate.v1.TrafficService/GetTraffic"
 )
 
@@ -31,6 +32,8 @@ const (
 type TrafficServiceClient interface {
 	// ListAttacks shows the attacks that detectors report now, those that nothing holds first, then the largest.
 	ListAttacks(ctx context.Context, in *ListAttacksRequest, opts ...grpc.CallOption) (*ListAttacksResponse, error)
+	// GetAttack shows one attack, current or past, as the answering node has recorded it.
+	GetAttack(ctx context.Context, in *GetAttackRequest, opts ...grpc.CallOption) (*GetAttackResponse, error)
 	// GetTraffic is traffic over time.
 	GetTraffic(ctx context.Context, in *GetTrafficRequest, opts ...grpc.CallOption) (*GetTrafficResponse, error)
 }
@@ -47,6 +50,16 @@ func (c *trafficServiceClient) ListAttacks(ctx context.Context, in *ListAttacksR
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(ListAttacksResponse)
 	err := c.cc.Invoke(ctx, TrafficService_ListAttacks_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *trafficServiceClient) GetAttack(ctx context.Context, in *GetAttackRequest, opts ...grpc.CallOption) (*GetAttackResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(GetAttackResponse)
+	err := c.cc.Invoke(ctx, TrafficService_GetAttack_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -71,6 +84,8 @@ func (c *trafficServiceClient) GetTraffic(ctx context.Context, in *GetTrafficReq
 type TrafficServiceServer interface {
 	// ListAttacks shows the attacks that detectors report now, those that nothing holds first, then the largest.
 	ListAttacks(context.Context, *ListAttacksRequest) (*ListAttacksResponse, error)
+	// GetAttack shows one attack, current or past, as the answering node has recorded it.
+	GetAttack(context.Context, *GetAttackRequest) (*GetAttackResponse, error)
 	// GetTraffic is traffic over time.
 	GetTraffic(context.Context, *GetTrafficRequest) (*GetTrafficResponse, error)
 	mustEmbedUnimplementedTrafficServiceServer()
@@ -85,6 +100,9 @@ type UnimplementedTrafficServiceServer struct{}
 
 func (UnimplementedTrafficServiceServer) ListAttacks(context.Context, *ListAttacksRequest) (*ListAttacksResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method ListAttacks not implemented")
+}
+func (UnimplementedTrafficServiceServer) GetAttack(context.Context, *GetAttackRequest) (*GetAttackResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method GetAttack not implemented")
 }
 func (UnimplementedTrafficServiceServer) GetTraffic(context.Context, *GetTrafficRequest) (*GetTrafficResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method GetTraffic not implemented")
@@ -128,6 +146,24 @@ func _TrafficService_ListAttacks_Handler(srv interface{}, ctx context.Context, d
 	return interceptor(ctx, in, info, handler)
 }
 
+func _TrafficService_GetAttack_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(GetAttackRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(TrafficServiceServer).GetAttack(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: TrafficService_GetAttack_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(TrafficServiceServer).GetAttack(ctx, req.(*GetAttackRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _TrafficService_GetTraffic_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(GetTrafficRequest)
 	if err := dec(in); err != nil {
@@ -156,6 +192,10 @@ var TrafficService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "ListAttacks",
 			Handler:    _TrafficService_ListAttacks_Handler,
+		},
+		{
+			MethodName: "GetAttack",
+			Handler:    _TrafficService_GetAttack_Handler,
 		},
 		{
 			MethodName: "GetTraffic",

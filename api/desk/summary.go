@@ -1,0 +1,118 @@
+package desk
+
+import (
+	"context"
+	"math"
+	"net/url"
+	"slices"
+	"time"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/tidegate/tidegate/internal/format"
+	"github.com/tidegate/tidegate/internal/report/plot"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
+)
+
+// maxMarks is how many actions a curve can label.
+const maxMarks = 5
+
+// summaryPage is one attack, mitigated or not: why it is one, its traffic, what the services get, and what it consists of.
+func summaryPage() *page {
+	return &page{path: "/attack", file: "summary.tmpl", tab: "now", show: showSummary}
+}
+
+type summaryView struct {
+	*pb.AttackSummary
+	Curve   plot.Curve
+	Earlier []*timestamppb.Timestamp
+	query   url.Values
+}
+
+func showSummary(ctx context.Context, api *API, r *request) (any, error) {
+	query := r.URL.Query()
+	req := &pb.GetAttackRequest{Target: query.Get("target"), Mitigation: query.Get("mitigation")}
+	if text := query.Get("at"); text != "" {
+		t, err := time.Parse(time.RFC3339, text)
+		if err != nil {
+			return nil, status.Error(codes.NotFound, "the time in the address is not valid")
+		}
+		req.At = timestamppb.New(t)
+	}
+	got, err := api.Traffic.GetAttack(ctx, req)
+	if status.Code(err) == codes.InvalidArgument {
+		return nil, status.Error(codes.NotFound, status.Convert(err).Message())
+	}
+	if err != nil {
+		return nil, err
+	}
+	return summaryView{AttackSummary: got.GetSummary(), Curve: summaryCurve(got.GetSummary()), Earlier: got.GetEarlier(), query: query}, nil
+}
+
+// summaryCurve is the traffic of an attack from its first known point on, with the actions marked.
+func summaryCurve(s *pb.AttackSummary) plot.Curve {
+	c := plot.Of(s.GetTraffic())
+	first := max(slices.IndexFunc(c.Arrives, func(v float64) bool { return !math.IsNaN(v) }), 0)
+	first = max(min(first, len(c.Arrives)-2), 0) // a line needs two points
+	c.Arrives = c.Arrives[first:]
+	c.Through = c.Through[first:]
+	c.Start = c.Start.Add(time.Duration(first) * c.Step)
+	c.Usual = s.GetUsualBitsPerSecond()
+	c.Capacity = s.GetCapacityBitsPerSecond()
+	c.Alt = "Traffic to the targets, at most " + format.Rate(c.Top())
+	end := c.Start.Add(time.Duration(len(c.Arrives)-1) * c.Step)
+	actions := s.GetActions()
+	for _, a := range actions[max(len(actions)-maxMarks, 0):] {
+		mark := plot.Mark{At: at(a.GetAt()), Text: a.GetMitigation() + " " + a.GetWhat()}
+		if mark.At.After(end) && mark.At.Before(end.Add(2*c.Step)) { // within the last point, or just after it
+			mark.At = end
+		}
+		c.Marks = append(c.Marks, mark)
+	}
+	return c
+}
+
+// summaryAt is the address of an attack's page; empty if it has no target.
+func summaryAt(a *pb.Attack) string {
+	if len(a.GetTargets()) == 0 {
+		return ""
+	}
+	return "/attack?target=" + url.QueryEscape(a.GetTargets()[0])
+}
+
+// Badge is the state of the attack.
+func (v summaryView) Badge() badge {
+	switch a := v.GetAttack(); {
+	case v.GetEnded() != nil:
+		return badge{"no", "Over"}
+	case actedOn(a):
+		return figuresOf(a).State()
+	case a.GetDoubtful():
+		return badge{"no", "Doubtful"}
+	case a.GetObserveMode():
+		return badge{"no", "Observe mode"}
+	case a.GetHit():
+		return badge{"hurt", "Not mitigated"}
+	default:
+		return badge{"no", "Not mitigated"}
+	}
+}
+
+// EarlierAt is the address of the page for an earlier attack.
+func (v summaryView) EarlierAt(began *timestamppb.Timestamp) string {
+	query := url.Values{"at": {at(began).Format(time.RFC3339)}}
+	for _, name := range []string{"target", "mitigation"} {
+		if value := v.query.Get(name); value != "" {
+			query.Set(name, value)
+		}
+	}
+	return "/attack?" + query.Encode()
+}
+
+// Confidence is how sure the detector is.
+func (v summaryView) Confidence() string { return format.Confidence(v.GetAttack().GetConfidence()) }
+
+// Heading names a breakdown.
+func (summaryView) Heading(b *pb.Breakdown) string { return format.Dimension(b.GetDimension()) }

@@ -1,0 +1,42 @@
+package api
+
+import (
+	"net/netip"
+	"testing"
+	"time"
+
+	"github.com/tidegate/tidegate/api/apitest"
+	"github.com/tidegate/tidegate/controller"
+	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/inventory"
+	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+)
+
+func TestCustomerSeesOnlyItsOwnTraffic(t *testing.T) {
+	cluster := apitest.NewCluster(time.Now(), controller.Member{ID: "n1"})
+	customer := &inventory.Customer{ID: "uni-a", Official: []netip.Prefix{netip.MustParsePrefix("203.0.113.0/24")}}
+	apply := controller.Command{By: "operator/ann", Reason: "test", Request: &policy.ApplyRequest{Documents: []inventory.Document{customer}}}
+	if _, err := cluster.Node("n1").Write(t.Context(), apply); err != nil {
+		t.Fatal(err)
+	}
+	in := &tidegatev1.AttackSummary{
+		Attack:      &tidegatev1.Attack{Customer: "uni-a", Targets: []string{"203.0.113.10/32"}, Explanation: "seen at edge1", Detectors: []string{"d"}},
+		Traffic:     &tidegatev1.GetTrafficResponse{},
+		Composition: []*tidegatev1.Breakdown{{Dimension: "router"}, {Dimension: "source"}, {Dimension: "interface"}},
+	}
+	own := &owner{id: "uni-a", state: cluster.State()}
+	got := own.summary(in)
+	if len(got.GetComposition()) != 1 || got.GetComposition()[0].GetDimension() != "source" {
+		t.Errorf("the customer sees %v", got.GetComposition())
+	}
+	if a := got.GetAttack(); a.GetExplanation() != "" || len(a.GetDetectors()) > 0 {
+		t.Errorf("the customer sees the detector: %v", a)
+	}
+	if got := (&owner{id: "lab-b", state: cluster.State()}).summary(in); got != nil {
+		t.Errorf("another customer sees %v", got)
+	}
+	in.Attack.Targets = append(in.Attack.Targets, "198.51.100.9/32")
+	if got := own.summary(in); got.GetTraffic() != nil || len(got.GetComposition()) > 0 {
+		t.Errorf("the customer sees traffic to others: %v", got)
+	}
+}

@@ -1,0 +1,134 @@
+package output
+
+import (
+	"cmp"
+	"fmt"
+	"math"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/tidegate/tidegate/internal/format"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
+)
+
+// chartColumns is the width of a chart that fits into 80 columns beside its label.
+const chartColumns = 60
+
+// Attack prints one attack: why it is one, its traffic over time, what the services get, and its composition.
+func (p *Printer) Attack(r *pb.GetAttackResponse) error {
+	if done, err := p.message(r); done {
+		return err
+	}
+	s := r.GetSummary()
+	a := s.GetAttack()
+	p.line("Attack", fmt.Sprintf("%s on %s", cmp.Or(a.GetVector(), "traffic"), firstTarget(a)))
+	p.line("Customer", oneLine(cmp.Or(a.GetCustomerName(), a.GetCustomer())))
+	p.line("Link", a.GetLink())
+	p.line("Began", p.when(a.GetFirstReported()))
+	if s.GetEnded() != nil {
+		p.line("Ended", p.when(s.GetEnded()))
+	} else {
+		p.toned("Mitigated", heldBy(a))
+		p.line("Inbound", format.KnownRate(a.GetInboundBitsPerSecond()))
+	}
+	p.line("State", oneLine(format.WithoutOptions(a.GetWhy())))
+	p.line("Peak", format.KnownRate(a.GetPeakBitsPerSecond()))
+	if s.UsualBitsPerSecond != nil {
+		p.line("Usual", "~"+format.Rate(s.GetUsualBitsPerSecond()))
+	}
+	p.line("Capacity", format.KnownRate(s.GetCapacityBitsPerSecond()))
+	p.line("Detector", oneLine(strings.Join(a.GetDetectors(), ", ")))
+	p.line("Why", oneLine(a.GetExplanation()))
+	p.line("Confidence", format.Confidence(a.GetConfidence()))
+	var actions []string
+	for _, one := range s.GetActions() {
+		actions = append(actions, fmt.Sprintf("%s %s %s", p.clock(one.GetAt()), one.GetMitigation(), one.GetWhat()))
+	}
+	p.lines("Actions", actions, 0)
+	p.lines("Missing", s.GetMissing(), 0)
+	p.chart(s)
+	p.deliveries(s.GetServices())
+	p.composition(s)
+	if s.GetEnded() == nil {
+		p.preparedRules([]*pb.Attack{a})
+	}
+	for _, began := range r.GetEarlier() {
+		p.Sentence("An earlier attack: --at %s", began.AsTime().Format(time.RFC3339))
+	}
+	p.stale(r.GetRead())
+	return nil
+}
+
+// chart prints the offered and the passed traffic as two lines of bars on one scale, with a mark under each action.
+func (p *Printer) chart(s *pb.AttackSummary) {
+	points := s.GetTraffic().GetPoints()
+	first := slices.IndexFunc(points, func(one *pb.TrafficPoint) bool { return one.Arrives != nil })
+	top := 0.0
+	for _, one := range points {
+		top = max(top, one.GetArrives())
+	}
+	if top == 0 {
+		return
+	}
+	step := s.GetTraffic().GetStep().AsDuration()
+	start := s.GetTraffic().GetStart().AsTime().Add(time.Duration(first) * step)
+	perColumn := (len(points) - first + chartColumns - 1) / chartColumns
+	step *= time.Duration(perColumn)
+	var offered, passed, marks []rune
+	for column := range slices.Chunk(points[first:], perColumn) {
+		highest := slices.MaxFunc(column, func(a, b *pb.TrafficPoint) int { return cmp.Compare(a.GetArrives(), b.GetArrives()) })
+		offered = append(offered, rateBar(highest.Arrives, top))
+		passed = append(passed, rateBar(highest.Through, top))
+		marks = append(marks, '-')
+	}
+	for _, one := range s.GetActions() {
+		if since := one.GetAt().AsTime().Sub(start); since >= 0 {
+			marks[min(int(since/step), len(marks)-1)] = '^'
+		}
+	}
+	p.Sentence("")
+	p.line("Offered", string(offered))
+	p.line("Passed", string(passed))
+	p.line("Actions", string(marks))
+	p.line(" ", fmt.Sprintf("%s a column; full height is %s; ? is unknown", Short(step), format.Rate(top)))
+}
+
+func rateBar(rate *float64, top float64) rune {
+	if rate == nil {
+		return '?'
+	}
+	bars := []rune("▁▂▃▄▅▆▇█")
+	return bars[int(math.Round(min(*rate/top, 1)*float64(len(bars)-1)))]
+}
+
+func (p *Printer) deliveries(services []*pb.Delivery) {
+	if len(services) == 0 {
+		return
+	}
+	t := &table{head: []string{"SERVICE", "USUAL", "GETS WITH RULES", "WITHOUT"}}
+	for _, s := range services {
+		t.add(plainCells(s.GetService(), "~"+format.Rate(s.GetBitsPerSecond()),
+			"~"+format.Percent(s.GetWithRules()), "~"+format.Percent(s.GetWithoutRules()))...)
+	}
+	p.Sentence("")
+	p.table(t)
+}
+
+func (p *Printer) composition(s *pb.AttackSummary) {
+	if len(s.GetComposition()) == 0 {
+		return
+	}
+	t := &table{head: []string{"BY", "VALUE", "DURING THE ATTACK", "USUAL"}, elastic: []string{"BY"}}
+	for _, b := range s.GetComposition() {
+		heading := format.Dimension(b.GetDimension())
+		for _, part := range b.GetParts() {
+			t.add(cell{heading, bold}, cell{text: part.GetValue()}, cell{text: format.Part(new(part.GetShare()), part.GetBitsPerSecond())},
+				cell{text: format.Part(part.UsualShare, part.GetUsualBitsPerSecond())})
+			heading = ""
+		}
+	}
+	p.Sentence("")
+	p.table(t)
+	p.Sentence("Estimated from flow samples at %s. Shares are of all packets to the targets.", p.clock(s.GetSampled()))
+}

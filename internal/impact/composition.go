@@ -1,0 +1,210 @@
+package impact
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/tidegate/tidegate/internal/detect/signature"
+	"github.com/tidegate/tidegate/internal/flow"
+	"github.com/tidegate/tidegate/internal/flow/unknown"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
+)
+
+// The dimensions that describe the operator's network, which customers do not see.
+const (
+	RouterDimension    = "router"
+	InterfaceDimension = "interface"
+)
+
+const (
+	// A breakdown lists this many parts of the current traffic, and of the baseline, so that it fits on a screen.
+	currentParts = 8
+	usualParts   = 2
+	// Beyond the first leastParts, a part below minorShare is left out: random ports and spoofed sources have no largest ones.
+	leastParts = 3
+	minorShare = 0.01
+	// notMeasured is the value of a property that an exporter does not report.
+	notMeasured = "not measured"
+
+	protocolTCP = 6
+	protocolUDP = 17
+)
+
+// dimension is a property of traffic. Its value is empty for a record to which it does not apply.
+type dimension struct {
+	name  string
+	value func(*flow.Record) string
+}
+
+func dimensions() []dimension {
+	return []dimension{
+		{"protocol", protocolOf},
+		{"packet_size", sizeOf},
+		{"source_port", func(r *flow.Record) string { return portOf(r, r.SourcePort) }},
+		{"destination_port", func(r *flow.Record) string { return portOf(r, r.DestinationPort) }},
+		{"source", func(r *flow.Record) string { return r.Source.String() }},
+		{"source_network", func(r *flow.Record) string { return flow.Network(r.Source).String() }},
+		{RouterDimension, routerOf},
+		{InterfaceDimension, interfaceOf},
+		{"tcp_flags", flagsOf},
+	}
+}
+
+func protocolOf(r *flow.Record) string {
+	if r.Unknown.Has(unknown.Protocol) {
+		return notMeasured
+	}
+	return protocolName(r.Protocol, 0)
+}
+
+func portOf(r *flow.Record, port uint16) string {
+	switch {
+	case r.Protocol != protocolTCP && r.Protocol != protocolUDP:
+		return ""
+	case r.Unknown.Has(unknown.Ports):
+		return notMeasured
+	case r.SourcePort == 0 && r.DestinationPort == 0:
+		return protocolName(r.Protocol, 0) + " fragments or port 0"
+	}
+	return protocolName(r.Protocol, 0) + "/" + strconv.Itoa(int(port))
+}
+
+// sizeOf is the range of a record's mean IP length.
+func sizeOf(r *flow.Record) string {
+	if r.Unknown.Has(unknown.Length) {
+		return notMeasured
+	}
+	length := r.Bytes / max(r.Packets, 1)
+	from := uint64(0)
+	for _, to := range []uint64{63, 127, 255, 511, 1023, 1279, 1500} {
+		if length <= to {
+			return fmt.Sprintf("%d-%d bytes", from, to)
+		}
+		from = to + 1
+	}
+	return "over 1500 bytes"
+}
+
+func flagsOf(r *flow.Record) string {
+	if r.Protocol != protocolTCP {
+		return ""
+	}
+	if r.Unknown.Has(unknown.TCPFlags) {
+		return notMeasured
+	}
+	var set []string
+	for bit, name := range []string{"FIN", "SYN", "RST", "PSH", "ACK", "URG", "ECE", "CWR"} {
+		if r.TCPFlags&(1<<bit) != 0 {
+			set = append(set, name)
+		}
+	}
+	return cmp.Or(strings.Join(set, "+"), "none")
+}
+
+func routerOf(r *flow.Record) string {
+	if !r.Exporter.IsValid() {
+		return ""
+	}
+	return r.Exporter.String()
+}
+
+func interfaceOf(r *flow.Record) string {
+	if !r.Exporter.IsValid() || r.Input == 0 {
+		return ""
+	}
+	return fmt.Sprintf("%s ifIndex %d", r.Exporter, r.Input)
+}
+
+// composition is the traffic of a period, by dimension and value.
+type composition struct {
+	total signature.Rate
+	parts map[string]map[string]signature.Rate
+}
+
+func (v *Victim) compose(records []flow.Record, period time.Duration) *composition {
+	c := &composition{parts: map[string]map[string]signature.Rate{}}
+	all := dimensions()
+	for _, d := range all {
+		c.parts[d.name] = map[string]signature.Rate{}
+	}
+	for i := range records {
+		r := &records[i]
+		rate := v.rateOf(r, period)
+		if rate.Packets <= 0 {
+			continue
+		}
+		c.total = c.total.Plus(rate)
+		for _, d := range all {
+			if value := d.value(r); value != "" {
+				c.parts[d.name][value] = c.parts[d.name][value].Plus(rate)
+			}
+		}
+	}
+	return c
+}
+
+// rateOf is what a record adds to the victim's mean rate in a period.
+func (v *Victim) rateOf(r *flow.Record, period time.Duration) signature.Rate {
+	if period <= 0 || v.ignores(r.Destination) {
+		return signature.Rate{}
+	}
+	scale := float64(r.Rate) * r.Weight / max(period, r.Duration).Seconds()
+	return signature.Rate{Bits: 8 * float64(r.Bytes) * scale, Packets: float64(r.Packets) * scale}
+}
+
+// beside compares the composition with a baseline's, which may be nil.
+func (c *composition) beside(usual *composition) []*pb.Breakdown {
+	var out []*pb.Breakdown
+	for _, d := range dimensions() {
+		values := c.largest(d.name, currentParts)
+		if len(values) == 0 {
+			continue
+		}
+		// A learned baseline does not say where its traffic entered.
+		ingress := d.name == RouterDimension || d.name == InterfaceDimension
+		hasUsual := usual != nil && usual.total.Packets > 0 && (!ingress || len(usual.parts[d.name]) > 0)
+		if hasUsual {
+			for _, value := range usual.largest(d.name, usualParts) {
+				if !slices.Contains(values, value) && usual.shareOf(d.name, value) >= minorShare {
+					values = append(values, value)
+				}
+			}
+		}
+		b := &pb.Breakdown{Dimension: d.name, Distinct: uint32(len(c.parts[d.name]))}
+		for _, value := range values {
+			part := &pb.TrafficPart{Value: value, BitsPerSecond: c.parts[d.name][value].Bits, Share: c.shareOf(d.name, value)}
+			if hasUsual {
+				part.UsualBitsPerSecond = new(usual.parts[d.name][value].Bits)
+				part.UsualShare = new(usual.shareOf(d.name, value))
+			}
+			b.Parts = append(b.Parts, part)
+		}
+		out = append(out, b)
+	}
+	return out
+}
+
+func (c *composition) shareOf(dimension, value string) float64 {
+	return min(c.parts[dimension][value].Packets/c.total.Packets, 1)
+}
+
+// largest ranks values by their share of the packets or of the bytes, whichever is higher.
+func (c *composition) largest(dimension string, n int) []string {
+	weights := make(map[string]float64, len(c.parts[dimension]))
+	for value, rate := range c.parts[dimension] {
+		weights[value] = max(rate.Packets/c.total.Packets, rate.Bits/max(c.total.Bits, 1))
+	}
+	values := slices.SortedFunc(maps.Keys(weights), func(a, b string) int {
+		return cmp.Or(cmp.Compare(weights[b], weights[a]), cmp.Compare(a, b))
+	})
+	n = min(n, len(values))
+	for n > leastParts && weights[values[n-1]] < minorShare {
+		n--
+	}
+	return values[:n]
+}
