@@ -113,8 +113,13 @@ func (a *analysis) reached(g group) *incident {
 			}
 		}
 		least := p.Result.Excess.Times(followShare)
-		if p.Result.Confidence == signature.ConfidenceUnwanted {
+		zone := a.zoneAt(g.targets[0].Addr())
+		switch {
+		case p.Result.Confidence == signature.ConfidenceUnwanted:
 			least = a.site.threshold
+		case zone == nil || !slices.ContainsFunc(attack.targets, zone.prefix.Overlaps):
+			// Elsewhere the same traffic may be wanted, so it must be harmful too. A window may have seen only half of it.
+			least = p.harmful(a.site).Times(0.5)
 		}
 		if len(matched) >= hostSamples && rateOf(matched, a.current.Seconds).Reaches(least) {
 			return attack
@@ -183,6 +188,7 @@ func (a *analysis) derive(targets []netip.Prefix, link bool, attack *incident) s
 	}
 	baseline.Seconds = max(baseline.Seconds, 1)
 	in.Baseline = baseline.window(targets)
+	in.Baseline.End = s.baselineEnd(targets)
 	in.Outbound = a.outbound.from(targets)
 	in.Current, in.Line = a.divide(targets, link, attack)
 	in.Line.Neighbours = a.neighbours(baseline)
@@ -193,7 +199,8 @@ func (a *analysis) derive(targets []netip.Prefix, link bool, attack *incident) s
 	}
 	if !link { // a link gets no rule, so the routers' tables do not limit its signature
 		in.Pooled = a.pooled
-		in.Routers = a.cluster.room(family, a.destinations(targets), attack)
+		in.Destinations = a.destinations(targets)
+		in.Routers = a.cluster.room(family, max(len(in.Destinations), 1), attack)
 		in.Without = a.cluster.unsupported[family]
 	}
 	if attack != nil {
@@ -276,9 +283,9 @@ func (a *analysis) load() (l siteLoad) {
 	return l
 }
 
-// destinations returns how many prefixes are left of the targets when the links are cut out.
-func (a *analysis) destinations(targets []netip.Prefix) int {
-	return max(len(space.Subtract(targets, space.Fewest(a.site.Links))), 1)
+// destinations returns what is left of the targets when the links are cut out.
+func (a *analysis) destinations(targets []netip.Prefix) []netip.Prefix {
+	return space.Subtract(targets, space.Fewest(a.site.Links))
 }
 
 // apply starts or updates an attack, which may be nil, with the result for a group.
@@ -288,30 +295,23 @@ func (a *analysis) apply(attack *incident, g group, r signature.Result) {
 		attack.sinceAnalysis = 0
 		attack.reconsider = false
 	}
-	rest := r.Rest
-	if r.Verdict == signature.Inseparable || r.Verdict == signature.Doubtful {
-		rest = &r
-	}
-	if rest != nil && rest.Overloaded {
-		a.site.overloadedLeft = overloadMemory
-	}
 	separable := r.Verdict == signature.Separable && (attack.acts() || a.worthReport(&r))
-	switch {
-	case rest == nil:
-	case rest.Verdict == signature.Inseparable && !e.flood.lasts(e.age, floodDelay):
-		rest = nil
-	case rest.Verdict == signature.Doubtful && !(rest.Excess.Reaches(a.site.threshold) && e.doubtful.lasts(e.age, doubtDelay)):
-		rest = nil
+	if separable && isWide(g.targets) {
+		spared := a.spareZones(g, r.Matches())
+		separable = len(spared) > 0
+		if separable {
+			g.targets = spared
+		} else {
+			r = unspared(r)
+		}
+	}
+	rest := a.lastingRest(&r)
+	if attack != nil && (rest == nil || rest.Verdict == signature.Doubtful || len(rest.Proposals) == 0) {
+		attack.parts[limitPart].relax(r.Free)
 	}
 	if !separable && rest == nil {
 		a.logSurge(g, &r)
 		return
-	}
-	if separable && isWide(g.targets) {
-		g.targets = a.spareZones(g, r.Matches())
-		if len(g.targets) == 0 {
-			return
-		}
 	}
 
 	if attack == nil {
@@ -326,7 +326,7 @@ func (a *analysis) apply(attack *incident, g group, r signature.Result) {
 		}
 	}
 	attack.retarget(g.targets)
-	attack.destinations = a.destinations(g.targets)
+	attack.destinations = max(len(a.destinations(g.targets)), 1)
 	changed := false
 	if separable {
 		changed = attack.setSignatures(r)
@@ -341,6 +341,42 @@ func (a *analysis) apply(attack *incident, g group, r signature.Result) {
 	}
 }
 
+// lastingRest returns the flood or the doubtful traffic that a result's signatures leave, if it has lasted long enough for a report.
+func (a *analysis) lastingRest(r *signature.Result) *signature.Result {
+	e := a.site.episode
+	rest := r.Rest
+	if r.Verdict == signature.Inseparable || r.Verdict == signature.Doubtful {
+		rest = r
+	}
+	if rest == nil {
+		return nil
+	}
+	if rest.Overloaded {
+		a.site.overloadedLeft = overloadMemory
+	}
+	large := r.Excess.Reaches(a.site.threshold)
+	if rest.Verdict == signature.Doubtful {
+		large = rest.Excess.Reaches(a.site.threshold)
+	}
+	switch {
+	case !large && (a.site.strict || !rest.Overloaded):
+	case rest.Verdict == signature.Inseparable && e.flood.lasts(e, floodDelay):
+		return rest
+	case rest.Verdict == signature.Doubtful && e.doubtful.lasts(e, doubtDelay):
+		return rest
+	}
+	return nil
+}
+
+// unspared returns the result for signatures that would harm a service in every zone of their targets.
+func unspared(r signature.Result) signature.Result {
+	r.Verdict = signature.Inseparable
+	r.Signatures = nil
+	r.Rest = nil
+	r.Explanation += " Its signatures would harm a service in every subnet, so it gets no rule."
+	return r
+}
+
 // worthReport reports whether signatures match enough traffic to start an attack.
 func (a *analysis) worthReport(r *signature.Result) bool {
 	var matched signature.Rate
@@ -349,7 +385,7 @@ func (a *analysis) worthReport(r *signature.Result) bool {
 		matched = matched.Plus(s.Attack)
 		pooled = pooled || slices.ContainsFunc(a.pooled, s.Match.Equal)
 	}
-	if pooled {
+	if pooled || (r.Overloaded && !a.site.strict) {
 		return matched.Reaches(a.site.threshold.Times(memberShare))
 	}
 	return matched.Reaches(a.site.threshold)
@@ -396,16 +432,17 @@ func (a *analysis) noteExporters(attack *incident) {
 	for i := range a.current.Samples {
 		s := &a.current.Samples[i]
 		if contains(attack.targets, s.destination()) && (!attack.acts() || attack.partFor(s) != nil) {
-			attack.exporters[s.exporter] = true
 			bits[s.exporter] += s.volume().Bits
 			most = max(most, bits[s.exporter])
 		}
 	}
-	// A router that sees only a trickle never fills its rate limit.
-	attack.ingress = 0
-	for _, one := range bits {
+	// A router that sees only a trickle never fills its rate limit, and its silence says nothing about the attack.
+	if len(bits) > 0 {
+		clear(attack.exporters)
+	}
+	for exporter, one := range bits {
 		if one >= most/10 {
-			attack.ingress++
+			attack.exporters[exporter] = true
 		}
 	}
 }

@@ -107,6 +107,7 @@ func (s *source) UnmarshalText(text []byte) error {
 type profile struct {
 	Customer
 	threshold signature.Rate // of the excess
+	strict    bool           // the operator has set it, so it also holds on an overloaded line
 	observe   bool
 	trusted   [2][]source // by all customers, and by this one
 }
@@ -119,12 +120,14 @@ func (s *Settings) profile(c Customer) *profile {
 		own = s.Customers[i]
 	}
 	documentsObserve := cmp.Or(c.Own.Mode, c.Network.Mode) == observeMode && !s.ignoresMode
+	bits := cmp.Or(c.Own.MinRate, float64(own.MinRate), c.Network.MinRate, float64(s.MinRate))
+	packets := cmp.Or(c.Own.MinPackets, float64(own.MinPackets), c.Network.MinPackets, float64(s.MinPackets))
 	return &profile{
 		Customer: c, observe: *cmp.Or(own.Observe, &s.Observe) || documentsObserve, trusted: [2][]source{s.Trusted, own.Trusted},
+		strict: bits > 0 || packets > 0,
 		threshold: signature.Rate{
-			Bits: cmp.Or(c.Own.MinRate, float64(own.MinRate), c.Network.MinRate, float64(s.MinRate),
-				min(c.Capacity/2, defaultMinRate), defaultMinRate),
-			Packets: cmp.Or(c.Own.MinPackets, float64(own.MinPackets), c.Network.MinPackets, float64(s.MinPackets), defaultMinPackets),
+			Bits:    cmp.Or(bits, min(c.Capacity/2, defaultMinRate), defaultMinRate),
+			Packets: cmp.Or(packets, min(c.PacketCapacity/2, defaultMinPackets), defaultMinPackets),
 		},
 	}
 }

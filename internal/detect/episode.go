@@ -55,9 +55,11 @@ type batch struct {
 // suspicion is a verdict that must persist before it is reported.
 type suspicion struct{ since, last float64 }
 
-// lasts notes the verdict at a time, and reports whether it has held for so long.
-func (s *suspicion) lasts(now, seconds float64) bool {
-	if s.last == 0 || now-s.last > reportInterval {
+// lasts notes the verdict, and reports whether it has held for so many seconds. It has not if analyses have missed it for a while.
+func (s *suspicion) lasts(e *episode, seconds float64) bool {
+	now := e.age
+	missed := s.last < e.analyzed && now-s.last > reportInterval
+	if s.last == 0 || missed {
 		s.since = now
 	}
 	s.last = now
@@ -77,16 +79,7 @@ func (e *episode) trigger(excess signature.Rate) {
 func (e *episode) record(inbound, outbound []sample, limit int, seconds float64) {
 	e.age += seconds
 	e.batches = append(e.batches, batch{slices.Clone(e.thin(inbound, limit)), slices.Clone(e.thin(outbound, limit/4)), seconds})
-	age := 0.0
-	samples := 0
-	for i := len(e.batches) - 1; i >= 0; i-- {
-		if age >= longestWindow || (age >= usualTimeout && samples >= windowSamples) {
-			e.batches = slices.Delete(e.batches, 0, i+1)
-			break
-		}
-		age += e.batches[i].seconds
-		samples += len(e.batches[i].inbound)
-	}
+	e.forget()
 	if !e.waiting {
 		return
 	}
@@ -96,6 +89,32 @@ func (e *episode) record(inbound, outbound []sample, limit int, seconds float64)
 		e.eagerUntil = e.age + eagerTime
 	}
 	e.triggered = e.age
+}
+
+// forget drops the samples that no window needs any more. The record of a long flow stays for as long as the flow lasted.
+func (e *episode) forget() {
+	const longestFlow = 30 * 60 // the highest common active timeout, in seconds
+	age := 0.0
+	samples := 0
+	oldest := len(e.batches)
+	for i := len(e.batches) - 1; i >= 0 && age < longestFlow; i-- {
+		b := &e.batches[i]
+		if age >= longestWindow || (age >= usualTimeout && samples >= windowSamples) {
+			over := func(s sample) bool { return float64(s.span) <= age }
+			if slices.ContainsFunc(b.inbound, over) {
+				b.inbound = slices.Clone(slices.DeleteFunc(b.inbound, over))
+			}
+			b.outbound = nil
+			if len(b.inbound) > 0 {
+				oldest = i
+			}
+		} else {
+			oldest = i
+		}
+		age += b.seconds
+		samples += len(b.inbound)
+	}
+	e.batches = slices.Delete(e.batches, 0, oldest)
 }
 
 // due reports whether excess that no rule matches needs an analysis.
@@ -117,7 +136,7 @@ func (e *episode) windowLength() float64 {
 		return min(max(e.timeFor(enoughSamples/4), shortWindow), longWindow)
 	case e.age-e.surveyed >= surveyInterval:
 		e.surveyed = e.age
-		return max(e.timeFor(windowSamples), longWindow)
+		return min(max(e.timeFor(windowSamples), longWindow), longestWindow)
 	}
 	return min(max(e.timeFor(enoughSamples), shortWindow), longWindow)
 }
@@ -169,7 +188,7 @@ func (e *episode) peakOver(seconds float64) (peak peakLoad) {
 	type load struct{ bits, variance float64 }
 	// steps[i] is by how much the load is higher i seconds ago than a second later.
 	width := max(int(seconds+0.5), 1)
-	steps := make([]load, width+3*usualTimeout)
+	steps := make([]load, width+2*longestWindow)
 	late := false
 	age := 0.0
 	for _, b := range slices.Backward(e.batches) {

@@ -42,9 +42,8 @@ type incident struct {
 	targets      []netip.Prefix
 	link         bool // the targets get no rule
 	parts        [partCount]*part
-	ended        []Report        // parts that others have replaced
-	exporters    map[uint16]bool // that have seen it
-	ingress      int
+	ended        []Report          // parts that others have replaced
+	exporters    map[uint16]bool   // that have seen it
 	destinations int               // of its rules
 	costs        map[string][2]int // rules and entries for one destination, by router profile
 
@@ -224,6 +223,10 @@ func (a *incident) set(kind int, r signature.Result, matches []flowspec.Match) b
 		a.costs = nil
 		p.restart()
 	}
+	if changed || kind != signaturePart { // unchanged signatures are kept by their traffic alone
+		p.quiet = 0
+		p.unseen = 0
+	}
 	p.update(r, matches)
 	return changed
 }
@@ -256,7 +259,7 @@ func (d *Detector) follow(s *site, elapsed float64) (reports []Report) {
 				continue
 			}
 			answer := d.inbox.answer(p.ID)
-			p.advance(elapsed, p.floor(s.threshold), answer, heard)
+			p.advance(elapsed, s, answer, heard)
 			if (answer.contradicted || p.leaks()) && !a.contradicted {
 				d.log.Warn("routers show that a rule misses its attack; deriving it again without lengths and TCP flags",
 					"attack", p.ID, "customer", s.ID)
@@ -285,7 +288,7 @@ func (d *Detector) appendReport(reports []Report, a *incident, p *part, heard bo
 	p.nextReport = reportInterval
 	r := p.Report
 	r.Targets = a.targets
-	r.Ingress = a.ingress
+	r.Ingress = len(a.exporters)
 	r.RenewOnly = p.restored || p.unseen >= reportInterval
 	switch {
 	case !r.RenewOnly:

@@ -414,3 +414,116 @@ func TestOneRetryDelaysNoOtherAttack(t *testing.T) {
 		t.Errorf("%d reports wait; signals (-want +got):\n%s", len(s.waiting), diff)
 	}
 }
+
+func TestRulesEndWithTheirReason(t *testing.T) {
+	w := learned(t, "{}")
+	defended(t, w.play(5, host, tunnels(400e3)), host, tunnels(400e3))
+	reports := w.play(filterDelay+endAfter+20, host, tunnels(20e3))
+	if r := last(t, reports); !ended(reports) || r.Result.Verdict != signature.Doubtful {
+		t.Errorf("at a fifth of the line: %+v", r)
+	}
+}
+
+func TestTightLimitIsRaisedAfterTheFlood(t *testing.T) {
+	w := learned(t, "{}")
+	w.SetCustomers([]Customer{{
+		ID: "office", Capacity: 8e8, Prefixes: []netip.Prefix{prefix("10.1.0.0/20"), prefix("10.1.2.252/30")}, Links: []netip.Prefix{prefix("10.1.2.252/30")},
+	}})
+	limit := func(reports []Report) (bits float64) {
+		for _, r := range reports {
+			if r.ID == partID(r.PartOf, limitPart) && slices.Equal(r.Targets, []netip.Prefix{host}) {
+				bits = r.Result.Proposals[0].Limit
+			}
+		}
+		return bits
+	}
+	var reports []Report
+	onLink := sim.Reflection()
+	onLink.PPS = 100e3 // 740 Mbps
+	for range 15 {
+		w.send(prefix("10.1.2.254/32"), onLink)
+		reports = append(reports, w.play(1, host, sim.Office()[0].Imitation(900e3))...)
+	}
+	during := limit(reports)
+	if after := limit(w.play(60, host)); during == 0 || during > 1e8 || after < 5e8 {
+		t.Errorf("the limit is %.0f Mbps beside the flooded link, and %.0f after it", during/1e6, after/1e6)
+	}
+}
+
+func TestTransferIsNotLimitedForAFloodedLink(t *testing.T) {
+	w := learned(t, "{}")
+	link := prefix("10.1.2.252/30")
+	w.SetCustomers([]Customer{{ID: "office", Capacity: 8e8, Prefixes: []netip.Prefix{prefix("10.1.0.0/20"), link}, Links: []netip.Prefix{link}}})
+	onLink := sim.Reflection()
+	onLink.PPS = 130e3
+	transfer := sim.Stream{PPS: 50e3, Protocol: 6, To: sim.Values{{873}}, Size: sim.Values{{1500}}, Flags: sim.Values{{16}}, Sources: 2, Flows: 4}
+	for range 30 {
+		w.send(prefix("10.1.2.254/32"), onLink)
+		for _, r := range w.play(1, host, transfer) {
+			if !link.Contains(r.Targets[0].Addr()) && r.Result.Verdict != signature.Doubtful {
+				t.Fatalf("got %+v", r)
+			}
+		}
+	}
+}
+
+func TestScatteredVictimsCountTogether(t *testing.T) {
+	for name, tt := range map[string]struct {
+		hosts int
+		flood sim.Stream
+	}{
+		"unwanted, each below the threshold": {15, sim.Stream{PPS: 7000, Protocol: 17, From: sim.Values{{11211}}, Size: sim.Values{{1400}}}},
+		"doubtful, each below the capacity":  {30, tunnels(9000)},
+	} {
+		t.Run(name, func(t *testing.T) {
+			w := learned(t, "{}")
+			victim := func(i int) netip.Prefix {
+				return netip.PrefixFrom(netip.AddrFrom4([4]byte{10, 1, byte(i % 16), byte(20 + i)}), 32)
+			}
+			stopped := map[int]bool{}
+			for range 20 {
+				for i := range tt.hosts {
+					w.send(victim(i), tt.flood)
+				}
+				for _, r := range w.play(1, host) {
+					for i := range tt.hosts {
+						stopped[i] = stopped[i] || (contains(r.Targets, victim(i).Addr()) && r.Result.Verdict != signature.Doubtful)
+					}
+				}
+			}
+			for i := range tt.hosts {
+				if !stopped[i] {
+					t.Errorf("%s got no rule", victim(i))
+				}
+			}
+		})
+	}
+}
+
+func TestSurveyIsNotTakenForUnaskedAtItsStart(t *testing.T) {
+	w := newWorld(t, "{}")
+	answers := sim.Stream{PPS: 900e3, Protocol: 17, From: sim.Values{{161}}, Size: sim.Values{{80}}}
+	w.SetCustomers([]Customer{{ID: "office", Capacity: 10e9, PacketCapacity: 5e6, Prefixes: customers[0].Prefixes}})
+	w.export = func(f *decode.Flow) {
+		request := *f
+		request.Source, request.Destination = f.Destination, f.Source
+		request.SourcePort, request.DestinationPort = f.DestinationPort, f.SourcePort
+		w.Add(w.clock, &request)
+	}
+	for _, r := range slices.Concat(w.play(120, host), w.play(12, host, answers)) {
+		if r.Result.Verdict != signature.Doubtful {
+			t.Fatalf("got %+v", r)
+		}
+	}
+}
+
+func TestProbeOnAQuietHostIsNoService(t *testing.T) {
+	w := learned(t, "{}")
+	quiet := prefix("10.1.2.77/32")
+	probe := sim.Stream{PPS: 4000, Protocol: 17, To: sim.Values{{7777}}, Size: sim.Values{{900}}}
+	for range 2 {
+		silent(t, slices.Concat(w.play(15, quiet, probe), w.play(100, host)))
+	}
+	probe.PPS = 600e3
+	defended(t, w.play(5, quiet, probe), quiet, probe)
+}

@@ -1,6 +1,7 @@
 package detect
 
 import (
+	"cmp"
 	"math"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
@@ -32,6 +33,7 @@ type part struct {
 
 	// Moving averages of the matched traffic: all, that sampled while the filter was in place, and of that what routers forwarded.
 	matched, behindFilter, forwarded signature.Rate
+	peak                             signature.Rate // the most that its signatures have matched
 
 	mitigated bool // the cluster has rules for it
 	refused   bool // the cluster has answered, and has none
@@ -54,6 +56,23 @@ func (p *part) limit() float64 {
 	return p.Result.Proposals[0].Limit
 }
 
+// used returns what the part's rate limit passes of a flood, in bits per second.
+func (p *part) used() float64 { return cmp.Or(p.Result.Proposals[0].Passes, p.limit()) }
+
+// relax raises the rate limit of a part, which may be nil, when the line has clearly more room than at its last derivation.
+// Otherwise a limit that was tight beside other load would go on cutting the service that the flood imitated.
+func (p *part) relax(free float64) {
+	const clearlyMore = 1.1
+	if p == nil || free <= clearlyMore*p.used() {
+		return
+	}
+	proposal := p.Result.Proposals[0]
+	proposal.Limit *= free / p.used()
+	proposal.Passes = free
+	p.Result.Proposals = []signature.Proposal{proposal}
+	p.nextReport = 0
+}
+
 // limits reports whether the part, which may be nil, is a rate limit.
 func (p *part) limits() bool { return p != nil && p.limit() > 0 }
 
@@ -67,7 +86,7 @@ func (p *part) passes(link bool) float64 {
 	case p == nil || link || (p.refused && !p.Observe):
 		return 1
 	case p.limits():
-		return p.limit() / max(p.matched.Bits, p.limit())
+		return p.used() / max(p.matched.Bits, p.used())
 	}
 	return 0
 }
@@ -108,11 +127,14 @@ func (p *part) restart() {
 func (p *part) update(r signature.Result, matches []flowspec.Match) {
 	before := p.Result
 	limit := p.limit()
-	p.visible = p.visible || p.filtered > filterDelay+usualTimeout
+	p.visible = p.visible || (p.filtered > filterDelay+usualTimeout && !p.limits())
 	p.Result = r
 	p.matches = matches
-	p.quiet = 0
-	p.unseen = 0
+	var matched signature.Rate
+	for _, s := range r.Signatures {
+		matched = matched.Plus(s.Attack)
+	}
+	p.peak = signature.Rate{Bits: max(p.peak.Bits, matched.Bits), Packets: max(p.peak.Packets, matched.Packets)}
 	if p.restored || r.Verdict != before.Verdict || p.limit() != limit || r.Excess.Reaches(before.Excess.Times(1.5)) {
 		p.nextReport = 0
 	}
@@ -122,10 +144,24 @@ func (p *part) update(r signature.Result, matches []flowspec.Match) {
 	}
 }
 
-// floor returns the matched rate from which the attack counts as running.
+// harmful returns the matched rate from which traffic that someone may want still needs its rules: three quarters of what the line has
+// free, or half of its own peak if that was less, as on a shared circuit.
+func (p *part) harmful(s *site) signature.Rate {
+	if p.limits() {
+		return signature.Rate{Bits: p.used(), Packets: math.Inf(1)}
+	}
+	harmful := p.peak.Times(0.5)
+	if s.Capacity > 0 {
+		harmful.Bits = min(harmful.Bits, 0.75*max(s.Capacity-s.usual.Bits, 0))
+	}
+	harmful.Packets = min(harmful.Packets, 0.75*cmp.Or(s.PacketCapacity, signature.AssumedPacketCapacity))
+	return harmful
+}
+
+// floor returns the matched rate from which the samples show the attack.
 func (p *part) floor(threshold signature.Rate) signature.Rate {
 	if p.limits() { // behind the filter a flood shows as a full limit
-		return signature.Rate{Bits: 0.7 * p.limit(), Packets: math.Inf(1)}
+		return signature.Rate{Bits: 0.7 * p.used(), Packets: math.Inf(1)}
 	}
 	floor := threshold.Times(0.25)
 	if !p.Result.Excess.Reaches(threshold) { // part of a campaign
@@ -141,7 +177,8 @@ func (p *part) floor(threshold signature.Rate) signature.Rate {
 }
 
 // advance runs the part's timers. Heard says whether the exporters that have seen the attack still send.
-func (p *part) advance(elapsed float64, floor signature.Rate, answer answer, heard bool) {
+func (p *part) advance(elapsed float64, s *site, answer answer, heard bool) {
+	floor := p.floor(s.threshold)
 	p.mitigated = answer.mitigated
 	p.refused = answer.known && !answer.mitigated
 	p.nextReport -= elapsed
@@ -149,10 +186,19 @@ func (p *part) advance(elapsed float64, floor signature.Rate, answer answer, hea
 	if !p.mitigated {
 		p.filtered = 0
 	}
-	p.visible = p.visible || p.behindFilter.Reaches(floor)
+	running := len(p.matches) > 0 && p.matched.Reaches(floor)
+	if p.limits() {
+		p.visible = p.visible || p.behindFilter.Reaches(floor.Times(2)) // more than the limit passes
+	} else {
+		p.visible = p.visible || p.behindFilter.Reaches(floor)
+	}
+	// Unwanted traffic is discarded at any rate. The rest keeps its rules only as long as it would do harm without them.
+	if p.Result.Confidence != signature.ConfidenceUnwanted && (p.visible || !p.limits()) {
+		running = running && p.matched.Reaches(p.harmful(s))
+	}
 	p.unseen += elapsed
 	switch {
-	case len(p.matches) > 0 && p.matched.Reaches(floor):
+	case running:
 		p.quiet = 0
 		p.unseen = 0
 		if p.restored {
@@ -181,5 +227,5 @@ func (p *part) over() bool {
 	case p.hidden():
 		wait = blindHold
 	}
-	return p.quiet > float64(wait) || p.unseen > silentHold
+	return p.quiet > float64(wait) || p.unseen > silentHold || (costly && p.unseen > costlyBlindHold)
 }

@@ -30,7 +30,7 @@ type site struct {
 	sent           float64        // moving average of the outbound packets per second
 	sentNow        float64        // outbound packets since the last tick
 	sentSamples    int
-	outbound       []sample // since the last tick, during an episode
+	outbound       []sample // since the last tick
 	overloadedLeft float64  // seconds
 
 	episode *episode
@@ -41,9 +41,7 @@ type site struct {
 func (s *site) send(out *sample) {
 	s.sentNow += float64(out.Weight)
 	s.sentSamples = min(s.sentSamples+1, outboundSamples)
-	if s.episode != nil {
-		s.outbound = append(s.outbound, *out)
-	}
+	s.outbound = append(s.outbound, *out)
 }
 
 // seesBothDirections reports whether the site's outbound traffic is sampled.
@@ -109,6 +107,16 @@ func (s *site) baselineOf(targets []netip.Prefix, link bool, limit int, t *thinn
 		out.Samples = out.Samples[:start+len(kept)]
 	}
 	return out
+}
+
+// baselineEnd returns the time up to which the targets' traffic is in their baselines, on the clock of the samples.
+func (s *site) baselineEnd(targets []netip.Prefix) (end float64) {
+	for _, z := range s.zones {
+		if slices.ContainsFunc(targets, z.prefix.Overlaps) && (end == 0 || z.baselineEnd < end) {
+			end = z.baselineEnd
+		}
+	}
+	return end
 }
 
 // due reports whether the site needs an analysis.

@@ -21,6 +21,8 @@ func (d *Detector) trigger(elapsed float64) (active []*site) {
 	const leastPerTick, mostPerTick = 8, 600
 	perTick := min(max(d.maxSamples/4/usualTimeout/(d.episodes+1), leastPerTick), mostPerTick)
 	for _, s := range d.sites {
+		outbound := s.outbound
+		s.outbound = nil
 		if s.episode == nil {
 			continue
 		}
@@ -31,8 +33,7 @@ func (d *Detector) trigger(elapsed float64) (active []*site) {
 				d.scratch = append(d.scratch, x)
 			}
 		}
-		s.episode.record(d.scratch, s.outbound, perTick, elapsed)
-		s.outbound = nil
+		s.episode.record(d.scratch, outbound, perTick, elapsed)
 		active = append(active, s)
 	}
 	return active

@@ -21,6 +21,8 @@ const (
 	concentrated, negligible = 0.8, 0.2
 	// strayShare is the part of a carpet's samples that may lie outside its prefix.
 	strayShare = 0.02
+	// scatteredZones is from how many zones with victims these are examined together first: alone, none may be large enough.
+	scatteredZones = 4
 	// maxGroups bounds the victims that one analysis examines; the others follow when these have rules.
 	maxGroups = 16
 )
@@ -51,7 +53,13 @@ func (a *analysis) victims() []group {
 		carpet = append(carpet, around...)
 	}
 	groups := a.groupHosts(hosts)
+	joint := a.join(groups)
 	groups = groups[:min(len(groups), maxGroups)]
+	if len(groups) >= scatteredZones {
+		groups = slices.Concat(joint, groups)
+	} else {
+		groups = append(groups, joint...)
+	}
 	for _, link := range []bool{false, true} {
 		for _, ipv4 := range []bool{true, false} {
 			part := slices.DeleteFunc(slices.Clone(carpet), func(p netip.Prefix) bool { return p.Addr().Is4() != ipv4 || a.isLink(p) != link })
@@ -61,6 +69,27 @@ func (a *analysis) victims() []group {
 		}
 	}
 	return groups
+}
+
+// join returns, for each family with victims in several zones, a group of all of them.
+func (a *analysis) join(groups []group) (joint []group) {
+	for _, ipv4 := range []bool{true, false} {
+		var targets []netip.Prefix
+		zones := 0
+		for _, g := range groups {
+			if !g.link && g.targets[0].Addr().Is4() == ipv4 {
+				targets = append(targets, g.targets...)
+				zones++
+			}
+		}
+		if len(targets) > maxHosts {
+			targets = a.widen(targets)
+		}
+		if zones > 1 {
+			joint = append(joint, group{targets: space.Fewest(targets)})
+		}
+	}
+	return joint
 }
 
 func (a *analysis) isLink(p netip.Prefix) bool {
@@ -245,6 +274,7 @@ func (a *analysis) widen(targets []netip.Prefix) (out []netip.Prefix) {
 	}
 	for _, hit := range blocks {
 		if len(hit) >= roamingBlocks {
+			slices.SortFunc(hit, space.Compare)
 			hit = append(hit, commonPrefix(hit[0].Addr(), hit[len(hit)-1].Addr()))
 		}
 		out = append(out, hit...)

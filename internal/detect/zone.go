@@ -29,6 +29,7 @@ type zone struct {
 	pending      [2]pool
 	baseline     pool // its samples are replaced and never modified, so that others can read them
 	baselineRate signature.Rate
+	baselineEnd  float64 // Detector.observed up to which the baseline reaches
 
 	attacked     bool    // nothing of its present traffic may be learned
 	excited      float64 // seconds since its excess began
@@ -118,8 +119,7 @@ func (z *zone) measure(elapsed float64) {
 			continue
 		}
 		r := s.volume().Times(fast / elapsed)
-		if attack, part := z.owner.covering(s, z.owner.link); part != nil {
-			attack.exporters[s.exporter] = true
+		if _, part := z.owner.covering(s, z.owner.link); part != nil {
 			part.count(s, r)
 			s.dropped = true
 			continue
@@ -166,6 +166,7 @@ func (d *Detector) learn(z *zone, elapsed float64) {
 		return
 	}
 	old := z.pending[1]
+	z.baselineEnd = d.observed - young.Seconds
 	z.pending = [2]pool{{}, {slices.Clone(young.Samples), young.Seconds}}
 	d.scratch = append(append(d.scratch[:0], z.baseline.Samples...), old.Samples...)
 	all := d.scratch

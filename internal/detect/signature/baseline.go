@@ -56,9 +56,9 @@ func (b *baseline) networks() map[netip.Prefix]bool {
 	return b.sources
 }
 
-// newBaseline models the points of some seconds. The current points, at least one, say what to assume about a quiet target.
-func newBaseline(points []*point, seconds float64, declared []flowspec.Match, current []*point) *baseline {
-	b := &baseline{points: withoutUnwanted(points, declared, seconds), flows: map[serviceKey]int{}, services: map[serviceKey]*service{}}
+// newBaseline models the points of a window. The current points, at least one, say what to assume about a quiet target.
+func newBaseline(points []*point, w *Window, declared []flowspec.Match, current []*point) *baseline {
+	b := &baseline{points: withoutUnwanted(points, declared, w.Seconds), flows: map[serviceKey]int{}, services: map[serviceKey]*service{}}
 	seen := make(map[flowKey]bool, len(b.points))
 	for _, p := range b.points {
 		if p.ports() && !seen[p.flow()] {
@@ -67,7 +67,7 @@ func newBaseline(points []*point, seconds float64, declared []flowspec.Match, cu
 			b.flows[serviceKey{protocol: p.Protocol, side: destinationPort, port: p.DstPort}]++
 		}
 	}
-	b.dropBursts(declared, seconds)
+	b.dropBursts(declared, w)
 	b.assignServices()
 	b.thin = len(b.points) < thinBaseline
 	b.unpackRecords()

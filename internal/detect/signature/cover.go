@@ -25,11 +25,18 @@ type cover struct {
 	doubtful   []flowspec.Match // there is no reason
 }
 
-// adopt returns the pooled signatures that match the target's excess and spare its services.
+// adopt returns the pooled signatures that match the target's excess and spare its services. What others suffer does not outweigh what
+// this customer declares or asks for, and without a baseline only unwanted shapes are sure to spare it.
 func (d *derivation) adopt(excess []*point) (out []flowspec.Match) {
 	for _, m := range d.Pooled {
-		matched := sum(filter(excess, func(p *point) bool { return p.MayMatch(&m) }))
-		if matched.sampled >= minPooledSamples && d.fits(out, m) {
+		matched := filter(excess, func(p *point) bool { return p.MayMatch(&m) })
+		if sum(matched).sampled < minPooledSamples {
+			continue
+		}
+		declared := share(matched, func(p *point) bool { return matchesAny(d.Services, p) }) > 1-mostly
+		suspect := share(matched, func(p *point) bool { return Suspect(&p.Sample) || p.laterFragment() }) > mostly
+		wanted := suspect && (declared || d.requests(matched) == asked)
+		if !wanted && (suspect || !d.Learning) && d.fits(out, m) {
 			out = append(out, m)
 		}
 	}
@@ -212,12 +219,11 @@ const (
 func (d *derivation) judge(s *search, t *traits, load totals, certain bool) action {
 	line := d.bottleneck(load.rate)
 	utilization := line.utilization(load.rate.Plus(line.Elsewhere))
-	own := line.utilization(t.excess)
-	overload := d.overload(load)
+	overload := d.overloadBy(t, load)
 	// Connections cannot overload a line for long. If a download seems to, the capacity is more likely stated too low.
 	download := t.tcp && t.bulk && t.sources <= manyReflectors
 	requested := !t.flowless && (download || d.requests(s.attack) == asked)
-	cause := own >= min(causeShare*utilization, nearlyFull) || (t.flowless && own >= floodShare)
+	cause := d.causes(t, load.rate)
 	fringe := t.gain < fringeShare && !certain
 
 	needed := plainOverload

@@ -29,7 +29,7 @@ type Legitimate struct{ *baseline }
 
 // NewLegitimate models the traffic to a target before an attack. It keeps at most 500 samples of each service.
 func NewLegitimate(w Window, target netip.Addr) *Legitimate {
-	b := newBaseline(w.points(), w.Seconds, nil, []*point{{Sample: Sample{Packet: flowspec.Packet{Dst: target}}}})
+	b := newBaseline(w.points(), &w, nil, []*point{{Sample: Sample{Packet: flowspec.Packet{Dst: target}}}})
 	// Assumed services are spared by derivations, but nobody knows that they exist. The handshakes of observed ones must.
 	b.points = thinServices(filter(b.points, func(p *point) bool { return !p.assumed || (!b.thin && p.service.handshake != 0) }))
 	return &Legitimate{b}

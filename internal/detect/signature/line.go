@@ -16,9 +16,9 @@ const (
 	// severeOverload is more than a crowd of real clients offers while a third of its packets are lost.
 	severeOverload = 1.5
 
-	// assumedPacketCapacity is how many packets without recurring flows a customer takes if it states no packet capacity. Each may
+	// AssumedPacketCapacity is how many packets without recurring flows a customer takes if it states no packet capacity. Each may
 	// open a session, and large firewalls open some hundred thousand a second.
-	assumedPacketCapacity = 500e3
+	AssumedPacketCapacity = 500e3
 	// assumedCapacity is the bit rate of such packets that a customer without a capacity takes.
 	assumedCapacity = 1e9
 	// usualHeadroom is how many times its usual traffic a customer is assumed to take at least.
@@ -87,6 +87,29 @@ func (d *derivation) overload(t totals) float64 {
 	return max(d.Line.surely(t), d.Circuit.surely(t))
 }
 
+// overloadBy returns the overload that counts against some traffic. Conversations answer only for their own load on top of the usual
+// one: a transfer is not to blame for a flood on another host or on the link, and would only lose what it still gets.
+func (d *derivation) overloadBy(t *traits, load totals) float64 {
+	if !t.adaptive() {
+		return d.overload(load)
+	}
+	most := 0.0
+	for _, line := range []Line{d.Line, d.Circuit} {
+		line.Elsewhere = Rate{min(line.Elsewhere.Bits, line.Neighbours.Bits), min(line.Elsewhere.Packets, line.Neighbours.Packets)}
+		line.Variance = Rate{}
+		most = max(most, line.surely(load))
+	}
+	return most
+}
+
+// causes reports whether traffic is a cause of a line's load, and not one of its victims.
+func (d *derivation) causes(t *traits, load Rate) bool {
+	line := d.bottleneck(load)
+	own := line.utilization(t.excess)
+	all := line.utilization(load.Plus(line.Elsewhere))
+	return own >= min(causeShare*all, nearlyFull) || (t.flowless && own >= floodShare)
+}
+
 // bottleneck returns the line or the circuit, whichever is fuller with the given load.
 func (d *derivation) bottleneck(load Rate) Line {
 	onLine := d.Line.utilization(load.Plus(d.Line.Elsewhere))
@@ -101,7 +124,7 @@ func (d *derivation) bottleneck(load Rate) Line {
 func (d *derivation) exceedsAssumedCapacity(t totals) bool {
 	usual := d.usual.Plus(d.Line.Neighbours).Times(usualHeadroom)
 	bound := lowerBound(t.rate, t.variance).Times(t.excess.shareOf(t.rate))
-	tooManyPackets := d.Line.Capacity.Packets == 0 && bound.Packets > max(assumedPacketCapacity, usual.Packets)
+	tooManyPackets := d.Line.Capacity.Packets == 0 && bound.Packets > max(AssumedPacketCapacity, usual.Packets)
 	tooManyBits := d.Line.Capacity.Bits == 0 && bound.Bits > max(assumedCapacity, usual.Bits)
 	return tooManyPackets || tooManyBits
 }

@@ -5,6 +5,7 @@ import (
 	"math/rand/v2"
 	"net/netip"
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
@@ -99,7 +100,11 @@ func TestADiscardNeedsAReason(t *testing.T) {
 		}, signature.Separable, signature.ConfidenceOverload},
 		"somebody else overloads the line": {esp(30e3), func(in *signature.Input) {
 			in.Line.Elsewhere = signature.Rate{Bits: 5e9, Packets: 5e5}
-		}, signature.Inseparable, signature.ConfidenceRelief},
+		}, signature.Doubtful, signature.ConfidenceDoubtful},
+		"pooled evidence against what the host asks for": {polls, func(in *signature.Input) {
+			in.Pooled = []flowspec.Match{match(t, "proto udp sport 161")}
+			in.Outbound = reversed(3, polls)
+		}, signature.Doubtful, signature.ConfidenceDoubtful},
 		"DNS answers, outbound not sampled": {answers, roomy, signature.Doubtful, signature.ConfidenceDoubtful},
 		"DNS answers that were asked for": {answers, func(in *signature.Input) {
 			roomy(in)
@@ -122,15 +127,11 @@ func TestADiscardNeedsAReason(t *testing.T) {
 				t.Fatalf("got %s with confidence %v, want %s with %v: %s", r.Verdict, r.Confidence, tt.verdict, tt.confidence, r.Explanation)
 			}
 			matches := r.Matches()
-			switch r.Verdict {
-			case signature.Doubtful:
+			if r.Verdict == signature.Doubtful {
 				matches = r.Proposals[0].Matches
-			case signature.Inseparable:
-				if len(r.Proposals) > 0 {
-					t.Errorf("rules that cannot help: %+v", r.Proposals)
-				}
-				return
-			default:
+			}
+			if unwanted := strings.Contains(r.Explanation, "Nobody asks"); unwanted != (r.Confidence == signature.ConfidenceUnwanted) {
+				t.Errorf("the explanation gives the wrong reason: %s", r.Explanation)
 			}
 			if stopped := tt.event.Matched(hosts[0], matches); stopped < 0.95 {
 				t.Errorf("%v matches %.2f of the event", matches, stopped)
@@ -334,12 +335,13 @@ func TestAProbeIsNoService(t *testing.T) {
 		from, to float64 // seconds of the baseline
 		want     signature.Verdict
 	}{
-		"amplifier answers, briefly":      {ntp, 0, 20, 30, signature.Separable},
-		"amplifier answers, all the time": {ntp, 0, 0, 90, signature.Separable},
-		"the same from two steady peers":  {ntp, 2, 0, 90, signature.Inseparable},
-		"other traffic, briefly":          {game, 0, 20, 30, signature.Separable},
-		"other traffic, all the time":     {game, 0, 0, 90, signature.Inseparable},
-		"other traffic that has begun":    {game, 0, 75, 90, signature.Inseparable},
+		"amplifier answers, briefly":            {ntp, 0, 20, 30, signature.Separable},
+		"amplifier answers, all the time":       {ntp, 0, 0, 90, signature.Separable},
+		"the same from fifty steady reflectors": {ntp, 50, 0, 90, signature.Separable},
+		"the same from two steady peers":        {ntp, 2, 0, 90, signature.Inseparable},
+		"other traffic, briefly":                {game, 0, 20, 30, signature.Separable},
+		"other traffic, all the time":           {game, 0, 0, 90, signature.Inseparable},
+		"other traffic that has begun":          {game, 0, 75, 90, signature.Inseparable},
 	} {
 		flood := tt.probe
 		flood.PPS = 900e3

@@ -2,6 +2,7 @@ package signature
 
 import (
 	"math"
+	"net/netip"
 	"slices"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
@@ -15,6 +16,8 @@ const (
 	targetUtilization = 0.97
 	// smallestLimit is the share of the capacity that a rate limit always passes.
 	smallestLimit = 0.02
+	// smallestDestination is about the share of a rate limit that the policy engine gives a destination at least.
+	smallestDestination = 1.0 / 256
 	// floodShare is the part of the load from which a class of traffic is limited. What is smaller is left alone.
 	floodShare = 0.1
 	// maxLimitedClasses and maxNarrowings bound the search.
@@ -38,6 +41,8 @@ type Proposal struct {
 	Matches []flowspec.Match // without a destination
 	// Limit is what all matches together pass, in bits per second, in equal parts. 0 discards.
 	Limit float64
+	// Passes is how much of it is used. That is less if the traffic is uneven among the matches or the destinations.
+	Passes float64
 	// With and Without are the shares of the legitimate traffic that arrive with all proposals and without them.
 	With, Without float64
 	Legitimate    Rate    // baseline traffic that the matches hit
@@ -276,7 +281,7 @@ func (r *planner) evaluate(p plan) plan {
 	if p.limit == 0 && len(p.limits) > 0 {
 		r.setLimit(&p)
 	}
-	rules := p.rules()
+	rules := r.rules(&p)
 	var observed, assumed, discarded Effect
 	c := newChain(rules, r.load, &observed)
 	observed.measurePassage(c, r.load, r.observed)
@@ -330,8 +335,8 @@ func mean(values []float64, ifNone float64) float64 {
 	return total / float64(len(values))
 }
 
-// setLimit gives the limited traffic what the rest leaves free, and drops a limit that the discards make needless.
-func (r *planner) setLimit(p *plan) {
+// freeCapacity returns what the rest leaves free for a plan's limited traffic, and what that offers, in bits per second.
+func (r *planner) freeCapacity(p *plan) (limit, offeredBits float64) {
 	limited := func(q *point) bool { return !matchesAny(p.discards, q) && matchesAny(p.limits, q) }
 	passing := func(q *point) bool { return !matchesAny(p.discards, q) && !matchesAny(p.limits, q) }
 	offered := sum(filter(r.load, limited)).rate
@@ -350,21 +355,57 @@ func (r *planner) setLimit(p *plan) {
 		free = min(free, (targetUtilization*capacity-taken.Packets)*bitsPerPacket)
 		floor = smallestLimit * capacity * bitsPerPacket
 	}
-	p.limit = max(free, floor)
-	if offered.Bits <= p.limit {
+	if math.IsInf(free, 1) {
+		return 0, offered.Bits
+	}
+	return max(free, floor), offered.Bits
+}
+
+// setLimit gives the limited traffic what the rest leaves free, and drops a limit that the discards make needless.
+func (r *planner) setLimit(p *plan) {
+	free, offered := r.freeCapacity(p)
+	if free == 0 || offered <= free {
 		p.limits = nil
-		p.limit = 0
+		return
+	}
+	p.limit = free
+	// Each destination has a policer with a fixed share. The shares of those without a flood go unused, so the total may be higher.
+	const rounds = 3
+	for i := 0; i < rounds && len(r.Destinations) > 1; i++ {
+		p.limit = min(p.limit*free/max(r.passes(p), 1), free*float64(len(r.Destinations)))
 	}
 }
 
-// rules returns the plan as the estimator takes it.
-func (p *plan) rules() []Rule {
-	var out []Rule
+// passes returns what a plan's rate limit lets pass, in bits per second.
+func (r *planner) passes(p *plan) float64 {
+	limited := filter(r.load, func(q *point) bool { return !matchesAny(p.discards, q) && matchesAny(p.limits, q) })
+	var e Effect
+	e.measurePassage(newChain(r.rules(&plan{limits: p.limits, limit: p.limit}), limited, &e), limited, nil)
+	return e.Passing.Bits
+}
+
+// rules returns a plan as routers get it, for the estimator.
+func (r *planner) rules(p *plan) (out []Rule) {
 	for _, m := range p.discards {
 		out = append(out, Rule{Match: m, Owner: 1})
 	}
+	each := p.limit / float64(max(len(p.limits), 1))
+	size := func(d netip.Prefix) float64 { return math.Ldexp(1, -d.Bits()) }
+	total := 0.0
+	for _, d := range r.Destinations {
+		total += size(d)
+	}
 	for _, m := range p.limits {
-		out = append(out, Rule{Match: m, Owner: 1, Limit: p.limit / float64(len(p.limits))})
+		if len(r.Destinations) <= 1 || len(r.Destinations)*len(p.limits) > MaxProposalMatches {
+			out = append(out, Rule{Match: m, Owner: 1, Limit: each})
+			continue
+		}
+		for _, d := range r.Destinations {
+			one, err := m.WithDestination(d)
+			if err == nil {
+				out = append(out, Rule{Match: one, Owner: 1, Limit: max(each*size(d)/total, each*smallestDestination)})
+			}
+		}
 	}
 	return out
 }
@@ -382,8 +423,11 @@ func (r *planner) proposals(p, nothing *plan) []Proposal {
 		if part.limit > 0 {
 			load = filter(load, func(q *point) bool { return !matchesAny(p.discards, q) })
 		}
-		e.measurePassage(newChain(part.rules(), load, &e), nil, r.observed)
+		e.measurePassage(newChain(r.rules(&part), load, &e), nil, r.observed)
 		one := Proposal{Matches: matches, Limit: part.limit, With: p.outcome.With, Without: nothing.outcome.With}
+		if part.limit > 0 {
+			one.Passes = r.passes(p)
+		}
 		one.Legitimate = sum(r.baseline.matchedBy(matches...)).rate
 		for _, s := range e.Services {
 			one.ServiceShare = max(one.ServiceShare, 1-keptShare(s.Kept, s.Usual))

@@ -208,6 +208,7 @@ func (s *Sample) network(ipv4, ipv6 int) netip.Prefix {
 type Window struct {
 	Samples []Sample
 	Seconds float64
+	End     float64 // on the clock of the samples' times; 0 if it is that of the last sample
 }
 
 // Rate is traffic per second.

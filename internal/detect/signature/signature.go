@@ -68,6 +68,8 @@ type Input struct {
 	Without []flowspec.ComponentType
 	// Protected reports whether a prefix overlaps space that no rule may name as its source. It may be nil.
 	Protected func(netip.Prefix) bool
+	// Destinations are the prefixes that get a rule each, and share a rate limit by their sizes. None stands for one.
+	Destinations []netip.Prefix
 }
 
 // Verdict classifies the current traffic.
@@ -104,6 +106,7 @@ type Result struct {
 	Excess, Baseline Rate
 	Coverage         float64 // sum of the shares
 	Overloaded       bool    // without rules, the line is offered more than it takes
+	Free             float64 // what the rate limit in force may pass now without filling the line, in bits per second
 	Flooded          bool    // what the signatures leave is still a flood
 	Rest             *Result // what they leave, if the verdict is Separable and that is a flood or doubtful
 	Sources          int     // distinct addresses in the samples, so a lower bound
@@ -140,6 +143,11 @@ func Derive(in Input) Result {
 	excess := d.prepare()
 	all := sum(d.current)
 	r := Result{Excess: d.excess, Baseline: d.usual, Overloaded: d.overload(all) > plainOverload}
+	if len(in.Proposed) > 0 {
+		planner := d.newPlanner(in.Previous)
+		running := planner.running()
+		r.Free, _ = planner.freeCapacity(&running)
+	}
 	pooled := d.adopt(excess)
 	sampled := sum(excess).sampled
 	switch {
@@ -174,7 +182,7 @@ func (d *derivation) prepare() []*point {
 			p.LengthSlack = 0
 		}
 	}
-	d.baseline = newBaseline(usual, d.Baseline.Seconds, d.Services, d.current)
+	d.baseline = newBaseline(usual, &d.Baseline, d.Services, d.current)
 	flows := make(map[flowKey]bool, len(d.current))
 	for i, p := range d.current {
 		p.repeat = flows[p.flow()]
@@ -237,7 +245,7 @@ func Spares(w Window, declared, matches []flowspec.Match) bool {
 	if len(points) == 0 {
 		return true
 	}
-	b := newBaseline(points, w.Seconds, declared, points[:1])
+	b := newBaseline(points, &w, declared, points[:1])
 	return b.spares(matches...)
 }
 
@@ -286,7 +294,10 @@ func (d *derivation) judgeRest(r Result, c cover) Result {
 		return r
 	}
 	t := d.traitsOf(excess)
-	overload := d.overload(sum(load))
+	overload := 0.0
+	if d.causes(&t, sum(load).rate) {
+		overload = d.overloadBy(&t, sum(load))
+	}
 	// Without a baseline, connections above the capacity more likely mean that the capacity is stated too low.
 	severe := overload > severeOverload && !(d.Learning && t.adaptive())
 	unlimited := t.flowless && !t.familiar && d.exceedsAssumedCapacity(t.totals)

@@ -139,7 +139,7 @@ func markUnwanted(excess []*point, declared []flowspec.Match, requests func([]*p
 }
 
 // withoutUnwanted returns a baseline without the traffic that nobody wants, so that neither scans nor a weak probe become a service.
-// What the customer declares stays, and so does a source that sends all the time, such as a device that is polled by SNMP.
+// What the customer declares stays, and so do a few sources that send all the time, such as devices that are polled by SNMP.
 func withoutUnwanted(points []*point, declared []flowspec.Match, seconds float64) []*point {
 	suspect := func(p *point) bool {
 		scan := p.invalidTCP() && (p.handshake() == 0 || p.Length <= p.ipHeader()+20)
@@ -150,10 +150,16 @@ func withoutUnwanted(points []*point, declared []flowspec.Match, seconds float64
 	for _, p := range filter(points, suspect) {
 		periods[sender(p)] = periods[sender(p)].with(p)
 	}
+	steady := map[flowKey]bool{}
+	senders := map[uint16]int{} // by source port
+	for key, seen := range periods {
+		if key.protocol == protoUDP && seen.samples >= serviceFlows && seen.length() > (1-steadyShare)*seconds {
+			steady[key] = true
+			senders[key.srcPort]++
+		}
+	}
 	drop := func(p *point) bool {
-		seen := periods[sender(p)]
-		steady := p.Protocol == protoUDP && seen.samples >= serviceFlows && seen.length() > steadyShare*seconds
-		return suspect(p) && !steady
+		return suspect(p) && !(steady[sender(p)] && senders[p.SrcPort] <= manyReflectors)
 	}
 	var first, dropped float64
 	for _, p := range points {
@@ -202,20 +208,40 @@ func (r period) with(p *point) period {
 
 func (r period) length() float64 { return r.last - r.first }
 
-// dropBursts removes traffic that came once, briefly, and has ended: a service must recur over time, or a probe could plant one.
-func (b *baseline) dropBursts(declared []flowspec.Match, seconds float64) {
+// dropBursts removes traffic that came briefly and has ended: a service must recur over time, or a few probes could plant one.
+func (b *baseline) dropBursts(declared []flowspec.Match, w *Window) {
+	// Slots of at most a minute measure for how long each service was present. With few samples in each, steady traffic would leave
+	// most of them empty too.
+	const slots, longestSlot, samplesPerSlot = 30, 60, 3
+	slotTime := min(w.Seconds/slots, longestSlot)
+	type slot struct {
+		*service
+		number int
+	}
+	occupied := map[slot]bool{}
+	present := map[*service]int{}
 	periods := map[*service]period{}
-	var whole period
+	end := w.End
 	for _, p := range b.points {
 		s := b.serviceOf(&p.Sample)
 		periods[s] = periods[s].with(p)
-		whole = whole.with(p)
+		end = max(end, p.Last)
+		first := int(max(p.First, p.Last-longestBurst) / slotTime)
+		for number := int(p.Last / slotTime); number >= first && float64(present[s])*slotTime <= longestBurst; number-- {
+			if !occupied[slot{s, number}] {
+				occupied[slot{s, number}] = true
+				present[s]++
+			}
+		}
 	}
+	brief := min(steadyShare*w.Seconds, longestBurst)
 	b.points = filter(b.points, func(p *point) bool {
-		seen := periods[b.serviceOf(&p.Sample)]
-		brief := seen.length() < min(steadyShare*seconds, longestBurst)
-		ended := seen.last < whole.last-stillRunning
-		burst := seen.samples >= burstSamples && !seen.undated && brief && ended
+		s := b.serviceOf(&p.Sample)
+		seen := periods[s]
+		once := seen.length() < brief
+		seldom := float64(present[s])*slotTime < brief && seen.samples >= samplesPerSlot*present[s]
+		ended := seen.last < end-stillRunning
+		burst := seen.samples >= burstSamples && !seen.undated && (once || seldom) && ended
 		return !burst || matchesAny(declared, p)
 	})
 }

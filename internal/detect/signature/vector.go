@@ -69,6 +69,7 @@ func noun(v attack.Vector) string {
 // explain names the main vectors of the points, and compares them with the baseline.
 func (d *derivation) explain(r *Result, points []*point) {
 	t := d.traitsOf(points)
+	conclusion := d.conclusion(r, points)
 	// Fragments go by the name of the packets that they complete.
 	if named := filter(points, func(p *point) bool { return !p.laterFragment() }); sum(named).gain > sum(points).gain/10 {
 		points = named
@@ -89,7 +90,7 @@ func (d *derivation) explain(r *Result, points []*point) {
 		before = "usually " + format.Rate(usual.Bits)
 	}
 	r.Explanation = fmt.Sprintf("%s, %s from %s; %s.", strings.Join(names, " and "), format.Rate(t.rate.Bits), format.Plural(t.sources, "sampled source"), before)
-	r.Explanation += d.conclusion(r, points)
+	r.Explanation += conclusion
 }
 
 // conclusion says why the traffic gets its rules, or none.
