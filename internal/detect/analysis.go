@@ -290,7 +290,6 @@ func (a *analysis) destinations(targets []netip.Prefix) []netip.Prefix {
 
 // apply starts or updates an attack, which may be nil, with the result for a group.
 func (a *analysis) apply(attack *incident, g group, r signature.Result) {
-	e := a.site.episode
 	if attack != nil {
 		attack.sinceAnalysis = 0
 		attack.reconsider = false
@@ -313,9 +312,13 @@ func (a *analysis) apply(attack *incident, g group, r signature.Result) {
 		a.logSurge(g, &r)
 		return
 	}
+	a.update(attack, g, r, separable, rest)
+}
 
+// update gives an attack, which it starts if that is nil, the signatures of a result if they are to be reported, and its rest if any.
+func (a *analysis) update(attack *incident, g group, r signature.Result, separable bool, rest *signature.Result) {
 	if attack == nil {
-		id := fmt.Sprintf("flows-%s-%d-%04x", g.targets[0].Addr(), a.now.Unix(), e.random.Uint32N(1<<16))
+		id := fmt.Sprintf("flows-%s-%d-%04x", g.targets[0].Addr(), a.now.Unix(), a.site.episode.random.Uint32N(1<<16))
 		attack = newIncident(id, g.link)
 		a.site.attacks = append(a.site.attacks, attack)
 	}

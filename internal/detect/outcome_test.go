@@ -82,8 +82,8 @@ func TestNewExporterIsJudged(t *testing.T) {
 	defended(t, w.play(3, host, sim.Reflection()), host, sim.Reflection())
 }
 
-// crowd returns a world of many small customers that has learned them, and a function that plays some traffic to each.
-func crowd(t *testing.T, n int, circuit float64) (*world, func(seconds int, event ...sim.Stream) map[string]Report) {
+// crowd learns many small customers, and returns a function that plays some traffic to each.
+func crowd(t *testing.T, n int, circuit float64) func(seconds int, event ...sim.Stream) map[string]Report {
 	t.Helper()
 	w := newWorld(t, "learn: 20s")
 	var all []Customer
@@ -106,7 +106,7 @@ func crowd(t *testing.T, n int, circuit float64) (*world, func(seconds int, even
 		return reports
 	}
 	play(30)
-	return w, play
+	return play
 }
 
 func TestEvidenceIsPooled(t *testing.T) {
@@ -124,7 +124,7 @@ func TestEvidenceIsPooled(t *testing.T) {
 		"the same on a circuit that overflows": {1.6e9, tunnels(8000), customers},
 	} {
 		t.Run(name, func(t *testing.T) {
-			_, play := crowd(t, customers, tt.circuit)
+			play := crowd(t, customers, tt.circuit)
 			defended := 0
 			for _, r := range play(30, tt.event) {
 				if r.Result.Verdict == signature.Separable && tt.event.Matched(r.Targets[0], r.Result.Matches()) > 0.95 {
@@ -141,7 +141,7 @@ func TestEvidenceIsPooled(t *testing.T) {
 func TestResultsDoNotDependOnTheProcessors(t *testing.T) {
 	play := func(processors int) map[string]string {
 		defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(processors))
-		_, play := crowd(t, 6, 0)
+		play := crowd(t, 6, 0)
 		out := map[string]string{}
 		for customer, r := range play(4, tunnels(200e3), sim.Reflection()) {
 			out[customer] = r.signal(1, false).String()

@@ -83,6 +83,13 @@ func (p *Printer) Attacks(r *pb.ListAttacksResponse) error {
 	if estimates {
 		p.Sentence("~ estimated from flow samples. LOSS: of the worst-hit legitimate service.")
 	}
+	p.attackNotes(r, doubts)
+	p.stale(r.GetRead())
+	return nil
+}
+
+// attackNotes prints what else to know about a list of attacks. Doubts says that the loss of some is unsure.
+func (p *Printer) attackNotes(r *pb.ListAttacksResponse, doubts bool) {
 	if i := slices.IndexFunc(r.GetAttacks(), func(a *pb.Attack) bool { return a.GetLink() != "" && len(a.GetTargets()) > 0 }); i >= 0 {
 		p.Sentence("A link gets no rule. For an access list: tidegate mitigation suggest %s", r.GetAttacks()[i].GetTargets()[0])
 	}
@@ -97,8 +104,6 @@ func (p *Printer) Attacks(r *pb.ListAttacksResponse) error {
 			p.Caution(fmt.Sprintf("node %s last heard of attacks %s ago; this may be old.", r.GetRead().GetNode(), Short(age)))
 		}
 	}
-	p.stale(r.GetRead())
-	return nil
 }
 
 // firstTarget also counts the targets that the attack does not list.

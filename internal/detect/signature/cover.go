@@ -217,41 +217,53 @@ const (
 // judge decides on a box that spares the baseline. Being new is no reason: so is a first backup, or a failover. The more the traffic
 // behaves like those, the more harm it must do. Load is what the signatures leave; certain says that it has been an overload.
 func (d *derivation) judge(s *search, t *traits, load totals, certain bool) action {
-	line := d.bottleneck(load.rate)
-	utilization := line.utilization(load.rate.Plus(line.Elsewhere))
 	overload := d.overloadBy(t, load)
-	// Connections cannot overload a line for long. If a download seems to, the capacity is more likely stated too low.
-	download := t.tcp && t.bulk && t.sources <= manyReflectors
-	requested := !t.flowless && (download || d.requests(s.attack) == asked)
 	cause := d.causes(t, load.rate)
 	fringe := t.gain < fringeShare && !certain
-
-	needed := plainOverload
+	overloads := cause && (overload > t.provenOverload(fringe) || (certain && d.keepsLineFull(t, load.rate)))
 	switch {
-	case t.adaptive() || t.familiar || fringe:
-		needed = severeOverload
-	case t.flowless:
-		needed = flowlessOverload
-	}
-	lastVector := certain && !t.adaptive() && !t.familiar && utilization > nearlyFull
-	overloads := cause && (overload > needed || lastVector)
-	unknowable := d.Learning || t.familiar || requested || (d.baseline.thin && !s.narrow())
-
-	switch {
-	case overloads && !unknowable:
+	case overloads && d.baselineVouches(s, t):
 		return discard
-	case overloads && !(d.Learning && t.adaptive()):
+	case overloads && (!d.Learning || !t.adaptive()):
 		return limit
-	case t.flowless && !t.familiar && !d.Learning && d.exceedsAssumedCapacity(t.totals) && d.requests(s.attack) != asked:
-		return discard
-	case cause && overload > plainOverload && !t.tcp && !fringe && !d.Learning:
-		return limit // a transfer still gets all that is free
-	case d.Learning || fringe || t.familiar:
+	case d.Learning || t.familiar:
 		return leave
+	case t.flowless && d.exceedsAssumedCapacity(t.totals) && d.requests(s.attack) != asked:
+		return discard
+	case fringe:
+		return leave
+	case cause && overload > plainOverload && !t.tcp:
+		return limit // a transfer still gets all that is free
 	case t.adaptive() && t.bulk && overload <= plainOverload:
 		return leave // transfers, and there is room for them
 	}
 	return list
+}
+
+// provenOverload returns the load, in multiples of the capacity, that legitimate senders with these traits do not reach.
+func (t *traits) provenOverload(fringe bool) float64 {
+	switch {
+	case t.adaptive() || t.familiar || fringe:
+		return severeOverload
+	case t.flowless:
+		return flowlessOverload
+	}
+	return plainOverload
+}
+
+// keepsLineFull reports whether a further vector of an attack would leave no room on the line.
+func (d *derivation) keepsLineFull(t *traits, load Rate) bool {
+	line := d.bottleneck(load)
+	return !t.adaptive() && !t.familiar && line.utilization(load.Plus(line.Elsewhere)) > nearlyFull
+}
+
+// baselineVouches reports whether a box that spares the baseline is also likely to spare what the baseline does not show.
+func (d *derivation) baselineVouches(s *search, t *traits) bool {
+	// Connections cannot overload a line for long. If a download seems to, the capacity is more likely stated too low.
+	download := t.tcp && t.bulk && t.sources <= manyReflectors
+	requested := !t.flowless && (download || d.requests(s.attack) == asked)
+	unseenServices := d.Learning || (d.baseline.thin && !s.narrow())
+	return !t.familiar && !requested && !unseenServices
 }
 
 // floods returns a box around each large class of the excess.

@@ -407,7 +407,7 @@ func (r *reader) property(id string, c *column, text, place string) {
 			text = same[0]
 		}
 		r.Customer(id).Within = text
-	case ID, Name, Official, Link, Mask, PE, Interface, State, Ignore:
+	case ID, Name, Official, Link, Mask, PE, Interface, State, Capacity, Ignore:
 	}
 }
 
