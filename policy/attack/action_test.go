@@ -69,7 +69,9 @@ func TestActionWire(t *testing.T) {
 		{"the same in packets", attack.Action{Kind: attack.RateLimitPackets, Packets: 3}, 4, nil, reason.RateTooLow},
 		{"sample after a discard", attack.Action{Kind: attack.Discard, Sample: true}, 1, []flowspec.Action{flowspec.Discard(), sample}, ""},
 		{
-			"sample before a mark", attack.Action{Kind: attack.Mark, DSCP: 8, Sample: true}, 1,
+			"sample before a mark",
+			attack.Action{Kind: attack.Mark, DSCP: 8, Sample: true},
+			1,
 			[]flowspec.Action{sample, {Type: flowspec.TrafficMarking, DSCP: 8}},
 			"",
 		},

@@ -102,8 +102,11 @@ func (p *Printer) collectors(all []*pb.Collector) {
 			figures = plainCells(format.Percent(c.GetLoad()), format.Percent(c.GetLostShare()), p.ago(c.GetStarted()))
 		}
 		row := []cell{
-			{c.GetName(), bold}, {text: c.GetDetector()}, {c.GetState(), detectionTone(c.GetState())},
-			{text: p.ago(c.GetLastContact()) + " ago"}, mode(c.GetObserve()),
+			{c.GetName(), bold},
+			{text: c.GetDetector()},
+			{c.GetState(), detectionTone(c.GetState())},
+			{text: p.ago(c.GetLastContact()) + " ago"},
+			mode(c.GetObserve()),
 		}
 		row = slices.Concat(row, figures, plainCells(orDash(c.GetVersion())))
 		if sharded {
