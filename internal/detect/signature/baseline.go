@@ -234,11 +234,14 @@ func loss(hit []*point) (worst float64, bearable bool) {
 		rate     Rate
 		evidence float64
 		points   int
+		source   netip.Addr // of the last point
+		several  bool       // the points are copies of different samples
 	}
 	lost := map[*service]part{}
 	for _, p := range hit {
 		l := lost[p.service]
-		lost[p.service] = part{l.rate.Plus(p.rate), l.evidence + p.evidence, l.points + 1}
+		several := l.several || (l.points > 0 && l.source != p.Src)
+		lost[p.service] = part{l.rate.Plus(p.rate), l.evidence + p.evidence, l.points + 1, p.Src, several}
 	}
 	bearable = true
 	for s, l := range lost {
@@ -247,7 +250,9 @@ func loss(hit []*point) (worst float64, bearable bool) {
 		}
 		packets := l.rate.Packets / s.rate.Packets
 		fraction := max(packets, l.rate.Bits/s.rate.Bits)
-		if (l.points == 1 || s.handshake != 0 && l.evidence < 1.5) && packets <= 1.0/8 {
+		// The copies of a handshake share its length. Copies of several are a range of client ports, of which every connection may get one.
+		oneSample := l.points == 1 || (s.handshake != 0 && l.evidence < 1.5 && !l.several)
+		if oneSample && packets <= 1.0/8 {
 			// Among many small services, even a rule that matches one packet in a thousand hits some sample by chance.
 			continue
 		}

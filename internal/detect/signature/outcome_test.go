@@ -1,6 +1,7 @@
 package signature_test
 
 import (
+	"fmt"
 	"math"
 	"math/rand/v2"
 	"net/netip"
@@ -391,6 +392,19 @@ func TestOutcome(t *testing.T) {
 			if math.Abs(got[protocol]-want) > 0.04 {
 				t.Errorf("%s: protocol %d gets %.2f, want %.2f", name, protocol, got[protocol], want)
 			}
+		}
+	}
+}
+
+// A thirteenth of the client ports is as much of the new connections, although it may hold none of their few samples.
+func TestNoRuleBetweenClientPorts(t *testing.T) {
+	own := stream{PPS: 400, Protocol: tcp, From: values{{443}}, To: values{{32768, 60999}}, Size: values{{60}}, Flags: values{{18}}, Sources: 60}
+	baseline := window(1, 90, own)
+	const width = 2200
+	for low := 33000; low+width < 61000; low += 500 {
+		m := match(t, fmt.Sprintf("proto tcp dport %d-%d tcp-flags syn", low, low+width))
+		if signature.Spares(baseline, nil, []flowspec.Match{m}) {
+			t.Errorf("%s passes for clean with %d samples", m, len(baseline.Samples))
 		}
 	}
 }
