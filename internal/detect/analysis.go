@@ -285,7 +285,8 @@ func (a *analysis) load() (l siteLoad) {
 
 // destinations returns what is left of the targets when the links are cut out.
 func (a *analysis) destinations(targets []netip.Prefix) []netip.Prefix {
-	return space.Subtract(targets, space.Fewest(a.site.Links))
+	// Subtract takes one family, and the customer may have links of both.
+	return space.Subtract(targets, space.Intersect(targets, space.Fewest(a.site.Links)))
 }
 
 // apply starts or updates an attack, which may be nil, with the result for a group.

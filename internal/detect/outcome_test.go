@@ -19,6 +19,7 @@ import (
 	"github.com/tidegate/tidegate/internal/detect/signature"
 	"github.com/tidegate/tidegate/internal/flow/decode"
 	"github.com/tidegate/tidegate/internal/lab/sim"
+	"github.com/tidegate/tidegate/policy/space"
 	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -526,4 +527,34 @@ func TestProbeOnAQuietHostIsNoService(t *testing.T) {
 	}
 	probe.PPS = 600e3
 	defended(t, w.play(5, quiet, probe), quiet, probe)
+}
+
+// Floods of any kind hit hosts, prefixes and links of both families, while the inventory changes.
+func TestDualStackCustomerWithLinks(t *testing.T) {
+	links := []netip.Prefix{prefix("10.1.2.252/30"), prefix("192.0.2.8/31"), prefix("2001:db8::fc/126"), prefix("2001:db8:f::/127")}
+	whole := Customer{ID: "office", Capacity: 8e8, Links: links, Prefixes: slices.Concat(customers[0].Prefixes, links)}
+	split := whole
+	split.Prefixes = slices.Concat([]netip.Prefix{prefix("10.1.0.0/22"), prefix("10.1.4.0/24"), prefix("2001:db8::/49")}, links)
+	targets := []string{
+		"10.1.2.9/32", "10.1.2.0/24", "10.1.4.7/32", "10.1.2.254/32", "192.0.2.8/31", "2001:db8::9/128", "2001:db8::/120", "2001:db8:f::1/128",
+	}
+	floods := []sim.Stream{sim.Reflection(), tunnels(40e3), tunnels(200e3), sim.Office()[0].Imitation(400e3)}
+	w := newWorld(t, "learn: 20s")
+	w.SetCustomers([]Customer{whole})
+	w.play(30, host)
+	reported := map[flowspec.Family]bool{}
+	for round := range 16 {
+		w.SetCustomers([]Customer{[]Customer{whole, split}[w.random.IntN(2)]})
+		for _, r := range w.play(3, prefix(targets[round%len(targets)]), floods[w.random.IntN(len(floods))]) {
+			family := space.FamilyOf(r.Targets[0])
+			reported[family] = true
+			mixed := slices.ContainsFunc(r.Targets, func(p netip.Prefix) bool { return space.FamilyOf(p) != family })
+			if mixed || slices.ContainsFunc(allMatches(&r.Result), func(m flowspec.Match) bool { return m.Family != family }) {
+				t.Fatalf("a report of two families: %+v", r)
+			}
+		}
+	}
+	if len(reported) != 2 {
+		t.Errorf("reports of %v, want both families", reported)
+	}
 }
