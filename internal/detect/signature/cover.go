@@ -139,7 +139,26 @@ func (d *derivation) cover(signatures []flowspec.Match) cover {
 		}
 		return false
 	})
+	d.coverOrphans(&c)
 	return c
+}
+
+// coverOrphans adds the later fragments of datagrams whose first fragments the signatures discard. Nobody can use them.
+func (d *derivation) coverOrphans(c *cover) {
+	excess := weigh(d.current, d.baseline.points)
+	first := filter(excess, func(p *point) bool { return p.Protocol == protoUDP && p.startsFragments() })
+	later := filter(excess, func(p *point) bool { return p.Protocol == protoUDP && p.laterFragment() && !matchesAny(c.signatures, p) })
+	if !d.worthRule(later) || share(first, func(p *point) bool { return matchesAny(c.signatures, p) }) <= mostly {
+		return
+	}
+	usual := filter(d.baseline.points, func(p *point) bool { return !matchesAny(c.signatures, p) })
+	s, found := d.searchClass(later[0].class(), later, usual, c.signatures)
+	if found == nil || len(c.signatures)+len(found) > MaxSignatures {
+		return
+	}
+	c.signatures = slices.Concat(c.signatures, found)
+	c.doubtful = slices.DeleteFunc(c.doubtful, func(m flowspec.Match) bool { return slices.ContainsFunc(found, m.Inside) })
+	c.limitable = slices.DeleteFunc(c.limitable, func(other search) bool { return other.class == s.class })
 }
 
 // eachBox searches the largest part of the remaining excess, unwanted or not, until none is worth a rule. It calls visit for each box

@@ -408,3 +408,13 @@ func TestNoRuleBetweenClientPorts(t *testing.T) {
 		}
 	}
 }
+
+// The first fragments overload the line, and the later ones alone would not.
+func TestLaterFragmentsGoWithTheFirst(t *testing.T) {
+	first := stream{PPS: 250e3, Protocol: udp, From: values{{7001}}, Size: values{{1500}}, Fragment: flowspec.FirstFragment}
+	later := stream{PPS: 100e3, Protocol: udp, Size: values{{100, 400}}, Fragment: flowspec.IsFragment, Sources: 400}
+	r := signature.Derive(input(0, first, later))
+	if stopped := later.Matched(hosts[0], r.Matches()); stopped < 0.95 || r.Rest != nil {
+		t.Errorf("%v stops %.2f of the later fragments, and leaves %+v", r.Matches(), stopped, r.Rest)
+	}
+}
