@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"google.golang.org/protobuf/types/known/timestamppb"
+	"google.golang.org/protobuf/types/known/wrapperspb"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/internal/detect/signature"
@@ -112,7 +113,7 @@ func estimate(q *Query, t *Traffic, l *signature.Legitimate) (*pb.Impact, error)
 		out.AttackPercent = e.attack().times(100).proto()
 	}
 	if worst := e.expected.Worst; !e.expected.Thin && len(e.unsure) == 0 && worst.Known() {
-		out.ServiceLostShare = &worst.Share
+		out.ServiceLostShare = wrapperspb.Double(worst.Share)
 		if worst.Share > 0 {
 			out.Service = ServiceName(e.expected.Service)
 		}

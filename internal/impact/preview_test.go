@@ -133,7 +133,7 @@ func TestOneEstimator(t *testing.T) {
 		if !preview.GetWantedFrom().AsTime().Equal(suggested.BaselineFrom) || !preview.GetWantedTo().AsTime().Equal(suggested.BaselineTo) {
 			t.Errorf("history of %d s: the suggestion's baseline ends at %s, and the preview is %v", -since, suggested.BaselineTo, preview)
 		}
-		if preview.GetArriving() != effect.Total.Bits || preview.GetServiceLostShare() != effect.Worst.Share || effect.Worst.Share != 1 {
+		if preview.GetArriving() != effect.Total.Bits || preview.GetServiceLostShare().GetValue() != effect.Worst.Share || effect.Worst.Share != 1 {
 			t.Errorf("history of %d s: the preview is %v, and the effect %+v", -since, preview, effect.Effect)
 		}
 		holds(t, "the lost traffic", preview.GetWanted(), effect.Lost.Bits, 2*effect.Lost.Bits)

@@ -35,8 +35,8 @@ func Lines(i *pb.Impact, m *pb.Mitigation) []string {
 		first += fmt.Sprintf(", %s of the attack", percent(a))
 	}
 	lines := []string{first, wanted(i, cmp.Or(i.GetCustomerName(), m.GetCustomer(), "the customer"))}
-	if i.GetServiceLostShare() > 0 {
-		lines = append(lines, fmt.Sprintf("worst-hit service: %s of %s", format.Percent(i.GetServiceLostShare()), i.GetService()))
+	if i.GetServiceLostShare().GetValue() > 0 {
+		lines = append(lines, fmt.Sprintf("worst-hit service: %s of %s", format.Percent(i.GetServiceLostShare().GetValue()), i.GetService()))
 	}
 	if i.GetDoubtfulBitsPerSecond() > 0 {
 		lines = append(lines, fmt.Sprintf("also takes %s of new traffic that may be legitimate", format.Rate(i.GetDoubtfulBitsPerSecond())))

@@ -394,78 +394,6 @@ func (x *Customer) GetDetection() *DetectionSettings {
 	return nil
 }
 
-// DetectionSettings override the defaults of tidegate flows --detect. Collectors apply them within 15 seconds.
-type DetectionSettings struct {
-	state protoimpl.MessageState `protogen:"open.v1"`
-	// Observe (list attacks, announce nothing) or mitigate. Empty: a customer has the detector's mode, and a detector mitigates.
-	Mode string `protobuf:"bytes,1,opt,name=mode,proto3" json:"mode,omitempty"`
-	// Excess traffic must reach one of these, e.g. "200Mbps" and "50kpps".
-	MinRate    string `protobuf:"bytes,2,opt,name=min_rate,json=minRate,proto3" json:"min_rate,omitempty"`
-	MinPackets string `protobuf:"bytes,3,opt,name=min_packets,json=minPackets,proto3" json:"min_packets,omitempty"`
-	// Source prefixes that never raise an alarm.
-	Trusted       []string `protobuf:"bytes,4,rep,name=trusted,proto3" json:"trusted,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *DetectionSettings) Reset() {
-	*x = DetectionSettings{}
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[2]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *DetectionSettings) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*DetectionSettings) ProtoMessage() {}
-
-func (x *DetectionSettings) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[2]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use DetectionSettings.ProtoReflect.Descriptor instead.
-func (*DetectionSettings) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{2}
-}
-
-func (x *DetectionSettings) GetMode() string {
-	if x != nil {
-		return x.Mode
-	}
-	return ""
-}
-
-func (x *DetectionSettings) GetMinRate() string {
-	if x != nil {
-		return x.MinRate
-	}
-	return ""
-}
-
-func (x *DetectionSettings) GetMinPackets() string {
-	if x != nil {
-		return x.MinPackets
-	}
-	return ""
-}
-
-func (x *DetectionSettings) GetTrusted() []string {
-	if x != nil {
-		return x.Trusted
-	}
-	return nil
-}
-
 // Circuit is a line that several customers share. All of them state the same name and capacity.
 type Circuit struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -478,7 +406,7 @@ type Circuit struct {
 
 func (x *Circuit) Reset() {
 	*x = Circuit{}
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[3]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -490,7 +418,7 @@ func (x *Circuit) String() string {
 func (*Circuit) ProtoMessage() {}
 
 func (x *Circuit) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[3]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -503,7 +431,7 @@ func (x *Circuit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Circuit.ProtoReflect.Descriptor instead.
 func (*Circuit) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{3}
+	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *Circuit) GetName() string {
@@ -535,7 +463,7 @@ type Mail struct {
 
 func (x *Mail) Reset() {
 	*x = Mail{}
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[4]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -547,7 +475,7 @@ func (x *Mail) String() string {
 func (*Mail) ProtoMessage() {}
 
 func (x *Mail) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[4]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -560,7 +488,7 @@ func (x *Mail) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Mail.ProtoReflect.Descriptor instead.
 func (*Mail) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{4}
+	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *Mail) GetTo() []string {
@@ -600,7 +528,7 @@ type Service struct {
 
 func (x *Service) Reset() {
 	*x = Service{}
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[5]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -612,7 +540,7 @@ func (x *Service) String() string {
 func (*Service) ProtoMessage() {}
 
 func (x *Service) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[5]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -625,7 +553,7 @@ func (x *Service) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Service.ProtoReflect.Descriptor instead.
 func (*Service) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{5}
+	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *Service) GetPrefixes() []string {
@@ -671,7 +599,7 @@ type Link struct {
 
 func (x *Link) Reset() {
 	*x = Link{}
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[6]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -683,7 +611,7 @@ func (x *Link) String() string {
 func (*Link) ProtoMessage() {}
 
 func (x *Link) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[6]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -696,7 +624,7 @@ func (x *Link) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Link.ProtoReflect.Descriptor instead.
 func (*Link) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{6}
+	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *Link) GetPrefix() string {
@@ -748,7 +676,7 @@ type ProtectedBlock struct {
 
 func (x *ProtectedBlock) Reset() {
 	*x = ProtectedBlock{}
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[7]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -760,7 +688,7 @@ func (x *ProtectedBlock) String() string {
 func (*ProtectedBlock) ProtoMessage() {}
 
 func (x *ProtectedBlock) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[7]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -773,7 +701,7 @@ func (x *ProtectedBlock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ProtectedBlock.ProtoReflect.Descriptor instead.
 func (*ProtectedBlock) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{7}
+	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *ProtectedBlock) GetName() string {
@@ -848,7 +776,7 @@ type Router struct {
 
 func (x *Router) Reset() {
 	*x = Router{}
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[8]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -860,7 +788,7 @@ func (x *Router) String() string {
 func (*Router) ProtoMessage() {}
 
 func (x *Router) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[8]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -873,7 +801,7 @@ func (x *Router) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Router.ProtoReflect.Descriptor instead.
 func (*Router) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{8}
+	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *Router) GetName() string {
@@ -1087,7 +1015,7 @@ type Policy struct {
 
 func (x *Policy) Reset() {
 	*x = Policy{}
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[9]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1099,7 +1027,7 @@ func (x *Policy) String() string {
 func (*Policy) ProtoMessage() {}
 
 func (x *Policy) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[9]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1112,7 +1040,7 @@ func (x *Policy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Policy.ProtoReflect.Descriptor instead.
 func (*Policy) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{9}
+	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *Policy) GetName() string {
@@ -1320,7 +1248,7 @@ type Aggregate struct {
 
 func (x *Aggregate) Reset() {
 	*x = Aggregate{}
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[10]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1332,7 +1260,7 @@ func (x *Aggregate) String() string {
 func (*Aggregate) ProtoMessage() {}
 
 func (x *Aggregate) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[10]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1345,7 +1273,7 @@ func (x *Aggregate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Aggregate.ProtoReflect.Descriptor instead.
 func (*Aggregate) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{10}
+	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *Aggregate) GetMinTargets() uint32 {
@@ -1392,7 +1320,7 @@ type Detector struct {
 
 func (x *Detector) Reset() {
 	*x = Detector{}
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[11]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1404,7 +1332,7 @@ func (x *Detector) String() string {
 func (*Detector) ProtoMessage() {}
 
 func (x *Detector) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[11]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1417,7 +1345,7 @@ func (x *Detector) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Detector.ProtoReflect.Descriptor instead.
 func (*Detector) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{11}
+	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *Detector) GetName() string {
@@ -1481,7 +1409,7 @@ type Upstream struct {
 
 func (x *Upstream) Reset() {
 	*x = Upstream{}
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[12]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1493,7 +1421,7 @@ func (x *Upstream) String() string {
 func (*Upstream) ProtoMessage() {}
 
 func (x *Upstream) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[12]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1506,7 +1434,7 @@ func (x *Upstream) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Upstream.ProtoReflect.Descriptor instead.
 func (*Upstream) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{12}
+	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *Upstream) GetName() string {
@@ -1631,7 +1559,7 @@ type UpstreamRouter struct {
 
 func (x *UpstreamRouter) Reset() {
 	*x = UpstreamRouter{}
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[13]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1643,7 +1571,7 @@ func (x *UpstreamRouter) String() string {
 func (*UpstreamRouter) ProtoMessage() {}
 
 func (x *UpstreamRouter) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[13]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1656,7 +1584,7 @@ func (x *UpstreamRouter) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpstreamRouter.ProtoReflect.Descriptor instead.
 func (*UpstreamRouter) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{13}
+	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *UpstreamRouter) GetRouter() string {
@@ -1705,7 +1633,7 @@ type UpstreamClass struct {
 
 func (x *UpstreamClass) Reset() {
 	*x = UpstreamClass{}
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[14]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1717,7 +1645,7 @@ func (x *UpstreamClass) String() string {
 func (*UpstreamClass) ProtoMessage() {}
 
 func (x *UpstreamClass) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[14]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1730,7 +1658,7 @@ func (x *UpstreamClass) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpstreamClass.ProtoReflect.Descriptor instead.
 func (*UpstreamClass) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{14}
+	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *UpstreamClass) GetName() string {
@@ -1830,7 +1758,7 @@ type Safeguards struct {
 
 func (x *Safeguards) Reset() {
 	*x = Safeguards{}
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[15]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1842,7 +1770,7 @@ func (x *Safeguards) String() string {
 func (*Safeguards) ProtoMessage() {}
 
 func (x *Safeguards) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[15]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1855,7 +1783,7 @@ func (x *Safeguards) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Safeguards.ProtoReflect.Descriptor instead.
 func (*Safeguards) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{15}
+	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *Safeguards) GetName() string {
@@ -2073,7 +2001,7 @@ type Scrubber struct {
 
 func (x *Scrubber) Reset() {
 	*x = Scrubber{}
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[16]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2085,7 +2013,7 @@ func (x *Scrubber) String() string {
 func (*Scrubber) ProtoMessage() {}
 
 func (x *Scrubber) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[16]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2098,7 +2026,7 @@ func (x *Scrubber) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Scrubber.ProtoReflect.Descriptor instead.
 func (*Scrubber) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{16}
+	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *Scrubber) GetName() string {
@@ -2162,7 +2090,7 @@ type ScrubberTarget struct {
 
 func (x *ScrubberTarget) Reset() {
 	*x = ScrubberTarget{}
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[17]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2174,7 +2102,7 @@ func (x *ScrubberTarget) String() string {
 func (*ScrubberTarget) ProtoMessage() {}
 
 func (x *ScrubberTarget) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[17]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2187,7 +2115,7 @@ func (x *ScrubberTarget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScrubberTarget.ProtoReflect.Descriptor instead.
 func (*ScrubberTarget) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{17}
+	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *ScrubberTarget) GetRouteTarget() string {
@@ -2219,7 +2147,7 @@ type HealthCheck struct {
 
 func (x *HealthCheck) Reset() {
 	*x = HealthCheck{}
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[18]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2231,7 +2159,7 @@ func (x *HealthCheck) String() string {
 func (*HealthCheck) ProtoMessage() {}
 
 func (x *HealthCheck) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[18]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2244,7 +2172,7 @@ func (x *HealthCheck) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HealthCheck.ProtoReflect.Descriptor instead.
 func (*HealthCheck) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{18}
+	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *HealthCheck) GetUrl() string {
@@ -2279,7 +2207,7 @@ type Widths struct {
 
 func (x *Widths) Reset() {
 	*x = Widths{}
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[19]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2291,7 +2219,7 @@ func (x *Widths) String() string {
 func (*Widths) ProtoMessage() {}
 
 func (x *Widths) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[19]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2304,7 +2232,7 @@ func (x *Widths) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Widths.ProtoReflect.Descriptor instead.
 func (*Widths) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{19}
+	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *Widths) GetIpv4() uint32 {
@@ -2337,7 +2265,7 @@ type WidestByAction struct {
 
 func (x *WidestByAction) Reset() {
 	*x = WidestByAction{}
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[20]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2349,7 +2277,7 @@ func (x *WidestByAction) String() string {
 func (*WidestByAction) ProtoMessage() {}
 
 func (x *WidestByAction) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[20]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2362,7 +2290,7 @@ func (x *WidestByAction) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WidestByAction.ProtoReflect.Descriptor instead.
 func (*WidestByAction) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{20}
+	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *WidestByAction) GetDiscard() *Widths {
@@ -2414,7 +2342,7 @@ type ConfidenceByAction struct {
 
 func (x *ConfidenceByAction) Reset() {
 	*x = ConfidenceByAction{}
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[21]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2426,7 +2354,7 @@ func (x *ConfidenceByAction) String() string {
 func (*ConfidenceByAction) ProtoMessage() {}
 
 func (x *ConfidenceByAction) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[21]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2439,7 +2367,7 @@ func (x *ConfidenceByAction) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConfidenceByAction.ProtoReflect.Descriptor instead.
 func (*ConfidenceByAction) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{21}
+	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *ConfidenceByAction) GetDiscard() float64 {
@@ -2494,7 +2422,7 @@ type QuarantineThresholds struct {
 
 func (x *QuarantineThresholds) Reset() {
 	*x = QuarantineThresholds{}
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[22]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2506,7 +2434,7 @@ func (x *QuarantineThresholds) String() string {
 func (*QuarantineThresholds) ProtoMessage() {}
 
 func (x *QuarantineThresholds) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[22]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2519,7 +2447,7 @@ func (x *QuarantineThresholds) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QuarantineThresholds.ProtoReflect.Descriptor instead.
 func (*QuarantineThresholds) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{22}
+	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *QuarantineThresholds) GetWrongTargets() uint32 {
@@ -2562,7 +2490,7 @@ type DocumentRef struct {
 
 func (x *DocumentRef) Reset() {
 	*x = DocumentRef{}
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[23]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2574,7 +2502,7 @@ func (x *DocumentRef) String() string {
 func (*DocumentRef) ProtoMessage() {}
 
 func (x *DocumentRef) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[23]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2587,7 +2515,7 @@ func (x *DocumentRef) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DocumentRef.ProtoReflect.Descriptor instead.
 func (*DocumentRef) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{23}
+	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *DocumentRef) GetKind() string {
@@ -2637,7 +2565,7 @@ type Plan struct {
 
 func (x *Plan) Reset() {
 	*x = Plan{}
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[24]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2649,7 +2577,7 @@ func (x *Plan) String() string {
 func (*Plan) ProtoMessage() {}
 
 func (x *Plan) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[24]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2662,7 +2590,7 @@ func (x *Plan) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Plan.ProtoReflect.Descriptor instead.
 func (*Plan) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{24}
+	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *Plan) GetAdded() []*DocumentRef {
@@ -2798,7 +2726,7 @@ type Difference struct {
 
 func (x *Difference) Reset() {
 	*x = Difference{}
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[25]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2810,7 +2738,7 @@ func (x *Difference) String() string {
 func (*Difference) ProtoMessage() {}
 
 func (x *Difference) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[25]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2823,7 +2751,7 @@ func (x *Difference) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Difference.ProtoReflect.Descriptor instead.
 func (*Difference) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{25}
+	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *Difference) GetDocument() *DocumentRef {
@@ -2867,7 +2795,7 @@ type PlanRequest struct {
 
 func (x *PlanRequest) Reset() {
 	*x = PlanRequest{}
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[26]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2879,7 +2807,7 @@ func (x *PlanRequest) String() string {
 func (*PlanRequest) ProtoMessage() {}
 
 func (x *PlanRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[26]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2892,7 +2820,7 @@ func (x *PlanRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlanRequest.ProtoReflect.Descriptor instead.
 func (*PlanRequest) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{26}
+	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *PlanRequest) GetDocuments() []*Document {
@@ -2934,7 +2862,7 @@ type PlanPartsRequest struct {
 
 func (x *PlanPartsRequest) Reset() {
 	*x = PlanPartsRequest{}
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[27]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2946,7 +2874,7 @@ func (x *PlanPartsRequest) String() string {
 func (*PlanPartsRequest) ProtoMessage() {}
 
 func (x *PlanPartsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[27]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2959,7 +2887,7 @@ func (x *PlanPartsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlanPartsRequest.ProtoReflect.Descriptor instead.
 func (*PlanPartsRequest) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{27}
+	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *PlanPartsRequest) GetPart() *PlanRequest {
@@ -2978,7 +2906,7 @@ type PlanPartsResponse struct {
 
 func (x *PlanPartsResponse) Reset() {
 	*x = PlanPartsResponse{}
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[28]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2990,7 +2918,7 @@ func (x *PlanPartsResponse) String() string {
 func (*PlanPartsResponse) ProtoMessage() {}
 
 func (x *PlanPartsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[28]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3003,7 +2931,7 @@ func (x *PlanPartsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlanPartsResponse.ProtoReflect.Descriptor instead.
 func (*PlanPartsResponse) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{28}
+	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *PlanPartsResponse) GetResponse() *PlanResponse {
@@ -3026,7 +2954,7 @@ type PlanResponse struct {
 
 func (x *PlanResponse) Reset() {
 	*x = PlanResponse{}
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[29]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3038,7 +2966,7 @@ func (x *PlanResponse) String() string {
 func (*PlanResponse) ProtoMessage() {}
 
 func (x *PlanResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[29]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3051,7 +2979,7 @@ func (x *PlanResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlanResponse.ProtoReflect.Descriptor instead.
 func (*PlanResponse) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{29}
+	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *PlanResponse) GetVerdict() *Verdict {
@@ -3101,7 +3029,7 @@ type ApplyRequest struct {
 
 func (x *ApplyRequest) Reset() {
 	*x = ApplyRequest{}
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[30]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3113,7 +3041,7 @@ func (x *ApplyRequest) String() string {
 func (*ApplyRequest) ProtoMessage() {}
 
 func (x *ApplyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[30]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3126,7 +3054,7 @@ func (x *ApplyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ApplyRequest.ProtoReflect.Descriptor instead.
 func (*ApplyRequest) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{30}
+	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *ApplyRequest) GetRequestId() string {
@@ -3188,7 +3116,7 @@ type ApplyPartsRequest struct {
 
 func (x *ApplyPartsRequest) Reset() {
 	*x = ApplyPartsRequest{}
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[31]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3200,7 +3128,7 @@ func (x *ApplyPartsRequest) String() string {
 func (*ApplyPartsRequest) ProtoMessage() {}
 
 func (x *ApplyPartsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[31]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3213,7 +3141,7 @@ func (x *ApplyPartsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ApplyPartsRequest.ProtoReflect.Descriptor instead.
 func (*ApplyPartsRequest) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{31}
+	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *ApplyPartsRequest) GetPart() *ApplyRequest {
@@ -3232,7 +3160,7 @@ type ApplyPartsResponse struct {
 
 func (x *ApplyPartsResponse) Reset() {
 	*x = ApplyPartsResponse{}
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[32]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3244,7 +3172,7 @@ func (x *ApplyPartsResponse) String() string {
 func (*ApplyPartsResponse) ProtoMessage() {}
 
 func (x *ApplyPartsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[32]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3257,7 +3185,7 @@ func (x *ApplyPartsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ApplyPartsResponse.ProtoReflect.Descriptor instead.
 func (*ApplyPartsResponse) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{32}
+	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *ApplyPartsResponse) GetResponse() *ApplyResponse {
@@ -3281,7 +3209,7 @@ type ApplyResponse struct {
 
 func (x *ApplyResponse) Reset() {
 	*x = ApplyResponse{}
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[33]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3293,7 +3221,7 @@ func (x *ApplyResponse) String() string {
 func (*ApplyResponse) ProtoMessage() {}
 
 func (x *ApplyResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[33]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3306,7 +3234,7 @@ func (x *ApplyResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ApplyResponse.ProtoReflect.Descriptor instead.
 func (*ApplyResponse) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{33}
+	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *ApplyResponse) GetPlan() *Plan {
@@ -3346,7 +3274,7 @@ type GetDocumentRequest struct {
 
 func (x *GetDocumentRequest) Reset() {
 	*x = GetDocumentRequest{}
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[34]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3358,7 +3286,7 @@ func (x *GetDocumentRequest) String() string {
 func (*GetDocumentRequest) ProtoMessage() {}
 
 func (x *GetDocumentRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[34]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3371,7 +3299,7 @@ func (x *GetDocumentRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetDocumentRequest.ProtoReflect.Descriptor instead.
 func (*GetDocumentRequest) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{34}
+	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *GetDocumentRequest) GetRef() *DocumentRef {
@@ -3391,7 +3319,7 @@ type GetDocumentResponse struct {
 
 func (x *GetDocumentResponse) Reset() {
 	*x = GetDocumentResponse{}
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[35]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3403,7 +3331,7 @@ func (x *GetDocumentResponse) String() string {
 func (*GetDocumentResponse) ProtoMessage() {}
 
 func (x *GetDocumentResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[35]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3416,7 +3344,7 @@ func (x *GetDocumentResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetDocumentResponse.ProtoReflect.Descriptor instead.
 func (*GetDocumentResponse) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{35}
+	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *GetDocumentResponse) GetDocument() *Document {
@@ -3450,7 +3378,7 @@ type ListDocumentsRequest struct {
 
 func (x *ListDocumentsRequest) Reset() {
 	*x = ListDocumentsRequest{}
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[36]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3462,7 +3390,7 @@ func (x *ListDocumentsRequest) String() string {
 func (*ListDocumentsRequest) ProtoMessage() {}
 
 func (x *ListDocumentsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[36]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3475,7 +3403,7 @@ func (x *ListDocumentsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListDocumentsRequest.ProtoReflect.Descriptor instead.
 func (*ListDocumentsRequest) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{36}
+	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *ListDocumentsRequest) GetKind() string {
@@ -3518,7 +3446,7 @@ type ListDocumentsResponse struct {
 
 func (x *ListDocumentsResponse) Reset() {
 	*x = ListDocumentsResponse{}
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[37]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3530,7 +3458,7 @@ func (x *ListDocumentsResponse) String() string {
 func (*ListDocumentsResponse) ProtoMessage() {}
 
 func (x *ListDocumentsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[37]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3543,7 +3471,7 @@ func (x *ListDocumentsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListDocumentsResponse.ProtoReflect.Descriptor instead.
 func (*ListDocumentsResponse) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{37}
+	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *ListDocumentsResponse) GetDocuments() []*Document {
@@ -3576,7 +3504,7 @@ type LookupRequest struct {
 
 func (x *LookupRequest) Reset() {
 	*x = LookupRequest{}
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[38]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3588,7 +3516,7 @@ func (x *LookupRequest) String() string {
 func (*LookupRequest) ProtoMessage() {}
 
 func (x *LookupRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[38]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3601,7 +3529,7 @@ func (x *LookupRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LookupRequest.ProtoReflect.Descriptor instead.
 func (*LookupRequest) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{38}
+	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *LookupRequest) GetAddress() string {
@@ -3633,7 +3561,7 @@ type LookupResponse struct {
 
 func (x *LookupResponse) Reset() {
 	*x = LookupResponse{}
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[39]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3645,7 +3573,7 @@ func (x *LookupResponse) String() string {
 func (*LookupResponse) ProtoMessage() {}
 
 func (x *LookupResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[39]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3658,7 +3586,7 @@ func (x *LookupResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LookupResponse.ProtoReflect.Descriptor instead.
 func (*LookupResponse) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{39}
+	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *LookupResponse) GetCustomer() string {
@@ -3769,13 +3697,7 @@ const file_tidegate_v1_inventory_proto_rawDesc = "" +
 	"\bcapacity\x18R \x01(\tR\bcapacity\x12'\n" +
 	"\x0fpacket_capacity\x18S \x01(\tR\x0epacketCapacity\x12.\n" +
 	"\acircuit\x18T \x01(\v2\x14.tidegate.v1.CircuitR\acircuit\x12<\n" +
-	"\tdetection\x18U \x01(\v2\x1e.tidegate.v1.DetectionSettingsR\tdetection\"}\n" +
-	"\x11DetectionSettings\x12\x12\n" +
-	"\x04mode\x18\x01 \x01(\tR\x04mode\x12\x19\n" +
-	"\bmin_rate\x18\x02 \x01(\tR\aminRate\x12\x1f\n" +
-	"\vmin_packets\x18\x03 \x01(\tR\n" +
-	"minPackets\x12\x18\n" +
-	"\atrusted\x18\x04 \x03(\tR\atrusted\"9\n" +
+	"\tdetection\x18U \x01(\v2\x1e.tidegate.v1.DetectionSettingsR\tdetection\"9\n" +
 	"\aCircuit\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1a\n" +
 	"\bcapacity\x18\x02 \x01(\tR\bcapacity\"S\n" +
@@ -4120,48 +4042,48 @@ func file_tidegate_v1_inventory_proto_rawDescGZIP() []byte {
 	return file_tidegate_v1_inventory_proto_rawDescData
 }
 
-var file_tidegate_v1_inventory_proto_msgTypes = make([]protoimpl.MessageInfo, 40)
+var file_tidegate_v1_inventory_proto_msgTypes = make([]protoimpl.MessageInfo, 39)
 var file_tidegate_v1_inventory_proto_goTypes = []any{
 	(*Document)(nil),              // 0: tidegate.v1.Document
 	(*Customer)(nil),              // 1: tidegate.v1.Customer
-	(*DetectionSettings)(nil),     // 2: tidegate.v1.DetectionSettings
-	(*Circuit)(nil),               // 3: tidegate.v1.Circuit
-	(*Mail)(nil),                  // 4: tidegate.v1.Mail
-	(*Service)(nil),               // 5: tidegate.v1.Service
-	(*Link)(nil),                  // 6: tidegate.v1.Link
-	(*ProtectedBlock)(nil),        // 7: tidegate.v1.ProtectedBlock
-	(*Router)(nil),                // 8: tidegate.v1.Router
-	(*Policy)(nil),                // 9: tidegate.v1.Policy
-	(*Aggregate)(nil),             // 10: tidegate.v1.Aggregate
-	(*Detector)(nil),              // 11: tidegate.v1.Detector
-	(*Upstream)(nil),              // 12: tidegate.v1.Upstream
-	(*UpstreamRouter)(nil),        // 13: tidegate.v1.UpstreamRouter
-	(*UpstreamClass)(nil),         // 14: tidegate.v1.UpstreamClass
-	(*Safeguards)(nil),            // 15: tidegate.v1.Safeguards
-	(*Scrubber)(nil),              // 16: tidegate.v1.Scrubber
-	(*ScrubberTarget)(nil),        // 17: tidegate.v1.ScrubberTarget
-	(*HealthCheck)(nil),           // 18: tidegate.v1.HealthCheck
-	(*Widths)(nil),                // 19: tidegate.v1.Widths
-	(*WidestByAction)(nil),        // 20: tidegate.v1.WidestByAction
-	(*ConfidenceByAction)(nil),    // 21: tidegate.v1.ConfidenceByAction
-	(*QuarantineThresholds)(nil),  // 22: tidegate.v1.QuarantineThresholds
-	(*DocumentRef)(nil),           // 23: tidegate.v1.DocumentRef
-	(*Plan)(nil),                  // 24: tidegate.v1.Plan
-	(*Difference)(nil),            // 25: tidegate.v1.Difference
-	(*PlanRequest)(nil),           // 26: tidegate.v1.PlanRequest
-	(*PlanPartsRequest)(nil),      // 27: tidegate.v1.PlanPartsRequest
-	(*PlanPartsResponse)(nil),     // 28: tidegate.v1.PlanPartsResponse
-	(*PlanResponse)(nil),          // 29: tidegate.v1.PlanResponse
-	(*ApplyRequest)(nil),          // 30: tidegate.v1.ApplyRequest
-	(*ApplyPartsRequest)(nil),     // 31: tidegate.v1.ApplyPartsRequest
-	(*ApplyPartsResponse)(nil),    // 32: tidegate.v1.ApplyPartsResponse
-	(*ApplyResponse)(nil),         // 33: tidegate.v1.ApplyResponse
-	(*GetDocumentRequest)(nil),    // 34: tidegate.v1.GetDocumentRequest
-	(*GetDocumentResponse)(nil),   // 35: tidegate.v1.GetDocumentResponse
-	(*ListDocumentsRequest)(nil),  // 36: tidegate.v1.ListDocumentsRequest
-	(*ListDocumentsResponse)(nil), // 37: tidegate.v1.ListDocumentsResponse
-	(*LookupRequest)(nil),         // 38: tidegate.v1.LookupRequest
-	(*LookupResponse)(nil),        // 39: tidegate.v1.LookupResponse
+	(*Circuit)(nil),               // 2: tidegate.v1.Circuit
+	(*Mail)(nil),                  // 3: tidegate.v1.Mail
+	(*Service)(nil),               // 4: tidegate.v1.Service
+	(*Link)(nil),                  // 5: tidegate.v1.Link
+	(*ProtectedBlock)(nil),        // 6: tidegate.v1.ProtectedBlock
+	(*Router)(nil),                // 7: tidegate.v1.Router
+	(*Policy)(nil),                // 8: tidegate.v1.Policy
+	(*Aggregate)(nil),             // 9: tidegate.v1.Aggregate
+	(*Detector)(nil),              // 10: tidegate.v1.Detector
+	(*Upstream)(nil),              // 11: tidegate.v1.Upstream
+	(*UpstreamRouter)(nil),        // 12: tidegate.v1.UpstreamRouter
+	(*UpstreamClass)(nil),         // 13: tidegate.v1.UpstreamClass
+	(*Safeguards)(nil),            // 14: tidegate.v1.Safeguards
+	(*Scrubber)(nil),              // 15: tidegate.v1.Scrubber
+	(*ScrubberTarget)(nil),        // 16: tidegate.v1.ScrubberTarget
+	(*HealthCheck)(nil),           // 17: tidegate.v1.HealthCheck
+	(*Widths)(nil),                // 18: tidegate.v1.Widths
+	(*WidestByAction)(nil),        // 19: tidegate.v1.WidestByAction
+	(*ConfidenceByAction)(nil),    // 20: tidegate.v1.ConfidenceByAction
+	(*QuarantineThresholds)(nil),  // 21: tidegate.v1.QuarantineThresholds
+	(*DocumentRef)(nil),           // 22: tidegate.v1.DocumentRef
+	(*Plan)(nil),                  // 23: tidegate.v1.Plan
+	(*Difference)(nil),            // 24: tidegate.v1.Difference
+	(*PlanRequest)(nil),           // 25: tidegate.v1.PlanRequest
+	(*PlanPartsRequest)(nil),      // 26: tidegate.v1.PlanPartsRequest
+	(*PlanPartsResponse)(nil),     // 27: tidegate.v1.PlanPartsResponse
+	(*PlanResponse)(nil),          // 28: tidegate.v1.PlanResponse
+	(*ApplyRequest)(nil),          // 29: tidegate.v1.ApplyRequest
+	(*ApplyPartsRequest)(nil),     // 30: tidegate.v1.ApplyPartsRequest
+	(*ApplyPartsResponse)(nil),    // 31: tidegate.v1.ApplyPartsResponse
+	(*ApplyResponse)(nil),         // 32: tidegate.v1.ApplyResponse
+	(*GetDocumentRequest)(nil),    // 33: tidegate.v1.GetDocumentRequest
+	(*GetDocumentResponse)(nil),   // 34: tidegate.v1.GetDocumentResponse
+	(*ListDocumentsRequest)(nil),  // 35: tidegate.v1.ListDocumentsRequest
+	(*ListDocumentsResponse)(nil), // 36: tidegate.v1.ListDocumentsResponse
+	(*LookupRequest)(nil),         // 37: tidegate.v1.LookupRequest
+	(*LookupResponse)(nil),        // 38: tidegate.v1.LookupResponse
+	(*DetectionSettings)(nil),     // 39: tidegate.v1.DetectionSettings
 	(*durationpb.Duration)(nil),   // 40: google.protobuf.Duration
 	(*Action)(nil),                // 41: tidegate.v1.Action
 	(*Step)(nil),                  // 42: tidegate.v1.Step
@@ -4173,91 +4095,91 @@ var file_tidegate_v1_inventory_proto_goTypes = []any{
 }
 var file_tidegate_v1_inventory_proto_depIdxs = []int32{
 	1,  // 0: tidegate.v1.Document.customer:type_name -> tidegate.v1.Customer
-	7,  // 1: tidegate.v1.Document.protected_block:type_name -> tidegate.v1.ProtectedBlock
-	8,  // 2: tidegate.v1.Document.router:type_name -> tidegate.v1.Router
-	9,  // 3: tidegate.v1.Document.policy:type_name -> tidegate.v1.Policy
-	15, // 4: tidegate.v1.Document.safeguards:type_name -> tidegate.v1.Safeguards
-	11, // 5: tidegate.v1.Document.detector:type_name -> tidegate.v1.Detector
-	12, // 6: tidegate.v1.Document.upstream:type_name -> tidegate.v1.Upstream
-	16, // 7: tidegate.v1.Document.scrubber:type_name -> tidegate.v1.Scrubber
-	6,  // 8: tidegate.v1.Customer.links:type_name -> tidegate.v1.Link
-	5,  // 9: tidegate.v1.Customer.services:type_name -> tidegate.v1.Service
-	4,  // 10: tidegate.v1.Customer.mail:type_name -> tidegate.v1.Mail
-	3,  // 11: tidegate.v1.Customer.circuit:type_name -> tidegate.v1.Circuit
-	2,  // 12: tidegate.v1.Customer.detection:type_name -> tidegate.v1.DetectionSettings
+	6,  // 1: tidegate.v1.Document.protected_block:type_name -> tidegate.v1.ProtectedBlock
+	7,  // 2: tidegate.v1.Document.router:type_name -> tidegate.v1.Router
+	8,  // 3: tidegate.v1.Document.policy:type_name -> tidegate.v1.Policy
+	14, // 4: tidegate.v1.Document.safeguards:type_name -> tidegate.v1.Safeguards
+	10, // 5: tidegate.v1.Document.detector:type_name -> tidegate.v1.Detector
+	11, // 6: tidegate.v1.Document.upstream:type_name -> tidegate.v1.Upstream
+	15, // 7: tidegate.v1.Document.scrubber:type_name -> tidegate.v1.Scrubber
+	5,  // 8: tidegate.v1.Customer.links:type_name -> tidegate.v1.Link
+	4,  // 9: tidegate.v1.Customer.services:type_name -> tidegate.v1.Service
+	3,  // 10: tidegate.v1.Customer.mail:type_name -> tidegate.v1.Mail
+	2,  // 11: tidegate.v1.Customer.circuit:type_name -> tidegate.v1.Circuit
+	39, // 12: tidegate.v1.Customer.detection:type_name -> tidegate.v1.DetectionSettings
 	40, // 13: tidegate.v1.Router.hold_time:type_name -> google.protobuf.Duration
 	41, // 14: tidegate.v1.Policy.action:type_name -> tidegate.v1.Action
 	40, // 15: tidegate.v1.Policy.lifetime:type_name -> google.protobuf.Duration
 	42, // 16: tidegate.v1.Policy.ladder:type_name -> tidegate.v1.Step
 	40, // 17: tidegate.v1.Policy.quiet:type_name -> google.protobuf.Duration
-	10, // 18: tidegate.v1.Policy.aggregate:type_name -> tidegate.v1.Aggregate
-	2,  // 19: tidegate.v1.Detector.detection:type_name -> tidegate.v1.DetectionSettings
-	13, // 20: tidegate.v1.Upstream.routers:type_name -> tidegate.v1.UpstreamRouter
-	14, // 21: tidegate.v1.Upstream.classes:type_name -> tidegate.v1.UpstreamClass
+	9,  // 18: tidegate.v1.Policy.aggregate:type_name -> tidegate.v1.Aggregate
+	39, // 19: tidegate.v1.Detector.detection:type_name -> tidegate.v1.DetectionSettings
+	12, // 20: tidegate.v1.Upstream.routers:type_name -> tidegate.v1.UpstreamRouter
+	13, // 21: tidegate.v1.Upstream.classes:type_name -> tidegate.v1.UpstreamClass
 	40, // 22: tidegate.v1.Safeguards.default_lifetime:type_name -> google.protobuf.Duration
 	40, // 23: tidegate.v1.Safeguards.max_lifetime:type_name -> google.protobuf.Duration
 	40, // 24: tidegate.v1.Safeguards.max_operator_lifetime:type_name -> google.protobuf.Duration
 	40, // 25: tidegate.v1.Safeguards.approval_timeout:type_name -> google.protobuf.Duration
 	40, // 26: tidegate.v1.Safeguards.break_glass_lifetime:type_name -> google.protobuf.Duration
 	40, // 27: tidegate.v1.Safeguards.canary_time:type_name -> google.protobuf.Duration
-	20, // 28: tidegate.v1.Safeguards.widest:type_name -> tidegate.v1.WidestByAction
-	21, // 29: tidegate.v1.Safeguards.min_confidence:type_name -> tidegate.v1.ConfidenceByAction
-	22, // 30: tidegate.v1.Safeguards.quarantine:type_name -> tidegate.v1.QuarantineThresholds
-	17, // 31: tidegate.v1.Scrubber.ipv4:type_name -> tidegate.v1.ScrubberTarget
-	17, // 32: tidegate.v1.Scrubber.ipv6:type_name -> tidegate.v1.ScrubberTarget
-	18, // 33: tidegate.v1.Scrubber.health_check:type_name -> tidegate.v1.HealthCheck
+	19, // 28: tidegate.v1.Safeguards.widest:type_name -> tidegate.v1.WidestByAction
+	20, // 29: tidegate.v1.Safeguards.min_confidence:type_name -> tidegate.v1.ConfidenceByAction
+	21, // 30: tidegate.v1.Safeguards.quarantine:type_name -> tidegate.v1.QuarantineThresholds
+	16, // 31: tidegate.v1.Scrubber.ipv4:type_name -> tidegate.v1.ScrubberTarget
+	16, // 32: tidegate.v1.Scrubber.ipv6:type_name -> tidegate.v1.ScrubberTarget
+	17, // 33: tidegate.v1.Scrubber.health_check:type_name -> tidegate.v1.HealthCheck
 	40, // 34: tidegate.v1.HealthCheck.interval:type_name -> google.protobuf.Duration
 	40, // 35: tidegate.v1.HealthCheck.hold_down:type_name -> google.protobuf.Duration
-	19, // 36: tidegate.v1.WidestByAction.discard:type_name -> tidegate.v1.Widths
-	19, // 37: tidegate.v1.WidestByAction.rate:type_name -> tidegate.v1.Widths
-	19, // 38: tidegate.v1.WidestByAction.redirect:type_name -> tidegate.v1.Widths
-	19, // 39: tidegate.v1.WidestByAction.rtbh:type_name -> tidegate.v1.Widths
-	19, // 40: tidegate.v1.WidestByAction.mark:type_name -> tidegate.v1.Widths
+	18, // 36: tidegate.v1.WidestByAction.discard:type_name -> tidegate.v1.Widths
+	18, // 37: tidegate.v1.WidestByAction.rate:type_name -> tidegate.v1.Widths
+	18, // 38: tidegate.v1.WidestByAction.redirect:type_name -> tidegate.v1.Widths
+	18, // 39: tidegate.v1.WidestByAction.rtbh:type_name -> tidegate.v1.Widths
+	18, // 40: tidegate.v1.WidestByAction.mark:type_name -> tidegate.v1.Widths
 	40, // 41: tidegate.v1.QuarantineThresholds.duration:type_name -> google.protobuf.Duration
-	23, // 42: tidegate.v1.Plan.added:type_name -> tidegate.v1.DocumentRef
-	23, // 43: tidegate.v1.Plan.changed:type_name -> tidegate.v1.DocumentRef
-	23, // 44: tidegate.v1.Plan.removed:type_name -> tidegate.v1.DocumentRef
-	25, // 45: tidegate.v1.Plan.differences:type_name -> tidegate.v1.Difference
-	23, // 46: tidegate.v1.Difference.document:type_name -> tidegate.v1.DocumentRef
+	22, // 42: tidegate.v1.Plan.added:type_name -> tidegate.v1.DocumentRef
+	22, // 43: tidegate.v1.Plan.changed:type_name -> tidegate.v1.DocumentRef
+	22, // 44: tidegate.v1.Plan.removed:type_name -> tidegate.v1.DocumentRef
+	24, // 45: tidegate.v1.Plan.differences:type_name -> tidegate.v1.Difference
+	22, // 46: tidegate.v1.Difference.document:type_name -> tidegate.v1.DocumentRef
 	0,  // 47: tidegate.v1.PlanRequest.documents:type_name -> tidegate.v1.Document
-	23, // 48: tidegate.v1.PlanRequest.deletes:type_name -> tidegate.v1.DocumentRef
-	26, // 49: tidegate.v1.PlanPartsRequest.part:type_name -> tidegate.v1.PlanRequest
-	29, // 50: tidegate.v1.PlanPartsResponse.response:type_name -> tidegate.v1.PlanResponse
+	22, // 48: tidegate.v1.PlanRequest.deletes:type_name -> tidegate.v1.DocumentRef
+	25, // 49: tidegate.v1.PlanPartsRequest.part:type_name -> tidegate.v1.PlanRequest
+	28, // 50: tidegate.v1.PlanPartsResponse.response:type_name -> tidegate.v1.PlanResponse
 	43, // 51: tidegate.v1.PlanResponse.verdict:type_name -> tidegate.v1.Verdict
-	24, // 52: tidegate.v1.PlanResponse.plan:type_name -> tidegate.v1.Plan
+	23, // 52: tidegate.v1.PlanResponse.plan:type_name -> tidegate.v1.Plan
 	44, // 53: tidegate.v1.PlanResponse.read:type_name -> tidegate.v1.ReadInfo
 	45, // 54: tidegate.v1.PlanResponse.still_carried:type_name -> tidegate.v1.Carrier
 	0,  // 55: tidegate.v1.ApplyRequest.documents:type_name -> tidegate.v1.Document
-	23, // 56: tidegate.v1.ApplyRequest.deletes:type_name -> tidegate.v1.DocumentRef
-	30, // 57: tidegate.v1.ApplyPartsRequest.part:type_name -> tidegate.v1.ApplyRequest
-	33, // 58: tidegate.v1.ApplyPartsResponse.response:type_name -> tidegate.v1.ApplyResponse
-	24, // 59: tidegate.v1.ApplyResponse.plan:type_name -> tidegate.v1.Plan
+	22, // 56: tidegate.v1.ApplyRequest.deletes:type_name -> tidegate.v1.DocumentRef
+	29, // 57: tidegate.v1.ApplyPartsRequest.part:type_name -> tidegate.v1.ApplyRequest
+	32, // 58: tidegate.v1.ApplyPartsResponse.response:type_name -> tidegate.v1.ApplyResponse
+	23, // 59: tidegate.v1.ApplyResponse.plan:type_name -> tidegate.v1.Plan
 	46, // 60: tidegate.v1.ApplyResponse.write:type_name -> tidegate.v1.WriteInfo
 	43, // 61: tidegate.v1.ApplyResponse.verdict:type_name -> tidegate.v1.Verdict
 	45, // 62: tidegate.v1.ApplyResponse.still_carried:type_name -> tidegate.v1.Carrier
-	23, // 63: tidegate.v1.GetDocumentRequest.ref:type_name -> tidegate.v1.DocumentRef
+	22, // 63: tidegate.v1.GetDocumentRequest.ref:type_name -> tidegate.v1.DocumentRef
 	0,  // 64: tidegate.v1.GetDocumentResponse.document:type_name -> tidegate.v1.Document
 	44, // 65: tidegate.v1.GetDocumentResponse.read:type_name -> tidegate.v1.ReadInfo
 	0,  // 66: tidegate.v1.ListDocumentsResponse.documents:type_name -> tidegate.v1.Document
 	44, // 67: tidegate.v1.ListDocumentsResponse.read:type_name -> tidegate.v1.ReadInfo
 	47, // 68: tidegate.v1.LookupResponse.protection:type_name -> tidegate.v1.Exemption
-	6,  // 69: tidegate.v1.LookupResponse.link:type_name -> tidegate.v1.Link
+	5,  // 69: tidegate.v1.LookupResponse.link:type_name -> tidegate.v1.Link
 	44, // 70: tidegate.v1.LookupResponse.read:type_name -> tidegate.v1.ReadInfo
 	45, // 71: tidegate.v1.LookupResponse.still_carried:type_name -> tidegate.v1.Carrier
-	26, // 72: tidegate.v1.InventoryService.Plan:input_type -> tidegate.v1.PlanRequest
-	30, // 73: tidegate.v1.InventoryService.Apply:input_type -> tidegate.v1.ApplyRequest
-	27, // 74: tidegate.v1.InventoryService.PlanParts:input_type -> tidegate.v1.PlanPartsRequest
-	31, // 75: tidegate.v1.InventoryService.ApplyParts:input_type -> tidegate.v1.ApplyPartsRequest
-	34, // 76: tidegate.v1.InventoryService.GetDocument:input_type -> tidegate.v1.GetDocumentRequest
-	36, // 77: tidegate.v1.InventoryService.ListDocuments:input_type -> tidegate.v1.ListDocumentsRequest
-	38, // 78: tidegate.v1.InventoryService.Lookup:input_type -> tidegate.v1.LookupRequest
-	29, // 79: tidegate.v1.InventoryService.Plan:output_type -> tidegate.v1.PlanResponse
-	33, // 80: tidegate.v1.InventoryService.Apply:output_type -> tidegate.v1.ApplyResponse
-	28, // 81: tidegate.v1.InventoryService.PlanParts:output_type -> tidegate.v1.PlanPartsResponse
-	32, // 82: tidegate.v1.InventoryService.ApplyParts:output_type -> tidegate.v1.ApplyPartsResponse
-	35, // 83: tidegate.v1.InventoryService.GetDocument:output_type -> tidegate.v1.GetDocumentResponse
-	37, // 84: tidegate.v1.InventoryService.ListDocuments:output_type -> tidegate.v1.ListDocumentsResponse
-	39, // 85: tidegate.v1.InventoryService.Lookup:output_type -> tidegate.v1.LookupResponse
+	25, // 72: tidegate.v1.InventoryService.Plan:input_type -> tidegate.v1.PlanRequest
+	29, // 73: tidegate.v1.InventoryService.Apply:input_type -> tidegate.v1.ApplyRequest
+	26, // 74: tidegate.v1.InventoryService.PlanParts:input_type -> tidegate.v1.PlanPartsRequest
+	30, // 75: tidegate.v1.InventoryService.ApplyParts:input_type -> tidegate.v1.ApplyPartsRequest
+	33, // 76: tidegate.v1.InventoryService.GetDocument:input_type -> tidegate.v1.GetDocumentRequest
+	35, // 77: tidegate.v1.InventoryService.ListDocuments:input_type -> tidegate.v1.ListDocumentsRequest
+	37, // 78: tidegate.v1.InventoryService.Lookup:input_type -> tidegate.v1.LookupRequest
+	28, // 79: tidegate.v1.InventoryService.Plan:output_type -> tidegate.v1.PlanResponse
+	32, // 80: tidegate.v1.InventoryService.Apply:output_type -> tidegate.v1.ApplyResponse
+	27, // 81: tidegate.v1.InventoryService.PlanParts:output_type -> tidegate.v1.PlanPartsResponse
+	31, // 82: tidegate.v1.InventoryService.ApplyParts:output_type -> tidegate.v1.ApplyPartsResponse
+	34, // 83: tidegate.v1.InventoryService.GetDocument:output_type -> tidegate.v1.GetDocumentResponse
+	36, // 84: tidegate.v1.InventoryService.ListDocuments:output_type -> tidegate.v1.ListDocumentsResponse
+	38, // 85: tidegate.v1.InventoryService.Lookup:output_type -> tidegate.v1.LookupResponse
 	79, // [79:86] is the sub-list for method output_type
 	72, // [72:79] is the sub-list for method input_type
 	72, // [72:72] is the sub-list for extension type_name
@@ -4281,17 +4203,17 @@ func file_tidegate_v1_inventory_proto_init() {
 		(*Document_Upstream)(nil),
 		(*Document_Scrubber)(nil),
 	}
+	file_tidegate_v1_inventory_proto_msgTypes[9].OneofWrappers = []any{}
 	file_tidegate_v1_inventory_proto_msgTypes[10].OneofWrappers = []any{}
-	file_tidegate_v1_inventory_proto_msgTypes[11].OneofWrappers = []any{}
-	file_tidegate_v1_inventory_proto_msgTypes[15].OneofWrappers = []any{}
-	file_tidegate_v1_inventory_proto_msgTypes[22].OneofWrappers = []any{}
+	file_tidegate_v1_inventory_proto_msgTypes[14].OneofWrappers = []any{}
+	file_tidegate_v1_inventory_proto_msgTypes[21].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_tidegate_v1_inventory_proto_rawDesc), len(file_tidegate_v1_inventory_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   40,
+			NumMessages:   39,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

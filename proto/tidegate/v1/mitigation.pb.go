@@ -4187,8 +4187,8 @@ type Impact struct {
 	Notes        []string `protobuf:"bytes,13,rep,name=notes,proto3" json:"notes,omitempty"`
 	CustomerName string   `protobuf:"bytes,14,opt,name=customer_name,json=customerName,proto3" json:"customer_name,omitempty"`
 	// The legitimate service that loses the most, and its loss from 0 to 1, as in Effect.
-	Service          string   `protobuf:"bytes,15,opt,name=service,proto3" json:"service,omitempty"`
-	ServiceLostShare *float64 `protobuf:"fixed64,16,opt,name=service_lost_share,json=serviceLostShare,proto3,oneof" json:"service_lost_share,omitempty"`
+	Service          string                  `protobuf:"bytes,15,opt,name=service,proto3" json:"service,omitempty"`
+	ServiceLostShare *wrapperspb.DoubleValue `protobuf:"bytes,16,opt,name=service_lost_share,json=serviceLostShare,proto3" json:"service_lost_share,omitempty"`
 	// New traffic that the rules take although it may be legitimate. It is not part of wanted.
 	DoubtfulBitsPerSecond float64 `protobuf:"fixed64,17,opt,name=doubtful_bits_per_second,json=doubtfulBitsPerSecond,proto3" json:"doubtful_bits_per_second,omitempty"`
 	// The customer's capacity. If it is 0, or the rules redirect, the fields below are unset.
@@ -4335,11 +4335,11 @@ func (x *Impact) GetService() string {
 	return ""
 }
 
-func (x *Impact) GetServiceLostShare() float64 {
-	if x != nil && x.ServiceLostShare != nil {
-		return *x.ServiceLostShare
+func (x *Impact) GetServiceLostShare() *wrapperspb.DoubleValue {
+	if x != nil {
+		return x.ServiceLostShare
 	}
-	return 0
+	return nil
 }
 
 func (x *Impact) GetDoubtfulBitsPerSecond() float64 {
@@ -4563,6 +4563,78 @@ func (x *TakenService) GetBitsPerSecond() float64 {
 		return x.BitsPerSecond
 	}
 	return 0
+}
+
+// DetectionSettings override the defaults of tidegate flows --detect. Collectors apply them within 15 seconds.
+type DetectionSettings struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Observe (list attacks, announce nothing) or mitigate. Empty: a customer has the detector's mode, and a detector mitigates.
+	Mode string `protobuf:"bytes,1,opt,name=mode,proto3" json:"mode,omitempty"`
+	// Excess traffic must reach one of these, e.g. "200Mbps" and "50kpps".
+	MinRate    string `protobuf:"bytes,2,opt,name=min_rate,json=minRate,proto3" json:"min_rate,omitempty"`
+	MinPackets string `protobuf:"bytes,3,opt,name=min_packets,json=minPackets,proto3" json:"min_packets,omitempty"`
+	// Source prefixes that never raise an alarm.
+	Trusted       []string `protobuf:"bytes,4,rep,name=trusted,proto3" json:"trusted,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DetectionSettings) Reset() {
+	*x = DetectionSettings{}
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[51]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DetectionSettings) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DetectionSettings) ProtoMessage() {}
+
+func (x *DetectionSettings) ProtoReflect() protoreflect.Message {
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[51]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DetectionSettings.ProtoReflect.Descriptor instead.
+func (*DetectionSettings) Descriptor() ([]byte, []int) {
+	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{51}
+}
+
+func (x *DetectionSettings) GetMode() string {
+	if x != nil {
+		return x.Mode
+	}
+	return ""
+}
+
+func (x *DetectionSettings) GetMinRate() string {
+	if x != nil {
+		return x.MinRate
+	}
+	return ""
+}
+
+func (x *DetectionSettings) GetMinPackets() string {
+	if x != nil {
+		return x.MinPackets
+	}
+	return ""
+}
+
+func (x *DetectionSettings) GetTrusted() []string {
+	if x != nil {
+		return x.Trusted
+	}
+	return nil
 }
 
 var File_tidegate_v1_mitigation_proto protoreflect.FileDescriptor
@@ -4960,7 +5032,7 @@ const file_tidegate_v1_mitigation_proto_rawDesc = "" +
 	"\x0egone_at_latest\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\fgoneAtLatest\x129\n" +
 	"\rstill_carried\x18F \x03(\v2\x14.tidegate.v1.CarrierR\fstillCarried\x12+\n" +
 	"\x06freeze\x18\x14 \x01(\v2\x13.tidegate.v1.FreezeR\x06freeze\x12.\n" +
-	"\averdict\x18\x1e \x01(\v2\x14.tidegate.v1.VerdictR\averdict\"\xb7\a\n" +
+	"\averdict\x18\x1e \x01(\v2\x14.tidegate.v1.VerdictR\averdict\"\xb9\a\n" +
 	"\x06Impact\x12\x18\n" +
 	"\aunknown\x18\x01 \x01(\tR\aunknown\x12.\n" +
 	"\x04from\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x04from\x12*\n" +
@@ -4978,13 +5050,12 @@ const file_tidegate_v1_mitigation_proto_rawDesc = "" +
 	"\x04most\x18\f \x03(\v2\x19.tidegate.v1.TakenServiceR\x04most\x12\x14\n" +
 	"\x05notes\x18\r \x03(\tR\x05notes\x12#\n" +
 	"\rcustomer_name\x18\x0e \x01(\tR\fcustomerName\x12\x18\n" +
-	"\aservice\x18\x0f \x01(\tR\aservice\x121\n" +
-	"\x12service_lost_share\x18\x10 \x01(\x01H\x00R\x10serviceLostShare\x88\x01\x01\x127\n" +
+	"\aservice\x18\x0f \x01(\tR\aservice\x12J\n" +
+	"\x12service_lost_share\x18\x10 \x01(\v2\x1c.google.protobuf.DoubleValueR\x10serviceLostShare\x127\n" +
 	"\x18doubtful_bits_per_second\x18\x11 \x01(\x01R\x15doubtfulBitsPerSecond\x127\n" +
 	"\x18capacity_bits_per_second\x18\x12 \x01(\x01R\x15capacityBitsPerSecond\x123\n" +
 	"\tdelivered\x18\x13 \x01(\v2\x15.tidegate.v1.DeliveryR\tdelivered\x121\n" +
-	"\bservices\x18\x14 \x03(\v2\x15.tidegate.v1.DeliveryR\bservicesB\x15\n" +
-	"\x13_service_lost_share\"\x90\x01\n" +
+	"\bservices\x18\x14 \x03(\v2\x15.tidegate.v1.DeliveryR\bservices\"\x90\x01\n" +
 	"\bDelivery\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12&\n" +
 	"\x0fbits_per_second\x18\x02 \x01(\x01R\rbitsPerSecond\x12\x1d\n" +
@@ -4998,7 +5069,13 @@ const file_tidegate_v1_mitigation_proto_rawDesc = "" +
 	"\vdestination\x18\x01 \x01(\tR\vdestination\x12\x18\n" +
 	"\aservice\x18\x02 \x01(\tR\aservice\x12\x18\n" +
 	"\aanswers\x18\x03 \x01(\bR\aanswers\x12&\n" +
-	"\x0fbits_per_second\x18\x04 \x01(\x01R\rbitsPerSecond*\xdf\x01\n" +
+	"\x0fbits_per_second\x18\x04 \x01(\x01R\rbitsPerSecond\"}\n" +
+	"\x11DetectionSettings\x12\x12\n" +
+	"\x04mode\x18\x01 \x01(\tR\x04mode\x12\x19\n" +
+	"\bmin_rate\x18\x02 \x01(\tR\aminRate\x12\x1f\n" +
+	"\vmin_packets\x18\x03 \x01(\tR\n" +
+	"minPackets\x12\x18\n" +
+	"\atrusted\x18\x04 \x03(\tR\atrusted*\xdf\x01\n" +
 	"\vVerdictKind\x12\x1c\n" +
 	"\x18VERDICT_KIND_UNSPECIFIED\x10\x00\x12\x1a\n" +
 	"\x16VERDICT_KIND_MITIGATED\x10\x01\x12\x17\n" +
@@ -5035,7 +5112,7 @@ func file_tidegate_v1_mitigation_proto_rawDescGZIP() []byte {
 }
 
 var file_tidegate_v1_mitigation_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_tidegate_v1_mitigation_proto_msgTypes = make([]protoimpl.MessageInfo, 51)
+var file_tidegate_v1_mitigation_proto_msgTypes = make([]protoimpl.MessageInfo, 52)
 var file_tidegate_v1_mitigation_proto_goTypes = []any{
 	(VerdictKind)(0),                // 0: tidegate.v1.VerdictKind
 	(*ReadInfo)(nil),                // 1: tidegate.v1.ReadInfo
@@ -5089,48 +5166,50 @@ var file_tidegate_v1_mitigation_proto_goTypes = []any{
 	(*Delivery)(nil),                // 49: tidegate.v1.Delivery
 	(*Interval)(nil),                // 50: tidegate.v1.Interval
 	(*TakenService)(nil),            // 51: tidegate.v1.TakenService
-	(*durationpb.Duration)(nil),     // 52: google.protobuf.Duration
-	(*timestamppb.Timestamp)(nil),   // 53: google.protobuf.Timestamp
-	(*RuleOnRouters)(nil),           // 54: tidegate.v1.RuleOnRouters
-	(*wrapperspb.StringValue)(nil),  // 55: google.protobuf.StringValue
+	(*DetectionSettings)(nil),       // 52: tidegate.v1.DetectionSettings
+	(*durationpb.Duration)(nil),     // 53: google.protobuf.Duration
+	(*timestamppb.Timestamp)(nil),   // 54: google.protobuf.Timestamp
+	(*RuleOnRouters)(nil),           // 55: tidegate.v1.RuleOnRouters
+	(*wrapperspb.StringValue)(nil),  // 56: google.protobuf.StringValue
+	(*wrapperspb.DoubleValue)(nil),  // 57: google.protobuf.DoubleValue
 }
 var file_tidegate_v1_mitigation_proto_depIdxs = []int32{
-	52,  // 0: tidegate.v1.ReadInfo.age:type_name -> google.protobuf.Duration
+	53,  // 0: tidegate.v1.ReadInfo.age:type_name -> google.protobuf.Duration
 	0,   // 1: tidegate.v1.Verdict.kind:type_name -> tidegate.v1.VerdictKind
-	52,  // 2: tidegate.v1.Verdict.retry_after:type_name -> google.protobuf.Duration
+	53,  // 2: tidegate.v1.Verdict.retry_after:type_name -> google.protobuf.Duration
 	3,   // 3: tidegate.v1.Verdict.violations:type_name -> tidegate.v1.FieldViolation
-	53,  // 4: tidegate.v1.Cause.since:type_name -> google.protobuf.Timestamp
+	54,  // 4: tidegate.v1.Cause.since:type_name -> google.protobuf.Timestamp
 	5,   // 5: tidegate.v1.Step.action:type_name -> tidegate.v1.Action
-	52,  // 6: tidegate.v1.Step.after:type_name -> google.protobuf.Duration
-	53,  // 7: tidegate.v1.Event.at:type_name -> google.protobuf.Timestamp
+	53,  // 6: tidegate.v1.Step.after:type_name -> google.protobuf.Duration
+	54,  // 7: tidegate.v1.Event.at:type_name -> google.protobuf.Timestamp
 	5,   // 8: tidegate.v1.Mitigation.action:type_name -> tidegate.v1.Action
 	6,   // 9: tidegate.v1.Mitigation.exempt:type_name -> tidegate.v1.Exemption
-	52,  // 10: tidegate.v1.Mitigation.lifetime:type_name -> google.protobuf.Duration
-	53,  // 11: tidegate.v1.Mitigation.created:type_name -> google.protobuf.Timestamp
-	53,  // 12: tidegate.v1.Mitigation.expires:type_name -> google.protobuf.Timestamp
+	53,  // 10: tidegate.v1.Mitigation.lifetime:type_name -> google.protobuf.Duration
+	54,  // 11: tidegate.v1.Mitigation.created:type_name -> google.protobuf.Timestamp
+	54,  // 12: tidegate.v1.Mitigation.expires:type_name -> google.protobuf.Timestamp
 	8,   // 13: tidegate.v1.Mitigation.causes:type_name -> tidegate.v1.Cause
-	53,  // 14: tidegate.v1.Mitigation.ended_at:type_name -> google.protobuf.Timestamp
+	54,  // 14: tidegate.v1.Mitigation.ended_at:type_name -> google.protobuf.Timestamp
 	7,   // 15: tidegate.v1.Mitigation.overridden:type_name -> tidegate.v1.Override
 	9,   // 16: tidegate.v1.Mitigation.ladder:type_name -> tidegate.v1.Step
-	53,  // 17: tidegate.v1.Mitigation.step_since:type_name -> google.protobuf.Timestamp
-	53,  // 18: tidegate.v1.Mitigation.next_step:type_name -> google.protobuf.Timestamp
+	54,  // 17: tidegate.v1.Mitigation.step_since:type_name -> google.protobuf.Timestamp
+	54,  // 18: tidegate.v1.Mitigation.next_step:type_name -> google.protobuf.Timestamp
 	10,  // 19: tidegate.v1.Mitigation.history:type_name -> tidegate.v1.Event
-	52,  // 20: tidegate.v1.Mitigation.quiet_time:type_name -> google.protobuf.Duration
-	53,  // 21: tidegate.v1.Mitigation.ends_at:type_name -> google.protobuf.Timestamp
-	53,  // 22: tidegate.v1.Mitigation.held_until:type_name -> google.protobuf.Timestamp
+	53,  // 20: tidegate.v1.Mitigation.quiet_time:type_name -> google.protobuf.Duration
+	54,  // 21: tidegate.v1.Mitigation.ends_at:type_name -> google.protobuf.Timestamp
+	54,  // 22: tidegate.v1.Mitigation.held_until:type_name -> google.protobuf.Timestamp
 	14,  // 23: tidegate.v1.Mitigation.awaits:type_name -> tidegate.v1.Awaiting
-	53,  // 24: tidegate.v1.Mitigation.approved_at:type_name -> google.protobuf.Timestamp
-	53,  // 25: tidegate.v1.Mitigation.break_glass_until:type_name -> google.protobuf.Timestamp
+	54,  // 24: tidegate.v1.Mitigation.approved_at:type_name -> google.protobuf.Timestamp
+	54,  // 25: tidegate.v1.Mitigation.break_glass_until:type_name -> google.protobuf.Timestamp
 	16,  // 26: tidegate.v1.Mitigation.prices:type_name -> tidegate.v1.Price
 	13,  // 27: tidegate.v1.Mitigation.collateral:type_name -> tidegate.v1.Collateral
 	15,  // 28: tidegate.v1.Mitigation.near_misses:type_name -> tidegate.v1.NearMiss
-	53,  // 29: tidegate.v1.Freeze.since:type_name -> google.protobuf.Timestamp
-	53,  // 30: tidegate.v1.Freeze.until:type_name -> google.protobuf.Timestamp
-	53,  // 31: tidegate.v1.Awaiting.at:type_name -> google.protobuf.Timestamp
-	53,  // 32: tidegate.v1.Awaiting.until:type_name -> google.protobuf.Timestamp
+	54,  // 29: tidegate.v1.Freeze.since:type_name -> google.protobuf.Timestamp
+	54,  // 30: tidegate.v1.Freeze.until:type_name -> google.protobuf.Timestamp
+	54,  // 31: tidegate.v1.Awaiting.at:type_name -> google.protobuf.Timestamp
+	54,  // 32: tidegate.v1.Awaiting.until:type_name -> google.protobuf.Timestamp
 	17,  // 33: tidegate.v1.Price.routers:type_name -> tidegate.v1.RouterRoom
 	5,   // 34: tidegate.v1.StartRequest.action:type_name -> tidegate.v1.Action
-	52,  // 35: tidegate.v1.StartRequest.lifetime:type_name -> google.protobuf.Duration
+	53,  // 35: tidegate.v1.StartRequest.lifetime:type_name -> google.protobuf.Duration
 	4,   // 36: tidegate.v1.StartResponse.verdict:type_name -> tidegate.v1.Verdict
 	11,  // 37: tidegate.v1.StartResponse.mitigation:type_name -> tidegate.v1.Mitigation
 	2,   // 38: tidegate.v1.StartResponse.write:type_name -> tidegate.v1.WriteInfo
@@ -5141,95 +5220,96 @@ var file_tidegate_v1_mitigation_proto_depIdxs = []int32{
 	11,  // 43: tidegate.v1.PreviewResponse.mitigation:type_name -> tidegate.v1.Mitigation
 	1,   // 44: tidegate.v1.PreviewResponse.read:type_name -> tidegate.v1.ReadInfo
 	48,  // 45: tidegate.v1.PreviewResponse.impact:type_name -> tidegate.v1.Impact
-	52,  // 46: tidegate.v1.SuggestRequest.since:type_name -> google.protobuf.Duration
+	53,  // 46: tidegate.v1.SuggestRequest.since:type_name -> google.protobuf.Duration
 	25,  // 47: tidegate.v1.SuggestResponse.suggestion:type_name -> tidegate.v1.Suggestion
 	1,   // 48: tidegate.v1.SuggestResponse.read:type_name -> tidegate.v1.ReadInfo
 	24,  // 49: tidegate.v1.SuggestResponse.access_lists:type_name -> tidegate.v1.AccessList
 	27,  // 50: tidegate.v1.Suggestion.rules:type_name -> tidegate.v1.SuggestedRule
-	53,  // 51: tidegate.v1.Suggestion.from:type_name -> google.protobuf.Timestamp
-	53,  // 52: tidegate.v1.Suggestion.to:type_name -> google.protobuf.Timestamp
-	53,  // 53: tidegate.v1.Suggestion.baseline_from:type_name -> google.protobuf.Timestamp
-	53,  // 54: tidegate.v1.Suggestion.baseline_to:type_name -> google.protobuf.Timestamp
+	54,  // 51: tidegate.v1.Suggestion.from:type_name -> google.protobuf.Timestamp
+	54,  // 52: tidegate.v1.Suggestion.to:type_name -> google.protobuf.Timestamp
+	54,  // 53: tidegate.v1.Suggestion.baseline_from:type_name -> google.protobuf.Timestamp
+	54,  // 54: tidegate.v1.Suggestion.baseline_to:type_name -> google.protobuf.Timestamp
 	26,  // 55: tidegate.v1.Suggestion.options:type_name -> tidegate.v1.SuggestedOption
 	51,  // 56: tidegate.v1.Suggestion.legitimate:type_name -> tidegate.v1.TakenService
 	11,  // 57: tidegate.v1.GetResponse.mitigation:type_name -> tidegate.v1.Mitigation
 	1,   // 58: tidegate.v1.GetResponse.read:type_name -> tidegate.v1.ReadInfo
-	54,  // 59: tidegate.v1.GetResponse.evidence:type_name -> tidegate.v1.RuleOnRouters
+	55,  // 59: tidegate.v1.GetResponse.evidence:type_name -> tidegate.v1.RuleOnRouters
 	11,  // 60: tidegate.v1.ListResponse.mitigations:type_name -> tidegate.v1.Mitigation
 	1,   // 61: tidegate.v1.ListResponse.read:type_name -> tidegate.v1.ReadInfo
 	12,  // 62: tidegate.v1.ListResponse.freeze:type_name -> tidegate.v1.Freeze
 	11,  // 63: tidegate.v1.WatchResponse.mitigation:type_name -> tidegate.v1.Mitigation
 	1,   // 64: tidegate.v1.WatchResponse.read:type_name -> tidegate.v1.ReadInfo
-	52,  // 65: tidegate.v1.ExtendRequest.lifetime:type_name -> google.protobuf.Duration
-	52,  // 66: tidegate.v1.ExtendRequest.by:type_name -> google.protobuf.Duration
+	53,  // 65: tidegate.v1.ExtendRequest.lifetime:type_name -> google.protobuf.Duration
+	53,  // 66: tidegate.v1.ExtendRequest.by:type_name -> google.protobuf.Duration
 	11,  // 67: tidegate.v1.ExtendResponse.mitigation:type_name -> tidegate.v1.Mitigation
 	2,   // 68: tidegate.v1.ExtendResponse.write:type_name -> tidegate.v1.WriteInfo
 	4,   // 69: tidegate.v1.ExtendResponse.verdict:type_name -> tidegate.v1.Verdict
 	45,  // 70: tidegate.v1.ExtendResponse.still_carried:type_name -> tidegate.v1.Carrier
-	55,  // 71: tidegate.v1.ChangeRequest.match:type_name -> google.protobuf.StringValue
+	56,  // 71: tidegate.v1.ChangeRequest.match:type_name -> google.protobuf.StringValue
 	5,   // 72: tidegate.v1.ChangeRequest.action:type_name -> tidegate.v1.Action
-	52,  // 73: tidegate.v1.ChangeRequest.lifetime:type_name -> google.protobuf.Duration
+	53,  // 73: tidegate.v1.ChangeRequest.lifetime:type_name -> google.protobuf.Duration
 	4,   // 74: tidegate.v1.ChangeResponse.verdict:type_name -> tidegate.v1.Verdict
 	11,  // 75: tidegate.v1.ChangeResponse.mitigation:type_name -> tidegate.v1.Mitigation
 	2,   // 76: tidegate.v1.ChangeResponse.write:type_name -> tidegate.v1.WriteInfo
 	45,  // 77: tidegate.v1.ChangeResponse.still_carried:type_name -> tidegate.v1.Carrier
-	52,  // 78: tidegate.v1.WithdrawRequest.legitimate_for:type_name -> google.protobuf.Duration
-	53,  // 79: tidegate.v1.Exception.expires:type_name -> google.protobuf.Timestamp
+	53,  // 78: tidegate.v1.WithdrawRequest.legitimate_for:type_name -> google.protobuf.Duration
+	54,  // 79: tidegate.v1.Exception.expires:type_name -> google.protobuf.Timestamp
 	39,  // 80: tidegate.v1.ListExceptionsResponse.exceptions:type_name -> tidegate.v1.Exception
 	1,   // 81: tidegate.v1.ListExceptionsResponse.read:type_name -> tidegate.v1.ReadInfo
 	2,   // 82: tidegate.v1.RemoveExceptionResponse.write:type_name -> tidegate.v1.WriteInfo
 	11,  // 83: tidegate.v1.WithdrawResponse.mitigation:type_name -> tidegate.v1.Mitigation
 	2,   // 84: tidegate.v1.WithdrawResponse.write:type_name -> tidegate.v1.WriteInfo
-	53,  // 85: tidegate.v1.WithdrawResponse.gone_at_latest:type_name -> google.protobuf.Timestamp
+	54,  // 85: tidegate.v1.WithdrawResponse.gone_at_latest:type_name -> google.protobuf.Timestamp
 	45,  // 86: tidegate.v1.WithdrawResponse.still_carried:type_name -> tidegate.v1.Carrier
 	39,  // 87: tidegate.v1.WithdrawResponse.exception:type_name -> tidegate.v1.Exception
-	53,  // 88: tidegate.v1.Carrier.until:type_name -> google.protobuf.Timestamp
-	52,  // 89: tidegate.v1.WithdrawAllRequest.freeze_for:type_name -> google.protobuf.Duration
+	54,  // 88: tidegate.v1.Carrier.until:type_name -> google.protobuf.Timestamp
+	53,  // 89: tidegate.v1.WithdrawAllRequest.freeze_for:type_name -> google.protobuf.Duration
 	2,   // 90: tidegate.v1.WithdrawAllResponse.write:type_name -> tidegate.v1.WriteInfo
-	53,  // 91: tidegate.v1.WithdrawAllResponse.gone_at_latest:type_name -> google.protobuf.Timestamp
+	54,  // 91: tidegate.v1.WithdrawAllResponse.gone_at_latest:type_name -> google.protobuf.Timestamp
 	45,  // 92: tidegate.v1.WithdrawAllResponse.still_carried:type_name -> tidegate.v1.Carrier
 	12,  // 93: tidegate.v1.WithdrawAllResponse.freeze:type_name -> tidegate.v1.Freeze
 	4,   // 94: tidegate.v1.WithdrawAllResponse.verdict:type_name -> tidegate.v1.Verdict
-	53,  // 95: tidegate.v1.Impact.from:type_name -> google.protobuf.Timestamp
-	53,  // 96: tidegate.v1.Impact.to:type_name -> google.protobuf.Timestamp
+	54,  // 95: tidegate.v1.Impact.from:type_name -> google.protobuf.Timestamp
+	54,  // 96: tidegate.v1.Impact.to:type_name -> google.protobuf.Timestamp
 	50,  // 97: tidegate.v1.Impact.taken:type_name -> tidegate.v1.Interval
 	50,  // 98: tidegate.v1.Impact.attack_percent:type_name -> tidegate.v1.Interval
-	53,  // 99: tidegate.v1.Impact.wanted_from:type_name -> google.protobuf.Timestamp
-	53,  // 100: tidegate.v1.Impact.wanted_to:type_name -> google.protobuf.Timestamp
+	54,  // 99: tidegate.v1.Impact.wanted_from:type_name -> google.protobuf.Timestamp
+	54,  // 100: tidegate.v1.Impact.wanted_to:type_name -> google.protobuf.Timestamp
 	50,  // 101: tidegate.v1.Impact.wanted:type_name -> tidegate.v1.Interval
 	50,  // 102: tidegate.v1.Impact.wanted_percent:type_name -> tidegate.v1.Interval
 	51,  // 103: tidegate.v1.Impact.most:type_name -> tidegate.v1.TakenService
-	49,  // 104: tidegate.v1.Impact.delivered:type_name -> tidegate.v1.Delivery
-	49,  // 105: tidegate.v1.Impact.services:type_name -> tidegate.v1.Delivery
-	18,  // 106: tidegate.v1.MitigationService.Start:input_type -> tidegate.v1.StartRequest
-	20,  // 107: tidegate.v1.MitigationService.Preview:input_type -> tidegate.v1.PreviewRequest
-	22,  // 108: tidegate.v1.MitigationService.Suggest:input_type -> tidegate.v1.SuggestRequest
-	28,  // 109: tidegate.v1.MitigationService.Get:input_type -> tidegate.v1.GetRequest
-	30,  // 110: tidegate.v1.MitigationService.List:input_type -> tidegate.v1.ListRequest
-	32,  // 111: tidegate.v1.MitigationService.Watch:input_type -> tidegate.v1.WatchRequest
-	34,  // 112: tidegate.v1.MitigationService.Extend:input_type -> tidegate.v1.ExtendRequest
-	36,  // 113: tidegate.v1.MitigationService.Change:input_type -> tidegate.v1.ChangeRequest
-	38,  // 114: tidegate.v1.MitigationService.Withdraw:input_type -> tidegate.v1.WithdrawRequest
-	46,  // 115: tidegate.v1.MitigationService.WithdrawAll:input_type -> tidegate.v1.WithdrawAllRequest
-	40,  // 116: tidegate.v1.MitigationService.ListExceptions:input_type -> tidegate.v1.ListExceptionsRequest
-	42,  // 117: tidegate.v1.MitigationService.RemoveException:input_type -> tidegate.v1.RemoveExceptionRequest
-	19,  // 118: tidegate.v1.MitigationService.Start:output_type -> tidegate.v1.StartResponse
-	21,  // 119: tidegate.v1.MitigationService.Preview:output_type -> tidegate.v1.PreviewResponse
-	23,  // 120: tidegate.v1.MitigationService.Suggest:output_type -> tidegate.v1.SuggestResponse
-	29,  // 121: tidegate.v1.MitigationService.Get:output_type -> tidegate.v1.GetResponse
-	31,  // 122: tidegate.v1.MitigationService.List:output_type -> tidegate.v1.ListResponse
-	33,  // 123: tidegate.v1.MitigationService.Watch:output_type -> tidegate.v1.WatchResponse
-	35,  // 124: tidegate.v1.MitigationService.Extend:output_type -> tidegate.v1.ExtendResponse
-	37,  // 125: tidegate.v1.MitigationService.Change:output_type -> tidegate.v1.ChangeResponse
-	44,  // 126: tidegate.v1.MitigationService.Withdraw:output_type -> tidegate.v1.WithdrawResponse
-	47,  // 127: tidegate.v1.MitigationService.WithdrawAll:output_type -> tidegate.v1.WithdrawAllResponse
-	41,  // 128: tidegate.v1.MitigationService.ListExceptions:output_type -> tidegate.v1.ListExceptionsResponse
-	43,  // 129: tidegate.v1.MitigationService.RemoveException:output_type -> tidegate.v1.RemoveExceptionResponse
-	118, // [118:130] is the sub-list for method output_type
-	106, // [106:118] is the sub-list for method input_type
-	106, // [106:106] is the sub-list for extension type_name
-	106, // [106:106] is the sub-list for extension extendee
-	0,   // [0:106] is the sub-list for field type_name
+	57,  // 104: tidegate.v1.Impact.service_lost_share:type_name -> google.protobuf.DoubleValue
+	49,  // 105: tidegate.v1.Impact.delivered:type_name -> tidegate.v1.Delivery
+	49,  // 106: tidegate.v1.Impact.services:type_name -> tidegate.v1.Delivery
+	18,  // 107: tidegate.v1.MitigationService.Start:input_type -> tidegate.v1.StartRequest
+	20,  // 108: tidegate.v1.MitigationService.Preview:input_type -> tidegate.v1.PreviewRequest
+	22,  // 109: tidegate.v1.MitigationService.Suggest:input_type -> tidegate.v1.SuggestRequest
+	28,  // 110: tidegate.v1.MitigationService.Get:input_type -> tidegate.v1.GetRequest
+	30,  // 111: tidegate.v1.MitigationService.List:input_type -> tidegate.v1.ListRequest
+	32,  // 112: tidegate.v1.MitigationService.Watch:input_type -> tidegate.v1.WatchRequest
+	34,  // 113: tidegate.v1.MitigationService.Extend:input_type -> tidegate.v1.ExtendRequest
+	36,  // 114: tidegate.v1.MitigationService.Change:input_type -> tidegate.v1.ChangeRequest
+	38,  // 115: tidegate.v1.MitigationService.Withdraw:input_type -> tidegate.v1.WithdrawRequest
+	46,  // 116: tidegate.v1.MitigationService.WithdrawAll:input_type -> tidegate.v1.WithdrawAllRequest
+	40,  // 117: tidegate.v1.MitigationService.ListExceptions:input_type -> tidegate.v1.ListExceptionsRequest
+	42,  // 118: tidegate.v1.MitigationService.RemoveException:input_type -> tidegate.v1.RemoveExceptionRequest
+	19,  // 119: tidegate.v1.MitigationService.Start:output_type -> tidegate.v1.StartResponse
+	21,  // 120: tidegate.v1.MitigationService.Preview:output_type -> tidegate.v1.PreviewResponse
+	23,  // 121: tidegate.v1.MitigationService.Suggest:output_type -> tidegate.v1.SuggestResponse
+	29,  // 122: tidegate.v1.MitigationService.Get:output_type -> tidegate.v1.GetResponse
+	31,  // 123: tidegate.v1.MitigationService.List:output_type -> tidegate.v1.ListResponse
+	33,  // 124: tidegate.v1.MitigationService.Watch:output_type -> tidegate.v1.WatchResponse
+	35,  // 125: tidegate.v1.MitigationService.Extend:output_type -> tidegate.v1.ExtendResponse
+	37,  // 126: tidegate.v1.MitigationService.Change:output_type -> tidegate.v1.ChangeResponse
+	44,  // 127: tidegate.v1.MitigationService.Withdraw:output_type -> tidegate.v1.WithdrawResponse
+	47,  // 128: tidegate.v1.MitigationService.WithdrawAll:output_type -> tidegate.v1.WithdrawAllResponse
+	41,  // 129: tidegate.v1.MitigationService.ListExceptions:output_type -> tidegate.v1.ListExceptionsResponse
+	43,  // 130: tidegate.v1.MitigationService.RemoveException:output_type -> tidegate.v1.RemoveExceptionResponse
+	119, // [119:131] is the sub-list for method output_type
+	107, // [107:119] is the sub-list for method input_type
+	107, // [107:107] is the sub-list for extension type_name
+	107, // [107:107] is the sub-list for extension extendee
+	0,   // [0:107] is the sub-list for field type_name
 }
 
 func init() { file_tidegate_v1_mitigation_proto_init() }
@@ -5238,14 +5318,13 @@ func file_tidegate_v1_mitigation_proto_init() {
 		return
 	}
 	file_tidegate_v1_evidence_proto_init()
-	file_tidegate_v1_mitigation_proto_msgTypes[47].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_tidegate_v1_mitigation_proto_rawDesc), len(file_tidegate_v1_mitigation_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   51,
+			NumMessages:   52,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

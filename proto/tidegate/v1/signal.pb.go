@@ -1231,7 +1231,7 @@ var File_tidegate_v1_signal_proto protoreflect.FileDescriptor
 
 const file_tidegate_v1_signal_proto_rawDesc = "" +
 	"\n" +
-	"\x18tidegate/v1/signal.proto\x12\vtidegate.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x1egoogle/protobuf/wrappers.proto\x1a\x1btidegate/v1/inventory.proto\x1a\x1ctidegate/v1/mitigation.proto\"-\n" +
+	"\x18tidegate/v1/signal.proto\x12\vtidegate.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x1egoogle/protobuf/wrappers.proto\x1a\x1ctidegate/v1/mitigation.proto\"-\n" +
 	"\x05Range\x12\x10\n" +
 	"\x03low\x18\x01 \x01(\rR\x03low\x12\x12\n" +
 	"\x04high\x18\x02 \x01(\rR\x04high\"\xd4\a\n" +
@@ -1427,7 +1427,6 @@ func file_tidegate_v1_signal_proto_init() {
 	if File_tidegate_v1_signal_proto != nil {
 		return
 	}
-	file_tidegate_v1_inventory_proto_init()
 	file_tidegate_v1_mitigation_proto_init()
 	type x struct{}
 	out := protoimpl.TypeBuilder{
