@@ -42,7 +42,12 @@ type analysis struct {
 func (d *Detector) analyze(s *site) {
 	e := s.episode
 	a := &analysis{Detector: d, site: s, pooled: d.pooledFor(s)}
-	a.current = e.current(e.windowLength())
+	// A window of minutes understates long flows, whose last records are still to come. That would lower the rate of a known attack.
+	longest := float64(longestWindow)
+	if slices.ContainsFunc(s.attacks, (*incident).acts) {
+		longest = longWindow
+	}
+	a.current = e.current(e.windowLength(longest))
 	a.current.Samples = e.thin(a.current.Samples, windowSamples)
 	a.outbound = e.recent(a.current.Seconds, func(b *batch) []sample { return b.outbound })
 	a.peak = e.peakOver(a.current.Seconds)

@@ -129,14 +129,14 @@ func (e *episode) due() bool {
 	return e.triggered > e.analyzed && e.age-e.analyzed >= interval
 }
 
-// windowLength returns the shortest time that has enough samples, and now and then a long one.
-func (e *episode) windowLength() float64 {
+// windowLength returns the shortest time that has enough samples, and now and then a long one, of at most so many seconds.
+func (e *episode) windowLength(longest float64) float64 {
 	switch {
 	case e.triggered < e.age: // rules match all excess, and only its rate is wanted
 		return min(max(e.timeFor(enoughSamples/4), shortWindow), longWindow)
 	case e.age-e.surveyed >= surveyInterval:
 		e.surveyed = e.age
-		return min(max(e.timeFor(windowSamples), longWindow), longestWindow)
+		return min(max(e.timeFor(windowSamples), longWindow), longest)
 	}
 	return min(max(e.timeFor(enoughSamples), shortWindow), longWindow)
 }
