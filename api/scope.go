@@ -46,6 +46,14 @@ func (s *Server) scope(c auth.Caller, req any) error {
 		*field = v
 		return nil
 	}
+	narrowAttacks := func(mitigation string, customer *string) error {
+		if mitigation != "" {
+			if err := s.scopeGet(own, mitigation, "mitigation"); err != nil {
+				return err
+			}
+		}
+		return narrow(customer, string(own))
+	}
 	switch r := req.(type) {
 	case *tidegatev1.ListRequest:
 		return narrow(&r.Customer, string(own))
@@ -54,19 +62,9 @@ func (s *Server) scope(c auth.Caller, req any) error {
 	case *tidegatev1.GetRequest:
 		return s.scopeGet(own, r.GetId(), "id")
 	case *tidegatev1.ListAttacksRequest:
-		if r.GetMitigation() != "" {
-			if err := s.scopeGet(own, r.GetMitigation(), "mitigation"); err != nil {
-				return err
-			}
-		}
-		return narrow(&r.Customer, string(own))
+		return narrowAttacks(r.GetMitigation(), &r.Customer)
 	case *tidegatev1.GetAttackRequest:
-		if r.GetMitigation() != "" {
-			if err := s.scopeGet(own, r.GetMitigation(), "mitigation"); err != nil {
-				return err
-			}
-		}
-		return narrow(&r.Customer, string(own))
+		return narrowAttacks(r.GetMitigation(), &r.Customer)
 	case *tidegatev1.GetTrafficRequest:
 		if r.GetMitigation() != "" {
 			return s.scopeGet(own, r.GetMitigation(), "mitigation")

@@ -28,8 +28,8 @@ func window(seed uint64, seconds float64, streams ...stream) signature.Window {
 }
 
 // reversed returns what the host sends to the sources of some streams.
-func reversed(seconds float64, streams ...stream) signature.Window {
-	w := window(7, seconds, streams...)
+func reversed(streams ...stream) signature.Window {
+	w := window(7, 3, streams...)
 	for i := range w.Samples {
 		s := &w.Samples[i]
 		s.Src, s.Dst = s.Dst, s.Src
@@ -78,7 +78,7 @@ func TestADiscardNeedsAReason(t *testing.T) {
 			in.Services = []flowspec.Match{match(t, "proto udp dport 5000")}
 		}, signature.Doubtful, signature.ConfidenceDoubtful},
 		"the same when the host asks for them": {polls, func(in *signature.Input) {
-			in.Outbound = reversed(3, polls)
+			in.Outbound = reversed(polls)
 		}, signature.Doubtful, signature.ConfidenceDoubtful},
 		"SYNs without options": {
 			stream{PPS: 60e3, Protocol: tcp, To: values{{587}}, Size: values{{40}}, Flags: values{{2}}},
@@ -104,18 +104,18 @@ func TestADiscardNeedsAReason(t *testing.T) {
 		}, signature.Doubtful, signature.ConfidenceDoubtful},
 		"pooled evidence against what the host asks for": {polls, func(in *signature.Input) {
 			in.Pooled = []flowspec.Match{match(t, "proto udp sport 161")}
-			in.Outbound = reversed(3, polls)
+			in.Outbound = reversed(polls)
 		}, signature.Doubtful, signature.ConfidenceDoubtful},
 		"DNS answers, outbound not sampled": {answers, roomy, signature.Doubtful, signature.ConfidenceDoubtful},
 		"DNS answers that were asked for": {answers, func(in *signature.Input) {
 			roomy(in)
 			in.BothDirections = true
-			in.Outbound = reversed(3, answers)
+			in.Outbound = reversed(answers)
 		}, signature.Doubtful, signature.ConfidenceDoubtful},
 		"DNS answers that nobody asked for": {answers, func(in *signature.Input) {
 			roomy(in)
 			in.BothDirections = true
-			in.Outbound = reversed(3, sim.Office()...)
+			in.Outbound = reversed(sim.Office()...)
 		}, signature.Separable, signature.ConfidenceUnwanted},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -12,33 +12,34 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-func part(name string, index, count uint32) *pb.Collector {
+// part returns a collector that serves one of two shards.
+func part(name string, index uint32) *pb.Collector {
 	c := sound(name)
 	c.Shard = index
-	c.Shards = count
+	c.Shards = 2
 	return c
 }
 
 func TestShardsDoNotStandInForEachOther(t *testing.T) {
 	clock := newClock()
 	r := New(clock.now)
-	starting := part("one", 1, 2)
+	starting := part("one", 1)
 	starting.Started = ago(5)
 	report(t, r, starting)
 	want(t, r, OK)
-	report(t, r, part("one", 1, 2))
+	report(t, r, part("one", 1))
 	want(t, r, Lost, "shard_unserved page")
-	report(t, r, part("two", 2, 2))
+	report(t, r, part("two", 2))
 	want(t, r, OK)
 
 	clock.pass(31)
-	report(t, r, part("one", 1, 2))
+	report(t, r, part("one", 1))
 	want(t, r, Lost, "collector_down page", "shard_unserved page")
 	observer := sound("observer")
 	observer.Observe = true
 	report(t, r, observer)
 	want(t, r, Lost, "collector_down page", "shard_unserved page")
-	report(t, r, part("spare", 2, 2))
+	report(t, r, part("spare", 2))
 	want(t, r, Degraded, "collector_down warning")
 }
 
@@ -57,7 +58,7 @@ func TestUnservedShardNamesItsCustomers(t *testing.T) {
 		t.Fatal(err)
 	}
 	r := New(clock.now)
-	report(t, r, part("one", 1, 2))
+	report(t, r, part("one", 1))
 	problems := r.Summary(s).GetProblems()
 	if len(problems) != 1 || problems[0].GetSeverity() != Page {
 		t.Fatalf("the problems are %v", problems)

@@ -22,6 +22,7 @@ import (
 	"github.com/tidegate/tidegate/api/apitest"
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/controller"
+	"github.com/tidegate/tidegate/integration/faketime"
 	"github.com/tidegate/tidegate/internal/flow"
 	"github.com/tidegate/tidegate/internal/lab/sim"
 	"github.com/tidegate/tidegate/internal/monitor/summary"
@@ -162,7 +163,7 @@ func near(t *testing.T, what string, got, want float64) {
 }
 
 func TestSummaryFollowsAnAttackAndOutlivesIt(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		w.run(w)
 		w.report(attack.SignalStart, "a", host)
@@ -239,7 +240,7 @@ func TestSummaryFollowsAnAttackAndOutlivesIt(t *testing.T) {
 func TestWithoutFlowsTheReportedRateIsPlotted(t *testing.T) {
 	for _, name := range []string{"no store", "dead store"} {
 		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			faketime.Test(t, func(t *testing.T) {
 				w := newWorld(t)
 				w.dead.Store(true)
 				w.run(map[string]flow.Sampler{"dead store": w}[name])
