@@ -147,7 +147,9 @@ func (d *derivation) cover(signatures []flowspec.Match) cover {
 func (d *derivation) coverOrphans(c *cover) {
 	excess := weigh(d.current, d.baseline.points)
 	first := filter(excess, func(p *point) bool { return p.Protocol == protoUDP && p.startsFragments() })
-	later := filter(excess, func(p *point) bool { return p.Protocol == protoUDP && p.laterFragment() && !matchesAny(c.signatures, p) })
+	later := filter(excess, func(p *point) bool {
+		return p.Protocol == protoUDP && p.laterFragment() && !matchesAny(c.signatures, p)
+	})
 	if !d.worthRule(later) || share(first, func(p *point) bool { return matchesAny(c.signatures, p) }) <= mostly {
 		return
 	}
