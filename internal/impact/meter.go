@@ -77,7 +77,7 @@ func (m *Meter) measureLatest(ctx context.Context, v *Victim, rules Rules, end t
 	case errors.Is(err, flow.ErrNoFlows):
 	case err != nil:
 		return nil, err
-	case hasLongFlows(current, period):
+	case hasLongFlows(current, period) || hasFewLargeRecords(current, period):
 		longer = min(max(longer, current.Interval()), BaselinePeriod)
 	default:
 		out, err := m.measure(ctx, v, rules, current)
@@ -106,6 +106,24 @@ func hasLongFlows(s *flow.Samples, period time.Duration) bool {
 		}
 	}
 	return long > all/50
+}
+
+// hasFewLargeRecords reports whether most traffic is in a few records that each last a good part of a period. The period then holds one or
+// two records of each flow by chance, which halves or doubles the rate.
+func hasFewLargeRecords(s *flow.Samples, period time.Duration) bool {
+	// With more records the errors cancel, and a record of fewer packets is no long flow.
+	const fewRecords, manyPackets = 50, 50
+	var large, all float64
+	records := 0
+	for i := range s.Records {
+		r := &s.Records[i]
+		all += r.Volume()
+		if r.Duration > period/4 && r.Packets >= manyPackets {
+			large += r.Volume()
+			records++
+		}
+	}
+	return records < fewRecords && large > all/2
 }
 
 func (m *Meter) measure(ctx context.Context, v *Victim, rules Rules, current *flow.Samples) (*Measurement, error) {
