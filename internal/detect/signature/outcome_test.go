@@ -399,7 +399,8 @@ func TestOutcome(t *testing.T) {
 // A thirteenth of the client ports is as much of the new connections, although it may hold none of their few samples.
 func TestNoRuleBetweenClientPorts(t *testing.T) {
 	own := stream{PPS: 400, Protocol: tcp, From: values{{443}}, To: values{{32768, 60999}}, Size: values{{60}}, Flags: values{{18}}, Sources: 60}
-	baseline := window(1, 90, own)
+	busy := stream{PPS: 100e3, Protocol: udp, To: values{{443}}, Size: values{{1200}}}
+	baseline := window(1, 90, own, busy)
 	const width = 2200
 	for low := 33000; low+width < 61000; low += 500 {
 		m := match(t, fmt.Sprintf("proto tcp dport %d-%d tcp-flags syn", low, low+width))

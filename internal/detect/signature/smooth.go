@@ -36,6 +36,11 @@ func (b *baseline) smooth() {
 			kernels[f] = b.newKernel(points, f)
 		}
 		copies := max(min(400/len(points), 16000/len(b.points), 12), 1)
+		// Client ports must be dense however large the other services are, or a rule would fit into a gap between them.
+		hasClients := kernels[sourcePort].ephemeral > 0 || kernels[destinationPort].ephemeral > 0
+		if hasClients && s.side != noField && (s.port < firstUserPort || s.handshake != 0) {
+			copies = max(min(400/len(points), 12), 1)
+		}
 		all := make([]point, copies*len(points))
 		for i := range all {
 			p := &all[i]
