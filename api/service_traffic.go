@@ -83,7 +83,11 @@ func listedAttack(st *policy.State, a *traffic.Merged, effect *tidegatev1.Effect
 	if a.Share >= 0 && a.Bits > 0 && !a.Estimated {
 		one.ThroughBitsPerSecond = new(a.Bits * a.Share)
 	}
-	one.Effect, one.Hit, one.Estimated, one.InboundBitsPerSecond, one.PassedShare = effect, a.Hit, a.Estimated, a.Inbound, figureProto(a.Share)
+	one.Effect = effect
+	one.Hit = a.Hit
+	one.Estimated = a.Estimated
+	one.InboundBitsPerSecond = a.Inbound
+	one.PassedShare = figureProto(a.Share)
 	addMerged(one, st, a)
 	return one
 }

@@ -15,8 +15,11 @@ const (
 	attackService = 0
 
 	// A sender that adapts sends a little less than what arrived, down to its retransmissions. Without loss it speeds up.
-	tolerableLoss, backOff, slowestPace = 0.01, 0.95, 0.02
-	paceGrowth, paceStep                = 1.05, 0.02
+	tolerableLoss = 0.01
+	backOff       = 0.95
+	slowestPace   = 0.02
+	paceGrowth    = 1.05
+	paceStep      = 0.02
 )
 
 // tally is what became of a service's traffic.

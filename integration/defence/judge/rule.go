@@ -29,9 +29,13 @@ const (
 
 // The bits of an operator.
 const (
-	opEnd, opAnd               = 0x80, 0x40
-	opLess, opGreater, opEqual = 4, 2, 1 // of numbers
-	opNot, opAll               = 2, 1    // of bitmasks
+	opEnd     = 0x80
+	opAnd     = 0x40
+	opLess    = 4 // of numbers
+	opGreater = 2
+	opEqual   = 1
+	opNot     = 2 // of bitmasks
+	opAll     = 1
 )
 
 type term struct {

@@ -15,7 +15,10 @@ const (
 	// peakMbps is the inbound rate from which ten minutes of a host count as a peak.
 	peakMbps = 100
 	// The data has no capacities, sampling or ports. These are our assumptions.
-	cesnetLineMbps, cesnetSampling, cesnetPort, flowsPerPeer = 1000, 1000, 443, 2
+	cesnetLineMbps = 1000
+	cesnetSampling = 1000
+	cesnetPort     = 443
+	flowsPerPeer   = 2
 	// Control is the scenario with an injected flood, which shows that the detector was watching.
 	Control = "control"
 )

@@ -137,7 +137,9 @@ func (r *ring) add(rec *record) {
 		r.segments = append(r.segments, segment{first: rec.at, records: make([]record, 0, r.size), buckets: make([]uint16, 0, r.size)})
 	}
 	s := &r.segments[len(r.segments)-1]
-	s.last, s.records, s.buckets = rec.at, append(s.records, *rec), append(s.buckets, bucketOf(rec.destination))
+	s.last = rec.at
+	s.records = append(s.records, *rec)
+	s.buckets = append(s.buckets, bucketOf(rec.destination))
 }
 
 // shrink thins the two segments that are the most detailed for their age.
