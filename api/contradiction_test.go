@@ -11,7 +11,10 @@ import (
 )
 
 func TestVerdictNamesContradictedMatches(t *testing.T) {
-	const plain, doubtful = "proto udp sport 123", "proto udp sport 53 len 1400-1500"
+	const (
+		plain    = "proto udp sport 123"
+		doubtful = "proto udp sport 53 len 1400-1500"
+	)
 	for name, sig := range map[string]*tidegatev1.Signal{
 		"signatures": {Signatures: []*tidegatev1.Signature{{Match: plain}, {Match: doubtful}}},
 		"proposal":   {Inseparable: true, Proposal: &tidegatev1.Proposal{Matches: []string{plain, doubtful}, DeliveredWith: 0.9}},

@@ -277,7 +277,10 @@ func (a *app) newReplayProgress() *replayProgress {
 }
 
 func (p *replayProgress) show(result *replay.Result, done float64) {
-	const onTerminal, inLog = 250 * time.Millisecond, 10 * time.Second
+	const (
+		onTerminal = 250 * time.Millisecond // the line is overwritten, so it may change often
+		inLog      = 10 * time.Second       // every line stays
+	)
 	now := time.Now()
 	if now.Before(p.next) {
 		return

@@ -55,7 +55,11 @@ func benchmarkScenarios(b *testing.B, percent int) {
 		b.ReportMetric(s.shownPackets("c0")/(sent*flowSampling), "shown/sent")
 	})
 	b.Run("after-many-victims", func(b *testing.B) {
-		const late, samples, headStart = 5, 200, 3 * time.Second
+		const (
+			late      = 5 // victims whose attacks start after the others
+			samples   = 200
+			headStart = 3 * time.Second
+		)
 		victims := scaled(750)
 		s := newFlowScenario(b, max(scaled(2000), victims+late), scaled(40_000))
 		many := s.floods(0, victims, samples)

@@ -41,22 +41,29 @@ func (b *book) judgeUpdates(s *Score, v *witness, byKey map[flowspec.Key]*life) 
 		from netip.Addr
 		key  flowspec.Key
 	}
-	advertised, withdrawn := make(map[path]bool), make(map[path]bool)
+	advertised := make(map[path]bool)
+	withdrawn := make(map[path]bool)
 	for _, h := range v.heard {
-		p, m := path{h.From, h.Key}, byKey[h.Key]
+		p := path{h.From, h.Key}
+		m := byKey[h.Key]
 		if m == nil || m.shared || h.At.Before(b.upgraded) {
 			advertised[p] = true
 			continue
 		}
-		if withdrawn[p] = withdrawn[p] || h.Kind == routers.Withdrawn; h.Kind != routers.Announced {
+		if h.Kind == routers.Withdrawn {
+			withdrawn[p] = true
+		}
+		if h.Kind != routers.Announced {
 			continue
 		}
-		end, dst := m.end, destination(h.Key)
+		end := m.end
+		dst := destination(h.Key)
 		link := slices.IndexFunc(b.links, func(x *write) bool { return x.link.Overlaps(dst) })
 		if link >= 0 {
 			end = b.links[link]
 		}
-		switch late := end != nil && h.At.After(end.respond.Add(routerLag)); {
+		late := end != nil && h.At.After(end.respond.Add(routerLag))
+		switch {
 		case !late && !withdrawn[p]:
 		case !withdrawn[p] && h.At.Before(end.deadline(v.name, h.From)) && (advertised[p] || b.heldUp(m.start, end, h.From)):
 			s.NamedUpdates++

@@ -507,8 +507,10 @@ func TestSurveyIsNotTakenForUnaskedAtItsStart(t *testing.T) {
 	w.SetCustomers([]Customer{{ID: "office", Capacity: 10e9, PacketCapacity: 5e6, Prefixes: customers[0].Prefixes}})
 	w.export = func(f *decode.Flow) {
 		request := *f
-		request.Source, request.Destination = f.Destination, f.Source
-		request.SourcePort, request.DestinationPort = f.DestinationPort, f.SourcePort
+		request.Source = f.Destination
+		request.Destination = f.Source
+		request.SourcePort = f.DestinationPort
+		request.DestinationPort = f.SourcePort
 		w.Add(w.clock, &request)
 	}
 	for _, r := range slices.Concat(w.play(120, host), w.play(12, host, answers)) {

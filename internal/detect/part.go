@@ -16,8 +16,10 @@ const (
 	endAfter = 90
 	// blindHold is how long an attack lasts after it vanished behind its filter. Some routers sample only what they forward.
 	blindHold = 30 * 60
-	// costlyEndAfter and costlyBlindHold are the same for discards that hit legitimate traffic: without a flood, they only do harm.
-	costlyEndAfter, costlyBlindHold = 10, 45
+	// costlyEndAfter replaces endAfter for discards that hit legitimate traffic: without a flood, they only do harm.
+	costlyEndAfter = 10
+	// costlyBlindHold replaces blindHold for the same discards.
+	costlyBlindHold = 45
 	// listedEndAfter is how long a report without rules lasts after the last analysis that has found it.
 	listedEndAfter = 30
 	// silentHold is how long an attack lasts while an exporter that saw it is silent.

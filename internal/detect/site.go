@@ -126,8 +126,10 @@ func (s *site) due() bool {
 
 // urgency orders the analyses: by the part of the line that untreated excess takes, and by the time that it has waited.
 func (s *site) urgency() float64 {
-	// Above tenfold overload everything is lost anyway. Mere refreshes get their turn by waiting.
-	const mostHarm, leastHarm = 10, 0.01
+	const (
+		mostHarm  = 10   // above tenfold overload everything is lost anyway
+		leastHarm = 0.01 // mere refreshes get their turn by waiting
+	)
 	e := s.episode
 	capacity := s.Capacity
 	if capacity == 0 {

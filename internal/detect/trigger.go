@@ -17,8 +17,11 @@ func (d *Detector) trigger(elapsed float64) (active []*site) {
 	}
 	d.triggerCampaigns(elapsed)
 
+	const (
+		leastPerTick = 8   // every episode gets some samples, however many episodes run
+		mostPerTick  = 600 // bounds the cost of one analysis
+	)
 	// The samples of a minute take at most a quarter of the memory.
-	const leastPerTick, mostPerTick = 8, 600
 	perTick := min(max(d.maxSamples/4/usualTimeout/(d.episodes+1), leastPerTick), mostPerTick)
 	for _, s := range d.sites {
 		outbound := s.outbound

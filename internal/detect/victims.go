@@ -17,8 +17,10 @@ const (
 	hostShare   = 1.0 / 64
 	// carpetHosts is how many hosts must be hit for the excess to count as spread.
 	carpetHosts = 6
-	// concentrated is the share of the excess from which the named hosts explain it, and negligible that below which they do not count.
-	concentrated, negligible = 0.8, 0.2
+	// concentrated is the share of the excess from which the named hosts explain it.
+	concentrated = 0.8
+	// negligible is the share of the excess below which they do not count.
+	negligible = 0.2
 	// strayShare is the part of a carpet's samples that may lie outside its prefix.
 	strayShare = 0.02
 	// scatteredZones is from how many zones with victims these are examined together first: alone, none may be large enough.
@@ -253,7 +255,10 @@ func (a *analysis) hit(targets []netip.Prefix, link bool, matched func(*sample) 
 // widen returns the blocks around some targets, within the site's prefixes, so that an attack that moves on finds its rules there.
 func (a *analysis) widen(targets []netip.Prefix) (out []netip.Prefix) {
 	// The widest destinations that the default safeguards permit.
-	const blockIPv4, blockIPv6 = 20, 40
+	const (
+		blockIPv4 = 20
+		blockIPv6 = 40
+	)
 	// With so many blocks of an allocation hit, the attack roams all over it.
 	const roamingBlocks = 3
 	blocks := map[*allocation][]netip.Prefix{}

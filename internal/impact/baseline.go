@@ -93,7 +93,8 @@ func gaps(counts []int) []gap {
 		maxGaps    = 3  // each costs a query
 	)
 	var all []gap
-	records, busy := 0, 0
+	records := 0
+	busy := 0
 	for i, count := range counts {
 		switch {
 		case count > 0:

@@ -29,7 +29,9 @@ func newWire() *wire {
 // send adds a packet with the head of an IPv4 and a TCP or UDP header, of which a part was captured.
 func (w *wire) send(at time.Time, to string, protocol uint8, from, port uint16, length, captured uint32) {
 	p := make([]byte, 40)
-	p[0], p[8], p[9] = 0x45, 64, protocol
+	p[0] = 0x45
+	p[8] = 64
+	p[9] = protocol
 	binary.BigEndian.PutUint16(p[2:], uint16(length))
 	copy(p[12:], []byte{192, 0, 2, 1})
 	copy(p[16:], netip.MustParseAddr(to).AsSlice())

@@ -175,7 +175,8 @@ func TestPreviewOfPoorFlows(t *testing.T) {
 		t.Errorf("with clients that use few ports: %v, %v", got, err)
 	}
 
-	if _, err = preview(-120, each(func(r *flow.Record) { r.Rate = 0 }), resets); !errors.Is(err, impact.ErrUnknownRate) {
+	_, err = preview(-120, each(func(r *flow.Record) { r.Rate = 0 }), resets)
+	if !errors.Is(err, impact.ErrUnknownRate) {
 		t.Errorf("without a sampling rate: %v", err)
 	}
 
@@ -187,7 +188,10 @@ func TestPreviewOfPoorFlows(t *testing.T) {
 		t.Errorf("max_collateral without a baseline sees %g %%", percent)
 	}
 
-	got, err = preview(-120, func(s *flow.Samples) error { s.Records = nil; return nil }, resets)
+	got, err = preview(-120, func(s *flow.Samples) error {
+		s.Records = nil
+		return nil
+	}, resets)
 	if err != nil || got.GetUnknown() == "" {
 		t.Errorf("without flows: %v, %v", got, err)
 	}
@@ -207,7 +211,8 @@ func TestDelivery(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	all, worst := got.GetDelivered(), got.GetServices()[0]
+	all := got.GetDelivered()
+	worst := got.GetServices()[0]
 	if all.GetWithRules() < 0.97 || math.Abs(all.GetWithoutRules()-1/2.25) > 0.05 {
 		t.Errorf("all services get %v", all)
 	}
@@ -294,7 +299,11 @@ func TestBaselineAcrossSilence(t *testing.T) {
 // TestPropertyInterval generates customers whose legitimate traffic is known and changes by the minute, and samples it. The interval must
 // hold what a rule takes of it during the attack in nine of ten cases, and be narrow enough to be of use.
 func TestPropertyInterval(t *testing.T) {
-	const cases, before, gap = 300, 10, 2
+	const (
+		cases  = 300
+		before = 10
+		gap    = 2
+	)
 	held := 0
 	var widths []float64
 	for i := range cases {

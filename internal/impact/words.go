@@ -114,7 +114,8 @@ func TakenName(s *pb.TakenService) string {
 // rates says what is taken of what arrives, in one unit: 41.2 of 42.0 Gbit/s.
 func rates(i *pb.Impact) string {
 	prefix, per := format.Scale(i.GetArriving())
-	low, high := fmt.Sprintf("%.1f", i.GetTaken().GetLow()/per), fmt.Sprintf("%.1f", i.GetTaken().GetHigh()/per)
+	low := fmt.Sprintf("%.1f", i.GetTaken().GetLow()/per)
+	high := fmt.Sprintf("%.1f", i.GetTaken().GetHigh()/per)
 	if low != high {
 		low += " to " + high
 	}
@@ -123,7 +124,8 @@ func rates(i *pb.Impact) string {
 
 // percent prints an interval no narrower than it is.
 func percent(i *pb.Interval) string {
-	low, high := rounded(i.GetLow(), math.Floor), rounded(i.GetHigh(), math.Ceil)
+	low := rounded(i.GetLow(), math.Floor)
+	high := rounded(i.GetHigh(), math.Ceil)
 	if low == high {
 		return low + " %"
 	}

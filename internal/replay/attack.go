@@ -12,7 +12,10 @@ import (
 )
 
 // These bound the memory of a result.
-const maxAttacks, maxListed = 20_000, 256
+const (
+	maxAttacks = 20_000
+	maxListed  = 256 // entries in each list of an attack
+)
 
 // Attack is what the detector would have reported, and what the cluster would have done about it.
 type Attack struct {

@@ -33,7 +33,11 @@ var (
 	victim = netip.MustParseAddr("10.0.7.7")
 )
 
-const floodStart, floodEnd, lastSecond = 120, 140, 300
+const (
+	floodStart = 120
+	floodEnd   = 140
+	lastSecond = 300
+)
 
 func options(t testing.TB, customers int) replay.Options {
 	t.Helper()
@@ -100,7 +104,11 @@ func inUDP(payload []byte) []byte {
 }
 
 func pcap(packets []packet) (b []byte) {
-	const magic, version, rawIP = 0xa1b2c3d4, 4<<16 | 2, 101
+	const (
+		magic   = 0xa1b2c3d4
+		version = 4<<16 | 2
+		rawIP   = 101
+	)
 	put := func(values ...uint32) {
 		for _, v := range values {
 			b = binary.LittleEndian.AppendUint32(b, v)
@@ -268,7 +276,11 @@ func FuzzCapture(f *testing.F) {
 // BenchmarkDay replays an hour of sFlow at 5,000 flows/s to 1,000 customers, and reports what a day would take.
 // The time includes making the datagrams.
 func BenchmarkDay(b *testing.B) {
-	const seconds, flowsPerSecond, customers = 3600, 5000, 1000
+	const (
+		seconds        = 3600
+		flowsPerSecond = 5000
+		customers      = 1000
+	)
 	read := func(_ context.Context, _ replay.Note, each func(*replay.Event) bool) {
 		encoder, _ := export.New("sflow", router, 1000)
 		random := traffic.Seeded(1)

@@ -15,8 +15,14 @@ const (
 	// sweepInterval is how often the flow cache is searched for flows that are due, in milliseconds.
 	sweepInterval = 20
 
-	templateSet, optionsTemplateSet = 2, 3
-	samplingSet, ipv4Set, ipv6Set   = 300, 304, 306
+	// Set IDs of RFC 7011 section 3.3.2.
+	templateSet        = 2
+	optionsTemplateSet = 3
+
+	// Template IDs, which an exporter chooses from 256 up.
+	samplingSet = 300
+	ipv4Set     = 304
+	ipv6Set     = 306
 )
 
 // flowKey is a 5-tuple. Later fragments have ports 0.

@@ -11,7 +11,11 @@ import (
 	"github.com/tidegate/tidegate/integration/defence/traffic"
 )
 
-const calm, seconds, reaction = 10, 120, 3
+const (
+	calm     = 10
+	seconds  = 120
+	reaction = 3
+)
 
 func load(t *testing.T, set, names string, options traffic.Options) []*traffic.Scenario {
 	t.Helper()

@@ -8,9 +8,12 @@ import (
 )
 
 const (
-	// The judge draws so many packets of each stream, fewer if there are many customers, anew every redrawSeconds.
-	mostDraws, fewestDraws = 600, 60
-	redrawSeconds          = 20
+	// mostDraws is how many packets the judge draws of each stream.
+	mostDraws = 600
+	// fewestDraws applies with many customers, to bound the time of a run.
+	fewestDraws = 60
+	// redrawSeconds is how long one draw is used.
+	redrawSeconds = 20
 	// attackService stands for all attacks among the services.
 	attackService = 0
 

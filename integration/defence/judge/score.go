@@ -33,8 +33,10 @@ const (
 	mostly        = 90 // percent stopped that end the reaction time
 	// harmMargin is by how many points a service must fall below both comparisons to count as harmed.
 	harmMargin = 5
-	// Online is all but a fifth of the way from undefended to achievable, with no service more than serviceMargin points short.
-	fifth, serviceMargin = 0.2, 20
+	// fifth is the part of the way from undefended to achievable that may be missing for a customer to count as online.
+	fifth = 0.2
+	// serviceMargin is by how many points one service of such a customer may fall short of achievable.
+	serviceMargin = 20
 )
 
 // Score is the result of one scenario. Shares are percent of packets or of bytes, whichever is worse.

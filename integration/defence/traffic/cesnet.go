@@ -64,7 +64,10 @@ func LoadCESNET(path string, options Options) ([]*Scenario, error) {
 
 // streams divides a slot into TCP and UDP with its mean packet length. The service's name chooses the peers.
 func (s slot) streams(name string) (streams []table) {
-	const shortest, leastMbps = 60, 0.01
+	const (
+		shortest  = 60   // bytes: leaves room for the IP and transport headers
+		leastMbps = 0.01 // keeps a stream of a nearly idle slot from being empty
+	)
 	length := min(max(s.mbps*1e6/8/max(s.pps, 1), shortest), mtu)
 	for i, percent := range []float64{s.tcpPercent, 100 - s.tcpPercent} {
 		if percent <= 0 {
@@ -83,7 +86,8 @@ func (s slot) streams(name string) (streams []table) {
 func findPeaks(slots []slot) (peaks []peak) {
 	inPeak := false
 	for i := 1; i < len(slots); i++ {
-		before, now := slots[i-1], slots[i]
+		before := slots[i-1]
+		now := slots[i]
 		switch {
 		case now.host != before.host || now.mbps < peakMbps:
 			inPeak = false

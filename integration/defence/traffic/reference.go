@@ -9,7 +9,10 @@ import (
 )
 
 // The widest destinations that the default safeguards allow.
-const widestIPv4, widestIPv6 = 20, 40
+const (
+	widestIPv4 = 20
+	widestIPv6 = 40
+)
 
 // Reference is a rule that somebody who knows the truth would announce.
 type Reference struct {

@@ -166,7 +166,8 @@ func (s *Scenario) addStreams(c *Customer, kind Kind, spec streamSpec, options O
 	if err != nil {
 		return err
 	}
-	stay, bits := spec.Moves[0], spec.Moves[1]
+	stay := spec.Moves[0]
+	bits := spec.Moves[1]
 	if stay > 0 && spec.Until > Day {
 		return fmt.Errorf("%s moves, so it needs until", spec.Vector)
 	}

@@ -151,7 +151,8 @@ func (s *Stream) Active(second int) bool {
 	if s.Kind == Usual {
 		return true
 	}
-	on, off := s.spec.Pulse[0], s.spec.Pulse[1]
+	on := s.spec.Pulse[0]
+	off := s.spec.Pulse[1]
 	return s.Start <= second && second < s.End && (second-s.Start)%(on+off) < on
 }
 

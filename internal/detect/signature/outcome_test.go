@@ -16,7 +16,10 @@ import (
 	"github.com/tidegate/tidegate/internal/lab/sim"
 )
 
-const tcp, udp = 6, 17
+const (
+	tcp = 6
+	udp = 17
+)
 
 // window samples streams toward the IPv4 host at 1:1500.
 func window(seed uint64, seconds float64, streams ...stream) signature.Window {

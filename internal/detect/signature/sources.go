@@ -69,7 +69,10 @@ func (s *search) cutSources(offer func(box, bin)) {
 		if len(b.sources) == 0 {
 			continue
 		}
-		const inside, outside = 0, 1
+		const (
+			inside  = 0 // the bin of the points that b contains
+			outside = 1
+		)
 		var sides [2]bin
 		bins := s.bins(func(p *point) uint16 {
 			if b.contains(p) {

@@ -210,9 +210,14 @@ func (r period) length() float64 { return r.last - r.first }
 
 // dropBursts removes traffic that came briefly and has ended: a service must recur over time, or a few probes could plant one.
 func (b *baseline) dropBursts(declared []flowspec.Match, w *Window) {
-	// Slots of at most a minute measure for how long each service was present. With few samples in each, steady traffic would leave
-	// most of them empty too.
-	const slots, longestSlot, samplesPerSlot = 30, 60, 3
+	const (
+		// slots divide the window, to measure for how long each service was present.
+		slots = 30
+		// longestSlot, in seconds, keeps one probe in a long window from counting as a long presence.
+		longestSlot = 60
+		// samplesPerSlot is the least density that shows a burst: sparser steady traffic leaves most slots empty too.
+		samplesPerSlot = 3
+	)
 	slotTime := min(w.Seconds/slots, longestSlot)
 	type slot struct {
 		*service

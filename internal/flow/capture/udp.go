@@ -24,7 +24,11 @@ type Datagram struct {
 
 // UDP returns the packet's datagram. With ErrFragmented and ErrSnapped it has the start of the payload.
 func (r *Record) UDP() (Datagram, error) {
-	const udp, udpHeader, ipv6Header = 17, 8, 40
+	const (
+		udp        = 17 // the protocol number
+		udpHeader  = 8  // bytes, RFC 768
+		ipv6Header = 40 // bytes, RFC 8200
+	)
 	p, seen := r.Packet()
 	if seen == NotIP || p.Protocol != udp || !p.HasPorts {
 		return Datagram{}, ErrNotUDP

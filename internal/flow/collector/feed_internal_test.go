@@ -31,7 +31,10 @@ func numbered(n int, at time.Time) decode.Input {
 }
 
 func TestPartitionsNeitherLoseNorInflate(t *testing.T) {
-	const seconds, perSecond = 8, 300
+	const (
+		seconds   = 8
+		perSecond = 300
+	)
 	// Every third datagram is late: in runs, so that the others look orderly, and with the template.
 	for _, late := range []int{1, 6} {
 		b := newBench(t, t.TempDir(), noon)

@@ -132,7 +132,11 @@ func (d *Decoder) difference(e *exporter, f *Flow, r *record, extra uint64) {
 	case f.Duration > maxDuration:
 		f.keepLast(maxDuration)
 	}
-	const idleTimeout, endOfFlow = 1, 3 // RFC 5102 section 5.11.3
+	// Values of flowEndReason, RFC 5102 section 5.11.3.
+	const (
+		idleTimeout = 1
+		endOfFlow   = 3
+	)
 	if reason := r.values[slotEndReason]; reason != idleTimeout && reason != endOfFlow {
 		*last = next
 	} else if found {

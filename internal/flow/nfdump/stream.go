@@ -31,9 +31,14 @@ type File struct {
 // Open surveys a file. If it is damaged, the error says so, and the File has the flows before the damage.
 func Open(ctx context.Context, path string) (*File, error) {
 	// A live file has about as many distinct flow ends as it lasts in seconds, plus the exporters' timeouts.
-	const importFactor, timeouts, maxEnds = 4, 120, 100_000
+	const (
+		importFactor = 4       // so many times more flow ends show an imported file
+		timeouts     = 120     // seconds
+		maxEnds      = 100_000 // bounds the memory of the survey
+	)
 	f := &File{path: path, divisors: samplers{}}
-	var firstReceived, firstEnd int64 = math.MaxInt64, math.MaxInt64
+	firstReceived := int64(math.MaxInt64)
+	firstEnd := int64(math.MaxInt64)
 	var lastReceived int64
 	ends := map[int64]bool{}
 	var err error

@@ -13,8 +13,15 @@ import (
 const MaxOverhead = 30
 
 const (
-	icmp, tcp, udp, icmpv6 = 1, 6, 17, 58
-	syn, ack               = 0x02, 0x10
+	// IP protocol numbers.
+	icmp   = 1
+	tcp    = 6
+	udp    = 17
+	icmpv6 = 58
+
+	// TCP flags.
+	syn = 0x02
+	ack = 0x10
 
 	ethernetHeader = 14 // the least overhead of an exporter that counts frames
 	// paddedLength is the payload to which Ethernet pads a shorter packet.
@@ -23,8 +30,10 @@ const (
 	fullLength = 1500
 	// jumboLength is the largest packet of any link.
 	jumboLength = 9216
-	// The IP lengths of TCP over IPv4 without data: no options, an ACK with timestamps, and Linux's SYN.
-	bareLength, ackLength, synLength = 40, 52, 60
+	// The IP lengths of TCP over IPv4 without data.
+	bareLength = 40 // no options
+	ackLength  = 52 // an ACK with timestamps
+	synLength  = 60 // Linux's SYN
 	// ipv6Extra is by how much the IPv6 header is longer.
 	ipv6Extra = 20
 )

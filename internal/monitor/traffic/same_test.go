@@ -22,8 +22,16 @@ func TestOneAttackCountsOnce(t *testing.T) {
 		gigabits     float64
 		target       string
 	}
-	const dns, ntp, udp = attack.VectorDNSAmplification, attack.VectorNTPAmplification, attack.VectorUDPFlood
-	const host, other, all = "203.0.113.10/32", "203.0.113.11/32", "203.0.113.0/24"
+	const (
+		dns = attack.VectorDNSAmplification
+		ntp = attack.VectorNTPAmplification
+		udp = attack.VectorUDPFlood
+	)
+	const (
+		host  = "203.0.113.10/32"
+		other = "203.0.113.11/32"
+		all   = "203.0.113.0/24"
+	)
 	for _, tc := range []struct {
 		name    string
 		reports []report
