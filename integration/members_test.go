@@ -71,7 +71,7 @@ func TestMembersAndBackup(t *testing.T) {
 	c.waitTables([]string{rule}, c.members[0], c.members[1], n4)
 	c.routers = all
 	c.as("admin").ok(pageCommand(t, membersPage, "transfer")...)
-	c.as("admin").ok(pageCommand(t, membersPage, "finalize")...)
+	c.as("admin").ok(pageCommand(t, "compatibility.md", "finalize")...)
 	c.as("admin").ok(pageCommand(t, backupPage, "backup")...)
 
 	for _, m := range []*member{c.members[0], c.members[1], n4} {

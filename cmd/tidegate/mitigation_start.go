@@ -45,9 +45,8 @@ Give exactly one action, or a vector:
   --upstream transit-a        have the provider discard everything to the targets, before it fills the link: for single
                               addresses, as --rtbh. transit-a,transit-b asks two, transit-a/ntp for a class of packets
 
-With --sample routers also sample and log matching packets. With --continue they also apply later rules. If several
-mitigations want the same rule, an operator's wins over a policy's, then the more severe action, in this order: copy,
-mark, packet rate, byte rate, discard, redirect.`
+With --sample routers also sample and log matching packets. With --continue they also apply later rules. Where
+mitigations overlap, the action that lets less through wins, whoever started it: use mitigation change to relax one.`
 
 // startFlags are what start, preview and change have in common.
 type startFlags struct {
