@@ -9,6 +9,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/integration/routers"
 )
 
@@ -39,7 +40,7 @@ func pageOf(t *testing.T, tested []routers.Router, all []*cell, results map[stri
 	p.known()
 	p.operators()
 	p.together()
-	p.unsafe(t, beyond)
+	p.unsafe(beyond)
 	return p.String()
 }
 
@@ -62,8 +63,8 @@ the router's own table. It fails when the result differs from this page, which i
 - **refused**: the session stays, and the table has nothing;
 - **lost**: the router ends the session, and every other rule goes with it.
 
-Letters lead to the [reason](#why-a-cell-is-not-equal). None of the four forwards packets here. FRR shows neither whether numbers are joined
-by AND or OR, nor the AS of a rate: these are not compared there.
+A result names only the routers where it is not equal. Letters lead to the [reason](#why-a-cell-is-not-equal).
+None of the four forwards packets here. FRR shows neither whether numbers are joined by AND or OR, nor the AS of a rate: these are not compared there.
 `, strings.Join(names, ", "), interopWrite)
 }
 
@@ -99,10 +100,7 @@ func (p *page) table(table, names, values string, name, value func(*cell) string
 		value string
 	}
 	of := func(c *cell) listed {
-		l := listed{row: row{name: name(c)}}
-		for _, r := range p.routers {
-			l.outcomes += " | " + p.outcome(r, c)
-		}
+		l := listed{row: row{name: name(c), outcomes: " | " + p.outcomes(c)}}
 		if values != "" {
 			l.value = value(c)
 		}
@@ -133,9 +131,7 @@ func (p *page) table(table, names, values string, name, value func(*cell) string
 	if values != "" {
 		heads = append(heads, values)
 	}
-	for _, r := range p.routers {
-		heads = append(heads, r.Name())
-	}
+	heads = append(heads, "result")
 	fmt.Fprintf(p, "\n| %s |\n|%s\n", strings.Join(heads, " | "), strings.Repeat("---|", len(heads)))
 	for _, r := range rows {
 		fmt.Fprint(p, "| ", code(r.name))
@@ -153,13 +149,18 @@ func (p *page) table(table, names, values string, name, value func(*cell) string
 	}
 }
 
-// outcome is a cell of a table.
-func (p *page) outcome(r routers.Router, c *cell) string {
-	got := p.results[r.Name()][c]
-	if got.outcome == equal {
+// outcomes names the routers at which a cell is not equal.
+func (p *page) outcomes(c *cell) string {
+	var out []string
+	for _, r := range p.routers {
+		if got := p.results[r.Name()][c]; got.outcome != equal {
+			out = append(out, fmt.Sprintf("%s: **%s** (%s)", r.Name(), got.outcome, expectedOf(r.Name(), c).mark))
+		}
+	}
+	if len(out) == 0 {
 		return string(equal)
 	}
-	return fmt.Sprintf("**%s** (%s)", got.outcome, expectedOf(r.Name(), c).mark)
+	return strings.Join(out, "; ")
 }
 
 // known writes the reasons.
@@ -206,44 +207,54 @@ func codes(texts []string) string {
 	return strings.Join(out, ", ")
 }
 
-// unsafe writes what tidegate does not send.
-func (p *page) unsafe(t *testing.T, beyond map[string][]result) {
-	t.Helper()
+// unsafe writes what tidegate does not send. Encodings with the same results share a row.
+func (p *page) unsafe(beyond map[string][]result) {
 	fmt.Fprint(p, `
 ## Outside of the safe subset
 
-tidegate sends none of these: CheckSafe refuses the first rows (TestUnsafeRules), the codec does not write the others. Another speaker sent
-them here, each over its own session. The rule is empty where no RFC allows the octets.
+tidegate sends none of these: the codec does not write them, or CheckSafe refuses them. Another speaker sent them here, each over its own
+session. [Their octets](../integration/interop_unsafe_test.go) are IPv4 rules, unless marked.
 
-| what | octets | rule | frr | bird |
-|---|---|---|---|---|
+| what | held back by | frr | bird |
+|---|---|---|---|
 `)
+	var rows []string
+	names := map[string][]string{}
 	for n, u := range unsafeRules() {
-		octets := fmt.Sprintf("%x", u.nlri(t, n))
-		if len(octets) > 60 {
-			octets = octets[:60] + "…"
+		row := "codec"
+		if u.checked {
+			row = "CheckSafe"
 		}
-		text := u.text
-		if len(text) > 40 {
-			text = text[:40] + "…"
+		for _, router := range unsafeRouters() {
+			row += " | " + unsafeOutcome(beyond[router][n])
 		}
-		fmt.Fprintf(p, "| %s, %s | %s | %s", u.what, u.family, code(octets), code(text))
-		for _, name := range unsafeRouters() {
-			got := beyond[name][n]
-			cell := string(got.outcome)
-			if got.outcome != equal {
-				cell = "**" + cell + "**"
-			}
-			if parts := strings.Split(got.detail, "; "); got.outcome == changed && len(parts) > 2 {
-				got.detail = strings.Join(parts[1:len(parts)-1], "; ") // without destination and action, which are right
-			}
-			if got.outcome == lost || got.outcome == changed {
-				cell += ": " + seenThen(got)
-			}
-			fmt.Fprint(p, " | ", cell)
+		if names[row] == nil {
+			rows = append(rows, row)
 		}
-		fmt.Fprint(p, " |\n")
+		name := u.what
+		if u.family == flowspec.IPv6 && !strings.Contains(name, "IPv6") {
+			name += " (IPv6)"
+		}
+		names[row] = append(names[row], name)
 	}
+	for _, row := range rows {
+		fmt.Fprintf(p, "| %s | %s |\n", strings.Join(names[row], "; "), row)
+	}
+}
+
+// unsafeOutcome is a cell of that table.
+func unsafeOutcome(got result) string {
+	if got.outcome == equal {
+		return string(equal)
+	}
+	if parts := strings.Split(got.detail, "; "); got.outcome == changed && len(parts) > 2 {
+		got.detail = strings.Join(parts[1:len(parts)-1], "; ") // without destination and action, which are right
+	}
+	cell := "**" + string(got.outcome) + "**"
+	if got.outcome == lost || got.outcome == changed {
+		cell += ": " + seenThen(got)
+	}
+	return cell
 }
 
 // comparePage compares text with docs/interop.md, or writes it there.

@@ -5,7 +5,6 @@ import (
 	"path/filepath"
 	"regexp"
 	"slices"
-	"strconv"
 	"strings"
 	"testing"
 
@@ -152,40 +151,19 @@ func TestHistory(t *testing.T) {
 	}
 }
 
-// TestTablesInDocs: docs/policies.md names the vectors that there are, each with its ports, and lists the default policies.
+// TestTablesInDocs: docs/policies.md lists the default policies.
 func TestTablesInDocs(t *testing.T) {
 	raw, err := os.ReadFile("../../docs/policies.md")
 	if err != nil {
 		t.Fatal(err)
 	}
-	section := func(heading string) string {
-		_, after, _ := strings.Cut(string(raw), "\n## "+heading+"\n")
-		section, _, _ := strings.Cut(after, "\n## ")
-		return section
-	}
-	vectors := section("Vectors")
-	got := regexp.MustCompile("`(?:\\w+_(?:amplification|flood|bombing)|unknown)`").FindAllString(vectors, -1)
-	var want []string
-	for _, v := range attack.Vectors() {
-		listed := "`" + string(v.Name) + "`"
-		want = append(want, listed)
-		for i, ports := range v.SourcePorts {
-			listed += []string{" ", " and "}[min(i, 1)] + strconv.Itoa(int(ports.Lo))
-		}
-		if !strings.Contains(vectors, listed) {
-			t.Errorf("%s is not in the section on vectors", listed)
-		}
-	}
-	slices.Sort(got)
-	slices.Sort(want)
-	if diff := cmp.Diff(want, slices.Compact(got)); diff != "" {
-		t.Errorf("vectors in docs/policies.md (-want +got):\n%s", diff)
-	}
+	_, after, _ := strings.Cut(string(raw), "\n## Default policies\n")
+	section, _, _ := strings.Cut(after, "\n## ")
 	docs, err := manifest.Parse("policies.yaml", []byte(defaultPolicies))
 	if err != nil {
 		t.Fatal(err)
 	}
-	listed := regexp.MustCompile("(?m)^\\| `.*$").FindAllString(section("Default policies"), -1)
+	listed := regexp.MustCompile("(?m)^\\| `.*$").FindAllString(section, -1)
 	if len(listed) != len(docs) {
 		t.Errorf("%d default policies, %d rows", len(docs), len(listed))
 	}

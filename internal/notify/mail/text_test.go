@@ -57,6 +57,34 @@ func TestText(t *testing.T) {
 	}
 }
 
+// TestTemplateOfEarlierVersion: a template with only the first fields is still used, and gives the same text.
+func TestTemplateOfEarlierVersion(t *testing.T) {
+	t.Parallel()
+	const text = "Subject: Attack on {{.Customer}}\n\n{{.Over}} {{.AttackOver}} {{.CutOff}} {{.More}}\n" +
+		"{{range .Attacks}}{{.ID}};{{list .Targets}};{{.More}};{{.Began}};{{.Ended}};{{.End}};{{.Why}};{{.Action}};{{.Rules}};" +
+		"{{.CutOff}};{{.Provider}}{{end}}\n"
+	dir := t.TempDir()
+	if err := os.WriteFile(filepath.Join(dir, "en.tmpl"), []byte(text), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	texts, err := ReadTexts(dir, "")
+	if err != nil {
+		t.Fatal(err)
+	}
+	w := newWorld(t, func(*inventory.Customer) {})
+	w.attack("203.0.113.10/32")
+	customer, _ := w.State().Customer("uni-a")
+	l := &letter{customer: customer, notices: slices.Collect(w.State().Notices())}
+	got := texts.letter(w.State(), l, time.UTC, slog.New(slog.DiscardHandler))
+	want := Text{
+		Subject: "Attack on " + customer.Name,
+		Body:    "false false false 0\nM1;203.0.113.10/32;0;2026-12-01 12:00 UTC;;;;rate;rate 8Mbps;false;\n",
+	}
+	if got != want {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}
+
 // TestOver: what is said when nothing goes on any more depends on why.
 func TestOver(t *testing.T) {
 	t.Parallel()
