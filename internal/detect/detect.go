@@ -51,7 +51,7 @@ type Detector struct {
 	thinner
 
 	now      time.Time
-	lastFlow time.Time
+	rhythms  []rhythm    // by exporter
 	observed float64     // seconds in which flows arrived
 	overdue  func() bool // reports that the tick has used its time; nil in simulated time
 	busy     float64     // share of the time in ticks
@@ -103,13 +103,12 @@ func (d *Detector) Tick(now time.Time) []Report {
 	}
 	d.now = now
 	d.distribute()
-	// Time without any flows says nothing about the usual traffic.
-	flowing := now.Sub(d.lastFlow) < exporterSilence
+	flowing := d.markGaps(elapsed)
 	if flowing {
 		d.observed += elapsed
 	}
 	for _, s := range d.sites {
-		if flowing || s.episode != nil {
+		if flowing || len(d.buffer) > 0 || s.episode != nil {
 			d.measure(s, elapsed)
 		}
 	}
@@ -151,10 +150,6 @@ func (d *Detector) Tick(now time.Time) []Report {
 // distribute hands the waiting samples to their zones.
 func (d *Detector) distribute() {
 	d.buffer = d.inbox.take(d.buffer)
-	others := d.inbox.heardOthers()
-	if len(d.buffer) > 0 || others {
-		d.lastFlow = d.now
-	}
 	usable := map[uint16]*sampleCounts{}
 	for i := range d.buffer {
 		s := &d.buffer[i]
@@ -187,6 +182,7 @@ func (d *Detector) receive(owner *allocation, s *sample) {
 	s.classify(owner.Services)
 	s.passive = owner.trusts(s.source()) || owner.excepts(s, d.now)
 	owner.lastSeen = d.now
+	z.exporters |= setOf(s.exporter)
 	z.fresh = append(z.fresh, *s)
 }
 

@@ -36,7 +36,6 @@ type inbox struct {
 	index     map[netip.Addr]uint16
 	answers   map[string]answer // by attack ID
 	ours      *bart.Table[bool] // whether a customer's prefix is in this shard; nil: all are
-	others    bool              // flows of other shards have come
 }
 
 // exporter is a source of flows. Its exported fields are saved.
@@ -95,7 +94,6 @@ func (d *Detector) Add(at time.Time, f *decode.Flow) {
 	}
 	e.hear(at)
 	if elsewhere, inbound := in.elsewhere(f); elsewhere {
-		in.others = true
 		e.counts.all++
 		e.counts.forCustomers++
 		if inbound {

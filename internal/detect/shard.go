@@ -45,15 +45,6 @@ func (in *inbox) elsewhere(f *decode.Flow) (is, inbound bool) {
 	return known && !ours, false
 }
 
-// heardOthers reports whether flows of other shards came since the last call. They show that quiet customers are really quiet.
-func (in *inbox) heardOthers() bool {
-	in.mu.Lock()
-	defer in.mu.Unlock()
-	heard := in.others
-	in.others = false
-	return heard
-}
-
 // campaignFloor returns how many of this shard's customers, and how much unwanted traffic to them, make a campaign. A shard has a
 // random part of the customers, and so about that part of a campaign.
 func (d *Detector) campaignFloor() (sites int, unwanted signature.Rate) {

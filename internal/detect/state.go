@@ -40,6 +40,7 @@ type savedZone struct {
 	Age      float64
 	Usual    [classes]signature.Rate
 	Baseline pool
+	FedBy    exporterSet
 	// Earlier versions kept each attack with its zone. They are read, and no longer written.
 	Attack    *Report
 	Exporters []uint16
@@ -63,7 +64,7 @@ func (d *Detector) snapshot() *state {
 		}
 	}
 	for _, z := range d.zones {
-		saved := savedZone{Prefix: z.prefix, Age: z.age, Baseline: z.baseline}
+		saved := savedZone{Prefix: z.prefix, Age: z.age, Baseline: z.baseline, FedBy: z.exporters}
 		for i := range z.meters {
 			saved.Usual[i] = z.meters[i].usual
 		}
@@ -164,7 +165,7 @@ func (d *Detector) restore(s *state) {
 		if !ok {
 			continue
 		}
-		z := &zone{prefix: saved.Prefix, owner: owner, age: saved.Age}
+		z := &zone{prefix: saved.Prefix, owner: owner, age: saved.Age, exporters: saved.FedBy}
 		for i, usual := range saved.Usual {
 			z.meters[i].usual = usual
 		}

@@ -31,6 +31,9 @@ type zone struct {
 	baselineRate signature.Rate
 	baselineEnd  float64 // Detector.observed up to which the baseline reaches
 
+	exporters exporterSet // that feed it
+	inGap     bool        // some of their flows are missing
+
 	attacked     bool    // nothing of its present traffic may be learned
 	excited      float64 // seconds since its excess began
 	calm         float64 // seconds since it was last seen
@@ -92,7 +95,7 @@ func (z *zone) excite() {
 
 // learning reports whether the present traffic may become the usual one. A surge does once it has ended or lasted.
 func (z *zone) learning() bool {
-	return !z.attacked && (z.excited == 0 || z.excited > usualTime)
+	return !z.attacked && !z.inGap && (z.excited == 0 || z.excited > usualTime)
 }
 
 // measure adds the fresh samples to the meters. Traffic that a rule matches counts toward its attack instead.
@@ -153,6 +156,9 @@ func (d *Detector) learn(z *zone, elapsed float64) {
 				z.meters[i].usual = signature.Rate{}
 			}
 		}
+		return
+	}
+	if z.inGap {
 		return
 	}
 	z.fresh = slices.DeleteFunc(z.fresh, func(s sample) bool { return s.dropped }) // what a filter discards is no service

@@ -1,0 +1,114 @@
+package detect
+
+import "time"
+
+// A gap in an exporter's flows says nothing about the usual traffic, so the zones that it feeds learn nothing meanwhile. A pause that the
+// exporter often makes is no gap: its next burst has the flows of that time.
+
+// In seconds.
+const (
+	// steadyAfter is how long an exporter must have sent for its usual pause to be known.
+	steadyAfter = 10
+	// pauseMemory is how long a pause counts as usual without recurring.
+	pauseMemory = 600
+	// longestGap is the silence after which an exporter counts as retired, and what is left as the usual traffic.
+	longestGap = 3600
+)
+
+// exporterSet has a bit for each exporter. Beyond 64 they share bits, which at worst makes a zone pause without need.
+type exporterSet uint64
+
+func setOf(exporter uint16) exporterSet { return 1 << (exporter % 64) }
+
+// rhythm is how regularly an exporter sends. Its numbers are seconds.
+type rhythm struct {
+	last       time.Time // of its flows, as of the last tick
+	silent     float64
+	sending    float64 // from its first flow after a long silence to its last one
+	usualPause float64
+	pauseAge   float64 // since a pause of about that length
+	backlog    float64 // left of the time after a gap in which flows may be late
+}
+
+// patience returns the longest silence that is no gap.
+func (r *rhythm) patience() float64 {
+	if r.sending < steadyAfter {
+		return exporterSilence.Seconds()
+	}
+	return min(2*r.usualPause+1, exporterSilence.Seconds())
+}
+
+// advance takes the time of the exporter's last flow at a tick.
+func (r *rhythm) advance(last time.Time, elapsed float64) {
+	r.silent += elapsed
+	r.pauseAge += elapsed
+	r.backlog = max(r.backlog-elapsed, 0)
+	if last.Equal(r.last) {
+		return
+	}
+	pause := r.silent
+	if r.last.IsZero() || pause >= exporterSilence.Seconds() {
+		*r = rhythm{last: last}
+		return
+	}
+	patience := r.patience()
+	if pause > patience {
+		r.backlog = backlogPause.Seconds()
+	}
+	if pause > r.usualPause || r.pauseAge > pauseMemory {
+		r.usualPause = min(pause, patience) // a long pause must recur to become usual
+	}
+	if pause > r.usualPause/2 {
+		r.pauseAge = 0
+	}
+	r.last = last
+	r.silent = 0
+	r.sending += pause
+}
+
+// delivers reports whether the exporter's flows arrive as usual.
+func (r *rhythm) delivers() bool {
+	return !r.last.IsZero() && r.silent <= r.patience() && r.backlog == 0
+}
+
+// awaited reports whether an exporter that does not deliver is expected to. One that is known only from before a restart is.
+func (r *rhythm) awaited() bool {
+	return r.silent < longestGap && (r.sending >= steadyAfter || r.last.IsZero())
+}
+
+// markGaps tells each zone whether it lacks flows, and reports whether any exporter delivers.
+func (d *Detector) markGaps(elapsed float64) (flowing bool) {
+	var delivering, missing exporterSet
+	for i, last := range d.inbox.lastFlows() {
+		if i == len(d.rhythms) {
+			d.rhythms = append(d.rhythms, rhythm{})
+		}
+		r := &d.rhythms[i]
+		r.advance(last, elapsed)
+		switch {
+		case r.delivers():
+			delivering |= setOf(uint16(i))
+		case r.awaited():
+			missing |= setOf(uint16(i))
+		}
+	}
+	flowing = delivering != 0
+	for _, z := range d.zones {
+		z.exporters &= delivering | missing
+		// A part of the traffic makes a better baseline than none.
+		lacksPart := z.exporters&missing != 0 && !d.tooShort(z.baseline)
+		z.inGap = !flowing || lacksPart
+	}
+	return flowing
+}
+
+// lastFlows returns when each exporter last sent a usable flow.
+func (in *inbox) lastFlows() []time.Time {
+	in.mu.Lock()
+	defer in.mu.Unlock()
+	times := make([]time.Time, len(in.exporters))
+	for i := range in.exporters {
+		times[i] = in.exporters[i].last
+	}
+	return times
+}

@@ -1,0 +1,86 @@
+package detect
+
+import (
+	"errors"
+	"math"
+	"net/netip"
+	"path/filepath"
+	"testing"
+	"time"
+
+	"github.com/tidegate/tidegate/internal/flow/decode"
+)
+
+// Two exporters carry 10,000 packets a second each. Whatever happens to their flows, the usual rate must be the true one.
+func TestGapsAreNotLearned(t *testing.T) {
+	const seconds, perExporter = 300, 10_000
+	during := func(from, to int) func(int) bool {
+		return func(second int) bool { return second >= from && second < to }
+	}
+	never := during(0, 0)
+	for name, row := range map[string]struct {
+		silent    [2]func(second int) bool
+		flush     int // seconds between bursts; 0: none
+		hung      func(second int) bool
+		restartAt int
+	}{
+		"no gap":                 {silent: [2]func(int) bool{never, never}},
+		"all are silent":         {silent: [2]func(int) bool{during(120, 180), during(120, 180)}},
+		"all, while learning":    {silent: [2]func(int) bool{during(30, 150), during(30, 150)}},
+		"one is silent":          {silent: [2]func(int) bool{never, during(120, 280)}},
+		"one, after a restart":   {silent: [2]func(int) bool{never, during(120, 240)}, restartAt: 120},
+		"the collector hangs":    {silent: [2]func(int) bool{never, never}, hung: during(120, 175)},
+		"a cache's usual pauses": {silent: [2]func(int) bool{never, never}, flush: 5},
+	} {
+		w := newWorld(t, "{}")
+		for second := range seconds {
+			w.clock = w.clock.Add(time.Second)
+			if row.hung != nil && row.hung(second) {
+				continue
+			}
+			if second > 0 && second == row.restartAt {
+				file := filepath.Join(t.TempDir(), "baselines")
+				before := w.Detector
+				w.Detector = newWorld(t, "{}").Detector
+				if err := errors.Join(before.Save(file), w.Load(file)); err != nil {
+					t.Fatal(err)
+				}
+			}
+			period := max(row.flush, 1)
+			for i, exporter := range []netip.Addr{router, router.Next()} {
+				if row.silent[i](second) || second%period != 0 {
+					continue
+				}
+				for port := range uint16(10 * min(period, second+1)) {
+					w.Add(w.clock, &decode.Flow{
+						Exporter: exporter, Source: netip.MustParseAddr("198.51.100.1"), Destination: host.Addr(), Protocol: 6, TCPFlags: 16,
+						SourcePort: 40000 + port, DestinationPort: 443, Packets: 1, Bytes: 100, Rate: perExporter / 10,
+					})
+				}
+			}
+			w.Tick(w.clock)
+		}
+		for what, got := range map[string]float64{"meters": w.sites[0].usual.Packets, "baseline": w.zones[0].baselineRate.Packets} {
+			if math.Abs(got/(2*perExporter)-1) > 0.05 {
+				t.Errorf("%s: %.0f packets a second in the %s, want %d", name, got, what, 2*perExporter)
+			}
+		}
+	}
+}
+
+func TestRetiredExporterIsNotAwaited(t *testing.T) {
+	var r rhythm
+	at := time.Unix(1e9, 0)
+	for range 60 {
+		at = at.Add(time.Second)
+		r.advance(at, 1)
+	}
+	r.advance(at, longestGap-1)
+	if r.delivers() || !r.awaited() {
+		t.Errorf("within the hour: %+v", r)
+	}
+	r.advance(at, 1)
+	if r.awaited() {
+		t.Errorf("after the hour: %+v", r)
+	}
+}
