@@ -69,3 +69,38 @@ func TestMarkUnknownFlagsByExporter(t *testing.T) {
 		t.Errorf("got %+v", records[38:])
 	}
 }
+
+// A store has no templates, so only an exporter's other records show what it fills in.
+func TestMarkUnknownByOtherRecords(t *testing.T) {
+	v4 := netip.MustParseAddr("198.51.100.1")
+	v6 := netip.MustParseAddr("2001:db8::1")
+	echo := flow.Record{Source: v4, Protocol: 1, DestinationPort: 8 << 8, Bytes: 84}
+	ack := flow.Record{Source: v4, Protocol: 6, TCPFlags: 16, DestinationPort: 443, Bytes: 40}
+	ack6 := flow.Record{Source: v6, Protocol: 6, TCPFlags: 16, DestinationPort: 443, Bytes: 60}
+	payload6 := flow.Record{Source: v6, Protocol: 6, TCPFlags: 16, DestinationPort: 443, Bytes: 20}
+	for name, row := range map[string]struct {
+		others, record flow.Record
+		want           unknown.Fields
+	}{
+		"an echo reply":           {echo, flow.Record{Source: v4, Protocol: 1, Bytes: 84}, 0},
+		"type and code as ports":  {echo, flow.Record{Source: v4, Protocol: 1, SourcePort: 3, DestinationPort: 3, Bytes: 84}, unknown.Ports},
+		"type and code swapped":   {echo, flow.Record{Source: v4, Protocol: 1, DestinationPort: 8, Bytes: 84}, unknown.Ports},
+		"types only for IPv4":     {echo, flow.Record{Source: v6, Protocol: 58, Bytes: 104}, unknown.Ports},
+		"ports only for IPv4":     {ack, flow.Record{Source: v6, Protocol: 17, Bytes: 500}, unknown.Ports},
+		"a later fragment":        {ack6, flow.Record{Source: v6, Protocol: 17, Bytes: 500}, 0},
+		"IPv6 without its header": {payload6, flow.Record{Source: v6, Protocol: 17, SourcePort: 123, Bytes: 448}, unknown.Length},
+		"IPv4 beside that":        {payload6, flow.Record{Source: v4, Protocol: 17, SourcePort: 123, Bytes: 468}, 0},
+	} {
+		row.record.Packets = 1
+		row.others.Packets = 1
+		records := []flow.Record{row.record}
+		for range 20 {
+			row.others.Source = row.others.Source.Next()
+			records = append(records, row.others)
+		}
+		flow.MarkUnknown(records, nil)
+		if got := records[0].Unknown; got != row.want {
+			t.Errorf("%s: unknown are %q, want %q", name, got, row.want)
+		}
+	}
+}

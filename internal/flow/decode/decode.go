@@ -87,6 +87,7 @@ type Decoder struct {
 	delivery Delivery
 	weight   float64 // of its flows; above 1 if datagrams are being lost
 	sets     []dataSet
+	setsRead uint64  // since the start
 	fields   []field // of the template that is being read
 	record   record
 	current  Flow
@@ -111,6 +112,7 @@ type exporter struct {
 	samplers    map[scope]sampler      // from options data
 	rates       map[scope]samplingRate // of flows, found in samplers
 	ratePerLink bool
+	nanoseconds bool // its NetFlow v5 headers have shown them
 	pools       map[poolKey]*pool
 
 	streams      map[streamKey]*stream

@@ -29,6 +29,7 @@ const (
 
 	slotBytes
 	slotPackets
+	slotFrameBytes // with the link layer
 	slotTotalBytes
 	slotTotalPackets
 	slotPostBytes
@@ -57,6 +58,7 @@ const (
 	slotFlowSpacing
 	slotTemplate
 	slotLineCard
+	slotDomain
 	slotActiveTimeout
 	slotInactiveTimeout
 
@@ -131,6 +133,7 @@ var elementSlots = map[uint16]slot{
 	139: slotICMP,            // icmpTypeCodeIPv6
 	141: slotLineCard,        // lineCardId
 	145: slotTemplate,        // templateId
+	149: slotDomain,          // observationDomainId
 	176: slotICMPType,        // icmpTypeIPv4
 	177: slotICMPCode,        // icmpCodeIPv4
 	178: slotICMPType,        // icmpTypeIPv6
@@ -160,6 +163,7 @@ var elementSlots = map[uint16]slot{
 	312: slotFrameLength,      // dataLinkFrameSize
 	313: slotIPHeader,         // ipHeaderPacketSection
 	315: slotFrame,            // dataLinkFrameSection
+	352: slotFrameBytes,       // layer2OctetDeltaCount
 	390: slotFlowAlgorithm,    // flowSelectorAlgorithm
 	396: slotFlowInterval,     // samplingFlowInterval
 	397: slotFlowSpacing,      // samplingFlowSpacing

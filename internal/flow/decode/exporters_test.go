@@ -133,6 +133,11 @@ func TestRateByFieldsAndScope(t *testing.T) {
 		"other interfaces differ": {options(10, 7, "10:4 34:4", values{10: 4, 34: 9}, values{10: 6, 34: 100}), 0},
 		"by template":             {options(10, 7, "145:2 34:4", values{145: 256, 34: 64}, values{145: 257, 34: 8}), 64},
 		"line cards differ":       {options(9, 7, "3:4 34:4", values{3: 1, 34: 64}, values{3: 2, 34: 8}), 0},
+		"by domain":               {options(10, 0, "149:4 34:4", values{149: 7, 34: 64}, values{149: 8, 34: 8}), 64},
+		"by physical interface":   {options(10, 7, "252:4 34:4", values{252: 5, 34: 64}, values{252: 6, 34: 8}), 64},
+		"by direction":            {options(9, 7, "2:4 61:1 34:4", values{2: 5, 34: 64}, values{2: 5, 61: 1, 34: 8}), 64},
+		"by an unknown scope":     {options(10, 7, "143:4 34:4", values{143: 1, 34: 64}, values{143: 2, 34: 8}, values{143: 3, 34: 8}), 0},
+		"one rate for all scopes": {options(10, 7, "143:4 34:4", values{143: 1, 34: 64}, values{143: 2, 34: 64}), 64},
 		"bytes swapped":           {options(10, 7, "149:4 34:4", values{34: 0xd0070000}), 0},
 	} {
 		r := newRouter(t, basic)
@@ -212,6 +217,64 @@ func TestLongFlows(t *testing.T) {
 	}
 }
 
+// Each second record adds 400,000 packets of 1,500 octets in 10 s.
+func TestTotalsThatFallBack(t *testing.T) {
+	const times = " 152:8 153:8"
+	for name, row := range map[string]struct {
+		fields        string
+		before, after uint64 // packets
+	}{
+		"32-bit octets wrap": {"85:4 86:4" + times, 2_600_000, 3_000_000},
+		"wrap without times": {"85:4 86:4", 2_600_000, 3_000_000},
+		"counters are reset": {"85:8 86:8" + times, 2_600_000, 400_000},
+	} {
+		r := newRouter(t, "8:4 12:4 4:1 7:2 11:2 "+row.fields)
+		start := uint64(noon.Add(-time.Minute).UnixMilli())
+		var f decode.Flow
+		for _, packets := range []uint64{row.before, row.after} {
+			r.now = r.now.Add(10 * time.Second)
+			f = r.export(values{152: start, 153: uint64(r.now.UnixMilli()), 85: 1500 * packets, 86: packets})[0]
+		}
+		if f.Packets != 400_000 || f.Bytes != 1500*400_000 || f.Duration != 10*time.Second {
+			t.Errorf("%s: %d packets and %d octets in %s", name, f.Packets, f.Bytes, f.Duration)
+		}
+	}
+}
+
+func TestFrameOctets(t *testing.T) {
+	for template, want := range map[string]uint64{"352:8": 1042, "352:8 1:8": 1028} {
+		r := newRouter(t, "8:4 12:4 4:1 7:2 11:2 2:8 "+template)
+		if f := r.export(values{4: 17, 352: 1042, 1: 1028})[0]; f.Bytes != want || f.LengthSlack != unknown.MaxOverhead {
+			t.Errorf("%s: %d octets, slack %d", template, f.Bytes, f.LengthSlack)
+		}
+	}
+}
+
+func TestFlowSamplingInNetFlow5(t *testing.T) {
+	transfer := udp
+	transfer.Packets = 60_000
+	transfer.Bytes = 90e6
+	for name, row := range map[string]struct {
+		fractions []uint32 // of the second in each header
+		want      uint64
+	}{
+		"ipt_NETFLOW":   {[]uint32{999_999, 5_000}, 1},
+		"nanoseconds":   {[]uint32{514_932_000, 5_000}, 100},
+		"whole seconds": {[]uint32{0, 0}, 100},
+	} {
+		r := newRouter(t, basic)
+		var got uint64
+		for _, fraction := range row.fractions {
+			b := sim.V5(noon, 100, transfer)
+			binary.BigEndian.PutUint32(b[12:], fraction)
+			got = r.send(b)[0].Rate
+		}
+		if got != row.want {
+			t.Errorf("%s: a transfer counts %d times, want %d", name, got, row.want)
+		}
+	}
+}
+
 func TestFlowSampling(t *testing.T) {
 	for name, sampler := range map[string][]byte{
 		"v9":         options(9, 7, "1:4 48:1 49:1 50:2", values{50: 100}),
@@ -246,6 +309,8 @@ func TestUnknownFields(t *testing.T) {
 		"a true null packet":       {basic, 16, values{}, 0},
 		"no ports":                 {"8:4 12:4 4:1 1:8 2:8", 16, values{4: 17}, unknown.Ports},
 		"no ICMP type":             {"8:4 12:4 4:1 1:8 2:8", 16, values{4: 1}, unknown.Ports},
+		"ICMP type without code":   {"8:4 12:4 4:1 176:1 1:8 2:8", 16, values{4: 1, 176: 3}, unknown.Ports},
+		"ICMP type and code":       {"8:4 12:4 4:1 176:1 177:1 1:8 2:8", 16, values{4: 1, 176: 3, 177: 3}, 0},
 		"no protocol":              {"8:4 12:4 1:8 2:8", 16, values{}, all},
 		"reassembled":              {basic, 16, values{4: 17, 1: 3796}, unknown.Length},
 		"payload counters":         {"8:4 12:4 4:1 7:2 11:2 231:8 298:8", 16, values{4: 17, 231: 900, 298: 1}, unknown.Length},

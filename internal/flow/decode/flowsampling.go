@@ -18,6 +18,17 @@ const (
 	crowdPeriod = 10 * time.Second
 )
 
+// isIptNetflow5 recognises ipt_NETFLOW by the header of NetFlow v5, which has no field for flow sampling. It names a sampling mode and
+// no engine type, and writes microseconds where the nanoseconds belong (ipt_NETFLOW.c, netflow_export_pdu_v5).
+func (e *exporter) isIptNetflow5(header []byte) bool {
+	const microseconds = 1e6 // of a second
+	fraction := be32(header[12:])
+	engineType := header[20]
+	mode := header[22] >> 6
+	e.nanoseconds = e.nanoseconds || fraction >= microseconds
+	return !e.nanoseconds && fraction > 0 && engineType == 0 && mode != 0
+}
+
 // crowd has the recent flows of about one size to one network, each hashed to a bit.
 type crowd struct {
 	tag               uint32

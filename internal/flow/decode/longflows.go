@@ -30,6 +30,8 @@ const (
 	staleFlow = 5 * 60 * 1000
 	// shortFlow is how many packets count of totals whose period is not known. The flows of a flood from many sources have fewer.
 	shortFlow = 100
+	// counter32 is where a counter of four octets wraps: after 35 s of 1 Gbit/s.
+	counter32 = 1 << 32
 )
 
 // previous returns the place of a flow in the table, and whether it holds that flow. Small flows are replaced first, so that a flood
@@ -63,6 +65,25 @@ func (d *Decoder) previous(hash uint64) (place *longFlow, found bool) {
 func (l *longFlow) continuedBy(t *times) bool {
 	sameStart := max(t.start.ms-l.start, l.start-t.start.ms) <= startJitter
 	return sameStart && (t.start.ms < l.end || t.start.ms == l.start)
+}
+
+// wrappedIn reports whether the octets in a flow's next totals are those of a 32-bit counter that has wrapped.
+func (l *longFlow) wrappedIn(f *Flow) bool {
+	const longestPacket = 9216
+	if f.Packets <= l.packets || f.Bytes >= l.bytes || l.bytes >= counter32 {
+		return false
+	}
+	return (f.Bytes+counter32-l.bytes)/(f.Packets-l.packets) <= longestPacket
+}
+
+// resetIn reports whether a flow's next totals, which are lower, fit the time since this record. Those of a parallel flow would not.
+func (l *longFlow) resetIn(f *Flow, t *times) bool {
+	const fluctuation = 2
+	if l.end <= l.start || t.end.ms <= l.end {
+		return false
+	}
+	perMillisecond := float64(l.packets) / float64(l.end-l.start)
+	return float64(f.Packets) <= fluctuation*perMillisecond*float64(t.end.ms-l.end)
 }
 
 // elapsed returns the time from the earlier record to one that continues it.
@@ -122,6 +143,11 @@ func (d *Decoder) difference(e *exporter, f *Flow, r *record, extra uint64) {
 	case continued && t.end.ms < last.end: // reordered, and counted with its successor
 		f.setCounts(0, 0)
 		return
+	case continued && last.wrappedIn(f):
+		f.setCounts(f.Packets-last.packets, f.Bytes+counter32-last.bytes)
+		f.Duration = last.elapsed(t, d.now)
+	case continued && last.resetIn(f, t):
+		f.Duration = min(f.Duration, last.elapsed(t, d.now))
 	case t.start.base == 0 && (found || mayBeOld): // late, begun anew, or counted since long ago
 		if f.Packets > shortFlow {
 			f.setCounts(shortFlow, f.Bytes/f.Packets*shortFlow)

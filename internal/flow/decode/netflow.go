@@ -21,6 +21,7 @@ func (d *Decoder) netflow5(e *exporter, b []byte) error {
 	whole := min(announced, (len(b)-headerSize)/recordSize)
 	engine := uint32(be16(b[20:]))
 	rate := samplingRate{oneIn: uint64(be16(b[22:]) & 0x3fff)} // above is the mode
+	rate.flows = e.isIptNetflow5(b)
 	d.clock(e, be32(b[8:]), be32(b[4:]))
 	d.follow(e, streamKey{5, engine}, whole, whole)
 	for i := range whole {
@@ -155,6 +156,7 @@ var errRecordCut = errors.New("a record is cut off")
 
 // readSet reads the records of a set. What is shorter than a record is padding.
 func (d *Decoder) readSet(e *exporter, set *dataSet) error {
+	d.setsRead++
 	r := &d.record
 	for b := set.records; len(b) >= set.template.least; {
 		var whole bool
@@ -214,7 +216,7 @@ func (d *Decoder) flows(e *exporter, set *dataSet, r *record) {
 	f.Age += set.waited
 	rate := r.rate()
 	if rate.oneIn == 0 {
-		rate = e.rate(set.key, r.values[slotSampler], f)
+		rate = e.rate(set.key, r, f)
 	}
 	var back Flow
 	twoWay := r.backward(f, &back)

@@ -165,7 +165,7 @@ func (r *record) forward(f *Flow) (exact bool) {
 	r.fragment(f)
 	switch r.counters() {
 	case deltaCounters:
-		f.setCounts(v[slotPackets], v[slotBytes])
+		f.setCounts(v[slotPackets], cmp.Or(v[slotBytes], v[slotFrameBytes])) // the link layer is taken off later
 	case totalCounters:
 		f.setCounts(v[slotTotalPackets], v[slotTotalBytes])
 	case postCounters:
@@ -196,6 +196,10 @@ func (r *record) transport(f *Flow) {
 	case f.Protocol == icmp || f.Protocol == icmpv6:
 		separate := v[slotICMPType]<<8 | v[slotICMPCode]&0xff
 		f.DestinationPort = uint16(cmp.Or(separate, v[slotICMP], v[slotDestinationPort]))
+		typeAlone := has(slotICMPType) && !has(slotICMPCode)
+		if typeAlone || (!has(slotICMPType) && !has(slotICMP) && !has(slotDestinationPort)) {
+			f.Unknown = unknown.Ports
+		}
 	case f.Protocol != tcp && f.Protocol != udp:
 	case !has(slotSourcePort) || !has(slotDestinationPort):
 		f.Unknown = unknown.Ports

@@ -91,12 +91,26 @@ type scope struct {
 	link     uint32 // interface
 	lineCard uint32
 	template uint16
+	egress   bool
 }
 
-// sampler is a rate from options data, with the port that it came from.
+// sampler is a rate from options data, with the port and the set that it came from.
 type sampler struct {
 	samplingRate
 	port uint16
+	set  uint64 // Decoder.setsRead
+}
+
+// scope returns what an options record of a session is about.
+func (r *record) scope(s session) scope {
+	v := &r.values
+	input := cmp.Or(v[slotInput], v[slotPhysicalInput])
+	output := cmp.Or(v[slotOutput], v[slotPhysicalOutput])
+	s.domain = cmp.Or(uint32(v[slotDomain]), s.domain)
+	return scope{
+		session: s, sampler: v[slotSampler], link: uint32(cmp.Or(input, output)), lineCard: uint32(v[slotLineCard]),
+		template: uint16(v[slotTemplate]), egress: v[slotDirection] == 1 || (input == 0 && output != 0),
+	}
 }
 
 // learnRate keeps the rate of an options record.
@@ -106,11 +120,13 @@ func (d *Decoder) learnRate(e *exporter, set *dataSet, r *record) {
 		return
 	}
 	rate.flows = rate.flows || set.template.isIptNetflowSampler()
-	v := &r.values
-	own := scope{set.key.session, v[slotSampler], uint32(cmp.Or(v[slotInput], v[slotOutput])), uint32(v[slotLineCard]), uint16(v[slotTemplate])}
+	own := r.scope(set.key.session)
 	shared := own
 	shared.port = 0
 	before, known := e.samplers[shared]
+	if known && before.set == d.setsRead && before.samplingRate != rate {
+		rate = samplingRate{} // the records differ in a scope that is not read, and either rate would be a guess
+	}
 	if earlier, kept := e.samplers[own]; kept && own != shared {
 		delete(e.samplers, own)
 		d.memory.release(samplerSize)
@@ -122,7 +138,7 @@ func (d *Decoder) learnRate(e *exporter, set *dataSet, r *record) {
 	if !known && !d.roomForSampler(e) {
 		return
 	}
-	e.samplers[shared] = sampler{rate, own.port}
+	e.samplers[shared] = sampler{rate, own.port, d.setsRead}
 	e.ratePerLink = e.ratePerLink || own.link != 0
 	if before.samplingRate == rate {
 		return
@@ -146,7 +162,7 @@ func (d *Decoder) roomForSampler(e *exporter) bool {
 }
 
 func (d *Decoder) logChange(e *exporter, s scope, before, rate uint64) {
-	if before == rate {
+	if before == rate || before == 0 || rate == 0 {
 		return
 	}
 	d.Counts.SamplingChanged++
@@ -158,11 +174,13 @@ func (d *Decoder) logChange(e *exporter, s scope, before, rate uint64) {
 }
 
 // rate returns the rate of a flow that does not state its own.
-func (e *exporter) rate(key templateKey, sampler uint64, f *Flow) samplingRate {
+func (e *exporter) rate(key templateKey, r *record, f *Flow) samplingRate {
 	if len(e.samplers) == 0 {
 		return samplingRate{}
 	}
-	flow := scope{session: key.session, sampler: sampler, template: key.id}
+	v := &r.values
+	flow := scope{session: key.session, sampler: v[slotSampler], lineCard: uint32(v[slotLineCard]), template: key.id, egress: f.Egress}
+	flow.domain = cmp.Or(uint32(v[slotDomain]), flow.domain)
 	switch {
 	case e.ratePerLink && f.Egress:
 		flow.link = f.Output
@@ -212,6 +230,8 @@ func (s scope) fit(flow scope) int {
 		s.domain == flow.domain, // IOS XE sends its samplers in another domain than its flows
 		s.sampler == flow.sampler,
 		sameLink,
+		s.egress == flow.egress,
+		s.lineCard == flow.lineCard,
 		sameTemplate,
 		s.port != 0,
 	} {

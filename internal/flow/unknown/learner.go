@@ -36,6 +36,8 @@ const (
 	synLength  = 60 // Linux's SYN
 	// ipv6Extra is by how much the IPv6 header is longer.
 	ipv6Extra = 20
+	// ipv6Header is the length of the shortest IPv6 packet.
+	ipv6Header = 40
 )
 
 // Record is a flow record or a sampled packet, as an exporter reported it.
@@ -78,6 +80,7 @@ func (b *byOverhead) add(overhead int, w witnesses) bool {
 type lengths struct {
 	bare, acks, syns, full byOverhead
 	jumbo                  witnesses
+	payloadOnly            witnesses // IPv6 packets that are shorter than their header
 }
 
 // Learner finds out from the records of an exporter, or of one of its interfaces, which fields it fills in, and how many octets it
@@ -91,8 +94,9 @@ type Learner struct {
 	overhead          uint8
 	known             bool
 
-	flags        [2]witnesses // TCP flags other than 0, for IPv4 and IPv6: an exporter has a template for each
-	ports, types bool         // a port, or an ICMP type or code, other than 0
+	// For IPv4 and IPv6, since an exporter has a template for each:
+	flags        [2]witnesses // TCP flags other than 0
+	ports, types [2]bool      // a port, or an ICMP type, other than 0
 }
 
 func (r *Record) family() int {
@@ -104,13 +108,14 @@ func (r *Record) family() int {
 
 // learnFields takes note of the fields that a record fills in.
 func (l *Learner) learnFields(r *Record) {
+	family := r.family()
 	switch r.Protocol {
 	case icmp, icmpv6:
-		l.types = l.types || r.DestinationPort != 0
+		l.types[family] = l.types[family] || r.DestinationPort>>8 != 0
 	case tcp, udp:
-		l.ports = l.ports || r.SourcePort != 0 || r.DestinationPort != 0
+		l.ports[family] = l.ports[family] || r.SourcePort != 0 || r.DestinationPort != 0
 	}
-	if flags := &l.flags[r.family()]; r.Protocol == tcp && r.TCPFlags != 0 && !flags.confirmed() {
+	if flags := &l.flags[family]; r.Protocol == tcp && r.TCPFlags != 0 && !flags.confirmed() {
 		*flags |= r.witness()
 	}
 }
@@ -129,6 +134,9 @@ func (l *Learner) Learn(r *Record) {
 	}
 	e := &l.current
 	w := r.witness()
+	if r.Source.Is6() && mean < ipv6Header {
+		e.payloadOnly |= w
+	}
 	if mean > fullLength+MaxOverhead {
 		e.jumbo |= w
 		l.decide()
@@ -215,17 +223,22 @@ func (l *Learner) Mark(r *Record, exporter *Learner) (overhead uint8, known bool
 	noPorts := r.SourcePort == 0 && r.DestinationPort == 0
 	switch r.Protocol {
 	case icmp, icmpv6:
-		// Exporters that fill in the source port put the type or an identifier there.
-		if r.DestinationPort == 0 && (!exporter.types || r.SourcePort != 0) {
+		// Type 0 is an echo reply of IPv4, whose code is 0. Anything else is of an exporter that writes type and code in another way.
+		echoReply := r.Protocol == icmp && noPorts && exporter.types[r.family()]
+		if r.DestinationPort>>8 == 0 && !echoReply {
 			r.Unknown |= Ports
 		}
 	case tcp, udp:
-		if noPorts && !exporter.ports {
+		if noPorts && !exporter.ports[r.family()] {
 			r.Unknown |= Ports
 		}
 	}
 	if r.Protocol == tcp && r.TCPFlags == 0 && !l.flags[r.family()].confirmed() {
 		r.Unknown |= TCPFlags
+	}
+
+	if r.Source.Is6() && (exporter.current.payloadOnly | exporter.previous.payloadOnly).confirmed() {
+		r.Unknown |= Length
 	}
 
 	overhead, known = l.Overhead()
