@@ -115,7 +115,7 @@ func (s *Samples) Interval() time.Duration {
 type Record struct {
 	Time                        time.Time      // of receipt, or else the end of the flow
 	Duration                    time.Duration  `json:",omitzero"`
-	Source, Destination         netip.Addr     // unmapped
+	Source, Destination         netip.Addr     // see Unmap
 	Protocol, TCPFlags          uint8          `json:",omitzero"`
 	SourcePort, DestinationPort uint16         // for ICMP, the destination port is 256*type + code
 	Fragment                    uint8          `json:",omitzero"` // see flowspec.FragmentBits
@@ -159,4 +159,14 @@ type Coverage struct {
 	// Interval is how often the traffic to the targets is exported, such as the active timeout. A shorter period gives a wrong rate.
 	Interval time.Duration
 	Onset    time.Time // of a recent steep rise in the traffic to the targets; zero if there is none
+}
+
+// Unmap returns the addresses of a stored flow in the family of its destination. Stores write IPv4 as ::ffff:192.0.2.1, and an IPv6
+// packet may claim to come from there.
+func Unmap(source, destination netip.Addr) (netip.Addr, netip.Addr) {
+	destination = destination.Unmap()
+	if destination.Is6() {
+		return source, destination
+	}
+	return source.Unmap(), destination
 }

@@ -224,7 +224,7 @@ func (q *query) row(cells []cell) (flow.Row, error) {
 	address := func(c cell) netip.Addr {
 		a, err := netip.ParseAddr(string(c))
 		bad = bad || err != nil
-		return a.Unmap()
+		return a
 	}
 	for i, by := range q.by {
 		switch c := cells[i]; by {
@@ -250,6 +250,7 @@ func (q *query) row(cells []cell) (flow.Row, error) {
 			r.Output = q.name(string(c))
 		}
 	}
+	r.Source, r.Destination = flow.Unmap(r.Source, r.Destination)
 	sums := cells[len(q.by):]
 	r.Packets, r.Bytes, r.Samples, r.Rate = number(sums[0], 64), number(sums[1], 64), number(sums[2], 64), number(sums[3], 64)
 	if bad {

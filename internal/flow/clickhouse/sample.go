@@ -32,24 +32,23 @@ func (s *Store) Sample(ctx context.Context, q flow.SampleQuery) (*flow.Samples, 
 	if out.Duplicates, err = s.deduplicate(ctx, &t, question); err != nil {
 		return nil, err
 	}
-	port := fmt.Sprintf("multiIf(Proto = 1, 256 * %s + %s, Proto = 58, 256 * %s + %s, DstPort)",
-		t.or("ICMPv4Type", "0"), t.or("ICMPv4Code", "DstPort"), t.or("ICMPv6Type", "0"), t.or("ICMPv6Code", "DstPort"))
 	text := fmt.Sprintf("SELECT SrcAddr, DstAddr, toUnixTimestamp(TimeReceived), Proto, %s, SrcPort, %s, %s, Packets, Bytes, SamplingRate, %s, "+
 		"cityHash64(toString(%s)), cityHash64(toString(%s))%s ORDER BY rand() LIMIT %d",
-		t.or("TCPFlags", "0"), port, t.or("IPFragmentOffset", "0"), t.or("ForwardingStatus", "0"),
+		t.or("TCPFlags", "0"), t.destinationPort(), t.or("IPFragmentOffset", "0"), t.or("ForwardingStatus", "0"),
 		t.or("ExporterAddress", t.or("ExporterName", "0")), t.or("InIfName", "0"), t.selection(question), q.Limit)
 	var origins []flow.Origin
 	var bad error
 	address := func(c cell) netip.Addr {
 		a, err := netip.ParseAddr(string(c))
 		bad = cmp.Or(bad, err)
-		return a.Unmap()
+		return a
 	}
 	err = s.values(ctx, text, 2, 12, func(c []cell, n []uint64) {
 		r := flow.Record{
-			Source: address(c[0]), Destination: address(c[1]), Time: time.Unix(int64(n[0]), 0).UTC(), Protocol: uint8(n[1]), TCPFlags: uint8(n[2]),
+			Time: time.Unix(int64(n[0]), 0).UTC(), Protocol: uint8(n[1]), TCPFlags: uint8(n[2]),
 			SourcePort: uint16(n[3]), DestinationPort: uint16(n[4]), Packets: n[6], Bytes: n[7], Rate: n[8], Weight: 1, Status: flow.StatusOf(uint8(n[9])),
 		}
+		r.Source, r.Destination = flow.Unmap(address(c[0]), address(c[1]))
 		if n[5] > 0 { // the offset does not tell a first fragment from a whole packet
 			r.Fragment, r.FragmentKnown = flowspec.IsFragment, true
 		}
@@ -68,4 +67,15 @@ func (s *Store) Sample(ctx context.Context, q flow.SampleQuery) (*flow.Samples, 
 	}
 	flow.MarkUnknown(out.Records, origins)
 	return out, nil
+}
+
+// destinationPort is the expression for a flow's destination port. For ICMP that is 256*type + code, if the table has both.
+func (t table) destinationPort() string {
+	typeAndCode := func(icmp string) string {
+		if !t.has[icmp+"Type"] || !t.has[icmp+"Code"] {
+			return "DstPort"
+		}
+		return fmt.Sprintf("256 * %sType + %sCode", icmp, icmp)
+	}
+	return fmt.Sprintf("multiIf(Proto = 1, %s, Proto = 58, %s, DstPort)", typeAndCode("ICMPv4"), typeAndCode("ICMPv6"))
 }

@@ -49,10 +49,8 @@ func (s *Store) NewReader(ctx context.Context, from, to time.Time) (*Reader, err
 
 func (r *Reader) query(from, to time.Time) string {
 	t := r.table
-	port := fmt.Sprintf("multiIf(Proto = 1, 256 * %s + %s, Proto = 58, 256 * %s + %s, DstPort)",
-		t.or("ICMPv4Type", "0"), t.or("ICMPv4Code", "DstPort"), t.or("ICMPv6Type", "0"), t.or("ICMPv6Code", "DstPort"))
 	columns := []string{
-		"ExporterAddress", "SrcAddr", "DstAddr", "toUnixTimestamp(TimeReceived)", "Proto", t.or("TCPFlags", "0"), "SrcPort", port,
+		"ExporterAddress", "SrcAddr", "DstAddr", "toUnixTimestamp(TimeReceived)", "Proto", t.or("TCPFlags", "0"), "SrcPort", t.destinationPort(),
 		"Packets", "Bytes", "SamplingRate", t.or("IPFragmentOffset", "0"), t.or("ForwardingStatus", "0"),
 		"CRC32(" + t.or("InIfName", "''") + ")", t.or(direction, "''") + " = 'egress'",
 	}
@@ -120,8 +118,7 @@ func (r *Reader) parse(line string, f *decode.Flow) (time.Time, error) {
 		return cell
 	}
 	address := func() netip.Addr {
-		text := strings.TrimPrefix(next(), "::ffff:")
-		a, err := netip.ParseAddr(text)
+		a, err := netip.ParseAddr(next())
 		failed = cmp.Or(failed, err)
 		return a
 	}
@@ -130,7 +127,8 @@ func (r *Reader) parse(line string, f *decode.Flow) (time.Time, error) {
 		failed = cmp.Or(failed, err)
 		return n
 	}
-	*f = decode.Flow{Exporter: address(), Source: address(), Destination: address()}
+	*f = decode.Flow{Exporter: address().Unmap()}
+	f.Source, f.Destination = flow.Unmap(address(), address())
 	at := time.Unix(int64(number()), 0)
 	f.Protocol = uint8(number())
 	f.TCPFlags = uint8(number())

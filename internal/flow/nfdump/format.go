@@ -15,6 +15,7 @@ import (
 	"github.com/pierrec/lz4/v4"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/internal/flow"
 )
 
 // The file layout of nfdump 1.7, as its headers nffileV2.h, nfxV3.h and exporter.h define it: a header, then blocks of records, in the byte
@@ -209,7 +210,7 @@ func (r *record) decode(b []byte) bool {
 		case kind == ipv4Extension && len(v) >= 8:
 			r.Src, r.Dst = ipv4(v), ipv4(v[4:])
 		case kind == ipv6Extension && len(v) >= 32 && (!r.Dst.IsValid() || r.Dst.IsUnspecified()): // some templates have both families
-			r.Src, r.Dst = ipv6(v), ipv6(v[16:])
+			r.Src, r.Dst = flow.Unmap(ipv6(v), ipv6(v[16:]))
 		case kind == ipv4SenderExtension && len(v) >= 4:
 			r.sender = ipv4(v)
 		case kind == ipv6SenderExtension && len(v) >= 16:
