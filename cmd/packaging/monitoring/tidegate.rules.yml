@@ -2,6 +2,8 @@
 # Severity page: mitigations cannot start, or are not on the routers. Everything else can wait until the morning.
 groups:
   - name: tidegate
+    # With the default of a minute, lost detection would not alert within 90 s.
+    interval: 5s
     rules:
       - alert: TidegateNoLeader
         # A node that does not answer has no tidegate_leader, and counts as 0.

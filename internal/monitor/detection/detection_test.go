@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 	"time"
 
@@ -272,4 +273,28 @@ func TestMissingTemplateIsNoStandby(t *testing.T) {
 	want(t, r, Lost, "exporter_unused page")
 	report(t, r, sound("b"))
 	want(t, r, Degraded, "exporter_unused warning")
+}
+
+// The slowest fault is a silent IPFIX exporter. Its way is a report, an exchange between nodes, a scrape and an evaluation.
+func TestPrometheusAlertsWithin90Seconds(t *testing.T) {
+	total := silentAfter + 2*ReportEvery
+	for file, key := range map[string]string{
+		"docs/how-to/monitoring.md":                   "scrape_interval",
+		"cmd/packaging/monitoring/tidegate.rules.yml": "interval",
+	} {
+		text, err := os.ReadFile("../../../" + file)
+		if err != nil {
+			t.Fatal(err)
+		}
+		_, rest, _ := strings.Cut(string(text), " "+key+": ")
+		value, _, _ := strings.Cut(rest, "\n")
+		interval, err := time.ParseDuration(value)
+		if err != nil {
+			t.Fatalf("%s in %s: %v", key, file, err)
+		}
+		total += interval
+	}
+	if total > 90*time.Second {
+		t.Errorf("the alert may take %s", total)
+	}
 }

@@ -9,7 +9,7 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// These periods leave room for a report, an exchange between nodes and a look of the notifier, within 90 s.
+// These periods leave room for a report, an exchange between nodes, and a look of the notifier or of Prometheus, within 90 s.
 const (
 	// downAfter is six missed reports: a restart takes less.
 	downAfter = 30 * time.Second
