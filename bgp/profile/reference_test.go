@@ -67,15 +67,29 @@ func (w *pageWriter) head(cells ...string) {
 }
 
 // matrix writes a table with a column for each profile, and of columns and rows that are alike only one.
+// Profiles that support everything are named below it.
 func (w *pageWriter) matrix(corner string, rows [][]string) {
 	table := append([][]string{append([]string{corner}, Names()...)}, rows...)
 	table = merged(transposed(merged(transposed(table))))
 	citeInHead(table)
+	var columns [][]string
+	var unrestricted []string
+	for _, column := range transposed(table) {
+		if slices.ContainsFunc(column[1:], func(cell string) bool { return cell != "yes" }) {
+			columns = append(columns, column)
+		} else {
+			unrestricted = append(unrestricted, column[0])
+		}
+	}
+	table = transposed(columns)
 	w.head(table[0]...)
 	for _, row := range table[1:] {
 		w.row(row...)
 	}
 	w.WriteString("\n")
+	if len(unrestricted) > 0 {
+		fmt.Fprintf(w, "All are supported by %s.\n\n", strings.Join(unrestricted, " and by "))
+	}
 }
 
 // citeInHead moves the source that most cells of a column name into its head.
@@ -135,7 +149,7 @@ A profile says what a router model does with rules, and what they cost there. A 
 reason, or split into rules that together take exactly the same packets. [Configuration](configuration.md#router) says how to choose one.
 
 Numbers in brackets are [sources](#sources); one in the head of a column holds for all cells without their own. A star means *assumed*: neither
-published nor measured. What nobody states counts as *no*. – is not published: state ` + "`max_entries`" + ` to have entries counted.
+published nor measured. What nobody states counts as *no*. A dash is an unpublished limit: state ` + "`max_entries`" + ` to have entries counted.
 
 `)
 	w.overview()
@@ -313,27 +327,31 @@ func factsOf(w *pageWriter, p *Profile) []string {
 	for _, q := range p.Quirks {
 		out = append(out, q.Text+" "+w.cite(q.Source))
 	}
+	var pairs []string
 	for _, c := range p.NotTogether {
-		out = append(out, fmt.Sprintf("It does not take %s with %s in one rule. %s", c.A, c.B, w.cite(c.Source)))
+		pairs = append(pairs, fmt.Sprintf("%s with %s %s", c.A, c.B, w.cite(c.Source)))
+	}
+	if len(pairs) > 0 {
+		out = append(out, "One rule cannot combine "+strings.Join(pairs, ", or ")+".")
 	}
 	return out
 }
 
-// runs writes how the steps of the recorded runs ended. What passed is seen in the records; what was observed is told here.
+// runs writes how the steps of the recorded runs ended. The details are in the records.
 func (w *pageWriter) runs() {
 	w.WriteString("## Recorded runs\n\nA profile is tested for what a [run against the real software](../how-to/record-a-router-run/README.md) showed. " +
-		"The [records](../../bgp/profile/evidence) have what each\nrouter printed.\n\n")
-	w.head("profile", "run", "passed", "skipped", "observed")
+		"The [records](../../bgp/profile/evidence) have the system, what each\nrouter printed, and what was observed of graceful restart and max-prefix.\n\n")
+	w.head("profile", "date", "passed", "skipped", "failed")
 	for _, e := range recordedRuns() {
 		ended := map[Result][]string{}
 		for _, s := range e.Steps {
 			text := s.Name
-			if s.Result == Observed || s.Result == Failed {
+			if s.Result == Failed {
 				text += ": " + s.Seen
 			}
 			ended[s.Result] = append(ended[s.Result], text)
 		}
-		w.row("`"+e.Profile+"`", e.Date+", "+e.System, strings.Join(ended[Passed], ", "), strings.Join(ended[Skipped], ", "), strings.Join(append(ended[Failed], ended[Observed]...), "; "))
+		w.row("`"+e.Profile+"`", e.Date, strings.Join(ended[Passed], ", "), strings.Join(ended[Skipped], ", "), strings.Join(ended[Failed], "; "))
 	}
 	w.WriteString("\n")
 }
