@@ -52,7 +52,7 @@ func (s *detectionService) ReportCollector(ctx context.Context, req *tidegatev1.
 	if err := s.deps.Collectors.Report(from.Name, req.GetCollector(), req.GetSentAt().AsTime()); err != nil {
 		return nil, status.Error(codes.ResourceExhausted, err.Error())
 	}
-	return &tidegatev1.ReportCollectorResponse{}, nil
+	return s.deps.Collectors.Answer(from.Name, req.GetCollector().GetName()), nil
 }
 
 // ForgetCollector forgets a collector or an exporter here. The other nodes follow with their next exchange.

@@ -136,7 +136,7 @@ func TestMonitoredMetrics(t *testing.T) {
 	defer collector.Close()
 	eventually(t, "a node has the metrics", func(ctx context.Context) error {
 		state := &pb.Collector{Name: "c", Started: timestamppb.Now(), Exporters: []*pb.Exporter{{Address: "192.0.2.11"}}}
-		if err := collector.ReportCollector(ctx, &pb.ReportCollectorRequest{Collector: state, SentAt: timestamppb.Now()}); err != nil {
+		if _, err := collector.ReportCollector(ctx, &pb.ReportCollectorRequest{Collector: state, SentAt: timestamppb.Now()}); err != nil {
 			return err
 		}
 		has, err := s.series(ctx)

@@ -10,20 +10,24 @@ import (
 	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// ReportCollector tells all servers the state of a collector. It fails only if none takes it: nodes pass it on to each other.
-func (c *Client) ReportCollector(ctx context.Context, req *tidegatev1.ReportCollectorRequest) error {
+// ReportCollector tells all servers the state of a collector, and returns the answer of the first that takes it. It fails only if
+// none does: nodes pass it on to each other.
+func (c *Client) ReportCollector(ctx context.Context, req *tidegatev1.ReportCollectorRequest) (*tidegatev1.ReportCollectorResponse, error) {
+	answers := make([]*tidegatev1.ReportCollectorResponse, len(c.conns))
 	errs := make([]error, len(c.conns))
 	var calls sync.WaitGroup
 	for i, conn := range c.conns {
 		calls.Go(func() {
-			if _, err := tidegatev1.NewDetectionServiceClient(conn).ReportCollector(ctx, req); err != nil {
+			answer, err := tidegatev1.NewDetectionServiceClient(conn).ReportCollector(ctx, req)
+			if err != nil {
 				errs[i] = fmt.Errorf("%s: %w", c.servers[i], err)
 			}
+			answers[i] = answer
 		})
 	}
 	calls.Wait()
-	if slices.Contains(errs, nil) {
-		return nil
+	if i := slices.Index(errs, nil); i >= 0 {
+		return answers[i], nil
 	}
-	return errors.Join(errs...)
+	return nil, errors.Join(errs...)
 }

@@ -192,7 +192,7 @@ func (a *app) detection(
 		if !o.shard.Whole() {
 			fmt.Fprintf(a.stdout, "Watches the customers of shard %s.\n", o.shard)
 		}
-		deps := heartbeat.Deps{Collector: c.Status, Detector: d.Status, Send: cluster.ReportCollector, Logger: log}
+		deps := heartbeat.Deps{Collector: c.Status, Detector: d.Status, Sharer: d, Send: cluster.ReportCollector, Logger: log}
 		if topic != nil {
 			deps.Kafka = topic.Status
 		}

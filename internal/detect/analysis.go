@@ -189,6 +189,7 @@ func (a *analysis) derive(targets []netip.Prefix, link bool, attack *incident) s
 		BothDirections: s.seesBothDirections(),
 		Threshold:      s.threshold,
 		Services:       s.Services,
+		Shared:         a.sharedFor(targets),
 		Protected:      a.cluster.isProtected,
 	}
 	baseline.Seconds = max(baseline.Seconds, 1)
@@ -309,6 +310,9 @@ func (a *analysis) apply(attack *incident, g group, r signature.Result) {
 		} else {
 			r = unspared(r)
 		}
+	}
+	if attack != nil && r.CutsShared && !separable {
+		attack.end(signaturePart)
 	}
 	rest := a.lastingRest(&r)
 	if attack != nil && (rest == nil || rest.Verdict == signature.Doubtful || len(rest.Proposals) == 0) {

@@ -47,6 +47,7 @@ type Detector struct {
 	metrics              *metrics
 	maxSamples, maxZones int
 	inbox                inbox
+	shared               sharedServices
 	view                 atomic.Pointer[view]
 	thinner
 
@@ -102,6 +103,7 @@ func (d *Detector) Tick(now time.Time) []Report {
 		elapsed = min(max(now.Sub(d.now).Seconds(), 0.01), usualTimeout)
 	}
 	d.now = now
+	d.takeShared()
 	d.distribute()
 	flowing := d.markGaps(elapsed)
 	if flowing {

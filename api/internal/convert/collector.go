@@ -6,6 +6,8 @@ import (
 	"net/netip"
 	"slices"
 
+	"google.golang.org/protobuf/proto"
+
 	"github.com/tidegate/tidegate/internal/detect/shard"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
@@ -16,6 +18,8 @@ const (
 	// maxExporterTexts and maxExporterText are several times what a collector says about an exporter.
 	maxExporterTexts = 32
 	maxExporterText  = 1000
+	// maxServiceBytes is twice the largest page of services that a collector sends.
+	maxServiceBytes = 1 << 20
 )
 
 // CheckCollector refuses a report that could not be shown or judged.
@@ -42,6 +46,9 @@ func CheckCollector(req *pb.ReportCollectorRequest, maxExporters int) error {
 	if n := len(c.GetExporters()); n > maxExporters {
 		v.Add("collector.exporters", fmt.Sprintf("there are %d", n), fmt.Sprintf("send at most %d", maxExporters))
 		return v.Err()
+	}
+	if size := proto.Size(&pb.Collector{Services: c.GetServices()}); size > maxServiceBytes {
+		v.Add("collector.services", fmt.Sprintf("they take %d bytes", size), "send the rest with the next report")
 	}
 	figures := []float64{c.GetLoad(), c.GetLostShare()}
 	for i, e := range c.GetExporters() {

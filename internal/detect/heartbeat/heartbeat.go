@@ -51,7 +51,8 @@ type Deps struct {
 	Collector func() collector.Status
 	Detector  func() detect.Status
 	Kafka     func() kafka.Status // nil: it reads no topic
-	Send      func(context.Context, *pb.ReportCollectorRequest) error
+	Sharer    Sharer
+	Send      func(context.Context, *pb.ReportCollectorRequest) (*pb.ReportCollectorResponse, error)
 	Logger    *slog.Logger
 }
 
@@ -66,6 +67,9 @@ type Reporter struct {
 	inbound      uint64    // samples to customers, of all exporters
 	outboundThen uint64    // samples from customers when inbound last rose
 	outboundFrom time.Time // since when there are enough of these, and none to a customer
+
+	servicesWanted bool // by another collector
+	nextZone       int  // where the next page of services begins
 }
 
 // overall is what holds for the whole collector.
@@ -101,8 +105,9 @@ func (r *Reporter) Run(ctx context.Context) error {
 	failing := false
 	for {
 		call, cancel := context.WithTimeout(ctx, detection.ReportEvery)
-		err := r.deps.Send(call, r.report(time.Now()))
+		answer, err := r.deps.Send(call, r.report(time.Now()))
 		cancel()
+		r.takeServices(answer)
 		if err != nil && !failing && ctx.Err() == nil {
 			r.deps.Logger.Warn("no node takes the collector's status: they are down, or older than this collector", "error", err)
 		}
@@ -123,7 +128,7 @@ func (r *Reporter) report(now time.Time) *pb.ReportCollectorRequest {
 	c := &pb.Collector{
 		Name: r.cfg.Name, Version: r.cfg.Version, Started: stamp(r.started), LastTick: stamp(detector.LastTick),
 		Observe: detector.Observe, Load: max(received.Load, detector.Busy), LostShare: received.Lost, LossySince: stamp(r.lossySince),
-		Shard: r.cfg.Shard.Index, Shards: r.cfg.Shard.Count,
+		Shard: r.cfg.Shard.Index, Shards: r.cfg.Shard.Count, Services: r.nextServices(),
 	}
 	if r.deps.Kafka != nil {
 		describeKafka(c, r.deps.Kafka())

@@ -55,6 +55,8 @@ type Input struct {
 	Threshold Rate
 	// Services are what the customer declares, as matches without a destination.
 	Services []flowspec.Match
+	// Shared are the services that other collectors know on the targets; see Describe.
+	Shared []flowspec.Match
 
 	// Previous are the signatures in force. They stay, also while idle, unless they harm a service or better ones need their place.
 	Previous []flowspec.Match
@@ -108,6 +110,7 @@ type Result struct {
 	Overloaded       bool    // without rules, the line is offered more than it takes
 	Free             float64 // what the rate limit in force may pass now without filling the line, in bits per second
 	Flooded          bool    // what the signatures leave is still a flood
+	CutsShared       bool    // the previous signatures cut a service that only another collector knows
 	Rest             *Result // what they leave, if the verdict is Separable and that is a flood or doubtful
 	Sources          int     // distinct addresses in the samples, so a lower bound
 	Explanation      string  // one line
@@ -127,6 +130,7 @@ type derivation struct {
 	abilities         abilities
 	baseline          *baseline
 	current, outbound []*point
+	shared            []*point // of the baseline, those that stand for Input.Shared
 	usual, excess     Rate
 	slack             uint8 // by how much the lengths of the excess may be too large
 }
@@ -143,6 +147,8 @@ func Derive(in Input) Result {
 	excess := d.prepare()
 	all := sum(d.current)
 	r := Result{Excess: d.excess, Baseline: d.usual, Overloaded: d.overload(all) > plainOverload}
+	_, sparesShared := loss(filter(d.shared, func(p *point) bool { return matchesAny(in.Previous, p) }))
+	r.CutsShared = !sparesShared
 	if len(in.Proposed) > 0 {
 		planner := d.newPlanner(in.Previous)
 		running := planner.running()
@@ -183,6 +189,7 @@ func (d *derivation) prepare() []*point {
 		}
 	}
 	d.baseline = newBaseline(usual, &d.Baseline, d.Services, d.current)
+	d.shared = d.baseline.assumeShared(d.Shared, d.current[0].Dst)
 	flows := make(map[flowKey]bool, len(d.current))
 	for i, p := range d.current {
 		p.repeat = flows[p.flow()]

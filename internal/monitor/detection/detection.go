@@ -178,13 +178,15 @@ func shallow(c *pb.Collector) *pb.Collector {
 		Started: c.GetStarted(), LastTick: c.GetLastTick(), Observe: c.GetObserve(), Load: c.GetLoad(),
 		LostShare: c.GetLostShare(), LossySince: c.GetLossySince(), Exporters: c.GetExporters(), Customers: c.GetCustomers(),
 		Shard: c.GetShard(), Shards: c.GetShards(), KafkaLag: c.GetKafkaLag(), KafkaProblem: c.GetKafkaProblem(),
+		Services: c.GetServices(),
 	}
 }
 
-// withoutCustomers returns a deep copy of c without its longest list.
+// withoutCustomers returns a deep copy of c without its long lists, the customers and their services.
 func withoutCustomers(c *pb.Collector) *pb.Collector {
 	out := shallow(c)
 	out.Customers = nil
+	out.Services = nil
 	return proto.CloneOf(out)
 }
 

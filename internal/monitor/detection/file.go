@@ -113,6 +113,7 @@ func (f *File) save() error {
 	for _, c := range f.registry.all() {
 		c = shallow(c)
 		c.Customers = c.GetCustomers()[:min(1, len(c.GetCustomers()))]
+		c.Services = nil
 		m.Collectors = append(m.Collectors, c)
 	}
 	data, err := proto.Marshal(m)

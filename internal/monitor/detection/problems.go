@@ -82,6 +82,7 @@ func (r *Registry) judge(now time.Time, s *policy.State) *judgement {
 		for _, e := range c.GetExporters() {
 			j.checkExporter(c, e)
 		}
+		j.adviseFullExport(c)
 	}
 	j.checkShards()
 	j.checkQuarantines()

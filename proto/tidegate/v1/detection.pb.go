@@ -387,7 +387,9 @@ type Collector struct {
 	// How old the messages are that it reads from Kafka; unset: it does not read Kafka.
 	KafkaLag *durationpb.Duration `protobuf:"bytes,16,opt,name=kafka_lag,json=kafkaLag,proto3" json:"kafka_lag,omitempty"`
 	// Why it cannot read all of the topic, as a clause; empty: it can.
-	KafkaProblem  string `protobuf:"bytes,17,opt,name=kafka_problem,json=kafkaProblem,proto3" json:"kafka_problem,omitempty"`
+	KafkaProblem string `protobuf:"bytes,17,opt,name=kafka_problem,json=kafkaProblem,proto3" json:"kafka_problem,omitempty"`
+	// The next part of the services that it has learned, while another collector needs them. Not in GetDetectionResponse.
+	Services      []*ZoneServices `protobuf:"bytes,18,rep,name=services,proto3" json:"services,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -541,6 +543,76 @@ func (x *Collector) GetKafkaProblem() string {
 	return ""
 }
 
+func (x *Collector) GetServices() []*ZoneServices {
+	if x != nil {
+		return x.Services
+	}
+	return nil
+}
+
+// ZoneServices is the legitimate traffic that a collector has learned for a prefix.
+type ZoneServices struct {
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	Prefix string                 `protobuf:"bytes,1,opt,name=prefix,proto3" json:"prefix,omitempty"`
+	// One match for each service, such as "ipv4 dst 192.0.2.1/32 proto udp dport 51820 sport 1024-65535 len 60-1400".
+	Services []string `protobuf:"bytes,2,rep,name=services,proto3" json:"services,omitempty"`
+	// Set by the node: who knows them.
+	Collector     string `protobuf:"bytes,3,opt,name=collector,proto3" json:"collector,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ZoneServices) Reset() {
+	*x = ZoneServices{}
+	mi := &file_tidegate_v1_detection_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ZoneServices) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ZoneServices) ProtoMessage() {}
+
+func (x *ZoneServices) ProtoReflect() protoreflect.Message {
+	mi := &file_tidegate_v1_detection_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ZoneServices.ProtoReflect.Descriptor instead.
+func (*ZoneServices) Descriptor() ([]byte, []int) {
+	return file_tidegate_v1_detection_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *ZoneServices) GetPrefix() string {
+	if x != nil {
+		return x.Prefix
+	}
+	return ""
+}
+
+func (x *ZoneServices) GetServices() []string {
+	if x != nil {
+		return x.Services
+	}
+	return nil
+}
+
+func (x *ZoneServices) GetCollector() string {
+	if x != nil {
+		return x.Collector
+	}
+	return ""
+}
+
 // Exporter is a router as one collector sees it.
 type Exporter struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
@@ -582,7 +654,7 @@ type Exporter struct {
 
 func (x *Exporter) Reset() {
 	*x = Exporter{}
-	mi := &file_tidegate_v1_detection_proto_msgTypes[5]
+	mi := &file_tidegate_v1_detection_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -594,7 +666,7 @@ func (x *Exporter) String() string {
 func (*Exporter) ProtoMessage() {}
 
 func (x *Exporter) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_detection_proto_msgTypes[5]
+	mi := &file_tidegate_v1_detection_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -607,7 +679,7 @@ func (x *Exporter) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Exporter.ProtoReflect.Descriptor instead.
 func (*Exporter) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_detection_proto_rawDescGZIP(), []int{5}
+	return file_tidegate_v1_detection_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *Exporter) GetAddress() string {
@@ -769,7 +841,7 @@ type CustomerDetection struct {
 
 func (x *CustomerDetection) Reset() {
 	*x = CustomerDetection{}
-	mi := &file_tidegate_v1_detection_proto_msgTypes[6]
+	mi := &file_tidegate_v1_detection_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -781,7 +853,7 @@ func (x *CustomerDetection) String() string {
 func (*CustomerDetection) ProtoMessage() {}
 
 func (x *CustomerDetection) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_detection_proto_msgTypes[6]
+	mi := &file_tidegate_v1_detection_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -794,7 +866,7 @@ func (x *CustomerDetection) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CustomerDetection.ProtoReflect.Descriptor instead.
 func (*CustomerDetection) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_detection_proto_rawDescGZIP(), []int{6}
+	return file_tidegate_v1_detection_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *CustomerDetection) GetCustomer() string {
@@ -857,7 +929,7 @@ type ReportCollectorRequest struct {
 
 func (x *ReportCollectorRequest) Reset() {
 	*x = ReportCollectorRequest{}
-	mi := &file_tidegate_v1_detection_proto_msgTypes[7]
+	mi := &file_tidegate_v1_detection_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -869,7 +941,7 @@ func (x *ReportCollectorRequest) String() string {
 func (*ReportCollectorRequest) ProtoMessage() {}
 
 func (x *ReportCollectorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_detection_proto_msgTypes[7]
+	mi := &file_tidegate_v1_detection_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -882,7 +954,7 @@ func (x *ReportCollectorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportCollectorRequest.ProtoReflect.Descriptor instead.
 func (*ReportCollectorRequest) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_detection_proto_rawDescGZIP(), []int{7}
+	return file_tidegate_v1_detection_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *ReportCollectorRequest) GetCollector() *Collector {
@@ -900,14 +972,18 @@ func (x *ReportCollectorRequest) GetSentAt() *timestamppb.Timestamp {
 }
 
 type ReportCollectorResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Another collector lacks some of this one's exporters, and needs its services.
+	ServicesWanted bool `protobuf:"varint,1,opt,name=services_wanted,json=servicesWanted,proto3" json:"services_wanted,omitempty"`
+	// From the last reports of the collectors that have exporters which this one lacks. Its rules must spare them.
+	Services      []*ZoneServices `protobuf:"bytes,2,rep,name=services,proto3" json:"services,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ReportCollectorResponse) Reset() {
 	*x = ReportCollectorResponse{}
-	mi := &file_tidegate_v1_detection_proto_msgTypes[8]
+	mi := &file_tidegate_v1_detection_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -919,7 +995,7 @@ func (x *ReportCollectorResponse) String() string {
 func (*ReportCollectorResponse) ProtoMessage() {}
 
 func (x *ReportCollectorResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_detection_proto_msgTypes[8]
+	mi := &file_tidegate_v1_detection_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -932,7 +1008,21 @@ func (x *ReportCollectorResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportCollectorResponse.ProtoReflect.Descriptor instead.
 func (*ReportCollectorResponse) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_detection_proto_rawDescGZIP(), []int{8}
+	return file_tidegate_v1_detection_proto_rawDescGZIP(), []int{9}
+}
+
+func (x *ReportCollectorResponse) GetServicesWanted() bool {
+	if x != nil {
+		return x.ServicesWanted
+	}
+	return false
+}
+
+func (x *ReportCollectorResponse) GetServices() []*ZoneServices {
+	if x != nil {
+		return x.Services
+	}
+	return nil
 }
 
 type ForgetCollectorRequest struct {
@@ -945,7 +1035,7 @@ type ForgetCollectorRequest struct {
 
 func (x *ForgetCollectorRequest) Reset() {
 	*x = ForgetCollectorRequest{}
-	mi := &file_tidegate_v1_detection_proto_msgTypes[9]
+	mi := &file_tidegate_v1_detection_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -957,7 +1047,7 @@ func (x *ForgetCollectorRequest) String() string {
 func (*ForgetCollectorRequest) ProtoMessage() {}
 
 func (x *ForgetCollectorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_detection_proto_msgTypes[9]
+	mi := &file_tidegate_v1_detection_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -970,7 +1060,7 @@ func (x *ForgetCollectorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForgetCollectorRequest.ProtoReflect.Descriptor instead.
 func (*ForgetCollectorRequest) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_detection_proto_rawDescGZIP(), []int{9}
+	return file_tidegate_v1_detection_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *ForgetCollectorRequest) GetName() string {
@@ -989,7 +1079,7 @@ type ForgetCollectorResponse struct {
 
 func (x *ForgetCollectorResponse) Reset() {
 	*x = ForgetCollectorResponse{}
-	mi := &file_tidegate_v1_detection_proto_msgTypes[10]
+	mi := &file_tidegate_v1_detection_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1001,7 +1091,7 @@ func (x *ForgetCollectorResponse) String() string {
 func (*ForgetCollectorResponse) ProtoMessage() {}
 
 func (x *ForgetCollectorResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_detection_proto_msgTypes[10]
+	mi := &file_tidegate_v1_detection_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1014,7 +1104,7 @@ func (x *ForgetCollectorResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForgetCollectorResponse.ProtoReflect.Descriptor instead.
 func (*ForgetCollectorResponse) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_detection_proto_rawDescGZIP(), []int{10}
+	return file_tidegate_v1_detection_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *ForgetCollectorResponse) GetText() string {
@@ -1038,7 +1128,7 @@ type CollectorMemory struct {
 
 func (x *CollectorMemory) Reset() {
 	*x = CollectorMemory{}
-	mi := &file_tidegate_v1_detection_proto_msgTypes[11]
+	mi := &file_tidegate_v1_detection_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1050,7 +1140,7 @@ func (x *CollectorMemory) String() string {
 func (*CollectorMemory) ProtoMessage() {}
 
 func (x *CollectorMemory) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_detection_proto_msgTypes[11]
+	mi := &file_tidegate_v1_detection_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1063,7 +1153,7 @@ func (x *CollectorMemory) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CollectorMemory.ProtoReflect.Descriptor instead.
 func (*CollectorMemory) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_detection_proto_rawDescGZIP(), []int{11}
+	return file_tidegate_v1_detection_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *CollectorMemory) GetSentAt() *timestamppb.Timestamp {
@@ -1121,7 +1211,7 @@ const file_tidegate_v1_detection_proto_rawDesc = "" +
 	"\tcollector\x18\x04 \x01(\tR\tcollector\x12\x1a\n" +
 	"\bexporter\x18\x05 \x01(\tR\bexporter\x12\x12\n" +
 	"\x04text\x18\x06 \x01(\tR\x04text\x12\x16\n" +
-	"\x06advice\x18\a \x01(\tR\x06advice\"\xa1\x05\n" +
+	"\x06advice\x18\a \x01(\tR\x06advice\"\xd8\x05\n" +
 	"\tCollector\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1a\n" +
 	"\bdetector\x18\x02 \x01(\tR\bdetector\x12=\n" +
@@ -1142,7 +1232,12 @@ const file_tidegate_v1_detection_proto_rawDesc = "" +
 	"\x05shard\x18\x0e \x01(\rR\x05shard\x12\x16\n" +
 	"\x06shards\x18\x0f \x01(\rR\x06shards\x126\n" +
 	"\tkafka_lag\x18\x10 \x01(\v2\x19.google.protobuf.DurationR\bkafkaLag\x12#\n" +
-	"\rkafka_problem\x18\x11 \x01(\tR\fkafkaProblem\"\xc3\a\n" +
+	"\rkafka_problem\x18\x11 \x01(\tR\fkafkaProblem\x125\n" +
+	"\bservices\x18\x12 \x03(\v2\x19.tidegate.v1.ZoneServicesR\bservices\"`\n" +
+	"\fZoneServices\x12\x16\n" +
+	"\x06prefix\x18\x01 \x01(\tR\x06prefix\x12\x1a\n" +
+	"\bservices\x18\x02 \x03(\tR\bservices\x12\x1c\n" +
+	"\tcollector\x18\x03 \x01(\tR\tcollector\"\xc3\a\n" +
 	"\bExporter\x12\x18\n" +
 	"\aaddress\x18\x01 \x01(\tR\aaddress\x12\x14\n" +
 	"\x05state\x18\x02 \x01(\tR\x05state\x12\x1a\n" +
@@ -1179,8 +1274,10 @@ const file_tidegate_v1_detection_proto_rawDesc = "" +
 	"\x18capacity_bits_per_second\x18\a \x01(\x01R\x15capacityBitsPerSecond\"\x83\x01\n" +
 	"\x16ReportCollectorRequest\x124\n" +
 	"\tcollector\x18\x01 \x01(\v2\x16.tidegate.v1.CollectorR\tcollector\x123\n" +
-	"\asent_at\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x06sentAt\"\x19\n" +
-	"\x17ReportCollectorResponse\",\n" +
+	"\asent_at\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x06sentAt\"y\n" +
+	"\x17ReportCollectorResponse\x12'\n" +
+	"\x0fservices_wanted\x18\x01 \x01(\bR\x0eservicesWanted\x125\n" +
+	"\bservices\x18\x02 \x03(\v2\x19.tidegate.v1.ZoneServicesR\bservices\",\n" +
 	"\x16ForgetCollectorRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\"-\n" +
 	"\x17ForgetCollectorResponse\x12\x12\n" +
@@ -1211,62 +1308,65 @@ func file_tidegate_v1_detection_proto_rawDescGZIP() []byte {
 	return file_tidegate_v1_detection_proto_rawDescData
 }
 
-var file_tidegate_v1_detection_proto_msgTypes = make([]protoimpl.MessageInfo, 13)
+var file_tidegate_v1_detection_proto_msgTypes = make([]protoimpl.MessageInfo, 14)
 var file_tidegate_v1_detection_proto_goTypes = []any{
 	(*GetDetectionRequest)(nil),     // 0: tidegate.v1.GetDetectionRequest
 	(*GetDetectionResponse)(nil),    // 1: tidegate.v1.GetDetectionResponse
 	(*DetectionSummary)(nil),        // 2: tidegate.v1.DetectionSummary
 	(*DetectionProblem)(nil),        // 3: tidegate.v1.DetectionProblem
 	(*Collector)(nil),               // 4: tidegate.v1.Collector
-	(*Exporter)(nil),                // 5: tidegate.v1.Exporter
-	(*CustomerDetection)(nil),       // 6: tidegate.v1.CustomerDetection
-	(*ReportCollectorRequest)(nil),  // 7: tidegate.v1.ReportCollectorRequest
-	(*ReportCollectorResponse)(nil), // 8: tidegate.v1.ReportCollectorResponse
-	(*ForgetCollectorRequest)(nil),  // 9: tidegate.v1.ForgetCollectorRequest
-	(*ForgetCollectorResponse)(nil), // 10: tidegate.v1.ForgetCollectorResponse
-	(*CollectorMemory)(nil),         // 11: tidegate.v1.CollectorMemory
-	nil,                             // 12: tidegate.v1.CollectorMemory.ForgottenEntry
-	(*ReadInfo)(nil),                // 13: tidegate.v1.ReadInfo
-	(*timestamppb.Timestamp)(nil),   // 14: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),     // 15: google.protobuf.Duration
+	(*ZoneServices)(nil),            // 5: tidegate.v1.ZoneServices
+	(*Exporter)(nil),                // 6: tidegate.v1.Exporter
+	(*CustomerDetection)(nil),       // 7: tidegate.v1.CustomerDetection
+	(*ReportCollectorRequest)(nil),  // 8: tidegate.v1.ReportCollectorRequest
+	(*ReportCollectorResponse)(nil), // 9: tidegate.v1.ReportCollectorResponse
+	(*ForgetCollectorRequest)(nil),  // 10: tidegate.v1.ForgetCollectorRequest
+	(*ForgetCollectorResponse)(nil), // 11: tidegate.v1.ForgetCollectorResponse
+	(*CollectorMemory)(nil),         // 12: tidegate.v1.CollectorMemory
+	nil,                             // 13: tidegate.v1.CollectorMemory.ForgottenEntry
+	(*ReadInfo)(nil),                // 14: tidegate.v1.ReadInfo
+	(*timestamppb.Timestamp)(nil),   // 15: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),     // 16: google.protobuf.Duration
 }
 var file_tidegate_v1_detection_proto_depIdxs = []int32{
 	2,  // 0: tidegate.v1.GetDetectionResponse.summary:type_name -> tidegate.v1.DetectionSummary
 	4,  // 1: tidegate.v1.GetDetectionResponse.collectors:type_name -> tidegate.v1.Collector
-	6,  // 2: tidegate.v1.GetDetectionResponse.customers:type_name -> tidegate.v1.CustomerDetection
-	13, // 3: tidegate.v1.GetDetectionResponse.read:type_name -> tidegate.v1.ReadInfo
+	7,  // 2: tidegate.v1.GetDetectionResponse.customers:type_name -> tidegate.v1.CustomerDetection
+	14, // 3: tidegate.v1.GetDetectionResponse.read:type_name -> tidegate.v1.ReadInfo
 	3,  // 4: tidegate.v1.DetectionSummary.problems:type_name -> tidegate.v1.DetectionProblem
-	14, // 5: tidegate.v1.Collector.last_contact:type_name -> google.protobuf.Timestamp
-	14, // 6: tidegate.v1.Collector.started:type_name -> google.protobuf.Timestamp
-	14, // 7: tidegate.v1.Collector.last_tick:type_name -> google.protobuf.Timestamp
-	14, // 8: tidegate.v1.Collector.lossy_since:type_name -> google.protobuf.Timestamp
-	5,  // 9: tidegate.v1.Collector.exporters:type_name -> tidegate.v1.Exporter
-	6,  // 10: tidegate.v1.Collector.customers:type_name -> tidegate.v1.CustomerDetection
-	15, // 11: tidegate.v1.Collector.kafka_lag:type_name -> google.protobuf.Duration
-	14, // 12: tidegate.v1.Exporter.last_datagram:type_name -> google.protobuf.Timestamp
-	14, // 13: tidegate.v1.Exporter.last_flow:type_name -> google.protobuf.Timestamp
-	15, // 14: tidegate.v1.Exporter.active_timeout:type_name -> google.protobuf.Duration
-	15, // 15: tidegate.v1.Exporter.inactive_timeout:type_name -> google.protobuf.Duration
-	15, // 16: tidegate.v1.Exporter.longest_flow:type_name -> google.protobuf.Duration
-	14, // 17: tidegate.v1.Exporter.unused_since:type_name -> google.protobuf.Timestamp
-	14, // 18: tidegate.v1.Exporter.lossy_since:type_name -> google.protobuf.Timestamp
-	4,  // 19: tidegate.v1.ReportCollectorRequest.collector:type_name -> tidegate.v1.Collector
-	14, // 20: tidegate.v1.ReportCollectorRequest.sent_at:type_name -> google.protobuf.Timestamp
-	14, // 21: tidegate.v1.CollectorMemory.sent_at:type_name -> google.protobuf.Timestamp
-	4,  // 22: tidegate.v1.CollectorMemory.collectors:type_name -> tidegate.v1.Collector
-	12, // 23: tidegate.v1.CollectorMemory.forgotten:type_name -> tidegate.v1.CollectorMemory.ForgottenEntry
-	14, // 24: tidegate.v1.CollectorMemory.ForgottenEntry.value:type_name -> google.protobuf.Timestamp
-	0,  // 25: tidegate.v1.DetectionService.GetDetection:input_type -> tidegate.v1.GetDetectionRequest
-	7,  // 26: tidegate.v1.DetectionService.ReportCollector:input_type -> tidegate.v1.ReportCollectorRequest
-	9,  // 27: tidegate.v1.DetectionService.ForgetCollector:input_type -> tidegate.v1.ForgetCollectorRequest
-	1,  // 28: tidegate.v1.DetectionService.GetDetection:output_type -> tidegate.v1.GetDetectionResponse
-	8,  // 29: tidegate.v1.DetectionService.ReportCollector:output_type -> tidegate.v1.ReportCollectorResponse
-	10, // 30: tidegate.v1.DetectionService.ForgetCollector:output_type -> tidegate.v1.ForgetCollectorResponse
-	28, // [28:31] is the sub-list for method output_type
-	25, // [25:28] is the sub-list for method input_type
-	25, // [25:25] is the sub-list for extension type_name
-	25, // [25:25] is the sub-list for extension extendee
-	0,  // [0:25] is the sub-list for field type_name
+	15, // 5: tidegate.v1.Collector.last_contact:type_name -> google.protobuf.Timestamp
+	15, // 6: tidegate.v1.Collector.started:type_name -> google.protobuf.Timestamp
+	15, // 7: tidegate.v1.Collector.last_tick:type_name -> google.protobuf.Timestamp
+	15, // 8: tidegate.v1.Collector.lossy_since:type_name -> google.protobuf.Timestamp
+	6,  // 9: tidegate.v1.Collector.exporters:type_name -> tidegate.v1.Exporter
+	7,  // 10: tidegate.v1.Collector.customers:type_name -> tidegate.v1.CustomerDetection
+	16, // 11: tidegate.v1.Collector.kafka_lag:type_name -> google.protobuf.Duration
+	5,  // 12: tidegate.v1.Collector.services:type_name -> tidegate.v1.ZoneServices
+	15, // 13: tidegate.v1.Exporter.last_datagram:type_name -> google.protobuf.Timestamp
+	15, // 14: tidegate.v1.Exporter.last_flow:type_name -> google.protobuf.Timestamp
+	16, // 15: tidegate.v1.Exporter.active_timeout:type_name -> google.protobuf.Duration
+	16, // 16: tidegate.v1.Exporter.inactive_timeout:type_name -> google.protobuf.Duration
+	16, // 17: tidegate.v1.Exporter.longest_flow:type_name -> google.protobuf.Duration
+	15, // 18: tidegate.v1.Exporter.unused_since:type_name -> google.protobuf.Timestamp
+	15, // 19: tidegate.v1.Exporter.lossy_since:type_name -> google.protobuf.Timestamp
+	4,  // 20: tidegate.v1.ReportCollectorRequest.collector:type_name -> tidegate.v1.Collector
+	15, // 21: tidegate.v1.ReportCollectorRequest.sent_at:type_name -> google.protobuf.Timestamp
+	5,  // 22: tidegate.v1.ReportCollectorResponse.services:type_name -> tidegate.v1.ZoneServices
+	15, // 23: tidegate.v1.CollectorMemory.sent_at:type_name -> google.protobuf.Timestamp
+	4,  // 24: tidegate.v1.CollectorMemory.collectors:type_name -> tidegate.v1.Collector
+	13, // 25: tidegate.v1.CollectorMemory.forgotten:type_name -> tidegate.v1.CollectorMemory.ForgottenEntry
+	15, // 26: tidegate.v1.CollectorMemory.ForgottenEntry.value:type_name -> google.protobuf.Timestamp
+	0,  // 27: tidegate.v1.DetectionService.GetDetection:input_type -> tidegate.v1.GetDetectionRequest
+	8,  // 28: tidegate.v1.DetectionService.ReportCollector:input_type -> tidegate.v1.ReportCollectorRequest
+	10, // 29: tidegate.v1.DetectionService.ForgetCollector:input_type -> tidegate.v1.ForgetCollectorRequest
+	1,  // 30: tidegate.v1.DetectionService.GetDetection:output_type -> tidegate.v1.GetDetectionResponse
+	9,  // 31: tidegate.v1.DetectionService.ReportCollector:output_type -> tidegate.v1.ReportCollectorResponse
+	11, // 32: tidegate.v1.DetectionService.ForgetCollector:output_type -> tidegate.v1.ForgetCollectorResponse
+	30, // [30:33] is the sub-list for method output_type
+	27, // [27:30] is the sub-list for method input_type
+	27, // [27:27] is the sub-list for extension type_name
+	27, // [27:27] is the sub-list for extension extendee
+	0,  // [0:27] is the sub-list for field type_name
 }
 
 func init() { file_tidegate_v1_detection_proto_init() }
@@ -1275,14 +1375,14 @@ func file_tidegate_v1_detection_proto_init() {
 		return
 	}
 	file_tidegate_v1_mitigation_proto_init()
-	file_tidegate_v1_detection_proto_msgTypes[5].OneofWrappers = []any{}
+	file_tidegate_v1_detection_proto_msgTypes[6].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_tidegate_v1_detection_proto_rawDesc), len(file_tidegate_v1_detection_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   13,
+			NumMessages:   14,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

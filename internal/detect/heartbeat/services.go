@@ -1,0 +1,56 @@
+package heartbeat
+
+import (
+	"net/netip"
+
+	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/internal/detect"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
+)
+
+// Sharer is the part of the detector that exchanges services with other collectors.
+type Sharer interface {
+	Services(from int) (page []detect.ZoneServices, next int)
+	Share(zones []detect.ZoneServices)
+}
+
+// nextServices returns the next page of the detector's services, if another collector needs them.
+func (r *Reporter) nextServices() []*pb.ZoneServices {
+	if !r.servicesWanted {
+		return nil
+	}
+	page, next := r.deps.Sharer.Services(r.nextZone)
+	r.nextZone = next
+	var out []*pb.ZoneServices
+	for _, z := range page {
+		zone := &pb.ZoneServices{Prefix: z.Prefix.String()}
+		for _, m := range z.Services {
+			zone.Services = append(zone.Services, m.String())
+		}
+		out = append(out, zone)
+	}
+	return out
+}
+
+// takeServices hands the services of other collectors to the detector. It skips what it cannot read, which may be from a newer one.
+func (r *Reporter) takeServices(answer *pb.ReportCollectorResponse) {
+	r.servicesWanted = answer.GetServicesWanted()
+	var zones []detect.ZoneServices
+	for _, z := range answer.GetServices() {
+		prefix, err := netip.ParsePrefix(z.GetPrefix())
+		if err != nil {
+			continue
+		}
+		zone := detect.ZoneServices{Collector: z.GetCollector(), Prefix: prefix.Masked()}
+		for _, text := range z.GetServices() {
+			m, err := flowspec.ParseMatch(text)
+			if err == nil {
+				zone.Services = append(zone.Services, m)
+			}
+		}
+		zones = append(zones, zone)
+	}
+	if len(zones) > 0 {
+		r.deps.Sharer.Share(zones)
+	}
+}

@@ -1,0 +1,140 @@
+package detect
+
+import (
+	"net/netip"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/gaissmai/bart"
+
+	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/internal/detect/signature"
+)
+
+const (
+	// pageSamples and pageServices bound one call of Services, to a tenth of a second and 300 kB.
+	pageSamples  = 100_000
+	pageServices = 4000
+	// maxShared bounds the shared services in one derivation. Only a carpet on hundreds of zones has more.
+	maxShared = 1000
+	// maxWaiting bounds the zones that wait for a tick: several pages of each collector.
+	maxWaiting = 1 << 16
+)
+
+// ZoneServices are the services that a collector has learned for one zone, as signature.Describe gives them.
+type ZoneServices struct {
+	Collector string // empty for this one
+	Prefix    netip.Prefix
+	Services  []flowspec.Match
+}
+
+// sharedServices is what other collectors know. They tell it only if they get flows that this one does not.
+type sharedServices struct {
+	zones bart.Table[[]sharedZone] // changed only between analyses
+
+	mu      sync.Mutex // guards waiting
+	waiting []ZoneServices
+}
+
+type sharedZone struct {
+	ZoneServices
+	heard time.Time
+}
+
+// Services describes some zones, beginning at a position, and returns the position for the next call. It is safe for concurrent use.
+func (d *Detector) Services(from int) (page []ZoneServices, next int) {
+	v := d.view.Load()
+	if v == nil {
+		return nil, 0
+	}
+	samples := 0
+	services := 0
+	for next = from; next < len(v.zones); next++ {
+		if samples >= pageSamples || services >= pageServices {
+			return page, next
+		}
+		z := &v.zones[next]
+		described := signature.Describe(z.baseline.window([]netip.Prefix{z.prefix}))
+		samples += len(z.baseline.Samples)
+		services += len(described)
+		if len(described) > 0 {
+			page = append(page, ZoneServices{Prefix: z.prefix, Services: described})
+		}
+	}
+	return page, 0
+}
+
+// Share takes the services of other collectors, which rules spare from the next tick on. It is safe for concurrent use.
+func (d *Detector) Share(zones []ZoneServices) {
+	d.shared.mu.Lock()
+	defer d.shared.mu.Unlock()
+	if len(d.shared.waiting) < maxWaiting {
+		d.shared.waiting = append(d.shared.waiting, zones...)
+	}
+}
+
+// takeShared stores the waiting services, and has the attacks on newly described zones analyzed again.
+func (d *Detector) takeShared() {
+	d.shared.mu.Lock()
+	waiting := d.shared.waiting
+	d.shared.waiting = nil
+	d.shared.mu.Unlock()
+
+	for _, z := range waiting {
+		owner, isOurs := d.allocations.Lookup(z.Prefix.Addr())
+		known, stored := d.shared.zones.Get(z.Prefix)
+		if !isOurs || (!stored && d.shared.zones.Size() >= d.maxZones) {
+			continue
+		}
+		attacks := slices.DeleteFunc(slices.Clone(owner.attacks), func(a *incident) bool {
+			return !a.acts() || !slices.ContainsFunc(a.targets, z.Prefix.Overlaps)
+		})
+		known = slices.DeleteFunc(known, d.outdated)
+		i := slices.IndexFunc(known, func(k sharedZone) bool { return k.Collector == z.Collector })
+		switch {
+		case i < 0:
+			known = append(known, sharedZone{z, d.now})
+			for _, a := range attacks {
+				a.reconsider = true
+			}
+		case len(attacks) > 0: // the other collector may get a harmless part of the flood, and learn it
+			known[i].heard = d.now
+		default:
+			known[i] = sharedZone{z, d.now}
+		}
+		d.shared.zones.Insert(z.Prefix, known)
+	}
+}
+
+// outdated lets the services of a collector outlive it for as long as a baseline looks back.
+func (d *Detector) outdated(z sharedZone) bool { return d.now.Sub(z.heard) > baselineTime*time.Second }
+
+// sharedFor returns the services that other collectors know on the targets.
+func (d *Detector) sharedFor(targets []netip.Prefix) []flowspec.Match {
+	var out []flowspec.Match
+	seen := map[netip.Prefix]bool{}
+	onTargets := func(m flowspec.Match) bool {
+		hosts, _ := m.Destination()
+		return slices.ContainsFunc(targets, hosts.Overlaps)
+	}
+	collect := func(prefix netip.Prefix, zones []sharedZone) bool {
+		for _, z := range zones {
+			if seen[prefix] || d.outdated(z) {
+				continue
+			}
+			for _, m := range z.Services {
+				if onTargets(m) && len(out) < maxShared {
+					out = append(out, m)
+				}
+			}
+		}
+		seen[prefix] = true
+		return true
+	}
+	for _, t := range targets {
+		d.shared.zones.Supernets(t)(collect)
+		d.shared.zones.Subnets(t)(collect)
+	}
+	return out
+}

@@ -1,0 +1,148 @@
+package detect
+
+import (
+	"net/netip"
+	"testing"
+
+	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/internal/detect/signature"
+	"github.com/tidegate/tidegate/internal/lab/sim"
+)
+
+// partialView returns a detector that has learned only some streams toward a target.
+func partialView(t *testing.T, target netip.Prefix, streams ...sim.Stream) *world {
+	t.Helper()
+	w := newWorld(t, "{}")
+	w.usual = nil
+	silent(t, w.play(120, target, streams...))
+	return w
+}
+
+// tell passes all services of one detector to another, as the nodes do.
+func tell(from, to *world) {
+	page, _ := from.Services(0)
+	for i := range page {
+		page[i].Collector = "other"
+	}
+	to.Share(page)
+}
+
+// discards returns the matches that the latest reports ask to discard.
+func discards(reports []Report) (out []flowspec.Match) {
+	latest := map[string]Report{}
+	for _, r := range reports {
+		latest[r.ID] = r
+	}
+	for _, r := range latest {
+		if r.Ended || r.Result.Verdict == signature.Doubtful {
+			continue
+		}
+		out = append(out, r.Result.Matches()...)
+		for _, p := range r.Result.Proposals {
+			if p.Limit == 0 {
+				out = append(out, p.Matches...)
+			}
+		}
+	}
+	return out
+}
+
+func TestRulesSpareTheServicesOfOtherCollectors(t *testing.T) {
+	const tcp, udp, esp = 6, 17, 50
+	mail := sim.Office()[0]
+	sizes := sim.Values{{200, 1400}}
+	vpn := sim.Stream{PPS: 6000, Protocol: udp, To: sim.Values{{51820}}, Size: sizes, Sources: 300, Flows: 300}
+	tunnel := sim.Stream{PPS: 2000, Protocol: udp, From: sim.Values{{40001}}, To: sim.Values{{4500}}, Size: sizes, Sources: 1, Flows: 1}
+	game := sim.Stream{PPS: 6000, Protocol: udp, To: sim.Values{{27015}}, Size: sim.Values{{60, 300}}, Sources: 300, Flows: 300}
+	ssh := sim.Stream{PPS: 2000, Protocol: tcp, To: sim.Values{{2222}}, Size: sizes, Flags: sim.Values{{16}}, Sources: 30, Flows: 30}
+	ipsec := sim.Stream{PPS: 6000, Protocol: esp, Size: sizes, Sources: 3, Flows: 3}
+	udpFlood := sim.Stream{PPS: 500e3, Protocol: udp, Size: sizes}
+	gameFlood := sim.Stream{PPS: 500e3, Protocol: udp, To: game.To, Size: sim.Values{{100, 1400}}}
+	ackFlood := sim.Stream{PPS: 500e3, Protocol: tcp, Size: sizes, Flags: sim.Values{{16}}}
+	for _, tc := range []struct {
+		name, target   string
+		service, flood sim.Stream
+		stopped        float64 // the least share of the flood that is discarded
+	}{
+		{"a VPN", "10.1.2.9/32", vpn, udpFlood, 0.95},
+		{"over IPv6", "2001:db8::9/128", vpn, udpFlood, 0.95},
+		{"under a carpet", "10.1.2.0/24", vpn, udpFlood, 0.95},
+		{"one tunnel", "10.1.2.9/32", tunnel, udpFlood, 0.95},
+		{"told apart by length", "10.1.2.9/32", game, gameFlood, 0.75},
+		{"over TCP", "10.1.2.9/32", ssh, ackFlood, 0.9},
+		{"an imitation", "10.1.2.9/32", vpn, vpn.Imitation(500e3), 0},
+		{"without ports", "10.1.2.9/32", ipsec, ipsec.Imitation(500e3), 0},
+	} {
+		t.Run(tc.name, func(t *testing.T) {
+			target := prefix(tc.target)
+			knowing := partialView(t, target, tc.service) // it never sees the flood
+			check := func(when string, reports []Report) {
+				t.Helper()
+				rules := discards(reports)
+				lost := tc.service.Matched(target, rules)
+				stopped := tc.flood.Matched(target, rules)
+				if lost > 0.05 || stopped < tc.stopped {
+					t.Errorf("told %s: %v take %.2f of the service and %.2f of the flood", when, rules, lost, stopped)
+				}
+			}
+
+			early := partialView(t, target, mail)
+			tell(knowing, early)
+			check("before", early.play(6, target, mail, tc.flood))
+
+			late := partialView(t, target, mail)
+			reports := late.play(6, target, mail, tc.flood)
+			if lost := tc.service.Matched(target, discards(reports)); lost < 0.5 {
+				t.Fatalf("the test shows nothing: without being told, %v take only %.2f of the service", discards(reports), lost)
+			}
+			tell(knowing, late)
+			check("during the attack", append(reports, late.play(6, target, mail, tc.flood)...))
+		})
+	}
+}
+
+func TestSharedServicesDoNotWeakenTheDefence(t *testing.T) {
+	t.Run("services that both know", func(t *testing.T) {
+		alone := learned(t, "{}")
+		told := learned(t, "{}")
+		tell(alone, told)
+		want := discards(alone.play(4, host, sim.Reflection(), sim.Resets()))
+		got := discards(told.play(4, host, sim.Reflection(), sim.Resets()))
+		for _, flood := range []sim.Stream{sim.Reflection(), sim.Resets()} {
+			if flood.Matched(host, got) < flood.Matched(host, want) {
+				t.Errorf("%s: got %v, want %v", flood.Name, got, want)
+			}
+		}
+	})
+	t.Run("a part of the flood that the other learns", func(t *testing.T) {
+		flood := sim.Stream{PPS: 500e3, Protocol: 17, To: sim.Values{{4000}}, Size: sim.Values{{900}}}
+		w := learned(t, "{}")
+		tell(learned(t, "{}"), w)
+		reports := w.play(4, host, flood)
+		tell(partialView(t, host, flood.Imitation(2000)), w)
+		reports = append(reports, w.play(25, host, flood)...)
+		if stopped := flood.Matched(host, discards(reports)); stopped < 0.95 {
+			t.Errorf("%v stop %.2f of the flood", discards(reports), stopped)
+		}
+	})
+}
+
+func TestServicesComeInPages(t *testing.T) {
+	w := learned(t, "{}")
+	v := *w.view.Load()
+	one := v.zones[0]
+	const zones = 200
+	v.zones = nil
+	for range zones {
+		v.zones = append(v.zones, one)
+	}
+	w.view.Store(&v)
+	first, next := w.Services(0)
+	rest, end := w.Services(next)
+	if len(first) == 0 || len(rest) == 0 || (end == 0) != (len(first)+len(rest) == zones) {
+		t.Errorf("pages of %d and %d of %d zones, then position %d", len(first), len(rest), zones, end)
+	}
+	if beyond, again := w.Services(2 * zones); len(beyond) > 0 || again != 0 {
+		t.Errorf("beyond the last zone: %d zones, then position %d", len(beyond), again)
+	}
+}

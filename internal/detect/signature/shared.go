@@ -1,0 +1,191 @@
+package signature
+
+import (
+	"cmp"
+	"math"
+	"net/netip"
+	"slices"
+
+	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/internal/flow/unknown"
+	"github.com/tidegate/tidegate/policy/space"
+)
+
+// A collector that gets the flows of only some routers does not know the services that enter at the others. So collectors describe
+// their services to each other, each as one match, and a derivation spares those that its own baseline lacks.
+
+const (
+	// maxDescribed is how many services of a baseline are described, the best sampled first. A /24 seldom has half as many.
+	maxDescribed = 64
+	// sharedPoints is how many packets stand for all shared services of a derivation together: as many as a baseline has.
+	sharedPoints = 6000
+	// densePoints is how many stand for one of them at most. No useful range of ports or lengths fits between so many.
+	densePoints = 400
+)
+
+// extent is the range of each field in the packets of one service.
+type extent struct {
+	first         *point
+	hosts         netip.Prefix
+	low, high     [noField]uint16
+	unknownLength bool
+	evidence      float64
+}
+
+// extentKey is a service with its handshakes, and without its non-initial fragments.
+type extentKey struct {
+	serviceKey
+	fragment bool
+}
+
+// Describe returns the services of a baseline, each as the narrowest match around its hosts, ports and lengths.
+func Describe(w Window) []flowspec.Match {
+	points := w.points()
+	if len(points) == 0 {
+		return nil
+	}
+	byKey := map[extentKey]*extent{}
+	var all []*extent
+	for _, p := range newBaseline(points, &w, nil, points[:1]).points {
+		key, isService := p.extentKey()
+		if !isService {
+			continue
+		}
+		if byKey[key] == nil {
+			byKey[key] = &extent{first: p, hosts: netip.PrefixFrom(p.Dst, p.Dst.BitLen())}
+			all = append(all, byKey[key])
+		}
+		byKey[key].add(p)
+	}
+	all = slices.DeleteFunc(all, func(e *extent) bool { return math.Round(e.evidence) < serviceFlows })
+	slices.SortStableFunc(all, func(a, b *extent) int { return cmp.Compare(b.evidence, a.evidence) })
+	var out []flowspec.Match
+	for _, e := range all[:min(len(all), maxDescribed)] {
+		m, err := e.match()
+		if err == nil {
+			out = append(out, m)
+		}
+	}
+	return out
+}
+
+// extentKey returns false for what names no service: assumed packets, ICMP, and TCP or UDP whose ports were not exported.
+func (p *point) extentKey() (extentKey, bool) {
+	key := extentKey{serviceKey: p.service.serviceKey}
+	key.handshake = 0
+	switch {
+	case p.assumed || p.icmp() || p.Unknown.Has(unknown.Protocol|unknown.Ports):
+		return key, false
+	case p.laterFragment():
+		return extentKey{serviceKey: serviceKey{protocol: p.Protocol}, fragment: true}, true
+	case p.ports() && key.side == noField: // few flows, such as a tunnel
+		key.side = destinationPort
+		key.port = p.DstPort
+	}
+	return key, true
+}
+
+func (e *extent) add(p *point) {
+	for f := range noField {
+		if p == e.first || p.value(f) < e.low[f] {
+			e.low[f] = p.value(f)
+		}
+		e.high[f] = max(e.high[f], p.value(f))
+	}
+	e.low[length] = min(e.low[length], uint16(p.shortest()))
+	e.unknownLength = e.unknownLength || p.Unknown.Has(unknown.Length)
+	bits := min(e.hosts.Bits(), space.CommonBits(e.first.Dst, p.Dst))
+	e.hosts = netip.PrefixFrom(p.Dst, bits).Masked()
+	e.evidence += p.evidence
+}
+
+func (e *extent) match() (flowspec.Match, error) {
+	between := func(t flowspec.ComponentType, f field) flowspec.Component {
+		return flowspec.Values(t, flowspec.Range{Lo: uint64(e.low[f]), Hi: uint64(e.high[f])})
+	}
+	components := []flowspec.Component{flowspec.Destination(e.hosts), flowspec.Proto(e.first.Protocol)}
+	if e.first.ports() {
+		components = append(components, between(flowspec.DestinationPort, destinationPort), between(flowspec.SourcePort, sourcePort))
+	}
+	if !e.unknownLength {
+		components = append(components, between(flowspec.PacketLength, length))
+	}
+	if e.first.laterFragment() {
+		components = append(components, flowspec.Fragments(flowspec.IsFragment))
+	}
+	return flowspec.NewMatch(space.FamilyOf(e.hosts), components...)
+}
+
+// assumeShared adds those of other collectors' services that the baseline does not show, and returns their packets.
+func (b *baseline) assumeShared(shared []flowspec.Match, target netip.Addr) []*point {
+	observed := filter(b.points, func(p *point) bool { return !p.assumed })
+	var missing []flowspec.Match
+	for _, m := range shared {
+		evidence := 0.0
+		for _, p := range observed {
+			if p.MayMatch(&m) {
+				evidence += p.evidence
+			}
+			if evidence >= serviceFlows {
+				break
+			}
+		}
+		if evidence < serviceFlows {
+			missing = append(missing, m)
+		}
+	}
+	before := len(b.points)
+	for _, m := range missing {
+		b.assumeService(m, target, min(max(sharedPoints/len(missing), wellSampled), densePoints))
+	}
+	return b.points[before:]
+}
+
+// assumeService adds n packets that are spread over a match of Describe.
+func (b *baseline) assumeService(m flowspec.Match, target netip.Addr, n int) {
+	first := func(t flowspec.ComponentType) (lo, hi uint32, named bool) {
+		_, named = m.Component(t)
+		if ranges := m.Takes(t); len(ranges) > 0 {
+			return uint32(ranges[0].Lo), uint32(min(ranges[0].Hi, math.MaxUint16)), named
+		}
+		return 0, 0, false
+	}
+	protocol, _, _ := first(flowspec.IPProtocol)
+	lowTo, highTo, hasPorts := first(flowspec.DestinationPort)
+	lowFrom, highFrom, _ := first(flowspec.SourcePort)
+	shortest, longest, hasLength := first(flowspec.PacketLength)
+	_, isFragment := m.Component(flowspec.Fragment)
+
+	blank := Sample{Packet: flowspec.Packet{Dst: target, HasPorts: hasPorts}, Count: 1}
+	if isFragment {
+		blank.Fragment = flowspec.IsFragment
+	}
+	key := serviceKey{protocol: uint8(protocol), side: noField}
+	switch {
+	case hasPorts && highTo-lowTo <= highFrom-lowFrom:
+		key = serviceKey{protocol: key.protocol, side: destinationPort, port: uint16(lowTo), handshake: flowspec.SYN}
+	case hasPorts:
+		key = serviceKey{protocol: key.protocol, side: sourcePort, port: uint16(lowFrom), handshake: flowspec.SYN | flowspec.ACK}
+	}
+	isConnection := hasPorts && protocol == protoTCP
+	if isConnection {
+		b.assumeHandshake(key, blank)
+	}
+	key.handshake = 0
+	b.assume(key, blank, n, func(i int, p *point) {
+		// Different strides keep the fields independent.
+		p.SrcPort = 0
+		p.DstPort = 0
+		if hasPorts {
+			p.SrcPort = uint16(scatter(i, lowFrom, highFrom))
+			p.DstPort = uint16(scatter(i*i*i, lowTo, highTo))
+		}
+		p.Length = max(scatter(i*i, shortest, longest), p.ipHeader())
+		if !hasLength {
+			p.anyLength()
+		}
+		if isConnection {
+			p.TCPFlags = flowspec.ACK | flowspec.PSH*uint16(i%2)
+		}
+	})
+}
