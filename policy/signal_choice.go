@@ -173,7 +173,7 @@ func (c *candidate) lacks(s *State, sig *reportedAttack, of *inventory.Customer)
 			return fmt.Sprintf("its condition %q does not hold", c.When), true
 		}
 	}
-	return "it would take the signal as well, and is asked later", true
+	return "it also matches, but comes later in the order of policies", true
 }
 
 // lackText is the sentence for what is missing, by its place in lacks.

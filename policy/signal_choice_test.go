@@ -93,7 +93,7 @@ func TestNearMissesAreKept(t *testing.T) {
 	d := w.decide(signal("a", 1, attack.VectorSYNFlood, pfxs("198.51.100.7/32"), func(s *attack.Signal) { s.Confidence = 0.5 }))
 	want := []policy.NearMiss{
 		{Policy: "sure", Why: "the signal's confidence is 0.5, it asks for 0.9"},
-		{Policy: "later", Why: "it would take the signal as well, and is asked later"},
+		{Policy: "later", Why: "it also matches, but comes later in the order of policies"},
 	}
 	if d := cmp.Diff(want, d.Mitigations[0].NearMisses); d != "" {
 		t.Errorf("near misses (-want +got):\n%s", d)
