@@ -85,6 +85,7 @@ type Decoder struct {
 	in       Input
 	now      time.Time
 	delivery Delivery
+	stream   *stream // nil if its sequence numbers are not followed
 	weight   float64 // of its flows; above 1 if datagrams are being lost
 	sets     []dataSet
 	setsRead uint64  // since the start
@@ -167,6 +168,17 @@ type Input struct {
 	SenderIsExporter bool
 }
 
+// Exporter returns whose the datagram is: the address of an sFlow agent, else the sender's.
+func (in *Input) Exporter() netip.Addr {
+	if len(in.Data) >= 8 && be32(in.Data) == 5 && !in.SenderIsExporter {
+		agent, _, err := sflowAgent(in.Data)
+		if err == nil && !agent.IsUnspecified() {
+			return agent
+		}
+	}
+	return in.From.Addr().Unmap().WithZone("")
+}
+
 // Datagram says whose a datagram was and whether all of its flows could be read.
 type Datagram struct {
 	Exporter  netip.Addr // of sFlow the address of its agent, else the sender
@@ -187,9 +199,10 @@ func (d *Decoder) Read(in Input) (Datagram, error) {
 	d.in = in
 	d.now = in.At
 	d.delivery = Delivery{}
+	d.stream = nil
 	d.weight = max(in.Weight, 1)
 	d.sweep()
-	g, err := d.decode(in.From.Addr().Unmap().WithZone(""), in.Data)
+	g, err := d.decode(in.Data)
 	g.Delivery = d.delivery
 	g.Corrected = d.weight > 1
 	switch {
@@ -201,20 +214,17 @@ func (d *Decoder) Read(in Input) (Datagram, error) {
 	return g, err
 }
 
-func (d *Decoder) decode(from netip.Addr, b []byte) (g Datagram, err error) {
-	g.Exporter = from
+func (d *Decoder) decode(b []byte) (g Datagram, err error) {
+	g.Exporter = d.in.Exporter()
 	if len(b) < 16 {
 		return g, fmt.Errorf("cannot read a datagram of %d octets: it is too short", len(b))
 	}
 	version := be16(b)
 	switch {
 	case be32(b) == 5:
-		var agent netip.Addr
-		if agent, b, err = sflowAgent(b); err != nil {
+		_, b, err = sflowAgent(b)
+		if err != nil {
 			return g, err
-		}
-		if !agent.IsUnspecified() && !d.in.SenderIsExporter {
-			g.Exporter = agent
 		}
 		g.Protocol = "sFlow v5"
 	case version == 5:
@@ -321,6 +331,9 @@ func (d *Decoder) emit(e *exporter, f *Flow, exported samplingRate) {
 		rate = uint64(float64(rate) * exported.pool)
 	}
 	e.activity.add(d.now, f, rate, exported)
+	if d.stream != nil {
+		d.stream.arrivals.count(f)
+	}
 	if exported.flows && f.Rate > 1 && !d.representative(e, f) {
 		f.Rate = 1
 	}

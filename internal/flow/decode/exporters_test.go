@@ -445,6 +445,57 @@ func TestSequenceNumbersDoNotInflate(t *testing.T) {
 	}
 }
 
+// From second 10 on, the numbers say that most datagrams are lost. What arrives tells whether that is true.
+func TestGapsCountOnlyIfTheTrafficChanges(t *testing.T) {
+	const usual, seconds = 100, 40 // datagrams a second
+	for name, row := range map[string]struct {
+		step        int     // of the numbers
+		flood, lost float64 // datagrams a second; their share
+	}{
+		"a second collector is counted": {step: 2},
+		"forged":                        {step: 50},
+		"loss":                          {step: 1, lost: 0.8},
+		"a flood through a bottleneck":  {step: 1, flood: 4 * usual, lost: 0.8},
+	} {
+		r := newRouter(t, basic)
+		random := rand.New(rand.NewPCG(1, 2))
+		sequence := 0
+		var packets float64
+		for ms := range 1000 * seconds {
+			r.now = noon.Add(time.Duration(ms) * time.Millisecond)
+			trouble := ms >= 10_000
+			f := sim.Flow{Source: udp.Source, Destination: udp.Destination, Protocol: 6, TCPFlags: 16, Packets: 1, Bytes: 60 << random.IntN(5)}
+			switch draw := 1000 * random.Float64(); {
+			case draw < usual:
+			case trouble && draw < usual+row.flood:
+				f.TCPFlags = 2
+				f.Bytes = 40
+			default:
+				continue
+			}
+			sequence++
+			if trouble {
+				sequence += row.step - 1
+			}
+			if trouble && random.Float64() < row.lost {
+				continue
+			}
+			b := sim.V5(r.now, 1000, f)
+			binary.BigEndian.PutUint32(b[16:], uint32(sequence))
+			rate := r.send(b)[0].Rate
+			if row.lost == 0 && rate != 1000 {
+				t.Fatalf("%s: after %d ms a flow has a rate of %d", name, ms, rate)
+			}
+			if ms >= 15_000 {
+				packets += float64(rate)
+			}
+		}
+		if share := packets / (usual + row.flood) / 1000 / (seconds - 15); share < 0.85 || share > 1.15 {
+			t.Errorf("%s: %.2f of the traffic is counted", name, share)
+		}
+	}
+}
+
 func TestTemplateLimits(t *testing.T) {
 	for _, template := range []string{"4:1" + strings.Repeat(" 210:0", 2000), "210:0 4:0"} {
 		r := newRouter(t, template)

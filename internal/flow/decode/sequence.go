@@ -36,17 +36,18 @@ type streamKey struct {
 }
 
 type stream struct {
-	next    uint32
-	known   bool // next is
-	inOrder int  // datagrams that came exactly as expected, up to minInOrder
-	records int  // of the last datagram
-	jumped  time.Time
-	loss    Corrector
+	next     uint32
+	known    bool // next is
+	inOrder  int  // datagrams that came exactly as expected, up to minInOrder
+	records  int  // of the last datagram
+	jumped   time.Time
+	loss     Corrector
+	arrivals arrivals
 }
 
 const (
 	maxStreams = 1024 // of an exporter
-	streamSize = 256  // about its memory in octets
+	streamSize = 768  // about its memory in octets
 	// maxReordered is how far a sequence number may lag in a late datagram.
 	maxReordered = 1000
 	// maxGap is the longest gap that is taken for loss. A restart from a high number looks like a longer one.
@@ -111,7 +112,12 @@ func (d *Decoder) follow(e *exporter, key streamKey, n, records int) {
 	if countsRecords {
 		sent = 1
 	}
+	d.stream = s
+	s.arrivals.add(d.now, sent, float64(n), s.loss.factor >= minCorrection)
 	d.weight = s.loss.Add(d.now, sent, float64(n), d.in.Dropping)
+	if s.arrivals.unchanged && !d.in.Dropping {
+		d.weight = 1
+	}
 }
 
 // skip notes a datagram whose records cannot be counted, so that the next number is not known.

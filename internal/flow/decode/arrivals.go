@@ -1,0 +1,100 @@
+package decode
+
+import (
+	"math"
+	"math/bits"
+	"time"
+)
+
+// Steady gaps in sequence numbers may be forged, or an exporter may have begun to count what it sends to other collectors. Real loss also
+// shows in what arrives: the usual traffic falls, or a flood takes its place. While it does neither, the gaps raise no weight.
+
+const (
+	// kinds is how many kinds of traffic are told apart, by a hash of the destination network, the protocol, the flags and the size.
+	kinds = 32
+	// usualMemory and gapsMemory are the shares of their counts that last from one period to the next: about 10 s, and 2 s.
+	usualMemory, gapsMemory = 0.95, 0.75
+	// leastUsual is for how many seconds the usual traffic must be known.
+	leastUsual = 2
+	// leastExpected is how many flows a kind must usually have, for their absence to mean something.
+	leastExpected = 2
+)
+
+// arrivals compares the flows of a stream that has gaps with those from before.
+type arrivals struct {
+	start           time.Time // of the current period
+	current         mixture
+	usual, withGaps mixture
+	unchanged       bool // there are gaps, and the same flows arrive as without them
+}
+
+// mixture is what arrived in some time.
+type mixture struct {
+	flows                   [kinds]float32
+	seconds, sent, received float64
+}
+
+// fade keeps a share of the mixture, and adds another.
+func (m *mixture) fade(share float64, more *mixture) {
+	for i := range m.flows {
+		m.flows[i] = m.flows[i]*float32(share) + more.flows[i]
+	}
+	m.seconds = m.seconds*share + more.seconds
+	m.sent = m.sent*share + more.sent
+	m.received = m.received*share + more.received
+}
+
+func (a *arrivals) count(f *Flow) {
+	size := bits.Len64(f.Bytes) - bits.Len64(f.Packets)
+	traits := uint64(f.Protocol)<<16 | uint64(f.TCPFlags)<<8 | uint64(uint8(size))
+	a.current.flows[hashAddress(traits<<32, network(f.Destination))%kinds]++
+}
+
+// add takes a datagram before its flows. Losing says that the last periods had gaps.
+func (a *arrivals) add(now time.Time, sent, received float64, losing bool) {
+	if elapsed := now.Sub(a.start); elapsed.Abs() >= lossPeriod {
+		if a.current.received > 0 && elapsed > 0 {
+			a.current.seconds = elapsed.Seconds()
+			a.closePeriod(losing)
+		}
+		a.start = now
+		a.current = mixture{}
+	}
+	a.current.sent += sent
+	a.current.received += received
+}
+
+func (a *arrivals) closePeriod(losing bool) {
+	gaps := losing || a.current.sent >= minCorrection*a.current.received
+	if gaps {
+		a.withGaps.fade(gapsMemory, &a.current)
+	} else {
+		a.withGaps = mixture{}
+	}
+	a.unchanged = gaps && a.usual.seconds >= leastUsual && a.asUsual()
+	if !gaps || a.unchanged {
+		a.usual.fade(usualMemory, &a.current)
+	}
+}
+
+// asUsual reports whether no kind of traffic has surged, and most are nearer to their usual rate than to what the gaps would leave of it.
+func (a *arrivals) asUsual() bool {
+	// A surge is far beyond chance, also for a kind that is new.
+	const surgeFactor, standardErrors, strays = 2, 5, 10
+	halfway := (1 + a.withGaps.received/max(a.withGaps.sent, a.withGaps.received)) / 2
+	fallen := 0
+	steady := 0
+	for i, flows := range a.withGaps.flows {
+		expected := float64(a.usual.flows[i]) * a.withGaps.seconds / a.usual.seconds
+		switch got := float64(flows); {
+		case got > surgeFactor*expected+standardErrors*math.Sqrt(expected)+strays:
+			return false
+		case expected < leastExpected:
+		case got < halfway*expected:
+			fallen++
+		default:
+			steady++
+		}
+	}
+	return steady > fallen
+}
