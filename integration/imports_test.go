@@ -183,6 +183,7 @@ var layers = []layer{
 		"policy/inventory", "policy/space", "proto/tidegate/v1",
 	}},
 	{path: "internal/flow", may: []string{"bgp/flowspec", "policy/space"}},
+	{path: "internal/flow/busiest"},
 	{path: "internal/flow/capture", may: []string{"bgp/flowspec"}},
 	{path: "internal/flow/clickhouse", may: []string{"bgp/flowspec", "internal/flow", "internal/flow/decode", "policy/space"}},
 	{path: "internal/flow/collector", may: []string{"api/auth", "bgp/flowspec", "internal/flow", "internal/flow/decode", "policy/space"}},
@@ -281,7 +282,7 @@ var layers = []layer{
 }
 
 // helpers are small packages that import nothing of ours. Every layer may use them; a pure layer only the pure ones.
-var helpers = []string{"internal/atomicfile", "internal/flow/unknown", "internal/format", "internal/sleep", "policy/ident"}
+var helpers = []string{"internal/atomicfile", "internal/flow/busiest", "internal/flow/unknown", "internal/format", "internal/sleep", "policy/ident"}
 
 // pureStandard is what a pure package may use of the standard library: no I/O, no clock to
 // read (time is there for durations; the linter forbids time.Now), no randomness, no

@@ -43,7 +43,7 @@ type Config struct {
 }
 
 const (
-	// maxExporters bounds what forged senders can fill.
+	// maxExporters bounds what forged senders can fill, in each lane. The places of all lanes together fit into 16 bits.
 	maxExporters = 4096
 	// quiet is how long an exporter may send nothing.
 	quiet = 5 * time.Minute
@@ -61,6 +61,8 @@ type Collector struct {
 	answers chan struct{} // holds one for each question that is answered
 	closed  chan []block  // hours that are over
 
+	lanes     []lane
+	refused   atomic.Uint64 // datagrams from addresses outside of Config.From
 	in        intake
 	addresses atomic.Pointer[[]netip.Addr] // of the exporters, by their places
 	queue     chan []record                // from the readers to the store
@@ -87,9 +89,7 @@ func newAt(cfg Config, log *slog.Logger, now func() time.Time) (*Collector, erro
 	c.addresses.Store(&[]netip.Addr{})
 	c.in.places = map[netip.Addr]uint16{}
 	c.in.dedup = newDeduplicator(min(cfg.Memory/16, 1<<30))
-	const leastForDecoder, mostForDecoder = 4 << 20, 256 << 20
-	decoderMemory := int(min(max(cfg.Memory/8, leastForDecoder), mostForDecoder))
-	c.in.decoder = decode.New(decode.Config{Sampling: cfg.Sampling, Exporters: maxExporters, Memory: decoderMemory}, log, c.add)
+	c.openLanes()
 	if err := os.MkdirAll(cfg.Dir, 0o700); err != nil {
 		return nil, fmt.Errorf("cannot make the directory of the collector: %w", err)
 	}
@@ -253,7 +253,7 @@ func (c *Collector) tick() {
 // names takes no lock of the collector.
 func (c *Collector) names(place uint16, number uint32) (name, port string) {
 	a := (*c.addresses.Load())[place]
-	return a.String(), c.in.decoder.Interface(a, number)
+	return a.String(), c.laneOf(a).decoder.Interface(a, number)
 }
 
 // Sum implements flow.Store.

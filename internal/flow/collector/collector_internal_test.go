@@ -53,7 +53,7 @@ func newBench(t testing.TB, dir string, at time.Time) *bench {
 
 // receive takes a datagram all the way into the store.
 func (b *bench) receive(from netip.Addr, data []byte) {
-	b.Collector.receive(0, decode.Input{From: netip.AddrPortFrom(from, 0), At: b.clock, Data: data})
+	b.Collector.receive(0, []decode.Input{{From: netip.AddrPortFrom(from, 0), At: b.clock, Data: data}}, b.clock)
 	b.drain()
 }
 

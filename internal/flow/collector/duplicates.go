@@ -76,7 +76,6 @@ type deduplicator struct {
 	networks  map[[16]byte][]observer
 	observers int // in networks
 	ingress   map[ingress]uint32
-	datagrams [256]uint64 // hashes of recent ones
 }
 
 // newDeduplicator returns one of about that many bytes.
@@ -86,8 +85,16 @@ func newDeduplicator(bytes int64) *deduplicator {
 	}
 }
 
+// recentDatagrams has their hashes.
+type recentDatagrams struct {
+	seed      maphash.Seed
+	datagrams [256]uint64
+}
+
+func newRecentDatagrams() recentDatagrams { return recentDatagrams{seed: maphash.MakeSeed()} }
+
 // repeats reports whether an exporter's datagram has just been received before, as through two relays.
-func (d *deduplicator) repeats(exporter [16]byte, datagram []byte, now time.Time) bool {
+func (d *recentDatagrams) repeats(exporter [16]byte, datagram []byte, now time.Time) bool {
 	if decode.Sequence(datagram) == 0 { // without numbers, equal datagrams may be equal traffic
 		return false
 	}

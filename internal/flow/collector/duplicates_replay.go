@@ -10,17 +10,18 @@ import (
 // DuplicateFilter recognises traffic that is sampled or exported twice, as a Collector does, for replays. It is for one goroutine.
 type DuplicateFilter struct {
 	dedup  *deduplicator
+	recent recentDatagrams
 	places map[netip.Addr]uint16
 }
 
 // NewDuplicateFilter returns one of about that many bytes.
 func NewDuplicateFilter(bytes int64) *DuplicateFilter {
-	return &DuplicateFilter{dedup: newDeduplicator(bytes), places: map[netip.Addr]uint16{}}
+	return &DuplicateFilter{recent: newRecentDatagrams(), dedup: newDeduplicator(bytes), places: map[netip.Addr]uint16{}}
 }
 
 // Repeats reports whether an exporter's datagram has just been seen before.
 func (d *DuplicateFilter) Repeats(from netip.Addr, at time.Time, datagram []byte) bool {
-	return d.dedup.repeats(from.As16(), datagram, at)
+	return d.recent.repeats(from.As16(), datagram, at)
 }
 
 // Unique reports whether no other record accounts for a flow's traffic. Feed tells an exporter's streams of datagrams apart.

@@ -1,9 +1,12 @@
 package collector
 
 import (
+	"bytes"
 	"context"
 	"encoding/binary"
 	"errors"
+	"log/slog"
+	"net/http"
 	"net/http/httptest"
 	"net/netip"
 	"slices"
@@ -116,5 +119,69 @@ func TestShardsFindTheBaseline(t *testing.T) {
 	}
 	if _, err := shards.Learned(t.Context(), []netip.Prefix{netip.PrefixFrom(web, 32)}); !errors.Is(err, flow.ErrNoFlows) {
 		t.Errorf("nobody's baseline gives %v", err)
+	}
+}
+
+func TestShardsAnswerForADeadOne(t *testing.T) {
+	b := newBench(t, t.TempDir(), noon)
+	b.hear(100, sim.Flow{Source: web, Destination: server, Packets: 1, Bytes: 100})
+	b.advanceTo(noon.Add(time.Second))
+	alive := httptest.NewServer(b.handler(""))
+	defer alive.Close()
+	stopped := httptest.NewServer(nil)
+	stopped.Close()
+	release := make(chan struct{})
+	hanging := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { <-release }))
+	defer hanging.Close()
+	defer close(release)
+	q := flow.SampleQuery{From: noon, To: b.clock, Targets: []netip.Prefix{netip.PrefixFrom(server, 32)}, Limit: 10}
+
+	for _, dead := range []string{stopped.URL, hanging.URL} {
+		shards := NewShards(dead, []string{alive.URL}, nil)
+		if dead == hanging.URL { // it costs one query
+			short, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
+			_, err := shards.Sample(short, q)
+			cancel()
+			if !errors.Is(err, context.DeadlineExceeded) {
+				t.Errorf("the first query gives %v", err)
+			}
+		}
+		if got, err := shards.Sample(t.Context(), q); err != nil || len(got.Records) != 1 {
+			t.Errorf("the samples are %v, %v", got, err)
+		}
+		if got, err := shards.Sum(t.Context(), flow.Question{From: noon, To: b.clock}); err != nil || got.Rows[0].Packets != 100 {
+			t.Errorf("the sum is %v, %v", got, err)
+		}
+	}
+}
+
+// Eight exporters take turns in one batch. Each needs its own template, and its datagrams in order.
+func TestResultsDoNotDependOnTheLanes(t *testing.T) {
+	const exporters, each = 8, 20
+	for memory, lanes := range map[int64]int{16 << 20: 1, 3 * 8 * laneMemory: 3} {
+		packets := map[netip.Addr]uint64{}
+		cfg := Config{Dir: t.TempDir(), Minutes: 30, Memory: memory}
+		cfg.Tap = func(_ time.Time, f *decode.Flow) { packets[f.Exporter] += f.Packets * f.Rate }
+		c, err := newAt(cfg, slog.New(slog.DiscardHandler), func() time.Time { return noon })
+		if err != nil || len(c.lanes) != lanes {
+			t.Fatalf("there are not %d lanes: %v", lanes, err)
+		}
+		var batch []decode.Input
+		for i := range exporters * each {
+			in := numbered(i/exporters, noon)
+			in.From = netip.AddrPortFrom(nth(i%exporters), 0)
+			in.Data = bytes.ReplaceAll(in.Data, web.AsSlice(), in.From.Addr().AsSlice()) // so that they are no duplicates
+			batch = append(batch, in)
+		}
+		c.Feed(batch, false)
+		status := c.Status().Exporters
+		if len(status) != exporters {
+			t.Fatalf("%d lanes: the exporters are %+v", lanes, status)
+		}
+		for _, e := range status {
+			if e.Flows != each*30 || e.Lost != 0 || packets[e.Address] != each*30*1000 {
+				t.Errorf("%d lanes: %d packets from %+v", lanes, packets[e.Address], e)
+			}
+		}
 	}
 }

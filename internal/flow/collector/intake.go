@@ -1,9 +1,7 @@
 package collector
 
 import (
-	"errors"
 	"net/netip"
-	"slices"
 	"sync"
 	"time"
 
@@ -11,8 +9,9 @@ import (
 	"github.com/tidegate/tidegate/internal/flow/decode"
 )
 
-// The readers of the sockets decode datagrams, remove duplicates and feed the detector. They pass records to the store through a queue,
-// and never take the store's lock: so neither a query nor a checkpoint delays detection.
+// The readers decode datagrams in lanes. The intake then removes duplicates, which needs the flows of all exporters, and feeds the
+// detector. It passes records to the store through a queue, and never takes the store's lock: so neither a query nor a checkpoint
+// delays detection.
 
 const (
 	// chunkSize is how many records go to the store at once, at most.
@@ -24,7 +23,6 @@ const (
 // intake is the state of the readers.
 type intake struct {
 	mu         sync.Mutex // guards all fields; others hold it only to copy figures
-	decoder    *decode.Decoder
 	dedup      *deduplicator
 	shedder    shedder
 	exporters  []exporter
@@ -35,20 +33,15 @@ type intake struct {
 	feeding    deliveries // microseconds of work in Feed, as received
 
 	lost       uint64 // datagrams that the kernel threw away
-	refused    uint64 // datagrams from addresses outside of Config.From
 	duplicates uint64 // flows
 	unstored   uint64 // flows for which the store's queue had no room
 	strange    bool   // something came that no exporter sends
 	lossLogged uint64 // lost datagrams at the last warning
 	lossWarned time.Time
 
-	// Of the current datagram:
-	at       time.Time
-	delay    time.Duration // since another program received it
-	feed     uint16        // its socket and protocol version
-	repeated bool          // it was received before
-	sender   netip.Addr    // the exporter of its last flow
-	place    uint16        // of that exporter
+	origin            // of the current datagram
+	sender netip.Addr // the exporter of the last flow
+	place  uint16     // of that exporter
 }
 
 // exporter is one that was heard.
@@ -66,35 +59,9 @@ type exporter struct {
 	gapsWarned time.Time
 }
 
-// receive takes a datagram. The caller holds c.in.mu.
-func (c *Collector) receive(socket int, datagram decode.Input) {
+// noteDatagram keeps the state of a datagram's exporter. The caller holds c.in.mu.
+func (c *Collector) noteDatagram(g decode.Datagram, flows uint64, err error) {
 	in := &c.in
-	from := datagram.From.Addr().Unmap().WithZone("")
-	if len(c.cfg.From) > 0 && !slices.ContainsFunc(c.cfg.From, func(p netip.Prefix) bool { return p.Contains(from) }) {
-		in.refused++
-		return
-	}
-	in.at = datagram.At
-	if len(datagram.Data) > 1 {
-		in.feed = uint16(socket)<<4 ^ uint16(datagram.Data[1])
-		in.repeated = in.dedup.repeats(from.As16(), datagram.Data, in.at)
-		datagram.Repeated = in.repeated
-	}
-	before := in.decoder.Counts.Flows
-	g, err := in.decoder.Read(datagram)
-	if errors.Is(err, decode.ErrTooMany) {
-		return // counted
-	}
-	if g.Protocol == "" {
-		if !in.strange {
-			c.log.Warn("received a datagram that is not sFlow, NetFlow or IPFIX; further ones are only counted", "from", from, "error", err)
-		}
-		in.strange = true
-		return
-	}
-	if datagram.Stale {
-		return // it does not show that the exporter is alive
-	}
 	place := c.place(g.Exporter)
 	e := &in.exporters[place]
 	if e.silent {
@@ -111,7 +78,7 @@ func (c *Collector) receive(socket int, datagram decode.Input) {
 	}
 	if !in.repeated {
 		e.deliveries.add(in.at, g.Delivery)
-		e.flows.add(in.at, decode.Delivery{Received: uint32(in.decoder.Counts.Flows - before)})
+		e.flows.add(in.at, decode.Delivery{Received: uint32(flows)})
 	}
 }
 
@@ -134,7 +101,7 @@ func (c *Collector) place(a netip.Addr) uint16 {
 	return place
 }
 
-// add takes a flow. The decoder calls it, inside of receive.
+// add takes a flow. The caller holds c.in.mu.
 func (c *Collector) add(f *decode.Flow) {
 	in := &c.in
 	if !in.shedder.keeps(in.at, f) {

@@ -65,6 +65,25 @@ func TestSheddingSparesSmallAttacks(t *testing.T) {
 	}
 }
 
+func TestSheddingThinsACarpet(t *testing.T) {
+	var s shedder
+	s.overloaded(noon)
+	var kept, packets float64
+	host := netip.MustParseAddr("2001:db8::")
+	for range 500_000 {
+		host = host.Next()
+		f := decode.Flow{Destination: host, Packets: 1, Rate: 1000}
+		if s.keeps(noon, &f) {
+			kept++
+			packets += float64(f.Rate)
+		}
+	}
+	near(t, "the carpet", packets, 500e6, 0.1)
+	if kept > 30_000 {
+		t.Errorf("%v flows are kept", kept)
+	}
+}
+
 // Detection gets its flows while a query or a checkpoint holds the store, which gets them afterwards.
 func TestStoreDoesNotStallTheReader(t *testing.T) {
 	const datagrams = 50

@@ -1,6 +1,10 @@
 package collector
 
-import "github.com/prometheus/client_golang/prometheus"
+import (
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/tidegate/tidegate/internal/flow/decode"
+)
 
 // metrics are read when somebody asks for them.
 func (c *Collector) metrics() *prometheus.Registry {
@@ -20,27 +24,29 @@ func (c *Collector) metrics() *prometheus.Registry {
 			return float64(f())
 		}
 	}
-	counts := &c.in.decoder.Counts
+	decoded := func(counter func(*decode.Counts) uint64) func() float64 {
+		return func() float64 { return float64(c.decoded(counter)) }
+	}
 	for _, m := range []struct {
 		name, help string
-		value      func() uint64
+		value      func() float64
 	}{
-		{"datagrams", "Datagrams received from exporters.", func() uint64 { return counts.Datagrams }},
-		{"received", "Flows received.", func() uint64 { return counts.Flows }},
-		{"lost_datagrams", "Datagrams that the kernel threw away because the socket's buffer was full.", func() uint64 { return c.in.lost }},
-		{"refused_datagrams", "Datagrams from addresses outside of --from.", func() uint64 { return c.in.refused }},
-		{"bad_datagrams", "Datagrams that could not be read, or only in part.", func() uint64 { return counts.Bad }},
-		{"without_template", "Sets of flows that were given up because their template did not come.", func() uint64 { return counts.WithoutTemplate }},
-		{"unknown_rate", "Flows whose sampling rate is not known: they count as not sampled.", func() uint64 { return counts.UnknownRate }},
-		{"clock_off", "Datagrams of exporters whose clock is more than five minutes off.", func() uint64 { return counts.ClockOff }},
-		{"sampling_changed", "Changes of a sampling rate.", func() uint64 { return counts.SamplingChanged }},
-		{"exporters_refused", "Datagrams of exporters beyond those that can be kept.", func() uint64 { return counts.TooMany }},
-		{"duplicates", "Flows left out of totals because their traffic was sampled or exported twice.", func() uint64 { return c.in.duplicates }},
-		{"corrected", "Flows whose weight was raised to make up for lost datagrams.", func() uint64 { return counts.Corrected }},
-		{"shed", "Flows to the busiest destinations that were left out under overload; others carry their weight.", func() uint64 { return c.in.shedder.shed }},
-		{"unstored", "Flows that reached detection, but not the store, because that was too far behind.", func() uint64 { return c.in.unstored }},
+		{"datagrams", "Datagrams received from exporters.", decoded(func(n *decode.Counts) uint64 { return n.Datagrams })},
+		{"received", "Flows received.", decoded(func(n *decode.Counts) uint64 { return n.Flows })},
+		{"lost_datagrams", "Datagrams that the kernel threw away because the socket's buffer was full.", read(func() uint64 { return c.in.lost })},
+		{"refused_datagrams", "Datagrams from addresses outside of --from.", func() float64 { return float64(c.refused.Load()) }},
+		{"bad_datagrams", "Datagrams that could not be read, or only in part.", decoded(func(n *decode.Counts) uint64 { return n.Bad })},
+		{"without_template", "Sets of flows that were given up because their template did not come.", decoded(func(n *decode.Counts) uint64 { return n.WithoutTemplate })},
+		{"unknown_rate", "Flows whose sampling rate is not known: they count as not sampled.", decoded(func(n *decode.Counts) uint64 { return n.UnknownRate })},
+		{"clock_off", "Datagrams of exporters whose clock is more than five minutes off.", decoded(func(n *decode.Counts) uint64 { return n.ClockOff })},
+		{"sampling_changed", "Changes of a sampling rate.", decoded(func(n *decode.Counts) uint64 { return n.SamplingChanged })},
+		{"exporters_refused", "Datagrams of exporters beyond those that can be kept.", decoded(func(n *decode.Counts) uint64 { return n.TooMany })},
+		{"duplicates", "Flows left out of totals because their traffic was sampled or exported twice.", read(func() uint64 { return c.in.duplicates })},
+		{"corrected", "Flows whose weight was raised to make up for lost datagrams.", decoded(func(n *decode.Counts) uint64 { return n.Corrected })},
+		{"shed", "Flows to the busiest destinations that were left out under overload; others carry their weight.", read(func() uint64 { return c.in.shedder.shed })},
+		{"unstored", "Flows that reached detection, but not the store, because that was too far behind.", read(func() uint64 { return c.in.unstored })},
 	} {
-		r.MustRegister(prometheus.NewCounterFunc(prometheus.CounterOpts{Namespace: "tidegate", Subsystem: "flows", Name: m.name + "_total", Help: m.help}, read(m.value)))
+		r.MustRegister(prometheus.NewCounterFunc(prometheus.CounterOpts{Namespace: "tidegate", Subsystem: "flows", Name: m.name + "_total", Help: m.help}, m.value))
 	}
 	r.MustRegister(prometheus.NewCounterFunc(prometheus.CounterOpts{
 		Namespace: "tidegate", Subsystem: "flows", Name: "merged_total", Help: "Flows removed by downsampling because the memory was full.",

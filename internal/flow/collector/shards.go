@@ -4,28 +4,80 @@ import (
 	"context"
 	"crypto/tls"
 	"errors"
+	"maps"
 	"net/netip"
+	"net/url"
+	"slices"
+	"sync"
+	"time"
 
 	"github.com/tidegate/tidegate/internal/flow"
 )
 
-// Shards is the client of collectors that divide the customers. Each of them stores all flows, so one answers for these. A customer's
-// baseline is only at the collector that watches it.
+// passOver is how long a collector that did not answer is asked last. One whose machine is down would use up each query's time.
+const passOver = 30 * time.Second
+
+// Shards is the client of collectors that divide the customers. Each of them stores all flows, so the first that answers does so for all.
+// A customer's baseline is only at the collector that watches it.
 type Shards struct {
-	*Store
 	all []*Store
+
+	mu     sync.Mutex // guards failed
+	failed map[*Store]time.Time
 }
 
-// NewShards returns a client that asks the first URL for flows, and all for baselines.
-func NewShards(url string, others []string, keys func() *tls.Config) *Shards {
-	s := &Shards{Store: NewStore(url, keys)}
-	s.all = []*Store{s.Store}
+// NewShards returns a client that prefers the first URL for flows, and asks all for baselines.
+func NewShards(first string, others []string, keys func() *tls.Config) *Shards {
+	s := &Shards{all: []*Store{NewStore(first, keys)}, failed: map[*Store]time.Time{}}
 	for _, other := range others {
-		if other != url {
+		if other != first {
 			s.all = append(s.all, NewStore(other, keys))
 		}
 	}
 	return s
+}
+
+// Sum implements flow.Store.
+func (s *Shards) Sum(ctx context.Context, q flow.Question) (*flow.Answer, error) {
+	return askAny(ctx, s, func(store *Store) (*flow.Answer, error) { return store.Sum(ctx, q) })
+}
+
+// Sample implements flow.Sampler.
+func (s *Shards) Sample(ctx context.Context, q flow.SampleQuery) (*flow.Samples, error) {
+	return askAny(ctx, s, func(store *Store) (*flow.Samples, error) { return store.Sample(ctx, q) })
+}
+
+// Coverage implements flow.Live.
+func (s *Shards) Coverage(ctx context.Context, targets []netip.Prefix) (flow.Coverage, error) {
+	return askAny(ctx, s, func(store *Store) (flow.Coverage, error) { return store.Coverage(ctx, targets) })
+}
+
+// askAny returns the answer of the first collector that can be reached.
+func askAny[A any](ctx context.Context, s *Shards, ask func(*Store) (A, error)) (answer A, err error) {
+	for _, store := range s.inOrder() {
+		answer, err = ask(store)
+		var unreachable *url.Error
+		if !errors.As(err, &unreachable) || errors.Is(err, context.Canceled) {
+			break
+		}
+		s.mu.Lock()
+		s.failed[store] = time.Now()
+		s.mu.Unlock()
+		if ctx.Err() != nil {
+			break
+		}
+	}
+	return answer, err
+}
+
+// inOrder returns the collectors with those last that have just failed.
+func (s *Shards) inOrder() []*Store {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	maps.DeleteFunc(s.failed, func(_ *Store, at time.Time) bool { return time.Since(at) > passOver })
+	stores := slices.Clone(s.all)
+	slices.SortStableFunc(stores, func(a, b *Store) int { return s.failed[a].Compare(s.failed[b]) })
+	return stores
 }
 
 // Learned implements flow.Learner. It asks all at once, so that a dead collector delays no other's answer.

@@ -1,16 +1,18 @@
 package collector
 
 import (
-	"encoding/binary"
 	"math/rand/v2"
 	"time"
 
+	"github.com/tidegate/tidegate/internal/flow/busiest"
 	"github.com/tidegate/tidegate/internal/flow/decode"
 )
 
 const (
 	// shedFrom is how many flows a destination may have in a second before it is thinned. They give its rate within about 5 %.
 	shedFrom = 512
+	// shedNetworkFrom is the same for what is then left of a /24 or /48, so that a carpet is thinned too. A flood on one host leaves less.
+	shedNetworkFrom = 8 * shedFrom
 	// shedFor is how long thinning goes on after the last sign of overload, which thinning itself removes.
 	shedFor = 5 * time.Second
 	// maxShedRate is the highest sampling rate that the detector accepts.
@@ -20,11 +22,11 @@ const (
 // shedder thins the flows to the busiest destinations while the collector is overloaded. Otherwise the kernel drops datagrams without
 // regard to their content, and one flood hides all smaller attacks. What is kept gets the weight of what is not.
 type shedder struct {
-	until  time.Time
-	second int64
-	counts [1 << 12]uint32 // flows in that second, by a hash of the destination
-	shed   uint64          // flows
-	warned time.Time
+	until           time.Time
+	second          int64
+	hosts, networks busiest.Counts // in that second
+	shed            uint64         // flows
+	warned          time.Time
 }
 
 func (s *shedder) overloaded(now time.Time) { s.until = now.Add(shedFor) }
@@ -38,13 +40,20 @@ func (s *shedder) keeps(now time.Time, f *decode.Flow) bool {
 	}
 	if second := now.Unix(); second != s.second {
 		s.second = second
-		clear(s.counts[:])
+		s.hosts.Reset()
+		s.networks.Reset()
 	}
-	a := f.Destination.As16()
-	count := &s.counts[(binary.BigEndian.Uint64(a[:])^binary.BigEndian.Uint64(a[8:]))*0x9e3779b97f4a7c15>>52]
-	*count++
+	host := f.Destination.As16()
+	return s.thin(f, s.hosts.Add(host)/shedFrom) && s.thin(f, s.networks.Add(network(host))/shedNetworkFrom)
+}
+
+// thin keeps one in so many flows.
+func (s *shedder) thin(f *decode.Flow, flows uint32) bool {
+	if flows <= 1 {
+		return true
+	}
 	// A record of many packets is more likely to stay, so that a transfer is not multiplied.
-	oneIn := min(uint64(*count)/shedFrom/max(f.Packets, 1), maxShedRate/f.Rate)
+	oneIn := min(uint64(flows)/max(f.Packets, 1), maxShedRate/f.Rate)
 	if oneIn <= 1 {
 		return true
 	}

@@ -17,7 +17,8 @@ const (
 	// maxDatagram is the size of the largest.
 	maxDatagram = 1 << 16
 	// pause is how long a reader that has emptied its socket lets datagrams gather. Waking for each one costs more than decoding it.
-	pause = 5 * time.Millisecond
+	// The buffer holds that time of 300,000 datagrams a second.
+	pause = 20 * time.Millisecond
 	// maxBacklog is how long a reader may go without emptying its socket before it counts as overloaded.
 	maxBacklog = 100 * time.Millisecond
 	// dropsConfirm is how long a drop by the kernel explains gaps in sequence numbers.
@@ -34,7 +35,8 @@ type datagram struct {
 // socket is one on which datagrams are received.
 type socket struct {
 	*net.UDPConn
-	roomy bool // it has the buffer that was asked for
+	roomy  bool           // it has the buffer that was asked for
+	inputs []decode.Input // of the current batch
 
 	// Guarded by the intake's lock:
 	drops   uint32
@@ -81,11 +83,11 @@ func (c *Collector) read(ctx context.Context, number int) error {
 			behind = now
 			worked = now
 		}
+		c.receiveBatch(number, batch, now)
 		c.in.mu.Lock()
 		if now.Sub(behind) > maxBacklog {
 			c.in.shedder.overloaded(now)
 		}
-		c.receiveBatch(number, batch, now)
 		if !more && len(c.queue) == 0 { // while the store is busy, chunks fill up
 			c.flush()
 		}
@@ -103,9 +105,11 @@ func (c *Collector) read(ctx context.Context, number int) error {
 	}
 }
 
-// receiveBatch takes the datagrams of one read. The caller holds c.in.mu.
+// receiveBatch takes the datagrams of one read.
 func (c *Collector) receiveBatch(number int, batch []datagram, now time.Time) {
 	s := c.sockets[number]
+	s.inputs = s.inputs[:0]
+	c.in.mu.Lock()
 	for _, d := range batch {
 		var dropped uint32
 		if d.drops != 0 {
@@ -118,9 +122,11 @@ func (c *Collector) receiveBatch(number int, batch []datagram, now time.Time) {
 			c.in.shedder.overloaded(now)
 		}
 		c.in.deliveries.add(now, decode.Delivery{Sent: 1 + dropped, Received: 1})
-		c.receive(number, decode.Input{
+		s.inputs = append(s.inputs, decode.Input{
 			From: d.from, At: now, Data: d.data,
 			Dropping: now.Sub(s.dropped) < dropsConfirm, Weight: s.loss.Add(now, 1+float64(dropped), 1, true),
 		})
 	}
+	c.in.mu.Unlock()
+	c.receive(number, s.inputs, now)
 }

@@ -30,6 +30,17 @@ const statusPeriod = 30 * time.Second
 
 // Status returns the current state, with the exporters sorted by address. It is safe for concurrent use.
 func (c *Collector) Status() Status {
+	s := c.intakeStatus()
+	for i := range s.Exporters {
+		e := &s.Exporters[i]
+		e.Status = c.decoderStatus(e.Address)
+	}
+	slices.SortFunc(s.Exporters, func(a, b ExporterStatus) int { return a.Address.Compare(b.Address) })
+	return s
+}
+
+// intakeStatus is Status without what the decoders know.
+func (c *Collector) intakeStatus() Status {
 	in := &c.in
 	in.mu.Lock()
 	defer in.mu.Unlock()
@@ -43,13 +54,12 @@ func (c *Collector) Status() Status {
 	for i := range in.exporters {
 		e := &in.exporters[i]
 		s.Exporters = append(s.Exporters, ExporterStatus{
-			Status:         in.decoder.Status(e.address),
+			Status:         decode.Status{Address: e.address},
 			LastDatagram:   e.last,
 			FlowsPerSecond: e.flows.perSecond(latest(from, e.first), now),
 			Lost:           1 - e.deliveries.share(from, now),
 			Corrected:      e.corrected.After(from),
 		})
 	}
-	slices.SortFunc(s.Exporters, func(a, b ExporterStatus) int { return a.Address.Compare(b.Address) })
 	return s
 }
