@@ -102,7 +102,11 @@ func (d *Detector) joinCircuits() {
 func (d *Detector) triggerCampaigns(elapsed float64) {
 	var all meter
 	var touched int
-	for _, s := range d.sites {
+	sites := d.sites
+	if len(d.foreign) > 0 {
+		sites = slices.Concat(d.sites, d.foreign)
+	}
+	for _, s := range sites {
 		m := s.unwanted
 		if m.recent.Reaches(s.threshold) { // one large victim makes no campaign
 			m.recent = m.recent.Times(min(s.threshold.Bits/m.recent.Bits, s.threshold.Packets/m.recent.Packets))
@@ -113,9 +117,8 @@ func (d *Detector) triggerCampaigns(elapsed float64) {
 			touched++
 		}
 	}
-	leastSites, threshold := d.campaignFloor()
-	hot := touched >= leastSites && all.excess().Reaches(threshold)
-	d.advance(&d.network, hot, elapsed, d.sites, func(s *site) signature.Rate { return s.unwanted.growth() })
+	hot := touched >= campaignSites && all.excess().Reaches(campaignThreshold())
+	d.advance(&d.network, hot, elapsed, sites, func(s *site) signature.Rate { return s.unwanted.growth() })
 
 	for _, c := range d.circuits {
 		var bits float64

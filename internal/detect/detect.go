@@ -12,9 +12,7 @@ import (
 	"log/slog"
 	"math/rand/v2"
 	"net/netip"
-	"runtime"
 	"slices"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -64,12 +62,18 @@ type Detector struct {
 	circuits    []*circuit
 	cluster     clusterLimits
 
+	foreign         []*site                  // of other shards
+	foreignByPrefix *bart.Table[*allocation] // nil for the prefixes of this shard; nil without shards
+	foreignEpisodes int
+
 	zones           []*zone
 	byPrefix        map[netip.Prefix]*zone
 	perZone         int
 	episodes        int
 	orphans         []Report // ends of attacks whose targets left the inventory
 	buffer, scratch []sample
+	routes          []route // of the samples in buffer
+	workers         []*worker
 	stepper         *sender // of Step
 }
 
@@ -109,11 +113,12 @@ func (d *Detector) Tick(now time.Time) []Report {
 	if flowing {
 		d.observed += elapsed
 	}
-	for _, s := range d.sites {
+	d.eachSite(func(_ *worker, s *site) {
 		if flowing || len(d.buffer) > 0 || s.episode != nil {
 			d.measure(s, elapsed)
 		}
-	}
+	})
+	d.measureForeign(elapsed)
 
 	active := d.trigger(elapsed)
 	d.poolEvidence()
@@ -130,62 +135,25 @@ func (d *Detector) Tick(now time.Time) []Report {
 	}
 	d.episodes = len(active)
 
-	ready := 0
-	for _, z := range d.zones {
-		if flowing {
-			d.learn(z, elapsed)
+	var ready atomic.Int64
+	d.eachSite(func(w *worker, s *site) {
+		for _, z := range s.zones {
+			if flowing {
+				d.learn(w, z, elapsed)
+			}
+			if d.ready(z.owner) {
+				ready.Add(1)
+			}
+			if cap(z.fresh) > 4*len(z.fresh)+4 {
+				z.fresh = nil
+			}
+			z.fresh = z.fresh[:0]
 		}
-		if d.ready(z.owner) {
-			ready++
-		}
-		if cap(z.fresh) > 4*len(z.fresh)+4 {
-			z.fresh = nil
-		}
-		z.fresh = z.fresh[:0]
-	}
-	d.metrics.set(ready, len(d.zones)-ready, attacks)
+	})
+	d.metrics.set(int(ready.Load()), len(d.zones)-int(ready.Load()), attacks)
 	d.limitMemory()
 	d.publish()
 	return reports
-}
-
-// distribute hands the waiting samples to their zones.
-func (d *Detector) distribute() {
-	d.buffer = d.inbox.take(d.buffer)
-	usable := map[uint16]*sampleCounts{}
-	for i := range d.buffer {
-		s := &d.buffer[i]
-		counts := usable[s.exporter]
-		if counts == nil {
-			counts = &sampleCounts{}
-			usable[s.exporter] = counts
-		}
-		counts.all++
-		if owner, ok := d.allocations.Lookup(s.destination()); ok {
-			counts.forCustomers++
-			counts.inbound++
-			d.receive(owner, s)
-		} else if sender, ok := d.allocations.Lookup(s.source()); ok {
-			counts.forCustomers++
-			sender.send(s)
-		}
-	}
-	d.inbox.count(usable)
-}
-
-// receive adds an inbound sample to its zone.
-func (d *Detector) receive(owner *allocation, s *sample) {
-	z := d.zoneFor(owner, s.destination())
-	if z == nil {
-		d.metrics.ignored.WithLabelValues("overload").Inc()
-		return
-	}
-	s.Learned = uint32(d.observed) + 1
-	s.classify(owner.Services)
-	s.passive = owner.trusts(s.source()) || owner.excepts(s, d.now)
-	owner.lastSeen = d.now
-	z.exporters |= setOf(s.exporter)
-	z.fresh = append(z.fresh, *s)
 }
 
 // zoneFor returns the zone of an address, which it creates if there is room.
@@ -206,27 +174,18 @@ func (d *Detector) addZone(z *zone) {
 	z.owner.zones = append(z.owner.zones, z)
 }
 
-// analyzeDue analyzes the sites that need it, the largest harm first, on all processors. An analysis changes nothing but its site, so
-// the results do not depend on their number.
+// analyzeDue analyzes the sites that need it, the largest harm first, on all processors.
 func (d *Detector) analyzeDue(active []*site) {
 	d.countRules(active)
 	due := slices.DeleteFunc(slices.Clone(active), func(s *site) bool { return !s.due() })
 	slices.SortStableFunc(due, func(a, b *site) int { return cmp.Compare(b.urgency(), a.urgency()) })
 	due = due[:min(len(due), maxAnalyses)]
 
-	var next atomic.Int64
-	var workers sync.WaitGroup
-	for range min(runtime.GOMAXPROCS(0), len(due)) {
-		workers.Go(func() {
-			for i := next.Add(1) - 1; i < int64(len(due)); i = next.Add(1) - 1 {
-				if i > 0 && d.overdue != nil && d.overdue() {
-					return
-				}
-				d.analyze(due[i])
-			}
-		})
-	}
-	workers.Wait()
+	d.inParallel(len(due), 1, func(_ *worker, i, _ int) {
+		if i == 0 || d.overdue == nil || !d.overdue() {
+			d.analyze(due[i])
+		}
+	})
 }
 
 // limitMemory shrinks the largest baselines and forgets the quietest zones when memory is short.
@@ -234,7 +193,7 @@ func (d *Detector) limitMemory() {
 	// Pending pools hold up to as much again as the baseline.
 	needed := func(perZone int) (n int) {
 		for _, z := range d.zones {
-			n += min(len(z.baseline.Samples), perZone) + min(cap(z.pending[0].Samples)+len(z.pending[1].Samples), perZone)
+			n += min(cap(z.baseline.Samples), perZone) + min(cap(z.pending[0].Samples)+cap(z.pending[1].Samples), perZone)
 		}
 		return n
 	}

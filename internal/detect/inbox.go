@@ -1,7 +1,6 @@
 package detect
 
 import (
-	"encoding/binary"
 	"math"
 	"math/rand/v2"
 	"net/netip"
@@ -10,6 +9,7 @@ import (
 
 	"github.com/gaissmai/bart"
 
+	"github.com/tidegate/tidegate/internal/flow/busiest"
 	"github.com/tidegate/tidegate/internal/flow/decode"
 )
 
@@ -19,8 +19,6 @@ const (
 	// backlogPause is the silence after which an exporter's next flows may have waited for all of it.
 	backlogPause = 2 * time.Second
 
-	// hostBuckets is the size of the table that counts the samples of a tick by destination.
-	hostBuckets = 1 << 14
 	// hostQuota is how many samples of a destination a tick keeps for certain: an analysis uses no more.
 	hostQuota = 1000
 )
@@ -31,11 +29,11 @@ type inbox struct {
 	samples   []sample
 	capacity  int
 	random    *rand.Rand
-	byHost    [hostBuckets]uint32 // samples offered since the last tick
+	byHost    busiest.Counts // samples offered since the last tick
 	exporters []exporter
 	index     map[netip.Addr]uint16
-	answers   map[string]answer // by attack ID
-	ours      *bart.Table[bool] // whether a customer's prefix is in this shard; nil: all are
+	answers   map[string]answer        // by attack ID
+	foreign   *bart.Table[*allocation] // Detector.foreignByPrefix
 }
 
 // exporter is a source of flows. Its exported fields are saved.
@@ -129,13 +127,10 @@ func (e *exporter) hear(at time.Time) {
 // keepShare returns the probability with which a flow is kept; its weight rises to match. The busiest destinations are thinned first, so
 // that one flood costs precision and hides no other. Each halving of the free room halves the rest too.
 func (in *inbox) keepShare(f *decode.Flow) float64 {
-	address := f.Destination.As16()
-	hash := (binary.BigEndian.Uint64(address[:8]) ^ binary.BigEndian.Uint64(address[8:])) * 0x9e3779b97f4a7c15
-	offered := &in.byHost[hash>>50%hostBuckets]
-	*offered++
+	offered := in.byHost.Add(f.Destination.As16())
 	room := min(2*float64(in.capacity-len(in.samples))/float64(in.capacity), 1)
 	// A record of many packets stands for as many samples.
-	return min(room*room*float64(f.Packets)*hostQuota/float64(*offered), 1, room*float64(f.Packets))
+	return min(room*room*float64(f.Packets)*hostQuota/float64(offered), 1, room*float64(f.Packets))
 }
 
 // unusable says why a flow gives no reliable figure, as a metric label, and what to do about it.
@@ -160,12 +155,12 @@ func (in *inbox) take(buffer []sample) []sample {
 	defer in.mu.Unlock()
 	samples := in.samples
 	in.samples = buffer[:0]
-	clear(in.byHost[:])
+	in.byHost.Reset()
 	return samples
 }
 
 // count adds the samples of a tick to their exporters' totals.
-func (in *inbox) count(byExporter map[uint16]*sampleCounts) {
+func (in *inbox) count(byExporter []sampleCounts) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
 	for i, counts := range byExporter {

@@ -2,6 +2,7 @@ package detect
 
 import (
 	"math"
+	"math/rand/v2"
 	"net/netip"
 	"reflect"
 	"slices"
@@ -127,7 +128,7 @@ func (d *Detector) SetCustomers(customers []Customer) {
 	for _, c := range customers {
 		s := before[c.ID]
 		if s == nil {
-			s = &site{}
+			s = &site{random: rand.New(rand.NewPCG(d.seed, 0))}
 		}
 		s.profile = d.settings.profile(c)
 		s.zones = nil

@@ -1,54 +1,110 @@
 package detect
 
 import (
+	"math"
+	"slices"
+
 	"github.com/gaissmai/bart"
 
-	"github.com/tidegate/tidegate/internal/detect/signature"
 	"github.com/tidegate/tidegate/internal/flow/decode"
 )
 
-// ownCustomers returns those of the detector's shard. From now on Add leaves out the flows of the others.
+// Every shard receives all flows. Of the other shards' customers it keeps only the unwanted traffic, so that it sees the same
+// network-wide campaign as a single collector would. Such a foreign site has one zone and no baseline, and is never analyzed.
+
+// ownCustomers returns those of the detector's shard, and makes foreign sites of the others.
 func (d *Detector) ownCustomers(all []Customer) []Customer {
 	if d.shard.Whole() {
 		return all
 	}
+	before := map[string]*site{}
+	for _, s := range d.foreign {
+		before[s.ID] = s
+	}
 	var own []Customer
-	ours := &bart.Table[bool]{}
+	d.foreign = nil
+	d.foreignByPrefix = &bart.Table[*allocation]{}
 	for _, c := range all {
-		has := d.shard.Has(c.ID, c.Circuit)
-		if c.ID == Infrastructure {
-			has = d.shard.HasInfrastructure()
-		}
-		if has {
+		if d.watches(&c) {
 			own = append(own, c)
+			for _, prefix := range c.Prefixes {
+				d.foreignByPrefix.Insert(prefix, nil) // it may lie inside a foreign one
+			}
+			continue
 		}
+		s := before[c.ID]
+		if s == nil {
+			s = &site{}
+			s.zones = []*zone{{owner: &allocation{site: s, since: math.Inf(1)}}} // never ready
+		}
+		s.profile = d.settings.profile(c)
+		d.foreign = append(d.foreign, s)
 		for _, prefix := range c.Prefixes {
-			ours.Insert(prefix, has)
+			d.foreignByPrefix.Insert(prefix, &allocation{site: s, prefix: prefix, link: slices.Contains(c.Links, prefix)})
 		}
 	}
 	d.inbox.mu.Lock()
 	defer d.inbox.mu.Unlock()
-	d.inbox.ours = ours
+	d.inbox.foreign = d.foreignByPrefix
 	return own
 }
 
-// elsewhere reports whether a flow belongs to another shard: by its destination, or else by its source. mu is held.
-func (in *inbox) elsewhere(f *decode.Flow) (is, inbound bool) {
-	if in.ours == nil {
-		return false, false
+func (d *Detector) watches(c *Customer) bool {
+	if c.ID == Infrastructure {
+		return d.shard.HasInfrastructure()
 	}
-	ours, known := in.ours.Lookup(f.Destination)
-	if known {
-		return !ours, true
-	}
-	ours, known = in.ours.Lookup(f.Source)
-	return known && !ours, false
+	return d.shard.Has(c.ID, c.Circuit)
 }
 
-// campaignFloor returns how many of this shard's customers, and how much unwanted traffic to them, make a campaign. A shard has a
-// random part of the customers, and so about that part of a campaign.
-func (d *Detector) campaignFloor() (sites int, unwanted signature.Rate) {
-	const leastPooled = 2
-	shards := max(int(d.shard.Count), 1)
-	return max(campaignSites/shards, leastPooled), campaignThreshold().Times(1 / float64(shards))
+// elsewhere reports whether a flow matters only to another shard: by its destination, or else by its source. mu is held.
+func (in *inbox) elsewhere(f *decode.Flow) (is, inbound bool) {
+	if in.foreign == nil {
+		return false, false
+	}
+	owner, known := in.foreign.Lookup(f.Destination)
+	if !known {
+		sender, _ := in.foreign.Lookup(f.Source)
+		return sender != nil, false
+	}
+	if owner == nil {
+		return false, true
+	}
+	s := newSample(f)
+	s.classify(nil)
+	return s.class != classUnwanted, true
+}
+
+// foreignOwner returns the allocation of another shard that a sample goes to, or nil.
+func (d *Detector) foreignOwner(s *sample) *allocation {
+	if d.foreignByPrefix == nil {
+		return nil
+	}
+	owner, _ := d.foreignByPrefix.Lookup(s.destination())
+	return owner
+}
+
+// measureForeign updates the meters of the foreign sites.
+func (d *Detector) measureForeign(elapsed float64) {
+	for _, s := range d.foreign {
+		z := s.zones[0]
+		d.prepare(z)
+		z.measure(elapsed)
+		s.unwanted = z.meters[classUnwanted]
+	}
+}
+
+// recordForeign keeps about so many samples of each foreign site that takes part in a campaign, and returns their number.
+func (d *Detector) recordForeign(limit int, elapsed float64) (episodes int) {
+	for _, s := range d.foreign {
+		z := s.zones[0]
+		if e := s.episode; e != nil {
+			episodes++
+			e.record(z.fresh, nil, limit, elapsed)
+			if e.age-e.triggered > reportInterval {
+				s.episode = nil
+			}
+		}
+		z.fresh = nil
+	}
+	return episodes
 }

@@ -2,7 +2,11 @@ package detect
 
 import (
 	"fmt"
+	"maps"
 	"net/netip"
+	"reflect"
+	"runtime"
+	"slices"
 	"testing"
 
 	"github.com/tidegate/tidegate/internal/detect/shard"
@@ -10,46 +14,113 @@ import (
 	"github.com/tidegate/tidegate/internal/lab/sim"
 )
 
-func TestShardsShareACampaign(t *testing.T) {
-	const shards = 3
-	var all []Customer
+func manyCustomers() (all []Customer) {
 	for i := range 45 {
 		own := netip.PrefixFrom(netip.AddrFrom4([4]byte{10, 2, byte(i)}), 24)
 		all = append(all, Customer{ID: fmt.Sprint(i), Prefixes: []netip.Prefix{own}, Capacity: 3e8})
 	}
-	weak := sim.Reflection()
-	weak.PPS = 3000 // 22 Mbps: no attack at one customer, and no campaign at a third of them
-	defendedBy := map[string]int{}
-	for index := range uint32(shards) {
-		w := newWorld(t, "learn: 20s")
-		w.usual = nil
-		w.shard = shard.Shard{Index: index + 1, Count: shards}
-		w.SetCustomers(w.ownCustomers(all))
-		defended := map[string]bool{}
-		for second := range 60 {
-			streams := sim.Office()[:1]
+	return all
+}
+
+// playShard has a shard learn all customers for 30 s, after which the victims get a reflection of so many packets a second.
+func playShard(t *testing.T, s shard.Shard, victims []Customer, pps float64) (w *world, reports []Report) {
+	t.Helper()
+	all := manyCustomers()
+	w = newWorld(t, "learn: 20s")
+	w.usual = nil
+	w.shard = s
+	w.SetCustomers(w.ownCustomers(all))
+	flood := sim.Reflection()
+	flood.PPS = pps
+	for second := range 55 {
+		for _, c := range all {
+			w.send(netip.PrefixFrom(c.Prefixes[0].Addr(), 32), sim.Office()[0])
+		}
+		for _, c := range victims {
 			if second >= 30 {
-				streams = append(streams, weak)
-			}
-			for _, c := range all {
-				w.send(netip.PrefixFrom(c.Prefixes[0].Addr(), 32), streams...)
-			}
-			for _, r := range w.play(1, host) {
-				defended[r.Customer] = r.Result.Verdict == signature.Separable
+				w.send(netip.PrefixFrom(c.Prefixes[0].Addr(), 32), flood)
 			}
 		}
-		for id, is := range defended {
-			if is {
-				defendedBy[id]++
+		reports = append(reports, w.play(1, host)...)
+	}
+	return w, reports
+}
+
+func TestShardsDefendTheSameCustomers(t *testing.T) {
+	const shards = 3
+	all := manyCustomers()
+	ofFirst := slices.DeleteFunc(slices.Clone(all), func(c Customer) bool { return shard.Of(c.ID, "", shards).Index != 1 })
+	ofOthers := slices.DeleteFunc(slices.Clone(all), func(c Customer) bool { return shard.Of(c.ID, "", shards).Index == 1 })
+	for name, row := range map[string]struct {
+		victims  []Customer
+		pps      float64 // below the threshold of one customer
+		defended bool
+	}{
+		"a campaign on all":                     {all, 3000, true},
+		"a campaign with one victim in shard 1": {append(ofOthers, ofFirst[0]), 4000, true},
+		"too little, all of it in shard 1":      {ofFirst[:8], 5000, false},
+	} {
+		want := map[string]int{}
+		for _, c := range row.victims {
+			if row.defended {
+				want[c.ID] = 1
 			}
 		}
-		if e := w.Status().Exporters[0]; e.ForCustomers != e.Samples || e.Inbound != e.Samples {
-			t.Errorf("shard %s does not count all samples as inbound to customers: %+v", w.shard, e)
+		for _, count := range []uint32{1, shards} {
+			got := map[string]int{}
+			for index := range count {
+				w, reports := playShard(t, shard.Shard{Index: index + 1, Count: count}, row.victims, row.pps)
+				defended := map[string]bool{}
+				for _, r := range reports {
+					defended[r.Customer] = r.Result.Verdict == signature.Separable
+				}
+				for id, is := range defended {
+					if is {
+						got[id]++
+					}
+				}
+				if e := w.Status().Exporters[0]; e.ForCustomers != e.Samples || e.Inbound != e.Samples {
+					t.Errorf("%s: shard %s does not count all samples as inbound to customers: %+v", name, w.shard, e)
+				}
+			}
+			if !maps.Equal(got, want) {
+				t.Errorf("%s: %d shards defend %v, want %v", name, count, got, want)
+			}
 		}
 	}
-	for _, c := range all {
-		if n := defendedBy[c.ID]; n != 1 {
-			t.Errorf("customer %s is defended by %d shards", c.ID, n)
+}
+
+func TestWorkersChangeNoResult(t *testing.T) {
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(0))
+	play := func(processors int) (*state, []Report) {
+		runtime.GOMAXPROCS(processors)
+		all := manyCustomers()
+		w := newWorld(t, "learn: 20s")
+		w.maxSamples = 100_000 // so that the baselines are thinned
+		w.usual = nil
+		w.SetCustomers(all)
+		busy := sim.Office()[0]
+		busy.PPS = 2000 * 2 * samplesPerJob / float64(len(all))
+		busy.Size = sim.Values{{60}}
+		var reports []Report
+		for second := range 32 {
+			for i, c := range all {
+				target := netip.PrefixFrom(c.Prefixes[0].Addr(), 32)
+				w.send(target, busy)
+				if second >= 28 && i%9 == 0 {
+					w.send(target, sim.Reflection())
+				}
+			}
+			reports = append(reports, w.play(1, host)...)
 		}
+		return w.snapshot(), reports
+	}
+	wantState, wantReports := play(1)
+	gotState, gotReports := play(4)
+	if len(wantReports) < 5 || !reflect.DeepEqual(gotReports, wantReports) {
+		t.Errorf("one processor reports %+v\nfour report %+v", wantReports, gotReports)
+	}
+	if !reflect.DeepEqual(gotState.zones, wantState.zones) {
+		t.Error("the baselines differ")
 	}
 }

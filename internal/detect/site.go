@@ -1,6 +1,7 @@
 package detect
 
 import (
+	"math/rand/v2"
 	"net/netip"
 	"slices"
 	"time"
@@ -24,6 +25,7 @@ type site struct {
 	zones    []*zone
 	circuit  *circuit
 	lastSeen time.Time
+	random   *rand.Rand // thins its baselines
 
 	recent, usual  signature.Rate // sums of the zones' meters
 	unwanted       meter          // the same, of that class
@@ -60,6 +62,7 @@ func (d *Detector) measure(s *site, elapsed float64) {
 		a.fade(elapsed)
 	}
 	for _, z := range s.zones {
+		d.prepare(z)
 		z.measure(elapsed)
 		z.attacked = s.overloadedLeft > 0
 		for _, a := range s.attacks {

@@ -19,7 +19,8 @@ import (
 	"github.com/tidegate/tidegate/internal/detect/signature"
 )
 
-const stateVersion = 1
+// stateVersion 2 packs the samples of baselines. Files of version 1 are still read.
+const stateVersion = 2
 
 // state is what survives a restart. The file is a gob stream of the state and then of each zone, in gzip framing for its checksum.
 type state struct {
@@ -41,6 +42,7 @@ type savedZone struct {
 	Usual    [classes]signature.Rate
 	Baseline pool
 	FedBy    exporterSet
+	Packed   []byte // in the file, the samples of Baseline
 	// Earlier versions kept each attack with its zone. They are read, and no longer written.
 	Attack    *Report
 	Exporters []uint16
@@ -103,8 +105,13 @@ func (s *state) write(w io.Writer) error {
 	}
 	enc := gob.NewEncoder(framed)
 	err = enc.Encode(s)
+	var packed []byte
 	for i := 0; i < len(s.zones) && err == nil; i++ {
-		err = enc.Encode(&s.zones[i])
+		z := s.zones[i]
+		packed = pack(packed[:0], z.Baseline.Samples)
+		z.Packed = packed
+		z.Baseline.Samples = nil
+		err = enc.Encode(&z)
 	}
 	return errors.Join(err, framed.Close())
 }
@@ -118,7 +125,7 @@ func readState(r io.Reader) (*state, error) {
 	if err := dec.Decode(s); err != nil {
 		return nil, err
 	}
-	if s.Version != stateVersion {
+	if s.Version < 1 || s.Version > stateVersion {
 		return nil, fmt.Errorf("format version %d is not supported", s.Version)
 	}
 	for {
@@ -127,6 +134,10 @@ func readState(r io.Reader) (*state, error) {
 			return s, nil
 		} else if err != nil {
 			return nil, err
+		}
+		if len(z.Packed) > 0 {
+			z.Baseline.Samples = unpack(z.Packed)
+			z.Packed = nil
 		}
 		s.zones = append(s.zones, z)
 	}

@@ -22,7 +22,8 @@ func (d *Detector) trigger(elapsed float64) (active []*site) {
 		mostPerTick  = 600 // bounds the cost of one analysis
 	)
 	// The samples of a minute take at most a quarter of the memory.
-	perTick := min(max(d.maxSamples/4/usualTimeout/(d.episodes+1), leastPerTick), mostPerTick)
+	perTick := min(max(d.maxSamples/4/usualTimeout/(d.episodes+d.foreignEpisodes+1), leastPerTick), mostPerTick)
+	d.foreignEpisodes = d.recordForeign(perTick, elapsed)
 	for _, s := range d.sites {
 		outbound := s.outbound
 		s.outbound = nil

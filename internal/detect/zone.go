@@ -27,7 +27,7 @@ type zone struct {
 	fresh  []sample // since the last tick
 	// Samples pass through both pending pools, so that the start of an attack can still be kept out of the baseline.
 	pending      [2]pool
-	baseline     pool // its samples are replaced and never modified, so that others can read them
+	baseline     pool // its samples are appended to or replaced, and never modified, so that others can read them
 	baselineRate signature.Rate
 	baselineEnd  float64 // Detector.observed up to which the baseline reaches
 
@@ -135,7 +135,7 @@ func (z *zone) measure(elapsed float64) {
 }
 
 // learn moves the fresh samples toward the baseline.
-func (d *Detector) learn(z *zone, elapsed float64) {
+func (d *Detector) learn(w *worker, z *zone, elapsed float64) {
 	if z.excited > 0 {
 		z.excited += elapsed
 		z.calm += elapsed
@@ -163,20 +163,28 @@ func (d *Detector) learn(z *zone, elapsed float64) {
 	}
 	z.fresh = slices.DeleteFunc(z.fresh, func(s sample) bool { return s.dropped }) // what a filter discards is no service
 	young := &z.pending[0]
-	young.Samples = append(young.Samples, d.thin(z.fresh, d.perZone/4)...)
+	young.Samples = append(young.Samples, w.thin(z.fresh, d.perZone/4)...)
 	young.Seconds += elapsed
 	if len(young.Samples) > d.perZone/2 {
-		young.Samples = d.thin(young.Samples, d.perZone/4)
+		young.Samples = w.thin(young.Samples, d.perZone/4)
 	}
 	if young.Seconds < min(d.settings.Learn.Seconds()/6, pendingTime) || !z.learning() {
 		return
 	}
 	old := z.pending[1]
 	z.baselineEnd = d.observed - young.Seconds
-	z.pending = [2]pool{{}, {slices.Clone(young.Samples), young.Seconds}}
-	d.scratch = append(append(d.scratch[:0], z.baseline.Samples...), old.Samples...)
-	all := d.scratch
+	spare := old.Samples[:0]
+	if cap(spare) > 2*len(young.Samples) { // a surge has ended
+		spare = nil
+	}
+	z.pending = [2]pool{{Samples: spare}, *young}
 	seconds := z.baseline.Seconds + old.Seconds
+	if seconds <= baselineTime && len(z.baseline.Samples)+len(old.Samples) <= d.perZone {
+		z.extendBaseline(old, d.perZone)
+		return
+	}
+	w.merged = append(append(w.merged[:0], z.baseline.Samples...), old.Samples...)
+	all := w.merged
 	if seconds > baselineTime {
 		for i := range all {
 			all[i].Weight *= float32(baselineTime / seconds)
@@ -184,7 +192,24 @@ func (d *Detector) learn(z *zone, elapsed float64) {
 		all = slices.DeleteFunc(all, func(s sample) bool { return s.Weight < s.Rate/1000 }) // about a week old
 		seconds = baselineTime
 	}
-	z.setBaseline(pool{slices.Clone(d.thin(all, d.perZone)), seconds})
+	z.setBaseline(pool{slices.Clone(w.thin(all, d.perZone)), seconds})
+}
+
+// extendBaseline appends a period to a baseline that has room for it within its limit.
+func (z *zone) extendBaseline(more pool, limit int) {
+	b := &z.baseline
+	if n := len(b.Samples) + len(more.Samples); n > cap(b.Samples) {
+		b.Samples = append(make([]sample, 0, min(n+n/2, limit)), b.Samples...)
+	}
+	b.Samples = append(b.Samples, more.Samples...)
+	volume := z.baselineRate.Times(b.Seconds)
+	for i := range more.Samples {
+		volume = volume.Plus(more.Samples[i].volume())
+	}
+	b.Seconds += more.Seconds
+	if b.Seconds > 0 {
+		z.baselineRate = volume.Times(1 / b.Seconds)
+	}
 }
 
 func (z *zone) setBaseline(p pool) {
