@@ -4,8 +4,8 @@ package busiest
 import "encoding/binary"
 
 const (
-	// setBits sizes the table for 16,384 destinations, in 128 KiB.
-	setBits = 12
+	// setBits sizes the table for 4,096 destinations, in 32 KiB, so that it stays in the processor's cache.
+	setBits = 10
 	// ways is how many destinations share a set. The one with the fewest flows makes room for another.
 	ways = 4
 )

@@ -3,6 +3,7 @@ package collector
 import (
 	"hash/maphash"
 	"math/bits"
+	"math/rand/v2"
 	"slices"
 	"time"
 
@@ -71,17 +72,18 @@ type ingress struct {
 
 // deduplicator recognises traffic that is sampled or exported twice, in bounded memory.
 type deduplicator struct {
-	seed      maphash.Seed
+	seed      uint64
 	flows     []sightings // by hash; collisions overwrite
 	networks  map[[16]byte][]observer
 	observers int // in networks
 	ingress   map[ingress]uint32
+	fetched   uint32 // only so that the reads of prefetch stay
 }
 
 // newDeduplicator returns one of about that many bytes.
 func newDeduplicator(bytes int64) *deduplicator {
 	return &deduplicator{
-		seed: maphash.MakeSeed(), flows: make([]sightings, max(bytes/100, 4096)), networks: map[[16]byte][]observer{}, ingress: map[ingress]uint32{},
+		seed: rand.Uint64(), flows: make([]sightings, max(bytes/100, 4096)), networks: map[[16]byte][]observer{}, ingress: map[ingress]uint32{},
 	}
 }
 
@@ -117,7 +119,7 @@ func (d *deduplicator) classify(k *key, f *decode.Flow, feed uint16, at time.Tim
 	if f.Egress {
 		p.feed++
 	}
-	earlier, n := d.sight(k, f, p, now)
+	earlier, n := d.sight(f, p, now)
 	net := network(k.destination)
 	if n > 0 {
 		d.learn(net, p, earlier[:n], uint8(min(f.Packets, minEvidence)), now)
@@ -190,13 +192,28 @@ func (d *deduplicator) sampledOnIngress(k *key, f *decode.Flow, now uint32) bool
 	return false
 }
 
+// slot returns the place of a flow's 5-tuple in the table, and what tells it from others there.
+func (d *deduplicator) slot(f *decode.Flow) (s *sightings, tag uint32) {
+	h := f.HashTuple(d.seed)
+	return &d.flows[uint32(h)%uint32(len(d.flows))], uint32(h >> 32)
+}
+
+// prefetch loads the slots of some flows. The table is larger than the processor's cache, and in this short loop the misses overlap.
+func (d *deduplicator) prefetch(flows []decode.Flow) {
+	var slots [32]*sightings
+	for part := range slices.Chunk(flows, len(slots)) {
+		for i := range part {
+			slots[i], _ = d.slot(&part[i])
+		}
+		for _, s := range slots[:len(part)] {
+			d.fetched += s.tag + s.ends[len(s.ends)-1] // a slot may lie in two cache lines
+		}
+	}
+}
+
 // sight records a flow at a point, and returns the points that saw it at the same time, which may include p.
-func (d *deduplicator) sight(k *key, f *decode.Flow, p point, now uint32) (earlier [4]point, n int) {
-	h := maphash.Comparable(d.seed, struct {
-		source, destination [16]byte
-		rest                [3]uint16
-	}{k.source, k.destination, [3]uint16{k.sourcePort, k.destinationPort, uint16(k.protocol)}})
-	s, tag := &d.flows[uint32(h)%uint32(len(d.flows))], uint32(h>>32)
+func (d *deduplicator) sight(f *decode.Flow, p point, now uint32) (earlier [4]point, n int) {
+	s, tag := d.slot(f)
 	if s.tag != tag {
 		*s = sightings{tag: tag}
 	}

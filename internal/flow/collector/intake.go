@@ -104,9 +104,6 @@ func (c *Collector) place(a netip.Addr) uint16 {
 // add takes a flow. The caller holds c.in.mu.
 func (c *Collector) add(f *decode.Flow) {
 	in := &c.in
-	if !in.shedder.keeps(in.at, f) {
-		return
-	}
 	k := keyOf(f, c.place(f.Exporter))
 	k.duplicate = sameRouter
 	if !in.repeated {

@@ -132,8 +132,15 @@ func (c *Collector) decode(l *lane, socket int, datagram decode.Input, now time.
 // admit moves a lane's flows into the intake. The caller holds both locks.
 func (c *Collector) admit(l *lane) {
 	c.in.origin = l.origin
+	kept := l.flows[:0]
 	for i := range l.flows {
-		c.add(&l.flows[i])
+		if c.in.shedder.keeps(l.origin.at, &l.flows[i]) {
+			kept = append(kept, l.flows[i])
+		}
+	}
+	c.in.dedup.prefetch(kept)
+	for i := range kept {
+		c.add(&kept[i])
 	}
 	l.flows = l.flows[:0]
 }

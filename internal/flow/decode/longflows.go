@@ -190,6 +190,12 @@ func hashFlow(e *exporter, f *Flow, extra uint64) uint64 {
 	return mix(mix(h, uint64(f.Domain)), extra)
 }
 
+// HashTuple hashes the flow's addresses, ports and protocol.
+func (f *Flow) HashTuple(seed uint64) uint64 {
+	h := hashAddress(hashAddress(seed, f.Source), f.Destination)
+	return mix(mix(h, uint64(f.SourcePort)<<48|uint64(f.DestinationPort)<<32|uint64(f.Protocol)), seed)
+}
+
 func hashAddress(h uint64, a netip.Addr) uint64 {
 	b := a.As16()
 	return mix(mix(h, binary.BigEndian.Uint64(b[:])), binary.BigEndian.Uint64(b[8:]))
