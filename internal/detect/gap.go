@@ -1,6 +1,9 @@
 package detect
 
-import "time"
+import (
+	"slices"
+	"time"
+)
 
 // A gap in an exporter's flows says nothing about the usual traffic, so the zones that it feeds learn nothing meanwhile. A pause that the
 // exporter often makes is no gap: its next burst has the flows of that time.
@@ -38,22 +41,23 @@ func (r *rhythm) patience() float64 {
 	return min(2*r.usualPause+1, exporterSilence.Seconds())
 }
 
-// advance takes the time of the exporter's last flow at a tick.
-func (r *rhythm) advance(last time.Time, elapsed float64) {
+// advance takes the time of the exporter's last flow at a tick. It reports that current flows follow the backlog of a gap.
+func (r *rhythm) advance(last time.Time, elapsed float64) (caughtUp bool) {
+	backlogEnds := r.backlog > 0 && r.backlog <= elapsed
 	r.silent += elapsed
 	r.pauseAge += elapsed
 	r.backlog = max(r.backlog-elapsed, 0)
 	if last.Equal(r.last) {
-		return
+		return false
 	}
 	pause := r.silent
-	if r.last.IsZero() || pause >= exporterSilence.Seconds() {
-		*r = rhythm{last: last}
-		return
-	}
 	patience := r.patience()
-	if pause > patience {
+	if pause > patience && r.sending >= steadyAfter {
 		r.backlog = backlogPause.Seconds()
+	}
+	if r.last.IsZero() || pause >= exporterSilence.Seconds() {
+		*r = rhythm{last: last, backlog: r.backlog}
+		return false
 	}
 	if pause > r.usualPause || r.pauseAge > pauseMemory {
 		r.usualPause = min(pause, patience) // a long pause must recur to become usual
@@ -64,6 +68,7 @@ func (r *rhythm) advance(last time.Time, elapsed float64) {
 	r.last = last
 	r.silent = 0
 	r.sending += pause
+	return backlogEnds && r.backlog == 0
 }
 
 // delivers reports whether the exporter's flows arrive as usual.
@@ -73,7 +78,7 @@ func (r *rhythm) delivers() bool {
 
 // awaited reports whether an exporter that does not deliver is expected to. One that is known only from before a restart is.
 func (r *rhythm) awaited() bool {
-	return r.silent < longestGap && (r.sending >= steadyAfter || r.last.IsZero())
+	return r.silent < longestGap && (r.sending >= steadyAfter || r.backlog > 0 || r.last.IsZero())
 }
 
 // markGaps tells each zone whether it lacks flows, and reports whether any exporter delivers.
@@ -84,7 +89,9 @@ func (d *Detector) markGaps(elapsed float64) (flowing bool) {
 			d.rhythms = append(d.rhythms, rhythm{})
 		}
 		r := &d.rhythms[i]
-		r.advance(last, elapsed)
+		if r.advance(last, elapsed) {
+			d.dropBacklog(uint16(i))
+		}
 		switch {
 		case r.delivers():
 			delivering |= setOf(uint16(i))
@@ -100,6 +107,24 @@ func (d *Detector) markGaps(elapsed float64) (flowing bool) {
 		z.inGap = !flowing || lacksPart
 	}
 	return flowing
+}
+
+// dropBacklog takes an exporter's samples of the last ticks out of all episodes. They stood for its traffic until further flows came,
+// and would now count beside these for as long as the gap has lasted.
+func (d *Detector) dropBacklog(exporter uint16) {
+	late := func(s sample) bool { return s.exporter == exporter }
+	for _, s := range d.sites {
+		if s.episode == nil {
+			continue
+		}
+		age := 0.0
+		for i := len(s.episode.batches) - 1; i >= 0 && age <= backlogPause.Seconds(); i-- {
+			b := &s.episode.batches[i]
+			b.inbound = slices.DeleteFunc(b.inbound, late)
+			b.outbound = slices.DeleteFunc(b.outbound, late)
+			age += b.seconds
+		}
+	}
 }
 
 // lastFlows returns when each exporter last sent a usable flow.

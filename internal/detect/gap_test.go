@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/tidegate/tidegate/internal/flow/decode"
+	"github.com/tidegate/tidegate/internal/lab/sim"
 )
 
 // Two exporters carry 10,000 packets a second each. Whatever happens to their flows, the usual rate must be the true one.
@@ -64,6 +65,28 @@ func TestGapsAreNotLearned(t *testing.T) {
 			if math.Abs(got/(2*perExporter)-1) > 0.05 {
 				t.Errorf("%s: %.0f packets a second in the %s, want %d", name, got, what, 2*perExporter)
 			}
+		}
+	}
+}
+
+// A collector that was stopped finds the flows of that time in its socket.
+func TestBacklogDoesNotAddToCurrentFlows(t *testing.T) {
+	flood := sim.Reflection()
+	for _, gap := range []int{20, 90} {
+		w := learned(t, "{}")
+		before := defended(t, w.play(30, host, flood), host, flood).Result.Excess.Bits
+		w.clock = w.clock.Add(time.Duration(gap) * time.Second)
+		for range min(gap, usualTimeout) {
+			w.send(host, flood)
+		}
+		reports := w.play(45, host, flood)
+		for _, r := range reports {
+			if r.Result.Excess.Bits > 1.3*before {
+				t.Errorf("after %d s: %.0f bit/s are reported, and %.0f before", gap, r.Result.Excess.Bits, before)
+			}
+		}
+		if after := defended(t, reports, host, flood).Result.Excess.Bits; after < 0.7*before {
+			t.Errorf("after %d s: %.0f bit/s in the end, and %.0f before", gap, after, before)
 		}
 	}
 }
