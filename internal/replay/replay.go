@@ -11,7 +11,6 @@ import (
 
 	"github.com/tidegate/tidegate/internal/detect"
 	"github.com/tidegate/tidegate/internal/flow/decode"
-	"github.com/tidegate/tidegate/internal/flow/unknown"
 	"github.com/tidegate/tidegate/internal/format"
 )
 
@@ -65,7 +64,6 @@ type player struct {
 	input    *merger
 	pipeline *Pipeline
 	list     attackList
-	stored   storedFlows
 	nextTick time.Time
 
 	late, bad int
@@ -75,7 +73,6 @@ type player struct {
 // Run replays the sources into the result. When ctx ends, the result has what was found until then.
 func Run(ctx context.Context, options Options, sources []Source, result *Result) error {
 	p := &player{Options: options, result: result, input: newMerger(sources)}
-	p.stored = storedFlows{sampling: options.Decode.Sampling, learners: map[origin]*unknown.Learner{}}
 	defer p.input.close()
 	err := p.play(ctx)
 	if p.pipeline == nil {
@@ -167,7 +164,7 @@ func (p *player) take(e *Event) {
 	case now.Sub(e.At) > maxLateness:
 		p.late++
 	case e.Datagram == nil:
-		p.stored.complete(now, &e.Flow)
+		e.Flow.Rate = cmp.Or(p.Decode.RateOf(e.Flow.Exporter), e.Flow.Rate)
 		p.pipeline.Flow(now, &e.Flow)
 	default:
 		err := p.pipeline.read(decode.Input{

@@ -204,12 +204,40 @@ func checkFlood(t *testing.T, result *replay.Result) {
 		t.Errorf("peak %v, estimate %+v", a.PeakBits, a.Estimate)
 	}
 	flood := flowspec.Packet{Src: router, Dst: victim, Protocol: 17, HasPorts: true, SrcPort: 123, DstPort: 5000, Length: 468}
-	if !slices.ContainsFunc(a.Rules, func(text string) bool {
+	checkRules(t, a.Rules, &flood)
+}
+
+func checkRules(t *testing.T, rules []string, flood *flowspec.Packet) {
+	t.Helper()
+	if !slices.ContainsFunc(rules, func(text string) bool {
 		rule, err := flowspec.ParseRule(text)
-		return err == nil && rule.Match.Matches(&flood)
+		return err == nil && rule.Match.Matches(flood)
 	}) {
-		t.Errorf("none of %q matches the flood", a.Rules)
+		t.Errorf("none of %q matches the flood", rules)
 	}
+}
+
+// The reader of a store has taken the link layer off, and knows that Ethernet pads a SYN of 40 octets to 46.
+func TestStoredFlowsKeepTheirMarks(t *testing.T) {
+	read := func(_ context.Context, _ replay.Note, each func(*replay.Event) bool) {
+		for i := range 10 * 500 {
+			f := decode.Flow{
+				Exporter: router, Source: netip.AddrFrom4([4]byte{20, byte(i >> 8), byte(i), 1}), Destination: victim, Protocol: 6, TCPFlags: 2,
+				SourcePort: uint16(1024 + i*7919%60000), DestinationPort: 443, Packets: 1, Bytes: 46, LengthSlack: 26, Rate: 1,
+			}
+			if !each(&replay.Event{At: noon.Add(time.Duration(i) * time.Second / 500), Flow: f}) {
+				return
+			}
+		}
+	}
+	o := options(t, 8)
+	o.Decode.Sampling = map[netip.Prefix]uint64{netip.PrefixFrom(router, 24): 8000}
+	var result replay.Result
+	if err := replay.Run(t.Context(), o, []replay.Source{{Start: noon, Size: 1, Read: read}}, &result); err != nil || len(result.Attacks) != 1 {
+		t.Fatalf("%d attacks, %v", len(result.Attacks), err)
+	}
+	syn := flowspec.Packet{Src: router, Dst: victim, Protocol: 6, HasPorts: true, SrcPort: 5000, DstPort: 443, TCPFlags: 2, Length: 40}
+	checkRules(t, result.Attacks[0].Rules, &syn)
 }
 
 func TestPeriod(t *testing.T) {

@@ -15,9 +15,9 @@ import (
 type Event struct {
 	At       time.Time
 	From     netip.Addr
-	Datagram []byte // nil: the event is Flow
-	Flow     decode.Flow
-	Done     float64 // the share of its source that has been read
+	Datagram []byte      // nil: the event is Flow
+	Flow     decode.Flow // of a store, whose reader has marked what is unknown
+	Done     float64     // the share of its source that has been read
 
 	Unordered, SenderIsExporter bool // as in decode.Input
 }

@@ -52,6 +52,18 @@ type Config struct {
 	Memory int
 }
 
+// RateOf returns the configured sampling rate of an exporter, or 0.
+func (c *Config) RateOf(exporter netip.Addr) (rate uint64) {
+	longest := -1
+	for prefix, configured := range c.Sampling {
+		if prefix.Contains(exporter) && prefix.Bits() > longest {
+			rate = configured
+			longest = prefix.Bits()
+		}
+	}
+	return rate
+}
+
 // Counts says how much was decoded, and what could not be.
 type Counts struct {
 	Datagrams       uint64
@@ -270,12 +282,7 @@ func (d *Decoder) exporter(address netip.Addr, protocol string) (*exporter, erro
 		address: address, first: d.now, hash: hashAddress(d.seed, address), templates: map[templateKey]*template{},
 		samplers: map[scope]sampler{}, rates: map[scope]samplingRate{}, pools: map[poolKey]*pool{}, streams: map[streamKey]*stream{},
 	}
-	best := -1
-	for p, rate := range d.cfg.Sampling {
-		if p.Contains(address) && p.Bits() > best {
-			e.configured, best = rate, p.Bits()
-		}
-	}
+	e.configured = d.cfg.RateOf(address)
 	d.exporters[address] = e
 	d.log.Info("a new exporter", "exporter", address, "protocol", protocol)
 	return e, nil
