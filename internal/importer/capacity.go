@@ -6,6 +6,8 @@ import (
 	"strconv"
 	"strings"
 
+	"golang.org/x/text/width"
+
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/bgp/flowspec/spelling"
 	"github.com/tidegate/tidegate/policy/inventory"
@@ -17,8 +19,8 @@ var (
 	titleUnit = spelling.Pattern(`([kKmMgGtT]?)(?:bps|BPS|(?i:bits?)|b/s)(?:$|[^a-zA-Z])`)
 	// bundle is several links of one speed: 2x10G, 10G x 2.
 	bundle = spelling.Pattern(`^(?:([1-9][0-9]{0,2}) ?[xX×*] ?([0-9].*)|(.*[a-zA-Z]) ?[xX×*] ?([1-9][0-9]{0,2}))$`)
-	// ethernet is a port's speed: 10GE, 10 GbE, 10GigE.
-	ethernet = spelling.Pattern(`^([0-9.,]+) ?(?i:ge|gbe|gige)$`)
+	// ethernet is a port's speed: 10GE, 10 GbE, 10GigE, 10 Gigabit, 10G Ethernet, 10GBASE-LR.
+	ethernet = spelling.Pattern(`^([0-9.,]+) ?(?i:ge|gbe|gige|(?:g|gig|gigabit)(?: ethernet)?|gbase-[a-z0-9]+)$`)
 	// capitalB is an amount of bytes by its spelling, and mostly meant as bits a second: 10 GB.
 	capitalB = spelling.Pattern(`^(.*[0-9]\W*[kKmMgGtT])B$`)
 	// threeDigits is a number whose one separator may stand before thousands or before decimals.
@@ -53,7 +55,7 @@ func DecimalMarkOf(capacities []string) (mark DecimalMark) {
 
 // splitBundle returns how many links a capacity names, and the speed of one.
 func splitBundle(text string) (links int, speed string) {
-	text = strings.TrimSpace(text)
+	text = strings.TrimSpace(width.Fold.String(text)) // East Asian keyboards type full-width digits
 	m := bundle().FindStringSubmatch(text)
 	if m == nil {
 		return 1, text
@@ -81,7 +83,7 @@ func Capacity(text, title string, mark DecimalMark) (flowspec.BytesPerSecond, er
 		}
 	}
 	text = ethernet().ReplaceAllString(text, "${1}Gbps")
-	unit := titleUnit().FindStringSubmatch(title)
+	unit := titleUnit().FindStringSubmatch(width.Fold.String(title))
 	if m := capitalB().FindStringSubmatch(text); m != nil {
 		if unit == nil {
 			speed := spelling.Short(m[1])

@@ -17,6 +17,8 @@ func TestCapacities(t *testing.T) {
 		{"Capacity", "1.000 Mbit/s|500 Mbps|2x1.000M", "500Mbps"},
 		{"Capacity", "10 GB|100MB|10 Gb|1 GB/s", "10Gbps 8Gbps"},
 		{"Capacity (bit/s)", "10 GB", "10Gbps"},
+		{"Capacity", "10 Gig|1 Gigabit|40G Ethernet|100GBASE-LR4", "10Gbps 1Gbps 40Gbps 100Gbps"},
+		{"Capacity（Ｍｂｉｔ/s）", "１０００|２．５", "1Gbps 2.5Mbps"},
 		{"Capacity", "10GE|100 GbE|2.5GigE|2x10G|4 × 10GE|10G x 3|2x10", "10Gbps 100Gbps 2.5Gbps 20Gbps 40Gbps 30Gbps"},
 	} {
 		file := "ID;Prefix;" + row.title + "\n"

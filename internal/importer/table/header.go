@@ -8,6 +8,7 @@ import (
 	"unicode"
 
 	"golang.org/x/text/unicode/norm"
+	"golang.org/x/text/width"
 
 	"github.com/tidegate/tidegate/bgp/flowspec/spelling"
 )
@@ -184,7 +185,7 @@ func fieldOf(title, letter string, mapped map[string]Field) (Field, bool) {
 	if f, ok := mappedTo(title, letter, mapped); ok {
 		return f, true
 	}
-	name, bare := flat(title), flat(decoration().ReplaceAllString(title, ""))
+	name, bare := flat(title), flat(decoration().ReplaceAllString(width.Fold.String(title), ""))
 	for _, f := range Fields() {
 		if slices.Contains(f.Names, name) || slices.Contains(f.Names, bare) && (f.Field == Name || f.Field == ID || f.Field == Capacity) {
 			return f.Field, true
