@@ -38,6 +38,10 @@ func TestDetectionSettings(t *testing.T) {
 			t.Errorf("a bad %s: %v", name, err)
 		}
 	}
+	asInTheFile := &tidegatev1.DetectionSettings{MinPackets: "50000", Trusted: []string{"192.0.2.7"}}
+	if err := apply("bare", asInTheFile); err != nil {
+		t.Error(err)
+	}
 	if err := apply("good", good); err != nil {
 		t.Fatal(err)
 	}

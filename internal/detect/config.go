@@ -3,6 +3,7 @@ package detect
 import (
 	"cmp"
 	"fmt"
+	"log/slog"
 	"net/netip"
 	"slices"
 	"time"
@@ -59,6 +60,20 @@ func ParseSettings(file string, data []byte) (Settings, error) {
 		seen[o.ID] = true
 	}
 	return s, nil
+}
+
+// warnOfWideTrust names the trusted sources that a document would refuse. The file has always accepted them.
+func (s *Settings) warnOfWideTrust(log *slog.Logger) {
+	const widest = 8 // no organisation has more addresses
+	trusted := slices.Clone(s.Trusted)
+	for _, o := range s.Customers {
+		trusted = append(trusted, o.Trusted...)
+	}
+	for _, one := range trusted {
+		if prefix := netip.Prefix(one); prefix.Bits() < widest {
+			log.Warn("the detection config trusts much of the Internet: attacks from there are not detected", "trusted", prefix)
+		}
+	}
 }
 
 // ObserveAll puts every customer into observe mode, whatever the file says.

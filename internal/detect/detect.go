@@ -93,6 +93,7 @@ func New(cfg Config, log *slog.Logger) *Detector {
 		allocations: &bart.Table[*allocation]{},
 		byPrefix:    map[netip.Prefix]*zone{},
 	}
+	cfg.Settings.warnOfWideTrust(log)
 	d.inbox.init(cfg.Seed, d.maxSamples/4)
 	return d
 }

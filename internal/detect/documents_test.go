@@ -2,6 +2,7 @@ package detect
 
 import (
 	"net/netip"
+	"strings"
 	"testing"
 
 	"github.com/tidegate/tidegate/internal/lab/sim"
@@ -56,6 +57,18 @@ func TestModeChangesDuringAnAttack(t *testing.T) {
 		r := defended(t, w.play(1, host, sim.Reflection()), host, sim.Reflection())
 		if want := mode == "observe"; r.Observe != want || w.Status().Observe != want {
 			t.Errorf("%s: the report has observe %t, the status %t", mode, r.Observe, w.Status().Observe)
+		}
+	}
+}
+
+func TestWideTrustIsLogged(t *testing.T) {
+	for config, want := range map[string]bool{
+		"trusted: [0.0.0.0/0]":                    true,
+		"customers: [{id: a, trusted: ['::/0']}]": true,
+		"trusted: [10.0.0.0/8]":                   false,
+	} {
+		if got := strings.Contains(newWorld(t, config).output.String(), "trusted="); got != want {
+			t.Errorf("%s: a warning is %t", config, got)
 		}
 	}
 }

@@ -1,6 +1,8 @@
 package convert
 
 import (
+	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/bgp/flowspec/spelling"
 	"github.com/tidegate/tidegate/policy/inventory"
 	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
@@ -9,9 +11,19 @@ func (v *Violations) detection(in *tidegatev1.DetectionSettings) inventory.Detec
 	return inventory.Detection{
 		Mode:       inventory.DetectionMode(in.GetMode()),
 		MinRate:    v.threshold("detection.min_rate", in.GetMinRate()),
-		MinPackets: v.packets("detection.min_packets", in.GetMinPackets()),
-		Trusted:    v.networks("detection.trusted", in.GetTrusted()),
+		MinPackets: v.minPackets("detection.min_packets", in.GetMinPackets()),
+		Trusted:    v.Prefixes("detection.trusted", in.GetTrusted()),
 	}
+}
+
+// minPackets reads a packet rate that needs no unit, as in a collector's file.
+func (v *Violations) minPackets(field, text string) flowspec.PacketsPerSecond {
+	if text == "" {
+		return 0
+	}
+	packets, err := spelling.Measured(text, spelling.Packets)
+	v.Read(field, err)
+	return flowspec.PacketsPerSecond(packets)
 }
 
 // detectionProto converts detection settings; nil if they override nothing.
