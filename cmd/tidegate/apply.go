@@ -188,6 +188,10 @@ func (a *app) applyCommand() *cobra.Command {
 					return err
 				}
 			}
+			docs, err = f.dropDefaultProposal(ctx, a, docs)
+			if err != nil {
+				return err
+			}
 			if w.reason == "" {
 				w.reason = "apply " + strings.Join(f.files, " ")
 			}
@@ -228,6 +232,10 @@ func (a *app) planCommand() *cobra.Command {
 				return err
 			}
 			deletes, err := f.refs()
+			if err != nil {
+				return err
+			}
+			docs, err = f.dropDefaultProposal(ctx, a, docs)
 			if err != nil {
 				return err
 			}

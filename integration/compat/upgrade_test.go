@@ -98,3 +98,25 @@ func TestFinalize(t *testing.T) {
 		})
 	}
 }
+
+// TestDefaultsDuringUpgrade: the default policies apply to a cluster of level 4, and bring their new policy once it is finalized.
+func TestDefaultsDuringUpgrade(t *testing.T) {
+	const notFound = 4
+	now := present(t)
+	n := start(t, programs(t, Level4).Tidegate, t.TempDir(), "in-process")
+	n.stop()
+	n = start(t, now, n.dir, "in-process")
+	n.write("defaults.yaml", n.must(now, "admin", "policy defaults"))
+	applyDefaults := func(want int) {
+		t.Helper()
+		n.must(now, "admin", "plan -f defaults.yaml")
+		n.must(now, "admin", "apply -f defaults.yaml")
+		n.must(now, "admin", "document get Policy/default-signature")
+		if got, _ := n.ask(now, "admin", "document", "get", "Policy/default-proposal"); got != want {
+			t.Errorf("document get Policy/default-proposal: exit code %d, want %d", got, want)
+		}
+	}
+	applyDefaults(notFound)
+	n.must(now, "admin", "cluster finalize --reason upgraded")
+	applyDefaults(0)
+}
