@@ -6,7 +6,6 @@ import (
 
 	"github.com/tidegate/tidegate/internal/cli/client"
 	"github.com/tidegate/tidegate/policy"
-	"github.com/tidegate/tidegate/policy/inventory"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -18,7 +17,7 @@ const defaultProposal = "default-proposal"
 func (f *documentFlags) dropDefaultProposal(ctx context.Context, a *app, docs []*pb.Document) ([]*pb.Document, error) {
 	i := slices.IndexFunc(docs, func(d *pb.Document) bool {
 		p := d.GetPolicy()
-		return p.GetName() == defaultProposal && p.GetRequire() == string(inventory.RequireProposal)
+		return p.GetName() == defaultProposal && p.GetRequire() == "proposal"
 	})
 	if i < 0 || len(docs) == 1 { // alone, it was asked for on purpose
 		return docs, nil
