@@ -28,6 +28,8 @@ const (
 	// Beyond the first leastParts, a part below minorShare is left out: random ports and spoofed sources have no largest ones.
 	leastParts = 3
 	minorShare = 0.01
+	// usualSwing is how many times its usual rate a source may show by chance, in the few samples that it has.
+	usualSwing = 3
 	// notMeasured is the value of a property that an exporter does not report.
 	notMeasured = "not measured"
 
@@ -161,7 +163,10 @@ func (v *Victim) rateOf(r *flow.Record, period time.Duration) signature.Rate {
 func (c *composition) beside(usual *composition) []*pb.Breakdown {
 	var out []*pb.Breakdown
 	for _, d := range dimensions() {
-		values := c.largest(d.name, currentParts)
+		values := c.largest(d.name, currentParts, nil)
+		if d.name == "source" || d.name == "source_network" { // among thousands of attackers, the busiest sources are the usual clients
+			values = c.largest(d.name, currentParts, usual)
+		}
 		if len(values) == 0 {
 			continue
 		}
@@ -169,7 +174,7 @@ func (c *composition) beside(usual *composition) []*pb.Breakdown {
 		ingress := d.name == RouterDimension || d.name == InterfaceDimension
 		hasUsual := usual != nil && usual.total.Packets > 0 && (!ingress || len(usual.parts[d.name]) > 0)
 		if hasUsual {
-			for _, value := range usual.largest(d.name, usualParts) {
+			for _, value := range usual.largest(d.name, usualParts, nil) {
 				if !slices.Contains(values, value) && usual.shareOf(d.name, value) >= minorShare {
 					values = append(values, value)
 				}
@@ -193,10 +198,14 @@ func (c *composition) shareOf(dimension, value string) float64 {
 	return min(c.parts[dimension][value].Packets/c.total.Packets, 1)
 }
 
-// largest ranks values by their share of the packets or of the bytes, whichever is higher.
-func (c *composition) largest(dimension string, n int) []string {
+// largest ranks values by their share of the packets or of the bytes, whichever is higher. With a baseline, only what has outgrown it counts.
+func (c *composition) largest(dimension string, n int, usual *composition) []string {
 	weights := make(map[string]float64, len(c.parts[dimension]))
 	for value, rate := range c.parts[dimension] {
+		if usual != nil {
+			rate.Packets -= usualSwing * usual.parts[dimension][value].Packets
+			rate.Bits -= usualSwing * usual.parts[dimension][value].Bits
+		}
 		weights[value] = max(rate.Packets/c.total.Packets, rate.Bits/max(c.total.Bits, 1))
 	}
 	values := slices.SortedFunc(maps.Keys(weights), func(a, b string) int {

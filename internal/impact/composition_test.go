@@ -1,0 +1,39 @@
+package impact
+
+import (
+	"net/netip"
+	"testing"
+	"time"
+
+	"github.com/tidegate/tidegate/internal/flow"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
+)
+
+// TestTopSourcesAreTheAttackers: each of many attackers sends less than a usual client, and they are listed first all the same.
+func TestTopSourcesAreTheAttackers(t *testing.T) {
+	target := netip.MustParsePrefix("203.0.113.9/32")
+	from := func(network, n int, packets uint64) []flow.Record {
+		out := make([]flow.Record, n)
+		for i := range out {
+			out[i].Source = netip.AddrFrom4([4]byte{198, byte(network), byte(i), 1})
+			out[i].Destination = target.Addr()
+			out[i].Packets = packets
+			out[i].Bytes = 1000 * packets
+			out[i].Rate = 1
+			out[i].Weight = 1
+		}
+		return out
+	}
+	v := &Victim{Targets: []netip.Prefix{target}}
+	usual := v.compose(from(18, 10, 5), time.Second)
+	during := v.compose(append(from(18, 10, 7), from(19, 250, 2)...), time.Second)
+	top := map[string]*pb.TrafficPart{}
+	for _, b := range during.beside(usual) {
+		top[b.GetDimension()] = b.GetParts()[0]
+	}
+	for _, dimension := range []string{"source", "source_network"} {
+		if part := top[dimension]; part.GetShare() == 0 || part.GetUsualShare() != 0 {
+			t.Errorf("the first %s is %v", dimension, part)
+		}
+	}
+}
