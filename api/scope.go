@@ -172,6 +172,7 @@ func (s *Server) scoped(c auth.Caller, resp any) (any, error) {
 				out.Attacks = append(out.Attacks, own)
 			}
 		}
+		out.Recorded = o.summaries(r.GetRecorded())
 		return out, nil
 	case *tidegatev1.GetAttackResponse: // the request was narrowed to the customer
 		return &tidegatev1.GetAttackResponse{Summary: o.summary(r.GetSummary()), Earlier: r.GetEarlier(), Read: r.GetRead()}, nil

@@ -123,3 +123,14 @@ func (o *owner) summary(in *tidegatev1.AttackSummary) *tidegatev1.AttackSummary 
 	}
 	return out
 }
+
+// summaries is summary for a list.
+func (o *owner) summaries(all []*tidegatev1.AttackSummary) []*tidegatev1.AttackSummary {
+	var out []*tidegatev1.AttackSummary
+	for _, one := range all {
+		if own := o.summary(one); own != nil {
+			out = append(out, own)
+		}
+	}
+	return out
+}

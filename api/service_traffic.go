@@ -10,6 +10,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/tidegate/tidegate/api/internal/convert"
+	"github.com/tidegate/tidegate/internal/monitor/summary"
 	"github.com/tidegate/tidegate/internal/monitor/traffic"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/inventory"
@@ -70,6 +71,10 @@ func (s *trafficService) ListAttacks(_ context.Context, req *tidegatev1.ListAtta
 			})
 		}
 	}
+	if req.GetSince() != nil && s.deps.Summaries != nil {
+		q := summary.Query{Customer: string(customer), Mitigation: convert.FormatID(mitigation)}
+		out.Recorded = s.deps.Summaries.List(q, req.GetSince().AsTime())
+	}
 	return out, nil
 }
 
@@ -120,6 +125,7 @@ func attackProto(a *traffic.Attack) *tidegatev1.Attack {
 		Source: a.Source, AttackId: a.ID, Customer: string(a.Customer), Vector: string(a.Vector), TargetCount: uint32(a.TargetCount), Explanation: a.Explanation,
 		BitsPerSecond: a.Bits, PacketsPerSecond: a.Packets, FirstReported: convert.TimeProto(a.First), LastReported: convert.TimeProto(a.Last),
 		PeakBitsPerSecond: a.Peak, Confidence: a.Confidence, PartOf: a.PartOf, Signatures: a.Signatures, Proposal: proposalProto(a.Proposal),
+		SignatureEffect: signatureEffectProto(a.SignatureEffect),
 	}
 	if a.Link.IsValid() {
 		out.Link = a.Link.String()

@@ -20,10 +20,12 @@ func addMerged(out *tidegatev1.Attack, st *policy.State, a *traffic.Merged) {
 	out.Proposal = nil
 	if len(a.Mitigations) > 0 { // observe mode began during the attack
 		out.Signatures = nil
+		out.SignatureEffect = nil
 	}
 	if p := a.Prepared; p != nil {
 		out.Proposal = proposalProto(p.Proposal)
 		out.Signatures = p.Signatures
+		out.SignatureEffect = signatureEffectProto(p.SignatureEffect)
 		if order := p.Order(st); order != nil {
 			out.Prepared = convert.PreparedProto(order.Targets, order.Match(), order.Action)
 			out.StartCommands = []string{order.Command(a.ID)}
@@ -49,4 +51,22 @@ func proposalFrom(p *tidegatev1.Proposal) *traffic.Proposal {
 		Matches: p.GetMatches(), Limit: p.GetLimitBitsPerSecond(), IngressRouters: int(p.GetIngressRouters()),
 		DeliveredWith: p.GetDeliveredWith(), DeliveredWithout: p.GetDeliveredWithout(), LegitimateShare: p.GetLegitimateShare(),
 	}
+}
+
+func signatureEffectProto(e *traffic.SignatureEffect) *tidegatev1.SignatureEffect {
+	if e == nil {
+		return nil
+	}
+	return &tidegatev1.SignatureEffect{AttackShare: e.AttackShare, LegitimateShare: figureProto(e.LegitimateShare)}
+}
+
+func signatureEffectFrom(e *tidegatev1.SignatureEffect) *traffic.SignatureEffect {
+	if e == nil {
+		return nil
+	}
+	out := &traffic.SignatureEffect{AttackShare: e.GetAttackShare(), LegitimateShare: traffic.Unknown}
+	if e.LegitimateShare != nil {
+		out.LegitimateShare = e.GetLegitimateShare()
+	}
+	return out
 }

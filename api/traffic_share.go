@@ -357,7 +357,8 @@ func attackFrom(r *tidegatev1.ReportedAttack) (*traffic.Attack, error) {
 		Vector: attack.Vector(in.GetVector()), Bits: in.GetBitsPerSecond(), Packets: in.GetPacketsPerSecond(), TargetCount: int(in.GetTargetCount()),
 		Explanation: in.GetExplanation(), Peak: in.GetPeakBitsPerSecond(), Confidence: in.GetConfidence(),
 		PartOf: in.GetPartOf(), Signatures: in.GetSignatures(), Proposal: proposalFrom(in.GetProposal()),
-		Customer: inventory.CustomerID(in.GetCustomer()), Unseen: r.GetUnseen(),
+		SignatureEffect: signatureEffectFrom(in.GetSignatureEffect()),
+		Customer:        inventory.CustomerID(in.GetCustomer()), Unseen: r.GetUnseen(),
 		Verdict: policy.Verdict{Kind: policy.VerdictKind(r.GetVerdict()), Reason: reason.Reason{Code: reason.Code(in.GetWhyCode()), Text: in.GetWhy()}},
 	}
 	if in.GetMitigation() != "" {

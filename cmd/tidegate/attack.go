@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"github.com/spf13/cobra"
+	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/tidegate/tidegate/internal/cli/client"
 	"github.com/tidegate/tidegate/internal/cli/output"
@@ -16,12 +17,20 @@ func (a *app) attackCommand() *cobra.Command {
 
 func (a *app) attackList() *cobra.Command {
 	var req pb.ListAttacksRequest
+	var since string
 	c := a.readCommand("list", "list attacks, unmitigated ones first",
 		`PASSED is the share of the attack that reaches the customer. LOSS is the share
 of the worst-hit legitimate service that the rules drop. A figure with ~ is an
 estimate from flow samples, which does not prove that routers enforce the rules;
 - is unknown. -o wide adds details and reasons.`, exactly(),
 		func(ctx context.Context, c *client.Client, p *output.Printer, _ []string) error {
+			if since != "" {
+				from, err := a.since(since)
+				if err != nil {
+					return err
+				}
+				req.Since = timestamppb.New(from)
+			}
 			r, err := c.Traffic.ListAttacks(ctx, &req)
 			if err != nil {
 				return err
@@ -38,6 +47,7 @@ estimate from flow samples, which does not prove that routers enforce the rules;
 	c.Flags().StringVar(&req.Customer, "customer", "", "only those on this customer")
 	c.Flags().StringVar(&req.Mitigation, "mitigation", "", "only those that this mitigation is for")
 	c.Flags().BoolVar(&req.Overlapping, "overlapping", false, "with --mitigation: also other attacks within its targets")
+	c.Flags().StringVar(&since, "since", "", "also those that ended in this time, e.g. 24h; nodes keep 7 days")
 	c.Flags().Uint32Var(&req.Limit, "limit", 0, "list at most this many (default 1000)")
 	return c
 }

@@ -20,7 +20,8 @@ func (a *app) reportCommand() *cobra.Command {
 	var since, customer, format, file string
 	c := a.readCommand("report [ID...]", "write what happened, why and who decided, as a document",
 		`The report opens with a summary. For each mitigation it has the peak and the effect, the timeline, the rules and the hashes of the audit
-records. With --customer it is the version for that customer: it names nobody else. CSV has one row for each mitigation.
+records. With --customer it is the version for that customer: it names nobody else. With --since it also has the attacks of the last
+7 days that got no rule. CSV has one row for each.
 
   tidegate report M17 -f m17.html
   tidegate report --since 24h -f all.csv

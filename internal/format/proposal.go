@@ -31,6 +31,15 @@ func ProposalCost(with, without, worstService float64, doubtful bool) string {
 	return text
 }
 
+// SignatureCost says in a sentence what discarding signatures is estimated to do. A nil worstService was not measured.
+func SignatureCost(attack float64, worstService *float64) string {
+	text := "Estimate: it stops " + Percent(attack) + " of the attack; "
+	if worstService == nil {
+		return text + "the cost to legitimate traffic is unknown."
+	}
+	return text + "the worst-hit service loses " + Percent(*worstService) + "."
+}
+
 // WithoutOptions cuts from a verdict the list of commands that an operator could try.
 func WithoutOptions(verdict string) string {
 	text, _, _ := strings.Cut(verdict, ". Options: ")

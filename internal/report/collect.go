@@ -99,7 +99,11 @@ func Collect(ctx context.Context, api API, q Question, now time.Time) (*Report, 
 		from := q.Since.UTC()
 		out.Since = &from
 	}
-	if len(q.IDs) == 0 && api.Links != nil {
+	if len(q.IDs) > 0 {
+		return out, nil
+	}
+	out.Unmitigated, err = api.unmitigated(ctx, q, customers[q.Customer], pause)
+	if err == nil && api.Links != nil {
 		out.LinkAttacks, err = api.linkAttacks(ctx, q)
 	}
 	return out, err

@@ -74,6 +74,10 @@ func (n *node) GetAttack(context.Context, *pb.GetAttackRequest, ...grpc.CallOpti
 	return nil, n.call()
 }
 
+func (n *node) ListAttacks(context.Context, *pb.ListAttacksRequest, ...grpc.CallOption) (*pb.ListAttacksResponse, error) {
+	return nil, n.call()
+}
+
 func (n *node) GetDocument(_ context.Context, req *pb.GetDocumentRequest, _ ...grpc.CallOption) (*pb.GetDocumentResponse, error) {
 	return &pb.GetDocumentResponse{Document: n.customer(req.GetRef().GetName())}, n.call()
 }

@@ -11,7 +11,7 @@ import (
 	"github.com/tidegate/tidegate/internal/format"
 )
 
-// writeCSV writes a row for each mitigation and each attacked link (RFC 4180), after a byte order mark by which Excel detects UTF-8.
+// writeCSV writes a row for each mitigation and each attack without one (RFC 4180), after a byte order mark by which Excel detects UTF-8.
 // An empty cell is unknown. Numbers are whole, since the decimal separator depends on the locale; they are rounded toward the worse result.
 func (r *Report) writeCSV(w io.Writer) error {
 	rows := [][]string{{
@@ -49,6 +49,15 @@ func (r *Report) writeCSV(w io.Writer) error {
 	for _, a := range r.LinkAttacks {
 		row := make([]string, len(rows[0]))
 		copy(row, []string{"", a.Customer, a.Vector, a.Link, "no rule: link address", a.Began.UTC().Format(time.DateTime), "", "", rate(a.Peak)})
+		rows = append(rows, row)
+	}
+	for _, a := range r.Unmitigated {
+		ended := ""
+		if a.Ended != nil {
+			ended = a.Ended.UTC().Format(time.DateTime)
+		}
+		row := make([]string, len(rows[0]))
+		copy(row, []string{"", a.Customer, a.Vector, strings.Join(a.Targets, " "), "no rule", a.Began.UTC().Format(time.DateTime), ended, a.Why, rate(a.Peak)})
 		rows = append(rows, row)
 	}
 	for _, row := range rows {

@@ -25,6 +25,8 @@ type Report struct {
 	// Older is how many of the mitigations, the first ones, are not told in full: without effect and traffic, and in a line each where people read.
 	Older       int          `json:"older,omitempty"`
 	LinkAttacks []LinkAttack `json:"link_attacks,omitempty"` // only in a report on a period
+
+	Unmitigated []Unmitigated `json:"unmitigated,omitempty"` // only in a report on a period
 }
 
 // LinkAttack is an attack on the addresses of a link, which no rule mitigates.
@@ -71,6 +73,9 @@ type Mitigation struct {
 
 	begun bool
 }
+
+// Label tells the mitigation's tables from those of others, for screen readers.
+func (m Mitigation) Label() string { return m.ID }
 
 // Status is the state of a mitigation that has not ended.
 func (m Mitigation) Status() string {

@@ -60,6 +60,9 @@ func (r *Report) Summary() []string {
 	if n := len(r.LinkAttacks); n > 0 {
 		out = append(out, format.Plural(n, "attack")+" on link addresses, which are never mitigated automatically.")
 	}
+	if n := len(r.Unmitigated); n > 0 {
+		out = append(out, format.Plural(n, "attack")+" without a mitigation. Such attacks are on record for 7 days.")
+	}
 	if harmful != nil {
 		out = append(out, fmt.Sprintf("Highest loss of legitimate traffic, by %s: %s.", harmful.ID, harmful.Outcome.LostText()))
 	}

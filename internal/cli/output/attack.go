@@ -84,6 +84,7 @@ func (p *Printer) Attacks(r *pb.ListAttacksResponse) error {
 		p.Sentence("~ estimated from flow samples. LOSS: of the worst-hit legitimate service.")
 	}
 	p.attackNotes(r, doubts)
+	p.endedAttacks(r.GetRecorded())
 	p.stale(r.GetRead())
 	return nil
 }

@@ -27,6 +27,8 @@ func (p *Printer) preparedRules(attacks []*pb.Attack) {
 			cost := format.ProposalCost(rule.GetDeliveredWith(), rule.GetDeliveredWithout(), rule.GetLegitimateShare(), a.GetDoubtful())
 			action := format.PreparedAction(rule.GetLimitBitsPerSecond(), a.GetPrepared().GetAction().GetRate())
 			p.warn(normal, "%s: prepared rule: %s. %s", about, action, cost)
+		} else if e := a.GetSignatureEffect(); e != nil {
+			p.warn(normal, "%s: the detector would have this discarded. %s", about, format.SignatureCost(e.GetAttackShare(), e.LegitimateShare))
 		} else {
 			p.Sentence("%s: the detector would have this discarded:", about)
 		}

@@ -258,3 +258,24 @@ func (r *Recorder) Find(q Query) (found *pb.AttackSummary, earlier []*timestampp
 	}
 	return proto.CloneOf(selected[chosen].AttackSummary), earlier
 }
+
+// List returns the attacks that a query selects and that had not ended by a time, the latest first. They are brief, since there may be
+// thousands: they have no traffic, estimate or prepared rule.
+func (r *Recorder) List(q Query, since time.Time) []*pb.AttackSummary {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	var out []*pb.AttackSummary
+	for _, one := range slices.Backward(r.records) {
+		endedBefore := one.GetEnded() != nil && one.GetEnded().AsTime().Before(since)
+		if endedBefore || !q.Selects(one.GetAttack(), one.targets) {
+			continue
+		}
+		a := proto.CloneOf(one.GetAttack())
+		a.Effect = nil
+		a.Proposal = nil
+		a.Prepared = nil
+		a.StartCommands = nil
+		out = append(out, &pb.AttackSummary{Attack: a, Ended: one.GetEnded()})
+	}
+	return out
+}

@@ -25,6 +25,30 @@ type Proposal struct {
 	LegitimateShare                 float64
 }
 
+// SignatureEffect is what a detector estimates that discarding its signatures would do. Shares are from 0 to 1.
+type SignatureEffect struct {
+	AttackShare     float64
+	LegitimateShare float64 // the most that any service would lose; Unknown: not measured
+}
+
+// effectOf adds up the detector's figures. It returns nil if there are none.
+func effectOf(signatures []attack.Signature) *SignatureEffect {
+	var e SignatureEffect
+	measured := true
+	for _, one := range signatures {
+		e.AttackShare = min(e.AttackShare+one.AttackShare, 1)
+		e.LegitimateShare = min(e.LegitimateShare+one.LegitimateShare, 1) // all may hit the same service
+		measured = measured && one.Measured
+	}
+	if e.AttackShare == 0 {
+		return nil
+	}
+	if !measured {
+		e.LegitimateShare = Unknown
+	}
+	return &e
+}
+
 // inObserveMode reports whether a signal is about a real attack although it is marked as a drill: the built-in detector sends no exercises.
 func inObserveMode(sig *attack.Signal) bool {
 	return sig.Drill && Key{sig.Source, sig.AttackID}.builtIn()
@@ -49,6 +73,7 @@ func (a *Attack) prepare(sig *attack.Signal) {
 	for _, one := range sig.Signatures {
 		a.Signatures = append(a.Signatures, matchText(one.Match))
 	}
+	a.SignatureEffect = effectOf(sig.Signatures)
 }
 
 // matchText is a match as --match takes it: the targets tell the family.

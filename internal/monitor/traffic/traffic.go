@@ -66,6 +66,8 @@ type Attack struct {
 	PartOf     string    // the ID of the first report, if its detector sends several about this attack
 	Proposal   *Proposal // nil: none
 	Signatures []string  // in observe mode only
+
+	SignatureEffect *SignatureEffect // nil: not stated
 }
 
 // Book is what a node knows of attacks and traffic. Make one with New.

@@ -97,7 +97,9 @@ type ListAttacksRequest struct {
 	// At most this many; 0 means 1,000.
 	Limit uint32 `protobuf:"varint,3,opt,name=limit,proto3" json:"limit,omitempty"`
 	// With mitigation: also the attacks on addresses within its targets that it was not started for.
-	Overlapping   bool `protobuf:"varint,4,opt,name=overlapping,proto3" json:"overlapping,omitempty"`
+	Overlapping bool `protobuf:"varint,4,opt,name=overlapping,proto3" json:"overlapping,omitempty"`
+	// Also fill in recorded, from this time on.
+	Since         *timestamppb.Timestamp `protobuf:"bytes,5,opt,name=since,proto3" json:"since,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -160,6 +162,13 @@ func (x *ListAttacksRequest) GetOverlapping() bool {
 	return false
 }
 
+func (x *ListAttacksRequest) GetSince() *timestamppb.Timestamp {
+	if x != nil {
+		return x.Since
+	}
+	return nil
+}
+
 type ListAttacksResponse struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Attacks []*Attack              `protobuf:"bytes,1,rep,name=attacks,proto3" json:"attacks,omitempty"`
@@ -172,7 +181,10 @@ type ListAttacksResponse struct {
 	// How many of the selected attacks have Attack.hit.
 	TotalHit uint32 `protobuf:"varint,6,opt,name=total_hit,json=totalHit,proto3" json:"total_hit,omitempty"`
 	// Estimates for the selected mitigations that are announced without a reported attack, such as manual ones.
-	Unreported    []*MitigationEffect `protobuf:"bytes,7,rep,name=unreported,proto3" json:"unreported,omitempty"`
+	Unreported []*MitigationEffect `protobuf:"bytes,7,rep,name=unreported,proto3" json:"unreported,omitempty"`
+	// With since: the attacks that the answering node has recorded and that had not ended by then, the latest first, whatever the limit.
+	// Only attack and ended are set, without estimates and prepared rules: GetAttack has the rest.
+	Recorded      []*AttackSummary `protobuf:"bytes,8,rep,name=recorded,proto3" json:"recorded,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -252,6 +264,13 @@ func (x *ListAttacksResponse) GetTotalHit() uint32 {
 func (x *ListAttacksResponse) GetUnreported() []*MitigationEffect {
 	if x != nil {
 		return x.Unreported
+	}
+	return nil
+}
+
+func (x *ListAttacksResponse) GetRecorded() []*AttackSummary {
+	if x != nil {
+		return x.Recorded
 	}
 	return nil
 }
@@ -620,9 +639,11 @@ type Attack struct {
 	// The attack_id of the first signal, if its detector sends several about this attack.
 	PartOf string `protobuf:"bytes,58,opt,name=part_of,json=partOf,proto3" json:"part_of,omitempty"`
 	// How sure its detector is, from 0 to 1; 0: not stated.
-	Confidence    float64 `protobuf:"fixed64,70,opt,name=confidence,proto3" json:"confidence,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Confidence float64 `protobuf:"fixed64,70,opt,name=confidence,proto3" json:"confidence,omitempty"`
+	// What its detector estimates that signatures would do; unset: not stated.
+	SignatureEffect *SignatureEffect `protobuf:"bytes,91,opt,name=signature_effect,json=signatureEffect,proto3" json:"signature_effect,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *Attack) Reset() {
@@ -900,6 +921,67 @@ func (x *Attack) GetConfidence() float64 {
 	return 0
 }
 
+func (x *Attack) GetSignatureEffect() *SignatureEffect {
+	if x != nil {
+		return x.SignatureEffect
+	}
+	return nil
+}
+
+// SignatureEffect is what discarding the signatures of an attack would do. Shares are from 0 to 1.
+type SignatureEffect struct {
+	state       protoimpl.MessageState `protogen:"open.v1"`
+	AttackShare float64                `protobuf:"fixed64,1,opt,name=attack_share,json=attackShare,proto3" json:"attack_share,omitempty"`
+	// The most that any legitimate service would lose; unset: not measured.
+	LegitimateShare *float64 `protobuf:"fixed64,2,opt,name=legitimate_share,json=legitimateShare,proto3,oneof" json:"legitimate_share,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
+}
+
+func (x *SignatureEffect) Reset() {
+	*x = SignatureEffect{}
+	mi := &file_tidegate_v1_traffic_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SignatureEffect) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SignatureEffect) ProtoMessage() {}
+
+func (x *SignatureEffect) ProtoReflect() protoreflect.Message {
+	mi := &file_tidegate_v1_traffic_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SignatureEffect.ProtoReflect.Descriptor instead.
+func (*SignatureEffect) Descriptor() ([]byte, []int) {
+	return file_tidegate_v1_traffic_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *SignatureEffect) GetAttackShare() float64 {
+	if x != nil {
+		return x.AttackShare
+	}
+	return 0
+}
+
+func (x *SignatureEffect) GetLegitimateShare() float64 {
+	if x != nil && x.LegitimateShare != nil {
+		return *x.LegitimateShare
+	}
+	return 0
+}
+
 // GetTrafficRequest selects a customer or a mitigation; neither: all together.
 type GetTrafficRequest struct {
 	state      protoimpl.MessageState `protogen:"open.v1"`
@@ -915,7 +997,7 @@ type GetTrafficRequest struct {
 
 func (x *GetTrafficRequest) Reset() {
 	*x = GetTrafficRequest{}
-	mi := &file_tidegate_v1_traffic_proto_msgTypes[5]
+	mi := &file_tidegate_v1_traffic_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -927,7 +1009,7 @@ func (x *GetTrafficRequest) String() string {
 func (*GetTrafficRequest) ProtoMessage() {}
 
 func (x *GetTrafficRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_traffic_proto_msgTypes[5]
+	mi := &file_tidegate_v1_traffic_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -940,7 +1022,7 @@ func (x *GetTrafficRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetTrafficRequest.ProtoReflect.Descriptor instead.
 func (*GetTrafficRequest) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_traffic_proto_rawDescGZIP(), []int{5}
+	return file_tidegate_v1_traffic_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *GetTrafficRequest) GetCustomer() string {
@@ -990,7 +1072,7 @@ type GetTrafficResponse struct {
 
 func (x *GetTrafficResponse) Reset() {
 	*x = GetTrafficResponse{}
-	mi := &file_tidegate_v1_traffic_proto_msgTypes[6]
+	mi := &file_tidegate_v1_traffic_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1002,7 +1084,7 @@ func (x *GetTrafficResponse) String() string {
 func (*GetTrafficResponse) ProtoMessage() {}
 
 func (x *GetTrafficResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_traffic_proto_msgTypes[6]
+	mi := &file_tidegate_v1_traffic_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1015,7 +1097,7 @@ func (x *GetTrafficResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetTrafficResponse.ProtoReflect.Descriptor instead.
 func (*GetTrafficResponse) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_traffic_proto_rawDescGZIP(), []int{6}
+	return file_tidegate_v1_traffic_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *GetTrafficResponse) GetStart() *timestamppb.Timestamp {
@@ -1088,7 +1170,7 @@ type TrafficSummary struct {
 
 func (x *TrafficSummary) Reset() {
 	*x = TrafficSummary{}
-	mi := &file_tidegate_v1_traffic_proto_msgTypes[7]
+	mi := &file_tidegate_v1_traffic_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1100,7 +1182,7 @@ func (x *TrafficSummary) String() string {
 func (*TrafficSummary) ProtoMessage() {}
 
 func (x *TrafficSummary) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_traffic_proto_msgTypes[7]
+	mi := &file_tidegate_v1_traffic_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1113,7 +1195,7 @@ func (x *TrafficSummary) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TrafficSummary.ProtoReflect.Descriptor instead.
 func (*TrafficSummary) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_traffic_proto_rawDescGZIP(), []int{7}
+	return file_tidegate_v1_traffic_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *TrafficSummary) GetPeakBitsPerSecond() float64 {
@@ -1216,7 +1298,7 @@ type TrafficPoint struct {
 
 func (x *TrafficPoint) Reset() {
 	*x = TrafficPoint{}
-	mi := &file_tidegate_v1_traffic_proto_msgTypes[8]
+	mi := &file_tidegate_v1_traffic_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1228,7 +1310,7 @@ func (x *TrafficPoint) String() string {
 func (*TrafficPoint) ProtoMessage() {}
 
 func (x *TrafficPoint) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_traffic_proto_msgTypes[8]
+	mi := &file_tidegate_v1_traffic_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1241,7 +1323,7 @@ func (x *TrafficPoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TrafficPoint.ProtoReflect.Descriptor instead.
 func (*TrafficPoint) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_traffic_proto_rawDescGZIP(), []int{8}
+	return file_tidegate_v1_traffic_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *TrafficPoint) GetArrives() float64 {
@@ -1289,7 +1371,7 @@ type GetAttackRequest struct {
 
 func (x *GetAttackRequest) Reset() {
 	*x = GetAttackRequest{}
-	mi := &file_tidegate_v1_traffic_proto_msgTypes[9]
+	mi := &file_tidegate_v1_traffic_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1301,7 +1383,7 @@ func (x *GetAttackRequest) String() string {
 func (*GetAttackRequest) ProtoMessage() {}
 
 func (x *GetAttackRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_traffic_proto_msgTypes[9]
+	mi := &file_tidegate_v1_traffic_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1314,7 +1396,7 @@ func (x *GetAttackRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetAttackRequest.ProtoReflect.Descriptor instead.
 func (*GetAttackRequest) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_traffic_proto_rawDescGZIP(), []int{9}
+	return file_tidegate_v1_traffic_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *GetAttackRequest) GetTarget() string {
@@ -1357,7 +1439,7 @@ type GetAttackResponse struct {
 
 func (x *GetAttackResponse) Reset() {
 	*x = GetAttackResponse{}
-	mi := &file_tidegate_v1_traffic_proto_msgTypes[10]
+	mi := &file_tidegate_v1_traffic_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1369,7 +1451,7 @@ func (x *GetAttackResponse) String() string {
 func (*GetAttackResponse) ProtoMessage() {}
 
 func (x *GetAttackResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_traffic_proto_msgTypes[10]
+	mi := &file_tidegate_v1_traffic_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1382,7 +1464,7 @@ func (x *GetAttackResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetAttackResponse.ProtoReflect.Descriptor instead.
 func (*GetAttackResponse) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_traffic_proto_rawDescGZIP(), []int{10}
+	return file_tidegate_v1_traffic_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *GetAttackResponse) GetSummary() *AttackSummary {
@@ -1435,7 +1517,7 @@ type AttackSummary struct {
 
 func (x *AttackSummary) Reset() {
 	*x = AttackSummary{}
-	mi := &file_tidegate_v1_traffic_proto_msgTypes[11]
+	mi := &file_tidegate_v1_traffic_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1447,7 +1529,7 @@ func (x *AttackSummary) String() string {
 func (*AttackSummary) ProtoMessage() {}
 
 func (x *AttackSummary) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_traffic_proto_msgTypes[11]
+	mi := &file_tidegate_v1_traffic_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1460,7 +1542,7 @@ func (x *AttackSummary) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AttackSummary.ProtoReflect.Descriptor instead.
 func (*AttackSummary) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_traffic_proto_rawDescGZIP(), []int{11}
+	return file_tidegate_v1_traffic_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *AttackSummary) GetAttack() *Attack {
@@ -1546,7 +1628,7 @@ type AttackAction struct {
 
 func (x *AttackAction) Reset() {
 	*x = AttackAction{}
-	mi := &file_tidegate_v1_traffic_proto_msgTypes[12]
+	mi := &file_tidegate_v1_traffic_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1558,7 +1640,7 @@ func (x *AttackAction) String() string {
 func (*AttackAction) ProtoMessage() {}
 
 func (x *AttackAction) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_traffic_proto_msgTypes[12]
+	mi := &file_tidegate_v1_traffic_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1571,7 +1653,7 @@ func (x *AttackAction) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AttackAction.ProtoReflect.Descriptor instead.
 func (*AttackAction) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_traffic_proto_rawDescGZIP(), []int{12}
+	return file_tidegate_v1_traffic_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *AttackAction) GetAt() *timestamppb.Timestamp {
@@ -1611,7 +1693,7 @@ type Breakdown struct {
 
 func (x *Breakdown) Reset() {
 	*x = Breakdown{}
-	mi := &file_tidegate_v1_traffic_proto_msgTypes[13]
+	mi := &file_tidegate_v1_traffic_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1623,7 +1705,7 @@ func (x *Breakdown) String() string {
 func (*Breakdown) ProtoMessage() {}
 
 func (x *Breakdown) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_traffic_proto_msgTypes[13]
+	mi := &file_tidegate_v1_traffic_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1636,7 +1718,7 @@ func (x *Breakdown) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Breakdown.ProtoReflect.Descriptor instead.
 func (*Breakdown) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_traffic_proto_rawDescGZIP(), []int{13}
+	return file_tidegate_v1_traffic_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *Breakdown) GetDimension() string {
@@ -1675,7 +1757,7 @@ type TrafficPart struct {
 
 func (x *TrafficPart) Reset() {
 	*x = TrafficPart{}
-	mi := &file_tidegate_v1_traffic_proto_msgTypes[14]
+	mi := &file_tidegate_v1_traffic_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1687,7 +1769,7 @@ func (x *TrafficPart) String() string {
 func (*TrafficPart) ProtoMessage() {}
 
 func (x *TrafficPart) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_traffic_proto_msgTypes[14]
+	mi := &file_tidegate_v1_traffic_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1700,7 +1782,7 @@ func (x *TrafficPart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TrafficPart.ProtoReflect.Descriptor instead.
 func (*TrafficPart) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_traffic_proto_rawDescGZIP(), []int{14}
+	return file_tidegate_v1_traffic_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *TrafficPart) GetValue() string {
@@ -1742,14 +1824,15 @@ var File_tidegate_v1_traffic_proto protoreflect.FileDescriptor
 
 const file_tidegate_v1_traffic_proto_rawDesc = "" +
 	"\n" +
-	"\x19tidegate/v1/traffic.proto\x12\vtidegate.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x1ctidegate/v1/mitigation.proto\x1a\x18tidegate/v1/signal.proto\"\x88\x01\n" +
+	"\x19tidegate/v1/traffic.proto\x12\vtidegate.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x1ctidegate/v1/mitigation.proto\x1a\x18tidegate/v1/signal.proto\"\xba\x01\n" +
 	"\x12ListAttacksRequest\x12\x1a\n" +
 	"\bcustomer\x18\x01 \x01(\tR\bcustomer\x12\x1e\n" +
 	"\n" +
 	"mitigation\x18\x02 \x01(\tR\n" +
 	"mitigation\x12\x14\n" +
 	"\x05limit\x18\x03 \x01(\rR\x05limit\x12 \n" +
-	"\voverlapping\x18\x04 \x01(\bR\voverlapping\"\xb1\x02\n" +
+	"\voverlapping\x18\x04 \x01(\bR\voverlapping\x120\n" +
+	"\x05since\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\x05since\"\xe9\x02\n" +
 	"\x13ListAttacksResponse\x12-\n" +
 	"\aattacks\x18\x01 \x03(\v2\x13.tidegate.v1.AttackR\aattacks\x12\x14\n" +
 	"\x05total\x18\x02 \x01(\rR\x05total\x12\x1d\n" +
@@ -1760,7 +1843,8 @@ const file_tidegate_v1_traffic_proto_rawDesc = "" +
 	"\ttotal_hit\x18\x06 \x01(\rR\btotalHit\x12=\n" +
 	"\n" +
 	"unreported\x18\a \x03(\v2\x1d.tidegate.v1.MitigationEffectR\n" +
-	"unreported\"\x95\x01\n" +
+	"unreported\x126\n" +
+	"\brecorded\x18\b \x03(\v2\x1a.tidegate.v1.AttackSummaryR\brecorded\"\x95\x01\n" +
 	"\x10MitigationEffect\x12\x1e\n" +
 	"\n" +
 	"mitigation\x18\x01 \x01(\tR\n" +
@@ -1801,8 +1885,7 @@ const file_tidegate_v1_traffic_proto_rawDesc = "" +
 	"\x18_dropped_bits_per_secondB\x1d\n" +
 	"\x1b_legitimate_bits_per_secondB\x18\n" +
 	"\x16_legitimate_lost_shareB\x15\n" +
-	"\x13_service_lost_share\"\xc7\n" +
-	"\n" +
+	"\x13_service_lost_share\"\x90\v\n" +
 	"\x06Attack\x12\x16\n" +
 	"\x06source\x18\x01 \x01(\tR\x06source\x12\x1b\n" +
 	"\tattack_id\x18\x02 \x01(\tR\battackId\x12\x1a\n" +
@@ -1845,9 +1928,14 @@ const file_tidegate_v1_traffic_proto_rawDesc = "" +
 	"\apart_of\x18: \x01(\tR\x06partOf\x12\x1e\n" +
 	"\n" +
 	"confidence\x18F \x01(\x01R\n" +
-	"confidenceB\x1a\n" +
+	"confidence\x12G\n" +
+	"\x10signature_effect\x18[ \x01(\v2\x1c.tidegate.v1.SignatureEffectR\x0fsignatureEffectB\x1a\n" +
 	"\x18_through_bits_per_secondB\x0f\n" +
-	"\r_passed_share\"\x98\x01\n" +
+	"\r_passed_share\"y\n" +
+	"\x0fSignatureEffect\x12!\n" +
+	"\fattack_share\x18\x01 \x01(\x01R\vattackShare\x12.\n" +
+	"\x10legitimate_share\x18\x02 \x01(\x01H\x00R\x0flegitimateShare\x88\x01\x01B\x13\n" +
+	"\x11_legitimate_share\"\x98\x01\n" +
 	"\x11GetTrafficRequest\x12\x1a\n" +
 	"\bcustomer\x18\x01 \x01(\tR\bcustomer\x12\x1e\n" +
 	"\n" +
@@ -1962,7 +2050,7 @@ func file_tidegate_v1_traffic_proto_rawDescGZIP() []byte {
 }
 
 var file_tidegate_v1_traffic_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_tidegate_v1_traffic_proto_msgTypes = make([]protoimpl.MessageInfo, 15)
+var file_tidegate_v1_traffic_proto_msgTypes = make([]protoimpl.MessageInfo, 16)
 var file_tidegate_v1_traffic_proto_goTypes = []any{
 	(AttackState)(0),              // 0: tidegate.v1.AttackState
 	(*ListAttacksRequest)(nil),    // 1: tidegate.v1.ListAttacksRequest
@@ -1970,69 +2058,73 @@ var file_tidegate_v1_traffic_proto_goTypes = []any{
 	(*MitigationEffect)(nil),      // 3: tidegate.v1.MitigationEffect
 	(*Effect)(nil),                // 4: tidegate.v1.Effect
 	(*Attack)(nil),                // 5: tidegate.v1.Attack
-	(*GetTrafficRequest)(nil),     // 6: tidegate.v1.GetTrafficRequest
-	(*GetTrafficResponse)(nil),    // 7: tidegate.v1.GetTrafficResponse
-	(*TrafficSummary)(nil),        // 8: tidegate.v1.TrafficSummary
-	(*TrafficPoint)(nil),          // 9: tidegate.v1.TrafficPoint
-	(*GetAttackRequest)(nil),      // 10: tidegate.v1.GetAttackRequest
-	(*GetAttackResponse)(nil),     // 11: tidegate.v1.GetAttackResponse
-	(*AttackSummary)(nil),         // 12: tidegate.v1.AttackSummary
-	(*AttackAction)(nil),          // 13: tidegate.v1.AttackAction
-	(*Breakdown)(nil),             // 14: tidegate.v1.Breakdown
-	(*TrafficPart)(nil),           // 15: tidegate.v1.TrafficPart
-	(*timestamppb.Timestamp)(nil), // 16: google.protobuf.Timestamp
-	(*ReadInfo)(nil),              // 17: tidegate.v1.ReadInfo
-	(*Proposal)(nil),              // 18: tidegate.v1.Proposal
-	(*StartRequest)(nil),          // 19: tidegate.v1.StartRequest
-	(*durationpb.Duration)(nil),   // 20: google.protobuf.Duration
-	(*Delivery)(nil),              // 21: tidegate.v1.Delivery
+	(*SignatureEffect)(nil),       // 6: tidegate.v1.SignatureEffect
+	(*GetTrafficRequest)(nil),     // 7: tidegate.v1.GetTrafficRequest
+	(*GetTrafficResponse)(nil),    // 8: tidegate.v1.GetTrafficResponse
+	(*TrafficSummary)(nil),        // 9: tidegate.v1.TrafficSummary
+	(*TrafficPoint)(nil),          // 10: tidegate.v1.TrafficPoint
+	(*GetAttackRequest)(nil),      // 11: tidegate.v1.GetAttackRequest
+	(*GetAttackResponse)(nil),     // 12: tidegate.v1.GetAttackResponse
+	(*AttackSummary)(nil),         // 13: tidegate.v1.AttackSummary
+	(*AttackAction)(nil),          // 14: tidegate.v1.AttackAction
+	(*Breakdown)(nil),             // 15: tidegate.v1.Breakdown
+	(*TrafficPart)(nil),           // 16: tidegate.v1.TrafficPart
+	(*timestamppb.Timestamp)(nil), // 17: google.protobuf.Timestamp
+	(*ReadInfo)(nil),              // 18: tidegate.v1.ReadInfo
+	(*Proposal)(nil),              // 19: tidegate.v1.Proposal
+	(*StartRequest)(nil),          // 20: tidegate.v1.StartRequest
+	(*durationpb.Duration)(nil),   // 21: google.protobuf.Duration
+	(*Delivery)(nil),              // 22: tidegate.v1.Delivery
 }
 var file_tidegate_v1_traffic_proto_depIdxs = []int32{
-	5,  // 0: tidegate.v1.ListAttacksResponse.attacks:type_name -> tidegate.v1.Attack
-	16, // 1: tidegate.v1.ListAttacksResponse.as_of:type_name -> google.protobuf.Timestamp
-	17, // 2: tidegate.v1.ListAttacksResponse.read:type_name -> tidegate.v1.ReadInfo
-	3,  // 3: tidegate.v1.ListAttacksResponse.unreported:type_name -> tidegate.v1.MitigationEffect
-	4,  // 4: tidegate.v1.MitigationEffect.effect:type_name -> tidegate.v1.Effect
-	16, // 5: tidegate.v1.Effect.as_of:type_name -> google.protobuf.Timestamp
-	16, // 6: tidegate.v1.Attack.first_reported:type_name -> google.protobuf.Timestamp
-	16, // 7: tidegate.v1.Attack.last_reported:type_name -> google.protobuf.Timestamp
-	0,  // 8: tidegate.v1.Attack.state:type_name -> tidegate.v1.AttackState
-	4,  // 9: tidegate.v1.Attack.effect:type_name -> tidegate.v1.Effect
-	18, // 10: tidegate.v1.Attack.proposal:type_name -> tidegate.v1.Proposal
-	19, // 11: tidegate.v1.Attack.prepared:type_name -> tidegate.v1.StartRequest
-	20, // 12: tidegate.v1.GetTrafficRequest.last:type_name -> google.protobuf.Duration
-	16, // 13: tidegate.v1.GetTrafficResponse.start:type_name -> google.protobuf.Timestamp
-	20, // 14: tidegate.v1.GetTrafficResponse.step:type_name -> google.protobuf.Duration
-	9,  // 15: tidegate.v1.GetTrafficResponse.points:type_name -> tidegate.v1.TrafficPoint
-	4,  // 16: tidegate.v1.GetTrafficResponse.effect:type_name -> tidegate.v1.Effect
-	8,  // 17: tidegate.v1.GetTrafficResponse.summary:type_name -> tidegate.v1.TrafficSummary
-	16, // 18: tidegate.v1.TrafficSummary.peak_at:type_name -> google.protobuf.Timestamp
-	20, // 19: tidegate.v1.TrafficSummary.leaked:type_name -> google.protobuf.Duration
-	20, // 20: tidegate.v1.TrafficSummary.harmed:type_name -> google.protobuf.Duration
-	16, // 21: tidegate.v1.GetAttackRequest.at:type_name -> google.protobuf.Timestamp
-	12, // 22: tidegate.v1.GetAttackResponse.summary:type_name -> tidegate.v1.AttackSummary
-	16, // 23: tidegate.v1.GetAttackResponse.earlier:type_name -> google.protobuf.Timestamp
-	17, // 24: tidegate.v1.GetAttackResponse.read:type_name -> tidegate.v1.ReadInfo
-	5,  // 25: tidegate.v1.AttackSummary.attack:type_name -> tidegate.v1.Attack
-	16, // 26: tidegate.v1.AttackSummary.ended:type_name -> google.protobuf.Timestamp
-	7,  // 27: tidegate.v1.AttackSummary.traffic:type_name -> tidegate.v1.GetTrafficResponse
-	13, // 28: tidegate.v1.AttackSummary.actions:type_name -> tidegate.v1.AttackAction
-	16, // 29: tidegate.v1.AttackSummary.sampled:type_name -> google.protobuf.Timestamp
-	14, // 30: tidegate.v1.AttackSummary.composition:type_name -> tidegate.v1.Breakdown
-	21, // 31: tidegate.v1.AttackSummary.services:type_name -> tidegate.v1.Delivery
-	16, // 32: tidegate.v1.AttackAction.at:type_name -> google.protobuf.Timestamp
-	15, // 33: tidegate.v1.Breakdown.parts:type_name -> tidegate.v1.TrafficPart
-	1,  // 34: tidegate.v1.TrafficService.ListAttacks:input_type -> tidegate.v1.ListAttacksRequest
-	10, // 35: tidegate.v1.TrafficService.GetAttack:input_type -> tidegate.v1.GetAttackRequest
-	6,  // 36: tidegate.v1.TrafficService.GetTraffic:input_type -> tidegate.v1.GetTrafficRequest
-	2,  // 37: tidegate.v1.TrafficService.ListAttacks:output_type -> tidegate.v1.ListAttacksResponse
-	11, // 38: tidegate.v1.TrafficService.GetAttack:output_type -> tidegate.v1.GetAttackResponse
-	7,  // 39: tidegate.v1.TrafficService.GetTraffic:output_type -> tidegate.v1.GetTrafficResponse
-	37, // [37:40] is the sub-list for method output_type
-	34, // [34:37] is the sub-list for method input_type
-	34, // [34:34] is the sub-list for extension type_name
-	34, // [34:34] is the sub-list for extension extendee
-	0,  // [0:34] is the sub-list for field type_name
+	17, // 0: tidegate.v1.ListAttacksRequest.since:type_name -> google.protobuf.Timestamp
+	5,  // 1: tidegate.v1.ListAttacksResponse.attacks:type_name -> tidegate.v1.Attack
+	17, // 2: tidegate.v1.ListAttacksResponse.as_of:type_name -> google.protobuf.Timestamp
+	18, // 3: tidegate.v1.ListAttacksResponse.read:type_name -> tidegate.v1.ReadInfo
+	3,  // 4: tidegate.v1.ListAttacksResponse.unreported:type_name -> tidegate.v1.MitigationEffect
+	13, // 5: tidegate.v1.ListAttacksResponse.recorded:type_name -> tidegate.v1.AttackSummary
+	4,  // 6: tidegate.v1.MitigationEffect.effect:type_name -> tidegate.v1.Effect
+	17, // 7: tidegate.v1.Effect.as_of:type_name -> google.protobuf.Timestamp
+	17, // 8: tidegate.v1.Attack.first_reported:type_name -> google.protobuf.Timestamp
+	17, // 9: tidegate.v1.Attack.last_reported:type_name -> google.protobuf.Timestamp
+	0,  // 10: tidegate.v1.Attack.state:type_name -> tidegate.v1.AttackState
+	4,  // 11: tidegate.v1.Attack.effect:type_name -> tidegate.v1.Effect
+	19, // 12: tidegate.v1.Attack.proposal:type_name -> tidegate.v1.Proposal
+	20, // 13: tidegate.v1.Attack.prepared:type_name -> tidegate.v1.StartRequest
+	6,  // 14: tidegate.v1.Attack.signature_effect:type_name -> tidegate.v1.SignatureEffect
+	21, // 15: tidegate.v1.GetTrafficRequest.last:type_name -> google.protobuf.Duration
+	17, // 16: tidegate.v1.GetTrafficResponse.start:type_name -> google.protobuf.Timestamp
+	21, // 17: tidegate.v1.GetTrafficResponse.step:type_name -> google.protobuf.Duration
+	10, // 18: tidegate.v1.GetTrafficResponse.points:type_name -> tidegate.v1.TrafficPoint
+	4,  // 19: tidegate.v1.GetTrafficResponse.effect:type_name -> tidegate.v1.Effect
+	9,  // 20: tidegate.v1.GetTrafficResponse.summary:type_name -> tidegate.v1.TrafficSummary
+	17, // 21: tidegate.v1.TrafficSummary.peak_at:type_name -> google.protobuf.Timestamp
+	21, // 22: tidegate.v1.TrafficSummary.leaked:type_name -> google.protobuf.Duration
+	21, // 23: tidegate.v1.TrafficSummary.harmed:type_name -> google.protobuf.Duration
+	17, // 24: tidegate.v1.GetAttackRequest.at:type_name -> google.protobuf.Timestamp
+	13, // 25: tidegate.v1.GetAttackResponse.summary:type_name -> tidegate.v1.AttackSummary
+	17, // 26: tidegate.v1.GetAttackResponse.earlier:type_name -> google.protobuf.Timestamp
+	18, // 27: tidegate.v1.GetAttackResponse.read:type_name -> tidegate.v1.ReadInfo
+	5,  // 28: tidegate.v1.AttackSummary.attack:type_name -> tidegate.v1.Attack
+	17, // 29: tidegate.v1.AttackSummary.ended:type_name -> google.protobuf.Timestamp
+	8,  // 30: tidegate.v1.AttackSummary.traffic:type_name -> tidegate.v1.GetTrafficResponse
+	14, // 31: tidegate.v1.AttackSummary.actions:type_name -> tidegate.v1.AttackAction
+	17, // 32: tidegate.v1.AttackSummary.sampled:type_name -> google.protobuf.Timestamp
+	15, // 33: tidegate.v1.AttackSummary.composition:type_name -> tidegate.v1.Breakdown
+	22, // 34: tidegate.v1.AttackSummary.services:type_name -> tidegate.v1.Delivery
+	17, // 35: tidegate.v1.AttackAction.at:type_name -> google.protobuf.Timestamp
+	16, // 36: tidegate.v1.Breakdown.parts:type_name -> tidegate.v1.TrafficPart
+	1,  // 37: tidegate.v1.TrafficService.ListAttacks:input_type -> tidegate.v1.ListAttacksRequest
+	11, // 38: tidegate.v1.TrafficService.GetAttack:input_type -> tidegate.v1.GetAttackRequest
+	7,  // 39: tidegate.v1.TrafficService.GetTraffic:input_type -> tidegate.v1.GetTrafficRequest
+	2,  // 40: tidegate.v1.TrafficService.ListAttacks:output_type -> tidegate.v1.ListAttacksResponse
+	12, // 41: tidegate.v1.TrafficService.GetAttack:output_type -> tidegate.v1.GetAttackResponse
+	8,  // 42: tidegate.v1.TrafficService.GetTraffic:output_type -> tidegate.v1.GetTrafficResponse
+	40, // [40:43] is the sub-list for method output_type
+	37, // [37:40] is the sub-list for method input_type
+	37, // [37:37] is the sub-list for extension type_name
+	37, // [37:37] is the sub-list for extension extendee
+	0,  // [0:37] is the sub-list for field type_name
 }
 
 func init() { file_tidegate_v1_traffic_proto_init() }
@@ -2044,17 +2136,18 @@ func file_tidegate_v1_traffic_proto_init() {
 	file_tidegate_v1_signal_proto_init()
 	file_tidegate_v1_traffic_proto_msgTypes[3].OneofWrappers = []any{}
 	file_tidegate_v1_traffic_proto_msgTypes[4].OneofWrappers = []any{}
-	file_tidegate_v1_traffic_proto_msgTypes[7].OneofWrappers = []any{}
+	file_tidegate_v1_traffic_proto_msgTypes[5].OneofWrappers = []any{}
 	file_tidegate_v1_traffic_proto_msgTypes[8].OneofWrappers = []any{}
-	file_tidegate_v1_traffic_proto_msgTypes[11].OneofWrappers = []any{}
-	file_tidegate_v1_traffic_proto_msgTypes[14].OneofWrappers = []any{}
+	file_tidegate_v1_traffic_proto_msgTypes[9].OneofWrappers = []any{}
+	file_tidegate_v1_traffic_proto_msgTypes[12].OneofWrappers = []any{}
+	file_tidegate_v1_traffic_proto_msgTypes[15].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_tidegate_v1_traffic_proto_rawDesc), len(file_tidegate_v1_traffic_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   15,
+			NumMessages:   16,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

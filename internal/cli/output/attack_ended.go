@@ -1,0 +1,29 @@
+package output
+
+import (
+	"cmp"
+	"strings"
+
+	"github.com/tidegate/tidegate/internal/format"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
+)
+
+// endedAttacks prints the recorded attacks that are over.
+func (p *Printer) endedAttacks(recorded []*pb.AttackSummary) {
+	t := &table{head: []string{"CUSTOMER", "TARGET", "VECTOR", "PEAK", "ENDED", "MITIGATED"}, elastic: []string{"VECTOR", "CUSTOMER", "MITIGATED"}}
+	ended := 0
+	for _, s := range recorded {
+		if s.GetEnded() == nil {
+			continue
+		}
+		ended++
+		a := s.GetAttack()
+		state := cmp.Or(strings.Join(a.GetMitigations(), ", "), "no: "+strings.ReplaceAll(a.GetWhyCode(), "_", " "))
+		t.add(cell{orDash(a.GetCustomer()), bold}, cell{text: orDash(firstTarget(a))}, cell{text: orDash(a.GetVector())},
+			cell{text: orDash(format.KnownRate(a.GetPeakBitsPerSecond()))}, cell{text: p.ago(s.GetEnded())}, cell{text: state})
+	}
+	if ended > 0 {
+		p.Sentence("%s ended:", format.Plural(ended, "attack"))
+		p.table(t)
+	}
+}

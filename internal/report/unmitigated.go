@@ -1,0 +1,107 @@
+package report
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"time"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/tidegate/tidegate/internal/format"
+	"github.com/tidegate/tidegate/policy/attack"
+	"github.com/tidegate/tidegate/policy/reason"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
+)
+
+// Unmitigated is an attack that had no mitigation. Nodes remember such attacks for 7 days.
+type Unmitigated struct {
+	Customer string     `json:"customer"` // name; empty: no customer has the targets
+	Vector   string     `json:"vector,omitempty"`
+	Targets  []string   `json:"targets"`
+	Began    time.Time  `json:"began"`
+	Ended    *time.Time `json:"ended,omitempty"`      // unset: it goes on
+	Peak     *float64   `json:"peak_bits_per_second"` // nil: unknown
+	Doubtful bool       `json:"doubtful,omitempty"`   // the traffic may have been legitimate
+	Why      string     `json:"why,omitempty"`        // not in a customer's version
+	Rules    []string   `json:"rules,omitempty"`      // the matches that observe mode would have discarded; not in a customer's version
+	Attack   *Attack    `json:"attack,omitempty"`     // only of the newest
+}
+
+// Label tells the attack's tables from those of others, for screen readers.
+func (u Unmitigated) Label() string {
+	return u.Targets[0] + " at " + u.Began.UTC().Format(time.DateTime)
+}
+
+// unmitigated returns the attacks since q.Since that had no mitigation, the oldest first. It leaves out attacked links, which have their
+// own table, and traffic that was declared legitimate. A customer's version is for c.
+func (api API) unmitigated(ctx context.Context, q Question, c Customer, pause time.Duration) ([]Unmitigated, error) {
+	list, err := api.Traffic.ListAttacks(ctx, &pb.ListAttacksRequest{Customer: q.Customer, Limit: 1, Since: timestamppb.New(q.Since)})
+	if code := status.Code(err); code == codes.Unimplemented || code == codes.NotFound { // an older node; a deleted customer
+		return nil, nil
+	}
+	if err != nil {
+		return nil, err
+	}
+	var out []Unmitigated
+	for _, s := range list.GetRecorded() {
+		a := s.GetAttack()
+		one := unmitigatedOf(s)
+		if q.Customer != "" {
+			one.Targets = slices.DeleteFunc(one.Targets, func(target string) bool { return !c.owns(target) })
+			one.Why = ""
+			one.Rules = nil
+		}
+		toldElsewhere := len(a.GetMitigations()) > 0 || a.GetLink() != "" || a.GetWhyCode() == string(reason.Excepted)
+		if toldElsewhere || len(one.Targets) == 0 {
+			continue
+		}
+		if len(out) < withAttack {
+			whole, err := api.summaryOf(ctx, a, pause)
+			if err != nil {
+				return nil, err
+			}
+			one.Attack = attackOf(whole)
+			if q.Customer != "" {
+				one.Attack = attackOn(c, whole)
+			}
+		}
+		out = append(out, one)
+	}
+	slices.Reverse(out)
+	return out, nil
+}
+
+func unmitigatedOf(s *pb.AttackSummary) Unmitigated {
+	a := s.GetAttack()
+	out := Unmitigated{
+		Customer: cmp.Or(a.GetCustomerName(), a.GetCustomer()), Vector: attack.Vector(a.GetVector()).Words(), Targets: slices.Clone(a.GetTargets()),
+		Began: a.GetFirstReported().AsTime(), Doubtful: a.GetDoubtful(), Why: format.WithoutOptions(a.GetWhy()), Rules: a.GetSignatures(),
+	}
+	if s.GetEnded() != nil {
+		out.Ended = new(s.GetEnded().AsTime())
+	}
+	if a.GetPeakBitsPerSecond() > 0 {
+		out.Peak = new(a.GetPeakBitsPerSecond())
+	}
+	return out
+}
+
+// summaryOf returns the whole summary of a recorded attack after a pause; nil if the node answers with another attack on that target.
+func (api API) summaryOf(ctx context.Context, a *pb.Attack, pause time.Duration) (*pb.AttackSummary, error) {
+	select {
+	case <-ctx.Done():
+		return nil, ctx.Err()
+	case <-time.After(pause):
+	}
+	r, err := api.Traffic.GetAttack(ctx, &pb.GetAttackRequest{Customer: a.GetCustomer(), Target: a.GetTargets()[0], At: a.GetFirstReported()})
+	if err != nil && status.Code(err) != codes.NotFound {
+		return nil, err
+	}
+	if !r.GetSummary().GetAttack().GetFirstReported().AsTime().Equal(a.GetFirstReported().AsTime()) {
+		return nil, nil
+	}
+	return r.GetSummary(), nil
+}

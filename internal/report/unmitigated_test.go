@@ -1,0 +1,81 @@
+package report
+
+import (
+	"context"
+	"net/netip"
+	"strings"
+	"testing"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
+)
+
+// recorder is a node that has recorded attacks, each on a target of its own.
+type recorder struct {
+	pb.TrafficServiceClient
+	all []*pb.AttackSummary
+}
+
+func (r recorder) ListAttacks(context.Context, *pb.ListAttacksRequest, ...grpc.CallOption) (*pb.ListAttacksResponse, error) {
+	return &pb.ListAttacksResponse{Recorded: r.all}, nil
+}
+
+func (r recorder) GetAttack(_ context.Context, req *pb.GetAttackRequest, _ ...grpc.CallOption) (*pb.GetAttackResponse, error) {
+	for _, s := range r.all {
+		if s.GetAttack().GetTargets()[0] == req.GetTarget() {
+			return &pb.GetAttackResponse{Summary: s}, nil
+		}
+	}
+	return nil, nil
+}
+
+func TestUnmitigatedAttacks(t *testing.T) {
+	const hostile = "<script>x</script>"
+	now := timestamppb.Now()
+	observed := &pb.AttackSummary{
+		Attack: &pb.Attack{
+			Customer: "uni", CustomerName: hostile, Targets: []string{"203.0.113.9/32"}, FirstReported: now, PeakBitsPerSecond: 2e9,
+			Why: "policy secret observes", Signatures: []string{"proto udp sport 123"},
+		},
+		Ended: now,
+		Composition: []*pb.Breakdown{
+			{Dimension: "source", Parts: []*pb.TrafficPart{{Value: "198.18.0.7", Share: 1}}},
+			{Dimension: "router", Parts: []*pb.TrafficPart{{Value: "edge1", Share: 1}}},
+		},
+	}
+	api := API{Traffic: recorder{all: []*pb.AttackSummary{
+		{Attack: &pb.Attack{Targets: []string{"203.0.113.1/32"}, Mitigations: []string{"M1"}}},
+		{Attack: &pb.Attack{Targets: []string{"203.0.113.2/32"}, Link: "203.0.113.2/31"}},
+		{Attack: &pb.Attack{Targets: []string{"203.0.113.3/32"}, WhyCode: "excepted"}},
+		observed,
+	}}}
+	uni := Customer{ID: "uni", Official: []netip.Prefix{netip.MustParsePrefix("203.0.113.0/24")}}
+	for _, customer := range []string{"", "uni"} {
+		got, err := api.unmitigated(t.Context(), Question{Customer: customer}, uni, 0)
+		if err != nil || len(got) != 1 || *got[0].Peak != 2e9 || got[0].Ended == nil {
+			t.Fatalf("for %q: %+v, %v", customer, got, err)
+		}
+		r := &Report{Made: time.Now(), Customer: customer, Unmitigated: got}
+		for _, f := range []Format{HTML, Markdown, JSON, CSV} {
+			var b strings.Builder
+			if err := r.Write(&b, f); err != nil {
+				t.Fatal(err)
+			}
+			for word, want := range map[string]bool{
+				"203.0.113.9": true,
+				"198.18.0.7":  f != CSV,
+				"secret":      customer == "",
+				"edge1":       customer == "" && f != CSV,
+				"sport 123":   customer == "" && f != CSV,
+				hostile:       f == JSON || f == CSV,
+			} {
+				if strings.Contains(b.String(), word) != want {
+					t.Errorf("%s for %q has %q: %t\n%s", f, customer, word, !want, &b)
+				}
+			}
+		}
+	}
+}
