@@ -196,6 +196,8 @@ func nextSteps(api *API, a *pb.Attack, all []*pb.Attack) []step {
 		return []step{{template.URL("/customers/" + a.GetCustomer()), "Contacts and links"}}
 	case a.GetState() == pb.AttackState_ATTACK_STATE_AWAITING:
 		return []step{{template.URL(api.asked(id)), "Review " + id}}
+	case preparedStep(a) != nil && api.May(pb.MitigationService_Start_FullMethodName):
+		return []step{*preparedStep(a)}
 	case id == "" && api.May(pb.MitigationService_Start_FullMethodName):
 		return []step{{startFor(widened(a, all)), "Preview a mitigation"}}
 	case id == "":

@@ -46,6 +46,7 @@ func TestNotAnAttack(t *testing.T) {
 	if list.GetTotal() == 0 || list.GetTotalHit() != 0 || list.GetAttacks()[0].GetWhyCode() != "excepted" {
 		t.Errorf("the excepted traffic is listed as %v", list)
 	}
+	s.shows("operator/olga", "/", "All quiet")
 	s.shows("customer/uni-a/carl", "/attacks/M1", "false alarm")
 	s.shows("customer/uni-a/carl", "/attacks/M1/report", "false alarm")
 	s.shows("viewer/vera", "/attacks/M1/report", "false alarm")
@@ -80,16 +81,21 @@ func TestPreparedRuleIsOneMitigation(t *testing.T) {
 				Source: "flowmon", AttackID: "a&b", Seq: 1, Kind: attack.SignalStart, Vector: attack.VectorUDPFlood, BitsPerSecond: 2e9,
 				Targets: []netip.Prefix{netip.MustParsePrefix("203.0.113.10/32")}, Inseparable: true, Proposal: proposal,
 			})
-			const link = "/start?prepared=a%26b&target=203.0.113.10%2f32"
+			const link = "/start?prepared=a%26b&target=203.0.113.10%2F32"
 			figure := strings.TrimPrefix(tc.action, "rate ")
 			s.shows("operator/olga", "/attacks", figure, "83 %")
-			if _, body, _ := s.do("operator/olga", http.MethodGet, "/attacks", nil); !strings.Contains(body, strings.ReplaceAll(link, "&", "&amp;")) {
+			if _, body, _ := s.do("operator/olga", http.MethodGet, "/", nil); !strings.Contains(body, strings.ReplaceAll(link, "&", "&amp;")) {
 				t.Errorf("there is no button:\n%s", body)
 			}
+			s.shows("operator/olga", "/", figure, "83 %")
+			s.shows("viewer/vera", "/", "!Start the prepared rule")
 			s.press("operator/olga", link, "/start", figure, "83 %")
 			m, ok := s.cluster.State().Mitigation(1)
 			if !ok || len(m.Rules) != tc.matches || m.Action.String() != tc.action {
 				t.Fatalf("started %+v", m)
+			}
+			if want := s.cluster.State().Safeguards().DefaultLifetime; m.Lifetime != want {
+				t.Errorf("the lifetime is %s, and on the command line %s", m.Lifetime, want)
 			}
 			if a := s.listedAttacks().GetAttacks()[0]; a.GetMitigation() != "M1" || a.GetPrepared() != nil {
 				t.Errorf("afterwards the attack is %v", a)

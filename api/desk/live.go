@@ -94,8 +94,10 @@ func (d *Desk) serveLive(w http.ResponseWriter, r *http.Request) {
 	if p.personal || u.Token != "" || (&API{User: u}).May(pb.ApprovalService_Approve_FullMethodName) {
 		key = u.String()
 	}
-	to.RawQuery = "" // no live page has one
-	s, ok := d.watch(key+" "+to.Path, p, &u, asked)
+	if !p.byQuery { // all who see the page share it
+		to.RawQuery = ""
+	}
+	s, ok := d.watch(key+" "+to.RequestURI(), p, &u, asked)
 	if !ok {
 		http.Error(w, "Too many pages are open on this node.", http.StatusServiceUnavailable)
 		return

@@ -12,9 +12,11 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/types/known/durationpb"
+	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/tidegate/tidegate/internal/format"
 	"github.com/tidegate/tidegate/internal/report/plot"
+	"github.com/tidegate/tidegate/policy/reason"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -62,7 +64,6 @@ type hit struct {
 	More       int          // further attacks that hit it
 	Total      figures      // of all of them
 	Asks       *pb.Approval // what would help awaits approval; nil: nothing does
-	Answer     *asked       // the same, if the user can approve it here
 	Steps      []step
 	Contacts   []contact
 }
@@ -104,6 +105,9 @@ func showNow(ctx context.Context, api *API, r *request) (any, error) {
 	}
 	v.System.add(v.Alarm)
 	for _, a := range list.GetAttacks() {
+		if a.GetWhyCode() == string(reason.Excepted) { // nothing is left to decide
+			continue
+		}
 		if !actedOn(a) && (!a.GetHit() || a.GetCustomer() == "") {
 			v.Left = append(v.Left, a)
 		}
@@ -322,15 +326,11 @@ func compareRows(x, y row) int {
 	return cmp.Or(cmp.Compare(rank(y), rank(x)), cmp.Compare(len(x.M.GetId()), len(y.M.GetId())), cmp.Compare(x.M.GetId(), y.M.GetId()))
 }
 
-// addTodo adds the requests that the alarm does not show, and what approving each request would do.
+// addTodo adds the requests, and what approving each would do.
 func (v *nowView) addTodo(ctx context.Context, api *API, asks []*pb.Approval) error {
 	var shown []*pb.Approval
 	for _, a := range asks {
-		if slices.ContainsFunc(v.Hit, func(h hit) bool { return h.Asks == a }) {
-			shown = append(shown, a)
-		} else {
-			v.Todo = append(v.Todo, todo{Until: at(a.GetUntil()), Request: a})
-		}
+		v.Todo = append(v.Todo, todo{Until: at(a.GetUntil()), Request: a})
 	}
 	slices.SortStableFunc(v.Todo, func(x, y todo) int { return x.Until.Compare(y.Until) })
 	v.TodoAll, v.Todo = len(v.Todo), first(maxTodo, v.Todo)
@@ -351,9 +351,6 @@ func (v *nowView) addTodo(ctx context.Context, api *API, asks []*pb.Approval) er
 		if one.Possible && !one.Mine {
 			answers[one.GetId()] = one
 		}
-	}
-	for i := range v.Hit {
-		v.Hit[i].Answer = answers[v.Hit[i].Asks.GetId()]
 	}
 	for i := range v.Todo {
 		v.Todo[i].Answer = answers[v.Todo[i].Request.GetId()]
@@ -408,7 +405,7 @@ func extend(ctx context.Context, api *API, f *form) (string, error) {
 	return f.back("/attacks/" + id), err
 }
 
-// attacksPage lists all current attacks, for when Now has no room for them.
+// attacksPage lists all current attacks, and those that are over.
 func attacksPage() *page {
 	return &page{path: "/attacks", file: "attacks.tmpl", tab: "now", still: true, show: showAttacks}
 }
@@ -418,10 +415,19 @@ type attacksView struct {
 	All     uint32
 	Stale   bool
 	Pager   pager
+	Past    []*pb.AttackSummary // the latest that are over
+	PastAll int
 }
+
+// pastSpan is how long nodes keep the record of an attack.
+const pastSpan = 7 * 24 * time.Hour
 
 func showAttacks(ctx context.Context, api *API, r *request) (any, error) {
 	end := r.pageNumber() * pageSize
-	l, err := api.Traffic.ListAttacks(ctx, &pb.ListAttacksRequest{Limit: uint32(end)})
-	return attacksView{onPage(r, l.GetAttacks(), pageSize), l.GetTotal(), stale(l, r.Now), r.pager(end < int(l.GetTotal()))}, err
+	l, err := api.Traffic.ListAttacks(ctx, &pb.ListAttacksRequest{Limit: uint32(end), Since: timestamppb.New(r.Now.Add(-pastSpan))})
+	past := filter(l.GetRecorded(), func(s *pb.AttackSummary) bool { return s.GetEnded() != nil })
+	return attacksView{
+		Attacks: onPage(r, l.GetAttacks(), pageSize), All: l.GetTotal(), Stale: stale(l, r.Now),
+		Past: onPage(r, past, pageSize), PastAll: len(past), Pager: r.pager(end < max(int(l.GetTotal()), len(past))),
+	}, err
 }

@@ -120,7 +120,7 @@ func TestNowAnswers(t *testing.T) {
 		}}, nil, []string{"2Mpps SYN flood"}},
 		{"a link", []*pb.Attack{{
 			Customer: "uni-a", Link: "203.0.113.4/30", State: pb.AttackState_ATTACK_STATE_OPEN, Hit: true, FirstReported: timestamppb.Now(),
-		}}, nil, []string{"on link 203.0.113.4/30", "add an ACL on the edge routers by hand", "Call +49 30 1234"}},
+		}}, nil, []string{"on link 203.0.113.4/30", "Signature and access list", "Call +49 30 1234"}},
 		{"one loss is unknown", []*pb.Attack{stopped, reported("tap")}, nil, []string{"!0 % estimate"}},
 		{"unknown", []*pb.Attack{{
 			Customer: "uni-a", Mitigation: "M1", State: pb.AttackState_ATTACK_STATE_UNPROVEN, InboundBitsPerSecond: 7e9,

@@ -63,7 +63,8 @@ func orderOf(ctx context.Context, api *API, id string, get func(string) string) 
 		o.Vector, o.Match = words[1], strings.Join(words[2:], " ")
 	}
 	if id == "" {
-		o.Do, o.Rate, o.Life = cmp.Or(o.Do, "rate"), cmp.Or(o.Rate, "60Mbps"), cmp.Or(o.Life, "30m")
+		o.Do = cmp.Or(o.Do, "rate")
+		o.Rate = cmp.Or(o.Rate, "60Mbps")
 		return o, nil
 	}
 	got, err := api.Mitigations.Get(ctx, &pb.GetRequest{Id: id})

@@ -31,6 +31,7 @@ type page struct {
 	tab      string // which entry of the navigation is current
 	personal bool   // it depends on who looks, and not only on what the role may see
 	still    bool   // it is not live
+	byQuery  bool   // it is live, and its query says what it shows
 	// show collects what the template shows. Its errors are those of the API, or notFound.
 	show func(ctx context.Context, api *API, r *request) (any, error)
 	// actions are what its forms do, by path.

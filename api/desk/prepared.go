@@ -2,6 +2,7 @@ package desk
 
 import (
 	"context"
+	"html/template"
 	"net/url"
 	"slices"
 	"strings"
@@ -9,6 +10,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/tidegate/tidegate/internal/format"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -23,13 +25,17 @@ func fillPrepared(ctx context.Context, api *API, fields url.Values) (*pb.Attack,
 	if err != nil {
 		return nil, err
 	}
-	i := slices.IndexFunc(list.GetAttacks(), func(a *pb.Attack) bool {
-		return a.GetAttackId() == id && a.GetPrepared() != nil && slices.Contains(a.GetTargets(), fields.Get("target"))
+	candidates := filter(list.GetAttacks(), func(a *pb.Attack) bool {
+		return a.GetPrepared() != nil && slices.Contains(a.GetTargets(), fields.Get("target"))
 	})
+	i := slices.IndexFunc(candidates, func(a *pb.Attack) bool { return a.GetAttackId() == id })
+	if len(candidates) == 1 { // another collector's report may have given the attack its ID since the button was drawn
+		i = 0
+	}
 	if i < 0 {
 		return nil, status.Error(codes.NotFound, "This attack has no prepared rule any more: it may be over, or mitigated.")
 	}
-	a := list.GetAttacks()[i]
+	a := candidates[i]
 	order := a.GetPrepared()
 	fields.Set("target", strings.Join(order.GetTargets(), " "))
 	fields.Set("match", order.GetMatch())
@@ -40,4 +46,38 @@ func fillPrepared(ctx context.Context, api *API, fields url.Values) (*pb.Attack,
 		fields.Set("rate", rate)
 	}
 	return a, nil
+}
+
+// preparedStep leads to the preview of an attack's prepared rule; nil if it has none.
+func preparedStep(a *pb.Attack) *step {
+	if a.GetPrepared() == nil || len(a.GetTargets()) == 0 {
+		return nil
+	}
+	query := url.Values{"prepared": {a.GetAttackId()}, "target": {a.GetTargets()[0]}}
+	return &step{template.URL("/start?" + query.Encode()), "Start the prepared rule: " + preparedAction(a) + " …"}
+}
+
+func preparedAction(a *pb.Attack) string {
+	return format.PreparedAction(a.GetProposal().GetLimitBitsPerSecond(), a.GetPrepared().GetAction().GetRate())
+}
+
+// preparedCost is the detector's estimate for an attack's prepared rule; empty if it states none.
+func preparedCost(a *pb.Attack) string {
+	if p := a.GetProposal(); p != nil {
+		return format.ProposalCost(p.GetDeliveredWith(), p.GetDeliveredWithout(), p.GetLegitimateShare(), a.GetDoubtful())
+	}
+	if e := a.GetSignatureEffect(); e != nil {
+		return format.SignatureCost(e.GetAttackShare(), e.LegitimateShare)
+	}
+	return ""
+}
+
+// preparedGain is preparedCost in one line of an alarm.
+func preparedGain(a *pb.Attack) string {
+	p := a.GetProposal()
+	if p == nil {
+		return preparedCost(a)
+	}
+	return "Estimate: " + format.Percent(p.GetDeliveredWith()) + " of legitimate traffic arrives with the rule, " +
+		format.Percent(p.GetDeliveredWithout()) + " without."
 }

@@ -78,8 +78,8 @@ func showStart(ctx context.Context, api *API, r *request) (any, error) {
 	if v.Providers, err = upstreams(ctx, api); err != nil || o.Empty() {
 		return v, err
 	}
-	p, err := o.preview(ctx, api, true)
-	if err != nil { // said in its place: the page is still of use
+	p, err := o.preview(ctx, api, preparedCost(prepared) == "") // a second estimate would differ from that beside the button
+	if err != nil {                                             // said in its place: the page is still of use
 		v.Problem = status.Convert(err).Message()
 		return v, nil
 	}

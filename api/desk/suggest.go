@@ -2,6 +2,7 @@ package desk
 
 import (
 	"context"
+	"slices"
 	"strings"
 
 	"google.golang.org/grpc/codes"
@@ -21,10 +22,13 @@ type suggestView struct {
 	Suggestion *pb.Suggestion
 	Link       string // that the target is in
 	Lists      []*pb.AccessList
+	profiles   []string // of our routers
 }
 
-// Percent converts a share for the template.
-func (suggestView) Percent(share float64) float64 { return 100 * share }
+// Ours reports whether one of our routers takes a list.
+func (v suggestView) Ours(l *pb.AccessList) bool {
+	return slices.ContainsFunc(v.profiles, func(profile string) bool { return strings.HasPrefix(profile, l.GetFormat()) })
+}
 
 func showSuggestion(ctx context.Context, api *API, r *request) (any, error) {
 	target := r.URL.Query().Get("target")
@@ -33,6 +37,7 @@ func showSuggestion(ctx context.Context, api *API, r *request) (any, error) {
 	v := suggestView{Target: strings.Join(targets, " "), Problem: got.GetUnknown(), Suggestion: got.GetSuggestion()}
 	v.Link = got.GetLink()
 	v.Lists = got.GetAccessLists()
+	v.profiles = got.GetProfiles()
 	if status.Code(err) == codes.InvalidArgument {
 		v.Problem, err = status.Convert(err).Message(), nil
 	}

@@ -5,6 +5,8 @@ import (
 	"math"
 	"net/url"
 	"slices"
+	"strconv"
+	"strings"
 	"time"
 
 	"google.golang.org/grpc/codes"
@@ -13,6 +15,7 @@ import (
 
 	"github.com/tidegate/tidegate/internal/format"
 	"github.com/tidegate/tidegate/internal/report/plot"
+	"github.com/tidegate/tidegate/policy/reason"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -21,13 +24,14 @@ const maxMarks = 5
 
 // summaryPage is one attack, mitigated or not: why it is one, its traffic, what the services get, and what it consists of.
 func summaryPage() *page {
-	return &page{path: "/attack", file: "summary.tmpl", tab: "now", show: showSummary}
+	return &page{path: "/attack", file: "summary.tmpl", tab: "now", byQuery: true, show: showSummary}
 }
 
 type summaryView struct {
 	*pb.AttackSummary
 	Curve   plot.Curve
 	Earlier []*timestamppb.Timestamp
+	Steps   []step // while no mitigation acts on it
 	query   url.Values
 }
 
@@ -48,17 +52,21 @@ func showSummary(ctx context.Context, api *API, r *request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	return summaryView{AttackSummary: got.GetSummary(), Curve: summaryCurve(got.GetSummary()), Earlier: got.GetEarlier(), query: query}, nil
+	v := summaryView{AttackSummary: got.GetSummary(), Curve: summaryCurve(got.GetSummary()), Earlier: got.GetEarlier(), query: query}
+	if a := v.GetAttack(); v.GetEnded() == nil && a.GetCustomer() != "" && a.GetMitigation() == "" && a.GetWhyCode() != string(reason.Excepted) {
+		v.Steps = filter(nextSteps(api, a, nil), func(s step) bool { return !strings.HasPrefix(string(s.Href), "/customers/") })
+	}
+	return v, nil
 }
 
 // summaryCurve is the traffic of an attack from its first known point on, with the actions marked.
 func summaryCurve(s *pb.AttackSummary) plot.Curve {
 	c := plot.Of(s.GetTraffic())
 	first := max(slices.IndexFunc(c.Arrives, func(v float64) bool { return !math.IsNaN(v) }), 0)
-	first = max(min(first, len(c.Arrives)-2), 0) // a line needs two points
-	c.Arrives = c.Arrives[first:]
-	c.Through = c.Through[first:]
 	c.Start = c.Start.Add(time.Duration(first) * c.Step)
+	c.Arrives = stairs(c.Arrives[first:])
+	c.Through = stairs(c.Through[first:])
+	c.Step /= stairWidth
 	c.Usual = s.GetUsualBitsPerSecond()
 	c.Capacity = s.GetCapacityBitsPerSecond()
 	c.Alt = "Traffic to the targets, at most " + format.Rate(c.Top())
@@ -66,12 +74,23 @@ func summaryCurve(s *pb.AttackSummary) plot.Curve {
 	actions := s.GetActions()
 	for _, a := range actions[max(len(actions)-maxMarks, 0):] {
 		mark := plot.Mark{At: at(a.GetAt()), Text: a.GetMitigation() + " " + a.GetWhat()}
-		if mark.At.After(end) && mark.At.Before(end.Add(2*c.Step)) { // within the last point, or just after it
+		if mark.At.After(end) && mark.At.Before(end.Add(stairWidth*c.Step)) { // the next point is not sampled yet
 			mark.At = end
 		}
 		c.Marks = append(c.Marks, mark)
 	}
 	return c
+}
+
+// stairWidth is how many points draw one mean. With one, a line would slope from each mean to the next, and a flood look like a ramp.
+const stairWidth = 10
+
+func stairs(means []float64) []float64 {
+	var out []float64
+	for _, mean := range means {
+		out = append(out, slices.Repeat([]float64{mean}, stairWidth)...)
+	}
+	return out
 }
 
 // summaryAt is the address of an attack's page; empty if it has no target.
@@ -82,6 +101,14 @@ func summaryAt(a *pb.Attack) string {
 	return "/attack?target=" + url.QueryEscape(a.GetTargets()[0])
 }
 
+// recordAt is the address of the page for this very attack, whatever follows on its targets.
+func recordAt(a *pb.Attack) string {
+	if len(a.GetTargets()) == 0 {
+		return ""
+	}
+	return summaryAt(a) + "&at=" + url.QueryEscape(at(a.GetFirstReported()).Format(time.RFC3339))
+}
+
 // Badge is the state of the attack.
 func (v summaryView) Badge() badge {
 	switch a := v.GetAttack(); {
@@ -89,6 +116,8 @@ func (v summaryView) Badge() badge {
 		return badge{"no", "Over"}
 	case actedOn(a):
 		return figuresOf(a).State()
+	case a.GetWhyCode() == string(reason.Excepted):
+		return badge{"no", "Not an attack"}
 	case a.GetDoubtful():
 		return badge{"no", "Doubtful"}
 	case a.GetObserveMode():
@@ -116,3 +145,8 @@ func (v summaryView) Confidence() string { return format.Confidence(v.GetAttack(
 
 // Heading names a breakdown.
 func (summaryView) Heading(b *pb.Breakdown) string { return format.Dimension(b.GetDimension()) }
+
+// Width is the length of the bar for a share.
+func (summaryView) Width(share float64) string {
+	return strconv.FormatFloat(100*share, 'f', 1, 64) + "%"
+}

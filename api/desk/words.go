@@ -54,7 +54,8 @@ func functions() template.FuncMap {
 		"free":  func(n *pb.LinkCounts) string { return count(n.GetClean() + n.GetFiltered()) },
 		"title": title, "sentence": sentence, "planned": planned, "asks": asks, "place": place, "first": first[string],
 		"sampling": format.Sampling, "timeouts": format.Timeouts, "blind": blindHeadline,
-		"brief": format.WithoutOptions, "proposed": format.PreparedAction, "cost": format.ProposalCost,
+		"cause": cause, "verdict": verdict, "proposed": preparedAction, "cost": preparedCost, "gain": preparedGain,
+		"preparedStep": preparedStep, "recordAt": recordAt, "firstTarget": firstTarget,
 		"outcome": outcomeText, "reason": format.Reason, "happened": format.Happened, "packets": format.Packets,
 	}
 }
@@ -90,6 +91,15 @@ func targets(all []string) string {
 		return fmt.Sprintf("%s and %d more", strings.Join(out, ", "), len(all)-shown)
 	}
 	return strings.Join(out, ", ")
+}
+
+// firstTarget names the first target of an attack, and counts the rest.
+func firstTarget(a *pb.Attack) string {
+	text := targets(first(1, a.GetTargets()))
+	if others := max(int(a.GetTargetCount()), len(a.GetTargets())) - 1; others > 0 {
+		text += " +" + count(others)
+	}
+	return text
 }
 
 // span is a duration as people say it, with the two largest units: 2 min 42 s.
