@@ -42,6 +42,7 @@ type member struct {
 	file     string
 	process  *routers.Process
 	restarts int
+	more     string // of its file
 }
 
 // cluster is real nodes, and the routers that hear them.
@@ -136,7 +137,7 @@ func (c *cluster) startNodes(speakers string) {
 		section += fmt.Sprintf("    - {id: %s, raft: %q, api: %q}\n", m.id, m.raft, m.api)
 	}
 	for _, m := range c.members {
-		m.file = c.write(m.id+".yaml", fmt.Sprintf(nodeFile, m.id, m.address, m.api, m.http, speakers)+fmt.Sprintf(section, m.raft)+c.more)
+		m.file = c.write(m.id+".yaml", fmt.Sprintf(nodeFile, m.id, m.address, m.api, m.http, speakers)+fmt.Sprintf(section, m.raft)+c.more+m.more)
 		c.start(m)
 	}
 }

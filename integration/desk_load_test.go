@@ -17,6 +17,9 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/tidegate/tidegate/internal/lab/sim"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 // What the pages promise with 5,000 links and 2,000 mitigations.
@@ -44,7 +47,12 @@ func manyLinks(router string) string {
 // watcher is somebody whose browser has a certificate.
 func (s *single) watcher(t *testing.T, role string) *http.Client {
 	t.Helper()
-	dir := filepath.Join(s.lab.Dir(), "n1", "pki", role)
+	return clientWith(t, filepath.Join(s.lab.Dir(), "n1", "pki", role))
+}
+
+// clientWith is an HTTPS client with the certificate in dir.
+func clientWith(t *testing.T, dir string) *http.Client {
+	t.Helper()
 	own, err := tls.LoadX509KeyPair(filepath.Join(dir, "cert.pem"), filepath.Join(dir, "key.pem"))
 	if err != nil {
 		t.Fatal(err)
@@ -152,6 +160,64 @@ func TestDeskUnderLoad(t *testing.T) {
 	t.Logf("%d open pages cost %.1f %% of a processor (%.1f to %.1f)", openPages, 100*share, 100*shares[0], 100*shares[2])
 	if share > openShare {
 		t.Errorf("%d open pages cost %.1f %% of a processor, at most %.0f", openPages, 100*share, 100*openShare)
+	}
+}
+
+// TestDeskHundredAttacks: each page answers within a second while three collectors see attacks on 100 customers, half of them in observe mode.
+//
+//suite:slow
+func TestDeskHundredAttacks(t *testing.T) {
+	const (
+		attacked = 100
+		rounds   = 10
+	)
+	host := func(i int) string { return fmt.Sprintf("198.18.%d.10", i) }
+	documents := "{kind: Safeguards, name: default, max_starts_per_minute: 0, max_starts_per_minute_per_source: 0}\n"
+	for i := range attacked {
+		documents += fmt.Sprintf("---\n{kind: Customer, id: c%[1]d, name: Institute %[1]d, official: [198.18.%[1]d.0/24], capacity: 200Mbps, detection: {mode: %s}}\n",
+			i, []string{"mitigate", "observe"}[i%2])
+	}
+	w := &walk{watchedNetwork: startWatchedNetwork(t, documents)}
+	w.node = w.leader()
+	for i := range attacked {
+		w.send(host(i), host(i), sim.Office()[0])
+	}
+	w.startCollectors()
+	w.waitDetection("all customers are watched", func(d *pb.GetDetectionResponse) bool { return d.GetWatched() == attacked })
+	flood := answers(123)
+	flood.PPS = 25e3
+	for i := range attacked {
+		w.send("flood to "+host(i), host(i), flood)
+	}
+	w.await("all attacks are listed, and half of them mitigated", func() error {
+		var list pb.ListAttacksResponse
+		w.message(&list, "/v1/attacks")
+		mitigated := len(slices.DeleteFunc(list.GetAttacks(), func(a *pb.Attack) bool { return a.GetMitigation() == "" }))
+		if list.GetTotal() < attacked || mitigated < attacked/2 {
+			return fmt.Errorf("%d attacks, %d mitigated", list.GetTotal(), mitigated)
+		}
+		return nil
+	})
+	w.prints(w.on(w.node, "viewer"), "attack show "+host(0), "Source port")
+
+	admin := clientWith(t, filepath.Join(w.lab.Dir(), "admin"))
+	for _, page := range []string{
+		"/", "/attacks", "/attack?target=" + host(0), "/attack?target=" + host(1), "/attacks/M1", "/attacks/M1/story", "/mitigations", "/approvals",
+		"/customers", "/customers/c1", "/detection", "/exceptions", "/routers", "/policies", "/audit", "/start?prepared=any&target=" + host(1) + "/32",
+	} {
+		var took []time.Duration
+		for range rounds {
+			d, err := get(t.Context(), admin, w.hosts[w.node].desk+page)
+			if err != nil {
+				t.Fatalf("%s: %v", page, err)
+			}
+			took = append(took, d.Round(time.Millisecond))
+		}
+		slices.Sort(took)
+		t.Logf("%s: median %s, slowest %s", page, took[rounds/2], took[rounds-1])
+		if took[rounds-2] > time.Second { // the slowest may tell what else the machine did
+			t.Errorf("%s takes %s", page, took)
+		}
 	}
 }
 

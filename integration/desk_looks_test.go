@@ -91,23 +91,48 @@ func TestDeskLooks(t *testing.T) {
 		{"audit", "/audit"},
 		{"policies", "/policies"},
 		{"attacks", "/attacks"},
+		{"detection", "/detection"},
+		{"exceptions", "/exceptions"},
 		{"mitigations", "/mitigations"},
 		{"change", "/attacks/M2/change?do=rate"},
 		{"missing", "/attacks/M99"},
 		{"sign-in", "/sign-in/"},
 	} {
-		for _, look := range []struct {
-			width  int64
-			scheme string
-		}{{360, "dark"}, {360, "light"}, {1440, "light"}, {1440, "dark"}, {2560, "light"}} {
-			b.look(look.width, look.scheme)
-			b.run(chromedp.Navigate(at+p.path), chromedp.WaitVisible(chromedp.CSS("#main h1, #main h2")))
-			b.fits(fmt.Sprintf("%s at %d px", p.path, look.width))
-			if look.width < 2560 {
-				b.accessible(checker, fmt.Sprintf("%s, %d, %s", p.path, look.width, look.scheme))
-			}
-			b.keep(fmt.Sprintf("%s-%d-%s", p.name, look.width, look.scheme))
+		b.looks(checker, p.name, at+p.path)
+		b.look(2560, "light")
+		b.fits(p.path + " at 2560 px")
+	}
+	b.run(chromedp.Navigate(at + "/attack?mitigation=M2"))
+	b.says("main", "no flow store")
+	b.run(chromedp.Navigate(at + "/detection"))
+	b.says("h1", "No collector has reported")
+}
+
+// looks checks a page on a phone and on a desktop, dark and light.
+func (b *tab) looks(checker, name, address string) {
+	b.t.Helper()
+	b.run(chromedp.Navigate(address), chromedp.WaitVisible(chromedp.CSS("#main h1, #main h2")))
+	for _, width := range []int64{360, 1440} {
+		for _, scheme := range []string{"dark", "light"} {
+			what := fmt.Sprintf("%s-%d-%s", name, width, scheme)
+			b.look(width, scheme)
+			b.fits(what)
+			b.accessible(checker, what)
+			b.keep(what)
 		}
+	}
+	b.alarmsAreBrief(name)
+}
+
+// alarmsAreBrief wants each alarm to take at most three lines, and to name no flag.
+func (b *tab) alarmsAreBrief(what string) {
+	b.t.Helper()
+	const long = `[...document.querySelectorAll(".alarm p:not(.acts), .band")].filter(e => {
+		const style = getComputedStyle(e), height = e.clientHeight - parseFloat(style.paddingTop) - parseFloat(style.paddingBottom)
+		return Math.round(height / parseFloat(style.lineHeight)) > 3 || / --[a-z]/.test(e.innerText)
+	}).map(e => e.innerText)`
+	for _, text := range ask(b, chromedp.Evaluate[[]string](long)) {
+		b.t.Errorf("%s has the alarm %q", what, text)
 	}
 }
 
@@ -148,7 +173,9 @@ func axe(t *testing.T) string {
 // accessible wants the checker to find nothing on the page.
 func (b *tab) accessible(checker, what string) {
 	b.t.Helper()
-	ask(b, chromedp.Evaluate[bool](checker+"; true"))
+	if !ask(b, chromedp.Evaluate[bool](`"axe" in window`)) {
+		ask(b, chromedp.Evaluate[bool](checker+"; true"))
+	}
 	const run = `axe.run(document, {resultTypes: ["violations"]}).then(r => r.violations.map(v => v.id + ", " + v.help + ": " + v.nodes.slice(0, 3).map(n => n.html.slice(0, 200) + " " + n.failureSummary).join("\n")))`
 	for _, found := range ask(b, chromedp.Evaluate[[]string](run, chromedp.EvalAwaitPromise)) {
 		b.t.Errorf("%s: %s", what, found)

@@ -113,7 +113,13 @@ func startDesk(t *testing.T, role string) (*single, *tab, string) {
 // signIn signs the browser in as somebody with that role, by a link.
 func (b *tab) signIn(s *single, role string) {
 	b.t.Helper()
-	link := strings.Fields(s.as(role).ok("desk"))
+	b.signInAs(s.as(role))
+}
+
+// signInAs signs the browser in as the user of a command line, at its first server.
+func (b *tab) signInAs(user *cli) {
+	b.t.Helper()
+	link := strings.Fields(user.ok("desk"))
 	b.run(chromedp.Navigate(link[len(link)-1]), chromedp.Click(chromedp.CSS("main button")), chromedp.WaitVisible(chromedp.CSS("#pulse")))
 }
 
@@ -173,7 +179,8 @@ func TestDesk(t *testing.T) {
 	b.says("#M1", "University A is being hit", "dst 203.0.113.10/31 proto tcp")
 	b.keep("approve")
 	b.run(chromedp.Navigate(at), chromedp.WaitVisible(chromedp.CSS("#yes-M1")))
-	b.says(".alarm", "University A is being hit", "dst 203.0.113.10/31 proto tcp")
+	b.says(".alarm", "University A is being hit")
+	b.says("#todo-M1", "dst 203.0.113.10/31 proto tcp")
 	b.press("Approve:", chromedp.WaitVisible(chromedp.CSS("#works")))
 	if got := s.as("admin").ok("mitigation", "show", "M1"); !strings.Contains(got, "approver/carol") {
 		t.Errorf("after the third press: %s", got)

@@ -1,0 +1,204 @@
+package integration_test
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"math/rand/v2"
+	"net"
+	"net/netip"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/tidegate/tidegate/integration/routers"
+	"github.com/tidegate/tidegate/internal/lab/bgprouter"
+	"github.com/tidegate/tidegate/internal/lab/sim"
+)
+
+// watchedNetwork is three nodes with a collector and a web UI each, and one router that hears their rules and sends sFlow to all collectors.
+// It is on this process's loopback, where a browser reaches it.
+type watchedNetwork struct {
+	*cluster
+	hosts map[*member]*watchedHost
+
+	mu      sync.Mutex // guards streams
+	streams map[string]aimed
+}
+
+// watchedHost is what runs beside a node.
+type watchedHost struct {
+	desk, rest    string // URLs
+	flows, answer string // the collector's addresses
+	collector     *routers.Process
+}
+
+// aimed is simulated traffic to one address. Only its samples are sent.
+type aimed struct {
+	target  string
+	streams []sim.Stream
+}
+
+// watchedRouter is the router's name, which customers must not see.
+const watchedRouter = "edge-north"
+
+// startWatchedNetwork starts the nodes with the default policies and the documents, but no collector.
+func startWatchedNetwork(t *testing.T, documents string) *watchedNetwork {
+	t.Helper()
+	n := &watchedNetwork{cluster: &cluster{t: t, lab: newLab(t, routers.NewLocal)}, hosts: map[*member]*watchedHost{}, streams: map[string]aimed{}}
+	for i := range 3 {
+		m := &member{id: fmt.Sprintf("n%d", i+1), address: netip.AddrFrom4([4]byte{127, 0, 0, byte(i + 1)})}
+		port := func() string { return strings.Replace(freePort(t), "127.0.0.1", m.address.String(), 1) }
+		m.api = port()
+		m.http = port()
+		m.raft = port()
+		desk := port()
+		rest := port()
+		host := &watchedHost{desk: "https://" + desk, rest: "https://" + rest, flows: freePort(t), answer: freePort(t)}
+		m.more = fmt.Sprintf("desk: {listen: %q}\nrest: {listen: %q}\nflows: {collector: {url: %q}}\n", desk, rest, "http://"+host.answer)
+		n.members = append(n.members, m)
+		n.hosts[m] = host
+	}
+	n.startNodes("in-process")
+	var err error
+	n.witness, err = bgprouter.NewRouter(bgprouter.Config{ASN: 65010, ExtendedMessages: true})
+	if err != nil {
+		t.Fatal(err)
+	}
+	runWitness(t, n.witness)
+	admin := n.as("admin")
+	router := fmt.Sprintf(routerDocument, watchedRouter, "127.0.0.1", n.witness.Addr().Port(), 65010)
+	admin.ok("apply", "-f", n.write("defaults.yaml", admin.ok("policy", "defaults")))
+	admin.ok("apply", "-f", n.write("documents.yaml", documents+router))
+	return n
+}
+
+// startCollectors starts the collectors, and the router's export to them.
+func (n *watchedNetwork) startCollectors() {
+	n.t.Helper()
+	config := n.write("detect.yaml", "learn: 15s\n")
+	var collectors []net.Conn
+	for _, m := range n.members {
+		host := n.hosts[m]
+		var err error
+		host.collector, err = n.lab.Start("flows-"+m.id, binary, "flows", "--detect", "--detect-config", config, "--name", m.id,
+			"--server", strings.Join(n.as("detector").servers, ","), "--tls-dir", "detector", "--data", m.id+"/flows",
+			"--listen", host.flows, "--answer", host.answer)
+		if err != nil {
+			n.t.Fatal(err)
+		}
+		c, err := net.Dial("udp", host.flows)
+		if err != nil {
+			n.t.Fatal(err)
+		}
+		n.t.Cleanup(func() { c.Close() })
+		collectors = append(collectors, c)
+	}
+	var exporter sync.WaitGroup
+	exporter.Go(func() { n.export(n.t.Context(), collectors) })
+	n.t.Cleanup(exporter.Wait)
+}
+
+// send sets the traffic of that name. Without streams it ends.
+func (n *watchedNetwork) send(name, target string, streams ...sim.Stream) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.streams[name] = aimed{target, streams}
+}
+
+// export sends sFlow samples of the traffic until ctx ends. It samples before the rules act.
+func (n *watchedNetwork) export(ctx context.Context, collectors []net.Conn) {
+	const (
+		rate        = 1000
+		perDatagram = 10
+		headers     = 20 // of IPv4, which Frame adds to the payload
+	)
+	random := rand.New(rand.NewPCG(1, 2))
+	tick := time.NewTicker(200 * time.Millisecond)
+	defer tick.Stop()
+	datagram := sim.SFlow{Agent: netip.MustParseAddr("127.0.0.1")}
+	sequence := 0
+	began := time.Now()
+	for last := began; ctx.Err() == nil; {
+		now := <-tick.C
+		n.mu.Lock()
+		all := slices.Collect(maps.Values(n.streams))
+		n.mu.Unlock()
+		var samples []sim.FlowSample
+		for _, one := range all {
+			for _, r := range sim.Sample(random, netip.MustParsePrefix(one.target+"/32"), rate, now.Sub(last).Seconds(), one.streams...) {
+				f := sim.Flow{
+					Source: r.Source, Destination: r.Destination, Protocol: r.Protocol, TCPFlags: r.TCPFlags,
+					SourcePort: r.SourcePort, DestinationPort: r.DestinationPort,
+				}
+				frame := sim.Frame(f, 0)
+				transport := len(frame) - ethernetHeader - headers
+				sequence++
+				samples = append(samples, sim.FlowSample{
+					Sequence: sequence, Rate: rate, Pool: sequence * rate, Input: 7, Output: 9,
+					Header: sim.Frame(f, int(r.Bytes)-headers-transport), Length: int(r.Bytes) + ethernetHeader,
+				})
+			}
+		}
+		for part := range slices.Chunk(samples, perDatagram) {
+			datagram.Sequence++
+			datagram.Uptime = now.Sub(began)
+			datagram.Samples = part
+			for _, c := range collectors {
+				_, _ = c.Write(datagram.Bytes()) // a collector may be down
+			}
+		}
+		last = now
+	}
+}
+
+// ethernetHeader is the length of an untagged frame's header.
+const ethernetHeader = 14
+
+// on is the command line of a role, with one node as its server.
+func (n *watchedNetwork) on(m *member, role string) *cli {
+	c := n.as(role)
+	c.servers = []string{m.api}
+	return c
+}
+
+// rulesTo returns the router's rules for a target.
+func (n *watchedNetwork) rulesTo(target string) []string {
+	n.t.Helper()
+	table, err := witnessRouter{n.witness}.Table(n.t.Context())
+	if err != nil {
+		n.t.Fatal(err)
+	}
+	var out []string
+	for _, seen := range table {
+		if to, ok := seen.Rule.Match.Destination(); !ok || to.Contains(netip.MustParseAddr(target)) {
+			out = append(out, seen.Rule.String())
+		}
+	}
+	slices.Sort(out)
+	return slices.Compact(out)
+}
+
+// waitRules waits until the router's rules for a target have these words; without words, until there is none.
+func (n *watchedNetwork) waitRules(target string, words ...string) {
+	n.t.Helper()
+	eventually(n.t, "the router's rules for "+target, func(context.Context) error {
+		rules := strings.Join(n.rulesTo(target), "\n")
+		if len(words) == 0 && rules != "" {
+			return fmt.Errorf("it still has %s", rules)
+		}
+		return lacks(rules, words...)
+	})
+}
+
+// lacks is an error if a text lacks one of the words, or has one that is preceded by "!".
+func lacks(text string, words ...string) error {
+	for _, w := range words {
+		if word, not := strings.CutPrefix(w, "!"); strings.Contains(text, word) == not {
+			return fmt.Errorf("want %q in:\n%s", w, text)
+		}
+	}
+	return nil
+}

@@ -1,0 +1,357 @@
+package integration_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/chromedp/chromedp"
+	"google.golang.org/protobuf/encoding/protojson"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/tidegate/tidegate/integration/routers"
+	"github.com/tidegate/tidegate/internal/format"
+	"github.com/tidegate/tidegate/internal/lab/sim"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
+)
+
+// The attacked addresses of walkDocuments.
+const (
+	trialHost  = "198.18.1.10"
+	surveyHost = "198.18.2.10"
+	labHost    = "198.18.3.10"
+	shopHost   = "198.18.4.10"
+	schoolLink = "198.51.100.1"
+)
+
+// walkDocuments begin in observe mode. Proposals are left to people.
+const walkDocuments = `{kind: Customer, id: trial, name: "<b>Trial</b> College", official: [198.18.1.0/24], capacity: 1Gbps, detection: {mode: observe}}
+---
+{kind: Customer, id: survey, name: Survey Institute, official: [198.18.2.0/24], capacity: 1Gbps}
+---
+{kind: Customer, id: lab, name: Laboratory, official: [198.18.3.0/24], capacity: 1Gbps}
+---
+{kind: Customer, id: shop, name: Shop, official: [198.18.4.0/24], capacity: 200Mbps}
+---
+{kind: Customer, id: school, name: School, official: [198.18.5.0/24], capacity: 1Gbps, links: [{prefix: 198.51.100.0/31}]}
+---
+{kind: Policy, name: default-proposal, priority: -35, require: proposal, mode: observe}
+---
+{kind: Detector, name: test, detection: {mode: observe}}
+`
+
+// answers are about 1.1 Gbps from amplifiers with that port.
+func answers(port int) sim.Stream {
+	return sim.Stream{PPS: 100e3, Protocol: 17, From: sim.Values{{port}}, Size: sim.Values{{1400}}, Crowd: uint64(port), Sources: 900}
+}
+
+// walk is an operator with a command line and a browser. The browser is on a node that does not lead at first.
+type walk struct {
+	*watchedNetwork
+	b       *tab
+	node    *member
+	checker string
+}
+
+// TestDeskWalk goes through observe mode, detection settings, false alarms, prepared rules and an attacked link, by command line and by
+// browser, on three nodes with three collectors. The leader and its collector are killed on the way.
+//
+//suite:slow
+func TestDeskWalk(t *testing.T) {
+	w := &walk{checker: axe(t), b: openBrowser(t), watchedNetwork: startWatchedNetwork(t, walkDocuments)}
+	leader := w.leader()
+	w.node = w.members[(slices.Index(w.members, leader)+1)%len(w.members)]
+	w.b.look(1440, "light")
+	w.b.signInAs(w.on(w.node, "operator"))
+	w.shows("/detection", "No collector has reported")
+
+	for _, target := range []string{trialHost, surveyHost, labHost, shopHost} {
+		w.send(target, target, sim.Office()...)
+	}
+	w.send(schoolLink, schoolLink, sim.Stream{PPS: 10e3, Protocol: 6, From: sim.Values{{443}}, Size: sim.Values{{1500}}, Flags: sim.Values{{16}}, Sources: 60, Flows: 90})
+	w.startCollectors()
+	w.waitDetection("all customers are watched", func(d *pb.GetDetectionResponse) bool {
+		return d.GetSummary().GetCollectorsWorking() == 3 && d.GetSummary().GetObserve() && d.GetWatched() == 5
+	})
+
+	w.observeMode()
+	w.falseAlarm()
+	w.attackedLink()
+	leader.process.Kill()
+	w.hosts[leader].collector.Kill()
+	w.afterFalseAlarm()
+	w.preparedRules()
+	w.afterAttack()
+	w.withoutCollector()
+	w.b.complained()
+}
+
+// observeMode: an attack is listed once with its rules, on every node and for its customer, and nothing is announced.
+func (w *walk) observeMode() {
+	w.send("ntp", trialHost, answers(123))
+	a := w.attackOn(trialHost, func(a *pb.Attack) bool { return a.GetObserveMode() && a.GetPrepared() != nil })
+	if e := a.GetSignatureEffect(); e.GetAttackShare() < 0.9 || e.LegitimateShare == nil || e.GetLegitimateShare() > 0.05 {
+		w.t.Errorf("the rules of observe mode are estimated to do %v", e)
+	}
+	w.prints(w.on(w.node, "viewer"), "attack list", "sport 123", "Estimate")
+	for _, m := range w.members {
+		w.prints(w.on(m, "viewer"), "attack show "+trialHost, "sport 123", watchedRouter, "tcp/587")
+	}
+	for _, path := range []string{"/audit", "/customers", "/attacks"} {
+		w.shows(path, "Observe mode.")
+	}
+	w.shows("/attacks", "1 current attack", "<b>Trial</b> College", "sport 123", "Estimate")
+	w.shows("/attack?target="+trialHost, "Source network", watchedRouter, "Start the prepared rule")
+	w.b.nextEvent()
+	w.looks("observed", "/attack?target="+trialHost)
+	w.looks("observed-now", "/")
+
+	w.ok("pki", "issue", "customer/trial/bob", "--dir", "authority", "--out", "bob")
+	w.ok("pki", "issue", "customer/lab/eve", "--dir", "authority", "--out", "eve")
+	w.prints(w.on(w.node, "bob"), "attack show "+trialHost, "Source port", "!"+watchedRouter)
+	for _, row := range []struct {
+		who  string
+		code int
+		word string
+	}{{"viewer", http.StatusOK, watchedRouter}, {"bob", http.StatusOK, "!" + watchedRouter}, {"eve", http.StatusNotFound, "!source_port"}} {
+		for _, address := range []string{w.hosts[w.node].rest + "/v1/attack", w.hosts[w.node].desk + "/attack"} {
+			code, body := w.get(row.who, address+"?target="+trialHost)
+			if err := lacks(body, row.word); code != row.code || err != nil {
+				w.t.Errorf("%s for %s: status %d, %v", address, row.who, code, err)
+			}
+		}
+	}
+
+	// The network leaves observe mode without a restart, and one customer stays in it.
+	w.as("admin").ok("apply", "-f", w.write("mitigate.yaml", "{kind: Detector, name: test, detection: {mode: mitigate}}"))
+	w.waitDetection("observe mode ends", func(d *pb.GetDetectionResponse) bool {
+		return !slices.ContainsFunc(d.GetCollectors(), (*pb.Collector).GetObserve)
+	})
+	w.shows("/audit", "!Observe mode.")
+}
+
+// falseAlarm: the button withdraws the rules and stores an exception.
+func (w *walk) falseAlarm() {
+	w.send("survey", surveyHost, answers(123))
+	w.waitRules(surveyHost, "sport 123")
+	w.waitRules(trialHost)
+	w.send("ntp", trialHost)
+	id := w.attackOn(surveyHost, func(a *pb.Attack) bool { return a.GetMitigation() != "" }).GetMitigation()
+	w.shows("/attack?mitigation="+id, "With our rules", "tcp/587", id+" started")
+	w.looks("mitigated", "/attack?mitigation="+id)
+	w.b.press("Mitigation "+id, chromedp.Click(chromedp.CSS("#ask-legitimate summary")))
+	w.b.keep("not-an-attack")
+	w.b.press("Not an attack: withdraw", chromedp.WaitVisible(chromedp.Search(`//b[contains(., "false alarm")]`)))
+	w.waitRules(surveyHost)
+	w.shows("/exceptions", "1 exception", "sport 123", "operator/test")
+	w.looks("exceptions", "/exceptions")
+	w.prints(w.as("viewer"), "report "+id, "false alarm", "Source port")
+}
+
+// attackedLink: the signature, the legitimate traffic and an access list are shown, and nothing is announced.
+func (w *walk) attackedLink() {
+	w.send("link", schoolLink, answers(123))
+	w.attackOn(schoolLink, func(a *pb.Attack) bool { return a.GetLink() != "" })
+	w.prints(w.on(w.node, "operator"), "mitigation suggest "+schoolLink, "sport 123", "tcp/443")
+	w.prints(w.on(w.node, "operator"), "mitigation suggest --format junos "+schoolLink, "source-port", "123", "discard")
+	w.shows("/attack?target="+schoolLink, "Source port")
+	w.b.press("Signature and access list", chromedp.WaitVisible(chromedp.CSS("#suggested")))
+	w.b.says("main", "sport 123", "tcp/443", "Access list for")
+	w.looks("link", "/suggest?target="+schoolLink)
+}
+
+// afterFalseAlarm: the exception outlives the leader and covers no other vector. The command does what the button does.
+func (w *walk) afterFalseAlarm() {
+	operator := w.on(w.node, "operator")
+	w.send("memcached", surveyHost, answers(11211))
+	w.waitRules(surveyHost, "sport 11211", "!123")
+	var list pb.ListResponse
+	w.message(&list, "/v1/mitigations")
+	if len(list.GetMitigations()) != 1 {
+		w.t.Fatalf("want one mitigation: %v", &list)
+	}
+	id := list.GetMitigations()[0].GetId()
+	operator.ok("mitigation", "withdraw", id, "--legitimate", "--reason", "<i>a load test</i>")
+	w.waitRules(surveyHost)
+	w.shows("/exceptions", "2 exceptions", "<i>a load test</i>")
+	w.send("survey", surveyHost)
+	w.b.press("Remove exception "+id, chromedp.WaitNotPresent(chromedp.CSS("#exception-"+id)))
+	w.send("memcached", surveyHost)
+	w.shows("/exceptions", "1 exception", "!11211")
+}
+
+// preparedRules: the button and the command start the rule that the text names, for the same time.
+func (w *walk) preparedRules() {
+	w.send("tunnel", labHost, sim.Stream{PPS: 25e3, Protocol: 17, To: sim.Values{{4500}}, Size: sim.Values{{1400}}, Crowd: 20, Sources: 40, Flows: 40})
+	mail := sim.Office()[0]
+	w.send("imitation", shopHost, mail.Imitation(200e3))
+	doubtful := w.attackOn(labHost, func(a *pb.Attack) bool { return a.GetDoubtful() && a.GetPrepared() != nil })
+	w.attackOn(shopHost, func(a *pb.Attack) bool { return a.GetHit() && a.GetPrepared() != nil })
+	w.prints(w.on(w.node, "viewer"), "attack show "+labHost, "prepared rule", "4500", "Source port")
+	w.shows("/attack?target="+labHost, "Doubtful", "Prepared rule", "Source port")
+	w.looks("doubtful", "/attack?target="+labHost)
+	w.looks("alarms", "/")
+	w.looks("list", "/attacks")
+
+	w.on(w.node, "operator").ok("mitigation", "start", "--prepared", doubtful.GetAttackId(), "--reason", "prepared rule", "--at-once")
+	w.waitRules(labHost, "4500")
+	w.shows("/attack?target="+shopHost, "Prepared rule")
+	w.b.press("Start the prepared rule", chromedp.WaitVisible(chromedp.CSS("#go")))
+	w.b.keep("prepared")
+	w.b.says("#cost", "Estimate")
+	shown := ask(w.b, chromedp.Evaluate[string](`document.querySelector("#go [name=rules]").value`))
+	w.b.run(chromedp.Click(chromedp.CSS("#go button")), chromedp.WaitVisible(chromedp.CSS("#works")))
+	w.waitRules(shopHost, "dst "+shopHost)
+
+	var list pb.ListResponse
+	w.message(&list, "/v1/mitigations")
+	manual := slices.DeleteFunc(list.GetMitigations(), func(m *pb.Mitigation) bool { return m.GetPolicy() != "" })
+	if len(manual) != 2 || !proto.Equal(manual[0].GetLifetime(), manual[1].GetLifetime()) {
+		w.t.Fatalf("want two manual mitigations of one lifetime: %v", manual)
+	}
+	if m := manual[0]; len(m.GetRules()) != strings.Count(shown, "\n")+1 || !strings.Contains(shown, m.GetAction().GetRate()) {
+		w.t.Errorf("the preview showed %s, and the button started %v", shown, m)
+	}
+	for _, target := range []string{labHost, shopHost} {
+		w.attackOn(target, func(a *pb.Attack) bool { return a.GetMitigation() != "" && a.GetPrepared() == nil })
+	}
+	w.waitRules(schoolLink)
+}
+
+// afterAttack: an attack that never had a mitigation stays in the list, on its page and in the report.
+func (w *walk) afterAttack() {
+	var shown pb.GetAttackResponse
+	w.await("the observed attack ends", func() error {
+		w.message(&shown, "/v1/attack?target="+trialHost)
+		if shown.GetSummary().GetEnded() == nil {
+			return errors.New("it goes on")
+		}
+		return nil
+	})
+	peak := format.Rate(shown.GetSummary().GetAttack().GetPeakBitsPerSecond())
+	viewer := w.on(w.node, "viewer")
+	w.prints(viewer, "attack show "+trialHost, "Ended", "Source port", peak)
+	w.prints(viewer, "attack list --since 1h", trialHost, peak)
+	w.prints(viewer, "report --since 1h", trialHost, "sport 123", peak)
+	w.prints(w.on(w.node, "bob"), "report --since 1h", trialHost, "Source port", "!"+watchedRouter, "!"+surveyHost)
+	w.shows("/attacks", "ended in the last 7 days", peak)
+	w.looks("past", "/attacks")
+	w.shows("/attack?target="+trialHost, "Over", "sport 123", "Source port", "!Start the prepared rule")
+	w.looks("ended", "/attack?target="+trialHost)
+}
+
+// withoutCollector: the pages say that this node's collector is dead, and keep what it has shown.
+func (w *walk) withoutCollector() {
+	w.hosts[w.node].collector.Kill()
+	w.shows("/attack?target="+shopHost, "collector may be down", "Source port")
+	w.prints(w.on(w.node, "viewer"), "attack show "+shopHost, "collector may be down", "Source port")
+	w.shows("/detection", "1 of 3 collectors working")
+	w.looks("detection", "/detection")
+}
+
+// message reads an answer of the REST API on the browser's node.
+func (w *walk) message(out proto.Message, path string) {
+	w.t.Helper()
+	code, body := w.get("viewer", w.hosts[w.node].rest+path)
+	if err := protojson.Unmarshal([]byte(body), out); err != nil || code != http.StatusOK {
+		w.t.Fatalf("%s: status %d, %v\n%s", path, code, err, body)
+	}
+}
+
+// slowly is eventually for a condition that starts a process or draws a page. Asking more often would take a processor from the nodes.
+func (w *walk) slowly(limit time.Duration, cond func() error) error {
+	ctx, cancel := context.WithTimeout(w.t.Context(), limit)
+	defer cancel()
+	return routers.Until(ctx, time.Second, func(context.Context) error { return cond() })
+}
+
+// await ends the test unless a condition comes to hold.
+func (w *walk) await(what string, cond func() error) {
+	w.t.Helper()
+	if err := w.slowly(2*patience, cond); err != nil { // an attack ends 90 seconds after its last packets
+		w.t.Fatalf("%s: %v", what, err)
+	}
+}
+
+func (w *walk) waitDetection(what string, holds func(*pb.GetDetectionResponse) bool) {
+	w.t.Helper()
+	w.await(what, func() error {
+		var d pb.GetDetectionResponse
+		w.message(&d, "/v1/detection")
+		if !holds(&d) {
+			return fmt.Errorf("%v", &d)
+		}
+		return nil
+	})
+}
+
+// attackOn waits until exactly one attack on a target is listed, and a condition holds for it.
+func (w *walk) attackOn(target string, holds func(*pb.Attack) bool) *pb.Attack {
+	w.t.Helper()
+	var found []*pb.Attack
+	w.await("the attack on "+target, func() error {
+		var list pb.ListAttacksResponse
+		w.message(&list, "/v1/attacks")
+		found = slices.DeleteFunc(list.GetAttacks(), func(a *pb.Attack) bool { return !slices.Contains(a.GetTargets(), target+"/32") })
+		if len(found) != 1 || !holds(found[0]) {
+			return fmt.Errorf("listed: %v", found)
+		}
+		return nil
+	})
+	return found[0]
+}
+
+// prints waits until a command prints the words, as lacks takes them.
+func (w *walk) prints(user *cli, command string, words ...string) {
+	w.t.Helper()
+	err := w.slowly(patience, func() error {
+		r := user.run(strings.Fields(command)...)
+		return lacks(r.Stdout+r.Stderr, words...)
+	})
+	if err != nil {
+		w.t.Errorf("tidegate %s: %v", command, err)
+	}
+}
+
+// shows waits until a page has the words, as lacks takes them, and leaves the browser there.
+func (w *walk) shows(path string, words ...string) {
+	w.t.Helper()
+	err := w.slowly(patience, func() error {
+		w.b.run(chromedp.Navigate(w.hosts[w.node].desk + path))
+		return lacks(w.b.text("body"), words...)
+	})
+	if err != nil {
+		w.t.Errorf("%s: %v", path, err)
+	}
+}
+
+func (w *walk) looks(name, path string) {
+	w.t.Helper()
+	w.b.looks(w.checker, "walk-"+name, w.hosts[w.node].desk+path)
+}
+
+// get asks for an address with somebody's certificate.
+func (w *walk) get(who, address string) (code int, body string) {
+	w.t.Helper()
+	req, err := http.NewRequestWithContext(w.t.Context(), http.MethodGet, address, nil)
+	if err != nil {
+		w.t.Fatal(err)
+	}
+	r, err := clientWith(w.t, filepath.Join(w.lab.Dir(), who)).Do(req)
+	if err != nil {
+		w.t.Fatal(err)
+	}
+	defer r.Body.Close()
+	text, err := io.ReadAll(r.Body)
+	if err != nil {
+		w.t.Fatal(err)
+	}
+	return r.StatusCode, string(text)
+}
