@@ -162,7 +162,8 @@ func (a *app) collect(ctx context.Context, o *flowsFlags) error {
 	if err != nil {
 		return err
 	}
-	debug.SetMemoryLimit(o.memory << 20 * 7 / 8) // the runtime does not count the program's code, and overshoots in a burst
+	const reserve = 64 // MiB: the runtime does not count the program's code, and overshoots in a burst
+	debug.SetMemoryLimit((o.memory - min(o.memory/8, reserve)) << 20)
 	l, err := (&net.ListenConfig{}).Listen(ctx, "tcp", o.answer)
 	if err != nil {
 		return fmt.Errorf("cannot listen for queries: %w", err)

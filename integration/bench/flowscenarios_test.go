@@ -23,6 +23,7 @@ const scenarioTime = 20 * time.Second
 type flowScenario struct {
 	*testing.B
 	lab      *lab
+	pid      int // of the collector
 	sender   *flowSender
 	random   *rand.Rand
 	ordinary *flowTape
@@ -75,7 +76,7 @@ func newFlowScenario(b *testing.B, customers, rate int) *flowScenario {
 	s := &flowScenario{B: b, random: rand.New(rand.NewPCG(1, 2)), ruled: map[int]time.Time{}}
 	r := runRouter(b, 0, bgprouter.Config{ASN: routerASN, Families: []flowspec.Family{flowspec.IPv4}, OnUpdate: s.hear})
 	address := netip.MustParseAddrPort(freePorts(b, 1)[0])
-	s.lab, _ = flowLoad{customers: customers}.startDetection(b, address, r)
+	s.lab, s.pid = flowLoad{customers: customers}.startDetection(b, address, r)
 	conn := must(net.DialUDP("udp", nil, net.UDPAddrFromAddrPort(address)))
 	b.Cleanup(func() { _ = conn.Close() })
 	s.sender = &flowSender{conn: conn, ipfix: true}
@@ -105,6 +106,7 @@ func (s *flowScenario) floods(first, n, samples int) *flowTape {
 }
 
 // report prints how many of n customers from the first on got no rule, and when the last of the others got one.
+// Customers after those are not attacked.
 func (s *flowScenario) report(first, n int, onset time.Time) {
 	s.mu.Lock()
 	ruled := maps.Clone(s.ruled)
@@ -120,6 +122,9 @@ func (s *flowScenario) report(first, n int, onset time.Time) {
 	}
 	s.ReportMetric(0, "ns/op")
 	s.ReportMetric(float64(missed), "missed")
+	maps.DeleteFunc(ruled, func(customer int, _ time.Time) bool { return customer < first+n })
+	s.ReportMetric(float64(len(ruled)), "false-alarms")
+	s.ReportMetric(peakMiB(s.B, s.pid), "peak-MiB")
 	if missed < n {
 		s.ReportMetric(slowest.Seconds(), "s-to-last-rule")
 	}
