@@ -45,6 +45,7 @@ import (
 	"github.com/tidegate/tidegate/internal/notify/mail"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
+	"github.com/tidegate/tidegate/policy/decide"
 	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -65,7 +66,7 @@ const (
 type Decider interface {
 	Report(ctx context.Context, by policy.Principal, signals []attack.Signal) ([]policy.Verdict, error)
 	Write(ctx context.Context, c controller.Command) (controller.Outcome, error)
-	Preview(ctx context.Context, c controller.Command) (policy.Decision, policy.Index, error)
+	Preview(ctx context.Context, c controller.Command) (decide.Decision, policy.Index, error)
 	// Transfer hands leadership over to the member of that name, or to any member.
 	Transfer(ctx context.Context, to string) error
 }
@@ -212,9 +213,9 @@ type Server struct {
 	speakers speakers
 	evidence *counters.Store
 	impacts  *impacts
-	starts   *asker // for signals, which wait for less
+	starts   *queryLimiter // for signals, which wait for less
 
-	suggestions *asker
+	suggestions *queryLimiter
 	refiner     *refine.Refiner // nil: signals are not refined
 }
 
@@ -257,12 +258,12 @@ func New(cfg Config, deps Deps) (*Server, error) {
 		limiter: newLimiter(cfg.Limits, deps.Elapsed),
 		drained: make(chan struct{}),
 		impacts: newImpacts(),
-		starts:  newAsker(),
+		starts:  newQueryLimiter(),
 		turns: map[string]chan struct{}{
 			tidegatev1.InventoryService_Plan_FullMethodName: make(chan struct{}, 1), tidegatev1.InventoryService_Apply_FullMethodName: make(chan struct{}, 1),
 		},
 	}
-	s.suggestions, s.refiner = newAsker(), s.newRefiner()
+	s.suggestions, s.refiner = newQueryLimiter(), s.newRefiner()
 	s.evidence = deps.Counters
 	s.inside = auth.NewInside(s.admits)
 	s.SetServing(false)

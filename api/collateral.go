@@ -12,6 +12,7 @@ import (
 	"github.com/tidegate/tidegate/internal/impact"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
+	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
 )
 
@@ -21,13 +22,13 @@ const collateralTimeout = 300 * time.Millisecond
 
 // report has signals judged. Those that must wait for the flow store come last, with all further signals of their attacks.
 func (s *signalService) report(ctx context.Context, by policy.Principal, signals []attack.Signal) ([]policy.Verdict, error) {
-	if _, leads, _ := s.ctrl.Leader(); !leads || !s.ctrl.State().LimitsCollateral() {
+	if _, leads, _ := s.ctrl.Leader(); !leads || !decide.LimitsCollateral(s.ctrl.State()) {
 		return s.ctrl.Report(ctx, by, signals)
 	}
 	var now, later []int
 	waits := map[string]bool{} // by attack
 	for i := range signals {
-		if id := signals[i].AttackID; waits[id] || s.ctrl.State().LimitsCollateralOf(&signals[i], s.deps.Now()) {
+		if id := signals[i].AttackID; waits[id] || decide.LimitsCollateralOf(s.ctrl.State(), &signals[i], s.deps.Now()) {
 			waits[id], later = true, append(later, i)
 		} else {
 			now = append(now, i)
@@ -67,12 +68,12 @@ func (s *signalService) report(ctx context.Context, by policy.Principal, signals
 // limited is the mitigation that a signal would start if its policy bounds how much wanted traffic the rules take; else nil.
 func (s *signalService) limited(ctx context.Context, by policy.Principal, sig *attack.Signal) *policy.Mitigation {
 	st := s.ctrl.State()
-	if !st.LimitsCollateralOf(sig, s.deps.Now()) {
+	if !decide.LimitsCollateralOf(st, sig, s.deps.Now()) {
 		return nil
 	}
 	meant := *sig
 	meant.Drill = false // it is answered with what would happen
-	d, _, err := s.ctrl.Preview(ctx, controller.Command{By: by, Request: &policy.SignalRequest{Signal: meant}})
+	d, _, err := s.ctrl.Preview(ctx, controller.Command{By: by, Request: &decide.SignalRequest{Signal: meant}})
 	if err != nil || d.Verdict.Kind != policy.AwaitsApproval {
 		return nil
 	}

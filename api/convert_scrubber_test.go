@@ -80,7 +80,7 @@ func TestCustomerSeesNoScrubber(t *testing.T) {
 		{"diverted", "=> redirect-ip 192.0.2.9", &policy.Mitigation{Origin: policy.FromPolicy, Action: hop, Ladder: ladder, Step: 1}, "dst 203.0.113.9/32 => scrubber (undisclosed)"},
 		{
 			"a step that awaits approval", "proto udp => discard",
-			&policy.Mitigation{Origin: policy.FromPolicy, Action: discard, Ladder: ladder, Awaits: policy.Ask{Kind: policy.AskStep, Step: 1}}, "step 2 of 2, scrubber (undisclosed)",
+			&policy.Mitigation{Origin: policy.FromPolicy, Action: discard, Ladder: ladder, Awaits: policy.PendingApproval{Kind: policy.AskStep, Step: 1}}, "step 2 of 2, scrubber (undisclosed)",
 		},
 	} {
 		t.Run(row.name, func(t *testing.T) {

@@ -17,6 +17,7 @@ import (
 	"github.com/tidegate/tidegate/api/internal/convert"
 	"github.com/tidegate/tidegate/controller"
 	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/reason"
 	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
@@ -227,7 +228,7 @@ func noLeaderText(e *controller.NotLeaderError) string {
 }
 
 // refusal turns a decision that refuses into an error; nil when it does not.
-func refusal(d policy.Decision, details ...protoadapt.MessageV1) error {
+func refusal(d decide.Decision, details ...protoadapt.MessageV1) error {
 	if d.Verdict.Kind != policy.Refused && d.Verdict.Kind != policy.Retry {
 		return nil
 	}

@@ -15,6 +15,7 @@ import (
 	"github.com/tidegate/tidegate/api/internal/convert"
 	"github.com/tidegate/tidegate/controller"
 	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/decide"
 	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -183,7 +184,7 @@ func command(ctx context.Context, v *convert.Violations, w write) (controller.Co
 }
 
 // carryOut has the leader decide a write, unless v has violations already. A refusal is an error.
-func (s *Server) carryOut(ctx context.Context, v *convert.Violations, w write, req policy.Request) (controller.Outcome, error) {
+func (s *Server) carryOut(ctx context.Context, v *convert.Violations, w write, req decide.Request) (controller.Outcome, error) {
 	cmd, err := command(ctx, v, w)
 	if err != nil {
 		return controller.Outcome{}, err

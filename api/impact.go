@@ -35,19 +35,19 @@ const (
 // silentStore is said when there is no answer in time.
 const silentStore = "the flow store did not answer"
 
-// asker asks the flow store, a few questions at a time, and leaves it alone for a while when it does not answer.
-type asker struct {
+// queryLimiter asks the flow store, a few questions at a time, and leaves it alone for a while when it does not answer.
+type queryLimiter struct {
 	turns chan struct{}
 
 	mu     sync.Mutex // guards the field below
 	rested time.Time  // when it may be asked again
 }
 
-func newAsker() *asker { return &asker{turns: make(chan struct{}, maxImpacts)} }
+func newQueryLimiter() *queryLimiter { return &queryLimiter{turns: make(chan struct{}, maxImpacts)} }
 
 // impacts is what the flow store said lately.
 type impacts struct {
-	*asker
+	*queryLimiter
 
 	mu   sync.Mutex // guards the field below
 	kept map[string]keptImpact
@@ -59,7 +59,7 @@ type keptImpact struct {
 }
 
 func newImpacts() *impacts {
-	return &impacts{asker: newAsker(), kept: make(map[string]keptImpact)}
+	return &impacts{queryLimiter: newQueryLimiter(), kept: make(map[string]keptImpact)}
 }
 
 // impact is what the rules of m would take of recent traffic; nil if there is no rule, or no flow store.
@@ -82,7 +82,7 @@ func (s *Server) impact(ctx context.Context, st *policy.State, m *policy.Mitigat
 	defer cancel()
 	q := queryOf(st, m, first)
 	q.Before, q.Beside = inForce(st, m, q.Space)
-	out, unknown := askFlows(ctx, s, s.impacts.asker, func() (*tidegatev1.Impact, error) { return impact.Preview(ctx, store, q, now) })
+	out, unknown := askFlows(ctx, s, s.impacts.queryLimiter, func() (*tidegatev1.Impact, error) { return impact.Preview(ctx, store, q, now) })
 	if unknown != "" {
 		out = &tidegatev1.Impact{Unknown: unknown}
 	} else {
@@ -98,7 +98,7 @@ func (s *Server) impact(ctx context.Context, st *policy.State, m *policy.Mitigat
 
 // queryOf is what is asked about the rules of m, against an attack that was first reported at a time.
 func queryOf(st *policy.State, m *policy.Mitigation, reported time.Time) *impact.Query {
-	routers, clients := st.Enforcing(st.Hearers(m))
+	routers, clients := st.Enforcing(st.Receivers(m))
 	q := &impact.Query{Victim: impact.Victim{Targets: m.Targets}, Rules: m.Rules, Routers: routers + clients}
 	if v, err := impact.VictimOf(st, m.Targets); err == nil {
 		q.Victim = *v
@@ -119,7 +119,7 @@ func inForce(st *policy.State, m *policy.Mitigation, space []netip.Prefix) (befo
 
 // askFlows has ask ask the flow store, and says why there is no answer. It returns when ctx ends. Its turn goes on until ask returns, which a
 // store on a hung disk may never let it: so no more than the turns are ever lost.
-func askFlows[T any](ctx context.Context, s *Server, a *asker, ask func() (*T, error)) (value *T, unknown string) {
+func askFlows[T any](ctx context.Context, s *Server, a *queryLimiter, ask func() (*T, error)) (value *T, unknown string) {
 	if a.rests(s.deps.Now()) {
 		return nil, silentStore
 	}
@@ -205,13 +205,13 @@ func (i *impacts) keep(key string, v *tidegatev1.Impact, now time.Time) {
 	i.kept[key] = keptImpact{v, now.Add(impactKept)}
 }
 
-func (a *asker) rests(now time.Time) bool {
+func (a *queryLimiter) rests(now time.Time) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	return now.Before(a.rested)
 }
 
-func (a *asker) rest(now time.Time) {
+func (a *queryLimiter) rest(now time.Time) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.rested = now.Add(impactRest)

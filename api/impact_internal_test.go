@@ -15,7 +15,7 @@ import (
 // TestStoreThatHangs: a store that never returns holds nobody up for longer than the time for it, and no more calls than the turns.
 func TestStoreThatHangs(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
-		s, a := &Server{deps: Deps{Now: time.Now}, log: slog.New(slog.DiscardHandler)}, newAsker()
+		s, a := &Server{deps: Deps{Now: time.Now}, log: slog.New(slog.DiscardHandler)}, newQueryLimiter()
 		release, calls := make(chan struct{}), atomic.Int64{}
 		for range 3 * maxImpacts {
 			start := time.Now()

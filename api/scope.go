@@ -17,6 +17,7 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec/spelling"
 	"github.com/tidegate/tidegate/internal/monitor/traffic"
 	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
 	"github.com/tidegate/tidegate/policy/space"
@@ -216,10 +217,10 @@ func (o *owner) inventory(resp any) (any, error) {
 // sourcesNear refuses a customer's rule on sources near protected space; the zero Decision: there are none. Policy refuses one
 // on that space exactly, and whoever asks often would find out where the links of others are. So a customer is told the same of
 // a whole /16, or /32 of IPv6.
-func (s *Server) sourcesNear(c auth.Caller, m flowspec.Match) policy.Decision {
+func (s *Server) sourcesNear(c auth.Caller, m flowspec.Match) decide.Decision {
 	src, ok := m.Component(flowspec.SourcePrefix)
 	if c.Role != auth.Customer || !ok {
-		return policy.Decision{}
+		return decide.Decision{}
 	}
 	bits := 32
 	if src.Prefix.Addr().Is4() {
@@ -227,9 +228,9 @@ func (s *Server) sourcesNear(c auth.Caller, m flowspec.Match) policy.Decision {
 	}
 	around := netip.PrefixFrom(src.Prefix.Addr(), min(bits, src.Prefix.Bits())).Masked()
 	if len(s.ctrl.State().ProtectedOverlapping(around)) == 0 {
-		return policy.Decision{}
+		return decide.Decision{}
 	}
-	return policy.Decision{Verdict: policy.Verdict{Kind: policy.Refused, Reason: reason.Reason{Code: reason.SourceProtected, Text: "there is protected space near source " + src.Prefix.String()}}}
+	return decide.Decision{Verdict: policy.Verdict{Kind: policy.Refused, Reason: reason.Reason{Code: reason.SourceProtected, Text: "there is protected space near source " + src.Prefix.String()}}}
 }
 
 // scopedStream narrows what comes in on a stream of a customer, and holds back of what goes out.

@@ -8,6 +8,7 @@ import (
 	"github.com/tidegate/tidegate/api/internal/convert"
 	"github.com/tidegate/tidegate/controller"
 	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/reason"
 	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
@@ -61,7 +62,7 @@ func mitigationApproval(m *policy.Mitigation) *tidegatev1.Approval {
 	return out
 }
 
-func orderApproval(o *policy.Order) *tidegatev1.Approval {
+func orderApproval(o *policy.PendingRequest) *tidegatev1.Approval {
 	return &tidegatev1.Approval{
 		Id: convert.FormatApproval(o.ID), Kind: string(o.Kind), Status: string(o.Status), Customer: string(o.Customer), What: o.What(), Why: o.Why.Text,
 		By: string(o.By), Reason: o.Reason, At: convert.TimeProto(o.At), Until: convert.TimeProto(o.Until),
@@ -77,7 +78,7 @@ func (s *approvalService) GetApproval(ctx context.Context, req *tidegatev1.GetAp
 		return nil, err
 	}
 	return onLeaderFirst(ctx, s.Server, tidegatev1.ApprovalService_GetApproval_FullMethodName, req, func(ctx context.Context) (*tidegatev1.GetApprovalResponse, error) {
-		d, index, err := s.ctrl.Preview(ctx, controller.Command{By: somebody, Request: &policy.ApproveRequest{Mitigation: id, Order: order}})
+		d, index, err := s.ctrl.Preview(ctx, controller.Command{By: somebody, Request: &decide.ApproveRequest{Mitigation: id, Order: order}})
 		if err != nil {
 			return nil, err
 		}
@@ -106,7 +107,7 @@ func (s *approvalService) GetApproval(ctx context.Context, req *tidegatev1.GetAp
 }
 
 // decide carries out what a second person, or nobody, decided.
-func (s *approvalService) decide(ctx context.Context, w write, request func(m policy.MitigationID, o policy.ApprovalID) policy.Request, id string) (controller.Outcome, error) {
+func (s *approvalService) decide(ctx context.Context, w write, request func(m policy.MitigationID, o policy.ApprovalID) decide.Request, id string) (controller.Outcome, error) {
 	v := &convert.Violations{}
 	cmd, err := command(ctx, v, w)
 	if err != nil {
@@ -148,8 +149,8 @@ func touched(out controller.Outcome) []string {
 // Approve carries out what somebody else requested.
 func (s *approvalService) Approve(ctx context.Context, req *tidegatev1.ApproveRequest) (*tidegatev1.ApproveResponse, error) {
 	return onLeader(ctx, s.Server, tidegatev1.ApprovalService_Approve_FullMethodName, req, func(ctx context.Context) (*tidegatev1.ApproveResponse, error) {
-		out, err := s.decide(ctx, req, func(m policy.MitigationID, o policy.ApprovalID) policy.Request {
-			return &policy.ApproveRequest{Mitigation: m, Order: o}
+		out, err := s.decide(ctx, req, func(m policy.MitigationID, o policy.ApprovalID) decide.Request {
+			return &decide.ApproveRequest{Mitigation: m, Order: o}
 		}, req.GetId())
 		if err != nil {
 			return nil, err
@@ -164,8 +165,8 @@ func (s *approvalService) Approve(ctx context.Context, req *tidegatev1.ApproveRe
 // Reject says no.
 func (s *approvalService) Reject(ctx context.Context, req *tidegatev1.RejectRequest) (*tidegatev1.RejectResponse, error) {
 	return onLeader(ctx, s.Server, tidegatev1.ApprovalService_Reject_FullMethodName, req, func(ctx context.Context) (*tidegatev1.RejectResponse, error) {
-		out, err := s.decide(ctx, req, func(m policy.MitigationID, o policy.ApprovalID) policy.Request {
-			return &policy.RejectRequest{Mitigation: m, Order: o}
+		out, err := s.decide(ctx, req, func(m policy.MitigationID, o policy.ApprovalID) decide.Request {
+			return &decide.RejectRequest{Mitigation: m, Order: o}
 		}, req.GetId())
 		if err != nil {
 			return nil, err
@@ -177,8 +178,8 @@ func (s *approvalService) Reject(ctx context.Context, req *tidegatev1.RejectRequ
 // BreakGlass carries out a request without approval.
 func (s *approvalService) BreakGlass(ctx context.Context, req *tidegatev1.BreakGlassRequest) (*tidegatev1.BreakGlassResponse, error) {
 	return onLeader(ctx, s.Server, tidegatev1.ApprovalService_BreakGlass_FullMethodName, req, func(ctx context.Context) (*tidegatev1.BreakGlassResponse, error) {
-		out, err := s.decide(ctx, req, func(m policy.MitigationID, o policy.ApprovalID) policy.Request {
-			return &policy.ApproveRequest{Mitigation: m, Order: o, BreakGlass: true}
+		out, err := s.decide(ctx, req, func(m policy.MitigationID, o policy.ApprovalID) decide.Request {
+			return &decide.ApproveRequest{Mitigation: m, Order: o, BreakGlass: true}
 		}, req.GetId())
 		if err != nil {
 			return nil, err

@@ -7,7 +7,7 @@ import (
 
 	"github.com/tidegate/tidegate/api/apitest"
 	"github.com/tidegate/tidegate/controller"
-	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
 	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
@@ -15,7 +15,7 @@ import (
 func TestCustomerSeesOnlyItsOwnTraffic(t *testing.T) {
 	cluster := apitest.NewCluster(time.Now(), controller.Member{ID: "n1"})
 	customer := &inventory.Customer{ID: "uni-a", Official: []netip.Prefix{netip.MustParsePrefix("203.0.113.0/24")}}
-	apply := controller.Command{By: "operator/ann", Reason: "test", Request: &policy.ApplyRequest{Documents: []inventory.Document{customer}}}
+	apply := controller.Command{By: "operator/ann", Reason: "test", Request: &decide.ApplyRequest{Documents: []inventory.Document{customer}}}
 	if _, err := cluster.Node("n1").Write(t.Context(), apply); err != nil {
 		t.Fatal(err)
 	}

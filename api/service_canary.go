@@ -10,10 +10,11 @@ import (
 	"github.com/tidegate/tidegate/controller"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
+	"github.com/tidegate/tidegate/policy/decide"
 	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-func (s *Server) tellCanary(ctx context.Context, result policy.CanaryRequest) {
+func (s *Server) tellCanary(ctx context.Context, result decide.CanaryRequest) {
 	req := &tidegatev1.ReportCanaryRequest{Id: convert.FormatID(result.ID), Router: result.Router, Borne: result.Accepted, Said: result.Said}
 	err := s.atLeader(ctx, func(ctx context.Context, c tidegatev1.MemberServiceClient) error {
 		_, err := c.ReportCanary(ctx, req)
@@ -40,7 +41,7 @@ func (s *memberService) ReportCanary(ctx context.Context, req *tidegatev1.Report
 	}
 	out, err := s.ctrl.Write(ctx, controller.Command{
 		By: c.Principal(), RequestID: policy.RequestID("canary-" + rand.Text()), Reason: "result of the canary",
-		Request: &policy.CanaryRequest{ID: id, Router: req.GetRouter(), Accepted: req.GetBorne(), Said: req.GetSaid()},
+		Request: &decide.CanaryRequest{ID: id, Router: req.GetRouter(), Accepted: req.GetBorne(), Said: req.GetSaid()},
 	})
 	if err != nil {
 		return nil, err
@@ -51,7 +52,7 @@ func (s *memberService) ReportCanary(ctx context.Context, req *tidegatev1.Report
 // atOnce says why an order with an unusual match goes to all routers at once: an operator asked for that, or a node may still run a
 // version that cannot read the record of a canary. Empty: it does not, or its match is not unusual.
 func (s *Server) atOnce(ctx context.Context, asked bool, match *flowspec.Match, action attack.Action) string {
-	if match == nil || !policy.Unusual(match, action) {
+	if match == nil || !decide.Unusual(match, action) {
 		return ""
 	}
 	if c, ok := auth.CallerFrom(ctx); ok && asked && c.Role != auth.Customer {

@@ -13,6 +13,7 @@ import (
 	"github.com/tidegate/tidegate/api/internal/convert"
 	"github.com/tidegate/tidegate/bgp/wanted"
 	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/decide"
 	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -97,7 +98,7 @@ func (s *certificateService) RevokeCertificates(ctx context.Context, req *tidega
 		if err != nil || id.Token != "" || id.Account != "" {
 			v.Add("identity", "it is not the identity of a certificate", "write ROLE/NAME, e.g. operator/alice")
 		}
-		out, err := s.carryOut(ctx, v, req, &policy.RevokeCertificatesRequest{Identity: id.Principal(), Serials: req.GetSerials()})
+		out, err := s.carryOut(ctx, v, req, &decide.RevokeCertificatesRequest{Identity: id.Principal(), Serials: req.GetSerials()})
 		if err != nil {
 			return nil, err
 		}

@@ -4,7 +4,7 @@ import (
 	"context"
 
 	"github.com/tidegate/tidegate/api/internal/convert"
-	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/decide"
 	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -27,7 +27,7 @@ func (s *mitigationService) RemoveException(ctx context.Context, req *tidegatev1
 		if err != nil {
 			return nil, err
 		}
-		cmd.Request = &policy.RemoveExceptionRequest{ID: v.MitigationID("id", req.GetId())}
+		cmd.Request = &decide.RemoveExceptionRequest{ID: v.MitigationID("id", req.GetId())}
 		if err := v.Err(); err != nil {
 			return nil, err
 		}

@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"github.com/tidegate/tidegate/api/internal/convert"
-	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/decide"
 	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -14,7 +14,7 @@ import (
 func (s *clusterService) Freeze(ctx context.Context, req *tidegatev1.FreezeRequest) (*tidegatev1.FreezeResponse, error) {
 	return onLeader(ctx, s.Server, tidegatev1.ClusterService_Freeze_FullMethodName, req, func(ctx context.Context) (*tidegatev1.FreezeResponse, error) {
 		v := &convert.Violations{}
-		out, err := s.carryOut(ctx, v, req, &policy.FreezeRequest{Duration: v.Duration("duration", req.GetDuration(), false)})
+		out, err := s.carryOut(ctx, v, req, &decide.FreezeRequest{Duration: v.Duration("duration", req.GetDuration(), false)})
 		if err != nil {
 			return nil, err
 		}
@@ -25,7 +25,7 @@ func (s *clusterService) Freeze(ctx context.Context, req *tidegatev1.FreezeReque
 // Unfreeze lets policies decide again.
 func (s *clusterService) Unfreeze(ctx context.Context, req *tidegatev1.UnfreezeRequest) (*tidegatev1.UnfreezeResponse, error) {
 	return onLeader(ctx, s.Server, tidegatev1.ClusterService_Unfreeze_FullMethodName, req, func(ctx context.Context) (*tidegatev1.UnfreezeResponse, error) {
-		out, err := s.carryOut(ctx, &convert.Violations{}, req, &policy.UnfreezeRequest{})
+		out, err := s.carryOut(ctx, &convert.Violations{}, req, &decide.UnfreezeRequest{})
 		if err != nil {
 			return nil, err
 		}
@@ -39,7 +39,7 @@ func (s *clusterService) QuarantineDetector(ctx context.Context, req *tidegatev1
 	return onLeader(ctx, s.Server, method, req, func(ctx context.Context) (*tidegatev1.QuarantineDetectorResponse, error) {
 		v := &convert.Violations{}
 		v.Detector(req.GetDetector())
-		out, err := s.carryOut(ctx, v, req, &policy.QuarantineRequest{Source: req.GetDetector(), Duration: v.Duration("duration", req.GetDuration(), false)})
+		out, err := s.carryOut(ctx, v, req, &decide.QuarantineRequest{Source: req.GetDetector(), Duration: v.Duration("duration", req.GetDuration(), false)})
 		if err != nil {
 			return nil, err
 		}
@@ -53,7 +53,7 @@ func (s *clusterService) ReleaseDetector(ctx context.Context, req *tidegatev1.Re
 	return onLeader(ctx, s.Server, method, req, func(ctx context.Context) (*tidegatev1.ReleaseDetectorResponse, error) {
 		v := &convert.Violations{}
 		v.Detector(req.GetDetector())
-		out, err := s.carryOut(ctx, v, req, &policy.ReleaseRequest{Source: req.GetDetector()})
+		out, err := s.carryOut(ctx, v, req, &decide.ReleaseRequest{Source: req.GetDetector()})
 		if err != nil {
 			return nil, err
 		}

@@ -13,6 +13,7 @@ import (
 	"github.com/tidegate/tidegate/api/internal/convert"
 	"github.com/tidegate/tidegate/controller"
 	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/space"
 	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
@@ -24,13 +25,13 @@ type inventoryService struct {
 }
 
 // applyRequest reads the documents of a plan or an apply.
-func applyRequest(v *convert.Violations, docs []*tidegatev1.Document, deletes []*tidegatev1.DocumentRef, prune bool, allow uint32) *policy.ApplyRequest {
+func applyRequest(v *convert.Violations, docs []*tidegatev1.Document, deletes []*tidegatev1.DocumentRef, prune bool, allow uint32) *decide.ApplyRequest {
 	if len(docs)+len(deletes) == 0 {
 		v.Add("documents", "there is none", "send at least one document, or name one in deletes")
 	}
 	out, list := convert.DocumentsFrom(docs)
 	v.List = append(v.List, list...)
-	r := &policy.ApplyRequest{Documents: out, Prune: prune, AllowRemovals: int(allow)}
+	r := &decide.ApplyRequest{Documents: out, Prune: prune, AllowRemovals: int(allow)}
 	for _, ref := range deletes {
 		r.Deletes = append(r.Deletes, inventory.DocumentRef{Kind: inventory.DocumentKind(ref.GetKind()), Name: ref.GetName()})
 	}
@@ -38,7 +39,7 @@ func applyRequest(v *convert.Violations, docs []*tidegatev1.Document, deletes []
 }
 
 // planProto is the plan with what is to be said of the documents' routers.
-func (s *inventoryService) planProto(p *policy.Plan, docs []inventory.Document) *tidegatev1.Plan {
+func (s *inventoryService) planProto(p *decide.ApplyPlan, docs []inventory.Document) *tidegatev1.Plan {
 	out := convert.PlanProto(p)
 	if out == nil {
 		return nil

@@ -13,6 +13,7 @@ import (
 	"github.com/tidegate/tidegate/internal/format"
 	judge "github.com/tidegate/tidegate/internal/monitor/links"
 	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/links"
 	"github.com/tidegate/tidegate/policy/reason"
@@ -243,7 +244,7 @@ func (s *linkService) PlanLinks(ctx context.Context, req *tidegatev1.PlanLinksRe
 	return onLeader(ctx, s.Server, tidegatev1.LinkService_PlanLinks_FullMethodName, req, func(ctx context.Context) (*tidegatev1.PlanLinksResponse, error) {
 		v := &convert.Violations{}
 		p := req.GetPlan()
-		out, err := s.carryOut(ctx, v, req, &policy.PlanLinksRequest{
+		out, err := s.carryOut(ctx, v, req, &decide.PlanLinksRequest{
 			Plan: links.Plan{
 				Customer: p.GetCustomer(), Owner: p.GetOwner(), Deadline: v.Day("plan.deadline", p.GetDeadline()), Notes: p.GetNotes(),
 				MovesTo: v.Prefixes("plan.moves_to", p.GetMovesTo()),
@@ -269,7 +270,7 @@ func (s *linkService) FilterLinks(ctx context.Context, req *tidegatev1.FilterLin
 			v.Add("filter", "it is missing", "write none, counting or denying")
 		case links.Counting, links.Denying: // policy refuses other words
 		}
-		out, err := s.carryOut(ctx, v, req, &policy.FilterLinksRequest{Block: req.GetBlock(), Filter: filter})
+		out, err := s.carryOut(ctx, v, req, &decide.FilterLinksRequest{Block: req.GetBlock(), Filter: filter})
 		if err != nil {
 			return nil, err
 		}

@@ -9,6 +9,7 @@ import (
 	"github.com/tidegate/tidegate/api/internal/convert"
 	"github.com/tidegate/tidegate/internal/notify/mail"
 	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/links"
 	"github.com/tidegate/tidegate/policy/reason"
@@ -25,7 +26,7 @@ func (s *linkService) NotifyLinks(ctx context.Context, req *tidegatev1.NotifyLin
 		if _, ok := st.Block(req.GetBlock()); req.GetBlock() != "" && !ok {
 			return nil, &notFoundError{what: "there is no protected block " + convert.Quote(req.GetBlock()), code: reason.UnknownBlock}
 		}
-		queue := &policy.QueueLettersRequest{Block: req.GetBlock(), Again: req.GetAgain(), Most: req.GetLimit()}
+		queue := &decide.QueueLettersRequest{Block: req.GetBlock(), Again: req.GetAgain(), Most: req.GetLimit()}
 		for _, c := range req.GetCustomers() {
 			id := inventory.CustomerID(c)
 			if _, ok := st.Customer(id); !ok {
@@ -35,7 +36,7 @@ func (s *linkService) NotifyLinks(ctx context.Context, req *tidegatev1.NotifyLin
 				queue.Customers = append(queue.Customers, id)
 			}
 		}
-		due, without := st.LettersDue(queue, links.DayOf(st.At()))
+		due, without := decide.LettersDue(st, queue, links.DayOf(st.At()))
 		out := &tidegatev1.NotifyLinksResponse{Without: without}
 		for _, l := range due {
 			out.Letters = append(out.Letters, &tidegatev1.LinkLetter{Customer: string(l.Customer.ID), Kind: l.Kind, To: l.To})
@@ -56,7 +57,7 @@ func (s *linkService) NotifyLinks(ctx context.Context, req *tidegatev1.NotifyLin
 }
 
 // writeLetters adds the text of the first letters.
-func (s *linkService) writeLetters(st *policy.State, due []policy.LetterDue, letters []*tidegatev1.LinkLetter) error {
+func (s *linkService) writeLetters(st *policy.State, due []decide.LetterDue, letters []*tidegatev1.LinkLetter) error {
 	texts := s.deps.Letters
 	if texts == nil {
 		var err error

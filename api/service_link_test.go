@@ -15,6 +15,7 @@ import (
 	"github.com/tidegate/tidegate/api/auth"
 	"github.com/tidegate/tidegate/controller"
 	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/decide"
 	ledger "github.com/tidegate/tidegate/policy/links"
 	"github.com/tidegate/tidegate/policy/reason"
 	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
@@ -27,7 +28,7 @@ func TestLinkService(t *testing.T) {
 	today := ledger.DayOf(start0)
 	for d := today - 8; d < today; d++ {
 		r := ledger.Report{Day: d, Over: true, Sending: []ledger.Use{{Prefix: netip.MustParsePrefix("198.51.100.0/31"), Bytes: 86400 * 1000, Services: []string{"tcp/443"}}}}
-		_, err := l.nodes["n1"].ctrl.Write(t.Context(), controller.Command{By: "member/n1", Reason: "flows", Request: &policy.ReportLinksRequest{Report: r}})
+		_, err := l.nodes["n1"].ctrl.Write(t.Context(), controller.Command{By: "member/n1", Reason: "flows", Request: &decide.ReportLinksRequest{Report: r}})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -94,7 +95,7 @@ func TestLinkStrays(t *testing.T) {
 	l := newLab(t, "n1")
 	l.load()
 	r := ledger.Report{Day: ledger.DayOf(start0) - 1, Over: true, Strays: []netip.Prefix{netip.MustParsePrefix("198.51.100.9/32")}}
-	if _, err := l.nodes["n1"].ctrl.Write(t.Context(), controller.Command{By: "member/n1", Reason: "flows", Request: &policy.ReportLinksRequest{Report: r}}); err != nil {
+	if _, err := l.nodes["n1"].ctrl.Write(t.Context(), controller.Command{By: "member/n1", Reason: "flows", Request: &decide.ReportLinksRequest{Report: r}}); err != nil {
 		t.Fatal(err)
 	}
 	sum, err := tidegatev1.NewLinkServiceClient(l.dial("n1", auth.Operator, "alice")).GetLinkSummary(t.Context(), &tidegatev1.GetLinkSummaryRequest{})

@@ -18,6 +18,7 @@ import (
 	"github.com/tidegate/tidegate/bgp/wanted"
 	"github.com/tidegate/tidegate/controller"
 	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/decide"
 	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -51,7 +52,7 @@ func (s *clusterService) Join(ctx context.Context, req *tidegatev1.JoinRequest) 
 				return nil, err
 			}
 		}
-		cmd.Request = &policy.JoinRequest{Member: m}
+		cmd.Request = &decide.JoinRequest{Member: m}
 		out, err := s.written(ctx, cmd)
 		if err != nil {
 			return nil, err
@@ -149,7 +150,7 @@ func (s *clusterService) Remove(ctx context.Context, req *tidegatev1.RemoveReque
 		if err := v.Err(); err != nil {
 			return nil, err
 		}
-		cmd.Request = &policy.RemoveRequest{Name: req.GetName()}
+		cmd.Request = &decide.RemoveRequest{Name: req.GetName()}
 		latest := s.ctrl.SilentAtLatest()
 		out, err := s.written(ctx, cmd)
 		if err != nil {
@@ -179,7 +180,7 @@ func (s *clusterService) TransferLeader(ctx context.Context, req *tidegatev1.Tra
 		if err := v.Err(); err != nil {
 			return nil, err
 		}
-		cmd.Request = &policy.MoveLeaderRequest{To: req.GetTo()}
+		cmd.Request = &decide.MoveLeaderRequest{To: req.GetTo()}
 		out, err := s.written(ctx, cmd)
 		if err != nil {
 			return nil, err
@@ -218,7 +219,7 @@ func (s *clusterService) FinalizeLevel(ctx context.Context, req *tidegatev1.Fina
 				return nil, err
 			}
 		}
-		cmd.Request = &policy.FinalizeRequest{Level: policy.LevelMax}
+		cmd.Request = &decide.FinalizeRequest{Level: policy.LevelMax}
 		out, err := s.written(ctx, cmd)
 		if err != nil {
 			return nil, err

@@ -15,6 +15,7 @@ import (
 	"github.com/tidegate/tidegate/controller"
 	"github.com/tidegate/tidegate/internal/format"
 	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
 	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
@@ -69,7 +70,7 @@ func (s *mitigationService) Change(ctx context.Context, req *tidegatev1.ChangeRe
 }
 
 // orderVerdict is the verdict on an order, with what must not be overlooked of what it starts.
-func orderVerdict(st *policy.State, d policy.Decision) *tidegatev1.Verdict {
+func orderVerdict(st *policy.State, d decide.Decision) *tidegatev1.Verdict {
 	out := convert.VerdictProto(d.Verdict)
 	if m := decided(st, d); m != nil && d.Verdict.Kind != policy.Refused {
 		out.Caution = st.CutsOff(m)
@@ -99,7 +100,7 @@ func (s *mitigationService) write(ctx context.Context, v *convert.Violations, cm
 }
 
 // decided is the mitigation that a decision is about: the one its verdict names, else its first.
-func decided(st *policy.State, d policy.Decision) *policy.Mitigation {
+func decided(st *policy.State, d decide.Decision) *policy.Mitigation {
 	for _, m := range d.Mitigations {
 		if m.ID == d.Verdict.Mitigation {
 			return m
@@ -121,7 +122,7 @@ func (s *mitigationService) Preview(ctx context.Context, req *tidegatev1.Preview
 		return nil, err
 	}
 	v := &convert.Violations{} // fields are named as in Start, and as policy names them
-	var order policy.Request
+	var order decide.Request
 	switch {
 	case req.GetChange() == nil:
 		start := convert.StartRequest(v, req.GetStart())
@@ -303,7 +304,7 @@ func (s *mitigationService) Extend(ctx context.Context, req *tidegatev1.ExtendRe
 		if err != nil {
 			return nil, err
 		}
-		r := &policy.ExtendRequest{ID: v.MitigationID("id", req.GetId()), By: v.Duration("by", req.GetBy(), false)}
+		r := &decide.ExtendRequest{ID: v.MitigationID("id", req.GetId()), By: v.Duration("by", req.GetBy(), false)}
 		r.Lifetime = v.Duration("lifetime", req.GetLifetime(), req.GetBy() == nil)
 		before, _ := s.ctrl.State().Mitigation(r.ID)
 		cmd.Request = r
@@ -334,7 +335,7 @@ func (s *mitigationService) Withdraw(ctx context.Context, req *tidegatev1.Withdr
 			return nil, err
 		}
 		id := v.MitigationID("id", req.GetId())
-		cmd.Request = &policy.WithdrawRequest{ID: id, LegitimateFor: v.ExceptionLifetime(req)}
+		cmd.Request = &decide.WithdrawRequest{ID: id, LegitimateFor: v.ExceptionLifetime(req)}
 		out, shown, err := s.write(ctx, v, cmd)
 		if err != nil {
 			return nil, err
@@ -361,7 +362,7 @@ func (s *mitigationService) WithdrawAll(ctx context.Context, req *tidegatev1.Wit
 		if err != nil {
 			return nil, err
 		}
-		cmd.Request = &policy.WithdrawAllRequest{
+		cmd.Request = &decide.WithdrawAllRequest{
 			BreakGlass: req.GetBreakGlass(),
 			Customer:   inventory.CustomerID(req.GetCustomer()), Freeze: req.GetFreeze(), FreezeFor: v.Duration("freeze_for", req.GetFreezeFor(), false),
 		}

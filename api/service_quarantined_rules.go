@@ -17,6 +17,7 @@ import (
 	"github.com/tidegate/tidegate/controller"
 	"github.com/tidegate/tidegate/internal/monitor/canary"
 	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/decide"
 	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -102,7 +103,7 @@ func (s *memberService) ConvictRule(ctx context.Context, req *tidegatev1.Convict
 	}
 	out, err := s.ctrl.Write(ctx, controller.Command{
 		By: c.Principal(), RequestID: policy.RequestID("convict-" + rand.Text()), Reason: "the router ended its session after the rule",
-		Request: &policy.QuarantineRuleRequest{Router: req.GetRouter(), Key: flowspec.Key(key), Said: req.GetSaid()},
+		Request: &decide.QuarantineRuleRequest{Router: req.GetRouter(), Key: flowspec.Key(key), Said: req.GetSaid()},
 	})
 	if err != nil {
 		return nil, err
@@ -128,7 +129,7 @@ func (s *ruleService) ReleaseRules(ctx context.Context, req *tidegatev1.ReleaseR
 		if err := v.Err(); err != nil {
 			return nil, err
 		}
-		cmd.Request = &policy.ReleaseRulesRequest{Router: req.GetRouter(), Key: flowspec.Key(key)}
+		cmd.Request = &decide.ReleaseRulesRequest{Router: req.GetRouter(), Key: flowspec.Key(key)}
 		out, err := s.ctrl.Write(ctx, cmd)
 		if err != nil {
 			return nil, err

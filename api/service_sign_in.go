@@ -9,7 +9,7 @@ import (
 
 	"github.com/tidegate/tidegate/api/auth"
 	"github.com/tidegate/tidegate/api/internal/convert"
-	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/decide"
 	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -43,7 +43,7 @@ func (s *deskService) CreateLink(ctx context.Context, _ *tidegatev1.CreateLinkRe
 // RevokeSignIns signs somebody out on all nodes.
 func (s *deskService) RevokeSignIns(ctx context.Context, req *tidegatev1.RevokeSignInsRequest) (*tidegatev1.RevokeSignInsResponse, error) {
 	return onLeader(ctx, s.Server, tidegatev1.DeskService_RevokeSignIns_FullMethodName, req, func(ctx context.Context) (*tidegatev1.RevokeSignInsResponse, error) {
-		out, err := s.carryOut(ctx, &convert.Violations{}, req, &policy.RevokeSignInsRequest{Name: req.GetName()})
+		out, err := s.carryOut(ctx, &convert.Violations{}, req, &decide.RevokeSignInsRequest{Name: req.GetName()})
 		if err != nil {
 			return nil, err
 		}

@@ -14,6 +14,7 @@ import (
 	"github.com/tidegate/tidegate/controller"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
+	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/reason"
 	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
@@ -255,7 +256,7 @@ func (s *signalService) Preview(ctx context.Context, req *tidegatev1.SignalServi
 		if m := s.limited(ctx, by.Principal(), &sig); m != nil {
 			s.estimate(ctx, m, &sig)
 		}
-		d, index, err := s.ctrl.Preview(ctx, controller.Command{By: by.Principal(), Request: &policy.SignalRequest{Signal: sig}})
+		d, index, err := s.ctrl.Preview(ctx, controller.Command{By: by.Principal(), Request: &decide.SignalRequest{Signal: sig}})
 		if err != nil {
 			return nil, err
 		}
@@ -268,7 +269,7 @@ func (s *signalService) Preview(ctx context.Context, req *tidegatev1.SignalServi
 			// An exercise wants to know the rules too, not only in words. Preview changes nothing, marked or not.
 			meant := sig
 			meant.Drill = false
-			if d, _, err = s.ctrl.Preview(ctx, controller.Command{By: by.Principal(), Request: &policy.SignalRequest{Signal: meant}}); err != nil {
+			if d, _, err = s.ctrl.Preview(ctx, controller.Command{By: by.Principal(), Request: &decide.SignalRequest{Signal: meant}}); err != nil {
 				return nil, err
 			}
 			out.Would = convert.VerdictProto(d.Verdict)

@@ -82,7 +82,7 @@ func (s *mitigationService) Suggest(ctx context.Context, req *tidegatev1.Suggest
 	case link.IsValid():
 		out.Link = link.String()
 		out.Suggestion, out.AccessLists = r.LinkProto(victim)
-		for router := range st.Holders() {
+		for router := range st.RuleTables() {
 			if !slices.Contains(out.GetProfiles(), router.Profile) {
 				out.Profiles = append(out.Profiles, router.Profile)
 			}

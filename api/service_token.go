@@ -8,6 +8,7 @@ import (
 	"github.com/tidegate/tidegate/api/auth"
 	"github.com/tidegate/tidegate/api/internal/convert"
 	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
 	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
@@ -32,7 +33,7 @@ func (s *tokenService) CreateToken(ctx context.Context, req *tidegatev1.CreateTo
 		if err != nil {
 			return nil, err
 		}
-		r := &policy.CreateTokenRequest{Lifetime: v.Duration("lifetime", req.GetLifetime(), true), Token: policy.Token{
+		r := &decide.CreateTokenRequest{Lifetime: v.Duration("lifetime", req.GetLifetime(), true), Token: policy.Token{
 			Name: req.GetName(), Role: req.GetRole(), Customer: inventory.CustomerID(req.GetCustomer()), Source: req.GetSource(), PerSecond: int(req.GetPerSecond()),
 			Person: req.GetPerson(),
 		}}
@@ -106,7 +107,7 @@ func (s *tokenService) RevokeToken(ctx context.Context, req *tidegatev1.RevokeTo
 		if err := v.Err(); err != nil {
 			return nil, err
 		}
-		cmd.Request = &policy.RevokeTokenRequest{Name: req.GetName()}
+		cmd.Request = &decide.RevokeTokenRequest{Name: req.GetName()}
 		out, err := s.ctrl.Write(ctx, cmd)
 		if err != nil {
 			return nil, err

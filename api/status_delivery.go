@@ -80,7 +80,7 @@ type reception struct {
 }
 
 func (s *sessions) reception(st *policy.State, m *policy.Mitigation, now time.Time) *reception {
-	r := &reception{hearers: st.Hearers(m)}
+	r := &reception{hearers: st.Receivers(m)}
 	r.routers = receivers(st, m, r.hearers)
 	r.up, r.all = s.receive(r.routers, convert.FamilyWord(m.Family()))
 	r.since, r.known = s.since(r.routers, now)

@@ -15,6 +15,7 @@ import (
 	"github.com/tidegate/tidegate/internal/monitor/traffic"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
+	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
 )
 
@@ -24,7 +25,7 @@ func TestUnreached(t *testing.T) {
 	began := time.Date(2026, 12, 1, 3, 0, 0, 0, time.UTC)
 	c := apitest.NewCluster(began, controller.Member{ID: "n1"})
 	n1 := c.Node("n1")
-	write := func(r policy.Request) {
+	write := func(r decide.Request) {
 		t.Helper()
 		out, err := n1.Write(t.Context(), controller.Command{By: "operator/ann", Reason: "test", Request: r})
 		if err != nil || out.Decision.Verdict.Kind == policy.Refused {
@@ -38,8 +39,8 @@ func TestUnreached(t *testing.T) {
 			Validation: inventory.ValidationDisabled, Profile: "gobgp", MaxPrefix: 1000,
 		})
 	}
-	write(&policy.ApplyRequest{Documents: docs})
-	write(&policy.StartRequest{
+	write(&decide.ApplyRequest{Documents: docs})
+	write(&decide.StartRequest{
 		Targets: []netip.Prefix{netip.MustParsePrefix("203.0.113.10/32")}, Match: flowspec.Match{Family: flowspec.IPv4},
 		Action: attack.Action{Kind: attack.RateLimit, Rate: 1e6}, Lifetime: time.Hour,
 	})
@@ -100,9 +101,9 @@ func TestUnreached(t *testing.T) {
 		}
 	}
 	for _, name := range []string{"edge1", "edge2"} {
-		write(&policy.QuarantineRuleRequest{Router: name, Key: key, Said: "3/1"})
+		write(&decide.QuarantineRuleRequest{Router: name, Key: key, Said: "3/1"})
 	}
-	write(&policy.StartRequest{
+	write(&decide.StartRequest{
 		Targets: []netip.Prefix{netip.MustParsePrefix("203.0.113.11/32")}, Match: flowspec.Match{Family: flowspec.IPv4}, Action: m.Action, Lifetime: time.Hour,
 	})
 	second, _ := c.State().Mitigation(2) // for the same routers

@@ -68,7 +68,7 @@ func (s *signalService) caution(verdicts []*tidegatev1.Verdict) {
 
 // unreached says which routers of a mitigation do not receive it, by the last answer of the nodes; empty if all do, or if that is not known.
 func (s *Server) unreached(st *policy.State, m *policy.Mitigation) string {
-	names := receivers(st, m, st.Hearers(m))
+	names := receivers(st, m, st.Receivers(m))
 	if len(names) == 0 || len(m.Rules) == 0 {
 		return fmt.Sprintf("%s is committed, but there is no router to receive it", convert.FormatID(m.ID))
 	}

@@ -13,6 +13,7 @@ import (
 	"github.com/tidegate/tidegate/internal/config/manifest"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
+	"github.com/tidegate/tidegate/policy/decide"
 )
 
 const pairInventory = `
@@ -22,10 +23,10 @@ const pairInventory = `
 {kind: Router, name: edge1, address: 192.0.2.11, asn: 64500, group: edge, families: [ipv4, ipv6], validation: ibgp-9117, profile: frr, max_prefix: 3000}
 `
 
-func decideAndApply(t *testing.T, s *policy.State, r policy.Request) (*policy.State, policy.Verdict) {
+func decideAndApply(t *testing.T, s *policy.State, r decide.Request) (*policy.State, policy.Verdict) {
 	t.Helper()
 	e := policy.Entry{Index: s.Index() + 1, At: time.Unix(1e9, 0), By: "operator/test", Reason: "test"}
-	d := policy.Decide(s, r, e)
+	d := decide.Decide(s, r, e)
 	next, err := s.Apply(e, d.Changes)
 	if err != nil || d.Verdict.Kind == policy.Refused {
 		t.Fatalf("%+v: %v %s", r, err, d.Verdict.Reason.Text)
@@ -96,8 +97,8 @@ func TestPropertyVectorPairs(t *testing.T) {
 	if len(wrong) > 0 {
 		t.Fatal(wrong)
 	}
-	base, _ := decideAndApply(t, policy.NewState(), &policy.FinalizeRequest{Level: policy.LevelMax})
-	base, _ = decideAndApply(t, base, &policy.ApplyRequest{Documents: docs})
+	base, _ := decideAndApply(t, policy.NewState(), &decide.FinalizeRequest{Level: policy.LevelMax})
+	base, _ = decideAndApply(t, base, &decide.ApplyRequest{Documents: docs})
 	for _, host := range []string{"203.0.113.9/32", "2001:db8::9/128"} {
 		for _, ports := range [][]flowspec.Range{nil, {flowspec.One(443)}} {
 			t.Run(fmt.Sprint(host, ports), func(t *testing.T) { checkVectorPairs(t, base, netip.MustParsePrefix(host), ports) })
@@ -116,7 +117,7 @@ func checkVectorPairs(t *testing.T, base *policy.State, host netip.Prefix, ports
 			sig.DestinationPorts = ports
 		default:
 		}
-		next, verdict := decideAndApply(t, s, &policy.SignalRequest{Signal: sig})
+		next, verdict := decideAndApply(t, s, &decide.SignalRequest{Signal: sig})
 		if verdict.Kind != policy.Mitigated && verdict.Kind != policy.Merged {
 			t.Fatalf("%s: %s", v, verdict.Reason.Text)
 		}
@@ -128,7 +129,7 @@ func checkVectorPairs(t *testing.T, base *policy.State, host netip.Prefix, ports
 	}
 	for _, first := range attack.AllVectors() {
 		active := report(base, "first", first)
-		holdDown, _ := decideAndApply(t, active, &policy.SignalRequest{Signal: attack.Signal{Source: "d", AttackID: "first", Seq: 2, Kind: attack.SignalEnd}})
+		holdDown, _ := decideAndApply(t, active, &decide.SignalRequest{Signal: attack.Signal{Source: "d", AttackID: "first", Seq: 2, Kind: attack.SignalEnd}})
 		for _, second := range attack.AllVectors() {
 			for _, s := range []*policy.State{active, holdDown} {
 				for i, got := range ratesOf(t, report(s, "second", second), packets) {

@@ -5,19 +5,20 @@ import (
 
 	"github.com/tidegate/tidegate/controller/internal/codec"
 	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
 // Preview decides a command on this node's state and changes nothing. The index is that of the state. A new cluster has no level yet, and
 // previews nothing.
-func (c *Controller) Preview(_ context.Context, cmd Command) (policy.Decision, policy.Index, error) {
+func (c *Controller) Preview(_ context.Context, cmd Command) (decide.Decision, policy.Index, error) {
 	s := c.State()
 	if s.Index() == 0 {
-		return policy.Decision{}, 0, c.notLeader()
+		return decide.Decision{}, 0, c.notLeader()
 	}
 	now, _ := c.tracker.resume(s, c.deps.Elapsed())
 	e := cmd.entry(s.Index()+1, now)
-	if a, ok := cmd.Request.(*policy.ApproveRequest); ok && a.Mitigation != 0 {
+	if a, ok := cmd.Request.(*decide.ApproveRequest); ok && a.Mitigation != 0 {
 		cp := *a
 		if cp.Report = (&policy.AttackReport{ID: a.Mitigation}); c.running.Load() != nil {
 			cp.Report.At = c.running.Load().decider.heard.last(a.Mitigation)
@@ -32,15 +33,15 @@ func (c *Controller) Preview(_ context.Context, cmd Command) (policy.Decision, p
 	if err != nil {
 		return refusal(reason.TooLarge, err), s.Index(), nil
 	}
-	d := policy.Decide(s, cmd.Request, e)
-	if _, isApply := cmd.Request.(*policy.ApplyRequest); isApply && len(d.Changes) > 0 { // with what becomes of mitigations it may be more than one entry takes
-		digest, err := policy.RequestDigest(cmd.Request)
+	d := decide.Decide(s, cmd.Request, e)
+	if _, isApply := cmd.Request.(*decide.ApplyRequest); isApply && len(d.Changes) > 0 { // with what becomes of mitigations it may be more than one entry takes
+		digest, err := decide.RequestDigest(cmd.Request)
 		if err != nil {
-			return policy.Decision{}, 0, err
+			return decide.Decision{}, 0, err
 		}
 		plan := d.Plan
 		if d, err = newBatch(c.log, c.packer, s, now, newMemory()).carryOut(cmd, digest, d); err != nil {
-			return policy.Decision{}, 0, err
+			return decide.Decision{}, 0, err
 		}
 		d.Plan = plan
 	}
@@ -55,8 +56,8 @@ const (
 )
 
 // fits fails with ErrTooLarge if r has many documents that do not fit into one entry. It takes less time than all else that is done with them.
-func (c *Controller) fits(r policy.Request, s *policy.State) error {
-	apply, ok := r.(*policy.ApplyRequest)
+func (c *Controller) fits(r decide.Request, s *policy.State) error {
+	apply, ok := r.(*decide.ApplyRequest)
 	if !ok {
 		return nil
 	}
@@ -72,18 +73,18 @@ func (c *Controller) fits(r policy.Request, s *policy.State) error {
 func (c *Controller) judged(cmd Command, s *policy.State) (Command, error) {
 	n := 0 // how many documents it has, and removes
 	switch r := cmd.Request.(type) {
-	case *policy.ApplyRequest:
-		n, cmd.Request = len(r.Documents), r.Judged(s)
-	case *policy.ApproveRequest:
+	case *decide.ApplyRequest:
+		n, cmd.Request = len(r.Documents), r.Validated(s)
+	case *decide.ApproveRequest:
 		o, ok := s.Order(r.Order)
 		if !ok || o.Kind != policy.OrderApply {
 			return cmd, nil
 		}
-		n, cmd.Request = len(o.Documents), r.Judged(s)
+		n, cmd.Request = len(o.Documents), r.Validated(s)
 	default:
 		return cmd, nil
 	}
-	d := policy.Decide(s, cmd.Request, cmd.entry(s.Index()+1, s.At()))
+	d := decide.Decide(s, cmd.Request, cmd.entry(s.Index()+1, s.At()))
 	if d.Plan != nil {
 		n += len(d.Plan.Removed)
 	}

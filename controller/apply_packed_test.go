@@ -7,6 +7,7 @@ import (
 	"github.com/tidegate/tidegate/integration/faketime"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
+	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
 )
 
@@ -14,7 +15,7 @@ import (
 func finalized(t testing.TB, s *policy.State) *policy.State {
 	t.Helper()
 	e := policy.Entry{Index: s.Index() + 1, At: s.At(), By: operator, Reason: "test"}
-	s, err := s.Apply(e, policy.Decide(s, &policy.FinalizeRequest{Level: policy.LevelMax}, e).Changes)
+	s, err := s.Apply(e, decide.Decide(s, &decide.FinalizeRequest{Level: policy.LevelMax}, e).Changes)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -40,17 +41,17 @@ func TestDeciderSparesDocuments(t *testing.T) {
 	f.publish(plain)
 	s := put(plain, asks(inventory.ModeApprove))
 	docs := network(manyDocuments)
-	apply := Command{By: operator, Reason: "test", RequestID: "a", Request: &policy.ApplyRequest{Documents: docs}}
-	loosens := Command{By: operator, Reason: "test", RequestID: "l", Request: &policy.ApplyRequest{Documents: append(docs, asks(inventory.ModeAuto))}}
-	deletes := Command{By: operator, Reason: "test", RequestID: "d", Request: &policy.ApplyRequest{Documents: []inventory.Document{asks(inventory.ModeAuto)}, Prune: true, AllowRemovals: 12_555}}
-	approve := Command{By: "approver/bob", Reason: "test", RequestID: "b", Request: &policy.ApproveRequest{Order: 1}}
+	apply := Command{By: operator, Reason: "test", RequestID: "a", Request: &decide.ApplyRequest{Documents: docs}}
+	loosens := Command{By: operator, Reason: "test", RequestID: "l", Request: &decide.ApplyRequest{Documents: append(docs, asks(inventory.ModeAuto))}}
+	deletes := Command{By: operator, Reason: "test", RequestID: "d", Request: &decide.ApplyRequest{Documents: []inventory.Document{asks(inventory.ModeAuto)}, Prune: true, AllowRemovals: 12_555}}
+	approve := Command{By: "approver/bob", Reason: "test", RequestID: "b", Request: &decide.ApproveRequest{Order: 1}}
 	e := loosens.entry(s.Index()+1, s.At())
-	ordered, err := s.Apply(e, policy.Decide(s, loosens.Request, e).Changes)
+	ordered, err := s.Apply(e, decide.Decide(s, loosens.Request, e).Changes)
 	if err != nil {
 		t.Fatal(err)
 	}
 	e = apply.entry(plain.Index()+1, plain.At())
-	full, err := plain.Apply(e, policy.Decide(plain, apply.Request, e).Changes)
+	full, err := plain.Apply(e, decide.Decide(plain, apply.Request, e).Changes)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -78,7 +79,7 @@ func TestDeciderSparesDocuments(t *testing.T) {
 		n := testing.AllocsPerRun(1, func() {
 			b := newBatch(f.log, f.packer, row.now, row.now.At(), newMemory())
 			if row.full {
-				if err := b.own(Command{By: operator, Request: &policy.LeaseRequest{}}); err != nil {
+				if err := b.own(Command{By: operator, Request: &decide.LeaseRequest{}}); err != nil {
 					t.Fatal(err)
 				}
 			}
@@ -101,7 +102,7 @@ func TestAppliesAtOnce(t *testing.T) {
 		l := cl.leader()
 		docs := network(2*manyDocuments + 2)[:2*manyDocuments+2] // customers
 		cmd := func(id policy.RequestID, docs []inventory.Document) Command {
-			return Command{By: operator, Reason: "test", RequestID: id, Request: &policy.ApplyRequest{Documents: docs}}
+			return Command{By: operator, Reason: "test", RequestID: id, Request: &decide.ApplyRequest{Documents: docs}}
 		}
 		first, second := cmd("a", docs[:manyDocuments+1]), cmd("b", docs[manyDocuments+1:])
 		done := make(chan Outcome)

@@ -11,6 +11,7 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
+	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
 )
 
@@ -60,7 +61,7 @@ func TestApplyOfALargeNetwork(t *testing.T) {
 	s := f.state.Load()
 	c := &Controller{packer: f.packer, log: f.log}
 	began := time.Now()
-	cmd, err := c.judged(Command{By: operator, Reason: "test", RequestID: "r", Request: &policy.ApplyRequest{Documents: network(20_000)}}, s)
+	cmd, err := c.judged(Command{By: operator, Reason: "test", RequestID: "r", Request: &decide.ApplyRequest{Documents: network(20_000)}}, s)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -14,6 +14,7 @@ import (
 	"github.com/tidegate/tidegate/controller/internal/codec"
 	"github.com/tidegate/tidegate/integration/faketime"
 	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
 )
@@ -42,7 +43,7 @@ func TestLargeApply(t *testing.T) {
 		defer cl.stop()
 		l := cl.leader()
 		before := l.entries()
-		out := l.write(Command{By: operator, Reason: "test", RequestID: "a", Request: &policy.ApplyRequest{Documents: noisy(4000)}})
+		out := l.write(Command{By: operator, Reason: "test", RequestID: "a", Request: &decide.ApplyRequest{Documents: noisy(4000)}})
 		if n := l.entries() - before; n > 2 { // a lease may be one
 			t.Errorf("%d entries", n)
 		}
@@ -54,11 +55,11 @@ func TestLargeApply(t *testing.T) {
 			}
 			return true
 		})
-		again := l.write(Command{By: operator, Reason: "test", RequestID: "a", Request: &policy.ApplyRequest{Documents: noisy(4000)}})
+		again := l.write(Command{By: operator, Reason: "test", RequestID: "a", Request: &decide.ApplyRequest{Documents: noisy(4000)}})
 		if !again.Repeated || again.Index != out.Index {
 			t.Errorf("the same request again: %+v", again)
 		}
-		large := Command{By: operator, Reason: "test", RequestID: "b", Request: &policy.ApplyRequest{Documents: noisy(60_000)}}
+		large := Command{By: operator, Reason: "test", RequestID: "b", Request: &decide.ApplyRequest{Documents: noisy(60_000)}}
 		planned, _, err := l.c.Preview(t.Context(), large)
 		if err != nil {
 			t.Fatal(err)
@@ -67,7 +68,7 @@ func TestLargeApply(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		for _, d := range []policy.Decision{planned, applied.Decision} {
+		for _, d := range []decide.Decision{planned, applied.Decision} {
 			if d.Verdict.Kind != policy.Refused || d.Verdict.Reason.Code != reason.TooLarge || !strings.Contains(d.Verdict.Reason.Text, "one entry may take 8 MiB") {
 				t.Errorf("%+v", d.Verdict)
 			}
@@ -83,7 +84,7 @@ func TestLargeApply(t *testing.T) {
 //
 //suite:norace
 func TestFitsByLevel(t *testing.T) {
-	changes := (&policy.ApplyRequest{Documents: noisy(4000)}).Changes(policy.NewState())
+	changes := (&decide.ApplyRequest{Documents: noisy(4000)}).Changes(policy.NewState())
 	if err := codec.Fits(policy.LevelRelease, changes); err != nil {
 		t.Errorf("finalized: %v", err)
 	}
@@ -101,7 +102,7 @@ func TestFitsClosely(t *testing.T) {
 		t.Fatal(err)
 	}
 	docs := noisy(60_000)
-	some, err := codec.PackItem(policy.LevelRelease, codec.Item{Changes: (&policy.ApplyRequest{Documents: docs[:4000]}).Changes(policy.NewState())})
+	some, err := codec.PackItem(policy.LevelRelease, codec.Item{Changes: (&decide.ApplyRequest{Documents: docs[:4000]}).Changes(policy.NewState())})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -110,7 +111,7 @@ func TestFitsClosely(t *testing.T) {
 		percent int
 		fits    bool
 	}{{98, true}, {102, false}} {
-		changes := (&policy.ApplyRequest{Documents: docs[:most*row.percent/100]}).Changes(policy.NewState())
+		changes := (&decide.ApplyRequest{Documents: docs[:most*row.percent/100]}).Changes(policy.NewState())
 		if err := codec.Fits(policy.LevelRelease, changes); (err == nil) != row.fits {
 			t.Errorf("%d %% of the limit: %v", row.percent, err)
 		}

@@ -10,6 +10,7 @@ import (
 	"github.com/tidegate/tidegate/integration/faketime"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
+	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
 )
 
@@ -17,7 +18,7 @@ import (
 func asking(id policy.RequestID) Command {
 	docs := stock()
 	docs[2] = &inventory.Policy{Name: "all", Lifetime: 10 * time.Minute, Mode: inventory.ModeApprove, Action: attack.Action{Kind: attack.Discard}}
-	return Command{By: operator, Reason: "test", RequestID: id, Request: &policy.ApplyRequest{Documents: docs}}
+	return Command{By: operator, Reason: "test", RequestID: id, Request: &decide.ApplyRequest{Documents: docs}}
 }
 
 // TestPendingOutlivesTheLeader: what awaits approval is there after an election, is announced by nobody, and is ended in time
@@ -42,8 +43,8 @@ func TestPendingOutlivesTheLeader(t *testing.T) {
 				t.Errorf("%s announces %d rules, %d pending", n.id, len(set.Routes), n.c.State().PendingCount())
 			}
 		}
-		now.write(Command{By: "approver/bob", Reason: "seen", RequestID: "b", Request: &policy.ApproveRequest{Mitigation: 1}})
-		now.write(Command{By: operator, Reason: "nobody there", RequestID: "c", Request: &policy.ApproveRequest{Mitigation: 2, BreakGlass: true}})
+		now.write(Command{By: "approver/bob", Reason: "seen", RequestID: "b", Request: &decide.ApproveRequest{Mitigation: 1}})
+		now.write(Command{By: operator, Reason: "nobody there", RequestID: "c", Request: &decide.ApproveRequest{Mitigation: 2, BreakGlass: true}})
 		if v := now.report(signal("fnm", "one", 1, "203.0.113.9/32")); v[0].Kind != policy.Merged {
 			t.Errorf("after the approval: %+v", v)
 		}
@@ -85,7 +86,7 @@ func TestApprovalIsInformed(t *testing.T) {
 		2: {ID: 2, At: noon.Add(time.Minute), Source: "flowmon", Confidence: 0.5},
 		3: {ID: 3},
 	} {
-		r, ok := b.informed(&policy.ApproveRequest{Mitigation: id}).(*policy.ApproveRequest)
+		r, ok := b.informed(&decide.ApproveRequest{Mitigation: id}).(*decide.ApproveRequest)
 		if !ok || r.Report == nil || len(r.Loads) != 1 {
 			t.Fatalf("M%d is approved without a report, or without what is known of links", id)
 		}
@@ -93,7 +94,7 @@ func TestApprovalIsInformed(t *testing.T) {
 			t.Errorf("M%d (-want +got):\n%s", id, diff)
 		}
 	}
-	if r, ok := b.informed(&policy.ApproveRequest{Order: 1}).(*policy.ApproveRequest); !ok || r.Report != nil {
+	if r, ok := b.informed(&decide.ApproveRequest{Order: 1}).(*decide.ApproveRequest); !ok || r.Report != nil {
 		t.Error("an order is informed")
 	}
 	term.merge(b.memory, noon.Add(time.Minute))

@@ -6,6 +6,7 @@ import (
 
 	"github.com/tidegate/tidegate/integration/faketime"
 	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/decide"
 )
 
 // TestAuditIsTheSameOnEveryNode: whatever a node lived through (a restart, a snapshot of another node), it holds the
@@ -69,7 +70,7 @@ func TestOldClusterBeginsOnDemand(t *testing.T) {
 	if _, begun := f.state.Load().AuditHead(); begun {
 		t.Fatal("an old log has a chain")
 	}
-	x.decide(&policy.FinalizeRequest{Level: policy.LevelMembers})
+	x.decide(&decide.FinalizeRequest{Level: policy.LevelMembers})
 	x.add(&policy.PutLease{})
 	head, _ := f.state.Load().AuditHead()
 	if head == nil || head.Seq != 2 || head.By != operator {

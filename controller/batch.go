@@ -11,6 +11,7 @@ import (
 	"github.com/tidegate/tidegate/controller/internal/codec"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
+	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
@@ -66,9 +67,9 @@ func newBatch(log *slog.Logger, p *codec.Packer, base *policy.State, at time.Tim
 }
 
 // decide judges a request on the state as it will be, and adds what it changes.
-func (b *batch) decide(cmd Command, digest [32]byte) (policy.Decision, error) {
+func (b *batch) decide(cmd Command, digest [32]byte) (decide.Decision, error) {
 	e := cmd.entry(b.index, b.at)
-	d := policy.Decide(b.state, cmd.Request, e)
+	d := decide.Decide(b.state, cmd.Request, e)
 	if len(d.Changes) == 0 {
 		return d, nil
 	}
@@ -78,7 +79,7 @@ func (b *batch) decide(cmd Command, digest [32]byte) (policy.Decision, error) {
 // own carries out what the leader does by itself. The changes of such a decision do not depend on one another: when
 // all together are too large for one entry, some are made now, and the rest is still due afterwards.
 func (b *batch) own(cmd Command) error {
-	d := policy.Decide(b.state, cmd.Request, cmd.entry(b.index, b.at))
+	d := decide.Decide(b.state, cmd.Request, cmd.entry(b.index, b.at))
 	for n := len(d.Changes); n > 0; n /= 2 {
 		part := d
 		part.Changes = d.Changes[:n]
@@ -91,10 +92,10 @@ func (b *batch) own(cmd Command) error {
 }
 
 // carryOut adds what a decision changes.
-func (b *batch) carryOut(cmd Command, digest [32]byte, d policy.Decision) (policy.Decision, error) {
+func (b *batch) carryOut(cmd Command, digest [32]byte, d decide.Decision) (decide.Decision, error) {
 	e := cmd.entry(b.index, b.at)
 	changes := d.Changes
-	if _, signal := cmd.Request.(*policy.SignalRequest); !signal && b.base.UsesScrubbers() {
+	if _, signal := cmd.Request.(*decide.SignalRequest); !signal && b.base.UsesScrubbers() {
 		b.movesDiversions = true
 	}
 	if cmd.RequestID != "" {
@@ -106,7 +107,7 @@ func (b *batch) carryOut(cmd Command, digest [32]byte, d policy.Decision) (polic
 	err := b.add(e, changes, cmd.packed)
 	switch {
 	case errors.Is(err, errFull):
-		return policy.Decision{}, err
+		return decide.Decision{}, err
 	case errors.Is(err, ErrTooLarge):
 		return refusal(reason.TooLarge, err), nil
 	case err != nil:
@@ -116,8 +117,8 @@ func (b *batch) carryOut(cmd Command, digest [32]byte, d policy.Decision) (polic
 	return d, nil
 }
 
-func refusal(code reason.Code, err error) policy.Decision {
-	return policy.Decision{Verdict: policy.Verdict{
+func refusal(code reason.Code, err error) decide.Decision {
+	return decide.Decision{Verdict: policy.Verdict{
 		Kind: policy.Refused, Reason: reason.Reason{Code: code, Text: err.Error()},
 	}}
 }
@@ -194,11 +195,11 @@ func (b *batch) outcome(w *write) (Outcome, error) {
 func (w *write) otherID() policy.RequestID {
 	about := ""
 	switch r := w.cmd.Request.(type) {
-	case *policy.ExtendRequest:
+	case *decide.ExtendRequest:
 		about = fmt.Sprintf("-M%d", r.ID)
-	case *policy.WithdrawRequest:
+	case *decide.WithdrawRequest:
 		about = fmt.Sprintf("-M%d", r.ID)
-	case *policy.ApproveRequest:
+	case *decide.ApproveRequest:
 		if about = fmt.Sprintf("-M%d", r.Mitigation); r.Order != 0 {
 			about = fmt.Sprintf("-A%d", r.Order)
 		}
@@ -211,8 +212,8 @@ func (w *write) otherID() policy.RequestID {
 
 // informed adds to an approval what was reported of the attack in this term, and of the links to upstreams: a step is taken only for an attack that
 // goes on, and one that asks upstreams not once their links are free.
-func (b *batch) informed(r policy.Request) policy.Request {
-	a, ok := r.(*policy.ApproveRequest)
+func (b *batch) informed(r decide.Request) decide.Request {
+	a, ok := r.(*decide.ApproveRequest)
 	if !ok || a.Mitigation == 0 {
 		return r
 	}
@@ -232,7 +233,7 @@ func repeated(s *policy.State, r policy.Result, w *write) Outcome {
 		return Outcome{Index: s.Index(), Decision: refusal(reason.RequestIDReused,
 			fmt.Errorf("request id %q was used for another request at index %d", string(r.RequestID), r.Index))}
 	}
-	out := Outcome{Repeated: true, Index: r.Index, Decision: policy.Decision{Verdict: r.Verdict}}
+	out := Outcome{Repeated: true, Index: r.Index, Decision: decide.Decision{Verdict: r.Verdict}}
 	for _, id := range r.Mitigations {
 		if m, ok := s.Mitigation(id); ok {
 			out.Decision.Mitigations = append(out.Decision.Mitigations, m)
@@ -282,7 +283,7 @@ func (b *batch) signal(by policy.Principal, sig *attack.Signal) (policy.Verdict,
 	if len(b.items) == 0 {
 		index = b.state.Index()
 	}
-	d, err := b.decide(Command{By: by, Request: &policy.SignalRequest{Signal: *sig}}, [32]byte{})
+	d, err := b.decide(Command{By: by, Request: &decide.SignalRequest{Signal: *sig}}, [32]byte{})
 	if err != nil {
 		return policy.Verdict{}, false
 	}
@@ -316,7 +317,7 @@ func (b *batch) signal(by policy.Principal, sig *attack.Signal) (policy.Verdict,
 
 // stillReported notes that the attack of a mitigation goes on, if the signal says so.
 func (b *batch) stillReported(sig *attack.Signal, v policy.Verdict) {
-	if !v.Renews(sig) {
+	if !decide.Renews(&v, sig) {
 		return
 	}
 	last, ok := b.memory.reported[v.Mitigation]

@@ -18,6 +18,7 @@ import (
 	"github.com/tidegate/tidegate/controller/internal/codec"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
+	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
 )
 
@@ -45,7 +46,7 @@ func manyMitigations(t testing.TB, n int) *fsm {
 		index++
 	}
 	apply(changes)
-	first := policy.Decide(f.state.Load(), start("10.0.0.1/32", "").Request, policy.Entry{Index: 2, At: at, By: operator})
+	first := decide.Decide(f.state.Load(), start("10.0.0.1/32", "").Request, policy.Entry{Index: 2, At: at, By: operator})
 	if len(first.Mitigations) != 1 {
 		t.Fatalf("%+v", first.Verdict)
 	}
@@ -73,7 +74,7 @@ func manyMitigations(t testing.TB, n int) *fsm {
 func BenchmarkApply(b *testing.B) {
 	f := manyMitigations(b, 10_000)
 	s := f.state.Load()
-	d := policy.Decide(s, start("10.200.0.1/32", "").Request, policy.Entry{Index: s.Index() + 1, At: s.At(), By: operator})
+	d := decide.Decide(s, start("10.200.0.1/32", "").Request, policy.Entry{Index: s.Index() + 1, At: s.At(), By: operator})
 	data := f.mustPack(b, s.Index(), s.At(), d.Changes...)
 	l := &raft.Log{Index: uint64(s.Index()) + 1, Data: data}
 	b.ReportMetric(float64(len(data)), "entry-octets")
@@ -167,7 +168,7 @@ func heapOfAttacks(b *testing.B, attacks int, vector attack.Vector, ports, rules
 		if ports > 0 {
 			sig.DestinationPorts = []flowspec.Range{flowspec.One(uint64(2000 + i%ports))}
 		}
-		d := policy.Decide(f.state.Load(), &policy.SignalRequest{Signal: sig}, policy.Entry{Index: policy.Index(index + 1), At: at, By: "leader/n1"})
+		d := decide.Decide(f.state.Load(), &decide.SignalRequest{Signal: sig}, policy.Entry{Index: policy.Index(index + 1), At: at, By: "leader/n1"})
 		if len(d.Mitigations) != 1 {
 			b.Fatalf("%+v", d.Verdict)
 		}
@@ -217,7 +218,7 @@ func benchCluster(b *testing.B, n int) *Controller {
 	docs := stock()
 	docs[0].(*inventory.Customer).Official[0] = pfx("10.0.0.0/8")
 	docs[0].(*inventory.Customer).Links = nil
-	if out, err := leader.Write(context.Background(), Command{By: operator, Request: &policy.ApplyRequest{Documents: docs}}); err != nil || out.Decision.Verdict.Kind == policy.Refused {
+	if out, err := leader.Write(context.Background(), Command{By: operator, Request: &decide.ApplyRequest{Documents: docs}}); err != nil || out.Decision.Verdict.Kind == policy.Refused {
 		b.Fatal(err, out.Decision.Verdict)
 	}
 	return leader

@@ -9,6 +9,7 @@ import (
 
 	"github.com/tidegate/tidegate/integration/faketime"
 	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/decide"
 )
 
 // exchange does what the API does every few seconds: each node hears the checkpoints of all others.
@@ -35,7 +36,7 @@ func (n *node) corrupt() {
 
 func (cl *cluster) work(n int) {
 	for i := range n {
-		cl.leader().write(order("", &policy.FreezeRequest{Duration: time.Duration(i+1) * time.Hour}))
+		cl.leader().write(order("", &decide.FreezeRequest{Duration: time.Duration(i+1) * time.Hour}))
 	}
 	cl.level()
 	time.Sleep(time.Second)

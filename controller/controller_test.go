@@ -14,6 +14,7 @@ import (
 	"github.com/tidegate/tidegate/integration/faketime"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
+	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
 )
@@ -139,7 +140,7 @@ func TestRequestIDOfSeveral(t *testing.T) {
 				l.write(apply("a"))
 				l.write(start("203.0.113.9/32", "start"))
 				extend := func(id policy.RequestID, by time.Duration) Outcome {
-					return l.write(Command{By: "operator/alice", RequestID: id, Request: &policy.ExtendRequest{ID: 1, By: by}})
+					return l.write(Command{By: "operator/alice", RequestID: id, Request: &decide.ExtendRequest{ID: 1, By: by}})
 				}
 				if out := extend(tt.first, time.Minute); out.Repeated || out.Decision.Verdict.Reason.Code != reason.Extended {
 					t.Fatalf("the first time: %+v", out)
@@ -265,7 +266,7 @@ func TestSequenceNumbersOfRefusedSignals(t *testing.T) {
 		docs := stock()
 		docs[0].(*inventory.Customer).Official[0] = pfx("198.51.100.0/24")
 		docs[0].(*inventory.Customer).Links = nil
-		l.write(Command{By: operator, Request: &policy.ApplyRequest{Documents: docs}})
+		l.write(Command{By: operator, Request: &decide.ApplyRequest{Documents: docs}})
 		if v := l.report(s)[0]; v.Kind != policy.Mitigated {
 			t.Errorf("after the inventory changed: %+v", v)
 		}

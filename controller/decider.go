@@ -13,6 +13,7 @@ import (
 	"github.com/tidegate/tidegate/bgp/wanted"
 	"github.com/tidegate/tidegate/controller/internal/codec"
 	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/decide"
 )
 
 const (
@@ -252,15 +253,15 @@ func (s *session) own(st *policy.State, now time.Time) []Command {
 	var cmds []Command
 	fresh := st.Index() == 0 // nobody has written anything: whoever reads this log knows what this version knows
 	if fresh {
-		cmds = append(cmds, Command{By: s.member, Reason: "a new cluster", Request: &policy.FinalizeRequest{Level: policy.LevelMax}})
+		cmds = append(cmds, Command{By: s.member, Reason: "a new cluster", Request: &decide.FinalizeRequest{Level: policy.LevelMax}})
 	}
 	if s.members != nil && (fresh || st.Level() >= policy.LevelMembers) {
 		if members := s.members(); members != nil {
-			cmds = append(cmds, Command{By: s.member, Reason: "the members as they are configured", Request: &policy.RecordRequest{Members: members}})
+			cmds = append(cmds, Command{By: s.member, Reason: "the members as they are configured", Request: &decide.RecordRequest{Members: members}})
 		}
 	}
 	if !now.Before(s.leaseAt) {
-		cmds = append(cmds, Command{By: s.member, Reason: "a leader with a quorum is alive", Request: &policy.LeaseRequest{}})
+		cmds = append(cmds, Command{By: s.member, Reason: "a leader with a quorum is alive", Request: &decide.LeaseRequest{}})
 	}
 	look := !now.Before(s.renewAt)
 	if look || s.memory.renewSoon { // first: what is still reported does not end
@@ -268,7 +269,7 @@ func (s *session) own(st *policy.State, now time.Time) []Command {
 	}
 	if t, ok := st.NextDue(); ok && !t.After(now) && !now.Before(s.expireAt) {
 		s.expireAt = now.Add(expireEvery)
-		cmds = append(cmds, Command{By: s.member, Reason: "lifetime, hold-down time or limit over", Request: &policy.ExpireRequest{}})
+		cmds = append(cmds, Command{By: s.member, Reason: "lifetime, hold-down time or limit over", Request: &decide.ExpireRequest{}})
 	}
 	if look {
 		s.renewAt = now.Add(renewEvery)

@@ -20,6 +20,7 @@ import (
 	"github.com/tidegate/tidegate/integration/faketime"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
+	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
 )
@@ -75,7 +76,7 @@ func TestManyRenewalsSplit(t *testing.T) {
 	for ; len(left()) > 0 && rounds < 10; rounds++ {
 		s := f.state.Load()
 		b := newBatch(slog.New(slog.DiscardHandler), f.packer, s, late, newMemory())
-		if err := b.own(Command{By: "member/n1", Request: &policy.RenewRequest{IDs: left()}}); err != nil {
+		if err := b.own(Command{By: "member/n1", Request: &decide.RenewRequest{IDs: left()}}); err != nil {
 			t.Fatal(err)
 		}
 		data, err := f.packer.Pack(s.Index(), late, b.items)
@@ -199,7 +200,7 @@ func TestConflictAfterElection(t *testing.T) {
 	if v, _ := b.signal("detector/fnm", &end); v.Reason.Code != reason.SeqConflict {
 		t.Fatalf("an end with the number of the report: %+v", v)
 	}
-	if v, _ := b.signal("detector/fnm", &sig); v.Reason.Code != reason.Repetition || !v.Renews(&sig) {
+	if v, _ := b.signal("detector/fnm", &sig); v.Reason.Code != reason.Repetition || !decide.Renews(&v, &sig) {
 		t.Errorf("the report again: %+v", v)
 	}
 }
@@ -264,15 +265,15 @@ func TestPropertyMemoryIsBounded(t *testing.T) {
 
 func TestRequestDigest(t *testing.T) {
 	digests := make(map[[32]byte]int)
-	for i, r := range []policy.Request{
+	for i, r := range []decide.Request{
 		start("203.0.113.9/32", "").Request, start("203.0.113.10/32", "").Request,
-		&policy.WithdrawRequest{ID: 1}, &policy.ExtendRequest{ID: 1}, &policy.ExtendRequest{ID: 1, Lifetime: 1},
-		&policy.WithdrawAllRequest{}, &policy.WithdrawAllRequest{Customer: "a"},
-		&policy.ApplyRequest{}, &policy.ApplyRequest{Prune: true},
-		&policy.ApplyRequest{Documents: []inventory.Document{&inventory.Router{Name: "a"}}},
-		&policy.ApplyRequest{Documents: []inventory.Document{&inventory.Policy{Name: "a"}}},
+		&decide.WithdrawRequest{ID: 1}, &decide.ExtendRequest{ID: 1}, &decide.ExtendRequest{ID: 1, Lifetime: 1},
+		&decide.WithdrawAllRequest{}, &decide.WithdrawAllRequest{Customer: "a"},
+		&decide.ApplyRequest{}, &decide.ApplyRequest{Prune: true},
+		&decide.ApplyRequest{Documents: []inventory.Document{&inventory.Router{Name: "a"}}},
+		&decide.ApplyRequest{Documents: []inventory.Document{&inventory.Policy{Name: "a"}}},
 	} {
-		d, err := policy.RequestDigest(r)
+		d, err := decide.RequestDigest(r)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -280,11 +281,11 @@ func TestRequestDigest(t *testing.T) {
 			t.Errorf("requests %d and %d have one digest", i, j)
 		}
 		digests[d] = i
-		if again, _ := policy.RequestDigest(r); again != d {
+		if again, _ := decide.RequestDigest(r); again != d {
 			t.Errorf("request %d has two digests", i)
 		}
 	}
-	if _, err := policy.RequestDigest(&policy.ApplyRequest{Documents: []inventory.Document{nil}}); err == nil {
+	if _, err := decide.RequestDigest(&decide.ApplyRequest{Documents: []inventory.Document{nil}}); err == nil {
 		t.Error("a nil document has a digest")
 	}
 }
@@ -370,10 +371,10 @@ func TestRequestDigestStays(t *testing.T) {
 	sg := inventory.DefaultSafeguards()
 	sg.OperatorShare = 20 // as it was when the digest was taken
 	for _, tt := range []struct {
-		request policy.Request
+		request decide.Request
 		want    string
 	}{
-		{&policy.ApplyRequest{Documents: []inventory.Document{
+		{&decide.ApplyRequest{Documents: []inventory.Document{
 			&inventory.Customer{
 				ID: "uni", Name: "University", Official: []netip.Prefix{pfx("198.51.100.0/24")}, Tags: []string{"gold"}, MaxRules: 7, Mitigation: inventory.ConsentManual,
 				Links:    []inventory.Link{{Prefix: pfx("100.64.0.0/31"), PE: "pe1", Interface: "ae1", State: inventory.LinkInUse}},
@@ -383,9 +384,9 @@ func TestRequestDigestStays(t *testing.T) {
 			&inventory.Policy{Name: "floods", Vectors: []attack.Vector{attack.VectorUDPFlood}, Ladder: []inventory.Step{{Action: attack.Action{Kind: attack.Discard}, After: time.Minute}}},
 			sg, &inventory.Detector{Name: "flowmon", Trust: 0.5}, &inventory.ProtectedBlock{Name: "links", Prefixes: []netip.Prefix{pfx("100.64.0.0/20")}},
 		}}, "0f65fdcbfc010a2ce21b04e3233aa20d6e393dd059ed1cf0e6313c1a40c7e852"},
-		{&policy.StartRequest{Targets: []netip.Prefix{pfx("198.51.100.7/32")}, Match: match, Action: attack.Action{Kind: attack.RateLimit, Rate: 1e6}, Lifetime: time.Hour}, "7c056de658b1653ca145394f7f10fc24e4416397a1a56951d94260346f616892"},
+		{&decide.StartRequest{Targets: []netip.Prefix{pfx("198.51.100.7/32")}, Match: match, Action: attack.Action{Kind: attack.RateLimit, Rate: 1e6}, Lifetime: time.Hour}, "7c056de658b1653ca145394f7f10fc24e4416397a1a56951d94260346f616892"},
 	} {
-		d, err := policy.RequestDigest(tt.request)
+		d, err := decide.RequestDigest(tt.request)
 		if got := fmt.Sprintf("%x", d); err != nil || got != tt.want {
 			t.Errorf("%T: digest %s, %v; the versions before reckon %s", tt.request, got, err, tt.want)
 		}

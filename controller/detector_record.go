@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
 )
@@ -125,7 +126,7 @@ func (w detectorRecords) due(s *policy.State, now time.Time) []Command {
 		}
 		delete(w, source)
 		out = append(out, Command{
-			Reason: why, Request: &policy.QuarantineRequest{Source: source, Duration: sg.QuarantineFor(), Automatic: true},
+			Reason: why, Request: &decide.QuarantineRequest{Source: source, Duration: sg.QuarantineFor(), Automatic: true},
 		})
 	}
 	return out

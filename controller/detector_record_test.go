@@ -8,6 +8,7 @@ import (
 
 	"github.com/tidegate/tidegate/integration/faketime"
 	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
 )
@@ -81,7 +82,7 @@ func TestQuarantineByItself(t *testing.T) {
 		sg := inventory.DefaultSafeguards()
 		sg.Quarantine.WrongTargets, sg.Quarantine.Duration = 10, 5*time.Minute
 		cmd := apply("a")
-		cmd.Request = &policy.ApplyRequest{Documents: append(stock(), sg)}
+		cmd.Request = &decide.ApplyRequest{Documents: append(stock(), sg)}
 		l.write(cmd)
 		mine := l.report(signal("mad", "before", 1, "203.0.113.9/32"))
 		entries := l.entries()
@@ -135,7 +136,7 @@ func TestQuarantineKeepsWhatIsReported(t *testing.T) {
 		l := cl.leader()
 		l.write(apply("a"))
 		first := l.report(signal("mad", "x", 5, "203.0.113.9/32"))
-		l.write(Command{By: operator, Reason: "it lies", RequestID: "q", Request: &policy.QuarantineRequest{Source: "mad"}})
+		l.write(Command{By: operator, Reason: "it lies", RequestID: "q", Request: &decide.QuarantineRequest{Source: "mad"}})
 		m, _ := l.c.State().Mitigation(first[0].Mitigation)
 		for i := range uint64(9) {
 			time.Sleep(m.Lifetime / 3)
@@ -165,7 +166,7 @@ func TestFreezeEndsByItself(t *testing.T) {
 		defer cl.stop()
 		l := cl.leader()
 		l.write(apply("a"))
-		l.write(Command{By: operator, Reason: "review", RequestID: "f", Request: &policy.FreezeRequest{Duration: 10 * time.Minute}})
+		l.write(Command{By: operator, Reason: "review", RequestID: "f", Request: &decide.FreezeRequest{Duration: 10 * time.Minute}})
 		sig := signal("fnm", "x", 1, "203.0.113.9/32")
 		for range 2 {
 			if v := l.report(sig); v[0].Reason.Code != reason.Frozen {

@@ -13,6 +13,7 @@ import (
 	"github.com/tidegate/tidegate/bgp/wanted"
 	"github.com/tidegate/tidegate/controller/internal/codec"
 	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/decide"
 )
 
 // tenThousand is an FSM with 10,000 active mitigations of 16 rules each and the attacks that caused them, and how long it
@@ -21,7 +22,7 @@ func tenThousand(t testing.TB) (f *fsm, started time.Duration) {
 	t.Helper()
 	f = manyMitigations(t, 0)
 	s := f.state.Load()
-	first := policy.Decide(s, start("10.0.0.1/32", "").Request, policy.Entry{Index: s.Index() + 1, At: s.At(), By: operator})
+	first := decide.Decide(s, start("10.0.0.1/32", "").Request, policy.Entry{Index: s.Index() + 1, At: s.At(), By: operator})
 	if len(first.Mitigations) != 1 {
 		t.Fatalf("%+v", first.Verdict)
 	}
@@ -62,9 +63,9 @@ func TestPropertyEndsAreSmall(t *testing.T) {
 		end  policy.EndCause
 	}{
 		{"withdraw all", Command{
-			By: operator, RequestID: "r", Reason: strings.Repeat("it is 3 a.m. and everything must go ", 50), Request: &policy.WithdrawAllRequest{},
+			By: operator, RequestID: "r", Reason: strings.Repeat("it is 3 a.m. and everything must go ", 50), Request: &decide.WithdrawAllRequest{},
 		}, base.At(), policy.EndWithdrawn},
-		{"expiry", Command{By: "member/n1", Request: &policy.ExpireRequest{}}, base.At().Add(time.Hour), policy.EndExpired},
+		{"expiry", Command{By: "member/n1", Request: &decide.ExpireRequest{}}, base.At().Add(time.Hour), policy.EndExpired},
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			f.publish(base)

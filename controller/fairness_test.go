@@ -14,6 +14,7 @@ import (
 	"github.com/tidegate/tidegate/integration/faketime"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
+	"github.com/tidegate/tidegate/policy/decide"
 )
 
 // slowDisk takes a while for each write.
@@ -43,13 +44,13 @@ func TestLargeApplyHasItsTurn(t *testing.T) {
 		ends := time.Now().Add(time.Minute)
 		for i := range 200 { // one in each round
 			cmd := start(netip.AddrFrom4([4]byte{203, 0, 113, byte(8 + i)}).String()+"/32", "")
-			cmd.Request.(*policy.StartRequest).Lifetime = time.Until(ends.Add(time.Duration(i) * 10 * time.Millisecond))
+			cmd.Request.(*decide.StartRequest).Lifetime = time.Until(ends.Add(time.Duration(i) * 10 * time.Millisecond))
 			l.write(cmd)
 		}
 		time.Sleep(time.Until(ends))
 		applied := make(chan time.Duration)
 		go func() {
-			l.write(Command{By: operator, Reason: "test", Request: &policy.ApplyRequest{Documents: network(2000)}})
+			l.write(Command{By: operator, Reason: "test", Request: &decide.ApplyRequest{Documents: network(2000)}})
 			applied <- time.Since(ends)
 		}()
 		for i := range 10 {

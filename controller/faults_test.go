@@ -19,6 +19,7 @@ import (
 	"github.com/tidegate/tidegate/integration/faketime"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
+	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
@@ -271,7 +272,7 @@ func TestHandover(t *testing.T) {
 				l.write(apply("a"))
 				order := func(a attack.Action, life time.Duration) {
 					cmd := start("203.0.113.9/32", "")
-					req, _ := cmd.Request.(*policy.StartRequest)
+					req, _ := cmd.Request.(*decide.StartRequest)
 					req.Action, req.Lifetime = a, life
 					l.write(cmd)
 				}

@@ -10,6 +10,7 @@ import (
 	"github.com/tidegate/tidegate/bgp/wanted"
 	"github.com/tidegate/tidegate/integration/faketime"
 	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/decide"
 )
 
 // slowLog makes catching up take time.
@@ -43,7 +44,7 @@ func TestCatchUpAdvertisesOnlyTheFinalState(t *testing.T) {
 				for i := range 150 {
 					leader.write(start(fmt.Sprintf("203.0.113.%d/32", 16+i), policy.RequestID(fmt.Sprint("s", i))))
 				}
-				last := leader.write(Command{By: operator, Reason: "test", RequestID: "w", Request: &policy.WithdrawAllRequest{}}).Index
+				last := leader.write(Command{By: operator, Reason: "test", RequestID: "w", Request: &decide.WithdrawAllRequest{}}).Index
 				away.speaker.mu.Lock()
 				away.speaker.past = new([]pastSet)
 				away.speaker.mu.Unlock()

@@ -117,7 +117,7 @@ func (f *fsm) follow(s *policy.State, l *logEntry) (next *policy.State, conflict
 // entryOf describes an item of a log entry that follows s.
 func entryOf(it codec.Item, s *policy.State, index policy.Index, at time.Time) policy.Entry {
 	return policy.Entry{
-		Index: index, At: maxTime(at, s.At()), By: it.By, Reason: it.Reason, RequestID: it.RequestID, Digest: sha256.Sum256(it.Raw), Tried: it.Tried,
+		Index: index, At: maxTime(at, s.At()), By: it.By, Reason: it.Reason, RequestID: it.RequestID, Digest: sha256.Sum256(it.Raw), Precomputed: it.Precomputed,
 	}
 }
 

@@ -18,6 +18,7 @@ import (
 	"github.com/tidegate/tidegate/controller/internal/codec"
 	"github.com/tidegate/tidegate/integration/faketime"
 	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/decide"
 	raftv1 "github.com/tidegate/tidegate/proto/tidegate/raft/v1"
 )
 
@@ -297,7 +298,7 @@ func TestSnapshotRestoreEqual(t *testing.T) {
 	f.Apply(&raft.Log{Index: 1, Data: f.mustPack(t, 0, at, docs...)})
 	s := f.state.Load()
 	for i := range 20 {
-		d := policy.Decide(s, start("203.0.113."+itoa(100+i)+"/32", "").Request, policy.Entry{Index: s.Index() + 1, At: at, By: operator})
+		d := decide.Decide(s, start("203.0.113."+itoa(100+i)+"/32", "").Request, policy.Entry{Index: s.Index() + 1, At: at, By: operator})
 		f.Apply(&raft.Log{Index: uint64(2 + i), Data: f.mustPack(t, s.Index(), at, append(d.Changes, &policy.PutLease{},
 			&policy.PutAttack{Attack: policy.Attack{Source: "fnm", AttackID: itoa(i), Seq: 3}},
 			&policy.PutResult{Result: policy.Result{RequestID: policy.RequestID(itoa(i)), Verdict: d.Verdict}})...)})

@@ -20,6 +20,7 @@ import (
 	"github.com/tidegate/tidegate/controller/internal/codec"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
+	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
 )
 
@@ -45,10 +46,10 @@ func (x *fixture) add(changes ...policy.Change) {
 }
 
 // decide adds what is decided on a request.
-func (x *fixture) decide(r policy.Request) {
+func (x *fixture) decide(r decide.Request) {
 	x.t.Helper()
 	s := x.f.state.Load()
-	d := policy.Decide(s, r, policy.Entry{Index: s.Index() + 1, At: x.at().Add(9 * time.Second), By: operator, Reason: "golden"})
+	d := decide.Decide(s, r, policy.Entry{Index: s.Index() + 1, At: x.at().Add(9 * time.Second), By: operator, Reason: "golden"})
 	if len(d.Changes) == 0 {
 		x.t.Fatalf("%+v: %+v", r, d.Verdict)
 	}
@@ -67,16 +68,16 @@ func holds(x *fixture) {
 	for _, d := range stock() {
 		x.add(&policy.PutDocument{Document: d})
 	}
-	x.decide(&policy.SignalRequest{Signal: signal("fnm", "one", 1, "203.0.113.40/32")})
-	x.decide(&policy.FreezeRequest{Duration: time.Hour})
-	x.decide(&policy.UnfreezeRequest{})
-	x.decide(&policy.QuarantineRequest{Source: "fnm", Duration: 2 * time.Hour})
-	x.decide(&policy.QuarantineRequest{Source: "tap"})
-	x.decide(&policy.QuarantineRequest{Source: "tap", Duration: time.Hour})
-	x.decide(&policy.QuarantineRequest{Source: "flow", Duration: time.Hour, Automatic: true})
-	x.decide(&policy.QuarantineRequest{Source: "gone"})
-	x.decide(&policy.ReleaseRequest{Source: "gone"})
-	x.decide(&policy.WithdrawAllRequest{Freeze: true})
+	x.decide(&decide.SignalRequest{Signal: signal("fnm", "one", 1, "203.0.113.40/32")})
+	x.decide(&decide.FreezeRequest{Duration: time.Hour})
+	x.decide(&decide.UnfreezeRequest{})
+	x.decide(&decide.QuarantineRequest{Source: "fnm", Duration: 2 * time.Hour})
+	x.decide(&decide.QuarantineRequest{Source: "tap"})
+	x.decide(&decide.QuarantineRequest{Source: "tap", Duration: time.Hour})
+	x.decide(&decide.QuarantineRequest{Source: "flow", Duration: time.Hour, Automatic: true})
+	x.decide(&decide.QuarantineRequest{Source: "gone"})
+	x.decide(&decide.ReleaseRequest{Source: "gone"})
+	x.decide(&decide.WithdrawAllRequest{Freeze: true})
 }
 
 // approvals has what awaits a second person and what was decided: starts, a step, a quiet time, orders, and one thing that
@@ -100,41 +101,41 @@ func approvals(x *fixture) {
 	asks := func(attack, target string) {
 		sig := signal("fnm", attack, 1, target)
 		sig.Vector = "ntp_amplification"
-		x.decide(&policy.SignalRequest{Signal: sig})
+		x.decide(&decide.SignalRequest{Signal: sig})
 	}
 	asks("one", "203.0.113.40/32")
 	asks("two", "203.0.113.44/32")
 	asks("three", "203.0.113.48/32")
-	second := func(r policy.Request) {
+	second := func(r decide.Request) {
 		x.t.Helper()
 		s := x.f.state.Load()
-		d := policy.Decide(s, r, policy.Entry{Index: s.Index() + 1, At: x.at().Add(9 * time.Second), By: "approver/bob", Reason: "golden"})
+		d := decide.Decide(s, r, policy.Entry{Index: s.Index() + 1, At: x.at().Add(9 * time.Second), By: "approver/bob", Reason: "golden"})
 		if len(d.Changes) == 0 {
 			x.t.Fatalf("%+v: %+v", r, d.Verdict)
 		}
 		x.add(d.Changes...)
 	}
-	second(&policy.ApproveRequest{Mitigation: 1})
-	second(&policy.RejectRequest{Mitigation: 2})
+	second(&decide.ApproveRequest{Mitigation: 1})
+	second(&decide.RejectRequest{Mitigation: 2})
 	for i, attack := range []string{"four", "five"} {
-		x.decide(&policy.SignalRequest{Signal: signal("fnm", attack, 1, "203.0.113."+itoa(52+4*i)+"/32")})
+		x.decide(&decide.SignalRequest{Signal: signal("fnm", attack, 1, "203.0.113."+itoa(52+4*i)+"/32")})
 	}
 	s := x.f.state.Load()
 	m, _ := s.Mitigation(5)
 	at := m.StepSince.Add(5 * time.Second)
-	d := policy.Decide(s, &policy.EscalateRequest{Reports: []policy.AttackReport{{ID: 4, At: at}, {ID: 5, At: at}}},
+	d := decide.Decide(s, &decide.EscalateRequest{Reports: []policy.AttackReport{{ID: 4, At: at}, {ID: 5, At: at}}},
 		policy.Entry{Index: s.Index() + 1, At: at, By: "member/n1", Reason: "golden"})
 	x.add(d.Changes...)
-	second(&policy.ApproveRequest{Mitigation: 5})
+	second(&decide.ApproveRequest{Mitigation: 5})
 	over := signal("fnm", "five", 2, "203.0.113.56/32")
 	over.Kind = attack.SignalEnd
-	x.decide(&policy.SignalRequest{Signal: over})
-	x.decide(&policy.StartRequest{
+	x.decide(&decide.SignalRequest{Signal: over})
+	x.decide(&decide.StartRequest{
 		Targets: []netip.Prefix{pfx("203.0.113.64/29")}, Match: flowspec.Match{Family: flowspec.IPv4}, Action: attack.Action{Kind: attack.Discard}, BreakGlass: true,
 	})
-	x.decide(&policy.WithdrawAllRequest{})
-	x.decide(&policy.WithdrawAllRequest{Customer: "uni"})
-	second(&policy.RejectRequest{Order: 1})
+	x.decide(&decide.WithdrawAllRequest{})
+	x.decide(&decide.WithdrawAllRequest{Customer: "uni"})
+	second(&decide.RejectRequest{Order: 1})
 }
 
 // everyChange uses every kind of change.
@@ -153,14 +154,14 @@ func everyChange(x *fixture) {
 	for i := range 5 {
 		s := x.f.state.Load()
 		sig := signal("fnm", "attack-"+itoa(i), 1, "203.0.113."+itoa(40+10*i)+"/32")
-		d := policy.Decide(s, &policy.SignalRequest{Signal: sig}, policy.Entry{Index: s.Index() + 1, At: x.at().Add(time.Second * 9), By: "detector/fnm"})
+		d := decide.Decide(s, &decide.SignalRequest{Signal: sig}, policy.Entry{Index: s.Index() + 1, At: x.at().Add(time.Second * 9), By: "detector/fnm"})
 		if d.Verdict.Kind != policy.Mitigated {
 			x.t.Fatalf("golden signal: %+v", d.Verdict)
 		}
 		x.add(append(d.Changes, &policy.PutResult{Result: policy.Result{RequestID: policy.RequestID(itoa(i)), By: operator, Verdict: d.Verdict}})...)
 	}
 	s := x.f.state.Load()
-	d := policy.Decide(s, &policy.WithdrawRequest{ID: 2}, policy.Entry{Index: s.Index() + 1, At: x.at().Add(time.Minute), By: operator})
+	d := decide.Decide(s, &decide.WithdrawRequest{ID: 2}, policy.Entry{Index: s.Index() + 1, At: x.at().Add(time.Minute), By: operator})
 	x.add(d.Changes...)
 	x.add(&policy.DeleteDocument{Ref: inventory.DocumentRef{Kind: inventory.KindPolicy, Name: "all"}})
 }
@@ -171,7 +172,7 @@ func rateLimits(x *fixture) {
 		x.add(&policy.PutDocument{Document: d})
 	}
 	for i, a := range []attack.Action{{Kind: attack.RateLimit, Rate: 2e6}, {Kind: attack.RateLimit, Rate: 1e6}, {Kind: attack.Discard}} {
-		x.decide(&policy.StartRequest{
+		x.decide(&decide.StartRequest{
 			Targets: []netip.Prefix{pfx("203.0.113.40/32"), pfx("203.0.113.48/32")}, Match: flowspec.Match{Family: flowspec.IPv4},
 			Action: a, Lifetime: time.Duration(i+1) * 10 * time.Minute,
 		})
@@ -200,7 +201,7 @@ func everyAction(x *fixture) {
 		{Kind: attack.Mark, DSCP: 46},
 		{Kind: attack.RTBH},
 	} {
-		x.decide(&policy.StartRequest{
+		x.decide(&decide.StartRequest{
 			Targets: []netip.Prefix{pfx("203.0.113." + itoa(40+4*i) + "/31")}, Match: flowspec.Match{Family: flowspec.IPv4}, Action: a,
 		})
 	}

@@ -17,6 +17,7 @@ import (
 	"github.com/tidegate/tidegate/bgp/wanted"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
+	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
 )
 
@@ -272,11 +273,11 @@ func stock() []inventory.Document {
 const operator policy.Principal = "operator/alice"
 
 func apply(id policy.RequestID) Command {
-	return Command{By: operator, Reason: "test", RequestID: id, Request: &policy.ApplyRequest{Documents: stock()}}
+	return Command{By: operator, Reason: "test", RequestID: id, Request: &decide.ApplyRequest{Documents: stock()}}
 }
 
 func start(target string, id policy.RequestID) Command {
-	return Command{By: operator, Reason: "test", RequestID: id, Request: &policy.StartRequest{
+	return Command{By: operator, Reason: "test", RequestID: id, Request: &decide.StartRequest{
 		Targets: []netip.Prefix{pfx(target)}, Match: flowspec.Match{Family: flowspec.IPv4, Components: []flowspec.Component{flowspec.Proto(17)}},
 		Action: attack.Action{Kind: attack.Discard}, Lifetime: 10 * time.Minute,
 	}}

@@ -10,6 +10,7 @@ import (
 	"github.com/tidegate/tidegate/bgp/wanted"
 	"github.com/tidegate/tidegate/integration/faketime"
 	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
 )
 
@@ -39,7 +40,7 @@ func (k *killing) next() Command {
 	k.n++
 	n := k.n
 	cmd := start("10."+itoa(n>>16&255)+"."+itoa(n>>8&255)+"."+itoa(n&255)+"/32", policy.RequestID("w"+itoa(n)))
-	cmd.Request.(*policy.StartRequest).Lifetime = 24 * time.Hour
+	cmd.Request.(*decide.StartRequest).Lifetime = 24 * time.Hour
 	return cmd
 }
 
@@ -144,7 +145,7 @@ func (k *killing) prune(l *node) {
 			return
 		}
 		k.ended++
-		if _, err := l.c.Write(context.Background(), Command{By: operator, Request: &policy.WithdrawRequest{ID: m.ID}}); err != nil {
+		if _, err := l.c.Write(context.Background(), Command{By: operator, Request: &decide.WithdrawRequest{ID: m.ID}}); err != nil {
 			k.t.Fatal(err)
 		}
 	}
@@ -188,7 +189,7 @@ func killLeaders(t *testing.T, profile string, kills int) *killing {
 		docs := stock()
 		docs[0].(*inventory.Customer).Official[0] = pfx("10.0.0.0/8")
 		docs[0].(*inventory.Customer).Links = nil
-		k.leader().write(Command{By: operator, Request: &policy.ApplyRequest{Documents: docs}})
+		k.leader().write(Command{By: operator, Request: &decide.ApplyRequest{Documents: docs}})
 		for i := range kills {
 			k.kill(time.Duration(i%7) * time.Millisecond)
 		}

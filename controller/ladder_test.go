@@ -7,6 +7,7 @@ import (
 	"github.com/tidegate/tidegate/integration/faketime"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
+	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
 )
@@ -18,7 +19,7 @@ func laddered(id policy.RequestID) Command {
 		{Action: attack.Action{Kind: attack.RateLimit, Rate: 1e6}},
 		{Action: attack.Action{Kind: attack.Discard}, After: 3 * time.Minute, MinConfidence: 0.5},
 	}}
-	return Command{By: operator, Reason: "test", RequestID: id, Request: &policy.ApplyRequest{Documents: docs}}
+	return Command{By: operator, Reason: "test", RequestID: id, Request: &decide.ApplyRequest{Documents: docs}}
 }
 
 func (n *node) stepOf(id policy.MitigationID) int {
@@ -110,7 +111,7 @@ func TestQuietTimeEnds(t *testing.T) {
 		defer cl.stop()
 		l := cl.leader()
 		cmd := laddered("a")
-		if apply, ok := cmd.Request.(*policy.ApplyRequest); ok {
+		if apply, ok := cmd.Request.(*decide.ApplyRequest); ok {
 			if p, ok := apply.Documents[2].(*inventory.Policy); ok {
 				p.Quiet = 2 * time.Minute
 			}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/tidegate/tidegate/controller/internal/codec"
 	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/links"
 )
@@ -37,14 +38,14 @@ func everyLink(x *fixture) {
 		case today - 6:
 			x.add(&policy.PutDocument{Document: c})
 		}
-		x.decide(&policy.ReportLinksRequest{Report: r})
+		x.decide(&decide.ReportLinksRequest{Report: r})
 	}
-	x.decide(&policy.ReportLinksRequest{Report: links.Report{Day: today, Sending: []links.Use{{Prefix: at(8), Bytes: 7}}}})
-	x.decide(&policy.PlanLinksRequest{Plan: links.Plan{
+	x.decide(&decide.ReportLinksRequest{Report: links.Report{Day: today, Sending: []links.Use{{Prefix: at(8), Bytes: 7}}}})
+	x.decide(&decide.PlanLinksRequest{Plan: links.Plan{
 		Customer: "uni-a", Owner: "Kim", Deadline: today + 9, Notes: "called", MovesTo: []netip.Prefix{netip.MustParsePrefix("203.0.113.9/32")},
 	}})
-	x.decide(&policy.PlanLinksRequest{Block: "links-1", Due: today + 30})
-	x.decide(&policy.FilterLinksRequest{Block: "links-1", Filter: links.Counting})
+	x.decide(&decide.PlanLinksRequest{Block: "links-1", Due: today + 30})
+	x.decide(&decide.FilterLinksRequest{Block: "links-1", Filter: links.Counting})
 	x.add(&policy.PutLetter{Letter: links.Letter{Customer: "uni-a", Kind: "first", Day: today, Address: "noc@uni-a.example", Queued: x.at()}})
 	x.add(&policy.PutLetter{Letter: links.Letter{Customer: "uni-a", Kind: "first", Day: today, Address: "it@uni-a.example", Failed: "no such mailbox"}})
 }
@@ -80,7 +81,7 @@ func TestLargeLinkReport(t *testing.T) {
 	for range 2 {
 		e := policy.Entry{Index: s.Index() + 1, At: now, By: "member/n1"}
 		began := time.Now()
-		d := policy.Decide(s, &policy.ReportLinksRequest{Report: links.Report{Day: links.DayOf(now) - 1, Over: true, Unknown: all}}, e)
+		d := decide.Decide(s, &decide.ReportLinksRequest{Report: links.Report{Day: links.DayOf(now) - 1, Over: true, Unknown: all}}, e)
 		decided := time.Now()
 		if d.Verdict.Kind != policy.Merged {
 			t.Fatal(d.Verdict)

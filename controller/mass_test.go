@@ -9,6 +9,7 @@ import (
 	"github.com/tidegate/tidegate/integration/faketime"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
+	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
 )
 
@@ -19,7 +20,7 @@ func TestThousandAttacksAtOnce(t *testing.T) {
 		cl := newCluster(t, 1, nil).start()
 		defer cl.stop()
 		l := cl.leader()
-		l.write(Command{By: operator, Reason: "test", RequestID: "a", Request: &policy.ApplyRequest{Documents: []inventory.Document{
+		l.write(Command{By: operator, Reason: "test", RequestID: "a", Request: &decide.ApplyRequest{Documents: []inventory.Document{
 			&inventory.Customer{ID: "campus", Name: "Campus", Official: []netip.Prefix{pfx("10.0.0.0/16")}},
 			&inventory.Router{
 				Name: "edge", Address: netip.MustParseAddr("127.0.0.11"), ASN: 65001, Group: "edge", Families: []flowspec.Family{flowspec.IPv4},

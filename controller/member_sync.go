@@ -9,6 +9,7 @@ import (
 
 	"github.com/tidegate/tidegate/bgp/wanted"
 	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/decide"
 )
 
 const (
@@ -228,13 +229,13 @@ func (c *Controller) spare() bool {
 }
 
 // informed adds to a request what only the leader knows.
-func (c *Controller) informed(r policy.Request) policy.Request {
+func (c *Controller) informed(r decide.Request) decide.Request {
 	switch r := r.(type) {
-	case *policy.RemoveRequest:
+	case *decide.RemoveRequest:
 		cp := *r
 		cp.Voters = c.voters()
 		return &cp
-	case *policy.MoveLeaderRequest:
+	case *decide.MoveLeaderRequest:
 		cp := *r
 		cp.Voters = c.voters()
 		return &cp

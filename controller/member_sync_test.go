@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/tidegate/tidegate/integration/faketime"
-	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/decide"
 )
 
 // TestMemberReplaced: the one that takes the place of a dead one may have its address, and join at once.
@@ -19,7 +19,7 @@ func TestMemberReplaced(t *testing.T) {
 		dead := cl.others(l)[0]
 		cl.kill(dead)
 		time.Sleep(2 * answersFor)
-		l.write(order("r", &policy.RemoveRequest{Name: dead.id}))
+		l.write(order("r", &decide.RemoveRequest{Name: dead.id}))
 		next := joins("n4")
 		next.Member.RaftAddress = "raft-" + dead.id
 		l.write(order("j", next))
@@ -48,7 +48,7 @@ func TestFarewell(t *testing.T) {
 		l.write(start("203.0.113.9/32", "b"))
 		cl.level()
 		cl.cut(n4)
-		l.write(order("r", &policy.RemoveRequest{Name: "n4"}))
+		l.write(order("r", &decide.RemoveRequest{Name: "n4"}))
 		time.Sleep(farewell / 3)
 		if _, known := l.c.memberAt("raft-n4"); !known {
 			t.Error("nobody can dial it any more")

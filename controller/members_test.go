@@ -12,6 +12,7 @@ import (
 
 	"github.com/tidegate/tidegate/integration/faketime"
 	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
@@ -29,12 +30,12 @@ func (cl *cluster) newcomer(id string) *node {
 	return n
 }
 
-func order(id policy.RequestID, r policy.Request) Command {
+func order(id policy.RequestID, r decide.Request) Command {
 	return Command{By: admin, Reason: "test", RequestID: id, Request: r}
 }
 
-func joins(id string) *policy.JoinRequest {
-	return &policy.JoinRequest{Member: policy.Member{Name: id, RaftAddress: "raft-" + id, APIAddress: "api-" + id}}
+func joins(id string) *decide.JoinRequest {
+	return &decide.JoinRequest{Member: policy.Member{Name: id, RaftAddress: "raft-" + id, APIAddress: "api-" + id}}
 }
 
 // suffrage is who votes and, in brackets, who does not, as n knows it; empty while n is starting.
@@ -143,7 +144,7 @@ func TestMemberJoinsOnce(t *testing.T) {
 		again, other := joins("n2"), joins("n3")
 		again.Member.RaftAddress = ""
 		for _, row := range []struct {
-			req  *policy.JoinRequest
+			req  *decide.JoinRequest
 			want reason.Code
 		}{{again, reason.MemberJoins}, {other, reason.RequestIDReused}} {
 			out, err := l.c.Write(t.Context(), order("j", row.req))
@@ -190,7 +191,7 @@ func TestMemberRemoved(t *testing.T) {
 				if who == "a follower" {
 					gone = cl.others(l)[0]
 				}
-				out := l.write(order("r", &policy.RemoveRequest{Name: gone.id}))
+				out := l.write(order("r", &decide.RemoveRequest{Name: gone.id}))
 				if out.Decision.Verdict.Reason.Code != reason.MemberRemoved {
 					t.Fatalf("%+v", out.Decision.Verdict)
 				}
@@ -235,12 +236,12 @@ func TestRemovalKeepsTheQuorum(t *testing.T) {
 		cl.kill(dead)
 		time.Sleep(2 * answersFor)
 		for _, n := range []*node{l, alive} {
-			out, err := l.c.Write(t.Context(), order("", &policy.RemoveRequest{Name: n.id}))
+			out, err := l.c.Write(t.Context(), order("", &decide.RemoveRequest{Name: n.id}))
 			if err != nil || out.Decision.Verdict.Reason.Code != reason.QuorumLost {
 				t.Fatalf("%s: %+v, %v", n.id, out.Decision.Verdict, err)
 			}
 		}
-		l.write(order("r", &policy.RemoveRequest{Name: dead.id}))
+		l.write(order("r", &decide.RemoveRequest{Name: dead.id}))
 		cl.wait("the dead one is gone", func() bool { return !strings.Contains(l.suffrage(), dead.id) })
 		l.write(apply("a"))
 	})
@@ -255,7 +256,7 @@ func TestRemovalsInARow(t *testing.T) {
 		l := cl.leader()
 		others := cl.others(l)
 		remove := func(n *node) reason.Code {
-			out, err := l.c.Write(t.Context(), order("", &policy.RemoveRequest{Name: n.id}))
+			out, err := l.c.Write(t.Context(), order("", &decide.RemoveRequest{Name: n.id}))
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -6,6 +6,7 @@ import (
 
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
+	"github.com/tidegate/tidegate/policy/decide"
 )
 
 // ratesFreshness is how long reported rates of diversions count.
@@ -30,8 +31,8 @@ func (c *Controller) ReportScrubbers(checks []policy.ScrubberCheck, rates []poli
 }
 
 // scrubberRequest uses only what was measured in this term: another leader may have seen more since an earlier one.
-func (s *session) scrubberRequest(now time.Time) *policy.ScrubberRequest {
-	req := &policy.ScrubberRequest{Leading: now.Sub(s.anchor)}
+func (s *session) scrubberRequest(now time.Time) *decide.ScrubberRequest {
+	req := &decide.ScrubberRequest{Leading: now.Sub(s.anchor)}
 	if r := s.loads.scrubbers.Load(); r != nil && !r.at.Before(s.anchor) {
 		if req.Checks = r.checks; now.Sub(r.at) <= ratesFreshness {
 			req.Rates = r.rates

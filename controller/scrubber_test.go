@@ -10,6 +10,7 @@ import (
 	"github.com/tidegate/tidegate/integration/faketime"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
+	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
 )
 
@@ -31,7 +32,7 @@ func (n *node) useScrubber() {
 		Name: "dc1", IPv4: inventory.ScrubberTarget{NextHop: netip.MustParseAddr("192.0.2.9")}, Capacity: 10e9 / 8, HealthCheck: inventory.HealthCheck{URL: healthURL},
 	})
 	docs[1].(*inventory.Router).Profile = "gobgp"
-	n.write(Command{By: operator, Reason: "test", RequestID: "a", Request: &policy.ApplyRequest{Documents: docs}})
+	n.write(Command{By: operator, Reason: "test", RequestID: "a", Request: &decide.ApplyRequest{Documents: docs}})
 }
 
 // TestScrubberAcrossLeaders: health and hold-down survive an election, and when the scrubber fails the next policy takes over in the

@@ -10,6 +10,7 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
+	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
@@ -156,7 +157,7 @@ const lookedAtOnce = 2000
 
 // renewals returns the mitigations to be renewed: under half of their lifetime, and reported since that began. With them
 // go the newest sequence numbers of their attacks, of which the log knows nothing yet.
-func (m *memory) renewals(s *policy.State, now time.Time) *policy.RenewRequest {
+func (m *memory) renewals(s *policy.State, now time.Time) *decide.RenewRequest {
 	m.looks++
 	parts := uint64(1 + len(m.reported)/lookedAtOnce)
 	var due []*policy.Mitigation
@@ -170,12 +171,12 @@ func (m *memory) renewals(s *policy.State, now time.Time) *policy.RenewRequest {
 			continue
 		}
 		last.due = nextDue(mit)
-		if m.reported[id] = last; mit.RenewalDue(last.renews, now) {
+		if m.reported[id] = last; decide.RenewalDue(mit, last.renews, now) {
 			due = append(due, mit)
 		}
 	}
 	slices.SortFunc(due, func(a, b *policy.Mitigation) int { return cmp.Compare(a.ID, b.ID) }) // so that the same leader writes the same entry
-	r := &policy.RenewRequest{}
+	r := &decide.RenewRequest{}
 	for _, mit := range due {
 		r.IDs, r.Reported = append(r.IDs, mit.ID), append(r.Reported, m.reported[mit.ID].renews)
 		r.Attacks = append(r.Attacks, m.heard(mit)...)
@@ -192,9 +193,9 @@ const maxEscalations = 64
 
 // escalations returns the mitigations whose next step is due and whose attack was reported in this term, not long ago. A step that asks
 // upstreams is due only while their links are full, by the loads; then the largest attacks come first, and it is not waited for a next try.
-func (m *memory) escalations(s *policy.State, now time.Time, loads []policy.LinkLoad) *policy.EscalateRequest {
-	r := &policy.EscalateRequest{Loads: loads}
-	full := s.FullUpstreams(loads, now)
+func (m *memory) escalations(s *policy.State, now time.Time, loads []policy.LinkLoad) *decide.EscalateRequest {
+	r := &decide.EscalateRequest{Loads: loads}
+	full := decide.FullUpstreams(s, loads, now)
 	var upstream []policy.AttackReport
 	for id, last := range m.reported {
 		if now.Before(last.due) {
@@ -221,7 +222,7 @@ func (m *memory) escalations(s *policy.State, now time.Time, loads []policy.Link
 		}
 	}
 	slices.SortFunc(r.Reports, func(a, b policy.AttackReport) int { return cmp.Compare(a.ID, b.ID) })
-	slices.SortFunc(upstream, policy.LargestFirst)
+	slices.SortFunc(upstream, decide.LargestFirst)
 	r.Reports = append(r.Reports[:min(len(r.Reports), maxEscalations)], upstream[:min(len(upstream), maxEscalations)]...)
 	if len(upstream) > 0 {
 		r.Attacks = m.attacks(s, now)
@@ -271,7 +272,7 @@ func (m *memory) heard(mit *policy.Mitigation) []policy.Attack {
 // judge answers a signal from what was seen in this term, if that is enough: it is outdated, or says again what the last one of its attack
 // said, and the answer to that still holds. fresh reports whether nothing has changed since the State with the index that seen.index names.
 func (s *seen) judge(sig *attack.Signal, digest [32]byte, st *policy.State, fresh bool, now time.Time) (policy.Verdict, bool) {
-	if d, outdated := s.last.Outdates(st, sig, digest, now); outdated {
+	if d, outdated := decide.Outdates(&s.last, st, sig, digest, now); outdated {
 		return d.Verdict, true
 	}
 	switch {

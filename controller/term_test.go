@@ -13,6 +13,7 @@ import (
 	"github.com/tidegate/tidegate/integration/faketime"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
+	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
 )
@@ -150,7 +151,7 @@ func TestMergeUnderLongerLifetime(t *testing.T) {
 		l.report(signal("fnm", "one", 1, "203.0.113.9/32"))
 		docs := stock()
 		docs[2] = &inventory.Policy{Name: "all", Action: attack.Action{Kind: attack.Discard}, Lifetime: time.Hour}
-		l.write(Command{By: operator, Reason: "longer", RequestID: "c", Request: &policy.ApplyRequest{Documents: docs}})
+		l.write(Command{By: operator, Reason: "longer", RequestID: "c", Request: &decide.ApplyRequest{Documents: docs}})
 		l.report(signal("fnm", "two", 1, "203.0.113.9/32"))
 		time.Sleep(time.Second)
 		m, _ := l.c.State().Mitigation(1)
@@ -214,7 +215,7 @@ func TestRetryOfWhatNeededNothing(t *testing.T) {
 		if v := first.Decision.Verdict; v.Reason.Code != reason.AlreadyActive || first.Index != l.c.State().Index() {
 			t.Fatalf("%+v at index %d of %d", v, first.Index, l.c.State().Index())
 		}
-		l.write(Command{By: operator, Reason: "wrong", RequestID: "d", Request: &policy.WithdrawRequest{ID: 1}})
+		l.write(Command{By: operator, Reason: "wrong", RequestID: "d", Request: &decide.WithdrawRequest{ID: 1}})
 		again := l.write(start("203.0.113.9/32", "c"))
 		if !again.Repeated || again.Index != first.Index || again.Decision.Verdict != first.Decision.Verdict || l.c.State().ActiveCount() != 0 {
 			t.Errorf("the retry got %+v at index %d, %d are active", again.Decision.Verdict, again.Index, l.c.State().ActiveCount())
@@ -227,7 +228,7 @@ func TestDeposedLeaderRefusesNothing(t *testing.T) {
 	inCluster(t, 3, func(t *testing.T, cl *cluster, l *node) {
 		cl.cut(l)
 		synctest.Wait() // an answer that was on its way would still confirm it
-		out, err := l.c.Write(context.Background(), Command{By: operator, Reason: "r", RequestID: "r", Request: &policy.WithdrawRequest{ID: 7}})
+		out, err := l.c.Write(context.Background(), Command{By: operator, Reason: "r", RequestID: "r", Request: &decide.WithdrawRequest{ID: 7}})
 		if other := (*NotLeaderError)(nil); !errors.As(err, &other) {
 			t.Errorf("a leader that nobody hears answers %+v, %v", out.Decision.Verdict, err)
 		}
@@ -239,7 +240,7 @@ func TestRefusalWithinBatchIsNotRemembered(t *testing.T) {
 	inCluster(t, 1, func(t *testing.T, _ *cluster, l *node) {
 		docs := stock()
 		docs[0].(*inventory.Customer).MaxMitigations = 1
-		l.write(Command{By: operator, Reason: "q", RequestID: "q", Request: &policy.ApplyRequest{Documents: docs}})
+		l.write(Command{By: operator, Reason: "q", RequestID: "q", Request: &decide.ApplyRequest{Documents: docs}})
 		end := signal("fnm", "one", 2, "203.0.113.9/32")
 		end.Kind = attack.SignalEnd
 		two := signal("fnm", "two", 1, "203.0.113.10/32")
@@ -263,7 +264,7 @@ func TestExpiryBeforeRenewal(t *testing.T) {
 	cp.ID, cp.Expires = 2, late.Add(time.Second)
 	f.Apply(&raft.Log{Index: uint64(s.Index()) + 1, Data: f.mustPack(t, s.Index(), s.At(), &policy.PutMitigation{Mitigation: &cp})})
 	b := newBatch(slog.New(slog.DiscardHandler), f.packer, f.state.Load(), late, newMemory())
-	for _, r := range []policy.Request{&policy.RenewRequest{IDs: []policy.MitigationID{1, 2}}, &policy.ExpireRequest{}} {
+	for _, r := range []decide.Request{&decide.RenewRequest{IDs: []policy.MitigationID{1, 2}}, &decide.ExpireRequest{}} {
 		if err := b.own(Command{By: "member/n1", Request: r}); err != nil {
 			t.Fatal(err)
 		}

@@ -15,6 +15,7 @@ import (
 	"github.com/tidegate/tidegate/integration/faketime"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
+	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
 )
 
@@ -29,7 +30,7 @@ func transitLadder() Command {
 	docs[2] = &inventory.Policy{Name: "all", Lifetime: 10 * time.Minute, Ladder: []inventory.Step{
 		{Action: attack.Action{Kind: attack.Discard}}, {Action: attack.AskUpstream("transit"), After: time.Minute},
 	}}
-	return Command{By: operator, Reason: "test", RequestID: "a", Request: &policy.ApplyRequest{Documents: docs}}
+	return Command{By: operator, Reason: "test", RequestID: "a", Request: &decide.ApplyRequest{Documents: docs}}
 }
 
 // measure tells a node how much arrives from the provider, in parts of what the links carry.

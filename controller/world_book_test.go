@@ -8,6 +8,7 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
+	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
 )
@@ -123,10 +124,10 @@ func (k *book) done(w *world, o *write) error {
 	if o.out.Repeated {
 		return nil
 	}
-	if r, ok := o.cmd.Request.(*policy.PlanLinksRequest); ok && v.Reason.Code == reason.LinksPlanned {
+	if r, ok := o.cmd.Request.(*decide.PlanLinksRequest); ok && v.Reason.Code == reason.LinksPlanned {
 		k.moves(r)
 	}
-	if r, ok := o.cmd.Request.(*policy.ApproveRequest); ok && (v.Reason.Code == reason.Approved || v.Reason.Code == reason.BreakGlass) {
+	if r, ok := o.cmd.Request.(*decide.ApproveRequest); ok && (v.Reason.Code == reason.Approved || v.Reason.Code == reason.BreakGlass) {
 		return k.approved(w, o.cmd.By, r, v)
 	}
 	if v.Kind == policy.AwaitsApproval {
@@ -136,10 +137,10 @@ func (k *book) done(w *world, o *write) error {
 		return nil
 	}
 	switch r := o.cmd.Request.(type) {
-	case *policy.ApplyRequest:
+	case *decide.ApplyRequest:
 		w.land.accepted(r)
 		w.checks.reformed = true
-	case *policy.StartRequest:
+	case *decide.StartRequest:
 		rec := &record{lifetime: r.Lifetime, causes: map[attackKey]bool{}, ever: map[attackKey]bool{}}
 		if v.Reason.Code == reason.BreakGlass {
 			rec.glass = w.logTime().Add(timeWithoutAnswer(w.land.rules))
@@ -153,9 +154,9 @@ func (k *book) done(w *world, o *write) error {
 		}
 		rec.extend(w, 0)
 		k.of[v.Mitigation] = rec
-	case *policy.ChangeRequest:
+	case *decide.ChangeRequest:
 		return k.changed(w, o.cmd.By, r, v)
-	case *policy.ExtendRequest:
+	case *decide.ExtendRequest:
 		rec := k.of[r.ID]
 		rec.lifetime, rec.bound, rec.trueEnd = r.Lifetime, time.Time{}, 0
 		rec.extend(w, 0)

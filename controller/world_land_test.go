@@ -13,6 +13,7 @@ import (
 	"github.com/tidegate/tidegate/bgp/wanted"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
+	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
 )
@@ -41,7 +42,7 @@ func newLand() *land {
 }
 
 // accepted takes over what an apply did.
-func (l *land) accepted(r *policy.ApplyRequest) {
+func (l *land) accepted(r *decide.ApplyRequest) {
 	if r.Prune {
 		clear(l.docs)
 	}
@@ -217,7 +218,7 @@ func some[T any](r *rand.Rand, most int, of ...T) []T {
 // is refused, and the world goes on without it.
 func (w *world) populate() {
 	r := w.r
-	w.decided(&policy.ApplyRequest{Documents: []inventory.Document{w.safeguards()}})
+	w.decided(&decide.ApplyRequest{Documents: []inventory.Document{w.safeguards()}})
 	for i := range 2 + r.IntN(2) {
 		w.adopt(w.router(fmt.Sprint("edge", i), i, wanted.FlowSpec))
 	}
@@ -256,10 +257,10 @@ func (w *world) populate() {
 
 // adopt applies documents, and says the number if the brake asks for it.
 func (w *world) adopt(docs ...inventory.Document) {
-	w.amend(&policy.ApplyRequest{Documents: docs})
+	w.amend(&decide.ApplyRequest{Documents: docs})
 }
 
-func (w *world) amend(r *policy.ApplyRequest) {
+func (w *world) amend(r *decide.ApplyRequest) {
 	d, ok := w.decided(r)
 	if ok && d.Verdict.Reason.Code == reason.RemovalsNeedNumber && d.Plan != nil && w.r.IntN(8) > 0 {
 		again := *r
@@ -528,7 +529,7 @@ func (w *world) change() {
 		if k := docs[i].Ref().Kind; k == inventory.KindSafeguards || k == inventory.KindRouter && r.IntN(3) > 0 {
 			return
 		}
-		w.amend(&policy.ApplyRequest{Documents: slices.Delete(docs, i, i+1), Prune: true})
+		w.amend(&decide.ApplyRequest{Documents: slices.Delete(docs, i, i+1), Prune: true})
 	}
 }
 

@@ -9,6 +9,7 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
+	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
 )
 
@@ -358,7 +359,7 @@ func (w *world) operate() {
 	case n < 5 || m == nil:
 		a := &realAttack{}
 		w.aim(a)
-		order := &policy.StartRequest{Targets: a.targets, Action: w.action(), Lifetime: w.lifetime(), Match: w.match(a.targets[0])}
+		order := &decide.StartRequest{Targets: a.targets, Action: w.action(), Lifetime: w.lifetime(), Match: w.match(a.targets[0])}
 		if r.IntN(4) == 0 {
 			order.Action, order.Match = attack.Action{Kind: attack.RTBH}, flowspec.Match{}
 		}
@@ -381,20 +382,20 @@ func (w *world) operate() {
 		w.last = order
 		w.ask(pick(r, people()...), order)
 	case n < 8:
-		w.ask(operator, &policy.WithdrawRequest{ID: m.ID})
+		w.ask(operator, &decide.WithdrawRequest{ID: m.ID})
 	case n < 11:
-		w.ask(pick(r, people()...), &policy.ExtendRequest{ID: m.ID, Lifetime: pick(r, 10*time.Second, 10*time.Minute, 2*time.Hour)})
+		w.ask(pick(r, people()...), &decide.ExtendRequest{ID: m.ID, Lifetime: pick(r, 10*time.Second, 10*time.Minute, 2*time.Hour)})
 	case r.IntN(4) > 0:
-		w.ask(pick(r, people()...), &policy.WithdrawAllRequest{Customer: m.Customer, BreakGlass: r.IntN(4) == 0})
+		w.ask(pick(r, people()...), &decide.WithdrawAllRequest{Customer: m.Customer, BreakGlass: r.IntN(4) == 0})
 	default:
-		w.ask(pick(r, people()...), &policy.WithdrawAllRequest{Freeze: r.IntN(2) == 0, FreezeFor: 10 * time.Minute})
+		w.ask(pick(r, people()...), &decide.WithdrawAllRequest{Freeze: r.IntN(2) == 0, FreezeFor: 10 * time.Minute})
 	}
 }
 
 // another is an order to change m: one thing or several.
-func (w *world) another(m *policy.Mitigation) *policy.ChangeRequest {
+func (w *world) another(m *policy.Mitigation) *decide.ChangeRequest {
 	r := w.r
-	order := &policy.ChangeRequest{ID: m.ID, Action: w.action(), BreakGlass: r.IntN(6) == 0, AtOnce: "nobody tells of a canary here"}
+	order := &decide.ChangeRequest{ID: m.ID, Action: w.action(), BreakGlass: r.IntN(6) == 0, AtOnce: "nobody tells of a canary here"}
 	if r.IntN(3) == 0 {
 		order.Lifetime = w.lifetime()
 	}

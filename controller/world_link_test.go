@@ -6,6 +6,7 @@ import (
 
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
+	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/links"
 )
@@ -25,7 +26,7 @@ func (w *world) move(c *inventory.Customer) {
 	if len(c.Official) > 0 {
 		plan.MovesTo = []netip.Prefix{narrower(w.r, pick(w.r, c.Official...), 0, 6)}
 	}
-	w.ask(operator, &policy.PlanLinksRequest{Plan: plan})
+	w.ask(operator, &decide.PlanLinksRequest{Plan: plan})
 }
 
 // reachable: no policy begins by itself to discard everything to where a customer moved.
@@ -45,6 +46,6 @@ func (sc *scene) reachable() error {
 }
 
 // moves takes note of a plan.
-func (k *book) moves(r *policy.PlanLinksRequest) {
+func (k *book) moves(r *decide.PlanLinksRequest) {
 	k.moved[inventory.CustomerID(r.Plan.Customer)] = r.Plan.MovesTo
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
+	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
 )
@@ -25,7 +26,7 @@ type wait struct {
 // waitingOrder is an order that awaits a second person.
 type waitingOrder struct {
 	by  policy.Principal
-	req *policy.ApplyRequest // nil: a withdrawal
+	req *decide.ApplyRequest // nil: a withdrawal
 }
 
 // people are those who ask and answer.
@@ -54,11 +55,11 @@ func (w *world) attend() {
 	}
 	switch r.IntN(8) {
 	case 0:
-		w.ask(by, &policy.RejectRequest{Mitigation: m, Order: o})
+		w.ask(by, &decide.RejectRequest{Mitigation: m, Order: o})
 	case 1:
-		w.ask(by, &policy.ApproveRequest{Mitigation: m, Order: o, BreakGlass: true})
+		w.ask(by, &decide.ApproveRequest{Mitigation: m, Order: o, BreakGlass: true})
 	default:
-		w.ask(by, &policy.ApproveRequest{Mitigation: m, Order: o})
+		w.ask(by, &decide.ApproveRequest{Mitigation: m, Order: o})
 	}
 }
 
@@ -66,23 +67,23 @@ func (w *world) attend() {
 func (k *book) asked(w *world, o *write) {
 	v := o.out.Decision.Verdict
 	switch r := o.cmd.Request.(type) {
-	case *policy.StartRequest:
+	case *decide.StartRequest:
 		if k.waits[v.Mitigation] == nil {
 			life := cmp.Or(r.Lifetime, w.land.rules.DefaultLifetime)
 			k.waits[v.Mitigation] = &wait{by: o.cmd.By, until: w.logTime().Add(timeToAnswer(w.land.rules)), lifetime: life}
 		}
-	case *policy.ChangeRequest:
+	case *decide.ChangeRequest:
 		if k.waits[v.Mitigation] == nil {
 			k.waits[v.Mitigation] = &wait{by: o.cmd.By, until: w.logTime().Add(timeToAnswer(w.land.rules)), lifetime: k.left(w, r)}
 		}
-	case *policy.ExtendRequest:
+	case *decide.ExtendRequest:
 		rec := k.of[r.ID]
 		rec.longerBy, rec.longer = o.cmd.By, r.Lifetime
-	case *policy.ApplyRequest:
+	case *decide.ApplyRequest:
 		if k.orders[v.Approval] == nil {
 			k.orders[v.Approval] = &waitingOrder{o.cmd.By, r}
 		}
-	case *policy.WithdrawAllRequest:
+	case *decide.WithdrawAllRequest:
 		if k.orders[v.Approval] == nil {
 			k.orders[v.Approval] = &waitingOrder{by: o.cmd.By}
 		}
@@ -91,7 +92,7 @@ func (k *book) asked(w *world, o *write) {
 
 // left is how long what a change begins may live: as long as what it takes the place of, unless a lifetime was asked for. Of a policy's
 // it is the whole lifetime, since no report renews it any more.
-func (k *book) left(w *world, r *policy.ChangeRequest) time.Duration {
+func (k *book) left(w *world, r *decide.ChangeRequest) time.Duration {
 	rec := k.of[r.ID]
 	left := rec.bound.Sub(w.logTime())
 	if m, _ := w.newest().Mitigation(r.ID); m.Origin == policy.FromPolicy {
@@ -101,7 +102,7 @@ func (k *book) left(w *world, r *policy.ChangeRequest) time.Duration {
 }
 
 // changed takes note of a change, which leaves no gap: what it begins is there once the other one is over.
-func (k *book) changed(w *world, by policy.Principal, r *policy.ChangeRequest, v policy.Verdict) error {
+func (k *book) changed(w *world, by policy.Principal, r *decide.ChangeRequest, v policy.Verdict) error {
 	const name = "a change leaves no gap"
 	w.count["changed"]++
 	s := w.newest()
@@ -163,7 +164,7 @@ func pageOf(p *inventory.Policy) record {
 }
 
 // approved takes note of an approval, which must be a second person's.
-func (k *book) approved(w *world, by policy.Principal, r *policy.ApproveRequest, v policy.Verdict) error {
+func (k *book) approved(w *world, by policy.Principal, r *decide.ApproveRequest, v policy.Verdict) error {
 	const name = "nobody approves what they asked for"
 	w.count["approved"]++
 	now := w.logTime()

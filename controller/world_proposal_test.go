@@ -9,6 +9,7 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
+	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
 )
@@ -21,7 +22,7 @@ const (
 
 // addProposals raises the log to the newest level, and adds a policy for proposals that is asked first.
 func (w *world) addProposals() {
-	w.decided(&policy.FinalizeRequest{Level: policy.LevelMax})
+	w.decided(&decide.FinalizeRequest{Level: policy.LevelMax})
 	w.adopt(&inventory.Policy{Name: proposalPolicy, Priority: 99, Require: inventory.RequireProposal, Quiet: w.quiet(), Lifetime: w.lifetime()})
 }
 

@@ -8,6 +8,7 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
+	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
 )
@@ -31,7 +32,7 @@ func (h *held) holds(source string, t time.Time) bool {
 }
 
 // done takes note of an order to hold or to let go.
-func (h *held) done(r policy.Request, now time.Time) {
+func (h *held) done(r decide.Request, now time.Time) {
 	until := func(d time.Duration) (t time.Time) {
 		if d > 0 {
 			t = now.Add(d)
@@ -39,17 +40,17 @@ func (h *held) done(r policy.Request, now time.Time) {
 		return t
 	}
 	switch r := r.(type) {
-	case *policy.WithdrawAllRequest: // a freeze waits for nobody
+	case *decide.WithdrawAllRequest: // a freeze waits for nobody
 		if r.Freeze {
 			h.frozen, h.frozenUntil, h.frozenAt = true, until(r.FreezeFor), now
 		}
-	case *policy.FreezeRequest:
+	case *decide.FreezeRequest:
 		h.frozen, h.frozenUntil, h.frozenAt = true, until(r.Duration), now
-	case *policy.UnfreezeRequest:
+	case *decide.UnfreezeRequest:
 		h.frozen = false
-	case *policy.QuarantineRequest:
+	case *decide.QuarantineRequest:
 		h.quarantined[r.Source] = until(r.Duration)
-	case *policy.ReleaseRequest:
+	case *decide.ReleaseRequest:
 		delete(h.quarantined, r.Source)
 	}
 }
@@ -59,12 +60,12 @@ func (w *world) restrain() {
 	r := w.r
 	source := pick(r, w.detectors...).name
 	if w.book.held.frozen {
-		w.ask(operator, &policy.UnfreezeRequest{})
+		w.ask(operator, &decide.UnfreezeRequest{})
 		return
 	}
-	w.ask(operator, pick[policy.Request](r,
-		&policy.FreezeRequest{Duration: 20 * time.Minute}, &policy.FreezeRequest{},
-		&policy.QuarantineRequest{Source: source, Duration: 30 * time.Minute}, &policy.QuarantineRequest{Source: source}, &policy.ReleaseRequest{Source: source}))
+	w.ask(operator, pick[decide.Request](r,
+		&decide.FreezeRequest{Duration: 20 * time.Minute}, &decide.FreezeRequest{},
+		&decide.QuarantineRequest{Source: source, Duration: 30 * time.Minute}, &decide.QuarantineRequest{Source: source}, &decide.ReleaseRequest{Source: source}))
 }
 
 // services are what a customer goes on to receive: at all of its space, or at a part.

@@ -10,6 +10,7 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
+	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
 )
 
@@ -90,7 +91,7 @@ func (w *world) addScrubbers() {
 	w.repeat(15*time.Minute, func() {
 		action, a := attack.Scrub(pick(r, w.scrubbers...).name), &realAttack{}
 		if m := w.anyActive(); m != nil && r.IntN(2) == 0 {
-			w.ask(operator, &policy.ChangeRequest{ID: m.ID, Action: action, AtOnce: "no canary reports here"})
+			w.ask(operator, &decide.ChangeRequest{ID: m.ID, Action: action, AtOnce: "no canary reports here"})
 			return
 		}
 		if w.aim(a); r.IntN(2) == 0 { // around a link
@@ -100,7 +101,7 @@ func (w *world) addScrubbers() {
 				}
 			}
 		}
-		w.ask(operator, &policy.StartRequest{Targets: a.targets, Action: action, Lifetime: w.lifetime(), Match: w.match(a.targets[0])})
+		w.ask(operator, &decide.StartRequest{Targets: a.targets, Action: action, Lifetime: w.lifetime(), Match: w.match(a.targets[0])})
 	})
 }
 

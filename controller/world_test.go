@@ -18,6 +18,7 @@ import (
 	"github.com/tidegate/tidegate/controller/internal/codec"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
+	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
@@ -46,7 +47,7 @@ type world struct {
 	mail     []letter // signals on their way to the leader
 	orders   []*write
 	requests int // ids given to writes
-	last     *policy.StartRequest
+	last     *decide.StartRequest
 
 	land      *land
 	loads     *linkLoads
@@ -187,7 +188,7 @@ func newWorld(src rand.Source, fault faults) (*world, error) {
 		return w, err
 	}
 	if fault.latest {
-		w.decided(&policy.FinalizeRequest{Level: policy.LevelMax})
+		w.decided(&decide.FinalizeRequest{Level: policy.LevelMax})
 	}
 	w.populate()
 	return w, nil
@@ -673,7 +674,7 @@ func signalWord(k attack.SignalKind) string {
 }
 
 // ask sends a write to whoever leads; without a leader the caller is told so, and gives up.
-func (w *world) ask(by policy.Principal, r policy.Request) *write {
+func (w *world) ask(by policy.Principal, r decide.Request) *write {
 	if w.leader == nil {
 		return nil
 	}
@@ -681,21 +682,21 @@ func (w *world) ask(by policy.Principal, r policy.Request) *write {
 	o := &write{cmd: Command{By: by, Reason: "the world wants it", Request: r}, done: make(chan struct{})}
 	if w.r.IntN(3) == 0 {
 		o.cmd.RequestID = policy.RequestID(fmt.Sprint("r", w.requests))
-		o.digest, _ = policy.RequestDigest(r)
+		o.digest, _ = decide.RequestDigest(r)
 	}
 	w.orders = append(w.orders, o)
 	return o
 }
 
 // decided has the operator ask at once: the order is decided with what else waits.
-func (w *world) decided(r policy.Request) (policy.Decision, bool) {
+func (w *world) decided(r decide.Request) (decide.Decision, bool) {
 	o := w.ask(operator, r)
 	if o == nil {
-		return policy.Decision{}, false
+		return decide.Decision{}, false
 	}
 	if err := w.settle(); err != nil {
 		w.checks.failed = errors.Join(w.checks.failed, err)
-		return policy.Decision{}, false
+		return decide.Decision{}, false
 	}
 	return o.out.Decision, true
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/tidegate/tidegate/controller/internal/codec"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
+	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
 )
 
@@ -100,7 +101,7 @@ func (w *world) askProvider() bool {
 		}
 	}
 	if len(asked) > 0 && r.IntN(3) == 0 {
-		w.ask(operator, &policy.WithdrawRequest{ID: pick(r, asked...).ID})
+		w.ask(operator, &decide.WithdrawRequest{ID: pick(r, asked...).ID})
 		return false
 	}
 	a := &realAttack{}
@@ -110,7 +111,7 @@ func (w *world) askProvider() bool {
 	if len(asked) > 0 && r.IntN(2) == 0 {
 		a.targets = pick(r, asked...).Targets
 	}
-	return w.ask(pick(r, people()...), &policy.StartRequest{Targets: a.targets, Action: w.askAny(), Lifetime: w.lifetime(), BreakGlass: r.IntN(6) == 0}) != nil
+	return w.ask(pick(r, people()...), &decide.StartRequest{Targets: a.targets, Action: w.askAny(), Lifetime: w.lifetime(), BreakGlass: r.IntN(6) == 0}) != nil
 }
 
 // askAny asks one provider or two, or one of them for a class of packets.

@@ -9,6 +9,7 @@ import (
 	"github.com/tidegate/tidegate/controller/internal/codec"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
+	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
@@ -17,7 +18,7 @@ type Command struct {
 	By        policy.Principal
 	Reason    string
 	RequestID policy.RequestID // empty: a repetition is not recognised
-	Request   policy.Request
+	Request   decide.Request
 
 	packed   *codec.PackedDocuments // nil: nothing is
 	judgedOn *policy.State          // set if judging its documents takes long
@@ -30,7 +31,7 @@ func (cmd *Command) entry(index policy.Index, at time.Time) policy.Entry {
 
 // Outcome is the answer to a write that was decided.
 type Outcome struct {
-	Decision policy.Decision
+	Decision decide.Decision
 	Index    policy.Index // of the entry that carries the decision; of the state it was judged on if there is none
 	Repeated bool         // done earlier under the same request id; Decision holds the verdict and the mitigations
 }
@@ -48,7 +49,7 @@ func (c *Controller) Write(ctx context.Context, cmd Command) (Outcome, error) {
 			return Outcome{Decision: refusal(reason.TooLarge, err), Index: s.Index()}, nil
 		}
 	}
-	digest, err := policy.RequestDigest(cmd.Request)
+	digest, err := decide.RequestDigest(cmd.Request)
 	if err != nil {
 		return Outcome{}, err
 	}

@@ -82,6 +82,18 @@ var layers = []layer{
 			"github.com/gaissmai/bart",
 		},
 	},
+	// What only the leader decides. policy, which every node applies, must not import it: the log holds decisions
+	// (docs/decisions/0005). Who builds a request, or asks what would be decided, may.
+	{
+		path: "policy/decide",
+		may: []string{
+			"policy", "policy/reason", "policy/space", "policy/attack", "policy/inventory", "policy/links",
+			"bgp/flowspec", "bgp/wanted", "bgp/profile",
+		},
+		pure: true, libraries: []string{"sync", "reflect"},
+	},
+	// Checks for the tests of both; it ships nowhere.
+	{path: "policy/internal/hashedtest", may: []string{"policy", "policy/inventory"}},
 	{path: "proto/tidegate/v1"},
 	{path: "proto/tidegate/raft/v1"},
 	// The controller declares the Speaker that it needs; it does not know bgp.
@@ -100,7 +112,7 @@ var layers = []layer{
 		"api/auth", "api/client", "api/internal/convert", "api/offline", "bgp/flowspec", "bgp/wanted", "controller",
 		"internal/certwatch", "internal/config/manifest", "internal/detect/refine", "internal/detect/signature", "internal/detect/suggest", "internal/monitor/effect", "internal/flow", "internal/format",
 		"internal/monitor/canary", "internal/monitor/counters", "internal/monitor/summary", "internal/monitor/links", "internal/monitor/detection", "internal/monitor/traffic", "internal/monitor/upstream", "internal/impact",
-		"internal/notify/mail", "policy", "policy/attack", "policy/inventory", "policy/links", "policy/reason",
+		"internal/notify/mail", "policy", "policy/decide", "policy/attack", "policy/inventory", "policy/links", "policy/reason",
 		"policy/space", "proto/tidegate/v1",
 	}},
 	// The commands. cmd/tidegate joins all; what it needs of some size has a package of its own.
@@ -132,12 +144,12 @@ var layers = []layer{
 		},
 	},
 	// Each package of the API and each internal package has a rule of its own.
-	{path: "api/apitest", may: []string{"bgp/wanted", "controller", "policy", "policy/attack", "policy/reason"}},
+	{path: "api/apitest", may: []string{"bgp/wanted", "controller", "policy", "policy/decide", "policy/attack", "policy/reason"}},
 	{path: "api/auth", may: []string{"bgp/flowspec", "internal/config/strict", "proto/tidegate/v1"}},
 	{path: "api/auth/pki", may: []string{"api/auth", "internal/config/strict"}},
 	{path: "api/client", may: []string{"api/auth", "proto/tidegate/v1"}},
 	{path: "api/offline", may: []string{
-		"api/internal/convert", "bgp/flowspec", "policy", "policy/attack", "policy/reason", "proto/tidegate/v1",
+		"api/internal/convert", "bgp/flowspec", "policy", "policy/decide", "policy/attack", "policy/reason", "proto/tidegate/v1",
 	}},
 	{path: "api/desk", may: []string{
 		"api/auth", "api/desk/signin", "bgp/flowspec", "internal/config/manifest", "internal/format", "internal/impact", "internal/report",
@@ -148,12 +160,12 @@ var layers = []layer{
 		"api", "api/auth", "bgp/flowspec", "internal/config/manifest", "internal/config/strict", "proto/tidegate/v1",
 	}},
 	{path: "api/internal/convert", may: []string{
-		"api/auth", "bgp/community", "bgp/flowspec", "bgp/wanted", "policy", "policy/attack",
+		"api/auth", "bgp/community", "bgp/flowspec", "bgp/wanted", "policy", "policy/decide", "policy/attack",
 		"policy/inventory", "policy/links", "policy/reason", "policy/space", "proto/tidegate/v1", "internal/detect/shard",
 	}},
 	{path: "api/webhook", may: []string{
 		"api", "api/auth", "api/gateway", "bgp/flowspec", "internal/config/strict", "internal/signing",
-		"policy", "policy/attack", "policy/inventory", "policy/reason", "proto/tidegate/v1",
+		"policy", "policy/decide", "policy/attack", "policy/inventory", "policy/reason", "proto/tidegate/v1",
 	}},
 	{path: "bgp/internal/session", may: []string{"bgp", "bgp/community", "bgp/flowspec", "bgp/wanted"}},
 	{path: "controller/internal/codec", may: []string{
@@ -169,7 +181,7 @@ var layers = []layer{
 		"proto/tidegate/v1", "bgp/profile", "policy/reason",
 	}},
 	{path: "internal/detect/refine", may: []string{
-		"bgp/flowspec", "internal/detect/signature", "internal/flow", "internal/impact", "internal/monitor/traffic", "policy",
+		"bgp/flowspec", "internal/detect/signature", "internal/flow", "internal/impact", "internal/monitor/traffic", "policy", "policy/decide",
 		"policy/attack", "policy/inventory", "policy/reason", "policy/space", "internal/detect/suggest",
 	}},
 	{
@@ -179,7 +191,7 @@ var layers = []layer{
 	},
 	{path: "internal/detect/shard"},
 	{path: "internal/detect/suggest", may: []string{
-		"bgp/filter", "bgp/flowspec", "internal/detect/signature", "internal/flow", "internal/impact", "policy", "policy/attack",
+		"bgp/filter", "bgp/flowspec", "internal/detect/signature", "internal/flow", "internal/impact", "policy", "policy/decide", "policy/attack",
 		"policy/inventory", "policy/space", "proto/tidegate/v1",
 	}},
 	{path: "internal/flow", may: []string{"bgp/flowspec", "policy/space"}},
@@ -200,7 +212,7 @@ var layers = []layer{
 	{path: "internal/importer/table", may: []string{
 		"bgp/flowspec", "internal/config/strict", "internal/importer", "policy/inventory", "policy/reason", "proto/tidegate/v1",
 	}},
-	{path: "internal/monitor/canary", may: []string{"bgp/flowspec", "bgp/wanted", "policy"}},
+	{path: "internal/monitor/canary", may: []string{"bgp/flowspec", "bgp/wanted", "policy", "policy/decide"}},
 	// Not controller: polling shares no lock with decisions. Nor may canary import it: missing counters must not end a trial.
 	{path: "internal/monitor/counters", may: []string{
 		"bgp/flowspec", "bgp/wanted", "internal/monitor/traffic", "internal/telemetry", "policy", "policy/inventory",
@@ -211,7 +223,7 @@ var layers = []layer{
 		"internal/impact", "policy", "policy/inventory", "policy/space",
 	}},
 	{path: "internal/monitor/links", may: []string{
-		"bgp/flowspec", "controller", "internal/flow", "policy", "policy/inventory", "policy/links",
+		"bgp/flowspec", "controller", "internal/flow", "policy", "policy/decide", "policy/inventory", "policy/links",
 		"policy/space",
 	}},
 	{path: "internal/monitor/detection", may: []string{"internal/detect/shard", "policy", "proto/tidegate/v1"}},
@@ -240,7 +252,7 @@ var layers = []layer{
 		"policy", "policy/inventory", "policy/reason",
 	}},
 	{path: "internal/notify/mail", may: []string{
-		"controller", "internal/format", "internal/monitor/traffic", "internal/report", "policy", "policy/attack", "policy/reason",
+		"controller", "internal/format", "internal/monitor/traffic", "internal/report", "policy", "policy/decide", "policy/attack", "policy/reason",
 		"policy/inventory", "policy/links", "proto/tidegate/v1",
 	}},
 	{path: "internal/replay", may: []string{

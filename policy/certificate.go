@@ -4,20 +4,12 @@ import (
 	"cmp"
 	"fmt"
 	"iter"
-	"slices"
 	"strings"
 	"time"
-
-	"github.com/tidegate/tidegate/internal/format"
-	"github.com/tidegate/tidegate/policy/inventory"
-	"github.com/tidegate/tidegate/policy/reason"
 )
 
-// Limits of one request to revoke certificates.
-const (
-	maxSerials      = 1000
-	maxSerialDigits = 40 // 20 octets: RFC 5280 section 4.1.2.2
-)
+// maxSerialDigits is the length of the longest serial number: 20 octets, RFC 5280 section 4.1.2.2.
+const maxSerialDigits = 40
 
 // RevokeCertificate adds a certificate to the revocation list, permanently. The identity is part of the key, because two
 // certificate authorities may use the same serial number.
@@ -34,14 +26,6 @@ func (*RevokeCertificate) isRecord() {}
 func (c *RevokeCertificate) auditObject() string {
 	return "Certificate/" + string(c.Identity) + "/" + c.Serial
 }
-
-// RevokeCertificatesRequest revokes certificates of one identity, which the caller has validated.
-type RevokeCertificatesRequest struct {
-	Identity Principal `level:"4"`
-	Serials  []string  `level:"4"`
-}
-
-func (*RevokeCertificatesRequest) isRequest() {}
 
 // ParseSerial returns a hexadecimal serial number in lowercase, without colons and leading zeros.
 func ParseSerial(text string) (string, bool) {
@@ -73,31 +57,4 @@ func (s *State) revokeCertificate(c *RevokeCertificate) error {
 	}
 	s.revocations.Set(certificateKey(c.Identity, c.Serial), c)
 	return nil
-}
-
-func decideRevokeCertificates(s *State, r *RevokeCertificatesRequest, e Entry) Decision {
-	var vs violations
-	if n := len(r.Serials); n == 0 || n > maxSerials {
-		vs.add("serials", fmt.Sprintf("name 1 to %d", maxSerials), "there are %d serial numbers", n)
-		return malformed(vs)
-	}
-	var d Decision
-	var added []string
-	for _, text := range r.Serials {
-		serial, ok := ParseSerial(text)
-		if !ok {
-			vs.add("serials", "write it in hexadecimal, as tidegate pki list shows it", "%q is not a serial number", inventory.Clip(text))
-			return malformed(vs)
-		}
-		if !s.CertificateRevoked(r.Identity, serial) && !slices.Contains(added, serial) {
-			added = append(added, serial)
-			d.Changes = append(d.Changes, &RevokeCertificate{Identity: r.Identity, Serial: serial, By: e.By, At: e.At})
-		}
-	}
-	if len(added) == 0 {
-		return Decision{Verdict: Verdict{Kind: Merged, Reason: reason.Unchanged.Textf("these certificates of %s are already revoked", r.Identity)}}
-	}
-	d.Verdict = Verdict{Kind: Ended, Reason: reason.CertificateRevoked.Textf("revoked %s of %s (serial %s)",
-		format.Plural(len(added), "certificate"), r.Identity, reason.List(added, strings.Clone))}
-	return d
 }

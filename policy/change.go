@@ -4,6 +4,7 @@ import (
 	"net/netip"
 	"time"
 
+	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/inventory"
 )
@@ -82,3 +83,18 @@ func (*EndMitigation) isChange()  {}
 func (*PutAttack) isChange()      {}
 func (*PutResult) isChange()      {}
 func (*PutLease) isChange()       {}
+
+// AttackSignatures is what later signals are held against: what the attack's detector would discard, and what people withdrew.
+type AttackSignatures struct {
+	PartOf    string           `level:"5"` // see attack.Signal
+	Discards  []flowspec.Match `level:"5"` // its clean signatures or its proposed discard, as reported
+	Withdrawn []Withdrawal     `level:"5"`
+}
+
+// Withdrawal is what a person does not want filtered for an attack.
+type Withdrawal struct {
+	Mitigation MitigationID     `level:"5"`
+	Vector     attack.Vector    `level:"5"`
+	Targets    []netip.Prefix   `level:"5"`
+	Matches    []flowspec.Match `level:"5"`
+}

@@ -7,7 +7,6 @@ import (
 
 	"github.com/tidegate/tidegate/bgp/wanted"
 	"github.com/tidegate/tidegate/policy/inventory"
-	"github.com/tidegate/tidegate/policy/reason"
 )
 
 // Level is how much of the log all members of a cluster understand. A node that meets a change that it does not know stops, so
@@ -99,8 +98,8 @@ func levelOfFields(v reflect.Value) Level {
 			if !f.levelled {
 				continue
 			}
-			if field := v.Field(f.Index); !isNothing(field) {
-				need = max(need, f.level, levelOfFields(field))
+			if field := v.Field(f.Index); !IsEmpty(field) {
+				need = max(need, f.Level, levelOfFields(field))
 			}
 		}
 	default:
@@ -115,13 +114,11 @@ func (*PutLevel) isChange() {}
 
 func (c *PutLevel) auditObject() string { return fmt.Sprintf("Level/%d", c.Level) }
 
-// FinalizeRequest raises the cluster to a level. Whoever asks has seen that every member knows it.
-type FinalizeRequest struct{ Level Level }
-
-func (*FinalizeRequest) isRequest() {}
-
 // Level returns the level of the cluster.
 func (s *State) Level() Level { return max(s.level, LevelFirst) }
+
+// Composes reports whether all nodes understand composed mitigations. Until then a rule that would weaken another is refused.
+func (s *State) Composes() bool { return s.Level() >= LevelDefence }
 
 func (s *State) putLevel(c *PutLevel) error {
 	if c == nil || c.Level < s.Level() {
@@ -130,44 +127,9 @@ func (s *State) putLevel(c *PutLevel) error {
 	if c.Level > LevelMax {
 		return fmt.Errorf("cannot go on at level %d, this version knows up to %d: %w", c.Level, LevelMax, ErrUnknownChange)
 	}
-	composed := s.composes()
-	if s.level = c.Level; s.composes() && !composed {
+	composed := s.Composes()
+	if s.level = c.Level; s.Composes() && !composed {
 		s.reorderOwners()
 	}
 	return nil
-}
-
-func decideFinalize(s *State, r *FinalizeRequest) Decision {
-	switch {
-	case r.Level > LevelMax || r.Level < LevelFirst:
-		return refusef(reason.Level, "this version knows levels %d to %d, and not %d", LevelFirst, LevelMax, r.Level)
-	case r.Level <= s.Level():
-		return Decision{Verdict: Verdict{Kind: Merged, Reason: reason.Unchanged.Textf("the cluster is at level %d already", s.Level())}}
-	}
-	d := Decision{
-		Verdict: Verdict{Kind: Merged, Reason: reason.Finalized.Textf("the cluster is at level %d from now on: a version that does not know it cannot take part any more", r.Level)},
-		Changes: []Change{&PutLevel{r.Level}},
-	}
-	if _, begun := s.AuditHead(); !begun {
-		d.Changes = append(d.Changes, &BeginAudit{})
-	}
-	if marks, ids := keepOverlaps(s, r.Level); len(ids) > 0 {
-		d.Changes = append(d.Changes, marks...)
-		d.Verdict.Reason.Text += fmt.Sprintf("; %s overlap, and keep their present rules", mitigationList(ids))
-	}
-	return d
-}
-
-// tooNew refuses a decision with a change that not every member may understand yet.
-func tooNew(s *State, d Decision) Decision {
-	level := s.Level()
-	for _, c := range d.Changes {
-		if raised, ok := c.(*PutLevel); ok {
-			level = raised.Level
-		}
-		if need := LevelOf(c); need > level {
-			return refusef(reason.Level, "this takes level %d and the cluster is at level %d: run tidegate cluster finalize when every node runs this version", need, s.Level())
-		}
-	}
-	return d
 }

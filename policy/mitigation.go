@@ -1,12 +1,15 @@
 package policy
 
 import (
+	"math"
 	"net/netip"
+	"strings"
 	"time"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/bgp/wanted"
 	"github.com/tidegate/tidegate/policy/attack"
+	"github.com/tidegate/tidegate/policy/ident"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
 	"github.com/tidegate/tidegate/policy/space"
@@ -132,7 +135,7 @@ type Mitigation struct {
 	Reported []netip.Prefix
 	// Awaits is what of it awaits a second person: the start of a Pending one, whose Expires is when that lapses, or something
 	// about one that is announced. ApprovedBy and ApprovedAt are of the last approval.
-	Awaits     Ask
+	Awaits     PendingApproval
 	ApprovedBy Principal
 	ApprovedAt time.Time
 	// BreakGlassUntil is until when it lives at most although nobody approved what needed approval; zero: it is not so.
@@ -182,7 +185,65 @@ func (m *Mitigation) Reach() []string {
 	return m.Groups
 }
 
-// reaches reports whether the routes of m are for a router.
-func (m *Mitigation) reaches(r *inventory.Router) bool {
+// Reaches reports whether the routes of m are for a router.
+func (m *Mitigation) Reaches(r *inventory.Router) bool {
 	return r.Hears(m.Action.RouteKind(), m.Reach(), space.FamilyOfFirst(m.Targets))
+}
+
+// Announced reports whether routers are told of m: it is Active or Ending.
+func (m *Mitigation) Announced() bool { return m.Phase == Active || m.Phase == Ending }
+
+// Finish ends the mitigation, a copy that nobody else has seen yet.
+func (m *Mitigation) Finish(end EndCause, note string, e Entry) {
+	m.Phase = Over
+	m.End, m.EndedAt, m.EndedBy, m.EndNote = end, e.At, e.By, note
+}
+
+// CustomerSourcePrefix is how the source of what a customer started by itself begins; no detector's name has a slash.
+const CustomerSourcePrefix = ident.CustomerPrefix
+
+// IsCustomerSource reports whether a source is a customer.
+func IsCustomerSource(source string) bool { return strings.HasPrefix(source, CustomerSourcePrefix) }
+
+// Precedence is the origin whose rank the mitigation has: what a customer started does not go before what policies do.
+func (m *Mitigation) Precedence() Origin {
+	if IsCustomerSource(m.Source) {
+		return FromPolicy
+	}
+	return m.Origin
+}
+
+// Collateral returns how many addresses are acted on that were not reported, because many targets were answered by a
+// prefix, and which share of all that are acted on.
+func (m *Mitigation) Collateral() (addresses, share float64) {
+	if len(m.Reported) == 0 {
+		return 0, 0
+	}
+	all := AddressCount(m.Cut.Pieces)
+	addresses = all - AddressCount(space.Intersect(space.Fewest(m.Cut.Pieces), m.Reported))
+	return addresses, addresses / max(all, 1)
+}
+
+// MatchAll is the match of an action that is about destinations alone.
+func MatchAll(f flowspec.Family) []flowspec.Match { return []flowspec.Match{{Family: f}} }
+
+// EndedByPerson reports whether a person does not want the mitigation for its attacks.
+func (m *Mitigation) EndedByPerson() bool { return m.End == EndWithdrawn || m.End == EndRejected }
+
+// NearMiss is a policy that would have taken a signal but for one thing.
+type NearMiss struct {
+	Policy string
+	Why    string // what stood in the way, with the numbers
+}
+
+// AddressCount is how many addresses the prefixes have, each counted once.
+func AddressCount(prefixes []netip.Prefix) float64 {
+	if len(prefixes) == 1 && prefixes[0].IsSingleIP() {
+		return 1
+	}
+	sum := 0.0
+	for _, p := range space.Outermost(prefixes) {
+		sum += math.Ldexp(1, p.Addr().BitLen()-p.Bits())
+	}
+	return sum
 }

@@ -1,14 +1,9 @@
 package policy
 
 import (
-	"fmt"
-	"math"
 	"slices"
-	"strings"
 	"time"
 
-	"github.com/tidegate/tidegate/bgp/flowspec"
-	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
@@ -60,8 +55,8 @@ type Event struct {
 // further causes and their ends, or of mail: they are many and say little.
 const MaxEvents = 32
 
-// addEvent adds an event to m, a copy that nobody else has seen yet.
-func (m *Mitigation) addEvent(ev Event) {
+// AddEvent adds an event to m, a copy that nobody else has seen yet.
+func (m *Mitigation) AddEvent(ev Event) {
 	list := m.History
 	if len(list) >= MaxEvents {
 		i := slices.IndexFunc(list, func(o Event) bool { return o.What == EventMerged || o.What == EventCauseOver || o.What == EventTold })
@@ -76,52 +71,6 @@ func (m *Mitigation) addEvent(ev Event) {
 // Has reports whether that happened to the mitigation, as far as is remembered.
 func (m *Mitigation) Has(what EventKind) bool {
 	return slices.ContainsFunc(m.History, func(ev Event) bool { return ev.What == what })
-}
-
-// note adds what is to be known of m, a copy that nobody else has seen yet, each thing once.
-func (m *Mitigation) note(texts ...string) {
-	for _, text := range texts {
-		if !slices.Contains(m.Notes, text) {
-			m.Notes = append(slices.Clip(m.Notes), text)
-		}
-	}
-}
-
-// measured is what a signal states of the size of its attack and of how sure it is, in parentheses; empty for nothing.
-func measured(sig *attack.Signal) string {
-	var parts []string
-	if sig.BitsPerSecond > 0 {
-		parts = append(parts, flowspec.BytesPerSecond(math.Ceil(sig.BitsPerSecond)/8).String())
-	}
-	if sig.PacketsPerSecond > 0 {
-		parts = append(parts, flowspec.PacketsPerSecond(math.Ceil(sig.PacketsPerSecond)).String())
-	}
-	if sig.Confidence > 0 {
-		parts = append(parts, fmt.Sprint("confidence ", sig.Confidence))
-	}
-	if len(parts) == 0 {
-		return ""
-	}
-	return " (" + strings.Join(parts, ", ") + ")"
-}
-
-// causeList names the causes of m that are listed, for a sentence.
-func causeList(m *Mitigation) string {
-	return reason.List(m.Causes, func(c Cause) string { return fmt.Sprintf("%q of %s", c.AttackID, c.Source) })
-}
-
-// takesOver tells of the mitigations whose place m takes, a copy that nobody else has seen yet, and what they were for.
-func (m *Mitigation) takesOver(gone []*Mitigation, why string, e Entry) {
-	text := reason.List(gone, func(g *Mitigation) string {
-		switch {
-		case len(g.Causes) > 0:
-			return fmt.Sprintf("M%d (%s, for attack %s)", g.ID, g.Action, causeList(g))
-		case g.Origin == FromOperator:
-			return fmt.Sprintf("M%d (%s, requested by %s)", g.ID, g.Action, g.By)
-		}
-		return fmt.Sprintf("M%d (%s)", g.ID, g.Action)
-	})
-	m.addEvent(Event{At: e.At, What: EventTookOver, By: e.By, Code: reason.Merged, Text: "takes the place of " + text + why})
 }
 
 // stamped returns the events with the index of the entry that tells of them first.

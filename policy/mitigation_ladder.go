@@ -1,86 +1,49 @@
 package policy
 
 import (
-	"fmt"
-	"slices"
-	"strings"
+	"net/netip"
 	"time"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/bgp/wanted"
-	"github.com/tidegate/tidegate/internal/format"
 	"github.com/tidegate/tidegate/policy/attack"
-	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
-	"github.com/tidegate/tidegate/policy/space"
 )
 
 // EscalationFreshness is how long ago an attack may have been reported for the last time and still be taken to go on,
 // when a step is to be taken. A detector that repeats itself once a minute has half of that to spare.
 const EscalationFreshness = 90 * time.Second
 
-// first is what the mitigation did at its first step.
-func (m *Mitigation) first() attack.Action {
-	if len(m.Ladder) > 0 {
-		return m.Ladder[0].Action
-	}
-	return m.Action
-}
-
-// matches are the matches that the attack called for; a blackhole has another one.
-func (m *Mitigation) matches() []flowspec.Match {
+// AttackMatches are the matches that the attack called for; a blackhole has another one.
+func (m *Mitigation) AttackMatches() []flowspec.Match {
 	if len(m.Matches) > 0 {
 		return m.Matches
 	}
 	return m.Variants
 }
 
-// nextStep is the place in the ladder of the step that comes next, if there is one.
-func (m *Mitigation) nextStep() int {
-	if m.lifted() {
+// NextStepIndex is the place in the ladder of the step that comes next, if there is one.
+func (m *Mitigation) NextStepIndex() int {
+	if m.Lifted() {
 		return m.Hold.Step
 	}
 	return m.Step + 1
 }
 
-// Next is which step comes next, counted from 1, if NextStep says when.
-func (m *Mitigation) Next() int { return m.nextStep() + 1 }
+// Next is which step comes next, counted from 1, if StepDue says when.
+func (m *Mitigation) Next() int { return m.NextStepIndex() + 1 }
 
 // StepDue returns when the next step may be taken at the earliest; false if there is none to be taken by itself. An
 // operator's order never takes one. A step that asks upstreams is taken only while their links are full besides: see NextAsks.
 func (m *Mitigation) StepDue() (time.Time, bool) {
-	to := m.nextStep()
+	to := m.NextStepIndex()
 	if m.Phase != Active || m.Origin != FromPolicy || to >= len(m.Ladder) || m.Awaits.Kind == AskStep || m.Blocked.Code == reason.NotApproved {
 		return time.Time{}, false
 	}
-	if m.lifted() {
+	if m.Lifted() {
 		return m.StepSince, true
 	}
 	return m.StepSince.Add(m.Ladder[to].After - m.Ladder[m.Step].After), true
-}
-
-// NextStep returns when the next step may be taken at the earliest, and why it was refused when it was due, or what it waits for; zero for
-// what is not so. Once the customer has opted out there is no such time, and the reason says that, before the step would be due as well.
-func (m *Mitigation) NextStep(s *State) (at time.Time, waits reason.Reason) {
-	at, ok := m.StepDue()
-	if !ok {
-		return time.Time{}, m.Blocked
-	}
-	if r := m.byHandOnly(s); r.Code != "" {
-		return time.Time{}, r
-	}
-	if m.Blocked.Code != "" {
-		return at, m.Blocked
-	}
-	return at, m.waitsForLink(s)
-}
-
-// EscalateRequest asks for the next step of mitigations that outlast their step. Asked by the leader itself, from what
-// it has seen in this term.
-type EscalateRequest struct {
-	Reports []AttackReport
-	Loads   []LinkLoad              `level:"3"` // of the links to upstreams
-	Attacks flowspec.BytesPerSecond `level:"3"` // what all attacks that no upstream discards bring at most; 0: not known
 }
 
 // AttackReport is what a leader heard last of the attacks of a mitigation.
@@ -92,292 +55,88 @@ type AttackReport struct {
 	Rate       flowspec.BytesPerSecond `level:"3"` // 0: not stated
 }
 
-func (*EscalateRequest) isRequest() {}
+// ProbeTime is how long it is lifted then: enough for a flood to be seen and reported.
+const ProbeTime = 5 * time.Minute
 
-// decideEscalate takes the next step of mitigations whose attack outlasts the one they are at. Each is judged anew, on
-// the state as the steps before leave it; one that is refused stays at its step, and that is noted once. Of those that ask upstreams no more
-// take their step than it takes until the links are not full any more.
-func decideEscalate(s *State, r *EscalateRequest, e Entry) Decision {
-	var d Decision
-	var waits reason.Reason
-	var gains []string
-	trial, taken, asked, stay := s, 0, 0, 0
-	links := s.fullLinks(r.Loads, r.Attacks, e.At)
-	for _, report := range s.inTurn(r.Reports) {
-		m, ok := trial.Mitigation(report.ID)
-		if !ok || !m.outlasts(report, e) {
-			continue
-		}
-		asks := m.nextAsked(trial)
-		full, why := stillFull(links, asks, m.Ladder[m.nextStep()].Action.GivesUp() && !m.probes(e.At))
-		var next *Mitigation
-		switch {
-		case len(asks) == 0 || len(full) > 0:
-			next, why = m.escalate(trial, report, full, e)
-		case why.Code == "":
-			waits = m.waitsForLink(s)
-			continue
-		}
-		if next == nil && why.Code == m.Blocked.Code {
-			continue
-		}
-		if next == nil {
-			next = m.withStepRefused(why, e)
-			stay++
-		} else if next.Step == m.Step {
-			asked++
-			relieve(full, report.Rate)
-		} else {
-			taken++
-			if relieve(trial.notAsked(full, next), report.Rate); len(full) > 0 {
-				gains = append(gains, fmt.Sprintf("M%d: %s", m.ID, next.whyAsked(s, full)))
-			}
-		}
-		part := Decision{Mitigations: []*Mitigation{next}, Changes: []Change{&PutMitigation{next}}}
-		if next.Step > m.Step {
-			if part = part.superseding(trial, next, next.superseded(trial), e); part.Verdict.Kind == Refused {
-				return part
-			}
-		}
-		d.amend(part.Mitigations)
-		d.Changes = append(d.Changes, part.Changes...)
-		var err error
-		if trial, err = trial.Apply(Entry{Index: s.Index() + 1, At: e.At, By: e.By, Reason: e.Reason}, part.Changes); err != nil {
-			return refusef(reason.Internal, "the step of M%d could not be tried: %v", m.ID, err)
-		}
-	}
-	switch {
-	case len(d.Changes) == 0 && waits.Code != "":
-		return Decision{Verdict: Verdict{Kind: Observed, Reason: waits}}
-	case len(d.Changes) == 0:
-		return observe(reason.NothingToDo, 0, "no mitigation takes a step")
-	}
-	text := fmt.Sprintf("%s the next step, %d stay where they are", format.Plural(taken, "mitigation")+reason.Choose(taken, " takes", " take"), stay)
-	if asked > 0 {
-		text += fmt.Sprintf(", %d await approval for it", asked)
-	}
-	if len(gains) > 0 {
-		text += "; " + strings.Join(gains, "; ")
-	}
-	d.Verdict = Verdict{Kind: Mitigated, Reason: reason.Reason{Code: reason.Escalated, Text: text}}
-	return d
+// Hold is for a step that asks upstreams to discard. Nothing of the attack arrives then, so neither silence nor an end that a detector reports
+// says that it is over. The step holds for a time, and is lifted then as a probe: if the links fill again, it is taken again.
+type Hold struct {
+	Step  int           `level:"3"` // in the ladder
+	For   time.Duration `level:"3"` // 0: there was no such step yet; it doubles each time that the links fill again within the probe
+	Until time.Time     `level:"3"` // when the step is lifted; once it is, when the probe is over
 }
 
-// inTurn returns the reports in the order in which steps are taken: those that ask upstreams come last, for the largest attack first.
-func (s *State) inTurn(reports []AttackReport) []AttackReport {
-	var out, asking []AttackReport
-	for _, r := range reports {
-		if m, ok := s.Mitigation(r.ID); ok && len(m.NextAsks()) > 0 {
-			asking = append(asking, r)
-		} else {
-			out = append(out, r)
+// Held reports whether m is at a step that is to be lifted as a probe. An operator's order just lives until its end.
+func (m *Mitigation) Held() bool { return m.Hold.For > 0 && m.Action.Upstreams != "" && !m.Idle() }
+
+// HeldUntil returns when the step that asks upstreams is lifted for a probe, or when a probe in which m does nothing is over; false: neither will be.
+func (m *Mitigation) HeldUntil() (time.Time, bool) {
+	return m.Hold.Until, m.Announced() && (m.Idle() || m.Held() && m.Hold.Until.Before(m.Expires))
+}
+
+// Idle reports whether m does nothing for a probe, as there is no step before the one that was lifted.
+func (m *Mitigation) Idle() bool { return m.Step < 0 }
+
+// Lifted reports whether m is still where a probe has put it: then the step that was lifted is the next one, and due at once.
+func (m *Mitigation) Lifted() bool {
+	return m.Idle() || m.Step < m.Hold.Step && m.StepSince.Before(m.Hold.Until)
+}
+
+// LifetimeAfterHold is how long m lives once its step is lifted, unless reports renew it.
+func (m *Mitigation) LifetimeAfterHold() time.Duration { return max(m.Lifetime, ProbeTime) }
+
+// Left is how long m may still be announced at a time: until it expires, and never longer than a mitigation like it lives. So a clock that is
+// wrong lengthens nothing.
+func (m *Mitigation) Left(now time.Time) time.Duration {
+	longest := m.Lifetime
+	if m.Hold.For > 0 {
+		longest = m.Hold.For + m.LifetimeAfterHold()
+	}
+	return min(m.Expires.Sub(now), longest)
+}
+
+// KeptStep is an earlier escalation step that stays in force. A blackhole reaches other sessions than FlowSpec rules do, and an upstream
+// blackhole only one provider's edge, so withdrawing the earlier step would let the attack in everywhere else.
+type KeptStep struct {
+	Action   attack.Action    `level:"4"`
+	Pieces   []netip.Prefix   `level:"4"`
+	Rules    []flowspec.Rule  `level:"4"`
+	Services []attack.Service `level:"4"`
+}
+
+// InForce yields m, and then a read-only view of m at each kept step. No two have the same kind of route.
+func (m *Mitigation) InForce(yield func(*Mitigation) bool) {
+	if !yield(m) {
+		return
+	}
+	for _, k := range m.Kept {
+		if !yield(m.AtKeptStep(k)) {
+			return
 		}
 	}
-	slices.SortFunc(asking, LargestFirst)
-	return append(out, asking...)
 }
 
-// outlasts reports whether the attack has lasted for longer than the step, and goes on: it was reported lately, and again
-// since the step began. The report with which the step began says nothing of what came after, unless that brought m back within a probe.
-func (m *Mitigation) outlasts(r AttackReport, e Entry) bool {
-	due, ok := m.StepDue()
-	return ok && !e.At.Before(due) && m.Expires.After(e.At) && e.At.Sub(r.At) <= EscalationFreshness &&
-		(r.At.After(m.StepSince) || m.lifted() && r.At.Equal(m.StepSince))
+// AtKeptStep returns a read-only view of m at one of its kept steps.
+func (m *Mitigation) AtKeptStep(k KeptStep) *Mitigation {
+	view := *m
+	view.Action, view.Cut.Pieces, view.Rules, view.Services, view.Edges, view.Kept = k.Action, k.Pieces, k.Rules, k.Services, nil, nil
+	if k.Action.Scrubber != "" {
+		view.Variants = MatchAll(m.Family())
+	} else if k.Action.RouteKind() == wanted.FlowSpec {
+		view.Variants, view.Matches = m.AttackMatches(), nil
+	}
+	return &view
 }
 
-// escalate returns m at its next step, or why it stays at the one that it is at. Full are the links for whose sake it asks upstreams.
-func (m *Mitigation) escalate(s *State, r AttackReport, full []*fullLink, e Entry) (*Mitigation, reason.Reason) {
-	to := m.nextStep()
-	sure := m.confidenceOf(s, r)
-	if reason := m.holdStep(s, to, sure, e); reason.Code != "" {
-		reason.Text = fmt.Sprintf("step %d (%s): %s", to+1, m.Ladder[to].Action, reason.Text)
-		return nil, reason
-	}
-	if floor := m.Ladder[to].MinConfidence; sure < floor {
-		return nil, reason.LowConfidence.Textf("step %d (%s) asks for a confidence of %v, the last signal %s%s",
-			to+1, m.Ladder[to].Action, floor, inventory.StatedConfidence(r.Confidence), jointConfidenceText(sure, r.Confidence))
-	}
-	next, why := m.atStepFor(s, to, r.Rate, e)
-	if why.Code != "" {
-		why.Text = fmt.Sprintf("step %d (%s): %s", to+1, m.Ladder[to].Action, why.Text)
-		return nil, why
-	}
-	if need := stepApproval(m.Ladder[to], s, m, next); need.Code != "" && !m.probes(e.At) { // else it was approved before
-		if m.Awaits.Kind != "" { // one question at a time
-			return nil, reason.AwaitsApproval.Textf("step %d (%s): %s awaits approval first", to+1, m.Ladder[to].Action, m.Asked())
+// StepOfKind returns the step in force that has routes of a kind; nil if there is none.
+func (m *Mitigation) StepOfKind(kind wanted.Kind) *Mitigation {
+	for step := range m.InForce {
+		if step.Action.RouteKind() == kind {
+			return step
 		}
-		if len(full) > 0 {
-			need.Text += "; " + next.whyAsked(s, full)
-		}
-		cp := *m
-		cp.Blocked = reason.Reason{}
-		cp.ask(Ask{Kind: AskStep, Step: to, Why: need}, s.Safeguards(), e)
-		return &cp, reason.Reason{}
 	}
-	if reason := m.tooFastFor(s, len(next.Rules), e); reason.Code != "" {
-		return nil, reason
-	}
-	text := fmt.Sprintf("step %d of %d, %s %s %s: the attack is still reported %s after the step before began%s",
-		to+1, len(m.Ladder), next.Action, next.relationTo(m), m.Action, reason.Span(e.At.Sub(m.StepSince).Truncate(time.Second)), confidenceText(sure, r.Confidence))
-	if why := next.FallbackText(); why != "" && to == m.scrubStep() {
-		text = fmt.Sprintf("step %d of %d, %s, %s", to+1, len(m.Ladder), m.Ladder[to].Action, why)
-	}
-	if len(full) > 0 {
-		text += fmt.Sprintf("; %s; %s", next.whyAsked(s, full), next.holdText())
-	}
-	next.addEvent(Event{At: e.At, What: EventEscalated, By: e.By, Code: reason.Escalated, Text: text})
-	return next, reason.Reason{}
+	return nil
 }
 
-// relationTo says whether the step of m replaces that of was or adds to it.
-func (m *Mitigation) relationTo(was *Mitigation) string {
-	if len(m.Kept) > len(was.Kept) {
-		return "in addition to"
-	}
-	return "instead of"
-}
-
-// stepApproval says why the step, at which m would be what next says, awaits a second person; zero if it does not.
-func stepApproval(d inventory.Step, s *State, m, next *Mitigation) reason.Reason {
-	var why []string
-	if d.Mode == inventory.ModeApprove {
-		why = append(why, fmt.Sprintf("policy %s asks for approval of this step", m.Policy))
-	}
-	action := next.Action
-	if d.Action.Scrubber != "" { // also in standby: it is diverted later without asking again
-		action = d.Action
-	}
-	if text := tooFar(s.Safeguards(), next.Cut.Pieces, action); text != "" {
-		why = append(why, text)
-	}
-	return inventory.Needed(why)
-}
-
-// jointConfidenceText says what the confidence of all detectors is, weighed with the trust in them, where it differs from what one states.
-func jointConfidenceText(sure, stated float64) string {
-	if sure == stated {
-		return ""
-	}
-	return fmt.Sprintf(", with the other detectors and the trust in each it is %v", sure)
-}
-
-// confidenceText is the confidence with which a step was taken, in brackets; empty if nobody states one.
-func confidenceText(sure, stated float64) string {
-	if sure == stated {
-		return measured(&attack.Signal{Confidence: stated})
-	}
-	return fmt.Sprintf(" (the last signal %s%s)", inventory.StatedConfidence(stated), jointConfidenceText(sure, stated))
-}
-
-// withStepRefused returns m with the note that its next step was refused.
-func (m *Mitigation) withStepRefused(reason reason.Reason, e Entry) *Mitigation {
-	cp := *m
-	cp.Blocked = reason
-	cp.addEvent(Event{At: e.At, What: EventStepRefused, By: e.By, Code: reason.Code, Text: reason.Text})
-	return &cp
-}
-
-// atStep returns m at another step of its ladder, judged like a new mitigation on the state as it is. What it acts on
-// becomes no wider by that.
-func (m *Mitigation) atStep(s *State, to int, e Entry) (*Mitigation, reason.Reason) {
-	return m.atStepFor(s, to, m.Diversion.Rate, e)
-}
-
-// atStepFor is atStep for an attack of a rate, which a scrubber must have room for.
-func (m *Mitigation) atStepFor(s *State, to int, rate flowspec.BytesPerSecond, e Entry) (next *Mitigation, why reason.Reason) {
-	if action := m.stillPossible(s, m.Ladder[to].Action); action.Scrubber != "" {
-		next, why = m.atScrubber(s, action, rate, e)
-	} else if next, why = m.with(s, m, action); why.Code == "" && to < m.scrubStep() {
-		next.Diversion = Diversion{}
-	}
-	if why.Code == "" {
-		next.Step, next.StepSince = to, e.At
-		next.Blocked = reason.Reason{}
-		next.hold(m, s.Safeguards(), e)
-	}
-	return next, why
-}
-
-// with returns m with another action, judged like a new mitigation that takes the place of old, of which it is a copy, on the
-// state as it is. What it acts on becomes no wider by that.
-func (m *Mitigation) with(s *State, old *Mitigation, action attack.Action) (*Mitigation, reason.Reason) {
-	p, found, why := m.judge(s, old, true, action)
-	if why.Code != "" {
-		return nil, why
-	}
-	if why = p.unlimits(m); why.Code != "" {
-		return nil, why
-	}
-	rules, why := makeRules(p.shaped(), p.action)
-	if why.Code != "" {
-		return nil, why
-	}
-	cp := *m
-	cp.Variants, cp.Cut, cp.Rules = p.variants, p.cut, rules
-	cp.Action = p.action
-	var before []flowspec.Match
-	if p.action.Kind == attack.RTBH || p.action.Scrubber != "" && len(m.fallbacks()) > 0 {
-		before = m.matches()
-	}
-	if p.action.RouteKind() == wanted.RTBH {
-		found.notes = append(found.notes, blackholeNote)
-	}
-	cp.Matches, cp.Services, cp.Edges = before, p.services, p.edges
-	if cp.Kept = m.keptUnder(s, p.action); len(cp.Kept) > 0 && !slices.Equal(m.Targets, old.Targets) {
-		_, lost := cp.recutKept(s, s, newBudget(s, deepest))
-		cp.note(lost...)
-	}
-	cp.note(slices.Concat(p.upstreamNotes(s), p.notes, found.notes)...)
-	return &cp, reason.Reason{}
-}
-
-// planFor is what m would be turned into with another action, on no more than it was meant for.
-func (m *Mitigation) planFor(s *State, action attack.Action) (*plan, reason.Reason) {
-	if step := m.stepOf(action.RouteKind()); step != nil { // a kept step may act on addresses that the blackhole spares
-		m = step
-	}
-	sg := s.Safeguards()
-	customer, why := customerOf(s, m.Targets, sg)
-	if why.Code != "" {
-		return nil, why
-	}
-	if customer.ID != m.Customer {
-		return nil, reason.TargetNotOfficial.Textf("%s is now space of customer %s", space.List(m.Targets), customer.ID)
-	}
-	family := space.FamilyOf(m.Targets[0])
-	if text := action.Mismatch(family); text != "" {
-		return nil, reason.Reason{Code: reason.ActionFamily, Text: text}
-	}
-	p := &plan{
-		origin: m.Origin, policy: m.Policy, source: m.Source, vector: m.Vector, customer: customer, targets: m.Targets, variants: m.matches(),
-		action: action, groups: m.Groups, lifetime: m.Lifetime, services: m.Services, reported: m.Reported,
-	}
-	if old := m.replaced(s); old != nil {
-		p.gathered = []*Mitigation{old}
-		p.has = p.soleRules(s, p.gathered)
-	}
-	if action.Kind == attack.RTBH {
-		p.variants = everything(family)
-	}
-	whole := *m
-	if m.Action.Kind == attack.RTBH || len(m.Services) > 0 { // its pieces may be parts of what can be told as one
-		whole.Cut.Pieces = space.Fewest(m.Cut.Pieces)
-	}
-	if action.Scrubber != "" {
-		p.variants, whole.Cut.Pieces = m.scrubMatches(), m.withServices(customer)
-	}
-	if p.cut = recut(s, &whole, max(sg.MaxPieces, len(whole.Cut.Pieces))); len(p.cut.Pieces) == 0 {
-		return nil, reason.NothingLeft.Textf("nothing of %s remains for customer %s: exempt are %s",
-			space.List(m.Targets), m.Customer, space.ExemptList(p.cut.Exempt))
-	}
-	return p, reason.Reason{}
-}
-
-// unsure says why the signal is not sure enough for the first step, or confirmed by too few.
-func (p *plan) unsure(s *State) reason.Reason {
-	if p.confidence >= p.floor {
-		return p.lacksQuorum(s)
-	}
-	return reason.LowConfidence.Textf("policy %s asks for a confidence of %v before it does anything, the signal %s%s",
-		p.policy, p.floor, inventory.StatedConfidence(p.seen.Confidence), jointConfidenceText(p.confidence, p.seen.Confidence))
-}
+// FlowSpecStep returns the step in force that has FlowSpec rules; nil if there is none.
+func (m *Mitigation) FlowSpecStep() *Mitigation { return m.StepOfKind(wanted.FlowSpec) }

@@ -3,7 +3,6 @@ package policy
 import (
 	"fmt"
 	"iter"
-	"math"
 	"net/netip"
 	"slices"
 
@@ -33,15 +32,13 @@ type Overlap struct {
 	Why  string         `level:"4"` // the cause of a shortfall
 }
 
-func (o Overlap) equal(p Overlap) bool {
-	return o.Kind == p.Kind && o.At == p.At && o.With == p.With && o.Why == p.Why && o.Rule.Equal(p.Rule) && o.Via.Equal(p.Via)
-}
-
-func (o Overlap) short() bool { return o.Kind == OverlapWithheld || o.Kind == OverlapShadowed }
+// IsShortfall reports whether some packets do not get the strongest action.
+func (o Overlap) IsShortfall() bool { return o.Kind == OverlapWithheld || o.Kind == OverlapShadowed }
 
 func (o Overlap) suppresses() bool { return o.Kind == OverlapCovered || o.Kind == OverlapWithheld }
 
-func (o Overlap) text() string {
+// Describe explains the overlap to an operator.
+func (o Overlap) Describe() string {
 	switch {
 	case o.Kind == OverlapAdded:
 		return fmt.Sprintf("%q is also advertised, ahead of the weaker M%d", o.Rule, o.With)
@@ -63,12 +60,12 @@ func (m *Mitigation) overlapText(short bool) string {
 	list := slices.DeleteFunc(slices.Clone(m.Overlaps), func(o Overlap) bool {
 		again := o.Kind == OverlapCovered && covering[o.With]
 		covering[o.With] = covering[o.With] || o.Kind == OverlapCovered
-		return again || o.short() != short
+		return again || o.IsShortfall() != short
 	})
 	if len(list) == 0 || !m.Announced() {
 		return ""
 	}
-	return reason.List(list, Overlap.text)
+	return reason.List(list, Overlap.Describe)
 }
 
 // RouteNotes says how the routes advertised for m differ from its Rules.
@@ -96,41 +93,26 @@ func (m *Mitigation) RouteNotes() []string {
 // PartlyEnforced yields the active mitigations that have a Shortfall, by id.
 func (s *State) PartlyEnforced() iter.Seq[*Mitigation] { return unwrap(s.partial.Values()) }
 
-// extraRate is what the rules added for a rate limit let through together. FlowSpec cannot share a policer between rules.
-func (m *Mitigation) extraRate() (sum float64) {
-	for i := range m.Overlaps {
-		if o := &m.Overlaps[i]; o.Kind == OverlapAdded && !math.IsInf(rateOf(&o.Rule), 1) {
-			sum += rateOf(&o.Rule)
-		}
-	}
-	return sum
-}
+// PartlyEnforcedCount returns their number.
+func (s *State) PartlyEnforcedCount() int { return s.partial.N }
 
-// suppressed reports whether one of m's own rules is not advertised.
-func (m *Mitigation) suppressed(r *flowspec.Rule) bool {
+// Suppresses reports whether one of m's own rules is not advertised.
+func (m *Mitigation) Suppresses(r *flowspec.Rule) bool {
 	return len(r.Actions) > 0 && slices.ContainsFunc(m.Overlaps, func(o Overlap) bool { return o.suppresses() && o.Rule.Match.Equal(r.Match) })
 }
 
-// advertised returns m.Rules without the suppressed ones.
-func (m *Mitigation) advertised() []flowspec.Rule {
-	if len(m.Overlaps) == 0 {
-		return m.Rules
-	}
-	return slices.DeleteFunc(slices.Clone(m.Rules), func(r flowspec.Rule) bool { return m.suppressed(&r) })
-}
-
 // claims yields every route that is advertised on behalf of m.
-func (m *Mitigation) claims(yield func(owner) bool) {
+func (m *Mitigation) claims(yield func(Claim) bool) {
 	for step := range m.InForce {
 		for i := range step.Rules {
-			if r := &step.Rules[i]; !m.suppressed(r) && !yield(owner{m: step, rule: r}) {
+			if r := &step.Rules[i]; !m.Suppresses(r) && !yield(Claim{Mitigation: step, Rule: r}) {
 				return
 			}
 		}
 	}
-	step := m.flowSpecStep()
+	step := m.FlowSpecStep()
 	for i := range m.Overlaps {
-		if o := &m.Overlaps[i]; step != nil && o.Kind == OverlapAdded && !yield(owner{m: step, rule: &o.Rule, extra: true}) {
+		if o := &m.Overlaps[i]; step != nil && o.Kind == OverlapAdded && !yield(Claim{Mitigation: step, Rule: &o.Rule, Extra: true}) {
 			return
 		}
 	}
@@ -153,51 +135,7 @@ func (m *Mitigation) Keys() []flowspec.Key {
 func (m *Mitigation) ownKeys() []flowspec.Key {
 	keys := make([]flowspec.Key, 0, len(m.Rules))
 	for o := range m.claims {
-		keys = append(keys, o.m.Action.Key(o.rule))
+		keys = append(keys, o.Mitigation.Action.Key(o.Rule))
 	}
 	return keys
-}
-
-// The packet sizes, in bytes, between which a packet rate is compared with a byte rate.
-const (
-	smallestPacket = 40
-	largestPacket  = 1500
-)
-
-// scrubbed ranks a scrubber between a discard, which spares it load, and the lowest rate limit of 1 byte/s.
-const scrubbed = 0.5
-
-// passes returns how many bytes per second the rule lets through at least and at most.
-func (o owner) passes() (least, most float64) {
-	switch {
-	case o.m.Action.Scrubber != "":
-		return scrubbed, scrubbed
-	case o.m.Action.Holds() == attack.HoldAll:
-		return 0, 0
-	case o.m.Action.Holds() == attack.HoldNothing:
-		return math.Inf(1), math.Inf(1)
-	case o.m.Action.Kind == attack.RateLimitPackets:
-		return o.rate() * smallestPacket, o.rate() * largestPacket
-	}
-	return o.rate(), o.rate()
-}
-
-// weakness orders rules by what they let through; the lowest wins an overlap. A customer's packet rate counts with the largest
-// packets and all others with the smallest, so that a customer's limit wins only if it is stricter at every packet size.
-func (o owner) weakness() float64 {
-	least, most := o.passes()
-	if isCustomers(o.m.Source) {
-		return most
-	}
-	return least
-}
-
-// surelyStricter reports whether o lets no more through than other, whatever the packet size.
-func (o owner) surelyStricter(other owner) bool {
-	if o.m.Action.Kind == other.m.Action.Kind {
-		return o.rate() <= other.rate()
-	}
-	_, most := o.passes()
-	least, _ := other.passes()
-	return most <= least
 }

@@ -8,10 +8,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/tidegate/tidegate/internal/format"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/inventory"
-	"github.com/tidegate/tidegate/policy/links"
 	"github.com/tidegate/tidegate/policy/reason"
 	"github.com/tidegate/tidegate/policy/table"
 )
@@ -67,15 +65,6 @@ type Mailed struct {
 	What    EventKind   `level:"3"` // EventTold or EventNotTold; empty: that is not worth a word. With any other kind the notices stay queued
 	Text    string      `level:"3"`
 }
-
-// MailedRequest records what became of mails. Asked by the leader, of many at once.
-type MailedRequest struct {
-	Mails   []Mailed       `level:"3"`
-	Letters []links.Letter `level:"3"` // about links; Queued is not read
-	Attack  links.Attack   `level:"4"` // on a link: it is recorded, and the customer is told
-}
-
-func (*MailedRequest) isRequest() {}
 
 // NoteMailed adds what became of a mail to the history of its mitigations. A notice is over when each address of the customer is through
 // with it.
@@ -185,32 +174,8 @@ func (s *State) indexNotices(h *keyedMitigation, put bool) {
 	}
 }
 
-// decideMailed records what became of mails, as far as their notices still wait.
-func decideMailed(s *State, r *MailedRequest) Decision {
-	var d Decision
-	for _, m := range r.Mails {
-		if slices.ContainsFunc(m.Notices, func(k NoticeKey) bool { return s.waits(k, m.Address) }) {
-			d.Changes = append(d.Changes, &NoteMailed{m})
-		}
-	}
-	d.Changes = append(d.Changes, s.lettersMailed(r.Letters)...)
-	if r.Attack.Link.IsValid() {
-		d.Changes = append(d.Changes, s.LinkAttackChanges(r.Attack, links.DayOf(s.at))...)
-	}
-	if len(d.Changes) == 0 {
-		return observe(reason.NothingToDo, 0, "no notice waits for these mails")
-	}
-	d.Verdict = Verdict{Kind: Merged, Reason: reason.Mailed.Textf("what became of %s is recorded", format.Plural(len(d.Changes), "mail"))}
-	return d
-}
-
-// waits reports whether a notice waits to be told to an address.
-func (s *State) waits(k NoticeKey, address string) bool {
-	m, ok := s.Mitigation(k.Mitigation)
-	return ok && slices.ContainsFunc(m.Notices, func(n Notice) bool { return n.is(k) && !slices.Contains(n.Told, address) })
-}
-
-func (n *Notice) is(k NoticeKey) bool { return n.Kind == k.Kind && n.Due.Equal(k.Due) }
+// HasKey reports whether the key names the notice.
+func (n *Notice) HasKey(k NoticeKey) bool { return n.Kind == k.Kind && n.Due.Equal(k.Due) }
 
 // noteMailed carries out NoteMailed. What is forgotten already is passed over.
 func (s *State) noteMailed(c *NoteMailed, e Entry) error {
@@ -231,13 +196,13 @@ func (s *State) noteMailed(c *NoteMailed, e Entry) error {
 		}
 		m := *old.Mitigation
 		if what := c.Mailed.What; what == EventReached || what == EventUnreached || what == EventMailDelayed {
-			m.addEvent(Event{At: s.at, Index: s.index, What: what, By: e.By, Text: c.Mailed.Text})
+			m.AddEvent(Event{At: s.at, Index: s.index, What: what, By: e.By, Text: c.Mailed.Text})
 		} else if m.Notices = s.without(&m, of, c.Mailed.Address); c.Mailed.What != "" {
 			kinds := make([]string, n)
 			for i, k := range of {
 				kinds[i] = string(k.Kind)
 			}
-			m.addEvent(Event{At: s.at, Index: s.index, What: c.Mailed.What, By: e.By, Code: reason.Mailed, Text: strings.Join(kinds, ", ") + ": " + c.Mailed.Text})
+			m.AddEvent(Event{At: s.at, Index: s.index, What: c.Mailed.What, By: e.By, Code: reason.Mailed, Text: strings.Join(kinds, ", ") + ": " + c.Mailed.Text})
 		}
 		s.replace(old, &keyedMitigation{Mitigation: &m, keys: old.keys})
 	}
@@ -252,7 +217,7 @@ func (s *State) without(m *Mitigation, keys []NoticeKey, address string) []Notic
 	}
 	var left []Notice
 	for _, n := range m.Notices {
-		if slices.ContainsFunc(keys, n.is) {
+		if slices.ContainsFunc(keys, n.HasKey) {
 			n.Told = append(slices.Clip(n.Told), address)
 			if !slices.ContainsFunc(to, func(a string) bool { return !slices.Contains(n.Told, a) }) {
 				continue

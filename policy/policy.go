@@ -1,9 +1,9 @@
-// Package policy decides: what is done about a signal, an order or a change of documents, and what is announced in
-// consequence. It owns Mitigation, Verdict, Decision and the immutable State. Documents and signals are in its sub-packages.
+// Package policy is the replicated state: the records (Mitigation, Attack, Verdict), the Changes that the log holds, and the
+// immutable State that every node gets by applying the same Changes with State.Apply. Documents and signals are in its
+// sub-packages. The leader alone decides which Changes there are, in package decide, which this package must not import.
 //
-// Everything in it is a function of its arguments: no clock, no I/O, no goroutine, no randomness. The leader calls
-// Decide to turn a Request into a Decision and a list of Changes; every node applies the same Changes to the same
-// State with State.Apply. Nothing that comes out of a State is ever changed.
+// Everything in it is a function of its arguments: no clock, no I/O, no goroutine, no randomness. Nothing that comes out of a
+// State is ever changed.
 package policy
 
 import (
@@ -32,6 +32,6 @@ type Entry struct {
 	// Digest is the SHA-256 of the item's octets in the log; zero while a decision is only tried. It is what the audit
 	// chain holds on to.
 	Digest [32]byte
-	// Tried is what the first changes come to, if that is at hand; nil if not. It makes State.Apply quicker and changes nothing.
-	Tried *Tried
+	// Precomputed is what the first changes come to, if that is at hand; nil if not. It makes State.Apply quicker and changes nothing.
+	Precomputed *Precomputed
 }

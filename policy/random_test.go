@@ -106,12 +106,12 @@ func randomMitigation(r *rand.Rand) *Mitigation {
 		m.Phase, m.End = Over, EndWithdrawn
 	case 2:
 		if r.IntN(2) == 0 {
-			m.Awaits = Ask{Kind: AskExtend, Until: start().Add(time.Duration(r.IntN(10)) * 25 * time.Minute)}
+			m.Awaits = PendingApproval{Kind: AskExtend, Until: start().Add(time.Duration(r.IntN(10)) * 25 * time.Minute)}
 		}
 		m.Phase, m.EndsAt = Ending, start().Add(time.Duration(r.IntN(10))*30*time.Minute)
 	}
 	if m.Phase == Active && r.IntN(4) == 0 {
-		m.Phase, m.Awaits = Pending, Ask{Kind: AskStart, Until: start().Add(time.Duration(r.IntN(10)) * 20 * time.Minute)}
+		m.Phase, m.Awaits = Pending, PendingApproval{Kind: AskStart, Until: start().Add(time.Duration(r.IntN(10)) * 20 * time.Minute)}
 	}
 	if r.IntN(8) == 0 {
 		m.BreakGlassUntil = m.Expires
@@ -197,8 +197,8 @@ func randomChange(r *rand.Rand) Change {
 }
 
 // randomOrder is one of a few orders, in any state.
-func randomOrder(r *rand.Rand) Order {
-	o := Order{
+func randomOrder(r *rand.Rand) PendingRequest {
+	o := PendingRequest{
 		ID: ApprovalID(1 + r.IntN(6)), Kind: OrderApply, Status: []OrderStatus{OrderPending, OrderPending, OrderApproved, OrderLapsed}[r.IntN(4)],
 		Until: start().Add(time.Duration(r.IntN(20)) * 15 * time.Minute), Changed: Index(r.IntN(100)), // must be ignored
 	}
@@ -225,78 +225,4 @@ func randomChanges(r *rand.Rand, s *State) []Change {
 		cs = append(cs, randomChange(r))
 	}
 	return cs
-}
-
-// randomAsk asks one of three providers or two, some for a class of packets only.
-func randomAsk(r *rand.Rand) attack.Action {
-	names := []string{"a", "a/ntp", "b", "b/ntp", "c"}
-	return attack.AskUpstream(names[r.IntN(5)], names[r.IntN(5)])
-}
-
-// randomUpstream is one of these providers, behind some of the routers e1, e2 and e3.
-func randomUpstream(r *rand.Rand) *inventory.Upstream {
-	n := r.IntN(3)
-	d := provider([]string{"a", "b", "c"}[n], n+1, []string{"e1", "e2", "e3"}[r.IntN(3):]...)
-	d.MaxRoutes, d.LongestIPv4 = r.IntN(4), []uint8{0, 0, 32, 24}[r.IntN(4)]
-	return d
-}
-
-// randomUpstreamRequest is what detectors, routers and people say where providers are asked.
-func randomUpstreamRequest(r *rand.Rand, s *State, now time.Time) Request {
-	var targets []netip.Prefix
-	for range 1 + r.IntN(2) {
-		targets = append(targets, netip.PrefixFrom(netip.AddrFrom4([4]byte{203, 0, 113, byte(r.IntN(10))}), 32))
-	}
-	switch r.IntN(10) {
-	case 0, 1:
-		return randomUpstreamApply(r)
-	case 2:
-		return &StartRequest{Targets: targets, Action: randomAsk(r), Lifetime: time.Duration(1+r.IntN(60)) * time.Minute}
-	case 3, 4, 5, 6:
-		name := []string{"a", "a", "b", "c"}[r.IntN(4)]
-		q := &EscalateRequest{Loads: []LinkLoad{{Upstream: name, Rate: []flowspec.BytesPerSecond{0.5e9, 1.2e9, 1.25e9}[r.IntN(3)], At: now, Source: "flows"}}}
-		for m := range s.Active() {
-			q.Reports = append(q.Reports, AttackReport{ID: m.ID, At: now, Confidence: 1, Rate: flowspec.BytesPerSecond(r.IntN(1e9))})
-		}
-		return q
-	}
-	sig := attack.Signal{
-		Source: "d", AttackID: fmt.Sprint(r.IntN(4)), Seq: uint64(now.Unix()), Kind: attack.SignalStart, Targets: targets, Vector: attack.VectorNTPAmplification, DetectedAt: now,
-	}
-	if r.IntN(4) == 0 {
-		sig.Kind, sig.Targets, sig.Vector = attack.SignalEnd, nil, ""
-	}
-	return &SignalRequest{Signal: sig}
-}
-
-// randomUpstreamApply changes a provider, whom the ladder asks, what is official or what is protected, or removes a provider.
-func randomUpstreamApply(r *rand.Rand) *ApplyRequest {
-	at := netip.AddrFrom4([4]byte{203, 0, 113, byte(r.IntN(10))})
-	switch r.IntN(6) {
-	case 0:
-		return &ApplyRequest{Documents: []inventory.Document{upstreamCustomer(28 + r.IntN(2))}}
-	case 1:
-		block := &inventory.ProtectedBlock{Name: "links", Kind: inventory.BlockLinks, Prefixes: []netip.Prefix{netip.PrefixFrom(at, 31+r.IntN(2)).Masked()}}
-		return &ApplyRequest{Documents: []inventory.Document{block}}
-	case 2:
-		return &ApplyRequest{Documents: []inventory.Document{upstreamPolicy(randomAsk(r))}}
-	case 3:
-		gone := inventory.DocumentRef{Kind: inventory.KindUpstream, Name: []string{"a", "b", "c"}[r.IntN(3)]}
-		return &ApplyRequest{Documents: []inventory.Document{upstreamPolicy(randomAsk(r))}, Deletes: []inventory.DocumentRef{gone}}
-	default:
-		return &ApplyRequest{Documents: []inventory.Document{randomUpstream(r)}}
-	}
-}
-
-// upstreamCustomer has official space of so many bits.
-func upstreamCustomer(bits int) *inventory.Customer {
-	return &inventory.Customer{ID: customerID(0), Official: []netip.Prefix{netip.PrefixFrom(netip.AddrFrom4([4]byte{203, 0, 113}), bits)}}
-}
-
-// upstreamPolicy discards, and asks providers after a minute.
-func upstreamPolicy(ask attack.Action) *inventory.Policy {
-	return &inventory.Policy{
-		Name: "ntp", Vectors: []attack.Vector{attack.VectorNTPAmplification}, Lifetime: 10 * time.Minute,
-		Ladder: []inventory.Step{{Action: attack.Action{Kind: attack.Discard}}, {Action: ask, After: time.Minute}},
-	}
 }

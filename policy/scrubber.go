@@ -21,10 +21,8 @@ const (
 	CheckFreshness = 3 * inventory.MaxCheckInterval
 	// admitShare is the share of the capacity up to which attacks are diverted. They fall back only above all of it.
 	admitShare = 0.9
-	// outageMemory is how long a failure doubles the hold-down time of the next one.
-	outageMemory = time.Hour
-	// turnedAwayFor is how long a scrubber counts as full after an attack did not fit.
-	turnedAwayFor = 2 * time.Minute
+	// ScrubberTurnedAwayFor is how long a scrubber counts as full after an attack did not fit.
+	ScrubberTurnedAwayFor = 2 * time.Minute
 )
 
 // ScrubberState says whether a scrubber can be used.
@@ -45,7 +43,7 @@ type ScrubberStatus struct {
 	Health  ScrubberState `level:"4"`
 	Since   time.Time     `level:"4"` // of Health; zero before the first result
 	Problem string        `level:"4"` // why it is not up
-	// Outages counts the failures and overloads that followed each other within outageMemory, the last one at OutageAt.
+	// Outages counts the failures and overloads that followed each other within an hour, the last one at OutageAt.
 	Outages    int       `level:"4"`
 	OutageAt   time.Time `level:"4"`
 	FullUntil  time.Time `level:"4"` // after an overload nothing more is diverted until then
@@ -84,61 +82,38 @@ func (s *State) putScrubberStatus(c *PutScrubberStatus) error {
 // Scrubbers yields the Scrubber documents, by name.
 func (s *State) Scrubbers() iter.Seq[*inventory.Scrubber] { return s.inv.Scrubbers() }
 
+// Scrubber returns a Scrubber document by name.
+func (s *State) Scrubber(name string) (*inventory.Scrubber, bool) { return s.inv.Scrubber(name) }
+
 // Diversions yields the announced mitigations that are diverted to a scrubber or wait for one, by id.
 func (s *State) Diversions() iter.Seq[*Mitigation] { return unwrap(s.diversions.Values()) }
+
+// DiversionCount returns their number.
+func (s *State) DiversionCount() int { return s.diversions.N }
 
 // UsesScrubbers reports whether a ScrubberRequest has anything to look at.
 func (s *State) UsesScrubbers() bool { return s.inv.ScrubberCount()+s.diversions.N > 0 }
 
-func (s *State) scrubberStatus(name string) ScrubberStatus {
+// ScrubberStatus returns the status of a scrubber, whose health is unknown before the first check.
+func (s *State) ScrubberStatus(name string) ScrubberStatus {
 	if status, ok := s.scrubbers.Get([]byte(name)); ok {
 		return *status
 	}
 	return ScrubberStatus{Name: name, Health: ScrubberUnknown, Problem: "no health check result yet"}
 }
 
-// holdDown doubles with each recent outage, up to eight times.
-func (st ScrubberStatus) holdDown(d *inventory.Scrubber) time.Duration {
+// HoldDown doubles with each recent outage, up to eight times.
+func (st ScrubberStatus) HoldDown(d *inventory.Scrubber) time.Duration {
 	if st.Outages == 0 {
 		return 0
 	}
 	return d.HealthCheck.Hold() << min(st.Outages-1, maxDamping)
 }
 
-func (st ScrubberStatus) withOutage(now time.Time) ScrubberStatus {
-	if now.Sub(st.OutageAt) > outageMemory {
-		st.Outages = 0
-	}
-	st.Outages, st.OutageAt = st.Outages+1, now
-	return st
-}
-
-// checked returns the status after a check, which is zero if there is none. A new leader has CheckFreshness to get one.
-func (st ScrubberStatus) checked(d *inventory.Scrubber, c ScrubberCheck, leading time.Duration, now time.Time) ScrubberStatus {
-	health, problem := st.Health, ""
-	switch fresh := now.Sub(c.At) <= CheckFreshness; {
-	case !fresh && leading > CheckFreshness:
-		health, problem = ScrubberUnknown, "no health check result for "+reason.Span(CheckFreshness)
-	case !fresh || c.URL != d.HealthCheck.URL || c.Count == 0:
-	case c.Problem != "" && c.Count >= FailedChecks:
-		health, problem = ScrubberDown, c.Problem
-	case c.Problem == "" && c.At.Sub(c.Since) >= st.holdDown(d) && !c.At.Before(st.Since):
-		health = ScrubberUp
-	}
-	if health == st.Health {
-		return st
-	}
-	if st.Health == ScrubberUp && !d.Disabled {
-		st = st.withOutage(now)
-	}
-	st.Health, st.Since, st.Problem = health, now, problem
-	return st
-}
-
-// scrubberFault says why nothing may be diverted to a scrubber, whatever its load.
-func (s *State) scrubberFault(name string) reason.Reason {
-	d, ok := s.inv.Scrubber(name)
-	switch st := s.scrubberStatus(name); {
+// ScrubberFault says why nothing may be diverted to a scrubber, whatever its load.
+func (s *State) ScrubberFault(name string) reason.Reason {
+	d, ok := s.Scrubber(name)
+	switch st := s.ScrubberStatus(name); {
 	case !ok:
 		return reason.UnknownScrubber.Textf("there is no scrubber %q", inventory.Clip(name))
 	case d.Disabled:
@@ -151,8 +126,8 @@ func (s *State) scrubberFault(name string) reason.Reason {
 	return reason.Reason{}
 }
 
-// scrubberLoad is the sum of the reported rates of what is diverted to a scrubber.
-func (s *State) scrubberLoad(name string) (sum flowspec.BytesPerSecond) {
+// ScrubberLoad is the sum of the reported rates of what is diverted to a scrubber.
+func (s *State) ScrubberLoad(name string) (sum flowspec.BytesPerSecond) {
 	for m := range s.Diversions() {
 		if m.DivertedTo(name) {
 			sum += m.Diversion.Rate
@@ -161,18 +136,18 @@ func (s *State) scrubberLoad(name string) (sum flowspec.BytesPerSecond) {
 	return sum
 }
 
-// admits says why a further attack is not diverted to a scrubber with this load. A rate of 0 is unknown.
-func (s *State) admits(name string, load, rate flowspec.BytesPerSecond, now time.Time) reason.Reason {
-	if why := s.scrubberFault(name); why.Code != "" {
+// ScrubberAdmission says why a further attack is not diverted to a scrubber with this load. A rate of 0 is unknown.
+func (s *State) ScrubberAdmission(name string, load, rate flowspec.BytesPerSecond, now time.Time) reason.Reason {
+	if why := s.ScrubberFault(name); why.Code != "" {
 		return why
 	}
-	d, _ := s.inv.Scrubber(name)
-	if until := s.scrubberStatus(name).FullUntil; now.Before(until) {
+	d, _ := s.Scrubber(name)
+	if until := s.ScrubberStatus(name).FullUntil; now.Before(until) {
 		return reason.ScrubberFull.Textf("scrubber %s was overloaded and takes no more until %s", name, until.UTC().Format(time.RFC3339))
 	}
 	if load+rate > admitShare*d.Capacity {
 		return reason.ScrubberFull.Textf("scrubber %s has no room: its load would be %s, above %.0f %% of its capacity of %s",
-			name, threeDigits(load+rate), 100*admitShare, d.Capacity)
+			name, RoundMeasured(load+rate), 100*admitShare, d.Capacity)
 	}
 	return reason.Reason{}
 }
@@ -190,9 +165,9 @@ type ScrubberReport struct {
 
 // ScrubberReport sums up a scrubber.
 func (s *State) ScrubberReport(d *inventory.Scrubber, now time.Time) ScrubberReport {
-	st := s.scrubberStatus(d.Name)
-	r := ScrubberReport{State: st.Health, Since: st.Since, Problem: s.scrubberFault(d.Name).Text, Load: s.scrubberLoad(d.Name)}
-	full := s.admits(d.Name, r.Load, 0, now).Text
+	st := s.ScrubberStatus(d.Name)
+	r := ScrubberReport{State: st.Health, Since: st.Since, Problem: s.ScrubberFault(d.Name).Text, Load: s.ScrubberLoad(d.Name)}
+	full := s.ScrubberAdmission(d.Name, r.Load, 0, now).Text
 	for m := range s.Diversions() {
 		switch {
 		case m.DivertedTo(d.Name):
@@ -205,10 +180,10 @@ func (s *State) ScrubberReport(d *inventory.Scrubber, now time.Time) ScrubberRep
 			}
 		}
 	}
-	if now.Sub(st.TurnedAway) < turnedAwayFor {
+	if now.Sub(st.TurnedAway) < ScrubberTurnedAwayFor {
 		full = cmp.Or(full, fmt.Sprintf("scrubber %s had no room for a new attack", d.Name))
 	}
-	switch hold := st.holdDown(d); {
+	switch hold := st.HoldDown(d); {
 	case d.Disabled:
 		r.State = ScrubberDisabled
 	case st.Health != ScrubberUp && hold > 0:
@@ -221,3 +196,9 @@ func (s *State) ScrubberReport(d *inventory.Scrubber, now time.Time) ScrubberRep
 
 // LoadKnown reports whether Load says anything: with only unmeasured attacks it is not 0 but unknown.
 func (r *ScrubberReport) LoadKnown() bool { return r.Load > 0 || r.Unmeasured == 0 }
+
+// DiversionRate is how much attack traffic a mitigation sends to its scrubber, or would.
+type DiversionRate struct {
+	ID   MitigationID            `level:"4"`
+	Rate flowspec.BytesPerSecond `level:"4"`
+}

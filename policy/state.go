@@ -2,6 +2,8 @@ package policy
 
 import (
 	"fmt"
+	"iter"
+	"sync"
 	"time"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
@@ -35,7 +37,7 @@ type State struct {
 	inv inventory.Inventory
 
 	// What is made of the documents, when first asked for; begun anew when one changes that it is made of.
-	choices  *choices                    // of the policies
+	choices  *compiledPolicies           // of the policies
 	border   *border                     // what Wanted tells the speaker of the inventory
 	profiles map[string]*profile.Profile // what is known of router models, by name; never changed
 	priced   []string                    // names of the profiles whose entries are counted, sorted
@@ -98,9 +100,9 @@ type State struct {
 	resultsByTime table.Table[*Result]
 
 	nextOrder    ApprovalID
-	orders       table.Table[*Order] // by id
-	openOrders   table.Table[*Order] // those that await a second person, by when they lapse, then id
-	closedOrders table.Table[*Order] // the others, by index of the last change, then id
+	orders       table.Table[*PendingRequest] // by id
+	openOrders   table.Table[*PendingRequest] // those that await a second person, by when they lapse, then id
+	closedOrders table.Table[*PendingRequest] // the others, by index of the last change, then id
 }
 
 // keyedMitigation is a mitigation with the keys of its rules, which are not cheap to make.
@@ -109,12 +111,29 @@ type keyedMitigation struct {
 	keys []flowspec.Key
 }
 
+// compiledPolicies is the cache of CompilePolicies.
+type compiledPolicies struct {
+	once  sync.Once
+	value any
+}
+
+// CompilePolicies returns what compile makes of the policies of s. States with the same policies share the result, so it must
+// never be changed. One result is cached: that of the first caller's type. Any other type is compiled at each call.
+func CompilePolicies[T any](s *State, compile func(iter.Seq[*inventory.Policy]) T) T {
+	cache := s.choices
+	cache.once.Do(func() { cache.value = compile(s.Policies()) })
+	if value, ok := cache.value.(T); ok {
+		return value
+	}
+	return compile(s.Policies())
+}
+
 // NewState returns an empty State at index 0: what a cluster starts from.
 func NewState() *State {
 	return &State{
 		nextID:           1,
 		inv:              inventory.New(),
-		choices:          &choices{},
+		choices:          &compiledPolicies{},
 		border:           &border{},
 		profiles:         knownProfiles(),
 		mitigations:      table.New[*keyedMitigation](),
@@ -159,9 +178,9 @@ func NewState() *State {
 		scrubbers:        table.New[*ScrubberStatus](),
 		untold:           table.New[*keyedMitigation](),
 		nextOrder:        1,
-		orders:           table.New[*Order](),
-		openOrders:       table.New[*Order](),
-		closedOrders:     table.New[*Order](),
+		orders:           table.New[*PendingRequest](),
+		openOrders:       table.New[*PendingRequest](),
+		closedOrders:     table.New[*PendingRequest](),
 	}
 }
 
@@ -190,16 +209,16 @@ func (s *State) apply(e Entry, cs []Change, owner *table.Stamp) (next *State, er
 	if e.At.After(n.at) {
 		n.at = e.At
 	}
-	tried := e.Tried.first(s, cs)
+	tried := e.Precomputed.first(s, cs)
 	if tried > 0 {
-		n.inv, n.choices, n.border = e.Tried.after.inv, e.Tried.after.choices, e.Tried.after.border
+		n.inv, n.choices, n.border = e.Precomputed.after.inv, e.Precomputed.after.choices, e.Precomputed.after.border
 	}
 	if weigh(cs[tried:]) >= space.BulkPrefixes {
 		n.inv.Own()
 	}
 	routers, moved := false, false
 	for i, c := range cs {
-		ref := routerOf(c)
+		ref := ChangedRouter(c)
 		before := n.router(ref)
 		if i < tried {
 			before = s.router(ref)
@@ -299,47 +318,6 @@ func (s *State) commit() {
 	s.orders.Commit()
 	s.openOrders.Commit()
 	s.closedOrders.Commit()
-}
-
-func (s *State) putAttack(a *Attack) {
-	k := attackKey(a.Source, a.AttackID)
-	if old, ok := s.attacks.Get(k); ok {
-		s.removeAttack(old)
-	}
-	s.attacks.Set(k, a)
-	t := append(table.AppendTime(nil, a.At), k...)
-	s.attacksByTime.Set(t, a)
-	s.neededAttacks.attackChanged(a)
-	if a.Ended {
-		s.endedByTime.Set(t, a)
-	}
-	if a.Unanswered {
-		s.unansweredByTime.Set(t, a)
-		count(&s.unanswered, a.Source, 1)
-	}
-	s.attackSpace.put(a, true)
-}
-
-func (s *State) removeAttack(a *Attack) {
-	k := attackKey(a.Source, a.AttackID)
-	s.attacks.Remove(k)
-	t := append(table.AppendTime(nil, a.At), k...)
-	s.attacksByTime.Remove(t)
-	s.neededAttacks.attackChanged(a)
-	if a.Ended {
-		s.endedByTime.Remove(t)
-	}
-	if a.Unanswered {
-		s.unansweredByTime.Remove(t)
-		count(&s.unanswered, a.Source, -1)
-	}
-	s.attackSpace.put(a, false)
-}
-
-func attackKey(source, attackID string) []byte { return appendAttackKey(nil, source, attackID) }
-
-func appendAttackKey(k []byte, source, attackID string) []byte {
-	return append(table.AppendText(k, source), attackID...)
 }
 
 func (s *State) putResult(r *Result) {

@@ -104,27 +104,6 @@ type NoteDifferences struct{ Lines []string }
 
 func (*NoteDifferences) isChange() {}
 
-// maxAuditDifferences bounds the lines of a NoteDifferences, and maxAuditText their octets: a record is one line of the audit files.
-const (
-	maxAuditDifferences = 100
-	maxAuditText        = 24 << 10
-)
-
-// noteDifferences is the change that tells the audit what a plan does to documents.
-func noteDifferences(p *Plan) *NoteDifferences {
-	n := &NoteDifferences{}
-	size := 0
-	for i, d := range p.Differences {
-		line := d.String()
-		if size += len(line); size > maxAuditText || i == maxAuditDifferences-1 && len(p.Differences) > maxAuditDifferences {
-			n.Lines = append(n.Lines, "and more fields")
-			break
-		}
-		n.Lines = append(n.Lines, line)
-	}
-	return n
-}
-
 // auditTrail is the newest part of the chain. It is persistent: a longer one shares what it has with the shorter one,
 // and two may grow from the same one, as happens when an entry is tried before it is committed.
 type auditTrail struct {

@@ -9,7 +9,6 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/tidegate/tidegate/policy/inventory"
-	"github.com/tidegate/tidegate/policy/reason"
 )
 
 // audited applies n items in entries of two, and returns every State on the way.
@@ -138,12 +137,6 @@ func TestAuditWhat(t *testing.T) {
 	}
 	if tried, err := s.Apply(Entry{Index: 5, At: s.At()}, cs); err != nil || tried.audit.n != 1 {
 		t.Errorf("a decision that is only tried left a record: %v", err)
-	}
-	if d := Decide(NewState(), &FinalizeRequest{LevelMembers}, Entry{}); len(d.Changes) != 2 {
-		t.Errorf("a new cluster: %+v", d)
-	}
-	if d := Decide(s, &FinalizeRequest{LevelMembers}, Entry{}); len(d.Changes) != 1 || d.Verdict.Reason.Code != reason.Finalized {
-		t.Errorf("a second begin: %+v", d)
 	}
 }
 

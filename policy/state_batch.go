@@ -47,7 +47,7 @@ func (b *Batch) rebuild() (err error) {
 }
 
 // resume lets the tables that signals change reuse the nodes of owner. The other tables copy theirs. Never add those of the inventory:
-// apply and Tried read it from earlier States.
+// apply and Precomputed read it from earlier States.
 func (s *State) resume(owner *table.Stamp) {
 	for _, t := range []interface{ Resume(*table.Stamp) }{
 		&s.mitigations, &s.active, &s.over, &s.overTold, &s.byCustomer, &s.byExpiry, &s.ofCustomer, &s.pieces, &s.notices, &s.routes,

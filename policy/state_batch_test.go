@@ -25,7 +25,7 @@ func TestPropertyBatch(t *testing.T) {
 				b, base := NewBatch(s), s
 				var applied [][]Change
 				for range 10 {
-					_, err := s.Try(randomChanges(r, s))
+					_, err := s.Precompute(randomChanges(r, s))
 					if err != nil {
 						t.Fatal(err)
 					}

@@ -121,7 +121,7 @@ func (s *State) putDocument(c *PutDocument) error {
 func (s *State) forgetDerived(k inventory.DocumentKind) {
 	s.border = &border{}
 	if k == inventory.KindPolicy {
-		s.choices = &choices{}
+		s.choices = &compiledPolicies{}
 	}
 }
 

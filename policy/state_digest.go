@@ -162,8 +162,8 @@ func appendStruct(b []byte, v reflect.Value) []byte {
 		panic("cannot digest a struct that hashedFields lacks: " + v.Type().String())
 	}
 	for _, f := range fields {
-		if v := v.Field(f.Index); !isNothing(v) {
-			b = appendValue(table.AppendText(b, f.name), v)
+		if v := v.Field(f.Index); !IsEmpty(v) {
+			b = appendValue(table.AppendText(b, f.Name), v)
 		}
 	}
 	return append(b, 0) // no field has an empty name: this is the end
@@ -178,8 +178,8 @@ func isValue(v reflect.Value) bool {
 	return false
 }
 
-// isNothing reports whether v says nothing: it is zero, an empty list, or a struct of such fields.
-func isNothing(v reflect.Value) bool {
+// IsEmpty reports whether v says nothing: it is zero, an empty list, or a struct of such fields.
+func IsEmpty(v reflect.Value) bool {
 	if v.Kind() == reflect.Slice {
 		return v.Len() == 0
 	}
@@ -191,7 +191,7 @@ func isNothing(v reflect.Value) bool {
 		return isTime && t.IsZero() || v.IsZero()
 	}
 	for i := range v.NumField() {
-		if f := v.Field(i); f.CanInterface() && !isNothing(f) {
+		if f := v.Field(i); f.CanInterface() && !IsEmpty(f) {
 			return false
 		}
 	}

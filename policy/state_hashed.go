@@ -19,7 +19,7 @@ import (
 // versions must hash the same, or nodes that differ only in version would not agree. So it is stated here what is hashed,
 // whatever a type or field is called in Go and wherever it stands in its struct.
 //
-// A new change or request has a line in hashedNames; a new struct has an empty line in hashedFields.
+// A new change has a line in hashedNames; a new struct has an empty line in hashedFields. Requests have theirs in package decide.
 //
 // A new field has its level in its tag, at the end of its struct: `level:"4"`. That is the level of the log that it needs, one that no
 // release has yet, since nodes of a release stop at a field that they do not know. A document with a value in the field is refused in a
@@ -64,43 +64,6 @@ var (
 		reflect.TypeFor[*PutLetter]():          "PutLetter",
 		reflect.TypeFor[*PutScrubberStatus]():  "PutScrubberStatus",
 		reflect.TypeFor[*PutException]():       "PutException",
-
-		reflect.TypeFor[*ApproveRequest]():            "ApproveRequest",
-		reflect.TypeFor[*RejectRequest]():             "RejectRequest",
-		reflect.TypeFor[*CreateTokenRequest]():        "CreateTokenRequest",
-		reflect.TypeFor[*RevokeTokenRequest]():        "RevokeTokenRequest",
-		reflect.TypeFor[*RevokeSignInsRequest]():      "RevokeSignInsRequest",
-		reflect.TypeFor[*RevokeCertificatesRequest](): "RevokeCertificatesRequest",
-		reflect.TypeFor[*EscalateRequest]():           "EscalateRequest",
-		reflect.TypeFor[*QuarantineRuleRequest]():     "ConvictRequest",
-		reflect.TypeFor[*ReleaseRulesRequest]():       "PardonRequest",
-		reflect.TypeFor[*SignalRequest]():             "SignalRequest",
-		reflect.TypeFor[*StartRequest]():              "StartRequest",
-		reflect.TypeFor[*ExtendRequest]():             "ExtendRequest",
-		reflect.TypeFor[*ChangeRequest]():             "ChangeRequest",
-		reflect.TypeFor[*WithdrawRequest]():           "WithdrawRequest",
-		reflect.TypeFor[*WithdrawAllRequest]():        "WithdrawAllRequest",
-		reflect.TypeFor[*ApplyRequest]():              "ApplyRequest",
-		reflect.TypeFor[*ExpireRequest]():             "ExpireRequest",
-		reflect.TypeFor[*RenewRequest]():              "RenewRequest",
-		reflect.TypeFor[*LeaseRequest]():              "LeaseRequest",
-		reflect.TypeFor[*FreezeRequest]():             "FreezeRequest",
-		reflect.TypeFor[*UnfreezeRequest]():           "UnfreezeRequest",
-		reflect.TypeFor[*FinalizeRequest]():           "FinalizeRequest",
-		reflect.TypeFor[*JoinRequest]():               "JoinRequest",
-		reflect.TypeFor[*RecordRequest]():             "RecordRequest",
-		reflect.TypeFor[*RemoveRequest]():             "RemoveRequest",
-		reflect.TypeFor[*MoveLeaderRequest]():         "MoveLeaderRequest",
-		reflect.TypeFor[*QuarantineRequest]():         "QuarantineRequest",
-		reflect.TypeFor[*ReleaseRequest]():            "ReleaseRequest",
-		reflect.TypeFor[*CanaryRequest]():             "CanaryRequest",
-		reflect.TypeFor[*MailedRequest]():             "MailedRequest",
-		reflect.TypeFor[*ReportLinksRequest]():        "ReportLinksRequest",
-		reflect.TypeFor[*PlanLinksRequest]():          "PlanLinksRequest",
-		reflect.TypeFor[*FilterLinksRequest]():        "FilterLinksRequest",
-		reflect.TypeFor[*QueueLettersRequest]():       "QueueLettersRequest",
-		reflect.TypeFor[*ScrubberRequest]():           "ScrubberRequest",
-		reflect.TypeFor[*RemoveExceptionRequest]():    "RemoveExceptionRequest",
 	}
 
 	hashedFields = placesOfAll([]fieldOrder{
@@ -126,7 +89,7 @@ var (
 		{inventory.Step{}, "Action After MinConfidence Mode"},
 		{Cut{}, "Pieces Exempt Rounded Unprotected"},
 		{space.Exemption{}, "Prefix Kind Name"},
-		{Ask{}, "Kind Step Lifetime Why By At Until"},
+		{PendingApproval{}, "Kind Step Lifetime Why By At Until"},
 		{Canary{}, "Router For Until"},
 		{Hold{}, ""},
 		{Overlap{}, ""},
@@ -141,11 +104,10 @@ var (
 		{Withdrawal{}, ""},
 		{Exception{}, ""},
 		{PutException{}, ""},
-		{RemoveExceptionRequest{}, ""},
 		{Result{}, "RequestID By Digest Index At Verdict Mitigations"},
 		{Verdict{}, "Kind Reason Mitigation RetryAfter Approval"},
-		{Order{}, "ID Kind Customer UpTo Documents Prune Effect By Reason At Until Why Status DecidedBy DecidedAt Note Changed"},
-		{Effect{}, "Ended Added Changed Removed Removals"},
+		{PendingRequest{}, "ID Kind Customer UpTo Documents Prune Effect By Reason At Until Why Status DecidedBy DecidedAt Note Changed"},
+		{RequestScope{}, "Ended Added Changed Removed Removals"},
 		{Freeze{}, "By Reason Since Until"},
 		{Quarantine{}, "Source By Reason Since Until Automatic"},
 		{AuditRecord{}, "Seq Index At By RequestID Reason Kinds Objects More Digest Prev Hash"},
@@ -185,7 +147,6 @@ var (
 		{PutScrubberStatus{}, ""},
 		{ScrubberStatus{}, ""},
 		{Diversion{}, ""},
-		{ScrubberRequest{}, ""},
 		{ScrubberCheck{}, ""},
 		{DiversionRate{}, ""},
 
@@ -197,43 +158,13 @@ var (
 		{flowspec.Action{}, "Type ASN Rate Continue Sample DSCP Target Address Copy"},
 		{flowspec.RouteTarget{}, "Form ASN Address Local"},
 
-		{ApproveRequest{}, "Mitigation Order BreakGlass Report"},
 		{AttackReport{}, "ID At Confidence Source"},
-		{RejectRequest{}, "Mitigation Order"},
-		{CreateTokenRequest{}, "Token Lifetime"},
-		{RevokeTokenRequest{}, "Name"},
-		{RevokeSignInsRequest{}, ""},
-		{RevokeCertificatesRequest{}, ""},
-		{EscalateRequest{}, "Reports"},
 		{LinkLoad{}, ""},
-		{QuarantineRuleRequest{}, "Router Key Said"},
-		{ReleaseRulesRequest{}, "Router Key"},
-		{SignalRequest{}, "Signal"},
 		{attack.Signal{}, "Source AttackID Seq Kind Targets Vector Protocols SourcePorts DestinationPorts PacketLengths SourcePrefixes " +
 			"BitsPerSecond PacketsPerSecond Confidence DetectedAt Drill"},
 		{attack.Estimate{}, ""},
 		{attack.Signature{}, ""},
 		{attack.Proposal{}, ""},
-		{StartRequest{}, "Targets Match Action Lifetime Groups BreakGlass AtOnce"},
-		{ExtendRequest{}, "ID Lifetime"},
-		{ChangeRequest{}, "ID Targets Vector Match Action Lifetime BreakGlass AtOnce"},
-		{WithdrawRequest{}, "ID"},
-		{WithdrawAllRequest{}, "Customer Freeze FreezeFor BreakGlass"},
-		{ApplyRequest{}, "Documents Prune AllowRemovals BreakGlass"},
-		{ExpireRequest{}, ""},
-		{RenewRequest{}, "IDs Attacks"},
-		{LeaseRequest{}, ""},
-		{FreezeRequest{}, "Duration"},
-		{UnfreezeRequest{}, ""},
-		{FinalizeRequest{}, "Level"},
-		{JoinRequest{}, "Member"},
-		{RecordRequest{}, "Members"},
-		{RemoveRequest{}, "Name"},
-		{MoveLeaderRequest{}, "To"},
-		{QuarantineRequest{}, "Source Duration Automatic"},
-		{ReleaseRequest{}, "Source"},
-		{CanaryRequest{}, "ID Router Borne=Accepted Said"},
-		{MailedRequest{}, ""},
 		{Mailed{}, ""},
 		{NoticeKey{}, ""},
 
@@ -242,10 +173,6 @@ var (
 		{PutLinkPlan{}, ""},
 		{PutLinkBlock{}, ""},
 		{PutLetter{}, ""},
-		{ReportLinksRequest{}, ""},
-		{PlanLinksRequest{}, ""},
-		{FilterLinksRequest{}, ""},
-		{QueueLettersRequest{}, ""},
 		{links.Report{}, ""},
 		{links.Use{}, ""},
 		{links.Unknown{}, ""},
@@ -271,25 +198,25 @@ type fieldOrder struct {
 
 // FieldPlace is where a field is kept.
 type FieldPlace struct {
-	Number int // its place among the fields that are hashed, from 1; the same in all versions
-	Index  int // in the struct
-	name   string
-	level  Level // that it needs; 0: none
+	Number int    // its place among the fields that are hashed, from 1; the same in all versions
+	Index  int    // in the struct
+	Name   string // that is hashed
+	Level  Level  // that it needs; 0: none
 	// levelled: the field, or one within its value, has a level. Each decision asks for its level, and a mitigation is large.
 	levelled bool
 }
 
-// FieldPlaces returns the fields of a struct that is part of a record, in the order in which they are hashed; none for another type.
+// FieldPlaces returns the fields of a struct that is part of a record, in the order in which they are hashed; nil for another type.
 func FieldPlaces(t reflect.Type) []FieldPlace { return hashedFields[t] }
 
 func placesOfAll(orders []fieldOrder) map[reflect.Type][]FieldPlace {
 	all := make(map[reflect.Type][]FieldPlace, len(orders))
 	for _, o := range orders {
-		all[reflect.TypeOf(o.of)] = placesOf(o)
+		all[reflect.TypeOf(o.of)] = PlacesOf(o.of, o.fields)
 	}
 	for t, places := range all {
 		for i, p := range places {
-			places[i].levelled = p.level > 0 || hasLevel(all, t.Field(p.Index).Type)
+			places[i].levelled = p.Level > 0 || hasLevel(all, t.Field(p.Index).Type)
 		}
 	}
 	return all
@@ -303,17 +230,17 @@ func hasLevel(all map[reflect.Type][]FieldPlace, t reflect.Type) bool {
 	case reflect.Pointer, reflect.Slice:
 		return hasLevel(all, t.Elem())
 	default:
-		return slices.ContainsFunc(all[t], func(p FieldPlace) bool { return p.level > 0 || hasLevel(all, t.Field(p.Index).Type) })
+		return slices.ContainsFunc(all[t], func(p FieldPlace) bool { return p.Level > 0 || hasLevel(all, t.Field(p.Index).Type) })
 	}
 }
 
-// placesOf returns the fields of the first logs, and behind them those with a level, as they stand in the struct. It panics at a line or
-// a tag that is wrong, which no test and no program gets past.
-func placesOf(o fieldOrder) []FieldPlace {
-	t := reflect.TypeOf(o.of)
-	var places []FieldPlace
+// PlacesOf returns the hashed fields of a struct: those of the first logs, written as in hashedFields, and behind them those with a level,
+// as they stand in the struct. It panics at a line or a tag that is wrong, which no test and no program gets past.
+func PlacesOf(of any, fields string) []FieldPlace {
+	t := reflect.TypeOf(of)
+	places := []FieldPlace{}
 	end := 0 // of the fields of the first logs in the struct
-	for word := range strings.FieldsSeq(o.fields) {
+	for word := range strings.FieldsSeq(fields) {
 		name, field, renamed := strings.Cut(word, "=")
 		if !renamed {
 			field = name
@@ -322,7 +249,7 @@ func placesOf(o fieldOrder) []FieldPlace {
 		if !ok {
 			panic(fmt.Sprintf("hashedFields: %s has no field %s: keep it, since old logs have it; if it was renamed, write %s=NewName", t, field, name))
 		}
-		places = append(places, FieldPlace{Number: len(places) + 1, Index: f.Index[0], name: name})
+		places = append(places, FieldPlace{Number: len(places) + 1, Index: f.Index[0], Name: name})
 		end = max(end, f.Index[0])
 	}
 	for i := range t.NumField() {
@@ -345,7 +272,7 @@ func placesOf(o fieldOrder) []FieldPlace {
 		if err != nil || Level(level) < LevelRelease || Level(level) > LevelMax || name == "" {
 			panic(fmt.Sprintf("%s.%s has no valid level: write `level:\"%d\"` behind it; a newer level has a line in policy/level.go first", t, f.Name, LevelMax))
 		}
-		places = append(places, FieldPlace{Number: len(places) + 1, Index: i, name: name, level: Level(level)})
+		places = append(places, FieldPlace{Number: len(places) + 1, Index: i, Name: name, Level: Level(level)})
 	}
 	return places
 }

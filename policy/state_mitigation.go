@@ -38,7 +38,7 @@ func (s *State) endMitigation(c *EndMitigation, e Entry) error {
 		return fmt.Errorf("cannot end mitigation %d without a cause: %w", c.ID, ErrBadChange)
 	}
 	m := *old.Mitigation
-	m.finish(c.Cause, cmp.Or(c.Note, e.Reason), Entry{At: s.at, By: cmp.Or(c.By, e.By)})
+	m.Finish(c.Cause, cmp.Or(c.Note, e.Reason), Entry{At: s.at, By: cmp.Or(c.By, e.By)})
 	m.Changed = s.index
 	s.queueNotice(old.Mitigation, &m)
 	s.replace(old, &keyedMitigation{Mitigation: &m, keys: old.keys})
@@ -138,15 +138,7 @@ func customerKey(m *Mitigation) []byte {
 }
 
 func expiryKey(m *Mitigation) []byte {
-	return binary.BigEndian.AppendUint64(table.AppendTime(nil, m.due()), uint64(m.ID))
-}
-
-// precedes orders two owners of a key: the stronger action first, then by origin.
-func (s *State) precedes(a, b owner) int {
-	if c := cmp.Compare(a.weakness(), b.weakness()); c != 0 && s.composes() {
-		return c
-	}
-	return precedesByOrigin(a, b)
+	return binary.BigEndian.AppendUint64(table.AppendTime(nil, m.Due()), uint64(m.ID))
 }
 
 // countOfPolicy counts an active mitigation that a policy started.

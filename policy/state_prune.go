@@ -75,10 +75,10 @@ func (s *State) leastNeededOver(n int) []*keyedMitigation {
 
 // outlivedByAttack reports whether a person ended m and one of its attacks goes on.
 func (s *State) outlivedByAttack(m *Mitigation) bool {
-	return m.endedByPerson() && (slices.ContainsFunc(m.Causes, func(c Cause) bool {
+	return m.EndedByPerson() && (slices.ContainsFunc(m.Causes, func(c Cause) bool {
 		a, known := s.Attack(c.Source, c.AttackID)
 		return known && !a.Ended && a.Mitigation == m.ID
-	}) || m.MoreCauses > 0 && len(m.unlisted(s)) > 0)
+	}) || m.MoreCauses > 0 && len(m.UnlistedAttacks(s)) > 0)
 }
 
 // leastNeededAttack is the attack to forget for want of room: the end of one whose mitigation runs is still to come.
@@ -104,7 +104,7 @@ func (s *State) unneededAttack() *Attack {
 	}
 	passed, newest := 0, MitigationID(0)
 	for a := range s.attacksByTime.Values() {
-		if m, ok := s.Mitigation(a.Mitigation); !ok || m.Phase == Over && !m.endedByPerson() {
+		if m, ok := s.Mitigation(a.Mitigation); !ok || m.Phase == Over && !m.EndedByPerson() {
 			return a
 		}
 		newest = max(newest, a.Mitigation)

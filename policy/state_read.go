@@ -8,7 +8,9 @@ import (
 	"slices"
 	"time"
 
+	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/reason"
 	"github.com/tidegate/tidegate/policy/space"
 	"github.com/tidegate/tidegate/policy/table"
 )
@@ -32,6 +34,14 @@ func (s *State) Documents(k inventory.DocumentKind) iter.Seq[inventory.Document]
 	return s.inv.Documents(k)
 }
 
+// CheckDocuments reports where changed documents contradict the others.
+func (s *State) CheckDocuments(touched []inventory.DocumentRef) []reason.Violation {
+	return s.inv.Check(touched)
+}
+
+// Cautions returns the warnings about valid documents.
+func (s *State) Cautions(refs []inventory.DocumentRef) []string { return s.inv.Cautions(refs) }
+
 // Customer returns a customer by id.
 func (s *State) Customer(id inventory.CustomerID) (*inventory.Customer, bool) {
 	return s.inv.Customer(id)
@@ -49,14 +59,20 @@ func (s *State) Block(name string) (*inventory.ProtectedBlock, bool) { return s.
 // Routers yields the routers, by name.
 func (s *State) Routers() iter.Seq[*inventory.Router] { return s.inv.Routers() }
 
+// Router returns a router by name.
+func (s *State) Router(name string) (*inventory.Router, bool) { return s.inv.Router(name) }
+
 // Upstreams yields the upstreams, by name.
 func (s *State) Upstreams() iter.Seq[*inventory.Upstream] { return s.inv.Upstreams() }
 
 // Upstream returns an upstream by name.
 func (s *State) Upstream(name string) (*inventory.Upstream, bool) { return s.inv.Upstream(name) }
 
-// Holders yields all that hold rules: the routers, by name, and after each reflector a router that stands for its clients.
-func (s *State) Holders() iter.Seq[*inventory.Router] {
+// CheckAsked says why a service of an upstream cannot be asked for, and how to fix that; empty if it can.
+func (s *State) CheckAsked(name string) (problem, fix string) { return s.inv.CheckAsked(name) }
+
+// RuleTables yields all that hold rules: the routers, by name, and after each reflector a router that stands for its clients.
+func (s *State) RuleTables() iter.Seq[*inventory.Router] {
 	return func(yield func(*inventory.Router) bool) {
 		for r := range s.Routers() {
 			if !yield(r) {
@@ -72,6 +88,9 @@ func (s *State) Holders() iter.Seq[*inventory.Router] {
 // Policies yields the policies in the order in which they are asked: by priority descending, then by name.
 func (s *State) Policies() iter.Seq[*inventory.Policy] { return s.inv.Policies() }
 
+// Policy returns a policy by name.
+func (s *State) Policy(name string) (*inventory.Policy, bool) { return s.inv.Policy(name) }
+
 // Safeguards returns the bounds that hold: the document of that kind, or else DefaultSafeguards.
 func (s *State) Safeguards() *inventory.Safeguards { return s.inv.Safeguards() }
 
@@ -85,6 +104,20 @@ func (s *State) Lookup(a netip.Addr) inventory.Lookup { return s.inv.Lookup(a) }
 func (s *State) Owner(p netip.Prefix) (netip.Prefix, *inventory.Customer, bool) {
 	return s.inv.Owner(p)
 }
+
+// Owns reports whether a prefix lies in the official space of a customer.
+func (s *State) Owns(c *inventory.Customer, p netip.Prefix) bool { return s.inv.Owns(c, p) }
+
+// OwnersInside returns the customers that have an official prefix inside a prefix.
+func (s *State) OwnersInside(p netip.Prefix) []*inventory.Customer { return s.inv.OwnersInside(p) }
+
+// BeyondOfficial returns the part of some prefixes that is in nobody's official space.
+func (s *State) BeyondOfficial(targets []netip.Prefix) []netip.Prefix {
+	return s.inv.BeyondOfficial(targets)
+}
+
+// Covering returns a protected prefix that contains all of a prefix.
+func (s *State) Covering(t netip.Prefix) (space.Exemption, bool) { return s.inv.Covering(t) }
 
 // OfficialInside yields the official prefixes that are equal to p or inside it, in address order, each with its customer.
 func (s *State) OfficialInside(p netip.Prefix) iter.Seq2[netip.Prefix, inventory.CustomerID] {
@@ -169,16 +202,25 @@ func (s *State) ActiveCountOf(c inventory.CustomerID) int {
 	return n
 }
 
-// ActiveAround yields the active mitigations of a customer that have a piece around or equal to one of ps, by id.
-func (s *State) ActiveAround(c inventory.CustomerID, ps []netip.Prefix) iter.Seq[*Mitigation] {
-	return s.activeNear(c, ps, false)
+// ActiveCountOfPolicy returns the number of active mitigations that a policy started.
+func (s *State) ActiveCountOfPolicy(name string) int {
+	n, _ := s.ofPolicy.Get([]byte(name))
+	return n
 }
 
-// activeNear yields the active mitigations of a customer that have a piece around or equal to one of ps, by id; with
+// ActiveAround yields the active mitigations of a customer that have a piece around or equal to one of ps, by id.
+func (s *State) ActiveAround(c inventory.CustomerID, ps []netip.Prefix) iter.Seq[*Mitigation] {
+	return s.ActiveNear(c, ps, false)
+}
+
+// ActiveNear yields the active mitigations of a customer that have a piece around or equal to one of ps, by id; with
 // inner also those that have a piece inside one of ps.
-func (s *State) activeNear(c inventory.CustomerID, ps []netip.Prefix, inner bool) iter.Seq[*Mitigation] {
+func (s *State) ActiveNear(c inventory.CustomerID, ps []netip.Prefix, inner bool) iter.Seq[*Mitigation] {
 	return s.ofIDs(c, s.pieces.near(ps, inner))
 }
+
+// Overlapping returns the active mitigations of all customers that have a piece around, equal to or inside one of ps, by id.
+func (s *State) Overlapping(ps []netip.Prefix) []MitigationID { return s.pieces.near(ps, true) }
 
 func (s *State) ofIDs(c inventory.CustomerID, ids []MitigationID) iter.Seq[*Mitigation] {
 	return func(yield func(*Mitigation) bool) {
@@ -209,8 +251,8 @@ func (s *State) NextID() MitigationID { return s.nextID }
 func (s *State) NextDue() (time.Time, bool) {
 	due, limited := s.limitDue()
 	_, h, ok := s.byExpiry.Min()
-	if ok && (!limited || h.due().Before(due)) {
-		due, limited = h.due(), true
+	if ok && (!limited || h.Due().Before(due)) {
+		due, limited = h.Due(), true
 	}
 	_, o, waits := s.openOrders.Min()
 	if waits && (!limited || o.Until.Before(due)) {
@@ -227,7 +269,7 @@ func (s *State) NextDue() (time.Time, bool) {
 func (s *State) DueBy(t time.Time) iter.Seq[*Mitigation] {
 	return func(yield func(*Mitigation) bool) {
 		for h := range s.byExpiry.Values() {
-			if h.due().After(t) || !yield(h.Mitigation) {
+			if h.Due().After(t) || !yield(h.Mitigation) {
 				return
 			}
 		}
@@ -251,4 +293,31 @@ func (s *State) Result(id RequestID) (Result, bool) {
 		return Result{}, false
 	}
 	return *r, true
+}
+
+// ServicesOn returns the services of a customer at any of the targets, their prefixes cut to those that meet them.
+func ServicesOn(c *inventory.Customer, targets []netip.Prefix) []attack.Service {
+	var out []attack.Service
+	for _, v := range c.Services {
+		if len(v.Prefixes) > 0 {
+			var meet []netip.Prefix
+			for _, p := range v.Prefixes {
+				if slices.ContainsFunc(targets, p.Overlaps) {
+					meet = append(meet, p)
+				}
+			}
+			if len(meet) == 0 {
+				continue
+			}
+			v.Prefixes = space.Outermost(meet)
+		}
+		v.Note = ""
+		out = append(out, v)
+	}
+	return attack.WithServices(nil, out)
+}
+
+// ServicesAt returns the services of a customer that packets to an address may be of.
+func ServicesAt(c *inventory.Customer, a netip.Addr) []attack.Service {
+	return ServicesOn(c, []netip.Prefix{netip.PrefixFrom(a, a.BitLen())})
 }

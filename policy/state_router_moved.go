@@ -8,8 +8,8 @@ import (
 	"github.com/tidegate/tidegate/policy/inventory"
 )
 
-// routerOf names the router document that a change puts or deletes; zero if it is no such change.
-func routerOf(c Change) (ref inventory.DocumentRef) {
+// ChangedRouter returns the router whose document a change puts or deletes; zero for any other change.
+func ChangedRouter(c Change) (ref inventory.DocumentRef) {
 	switch c := c.(type) {
 	case *PutDocument:
 		if c != nil {
@@ -31,7 +31,7 @@ func (s *State) router(ref inventory.DocumentRef) *inventory.Router {
 	if ref.Name == "" {
 		return nil
 	}
-	r, _ := s.inv.Router(ref.Name)
+	r, _ := s.Router(ref.Name)
 	return r
 }
 
@@ -64,18 +64,18 @@ func (s *State) renewFence(moved bool) {
 }
 
 // heardApart reports whether groups hear different actions for the key that the owners claim.
-func heardApart(owners []owner) bool {
+func heardApart(owners []Claim) bool {
 	if len(owners) < 2 {
 		return false
 	}
 	named := []string{""} // the empty name stands for a group that nobody names
 	for _, o := range owners {
-		named = append(named, o.m.Groups...)
+		named = append(named, o.Mitigation.Groups...)
 	}
-	var heard *owner
+	var heard *Claim
 	for _, g := range named {
 		o := firstFor(owners, g)
-		if o != nil && heard != nil && !slices.Equal(o.rule.Actions, heard.rule.Actions) {
+		if o != nil && heard != nil && !slices.Equal(o.Rule.Actions, heard.Rule.Actions) {
 			return true
 		}
 		if o != nil {

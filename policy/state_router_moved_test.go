@@ -48,11 +48,11 @@ func TestMovedRouterIsFenced(t *testing.T) {
 			s := apply(t, before, 11, row.then)
 			same(t, "changed", theRoute(t, s).Changed, row.want)
 			same(t, "changed in the state before", theRoute(t, before).Changed, Index(10))
-			tried, err := before.Try([]Change{row.then})
+			tried, err := before.Precompute([]Change{row.then})
 			if err != nil {
 				t.Fatal(err)
 			}
-			again, err := before.Apply(Entry{Index: 11, At: s.At(), Tried: tried}, []Change{row.then})
+			again, err := before.Apply(Entry{Index: 11, At: s.At(), Precomputed: tried}, []Change{row.then})
 			if err != nil || again.Digest() != s.Digest() || theRoute(t, again).Changed != row.want {
 				t.Errorf("tried before, it comes to another state: %v", err)
 			}

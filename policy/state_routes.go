@@ -39,18 +39,9 @@ type RouteState struct {
 // not follow from its owners.
 type route struct {
 	key     flowspec.Key
-	owners  []owner // in order of precedence
+	owners  []Claim // in order of precedence
 	changed Index
 }
-
-// owner is one mitigation's claim to a key.
-type owner struct {
-	m     *Mitigation
-	rule  *flowspec.Rule
-	extra bool // the rule was added for an overlap
-}
-
-func (o owner) rate() float64 { return rateOf(o.rule) }
 
 // reroute moves the routes from what a mitigation announced before to what it announces now. Either may be nil.
 func (s *State) reroute(before, now *keyedMitigation) {
@@ -77,11 +68,11 @@ func (s *State) reroute(before, now *keyedMitigation) {
 }
 
 // claim replaces the claim of mitigation id to the key k; nil ends it.
-func (s *State) claim(k flowspec.Key, id MitigationID, claim *owner) {
+func (s *State) claim(k flowspec.Key, id MitigationID, claim *Claim) {
 	key := []byte(k)
 	s.rerouted.note(k)
 	old, known := s.routes.Get(key)
-	var owners []owner
+	var owners []Claim
 	if known {
 		owners = old.others(id, claim != nil)
 	}
@@ -114,67 +105,67 @@ func (s *State) claim(k flowspec.Key, id MitigationID, claim *owner) {
 func (s *State) reorderOwners() {
 	for _, r := range slices.Collect(s.routes.Values()) {
 		if first := r.owners[0]; len(r.owners) > 1 {
-			s.claim(r.key, first.m.ID, &first)
+			s.claim(r.key, first.Mitigation.ID, &first)
 		}
 	}
 }
 
 // others returns the owners but for the mitigation id, with room for one more; nil if there is none and none follows.
-func (r *route) others(id MitigationID, follows bool) []owner {
-	if len(r.owners) == 1 && r.owners[0].m.ID == id && !follows {
+func (r *route) others(id MitigationID, follows bool) []Claim {
+	if len(r.owners) == 1 && r.owners[0].Mitigation.ID == id && !follows {
 		return nil
 	}
-	owners := make([]owner, 0, len(r.owners)+1)
+	owners := make([]Claim, 0, len(r.owners)+1)
 	for _, o := range r.owners {
-		if o.m.ID != id {
+		if o.Mitigation.ID != id {
 			owners = append(owners, o)
 		}
 	}
 	return owners
 }
 
-func (r *route) kind() wanted.Kind { return r.owners[0].m.Action.RouteKind() }
+func (r *route) kind() wanted.Kind { return r.owners[0].Mitigation.Action.RouteKind() }
 
-func (r *route) rule() *flowspec.Rule { return r.owners[0].rule }
+func (r *route) rule() *flowspec.Rule { return r.owners[0].Rule }
 
 func (r *route) groups() []string { return groupsOf(r.owners) }
 
 func (r *route) state() *RouteState {
-	first := r.owners[0].m
+	first := r.owners[0].Mitigation
 	out := &RouteState{
 		Kind: r.kind(), Rule: *r.rule(), Owners: make([]MitigationID, len(r.owners)), Changed: r.changed, Groups: r.groups(),
 		Urgency: r.owners[0].urgency(), Expires: first.Expires,
 	}
 	for i, o := range r.owners {
-		out.Owners[i] = o.m.ID
-		if o.m.Expires.After(out.Expires) {
-			out.Expires = o.m.Expires
+		out.Owners[i] = o.Mitigation.ID
+		if o.Mitigation.Expires.After(out.Expires) {
+			out.Expires = o.Mitigation.Expires
 		}
 	}
 	return out
 }
 
 // wire is what a speaker is told of the owner's claim, but for NotAfter and Groups.
-func (r *route) wire(o owner) *wanted.Route {
-	return &wanted.Route{Kind: r.kind(), Rule: *o.rule, Key: r.key, MED: med(r.changed), Urgency: o.urgency()}
+func (r *route) wire(o Claim) *wanted.Route {
+	return &wanted.Route{Kind: r.kind(), Rule: *o.Rule, Key: r.key, MED: med(r.changed), Urgency: o.urgency()}
 }
 
 // sameWire reports whether routers see no difference between the claims of a and of b: every group hears the same
 // actions. Which groups there are, beyond those that are named, makes no difference to that. Upstreams see what all owners together ask for.
-func sameWire(a, b []owner) bool {
-	if a[0].m.Action.RouteKind() == wanted.Upstream {
+func sameWire(a, b []Claim) bool {
+	if a[0].Mitigation.Action.RouteKind() == wanted.Upstream {
 		return slices.Equal(servicesAsked(a), servicesAsked(b))
 	}
 	if len(a) == 1 && len(b) == 1 {
-		return slices.Equal(a[0].rule.Actions, b[0].rule.Actions) && slices.Equal(groupsOf(a), groupsOf(b))
+		return slices.Equal(a[0].Rule.Actions, b[0].Rule.Actions) && slices.Equal(groupsOf(a), groupsOf(b))
 	}
 	named := []string{""} // the empty name stands for a group that nobody names
 	for _, o := range slices.Concat(a, b) {
-		named = append(named, o.m.Groups...)
+		named = append(named, o.Mitigation.Groups...)
 	}
 	for _, g := range named {
 		x, y := firstFor(a, g), firstFor(b, g)
-		if (x == nil) != (y == nil) || x != nil && !slices.Equal(x.rule.Actions, y.rule.Actions) {
+		if (x == nil) != (y == nil) || x != nil && !slices.Equal(x.Rule.Actions, y.Rule.Actions) {
 			return false
 		}
 	}
@@ -182,23 +173,18 @@ func sameWire(a, b []owner) bool {
 }
 
 // firstFor returns the first of the owners whose rule group hears, or nil.
-func firstFor(owners []owner, group string) *owner {
+func firstFor(owners []Claim, group string) *Claim {
 	for i := range owners {
-		if owners[i].heardBy(group) {
+		if owners[i].ForGroup(group) {
 			return &owners[i]
 		}
 	}
 	return nil
 }
 
-// heardBy reports whether the owner's mitigation is meant for group.
-func (o owner) heardBy(group string) bool {
-	return len(o.m.Groups) == 0 && o.m.Action.RouteKind() != wanted.Upstream || slices.Contains(o.m.Reach(), group)
-}
-
 // groupsOf returns the groups of all owners together, sorted; nil means all groups.
-func groupsOf(owners []owner) []string {
-	if g := owners[0].m.Reach(); len(owners) == 1 && ascending(g) {
+func groupsOf(owners []Claim) []string {
+	if g := owners[0].Mitigation.Reach(); len(owners) == 1 && ascending(g) {
 		if len(g) == 0 {
 			return nil
 		}
@@ -206,10 +192,10 @@ func groupsOf(owners []owner) []string {
 	}
 	var all []string
 	for _, o := range owners {
-		if o.heardBy("") { // by all groups, then
+		if o.ForGroup("") { // by all groups, then
 			return nil
 		}
-		all = append(all, o.m.Reach()...)
+		all = append(all, o.Mitigation.Reach()...)
 	}
 	slices.Sort(all)
 	return slices.Compact(all)
@@ -223,16 +209,6 @@ func ascending(list []string) bool {
 		}
 	}
 	return true
-}
-
-// urgency puts an operator's order before a policy's answer, and among those the more severe action first.
-// A rule for an overlap goes before all, so that a paced router has it before the weaker rule.
-func (o owner) urgency() uint32 {
-	rank := uint32(o.m.precedence())
-	if o.extra {
-		rank = uint32(FromOperator) + 1
-	}
-	return rank<<8 | uint32(o.m.Action.Severity())
 }
 
 // med is the MULTI_EXIT_DISC of a route (RFC 4271 section 5.1.4): the newest change has the lowest one and so wins
@@ -306,7 +282,7 @@ func (s *State) Heard(k flowspec.Key, group string) (flowspec.Rule, bool) {
 	if o == nil {
 		return flowspec.Rule{}, false
 	}
-	return *o.rule, true
+	return *o.Rule, true
 }
 
 // WantedInput is what a node adds to the State to tell its own speaker what to announce.
@@ -404,7 +380,7 @@ func (r *route) appendWanted(routes []*wanted.Route, b *border, in *WantedInput,
 		w.Groups = b.groups
 	}
 	if in.Deadline != nil {
-		w.NotAfter = in.Deadline(r.owners[0].m)
+		w.NotAfter = in.Deadline(r.owners[0].Mitigation)
 	}
 	return append(routes, w)
 }
@@ -421,7 +397,7 @@ func (r *route) divide(routes []*wanted.Route, groups []string, in *WantedInput,
 		w := r.wire(o)
 		w.NotAfter = deadlines[i]
 		for _, g := range groups {
-			if !claimed[g] && o.heardBy(g) {
+			if !claimed[g] && o.ForGroup(g) {
 				claimed[g] = true
 				w.Groups = append(w.Groups, g)
 			}
@@ -431,7 +407,7 @@ func (r *route) divide(routes []*wanted.Route, groups []string, in *WantedInput,
 		}
 		// Another owner of the same action, meant for all of these groups, keeps it announced for longer.
 		for j, other := range r.owners {
-			if slices.Equal(other.rule.Actions, o.rule.Actions) && !slices.ContainsFunc(w.Groups, func(g string) bool { return !other.heardBy(g) }) {
+			if slices.Equal(other.Rule.Actions, o.Rule.Actions) && !slices.ContainsFunc(w.Groups, func(g string) bool { return !other.ForGroup(g) }) {
 				w.NotAfter = max(w.NotAfter, deadlines[j])
 			}
 		}
@@ -447,7 +423,7 @@ func (r *route) deadlines(in *WantedInput, next *wanted.Instant) []wanted.Instan
 		return out
 	}
 	for i, o := range r.owners {
-		out[i] = in.Deadline(o.m)
+		out[i] = in.Deadline(o.Mitigation)
 		if d := out[i]; d > in.Now && (*next == 0 || d < *next) {
 			*next = d
 		}

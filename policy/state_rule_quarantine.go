@@ -1,18 +1,13 @@
 package policy
 
 import (
-	"cmp"
 	"fmt"
 	"iter"
-	"slices"
 	"strings"
 	"time"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/bgp/wanted"
-	"github.com/tidegate/tidegate/internal/format"
-	"github.com/tidegate/tidegate/policy/inventory"
-	"github.com/tidegate/tidegate/policy/reason"
 	"github.com/tidegate/tidegate/policy/table"
 )
 
@@ -26,13 +21,6 @@ type QuarantinedRule struct {
 	Since  time.Time
 	Until  time.Time // then it is tried anew: routers are upgraded
 }
-
-const (
-	// MaxQuarantinedRules bounds how many of them there are at a time; the nodes keep what is beyond off the router each by itself.
-	MaxQuarantinedRules = 256
-	// unborneFor is how long a route stays off a router that does not accept it, unless it is released or nobody wants it before.
-	ruleQuarantineTime = 24 * time.Hour
-)
 
 // PutQuarantinedRule keeps a route off a router. State.Apply sets Since and By.
 type PutQuarantinedRule struct{ Rule QuarantinedRule }
@@ -49,22 +37,6 @@ func (*EndQuarantinedRule) isChange() {}
 
 func (c *PutQuarantinedRule) auditObject() string { return "Router/" + c.Rule.Router }
 func (c *EndQuarantinedRule) auditObject() string { return "Router/" + c.Router }
-
-// QuarantineRuleRequest says that a router does not accept a route. Nodes ask it, nobody else.
-type QuarantineRuleRequest struct {
-	Router string
-	Key    flowspec.Key
-	Said   string
-}
-
-// ReleaseRulesRequest has a router hear again what was kept off it.
-type ReleaseRulesRequest struct {
-	Router string
-	Key    flowspec.Key // empty: everything
-}
-
-func (*QuarantineRuleRequest) isRequest() {}
-func (*ReleaseRulesRequest) isRequest()   {}
 
 func quarantinedRuleKey(router string, k flowspec.Key) []byte {
 	return append(table.AppendText(nil, router), k...)
@@ -87,6 +59,9 @@ func (s *State) QuarantinedRules() iter.Seq[QuarantinedRule] {
 		}
 	}
 }
+
+// AllQuarantinedRules is QuarantinedRules with those that have no effect: see BlamesRule.
+func (s *State) AllQuarantinedRules() iter.Seq[*QuarantinedRule] { return s.quarantinedRules.Values() }
 
 // QuarantinedRuleCount returns how many there are.
 func (s *State) QuarantinedRuleCount() int { return s.quarantinedRules.N }
@@ -133,7 +108,7 @@ func (s *State) pruneQuarantinedRules() {
 	var over []*QuarantinedRule
 	for u := range s.quarantinedRules.Values() {
 		_, wanted := s.routes.Get([]byte(u.Key))
-		_, there := s.inv.Router(u.Router)
+		_, there := s.Router(u.Router)
 		if !wanted || !there || !s.at.Before(u.Until) {
 			over = append(over, u)
 		}
@@ -153,112 +128,4 @@ func (s *State) withheld() []wanted.Withheld {
 		out = append(out, wanted.Withheld{Router: u.Router, Key: u.Key, Code: wanted.RefusedQuarantined, Why: u.Said})
 	}
 	return s.heldForCanary(out)
-}
-
-func decideQuarantineRule(s *State, r *QuarantineRuleRequest, e Entry) Decision {
-	var vs violations
-	if _, ok := s.inv.Router(r.Router); !ok {
-		vs.add("router", "name a router of the inventory", "there is no router %q", inventory.Clip(r.Router))
-	}
-	if len(vs) > 0 {
-		return malformed(vs)
-	}
-	if !BlamesRule(r.Said) {
-		return observe(reason.NothingToDo, 0, "%s ended its session for something else than a rule (%s)", r.Router, inventory.Clip(r.Said))
-	}
-	route, ok := s.routes.Get([]byte(r.Key))
-	var d Decision
-	if ok && d.failTrials(route, r, e) == len(route.owners) {
-		return d // nobody wants the rule any more
-	}
-	switch {
-	case !ok:
-		return observe(reason.NothingToDo, 0, "no mitigation has the rule any more")
-	case s.IsQuarantined(r.Router, r.Key):
-		return observe(reason.NothingToDo, 0, "the rule is quarantined at %s already", r.Router)
-	case s.quarantinedRules.N >= MaxQuarantinedRules:
-		return refusef(reason.MitigationLimit, "%d rules are quarantined, at most %d can be: each node quarantines this one at %s by itself", s.quarantinedRules.N, MaxQuarantinedRules, r.Router)
-	}
-	u := QuarantinedRule{Router: r.Router, Key: r.Key, Said: inventory.Clip(cmp.Or(r.Said, "no reason")), By: e.By, Since: e.At, Until: e.At.Add(ruleQuarantineTime)}
-	what := route.text()
-	text := fmt.Sprintf("%s ended its session after the rule %s, and again when it was tried alone (%s): all nodes quarantine it at that router until %s, or until "+
-		"tidegate rules release %s", u.Router, what, u.Said, u.Until.UTC().Format(time.RFC3339), u.Router)
-	d.Verdict = Verdict{Kind: Mitigated, Mitigation: route.owners[0].m.ID, Reason: reason.Reason{Code: reason.RuleQuarantined, Text: text}}
-	d.Changes = append(d.Changes, &PutQuarantinedRule{u})
-	d.tellOwners(route, Event{At: e.At, What: EventKeptOff, By: e.By, Code: reason.RuleQuarantined, Text: text})
-	return d
-}
-
-// failTrials ends the mitigations that have a route on trial at the router that does not accept it, and returns how many there are.
-func (d *Decision) failTrials(r *route, req *QuarantineRuleRequest, e Entry) int {
-	n := 0
-	for _, o := range r.owners {
-		if o.m.Canary.Router == req.Router {
-			d.endFailedCanary(o.m, cmp.Or(req.Said, "no reason"), e)
-			n++
-		}
-	}
-	return n
-}
-
-// tellOwners adds an event to the mitigations that a route is announced for, but for those that the decision ends.
-func (d *Decision) tellOwners(r *route, ev Event) {
-	for _, o := range r.owners {
-		if slices.ContainsFunc(d.Mitigations, func(m *Mitigation) bool { return m.ID == o.m.ID }) {
-			continue
-		}
-		cp := *o.m
-		cp.addEvent(ev)
-		d.Mitigations = append(d.Mitigations, &cp)
-		d.Changes = append(d.Changes, &PutMitigation{&cp})
-	}
-}
-
-// text is the rule of a route, for a sentence.
-func (r *route) text() string {
-	switch r.kind() {
-	case wanted.RTBH:
-		return fmt.Sprintf("rtbh %s", r.rule().Match.Components[0].Prefix)
-	case wanted.Upstream:
-		return fmt.Sprintf("upstream %s", r.rule().Match.Components[0].Prefix)
-	case wanted.FlowSpec:
-	}
-	return fmt.Sprintf("%q", r.rule().String())
-}
-
-func decideReleaseRules(s *State, r *ReleaseRulesRequest, e Entry) Decision {
-	var vs violations
-	if _, ok := s.inv.Router(r.Router); !ok {
-		vs.add("router", "name a router of the inventory", "there is no router %q", inventory.Clip(r.Router))
-		return malformed(vs)
-	}
-	d := Decision{}
-	told := map[MitigationID]*Mitigation{}
-	n := 0
-	for u := range s.quarantinedRules.Values() {
-		if u.Router != r.Router || r.Key != "" && u.Key != r.Key {
-			continue
-		}
-		n++
-		d.Changes = append(d.Changes, &EndQuarantinedRule{u.Router, u.Key})
-		route, ok := s.routes.Get([]byte(u.Key))
-		if !ok {
-			continue
-		}
-		for _, o := range route.owners {
-			if told[o.m.ID] == nil { // once for each mitigation, however many of its rules there are
-				cp := *o.m
-				cp.addEvent(Event{At: e.At, What: EventLetIn, By: e.By, Code: reason.RuleReleased, Text: fmt.Sprintf("%s receives its quarantined rules again: %s", u.Router, e.Reason)})
-				told[o.m.ID] = &cp
-				d.Mitigations = append(d.Mitigations, &cp)
-				d.Changes = append(d.Changes, &PutMitigation{&cp})
-			}
-		}
-	}
-	if n == 0 {
-		return observe(reason.NothingToDo, 0, "the cluster has quarantined no rule at %s; tidegate rules --router %s shows what a node has quarantined by itself", r.Router, r.Router)
-	}
-	d.Verdict = Verdict{Kind: Ended, Reason: reason.RuleReleased.Textf("%s receives its quarantined rules again: %s; if it ends a session after one, "+
-		"that is quarantined again", r.Router, format.Plural(n, "rule"))}
-	return d
 }

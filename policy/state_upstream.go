@@ -14,28 +14,28 @@ import (
 	"github.com/tidegate/tidegate/policy/space"
 )
 
-// providerOf returns the upstream of a service: "transit-a" of "transit-a/ntp".
-func providerOf(service string) string {
+// ProviderOf returns the upstream of a service: "transit-a" of "transit-a/ntp".
+func ProviderOf(service string) string {
 	provider, _, _ := strings.Cut(service, "/")
 	return provider
 }
 
-// ofProvider returns those of the services that an upstream offers.
-func ofProvider(services []string, upstream string) []string {
-	return slices.DeleteFunc(slices.Clone(services), func(name string) bool { return providerOf(name) != upstream })
+// OfProvider returns those of the services that an upstream offers.
+func OfProvider(services []string, upstream string) []string {
+	return slices.DeleteFunc(slices.Clone(services), func(name string) bool { return ProviderOf(name) != upstream })
 }
 
-// asks reports whether m asks an upstream, for everything or for a class of packets.
-func (m *Mitigation) asks(upstream string) bool {
-	return slices.ContainsFunc(m.Action.Upstream(), func(name string) bool { return providerOf(name) == upstream })
+// AsksUpstream reports whether m asks an upstream, for everything or for a class of packets.
+func (m *Mitigation) AsksUpstream(upstream string) bool {
+	return slices.ContainsFunc(m.Action.Upstream(), func(name string) bool { return ProviderOf(name) == upstream })
 }
 
-// askedOf yields the routes that ask an upstream.
-func (s *State) askedOf(upstream string) iter.Seq[*route] {
-	return func(yield func(*route) bool) {
+// UpstreamClaims yields the claims to each route that asks an upstream.
+func (s *State) UpstreamClaims(upstream string) iter.Seq[[]Claim] {
+	return func(yield func([]Claim) bool) {
 		for _, all := range [...]netip.Prefix{netip.PrefixFrom(netip.IPv4Unspecified(), 0), netip.PrefixFrom(netip.IPv6Unspecified(), 0)} {
 			for r := range s.routes.ValuesUnder([]byte(wanted.UpstreamKey(all))[:2]) { // without the prefix length
-				if slices.ContainsFunc(r.owners, func(o owner) bool { return o.m.asks(upstream) }) && !yield(r) {
+				if slices.ContainsFunc(r.owners, func(o Claim) bool { return o.Mitigation.AsksUpstream(upstream) }) && !yield(r.owners) {
 					return
 				}
 			}
@@ -58,7 +58,7 @@ func servicesOf(d *inventory.Upstream) []wanted.Service {
 	var out []wanted.Service
 	add := func(name, tag string) {
 		if c, err := community.Parse(tag); err == nil {
-			out = append(out, wanted.Service{Name: name, Tag: c, Routers: edgesOf(d)})
+			out = append(out, wanted.Service{Name: name, Tag: c, Routers: EdgeRouters(d)})
 		}
 	}
 	add(d.Name, d.Tag)
@@ -68,8 +68,8 @@ func servicesOf(d *inventory.Upstream) []wanted.Service {
 	return out
 }
 
-// edgesOf returns the edge routers that reach an upstream, by name; one with two sessions to it is listed twice.
-func edgesOf(d *inventory.Upstream) []string {
+// EdgeRouters returns the edge routers that reach an upstream, by name; one with two sessions to it is listed twice.
+func EdgeRouters(d *inventory.Upstream) []string {
 	var out []string
 	for _, r := range d.Routers {
 		out = append(out, r.Router)
@@ -79,27 +79,27 @@ func edgesOf(d *inventory.Upstream) []string {
 
 // servicesAsked are what the owners of a route ask for together. Where one has a provider discard everything, classes that others ask it for
 // add nothing.
-func servicesAsked(owners []owner) []string {
+func servicesAsked(owners []Claim) []string {
 	var all []string
 	for _, o := range owners {
-		all = append(all, o.m.Action.Upstream()...)
+		all = append(all, o.Mitigation.Action.Upstream()...)
 	}
 	all = space.SortedSet(all, strings.Compare)
-	return slices.DeleteFunc(slices.Clone(all), func(name string) bool { return name != providerOf(name) && slices.Contains(all, providerOf(name)) })
+	return slices.DeleteFunc(slices.Clone(all), func(name string) bool { return name != ProviderOf(name) && slices.Contains(all, ProviderOf(name)) })
 }
 
 // ask appends what edge routers are to pass on for the address of r. Each hears one route, for all services that it reaches and that an
 // owner asks for whose deadline has not come. It is not announced for longer than each of them is asked for.
 func (r *route) ask(routes []*wanted.Route, upstreams []wanted.Service, in *WantedInput, next *wanted.Instant) []*wanted.Route {
 	deadlines := r.deadlines(in, next)
-	var live []owner
+	var live []Claim
 	until := map[string]wanted.Instant{} // by service
 	for i, o := range r.owners {
 		if deadlines[i] <= in.Now && in.Deadline != nil {
 			continue
 		}
 		live = append(live, o)
-		for _, name := range o.m.Action.Upstream() {
+		for _, name := range o.Mitigation.Action.Upstream() {
 			until[name] = max(until[name], deadlines[i])
 		}
 	}
@@ -130,35 +130,6 @@ func (r *route) ask(routes []*wanted.Route, upstreams []wanted.Service, in *Want
 	return routes
 }
 
-// classOf returns what a provider discards by the name of a class, "transit-a/ntp", of the packets of a family; false if there is no such class.
-func (s *State) classOf(name string, f flowspec.Family) (flowspec.Match, bool) {
-	provider, class, _ := strings.Cut(name, "/")
-	if d, ok := s.inv.Upstream(provider); ok {
-		for i := range d.Classes {
-			if d.Classes[i].Name == class {
-				return classMatch(&d.Classes[i], f)
-			}
-		}
-	}
-	return flowspec.Match{}, false
-}
-
-// classMatch is what a class takes of the packets of a family. What makes no match takes nothing: then ok is false.
-func classMatch(c *inventory.UpstreamClass, f flowspec.Family) (m flowspec.Match, ok bool) {
-	var comps []flowspec.Component
-	if c.Protocol != 0 {
-		comps = append(comps, flowspec.Proto(c.Protocol))
-	}
-	if len(c.SourcePorts) > 0 {
-		comps = append(comps, flowspec.Ports(flowspec.SourcePort, c.SourcePorts...))
-	}
-	if len(c.DestinationPorts) > 0 {
-		comps = append(comps, flowspec.Ports(flowspec.DestinationPort, c.DestinationPorts...))
-	}
-	m, err := flowspec.NewMatch(f, comps...)
-	return m, err == nil
-}
-
 // Asked returns what a router passes on for a key, by name: upstreams and classes of them. An empty router stands for all together.
 func (s *State) Asked(k flowspec.Key, router string) []string {
 	r, ok := s.routes.Get([]byte(k))
@@ -166,7 +137,7 @@ func (s *State) Asked(k flowspec.Key, router string) []string {
 		return nil
 	}
 	return slices.DeleteFunc(servicesAsked(r.owners), func(service string) bool {
-		d, known := s.inv.Upstream(providerOf(service))
-		return router != "" && !(known && slices.Contains(edgesOf(d), router))
+		d, known := s.Upstream(ProviderOf(service))
+		return router != "" && !(known && slices.Contains(EdgeRouters(d), router))
 	})
 }

@@ -34,7 +34,7 @@ type twin struct {
 	attacks     map[[2]string]Attack
 	results     map[RequestID]Result
 	routes      map[flowspec.Key]twinRoute
-	orders      map[ApprovalID]Order
+	orders      map[ApprovalID]PendingRequest
 }
 
 type twinRoute struct {
@@ -67,7 +67,7 @@ func newTwin() *twin {
 		attacks:     map[[2]string]Attack{},
 		results:     map[RequestID]Result{},
 		routes:      map[flowspec.Key]twinRoute{},
-		orders:      map[ApprovalID]Order{},
+		orders:      map[ApprovalID]PendingRequest{},
 	}
 }
 
@@ -165,7 +165,7 @@ func (w *twin) reroute() {
 			}
 			return cmp.Or(int(b.m.Origin)-int(a.m.Origin), severityOf(b.m.Action)-severityOf(a.m.Action), cmp.Compare(ra, rb), cmp.Compare(a.m.ID, b.m.ID))
 		})
-		r := twinRoute{kind: kinds[k], rule: cs[0].rule, changed: w.index, urgency: owner{m: cs[0].m}.urgency()}
+		r := twinRoute{kind: kinds[k], rule: cs[0].rule, changed: w.index, urgency: Claim{Mitigation: cs[0].m}.urgency()}
 		everywhere := false
 		for _, c := range cs {
 			r.owners = append(r.owners, c.m.ID)
@@ -346,7 +346,7 @@ func agreeOnReports(t *testing.T, s *State, w *twin, r *rand.Rand) {
 	t.Helper()
 	for _, p := range randomPrefixes(r, 3) {
 		var got, want []string
-		for _, a := range s.reportsNear(p) {
+		for _, a := range s.AttacksNear(p) {
 			got = append(got, a.Source+" "+a.AttackID)
 		}
 		unanswered := map[string]int{}
@@ -439,7 +439,7 @@ func agreeOnMitigations(t *testing.T, s *State, w *twin, r *rand.Rand) {
 // agreeOnOrders returns when the open ones lapse.
 func agreeOnOrders(t *testing.T, s *State, w *twin) []time.Time {
 	t.Helper()
-	var all []Order
+	var all []PendingRequest
 	var open []time.Time
 	for _, id := range slices.Sorted(maps.Keys(w.orders)) {
 		o := w.orders[id]
@@ -448,7 +448,7 @@ func agreeOnOrders(t *testing.T, s *State, w *twin) []time.Time {
 			open = append(open, o.Until)
 		}
 	}
-	var got []Order
+	var got []PendingRequest
 	for o := range s.Orders() {
 		got = append(got, *o)
 	}
@@ -481,8 +481,8 @@ func agreeOnPieces(t *testing.T, s *State, active []*Mitigation, r *rand.Rand) {
 			})
 		}
 		overlap := func(piece, p netip.Prefix) bool { return holds(piece, p) || holds(p, piece) }
-		same(t, fmt.Sprint("active around ", ps), slices.Collect(s.activeNear(id, ps, false)), having(holds, ps...))
-		same(t, fmt.Sprint("active overlapping ", ps), slices.Collect(s.activeNear(id, ps, true)), having(overlap, ps...))
+		same(t, fmt.Sprint("active around ", ps), slices.Collect(s.ActiveNear(id, ps, false)), having(holds, ps...))
+		same(t, fmt.Sprint("active overlapping ", ps), slices.Collect(s.ActiveNear(id, ps, true)), having(overlap, ps...))
 	}
 	distinct := map[netip.Prefix]bool{}
 	for _, m := range active {
@@ -605,7 +605,7 @@ func (r twinRoute) wanted(k flowspec.Key, groups []string) []*wanted.Route {
 	var out []*wanted.Route
 	for i, c := range r.claims {
 		w := base
-		w.Rule, w.Urgency, w.NotAfter = c.rule, owner{m: c.m}.urgency(), deadline(c)
+		w.Rule, w.Urgency, w.NotAfter = c.rule, Claim{Mitigation: c.m}.urgency(), deadline(c)
 		for _, g := range groups {
 			if f, ok := first[g]; ok && f == i {
 				w.Groups = append(w.Groups, g)
@@ -703,4 +703,57 @@ func agreeOnSpace(t *testing.T, s *State, w *twin, p netip.Prefix) {
 		l.Protected, l.Protection = true, longest
 	}
 	same(t, fmt.Sprintf("Lookup(%s)", a), s.Lookup(a), l)
+}
+
+// mayBeAsked holds the routes of s for providers against the documents and mitigations, and returns how many there are.
+func (w *twin) mayBeAsked(s *State, now time.Time) (n int, err error) {
+	provides := func(service string) *inventory.Upstream {
+		d, _ := w.documents[inventory.DocumentRef{Kind: inventory.KindUpstream, Name: ProviderOf(service)}].(*inventory.Upstream)
+		return d
+	}
+	for m := range w.all(Active) {
+		if gone := slices.IndexFunc(m.Action.Upstream(), func(service string) bool { return provides(service) == nil }); gone >= 0 && len(m.Rules) > 0 {
+			return 0, fmt.Errorf("M%d asks %s, and one of them does not exist", m.ID, m.Action.Upstreams)
+		}
+	}
+	asked := map[string]map[netip.Prefix]bool{}
+	in := WantedInput{Deadline: func(m *Mitigation) wanted.Instant { return wanted.Instant(m.Expires.UnixNano()) }}
+	for _, route := range s.Wanted(in).Set.Routes {
+		if route.Kind != wanted.Upstream {
+			continue
+		}
+		n++
+		dst, _ := route.Rule.Match.Destination()
+		_, customer, official := w.owner(dst)
+		if !dst.IsSingleIP() || !official || len(w.protected(dst)) > 0 {
+			return n, fmt.Errorf("%v is asked for %s: official %v, protected by %v", route.Upstreams, dst, official, w.protected(dst))
+		}
+		for _, service := range route.Upstreams {
+			d := provides(service)
+			if d == nil || d.LongestIPv4 != 0 && d.LongestIPv4 < 32 {
+				return n, fmt.Errorf("%s is asked for %s, and does not exist or takes no single addresses: %+v", service, dst, d)
+			}
+			for _, name := range route.Groups {
+				if !slices.ContainsFunc(d.Routers, func(r inventory.UpstreamRouter) bool { return r.Router == name }) {
+					return n, fmt.Errorf("%s is asked for %s by router %s, which does not reach it", service, dst, name)
+				}
+			}
+			end := now
+			for m := range w.all(Active) {
+				if m.Customer == customer.ID && slices.Contains(m.Action.Upstream(), service) && slices.Contains(m.Cut.Pieces, dst) && m.Expires.After(end) {
+					end = m.Expires
+				}
+			}
+			if until := time.Unix(0, int64(route.NotAfter)); until.After(end) || !until.After(now) {
+				return n, fmt.Errorf("%s is asked for %s at %s until %s, and may be until %s", service, dst, now, until, end)
+			}
+			if asked[d.Name] == nil {
+				asked[d.Name] = map[netip.Prefix]bool{}
+			}
+			if asked[d.Name][dst] = true; d.MaxRoutes > 0 && len(asked[d.Name]) > d.MaxRoutes {
+				return n, fmt.Errorf("%s is asked for %d addresses, and takes %d", d.Name, len(asked[d.Name]), d.MaxRoutes)
+			}
+		}
+	}
+	return n, nil
 }

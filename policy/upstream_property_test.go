@@ -1,16 +1,17 @@
-package policy
+package policy_test
 
 import (
 	"fmt"
 	"math/rand/v2"
 	"net/netip"
-	"slices"
 	"testing"
 	"time"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/bgp/wanted"
+	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
+	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
 )
@@ -19,49 +20,52 @@ import (
 // twin says of each route for a provider whether it may be asked for.
 func TestPropertyUpstreams(t *testing.T) {
 	t.Parallel()
+	const hold = 30 * time.Minute // of a step that asks upstreams for the first time
 	routes, again, seen := 0, 0, map[reason.Code]int{}
 	for seed := range 30 {
 		r := rand.New(rand.NewPCG(uint64(seed), 7))
-		s, w, now := NewState(), newTwin(), start()
-		do := func(q Request) Decision {
-			e := Entry{Index: s.Index() + 1, At: now, By: "operator/alice"}
-			d := Decide(s, q, e)
+		s := policy.NewState()
+		now := policy.Start()
+		apply, mayBeAsked := policy.UpstreamTwin()
+		do := func(q decide.Request) decide.Decision {
+			e := policy.Entry{Index: s.Index() + 1, At: now, By: "operator/alice"}
+			d := decide.Decide(s, q, e)
 			next, err := s.Apply(e, d.Changes)
 			if err != nil {
 				t.Fatal(err)
 			}
 			s = next
-			w.apply(e, d.Changes)
+			apply(e, d.Changes)
 			seen[d.Verdict.Reason.Code]++
 			return d
 		}
-		do(&FinalizeRequest{Level: LevelMax})
-		do(&ApplyRequest{Documents: upstreamLand()})
+		do(&decide.FinalizeRequest{Level: policy.LevelMax})
+		do(&decide.ApplyRequest{Documents: upstreamLand()})
 		for range 100 {
 			if now = now.Add(time.Duration(1+r.IntN(60)) * time.Second); r.IntN(10) == 0 {
-				now = now.Add(firstHold)
+				now = now.Add(hold)
 			}
-			do(&ExpireRequest{})
+			do(&decide.ExpireRequest{})
 			q := randomUpstreamRequest(r, s, now)
 			d := do(q)
-			if q, ok := q.(*ApplyRequest); ok && d.Verdict.Reason.Code == reason.RemovalsNeedNumber {
+			if q, ok := q.(*decide.ApplyRequest); ok && d.Verdict.Reason.Code == reason.RemovalsNeedNumber {
 				q.AllowRemovals = d.Plan.RemovalsToAllow
 				do(q)
 			}
-			if q, ok := q.(*EscalateRequest); ok {
+			if q, ok := q.(*decide.EscalateRequest); ok {
 				for _, m := range d.Mitigations {
-					if !m.held() || !m.Hold.Until.Equal(now.Add(m.Hold.For)) { // it asks nothing new
+					if !m.Held() || !m.Hold.Until.Equal(now.Add(m.Hold.For)) { // it asks nothing new
 						continue
 					}
 					if !s.Fills(q.Loads[0]) {
 						t.Fatalf("seed %d: M%d asks %s, and its link is not full", seed, m.ID, m.Action.Upstreams)
 					}
-					if m.Hold.For > firstHold {
+					if m.Hold.For > hold {
 						again++
 					}
 				}
 			}
-			n, err := w.mayBeAsked(s, now)
+			n, err := mayBeAsked(s, now)
 			if err != nil {
 				t.Fatalf("seed %d, after %T: %v", seed, q, err)
 			}
@@ -74,59 +78,6 @@ func TestPropertyUpstreams(t *testing.T) {
 			t.Errorf("%s came %d times, steps were taken again %d times: the test no longer looks at them", code, seen[code], again)
 		}
 	}
-}
-
-// mayBeAsked holds the routes of s for providers against the documents and mitigations, and returns how many there are.
-func (w *twin) mayBeAsked(s *State, now time.Time) (n int, err error) {
-	provides := func(service string) *inventory.Upstream {
-		d, _ := w.documents[inventory.DocumentRef{Kind: inventory.KindUpstream, Name: providerOf(service)}].(*inventory.Upstream)
-		return d
-	}
-	for m := range w.all(Active) {
-		if gone := slices.IndexFunc(m.Action.Upstream(), func(service string) bool { return provides(service) == nil }); gone >= 0 && len(m.Rules) > 0 {
-			return 0, fmt.Errorf("M%d asks %s, and one of them does not exist", m.ID, m.Action.Upstreams)
-		}
-	}
-	asked := map[string]map[netip.Prefix]bool{}
-	in := WantedInput{Deadline: func(m *Mitigation) wanted.Instant { return wanted.Instant(m.Expires.UnixNano()) }}
-	for _, route := range s.Wanted(in).Set.Routes {
-		if route.Kind != wanted.Upstream {
-			continue
-		}
-		n++
-		dst, _ := route.Rule.Match.Destination()
-		_, customer, official := w.owner(dst)
-		if !dst.IsSingleIP() || !official || len(w.protected(dst)) > 0 {
-			return n, fmt.Errorf("%v is asked for %s: official %v, protected by %v", route.Upstreams, dst, official, w.protected(dst))
-		}
-		for _, service := range route.Upstreams {
-			d := provides(service)
-			if d == nil || d.LongestIPv4 != 0 && d.LongestIPv4 < 32 {
-				return n, fmt.Errorf("%s is asked for %s, and does not exist or takes no single addresses: %+v", service, dst, d)
-			}
-			for _, name := range route.Groups {
-				if !slices.ContainsFunc(d.Routers, func(r inventory.UpstreamRouter) bool { return r.Router == name }) {
-					return n, fmt.Errorf("%s is asked for %s by router %s, which does not reach it", service, dst, name)
-				}
-			}
-			end := now
-			for m := range w.all(Active) {
-				if m.Customer == customer.ID && slices.Contains(m.Action.Upstream(), service) && slices.Contains(m.Cut.Pieces, dst) && m.Expires.After(end) {
-					end = m.Expires
-				}
-			}
-			if until := time.Unix(0, int64(route.NotAfter)); until.After(end) || !until.After(now) {
-				return n, fmt.Errorf("%s is asked for %s at %s until %s, and may be until %s", service, dst, now, until, end)
-			}
-			if asked[d.Name] == nil {
-				asked[d.Name] = map[netip.Prefix]bool{}
-			}
-			if asked[d.Name][dst] = true; d.MaxRoutes > 0 && len(asked[d.Name]) > d.MaxRoutes {
-				return n, fmt.Errorf("%s is asked for %d addresses, and takes %d", d.Name, len(asked[d.Name]), d.MaxRoutes)
-			}
-		}
-	}
-	return n, nil
 }
 
 // upstreamLand is what the random worlds with providers begin with.
@@ -144,5 +95,79 @@ func upstreamLand() []inventory.Document {
 			Carries: wanted.Upstream, DiscardIPv4: netip.MustParseAddr("192.0.2.1"),
 		})
 	}
-	return append(docs, provider("a", 1, "e1", "e2"), provider("b", 2, "e2"), provider("c", 3, "e3"))
+	return append(docs, policy.Provider("a", 1, "e1", "e2"), policy.Provider("b", 2, "e2"), policy.Provider("c", 3, "e3"))
+}
+
+// randomAsk asks one of three providers or two, some for a class of packets only.
+func randomAsk(r *rand.Rand) attack.Action {
+	names := []string{"a", "a/ntp", "b", "b/ntp", "c"}
+	return attack.AskUpstream(names[r.IntN(5)], names[r.IntN(5)])
+}
+
+// randomUpstream is one of these providers, behind some of the routers e1, e2 and e3.
+func randomUpstream(r *rand.Rand) *inventory.Upstream {
+	n := r.IntN(3)
+	d := policy.Provider([]string{"a", "b", "c"}[n], n+1, []string{"e1", "e2", "e3"}[r.IntN(3):]...)
+	d.MaxRoutes, d.LongestIPv4 = r.IntN(4), []uint8{0, 0, 32, 24}[r.IntN(4)]
+	return d
+}
+
+// randomUpstreamRequest is what detectors, routers and people say where providers are asked.
+func randomUpstreamRequest(r *rand.Rand, s *policy.State, now time.Time) decide.Request {
+	var targets []netip.Prefix
+	for range 1 + r.IntN(2) {
+		targets = append(targets, netip.PrefixFrom(netip.AddrFrom4([4]byte{203, 0, 113, byte(r.IntN(10))}), 32))
+	}
+	switch r.IntN(10) {
+	case 0, 1:
+		return randomUpstreamApply(r)
+	case 2:
+		return &decide.StartRequest{Targets: targets, Action: randomAsk(r), Lifetime: time.Duration(1+r.IntN(60)) * time.Minute}
+	case 3, 4, 5, 6:
+		name := []string{"a", "a", "b", "c"}[r.IntN(4)]
+		q := &decide.EscalateRequest{Loads: []policy.LinkLoad{{Upstream: name, Rate: []flowspec.BytesPerSecond{0.5e9, 1.2e9, 1.25e9}[r.IntN(3)], At: now, Source: "flows"}}}
+		for m := range s.Active() {
+			q.Reports = append(q.Reports, policy.AttackReport{ID: m.ID, At: now, Confidence: 1, Rate: flowspec.BytesPerSecond(r.IntN(1e9))})
+		}
+		return q
+	}
+	sig := attack.Signal{
+		Source: "d", AttackID: fmt.Sprint(r.IntN(4)), Seq: uint64(now.Unix()), Kind: attack.SignalStart, Targets: targets, Vector: attack.VectorNTPAmplification, DetectedAt: now,
+	}
+	if r.IntN(4) == 0 {
+		sig.Kind, sig.Targets, sig.Vector = attack.SignalEnd, nil, ""
+	}
+	return &decide.SignalRequest{Signal: sig}
+}
+
+// randomUpstreamApply changes a provider, whom the ladder asks, what is official or what is protected, or removes a provider.
+func randomUpstreamApply(r *rand.Rand) *decide.ApplyRequest {
+	at := netip.AddrFrom4([4]byte{203, 0, 113, byte(r.IntN(10))})
+	switch r.IntN(6) {
+	case 0:
+		return &decide.ApplyRequest{Documents: []inventory.Document{upstreamCustomer(28 + r.IntN(2))}}
+	case 1:
+		block := &inventory.ProtectedBlock{Name: "links", Kind: inventory.BlockLinks, Prefixes: []netip.Prefix{netip.PrefixFrom(at, 31+r.IntN(2)).Masked()}}
+		return &decide.ApplyRequest{Documents: []inventory.Document{block}}
+	case 2:
+		return &decide.ApplyRequest{Documents: []inventory.Document{upstreamPolicy(randomAsk(r))}}
+	case 3:
+		gone := inventory.DocumentRef{Kind: inventory.KindUpstream, Name: []string{"a", "b", "c"}[r.IntN(3)]}
+		return &decide.ApplyRequest{Documents: []inventory.Document{upstreamPolicy(randomAsk(r))}, Deletes: []inventory.DocumentRef{gone}}
+	default:
+		return &decide.ApplyRequest{Documents: []inventory.Document{randomUpstream(r)}}
+	}
+}
+
+// upstreamCustomer has official space of so many bits.
+func upstreamCustomer(bits int) *inventory.Customer {
+	return &inventory.Customer{ID: "customer0", Official: []netip.Prefix{netip.PrefixFrom(netip.AddrFrom4([4]byte{203, 0, 113}), bits)}}
+}
+
+// upstreamPolicy discards, and asks providers after a minute.
+func upstreamPolicy(ask attack.Action) *inventory.Policy {
+	return &inventory.Policy{
+		Name: "ntp", Vectors: []attack.Vector{attack.VectorNTPAmplification}, Lifetime: 10 * time.Minute,
+		Ladder: []inventory.Step{{Action: attack.Action{Kind: attack.Discard}}, {Action: ask, After: time.Minute}},
+	}
 }

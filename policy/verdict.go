@@ -1,6 +1,7 @@
 package policy
 
 import (
+	"strings"
 	"time"
 
 	"github.com/tidegate/tidegate/policy/reason"
@@ -28,4 +29,15 @@ type Verdict struct {
 	Mitigation MitigationID  // zero: none
 	RetryAfter time.Duration // Retry only
 	Approval   ApprovalID    // of an order that awaits a second person; zero: none
+}
+
+// OmittedSignature begins the warning about a signature that got no rule.
+const OmittedSignature = "NOT mitigated: signature "
+
+// OmittedSignatures returns the verdict's warnings about signatures that got no rule; empty if all got one.
+func (v *Verdict) OmittedSignatures() string {
+	if i := strings.Index(v.Reason.Text, OmittedSignature); i >= 0 {
+		return v.Reason.Text[i:]
+	}
+	return ""
 }

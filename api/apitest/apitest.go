@@ -17,6 +17,7 @@ import (
 	"github.com/tidegate/tidegate/controller"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
+	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
@@ -224,16 +225,16 @@ func (n *Controller) Transfer(ctx context.Context, to string) error {
 }
 
 // informed adds to a request what only a leader knows: here all members vote and answer.
-func (n *Controller) informed(r policy.Request) policy.Request {
+func (n *Controller) informed(r decide.Request) decide.Request {
 	var voters []policy.Voter
 	for _, m := range n.cluster.members {
 		voters = append(voters, policy.Voter{Name: m.ID, Answers: true, Leads: m.ID == n.self.ID})
 	}
 	switch r := r.(type) {
-	case *policy.RemoveRequest:
-		return &policy.RemoveRequest{Name: r.Name, Voters: voters}
-	case *policy.MoveLeaderRequest:
-		return &policy.MoveLeaderRequest{To: r.To, Voters: voters}
+	case *decide.RemoveRequest:
+		return &decide.RemoveRequest{Name: r.Name, Voters: voters}
+	case *decide.MoveLeaderRequest:
+		return &decide.MoveLeaderRequest{To: r.To, Voters: voters}
 	}
 	return r
 }
@@ -316,7 +317,7 @@ func (n *Controller) Report(ctx context.Context, by policy.Principal, signals []
 			out[i] = policy.Verdict{Kind: policy.Retry, Reason: reason.Reason{Code: "overloaded", Text: "too many signals are waiting"}, RetryAfter: 250 * time.Millisecond}
 			continue
 		}
-		d, err := n.cluster.decide(controller.Command{By: by, Request: &policy.SignalRequest{Signal: sig}})
+		d, err := n.cluster.decide(controller.Command{By: by, Request: &decide.SignalRequest{Signal: sig}})
 		if err != nil {
 			return nil, err
 		}
@@ -333,7 +334,7 @@ func (n *Controller) Write(ctx context.Context, cmd controller.Command) (control
 	}
 	defer unlock()
 	if r, ok := n.cluster.state.Result(cmd.RequestID); ok {
-		d := policy.Decision{Verdict: r.Verdict}
+		d := decide.Decision{Verdict: r.Verdict}
 		for _, id := range r.Mitigations {
 			if m, ok := n.cluster.state.Mitigation(id); ok {
 				d.Mitigations = append(d.Mitigations, m)
@@ -347,9 +348,9 @@ func (n *Controller) Write(ctx context.Context, cmd controller.Command) (control
 }
 
 // decide judges and applies; mu is held.
-func (c *Cluster) decide(cmd controller.Command) (policy.Decision, error) {
+func (c *Cluster) decide(cmd controller.Command) (decide.Decision, error) {
 	e := policy.Entry{Index: c.state.Index() + 1, At: c.now, By: cmd.By, Reason: cmd.Reason, RequestID: cmd.RequestID}
-	d := policy.Decide(c.state, cmd.Request, e)
+	d := decide.Decide(c.state, cmd.Request, e)
 	changes := d.Changes
 	if len(changes) == 0 {
 		return d, nil
@@ -393,17 +394,17 @@ func (c *Cluster) publish(next *policy.State) {
 }
 
 // Preview judges without applying, on any node.
-func (n *Controller) Preview(ctx context.Context, cmd controller.Command) (policy.Decision, policy.Index, error) {
+func (n *Controller) Preview(ctx context.Context, cmd controller.Command) (decide.Decision, policy.Index, error) {
 	if err := ctx.Err(); err != nil {
-		return policy.Decision{}, 0, err
+		return decide.Decision{}, 0, err
 	}
 	n.cluster.mu.Lock()
 	defer n.cluster.mu.Unlock()
 	if n.cluster.err != nil {
-		return policy.Decision{}, 0, n.cluster.err
+		return decide.Decision{}, 0, n.cluster.err
 	}
 	s := n.cluster.state
-	return policy.Decide(s, cmd.Request, policy.Entry{Index: s.Index() + 1, At: n.cluster.now, By: cmd.By, Reason: cmd.Reason}), s.Index(), nil
+	return decide.Decide(s, cmd.Request, policy.Entry{Index: s.Index() + 1, At: n.cluster.now, By: cmd.By, Reason: cmd.Reason}), s.Index(), nil
 }
 
 // SilentAtLatest returns when a node that is cut off now has withdrawn everything.

@@ -28,6 +28,7 @@ import (
 	"github.com/tidegate/tidegate/internal/notify/mail"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
+	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
@@ -275,7 +276,7 @@ func TestAuditWords(t *testing.T) {
 	s := newSite(t)
 	for i, by := range []policy.Principal{"member/n1", "admin/root"} {
 		docs := []inventory.Document{&inventory.Detector{Name: "d" + strconv.Itoa(i)}}
-		if _, err := s.cluster.Node("n1").Write(t.Context(), controller.Command{By: by, Reason: "mail to customers", Request: &policy.ApplyRequest{Documents: docs}}); err != nil {
+		if _, err := s.cluster.Node("n1").Write(t.Context(), controller.Command{By: by, Reason: "mail to customers", Request: &decide.ApplyRequest{Documents: docs}}); err != nil {
 			t.Fatal(err)
 		}
 	}

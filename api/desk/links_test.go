@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/tidegate/tidegate/controller"
-	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/links"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
@@ -19,7 +19,7 @@ import (
 func (s *site) sends(link string) {
 	s.t.Helper()
 	r := links.Report{Day: links.DayOf(time.Now()) - 1, Over: true, Sending: []links.Use{{Prefix: netip.MustParsePrefix(link), Bytes: 1e12, Services: []string{"tcp/443"}}}}
-	if _, err := s.cluster.Node("n1").Write(s.t.Context(), controller.Command{By: "member/n1", Reason: "flows", Request: &policy.ReportLinksRequest{Report: r}}); err != nil {
+	if _, err := s.cluster.Node("n1").Write(s.t.Context(), controller.Command{By: "member/n1", Reason: "flows", Request: &decide.ReportLinksRequest{Report: r}}); err != nil {
 		s.t.Fatal(err)
 	}
 }

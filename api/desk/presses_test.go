@@ -12,8 +12,8 @@ import (
 	"time"
 
 	"github.com/tidegate/tidegate/controller"
-	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
+	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
@@ -115,7 +115,7 @@ func BenchmarkSearch(b *testing.B) {
 			Official: []netip.Prefix{netip.PrefixFrom(netip.AddrFrom4([4]byte{20, byte(i >> 8), byte(i), 0}), 24)},
 		}
 	}
-	if _, err := s.cluster.Node("n1").Write(b.Context(), controller.Command{By: "admin/root", Reason: "test", Request: &policy.ApplyRequest{Documents: docs}}); err != nil {
+	if _, err := s.cluster.Node("n1").Write(b.Context(), controller.Command{By: "admin/root", Reason: "test", Request: &decide.ApplyRequest{Documents: docs}}); err != nil {
 		b.Fatal(err)
 	}
 	for _, query := range []string{"institute 19999", "nobody", "20.1.7.1", ""} {

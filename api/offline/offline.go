@@ -15,6 +15,7 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec/spelling"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
+	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/reason"
 	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
@@ -58,8 +59,8 @@ func New(documents []*tidegatev1.Document, now time.Time) (*Cluster, error) {
 		return nil, &InvalidError{convert.ViolationsProto(violations)}
 	}
 	c := &Cluster{state: policy.NewState(), start: now, now: now, reported: map[policy.MitigationID]lastReport{}}
-	c.decide(operator, &policy.FinalizeRequest{Level: policy.LevelMax})
-	decision := c.decide(operator, &policy.ApplyRequest{Documents: valid})
+	c.decide(operator, &decide.FinalizeRequest{Level: policy.LevelMax})
+	decision := c.decide(operator, &decide.ApplyRequest{Documents: valid})
 	switch {
 	case len(decision.Violations) > 0:
 		return nil, &InvalidError{convert.ViolationsProto(decision.Violations)}
@@ -80,8 +81,8 @@ func (c *Cluster) Now() time.Time { return c.now }
 func (c *Cluster) Advance(now time.Time) {
 	const leader = "member/rehearsal"
 	c.now = now
-	var renew policy.RenewRequest
-	var escalate policy.EscalateRequest
+	var renew decide.RenewRequest
+	var escalate decide.EscalateRequest
 	for _, id := range slices.Sorted(maps.Keys(c.reported)) {
 		m, ok := c.state.Mitigation(id)
 		if !ok || m.Phase != policy.Active {
@@ -89,7 +90,7 @@ func (c *Cluster) Advance(now time.Time) {
 			continue
 		}
 		last := c.reported[id]
-		if m.RenewalDue(last.renewed, now) {
+		if decide.RenewalDue(m, last.renewed, now) {
 			renew.IDs = append(renew.IDs, id)
 			renew.Reported = append(renew.Reported, last.renewed)
 		}
@@ -98,7 +99,7 @@ func (c *Cluster) Advance(now time.Time) {
 	if len(renew.IDs) > 0 {
 		c.decide(leader, &renew)
 	}
-	c.decide(leader, &policy.ExpireRequest{})
+	c.decide(leader, &decide.ExpireRequest{})
 	if c.state.UsesScrubbers() {
 		c.decide(leader, c.healthyScrubbers())
 	}
@@ -111,8 +112,8 @@ func (c *Cluster) Advance(now time.Time) {
 	}
 }
 
-func (c *Cluster) healthyScrubbers() *policy.ScrubberRequest {
-	var request policy.ScrubberRequest
+func (c *Cluster) healthyScrubbers() *decide.ScrubberRequest {
+	var request decide.ScrubberRequest
 	for scrubber := range c.state.Scrubbers() {
 		request.Checks = append(request.Checks, policy.ScrubberCheck{
 			Name: scrubber.Name, URL: scrubber.HealthCheck.URL, Count: 1, Since: c.start, At: c.now,
@@ -132,8 +133,8 @@ func (c *Cluster) Judge(source string, in *tidegatev1.Signal, estimate *attack.E
 		}
 	}
 	signal.Estimate = estimate
-	verdict := c.decide(policy.Principal("detector/"+source), &policy.SignalRequest{Signal: signal}).Verdict
-	if verdict.Renews(&signal) {
+	verdict := c.decide(policy.Principal("detector/"+source), &decide.SignalRequest{Signal: signal}).Verdict
+	if decide.Renews(&verdict, &signal) {
 		last := c.reported[verdict.Mitigation]
 		last.renewed = c.now
 		if verdict.Kind != policy.Observed {
@@ -172,15 +173,15 @@ func (c *Cluster) Targets(context.Context) (*tidegatev1.ListTargetsResponse, err
 }
 
 // decide judges a request and applies the result, as a log entry of its own.
-func (c *Cluster) decide(by policy.Principal, request policy.Request) policy.Decision {
+func (c *Cluster) decide(by policy.Principal, request decide.Request) decide.Decision {
 	entry := policy.Entry{Index: c.state.Index() + 1, At: c.now, By: by, Reason: "rehearsal"}
-	decision := policy.Decide(c.state, request, entry)
+	decision := decide.Decide(c.state, request, entry)
 	if len(decision.Changes) == 0 {
 		return decision
 	}
 	next, err := c.state.Apply(entry, decision.Changes)
 	if err != nil {
-		return policy.Decision{Verdict: policy.Verdict{Kind: policy.Refused, Reason: reason.Reason{
+		return decide.Decision{Verdict: policy.Verdict{Kind: policy.Refused, Reason: reason.Reason{
 			Code: reason.Internal, Text: fmt.Sprintf("the decision came out inconsistent: %v", err),
 		}}}
 	}

@@ -12,8 +12,8 @@ import (
 
 	"github.com/tidegate/tidegate/api"
 	"github.com/tidegate/tidegate/bgp/flowspec/spelling"
-	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
+	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
 	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
@@ -92,7 +92,7 @@ func (r *reading) describe(s *tidegatev1.Signal) {
 	s.Vector = r.vector()
 	s.Protocols = r.protocols()
 	s.SourcePorts, s.DestinationPorts, s.PacketLengths = r.ranges(fieldSourcePorts), r.ranges(fieldPorts), r.ranges(fieldLengths)
-	s.SourcePrefixes = r.prefixes(fieldSources, policy.MaxSourcePrefixes)
+	s.SourcePrefixes = r.prefixes(fieldSources, decide.MaxSourcePrefixes)
 	r.narrow(s)
 	r.analysis(s)
 	s.BitsPerSecond, s.PacketsPerSecond, s.Confidence = r.rate(fieldBits), r.rate(fieldPackets), r.confidence()

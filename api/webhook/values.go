@@ -15,8 +15,8 @@ import (
 	"cel.dev/cel-go/common/types/traits"
 
 	"github.com/tidegate/tidegate/bgp/flowspec/spelling"
-	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
+	"github.com/tidegate/tidegate/policy/decide"
 	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -114,10 +114,10 @@ func (r *reading) id() string {
 	if id == "" {
 		r.need(fieldAttackID)
 	}
-	if len(id) > policy.MaxAttackID {
+	if len(id) > decide.MaxAttackID {
 		sum := sha256.Sum256([]byte(id))
 		digest := "-" + hex.EncodeToString(sum[:16])
-		id = strings.ToValidUTF8(id[:policy.MaxAttackID-len(digest)], "") + digest
+		id = strings.ToValidUTF8(id[:decide.MaxAttackID-len(digest)], "") + digest
 	}
 	return id
 }
@@ -219,8 +219,8 @@ func (r *reading) ranges(field string) []*tidegatev1.Range {
 			out = append(out, &tidegatev1.Range{Low: uint32(low), High: uint32(high)})
 		}
 	}
-	if len(out) > policy.MaxRanges {
-		r.skip(field, fmt.Sprintf("there are %d", len(out)), fmt.Sprintf("name at most %d", policy.MaxRanges))
+	if len(out) > decide.MaxRanges {
+		r.skip(field, fmt.Sprintf("there are %d", len(out)), fmt.Sprintf("name at most %d", decide.MaxRanges))
 		return nil
 	}
 	return out

@@ -26,6 +26,7 @@ import (
 	"github.com/tidegate/tidegate/internal/signing"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
+	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
 )
@@ -52,7 +53,7 @@ func newWorld(t *testing.T) *world {
 		t:       t,
 		book:    traffic.New(traffic.Config{}),
 	}
-	w.write(&policy.ApplyRequest{Documents: []inventory.Document{
+	w.write(&decide.ApplyRequest{Documents: []inventory.Document{
 		&inventory.Customer{
 			ID: "uni-a", Name: "University A", Official: prefixes("203.0.113.0/24"), Contacts: []string{"noc@uni-a.example"},
 			Links: []inventory.Link{{Prefix: netip.MustParsePrefix("100.64.0.0/30"), PE: "pe1", Interface: "xe-0/0/1", State: inventory.LinkInUse}},
@@ -71,7 +72,7 @@ func newWorld(t *testing.T) *world {
 	return w
 }
 
-func (w *world) write(r policy.Request) {
+func (w *world) write(r decide.Request) {
 	w.t.Helper()
 	out, err := w.Node("n1").Write(w.t.Context(), controller.Command{By: "operator/ann", Reason: "test", Request: r})
 	if err != nil || out.Decision.Verdict.Kind == policy.Refused {
@@ -129,7 +130,7 @@ func TestAlerts(t *testing.T) {
 			"page customer uni-a: University A: M1 drops 98 % of legitimate udp/53 replies (estimate).",
 		}},
 		{"a manual rule without a report leaks, and blocks a service", func(w *world) {
-			w.write(&policy.StartRequest{Targets: prefixes("203.0.113.10/32"), Vector: "dns_amplification"})
+			w.write(&decide.StartRequest{Targets: prefixes("203.0.113.10/32"), Vector: "dns_amplification"})
 			w.book.Publish(traffic.Effects{Mitigations: map[policy.MitigationID]*traffic.Effect{1: {
 				Passed: traffic.Unknown, PassedBits: 2e9, Leaks: true, Harms: true, HarmedBy: 1, Service: "udp/53 replies", ServiceLost: 1,
 			}}})
@@ -185,36 +186,36 @@ func TestAlerts(t *testing.T) {
 		}, nil},
 		{"an operator withdrew the mitigation", func(w *world) {
 			w.report("a", "dns_amplification", 42, start, "203.0.113.10/32")
-			w.write(&policy.WithdrawRequest{ID: 1})
+			w.write(&decide.WithdrawRequest{ID: 1})
 			w.report("a", "dns_amplification", 43, attack.SignalUpdate, "203.0.113.10/32")
 		}, nil},
 		{"nobody approved in time", func(w *world) {
 			w.report("a", "dns_amplification", 42, start, "203.0.113.0/28")
 			w.Advance(16 * time.Minute)
-			w.write(&policy.ExpireRequest{})
+			w.write(&decide.ExpireRequest{})
 		}, []string{"page customer uni-a: University A: DNS amplification 42Gbps, not mitigated."}},
 		{"it expired, and nobody reports it any more", func(w *world) {
 			w.report("a", "dns_amplification", 42, start, "203.0.113.10/32")
 			w.Advance(61 * time.Minute)
-			w.write(&policy.ExpireRequest{})
+			w.write(&decide.ExpireRequest{})
 		}, nil},
 		{"somebody rejected it", func(w *world) {
 			w.report("a", "dns_amplification", 42, start, "203.0.113.0/28")
-			w.write(&policy.RejectRequest{Mitigation: 1})
+			w.write(&decide.RejectRequest{Mitigation: 1})
 			w.report("a", "dns_amplification", 43, attack.SignalUpdate, "203.0.113.0/28")
 		}, nil},
 		{"the detector of a held attack is quarantined", func(w *world) {
 			w.report("a", "dns_amplification", 42, start, "203.0.113.10/32")
-			w.write(&policy.QuarantineRequest{Source: "flowmon"})
+			w.write(&decide.QuarantineRequest{Source: "flowmon"})
 			w.report("a", "dns_amplification", 43, attack.SignalUpdate, "203.0.113.10/32")
 		}, nil},
 		{"a contact could not be told by mail", func(w *world) {
 			w.report("a", "dns_amplification", 42, start, "203.0.113.10/32")
 			for n := range w.State().Notices() {
-				w.write(&policy.MailedRequest{Mails: []policy.Mailed{{Notices: []policy.NoticeKey{n.Key()}, Address: "noc@uni-a.example", What: policy.EventNotTold, Text: "why"}}})
+				w.write(&decide.MailedRequest{Mails: []policy.Mailed{{Notices: []policy.NoticeKey{n.Key()}, Address: "noc@uni-a.example", What: policy.EventNotTold, Text: "why"}}})
 			}
 		}, []string{"info customer uni-a: University A: not everybody could be told by mail. Call them."}},
-		{"frozen", func(w *world) { w.write(&policy.FreezeRequest{}) }, []string{"info freeze: Policies start nothing: the cluster is frozen."}},
+		{"frozen", func(w *world) { w.write(&decide.FreezeRequest{}) }, []string{"info freeze: Policies start nothing: the cluster is frozen."}},
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			t.Parallel()
@@ -360,9 +361,9 @@ func TestNotifier(t *testing.T) {
 		}
 		step("the first look", time.Second, "  0s heartbeat until +60s")
 		step("sent again while true", 16*time.Second, " 16s heartbeat until +60s")
-		w.write(&policy.FreezeRequest{})
+		w.write(&decide.FreezeRequest{})
 		step("something new is sent at once", 2*time.Second, " 18s freeze until +300s", " 18s heartbeat until +60s")
-		w.write(&policy.UnfreezeRequest{})
+		w.write(&decide.UnfreezeRequest{})
 		step("its end, too", 2*time.Second, " 20s freeze until +0s", " 20s heartbeat until +60s")
 		w.report("a", "gre_flood", 1, attack.SignalStart, "203.0.113.10/32")
 		w.Lead("n2")

@@ -5,8 +5,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
+	"github.com/tidegate/tidegate/policy/decide"
 )
 
 // TestPartlyEnforced: the alert fires for as long as two limits cannot both be enforced.
@@ -17,12 +17,12 @@ func TestPartlyEnforced(t *testing.T) {
 		return slices.DeleteFunc(ofCluster(s, w.book, s.At()), func(a Alert) bool { return a.Labels["alertname"] != "TidegateMitigationPartlyEnforced" })
 	}
 	for _, action := range []attack.Action{{Kind: attack.RateLimit, Rate: 1e6}, {Kind: attack.RateLimitPackets, Packets: 1000}} {
-		w.write(&policy.StartRequest{Targets: prefixes("203.0.113.9/32"), Action: action})
+		w.write(&decide.StartRequest{Targets: prefixes("203.0.113.9/32"), Action: action})
 	}
 	if got := alerts(); len(got) != 1 || got[0].Labels["severity"] != page || !strings.HasPrefix(got[0].Annotations["description"], "M1: ") {
 		t.Errorf("alerts: %+v", got)
 	}
-	w.write(&policy.WithdrawRequest{ID: 2})
+	w.write(&decide.WithdrawRequest{ID: 2})
 	if got := alerts(); len(got) > 0 {
 		t.Errorf("alerts after the withdrawal: %+v", got)
 	}

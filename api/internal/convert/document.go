@@ -15,6 +15,7 @@ import (
 	"github.com/tidegate/tidegate/bgp/wanted"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
+	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
 	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
@@ -403,7 +404,7 @@ func refProto(ref inventory.DocumentRef) *tidegatev1.DocumentRef {
 }
 
 // PlanProto converts the plan of an apply.
-func PlanProto(p *policy.Plan) *tidegatev1.Plan {
+func PlanProto(p *decide.ApplyPlan) *tidegatev1.Plan {
 	if p == nil {
 		return nil
 	}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
+	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
 	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
@@ -70,7 +71,7 @@ func life(out *tidegatev1.Mitigation, s *policy.State, m *policy.Mitigation) {
 	if len(m.Ladder) > 0 {
 		out.Step, out.StepSince = uint32(m.Step)+1, TimeProto(m.StepSince)
 	}
-	next, refused := m.NextStep(s)
+	next, refused := decide.NextStep(m, s)
 	out.NextStep, out.BlockedCode, out.Blocked = TimeProto(next), string(refused.Code), refused.Text
 	if !next.IsZero() {
 		out.Next = uint32(m.Next())

@@ -15,23 +15,24 @@ import (
 	"github.com/tidegate/tidegate/bgp/wanted"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
+	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/space"
 	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 // StartRequest reads an operator's order. Which values it may have is for policy to say.
-func StartRequest(v *Violations, in *tidegatev1.StartRequest) *policy.StartRequest {
-	out := &policy.StartRequest{
+func StartRequest(v *Violations, in *tidegatev1.StartRequest) *decide.StartRequest {
+	out := &decide.StartRequest{
 		Targets:    v.Prefixes("targets", in.GetTargets()),
 		Lifetime:   v.Duration("lifetime", in.GetLifetime(), false),
 		Groups:     slices.Clone(in.GetGroups()),
 		BreakGlass: in.GetBreakGlass(),
 	}
 	family := space.FamilyOfFirst(out.Targets)
-	texts := strings.SplitN(in.GetMatch(), ";", policy.MaxOrderedMatches+1)
-	if len(texts) > policy.MaxOrderedMatches {
-		v.Add("match", "there are too many matches", fmt.Sprintf("write at most %d", policy.MaxOrderedMatches))
+	texts := strings.SplitN(in.GetMatch(), ";", decide.MaxOrderedMatches+1)
+	if len(texts) > decide.MaxOrderedMatches {
+		v.Add("match", "there are too many matches", fmt.Sprintf("write at most %d", decide.MaxOrderedMatches))
 		texts = texts[:1]
 	}
 	out.Vector, out.Match = v.whichPackets(texts[0], family)
@@ -43,7 +44,7 @@ func StartRequest(v *Violations, in *tidegatev1.StartRequest) *policy.StartReque
 	if out.Vector == "" || proto.Size(in.GetAction()) > 0 { // else the policy says it
 		out.Action = v.action(in.GetAction())
 	}
-	v.judged(policy.CheckStart(out))
+	v.judged(decide.CheckStart(out))
 	return out
 }
 
@@ -53,8 +54,8 @@ func PreparedProto(targets []netip.Prefix, match string, action attack.Action) *
 }
 
 // ChangeRequest reads what a mitigation is to become. Policy judges it together with what the mitigation is.
-func ChangeRequest(v *Violations, st *policy.State, in *tidegatev1.ChangeRequest) *policy.ChangeRequest {
-	out := &policy.ChangeRequest{
+func ChangeRequest(v *Violations, st *policy.State, in *tidegatev1.ChangeRequest) *decide.ChangeRequest {
+	out := &decide.ChangeRequest{
 		ID:         v.MitigationID("id", in.GetId()),
 		Targets:    v.Prefixes("targets", in.GetTargets()),
 		Lifetime:   v.Duration("lifetime", in.GetLifetime(), false),
@@ -188,7 +189,7 @@ func MitigationProto(s *policy.State, m *policy.Mitigation) *tidegatev1.Mitigati
 		out.Causes = append(out.Causes, &tidegatev1.Cause{Source: c.Source, AttackId: c.AttackID, Since: TimeProto(c.Since)})
 	}
 	if m.Announced() || m.Phase == policy.Pending { // those that would hear it
-		out.Routers = s.Hearers(m)
+		out.Routers = s.Receivers(m)
 	}
 	routers, clients := s.Enforcing(out.GetRouters())
 	acting := routers + clients

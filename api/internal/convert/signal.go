@@ -8,6 +8,7 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
+	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/space"
 	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
@@ -59,7 +60,7 @@ func (v *Violations) Signal(source string, in *tidegatev1.Signal) attack.Signal 
 		}
 		out.DetectedAt = at.AsTime()
 	}
-	v.judged(policy.CheckSignal(&out))
+	v.judged(decide.CheckSignal(&out))
 	return out
 }
 

@@ -8,6 +8,7 @@ import (
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
 	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
@@ -27,7 +28,7 @@ func Targets(st *policy.State, source, pageToken string) *tidegatev1.ListTargets
 		Level:           uint32(st.Level()),
 	}
 	if pageToken == "" {
-		for _, limits := range st.RouterLimits(source) {
+		for _, limits := range decide.RouterLimitsOf(st, source) {
 			out.Routers = append(out.Routers, routerLimitsProto(limits))
 		}
 		out.Infrastructure, out.Protected = protectedSpace(st)
@@ -102,17 +103,17 @@ func protectedSpace(st *policy.State) (infrastructure, others []string) {
 	return infrastructure, others
 }
 
-func routerLimitsProto(in policy.RouterLimits) *tidegatev1.RouterLimits {
+func routerLimitsProto(in decide.RouterLimits) *tidegatev1.RouterLimits {
 	out := &tidegatev1.RouterLimits{
 		Profile:         in.Router.Profile,
 		ExtraComponents: componentNumbers(in.Router.ExtraComponents()),
 		Ipv4:            in.Router.Speaks(flowspec.IPv4),
 		Ipv6:            in.Router.Speaks(flowspec.IPv6),
 	}
-	if in.Rules != policy.NoLimit {
+	if in.Rules != decide.NoLimit {
 		out.Rules = wrapperspb.UInt32(uint32(in.Rules))
 	}
-	if in.Entries != policy.NoLimit {
+	if in.Entries != decide.NoLimit {
 		out.Entries = wrapperspb.UInt32(uint32(in.Entries))
 	}
 	return out

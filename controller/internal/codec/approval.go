@@ -21,8 +21,8 @@ func orderStates() []policy.OrderStatus {
 }
 
 // packAsk leaves out what is not asked.
-func (c *codec) packAsk(a policy.Ask) *raftv1.Ask {
-	if a == (policy.Ask{}) {
+func (c *codec) packAsk(a policy.PendingApproval) *raftv1.Ask {
+	if a == (policy.PendingApproval{}) {
 		return nil
 	}
 	return &raftv1.Ask{
@@ -36,8 +36,8 @@ func (c *codec) packAsk(a policy.Ask) *raftv1.Ask {
 	}
 }
 
-func (c *codec) ask(a *raftv1.Ask) policy.Ask {
-	return policy.Ask{
+func (c *codec) ask(a *raftv1.Ask) policy.PendingApproval {
+	return policy.PendingApproval{
 		Kind:     enumToWord(c, a.GetKind(), askKinds(), "question"),
 		Step:     number[int](c, a.GetStep()),
 		Lifetime: c.duration(a.GetLifetime()),
@@ -48,7 +48,7 @@ func (c *codec) ask(a *raftv1.Ask) policy.Ask {
 	}
 }
 
-func (c *codec) packOrder(o policy.Order) *raftv1.Order {
+func (c *codec) packOrder(o policy.PendingRequest) *raftv1.Order {
 	return &raftv1.Order{
 		Id:        uint64(o.ID),
 		Kind:      wordToEnum[raftv1.OrderKind](c, o.Kind, orderKinds(), "order"),
@@ -76,16 +76,16 @@ func (c *codec) packOrder(o policy.Order) *raftv1.Order {
 	}
 }
 
-func (c *codec) order(o *raftv1.Order) policy.Order {
+func (c *codec) order(o *raftv1.Order) policy.PendingRequest {
 	x := o.GetEffect()
-	return policy.Order{
+	return policy.PendingRequest{
 		ID:        policy.ApprovalID(o.GetId()),
 		Kind:      enumToWord(c, o.GetKind(), orderKinds(), "order"),
 		Customer:  inventory.CustomerID(o.GetCustomer()),
 		UpTo:      policy.MitigationID(o.GetUpTo()),
 		Documents: list(o.GetDocuments(), c.document),
 		Prune:     o.GetPrune(),
-		Effect: policy.Effect{
+		Effect: policy.RequestScope{
 			Ended: number[int](c, x.GetEnded()), Added: number[int](c, x.GetAdded()), Changed: number[int](c, x.GetChanged()),
 			Removed: number[int](c, x.GetRemoved()), Removals: number[int](c, x.GetRemovals()),
 		},

@@ -37,12 +37,12 @@ type Envelope struct {
 
 // Item is one decision within an envelope.
 type Item struct {
-	By        policy.Principal
-	Reason    string
-	RequestID policy.RequestID
-	Changes   []policy.Change
-	Raw       []byte        // as it stands in the entry; only of an item that was read
-	Tried     *policy.Tried // what its first changes come to, if that is known
+	By          policy.Principal
+	Reason      string
+	RequestID   policy.RequestID
+	Changes     []policy.Change
+	Raw         []byte              // as it stands in the entry; only of an item that was read
+	Precomputed *policy.Precomputed // what its first changes come to, if that is known
 }
 
 // Packer writes and reads log entries. It may be used by several goroutines.

@@ -15,8 +15,8 @@ type PackedDocuments struct {
 	level policy.Level
 	raw   []byte // as they stand in an item, or in an order
 
-	changes, read []policy.Change // as they were decided, and as every node reads them
-	tried         *policy.Tried   // what read comes to
+	changes, read []policy.Change     // as they were decided, and as every node reads them
+	precomputed   *policy.Precomputed // what read comes to
 
 	asked, readAsked []inventory.Document // the same of an order
 }
@@ -50,7 +50,7 @@ func PackDocuments(s *policy.State, changes []policy.Change) *PackedDocuments {
 		return nil
 	}
 	p.read = it.Changes
-	if p.tried, err = s.Try(p.read); err != nil {
+	if p.precomputed, err = s.Precompute(p.read); err != nil {
 		return nil
 	}
 	return p
@@ -72,7 +72,7 @@ func (p *PackedDocuments) packAsked(docs []inventory.Document) *PackedDocuments 
 }
 
 // orderOf returns the order with documents with which changes begin; nil: they begin with none.
-func orderOf(changes []policy.Change) *policy.Order {
+func orderOf(changes []policy.Change) *policy.PendingRequest {
 	if len(changes) > 0 {
 		if put, ok := changes[0].(*policy.PutOrder); ok && len(put.Order.Documents) > 0 {
 			return &put.Order
@@ -122,13 +122,13 @@ func (p *PackedDocuments) packChanges(it Item, more []policy.Change) (raw []byte
 	raw = slices.Concat(head, p.raw, tail)
 	return raw, func() (Item, error) {
 		out, err := readItem(slices.Concat(head, tail))
-		out.Raw, out.Changes, out.Tried = raw, slices.Concat(p.read, out.Changes), p.tried
+		out.Raw, out.Changes, out.Precomputed = raw, slices.Concat(p.read, out.Changes), p.precomputed
 		return out, err
 	}, nil
 }
 
 // packOrder packs an item that begins with the order o, which asks for the documents of p.
-func (p *PackedDocuments) packOrder(it Item, o policy.Order) (raw []byte, read func() (Item, error), err error) {
+func (p *PackedDocuments) packOrder(it Item, o policy.PendingRequest) (raw []byte, read func() (Item, error), err error) {
 	o.Documents = nil
 	it.Changes = slices.Concat([]policy.Change{&policy.PutOrder{Order: o}}, it.Changes[1:])
 	rest, err := PackItem(p.level, it)

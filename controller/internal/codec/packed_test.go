@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
 )
 
@@ -23,8 +24,8 @@ func TestPackedDocuments(t *testing.T) {
 		prefix := netip.PrefixFrom(netip.AddrFrom4([4]byte{10, i}), 16)
 		docs = append(docs, &inventory.Customer{ID: inventory.CustomerID(fmt.Sprint("c", i)), Official: []netip.Prefix{prefix}})
 	}
-	changes := (&policy.ApplyRequest{Documents: docs}).Changes(s)
-	order := []policy.Change{&policy.PutOrder{Order: policy.Order{ID: 7, Kind: policy.OrderApply, Documents: docs, By: operator, Note: "later", Status: policy.OrderPending}}}
+	changes := (&decide.ApplyRequest{Documents: docs}).Changes(s)
+	order := []policy.Change{&policy.PutOrder{Order: policy.PendingRequest{ID: 7, Kind: policy.OrderApply, Documents: docs, By: operator, Note: "later", Status: policy.OrderPending}}}
 	for _, row := range []struct {
 		name    string
 		changes []policy.Change
@@ -36,7 +37,7 @@ func TestPackedDocuments(t *testing.T) {
 		{"other changes", changes, PackDocuments(s, changes[1:]), false},
 		{"changes for another level", changes, PackDocuments(policy.NewState(), changes), false},
 		{"an order", order, PackDocuments(s, order), true},
-		{"an order of others", order, PackDocuments(s, []policy.Change{&policy.PutOrder{Order: policy.Order{Documents: docs[1:]}}}), false},
+		{"an order of others", order, PackDocuments(s, []policy.Change{&policy.PutOrder{Order: policy.PendingRequest{Documents: docs[1:]}}}), false},
 		{"an order, and changes", order, PackDocuments(s, changes), false},
 	} {
 		it := Item{By: operator, Reason: "test", RequestID: "r", Changes: append(slices.Clone(row.changes), &policy.PutLease{})}

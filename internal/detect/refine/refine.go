@@ -17,6 +17,7 @@ import (
 	"github.com/tidegate/tidegate/internal/monitor/traffic"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
+	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/reason"
 	"github.com/tidegate/tidegate/policy/space"
 )
@@ -98,7 +99,7 @@ func (r *Refiner) active() bool {
 // refinable reports whether the detector has left the analysis to us. A confident detector's hints stand.
 func refinable(s *attack.Signal) bool {
 	return s.Kind != attack.SignalEnd && len(s.Signatures) == 0 && !s.Inseparable &&
-		len(policy.CheckSignal(s)) == 0 && (s.Confidence < 0.8 || !s.HasDistinctHints())
+		len(decide.CheckSignal(s)) == 0 && (s.Confidence < 0.8 || !s.HasDistinctHints())
 }
 
 // passage is a signal on its way through Report.

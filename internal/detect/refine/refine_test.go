@@ -22,6 +22,7 @@ import (
 	"github.com/tidegate/tidegate/internal/monitor/traffic"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
+	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
 )
@@ -48,7 +49,7 @@ func run(t *testing.T, first, then []sim.Stream, test func(*world)) {
 		if err := w.Put(&policy.PutLevel{Level: policy.LevelDefence}); err != nil {
 			t.Fatal(err)
 		}
-		w.write(&policy.ApplyRequest{Documents: []inventory.Document{
+		w.write(&decide.ApplyRequest{Documents: []inventory.Document{
 			&inventory.Customer{ID: "uni-a", Official: []netip.Prefix{netip.MustParsePrefix("203.0.113.0/24")}, Capacity: 1e9 / 8},
 			&inventory.Policy{Name: "signature", Priority: 1, Require: inventory.RequireCleanSignature, Action: attack.Action{Kind: attack.Discard}},
 			&inventory.Policy{Name: "coarse", Vectors: []attack.Vector{"udp_flood"}, Action: attack.Action{Kind: attack.RateLimit, Rate: 100e6 / 8}},
@@ -88,7 +89,7 @@ func (w *world) fault(ctx context.Context) error {
 	return ctx.Err()
 }
 
-func (w *world) write(r policy.Request) {
+func (w *world) write(r decide.Request) {
 	w.t.Helper()
 	out, err := w.Node("n1").Write(w.t.Context(), controller.Command{By: "operator/ann", Reason: "test", Request: r})
 	if err != nil || out.Decision.Verdict.Kind == policy.Refused {
@@ -171,7 +172,7 @@ func TestVectorShift(t *testing.T) {
 func TestEndIsFinal(t *testing.T) {
 	for name, end := range map[string]func(*world){
 		"by the detector": func(w *world) { w.signal.Kind = attack.SignalEnd; w.report() },
-		"by an operator":  func(w *world) { w.write(&policy.WithdrawRequest{ID: 1}) },
+		"by an operator":  func(w *world) { w.write(&decide.WithdrawRequest{ID: 1}) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			run(t, reflection(), resets(), func(w *world) {

@@ -8,6 +8,7 @@ import (
 	"github.com/tidegate/tidegate/internal/detect/signature"
 	"github.com/tidegate/tidegate/internal/impact"
 	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/space"
 )
 
@@ -32,7 +33,7 @@ func RequestFor(s *policy.State, targets []netip.Prefix, detector string) (*Requ
 	family := space.FamilyOf(targets[0])
 	r := &Request{Victim: *v, Without: s.UnsupportedComponents(family)}
 	r.Protected = func(p netip.Prefix) bool { return len(s.ProtectedOverlapping(p)) > 0 }
-	for _, limits := range s.RouterLimits(detector) {
+	for _, limits := range decide.RouterLimitsOf(s, detector) {
 		profile := s.Profile(limits.Router)
 		if profile != nil && limits.Router.Speaks(family) {
 			r.Routers = append(r.Routers, signature.Router{Profile: profile, Rules: r.room(limits.Rules), Entries: r.room(limits.Entries)})
@@ -51,7 +52,7 @@ func RequestFor(s *policy.State, targets []netip.Prefix, detector string) (*Requ
 
 // room is what each target may take of a table's free part. With a full table the smallest rules are still worth a try.
 func (r *Request) room(free int) int {
-	if free == policy.NoLimit {
+	if free == decide.NoLimit {
 		return 0
 	}
 	return max(free/len(r.Targets), signature.MaxSignatures)

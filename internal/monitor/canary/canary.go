@@ -8,6 +8,7 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/bgp/wanted"
 	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/decide"
 )
 
 // Node provides the replicated state and the sessions of the local speaker.
@@ -35,7 +36,7 @@ const slack = time.Second
 // Poll returns the results of the trials that have ended. A session that breaks meanwhile counts
 // against the rules, whatever broke it: a router that crashes says nothing. One that was closed by us does not, and the trial begins
 // again with the next session.
-func (t *Monitor) Poll(node Node, now time.Time) (results []policy.CanaryRequest) {
+func (t *Monitor) Poll(node Node, now time.Time) (results []decide.CanaryRequest) {
 	before := t.looked
 	t.looked = now // first: a canary that is not in the State yet is sent after this
 	st := node.State()
@@ -57,7 +58,7 @@ func (t *Monitor) Poll(node Node, now time.Time) (results []policy.CanaryRequest
 		if session == nil {
 			continue
 		}
-		req := policy.CanaryRequest{ID: m.ID, Router: m.Canary.Router}
+		req := decide.CanaryRequest{ID: m.ID, Router: m.Canary.Router}
 		if t.ended(m, session, before) {
 			req.Said = session.LastError
 			results = append(results, req)

@@ -27,6 +27,7 @@ import (
 	"github.com/tidegate/tidegate/internal/telemetry"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
+	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
@@ -57,7 +58,7 @@ func router(name string, host byte, families ...flowspec.Family) *inventory.Rout
 
 func newWorld(t testing.TB) *world {
 	w := &world{Cluster: apitest.NewCluster(time.Date(2026, 12, 1, 3, 0, 0, 0, time.UTC), controller.Member{ID: "n1"}), t: t}
-	w.write(&policy.ApplyRequest{Documents: []inventory.Document{
+	w.write(&decide.ApplyRequest{Documents: []inventory.Document{
 		router("edge1", 1, flowspec.IPv4, flowspec.IPv6), router("edge2", 2, flowspec.IPv4), router("ipv6", 3, flowspec.IPv6),
 		&inventory.Customer{ID: "uni-a", Official: []netip.Prefix{netip.MustParsePrefix("198.18.0.0/16"), netip.MustParsePrefix("2001:db8::/48")}},
 	}})
@@ -69,7 +70,7 @@ func (w *world) deps(elapsed func() time.Duration) Deps {
 	return Deps{Store: &w.store, State: w.State, Leads: func() bool { return true }, Elapsed: elapsed, Logger: slog.New(slog.DiscardHandler)}
 }
 
-func (w *world) write(r policy.Request) {
+func (w *world) write(r decide.Request) {
 	w.t.Helper()
 	out, err := w.Node("n1").Write(w.t.Context(), controller.Command{By: "operator/ann", Reason: "test", Request: r})
 	if err != nil || out.Decision.Verdict.Kind == policy.Refused {
@@ -92,7 +93,7 @@ func (w *world) start(text string, a attack.Action) {
 	m := w.match(text)
 	dst, _ := m.Destination()
 	m.Components = m.Components[1:]
-	w.write(&policy.StartRequest{Targets: []netip.Prefix{dst}, Match: m, Action: a, AtOnce: "test"})
+	w.write(&decide.StartRequest{Targets: []netip.Prefix{dst}, Match: m, Action: a, AtOnce: "test"})
 }
 
 // row is a rule with one counter.
@@ -206,7 +207,7 @@ func TestPolledRates(t *testing.T) {
 // TestPartlyUnknown: a mitigation has no rate while one of its rules is unknown or absent, since that one may leak.
 func TestPartlyUnknown(t *testing.T) {
 	w := newWorld(t)
-	w.write(&policy.StartRequest{Targets: []netip.Prefix{netip.MustParsePrefix("198.18.0.1/32"), netip.MustParsePrefix("198.18.0.9/32")}, Match: w.match("ipv4 proto udp"), Action: discard})
+	w.write(&decide.StartRequest{Targets: []netip.Prefix{netip.MustParsePrefix("198.18.0.1/32"), netip.MustParsePrefix("198.18.0.9/32")}, Match: w.match("ipv4 proto udp"), Action: discard})
 	for i := range uint64(8) {
 		w.poll(rows(w.row("dst 198.18.0.1/32 proto udp", i), w.row("dst 198.18.0.9/32 proto udp", i)))
 	}

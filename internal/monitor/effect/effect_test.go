@@ -28,6 +28,7 @@ import (
 	"github.com/tidegate/tidegate/internal/monitor/traffic"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
+	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
 )
 
@@ -99,7 +100,7 @@ func newWorld(t testing.TB) *world {
 		}
 		return sim.Office()
 	}}
-	w.write(&policy.ApplyRequest{Documents: []inventory.Document{
+	w.write(&decide.ApplyRequest{Documents: []inventory.Document{
 		&inventory.Customer{ID: "uni-a", Official: []netip.Prefix{netip.MustParsePrefix("203.0.113.0/24")}},
 		&inventory.Router{
 			Name: "edge1", Address: netip.MustParseAddr("192.0.2.1"), ASN: 65010, Group: "edge", Families: []flowspec.Family{flowspec.IPv4},
@@ -126,7 +127,7 @@ func (w *world) cluster() effect.Cluster {
 	return effect.Cluster{State: w.State, Leads: func() bool { return true }}
 }
 
-func (w *world) write(r policy.Request) {
+func (w *world) write(r decide.Request) {
 	w.t.Helper()
 	out, err := w.Node("n1").Write(w.t.Context(), controller.Command{By: "operator/ann", Reason: "test", Request: r})
 	if err != nil || out.Decision.Verdict.Kind == policy.Refused {
@@ -155,7 +156,7 @@ func (w *world) start(target, match string, a attack.Action) {
 	if err != nil {
 		w.t.Fatal(err)
 	}
-	order := &policy.StartRequest{Targets: []netip.Prefix{netip.MustParsePrefix(target)}, Match: m, Action: a, AtOnce: "test"}
+	order := &decide.StartRequest{Targets: []netip.Prefix{netip.MustParsePrefix(target)}, Match: m, Action: a, AtOnce: "test"}
 	if strings.Contains(match, "udp") {
 		order.Vector = attack.VectorUDPFlood
 	}

@@ -62,7 +62,7 @@ func announced(s *policy.State, mitigations []*policy.Mitigation, to []netip.Pre
 		}
 		out.deliberate[m.ID] = m.TakesAll()
 		for step := range m.InForce {
-			routers, clients := s.Enforcing(s.Hearers(step))
+			routers, clients := s.Enforcing(s.Receivers(step))
 			all := slices.Clip(step.Rules)
 			if step.Action.RouteKind() == wanted.FlowSpec {
 				for _, o := range m.Overlaps {

@@ -16,6 +16,7 @@ import (
 	"github.com/tidegate/tidegate/controller"
 	"github.com/tidegate/tidegate/internal/flow"
 	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/decide"
 	ledger "github.com/tidegate/tidegate/policy/links"
 )
 
@@ -326,7 +327,7 @@ func (w *Watcher) record(ctx context.Context, r ledger.Report) error {
 		return fmt.Errorf("cannot reach the cluster: %w", err)
 	}
 	out, err := w.deps.Cluster.Write(ctx, controller.Command{
-		By: policy.Principal("member/" + w.deps.Node), Reason: "flows of " + r.Day.String(), Request: &policy.ReportLinksRequest{Report: r},
+		By: policy.Principal("member/" + w.deps.Node), Reason: "flows of " + r.Day.String(), Request: &decide.ReportLinksRequest{Report: r},
 	})
 	if err != nil {
 		return fmt.Errorf("cannot record which links sent: %w", err)

@@ -20,6 +20,7 @@ import (
 	"github.com/tidegate/tidegate/internal/flow"
 	"github.com/tidegate/tidegate/internal/flow/flowstest"
 	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
 	ledger "github.com/tidegate/tidegate/policy/links"
 )
@@ -54,8 +55,8 @@ func newWorld(t *testing.T, without ...inventory.CustomerID) *world {
 	t.Helper()
 	now := time.Now().UTC()
 	w := &world{t: t, Cluster: apitest.NewCluster(now, controller.Member{ID: "n1"}, controller.Member{ID: "n2"}), until: now.Add(-20 * 24 * time.Hour)}
-	w.write(&policy.FinalizeRequest{Level: policy.LevelMax})
-	w.write(&policy.ApplyRequest{Documents: customers(without...)})
+	w.write(&decide.FinalizeRequest{Level: policy.LevelMax})
+	w.write(&decide.ApplyRequest{Documents: customers(without...)})
 	var err error
 	w.node = w.Node("n1")
 	if w.watcher, err = New(Deps{Node: "n1", Cluster: w.node, Store: &w.store, Logger: slog.New(slog.DiscardHandler), Registerer: prometheus.NewRegistry()}); err != nil {
@@ -64,7 +65,7 @@ func newWorld(t *testing.T, without ...inventory.CustomerID) *world {
 	return w
 }
 
-func (w *world) write(r policy.Request) {
+func (w *world) write(r decide.Request) {
 	w.t.Helper()
 	out, err := w.Node("n1").Write(w.t.Context(), controller.Command{By: "operator/ann", Reason: "test", Request: r})
 	if err != nil || out.Decision.Verdict.Kind == policy.Refused {
@@ -283,7 +284,7 @@ func TestAddedLinkGetsHistory(t *testing.T) {
 			w.record()
 			w.run()
 			w.pass(3)
-			w.write(&policy.ApplyRequest{Documents: customers()})
+			w.write(&decide.ApplyRequest{Documents: customers()})
 			w.pass(1)
 			w.want(missedDays, ledger.StageSending, ledger.StageClean)
 			if r, _ := w.State().Ledger().Record(school); len(r.Sent) < missedDays || len(r.Gaps) > 0 {

@@ -29,6 +29,7 @@ import (
 	"github.com/tidegate/tidegate/internal/monitor/traffic"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
+	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
@@ -78,8 +79,8 @@ func newWorld(t *testing.T) *world {
 		Cluster: apitest.NewCluster(now, controller.Member{ID: "n1"}), t: t, book: traffic.New(traffic.Config{}),
 		Store: &sim.Store{Since: now.Add(-2 * time.Minute), Streams: sim.OfficeWith(now, chargen)}, path: filepath.Join(t.TempDir(), "summaries"),
 	}
-	w.write(&policy.FinalizeRequest{Level: policy.LevelMax})
-	w.write(&policy.ApplyRequest{Documents: []inventory.Document{
+	w.write(&decide.FinalizeRequest{Level: policy.LevelMax})
+	w.write(&decide.ApplyRequest{Documents: []inventory.Document{
 		&inventory.Customer{ID: "uni-a", Official: []netip.Prefix{netip.MustParsePrefix("203.0.113.0/24")}, Capacity: 1e9 / 8},
 		&inventory.Router{
 			Name: "edge1", Address: edge, ASN: 65010, Group: "edge", Families: []flowspec.Family{flowspec.IPv4},
@@ -114,7 +115,7 @@ func (w *world) run(store flow.Sampler) {
 	w.t.Cleanup(w.stop)
 }
 
-func (w *world) write(r policy.Request) {
+func (w *world) write(r decide.Request) {
 	w.t.Helper()
 	out, err := w.Node("n1").Write(w.t.Context(), controller.Command{By: "operator/ann", Reason: "test", Request: r})
 	if err != nil || out.Decision.Verdict.Kind == policy.Refused {
@@ -195,7 +196,7 @@ func TestSummaryFollowsAnAttackAndOutlivesIt(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		w.write(&policy.StartRequest{Targets: []netip.Prefix{host}, Match: match, Action: attack.Action{Kind: attack.Discard}, AtOnce: "test"})
+		w.write(&decide.StartRequest{Targets: []netip.Prefix{host}, Match: match, Action: attack.Action{Kind: attack.Discard}, AtOnce: "test"})
 		wait(25 * time.Second)
 		w.report(attack.SignalEnd, "a", host)
 		wait(5 * time.Second)

@@ -287,7 +287,7 @@ func allowed(s *policy.State, m *policy.Mitigation) float64 {
 	case attack.Discard, attack.RTBH:
 		return 0
 	case attack.RateLimit:
-		routers, clients := s.Enforcing(s.Hearers(m))
+		routers, clients := s.Enforcing(s.Receivers(m))
 		return overLimit * 8 * float64(m.Action.Rate) * float64(max(1, routers+clients))
 	default:
 		return math.Inf(1)

@@ -17,6 +17,7 @@ import (
 	"github.com/tidegate/tidegate/internal/monitor/traffic"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
+	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
 )
@@ -39,7 +40,7 @@ func newWorld(t *testing.T) *world {
 	act := func(name string, v attack.Vector, a attack.Action) *inventory.Policy {
 		return &inventory.Policy{Name: name, Vectors: []attack.Vector{v}, Action: a, Lifetime: time.Hour, Quiet: 5 * time.Minute}
 	}
-	out, err := w.Node("n1").Write(t.Context(), controller.Command{By: "operator/ann", Reason: "test", Request: &policy.ApplyRequest{Documents: []inventory.Document{
+	out, err := w.Node("n1").Write(t.Context(), controller.Command{By: "operator/ann", Reason: "test", Request: &decide.ApplyRequest{Documents: []inventory.Document{
 		&inventory.Customer{ID: "uni-a", Official: []netip.Prefix{netip.MustParsePrefix("203.0.113.0/24")}},
 		&inventory.Customer{ID: "uni-b", Official: []netip.Prefix{netip.MustParsePrefix("198.51.100.0/24")}},
 		act("dns", attack.VectorDNSAmplification, attack.Action{Kind: attack.Discard}),
@@ -122,7 +123,7 @@ func TestListFollowsChanges(t *testing.T) {
 	lists(follower, "news", "50Gbps held")
 	w.book.Reach(map[policy.MitigationID]traffic.Unreached{1: {Since: w.now.Add(-time.Hour)}}, w.now)
 	lists(w.book, "a look at the routers", "50Gbps unreached")
-	if _, err := w.Node("n1").Write(t.Context(), controller.Command{By: "operator/ann", Reason: "test", Request: &policy.WithdrawRequest{ID: 1}}); err != nil {
+	if _, err := w.Node("n1").Write(t.Context(), controller.Command{By: "operator/ann", Reason: "test", Request: &decide.WithdrawRequest{ID: 1}}); err != nil {
 		t.Fatal(err)
 	}
 	lists(w.book, "a withdrawal", "50Gbps "+string(reason.MitigationOver))
@@ -330,7 +331,7 @@ func TestByHand(t *testing.T) {
 			t.Parallel()
 			w := newWorld(t)
 			w.report("a", "1", "gre_flood", 1, attack.SignalStart, "203.0.113.10/32")
-			order := &policy.StartRequest{Targets: []netip.Prefix{netip.MustParsePrefix(row.target)}, Vector: row.vector, Action: attack.Action{Kind: attack.Discard}, Lifetime: time.Hour}
+			order := &decide.StartRequest{Targets: []netip.Prefix{netip.MustParsePrefix(row.target)}, Vector: row.vector, Action: attack.Action{Kind: attack.Discard}, Lifetime: time.Hour}
 			if out, err := w.Node("n1").Write(t.Context(), controller.Command{By: "operator/ann", Reason: "test", Request: order}); err != nil || out.Decision.Verdict.Kind != policy.Mitigated {
 				t.Fatalf("%v %+v", err, out.Decision.Verdict)
 			}
@@ -405,7 +406,7 @@ func TestUpstream(t *testing.T) {
 				case ended:
 					w.report("a", "1", "", 0, attack.SignalEnd, "203.0.113.10/32")
 				case withdrawn:
-					if _, err := w.Node("n1").Write(t.Context(), controller.Command{By: "operator/ann", Reason: "test", Request: &policy.WithdrawRequest{ID: 1}}); err != nil {
+					if _, err := w.Node("n1").Write(t.Context(), controller.Command{By: "operator/ann", Reason: "test", Request: &decide.WithdrawRequest{ID: 1}}); err != nil {
 						t.Fatal(err)
 					}
 				}

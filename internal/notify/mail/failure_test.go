@@ -14,6 +14,7 @@ import (
 
 	"github.com/tidegate/tidegate/integration/faketime"
 	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
 )
 
@@ -79,7 +80,7 @@ func TestShortMitigationIsMailed(t *testing.T) {
 			w.pass(policy.NoticeFirst)
 			w.limit("203.0.113.11/32")
 			time.Sleep(lasts)
-			w.write(&policy.WithdrawRequest{ID: 2})
+			w.write(&decide.WithdrawRequest{ID: 2})
 			w.pass(policy.NoticeNext)
 			w.pass(time.Minute)
 			if m, _ := w.State().Mitigation(2); !m.Has(policy.EventTold) {
@@ -95,7 +96,7 @@ func TestEndIsMailedOnce(t *testing.T) {
 	s := &server{}
 	withSender(t, s, func(t *testing.T, w *world, _ *Sender) {
 		w.Advance(policy.NoticeFirst)
-		w.write(&policy.WithdrawRequest{ID: 1})
+		w.write(&decide.WithdrawRequest{ID: 1})
 		w.pass(time.Minute)
 		w.pass(policy.NoticeNext)
 		if got := s.take(); len(got) != 1 {
@@ -118,7 +119,7 @@ func TestXOAUTH2AndEHLO(t *testing.T) {
 	w, s := newWorld(t, nil), &server{}
 	w.limit("203.0.113.10/32")
 	w.Advance(policy.NoticeFirst)
-	w.write(&policy.LeaseRequest{})
+	w.write(&decide.LeaseRequest{})
 	sender := w.sender("n1", s, "127.0.0.1:25")
 	sender.cfg.User, sender.cfg.Password, sender.cfg.EHLO = "noc@example.net", "hush", "n1.example.net"
 	sender.cfg.OAuth = &OAuth{TokenURL: login.URL, ClientID: "app"}

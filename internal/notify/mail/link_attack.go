@@ -10,6 +10,7 @@ import (
 	"github.com/tidegate/tidegate/internal/format"
 	"github.com/tidegate/tidegate/internal/monitor/traffic"
 	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/links"
 	"github.com/tidegate/tidegate/policy/reason"
 )
@@ -38,7 +39,7 @@ func (s *Sender) watchLinks(ctx context.Context) {
 			st := s.deps.Cluster.State()
 			for _, a := range attackedLinks(s.deps.Attacks.Attacks(st, time.Now())) {
 				// One at a time, so that each is checked against the limit for its customer.
-				if st = s.deps.Cluster.State(); len(st.LinkAttackChanges(a, links.DayOf(st.At()))) > 0 && !s.write(ctx, &policy.MailedRequest{Attack: a}) {
+				if st = s.deps.Cluster.State(); len(st.LinkAttackChanges(a, links.DayOf(st.At()))) > 0 && !s.write(ctx, &decide.MailedRequest{Attack: a}) {
 					break
 				}
 			}

@@ -12,6 +12,7 @@ import (
 
 	"github.com/tidegate/tidegate/integration/faketime"
 	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/links"
 )
@@ -26,10 +27,10 @@ func sending(t *testing.T, change func(*inventory.Customer)) *world {
 			change(c)
 		}
 	})
-	w.write(&policy.ReportLinksRequest{Report: links.Report{
+	w.write(&decide.ReportLinksRequest{Report: links.Report{
 		Day: links.DayOf(w.State().At()) - 1, Over: true, Sending: []links.Use{{Prefix: link, Bytes: 4.45e12, Services: []string{"tcp/443", "from udp/4500"}}},
 	}})
-	w.write(&policy.QueueLettersRequest{})
+	w.write(&decide.QueueLettersRequest{})
 	return w
 }
 
@@ -91,7 +92,7 @@ func TestLinkLettersWait(t *testing.T) {
 			w.pass(time.Minute)
 		}, nil, "550 5.1.1 user unknown"},
 		{"the link stopped meanwhile", "12:00-20:00", "127.0.0.1:25", func(w *world, _ *server) {
-			w.write(&policy.ReportLinksRequest{Report: links.Report{Day: links.DayOf(w.State().At()) - 1, Over: true}})
+			w.write(&decide.ReportLinksRequest{Report: links.Report{Day: links.DayOf(w.State().At()) - 1, Over: true}})
 			w.pass(9 * time.Hour)
 		}, nil, "it was not true any more when it was due"},
 		{"no mail server", "", "", func(w *world, _ *server) { w.pass(2 * time.Hour) }, nil, "the leader has no mail server"},
@@ -157,8 +158,8 @@ func TestLinkEmailClaimsOnlyWhatIsKnown(t *testing.T) {
 	link := netip.MustParsePrefix("198.51.100.48/31")
 	w := newWorld(t, func(c *inventory.Customer) { c.Links = []inventory.Link{{Prefix: link}} })
 	day := links.DayOf(w.State().At()) - 2
-	w.write(&policy.ReportLinksRequest{Report: links.Report{Day: day, Over: true, Sending: []links.Use{{Prefix: link, Bytes: 216e6, Basis: links.Unscaled}}}})
-	w.write(&policy.ReportLinksRequest{Report: links.Report{Day: day + 1, Over: true}})
+	w.write(&decide.ReportLinksRequest{Report: links.Report{Day: day, Over: true, Sending: []links.Use{{Prefix: link, Bytes: 216e6, Basis: links.Unscaled}}}})
+	w.write(&decide.ReportLinksRequest{Report: links.Report{Day: day + 1, Over: true}})
 	texts, err := ReadTexts("", "")
 	if err != nil {
 		t.Fatal(err)

@@ -16,6 +16,7 @@ import (
 	"github.com/tidegate/tidegate/controller"
 	"github.com/tidegate/tidegate/internal/monitor/traffic"
 	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/decide"
 )
 
 const (
@@ -235,7 +236,7 @@ func (s *Sender) record(ctx context.Context) bool {
 	if n == 0 {
 		return false
 	}
-	req := &policy.MailedRequest{}
+	req := &decide.MailedRequest{}
 	for _, o := range s.unrecorded[:n] {
 		if o.link != nil {
 			req.Letters = append(req.Letters, *o.link)
@@ -251,7 +252,7 @@ func (s *Sender) record(ctx context.Context) bool {
 }
 
 // write reports whether req is in the log.
-func (s *Sender) write(ctx context.Context, req *policy.MailedRequest) bool {
+func (s *Sender) write(ctx context.Context, req *decide.MailedRequest) bool {
 	ctx, cancel := context.WithTimeout(ctx, recordTimeout)
 	defer cancel()
 	_, err := s.deps.Cluster.Write(ctx, controller.Command{By: policy.Principal("member/" + s.cfg.Node), Reason: "mail to customers", Request: req})

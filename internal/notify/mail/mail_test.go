@@ -28,6 +28,7 @@ import (
 	"github.com/tidegate/tidegate/internal/monitor/traffic"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
+	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
 )
 
@@ -50,15 +51,15 @@ func newWorld(t *testing.T, change func(*inventory.Customer)) *world {
 	if change != nil {
 		change(c)
 	}
-	w.write(&policy.FinalizeRequest{Level: policy.LevelMax})
-	w.write(&policy.ApplyRequest{Documents: []inventory.Document{c, &inventory.Router{
+	w.write(&decide.FinalizeRequest{Level: policy.LevelMax})
+	w.write(&decide.ApplyRequest{Documents: []inventory.Document{c, &inventory.Router{
 		Name: "edge1", Address: netip.MustParseAddr("192.0.2.1"), ASN: 65010, Group: "edge", Families: []flowspec.Family{flowspec.IPv4},
 		Validation: inventory.ValidationDisabled, Profile: "gobgp", MaxPrefix: 1000,
 	}}})
 	return w
 }
 
-func (w *world) write(r policy.Request) {
+func (w *world) write(r decide.Request) {
 	w.t.Helper()
 	out, err := w.Node("n1").Write(w.t.Context(), controller.Command{By: "operator/ann", Reason: "asked by the school", Request: r})
 	if err != nil || out.Decision.Verdict.Kind == policy.Refused {
@@ -69,7 +70,7 @@ func (w *world) write(r policy.Request) {
 // limit acts on a host.
 func (w *world) limit(host string) {
 	w.t.Helper()
-	w.write(&policy.StartRequest{
+	w.write(&decide.StartRequest{
 		Targets: []netip.Prefix{netip.MustParsePrefix(host)}, Match: flowspec.Match{Family: flowspec.IPv4},
 		Action: attack.Action{Kind: attack.RateLimit, Rate: 1e6}, Lifetime: 24 * time.Hour,
 	})
@@ -80,7 +81,7 @@ func (w *world) pass(d time.Duration) {
 	w.t.Helper()
 	time.Sleep(d)
 	w.Advance(d)
-	w.write(&policy.LeaseRequest{})
+	w.write(&decide.LeaseRequest{})
 	time.Sleep(3 * time.Second)
 	synctest.Wait()
 }
@@ -241,7 +242,7 @@ func TestAuthentication(t *testing.T) {
 		w, s := newWorld(t, nil), &server{}
 		w.limit("203.0.113.10/32")
 		w.Advance(2 * time.Minute)
-		w.write(&policy.LeaseRequest{})
+		w.write(&decide.LeaseRequest{})
 		sender := w.sender("n1", s, "127.0.0.1:25")
 		sender.cfg.User, sender.cfg.Password = "tidegate", password
 		sender.look(t.Context())
@@ -269,12 +270,12 @@ func testManyMails(t *testing.T) {
 			Contacts: []string{fmt.Sprintf("noc@c%d.example", i)},
 		}
 	}
-	w.write(&policy.ApplyRequest{Documents: docs})
+	w.write(&decide.ApplyRequest{Documents: docs})
 	for i := range docs {
 		w.limit(fmt.Sprintf("20.0.%d.1/32", i))
 	}
 	w.Advance(2 * time.Minute)
-	w.write(&policy.LeaseRequest{})
+	w.write(&decide.LeaseRequest{})
 	before := w.State().Index()
 	if !w.sender("n1", s, "127.0.0.1:25").look(t.Context()) {
 		t.Error("nothing was done")
@@ -354,14 +355,14 @@ func TestSender(t *testing.T) {
 		{"no router received it before it was over", local, func(w *world, _ *server) {
 			w.down.Store(true)
 			w.pass(2 * time.Minute)
-			w.write(&policy.WithdrawRequest{ID: 1})
+			w.write(&decide.WithdrawRequest{ID: 1})
 			w.pass(lookEvery)
 			w.pass(policy.NoticeNext)
 		}, nil, []string{never("begun", noc), never("begun", it), never("over", noc), never("over", it)}},
 		{"no router receives it any more", local, func(w *world, _ *server) {
 			w.pass(2 * time.Minute)
 			w.down.Store(true)
-			w.write(&policy.WithdrawRequest{ID: 1})
+			w.write(&decide.WithdrawRequest{ID: 1})
 			w.pass(policy.NoticeNext)
 		}, []string{noc, it, noc, it}, []string{took(noc), took(it), strings.Replace(took(noc), "begun", "over", 1), strings.Replace(took(it), "begun", "over", 1)}},
 		{"no mail server", "", func(w *world, _ *server) {
@@ -412,10 +413,10 @@ func TestNewLeader(t *testing.T) {
 		w.down.Store(row.down)
 		w.limit("203.0.113.10/32")
 		w.sender("n1", s, "127.0.0.1:25").noteReached(t.Context())
-		w.write(&policy.WithdrawRequest{ID: 1})
+		w.write(&decide.WithdrawRequest{ID: 1})
 		w.down.Store(false)
 		w.Advance(policy.NoticeNext)
-		w.write(&policy.LeaseRequest{})
+		w.write(&decide.LeaseRequest{})
 		w.sender("n1", s, "127.0.0.1:25").look(t.Context()) // it remembers nothing
 		if diff := cmp.Diff(row.mails, s.take()); diff != "" {
 			t.Errorf("%s (-want +got)\n%s", name, diff)
@@ -432,7 +433,7 @@ func TestSentAgain(t *testing.T) {
 	w := newWorld(t, nil)
 	w.limit("203.0.113.10/32")
 	w.Advance(2 * time.Minute)
-	w.write(&policy.LeaseRequest{})
+	w.write(&decide.LeaseRequest{})
 	ids := make(map[string][]string)
 	for _, node := range []string{"n1", "n2"} {
 		s := &server{}
@@ -459,7 +460,7 @@ func TestQuietHours(t *testing.T) {
 	cfg := w.sender("n1", &server{}, "").cfg
 	look := func(d time.Duration) string {
 		w.Advance(d)
-		w.write(&policy.LeaseRequest{})
+		w.write(&decide.LeaseRequest{})
 		var out []string
 		for _, l := range cfg.due(w.State()) {
 			for _, n := range l.notices {
@@ -470,9 +471,9 @@ func TestQuietHours(t *testing.T) {
 	}
 	w.limit("203.0.113.10/32")
 	w.Advance(time.Hour)
-	w.write(&policy.WithdrawRequest{ID: 1})
+	w.write(&decide.WithdrawRequest{ID: 1})
 	w.Advance(time.Hour)
-	w.write(&policy.StartRequest{
+	w.write(&decide.StartRequest{
 		Targets: []netip.Prefix{netip.MustParsePrefix("203.0.113.11/32")}, Match: flowspec.Match{Family: flowspec.IPv4}, Action: attack.Action{Kind: attack.Discard}, Lifetime: 24 * time.Hour,
 	})
 	for _, step := range []struct {
@@ -498,7 +499,7 @@ func TestMorningMail(t *testing.T) {
 		want int // mails that are dropped
 	}{{8 * time.Hour, 0}, {17 * time.Hour, 1}} {
 		w.Advance(row.pass)
-		w.write(&policy.LeaseRequest{})
+		w.write(&decide.LeaseRequest{})
 		sender := w.sender("n1", &server{}, "")
 		sender.cfg.Zone = nil
 		if ended, open := sender.sort(w.State()); len(ended) != row.want || len(open) != 0 {
@@ -525,7 +526,7 @@ func TestDeadDNS(t *testing.T) {
 		w, s, dns := newWorld(t, nil), &server{}, &deadDNS{}
 		w.limit("203.0.113.10/32")
 		w.Advance(2 * time.Minute)
-		w.write(&policy.LeaseRequest{})
+		w.write(&decide.LeaseRequest{})
 		sender := w.sender("n1", s, "127.0.0.1:25")
 		sender.deps.Resolver = dns
 		sender.look(t.Context())
@@ -545,9 +546,9 @@ func TestStillFiltered(t *testing.T) {
 		ends policy.MitigationID
 		over bool
 	}{{1, false}, {2, true}} {
-		w.write(&policy.WithdrawRequest{ID: row.ends})
+		w.write(&decide.WithdrawRequest{ID: row.ends})
 		w.Advance(policy.NoticeNext)
-		w.write(&policy.LeaseRequest{})
+		w.write(&decide.LeaseRequest{})
 		letters := w.sender("n1", &server{}, "").cfg.due(w.State())
 		if len(letters) == 0 {
 			t.Fatal("no letter is due")

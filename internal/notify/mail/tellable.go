@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/decide"
 )
 
 // watchRules calls noteReached after each change, and every second while a mitigation has no router. It has its own goroutine,
@@ -50,7 +51,7 @@ func (s *Sender) noteReached(ctx context.Context) bool {
 	note := func(keys []policy.NoticeKey, what policy.EventKind, text string) {
 		for some := range slices.Chunk(keys, maxNotices) {
 			if ctx.Err() == nil {
-				s.write(ctx, &policy.MailedRequest{Mails: []policy.Mailed{{Notices: some, What: what, Text: text}}})
+				s.write(ctx, &decide.MailedRequest{Mails: []policy.Mailed{{Notices: some, What: what, Text: text}}})
 			}
 		}
 	}

@@ -13,6 +13,7 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
+	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
 )
 
@@ -90,7 +91,7 @@ func TestOver(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, nil)
 	w.limit("203.0.113.10/32")
-	w.write(&policy.WithdrawRequest{ID: 1})
+	w.write(&decide.WithdrawRequest{ID: 1})
 	c, _ := w.State().Customer("uni-a")
 	m := about(&letter{customer: c, notices: slices.Collect(w.State().Notices())}, nil)
 	if !m.Over || m.AttackOver || len(m.Attacks) != 1 || m.Attacks[0].Why != "it was withdrawn" {
@@ -105,7 +106,7 @@ func TestFalseAlarm(t *testing.T) {
 		t.Fatal(err)
 	}
 	w.attack("203.0.113.10/32")
-	w.write(&policy.WithdrawRequest{ID: 1, LegitimateFor: time.Hour})
+	w.write(&decide.WithdrawRequest{ID: 1, LegitimateFor: time.Hour})
 	texts, err := ReadTexts("", "")
 	if err != nil {
 		t.Fatal(err)

@@ -16,6 +16,7 @@ import (
 	"github.com/tidegate/tidegate/internal/monitor/traffic"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
+	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
 )
@@ -25,7 +26,7 @@ var link = netip.MustParsePrefix("203.0.113.252/31")
 // attack limits a named attack to 8Mbps.
 func (w *world) attack(target string) {
 	w.t.Helper()
-	w.write(&policy.StartRequest{
+	w.write(&decide.StartRequest{
 		Targets: []netip.Prefix{netip.MustParsePrefix(target)}, Vector: "dns_amplification", Match: flowspec.Match{Family: flowspec.IPv4},
 		Action: attack.Action{Kind: attack.RateLimit, Rate: 1e6}, Lifetime: 24 * time.Hour,
 	})
@@ -38,7 +39,7 @@ func (w *world) blockScanner(by policy.Principal) {
 	if err != nil {
 		w.t.Fatal(err)
 	}
-	out, err := w.Node("n1").Write(w.t.Context(), controller.Command{By: by, Reason: "scanner", Request: &policy.StartRequest{
+	out, err := w.Node("n1").Write(w.t.Context(), controller.Command{By: by, Reason: "scanner", Request: &decide.StartRequest{
 		Targets: []netip.Prefix{netip.MustParsePrefix("203.0.113.7/32")}, Match: match, Action: attack.Action{Kind: attack.Discard}, Lifetime: 24 * time.Hour,
 	}})
 	if err != nil || out.Decision.Verdict.Kind != policy.Mitigated {
@@ -72,7 +73,7 @@ func TestMailClaimsOnlyWhatIsDone(t *testing.T) {
 			name: "an end beside a standing rule", last: true, do: func(w *world) {
 				w.blockScanner("operator/ann")
 				w.attack("203.0.113.10/32")
-				w.write(&policy.WithdrawRequest{ID: 2})
+				w.write(&decide.WithdrawRequest{ID: 2})
 			},
 			en: []string{"Mitigation ended", "Other rules remain active"}, fr: []string{"D'autres règles restent actives"}, lacks: []string{"We are mitigating", "no longer", "plus votre"},
 		},

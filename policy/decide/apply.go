@@ -1,0 +1,288 @@
+package decide
+
+import (
+	"fmt"
+	"net/netip"
+	"reflect"
+	"slices"
+	"strings"
+
+	"github.com/gaissmai/bart"
+
+	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/internal/format"
+	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/attack"
+	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/space"
+)
+
+// decideApply judges a change of documents: each by itself, then all against each other in the state as it would be,
+// then the brake on removals. Active mitigations whose space is touched are cut again in the same list of changes.
+func decideApply(s *policy.State, r *ApplyRequest, e policy.Entry) Decision {
+	if vs := unreasoned(r.BreakGlass, e); len(vs) > 0 {
+		return malformed(vs)
+	}
+	j := r.validated
+	if j == nil || j.documents != s.DocumentsVersion() {
+		j = validateApply(s, r)
+	}
+	d := j.decide(s, r, e)
+	if d.Verdict.Kind != policy.Mitigated {
+		return d
+	}
+	loose := j.loosened()
+	why := slices.Clone(loose)
+	if r.BreakGlass && len(why) > 0 {
+		return notAlone(d.Plan, why)
+	}
+	if need := s.Safeguards().Bulk(d.withdrawn(s)); need.Code != "" {
+		why = append(why, need.Text)
+	}
+	if need := s.Safeguards().Sweeping(d.Plan.RemovalsToAllow); need.Code != "" {
+		why = append(why, need.Text)
+	}
+	need := inventory.Needed(why)
+	if need.Code == "" {
+		return d.closeMoot(s, j.tried, 0, e)
+	}
+	o := policy.PendingRequest{Kind: policy.OrderApply, Documents: r.Documents, Prune: r.Prune, Deletes: r.Deletes, Effect: d.Plan.scope()}
+	if !r.BreakGlass {
+		asks := awaitRequest(o, s, need, e)
+		if len(loose) > 0 {
+			asks.Verdict.Reason.Text = strings.TrimSuffix(asks.Verdict.Reason.Text, atOnceHint(&o))
+		}
+		asks.Plan = d.Plan
+		return asks
+	}
+	d.Changes = append(d.Changes, recordBreakGlass(o, s, need, e))
+	d.Verdict.Reason = reason.BreakGlass.Textf("%s; nobody approved it: %s", d.Verdict.Reason.Text, need.Text)
+	return d
+}
+
+// notAlone refuses to take approvals away without a second person.
+func notAlone(plan *ApplyPlan, why []string) Decision {
+	d := refusef(reason.BreakGlassRefused, "this weakens approvals, which needs approval, also with --break-glass: %s; apply it without --break-glass, and have it approved",
+		strings.Join(why, "; "))
+	d.Plan = plan
+	return d
+}
+
+// withdrawn is how many active mitigations an apply ends although nothing of their targets became protected: because their customer
+// opted out, was removed or lost its official space, or because their upstreams changed.
+func (d *Decision) withdrawn(s *policy.State) int {
+	after := map[inventory.CustomerID]*inventory.Customer{}
+	for _, c := range d.Changes {
+		if put, ok := c.(*policy.PutDocument); ok {
+			if customer, ok := put.Document.(*inventory.Customer); ok {
+				after[customer.ID] = customer
+			}
+		}
+	}
+	n := 0
+	for _, id := range d.Plan.Ended {
+		m, _ := s.Mitigation(id)
+		customer := after[m.Customer]
+		removed := slices.Contains(d.Plan.Removed, inventory.DocumentRef{Kind: inventory.KindCustomer, Name: string(m.Customer)})
+		unasked := slices.ContainsFunc(m.Action.Upstream(), func(name string) bool {
+			ref := inventory.DocumentRef{Kind: inventory.KindUpstream, Name: policy.ProviderOf(name)}
+			return slices.Contains(d.Plan.Removed, ref) || slices.Contains(d.Plan.Changed, ref)
+		})
+		if m.Phase != policy.Pending && (removed || unasked || customer != nil && (customer.Mitigation == inventory.ConsentNone || !space.Covered(space.Fewest(m.Cut.Pieces), space.Fewest(customer.Official)))) {
+			n++
+		}
+	}
+	return n
+}
+
+func unchangedText(n int) string {
+	if n == 1 {
+		return "the document is as stated: nothing to change"
+	}
+	return fmt.Sprintf("all %d documents are as stated: nothing to change", n)
+}
+
+// text says what the apply does.
+func (a *applying) text() string {
+	p := &a.plan
+	text := fmt.Sprintf("%s added, %d changed, %d removed, %d unchanged; %s before, %d after; %s cut again, %d ended",
+		format.Plural(len(p.Added), "document"), len(p.Changed), len(p.Removed), len(p.Unchanged), format.Plural(p.LinksBefore, "link"), p.LinksAfter,
+		format.Plural(len(p.Narrowed), "mitigation"), len(p.Ended))
+	if n := len(p.GivesUp); n > 0 {
+		text += fmt.Sprintf("; more passes than before: %s", reason.List(p.GivesUp, strings.Clone))
+	}
+	if n := len(p.Unenforced); n > 0 {
+		text += fmt.Sprintf("; %s %s left without any router: nothing enforces %s", policy.MitigationList(p.Unenforced), reason.Choose(n, "is", "are"),
+			reason.Choose(n, "it", "them"))
+	}
+	if len(p.Resets) > 0 {
+		text += fmt.Sprintf("; the BGP sessions with %s are closed and opened again: until then the %s none of our rules", reason.List(p.Resets, Reset.text),
+			reason.Choose(len(p.Resets), "router holds", "routers hold"))
+	}
+	return text
+}
+
+// validateDocuments checks each document by itself, and that none is there twice.
+func validateDocuments(docs []inventory.Document) []reason.Violation {
+	var vs []reason.Violation
+	seen := make(map[inventory.DocumentRef]bool, len(docs))
+	for _, doc := range docs {
+		if doc == nil || reflect.ValueOf(doc).IsNil() {
+			vs = append(vs, reason.Violation{Field: "documents", Problem: "a document is empty"})
+			continue
+		}
+		vs = append(vs, doc.Validate()...)
+		ref := doc.Ref()
+		if seen[ref] {
+			vs = append(vs, reason.Violation{
+				Document: ref.String(), Field: "name", Problem: fmt.Sprintf("%s %q is there twice", ref.Kind, ref.Name),
+				Fix: "leave one of the two away",
+			})
+		}
+		seen[ref] = true
+	}
+	return vs
+}
+
+// applying is an ApplyRequest under way.
+type applying struct {
+	base    *policy.State
+	plan    ApplyPlan
+	changes []policy.Change
+	touched []inventory.DocumentRef
+
+	before, after []inventory.Document // those replaced or removed; those added or in place of them
+	routers       map[string]bool
+	// space is where ownership or protection changes; protection is where there may be more protected space.
+	space, protection *bart.Lite
+	customers         map[inventory.CustomerID]bool // removed
+	optedOut          map[inventory.CustomerID]bool // changed, and nobody may mitigate for them
+	upstreams         map[string]bool               // added, changed or removed
+}
+
+// compare finds out what the request changes.
+func compare(s *policy.State, r *ApplyRequest) *applying {
+	a := &applying{base: s, routers: map[string]bool{}, space: new(bart.Lite), protection: new(bart.Lite), customers: map[inventory.CustomerID]bool{}, optedOut: map[inventory.CustomerID]bool{}, upstreams: map[string]bool{}}
+	stated := make(map[inventory.DocumentRef]bool, len(r.Documents))
+	for _, doc := range r.Documents {
+		ref := doc.Ref()
+		stated[ref] = true
+		old, exists := s.Document(ref)
+		switch {
+		case !exists:
+			a.plan.Added = append(a.plan.Added, ref)
+		case inventory.SameDocument(old, doc):
+			a.plan.Unchanged = append(a.plan.Unchanged, ref)
+			continue
+		default:
+			a.plan.Changed = append(a.plan.Changed, ref)
+			a.before = append(a.before, old)
+		}
+		a.after = append(a.after, doc)
+		a.touched = append(a.touched, ref)
+		a.changes = append(a.changes, &policy.PutDocument{Document: doc})
+	}
+	if r.Prune || len(r.Deletes) > 0 {
+		a.remove(s, func(ref inventory.DocumentRef) bool {
+			return r.Prune && !stated[ref] || slices.Contains(r.Deletes, ref)
+		})
+	}
+	for _, refs := range [...]*[]inventory.DocumentRef{&a.plan.Added, &a.plan.Changed, &a.plan.Removed, &a.plan.Unchanged} {
+		slices.SortFunc(*refs, inventory.CompareRefs)
+	}
+	a.note()
+	a.plan.Differences = differences(s, a.changes)
+	return a
+}
+
+// undeletable reports what the request cannot delete.
+func undeletable(s *policy.State, r *ApplyRequest) []reason.Violation {
+	var vs violations
+	if r.Prune && len(r.Deletes) > 0 {
+		vs.add("deletes", "leave one of the two out", "prune removes all documents that are not stated")
+	}
+	for i, ref := range r.Deletes {
+		at := fmt.Sprintf("deletes[%d]", i)
+		if _, there := s.Document(ref); !there {
+			vs.add(at, "tidegate document list has all", "there is no document %s", inventory.Clip(ref.String()))
+		}
+		if slices.ContainsFunc(r.Documents, func(d inventory.Document) bool { return d != nil && inventory.RefOf(d) == ref }) {
+			vs.add(at, "leave one of the two out", "%s is to be deleted and applied", ref)
+		}
+	}
+	return vs
+}
+
+// remove removes the documents that are to go.
+func (a *applying) remove(s *policy.State, goes func(inventory.DocumentRef) bool) {
+	for _, k := range inventory.DocumentKinds() {
+		for doc := range s.Documents(k) {
+			ref := doc.Ref()
+			if !goes(ref) {
+				continue
+			}
+			a.plan.Removed = append(a.plan.Removed, ref)
+			a.before = append(a.before, doc)
+			a.touched = append(a.touched, ref)
+			a.changes = append(a.changes, &policy.DeleteDocument{Ref: ref})
+		}
+	}
+}
+
+// note remembers which space and which routers the changed documents are about.
+func (a *applying) note() {
+	for i, docs := range [...][]inventory.Document{a.before, a.after} {
+		for _, doc := range docs {
+			switch doc := doc.(type) {
+			case *inventory.Customer:
+				a.optedOut[doc.ID] = i == 1 && doc.Mitigation == inventory.ConsentNone
+				for _, p := range doc.Official {
+					a.space.Insert(p)
+				}
+				for j := range doc.Links {
+					a.space.Insert(doc.Links[j].Prefix)
+					if i == 1 {
+						a.protection.Insert(doc.Links[j].Prefix)
+					}
+				}
+			case *inventory.ProtectedBlock:
+				for _, p := range doc.Prefixes {
+					a.space.Insert(p)
+					if i == 1 {
+						a.protection.Insert(p)
+					}
+				}
+			case *inventory.Router:
+				a.routers[doc.Name] = true
+				if behind := doc.Weakest(); behind != nil {
+					a.routers[behind.Name] = true
+				}
+			case *inventory.Upstream:
+				a.upstreams[doc.Name] = true
+			case *inventory.Policy, *inventory.Safeguards, *inventory.Detector, *inventory.Scrubber: // recorded decisions stay as they were decided
+			}
+		}
+	}
+	for _, ref := range a.plan.Removed {
+		if ref.Kind == inventory.KindCustomer {
+			a.customers[inventory.CustomerID(ref.Name)] = true
+		}
+	}
+}
+
+// touches reports whether the change may take something from m, or tell something new about its targets.
+func (a *applying) touches(m *policy.Mitigation) bool {
+	if a.customers[m.Customer] || a.optedOut[m.Customer] || slices.ContainsFunc(m.Targets, a.space.OverlapsPrefix) {
+		return true
+	}
+	if to := m.Action; to.Kind == attack.RedirectIP && a.protection.OverlapsPrefix(netip.PrefixFrom(to.Address, to.Address.BitLen())) {
+		return true
+	}
+	return slices.ContainsFunc(m.Variants, a.sourceTouched) || a.touchesUpstream(m)
+}
+
+func (a *applying) sourceTouched(v flowspec.Match) bool {
+	src, ok := v.Component(flowspec.SourcePrefix)
+	return ok && a.protection.OverlapsPrefix(src.Prefix)
+}

@@ -1,0 +1,99 @@
+package decide
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/reason"
+)
+
+// bypassed says which policies would, after a change of documents, do by themselves what another one asks a second person for:
+// a new policy that is asked first, one that selects more than before, one that asks and selects less or is removed, and customers
+// whose tags change which policy answers for them.
+func bypassed(s *policy.State, changes []policy.Change) []string {
+	before := map[string]*inventory.Policy{}
+	for p := range s.Policies() {
+		before[p.Name] = p
+	}
+	after, customers, changed := changedBy(changes, before)
+	was, now := inOrder(before), inOrder(after)
+	gained := map[string]bool{} // policies that answer for a customer by a tag that it did not have
+	for _, p := range now {
+		gained[p.Name] = slices.ContainsFunc(customers, func(c *inventory.Customer) bool {
+			old, ok := s.Customer(c.ID)
+			return ok && p.SelectsTags(c) && !p.SelectsTags(old)
+		})
+	}
+	var why []string
+	for _, asks := range was {
+		if !asks.AsksSomewhere() {
+			continue
+		}
+		if lost := loses(asks, s, after[asks.Name], customers); len(lost) > 0 {
+			why = append(why, fmt.Sprintf("policy %s, which asks for approval, would no longer answer for %s",
+				asks.Name, reason.List(lost, func(id inventory.CustomerID) string { return "customer " + string(id) })))
+		}
+		guardedNow, guardedBefore := asks.Guards(now), asks.Guards(was)
+		for i, p := range now {
+			// What becomes of the policy itself is said by its LoosenedBy.
+			if p.Name == asks.Name || !changed && !gained[p.Name] || !asks.OpenTo(p) {
+				continue
+			}
+			old := before[p.Name]
+			same := old != nil && !gained[p.Name] && old.SelectsAll(p) && asks.OpenTo(old)
+			for _, v := range asks.SelectedVectors() {
+				if !inventory.Selects(p.Vectors, v) || i > guardedNow(v) || same && inventory.Selects(old.Vectors, v) && slices.Index(was, old) <= guardedBefore(v) {
+					continue
+				}
+				why = append(why, fmt.Sprintf("policy %s would answer %s without approval, for which policy %s asks", p.Name, v, asks.Name))
+				break
+			}
+		}
+	}
+	return why
+}
+
+// changedBy returns the policies as they are after the changes, whether they are others than before, and the customers that change.
+func changedBy(changes []policy.Change, before map[string]*inventory.Policy) (after map[string]*inventory.Policy, customers []*inventory.Customer, changed bool) {
+	after = maps.Clone(before)
+	for _, c := range changes {
+		switch c := c.(type) {
+		case *policy.PutDocument:
+			switch d := c.Document.(type) {
+			case *inventory.Policy:
+				after[d.Name], changed = d, true
+			case *inventory.Customer:
+				customers = append(customers, d)
+			}
+		case *policy.DeleteDocument:
+			if c.Ref.Kind == inventory.KindPolicy {
+				delete(after, c.Ref.Name)
+				changed = true
+			}
+		}
+	}
+	return after, customers, changed
+}
+
+// inOrder lists policies in the order in which they are asked.
+func inOrder(all map[string]*inventory.Policy) []*inventory.Policy {
+	return slices.SortedFunc(maps.Values(all), func(a, b *inventory.Policy) int {
+		return cmp.Or(cmp.Compare(b.Priority, a.Priority), cmp.Compare(a.Name, b.Name))
+	})
+}
+
+// loses returns the changed customers for which d answers and next, the same policy after the change, does not. What another policy
+// does instead of one that is removed is found among those.
+func loses(d *inventory.Policy, s *policy.State, next *inventory.Policy, customers []*inventory.Customer) []inventory.CustomerID {
+	var lost []inventory.CustomerID
+	for _, c := range customers {
+		if old, ok := s.Customer(c.ID); ok && next != nil && inventory.Selects(d.Customers, c.ID) && d.SelectsTags(old) && !next.SelectsTags(c) {
+			lost = append(lost, c.ID)
+		}
+	}
+	return lost
+}

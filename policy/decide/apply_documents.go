@@ -1,0 +1,127 @@
+package decide
+
+import (
+	"slices"
+	"sync"
+
+	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/reason"
+)
+
+// validatedApply is what an ApplyRequest comes to as far as documents alone decide it: most of the work. It holds as long as no
+// document changes, whatever becomes of mitigations meanwhile.
+type validatedApply struct {
+	documents policy.DocumentsVersion // of those that it was validated against
+	applying                          // without anything about mitigations
+	refused   *Decision
+	losses    []loss
+	loosened  func() []string // see loosened
+	tried     *policy.Precomputed
+}
+
+// Validated returns r with the judgement of its documents in s, so that a Decide on a later State need not repeat it unless documents
+// changed in between.
+func (r *ApplyRequest) Validated(s *policy.State) *ApplyRequest {
+	cp := *r
+	cp.validated = validateApply(s, r)
+	if cp.validated.refused == nil {
+		cp.validated.loosened()
+	}
+	return &cp
+}
+
+// Changes returns the changes that put the documents of r into s, without a look at what they say.
+func (r *ApplyRequest) Changes(s *policy.State) []policy.Change {
+	var out []policy.Change
+	for _, doc := range r.Documents {
+		ref := inventory.RefOf(doc)
+		if old, exists := s.Document(ref); ref.Name != "" && (!exists || !inventory.SameDocument(old, doc)) {
+			out = append(out, &policy.PutDocument{Document: doc})
+		}
+	}
+	return out
+}
+
+func validateApply(s *policy.State, r *ApplyRequest) *validatedApply {
+	j := &validatedApply{documents: s.DocumentsVersion()}
+	refuse := func(d Decision) *validatedApply {
+		j.refused = &d
+		return j
+	}
+	if vs := append(validateDocuments(r.Documents), undeletable(s, r)...); len(vs) > 0 {
+		return refuse(malformed(vs))
+	}
+	j.applying = *compare(s, r)
+	j.plan.LinksBefore, j.plan.LinksAfter = s.LinkCount(), s.LinkCount()
+	about := slices.Concat(j.plan.Added, j.plan.Changed, j.plan.Unchanged, j.plan.Removed)
+	if len(j.changes) == 0 {
+		j.plan.Cautions = s.Cautions(about)
+		return refuse(Decision{Plan: &j.plan, Verdict: policy.Verdict{Kind: policy.Merged, Reason: reason.Unchanged.Textf("%s", unchangedText(len(j.plan.Unchanged)))}})
+	}
+	j.changes = slices.Clip(j.changes) // each decision has its own behind them
+	var err error
+	if j.tried, err = s.Precompute(j.changes); err != nil {
+		return refuse(refusef(reason.Internal, "the documents could not be tried: %v", err))
+	}
+	after := j.tried.State()
+	j.plan.LinksAfter = after.LinkCount()
+	if vs := after.CheckDocuments(j.touched); len(vs) > 0 {
+		d := malformed(vs)
+		d.Plan = &j.plan
+		return refuse(d)
+	}
+	j.plan.Cautions = after.Cautions(about)
+	j.sessions(after)
+	j.losses = j.removals(s, after)
+	j.loosened = sync.OnceValue(func() []string { return loosened(s, j.changes) })
+	return j
+}
+
+// decide adds what becomes of the mitigations of s, which has the documents that were judged.
+func (j *validatedApply) decide(s *policy.State, r *ApplyRequest, e policy.Entry) Decision {
+	if j.refused != nil {
+		return *j.refused
+	}
+	a := j.applying // the plan grows
+	a.base = s
+	if need := a.plan.RemovalsToAllow; need > 0 && r.AllowRemovals != need {
+		d := refuse(reason.Reason{Code: reason.RemovalsNeedNumber, Text: a.brakeText(s, j.losses, r.AllowRemovals)})
+		d.Plan = &a.plan
+		return d
+	}
+	after, err := s.Apply(policy.Entry{Index: s.Index() + 1, At: s.At(), Precomputed: j.tried}, a.changes)
+	if err != nil {
+		return refusef(reason.Internal, "the documents could not be tried: %v", err)
+	}
+	running := a.recut(after, e)
+	budget := running.budget
+	d := Decision{Plan: &a.plan, Changes: a.changes}
+	running.decide(&d)
+	if err := a.settleScrubbers(&d, j.tried, e); err != nil {
+		return refusef(reason.Internal, "cannot move mitigations off scrubbers: %v", err)
+	}
+	if m, p, short := tooShort(after); short && s.Safeguards() != after.Safeguards() {
+		return Decision{Plan: &a.plan, Verdict: policy.Verdict{Kind: policy.Refused, Reason: reason.RTBHTooWide.Textf("M%d blackholes %s, for which the safeguards would permit no route any more: withdraw it first, or leave shortest_rtbh as it is", m.ID, p)}}
+	}
+	why := budget.overfull(a.routers)
+	if why.Code == "" {
+		why = unfitFor(after, a.routers)
+	}
+	if why.Code == "" {
+		why = running.overasked()
+	}
+	if why.Code != "" {
+		return Decision{Plan: &a.plan, Verdict: policy.Verdict{Kind: policy.Refused, Reason: why}}
+	}
+	a.unenforced(s, after)
+	if s.Level() >= policy.LevelRelease {
+		d.Changes = append(d.Changes, noteDifferences(&a.plan))
+	}
+	d.Verdict = policy.Verdict{Kind: policy.Mitigated, Reason: reason.Applied.Textf("%s", a.text())}
+	if replaced := a.forecast(after, e); len(replaced) > 0 {
+		a.plan.Cautions = slices.Concat(a.plan.Cautions, replaced)
+		d.Verdict.Reason.Text += "; " + reason.List(replaced, func(s string) string { return s })
+	}
+	return d
+}

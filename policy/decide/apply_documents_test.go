@@ -1,0 +1,59 @@
+package decide_test
+
+import (
+	"reflect"
+	"testing"
+
+	"github.com/google/go-cmp/cmp"
+
+	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/decide"
+	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/reason"
+)
+
+// TestJudgedBefore: a request whose documents were judged on an earlier state is decided like one that was not, whatever happened since.
+func TestJudgedBefore(t *testing.T) {
+	link := &inventory.ProtectedBlock{Name: "late", Kind: inventory.BlockInfrastructure, Prefixes: pfxs("198.51.100.8/32")}
+	for _, row := range []struct {
+		name string
+		docs []inventory.Document
+		do   func(w *world) // after the documents were judged
+		code reason.Code
+	}{
+		{"nothing", []inventory.Document{link}, func(*world) {}, reason.Applied},
+		{"a mitigation that the documents end", []inventory.Document{link}, func(w *world) {
+			w.must(policy.Mitigated, reason.Started, discard("198.51.100.8/32"))
+		}, reason.Applied},
+		{"the same documents", []inventory.Document{link}, func(w *world) {
+			w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{link}})
+		}, reason.Unchanged},
+		{"a customer with the same space", []inventory.Document{&inventory.Customer{ID: "new", Name: "New", Official: pfxs("100.64.0.0/16")}}, func(w *world) {
+			w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{&inventory.Customer{ID: "other", Name: "Other", Official: pfxs("100.64.0.0/16")}}})
+		}, reason.Malformed},
+		{"the customer that is in the way is removed", []inventory.Document{&inventory.Customer{ID: "new", Name: "New", Within: "uni-a", Official: pfxs("203.0.114.0/24")}}, func(w *world) {
+			d := w.decide(&decide.ApplyRequest{Documents: without([]string{"lab-b"}), Prune: true})
+			if d.Verdict.Kind != policy.Mitigated {
+				w.t.Fatalf("%+v", d.Verdict)
+			}
+		}, reason.Applied},
+	} {
+		t.Run(row.name, func(t *testing.T) {
+			w := newWorld(t)
+			r := &decide.ApplyRequest{Documents: row.docs}
+			judged := r.Validated(w.s)
+			row.do(w)
+			e := policy.Entry{Index: w.index + 1, At: w.now, By: w.by}
+			want, got := decide.Decide(w.s, r, e), decide.Decide(w.s, judged, e)
+			if got.Verdict.Reason.Code != row.code {
+				t.Errorf("%s: %s", got.Verdict.Reason.Code, got.Verdict.Reason.Text)
+			}
+			if diff := cmp.Diff(want, got, prefixes(), cmp.Exporter(func(reflect.Type) bool { return true })); diff != "" {
+				t.Errorf("judged at once and before (-want +got):\n%s", diff)
+			}
+			if again := decide.Decide(w.s, judged, e); !cmp.Equal(got.Plan, again.Plan, prefixes()) || len(again.Changes) != len(got.Changes) {
+				t.Error("decided twice, it is not the same")
+			}
+		})
+	}
+}

@@ -1,0 +1,251 @@
+package decide_test
+
+import (
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/attack"
+	"github.com/tidegate/tidegate/policy/decide"
+	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/reason"
+)
+
+// TestLoosening: what asks for a second person is not switched off by one. What was not asked for is not taken away.
+func TestLoosening(t *testing.T) {
+	guarded := func(change func(*inventory.Safeguards)) *inventory.Safeguards {
+		return bounds(func(sg *inventory.Safeguards) {
+			sg.ApprovalAddresses, sg.ApprovalWithdrawals, sg.ApprovalRemovals, sg.BreakGlassLifetime = 100, 5, 50, 10*time.Minute
+			change(sg)
+		})
+	}
+	asks := func(change func(*inventory.Policy)) *inventory.Policy {
+		p := ladder()
+		p.Ladder = slices.Clone(p.Ladder)
+		p.Ladder[1].Mode, p.Quiet, p.Relax = inventory.ModeApprove, time.Minute, inventory.RelaxApprove
+		change(p)
+		return p
+	}
+	same := func(*inventory.Policy) {}
+	for _, row := range []struct {
+		name     string
+		was, now inventory.Document
+		text     string // empty: it is applied at once
+	}{
+		{"addresses switched off", guarded(func(*inventory.Safeguards) {}), guarded(func(sg *inventory.Safeguards) { sg.ApprovalAddresses = 0 }), "approval_addresses is switched off, it was 100"},
+		{"more addresses", guarded(func(*inventory.Safeguards) {}), guarded(func(sg *inventory.Safeguards) { sg.ApprovalAddresses = 101 }), "approval_addresses becomes 101"},
+		{"fewer addresses", guarded(func(*inventory.Safeguards) {}), guarded(func(sg *inventory.Safeguards) { sg.ApprovalAddresses = 99 }), ""},
+		{"more withdrawals", guarded(func(*inventory.Safeguards) {}), guarded(func(sg *inventory.Safeguards) { sg.ApprovalWithdrawals = 6 }), "approval_withdrawals becomes 6, it was 5"},
+		{"withdrawals switched off", guarded(func(*inventory.Safeguards) {}), guarded(func(sg *inventory.Safeguards) { sg.ApprovalWithdrawals = 0 }), "approval_withdrawals is switched off"},
+		{"removals back to the default", guarded(func(*inventory.Safeguards) {}), guarded(func(sg *inventory.Safeguards) { sg.ApprovalRemovals = 0 }), "approval_removals becomes 100, it was 50"},
+		{"a longer way past approvals", guarded(func(*inventory.Safeguards) {}), guarded(func(sg *inventory.Safeguards) { sg.BreakGlassLifetime = time.Hour }), "break_glass_lifetime becomes 1h, it was 10m"},
+		{"another bound", guarded(func(*inventory.Safeguards) {}), guarded(func(sg *inventory.Safeguards) { sg.MaxMitigations++ }), ""},
+		{"never on", bounds(func(*inventory.Safeguards) {}), bounds(func(sg *inventory.Safeguards) { sg.BreakGlassLifetime = time.Hour }), ""},
+		{"switched on", bounds(func(*inventory.Safeguards) {}), guarded(func(*inventory.Safeguards) {}), ""},
+		{"a start", asking(), ladder(), "policy steps would start without approval"},
+		{"a start that is observed now", asking(), asks(func(p *inventory.Policy) { p.Mode = inventory.ModeObserve }), ""},
+		{"a step", asks(same), asks(func(p *inventory.Policy) { p.Ladder[1].Mode = inventory.ModeAuto }), "policy steps would take step 2 (discard) without approval"},
+		{"a step that goes", asks(same), asks(func(p *inventory.Policy) { p.Ladder, p.Relax = p.Ladder[:1], inventory.RelaxNever }), ""},
+		{"the steps before one that asked", asks(same), asks(func(p *inventory.Policy) { p.Ladder = []inventory.Step{p.Ladder[0], p.Ladder[2]} }), "policy steps would take step 2 (rtbh) without approval"},
+		{"more legitimate traffic", asks(func(p *inventory.Policy) { p.Mode, p.MaxCollateral = inventory.ModeAuto, 1 }), asks(func(p *inventory.Policy) { p.Mode, p.MaxCollateral = inventory.ModeAuto, 5 }), "policy steps would match more legitimate traffic without approval (max_collateral)"},
+		{"a relaxation", asks(same), asks(func(p *inventory.Policy) { p.Relax = inventory.RelaxAuto }), "policy steps would relax without approval"},
+		{"a relaxation that goes", asks(same), asks(func(p *inventory.Policy) { p.Relax = inventory.RelaxNever }), ""},
+		{"another lifetime", asks(same), asks(func(p *inventory.Policy) { p.Lifetime++ }), ""},
+	} {
+		t.Run(row.name, func(t *testing.T) {
+			w := newWorld(t, append(stock(), blackholer("bh-1", "127.0.0.14", 100, flowspec.IPv4), row.was)...).as("admin/root")
+			apply := &decide.ApplyRequest{Documents: []inventory.Document{row.now}}
+			if row.text == "" {
+				w.must(policy.Mitigated, reason.Applied, apply)
+				return
+			}
+			d := w.must(policy.AwaitsApproval, reason.AwaitsApproval, apply)
+			expectText(t, d.Verdict.Reason, row.text)
+			w.must(policy.Refused, reason.SecondPerson, &decide.ApproveRequest{Order: 1})
+			w.as(bob).must(policy.Mitigated, reason.Approved, &decide.ApproveRequest{Order: 1})
+			w.as("admin/root").must(policy.Merged, reason.Unchanged, apply)
+		})
+	}
+	t.Run("by removing the document", func(t *testing.T) {
+		w := newWorld(t, append(stock(), guarded(func(*inventory.Safeguards) {}))...).as("admin/root")
+		d := w.decide(&decide.ApplyRequest{Documents: stock(), Prune: true})
+		if d.Verdict.Kind != policy.AwaitsApproval {
+			t.Fatalf("%s: %s", d.Verdict.Reason.Code, d.Verdict.Reason.Text)
+		}
+		expectText(t, d.Verdict.Reason, "approval_addresses is switched off", "approval_removals becomes 100")
+	})
+	t.Run("past the approval", func(t *testing.T) {
+		w := newWorld(t, append(stock(), guarded(func(*inventory.Safeguards) {}))...).as("admin/root")
+		off := []inventory.Document{bounds(func(*inventory.Safeguards) {})}
+		w.must(policy.Refused, reason.BreakGlassRefused, &decide.ApplyRequest{Documents: off, BreakGlass: true})
+		w.must(policy.AwaitsApproval, reason.AwaitsApproval, &decide.ApplyRequest{Documents: off})
+		w.must(policy.Refused, reason.BreakGlassRefused, &decide.ApproveRequest{Order: 1, BreakGlass: true})
+	})
+}
+
+// TestPassingBy: one person does not have a policy answer for another one that asks for approval.
+func TestPassingBy(t *testing.T) {
+	auto := func(change func(*inventory.Policy)) *inventory.Policy {
+		p := &inventory.Policy{Name: "quick", Priority: 90, Vectors: []attack.Vector{dns}, Action: attack.Action{Kind: attack.Discard}}
+		change(p)
+		return p
+	}
+	same := func(*inventory.Policy) {}
+	tagged := func(tags ...string) *inventory.Customer {
+		return &inventory.Customer{ID: "hospital", Official: pfxs("198.18.0.0/24"), Tags: tags}
+	}
+	careful := asking()
+	careful.Name, careful.Priority, careful.Tags = "careful", 95, []string{"clinic"}
+	for _, row := range []struct {
+		name string
+		was  []inventory.Document
+		now  inventory.Document
+		text string // empty: one person may
+	}{
+		{"a new policy that is asked first", nil, auto(same), "policy quick would answer dns_amplification without approval, for which policy steps asks"},
+		{"one that is asked later", nil, auto(func(p *inventory.Policy) { p.Priority = 1 }), ""},
+		{"one for other vectors", nil, auto(func(p *inventory.Policy) { p.Vectors = []attack.Vector{attack.VectorSYNFlood} }), ""},
+		{"one that only observes", nil, auto(func(p *inventory.Policy) { p.Mode = inventory.ModeObserve }), ""},
+		{"one that asks, too", nil, auto(func(p *inventory.Policy) { p.Mode = inventory.ModeApprove }), ""},
+		{"one that moves up", []inventory.Document{auto(func(p *inventory.Policy) { p.Priority = 1 })}, auto(same), "policy quick would answer"},
+		{"one that was first already", []inventory.Document{auto(same)}, auto(func(p *inventory.Policy) { p.Lifetime = time.Minute }), ""},
+		{"one that is for more customers", []inventory.Document{auto(func(p *inventory.Policy) { p.Customers = []inventory.CustomerID{"solo-c"} })}, auto(same), "policy quick would answer"},
+		{"the one that asks moves down", nil, func() *inventory.Policy { p := asking(); p.Priority = 1; return p }(), "policy amplification would answer"},
+		{"a customer loses its tag", []inventory.Document{careful, tagged("clinic")}, tagged(), "policy careful, which asks for approval, would no longer answer for customer hospital"},
+	} {
+		t.Run(row.name, func(t *testing.T) {
+			w := asks(t, append([]inventory.Document{asking()}, row.was...)...).as("admin/root")
+			r := &decide.ApplyRequest{Documents: []inventory.Document{row.now}}
+			if row.text == "" {
+				w.must(policy.Mitigated, reason.Applied, r)
+				return
+			}
+			expectText(t, w.must(policy.AwaitsApproval, reason.AwaitsApproval, r).Verdict.Reason, row.text)
+		})
+	}
+}
+
+// TestOptOutInBulk: an apply that ends more mitigations than one person may withdraw awaits a second one. Protection never waits.
+func TestOptOutInBulk(t *testing.T) {
+	world := func(t *testing.T) *world {
+		w := newWorld(t, append(stock(), bounds(func(sg *inventory.Safeguards) { sg.ApprovalWithdrawals = 1 }))...)
+		w.must(policy.Mitigated, reason.Started, discard("192.0.2.10/32"))
+		w.must(policy.Mitigated, reason.Started, discard("192.0.2.11/32"))
+		return w.as("admin/root")
+	}
+	solo := func(change func(*inventory.Customer)) []inventory.Document {
+		c := &inventory.Customer{ID: "solo-c", Name: "Solo C", Official: pfxs("192.0.2.0/25"), MaxMitigations: 2, Links: []inventory.Link{
+			{Prefix: pfx("192.0.2.200/30"), PE: "pe3", Interface: "xe-0/0/3", State: inventory.LinkUnstated},
+		}}
+		change(c)
+		return []inventory.Document{c}
+	}
+	for _, row := range []struct {
+		name   string
+		change func(*inventory.Customer)
+		waits  bool
+	}{
+		{"it opts out", func(c *inventory.Customer) { c.Mitigation = inventory.ConsentNone }, true},
+		{"its official prefix goes", func(c *inventory.Customer) { c.Official = pfxs("192.0.2.64/26") }, true},
+		{"a link is added", func(c *inventory.Customer) { c.Links = append(c.Links, inventory.Link{Prefix: pfx("192.0.2.8/29")}) }, false},
+	} {
+		t.Run(row.name, func(t *testing.T) {
+			w, r := world(t), &decide.ApplyRequest{Documents: solo(row.change)}
+			if !row.waits {
+				if d := w.must(policy.Mitigated, reason.Applied, r); len(d.Plan.Ended) != 2 {
+					t.Errorf("%d mitigations ended, want 2", len(d.Plan.Ended))
+				}
+				return
+			}
+			expectText(t, w.must(policy.AwaitsApproval, reason.AwaitsApproval, r).Verdict.Reason, "2 active mitigations would end, above 1 (approval_withdrawals)")
+		})
+	}
+}
+
+// TestApprovedStepGoesOn: a second person takes no step for an attack that nobody reports any more.
+func TestApprovedStepGoesOn(t *testing.T) {
+	host := pfxs("198.51.100.7/32")
+	for _, row := range []struct {
+		name   string
+		report *policy.AttackReport
+		code   reason.Code
+		text   string
+	}{
+		{"not reported in this term", &policy.AttackReport{}, reason.NotReported, "was not reported to this leader yet"},
+		{"long ago", &policy.AttackReport{At: noon().Add(5*time.Minute - 91*time.Second)}, reason.NotReported, "was last reported 1m31s ago"},
+		{"just in time", &policy.AttackReport{At: noon().Add(5*time.Minute - 90*time.Second)}, reason.Approved, "the attack was last reported 1m30s ago"},
+		{"lately", &policy.AttackReport{At: noon().Add(5*time.Minute - 2*time.Second)}, reason.Approved, "the attack was last reported 2s ago"},
+		{"not asked for", nil, reason.Approved, ""},
+	} {
+		for _, breakGlass := range []bool{false, true} {
+			t.Run(row.name, func(t *testing.T) {
+				p := ladder()
+				p.Ladder[1].Mode = inventory.ModeApprove
+				w := asks(t, p).as(detector)
+				w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, dns, host))
+				w.now = noon().Add(4 * time.Minute)
+				w.as("member/n1").must(policy.Mitigated, reason.Escalated, &decide.EscalateRequest{Reports: []policy.AttackReport{{ID: 1, At: w.now, Confidence: 1}}})
+				w.now = noon().Add(5 * time.Minute)
+				want := row.code
+				if want == reason.Approved && breakGlass {
+					want = reason.BreakGlass
+				}
+				d := w.as(bob).decide(&decide.ApproveRequest{Mitigation: 1, BreakGlass: breakGlass, Report: row.report})
+				if d.Verdict.Reason.Code != want {
+					t.Fatalf("%s: %s, want %s", d.Verdict.Reason.Code, d.Verdict.Reason.Text, want)
+				}
+				expectText(t, d.Verdict.Reason, row.text)
+			})
+		}
+	}
+}
+
+// TestHeldIsSaid: a report that does not narrow a mitigation says until when it is held, and why.
+func TestHeldIsSaid(t *testing.T) {
+	carpet := pfxs("198.51.100.16/32", "198.51.100.17/32", "198.51.100.18/32", "198.51.100.19/32", "198.51.100.20/32", "198.51.100.21/32", "198.51.100.22/32", "198.51.100.23/32")
+	w := newWorld(t).as(detector)
+	w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, attack.VectorCarpetBombing, carpet))
+	w.now = noon().Add(20 * time.Second)
+	d := w.must(policy.Merged, reason.Repetition, signal("a", 2, attack.VectorCarpetBombing, carpet[:2]))
+	expectText(t, d.Verdict.Reason, "198.51.100.16", "is less than the 198.51.100.16/29 that it acts on", "until 2026-05-04T12:01:00Z")
+	w.now = noon().Add(2 * time.Minute)
+	d = w.must(policy.Merged, reason.Repetition, signal("a", 3, attack.VectorCarpetBombing, carpet[:5]))
+	expectText(t, d.Verdict.Reason, "half of its addresses or more")
+	d = w.must(policy.Merged, reason.Repetition, signal("a", 4, attack.VectorCarpetBombing, carpet))
+	if want := "M1 is already active for this attack"; d.Verdict.Reason.Text != want {
+		t.Errorf("%q, want %q", d.Verdict.Reason.Text, want)
+	}
+}
+
+// TestAuditOutcome: what a record's item did is told from what the State remembers of the objects that it names.
+func TestAuditOutcome(t *testing.T) {
+	w := asks(t, asking(), bounds(func(sg *inventory.Safeguards) { sg.ApprovalWithdrawals = 1 }))
+	outcome := func(objects ...string) string {
+		return w.s.AuditOutcome(&policy.AuditRecord{Index: w.index, Objects: objects})
+	}
+	for i, step := range []struct {
+		by      policy.Principal
+		req     decide.Request
+		objects []string
+		want    string
+	}{
+		{detector, signal("a", 1, dns, pfxs("198.51.100.7/32")), []string{"Mitigation/M1", "Attack/fnm-1/a"}, "asked"},
+		{bob, approve(1), []string{"Mitigation/M1"}, "approved"},
+		{"operator/alice", &decide.ExtendRequest{ID: 1, Lifetime: time.Hour}, []string{"Mitigation/M1"}, "extended"},
+		{detector, signal("b", 1, dns, pfxs("198.51.100.9/32")), []string{"Mitigation/M2"}, "asked"},
+		{"operator/alice", &decide.ApproveRequest{Mitigation: 2, BreakGlass: true}, []string{"Mitigation/M2"}, "break-glass"},
+		{"operator/alice", &decide.WithdrawAllRequest{}, []string{"Approval/A1"}, "pending"},
+		{bob, &decide.RejectRequest{Order: 1}, []string{"Approval/A1", "Customer/uni-a"}, "rejected"},
+		{"operator/alice", &decide.WithdrawRequest{ID: 1}, []string{"Mitigation/M1", "Mitigation/M2"}, "withdrawn"},
+	} {
+		w.as(step.by).decide(step.req)
+		if got := outcome(step.objects...); got != step.want {
+			t.Errorf("step %d: %q, want %q", i, got, step.want)
+		}
+	}
+	if got := outcome("Mitigation/M99", "Mitigation/", "Policy/steps", "Approval/Ax"); got != "" {
+		t.Errorf("of what is not known: %q", got)
+	}
+}

@@ -1,0 +1,166 @@
+package decide_test
+
+import (
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/attack"
+	"github.com/tidegate/tidegate/policy/decide"
+	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/reason"
+)
+
+// passes counts the addresses of p to which a UDP packet is not discarded.
+func (w *world) passes(p string) int {
+	w.t.Helper()
+	var rules []flowspec.Rule
+	for _, r := range w.s.Routes() {
+		rules = append(rules, r.Rule)
+	}
+	set, err := flowspec.NewRuleSet(rules)
+	if err != nil {
+		w.t.Fatal(err)
+	}
+	n, within := 0, pfx(p)
+	for a := within.Addr(); within.Contains(a); a = a.Next() {
+		packet := flowspec.Packet{Src: netip.MustParseAddr("192.0.2.1"), Dst: a, Protocol: 17, HasPorts: true, SrcPort: 53, DstPort: 40000, Length: 500}
+		if !set.Evaluate(&packet).Discarded {
+			n++
+		}
+	}
+	return n
+}
+
+// TestApplyKeepsOrder: a limit that is cut around something goes on to be asked after the discard that was asked first.
+func TestApplyKeepsOrder(t *testing.T) {
+	official := func(ps ...string) func(*inventory.Customer) {
+		return func(c *inventory.Customer) { c.Official = pfxs(ps...) }
+	}
+	rows := []struct {
+		name    string
+		discard string
+		apply   []inventory.Document
+		prune   bool
+	}{
+		{"a link in the other half", "203.0.113.0/25", edge(1000, func(c *inventory.Customer) { c.Links = []inventory.Link{{Prefix: pfx("203.0.113.200/30")}} }), false},
+		{"a link in both", "203.0.113.0/25", edge(1000, func(c *inventory.Customer) { c.Links = []inventory.Link{{Prefix: pfx("203.0.113.64/31")}} }), false},
+		{"a link beside the victim", "203.0.113.9/32", edge(1000, func(c *inventory.Customer) { c.Links = []inventory.Link{{Prefix: pfx("203.0.113.8/32")}} }), false},
+		{"a protected block", "203.0.113.0/25", []inventory.Document{&inventory.ProtectedBlock{Name: "b", Kind: inventory.BlockResolver, Prefixes: pfxs("203.0.113.200/32")}}, false},
+		{"a nested customer", "203.0.113.0/25", []inventory.Document{&inventory.Customer{ID: "n", Official: pfxs("203.0.113.128/26"), Within: "a"}}, false},
+		{"a service", "203.0.113.0/25", edge(1000, func(c *inventory.Customer) {
+			c.Services = []attack.Service{{Prefixes: pfxs("203.0.113.200/32"), Protocol: 17, Ports: []flowspec.Range{flowspec.One(53)}}}
+		}), false},
+		{"a smaller official prefix", "203.0.113.0/25", edge(1000, official("203.0.112.0/24", "203.0.113.0/25", "203.0.114.0/23")), false},
+		{"no room for finer rules", "203.0.113.0/25", edge(12, func(c *inventory.Customer) { c.Links = []inventory.Link{{Prefix: pfx("203.0.113.200/30")}} }), false},
+	}
+	for _, row := range rows {
+		t.Run(row.name, func(t *testing.T) {
+			maxPrefix := 1000
+			if strings.HasPrefix(row.name, "no room") {
+				maxPrefix = 12
+			}
+			w := newWorld(t, edge(maxPrefix)...)
+			w.must(policy.Mitigated, reason.Started, discard(row.discard))
+			flood := limit(1e7, "203.0.113.0/24")
+			flood.Match = udp(t, 0)
+			w.must(policy.Mitigated, reason.Started, flood)
+			if n := w.passes(row.discard); n != 0 {
+				t.Fatalf("the flood passes to %d addresses before the change", n)
+			}
+			w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: row.apply})
+			protected := 0
+			for a := pfx(row.discard).Addr(); pfx(row.discard).Contains(a); a = a.Next() {
+				if w.s.Lookup(a).Protected {
+					protected++
+				}
+			}
+			if n := w.passes(row.discard); n != protected {
+				t.Errorf("the flood passes to %d addresses, of which %d are protected:\n%s", n, protected, strings.Join(w.stories(), "\n"))
+			}
+			digest := w.s.Digest()
+			w.must(policy.Merged, reason.Unchanged, &decide.ApplyRequest{Documents: row.apply})
+			if w.s.Digest() != digest {
+				t.Error("the same documents again changed something")
+			}
+			// When the discard ends, the limit goes on wherever it was not taken away.
+			w.must(policy.Ended, reason.Withdrawn, &decide.WithdrawRequest{ID: 1})
+		})
+	}
+}
+
+// stories are the histories of all mitigations.
+func (w *world) stories() []string {
+	var out []string
+	for m := range w.s.Mitigations() {
+		for _, r := range m.Rules {
+			out = append(out, fmt.Sprintf("M%d %s", m.ID, r.String()))
+		}
+		for _, ev := range m.History {
+			out = append(out, fmt.Sprintf("M%d %s: %s", m.ID, ev.What, ev.Text))
+		}
+	}
+	return out
+}
+
+// TestApplyGivesUpLittle: when routers have no room for all destinations, every mitigation gives up its smallest ones, and the answer
+// says how many addresses that are.
+func TestApplyGivesUpLittle(t *testing.T) {
+	sg := inventory.DefaultSafeguards()
+	sg.WidestIPv4 = 16
+	docs := func(links ...string) []inventory.Document {
+		c := &inventory.Customer{ID: "a", Official: pfxs("20.1.0.0/16", "20.2.0.0/16")}
+		for _, l := range links {
+			c.Links = append(c.Links, inventory.Link{Prefix: pfx(l)})
+		}
+		return []inventory.Document{sg, c, router("edge-1", "edge", "127.0.0.11", 20, flowspec.IPv4)} // room for 16 rules
+	}
+	w := newWorld(t, docs()...)
+	w.must(policy.Mitigated, reason.Started, discard("20.1.0.0/16"))
+	w.must(policy.Mitigated, reason.Started, limit(1e7, "20.2.0.0/16"))
+	d := w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: docs("20.1.77.0/31", "20.2.77.0/31")})
+	for id := policy.MitigationID(1); id <= 2; id++ {
+		m := w.mitigation(id)
+		if len(m.Rules) != 8 {
+			t.Errorf("M%d has %d rules, want 8: %s", id, len(m.Rules), m.Cut.Pieces)
+		}
+		said := fmt.Sprintf("254 addresses (0.388 %%) without protection")
+		for what, text := range map[string]string{
+			"plan": strings.Join(d.Plan.GivesUp, "\n"), "answer": d.Verdict.Reason.Text, "notes": strings.Join(m.Notes, "\n"), "story": m.History[len(m.History)-1].Text,
+		} {
+			if !strings.Contains(text, said) {
+				t.Errorf("the %s of M%d do not say %q: %s", what, id, said, text)
+			}
+		}
+	}
+	if !slices.ContainsFunc(d.Plan.GivesUp, func(s string) bool { return strings.Contains(s, "at any rate, where all had 80Mbps in sum") }) {
+		t.Errorf("the rate is not said: %q", d.Plan.GivesUp)
+	}
+}
+
+// TestRedirectTargetBecomesProtected: what sends packets to where nothing may be sent any more ends in the same entry.
+func TestRedirectTargetBecomesProtected(t *testing.T) {
+	for _, row := range []struct {
+		name string
+		add  inventory.Document
+		ends bool
+	}{
+		{"a link", edge(1000, func(c *inventory.Customer) { c.Links = []inventory.Link{{Prefix: pfx("192.0.2.0/30")}} })[0], true},
+		{"a resolver", &inventory.ProtectedBlock{Name: "b", Kind: inventory.BlockResolver, Prefixes: pfxs("192.0.2.1/32")}, true},
+		{"infrastructure, where a scrubber may stand", &inventory.ProtectedBlock{Name: "b", Kind: inventory.BlockInfrastructure, Prefixes: pfxs("192.0.2.0/24")}, false},
+		{"something else", &inventory.ProtectedBlock{Name: "b", Kind: inventory.BlockResolver, Prefixes: pfxs("192.0.2.2/32")}, false},
+	} {
+		t.Run(row.name, func(t *testing.T) {
+			w := newWorld(t, edge(1000)...)
+			w.must(policy.Mitigated, reason.Started, divert("192.0.2.1", "203.0.113.7/32"))
+			d := w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{row.add}})
+			if ended := w.mitigation(1).Phase == policy.Over; ended != row.ends || len(d.Plan.GivesUp) > 0 != row.ends {
+				t.Errorf("ended %v, want %v; it gives up %q", ended, row.ends, d.Plan.GivesUp)
+			}
+		})
+	}
+}

@@ -1,0 +1,149 @@
+package decide
+
+import (
+	"fmt"
+	"net/netip"
+	"slices"
+
+	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/internal/format"
+	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/attack"
+	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/space"
+)
+
+// recutResult is what an active mitigation becomes when documents change. It lies inside what the mitigation is.
+type recutResult struct {
+	cut      policy.Cut
+	parts    []attack.Part // none: nothing is left
+	services []attack.Service
+	notes    []string // of the services that are left out
+	wide     bool     // they are left out where there are none, too
+}
+
+// recutMitigation cuts m anew under s, with these of its matches and, if it takes packets away, without all services that are allowed now,
+// besides those that were allowed before. What a router has no room for is given up, the smallest destinations first.
+func recutMitigation(m *policy.Mitigation, s *policy.State, variants []flowspec.Match, b *budget) recutResult {
+	limit := max(s.Safeguards().MaxPieces, len(m.Cut.Pieces))
+	services := m.Services
+	if c, ok := s.Customer(m.Customer); ok && m.Action.SparesServices() {
+		services = attack.WithServices(services, policy.ServicesOn(c, m.Targets))
+	}
+	if m.Action.Kind == attack.RTBH {
+		services = servicesTaken(s, m.Action, services, space.FamilyOf(m.Targets[0]))
+	}
+	switch {
+	case len(services) == 0:
+		cut := recut(s, m, limit)
+		var given []netip.Prefix
+		if cut.Pieces, given = largest(cut.Pieces, b.keeps(m, variants, cut.Pieces), m.Reported); len(given) > 0 {
+			cut.Unprotected, cut.Rounded = space.Fewest(slices.Concat(cut.Unprotected, given)), true
+		}
+		if len(cut.Pieces) == 0 {
+			return recutResult{cut: cut}
+		}
+		return recutResult{cut: cut, parts: []attack.Part{{Pieces: cut.Pieces, Matches: variants}}}
+	case m.Action.Kind == attack.RTBH:
+		return recutAsBlackhole(m, s, services, limit)
+	}
+	whole := *m // what was divided for the services is divided again
+	whole.Cut.Pieces = space.Fewest(m.Cut.Pieces)
+	next := recutResult{cut: recut(s, &whole, limit)}
+	all := next.cut.Pieces
+	x, r := attack.LeaveServices(all, variants, services, limit)
+	if r.Code != "" {
+		x = attack.Shaped{} // it cannot be told apart any more: nothing is worse than too much
+	}
+	next.services = x.AtPieces(services)
+	x.Parts = fittingParts(m, s, x.Parts)
+	if len(x.Parts) > 0 {
+		pieces := x.Pieces()
+		if _, smallest := largest(pieces, b.deep(m, pieces), m.Reported); len(smallest) > 0 {
+			x, next.cut.Rounded = x.Without(smallest), true
+		}
+	}
+	for len(x.Parts) > 0 && !b.room(m, x.Parts) {
+		b.short = true
+		pieces := x.Pieces()
+		_, smallest := largest(pieces, len(pieces)-1, m.Reported)
+		x, next.cut.Rounded = x.Without(smallest), true
+	}
+	next.notes, next.wide = x.Notes(string(m.Customer), next.services, variants), x.Wide
+	next.parts, next.cut.Pieces = x.Parts, x.Pieces()
+	next.cut.Unprotected = space.Fewest(slices.Concat(next.cut.Unprotected, space.Subtract(all, next.cut.Pieces)))
+	return next
+}
+
+// recutAsBlackhole leaves out the routes to addresses of services.
+func recutAsBlackhole(m *policy.Mitigation, s *policy.State, services []attack.Service, limit int) recutResult {
+	next := recutResult{cut: recut(s, m, limit), services: services}
+	all := next.cut.Pieces
+	next.cut.Pieces = slices.DeleteFunc(slices.Clone(all), func(p netip.Prefix) bool {
+		mine, _ := attack.ServicesOf(services, p)
+		return len(mine) > 0
+	})
+	next.cut.Unprotected = space.Fewest(slices.Concat(next.cut.Unprotected, space.Subtract(all, next.cut.Pieces)))
+	if len(next.cut.Pieces) > 0 {
+		next.parts = []attack.Part{{Pieces: next.cut.Pieces, Matches: m.Variants}}
+	}
+	return next
+}
+
+// fittingParts returns the parts as every router that hears m takes them, without those that one does not take.
+func fittingParts(m *policy.Mitigation, s *policy.State, parts []attack.Part) []attack.Part {
+	var out []attack.Part
+	for _, x := range parts {
+		p := draft{origin: m.Origin, action: m.Action, groups: m.Groups, targets: m.Targets, variants: x.Matches, cut: policy.Cut{Pieces: x.Pieces}}
+		if p.fitRouters(s).Code == "" {
+			out = append(out, attack.Part{Pieces: x.Pieces, Matches: p.variants})
+		}
+	}
+	return out
+}
+
+// nothing says why nothing is left of m.
+func (next *recutResult) nothing(m *policy.Mitigation) string {
+	text := "nothing is left to act on: exempt are " + space.ExemptList(next.cut.Exempt)
+	if n := len(next.services); n > 0 && (n > len(m.Services) || len(next.cut.Exempt) == 0) {
+		text = fmt.Sprintf("nothing is left to act on: customer %s keeps %s", m.Customer, reason.List(next.services, attack.Service.Text))
+	}
+	return text
+}
+
+// text says what becomes of m.
+func (next *recutResult) text(m *policy.Mitigation) string {
+	text := fmt.Sprintf("cut again to %s of %d before; exempt are %s", format.Plural(len(next.cut.Pieces), "destination"), len(m.Cut.Pieces), space.ExemptList(next.cut.Exempt))
+	if !slices.EqualFunc(next.services, m.Services, attack.Service.Equal) {
+		text += fmt.Sprintf("; customer %s keeps %s", m.Customer, reason.List(next.services, attack.Service.Text))
+	}
+	return text
+}
+
+// room reports whether the routers have room for m with these parts; as much as it takes now is always there.
+func (b *budget) room(m *policy.Mitigation, parts []attack.Part) bool {
+	if b == nil {
+		return true
+	}
+	x := attack.Shaped{Parts: parts}
+	for i, r := range b.routers {
+		if !m.Reaches(r) {
+			continue
+		}
+		room := &b.rooms[i]
+		if n := x.Rules() - len(advertisedRules(m)); n > 0 && room.Routes+n > room.RoutesStop {
+			return false
+		}
+		if room.EntriesStop == 0 {
+			continue
+		}
+		prof, n := b.s.Profile(r), 0
+		for _, p := range parts {
+			n += len(p.Pieces) * entriesPerPiece(prof, p.Matches)
+		}
+		if n -= policy.EntriesOfRules(prof, advertisedRules(m)); n > 0 && room.Entries+n > room.EntriesStop {
+			return false
+		}
+	}
+	return true
+}

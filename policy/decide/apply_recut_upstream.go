@@ -1,0 +1,90 @@
+package decide
+
+import (
+	"fmt"
+	"maps"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"github.com/tidegate/tidegate/internal/format"
+	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/attack"
+	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/space"
+)
+
+// touchesUpstream reports whether the document of an upstream changes that m asks.
+func (a *applying) touchesUpstream(m *policy.Mitigation) bool {
+	return slices.ContainsFunc(m.Action.Upstream(), func(name string) bool { return a.upstreams[policy.ProviderOf(name)] })
+}
+
+// reask has m ask what its upstreams offer from now on. If that is nothing m goes back to an earlier step or ends, and the answer is false.
+func (r *recutting) reask(m *policy.Mitigation, b *budget) bool {
+	asked := m.Action.Upstream()
+	var left, edges, gone, because []string
+	for _, name := range asked {
+		reach, why := asksStill(m, r.after, name, asked)
+		if why.Code != "" {
+			problem, _, _ := strings.Cut(why.Text, ": ") // the rest says what to ask instead
+			gone, because = append(gone, name), append(because, problem)
+			continue
+		}
+		left, edges = append(left, name), append(edges, reach...)
+	}
+	if len(left) == 0 {
+		if why := strings.Join(because, "; "); !r.stepBack(m, b, why) {
+			r.over(m, b, policy.EndNothingLeft, why)
+		}
+		return false
+	}
+	edges = space.SortedSet(edges, strings.Compare)
+	if len(gone) == 0 && slices.Equal(edges, m.Edges) {
+		return true
+	}
+	o := r.one(m)
+	o.now.Edges = edges
+	if len(gone) > 0 {
+		o.now.Action = attack.AskUpstream(left...)
+		o.more = append(o.more, fmt.Sprintf("does not ask %s any more, and what comes from there arrives again: %s", nameList(gone), strings.Join(because, "; ")))
+	}
+	without := func(a, b []string) []string {
+		return slices.DeleteFunc(slices.Clone(a), func(name string) bool { return slices.Contains(b, name) })
+	}
+	does, did := "passes it on", "passes it on no more"
+	if m.Action.GivesUp() {
+		does, did = "passes it on, and discards everything to these addresses as well", "discards nothing to these addresses any more"
+	}
+	if names := without(edges, m.Edges); len(names) > 0 {
+		o.wider = append(o.wider, fmt.Sprintf("goes to %s, too: each %s", nameList(names), does))
+	}
+	if names := without(m.Edges, edges); len(names) > 0 {
+		o.more = append(o.more, fmt.Sprintf("does not go to %s any more: each %s", nameList(names), did))
+	}
+	b.move(m, o.now)
+	return true
+}
+
+// overasked refuses the document of an upstream by which the provider takes fewer routes than it is asked for.
+func (r *recutting) overasked() reason.Reason {
+	for _, name := range slices.Sorted(maps.Keys(r.upstreams)) {
+		d, ok := r.after.Upstream(name)
+		if !ok || d.MaxRoutes == 0 {
+			continue
+		}
+		routes := map[netip.Prefix]bool{}
+		for m := range r.base.Active() {
+			if now := r.current(m); now.AsksUpstream(name) && (r.of[m.ID] == nil || r.of[m.ID].end == "") {
+				for i := range now.Rules {
+					at, _ := now.Rules[i].Match.Destination()
+					routes[at] = true
+				}
+			}
+		}
+		if len(routes) > d.MaxRoutes {
+			return reason.UpstreamRoutes.Textf("upstream %s is asked for %s, and would take %d (max_routes): withdraw mitigations first, or raise max_routes",
+				name, format.Plural(len(routes), "route"), d.MaxRoutes)
+		}
+	}
+	return reason.Reason{}
+}

@@ -1,0 +1,77 @@
+package decide_test
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/decide"
+	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/reason"
+)
+
+// TestUpstreamDocumentChanges: a mitigation goes on with what its upstreams offer, and the plan says what that gives up more or less.
+func TestUpstreamDocumentChanges(t *testing.T) {
+	upstream := func(change func(*inventory.Upstream)) decide.Request {
+		d := transitA(providers())
+		change(d)
+		return &decide.ApplyRequest{Documents: []inventory.Document{d}}
+	}
+	remove := func(names ...string) decide.Request {
+		r := &decide.ApplyRequest{}
+		for _, name := range names {
+			r.Deletes = append(r.Deletes, inventory.DocumentRef{Kind: inventory.KindUpstream, Name: name})
+		}
+		return r
+	}
+	for _, row := range []struct {
+		name    string
+		asks    string
+		change  decide.Request
+		routes  string // afterwards; empty: M1 is over
+		givesUp string // part of what the plan says of what passes
+		caution string // part of what it says besides
+	}{
+		{"a note", "transit-a", upstream(func(d *inventory.Upstream) { d.Note = "x" }), "203.0.112.7 at up-1,up-2: transit-a", "", ""},
+		{
+			"a router less", "transit-a", upstream(func(d *inventory.Upstream) { d.Routers = d.Routers[:1] }), "203.0.112.7 at up-1: transit-a",
+			"M1 does not go to up-2 any more: each discards nothing to these addresses any more", "",
+		},
+		{
+			"a router more", "transit-a", upstream(func(d *inventory.Upstream) { d.Routers = append(d.Routers, inventory.UpstreamRouter{Router: "up-3"}) }),
+			"203.0.112.7 at up-1,up-2,up-3: transit-a", "", "M1 goes to up-3, too: each passes it on, and discards everything",
+		},
+		{"one of two upstreams", "transit-a,transit-b", remove("transit-a"), "203.0.112.7 at up-2: transit-b", "M1 does not ask transit-a any more", ""},
+		{"all upstreams", "transit-a,transit-b", remove("transit-a", "transit-b"), "", `M1 ends (there is no upstream "transit-a"; there is no upstream "transit-b") and leaves 1 address`, ""},
+		{"the class", "transit-a/ntp", upstream(func(d *inventory.Upstream) { d.Classes = d.Classes[1:] }), "", `has no class "ntp"`, ""},
+		{"another class", "transit-a/udp", upstream(func(d *inventory.Upstream) { d.Classes = d.Classes[1:] }), "203.0.112.7 at up-1,up-2: transit-a/udp", "", ""},
+	} {
+		t.Run(row.name, func(t *testing.T) {
+			w := askable(t, append(providers(), passer("up-3", "127.0.0.33"))...)
+			w.must(policy.Mitigated, reason.Started, ask(row.asks, "203.0.112.7/32"))
+			d := w.must(policy.Mitigated, reason.Applied, row.change)
+			same(t, "routes", row.routes, asked(w.s))
+			if got := strings.Join(d.Plan.GivesUp, "; "); !strings.Contains(got, row.givesUp) || (got == "") != (row.givesUp == "") {
+				t.Errorf("gives up %q, want %q", got, row.givesUp)
+			}
+			if got := strings.Join(d.Plan.Cautions, "; "); !strings.Contains(got, row.caution) {
+				t.Errorf("cautions %q, want %q", got, row.caution)
+			}
+			if m := w.mitigation(1); row.routes == "" && m.End != policy.EndNothingLeft {
+				t.Errorf("M1: phase %d, end %q", m.Phase, m.End)
+			}
+		})
+	}
+}
+
+// TestUpstreamTakesFewer: a limit below what a provider is asked for now is refused.
+func TestUpstreamTakesFewer(t *testing.T) {
+	w := askable(t, providers()...)
+	w.must(policy.Mitigated, reason.Started, ask("transit-a", "203.0.112.8/31"))
+	d := transitA(providers())
+	d.MaxRoutes = 1
+	r := w.must(policy.Refused, reason.UpstreamRoutes, &decide.ApplyRequest{Documents: []inventory.Document{d}})
+	expectText(t, r.Verdict.Reason, "upstream transit-a is asked for 2 routes", "withdraw mitigations first")
+	d.MaxRoutes = 2
+	w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{d}})
+}

@@ -1,0 +1,148 @@
+package decide
+
+import (
+	"fmt"
+	"maps"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"github.com/tidegate/tidegate/internal/format"
+	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/space"
+)
+
+// loss is how many of its links a customer would lose.
+type loss struct {
+	customer     inventory.CustomerID
+	removed, had int
+}
+
+func (l loss) text() string { return fmt.Sprintf("%s (%d of %d)", l.customer, l.removed, l.had) }
+
+// removals finds the links and the protected space that would be gone, and whether the brake asks for their number:
+// because it is too many of all links, because a customer loses half of its own or more, or because a block protects
+// less. It returns these customers. One link of a customer is little among the links of all, and all that the customer
+// has.
+func (a *applying) removals(s, after *policy.State) []loss {
+	links, blocks := a.taken()
+	var now []netip.Prefix
+	if len(blocks) > 0 {
+		for doc := range after.Documents(inventory.KindProtectedBlock) {
+			if b, ok := doc.(*inventory.ProtectedBlock); ok {
+				now = append(now, b.Prefixes...)
+			}
+		}
+		for doc := range after.Documents(inventory.KindCustomer) { // a link that found its customer is as protected as it was
+			if c, ok := doc.(*inventory.Customer); ok {
+				for i := range c.Links {
+					now = append(now, c.Links[i].Prefix)
+				}
+			}
+		}
+	}
+	a.plan.LinksRemoved = slices.SortedFunc(maps.Keys(links), space.Compare)
+	shrunk, gone := uncovered(blocks, now)
+	a.plan.ProtectedRemoved = gone
+	losses := a.losses(links)
+	removed, had := len(a.plan.LinksRemoved), a.plan.LinksBefore
+	tooMany := removed > 0 && float64(removed)*100 > s.Safeguards().MaxRemovedLinksPercent*float64(had)
+	if groups := len(a.plan.GroupsGone); tooMany || len(losses) > 0 || shrunk > 0 || groups > 0 {
+		a.plan.RemovalsToAllow = removed + shrunk + groups
+	}
+	return losses
+}
+
+// taken returns the links that no changed document has any more, and the prefixes of blocks that are replaced or
+// removed.
+func (a *applying) taken() (links map[netip.Prefix]bool, blocks []netip.Prefix) {
+	links = map[netip.Prefix]bool{}
+	for _, doc := range a.before {
+		switch doc := doc.(type) {
+		case *inventory.Customer:
+			for i := range doc.Links {
+				links[doc.Links[i].Prefix] = true
+			}
+		case *inventory.ProtectedBlock:
+			blocks = append(blocks, doc.Prefixes...)
+		case *inventory.Router, *inventory.Policy, *inventory.Safeguards, *inventory.Detector, *inventory.Upstream, *inventory.Scrubber:
+		}
+	}
+	for _, doc := range a.after {
+		if c, ok := doc.(*inventory.Customer); ok {
+			for i := range c.Links {
+				delete(links, c.Links[i].Prefix)
+			}
+		}
+	}
+	return links, blocks
+}
+
+// losses returns the customers that lose half of their links or more, at least one.
+func (a *applying) losses(gone map[netip.Prefix]bool) []loss {
+	var out []loss
+	for _, doc := range a.before {
+		c, ok := doc.(*inventory.Customer)
+		if !ok {
+			continue
+		}
+		l := loss{customer: c.ID, had: len(c.Links)}
+		for i := range c.Links {
+			if gone[c.Links[i].Prefix] {
+				l.removed++
+			}
+		}
+		if l.removed > 0 && 2*l.removed >= l.had {
+			out = append(out, l)
+		}
+	}
+	slices.SortFunc(out, func(x, y loss) int { return strings.Compare(string(x.customer), string(y.customer)) })
+	return out
+}
+
+// uncovered returns how many of before do not lie wholly in the space of now, and the space of them that does not, as
+// the fewest CIDRs.
+func uncovered(before, now []netip.Prefix) (shrunk int, gone []netip.Prefix) {
+	now = space.Outermost(now)
+	for _, p := range space.SortedSet(before, space.Compare) {
+		if _, ok := space.Holding(now, p); ok {
+			continue
+		}
+		// Several prefixes may hold p together.
+		lo, _ := slices.BinarySearchFunc(now, p, space.Compare)
+		hi := lo
+		for hi < len(now) && space.Inside(now[hi], p) {
+			hi++
+		}
+		if left := space.Subtract([]netip.Prefix{p}, now[lo:hi]); len(left) > 0 {
+			shrunk++
+			gone = append(gone, left...)
+		}
+	}
+	return shrunk, space.Fewest(gone)
+}
+
+// brakeText is the sentence of the brake, with the number that lets the apply through.
+func (a *applying) brakeText(s *policy.State, losses []loss, stated int) string {
+	text := fmt.Sprintf("this removes %d of %s", len(a.plan.LinksRemoved), format.Plural(a.plan.LinksBefore, "link"))
+	if n := len(a.plan.LinksRemoved); n > 0 {
+		text += fmt.Sprintf(" (%.1f %%, without a number at most %v %%): %s", float64(n)*100/float64(a.plan.LinksBefore),
+			s.Safeguards().MaxRemovedLinksPercent, reason.List(a.plan.LinksRemoved, netip.Prefix.String))
+	}
+	if len(losses) > 0 {
+		text += "; half of its links or more would lose " + reason.List(losses, loss.text)
+	}
+	if groups := a.plan.GroupsGone; len(groups) > 0 {
+		text += fmt.Sprintf("; the last router of %s %s: mitigations for it alone reach no router", reason.Choose(len(groups), "group", "groups"), reason.List(groups, strings.Clone))
+	}
+	if n := a.plan.RemovalsToAllow - len(a.plan.LinksRemoved) - len(a.plan.GroupsGone); n > 0 {
+		text += fmt.Sprintf("; and protection of %s of blocks: gone is %s", format.Plural(n, "prefix"), reason.List(a.plan.ProtectedRemoved, netip.Prefix.String))
+	}
+	text += fmt.Sprintf(". Nothing was changed. If that is meant, allow exactly %s", format.Plural(a.plan.RemovalsToAllow, "removal"))
+	if stated != 0 {
+		text += fmt.Sprintf(" (%d %s stated)", stated, reason.Choose(stated, "was", "were"))
+	}
+	return text
+}

@@ -1,0 +1,47 @@
+package decide_test
+
+import (
+	"net/netip"
+	"testing"
+
+	"github.com/tidegate/tidegate/bgp/wanted"
+	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/decide"
+	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/reason"
+)
+
+// transit is an edge router, and a provider that it reaches.
+func transit() []inventory.Document {
+	return []inventory.Document{
+		&inventory.Router{
+			Name: "edge1-upstream", Group: "edge1-upstream", Address: netip.MustParseAddr("127.0.0.31"), ASN: 64500, Carries: wanted.Upstream,
+			DiscardIPv4: netip.MustParseAddr("192.0.2.1"), DiscardIPv6: netip.MustParseAddr("100::1"), MaxPrefix: 100,
+		},
+		&inventory.Upstream{
+			Name: "transit-a", ASN: 64510, Routers: []inventory.UpstreamRouter{{Router: "edge1-upstream", Neighbour: "198.51.100.1"}},
+			Capacity: 12.5e9, Tag: "64500:9001", Communities: []string{"65535:666"},
+		},
+	}
+}
+
+// TestUpstreamInventory: the plan says what is sound and will disappoint, of documents that stay as they are, too.
+func TestUpstreamInventory(t *testing.T) {
+	docs := transit()
+	if u, ok := docs[1].(*inventory.Upstream); ok {
+		u.Capacity = 0
+	}
+	w := finalizedWorld(t)
+	for _, code := range []reason.Code{reason.Applied, reason.Unchanged} {
+		d := w.decide(&decide.ApplyRequest{Documents: docs})
+		if d.Verdict.Reason.Code != code || len(d.Plan.Cautions) != 1 {
+			t.Fatalf("%+v, cautions %q", d.Verdict, d.Plan.Cautions)
+		}
+		expectText(t, reason.Reason{Text: d.Plan.Cautions[0]}, "upstream transit-a has no capacity")
+	}
+	d := w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Deletes: []inventory.DocumentRef{docs[1].Ref()}})
+	expectText(t, reason.Reason{Text: d.Plan.Cautions[0]}, "router edge1-upstream carries upstream and receives nothing")
+	if d = w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Deletes: []inventory.DocumentRef{docs[0].Ref()}}); len(d.Plan.GroupsGone) > 0 {
+		t.Errorf("router groups %q are gone, and there was none", d.Plan.GroupsGone)
+	}
+}

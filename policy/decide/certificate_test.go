@@ -1,0 +1,47 @@
+package decide_test
+
+import (
+	"math/big"
+	"strings"
+	"testing"
+
+	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/decide"
+	"github.com/tidegate/tidegate/policy/reason"
+)
+
+func TestRevokeCertificates(t *testing.T) {
+	revoke := func(serials ...string) decide.Request {
+		return &decide.RevokeCertificatesRequest{Identity: "operator/dave", Serials: serials}
+	}
+	w := newWorld(t)
+	w.must(policy.Merged, reason.Finalized, &decide.FinalizeRequest{Level: policy.LevelRelease})
+	w.must(policy.Refused, reason.Level, revoke("a1f"))
+	w.must(policy.Merged, reason.Finalized, &decide.FinalizeRequest{Level: policy.LevelDefence})
+	w.must(policy.Ended, reason.CertificateRevoked, revoke("0A:1F"))
+	w.must(policy.Merged, reason.Unchanged, revoke("0xa1f"))
+	s := restored(t, w.s)
+	if !s.CertificateRevoked("operator/dave", "a1f") || s.Digest() != w.s.Digest() {
+		t.Error("a snapshot loses the revocation")
+	}
+	if s.CertificateRevoked("operator/dave", "a1") || s.CertificateRevoked("operator/eve", "a1f") {
+		t.Error("another certificate is revoked")
+	}
+	for _, bad := range [][]string{nil, {""}, {":"}, {"1", "1g1"}, {strings.Repeat("f", 41)}} {
+		if d := w.decide(revoke(bad...)); len(d.Violations) != 1 || len(d.Changes) > 0 {
+			t.Errorf("%q: %v", bad, d.Verdict)
+		}
+	}
+}
+
+// FuzzParseSerial: an accepted serial number is spelt as that of a parsed certificate.
+func FuzzParseSerial(f *testing.F) {
+	f.Add("00:0A:1f")
+	f.Fuzz(func(t *testing.T, text string) {
+		if serial, ok := policy.ParseSerial(text); ok {
+			if n, ok := new(big.Int).SetString(serial, 16); !ok || n.Text(16) != serial {
+				t.Errorf("%q is read as %q", text, serial)
+			}
+		}
+	})
+}

@@ -1,0 +1,242 @@
+package decide
+
+import (
+	"fmt"
+	"maps"
+	"net/netip"
+	"slices"
+
+	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/space"
+)
+
+// A router applies the first rule that matches, in an order that ignores actions (RFC 8955 section 5.1). Mitigation.Rules say what each
+// mitigation asks for alone. After every decision the leader works out, for the destinations that it touched, which rules must be added
+// or left out so that each packet gets the strongest action, and logs that in Mitigation.Overlaps. Followers only read the result.
+
+// composer resolves the overlaps of one decision.
+type composer struct {
+	before, after *policy.State
+	room          *overlapRoom
+	replaces      bool                                     // the decision ends a mitigation, so a new one may be all that holds its attack
+	rules         map[netip.Prefix][]policy.Claim          // by destination, without the suppressed ones once it is resolved
+	overlaps      map[policy.MitigationID][]policy.Overlap // the result
+}
+
+// compose adds to d what its changes mean for overlapping mitigations.
+func compose(s *policy.State, r Request, d Decision, e policy.Entry) Decision {
+	region := touchedBy(s, d.Changes)
+	if len(region) == 0 {
+		return d
+	}
+	for range 2 { // the second pass can use the room that the first one freed
+		var changes []policy.Change
+		c := composer{before: s}
+		for _, change := range d.Changes {
+			switch change.(type) {
+			case *policy.EndMitigation:
+				changes, c.replaces = append(changes, change), true
+			case *policy.PutMitigation, *policy.PutLevel:
+				changes = append(changes, change)
+			default:
+				if policy.ChangedRouter(change).Name != "" {
+					changes = append(changes, change)
+				}
+			}
+		}
+		var err error
+		if c.after, err = s.Apply(policy.Entry{Index: s.Index() + 1, At: e.At, By: e.By}, changes); err != nil {
+			return refusef(reason.Internal, "cannot resolve overlapping mitigations: %v", err)
+		}
+		c.room = newOverlapRoom(c.after, usesReserve(r, e))
+		c.resolve(region)
+		if !c.record(&d) || !c.room.exhausted {
+			break
+		}
+	}
+	return d.tellShortfalls(s, e)
+}
+
+// usesReserve reports whether the request may use the part of a router's budget that is reserved for operators.
+func usesReserve(r Request, e policy.Entry) bool {
+	switch r.(type) {
+	case *SignalRequest, *EscalateRequest, *ExpireRequest, *ScrubberRequest:
+		return false
+	}
+	_, customer := e.By.Scope()
+	return !customer
+}
+
+// touchedBy returns the destinations whose overlaps the changes may affect. For most decisions there are none.
+func touchedBy(s *policy.State, changes []policy.Change) []netip.Prefix {
+	var region []netip.Prefix
+	composes, all, overlapping, puts := s.Composes(), false, false, 0
+	touch := func(m *policy.Mitigation) {
+		if step := announcedRules(m); step != nil {
+			region = append(region, step.Cut.Pieces...)
+			overlapping = overlapping || len(m.Overlaps) > 0 ||
+				slices.ContainsFunc(s.Overlapping(step.Cut.Pieces), func(id policy.MitigationID) bool { return id != m.ID })
+		}
+	}
+	for _, change := range changes {
+		switch c := change.(type) {
+		case *policy.PutMitigation:
+			if old, _ := s.Mitigation(c.Mitigation.ID); !sameRules(announcedRules(old), announcedRules(c.Mitigation)) {
+				touch(old)
+				touch(c.Mitigation)
+				puts++
+			}
+		case *policy.EndMitigation:
+			old, _ := s.Mitigation(c.ID)
+			touch(old)
+		case *policy.PutLevel:
+			composes, all = c.Level >= policy.LevelDefence, true
+		default:
+			all = all || policy.ChangedRouter(c).Name != ""
+		}
+	}
+	if !composes {
+		return nil
+	}
+	if all {
+		for m := range s.Active() {
+			touch(m)
+		}
+	}
+	if len(region) > 0 && s.PartlyEnforcedCount() > 0 && !onlyStarts(s, changes) { // there may be room now
+		for m := range s.PartlyEnforced() {
+			touch(m)
+		}
+	}
+	if !overlapping && puts < 2 {
+		return nil
+	}
+	return space.Outermost(region)
+}
+
+// onlyStarts reports whether the changes leave all running mitigations and routers as they are.
+func onlyStarts(s *policy.State, changes []policy.Change) bool {
+	return !slices.ContainsFunc(changes, func(c policy.Change) bool {
+		put, puts := c.(*policy.PutMitigation)
+		_, ends := c.(*policy.EndMitigation)
+		return ends || puts && put.Mitigation.ID < s.NextID()
+	})
+}
+
+// announcedRules returns the FlowSpec step of m; nil if m is nil, is not announced or has none.
+func announcedRules(m *policy.Mitigation) *policy.Mitigation {
+	if m == nil || !m.Announced() {
+		return nil
+	}
+	return m.FlowSpecStep()
+}
+
+func sameRules(a, b *policy.Mitigation) bool {
+	if a == nil || b == nil {
+		return a == b
+	}
+	return a.Canary.Router == b.Canary.Router && slices.Equal(a.Groups, b.Groups) && slices.EqualFunc(a.Rules, b.Rules, flowspec.Rule.Equal)
+}
+
+// resolve recomputes the overlaps at every destination inside region, the outer destinations first.
+func (c *composer) resolve(region []netip.Prefix) {
+	inside := func(p netip.Prefix) bool { _, ok := space.Holding(region, p); return ok }
+	c.rules, c.overlaps = map[netip.Prefix][]policy.Claim{}, map[policy.MitigationID][]policy.Overlap{}
+	for _, id := range c.after.Overlapping(region) {
+		m, _ := c.after.Mitigation(id)
+		c.overlaps[id] = slices.DeleteFunc(slices.Clone(m.Overlaps), func(o policy.Overlap) bool { return inside(o.At) })
+		step := m.FlowSpecStep()
+		if step == nil {
+			continue
+		}
+		for i := range step.Rules {
+			rule := &step.Rules[i]
+			if at, _ := rule.Match.Destination(); inside(at) || !m.Suppresses(rule) {
+				c.rules[at] = append(c.rules[at], policy.Claim{Mitigation: step, Rule: rule})
+			}
+		}
+	}
+	var around []netip.Prefix
+	for _, at := range slices.SortedFunc(maps.Keys(c.rules), space.Compare) {
+		around = slices.DeleteFunc(around, func(p netip.Prefix) bool { return !space.Inside(at, p) })
+		if inside(at) {
+			z := zone{composer: c, at: at}
+			for _, p := range around {
+				z.outer = append(z.outer, c.rules[p]...)
+			}
+			z.resolve()
+		}
+		around = append(around, at)
+	}
+}
+
+// record writes the overlaps into the decision and reports whether any changed.
+func (c *composer) record(d *Decision) (changed bool) {
+	puts := lastPuts(d.Changes)
+	for _, id := range slices.Sorted(maps.Keys(c.overlaps)) {
+		list := c.overlaps[id]
+		slices.SortStableFunc(list, func(a, b policy.Overlap) int { return space.Compare(a.At, b.At) })
+		m, _ := c.after.Mitigation(id)
+		if slices.EqualFunc(list, m.Overlaps, sameOverlap) {
+			continue
+		}
+		if puts[id] == nil {
+			cp := *m
+			puts[id] = &cp
+			d.Changes = append(slices.Clip(d.Changes), &policy.PutMitigation{Mitigation: &cp})
+		}
+		puts[id].Overlaps, changed = append([]policy.Overlap(nil), list...), true
+	}
+	return changed
+}
+
+// lastPuts returns the final record of each mitigation that the changes write and do not end. The records are still private.
+func lastPuts(changes []policy.Change) map[policy.MitigationID]*policy.Mitigation {
+	puts := map[policy.MitigationID]*policy.Mitigation{}
+	for _, change := range changes {
+		switch c := change.(type) {
+		case *policy.PutMitigation:
+			puts[c.Mitigation.ID] = c.Mitigation
+		case *policy.EndMitigation:
+			delete(puts, c.ID)
+		}
+	}
+	return puts
+}
+
+// tellShortfalls names new shortfalls in the verdict, the plan and the history. A start of which no rule can be advertised is refused.
+func (d Decision) tellShortfalls(s *policy.State, e policy.Entry) Decision {
+	puts := lastPuts(d.Changes)
+	var told []string
+	for _, id := range slices.Sorted(maps.Keys(puts)) {
+		m := puts[id]
+		old, known := s.Mitigation(id)
+		if extra := extraRate(m); extra > 0 && (!known || extra > extraRate(old)) {
+			told = append(told, fmt.Sprintf("M%d needs separate policers where it overlaps weaker rules: up to %s may pass beyond its limit", id, m.FlowSpecStep().Action.RateText(extra)))
+		}
+		fresh := slices.DeleteFunc(slices.Clone(m.Overlaps), func(o policy.Overlap) bool {
+			return !o.IsShortfall() || known && slices.ContainsFunc(old.Overlaps, func(old policy.Overlap) bool { return sameOverlap(o, old) })
+		})
+		if len(fresh) == 0 {
+			continue
+		}
+		text := reason.List(fresh, policy.Overlap.Describe)
+		if announcedRules(old) == nil && id == d.Verdict.Mitigation && len(m.Keys()) == 0 {
+			return refusef(reason.ShieldsStronger, "%s; withdraw or change the other mitigation, or make room on the router", text)
+		}
+		m.AddEvent(policy.Event{At: e.At, What: policy.EventHeld, By: e.By, Code: reason.PartlyEnforced, Text: text})
+		told = append(told, fmt.Sprintf("M%d is only partly enforced: %s", id, text))
+	}
+	if len(told) > 0 {
+		if _, customer := e.By.Scope(); customer { // the details name routers
+			told = []string{"overlapping mitigations are only partly enforced; ask the operator"}
+		}
+		d.Verdict.Reason.Text += "; caution: " + reason.List(told, func(s string) string { return s })
+		if d.Plan != nil {
+			d.Plan.GivesUp = slices.Concat(d.Plan.GivesUp, told)
+		}
+	}
+	return d
+}

@@ -1,0 +1,72 @@
+package decide
+
+import (
+	"cmp"
+	"net/netip"
+	"slices"
+
+	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/space"
+)
+
+// overlapMatches returns the ways to give strong the packets that it shares with weak, the cheapest first. The matches of each way lie
+// inside strong, together hold all shared packets, and do not sort after weak.
+func overlapMatches(weak, strong policy.Claim) [][]flowspec.Match {
+	w, s := weak.Rule.Match, strong.Rule.Match
+	dst, _ := w.Destination()
+	wide := narrowedTo(s, flowspec.Destination(dst))
+	usable := w.Components
+	if weak.OnTrial() { // its unusual components must not reach other routers by this way
+		usable = slices.DeleteFunc(slices.Clone(usable), func(c flowspec.Component) bool { return unusual(matchOf(w.Family, c)) != "" })
+	}
+	tight := narrowedTo(s, usable...)
+
+	var ways [][]flowspec.Match
+	if !weak.OnTrial() && w.Inside(s) {
+		ways = append(ways, []flowspec.Match{w})
+	}
+	ways = append(ways, []flowspec.Match{wide}, []flowspec.Match{tight})
+
+	// Values sort by their encoding, so port 53 comes after ports 1-1000. A longer prefix or an earlier component always sorts first.
+	halves := func(p netip.Prefix, component func(netip.Prefix) flowspec.Component) {
+		if !p.IsSingleIP() {
+			low, high := space.Halves(p)
+			ways = append(ways, []flowspec.Match{narrowedTo(wide, component(low)), narrowedTo(wide, component(high))})
+		}
+	}
+	if strong.Mitigation.Action.SparesServices() { // anything weaker could shadow the rules of those halves
+		halves(dst, flowspec.Destination)
+	}
+	src, ok := tight.Source()
+	if !ok {
+		src = netip.PrefixFrom(dst.Addr(), 0).Masked()
+	}
+	halves(src, flowspec.Source)
+	for _, t := range [...]flowspec.ComponentType{flowspec.DestinationPort, flowspec.SourcePort} {
+		if ports, ok := tight.Component(t); ok {
+			ways = append(ways, []flowspec.Match{narrowedTo(tight, flowspec.Component{Type: flowspec.Port, Ops: ports.Ops})})
+		}
+	}
+	return slices.DeleteFunc(ways, func(way []flowspec.Match) bool {
+		return slices.ContainsFunc(way, func(m flowspec.Match) bool { return flowspec.Compare(m, w) > 0 || flowspec.CheckSafe(m) != nil })
+	})
+}
+
+// narrowedTo returns m with those of the components that it lacks, or that lie inside its own. The result never matches more than m.
+func narrowedTo(m flowspec.Match, components ...flowspec.Component) flowspec.Match {
+	out := slices.Clone(m.Components)
+	for _, c := range components {
+		i, has := slices.BinarySearchFunc(out, c, func(a, b flowspec.Component) int { return cmp.Compare(a.Type, b.Type) })
+		if !has {
+			out = slices.Insert(out, i, c)
+		} else if matchOf(m.Family, c).Inside(*matchOf(m.Family, out[i])) {
+			out[i] = c
+		}
+	}
+	return flowspec.Match{Family: m.Family, Components: out}
+}
+
+func matchOf(f flowspec.Family, c flowspec.Component) *flowspec.Match {
+	return &flowspec.Match{Family: f, Components: []flowspec.Component{c}}
+}

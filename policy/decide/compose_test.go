@@ -1,0 +1,293 @@
+package decide_test
+
+import (
+	"fmt"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/attack"
+	"github.com/tidegate/tidegate/policy/decide"
+	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/reason"
+)
+
+// worldAt is a world at a log level, with only these documents.
+func worldAt(t testing.TB, level policy.Level, docs ...inventory.Document) *world {
+	t.Helper()
+	w := &world{t: t, s: policy.NewState(), now: noon(), by: "operator/alice"}
+	w.must(policy.Merged, reason.Finalized, &decide.FinalizeRequest{Level: level})
+	w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: docs})
+	return w
+}
+
+// oneRouter is a customer that may start mitigations, a policy that limits UDP floods, and a router.
+func oneRouter(maxPrefix int) []inventory.Document {
+	return []inventory.Document{
+		&inventory.Customer{ID: "uni-a", Official: pfxs("198.51.100.0/24"), SelfService: []inventory.SelfService{inventory.SelfStart}},
+		&inventory.Policy{Name: "floods", Vectors: []attack.Vector{attack.VectorUDPFlood}, Action: rateOf(1e6), Quiet: 5 * time.Minute, Lifetime: time.Hour},
+		router("edge-1", "edge", "127.0.0.11", maxPrefix, flowspec.IPv4),
+	}
+}
+
+// manual is the request for a rule in text form.
+func (w *world) manual(text string) *decide.StartRequest {
+	w.t.Helper()
+	r, err := flowspec.ParseRule(text)
+	if err != nil {
+		w.t.Fatal(err)
+	}
+	action := rateOf(flowspec.BytesPerSecond(r.Actions[0].Rate))
+	if r.Actions[0].Discards() {
+		action = attack.Action{Kind: attack.Discard}
+	}
+	req := order(action, r.Match.Components[0].Prefix.String())
+	req.Match = flowspec.Match{Family: r.Match.Family, Components: r.Match.Components[1:]}
+	return req
+}
+
+func (w *world) startRule(text string) decide.Decision {
+	w.t.Helper()
+	return w.must(policy.Mitigated, reason.Started, w.manual(text))
+}
+
+// expectTable compares the FlowSpec table of the group edge, in the router's order.
+func (w *world) expectTable(want ...string) {
+	w.t.Helper()
+	var got []string
+	for _, r := range w.advertisedTo("edge").All() {
+		got = append(got, r.String())
+	}
+	same(w.t, "advertised rules", want, got)
+}
+
+const (
+	scannerRule = "dst 198.51.100.0/25 src 203.0.113.200/32 => discard"
+	floodRule   = "dst 198.51.100.7/32 proto udp => rate 8Mbps"
+	overlapRule = "dst 198.51.100.7/32 src 203.0.113.200/32 => discard"
+)
+
+func udpFloodOn(id, target string) *decide.SignalRequest {
+	return signal(id, 1, attack.VectorUDPFlood, pfxs(target))
+}
+
+// TestMitigationsCompose: the table is the same in either order, and whichever ends leaves the other as it is alone.
+func TestMitigationsCompose(t *testing.T) {
+	const host, source = "dst 198.51.100.7/32 ", "src 203.0.113.200/32 "
+	const dnsDiscard, lowPorts = "proto udp dport 53 => discard", "proto udp dport 1-1000 => rate 8Mbps"
+	for _, row := range []struct {
+		name string
+		pair [2]string
+		want []string
+	}{
+		{"a blocked scanner", [2]string{scannerRule, floodRule}, []string{overlapRule, floodRule, scannerRule}},
+		{"the same match", [2]string{host + "proto udp => discard", floodRule}, []string{host + "proto udp => discard"}},
+		{"a limit in a discard", [2]string{"dst 198.51.100.0/25 => discard", floodRule}, []string{host + "proto udp => discard", "dst 198.51.100.0/25 => discard"}},
+		{"a limit in a stricter one", [2]string{"dst 198.51.100.0/25 => rate 1Mbps", floodRule}, []string{"dst 198.51.100.0/25 => rate 1Mbps"}},
+		{"a range sorts before a port", [2]string{host + dnsDiscard, host + lowPorts}, []string{
+			host + "src 0.0.0.0/1 " + dnsDiscard, host + "src 128.0.0.0/1 " + dnsDiscard, host + lowPorts, host + dnsDiscard,
+		}},
+		{"the same between two hosts", [2]string{host + dnsDiscard, host + source + lowPorts}, []string{
+			host + source + "proto udp port 53 dport 53 => discard", host + source + lowPorts, host + dnsDiscard,
+		}},
+	} {
+		for i := range 4 {
+			first, ends := i/2, i%2
+			t.Run(fmt.Sprintf("%s/%d first/M%d ends", row.name, first, ends+1), func(t *testing.T) {
+				w := worldAt(t, policy.LevelMax, oneRouter(100)...)
+				started := [2]string{row.pair[first], row.pair[1-first]}
+				w.startRule(started[0])
+				expectText(t, notesOf(w.startRule(started[1]).Mitigations[0]), "overlaps M1")
+				w.expectTable(row.want...)
+				w.must(policy.Ended, reason.Withdrawn, &decide.WithdrawRequest{ID: policy.MitigationID(ends + 1)})
+				w.expectTable(started[1-ends])
+			})
+		}
+	}
+}
+
+// TestWeakerOutlivesStronger: a detector that reports an attack once stays defended when a manual discard comes and goes.
+func TestWeakerOutlivesStronger(t *testing.T) {
+	w := worldAt(t, policy.LevelMax, oneRouter(100)...)
+	w.must(policy.Mitigated, reason.Mitigated, udpFloodOn("a", "198.51.100.7/32"))
+	w.startRule("dst 198.51.100.0/25 => discard")
+	w.must(policy.Ended, reason.Withdrawn, &decide.WithdrawRequest{ID: 2})
+	w.expectTable(floodRule)
+}
+
+func TestCoveredRulesHaveOneNote(t *testing.T) {
+	w := worldAt(t, policy.LevelMax, oneRouter(100)...)
+	for _, rate := range []flowspec.BytesPerSecond{1e6, 1e7} {
+		r := order(rateOf(rate), "198.51.100.7/32")
+		if r.Targets = append(r.Targets, pfx("198.51.100.9/32")); rate > 1e6 {
+			r.Match = udp(t, 53)
+		}
+		w.must(policy.Mitigated, reason.Started, r)
+	}
+	same(t, "notes", []string{"rules that the stricter M1 covers are not advertised while it is active"}, w.mitigation(2).RouteNotes())
+}
+
+// TestOverlapWithoutRoom: the router takes two rules, and the overlap needs a third.
+func TestOverlapWithoutRoom(t *testing.T) {
+	t.Run("a new limit does not weaken a discard", func(t *testing.T) {
+		w := worldAt(t, policy.LevelMax, oneRouter(3)...)
+		w.startRule(scannerRule)
+		expectText(t, w.must(policy.Refused, reason.ShieldsStronger, w.manual(floodRule)).Verdict.Reason, "would weaken M1", "edge-1 has no room")
+	})
+	t.Run("a running limit stays until there is room", func(t *testing.T) {
+		w := worldAt(t, policy.LevelMax, oneRouter(3)...)
+		w.startRule(floodRule)
+		expectText(t, w.startRule(scannerRule).Verdict.Reason, "M2 is only partly enforced", "dst 198.51.100.7/32 proto udp", "edge-1 has no room")
+		w.expectTable(floodRule, scannerRule)
+		same(t, "event", reason.PartlyEnforced, w.mitigation(2).History[0].Code)
+		same(t, "partly enforced", 1, len(slices.Collect(w.s.PartlyEnforced())))
+		w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: oneRouter(100)})
+		w.expectTable(overlapRule, floodRule, scannerRule)
+		same(t, "partly enforced", 0, len(slices.Collect(w.s.PartlyEnforced())))
+	})
+	t.Run("a customer's limit gives way", func(t *testing.T) {
+		w := worldAt(t, policy.LevelMax, oneRouter(100)...)
+		w.as("customer/uni-a/noc").startRule(floodRule)
+		w.as("operator/alice").must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: oneRouter(3)})
+		expectText(t, w.startRule(scannerRule).Verdict.Reason, "M1 is only partly enforced")
+		w.expectTable(scannerRule)
+		w.must(policy.Ended, reason.Withdrawn, &decide.WithdrawRequest{ID: 2})
+		w.expectTable(floodRule)
+	})
+}
+
+// TestCustomerPacketRate: 1,000 packets a second can be 12 Mbit/s, so they do not replace the policy's 8.
+func TestCustomerPacketRate(t *testing.T) {
+	w := worldAt(t, policy.LevelMax, oneRouter(100)...)
+	own := w.manual(floodRule)
+	own.Action = packetsOf(1000)
+	w.as("customer/uni-a/noc").must(policy.Mitigated, reason.Started, own)
+	d := w.as("detector/fnm-1").must(policy.Mitigated, reason.Mitigated, udpFloodOn("a", "198.51.100.7/32"))
+	expectText(t, d.Verdict.Reason, "M1 is only partly enforced", "packet rate")
+	w.expectTable(floodRule)
+}
+
+// TestCustomerCannotEndOperatorsRule: the operator's start is not merged into the same rule of a customer.
+func TestCustomerCannotEndOperatorsRule(t *testing.T) {
+	w := worldAt(t, policy.LevelMax, oneRouter(100)...)
+	w.as("customer/uni-a/noc").startRule(scannerRule)
+	w.as("operator/alice").startRule(scannerRule)
+	w.as("customer/uni-a/noc").must(policy.Ended, reason.Withdrawn, &decide.WithdrawRequest{ID: 1})
+	w.expectTable(scannerRule)
+	expectText(t, w.startRule(floodRule).Verdict.Reason, "the stronger action applies")
+}
+
+// TestFinalizeComposes: overlaps from before the upgrade are resolved when all nodes understand that, and no earlier.
+func TestFinalizeComposes(t *testing.T) {
+	const other = "dst 198.51.100.200/32 proto udp => rate "
+	w := worldAt(t, policy.LevelRelease, oneRouter(100)...)
+	w.startRule(floodRule)
+	w.startRule(scannerRule)
+	w.startRule(other + "1Gbps")
+	w.must(policy.Mitigated, reason.Mitigated, udpFloodOn("a", "198.51.100.200/32"))
+	w.expectTable(floodRule, scannerRule, other+"1Gbps")
+	w.must(policy.Merged, reason.Finalized, &decide.FinalizeRequest{Level: policy.LevelDefence})
+	w.expectTable(overlapRule, floodRule, scannerRule, other+"8Mbps")
+	w.s = restored(t, w.s)
+	w.expectTable(overlapRule, floodRule, scannerRule, other+"8Mbps")
+}
+
+// TestCanaryComposes: the rule for an overlap stays with the canary, like the rule that it is made of.
+func TestCanaryComposes(t *testing.T) {
+	w := worldAt(t, policy.LevelMax, append(oneRouter(100), router("edge-2", "edge", "127.0.0.12", 100, flowspec.IPv4))...)
+	w.startRule(floodRule)
+	w.startRule("dst 198.51.100.0/25 len 468 => discard")
+	same(t, "withheld from edge-2", 2, len(w.s.Wanted(policy.WantedInput{}).Set.Withheld))
+	w.node(func() {
+		w.must(policy.Mitigated, reason.CanaryAccepted, &decide.CanaryRequest{ID: 2, Router: "edge-1", Accepted: true})
+	})
+	same(t, "withheld from edge-2", 0, len(w.s.Wanted(policy.WantedInput{}).Set.Withheld))
+	w.expectTable("dst 198.51.100.7/32 proto udp len 468 => discard", floodRule, "dst 198.51.100.0/25 len 468 => discard")
+}
+
+// TestNarrowsWhenCausesEnd: after the hold-down time, without a further report.
+func TestNarrowsWhenCausesEnd(t *testing.T) {
+	w := worldAt(t, policy.LevelMax, oneRouter(100)...)
+	w.must(policy.Mitigated, reason.Mitigated, udpFloodOn("wide", "198.51.100.0/26"))
+	w.must(policy.Merged, reason.Merged, udpFloodOn("one", "198.51.100.7/32"))
+	w.must(policy.Ended, reason.AttackOver, end("wide", 2))
+	w.expectTable("dst 198.51.100.0/26 proto udp => rate 8Mbps")
+	w.now, _ = w.s.NextDue()
+	same(t, "due", noon().Add(5*time.Minute), w.now)
+	w.must(policy.Ended, reason.Expired, &decide.ExpireRequest{})
+	w.expectTable(floodRule)
+	w.must(policy.Observed, reason.NothingToDo, &decide.ExpireRequest{})
+}
+
+// TestNarrowsToLatestTargets: the last report counts, also if it comes too early to narrow at once, and is never repeated.
+func TestNarrowsToLatestTargets(t *testing.T) {
+	const wide, quarter, host = "198.51.100.0/26", "198.51.100.0/28", "198.51.100.7/32"
+	type report struct{ attack, target string } // without a target it is the end
+	for _, row := range []struct {
+		name    string
+		reports []report
+		want    string
+	}{
+		{"updates release targets", []report{{"a", wide}, {"b", wide}, {"a", host}, {"b", host}}, host},
+		{"they do it in steps", []report{{"a", wide}, {"b", wide}, {"a", quarter}, {"b", host}, {"a", host}}, host},
+		{"the targets are attacked again", []report{{"a", wide}, {"b", wide}, {"a", host}, {"b", host}, {"a", wide}}, wide},
+		{"the remaining attack grows", []report{{"a", wide}, {"b", host}, {"a", ""}, {"b", wide}}, wide},
+		{"it grew before the other ended", []report{{"a", wide}, {"b", host}, {"b", wide}, {"a", ""}}, wide},
+	} {
+		t.Run(row.name, func(t *testing.T) {
+			w := worldAt(t, policy.LevelMax, oneRouter(100)...)
+			for i, r := range row.reports {
+				if seq := uint64(i + 1); r.target == "" {
+					w.decide(end(r.attack, seq))
+				} else {
+					w.decide(signal(r.attack, seq, attack.VectorUDPFlood, pfxs(r.target)))
+				}
+			}
+			w.now = w.now.Add(6 * time.Minute)
+			w.decide(&decide.ExpireRequest{})
+			w.expectTable("dst " + row.want + " proto udp => rate 8Mbps")
+		})
+	}
+}
+
+// TestApplyForecastsReplacement: the plan names what the next report then does.
+func TestApplyForecastsReplacement(t *testing.T) {
+	for _, row := range []struct {
+		name         string
+		policy       inventory.Policy
+		plan, answer string
+	}{
+		{"stronger", inventory.Policy{Name: "new", Priority: 9, Action: attack.Action{Kind: attack.Discard}}, "will be replaced at the next report", "M1 is superseded"},
+		{"weaker", inventory.Policy{Name: "floods", Action: rateOf(2e6)}, "starts with rate 16Mbps, which is weaker", "is weaker than M1"},
+		{"conditional", inventory.Policy{Name: "new", Priority: 9, MinRate: gbps, Action: rateOf(1e5)}, "may be replaced", "already active"},
+		{"observing", inventory.Policy{Name: "floods", Mode: inventory.ModeObserve, Action: rateOf(1e6)}, "will no longer be renewed", "only observes"},
+		{"lower priority", inventory.Policy{Name: "new", Priority: -9, Action: rateOf(1e5)}, "", "already active"},
+		{"another lifetime", inventory.Policy{Name: "floods", Action: rateOf(1e6), Lifetime: time.Minute}, "", "already active"},
+	} {
+		t.Run(row.name, func(t *testing.T) {
+			w := worldAt(t, policy.LevelMax, oneRouter(100)...)
+			report := udpFloodOn("a", "198.51.100.7/32")
+			w.must(policy.Mitigated, reason.Mitigated, report)
+			d := w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{&row.policy}})
+			expectText(t, d.Verdict.Reason, row.plan)
+			same(t, "the plan names M1", row.plan != "", slices.ContainsFunc(d.Plan.Cautions, func(c string) bool { return c[:3] == "M1 " }))
+			report.Signal.Seq++
+			expectText(t, w.decide(report).Verdict.Reason, row.answer)
+		})
+	}
+}
+
+// BenchmarkSignalUnderStandingRule decides a signal whose limit overlaps a discard, as 100 others do already.
+func BenchmarkSignalUnderStandingRule(b *testing.B) {
+	w := worldAt(b, policy.LevelMax, oneRouter(3000)...)
+	w.startRule(scannerRule)
+	for host := range 100 {
+		w.startRule(fmt.Sprintf("dst 198.51.100.%d/32 proto udp => rate 8Mbps", 10+host))
+	}
+	report := udpFloodOn("a", "198.51.100.7/32")
+	for b.Loop() {
+		decide.Decide(w.s, report, policy.Entry{At: w.now})
+	}
+}

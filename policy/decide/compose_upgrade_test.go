@@ -1,0 +1,45 @@
+package decide_test
+
+import (
+	"testing"
+
+	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/decide"
+	"github.com/tidegate/tidegate/policy/reason"
+)
+
+// TestFinalizeKeepsRunningRules: what overlaps at the upgrade keeps its rules; what starts later is composed with it.
+func TestFinalizeKeepsRunningRules(t *testing.T) {
+	const host = "dst 198.51.100.200/32 proto udp => "
+	w := worldAt(t, policy.LevelRelease, oneRouter(100)...)
+	w.startRule(floodRule)
+	w.startRule(scannerRule)
+	w.startRule(host + "rate 1Gbps")
+	w.must(policy.Mitigated, reason.Mitigated, udpFloodOn("a", "198.51.100.200/32")) // 8Mbps
+	before := []string{floodRule, scannerRule, host + "rate 1Gbps"}
+	w.expectTable(before...)
+
+	w.must(policy.Merged, reason.Finalized, &decide.FinalizeRequest{Level: policy.LevelMax})
+	w.expectTable(before...)
+	w.s = restored(t, w.s)
+	w.expectTable(before...)
+
+	later := w.startRule(host + "rate 100Mbps").Verdict.Mitigation
+	w.expectTable(floodRule, scannerRule, host+"rate 100Mbps")
+	w.must(policy.Ended, reason.Withdrawn, &decide.WithdrawRequest{ID: later})
+	w.expectTable(before...)
+
+	w.must(policy.Ended, reason.Withdrawn, &decide.WithdrawRequest{ID: 3})
+	w.must(policy.Ended, reason.Withdrawn, &decide.WithdrawRequest{ID: 1})
+	w.startRule(floodRule)
+	w.expectTable(overlapRule, floodRule, scannerRule, host+"rate 8Mbps")
+}
+
+// TestFinalizeKeepsComposedRules: a cluster that composes already goes on doing so.
+func TestFinalizeKeepsComposedRules(t *testing.T) {
+	w := worldAt(t, policy.LevelDefence, oneRouter(100)...)
+	w.startRule(floodRule)
+	w.startRule(scannerRule)
+	w.must(policy.Merged, reason.Finalized, &decide.FinalizeRequest{Level: policy.LevelMax})
+	w.expectTable(overlapRule, floodRule, scannerRule)
+}

@@ -1,0 +1,254 @@
+package decide
+
+import (
+	"cmp"
+	"math"
+	"net/netip"
+	"slices"
+
+	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/attack"
+)
+
+// maxAdded bounds the extra rules at one destination: n rate limits that all overlap can need 2^n.
+const maxAdded = 256
+
+// zone resolves the overlaps at one destination. Its rules sort before those of the destinations around it, so only they can shadow.
+type zone struct {
+	*composer
+	at    netip.Prefix
+	outer []policy.Claim // the advertised rules of the destinations around it
+
+	withheld map[*flowspec.Rule]policy.Overlap
+	failed   map[rulePair]string // pairs for which no rule can be added, and why
+
+	// The current attempt.
+	own    []policy.Claim
+	placed []placedRule // own and the added rules
+	found  []foundOverlap
+}
+
+// rulePair is a weaker rule and a stronger one that it would shadow.
+type rulePair struct{ weak, strong *flowspec.Rule }
+
+type placedRule struct {
+	policy.Claim
+	cause rulePair // of an added rule
+	with  policy.MitigationID
+}
+
+type foundOverlap struct {
+	of policy.MitigationID
+	policy.Overlap
+}
+
+// resolve repeats attempts until one succeeds. Each failed attempt withholds a rule or gives up a pair, so it ends.
+func (z *zone) resolve() {
+	z.withheld, z.failed = map[*flowspec.Rule]policy.Overlap{}, map[rulePair]string{}
+	slices.SortStableFunc(z.rules[z.at], func(a, b policy.Claim) int { return cmp.Compare(a.Weakness(), b.Weakness()) })
+	for mark := z.room.mark(); !z.attempt(); {
+		z.room.rollback(mark)
+	}
+	z.rules[z.at] = z.own
+	for _, f := range z.found {
+		z.overlaps[f.of] = append(z.overlaps[f.of], f.Overlap)
+	}
+}
+
+func (z *zone) note(of policy.Claim, o policy.Overlap) {
+	o.At, o.Rule = z.at, *of.Rule
+	z.found = append(z.found, foundOverlap{of.Mitigation.ID, o})
+}
+
+// attempt puts every rule ahead of the weaker ones that it overlaps. It goes from weak to strong, since an added rule can itself shadow
+// a still stronger one.
+func (z *zone) attempt() bool {
+	z.own, z.placed, z.found = nil, nil, nil
+	for _, o := range z.rules[z.at] {
+		z.admit(o)
+	}
+	all := slices.Concat(z.outer, z.own)
+	slices.SortStableFunc(all, func(a, b policy.Claim) int { return cmp.Compare(b.Weakness(), a.Weakness()) })
+	for _, strong := range all {
+		var weaker []placedRule
+		for _, p := range z.placed {
+			if shadows(p.Claim, strong) {
+				weaker = append(weaker, p)
+			}
+		}
+		slices.SortStableFunc(weaker, func(a, b placedRule) int { return flowspec.Compare(a.Rule.Match, b.Rule.Match) })
+		for _, weak := range weaker {
+			if !z.separate(weak, strong) {
+				return false
+			}
+		}
+	}
+	z.noteMixedUnits()
+	return true
+}
+
+// admit places one of the destination's own rules, unless it is suppressed. Stronger rules are admitted first.
+func (z *zone) admit(o policy.Claim) {
+	if held, ok := z.withheld[o.Rule]; ok {
+		z.note(o, held)
+		return
+	}
+	for _, strong := range slices.Concat(z.outer, z.own) {
+		if claimCovers(strong, o) {
+			z.note(o, policy.Overlap{Kind: policy.OverlapCovered, With: strong.Mitigation.ID, Via: strong.Rule.Match})
+			return
+		}
+	}
+	if o.Mitigation.Suppresses(o.Rule) {
+		if why := z.room.take(o, []flowspec.Match{o.Rule.Match}, true); why != "" {
+			z.note(o, policy.Overlap{Kind: policy.OverlapWithheld, Why: why})
+			return
+		}
+	}
+	z.own, z.placed = append(z.own, o), append(z.placed, placedRule{Claim: o})
+}
+
+// shadows reports whether o would keep packets from a stronger rule. Rules with the same match are one route: see precedes.
+func shadows(o policy.Claim, strong policy.Claim) bool {
+	return o.Weakness() > strong.Weakness() && !o.Mitigation.Action.Continue && flowspec.Compare(o.Rule.Match, strong.Rule.Match) < 0 && claimsMeet(o, strong)
+}
+
+func claimsMeet(o policy.Claim, other policy.Claim) bool {
+	if keepOrder(o, other) {
+		return false
+	}
+	return o.Mitigation.ID != other.Mitigation.ID && groupsMeet(o.Mitigation.Groups, other.Mitigation.Groups) && !o.Rule.Match.Disjoint(other.Rule.Match)
+}
+
+// claimCovers reports whether o is a stricter limit on all packets of weak, at all its routers. Then weak is left out: a copy of o in its
+// place would be a second policer, and let more through than o alone.
+func claimCovers(o policy.Claim, weak policy.Claim) bool {
+	return o.Mitigation.Action.Holds() == attack.HoldSome && !o.OnTrial() && !weak.OnTrial() && shadows(weak, o) && surelyStricter(o, weak) &&
+		groupsInside(weak.Mitigation.Groups, o.Mitigation.Groups) && weak.Rule.Match.Inside(o.Rule.Match)
+}
+
+// separate gives the packets of both rules to strong, or records why it cannot. False means that the attempt must start over.
+func (z *zone) separate(weak placedRule, strong policy.Claim) bool {
+	pair, with := rulePair{weak.Rule, strong.Rule}, weak.Mitigation.ID
+	if weak.Extra {
+		pair, with = weak.cause, weak.with
+	}
+	why := z.failed[pair]
+	if why == "" {
+		if why = z.add(weak.Claim, strong, pair, with); why == "" {
+			return true
+		}
+	}
+	switch {
+	case weak.Extra:
+		z.failed[pair] = why
+	case z.yields(weak.Claim, strong):
+		z.withheld[weak.Rule] = policy.Overlap{Kind: policy.OverlapWithheld, With: strong.Mitigation.ID, Why: why}
+	default:
+		z.note(strong, policy.Overlap{Kind: policy.OverlapShadowed, With: weak.Mitigation.ID, Via: weak.Rule.Match, Why: why})
+		return true
+	}
+	return false
+}
+
+// yields reports whether weak is left out when both rules cannot be served. A limit that already holds an attack back stays, unless it
+// is a customer's and in the operator's way.
+func (z *zone) yields(weak, strong policy.Claim) bool {
+	old, _ := z.before.Mitigation(weak.Mitigation.ID)
+	switch running := announcedRules(old) != nil; {
+	case strong.OnTrial():
+		return false
+	case weak.Mitigation.Action.Holds() == attack.HoldNothing, policy.IsCustomerSource(weak.Mitigation.Source) && !policy.IsCustomerSource(strong.Mitigation.Source):
+		return true
+	case policy.IsCustomerSource(strong.Mitigation.Source) && !policy.IsCustomerSource(weak.Mitigation.Source):
+		return false
+	case running:
+		return slices.ContainsFunc(old.Overlaps, func(o policy.Overlap) bool {
+			return o.Kind == policy.OverlapWithheld && o.Rule.Match.Equal(weak.Rule.Match)
+		})
+	}
+	return !z.replaces
+}
+
+// add places rules with the action of strong ahead of weak, or says why it cannot.
+func (z *zone) add(weak, strong policy.Claim, cause rulePair, with policy.MitigationID) (why string) {
+	served := func(m flowspec.Match) bool {
+		return slices.ContainsFunc(z.placed, func(p placedRule) bool {
+			return p.Mitigation.ID == strong.Mitigation.ID && flowspec.Compare(p.Rule.Match, weak.Rule.Match) <= 0 && m.Inside(p.Rule.Match)
+		})
+	}
+	if served(narrowedTo(strong.Rule.Match, weak.Rule.Match.Components...)) {
+		return ""
+	}
+	why = "FlowSpec has no rule for the overlap that sorts first"
+	for _, matches := range overlapMatches(weak, strong) {
+		matches = slices.DeleteFunc(matches, served)
+		if len(z.placed)-len(z.own)+len(matches) > maxAdded {
+			why = "too many rules overlap at this destination"
+			continue
+		}
+		if why = z.room.take(strong, matches, false); why != "" {
+			continue
+		}
+		for _, m := range matches {
+			added := policy.Claim{Mitigation: strong.Mitigation, Rule: &flowspec.Rule{Match: m, Actions: strong.Rule.Actions}, Extra: true}
+			z.placed = append(z.placed, placedRule{added, cause, with})
+			z.note(added, policy.Overlap{Kind: policy.OverlapAdded, With: with})
+		}
+		return ""
+	}
+	return why
+}
+
+// noteMixedUnits records where a limit loses to one that is not stricter at every packet size.
+func (z *zone) noteMixedUnits() {
+	for i, a := range z.own {
+		if a.Mitigation.Action.Holds() != attack.HoldSome {
+			continue
+		}
+		for _, b := range slices.Concat(z.outer, z.own[:i]) {
+			for _, pair := range [...][2]policy.Claim{{a, b}, {b, a}} {
+				winner, loser := pair[0], pair[1]
+				if winner.Weakness() <= loser.Weakness() && !surelyStricter(winner, loser) && claimsMeet(winner, loser) {
+					z.note(loser, policy.Overlap{
+						Kind: policy.OverlapShadowed, With: winner.Mitigation.ID, Via: winner.Rule.Match,
+						Why: "a packet rate is involved, and a router applies only one limit; state both in bits per second",
+					})
+				}
+			}
+		}
+	}
+}
+
+func sameOverlap(o, p policy.Overlap) bool {
+	return o.Kind == p.Kind && o.At == p.At && o.With == p.With && o.Why == p.Why && o.Rule.Equal(p.Rule) && o.Via.Equal(p.Via)
+}
+
+// extraRate is what the rules added for a rate limit let through together. FlowSpec cannot share a policer between rules.
+func extraRate(m *policy.Mitigation) (sum float64) {
+	for i := range m.Overlaps {
+		if o := &m.Overlaps[i]; o.Kind == policy.OverlapAdded && !math.IsInf(policy.RateOf(&o.Rule), 1) {
+			sum += policy.RateOf(&o.Rule)
+		}
+	}
+	return sum
+}
+
+// advertisedRules returns m.Rules without the suppressed ones.
+func advertisedRules(m *policy.Mitigation) []flowspec.Rule {
+	if len(m.Overlaps) == 0 {
+		return m.Rules
+	}
+	return slices.DeleteFunc(slices.Clone(m.Rules), func(r flowspec.Rule) bool { return m.Suppresses(&r) })
+}
+
+// surelyStricter reports whether o lets no more through than other, whatever the packet size.
+func surelyStricter(o policy.Claim, other policy.Claim) bool {
+	if o.Mitigation.Action.Kind == other.Mitigation.Action.Kind {
+		return o.Rate() <= other.Rate()
+	}
+	_, most := o.PassRange()
+	least, _ := other.PassRange()
+	return most <= least
+}

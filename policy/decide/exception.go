@@ -1,0 +1,136 @@
+package decide
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/attack"
+	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/space"
+)
+
+const (
+	// maxExceptionLifetime bounds how long a forgotten exception leaves a signature undefended.
+	maxExceptionLifetime = 90 * 24 * time.Hour
+	// maxExceptions bounds the exceptions that each signal is held against.
+	maxExceptions = 1000
+)
+
+// RemoveExceptionRequest removes the exception that the withdrawal of a mitigation stored.
+type RemoveExceptionRequest struct {
+	ID policy.MitigationID `level:"5"`
+}
+
+func (*RemoveExceptionRequest) isRequest() {}
+
+func removalOfException(id policy.MitigationID) *policy.PutException {
+	return &policy.PutException{Exception: policy.Exception{Withdrawal: policy.Withdrawal{Mitigation: id}}}
+}
+
+// withException adds an exception for the traffic of m to its withdrawal, and clears away those that have expired.
+func (d Decision) withException(s *policy.State, m *policy.Mitigation, lifetime time.Duration, e policy.Entry) Decision {
+	if lifetime < 0 || lifetime > maxExceptionLifetime {
+		var vs violations
+		vs.add("legitimate_for", "write a duration of up to 90 days", "%s is not permitted", reason.Span(lifetime))
+		return malformed(vs)
+	}
+	if slices.ContainsFunc(m.AttackMatches(), func(match flowspec.Match) bool { return len(match.Components) == 0 }) {
+		return refusef(reason.TooVague, "M%d takes every packet to %s, so an exception would end all defence there: withdraw it without --legitimate",
+			m.ID, space.List(m.Targets))
+	}
+	held := 0
+	for old := range s.Exceptions(time.Time{}) { // with those that have expired
+		if old.Until.After(e.At) {
+			held++
+		} else {
+			d.Changes = append(d.Changes, removalOfException(old.Withdrawal.Mitigation))
+		}
+	}
+	if held >= maxExceptions {
+		return refusef(reason.TooLarge, "there are %d exceptions, the most that is kept: remove some, or withdraw without --legitimate", held)
+	}
+	x := policy.Exception{Withdrawal: withdrawalOf(m), Customer: m.Customer, Until: e.At.Add(lifetime), By: e.By, Reason: e.Reason}
+	d.Changes = append(d.Changes, &policy.PutException{Exception: x})
+	d.Verdict.Reason.Text += "; its traffic counts as legitimate until " + x.Until.UTC().Format(time.RFC3339)
+	return d
+}
+
+func decideRemoveException(s *policy.State, r *RemoveExceptionRequest, e policy.Entry) Decision {
+	for x := range s.Exceptions(e.At) {
+		if x.Withdrawal.Mitigation == r.ID {
+			why := reason.Withdrawn.Textf("the exception of M%d is removed: policies may act on its traffic in a new attack", r.ID)
+			return Decision{Verdict: policy.Verdict{Kind: policy.Ended, Reason: why}, Changes: []policy.Change{removalOfException(r.ID)}}
+		}
+	}
+	return refusef(reason.UnknownException, "no exception of M%d holds: tidegate mitigation exception list shows all", r.ID)
+}
+
+// exceptionApplies reports whether the exception is about some of the signal's targets, and these still belong to its customer.
+func exceptionApplies(x *policy.Exception, c *signalCase) bool {
+	if !withdrawalConcerns(&x.Withdrawal, c.sig.Targets) {
+		return false
+	}
+	customer, ok := c.s.Customer(x.Customer)
+	return ok && slices.ContainsFunc(customer.Official, x.Withdrawal.Targets[0].Overlaps)
+}
+
+// exceptedMatches returns the matches of the exception that hold against a signal. An exception for all UDP must not let NTP amplification in.
+func exceptedMatches(x *policy.Exception, sig *attack.Signal) []flowspec.Match {
+	if len(sig.Signatures) == 0 || sig.Vector == x.Withdrawal.Vector {
+		return x.Withdrawal.Matches
+	}
+	return slices.DeleteFunc(slices.Clone(x.Withdrawal.Matches), attack.Unspecific)
+}
+
+// excepted takes legitimate traffic out of the matches of a signal whose targets lie in an exception. It has an answer if nothing
+// is left.
+func (c *signalCase) excepted() (Decision, bool) {
+	if !c.remembersSignatures() || c.sig.RenewOnly || c.sig.Doubtful {
+		return Decision{}, false
+	}
+	for x := range c.s.Exceptions(c.e.At) {
+		if !exceptionApplies(x, c) || !targetsWithin(space.Outermost(c.sig.Targets), x.Withdrawal.Targets) {
+			continue
+		}
+		w := x.Withdrawal
+		w.Matches = exceptedMatches(x, c.sig)
+		w.Vector = "" // days later, an overlapping match of the same vector is another attack
+		if !c.leaveOutWithdrawn(&w) {
+			return c.standDown(exceptionReason(x)), true
+		}
+	}
+	return Decision{}, false
+}
+
+// sparesExceptions leaves out the targets at which the draft would still take legitimate traffic. A coarse rule against another
+// vector goes ahead: its signal cannot be narrowed, and the target is under attack.
+func (c *signalCase) sparesExceptions() (Decision, bool) {
+	p := c.draft
+	for x := range c.s.Exceptions(c.e.At) {
+		w := &x.Withdrawal
+		out := space.Intersect(p.cut.Pieces, w.Targets)
+		if len(out) == 0 || x.Customer != p.customer.ID {
+			continue
+		}
+		overlaps := slices.ContainsFunc(p.variants, func(m flowspec.Match) bool { return len(meeting(m, exceptedMatches(x, c.sig))) > 0 })
+		precise := len(c.chosen.signatures) > 0 || c.chosen.proposed
+		sameTraffic := precise || p.vector == w.Vector || attack.NearlyCovers(w.Matches, p.variants)
+		if !overlaps || !sameTraffic {
+			continue
+		}
+		p.leaveOut(out, c.s.Safeguards())
+		if len(p.cut.Pieces) == 0 {
+			return c.standDown(exceptionReason(x)), true
+		}
+		p.notes = append(p.notes, fmt.Sprintf("%s is left out: its traffic was declared legitimate (M%d)", space.List(out), w.Mitigation))
+	}
+	return Decision{}, false
+}
+
+func exceptionReason(x *policy.Exception) reason.Reason {
+	return reason.Excepted.Textf("no rule: %s declared this traffic legitimate until %s (tidegate mitigation exception remove M%d)",
+		x.By, x.Until.UTC().Format(time.RFC3339), x.Withdrawal.Mitigation)
+}

@@ -1,0 +1,85 @@
+package decide
+
+import (
+	"fmt"
+	"time"
+
+	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/reason"
+)
+
+// FreezeRequest freezes the cluster, for a time or until an UnfreezeRequest.
+type FreezeRequest struct{ Duration time.Duration } // 0: without a limit
+
+// UnfreezeRequest ends the freeze.
+type UnfreezeRequest struct{}
+
+func (*FreezeRequest) isRequest()   {}
+func (*UnfreezeRequest) isRequest() {}
+
+func decideFreeze(s *policy.State, r *FreezeRequest, e policy.Entry) Decision {
+	var vs violations
+	if vs.limit("duration", r.Duration); len(vs) > 0 {
+		return malformed(vs)
+	}
+	f := newFreeze(r.Duration, e)
+	text := "the cluster is frozen " + freezeSpan(f) + ": policies start, escalate and revive no mitigation; active ones stay until they end"
+	if old, was := s.Frozen(); was {
+		text += fmt.Sprintf("; this takes the place of the freeze by %s", old.By)
+	}
+	return Decision{Verdict: policy.Verdict{Kind: policy.Mitigated, Reason: reason.Reason{Code: reason.Frozen, Text: text}}, Changes: []policy.Change{&policy.PutFreeze{Freeze: f}}}
+}
+
+func newFreeze(d time.Duration, e policy.Entry) policy.Freeze {
+	f := policy.Freeze{By: e.By, Reason: e.Reason, Since: e.At}
+	if d > 0 {
+		f.Until = e.At.Add(d)
+	}
+	return f
+}
+
+func freezeSpan(f policy.Freeze) string {
+	if f.Until.IsZero() {
+		return "until it is unfrozen"
+	}
+	return "until " + f.Until.UTC().Format(time.RFC3339)
+}
+
+// limit checks a duration that may be left out.
+func (vs *violations) limit(field string, d time.Duration) {
+	switch {
+	case d < 0:
+		vs.add(field, "send a positive duration, or none", "the duration %s is negative", d)
+	case d != 0 && d < inventory.ShortestLife:
+		vs.add(field, fmt.Sprintf("send at least %s, or none", inventory.ShortestLife), "the duration %s is shorter than %s", d, inventory.ShortestLife)
+	case d > inventory.LongestLifetime:
+		vs.add(field, "send none: then it holds until it is ended", "the duration %s is longer than %s", d, inventory.LongestLifetime)
+	}
+}
+
+func decideUnfreeze(s *policy.State) Decision {
+	f, frozen := s.Frozen()
+	if !frozen {
+		return observe(reason.NothingToDo, 0, "the cluster is not frozen")
+	}
+	return Decision{
+		Verdict: policy.Verdict{Kind: policy.Ended, Reason: reason.Unfrozen.Textf("the freeze by %s since %s is over: policies start mitigations again",
+			f.By, f.Since.UTC().Format(time.RFC3339))},
+		Changes: []policy.Change{&policy.EndFreeze{}},
+	}
+}
+
+// frozen says that nothing starts by itself at the entry's time; no code if it does.
+func frozen(s *policy.State, e policy.Entry) reason.Reason {
+	f, ok := s.Frozen()
+	if !ok || !f.HoldsAt(e.At) {
+		return reason.Reason{}
+	}
+	why := ""
+	if f.Reason != "" {
+		why = fmt.Sprintf(" (%s)", f.Reason)
+	}
+	return reason.Frozen.Textf("the cluster is frozen by %s since %s, %s%s: nothing starts by itself; start it manually, or unfreeze the cluster",
+		f.By, f.Since.UTC().Format(time.RFC3339), freezeSpan(f), why)
+}

@@ -1,0 +1,48 @@
+package decide
+
+import (
+	"fmt"
+
+	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/reason"
+)
+
+// FinalizeRequest raises the cluster to a level. Whoever asks has seen that every member knows it.
+type FinalizeRequest struct{ Level policy.Level }
+
+func (*FinalizeRequest) isRequest() {}
+
+func decideFinalize(s *policy.State, r *FinalizeRequest) Decision {
+	switch {
+	case r.Level > policy.LevelMax || r.Level < policy.LevelFirst:
+		return refusef(reason.Level, "this version knows levels %d to %d, and not %d", policy.LevelFirst, policy.LevelMax, r.Level)
+	case r.Level <= s.Level():
+		return Decision{Verdict: policy.Verdict{Kind: policy.Merged, Reason: reason.Unchanged.Textf("the cluster is at level %d already", s.Level())}}
+	}
+	d := Decision{
+		Verdict: policy.Verdict{Kind: policy.Merged, Reason: reason.Finalized.Textf("the cluster is at level %d from now on: a version that does not know it cannot take part any more", r.Level)},
+		Changes: []policy.Change{&policy.PutLevel{Level: r.Level}},
+	}
+	if _, begun := s.AuditHead(); !begun {
+		d.Changes = append(d.Changes, &policy.BeginAudit{})
+	}
+	if marks, ids := keepOverlaps(s, r.Level); len(ids) > 0 {
+		d.Changes = append(d.Changes, marks...)
+		d.Verdict.Reason.Text += fmt.Sprintf("; %s overlap, and keep their present rules", policy.MitigationList(ids))
+	}
+	return d
+}
+
+// checkLevel refuses a decision with a change that not every member may understand yet.
+func checkLevel(s *policy.State, d Decision) Decision {
+	level := s.Level()
+	for _, c := range d.Changes {
+		if raised, ok := c.(*policy.PutLevel); ok {
+			level = raised.Level
+		}
+		if need := policy.LevelOf(c); need > level {
+			return refusef(reason.Level, "this takes level %d and the cluster is at level %d: run tidegate cluster finalize when every node runs this version", need, s.Level())
+		}
+	}
+	return d
+}

@@ -1,0 +1,24 @@
+package decide
+
+import (
+	"testing"
+
+	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/reason"
+)
+
+// TestFinalizeBeginsAuditOnce: the audit chain begins with the first level that has one, unless it has begun.
+func TestFinalizeBeginsAuditOnce(t *testing.T) {
+	t.Parallel()
+	finalize := &FinalizeRequest{Level: policy.LevelMembers}
+	if d := Decide(policy.NewState(), finalize, policy.Entry{}); len(d.Changes) != 2 {
+		t.Errorf("a new cluster: %+v", d)
+	}
+	audited, err := policy.NewState().Apply(policy.Entry{Index: 1, At: start(), Digest: [32]byte{1}}, []policy.Change{&policy.BeginAudit{}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if d := Decide(audited, finalize, policy.Entry{}); len(d.Changes) != 1 || d.Verdict.Reason.Code != reason.Finalized {
+		t.Errorf("a second begin: %+v", d)
+	}
+}

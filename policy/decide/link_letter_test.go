@@ -1,0 +1,93 @@
+package decide_test
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/google/go-cmp/cmp"
+
+	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/decide"
+	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/links"
+	"github.com/tidegate/tidegate/policy/reason"
+)
+
+// lettersDue are the letters that a request would queue, and who gets none.
+func lettersDue(w *world, r *decide.QueueLettersRequest) string {
+	var out []string
+	due, without := decide.LettersDue(w.s, r, links.DayOf(w.now))
+	for _, l := range due {
+		out = append(out, fmt.Sprintf("%s %s %s", l.Customer.ID, l.Kind, strings.Join(l.To, " ")))
+	}
+	return strings.Join(append(out, without...), "; ")
+}
+
+// TestLetters goes the way of a customer from the first letter to the thanks, and to a relapse.
+func TestLetters(t *testing.T) {
+	const linkA, linkC, noc, it = "203.0.113.4/30", "192.0.2.200/30", "noc@uni-a.example", "it@uni-a.example"
+	w := finalizedWorld(t)
+	c, ok := w.s.Customer("uni-a")
+	if !ok {
+		t.Fatal("there is no uni-a")
+	}
+	reachable := *c
+	reachable.Contacts = []string{noc, "+49 30 1234567", it}
+	w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{
+		&reachable, &inventory.ProtectedBlock{Name: "lb-8", Kind: inventory.BlockLinks, Prefixes: pfxs("198.51.100.248/29")},
+	}})
+	report := func(days int, sending ...string) func() {
+		return func() {
+			for range days {
+				w.now = w.now.AddDate(0, 0, 1)
+				w.must(policy.Merged, reason.LinksReported, sends(links.DayOf(w.now)-1, sending...))
+			}
+		}
+	}
+	queue := func() {
+		w.must(policy.Merged, reason.LettersQueued, &decide.QueueLettersRequest{Customers: []inventory.CustomerID{"uni-a"}, Again: true})
+	}
+	mailed := func(failed string) func() {
+		return func() {
+			var r decide.MailedRequest
+			for l := range restored(t, w.s).QueuedLetters() {
+				done := *l
+				done.Failed = failed
+				r.Letters = append(r.Letters, done)
+			}
+			w.must(policy.Merged, reason.Mailed, &r)
+			w.must(policy.Observed, reason.NothingToDo, &r)
+		}
+	}
+	const none = "; solo-c: it has no mail address: call it"
+	for _, step := range []struct {
+		name string
+		do   func()
+		ask  decide.QueueLettersRequest
+		want string
+	}{
+		{"they send", report(1, linkA, linkC), decide.QueueLettersRequest{}, "uni-a first " + noc + " " + it + none},
+		{"in a block", nil, decide.QueueLettersRequest{Block: "lb-7"}, "uni-a first " + noc + " " + it},
+		{"in a block in which another of its links lies", nil, decide.QueueLettersRequest{Block: "lb-8"}, ""},
+		{"somebody who does not", nil, decide.QueueLettersRequest{Customers: []inventory.CustomerID{"lab-b", "nobody"}}, "lab-b: no email is needed: none of its links is known to send; nobody: there is no such customer"},
+		{"a letter waits", queue, decide.QueueLettersRequest{Again: true}, strings.TrimPrefix(none, "; ") + "; uni-a: an email waits to be sent"},
+		{"nobody got it", mailed("no such mailbox"), decide.QueueLettersRequest{Block: "lb-7"}, "uni-a first " + noc + " " + it},
+		{"it was sent", func() { queue(); mailed("")() }, decide.QueueLettersRequest{Block: "lb-7"}, "uni-a: it had an email on 2026-05-05"},
+		{"somebody wants another one", nil, decide.QueueLettersRequest{Block: "lb-7", Again: true}, "uni-a reminder " + noc + " " + it},
+		{"two weeks later", report(14, linkA), decide.QueueLettersRequest{Block: "lb-7"}, "uni-a reminder " + noc + " " + it},
+		{"a date is agreed on", func() {
+			w.must(policy.Merged, reason.LinksPlanned, &decide.PlanLinksRequest{Plan: links.Plan{Customer: "uni-a", Deadline: links.DayOf(w.now) + 2}})
+		}, decide.QueueLettersRequest{Block: "lb-7"}, "uni-a: it means to be done by 2026-05-21"},
+		{"it stopped", report(20), decide.QueueLettersRequest{Block: "lb-7"}, "uni-a clean " + noc + " " + it},
+		{"it was thanked", func() { queue(); mailed("")() }, decide.QueueLettersRequest{}, ""},
+		{"it sends again", report(14, linkA), decide.QueueLettersRequest{}, "uni-a first " + noc + " " + it},
+	} {
+		if step.do != nil {
+			step.do()
+		}
+		if diff := cmp.Diff(step.want, lettersDue(w, &step.ask)); diff != "" {
+			t.Errorf("%s (-want +got):\n%s", step.name, diff)
+		}
+	}
+}

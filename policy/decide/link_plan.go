@@ -1,0 +1,209 @@
+package decide
+
+import (
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+	"unicode"
+	"unicode/utf8"
+
+	"github.com/tidegate/tidegate/internal/format"
+	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/links"
+	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/space"
+)
+
+// Bounds of what people record about links.
+const (
+	maxOwner   = 200 // octets
+	maxNotes   = 4000
+	maxMovesTo = 64
+)
+
+// PlanLinksRequest records what was agreed with a customer about its links, or when a block has to be free: one of the two. A plan takes the
+// place of the one before; an empty one takes it back.
+type PlanLinksRequest struct {
+	Plan  links.Plan `level:"3"` // Set is not read
+	Block string     `level:"3"`
+	Due   links.Day  `level:"3"` // 0: no date
+}
+
+// FilterLinksRequest records what filter stands at the edge for a block of links.
+type FilterLinksRequest struct {
+	Block  string       `level:"3"`
+	Filter links.Filter `level:"3"`
+}
+
+func (*PlanLinksRequest) isRequest()   {}
+func (*FilterLinksRequest) isRequest() {}
+
+func decidePlanLinks(s *policy.State, r *PlanLinksRequest, e policy.Entry) Decision {
+	if r.Block != "" && (r.Plan.Customer != "" || !r.Plan.Empty()) || r.Block == "" && (r.Plan.Customer == "" || r.Due != 0) {
+		var vs violations
+		vs.add("plan.customer", "name a customer and write its date in plan.deadline, or name a block and write its date in due", "a plan is for one of the two")
+		return malformed(vs)
+	}
+	if r.Block != "" {
+		return decideLinkBlock(s, r.Block, e, func(b *links.Block) string {
+			if b.Due == r.Due {
+				return ""
+			}
+			if b.Due = r.Due; r.Due == 0 {
+				return "has no date any more"
+			}
+			return fmt.Sprintf("has to be free by %s", r.Due)
+		})
+	}
+	c, ok := s.Customer(inventory.CustomerID(r.Plan.Customer))
+	p, old := r.Plan, s.LinkPlan(inventory.CustomerID(r.Plan.Customer))
+	if !ok && (old.Empty() || !p.Empty()) { // the plan of a customer that is gone can be taken back
+		return refusef(reason.UnknownCustomer, "there is no customer %q", inventory.Clip(p.Customer))
+	}
+	p.MovesTo, p.Set = space.Outermost(p.MovesTo), links.Stamp{At: e.At, By: string(e.By), Why: e.Reason}
+	if vs := checkLinkPlan(s, c, &p, old, links.DayOf(e.At)); len(vs) > 0 {
+		return malformed(vs)
+	}
+	if p.Owner == old.Owner && p.Deadline == old.Deadline && p.Notes == old.Notes && slices.Equal(p.MovesTo, old.MovesTo) {
+		return Decision{Verdict: policy.Verdict{Kind: policy.Merged, Reason: reason.Unchanged.Textf("the plan for customer %s says this already", p.Customer)}}
+	}
+	text := planText(&p)
+	d := Decision{
+		Verdict: policy.Verdict{Kind: policy.Merged, Reason: reason.LinksPlanned.Textf("customer %s: %s", p.Customer, text)},
+		Changes: []policy.Change{&policy.PutLinkPlan{Plan: p}, &policy.NoteDifferences{Lines: []string{"LinkPlan/" + p.Customer + ": " + text}}},
+	}
+	for m := range s.ActiveOf(inventory.CustomerID(p.Customer)) { // what stands is for a person to judge
+		if at := space.Intersect(space.Fewest(m.Cut.Pieces), space.Fewest(p.MovesTo)); m.TakesAll() && len(at) > 0 {
+			d.Verdict.Reason.Text += fmt.Sprintf("; M%d discards everything to %s now: withdraw it if the customer sends from there already", m.ID, space.List(at))
+		}
+	}
+	return d
+}
+
+// planText says what a plan is.
+func planText(p *links.Plan) string {
+	var parts []string
+	if p.Deadline != 0 {
+		parts = append(parts, "done by "+p.Deadline.String())
+	}
+	if len(p.MovesTo) > 0 {
+		parts = append(parts, "moves to "+space.List(p.MovesTo))
+	}
+	if p.Owner != "" {
+		parts = append(parts, "looked after by "+p.Owner)
+	}
+	if p.Notes != "" {
+		parts = append(parts, "with notes")
+	}
+	if len(parts) == 0 {
+		return "no plan any more"
+	}
+	return strings.Join(parts, ", ")
+}
+
+// checkLinkPlan says what cannot be meant in a plan that takes the place of old.
+func checkLinkPlan(s *policy.State, c *inventory.Customer, p, old *links.Plan, today links.Day) (vs violations) {
+	vs.text("plan.owner", p.Owner, maxOwner, false)
+	vs.text("plan.notes", p.Notes, maxNotes, true)
+	if p.Deadline != 0 && p.Deadline < today && p.Deadline != old.Deadline {
+		vs.add("plan.deadline", "write a day to come", "%s is over", p.Deadline)
+	}
+	if n := len(p.MovesTo); n > maxMovesTo {
+		vs.add("plan.moves_to", fmt.Sprintf("write at most %d, or the prefix that holds them", maxMovesTo), "there are %d prefixes", n)
+		return vs
+	}
+	for i, at := range p.MovesTo {
+		field := fmt.Sprintf("plan.moves_to[%d]", i)
+		if problem, fix := inventory.CheckPrefix(at); problem != "" {
+			vs.add(field, fix, "%s", problem)
+		} else if ex, ok := s.Covering(at); ok {
+			vs.add(field, "write an address that the customer can be defended at", "%s is protected: %s", space.Text(at), space.ExemptList([]space.Exemption{ex}))
+		} else if !s.Owns(c, at) {
+			vs.add(field, "write addresses of the customer", "%s is not in an official prefix of customer %s: %s", space.Text(at), c.ID, c.OwnSpace())
+		}
+	}
+	return vs
+}
+
+// text checks what people wrote.
+func (vs *violations) text(field, text string, most int, lines bool) {
+	switch {
+	case len(text) > most:
+		vs.add(field, fmt.Sprintf("use at most %d", most), "it has %d bytes", len(text))
+	case !utf8.ValidString(text) || strings.ContainsFunc(text, func(r rune) bool { return unicode.IsControl(r) && !(lines && r == '\n') }):
+		vs.add(field, "write plain text in UTF-8", "%q has characters that cannot be printed", inventory.Clip(text))
+	}
+}
+
+func decideFilterLinks(s *policy.State, r *FilterLinksRequest, e policy.Entry) Decision {
+	if r.Filter != links.NoFilter && r.Filter != links.Counting && r.Filter != links.Denying {
+		var vs violations
+		vs.add("filter", "write none, counting or denying", "%q is not a filter", inventory.Clip(string(r.Filter)))
+		return malformed(vs)
+	}
+	d := decideLinkBlock(s, r.Block, e, func(b *links.Block) string {
+		prefixes := b.Prefixes // a filter may stand longer than the document of its block
+		if doc, ok := s.Block(r.Block); ok {
+			prefixes = space.Outermost(doc.Prefixes)
+		}
+		if r.Filter == links.NoFilter {
+			prefixes = nil
+		}
+		if b.Filter == r.Filter && slices.Equal(b.Prefixes, prefixes) {
+			return ""
+		}
+		b.Filter, b.Prefixes, b.Filtered = r.Filter, prefixes, links.Stamp{At: e.At, By: string(e.By), Why: e.Reason}
+		if r.Filter == links.NoFilter {
+			return "has no filter any more"
+		}
+		return fmt.Sprintf("has a %s filter at the edge", r.Filter)
+	})
+	if r.Filter != links.Denying || len(d.Changes) == 0 {
+		return d
+	}
+	sending, unknown := 0, 0
+	doc, _ := s.Block(r.Block)
+	for l := range s.Links("") {
+		switch {
+		case doc == nil || !slices.ContainsFunc(doc.Prefixes, func(at netip.Prefix) bool { return space.Inside(l.Prefix, at) }):
+		case l.Finding.Stage == links.StageSending:
+			sending++
+		case l.Finding.Stage == links.StageUnknown:
+			unknown++
+		}
+	}
+	if sending > 0 {
+		d.Verdict.Reason.Text += fmt.Sprintf("; %s in it still %s, and their customers are cut off by it: tidegate links list --block %s",
+			format.Plural(sending, "link"), reason.Choose(sending, "sends", "send"), r.Block)
+	}
+	if unknown > 0 {
+		d.Verdict.Reason.Text += fmt.Sprintf("; of %s in it too little is known to say that nobody is cut off", format.Plural(unknown, "link"))
+	}
+	return d
+}
+
+// decideLinkBlock changes what is recorded of a block. Change says what it changed; empty: nothing.
+func decideLinkBlock(s *policy.State, name string, e policy.Entry, change func(*links.Block) string) Decision {
+	doc, ok := s.Block(name)
+	switch {
+	case !ok && s.LinkBlock(name).Filter == links.NoFilter:
+		return refusef(reason.UnknownBlock, "there is no protected block %q: tidegate document list --kind ProtectedBlock", inventory.Clip(name))
+	case ok && doc.Kind != inventory.BlockLinks:
+		return refusef(reason.UnknownBlock, "protected block %s is of kind %s: only blocks of kind %s have links", name, doc.Kind, inventory.BlockLinks)
+	}
+	b := *s.LinkBlock(name)
+	due := b.Due
+	text := change(&b)
+	if text == "" {
+		return Decision{Verdict: policy.Verdict{Kind: policy.Merged, Reason: reason.Unchanged.Textf("this is recorded of block %s already", name)}}
+	}
+	if b.Due != due {
+		b.Planned = links.Stamp{At: e.At, By: string(e.By), Why: e.Reason}
+	}
+	return Decision{
+		Verdict: policy.Verdict{Kind: policy.Merged, Reason: reason.LinksPlanned.Textf("block %s %s", name, text)},
+		Changes: []policy.Change{&policy.PutLinkBlock{Block: b}, &policy.NoteDifferences{Lines: []string{"LinkBlock/" + name + " " + text}}},
+	}
+}

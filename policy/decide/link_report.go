@@ -1,0 +1,58 @@
+package decide
+
+import (
+	"fmt"
+	"iter"
+	"net/netip"
+
+	"github.com/tidegate/tidegate/internal/format"
+	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/links"
+	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/space"
+)
+
+// ReportLinksRequest records in the ledger which links sent on a day. Asked by the leader, from what flows say. It makes one entry, which
+// names only links of which something else is said than before; if there is nothing new, there is no entry.
+type ReportLinksRequest struct {
+	Report links.Report `level:"3"`
+}
+
+func (*ReportLinksRequest) isRequest() {}
+
+func decideReportLinks(s *policy.State, r *ReportLinksRequest, e policy.Entry) Decision {
+	report, today := r.Report, links.DayOf(e.At)
+	if report.Day <= 0 || report.Day > today || report.Over && report.Day == today {
+		var vs violations
+		vs.add("report.day", "report a day that is over, or what was sent today so far", "%q is not over: it is %s", report.Day, today)
+		return malformed(vs)
+	}
+	if today-report.Day >= links.Kept {
+		return observe(reason.NothingToDo, 0, "%s is too long ago: the ledger takes reports on the latest %d days", report.Day, links.Kept)
+	}
+	c, news := s.Ledger().Compare(&report, linkPrefixes(s))
+	if !news {
+		return observe(reason.NothingToDo, 0, "the ledger has all of this")
+	}
+	text := fmt.Sprintf("%s so far: %s more", report.Day, format.Plural(len(c.Sending), "link")+reason.Choose(len(c.Sending), " sends", " send"))
+	if report.Over {
+		text = fmt.Sprintf("%s is evaluated: %s changed", report.Day, format.Plural(c.Size(), "link"))
+	}
+	return Decision{
+		Verdict: policy.Verdict{Kind: policy.Merged, Reason: reason.Reason{Code: reason.LinksReported, Text: text}},
+		Changes: []policy.Change{&policy.NoteLinkDay{Change: c}},
+	}
+}
+
+// linkPrefixes yields the links of the inventory.
+func linkPrefixes(s *policy.State) iter.Seq[netip.Prefix] {
+	return func(yield func(netip.Prefix) bool) {
+		for c := range s.Customers() {
+			for i := range c.Links {
+				if p, ok := space.Canonical(c.Links[i].Prefix); ok && !yield(p) {
+					return
+				}
+			}
+		}
+	}
+}

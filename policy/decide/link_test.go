@@ -1,0 +1,255 @@
+package decide_test
+
+import (
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/google/go-cmp/cmp"
+
+	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/attack"
+	"github.com/tidegate/tidegate/policy/decide"
+	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/links"
+	"github.com/tidegate/tidegate/policy/reason"
+)
+
+// today is the day of noon.
+func today() links.Day { return links.DayOf(noon()) }
+
+// sends reports what links sent on a day; the others of the inventory did not.
+func sends(day links.Day, prefixes ...string) *decide.ReportLinksRequest {
+	r := links.Report{Day: day, Over: true}
+	for _, p := range pfxs(prefixes...) {
+		r.Sending = append(r.Sending, links.Use{Prefix: p, Bytes: 1e9, Services: []string{"tcp/443"}})
+	}
+	return &decide.ReportLinksRequest{Report: r}
+}
+
+// linkStages are the links of the inventory, their blocks and how far they are.
+func linkStages(s *policy.State) []string {
+	var out []string
+	for l := range s.Links("") {
+		out = append(out, strings.TrimSpace(fmt.Sprintf("%s %s %s %s", l.Prefix, l.Stage, l.Since, l.Block)))
+	}
+	return out
+}
+
+func TestLinks(t *testing.T) {
+	const linkA, linkC = "203.0.113.4/30", "192.0.2.200/30"
+	w := finalizedWorld(t)
+	for d := today() - 10; d < today(); d++ {
+		w.must(policy.Merged, reason.LinksReported, sends(d, linkA, linkC, "192.0.2.0/30"))
+	}
+	w.must(policy.Observed, reason.NothingToDo, sends(today()-1, linkA, linkC))
+	w.must(policy.Observed, reason.NothingToDo, sends(today()-links.Kept, linkA))
+	clean, cleanV6 := "198.51.100.252/31 clean 2026-04-24", "2001:db8:100:ffff::/64 clean 2026-04-24"
+	steps := []struct {
+		name string
+		do   decide.Request
+		want []string
+	}{
+		{"reported", nil, []string{linkC + " sending 2026-04-24", linkA + " sending 2026-04-24 lb-7", clean, cleanV6}},
+		{
+			"a date is agreed on", &decide.PlanLinksRequest{Plan: links.Plan{Customer: "uni-a", Deadline: today() + 30}},
+			[]string{linkC + " sending 2026-04-24", linkA + " agreed 2026-04-24 lb-7", clean, cleanV6},
+		},
+		{
+			"a filter counts", &decide.FilterLinksRequest{Block: "lb-7", Filter: links.Counting},
+			[]string{linkC + " sending 2026-04-24", linkA + " agreed 2026-04-24 lb-7", clean, cleanV6},
+		},
+		{
+			"a filter denies", &decide.FilterLinksRequest{Block: "lb-7", Filter: links.Denying},
+			[]string{linkC + " sending 2026-04-24", linkA + " filtered 2026-05-04 lb-7", clean, cleanV6},
+		},
+		{
+			"no import changes that", &decide.ApplyRequest{Documents: stock(), Prune: true},
+			[]string{linkC + " sending 2026-04-24", linkA + " filtered 2026-05-04 lb-7", clean, cleanV6},
+		},
+	}
+	for _, step := range steps {
+		if step.do != nil {
+			if d := w.decide(step.do); d.Verdict.Kind == policy.Refused {
+				t.Fatalf("%s: %v", step.name, d.Verdict.Reason)
+			}
+		}
+		for _, s := range []*policy.State{w.s, restored(t, w.s)} {
+			if diff := cmp.Diff(step.want, linkStages(s)); diff != "" {
+				t.Errorf("%s (-want +got):\n%s", step.name, diff)
+			}
+		}
+	}
+	// What is added to a block later is in no filter yet. What an inner block holds is in that of the outer one.
+	more := &inventory.ProtectedBlock{Name: "lb-7", Kind: inventory.BlockLinks, Prefixes: pfxs("203.0.113.0/28", "198.51.100.252/30")}
+	inner := &inventory.ProtectedBlock{Name: "lb-8", Kind: inventory.BlockLinks, Prefixes: pfxs("203.0.113.4/30")}
+	w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{more, inner}})
+	for p, want := range map[string]bool{linkA: true, "203.0.113.5/32": true, "198.51.100.252/31": false, "203.0.113.0/24": false} {
+		if b, ok := w.s.FilteredUpstream(pfx(p)); ok != want || ok && b.Name != "lb-7" {
+			t.Errorf("%s is filtered upstream: %v, %v", p, ok, b)
+		}
+	}
+	w.must(policy.Merged, reason.LinksPlanned, &decide.FilterLinksRequest{Block: "lb-7", Filter: links.Denying})
+	if _, ok := w.s.FilteredUpstream(pfx("198.51.100.252/31")); !ok {
+		t.Error("the filter was recorded once more, and lacks what was added to the block")
+	}
+	gone := []policy.Change{&policy.DeleteDocument{Ref: more.Ref()}}
+	var err error
+	if w.s, err = w.s.Apply(policy.Entry{Index: w.index, At: w.now}, gone); err != nil {
+		t.Fatal(err)
+	}
+	if _, ok := w.s.FilteredUpstream(pfx(linkA)); !ok {
+		t.Error("the filter went with the document of its block")
+	}
+	w.must(policy.Merged, reason.LinksPlanned, &decide.FilterLinksRequest{Block: "lb-7"})
+	w.must(policy.Refused, reason.UnknownBlock, &decide.FilterLinksRequest{Block: "lb-7"})
+}
+
+func TestLinkRequests(t *testing.T) {
+	plan := func(change func(*links.Plan)) *decide.PlanLinksRequest {
+		p := links.Plan{Customer: "uni-a", Owner: "Kim", Deadline: today() + 30, Notes: "called\ntwice", MovesTo: pfxs("198.51.100.10/32")}
+		if change != nil {
+			change(&p)
+		}
+		return &decide.PlanLinksRequest{Plan: p}
+	}
+	movesTo := func(p string) func(*links.Plan) { return func(pl *links.Plan) { pl.MovesTo = pfxs(p) } }
+	for _, row := range []struct {
+		name string
+		do   decide.Request
+		code reason.Code
+		says string
+	}{
+		{"a plan", plan(nil), reason.LinksPlanned, "customer uni-a: done by 2026-06-03, moves to 198.51.100.10, looked after by Kim, with notes"},
+		{"the same again", plan(nil), reason.Unchanged, ""},
+		{"another date", plan(func(p *links.Plan) { p.Deadline += 7 }), reason.LinksPlanned, "2026-06-10"},
+		{"a date that is over", plan(func(p *links.Plan) { p.Deadline = today() - 1 }), reason.Malformed, "2026-05-03 is over"},
+		{"somebody else's address", plan(movesTo("192.0.2.1/32")), reason.Malformed, "192.0.2.1 is not in an official prefix of customer uni-a"},
+		{"a link address", plan(movesTo("203.0.113.5/32")), reason.Malformed, "203.0.113.5 is protected: 203.0.113.4/30 (link of uni-a)"},
+		{"control characters", plan(func(p *links.Plan) { p.Owner = "a\nb" }), reason.Malformed, "plan.owner"},
+		{"a customer that does not exist", plan(func(p *links.Plan) { p.Customer = "nobody" }), reason.UnknownCustomer, `"nobody"`},
+		{"no customer and no block", &decide.PlanLinksRequest{}, reason.Malformed, "plan.customer"},
+		{"both", &decide.PlanLinksRequest{Block: "lb-7", Plan: links.Plan{Customer: "uni-a"}}, reason.Malformed, "plan.customer"},
+		{"an empty plan", &decide.PlanLinksRequest{Plan: links.Plan{Customer: "uni-a"}}, reason.LinksPlanned, "no plan any more"},
+		{"a block", &decide.PlanLinksRequest{Block: "lb-7", Due: today() + 60}, reason.LinksPlanned, "block lb-7 has to be free by 2026-07-03"},
+		{"a block of resolvers", &decide.PlanLinksRequest{Block: "resolvers", Due: today() + 60}, reason.UnknownBlock, "resolver"},
+		{"a block that does not exist", &decide.FilterLinksRequest{Block: "lb-8", Filter: links.Denying}, reason.UnknownBlock, `"lb-8"`},
+		{"a word that is no filter", &decide.FilterLinksRequest{Block: "lb-7", Filter: "open"}, reason.Malformed, `"open"`},
+		{"a filter while a link sends", &decide.FilterLinksRequest{Block: "lb-7", Filter: links.Denying}, reason.LinksPlanned, "1 link in it still sends"},
+		{"a filter that is gone", &decide.FilterLinksRequest{Block: "lb-7"}, reason.LinksPlanned, "block lb-7 has no filter any more"},
+		{"a day that is not over", sends(today()), reason.Malformed, "2026-05-04"},
+		{"a day to come", &decide.ReportLinksRequest{Report: links.Report{Day: today() + 1}}, reason.Malformed, "2026-05-05"},
+	} {
+		t.Run(row.name, func(t *testing.T) {
+			w := finalizedWorld(t)
+			w.decide(sends(today()-1, "203.0.113.4/30"))
+			if row.code == reason.Unchanged || strings.Contains(row.says, "any more") {
+				w.decide(plan(nil))
+				w.decide(&decide.FilterLinksRequest{Block: "lb-7", Filter: links.Counting})
+			}
+			d := w.decide(row.do)
+			if d.Verdict.Reason.Code != row.code {
+				t.Errorf("%v, want %s", d.Verdict.Reason, row.code)
+			}
+			expectText(t, d.Verdict.Reason, row.says)
+		})
+	}
+}
+
+// TestLinksNeedLevel: older members would stop at all of this.
+func TestLinksNeedLevel(t *testing.T) {
+	w := newWorld(t)
+	w.must(policy.Merged, reason.Finalized, &decide.FinalizeRequest{Level: policy.LevelMembers})
+	for _, r := range []decide.Request{
+		sends(today() - 1), &decide.PlanLinksRequest{Block: "lb-7", Due: today()}, &decide.FilterLinksRequest{Block: "lb-7", Filter: links.Counting},
+	} {
+		d := w.must(policy.Refused, reason.Level, r)
+		expectText(t, d.Verdict.Reason, "tidegate cluster finalize")
+	}
+}
+
+// TestPlansOutliveCustomers: where a customer moved to is its own business. A node that was restored from a snapshot agrees with the others,
+// whoever had the addresses before, and the plan of a customer that is gone can be taken back.
+func TestPlansOutliveCustomers(t *testing.T) {
+	holes := &inventory.Policy{Name: "rtbh", Priority: 99, Vectors: []attack.Vector{attack.VectorSYNFlood}, Action: attack.Action{Kind: attack.RTBH}}
+	space := pfxs("100.64.0.0/24")
+	zeta, alpha := &inventory.Customer{ID: "zeta", Official: space}, &inventory.Customer{ID: "alpha", Official: space}
+	w := finalizedWorld(t, append(stock(), holes, blackholer("rtbh-1", "127.0.0.21", 1000, flowspec.IPv4), zeta)...)
+	plan := func(customer string, to ...string) *decide.PlanLinksRequest {
+		return &decide.PlanLinksRequest{Plan: links.Plan{Customer: customer, MovesTo: pfxs(to...)}}
+	}
+	attacked := signal("a", 1, attack.VectorSYNFlood, pfxs("100.64.0.7/32"))
+	w.must(policy.Merged, reason.LinksPlanned, plan("zeta", "100.64.0.7/32"))
+	w.must(policy.Refused, reason.MovesTo, attacked)
+	w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{alpha}, Deletes: []inventory.DocumentRef{zeta.Ref()}})
+	w.must(policy.Merged, reason.LinksPlanned, plan("alpha", "100.64.0.7/32"))
+	w.must(policy.Refused, reason.MovesTo, attacked)
+	w.s = restored(t, w.s)
+	w.must(policy.Refused, reason.MovesTo, attacked)
+	w.must(policy.Merged, reason.LinksPlanned, plan("alpha"))
+	w.must(policy.Refused, reason.UnknownCustomer, plan("zeta", "100.64.0.8/32"))
+	for _, s := range []*policy.State{w.s, restored(t, w.s)} {
+		if d := decide.Decide(s, attacked, policy.Entry{Index: w.index + 1, At: w.now, By: "detector/fnm-1"}); d.Verdict.Kind != policy.Mitigated {
+			t.Errorf("the plan of a customer that is gone holds back its successor: %v", d.Verdict.Reason)
+		}
+	}
+	w.must(policy.Merged, reason.LinksPlanned, plan("zeta"))
+	w.must(policy.Refused, reason.UnknownCustomer, plan("zeta"))
+}
+
+// TestMovedTo: no policy discards everything to where a customer sends from since it left the address of its link. People may, and are told.
+func TestMovedTo(t *testing.T) {
+	ladder := &inventory.Policy{
+		Name: "rtbh", Priority: 99, Vectors: []attack.Vector{attack.VectorSYNFlood}, Action: attack.Action{Kind: attack.RTBH},
+	}
+	steps := &inventory.Policy{
+		Name: "steps", Priority: 98, Vectors: []attack.Vector{attack.VectorUDPFlood},
+		Ladder: []inventory.Step{
+			{Action: attack.Action{Kind: attack.RateLimit, Rate: 1e6}},
+			{Action: attack.Action{Kind: attack.RTBH}, After: time.Minute},
+		},
+	}
+	marks := &inventory.Policy{
+		Name: "marks", Priority: 97, Vectors: []attack.Vector{attack.VectorICMPFlood},
+		Ladder: []inventory.Step{{Action: attack.Action{Kind: attack.Mark, DSCP: 8}}, {Action: attack.Action{Kind: attack.RTBH}, After: time.Minute}},
+	}
+	w := finalizedWorld(t, append(stock(), ladder, steps, marks, blackholer("rtbh-1", "127.0.0.21", 1000, flowspec.IPv4))...)
+	w.decide(&decide.PlanLinksRequest{Plan: links.Plan{Customer: "uni-a", MovesTo: pfxs("198.51.100.10/32")}})
+
+	d := w.must(policy.Refused, reason.MovesTo, signal("a", 1, attack.VectorSYNFlood, pfxs("198.51.100.10/32")))
+	expectText(t, d.Verdict.Reason, "customer uni-a moves from the addresses of its links to 198.51.100.10", "start it manually")
+	d = w.must(policy.Mitigated, reason.Mitigated, signal("b", 1, attack.VectorSYNFlood, pfxs("198.51.100.10/32", "198.51.100.20/32")))
+	if diff := cmp.Diff(pfxs("198.51.100.20/32"), d.Mitigations[0].Cut.Pieces, cmp.Comparer(func(a, b netip.Prefix) bool { return a == b })); diff != "" {
+		t.Errorf("what is given up (-want +got):\n%s", diff)
+	}
+
+	d = w.must(policy.Mitigated, reason.Mitigated, signal("c", 1, attack.VectorUDPFlood, pfxs("198.51.100.10/32")))
+	id := d.Verdict.Mitigation
+	w.now = w.now.Add(2 * time.Minute)
+	w.decide(&decide.EscalateRequest{Reports: []policy.AttackReport{{ID: id, At: w.now}}})
+	if m := w.mitigation(id); m.Step != 0 || m.Blocked.Code != reason.MovesTo {
+		t.Errorf("M%d is at step %d, blocked by %v", id, m.Step, m.Blocked)
+	}
+
+	// A mark held nothing back there, so the step is taken for the rest.
+	d = w.must(policy.Mitigated, reason.Mitigated, signal("d", 1, attack.VectorICMPFlood, pfxs("198.51.100.10/32", "198.51.100.30/32")))
+	id = d.Verdict.Mitigation
+	w.now = w.now.Add(2 * time.Minute)
+	w.decide(&decide.EscalateRequest{Reports: []policy.AttackReport{{ID: id, At: w.now}}})
+	if m := w.mitigation(id); m.Step != 1 || !slices.Equal(m.Cut.Pieces, pfxs("198.51.100.30/32")) {
+		t.Errorf("M%d is at step %d for %v, blocked by %v", id, m.Step, m.Cut.Pieces, m.Blocked)
+	}
+
+	byHand := &decide.StartRequest{Targets: pfxs("198.51.100.10/32"), Action: attack.Action{Kind: attack.RTBH}}
+	d = w.must(policy.Mitigated, reason.Started, byHand)
+	m := w.mitigation(d.Verdict.Mitigation)
+	if text := w.s.CutsOff(m); !strings.Contains(text, "customer uni-a moves from the addresses of its links to 198.51.100.10") || !slices.Contains(m.Notes, text) {
+		t.Errorf("caution %q, notes %q", text, m.Notes)
+	}
+	d = w.decide(&decide.PlanLinksRequest{Plan: links.Plan{Customer: "uni-a", Notes: "x", MovesTo: pfxs("198.51.100.10/32")}})
+	expectText(t, d.Verdict.Reason, fmt.Sprintf("M%d discards everything to 198.51.100.10 now", m.ID))
+}

@@ -1,0 +1,197 @@
+package decide
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/reason"
+)
+
+// JoinRequest makes a node a member. Whoever asks has spoken with the node.
+type JoinRequest struct{ Member policy.Member } // Name and addresses
+
+// RecordRequest writes down who the members are, in a cluster whose State does not say so yet, or where the only one is.
+type RecordRequest struct{ Members []policy.Member }
+
+// RemoveRequest ends a membership.
+type RemoveRequest struct {
+	Name   string
+	Voters []policy.Voter `json:"-"` // all that there are; the leader fills them in
+}
+
+// MoveLeaderRequest has the leader give way.
+type MoveLeaderRequest struct {
+	To     string         // empty: to whom does not matter
+	Voters []policy.Voter `json:"-"` // all that there are; the leader fills them in
+}
+
+func (*JoinRequest) isRequest()       {}
+func (*RecordRequest) isRequest()     {}
+func (*RemoveRequest) isRequest()     {}
+func (*MoveLeaderRequest) isRequest() {}
+
+// decideMember judges a request about who belongs to the cluster, who leads it, and what it understands.
+func decideMember(s *policy.State, r Request) (Decision, bool) {
+	switch r := r.(type) {
+	case *FinalizeRequest:
+		return decideFinalize(s, r), true
+	case *RecordRequest:
+		return decideRecord(s, r), true
+	case *JoinRequest:
+		return decideJoin(s, &r.Member), true
+	case *RemoveRequest:
+		return decideRemove(s, r), true
+	case *MoveLeaderRequest:
+		return decideMoveLeader(s, r), true
+	}
+	return Decision{}, false
+}
+
+func decideRecord(s *policy.State, r *RecordRequest) Decision {
+	d := Decision{Verdict: policy.Verdict{Kind: policy.Merged, Reason: reason.Unchanged.Textf("the members are known")}}
+	if s.MemberCount() > 0 && (len(r.Members) != 1 || !s.Moved(r.Members[0])) {
+		return d
+	}
+	for _, m := range r.Members {
+		d.Changes = append(d.Changes, &policy.PutMember{Member: policy.Member{Name: m.Name, RaftAddress: m.RaftAddress, APIAddress: m.APIAddress}})
+	}
+	return d
+}
+
+func decideJoin(s *policy.State, m *policy.Member) Decision {
+	var vs violations
+	if !inventory.IsName(m.Name) {
+		vs.add("name", "write letters, digits, . - and _", "%q is not a name", inventory.Clip(m.Name))
+	}
+	if m.RaftAddress == "" || m.APIAddress == "" {
+		vs.add("api_address", "write host:port, as the other nodes reach it", "an address is missing")
+	}
+	if len(vs) > 0 {
+		return malformed(vs)
+	}
+	for old := range s.Members() {
+		switch {
+		case old.Name == m.Name && old.RaftAddress == m.RaftAddress && old.APIAddress == m.APIAddress:
+			return Decision{Verdict: policy.Verdict{Kind: policy.Merged, Reason: reason.Unchanged.Textf("%s is a member at these addresses already", m.Name)}}
+		case old.Name != m.Name && (old.RaftAddress == m.RaftAddress || old.APIAddress == m.APIAddress):
+			return refusef(reason.MemberExists, "%s has the address %s or %s: give %s addresses of its own, or remove %s first", old.Name, m.RaftAddress, m.APIAddress, m.Name, old.Name)
+		}
+	}
+	if old, known := s.Member(m.Name); (!known || !old.Removed.IsZero()) && s.MemberCount() >= policy.MaxMembers {
+		return refusef(reason.MemberLimit, "the cluster has %d members, at most %d are: remove one first", s.MemberCount(), policy.MaxMembers)
+	}
+	return Decision{
+		Verdict: policy.Verdict{Kind: policy.Merged, Reason: reason.MemberJoins.Textf("%s is a member now: it receives the log, announces what the others announce, and votes once it has caught up", m.Name)},
+		Changes: []policy.Change{&policy.PutMember{Member: policy.Member{Name: m.Name, RaftAddress: m.RaftAddress, APIAddress: m.APIAddress}}},
+	}
+}
+
+// decideRemove refuses to leave a cluster that could not decide any more.
+func decideRemove(s *policy.State, r *RemoveRequest) Decision {
+	m, ok := s.Member(r.Name)
+	switch {
+	case !ok:
+		return refusef(reason.UnknownMember, "%q is no member; the members are %s", inventory.Clip(r.Name), nameMembers(s))
+	case !m.Removed.IsZero():
+		return observe(reason.NothingToDo, 0, "%s was removed by %s at %s", m.Name, m.RemovedBy, m.Removed.UTC().Format(time.RFC3339))
+	}
+	// Raft follows the State a moment later. Whoever was removed votes until then, and may be switched off already: it counts
+	// among those that vote, and not among those that answer.
+	var left, leaving, answer []string
+	for _, v := range r.Voters {
+		switch {
+		case v.Name == r.Name:
+			continue
+		case wasRemoved(s, v.Name):
+			leaving = append(leaving, v.Name)
+			continue
+		}
+		if left = append(left, v.Name); v.Answers {
+			answer = append(answer, v.Name)
+		}
+	}
+	need := len(left)/2 + 1
+	switch {
+	case len(left) == 0:
+		return refusef(reason.QuorumLost, "%s is the only one that votes: without it nobody would decide anything", m.Name)
+	case len(answer) < need:
+		return refusef(reason.QuorumLost, "without %s these would vote: %s. Of them %s, and %d must for a decision: start the others again first, or remove one of those that are gone",
+			m.Name, strings.Join(left, ", "), whoAnswers(answer), need)
+	case len(answer) < (len(left)+len(leaving))/2+1:
+		return refusef(reason.QuorumLost, "%s was removed a moment ago and still votes: without %s too nothing might be decided any more; ask again in a few seconds",
+			strings.Join(leaving, ", "), m.Name)
+	}
+	text := fmt.Sprintf("%s is removed; %s left to vote: %s", m.Name, isOrAre(len(left)), strings.Join(left, ", "))
+	if spare := len(left) - need; spare == 0 {
+		text += "; none of them may fail now without decisions coming to a halt"
+	}
+	return Decision{
+		Verdict: policy.Verdict{Kind: policy.Ended, Reason: reason.Reason{Code: reason.MemberRemoved, Text: text}},
+		Changes: []policy.Change{&policy.RemoveMember{Name: m.Name}},
+	}
+}
+
+// wasRemoved reports whether a member was removed, and is none again.
+func wasRemoved(s *policy.State, name string) bool {
+	m, ok := s.Member(name)
+	return ok && !m.Removed.IsZero()
+}
+
+func isOrAre(n int) string {
+	if n == 1 {
+		return "1 is"
+	}
+	return fmt.Sprintf("%d are", n)
+}
+
+func whoAnswers(names []string) string {
+	switch len(names) {
+	case 0:
+		return "none answers"
+	case 1:
+		return "only " + names[0] + " answers"
+	}
+	return "only " + strings.Join(names, ", ") + " answer"
+}
+
+func nameMembers(s *policy.State) string {
+	var names []string
+	for m := range s.Members() {
+		names = append(names, m.Name)
+	}
+	if names == nil {
+		return "not written down yet"
+	}
+	return strings.Join(names, ", ")
+}
+
+func decideMoveLeader(s *policy.State, r *MoveLeaderRequest) Decision {
+	var others []string
+	for _, v := range r.Voters {
+		switch {
+		case v.Leads && v.Name == r.To:
+			return observe(reason.NothingToDo, 0, "%s leads already", v.Name)
+		case v.Leads || !v.Answers || wasRemoved(s, v.Name):
+			continue
+		}
+		others = append(others, v.Name)
+	}
+	switch {
+	case len(others) == 0:
+		return refusef(reason.NoSuccessor, "no other member that votes answers: nobody could lead")
+	case r.To != "" && !slices.Contains(others, r.To):
+		return refusef(reason.NoSuccessor, "%s cannot lead now: it is no member, does not vote yet, or does not answer; %s could", inventory.Clip(r.To), strings.Join(others, ", "))
+	}
+	to := r.To
+	if to == "" {
+		to = "another member"
+	}
+	return Decision{
+		Verdict: policy.Verdict{Kind: policy.Merged, Reason: reason.Reason{Code: reason.LeaderMoves, Text: "the leader hands over to " + to}},
+		Changes: []policy.Change{&policy.MoveLeader{To: r.To}},
+	}
+}

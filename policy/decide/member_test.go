@@ -1,0 +1,246 @@
+package decide_test
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/google/go-cmp/cmp"
+
+	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/decide"
+	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/reason"
+)
+
+// finalizedWorld is a world whose nodes all know what this version knows, with these documents as well.
+func finalizedWorld(t testing.TB, docs ...inventory.Document) *world {
+	t.Helper()
+	w := newWorld(t)
+	w.must(policy.Merged, reason.Finalized, &decide.FinalizeRequest{Level: policy.LevelMax})
+	if docs != nil {
+		w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: docs})
+	}
+	return w
+}
+
+func joins(name string) *decide.JoinRequest {
+	return &decide.JoinRequest{Member: policy.Member{Name: name, RaftAddress: name + ":7500", APIAddress: name + ":7400"}}
+}
+
+func voters(text string) (out []policy.Voter) {
+	for name := range strings.FieldsSeq(text) {
+		v := policy.Voter{Name: strings.TrimRight(name, "*-"), Answers: !strings.HasSuffix(name, "-"), Leads: strings.HasSuffix(name, "*")}
+		out = append(out, v)
+	}
+	return out
+}
+
+// TestLevel: what an older node would stop at is not decided before somebody says that there is none.
+func TestLevel(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	w.must(policy.Refused, reason.Level, joins("n4"))
+	w.must(policy.Refused, reason.Level, bearer("ci"))
+	w.must(policy.Refused, reason.Level, &decide.FinalizeRequest{Level: policy.LevelMax + 1})
+	if w.s.Level() != policy.LevelFirst {
+		t.Errorf("an old cluster is at level %d", w.s.Level())
+	}
+	w.must(policy.Merged, reason.Finalized, &decide.FinalizeRequest{Level: policy.LevelMax})
+	w.must(policy.Merged, reason.Unchanged, &decide.FinalizeRequest{Level: policy.LevelMax})
+	if _, begun := w.s.AuditHead(); !begun || w.s.Level() != policy.LevelMax {
+		t.Errorf("level %d, audit %t", w.s.Level(), begun)
+	}
+	w.must(policy.Merged, reason.MemberJoins, joins("n4"))
+	for _, c := range []policy.Change{&policy.PutLevel{Level: policy.LevelFirst}, &policy.PutLevel{Level: policy.LevelMax + 1}} {
+		if _, err := w.s.Apply(policy.Entry{Index: w.s.Index() + 1}, []policy.Change{c}); err == nil {
+			t.Errorf("%+v was carried out", c)
+		}
+	}
+}
+
+// TestLevelOfFields: an older node stops at a field that it does not know, as it does at a change.
+func TestLevelOfFields(t *testing.T) {
+	t.Parallel()
+	for _, row := range []struct {
+		name string
+		req  decide.Request
+		is   bool // newer than the first level
+	}{
+		{"safeguards as ever", &decide.ApplyRequest{Documents: guarded(func(d *inventory.Safeguards) { d.MaxPieces = 31 })}, false},
+		{"canary_time", &decide.ApplyRequest{Documents: guarded(func(d *inventory.Safeguards) { d.CanaryTime = time.Minute })}, true},
+		{"canary_router", &decide.ApplyRequest{Documents: guarded(func(d *inventory.Safeguards) { d.CanaryRouter = "edge-1" })}, true},
+		{"a router that carries upstream", &decide.ApplyRequest{Documents: transit()[:1]}, true},
+		{"an upstream", &decide.ApplyRequest{Documents: transit()}, true},
+		{"a mitigation at all routers", byLength(func(r *decide.StartRequest) { r.AtOnce = "so it was ordered" }), false},
+		{"a mitigation at one router first", byLength(), true},
+	} {
+		if d := newWorld(t).decide(row.req); (d.Verdict.Reason.Code == reason.Level) != row.is {
+			t.Errorf("%s at the first level: %+v", row.name, d.Verdict)
+		}
+		if d := finalizedWorld(t).decide(row.req); d.Verdict.Kind != policy.Mitigated {
+			t.Errorf("%s at the newest level: %+v", row.name, d.Verdict)
+		}
+	}
+}
+
+// TestLevelOfOrder: what awaits a second person stands in the log with its documents, and those with the fields that an older node does
+// not know.
+func TestLevelOfOrder(t *testing.T) {
+	t.Parallel()
+	strict := func(d *inventory.Safeguards) { d.ApprovalAddresses = 10 }
+	w := newWorld(t, guarded(strict)...)
+	looser := func(d *inventory.Safeguards) { d.ApprovalAddresses = 20 }
+	w.must(policy.Refused, reason.Level, &decide.ApplyRequest{Documents: guarded(func(d *inventory.Safeguards) {
+		looser(d)
+		d.CanaryTime = time.Minute
+	})})
+	w.must(policy.AwaitsApproval, reason.AwaitsApproval, &decide.ApplyRequest{Documents: guarded(looser)})
+}
+
+func TestJoin(t *testing.T) {
+	t.Parallel()
+	w := finalizedWorld(t)
+	w.by = "member/n1"
+	w.decide(&decide.RecordRequest{Members: []policy.Member{joins("n1").Member, joins("n2").Member}})
+	if d := w.decide(&decide.RecordRequest{Members: []policy.Member{joins("n9").Member}}); len(d.Changes) != 0 {
+		t.Errorf("the members were written down twice: %+v", d)
+	}
+	if d := w.decide(&decide.RecordRequest{Members: []policy.Member{{Name: "n1", RaftAddress: "elsewhere:7500", APIAddress: "elsewhere:7400"}}}); len(d.Changes) != 0 {
+		t.Errorf("one of two moved by itself: %+v", d)
+	}
+	w.by = "admin/root"
+	w.must(policy.Merged, reason.MemberJoins, joins("n3"))
+	w.must(policy.Merged, reason.Unchanged, joins("n3"))
+	twice := joins("n4")
+	twice.Member.APIAddress = "n3:7400"
+	expectText(t, w.must(policy.Refused, reason.MemberExists, twice).Verdict.Reason, "n3", "n4")
+	moved := joins("n3")
+	moved.Member.APIAddress = "elsewhere:7400"
+	w.must(policy.Merged, reason.MemberJoins, moved)
+	if m, _ := w.s.Member("n3"); m.APIAddress != "elsewhere:7400" || m.By != "admin/root" {
+		t.Errorf("%+v", m)
+	}
+	d := w.decide(&decide.JoinRequest{Member: policy.Member{Name: "a/b", RaftAddress: "x"}})
+	var fields []string
+	for _, v := range d.Violations {
+		fields = append(fields, v.Field)
+	}
+	if diff := cmp.Diff([]string{"name", "api_address"}, fields); diff != "" {
+		t.Errorf("fields (-want +got):\n%s", diff)
+	}
+	for i := w.s.MemberCount(); i < policy.MaxMembers; i++ {
+		w.must(policy.Merged, reason.MemberJoins, joins(fmt.Sprintf("m%d", i)))
+	}
+	w.must(policy.Refused, reason.MemberLimit, joins("more"))
+	again, err := policy.Restore(func(yield func(policy.Record, error) bool) {
+		for r := range w.s.Records() {
+			if !yield(r, nil) {
+				return
+			}
+		}
+	})
+	if err != nil || again.Digest() != w.s.Digest() || again.MemberCount() != policy.MaxMembers || again.Level() != w.s.Level() {
+		t.Errorf("what comes back from records differs: %v", err)
+	}
+}
+
+// TestRemove: nobody removes the cluster's ability to decide.
+func TestRemove(t *testing.T) {
+	t.Parallel()
+	for _, row := range []struct {
+		name, remove, voters string
+		code                 reason.Code
+		text                 []string
+	}{
+		{"one of three", "n3", "n1* n2 n3", reason.MemberRemoved, []string{"n1, n2", "none of them may fail"}},
+		{"the one that is dead", "n3", "n1* n2 n3-", reason.MemberRemoved, nil},
+		{"the leader", "n1", "n1* n2 n3", reason.MemberRemoved, []string{"n2, n3"}},
+		{"one that lives beside one that is dead", "n2", "n1* n2 n3-", reason.QuorumLost, []string{"n1, n3", "only n1 answers", "2 must"}},
+		{"one of two", "n2", "n1* n2", reason.MemberRemoved, []string{"1 is left"}},
+		{"the last one", "n1", "n1*", reason.QuorumLost, []string{"only one that votes"}},
+		{"one that does not vote yet", "n3", "n1* n2", reason.MemberRemoved, nil},
+		{"one of five with two dead", "n3", "n1* n2 n3 n4- n5-", reason.QuorumLost, []string{"only n1, n2 answer"}},
+		{"a dead one of five with two dead", "n3", "n1* n2 n4 n3- n5-", reason.MemberRemoved, nil},
+		{"nobody", "n8", "n1* n2 n3", reason.UnknownMember, []string{"n1, n2, n3"}},
+	} {
+		t.Run(row.name, func(t *testing.T) {
+			t.Parallel()
+			w := finalizedWorld(t)
+			for _, n := range []string{"n1", "n2", "n3"} {
+				w.must(policy.Merged, reason.MemberJoins, joins(n))
+			}
+			d := w.decide(&decide.RemoveRequest{Name: row.remove, Voters: voters(row.voters)})
+			if d.Verdict.Reason.Code != row.code {
+				t.Fatalf("%+v", d.Verdict)
+			}
+			expectText(t, d.Verdict.Reason, row.text...)
+			m, known := w.s.Member(row.remove)
+			if is := known && !m.Removed.IsZero(); is != (row.code == reason.MemberRemoved) {
+				t.Errorf("%+v", m)
+			}
+			if known && !m.Removed.IsZero() {
+				w.must(policy.Observed, reason.NothingToDo, &decide.RemoveRequest{Name: row.remove, Voters: voters(row.voters)})
+				w.must(policy.Merged, reason.MemberJoins, joins(row.remove))
+			}
+		})
+	}
+}
+
+// TestRemoveInARow: raft lets a removed member go a moment after the State, and until then it is no help to the others.
+func TestRemoveInARow(t *testing.T) {
+	t.Parallel()
+	w := finalizedWorld(t)
+	for _, n := range []string{"n1", "n2", "n3"} {
+		w.must(policy.Merged, reason.MemberJoins, joins(n))
+	}
+	remove := func(kind policy.VerdictKind, code reason.Code, name, votes string, text ...string) {
+		t.Helper()
+		d := w.must(kind, code, &decide.RemoveRequest{Name: name, Voters: voters(votes)})
+		expectText(t, d.Verdict.Reason, text...)
+	}
+	remove(policy.Ended, reason.MemberRemoved, "n3", "n1* n2 n3")
+	remove(policy.Refused, reason.QuorumLost, "n2", "n1* n2 n3", "n3 was removed a moment ago", "ask again")
+	w.must(policy.Refused, reason.NoSuccessor, &decide.MoveLeaderRequest{To: "n3", Voters: voters("n1* n2 n3")})
+	remove(policy.Ended, reason.MemberRemoved, "n2", "n1* n2", "1 is left to vote: n1")
+	for _, votes := range []string{"n1* n2 n3", "n1* n2", "n1*"} {
+		remove(policy.Refused, reason.QuorumLost, "n1", votes, "only one that votes")
+	}
+}
+
+func TestRemovedAreForgotten(t *testing.T) {
+	t.Parallel()
+	w := finalizedWorld(t)
+	for i := range 70 {
+		name := fmt.Sprintf("m%d", i)
+		w.must(policy.Merged, reason.MemberJoins, joins(name))
+		w.must(policy.Ended, reason.MemberRemoved, &decide.RemoveRequest{Name: name, Voters: voters("n1*")})
+		w.now = w.now.Add(1)
+	}
+	_, first := w.s.Member("m0")
+	_, last := w.s.Member("m69")
+	if first || !last {
+		t.Errorf("the first is known: %t, the last: %t", first, last)
+	}
+}
+
+func TestMoveLeader(t *testing.T) {
+	t.Parallel()
+	for _, row := range []struct {
+		to, voters string
+		code       reason.Code
+	}{
+		{"", "n1* n2 n3", reason.LeaderMoves},
+		{"n3", "n1* n2 n3", reason.LeaderMoves},
+		{"n1", "n1* n2 n3", reason.NothingToDo},
+		{"n3", "n1* n2 n3-", reason.NoSuccessor},
+		{"n4", "n1* n2 n3", reason.NoSuccessor},
+		{"", "n1*", reason.NoSuccessor},
+	} {
+		d := finalizedWorld(t).decide(&decide.MoveLeaderRequest{To: row.to, Voters: voters(row.voters)})
+		if d.Verdict.Reason.Code != row.code {
+			t.Errorf("to %q of %s: %+v", row.to, row.voters, d.Verdict)
+		}
+	}
+}

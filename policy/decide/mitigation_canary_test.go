@@ -1,0 +1,288 @@
+package decide_test
+
+import (
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/bgp/wanted"
+	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/attack"
+	"github.com/tidegate/tidegate/policy/decide"
+	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/reason"
+)
+
+// byLength is an order on packets of a length, which no known vector's rule has.
+func byLength(change ...func(*decide.StartRequest)) *decide.StartRequest {
+	r := discard("192.0.2.3/32")
+	r.Match = flowspec.Match{Family: flowspec.IPv4, Components: []flowspec.Component{
+		flowspec.Proto(17), {Type: flowspec.PacketLength, Ops: []flowspec.Op{{Flags: flowspec.EQ, Value: 468}}},
+	}}
+	for _, f := range change {
+		f(r)
+	}
+	return r
+}
+
+// TestCanary: an unusual match by hand goes to one router first, and to all when that has accepted it; a plain one, one of a policy
+// and one that is ordered so go to all at once; when the first router's session ends it is withdrawn.
+func TestCanary(t *testing.T) {
+	held := func(w *world) (out []string) {
+		for _, k := range w.s.Wanted(policy.WantedInput{LeaseUntil: 1}).Set.Withheld {
+			if k.Code != wanted.RefusedCanary {
+				w.t.Errorf("%+v", k)
+			}
+			out = append(out, k.Router)
+		}
+		return out
+	}
+	for _, row := range []struct {
+		name string
+		req  decide.Request
+		docs []inventory.Document
+		held []string // routers that do not hear it yet
+	}{
+		{name: "plain", req: discard("192.0.2.3/32")},
+		{name: "a policy's", req: signal("a", 1, attack.VectorDNSAmplification, pfxs("192.0.2.3/32"))},
+		{name: "unusual", req: byLength(), held: []string{"edge-2", "transit-1"}},
+		{name: "unusual, for one group", req: byLength(func(r *decide.StartRequest) { r.Groups = []string{"edge"} }), held: []string{"edge-2"}},
+		{name: "unusual, for one router", req: byLength(func(r *decide.StartRequest) { r.Groups = []string{"transit"} })},
+		{name: "unusual, at once", req: byLength(func(r *decide.StartRequest) { r.AtOnce = "ordered by operator/alice" })},
+		{
+			name: "another first router", req: byLength(), held: []string{"edge-1", "transit-1"},
+			docs: guarded(func(d *inventory.Safeguards) { d.CanaryRouter = "edge-2" }),
+		},
+	} {
+		t.Run(row.name, func(t *testing.T) {
+			w := finalizedWorld(t, row.docs...)
+			d := w.decide(row.req)
+			if d.Verdict.Kind != policy.Mitigated {
+				t.Fatal(d.Verdict.Reason.Text)
+			}
+			if got := held(w); !slices.Equal(got, row.held) {
+				t.Errorf("%v do not hear it yet, want %v", got, row.held)
+			}
+			told := strings.Contains(strings.Join(w.mitigation(1).Notes, "\n"), "first at ")
+			if told != (len(row.held) > 0) {
+				t.Errorf("notes: %q", w.mitigation(1).Notes)
+			}
+		})
+	}
+	for _, borne := range []bool{true, false} {
+		w := finalizedWorld(t, guarded(func(d *inventory.Safeguards) { d.CanaryTime = time.Minute })...)
+		w.must(policy.Mitigated, reason.Started, byLength())
+		if m := w.mitigation(1); m.Canary != (policy.Canary{Router: "edge-1", For: time.Minute, Until: w.now.Add(2 * time.Minute)}) || w.s.CanaryCount() != 1 {
+			t.Errorf("%+v", m.Canary)
+		}
+		w.node(func() {
+			if borne {
+				w.must(policy.Mitigated, reason.CanaryAccepted, &decide.CanaryRequest{ID: 1, Router: "edge-1", Accepted: true})
+			} else {
+				d := w.must(policy.Ended, reason.CanaryFailed, &decide.CanaryRequest{ID: 1, Router: "edge-1", Said: "the connection broke"})
+				expectText(t, d.Verdict.Reason, "edge-1", "the connection broke")
+			}
+			w.must(policy.Observed, reason.NothingToDo, &decide.CanaryRequest{ID: 1, Router: "edge-1"})
+		})
+		m := w.mitigation(1)
+		if got := held(w); len(got) > 0 || m.Announced() != borne || w.s.CanaryCount() != 0 {
+			t.Errorf("borne %v: %v are held back, phase %v", borne, got, m.Phase)
+		}
+		if !borne && !strings.Contains(m.EndNote, "the connection broke") {
+			t.Errorf("it ended with %q", m.EndNote)
+		}
+		if borne && (len(m.Notes) > 0 && strings.Contains(strings.Join(m.Notes, " "), "first at ") || m.History[len(m.History)-1].What != policy.EventAccepted) {
+			t.Errorf("notes %q, history %+v", m.Notes, m.History)
+		}
+	}
+}
+
+// TestCanaryThatEndsBefore: an order that lives for no longer than the trial would reach one router only, and says so.
+func TestCanaryThatEndsBefore(t *testing.T) {
+	for life, short := range map[time.Duration]bool{time.Minute: true, 2 * time.Minute: false} {
+		w := finalizedWorld(t)
+		w.must(policy.Mitigated, reason.Started, byLength(func(r *decide.StartRequest) { r.Lifetime = life }))
+		if notes := strings.Join(w.mitigation(1).Notes, "\n"); strings.Contains(notes, "unless it is extended it ends before that, at 2026-05-04T12:01:00Z") != short {
+			t.Errorf("lifetime %s: %s", life, notes)
+		}
+	}
+}
+
+// TestCanaryConvicted: a router that answers an unusual rule with a NOTIFICATION, and so is found out by its speaker, ends the trial.
+func TestCanaryConvicted(t *testing.T) {
+	w := finalizedWorld(t)
+	w.must(policy.Mitigated, reason.Started, byLength())
+	w.node(func() {
+		d := w.must(policy.Ended, reason.CanaryFailed, &decide.QuarantineRuleRequest{Router: "edge-1", Key: w.keyOf(1), Said: "code 3(update message error)"})
+		expectText(t, d.Verdict.Reason, "edge-1", "code 3(update message error)")
+	})
+	if m := w.mitigation(1); m.Announced() || w.s.CanaryCount()+w.s.QuarantinedRuleCount() != 0 {
+		t.Errorf("phase %v, %d trials, %d rules kept off", m.Phase, w.s.CanaryCount(), w.s.QuarantinedRuleCount())
+	}
+}
+
+// TestCanaryWithoutVerdict: when nobody says how the first router accepts a rule, since it is down, full or gone, each other one has
+// its turn, and then the mitigation ends: no router ever has a rule that was not tried, and none is kept waiting for ever.
+func TestCanaryWithoutVerdict(t *testing.T) {
+	for _, row := range []struct {
+		name  string
+		docs  []inventory.Document
+		after func(*world)
+		turns []string
+	}{
+		{name: "by name", turns: []string{"edge-1", "edge-2", "transit-1"}},
+		{name: "the named one first", docs: guarded(func(d *inventory.Safeguards) { d.CanaryRouter = "edge-2" }), turns: []string{"edge-2", "edge-1", "transit-1"}},
+		{name: "the first is removed", turns: []string{"edge-1", "edge-2", "transit-1"}, after: func(w *world) {
+			w.decide(&decide.ApplyRequest{Documents: without([]string{"edge-1"}), Prune: true})
+		}},
+	} {
+		t.Run(row.name, func(t *testing.T) {
+			w := finalizedWorld(t, row.docs...)
+			w.must(policy.Mitigated, reason.Started, byLength())
+			if row.after != nil {
+				row.after(w)
+			}
+			for i, name := range row.turns {
+				m := w.mitigation(1)
+				if m.Canary.Router != name || !strings.Contains(strings.Join(m.Notes, "\n"), "first at "+name) {
+					t.Fatalf("turn %d is that of %q, want %q; notes %q", i, m.Canary.Router, name, m.Notes)
+				}
+				due, ok := w.s.NextDue()
+				if want := w.now.Add(90 * time.Second); !ok || !due.Equal(want) {
+					t.Fatalf("due at %s, want %s", due, want)
+				}
+				w.now = due
+				w.node(func() {
+					d := w.must(policy.Ended, reason.Expired, &decide.ExpireRequest{})
+					expectText(t, d.Verdict.Reason, "1 trial at one router without a result")
+					w.must(policy.Observed, reason.NothingToDo, &decide.CanaryRequest{ID: 1, Router: name, Accepted: true}) // too late
+				})
+			}
+			m := w.mitigation(1)
+			if m.Announced() || !strings.Contains(m.EndNote, "transit-1") || !strings.Contains(m.EndNote, "--at-once") {
+				t.Errorf("phase %v, ended with %q", m.Phase, m.EndNote)
+			}
+			w.expectStory(1, policy.EventNextTries, policy.EventNextTries)
+		})
+	}
+}
+
+// TestCanaryApprovedLater: the time for a trial begins with the approval, not with the order.
+func TestCanaryApprovedLater(t *testing.T) {
+	w := finalizedWorld(t, guarded(func(d *inventory.Safeguards) { d.ApprovalAddresses = 1 })...)
+	w.must(policy.AwaitsApproval, reason.AwaitsApproval, byLength(func(r *decide.StartRequest) { r.Targets = pfxs("192.0.2.0/28") }))
+	w.now = w.now.Add(5 * time.Minute)
+	w.as("operator/bob").must(policy.Mitigated, reason.Approved, &decide.ApproveRequest{Mitigation: 1})
+	if m := w.mitigation(1); !m.Canary.Until.Equal(w.now.Add(90*time.Second)) || strings.Count(strings.Join(m.Notes, "\n"), "first at ") != 1 {
+		t.Errorf("%+v, notes %q", m.Canary, m.Notes)
+	}
+}
+
+// TestCanaryLeavesTheWeaker: what an unusual order is to take the place of stays until the first router has accepted the order, and
+// policies answer attacks meanwhile as if it were not there; an approval later makes no difference.
+func TestCanaryLeavesTheWeaker(t *testing.T) {
+	long := func(s *attack.Signal) { s.PacketLengths = []flowspec.Range{{Lo: 468, Hi: 468}} }
+	for _, approved := range []bool{false, true} {
+		docs := without([]string{"floods"}, &inventory.Policy{Name: "floods", Vectors: []attack.Vector{attack.VectorUDPFlood}, Action: rateOf(1e6)})
+		if approved {
+			few := inventory.DefaultSafeguards()
+			few.ApprovalAddresses = 8
+			docs = append(docs, few)
+		}
+		w := worldAt(t, policy.LevelRelease, docs...) // later levels compose: see TestCanaryComposes
+		w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, attack.VectorUDPFlood, pfxs("198.51.100.17/32"), long))
+		d := w.decide(byLength(func(r *decide.StartRequest) { r.Targets = pfxs("198.51.100.16/28") }))
+		if approved {
+			d = w.as("operator/bob").must(policy.Mitigated, reason.Approved, &decide.ApproveRequest{Mitigation: 2})
+		}
+		if m := w.mitigation(1); d.Verdict.Kind != policy.Mitigated || !m.Announced() {
+			t.Fatalf("M1 ended %q: %s", m.End, d.Verdict.Reason.Text)
+		}
+		w.must(policy.Mitigated, reason.Mitigated, signal("b", 1, attack.VectorUDPFlood, pfxs("198.51.100.18/32"), long))
+		w.node(func() {
+			d := w.must(policy.Mitigated, reason.CanaryAccepted, &decide.CanaryRequest{ID: 2, Router: "edge-1", Accepted: true})
+			expectText(t, d.Verdict.Reason, "takes the place of M1, M3")
+		})
+		if a, b := w.mitigation(1), w.mitigation(3); a.End != policy.EndSuperseded || b.End != policy.EndSuperseded || w.routes() != 1 {
+			t.Errorf("M1 ended %q, M3 %q, %d routes", a.End, b.End, w.routes())
+		}
+	}
+}
+
+// TestCanaryCountsTheWeaker: what stays during the trial counts during the trial, when the order is given and when it is approved.
+func TestCanaryCountsTheWeaker(t *testing.T) {
+	long := func(s *attack.Signal) { s.PacketLengths = []flowspec.Range{{Lo: 468, Hi: 468}} }
+	weaker := func(w *world) { // solo-c may have two
+		w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, attack.VectorUDPFlood, pfxs("192.0.2.3/32"), long))
+		w.must(policy.Mitigated, reason.Started, discard("192.0.2.99/32"))
+	}
+	floods := &inventory.Policy{Name: "floods", Vectors: []attack.Vector{attack.VectorUDPFlood}, Action: rateOf(1e6)}
+	order := func(atOnce string) *decide.StartRequest {
+		return byLength(func(r *decide.StartRequest) { r.Targets, r.AtOnce = pfxs("192.0.2.2/31"), atOnce })
+	}
+	w := finalizedWorld(t, without([]string{"floods"}, floods)...)
+	weaker(w)
+	expectText(t, w.must(policy.Refused, reason.CustomerQuota, order("")).Verdict.Reason, "solo-c", "place of M1 only when the canary edge-1 has accepted it", "--at-once")
+	expectText(t, w.must(policy.Mitigated, reason.Started, order("ordered by operator/alice")).Verdict.Reason, "takes the place of M1")
+
+	strict := inventory.DefaultSafeguards()
+	strict.ApprovalAddresses = 3 // of which a discard takes two for each address
+	w = finalizedWorld(t, without([]string{"floods"}, floods, strict)...)
+	w.must(policy.AwaitsApproval, reason.AwaitsApproval, order(""))
+	weaker(w)
+	w.as("operator/bob").must(policy.Refused, reason.CustomerQuota, &decide.ApproveRequest{Mitigation: 1})
+}
+
+// TestCanaryOfOneRule: a second order with the same rule does not send it to all routers untried, and each of the two has its first
+// router; only where an order that is not on trial has the rule is it no new one.
+func TestCanaryOfOneRule(t *testing.T) {
+	again := func(groups []string, atOnce string) *decide.StartRequest {
+		return byLength(func(r *decide.StartRequest) {
+			r.Action, r.Groups, r.AtOnce = attack.Action{Kind: attack.Discard, Sample: true}, groups, atOnce
+		})
+	}
+	for _, row := range []struct {
+		name string
+		then *decide.StartRequest
+		held []string
+	}{
+		{"for all", again(nil, ""), []string{"edge-2", "transit-1"}},
+		{"for a group", again([]string{"edge"}, ""), []string{"edge-2", "transit-1"}},
+		{"for one router", again([]string{"transit"}, ""), []string{"edge-2"}},
+		{"at once", again(nil, "ordered by operator/alice"), nil},
+	} {
+		t.Run(row.name, func(t *testing.T) {
+			w := finalizedWorld(t)
+			w.must(policy.Mitigated, reason.Started, byLength())
+			w.must(policy.Mitigated, reason.Started, row.then)
+			if w.keyOf(1) != w.keyOf(2) {
+				t.Fatal("the two have not one rule")
+			}
+			var held []string
+			for _, k := range w.s.Wanted(policy.WantedInput{LeaseUntil: 1}).Set.Withheld {
+				held = append(held, k.Router)
+			}
+			if !slices.Equal(held, row.held) {
+				t.Errorf("%v do not hear it yet, want %v", held, row.held)
+			}
+		})
+	}
+}
+
+// TestCanaryThenAtOnce: an order that is tried at one router goes to all when it is given again for all at once, as its note says,
+// and takes the place of what it is to take the place of.
+func TestCanaryThenAtOnce(t *testing.T) {
+	w := finalizedWorld(t)
+	w.must(policy.Mitigated, reason.Started, byLength())
+	w.must(policy.Merged, reason.AlreadyActive, byLength())
+	d := w.must(policy.Mitigated, reason.Started, byLength(func(r *decide.StartRequest) { r.AtOnce = "ordered so by operator/alice" }))
+	if kept := w.s.Wanted(policy.WantedInput{LeaseUntil: 1}).Set.Withheld; len(kept) > 0 || d.Verdict.Mitigation != 1 || w.s.ActiveCount() != 1 {
+		t.Errorf("M%d of %d: %+v do not hear it", d.Verdict.Mitigation, w.s.ActiveCount(), kept)
+	}
+	if notes := strings.Join(w.mitigation(1).Notes, "\n"); strings.Contains(notes, "first at ") || !strings.Contains(notes, "ordered so by operator/alice") {
+		t.Errorf("notes: %s", notes)
+	}
+	w.must(policy.Merged, reason.AlreadyActive, byLength(func(r *decide.StartRequest) { r.AtOnce = "ordered so by operator/alice" }))
+}

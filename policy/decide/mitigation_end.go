@@ -1,0 +1,99 @@
+package decide
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/tidegate/tidegate/internal/format"
+	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/attack"
+	"github.com/tidegate/tidegate/policy/reason"
+)
+
+// nothingEnded says what an end that does not count leaves as it is.
+func nothingEnded(s *policy.State, att policy.Attack) string {
+	switch m, ok := s.Mitigation(att.Mitigation); {
+	case att.Ended:
+		return "; nothing ended now: the end of the attack was recorded before"
+	case ok && m.Phase == policy.Active:
+		return fmt.Sprintf("; nothing ended: M%d stays active until an end with a number above %d comes or its lifetime is over", m.ID, att.Seq)
+	}
+	return fmt.Sprintf("; nothing ended: send the end with a number above %d", att.Seq)
+}
+
+// removeCause takes an attack's cause away from m; the last one gone ends it, unless it holds. A nil m has no cause to lose.
+//
+// Causes beyond MaxCauses are not listed: an attack that is remembered as a cause of m and not listed is one of
+// those counted in MoreCauses, so a mitigation never ends before the last of them.
+func (d *Decision) removeCause(m *policy.Mitigation, attack *policy.PutAttack, end policy.EndCause, note string, e policy.Entry) {
+	if m == nil || m.Phase != policy.Active && m.Phase != policy.Pending {
+		return
+	}
+	cp := *m
+	cp.Causes = slices.DeleteFunc(slices.Clone(m.Causes), func(c policy.Cause) bool {
+		return c.Source == attack.Attack.Source && c.AttackID == attack.Attack.AttackID
+	})
+	if len(cp.Causes) == len(m.Causes) && cp.MoreCauses > 0 {
+		cp.MoreCauses--
+	}
+	if len(cp.Causes) == 0 && cp.MoreCauses == 0 {
+		if m.Phase == policy.Active && (end == policy.EndAttackOver || m.Hold.Until.After(e.At)) && d.windDown(m, end, note, e) {
+			return
+		}
+		d.end(m, end, note, e) // the record goes on to tell what caused it
+		return
+	}
+	cp.AddEvent(policy.Event{
+		At: e.At, What: policy.EventCauseOver, By: e.By, Code: reason.AttackOver,
+		Text: fmt.Sprintf("%s, %s: %s", note, reason.Choose(len(cp.Causes)+cp.MoreCauses, "one cause stays", "other causes stay"), causeList(&cp)),
+	})
+	d.Mitigations = append(d.Mitigations, &cp)
+	d.Changes = append(d.Changes, &policy.PutMitigation{Mitigation: &cp})
+}
+
+// decideEnd notes the end of an attack.
+func decideEnd(s *policy.State, sig *attack.Signal, att policy.Attack, known bool, digest [32]byte, e policy.Entry) Decision {
+	if !known {
+		return observe(reason.UnknownAttack, 0, "attack %q of %s is not known: nothing was done for it", sig.AttackID, sig.Source)
+	}
+	if att.Ended {
+		return Decision{Verdict: policy.Verdict{Kind: policy.Ended, Reason: reason.Repetition.Textf("the end of attack %q of %s was recorded before",
+			sig.AttackID, sig.Source)}}
+	}
+	attack := &policy.PutAttack{Attack: policy.Attack{Source: sig.Source, AttackID: sig.AttackID, Seq: sig.Seq, Digest: digest, Ended: true, At: e.At}}
+	d := Decision{Verdict: policy.Verdict{Kind: policy.Ended, Mitigation: att.Mitigation}}
+	m, ok := s.Mitigation(att.Mitigation)
+	if att.Unanswered {
+		attack.Attack.Unanswered = true
+		d.Verdict.Reason = reason.AttackOver.Textf("the end of attack %q of %s is recorded; nothing was done about it", sig.AttackID, sig.Source)
+		d.Changes = []policy.Change{attack}
+		return d
+	}
+	note := fmt.Sprintf("%s reports the end of attack %q", sig.Source, sig.AttackID)
+	if !ok || m.Phase != policy.Active {
+		d.Verdict.Reason = reason.AttackOver.Textf("the end of attack %q of %s is recorded; its mitigation is already over", sig.AttackID, sig.Source)
+		if ended := d.leavePending(s, attack, 0, policy.EndAttackOver, note, e); len(ended) > 0 {
+			d.Verdict.Reason.Text = fmt.Sprintf("attack %q of %s is over: %s, which nobody had approved yet, ends", sig.AttackID, sig.Source, policy.MitigationList(ended))
+		} else if ok && m.Phase == policy.Pending {
+			d.Verdict.Reason.Text = fmt.Sprintf("the end of attack %q of %s is recorded; M%d still awaits approval for other causes", sig.AttackID, sig.Source, m.ID)
+		}
+		d.Changes = append(d.Changes, attack)
+		return d
+	}
+	d.removeCause(m, attack, policy.EndAttackOver, note, e)
+	now := d.Mitigations[0]
+	text := fmt.Sprintf("attack %q of %s is over: M%d ends", sig.AttackID, sig.Source, m.ID)
+	if now.Phase == policy.Active {
+		text = fmt.Sprintf("attack %q of %s is over: M%d stays for %s", sig.AttackID, sig.Source, m.ID,
+			format.Plural(len(now.Causes)+now.MoreCauses, "other cause"))
+	}
+	if now.Phase == policy.Ending && now.Held() {
+		text = fmt.Sprintf("the end of attack %q of %s is recorded, and proves nothing while the provider discards it: M%d stays; %s", sig.AttackID, sig.Source, m.ID, holdText(now))
+	} else if now.Phase == policy.Ending {
+		text = fmt.Sprintf("attack %q of %s is over: M%d stays announced for a hold-down time of %s%s", sig.AttackID, sig.Source, m.ID, reason.Span(now.EndsAt.Sub(e.At)), damping(now.Pulses))
+	}
+	d.Verdict.Reason = reason.Reason{Code: reason.AttackOver, Text: text}
+	d.leavePending(s, attack, 0, policy.EndAttackOver, note, e)
+	d.Changes = append(d.Changes, attack)
+	return d
+}

@@ -1,0 +1,112 @@
+package decide
+
+import (
+	"fmt"
+
+	"github.com/tidegate/tidegate/internal/format"
+	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/reason"
+)
+
+// decideExpire ends what is past its lifetime, and what has been quiet for long enough or goes a step down then.
+func decideExpire(s *policy.State, e policy.Entry) Decision {
+	var d Decision
+	trial, expired, lapsed, undecided, probes, waits, narrowed := s, 0, 0, 0, 0, 0, 0
+	for m := range s.DueBy(e.At) {
+		if m.Phase == policy.Pending {
+			d.end(m, policy.EndNotApproved, fmt.Sprintf("nobody approved it within %s", reason.Span(m.Awaits.Until.Sub(m.Awaits.At))), e)
+			lapsed++
+			continue
+		}
+		if !m.Expires.After(e.At) {
+			d.end(m, policy.EndExpired, expiryText(m, s), e)
+			expired++
+			continue
+		}
+		if m.CanaryUndecided(e.At) {
+			d.tryNext(s, m, e)
+			undecided++
+			continue
+		}
+		change := d.dueChange(trial, m, e)
+		if put, ok := change.(*policy.PutMitigation); ok {
+			switch now := put.Mitigation; {
+			case !now.NarrowAt.Equal(m.NarrowAt):
+				narrowed++
+			case now.Step == m.Step && now.Hold.Until.After(m.Hold.Until):
+				waits++
+			case m.Held() && !now.Held():
+				probes++
+			}
+		}
+		var err error
+		if trial, err = trial.Apply(policy.Entry{Index: s.Index() + 1, At: e.At, By: e.By, Reason: e.Reason}, []policy.Change{change}); err != nil {
+			return refusef(reason.Internal, "the end of M%d could not be tried: %v", m.ID, err)
+		}
+	}
+	limits := d.release(s, e)
+	lapsed += d.lapseOrders(s, e)
+	if len(d.Changes) == 0 {
+		return observe(reason.NothingToDo, 0, "no mitigation is past its lifetime or hold-down time")
+	}
+	text := fmt.Sprintf("the lifetime of %s is over", format.Plural(expired, "mitigation"))
+	if n := len(d.Changes) - expired - limits - lapsed - undecided - probes - waits - narrowed; n > 0 {
+		text += fmt.Sprintf(", the hold-down time of %d", n)
+	}
+	if limits > 0 {
+		text += fmt.Sprintf(", and %s or freeze", format.Plural(limits, "quarantine"))
+	}
+	if lapsed > 0 {
+		text += fmt.Sprintf(", %d lapsed without an approval", lapsed)
+	}
+	if undecided > 0 {
+		text += fmt.Sprintf(", and %s at one router without a result", format.Plural(undecided, "trial"))
+	}
+	if probes > 0 {
+		text += fmt.Sprintf(", and %s lifted for a probe", format.Plural(probes, "step")+reason.Choose(probes, " is", " are"))
+	}
+	if narrowed > 0 {
+		text += fmt.Sprintf(", and %s checked for narrowing", format.Plural(narrowed, "mitigation"))
+	}
+	if waits > 0 {
+		text += fmt.Sprintf(", and %s until the cluster is unfrozen", format.Plural(waits, "mitigation")+reason.Choose(waits, " stays as it is", " stay as they are"))
+	}
+	d.Verdict = policy.Verdict{Kind: policy.Ended, Reason: reason.Reason{Code: reason.Expired, Text: text}}
+	return d
+}
+
+// dueChange is what is to be done about a mitigation that is announced and due: what it asks a second person for lapses, or
+// its quiet time or the hold of its step is over.
+func (d *Decision) dueChange(s *policy.State, m *policy.Mitigation, e policy.Entry) policy.Change {
+	if m.NarrowingDue(e.At) && !holdOver(m, e.At) {
+		change := &policy.PutMitigation{Mitigation: narrowToRemaining(m, s, e)}
+		d.Mitigations, d.Changes = append(d.Mitigations, change.Mitigation), append(d.Changes, change)
+		return change
+	}
+	if m.Awaits.Kind == "" || m.Awaits.Until.After(e.At) || m.Phase == policy.Ending && !m.EndsAt.After(e.At) || holdOver(m, e.At) {
+		return d.quietOver(s, m, e)
+	}
+	change := &policy.PutMitigation{Mitigation: lapseApproval(m, e)}
+	d.Mitigations, d.Changes = append(d.Mitigations, change.Mitigation), append(d.Changes, change)
+	return change
+}
+
+// lapseOrders ends the waiting of orders that nobody answered in time, and of withdrawals that have nothing left to end. It
+// returns how many there are.
+func (d *Decision) lapseOrders(s *policy.State, e policy.Entry) int {
+	n := 0
+	for o := range s.OpenOrders() {
+		why := "nobody approved it in time"
+		if o.Until.After(e.At) {
+			if o.Kind != policy.OrderWithdrawAll {
+				continue
+			}
+			if why = whyMoot(o, s); why == "" {
+				continue
+			}
+		}
+		d.Changes = append(d.Changes, closeRequest(*o, policy.OrderLapsed, why, e))
+		n++
+	}
+	return n
+}

@@ -1,0 +1,369 @@
+package decide_test
+
+import (
+	"net/netip"
+	"testing"
+	"time"
+
+	"github.com/google/go-cmp/cmp"
+
+	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/attack"
+	"github.com/tidegate/tidegate/policy/decide"
+	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/reason"
+)
+
+// holds is the world of overTransit, whose provider is asked since one minute past noon.
+func holds(t testing.TB, p *inventory.Policy) *world {
+	t.Helper()
+	w := overTransit(t, p)
+	w.now = noon().Add(time.Minute)
+	w.must(policy.Mitigated, reason.Escalated, w.reported(w.carries(10*gbps), 2*gbps))
+	return w
+}
+
+// expectHold fails unless M1 asks its provider until then.
+func (w *world) expectHold(until time.Time) *policy.Mitigation {
+	w.t.Helper()
+	m := w.mitigation(1)
+	if len(w.asked()) != 1 || !m.Hold.Until.Equal(until) || m.Expires.Before(until) || m.Left(w.now) < until.Sub(w.now) {
+		w.t.Fatalf("asked for %v until %s, want %s; it expires at %s, in %s", w.asked(), m.Hold.Until, until, m.Expires, m.Left(w.now))
+	}
+	return m
+}
+
+// expireAt looks at what is due, just before a time and then.
+func (w *world) expireAt(at time.Time) {
+	w.t.Helper()
+	w.now = at.Add(-1)
+	w.must(policy.Observed, reason.NothingToDo, &decide.ExpireRequest{})
+	w.now = at
+	w.must(policy.Ended, reason.Expired, &decide.ExpireRequest{})
+}
+
+// TestHoldOutlivesSilence: neither an end that a detector reports nor silence ends what a provider discards. It holds for 30 minutes, over its
+// lifetime and without any quiet time, and ends like any other after the probe.
+func TestHoldOutlivesSilence(t *testing.T) {
+	begun, lifted := noon().Add(time.Minute), noon().Add(31*time.Minute)
+	t.Run("end", func(t *testing.T) {
+		w := holds(t, upstreamLast())
+		w.now = begun.Add(10 * time.Second)
+		d := w.must(policy.Ended, reason.AttackOver, end("a", 2))
+		expectText(t, d.Verdict.Reason, "is recorded", "M1 stays", "it holds until 2026-05-04T12:31:00Z")
+		if a, _ := w.s.Attack("fnm-1", "a"); !a.Ended {
+			t.Error("the end is not recorded")
+		}
+		if m := w.expectHold(lifted); m.Phase != policy.Ending || !m.EndsAt.Equal(lifted) {
+			t.Errorf("phase %d until %s", m.Phase, m.EndsAt)
+		}
+		w.expireAt(lifted)
+		if m := w.expectPhase(policy.Ending, 2); m.Step != 0 || m.Action.Kind != attack.Discard || !m.EndsAt.Equal(lifted.Add(5*time.Minute)) {
+			t.Errorf("during the probe: step %d, %s until %s", m.Step, m.Action, m.EndsAt)
+		}
+		w.expireAt(lifted.Add(5 * time.Minute))
+		if m := w.expectPhase(policy.Over, 0); m.End != policy.EndAttackOver || m.EndNote != "the attack did not fill the link again" {
+			t.Errorf("ended %q: %s", m.End, m.EndNote)
+		}
+		w.expectStory(1, policy.EventEscalated, policy.EventQuiet, policy.EventRelaxed)
+	})
+	t.Run("silence", func(t *testing.T) {
+		w := holds(t, upstreamLast())
+		w.expectHold(lifted)
+		w.expireAt(lifted)
+		w.expectPhase(policy.Active, 2)
+		w.expireAt(lifted.Add(10 * time.Minute)) // its lifetime
+		if m := w.expectPhase(policy.Over, 0); m.End != policy.EndExpired {
+			t.Errorf("ended %q: %s", m.End, m.EndNote)
+		}
+	})
+	t.Run("relax", func(t *testing.T) {
+		p := upstreamLast()
+		p.Ladder = append([]inventory.Step{{Action: attack.Action{Kind: attack.RateLimit, Rate: 1e6}}}, p.Ladder...)
+		p.Ladder[1].After, p.Ladder[2].After = 10*time.Second, time.Minute
+		p.Quiet, p.Relax, p.Lifetime = 8*time.Minute, inventory.RelaxAuto, time.Hour
+		w := overTransit(t, p)
+		w.now = noon().Add(30 * time.Second)
+		w.must(policy.Mitigated, reason.Escalated, w.outlasts(0, 1))
+		w.now = noon().Add(2 * time.Minute)
+		w.must(policy.Mitigated, reason.Escalated, w.reported(w.carries(10*gbps), 2*gbps))
+		w.must(policy.Ended, reason.AttackOver, end("a", 2))
+		for i, step := range []int{1, 0} {
+			w.expireAt(w.mitigation(1).EndsAt)
+			if m := w.expectPhase(policy.Ending, 2); m.Step != step || !m.EndsAt.Equal(w.now.Add(8*time.Minute)) {
+				t.Fatalf("%d: step %d until %s", i, m.Step, m.EndsAt)
+			}
+		}
+		w.expireAt(w.mitigation(1).EndsAt)
+		w.expectPhase(policy.Over, 0)
+	})
+}
+
+// TestHoldDoubles: each time that the link is full again within the probe and the attack is reported, the step is taken again at once and holds
+// twice as long, as far as the lifetime may be.
+func TestHoldDoubles(t *testing.T) {
+	for _, ended := range []bool{true, false} {
+		sg := inventory.DefaultSafeguards()
+		sg.MaxLifetime = 3 * time.Hour
+		w := holds(t, upstreamLast())
+		w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{sg}})
+		seq := uint64(1)
+		for _, hold := range []time.Duration{30 * time.Minute, time.Hour, 2 * time.Hour, 175 * time.Minute, 175 * time.Minute} {
+			m := w.expectHold(w.now.Add(hold))
+			if most := w.now.Add(3 * time.Hour); m.Expires.After(most) {
+				t.Fatalf("it expires at %s, at most it may at %s", m.Expires, most)
+			}
+			if ended {
+				seq++
+				w.must(policy.Ended, reason.AttackOver, end("a", seq))
+			}
+			w.expireAt(m.Hold.Until)
+			w.now = w.now.Add(4 * time.Minute)
+			seq++
+			w.decide(signal("a", seq, dns, pfxs("198.51.100.7/32")))
+			w.must(policy.Observed, reason.LinkNotFull, w.reported(w.carries(8*gbps), 2*gbps))
+			w.must(policy.Mitigated, reason.Escalated, w.reported(w.carries(10*gbps), 2*gbps))
+		}
+	}
+}
+
+// TestHoldBeginsAnew: an attack that fills the link only after the probe was not what the step was for.
+func TestHoldBeginsAnew(t *testing.T) {
+	w := holds(t, upstreamLast())
+	w.expireAt(noon().Add(31 * time.Minute))
+	w.now = w.now.Add(5 * time.Minute)
+	w.must(policy.Mitigated, reason.Escalated, w.reported(w.carries(10*gbps), 2*gbps))
+	w.expectHold(w.now.Add(30 * time.Minute))
+}
+
+// TestTargetsChangeDuringTheHold: what a detector still sees of an attack that a provider discards proves nothing. Fewer targets change
+// nothing, and more of them are another mitigation, beside which the first one holds.
+func TestTargetsChangeDuringTheHold(t *testing.T) {
+	one, all := pfxs("198.51.100.7/32"), pfxs("198.51.100.7/32", "198.51.100.20/32", "198.51.100.40/32")
+	begin := func(t *testing.T, targets []netip.Prefix, others ...*decide.SignalRequest) *world {
+		t.Helper()
+		w := finalizedWorld(t, append(append(stock(), transits()...), upstreamLast())...)
+		w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, dns, targets))
+		for _, sig := range others {
+			w.must(policy.Merged, reason.Merged, sig)
+		}
+		w.now = noon().Add(time.Minute)
+		w.must(policy.Mitigated, reason.Escalated, w.reported(w.carries(10*gbps), 2*gbps))
+		w.now = noon().Add(6 * time.Minute)
+		return w
+	}
+	expectAsked := func(t *testing.T, w *world, want ...policy.MitigationID) {
+		t.Helper()
+		if diff := cmp.Diff(want, w.asked()); diff != "" {
+			t.Fatalf("asked for (-want +got):\n%s", diff)
+		}
+	}
+	t.Run("fewer", func(t *testing.T) {
+		w := begin(t, all)
+		d := w.must(policy.Merged, reason.Repetition, signal("a", 2, dns, one))
+		expectText(t, d.Verdict.Reason, "proves nothing while the provider discards it: it holds until 2026-05-04T12:31:00Z")
+		expectAsked(t, w, 1, 1, 1)
+	})
+	t.Run("fewer, of two attacks", func(t *testing.T) {
+		w := begin(t, all, signal("b", 1, dns, one))
+		w.must(policy.Merged, reason.Repetition, signal("a", 2, dns, one))
+		expectAsked(t, w, 1, 1, 1)
+	})
+	t.Run("fewer, during the probe", func(t *testing.T) {
+		w := begin(t, all)
+		w.expireAt(noon().Add(31 * time.Minute))
+		w.now = w.now.Add(2 * time.Minute)
+		d := w.must(policy.Merged, reason.Repetition, signal("a", 2, dns, one))
+		expectText(t, d.Verdict.Reason, "it stays as it is until the probe is over at 2026-05-04T12:36:00Z")
+		w.must(policy.Mitigated, reason.Escalated, w.reported(w.carries(10*gbps), 2*gbps))
+		expectAsked(t, w, 1, 1, 1)
+		if m := w.mitigation(1); m.Hold.For != time.Hour {
+			t.Errorf("it holds for %s", m.Hold.For)
+		}
+	})
+	t.Run("more", func(t *testing.T) {
+		w := begin(t, all[:2])
+		d := w.must(policy.Mitigated, reason.Mitigated, signal("a", 2, dns, all))
+		expectText(t, d.Verdict.Reason, "M1 stays; it holds until 2026-05-04T12:31:00Z")
+		expectAsked(t, w, 1, 1)
+		w.now = w.now.Add(time.Minute)
+		w.must(policy.Mitigated, reason.Escalated, w.reported(w.carries(10*gbps), 0, 2*gbps))
+		expectAsked(t, w, 1, 1, 2, 2, 2)
+		w.expireAt(noon().Add(31 * time.Minute))
+		expectAsked(t, w, 2, 2, 2)
+	})
+	t.Run("more, once somebody approves it", func(t *testing.T) {
+		w := finalizedWorld(t, append(append(stock(), transits()...), upstreamOnly())...)
+		w.must(policy.AwaitsApproval, reason.AwaitsApproval, signal("a", 1, dns, all[:2]))
+		w.as(bob).must(policy.Mitigated, reason.Approved, approve(1))
+		w.now = noon().Add(time.Minute)
+		w.as(detector).must(policy.AwaitsApproval, reason.AwaitsApproval, signal("a", 2, dns, all))
+		w.as(bob).must(policy.Mitigated, reason.Approved, approve(2))
+		expectAsked(t, w, 1, 1, 2, 2, 2)
+	})
+}
+
+// TestOrderIsNotProbed: what somebody ordered by hand is there until its lifetime is over.
+func TestOrderIsNotProbed(t *testing.T) {
+	w := overTransit(t, upstreamLast())
+	w.must(policy.Mitigated, reason.Started, &decide.StartRequest{Targets: pfxs("198.51.100.9/32"), Action: attack.AskUpstream("transit-a"), Lifetime: 2 * time.Hour})
+	w.expireAt(noon().Add(10 * time.Minute)) // M1
+	w.expireAt(noon().Add(2 * time.Hour))
+	if m := w.mitigation(2); m.End != policy.EndExpired || len(m.History) != 0 {
+		t.Errorf("ended %q at %s after %d events", m.End, m.EndedAt, len(m.History))
+	}
+}
+
+// TestPeopleDuringTheHold: a mitigation that holds is extended, changed and withdrawn like any other.
+func TestPeopleDuringTheHold(t *testing.T) {
+	for _, row := range []struct {
+		name  string
+		req   decide.Request
+		text  string
+		asked int           // of how many addresses the provider is asked then
+		until time.Duration // from now until M1 ends, if nothing else happens
+	}{
+		{"longer", &decide.ExtendRequest{ID: 1, Lifetime: 3 * time.Hour}, "at the latest; it asks upstream transit-a: it holds until 2026-05-04T12:31:00Z", 1, 3 * time.Hour},
+		{"shorter than the hold", &decide.ExtendRequest{ID: 1, Lifetime: 10 * time.Minute}, "M1 now ends in 10m", 1, 10 * time.Minute},
+		{"another action", &decide.ChangeRequest{ID: 1, Action: attack.Action{Kind: attack.Discard}}, "takes the place of M1", 0, 0},
+		{"withdrawn", &decide.WithdrawRequest{ID: 1}, "M1 is withdrawn", 0, 0},
+	} {
+		for _, ended := range []bool{false, true} {
+			t.Run(row.name, func(t *testing.T) {
+				w := holds(t, upstreamLast())
+				if ended {
+					w.must(policy.Ended, reason.AttackOver, end("a", 2))
+				}
+				w.now = w.now.Add(time.Minute)
+				expectText(t, w.decide(row.req).Verdict.Reason, row.text)
+				m := w.mitigation(1)
+				if len(w.asked()) != row.asked || row.until != 0 && !m.Expires.Equal(w.now.Add(row.until)) {
+					t.Errorf("asked for %v, M1 expires at %s", w.asked(), m.Expires)
+				}
+			})
+		}
+	}
+}
+
+// TestBreakGlassBoundsTheHold: a step that nobody approved holds no longer than the safeguards say of it.
+func TestBreakGlassBoundsTheHold(t *testing.T) {
+	p := upstreamLast()
+	p.Ladder[1].Mode = inventory.ModeApprove
+	w := overTransit(t, p)
+	w.now = noon().Add(time.Minute)
+	w.must(policy.Observed, reason.LinkNotFull, w.reported(w.carries(gbps), 2*gbps))
+	if d := w.decide(w.reported(w.carries(10*gbps), 2*gbps)); w.mitigation(1).Awaits.Kind != policy.AskStep {
+		t.Fatalf("it awaits nothing: %s", d.Verdict.Reason.Text)
+	}
+	w.must(policy.Mitigated, reason.BreakGlass, &decide.ApproveRequest{Mitigation: 1, BreakGlass: true, Report: &policy.AttackReport{ID: 1, At: w.now}, Loads: []policy.LinkLoad{w.carries(10 * gbps)}})
+	if m := w.mitigation(1); len(w.asked()) != 1 || m.Expires.After(m.BreakGlassUntil) || m.BreakGlassUntil.IsZero() {
+		t.Errorf("asked for %v until %s, without approval it may until %s", w.asked(), m.Expires, m.BreakGlassUntil)
+	}
+}
+
+// TestApprovalComesTooLate: a question says what the step is for, and nobody gives up an address once the link is free.
+func TestApprovalComesTooLate(t *testing.T) {
+	p := upstreamLast()
+	p.Ladder[1].Mode = inventory.ModeApprove
+	w := overTransit(t, p)
+	w.now = noon().Add(time.Minute)
+	w.decide(w.reported(w.carries(10*gbps), 2*gbps))
+	expectText(t, w.mitigation(1).Awaits.Why, "policy upstream-last asks for approval of this step; 10Gbps of 10Gbps (100 %) arrive from transit-a", "to save up to 2 other customers")
+	w.as(bob).now = w.now.Add(time.Minute)
+	r := approve(1)
+	r.Report, r.Loads = &policy.AttackReport{ID: 1, At: w.now}, []policy.LinkLoad{w.carries(4 * gbps)}
+	d := w.must(policy.Refused, reason.LinkNotFull, r)
+	expectText(t, d.Verdict.Reason, "the link to transit-a is not full any more: approve the step if it fills again")
+	r.Loads = []policy.LinkLoad{w.carries(9.5 * gbps)}
+	w.must(policy.Mitigated, reason.Approved, r)
+}
+
+// TestApprovalsInARow: what was measured before the first address was given up, a minute ago or not at all does not refuse the next one.
+func TestApprovalsInARow(t *testing.T) {
+	p := upstreamLast()
+	p.Ladder[1].Mode = inventory.ModeApprove
+	w := overTransit(t, p)
+	w.must(policy.Mitigated, reason.Mitigated, signal("b", 1, dns, pfxs("198.51.100.20/32")))
+	w.must(policy.Mitigated, reason.Mitigated, signal("c", 1, dns, pfxs("198.51.100.40/32")))
+	w.now = noon().Add(time.Minute)
+	loads := []policy.LinkLoad{w.carries(10 * gbps)}
+	w.decide(w.reported(loads[0], 0.1*gbps, 0.1*gbps, 0.1*gbps))
+	w.as(bob).now = w.now.Add(time.Minute)
+	for i, known := range [][]policy.LinkLoad{loads, loads, nil} {
+		r := approve(policy.MitigationID(i + 1))
+		r.Report, r.Loads = &policy.AttackReport{ID: r.Mitigation, At: w.now}, known
+		w.must(policy.Mitigated, reason.Approved, r)
+		w.now = w.now.Add(10 * time.Second)
+	}
+}
+
+// TestApprovedStepComesBack: nobody has to be woken for a step that was approved for the same attack before.
+func TestApprovedStepComesBack(t *testing.T) {
+	p := upstreamLast()
+	p.Ladder[1].Mode = inventory.ModeApprove
+	w := overTransit(t, p)
+	w.now = noon().Add(time.Minute)
+	w.decide(w.reported(w.carries(10*gbps), 2*gbps))
+	w.as(bob).must(policy.Mitigated, reason.Approved, approve(1))
+	w.expireAt(noon().Add(31 * time.Minute))
+	w.now = w.now.Add(time.Minute)
+	w.must(policy.Mitigated, reason.Escalated, w.reported(w.carries(10*gbps), 2*gbps))
+	w.expectHold(w.now.Add(time.Hour))
+}
+
+// TestNoProbeWhileFrozen: a frozen cluster would not take the step again.
+func TestNoProbeWhileFrozen(t *testing.T) {
+	w := holds(t, upstreamLast())
+	w.must(policy.Ended, reason.AttackOver, end("a", 2))
+	w.must(policy.Mitigated, reason.Frozen, &decide.FreezeRequest{})
+	for i := range 20 {
+		w.now = noon().Add(31*time.Minute + time.Duration(i)*5*time.Minute)
+		d := w.must(policy.Ended, reason.Expired, &decide.ExpireRequest{})
+		if want := "the lifetime of 0 mitigations is over, and 1 mitigation stays as it is until the cluster is unfrozen"; d.Verdict.Reason.Text != want {
+			t.Fatalf("%q, want %q", d.Verdict.Reason.Text, want)
+		}
+		w.expectHold(w.now.Add(5 * time.Minute))
+	}
+	w.expectStory(1, policy.EventEscalated, policy.EventQuiet, policy.EventHeld)
+	w.must(policy.Ended, reason.Unfrozen, &decide.UnfreezeRequest{})
+	w.expireAt(w.mitigation(1).Hold.Until)
+	w.expectPhase(policy.Ending, 2)
+}
+
+// TestHoldIsKept: a node that starts from a snapshot knows of the hold.
+func TestHoldIsKept(t *testing.T) {
+	w := holds(t, upstreamLast())
+	restored, err := policy.Restore(func(yield func(policy.Record, error) bool) {
+		for rec := range w.s.Records() {
+			if !yield(rec, nil) {
+				return
+			}
+		}
+	})
+	if err != nil || restored.Digest() != w.s.Digest() {
+		t.Fatalf("restored differently: %v", err)
+	}
+	was, _ := w.s.NextDue()
+	if now, ok := restored.NextDue(); !ok || !now.Equal(was) || !now.Equal(noon().Add(31*time.Minute)) {
+		t.Errorf("due at %s, restored at %s", was, now)
+	}
+}
+
+// TestCutDuringAProbe: a mitigation that does nothing for a probe goes on doing nothing when documents change what it may act on.
+func TestCutDuringAProbe(t *testing.T) {
+	w := finalizedWorld(t, append(append(stock(), transits()...), upstreamOnly())...)
+	w.must(policy.AwaitsApproval, reason.AwaitsApproval, signal("a", 1, dns, pfxs("198.51.100.7/32", "198.51.100.20/32")))
+	w.as(bob).must(policy.Mitigated, reason.Approved, approve(1))
+	w.expectPhase(policy.Active, 2)
+	w.expireAt(noon().Add(30 * time.Minute))
+	w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{
+		&inventory.ProtectedBlock{Name: "server", Kind: inventory.BlockResolver, Prefixes: pfxs("198.51.100.20/32")},
+	}})
+	if m := w.expectPhase(policy.Active, 0); len(m.Cut.Pieces) != 1 {
+		t.Errorf("it was not cut again: %v", m.Cut.Pieces)
+	}
+	w.now = w.now.Add(time.Minute)
+	w.must(policy.Merged, reason.Repetition, signal("a", 2, dns, pfxs("198.51.100.7/32")))
+	w.must(policy.Mitigated, reason.Escalated, w.reported(w.carries(10*gbps), 2*gbps))
+	w.expectPhase(policy.Active, 1)
+}

@@ -1,0 +1,69 @@
+package decide
+
+import (
+	"fmt"
+	"iter"
+	"slices"
+
+	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/attack"
+	"github.com/tidegate/tidegate/policy/space"
+)
+
+// keptUnder returns the steps that stay in force when m moves to an action.
+func keptUnder(m *policy.Mitigation, s *policy.State, action attack.Action) []policy.KeptStep {
+	var kept []policy.KeptStep
+	for step := range m.InForce {
+		if s.Composes() && step.Action.RouteKind() < action.RouteKind() {
+			kept = append(kept, policy.KeptStep{Action: step.Action, Pieces: step.Cut.Pieces, Rules: step.Rules, Services: step.Services})
+		}
+	}
+	return kept
+}
+
+// recutKept cuts the kept steps of m, a private copy, to its targets and to what is protected in after. It reports whether a rule
+// changed, and what is given up beyond protected space.
+func recutKept(m *policy.Mitigation, before, after *policy.State, b *budget) (changed bool, lost []string) {
+	var kept []policy.KeptStep
+	var sources []flowspec.Match
+	for _, k := range m.Kept {
+		was := m.AtKeptStep(k)
+		variants := slices.DeleteFunc(slices.Clone(was.Variants), func(v flowspec.Match) bool { return newlyProtected(before, after, v) })
+		now := policy.KeptStep{Action: k.Action}
+		if len(variants) > 0 && (k.Action.Scrubber != "" || checkRedirectTarget(after, k.Action, m.Targets).Code == "") {
+			next := recutMitigation(was, after, variants, b)
+			if rules, why := makeRules(next.parts, k.Action); why.Code == "" && len(rules) > 0 {
+				now = policy.KeptStep{Action: k.Action, Pieces: next.cut.Pieces, Rules: rules, Services: next.services}
+				kept = append(kept, now)
+			}
+		}
+		if len(variants) < len(was.Variants) && len(variants) > 0 {
+			sources = variants
+			lost = append(lost, fmt.Sprintf("no longer applies its earlier step (%s) to sources that are now protected", k.Action))
+		}
+		allowed := space.Intersect(cutOutProtected(after, m.Customer, m.Targets).Pieces, k.Pieces)
+		if gone := space.Subtract(allowed, now.Pieces); len(gone) > 0 {
+			lost = append(lost, fmt.Sprintf("no longer applies its earlier step (%s) to %s", k.Action, space.List(gone)))
+		}
+		b.move(was, m.AtKeptStep(now))
+		changed = changed || !slices.EqualFunc(k.Rules, now.Rules, flowspec.Rule.Equal)
+	}
+	if m.Kept = kept; sources != nil {
+		m.Matches = sources
+	}
+	return changed, lost
+}
+
+// stepsInForce yields every step in force of every active mitigation.
+func stepsInForce(s *policy.State) iter.Seq[*policy.Mitigation] {
+	return func(yield func(*policy.Mitigation) bool) {
+		for m := range s.Active() {
+			for step := range m.InForce {
+				if !yield(step) {
+					return
+				}
+			}
+		}
+	}
+}

@@ -1,0 +1,75 @@
+package decide_test
+
+import (
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/attack"
+	"github.com/tidegate/tidegate/policy/decide"
+	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/reason"
+)
+
+// TestUpstreamStepKeepsEdgeRules: the edge rules stay through the step and its probe, follow the inventory, and end with the mitigation.
+func TestUpstreamStepKeepsEdgeRules(t *testing.T) {
+	const edgeRule = "dst 198.51.100.4/30 proto udp => discard"
+	apply := func(w *world, c inventory.Customer) {
+		c.ID, c.Official = "uni-a", pfxs("198.51.100.0/24")
+		w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{&c}})
+	}
+	for _, row := range []struct {
+		name       string
+		then       func(w *world)
+		blackholes int
+		want       []string
+	}{
+		{"a restart", func(w *world) { w.s = restored(t, w.s) }, 4, []string{edgeRule}},
+		{"the probe", func(w *world) { w.expireAt(w.now.Add(30 * time.Minute)) }, 0, []string{edgeRule}},
+		{"a withdrawal", func(w *world) { w.decide(&decide.WithdrawRequest{ID: 1}) }, 0, nil},
+		{"a new link", func(w *world) {
+			apply(w, inventory.Customer{Links: []inventory.Link{{Prefix: pfx("198.51.100.4/31"), State: inventory.LinkInUse}}})
+		}, 2, []string{"dst 198.51.100.6/31 proto udp => discard"}},
+		{"a new service", func(w *world) {
+			apply(w, inventory.Customer{Services: []attack.Service{{Protocol: 6, Ports: []flowspec.Range{flowspec.One(443)}}}})
+		}, 0, []string{edgeRule}},
+	} {
+		t.Run(row.name, func(t *testing.T) {
+			p := upstreamLast()
+			p.Vectors = nil
+			w := worldAt(t, policy.LevelMax, append(append(oneRouter(100), transits()...), p)...)
+			w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, attack.VectorUDPFlood, pfxs("198.51.100.4/30"), sure(1)))
+			w.now = w.now.Add(time.Minute)
+			w.must(policy.Mitigated, reason.Escalated, w.reported(w.carries(10*gbps), 5*gbps))
+			same(t, "blackholes", 4, len(w.asked()))
+			w.expectTable(edgeRule)
+			row.then(w)
+			same(t, "blackholes", row.blackholes, len(w.asked()))
+			w.expectTable(row.want...)
+		})
+	}
+}
+
+// TestBlackholesStopWithoutRelief: after two that leave the circuit full there is no third, until it has had room again.
+func TestBlackholesStopWithoutRelief(t *testing.T) {
+	w := overTransit(t, upstreamLast())
+	for host := range 3 {
+		w.must(policy.Mitigated, reason.Mitigated, signal(fmt.Sprint(host), 1, dns, pfxs(fmt.Sprintf("198.51.100.%d/32", 20+host)), sure(0.9)))
+	}
+	look := func(relieved time.Time) {
+		w.now = w.now.Add(time.Minute)
+		load := w.carries(10 * gbps)
+		load.Relieved = relieved
+		w.decide(w.reported(load, 5*gbps, 4*gbps, 3*gbps, 2*gbps))
+	}
+	for range 4 {
+		look(noon())
+	}
+	same(t, "blackholed", []policy.MitigationID{1, 2}, w.asked())
+	same(t, "code", reason.NoRelief, w.mitigation(3).Blocked.Code)
+	expectText(t, w.mitigation(3).Blocked, "M1, M2", "transit-a", "call")
+	look(w.now)
+	same(t, "blackholed", []policy.MitigationID{1, 2, 3}, w.asked())
+}

@@ -1,0 +1,68 @@
+package decide_test
+
+import (
+	"testing"
+	"time"
+
+	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/attack"
+	"github.com/tidegate/tidegate/policy/decide"
+	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/reason"
+)
+
+// TestNarrowsWithoutRoom: what is wide narrows although a limit is exceeded, as long as that takes no more rules.
+func TestNarrowsWithoutRoom(t *testing.T) {
+	one, two := []string{"100.64.0.1/32", "100.64.0.1/32"}, []string{"100.64.0.1/32", "100.64.0.200/32"}
+	for _, row := range []struct {
+		name  string
+		lower func(inventory.Document)
+		left  []string // what the attacks that go on report
+		code  reason.Code
+	}{
+		{"a router has more rules than it may", func(d inventory.Document) {
+			if r, ok := d.(*inventory.Router); ok {
+				r.MaxPrefix = 1
+			}
+		}, one, reason.Narrowed},
+		{"more rules for a router that has more than it may", func(d inventory.Document) {
+			if r, ok := d.(*inventory.Router); ok {
+				r.MaxPrefix = 1
+			}
+		}, two, reason.Repetition},
+		{"a customer has more rules than it may", func(d inventory.Document) {
+			if c, ok := d.(*inventory.Customer); ok {
+				c.MaxRules = 1
+			}
+		}, one, reason.Narrowed},
+		{"a policy has more mitigations than it may", func(d inventory.Document) {
+			if p, ok := d.(*inventory.Policy); ok {
+				p.MaxMitigations = 1
+			}
+		}, one, reason.Narrowed},
+	} {
+		t.Run(row.name, func(t *testing.T) {
+			w := newWorld(t, bombed()...)
+			bomb := func(id string, seq uint64, target string) *decide.SignalRequest {
+				return signal(id, seq, attack.VectorCarpetBombing, pfxs(target))
+			}
+			w.must(policy.Mitigated, reason.Mitigated, signal("other", 1, attack.VectorCarpetBombing, pfxs("100.64.2.0/32")))
+			w.must(policy.Mitigated, reason.Mitigated, bomb("a", 1, "100.64.0.0/24"))
+			w.must(policy.Merged, reason.Merged, bomb("b", 1, row.left[0]))
+			w.must(policy.Merged, reason.Merged, bomb("c", 1, row.left[1]))
+			var changes []policy.Change
+			for _, d := range bombed() {
+				row.lower(d)
+				changes = append(changes, &policy.PutDocument{Document: d})
+			}
+			w.index++
+			lower, err := w.s.Apply(policy.Entry{Index: w.index, At: w.now}, changes)
+			if err != nil {
+				t.Fatal(err)
+			}
+			w.s, w.now = lower, w.now.Add(time.Minute)
+			w.must(policy.Ended, reason.AttackOver, end("a", 2))
+			w.must(policy.Merged, row.code, bomb("b", 2, row.left[0]))
+		})
+	}
+}

@@ -1,0 +1,211 @@
+package decide_test
+
+import (
+	"testing"
+	"time"
+
+	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/attack"
+	"github.com/tidegate/tidegate/policy/decide"
+	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/reason"
+)
+
+// TestProbeGoesOn: whatever happens to M1 during its probe, the provider is asked again when the link fills, at once and for twice as long.
+func TestProbeGoesOn(t *testing.T) {
+	host := pfxs("198.51.100.7/32")
+	joins, approves := upstreamLast(), upstreamOnly()
+	joins.Aggregate = inventory.Aggregate{MinTargets: 2, MinShare: 50, WidestIPv4: 28, WidestIPv6: 128}
+	redirects := upstreamLast()
+	redirects.Ladder = []inventory.Step{
+		{Action: attack.Action{Kind: attack.Discard}}, {Action: attack.Action{Kind: attack.RedirectIP, Address: pfx("192.0.2.130/32").Addr()}, After: 30 * time.Second}, redirects.Ladder[1],
+	}
+	quiet := upstreamLast()
+	quiet.Quiet = time.Hour
+	moves := func(w *world) {
+		d := w.must(policy.Mitigated, reason.Mitigated, signal("a", 2, dns, pfxs("192.0.2.7/32")))
+		expectText(w.t, d.Verdict.Reason, "M1 stays for the rest of its probe, until 2026-05-04T12:36:00Z")
+		w.now = w.now.Add(time.Minute)
+		w.must(policy.Merged, reason.Revived, signal("a", 3, dns, host))
+	}
+	for _, row := range []struct {
+		name string
+		p    *inventory.Policy
+		then func(w *world) // a minute after the probe began
+	}{
+		{"a neighbour is attacked, and the policy joins targets", joins, func(w *world) {
+			w.must(policy.Mitigated, reason.Mitigated, signal("b", 1, dns, pfxs("198.51.100.6/32")))
+			w.must(policy.Mitigated, reason.Mitigated, signal("c", 1, dns, pfxs("198.51.100.5/32")))
+			if m := w.mitigation(3); m.Targets[0].IsSingleIP() {
+				w.t.Errorf("the others are not joined: %v", m.Targets)
+			}
+		}},
+		{"the target of the redirect becomes protected", redirects, func(w *world) {
+			w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{
+				&inventory.ProtectedBlock{Name: "scrubber", Kind: inventory.BlockResolver, Prefixes: pfxs("192.0.2.130/32")},
+			}})
+			if m := w.mitigation(1); m.Step != 0 || m.Action.Kind != attack.Discard {
+				w.t.Errorf("step %d, %s", m.Step, m.Action)
+			}
+		}},
+		{"the attack moves to another customer and back", upstreamLast(), moves},
+		{"the same with a hold-down time of an hour", quiet, moves},
+		{"the attack moves once somebody approves it, and back", approves, func(w *world) {
+			w.as(detector).must(policy.AwaitsApproval, reason.AwaitsApproval, signal("a", 2, dns, pfxs("192.0.2.7/32")))
+			w.as(bob).must(policy.Mitigated, reason.Approved, approve(2))
+			w.as(detector).must(policy.Merged, reason.Revived, signal("a", 3, dns, host))
+			w.now = w.now.Add(10 * time.Second) // the provider is asked for M2, too, and the link has to show that
+		}},
+	} {
+		t.Run(row.name, func(t *testing.T) {
+			w := finalizedWorld(t, append(append(stock(), transits()...), row.p)...)
+			if row.p == approves {
+				w.must(policy.AwaitsApproval, reason.AwaitsApproval, signal("a", 1, dns, host))
+				w.as(bob).must(policy.Mitigated, reason.Approved, approve(1))
+			} else {
+				w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, dns, host))
+			}
+			for step := 1; step < len(row.p.Ladder); step++ {
+				w.now = noon().Add(row.p.Ladder[step].After)
+				w.must(policy.Mitigated, reason.Escalated, w.reported(w.carries(10*gbps), 2*gbps))
+			}
+			w.expireAt(w.expectHold(w.now.Add(30 * time.Minute)).Hold.Until)
+			w.now = w.now.Add(time.Minute)
+			row.then(w)
+			w.must(policy.Mitigated, reason.Escalated, w.reported(w.carries(10*gbps), 2*gbps))
+			if m := w.mitigation(1); m.Action.Upstreams != "transit-a" || !m.Hold.Until.Equal(w.now.Add(time.Hour)) {
+				t.Errorf("phase %d, %s until %s", m.Phase, m.Action, m.Hold.Until)
+			}
+		})
+	}
+}
+
+// TestStepBackIsNoProbe: when a document says that a provider cannot be asked any more, the hold is over together with the step.
+func TestStepBackIsNoProbe(t *testing.T) {
+	remove := func(w *world, phase policy.Phase) {
+		w.t.Helper()
+		p := upstreamLast()
+		p.Ladder[1].Action = attack.AskUpstream("transit-b")
+		w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{
+			Documents: []inventory.Document{p}, Deletes: []inventory.DocumentRef{{Kind: inventory.KindUpstream, Name: "transit-a"}},
+		})
+		if m := w.expectPhase(phase, 2); m.Step != 0 || !m.Expires.Equal(w.now.Add(m.Lifetime)) {
+			w.t.Fatalf("step %d until %s", m.Step, m.Expires)
+		}
+	}
+	begin := func(t *testing.T) *world {
+		w := holds(t, upstreamLast())
+		w.now = noon().Add(5 * time.Minute)
+		remove(w, policy.Active)
+		return w
+	}
+	t.Run("the attack ends", func(t *testing.T) {
+		w := begin(t)
+		w.must(policy.Ended, reason.AttackOver, end("a", 2))
+		w.expectPhase(policy.Over, 0)
+	})
+	t.Run("the attack had ended", func(t *testing.T) {
+		w := holds(t, upstreamLast())
+		w.now = noon().Add(5 * time.Minute)
+		w.must(policy.Ended, reason.AttackOver, end("a", 2))
+		remove(w, policy.Ending)
+		w.expireAt(noon().Add(10 * time.Minute))
+		w.expectPhase(policy.Over, 0)
+	})
+	t.Run("the provider is back", func(t *testing.T) {
+		w := begin(t)
+		w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: transits()})
+		w.now = w.now.Add(time.Minute - 1)
+		w.must(policy.Observed, reason.NothingToDo, w.reported(w.carries(10*gbps), 2*gbps))
+		w.now = w.now.Add(1)
+		w.must(policy.Mitigated, reason.Escalated, w.reported(w.carries(10*gbps), 2*gbps))
+		w.expectHold(w.now.Add(30 * time.Minute))
+	})
+}
+
+// upstreamOnly is a policy that does nothing but ask transit-a, when a second person approves it.
+func upstreamOnly() *inventory.Policy {
+	p := upstreamLast()
+	p.Ladder, p.Action, p.Mode = nil, attack.AskUpstream("transit-a"), inventory.ModeApprove
+	return p
+}
+
+// TestProbeWithoutAStepBefore: there is nothing to go back to, so during the probe nothing is done, and the mitigation is not over.
+func TestProbeWithoutAStepBefore(t *testing.T) {
+	begin := func(t *testing.T) *world {
+		w := finalizedWorld(t, append(append(stock(), transits()...), upstreamOnly())...)
+		w.must(policy.AwaitsApproval, reason.AwaitsApproval, signal("a", 1, dns, pfxs("198.51.100.7/32")))
+		w.as(bob).must(policy.Mitigated, reason.Approved, approve(1))
+		w.expectHold(noon().Add(30 * time.Minute))
+		w.expireAt(noon().Add(30 * time.Minute))
+		w.expectPhase(policy.Active, 0)
+		return w
+	}
+	t.Run("the link is full again", func(t *testing.T) {
+		w := begin(t)
+		w.now = w.now.Add(time.Minute)
+		w.must(policy.Merged, reason.Repetition, signal("a", 2, dns, pfxs("198.51.100.7/32")))
+		w.must(policy.Mitigated, reason.Escalated, w.reported(w.carries(10*gbps), 2*gbps))
+		w.expectHold(w.now.Add(time.Hour))
+	})
+	t.Run("it is not", func(t *testing.T) {
+		w := begin(t)
+		w.expireAt(noon().Add(35 * time.Minute))
+		if m := w.expectPhase(policy.Over, 0); m.EndNote != "the link was not full within 5m after upstream transit-a was lifted" {
+			t.Errorf("ended %q: %s", m.End, m.EndNote)
+		}
+	})
+	t.Run("it is, and the step is refused", func(t *testing.T) {
+		w := begin(t)
+		w.refuseStep()
+		w.expireAt(noon().Add(35 * time.Minute))
+		expectText(t, reason.Reason{Text: w.expectPhase(policy.Over, 1).EndNote}, "upstream transit-a was lifted for a probe and not taken again: step 1 (upstream transit-a): ")
+	})
+	t.Run("the cluster is frozen", func(t *testing.T) {
+		w := begin(t)
+		w.must(policy.Mitigated, reason.Frozen, &decide.FreezeRequest{})
+		w.expireAt(noon().Add(35 * time.Minute))
+		w.expireAt(noon().Add(40 * time.Minute))
+		w.must(policy.Ended, reason.Unfrozen, &decide.UnfreezeRequest{})
+		w.now = w.now.Add(time.Minute)
+		w.must(policy.Merged, reason.Repetition, signal("a", 2, dns, pfxs("198.51.100.7/32")))
+		w.must(policy.Mitigated, reason.Escalated, w.reported(w.carries(10*gbps), 2*gbps))
+		w.expectHold(w.now.Add(time.Hour))
+	})
+	t.Run("people", func(t *testing.T) {
+		for _, r := range []decide.Request{
+			&decide.ExtendRequest{ID: 1, Lifetime: time.Hour}, &decide.ChangeRequest{ID: 1, Action: attack.Action{Kind: attack.Discard}}, &decide.WithdrawRequest{ID: 1},
+		} {
+			if d := begin(t).decide(r); d.Verdict.Kind == policy.Refused {
+				t.Errorf("%T: %s", r, d.Verdict.Reason.Text)
+			}
+		}
+	})
+}
+
+// refuseStep has M1 ask transit-a again, which takes no more routes than an operator asks it for by then.
+func (w *world) refuseStep() {
+	w.t.Helper()
+	a, ok := transits()[1].(*inventory.Upstream)
+	if !ok {
+		w.t.Fatal("the second document is no upstream")
+	}
+	a.MaxRoutes = 1
+	w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{a}})
+	w.must(policy.Mitigated, reason.Started, &decide.StartRequest{Targets: pfxs("198.51.100.9/32"), Action: attack.AskUpstream("transit-a"), Lifetime: 2 * time.Hour})
+	w.now = w.now.Add(10 * time.Second)
+	w.decide(w.reported(w.carries(10*gbps), 2*gbps))
+	if m := w.mitigation(1); m.Blocked.Code != reason.UpstreamRoutes {
+		w.t.Fatalf("M1 does %s, and its next step is refused for %+v", m.Action, m.Blocked)
+	}
+}
+
+// TestEndTellsOfRefusedStep: the end says why the provider was not asked again, and not that the link had room.
+func TestEndTellsOfRefusedStep(t *testing.T) {
+	w := holds(t, upstreamLast())
+	w.expireAt(noon().Add(31 * time.Minute))
+	w.refuseStep()
+	w.must(policy.Ended, reason.AttackOver, end("a", 2))
+	w.expireAt(noon().Add(36 * time.Minute))
+	expectText(t, reason.Reason{Text: w.expectPhase(policy.Over, 1).EndNote}, "upstream transit-a was lifted for a probe and not taken again: step 2 (upstream transit-a): ")
+}

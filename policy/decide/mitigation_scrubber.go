@@ -1,0 +1,135 @@
+package decide
+
+import (
+	"cmp"
+	"fmt"
+	"net/netip"
+	"slices"
+
+	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/bgp/wanted"
+	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/attack"
+	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/space"
+)
+
+// scrubStep is the place of the scrubber in the ladder; -1: it has none.
+func scrubStep(m *policy.Mitigation) int {
+	return slices.IndexFunc(m.Ladder, func(step inventory.Step) bool { return step.Action.Scrubber != "" })
+}
+
+// fallbacksOf returns what may take the place of the redirect, the best first.
+func fallbacksOf(m *policy.Mitigation) []attack.Action {
+	var out []attack.Action
+	if m.Diversion.Fallback.Kind != 0 {
+		out = append(out, m.Diversion.Fallback)
+	}
+	for i := scrubStep(m) - 1; i >= 0; i-- {
+		out = append(out, m.Ladder[i].Action)
+	}
+	return out
+}
+
+// scrubAction is the redirect that m has, or waits for.
+func scrubAction(m *policy.Mitigation) attack.Action { return attack.Scrub(m.Diversion.Scrubber) }
+
+// withServices returns the pieces of m, and the addresses that it left out because all it matches there is a declared service.
+func withServices(m *policy.Mitigation, c *inventory.Customer) []netip.Prefix {
+	if !m.Action.SparesServices() || len(m.Cut.Unprotected) == 0 {
+		return space.Fewest(m.Cut.Pieces)
+	}
+	x, _ := attack.LeaveServices(m.Cut.Unprotected, m.Variants, policy.ServicesOn(c, m.Targets), inventory.MaxTargets)
+	return space.Fewest(slices.Concat(m.Cut.Pieces, x.Spared))
+}
+
+// atScrubber is withAction for the step that diverts. If the scrubber is unavailable, the step is taken with its fallback.
+func atScrubber(m *policy.Mitigation, s *policy.State, action attack.Action, rate flowspec.BytesPerSecond, e policy.Entry) (next *policy.Mitigation, why reason.Reason) {
+	name := action.Scrubber
+	_, standby := resolveScrubber(s, action, m.Family())
+	if standby.Code == "" && !m.DivertedTo(name) {
+		standby = s.ScrubberAdmission(name, s.ScrubberLoad(name), rate, e.At)
+	}
+	actions := []attack.Action{action}
+	if why = standby; standby.Code != "" {
+		actions = fallbacksOf(m)
+	}
+	for _, a := range actions {
+		if next, why = withAction(m, s, m, a); why.Code == "" {
+			next.Diversion = policy.Diversion{Scrubber: name, Rate: rate, Standby: standby}
+			break
+		}
+	}
+	return next, why
+}
+
+// withRules returns m with another FlowSpec action. Beside a blackhole that is its kept step.
+func withRules(m *policy.Mitigation, s *policy.State, action attack.Action) (*policy.Mitigation, reason.Reason) {
+	next, why := withAction(m, s, m, action)
+	if why.Code != "" || m.Action.RouteKind() == wanted.FlowSpec {
+		return next, why
+	}
+	cp := withoutFlowSpec(m)
+	cp.Kept = slices.Insert(cp.Kept, 0, policy.KeptStep{Action: next.Action, Pieces: next.Cut.Pieces, Rules: next.Rules, Services: next.Services})
+	return cp, reason.Reason{}
+}
+
+func withoutFlowSpec(m *policy.Mitigation) *policy.Mitigation {
+	cp := *m
+	if m.Action.RouteKind() == wanted.FlowSpec {
+		cp.Rules = nil
+	}
+	cp.Kept = slices.DeleteFunc(slices.Clone(m.Kept), func(k policy.KeptStep) bool { return k.Action.RouteKind() == wanted.FlowSpec })
+	return &cp
+}
+
+// divert returns m with its redirect to the current target of its scrubber.
+func divert(m *policy.Mitigation, s *policy.State, e policy.Entry) (*policy.Mitigation, reason.Reason) {
+	if why := checkSources(s, m.Diversion.Matches); why.Code != "" {
+		return nil, why
+	}
+	next, why := withRules(m, s, scrubAction(m))
+	if why.Code != "" {
+		return nil, why
+	}
+	next.Diversion.Standby, next.Diversion.Matches = reason.Reason{}, nil
+	text := "diverted to scrubber " + m.Diversion.Scrubber
+	if m.Diversion.Standby.Code == "" {
+		text += " by its new target"
+	}
+	next.AddEvent(policy.Event{At: e.At, What: policy.EventDiverted, By: e.By, Code: reason.Scrubbers, Text: text})
+	return next, reason.Reason{}
+}
+
+// fallBack returns m without its redirect, and why: with the refusal of its fallback, if it has one that cannot be used. That of a policy
+// ends (nil) when it has no earlier step, so that other policies can answer its attacks. A manual one is suspended.
+func fallBack(m *policy.Mitigation, s *policy.State, why reason.Reason, e policy.Entry) (*policy.Mitigation, reason.Reason) {
+	var next *policy.Mitigation
+	refusal := ""
+	for _, action := range fallbacksOf(m) {
+		var refused reason.Reason
+		if m.Origin != policy.FromPolicy {
+			refused = checkSources(s, m.AttackMatches())
+		}
+		if refused.Code == "" {
+			if next, refused = withRules(m, s, action); next != nil {
+				refusal = ""
+				break
+			}
+		}
+		refusal = cmp.Or(refusal, fmt.Sprintf("; the fallback (%s) is refused: %s", action, refused.Text))
+	}
+	switch why.Text += refusal; {
+	case next != nil && m.Origin != policy.FromPolicy:
+		next.Diversion.Matches = m.Variants
+	case next != nil:
+	case m.Origin == policy.FromPolicy && m.Action.Scrubber != "" || m.Canary.Router != "":
+		return nil, why
+	default:
+		next = withoutFlowSpec(m)
+	}
+	next.Diversion.Standby = why
+	next.AddEvent(policy.Event{At: e.At, What: policy.EventFellBack, By: e.By, Code: why.Code, Text: next.FallbackText()})
+	return next, why
+}

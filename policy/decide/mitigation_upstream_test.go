@@ -1,0 +1,417 @@
+package decide_test
+
+import (
+	"fmt"
+	"net/netip"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/google/go-cmp/cmp"
+
+	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/bgp/wanted"
+	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/attack"
+	"github.com/tidegate/tidegate/policy/decide"
+	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/reason"
+)
+
+const gbps flowspec.BytesPerSecond = 1e9 / 8
+
+// transits are two providers with links of 10 Gbps, and the router that has them.
+func transits() []inventory.Document {
+	edge := &inventory.Router{
+		Name: "up-1", Group: "up-1", Address: netip.MustParseAddr("127.0.0.31"), ASN: 64500, Profile: "bird", MaxPrefix: 100, Carries: wanted.Upstream,
+		DiscardIPv4: netip.MustParseAddr("192.0.2.1"),
+	}
+	out := []inventory.Document{edge}
+	for i, name := range []string{"transit-a", "transit-b"} {
+		out = append(out, &inventory.Upstream{
+			Name: name, ASN: 64510, Routers: []inventory.UpstreamRouter{{Router: edge.Name}}, Capacity: 10 * gbps, Tag: fmt.Sprint("64500:", 9001+i), Communities: []string{"65535:666"},
+		})
+	}
+	return out
+}
+
+// upstreamLast is a policy for DNS amplification that discards, and asks transit-a after a minute.
+func upstreamLast() *inventory.Policy {
+	return &inventory.Policy{
+		Name: "upstream-last", Priority: 20, Vectors: []attack.Vector{dns}, Lifetime: 10 * time.Minute, Groups: []string{"edge"},
+		Ladder: []inventory.Step{{Action: attack.Action{Kind: attack.Discard}}, {Action: attack.AskUpstream("transit-a"), After: time.Minute}},
+	}
+}
+
+// overTransit is a world with these providers and a policy, and an attack on one host since noon.
+func overTransit(t testing.TB, p *inventory.Policy) *world {
+	t.Helper()
+	w := finalizedWorld(t, append(append(stock(), transits()...), p)...)
+	w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, dns, pfxs("198.51.100.7/32"), sure(0.9)))
+	return w
+}
+
+// carries is a load of transit-a that fnm-1 measures now.
+func (w *world) carries(rate flowspec.BytesPerSecond) policy.LinkLoad {
+	return policy.LinkLoad{Upstream: "transit-a", Rate: rate, At: w.now, Source: "fnm-1"}
+}
+
+// reported is what the leader asks for mitigations whose attacks are reported now, the first with the first rate.
+func (w *world) reported(load policy.LinkLoad, rates ...flowspec.BytesPerSecond) *decide.EscalateRequest {
+	r := &decide.EscalateRequest{Loads: []policy.LinkLoad{load}}
+	for i, rate := range rates {
+		r.Reports = append(r.Reports, policy.AttackReport{ID: policy.MitigationID(i + 1), At: w.now, Confidence: 1, Rate: rate})
+	}
+	return r
+}
+
+// asked are the mitigations whose addresses a provider is asked to discard.
+func (w *world) asked() []policy.MitigationID {
+	var out []policy.MitigationID
+	for _, r := range w.s.Routes() {
+		if r.Kind == wanted.Upstream {
+			out = append(out, r.Owners...)
+		}
+	}
+	slices.Sort(out)
+	return out
+}
+
+// TestStepWaitsForFullLink: an attack that is still reported is not enough to ask a provider.
+func TestStepWaitsForFullLink(t *testing.T) {
+	for _, row := range []struct {
+		name  string
+		after time.Duration
+		loads func(w *world) []policy.LinkLoad
+		code  reason.Code
+	}{
+		{"nobody measures", time.Hour, func(*world) []policy.LinkLoad { return nil }, reason.LinkNotFull},
+		{"room is left", time.Hour, func(w *world) []policy.LinkLoad { return []policy.LinkLoad{w.carries(8.9 * gbps)} }, reason.LinkNotFull},
+		{"full just now", time.Hour, func(w *world) []policy.LinkLoad { return []policy.LinkLoad{w.carries(9 * gbps)} }, reason.Escalated},
+		{"full 30 seconds ago", time.Hour, func(w *world) []policy.LinkLoad {
+			l := w.carries(10 * gbps)
+			l.At = w.now.Add(-30 * time.Second)
+			return []policy.LinkLoad{l}
+		}, reason.Escalated},
+		{"full 31 seconds ago", time.Hour, func(w *world) []policy.LinkLoad {
+			l := w.carries(10 * gbps)
+			l.At = w.now.Add(-31 * time.Second)
+			return []policy.LinkLoad{l}
+		}, reason.LinkNotFull},
+		{"one who sees less", time.Hour, func(w *world) []policy.LinkLoad {
+			l := w.carries(4 * gbps)
+			l.Source = "tap"
+			return []policy.LinkLoad{w.carries(9.5 * gbps), l}
+		}, reason.Escalated},
+		{"another link is full", time.Hour, func(w *world) []policy.LinkLoad {
+			l := w.carries(10 * gbps)
+			l.Upstream = "transit-b"
+			return []policy.LinkLoad{l}
+		}, reason.LinkNotFull},
+		{"said by a detector in quarantine", time.Hour, func(w *world) []policy.LinkLoad {
+			w.decide(&decide.QuarantineRequest{Source: "tap"})
+			l := w.carries(10 * gbps)
+			l.Source = "detector/tap"
+			return []policy.LinkLoad{l}
+		}, reason.LinkNotFull},
+		{"full before the step is due", time.Minute - 1, func(w *world) []policy.LinkLoad { return []policy.LinkLoad{w.carries(10 * gbps)} }, reason.NothingToDo},
+		{"full when it is due", time.Minute, func(w *world) []policy.LinkLoad { return []policy.LinkLoad{w.carries(10 * gbps)} }, reason.Escalated},
+	} {
+		t.Run(row.name, func(t *testing.T) {
+			p := upstreamLast()
+			p.Lifetime = 2 * time.Hour
+			w := overTransit(t, p)
+			w.now = noon().Add(row.after)
+			r := w.reported(policy.LinkLoad{}, 2*gbps)
+			r.Loads = row.loads(w)
+			d := w.decide(r)
+			if got := w.asked(); d.Verdict.Reason.Code != row.code || (len(got) > 0) != (row.code == reason.Escalated) {
+				t.Errorf("%s: %s; asked for %v", d.Verdict.Reason.Code, d.Verdict.Reason.Text, got)
+			}
+		})
+	}
+}
+
+// TestStepSaysWhatItWaitsFor: while it waits, and for whom an address is given up when it does not.
+func TestStepSaysWhatItWaitsFor(t *testing.T) {
+	w := overTransit(t, upstreamLast())
+	w.now = noon().Add(2 * time.Minute)
+	at, why := decide.NextStep(w.mitigation(1), w.s)
+	if !at.Equal(noon().Add(time.Minute)) || why.Code != reason.LinkNotFull {
+		t.Errorf("next step at %s, %+v", at, why)
+	}
+	expectText(t, why, "step 2 (upstream transit-a) waits until the link is full: 9Gbps or more from transit-a")
+	d := w.must(policy.Mitigated, reason.Escalated, w.reported(w.carries(9.71234*gbps), 2*gbps))
+	const said = "9.71Gbps of 10Gbps (97 %) arrive from transit-a, as fnm-1 says; what is sent to 198.51.100.7 of customer uni-a is discarded there, to save up to 2 other customers"
+	expectText(t, d.Verdict.Reason, "1 mitigation takes the next step", said)
+	m := w.mitigation(1)
+	last := m.History[len(m.History)-1]
+	expectText(t, reason.Reason{Code: last.Code, Text: last.Text}, said, "it holds until 2026-05-04T12:32:00Z")
+	if _, why := decide.NextStep(m, w.s); why.Code != "" {
+		t.Errorf("after the last step: %+v", why)
+	}
+}
+
+// TestNoMoreAddressesThanItTakes: the largest attacks go first, and the next look waits until the link shows what that did.
+func TestNoMoreAddressesThanItTakes(t *testing.T) {
+	for _, row := range []struct {
+		name  string
+		rates []flowspec.BytesPerSecond
+		want  []policy.MitigationID // asked for at once
+		then  []policy.MitigationID // and after the next look, if the link is still full
+	}{
+		{"the largest is enough", []flowspec.BytesPerSecond{2 * gbps, 5 * gbps, 3 * gbps}, []policy.MitigationID{2}, []policy.MitigationID{2, 3}},
+		{"two that do not help are the last", []flowspec.BytesPerSecond{0.55 * gbps, 0.6 * gbps, 0.7 * gbps}, []policy.MitigationID{2, 3}, []policy.MitigationID{2, 3}},
+		{"it takes all", []flowspec.BytesPerSecond{0.4 * gbps, 0.3 * gbps, 0.2 * gbps}, []policy.MitigationID{1, 2, 3}, []policy.MitigationID{1, 2, 3}},
+		{"nobody says how large they are", []flowspec.BytesPerSecond{0, 0, 0}, []policy.MitigationID{1}, []policy.MitigationID{1, 2}},
+	} {
+		t.Run(row.name, func(t *testing.T) {
+			w := overTransit(t, upstreamLast())
+			w.must(policy.Mitigated, reason.Mitigated, signal("b", 1, dns, pfxs("198.51.100.20/32")))
+			w.must(policy.Mitigated, reason.Mitigated, signal("c", 1, dns, pfxs("198.51.100.40/32")))
+			w.now = noon().Add(time.Minute)
+			w.must(policy.Mitigated, reason.Escalated, w.reported(w.carries(10*gbps), row.rates...))
+			if diff := cmp.Diff(row.want, w.asked()); diff != "" {
+				t.Fatalf("at once (-want +got):\n%s", diff)
+			}
+			w.now = w.now.Add(4 * time.Second)
+			w.decide(w.reported(w.carries(10*gbps), row.rates...))
+			if diff := cmp.Diff(row.want, w.asked()); diff != "" {
+				t.Fatalf("before the link can show it (-want +got):\n%s", diff)
+			}
+			w.now = w.now.Add(time.Second)
+			average := w.carries(10 * gbps)
+			average.Over = time.Minute
+			w.decide(w.reported(average, row.rates...))
+			if diff := cmp.Diff(row.want, w.asked()); diff != "" {
+				t.Fatalf("by an average of the time before (-want +got):\n%s", diff)
+			}
+			w.decide(w.reported(w.carries(10*gbps), row.rates...))
+			if diff := cmp.Diff(row.then, w.asked()); diff != "" {
+				t.Errorf("then (-want +got):\n%s", diff)
+			}
+		})
+	}
+}
+
+// TestFullOfOrdinaryTraffic: no address is given up for a link that stays full without all attacks, and hardly less so. That is said once.
+func TestFullOfOrdinaryTraffic(t *testing.T) {
+	for _, row := range []struct {
+		name          string
+		load, attacks flowspec.BytesPerSecond
+		want          string // why the step is refused; empty: it is taken
+	}{
+		{
+			"a few attacks", 9.5 * gbps, 0.04 * gbps,
+			"at 2026-05-04T12:01:00Z the attacks were at most 40Mbps of the 9.5Gbps that arrived from transit-a: without them the link would have stayed full",
+		},
+		{"nearly 5 %", 10 * gbps, 0.499 * gbps, "at most 499Mbps of the 10Gbps"},
+		{"5 %", 10 * gbps, 0.5 * gbps, ""},
+		{"free without them", 9.2 * gbps, 0.4 * gbps, ""},
+		{"nobody knows how large they are", 9.5 * gbps, 0, ""},
+	} {
+		t.Run(row.name, func(t *testing.T) {
+			w := overTransit(t, upstreamLast())
+			w.now = noon().Add(time.Minute)
+			r := w.reported(w.carries(row.load), 0.04*gbps)
+			r.Attacks = row.attacks
+			w.must(policy.Mitigated, reason.Escalated, r)
+			if row.want == "" {
+				w.expectHold(w.now.Add(30 * time.Minute))
+				return
+			}
+			_, why := decide.NextStep(w.mitigation(1), w.s)
+			if expectText(t, why, row.want); len(w.asked()) > 0 {
+				t.Errorf("asked for %v", w.asked())
+			}
+			w.must(policy.Observed, reason.NothingToDo, r)
+			r.Attacks = gbps // others began
+			w.must(policy.Mitigated, reason.Escalated, r)
+			w.expectHold(w.now.Add(30 * time.Minute))
+		})
+	}
+}
+
+// TestInvalidByRPKI: no policy asks a provider that drops the route, as the address would be given up for nothing. Others are asked without it.
+func TestInvalidByRPKI(t *testing.T) {
+	for _, row := range []struct {
+		asks, full, want string
+		waits            string
+	}{
+		{"transit-a", "transit-a", "", "never for transit-a, which drops blackhole routes that are invalid by RPKI"},
+		{"transit-a,transit-b", "transit-a", "", "waits until the link is full: 9Gbps or more from transit-b"},
+		{"transit-a,transit-b", "transit-b", "transit-b", ""},
+	} {
+		t.Run(row.asks+" while "+row.full+" is full", func(t *testing.T) {
+			docs, p := transits(), upstreamLast()
+			transitA(docs).RPKI = inventory.RPKIOrigin
+			p.Ladder[1].Action = attack.Action{Kind: attack.RTBH, Upstreams: row.asks}
+			w := finalizedWorld(t, append(append(stock(), docs...), p)...)
+			w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, dns, pfxs("198.51.100.7/32")))
+			w.now = noon().Add(time.Minute)
+			l := w.carries(10 * gbps)
+			l.Upstream = row.full
+			d := w.decide(w.reported(l, 2*gbps))
+			expectText(t, d.Verdict.Reason, row.waits)
+			if got := w.mitigation(1).Action.Upstreams; got != row.want {
+				t.Errorf("it asks %q, want %q", got, row.want)
+			}
+		})
+	}
+}
+
+// TestExchangeDiscardsAPart: and so does a provider that is asked for a class of packets.
+func TestExchangeDiscardsAPart(t *testing.T) {
+	docs := transits()
+	transitA(docs).Effect = inventory.EffectPartial
+	w := finalizedWorld(t, append(append(stock(), docs...), upstreamLast())...)
+	w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, dns, pfxs("198.51.100.7/32")))
+	w.now = noon().Add(time.Minute)
+	d := w.must(policy.Mitigated, reason.Escalated, w.reported(w.carries(10*gbps), 2*gbps))
+	expectText(t, d.Verdict.Reason, "; a part of what is sent to 198.51.100.7 of customer uni-a is discarded there")
+}
+
+// TestAskedAlready: a step for what the provider discards already takes nothing off the link, so the next address does not wait for it.
+func TestAskedAlready(t *testing.T) {
+	for _, order := range []attack.Action{attack.AskUpstream("transit-a"), attack.AskUpstream("transit-b")} {
+		t.Run(order.String(), func(t *testing.T) {
+			w := overTransit(t, upstreamLast())
+			w.must(policy.Mitigated, reason.Mitigated, signal("b", 1, dns, pfxs("198.51.100.20/32")))
+			w.must(policy.Mitigated, reason.Mitigated, signal("c", 1, dns, pfxs("198.51.100.40/32")))
+			w.must(policy.Mitigated, reason.Started, &decide.StartRequest{Targets: pfxs("198.51.100.7/32"), Action: order, Lifetime: time.Hour})
+			w.now = noon().Add(2 * time.Minute)
+			average := w.carries(10 * gbps)
+			average.Over = time.Minute
+			w.must(policy.Mitigated, reason.Escalated, w.reported(average, 3*gbps))
+			again := w.decide(w.reported(average, 0, 2*gbps)).Verdict.Reason.Code
+			if known := order.Upstreams == "transit-a"; known != (again == reason.Escalated) {
+				t.Errorf("right after the step of M1: %s", again)
+			}
+		})
+	}
+	t.Run("at once", func(t *testing.T) {
+		w := overTransit(t, upstreamLast())
+		w.must(policy.Mitigated, reason.Mitigated, signal("b", 1, dns, pfxs("198.51.100.20/32")))
+		w.must(policy.Mitigated, reason.Started, &decide.StartRequest{Targets: pfxs("198.51.100.7/32"), Action: attack.AskUpstream("transit-a"), Lifetime: time.Hour})
+		w.now = noon().Add(time.Minute)
+		w.must(policy.Mitigated, reason.Escalated, w.reported(w.carries(10*gbps), 3*gbps, 2*gbps))
+		if diff := cmp.Diff([]policy.MitigationID{1, 2, 3}, w.asked()); diff != "" {
+			t.Errorf("asked for (-want +got):\n%s", diff)
+		}
+	})
+}
+
+// TestPulseHidesNoFullLink: an attack that comes back during the hold asks the provider for nothing new, so loads from before count.
+func TestPulseHidesNoFullLink(t *testing.T) {
+	w := overTransit(t, upstreamLast())
+	w.must(policy.Mitigated, reason.Mitigated, signal("b", 1, dns, pfxs("198.51.100.20/32")))
+	w.now = noon().Add(time.Minute)
+	w.must(policy.Mitigated, reason.Escalated, w.reported(w.carries(10*gbps), 2*gbps))
+	w.now = noon().Add(5 * time.Minute)
+	w.must(policy.Ended, reason.AttackOver, end("a", 2))
+	w.now = noon().Add(6 * time.Minute)
+	w.must(policy.Merged, reason.Revived, signal("a", 3, dns, pfxs("198.51.100.7/32")))
+	average := w.carries(10 * gbps)
+	average.Over = time.Minute
+	w.must(policy.Mitigated, reason.Escalated, w.reported(average, 0, 2*gbps))
+	if diff := cmp.Diff([]policy.MitigationID{1, 2}, w.asked()); diff != "" {
+		t.Errorf("asked for (-want +got):\n%s", diff)
+	}
+}
+
+// TestLongerLifeAsksForNothingNew: an order whose longer life is approved asks for what is discarded already, so loads from before count.
+func TestLongerLifeAsksForNothingNew(t *testing.T) {
+	for _, row := range []struct {
+		name       string
+		breakGlass bool
+	}{{"approved at the start", false}, {"not approved at the start", true}} {
+		t.Run(row.name, func(t *testing.T) {
+			sg := bounds(func(sg *inventory.Safeguards) { sg.ApprovalAddresses = 1 })
+			w := finalizedWorld(t, append(append(stock(), transits()...), sg)...)
+			order := ask("transit-a", "198.51.100.8/31")
+			order.Lifetime, order.BreakGlass = 10*time.Minute, row.breakGlass
+			if w.as("operator/carol").decide(order); !row.breakGlass {
+				w.now = noon().Add(time.Minute)
+				w.as(bob).must(policy.Mitigated, reason.Approved, approve(1))
+			}
+			full := func(over time.Duration) bool {
+				l := w.carries(10 * gbps)
+				l.Over = over
+				return len(decide.FullUpstreams(w.s, []policy.LinkLoad{l}, w.now)) > 0
+			}
+			if full(time.Second) {
+				t.Error("a load from before the start counts")
+			}
+			w.now = noon().Add(4 * time.Minute)
+			w.as("operator/carol").must(policy.AwaitsApproval, reason.AwaitsApproval, &decide.ExtendRequest{ID: 1, Lifetime: time.Hour})
+			w.as(bob).must(policy.Mitigated, reason.Approved, approve(1))
+			if !full(time.Minute) {
+				t.Error("a load from before the longer life does not count")
+			}
+		})
+	}
+}
+
+// TestOneOfSeveralLinksIsFull: a step that asks two providers is taken when the link to one of them is full.
+func TestOneOfSeveralLinksIsFull(t *testing.T) {
+	p := upstreamLast()
+	p.Ladder[1].Action = attack.AskUpstream("transit-a", "transit-b")
+	w := overTransit(t, p)
+	w.now = noon().Add(time.Minute)
+	l := w.carries(10 * gbps)
+	l.Upstream = "transit-b"
+	w.must(policy.Mitigated, reason.Escalated, w.reported(l, gbps))
+}
+
+// TestWaitsForUpstreamThatIsGone: what is said of a step whose only provider has no document any more.
+func TestWaitsForUpstreamThatIsGone(t *testing.T) {
+	w := overTransit(t, upstreamLast())
+	other := upstreamLast()
+	other.Ladder[1].Action = attack.AskUpstream("transit-b")
+	w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{
+		Documents: []inventory.Document{other}, Deletes: []inventory.DocumentRef{{Kind: inventory.KindUpstream, Name: "transit-a"}},
+	})
+	_, why := decide.NextStep(w.mitigation(1), w.s)
+	expectText(t, why, "waits until the link is full: never for transit-a, which has no Upstream document any more")
+}
+
+// TestStepWithoutWhatIsGone: what cannot be asked any more does not keep a step from asking the others, and a full link to it is no reason to.
+func TestStepWithoutWhatIsGone(t *testing.T) {
+	t.Run("during the hold", func(t *testing.T) {
+		p := upstreamLast()
+		p.Ladder[1].Action = attack.AskUpstream("transit-a", "transit-b")
+		w := holds(t, p)
+		w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{
+			Documents: []inventory.Document{upstreamLast()}, Deletes: []inventory.DocumentRef{{Kind: inventory.KindUpstream, Name: "transit-b"}},
+		})
+		w.expectHold(noon().Add(31 * time.Minute))
+		w.expireAt(noon().Add(31 * time.Minute))
+		w.now = w.now.Add(time.Minute)
+		w.must(policy.Mitigated, reason.Escalated, w.reported(w.carries(10*gbps), 2*gbps))
+		if m := w.expectHold(w.now.Add(time.Hour)); m.Action != attack.AskUpstream("transit-a") {
+			t.Errorf("it does %s", m.Action)
+		}
+	})
+	t.Run("before the step", func(t *testing.T) {
+		docs := transits()
+		b, ok := docs[2].(*inventory.Upstream)
+		if !ok {
+			t.Fatalf("%T", docs[2])
+		}
+		b.Classes = []inventory.UpstreamClass{{Name: "udp", Protocol: 17, Tag: "64500:9100", Communities: []string{"64510:17"}}}
+		p := upstreamLast()
+		p.Ladder[1].Action = attack.AskUpstream("transit-a", "transit-b/udp")
+		w := finalizedWorld(t, append(append(stock(), docs...), p)...)
+		w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, dns, pfxs("198.51.100.7/32")))
+		w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: append(transits(), upstreamLast())})
+		w.now = noon().Add(time.Minute)
+		l := w.carries(10 * gbps)
+		l.Upstream = "transit-b"
+		d := w.must(policy.Observed, reason.LinkNotFull, w.reported(l, 2*gbps))
+		expectText(t, d.Verdict.Reason, "waits until the link is full: 9Gbps or more from transit-a")
+		w.must(policy.Mitigated, reason.Escalated, w.reported(w.carries(10*gbps), 2*gbps))
+		if m := w.mitigation(1); m.Action != attack.AskUpstream("transit-a") {
+			t.Errorf("it does %s", m.Action)
+		}
+	})
+}

@@ -1,0 +1,44 @@
+package decide
+
+import (
+	"slices"
+
+	"github.com/tidegate/tidegate/internal/format"
+	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/links"
+	"github.com/tidegate/tidegate/policy/reason"
+)
+
+// MailedRequest records what became of mails. Asked by the leader, of many at once.
+type MailedRequest struct {
+	Mails   []policy.Mailed `level:"3"`
+	Letters []links.Letter  `level:"3"` // about links; Queued is not read
+	Attack  links.Attack    `level:"4"` // on a link: it is recorded, and the customer is told
+}
+
+func (*MailedRequest) isRequest() {}
+
+// recordDelivery records what became of mails, as far as their notices still wait.
+func recordDelivery(s *policy.State, r *MailedRequest) Decision {
+	var d Decision
+	for _, m := range r.Mails {
+		if slices.ContainsFunc(m.Notices, func(k policy.NoticeKey) bool { return noticeWaits(s, k, m.Address) }) {
+			d.Changes = append(d.Changes, &policy.NoteMailed{Mailed: m})
+		}
+	}
+	d.Changes = append(d.Changes, lettersMailed(s, r.Letters)...)
+	if r.Attack.Link.IsValid() {
+		d.Changes = append(d.Changes, s.LinkAttackChanges(r.Attack, links.DayOf(s.At()))...)
+	}
+	if len(d.Changes) == 0 {
+		return observe(reason.NothingToDo, 0, "no notice waits for these mails")
+	}
+	d.Verdict = policy.Verdict{Kind: policy.Merged, Reason: reason.Mailed.Textf("what became of %s is recorded", format.Plural(len(d.Changes), "mail"))}
+	return d
+}
+
+// noticeWaits reports whether a notice waits to be told to an address.
+func noticeWaits(s *policy.State, k policy.NoticeKey, address string) bool {
+	m, ok := s.Mitigation(k.Mitigation)
+	return ok && slices.ContainsFunc(m.Notices, func(n policy.Notice) bool { return n.HasKey(k) && !slices.Contains(n.Told, address) })
+}

@@ -1,0 +1,134 @@
+package decide_test
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/google/go-cmp/cmp"
+
+	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/attack"
+	"github.com/tidegate/tidegate/policy/decide"
+	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/reason"
+)
+
+// newMailWorld is a cluster at a level, whose customer uni-a has contacts.
+func newMailWorld(t *testing.T, level policy.Level, contacts ...string) *world {
+	t.Helper()
+	w := newWorld(t)
+	w.must(policy.Merged, reason.Finalized, &decide.FinalizeRequest{Level: level})
+	c := *stock()[0].(*inventory.Customer)
+	c.Contacts = contacts
+	if len(contacts) > 0 {
+		w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{&c}})
+	}
+	return w
+}
+
+// waiting are the notices that wait, and the minute at which each is due.
+func waiting(w *world) []string {
+	var out []string
+	for n := range w.s.Notices() {
+		out = append(out, strings.TrimSpace(fmt.Sprintf("M%d %s %d %s", n.Mitigation.ID, n.Kind, int(n.Due.Sub(noon()).Minutes()), strings.Join(n.Told, ","))))
+	}
+	return out
+}
+
+func TestNotices(t *testing.T) {
+	const noc = "noc@uni-a.example"
+	dns := func(id string, host string) decide.Request {
+		return signal(id, 1, attack.VectorDNSAmplification, pfxs(host))
+	}
+	first := dns("a", "198.51.100.1/32")
+	type step struct {
+		minute int
+		do     decide.Request
+	}
+	for _, row := range []struct {
+		name     string
+		level    policy.Level
+		contacts []string
+		steps    []step
+		want     []string
+	}{
+		{"below level 3", policy.LevelMembers, []string{noc}, []step{{0, first}}, nil},
+		{"nobody has a mail address", policy.LevelMax, []string{"+49 30 1234567"}, []step{{0, first}}, nil},
+		{"one attack", policy.LevelMax, []string{noc}, []step{{0, first}}, []string{"M1 begun 2"}},
+		{"several within minutes are one mail", policy.LevelMax, []string{noc}, []step{
+			{0, first}, {1, dns("b", "198.51.100.2/32")}, {1, end("a", 2)},
+		}, []string{"M1 begun 2", "M1 over 2", "M2 begun 2"}},
+		{"what comes later waits for more", policy.LevelMax, []string{noc}, []step{
+			{0, first}, {3, dns("b", "198.51.100.2/32")}, {10, dns("c", "198.51.100.3/32")}, {12, end("a", 2)},
+		}, []string{"M1 begun 2", "M1 over 18", "M2 begun 18", "M3 begun 18"}},
+		{"addresses that receive nothing", policy.LevelMax, []string{noc}, []step{{0, discard("198.51.100.7/32")}}, []string{"M1 cut-off 2"}},
+		{"changed by hand", policy.LevelMax, []string{noc}, []step{{0, limit(1e6, "198.51.100.7/32")}, {1, &decide.ChangeRequest{ID: 1, Action: rate(2e6)}}}, []string{"M1 begun 2", "M2 begun 2"}},
+		{"another customer", policy.LevelMax, []string{noc}, []step{{0, dns("a", "192.0.2.1/32")}}, nil},
+	} {
+		t.Run(row.name, func(t *testing.T) {
+			w := newMailWorld(t, row.level, row.contacts...)
+			for _, s := range row.steps {
+				w.now = noon().Add(time.Duration(s.minute) * time.Minute)
+				w.decide(s.do)
+			}
+			if diff := cmp.Diff(row.want, waiting(w)); diff != "" {
+				t.Errorf("(-want +got)\n%s", diff)
+			}
+			records := func(yield func(policy.Record, error) bool) {
+				for r := range w.s.Records() {
+					if !yield(r, nil) {
+						return
+					}
+				}
+			}
+			again, err := policy.Restore(records)
+			if err != nil {
+				t.Fatal(err)
+			}
+			w.s = again
+			if diff := cmp.Diff(row.want, waiting(w)); diff != "" {
+				t.Errorf("restored (-want +got)\n%s", diff)
+			}
+		})
+	}
+}
+
+// TestMailed: a notice waits until each address is through with it, and the history says who was told.
+func TestMailed(t *testing.T) {
+	w := newMailWorld(t, policy.LevelMax, "noc@uni-a.example", "it@uni-a.example")
+	w.decide(signal("a", 1, attack.VectorDNSAmplification, pfxs("198.51.100.1/32")))
+	var keys []policy.NoticeKey
+	for n := range w.s.Notices() {
+		keys = append(keys, n.Key())
+	}
+	mailed := func(to string, what policy.EventKind) decide.Request {
+		return &decide.MailedRequest{Mails: []policy.Mailed{{Notices: keys, Address: to, What: what, Text: to + ": why"}}}
+	}
+	w.must(policy.Merged, reason.Mailed, mailed("noc@uni-a.example", policy.EventTold))
+	if diff := cmp.Diff([]string{"M1 begun 2 noc@uni-a.example"}, waiting(w)); diff != "" {
+		t.Errorf("one is told (-want +got)\n%s", diff)
+	}
+	w.must(policy.Observed, reason.NothingToDo, mailed("noc@uni-a.example", policy.EventTold)) // by a leader that does not know
+	w.must(policy.Merged, reason.Mailed, mailed("it@uni-a.example", policy.EventNotTold))
+	if got := waiting(w); got != nil {
+		t.Errorf("both are through with it, and there waits %q", got)
+	}
+	untold := slices.Collect(w.s.Untold())
+	if len(untold) != 1 || untold[0].NotTold() != "begun: it@uni-a.example: why" {
+		t.Errorf("not told: %+v", untold)
+	}
+	var story []string
+	for _, ev := range w.mitigation(1).History {
+		story = append(story, string(ev.What)+" "+ev.Text)
+	}
+	if diff := cmp.Diff([]string{"told begun: noc@uni-a.example: why", "not-told begun: it@uni-a.example: why"}, story); diff != "" {
+		t.Errorf("history (-want +got)\n%s", diff)
+	}
+	w.decide(end("a", 2))
+	if untold := slices.Collect(w.s.Untold()); len(untold) > 0 {
+		t.Errorf("it is over, and M%d still has somebody to call", untold[0].ID)
+	}
+}

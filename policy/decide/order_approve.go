@@ -1,0 +1,593 @@
+package decide
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/tidegate/tidegate/internal/format"
+	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/space"
+)
+
+// ApproveRequest lets something happen that awaits a second person. Exactly one of Mitigation and Order is set.
+type ApproveRequest struct {
+	Mitigation policy.MitigationID
+	Order      policy.ApprovalID
+	// BreakGlass does not ask for a second person. What it starts is time-boxed.
+	BreakGlass bool
+	// Report is what the leader heard last, in its own term, of the attack that a step is for: an empty one if nothing. The
+	// leader fills it in; nil does not ask for it.
+	Report *policy.AttackReport
+	// Loads are the last ones of the links to upstreams, filled in together with Report: a step that asks upstreams is not taken once they are free.
+	Loads []policy.LinkLoad `level:"3"`
+
+	validated *validatedApply // see Validated
+}
+
+// Validated returns r with the judgement of the documents that it approves, if any: see ApplyRequest.Validated.
+func (r *ApproveRequest) Validated(s *policy.State) *ApproveRequest {
+	o, ok := s.Order(r.Order)
+	if !ok || o.Kind != policy.OrderApply || o.Status != policy.OrderPending {
+		return r
+	}
+	cp := *r
+	cp.validated = validateApply(s, applyRequestOf(o))
+	return &cp
+}
+
+// RejectRequest ends the waiting of something that awaits a second person, with a no.
+type RejectRequest struct {
+	Mitigation policy.MitigationID
+	Order      policy.ApprovalID
+}
+
+func (*ApproveRequest) isRequest() {}
+func (*RejectRequest) isRequest()  {}
+
+// decideApprove judges what awaits a second person anew, on the state as it is, and lets it happen. Nothing of it becomes
+// more by that than what was asked.
+func decideApprove(s *policy.State, r *ApproveRequest, e policy.Entry) Decision {
+	if vs := unreasoned(r.BreakGlass, e); len(vs) > 0 {
+		return malformed(vs)
+	}
+	if r.Order != 0 {
+		return approveOrder(s, r, e)
+	}
+	m, refusal := awaitingMitigation(s, r.Mitigation, e)
+	if m == nil {
+		return refusal
+	}
+	if !r.BreakGlass && mayBeSamePerson(s, m.Awaits.By, e.By) {
+		return refuseSamePerson(s, fmt.Sprintf("M%d", m.ID), m.Awaits.By, e)
+	}
+	switch m.Awaits.Kind {
+	case policy.AskStart:
+		return approveStart(s, m, r.BreakGlass, e)
+	case policy.AskStep:
+		return approveStep(s, m, r, e)
+	case policy.AskRelax:
+		return approveRelax(s, m, r.BreakGlass, e)
+	case policy.AskExtend:
+		return approveExtend(s, m, r.BreakGlass, e)
+	}
+	return refusef(reason.Internal, "M%d awaits %q, which this version does not know", m.ID, m.Awaits.Kind)
+}
+
+// awaitingMitigation returns a mitigation of which something awaits a second person, or nil and why there is none.
+func awaitingMitigation(s *policy.State, id policy.MitigationID, e policy.Entry) (*policy.Mitigation, Decision) {
+	m, ok := s.Mitigation(id)
+	var d Decision
+	switch {
+	case !ok:
+		return nil, refusef(reason.UnknownApproval, "there is no mitigation M%d", id)
+	case m.Phase == policy.Over:
+		d = refusef(reason.ApprovalOver, "nothing of M%d awaits approval: it is over since %s (%s)", id, m.EndedAt.UTC().Format(time.RFC3339), m.End)
+	case m.Awaits.Kind == "" && lastAnswer(m).What == policy.EventApproved:
+		d = refusef(reason.ApprovalOver, "nothing of M%d awaits approval: %s approved it at %s", id, m.ApprovedBy, m.ApprovedAt.UTC().Format(time.RFC3339))
+	case m.Awaits.Kind == "" && lastAnswer(m).What != "":
+		ev := lastAnswer(m)
+		d = refusef(reason.ApprovalOver, "nothing of M%d awaits approval: %s at %s by %s: %s", id, ev.What, ev.At.UTC().Format(time.RFC3339), ev.By, ev.Text)
+	case m.Awaits.Kind == "":
+		d = refusef(reason.ApprovalOver, "nothing of M%d awaits approval", id)
+	case !m.Awaits.Until.After(e.At):
+		d = refusef(reason.ApprovalOver, "%s of M%d lapsed at %s", m.Asked(), id, m.Awaits.Until.UTC().Format(time.RFC3339))
+	default:
+		return m, Decision{}
+	}
+	d.Verdict.Mitigation = id
+	return nil, d
+}
+
+// lastAnswer returns the last answer to what m asked a second person for; an empty event if there was none.
+func lastAnswer(m *policy.Mitigation) policy.Event {
+	for _, ev := range slices.Backward(m.History) {
+		if slices.Contains([]policy.EventKind{policy.EventApproved, policy.EventRejected, policy.EventLapsed, policy.EventBreakGlass}, ev.What) {
+			return ev
+		}
+	}
+	return policy.Event{}
+}
+
+// refuseSamePerson refuses an approval by somebody who may be who asked, and says why that is so.
+func refuseSamePerson(s *policy.State, what string, asked policy.Principal, e policy.Entry) Decision {
+	var why []string
+	switch {
+	case asked == e.By:
+	case samePerson(asked, e.By) && asked.Account() != "" && strings.EqualFold(asked.Account(), e.By.Account()):
+		why = append(why, "both are one account at the provider")
+	case samePerson(asked, e.By):
+		why = append(why, "the same name is the same person, whatever the role")
+	default:
+		for _, p := range []policy.Principal{asked, e.By} {
+			if maker, known := tokenMaker(s, p); !known {
+				why = append(why, fmt.Sprintf("nobody knows any more who made token %s", p.Token()))
+			} else if p.Token() != "" {
+				why = append(why, fmt.Sprintf("%s made token %s", maker, p.Token()))
+				if t, _ := s.Token(p.Token()); t.Person != "" {
+					why = append(why, fmt.Sprintf("%s uses it", t.Person))
+				}
+			}
+		}
+	}
+	because := ""
+	if len(why) > 0 {
+		because = ": " + strings.Join(why, ", ")
+	}
+	return refusef(reason.SecondPerson, "%s cannot approve %s, for which %s asked%s; it takes somebody of another name, of role approver or admin", e.By, what, asked, because)
+}
+
+// samePerson reports whether both are one human: the same principal, or the same name in two of the roles that people of
+// the operator have. Upper and lower case do not tell people apart, and neither does the token that one of them uses.
+// A detector, a node or somebody of a customer is nobody of these. Of two accounts at the provider the names do not count: one
+// account may be renamed, and two may have one name. But an account is SUBJECT.CLIENT, and a provider may give one person another
+// subject for each OIDC client, so across clients the names count too.
+func samePerson(p, q policy.Principal) bool {
+	if strings.EqualFold(string(p), string(q)) {
+		return true
+	}
+	mine, ok := personOf(p)
+	other, also := personOf(q)
+	if a, b := p.Account(), q.Account(); ok && also && a != "" && b != "" {
+		subjectA, clientA, _ := strings.Cut(strings.ToLower(a), ".")
+		subjectB, clientB, _ := strings.Cut(strings.ToLower(b), ".")
+		return subjectA == subjectB || clientA != clientB && mine == other
+	}
+	return ok && also && mine == other
+}
+
+// personOf returns the name of an operator, an approver or an admin; false for everybody else.
+func personOf(p policy.Principal) (name string, ok bool) {
+	role, name, _ := strings.Cut(strings.ToLower(p.Who()), "/")
+	return name, name != "" && slices.Contains([]string{"operator", "approver", "admin"}, role)
+}
+
+// markApproved notes on m, a copy that nobody else has seen yet, that what it awaits may happen.
+func markApproved(m *policy.Mitigation, breakGlass bool, sg *inventory.Safeguards, changed string, e policy.Entry) {
+	asked, what := m.Awaits, m.Asked()
+	m.Awaits = policy.PendingApproval{}
+	if breakGlass {
+		markBreakGlass(m, sg, asked.Why, e)
+		return
+	}
+	m.ApprovedBy, m.ApprovedAt = e.By, e.At
+	text := fmt.Sprintf("%s, asked for by %s at %s; %s", what, asked.By, asked.At.UTC().Format(time.RFC3339), changed)
+	if e.Reason != "" {
+		text += ": " + e.Reason
+	}
+	m.AddEvent(policy.Event{At: e.At, What: policy.EventApproved, By: e.By, Code: reason.Approved, Text: text})
+}
+
+// since says what became of a mitigation between the question and the approval.
+func since(was, now *policy.Mitigation) string {
+	for _, ev := range was.History {
+		if ev.What == policy.EventNarrowed && !ev.At.Before(was.Awaits.At) {
+			return "changed since the request: " + ev.Text
+		}
+	}
+	if slices.Equal(was.Cut.Pieces, now.Cut.Pieces) && len(was.Rules) == len(now.Rules) {
+		return "re-checked, unchanged since the request"
+	}
+	return fmt.Sprintf("changed since the request: %s instead of %d; exempt: %s", format.Plural(len(now.Cut.Pieces), "destination"),
+		len(was.Cut.Pieces), space.ExemptList(now.Cut.Exempt))
+}
+
+// changedOne is a decision that changes one mitigation.
+func changedOne(code reason.Code, m *policy.Mitigation, text string) Decision {
+	return Decision{
+		Verdict:     policy.Verdict{Kind: policy.Mitigated, Mitigation: m.ID, Reason: reason.Reason{Code: code, Text: text}},
+		Mitigations: []*policy.Mitigation{m},
+		Changes:     []policy.Change{&policy.PutMitigation{Mitigation: m}},
+	}
+}
+
+func approvedCode(breakGlass bool) reason.Code {
+	if breakGlass {
+		return reason.BreakGlass
+	}
+	return reason.Approved
+}
+
+// approveStart starts a pending mitigation. Its causes leave what they keep alive so far.
+func approveStart(s *policy.State, m *policy.Mitigation, breakGlass bool, e policy.Entry) Decision {
+	sg := s.Safeguards()
+	if lostPlace(m, s) {
+		return refusef(reason.ApprovalChanged, "M%d, whose place M%d would take, is over: reject this, and start another one if it is still needed", m.Replaces, m.ID)
+	}
+	before, alone := runningBefore(s, m, e)
+	p, found, why := rejudge(m, s, before, alone, m.Action)
+	if why.Code != "" {
+		return refuse(why)
+	}
+	if why = p.admitted(s, cmp.Or(replacedBy(m, s), before), e); why.Code != "" {
+		return refuse(why)
+	}
+	if r := checkSources(s, p.variants); breakGlass && r.Code != "" {
+		return refuse(reason.Reason{Code: r.Code, Text: r.Text + ": that needs approval, also with --break-glass"})
+	}
+	rules, why := makeRules(p.shaped(), p.action)
+	if why.Code != "" {
+		return refuse(why)
+	}
+	cp := *m
+	cp.Phase, cp.Cut, cp.Rules = policy.Active, p.cut, rules
+	cp.Action, cp.Services, cp.Edges = p.action, p.services, p.edges
+	if old := replacedBy(m, s); old != nil && m.Awaits.Lifetime == 0 { // the change left its end as it is
+		cp.Lifetime = lifetimeLeft(old, e)
+	}
+	cp.Lifetime = min(cp.Lifetime, maxLifetime(sg, byOperator(m)))
+	cp.Expires = e.At.Add(cp.Lifetime)
+	if len(cp.Ladder) > 0 {
+		cp.StepSince = e.At
+	}
+	startHold(&cp, m, sg, e)
+	addNotes(&cp, found.notes...)
+	if m.Canary.Router != "" { // the trial begins now, with the routers that there are now
+		cp.Canary = policy.Canary{}
+		cp.Notes = notesButCanary(&cp)
+		if !routersHaveMatches(s, &cp) {
+			startCanary(&cp, s, &cp.Variants[0], "", e)
+		}
+		if reason := found.keepUntilCanaryEnds(s, p, &cp); reason.Code != "" {
+			return refuse(reason)
+		}
+	}
+	changed := since(m, &cp)
+	markApproved(&cp, breakGlass, sg, changed, e)
+	text := fmt.Sprintf("M%d is active: %s for customer %s; %s", m.ID, format.Plural(len(rules), policy.RouteWord(m.Action.RouteKind())), m.Customer, changed)
+	if breakGlass {
+		text += fmt.Sprintf("; without approval it ends at %s at the latest", cp.Expires.UTC().Format(time.RFC3339))
+	}
+	d := changedOne(approvedCode(breakGlass), &cp, text).takeOver(s, &cp, e)
+	d.takePlace(s, &cp, e)
+	return d.superseding(s, &cp, found.weaker, e)
+}
+
+// runningBefore returns what the causes of a pending mitigation keep alive so far, if that is one mitigation, and whether it ends
+// when they leave it.
+func runningBefore(s *policy.State, m *policy.Mitigation, e policy.Entry) (current *policy.Mitigation, alone bool) {
+	leaving := 0
+	for _, c := range m.Causes {
+		att, ok := s.Attack(c.Source, c.AttackID)
+		if !ok || att.Mitigation == m.ID {
+			continue
+		}
+		now, ok := s.Mitigation(att.Mitigation)
+		if !ok || now.Phase != policy.Active || current != nil && now.ID != current.ID {
+			continue
+		}
+		current = now
+		leaving++
+	}
+	return current, current != nil && current.MoreCauses == 0 && leaving == len(current.Causes) && !current.Hold.Until.After(e.At)
+}
+
+// takeOver makes m, which is about to be active, the mitigation of its causes: each leaves the one that it kept alive.
+func (d Decision) takeOver(s *policy.State, m *policy.Mitigation, e policy.Entry) Decision {
+	trial := s
+	for _, c := range m.Causes {
+		att, ok := trial.Attack(c.Source, c.AttackID)
+		if !ok || att.Ended || att.Mitigation == m.ID {
+			continue
+		}
+		var part Decision
+		attack := &policy.PutAttack{Attack: att}
+		if now, ok := trial.Mitigation(att.Mitigation); ok && now.Phase == policy.Active {
+			part.removeCause(now, attack, policy.EndSuperseded, fmt.Sprintf("the attack moved to M%d", m.ID), e)
+		}
+		attack.Attack.Mitigation, attack.Attack.At = m.ID, e.At
+		part.Changes = append(part.Changes, attack)
+		next, err := trial.Apply(policy.Entry{Index: s.Index() + 1, At: e.At, By: e.By, Reason: e.Reason}, part.Changes)
+		if err != nil {
+			return refusef(reason.Internal, "the approval of M%d could not be tried: %v", m.ID, err)
+		}
+		trial = next
+		d.amend(part.Mitigations)
+		d.Changes = append(d.Changes, part.Changes...)
+	}
+	return d
+}
+
+// attackGoesOn says when the attack of m was last reported, or why that is too long ago for a step: the bound is that of a step which
+// the leader takes by itself.
+func attackGoesOn(m *policy.Mitigation, r *policy.AttackReport, e policy.Entry) (text string, why reason.Reason) {
+	const fix = "wait for its next report, reject the step, or let it lapse"
+	switch {
+	case r == nil:
+		return "", reason.Reason{}
+	case r.At.IsZero():
+		return "", reason.NotReported.Textf("the attack of M%d was not reported to this leader yet, and a step is taken only for one that goes on: %s", m.ID, fix)
+	}
+	age := reason.Span(max(e.At.Sub(r.At), 0).Truncate(time.Second))
+	if e.At.Sub(r.At) > policy.EscalationFreshness {
+		return "", reason.NotReported.Textf("the attack of M%d was last reported %s ago, at %s, and a step is taken only within %s of a report: %s",
+			m.ID, age, r.At.UTC().Format(time.RFC3339), reason.Span(policy.EscalationFreshness), fix)
+	}
+	return fmt.Sprintf("; the attack was last reported %s ago", age), reason.Reason{}
+}
+
+// approveStep takes the next step of a ladder.
+func approveStep(s *policy.State, m *policy.Mitigation, r *ApproveRequest, e policy.Entry) Decision {
+	heard, why := attackGoesOn(m, r.Report, e)
+	if why.Code != "" {
+		return refuse(why)
+	}
+	next, why := atStepFor(m, s, m.Awaits.Step, cmp.Or(r.Report, &policy.AttackReport{}).Rate, e)
+	if why.Code != "" {
+		return refuse(why)
+	}
+	if why = linkFree(next, s, r, e); why.Code != "" {
+		return refuse(why)
+	}
+	markApproved(next, r.BreakGlass, s.Safeguards(), "re-checked"+heard, e)
+	text := fmt.Sprintf("step %d of %d, %s instead of %s", next.Step+1, len(m.Ladder), next.Action, m.Action)
+	if why := next.FallbackText(); why != "" {
+		heard += "; " + why
+	}
+	if next.Held() {
+		text += "; " + holdText(next)
+	}
+	next.AddEvent(policy.Event{At: e.At, What: policy.EventEscalated, By: e.By, Code: reason.Escalated, Text: text})
+	d := changedOne(approvedCode(r.BreakGlass), next, fmt.Sprintf("M%d takes step %d of %d, %s instead of %s: %s%s", m.ID, next.Step+1, len(m.Ladder),
+		next.Action, m.Action, format.Plural(len(next.Rules), policy.RouteWord(next.Action.RouteKind())), heard))
+	return d.superseding(s, next, supersededBy(next, s), e)
+}
+
+// linkFree says why a second person cannot have m take its step, which asks upstreams: their links are not full any more, so that an address would
+// be given up for nobody.
+func linkFree(m *policy.Mitigation, s *policy.State, r *ApproveRequest, e policy.Entry) reason.Reason {
+	asks := policy.ProvidersOf(m.Action)
+	measured := slices.DeleteFunc(slices.Clone(r.Loads), func(l policy.LinkLoad) bool { return !slices.Contains(asks, l.Upstream) || doubtsLoad(s, l, e.At) })
+	if len(measured) == 0 || slices.ContainsFunc(measured, s.Fills) {
+		return reason.Reason{}
+	}
+	return reason.LinkNotFull.Textf("the link to %s is not full any more: approve the step if it fills again, or start a manual mitigation", nameList(asks))
+}
+
+// approveRelax takes the step before, for another quiet time.
+func approveRelax(s *policy.State, m *policy.Mitigation, breakGlass bool, e policy.Entry) Decision {
+	if breakGlass {
+		return refusef(reason.BreakGlassRefused, "relaxing M%d needs approval, also with --break-glass; without approval it ends at %s",
+			m.ID, m.Due().UTC().Format(time.RFC3339))
+	}
+	next, why := relaxStep(m, s, m.Awaits.Step, e)
+	if why.Code != "" {
+		return refuse(why)
+	}
+	asks := next.Awaits
+	next.Awaits = m.Awaits
+	markApproved(next, false, s.Safeguards(), "re-checked", e)
+	next.Awaits = asks
+	return changedOne(reason.Approved, next, fmt.Sprintf("M%d goes down to step %d of %d, %s instead of %s, until %s", m.ID, next.Step+1, len(m.Ladder),
+		next.Action, m.Action, next.EndsAt.UTC().Format(time.RFC3339)))
+}
+
+// approveExtend gives a mitigation that nobody waited for a second person for the lifetime that was asked, and the
+// approval that it lacked.
+func approveExtend(s *policy.State, m *policy.Mitigation, breakGlass bool, e policy.Entry) Decision {
+	if breakGlass {
+		return refusef(reason.BreakGlassRefused, "M%d ends at %s, and a longer lifetime needs approval: have it approved, or start it again then with --break-glass", m.ID,
+			m.Expires.UTC().Format(time.RFC3339))
+	}
+	lifetime := m.Awaits.Lifetime
+	notes, refused, _ := mayGoOn(m, s, e.At.Add(lifetime))
+	if refused.Code != "" {
+		return refuse(refused)
+	}
+	if reason := lifetimeTooLong(lifetime, s.Safeguards(), byOperator(m)); reason.Code != "" {
+		return refuse(reason)
+	}
+	cp := *m
+	cp.Lifetime, cp.Expires = lifetime, e.At.Add(lifetime)
+	if cp.Expires.Before(m.Expires) { // it was asked for as a longer life
+		cp.Expires = m.Expires
+	}
+	cp.BreakGlassUntil = time.Time{}
+	addNotes(&cp, notes...)
+	markApproved(&cp, false, s.Safeguards(), "the break-glass time limit no longer applies", e)
+	return changedOne(reason.Approved, &cp, fmt.Sprintf("M%d now ends in %s, at %s", m.ID, reason.Span(lifetime), cp.Expires.UTC().Format(time.RFC3339)))
+}
+
+// approveOrder carries out an order that awaits a second person.
+func approveOrder(s *policy.State, r *ApproveRequest, e policy.Entry) Decision {
+	o, refusal := openOrder(s, r.Order, e)
+	if o == nil {
+		return refusal
+	}
+	status := policy.OrderApproved
+	switch {
+	case r.BreakGlass:
+		status = policy.OrderBreakGlass
+	case mayBeSamePerson(s, o.By, e.By):
+		return refuseSamePerson(s, fmt.Sprintf("A%d", o.ID), o.By, e)
+	}
+	var d Decision
+	if o.Kind == policy.OrderWithdrawAll {
+		d = withdrawApproved(o, s, e)
+	} else {
+		d = applyApproved(o, s, r, e)
+	}
+	if d.Verdict.Kind == policy.Refused {
+		return d
+	}
+	d.Changes = append(d.Changes, closeRequest(*o, status, e.Reason, e))
+	d.Verdict.Approval = o.ID
+	d.Verdict.Reason = approvedCode(r.BreakGlass).Textf("A%d, asked for by %s, is carried out: %s", o.ID, o.By, d.Verdict.Reason.Text)
+	return d
+}
+
+// openOrder returns an order that awaits a second person, or nil and why there is none.
+func openOrder(s *policy.State, id policy.ApprovalID, e policy.Entry) (*policy.PendingRequest, Decision) {
+	o, ok := s.Order(id)
+	var d Decision
+	switch {
+	case !ok:
+		d = refusef(reason.UnknownApproval, "there is no request A%d, or it was decided long ago", id)
+	case o.Status != policy.OrderPending:
+		d = refusef(reason.ApprovalOver, "A%d does not await approval any more: %s by %s at %s", id, o.Status, o.DecidedBy, o.DecidedAt.UTC().Format(time.RFC3339))
+	case !o.Until.After(e.At):
+		d = refusef(reason.ApprovalOver, "A%d lapsed at %s", id, o.Until.UTC().Format(time.RFC3339))
+	default:
+		return o, Decision{}
+	}
+	return nil, d
+}
+
+// withdrawApproved ends what there was when the order was asked for, and no other mitigation.
+func withdrawApproved(o *policy.PendingRequest, s *policy.State, e policy.Entry) Decision {
+	d := withdrawAll(s, o.Customer, o.UpTo, fmt.Sprintf("A%d of %s: %s", o.ID, o.By, o.Reason), e)
+	if d.Verdict.Kind == policy.Observed {
+		d.Verdict.Kind = policy.Ended
+	}
+	return d
+}
+
+// applyRequestOf is what the order asks for.
+func applyRequestOf(o *policy.PendingRequest) *ApplyRequest {
+	return &ApplyRequest{Documents: o.Documents, Prune: o.Prune, Deletes: o.Deletes, AllowRemovals: o.Effect.Removals}
+}
+
+// applyApproved changes the documents as the order states, unless that would do more than what was asked. They may have been judged before.
+func applyApproved(o *policy.PendingRequest, s *policy.State, approval *ApproveRequest, e policy.Entry) Decision {
+	r, j := applyRequestOf(o), approval.validated
+	if j == nil || j.documents != s.DocumentsVersion() {
+		j = validateApply(s, r)
+	}
+	d := j.decide(s, r, e)
+	if d.Plan == nil {
+		return d
+	}
+	if need := d.Plan.RemovalsToAllow; need > 0 && need < o.Effect.Removals {
+		r.AllowRemovals = need
+		d = j.decide(s, r, e)
+	}
+	if more := beyondScope(d.Plan.scope(), o.Effect); more != "" {
+		return Decision{Plan: d.Plan, Verdict: policy.Verdict{Kind: policy.Refused, Reason: reason.ApprovalChanged.Textf("A%d would do more now than what %s asked for: %s; reject it, and apply again", o.ID, o.By, more)}}
+	}
+	if approval.BreakGlass && d.Verdict.Kind == policy.Mitigated {
+		if why := j.loosened(); len(why) > 0 {
+			return notAlone(d.Plan, why)
+		}
+	}
+	return d.closeMoot(s, j.tried, o.ID, e)
+}
+
+// scope sums up a plan.
+func (p *ApplyPlan) scope() policy.RequestScope {
+	return policy.RequestScope{
+		Ended: len(p.Ended), Added: len(p.Added), Changed: len(p.Changed), Removed: len(p.Removed), Removals: len(p.LinksRemoved) + p.shrunk(),
+	}
+}
+
+// shrunk is how many prefixes of blocks are not wholly kept, as far as the brake counts them.
+func (p *ApplyPlan) shrunk() int { return max(p.RemovalsToAllow-len(p.LinksRemoved), 0) }
+
+// beyondScope says in what an effect is more than the one that was asked for; empty if in nothing.
+func beyondScope(x policy.RequestScope, asked policy.RequestScope) string {
+	var more []string
+	for _, n := range [...]struct {
+		what       string
+		now, asked int
+	}{
+		{"documents changed", x.Changed + x.Added, asked.Changed + asked.Added},
+		{"documents removed", x.Removed, asked.Removed},
+		{"links and protected prefixes removed", x.Removals, asked.Removals},
+		{"mitigations ended", x.Ended, asked.Ended},
+	} {
+		if n.now > n.asked {
+			more = append(more, fmt.Sprintf("%d %s, asked were %d", n.now, n.what, n.asked))
+		}
+	}
+	return strings.Join(more, "; ")
+}
+
+// decideReject ends the waiting of something with a no.
+func decideReject(s *policy.State, r *RejectRequest, e policy.Entry) Decision {
+	if strings.TrimSpace(e.Reason) == "" {
+		var vs violations
+		vs.add("reason", "say why not", "a rejection needs a reason")
+		return malformed(vs)
+	}
+	if r.Order != 0 {
+		o, refusal := openOrder(s, r.Order, e)
+		if o == nil {
+			return refusal
+		}
+		return Decision{
+			Verdict: policy.Verdict{Kind: policy.Ended, Approval: o.ID, Reason: reason.Rejected.Textf("A%d of %s is rejected, and nothing was changed", o.ID, o.By)},
+			Changes: []policy.Change{closeRequest(*o, policy.OrderRejected, e.Reason, e)},
+		}
+	}
+	m, refusal := awaitingMitigation(s, r.Mitigation, e)
+	if m == nil {
+		return refusal
+	}
+	if m.Phase == policy.Pending {
+		d := Decision{Verdict: policy.Verdict{Kind: policy.Ended, Mitigation: m.ID, Reason: reason.Rejected.Textf("M%d is rejected and never was announced", m.ID)}}
+		d.end(m, policy.EndRejected, e.Reason, e)
+		return d.cap(s, m, e)
+	}
+	cp := *m
+	text := fmt.Sprintf("%s: %s", m.Asked(), e.Reason)
+	declineApproval(&cp, policy.Event{At: e.At, What: policy.EventRejected, By: e.By, Code: reason.Rejected, Text: text})
+	d := changedOne(reason.Rejected, &cp, fmt.Sprintf("%s of M%d is rejected: it stays as it is", m.Asked(), m.ID))
+	d.Verdict.Kind = policy.Ended
+	return d
+}
+
+// cap notes on what the causes of m, which is rejected, keep alive that no more is asked for them.
+func (d Decision) cap(s *policy.State, m *policy.Mitigation, e policy.Entry) Decision {
+	seen := map[policy.MitigationID]bool{m.ID: true}
+	for _, c := range m.Causes {
+		att, ok := s.Attack(c.Source, c.AttackID)
+		if !ok || seen[att.Mitigation] {
+			continue
+		}
+		seen[att.Mitigation] = true
+		now, ok := s.Mitigation(att.Mitigation)
+		if !ok || !now.Announced() {
+			continue
+		}
+		cp := *now
+		cp.Capped = reason.NotApproved.Textf("M%d, which would have done more, was rejected by %s: M%d stays as it is", m.ID, e.By, now.ID)
+		cp.AddEvent(policy.Event{At: e.At, What: policy.EventRejected, By: e.By, Code: reason.Rejected, Text: fmt.Sprintf("M%d, which would have done more: %s", m.ID, e.Reason)})
+		d.Mitigations = append(d.Mitigations, &cp)
+		d.Changes = append(d.Changes, &policy.PutMitigation{Mitigation: &cp})
+	}
+	return d
+}
+
+// mayBeSamePerson reports whether who approves may be who asked: the same person in any role, who made the token that asked or
+// approves, or who uses it. What is not known any more counts against it.
+func mayBeSamePerson(s *policy.State, asked, approves policy.Principal) bool {
+	if samePerson(asked, approves) || usesToken(s, asked.Token(), approves) || usesToken(s, approves.Token(), asked) {
+		return true
+	}
+	asker, ok := tokenMaker(s, asked)
+	other, also := tokenMaker(s, approves)
+	return !ok || !also || samePerson(asker, other)
+}

@@ -1,0 +1,199 @@
+package decide
+
+import (
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/bgp/wanted"
+	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/attack"
+	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/space"
+)
+
+// ChangeRequest has a new mitigation take the place of a running one. Both are in one entry, so routers have the new rules before the
+// others are withdrawn. What it leaves out stays as it is.
+type ChangeRequest struct {
+	ID         policy.MitigationID
+	Targets    []netip.Prefix
+	Vector     attack.Vector   // as in StartRequest
+	Match      *flowspec.Match // without components: every packet to the targets
+	Action     attack.Action
+	Lifetime   time.Duration // counted from now
+	BreakGlass bool          // as in StartRequest, as what follows
+	AtOnce     string
+}
+
+func (*ChangeRequest) isRequest() {}
+
+// decideChange judges what the mitigation is to become as if it were started now, and it not there.
+func decideChange(s *policy.State, r *ChangeRequest, e policy.Entry) Decision {
+	m, refusal := activeMitigation(s, r.ID)
+	switch {
+	case m == nil:
+		return refusal
+	case m.Phase == policy.Pending:
+		return notYet(m)
+	}
+	if r.onlyLifetime() && r.Lifetime != 0 {
+		return decideExtend(s, &ExtendRequest{ID: r.ID, Lifetime: r.Lifetime}, e)
+	}
+	start, own := r.order(m)
+	match, vs := validateStart(&start)
+	vs = append(vs, unreasoned(r.BreakGlass, e)...)
+	variants := []flowspec.Match{match}
+	if !own {
+		variants = m.AttackMatches()
+		if start.Action.Scrubber != "" {
+			variants = m.ScrubMatches()
+		}
+	}
+	switch {
+	case len(vs) > 0:
+	case r.onlyLifetime():
+		vs = append(vs, reason.Violation{Field: "action", Problem: "it is not said what to change", Fix: "name another action, match, target or lifetime"})
+	case m.Origin == policy.FromPolicy && !space.Covered(m.Targets, start.Targets):
+		vs = append(vs, reason.Violation{
+			Field: "targets", Problem: fmt.Sprintf("M%d answers reports on %s, too, and nothing else would", m.ID, space.List(space.Subtract(m.Targets, start.Targets))),
+			Fix: "keep its targets, or start another mitigation beside it",
+		})
+	case variants[0].Family != match.Family:
+		vs = append(vs, reason.Violation{Field: "match", Problem: fmt.Sprintf("that of M%d is %s, the targets are %s", m.ID, variants[0].Family, match.Family), Fix: "write a match as well"})
+	}
+	if len(vs) > 0 {
+		return malformed(vs)
+	}
+	p, why := ordered(s, &start, variants, m, e)
+	if why.Code != "" {
+		return refuse(why)
+	}
+	if r.Lifetime == 0 {
+		p.lifetime, p.asLong = lifetimeLeft(m, e), true
+	}
+	if p.same(m) && r.Lifetime == 0 {
+		return Decision{
+			Verdict:     policy.Verdict{Kind: policy.Merged, Mitigation: m.ID, Reason: reason.AlreadyActive.Textf("M%d does exactly this: nothing to change", m.ID)},
+			Mitigations: []*policy.Mitigation{m},
+		}
+	}
+	p.atOnce = r.AtOnce
+	trial := trialFor(s, m)
+	switch {
+	case trial == nil:
+	case p.same(trial) && r.AtOnce != "":
+		return sendToAll(trial, s, r.AtOnce, e)
+	case p.same(trial):
+		return Decision{
+			Verdict: policy.Verdict{Kind: policy.Merged, Mitigation: trial.ID, Reason: reason.AlreadyActive.Textf("M%d does exactly this, and takes the place of M%d when the canary %s has accepted it, or at once with --at-once",
+				trial.ID, m.ID, trial.Canary.Router)},
+			Mitigations: []*policy.Mitigation{trial},
+		}
+	}
+	d := p.orderOnce(s, r.BreakGlass, e)
+	if trial != nil && d.Verdict.Kind == policy.Mitigated {
+		d.end(trial, policy.EndSuperseded, fmt.Sprintf("%sM%d was changed again", changedNote, m.ID), e)
+	}
+	return d
+}
+
+// lifetimeLeft is the lifetime of what takes the place of m, unless somebody names another one: it ends when m would.
+func lifetimeLeft(m *policy.Mitigation, e policy.Entry) time.Duration {
+	left := m.Expires.Sub(e.At)
+	if m.Origin == policy.FromPolicy { // reports have renewed it, and do not renew what takes its place
+		left = max(left, m.Lifetime)
+	}
+	return left
+}
+
+// trialFor is what a canary alone has so far, and what is to take the place of m; nil if there is nothing.
+func trialFor(s *policy.State, m *policy.Mitigation) *policy.Mitigation {
+	for trial := range s.Canaries() {
+		if trial.Replaces == m.ID {
+			return trial
+		}
+	}
+	return nil
+}
+
+func (r *ChangeRequest) onlyLifetime() bool {
+	return len(r.Targets) == 0 && r.Vector == "" && r.Match == nil && r.Action == (attack.Action{})
+}
+
+func (r *ChangeRequest) targets(m *policy.Mitigation) []netip.Prefix {
+	if len(r.Targets) > 0 {
+		return r.Targets
+	}
+	return m.Targets
+}
+
+// order is the order for what m is to become, and whether it says by itself which packets it is about.
+func (r *ChangeRequest) order(m *policy.Mitigation) (out StartRequest, own bool) {
+	out = StartRequest{Targets: r.targets(m), Vector: r.Vector, Action: r.Action, Lifetime: r.Lifetime, Groups: m.Groups, BreakGlass: r.BreakGlass, AtOnce: r.AtOnce}
+	if r.Match != nil {
+		out.Match = *r.Match
+	}
+	if r.Action == (attack.Action{}) && r.Vector == "" {
+		if out.Action = m.Action; m.Diversion.Scrubber != "" && m.Action.RouteKind() == wanted.FlowSpec {
+			out.Action = scrubAction(m)
+		}
+	}
+	if out.Action.RouteKind() == wanted.Upstream {
+		out.Groups = nil
+	}
+	return out, r.Match != nil || r.Vector != "" || out.Action.Kind == attack.RTBH
+}
+
+const changedNote = "changed: " // how the note at the end of what was changed begins
+
+// takePlace ends the mitigation whose place m takes, unless a canary alone has the rules of m so far. M is a copy that nobody else has
+// seen yet.
+func (d *Decision) takePlace(s *policy.State, m *policy.Mitigation, e policy.Entry) {
+	old := replacedBy(m, s)
+	if m.Canary.Router != "" {
+		return
+	}
+	if m.Replaces = 0; old == nil {
+		return
+	}
+	cause := policy.EndSuperseded
+	if old.Origin == policy.FromPolicy {
+		cause = policy.EndWithdrawn // or the next report of its attacks would start it again
+	}
+	d.end(old, cause, fmt.Sprintf("%sM%d takes its place", changedNote, m.ID), e)
+	noteTakeOver(m, []*policy.Mitigation{old}, "", e)
+	d.Verdict.Reason.Text += fmt.Sprintf("; it takes the place of M%d, whose rules are withdrawn once routers have these", old.ID)
+	if old.Origin == policy.FromPolicy {
+		d.Verdict.Reason.Text += fmt.Sprintf("; reports of the attack do not renew it: it ends at %s unless it is extended", m.Expires.UTC().Format(time.RFC3339))
+	}
+}
+
+// lostPlace reports whether the mitigation whose place m was to take is over: nobody asked for m beside it.
+func lostPlace(m *policy.Mitigation, s *policy.State) bool {
+	return m.Replaces != 0 && replacedBy(m, s) == nil
+}
+
+// replacedBy is the mitigation whose place m is to take; nil if there is none, or if it is over.
+func replacedBy(m *policy.Mitigation, s *policy.State) *policy.Mitigation {
+	if old, ok := s.Mitigation(m.Replaces); ok && old.Announced() {
+		return old
+	}
+	return nil
+}
+
+// routersLosingRules names the routers that have the rules of a mitigation, and do not take those of what takes its place.
+func routersLosingRules(s *policy.State, old, m *policy.Mitigation) []string {
+	hear := willingRouters(s, m)
+	var had []string
+	for step := range old.InForce {
+		had = append(had, willingRouters(s, step)...)
+	}
+	bare := slices.DeleteFunc(had, func(r string) bool { return slices.Contains(hear, r) })
+	if len(bare) == 0 {
+		return nil
+	}
+	return []string{fmt.Sprintf("caution: without M%d nothing acts on the attack at %s, which does not take these rules", old.ID, strings.Join(bare, ", "))}
+}

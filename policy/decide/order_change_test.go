@@ -1,0 +1,362 @@
+package decide_test
+
+import (
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/google/go-cmp/cmp"
+
+	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/attack"
+	"github.com/tidegate/tidegate/policy/decide"
+	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/reason"
+)
+
+func rate(bytes flowspec.BytesPerSecond) attack.Action {
+	return attack.Action{Kind: attack.RateLimit, Rate: bytes}
+}
+
+// TestChange: a changed mitigation is another one that begins in the entry that ends the first, with what was not changed as it was.
+func TestChange(t *testing.T) {
+	const host = "198.51.100.7/32"
+	dns := signal("a", 1, attack.VectorDNSAmplification, pfxs(host))
+	web := match(t, "ipv4 proto tcp dport 80")
+	for _, c := range []struct {
+		name   string
+		first  decide.Request
+		change decide.ChangeRequest
+		end    policy.EndCause
+		rules  []string
+	}{
+		{"softer", discard(host), decide.ChangeRequest{Action: rate(1e6)}, policy.EndSuperseded, []string{"dst 198.51.100.7/32 => rate 8Mbps"}},
+		{"stricter", limit(1e6, host), decide.ChangeRequest{Action: attack.Action{Kind: attack.Discard}}, policy.EndSuperseded, []string{"dst 198.51.100.7/32 => discard"}},
+		{"other targets", discard(host), decide.ChangeRequest{Targets: pfxs("198.51.100.6/31")}, policy.EndSuperseded, []string{"dst 198.51.100.6/31 => discard"}},
+		{"another match", discard(host), decide.ChangeRequest{Match: &web}, policy.EndSuperseded, []string{"dst 198.51.100.7/32 proto tcp dport 80 => discard"}},
+		{"as the policy for a vector", discard(host), decide.ChangeRequest{Vector: attack.VectorUDPFlood}, policy.EndSuperseded, []string{"dst 198.51.100.7/32 proto udp => rate 8Mbps"}},
+		{
+			"of a policy", dns,
+			decide.ChangeRequest{Action: rate(2e6)},
+			policy.EndWithdrawn,
+			[]string{"dst 198.51.100.7/32 proto udp sport 53 => rate 8Mbps", "dst 198.51.100.7/32 proto udp frag any:is-fragment => rate 8Mbps"},
+		},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			w := newWorld(t)
+			w.decide(c.first)
+			before := w.mitigation(1)
+			w.now = w.now.Add(time.Minute)
+			c.change.ID = 1
+			d := w.must(policy.Mitigated, reason.Started, &c.change)
+			expectText(t, d.Verdict.Reason, "takes the place of M1")
+			old, now := w.mitigation(1), w.mitigation(2)
+			if old.Phase != policy.Over || old.End != c.end || now.Phase != policy.Active || old.Changed != now.Changed {
+				t.Errorf("M1 is in phase %d (%s) since %d, M2 in phase %d since %d", old.Phase, old.End, old.Changed, now.Phase, now.Changed)
+			}
+			same(t, "rules", c.rules, texts(now.Rules))
+			want := before.Expires
+			if before.Origin == policy.FromPolicy { // its whole lifetime, since no report renews it any more
+				want = w.now.Add(before.Lifetime)
+			}
+			if !now.Expires.Equal(want) {
+				t.Errorf("it ends at %s, want %s", now.Expires, want)
+			}
+			if c.first == decide.Request(dns) { // the operator has taken it over
+				again := *dns
+				again.Signal.Seq = 2
+				w.must(policy.Observed, reason.StaysWithdrawn, &again)
+			}
+		})
+	}
+}
+
+// TestChangeRefused holds what is not changed, and how that is said.
+func TestChangeRefused(t *testing.T) {
+	v6 := pfxs("2001:db8:100::7/128")
+	for _, c := range []struct {
+		name   string
+		first  []decide.Request
+		change decide.ChangeRequest
+		kind   policy.VerdictKind
+		code   reason.Code
+		text   string
+	}{
+		{"nothing is said", nil, decide.ChangeRequest{}, policy.Refused, reason.Malformed, "it is not said what to change"},
+		{"nothing is changed", nil, decide.ChangeRequest{Action: attack.Action{Kind: attack.Discard}}, policy.Merged, reason.AlreadyActive, "M1 does exactly this"},
+		{"the lifetime alone", nil, decide.ChangeRequest{Lifetime: 2 * time.Hour}, policy.Mitigated, reason.Extended, "M1 now ends in 2h"},
+		{"the other family", nil, decide.ChangeRequest{Targets: v6}, policy.Refused, reason.Malformed, "that of M1 is IPv4, the targets are IPv6"},
+		{"a link", nil, decide.ChangeRequest{Targets: pfxs("203.0.113.5/32")}, policy.Refused, reason.TargetProtected, "never acted on"},
+		{"one that is over", []decide.Request{&decide.WithdrawRequest{ID: 1}}, decide.ChangeRequest{Action: rate(1e6)}, policy.Refused, reason.MitigationOver, "M1 is over"},
+		{"before a stronger one", []decide.Request{discard("198.51.100.0/28")}, decide.ChangeRequest{Action: rate(1e6)}, policy.Refused, reason.ShieldsStronger, "mitigation change M2"},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			w := newWorld(t)
+			w.decide(discard("198.51.100.7/32"))
+			for _, r := range c.first {
+				w.decide(r)
+			}
+			c.change.ID = 1
+			expectText(t, w.must(c.kind, c.code, &c.change).Verdict.Reason, c.text)
+		})
+	}
+}
+
+// TestChangeWaits: until a change is approved, or a canary has accepted it, the mitigation stays as it is.
+func TestChangeWaits(t *testing.T) {
+	t.Run("approval", func(t *testing.T) {
+		w := newWorld(t, edge(1000)...)
+		w.must(policy.Merged, reason.Finalized, &decide.FinalizeRequest{Level: policy.LevelMax})
+		w.must(policy.Mitigated, reason.Started, discard("203.0.113.0/24"))
+		sg := inventory.DefaultSafeguards()
+		sg.ApprovalAddresses = 16
+		w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{sg}})
+		for _, id := range []policy.MitigationID{2, 3} {
+			w.as("operator/alice").must(policy.AwaitsApproval, reason.AwaitsApproval, &decide.ChangeRequest{ID: 1, Action: rate(flowspec.BytesPerSecond(id) * 1e6)})
+			if m := w.mitigation(id); w.mitigation(1).Phase != policy.Active || m.Phase != policy.Pending || m.Replaces != 1 {
+				t.Fatalf("M1 is in phase %d, M%d in phase %d and replaces M%d", w.mitigation(1).Phase, id, m.Phase, m.Replaces)
+			}
+		}
+		w.as("approver/bob").must(policy.Mitigated, reason.Approved, &decide.ApproveRequest{Mitigation: 2})
+		if m := w.mitigation(2); w.mitigation(1).Phase != policy.Over || m.Phase != policy.Active || m.Replaces != 0 {
+			t.Errorf("approved, M1 is in phase %d, M2 in phase %d", w.mitigation(1).Phase, m.Phase)
+		}
+		d := w.must(policy.Refused, reason.ApprovalChanged, &decide.ApproveRequest{Mitigation: 3})
+		expectText(t, d.Verdict.Reason, "M1, whose place M3 would take, is over")
+	})
+	t.Run("canary", func(t *testing.T) {
+		w := newWorld(t)
+		w.must(policy.Merged, reason.Finalized, &decide.FinalizeRequest{Level: policy.LevelMax})
+		w.must(policy.Mitigated, reason.Started, discard("192.0.2.7/32"))
+		long := match(t, "ipv4 len 1000-1500")
+		w.must(policy.Mitigated, reason.Started, &decide.ChangeRequest{ID: 1, Match: &long})
+		m := w.mitigation(2)
+		if m.Canary.Router == "" || w.mitigation(1).Phase != policy.Active {
+			t.Fatalf("M2 is tried at %q, M1 in phase %d", m.Canary.Router, w.mitigation(1).Phase)
+		}
+		w.must(policy.Mitigated, reason.CanaryAccepted, &decide.CanaryRequest{ID: 2, Router: m.Canary.Router, Accepted: true})
+		if w.mitigation(1).Phase != policy.Over || w.mitigation(2).Phase != policy.Active {
+			t.Errorf("accepted, M1 is in phase %d, M2 in phase %d", w.mitigation(1).Phase, w.mitigation(2).Phase)
+		}
+	})
+	t.Run("a full quota", func(t *testing.T) { // solo-c may have two
+		w := newWorld(t)
+		w.must(policy.Mitigated, reason.Started, discard("192.0.2.7/32"))
+		w.must(policy.Mitigated, reason.Started, discard("192.0.2.9/32"))
+		w.must(policy.Mitigated, reason.Started, &decide.ChangeRequest{ID: 1, Action: rate(1e6)})
+	})
+}
+
+// TestChangeApprovedLater: the end that a change leaves as it is does not move while the change awaits approval.
+func TestChangeApprovedLater(t *testing.T) {
+	for _, c := range []struct {
+		name   string
+		change time.Duration         // the lifetime that it names
+		then   *decide.ExtendRequest // of what it changes, before the approval
+		ends   time.Duration         // after the approval, 10 minutes after the change
+	}{
+		{"as it is", 0, nil, 50 * time.Minute},
+		{"extended meanwhile", 0, &decide.ExtendRequest{ID: 1, By: 30 * time.Minute}, 80 * time.Minute},
+		{"its own", 20 * time.Minute, nil, 20 * time.Minute},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			w := newWorld(t, edge(1000)...)
+			w.must(policy.Merged, reason.Finalized, &decide.FinalizeRequest{Level: policy.LevelMax})
+			w.must(policy.Mitigated, reason.Started, &decide.StartRequest{Targets: pfxs("203.0.113.0/24"), Action: rate(1e6), Lifetime: time.Hour})
+			sg := inventory.DefaultSafeguards()
+			sg.ApprovalAddresses = 300 // 256 may be limited, and not discarded
+			w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{sg}})
+			w.as("operator/alice").must(policy.AwaitsApproval, reason.AwaitsApproval, &decide.ChangeRequest{ID: 1, Action: attack.Action{Kind: attack.Discard}, Lifetime: c.change})
+			if c.then != nil {
+				w.must(policy.Mitigated, reason.Extended, c.then)
+			}
+			w.now = w.now.Add(10 * time.Minute)
+			w.as("approver/bob").must(policy.Mitigated, reason.Approved, &decide.ApproveRequest{Mitigation: 2})
+			if m := w.mitigation(2); !m.Expires.Equal(w.now.Add(c.ends)) {
+				t.Errorf("M2 ends in %s, want %s", m.Expires.Sub(w.now), c.ends)
+			}
+		})
+	}
+}
+
+// TestChangeOnFullRouter: what is changed makes room only where its rules are, and only once they go.
+func TestChangeOnFullRouter(t *testing.T) {
+	hosts := []string{"198.51.100.1/32", "198.51.100.3/32", "198.51.100.5/32", "198.51.100.7/32"}
+	large := match(t, "ipv4 len 1000-1500")
+	gives := &inventory.Policy{Name: "gives", Priority: 99, Vectors: []attack.Vector{attack.VectorUDPFlood}, Action: attack.Action{Kind: attack.RTBH}}
+	full := router("full", "edge", "127.0.0.41", 5, flowspec.IPv4)
+	full6 := router("full6", "edge", "127.0.0.43", 5, flowspec.IPv6)
+	for _, c := range []struct {
+		name   string
+		docs   []inventory.Document
+		first  []decide.Request
+		change decide.ChangeRequest
+		code   reason.Code
+	}{
+		{"other rules", []inventory.Document{full}, nil, decide.ChangeRequest{Action: rate(1e6)}, reason.Started},
+		{"rules on trial", []inventory.Document{full}, nil, decide.ChangeRequest{Match: &large}, reason.RouterBudget},
+		{"rules on trial, at once", []inventory.Document{full}, nil, decide.ChangeRequest{Match: &large, AtOnce: "now"}, reason.Started},
+		{
+			"the same rules with another action",
+			[]inventory.Document{full},
+			[]decide.Request{&decide.ChangeRequest{ID: 1, Match: &large, AtOnce: "now"}},
+			decide.ChangeRequest{ID: 2, Action: rate(1e6)},
+			reason.Started,
+		},
+		{
+			"IPv6 in place of IPv4",
+			[]inventory.Document{full6},
+			[]decide.Request{discard("2001:db8:100::1/128")},
+			decide.ChangeRequest{Targets: pfxs("2001:db8:100::3/128", "2001:db8:100::5/128", "2001:db8:100::7/128", "2001:db8:100::9/128"), Match: &flowspec.Match{}},
+			reason.RouterBudget,
+		},
+		{
+			"blackholes in place of rules",
+			[]inventory.Document{blackholer("bh-1", "127.0.0.42", 5, flowspec.IPv4), gives},
+			[]decide.Request{blackhole("203.0.112.1/32")},
+			decide.ChangeRequest{Vector: attack.VectorUDPFlood},
+			reason.RouterBudget,
+		},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			w := finalizedWorld(t, without(nil, c.docs...)...)
+			w.must(policy.Mitigated, reason.Started, discard(hosts...))
+			for _, r := range c.first {
+				w.must(policy.Mitigated, reason.Started, r)
+			}
+			c.change.ID = max(c.change.ID, 1)
+			if d := w.decide(&c.change); d.Verdict.Reason.Code != c.code {
+				t.Errorf("%+v, want %s", d.Verdict, c.code)
+			}
+		})
+	}
+}
+
+// TestChangeOfActionAtOnce: routers that have a match already need not try it with another action.
+func TestChangeOfActionAtOnce(t *testing.T) {
+	long := match(t, "ipv4 len 1000-1500")
+	w := finalizedWorld(t)
+	w.must(policy.Mitigated, reason.Started, discard("198.51.100.1/32"))
+	for _, c := range []struct {
+		change decide.ChangeRequest
+		tried  bool
+	}{
+		{decide.ChangeRequest{ID: 1, Match: &long, AtOnce: "now"}, false},
+		{decide.ChangeRequest{ID: 2, Action: rate(1e6)}, false},
+		{decide.ChangeRequest{ID: 3, Match: &long, Targets: pfxs("198.51.100.3/32")}, true},
+	} {
+		d := w.must(policy.Mitigated, reason.Started, &c.change)
+		if m := d.Mitigations[0]; (m.Canary.Router != "") != c.tried {
+			t.Errorf("M%d: canary %q, tried first: %t", m.ID, m.Canary.Router, c.tried)
+		}
+	}
+}
+
+// TestChangeOnTrial: what a canary alone has goes nowhere else once nobody needs it any more, and is not started twice.
+func TestChangeOnTrial(t *testing.T) {
+	long, short := match(t, "ipv4 len 1000-1500"), match(t, "ipv4 len 500-600")
+	accepted := &decide.CanaryRequest{ID: 2, Accepted: true}
+	for _, c := range []struct {
+		name   string
+		then   decide.Request
+		kind   policy.VerdictKind
+		code   reason.Code
+		active []policy.MitigationID // after it, and after the canary has accepted M2
+	}{
+		{"withdrawn", &decide.WithdrawRequest{ID: 1}, policy.Ended, reason.Withdrawn, nil},
+		{"again", &decide.ChangeRequest{ID: 1, Match: &long}, policy.Merged, reason.AlreadyActive, []policy.MitigationID{2}},
+		{"again, at once", &decide.ChangeRequest{ID: 1, Match: &long, AtOnce: "now"}, policy.Mitigated, reason.Started, []policy.MitigationID{2}},
+		{"otherwise", &decide.ChangeRequest{ID: 1, Match: &short}, policy.Mitigated, reason.Started, []policy.MitigationID{1, 3}},
+		{"otherwise, at once", &decide.ChangeRequest{ID: 1, Action: rate(1e6)}, policy.Mitigated, reason.Started, []policy.MitigationID{3}},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			w := newWorld(t)
+			w.must(policy.Merged, reason.Finalized, &decide.FinalizeRequest{Level: policy.LevelMax})
+			w.must(policy.Mitigated, reason.Started, discard("198.51.100.7/32"))
+			w.must(policy.Mitigated, reason.Started, &decide.ChangeRequest{ID: 1, Match: &long})
+			accepted.Router = w.mitigation(2).Canary.Router
+			w.must(c.kind, c.code, c.then)
+			w.decide(accepted)
+			var active []policy.MitigationID
+			for m := range w.s.Active() {
+				active = append(active, m.ID)
+			}
+			slices.Sort(active)
+			if diff := cmp.Diff(c.active, active); diff != "" {
+				t.Errorf("active (-want +got):\n%s", diff)
+			}
+		})
+	}
+	t.Run("the first is over", func(t *testing.T) {
+		w := newWorld(t)
+		w.must(policy.Merged, reason.Finalized, &decide.FinalizeRequest{Level: policy.LevelMax})
+		w.must(policy.Mitigated, reason.Started, &decide.StartRequest{Targets: pfxs("198.51.100.7/32"), Action: attack.Action{Kind: attack.Discard}, Lifetime: time.Minute})
+		w.must(policy.Mitigated, reason.Started, &decide.ChangeRequest{ID: 1, Match: &long, Lifetime: time.Hour})
+		w.now = w.now.Add(2 * time.Minute)
+		w.decide(&decide.ExpireRequest{})
+		accepted.Router = w.mitigation(2).Canary.Router
+		w.must(policy.Ended, reason.Withdrawn, accepted)
+	})
+}
+
+// TestChangeAsksOnce: a change that awaits approval is not asked for twice.
+func TestChangeAsksOnce(t *testing.T) {
+	w := newWorld(t)
+	w.must(policy.Merged, reason.Finalized, &decide.FinalizeRequest{Level: policy.LevelMax})
+	w.must(policy.Mitigated, reason.Started, discard("203.0.113.0/24"))
+	sg := inventory.DefaultSafeguards()
+	sg.ApprovalAddresses = 16
+	w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{sg}})
+	for range 2 {
+		if d := w.must(policy.AwaitsApproval, reason.AwaitsApproval, &decide.ChangeRequest{ID: 1, Action: rate(1e6)}); d.Verdict.Mitigation != 2 {
+			t.Errorf("M%d awaits approval", d.Verdict.Mitigation)
+		}
+	}
+}
+
+// TestChangeLeavesNoAttackAlone: of what a policy answers nothing is left out, and what has no rule afterwards is named.
+func TestChangeLeavesNoAttackAlone(t *testing.T) {
+	w := newWorld(t)
+	w.decide(signal("a", 1, dns, pfxs("198.51.100.7/32", "198.51.100.9/32")))
+	d := w.must(policy.Refused, reason.Malformed, &decide.ChangeRequest{ID: 1, Targets: pfxs("198.51.100.7/32")})
+	expectText(t, d.Verdict.Reason, "M1 answers reports on 198.51.100.9, too")
+	w.must(policy.Merged, reason.Finalized, &decide.FinalizeRequest{Level: policy.LevelMax})
+	web, refused := match(t, "ipv4 proto tcp dport 80"), match(t, "ipv4 dst 198.51.100.7/32 proto tcp dport 80")
+	w.must(policy.Mitigated, reason.Started, &decide.StartRequest{Targets: pfxs("198.51.100.7/32"), Match: web, Action: attack.Action{Kind: attack.Discard}})
+	w.must(policy.Mitigated, reason.RuleQuarantined, &decide.QuarantineRuleRequest{Router: "edge-1", Key: refused.Key(), Said: "code 3(update message error)"})
+	d = w.must(policy.Mitigated, reason.Started, &decide.ChangeRequest{ID: 1, Match: &web})
+	if notes := strings.Join(w.mitigation(d.Verdict.Mitigation).Notes, "\n"); !strings.Contains(notes, "at edge-1, which does not take these rules") {
+		t.Errorf("notes: %s", notes)
+	}
+}
+
+// TestChangedIsReported: further reports of an attack start nothing beside what an operator changed, and are told what that is.
+func TestChangedIsReported(t *testing.T) {
+	w := newWorld(t)
+	w.decide(signal("a", 1, dns, pfxs("198.51.100.7/32")))
+	w.must(policy.Mitigated, reason.Started, &decide.ChangeRequest{ID: 1, Action: rate(1e6)})
+	d := w.must(policy.Observed, reason.StaysWithdrawn, signal("a", 2, dns, pfxs("198.51.100.7/32")))
+	expectText(t, d.Verdict.Reason, "M2 takes its place")
+}
+
+// TestExtendBy: an extension by some time is counted from the end as it is.
+func TestExtendBy(t *testing.T) {
+	w := newWorld(t)
+	w.must(policy.Mitigated, reason.Started, discard("198.51.100.7/32"))
+	before := w.mitigation(1).Expires
+	w.now = w.now.Add(time.Minute)
+	w.must(policy.Mitigated, reason.Extended, &decide.ExtendRequest{ID: 1, By: 30 * time.Minute})
+	if got, want := w.mitigation(1).Expires, before.Add(30*time.Minute); !got.Equal(want) {
+		t.Errorf("it ends at %s, want %s", got, want)
+	}
+	full := w.mitigation(1).Lifetime
+	w.now = w.mitigation(1).Expires.Add(-time.Minute)
+	if w.must(policy.Mitigated, reason.Extended, &decide.ExtendRequest{ID: 1, By: time.Minute}); w.mitigation(1).Lifetime != full {
+		t.Errorf("reports of an attack renew it to %s, want %s as before", w.mitigation(1).Lifetime, full)
+	}
+	w.must(policy.Refused, reason.Malformed, &decide.ExtendRequest{ID: 1, By: time.Minute, Lifetime: time.Hour})
+	w.must(policy.Refused, reason.Malformed, &decide.ExtendRequest{ID: 1, By: -time.Minute})
+	w.must(policy.Refused, reason.LifetimeTooLong, &decide.ExtendRequest{ID: 1, By: 1000 * time.Hour})
+}

@@ -1,0 +1,172 @@
+package decide
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/reason"
+)
+
+// decideExtend sets the remaining lifetime of a mitigation. Its full lifetime, to which renewals lead back, becomes
+// the same.
+func decideExtend(s *policy.State, r *ExtendRequest, e policy.Entry) Decision {
+	var vs violations
+	switch {
+	case r.By == 0:
+		vs.lifetime(r.Lifetime, false)
+	case r.By < 0 || r.Lifetime != 0:
+		vs.add("by", "send a positive duration, and no lifetime", "the lifetime is %s, and is to grow by %s", reason.Span(r.Lifetime), reason.Span(r.By))
+	}
+	if len(vs) > 0 {
+		return malformed(vs)
+	}
+	m, refusal := activeMitigation(s, r.ID)
+	if m == nil {
+		return refusal
+	}
+	lifetime := r.Lifetime
+	if r.By > 0 {
+		lifetime = m.Expires.Sub(e.At) + r.By
+	}
+	if reason := lifetimeTooLong(lifetime, s.Safeguards(), byOperator(m)); reason.Code != "" {
+		return refuse(reason)
+	}
+	if m.Phase == policy.Pending {
+		return notYet(m)
+	}
+	var notes []string
+	if e.At.Add(lifetime).After(m.Expires) {
+		var refused, need reason.Reason
+		notes, refused, need = mayGoOn(m, s, e.At.Add(lifetime))
+		switch {
+		case refused.Code != "":
+			refused.Text = fmt.Sprintf("M%d would not be started today, so it is not extended: %s; it goes on until %s", m.ID, refused.Text, m.Expires.UTC().Format(time.RFC3339))
+			return refuse(refused)
+		case need.Code != "":
+			return awaitExtension(m, lifetime, need, s.Safeguards(), e)
+		}
+	}
+	cp := *m
+	cp.Lifetime, cp.Expires = lifetime, e.At.Add(lifetime)
+	if r.By > 0 { // to which reports of the attack renew it: that becomes no shorter
+		cp.Lifetime = max(m.Lifetime, lifetime)
+	}
+	cp.Notes = extendedNotes(m.Notes, lifetime, e)
+	addNotes(&cp, notes...)
+	quiet := quietOn(&cp, m.Expires, e)
+	cp.AddEvent(policy.Event{At: e.At, What: policy.EventExtended, By: e.By, Code: reason.Extended, Text: strings.TrimSuffix(fmt.Sprintf("to end in %s: %s", reason.Span(lifetime.Round(time.Second)), e.Reason), ": ")})
+	text := fmt.Sprintf("M%d now ends in %s, at %s%s", m.ID, reason.Span(lifetime.Round(time.Second)), cp.Expires.UTC().Format(time.RFC3339), quiet)
+	if sooner := m.Expires.Sub(cp.Expires); sooner > 0 {
+		text += fmt.Sprintf("; that is %s sooner than before", reason.Span(sooner.Truncate(time.Second)))
+	}
+	return Decision{
+		Verdict:     policy.Verdict{Kind: policy.Mitigated, Mitigation: m.ID, Reason: reason.Reason{Code: reason.Extended, Text: text}},
+		Mitigations: []*policy.Mitigation{&cp},
+		Changes:     []policy.Change{&policy.PutMitigation{Mitigation: &cp}},
+	}
+}
+
+// mayGoOn judges m for a life until a later time as if it were started now: what is to be known, why it may not go on, and why that
+// takes a second person.
+func mayGoOn(m *policy.Mitigation, s *policy.State, until time.Time) (notes []string, refused, need reason.Reason) {
+	p, found, refused := rejudge(m, s, m, true, m.Action)
+	if refused.Code != "" {
+		return nil, refused, reason.Reason{}
+	}
+	var asks []string
+	if m.CapByBreakGlass(until).Before(until) {
+		asks = append(asks, fmt.Sprintf("nobody approved M%d, and it ends at %s", m.ID, m.BreakGlassUntil.UTC().Format(time.RFC3339)))
+	}
+	if r := p.approval(s); r.Code != "" {
+		asks = append(asks, r.Text)
+	}
+	return slices.Concat(p.notes, found.notes), reason.Reason{}, inventory.Needed(asks)
+}
+
+// MaxExtensions bounds how many extensions the notes of a mitigation tell of: the last ones.
+const MaxExtensions = 16
+
+const extendedBy = "extended by " // how a note of an extension begins, and no other note
+
+// extendedNotes returns the notes with one more of an extension: who, when, to what and why.
+func extendedNotes(notes []string, d time.Duration, e policy.Entry) []string {
+	out := slices.Clone(notes)
+	count := 0
+	for _, n := range out {
+		if strings.HasPrefix(n, extendedBy) {
+			count++
+		}
+	}
+	if count >= MaxExtensions {
+		i := slices.IndexFunc(out, func(n string) bool { return strings.HasPrefix(n, extendedBy) })
+		out = slices.Delete(out, i, i+1)
+	}
+	note := fmt.Sprintf("%s%s at %s to end in %s", extendedBy, e.By, e.At.UTC().Format(time.RFC3339), reason.Span(d.Round(time.Second)))
+	if e.Reason != "" {
+		note += ": " + e.Reason
+	}
+	return append(out, note)
+}
+
+// notYet is the refusal of what can be done to a mitigation only once it is approved.
+func notYet(m *policy.Mitigation) Decision {
+	d := refusef(reason.MitigationPending, "M%d is not active yet: it awaits approval until %s; withdraw it, or have it approved first", m.ID,
+		m.Awaits.Until.UTC().Format(time.RFC3339))
+	d.Verdict.Mitigation = m.ID
+	return d
+}
+
+// awaitExtension is the decision on a longer life that takes a second person.
+func awaitExtension(m *policy.Mitigation, lifetime time.Duration, why reason.Reason, sg *inventory.Safeguards, e policy.Entry) Decision {
+	if m.Awaits.Kind != "" && m.Awaits.Kind != policy.AskExtend {
+		return refusef(reason.MitigationPending, "%s of M%d awaits approval: have that decided first", m.Asked(), m.ID)
+	}
+	if m.Awaits.Kind == policy.AskExtend && m.Awaits.Lifetime == lifetime {
+		return awaitDecision(m, fmt.Sprintf("%s of M%d awaits approval already", m.Asked(), m.ID))
+	}
+	cp := *m
+	askApproval(&cp, policy.PendingApproval{Kind: policy.AskExtend, Lifetime: lifetime, Why: why}, sg, e)
+	d := awaitDecision(&cp, fmt.Sprintf("%s for M%d awaits approval: %s", cp.Asked(), m.ID, why.Text))
+	d.Changes = []policy.Change{&policy.PutMitigation{Mitigation: &cp}}
+	return d
+}
+
+// activeMitigation returns a mitigation that is not over, or nil and why there is none.
+func activeMitigation(s *policy.State, id policy.MitigationID) (*policy.Mitigation, Decision) {
+	m, ok := s.Mitigation(id)
+	switch {
+	case !ok:
+		return nil, refusef(reason.UnknownMitigation, "there is no mitigation M%d", id)
+	case m.Phase == policy.Over:
+		d := refusef(reason.MitigationOver, "M%d is over since %s (%s)", id, m.EndedAt.UTC().Format(time.RFC3339), m.End)
+		d.Verdict.Mitigation = id
+		return nil, d
+	}
+	return m, Decision{}
+}
+
+// byOperator reports whether m is a manual mitigation, and not a customer's own.
+func byOperator(m *policy.Mitigation) bool { return m.Precedence() == policy.FromOperator }
+
+func maxLifetime(sg *inventory.Safeguards, operator bool) time.Duration {
+	if operator {
+		return max(sg.MaxLifetime, sg.MaxOperatorLifetime)
+	}
+	return sg.MaxLifetime
+}
+
+func lifetimeTooLong(d time.Duration, sg *inventory.Safeguards, operator bool) reason.Reason {
+	limit, field := maxLifetime(sg, operator), "max_lifetime"
+	if d <= limit {
+		return reason.Reason{}
+	}
+	if operator {
+		field = "max_operator_lifetime"
+	}
+	return reason.LifetimeTooLong.Textf("a lifetime of %s is above the maximum of %s: ask for less and extend it later, or raise %s in the Safeguards document",
+		reason.Span(d.Round(time.Second)), reason.Span(limit), field)
+}

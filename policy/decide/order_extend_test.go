@@ -1,0 +1,60 @@
+package decide_test
+
+import (
+	"testing"
+	"time"
+
+	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/decide"
+	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/reason"
+)
+
+// edge is a customer with 203.0.112.0/22 and one router that may hear so many rules.
+func edge(maxPrefix int, change ...func(*inventory.Customer)) []inventory.Document {
+	c := &inventory.Customer{ID: "a", Official: pfxs("203.0.112.0/22")}
+	for _, f := range change {
+		f(c)
+	}
+	return []inventory.Document{c, router("edge-1", "edge", "127.0.0.11", maxPrefix, flowspec.IPv4)}
+}
+
+// TestExtendIsJudged: a longer life is judged like a start; a shorter one is not, and it is said.
+func TestExtendIsJudged(t *testing.T) {
+	tighter := func(change func(*inventory.Safeguards)) []inventory.Document {
+		sg := inventory.DefaultSafeguards()
+		change(sg)
+		return []inventory.Document{sg}
+	}
+	for _, row := range []struct {
+		name string
+		docs []inventory.Document
+		kind policy.VerdictKind
+		code reason.Code
+	}{
+		{"nothing changed", tighter(func(sg *inventory.Safeguards) { sg.MaxPieces = 31 }), policy.Mitigated, reason.Extended},
+		{"too wide today", tighter(func(sg *inventory.Safeguards) { sg.WidestIPv4 = 28 }), policy.Refused, reason.TooWide},
+		{"too wide to discard today", tighter(func(sg *inventory.Safeguards) { sg.Widest.Discard.IPv4 = 28 }), policy.Refused, reason.TooWide},
+		{"it takes a second person today", tighter(func(sg *inventory.Safeguards) { sg.ApprovalAddresses = 16 }), policy.AwaitsApproval, reason.AwaitsApproval},
+	} {
+		t.Run(row.name, func(t *testing.T) {
+			w := newWorld(t, edge(1000)...)
+			w.must(policy.Mitigated, reason.Started, discard("203.0.113.0/24"))
+			w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: row.docs})
+			before := w.mitigation(1).Expires
+			w.must(row.kind, row.code, &decide.ExtendRequest{ID: 1, Lifetime: 5 * time.Hour})
+			if longer := w.mitigation(1).Expires.After(before); longer != (row.kind == policy.Mitigated) {
+				t.Errorf("it ends at %s, before at %s", w.mitigation(1).Expires, before)
+			}
+			if row.kind == policy.AwaitsApproval {
+				w.as("approver/bob").must(policy.Mitigated, reason.Approved, &decide.ApproveRequest{Mitigation: 1})
+				if got := w.mitigation(1).Expires; !got.Equal(w.now.Add(5 * time.Hour)) {
+					t.Errorf("approved, it ends at %s", got)
+				}
+			}
+			d := w.must(policy.Mitigated, reason.Extended, &decide.ExtendRequest{ID: 1, Lifetime: 10 * time.Minute})
+			expectText(t, d.Verdict.Reason, "sooner than before")
+		})
+	}
+}

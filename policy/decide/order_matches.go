@@ -1,0 +1,60 @@
+package decide
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/policy/attack"
+	"github.com/tidegate/tidegate/policy/reason"
+)
+
+// MaxOrderedMatches is how many matches an order may have: those of a proposal, each split in two.
+const MaxOrderedMatches = 2 * attack.MaxProposed
+
+// validateMatches reports what is malformed in an order, and returns its matches, sorted and each once.
+func validateMatches(r *StartRequest) ([]flowspec.Match, []reason.Violation) {
+	first, found := validateStart(r)
+	matches := []flowspec.Match{first}
+	if len(found) > 0 || len(r.Others) == 0 {
+		return matches, found
+	}
+	var vs violations
+	takesAll := func(m flowspec.Match) bool { return len(m.Components) == 0 }
+	switch {
+	case r.Vector != "":
+		vs.add("match", "leave the vector out, or write one match", "a vector has several matches beside it")
+	case len(r.Others) >= MaxOrderedMatches:
+		vs.add("match", fmt.Sprintf("write at most %d", MaxOrderedMatches), "there are too many matches")
+	case takesAll(r.Match) || slices.ContainsFunc(r.Others, takesAll):
+		vs.add("match", "remove it, or the semicolon at the end", "one of the matches takes every packet")
+	}
+	if len(vs) > 0 {
+		return matches, vs
+	}
+	one := *r
+	for _, m := range r.Others {
+		one.Match = m
+		checked, found := validateStart(&one)
+		if len(found) > 0 {
+			return matches, found
+		}
+		matches = append(matches, checked)
+	}
+	slices.SortFunc(matches, flowspec.Compare)
+	return slices.CompactFunc(matches, flowspec.Match.Equal), nil
+}
+
+// Matches returns all matches of the order.
+func (r *StartRequest) Matches() []flowspec.Match {
+	return append([]flowspec.Match{r.Match}, r.Others...)
+}
+
+// CanaryMatch returns the match that decides whether the order goes to one router first.
+func (r *StartRequest) CanaryMatch() *flowspec.Match { return firstUnusual(r.Matches()) }
+
+// firstUnusual returns the first match that needs a canary, or else the first of all.
+func firstUnusual(matches []flowspec.Match) *flowspec.Match {
+	i := slices.IndexFunc(matches, func(m flowspec.Match) bool { return unusual(&m) != "" })
+	return &matches[max(i, 0)]
+}

@@ -1,0 +1,38 @@
+package decide_test
+
+import (
+	"testing"
+
+	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/attack"
+	"github.com/tidegate/tidegate/policy/decide"
+	"github.com/tidegate/tidegate/policy/reason"
+)
+
+func TestOrderWithSeveralMatches(t *testing.T) {
+	order := func(texts ...string) *decide.StartRequest {
+		matches := make([]flowspec.Match, len(texts))
+		for i, text := range texts {
+			if text == "" {
+				continue
+			}
+			m, err := flowspec.ParseMatch(text)
+			if err != nil {
+				t.Fatal(err)
+			}
+			matches[i] = m
+		}
+		return &decide.StartRequest{Targets: pfxs("198.51.100.7/32"), Match: matches[0], Others: matches[1:], Action: attack.Action{Kind: attack.Discard}}
+	}
+	const dns, ntp = "ipv4 proto udp sport 53", "ipv4 proto udp sport 123"
+	w := signatureWorld(t, nil)
+	w.must(policy.Refused, reason.Malformed, order(dns, ""))
+	w.must(policy.Refused, reason.Malformed, order(dns, "ipv6 proto udp"))
+	w.must(policy.Mitigated, reason.Started, order(dns, ntp, dns))
+	m, _ := w.s.Mitigation(1)
+	same(t, "rules", 2, len(m.Rules))
+	w.must(policy.Merged, reason.AlreadyActive, order(ntp, dns))
+	w.must(policy.AwaitsApproval, reason.AwaitsApproval, order(dns, "src 127.0.0.0/8 proto tcp"))
+	same(t, "a later length needs a canary", true, decide.Unusual(order(dns, "ipv4 proto udp len 900").CanaryMatch(), m.Action))
+}

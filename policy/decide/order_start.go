@@ -1,0 +1,276 @@
+package decide
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/bgp/wanted"
+	"github.com/tidegate/tidegate/internal/format"
+	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/attack"
+	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/space"
+)
+
+// decideStart judges an operator's order. An order that an active one already carries out to the letter (same
+// targets, match, action and groups) is merged into it: its lifetime stays, which is what Extend is for.
+func decideStart(s *policy.State, r *StartRequest, e policy.Entry) Decision {
+	matches, vs := validateMatches(r)
+	vs = append(vs, unreasoned(r.BreakGlass, e)...)
+	if len(vs) > 0 {
+		return malformed(vs)
+	}
+	p, why := ordered(s, r, matches, nil, e)
+	if why.Code != "" {
+		return refuse(why)
+	}
+	for m := range s.ActiveNear(p.customer.ID, p.cut.Pieces[:1], true) { // never empty: CutTarget refuses that
+		if p.same(m) {
+			if r.AtOnce != "" && m.Canary.Router != "" {
+				return sendToAll(m, s, r.AtOnce, e)
+			}
+			return Decision{
+				Verdict:     policy.Verdict{Kind: policy.Merged, Mitigation: m.ID, Reason: reason.AlreadyActive.Textf("M%d already does exactly this, started by %s: extend it to change its lifetime", m.ID, m.By)},
+				Mitigations: []*policy.Mitigation{m},
+			}
+		}
+	}
+	p.atOnce = r.AtOnce
+	return p.orderOnce(s, r.BreakGlass, e)
+}
+
+// orderOnce is order, unless exactly this awaits approval already.
+func (p *draft) orderOnce(s *policy.State, breakGlass bool, e policy.Entry) Decision {
+	need, pending := p.approval(s), p.samePending(s)
+	if need.Code != "" && pending != nil && !breakGlass {
+		return awaitDecision(pending, fmt.Sprintf("M%d asks for exactly this already, for %s, and awaits approval: %s", pending.ID, pending.By, pending.Awaits.Why.Text))
+	}
+	return p.order(s, breakGlass, need, pending, e)
+}
+
+// replaces is the mitigation whose place an order is to take; 0 for none.
+func (p *draft) replaces() policy.MitigationID {
+	if len(p.gathered) == 0 {
+		return 0
+	}
+	return p.gathered[0].ID
+}
+
+// ordered is what an order would be turned into, whatever there is already but old, whose place it takes; nil if it is a new one.
+func ordered(s *policy.State, r *StartRequest, variants []flowspec.Match, old *policy.Mitigation, e policy.Entry) (*draft, reason.Reason) {
+	sg := s.Safeguards()
+	p := &draft{
+		origin: policy.FromOperator, targets: space.Outermost(r.Targets), variants: variants, action: r.Action, vector: r.Vector,
+		groups: space.SortedSet(r.Groups, strings.Compare), lifetime: r.Lifetime, reason: reason.Reason{Code: reason.Started, Text: e.Reason},
+	}
+	if p.lifetime == 0 {
+		p.lifetime = sg.DefaultLifetime
+	}
+	id, scoped := e.By.Scope()
+	if reason := lifetimeTooLong(p.lifetime, sg, !scoped); reason.Code != "" {
+		return nil, reason
+	}
+	if scoped {
+		p.source = sourceOf(id)
+	}
+	var why reason.Reason
+	if p.customer, why = customerOf(s, p.targets, sg); why.Code != "" {
+		return nil, why
+	}
+	if why = p.customer.RefusesAll(); why.Code != "" {
+		return nil, why
+	}
+	if p.cut, why = CutTarget(s, p.customer.ID, p.targets, sg); why.Code != "" {
+		return nil, why
+	}
+	if old != nil {
+		p.gathered = []*policy.Mitigation{old}
+		if asksClass(p.action) {
+			p.attacked = attackedMatches(old)
+		}
+	}
+	for _, m := range variants {
+		if text := m.Conflict(); text != "" {
+			return nil, reason.Reason{Code: reason.Contradiction, Text: text}
+		}
+	}
+	switch {
+	case r.Vector != "":
+		if why = p.asPolicy(s, r, &variants[0], scoped); why.Code != "" {
+			return nil, why
+		}
+	case p.action.Scrubber != "" && len(variants[0].Components) == 0:
+	case p.action.RouteKind() == wanted.RTBH:
+		p.notes = []string{blackholeNote}
+	case p.action.RouteKind() == wanted.FlowSpec && len(variants) == 1: // else they are of a vector, and the one for fragments is among them
+		p.notes = matchNotes(&variants[0])
+	}
+	p.has = p.soleRules(s, p.gathered) // asPolicy may have chosen the action
+	p.notes = append(p.notes, beyondNotes(s, p.targets)...)
+	if why = p.fit(s); why.Code != "" {
+		return nil, why
+	}
+	if why = p.orderScrubbing(s, old, e); why.Code != "" {
+		return nil, why
+	}
+	return p, reason.Reason{}
+}
+
+// order starts what an operator ordered, or lets it await a second person if need says why. Pending is the same order as it
+// awaits that already; nil if it does not.
+func (p *draft) order(s *policy.State, breakGlass bool, need reason.Reason, pending *policy.Mitigation, e policy.Entry) Decision {
+	if bad := checkSources(s, p.variants); breakGlass && bad.Code != "" {
+		return refuse(reason.Reason{Code: bad.Code, Text: bad.Text + ": that needs approval, also with --break-glass"})
+	}
+	found := findOverlaps(s, p, nil, false)
+	if reason := found.admit(s, p); reason.Code != "" {
+		return refuse(reason)
+	}
+	m, why := p.mitigation(s, e)
+	if why.Code != "" {
+		return refuse(why)
+	}
+	if text := s.CutsOff(m); text != "" {
+		m.Notes = append([]string{text}, m.Notes...)
+	}
+	m.Notes = slices.Concat(m.Notes, p.suggestions(s), found.notes)
+	if m.Replaces = p.replaces(); m.Replaces != 0 {
+		m.Notes = append(m.Notes, routersLosingRules(s, p.gathered[0], m)...)
+	}
+	proven := routersHaveMatches(s, m)
+	if awaits := need.Code != "" && !breakGlass; awaits || !proven { // by the time of an approval the routers may lack them
+		startCanary(m, s, firstUnusual(p.variants), p.atOnce, e)
+	}
+	if !proven {
+		if reason := found.keepUntilCanaryEnds(s, p, m); reason.Code != "" {
+			return refuse(reason)
+		}
+	}
+	if reason := p.tooOften(s, e); reason.Code != "" {
+		return refuse(reason)
+	}
+	if need.Code != "" && !breakGlass {
+		return p.awaitStart(s, m, need, e)
+	}
+	d := p.started(m)
+	if policy.IsCustomerSource(p.source) && len(found.notes) > 0 && s.Composes() { // customers are not shown notes
+		d.Verdict.Reason.Text += "; where it overlaps another mitigation, the stronger action applies"
+	}
+	if old := replacedBy(m, s); old != nil && old.BreakGlass() {
+		m.BreakGlassUntil = old.BreakGlassUntil
+		m.Expires = m.CapByBreakGlass(m.Expires)
+	}
+	if need.Code != "" {
+		markBreakGlass(m, s.Safeguards(), need, e)
+		d.Verdict.Reason = reason.BreakGlass.Textf("%s; nobody approved it, and it ends at %s at the latest: %s", d.Verdict.Reason.Text,
+			m.Expires.UTC().Format(time.RFC3339), need.Text)
+	}
+	if pending != nil {
+		d.end(pending, policy.EndSuperseded, fmt.Sprintf("M%d does this", m.ID), e)
+		noteTakeOver(m, []*policy.Mitigation{pending}, ", which awaited approval", e)
+	}
+	d.takePlace(s, m, e)
+	return d.superseding(s, m, found.weaker, e)
+}
+
+// started is the decision that starts m.
+func (p *draft) started(m *policy.Mitigation) Decision {
+	return Decision{
+		Verdict: policy.Verdict{Kind: policy.Mitigated, Mitigation: m.ID, Reason: reason.Started.Textf("M%d: %s (%s × %s) for customer %s", m.ID,
+			format.Plural(len(m.Rules), policy.RouteWord(m.Action.RouteKind())), format.Plural(len(m.Cut.Pieces), "destination"), format.Plural(len(m.Variants), "match"), m.Customer)},
+		Mitigations: []*policy.Mitigation{m},
+		Changes:     []policy.Change{&policy.PutMitigation{Mitigation: m}},
+	}
+}
+
+// validateStart reports what is malformed in an order, and returns its match with the family filled in.
+func validateStart(r *StartRequest) (flowspec.Match, []reason.Violation) {
+	var vs violations
+	vs.targets(r.Targets)
+	family := flowspec.Family(0)
+	if len(r.Targets) > 0 && r.Targets[0].IsValid() {
+		family = space.FamilyOf(r.Targets[0])
+	}
+	if r.Vector != "" && !r.Vector.Known() {
+		vs.add("vector", attack.VectorFix("write", r.Vector), "%q is not a known vector", inventory.Clip(string(r.Vector)))
+	}
+	if r.Vector == "" || r.Action != (attack.Action{}) { // else that of the policy for the vector
+		vs.action(r.Action, family)
+	}
+	vs.lifetime(r.Lifetime, true)
+	m := r.Match
+	if len(vs) > 0 {
+		return m, vs
+	}
+	f := family
+	if len(m.Components) > 0 && r.Action.Kind == attack.RTBH {
+		what := "a blackhole route takes every packet to its destination"
+		if !r.Action.GivesUp() {
+			what = "the provider discards the packets of its class"
+		}
+		vs.add("match", "leave the match out, or discard by a rule", "%s, whatever the match says: %q", what, m.String())
+		return m, vs
+	}
+	if len(r.Groups) > 0 && r.Action.RouteKind() == wanted.Upstream {
+		vs.add("groups", "leave groups out", "which routers reach an upstream is said by its document")
+		return m, vs
+	}
+	if len(m.Components) == 0 {
+		return flowspec.Match{Family: f}, vs
+	}
+	if dst, has := m.Component(flowspec.DestinationPrefix); has {
+		vs.add("match", "name it in the targets, and leave it out here", "the match names a destination, %q, beside the targets", dst.String())
+		return m, vs
+	}
+	if m.Family != f {
+		vs.add("match", fmt.Sprintf("write an %s match", f), "the match is %s, but %s is %s", m.Family, r.Targets[0], f)
+		return m, vs
+	}
+	if protocols, _ := protocolsOf(&m); r.Vector == "" && f == flowspec.IPv6 && slices.Contains(protocols, 1) && !slices.Contains(protocols, 58) {
+		vs.add("match", "write proto icmpv6", "proto icmp is ICMP for IPv4, but %s is IPv6", r.Targets[0])
+		return m, vs
+	}
+	m = m.Canonical() // so that the same packets in other words are the same rules; a copy: the request stays the caller's
+	if err := flowspec.CheckSafe(m); err != nil {
+		vs.add("match", "", "%v", err) // it says what to write instead
+		return m, vs
+	}
+	own, err := flowspec.NewMatch(f, m.Components...)
+	if err != nil {
+		vs.add("match", "", "%v", err)
+	}
+	return own, vs
+}
+
+// same reports whether an active mitigation of an operator is p to the letter. A customer's never stands in for an operator's: the
+// customer could withdraw it.
+func (p *draft) same(m *policy.Mitigation) bool {
+	return m.Origin == policy.FromOperator && m.Precedence() >= p.precedence() &&
+		m.Diversion.Scrubber == p.action.Scrubber && !m.Suspended() && m.Action == p.action && slices.Equal(space.Fewest(m.Targets), space.Fewest(p.targets)) && slices.Equal(m.Groups, p.groups) &&
+		slices.EqualFunc(m.Variants, p.variants, flowspec.Match.Equal) && slices.Equal(space.Fewest(m.Cut.Pieces), space.Fewest(p.cut.Pieces)) &&
+		slices.EqualFunc(m.Services, p.services, attack.Service.Equal)
+}
+
+// matchNotes says what an engineer should know of a match written by hand.
+func matchNotes(m *flowspec.Match) []string {
+	if len(m.Components) == 0 {
+		return []string{"every packet to the destinations is taken, whatever its protocol: also path MTU discovery, " +
+			"and the answers to connections that the customer opened itself"}
+	}
+	if protocols, _ := protocolsOf(m); m.Family == flowspec.IPv4 && slices.Equal(protocols, []uint8{58}) {
+		return []string{"caution: proto icmpv6 does not match the ICMP of an IPv4 target; write proto icmp"}
+	}
+	if slices.ContainsFunc([]flowspec.ComponentType{flowspec.Port, flowspec.SourcePort, flowspec.DestinationPort}, func(t flowspec.ComponentType) bool {
+		return attack.HasPortZero(m.Takes(t))
+	}) {
+		return []string{"caution: flow records show non-initial fragments as port 0, but no port matches them; start another mitigation with frag is-fragment"}
+	}
+	if _, has := m.Component(flowspec.Fragment); !has && needsHeader(m) {
+		return []string{"non-initial fragments carry no ports, flags or ICMP type and pass unfiltered"}
+	}
+	return nil
+}

@@ -1,0 +1,162 @@
+package decide_test
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/attack"
+	"github.com/tidegate/tidegate/policy/decide"
+	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/reason"
+)
+
+// answering is the inventory with policies for handshakes, one of them for great attacks that one detector reports.
+func answering() []inventory.Document {
+	return append(stock(), &inventory.Policy{
+		Name: "great", Priority: 30, Vectors: []attack.Vector{attack.VectorSYNFlood, attack.VectorACKFlood}, MinRate: 1_000_000_000, Sources: []string{"fnm-1"},
+		Action: attack.Action{Kind: attack.Discard},
+	}, &inventory.Policy{
+		Name: "handshake", Priority: 20, Vectors: []attack.Vector{attack.VectorSYNFlood}, Lifetime: 45 * time.Minute, Groups: []string{"edge"},
+		Ladder: []inventory.Step{{Action: attack.Action{Kind: attack.RateLimit, Rate: 1_250_000}}, {Action: attack.Action{Kind: attack.RateLimit, Rate: 125_000}, After: time.Minute}},
+	})
+}
+
+// TestOrderByVector: an order that names a vector does what the policy for it does to a signal, as far as it does not say otherwise.
+func TestOrderByVector(t *testing.T) {
+	const target = "198.51.100.7/32"
+	for _, c := range []struct {
+		name   string
+		change func(*decide.StartRequest)
+		vector attack.Vector
+		rules  []string
+		note   string
+	}{
+		{"as the policy", nil, attack.VectorSYNFlood, []string{"dst 198.51.100.7/32 proto tcp tcp-flags syn&!any:ack => rate 10Mbps"}, "action of policy handshake for syn_flood: rate 10Mbps; its next step, rate 1Mbps,"},
+		{
+			"a port", func(r *decide.StartRequest) { r.Match = match(t, "ipv4 dport 443") }, attack.VectorSYNFlood,
+			[]string{"dst 198.51.100.7/32 proto tcp dport 443 tcp-flags syn&!any:ack => rate 10Mbps"},
+			"pass unfiltered",
+		},
+		{
+			"other flags", func(r *decide.StartRequest) { r.Match = match(t, "ipv4 proto tcp tcp-flags syn+ack") }, attack.VectorSYNFlood,
+			[]string{"dst 198.51.100.7/32 proto tcp tcp-flags syn+ack => rate 10Mbps"},
+			"",
+		},
+		{
+			"another action", func(r *decide.StartRequest) { r.Action = attack.Action{Kind: attack.RateLimit, Rate: 250_000} }, attack.VectorSYNFlood,
+			[]string{"dst 198.51.100.7/32 proto tcp tcp-flags syn&!any:ack => rate 2Mbps"},
+			"",
+		},
+		{"a policy for great attacks only", nil, attack.VectorACKFlood, []string{"dst 198.51.100.7/32 proto tcp tcp-flags ack&!any:syn+rst => discard"}, "policy great"},
+		{
+			"fragments keep no port", func(r *decide.StartRequest) { r.Match = match(t, "ipv4 dport 80") }, attack.VectorDNSAmplification,
+			[]string{"dst 198.51.100.7/32 proto udp dport 80 sport 53 => discard", "dst 198.51.100.7/32 proto udp frag any:is-fragment => discard"},
+			"",
+		},
+		{
+			"an action where there is no policy", func(r *decide.StartRequest) { r.Action = attack.Action{Kind: attack.Discard} }, attack.VectorGREFlood,
+			[]string{"dst 198.51.100.7/32 proto gre => discard"},
+			"",
+		},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			w := newWorld(t, answering()...)
+			r := &decide.StartRequest{Targets: pfxs(target), Vector: c.vector}
+			if c.change != nil {
+				c.change(r)
+			}
+			m := w.must(policy.Mitigated, reason.Started, r).Mitigations[0]
+			same(t, "rules", c.rules, texts(m.Rules))
+			if notes := strings.Join(m.Notes, "\n"); !strings.Contains(notes, c.note) {
+				t.Errorf("no note has %q: %q", c.note, notes)
+			}
+			if c.change != nil || c.vector != attack.VectorSYNFlood {
+				return
+			}
+			asked := w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, c.vector, pfxs("198.51.100.8/32"))).Mitigations[0]
+			same(t, "lifetime", asked.Lifetime, m.Lifetime)
+			same(t, "groups", asked.Groups, m.Groups)
+			same(t, "variants", asked.Variants, m.Variants)
+		})
+	}
+}
+
+// TestOrderByVectorRefused holds what an order with a vector is told when it cannot be done.
+func TestOrderByVectorRefused(t *testing.T) {
+	for _, c := range []struct {
+		name string
+		by   policy.Principal
+		r    decide.StartRequest
+		code reason.Code
+		text string
+	}{
+		{"no policy", "", decide.StartRequest{Vector: attack.VectorGREFlood}, reason.NoPolicy, "say what to do, e.g. a rate of 10Mbps"},
+		{"a typing error", "", decide.StartRequest{Vector: "syn_flod"}, reason.Malformed, "write syn_flood"},
+		{"no vector and no action", "", decide.StartRequest{}, reason.Malformed, "it is not said what to do"},
+		{"too vague", "", decide.StartRequest{Vector: attack.VectorUnknown}, reason.TooVague, "name at least a protocol"},
+		{
+			"more protocols than a signal may name", "",
+			decide.StartRequest{Vector: attack.VectorCarpetBombing, Match: match(t, "ipv4 proto >=18 len 1000-1500"), Action: attack.Action{Kind: attack.Discard}},
+			reason.UnsafeMatch, "names more than 64 protocols",
+		},
+		{"another protocol", "", decide.StartRequest{Vector: attack.VectorSYNFlood, Match: match(t, "ipv4 proto udp")}, reason.Contradiction, "no packet is both"},
+		{"the policy's action is none of a customer's", "customer/uni-a/bob", decide.StartRequest{Vector: attack.VectorRSTFlood}, reason.SelfService, "not redirect"},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			docs := append(answering(), &inventory.Policy{
+				Name: "scrubbed", Vectors: []attack.Vector{attack.VectorRSTFlood},
+				Action: attack.Action{Kind: attack.Redirect, Target: flowspec.RouteTarget{Form: flowspec.RTFormAS2, ASN: 65001, Local: 666}},
+			})
+			for _, d := range docs {
+				if customer, ok := d.(*inventory.Customer); ok {
+					customer.SelfService = []inventory.SelfService{inventory.SelfStart}
+				}
+			}
+			w := newWorld(t, docs...)
+			if c.by != "" {
+				w.by = c.by
+			}
+			c.r.Targets = pfxs("198.51.100.7/32")
+			expectText(t, w.must(policy.Refused, c.code, &c.r).Verdict.Reason, c.text)
+		})
+	}
+}
+
+// TestCutsOff: a discard that takes the first packet of every connection says so.
+func TestCutsOff(t *testing.T) {
+	for _, c := range []struct {
+		match, says string
+		rate        bool
+	}{
+		{match: "proto tcp dport 443 tcp-flags syn&!ack", says: "every new TCP connection to port 443 of 198.51.100.7"},
+		{match: "proto tcp tcp-flags syn", says: "to every port"},
+		{match: "proto tcp port 80|443", says: "to port 80, 443"},
+		{match: "proto tcp dport 443 len 40-100", says: "to port 443"},
+		{match: "proto tcp dport 443 tcp-flags syn", rate: true},
+		{match: "src 192.0.2.0/28 proto tcp dport 443 tcp-flags syn"},
+		{match: "proto tcp sport 53 dport 443"},
+		{match: "proto tcp tcp-flags ack"},
+		{match: "proto udp dport 443"},
+		{match: "proto tcp frag is-fragment"},
+	} {
+		t.Run(c.match, func(t *testing.T) {
+			r := &decide.StartRequest{Targets: pfxs("198.51.100.7/32"), Match: match(t, "ipv4 "+c.match), Action: attack.Action{Kind: attack.Discard}}
+			if c.rate {
+				r.Action = attack.Action{Kind: attack.RateLimit, Rate: 1_000_000}
+			}
+			w := newWorld(t)
+			w.must(policy.Merged, reason.Finalized, &decide.FinalizeRequest{Level: policy.LevelMax})
+			m := w.must(policy.Mitigated, reason.Started, r).Mitigations[0]
+			text := m.CutsOff()
+			if (text == "") != (c.says == "") || !strings.Contains(text, c.says) {
+				t.Errorf("caution %q, want one that has %q", text, c.says)
+			}
+			if text != "" && m.Notes[0] != text {
+				t.Errorf("the first note is %q", m.Notes[0])
+			}
+		})
+	}
+}

@@ -1,0 +1,95 @@
+package decide
+
+import (
+	"slices"
+	"time"
+
+	"github.com/tidegate/tidegate/internal/format"
+	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/reason"
+)
+
+// awaitRequest is the decision on an order that needs a second person.
+func awaitRequest(o policy.PendingRequest, s *policy.State, why reason.Reason, e policy.Entry) Decision {
+	for other := range s.OpenOrders() {
+		if sameRequest(other, &o) {
+			return Decision{Verdict: policy.Verdict{Kind: policy.AwaitsApproval, Approval: other.ID, Reason: reason.AwaitsApproval.Textf("A%d asks for exactly this already and awaits approval: %s", other.ID, other.Why.Text)}}
+		}
+	}
+	if n := s.OpenOrderCount(); n >= policy.MaxOpenOrders {
+		return refusef(reason.PendingLimit, "%s await approval, at most %d may: approve or reject some (tidegate approval list), or let them lapse",
+			format.Plural(n, "request"), policy.MaxOpenOrders)
+	}
+	o.ID, o.Why, o.Status, o.By, o.Reason, o.At = s.NextApprovalID(), why, policy.OrderPending, e.By, e.Reason, e.At
+	o.Until = e.At.Add(s.Safeguards().ApproveTimeout())
+	return Decision{
+		Verdict: policy.Verdict{Kind: policy.AwaitsApproval, Approval: o.ID, Reason: reason.AwaitsApproval.Textf("A%d (%s) awaits approval by somebody else than %s until %s, and nothing was changed: %s; approve it with tidegate approval approve A%d%s",
+			o.ID, o.What(), e.By, o.Until.UTC().Format(time.RFC3339), why.Text, o.ID, atOnceHint(&o))},
+		Changes: []policy.Change{&policy.PutOrder{Order: o}},
+	}
+}
+
+// atOnceHint says what does not wait.
+func atOnceHint(o *policy.PendingRequest) string {
+	if o.Kind != policy.OrderWithdrawAll {
+		return ", or ask again with --break-glass"
+	}
+	return ", or ask again with --break-glass; tidegate speaker withdraw-all on each node takes everything off the routers without either"
+}
+
+// sameRequest reports whether both orders ask for the same, whoever asks.
+func sameRequest(o *policy.PendingRequest, other *policy.PendingRequest) bool {
+	return o.Kind == other.Kind && o.Customer == other.Customer && o.UpTo == other.UpTo && o.Prune == other.Prune && o.Effect == other.Effect && slices.Equal(o.Deletes, other.Deletes) &&
+		slices.EqualFunc(o.Documents, other.Documents, sameObject)
+}
+
+func sameObject(a, b inventory.Document) bool {
+	return inventory.RefOf(a) == inventory.RefOf(b) && inventory.SameDocument(a, b)
+}
+
+// closeRequest returns the order as it is from now on.
+func closeRequest(o policy.PendingRequest, st policy.OrderStatus, note string, e policy.Entry) *policy.PutOrder {
+	o.Documents, o.Deletes, o.Status, o.DecidedBy, o.DecidedAt, o.Note = nil, nil, st, e.By, e.At, note
+	return &policy.PutOrder{Order: o}
+}
+
+// whyMoot says why nothing is left to do for an order that awaits a second person; empty if something is.
+func whyMoot(o *policy.PendingRequest, s *policy.State) string {
+	if o.Kind == policy.OrderApply {
+		if a := compare(s, &ApplyRequest{Documents: o.Documents, Prune: o.Prune, Deletes: o.Deletes}); len(a.changes) > 0 {
+			return ""
+		}
+		return "nothing is left to do: the documents are as it asks for already"
+	}
+	if o.NothingToWithdraw(s) {
+		return "nothing is left to do: every mitigation that it was about is over"
+	}
+	return ""
+}
+
+// closeMoot ends the waiting of applies, but for one, for which a change of documents leaves nothing to do.
+func (d Decision) closeMoot(s *policy.State, tried *policy.Precomputed, but policy.ApprovalID, e policy.Entry) Decision {
+	if s.OpenOrderCount() == 0 || d.Verdict.Kind != policy.Mitigated || len(d.Changes) == 0 {
+		return d
+	}
+	after, err := s.Apply(policy.Entry{Index: s.Index() + 1, At: e.At, By: e.By, Reason: e.Reason, Precomputed: tried}, d.Changes)
+	if err != nil {
+		return refusef(reason.Internal, "the documents could not be tried: %v", err)
+	}
+	for o := range s.OpenOrders() {
+		if o.Kind != policy.OrderApply || o.ID == but {
+			continue
+		}
+		if why := whyMoot(o, after); why != "" {
+			d.Changes = append(d.Changes, closeRequest(*o, policy.OrderLapsed, why, e))
+		}
+	}
+	return d
+}
+
+// recordBreakGlass notes that an order was carried out without waiting for a second person.
+func recordBreakGlass(o policy.PendingRequest, s *policy.State, why reason.Reason, e policy.Entry) *policy.PutOrder {
+	o.ID, o.Why, o.By, o.Reason, o.At, o.Until = s.NextApprovalID(), why, e.By, e.Reason, e.At, e.At
+	return closeRequest(o, policy.OrderBreakGlass, e.Reason, e)
+}

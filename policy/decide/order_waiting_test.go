@@ -1,0 +1,106 @@
+package decide_test
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/decide"
+	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/reason"
+)
+
+// TestMootOrders: an order that awaits a second person is closed, with the reason, when nothing is left to do for it.
+func TestMootOrders(t *testing.T) {
+	expect := func(t *testing.T, w *world, why string) {
+		t.Helper()
+		if o, _ := w.s.Order(1); o.Status != policy.OrderLapsed || !strings.Contains(o.Note, why) {
+			t.Errorf("A1 is %s (%s), want lapsed because %s", o.Status, o.Note, why)
+		}
+	}
+	t.Run("a withdrawal of what is over", func(t *testing.T) {
+		w := newWorld(t, without(nil, bounds(func(sg *inventory.Safeguards) { sg.ApprovalWithdrawals = 1 }))...)
+		w.must(policy.Mitigated, reason.Started, discard("198.51.100.7/32"))
+		w.must(policy.Mitigated, reason.Started, discard("198.51.100.9/32"))
+		w.must(policy.AwaitsApproval, reason.AwaitsApproval, &decide.WithdrawAllRequest{})
+		w.must(policy.Ended, reason.Withdrawn, &decide.WithdrawRequest{ID: 1})
+		if due, ok := w.s.NextDue(); !ok || !due.After(w.now) {
+			t.Fatalf("due at %v with one mitigation left to end", due)
+		}
+		w.must(policy.Ended, reason.Withdrawn, &decide.WithdrawRequest{ID: 2})
+		if due, ok := w.s.NextDue(); !ok || due.After(w.now) {
+			t.Fatalf("due at %v, want at once", due)
+		}
+		w.must(policy.Ended, reason.Expired, &decide.ExpireRequest{})
+		expect(t, w, "every mitigation that it was about is over")
+	})
+	t.Run("an apply of what is so already", func(t *testing.T) {
+		base := without([]string{"uni-a", "lab-b", "solo-c"}, linked(20), bounds(func(sg *inventory.Safeguards) { sg.ApprovalRemovals = 5 }))
+		w := newWorld(t, base...)
+		w.must(policy.AwaitsApproval, reason.AwaitsApproval, &decide.ApplyRequest{Documents: []inventory.Document{linked(10)}, AllowRemovals: 10})
+		w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{linked(15)}, AllowRemovals: 5})
+		if o, _ := w.s.Order(1); o.Status != policy.OrderPending {
+			t.Fatalf("A1 is %s with something left to do", o.Status)
+		}
+		w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{linked(10)}, AllowRemovals: 5})
+		expect(t, w, "the documents are as it asks for already")
+	})
+	t.Run("not a deletion, when other documents change", func(t *testing.T) {
+		base := without([]string{"uni-a", "lab-b", "solo-c"}, linked(20), bounds(func(sg *inventory.Safeguards) { sg.ApprovalRemovals = 5 }))
+		w := newWorld(t, base...)
+		w.must(policy.Merged, reason.Finalized, &decide.FinalizeRequest{Level: policy.LevelMax})
+		w.must(policy.AwaitsApproval, reason.AwaitsApproval, &decide.ApplyRequest{Deletes: []inventory.DocumentRef{inventory.RefOf(linked(20))}, AllowRemovals: 20})
+		w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{router("edge-9", "more", "127.0.0.99", 1000, flowspec.IPv4)}})
+		if o, _ := w.s.Order(1); o.Status != policy.OrderPending {
+			t.Errorf("A1 is %s (%s), want pending", o.Status, o.Note)
+		}
+	})
+}
+
+// TestPlanTellsOfSessions: what closes BGP sessions stands in the plan, and the last router of a group does not go by itself.
+func TestPlanTellsOfSessions(t *testing.T) {
+	edge := func(change func(*inventory.Router)) *inventory.Router {
+		r := router("edge-9", "lonely", "127.0.0.99", 1000, flowspec.IPv4, flowspec.IPv6)
+		change(r)
+		return r
+	}
+	rows := []struct {
+		name   string
+		change func(*inventory.Router)
+		want   string
+	}{
+		{"another AS", func(r *inventory.Router) { r.ASN++ }, "asn changes"},
+		{"port and hops", func(r *inventory.Router) { r.Port, r.Multihop = 1179, 2 }, "port, multihop change"},
+		{"pacing", func(r *inventory.Router) { r.RulesPerSecond = 7 }, ""},
+		{"the port by its default", func(r *inventory.Router) { r.Port = 179 }, ""},
+	}
+	for _, row := range rows {
+		t.Run(row.name, func(t *testing.T) {
+			w := newWorld(t, without(nil, edge(func(*inventory.Router) {}))...)
+			d := w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{edge(row.change)}})
+			got := ""
+			for _, r := range d.Plan.Resets {
+				got += r.Why
+			}
+			if got != row.want {
+				t.Errorf("resets because %q, want %q", got, row.want)
+			}
+		})
+	}
+	t.Run("renamed", func(t *testing.T) {
+		w := newWorld(t, without(nil, edge(func(*inventory.Router) {}))...)
+		d := w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{
+			Documents: without(nil, edge(func(r *inventory.Router) { r.Name = "edge-10" })), Prune: true,
+		})
+		if len(d.Plan.Resets) != 1 || d.Plan.Resets[0].Why != "renamed to edge-10" || len(d.Plan.GroupsGone) > 0 {
+			t.Errorf("resets %v, groups gone %v", d.Plan.Resets, d.Plan.GroupsGone)
+		}
+	})
+	t.Run("the last of its group", func(t *testing.T) {
+		w := newWorld(t, without(nil, edge(func(*inventory.Router) {}))...)
+		d := w.must(policy.Refused, reason.RemovalsNeedNumber, &decide.ApplyRequest{Documents: without(nil), Prune: true})
+		expectText(t, d.Verdict.Reason, "the last router of group lonely", "allow exactly 1 removal")
+		w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: without(nil), Prune: true, AllowRemovals: 1})
+	})
+}

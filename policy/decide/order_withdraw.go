@@ -1,0 +1,143 @@
+package decide
+
+import (
+	"fmt"
+	"iter"
+	"time"
+
+	"github.com/tidegate/tidegate/internal/format"
+	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/reason"
+)
+
+// decideWithdraw ends one mitigation. The attacks that caused it stay known, so that their further signals do not
+// start it again against the operator's will.
+func decideWithdraw(s *policy.State, r *WithdrawRequest, e policy.Entry) Decision {
+	m, refusal := activeMitigation(s, r.ID)
+	if m == nil {
+		return refusal
+	}
+	text := fmt.Sprintf("M%d is withdrawn: %s", m.ID, format.Plural(len(m.Rules), "rule"))
+	if m.Phase == policy.Pending {
+		text = fmt.Sprintf("M%d is withdrawn: it awaited approval and never was announced", m.ID)
+	}
+	d := Decision{Verdict: policy.Verdict{Kind: policy.Ended, Mitigation: m.ID, Reason: reason.Reason{Code: reason.Withdrawn, Text: text}}}
+	if r.LegitimateFor != 0 {
+		marked := *m
+		marked.FalseAlarm = true
+		m = &marked
+		d.Changes = append(d.Changes, &policy.PutMitigation{Mitigation: m})
+	}
+	d.end(m, policy.EndWithdrawn, e.Reason, e)
+	if trial := trialFor(s, m); trial != nil {
+		d.end(trial, policy.EndWithdrawn, fmt.Sprintf("withdrawn with M%d, whose place it was to take", m.ID), e)
+		d.Verdict.Reason.Text += fmt.Sprintf("; so is M%d, which was to take its place", trial.ID)
+	}
+	if r.LegitimateFor != 0 {
+		return d.withException(s, m, r.LegitimateFor, e)
+	}
+	return d
+}
+
+// end adds the end of m to the decision. The change leaves to the entry what is the entry's own.
+func (d *Decision) end(m *policy.Mitigation, cause policy.EndCause, note string, e policy.Entry) {
+	cp := *m
+	cp.Finish(cause, note, e)
+	d.Mitigations = append(d.Mitigations, &cp)
+	if note == e.Reason {
+		note = ""
+	}
+	d.Changes = append(d.Changes, &policy.EndMitigation{ID: m.ID, Cause: cause, Note: note})
+}
+
+// decideWithdrawAll ends every active mitigation, or those of one customer, and with them those that await approval. Above
+// a bound it awaits a second person itself.
+func decideWithdrawAll(s *policy.State, r *WithdrawAllRequest, e policy.Entry) Decision {
+	if vs := r.validate(e); len(vs) > 0 {
+		return malformed(vs)
+	}
+	upTo := s.NextID() - 1
+	d := withdrawAll(s, r.Customer, upTo, e.Reason, e)
+	if d.Verdict.Kind == policy.Refused {
+		return d
+	}
+	active := s.ActiveCount()
+	if r.Customer != "" {
+		active = s.ActiveCountOf(r.Customer)
+	}
+	need := s.Safeguards().Bulk(active)
+	o := policy.PendingRequest{Kind: policy.OrderWithdrawAll, Customer: r.Customer, UpTo: upTo, Effect: policy.RequestScope{Ended: len(d.Mitigations)}}
+	switch {
+	case need.Code != "" && !r.BreakGlass:
+		d = awaitRequest(o, s, need, e)
+		if r.Freeze && d.Verdict.Kind == policy.AwaitsApproval { // that ends nothing, and waits for nobody
+			d.Changes = append(d.Changes, &policy.PutFreeze{Freeze: newFreeze(r.FreezeFor, e)})
+			d.Verdict.Reason.Text += "; the cluster is frozen at once"
+		}
+		return d
+	case r.Freeze:
+		d = d.frozen(r.FreezeFor, e)
+	}
+	if need.Code == "" {
+		return d
+	}
+	d.Changes = append(d.Changes, recordBreakGlass(o, s, need, e))
+	d.Verdict.Reason = reason.BreakGlass.Textf("%s; nobody approved it: %s", d.Verdict.Reason.Text, need.Text)
+	return d
+}
+
+// validate reports what is malformed in a withdrawal of all.
+func (r *WithdrawAllRequest) validate(e policy.Entry) []reason.Violation {
+	vs := violations(unreasoned(r.BreakGlass, e))
+	if r.Freeze && r.Customer != "" {
+		vs.add("freeze", "leave one of the two out", "a freeze holds for every customer, and the mitigations of %s only are to be withdrawn", r.Customer)
+	}
+	vs.limit("freeze_for", r.FreezeFor)
+	return vs
+}
+
+// withdrawAll ends the mitigations up to an id, all or those of one customer.
+func withdrawAll(s *policy.State, customer inventory.CustomerID, upTo policy.MitigationID, note string, e policy.Entry) Decision {
+	active, pending, whose := s.Active(), s.Pending(), ""
+	if customer != "" {
+		if _, ok := s.Customer(customer); !ok {
+			return refusef(reason.UnknownCustomer, "there is no customer %q", string(customer))
+		}
+		active, pending, whose = s.ActiveOf(customer), s.PendingOf(customer), fmt.Sprintf(" of customer %s", customer)
+	}
+	var d Decision
+	for _, list := range [...]iter.Seq[*policy.Mitigation]{active, pending} {
+		for m := range list {
+			if m.ID <= upTo {
+				d.end(m, policy.EndWithdrawn, note, e)
+			}
+		}
+	}
+	if len(d.Changes) == 0 {
+		return observe(reason.NothingToDo, 0, "no mitigation%s is active", whose)
+	}
+	d.Verdict = policy.Verdict{Kind: policy.Ended, Reason: reason.Withdrawn.Textf("%s%s %s withdrawn", format.Plural(len(d.Changes), "mitigation"), whose, reason.Choose(len(d.Changes), "is", "are"))}
+	return d
+}
+
+// frozen adds a freeze to the end of every mitigation.
+func (d *Decision) frozen(limit time.Duration, e policy.Entry) Decision {
+	n, f := len(d.Changes), newFreeze(limit, e)
+	d.Changes = append(d.Changes, &policy.PutFreeze{Freeze: f})
+	d.Verdict = policy.Verdict{Kind: policy.Ended, Reason: reason.Withdrawn.Textf("%s %s withdrawn, and the cluster is frozen %s: nothing starts again by itself",
+		format.Plural(n, "mitigation"), reason.Choose(n, "is", "are"), freezeSpan(f))}
+	return *d
+}
+
+// expiryText says that the lifetime of m is over, and why nothing has renewed it.
+func expiryText(m *policy.Mitigation, s *policy.State) string {
+	text := fmt.Sprintf("the lifetime of %s is over", reason.Span(m.Lifetime))
+	if m.Origin != policy.FromPolicy || m.Phase != policy.Active || !m.BreakGlassUntil.IsZero() {
+		return text
+	}
+	if byHandOnly(m, s).Code != "" {
+		return text + ": while signals for the customer are observed only they renew nothing"
+	}
+	return text + ": no report of its attack has renewed it"
+}

@@ -1,0 +1,122 @@
+package decide
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"net/netip"
+	"testing"
+
+	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/attack"
+	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/space"
+)
+
+// findOverlapsSlowly is survey by a look at each active mitigation of the customer: the twin of the index.
+func findOverlapsSlowly(s *policy.State, p *draft, current *policy.Mitigation, leaving bool) surveyed {
+	var f surveyed
+	for m := range s.ActiveOf(p.customer.ID) {
+		if leaving && m.ID == current.ID {
+			f.leaving, f.ends = 1, m
+			continue
+		}
+		f.active++
+		if p.origin == policy.FromPolicy && f.cover == nil && p.fits(m) {
+			f.cover = m
+		}
+		f.shields(p, m)
+	}
+	f.notes = append(f.notes, p.sums(s, f.ends)...)
+	return f
+}
+
+// TestPropertySurvey asks random plans in crowded worlds what they meet, and the twin the same.
+func TestPropertySurvey(t *testing.T) {
+	t.Parallel()
+	seen := map[string]int{}
+	for seed := range uint64(150) {
+		r := rand.New(rand.NewPCG(seed, 9))
+		variants := surveyVariants(t)
+		s := policy.NewState()
+		for i := range 40 {
+			s = apply(t, s, policy.Index(i+1), &policy.PutMitigation{Mitigation: surveyMitigation(r, policy.MitigationID(1+r.IntN(25)), variants)})
+		}
+		for range 60 {
+			m := surveyMitigation(r, 99, variants)
+			m.Phase = policy.Active
+			p := &draft{
+				origin: m.Origin, policy: m.Policy, customer: &inventory.Customer{ID: m.Customer}, targets: m.Targets, variants: m.Variants,
+				action: m.Action, groups: m.Groups, cut: m.Cut,
+			}
+			current, ok := s.Mitigation(policy.MitigationID(1 + r.IntN(25)))
+			if !ok || current.Phase != policy.Active {
+				current = nil
+			}
+			leaving := current != nil && r.IntN(2) == 0
+			got, want := findOverlaps(s, p, current, leaving), findOverlapsSlowly(s, p, current, leaving)
+			same(t, fmt.Sprint("active, leaving, at, notes of ", p), fmt.Sprint(got.active, got.leaving, got.at, got.notes),
+				fmt.Sprint(want.active, want.leaving, want.at, want.notes))
+			same(t, "cover", got.cover, want.cover)
+			same(t, "shield", got.shield, want.shield)
+			var order, twinOrder *policy.Mitigation
+			for m := range s.ActiveNear(p.customer.ID, p.cut.Pieces[:1], true) {
+				if order == nil && p.same(m) {
+					order = m
+				}
+			}
+			for m := range s.ActiveOf(p.customer.ID) {
+				if twinOrder == nil && p.same(m) {
+					twinOrder = m
+				}
+			}
+			same(t, "identical order", order, twinOrder)
+			for name, found := range map[string]bool{
+				"cover": got.cover != nil, "shield": got.shield != nil, "notes": len(got.notes) > 0, "order": order != nil, "leaving": got.leaving > 0,
+			} {
+				if found {
+					seen[name]++
+				}
+			}
+		}
+	}
+	t.Logf("found: %v", seen)
+	for _, name := range []string{"cover", "shield", "notes", "order", "leaving"} {
+		if seen[name] < 50 {
+			t.Errorf("%q was found %d times only: the test no longer looks at it", name, seen[name])
+		}
+	}
+}
+
+func surveyVariants(t *testing.T) [][]flowspec.Match {
+	t.Helper()
+	udp, err := flowspec.NewMatch(flowspec.IPv4, flowspec.Proto(17))
+	if err != nil {
+		t.Fatal(err)
+	}
+	tcp, err := flowspec.NewMatch(flowspec.IPv4, flowspec.Proto(6))
+	if err != nil {
+		t.Fatal(err)
+	}
+	return [][]flowspec.Match{{udp}, {tcp}, {udp, tcp}, {{Family: flowspec.IPv4}}}
+}
+
+// surveyMitigation acts on a few prefixes of 203.0.113.0/29, so that plans meet often.
+func surveyMitigation(r *rand.Rand, id policy.MitigationID, variants [][]flowspec.Match) *policy.Mitigation {
+	var ps []netip.Prefix
+	for range 1 + r.IntN(2) {
+		ps = append(ps, netip.PrefixFrom(netip.AddrFrom4([4]byte{203, 0, 113, byte(r.IntN(8))}), 29+r.IntN(4)).Masked())
+	}
+	m := &policy.Mitigation{
+		ID: id, Customer: customerID(r.IntN(2)), Origin: policy.Origin(1 + r.IntN(2)), Phase: policy.Active, Expires: start(),
+		Targets: space.Outermost(ps), Cut: policy.Cut{Pieces: space.Outermost(ps)}, Variants: variants[r.IntN(len(variants))],
+		Action: attack.Action{Kind: attack.ActionKind(1 + r.IntN(2))}, Groups: [][]string{nil, {"edge"}, {"transit"}}[r.IntN(3)],
+	}
+	if m.Origin == policy.FromPolicy {
+		m.Policy = "all"
+	}
+	if r.IntN(5) == 0 {
+		m.Phase, m.End = policy.Over, policy.EndExpired
+	}
+	return m
+}

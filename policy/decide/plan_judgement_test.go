@@ -1,0 +1,117 @@
+package decide_test
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/attack"
+	"github.com/tidegate/tidegate/policy/decide"
+	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/reason"
+)
+
+// linkedTo is a change of documents that adds a link to the customer of edge.
+func linkedTo(link string) *decide.ApplyRequest {
+	return &decide.ApplyRequest{Documents: edge(1000, func(c *inventory.Customer) { c.Links = []inventory.Link{{Prefix: pfx(link)}} })[:1]}
+}
+
+// TestRedirectStepsBack: a policy's redirect to what became protected goes back to what held the attack before.
+func TestRedirectStepsBack(t *testing.T) {
+	scrub := attack.Action{Kind: attack.RedirectIP, Address: pfx("192.0.2.1/32").Addr()}
+	for _, row := range []struct {
+		name  string
+		first attack.Action
+		goes  bool
+		gives int // what lets more through than before
+	}{
+		{"a discard", attack.Action{Kind: attack.Discard}, true, 0},
+		{"a limit", attack.Action{Kind: attack.RateLimit, Rate: 1e6}, true, 1},
+		{"a mark, which holds nothing", attack.Action{Kind: attack.Mark, DSCP: 8}, false, 1},
+	} {
+		t.Run(row.name, func(t *testing.T) {
+			w := newWorld(t, append(edge(1000), &inventory.Policy{Name: "p", Vectors: []attack.Vector{dns}, Ladder: []inventory.Step{
+				{Action: row.first}, {Action: scrub, After: 2 * time.Minute},
+			}})...)
+			w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, dns, pfxs("203.0.113.7/32")))
+			w.now = w.now.Add(2 * time.Minute)
+			w.must(policy.Mitigated, reason.Escalated, w.outlasts(0, 1))
+			d := w.must(policy.Mitigated, reason.Applied, linkedTo("192.0.2.0/30"))
+			m := w.mitigation(1)
+			if len(d.Plan.GivesUp) != row.gives || m.Announced() != row.goes {
+				t.Fatalf("phase %d, gives up %q", m.Phase, d.Plan.GivesUp)
+			}
+			if !row.goes {
+				return
+			}
+			if m.Action != row.first || m.Step != 0 {
+				t.Errorf("step %d, %s", m.Step, m.Action)
+			}
+			w.now = w.now.Add(2 * time.Minute)
+			w.decide(w.outlasts(0, 1))
+			if m := w.mitigation(1); m.Step != 0 || m.Blocked.Code != reason.RedirectTarget {
+				t.Errorf("later: step %d, refused for %q", m.Step, m.Blocked.Code)
+			}
+		})
+	}
+}
+
+// TestLossIsToldWithItsRate: where a discard acts no more, it is told what passes there.
+func TestLossIsToldWithItsRate(t *testing.T) {
+	for _, row := range []struct {
+		name  string
+		other decide.Request
+		want  string
+	}{
+		{"nothing else", limit(1e6, "203.0.112.0/24"), "passes at any rate"},
+		{"a limit around it", limit(1e6, "203.0.113.0/24"), "passes at up to 8Mbps, which M1 permits"},
+	} {
+		t.Run(row.name, func(t *testing.T) {
+			w := newWorld(t, edge(1000)...)
+			w.must(policy.Mitigated, reason.Started, row.other)
+			w.must(policy.Mitigated, reason.Started, divert("192.0.2.1", "203.0.113.8/30"))
+			text := strings.Join(w.must(policy.Mitigated, reason.Applied, linkedTo("192.0.2.0/30")).Plan.GivesUp, "\n")
+			if !strings.Contains(text, "4 addresses (100 %) without protection, 203.0.113.8/30: what it kept back there "+row.want) {
+				t.Errorf("it says %q", text)
+			}
+		})
+	}
+}
+
+// TestTrialIsJudgedAtItsEnd: what began while an order was on trial at one router was judged as if that were not there.
+func TestTrialIsJudgedAtItsEnd(t *testing.T) {
+	w := worldAt(t, policy.LevelRelease, stock()...) // later levels compose
+	w.must(policy.Mitigated, reason.Started, byLength(func(r *decide.StartRequest) {
+		r.Targets, r.Action = pfxs("198.51.100.7/32"), attack.Action{Kind: attack.RateLimit, Rate: 1e6}
+	}))
+	w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, dns, pfxs("198.51.100.0/28"), func(s *attack.Signal) { s.Protocols = []uint8{17} }))
+	w.node(func() {
+		d := w.must(policy.Ended, reason.ShieldsStronger, &decide.CanaryRequest{ID: 1, Router: "edge-1", Accepted: true})
+		expectText(t, d.Verdict.Reason, "M2", "would not be started now")
+	})
+}
+
+// TestExtendIsNoWayPast: an extension is refused where a start would be, and tells what a start tells.
+func TestExtendIsNoWayPast(t *testing.T) {
+	w := newWorld(t, edge(1000)...)
+	w.must(policy.Mitigated, reason.Started, limit(1e6, "203.0.113.8/32"))
+	w.must(policy.Mitigated, reason.Started, limit(1e7, "203.0.112.0/25"))
+	w.must(policy.Mitigated, reason.Started, discard("203.0.113.0/24"))
+	w.must(policy.Mitigated, reason.Started, limit(1e6, "203.0.112.0/26"))
+	longer := func(id policy.MitigationID) *decide.ExtendRequest {
+		return &decide.ExtendRequest{ID: id, Lifetime: 5 * time.Hour}
+	}
+	w.must(policy.Refused, reason.ShieldsStronger, longer(1))
+	w.must(policy.Mitigated, reason.Extended, longer(2))
+	if notes := strings.Join(w.mitigation(2).Notes, "\n"); !strings.Contains(notes, "up to 88Mbps may pass in sum") {
+		t.Errorf("notes %q", notes)
+	}
+}
+
+// TestTargetsAreASet: an attack on a prefix joins what acts on its two halves.
+func TestTargetsAreASet(t *testing.T) {
+	w := newWorld(t)
+	w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, dns, pfxs("198.51.100.0/25", "198.51.100.128/25")))
+	w.must(policy.Merged, reason.Merged, signal("b", 1, dns, pfxs("198.51.100.0/24")))
+}

@@ -1,0 +1,54 @@
+package decide_test
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/decide"
+	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/reason"
+)
+
+// TestLimitsInSum: limits that stand one before the other count each by itself, and the answer says what passes in sum.
+func TestLimitsInSum(t *testing.T) {
+	const mbps = 125_000 // bytes per second
+	for _, row := range []struct {
+		name   string
+		first  []decide.Request
+		then   decide.Request
+		in     string // a part of the notes
+		silent bool
+	}{
+		{"one half", []decide.Request{limit(100*mbps, "203.0.113.0/24")}, limit(90*mbps, "203.0.113.0/25"), "M1 limits the rate to 203.0.113.0/24 to 100Mbps, and routers count this limit by itself: up to 190Mbps may pass there in sum", false},
+		{"both halves", []decide.Request{limit(100*mbps, "203.0.113.0/24"), limit(90*mbps, "203.0.113.0/25")}, limit(90*mbps, "203.0.113.128/25"), "up to 180Mbps may pass there in sum", false},
+		{"the whole after a half", []decide.Request{limit(90*mbps, "203.0.113.0/25")}, limit(100*mbps, "203.0.113.0/24"), "up to 190Mbps may pass in sum", false},
+		{"side by side", []decide.Request{limit(100*mbps, "203.0.113.0/25")}, limit(90*mbps, "203.0.113.128/25"), "", true},
+	} {
+		t.Run(row.name, func(t *testing.T) {
+			w := newWorld(t, edge(1000)...)
+			for _, req := range row.first {
+				w.must(policy.Mitigated, reason.Started, req)
+			}
+			notes := strings.Join(w.must(policy.Mitigated, reason.Started, row.then).Mitigations[0].Notes, "\n")
+			if !strings.Contains(notes, row.in) || row.silent && strings.Contains(notes, "in sum") {
+				t.Errorf("notes %q, want %q", notes, row.in)
+			}
+		})
+	}
+}
+
+// TestShareBySize: the rules of a mitigation share its rate by the size of their destinations, also when a link is added.
+func TestShareBySize(t *testing.T) {
+	w := newWorld(t, edge(1000)...)
+	w.must(policy.Mitigated, reason.Started, limit(12_600_000, "203.0.113.0/24"))
+	w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: edge(1000, func(c *inventory.Customer) {
+		c.Links = []inventory.Link{{Prefix: pfx("203.0.113.252/30")}}
+	})})
+	for _, r := range w.mitigation(1).Rules {
+		p, _ := r.Match.Destination()
+		if want := float32(int(1)<<(32-p.Bits())) * 50_000; r.Actions[0].Rate != want {
+			t.Errorf("%s has %v bytes/s, want %v", p, r.Actions[0].Rate, want)
+		}
+	}
+}

@@ -1,0 +1,328 @@
+package decide_test
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/attack"
+	"github.com/tidegate/tidegate/policy/decide"
+	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/reason"
+)
+
+// apart are the documents with policies that join no targets.
+func apart(docs []inventory.Document) []inventory.Document {
+	out := slices.Clone(docs)
+	for i, d := range out {
+		if p, ok := d.(*inventory.Policy); ok {
+			cp := *p
+			cp.Aggregate = inventory.Aggregate{MinTargets: 2, MinShare: 100, WidestIPv4: 32, WidestIPv6: 128}
+			out[i] = &cp
+		}
+	}
+	return out
+}
+
+// alone are documents with solo-c as change alters it, policies that join no targets, and one detector that may fill everything.
+func alone(change func(*inventory.Customer)) []inventory.Document {
+	return append(apart(owned(change)), bounds(func(d *inventory.Safeguards) { d.SourceShare = 100 }))
+}
+
+// crowd are signals of as many attacks, on 192.0.2.1, 192.0.2.2, ... of solo-c.
+func crowd(n int) []decide.Request {
+	var out []decide.Request
+	for i := range n {
+		out = append(out, signal(fmt.Sprint("h", i), 1, attack.VectorDNSAmplification, pfxs(fmt.Sprintf("192.0.2.%d/32", i+1))))
+	}
+	return out
+}
+
+// TestQuotaPressure: where a quota has no room for one more mitigation or rule, those of a kind that are near go together, first
+// without an address more, then by the prefix around them, and both are told. The attacks keep what takes their place alive.
+func TestQuotaPressure(t *testing.T) {
+	all := func(d *inventory.Safeguards) { d.OperatorShare, d.SourceShare = 0, 100 }
+	amplification := func(change func(*inventory.Policy)) func(docs []inventory.Document) []inventory.Document {
+		return func(docs []inventory.Document) []inventory.Document {
+			for _, d := range docs {
+				if p, ok := d.(*inventory.Policy); ok && p.Name == "amplification" {
+					change(p)
+				}
+			}
+			return docs
+		}
+	}
+	same := func(docs []inventory.Document) []inventory.Document { return docs }
+	for _, row := range []struct {
+		name       string
+		change     func(*inventory.Customer)
+		guard      func(*inventory.Safeguards)
+		docs       func([]inventory.Document) []inventory.Document
+		targets    []string // of what is active in the end
+		collateral float64
+		text       []string
+	}{
+		{
+			"quota of mitigations", func(c *inventory.Customer) { c.MaxMitigations = 2 }, all, same,
+			[]string{"192.0.2.1/32,192.0.2.4/32", "192.0.2.2/32,192.0.2.3/32"},
+			0,
+			[]string{"put together with what is near, for want of room (customer_quota)", "2 active mitigations of at most 2", "takes the place of M"},
+		},
+		{
+			"quota of rules", func(c *inventory.Customer) { c.MaxRules = 4 }, all, same,
+			[]string{"192.0.2.0/29", "192.0.2.2/32,192.0.2.3/32"},
+			6,
+			[]string{"max_rules of the customer", "aggregated:", "that were not reported are acted on as well"},
+		},
+		{"limit of the policy", func(*inventory.Customer) {}, all, amplification(func(p *inventory.Policy) { p.MaxMitigations = 1 }), []string{"192.0.2.1/32,192.0.2.2/32,192.0.2.3/32,192.0.2.4/32"}, 0, []string{"policy_limit"}},
+		{
+			"limit of all mitigations", func(*inventory.Customer) {}, func(d *inventory.Safeguards) { all(d); d.MaxMitigations = 1 }, same,
+			[]string{"192.0.2.1/32,192.0.2.2/32,192.0.2.3/32,192.0.2.4/32"},
+			0,
+			[]string{"mitigation_limit"},
+		},
+		{
+			"kept for operators", func(*inventory.Customer) {}, func(d *inventory.Safeguards) { d.SourceShare = 100; d.MaxMitigations, d.OperatorShare = 2, 50 }, same,
+			[]string{"192.0.2.1/32,192.0.2.2/32,192.0.2.3/32,192.0.2.4/32"},
+			0,
+			[]string{"operator_share"},
+		},
+	} {
+		t.Run(row.name, func(t *testing.T) {
+			sg := inventory.DefaultSafeguards()
+			row.guard(sg)
+			w := newWorld(t, row.docs(append(owned(row.change), sg))...)
+			for _, r := range crowd(4) {
+				w.must(policy.Mitigated, reason.Mitigated, r)
+			}
+			var got []string
+			var said string
+			collateral := 0.0
+			for m := range w.s.Active() {
+				var targets []string
+				for _, p := range m.Targets {
+					targets = append(targets, p.String())
+				}
+				got = append(got, strings.Join(targets, ","))
+				said += m.Reason.Text + "\n" + strings.Join(m.Notes, "\n") + "\n"
+				n, _ := m.Collateral()
+				collateral += n
+			}
+			slices.Sort(got)
+			if !slices.Equal(got, row.targets) || collateral != row.collateral {
+				t.Errorf("active for %q with a collateral of %v, want %q and %v", got, collateral, row.targets, row.collateral)
+			}
+			for _, text := range row.text {
+				if !strings.Contains(said, text) {
+					t.Errorf("no %q in:\n%s", text, said)
+				}
+			}
+			for i := range 4 {
+				w.must(policy.Ended, reason.AttackOver, end(fmt.Sprint("h", i), 2))
+			}
+			if n := w.s.ActiveCount(); n != 0 {
+				t.Errorf("%d mitigations outlive their attacks", n)
+			}
+		})
+	}
+}
+
+// TestSourceSharePressure: one detector that fills its share has what it reports put together, first with nobody else acted on, then,
+// if rules are what lacks, by the prefix around it.
+func TestSourceSharePressure(t *testing.T) {
+	for _, row := range []struct {
+		name       string
+		docs       []inventory.Document
+		active     int
+		collateral float64
+	}{
+		{"mitigations", append(owned(func(*inventory.Customer) {}), bounds(func(d *inventory.Safeguards) { d.MaxMitigations, d.OperatorShare = 4, 0 })), 2, 0},
+		{"rules", owned(func(c *inventory.Customer) { c.MaxRules = 12 }), 4, 1},
+	} {
+		t.Run(row.name, func(t *testing.T) {
+			w := newWorld(t, row.docs...)
+			for _, r := range crowd(6) {
+				if d := w.decide(r); d.Verdict.Kind != policy.Mitigated && d.Verdict.Kind != policy.Merged {
+					t.Fatal(d.Verdict.Reason)
+				}
+			}
+			collateral := 0.0
+			for m := range w.s.Active() {
+				n, _ := m.Collateral()
+				collateral += n
+			}
+			if n, _ := w.s.StartedBy("fnm-1"); n != row.active || collateral != row.collateral {
+				t.Errorf("%d active with a collateral of %v, want %d and %v", n, collateral, row.active, row.collateral)
+			}
+		})
+	}
+}
+
+// TestRoomForOthers: hosts of one customer are joined before they fill a budget, so that there is room for an attack that has no
+// neighbours.
+func TestRoomForOthers(t *testing.T) {
+	sg := bounds(func(d *inventory.Safeguards) { d.MaxMitigations, d.OperatorShare, d.SourceShare = 20, 0, 100 })
+	w := newWorld(t, append(owned(func(*inventory.Customer) {}), sg)...)
+	for i, r := range crowd(40) {
+		if d := w.decide(r); d.Verdict.Kind != policy.Mitigated && d.Verdict.Kind != policy.Merged {
+			t.Fatalf("host %d: %v", i, d.Verdict.Reason)
+		}
+	}
+	w.must(policy.Mitigated, reason.Mitigated, signal("x", 1, attack.VectorDNSAmplification, pfxs("198.51.100.1/32")))
+}
+
+// TestSourceShareOfRouter: of a router's table one detector fills no more than its share with what does harm if it is wrong. Beyond it
+// there are rate limits, and discards of answers to single addresses, as far as there is room.
+func TestSourceShareOfRouter(t *testing.T) {
+	syn := &inventory.Policy{Name: "syn", Vectors: []attack.Vector{attack.VectorSYNFlood}, Action: attack.Action{Kind: attack.Discard}, Groups: []string{"edge"}}
+	w := newWorld(t, apart(append(without([]string{"edge-1", "edge-2"}, xr(20)), syn))...)
+	attacks := syns(8)
+	for _, r := range attacks[:7] {
+		w.must(policy.Mitigated, reason.Mitigated, r)
+	}
+	next := attacks[7]
+	expectText(t, w.must(policy.Refused, reason.SourceShare, next).Verdict.Reason, "7 table entries of router xr-1", "may have 7")
+	little := *next.(*decide.SignalRequest)
+	little.Signal.AttackID, little.Signal.Vector = "dns", attack.VectorDNSAmplification
+	d := w.must(policy.Mitigated, reason.Mitigated, &little)
+	if notes := strings.Join(d.Mitigations[0].Notes, "; "); !strings.Contains(notes, "fills more than its share") {
+		t.Errorf("the notes do not say why it began: %s", notes)
+	}
+	w.must(policy.Ended, reason.AttackOver, end("dns", 2))
+	w.must(policy.Ended, reason.AttackOver, end("h0", 2)) // what is over counts no more
+	w.must(policy.Mitigated, reason.Mitigated, next)
+}
+
+// TestQuotaIsFilled: of a customer's own quota one detector fills whatever is free, also with what does harm if it is wrong, and leaves
+// room for an attack that another detector reports.
+func TestQuotaIsFilled(t *testing.T) {
+	syn := &inventory.Policy{Name: "syn", Vectors: []attack.Vector{attack.VectorSYNFlood}, Action: attack.Action{Kind: attack.Discard}, Groups: []string{"edge"}}
+	for _, row := range []struct {
+		name   string
+		change func(*inventory.Customer)
+		most   int // attacks of one detector; the next one is refused
+		text   string
+	}{
+		{"mitigations", func(c *inventory.Customer) { c.MaxMitigations = 12 }, 10, "10 active mitigations of customer solo-c, and this is 1 more, and one detector may have 10"},
+		{"rules", func(c *inventory.Customer) { c.MaxRules = 12 }, 9, "9 rules of customer solo-c, and this is 1 more, and one detector may have 9"},
+		{"a small quota", func(c *inventory.Customer) { c.MaxMitigations, c.MaxRules = 4, 5 }, 3, "3 active mitigations of customer solo-c, and this is 1 more, and one detector may have 3"},
+	} {
+		t.Run(row.name, func(t *testing.T) {
+			w := newWorld(t, apart(append(owned(row.change), syn))...)
+			attacks := flooding(crowd(row.most + 1))
+			for _, r := range attacks[:row.most] {
+				w.must(policy.Mitigated, reason.Mitigated, r)
+			}
+			next := attacks[row.most]
+			expectText(t, w.must(policy.Refused, reason.SourceShare, next).Verdict.Reason, row.text, "is for others", "of the customer")
+			w.must(policy.Mitigated, reason.Mitigated, signal("x", 1, attack.VectorDNSAmplification, pfxs("192.0.2.99/32"), func(s *attack.Signal) { s.Source = "fnm-2" }))
+			w.must(policy.Ended, reason.AttackOver, end("h0", 2)) // what is over counts no more
+			w.must(policy.Mitigated, reason.Mitigated, next)
+		})
+	}
+}
+
+// TestSmallQuota: an empty quota that one attack fits into refuses none, however small it is.
+func TestSmallQuota(t *testing.T) {
+	for _, rules := range []int{2, 3, 4} {
+		w := newWorld(t, apart(owned(func(c *inventory.Customer) { c.MaxRules = rules }))...)
+		w.must(policy.Mitigated, reason.Mitigated, signal("x", 1, attack.VectorDNSAmplification, pfxs("192.0.2.99/32")))
+	}
+}
+
+// TestNarrowsForSeveral: a mitigation of several attacks narrows to what they report together, but not at once, not by little,
+// and not for one of them only.
+func TestNarrowsForSeveral(t *testing.T) {
+	w := newWorld(t, bombed()...)
+	bomb := func(id string, seq uint64, targets ...string) *decide.SignalRequest {
+		return signal(id, seq, attack.VectorCarpetBombing, pfxs(targets...))
+	}
+	w.must(policy.Mitigated, reason.Mitigated, bomb("a", 1, "100.64.0.0/24"))
+	w.must(policy.Merged, reason.Merged, bomb("b", 1, "100.64.0.0/25"))
+	w.must(policy.Merged, reason.Merged, bomb("c", 1, "100.64.0.128/26"))
+	w.now = w.now.Add(time.Minute)
+	w.must(policy.Merged, reason.Repetition, bomb("a", 2, "100.64.0.0/27"))  // b reports half of it
+	w.must(policy.Merged, reason.Repetition, bomb("b", 2, "100.64.0.32/27")) // and c a quarter: half in all
+	d := w.must(policy.Merged, reason.Narrowed, bomb("c", 2, "100.64.0.128/28"))
+	expectText(t, d.Verdict.Reason, "M1 narrows from 100.64.0.0/24 to 100.64.0.0/27, 100.64.0.32/27, 100.64.0.128/28", "3 attacks")
+	m := w.mitigation(1)
+	same(t, "pieces", pfxs("100.64.0.0/26", "100.64.0.128/28"), m.Cut.Pieces)
+	if len(m.Causes) != 3 || m.Phase != policy.Active || m.Step != 0 {
+		t.Errorf("M1: %d causes, phase %v, step %d", len(m.Causes), m.Phase, m.Step)
+	}
+	w.must(policy.Ended, reason.AttackOver, end("b", 3))
+	w.must(policy.Merged, reason.Repetition, bomb("a", 3, "100.64.0.1/32")) // within the minute
+	w.now = w.now.Add(time.Minute)
+	w.must(policy.Merged, reason.Narrowed, bomb("a", 4, "100.64.0.1/32"))
+	same(t, "pieces", pfxs("100.64.0.1/32", "100.64.0.128/28"), w.mitigation(1).Cut.Pieces)
+	d = w.must(policy.Mitigated, reason.Mitigated, bomb("a", 5, "100.64.0.0/24")) // back again is another one
+	if n := len(w.mitigation(1).Causes); n != 1 || d.Verdict.Mitigation == 1 {
+		t.Errorf("M1 has %d causes, the verdict is M%d", n, d.Verdict.Mitigation)
+	}
+}
+
+// TestGatheredNarrowsBack: what gathered the hosts of a prefix lets it go again when most of its attacks are over, for a prefix
+// with more causes than are listed too.
+func TestGatheredNarrowsBack(t *testing.T) {
+	w := newWorld(t, bombed()...)
+	host := func(i int, seq uint64) *decide.SignalRequest {
+		return signal(fmt.Sprint("h", i), seq, attack.VectorCarpetBombing, pfxs(fmt.Sprintf("100.64.0.%d/32", 64+i)))
+	}
+	for i := range 32 {
+		if d := w.decide(host(i, 1)); d.Verdict.Kind != policy.Mitigated && d.Verdict.Kind != policy.Merged {
+			t.Fatal(d.Verdict.Reason)
+		}
+	}
+	w.now = w.now.Add(2 * time.Minute)
+	for i := range 32 {
+		if i != 3 && i != 30 {
+			w.must(policy.Ended, reason.AttackOver, end(fmt.Sprint("h", i), 2))
+		}
+	}
+	d := w.decide(host(30, 2))
+	if d.Verdict.Reason.Code != reason.Narrowed {
+		t.Fatalf("%s: %s", d.Verdict.Reason.Code, d.Verdict.Reason.Text)
+	}
+	m := d.Mitigations[0]
+	same(t, "pieces", pfxs("100.64.0.67/32", "100.64.0.94/32"), m.Cut.Pieces)
+	if n, _ := m.Collateral(); n != 0 || len(m.Reported) != 0 {
+		t.Errorf("collateral %v of %v", n, m.Reported)
+	}
+}
+
+// TestAggregateIsNotBlackholed: a step to a blackhole is refused for an aggregate, and it stays at the step before; targets of
+// a blackhole are not joined.
+func TestAggregateIsNotBlackholed(t *testing.T) {
+	steps := ladder()
+	steps.Vectors = []attack.Vector{attack.VectorCarpetBombing}
+	steps.Aggregate = inventory.Aggregate{MinTargets: 2, MinShare: 20, WidestIPv4: 24, WidestIPv6: 48}
+	steps.Ladder = []inventory.Step{steps.Ladder[0], {Action: attack.Action{Kind: attack.RTBH}, After: time.Minute}}
+	docs := append(without(nil, steps), blackholer("bh-1", "127.0.0.14", 100, flowspec.IPv4))
+	w := newWorld(t, docs...)
+	w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, attack.VectorCarpetBombing, pfxs("198.51.100.8/32", "198.51.100.9/32", "198.51.100.11/32"), sure(0.9)))
+	w.now = w.now.Add(3 * time.Minute)
+	w.decide(w.outlasts(time.Minute, 0.9))
+	m := w.mitigation(1)
+	if m.Step != 0 || m.Blocked.Code != reason.RTBHTooWide || len(m.Reported) == 0 {
+		t.Fatalf("step %d, blocked by %+v", m.Step, m.Blocked)
+	}
+	expectText(t, m.Blocked, "3 addresses under attack are answered by 198.51.100.8/30", "that nobody attacks")
+
+	steps.Ladder, steps.Action = nil, attack.Action{Kind: attack.RTBH}
+	w = newWorld(t, docs...)
+	d := w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, attack.VectorCarpetBombing, pfxs("198.51.100.8/32", "198.51.100.9/32", "198.51.100.11/32"), sure(0.9)))
+	same(t, "pieces", pfxs("198.51.100.8/32", "198.51.100.9/32", "198.51.100.11/32"), d.Mitigations[0].Cut.Pieces)
+}
+
+// TestPendingTellsCollateral: who is asked to approve an aggregate is told whom it hits besides.
+func TestPendingTellsCollateral(t *testing.T) {
+	p := asking()
+	p.Vectors, p.Aggregate = []attack.Vector{attack.VectorCarpetBombing}, inventory.Aggregate{MinTargets: 2, MinShare: 20, WidestIPv4: 24, WidestIPv6: 48}
+	w := asks(t, p)
+	d := w.must(policy.AwaitsApproval, reason.AwaitsApproval, signal("a", 1, attack.VectorCarpetBombing, pfxs("198.51.100.8/32", "198.51.100.11/32"), sure(0.9)))
+	expectText(t, d.Verdict.Reason, "2 official addresses that were not reported are acted on as well")
+}

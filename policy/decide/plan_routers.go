@@ -1,0 +1,241 @@
+package decide
+
+import (
+	"fmt"
+	"net/netip"
+	"slices"
+
+	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/bgp/profile"
+	"github.com/tidegate/tidegate/bgp/wanted"
+	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/attack"
+	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/space"
+)
+
+// fit makes the draft one that every router that hears it carries out exactly: destinations of blackholes become single
+// routes, and matches that a router would ignore or approximate are split, for all routers that hear the draft. What
+// cannot be split is refused. A split match takes exactly the packets of the one that it replaces.
+func (p *draft) fit(s *policy.State) reason.Reason {
+	var why reason.Reason
+	if p.action, why = resolveScrubber(s, p.action, space.FamilyOf(p.targets[0])); why.Code != "" {
+		return why
+	}
+	if r := p.tooWideForAction(s.Safeguards()); r.Code != "" {
+		return r
+	}
+	if r := p.leaveMoved(s); r.Code != "" {
+		return r
+	}
+	if p.action.RouteKind() != wanted.FlowSpec {
+		if r := p.askUpstreams(s); r.Code != "" {
+			return r
+		}
+		if r := p.spare(s); r.Code != "" {
+			return r
+		}
+		return p.blackholes(s.Safeguards())
+	}
+	if r := p.fitRouters(s); r.Code != "" {
+		return r
+	}
+	if r := p.spare(s); r.Code != "" {
+		return r
+	}
+	for i := range p.parts { // leaving a service out may have made what a router does not take
+		trial := *p
+		trial.variants, trial.cut.Pieces = p.parts[i].Matches, p.parts[i].Pieces
+		if r := trial.fitRouters(s); r.Code != "" {
+			return r
+		}
+		p.parts[i].Matches = trial.variants
+	}
+	return reason.Reason{}
+}
+
+// fitRouters is fit for the draft's matches.
+func (p *draft) fitRouters(s *policy.State) reason.Reason {
+	var seen []*inventory.Router
+	for r := range s.RuleTables() {
+		prof := s.Profile(r)
+		if prof == nil || r.Clients > 0 || slices.ContainsFunc(seen, r.MatchesLike) || !r.Hears(wanted.FlowSpec, p.groups, space.FamilyOf(p.targets[0])) {
+			continue
+		}
+		seen = append(seen, r)
+		if reason := p.fitRouter(r, prof); reason.Code != "" {
+			return reason
+		}
+	}
+	return reason.Reason{}
+}
+
+// fitRouter is fit for the first router of a profile.
+func (p *draft) fitRouter(r *inventory.Router, prof *profile.Profile) reason.Reason {
+	actions, _ := p.action.Wire(1) // what a rule may not pass is judged when the rate is shared
+	var out []flowspec.Match
+	changed := false
+	for _, v := range p.variants {
+		rule := flowspec.Rule{Actions: actions}
+		var err error
+		if rule.Match, err = v.WithDestination(p.cut.Pieces[0]); err != nil {
+			return reason.UnsafeMatch.Textf("the rule for %s cannot be announced safely: %v", p.cut.Pieces[0], err)
+		}
+		findings := prof.Check(rule)
+		if len(findings) == 0 {
+			out = append(out, v)
+			continue
+		}
+		changed = true
+		pieces, err := prof.Split(rule)
+		switch {
+		case err == nil:
+			for _, piece := range pieces {
+				out = append(out, withoutDestination(piece.Match))
+			}
+		case p.origin == policy.FromPolicy && len(p.variants) > 1 && onlyLaterFragments(&v):
+			// What else is said of the attack still holds, and no detector can ask again in other words.
+			p.notes = append(p.notes, fmt.Sprintf("non-initial fragments pass unfiltered: %s", unfit(r, &rule, err)))
+		case p.origin == policy.FromPolicy && onlyLaterLeft(&v, actions, prof):
+			out = append(out, laterFragments(v))
+			p.notes = append(p.notes, fmt.Sprintf("initial fragments pass unfiltered: %s", unfit(r, &rule, err)))
+		default:
+			return reason.Reason{Code: reason.RouterProfile, Text: unfit(r, &rule, err)}
+		}
+	}
+	if !changed {
+		return reason.Reason{}
+	}
+	slices.SortFunc(out, flowspec.Compare)
+	out = slices.CompactFunc(out, flowspec.Match.Equal)
+	switch before := len(p.variants); {
+	case len(out) > attack.MatchLimit(p.variants):
+		return reason.TooManyVariants.Textf("router %s (profile %s) needs %d matches for each destination in place of %d, at most %d are permitted: "+
+			"name fewer values", r.Name, prof.Name, len(out), before, attack.MatchLimit(p.variants))
+	case len(out) > before:
+		p.notes = append(p.notes, fmt.Sprintf("split for router %s (profile %s): %d matches for each destination in place of %d, which take the same packets",
+			r.Name, prof.Name, len(out), before))
+	}
+	p.variants = out
+	return reason.Reason{}
+}
+
+// onlyLaterFragments reports whether m takes only fragments after the first, in which there is no transport header: what
+// a vector has besides its ports.
+func onlyLaterFragments(m *flowspec.Match) bool {
+	c, ok := m.Component(flowspec.Fragment)
+	return ok && len(c.Ops) == 1 && c.Ops[0].Flags&flowspec.Not == 0 && c.Ops[0].Value == flowspec.IsFragment
+}
+
+// onlyLaterLeft reports whether m takes all fragments of something, and the router could do the
+// same to those after the first.
+func onlyLaterLeft(m *flowspec.Match, actions []flowspec.Action, prof *profile.Profile) bool {
+	c, ok := m.Component(flowspec.Fragment)
+	if all := attack.AnyFragment(); !ok || len(c.Ops) != 1 || c.Ops[0] != all.Ops[0] {
+		return false
+	}
+	return len(prof.Check(flowspec.Rule{Match: laterFragments(*m), Actions: actions})) == 0
+}
+
+// laterFragments is m with the fragments after the first in place of all.
+func laterFragments(m flowspec.Match) flowspec.Match {
+	out := flowspec.Match{Family: m.Family, Components: slices.Clone(m.Components)}
+	for i := range out.Components {
+		if out.Components[i].Type == flowspec.Fragment {
+			out.Components[i] = flowspec.Fragments(flowspec.IsFragment)
+		}
+	}
+	return out
+}
+
+// unfit says why a router cannot carry out a rule, and how to mend it, which the finding says that err is.
+func unfit(r *inventory.Router, rule *flowspec.Rule, err error) string {
+	return fmt.Sprintf("router %s (group %s, profile %s) cannot carry out %q: %v", r.Name, r.Group, r.Profile, rule.String(), err)
+}
+
+// withoutDestination is the match but for its destination, which need not be one by itself.
+func withoutDestination(m flowspec.Match) flowspec.Match {
+	out := flowspec.Match{Family: m.Family}
+	for _, c := range m.Components {
+		if c.Type != flowspec.DestinationPrefix {
+			out.Components = append(out.Components, c)
+		}
+	}
+	return out
+}
+
+// maxSuggestions bounds the cheaper cuts that a decision names.
+const maxSuggestions = 3
+
+// suggestions names cheaper cuts of the draft's matches, for an engineer who may choose another one.
+func (p *draft) suggestions(s *policy.State) []string {
+	var out []string
+	var seen []*inventory.Router
+	for r := range s.RuleTables() {
+		prof := s.Profile(r)
+		if prof == nil || r.Clients > 0 || slices.ContainsFunc(seen, r.MatchesLike) || !r.Hears(p.action.RouteKind(), p.groups, space.FamilyOf(p.targets[0])) {
+			continue
+		}
+		seen = append(seen, r)
+		for _, v := range p.variants {
+			m, err := v.WithDestination(p.cut.Pieces[0])
+			if err != nil {
+				continue
+			}
+			for _, cheaper := range prof.Suggest(flowspec.Rule{Match: m}) {
+				if text := fmt.Sprintf("cheaper on %s: %s", prof.Name, cheaper.Text); len(out) < maxSuggestions && !slices.Contains(out, text) {
+					out = append(out, text)
+				}
+			}
+		}
+	}
+	return out
+}
+
+// entriesPerPiece returns what the matches cost for one destination.
+func entriesPerPiece(prof *profile.Profile, variants []flowspec.Match) int {
+	n := 0
+	for _, m := range variants {
+		host := netip.PrefixFrom(netip.IPv4Unspecified(), 32)
+		if m.Family == flowspec.IPv6 {
+			host = netip.PrefixFrom(netip.IPv6Unspecified(), 128)
+		}
+		if to, err := m.WithDestination(host); err == nil { // the longest that a destination gets
+			m = to
+		}
+		n += prof.Price(flowspec.Rule{Match: m}).Entries
+	}
+	return n
+}
+
+// unfitFor names an active mitigation that a changed router, as it is in s, would hear and not carry out exactly. A rule is looked at
+// once for each profile, however many routers have it.
+func unfitFor(s *policy.State, changed map[string]bool) reason.Reason {
+	var routers []*inventory.Router // one of those that hear the same and have one profile
+	for r := range s.RuleTables() {
+		if !changed[r.Name] || s.Profile(r) == nil || r.Clients > 0 || r.Kind() != wanted.FlowSpec || slices.ContainsFunc(routers, func(o *inventory.Router) bool {
+			return o.MatchesLike(r) && o.Group == r.Group && slices.Equal(o.Families, r.Families)
+		}) {
+			continue
+		}
+		routers = append(routers, r)
+	}
+	for i, r := range routers {
+		prof := s.Profile(r)
+		for m := range stepsInForce(s) {
+			hears := func(r *inventory.Router) bool {
+				return r.Hears(m.Action.RouteKind(), m.Groups, space.FamilyOf(m.Targets[0]))
+			}
+			if !hears(r) || slices.ContainsFunc(routers[:i], func(o *inventory.Router) bool { return o.MatchesLike(r) && hears(o) }) {
+				continue
+			}
+			for j := range m.Rules {
+				if findings := prof.Check(m.Rules[j]); len(findings) > 0 {
+					return reason.RouterProfile.Textf("M%d is active: %s; or withdraw M%d first", m.ID, unfit(r, &m.Rules[j], findings[0]), m.ID)
+				}
+			}
+		}
+	}
+	return reason.Reason{}
+}

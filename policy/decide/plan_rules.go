@@ -1,0 +1,148 @@
+package decide
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/bgp/wanted"
+	"github.com/tidegate/tidegate/internal/format"
+	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/attack"
+	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/space"
+)
+
+// makeRules combines every piece of a part with every match of it into the rules that carry out the action, which share
+// its rate by the size of the pieces. The rule of a blackhole route has a destination and no action: it is no FlowSpec rule
+// (wanted.Route).
+func makeRules(parts []attack.Part, a attack.Action) ([]flowspec.Rule, reason.Reason) {
+	sharing := sharingOf(parts, a)
+	type alike struct {
+		bits, matches int
+	}
+	shares := map[alike][]flowspec.Action{} // shared: nothing that is in a State is changed
+	var rules []flowspec.Rule
+	for _, part := range parts {
+		rules = slices.Grow(rules, len(part.Pieces)*len(part.Matches))
+		for _, p := range part.Pieces {
+			like := alike{p.Bits(), len(part.Matches)}
+			actions, known := shares[like]
+			if !known {
+				var r reason.Reason
+				if actions, r = a.Wire(sharing.parts(p, len(part.Matches))); r.Code != "" {
+					return nil, r
+				}
+				shares[like] = actions
+			}
+			for _, v := range part.Matches {
+				m, err := v.WithDestination(p)
+				if err == nil {
+					err = flowspec.CheckSafe(m)
+				}
+				if err != nil {
+					return nil, reason.UnsafeMatch.Textf("the rule for %s cannot be announced safely: %v", p, err)
+				}
+				rules = append(rules, flowspec.Rule{Match: m, Actions: actions})
+			}
+		}
+	}
+	if len(parts) > 1 {
+		slices.SortStableFunc(rules, func(x, y flowspec.Rule) int {
+			p, _ := x.Match.Destination()
+			q, _ := y.Match.Destination()
+			return space.Compare(p, q)
+		})
+	}
+	return rules, reason.Reason{}
+}
+
+// checkRouters reports whether the routers can hear the draft's routes besides what they hear: within the share of their
+// max-prefix that is ours, because a router beyond it closes the session, and every mitigation on it is gone; and within
+// their table, because rules beyond it fail in hardware.
+func (p *draft) checkRouters(s *policy.State) reason.Reason {
+	k, f, n := p.action.RouteKind(), space.FamilyOf(p.targets[0]), max(p.ruleCount()-len(p.has), 0)
+	reach := p.groups
+	if k == wanted.Upstream {
+		reach = p.edges
+	}
+	found := false
+	var known []string
+	costs := map[string]int{} // of the draft, by profile
+	for r := range s.RuleTables() {
+		if r.Kind() != k {
+			continue
+		}
+		known = append(known, r.Group)
+		if !r.Hears(k, reach, f) {
+			continue
+		}
+		found = true
+		if reason := p.checkRouter(s, r, n, costs); reason.Code != "" {
+			return reason
+		}
+	}
+	if found {
+		return reason.Reason{}
+	}
+	known = space.SortedSet(known, strings.Compare)
+	same := func(s string) string { return s }
+	what := fmt.Sprintf("%s rules; router groups", f)
+	if k == wanted.RTBH {
+		what = fmt.Sprintf("%s blackhole routes; groups of routers with carries: rtbh", f)
+	}
+	if len(p.groups) == 0 {
+		return reason.NoRouter.Textf("no router takes %s: %s", what, reason.List(known, same))
+	}
+	return reason.NoRouter.Textf("no router of group %s takes %s: %s", reason.List(p.groups, same), what, reason.List(known, same))
+}
+
+// checkRouter is checkRouters for one of them, that is to hear n more routes.
+func (p *draft) checkRouter(s *policy.State, r *inventory.Router, n int, costs map[string]int) reason.Reason {
+	room := s.Room(r)
+	if room.Routes+n > room.RoutesStop && !p.addsNothing() {
+		return reason.RouterBudget.Textf("router %s (group %s) has %s and may have %d (%s): %d more %s not fit",
+			r.Name, r.Group, format.Plural(room.Routes, policy.RouteWord(r.Kind())), room.RoutesStop, stopText(r, room), n, reason.Choose(n, "does", "do"))
+	}
+	if reason := p.leavesRoom(s, r, &room, n); reason.Code != "" || room.EntriesStop == 0 {
+		return reason
+	}
+	cost, ok := costs[r.Profile]
+	if !ok {
+		for _, part := range p.shaped() {
+			cost += len(part.Pieces) * entriesPerPiece(s.Profile(r), part.Matches)
+		}
+		for i := range p.has {
+			cost -= s.Profile(r).Price(p.has[i]).Entries
+		}
+		costs[r.Profile] = cost
+	}
+	if cost > 0 && room.Entries+cost > room.EntriesStop {
+		return reason.RouterEntries.Textf("router %s (group %s, profile %s) holds %d table entries and may hold %d (80 %% of its table): "+
+			"%s for %d more %s not fit; take cheaper ranges, or fewer destinations", r.Name, r.Group, r.Profile, room.Entries, room.EntriesStop,
+			format.Plural(n, "rule"), cost, reason.Choose(n, "does", "do"))
+	}
+	return p.leavesEntries(s, r, &room, cost)
+}
+
+// stopText says where a stop for routes comes from.
+func stopText(r *inventory.Router, room policy.Room) string {
+	if room.RoutesStop < r.MaxRules() {
+		return fmt.Sprintf("what the vendor of profile %s has validated", r.Profile)
+	}
+	return fmt.Sprintf("80 %% of its max-prefix %d", r.MaxPrefix)
+}
+
+// needsHeader reports whether m looks at the transport header.
+func needsHeader(m *flowspec.Match) bool {
+	for i := range m.Components {
+		switch m.Components[i].Type {
+		case flowspec.Port, flowspec.DestinationPort, flowspec.SourcePort, flowspec.ICMPType, flowspec.ICMPCode, flowspec.TCPFlags:
+			return true
+		default:
+		}
+	}
+	return false
+}

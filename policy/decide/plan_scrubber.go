@@ -1,0 +1,136 @@
+package decide
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/attack"
+	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/space"
+)
+
+// resolveScrubber fills in the target of a redirect to a scrubber; other actions stay as they are.
+func resolveScrubber(s *policy.State, a attack.Action, f flowspec.Family) (attack.Action, reason.Reason) {
+	if a.Scrubber == "" {
+		return a, reason.Reason{}
+	}
+	d, ok := s.Scrubber(a.Scrubber)
+	if !ok {
+		return a, reason.UnknownScrubber.Textf("there is no scrubber %q; tidegate scrubber list shows all. Diversion to outside providers is not supported", inventory.Clip(a.Scrubber))
+	}
+	out, ok := d.Redirect(f)
+	if !ok {
+		return a, reason.ScrubberUnavailable.Textf("scrubber %s has no %s target", d.Name, f)
+	}
+	return out, reason.Reason{}
+}
+
+// diversion is the Diversion of the mitigation that the draft starts.
+func (p *draft) diversion() policy.Diversion {
+	if p.action.Scrubber == "" {
+		return policy.Diversion{}
+	}
+	v := policy.Diversion{Scrubber: p.action.Scrubber, Fallback: p.fallback}
+	for _, m := range p.gathered {
+		v.Rate += m.Diversion.Rate
+	}
+	if p.seen != nil {
+		v.Rate += flowspec.BytesPerSecond(p.seen.BitsPerSecond / 8)
+	}
+	return v
+}
+
+// admitted says why the scrubber of a draft takes nothing new. Old is the mitigation that the draft replaces, or nil.
+func (p *draft) admitted(s *policy.State, old *policy.Mitigation, e policy.Entry) reason.Reason {
+	name := p.action.Scrubber
+	if name == "" || old != nil && old.DivertedTo(name) {
+		return reason.Reason{}
+	}
+	return s.ScrubberAdmission(name, s.ScrubberLoad(name), p.diversion().Rate, e.At)
+}
+
+// orderScrubbing checks a manual redirect to a scrubber and chooses its fallback: what it replaces, if that acted on all its targets.
+func (p *draft) orderScrubbing(s *policy.State, old *policy.Mitigation, e policy.Entry) reason.Reason {
+	if p.action.Scrubber == "" {
+		return reason.Reason{}
+	}
+	if old != nil && space.Covered(p.targets, old.Targets) {
+		if step := old.FlowSpecStep(); step != nil && step.Action.Scrubber == "" {
+			p.fallback = step.Action
+		} else if earlier := fallbacksOf(old); len(earlier) > 0 {
+			p.fallback = earlier[0]
+		}
+	}
+	if p.fallback.Kind == 0 && old != nil && old.Origin == policy.FromPolicy { // its policy would not answer the attack again
+		return reason.ScrubberUnavailable.Textf("M%d would have no fallback if scrubber %s failed: keep it, and add a mitigation with --scrubber", old.ID, p.action.Scrubber)
+	}
+	note := fmt.Sprintf("no fallback: while scrubber %s is down or full, its rules are withdrawn and only other mitigations apply", p.action.Scrubber)
+	if p.fallback.Kind != 0 {
+		p.attacked = old.AttackMatches()
+		note = fmt.Sprintf("falls back to %s while scrubber %s is down or full", p.fallback, p.action.Scrubber)
+	}
+	p.notes = append(p.notes, note)
+	return p.admitted(s, old, e)
+}
+
+// scrubberBusy refuses a signal whose policy starts with a scrubber that is down or full.
+func (c *signalCase) scrubberBusy() (Decision, bool) {
+	r := c.draft.admitted(c.s, c.current, c.e)
+	return refuse(r), r.Code != ""
+}
+
+// detour answers the signal by another policy: without one that cannot use its scrubber, or with one for inseparable floods.
+func (c *signalCase) detour(d *Decision) (Decision, bool) {
+	if c.draft == nil {
+		return Decision{}, false
+	}
+	again := *c
+	again.chosen, again.draft = chosen{}, nil
+	name, why := c.draft.action.Scrubber, d.Verdict.Reason
+	switch {
+	case c.seen.imitates && !c.imitates:
+		again.imitates = true
+		return again.answer(), true
+	case name == "" || d.Verdict.Kind != policy.Refused || why.Code == reason.NothingLeft:
+		return Decision{}, false
+	}
+	again.skipped = append(slices.Clip(c.skipped), c.draft.policy)
+	again.skipNotes = append(slices.Clip(c.skipNotes), fmt.Sprintf("policy %s was skipped: %s", c.draft.policy, why.Text))
+	out := again.answer()
+	if st := c.s.ScrubberStatus(name); why.Code == reason.ScrubberFull && out.Verdict.Kind != policy.Refused && c.e.At.Sub(st.TurnedAway) >= policy.ScrubberTurnedAwayFor/2 {
+		st.TurnedAway = c.e.At
+		out.Changes = slices.Concat([]policy.Change{&policy.PutScrubberStatus{Status: st}}, out.Changes)
+	}
+	if out.Verdict.Reason.Code == reason.NoPolicy { // not a choice of the operator, so it must alert
+		out.Verdict.Reason = reason.Reason{Code: why.Code, Text: why.Text + ", and no other policy matches"}
+	}
+	return out, true
+}
+
+// scrubsImitation reports whether another policy diverts the flood now that it turned out to be inseparable.
+func (c *signalCase) scrubsImitation() bool {
+	if c.seen.inseparable() {
+		return false
+	}
+	trial := *c.seen
+	trial.imitates = true
+	pol := policyFor(c.s, &trial, c.draft.customer)
+	c.seen.imitates = pol != nil && pol != c.draft.taken && pol.Diverts()
+	return c.seen.imitates
+}
+
+// inseparable reports whether no rule can tell the attack from legitimate traffic, by its detector or by its match.
+func (seen *reportedAttack) inseparable() bool { return seen.Inseparable || seen.imitates }
+
+// scrubberOption is the part of an operator's options that is about scrubbers.
+func scrubberOption(s *policy.State) string {
+	for d := range s.Scrubbers() {
+		if s.ScrubberFault(d.Name).Code == "" {
+			return "--scrubber " + d.Name
+		}
+	}
+	return "--redirect"
+}

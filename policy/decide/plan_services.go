@@ -1,0 +1,170 @@
+package decide
+
+import (
+	"fmt"
+	"net/netip"
+	"slices"
+
+	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/attack"
+	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/space"
+)
+
+// spare leaves the allowed services out of a draft that takes packets away; they may be limited. Blackholes cannot tell packets apart:
+// they leave out the addresses. What a running mitigation leaves alone it goes on to leave alone, a limit of an earlier version too.
+func (p *draft) spare(s *policy.State) reason.Reason {
+	switch {
+	case p.action.SparesServices():
+		p.services = attack.WithServices(p.services, policy.ServicesOn(p.customer, p.targets))
+	case p.action.Holds() != attack.HoldSome:
+		p.services = nil
+	}
+	if p.action.Kind == attack.RTBH {
+		p.services = servicesTaken(s, p.action, p.services, space.FamilyOf(p.targets[0]))
+	}
+	if len(p.services) == 0 {
+		return reason.Reason{}
+	}
+	if p.action.Kind != attack.RTBH {
+		return p.spareByMatch(s)
+	}
+	var at []netip.Prefix
+	for _, v := range p.services {
+		if len(v.Prefixes) == 0 {
+			at = p.cut.Pieces
+			break
+		}
+		at = append(at, v.Prefixes...)
+	}
+	out := space.Intersect(space.Fewest(p.cut.Pieces), space.Fewest(at))
+	if len(out) == 0 {
+		p.services = nil
+		return reason.Reason{}
+	}
+	if p.cut.Pieces = space.Subtract(p.cut.Pieces, out); len(p.cut.Pieces) == 0 {
+		return reason.AllAllowed.Textf("a blackhole takes every packet, and customer %s keeps %s: discard by a rule, which can leave it out",
+			p.customer.ID, reason.List(p.services, attack.Service.Text))
+	}
+	p.spares, p.cut.Unprotected = true, space.Fewest(slices.Concat(p.cut.Unprotected, out))
+	p.notes = append(p.notes, fmt.Sprintf("%s is left out: a blackhole takes every packet, and customer %s keeps %s", space.List(out), p.customer.ID, reason.List(p.services, attack.Service.Text)))
+	return reason.Reason{}
+}
+
+// spareByMatch leaves the services out of the matches.
+func (p *draft) spareByMatch(s *policy.State) reason.Reason {
+	x, r := attack.LeaveServices(p.cut.Pieces, p.variants, p.services, max(s.Safeguards().MaxPieces, len(p.cut.Pieces)))
+	if r.Code != "" {
+		return r
+	}
+	if len(x.Parts) == 0 {
+		return reason.AllAllowed.Textf("nothing is left of what was asked for on %s: customer %s keeps %s; limit the rate, which a service permits, or name other packets",
+			space.List(p.targets), p.customer.ID, reason.List(p.services, attack.Service.Text))
+	}
+	p.services, p.parts, p.cut.Pieces = x.AtPieces(p.services), x.Parts, x.Pieces()
+	p.cut.Unprotected = space.Fewest(slices.Concat(p.cut.Unprotected, x.Spared))
+	notes := x.Notes(string(p.customer.ID), p.services, p.variants)
+	p.spares = len(notes) > 0
+	p.notes = append(p.notes, notes...)
+	return reason.Reason{}
+}
+
+// unlimits refuses to take packets away where m limits them and the draft, which takes its place, would leave some of them alone for
+// services of the customer, or for the addresses that it moved to: those would pass at any rate.
+func (p *draft) unlimits(m *policy.Mitigation) reason.Reason {
+	if len(p.moved) > 0 && m.Action.Holds() != attack.HoldNothing { // the step before holds something back there
+		return p.sparesMoved()
+	}
+	if !p.spares || m.Action.Holds() != attack.HoldSome || attack.SparesNoMore(p.services, m.Services, p.targets) {
+		return reason.Reason{}
+	}
+	return reason.ServiceLimited.Textf("a %s leaves out %s, which customer %s keeps: the limit of %s would end there, so it stays",
+		p.action.Words().Noun, reason.List(p.services, attack.Service.Text), p.customer.ID, m.Action.RateText(m.Action.Limit()))
+}
+
+// tellLeftOut says in the verdict on a signal which packets of its attack pass, since they are of a service of the customer.
+func (d Decision) tellLeftOut(s *policy.State, sig *attack.Signal) Decision {
+	if d.Verdict.Kind != policy.Mitigated && d.Verdict.Kind != policy.Merged || len(sig.DestinationPorts) == 0 {
+		return d
+	}
+	m, ok := s.Mitigation(d.Verdict.Mitigation)
+	if i := slices.IndexFunc(d.Mitigations, func(m *policy.Mitigation) bool { return m.ID == d.Verdict.Mitigation }); i >= 0 {
+		m, ok = d.Mitigations[i], true
+	}
+	if !ok || len(m.Services) == 0 {
+		return d
+	}
+	if out := attack.ServicesAttacked(m.Services, sig); len(out) > 0 {
+		d.Verdict.Reason.Text += fmt.Sprintf("; %s is attacked and not in the rules, since customer %s keeps it: a manual rate limit may cover it",
+			reason.List(out, attack.Service.Text), m.Customer)
+	}
+	return d
+}
+
+// shaped returns what the draft takes.
+func (p *draft) shaped() []attack.Part {
+	if p.parts == nil {
+		return []attack.Part{{Pieces: p.cut.Pieces, Matches: p.variants}}
+	}
+	return p.parts
+}
+
+// ruleCount returns how many rules the draft comes to.
+func (p *draft) ruleCount() int {
+	x := attack.Shaped{Parts: p.shaped()}
+	return x.Rules()
+}
+
+func (p *draft) acting() acting {
+	at := func(piece netip.Prefix) []flowspec.Match {
+		for i := range p.parts {
+			if slices.Contains(p.parts[i].Pieces, piece) {
+				return p.parts[i].Matches
+			}
+		}
+		return p.variants
+	}
+	return acting{p.action, p.cut.Pieces, at, func(piece netip.Prefix) float64 {
+		return float64(attack.ShareOf(p.action.Limit(), sharingOf(p.shaped(), p.action).parts(piece, len(at(piece)))))
+	}, p.groups, p.precedence()}
+}
+
+func actingOf(m *policy.Mitigation) acting {
+	matches := func(piece netip.Prefix) []flowspec.Match { return matchesAt(m, piece) }
+	rate := func(piece netip.Prefix) float64 { return rateAt(m, piece) }
+	return acting{m.Action, m.Cut.Pieces, matches, rate, m.Groups, m.Precedence()}
+}
+
+// partsOf are the destinations of m, each with what is taken there.
+func partsOf(m *policy.Mitigation) []attack.Part {
+	parts := make([]attack.Part, 0, len(m.Cut.Pieces))
+	for _, p := range m.Cut.Pieces {
+		parts = append(parts, attack.Part{Pieces: []netip.Prefix{p}, Matches: matchesAt(m, p)})
+	}
+	return parts
+}
+
+// rateAt is what each rule of one of the pieces lets pass.
+func rateAt(m *policy.Mitigation, piece netip.Prefix) float64 {
+	for i := range m.Rules {
+		if dst, ok := m.Rules[i].Match.Destination(); ok && dst == piece {
+			return policy.RateOf(&m.Rules[i])
+		}
+	}
+	return m.Action.Limit()
+}
+
+// matchesAt returns what is taken of the packets to one of the pieces.
+func matchesAt(m *policy.Mitigation, piece netip.Prefix) []flowspec.Match {
+	if len(m.Services) == 0 {
+		return m.Variants
+	}
+	var out []flowspec.Match
+	for i := range m.Rules {
+		if dst, ok := m.Rules[i].Match.Destination(); ok && dst == piece {
+			out = append(out, withoutDestination(m.Rules[i].Match))
+		}
+	}
+	return out
+}

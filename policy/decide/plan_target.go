@@ -1,0 +1,163 @@
+package decide
+
+import (
+	"cmp"
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/links"
+	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/space"
+)
+
+// customerOf returns the customer whose official space the targets name, or why they cannot be acted on. Targets are sorted,
+// none inside another. The cut leaves out what of them is protected, and what is official space of nobody; if nothing else is
+// left they are refused.
+func customerOf(s *policy.State, targets []netip.Prefix, sg *inventory.Safeguards) (*inventory.Customer, reason.Reason) {
+	var customer *inventory.Customer
+	var nobodys, protected reason.Reason // of the first target that is official space of nobody, or protected, whole
+	unprotected := false
+	for _, t := range targets {
+		owner, isProtected, r := ownerOf(s, t, sg)
+		if owner == nil && (r.Code == reason.TargetNotOfficial || r.Code == reason.TargetProtected) {
+			nobodys = cmp.Or(nobodys, r)
+			continue
+		}
+		if owner == nil {
+			return nil, r
+		}
+		if customer != nil && customer.ID != owner.ID {
+			return nil, reason.TargetsSpanCustomers.Textf("%s belongs to customer %s, but %s to customer %s: "+
+				"network-wide rules are not supported; send one request for each attacked customer", space.Text(targets[0]), customer.ID, space.Text(t), owner.ID)
+		}
+		customer = owner
+		switch {
+		case !isProtected:
+			unprotected = true
+		case protected.Code == "":
+			protected = r
+		}
+	}
+	if !unprotected {
+		return nil, cmp.Or(protected, nobodys)
+	}
+	return customer, reason.Reason{}
+}
+
+// ownerOf returns whose target t is; a nil customer comes with the reason for which t is refused. If all of t is
+// protected, the reason says by what.
+func ownerOf(s *policy.State, t netip.Prefix, sg *inventory.Safeguards) (owner *inventory.Customer, isProtected bool, r reason.Reason) {
+	if t.Bits() == 0 {
+		return nil, false, reason.TargetEverything.Textf("%s is every %s address: network-wide rules are not supported; name the prefix under attack", t, space.FamilyOf(t))
+	}
+	cover, isProtected := s.Covering(t)
+	if isProtected && cover.Kind == space.ExemptBuiltIn {
+		return nil, true, reason.TargetBuiltIn.Textf("%s is %s (%s): never acted on; name an address of a customer", space.Text(t), cover.Name, cover.Prefix)
+	}
+	_, owner, owned := s.Owner(t)
+	if isProtected {
+		return owner, true, reason.Reason{Code: reason.TargetProtected, Text: protectedText(s, t, cover, owner)}
+	}
+	if r := tooWide(t, sg); r.Code != "" {
+		return nil, false, r
+	}
+	if owned {
+		return owner, false, reason.Reason{}
+	}
+	switch inside := s.OwnersInside(t); len(inside) {
+	case 0:
+		return nil, false, reason.Reason{Code: reason.TargetNotOfficial, Text: notOfficialText(s, t)}
+	case 1:
+		return inside[0], false, reason.Reason{}
+	default:
+		return nil, false, reason.TargetsSpanCustomers.Textf("%s spans several customers, %s: network-wide rules are not supported; send one request for each attacked customer",
+			space.Text(t), reason.List(inside, func(c *inventory.Customer) string { return string(c.ID) }))
+	}
+}
+
+// protectedText says why nothing is done for a target inside protected space, and what could be protected instead.
+func protectedText(s *policy.State, t netip.Prefix, ex space.Exemption, owner *inventory.Customer) string {
+	if ex.Kind != space.ExemptLink {
+		text := fmt.Sprintf("%s lies in protected block %s (%s): protected space is never acted on", space.Text(t), ex.Name, ex.Prefix)
+		if b, ok := s.Block(ex.Name); ok && b.Kind != "" {
+			text = fmt.Sprintf("%s lies in protected block %s (%s, %s): protected space is never acted on",
+				space.Text(t), ex.Name, b.Kind, ex.Prefix)
+		}
+		if b, ok := s.FilteredUpstream(t); ok {
+			return text + filteredLink(b)
+		}
+		return text + officialHint(owner)
+	}
+	c, ok := s.Customer(inventory.CustomerID(ex.Name))
+	if !ok {
+		return fmt.Sprintf("%s lies in link %s: links are never acted on", space.Text(t), ex.Prefix)
+	}
+	what := "is a link address"
+	if !t.IsSingleIP() {
+		what = "is link space"
+	}
+	var link inventory.Link
+	if i := slices.IndexFunc(c.Links, func(l inventory.Link) bool { return l.Prefix == ex.Prefix }); i >= 0 {
+		link = c.Links[i]
+	}
+	where := fmt.Sprintf("link %s", ex.Prefix)
+	if link.Block != "" {
+		where += ", block " + link.Block
+	}
+	if at := strings.TrimSpace(link.PE + " " + link.Interface); at != "" {
+		where += ", at " + at
+	}
+	return fmt.Sprintf("%s %s of customer %s (%s): links are never acted on%s%s", space.Text(t), what, c.ID, where, officialHint(c), attackedLink(s, t, c))
+}
+
+// attackedLink says what holds an attack on a link of c: a filter at the edge, or else people.
+func attackedLink(s *policy.State, t netip.Prefix, c *inventory.Customer) string {
+	if b, ok := s.FilteredUpstream(t); ok {
+		return filteredLink(b)
+	}
+	call := "the customer"
+	if len(c.Contacts) > 0 {
+		call = reason.List(c.Contacts, strings.Clone)
+	}
+	if owner := s.LinkPlan(c.ID).Owner; owner != "" {
+		call += fmt.Sprintf(" and %s", owner)
+	}
+	return fmt.Sprintf("; use an infrastructure ACL and call %s: docs/how-to/attacked-link.md", call)
+}
+
+// filteredLink says what still arrives at links behind a filter at the edge.
+func filteredLink(b *links.Block) string {
+	return fmt.Sprintf("; filtered upstream: your edge ACL covers block %s (recorded on %s), except ICMP, traceroute and BGP. "+
+		"If transit is full, call your upstream provider: docs/how-to/attacked-link.md", b.Name, links.DayOf(b.Filtered.At))
+}
+
+// officialHint tells the prefixes that could be named instead.
+func officialHint(c *inventory.Customer) string {
+	if c == nil || len(c.Official) == 0 {
+		return ""
+	}
+	return fmt.Sprintf("; official prefixes of %s: %s", c.ID, reason.List(c.Official, netip.Prefix.String))
+}
+
+// notOfficialText says that nobody owns t, and what is nearest to it.
+func notOfficialText(s *policy.State, t netip.Prefix) string {
+	text := fmt.Sprintf("%s is not inside the official prefixes of any customer", space.Text(t))
+	if over := s.ProtectedOverlapping(t); len(over) > 0 {
+		return text + "; protected space inside of it: " + space.ExemptList(over)
+	}
+	return text + ": only inbound attacks on customers are mitigated; outbound rules are not supported"
+}
+
+// beyondNotes names the part of targets that nothing is done for, because it is official space of nobody.
+func beyondNotes(s *policy.State, targets []netip.Prefix) []string {
+	beyond := s.BeyondOfficial(targets)
+	if len(beyond) == 0 {
+		return nil
+	}
+	return []string{fmt.Sprintf("%s is in no official prefix: nothing acts on it",
+		space.List(beyond))}
+}

@@ -1,0 +1,312 @@
+package decide
+
+import (
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/bgp/wanted"
+	"github.com/tidegate/tidegate/internal/format"
+	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/attack"
+	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/space"
+)
+
+// A provider discards for us what would fill the link to it. It is asked by a blackhole for single addresses, and what holds for a blackhole
+// holds for that, too. This is what is judged besides.
+
+// askUpstreams holds a draft against the documents of the upstreams that it asks, and finds the edge routers that pass it on.
+func (p *draft) askUpstreams(s *policy.State) reason.Reason {
+	f, names := space.FamilyOf(p.targets[0]), p.action.Upstream()
+	var edges []string
+	for _, name := range names {
+		reach, r := mayAsk(s, name, f)
+		if r.Code != "" {
+			return r
+		}
+		edges = append(edges, reach...)
+	}
+	if p.edges = nil; len(edges) > 0 {
+		p.edges = space.SortedSet(edges, strings.Compare)
+	}
+	leaks, r := beyondClasses(s, names, p.attacked, f)
+	if leaks != "" {
+		p.notes = append(slices.Clip(p.notes), leaks)
+	}
+	return r
+}
+
+// mayAsk returns the edge routers that pass on to a provider what it is to discard, or why it does not do that for single addresses of a
+// family. A service is "transit-a", or "transit-a/ntp" for a class of packets.
+func mayAsk(s *policy.State, service string, f flowspec.Family) ([]string, reason.Reason) {
+	if problem, fix := s.CheckAsked(service); problem != "" {
+		return nil, reason.UnknownUpstream.Textf("%s: %s", problem, fix)
+	}
+	d, _ := s.Upstream(policy.ProviderOf(service))
+	if !d.TakesHosts(f) {
+		return nil, reason.UpstreamUnfit.Textf("upstream %s takes no route for a single %s address, and a wider one would cut off addresses that nobody attacks: "+
+			"ask another upstream, or call the provider", d.Name, f)
+	}
+	edges := policy.EdgeRouters(d)
+	if !slices.ContainsFunc(edges, func(name string) bool {
+		r, ok := s.Router(name)
+		return ok && r.Hears(wanted.Upstream, []string{name}, f)
+	}) {
+		return nil, reason.NoRouter.Textf("no edge router takes %s routes for upstream %s: its document names %s; add carries: upstream and a discard address of the family "+
+			"to one of these, or ask another upstream", f, d.Name, nameList(edges))
+	}
+	return edges, reason.Reason{}
+}
+
+// asksStill returns the edge routers for one of the services that m asks, or is to ask, or why that cannot be asked any more.
+func asksStill(m *policy.Mitigation, s *policy.State, service string, asked []string) ([]string, reason.Reason) {
+	f := space.FamilyOf(m.Targets[0])
+	edges, why := mayAsk(s, service, f)
+	if why.Code == "" {
+		_, why = beyondClasses(s, policy.OfProvider(asked, policy.ProviderOf(service)), attackedMatches(m), f)
+	}
+	return edges, why
+}
+
+// stillPossible returns the action of a step of m without the services that cannot be asked any more, or drop such routes. If that leaves none
+// the action stays as it is, so that its refusal says why.
+func stillPossible(m *policy.Mitigation, s *policy.State, a attack.Action) attack.Action {
+	asked := a.Upstream()
+	left := slices.DeleteFunc(slices.Clone(asked), func(service string) bool {
+		_, why := asksStill(m, s, service, asked)
+		d, ok := s.Upstream(policy.ProviderOf(service))
+		return why.Code != "" || ok && d.RPKI == inventory.RPKIOrigin
+	})
+	if len(left) == 0 {
+		return a
+	}
+	return attack.AskUpstream(left...)
+}
+
+// asksClass reports whether a provider is asked for a class of packets: then that has to cover the attack.
+func asksClass(a attack.Action) bool { return strings.Contains(a.Upstreams, "/") }
+
+// attackedMatches are the matches of the attacks that m answers; nil if they are not known.
+func attackedMatches(m *policy.Mitigation) []flowspec.Match {
+	if all := m.AttackMatches(); m.Action.Kind != attack.RTBH || len(all) > 0 && len(all[0].Components) > 0 {
+		return all
+	}
+	return nil
+}
+
+// takenBy returns what is discarded of packets to the targets when these services are asked for, or none, as for a blackhole of our own.
+func takenBy(s *policy.State, services []string, f flowspec.Family) []flowspec.Match {
+	var out []flowspec.Match
+	for _, name := range services {
+		if name == policy.ProviderOf(name) {
+			return policy.MatchAll(f)
+		}
+		if m, ok := classOf(s, name, f); ok {
+			out = append(out, m)
+		}
+	}
+	if len(services) == 0 {
+		return policy.MatchAll(f)
+	}
+	return out
+}
+
+// beyondClasses refuses classes of packets that leave a part of the attack alone, whichever provider they are of. Fragments after the first
+// carry no ports, so that few classes take them: that they get through is said.
+func beyondClasses(s *policy.State, services []string, attacked []flowspec.Match, f flowspec.Family) (leaks string, r reason.Reason) {
+	for _, name := range services {
+		provider := policy.ProviderOf(name)
+		takes := takenBy(s, policy.OfProvider(services, provider), f)
+		for i := range attacked {
+			m := &attacked[i]
+			switch {
+			case slices.ContainsFunc(takes, m.Inside):
+			case onlyLaterFragments(m) && len(attacked) > 1:
+				leaks = fmt.Sprintf("fragments after the first carry no ports: %s does not discard them", name)
+			default:
+				return "", reason.UpstreamUnfit.Textf("%s discards %s only, and the attack is also %s: ask %s, which discards everything to the address, or for a class that covers it",
+					name, reason.List(takes, matchText), matchText(*m), provider)
+			}
+		}
+	}
+	return leaks, reason.Reason{}
+}
+
+func matchText(m flowspec.Match) string {
+	if len(m.Components) == 0 {
+		return "every packet"
+	}
+	return fmt.Sprintf("%q", m.String())
+}
+
+// servicesTaken returns those of the customer's services of which a blackhole takes packets: all, unless providers discard classes only.
+func servicesTaken(s *policy.State, a attack.Action, services []attack.Service, f flowspec.Family) []attack.Service {
+	if a.GivesUp() || len(services) == 0 {
+		return services
+	}
+	takes := takenBy(s, a.Upstream(), f)
+	return slices.DeleteFunc(slices.Clone(services), func(v attack.Service) bool {
+		packets, ok := classMatch(&inventory.UpstreamClass{Protocol: v.Protocol, DestinationPorts: v.Ports}, f)
+		return ok && !slices.ContainsFunc(takes, func(m flowspec.Match) bool { return !m.Disjoint(packets) })
+	})
+}
+
+// upstreamNotes says what is given up when upstreams are asked, whom that saves, and what comes back when. Other actions have none of it.
+func (p *draft) upstreamNotes(s *policy.State) []string {
+	var notes, whole, full, partial, drop []string
+	for _, name := range p.action.Upstream() {
+		provider := policy.ProviderOf(name)
+		if name != provider {
+			notes = append(notes, fmt.Sprintf("%s discards %s to these addresses, and nothing else; our edge routers pass that on, and discard nothing",
+				name, reason.List(takenBy(s, []string{name}, space.FamilyOf(p.targets[0])), matchText)))
+		}
+		switch d, ok := s.Upstream(provider); {
+		case ok && d.RPKI == inventory.RPKIOrigin:
+			drop = append(drop, provider)
+		case ok && d.Effect == inventory.EffectPartial:
+			partial = append(partial, provider)
+		default:
+			if full = append(full, provider); name == provider {
+				whole = append(whole, name)
+			}
+		}
+	}
+	if p.action.Upstreams != "" && p.action.GivesUp() {
+		who := "our edge routers that pass it on discard everything to these addresses"
+		if n := len(whole); n > 0 {
+			who = fmt.Sprintf("%s %s everything to these addresses, and so do our edge routers that pass it on", nameList(whole), reason.Choose(n, "discards", "discard"))
+		}
+		notes = append(notes, who+", from every side: as far as these addresses go, the attack has reached its aim")
+	}
+	if full = slices.Compact(full); len(full) > 0 {
+		saved := fmt.Sprintf("all other addresses of customer %s keep", p.customer.ID)
+		if n := s.CustomerCount() - 1; n > 0 {
+			saved = fmt.Sprintf("up to %s %s", format.Plural(n, "other customer"), reason.Choose(n, "keeps", "keep"))
+		}
+		notes = append(notes, fmt.Sprintf("%s the %s to %s", saved, reason.Choose(len(full), "link", "links"), nameList(full)))
+	}
+	if partial = slices.Compact(partial); len(partial) > 0 {
+		notes = append(notes, fmt.Sprintf("%s %s only a part of what is sent to these addresses: the rest still fills the link", nameList(partial),
+			reason.Choose(len(partial), "discards", "discard")))
+	}
+	if drop = slices.Compact(drop); len(drop) > 0 {
+		notes = append(notes, fmt.Sprintf("%s %s routes that are invalid by RPKI, and a route for a single address nearly always is", nameList(drop),
+			reason.Choose(len(drop), "drops", "drop")))
+	}
+	if len(notes) > 0 {
+		notes = append(notes, "when this ends all of it arrives again, also the attack if it still lasts")
+	}
+	return notes
+}
+
+func nameList(names []string) string { return reason.List(names, strings.Clone) }
+
+// tellJoined says that m gives up addresses of the draft as well, so that they do not come back with the end of one of the two.
+func (p *draft) tellJoined(m *policy.Mitigation) string {
+	if p.action.RouteKind() != wanted.Upstream && m.Action.RouteKind() != wanted.Upstream || !p.action.GivesUp() || !m.Action.GivesUp() {
+		return ""
+	}
+	both := space.Intersect(space.Fewest(p.cut.Pieces), space.Fewest(m.Cut.Pieces))
+	return fmt.Sprintf("M%d (%s) blackholes %s as well: it comes back when both are over", m.ID, m.Action, space.List(both))
+}
+
+// lastAddress says that with the draft all addresses of a family are given up that its customer has outside of protected space; empty if one
+// is left. What ends by the decision counts no more.
+func (p *draft) lastAddress(s *policy.State, ends *policy.Mitigation) string {
+	if p.action.RouteKind() != wanted.Upstream || !p.action.GivesUp() {
+		return ""
+	}
+	f := space.FamilyOf(p.targets[0])
+	official := slices.DeleteFunc(slices.Clone(p.customer.Official), func(at netip.Prefix) bool { return space.FamilyOf(at) != f })
+	given := slices.Clone(p.cut.Pieces)
+	for m := range s.ActiveOf(p.customer.ID) {
+		if m.TakesAll() && len(m.Rules) > 0 && m != ends && !slices.Contains(p.gathered, m) { // without rules nothing is announced for a while
+			given = append(given, m.Cut.Pieces...)
+		}
+	}
+	if !space.Covered(cutOutProtected(s, p.customer.ID, space.Outermost(official)).Pieces, space.Fewest(given)) {
+		return ""
+	}
+	return fmt.Sprintf("%s is the last %s address that customer %s has: without it, nothing reaches the customer over %[2]s any more", space.List(p.cut.Pieces), f, p.customer.ID)
+}
+
+// upstreams holds a draft against what its providers take at once, and against what no policy gives up.
+func (f *surveyed) upstreams(s *policy.State, p *draft) reason.Reason {
+	if text := p.lastAddress(s, f.ends); text != "" && p.origin == policy.FromPolicy {
+		return reason.LastAddress.Textf("%s; no policy does that: start it manually, which takes a second person", text)
+	}
+	var seen []string
+	for _, name := range p.action.Upstream() {
+		d, ok := s.Upstream(policy.ProviderOf(name))
+		if !ok || d.MaxRoutes == 0 || slices.Contains(seen, d.Name) {
+			continue
+		}
+		seen = append(seen, d.Name)
+		b := demand{
+			code: reason.UpstreamRoutes, whose: "upstream " + d.Name, what: "route", adds: len(p.cut.Pieces), limit: d.MaxRoutes,
+			field: "max_routes of the upstream, if the provider takes more",
+		}
+		started := 0 // of the draft's detector
+		for claims := range s.UpstreamClaims(d.Name) {
+			stays := slices.DeleteFunc(slices.Clone(claims), func(o policy.Claim) bool {
+				return !o.Mitigation.AsksUpstream(d.Name) || o.Mitigation == f.ends || slices.Contains(p.gathered, o.Mitigation)
+			})
+			if len(stays) == 0 {
+				b.replaces++
+				continue
+			}
+			b.used++
+			if slices.ContainsFunc(stays, func(o policy.Claim) bool { return o.Mitigation.Source == p.source }) {
+				started++
+			}
+			if at, _ := claims[0].Rule.Match.Destination(); slices.Contains(p.cut.Pieces, at) {
+				b.adds--
+			}
+		}
+		if b.adds == 0 {
+			continue
+		}
+		if r := b.exceeded(s.Safeguards(), p.shares()); r.Code != "" {
+			return r
+		}
+		if p.shares() {
+			if r := b.beyondSource(s.Safeguards(), p, started); r.Code != "" {
+				return r
+			}
+		}
+	}
+	return reason.Reason{}
+}
+
+// classOf returns what a provider discards by the name of a class, "transit-a/ntp", of the packets of a family; false if there is no such class.
+func classOf(s *policy.State, name string, f flowspec.Family) (flowspec.Match, bool) {
+	provider, class, _ := strings.Cut(name, "/")
+	if d, ok := s.Upstream(provider); ok {
+		for i := range d.Classes {
+			if d.Classes[i].Name == class {
+				return classMatch(&d.Classes[i], f)
+			}
+		}
+	}
+	return flowspec.Match{}, false
+}
+
+// classMatch is what a class takes of the packets of a family. What makes no match takes nothing: then ok is false.
+func classMatch(c *inventory.UpstreamClass, f flowspec.Family) (m flowspec.Match, ok bool) {
+	var comps []flowspec.Component
+	if c.Protocol != 0 {
+		comps = append(comps, flowspec.Proto(c.Protocol))
+	}
+	if len(c.SourcePorts) > 0 {
+		comps = append(comps, flowspec.Ports(flowspec.SourcePort, c.SourcePorts...))
+	}
+	if len(c.DestinationPorts) > 0 {
+		comps = append(comps, flowspec.Ports(flowspec.DestinationPort, c.DestinationPorts...))
+	}
+	m, err := flowspec.NewMatch(f, comps...)
+	return m, err == nil
+}

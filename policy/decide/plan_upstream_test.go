@@ -1,0 +1,287 @@
+package decide_test
+
+import (
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/bgp/wanted"
+	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/attack"
+	"github.com/tidegate/tidegate/policy/decide"
+	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/reason"
+)
+
+// passer is an edge router that passes blackholes on to providers.
+func passer(name, address string) *inventory.Router {
+	return &inventory.Router{
+		Name: name, Group: name, Address: netip.MustParseAddr(address), ASN: 64500, Carries: wanted.Upstream, DiscardIPv4: netip.MustParseAddr("192.0.2.1"), MaxPrefix: 100,
+	}
+}
+
+// provider is an upstream with classes for NTP and for all of UDP. Number is that of its AS and its tags.
+func provider(name string, number int, routers ...string) *inventory.Upstream {
+	d := &inventory.Upstream{
+		Name: name, ASN: flowspec.ASN(number), Capacity: 1.25e9, Tag: fmt.Sprintf("64500:%d", number%100), Communities: []string{fmt.Sprintf("%d:666", number)},
+		Classes: []inventory.UpstreamClass{
+			{Name: "ntp", Protocol: 17, SourcePorts: []flowspec.Range{flowspec.One(123)}, Tag: fmt.Sprintf("64500:1%d", number%100), Communities: []string{fmt.Sprintf("%d:123", number)}},
+			{Name: "udp", Protocol: 17, Tag: fmt.Sprintf("64500:2%d", number%100), Communities: []string{fmt.Sprintf("%d:17", number)}},
+		},
+	}
+	for _, r := range routers {
+		d.Routers = append(d.Routers, inventory.UpstreamRouter{Router: r})
+	}
+	return d
+}
+
+// providers are two edge routers, both of which reach transit-a, and the second one transit-b and the exchange ix as well.
+func providers() []inventory.Document {
+	ix := provider("ix", 64513, "up-2")
+	ix.Effect = inventory.EffectPartial
+	return []inventory.Document{
+		passer("up-1", "127.0.0.31"), passer("up-2", "127.0.0.32"), provider("transit-a", 64511, "up-1", "up-2"), provider("transit-b", 64512, "up-2"), ix,
+		&inventory.Customer{ID: "one", Name: "One address", Official: pfxs("100.64.0.8/31"), Links: []inventory.Link{{Prefix: pfx("100.64.0.9/32"), State: inventory.LinkInUse}}},
+	}
+}
+
+// askable is a world with these documents besides. What they may say is judged elsewhere.
+func askable(t testing.TB, docs ...inventory.Document) *world {
+	t.Helper()
+	w := finalizedWorld(t)
+	w.index++
+	var cs []policy.Change
+	for _, d := range docs {
+		cs = append(cs, &policy.PutDocument{Document: d})
+	}
+	var err error
+	if w.s, err = w.s.Apply(policy.Entry{Index: w.index, At: w.now, By: w.by}, cs); err != nil {
+		t.Fatal(err)
+	}
+	return w
+}
+
+// ask is an order to have upstreams discard what is sent to a target.
+func ask(upstreams, target string) *decide.StartRequest {
+	return &decide.StartRequest{Targets: pfxs(target), Action: attack.AskUpstream(strings.Split(upstreams, ",")...)}
+}
+
+// asked says what edge routers are to pass on, in the order of the addresses.
+func asked(s *policy.State) string {
+	var out []string
+	for _, r := range s.Wanted(policy.WantedInput{}).Set.Routes {
+		if p, _ := r.Rule.Match.Destination(); r.Kind == wanted.Upstream {
+			out = append(out, fmt.Sprintf("%s at %s: %s", p.Addr(), strings.Join(r.Groups, ","), strings.Join(r.Upstreams, ",")))
+		}
+	}
+	return strings.Join(out, "; ")
+}
+
+func notesOf(m *policy.Mitigation) reason.Reason {
+	return reason.Reason{Text: strings.Join(m.Notes, "\n")}
+}
+
+// TestUpstreamByHand: what is asked of whom through which routers, what is said of it, and that one end leaves what another one asks for.
+func TestUpstreamByHand(t *testing.T) {
+	w := askable(t, providers()...)
+	m := w.must(policy.Mitigated, reason.Started, ask("transit-a", "203.0.112.8/31")).Mitigations[0]
+	same(t, "edges", []string{"up-1", "up-2"}, m.Edges)
+	same(t, "routes", "203.0.112.8 at up-1,up-2: transit-a; 203.0.112.9 at up-1,up-2: transit-a", asked(w.s))
+	expectText(t, notesOf(m), "transit-a discards everything to these addresses, and so do our edge routers that pass it on, from every side",
+		"up to 3 other customers keep the link to transit-a", "when this ends all of it arrives again")
+
+	m = w.must(policy.Mitigated, reason.Started, ask("ix,transit-b", "203.0.112.9/32")).Mitigations[0]
+	same(t, "edges", []string{"up-2"}, m.Edges)
+	same(t, "joined routes", "203.0.112.8 at up-1,up-2: transit-a; 203.0.112.9 at up-1: transit-a; 203.0.112.9 at up-2: ix,transit-a,transit-b", asked(w.s))
+	expectText(t, notesOf(m), "ix discards only a part", "M1 (upstream transit-a) blackholes 203.0.112.9 as well: it comes back when both are over")
+	w.must(policy.Merged, reason.AlreadyActive, ask("ix,transit-b", "203.0.112.9/32"))
+
+	w.must(policy.Ended, reason.Withdrawn, &decide.WithdrawRequest{ID: 1})
+	same(t, "routes that stay", "203.0.112.9 at up-2: ix,transit-b", asked(w.s))
+
+	m = w.must(policy.Mitigated, reason.Started, ask("transit-a/ntp", "203.0.112.7/32")).Mitigations[0]
+	expectText(t, notesOf(m), `transit-a/ntp discards "`, "our edge routers pass that on, and discard nothing")
+	if m.TakesAll() || strings.Contains(notesOf(m).Text, "discards everything") {
+		t.Errorf("a class of packets gives up the address: %q", m.Notes)
+	}
+}
+
+// TestNotesOfUpstreams: nothing is said to be discarded that arrives on.
+func TestNotesOfUpstreams(t *testing.T) {
+	const edges = "our edge routers that pass it on discard everything to these addresses, from every side"
+	for _, row := range []struct {
+		name, asks string
+		rpki       inventory.UpstreamRPKI
+		want       []string
+		not        string
+	}{
+		{"an exchange", "ix", "", []string{edges, "ix discards only a part"}, "ix discards everything"},
+		{"an exchange and a provider", "ix,transit-a", "", []string{"transit-a discards everything to these addresses, and so do our edge routers", "ix discards only a part"}, edges},
+		{
+			"a provider that drops the route", "transit-a", inventory.RPKIOrigin,
+			[]string{edges, "transit-a drops routes that are invalid by RPKI, and a route for a single address nearly always is"},
+			"the link to transit-a",
+		},
+	} {
+		t.Run(row.name, func(t *testing.T) {
+			docs := providers()
+			transitA(docs).RPKI = row.rpki
+			m := askable(t, docs...).must(policy.Mitigated, reason.Started, ask(row.asks, "203.0.112.9/32")).Mitigations[0]
+			if expectText(t, notesOf(m), row.want...); strings.Contains(notesOf(m).Text, row.not) {
+				t.Errorf("notes say %q: %q", row.not, m.Notes)
+			}
+		})
+	}
+}
+
+// TestUpstreamRefused: what a provider does not do for us is refused, with the way out.
+func TestUpstreamRefused(t *testing.T) {
+	v6 := func(r *decide.StartRequest) { r.Targets = pfxs("2001:db8:100::7/128") }
+	for _, row := range []struct {
+		name   string
+		change func([]inventory.Document) // of the documents
+		first  decide.Request
+		order  *decide.StartRequest
+		also   func(*decide.StartRequest)
+		code   reason.Code
+		text   []string
+	}{
+		{name: "no such upstream", order: ask("transit-x", "203.0.112.7/32"), code: reason.UnknownUpstream, text: []string{`"transit-x"`}},
+		{name: "no such class", order: ask("transit-a/dns", "203.0.112.7/32"), code: reason.UnknownUpstream, text: []string{`"dns"`, "transit-a"}},
+		{name: "no router of the family", order: ask("transit-a", "203.0.112.7/32"), also: v6, code: reason.NoRouter, text: []string{"IPv6", "up-1, up-2", "carries: upstream"}},
+		{
+			name: "no single addresses", change: func(docs []inventory.Document) { transitA(docs).LongestIPv6 = 64 }, order: ask("transit-a", "203.0.112.7/32"), also: v6,
+			code: reason.UpstreamUnfit, text: []string{"single IPv6 address", "ask another upstream"},
+		},
+		{name: "too many addresses", order: ask("transit-a", "203.0.112.0/24"), code: reason.RTBHTooWide, text: []string{"256 blackhole routes of /32"}},
+		{
+			name: "too many addresses whatever the safeguards allow", change: func(docs []inventory.Document) {}, first: &decide.ApplyRequest{Documents: []inventory.Document{wideBlackholes()}},
+			order: ask("transit-a", "203.0.112.0/24"), code: reason.RTBHTooWide, text: []string{"256 blackhole routes of /32"},
+		},
+		{
+			name: "more than the provider takes", change: func(docs []inventory.Document) { transitA(docs).MaxRoutes = 2 }, first: ask("transit-a/ntp,transit-b", "203.0.112.8/31"),
+			order: ask("transit-a", "203.0.112.7/32"), code: reason.UpstreamRoutes, text: []string{"upstream transit-a has 2 routes of at most 2", "max_routes"},
+		},
+		{name: "protected", order: ask("transit-a", "203.0.113.5/32"), code: reason.TargetProtected},
+		{name: "groups", order: ask("transit-a", "203.0.112.7/32"), also: func(r *decide.StartRequest) { r.Groups = []string{"edge"} }, code: reason.Malformed, text: []string{"groups"}},
+		{name: "a match", order: ask("transit-a/ntp", "203.0.112.7/32"), also: func(r *decide.StartRequest) { r.Match = udp(t, 123) }, code: reason.Malformed, text: []string{"packets of its class"}},
+		{
+			name: "a class that does not cover the vector", order: ask("transit-a/ntp", "203.0.112.7/32"), also: func(r *decide.StartRequest) { r.Vector = attack.VectorDNSAmplification },
+			code: reason.UpstreamUnfit, text: []string{"transit-a/ntp discards", "123", "53", "ask transit-a"},
+		},
+	} {
+		t.Run(row.name, func(t *testing.T) {
+			docs := providers()
+			if row.change != nil {
+				row.change(docs)
+			}
+			w := askable(t, docs...)
+			if row.first != nil {
+				if d := w.decide(row.first); d.Verdict.Kind != policy.Mitigated {
+					t.Fatal(d.Verdict.Reason)
+				}
+			}
+			if row.also != nil {
+				row.also(row.order)
+			}
+			expectText(t, w.must(policy.Refused, row.code, row.order).Verdict.Reason, row.text...)
+		})
+	}
+}
+
+func transitA(docs []inventory.Document) *inventory.Upstream {
+	d, _ := docs[slices.IndexFunc(docs, func(d inventory.Document) bool { return d.Ref().Name == "transit-a" })].(*inventory.Upstream)
+	return d
+}
+
+func wideBlackholes() *inventory.Safeguards {
+	sg := inventory.DefaultSafeguards()
+	sg.ShortestRTBHIPv4 = 24
+	return sg
+}
+
+// TestUpstreamClassCovers: a class is enough if it takes all that the attack sends; that fragments without ports pass is said.
+func TestUpstreamClassCovers(t *testing.T) {
+	for _, row := range []struct {
+		class string
+		leaks bool
+	}{{"transit-a/ntp", true}, {"transit-a/udp", false}} {
+		t.Run(row.class, func(t *testing.T) {
+			w := askable(t, providers()...)
+			order := ask(row.class, "203.0.112.7/32")
+			order.Vector = attack.VectorNTPAmplification
+			m := w.must(policy.Mitigated, reason.Started, order).Mitigations[0]
+			if leaks := strings.Contains(notesOf(m).Text, "carry no ports"); leaks != row.leaks {
+				t.Errorf("notes %q", m.Notes)
+			}
+			if len(m.Rules) != 1 || len(m.Rules[0].Match.Components) != 1 {
+				t.Errorf("rules %v", m.Rules)
+			}
+		})
+	}
+}
+
+// TestUpstreamServices: a blackhole takes what customers keep, and a class only if it is of the same packets.
+func TestUpstreamServices(t *testing.T) {
+	docs := providers()
+	docs = append(docs, &inventory.Customer{
+		ID: "dns", Name: "Resolvers", Official: pfxs("100.64.1.0/24"), Services: []attack.Service{{Protocol: 6, Ports: []flowspec.Range{flowspec.One(443)}}},
+	})
+	w := askable(t, docs...)
+	w.must(policy.Refused, reason.AllAllowed, ask("transit-a", "100.64.1.7/32"))
+	w.must(policy.Mitigated, reason.Started, ask("transit-a/udp", "100.64.1.7/32"))
+}
+
+// TestLastAddress: a policy never gives up the last address of a customer; by hand that takes a second person, however it is asked for.
+func TestLastAddress(t *testing.T) {
+	byPolicy := &inventory.Policy{
+		Name: "asks", Priority: 99, Vectors: []attack.Vector{attack.VectorSYNFlood}, Mode: inventory.ModeApprove, Action: attack.AskUpstream("transit-a"),
+	}
+	docs := append(providers(), byPolicy, &inventory.Customer{ID: "two", Name: "Two addresses", Official: pfxs("100.64.0.16/31")})
+	w := askable(t, docs...)
+	expectText(t, w.must(policy.Refused, reason.LastAddress, signal("a", 1, attack.VectorSYNFlood, pfxs("100.64.0.8/32"))).Verdict.Reason,
+		"100.64.0.8 is the last IPv4 address that customer one has", "start it manually")
+	w.must(policy.AwaitsApproval, reason.AwaitsApproval, signal("b", 1, attack.VectorSYNFlood, pfxs("100.64.0.16/32")))
+
+	d := w.must(policy.AwaitsApproval, reason.AwaitsApproval, ask("transit-a", "100.64.0.8/32"))
+	expectText(t, d.Verdict.Reason, "the last IPv4 address that customer one has")
+	w.by = "approver/bob"
+	w.must(policy.Mitigated, reason.Approved, &decide.ApproveRequest{Mitigation: d.Verdict.Mitigation})
+	same(t, "edges", []string{"up-1", "up-2"}, w.mitigation(d.Verdict.Mitigation).Edges)
+
+	w.by = "operator/alice"
+	w.must(policy.Mitigated, reason.Started, ask("transit-a", "100.64.0.16/32"))
+	w.must(policy.Mitigated, reason.Started, ask("transit-a/ntp", "100.64.0.17/32"))
+	expectText(t, w.must(policy.AwaitsApproval, reason.AwaitsApproval, ask("transit-b", "100.64.0.17/32")).Verdict.Reason, "100.64.0.17 is the last IPv4 address")
+}
+
+// TestUpstreamChange: a rule becomes a question to providers and the other way round, and what was asked can be asked for longer.
+func TestUpstreamChange(t *testing.T) {
+	w := askable(t, providers()...)
+	order := discard("203.0.112.7/32")
+	order.Groups, order.Match = []string{"edge"}, udp(t, 123)
+	w.must(policy.Mitigated, reason.Started, order)
+	expectText(t, w.must(policy.Mitigated, reason.Started, &decide.ChangeRequest{ID: 1, Action: attack.AskUpstream("transit-a/ntp")}).Verdict.Reason, "takes the place of M1")
+	same(t, "routes", "203.0.112.7 at up-1,up-2: transit-a/ntp", asked(w.s))
+	w.must(policy.Mitigated, reason.Started, &decide.ChangeRequest{ID: 2, Action: attack.AskUpstream("transit-b")})
+	same(t, "routes", "203.0.112.7 at up-2: transit-b", asked(w.s))
+	notes := len(w.mitigation(3).Notes)
+	w.must(policy.Mitigated, reason.Extended, &decide.ExtendRequest{ID: 3, Lifetime: 2 * time.Hour})
+	if m := w.mitigation(3); len(m.Notes) != notes+1 {
+		t.Errorf("notes %q", m.Notes)
+	}
+	w.must(policy.Mitigated, reason.Started, &decide.ChangeRequest{ID: 3, Action: attack.Action{Kind: attack.Discard}, Match: &flowspec.Match{}})
+	same(t, "routes", "", asked(w.s))
+	if m := w.mitigation(4); m.Edges != nil {
+		t.Errorf("a rule goes to edge routers %v", m.Edges)
+	}
+
+	order = discard("203.0.112.6/32")
+	order.Match = udp(t, 53)
+	w.must(policy.Mitigated, reason.Started, order)
+	w.must(policy.Refused, reason.UpstreamUnfit, &decide.ChangeRequest{ID: 5, Action: attack.AskUpstream("transit-a/ntp")})
+}

@@ -1,0 +1,128 @@
+package decide
+
+import (
+	"cmp"
+	"fmt"
+	"time"
+
+	"github.com/tidegate/tidegate/internal/format"
+	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/attack"
+	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/reason"
+)
+
+// MaxQuarantines bounds how many detectors are in quarantine at a time.
+const MaxQuarantines = 256
+
+// QuarantineRequest puts a detector into quarantine. Asked by an operator, or with Automatic by the leader itself.
+type QuarantineRequest struct {
+	Source    string
+	Duration  time.Duration // 0: until it is released
+	Automatic bool
+}
+
+// ReleaseRequest ends the quarantine of a detector.
+type ReleaseRequest struct{ Source string }
+
+func (*QuarantineRequest) isRequest() {}
+func (*ReleaseRequest) isRequest()    {}
+
+func decideQuarantine(s *policy.State, r *QuarantineRequest, e policy.Entry) Decision {
+	var vs violations
+	vs.limit("duration", r.Duration)
+	if !inventory.IsName(r.Source) {
+		vs.add("source", "send the name of a detector as it stands in its certificate", "%q is not a name", inventory.Clip(r.Source))
+	}
+	if len(vs) > 0 {
+		return malformed(vs)
+	}
+	old, there := s.Quarantined(r.Source, e.At)
+	if there && r.Automatic {
+		return observe(reason.NothingToDo, 0, "%s is in quarantine already", r.Source)
+	}
+	if _, kept := s.Quarantine(r.Source); !kept && s.QuarantineCount() >= MaxQuarantines {
+		return refusef(reason.MitigationLimit, "%d detectors are in quarantine, at most %d can be: release some", s.QuarantineCount(), MaxQuarantines)
+	}
+	q := policy.Quarantine{Source: r.Source, By: e.By, Reason: e.Reason, Since: e.At, Automatic: r.Automatic}
+	if r.Duration > 0 {
+		q.Until = e.At.Add(r.Duration)
+	}
+	started, _ := s.StartedBy(r.Source)
+	text := fmt.Sprintf("%s is in quarantine %s: its signals start nothing new; %s that it started %s while the attack is reported: withdraw what is wrong",
+		r.Source, quarantineSpan(&q), format.Plural(started, "active mitigation"), reason.Choose(started, "stays", "stay"))
+	if there {
+		text += fmt.Sprintf("; this takes the place of the quarantine by %s", old.By)
+	}
+	if !heardOf(s, r.Source) {
+		text += fmt.Sprintf("; Caution: no detector of that name is known here, neither by a document nor by a signal: if it is misspelt, release %s and name the right one", r.Source)
+	}
+	return Decision{Verdict: policy.Verdict{Kind: policy.Mitigated, Reason: reason.Reason{Code: reason.SourceQuarantined, Text: text}}, Changes: []policy.Change{&policy.PutQuarantine{Quarantine: q}}}
+}
+
+// heardOf reports whether a document names the detector, or a signal of it has left a trace.
+func heardOf(s *policy.State, source string) bool {
+	_, documented := s.Detector(source)
+	return documented || s.HasAttacksOf(source)
+}
+
+func quarantineSpan(q *policy.Quarantine) string {
+	if q.Until.IsZero() {
+		return "until it is released"
+	}
+	return "until " + q.Until.UTC().Format(time.RFC3339)
+}
+
+func decideRelease(s *policy.State, r *ReleaseRequest) Decision {
+	q, ok := s.Quarantine(r.Source)
+	if !ok {
+		return observe(reason.NothingToDo, 0, "%q is in no quarantine", inventory.Clip(r.Source))
+	}
+	return Decision{
+		Verdict: policy.Verdict{Kind: policy.Ended, Reason: reason.SourceReleased.Textf("%s is released, and its signals count again: the quarantine by %s since %s is over",
+			q.Source, q.By, q.Since.UTC().Format(time.RFC3339))},
+		Changes: []policy.Change{&policy.EndQuarantine{Source: q.Source}},
+	}
+}
+
+// inQuarantine observes a signal of a detector that is in quarantine. Ends come before it and count.
+func inQuarantine(s *policy.State, sig *attack.Signal, att policy.Attack, e policy.Entry) (d Decision, yes bool) {
+	q, yes := s.Quarantined(sig.Source, e.At)
+	if !yes {
+		return Decision{}, false
+	}
+	stays := ""
+	id := policy.MitigationID(0)
+	if m, ok := s.Mitigation(att.Mitigation); ok && m.Phase == policy.Active {
+		id, stays = m.ID, fmt.Sprintf("; M%d stays while the attack is reported", m.ID)
+	}
+	return observe(reason.SourceQuarantined, id, "%s is in quarantine by %s, %s (%s): its signals start nothing new%s",
+		sig.Source, q.By, quarantineSpan(&q), cmp.Or(q.Reason, "no reason is given"), stays), true
+}
+
+// believed reports whether a detector that is in no quarantine reports an attack of m.
+func believed(m *policy.Mitigation, s *policy.State, t time.Time) bool {
+	if s.QuarantineCount() == 0 || m.MoreCauses > 0 || len(m.Causes) == 0 {
+		return true
+	}
+	for i := range m.Causes {
+		if _, yes := s.Quarantined(m.Causes[i].Source, t); !yes {
+			return true
+		}
+	}
+	return false
+}
+
+// release adds the end of what is limited in time and due to the decision.
+func (d *Decision) release(s *policy.State, e policy.Entry) (ended int) {
+	before := len(d.Changes)
+	if f, ok := s.Frozen(); ok && !f.HoldsAt(e.At) {
+		d.Changes = append(d.Changes, &policy.EndFreeze{})
+	}
+	for q := range s.Quarantines() {
+		if _, still := s.Quarantined(q.Source, e.At); !still {
+			d.Changes = append(d.Changes, &policy.EndQuarantine{Source: q.Source})
+		}
+	}
+	return len(d.Changes) - before
+}

@@ -1,0 +1,101 @@
+package decide_test
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/google/go-cmp/cmp"
+
+	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/decide"
+	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/reason"
+)
+
+// reflector is FRR with 20 clients, the weakest of which has a table of that size.
+func reflector(table int) *inventory.Router {
+	r := xr(table)
+	r.Name, r.Profile, r.Clients, r.ClientProfile = "rr1", "frr-reflector", 20, r.Profile
+	return r
+}
+
+// TestReflectorRoom: a reflector has its own limits, and its clients have theirs. What any of them cannot hold is refused.
+func TestReflectorRoom(t *testing.T) {
+	rr := reflector(20)
+	rr.MaxPrefix = 100_000
+	w := finalizedWorld(t, without(nil, rr)...)
+	dear := func(target string) *decide.StartRequest {
+		return withMatch(t, discard(target), "ipv4 proto udp len >=257")
+	}
+	w.must(policy.Mitigated, reason.Started, dear("198.51.100.7/32"))
+	got := map[string]policy.Room{}
+	for r := range w.s.RuleTables() {
+		if r.Group == rr.Group && r.Address == rr.Address {
+			got[r.Name] = w.s.Room(r)
+		}
+	}
+	want := map[string]policy.Room{
+		"rr1":        {Routes: 1, RoutesStop: 80_000, Entries: 15, EntriesStop: 3276}, // octets of one message
+		"behind rr1": {Routes: 1, RoutesStop: 3000, Entries: 15, EntriesStop: 16},
+	}
+	if diff := cmp.Diff(want, got); diff != "" {
+		t.Errorf("room (-want +got):\n%s", diff)
+	}
+	for _, n := range w.s.Wanted(policy.WantedInput{}).Set.Routers {
+		if n.Name == rr.Name && n.MaxRoutes != 3000 {
+			t.Errorf("the speaker may announce %d rules to the reflector", n.MaxRoutes)
+		}
+	}
+	d := w.must(policy.Refused, reason.RouterEntries, dear("198.51.100.9/32"))
+	expectText(t, d.Verdict.Reason, "router behind rr1 (group edge, profile iosxr-ncs5500) holds 15 table entries and may hold 16")
+	d = w.must(policy.Refused, reason.RouterEntries, &decide.ApplyRequest{Documents: []inventory.Document{reflector(10)}})
+	expectText(t, d.Verdict.Reason, "router behind rr1", "would hold 15 table entries and may hold 8")
+}
+
+// TestReflectorPassesOn: a reflector need not carry out a rule, its clients must.
+func TestReflectorPassesOn(t *testing.T) {
+	order := withMatch(t, discard("198.51.100.7/32"), "ipv4 proto udp dport 53")
+	order.Action.Sample = true // which neither FRR nor IOS XR does
+	able := reflector(0)
+	able.ClientProfile = "linux-edge"
+	w := finalizedWorld(t, without(nil, able)...)
+	w.must(policy.Mitigated, reason.Started, order)
+	d := w.must(policy.Refused, reason.RouterProfile, &decide.ApplyRequest{Documents: []inventory.Document{reflector(0)}})
+	expectText(t, d.Verdict.Reason, "M1 is active", "router behind rr1 (group edge, profile iosxr-ncs5500) cannot carry out")
+	w = finalizedWorld(t, without(nil, reflector(0))...)
+	d = w.must(policy.Refused, reason.RouterProfile, order)
+	expectText(t, d.Verdict.Reason, "router behind rr1")
+}
+
+// TestReflectorNeedsLevel: nodes of older versions do not know the fields.
+func TestReflectorNeedsLevel(t *testing.T) {
+	if got := policy.LevelOf(&policy.PutDocument{Document: reflector(0)}); got != policy.LevelRelease {
+		t.Errorf("level %d", got)
+	}
+	if r := router("edge1", "edge", "127.0.0.1", 100, flowspec.IPv4); r.Weakest() != nil {
+		t.Errorf("%s has clients: %+v", r.Name, r.Weakest())
+	}
+}
+
+// TestReflectorIsNoCanary: an unusual rule is tried by a router alone, never by all clients of a reflector.
+func TestReflectorIsNoCanary(t *testing.T) {
+	rr := reflector(0)
+	rr.Name, rr.ClientProfile = "a-rr", "linux-edge" // the first by name
+	order := withMatch(t, discard("198.51.100.7/32"), "ipv4 proto udp len 1000-1500")
+	w := finalizedWorld(t, without(nil, rr)...)
+	if m := w.must(policy.Mitigated, reason.Started, order).Mitigations[0]; m.Canary.Router == "" || m.Canary.Router == rr.Name {
+		t.Errorf("the canary is %q", m.Canary.Router)
+	}
+	named := inventory.DefaultSafeguards()
+	named.CanaryRouter = rr.Name
+	d := w.must(policy.Refused, reason.Malformed, &decide.ApplyRequest{Documents: []inventory.Document{named}})
+	expectText(t, d.Verdict.Reason, "canary_router", "a-rr is a route reflector", "session of its own")
+	rr.Group = "far"
+	order.Groups = []string{"far"}
+	w = finalizedWorld(t, without(nil, rr)...)
+	m := w.must(policy.Mitigated, reason.Started, order).Mitigations[0]
+	if notes := strings.Join(m.Notes, "\n"); m.Canary.Router != "" || !strings.Contains(notes, "went to all clients of a-rr at once") {
+		t.Errorf("canary %q, notes %q", m.Canary.Router, notes)
+	}
+}

@@ -1,0 +1,97 @@
+package decide_test
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/decide"
+	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/reason"
+)
+
+// told returns the texts of the events of a kind.
+func told(m *policy.Mitigation, kind policy.EventKind) []string {
+	var out []string
+	for _, ev := range m.History {
+		if ev.What == kind {
+			out = append(out, ev.Text)
+		}
+	}
+	return out
+}
+
+// TestHeldIsTold: that a mitigation stays as it is although less is reported stands in its history, once.
+func TestHeldIsTold(t *testing.T) {
+	w := newWorld(t)
+	w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, dns, pfxs("198.51.100.0/28")))
+	w.must(policy.Merged, reason.Merged, signal("b", 1, dns, pfxs("198.51.100.0/28")))
+	d := w.must(policy.Merged, reason.Repetition, signal("a", 2, dns, pfxs("198.51.100.3/32")))
+	expectText(t, d.Verdict.Reason, "198.51.100.3, is less than", "it stays as it is until")
+	for seq := range uint64(3) {
+		w.must(policy.Merged, reason.Repetition, signal("a", 3+seq, dns, pfxs("198.51.100.3/32")))
+	}
+	got := told(w.mitigation(1), policy.EventHeld)
+	if len(got) != 1 || !strings.Contains(got[0], "then a report narrows it") {
+		t.Errorf("held is told as %q, want once with what happens next", got)
+	}
+}
+
+// TestTookOverIsTold: what takes the place of another mitigation tells of it and of the attacks that it was for.
+func TestTookOverIsTold(t *testing.T) {
+	w := newWorld(t)
+	w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, dns, pfxs("198.51.100.7/32")))
+	d := w.must(policy.Mitigated, reason.Mitigated, signal("a", 2, dns, pfxs("198.51.100.7/32", "198.51.100.9/32")))
+	got := told(w.mitigation(d.Verdict.Mitigation), policy.EventTookOver)
+	if len(got) != 1 || !strings.Contains(got[0], `takes the place of M1 (`) || !strings.Contains(got[0], `for attack "a" of fnm-1`) {
+		t.Errorf("the history tells %q, want that it took the place of M1 and why that was", got)
+	}
+}
+
+// TestExpiryIsTold: the end of a lifetime says why nothing has renewed it, and a step that is held back which one it is.
+func TestExpiryIsTold(t *testing.T) {
+	uniA, _ := onLadder(t).s.Customer("uni-a")
+	manual := &inventory.Customer{}
+	*manual = *uniA
+	manual.Mitigation = inventory.ConsentManual
+	for _, row := range []struct {
+		name  string
+		first decide.Request
+		text  string
+	}{
+		{"silence", &decide.LeaseRequest{}, "no report of its attack has renewed it"},
+		{"opt-out", &decide.ApplyRequest{Documents: []inventory.Document{manual}}, "while signals for the customer are observed only they renew nothing"},
+	} {
+		w := onLadder(t)
+		w.decide(row.first)
+		w.now = noon().Add(24 * time.Hour)
+		w.must(policy.Ended, reason.Expired, &decide.ExpireRequest{})
+		if m := w.mitigation(1); m.End != policy.EndExpired || !strings.Contains(m.EndNote, row.text) {
+			t.Errorf("%s: %s, %q", row.name, m.End, m.EndNote)
+		}
+	}
+	w := onLadder(t)
+	w.must(policy.Mitigated, reason.Frozen, &decide.FreezeRequest{})
+	w.now = noon().Add(3 * time.Minute)
+	w.decide(w.outlasts(time.Second, 1))
+	if got := told(w.mitigation(1), policy.EventStepRefused); len(got) != 1 || !strings.HasPrefix(got[0], "step 2 (discard): the cluster is frozen") {
+		t.Errorf("the refused step is told as %q", got)
+	}
+}
+
+// TestUnheededIsTold: that reports of its attack are only observed by now stands in the history of a mitigation, once.
+func TestUnheededIsTold(t *testing.T) {
+	w := onLadder(t)
+	uniA, _ := w.s.Customer("uni-a")
+	manual := *uniA
+	manual.Mitigation = inventory.ConsentManual
+	w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{&manual}})
+	for seq := range uint64(3) {
+		w.must(policy.Observed, reason.CustomerOptedOut, signal("a", 2+seq, dns, pfxs("198.51.100.7/32"), sure(0.9)))
+	}
+	got := told(w.mitigation(1), policy.EventHeld)
+	if len(got) != 1 || !strings.Contains(got[0], "manually only (mitigation: manual)") || !strings.Contains(got[0], "takes no further step") {
+		t.Errorf("told as %q, want once with the reason", got)
+	}
+}

@@ -1,0 +1,143 @@
+package decide
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/bgp/wanted"
+	"github.com/tidegate/tidegate/internal/format"
+	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/reason"
+)
+
+const (
+	// MaxQuarantinedRules bounds how many of them there are at a time; the nodes keep what is beyond off the router each by itself.
+	MaxQuarantinedRules = 256
+	// ruleQuarantineTime is how long a route stays off a router that does not accept it, unless it is released or nobody wants it before.
+	ruleQuarantineTime = 24 * time.Hour
+)
+
+// QuarantineRuleRequest says that a router does not accept a route. Nodes ask it, nobody else.
+type QuarantineRuleRequest struct {
+	Router string
+	Key    flowspec.Key
+	Said   string
+}
+
+// ReleaseRulesRequest has a router hear again what was kept off it.
+type ReleaseRulesRequest struct {
+	Router string
+	Key    flowspec.Key // empty: everything
+}
+
+func (*QuarantineRuleRequest) isRequest() {}
+func (*ReleaseRulesRequest) isRequest()   {}
+
+func decideQuarantineRule(s *policy.State, r *QuarantineRuleRequest, e policy.Entry) Decision {
+	var vs violations
+	if _, ok := s.Router(r.Router); !ok {
+		vs.add("router", "name a router of the inventory", "there is no router %q", inventory.Clip(r.Router))
+	}
+	if len(vs) > 0 {
+		return malformed(vs)
+	}
+	if !policy.BlamesRule(r.Said) {
+		return observe(reason.NothingToDo, 0, "%s ended its session for something else than a rule (%s)", r.Router, inventory.Clip(r.Said))
+	}
+	claims := s.Claims(r.Key)
+	ok := len(claims) > 0
+	var d Decision
+	if ok && d.failTrials(claims, r, e) == len(claims) {
+		return d // nobody wants the rule any more
+	}
+	switch {
+	case !ok:
+		return observe(reason.NothingToDo, 0, "no mitigation has the rule any more")
+	case s.IsQuarantined(r.Router, r.Key):
+		return observe(reason.NothingToDo, 0, "the rule is quarantined at %s already", r.Router)
+	case s.QuarantinedRuleCount() >= MaxQuarantinedRules:
+		return refusef(reason.MitigationLimit, "%d rules are quarantined, at most %d can be: each node quarantines this one at %s by itself", s.QuarantinedRuleCount(), MaxQuarantinedRules, r.Router)
+	}
+	u := policy.QuarantinedRule{Router: r.Router, Key: r.Key, Said: inventory.Clip(cmp.Or(r.Said, "no reason")), By: e.By, Since: e.At, Until: e.At.Add(ruleQuarantineTime)}
+	what := routeText(claims[0])
+	text := fmt.Sprintf("%s ended its session after the rule %s, and again when it was tried alone (%s): all nodes quarantine it at that router until %s, or until "+
+		"tidegate rules release %s", u.Router, what, u.Said, u.Until.UTC().Format(time.RFC3339), u.Router)
+	d.Verdict = policy.Verdict{Kind: policy.Mitigated, Mitigation: claims[0].Mitigation.ID, Reason: reason.Reason{Code: reason.RuleQuarantined, Text: text}}
+	d.Changes = append(d.Changes, &policy.PutQuarantinedRule{Rule: u})
+	d.tellOwners(claims, policy.Event{At: e.At, What: policy.EventKeptOff, By: e.By, Code: reason.RuleQuarantined, Text: text})
+	return d
+}
+
+// failTrials ends the mitigations that have a route on trial at the router that does not accept it, and returns how many there are.
+func (d *Decision) failTrials(claims []policy.Claim, req *QuarantineRuleRequest, e policy.Entry) int {
+	n := 0
+	for _, o := range claims {
+		if o.Mitigation.Canary.Router == req.Router {
+			d.endFailedCanary(o.Mitigation, cmp.Or(req.Said, "no reason"), e)
+			n++
+		}
+	}
+	return n
+}
+
+// tellOwners adds an event to the mitigations that a route is announced for, but for those that the decision ends.
+func (d *Decision) tellOwners(claims []policy.Claim, ev policy.Event) {
+	for _, o := range claims {
+		if slices.ContainsFunc(d.Mitigations, func(m *policy.Mitigation) bool { return m.ID == o.Mitigation.ID }) {
+			continue
+		}
+		cp := *o.Mitigation
+		cp.AddEvent(ev)
+		d.Mitigations = append(d.Mitigations, &cp)
+		d.Changes = append(d.Changes, &policy.PutMitigation{Mitigation: &cp})
+	}
+}
+
+// routeText is the rule of a claim, for a sentence.
+func routeText(c policy.Claim) string {
+	switch c.Mitigation.Action.RouteKind() {
+	case wanted.RTBH:
+		return fmt.Sprintf("rtbh %s", c.Rule.Match.Components[0].Prefix)
+	case wanted.Upstream:
+		return fmt.Sprintf("upstream %s", c.Rule.Match.Components[0].Prefix)
+	case wanted.FlowSpec:
+	}
+	return fmt.Sprintf("%q", c.Rule.String())
+}
+
+func decideReleaseRules(s *policy.State, r *ReleaseRulesRequest, e policy.Entry) Decision {
+	var vs violations
+	if _, ok := s.Router(r.Router); !ok {
+		vs.add("router", "name a router of the inventory", "there is no router %q", inventory.Clip(r.Router))
+		return malformed(vs)
+	}
+	d := Decision{}
+	told := map[policy.MitigationID]*policy.Mitigation{}
+	n := 0
+	for u := range s.AllQuarantinedRules() {
+		if u.Router != r.Router || r.Key != "" && u.Key != r.Key {
+			continue
+		}
+		n++
+		d.Changes = append(d.Changes, &policy.EndQuarantinedRule{Router: u.Router, Key: u.Key})
+		for _, o := range s.Claims(u.Key) {
+			if told[o.Mitigation.ID] == nil { // once for each mitigation, however many of its rules there are
+				cp := *o.Mitigation
+				cp.AddEvent(policy.Event{At: e.At, What: policy.EventLetIn, By: e.By, Code: reason.RuleReleased, Text: fmt.Sprintf("%s receives its quarantined rules again: %s", u.Router, e.Reason)})
+				told[o.Mitigation.ID] = &cp
+				d.Mitigations = append(d.Mitigations, &cp)
+				d.Changes = append(d.Changes, &policy.PutMitigation{Mitigation: &cp})
+			}
+		}
+	}
+	if n == 0 {
+		return observe(reason.NothingToDo, 0, "the cluster has quarantined no rule at %s; tidegate rules --router %s shows what a node has quarantined by itself", r.Router, r.Router)
+	}
+	d.Verdict = policy.Verdict{Kind: policy.Ended, Reason: reason.RuleReleased.Textf("%s receives its quarantined rules again: %s; if it ends a session after one, "+
+		"that is quarantined again", r.Router, format.Plural(n, "rule"))}
+	return d
+}

@@ -1,0 +1,195 @@
+package decide_test
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/google/go-cmp/cmp"
+
+	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/bgp/wanted"
+	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/decide"
+	"github.com/tidegate/tidegate/policy/reason"
+)
+
+// keyOf is the key of the first rule of a mitigation.
+func (w *world) keyOf(id policy.MitigationID) flowspec.Key {
+	w.t.Helper()
+	return w.mitigation(id).Rules[0].Match.Key()
+}
+
+// node has the next request be one of a node.
+func (w *world) node(f func()) {
+	by := w.by
+	w.by = "member/n2"
+	defer func() { w.by = by }()
+	f()
+}
+
+// TestQuarantinedRule: what one node found a router not to accept all nodes keep off it, the mitigation's story tells it, and it ends by
+// release, after a day, with the wish for the rule, and with the router.
+func TestQuarantinedRule(t *testing.T) {
+	begin := func(t *testing.T) (*world, flowspec.Key) {
+		w := finalizedWorld(t)
+		id := w.must(policy.Mitigated, reason.Started, discard("192.0.2.3/32")).Verdict.Mitigation
+		key := w.keyOf(id)
+		w.node(func() {
+			d := w.must(policy.Mitigated, reason.RuleQuarantined, &decide.QuarantineRuleRequest{Router: "edge-1", Key: key, Said: "code 3(update message error)"})
+			expectText(t, d.Verdict.Reason, "edge-1", "192.0.2.3/32", "code 3(", "2026-05-05T12:00:00Z", "tidegate rules release edge-1")
+			w.must(policy.Observed, reason.NothingToDo, &decide.QuarantineRuleRequest{Router: "edge-1", Key: key})
+		})
+		got := w.s.Wanted(policy.WantedInput{LeaseUntil: 1}).Set.Withheld
+		same(t, "kept off", []wanted.Withheld{{Router: "edge-1", Key: key, Code: wanted.RefusedQuarantined, Why: "code 3(update message error)"}}, got)
+		h := w.mitigation(id).History
+		if last := h[len(h)-1]; last.What != policy.EventKeptOff || last.By != "member/n2" || !strings.Contains(last.Text, "edge-1") {
+			t.Errorf("the story ends with %+v", last)
+		}
+		return w, key
+	}
+	for _, row := range []struct {
+		name string
+		end  func(*world)
+	}{
+		{"released", func(w *world) {
+			w.must(policy.Ended, reason.RuleReleased, &decide.ReleaseRulesRequest{Router: "edge-1"})
+			h := w.mitigation(1).History
+			if last := h[len(h)-1]; last.What != policy.EventLetIn || last.By != "operator/alice" {
+				w.t.Errorf("the story ends with %+v", last)
+			}
+		}},
+		{"released by key", func(w *world) {
+			w.must(policy.Observed, reason.NothingToDo, &decide.ReleaseRulesRequest{Router: "edge-1", Key: "x"})
+			w.must(policy.Ended, reason.RuleReleased, &decide.ReleaseRulesRequest{Router: "edge-1", Key: w.keyOf(1)})
+		}},
+		{"after a day", func(w *world) {
+			w.now = w.now.Add(24*time.Hour - time.Second)
+			w.decide(&decide.LeaseRequest{})
+			if w.s.QuarantinedRuleCount() != 1 {
+				w.t.Error("released a second early")
+			}
+			w.now = w.now.Add(time.Second)
+			w.decide(&decide.LeaseRequest{})
+		}},
+		{"nobody wants the rule", func(w *world) { w.must(policy.Ended, reason.Withdrawn, &decide.WithdrawRequest{ID: 1}) }},
+		{"the router is gone", func(w *world) {
+			w.decide(&decide.ApplyRequest{Documents: without([]string{"edge-1"}), Prune: true})
+		}},
+	} {
+		t.Run(row.name, func(t *testing.T) {
+			w, _ := begin(t)
+			row.end(w)
+			if n := w.s.QuarantinedRuleCount(); n != 0 {
+				t.Errorf("%d rules are kept off", n)
+			}
+			if got := w.s.Wanted(policy.WantedInput{LeaseUntil: 1}).Set.Withheld; len(got) != 0 {
+				t.Errorf("the speaker is told %v", got)
+			}
+		})
+	}
+	w, key := begin(t)
+	w.must(policy.Observed, reason.NothingToDo, &decide.QuarantineRuleRequest{Router: "edge-2", Key: "x"})
+	w.must(policy.Refused, reason.Malformed, &decide.QuarantineRuleRequest{Router: "nobody", Key: key})
+	w.must(policy.Refused, reason.Malformed, &decide.ReleaseRulesRequest{Router: "nobody"})
+	again, err := policy.Restore(func(yield func(policy.Record, error) bool) {
+		for r := range w.s.Records() {
+			if !yield(r, nil) {
+				return
+			}
+		}
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if !again.IsQuarantined("edge-1", key) || again.Digest() != w.s.Digest() {
+		t.Error("a snapshot loses it")
+	}
+}
+
+// TestQuarantinedAtTwoRouters: what is kept off one router is none of the other one's, and a release lets in what it names alone.
+func TestQuarantinedAtTwoRouters(t *testing.T) {
+	w := finalizedWorld(t)
+	w.must(policy.Mitigated, reason.Started, discard("192.0.2.3/32"))
+	w.must(policy.Mitigated, reason.Started, discard("192.0.2.9/32"))
+	one, two := w.keyOf(1), w.keyOf(2)
+	w.node(func() {
+		for _, r := range []decide.QuarantineRuleRequest{{Router: "edge-1", Key: one}, {Router: "edge-1", Key: two}, {Router: "edge-2", Key: one}} {
+			w.must(policy.Mitigated, reason.RuleQuarantined, &r)
+		}
+	})
+	expect := func(want ...string) {
+		t.Helper()
+		var got []string
+		for u := range w.s.QuarantinedRules() {
+			got = append(got, u.Router+" "+map[flowspec.Key]string{one: "one", two: "two"}[u.Key])
+		}
+		if diff := cmp.Diff(want, got); diff != "" {
+			t.Errorf("kept off (-want +got):\n%s", diff)
+		}
+	}
+	expect("edge-1 one", "edge-1 two", "edge-2 one")
+	w.must(policy.Ended, reason.RuleReleased, &decide.ReleaseRulesRequest{Router: "edge-1", Key: one})
+	expect("edge-1 two", "edge-2 one")
+	w.must(policy.Ended, reason.RuleReleased, &decide.ReleaseRulesRequest{Router: "edge-1"})
+	expect("edge-2 one")
+}
+
+// TestQuarantinedRulesAreBounded: what is beyond the bound each node keeps off the router by itself.
+func TestQuarantinedRulesAreBounded(t *testing.T) {
+	w := finalizedWorld(t)
+	for i := range decide.MaxQuarantinedRules/2 + 1 {
+		w.now = w.now.Add(time.Minute)
+		r := discard(fmt.Sprintf("198.51.100.%d/32", i))
+		r.Groups, r.Lifetime = []string{"edge"}, 12*time.Hour
+		id := w.must(policy.Mitigated, reason.Started, r).Verdict.Mitigation
+		w.node(func() {
+			for _, router := range []string{"edge-1", "edge-2"} {
+				if full := w.s.QuarantinedRuleCount() == decide.MaxQuarantinedRules; full {
+					w.must(policy.Refused, reason.MitigationLimit, &decide.QuarantineRuleRequest{Router: router, Key: w.keyOf(id)})
+					continue
+				}
+				w.must(policy.Mitigated, reason.RuleQuarantined, &decide.QuarantineRuleRequest{Router: router, Key: w.keyOf(id)})
+			}
+		})
+	}
+	if n := w.s.QuarantinedRuleCount(); n != decide.MaxQuarantinedRules {
+		t.Errorf("%d rules are kept off", n)
+	}
+}
+
+// TestNoRuleIsBlamedForCease: what an earlier version kept off a router for a Cease or the hold time is announced to it again, and no
+// node can have a rule kept off for one.
+func TestNoRuleIsBlamedForCease(t *testing.T) {
+	for said, blames := range map[string]bool{
+		"code 1(message header error) subcode 2(bad message length)": true,
+		"code 3(update message error) subcode 10(invalid network)":   true,
+		"code 4(hold timer expired) subcode 0(undefined)":            false,
+		"code 6(cease) subcode 1(maximum number of prefixes)":        false,
+		"code 6(cease) subcode 3(peer deconfigured)":                 false,
+	} {
+		t.Run(said, func(t *testing.T) {
+			w := finalizedWorld(t)
+			key := w.keyOf(w.must(policy.Mitigated, reason.Started, discard("192.0.2.3/32")).Verdict.Mitigation)
+			w.node(func() {
+				d := w.decide(&decide.QuarantineRuleRequest{Router: "edge-1", Key: key, Said: said})
+				if blamed := d.Verdict.Reason.Code == reason.RuleQuarantined; blamed != blames {
+					t.Errorf("blamed: %t, want %t: %s", blamed, blames, d.Verdict.Reason.Text)
+				}
+			})
+			w.index++
+			stored := &policy.PutQuarantinedRule{Rule: policy.QuarantinedRule{Router: "edge-1", Key: key, Said: said, Until: w.now.Add(24 * time.Hour)}}
+			next, err := w.s.Apply(policy.Entry{Index: w.index, At: w.now}, []policy.Change{stored})
+			if err != nil {
+				t.Fatal(err)
+			}
+			listed := false
+			for range next.QuarantinedRules() {
+				listed = true
+			}
+			told := len(next.Wanted(policy.WantedInput{LeaseUntil: 1}).Set.Withheld) == 1
+			same(t, "known, listed, told the speaker", [3]bool{blames, blames, blames}, [3]bool{next.IsQuarantined("edge-1", key), listed, told})
+		})
+	}
+}

@@ -1,0 +1,249 @@
+package decide
+
+import (
+	"cmp"
+	"fmt"
+	"math"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/reason"
+)
+
+// ScrubberRequest records the health of scrubbers, and moves mitigations off them and back. Asked by the leader itself every second.
+type ScrubberRequest struct {
+	Checks  []policy.ScrubberCheck `level:"4"`
+	Rates   []policy.DiversionRate `level:"4"` // a mitigation without one keeps the logged rate
+	Leading time.Duration          `level:"4"` // how long the leader has been able to probe
+}
+
+func (*ScrubberRequest) isRequest() {}
+
+// A rate is logged when it is off by these shares of both itself and the capacity.
+const (
+	rateDrift     = 0.1
+	capacityDrift = 0.001
+)
+
+// scrubbing is one pass over the scrubbers. Each change is applied to s before the next one is decided.
+type scrubbing struct {
+	s     *policy.State
+	e     policy.Entry
+	d     Decision
+	rates map[policy.MitigationID]flowspec.BytesPerSecond
+	loads map[string]flowspec.BytesPerSecond // by scrubber
+	said  []string
+	lost  []string // of said: what lets more through
+	err   error
+}
+
+func decideScrubbers(s *policy.State, r *ScrubberRequest, e policy.Entry) Decision {
+	x := scrubbing{s: s, e: e}
+	for d := range s.Scrubbers() {
+		var check policy.ScrubberCheck
+		if i := slices.IndexFunc(r.Checks, func(c policy.ScrubberCheck) bool { return c.Name == d.Name }); i >= 0 {
+			check = r.Checks[i]
+		}
+		was := s.ScrubberStatus(d.Name)
+		if now := afterCheck(was, d, check, r.Leading, e.At); now.Health != was.Health {
+			x.change(&policy.PutScrubberStatus{Status: now})
+			x.said = append(x.said, fmt.Sprintf("scrubber %s is %s", d.Name, now.Health))
+		}
+	}
+	x.settle(r.Rates)
+	switch {
+	case x.err != nil:
+		return refusef(reason.Internal, "cannot move mitigations between scrubbers and their fallbacks: %v", x.err)
+	case len(x.d.Changes) == 0:
+		return observe(reason.NothingToDo, 0, "no scrubber has changed")
+	}
+	x.d.Verdict = policy.Verdict{Kind: policy.Mitigated, Reason: reason.Scrubbers.Textf("%s", cmp.Or(strings.Join(x.said, "; "), "scrubber load updated"))}
+	return x.d
+}
+
+// settleScrubbers adds to an apply what its documents mean for diverted mitigations.
+func (a *applying) settleScrubbers(d *Decision, tried *policy.Precomputed, e policy.Entry) error {
+	if a.base.DiversionCount() == 0 {
+		return nil
+	}
+	after, err := a.base.Apply(policy.Entry{Index: a.base.Index() + 1, At: e.At, By: e.By, Precomputed: tried}, d.Changes)
+	if err != nil {
+		return err
+	}
+	x := scrubbing{s: after, e: e}
+	x.settle(nil)
+	for _, m := range x.d.Mitigations {
+		if m.Phase == policy.Over {
+			a.plan.Ended = append(a.plan.Ended, m.ID)
+		}
+	}
+	a.plan.GivesUp = slices.Concat(a.plan.GivesUp, x.lost)
+	a.plan.Cautions = slices.Concat(a.plan.Cautions, slices.DeleteFunc(x.said, func(text string) bool { return slices.Contains(x.lost, text) }))
+	d.amend(x.d.Mitigations)
+	d.Changes = append(d.Changes, x.d.Changes...)
+	return x.err
+}
+
+func (x *scrubbing) change(c policy.Change) {
+	if x.err == nil {
+		x.d.Changes = append(x.d.Changes, c)
+		x.s, x.err = x.s.Apply(policy.Entry{Index: x.s.Index() + 1, At: x.e.At, By: x.e.By}, []policy.Change{c})
+	}
+}
+
+func (x *scrubbing) put(m *policy.Mitigation) {
+	m.Diversion.Rate = x.rates[m.ID]
+	x.d.amend([]*policy.Mitigation{m})
+	x.change(&policy.PutMitigation{Mitigation: m})
+}
+
+// settle first moves mitigations off scrubbers, and then back to those that have room.
+func (x *scrubbing) settle(rates []policy.DiversionRate) {
+	x.rates, x.loads = map[policy.MitigationID]flowspec.BytesPerSecond{}, map[string]flowspec.BytesPerSecond{}
+	all := slices.Collect(x.s.Diversions())
+	for _, m := range all {
+		x.rates[m.ID] = m.Diversion.Rate
+	}
+	for _, r := range rates {
+		x.rates[r.ID] = r.Rate
+	}
+	for _, m := range all {
+		if m.Diversion.Standby.Code == "" {
+			x.loads[m.Diversion.Scrubber] += x.rates[m.ID]
+			x.verify(m)
+		}
+	}
+	for d := range x.s.Scrubbers() {
+		x.shed(d)
+	}
+	for _, m := range slices.Collect(x.s.Diversions()) {
+		if m.Diversion.Standby.Code != "" && m.Phase == policy.Active {
+			x.resume(m)
+		}
+	}
+	for _, m := range slices.Collect(x.s.Diversions()) {
+		d, ok := x.s.Scrubber(m.Diversion.Scrubber)
+		off := flowspec.BytesPerSecond(math.Abs(float64(x.rates[m.ID] - m.Diversion.Rate)))
+		if ok && m.DivertedTo(d.Name) && off > rateDrift*m.Diversion.Rate && (off > capacityDrift*d.Capacity || m.Diversion.Rate == 0) {
+			cp := *m
+			x.put(&cp)
+		}
+	}
+}
+
+// verify moves a diverted mitigation off a scrubber that is unavailable, or to its new target.
+func (x *scrubbing) verify(m *policy.Mitigation) {
+	why := x.s.ScrubberFault(m.Diversion.Scrubber)
+	action, missing := resolveScrubber(x.s, scrubAction(m), m.Family())
+	why = cmp.Or(why, missing, checkRedirectTarget(x.s, action, m.Targets))
+	if step := m.FlowSpecStep(); why.Code == "" && (step == nil || step.Action != action) {
+		why = x.divert(m)
+	}
+	if why.Code != "" {
+		x.fallBack(m, why)
+	}
+}
+
+func (x *scrubbing) divert(m *policy.Mitigation) reason.Reason {
+	next, why := divert(m, x.s, x.e)
+	if why.Code == "" {
+		x.put(next)
+		x.said = append(x.said, fmt.Sprintf("M%d is %s", m.ID, next.History[len(next.History)-1].Text))
+	}
+	return why
+}
+
+func (x *scrubbing) fallBack(m *policy.Mitigation, why reason.Reason) {
+	x.loads[m.Diversion.Scrubber] -= x.rates[m.ID]
+	next, why := fallBack(m, x.s, why, x.e)
+	text := fmt.Sprintf("M%d ends: %s", m.ID, why.Text)
+	if next != nil {
+		x.put(next)
+		text = fmt.Sprintf("M%d %s", m.ID, next.FallbackText())
+	} else {
+		var end Decision
+		end.end(m, policy.EndNothingLeft, why.Text, x.e)
+		x.d.amend(end.Mitigations)
+		x.change(end.Changes[0])
+	}
+	x.said, x.lost = append(x.said, text), append(x.lost, text)
+}
+
+// shed relieves an overloaded scrubber: of the smallest mitigation that is enough, or else of the largest ones.
+func (x *scrubbing) shed(d *inventory.Scrubber) {
+	if x.loads[d.Name] <= d.Capacity {
+		return
+	}
+	why := reason.ScrubberFull.Textf("scrubber %s is overloaded: %s for a capacity of %s", d.Name, policy.RoundMeasured(x.loads[d.Name]), d.Capacity)
+	st := withOutage(x.s.ScrubberStatus(d.Name), x.e.At)
+	st.FullUntil = x.e.At.Add(st.HoldDown(d))
+	x.change(&policy.PutScrubberStatus{Status: st})
+	on := slices.DeleteFunc(slices.Collect(x.s.Diversions()), func(m *policy.Mitigation) bool { return !m.DivertedTo(d.Name) })
+	slices.SortStableFunc(on, func(a, b *policy.Mitigation) int { return cmp.Compare(x.rates[a.ID], x.rates[b.ID]) })
+	for len(on) > 0 && x.loads[d.Name] > d.Capacity {
+		i := slices.IndexFunc(on, func(m *policy.Mitigation) bool { return x.loads[d.Name]-x.rates[m.ID] <= d.Capacity })
+		if i < 0 {
+			i = len(on) - 1
+		}
+		x.fallBack(on[i], why)
+		on = slices.Delete(on, i, i+1)
+	}
+}
+
+// resume diverts a mitigation in standby again, or records a new reason why not.
+func (x *scrubbing) resume(m *policy.Mitigation) {
+	name := m.Diversion.Scrubber
+	why := x.s.ScrubberAdmission(name, x.loads[name], x.rates[m.ID], x.e.At)
+	if why.Code == "" && m.Origin == policy.FromPolicy {
+		why = cmp.Or(frozen(x.s, x.e), byHandOnly(m, x.s))
+	}
+	if why.Code == "" {
+		why = x.divert(m)
+	}
+	switch why.Code {
+	case "":
+		x.loads[name] += x.rates[m.ID]
+	case m.Diversion.Standby.Code:
+	default:
+		cp := *m
+		cp.Diversion.Standby = why
+		x.put(&cp)
+	}
+}
+
+// outageMemory is how long a failure doubles the hold-down time of the next one.
+const outageMemory = time.Hour
+
+func withOutage(st policy.ScrubberStatus, now time.Time) policy.ScrubberStatus {
+	if now.Sub(st.OutageAt) > outageMemory {
+		st.Outages = 0
+	}
+	st.Outages, st.OutageAt = st.Outages+1, now
+	return st
+}
+
+// afterCheck returns the status after a check, which is zero if there is none. A new leader has CheckFreshness to get one.
+func afterCheck(st policy.ScrubberStatus, d *inventory.Scrubber, c policy.ScrubberCheck, leading time.Duration, now time.Time) policy.ScrubberStatus {
+	health, problem := st.Health, ""
+	switch fresh := now.Sub(c.At) <= policy.CheckFreshness; {
+	case !fresh && leading > policy.CheckFreshness:
+		health, problem = policy.ScrubberUnknown, "no health check result for "+reason.Span(policy.CheckFreshness)
+	case !fresh || c.URL != d.HealthCheck.URL || c.Count == 0:
+	case c.Problem != "" && c.Count >= policy.FailedChecks:
+		health, problem = policy.ScrubberDown, c.Problem
+	case c.Problem == "" && c.At.Sub(c.Since) >= st.HoldDown(d) && !c.At.Before(st.Since):
+		health = policy.ScrubberUp
+	}
+	if health == st.Health {
+		return st
+	}
+	if st.Health == policy.ScrubberUp && !d.Disabled {
+		st = withOutage(st, now)
+	}
+	st.Health, st.Since, st.Problem = health, now, problem
+	return st
+}

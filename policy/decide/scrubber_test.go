@@ -1,0 +1,363 @@
+package decide_test
+
+import (
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/attack"
+	"github.com/tidegate/tidegate/policy/decide"
+	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/reason"
+)
+
+const (
+	healthURL    = "tcp://192.0.2.50:443"
+	scrubbedRule = "dst 198.51.100.7/32 => redirect 65001:666"
+)
+
+func scrubberDoc(change ...func(*inventory.Scrubber)) *inventory.Scrubber {
+	target := inventory.ScrubberTarget{RouteTarget: flowspec.RouteTarget{Form: flowspec.RTFormAS2, ASN: 65001, Local: 666}}
+	d := &inventory.Scrubber{Name: "dc1", IPv4: target, IPv6: target, Capacity: 10 * gbps, HealthCheck: inventory.HealthCheck{URL: healthURL}}
+	for _, f := range change {
+		f(d)
+	}
+	return d
+}
+
+// checks is the leader's request after a check has had one result for so long.
+func (w *world) checks(problem string, lasts time.Duration, rates ...policy.DiversionRate) *decide.ScrubberRequest {
+	return &decide.ScrubberRequest{Leading: time.Hour, Rates: rates, Checks: []policy.ScrubberCheck{
+		{Name: "dc1", URL: healthURL, Problem: problem, Count: 1 + int(lasts/(2*time.Second)), Since: w.now.Add(-lasts), At: w.now},
+	}}
+}
+
+// stays lets time pass in which all checks have one result.
+func (w *world) stays(problem string, lasts time.Duration, rates ...policy.DiversionRate) {
+	w.t.Helper()
+	w.now = w.now.Add(lasts)
+	w.decide(w.checks(problem, lasts, rates...))
+}
+
+func (w *world) fails() { w.stays("timeout", 4*time.Second) }
+
+func (w *world) scrubberReport() policy.ScrubberReport {
+	return w.s.ScrubberReport(slices.Collect(w.s.Scrubbers())[0], w.now)
+}
+
+// withScrubber is oneRouter with a healthy scrubber; docs replace those of the same name.
+func withScrubber(t *testing.T, docs ...inventory.Document) *world {
+	t.Helper()
+	w := worldAt(t, policy.LevelMax, append(oneRouter(100), scrubberDoc(), blackholer("rtbh-1", "127.0.0.21", 100, flowspec.IPv4))...)
+	if len(docs) > 0 {
+		w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: docs})
+	}
+	w.must(policy.Mitigated, reason.Scrubbers, w.checks("", 0))
+	return w
+}
+
+// scrubLadder escalates UDP floods through the actions, one a minute.
+func scrubLadder(actions ...attack.Action) *inventory.Policy {
+	p := &inventory.Policy{Name: "floods", Vectors: []attack.Vector{attack.VectorUDPFlood}, Lifetime: time.Hour}
+	for i, a := range actions {
+		p.Ladder = append(p.Ladder, inventory.Step{Action: a, After: time.Duration(i) * time.Minute})
+	}
+	return p
+}
+
+func (w *world) escalates(rates ...flowspec.BytesPerSecond) {
+	w.t.Helper()
+	w.now = w.now.Add(time.Minute)
+	w.must(policy.Mitigated, reason.Escalated, w.reported(policy.LinkLoad{}, rates...))
+}
+
+func scrub(target string) *decide.StartRequest { return order(attack.Scrub("dc1"), target) }
+
+func TestScrubberTakesServicesAndNoLink(t *testing.T) {
+	customer := &inventory.Customer{
+		ID: "uni-a", Official: pfxs("198.51.100.0/24"), Links: []inventory.Link{{Prefix: pfx("198.51.100.4/31"), State: inventory.LinkInUse}},
+		Services: []attack.Service{{Prefixes: pfxs("198.51.100.7/32"), Protocol: attack.ProtoUDP}}, SelfService: []inventory.SelfService{inventory.SelfStart},
+	}
+	t.Run("manual", func(t *testing.T) {
+		w := withScrubber(t, customer)
+		w.must(policy.Refused, reason.TargetProtected, scrub("198.51.100.4/32"))
+		w.must(policy.Refused, reason.UnknownScrubber, order(attack.Scrub("other"), "198.51.100.7/32"))
+		w.must(policy.Mitigated, reason.Started, scrub("198.51.100.0/29"))
+		w.expectTable("dst 198.51.100.0/30 => redirect 65001:666", "dst 198.51.100.6/31 => redirect 65001:666")
+		more := *customer
+		more.Links = append(slices.Clone(more.Links), inventory.Link{Prefix: pfx("198.51.100.0/31"), State: inventory.LinkInUse})
+		more.Services = append(slices.Clone(more.Services), attack.Service{Protocol: attack.ProtoTCP})
+		w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{&more}})
+		w.expectTable("dst 198.51.100.2/31 => redirect 65001:666", "dst 198.51.100.6/31 => redirect 65001:666")
+		w.by = "customer/uni-a/noc"
+		w.must(policy.Refused, reason.SelfService, scrub("198.51.100.9/32"))
+	})
+	t.Run("after a discard that spared the address", func(t *testing.T) {
+		w := withScrubber(t, customer, scrubLadder(attack.Action{Kind: attack.Discard}, attack.Scrub("dc1")))
+		w.must(policy.Mitigated, reason.Mitigated, udpFloodOn("a", "198.51.100.6/31"))
+		w.escalates(gbps)
+		w.expectTable("dst 198.51.100.6/31 => redirect 65001:666")
+		w.must(policy.Merged, reason.Repetition, signal("a", 2, attack.VectorUDPFlood, pfxs("198.51.100.6/31")))
+		w.fails()
+		w.expectTable("dst 198.51.100.6/32 proto udp => discard")
+		w.stays("", time.Minute)
+		w.expectTable("dst 198.51.100.6/31 => redirect 65001:666")
+	})
+}
+
+func TestScrubberFailsAndRecovers(t *testing.T) {
+	w := withScrubber(t, scrubLadder(rateOf(1e6), attack.Scrub("dc1")))
+	w.must(policy.Mitigated, reason.Mitigated, udpFloodOn("a", "198.51.100.7/32"))
+	w.escalates(gbps)
+	w.stays("timeout", 2*time.Second) // two failed checks
+	for _, holdDown := range []time.Duration{time.Minute, 2 * time.Minute, 4 * time.Minute, 8 * time.Minute, 8 * time.Minute} {
+		w.expectTable(scrubbedRule)
+		w.fails()
+		w.expectTable(floodRule)
+		same(t, "text", "falls back to rate 8Mbps: scrubber dc1 is down (timeout)", w.mitigation(1).FallbackText())
+		w.must(policy.Merged, reason.Repetition, signal("a", uint64(w.index), attack.VectorUDPFlood, pfxs("198.51.100.7/32")))
+		w.stays("", holdDown-time.Second)
+		w.expectTable(floodRule)
+		w.now = w.now.Add(time.Second)
+		w.decide(w.checks("", holdDown))
+	}
+	w.expectTable(scrubbedRule)
+	w.must(policy.Observed, reason.NothingToDo, w.checks("", time.Hour))
+	restored(t, w.s)
+}
+
+func TestScrubberOfUnknownHealth(t *testing.T) {
+	w := worldAt(t, policy.LevelMax, append(oneRouter(100), scrubberDoc())...)
+	expectText(t, w.must(policy.Refused, reason.ScrubberUnavailable, scrub("198.51.100.7/32")).Verdict.Reason, "unknown")
+	w.stays("", 0)
+	w.must(policy.Mitigated, reason.Started, scrub("198.51.100.7/32"))
+	w.must(policy.Observed, reason.NothingToDo, &decide.ScrubberRequest{Leading: policy.CheckFreshness}) // a new leader
+	w.must(policy.Mitigated, reason.Scrubbers, &decide.ScrubberRequest{Leading: policy.CheckFreshness + time.Second})
+	w.expectTable()
+	same(t, "state", policy.ScrubberUnknown, w.scrubberReport().State)
+}
+
+// TestScrubberBlocksNoLaterStep: a blackhole follows on time, and the step that it keeps still follows the scrubber's health.
+func TestScrubberBlocksNoLaterStep(t *testing.T) {
+	w := withScrubber(t, scrubLadder(rateOf(1e6), attack.Scrub("dc1"), attack.Action{Kind: attack.RTBH}))
+	w.must(policy.Mitigated, reason.Mitigated, udpFloodOn("a", "198.51.100.7/32"))
+	w.fails()
+	w.escalates(gbps)
+	w.escalates(gbps)
+	w.expectTable(floodRule)
+	w.stays("", time.Minute)
+	w.expectTable(scrubbedRule)
+	w.fails()
+	w.expectTable(floodRule)
+	same(t, "action", attack.RTBH, w.mitigation(1).Action.Kind)
+}
+
+func TestScrubberCapacity(t *testing.T) {
+	w := withScrubber(t, scrubLadder(rateOf(1e6), attack.Scrub("dc1")))
+	for i := range 4 {
+		w.must(policy.Mitigated, reason.Mitigated, udpFloodOn(fmt.Sprint("a", i), fmt.Sprintf("198.51.100.%d/32", 10*i+1)))
+	}
+	expect := func(state policy.ScrubberState, diverted ...policy.MitigationID) {
+		t.Helper()
+		same(t, "state", state, w.scrubberReport().State)
+		same(t, "diverted", diverted, w.scrubberReport().Diverted)
+	}
+	rates := func(list ...flowspec.BytesPerSecond) (out []policy.DiversionRate) {
+		for i, r := range list {
+			out = append(out, policy.DiversionRate{ID: policy.MitigationID(i + 1), Rate: r * gbps})
+		}
+		return out
+	}
+	w.escalates(5*gbps, 40*gbps, 2*gbps, gbps)
+	expect(policy.ScrubberFull, 1, 3, 4)
+	w.stays("", time.Second, rates(7, 40, 2, 1)...) // all of the capacity
+	expect(policy.ScrubberFull, 1, 3, 4)
+	w.stays("", time.Second, rates(8.5, 40, 2, 1)...) // the smallest that is enough
+	expect(policy.ScrubberFull, 1, 4)
+	w.stays("", 59*time.Second, rates(1, 1, 1, 1)...)
+	expect(policy.ScrubberFull, 1, 4)
+	w.must(policy.Refused, reason.ScrubberFull, scrub("198.51.100.99/32"))
+	w.stays("", time.Second, rates(1, 1, 1, 1)...)
+	expect(policy.ScrubberUp, 1, 2, 3, 4)
+	same(t, "load", 4*gbps, w.scrubberReport().Load)
+}
+
+func TestScrubberForInseparableFloods(t *testing.T) {
+	first := &inventory.Policy{Name: "scrub", Priority: 9, When: "attack.inseparable", Action: attack.Scrub("dc1")}
+	flood := func(id, target string, bits float64) *decide.SignalRequest {
+		return signal(id, 1, attack.VectorUDPFlood, pfxs(target), func(s *attack.Signal) { s.Inseparable, s.BitsPerSecond = true, bits })
+	}
+	w := withScrubber(t, first)
+	w.must(policy.Mitigated, reason.Mitigated, flood("a", "198.51.100.7/32", 8e9))
+	w.must(policy.Merged, reason.Merged, flood("twin", "198.51.100.7/32", 8e9))
+	w.expectTable(scrubbedRule)
+	same(t, "state", policy.ScrubberUp, w.scrubberReport().State)
+	expectText(t, w.must(policy.Observed, reason.NoSafeRule, flood("b", "198.51.100.8/32", 2e9)).Verdict.Reason, "policy scrub was skipped", "no room")
+	same(t, "state", policy.ScrubberFull, w.scrubberReport().State)
+	w.fails()
+	same(t, "end", policy.EndNothingLeft, w.mitigation(1).End)
+	expectText(t, w.must(policy.Observed, reason.NoSafeRule, flood("a", "198.51.100.7/32", 8e9)).Verdict.Reason, "scrubber dc1 is down")
+	w.stays("", time.Minute)
+	w.must(policy.Mitigated, reason.Mitigated, flood("a", "198.51.100.7/32", 8e9))
+
+	t.Run("found by its match", func(t *testing.T) {
+		scaled := &inventory.Policy{Name: "floods", Action: rateOf(1e6), CapacityShare: 2, TrustHints: 0.5}
+		match := udp(t, 0)
+		imitation := signal("a", 1, attack.VectorUDPFlood, pfxs("198.51.100.7/32"), func(s *attack.Signal) {
+			s.Signatures = []attack.Signature{{Match: match, AttackShare: 1, LegitimateShare: 1, Measured: true}}
+		})
+		withScrubber(t, scaled).must(policy.Observed, reason.NoSafeRule, imitation)
+		w := withScrubber(t, scaled, first)
+		w.must(policy.Mitigated, reason.Mitigated, imitation)
+		w.expectTable(scrubbedRule)
+		w.fails()
+		w.must(policy.Observed, reason.NoSafeRule, imitation)
+	})
+	t.Run("no other policy", func(t *testing.T) {
+		w := withScrubber(t, &inventory.Policy{Name: "floods", Action: attack.Scrub("dc1")})
+		w.fails()
+		w.must(policy.Observed, reason.ScrubberUnavailable, udpFloodOn("a", "198.51.100.7/32"))
+	})
+}
+
+func TestManualScrubbing(t *testing.T) {
+	t.Run("falls back to what it replaced", func(t *testing.T) {
+		w := withScrubber(t)
+		w.startRule("dst 198.51.100.7/32 proto udp sport 53 => discard")
+		w.must(policy.Mitigated, reason.Started, &decide.ChangeRequest{ID: 1, Action: attack.Scrub("dc1")})
+		for range 2 {
+			w.expectTable(scrubbedRule)
+			w.fails()
+			w.expectTable("dst 198.51.100.7/32 proto udp sport 53 => discard")
+			w.stays("", 2*time.Minute)
+		}
+	})
+	t.Run("says why its fallback is refused", func(t *testing.T) {
+		w := withScrubber(t)
+		w.startRule("dst 198.51.100.7/32 proto udp => discard")
+		w.must(policy.Mitigated, reason.Started, &decide.ChangeRequest{ID: 1, Action: attack.Scrub("dc1")})
+		served := &inventory.Customer{ID: "uni-a", Official: pfxs("198.51.100.0/24"), Services: []attack.Service{{Protocol: attack.ProtoUDP}}}
+		w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{served}})
+		w.fails()
+		w.expectTable()
+		expectText(t, w.mitigation(2).Diversion.Standby, "is down", "the fallback (discard) is refused")
+	})
+	t.Run("never strands a policy's attack", func(t *testing.T) {
+		w := withScrubber(t)
+		w.must(policy.Mitigated, reason.Mitigated, udpFloodOn("a", "198.51.100.7/32"))
+		w.must(policy.Refused, reason.ScrubberUnavailable, &decide.ChangeRequest{ID: 1, Action: attack.Scrub("dc1"), Targets: pfxs("198.51.100.7/32", "198.51.100.9/32")})
+		w.expectTable(floodRule)
+	})
+	t.Run("is suspended, and others apply", func(t *testing.T) {
+		w := withScrubber(t)
+		w.must(policy.Mitigated, reason.Started, scrub("198.51.100.7/32"))
+		w.must(policy.Mitigated, reason.Mitigated, udpFloodOn("a", "198.51.100.7/32"))
+		w.startRule(scannerRule)
+		all := []string{overlapRule, "dst 198.51.100.7/32 proto udp => redirect 65001:666", scrubbedRule, scannerRule}
+		w.expectTable(all...)
+		w.fails()
+		w.expectTable(overlapRule, floodRule, scannerRule)
+		same(t, "suspended", true, w.mitigation(1).Suspended())
+		w.must(policy.Refused, reason.ScrubberUnavailable, scrub("198.51.100.7/32"))
+		w.must(policy.Mitigated, reason.Extended, &decide.ExtendRequest{ID: 1, Lifetime: 2 * time.Hour})
+		w.stays("", time.Minute)
+		w.expectTable(all...)
+	})
+}
+
+func TestScrubberDocumentChanges(t *testing.T) {
+	put := func(docs ...inventory.Document) *decide.ApplyRequest { return &decide.ApplyRequest{Documents: docs} }
+	hop := func(address string) *inventory.Scrubber {
+		return scrubberDoc(func(d *inventory.Scrubber) { d.IPv4 = inventory.ScrubberTarget{NextHop: netip.MustParseAddr(address)} })
+	}
+	remove := []inventory.DocumentRef{scrubberDoc().Ref()}
+	for _, row := range []struct {
+		name string
+		req  *decide.ApplyRequest
+		rule string
+		plan string
+	}{
+		{"new target", put(hop("192.0.2.9")), "dst 198.51.100.7/32 => redirect-ip 192.0.2.9", "by its new target"},
+		{"protected target", put(hop("192.0.2.9"), &inventory.ProtectedBlock{Name: "l", Kind: inventory.BlockLinks, Prefixes: pfxs("192.0.2.0/26")}), floodRule, "is protected"},
+		{"family removed", put(scrubberDoc(func(d *inventory.Scrubber) { d.IPv4 = inventory.ScrubberTarget{} })), floodRule, "no IPv4 target"},
+		{"disabled", put(scrubberDoc(func(d *inventory.Scrubber) { d.Disabled = true })), floodRule, "is disabled"},
+		{"less capacity", put(scrubberDoc(func(d *inventory.Scrubber) { d.Capacity = gbps / 2 })), floodRule, "overloaded"},
+		{"removed", &decide.ApplyRequest{Documents: []inventory.Document{scrubLadder(rateOf(1e6))}, Deletes: remove}, floodRule, `no scrubber "dc1"`},
+	} {
+		t.Run(row.name, func(t *testing.T) {
+			w := withScrubber(t, scrubLadder(rateOf(1e6), attack.Scrub("dc1")))
+			w.must(policy.Mitigated, reason.Mitigated, udpFloodOn("a", "198.51.100.7/32"))
+			w.escalates(gbps)
+			expectText(t, w.must(policy.Refused, reason.Malformed, &decide.ApplyRequest{Deletes: remove}).Verdict.Reason, "Policy/floods", "disabled: true")
+			plan := w.must(policy.Mitigated, reason.Applied, row.req).Plan
+			w.expectTable(row.rule)
+			if said := strings.Join(slices.Concat(plan.GivesUp, plan.Cautions), "\n"); !strings.Contains(said, row.plan) {
+				t.Errorf("the plan says %q, want %q", said, row.plan)
+			}
+			restored(t, w.s)
+		})
+	}
+	worldAt(t, policy.LevelRelease, oneRouter(100)...).must(policy.Refused, reason.Level, put(scrubberDoc()))
+	worldAt(t, policy.LevelRelease, oneRouter(100)...).must(policy.Refused, reason.Level, put(&inventory.Policy{Name: "p", When: "!attack.inseparable", Action: rateOf(1e6)}))
+}
+
+func TestScrubberValidation(t *testing.T) {
+	url := func(text string) func(*inventory.Scrubber) {
+		return func(d *inventory.Scrubber) { d.HealthCheck.URL = text }
+	}
+	for _, row := range []struct {
+		change func(*inventory.Scrubber)
+		want   string
+	}{
+		{url("https://[2001:db8::1]/health?deep=1"), ""},
+		{url("http://192.0.2.50"), ""},
+		{url(""), "missing"},
+		{url("192.0.2.50:443"), "scheme"},
+		{url("tcp://192.0.2.50"), "valid port"},
+		{url("tcp://192.0.2.50:1/x"), "no path"},
+		{url("http://scrubber.example/"), "not an IP address"},
+		{url("http://user:secret@192.0.2.50/"), "credentials"},
+		{url("http://[fe80::1]/"), "link-local"},
+		{url("http://[::ffff:169.254.0.1]/"), "link-local"},
+		{url("http://192.0.2.50/a b"), "percent-encoded"},
+		{func(d *inventory.Scrubber) { d.Capacity = 0 }, "capacity"},
+		{func(d *inventory.Scrubber) { d.HealthCheck.Interval = time.Minute }, "interval"},
+		{func(d *inventory.Scrubber) { d.HealthCheck.HoldDown = -1 }, "hold_down"},
+		{func(d *inventory.Scrubber) { d.IPv4.NextHop = netip.MustParseAddr("192.0.2.9") }, "exclude each other"},
+		{func(d *inventory.Scrubber) {
+			d.IPv6 = inventory.ScrubberTarget{NextHop: netip.MustParseAddr("192.0.2.9")}
+		}, "other family"},
+		{func(d *inventory.Scrubber) { d.IPv4, d.IPv6 = inventory.ScrubberTarget{}, inventory.ScrubberTarget{} }, "no target"},
+	} {
+		d := scrubberDoc(row.change)
+		if vs := d.Validate(); (len(vs) == 0) != (row.want == "") || len(vs) > 0 && !strings.Contains(reason.Sentence(vs), row.want) {
+			t.Errorf("%+v: %v, want %q", d, vs, row.want)
+		}
+	}
+}
+
+func TestOperatorLifetime(t *testing.T) {
+	sg := inventory.DefaultSafeguards()
+	sg.MaxOperatorLifetime = 30 * 24 * time.Hour
+	w := withScrubber(t, sg)
+	rule := discard("198.51.100.9/32")
+	rule.Lifetime = sg.MaxOperatorLifetime + time.Second
+	expectText(t, w.must(policy.Refused, reason.LifetimeTooLong, rule).Verdict.Reason, "max_operator_lifetime")
+	rule.Lifetime = sg.MaxOperatorLifetime
+	w.must(policy.Mitigated, reason.Started, rule)
+	w.must(policy.Mitigated, reason.Extended, &decide.ExtendRequest{ID: 1, Lifetime: 48 * time.Hour})
+	w.must(policy.Mitigated, reason.Mitigated, udpFloodOn("a", "198.51.100.7/32"))
+	w.must(policy.Refused, reason.LifetimeTooLong, &decide.ExtendRequest{ID: 2, Lifetime: 48 * time.Hour})
+	w.by = "customer/uni-a/noc"
+	w.must(policy.Refused, reason.LifetimeTooLong, rule)
+	w.must(policy.Mitigated, reason.Started, discard("198.51.100.10/32"))
+	w.must(policy.Refused, reason.LifetimeTooLong, &decide.ExtendRequest{ID: 3, Lifetime: 48 * time.Hour})
+	sg = inventory.DefaultSafeguards()
+	sg.MaxOperatorLifetime = time.Hour
+	same(t, "violations of a shorter one", 1, len(sg.Validate()))
+}

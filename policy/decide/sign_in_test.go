@@ -1,0 +1,124 @@
+package decide_test
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/google/go-cmp/cmp"
+
+	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/decide"
+	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/reason"
+)
+
+// TestRevokeSignIns: whose sign-ins a revocation ends, how long it is remembered, and that a snapshot has it.
+func TestRevokeSignIns(t *testing.T) {
+	w := finalizedWorld(t)
+	revoke := func(name string) policy.Index {
+		w.must(policy.Ended, reason.SignInsRevoked, &decide.RevokeSignInsRequest{Name: name})
+		return w.s.Index()
+	}
+	first := revoke("Alice")
+	customers := revoke("uni-a/bob")
+	got := map[policy.Principal]policy.Index{}
+	for _, p := range []policy.Principal{"operator/alice", "approver/ALICE;account=x", "admin/alice;token=t", "customer/uni-a/alice", "customer/uni-a/bob", "operator/bob", "viewer/carol"} {
+		got[p] = w.s.SignInsRevoked(p)
+	}
+	if diff := cmp.Diff(map[policy.Principal]policy.Index{
+		"operator/alice": first, "approver/ALICE;account=x": first, "admin/alice;token=t": first, "customer/uni-a/alice": first, "customer/uni-a/bob": customers,
+		"operator/bob": 0, "viewer/carol": 0,
+	}, got); diff != "" {
+		t.Errorf("revoked at (-want +got):\n%s", diff)
+	}
+	if diff := cmp.Diff(w.s.Digest(), restored(t, w.s).Digest()); diff != "" {
+		t.Errorf("a snapshot gives back another state:\n%s", diff)
+	}
+	w.now = w.now.Add(policy.MaxSignIn)
+	again := revoke("carol")
+	if w.s.SignInsRevoked("operator/alice") != first {
+		t.Error("it is forgotten before the longest sign-in has ended")
+	}
+	w.now = w.now.Add(2 * policy.MaxSignIn)
+	revoke("dave")
+	if w.s.SignInsRevoked("operator/alice") != 0 || w.s.SignInsRevoked("viewer/carol") != again {
+		t.Error("what no sign-in is older than is remembered")
+	}
+	for _, name := range []string{"", "a b", "operator/a/b", "uni-a/", "/x", "alice;account=x"} {
+		if d := w.decide(&decide.RevokeSignInsRequest{Name: name}); len(d.Violations) != 1 || d.Violations[0].Field != "name" {
+			t.Errorf("%q: %v", name, d.Verdict)
+		}
+	}
+}
+
+func TestSignInLimit(t *testing.T) {
+	w := finalizedWorld(t)
+	for i := range policy.MaxRevocations {
+		w.must(policy.Ended, reason.SignInsRevoked, &decide.RevokeSignInsRequest{Name: fmt.Sprint("n", i)})
+	}
+	w.must(policy.Refused, reason.SignInLimit, &decide.RevokeSignInsRequest{Name: "more"})
+	w.now = w.now.Add(3 * policy.MaxSignIn)
+	w.must(policy.Ended, reason.SignInsRevoked, &decide.RevokeSignInsRequest{Name: "more"})
+}
+
+// TestRevokeSignInsNeedsLevel: older members would stop at it.
+func TestRevokeSignInsNeedsLevel(t *testing.T) {
+	w := newWorld(t)
+	w.must(policy.Merged, reason.Finalized, &decide.FinalizeRequest{Level: policy.LevelMembers})
+	w.must(policy.Refused, reason.Level, &decide.RevokeSignInsRequest{Name: "alice"})
+}
+
+// TestAccountIsAPerson: of two accounts at the provider the account tells people apart, and not the name. Of an account and a
+// certificate the name does.
+func TestAccountIsAPerson(t *testing.T) {
+	for _, row := range []struct {
+		name         string
+		asks, answer policy.Principal
+		code         reason.Code
+		says         string
+	}{
+		{"one account in two roles", "operator/alice;account=a1", "approver/alice;account=a1", reason.SecondPerson, "both are one account at the provider"},
+		{"one account that was renamed", "operator/alice;account=a1", "approver/ali;account=a1", reason.SecondPerson, "both are one account at the provider"},
+		{"two accounts of one name", "operator/alice;account=a1", "approver/alice;account=a2", reason.Approved, ""},
+		{"one name at two clients", "operator/alice;account=a1.c1", "approver/alice;account=a2.c2", reason.SecondPerson, "the same name"},
+		{"one name before and after an upgrade", "operator/alice;account=a1", "approver/alice;account=a2.oid", reason.SecondPerson, "the same name"},
+		{"one subject at two clients", "operator/alice;account=a1.c1", "approver/ali;account=a1.c2", reason.SecondPerson, "cannot approve"},
+		{"two people at two clients", "operator/alice;account=a1.c1", "approver/bob;account=a2.c2", reason.Approved, ""},
+		{"namesakes at one client", "operator/alice;account=a1.c1", "approver/alice;account=a2.c1", reason.Approved, ""},
+		{"two accounts", "operator/alice;account=a1", "approver/bob;account=a2", reason.Approved, ""},
+		{"an account, and a certificate of its name", "operator/alice;account=a1", "approver/Alice", reason.SecondPerson, "the same name is the same person"},
+		{"a certificate, and an account of its name", "operator/alice", "admin/alice;account=a1", reason.SecondPerson, "the same name is the same person"},
+		{"an account, and another certificate", "operator/alice;account=a1", "approver/bob", reason.Approved, ""},
+	} {
+		t.Run(row.name, func(t *testing.T) {
+			sg := inventory.DefaultSafeguards()
+			sg.ApprovalAddresses = 1
+			w := newWorld(t, append(stock(), sg)...)
+			w.by = row.asks
+			w.must(policy.AwaitsApproval, reason.AwaitsApproval, discard("192.0.2.3/32"))
+			w.by = row.answer
+			if d := w.decide(&decide.ApproveRequest{Mitigation: 1}); d.Verdict.Reason.Code != row.code || !strings.Contains(d.Verdict.Reason.Text, row.says) {
+				t.Errorf("%v", d.Verdict)
+			}
+		})
+	}
+}
+
+// TestAccountUsesToken: who made a token with an account does not approve with that account what was asked with the token.
+func TestAccountUsesToken(t *testing.T) {
+	sg := inventory.DefaultSafeguards()
+	sg.ApprovalAddresses = 1
+	w := newWorld(t, append(stock(), sg)...)
+	w.must(policy.Merged, reason.Finalized, &decide.FinalizeRequest{Level: policy.LevelMax})
+	w.by = "admin/alice;account=a1"
+	w.must(policy.Mitigated, reason.TokenMade, bearer("ci"))
+	w.by = "operator/ci;token=ci"
+	w.must(policy.AwaitsApproval, reason.AwaitsApproval, discard("192.0.2.3/32"))
+	w.by = "approver/ali;account=a1"
+	w.must(policy.Refused, reason.SecondPerson, &decide.ApproveRequest{Mitigation: 1})
+	w.by = "approver/alice;account=a2"
+	w.now = w.now.Add(time.Second)
+	w.must(policy.Mitigated, reason.Approved, &decide.ApproveRequest{Mitigation: 1})
+}

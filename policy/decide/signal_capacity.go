@@ -1,0 +1,221 @@
+package decide
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/internal/format"
+	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/attack"
+	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/space"
+)
+
+// A full policer drops legitimate packets and attack packets alike. A limit on a match that includes a service is therefore as high as
+// the customer's circuit allows: it only has to keep room for the other services.
+const (
+	// headroom is the share of the capacity that a limit always leaves free. It also leaves this share of the attack's rate, which costs
+	// the matched service at most that much more than congestion would.
+	headroom = 0.05
+	// baselineFactor is the margin of a limit above the legitimate traffic that it matches.
+	baselineFactor = 2
+	// imitationShare is the matched share of a service from which a flood counts as an imitation of it.
+	imitationShare = 0.9
+	// retuneBelow is the ratio by which a running limit must be off before it is replaced.
+	retuneBelow = 0.75
+)
+
+// circuitLoad is what a rate limit is computed from. Rates are in bits per second; 0 is unknown.
+type circuitLoad struct {
+	capacity, attack, baseline float64
+	collateral                 float64 // matched share of the worst-hit service
+	routers                    float64 // each polices on its own
+}
+
+func newCircuitLoad(s *policy.State, customer *inventory.Customer, sig *attack.Signal, groups []string, collateral float64) circuitLoad {
+	routers, clients := s.Enforcing(s.Receivers(&policy.Mitigation{Targets: sig.Targets, Groups: groups}))
+	l := circuitLoad{8 * float64(customer.Capacity), sig.BitsPerSecond, sig.BaselineBitsPerSecond, collateral, float64(max(routers+clients, 1))}
+	length := sig.MeanLength()
+	if l.attack == 0 {
+		l.attack = 8 * length * sig.PacketsPerSecond
+	}
+	if length > 0 {
+		const minPayload, framing = 46, 38 // Ethernet: header, checksum, preamble and gap
+		l.capacity *= length / (max(length, minPayload) + framing)
+	}
+	return l
+}
+
+// limit returns the rate limit for each router, and its lower bound. minShare is the policy's capacity_share.
+func (l circuitLoad) limit(minShare float64) (rate, floor float64) {
+	ceiling := (1 - headroom) * l.capacity
+	floor = min(max(minShare/100*l.capacity/l.routers, baselineFactor*l.baseline*l.collateral), ceiling)
+	switch offered := l.attack + l.baseline; {
+	case l.collateral <= attack.AuxiliaryShare:
+	case l.attack == 0:
+		rate = l.capacity / 2 / l.routers
+	case offered <= l.capacity: // possibly one legitimate transfer through one router
+		rate = ceiling
+	case l.collateral < min(0.5, 1-l.capacity/offered): // congestion costs the service more than losing the whole match
+	default:
+		rate = min(ceiling, l.capacity-max(headroom*l.attack, l.baseline)) / l.routers
+	}
+	return max(rate, floor), floor
+}
+
+// collateral is the share of the worst-hit legitimate service that the matches take.
+func (c *chosen) collateral() (share float64) {
+	if len(c.signatures) == 0 {
+		return attack.CommonShare(c.variants)
+	}
+	for _, g := range c.signatures {
+		share += g.Collateral()
+	}
+	return min(share, 1)
+}
+
+// described reports whether the detector has looked beyond protocol and ports. Only then does a likeness to a service mean imitation.
+func (c *signalCase) described() bool {
+	return c.chosen.trusted && len(c.sig.PacketLengths) > 0 || slices.ContainsFunc(c.chosen.signatures, func(g attack.Signature) bool {
+		_, lengths := g.Match.Component(flowspec.PacketLength)
+		return g.Measured || lengths
+	})
+}
+
+// scaled fits the rate limit of a policy with capacity_share to the customer. It answers if no limit is better than none.
+func (c *signalCase) scaled() (Decision, bool) {
+	p := c.draft
+	described := c.described()
+	if !p.taken.Scales() || !described && !c.sig.Inseparable && p.customer.Capacity == 0 && c.sig.BaselineBitsPerSecond == 0 {
+		return Decision{}, false
+	}
+	l := newCircuitLoad(c.s, p.customer, c.sig, p.groups, c.chosen.collateral())
+	if c.sig.Inseparable {
+		l.collateral = 1
+	}
+	if described && l.collateral >= imitationShare && c.scrubsImitation() {
+		return Decision{}, true // see detour
+	}
+	// Up to twice the capacity most legitimate packets survive congestion, and a limit would only drop more of them.
+	tolerable := l.capacity == 0 || l.attack <= 2*8*float64(p.customer.Capacity)
+	limited := c.current != nil && c.current.Policy == p.policy && l.capacity > 0 // it stays, or it would flap with the rate
+	if described && l.collateral >= imitationShare && tolerable && !limited && !p.taken.Diverts() {
+		return c.noSafeRule(p.customer, "it looks like a legitimate service"), true
+	}
+	floor := max(8*float64(p.action.Rate), baselineFactor*l.baseline*l.collateral)
+	rate := floor
+	if l.capacity > 0 {
+		rate, floor = l.limit(p.taken.CapacityShare)
+		rate = max(rate/float64(1+c.otherLimits(policy.RoundLimit(floor))), floor)
+		p.notes = append(p.notes, fmt.Sprintf("the rate limit follows the capacity of %s: attack traffic below the limit still reaches the customer", p.customer.Capacity))
+	}
+	p.setRate(policy.RoundLimit(rate))
+	c.reuseRate(policy.RoundLimit(floor))
+	return Decision{}, false
+}
+
+// otherLimits counts the customer's rate limits above floor for other targets or vectors: they share the circuit with the draft's.
+func (c *signalCase) otherLimits(floor flowspec.BytesPerSecond) (n int) {
+	const maxChecked = 64 // bounds the cost of a signal during a carpet attack
+	p, checked := c.draft, 0
+	for m := range c.s.ActiveOf(p.customer.ID) {
+		if checked++; checked > maxChecked {
+			break
+		}
+		same := m == c.current || m.Vector == p.vector && targetsWithin(p.targets, m.Targets)
+		if !same && m.Origin == policy.FromPolicy && m.Phase == policy.Active && retuneBelow*m.Action.Rate > floor {
+			n++
+		}
+	}
+	return n
+}
+
+// setRate replaces the draft's first rate limit. Later automatic limits and discards are dropped: they would only cost legitimate traffic.
+func (p *draft) setRate(rate flowspec.BytesPerSecond) {
+	steps := slices.Clone(p.ladder)
+	p.ladder = nil
+	for i, step := range steps {
+		if i == 0 || step.Mode == inventory.ModeApprove || step.Action.Diverts() {
+			step.Action.Rate = rate * (step.Action.Rate / p.action.Rate)
+			p.ladder = append(p.ladder, step)
+		}
+	}
+	if p.action.Rate = rate; len(p.ladder) < 2 {
+		p.ladder = nil
+	}
+}
+
+// reuseRate keeps the limit of a running mitigation unless it is far too high, or far below the floor. A lower reported rate never
+// raises it: the limit itself may be the cause.
+func (c *signalCase) reuseRate(floor flowspec.BytesPerSecond) {
+	p := c.draft
+	for m := range c.s.ActiveNear(p.customer.ID, p.cut.Pieces, false) {
+		rate := firstAction(m).Rate
+		if m.Policy != p.policy || p.action.Rate < retuneBelow*rate || rate < retuneBelow*floor {
+			continue
+		}
+		trial := *p
+		if trial.setRate(rate); trial.fit(c.s).Code == "" && trial.fits(m) {
+			p.setRate(rate)
+			return
+		}
+	}
+}
+
+// inseparable answers a signal that no filter should follow: a legitimate surge, or an attack that looks like legitimate traffic.
+func (c *signalCase) inseparable() (Decision, bool) {
+	if !c.sig.Inseparable && !c.sig.Surge {
+		return Decision{}, false
+	}
+	customer, r := customerOf(c.s, space.Outermost(c.seen.Targets), c.s.Safeguards())
+	if r.Code != "" || customer.OptedOut(c.sig.Vector).Code != "" {
+		return Decision{}, false // the next step says so
+	}
+	if c.sig.Surge {
+		return c.standDown(reason.LegitimateSurge.Textf("no rule: the traffic to %s looks like a legitimate surge%s", space.List(c.sig.Targets), explained(c.sig))), true
+	}
+	pol := policyFor(c.s, c.seen, customer)
+	if pol != nil && (pol.Diverts() || c.seen.usesProposal(pol)) {
+		return Decision{}, false
+	}
+	return c.noSafeRule(customer, "it is inseparable from legitimate traffic"+c.whyNotProposed(pol, customer)), true
+}
+
+// noSafeRule announces nothing, and lists the operator's options. The attack counts as not mitigated, which raises an alert.
+func (c *signalCase) noSafeRule(customer *inventory.Customer, why string) Decision {
+	rate := "RATE"
+	if l := newCircuitLoad(c.s, customer, c.sig, nil, 1); l.capacity > 0 {
+		bits, _ := l.limit(100 * headroom)
+		rate = format.Rate(8 * float64(policy.RoundLimit(bits)))
+	}
+	if c.sig.Vector != attack.VectorUnknown {
+		rate += " --vector " + string(c.sig.Vector)
+	}
+	return c.standDown(reason.NoSafeRule.Textf("no rule for the %s on %s: %s%s. Options: wait; limit it to keep the circuit free for other services "+
+		"(tidegate mitigation start --target %s --rate %s --reason TEXT); redirect it to a scrubber (%s); blackhole the target (--rtbh or --upstream)",
+		c.sig.Vector.Words(), space.List(c.sig.Targets), why, explained(c.sig), c.sig.Targets[0], rate, scrubberOption(c.s)))
+}
+
+// standDown observes the attack, and detaches it from its running and pending mitigations.
+func (c *signalCase) standDown(why reason.Reason) Decision {
+	d := observed(why)
+	note := fmt.Sprintf("attack %q of %s gets no rule any more (%s)", c.sig.AttackID, c.sig.Source, why.Code)
+	d.removeCause(c.current, c.attack, policy.EndSuperseded, note, c.e)
+	d.leavePending(c.s, c.attack, 0, policy.EndSuperseded, note, c.e)
+	if len(d.Changes) > 0 {
+		d.Verdict.Reason.Text += fmt.Sprintf("; it no longer keeps %s", policy.MitigationList(idsOf(d.Mitigations)))
+		c.attack.Attack.Unanswered = !c.keepWithdrawn()
+		d.Changes = append(d.Changes, c.attack)
+	}
+	return d
+}
+
+// explained is the detector's explanation, to be appended to a sentence.
+func explained(sig *attack.Signal) string {
+	if sig.Explanation == "" {
+		return ""
+	}
+	return " [" + sig.Explanation + "]"
+}

@@ -1,0 +1,117 @@
+package decide
+
+import (
+	"iter"
+	"math"
+	"slices"
+
+	"github.com/tidegate/tidegate/policy/inventory"
+)
+
+// policyIndex finds the candidates of one vector that may take a signal. Each stands under one of its selectors, the narrowest: the
+// customers that it is for, or their tags, or the detectors that it listens to; and there by the rate that it asks for.
+type policyIndex struct {
+	byCustomer map[inventory.CustomerID]rateBands
+	byTag      map[string]rateBands
+	bySource   map[string]rateBands
+	anyone     rateBands
+	all        []*candidate // by rank
+}
+
+// rateBands are candidates by the rate that they ask for, the lowest first.
+type rateBands []rateBand
+
+// rateBand holds, by rank, the candidates that ask for at least 2^band bits per second and less than twice that.
+type rateBand struct {
+	band int
+	list []*candidate
+}
+
+func newPolicyIndex() *policyIndex {
+	return &policyIndex{byCustomer: map[inventory.CustomerID]rateBands{}, byTag: map[string]rateBands{}, bySource: map[string]rateBands{}}
+}
+
+// add takes candidates in the order of their rank.
+func (r *policyIndex) add(c *candidate) {
+	r.all = append(r.all, c)
+	switch {
+	case len(c.Customers) > 0:
+		under(r.byCustomer, c.Customers, c)
+	case len(c.Tags) > 0:
+		under(r.byTag, c.Tags, c)
+	case len(c.Sources) > 0:
+		under(r.bySource, c.Sources, c)
+	default:
+		r.anyone = r.anyone.with(c)
+	}
+}
+
+func under[K comparable](m map[K]rateBands, keys []K, c *candidate) {
+	for i, k := range keys {
+		if !slices.Contains(keys[:i], k) {
+			m[k] = m[k].with(c)
+		}
+	}
+}
+
+// bandOf is the greatest power of two that is no more than a number of bits per second.
+func bandOf(bps float64) int {
+	if !(bps >= 1) {
+		return 0
+	}
+	return math.Ilogb(bps)
+}
+
+func (l rateBands) with(c *candidate) rateBands {
+	band := bandOf(float64(c.MinRate) * 8)
+	i, found := slices.BinarySearchFunc(l, band, func(x rateBand, b int) int { return x.band - b })
+	if !found {
+		l = slices.Insert(l, i, rateBand{band: band})
+	}
+	l[i].list = append(l[i].list, c)
+	return l
+}
+
+// of yields by rank the candidates that may take the signal: those whose selector under which they stand takes it, and that ask
+// for no rate of twice its own or more.
+func (r *policyIndex) of(sig *reportedAttack, c *inventory.Customer) iter.Seq[*candidate] {
+	return func(yield func(*candidate) bool) {
+		var stack [8][]*candidate
+		heads, band := stack[:0], bandOf(sig.BitsPerSecond)
+		add := func(l rateBands) {
+			for i := range l {
+				if l[i].band > band {
+					return
+				}
+				heads = append(heads, l[i].list)
+			}
+		}
+		add(r.anyone)
+		add(r.byCustomer[c.ID])
+		add(r.bySource[sig.Source])
+		if len(r.byTag) > 0 {
+			for _, t := range c.Tags {
+				add(r.byTag[t])
+			}
+		}
+		for last := -1; ; {
+			next := -1
+			for i, h := range heads {
+				if len(h) > 0 && (next < 0 || h[0].rank < heads[next][0].rank) {
+					next = i
+				}
+			}
+			if next < 0 {
+				return
+			}
+			cand := heads[next][0]
+			heads[next] = heads[next][1:]
+			if cand.rank == last { // it stands under several tags of the customer
+				continue
+			}
+			if last = cand.rank; !yield(cand) {
+				return
+			}
+		}
+	}
+}

@@ -1,0 +1,68 @@
+package decide_test
+
+import (
+	"math"
+	"testing"
+
+	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/attack"
+	"github.com/tidegate/tidegate/policy/decide"
+	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/reason"
+)
+
+// TestMaxCollateral: a policy that bounds how much wanted traffic its rules take starts by itself only if flows say that they take less.
+func TestMaxCollateral(t *testing.T) {
+	host := pfxs("198.51.100.7/32")
+	careful := func(change ...func(*inventory.Policy)) *inventory.Policy {
+		p := ladder()
+		p.MaxCollateral = 1
+		for _, f := range change {
+			f(p)
+		}
+		return p
+	}
+	says := func(e attack.Estimate) func(*attack.Signal) {
+		return func(s *attack.Signal) { s.Estimate = &e }
+	}
+	other, err := flowspec.ParseMatch("dst 198.51.100.8/32 proto udp")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, tt := range []struct {
+		name   string
+		policy *inventory.Policy
+		signal []func(*attack.Signal)
+		kind   policy.VerdictKind
+		text   string
+	}{
+		{"little", careful(), []func(*attack.Signal){says(attack.Estimate{Percent: 0.4})}, policy.Mitigated, ""},
+		{"too much", careful(), []func(*attack.Signal){says(attack.Estimate{Percent: 3.14})}, policy.AwaitsApproval, "may take up to 3.14 % of the legitimate traffic of customer uni-a (max_collateral of policy steps is 1 %)"},
+		{"no answer", careful(), []func(*attack.Signal){says(attack.Estimate{Unknown: "the flow store did not answer"})}, policy.AwaitsApproval, "is not known: the flow store did not answer"},
+		{"nobody asked", careful(), nil, policy.AwaitsApproval, "no flow store was asked"},
+		{"asked about other rules", careful(), []func(*attack.Signal){says(attack.Estimate{Matches: []flowspec.Match{other}})}, policy.AwaitsApproval, "the rules have changed since"},
+		{"no bound", ladder(), nil, policy.Mitigated, ""},
+		{"rules that take nothing", careful(func(p *inventory.Policy) { p.Ladder, p.Action = nil, attack.Action{Kind: attack.Mark, DSCP: 8} }), nil, policy.Mitigated, ""},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			w := asks(t, tt.policy).as(detector)
+			code := reason.Mitigated
+			if tt.kind == policy.AwaitsApproval {
+				code = reason.AwaitsApproval
+			}
+			expectText(t, w.must(tt.kind, code, signal("a", 1, dns, host, tt.signal...)).Verdict.Reason, tt.text)
+		})
+	}
+	w := asks(t, careful())
+	for v, want := range map[attack.Vector]bool{dns: true, attack.VectorNTPAmplification: false} {
+		if got := decide.LimitsCollateralOf(w.s, &signal("a", 1, v, host).Signal, w.now); got != want {
+			t.Errorf("%s: %v", v, got)
+		}
+	}
+	for _, v := range []float64{-1, 101, math.NaN()} {
+		if vs := careful(func(p *inventory.Policy) { p.MaxCollateral = v }).Validate(); len(vs) != 1 || vs[0].Field != "max_collateral" {
+			t.Errorf("%v: %v", v, vs)
+		}
+	}
+}

@@ -1,0 +1,81 @@
+package decide
+
+import (
+	"net/netip"
+
+	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/attack"
+	"github.com/tidegate/tidegate/policy/inventory"
+)
+
+// conditionValues returns what a condition may ask of a signal and its customer, by the names in ConditionVariables.
+func conditionValues(s *policy.State, sig *reportedAttack, customer *inventory.Customer) func(name string) any {
+	return func(name string) any {
+		switch name {
+		case "signal.source":
+			return sig.Source
+		case "signal.kind":
+			return kindWord(sig.Kind)
+		case "signal.vector":
+			return string(sig.Vector)
+		case "signal.bps":
+			return sig.BitsPerSecond
+		case "signal.pps":
+			return sig.PacketsPerSecond
+		case "signal.confidence":
+			return sig.Confidence
+		case "attack.confidence":
+			return sig.confidence
+		case "attack.sources":
+			return sig.sourceCount()
+		case "attack.inseparable":
+			return sig.inseparable()
+		case "signal.doubtful":
+			return sig.Doubtful
+		case "signal.family":
+			if sig.Targets[0].Addr().Is4() {
+				return 4
+			}
+			return 6
+		case "signal.targets":
+			return texts(sig.Targets, netip.Prefix.String)
+		case "signal.addresses":
+			return policy.AddressCount(sig.Targets)
+		case "signal.protocols":
+			return texts(sig.Protocols, func(n uint8) int { return int(n) })
+		case "customer.id":
+			return string(customer.ID)
+		case "customer.name":
+			return customer.Name
+		case "customer.within":
+			return string(customer.Within)
+		case "customer.tags":
+			return customer.Tags
+		case "customer.active":
+			return s.ActiveCountOf(customer.ID)
+		}
+		return nil
+	}
+}
+
+// texts returns what of makes of each item.
+func texts[From, To any](items []From, of func(From) To) []To {
+	out := make([]To, len(items))
+	for i, v := range items {
+		out[i] = of(v)
+	}
+	return out
+}
+
+// kindWord is the word for a kind of signal, as in documents and commands.
+func kindWord(k attack.SignalKind) string {
+	switch k {
+	case attack.SignalStart:
+		return "start"
+	case attack.SignalUpdate:
+		return "update"
+	case attack.SignalEnd:
+		return "end"
+	}
+	return "unknown"
+}

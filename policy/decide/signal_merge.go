@@ -1,0 +1,66 @@
+package decide
+
+import (
+	"slices"
+
+	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/space"
+)
+
+// merge makes the attack a further cause of m, which begins its lifetime anew.
+func (p *draft) merge(s *policy.State, m *policy.Mitigation, attack *policy.PutAttack, current *policy.Mitigation, e policy.Entry) Decision {
+	if current == nil && m.Phase == policy.Active {
+		if text, yes := tooManyAlike(s, m, &attack.Attack); yes {
+			return Decision{Verdict: policy.Verdict{Kind: policy.Merged, Mitigation: m.ID, Reason: reason.Reason{Code: reason.Merged, Text: text}}, Mitigations: []*policy.Mitigation{m}}
+		}
+	}
+	next := *m
+	why := addCause(&next, policy.Cause{Source: attack.Attack.Source, AttackID: attack.Attack.AttackID, Since: e.At}, p, e)
+	raiseConfidence(&next, p.seen)
+	if len(next.Reported) > 0 {
+		next.Reported = withReported(next.Reported, p.extent())
+	}
+	if until := next.CapByBreakGlass(e.At.Add(p.lifetime)); until.After(next.Expires) {
+		// The lifetime bounds what each node announces by its own clock, so the two go together.
+		next.Expires, next.Lifetime = until, max(next.Lifetime, p.lifetime)
+	}
+	attack.Attack.Mitigation = m.ID
+	d := Decision{
+		Verdict:     policy.Verdict{Kind: policy.Merged, Mitigation: m.ID, Reason: why},
+		Mitigations: []*policy.Mitigation{&next},
+		Changes:     []policy.Change{&policy.PutMitigation{Mitigation: &next}, attack},
+	}
+	if current == nil && s.PendingCount() == 0 {
+		return d
+	}
+	return d.moveCauseFrom(s, current, attack, &next, e)
+}
+
+// moveCauseFrom takes the attack, whose change is the last one, away from what kept it or waited for it before.
+func (d Decision) moveCauseFrom(s *policy.State, current *policy.Mitigation, attack *policy.PutAttack, to *policy.Mitigation, e policy.Entry) Decision {
+	d.Changes = slices.Clone(d.Changes[:len(d.Changes)-1])
+	d.moveCause(current, attack, to, e)
+	d.leavePendingFor(s, attack, to.ID, e)
+	d.Changes = append(d.Changes, attack)
+	return d
+}
+
+// addCause makes an attack a further cause of m, a copy that nobody else has seen yet, or its only one if all were over.
+func addCause(m *policy.Mitigation, cause policy.Cause, p *draft, e policy.Entry) reason.Reason {
+	if m.Phase == policy.Ending {
+		revive(m, cause, e)
+		return reason.Revived.Textf("M%d of policy %s was about to end and is active again for attack %q of %s, pulse %d",
+			m.ID, m.Policy, cause.AttackID, cause.Source, m.Pulses)
+	}
+	if len(m.Causes) < policy.MaxCauses {
+		m.Causes = append(slices.Clip(m.Causes), cause)
+	} else {
+		m.MoreCauses++
+	}
+	n := len(m.Causes) + m.MoreCauses
+	told := reason.Merged.Textf("attack %q of %s became cause %d%s", cause.AttackID, cause.Source, n, measured(p.seen.Signal))
+	m.AddEvent(policy.Event{At: e.At, What: policy.EventMerged, By: e.By, Code: told.Code, Text: told.Text})
+	return reason.Merged.Textf("M%d of policy %s already covers %s: attack %q of %s is its cause %d",
+		m.ID, m.Policy, space.List(p.targets), cause.AttackID, cause.Source, n)
+}

@@ -1,0 +1,165 @@
+package decide
+
+import (
+	"fmt"
+	"math"
+	"slices"
+	"time"
+
+	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/attack"
+	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/space"
+)
+
+const (
+	// proposedDiscardQuiet is the longest hold-down time of a proposed discard, which costs legitimate traffic while it stays.
+	proposedDiscardQuiet = 15 * time.Second
+	// limitTolerance is how far a running limit may be from the proposed one, so that sampling noise replaces no rules.
+	limitTolerance = 0.05
+	// maxOmissions bounds the matches of a proposal that a verdict names as left out.
+	maxOmissions = 3
+)
+
+// usesProposal reports whether a policy that takes the signal announces the matches of its proposal.
+func (seen *reportedAttack) usesProposal(pol *inventory.Policy) bool {
+	return seen.Proposal != nil && (pol.Require == inventory.RequireProposal || seen.Doubtful)
+}
+
+// matchProposal uses the matches of the signal's proposal. One that may not be announced is left out with a warning.
+func (c *chosen) matchProposal(s *policy.State, sig *reportedAttack) reason.Reason {
+	var last reason.Reason
+	omitted := 0
+	for _, m := range sig.Proposal.Matches {
+		matches, r := c.permitted(s, sig.Signal, attack.Signature{Match: m})
+		if r.Code == "" {
+			if sig.Proposal.LimitBitsPerSecond > 0 && sig.Vector != attack.VectorICMPFlood {
+				matches = withoutICMPParts(matches)
+			}
+			c.variants = append(c.variants, matches...)
+			continue
+		}
+		last = r
+		omitted++
+		if omitted <= maxOmissions {
+			sig.warnings = append(sig.warnings, fmt.Sprintf("%s%q: %s", policy.OmittedSignature, m, r.Text))
+		}
+	}
+	if omitted > maxOmissions {
+		sig.warnings = append(sig.warnings, fmt.Sprintf("%d of the proposed matches are left out in all", omitted))
+	}
+	slices.SortFunc(c.variants, flowspec.Compare)
+	c.variants = slices.CompactFunc(c.variants, flowspec.Match.Equal)
+	if len(c.variants) == 0 {
+		return last
+	}
+	if most := attack.MatchLimit(c.variants); len(c.variants) > most {
+		return reason.TooManyVariants.Textf("the proposal needs %d matches for each destination, at most %d are permitted", len(c.variants), most)
+	}
+	c.proposed = true
+	c.notes = append(c.notes, "proposed by the detector, which "+proposedOutcome(sig.Proposal))
+	return reason.Reason{}
+}
+
+// withoutICMPParts leaves out the ICMP parts of a match that also takes other protocols. The rules of a limit share its rate equally,
+// so these parts would take most of it from TCP and UDP.
+func withoutICMPParts(parts []flowspec.Match) []flowspec.Match {
+	const icmp, icmpv6 = 1, 58
+	others := slices.DeleteFunc(slices.Clone(parts), func(m flowspec.Match) bool {
+		protocols := m.Takes(flowspec.IPProtocol)
+		return slices.Equal(protocols, []flowspec.Range{{Lo: icmp, Hi: icmp}}) || slices.Equal(protocols, []flowspec.Range{{Lo: icmpv6, Hi: icmpv6}})
+	})
+	if len(others) == 0 {
+		return parts
+	}
+	return others
+}
+
+func proposedOutcome(p *attack.Proposal) string {
+	return fmt.Sprintf("estimates that %.0f %% of the legitimate traffic arrives with these rules, and %.0f %% without",
+		100*p.DeliveredWith, 100*p.DeliveredWithout)
+}
+
+// reuseProposedLimit keeps the limit of a running mitigation with the same matches if the proposed one is close to it.
+func (c *signalCase) reuseProposedLimit() {
+	p := c.draft
+	if p.taken.Require != inventory.RequireProposal || p.action.Kind != attack.RateLimit {
+		return
+	}
+	for m := range c.s.ActiveNear(p.customer.ID, p.cut.Pieces, false) {
+		if m.Policy != p.policy || math.Abs(float64(m.Action.Rate/p.action.Rate)-1) > limitTolerance {
+			continue
+		}
+		trial := *p
+		trial.action.Rate = m.Action.Rate
+		if trial.fit(c.s).Code == "" && trial.fits(m) {
+			p.action.Rate = m.Action.Rate
+			return
+		}
+	}
+}
+
+// whyNotProposed is a clause on why the signal's proposal is not announced; empty if it has none. Taken is the policy that takes
+// the signal, or nil.
+func (c *signalCase) whyNotProposed(taken *inventory.Policy, customer *inventory.Customer) string {
+	const notUsed = "; the detector's proposal is not used, because "
+	p := c.sig.Proposal
+	switch {
+	case p == nil:
+		return ""
+	case !p.Helps():
+		return notUsed + "it " + proposedOutcome(p)
+	case c.s.Level() < policy.LevelOutcome:
+		return notUsed + "the cluster is below level 5 (run tidegate cluster finalize, then apply default-proposal from tidegate policy defaults)"
+	}
+	for _, cand := range candidatesOf(c.s).all {
+		if cand.Require != inventory.RequireProposal || !inventory.Selects(cand.Vectors, c.sig.Vector) {
+			continue
+		}
+		if taken != nil && inventory.Selects(cand.Customers, customer.ID) && cand.takes(c.s, c.seen, customer) {
+			return fmt.Sprintf("%spolicy %s is asked before policy %s", notUsed, taken.Name, cand.Name)
+		}
+		if why, one := cand.lacks(c.s, c.seen, customer); one {
+			return fmt.Sprintf("%spolicy %s does not take it (%s)", notUsed, cand.Name, why)
+		}
+	}
+	return notUsed + "no policy with require: proposal takes it (apply default-proposal from tidegate policy defaults)"
+}
+
+// doubtful answers a signal about traffic that may be legitimate and overloads nothing, unless a policy has opted in and can act.
+func (c *signalCase) doubtful() (Decision, bool) {
+	if !c.sig.Doubtful {
+		return Decision{}, false
+	}
+	customer, r := customerOf(c.s, space.Outermost(c.seen.Targets), c.s.Safeguards())
+	if r.Code == "" && customer.OptedOut(c.sig.Vector).Code == "" {
+		pol := policyFor(c.s, c.seen, customer)
+		if pol != nil && (pol.Diverts() || c.seen.usesProposal(pol)) {
+			return Decision{}, false
+		}
+	}
+	return c.standDown(reason.Doubtful.Textf("no rule: the new traffic to %s may be legitimate and overloads nothing%s",
+		space.List(c.sig.Targets), explained(c.sig))), true
+}
+
+// renewsOnly answers a signal whose detector has no fresh samples. It changes nothing: the leader renews by the verdict.
+func (c *signalCase) renewsOnly() (Decision, bool) {
+	if !c.sig.RenewOnly {
+		return Decision{}, false
+	}
+	m, ok := c.s.Mitigation(c.att.Mitigation)
+	running := ok && !c.att.Ended && (m.Phase == policy.Active || m.Phase == policy.Pending)
+	if !running {
+		return observe(reason.NothingToRenew, 0, "attack %q of %s has no mitigation to renew, and starts one only with fresh samples",
+			c.sig.AttackID, c.sig.Source), true
+	}
+	if r := byHandOnly(m, c.s); r.Code != "" {
+		return observed(r), true
+	}
+	if pol, known := c.s.Policy(m.Policy); !known || pol.Mode == inventory.ModeObserve {
+		return observe(reason.NothingToRenew, 0, "M%d is not renewed: policy %s no longer acts", m.ID, m.Policy), true
+	}
+	return repetition(m), true
+}

@@ -1,0 +1,315 @@
+package decide_test
+
+import (
+	"fmt"
+	"math"
+	"net/netip"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/attack"
+	"github.com/tidegate/tidegate/policy/decide"
+	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/reason"
+)
+
+func proposalPolicy() *inventory.Policy {
+	return &inventory.Policy{Name: "proposal", Priority: 1, Require: inventory.RequireProposal, MinConfidence: 0.6, Quiet: 5 * time.Minute}
+}
+
+func applyOne(doc inventory.Document) *decide.ApplyRequest {
+	return &decide.ApplyRequest{Documents: []inventory.Document{doc}}
+}
+
+// proposed is an inseparable flood with a proposal that helps. A limit of 0 discards.
+func (w *world) proposed(id string, limit float64, matches ...string) *decide.SignalRequest {
+	w.t.Helper()
+	r := w.signed(id, matches...)
+	sig := &r.Signal
+	sig.Source = "flows"
+	sig.Confidence = 0.7
+	sig.Inseparable = true
+	sig.Proposal = &attack.Proposal{LimitBitsPerSecond: limit, DeliveredWith: 0.8, DeliveredWithout: 0.2}
+	for _, g := range sig.Signatures {
+		sig.Proposal.Matches = append(sig.Proposal.Matches, g.Match)
+	}
+	sig.Signatures = nil
+	return r
+}
+
+// sourceMatches returns n matches, each for a source network of its own.
+func sourceMatches(n int) []string {
+	var out []string
+	for i := range n {
+		out = append(out, fmt.Sprintf("src 20.%d.0.0/16 proto tcp", i))
+	}
+	return out
+}
+
+// firstRule returns the actions of the rule that a router applies to the packets of a match; nil if there is none.
+func (w *world) firstRule(packets string) []flowspec.Action {
+	w.t.Helper()
+	var rules []flowspec.Rule
+	for key := range w.s.Routes() {
+		if r, ok := w.s.Heard(key, "edge"); ok {
+			rules = append(rules, r)
+		}
+	}
+	slices.SortFunc(rules, func(a, b flowspec.Rule) int { return flowspec.Compare(a.Match, b.Match) })
+	m, err := flowspec.ParseMatch(packets)
+	if err != nil {
+		w.t.Fatal(err)
+	}
+	for _, r := range rules {
+		if !m.Disjoint(r.Match) {
+			return r.Actions
+		}
+	}
+	return nil
+}
+
+func TestProposedLimitIsShared(t *testing.T) {
+	for ingress, want := range map[int]string{0: "100Mbps", 1: "300Mbps", 2: "150Mbps", 9: "100Mbps"} {
+		w := signatureWorld(t, nil, proposalPolicy(),
+			router("edge-2", "edge", "127.0.0.12", 3000, flowspec.IPv4), router("edge-3", "edge", "127.0.0.13", 3000, flowspec.IPv4))
+		r := w.proposed("a", 600e6, "ipv4 proto tcp dport 443", "ipv4 proto udp dport 443")
+		r.Signal.Proposal.IngressRouters = ingress
+		w.must(policy.Mitigated, reason.Mitigated, r)
+		w.expectRules("proto tcp dport 443 => rate "+want, "proto udp dport 443 => rate "+want)
+	}
+}
+
+func TestProposalUpdates(t *testing.T) {
+	w := signatureWorld(t, nil, proposalPolicy())
+	w.must(policy.Mitigated, reason.Mitigated, w.proposed("a", 600e6, "ipv4 proto tcp"))
+	w.must(policy.Merged, reason.Repetition, w.proposed("a", 610e6, "ipv4 proto tcp"))
+	w.must(policy.Mitigated, reason.Mitigated, w.proposed("a", 800e6, "ipv4 proto tcp"))
+	w.expectRules("proto tcp => rate 800Mbps")
+	w.must(policy.Mitigated, reason.Mitigated, w.proposed("a", math.MaxFloat64, "ipv4 proto tcp"))
+	d := w.must(policy.Mitigated, reason.Mitigated, w.proposed("a", 0, "ipv4 proto tcp len 40"))
+	w.expectRules("proto tcp len 40 => discard")
+	same(t, "hold-down of a discard", 15*time.Second, w.mitigation(d.Verdict.Mitigation).Quiet)
+
+	useless := w.proposed("a", 0, "ipv4 proto tcp len 40")
+	useless.Signal.Proposal.DeliveredWith = 0.2
+	w.must(policy.Observed, reason.NoSafeRule, useless)
+	w.expectRules()
+}
+
+func TestProposedDiscardWinsOverLimit(t *testing.T) {
+	for _, limitFirst := range []bool{true, false} {
+		w := signatureWorld(t, nil, proposalPolicy())
+		parts := []*decide.SignalRequest{w.proposed("a-rest", 0, "ipv4 proto tcp len 100-200"), w.proposed("a-limit", 70e6, sourceMatches(70)...)}
+		if limitFirst {
+			slices.Reverse(parts)
+		}
+		for _, r := range parts {
+			r.Signal.PartOf = "a"
+			w.must(policy.Mitigated, reason.Mitigated, r)
+		}
+		for _, source := range []string{"20.0.0.1/32", "20.69.0.1/32"} {
+			packets := "dst 198.51.100.7/32 src " + source + " proto tcp len "
+			same(t, "in both", []flowspec.Action{flowspec.Discard()}, w.firstRule(packets+"150"))
+			same(t, "in the limit", []flowspec.Action{flowspec.RateLimit(125e3)}, w.firstRule(packets+"300"))
+		}
+	}
+}
+
+func TestProposalIsBounded(t *testing.T) {
+	w := signatureWorld(t, func(c *inventory.Customer, _ *inventory.Router, _ *inventory.Policy) {
+		c.Services = []attack.Service{{Protocol: attack.ProtoTCP, Ports: []flowspec.Range{flowspec.One(22)}}}
+	}, proposalPolicy(), &inventory.ProtectedBlock{Name: "core", Kind: inventory.BlockInfrastructure, Prefixes: pfxs("20.5.1.0/24")})
+	d := w.must(policy.Mitigated, reason.Mitigated, w.proposed("a", 0, sourceMatches(attack.MaxProposed)...))
+	if d.Verdict.OmittedSignatures() == "" {
+		t.Error("no warning about the protected source")
+	}
+	for packets, discarded := range map[string]bool{
+		"src 20.127.0.1/32 proto tcp dport 80": true,
+		"src 20.127.0.1/32 proto tcp dport 22": false,
+		"src 20.5.0.0/16 proto tcp":            false,
+	} {
+		same(t, packets, discarded, w.firstRule(packets) != nil)
+	}
+	w.must(policy.Refused, reason.SourceProtected, w.proposed("b", 0, "src 20.5.0.0/16"))
+	w.must(policy.Refused, reason.Malformed, w.proposed("b", 0, sourceMatches(attack.MaxProposed+1)...))
+}
+
+func TestProposalFollowsPolicies(t *testing.T) {
+	with := func(change func(*inventory.Policy)) []inventory.Document {
+		p := proposalPolicy()
+		change(p)
+		return []inventory.Document{p}
+	}
+	ahead := func(mode inventory.Mode, action attack.Action) []inventory.Document {
+		return []inventory.Document{proposalPolicy(), &inventory.Policy{Name: "own", Priority: 9, Mode: mode, Action: action}}
+	}
+	redirect := attack.Action{Kind: attack.Redirect, Target: flowspec.RouteTargetAS(64500, 666)}
+	for name, row := range map[string]struct {
+		docs   []inventory.Document
+		code   reason.Code
+		active attack.ActionKind
+	}{
+		"stored policies":    {nil, reason.NoSafeRule, 0},
+		"too unsure":         {with(func(p *inventory.Policy) { p.MinConfidence = 0.8 }), reason.NoSafeRule, 0},
+		"approval":           {with(func(p *inventory.Policy) { p.Mode = inventory.ModeApprove }), reason.AwaitsApproval, 0},
+		"max_collateral":     {with(func(p *inventory.Policy) { p.MaxCollateral = 1 }), reason.AwaitsApproval, 0},
+		"observing":          {with(func(p *inventory.Policy) { p.Mode = inventory.ModeObserve }), reason.PolicyObserves, 0},
+		"an observer ahead":  {ahead(inventory.ModeObserve, attack.Action{Kind: attack.Discard}), reason.NoSafeRule, 0},
+		"a diversion ahead":  {ahead(inventory.ModeAuto, redirect), reason.Mitigated, attack.Redirect},
+		"nothing in the way": {with(func(*inventory.Policy) {}), reason.Mitigated, attack.Discard},
+	} {
+		w := signatureWorld(t, nil, row.docs...)
+		same(t, name, row.code, w.decide(w.proposed("a", 0, "ipv4 proto tcp len 40")).Verdict.Reason.Code)
+		var active attack.ActionKind
+		for m := range w.s.Active() {
+			active = m.Action.Kind
+		}
+		same(t, name, row.active, active)
+	}
+}
+
+func TestLevelFiveDocuments(t *testing.T) {
+	w := worldAt(t, policy.LevelDefence, oneRouter(100)...)
+	eos := router("edge-9", "edge", "127.0.0.19", 100, flowspec.IPv4)
+	eos.ExtraMatches = []string{"packet-length"}
+	for _, doc := range []inventory.Document{
+		proposalPolicy(),
+		eos,
+		&inventory.Policy{Name: "bold", When: "signal.doubtful", Action: attack.Action{Kind: attack.Discard}},
+		&inventory.Customer{ID: "x", PacketCapacity: 1e5},
+		&inventory.Customer{ID: "x", Circuit: inventory.Circuit{Name: "ring", Capacity: 1e9}},
+	} {
+		w.must(policy.Refused, reason.Level, applyOne(doc))
+	}
+}
+
+func TestDoubtfulNeedsOptIn(t *testing.T) {
+	redirect := attack.Action{Kind: attack.Redirect, Target: flowspec.RouteTargetAS(64500, 666)}
+	w := signatureWorld(t, nil, proposalPolicy(), &inventory.Policy{Name: "divert", Priority: 5, When: "attack.inseparable", Action: redirect})
+	r := w.proposed("a", 0, "ipv4 proto esp")
+	r.Signal.Doubtful = true
+	if d := w.must(policy.Observed, reason.Doubtful, r); len(d.Changes) > 0 {
+		t.Error("a doubtful signal changed the state")
+	}
+	w.must(policy.Mitigated, reason.Applied, applyOne(&inventory.Policy{Name: "bold", When: "signal.doubtful", Require: inventory.RequireProposal}))
+	w.must(policy.Mitigated, reason.Mitigated, r)
+	w.expectRules("proto esp => discard")
+	r.Signal.Targets = pfxs("192.0.2.99/32")
+	w.must(policy.Observed, reason.Doubtful, r)
+}
+
+func TestRenewOnly(t *testing.T) {
+	w := signatureWorld(t, nil)
+	restored := w.signed("a", "ipv4 proto gre")
+	restored.Signal.RenewOnly = true
+	w.must(policy.Observed, reason.NothingToRenew, restored)
+	w.expectRules()
+	w.must(policy.Mitigated, reason.Mitigated, w.signed("a", "ipv4 proto udp len 900"))
+	d := w.must(policy.Merged, reason.Repetition, restored)
+	same(t, "renews without a change", true, decide.Renews(&d.Verdict, &restored.Signal) && len(d.Changes) == 0)
+	w.expectRules("proto udp len 900 => discard")
+}
+
+func TestCarpetOverWholePrefix(t *testing.T) {
+	wide := func(c *inventory.Customer, _ *inventory.Router, _ *inventory.Policy) {
+		c.Official = pfxs("198.18.0.0/16", "2001:db8::/32")
+		c.Links = []inventory.Link{{Prefix: pfx("198.18.255.252/30")}}
+	}
+	carpet := func(w *world, target, match string) *decide.SignalRequest {
+		r := w.signed(target, match)
+		r.Signal.Targets = pfxs(target)
+		return r
+	}
+	w := signatureWorld(t, wide)
+	w.must(policy.Mitigated, reason.Mitigated, carpet(w, "198.18.0.0/16", "ipv4 proto udp sport 389"))
+	w.must(policy.Merged, reason.Repetition, carpet(w, "198.18.0.0/16", "ipv4 proto udp sport 389"))
+	w.must(policy.Mitigated, reason.Mitigated, carpet(w, "2001:db8::/32", "ipv6 proto udp sport 389"))
+	same(t, "rules: 14 around the link, and one", 15, w.s.RuleCount())
+	same(t, "the link", []flowspec.Action(nil), w.firstRule("dst 198.18.255.252/30"))
+	w.must(policy.Refused, reason.TooWide, signal("plain", 0, attack.VectorUDPFlood, pfxs("198.18.0.0/16")))
+
+	guards := *inventory.DefaultSafeguards()
+	guards.WidestIPv4 = 24
+	w = signatureWorld(t, wide, &guards)
+	w.must(policy.Refused, reason.TooWide, carpet(w, "198.18.0.0/16", "ipv4 proto udp sport 389"))
+}
+
+// TestSoleDetectorFillsTheTable: ListTargets promises what the budgets then admit.
+func TestSoleDetectorFillsTheTable(t *testing.T) {
+	for want, more := range map[int][]inventory.Document{69: nil, 36: {&inventory.Detector{Name: "other", Trust: 1}}} {
+		w := signatureWorld(t, func(_ *inventory.Customer, r *inventory.Router, _ *inventory.Policy) { r.MaxPrefix = 100 }, more...)
+		same(t, "promised", want, decide.RouterLimitsOf(w.s, "flows")[0].Rules)
+		for i := range 80 {
+			r := w.signed(fmt.Sprint(i), fmt.Sprintf("ipv4 proto udp len %d", 100+i))
+			r.Signal.Source = "flows"
+			r.Signal.Targets = []netip.Prefix{netip.PrefixFrom(netip.AddrFrom4([4]byte{198, 51, 100, byte(i)}), 32)}
+			w.decide(r)
+		}
+		same(t, "announced", want, w.s.RuleCount())
+	}
+}
+
+func TestExtraMatches(t *testing.T) {
+	edge := router("edge-1", "edge", "127.0.0.11", 3000, flowspec.IPv4, flowspec.IPv6)
+	edge.Profile = "eos"
+	edge.AcceptUntested = true
+	stated := *edge
+	stated.ExtraMatches = []string{"packet-length"}
+	w := signatureWorld(t, nil)
+	w.must(policy.Mitigated, reason.Applied, applyOne(edge))
+	w.must(policy.Refused, reason.RouterProfile, w.signed("a", "ipv4 proto udp len 900"))
+	w.must(policy.Mitigated, reason.Applied, applyOne(&stated))
+	w.must(policy.Mitigated, reason.Mitigated, w.signed("a", "ipv4 proto udp len 900"))
+	w.must(policy.Refused, reason.RouterProfile, applyOne(edge))
+	misspelt := stated
+	misspelt.ExtraMatches = []string{"length"}
+	w.must(policy.Refused, reason.Malformed, applyOne(&misspelt))
+}
+
+func TestCircuitHasOneCapacity(t *testing.T) {
+	on := func(id inventory.CustomerID, capacity flowspec.BytesPerSecond) inventory.Document {
+		return &inventory.Customer{ID: id, Circuit: inventory.Circuit{Name: "ring", Capacity: capacity}}
+	}
+	w := signatureWorld(t, nil, on("x", 1e9), on("y", 1e9))
+	w.must(policy.Refused, reason.Malformed, applyOne(on("x", 2e9)))
+	w.must(policy.Refused, reason.Malformed, applyOne(on("z", 0)))
+	w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{on("x", 2e9), on("y", 2e9)}})
+}
+
+func TestAttackOnInfrastructure(t *testing.T) {
+	w := signatureWorld(t, nil, &inventory.ProtectedBlock{Name: "core", Kind: inventory.BlockInfrastructure, Prefixes: pfxs("192.0.2.0/24")})
+	r := w.signed("a", "ipv4 proto udp sport 123")
+	r.Signal.Targets = pfxs("192.0.2.1/32")
+	w.must(policy.Refused, reason.Infrastructure, r)
+	r.Signal.Signatures = nil
+	w.must(policy.Refused, reason.TargetProtected, r)
+}
+
+func TestSignatureSparesOnlyPathMTUDiscovery(t *testing.T) {
+	w := signatureWorld(t, func(_ *inventory.Customer, r *inventory.Router, _ *inventory.Policy) {
+		r.Profile = "iosxr-asr9k"
+		r.AcceptUntested = true
+	})
+	w.must(policy.Mitigated, reason.Mitigated, w.signed("a", "ipv4 proto icmp icmp-type 3"))
+	same(t, "port unreachable", true, w.firstRule("ipv4 proto icmp icmp-type 3 icmp-code 3") != nil)
+	same(t, "fragmentation needed", false, w.firstRule("ipv4 proto icmp icmp-type 3 icmp-code 4") != nil)
+	w.must(policy.Refused, reason.Contradiction, w.signed("b", "ipv4 proto icmp icmp-type 3 icmp-code 4"))
+}
+
+func TestProposedLimitWithoutProtocolIsNotSplit(t *testing.T) {
+	for _, match := range []string{"ipv4 len 100-1500", "ipv6 len 100-1500"} {
+		w := signatureWorld(t, nil, proposalPolicy())
+		w.decide(w.proposed("a", 300e6, match))
+		rules := 0
+		for m := range w.s.Active() {
+			rules += len(m.Rules)
+		}
+		same(t, match, 1, rules)
+	}
+	w := signatureWorld(t, nil, proposalPolicy())
+	w.decide(w.proposed("a", 300e6, "ipv4 proto icmp"))
+	same(t, "a limit on ICMP stays", true, w.firstRule("ipv4 proto icmp icmp-type 8") != nil)
+}

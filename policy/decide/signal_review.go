@@ -1,0 +1,234 @@
+package decide
+
+import (
+	"cmp"
+	"net/netip"
+	"slices"
+
+	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/attack"
+	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/space"
+)
+
+// maxWithdrawals bounds the withdrawals that are remembered of one attack. Beyond it, the attack gets no further rule.
+const maxWithdrawals = 16
+
+func withdrawalOf(m *policy.Mitigation) policy.Withdrawal {
+	return policy.Withdrawal{Mitigation: m.ID, Vector: m.Vector, Targets: space.Fewest(m.Targets), Matches: m.AttackMatches()}
+}
+
+// discardsDiffer reports whether the discards differ by more than sampling noise.
+func discardsDiffer(a *policy.AttackSignatures, b *policy.AttackSignatures) bool {
+	return !attack.NearlyCovers(a.Discards, b.Discards) || !attack.NearlyCovers(b.Discards, a.Discards)
+}
+
+// sameReporter reports whether both are signals of one detector about one attack.
+func sameReporter(a *policy.Attack, other *policy.Attack) bool {
+	return a.Source == other.Source && cmp.Or(a.Signatures.PartOf, a.AttackID) == cmp.Or(other.Signatures.PartOf, other.AttackID)
+}
+
+// remembersSignatures reports whether the signal has matches of its own, and the log can hold them.
+func (c *signalCase) remembersSignatures() bool {
+	return c.s.Level() >= policy.LevelOutcome && (len(c.sig.Signatures) > 0 || c.sig.Proposal != nil)
+}
+
+// rememberSignatures fills in what the attack's next record says of signatures.
+func (c *signalCase) rememberSignatures() {
+	out := &c.attack.Attack.Signatures
+	out.Withdrawn = c.att.Signatures.Withdrawn
+	if !c.remembersSignatures() {
+		return
+	}
+	out.PartOf = c.sig.PartOf
+	for _, g := range c.sig.Signatures {
+		if g.Measured && g.LegitimateShare <= attack.CleanShare {
+			out.Discards = append(out.Discards, g.Match)
+		}
+	}
+	if p := c.sig.Proposal; p != nil && p.LimitBitsPerSecond == 0 && !c.sig.Doubtful {
+		out.Discards = p.Matches
+	}
+}
+
+// reviewed takes out of the signal's matches what a person withdrew, and what another collector spares. It has an answer if all of
+// them were withdrawn.
+func (c *signalCase) reviewed() (Decision, bool) {
+	if !c.remembersSignatures() || c.sig.RenewOnly {
+		return Decision{}, false
+	}
+	siblings, peers := c.neighbours()
+	if c.current == nil { // a new part must not bring back what was withdrawn of another part
+		for _, a := range siblings {
+			c.inheritWithdrawals(a)
+		}
+	}
+	if !c.sig.Doubtful {
+		for _, w := range c.attack.Attack.Signatures.Withdrawn {
+			if !c.leaveOutWithdrawn(&w) {
+				return c.staysWithdrawn(&w), true
+			}
+		}
+	}
+	if len(c.attack.Attack.Signatures.Discards) > 0 {
+		c.agreeWith(peers, siblings)
+	}
+	return Decision{}, false
+}
+
+// neighbours returns the other attacks on the signal's targets: the parts of the same attack, and the recent discards of the same
+// flood by other detectors or collectors.
+func (c *signalCase) neighbours() (siblings, peers []*policy.Attack) {
+	mine := &c.attack.Attack
+	for _, t := range mine.Targets {
+		for _, a := range c.s.AttacksNear(t) {
+			itself := a.Source == mine.Source && a.AttackID == mine.AttackID
+			recent := c.e.At.Sub(a.At) < policy.AttackWindow && stillReported(a, c.s, c.e.At) && trustIn(c.s, a.Source) > 0
+			switch {
+			case itself || slices.Contains(siblings, a) || slices.Contains(peers, a):
+			case sameReporter(a, mine):
+				siblings = append(siblings, a)
+			case recent && len(a.Signatures.Discards) > 0 && len(peers) < policy.MaxCauses:
+				if mayNarrowTo(mine, a) {
+					peers = append(peers, a)
+				}
+			}
+		}
+	}
+	return siblings, peers
+}
+
+func (c *signalCase) inheritWithdrawals(from *policy.Attack) {
+	for _, w := range from.Signatures.Withdrawn {
+		c.noteWithdrawal(w)
+	}
+	if m, ok := c.s.Mitigation(from.Mitigation); ok && m.EndedByPerson() {
+		c.noteWithdrawal(withdrawalOf(m))
+	}
+}
+
+func (c *signalCase) noteWithdrawal(w policy.Withdrawal) {
+	list := &c.attack.Attack.Signatures.Withdrawn
+	if !slices.ContainsFunc(*list, func(known policy.Withdrawal) bool { return known.Mitigation == w.Mitigation }) {
+		*list = append(slices.Clip(*list), w)
+	}
+}
+
+func withdrawalConcerns(w *policy.Withdrawal, targets []netip.Prefix) bool {
+	return len(space.Intersect(space.Outermost(targets), w.Targets)) > 0
+}
+
+// leaveOutWithdrawn narrows the signal's matches so that they take nothing of w, and reports whether any are left. A match that
+// overlaps w under the same vector is the same traffic in other words, and goes whole.
+func (c *signalCase) leaveOutWithdrawn(w *policy.Withdrawal) bool {
+	if !withdrawalConcerns(w, c.sig.Targets) {
+		return true
+	}
+	if len(c.attack.Attack.Signatures.Withdrawn) > maxWithdrawals {
+		return false
+	}
+	changed, left := c.rewriteMatches(func(m flowspec.Match) []flowspec.Match {
+		if attack.NearlyCovers(w.Matches, []flowspec.Match{m}) {
+			return nil
+		}
+		for _, gone := range w.Matches {
+			rest, ok := attack.Avoiding(m, gone)
+			if !ok || (c.sig.Vector == w.Vector && !m.Disjoint(gone)) {
+				return nil
+			}
+			m = rest
+		}
+		return []flowspec.Match{m}
+	})
+	if changed {
+		c.remarks = append(c.remarks, "what "+policy.MitigationList([]policy.MitigationID{w.Mitigation})+" matched is left out, since a person ended it")
+	}
+	return left
+}
+
+// withdrawalHitBy returns a withdrawal of the attack whose packets the matches would take; nil if there is none.
+func (c *signalCase) withdrawalHitBy(matches []flowspec.Match) *policy.Withdrawal {
+	for _, w := range c.attack.Attack.Signatures.Withdrawn {
+		hit := slices.ContainsFunc(matches, func(m flowspec.Match) bool { return len(meeting(m, w.Matches)) > 0 })
+		if hit && withdrawalConcerns(&w, c.sig.Targets) {
+			return &w
+		}
+	}
+	return nil
+}
+
+// staysWithdrawn answers a signal that asks only for what was withdrawn. A rule for a later vector has lost its evidence by that.
+func (c *signalCase) staysWithdrawn(w *policy.Withdrawal) Decision {
+	why := reason.StaysWithdrawn.Textf("M%d for attack %q was withdrawn: start one manually, or send the attack under another id",
+		w.Mitigation, c.sig.AttackID)
+	if m, ok := c.s.Mitigation(w.Mitigation); ok {
+		why = staysWithdrawn(c.sig, m).Verdict.Reason
+	}
+	d := c.standDown(why)
+	d.Verdict.Mitigation = w.Mitigation
+	return d
+}
+
+// keepWithdrawn ties an attack that loses its rules to its last withdrawn mitigation, if it has one. An unanswered attack would be
+// forgotten within minutes, and its withdrawals with it.
+func (c *signalCase) keepWithdrawn() bool {
+	for _, w := range slices.Backward(c.attack.Attack.Signatures.Withdrawn) {
+		if _, ok := c.s.Mitigation(w.Mitigation); ok {
+			c.attack.Attack.Mitigation = w.Mitigation
+			return true
+		}
+	}
+	return false
+}
+
+// hasOtherVector reports whether the signal has a signature that takes no packet of m.
+func (c *signalCase) hasOtherVector(m *policy.Mitigation) bool {
+	return c.remembersSignatures() &&
+		slices.ContainsFunc(c.sig.Signatures, func(g attack.Signature) bool { return len(meeting(g.Match, m.AttackMatches())) == 0 })
+}
+
+// meeting returns the matches that take some packet of m.
+func meeting(m flowspec.Match, matches []flowspec.Match) []flowspec.Match {
+	var out []flowspec.Match
+	for _, other := range matches {
+		if !m.Disjoint(other) {
+			out = append(out, other)
+		}
+	}
+	return out
+}
+
+// rewriteMatches replaces each signature and each proposed match of the signal, in a copy. It reports whether that changed any,
+// and whether any is left.
+func (c *signalCase) rewriteMatches(rewrite func(flowspec.Match) []flowspec.Match) (changed, left bool) {
+	noting := func(m flowspec.Match) []flowspec.Match {
+		out := rewrite(m)
+		changed = changed || len(out) != 1 || !out[0].Equal(m)
+		left = left || len(out) > 0
+		return out
+	}
+	sig := *c.sig
+	sig.Signatures = nil
+	for _, g := range c.sig.Signatures {
+		parts := noting(g.Match)
+		for _, m := range parts {
+			part := g
+			part.Match = m
+			part.AttackShare /= float64(len(parts))
+			sig.Signatures = append(sig.Signatures, part)
+		}
+	}
+	if c.sig.Proposal != nil {
+		proposal := *c.sig.Proposal
+		proposal.Matches = nil
+		for _, m := range c.sig.Proposal.Matches {
+			proposal.Matches = append(proposal.Matches, noting(m)...)
+		}
+		sig.Proposal = &proposal
+	}
+	if left {
+		c.sig = &sig
+	}
+	return changed, left
+}

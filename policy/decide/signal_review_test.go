@@ -1,0 +1,117 @@
+package decide_test
+
+import (
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/attack"
+	"github.com/tidegate/tidegate/policy/decide"
+	"github.com/tidegate/tidegate/policy/reason"
+)
+
+func TestWithdrawalCoversItsSignaturesOnly(t *testing.T) {
+	const ntp, memcached = "ipv4 proto udp sport 123 len 468", "ipv4 proto udp sport 11211"
+	w := signatureWorld(t, nil, proposalPolicy())
+	report := func(vector attack.Vector, matches ...string) *decide.SignalRequest {
+		r := w.signed("a", matches...)
+		r.Signal.Source = "flows"
+		r.Signal.Vector = vector
+		return r
+	}
+	first := w.must(policy.Mitigated, reason.Mitigated, report(attack.VectorNTPAmplification, ntp))
+	w.must(policy.Ended, reason.Withdrawn, &decide.WithdrawRequest{ID: first.Verdict.Mitigation})
+	for _, sameTraffic := range []string{ntp, "ipv4 proto udp sport 123", "ipv4 proto udp len 400-500"} {
+		w.must(policy.Observed, reason.StaysWithdrawn, report(attack.VectorNTPAmplification, sameTraffic))
+	}
+	part := w.proposed("a-limit", 1e6, "ipv4 proto udp sport 123")
+	part.Signal.PartOf = "a"
+	part.Signal.Vector = attack.VectorNTPAmplification
+	w.must(policy.Observed, reason.StaysWithdrawn, part)
+
+	w.must(policy.Mitigated, reason.Mitigated, report("memcached_amplification", ntp, memcached))
+	w.must(policy.Merged, reason.Repetition, report("memcached_amplification", ntp, memcached))
+	w.decide(report("memcached_amplification", "ipv4 proto udp sport 123|11211"))
+	w.expectRules("proto udp sport 11211 => discard")
+
+	for range 3 { // longer than an unanswered attack is remembered
+		w.must(policy.Observed, reason.StaysWithdrawn, report(attack.VectorNTPAmplification, ntp))
+		w.expectRules()
+		w.now = w.now.Add(policy.AttackWindow)
+		w.decide(&decide.LeaseRequest{})
+	}
+}
+
+func TestCollectorsSpareEachOthersServices(t *testing.T) {
+	const flood, vpn = "ipv4 proto udp dport 4000 len 500", "ipv4 proto udp dport 51820 len 500"
+	for name, views := range map[string][]string{
+		"one inside the other": {"ipv4 proto udp dport !=51820 len 200-1400", "ipv4 proto udp len 200-1400"},
+		"different components": {"ipv4 proto udp dport !=51820", "ipv4 proto udp len 200-1400"},
+	} {
+		for range 2 {
+			slices.Reverse(views)
+			w := signatureWorld(t, nil)
+			for round := range 3 {
+				w.decide(w.signed("one", views[0]))
+				w.decide(w.signed("two", views[1]))
+				if w.firstRule(flood) == nil || w.firstRule(vpn) != nil || w.s.ActiveCount() != 1 {
+					t.Fatalf("%s, round %d, first %q: flood %v, VPN %v, %d mitigations",
+						name, round, views[0], w.firstRule(flood), w.firstRule(vpn), w.s.ActiveCount())
+				}
+				w.now = w.now.Add(time.Minute)
+			}
+			if w.s.NextID() > 3 {
+				t.Errorf("%s: the rule flaps, next is M%d", name, w.s.NextID())
+			}
+		}
+	}
+}
+
+func TestCollectorsFollowTheAttack(t *testing.T) {
+	const narrow, wide, ntp = "ipv4 proto udp len 600-900", "ipv4 proto udp len 300-1200", "ipv4 proto udp sport 123"
+	w := signatureWorld(t, nil)
+	w.decide(w.signed("one", narrow))
+	w.decide(w.signed("two", narrow))
+	w.decide(w.signed("one", wide))
+	w.expectRules("proto udp len 600-900 => discard")
+	w.decide(w.signed("two", wide))
+	same(t, "widened by both", true, w.firstRule("ipv4 proto udp len 300") != nil)
+
+	w.decide(w.signed("two", wide, ntp))
+	same(t, "a vector that only one sees", true, w.firstRule("ipv4 proto udp sport 123 len 100") != nil)
+
+	w.now = w.now.Add(policy.AttackWindow)
+	w.decide(w.signed("two", "ipv4 proto udp"))
+	same(t, "a silent collector no longer counts", true, w.firstRule("ipv4 proto udp sport 9 len 100") != nil)
+}
+
+func TestCollectorsAgreeAcrossVectorsAndTargets(t *testing.T) {
+	const flood, vpn = "ipv4 proto udp sport 123 dport 4000 len 468", "ipv4 proto udp sport 999 dport 51820 len 468"
+	const host, network = "198.51.100.7/32", "198.51.100.0/28"
+	for _, tc := range []struct {
+		name, target, wide, narrow string
+		vector                     attack.Vector // of the narrow report, which is on the host
+		spared                     bool
+	}{
+		{"another name", host, "ipv4 proto udp", "ipv4 proto udp dport !=51820", attack.VectorNTPAmplification, true},
+		{"the same lengths", host, "ipv4 proto udp len 468", "ipv4 proto udp sport 123 len 468", attack.VectorNTPAmplification, true},
+		{"wider targets", network, "ipv4 proto udp", "ipv4 proto udp dport !=51820", attack.VectorUDPFlood, true},
+		{"another flood", host, "ipv4 proto udp", "ipv4 proto udp sport 123", attack.VectorNTPAmplification, false},
+		{"another flood on one host", network, "ipv4 proto udp", "ipv4 proto udp dport 4000", attack.VectorUDPFlood, false},
+	} {
+		w := signatureWorld(t, nil)
+		for round := range 3 {
+			wide := w.signed("one", tc.wide)
+			wide.Signal.Targets = pfxs(tc.target)
+			narrow := w.signed("two", tc.narrow)
+			narrow.Signal.Vector = tc.vector
+			w.decide(wide)
+			w.decide(narrow)
+			if round > 0 && (w.firstRule(flood) == nil || (w.firstRule(vpn) == nil) != tc.spared) {
+				t.Errorf("%s, round %d: flood %v, VPN %v", tc.name, round, w.firstRule(flood), w.firstRule(vpn))
+			}
+			w.now = w.now.Add(time.Minute)
+		}
+	}
+}

@@ -1,0 +1,187 @@
+package decide
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/bgp/wanted"
+	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/attack"
+	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/space"
+)
+
+// fallback says how much precision a decision has given up because a more precise one was not possible.
+type fallback uint8
+
+const (
+	noFallback         fallback = iota
+	withoutRequirement          // policies with a requirement are skipped
+	withoutTrust                // trust_hints is ignored too
+)
+
+// meets reports whether the signal meets a policy's requirement.
+func (seen *reportedAttack) meets(r inventory.Requirement) bool {
+	switch {
+	case r == "":
+		return true
+	case seen.fallback != noFallback:
+		return false
+	case r == inventory.RequireProposal: // doubtful traffic harms nothing, so no rule against it delivers more
+		return seen.Proposal != nil && (seen.Proposal.Helps() || seen.Doubtful)
+	case seen.Inseparable:
+		return false
+	case r == inventory.RequireCleanSignature:
+		return seen.HasCleanSignatures()
+	case len(seen.Signatures) > 0:
+		return !slices.ContainsFunc(seen.Signatures, func(g attack.Signature) bool { return g.Collateral() > attack.CleanShare })
+	}
+	return seen.HasDistinctHints()
+}
+
+// match sets the matches with which the chosen policy answers the signal.
+func (c *chosen) match(s *policy.State, sig *reportedAttack) (r reason.Reason) {
+	pol, family := c.policy, space.FamilyOf(c.targets[0])
+	action, trusts := pol.First().Action, pol.TrustHints > 0 && sig.fallback < withoutTrust
+	switch {
+	case action.Scrubber != "":
+		c.variants = policy.MatchAll(family)
+	case action.RouteKind() != wanted.FlowSpec:
+		c.variants, c.notes, r = matchesOf(sig.Signal, action, family)
+	case sig.usesProposal(pol):
+		return c.matchProposal(s, sig)
+	case len(sig.Signatures) > 0 && (trusts || len(pol.MatchOn) == 0):
+		c.trusted = trusts
+		return c.matchSignatures(s, sig)
+	case pol.Require != "" || trusts && sig.confidence >= pol.TrustHints:
+		c.trusted = true
+		c.variants, c.notes, r = attack.TrustedHints(sig.Signal)
+	default:
+		c.variants, c.notes, r = matchesOf(pol.Narrowed(sig.Signal), action, family)
+		if len(sig.Signatures) > 0 && sig.fallback == noFallback {
+			sig.warnings = append(sig.warnings, fmt.Sprintf("the signatures are not used: policy %s has match_on and no trust_hints", pol.Name))
+		}
+	}
+	for _, note := range c.notes {
+		if strings.HasPrefix(note, attack.IgnoredPorts) || strings.HasSuffix(note, attack.IgnoredProtocols) {
+			sig.warnings = append(sig.warnings, note)
+		}
+	}
+	return r
+}
+
+// matchSignatures uses the signal's signatures. One that cannot be used is left out with a warning, never widened.
+func (c *chosen) matchSignatures(s *policy.State, sig *reportedAttack) reason.Reason {
+	var last reason.Reason
+	for _, g := range sig.Signatures {
+		matches, r := c.usable(s, sig.Signal, g)
+		if r.Code != "" {
+			last = r
+			sig.warnings = append(sig.warnings, fmt.Sprintf("%s%s: %s", policy.OmittedSignature, g, r.Text))
+			continue
+		}
+		c.variants, c.signatures = append(c.variants, matches...), append(c.signatures, g)
+		c.notes = append(c.notes, "signature "+g.String())
+	}
+	slices.SortFunc(c.variants, flowspec.Compare)
+	switch c.variants = slices.CompactFunc(c.variants, flowspec.Match.Equal); {
+	case len(c.variants) == 0:
+		return last
+	case len(c.variants) > attack.MaxVariants:
+		return reason.TooManyVariants.Textf("the signatures need %d matches for each destination, at most %d are permitted: use fewer values", len(c.variants), attack.MaxVariants)
+	}
+	return reason.Reason{}
+}
+
+// usable returns the matches of a signature, or why it may not be announced.
+func (c *chosen) usable(s *policy.State, sig *attack.Signal, g attack.Signature) ([]flowspec.Match, reason.Reason) {
+	if c.policy.Require != "" && g.Collateral() > attack.CleanShare {
+		return nil, reason.NoSafeRule.Textf("it matches too much legitimate traffic")
+	}
+	return c.permitted(s, sig, g)
+}
+
+// permitted returns the matches of a signature unless an opt-out, protected space or a router rules it out.
+func (c *chosen) permitted(s *policy.State, sig *attack.Signal, g attack.Signature) ([]flowspec.Match, reason.Reason) {
+	matches, r := g.Matches()
+	if r.Code != "" {
+		return nil, r
+	}
+	// A signature must not carry a vector that the customer opted out of under another vector's name.
+	for _, v := range c.customer.ManualVectors {
+		for _, m := range matches {
+			if v.Overlaps(m) && !sig.Vector.Contains(m) || v.Contains(m) && !sig.Vector.Within(v, m.Family) && !onlyLaterFragments(&m) {
+				return nil, c.customer.OptedOut(v)
+			}
+		}
+	}
+	if r := checkSources(s, matches); r.Code != "" {
+		return nil, r
+	}
+	trial := draft{origin: policy.FromPolicy, targets: c.targets, cut: policy.Cut{Pieces: c.targets}, variants: matches, action: c.action, groups: c.policy.Groups}
+	return matches, trial.fitRouters(s)
+}
+
+// nextFallback returns the less precise attempt that may succeed where d did not; false if d is final.
+func (c *signalCase) nextFallback(d *Decision) (fallback, bool) {
+	pol := c.chosen.policy
+	if pol == nil || pol.Mode == inventory.ModeObserve || pol.Require != "" && pol.AsksSomewhere() {
+		return 0, false
+	}
+	hints := len(c.sig.Signatures) == 0 && c.sig.Proposal == nil
+	var widen bool
+	switch d.Verdict.Reason.Code {
+	case reason.TooWide, reason.LowConfidence: // the safeguards may permit a milder action on the same match
+		return withoutRequirement, pol.Require != ""
+	case reason.SourceProtected, reason.Contradiction:
+		widen = hints
+	case reason.RouterProfile, reason.TooManyVariants:
+		widen = hints || c.chosen.customer.Capacity > 0 // a fixed coarse limit may be worse than none
+	case reason.RouterEntries, reason.RouterBudget:
+		widen = hints && c.current == nil
+	default:
+	}
+	return withoutTrust, widen && (pol.Require != "" || c.chosen.trusted)
+}
+
+// widensMeasured reports whether a fallback would filter by a match that the detector has not measured, in place of a clean one.
+func (c *signalCase) widensMeasured() bool {
+	diverts := c.chosen.policy != nil && c.chosen.policy.First().Action.Diverts()
+	return c.sig.HasCleanSignatures() && len(c.chosen.signatures) == 0 && !diverts
+}
+
+// reuseSignatures gives the draft the matches of a running mitigation that differ only by sampling noise, so that rules do not churn. If
+// another attack leads that mitigation, two collectors share it, and it follows the first.
+func (c *signalCase) reuseSignatures() {
+	p := c.draft
+	if len(c.chosen.signatures) == 0 {
+		return
+	}
+	for m := range c.s.ActiveNear(p.customer.ID, p.cut.Pieces, false) {
+		if m.Policy != p.policy || !targetsWithin(p.targets, m.Targets) || !attack.NearlyCovers(m.AttackMatches(), p.variants) {
+			continue
+		}
+		follows := m.Phase == policy.Active && len(m.Causes) > 0 && !c.attack.Attack.IsCause(m.Causes[0])
+		alike := attack.NearlyCovers(p.variants, m.AttackMatches())
+		mayBeWider := follows && len(c.attack.Attack.Signatures.Discards) == 0 // a wider rule may cut what only this detector sees
+		if mayBeWider || (alike && (follows || c.e.At.Sub(m.Created) < narrowEvery)) {
+			trial := *p
+			if trial.variants = m.AttackMatches(); trial.fit(c.s).Code == "" && trial.fits(m) {
+				p.variants = m.AttackMatches()
+				return
+			}
+		}
+	}
+}
+
+// lostEvidence reports whether the attack's mitigation rests on a requirement that its latest signal no longer meets.
+func (c *signalCase) lostEvidence() bool {
+	if c.current == nil {
+		return false
+	}
+	pol, ok := c.s.Policy(c.current.Policy)
+	return ok && !c.seen.meets(pol.Require)
+}

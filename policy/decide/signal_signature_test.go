@@ -1,0 +1,199 @@
+package decide_test
+
+import (
+	"math"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/attack"
+	"github.com/tidegate/tidegate/policy/decide"
+	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/reason"
+)
+
+// signatureWorld has a customer of 1 Gbps, one router, a policy for clean signatures and a scaled one for the rest.
+func signatureWorld(t *testing.T, change func(*inventory.Customer, *inventory.Router, *inventory.Policy), more ...inventory.Document) *world {
+	t.Helper()
+	customer := &inventory.Customer{ID: "a", Name: "A", Official: pfxs("198.51.100.0/24", "2001:db8::/48"), Capacity: 125e6}
+	edge := router("edge-1", "edge", "127.0.0.11", 3000, flowspec.IPv4, flowspec.IPv6)
+	coarse := &inventory.Policy{
+		Name: "coarse", MatchOn: []inventory.Hint{inventory.HintNone}, TrustHints: 0.8, CapacityShare: 2, Action: attack.Action{Kind: attack.RateLimit, Rate: 1e6},
+	}
+	if change != nil {
+		change(customer, edge, coarse)
+	}
+	clean := &inventory.Policy{Name: "clean", Priority: 1, Require: inventory.RequireCleanSignature, Action: attack.Action{Kind: attack.Discard}}
+	w := newWorld(t, edge)
+	w.decide(&decide.FinalizeRequest{Level: policy.LevelMax})
+	w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: append(more, customer, coarse, clean)})
+	return w
+}
+
+// signed is a UDP flood of 8 Gbps with clean signatures.
+func (w *world) signed(id string, matches ...string) *decide.SignalRequest {
+	w.t.Helper()
+	r := signal(id, 0, attack.VectorUDPFlood, pfxs("198.51.100.7/32"))
+	r.Signal.Source, r.Signal.BitsPerSecond = id, 8e9
+	for _, text := range matches {
+		m, err := flowspec.ParseMatch(text)
+		if err != nil {
+			w.t.Fatal(err)
+		}
+		if m.Family == flowspec.IPv6 {
+			r.Signal.Targets = pfxs("2001:db8::7/128")
+		}
+		r.Signal.Signatures = append(r.Signal.Signatures, attack.Signature{Match: m, Measured: true})
+	}
+	return r
+}
+
+// expectRules compares the rules of all active mitigations, without their destination.
+func (w *world) expectRules(want ...string) {
+	w.t.Helper()
+	var got []string
+	for m := range w.s.Active() {
+		for _, r := range m.Rules {
+			got = append(got, strings.SplitN(r.String(), " ", 3)[2])
+		}
+	}
+	same(w.t, "rules", want, got)
+}
+
+func TestSignatureUpdates(t *testing.T) {
+	w := signatureWorld(t, nil)
+	w.must(policy.Mitigated, reason.Mitigated, w.signed("a", "ipv4 proto udp len 600-900"))
+	if d := w.must(policy.Merged, reason.Repetition, w.signed("a", "ipv4 proto udp len 602-903")); len(d.Changes) > 0 {
+		t.Error("sampling noise changed the state")
+	}
+	w.must(policy.Merged, reason.Merged, w.signed("b", "ipv4 proto udp len 603-901"))
+	w.expectRules("proto udp len 600-900 => discard")
+
+	w.now = w.now.Add(10 * time.Second)
+	w.must(policy.Mitigated, reason.Mitigated, w.signed("a", "ipv4 proto gre"))
+	w.must(policy.Merged, reason.Merged, w.signed("b", "ipv4 proto gre"))
+	w.expectRules("proto gre => discard")
+
+	a, b := w.signed("a"), w.signed("b")
+	a.Signal.Inseparable, b.Signal.Surge = true, true
+	expectText(t, w.must(policy.Observed, reason.NoSafeRule, a).Verdict.Reason, "--target 198.51.100.7/32 --rate 600Mbps", "--rtbh")
+	w.expectRules("proto gre => discard")
+	w.must(policy.Observed, reason.LegitimateSurge, b)
+	w.expectRules()
+	w.must(policy.Mitigated, reason.Mitigated, w.signed("a", "ipv4 proto gre"))
+}
+
+func TestSignatureIsNeverWidenedSilently(t *testing.T) {
+	const long, port = "ipv6 proto udp len 900", "ipv6 proto udp sport 7000"
+	xr := func(_ *inventory.Customer, r *inventory.Router, _ *inventory.Policy) {
+		r.Profile, r.AcceptUntested = "iosxr-asr9k", true
+	}
+	w := signatureWorld(t, xr)
+	if got := w.s.UnsupportedComponents(flowspec.IPv6); !slices.Contains(got, flowspec.PacketLength) || slices.Contains(got, flowspec.SourcePort) {
+		t.Errorf("unsupported: %v", got)
+	}
+	expectText(t, w.decide(w.signed("a", long, port)).Verdict.Reason, "NOT mitigated", "len 900", "edge-1")
+	w.expectRules("proto udp sport 7000 => discard")
+	w.must(policy.Refused, reason.RouterProfile, w.signed("a", long))
+	w.expectRules("proto udp sport 7000 => discard")
+	unmeasured := w.signed("a", long)
+	unmeasured.Signal.Signatures[0].Measured = false
+	expectText(t, w.decide(unmeasured).Verdict.Reason, "fallback to a wider match", "edge-1")
+	w.expectRules("proto udp => rate 600Mbps")
+
+	w = signatureWorld(t, func(c *inventory.Customer, r *inventory.Router, p *inventory.Policy) { xr(c, r, p); c.Capacity = 0 })
+	w.must(policy.Refused, reason.RouterProfile, w.signed("a", long))
+}
+
+func TestSignatureRespectsOptOut(t *testing.T) {
+	w := signatureWorld(t, func(c *inventory.Customer, _ *inventory.Router, _ *inventory.Policy) {
+		c.ManualVectors = []attack.Vector{attack.VectorSYNFlood, attack.VectorDNSAmplification}
+	})
+	expectText(t, w.decide(w.signed("a", "ipv4 proto tcp len 40", "ipv4 proto udp sport 53", "ipv4 proto udp len 900")).Verdict.Reason, "manual_vectors")
+	w.expectRules("proto udp len 900 => discard")
+}
+
+func TestSignatureBelowDiscardConfidence(t *testing.T) {
+	guards := *policy.NewState().Safeguards()
+	guards.MinConfidence.Discard = 0.9
+	w := signatureWorld(t, nil, &guards)
+	w.decide(w.signed("a", "ipv4 proto udp len 900"))
+	w.expectRules("proto udp len 900 => rate 20Mbps")
+}
+
+func TestRoutersShareTheCapacity(t *testing.T) {
+	w := signatureWorld(t, nil, router("edge-2", "edge", "127.0.0.12", 3000, flowspec.IPv4))
+	w.decide(w.signed("a"))
+	w.expectRules("proto udp => rate 300Mbps")
+}
+
+func TestVictimsShareTheCapacity(t *testing.T) {
+	w := signatureWorld(t, nil)
+	second := w.signed("b")
+	second.Signal.Targets = pfxs("198.51.100.8/32")
+	for range 3 {
+		w.decide(w.signed("a"))
+		w.decide(second)
+	}
+	w.expectRules("proto udp => rate 300Mbps", "proto udp => rate 300Mbps")
+	same(t, "next id", policy.MitigationID(4), w.s.NextID())
+}
+
+func TestInseparableAttackReachesScrubber(t *testing.T) {
+	w := signatureWorld(t, func(_ *inventory.Customer, _ *inventory.Router, p *inventory.Policy) {
+		p.Action = attack.Action{Kind: attack.Redirect, Target: flowspec.RouteTargetAS(64500, 666)}
+	})
+	r := w.signed("a")
+	r.Signal.Inseparable = true
+	w.must(policy.Mitigated, reason.Mitigated, r)
+}
+
+func TestSignaturesBeforeFinalize(t *testing.T) {
+	w := newWorld(t)
+	w.decide(w.signed("a", "ipv4 proto udp len 900"))
+	w.expectRules("proto udp len 900 => rate 8Mbps")
+}
+
+func TestMalformedAnalysis(t *testing.T) {
+	w := newWorld(t)
+	for field, change := range map[string]func(*attack.Signal){
+		"inseparable":                    func(s *attack.Signal) { s.Inseparable = true },
+		"explanation":                    func(s *attack.Signal) { s.Explanation = "two\nlines" },
+		"baseline_bits_per_second":       func(s *attack.Signal) { s.BaselineBitsPerSecond = -1 },
+		"signatures":                     func(s *attack.Signal) { s.Signatures = slices.Repeat(s.Signatures, 9) },
+		"signatures[0].legitimate_share": func(s *attack.Signal) { s.Signatures[0].LegitimateShare = math.NaN() },
+		"signatures[0].match":            func(s *attack.Signal) { s.Targets = pfxs("2001:db8::7/128") },
+	} {
+		r := w.signed("a", "ipv4 proto udp")
+		change(&r.Signal)
+		same(t, "field", field, w.must(policy.Refused, reason.Malformed, r).Violations[0].Field)
+	}
+	for _, text := range []string{"dst 198.51.100.0/24 proto udp", "src 0.0.0.0/0", "ipv4 len 0-65535"} {
+		w.must(policy.Refused, reason.Malformed, w.signed("a", text))
+	}
+}
+
+func TestICMPForIPv6Target(t *testing.T) {
+	r := discard("2001:db8:100::7/128")
+	r.Match = match(t, "ipv6 proto icmp")
+	expectText(t, newWorld(t).must(policy.Refused, reason.Malformed, r).Verdict.Reason, "icmpv6")
+}
+
+// TestAnswerNamesWhatIsNotMatched: values from flow records that do not mean the same in a rule.
+func TestAnswerNamesWhatIsNotMatched(t *testing.T) {
+	for text, want := range map[string]string{"ipv4 proto icmpv6": "write proto icmp", "ipv4 proto udp sport 0|53": "frag is-fragment", "ipv4 proto udp sport 0-1023": ""} {
+		r := discard("198.51.100.7/32")
+		r.Match = match(t, text)
+		notes := strings.Join(newWorld(t).must(policy.Mitigated, reason.Started, r).Mitigations[0].Notes, "; ")
+		if !strings.Contains(notes, want) || strings.Contains(notes, "caution") != (want != "") {
+			t.Errorf("%s: the notes are %q, want %q", text, notes, want)
+		}
+	}
+	mixed := signal("a", 1, attack.VectorUnknown, pfxs("198.51.100.7/32"), func(s *attack.Signal) {
+		s.Protocols, s.DestinationPorts = []uint8{1, 17}, []flowspec.Range{flowspec.One(2048)}
+	})
+	expectText(t, anything(t).must(policy.Mitigated, reason.Mitigated, mixed).Verdict.Reason, "only 17 (udp) is matched")
+}

@@ -1,0 +1,80 @@
+package decide
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/tidegate/tidegate/internal/format"
+	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/reason"
+)
+
+// keepCurrent leaves the attack with what covers it already, which narrows if less is reported.
+func (p *draft) keepCurrent(s *policy.State, attack *policy.PutAttack, current *policy.Mitigation, alone bool, e policy.Entry) Decision {
+	if d, yes := p.narrow(s, current, attack, e); yes {
+		return d
+	}
+	d := repetition(current)
+	why := p.whyUnchanged(current, alone, e)
+	tells, schedules := !notedUnchanged(current), current.NarrowAt.IsZero() && p.shrinks(s, current, &attack.Attack)
+	if d.Verdict.Reason.Text += why; why != "" && (tells || schedules) && current.Phase == policy.Active {
+		cp := *current
+		if tells {
+			cp.AddEvent(policy.Event{At: e.At, What: policy.EventHeld, By: e.By, Code: reason.Repetition, Text: strings.TrimPrefix(why, "; ")})
+		}
+		if schedules {
+			narrowLater(&cp, e)
+		}
+		attack.Attack.Mitigation = cp.ID
+		d.Mitigations, d.Changes = []*policy.Mitigation{&cp}, []policy.Change{&policy.PutMitigation{Mitigation: &cp}, attack}
+	}
+	return d
+}
+
+// begin starts a mitigation for the attack, which leaves what it keeps alive or awaits so far.
+func (p *draft) begin(s *policy.State, found *surveyed, attack *policy.PutAttack, current *policy.Mitigation, e policy.Entry) Decision {
+	m, r := p.mitigation(s, e)
+	if r.Code != "" {
+		return refuse(r)
+	}
+	if r, until := p.tooFast(s, len(m.Rules), e); r.Code != "" {
+		return Decision{Verdict: policy.Verdict{Kind: policy.Retry, Reason: r, RetryAfter: until}}
+	}
+	m.Notes = append(m.Notes, found.notes...)
+	m.Causes = []policy.Cause{{Source: attack.Attack.Source, AttackID: attack.Attack.AttackID, Since: e.At}}
+	attack.Attack.Mitigation = m.ID
+	d := Decision{Verdict: policy.Verdict{Kind: policy.Mitigated, Reason: m.Reason, Mitigation: m.ID}, Mitigations: []*policy.Mitigation{m}}
+	d.Changes = append(d.Changes, &policy.PutMitigation{Mitigation: m})
+	p.joinOthers(&d, m, e)
+	p.gathers(s, &d, m, e)
+	p.tellCollateral(&d, m)
+	if !slices.Contains(found.weaker, current) { // else all of it goes
+		d.moveCause(current, attack, m, e)
+	}
+	d.leavePendingFor(s, attack, m.ID, e)
+	d.Changes = append(d.Changes, attack)
+	return d.superseding(s, m, found.weaker, e)
+}
+
+// moveCause takes the attack away from current, which kept it before, and says in the verdict what becomes of that. To, a copy that
+// nobody else has seen yet, keeps it from now on.
+func (d *Decision) moveCause(current *policy.Mitigation, attack *policy.PutAttack, to *policy.Mitigation, e policy.Entry) {
+	if current == nil {
+		return
+	}
+	d.removeCause(current, attack, policy.EndSuperseded, fmt.Sprintf("the attack moved to M%d", to.ID), e)
+	text := fmt.Sprintf("M%d is superseded and ends", current.ID)
+	switch now := d.Mitigations[len(d.Mitigations)-1]; now.Phase {
+	case policy.Active:
+		text = fmt.Sprintf("M%d stays for %s", current.ID, format.Plural(len(now.Causes)+now.MoreCauses, "other cause"))
+	case policy.Ending:
+		if text = fmt.Sprintf("M%d stays; %s", current.ID, holdText(now)); !now.Held() {
+			text = fmt.Sprintf("M%d stays for the rest of its probe, until %s", current.ID, now.EndsAt.UTC().Format(time.RFC3339))
+		}
+	default:
+		noteTakeOver(to, []*policy.Mitigation{current}, "", e)
+	}
+	d.Verdict.Reason.Text += "; " + text
+}

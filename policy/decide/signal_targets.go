@@ -1,0 +1,65 @@
+package decide
+
+import (
+	"net/netip"
+
+	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/attack"
+	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/space"
+)
+
+// splitWideTargets returns the signal with a carpet over a customer's whole prefix listed as targets of the widest permitted
+// length, as the detector could have sent it. The bound guards against a slip in a target, and a detector that measured its rules
+// there has made none. Where the operator has tightened the bound, the signal stays as it is, and is refused.
+func splitWideTargets(s *policy.State, sig *attack.Signal) *attack.Signal {
+	if !sig.MeasuresOutcome() && !sig.Inseparable {
+		return sig
+	}
+	sg, defaults := s.Safeguards(), inventory.DefaultSafeguards()
+	widest, tightened := int(sg.WidestIPv4), sg.WidestIPv4 > defaults.WidestIPv4
+	if space.FamilyOfFirst(sig.Targets) == flowspec.IPv6 {
+		widest, tightened = int(sg.WidestIPv6), sg.WidestIPv6 > defaults.WidestIPv6
+	}
+	if tightened {
+		return sig
+	}
+	var targets []netip.Prefix
+	todo := space.Outermost(sig.Targets)
+	for len(todo) > 0 {
+		if len(targets)+len(todo) > inventory.MaxTargets {
+			return sig
+		}
+		t := todo[len(todo)-1]
+		todo = todo[:len(todo)-1]
+		if _, _, owned := s.Owner(t); !owned || t.Bits() >= widest {
+			targets = append(targets, t)
+			continue
+		}
+		low, high := space.Halves(t)
+		todo = append(todo, low, high)
+	}
+	out := *sig
+	out.Targets = space.Outermost(targets)
+	return &out
+}
+
+// onInfrastructure returns the refusal r, with a code of its own if it is about an analysed attack on the network's own space.
+// Other signals keep target_protected, which their senders may rely on.
+func (seen *reportedAttack) onInfrastructure(s *policy.State, r reason.Reason) reason.Reason {
+	analysed := len(seen.Signatures) > 0 || seen.Inseparable
+	if r.Code != reason.TargetProtected || !analysed {
+		return r
+	}
+	for _, t := range seen.Targets {
+		cover, _ := s.Covering(t)
+		block, ok := s.Block(cover.Name)
+		if !ok || cover.Kind != space.ExemptBlock || !block.IsInfrastructure() || block.Kind == inventory.BlockLinks {
+			return r
+		}
+	}
+	return reason.Infrastructure.Textf("no rule for the %s on the network's own infrastructure: %s; filter it with an infrastructure ACL%s",
+		seen.Vector.Words(), r.Text, explained(seen.Signal))
+}

@@ -1,0 +1,136 @@
+package decide
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/reason"
+)
+
+// TokenRoles are the roles that a token may have. A member shows a certificate, since it speaks for everybody; so do an
+// admin, who makes tokens, and an approver, who must be somebody else than who asked.
+func TokenRoles() []string { return []string{"viewer", "operator", "detector", "customer"} }
+
+// maxCalls bounds what may be written as calls per second.
+const maxCalls = 100_000
+
+// CreateTokenRequest makes a token that is good for Lifetime.
+type CreateTokenRequest struct {
+	Token    policy.Token // Name, Role, Customer, Source, PerSecond and Hash
+	Lifetime time.Duration
+}
+
+// RevokeTokenRequest ends a token at once.
+type RevokeTokenRequest struct{ Name string }
+
+func (*CreateTokenRequest) isRequest() {}
+func (*RevokeTokenRequest) isRequest() {}
+
+// tokenOf checks whom a token stands for: a customer, or a detector.
+func (vs *violations) tokenOf(s *policy.State, t *policy.Token) {
+	switch _, known := s.Customer(t.Customer); {
+	case t.Role != "customer" && t.Customer != "":
+		vs.add("customer", "leave it out, or write role customer", "a token of role %s belongs to no customer", inventory.Clip(t.Role))
+	case t.Role == "customer" && !known:
+		vs.add("customer", "name a customer of the inventory", "there is no customer %q", inventory.Clip(string(t.Customer)))
+	case t.Role == "customer" && !inventory.IsName(string(t.Customer)):
+		vs.add("customer", "give the customer an id of letters, digits, . - and _", "%q cannot stand in an identity", inventory.Clip(string(t.Customer)))
+	}
+	switch {
+	case t.Source == "":
+	case t.Role != "detector":
+		vs.add("source", "leave it out, or write role detector", "a token of role %s reports nothing", inventory.Clip(t.Role))
+	case !inventory.IsName(t.Source):
+		vs.add("source", "name a detector", "%q is not a name", inventory.Clip(t.Source))
+	}
+}
+
+func (r *CreateTokenRequest) validate(s *policy.State) []reason.Violation {
+	var vs violations
+	t := &r.Token
+	if !inventory.IsName(t.Name) {
+		vs.add("name", "write letters, digits, . - and _", "%q is not a name", inventory.Clip(t.Name))
+	}
+	if !slices.Contains(TokenRoles(), t.Role) {
+		vs.add("role", "write "+strings.Join(TokenRoles(), ", ")+"; members, admins and approvers show a certificate", "a token has no role %q", inventory.Clip(t.Role))
+	}
+	vs.tokenOf(s, t)
+	if r.Lifetime < inventory.ShortestLife || r.Lifetime > policy.MaxTokenLifetime {
+		vs.add("lifetime", fmt.Sprintf("write %s to %s", reason.Span(inventory.ShortestLife), reason.Span(policy.MaxTokenLifetime)), "a token cannot be valid for %s", r.Lifetime)
+	}
+	if t.Person != "" && !inventory.IsName(t.Person) {
+		vs.add("person", "write the name as it stands in that person's certificate, without the role", "%q is not a name", inventory.Clip(t.Person))
+	}
+	if t.PerSecond < 0 || t.PerSecond > maxCalls {
+		vs.add("per_second", fmt.Sprintf("write 1 to %d calls a second, or leave it out", maxCalls), "%d is no bound", t.PerSecond)
+	}
+	if t.Hash == [32]byte{} {
+		vs.add("hash", "send the SHA-256 of the token, in hexadecimal digits", "it is missing")
+	}
+	return vs
+}
+
+func decideCreateToken(s *policy.State, r *CreateTokenRequest, e policy.Entry) Decision {
+	if vs := r.validate(s); len(vs) > 0 {
+		return malformed(vs)
+	}
+	t := r.Token
+	if old, ok := s.Token(t.Name); ok {
+		return refusef(reason.TokenExists, "token %s exists, or did until lately: made by %s at %s, remembered until %s; choose another name",
+			t.Name, old.By, old.Created.UTC().Format(time.RFC3339), policy.ForgottenAt(&old).UTC().Format(time.RFC3339))
+	}
+	for old := range s.Tokens() {
+		if old.Hash == t.Hash {
+			return refusef(reason.TokenExists, "token %s has this hash: make a new token", old.Name)
+		}
+	}
+	if s.TokenCount() >= policy.MaxTokens {
+		return refusef(reason.TokenLimit, "%d tokens are remembered, at most %d are: one that expired or was revoked is forgotten after %s",
+			s.TokenCount(), policy.MaxTokens, reason.Span(policy.TokenMemory))
+	}
+	t.By, t.Reason, t.Created, t.Expires, t.Revoked, t.RevokedBy = e.By, e.Reason, e.At, e.At.Add(r.Lifetime), time.Time{}, ""
+	return Decision{
+		Verdict: policy.Verdict{Kind: policy.Mitigated, Reason: reason.TokenMade.Textf("token %s is valid until %s, for %s",
+			t.Name, t.Expires.UTC().Format(time.RFC3339), t.Principal())},
+		Changes: []policy.Change{&policy.PutToken{Token: t}},
+	}
+}
+
+func decideRevokeToken(s *policy.State, r *RevokeTokenRequest) Decision {
+	t, ok := s.Token(r.Name)
+	switch {
+	case !ok:
+		return refusef(reason.UnknownToken, "there is no token %q", inventory.Clip(r.Name))
+	case !t.Revoked.IsZero():
+		return observe(reason.NothingToDo, 0, "token %s was revoked by %s at %s", t.Name, t.RevokedBy, t.Revoked.UTC().Format(time.RFC3339))
+	}
+	return Decision{
+		Verdict: policy.Verdict{Kind: policy.Ended, Reason: reason.TokenRevoked.Textf("token %s of %s is revoked: calls with it are refused from now on", t.Name, t.Principal())},
+		Changes: []policy.Change{&policy.RevokeToken{Name: t.Name}},
+	}
+}
+
+// usesToken reports whether a token was made for the person p.
+func usesToken(s *policy.State, token string, p policy.Principal) bool {
+	t, ok := s.Token(token)
+	name, isPerson := personOf(p)
+	return ok && isPerson && strings.EqualFold(t.Person, name)
+}
+
+// tokenMaker returns who answers for p: who made the token by which it is known, else itself. It is false if the token is not
+// known any more.
+func tokenMaker(s *policy.State, p policy.Principal) (policy.Principal, bool) {
+	name := p.Token()
+	if name == "" {
+		return p, true
+	}
+	t, ok := s.Token(name)
+	if !ok {
+		return "", false
+	}
+	return t.By, true
+}

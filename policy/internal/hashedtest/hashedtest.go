@@ -1,0 +1,223 @@
+// Package hashedtest has the checks that the tests of records (package policy) and of requests (package decide) share: all versions
+// must hash the same names and fields.
+package hashedtest
+
+import (
+	"crypto/sha256"
+	"encoding"
+	"encoding/binary"
+	"fmt"
+	"go/ast"
+	"go/parser"
+	"go/token"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"reflect"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/google/go-cmp/cmp"
+
+	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/inventory"
+)
+
+// Places returns the hashed fields of a struct; nil if it has no line in a table.
+type Places func(reflect.Type) []policy.FieldPlace
+
+// CheckNames checks that a table has exactly the wanted names, for exactly the types of the tested package that have a method.
+func CheckNames(t *testing.T, table map[reflect.Type]string, want []string, method string) {
+	t.Helper()
+	var names, types []string
+	for typ, name := range table {
+		names = append(names, name)
+		types = append(types, typ.Elem().Name())
+	}
+	slices.Sort(want)
+	slices.Sort(names)
+	if diff := cmp.Diff(want, names); diff != "" {
+		t.Errorf("names that are hashed (-want +got):\n%s", diff)
+	}
+	declared := receivers(t, method)
+	slices.Sort(declared)
+	slices.Sort(types)
+	if diff := cmp.Diff(declared, types); diff != "" {
+		t.Errorf("types with a hashed name (-declared +there):\n%s", diff)
+	}
+}
+
+// receivers are the types of the tested package that have a method.
+func receivers(t *testing.T, method string) []string {
+	t.Helper()
+	entries, err := os.ReadDir(".")
+	if err != nil {
+		t.Fatal(err)
+	}
+	var types []string
+	for _, e := range entries {
+		if !strings.HasSuffix(e.Name(), ".go") || strings.HasSuffix(e.Name(), "_test.go") {
+			continue
+		}
+		file, err := parser.ParseFile(token.NewFileSet(), e.Name(), nil, parser.SkipObjectResolution)
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, d := range file.Decls {
+			if f, ok := d.(*ast.FuncDecl); ok && f.Recv != nil && f.Name.Name == method {
+				types = append(types, f.Recv.List[0].Type.(*ast.StarExpr).X.(*ast.Ident).Name)
+			}
+		}
+	}
+	return types
+}
+
+// CheckFields checks that every field of the types, and of the structs within them, is hashed once.
+func CheckFields(t *testing.T, placesOf Places, types []reflect.Type) {
+	t.Helper()
+	seen := make(map[reflect.Type]bool)
+	var check func(reflect.Type)
+	check = func(typ reflect.Type) {
+		switch kind := typ.Kind(); {
+		case kind == reflect.Pointer || kind == reflect.Slice || kind == reflect.Array:
+			check(typ.Elem())
+			return
+		case kind != reflect.Struct || seen[typ] || typ.Implements(reflect.TypeFor[encoding.TextMarshaler]()):
+			return
+		}
+		seen[typ] = true
+		places := placesOf(typ)
+		if places == nil {
+			t.Errorf("%s has no line in the table of hashed fields", typ)
+		}
+		for i := range typ.NumField() {
+			f := typ.Field(i)
+			if !f.IsExported() || f.Tag.Get("json") == "-" {
+				continue
+			}
+			n := 0
+			for _, place := range places {
+				if place.Index == i {
+					n++
+				}
+			}
+			if n != 1 {
+				t.Errorf("%s.%s is hashed %d times", typ, f.Name, n)
+			}
+			check(f.Type)
+		}
+	}
+	for _, typ := range types {
+		check(typ)
+	}
+}
+
+// Fill gives v a value that depends on nothing but the names that are hashed. Fields with a level stay zero.
+func Fill(t *testing.T, places Places, v reflect.Value, path string) {
+	t.Helper()
+	sum := sha256.Sum256([]byte(path))
+	n := 1 + binary.BigEndian.Uint64(sum[:])%100
+	switch p := v.Addr().Interface().(type) {
+	case *time.Time:
+		*p = time.Unix(int64(n)*1e7, 5).UTC()
+		return
+	case *netip.Addr:
+		*p = netip.AddrFrom4([4]byte(sum[:4]))
+		return
+	case *netip.Prefix:
+		*p = netip.PrefixFrom(netip.AddrFrom16([16]byte(sum[:16])), int(n)).Masked()
+		return
+	case *inventory.Document:
+		c := &inventory.Customer{}
+		Fill(t, places, reflect.ValueOf(c).Elem(), path)
+		*p = c
+		return
+	}
+	switch v.Kind() {
+	case reflect.String:
+		v.SetString(fmt.Sprintf("text <%d>", n))
+	case reflect.Bool:
+		v.SetBool(true)
+	case reflect.Int, reflect.Int64:
+		v.SetInt(int64(n))
+	case reflect.Uint8, reflect.Uint16, reflect.Uint32, reflect.Uint64:
+		v.SetUint(n)
+	case reflect.Float32, reflect.Float64:
+		v.SetFloat(float64(n) / 8)
+	case reflect.Array:
+		for i := range v.Len() {
+			Fill(t, places, v.Index(i), fmt.Sprint(path, i))
+		}
+	case reflect.Slice:
+		v.Set(reflect.MakeSlice(v.Type(), 2, 2))
+		for i := range v.Len() {
+			Fill(t, places, v.Index(i), fmt.Sprint(path, i))
+		}
+	case reflect.Pointer:
+		v.Set(reflect.New(v.Type().Elem()))
+		Fill(t, places, v.Elem(), path)
+	case reflect.Struct:
+		for _, f := range places(v.Type()) {
+			if f.Level == 0 {
+				Fill(t, places, v.Field(f.Index), path+"."+f.Name)
+			}
+		}
+	default:
+		t.Fatalf("no way to fill a %s", v.Type())
+	}
+}
+
+// CheckReleased checks that a level keeps the fields that it was released with, in their places. Until its release it takes new ones.
+// The table is that of the requests, or that of all else; root is the top of the repository.
+func CheckReleased(t *testing.T, root string, table map[reflect.Type][]policy.FieldPlace, ofRequests bool) {
+	t.Helper()
+	text, err := os.ReadFile(filepath.Join(root, "policy/testdata/released_fields.txt"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	want := slices.DeleteFunc(strings.Split(strings.TrimSpace(string(text)), "\n"), func(line string) bool {
+		return strings.HasSuffix(strings.Fields(line)[2], "Request") != ofRequests // "level 3: TYPE PLACE FIELD"
+	})
+	releasedName := strings.NewReplacer("decide.", "policy.", "PendingRequest", "Order", "PendingApproval", "Ask", "RequestScope", "Effect")
+	released := releasedLevels(t, root)
+	var got []string
+	for typ, places := range table {
+		for _, f := range places {
+			line := fmt.Sprintf("level %d: %s %d %s", f.Level, releasedName.Replace(typ.String()), f.Number, f.Name)
+			if f.Level > 0 && (released[f.Level] || slices.Contains(want, line)) {
+				got = append(got, line)
+			}
+		}
+	}
+	slices.Sort(got)
+	if diff := cmp.Diff(want, got); diff != "" {
+		t.Errorf("fields by level (-want +got):\n%s\n"+
+			"Nodes of a release stop at a field that they do not know, or that has another place. So a new field needs a level that no release "+
+			"has, and stands behind all others. Only when a level is being released are its fields added to this test.", diff)
+	}
+}
+
+// releasedLevels are the levels that a release writes: docs/compatibility.md names its version, and CHANGELOG.md says whether it is out.
+func releasedLevels(t *testing.T, root string) map[policy.Level]bool {
+	t.Helper()
+	levels, err := os.ReadFile(filepath.Join(root, "docs/compatibility.md"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	changes, err := os.ReadFile(filepath.Join(root, "CHANGELOG.md"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	released := make(map[policy.Level]bool)
+	for level := policy.LevelRelease; level <= policy.LevelMax; level++ {
+		row := regexp.MustCompile(fmt.Sprintf(`(?m)^\| %d \| (\S+) \|`, level)).FindSubmatch(levels)
+		if row == nil {
+			t.Fatalf("docs/compatibility.md does not say which version writes level %d", level)
+		}
+		released[level] = !strings.Contains(string(changes), fmt.Sprintf("## [%s] - not released yet", row[1]))
+	}
+	return released
+}

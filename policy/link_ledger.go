@@ -1,0 +1,144 @@
+package policy
+
+import (
+	"fmt"
+	"net/netip"
+
+	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/links"
+	"github.com/tidegate/tidegate/policy/space"
+)
+
+// NoteLinkDay changes the ledger as a report asked for.
+type NoteLinkDay struct {
+	Change links.Change `level:"3"`
+}
+
+func (*NoteLinkDay) isChange()             {}
+func (c *NoteLinkDay) auditObject() string { return "LinkDay/" + c.Change.Day.String() }
+
+// PutLinks restores a part of the ledger.
+type PutLinks struct {
+	Judged  []links.Span   `level:"3"`
+	Records []links.Record `level:"3"`
+	Note    string         `level:"3"`
+	Strays  []links.Stray  `level:"3"`
+}
+
+func (*PutLinks) isChange() {}
+func (*PutLinks) isRecord() {}
+
+// linksPerRecord bounds the links of one record of a snapshot.
+const linksPerRecord = 500
+
+// changeLinks carries out a change of the ledger or of what people recorded beside it.
+func (s *State) changeLinks(c Change) error {
+	switch c := c.(type) {
+	case *NoteLinkDay:
+		if c == nil || c.Change.Day <= 0 {
+			return fmt.Errorf("cannot note links of no day: %w", ErrBadChange)
+		}
+		s.ledger.Apply(&c.Change)
+		return nil
+	case *PutLinks:
+		if c == nil {
+			return fmt.Errorf("cannot put links: %w", ErrBadChange)
+		}
+		s.ledger.Own()
+		s.ledger.Restore(c.Judged, c.Note, c.Strays, c.Records)
+		return nil
+	case *PutLinkPlan:
+		if c == nil || c.Plan.Customer == "" {
+			return fmt.Errorf("cannot put plan of no customer: %w", ErrBadChange)
+		}
+		s.putLinkPlan(c.Plan)
+		return nil
+	case *PutLinkBlock:
+		if c == nil || c.Block.Name == "" {
+			return fmt.Errorf("cannot put block without a name: %w", ErrBadChange)
+		}
+		b := c.Block
+		s.linkBlocks.Set([]byte(b.Name), &b)
+		return nil
+	case *PutLetter:
+		if c == nil || c.Letter.Customer == "" {
+			return fmt.Errorf("cannot put letter to no customer: %w", ErrBadChange)
+		}
+		l := c.Letter
+		s.putLetter(&l)
+		return nil
+	}
+	return fmt.Errorf("change of type %T: %w", c, ErrUnknownChange)
+}
+
+// linkRecords yields the ledger, and what people recorded beside it.
+func (s *State) linkRecords(yield func(Record) bool) bool {
+	next := &PutLinks{Judged: s.ledger.Judged(), Note: s.ledger.Note(), Strays: s.ledger.Strays()}
+	for r := range s.ledger.Records() {
+		if len(next.Records) == linksPerRecord {
+			if !yield(next) {
+				return false
+			}
+			next = &PutLinks{}
+		}
+		next.Records = append(next.Records, *r)
+	}
+	if (len(next.Judged) > 0 || len(next.Records) > 0) && !yield(next) {
+		return false
+	}
+	for p := range s.linkPlans.Values() {
+		if !yield(&PutLinkPlan{*p}) {
+			return false
+		}
+	}
+	for b := range s.linkBlocks.Values() {
+		if !yield(&PutLinkBlock{*b}) {
+			return false
+		}
+	}
+	for l := range s.letters.Values() {
+		if !yield(&PutLetter{*l}) {
+			return false
+		}
+	}
+	return true
+}
+
+// linkRecordCount is how many linkRecords yields.
+func (s *State) linkRecordCount() int {
+	n := (s.ledger.Len() + linksPerRecord - 1) / linksPerRecord
+	if n == 0 && len(s.ledger.Judged()) > 0 {
+		n = 1
+	}
+	return n + s.linkPlans.N + s.linkBlocks.N + s.letters.N
+}
+
+// PutLinkPlan records the plan of a customer.
+type PutLinkPlan struct {
+	Plan links.Plan `level:"3"`
+}
+
+// PutLinkBlock records the date and the filter of a block.
+type PutLinkBlock struct {
+	Block links.Block `level:"3"`
+}
+
+func (*PutLinkPlan) isChange()              {}
+func (*PutLinkPlan) isRecord()              {}
+func (c *PutLinkPlan) auditObject() string  { return "LinkPlan/" + c.Plan.Customer }
+func (*PutLinkBlock) isChange()             {}
+func (*PutLinkBlock) isRecord()             {}
+func (c *PutLinkBlock) auditObject() string { return "LinkBlock/" + c.Block.Name }
+
+func (s *State) putLinkPlan(p links.Plan) {
+	if p.Empty() {
+		s.linkPlans.Remove([]byte(p.Customer))
+		return
+	}
+	s.linkPlans.Set([]byte(p.Customer), &p)
+}
+
+// MovedPrefixes returns the part of some prefixes of a customer, as the fewest, that it sends from since it left the addresses of its links, or will.
+func (s *State) MovedPrefixes(id inventory.CustomerID, ps []netip.Prefix) []netip.Prefix {
+	return space.Intersect(space.Fewest(ps), space.Fewest(s.LinkPlan(id).MovesTo))
+}

@@ -1,0 +1,81 @@
+package policy
+
+import (
+	"fmt"
+	"reflect"
+	"slices"
+	"strings"
+	"testing"
+)
+
+// TestPlacesOfFields: the fields of the first logs come first, as in their line, then those with a level, as in their struct.
+func TestPlacesOfFields(t *testing.T) {
+	t.Parallel()
+	type good struct {
+		Name, Weight string
+		Left         string `json:"-"`
+		Note         string `level:"3"`
+		own          string
+		Contact      string `level:"3,Person"`
+	}
+	want := []FieldPlace{{Number: 1, Index: 1, Name: "Trust"}, {Number: 2, Index: 0, Name: "Name"}, {Number: 3, Index: 3, Name: "Note", Level: 3}, {Number: 4, Index: 5, Name: "Person", Level: 3}}
+	if got := PlacesOf(good{own: ""}, "Trust=Weight Name"); !slices.Equal(got, want) {
+		t.Errorf("places %+v, want %+v", got, want)
+	}
+	for _, row := range []struct {
+		name  string
+		order fieldOrder
+		want  string
+	}{
+		{"a field that went", fieldOrder{good{}, "Name Gone Weight"}, "has no field Gone: keep it, since old logs have it"}, // and those after it would move
+		{"a new field without a level", fieldOrder{struct{ Name, Note string }{}, "Name"}, "Note has no valid level: write `level:\"5\"`"},
+		{"a level that is no number", fieldOrder{struct {
+			Note string `level:"new"`
+		}{}, ""}, "Note has no valid level"},
+		{"a level that had no new fields", fieldOrder{struct {
+			Note string `level:"2"`
+		}{}, ""}, "Note has no valid level"},
+		{"a level that there is not yet", fieldOrder{struct {
+			Note string `level:"99"`
+		}{}, ""}, "a newer level has a line in policy/level.go first"},
+		{"a new name that is empty", fieldOrder{struct {
+			Note string `level:"3,"`
+		}{}, ""}, "Note has no valid level"},
+		{"a new field before old ones", fieldOrder{struct {
+			Note string `level:"3"`
+			Name string
+		}{}, "Name"}, "Note is new: move it to the end of the struct"},
+		{"a level for an old field", fieldOrder{struct {
+			Name string `level:"3"`
+		}{}, "Name"}, "Name is in the first logs: remove its level"},
+	} {
+		t.Run(row.name, func(t *testing.T) {
+			t.Parallel()
+			defer func() {
+				if said := fmt.Sprint(recover()); !strings.Contains(said, row.want) {
+					t.Errorf("said %q, want %q", said, row.want)
+				}
+			}()
+			PlacesOf(row.order.of, row.order.fields)
+		})
+	}
+}
+
+// TestLevelOfFields: a field with a level counts where it has a value, also within a list.
+func TestLevelOfFields(t *testing.T) {
+	t.Parallel()
+	for _, row := range []struct {
+		name  string
+		value any
+		want  Level
+	}{
+		{"not used", &Token{Name: "fnm"}, LevelFirst},
+		{"used", &Token{Name: "fnm", Person: "alice"}, LevelRelease},
+		{"in a list", []Token{{Name: "fnm"}, {Person: "alice"}}, LevelRelease},
+		{"within a struct", PutToken{Token{Person: "alice"}}, LevelRelease},
+	} {
+		if got := levelOfFields(reflect.ValueOf(row.value)); got != row.want {
+			t.Errorf("%s: level %d, want %d", row.name, got, row.want)
+		}
+	}
+}
