@@ -152,6 +152,9 @@ func TestShardsAnswerForADeadOne(t *testing.T) {
 		if got, err := shards.Sum(t.Context(), flow.Question{From: noon, To: b.clock}); err != nil || got.Rows[0].Packets != 100 {
 			t.Errorf("the sum is %v, %v", got, err)
 		}
+		if _, err := shards.Learned(t.Context(), q.Targets); !errors.Is(err, flow.ErrNoFlows) {
+			t.Errorf("the dead collector's baseline gives %v", err)
+		}
 	}
 }
 

@@ -14,8 +14,12 @@ import (
 	"github.com/tidegate/tidegate/internal/flow"
 )
 
-// passOver is how long a collector that did not answer is asked last. One whose machine is down would use up each query's time.
-const passOver = 30 * time.Second
+const (
+	// passOver is how long a collector that did not answer is asked last. One whose machine is down would use up each query's time.
+	passOver = 30 * time.Second
+	// learnedTimeout is how long such a collector may delay an estimate. A baseline is in memory, and takes far less.
+	learnedTimeout = time.Second
+)
 
 // Shards is the client of collectors that divide the customers. Each of them stores all flows, so the first that answers does so for all.
 // A customer's baseline is only at the collector that watches it.
@@ -56,8 +60,7 @@ func (s *Shards) Coverage(ctx context.Context, targets []netip.Prefix) (flow.Cov
 func askAny[A any](ctx context.Context, s *Shards, ask func(*Store) (A, error)) (answer A, err error) {
 	for _, store := range s.inOrder() {
 		answer, err = ask(store)
-		var unreachable *url.Error
-		if !errors.As(err, &unreachable) || errors.Is(err, context.Canceled) {
+		if !unreachable(err) || errors.Is(err, context.Canceled) {
 			break
 		}
 		s.mu.Lock()
@@ -70,6 +73,11 @@ func askAny[A any](ctx context.Context, s *Shards, ask func(*Store) (A, error)) 
 	return answer, err
 }
 
+func unreachable(err error) bool {
+	var transport *url.Error
+	return errors.As(err, &transport)
+}
+
 // inOrder returns the collectors with those last that have just failed.
 func (s *Shards) inOrder() []*Store {
 	s.mu.Lock()
@@ -80,13 +88,14 @@ func (s *Shards) inOrder() []*Store {
 	return stores
 }
 
-// Learned implements flow.Learner. It asks all at once, so that a dead collector delays no other's answer.
+// Learned implements flow.Learner. It asks all at once, so that a dead collector delays no other's answer. Its own customers
+// count as not learned, so that their estimates take the baseline from the stored flows.
 func (s *Shards) Learned(ctx context.Context, targets []netip.Prefix) (*flow.Samples, error) {
 	type answer struct {
 		samples *flow.Samples
 		err     error
 	}
-	ctx, cancel := context.WithCancel(ctx)
+	ctx, cancel := context.WithTimeout(ctx, learnedTimeout)
 	defer cancel()
 	answers := make(chan answer, len(s.all))
 	for _, store := range s.all {
@@ -101,7 +110,7 @@ func (s *Shards) Learned(ctx context.Context, targets []netip.Prefix) (*flow.Sam
 		if a.err == nil {
 			return a.samples, nil
 		}
-		if !errors.Is(a.err, flow.ErrNoFlows) {
+		if !errors.Is(a.err, flow.ErrNoFlows) && !unreachable(a.err) {
 			failure = a.err
 		}
 	}
