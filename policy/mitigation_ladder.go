@@ -55,7 +55,7 @@ type AttackReport struct {
 	Rate       flowspec.BytesPerSecond `level:"3"` // 0: not stated
 }
 
-// ProbeTime is how long it is lifted then: enough for a flood to be seen and reported.
+// ProbeTime is how long a step that asks upstreams is lifted after its hold: enough for a flood to be seen and reported.
 const ProbeTime = 5 * time.Minute
 
 // Hold is for a step that asks upstreams to discard. Nothing of the attack arrives then, so neither silence nor an end that a detector reports

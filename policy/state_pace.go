@@ -91,6 +91,7 @@ func (m *Mitigation) policyStarts() iter.Seq2[time.Time, *policyStart] {
 // PaceScope says of what something is counted: the first octet tells the kinds apart.
 type PaceScope string
 
+// The scopes of all policies together: their starts and steps, and the rules of these.
 const (
 	PaceAll   PaceScope = "a"
 	PaceRules PaceScope = "r"

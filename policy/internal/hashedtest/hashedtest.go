@@ -10,6 +10,7 @@ import (
 	"go/ast"
 	"go/parser"
 	"go/token"
+	gotypes "go/types"
 	"net/netip"
 	"os"
 	"path/filepath"
@@ -68,7 +69,7 @@ func receivers(t *testing.T, method string) []string {
 		}
 		for _, d := range file.Decls {
 			if f, ok := d.(*ast.FuncDecl); ok && f.Recv != nil && f.Name.Name == method {
-				types = append(types, f.Recv.List[0].Type.(*ast.StarExpr).X.(*ast.Ident).Name)
+				types = append(types, strings.TrimPrefix(gotypes.ExprString(f.Recv.List[0].Type), "*"))
 			}
 		}
 	}
