@@ -22,7 +22,14 @@ const (
 	storySteps  = 2500
 )
 
-const howToRenewStories = `If the work was to change no decision, it did. To see what, write the stories of both versions and compare them:
+// A changed hash does not say what changed, so the beginnings of some stories are also kept as text. These seeds have the most
+// kinds of answer early on.
+var readableSeeds = []int{2, 11, 12, 31, 38}
+
+// readableLines is about what a reviewer reads of a diff.
+const readableLines = 150
+
+const howToRenewStories = `If the work was to change no decision, it did. If testdata/stories does not show what, write the stories of both versions and compare them:
 
     go test ./controller -run '^TestPropertyStories$' -args -world.stories=DIRECTORY
 
@@ -50,14 +57,27 @@ func TestPropertyStories(t *testing.T) {
 	for i, s := range stories {
 		fmt.Fprintf(&got, "seed %d: %d lines, %.8x\n", i+1, strings.Count(s, "\n"), sha256.Sum256([]byte(s)))
 		if dir := flagged[string](flagStories); dir != "" {
-			if err := os.WriteFile(filepath.Join(dir, fmt.Sprintf("seed-%02d.txt", i+1)), []byte(s), 0o600); err != nil {
+			if err := os.WriteFile(filepath.Join(dir, storyFile(i+1)), []byte(s), 0o600); err != nil {
 				t.Fatal(err)
 			}
 		}
 	}
-	golden := filepath.Join("testdata", "stories.txt")
+	checkStory(t, "stories.txt", got.String())
+	for _, seed := range readableSeeds {
+		lines := strings.SplitAfter(stories[seed-1], "\n")
+		beginning := strings.Join(lines[:min(len(lines), readableLines)], "")
+		checkStory(t, filepath.Join("stories", storyFile(seed)), beginning)
+	}
+}
+
+func storyFile(seed int) string { return fmt.Sprintf("seed-%02d.txt", seed) }
+
+// checkStory compares a text with a file in testdata, which -update writes first.
+func checkStory(t *testing.T, name, got string) {
+	t.Helper()
+	golden := filepath.Join("testdata", name)
 	if *update {
-		if err := os.WriteFile(golden, []byte(got.String()), 0o600); err != nil {
+		if err := os.WriteFile(golden, []byte(got), 0o600); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -65,8 +85,8 @@ func TestPropertyStories(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if diff := cmp.Diff(strings.Split(string(want), "\n"), strings.Split(got.String(), "\n")); diff != "" {
-		t.Errorf("worlds went another way (-want +got):\n%s\n%s", diff, howToRenewStories)
+	if diff := cmp.Diff(strings.Split(string(want), "\n"), strings.Split(got, "\n")); diff != "" {
+		t.Errorf("%s: worlds went another way (-want +got):\n%s\n%s", golden, diff, howToRenewStories)
 	}
 }
 
