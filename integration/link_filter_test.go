@@ -2,13 +2,16 @@ package integration_test
 
 import (
 	"encoding/json"
+	"fmt"
 	"net/netip"
+	"regexp"
 	"strings"
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/tidegate/tidegate/bgp/filter"
+	"github.com/tidegate/tidegate/bgp/flowspec"
 )
 
 // TestLinkFilter loads both filters into a Linux edge and sends real packets through them: from a neighbour that speaks BGP, from an
@@ -119,4 +122,52 @@ func (s *street) counters(table string) map[string]bool {
 		}
 	}
 	return out
+}
+
+// TestAttackFilter loads the filter against an attack on a link into a Linux edge, sends real packets through it, and removes it by its
+// own command.
+func TestAttackFilter(t *testing.T) {
+	s := newStreet(t)
+	received := s.receive(s.customer, "customer", `
+classes: [attack, bfd, other-udp, official, afterwards]
+answers: [{kind: bgp, at: "192.0.2.1:179"}]`)
+	s.receive(s.visitor, "visitor", `{answers: [{kind: tcp, at: "198.18.0.1:443"}]}`)
+	attack := filter.Attack{Targets: []netip.Prefix{netip.MustParsePrefix("192.0.2.1/32")}}
+	// The second signature would take the BGP session.
+	for _, text := range []string{"ipv4 proto udp sport 123", "ipv4 proto tcp dport 179"} {
+		m, err := flowspec.ParseMatch(text)
+		if err != nil {
+			t.Fatal(err)
+		}
+		attack.Signatures = append(attack.Signatures, m)
+	}
+	text := strings.ReplaceAll(filter.PrintAttack(filter.NFTables, attack), "IFACE", "upstream")
+	s.run(s.edge, "nft -f "+writeFile(t, s.edge, "attack.nft", text))
+
+	const flow = "\n  - {pps: 500, duration: 200ms, destinations: [%s], class: %s, vector: %s, destination_ports: [%d]}"
+	sent := s.send(s.visitor, "trips: [{class: session, kind: bgp, to: 192.0.2.1, duration: 200ms, patience: 10s}]\nflows:"+
+		fmt.Sprintf(flow, "192.0.2.1", "attack", "ntp_amplification", 40000)+
+		fmt.Sprintf(flow, "192.0.2.1", "bfd", "ntp_amplification", 3784)+
+		fmt.Sprintf(flow, "192.0.2.1", "other-udp", "ssdp_amplification", 40000)+
+		fmt.Sprintf(flow, "203.0.113.10", "official", "ntp_amplification", 40000))
+	office := s.send(s.customer, `trips: [{class: office, kind: tcp, from: 10.0.0.7, to: 198.18.0.1, port: 443, duration: 200ms, patience: 10s}]`)
+	if sent["attack sent"] == 0 || sent["session answered"] == 0 || office["office answered"] == 0 {
+		t.Errorf("the visitor sent %v and the office %v; want the attack sent, and BGP and the office answered", sent, office)
+	}
+
+	removal := regexp.MustCompile(`TO REMOVE IT:\n# +(.*)`).FindStringSubmatch(text)
+	s.run(s.edge, removal[1])
+	if left := s.command(s.edge, "nft", "list", "ruleset").Stdout; left != "" {
+		t.Errorf("after the removal:\n%s", left)
+	}
+	s.send(s.visitor, "flows:"+fmt.Sprintf(flow, "192.0.2.1", "afterwards", "ntp_amplification", 40000))
+	arrived := map[string]bool{}
+	for class, packets := range received() {
+		if name, ok := strings.CutSuffix(class, " received"); ok && packets > 0 && name != "other" {
+			arrived[name] = true
+		}
+	}
+	if diff := cmp.Diff(set("bfd", "other-udp", "official", "afterwards"), arrived); diff != "" {
+		t.Errorf("arrived (-want +got):\n%s", diff)
+	}
 }

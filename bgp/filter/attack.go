@@ -102,18 +102,31 @@ func matchesOf(m flowspec.Match) []match {
 		for _, t := range singly(m.Takes(flowspec.ICMPType)) {
 			one.icmp = append(one.icmp, uint8(t))
 		}
-		if len(one.icmp) == 0 {
+		if len(one.icmp) == 0 || one.protocol != "icmp" {
 			return nil
 		}
 	}
+	if len(m.Components) == 1 && one.protocol == "udp" && m.Family == flowspec.IPv4 {
+		// On IOS XR and EOS the entries that permit BFD also permit later fragments of any UDP packet.
+		return []match{{protocol: "udp", fragments: true}, one}
+	}
+	hasPorts := has(flowspec.SourcePort) || has(flowspec.DestinationPort)
+	if hasPorts && one.protocol != "tcp" && one.protocol != "udp" {
+		return nil
+	}
+	return one.withPorts(m)
+}
+
+// withPorts returns a match for each source port and each range of destination ports of a signature; nil if they are too many.
+func (m match) withPorts(signature flowspec.Match) []match {
 	sources := []uint64{0}
-	if has(flowspec.SourcePort) {
-		sources = slices.DeleteFunc(singly(m.Takes(flowspec.SourcePort)), func(port uint64) bool { return port == 0 })
+	if _, ok := signature.Component(flowspec.SourcePort); ok {
+		sources = slices.DeleteFunc(singly(signature.Takes(flowspec.SourcePort)), func(port uint64) bool { return port == 0 })
 	}
 	destinations := []ports{{}}
-	if has(flowspec.DestinationPort) {
+	if _, ok := signature.Component(flowspec.DestinationPort); ok {
 		destinations = nil
-		for _, r := range m.Takes(flowspec.DestinationPort) {
+		for _, r := range signature.Takes(flowspec.DestinationPort) {
 			if r.Hi > 0 { // port 0 stands for any
 				destinations = append(destinations, ports{uint16(max(r.Lo, 1)), uint16(r.Hi)})
 			}
@@ -125,9 +138,9 @@ func matchesOf(m flowspec.Match) []match {
 	var out []match
 	for _, source := range sources {
 		for _, destination := range destinations {
-			one.sourcePort = uint16(source)
-			one.port = destination
-			out = append(out, one)
+			m.sourcePort = uint16(source)
+			m.port = destination
+			out = append(out, m)
 		}
 	}
 	return out

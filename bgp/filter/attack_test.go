@@ -3,6 +3,7 @@ package filter_test
 import (
 	"net/netip"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 
@@ -60,10 +61,108 @@ func TestAttackEntries(t *testing.T) {
 func TestAttackIsNeverWidened(t *testing.T) {
 	for _, signature := range []string{
 		"ipv4 proto tcp tcp-flags syn", "ipv4 proto udp sport 0", "ipv4 proto udp dport 0", "ipv4 proto udp sport >=1024", "ipv4 frag is-fragment",
-		"ipv4 proto udp frag first-fragment", "ipv4 src 192.0.2.0/24 proto udp",
+		"ipv4 proto udp frag first-fragment", "ipv4 src 192.0.2.0/24 proto udp", "ipv4 proto 132 sport 53", "ipv4 proto udp icmp-type 8",
 	} {
 		if text := filter.PrintAttack(filter.Junos, attackOn(t, "198.51.100.2/32", signature)); text != "" {
 			t.Errorf("%s gives:\n%s", signature, text)
 		}
 	}
+}
+
+// packetsTo are packets of every kind that the signatures and the entries for BGP, BFD and ICMP tell apart.
+func packetsTo(address netip.Addr) (out []flowspec.Packet) {
+	ports := []uint16{53, 122, 123, 124, 179, 443, 1023, 1024, 3783, 3784, 3785, 3786, 4784, 65535}
+	for _, protocol := range []uint8{6, 17} {
+		for _, source := range ports {
+			for _, destination := range ports {
+				out = append(out, flowspec.Packet{Protocol: protocol, HasPorts: true, SrcPort: source, DstPort: destination})
+			}
+		}
+		out = append(out, flowspec.Packet{Protocol: protocol, Fragment: flowspec.FragmentBits(false, true, 185)})
+	}
+	for _, icmpType := range []uint8{0, 1, 2, 3, 4, 8, 11, 12, 128, 135, 136} {
+		out = append(out, flowspec.Packet{Protocol: icmpOf(address), HasPorts: true, ICMPType: icmpType})
+	}
+	out = append(out, flowspec.Packet{Protocol: 47}, flowspec.Packet{Protocol: 50})
+	for i := range out {
+		out[i].Src = address.Prev()
+		out[i].Dst = address
+	}
+	return out
+}
+
+func icmpOf(address netip.Addr) uint8 {
+	if address.Is6() {
+		return 58
+	}
+	return 1
+}
+
+// isVital reports whether a packet is BGP, BFD, an ICMP error or neighbour discovery.
+func isVital(p flowspec.Packet) bool {
+	switch {
+	case !p.HasPorts:
+		return false
+	case p.Protocol == 6:
+		return p.SrcPort == 179 || p.DstPort == 179
+	case p.Protocol == 17:
+		return slices.Contains([]uint16{3784, 3785, 4784}, p.DstPort)
+	case p.Dst.Is6():
+		return slices.Contains([]uint8{1, 2, 3, 4, 135, 136}, p.ICMPType)
+	default:
+		return slices.Contains([]uint8{3, 11, 12}, p.ICMPType)
+	}
+}
+
+// The printed lines of each vendor discard exactly the signatures' packets to the target, but for the vital ones, and the lines for
+// the removal delete all that they created. Linux runs the lines for nftables in integration.TestAttackFilter.
+func TestAttackLinesAgainstPackets(t *testing.T) {
+	const v4 = "198.51.100.2/32"
+	const v6 = "2001:db8:ff::2/128"
+	for name, a := range map[string]filter.Attack{
+		"reflection":        attackOn(t, v4, "ipv4 proto udp sport 123"),
+		"with fragments":    attackOn(t, v4, "ipv4 proto udp sport 53|123 dport >=1024", "ipv4 proto udp frag is-fragment"),
+		"ranges around BFD": attackOn(t, v4, "ipv4 proto udp dport 123-443|3783-3786"),
+		"all UDP":           attackOn(t, v4, "ipv4 proto udp"),
+		"on the BGP port":   attackOn(t, v4, "ipv4 proto tcp dport 179|443"),
+		"ICMP and GRE":      attackOn(t, v4, "ipv4 proto icmp icmp-type 0|3|8", "ipv4 proto 47"),
+		"IPv6 reflection":   attackOn(t, v6, "ipv6 proto udp sport 123 dport >=1024", "ipv6 proto tcp sport 443"),
+		"all ICMPv6":        attackOn(t, v6, "ipv6 proto 58", "ipv6 proto 50"),
+	} {
+		for _, format := range []filter.Format{filter.Junos, filter.IOSXR, filter.EOS, filter.SROS} {
+			t.Run(name+"/"+string(format), func(t *testing.T) {
+				text := filter.PrintAttack(format, a)
+				r := newRouter(t, format)
+				r.configure(text)
+				target := a.Targets[0].Addr()
+				discarded := 0
+				for _, p := range slices.Concat(packetsTo(target), packetsTo(target.Next())) {
+					attack := slices.ContainsFunc(a.Signatures, func(m flowspec.Match) bool { return m.Matches(&p) })
+					want := attack && p.Dst == target && !isVital(p)
+					if got := r.discards(p); got != want {
+						t.Fatalf("discards %+v: %v, want %v\n%s", p, got, want, text)
+					}
+					if want {
+						discarded++
+					}
+				}
+				if discarded == 0 {
+					t.Error("no packet belongs to the attack")
+				}
+				r.configure(removalIn(text))
+				if len(r.lists)+len(r.prefixes) > 0 {
+					t.Errorf("after the removal, %v and %v are left:\n%s", r.lists, r.prefixes, text)
+				}
+			})
+		}
+	}
+}
+
+// removalIn returns the commands below TO REMOVE IT, without their comment marks.
+func removalIn(text string) (out string) {
+	_, below, _ := strings.Cut(text, "TO REMOVE IT:")
+	for _, command := range regexp.MustCompile(`(?m)^[#!] {5}(.*\n)`).FindAllStringSubmatch(below, -1) {
+		out += command[1]
+	}
+	return out
 }

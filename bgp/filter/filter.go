@@ -3,8 +3,8 @@
 // It owns what a link needs from outside, and how each format says so. Whether a block of links may be filtered is for its
 // caller to judge: `tidegate links filter`. It imports only package flowspec.
 //
-// nftables 1.0.6 runs what is printed for it (integration, TestLinkFilter). The other formats follow the vendors'
-// documentation and YANG modules, and have not been loaded into a router by us.
+// nftables 1.0.6 runs what is printed for it (integration, TestLinkFilter and TestAttackFilter). The other formats follow the
+// vendors' documentation and YANG modules, and have not been loaded into a router by us.
 package filter
 
 import (

@@ -11,7 +11,12 @@ import (
 func (p *page) nftables() {
 	table := "table inet " + p.table()
 	p.top("For nft 1.0 or newer.",
-		func() { p.show("nft -c -f FILE && nft -f FILE") },
+		func() {
+			if p.attack != nil {
+				p.say("First write their names in place of IFACE below: otherwise the filter loads, and matches nothing.")
+			}
+			p.show("nft -c -f FILE && nft -f FILE")
+		},
 		func() { p.show("nft list %s", table) },
 		func() { p.show("nft delete %s", table) })
 	if p.denying {
