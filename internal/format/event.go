@@ -101,7 +101,7 @@ func Happened(what string) string {
 // Reason is the reason of an audit record, for display. Those that the leader writes are part of the hash chain, and keep their stored words.
 func Reason(by, reason string) string {
 	if !strings.HasPrefix(by, "member/") {
-		return reason
+		return Words(by, reason)
 	}
 	return cmp.Or(map[string]string{
 		"mail to customers":                      "customer notification status",

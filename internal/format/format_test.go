@@ -24,3 +24,27 @@ func TestPlural(t *testing.T) {
 		}
 	}
 }
+
+func TestRoundRates(t *testing.T) {
+	for in, want := range map[string]string{
+		"(36.182152953Gbps, 107.912272kpps, confidence 0.8512)": "(36.2Gbps, 108kpps, confidence 0.8512)",
+		"107.9Mbps, 12.34Gbps and 1.544Mbps":                    "108Mbps, 12.3Gbps and 1.54Mbps",
+		"999.98765Mbps":                                         "1Gbps",
+		"0.33333pps, 2.5pps and 999.7pps":                       "0.333pps, 2.5pps and 1kpps",
+		"--rate 2.048Mbps for 203.0.113.10":                     "--rate 2.048Mbps for 203.0.113.10",
+		"=> rate 333.33334kbps":                                 "=> rate 333kbps",
+	} {
+		if got := RoundRates(in); got != want {
+			t.Errorf("%q became %q, want %q", in, got, want)
+		}
+	}
+}
+
+func TestWordsOfPeopleStay(t *testing.T) {
+	const text = "1.544Mbps"
+	for by, want := range map[string]string{"operator/alice": text, "customer/uni-a": text, "detector/flows": "1.54Mbps", "member/n1": "1.54Mbps"} {
+		if got := Words(by, text); got != want {
+			t.Errorf("by %s: %q, want %q", by, got, want)
+		}
+	}
+}

@@ -1,7 +1,7 @@
 // Package demo shows tidegate on one machine, without root and without configuration. Three nodes and a flow collector run as child
 // processes, in front of an edge router that speaks BGP over loopback and exports sFlow of simulated traffic. An attack is detected and
-// mitigated, others are reported, and the leader is killed. Every figure is measured, and every claim is checked against the rules
-// that the router received; a failed check ends the demo with an error.
+// mitigated, a false alarm is corrected, other attacks are reported, and the leader is killed. Every figure is measured, and every claim
+// is checked against the rules that the router received; a failed check ends the demo with an error.
 package demo
 
 import (
@@ -49,6 +49,7 @@ type demo struct {
 	byHand          []string       // mitigations that the operator started
 	reported        []flowspec.Key // the rules of both
 	detectedAfter   time.Duration  // from the start of the detected attack to its first rule
+	corrected       correction
 
 	kept atomic.Bool // the story is told, and what is left belongs to whoever tries something out
 }
@@ -139,11 +140,13 @@ func chapters() []chapter {
 	return []chapter{
 		{"Three nodes, a flow collector and an edge router start", (*demo).startUp},
 		{"A DNS amplification attack on a resolver is detected and mitigated", (*demo).detect},
+		{"A false alarm is corrected", (*demo).falseAlarm},
 		{"Another detector reports a carpet bombing attack around a link", (*demo).carpet},
 		{"An attack over IPv6", (*demo).six},
 		{"The leader is killed during the attacks", (*demo).crash},
 		{"The killed node restarts", (*demo).comeBack},
 		{"The reported attacks end", (*demo).calm},
+		{"The false alarm does not return", (*demo).stillCorrected},
 	}
 }
 

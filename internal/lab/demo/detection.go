@@ -23,6 +23,8 @@ const (
 	measureTime = 2 * time.Second
 	// target is the least share of the attack to stop, and of each legitimate service to keep.
 	target = 0.95
+	// listInterval is the pause between two requests for attacks.
+	listInterval = 100 * time.Millisecond
 )
 
 // startTraffic exports flows to the collector until the returned function is called.
@@ -76,18 +78,9 @@ func (d *demo) detect(ctx context.Context) error {
 		return err
 	}
 	began := time.Now()
-	d.exporter.add(amplification())
+	d.exporter.add(amplification(), survey())
 	d.s.fact("The attack on the resolver %s starts. Nobody sends a signal.", strings.TrimSuffix(resolver, "/32"))
-	var found *pb.Attack
-	err := poll(ctx, 100*time.Millisecond, "the detection and mitigation of the attack", func(ctx context.Context) (bool, error) {
-		r, err := d.operator.Traffic.ListAttacks(ctx, &pb.ListAttacksRequest{})
-		for _, a := range r.GetAttacks() {
-			if a.GetSource() == collectorName && a.GetMitigation() != "" {
-				found = a
-			}
-		}
-		return found != nil, err
-	})
+	found, err := d.waitMitigated(ctx, "uni-a")
 	if err != nil {
 		return err
 	}
@@ -116,9 +109,31 @@ func (d *demo) detect(ctx context.Context) error {
 		return err
 	}
 	measured := d.exporter.measured()
-	d.s.fact("These rules, applied to the next %.0f s of traffic, and for comparison a port filter (UDP source port 53 and fragments to %s):", measured.seconds, university)
+	if err := d.showComposition(ctx); err != nil {
+		return err
+	}
+	d.s.fact("The rules, applied to %.0f s of traffic, and for comparison a port filter (UDP source port 53 and fragments to %s):", measured.seconds, university)
 	d.showEffect(measured)
 	return d.checkEffect(measured, "The rules")
+}
+
+// detected returns the attack on a customer that the collector reports; nil if there is none.
+func (d *demo) detected(ctx context.Context, customer string) (*pb.Attack, error) {
+	r, err := d.operator.Traffic.ListAttacks(ctx, &pb.ListAttacksRequest{Customer: customer})
+	for _, a := range r.GetAttacks() {
+		if a.GetSource() == collectorName {
+			return a, nil
+		}
+	}
+	return nil, err
+}
+
+func (d *demo) waitMitigated(ctx context.Context, customer string) (found *pb.Attack, err error) {
+	err = poll(ctx, listInterval, "a mitigated attack on "+customer, func(ctx context.Context) (bool, error) {
+		found, err = d.detected(ctx, customer)
+		return found.GetMitigation() != "", err
+	})
+	return found, err
 }
 
 // showEffect prints what the rules and the port filter do to each service.

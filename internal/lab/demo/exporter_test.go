@@ -13,6 +13,7 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/internal/detect"
 	"github.com/tidegate/tidegate/internal/flow/decode"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 func ruleSet(t *testing.T, texts ...string) flowspec.RuleSet {
@@ -69,6 +70,57 @@ func TestEffectCheck(t *testing.T) {
 				t.Error("the check passes without traffic")
 			}
 		})
+	}
+}
+
+// TestCorrectionCheck: the check fails if the survey is reported again, if a rule touches it, or if it has no traffic.
+func TestCorrectionCheck(t *testing.T) {
+	for _, tt := range []struct {
+		name    string
+		seconds time.Duration
+		rules   []string
+		again   *pb.Attack
+		holds   bool
+	}{
+		{"it passes", time.Second, nil, nil, true},
+		{"no traffic", 0, nil, nil, false},
+		{"reported again", time.Second, nil, &pb.Attack{}, false},
+		{"limited", time.Second, []string{"dst " + surveyHost + " proto udp len 400-410 => rate 1Mbps"}, nil, false},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			e, err := newExporter(io.Discard, 1)
+			if err != nil {
+				t.Fatal(err)
+			}
+			d := &demo{s: &screen{w: io.Discard}, exporter: e}
+			e.add(survey())
+			e.export(time.Second, ruleSet(t, "dst "+surveyHost+" => discard"))
+			d.corrected.counted = d.surveyed()
+			e.export(tt.seconds, ruleSet(t, tt.rules...))
+			if err := d.checkCorrected(tt.again); (err == nil) != tt.holds {
+				t.Errorf("check: %v", err)
+			}
+		})
+	}
+}
+
+func TestCompositionCheck(t *testing.T) {
+	composition := func(port string, usualSize *float64) []*pb.Breakdown {
+		return []*pb.Breakdown{
+			{Dimension: "source_port", Parts: []*pb.TrafficPart{{Value: port, UsualShare: new(1.0)}}},
+			{Dimension: "packet_size", Parts: []*pb.TrafficPart{{UsualShare: usualSize}}},
+		}
+	}
+	d := &demo{s: &screen{w: io.Discard}}
+	if err := d.checkComposition(composition("udp/53", new(0.0))); err != nil {
+		t.Error(err)
+	}
+	for name, wrong := range map[string][]*pb.Breakdown{
+		"none": nil, "another port": composition("udp/123", new(0.0)), "no baseline": composition("udp/53", nil), "a usual size": composition("udp/53", new(0.5)),
+	} {
+		if d.checkComposition(wrong) == nil {
+			t.Errorf("%s: the check holds", name)
+		}
 	}
 }
 

@@ -15,6 +15,7 @@ const (
 	mailServer = "203.0.113.25/32"
 	schoolLink = "198.51.100.3/32"
 	webServer  = "192.0.2.44/32"
+	surveyHost = "192.0.2.99/32"
 )
 
 // service is one kind of generated traffic to one address.
@@ -73,6 +74,11 @@ func amplification() service {
 	first.PPS, first.Size, first.Fragment = 60e3, values{{1500}}, flowspec.FirstFragment
 	rest.PPS, rest.Size, rest.Fragment = 60e3, values{{300, 1400}}, flowspec.IsFragment|flowspec.LastFragment
 	return newService("DNS amplification", resolver, whole, first, rest)
+}
+
+// survey is about 200 Mbps of answers that the laboratory has asked thousands of NTP servers for. In flows it looks like an attack.
+func survey() service {
+	return newService("NTP survey", surveyHost, sim.Stream{PPS: 55e3, Protocol: udp, From: values{{123}}, Size: values{{400, 500}}, Crowd: 5, Sources: 20000})
 }
 
 // laterAttacks start when the demo is kept: one that is mitigated, and one on a link, which needs an operator.

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/internal/format"
 	"github.com/tidegate/tidegate/internal/lab/bgprouter"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
@@ -164,6 +165,6 @@ func (d *demo) show(keys []flowspec.Key) {
 			from = append(from, d.nodeOf(p.From))
 		}
 		slices.Sort(from)
-		d.s.detail("%s  [%s]", paths[0].Rule, join(from))
+		d.s.detail("%s  [%s]", format.RoundRates(paths[0].Rule.String()), join(from))
 	}
 }

@@ -1,0 +1,54 @@
+package demo
+
+import (
+	"context"
+	"slices"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/tidegate/tidegate/internal/format"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
+)
+
+// showComposition prints the largest parts of the resolver's traffic, as `tidegate attack show` has them.
+func (d *demo) showComposition(ctx context.Context) error {
+	var composition []*pb.Breakdown
+	if err := poll(ctx, listInterval, "the attack's composition", func(ctx context.Context) (bool, error) {
+		r, err := d.operator.Traffic.GetAttack(ctx, &pb.GetAttackRequest{Target: resolver})
+		if status.Code(err) == codes.NotFound { // a follower has not heard of it yet
+			return false, nil
+		}
+		composition = r.GetSummary().GetComposition()
+		return len(composition) > 0, err
+	}); err != nil {
+		return err
+	}
+	d.s.fact(`The most frequent values among its packets, from "tidegate attack show":`)
+	const columns = "%-18s %-16s %17s %7s"
+	d.s.row(columns, "BY", "VALUE", "DURING THE ATTACK", "USUAL")
+	for _, dimension := range []string{"protocol", "source_port", "packet_size", "interface"} {
+		if part := largest(composition, dimension); part != nil {
+			d.s.row(columns, format.Dimension(dimension), part.GetValue(), format.Percent(part.GetShare()), format.Percent(part.GetUsualShare()))
+		}
+	}
+	return d.checkComposition(composition)
+}
+
+// checkComposition compares a composition with what the exporter sent: DNS answers as always, but in sizes that the resolver never gets.
+func (d *demo) checkComposition(composition []*pb.Breakdown) error {
+	port := largest(composition, "source_port")
+	size := largest(composition, "packet_size")
+	usualPort := port.GetValue() == "udp/53" && port.GetUsualShare() >= target
+	newSize := size != nil && size.UsualShare != nil && size.GetUsualShare() == 0
+	return d.s.check(usualPort && newSize, "The size tells the attack from the usual DNS responses. The source port does not.")
+}
+
+// largest returns nil if the composition lacks the dimension.
+func largest(composition []*pb.Breakdown, dimension string) *pb.TrafficPart {
+	i := slices.IndexFunc(composition, func(b *pb.Breakdown) bool { return b.GetDimension() == dimension })
+	if i < 0 || len(composition[i].GetParts()) == 0 {
+		return nil
+	}
+	return composition[i].GetParts()[0]
+}
