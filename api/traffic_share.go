@@ -282,6 +282,9 @@ func newsProto(n traffic.News) []*tidegatev1.ShareTrafficRequest {
 			one := attackProto(a)
 			v := convert.VerdictProto(a.Verdict)
 			one.Mitigation, one.WhyCode, one.Why = v.GetMitigation(), v.GetCode(), v.GetText()
+			if len(a.Unlisted) > 0 { // among members, this field holds only the further targets of the prepared rules
+				one.Prepared = &tidegatev1.StartRequest{Targets: convert.PrefixText(a.Unlisted)}
+			}
 			if e := n.Effects.Attacks[a.Key]; e != nil {
 				one.Effect = effectProto(e)
 			}
@@ -375,6 +378,9 @@ func attackFrom(r *tidegatev1.ReportedAttack) (*traffic.Attack, error) {
 	}
 	for _, t := range in.GetTargets() {
 		a.Targets = append(a.Targets, prefix(t))
+	}
+	for _, t := range in.GetPrepared().GetTargets() {
+		a.Unlisted = append(a.Unlisted, prefix(t))
 	}
 	return a, errors.Join(append(errs, v.Err())...)
 }

@@ -21,6 +21,7 @@ func TestNewsProto(t *testing.T) {
 	full := &traffic.Attack{
 		Key: traffic.Key{Source: "fnm", ID: "a/1"}, First: now.Add(-time.Hour), Last: now, Vector: "udp_flood", Bits: 42e9, Packets: 5e6, Peak: 50e9,
 		Targets: []netip.Prefix{netip.MustParsePrefix("100.64.0.2/32"), netip.MustParsePrefix("2001:db8::/64")}, TargetCount: 20,
+		Unlisted: []netip.Prefix{netip.MustParsePrefix("100.64.0.3/32")},
 		Customer: "uni-a", Link: netip.MustParsePrefix("100.64.0.0/30"),
 		Verdict: policy.Verdict{Kind: policy.Refused, Reason: reason.Reason{Code: reason.TargetProtected, Text: "it is a link"}, Mitigation: 7},
 	}

@@ -24,6 +24,7 @@ func (f *startFlags) takePrepared(ctx context.Context, c *client.Client) error {
 		text := fmt.Sprintf("no single attack %q has prepared rules now: it may be over or mitigated; see tidegate attack list", f.prepared)
 		return &client.RefusedError{Verdict: &pb.Verdict{Code: "unknown_attack", Text: text}}
 	}
+	f.preparedFor = found[0]
 	order := found[0].GetPrepared()
 	f.targets = order.GetTargets()
 	f.match = order.GetMatch()

@@ -52,7 +52,8 @@ mitigations overlap, the action that lets less through wins, whoever started it:
 type startFlags struct {
 	targets, groups []string
 	vector, match   string
-	prepared        string // the ID of an attack
+	prepared        string     // the ID of an attack
+	preparedFor     *pb.Attack // that attack
 	action          pb.Action
 	lifetime        time.Duration
 	write           writeFlags // not of preview, as the next one
@@ -172,6 +173,7 @@ func (a *app) mitigationStart() *cobra.Command {
 			if err != nil {
 				return err
 			}
+			p.Prepared(f.preparedFor)
 			req := f.request(cmd)
 			req.Reason, req.BreakGlass = reason, f.breakGlass
 			if err := a.forewarn(ctx, p, &f, &pb.PreviewRequest{Start: req}); err != nil {
@@ -254,7 +256,21 @@ func (a *app) mitigationPreview() *cobra.Command {
 			if err := f.check(); err != nil {
 				return err
 			}
-			return previewed(ctx, c, p, &pb.PreviewRequest{Start: f.request(cmd)}, pcap)
+			req := &pb.PreviewRequest{Start: f.request(cmd)}
+			estimated := f.preparedFor.GetProposal() != nil || f.preparedFor.GetSignatureEffect() != nil
+			if !estimated || pcap != "" {
+				return previewed(ctx, c, p, req, pcap)
+			}
+			// The detector has estimated its rules. A second estimate, from other samples, would give other numbers.
+			r, err := c.Mitigations.Preview(ctx, req)
+			if err != nil {
+				return err
+			}
+			p.Prepared(f.preparedFor)
+			if err := p.Previewed(r); err != nil {
+				return err
+			}
+			return told(client.Await(r.GetVerdict()))
 		})
 	f.add(cmd)
 	addPcap(cmd, &pcap)

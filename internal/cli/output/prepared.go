@@ -10,6 +10,24 @@ import (
 // preparedShown is how many attacks, and commands of each, are printed without -o wide.
 const preparedShown = 5
 
+// Prepared says what an attack's prepared rules do and cost, in the same words wherever they are offered, previewed or started.
+// It prints nothing for nil, or beside JSON and YAML.
+func (p *Printer) Prepared(a *pb.Attack) {
+	if a == nil || p.Format == JSON || p.Format == YAML {
+		return
+	}
+	about := orDash(a.GetCustomer()) + ", " + firstTarget(a)
+	if rule := a.GetProposal(); rule != nil {
+		cost := format.ProposalCost(rule.GetDeliveredWith(), rule.GetDeliveredWithout(), rule.GetLegitimateShare(), a.GetDoubtful())
+		action := format.PreparedAction(rule.GetLimitBitsPerSecond(), a.GetPrepared().GetAction().GetRate())
+		p.warn(normal, "%s: prepared rule: %s. %s", about, action, cost)
+	} else if e := a.GetSignatureEffect(); e != nil {
+		p.warn(normal, "%s: the detector would have this discarded. %s", about, format.SignatureCost(e.GetAttackShare(), e.LegitimateShare))
+	} else {
+		p.Sentence("%s: the detector would have this discarded:", about)
+	}
+}
+
 // preparedRules prints the rules that an operator can start, what they cost, and their commands. A command is never wrapped.
 func (p *Printer) preparedRules(attacks []*pb.Attack) {
 	attacks = slices.DeleteFunc(slices.Clone(attacks), func(a *pb.Attack) bool {
@@ -20,17 +38,10 @@ func (p *Printer) preparedRules(attacks []*pb.Attack) {
 			p.Sentence("%s with prepared rules: -o wide shows them.", format.Plural(len(attacks)-i, "more attack"))
 			return
 		}
-		about := orDash(a.GetCustomer()) + ", " + firstTarget(a)
+		p.Prepared(a)
 		matches := a.GetSignatures()
 		if rule := a.GetProposal(); rule != nil {
 			matches = rule.GetMatches()
-			cost := format.ProposalCost(rule.GetDeliveredWith(), rule.GetDeliveredWithout(), rule.GetLegitimateShare(), a.GetDoubtful())
-			action := format.PreparedAction(rule.GetLimitBitsPerSecond(), a.GetPrepared().GetAction().GetRate())
-			p.warn(normal, "%s: prepared rule: %s. %s", about, action, cost)
-		} else if e := a.GetSignatureEffect(); e != nil {
-			p.warn(normal, "%s: the detector would have this discarded. %s", about, format.SignatureCost(e.GetAttackShare(), e.LegitimateShare))
-		} else {
-			p.Sentence("%s: the detector would have this discarded:", about)
 		}
 		lines := a.GetStartCommands()
 		if len(lines) == 0 {

@@ -3,6 +3,7 @@ package traffic
 import (
 	"fmt"
 	"net/netip"
+	"slices"
 	"strings"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
@@ -56,6 +57,10 @@ func inObserveMode(sig *attack.Signal) bool {
 
 // prepare keeps the rules of a signal that an operator may want to start.
 func (a *Attack) prepare(sig *attack.Signal) {
+	startable := sig.Proposal != nil || (inObserveMode(sig) && len(sig.Signatures) > 0)
+	if startable && len(sig.Targets) > len(a.Targets) {
+		a.Unlisted = slices.Clone(sig.Targets[len(a.Targets):])
+	}
 	if p := sig.Proposal; p != nil {
 		a.Verdict.Reason.Text = format.WithoutOptions(a.Verdict.Reason.Text) // they would name another rate
 		a.Proposal = &Proposal{
@@ -74,6 +79,18 @@ func (a *Attack) prepare(sig *attack.Signal) {
 		a.Signatures = append(a.Signatures, matchText(one.Match))
 	}
 	a.SignatureEffect = effectOf(sig.Signatures)
+}
+
+// allTargets returns nil if not all of them are known.
+func (a *Attack) allTargets() []netip.Prefix {
+	switch {
+	case a.TargetCount > len(a.Targets)+len(a.Unlisted):
+		return nil
+	case len(a.Unlisted) == 0:
+		return a.Targets
+	default:
+		return slices.Concat(a.Targets, a.Unlisted)
+	}
 }
 
 // matchText is a match as --match takes it: the targets tell the family.
@@ -121,16 +138,16 @@ type Order struct {
 
 // Order returns the prepared rules; nil if there are none, or not all targets are known.
 func (a *Attack) Order(s *policy.State) *Order {
-	out := &Order{Targets: a.Targets, Action: attack.Action{Kind: attack.Discard}}
+	out := &Order{Targets: a.allTargets(), Action: attack.Action{Kind: attack.Discard}}
 	for _, m := range a.preparedMatches() {
 		out.Matches = append(out.Matches, matchText(m))
 	}
-	if len(out.Matches) == 0 || a.TargetCount > len(a.Targets) {
+	if len(out.Matches) == 0 || len(out.Targets) == 0 {
 		return nil
 	}
 	if p := a.Proposal; p != nil {
 		proposal := &attack.Proposal{LimitBitsPerSecond: p.Limit, IngressRouters: p.IngressRouters}
-		out.Action = s.ProposedAction(&attack.Signal{Targets: a.Targets, Proposal: proposal})
+		out.Action = s.ProposedAction(&attack.Signal{Targets: out.Targets, Proposal: proposal})
 	}
 	return out
 }
@@ -141,10 +158,10 @@ func (o *Order) Match() string { return strings.Join(o.Matches, "; ") }
 // spelledMatches is how many matches a command spells out before it is too long to read.
 const spelledMatches = 3
 
-// Command returns the shell command that starts the order. Instead of many matches it names the attack.
+// Command returns the shell command that starts the order. Instead of many matches or targets it names the attack.
 func (o *Order) Command(attackID string) string {
 	what := "--prepared '" + strings.ReplaceAll(attackID, "'", `'\''`) + "'"
-	if len(o.Matches) <= spelledMatches {
+	if len(o.Matches) <= spelledMatches && len(o.Targets) <= MaxTargets {
 		var targets []string
 		for _, t := range o.Targets {
 			targets = append(targets, t.String())

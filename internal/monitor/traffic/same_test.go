@@ -95,12 +95,14 @@ func TestPartsAreOneRow(t *testing.T) {
 	}
 }
 
-// send reports a start of 3 Gbit/s on one host.
+// send reports a start of 3 Gbit/s on the signal's targets, or on one host.
 func (w *world) send(s attack.Signal) {
 	w.t.Helper()
 	s.Source = "d"
 	s.Kind = attack.SignalStart
-	s.Targets = []netip.Prefix{netip.MustParsePrefix("203.0.113.10/32")}
+	if s.Targets == nil {
+		s.Targets = []netip.Prefix{netip.MustParsePrefix("203.0.113.10/32")}
+	}
 	s.BitsPerSecond = 3e9
 	verdicts, err := w.Node("n1").Report(w.t.Context(), "detector/d", []attack.Signal{s})
 	if err != nil {

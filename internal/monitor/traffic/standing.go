@@ -166,12 +166,19 @@ func (a *Attack) mitigation(s *policy.State) (*policy.Mitigation, bool) {
 // byHand returns the mitigation, or the request for one, with which somebody answered the attack; nil: nobody did. It has the vector of
 // the attack or its prepared rules, or takes every packet, and acts on all of its targets.
 func (a *Attack) byHand(s *policy.State) *policy.Mitigation {
-	if len(a.Targets) == 0 || a.TargetCount > len(a.Targets) {
+	targets := a.allTargets()
+	if len(targets) == 0 {
 		return nil
 	}
 	against := func(m *policy.Mitigation) bool {
-		answers := m.Policy == "" && (m.Vector == a.Vector || m.TakesAll() || m.ScrubsAll() || a.preparedIn(m))
-		return answers && !slices.ContainsFunc(a.Targets, func(target netip.Prefix) bool {
+		if m.Policy != "" {
+			return false
+		}
+		if a.preparedIn(m) && !a.Link.IsValid() && !a.Infrastructure() { // it has all targets, although protected addresses are cut out of them
+			return space.Covered(targets, m.Targets)
+		}
+		answers := m.Vector == a.Vector || m.TakesAll() || m.ScrubsAll()
+		return answers && !slices.ContainsFunc(targets, func(target netip.Prefix) bool {
 			return !slices.ContainsFunc(m.Cut.Pieces, func(p netip.Prefix) bool { return space.Inside(target, p) })
 		})
 	}

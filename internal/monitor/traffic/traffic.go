@@ -29,6 +29,8 @@ const (
 	MaxAttacks = 20_000
 	// MaxTargets bounds how many targets of an attack are remembered.
 	MaxTargets = 8
+	// maxUnlisted bounds the further targets that prepared rules need, of all attacks together: they must fit into one message.
+	maxUnlisted = 32 * inventory.MaxTargets
 	// maxNews bounds how many new attacks, and ends of attacks, are told before the next step: that tells all.
 	maxNews = 1000
 	// StillReported is how long the last report of an attack says how much arrives, and that it goes on after its mitigation has ended.
@@ -68,6 +70,8 @@ type Attack struct {
 	Signatures []string  // in observe mode only
 
 	SignatureEffect *SignatureEffect // nil: not stated
+
+	Unlisted []netip.Prefix // the targets after Targets, if there is a proposal or a signature to start on them
 }
 
 // Book is what a node knows of attacks and traffic. Make one with New.
@@ -152,7 +156,20 @@ func (b *Book) Judged(s *policy.State, sig *attack.Signal, v policy.Verdict, now
 		b.makeRoom()
 		b.tell(k)
 	}
+	if len(a.Unlisted) > 0 && b.unlistedBeside(k)+len(a.Unlisted) > maxUnlisted {
+		a.Unlisted = nil
+	}
 	b.attacks[k] = a
+}
+
+// unlistedBeside counts the unlisted targets of all other attacks; mu is held.
+func (b *Book) unlistedBeside(k Key) (n int) {
+	for other, a := range b.attacks {
+		if other != k {
+			n += len(a.Unlisted)
+		}
+	}
+	return n
 }
 
 // unjudged reports whether a verdict says nothing of the attack: the signal was late, a repetition, or could not be judged.

@@ -1,0 +1,61 @@
+package main
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/google/go-cmp/cmp"
+	"google.golang.org/protobuf/encoding/protojson"
+
+	"github.com/tidegate/tidegate/internal/cli/client"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
+)
+
+// The list, the preview and the start of a prepared rule give the same numbers, and it starts on all targets.
+func TestPreparedRule(t *testing.T) {
+	s := newShell(t)
+	run := func(stdin, line string) string {
+		t.Helper()
+		code, stdout, stderr := s.run(s.pki.Admin, stdin, strings.Fields(line)...)
+		if code != 0 {
+			t.Fatalf("tidegate %s: exit code %d: %s%s", line, code, stdout, stderr)
+		}
+		return stdout
+	}
+	run(inventory, "apply -f -")
+	signal := &pb.Signal{
+		AttackId: "a", Seq: 1, Kind: pb.SignalKind_SIGNAL_KIND_START, Vector: "udp_flood", Inseparable: true, Doubtful: true,
+		Proposal: &pb.Proposal{Matches: []string{"proto udp"}, LimitBitsPerSecond: 91.2e6, DeliveredWith: 0.93, DeliveredWithout: 0.61},
+	}
+	signal.Targets = []string{"203.0.113.0/28"} // around the link
+	for i := range 20 {
+		signal.Targets = append(signal.Targets, fmt.Sprintf("203.0.113.%d/32", 130+2*i))
+	}
+	detector, err := client.New(client.Config{Servers: []string{s.server}, TLSDir: s.pki.Detector, Patience: patience})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer detector.Close()
+	if _, err := detector.Report(t.Context(), &pb.ReportRequest{Signals: []*pb.Signal{signal}}); err != nil {
+		t.Fatal(err)
+	}
+	for _, line := range []string{"attack list", "mitigation preview --prepared a", "mitigation start --prepared a --reason x"} {
+		out := strings.Join(strings.Fields(run("", line)), " ")
+		for _, number := range []string{"91.2Mbps", "93 %", "61 %"} {
+			if !strings.Contains(out, number) {
+				t.Errorf("tidegate %s lacks %s: %s", line, number, out)
+			}
+		}
+	}
+	started := &pb.GetResponse{}
+	if err := protojson.Unmarshal([]byte(run("", "mitigation show M1 -o json")), started); err != nil {
+		t.Fatal(err)
+	}
+	if diff := cmp.Diff(signal.GetTargets(), started.GetMitigation().GetTargets()); diff != "" {
+		t.Errorf("targets (-want +got):\n%s", diff)
+	}
+	if code, stdout, _ := s.run(s.pki.Admin, "", "mitigation", "preview", "--prepared", "a"); code != 3 {
+		t.Errorf("the rule is still offered: exit code %d, %s", code, stdout)
+	}
+}
