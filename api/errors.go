@@ -16,6 +16,7 @@ import (
 
 	"github.com/tidegate/tidegate/api/internal/convert"
 	"github.com/tidegate/tidegate/controller"
+	"github.com/tidegate/tidegate/internal/format"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/reason"
@@ -193,10 +194,11 @@ func refusedStatus(e *refusedError) *status.Status {
 		code = codes.Internal
 	default:
 	}
-	st := WithReason(code, string(e.verdict.Reason.Code), e.verdict.Reason.Text)
+	text := format.RoundRates(e.verdict.Reason.Text)
+	st := WithReason(code, string(e.verdict.Reason.Code), text)
 	if e.verdict.Kind == policy.Retry {
 		after := max(e.verdict.RetryAfter, time.Millisecond)
-		st = WithReason(codes.Unavailable, string(e.verdict.Reason.Code), e.verdict.Reason.Text)
+		st = WithReason(codes.Unavailable, string(e.verdict.Reason.Code), text)
 		st = WithDetails(st, &errdetails.RetryInfo{RetryDelay: durationpb.New(after)})
 	}
 	return WithDetails(st, e.details...)

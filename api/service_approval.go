@@ -7,6 +7,7 @@ import (
 
 	"github.com/tidegate/tidegate/api/internal/convert"
 	"github.com/tidegate/tidegate/controller"
+	"github.com/tidegate/tidegate/internal/format"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/reason"
@@ -53,11 +54,12 @@ func (s *approvalService) ListApprovals(_ context.Context, req *tidegatev1.ListA
 func mitigationApproval(m *policy.Mitigation) *tidegatev1.Approval {
 	out := &tidegatev1.Approval{
 		Id: convert.FormatID(m.ID), Kind: string(m.Awaits.Kind), Status: string(policy.OrderPending), Customer: string(m.Customer), What: m.Asked(),
-		Why: m.Awaits.Why.Text, By: string(m.Awaits.By), At: convert.TimeProto(m.Awaits.At), Until: convert.TimeProto(m.Awaits.Until),
+		Why: format.RoundRates(m.Awaits.Why.Text),
+		By:  string(m.Awaits.By), At: convert.TimeProto(m.Awaits.At), Until: convert.TimeProto(m.Awaits.Until),
 	}
 	if m.Awaits.Kind == policy.AskStart {
 		out.What = m.Action.String() + " for " + strings.Join(convert.PrefixText(m.Targets[:min(len(m.Targets), shownNames)]), ", ") + ": " + out.GetWhat()
-		out.Reason = m.Reason.Text
+		out.Reason = format.Words(string(m.By), m.Reason.Text)
 	}
 	return out
 }

@@ -10,6 +10,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/tidegate/tidegate/api/internal/convert"
+	"github.com/tidegate/tidegate/internal/format"
 	"github.com/tidegate/tidegate/internal/monitor/summary"
 	"github.com/tidegate/tidegate/internal/monitor/traffic"
 	"github.com/tidegate/tidegate/policy"
@@ -84,7 +85,7 @@ func listedAttack(st *policy.State, a *traffic.Merged, effect *tidegatev1.Effect
 	if c, ok := st.Customer(a.Customer); ok {
 		one.CustomerName = c.Name
 	}
-	one.State, one.Mitigation, one.WhyCode, one.Why = tidegatev1.AttackState(a.State), convert.FormatID(a.Mitigation), string(a.Why.Code), convert.RoundRates(a.Why.Text)
+	one.State, one.Mitigation, one.WhyCode, one.Why = tidegatev1.AttackState(a.State), convert.FormatID(a.Mitigation), string(a.Why.Code), format.RoundRates(a.Why.Text)
 	if a.Share >= 0 && a.Bits > 0 && !a.Estimated {
 		one.ThroughBitsPerSecond = new(a.Bits * a.Share)
 	}

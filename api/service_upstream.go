@@ -144,7 +144,7 @@ func (s *upstreamService) upstreams(ctx context.Context, loads []policy.LinkLoad
 			one.BitsPerSecond, one.Source, one.Reported = new(8*float64(load.Rate)), load.Source, convert.TimeProto(load.At)
 			one.Full = st.Fills(load)
 			if why := st.Unrelieved(load); one.GetFull() && why.Code != "" {
-				cautions = append(cautions, why.Text)
+				cautions = append(cautions, format.RoundRates(why.Text))
 			}
 		}
 		for _, r := range u.Routers {

@@ -161,7 +161,7 @@ var layers = []layer{
 	}},
 	{path: "api/internal/convert", may: []string{
 		"api/auth", "bgp/community", "bgp/flowspec", "bgp/wanted", "policy", "policy/decide", "policy/attack",
-		"policy/inventory", "policy/links", "policy/reason", "policy/space", "proto/tidegate/v1", "internal/detect/shard",
+		"policy/inventory", "policy/links", "policy/reason", "policy/space", "proto/tidegate/v1", "internal/detect/shard", "internal/format",
 	}},
 	{path: "api/webhook", may: []string{
 		"api", "api/auth", "api/gateway", "bgp/flowspec", "internal/config/strict", "internal/signing",

@@ -6,6 +6,7 @@ import (
 	"math"
 	"net/netip"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/tidegate/tidegate/bgp/flowspec/spelling"
@@ -111,15 +112,21 @@ func TakenName(s *pb.TakenService) string {
 	return s.GetService()
 }
 
-// rates says what is taken of what arrives, in one unit: 41.2 of 42.0 Gbit/s.
+// rates says what is taken of what arrives, in one unit and with three significant digits: 41.2 of 42 Gbit/s.
 func rates(i *pb.Impact) string {
 	prefix, per := format.Scale(i.GetArriving())
-	low := fmt.Sprintf("%.1f", i.GetTaken().GetLow()/per)
-	high := fmt.Sprintf("%.1f", i.GetTaken().GetHigh()/per)
-	if low != high {
-		low += " to " + high
+	taken := digits(i.GetTaken().GetLow() / per)
+	if high := digits(i.GetTaken().GetHigh() / per); high != taken {
+		taken += " to " + high
 	}
-	return fmt.Sprintf("%s of %.1f %sbit/s", low, i.GetArriving()/per, prefix)
+	return fmt.Sprintf("%s of %s %sbit/s", taken, digits(i.GetArriving()/per), prefix)
+}
+
+// digits prints a number with three significant digits, and without an exponent.
+func digits(v float64) string {
+	const finest = 1000 // a thousandth of the unit, which has no more than three digits either
+	v, _ = strconv.ParseFloat(fmt.Sprintf("%.3g", math.Round(v*finest)/finest), 64)
+	return strconv.FormatFloat(v, 'f', -1, 64)
 }
 
 // percent prints an interval no narrower than it is.

@@ -37,7 +37,7 @@ type Alert struct {
 func newAlert(name, severity, incident, summary, description string) Alert {
 	return Alert{
 		Labels:      map[string]string{"alertname": name, "severity": severity, "incident": incident},
-		Annotations: map[string]string{"summary": summary, "description": description},
+		Annotations: map[string]string{"summary": format.RoundRates(summary), "description": format.RoundRates(description)},
 	}
 }
 

@@ -3,6 +3,7 @@ package convert
 import (
 	"strconv"
 
+	"github.com/tidegate/tidegate/internal/format"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/inventory"
 	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
@@ -62,7 +63,7 @@ func awaitingProto(m *policy.Mitigation) *tidegatev1.Awaiting {
 		return nil
 	}
 	return &tidegatev1.Awaiting{
-		Kind: string(m.Awaits.Kind), What: m.Asked(), Why: m.Awaits.Why.Text, By: string(m.Awaits.By),
+		Kind: string(m.Awaits.Kind), What: m.Asked(), Why: format.RoundRates(m.Awaits.Why.Text), By: string(m.Awaits.By),
 		At: TimeProto(m.Awaits.At), Until: TimeProto(m.Awaits.Until),
 	}
 }

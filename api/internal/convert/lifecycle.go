@@ -6,6 +6,7 @@ import (
 
 	"google.golang.org/protobuf/types/known/durationpb"
 
+	"github.com/tidegate/tidegate/internal/format"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/decide"
@@ -96,12 +97,14 @@ func history(m *policy.Mitigation) []*tidegatev1.Event {
 	}}
 	for _, ev := range m.History {
 		out = append(out, &tidegatev1.Event{
-			At: TimeProto(ev.At), Index: uint64(ev.Index), What: string(ev.What), By: string(ev.By), Code: string(ev.Code), Text: RoundRates(ev.Text),
+			At: TimeProto(ev.At), Index: uint64(ev.Index), What: string(ev.What), By: string(ev.By), Code: string(ev.Code),
+			Text: format.Words(string(ev.By), ev.Text),
 		})
 	}
 	if m.Phase == policy.Over {
 		out = append(out, &tidegatev1.Event{
-			At: TimeProto(m.EndedAt), Index: uint64(m.Changed), What: "ended", By: string(m.EndedBy), Code: string(m.End), Text: m.EndNote,
+			At: TimeProto(m.EndedAt), Index: uint64(m.Changed), What: "ended", By: string(m.EndedBy), Code: string(m.End),
+			Text: format.Words(string(m.EndedBy), m.EndNote),
 		})
 	}
 	return out
@@ -136,7 +139,7 @@ func begun(m *policy.Mitigation) string {
 		text = fmt.Sprintf("step 1 of %d, %s", len(m.Ladder), text)
 	}
 	if m.Reason.Text != "" {
-		text += ": " + RoundRates(m.Reason.Text)
+		text += ": " + format.Words(string(m.By), m.Reason.Text)
 	}
 	return text
 }

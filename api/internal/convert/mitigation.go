@@ -13,6 +13,7 @@ import (
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/bgp/wanted"
+	"github.com/tidegate/tidegate/internal/format"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/decide"
@@ -164,7 +165,7 @@ func MitigationProto(s *policy.State, m *policy.Mitigation) *tidegatev1.Mitigati
 		Expires:     TimeProto(m.Expires),
 		By:          string(m.By),
 		ReasonCode:  string(m.Reason.Code),
-		Reason:      RoundRates(m.Reason.Text),
+		Reason:      format.Words(string(m.By), m.Reason.Text),
 		Phase:       PhaseText(m.Phase),
 		End:         string(m.End),
 		EndedAt:     TimeProto(m.EndedAt),

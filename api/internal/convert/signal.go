@@ -6,6 +6,7 @@ import (
 	"math"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/internal/format"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/decide"
@@ -95,7 +96,7 @@ func ranges(list []*tidegatev1.Range) []flowspec.Range {
 func VerdictProto(in policy.Verdict) *tidegatev1.Verdict {
 	out := &tidegatev1.Verdict{
 		Code:       string(in.Reason.Code),
-		Text:       RoundRates(in.Reason.Text),
+		Text:       format.RoundRates(in.Reason.Text),
 		Mitigation: FormatID(in.Mitigation),
 		Kind:       verdictKind(in.Kind),
 		Approval:   approvalOf(in),

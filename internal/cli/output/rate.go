@@ -3,7 +3,6 @@ package output
 import (
 	"fmt"
 	"slices"
-	"strconv"
 	"strings"
 
 	"github.com/tidegate/tidegate/internal/format"
@@ -23,7 +22,7 @@ func withLimit(rule string, m *pb.Mitigation) (text, share string) {
 	if share == "" || limit == "" || share == limit {
 		return rule, ""
 	}
-	return strings.Replace(rule, " => rate "+share, " => rate "+limit, 1), rounded(share)
+	return strings.Replace(rule, " => rate "+share, " => rate "+limit, 1), format.RoundRates(share)
 }
 
 // withShare is withLimit in one text.
@@ -60,18 +59,7 @@ func rateLine(m *pb.Mitigation) string {
 		text += ", shared by " + format.Plural(n, "rule")
 	}
 	if n := routerCount(m); n > 1 && m.GetRateTotal() != "" {
-		text += fmt.Sprintf("; up to %s on %d routers together", rounded(m.GetRateTotal()), n)
+		text += fmt.Sprintf("; up to %s on %d routers together", format.RoundRates(m.GetRateTotal()), n)
 	}
 	return text
-}
-
-// rounded cuts a rate such as "119.99999Mbps", a sum of 32-bit floats, to three digits.
-func rounded(rate string) string {
-	unit := strings.TrimLeft(rate, "0123456789.")
-	v, err := strconv.ParseFloat(strings.TrimSuffix(rate, unit), 64)
-	if err != nil {
-		return rate
-	}
-	v, _ = strconv.ParseFloat(fmt.Sprintf("%.3g", v), 64) // what was just printed
-	return strconv.FormatFloat(v, 'f', -1, 64) + unit
 }
