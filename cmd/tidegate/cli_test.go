@@ -441,7 +441,7 @@ func TestWithoutCluster(t *testing.T) {
 		{"pki issue", []string{"pki", "issue", "operator/alice", "--dir", filepath.Join(dir, "pki"), "--out", filepath.Join(dir, "alice")}, 0, "Certificate of operator/alice in cluster demo", ""},
 		{"pki renew", []string{"pki", "renew", filepath.Join(dir, "alice"), "--dir", filepath.Join(dir, "pki")}, 0, "Certificate of operator/alice in cluster demo is new", ""},
 		{"pki renew of nothing", []string{"pki", "renew", dir, "--dir", filepath.Join(dir, "pki")}, 2, "", "cannot renew"},
-		{"pki list", []string{"pki", "list", "--dir", filepath.Join(dir, "pki")}, 0, "operator/alice valid", ""},
+		{"pki list", []string{"pki", "list", "--dir", filepath.Join(dir, "pki")}, 0, "operator/alice issued", "cannot tell which certificates are revoked"},
 		{"pki list without an authority", []string{"pki", "list", "--dir", dir}, 2, "", "cannot read the CA"},
 		{"pki issue a member without hosts", []string{"pki", "issue", "member/n1", "--dir", filepath.Join(dir, "pki"), "--out", filepath.Join(dir, "n1")}, 2, "", "add --host, e.g. --host 192.0.2.1"},
 		{"pki issue an operator with hosts", []string{"pki", "issue", "operator/x", "--host", "192.0.2.1", "--dir", filepath.Join(dir, "pki"), "--out", filepath.Join(dir, "x")}, 2, "", "leave out --host"},

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
+	"google.golang.org/grpc/status"
 
 	"github.com/tidegate/tidegate/api/auth"
 	"github.com/tidegate/tidegate/api/auth/pki"
@@ -19,6 +20,7 @@ import (
 	"github.com/tidegate/tidegate/internal/cli/newnode"
 	"github.com/tidegate/tidegate/internal/cli/output"
 	"github.com/tidegate/tidegate/internal/node"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 func (a *app) pkiCommand() *cobra.Command {
@@ -136,20 +138,50 @@ func (a *app) pkiList() *cobra.Command {
 	var dir string
 	var all bool
 	c := a.local("list", "list the certificates that the CA has issued", `Shows the certificates that the CA has issued, until when they are valid, and where they were written. It reads the list that
-issue and renew keep beside the CA's key; certificates that an older version issued are not in it.`, exactly(),
-		func(_ context.Context, p *output.Printer, _ []string) error {
-			if _, err := a.readCA(&dir); err != nil {
+issue and renew keep beside the CA's key; certificates that an older version issued are not in it. It asks the cluster which are revoked.`, exactly(),
+		func(ctx context.Context, p *output.Printer, _ []string) error {
+			ca, err := a.readCA(&dir)
+			if err != nil {
 				return &client.UsageError{Text: err.Error()}
 			}
 			list, err := pki.ReadIssued(dir)
 			if err != nil {
 				return err
 			}
-			return p.Issued(list, all, time.Now())
+			known, err := a.certificatesOf(ctx, ca.Cluster)
+			if err != nil {
+				a.notice("cannot tell which certificates are revoked: " + status.Convert(err).Message())
+			}
+			return p.Issued(list, known, all, time.Now())
 		})
 	c.Flags().StringVar(&dir, "dir", "", caDirUsage)
 	c.Flags().BoolVar(&all, "all", false, "also the certificates that were renewed since")
 	return c
+}
+
+// revocationTimeout is short, since the CA's list is also of use while the cluster is down.
+const revocationTimeout = 2 * time.Second
+
+// certificatesOf returns what the cluster with that name knows of certificates.
+func (a *app) certificatesOf(ctx context.Context, cluster string) (known *pb.ListCertificatesResponse, err error) {
+	if len(a.servers) == 0 {
+		return nil, errors.New("set --server")
+	}
+	if !a.timeoutGiven {
+		a.timeout = revocationTimeout
+	}
+	err = a.ask(ctx, func(ctx context.Context, c *client.Client) error {
+		_, name, err := auth.FilesIn(a.tlsDir).Identity()
+		if err != nil {
+			return err
+		}
+		if name != cluster {
+			return fmt.Errorf("this is the CA of cluster %q, and --tls-dir is for %q", cluster, name)
+		}
+		known, err = c.Certs.ListCertificates(ctx, &pb.ListCertificatesRequest{})
+		return err
+	})
+	return known, err
 }
 
 // existing makes an attempt to overwrite a matter of usage.

@@ -28,8 +28,11 @@ func TestRevokeCommand(t *testing.T) {
 		{s.pki.Admin, "pki revoke operator/dave --dir CA --reason r", 0, "2 certificates of operator/dave"},
 		{s.pki.Admin, "pki revoke DAVE --reason r", 0, "already revoked"},
 		{dave, "pki status", 6, "revoked"},
+		{s.pki.Admin, "pki list --dir CA", 0, "operator/dave revoked"},
+		{s.pki.Admin, "pki list --dir CA -o json", 0, `"revoked": "`},
 		{"", "pki renew DAVE --dir CA --lifetime 90d", 0, "is new"},
 		{dave, "pki status", 0, "operator/dave valid"},
+		{dave, "pki list --dir CA", 0, "operator/dave valid"},
 	} {
 		args := strings.Fields(step.line)
 		for i := range args {

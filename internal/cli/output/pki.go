@@ -8,26 +8,47 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// Issued prints the certificates that an authority has issued, of each identity the newest, or all of them.
-func (p *Printer) Issued(list []pki.Issued, all bool, now time.Time) error {
-	if !all {
-		newest := list[:0:0]
-		for i, c := range list {
-			if i+1 == len(list) || list[i+1].Who != c.Who {
-				newest = append(newest, c)
+// issued is a certificate, and when the cluster revoked it.
+type issued struct {
+	pki.Issued
+	Revoked *time.Time `json:"revoked,omitempty"`
+}
+
+// Issued prints the certificates that an authority has issued, of each identity the newest, or all of them. Known is what the cluster
+// says of certificates; if it is nil, none is called valid.
+func (p *Printer) Issued(list []pki.Issued, known *pb.ListCertificatesResponse, all bool, now time.Time) error {
+	var rows []issued
+	for i, c := range list {
+		renewed := i+1 < len(list) && list[i+1].Who == c.Who
+		if renewed && !all {
+			continue
+		}
+		row := issued{Issued: c}
+		for _, k := range known.GetCertificates() {
+			if k.GetRevoked() != nil && k.GetIdentity() == c.Who && k.GetSerial() == c.Serial {
+				row.Revoked = new(k.GetRevoked().AsTime())
 			}
 		}
-		list = newest
+		rows = append(rows, row)
 	}
-	if done, err := p.Value(list); done {
+	if done, err := p.Value(rows); done {
 		return err
 	}
 	t := &table{
 		head: []string{"WHO", "STATE", "UNTIL", "AUTHORITY", "DIRECTORY", "SERIAL"}, empty: "This CA has no list of issued certificates.",
 		optional: []string{"AUTHORITY", "DIRECTORY"},
 	}
-	for _, c := range list {
-		t.add(cell{c.Who, bold}, expiryState(c.Until, now), cell{text: c.Until.UTC().Format(time.DateOnly)}, cell{text: c.Authority}, cell{text: c.Directory}, cell{text: c.Serial})
+	for _, c := range rows {
+		state := expiryState(c.Until, now)
+		until := c.Until
+		switch {
+		case c.Revoked != nil:
+			state = cell{"revoked", red}
+			until = *c.Revoked
+		case known == nil && state.tone == green:
+			state = cell{text: "issued"}
+		}
+		t.add(cell{c.Who, bold}, state, cell{text: until.UTC().Format(time.DateOnly)}, cell{text: c.Authority}, cell{text: c.Directory}, cell{text: c.Serial})
 	}
 	p.table(t)
 	return nil
