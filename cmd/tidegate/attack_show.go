@@ -3,10 +3,14 @@ package main
 import (
 	"context"
 	"fmt"
+	"net/netip"
+	"slices"
 	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/tidegate/tidegate/internal/cli/client"
@@ -14,31 +18,96 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
+const attackShowLong = `Name an attacked address or prefix, or a mitigation such as M17; without one, it
+takes the first attack of attack list. It shows the latest attack there, mitigated
+or not: why it was reported, its traffic over time, its composition beside the usual
+one, and what each service gets with and without the rules. For a link under attack
+it adds an access list. Each node keeps an attack for 7 days after its end.`
+
 func (a *app) attackShow() *cobra.Command {
-	var at string
-	c := a.readCommand("show TARGET|ID", "show an attack's traffic, sources and effect",
-		`Name an attacked address or prefix, or a mitigation such as M17. It shows the
-latest attack there, mitigated or not: why it was reported, its traffic over
-time, its composition beside the usual one, and what each service gets with and
-without the rules. Each node keeps this for 7 days after the attack.`, exactly("TARGET|ID"),
+	var at, format string
+	atMostOne := func(cmd *cobra.Command, args []string) error {
+		if len(args) == 0 {
+			return nil
+		}
+		return exactly("TARGET|ID")(cmd, args)
+	}
+	c := a.readCommand("show [TARGET|ID]", "show an attack's traffic, sources and effect", attackShowLong, atMostOne,
 		func(ctx context.Context, c *client.Client, p *output.Printer, args []string) error {
-			req := &pb.GetAttackRequest{Mitigation: args[0]}
-			if strings.ContainsAny(args[0], ".:") {
-				req = &pb.GetAttackRequest{Target: args[0]}
+			if err := checkListFormat(format); err != nil {
+				return err
 			}
-			if at != "" {
-				t, err := time.Parse(time.RFC3339, at)
-				if err != nil {
-					return &client.UsageError{Text: fmt.Sprintf("--at %q is not a time; write one such as 2026-03-01T02:30:00Z", at)}
-				}
-				req.At = timestamppb.New(t)
+			req, err := attackRequest(ctx, c, args, at)
+			if err != nil {
+				return err
 			}
 			r, err := c.Traffic.GetAttack(ctx, req)
 			if err != nil {
 				return err
 			}
-			return p.Attack(r)
+			if err := p.Attack(r); err != nil {
+				return err
+			}
+			attack := r.GetSummary().GetAttack()
+			linkUnderAttack := attack.GetLink() != "" && r.GetSummary().GetEnded() == nil
+			if !linkUnderAttack || p.Format != output.Table {
+				return nil
+			}
+			showAccessList(ctx, c, p, attack, format)
+			return nil
 		})
 	c.Flags().StringVar(&at, "at", "", "the latest attack that had begun by this time (RFC 3339)")
+	c.Flags().StringVar(&format, "format", "", listFormatUsage)
 	return c
+}
+
+// attackRequest selects the attack that the argument names or, without one, that which needs the most attention.
+func attackRequest(ctx context.Context, c *client.Client, args []string, at string) (*pb.GetAttackRequest, error) {
+	req := &pb.GetAttackRequest{}
+	if at != "" {
+		t, err := time.Parse(time.RFC3339, at)
+		if err != nil {
+			return nil, &client.UsageError{Text: fmt.Sprintf("--at %q is not a time; write one such as 2026-03-01T02:30:00Z", at)}
+		}
+		req.At = timestamppb.New(t)
+	}
+	switch {
+	case len(args) == 0:
+		list, err := c.Traffic.ListAttacks(ctx, &pb.ListAttacksRequest{Limit: 1})
+		if err != nil {
+			return nil, err
+		}
+		if len(list.GetAttacks()) == 0 || len(list.GetAttacks()[0].GetTargets()) == 0 {
+			return nil, &client.NotFoundError{Text: "no attack is reported; tidegate detector status says whether one would be"}
+		}
+		req.Target = list.GetAttacks()[0].GetTargets()[0]
+	case strings.ContainsAny(args[0], ".:"):
+		req.Target = args[0]
+	default:
+		req.Mitigation = args[0]
+	}
+	return req, nil
+}
+
+// showAccessList prints what mitigation suggest derives for an attacked link. The attack itself is shown without it, too.
+func showAccessList(ctx context.Context, c *client.Client, p *output.Printer, attack *pb.Attack, format string) {
+	link, err := netip.ParsePrefix(attack.GetLink())
+	if err != nil {
+		return
+	}
+	targets := slices.DeleteFunc(slices.Clone(attack.GetTargets()), func(text string) bool {
+		target, err := netip.ParsePrefix(text)
+		return err != nil || !link.Overlaps(target)
+	})
+	r, err := c.Mitigations.Suggest(ctx, &pb.SuggestRequest{Targets: targets})
+	switch {
+	case status.Code(err) == codes.PermissionDenied: // a customer: the routers are not its own
+	case err != nil:
+		p.Caution("cannot derive an access list: " + status.Convert(err).Message())
+	case r.GetUnknown() != "":
+		p.Caution("cannot derive an access list: " + r.GetUnknown())
+	default:
+		keepListFormat(r, format)
+		p.AttackedLink(r)
+	}
 }

@@ -39,8 +39,9 @@ func (a *app) mitigationSuggest() *cobra.Command {
 				return &client.UsageError{Text: "--baseline needs --pcap, the capture of the attack"}
 			case since != 0 && pcap != "":
 				return &client.UsageError{Text: "--since applies to the flow store: with --pcap, use --baseline"}
-			case format != "" && !slices.Contains(filter.Formats(), filter.Format(format)):
-				return &client.UsageError{Text: fmt.Sprintf("--format %q: use one of %s", format, filter.Formats())}
+			}
+			if err := checkListFormat(format); err != nil {
+				return err
 			}
 			r, err := c.Mitigations.Suggest(ctx, &pb.SuggestRequest{
 				Targets: strings.Split(strings.Join(args, ","), ","), Since: durationpb.New(since), InventoryOnly: pcap != "",
@@ -54,16 +55,30 @@ func (a *app) mitigationSuggest() *cobra.Command {
 			if r.GetUnknown() != "" {
 				return fmt.Errorf("cannot suggest rules: %s", r.GetUnknown())
 			}
-			if format != "" {
-				r.AccessLists = slices.DeleteFunc(r.GetAccessLists(), func(l *pb.AccessList) bool { return l.GetFormat() != format })
-			}
+			keepListFormat(r, format)
 			return p.Suggested(r)
 		})
 	cmd.Flags().StringVar(&pcap, "pcap", "", "use this capture (pcap or pcapng) instead of the flow store; it stays on this machine")
 	cmd.Flags().StringVar(&baseline, "baseline", "", "with --pcap: a capture of the target's normal traffic")
-	cmd.Flags().StringVar(&format, "format", "", "for a link: junos, iosxr, eos, sros or nftables (default: by the routers' profiles)")
+	cmd.Flags().StringVar(&format, "format", "", listFormatUsage)
 	durationVar(cmd.Flags(), &since, "since", 0, "how long ago the attack began (default: found from reports and flows)")
 	return cmd
+}
+
+const listFormatUsage = "for a link's access list: junos, iosxr, eos, sros or nftables (default: by the routers' profiles)"
+
+func checkListFormat(format string) error {
+	if format != "" && !slices.Contains(filter.Formats(), filter.Format(format)) {
+		return &client.UsageError{Text: fmt.Sprintf("--format %q: use one of %s", format, filter.Formats())}
+	}
+	return nil
+}
+
+// keepListFormat leaves only the access list in the format, if one is named.
+func keepListFormat(r *pb.SuggestResponse, format string) {
+	if format != "" {
+		r.AccessLists = slices.DeleteFunc(r.GetAccessLists(), func(l *pb.AccessList) bool { return l.GetFormat() != format })
+	}
 }
 
 // suggestFromCapture completes a response that holds only what the inventory says.

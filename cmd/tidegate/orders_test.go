@@ -28,6 +28,7 @@ func TestOrders(t *testing.T) {
 		},
 		{"several matches", operator, "", "mitigation preview --match proto=gre;proto=esp --discard --target " + host, 0, "2 rules", ""},
 		{"an empty one of them", operator, "", "mitigation preview --match proto=gre; --discard --target " + host, 2, "", "takes every packet"},
+		{"no attack to show", operator, "", "attack show", 4, "", "no attack is reported"},
 		{"nothing is prepared", operator, "", "mitigation start --prepared a --reason x", 3, "", "see tidegate attack list"},
 		{"prepared and an action", operator, "", "mitigation start --prepared a --discard --reason x", 2, "", "leave those flags out"},
 		{"a link", operator, "", "mitigation start --discard --target 203.0.113.5 --reason x", 3, "", "at pe1 xe-0/0/1): links are never acted on; official prefixes of uni-a: 203.0.113.0/24; use an infrastructure ACL and call noc@uni-a.example"},

@@ -23,11 +23,7 @@ func (p *Printer) Suggested(r *pb.SuggestResponse) error {
 	if s.GetBaselineFrom() != nil {
 		p.line("baseline", fmt.Sprintf("%s to %s, %s", p.clock(s.GetBaselineFrom()), p.clock(s.GetBaselineTo()), format.Rate(s.GetBaselineBitsPerSecond())))
 	}
-	var used []string
-	for _, service := range s.GetLegitimate() {
-		used = append(used, fmt.Sprintf("%s, %s", impact.TakenName(service), format.Rate(service.GetBitsPerSecond())))
-	}
-	p.lines("in use", used, len(used))
+	p.lines("in use", servicesInUse(s), 0)
 	p.lines("exempt", r.GetExempt(), shownRules)
 	p.lines("note", s.GetNotes(), len(s.GetNotes()))
 	for i, rule := range s.GetRules() {
@@ -69,6 +65,47 @@ func (p *Printer) Suggested(r *pb.SuggestResponse) error {
 	return nil
 }
 
+func servicesInUse(s *pb.Suggestion) (out []string) {
+	for _, service := range s.GetLegitimate() {
+		out = append(out, fmt.Sprintf("%s, %s", impact.TakenName(service), format.Rate(service.GetBitsPerSecond())))
+	}
+	return out
+}
+
+// AttackedLink prints the signature of an attack on a link, the legitimate traffic on the address, and the access list.
+func (p *Printer) AttackedLink(r *pb.SuggestResponse) {
+	s := r.GetSuggestion()
+	var signature []string
+	for _, rule := range s.GetRules() {
+		signature = append(signature, rule.GetMatches()...)
+	}
+	if len(signature) == 0 {
+		signature = []string{"none that an access list can match without legitimate traffic"}
+	}
+	used := servicesInUse(s)
+	switch {
+	case s.GetBaselineFrom() == nil:
+		used = []string{"unknown: the flow store has no flows from before the attack"}
+	case len(used) == 0:
+		used = []string{"no legitimate traffic was sampled before the attack"}
+	}
+	p.Sentence("")
+	p.lines("Signature", signature, 0)
+	p.lines("In use", used, 0)
+	p.lines("Note", s.GetNotes(), 0)
+	if len(r.GetAccessLists()) == 0 {
+		p.Sentence("\nThere is no access list for this attack. Limit it by hand: docs/how-to/attacked-link.md")
+		return
+	}
+	p.accessLists(r)
+}
+
+// takesFormat reports whether routers of a profile take access lists in a format. The routing daemons run on Linux.
+func takesFormat(profile, format string) bool {
+	onLinux := slices.Contains([]string{"linux-edge", "frr", "bird", "gobgp"}, profile)
+	return strings.HasPrefix(profile, format) || (onLinux && format == "nftables")
+}
+
 // accessLists prints those for the routers' operating systems against an attack on a link.
 func (p *Printer) accessLists(r *pb.SuggestResponse) {
 	p.Sentence("\n%s is a link: tidegate announces nothing toward it. Apply an access list by hand.", r.GetLink())
@@ -76,7 +113,7 @@ func (p *Printer) accessLists(r *pb.SuggestResponse) {
 	var formats []string
 	for _, l := range r.GetAccessLists() {
 		formats = append(formats, l.GetFormat())
-		ours := slices.ContainsFunc(r.GetProfiles(), func(profile string) bool { return strings.HasPrefix(profile, l.GetFormat()) })
+		ours := slices.ContainsFunc(r.GetProfiles(), func(profile string) bool { return takesFormat(profile, l.GetFormat()) })
 		if ours || len(r.GetAccessLists()) == 1 {
 			fmt.Fprint(p.W, "\n"+l.GetText())
 			printed = true

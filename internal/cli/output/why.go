@@ -23,7 +23,7 @@ func (p *Printer) Why(r *pb.GetResponse) error {
 	p.lines("target", m.GetTargets(), shownRules)
 	p.line("by", origin(m))
 	for _, n := range m.GetNearMisses() {
-		p.line("not", fmt.Sprintf("policy %s: %s", n.GetPolicy(), n.GetWhy()))
+		p.line("not chosen", fmt.Sprintf("policy %s: %s", n.GetPolicy(), n.GetWhy()))
 	}
 	p.confidence(m)
 	p.collateral(m)
