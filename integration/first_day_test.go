@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -18,56 +19,104 @@ import (
 	"github.com/tidegate/tidegate/internal/sleep"
 )
 
-// What docs/how-to/first-day.md promises.
 const (
-	firstDayTime     = 5 * time.Minute
-	firstDayCommands = 10 + 1 // to the rule, and to the web UI
+	// firstDayCommands is what the page promises, from the package to a detected attack.
+	firstDayCommands = 6
+	firstDayTime     = 8 * time.Minute // the detector learns for 90 s of it
 	firstCustomers   = 2000
 )
 
 // TestFirstDay runs the commands of docs/how-to/first-day.md as they stand, on a Debian with the required packages only. It prints how long
-// each takes, and compares what they print with the page.
+// each takes, and compares what they print with the page. A command whose output the page shows is repeated until it does.
 //
 // What the page takes for granted stands here for the world outside: the package and the spreadsheet in the directory of the person, and
-// FRR on another machine. ssh runs its command in the root of that machine.
+// a router with pmacct and FRR on another machine. ssh runs its command in the root of that machine.
 //
 //suite:slow
 func TestFirstDay(t *testing.T) {
 	requirePackages(t)
 	routers.Require(t)
-	m, router := newMachine(t, cleanDebian(t)), newMachine(t, "/")
+	if _, err := exec.LookPath("pmacctd"); err != nil {
+		routers.Missing(t, "the Debian package pmacct")
+	}
+	m := newMachine(t, cleanDebian(t))
+	router := newMachine(t, "/")
 	connect(t, m, router)
 	m.boot()
 	dir := filepath.Dir(m.packaged("deb", "0.1.0"))
 	m.write(filepath.Join(dir, "customers.xlsx"), 0o644, spreadsheet(t))
+	internet := exportTransit(t, router)
+	sendSamples(t, internet, "usual", "vector: udp_flood, source_ports: [443], size: 1200, pps: 20")
 
 	ctx, cancel := context.WithTimeoutCause(t.Context(), firstDayTime, fmt.Errorf("the first day takes longer than %s", firstDayTime))
 	defer cancel()
-	count, began := 0, time.Now()
-	blocks := readBlocks(t, "how-to/first-day.md")
-	for i, b := range blocks {
-		printed := ""
+	count := 0
+	untilAttack := 0
+	for _, b := range readBlocks(t, "how-to/first-day.md") {
 		for _, text := range commandsOf(b.commands) {
 			count++
-			start := time.Now()
-			out := m.typed(ctx, dir, text)
-			for i == len(blocks)-1 && !matches(b.shown, out) { // the page says to look again
-				if err := sleep.For(ctx, time.Second); err != nil {
-					t.Fatalf("%s: %v\n%s", text, err, out)
-				}
-				out = m.typed(ctx, dir, text)
+			if strings.HasPrefix(text, "tidegate attack show") {
+				untilAttack = count
+				sendSamples(t, internet, "attack", "vector: ntp_amplification, size: 468, pps: 600")
 			}
-			printed += out
+			start := time.Now()
+			if b.shown == "" {
+				m.typed(ctx, dir, text)
+			} else {
+				t.Log("\n" + m.typedUntil(ctx, dir, text, b.shown))
+			}
 			first, _, _ := strings.Cut(text, "\n")
 			t.Logf("%5.1f s  %s", time.Since(start).Seconds(), first)
 		}
-		if b.shown != "" && !matches(b.shown, printed) {
-			t.Errorf("line %d:\n%s\nprinted:\n%s\nthe page shows:\n%s", b.line, b.commands, printed, b.shown)
+		if count == untilAttack {
+			if out := m.typed(ctx, dir, "tidegate mitigation list"); !strings.Contains(out, "No mitigations") {
+				t.Errorf("in observe mode:\n%s", out)
+			}
 		}
 	}
-	t.Logf("%5.1f s  in all, for %d commands and %d customers", time.Since(began).Seconds(), count, firstCustomers)
-	if count == 0 || count > firstDayCommands {
-		t.Errorf("%d commands, want at most %d", count, firstDayCommands)
+	if untilAttack == 0 || untilAttack > firstDayCommands {
+		t.Errorf("%d commands to the attack, want 1 to %d", untilAttack, firstDayCommands)
+	}
+}
+
+// exportTransit gives the router a transit interface and runs pmacct on it, with the page's file. It returns the other end.
+func exportTransit(t *testing.T, router *machine) *routers.Lab {
+	t.Helper()
+	internet := newLab(t, func() (*routers.Lab, error) { return routers.New(routers.Config{}) })
+	edge := router.lab.Namespace().Name()
+	outside := internet.Namespace().Name()
+	for _, args := range [][]string{
+		{"-n", edge, "link", "add", "transit", "type", "veth", "peer", "name", "eth0", "netns", outside},
+		{"-n", edge, "address", "add", "198.51.100.1/24", "dev", "transit"},
+		{"-n", outside, "address", "add", "198.51.100.2/24", "dev", "eth0"},
+		{"-n", edge, "link", "set", "transit", "up"},
+		{"-n", outside, "link", "set", "eth0", "up"},
+		{"-n", outside, "route", "add", "default", "via", "198.51.100.1"},
+	} {
+		if err := netns.IP(args...); err != nil {
+			t.Fatal(err)
+		}
+	}
+	page, err := os.ReadFile("../docs/how-to/first-day.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	_, config, _ := strings.Cut(string(page), "```ini\n")
+	config, _, _ = strings.Cut(config, "```")
+	// The test sends only the packets that would be sampled. With this key pmacct exports each, at the page's rate.
+	config = strings.Replace(config, "sampling_rate:", "pmacctd_ext_sampling_rate:", 1)
+	if _, err := router.lab.Start("pmacct", "pmacctd", "-f", writeFile(t, router.lab, "pmacctd.conf", config)); err != nil {
+		t.Fatal(err)
+	}
+	return internet
+}
+
+// sendSamples sends a flow to a host of University A for the rest of the test.
+func sendSamples(t *testing.T, from *routers.Lab, class, flow string) {
+	t.Helper()
+	spec := fmt.Sprintf("flows: [{class: %s, destinations: [203.0.113.10], duration: %s, %s}]", class, firstDayTime, flow)
+	if _, err := from.Start(class, binary, "lab", "traffic", "send", "--totals", writeFile(t, from, class+".yaml", spec)); err != nil {
+		t.Fatal(err)
 	}
 }
 
@@ -122,6 +171,21 @@ func (m *machine) typed(ctx context.Context, dir, text string) string {
 	return r.Stdout
 }
 
+// typedUntil repeats a command until it prints what the page shows.
+func (m *machine) typedUntil(ctx context.Context, dir, text, shown string) string {
+	m.t.Helper()
+	const pause = 2 * time.Second
+	for {
+		out := m.typed(ctx, dir, strings.TrimSpace(text)+" || true")
+		if matches(shown, out) {
+			return out
+		}
+		if err := sleep.For(ctx, pause); err != nil {
+			m.t.Fatalf("%s: %v\nprinted:\n%s\nthe page shows:\n%s", text, err, out, shown)
+		}
+	}
+}
+
 // commandsOf are the commands of a block, each with its here-document.
 func commandsOf(text string) (out []string) {
 	end := ""
@@ -150,8 +214,8 @@ func spreadsheet(t *testing.T) string {
 		}
 		rows.WriteString("</row>")
 	}
-	row("ID", "Name", "Prefix", "Link", "PE", "Interface")
-	row("uni-a", "University A", "203.0.113.0/24", "100.127.0.0/31", "pe1", "xe-0/0/1")
+	row("ID", "Name", "Prefix", "Link", "PE", "Interface", "Capacity")
+	row("uni-a", "University A", "203.0.113.0/24", "100.127.0.0/31", "pe1", "xe-0/0/1", "1Gbps")
 	for i := 1; i < firstCustomers; i++ {
 		row(fmt.Sprintf("c%d", i), fmt.Sprintf("Customer %d", i), fmt.Sprintf("198.18.%d.%d/28", i/16, i%16*16),
 			fmt.Sprintf("100.64.%d.%d/31", i/128, i%128*2), fmt.Sprintf("pe%d", i%20), fmt.Sprintf("xe-0/0/%d", i/20))

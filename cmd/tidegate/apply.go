@@ -199,25 +199,35 @@ func (a *app) applyCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return a.ask(ctx, func(ctx context.Context, c *client.Client) error {
-				if err := a.dropImportedCapacity(ctx, c, docs); err != nil {
-					return err
-				}
-				r, err := c.Apply(ctx, &pb.ApplyRequest{RequestId: w.id(a), Reason: w.reason, Documents: docs, Deletes: deletes, Prune: f.prune, AllowRemovals: f.allow, BreakGlass: breakGlass})
-				if err != nil {
-					return client.Locate(err, f.loaded)
-				}
-				if err := p.Applied(r); err != nil {
-					return err
-				}
-				return told(client.Await(r.GetVerdict()))
-			})
+			return a.applyDocuments(ctx, p, &pb.ApplyRequest{
+				RequestId: w.id(a), Reason: w.reason, Documents: docs, Deletes: deletes, Prune: f.prune, AllowRemovals: f.allow, BreakGlass: breakGlass,
+			}, f.loaded)
 		})
 	f.add(cmd)
 	addBreakGlass(cmd, &breakGlass)
 	w.add(cmd)
 	cmd.Flags().Lookup("reason").Usage = `why, in your words (default "apply FILE")`
 	return cmd
+}
+
+// applyDocuments sends an apply, and prints its result. Errors name their place in the loaded documents, if there are any.
+func (a *app) applyDocuments(ctx context.Context, p *output.Printer, req *pb.ApplyRequest, loaded []*manifest.Document) error {
+	if !a.timeoutGiven && api.GoesInParts(pb.InventoryService_Apply_FullMethodName, req) {
+		a.timeout = max(a.timeout, api.PartsTimeout)
+	}
+	return a.ask(ctx, func(ctx context.Context, c *client.Client) error {
+		if err := a.dropImportedCapacity(ctx, c, req.GetDocuments()); err != nil {
+			return err
+		}
+		r, err := c.Apply(ctx, req)
+		if err != nil {
+			return client.Locate(err, loaded)
+		}
+		if err := p.Applied(r); err != nil {
+			return err
+		}
+		return told(client.Await(r.GetVerdict()))
+	})
 }
 
 func (a *app) planCommand() *cobra.Command {

@@ -31,8 +31,8 @@ const importLong = `Prints documents for the customers and links in a table, Net
   tidegate plan -f customers.yaml
   tidegate apply -f customers.yaml
 
-With --server, the import is merged with the cluster's documents: it replaces only customers from the same --source, and keeps fields that the
-source lacks, such as services. Customers that left the source are reported and kept.`
+--apply does that in one step, without the review. With --server, the import is merged with the cluster's documents: it replaces only
+customers from the same --source, and keeps fields that the source lacks, such as services. Customers that left the source are reported and kept.`
 
 func (a *app) importCommand() *cobra.Command {
 	return a.group("import", "turn a table, a NetBox or router configurations into documents", importLong, a.importTable(), a.importNetBox(), a.importRouters())
@@ -41,7 +41,7 @@ func (a *app) importCommand() *cobra.Command {
 // importFlags are what all sources have in common.
 type importFlags struct {
 	source, dir, vrps string
-	protect           bool
+	protect, apply    bool
 	alone             string // what it means that no server is named
 }
 
@@ -55,6 +55,7 @@ func (f *importFlags) add(c *cobra.Command, source string) {
 	c.Flags().StringVar(&f.dir, "dir", "", "write a file for each document into this directory")
 	addVRPs(c, &f.vrps)
 	f.addProtect(c)
+	c.Flags().BoolVar(&f.apply, "apply", false, "print no documents: apply them, as tidegate apply would")
 	f.alone = "the documents are not compared with those of the cluster: what was added to customers by hand would be lost, and customers that are gone are not named; set --server to compare"
 }
 
@@ -187,6 +188,9 @@ func (a *app) importFrom(ctx context.Context, p *output.Printer, f *importFlags,
 	if f.protect && (len(a.servers) == 0 || f.dir != "") {
 		return &client.UsageError{Text: "--protect changes the documents of a cluster: set --server, and leave out --dir"}
 	}
+	if f.apply && (len(a.servers) == 0 || f.dir != "" || f.protect) {
+		return &client.UsageError{Text: "--apply changes the documents of a cluster: set --server, and leave out --dir and --protect"}
+	}
 	known, err := a.known(ctx, f.dir, f.alone)
 	if err != nil {
 		return err
@@ -220,7 +224,7 @@ func (a *app) importFrom(ctx context.Context, p *output.Printer, f *importFlags,
 	case f.protect:
 		return a.reviewLeft(ctx, result)
 	case len(result.Documents) > 0:
-		return a.printImport(p, f, result, known)
+		return a.printImport(ctx, p, f, result, known)
 	case !found.LinksOnly:
 		return &client.UsageError{Text: "there are no customers in it"}
 	case !found.Incomplete:
@@ -229,8 +233,8 @@ func (a *app) importFrom(ctx context.Context, p *output.Printer, f *importFlags,
 	return nil
 }
 
-// printImport prints or writes the documents of an import, with a summary.
-func (a *app) printImport(p *output.Printer, f *importFlags, result *importer.Result, known []*pb.Document) error {
+// printImport prints, writes or applies the documents of an import, with a summary.
+func (a *app) printImport(ctx context.Context, p *output.Printer, f *importFlags, result *importer.Result, known []*pb.Document) error {
 	counts := fmt.Sprintf("%s with %s and %s", format.Plural(result.Customers, "customer"), format.Plural(result.Official, "official prefix"), format.Plural(result.Links, "link"))
 	if result.Protected > 0 {
 		counts += fmt.Sprintf("; %s protected without a customer", format.Plural(result.Protected, "prefix"))
@@ -250,6 +254,10 @@ func (a *app) printImport(p *output.Printer, f *importFlags, result *importer.Re
 	}
 	if err := a.checkVRPs(f.vrps, result.Documents, known); err != nil {
 		return err
+	}
+	if f.apply {
+		var w writeFlags
+		return a.applyDocuments(ctx, p, &pb.ApplyRequest{RequestId: w.id(a), Reason: "import " + f.source, Documents: result.Documents}, nil)
 	}
 	if f.dir != "" {
 		return a.writeEach(f.dir, result.Documents)

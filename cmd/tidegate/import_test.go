@@ -62,6 +62,10 @@ func TestImport(t *testing.T) {
 		{"an accepted problem", "", []string{"import", "routers", "--check", "--ignore", "pe3.cfg", routers, empty}, 0, "All subnets are protected", "1 problem ignored"},
 		{"other files are still read", "", []string{"import", "routers", cut, cut + ".missing", routers}, 2, "prefix: 198.51.100.4/30", "2 problems"},
 		{"a plan with a truncated backup", inventory, []string{"plan", "-f", "-", "--routers", routers + "," + cut}, 2, "", "a link may be unprotected"},
+		{"apply at once", "id;prefix\nquick;198.18.20.0/24\n", []string{"import", "table", "-", "--source", "quick", "--apply"}, 0, "add Customer quick", ""},
+		{"which is in the cluster", "", []string{"customer", "lookup", "198.18.20.1"}, 0, "customer quick", ""},
+		{"apply a wrong table", "id;prefix\nwrong;198.18.21.0/33\n", []string{"import", "table", "-", "--apply"}, 2, "", "must be corrected first"},
+		{"apply to files", table, []string{"import", "table", "-", "--apply", "--dir", documents}, 2, "", "leave out --dir"},
 		{"protection is declined", "id;link\nnew;203.0.113.0/24\n", []string{"import", "table", "-", "--protect"}, 3, "", "an official prefix is inside"},
 	} {
 		t.Run(r.name, func(t *testing.T) {
