@@ -55,7 +55,7 @@ func TestFirstDay(t *testing.T) {
 	for _, b := range readBlocks(t, "how-to/first-day.md") {
 		for _, text := range commandsOf(b.commands) {
 			count++
-			if strings.HasPrefix(text, "tidegate attack show") {
+			if untilAttack == 0 && strings.HasPrefix(text, "tidegate attack show") {
 				untilAttack = count
 				sendSamples(t, internet, "attack", "vector: ntp_amplification, size: 468, pps: 600")
 			}
@@ -68,7 +68,7 @@ func TestFirstDay(t *testing.T) {
 			first, _, _ := strings.Cut(text, "\n")
 			t.Logf("%5.1f s  %s", time.Since(start).Seconds(), first)
 		}
-		if count == untilAttack {
+		if strings.HasPrefix(b.commands, "tidegate attack show") {
 			if out := m.typed(ctx, dir, "tidegate mitigation list"); !strings.Contains(out, "No mitigations") {
 				t.Errorf("in observe mode:\n%s", out)
 			}

@@ -1,12 +1,12 @@
 package main
 
 import (
+	"encoding/json"
 	"fmt"
 	"strings"
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
-	"google.golang.org/protobuf/encoding/protojson"
 
 	"github.com/tidegate/tidegate/internal/cli/client"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
@@ -48,11 +48,11 @@ func TestPreparedRule(t *testing.T) {
 			}
 		}
 	}
-	started := &pb.GetResponse{}
-	if err := protojson.Unmarshal([]byte(run("", "mitigation show M1 -o json")), started); err != nil {
+	var started struct{ Mitigation struct{ Targets []string } }
+	if err := json.Unmarshal([]byte(run("", "mitigation show M1 -o json")), &started); err != nil {
 		t.Fatal(err)
 	}
-	if diff := cmp.Diff(signal.GetTargets(), started.GetMitigation().GetTargets()); diff != "" {
+	if diff := cmp.Diff(signal.GetTargets(), started.Mitigation.Targets); diff != "" {
 		t.Errorf("targets (-want +got):\n%s", diff)
 	}
 	if code, stdout, _ := s.run(s.pki.Admin, "", "mitigation", "preview", "--prepared", "a"); code != 3 {
