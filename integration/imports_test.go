@@ -229,7 +229,7 @@ var layers = []layer{
 	{path: "internal/monitor/detection", may: []string{"internal/detect/shard", "policy", "proto/tidegate/v1"}},
 	{path: "internal/detect/heartbeat", may: []string{
 		"internal/detect", "internal/flow", "internal/flow/collector", "internal/flow/decode", "internal/monitor/detection", "proto/tidegate/v1",
-		"internal/detect/shard", "internal/flow/kafka",
+		"internal/detect/shard", "internal/flow/kafka", "bgp/flowspec",
 	}},
 	{path: "internal/monitor/summary", may: []string{
 		"internal/flow", "internal/impact", "internal/monitor/effect", "internal/monitor/traffic", "policy", "policy/inventory", "policy/space",
@@ -259,7 +259,7 @@ var layers = []layer{
 		"api/offline", "internal/detect", "internal/flow", "internal/flow/capture", "internal/flow/clickhouse", "internal/flow/collector",
 		"internal/flow/decode", "internal/flow/kafka", "internal/flow/nfdump", "proto/tidegate/v1",
 	}},
-	{path: "internal/report", may: []string{"internal/format", "internal/report/plot", "proto/tidegate/v1"}},
+	{path: "internal/report", may: []string{"internal/format", "internal/report/plot", "policy/attack", "policy/reason", "proto/tidegate/v1"}},
 	{path: "internal/report/plot", may: []string{"internal/format", "proto/tidegate/v1"}},
 	{path: "internal/signing"},
 	{path: "internal/atomicfile"},
