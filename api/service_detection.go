@@ -13,6 +13,7 @@ import (
 	"github.com/tidegate/tidegate/controller"
 	"github.com/tidegate/tidegate/internal/monitor/detection"
 	"github.com/tidegate/tidegate/internal/sleep"
+	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
 	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
@@ -55,7 +56,8 @@ func (s *detectionService) ReportCollector(ctx context.Context, req *tidegatev1.
 	return s.deps.Collectors.Answer(from.Name, req.GetCollector().GetName()), nil
 }
 
-// ForgetCollector forgets a collector or an exporter here. The other nodes follow with their next exchange.
+// ForgetCollector forgets a collector or an exporter here and on the leader, which audits it. The other nodes follow
+// with their next exchange.
 func (s *detectionService) ForgetCollector(ctx context.Context, req *tidegatev1.ForgetCollectorRequest) (*tidegatev1.ForgetCollectorResponse, error) {
 	from, err := caller(ctx)
 	if err != nil {
@@ -70,12 +72,21 @@ func (s *detectionService) ForgetCollector(ctx context.Context, req *tidegatev1.
 	if address, err := netip.ParseAddr(name); err == nil {
 		name = address.String()
 	}
-	if !s.deps.Collectors.Forget(name) {
-		return nil, WithReason(codes.NotFound, ReasonNotFound,
-			fmt.Sprintf("there is no collector or exporter %s; tidegate detector status lists them", convert.Quote(name))).Err()
+	const method = tidegatev1.DetectionService_ForgetCollector_FullMethodName
+	resp, err := onLeaderFirst(ctx, s.Server, method, req, func(ctx context.Context) (*tidegatev1.ForgetCollectorResponse, error) {
+		if !s.deps.Collectors.Knows(name) {
+			return nil, WithReason(codes.NotFound, ReasonNotFound,
+				fmt.Sprintf("there is no collector or exporter %s; tidegate detector status lists them", convert.Quote(name))).Err()
+		}
+		text := name + " is forgotten until it sends again"
+		_, err := s.ctrl.Write(ctx, controller.Command{By: from.Principal(), Reason: "detector forget " + name, Request: &decide.NoteRequest{Line: text}})
+		return &tidegatev1.ForgetCollectorResponse{Text: text}, err
+	})
+	if err != nil {
+		return nil, err
 	}
-	s.log.InfoContext(ctx, "a collector or exporter was forgotten", "name", name, "by", from.String())
-	return &tidegatev1.ForgetCollectorResponse{Text: name + " is forgotten until it sends again"}, nil
+	s.deps.Collectors.Forget(name)
+	return resp, nil
 }
 
 // SyncCollectors answers another node.

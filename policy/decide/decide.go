@@ -187,6 +187,8 @@ func decideAdmin(s *policy.State, r Request, e policy.Entry) Decision {
 		return decideUnfreeze(s)
 	case *QuarantineRequest:
 		return decideQuarantine(s, r, e)
+	case *NoteRequest:
+		return decideNote(s, r)
 	case *ReleaseRequest:
 		return decideRelease(s, r)
 	case *CreateTokenRequest:

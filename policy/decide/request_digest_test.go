@@ -20,7 +20,7 @@ func TestRequestNames(t *testing.T) {
 		RevokeSignInsRequest ApproveRequest RejectRequest CreateTokenRequest RevokeTokenRequest EscalateRequest
 		ConvictRequest PardonRequest SignalRequest StartRequest ExtendRequest WithdrawRequest WithdrawAllRequest
 		ApplyRequest ExpireRequest RenewRequest LeaseRequest FreezeRequest UnfreezeRequest FinalizeRequest JoinRequest
-		RecordRequest RemoveRequest MoveLeaderRequest QuarantineRequest ReleaseRequest CanaryRequest ChangeRequest
+		RecordRequest RemoveRequest MoveLeaderRequest QuarantineRequest ReleaseRequest CanaryRequest ChangeRequest NoteRequest
 		RevokeCertificatesRequest MailedRequest ReportLinksRequest PlanLinksRequest FilterLinksRequest
 		QueueLettersRequest ScrubberRequest RemoveExceptionRequest`)
 	hashedtest.CheckNames(t, requestNames, want, "isRequest")

@@ -288,6 +288,17 @@ func TestAttackOnInfrastructure(t *testing.T) {
 	w.must(policy.Refused, reason.TargetProtected, r)
 }
 
+func TestAttackOnBlockOfLinks(t *testing.T) {
+	w := signatureWorld(t, nil,
+		&inventory.ProtectedBlock{Name: "links", Kind: inventory.BlockLinks, Prefixes: pfxs("192.0.2.0/24")},
+		&inventory.Customer{ID: "x", Links: []inventory.Link{{Prefix: pfxs("192.0.2.0/31")[0], State: inventory.LinkInUse}}})
+	for target, want := range map[string]reason.Code{"192.0.2.1/32": reason.TargetProtected, "192.0.2.9/32": reason.Infrastructure} {
+		r := w.signed("a", "ipv4 proto udp sport 123")
+		r.Signal.Targets = pfxs(target)
+		w.must(policy.Refused, want, r)
+	}
+}
+
 func TestSignatureSparesOnlyPathMTUDiscovery(t *testing.T) {
 	w := signatureWorld(t, func(_ *inventory.Customer, r *inventory.Router, _ *inventory.Policy) {
 		r.Profile = "iosxr-asr9k"

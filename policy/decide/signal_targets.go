@@ -56,7 +56,8 @@ func (seen *reportedAttack) onInfrastructure(s *policy.State, r reason.Reason) r
 	for _, t := range seen.Targets {
 		cover, _ := s.Covering(t)
 		block, ok := s.Block(cover.Name)
-		if !ok || cover.Kind != space.ExemptBlock || !block.IsInfrastructure() || block.Kind == inventory.BlockLinks {
+		customersLink := s.Lookup(t.Addr()).Protection.Kind == space.ExemptLink // has an alert of its own
+		if !ok || cover.Kind != space.ExemptBlock || !block.IsInfrastructure() || customersLink {
 			return r
 		}
 	}

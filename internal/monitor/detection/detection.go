@@ -136,18 +136,19 @@ func (r *Registry) isForgotten(name string, lastHeard *timestamppb.Timestamp) bo
 	return ok && !lastHeard.AsTime().After(at)
 }
 
-// Forget drops a collector or an exporter until it is heard again. It reports whether there is one of that name.
-func (r *Registry) Forget(name string) bool {
+// Knows reports whether there is a collector of a name, or an exporter with that address.
+func (r *Registry) Knows(name string) bool {
+	named := func(e *pb.Exporter) bool { return e.GetAddress() == name }
+	return slices.ContainsFunc(r.all(), func(c *pb.Collector) bool {
+		return c.GetName() == name || slices.ContainsFunc(c.GetExporters(), named)
+	})
+}
+
+// Forget drops a collector or an exporter until it is heard again.
+func (r *Registry) Forget(name string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	named := func(e *pb.Exporter) bool { return e.GetAddress() == name }
-	for _, c := range r.collectors {
-		if c.GetName() == name || slices.ContainsFunc(c.GetExporters(), named) {
-			r.forget(name, r.now())
-			return true
-		}
-	}
-	return false
+	r.forget(name, r.now())
 }
 
 // forget is called with mu held.

@@ -159,9 +159,10 @@ func TestNodesAgree(t *testing.T) {
 	want(t, a, Lost, "collector_down page")
 	want(t, b, Lost, "collector_down page")
 
-	if !b.Forget("a") || b.Forget("nobody") {
-		t.Error("Forget does not know which names there are")
+	if !b.Knows("a") || !b.Knows("192.0.2.1") || b.Knows("nobody") {
+		t.Error("it does not know which names there are")
 	}
+	b.Forget("a")
 	exchange(a, b)
 	exchange(b, a)
 	want(t, a, None)

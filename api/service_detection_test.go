@@ -1,0 +1,48 @@
+package api_test
+
+import (
+	"strings"
+	"testing"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/tidegate/tidegate/api/auth"
+	"github.com/tidegate/tidegate/policy"
+	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+)
+
+// TestForgetCollectorIsAudited goes through a follower.
+func TestForgetCollectorIsAudited(t *testing.T) {
+	l := newLab(t, "n1", "n2")
+	l.load()
+	if err := l.fake.Put(&policy.PutLevel{Level: policy.LevelMax}); err != nil {
+		t.Fatal(err)
+	}
+	nodes := []string{"n1", "n2"}
+	for _, node := range nodes {
+		report := &tidegatev1.ReportCollectorRequest{Collector: &tidegatev1.Collector{Name: "paris", Started: timestamppb.Now()}, SentAt: timestamppb.Now()}
+		if _, err := tidegatev1.NewDetectionServiceClient(l.dial(node, auth.Detector, "flows")).ReportCollector(t.Context(), report); err != nil {
+			t.Fatal(err)
+		}
+	}
+	operator := func(node string) tidegatev1.DetectionServiceClient {
+		return tidegatev1.NewDetectionServiceClient(l.dial(node, auth.Operator, "olga"))
+	}
+	before, _ := l.fake.State().AuditHead()
+	for _, want := range []codes.Code{codes.OK, codes.NotFound} {
+		if _, err := operator("n2").ForgetCollector(t.Context(), &tidegatev1.ForgetCollectorRequest{Name: "paris"}); status.Code(err) != want {
+			t.Fatalf("got %v, want %s", err, want)
+		}
+	}
+	head, _ := l.fake.State().AuditHead()
+	if head.Seq != before.Seq+1 || head.By != "operator/olga" || !strings.Contains(strings.Join(head.Differences, ""), "paris") {
+		t.Errorf("record %+v", head)
+	}
+	for _, node := range nodes {
+		if got, err := operator(node).GetDetection(t.Context(), &tidegatev1.GetDetectionRequest{}); err != nil || len(got.GetCollectors()) > 0 {
+			t.Errorf("%s: %v, %v", node, got.GetCollectors(), err)
+		}
+	}
+}
