@@ -9,6 +9,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 
@@ -122,6 +123,9 @@ func (b *tab) looks(checker, name, address string) {
 		}
 	}
 	b.alarmsAreBrief(name)
+	if rate := regexp.MustCompile(`\b(\d\.\d{3,}|\d\d\.\d\d+|\d{3}\.\d+)[kMGT]?[bp]ps`).FindString(b.text("body")); rate != "" {
+		b.t.Errorf("%s has a rate with over three digits: %s", name, rate)
+	}
 }
 
 // alarmsAreBrief wants each alarm to take at most three lines, and to name no flag.

@@ -152,6 +152,7 @@ func (w *walk) falseAlarm() {
 	w.waitRules(surveyHost)
 	w.shows("/exceptions", "1 exception", "sport 123", "operator/test")
 	w.looks("exceptions", "/exceptions")
+	w.looks("story", "/attacks/"+id+"/story")
 	w.prints(w.as("viewer"), "report "+id, "false alarm", "Source port")
 }
 
@@ -181,15 +182,23 @@ func (w *walk) afterFalseAlarm() {
 	operator.ok("mitigation", "withdraw", id, "--legitimate", "--reason", "<i>a load test</i>")
 	w.waitRules(surveyHost)
 	w.shows("/exceptions", "2 exceptions", "<i>a load test</i>")
-	w.send("survey", surveyHost)
+	w.await("the collectors end both attacks", func() error {
+		_, body := w.get("viewer", w.hosts[w.node].rest+"/v1/attacks")
+		return lacks(body, "!"+surveyHost)
+	})
 	w.b.press("Remove exception "+id, chromedp.WaitNotPresent(chromedp.CSS("#exception-"+id)))
-	w.send("memcached", surveyHost)
 	w.shows("/exceptions", "1 exception", "!11211")
+	err := w.slowly(patience, func() error { return lacks(strings.Join(w.rulesTo(surveyHost), "\n"), "sport 11211", "!123") })
+	if err != nil {
+		w.t.Errorf("without its exception the flood is not mitigated again: %v", err)
+	}
+	w.send("survey", surveyHost)
+	w.send("memcached", surveyHost)
 }
 
 // preparedRules: the button and the command start the rule that the text names, for the same time.
 func (w *walk) preparedRules() {
-	w.send("tunnel", labHost, sim.Stream{PPS: 25e3, Protocol: 17, To: sim.Values{{4500}}, Size: sim.Values{{1400}}, Crowd: 20, Sources: 40, Flows: 40})
+	w.send("new", labHost, sim.Stream{PPS: 25e3, Protocol: 17, To: sim.Values{{4500}}, Size: sim.Values{{1400}}})
 	mail := sim.Office()[0]
 	w.send("imitation", shopHost, mail.Imitation(200e3))
 	doubtful := w.attackOn(labHost, func(a *pb.Attack) bool { return a.GetDoubtful() && a.GetPrepared() != nil })

@@ -85,7 +85,7 @@ func (c Curve) Legend() string {
 		known = known || !math.IsNaN(v)
 		unknown = unknown || math.IsNaN(v) && !math.IsNaN(c.Arrives[i])
 	}
-	text := "Line: inbound. Light: dropped. Solid: passed to the customer."
+	text := "Line: inbound. Shaded: dropped. Solid: passed to the customer."
 	if !known {
 		text = "Line: inbound. How much of it passed is unknown."
 	} else if unknown {
