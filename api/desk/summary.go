@@ -53,7 +53,10 @@ func showSummary(ctx context.Context, api *API, r *request) (any, error) {
 		return nil, err
 	}
 	v := summaryView{AttackSummary: got.GetSummary(), Curve: summaryCurve(got.GetSummary()), Earlier: got.GetEarlier(), query: query}
-	if a := v.GetAttack(); v.GetEnded() == nil && a.GetCustomer() != "" && a.GetMitigation() == "" && a.GetWhyCode() != string(reason.Excepted) {
+	a := v.GetAttack()
+	unanswered := a.GetMitigation() == "" && a.GetWhyCode() != string(reason.Excepted)
+	undecided := unanswered || a.GetState() == pb.AttackState_ATTACK_STATE_AWAITING
+	if undecided && v.GetEnded() == nil && a.GetCustomer() != "" {
 		v.Steps = filter(nextSteps(api, a, nil), func(s step) bool { return !strings.HasPrefix(string(s.Href), "/customers/") })
 	}
 	return v, nil
