@@ -5,6 +5,10 @@ import (
 	"compress/gzip"
 	"encoding/gob"
 	"errors"
+	"io"
+	"net/netip"
+	"os"
+	"path/filepath"
 	"reflect"
 	"slices"
 	"testing"
@@ -49,5 +53,43 @@ func TestBaselinesOfBothVersionsAreReadWhole(t *testing.T) {
 		if got := s.zones[0].Baseline; got.Seconds != 60 || !slices.Equal(got.Samples, zone.Baseline.Samples) {
 			t.Errorf("version %d: got %+v, want %+v", s.Version, got, zone.Baseline)
 		}
+	}
+}
+
+// The types here are those of de3fddbd, as far as baselines need them.
+func TestSavedBaselinesSurviveARollback(t *testing.T) {
+	w := newWorld(t, "learn: 20s")
+	w.play(30, host)
+	file := filepath.Join(t.TempDir(), "baselines")
+	if err := w.Save(file); err != nil {
+		t.Fatal(err)
+	}
+	data, err := os.ReadFile(file)
+	if err != nil {
+		t.Fatal(err)
+	}
+	framed, err := gzip.NewReader(bytes.NewReader(data))
+	if err != nil {
+		t.Fatal(err)
+	}
+	dec := gob.NewDecoder(framed)
+	var head struct{ Version int }
+	if err := dec.Decode(&head); err != nil || head.Version != 1 {
+		t.Fatalf("version %d, error %v", head.Version, err)
+	}
+	samples := 0
+	for _, want := range w.zones {
+		var got struct {
+			Prefix   netip.Prefix
+			Baseline struct{ Samples []struct{ Weight float32 } }
+		}
+		err := dec.Decode(&got)
+		if err != nil || got.Prefix != want.prefix || len(got.Baseline.Samples) != len(want.baseline.Samples) {
+			t.Fatalf("zone %s has %d of %d samples, error %v", got.Prefix, len(got.Baseline.Samples), len(want.baseline.Samples), err)
+		}
+		samples += len(got.Baseline.Samples)
+	}
+	if err := dec.Decode(&savedZone{}); !errors.Is(err, io.EOF) || samples == 0 {
+		t.Errorf("after %d samples: %v", samples, err)
 	}
 }

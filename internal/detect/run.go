@@ -68,7 +68,7 @@ func (d *Detector) Run(ctx context.Context, cluster Cluster, file string) error 
 	}
 	close(snapshots)
 	workers.Wait()
-	if err := d.snapshot().save(file); err != nil {
+	if err := d.Save(file); err != nil {
 		return fmt.Errorf("cannot save the baselines: %w", err)
 	}
 	return nil
@@ -121,5 +121,9 @@ func (d *Detector) Step(ctx context.Context, now time.Time, cluster Cluster) ([]
 	return reports, nil
 }
 
-// Save writes the baselines to a file that Load reads.
-func (d *Detector) Save(file string) error { return d.snapshot().save(file) }
+// Save writes the baselines to a file that Load reads, also that of earlier builds.
+func (d *Detector) Save(file string) error {
+	s := d.snapshot()
+	s.Version = portableVersion
+	return s.save(file)
+}

@@ -19,8 +19,12 @@ import (
 	"github.com/tidegate/tidegate/internal/detect/signature"
 )
 
-// stateVersion 2 packs the samples of baselines. Files of version 1 are still read.
-const stateVersion = 2
+const (
+	// stateVersion packs the samples of baselines, so that saving them beside detection costs little CPU time.
+	stateVersion = 2
+	// portableVersion leaves them to gob. Earlier builds read no other, so it is written at a stop, which may be for a rollback.
+	portableVersion = 1
+)
 
 // state is what survives a restart. The file is a gob stream of the state and then of each zone, in gzip framing for its checksum.
 type state struct {
@@ -108,9 +112,11 @@ func (s *state) write(w io.Writer) error {
 	var packed []byte
 	for i := 0; i < len(s.zones) && err == nil; i++ {
 		z := s.zones[i]
-		packed = pack(packed[:0], z.Baseline.Samples)
-		z.Packed = packed
-		z.Baseline.Samples = nil
+		if s.Version != portableVersion {
+			packed = pack(packed[:0], z.Baseline.Samples)
+			z.Packed = packed
+			z.Baseline.Samples = nil
+		}
 		err = enc.Encode(&z)
 	}
 	return errors.Join(err, framed.Close())
@@ -125,7 +131,7 @@ func readState(r io.Reader) (*state, error) {
 	if err := dec.Decode(s); err != nil {
 		return nil, err
 	}
-	if s.Version < 1 || s.Version > stateVersion {
+	if s.Version < portableVersion || s.Version > stateVersion {
 		return nil, fmt.Errorf("format version %d is not supported", s.Version)
 	}
 	for {
