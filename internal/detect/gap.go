@@ -106,6 +106,11 @@ func (d *Detector) markGaps(elapsed float64) (flowing bool) {
 		lacksPart := z.exporters&missing != 0 && !d.tooShort(z.baseline)
 		z.inGap = !flowing || lacksPart
 	}
+	for _, s := range d.foreign {
+		z := s.zones[0]
+		z.exporters &= delivering | missing
+		z.inGap = !flowing || z.exporters&missing != 0
+	}
 	return flowing
 }
 
@@ -113,7 +118,7 @@ func (d *Detector) markGaps(elapsed float64) (flowing bool) {
 // and would now count beside these for as long as the gap has lasted.
 func (d *Detector) dropBacklog(exporter uint16) {
 	late := func(s sample) bool { return s.exporter == exporter }
-	for _, s := range d.sites {
+	for _, s := range slices.Concat(d.sites, d.foreign) {
 		if s.episode == nil {
 			continue
 		}

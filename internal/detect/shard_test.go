@@ -124,3 +124,29 @@ func TestWorkersChangeNoResult(t *testing.T) {
 		t.Error("the baselines differ")
 	}
 }
+
+func TestGapMakesNoCampaignOfUsualTraffic(t *testing.T) {
+	all := manyCustomers()
+	usual := sim.Reflection()
+	usual.PPS = 4000
+	for _, s := range []shard.Shard{{}, {Index: 1, Count: 3}} {
+		w := newWorld(t, "learn: 20s")
+		w.usual = nil
+		w.shard = s
+		w.SetCustomers(w.ownCustomers(all))
+		flows := func(seconds int) {
+			for range seconds {
+				for _, c := range all {
+					w.send(netip.PrefixFrom(c.Prefixes[0].Addr(), 32), usual)
+				}
+				w.play(1, host)
+			}
+		}
+		flows(60)
+		w.play(600, host)
+		flows(15)
+		if w.network.left > 0 {
+			t.Errorf("shard %s sees a campaign", s)
+		}
+	}
+}
