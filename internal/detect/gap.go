@@ -6,7 +6,8 @@ import (
 )
 
 // A gap in an exporter's flows says nothing about the usual traffic, so the zones that it feeds learn nothing meanwhile. A pause that the
-// exporter often makes is no gap: its next burst has the flows of that time.
+// exporter often makes is no gap: its next burst has the flows of that time. Nor does learning wait for an exporter that has many gaps,
+// such as a standby router.
 
 // In seconds.
 const (
@@ -17,6 +18,10 @@ const (
 	// longestGap is the silence after which an exporter counts as retired, and what is left as the usual traffic.
 	longestGap = 3600
 )
+
+// probationFactor is how many times the length of a gap an exporter must then deliver, up to baselineTime, before learning waits for it
+// again. So its gaps take about a tenth of the learning time at most.
+const probationFactor = 10
 
 // exporterSet has a bit for each exporter. Beyond 64 they share bits, which at worst makes a zone pause without need.
 type exporterSet uint64
@@ -31,6 +36,7 @@ type rhythm struct {
 	usualPause float64
 	pauseAge   float64 // since a pause of about that length
 	backlog    float64 // left of the time after a gap in which flows may be late
+	probation  float64 // left of the time that it must deliver after its gaps
 }
 
 // patience returns the longest silence that is no gap.
@@ -55,8 +61,13 @@ func (r *rhythm) advance(last time.Time, elapsed float64) (caughtUp bool) {
 	if pause > patience && r.sending >= steadyAfter {
 		r.backlog = backlogPause.Seconds()
 	}
+	if pause > patience && !r.last.IsZero() {
+		r.probation = min(r.probation+probationFactor*pause, baselineTime)
+	} else {
+		r.probation = max(r.probation-pause, 0)
+	}
 	if r.last.IsZero() || pause >= exporterSilence.Seconds() {
-		*r = rhythm{last: last, backlog: r.backlog}
+		*r = rhythm{last: last, backlog: r.backlog, probation: r.probation}
 		return false
 	}
 	if pause > r.usualPause || r.pauseAge > pauseMemory {
@@ -83,7 +94,7 @@ func (r *rhythm) awaited() bool {
 
 // markGaps tells each zone whether it lacks flows, and reports whether any exporter delivers.
 func (d *Detector) markGaps(elapsed float64) (flowing bool) {
-	var delivering, missing exporterSet
+	var delivering, missing, unreliable exporterSet
 	for i, last := range d.inbox.lastFlows() {
 		if i == len(d.rhythms) {
 			d.rhythms = append(d.rhythms, rhythm{})
@@ -95,13 +106,15 @@ func (d *Detector) markGaps(elapsed float64) (flowing bool) {
 		switch {
 		case r.delivers():
 			delivering |= setOf(uint16(i))
+		case r.awaited() && r.probation > 0 && r.backlog == 0:
+			unreliable |= setOf(uint16(i))
 		case r.awaited():
 			missing |= setOf(uint16(i))
 		}
 	}
 	flowing = delivering != 0
 	for _, z := range d.zones {
-		z.exporters &= delivering | missing
+		z.exporters &= delivering | missing | unreliable
 		// A part of the traffic makes a better baseline than none.
 		lacksPart := z.exporters&missing != 0 && !d.tooShort(z.baseline)
 		z.inGap = !flowing || lacksPart

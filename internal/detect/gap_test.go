@@ -69,6 +69,29 @@ func TestGapsAreNotLearned(t *testing.T) {
 	}
 }
 
+// A standby router that sends a trickle now and then is mostly silent. That must not keep the growth of the traffic from being learned.
+func TestIntermittentExporterDoesNotStopLearning(t *testing.T) {
+	const period, burst, seconds = 300, 15, 1500
+	w := newWorld(t, "{}")
+	for second := range seconds {
+		w.clock = w.clock.Add(time.Second)
+		f := decode.Flow{
+			Exporter: router, Source: netip.MustParseAddr("198.51.100.1"), Destination: host.Addr(), Protocol: 6, TCPFlags: 16,
+			SourcePort: 40000, DestinationPort: 443, Packets: 1, Bytes: 100, Rate: 1000,
+		}
+		w.Add(w.clock, &f)
+		if second%period < burst {
+			f.Exporter = router.Next()
+			f.Rate = 1
+			w.Add(w.clock, &f)
+		}
+		w.Tick(w.clock)
+	}
+	if got := w.zones[0].baseline.Seconds; got < seconds-2*period {
+		t.Errorf("the baseline has %.0f of %d seconds", got, seconds)
+	}
+}
+
 // A collector that was stopped finds the flows of that time in its socket.
 func TestBacklogDoesNotAddToCurrentFlows(t *testing.T) {
 	flood := sim.Reflection()
