@@ -18,9 +18,11 @@ var (
 	// titleUnit finds the unit in a title such as "Capacity (Mbit/s)" or "capacity_kbps".
 	titleUnit = spelling.Pattern(`([kKmMgGtT]?)(?:bps|BPS|(?i:bits?)|b/s)(?:$|[^a-zA-Z])`)
 	// bundle is several links of one speed: 2x10G, 10G x 2.
-	bundle = spelling.Pattern(`^(?:([1-9][0-9]{0,2}) ?[xX×*] ?([0-9].*)|(.*[a-zA-Z]) ?[xX×*] ?([1-9][0-9]{0,2}))$`)
+	bundle = spelling.Pattern(`^(?:([1-9][0-9]{0,2}) ?[xX×*] ?([0-9].*)|(.*[a-zA-Z]|.*(?i:base-[a-z]+)[0-9]+) ?[xX×*] ?([1-9][0-9]{0,2}))$`)
 	// ethernet is a port's speed: 10GE, 10 GbE, 10GigE, 10 Gigabit, 10G Ethernet, 10GBASE-LR.
 	ethernet = spelling.Pattern(`^([0-9.,]+) ?(?i:ge|gbe|gige|(?:g|gig|gigabit)(?: ethernet)?|gbase-[a-z0-9]+)$`)
+	// medium is the name of a physical layer that ends like a bundle: 10GBASE-LX4 is one link.
+	medium = spelling.Pattern(`(?i:base-[bcefklsz]x)[0-9]+$`)
 	// capitalB is an amount of bytes by its spelling, and mostly meant as bits a second: 10 GB.
 	capitalB = spelling.Pattern(`^(.*[0-9]\W*[kKmMgGtT])B$`)
 	// threeDigits is a number whose one separator may stand before thousands or before decimals.
@@ -57,7 +59,7 @@ func DecimalMarkOf(capacities []string) (mark DecimalMark) {
 func splitBundle(text string) (links int, speed string) {
 	text = strings.TrimSpace(width.Fold.String(text)) // East Asian keyboards type full-width digits
 	m := bundle().FindStringSubmatch(text)
-	if m == nil {
+	if m == nil || (m[4] != "" && medium().MatchString(text)) {
 		return 1, text
 	}
 	links, _ = strconv.Atoi(cmp.Or(m[1], m[4])) // the pattern takes only digits

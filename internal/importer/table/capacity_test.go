@@ -19,6 +19,8 @@ func TestCapacities(t *testing.T) {
 		{"Capacity (bit/s)", "10 GB", "10Gbps"},
 		{"Capacity", "10 Gig|1 Gigabit|40G Ethernet|100GBASE-LR4", "10Gbps 1Gbps 40Gbps 100Gbps"},
 		{"Capacity（Ｍｂｉｔ/s）", "１０００|２．５", "1Gbps 2.5Mbps"},
+		{"Capacity", "10GBASE-LX4|10gbase-cx4|1GBASE-BX10|10GBASE-LRx2|10GBASE-Tx4|10GBASE-LX4 x 2", "10Gbps 10Gbps 1Gbps 20Gbps 40Gbps 20Gbps"},
+		{"Capacity", "100GBASE-LR4x2|2x100GBASE-LR4", "200Gbps 200Gbps"},
 		{"Capacity", "10GE|100 GbE|2.5GigE|2x10G|4 × 10GE|10G x 3|2x10", "10Gbps 100Gbps 2.5Gbps 20Gbps 40Gbps 30Gbps"},
 	} {
 		file := "ID;Prefix;" + row.title + "\n"
