@@ -92,6 +92,7 @@ func New(cfg Config, log *slog.Logger) *Detector {
 		thinner:     thinner{random: rand.New(rand.NewPCG(cfg.Seed, 0))},
 		allocations: &bart.Table[*allocation]{},
 		byPrefix:    map[netip.Prefix]*zone{},
+		shared:      sharedServices{complete: map[string]time.Time{}},
 	}
 	cfg.Settings.warnOfWideTrust(log)
 	d.inbox.init(cfg.Seed, d.maxSamples/4)

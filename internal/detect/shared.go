@@ -1,6 +1,7 @@
 package detect
 
 import (
+	"maps"
 	"net/netip"
 	"slices"
 	"sync"
@@ -20,6 +21,9 @@ const (
 	maxShared = 1000
 	// maxWaiting bounds the zones that wait for a tick: several pages of each collector.
 	maxWaiting = 1 << 16
+	// roundTime is after how long a zone that is described again shows that its collector has been through all its zones. The nodes repeat
+	// one page for up to 30 s.
+	roundTime = 40 * time.Second
 )
 
 // ZoneServices are the services that a collector has learned for one zone, as signature.Describe gives them.
@@ -31,15 +35,25 @@ type ZoneServices struct {
 
 // sharedServices is what other collectors know. They tell it only if they get flows that this one does not.
 type sharedServices struct {
-	zones bart.Table[[]sharedZone] // changed only between analyses
+	zones    bart.Table[[]sharedZone] // changed only between analyses
+	complete map[string]time.Time     // by collector: when it last showed that all its zones are known here
 
 	mu      sync.Mutex // guards waiting
 	waiting []ZoneServices
 }
 
 type sharedZone struct {
-	ZoneServices
-	heard time.Time
+	collector    string
+	services     []flowspec.Key // a tenth of the memory of their matches
+	first, heard time.Time
+}
+
+func keysOf(matches []flowspec.Match) []flowspec.Key {
+	keys := make([]flowspec.Key, len(matches))
+	for i, m := range matches {
+		keys[i] = m.Key()
+	}
+	return keys
 }
 
 // Services describes some zones, beginning at a position, and returns the position for the next call. It is safe for concurrent use.
@@ -81,30 +95,42 @@ func (d *Detector) takeShared() {
 	d.shared.waiting = nil
 	d.shared.mu.Unlock()
 
+	maps.DeleteFunc(d.shared.complete, func(_ string, at time.Time) bool { return d.now.Sub(at) > roundTime })
 	for _, z := range waiting {
-		owner, isOurs := d.allocations.Lookup(z.Prefix.Addr())
-		known, stored := d.shared.zones.Get(z.Prefix)
-		if !isOurs || (!stored && d.shared.zones.Size() >= d.maxZones) {
-			continue
-		}
-		attacks := slices.DeleteFunc(slices.Clone(owner.attacks), func(a *incident) bool {
-			return !a.acts() || !slices.ContainsFunc(a.targets, z.Prefix.Overlaps)
-		})
-		known = slices.DeleteFunc(known, d.outdated)
-		i := slices.IndexFunc(known, func(k sharedZone) bool { return k.Collector == z.Collector })
-		switch {
-		case i < 0:
-			known = append(known, sharedZone{z, d.now})
-			for _, a := range attacks {
-				a.reconsider = true
-			}
-		case len(attacks) > 0: // the other collector may get a harmless part of the flood, and learn it
-			known[i].heard = d.now
-		default:
-			known[i] = sharedZone{z, d.now}
-		}
-		d.shared.zones.Insert(z.Prefix, known)
+		d.storeShared(z)
 	}
+}
+
+// storeShared takes no changes to a zone under attack: the other collector may get a harmless part of the flood, and learn it. Only the
+// first round of its descriptions counts even then.
+func (d *Detector) storeShared(z ZoneServices) {
+	owner, isOurs := d.allocations.Lookup(z.Prefix.Addr())
+	known, stored := d.shared.zones.Get(z.Prefix)
+	if !isOurs || (!stored && d.shared.zones.Size() >= d.maxZones) {
+		return
+	}
+	attacks := slices.DeleteFunc(slices.Clone(owner.attacks), func(a *incident) bool {
+		return !a.acts() || !slices.ContainsFunc(a.targets, z.Prefix.Overlaps)
+	})
+	_, complete := d.shared.complete[z.Collector]
+	known = slices.DeleteFunc(known, d.outdated)
+	i := slices.IndexFunc(known, func(k sharedZone) bool { return k.collector == z.Collector })
+	switch {
+	case i >= 0:
+		known[i].heard = d.now
+		if len(attacks) == 0 {
+			known[i].services = keysOf(z.Services)
+		}
+		if d.now.Sub(known[i].first) >= roundTime {
+			d.shared.complete[z.Collector] = d.now
+		}
+	case len(attacks) == 0 || !complete:
+		known = append(known, sharedZone{collector: z.Collector, services: keysOf(z.Services), first: d.now, heard: d.now})
+		for _, a := range attacks {
+			a.reconsider = true
+		}
+	}
+	d.shared.zones.Insert(z.Prefix, known)
 }
 
 // outdated lets the services of a collector outlive it for as long as a baseline looks back.
@@ -120,11 +146,12 @@ func (d *Detector) sharedFor(targets []netip.Prefix) []flowspec.Match {
 	}
 	collect := func(prefix netip.Prefix, zones []sharedZone) bool {
 		for _, z := range zones {
-			if seen[prefix] || d.outdated(z) {
+			if seen[prefix] || d.outdated(z) || len(out) >= maxShared {
 				continue
 			}
-			for _, m := range z.Services {
-				if onTargets(m) && len(out) < maxShared {
+			for _, key := range z.services {
+				m, err := key.Match()
+				if err == nil && onTargets(m) && len(out) < maxShared {
 					out = append(out, m)
 				}
 			}

@@ -125,6 +125,21 @@ func TestSharedServicesDoNotWeakenTheDefence(t *testing.T) {
 			t.Errorf("%v stop %.2f of the flood", discards(reports), stopped)
 		}
 	})
+	t.Run("the same in a zone that was quiet there", func(t *testing.T) {
+		flood := sim.Stream{PPS: 500e3, Protocol: 17, To: sim.Values{{4000}}, Size: sim.Values{{900}}}
+		elsewhere := partialView(t, prefix("10.1.3.9/32"), sim.Office()[0])
+		w := learned(t, "{}")
+		for range 10 {
+			tell(elsewhere, w)
+			w.play(5, host)
+		}
+		reports := w.play(4, host, flood)
+		tell(partialView(t, host, flood.Imitation(2000)), w)
+		reports = append(reports, w.play(10, host, flood)...)
+		if stopped := flood.Matched(host, discards(reports)); stopped < 0.95 {
+			t.Errorf("%v stop %.2f of the flood", discards(reports), stopped)
+		}
+	})
 }
 
 func TestServicesComeInPages(t *testing.T) {
