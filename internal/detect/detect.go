@@ -51,6 +51,7 @@ type Detector struct {
 
 	now      time.Time
 	rhythms  []rhythm    // by exporter
+	heard    exporterSet // those that are not silent
 	observed float64     // seconds in which flows arrived
 	overdue  func() bool // reports that the tick has used its time; nil in simulated time
 	busy     float64     // share of the time in ticks

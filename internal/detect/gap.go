@@ -95,6 +95,7 @@ func (r *rhythm) awaited() bool {
 // markGaps tells each zone whether it lacks flows, and reports whether any exporter delivers.
 func (d *Detector) markGaps(elapsed float64) (flowing bool) {
 	var delivering, missing, unreliable exporterSet
+	d.heard = 0
 	for i, last := range d.inbox.lastFlows() {
 		if i == len(d.rhythms) {
 			d.rhythms = append(d.rhythms, rhythm{})
@@ -102,6 +103,9 @@ func (d *Detector) markGaps(elapsed float64) (flowing bool) {
 		r := &d.rhythms[i]
 		if r.advance(last, elapsed) {
 			d.dropBacklog(uint16(i))
+		}
+		if r.silent < exporterSilence.Seconds() {
+			d.heard |= setOf(uint16(i))
 		}
 		switch {
 		case r.delivers():
@@ -125,6 +129,15 @@ func (d *Detector) markGaps(elapsed float64) (flowing bool) {
 		z.inGap = !flowing || z.exporters&missing != 0
 	}
 	return flowing
+}
+
+// cutOff reports whether all exporters that have fed a site are silent.
+func (d *Detector) cutOff(s *site) bool {
+	var fedBy exporterSet
+	for _, z := range s.zones {
+		fedBy |= z.exporters
+	}
+	return fedBy != 0 && fedBy&d.heard == 0
 }
 
 // dropBacklog takes an exporter's samples of the last ticks out of all episodes. They stood for its traffic until further flows came,

@@ -114,6 +114,24 @@ func TestBacklogDoesNotAddToCurrentFlows(t *testing.T) {
 	}
 }
 
+func TestCustomerBehindSilentExporterIsUnseen(t *testing.T) {
+	w := learned(t, "{}")
+	elsewhere := prefix("198.51.100.1/32")
+	w.export = func(f *decode.Flow) { f.Exporter = router.Next() }
+	office := w.usual
+	w.usual = nil
+	for _, step := range []struct {
+		seconds int
+		target  netip.Prefix
+		want    CustomerState
+	}{{60, elsewhere, Watched}, {20, elsewhere, Unseen}, {10, host, Watched}} {
+		w.play(step.seconds, step.target, office...)
+		if got := w.Status().Customers[0].State; got != step.want {
+			t.Errorf("after %d s of flows to %s: %s, want %s", step.seconds, step.target, got, step.want)
+		}
+	}
+}
+
 func TestRetiredExporterIsNotAwaited(t *testing.T) {
 	var r rhythm
 	at := time.Unix(1e9, 0)

@@ -32,7 +32,7 @@ type CustomerState string
 const (
 	Learning CustomerState = "learning" // only unwanted traffic and plain overloads are handled
 	Watched  CustomerState = "watched"
-	Unseen   CustomerState = "unseen" // no sample of its traffic has arrived for an hour, or ever
+	Unseen   CustomerState = "unseen" // no sample of its traffic has arrived for an hour, or its exporters are silent
 )
 
 // CustomerStatus is the state of one customer.
@@ -101,6 +101,8 @@ func (d *Detector) customerStates() []CustomerStatus {
 		switch {
 		case s.ID == Infrastructure:
 			continue
+		case d.cutOff(s):
+			c.State = Unseen
 		case unlearned:
 			c.State = Learning
 			c.Usual = s.recent
