@@ -18,6 +18,10 @@ const (
 	leastUsual = 2
 	// leastExpected is how many flows a kind must usually have, for their absence to mean something.
 	leastExpected = 2
+	// refutedAfter is for how many seconds gaps must have changed nothing, so that a later surge is not taken for their proof.
+	refutedAfter = 3
+	// refutedMargin is the factor by which such gaps may grow before they are examined again.
+	refutedMargin = 1.5
 )
 
 // arrivals compares the flows of a stream that has gaps with those from before.
@@ -26,6 +30,9 @@ type arrivals struct {
 	current         mixture
 	usual, withGaps mixture
 	unchanged       bool // there are gaps, and the same flows arrive as without them
+
+	harmlessFor  float64 // seconds in which the present gaps have changed nothing
+	harmlessGaps float64 // their size then, for each unit received
 }
 
 // mixture is what arrived in some time.
@@ -71,7 +78,15 @@ func (a *arrivals) closePeriod(losing bool) {
 	} else {
 		a.withGaps = mixture{}
 	}
-	a.unchanged = gaps && a.usual.seconds >= leastUsual && a.asUsual()
+	size := a.withGaps.sent/max(a.withGaps.received, 1) - 1
+	switch {
+	case gaps && a.usual.seconds >= leastUsual && a.asUsual():
+		a.harmlessFor += a.current.seconds
+		a.harmlessGaps = size
+	case !gaps || a.harmlessFor < refutedAfter || size > refutedMargin*a.harmlessGaps:
+		a.harmlessFor = 0
+	}
+	a.unchanged = a.harmlessFor > 0
 	if !gaps || a.unchanged {
 		a.usual.fade(usualMemory, &a.current)
 	}

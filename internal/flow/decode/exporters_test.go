@@ -451,9 +451,12 @@ func TestGapsCountOnlyIfTheTrafficChanges(t *testing.T) {
 	for name, row := range map[string]struct {
 		step        int     // of the numbers
 		flood, lost float64 // datagrams a second; their share
+		later       int     // seconds by which the flood follows the gaps
 	}{
 		"a second collector is counted": {step: 2},
+		"the same, and a later surge":   {step: 2, flood: usual, later: 5},
 		"forged":                        {step: 50},
+		"forged, and a later surge":     {step: 50, flood: usual, later: 5},
 		"loss":                          {step: 1, lost: 0.8},
 		"a flood through a bottleneck":  {step: 1, flood: 4 * usual, lost: 0.8},
 	} {
@@ -467,7 +470,7 @@ func TestGapsCountOnlyIfTheTrafficChanges(t *testing.T) {
 			f := sim.Flow{Source: udp.Source, Destination: udp.Destination, Protocol: 6, TCPFlags: 16, Packets: 1, Bytes: 60 << random.IntN(5)}
 			switch draw := 1000 * random.Float64(); {
 			case draw < usual:
-			case trouble && draw < usual+row.flood:
+			case ms >= 1000*(10+row.later) && draw < usual+row.flood:
 				f.TCPFlags = 2
 				f.Bytes = 40
 			default:
