@@ -111,14 +111,18 @@ func (c *signalCase) sparesExceptions() (Decision, bool) {
 	p := c.draft
 	for x := range c.s.Exceptions(c.e.At) {
 		w := &x.Withdrawal
-		out := space.Intersect(p.cut.Pieces, w.Targets)
-		if len(out) == 0 || x.Customer != p.customer.ID {
+		if x.Customer != p.customer.ID {
 			continue
 		}
 		overlaps := slices.ContainsFunc(p.variants, func(m flowspec.Match) bool { return len(meeting(m, exceptedMatches(x, c.sig))) > 0 })
 		precise := len(c.chosen.signatures) > 0 || c.chosen.proposed
 		sameTraffic := precise || p.vector == w.Vector || attack.NearlyCovers(w.Matches, p.variants)
 		if !overlaps || !sameTraffic {
+			continue
+		}
+		p.excepted = append(p.excepted, w.Targets...)
+		out := space.Intersect(p.cut.Pieces, w.Targets)
+		if len(out) == 0 {
 			continue
 		}
 		p.leaveOut(out, c.s.Safeguards())
@@ -128,6 +132,16 @@ func (c *signalCase) sparesExceptions() (Decision, bool) {
 		p.notes = append(p.notes, fmt.Sprintf("%s is left out: its traffic was declared legitimate (M%d)", space.List(out), w.Mitigation))
 	}
 	return Decision{}, false
+}
+
+// leaveOutExcepted takes the excepted targets out of a draft whose targets were joined, and reports whether all the rest still fits.
+func (p *draft) leaveOutExcepted(s *policy.State) bool {
+	out := space.Intersect(p.cut.Pieces, space.Fewest(p.excepted))
+	if len(out) == 0 {
+		return true
+	}
+	p.leaveOut(out, s.Safeguards())
+	return len(p.cut.Pieces) > 0 && !p.cut.Rounded
 }
 
 func exceptionReason(x *policy.Exception) reason.Reason {

@@ -1,12 +1,14 @@
 package decide_test
 
 import (
+	"fmt"
 	"testing"
 	"time"
 
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/decide"
+	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
@@ -36,6 +38,26 @@ func TestExceptionHoldsForOtherAttacks(t *testing.T) {
 	w.must(policy.Mitigated, reason.Mitigated, carpet)
 	same(t, "the survey under a carpet", false, w.firstRule("dst 198.51.100.7/32 proto udp sport 53") != nil)
 	same(t, "its neighbour", true, w.firstRule("dst 198.51.100.6/32 proto udp sport 53") != nil)
+}
+
+func TestJoinedTargetsSpareAnException(t *testing.T) {
+	w := signatureWorld(t, nil, &inventory.Policy{
+		Name: "joins", Priority: 2, Require: inventory.RequireCleanSignature, Action: attack.Action{Kind: attack.Discard},
+		Aggregate: inventory.Aggregate{MinTargets: 2, MinShare: 50, WidestIPv4: 30, WidestIPv6: 64},
+	})
+	w.must(policy.Mitigated, reason.Mitigated, w.signed("a", survey))
+	w.must(policy.Ended, reason.Withdrawn, &decide.WithdrawRequest{ID: 1, LegitimateFor: time.Hour})
+	for range 2 { // later reports change nothing
+		for id, target := range []string{"198.51.100.4/32", "198.51.100.6/32"} {
+			neighbour := w.signed(fmt.Sprint("neighbour-", id), survey)
+			neighbour.Signal.Targets = pfxs(target)
+			neighbour.Signal.BitsPerSecond += float64(w.now.Unix())
+			w.decide(neighbour)
+		}
+		same(t, "the host between the victims", true, w.firstRule("dst 198.51.100.5/32 proto udp sport 53") != nil)
+		same(t, "the survey", false, w.firstRule("dst 198.51.100.7/32 proto udp sport 53") != nil)
+		w.now = w.now.Add(10 * time.Second)
+	}
 }
 
 func TestExceptionEnds(t *testing.T) {

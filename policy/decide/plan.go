@@ -43,6 +43,7 @@ type draft struct {
 	services []attack.Service     // allowed services that are left out
 	spares   bool                 // some of what would be taken is of them
 	moved    []netip.Prefix       // what is left out as customers moved there from the addresses of their links
+	excepted []netip.Prefix       // where the variants take legitimate traffic, also outside the targets
 	parts    []attack.Part        // what is taken without them; nil: cut.Pieces × variants
 	reported []netip.Prefix       // what the targets stand for, if they are wider; nil if not
 	base     []flowspec.Match     // the variants as the routers take them

@@ -128,7 +128,7 @@ func (p *draft) joinTargets(s *policy.State, current *policy.Mitigation, alone b
 
 // fitAndSurvey fits the draft and reports whether it may begin at once, and what stands around it then.
 func (p *draft) fitAndSurvey(s *policy.State, current *policy.Mitigation, alone bool) (surveyed, bool) {
-	if p.fit(s).Code != "" || p.approval(s).Code != "" {
+	if !p.leaveOutExcepted(s) || p.fit(s).Code != "" || p.approval(s).Code != "" {
 		return surveyed{}, false
 	}
 	found := findOverlaps(s, p, current, alone)
