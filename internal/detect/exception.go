@@ -64,8 +64,7 @@ func (c *Customer) excepts(s *sample, now time.Time) bool {
 func (s *site) obeyNewExceptions(known []Exception, now time.Time) {
 	for i := range s.Exceptions {
 		x := &s.Exceptions[i]
-		old := slices.ContainsFunc(known, func(k Exception) bool { return k.ID == x.ID })
-		if old || s.episode == nil || !now.Before(x.Expires) {
+		if hasException(known, x.ID) || s.episode == nil || !now.Before(x.Expires) {
 			continue
 		}
 		for _, b := range s.episode.batches {

@@ -74,6 +74,39 @@ func TestExceptionKeepsTheOtherVectorOfAnAttack(t *testing.T) {
 	}
 }
 
+func TestRemovedExceptionIsUnlearned(t *testing.T) {
+	w := learned(t, "{}")
+	flood := tunnels(200e3)
+	w.exceptReport(last(t, w.play(12, host, flood)))
+	w.play(60, host, flood)
+	w.SetInventory(officeInventory())
+	defended(t, w.play(12, host, flood), host, flood)
+}
+
+func TestRemovedExceptionKeepsEarlierServices(t *testing.T) {
+	w := learned(t, "{}")
+	samples := func() int { return len(w.Baseline([]netip.Prefix{host}).Samples) }
+	before := samples()
+	w.except("tcp_flood", "ipv4 proto tcp", "ipv4 proto udp")
+	w.play(5, host)
+	w.SetInventory(officeInventory())
+	if after := samples(); before == 0 || after < before {
+		t.Errorf("the baseline had %d samples, and has %d", before, after)
+	}
+}
+
+func TestExpiredExceptionStaysLearned(t *testing.T) {
+	w := learned(t, "{}")
+	w.except("esp_flood", "ipv4 proto esp")
+	w.play(60, host, tunnels(20e3))
+	w.clock = w.clock.Add(9 * time.Minute)
+	w.play(1, host)
+	w.SetInventory(officeInventory())
+	if !slices.ContainsFunc(w.Baseline([]netip.Prefix{host}).Samples, func(s signature.Sample) bool { return s.Protocol == 50 }) {
+		t.Error("the traffic is not in the baseline")
+	}
+}
+
 func TestExceptionIsBounded(t *testing.T) {
 	t.Run("by its target", func(t *testing.T) {
 		w := learned(t, "{}")

@@ -147,6 +147,7 @@ func (d *Detector) SetCustomers(customers []Customer) {
 		d.moveAttack(a)
 	}
 	for _, s := range d.sites {
+		d.followExceptions(s, exceptions[s])
 		s.obeyNewExceptions(exceptions[s], d.now)
 	}
 }

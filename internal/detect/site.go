@@ -37,6 +37,7 @@ type site struct {
 
 	episode *episode
 	attacks []*incident
+	prior   map[string]priorBaselines // by the ID of the exception
 }
 
 // send counts an outbound sample.
