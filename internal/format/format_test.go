@@ -42,7 +42,10 @@ func TestRoundRates(t *testing.T) {
 
 func TestWordsOfPeopleStay(t *testing.T) {
 	const text = "1.544Mbps"
-	for by, want := range map[string]string{"operator/alice": text, "customer/uni-a": text, "detector/flows": "1.54Mbps", "member/n1": "1.54Mbps"} {
+	for by, want := range map[string]string{
+		"operator/alice": text, "customer/uni-a": text, "approver/bob": text,
+		"detector/flows": "1.54Mbps", "member/n1": "1.54Mbps",
+	} {
 		if got := Words(by, text); got != want {
 			t.Errorf("by %s: %q, want %q", by, got, want)
 		}

@@ -39,7 +39,7 @@ func RoundRates(text string) string {
 // Words is a text that was stored for a principal: rounded if tidegate wrote it, and unchanged if it may quote a person.
 func Words(by, text string) string {
 	role, _, _ := strings.Cut(by, "/")
-	if role == "operator" || role == "admin" || role == "customer" {
+	if role == "operator" || role == "admin" || role == "approver" || role == "customer" {
 		return text
 	}
 	return RoundRates(text)

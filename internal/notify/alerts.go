@@ -41,6 +41,12 @@ func newAlert(name, severity, incident, summary, description string) Alert {
 	}
 }
 
+// quoting sets a description with a person's words, whose rates stay as they were typed.
+func (a Alert) quoting(description string) Alert {
+	a.Annotations["description"] = description
+	return a
+}
+
 // with adds a label that tells apart what is to be done about one incident.
 func (a Alert) with(label, value string) Alert {
 	a.Labels[label] = value
@@ -118,13 +124,13 @@ func ofCluster(s *policy.State, book *traffic.Book, now time.Time) []Alert {
 	for o := range s.OpenOrders() {
 		if id := fmt.Sprintf("A%d", o.ID); o.Until.After(now) {
 			out = append(out, newAlert("TidegateApprovalAwaited", page, "approval "+id,
-				fmt.Sprintf("%s asks to %s. Approve or reject it by %s.", o.By.Who(), orderWords(o.Kind), clock(o.Until)),
-				fmt.Sprintf("Reason given: %s. See it with: tidegate approval show %s", o.Reason, id)).with("approval", id))
+				fmt.Sprintf("%s asks to %s. Approve or reject it by %s.", o.By.Who(), orderWords(o.Kind), clock(o.Until)), "").
+				quoting(fmt.Sprintf("Reason given: %s. See it with: tidegate approval show %s", o.Reason, id)).with("approval", id))
 		}
 	}
 	if f, frozen := s.Frozen(); frozen {
-		out = append(out, newAlert("TidegatePoliciesStopped", info, "freeze", "Policies start nothing: the cluster is frozen.",
-			fmt.Sprintf("Frozen by %s: %s. End it with: tidegate cluster unfreeze", f.By.Who(), f.Reason)))
+		out = append(out, newAlert("TidegatePoliciesStopped", info, "freeze", "Policies start nothing: the cluster is frozen.", "").
+			quoting(fmt.Sprintf("Frozen by %s: %s. End it with: tidegate cluster unfreeze", f.By.Who(), f.Reason)))
 	}
 	return out
 }

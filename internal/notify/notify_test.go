@@ -99,6 +99,20 @@ func (w *world) count(id policy.MitigationID, passed float64, steps int) {
 	}
 }
 
+func TestAlertQuotesAReasonUnchanged(t *testing.T) {
+	t.Parallel()
+	const typed = "work on the 2.048Mbps line"
+	w := newWorld(t)
+	_, err := w.Node("n1").Write(t.Context(), controller.Command{By: "operator/ann", Reason: typed, Request: &decide.FreezeRequest{}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	alerts := ofCluster(w.State(), w.book, w.State().At())
+	if !slices.ContainsFunc(alerts, func(a Alert) bool { return strings.Contains(a.Annotations["description"], typed) }) {
+		t.Errorf("no alert quotes %q: %+v", typed, alerts)
+	}
+}
+
 func TestAlerts(t *testing.T) {
 	t.Parallel()
 	const start = attack.SignalStart
