@@ -147,10 +147,7 @@ func (d *Detector) Tick(now time.Time) []Report {
 			if d.ready(z.owner) {
 				ready.Add(1)
 			}
-			if cap(z.fresh) > 4*len(z.fresh)+4 {
-				z.fresh = nil
-			}
-			z.fresh = z.fresh[:0]
+			z.fresh = emptied(z.fresh)
 		}
 	})
 	d.metrics.set(int(ready.Load()), len(d.zones)-int(ready.Load()), attacks)
@@ -175,6 +172,7 @@ func (d *Detector) addZone(z *zone) {
 	d.zones = append(d.zones, z)
 	d.byPrefix[z.prefix] = z
 	z.owner.zones = append(z.owner.zones, z)
+	z.owner.lastZone = z
 }
 
 // analyzeDue analyzes the sites that need it, the largest harm first, on all processors.
@@ -225,6 +223,7 @@ func (d *Detector) limitMemory() {
 	d.zones = slices.DeleteFunc(d.zones, func(z *zone) bool {
 		if quiet(z) {
 			delete(d.byPrefix, z.prefix)
+			z.owner.lastZone = nil
 		}
 		return quiet(z)
 	})

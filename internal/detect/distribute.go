@@ -48,6 +48,9 @@ func (d *Detector) routeOf(s *sample) route {
 		return route{owner: owner, zone: owner.zones[0]}
 	}
 	if owner, known := d.allocations.Lookup(s.destination()); known {
+		if z := owner.lastZone; z != nil && z.prefix.Contains(s.destination()) {
+			return route{owner: owner, zone: z}
+		}
 		return route{owner: owner, zone: d.byPrefix[zoneOf(owner.prefix, s.destination())]}
 	}
 	sender, _ := d.allocations.Lookup(s.source())

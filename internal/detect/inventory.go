@@ -37,9 +37,10 @@ type Customer struct {
 // allocation is one prefix of a customer.
 type allocation struct {
 	*site
-	prefix netip.Prefix
-	link   bool
-	since  float64 // Detector.observed when its addresses were first watched
+	prefix   netip.Prefix
+	link     bool
+	lastZone *zone   // the newest; most allocations have only one, which saves a lookup
+	since    float64 // Detector.observed when its addresses were first watched
 }
 
 // SetInventory replaces the customers and the routers' limits. Run calls it by itself.

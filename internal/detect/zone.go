@@ -14,7 +14,7 @@ const (
 	// usualTime is also how long a surge must last to be learned while it goes on.
 	usualTime    = 600
 	baselineTime = 24 * 3600
-	// pendingTime is the longest that samples stay in each pending pool.
+	// pendingTime is the longest that samples stay in each pending pool, unless memory is short.
 	pendingTime = 15
 )
 
@@ -168,16 +168,13 @@ func (d *Detector) learn(w *worker, z *zone, elapsed float64) {
 	if len(young.Samples) > d.perZone/2 {
 		young.Samples = w.thin(young.Samples, d.perZone/4)
 	}
-	if young.Seconds < min(d.settings.Learn.Seconds()/6, pendingTime) || !z.learning() {
+	if young.Seconds < d.pendingFor(w, z) || !z.learning() {
 		return
 	}
 	old := z.pending[1]
 	z.baselineEnd = d.observed - young.Seconds
-	spare := old.Samples[:0]
-	if cap(spare) > 2*len(young.Samples) { // a surge has ended
-		spare = nil
-	}
-	z.pending = [2]pool{{Samples: spare}, *young}
+	z.pending[1] = pool{slices.Clone(young.Samples), young.Seconds}
+	*young = pool{Samples: emptied(young.Samples)}
 	seconds := z.baseline.Seconds + old.Seconds
 	if seconds <= baselineTime && len(z.baseline.Samples)+len(old.Samples) <= d.perZone {
 		z.extendBaseline(old, d.perZone)
@@ -193,6 +190,24 @@ func (d *Detector) learn(w *worker, z *zone, elapsed float64) {
 		seconds = baselineTime
 	}
 	z.setBaseline(pool{slices.Clone(w.thin(all, d.perZone)), seconds})
+}
+
+// pendingFor returns how many seconds of samples a zone gathers before they move on.
+func (d *Detector) pendingFor(w *worker, z *zone) float64 {
+	// When memory is short, all baselines are rewritten each time. The old and new copies of all must not exist at once.
+	if d.perZone < maxPerZone && 2*len(z.baseline.Samples) >= d.perZone && !d.tooShort(z.baseline) {
+		return pendingTime * (1 + w.random.Float64()/2)
+	}
+	return min(d.settings.Learn.Seconds()/6, pendingTime)
+}
+
+// emptied returns a buffer for reuse, unless it has the size of a past surge.
+func emptied(samples []sample) []sample {
+	const slack = 6 // append doubles, and the number of samples varies
+	if cap(samples) > slack*len(samples)+4 {
+		return nil
+	}
+	return samples[:0]
 }
 
 // extendBaseline appends a period to a baseline that has room for it within its limit.

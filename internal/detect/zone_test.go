@@ -1,0 +1,41 @@
+package detect
+
+import (
+	"net/netip"
+	"testing"
+
+	"github.com/tidegate/tidegate/internal/lab/sim"
+)
+
+// Queries and the saved state keep the old baselines alive, so rewriting all in one tick would double their memory.
+func TestFullBaselinesAreNotRewrittenAtOnce(t *testing.T) {
+	all := manyCustomers()
+	w := newWorld(t, "learn: 10s")
+	w.maxSamples = 100 * len(all)
+	w.usual = nil
+	w.SetCustomers(all)
+	busy := sim.Office()[0]
+	busy.PPS = 20_000
+	seconds := map[*zone]float64{}
+	for second := range 100 {
+		for _, c := range all {
+			w.send(netip.PrefixFrom(c.Prefixes[0].Addr(), 32), busy)
+		}
+		silent(t, w.play(1, host))
+		rewritten := 0
+		for _, z := range w.zones {
+			if z.baseline.Seconds != seconds[z] {
+				rewritten++
+			}
+			seconds[z] = z.baseline.Seconds
+		}
+		if second >= 20 && rewritten > len(all)/2 {
+			t.Fatalf("second %d rewrites %d of %d baselines", second, rewritten, len(all))
+		}
+	}
+	for z, learned := range seconds {
+		if learned < 100-4*pendingTime {
+			t.Errorf("%s has learned only %v s", z.prefix, learned)
+		}
+	}
+}
