@@ -192,6 +192,9 @@ func (a *analysis) derive(targets []netip.Prefix, link bool, attack *incident) s
 		Shared:         a.sharedFor(targets),
 		Protected:      a.cluster.isProtected,
 	}
+	if len(in.Shared) >= maxShared { // some are left out, so the services are as unknown as without a baseline
+		in.Learning = true
+	}
 	baseline.Seconds = max(baseline.Seconds, 1)
 	in.Baseline = baseline.window(targets)
 	in.Baseline.End = s.baselineEnd(targets)
