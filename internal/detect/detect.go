@@ -12,6 +12,7 @@ import (
 	"log/slog"
 	"math/rand/v2"
 	"net/netip"
+	"runtime"
 	"slices"
 	"sync/atomic"
 	"time"
@@ -182,7 +183,7 @@ func (d *Detector) analyzeDue(active []*site) {
 	slices.SortStableFunc(due, func(a, b *site) int { return cmp.Compare(b.urgency(), a.urgency()) })
 	due = due[:min(len(due), maxAnalyses)]
 
-	d.inParallel(len(due), 1, func(_ *worker, i, _ int) {
+	d.inParallel(runtime.GOMAXPROCS(0), len(due), 1, func(_ *worker, i, _ int) {
 		if i == 0 || d.overdue == nil || !d.overdue() {
 			d.analyze(due[i])
 		}

@@ -13,7 +13,7 @@ type route struct {
 func (d *Detector) distribute() {
 	d.buffer = d.inbox.take(d.buffer)
 	d.routes = slices.Grow(d.routes[:0], len(d.buffer))[:len(d.buffer)]
-	d.inParallel(len(d.buffer), samplesPerJob, func(_ *worker, first, end int) {
+	d.inParallel(besideReader(), len(d.buffer), samplesPerJob, func(_ *worker, first, end int) {
 		for i := first; i < end; i++ {
 			d.routes[i] = d.routeOf(&d.buffer[i])
 		}

@@ -6,7 +6,7 @@ import (
 	"sync/atomic"
 )
 
-// A tick divides its work by customer among all processors. A worker changes nothing but the sites that it is given, and each site has
+// A tick divides its work by customer among the processors. A worker changes nothing but the sites that it is given, and each site has
 // its own random numbers, so the results do not depend on the number of workers.
 
 // A worker takes so many sites or samples at a time. Fewer are not worth waking another processor.
@@ -18,8 +18,11 @@ type worker struct {
 	merged []sample
 }
 
+// besideReader returns the processors for the work of every tick. One stays free, so that reading datagrams never waits for that.
+func besideReader() int { return runtime.GOMAXPROCS(0) - 1 }
+
 // inParallel does n items in jobs of some size, which start in their order.
-func (d *Detector) inParallel(n, size int, job func(w *worker, first, end int)) {
+func (d *Detector) inParallel(processors, n, size int, job func(w *worker, first, end int)) {
 	var next atomic.Int64
 	work := func(w *worker) {
 		for {
@@ -30,7 +33,7 @@ func (d *Detector) inParallel(n, size int, job func(w *worker, first, end int)) 
 			job(w, first, min(first+size, n))
 		}
 	}
-	count := max(min(runtime.GOMAXPROCS(0), (n+size-1)/size), 1)
+	count := max(min(processors, (n+size-1)/size), 1)
 	for len(d.workers) < count {
 		d.workers = append(d.workers, &worker{})
 	}
@@ -44,7 +47,7 @@ func (d *Detector) inParallel(n, size int, job func(w *worker, first, end int)) 
 
 // eachSite calls do for all sites, in parallel.
 func (d *Detector) eachSite(do func(w *worker, s *site)) {
-	d.inParallel(len(d.sites), sitesPerJob, func(w *worker, first, end int) {
+	d.inParallel(besideReader(), len(d.sites), sitesPerJob, func(w *worker, first, end int) {
 		for _, s := range d.sites[first:end] {
 			w.random = s.random
 			do(w, s)
