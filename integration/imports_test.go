@@ -79,7 +79,6 @@ var layers = []layer{
 			// A State is read by many at once: what it derives on demand, it derives under a
 			// sync.Once. Its digest walks the fields of every record by reflection.
 			"sync", "reflect",
-			"github.com/gaissmai/bart",
 		},
 	},
 	// What only the leader decides. policy, which every node applies, must not import it: the log holds decisions
@@ -90,7 +89,7 @@ var layers = []layer{
 			"policy", "policy/reason", "policy/space", "policy/attack", "policy/inventory", "policy/links",
 			"bgp/flowspec", "bgp/wanted", "bgp/profile",
 		},
-		pure: true, libraries: []string{"sync", "reflect"},
+		pure: true, libraries: []string{"sync", "reflect", "github.com/gaissmai/bart"},
 	},
 	// Checks for the tests of both; it ships nowhere.
 	{path: "policy/internal/hashedtest", may: []string{"policy", "policy/inventory"}},
