@@ -7,7 +7,7 @@ import (
 
 // NoteRequest gives an audit record to a change that is kept outside the log.
 type NoteRequest struct {
-	Line string `level:"3"`
+	Line string `level:"5"`
 }
 
 func (*NoteRequest) isRequest() {}
