@@ -182,7 +182,8 @@ func (a *Attack) byHand(s *policy.State) *policy.Mitigation {
 			return !slices.ContainsFunc(m.Cut.Pieces, func(p netip.Prefix) bool { return space.Inside(target, p) })
 		})
 	}
-	for m := range s.ActiveAround(a.Customer, a.Targets[:1]) {
+	prepared := a.Proposal != nil || len(a.Signatures) > 0 // its pieces may lie inside the target
+	for m := range s.ActiveNear(a.Customer, a.Targets[:1], prepared) {
 		if against(m) {
 			return m
 		}
