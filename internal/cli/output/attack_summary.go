@@ -48,7 +48,7 @@ func (p *Printer) Attack(r *pb.GetAttackResponse) error {
 	p.lines("Actions", actions, 0)
 	p.lines("Missing", s.GetMissing(), 0)
 	p.chart(s)
-	p.deliveries(s.GetServices())
+	p.deliveries(s.GetServices(), len(a.GetMitigations()) > 0)
 	p.composition(s)
 	if s.GetEnded() == nil {
 		p.preparedRules([]*pb.Attack{a})
@@ -102,14 +102,19 @@ func rateBar(rate *float64, top float64) rune {
 	return bars[int(math.Round(min(*rate/top, 1)*float64(len(bars)-1)))]
 }
 
-func (p *Printer) deliveries(services []*pb.Delivery) {
+// deliveries prints what each service gets. Without a mitigation, a column "with rules" would be taken for the prepared ones.
+func (p *Printer) deliveries(services []*pb.Delivery, mitigated bool) {
 	if len(services) == 0 {
 		return
 	}
-	t := &table{head: []string{"SERVICE", "USUAL", "GETS WITH RULES", "WITHOUT"}}
+	t := &table{head: []string{"SERVICE", "USUAL", "GETS"}}
+	if mitigated {
+		t.head = []string{"SERVICE", "USUAL", "GETS WITH RULES", "WITHOUT"}
+	}
 	for _, s := range services {
-		t.add(plainCells(s.GetService(), "~"+format.Rate(s.GetBitsPerSecond()),
-			"~"+format.Percent(s.GetWithRules()), "~"+format.Percent(s.GetWithoutRules()))...)
+		row := plainCells(s.GetService(), "~"+format.Rate(s.GetBitsPerSecond()),
+			"~"+format.Percent(s.GetWithRules()), "~"+format.Percent(s.GetWithoutRules()))
+		t.add(row[:len(t.head)]...)
 	}
 	p.Sentence("")
 	p.table(t)

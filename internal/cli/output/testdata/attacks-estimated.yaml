@@ -107,3 +107,4 @@ unreported:
     legitimate_lost_share: 0
     service_lost_share: 0
     harmed_by: M12
+recorded: []

@@ -5,3 +5,4 @@ read:
   age: 0s
   node: n1
 unreported: []
+recorded: []

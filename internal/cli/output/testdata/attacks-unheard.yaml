@@ -4,3 +4,4 @@ read:
   age: 0s
   node: n1
 unreported: []
+recorded: []

@@ -19,3 +19,4 @@ read:
   age: 0s
   node: n1
 unreported: []
+recorded: []

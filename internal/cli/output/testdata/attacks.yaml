@@ -72,3 +72,4 @@ read:
   age: 0s
   node: n1
 unreported: []
+recorded: []
