@@ -155,6 +155,9 @@ func TestShardsAnswerForADeadOne(t *testing.T) {
 		if _, err := shards.Learned(t.Context(), q.Targets); !errors.Is(err, flow.ErrNoFlows) {
 			t.Errorf("the dead collector's baseline gives %v", err)
 		}
+		if got := shards.patience(shards.all[0]); got != failedTimeout {
+			t.Errorf("the dead collector is awaited for %v", got)
+		}
 	}
 }
 

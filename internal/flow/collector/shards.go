@@ -17,8 +17,10 @@ import (
 const (
 	// passOver is how long a collector that did not answer is asked last. One whose machine is down would use up each query's time.
 	passOver = 30 * time.Second
-	// learnedTimeout is how long such a collector may delay an estimate. A baseline is in memory, and takes far less.
-	learnedTimeout = time.Second
+	// learnedTimeout is how long a collector may take for a baseline, which it has in memory.
+	learnedTimeout = 2 * time.Second
+	// failedTimeout is the same for one that has just failed. A preview waits a second for all of its queries.
+	failedTimeout = 200 * time.Millisecond
 )
 
 // Shards is the client of collectors that divide the customers. Each of them stores all flows, so the first that answers does so for all.
@@ -60,17 +62,32 @@ func (s *Shards) Coverage(ctx context.Context, targets []netip.Prefix) (flow.Cov
 func askAny[A any](ctx context.Context, s *Shards, ask func(*Store) (A, error)) (answer A, err error) {
 	for _, store := range s.inOrder() {
 		answer, err = ask(store)
-		if !unreachable(err) || errors.Is(err, context.Canceled) {
-			break
-		}
-		s.mu.Lock()
-		s.failed[store] = time.Now()
-		s.mu.Unlock()
-		if ctx.Err() != nil {
+		if !s.noteFailure(store, err) || ctx.Err() != nil {
 			break
 		}
 	}
 	return answer, err
+}
+
+// noteFailure reports whether an error says that a collector does not answer, and remembers that.
+func (s *Shards) noteFailure(store *Store, err error) bool {
+	if !unreachable(err) || errors.Is(err, context.Canceled) {
+		return false
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.failed[store] = time.Now()
+	return true
+}
+
+// patience returns how long to wait for a collector's baseline.
+func (s *Shards) patience(store *Store) time.Duration {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if time.Since(s.failed[store]) < passOver {
+		return failedTimeout
+	}
+	return learnedTimeout
 }
 
 func unreachable(err error) bool {
@@ -95,12 +112,15 @@ func (s *Shards) Learned(ctx context.Context, targets []netip.Prefix) (*flow.Sam
 		samples *flow.Samples
 		err     error
 	}
-	ctx, cancel := context.WithTimeout(ctx, learnedTimeout)
+	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	answers := make(chan answer, len(s.all))
 	for _, store := range s.all {
 		go func() {
-			samples, err := store.Learned(ctx, targets)
+			limited, cancel := context.WithTimeout(ctx, s.patience(store))
+			defer cancel()
+			samples, err := store.Learned(limited, targets)
+			s.noteFailure(store, err)
 			answers <- answer{samples, err}
 		}()
 	}
