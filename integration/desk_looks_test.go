@@ -131,7 +131,7 @@ func (b *tab) looks(checker, name, address string) {
 // alarmsAreBrief wants each alarm to take at most three lines, and to name no flag.
 func (b *tab) alarmsAreBrief(what string) {
 	b.t.Helper()
-	const long = `[...document.querySelectorAll(".alarm p:not(.acts), .band")].filter(e => {
+	const long = `[...document.querySelectorAll(".alarm .brief, .alarm .many p:not(.acts), .band")].filter(e => {
 		const style = getComputedStyle(e), height = e.clientHeight - parseFloat(style.paddingTop) - parseFloat(style.paddingBottom)
 		return Math.round(height / parseFloat(style.lineHeight)) > 3 || / --[a-z]/.test(e.innerText)
 	}).map(e => e.innerText)`
