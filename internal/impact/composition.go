@@ -202,11 +202,16 @@ func (c *composition) shareOf(dimension, value string) float64 {
 func (c *composition) largest(dimension string, n int, usual *composition) []string {
 	weights := make(map[string]float64, len(c.parts[dimension]))
 	for value, rate := range c.parts[dimension] {
+		var before signature.Rate
 		if usual != nil {
-			rate.Packets -= usualSwing * usual.parts[dimension][value].Packets
-			rate.Bits -= usualSwing * usual.parts[dimension][value].Bits
+			before = usual.parts[dimension][value]
 		}
+		rate.Packets -= usualSwing * before.Packets
+		rate.Bits -= usualSwing * before.Bits
 		weights[value] = max(rate.Packets/c.total.Packets, rate.Bits/max(c.total.Bits, 1))
+		if before.Packets > 0 && weights[value] < minorShare { // two samples of a small client outweigh one of an attacker
+			weights[value] = 0
+		}
 	}
 	values := slices.SortedFunc(maps.Keys(weights), func(a, b string) int {
 		return cmp.Or(cmp.Compare(weights[b], weights[a]), cmp.Compare(a, b))

@@ -26,7 +26,7 @@ func TestTopSourcesAreTheAttackers(t *testing.T) {
 	}
 	v := &Victim{Targets: []netip.Prefix{target}}
 	usual := v.compose(from(18, 10, 5), time.Second)
-	during := v.compose(append(from(18, 10, 7), from(19, 250, 2)...), time.Second)
+	during := v.compose(append(from(18, 10, 19), from(19, 250, 2)...), time.Second)
 	top := map[string]*pb.TrafficPart{}
 	for _, b := range during.beside(usual) {
 		top[b.GetDimension()] = b.GetParts()[0]

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"net/netip"
 	"slices"
 	"strings"
@@ -32,6 +33,8 @@ const (
 	// idle is the pause while nothing is due.
 	idle         = time.Second
 	queryTimeout = 20 * time.Second
+	// noise is the share by which the volumes of two looks at the same traffic may differ.
+	noise = 0.1
 	// maxRules bounds the cost of a look, which matches each sample against each rule.
 	maxRules = 1000
 )
@@ -162,7 +165,11 @@ func (r *Recorder) take(l *look, err error) {
 	volume := flow.Volume(l.Total.Bits/8, l.Total.Packets)
 	one.peak = max(one.peak, volume)
 	hasRules := len(l.acting.Rules.Rules) > 0
+	same := func(other float64) bool { return math.Abs(volume-other) <= noise*other }
+	fading := !same(one.peak) && !same(one.last) && hasRules == one.withRules
+	one.last = volume
 	switch {
+	case volume >= one.peak/2 && fading: // the period may hold the attack's end, and would describe a smaller one
 	case volume >= one.peak/2:
 		one.describe(s, l)
 	case hasRules && !one.withRules:

@@ -66,6 +66,7 @@ type record struct {
 	describer *impact.Describer // nil: it has not been sampled, or it is over
 	due       time.Time
 	peak      float64 // the highest volume in the samples
+	last      float64 // the volume at the last look
 	withRules bool    // the services were measured under rules
 }
 
@@ -195,6 +196,7 @@ func (r *record) update(s *policy.State, a *pb.Attack, targets []netip.Prefix) {
 	if !slices.Equal(r.targets, targets) { // the baseline is that of other addresses
 		r.describer = nil
 		r.peak = 0
+		r.last = 0
 		if len(r.targets) > 0 && !official(s, r.targets) { // what was sampled may be the traffic of others
 			r.AttackSummary = &pb.AttackSummary{}
 		}

@@ -143,14 +143,16 @@ func (b *Book) Judged(s *policy.State, sig *attack.Signal, v policy.Verdict, now
 	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
+	// In observe mode the verdict is always that of a drill.
+	nothingToRenew := v.Reason.Code == reason.NothingToRenew || (sig.Drill && sig.RenewOnly)
 	switch before, known := b.attacks[k]; {
-	case known && (unjudged(v) || v.Reason.Code == reason.NothingToRenew):
+	case known && (unjudged(v) || nothingToRenew):
 		same := *before
 		same.Last = now
 		a = &same
 	case known:
 		a.First, a.Peak = before.First, max(a.Peak, before.Peak)
-	case unjudged(v), v.Reason.Code == reason.NothingToRenew: // a restored attack that no sample confirms
+	case unjudged(v), nothingToRenew: // a restored attack that no sample confirms
 		return
 	default:
 		b.makeRoom()
