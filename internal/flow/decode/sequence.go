@@ -112,9 +112,14 @@ func (d *Decoder) follow(e *exporter, key streamKey, n, records int) {
 	if countsRecords {
 		sent = 1
 	}
+	d.correctLoss(s, sent, float64(n))
+}
+
+// correctLoss sets d.weight by what a stream's numbers show as sent, and what has arrived.
+func (d *Decoder) correctLoss(s *stream, sent, arrived float64) {
 	d.stream = s
-	s.arrivals.add(d.now, sent, float64(n), s.loss.factor >= minCorrection)
-	d.weight = s.loss.Add(d.now, sent, float64(n), d.in.Dropping)
+	s.arrivals.add(d.now, sent, arrived, s.loss.factor >= minCorrection)
+	d.weight = s.loss.Add(d.now, sent, arrived, d.in.Dropping)
 	if s.arrivals.unchanged && !d.in.Dropping {
 		d.weight = 1
 	}
