@@ -84,11 +84,12 @@ func TestDeskWalk(t *testing.T) {
 	w.observeMode()
 	w.falseAlarm()
 	w.attackedLink()
+	peak := w.observedEnds() // a dead collector cannot report the end, and its report would stay listed until it is old
 	leader.process.Kill()
 	w.hosts[leader].collector.Kill()
 	w.afterFalseAlarm()
 	w.preparedRules()
-	w.afterAttack()
+	w.afterAttack(peak)
 	w.withoutCollector()
 	w.b.complained()
 }
@@ -234,8 +235,8 @@ func (w *walk) preparedRules() {
 	w.waitRules(schoolLink)
 }
 
-// afterAttack: an attack that never had a mitigation stays in the list, on its page and in the report.
-func (w *walk) afterAttack() {
+// observedEnds waits until the observed attack is over, and returns its peak.
+func (w *walk) observedEnds() string {
 	var shown pb.GetAttackResponse
 	w.await("the observed attack ends", func() error {
 		w.message(&shown, "/v1/attack?target="+trialHost)
@@ -244,7 +245,11 @@ func (w *walk) afterAttack() {
 		}
 		return nil
 	})
-	peak := format.Rate(shown.GetSummary().GetAttack().GetPeakBitsPerSecond())
+	return format.Rate(shown.GetSummary().GetAttack().GetPeakBitsPerSecond())
+}
+
+// afterAttack: an attack that never had a mitigation stays in the list, on its page and in the report.
+func (w *walk) afterAttack(peak string) {
 	viewer := w.on(w.node, "viewer")
 	w.prints(viewer, "attack show "+trialHost, "Ended", "Source port", peak)
 	w.prints(viewer, "attack list --since 1h", trialHost, peak)
