@@ -84,12 +84,11 @@ func TestDeskWalk(t *testing.T) {
 	w.observeMode()
 	w.falseAlarm()
 	w.attackedLink()
-	peak := w.observedEnds() // a dead collector cannot report the end, and its report would stay listed until it is old
 	leader.process.Kill()
 	w.hosts[leader].collector.Kill()
 	w.afterFalseAlarm()
 	w.preparedRules()
-	w.afterAttack(peak)
+	w.afterAttack()
 	w.withoutCollector()
 	w.b.complained()
 }
@@ -235,8 +234,8 @@ func (w *walk) preparedRules() {
 	w.waitRules(schoolLink)
 }
 
-// observedEnds waits until the observed attack is over, and returns its peak.
-func (w *walk) observedEnds() string {
+// afterAttack: an attack that never had a mitigation stays in the list, on its page and in the report.
+func (w *walk) afterAttack() {
 	var shown pb.GetAttackResponse
 	w.await("the observed attack ends", func() error {
 		w.message(&shown, "/v1/attack?target="+trialHost)
@@ -245,11 +244,7 @@ func (w *walk) observedEnds() string {
 		}
 		return nil
 	})
-	return format.Rate(shown.GetSummary().GetAttack().GetPeakBitsPerSecond())
-}
-
-// afterAttack: an attack that never had a mitigation stays in the list, on its page and in the report.
-func (w *walk) afterAttack(peak string) {
+	peak := format.Rate(shown.GetSummary().GetAttack().GetPeakBitsPerSecond())
 	viewer := w.on(w.node, "viewer")
 	w.prints(viewer, "attack show "+trialHost, "Ended", "Source port", peak)
 	w.prints(viewer, "attack list --since 1h", trialHost, peak)

@@ -121,6 +121,22 @@ func upToDate(reports []*Attack, group []int) []int {
 	})
 }
 
+// noteEnd marks the other collectors' reports of an attack that one has ended. Those that are not repeated are from a dead collector,
+// and would keep the attack listed. mu is held.
+func (b *Book) noteEnd(ended *Attack) {
+	if !ended.builtIn() {
+		return
+	}
+	onTargets := func(t netip.Prefix) bool { return slices.ContainsFunc(ended.Targets, t.Overlaps) }
+	for k, a := range b.attacks {
+		if a.builtIn() && a.Customer == ended.Customer && slices.ContainsFunc(a.Targets, onTargets) {
+			marked := *a
+			marked.EndedElsewhere = true
+			b.attacks[k] = &marked
+		}
+	}
+}
+
 // Apportioned returns the reports with rates that add up: a detector's reports of one attack share the highest rate among them.
 // Different detectors still state it once each.
 func Apportioned(reports []*Attack) []*Attack {

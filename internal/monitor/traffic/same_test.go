@@ -3,6 +3,7 @@ package traffic_test
 import (
 	"fmt"
 	"net/netip"
+	"slices"
 	"testing"
 	"time"
 
@@ -61,6 +62,28 @@ func TestOneAttackCountsOnce(t *testing.T) {
 				t.Errorf("total %v, want %v Gbit/s", bits, tc.total)
 			}
 		})
+	}
+}
+
+func TestReportOfADeadCollectorEndsWithTheOthers(t *testing.T) {
+	const target = "203.0.113.10/32"
+	w := newWorld(t)
+	listed := func() (ids []string) {
+		for _, a := range w.book.Attacks(w.State(), w.now) {
+			ids = append(ids, a.ID)
+		}
+		slices.Sort(ids)
+		return ids
+	}
+	for _, id := range []string{"flows-dead", "flows-ending", "flows-running"} {
+		w.report("flows", id, attack.VectorDNSAmplification, 3, attack.SignalStart, target)
+	}
+	w.report("flows", "flows-unrelated", attack.VectorDNSAmplification, 3, attack.SignalStart, "203.0.113.11/32")
+	w.report("flows", "flows-ending", attack.VectorDNSAmplification, 3, attack.SignalEnd, target)
+	w.report("flows", "flows-running", attack.VectorDNSAmplification, 3, attack.SignalUpdate, target)
+	w.now = w.now.Add(time.Minute)
+	if diff := cmp.Diff([]string{"flows-running", "flows-unrelated"}, listed()); diff != "" {
+		t.Errorf("(-want +got):\n%s", diff)
 	}
 }
 

@@ -72,6 +72,8 @@ type Attack struct {
 	SignatureEffect *SignatureEffect // nil: not stated
 
 	Unlisted []netip.Prefix // the targets after Targets, if there is a proposal or a signature to start on them
+
+	EndedElsewhere bool // since this report, another collector has reported the attack's end; known to the leader only
 }
 
 // Book is what a node knows of attacks and traffic. Make one with New.
@@ -127,6 +129,7 @@ func (b *Book) Judged(s *policy.State, sig *attack.Signal, v policy.Verdict, now
 			b.attacks[k] = &same
 		} else {
 			delete(b.attacks, k)
+			b.noteEnd(before)
 		}
 		b.tell(k)
 		return
@@ -244,7 +247,11 @@ func (b *Book) current(s *policy.State, now time.Time) []*Attack {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	lifetime := s.Safeguards().DefaultLifetime
-	b.forget(func(a *Attack) bool { return now.Sub(a.Last) > lifetime && !a.discardedUpstream(s) })
+	b.forget(func(a *Attack) bool {
+		silence := now.Sub(a.Last)
+		leftBehind := a.EndedElsewhere && silence > builtInStale
+		return (silence > lifetime || leftBehind) && !a.discardedUpstream(s)
+	})
 	return slices.Collect(maps.Values(b.attacks))
 }
 
