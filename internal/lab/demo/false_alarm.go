@@ -12,8 +12,12 @@ import (
 // laboratory is the customer that runs the survey.
 const laboratory = "lab-c"
 
+// collectorReports is the interval at which a collector repeats the report of a running attack.
+const collectorReports = 10 * time.Second
+
 // correction is the state of the survey when its rules had left the router.
 type correction struct {
+	attack  string // the collector's ID of the false alarm
 	at      time.Time
 	counted tally
 }
@@ -52,27 +56,32 @@ func (d *demo) falseAlarm(ctx context.Context) error {
 	if err := d.waitGone(ctx, keys); err != nil {
 		return err
 	}
-	d.corrected = correction{time.Now(), d.surveyed()}
+	d.corrected = correction{attack: found.GetAttackId(), at: time.Now(), counted: d.surveyed()}
 	exception := r.GetException()
 	return d.s.check(join(exception.GetTargets()) == surveyHost, "The rules left edge1 after %s. An exception for this traffic holds until %s.",
 		ms(d.corrected.at.Sub(sent)), exception.GetExpires().AsTime().Format(time.DateOnly))
 }
 
-// stillCorrected waits until the collector has ended the false alarm. Then the survey doubles, for longer than a detection took.
+// stillCorrected doubles the survey, and watches it for longer than a detection took. That time counts from the last listing of the
+// false alarm itself: the collector hears of the exception with its next report, and a restarted node lists that only later.
 func (d *demo) stillCorrected(ctx context.Context) error {
+	d.s.fact("The survey goes on, and now doubles its rate.")
+	d.exporter.add(survey())
+	lastListed := time.Now()
+	var again *pb.Attack
 	if err := poll(ctx, listInterval, "the end of the false alarm", func(ctx context.Context) (bool, error) {
 		found, err := d.detected(ctx, laboratory)
-		return found == nil, err
-	}); err != nil {
-		return err
-	}
-	d.s.fact("The collector has ended the false alarm, although the survey goes on. Now the survey doubles its rate.")
-	d.exporter.add(survey())
-	end := time.Now().Add(d.detectedAfter + measureTime)
-	var again *pb.Attack
-	if err := poll(ctx, listInterval, "the doubled survey", func(ctx context.Context) (done bool, err error) {
-		again, err = d.detected(ctx, laboratory)
-		return again != nil || time.Now().After(end), err
+		switch {
+		case found == nil:
+			heard := time.Since(d.corrected.at) > collectorReports
+			return heard && time.Since(lastListed) > d.detectedAfter+measureTime, err
+		case found.GetAttackId() == d.corrected.attack:
+			lastListed = time.Now()
+			return false, nil
+		default:
+			again = found
+			return true, nil
+		}
 	}); err != nil {
 		return err
 	}
