@@ -71,7 +71,7 @@ images: build ## the images of the lab, for containerlab and compose, with this 
 	integration/lab/witness.sh
 
 .PHONY: bench
-bench: build ## every promised figure with its definition and target, in 10 minutes (BENCH=chapter)
+bench: build ## every promised figure with its definition and target, in 5 to 10 minutes (BENCH=chapter)
 	TIDEGATE_BIN=$(CURDIR)/bin/tidegate TIDEGATE_BENCH=$(CURDIR)/bin/bench.json \
 	  $(GO) test -run '^$$' -bench '^BenchmarkTargets$$/$(BENCH)' -benchtime 1x -timeout 11m ./integration/bench
 
