@@ -21,8 +21,14 @@ func (a *applying) forecast(after *policy.State, e policy.Entry) []string {
 	}) {
 		return nil
 	}
+	onlyCustomers := !slices.ContainsFunc(a.touched, func(r inventory.DocumentRef) bool {
+		return r.Kind == inventory.KindPolicy || r.Kind == inventory.KindDetector
+	})
 	var out []string
 	for m := range a.base.Active() {
+		if onlyCustomers && !a.touches(m) { // holding every mitigation against every policy takes seconds at full size
+			continue
+		}
 		if m.Origin != policy.FromPolicy || m.Phase != policy.Active || slices.Contains(a.plan.Ended, m.ID) {
 			continue
 		}

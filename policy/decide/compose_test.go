@@ -279,6 +279,25 @@ func TestApplyForecastsReplacement(t *testing.T) {
 	}
 }
 
+// TestApplyForecastsForChangedCustomers: a tag changes the policy of that customer's mitigations only.
+func TestApplyForecastsForChangedCustomers(t *testing.T) {
+	clinics := &inventory.Policy{Name: "clinics", Priority: 9, Tags: []string{"clinic"}, Action: attack.Action{Kind: attack.Discard}}
+	other := &inventory.Customer{ID: "uni-b", Official: pfxs("198.18.0.0/24")}
+	w := worldAt(t, policy.LevelMax, append(oneRouter(100), clinics, other)...)
+	w.must(policy.Mitigated, reason.Mitigated, udpFloodOn("a", "198.51.100.7/32"))
+	w.must(policy.Mitigated, reason.Mitigated, udpFloodOn("b", "198.18.0.7/32"))
+	tagged := *other
+	tagged.Tags = []string{"clinic"}
+	d := w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{&tagged}})
+	var named []string
+	for _, caution := range d.Plan.Cautions {
+		named = append(named, caution[:2])
+	}
+	if !slices.Equal(named, []string{"M2"}) {
+		t.Errorf("cautions %q, want one about M2", d.Plan.Cautions)
+	}
+}
+
 // BenchmarkSignalUnderStandingRule decides a signal whose limit overlaps a discard, as 100 others do already.
 func BenchmarkSignalUnderStandingRule(b *testing.B) {
 	w := worldAt(b, policy.LevelMax, oneRouter(3000)...)
