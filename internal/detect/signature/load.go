@@ -1,0 +1,38 @@
+package signature
+
+// Ethernet, in octets (IEEE 802.3).
+const (
+	// framing is what each packet takes on the wire beside its IP length: header, checksum, preamble and gap.
+	framing = 38
+	// minPayload is the length to which shorter packets are padded.
+	minPayload = 46
+)
+
+// Wire returns the bits per second that IP traffic takes on Ethernet. It is the load that every capacity is compared with.
+// Padding follows the mean length, so convert a flood of tiny packets apart from other traffic where that is possible.
+func (r Rate) Wire() float64 {
+	return max(r.Bits, 8*minPayload*r.Packets) + 8*framing*r.Packets
+}
+
+// Utilization returns the sum of some loads in multiples of the capacity, in the unit that is fuller; 0 if no capacity is stated.
+func (l *Line) Utilization(loads ...Rate) float64 {
+	var bits, packets, most float64
+	for _, load := range loads {
+		bits += load.Wire()
+		packets += load.Packets
+	}
+	if l.Capacity.Bits > 0 {
+		most = bits / l.Capacity.Bits
+	}
+	if l.Capacity.Packets > 0 {
+		most = max(most, packets/l.Capacity.Packets)
+	}
+	return most
+}
+
+// Port is a reading of the counters of a customer's port, in the direction of the customer.
+type Port struct {
+	Speed    float64 // bits per second; 0 if unknown
+	Load     float64 // bits per second on the wire, since the previous reading
+	Discards float64 // share of the offered packets, 0 to 1
+}
