@@ -3,7 +3,6 @@
 package main
 
 import (
-	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -16,18 +15,21 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"time"
 
 	"golang.org/x/sync/errgroup"
+
+	"github.com/tidegate/tidegate/integration/defence/traffic"
 )
 
 // cesnetCalm is the seconds for which the rate before a peak is played.
 const cesnetCalm = 150
 
-var errHarm = errors.New("a run has an outcome WORSE, a false alarm, a touched link or a missed control")
+var errHarm = errors.New("a run did harm or missed its target")
 
 // flags is the command line.
 type flags struct {
+	args                           []string
+	targets                        string
 	template                       run
 	sets, exports, profiles, seeds string
 	policies, cpuProfile           string
@@ -43,10 +45,11 @@ func main() {
 }
 
 func parseFlags(args []string) (*flags, error) {
-	var f flags
+	f := flags{args: args}
 	r := &f.template
 	set := flag.NewFlagSet("defence", flag.ExitOnError)
-	set.StringVar(&f.sets, "set", "", "names or paths of sets, with commas; default: the runs of make defence")
+	set.StringVar(&f.sets, "set", "", "names or paths of sets, with commas; default: those of the targets")
+	set.StringVar(&f.targets, "target", "", "standard runs, with commas; default: "+strings.Join(targetNames(), ","))
 	set.StringVar(&r.Only, "only", "", "regular expression: play only these scenarios")
 	set.StringVar(&f.seeds, "seed", "1", "seeds, with commas")
 	set.StringVar(&f.exports, "export", "sflow", "sflow, ipfix10 or ipfix60, with commas")
@@ -56,7 +59,19 @@ func parseFlags(args []string) (*flags, error) {
 	set.DurationVar(&r.History, "history", 0, "usual traffic before the run, with a daily rhythm, such as 24h")
 	set.BoolVar(&r.Outbound, "outbound", false, "sample what customers send, too")
 	set.BoolVar(&r.ICMPTypes, "icmp", false, "obey the key icmp; otherwise all ICMP is echo requests")
-	set.BoolVar(&r.Adaptive, "adaptive", false, "senders with congestion control slow down when they lose packets")
+	set.BoolVar(&r.Adaptive, "adaptive", true, "senders with congestion control slow down when they lose packets")
+	set.BoolVar(&r.StrictBackOff, "strict-backoff", false, "these senders yield to any loss above 1 %")
+	set.BoolVar(&r.Framing, "framing", true, "lines carry 38 bytes of Ethernet framing for each packet")
+	set.BoolVar(&r.Twice, "twice", false, "a core router behind the filter samples everything again")
+	set.BoolVar(&r.Filtered, "filtered", false, "all routers sample behind their filter")
+	set.IntVar(&r.Delay, "delay", 0, "seconds until routers obey a change; the reference rules wait, too")
+	set.BoolVar(&r.Daily, "daily", false, "the daily rhythm goes on during the run")
+	set.Float64Var(&r.Night, "night", traffic.DefaultNight, "usual traffic at night, as a share of that at noon")
+	set.Func("ingress", "percent of the sources at each ingress router, such as 60,25,10,5", func(text string) (err error) {
+		r.Ingress, err = traffic.ParseIngress(text)
+		return err
+	})
+	set.Float64Var(&r.Capacity, "capacity", 1, "the capacity in the inventory, in multiples of the line")
 	set.BoolVar(&r.NoCapacity, "no-capacity", false, "customers have no capacity in the inventory")
 	set.StringVar(&r.cesnet, "cesnet", "", "path of hosts.csv.gz, an extract of CESNET-TimeSeries24: replay its peaks")
 	set.StringVar(&r.scenarios, "scenarios", "integration/defence/scenarios", "directory of the sets")
@@ -76,65 +91,58 @@ func parseFlags(args []string) (*flags, error) {
 	if r.Calm < 0 || r.Seconds <= r.Calm+20 {
 		return nil, errors.New("-seconds must be more than -calm + 20")
 	}
+	if valid := r.Capacity > 0 && r.Night > 0 && r.Delay >= 0; !valid {
+		return nil, errors.New("-capacity and -night must be positive, and -delay must not be negative")
+	}
 	f.verbose = f.verbose || r.repeats
 	var err error
 	r.policies, err = os.ReadFile(f.policies)
 	return &f, err
 }
 
-// variants returns the runs that the flags ask for, without their seeds.
-func (f *flags) variants() (runs []run) {
-	// add returns the new run, which stays valid until the next call.
-	add := func(set, export, profile string) *run {
-		r := f.template
-		r.Set = set
-		r.Export = export
-		r.Profile = profile
-		runs = append(runs, r)
-		return &runs[len(runs)-1]
-	}
-	if f.template.cesnet != "" {
-		for _, noCapacity := range []bool{false, true} {
-			r := add("cesnet", f.exports, f.profiles)
-			r.NoCapacity = noCapacity
-			r.Calm = cesnetCalm
-		}
-		return runs
-	}
-	if f.sets != "" {
-		for set := range strings.SplitSeq(f.sets, ",") {
-			for export := range strings.SplitSeq(f.exports, ",") {
-				for profile := range strings.SplitSeq(f.profiles, ",") {
-					add(set, export, profile)
-				}
+// setRuns returns a run for each combination of set, export and profile.
+func (f *flags) setRuns() (runs []run) {
+	for set := range strings.SplitSeq(f.sets, ",") {
+		for export := range strings.SplitSeq(f.exports, ",") {
+			for profile := range strings.SplitSeq(f.profiles, ",") {
+				r := f.template
+				r.Set = set
+				r.Export = export
+				r.Profile = profile
+				runs = append(runs, r)
 			}
 		}
-		return runs
 	}
-	add("hard", "sflow", "")
-	add("hard", "ipfix10", "")
-	add("surges", "sflow", "")
-	add("surges", "ipfix60", "")
-	for _, profile := range []string{"", "junos-mx", "iosxr-asr9k", "iosxr-ncs5500", "sros-7750", "eos"} {
-		add("open", "sflow", profile)
-	}
-	add("small", "sflow", "")
-	add("other", "sflow", "")
-	for _, set := range []string{"hard", "surges"} {
-		r := add(set, "sflow", "")
-		r.Outbound = true
-		r.ICMPTypes = true
-		r.Adaptive = true
-	}
-	// A day takes long to play, so only a few customers with little traffic get one.
-	r := add("hard", "sflow", "")
-	r.History = 24 * time.Hour
-	r.Only = cmp.Or(r.Only, "probe|thin-service|schools")
 	return runs
 }
 
+// variants returns the runs that the flags ask for, without their seeds.
+func (f *flags) variants() ([]run, error) {
+	switch {
+	case f.sets != "" && f.targets != "":
+		return nil, errors.New("give either -set or -target")
+	case f.template.cesnet != "":
+		var runs []run
+		for _, r := range f.setRuns() {
+			r.Set = "cesnet"
+			r.Calm = cesnetCalm
+			runs = append(runs, r)
+			r.NoCapacity = true
+			runs = append(runs, r)
+		}
+		return runs, nil
+	case f.sets != "":
+		return f.setRuns(), nil
+	}
+	return f.targetRuns()
+}
+
 func (f *flags) runs() (runs []*run, err error) {
-	for _, variant := range f.variants() {
+	variants, err := f.variants()
+	if err != nil {
+		return nil, err
+	}
+	for _, variant := range variants {
 		for seed := range strings.SplitSeq(f.seeds, ",") {
 			r := variant
 			r.Seed, err = strconv.Atoi(seed)
@@ -185,7 +193,7 @@ func execute(ctx context.Context, args []string, out io.Writer) (err error) {
 	if err := f.print(out, runs); err != nil {
 		return err
 	}
-	if slices.ContainsFunc(runs, func(r *run) bool { return !r.passes() }) {
+	if slices.ContainsFunc(runs, func(r *run) bool { return len(r.Failures) > 0 }) {
 		return errHarm
 	}
 	return nil

@@ -31,25 +31,35 @@ func epoch() time.Time { return time.Date(2026, 3, 4, 12, 0, 0, 0, time.UTC) }
 
 // network is scenarios that share a collector, a node and a filtering router.
 type network struct {
-	meters   []*judge.Meter
-	routers  []*export.Router
-	pipeline *replay.Pipeline
-	trace    *trace
+	meters    []*judge.Meter
+	routers   []*export.Router // that draw samples
+	exporters []*export.Router // these and their other ingress routers
+	pipeline  *replay.Pipeline
+	trace     *trace
 
 	state     *policy.State // from which the table was made
 	table     judge.Table
+	delay     int                    // seconds until routers obey a change
+	pending   []judge.Table          // of the last seconds; the first is in force
 	installed map[string]*judge.Rule // by their text
 }
 
 func newNetwork(r *run, scenarios []*traffic.Scenario, trace *trace) (*network, error) {
-	n := &network{trace: trace}
+	n := &network{trace: trace, delay: r.Delay}
 	for _, scenario := range scenarios {
-		router, err := n.routerFor(scenario, r.Export)
+		router, err := n.routerFor(scenario, r.Export, false)
 		if err != nil {
 			return nil, err
 		}
 		meter := judge.NewMeter(scenario)
 		router.Carry(scenario, meter)
+		if r.Twice {
+			core, err := n.routerFor(scenario, r.Export, true)
+			if err != nil {
+				return nil, err
+			}
+			core.Carry(scenario, meter)
+		}
 		n.meters = append(n.meters, meter)
 	}
 	documents, err := inventory(r, scenarios)
@@ -64,21 +74,30 @@ func newNetwork(r *run, scenarios []*traffic.Scenario, trace *trace) (*network, 
 	return n, err
 }
 
-// routerFor returns the router that samples as a scenario asks.
-func (n *network) routerFor(scenario *traffic.Scenario, format string) (*export.Router, error) {
+// routerFor returns the first ingress router that samples as a scenario asks, or the core router behind it.
+func (n *network) routerFor(scenario *traffic.Scenario, format string, core bool) (*export.Router, error) {
+	filtered := scenario.Filtered || core
 	for _, router := range n.routers {
-		if router.Sampling == scenario.Sampling && router.Filtered == scenario.Filtered {
+		if router.Sampling == scenario.Sampling && router.Filtered == filtered && router.Core == core {
 			return router, nil
 		}
 	}
-	address := netip.AddrFrom4([4]byte{127, 0, 0, byte(11 + len(n.routers))})
-	encoder, err := export.New(format, address, scenario.Sampling)
-	if err != nil {
-		return nil, err
+	group := make([]*export.Router, scenario.Options.Ingress.Routers())
+	if core {
+		group = group[:1]
 	}
-	router := &export.Router{Address: address, Sampling: scenario.Sampling, Filtered: scenario.Filtered, Encoder: encoder}
-	n.routers = append(n.routers, router)
-	return router, nil
+	for i := range group {
+		address := netip.AddrFrom4([4]byte{127, 0, byte(i), byte(11 + len(n.routers))})
+		encoder, err := export.New(format, address, scenario.Sampling)
+		if err != nil {
+			return nil, err
+		}
+		group[i] = &export.Router{Address: address, Sampling: scenario.Sampling, Filtered: filtered, Core: core, Encoder: encoder}
+	}
+	group[0].Others = group[1:]
+	n.routers = append(n.routers, group[0])
+	n.exporters = append(n.exporters, group...)
+	return group[0], nil
 }
 
 // inventory returns the customers, the filtering router and the policies.
@@ -94,11 +113,17 @@ func inventory(r *run, scenarios []*traffic.Scenario) ([]*tidegatev1.Document, e
 		edge["accept_untested"] = true
 	}
 	objects := []object{edge}
+	for i := 1; i < r.Ingress.Routers(); i++ {
+		other := maps.Clone(edge)
+		other["name"] = fmt.Sprint("edge", i)
+		other["address"] = fmt.Sprintf("127.0.%d.2", i)
+		objects = append(objects, other)
+	}
 	for _, scenario := range scenarios {
 		for _, c := range scenario.Customers {
 			customer := object{
 				"kind": "Customer", "id": c.ID, "name": c.ID, "official": []netip.Prefix{c.Prefix},
-				"links": []object{{"prefix": c.Link}}, "capacity": fmt.Sprintf("%.0fMbps", scenario.LineMbps),
+				"links": []object{{"prefix": c.Link}}, "capacity": fmt.Sprintf("%.0fMbps", scenario.LineMbps*r.Capacity),
 			}
 			maps.Copy(customer, scenario.Document)
 			if r.NoCapacity {
@@ -125,11 +150,13 @@ func (n *network) play(ctx context.Context, second int) error {
 	if err := n.install(); err != nil {
 		return err
 	}
+	n.pending = append(n.pending, n.table)
+	n.pending = n.pending[max(len(n.pending)-1-n.delay, 0):]
 	for _, router := range n.routers {
-		router.Sample(second, n.table)
+		router.Sample(second, n.pending[0])
 	}
 	for _, meter := range n.meters {
-		meter.Play(second, n.table)
+		meter.Play(second, n.pending[0])
 	}
 	var failed error
 	for tick := range export.Ticks {
@@ -137,7 +164,7 @@ func (n *network) play(ctx context.Context, second int) error {
 		if tick == export.Ticks/2 {
 			failed = errors.Join(failed, n.pipeline.Step(ctx, now))
 		}
-		for _, router := range n.routers {
+		for _, router := range n.exporters {
 			router.Export(tick, now, func(datagram []byte) {
 				failed = errors.Join(failed, n.pipeline.Datagram(router.Address, now, datagram))
 			})

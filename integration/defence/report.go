@@ -21,25 +21,27 @@ func seconds(n float64) string {
 func printScores(out io.Writer, r *run, details bool) error {
 	fmt.Fprintf(out, "%s, seed %d\n", r.title(), r.Seed)
 	table := newTable(out)
-	fmt.Fprintln(table, "SCENARIO\tDELIVERED\tUNDEFENDED\tACHIEVABLE\tOUTCOME\tVERDICT\tSECONDS\tSTOPPED\tRULES\tWORST KEPT")
+	fmt.Fprintln(table, "SCENARIO\tDELIVERED\tUNDEFENDED\tACHIEVABLE\tOUTCOME\tVERDICT\tSECONDS\tSTOPPED\tRULES\tCHANGES\tWORST KEPT")
 	for _, s := range r.Scores {
 		verdict := s.Verdict
 		if s.FalseAlarm && verdict != judge.FalseAlarm {
 			verdict += ", " + judge.FalseAlarm
 		}
 		switch {
+		case s.Discarded:
+			verdict += ", DISCARDED"
 		case s.WouldDefend:
 			verdict += ", listed with a rule that would"
 		case s.Reported && s.Rules == 0:
 			verdict += ", listed"
 		}
-		fmt.Fprintf(table, "%s\t%.1f\t%.1f\t%.1f\t%s %s\t%s\t%s\t%.1f\t%d\t%.1f %s\n", s.Scenario, s.Delivered, s.Undefended, s.Achievable,
-			s.Outcome, s.Harmed, verdict, seconds(float64(s.Seconds)), s.Stopped, s.Rules, s.WorstKept, s.Worst)
+		fmt.Fprintf(table, "%s\t%.1f\t%.1f\t%.1f\t%s %s\t%s\t%s\t%.1f\t%d\t%d\t%.1f %s\n", s.Scenario, s.Delivered, s.Undefended, s.Achievable,
+			s.Outcome, s.Harmed, verdict, seconds(float64(s.Seconds)), s.Stopped, s.Rules, s.Changes, s.WorstKept, s.Worst)
 		if !details {
 			continue
 		}
 		for _, service := range s.Services {
-			fmt.Fprintf(table, "  %s\t%.1f\t%.1f\t%.1f\t\t\t\t\t\t\n", service.Name, service.Delivered, service.Undefended, service.Achievable)
+			fmt.Fprintf(table, "  %s\t%.1f\t%.1f\t%.1f\t\t\t\t\t\t\t\n", service.Name, service.Delivered, service.Undefended, service.Achievable)
 		}
 	}
 	fmt.Fprintln(table)
@@ -49,7 +51,7 @@ func printScores(out io.Writer, r *run, details bool) error {
 // printSummaries prints a row for each run.
 func printSummaries(out io.Writer, runs []*run) error {
 	table := newTable(out)
-	fmt.Fprintln(table, "RUN\tSEED\tONLINE\tDELIVERED\tUNDEFENDED\tACHIEVABLE\tDEFENDED\tOR LISTED\tMEDIAN S\tWORSE\tFALSE ALARMS\tLINKS")
+	fmt.Fprintln(table, "RUN\tSEED\tONLINE\tDELIVERED\tUNDEFENDED\tACHIEVABLE\tDEFENDED\tOR LISTED\tMEDIAN S\tWORSE\tFALSE ALARMS\tDISCARDED\tLIMITED\tLINKS")
 	for _, r := range runs {
 		s := r.Summary
 		fmt.Fprintf(table, "%s\t%d\t", r.title(), r.Seed)
@@ -59,7 +61,12 @@ func printSummaries(out io.Writer, runs []*run) error {
 			fmt.Fprintf(table, "%d of %d\t%.1f\t%.1f\t%.1f\t%d of %d\t%d\t%s\t", s.Online, s.Events,
 				s.Delivered, s.Undefended, s.Achievable, s.Defended, s.Attacks, s.Defended+s.WouldDefend, seconds(s.MedianSeconds))
 		}
-		fmt.Fprintf(table, "%d\t%d\t%d\n", s.Worse, s.FalseAlarms, s.LinksTouched)
+		fmt.Fprintf(table, "%d\t%d\t%d\t%d\t%d\n", s.Worse, s.FalseAlarms, s.Discarded, s.Limited, s.LinksTouched)
+	}
+	for _, r := range runs {
+		for _, failure := range r.Failures {
+			fmt.Fprintf(table, "FAIL %s, seed %d: %s\n", r.title(), r.Seed, failure)
+		}
 	}
 	return table.Flush()
 }

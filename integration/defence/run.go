@@ -23,11 +23,16 @@ type run struct {
 	Seconds    int           `json:"seconds"`
 	History    time.Duration `json:"history,omitempty"` // of usual traffic before second 0
 	NoCapacity bool          `json:"no_capacity,omitempty"`
-	Only       string        `json:"only,omitempty"` // a pattern of scenario names
+	Capacity   float64       `json:"capacity"`        // in the inventory, in multiples of the line
+	Twice      bool          `json:"twice,omitempty"` // a core router samples everything again
+	Delay      int           `json:"delay,omitempty"` // seconds until routers obey a change
+	Only       string        `json:"only,omitempty"`  // a pattern of scenario names
 
-	Summary judge.Summary `json:"summary"`
-	Scores  []judge.Score `json:"scores"`
+	Summary  judge.Summary `json:"summary"`
+	Scores   []judge.Score `json:"scores"`
+	Failures []string      `json:"failures,omitempty"`
 
+	target    target
 	scenarios string // the directory of the sets
 	cesnet    string // the path of an extract, in place of a set
 	policies  []byte
@@ -37,7 +42,7 @@ type run struct {
 
 // reaction is how many seconds late the reference rules come.
 func (r *run) reaction() int {
-	return map[string]int{"sflow": 3, "ipfix10": 13, "ipfix60": 22}[r.Export]
+	return map[string]int{"sflow": 3, "ipfix10": 13, "ipfix60": 22}[r.Export] + r.Delay
 }
 
 func (r *run) load() ([]*traffic.Scenario, error) {
@@ -59,12 +64,6 @@ func (r *run) load() ([]*traffic.Scenario, error) {
 	return traffic.Load(directory, names, r.Options)
 }
 
-// passes reports whether no rule did harm, and whether the control, if there is one, was kept online.
-func (r *run) passes() bool {
-	missedControl := func(s judge.Score) bool { return s.Scenario == traffic.Control && s.Outcome != judge.Online }
-	return r.Summary.Harmless() && !slices.ContainsFunc(r.Scores, missedControl)
-}
-
 func (r *run) play(ctx context.Context) error {
 	scenarios, err := r.load()
 	if err != nil {
@@ -77,6 +76,7 @@ func (r *run) play(ctx context.Context) error {
 	}
 	slices.SortFunc(r.Scores, func(a, b judge.Score) int { return strings.Compare(a.Scenario, b.Scenario) })
 	r.Summary = judge.Summarize(r.Scores)
+	r.Failures = r.failures()
 	return nil
 }
 
@@ -114,6 +114,8 @@ func (r *run) playNetwork(ctx context.Context, scenarios []*traffic.Scenario) er
 			return err
 		}
 		reports := trace.reports(score.Scenario)
+		trace.countVerdicts(&score)
+		score.Reports = len(reports)
 		score.Reported = len(reports) > 0
 		if score.Reported && score.Goal == traffic.Defend && score.Verdict != judge.Defended {
 			score.WouldDefend, err = wouldDefend(scenarios[i], reports, r.Seconds)
@@ -138,7 +140,15 @@ func (r *run) title() string {
 	add(r.Only != "", r.Only)
 	add(r.Outbound, "outbound")
 	add(r.ICMPTypes, "icmp")
-	add(r.Adaptive, "adaptive")
+	add(!r.Adaptive, "no back-off")
+	add(r.StrictBackOff, "strict back-off")
+	add(!r.Framing, "no framing")
+	add(r.Filtered, "filtered")
+	add(r.Twice, "sampled twice")
+	add(r.Daily, "daily")
+	add(r.Delay > 0, fmt.Sprintf("delay %d s", r.Delay))
+	add(r.Ingress != nil, fmt.Sprintf("%d routers", r.Ingress.Routers()))
+	add(r.Capacity != 1, fmt.Sprintf("capacity x %g", r.Capacity))
 	add(r.NoCapacity, "no capacity")
 	add(r.History > 0, fmt.Sprintf("history %gh", r.History.Hours()))
 	return strings.Join(words, ", ")

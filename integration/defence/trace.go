@@ -28,7 +28,8 @@ type trace struct {
 type tracedAttack struct {
 	scenario string
 	verdict  *tidegatev1.Verdict
-	last     *tidegatev1.Signal // but for its end
+	last     *tidegatev1.Signal    // but for its end
+	verdicts []*tidegatev1.Verdict // each that had a new code or mitigation
 }
 
 // reports returns the last signal of each attack on a scenario.
@@ -39,6 +40,23 @@ func (t *trace) reports(scenario string) (signals []*tidegatev1.Signal) {
 		}
 	}
 	return signals
+}
+
+// countVerdicts adds a scenario's mitigations and reason codes to its score.
+func (t *trace) countVerdicts(score *judge.Score) {
+	mitigations := map[string]bool{}
+	score.Codes = map[string]int{}
+	for _, attack := range t.attacks {
+		if attack.scenario != score.Scenario {
+			continue
+		}
+		for _, verdict := range attack.verdicts {
+			score.Codes[verdict.GetCode()]++
+			mitigations[verdict.GetMitigation()] = true
+		}
+	}
+	delete(mitigations, "")
+	score.Mitigations = len(mitigations)
 }
 
 func (t *trace) printf(scenario, format string, args ...any) {
@@ -94,6 +112,9 @@ func (t *trace) judged(signal *tidegatev1.Signal, verdict *tidegatev1.Verdict) {
 	}
 	if signal.GetKind() != tidegatev1.SignalKind_SIGNAL_KIND_END {
 		attack.last = signal
+	}
+	if verdict.GetCode() != attack.verdict.GetCode() || verdict.GetMitigation() != attack.verdict.GetMitigation() {
+		attack.verdicts = append(attack.verdicts, verdict)
 	}
 	isNews := !proto.Equal(verdict, attack.verdict)
 	attack.verdict = verdict

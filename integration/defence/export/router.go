@@ -17,6 +17,9 @@ type Router struct {
 	Sampling int
 	Filtered bool // it samples only what the rules let pass
 	Encoder  Encoder
+	Core     bool // it is behind the ingress routers, and samples their traffic a second time
+	// Others are the ingress routers after this one. Sample hands them their packets, so they only export.
+	Others []*Router
 
 	taps    []tap
 	random  traffic.Random
@@ -34,8 +37,12 @@ type tap struct {
 
 // Carry adds a scenario. Its meter says how fast the senders send, and what reaches the customer.
 func (r *Router) Carry(scenario *traffic.Scenario, meter *judge.Meter) {
+	name := "router"
+	if r.Core {
+		name = "core"
+	}
 	for i, stream := range scenario.Streams() {
-		r.taps = append(r.taps, tap{stream, meter, i, traffic.Seeded("router", stream.Seed)})
+		r.taps = append(r.taps, tap{stream, meter, i, traffic.Seeded(name, stream.Seed)})
 	}
 }
 
@@ -59,16 +66,20 @@ func (r *Router) Sample(second int, rules judge.Table) {
 	if r.Filtered {
 		r.samples = rules.Filter(r.samples, r.Sampling, &r.random)
 	}
-	for tick := range r.ticks {
-		r.ticks[tick] = r.ticks[tick][:0]
+	routers := append([]*Router{r}, r.Others...)
+	for _, router := range routers {
+		for tick := range router.ticks {
+			router.ticks[tick] = router.ticks[tick][:0]
+		}
 	}
 	for _, p := range r.samples {
+		router := routers[int(p.Ingress)%len(routers)]
 		tick := r.random.Below(Ticks)
-		packets := append(r.ticks[tick], p)
+		packets := append(router.ticks[tick], p)
 		other := r.random.Below(len(packets)) // the order tells nothing
 		packets[len(packets)-1] = packets[other]
 		packets[other] = p
-		r.ticks[tick] = packets
+		router.ticks[tick] = packets
 	}
 }
 

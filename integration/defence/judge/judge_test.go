@@ -118,9 +118,9 @@ func TestRuleBeforeTheAttackIsFalseAlarm(t *testing.T) {
 	}
 }
 
-func TestAdaptiveSenders(t *testing.T) {
+func TestStrictBackOff(t *testing.T) {
 	delivered := func(set, name string, adaptive bool) float64 {
-		scenario := load(t, set, name, traffic.Options{Adaptive: adaptive})[0]
+		scenario := load(t, set, name, traffic.Options{Adaptive: adaptive, StrictBackOff: true})[0]
 		return score(t, judge.Announce(scenario, nil, 0, seconds)).Delivered
 	}
 	if rigid, adaptive := delivered("open", "05-udp", false), delivered("open", "05-udp", true); rigid < 45 || adaptive > 20 {

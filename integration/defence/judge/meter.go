@@ -16,26 +16,10 @@ const (
 	redrawSeconds = 20
 	// attackService stands for all attacks among the services.
 	attackService = 0
-
-	// A sender that adapts sends a little less than what arrived, down to its retransmissions. Without loss it speeds up.
-	tolerableLoss = 0.01
-	backOff       = 0.95
-	slowestPace   = 0.02
-	paceGrowth    = 1.05
-	paceStep      = 0.02
 )
 
 // tally is what became of a service's traffic.
 type tally struct{ offered, stopped, kept, delivered Amount }
-
-// meteredStream is a stream, and what the rules and the line do to it.
-type meteredStream struct {
-	*traffic.Stream
-	customer, service int
-	rules             Table  // that touch its target
-	paths             []load // for each packet of the stream; nil if they must be drawn again
-	pace, arrives     float64
-}
 
 // Meter follows one scenario through a run, second by second.
 type Meter struct {
@@ -50,6 +34,13 @@ type Meter struct {
 	loads    []load
 	owners   []*meteredStream // of the loads
 
+	ports       []Port    // by customer
+	utilization []float64 // of the fullest link, from the event's start
+
+	changes     int
+	announced   int
+	ruleSeconds int
+	hadDiscard  bool
 	mostRules   int
 	firstRule   int // the second in which there was one
 	linkTouched bool
@@ -57,7 +48,7 @@ type Meter struct {
 
 // NewMeter returns a meter before the first second.
 func NewMeter(scenario *traffic.Scenario) *Meter {
-	m := &Meter{scenario: scenario, services: []string{attackService: ""}}
+	m := &Meter{scenario: scenario, services: []string{attackService: ""}, ports: make([]Port, len(scenario.Customers))}
 	for i, customer := range scenario.Customers {
 		m.prefixes = append(m.prefixes, customer.Prefix)
 		m.links = append(m.links, customer.Link)
@@ -77,7 +68,7 @@ func NewMeter(scenario *traffic.Scenario) *Meter {
 
 // Pace returns, for an index of Scenario.Streams, the shares of its rate that are sent and that arrive.
 func (m *Meter) Pace(stream int) (sent, arrives float64) {
-	return m.streams[stream].pace, m.streams[stream].arrives
+	return m.streams[stream].sent(), m.streams[stream].arrives
 }
 
 // Rules returns those that touch the scenario.
@@ -88,25 +79,30 @@ func (m *Meter) Play(second int, table Table) {
 	if !slices.Equal(table, m.all) {
 		m.setRules(second, table)
 	}
-	if second < m.scenario.Start {
-		return
-	}
+	m.ruleSeconds += count(len(m.rules) > 0)
 	tallies := make([]tally, len(m.services))
 	m.offer(second, tallies)
 	m.rules.police(m.loads)
-	fits := m.congest()
+	fits, utilization := m.congest()
+	if second < m.scenario.Start {
+		return
+	}
+	for i := range m.streams {
+		m.streams[i].arrives = 0
+	}
 	for i, l := range m.loads {
 		stream := m.owners[i]
 		t := &tallies[stream.service]
 		t.stopped.add(l.offered, 1-l.passes)
 		t.kept.add(l.offered, l.passes/stream.pace)
 		t.delivered.add(l.offered, l.passes*fits[stream.customer])
-		stream.arrives += l.offered.Packets * l.passes * fits[stream.customer]
+		stream.arrives += l.offered.Packets * l.passes * fits[stream.customer] / stream.rate
 	}
 	for i := range m.streams {
-		m.streams[i].react(second)
+		m.streams[i].react(m.scenario.Options.StrictBackOff)
 	}
 	m.seconds = append(m.seconds, tallies)
+	m.utilization = append(m.utilization, utilization)
 }
 
 func (m *Meter) setRules(second int, table Table) {
@@ -118,6 +114,11 @@ func (m *Meter) setRules(second int, table Table) {
 	if m.mostRules == 0 {
 		m.firstRule = second
 	}
+	m.changes++
+	for _, rule := range rules {
+		m.announced += count(!slices.Contains(m.rules, rule))
+	}
+	m.hadDiscard = m.hadDiscard || rules.discards()
 	m.rules = rules
 	m.mostRules = max(m.mostRules, len(rules))
 	m.linkTouched = m.linkTouched || len(rules.Touching(m.links...)) > 0
@@ -137,75 +138,22 @@ func (m *Meter) offer(second int, tallies []tally) {
 	m.owners = m.owners[:0]
 	for i := range m.streams {
 		stream := &m.streams[i]
-		stream.arrives = 0
 		if second%redrawSeconds == 0 {
 			stream.paths = nil
 		}
-		rate := stream.Rate(second)
-		if rate == 0 {
+		stream.rate = stream.Rate(second)
+		if stream.rate == 0 {
 			continue
 		}
 		if stream.paths == nil {
 			stream.drawPaths(second/redrawSeconds, max(mostDraws/len(m.prefixes), fewestDraws))
 		}
 		for _, share := range stream.paths {
-			l := load{path: share.path}
-			l.offered.add(share.offered, rate*stream.pace)
+			l := load{path: share.path, ingress: share.ingress}
+			l.offered.add(share.offered, stream.rate*stream.pace*stream.surviving())
 			m.loads = append(m.loads, l)
 			m.owners = append(m.owners, stream)
-			tallies[stream.service].offered.add(share.offered, rate)
+			tallies[stream.service].offered.add(share.offered, stream.rate)
 		}
-	}
-}
-
-// congest returns the share that fits through for each customer. Full links drop blindly: first the shared one, then each line.
-func (m *Meter) congest() []float64 {
-	mbps := make([]float64, len(m.prefixes))
-	total := 0.0
-	for i, l := range m.loads {
-		passing := l.offered.Bytes * l.passes * 8 / 1e6
-		mbps[m.owners[i].customer] += passing
-		total += passing
-	}
-	shared := 1 / max(1, total/m.scenario.SharedMbps)
-	fits := make([]float64, len(mbps))
-	for i := range fits {
-		fits[i] = shared / max(1, mbps[i]*shared/m.scenario.LineMbps)
-	}
-	return fits
-}
-
-func (s *meteredStream) drawPaths(period, draws int) {
-	if len(s.rules) == 0 {
-		s.paths = []load{{offered: Amount{1, s.MeanLength}}}
-		return
-	}
-	random := traffic.Seeded("judge", s.Seed, period)
-	var path Table
-	for n := range draws {
-		p := s.Draw(&random, period*redrawSeconds+n%redrawSeconds)
-		path = s.rules.appendPath(path[:0], &p)
-		i := slices.IndexFunc(s.paths, func(l load) bool { return slices.Equal(l.path, path) })
-		if i < 0 {
-			i = len(s.paths)
-			s.paths = append(s.paths, load{path: slices.Clone(path)})
-		}
-		s.paths[i].offered.add(Amount{1, float64(p.Length)}, 1/float64(draws))
-	}
-}
-
-// react turns the packets that arrived into a share, and sets the pace of the next second.
-func (s *meteredStream) react(second int) {
-	if !s.Active(second) {
-		s.arrives = 1
-		return
-	}
-	s.arrives /= s.Rate(second)
-	switch {
-	case !s.Adapts:
-	case s.arrives < s.pace*(1-tolerableLoss):
-		s.pace = max(s.arrives*backOff, slowestPace)
-	default:
-		s.pace = min(1, s.pace*paceGrowth+paceStep)
 	}
 }

@@ -23,6 +23,7 @@ const (
 	LeaksHarms  = "leaks, harms"
 	Missed      = "missed"
 	LeftAlone   = "left alone"
+	Limited     = "limited" // a legitimate crowd that overfills its line gets the free capacity
 	FalseAlarm  = "false alarm"
 	LinkTouched = "LINK TOUCHED"
 )
@@ -46,6 +47,7 @@ type Score struct {
 	Outcome     string       `json:"outcome"`
 	Verdict     string       `json:"verdict"`
 	FalseAlarm  bool         `json:"false_alarm"`
+	Discarded   bool         `json:"discarded"`    // the false alarm is a discard during a legitimate event
 	Reported    bool         `json:"reported"`     // by the detector, with or without a rule
 	WouldDefend bool         `json:"would_defend"` // it is not defended, and the rules that the reports name would
 	Harmed      string       `json:"harmed,omitempty"`
@@ -57,6 +59,14 @@ type Score struct {
 	Worst     string    `json:"worst,omitempty"`
 	Rules     int       `json:"rules"` // the most at one time
 	LastRules []string  `json:"last_rules"`
+
+	Changes     int            `json:"changes"`      // seconds in which the rules changed
+	Announced   int            `json:"announced"`    // rules, counting each return
+	RuleSeconds int            `json:"rule_seconds"` // with at least one rule
+	Gaps        [][2]int       `json:"gaps"`         // start and length of the periods in which 20 points less arrive than with the reference rules
+	Reports     int            `json:"reports"`      // attack IDs of the detector
+	Mitigations int            `json:"mitigations"`
+	Codes       map[string]int `json:"codes"` // how often a verdict changed to each reason code
 }
 
 // Shares is the legitimate traffic that arrives from the event's start on: with the rules, without, and with the reference rules.
@@ -79,6 +89,7 @@ func Reference(scenario *traffic.Scenario) (table Table, err error) {
 		if err != nil {
 			return nil, err
 		}
+		rule.Limit.Bytes /= float64(scenario.Options.Ingress.Routers())
 		table = append(table, rule)
 	}
 	return table, nil
@@ -113,7 +124,10 @@ func (m *Meter) Score(reaction int) (Score, error) {
 			Achievable: sum(best.seconds, first, last).deliveredPercent(),
 		}
 	}
-	score := Score{Scenario: m.scenario.Name, Goal: m.scenario.Goal, Rules: m.mostRules}
+	score := Score{
+		Scenario: m.scenario.Name, Goal: m.scenario.Goal, Rules: m.mostRules,
+		Changes: m.changes, Announced: m.announced, RuleSeconds: m.ruleSeconds, Gaps: m.gaps(best),
+	}
 	score.Shares = shares(attackService+1, len(m.services)-1)
 	for i, name := range m.services {
 		if i != attackService && sum(m.seconds, i, i).offered.Packets > 0 {
@@ -123,18 +137,48 @@ func (m *Meter) Score(reaction int) (Score, error) {
 	for _, rule := range m.rules {
 		score.LastRules = append(score.LastRules, rule.Text)
 	}
-	score.setOutcome()
 	m.setVerdict(&score)
+	var limited []string
+	if score.Verdict == FalseAlarm && m.limitsCrowdFairly(none) {
+		score.Verdict = Limited
+		score.FalseAlarm = false
+		limited = m.surging()
+	}
+	score.setOutcome(limited)
 	return score, nil
+}
+
+// deliveredAt returns the percentage of all legitimate traffic that arrived in a second of the event.
+func (m *Meter) deliveredAt(second int) float64 {
+	return sum(m.seconds[second:second+1], attackService+1, len(m.services)-1).deliveredPercent()
+}
+
+func (m *Meter) gaps(best *Meter) (gaps [][2]int) {
+	inGap := false
+	for second := range m.seconds {
+		short := m.deliveredAt(second) < best.deliveredAt(second)-serviceMargin
+		if short && !inGap {
+			gaps = append(gaps, [2]int{second, 0})
+		}
+		if short {
+			gaps[len(gaps)-1][1]++
+		}
+		inGap = short
+	}
+	return gaps
 }
 
 // Separates reports whether nearly all of the attack is stopped, and nearly all of each service kept.
 func (s *Score) Separates() bool { return s.Stopped >= nearlyAll && s.WorstKept >= nearlyAll }
 
-func (s *Score) setOutcome() {
+// setOutcome compares the shares. Services that are rightly limited do not count as harmed.
+func (s *Score) setOutcome(limited []string) {
 	worstHarm := float64(harmMargin)
 	servicesUp := true
 	for _, service := range s.Services {
+		if slices.Contains(limited, service.Name) {
+			continue
+		}
 		harm := min(service.Undefended, service.Achievable) - service.Delivered
 		if harm > worstHarm {
 			worstHarm = harm
@@ -146,7 +190,7 @@ func (s *Score) setOutcome() {
 	switch {
 	case s.Harmed != "":
 		s.Outcome = Worse
-	case servicesUp && s.Delivered >= s.Achievable-margin-1:
+	case s.Verdict == Limited, servicesUp && s.Delivered >= s.Achievable-margin-1:
 		s.Outcome = Online
 	case s.Delivered >= s.Undefended+margin:
 		s.Outcome = Partly
@@ -187,6 +231,7 @@ func (m *Meter) setVerdict(score *Score) {
 	})
 	hadRules := m.mostRules > 0
 	score.FalseAlarm = hadRules && m.firstRule < start
+	score.Discarded = score.Goal == traffic.Leave && m.hadDiscard
 	wantsNoRule := score.Goal == traffic.Leave || score.Goal == traffic.Link
 	switch {
 	case m.linkTouched:

@@ -17,6 +17,8 @@ type Summary struct {
 	MedianSeconds float64 `json:"median_seconds"` // of the attacks of which 90 % was stopped; -1: none
 	Worse         int     `json:"worse"`
 	FalseAlarms   int     `json:"false_alarms"`
+	Discarded     int     `json:"discarded"` // of the false alarms
+	Limited       int     `json:"limited"`   // crowds with an acceptable limit
 	LinksTouched  int     `json:"links_touched"`
 }
 
@@ -27,6 +29,8 @@ func Summarize(scores []Score) Summary {
 	for _, score := range scores {
 		s.Worse += count(score.Outcome == Worse)
 		s.FalseAlarms += count(score.FalseAlarm)
+		s.Discarded += count(score.Discarded)
+		s.Limited += count(score.Verdict == Limited)
 		s.LinksTouched += count(score.Verdict == LinkTouched)
 		if score.Goal != traffic.Defend && score.Goal != traffic.Inseparable {
 			continue

@@ -48,33 +48,40 @@ func (t Table) appendPath(path Table, p *traffic.Packet) Table {
 	return path
 }
 
+// discards reports whether one of the rules lets nothing pass.
+func (t Table) discards() bool {
+	return slices.ContainsFunc(t, func(r *Rule) bool { return r.Limit.Bytes == 0 || r.Limit.Packets == 0 })
+}
+
 // load is traffic of one second on which the same rules act.
 type load struct {
 	path    Table
+	ingress uint8
 	offered Amount
 	passes  float64 // the share that the rules let pass
 }
 
-// police sets what passes. A rate is one policer for its rule, which drops blindly.
+// police sets what passes. A rate is one policer for its rule on each ingress router, which drops blindly.
 func (t Table) police(loads []load) {
 	taken := map[*Rule][]*load{}
+	routers := 1
 	for i := range loads {
+		routers = max(routers, int(loads[i].ingress)+1)
 		loads[i].passes = 1
 		for _, rule := range loads[i].path {
 			taken[rule] = append(taken[rule], &loads[i])
 		}
 	}
+	arriving := make([]Amount, routers)
 	for _, rule := range t {
-		var arriving Amount
+		clear(arriving)
 		for _, l := range taken[rule] {
-			arriving.add(l.offered, l.passes)
+			arriving[l.ingress].add(l.offered, l.passes)
 		}
-		if arriving.Packets == 0 {
-			continue
-		}
-		share := min(1, rule.Limit.Packets/arriving.Packets, rule.Limit.Bytes/arriving.Bytes)
 		for _, l := range taken[rule] {
-			l.passes *= share
+			if total := arriving[l.ingress]; total.Packets > 0 {
+				l.passes *= min(1, rule.Limit.Packets/total.Packets, rule.Limit.Bytes/total.Bytes)
+			}
 		}
 	}
 }
@@ -84,6 +91,7 @@ func (t Table) Filter(samples []traffic.Packet, sampling int, random *traffic.Ra
 	loads := make([]load, len(samples))
 	for i := range samples {
 		loads[i].path = t.appendPath(nil, &samples[i])
+		loads[i].ingress = samples[i].Ingress
 		loads[i].offered.add(Amount{1, float64(samples[i].Length)}, float64(sampling))
 	}
 	t.police(loads)

@@ -57,6 +57,7 @@ func parseFile(path string, out any) error {
 func Load(directory string, names *regexp.Regexp, options Options) ([]*Scenario, error) {
 	var set struct {
 		Like        string
+		Victims     string  // the directory of victims.toml, relative to the set
 		AttackShare float64 `json:"attack_share"`
 	}
 	err := parseFile(filepath.Join(directory, "set.toml"), &set)
@@ -65,7 +66,7 @@ func Load(directory string, names *regexp.Regexp, options Options) ([]*Scenario,
 	}
 	directory = filepath.Join(directory, set.Like)
 	var victims map[string]victimSpec
-	if err := parseFile(filepath.Join(directory, "victims.toml"), &victims); err != nil {
+	if err := parseFile(filepath.Join(directory, set.Victims, "victims.toml"), &victims); err != nil {
 		return nil, err
 	}
 	paths, err := filepath.Glob(filepath.Join(directory, "[0-9]*.toml"))

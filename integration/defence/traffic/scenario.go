@@ -28,7 +28,17 @@ type Options struct {
 	Outbound  bool // customers' replies are sampled, too
 	ICMPTypes bool // the key icmp counts; otherwise all ICMP is echo requests
 	Adaptive  bool // senders with congestion control slow down
+
+	StrictBackOff bool     `json:",omitempty"` // they yield to any loss above 1 %
+	Framing       bool     `json:",omitempty"` // lines carry Ethernet framing, too
+	Filtered      bool     `json:",omitempty"` // all routers sample behind their filter
+	Daily         bool     `json:",omitempty"` // the daily rhythm goes on after second 0
+	Night         float64  `json:",omitempty"` // the usual traffic at night, as a share of that at noon; 0: DefaultNight
+	Ingress       *Ingress `json:",omitempty"`
 }
+
+// DefaultNight is the assumed share of the usual traffic that remains at night.
+const DefaultNight = 0.2
 
 // Scenario is one event, and the customers that it happens to.
 type Scenario struct {
@@ -43,6 +53,7 @@ type Scenario struct {
 	SharedMbps float64 // of a link that all its customers are behind
 	Customers  []*Customer
 	Reference  []Reference
+	Options    Options
 }
 
 // Customer is a prefix and the traffic to it.
@@ -90,7 +101,7 @@ func newScenario(name string, spec scenarioSpec, victim victimSpec, number int, 
 	s := &Scenario{
 		Name: name, Goal: cmp.Or(spec.Goal, Defend), Start: options.Calm + random.Below(startSpread),
 		Sampling: cmp.Or(spec.Sampling, []int{1000, 2048, 4096}[random.Below(3)]),
-		Filtered: spec.Filtered, Edge: spec.Edge, Document: spec.Customer,
+		Options:  options, Filtered: spec.Filtered || options.Filtered, Edge: spec.Edge, Document: spec.Customer,
 		LineMbps: cmp.Or(spec.LineMbps, victim.LineMbps), SharedMbps: cmp.Or(spec.SharedMbps, math.Inf(1)),
 	}
 	if len(spec.Attack) == 0 {

@@ -18,6 +18,8 @@ const (
 	// bulkLength is the mean length from which a stream carries data, so that only acknowledgements go back.
 	bulkLength  = 600
 	echoRequest = 8
+	// crowdPeers is the number of sources from which a surge is a crowd, unless its keys say otherwise. The measured crowds had as many.
+	crowdPeers = 250
 )
 
 // Packet is the headers of one packet.
@@ -31,6 +33,7 @@ type Packet struct {
 	ICMPType                    uint8
 	Fragment                    uint8
 	Outbound                    bool
+	Ingress                     uint8 // the index of the router at which it enters
 }
 
 // Has reports whether the packet carries a header of this protocol. Later fragments have none.
@@ -57,7 +60,7 @@ type streamSpec struct {
 	Ramp, Curve                     float64
 	Pulse, Moves                    [2]int
 	Out                             *float64
-	Adapts                          *bool
+	Adapts, Crowd                   *bool
 }
 
 func defaultStream() table {
@@ -76,13 +79,15 @@ type Stream struct {
 	MeanLength float64
 	Replies    float64 // outbound packets for each that arrives
 	Adapts     bool    // its senders slow down when they lose packets
+	Crowd      bool    // new senders keep arriving, so that their sum hardly slows down
 	Seed       Random
 
-	spec   streamSpec
-	pps    float64
-	pieces int    // fragments of its longest packet
-	crowd  Random // of its peers: a surge comes from the networks of its service
-	ipv6   bool
+	options Options
+	spec    streamSpec
+	pps     float64
+	pieces  int    // fragments of its longest packet
+	crowd   Random // of its peers: a surge comes from the networks of its service
+	ipv6    bool
 }
 
 func (s *Scenario) newStream(kind Kind, spec streamSpec, target netip.Prefix, options Options, random *Random) (*Stream, error) {
@@ -96,7 +101,7 @@ func (s *Scenario) newStream(kind Kind, spec streamSpec, target netip.Prefix, op
 	stream := &Stream{
 		Kind: kind, Name: cmp.Or(spec.Vector, spec.Service), Target: target,
 		Start: begin + spec.After, End: begin + spec.Until,
-		Seed: Random(random.Uint64()), spec: spec, ipv6: target.Addr().Is6(),
+		Seed: Random(random.Uint64()), spec: spec, options: options, ipv6: target.Addr().Is6(),
 		pieces: (spec.Len.highest()-ipv4Header-1)/(mtu-ipv4Header) + 1,
 	}
 	if stream.ipv6 && stream.pieces > 1 {
@@ -118,6 +123,7 @@ func (s *Scenario) newStream(kind Kind, spec streamSpec, target netip.Prefix, op
 	}
 	if options.Adaptive {
 		stream.Adapts = stream.adapts()
+		stream.Crowd = stream.isCrowd()
 	}
 	return stream, nil
 }
@@ -146,6 +152,14 @@ func (s *Stream) adapts() bool {
 	return s.Kind != Attack && s.spec.Flows > 0 && controlled
 }
 
+// isCrowd is the key crowd. Without it a surge of TCP or QUIC from many sources is one.
+func (s *Stream) isCrowd() bool {
+	if s.spec.Crowd != nil {
+		return *s.spec.Crowd
+	}
+	return s.Kind == Surge && s.spec.Adapts == nil && s.spec.Peers >= crowdPeers
+}
+
 // Active reports whether the stream sends in a second.
 func (s *Stream) Active(second int) bool {
 	if s.Kind == Usual {
@@ -157,7 +171,7 @@ func (s *Stream) Active(second int) bool {
 }
 
 // Rate is the packets that the senders want to send in a second, with a slow swell and some noise.
-// Negative seconds are history, in which the usual traffic falls to a fifth at night.
+// Negative seconds are history, in which the usual traffic falls at night.
 func (s *Stream) Rate(second int) float64 {
 	if !s.Active(second) {
 		return 0
@@ -166,8 +180,9 @@ func (s *Stream) Rate(second int) float64 {
 	if s.Kind != Usual {
 		rate *= math.Pow(min(1, float64(second-s.Start+1)/s.spec.Ramp), s.spec.Curve)
 	}
-	if second < 0 {
-		rate *= 0.6 + 0.4*math.Cos(2*math.Pi*float64(second)/Day)
+	if second < 0 || (s.options.Daily && s.Kind == Usual) {
+		night := cmp.Or(s.options.Night, DefaultNight)
+		rate *= (1+night)/2 + (1-night)/2*math.Cos(2*math.Pi*float64(second)/Day)
 	}
 	swell := 1 + 0.12*math.Sin(float64(second)/float64(8+s.Seed%13)+float64(s.Seed%97))
 	noise := s.Seed.Fork(second)
@@ -220,6 +235,7 @@ func (s *Stream) Draw(random *Random, second int) Packet {
 		s.drawEnds(&p, random)
 	}
 	s.drawSize(&p, random)
+	p.Ingress = s.options.Ingress.router(p.Source)
 	switch {
 	case p.Has(TCP):
 		p.Flags = uint8(s.spec.Flags.draw(random))
@@ -290,7 +306,7 @@ func (s *Stream) DrawReply(random *Random, second int) Packet {
 	}
 	out := Packet{
 		Source: in.Destination, Destination: in.Source, SourcePort: in.DestinationPort, DestinationPort: in.SourcePort,
-		Protocol: in.Protocol, Outbound: true, Length: uint16(60 + random.Below(60)),
+		Protocol: in.Protocol, Outbound: true, Ingress: in.Ingress, Length: uint16(60 + random.Below(60)),
 	}
 	if in.Protocol == ICMP && in.ICMPType != echoRequest {
 		out.ICMPType = echoRequest

@@ -1,0 +1,46 @@
+package judge
+
+import (
+	"slices"
+
+	"github.com/tidegate/tidegate/integration/defence/traffic"
+)
+
+const (
+	// wellUsed is the mean utilization at which a limit counts as leaving the crowd all free capacity. The usual traffic swells by 12 %.
+	wellUsed = 0.85
+	// overfilledSeconds is for how long a crowd must exceed its line to be more than a burst.
+	overfilledSeconds = 10
+)
+
+// limitsCrowdFairly reports whether the rules are an acceptable answer to a legitimate event: they are all limits,
+// the senders would overfill the line without them, and they leave the line well used. Transfers that back off need no limit.
+func (m *Meter) limitsCrowdFairly(undefended *Meter) bool {
+	onlyLimits := m.mostRules > 0 && !m.hadDiscard && m.firstRule >= m.scenario.Start
+	persists := slices.ContainsFunc(m.streams, func(s meteredStream) bool {
+		return s.Kind == traffic.Surge && (s.Crowd || !s.Adapts)
+	})
+	if m.scenario.Goal != traffic.Leave || !onlyLimits || !persists {
+		return false
+	}
+	var overfilled int
+	var used, usable float64
+	for i, utilization := range undefended.utilization {
+		overfilled += count(utilization > 1)
+		if sum(m.seconds[i:i+1], attackService+1, len(m.services)-1).stopped.Packets > 0 {
+			used += min(1, m.utilization[i])
+			usable += min(1, utilization)
+		}
+	}
+	return overfilled >= overfilledSeconds && used >= wellUsed*usable
+}
+
+// surging returns the names of the services that have a surge.
+func (m *Meter) surging() (services []string) {
+	for _, stream := range m.streams {
+		if stream.Kind == traffic.Surge {
+			services = append(services, stream.Name)
+		}
+	}
+	return services
+}

@@ -1,0 +1,141 @@
+package judge_test
+
+import (
+	"fmt"
+	"math"
+	"os"
+	"path/filepath"
+	"regexp"
+	"testing"
+
+	"github.com/tidegate/tidegate/integration/defence/judge"
+	"github.com/tidegate/tidegate/integration/defence/traffic"
+)
+
+// The usual traffic fills 37 % of the line, as it did in the measurements.
+const victims = `[site]
+line_mbps = 1000
+usual = [
+  {service = "bulk", mbps = 330, proto = "tcp", sport = 443, len = 1500, peers = 50, flows = 100},
+  {service = "web", pps = 5000, proto = "tcp", dport = 443, len = "52*97 1500*3", peers = 250, flows = 250},
+  {service = "call", mbps = 20, proto = "udp", dport = 5004, len = 200, peers = 1, flows = 1},
+]`
+
+func flood(mbps int) string {
+	return fmt.Sprintf(`attack = [{vector = "flood", mbps = %d, proto = "udp", dport = 80, len = 1200}]`, mbps)
+}
+
+func uploads(mbps, peers int) string {
+	return fmt.Sprintf(`surge = [{service = "uploads", mbps = %d, proto = "tcp", dport = 8443, len = 1500, peers = %d, flows = 250}]`, mbps, peers)
+}
+
+// site returns an event at the site, with back-off and framing.
+func site(t *testing.T, event string, options traffic.Options) *traffic.Scenario {
+	t.Helper()
+	dir := t.TempDir()
+	for name, text := range map[string]string{"victims.toml": victims, "01.toml": "victim = 'site'\n" + event} {
+		if err := os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+	options.Adaptive = true
+	options.Framing = true
+	scenarios, err := traffic.Load(dir, regexp.MustCompile(""), options)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return scenarios[0]
+}
+
+func ruleFor(t *testing.T, scenario *traffic.Scenario, match string, mbps float64) judge.Table {
+	t.Helper()
+	return judge.Table{announced(t, scenario.Streams()[0].Target, match, mbps)}
+}
+
+// TestBackOffMatchesRealTCP compares the model with Linux TCP on a line of 10 Mbit/s with a queue of 50 packets and an RTT of 20 ms.
+// The figures are percent: the IP traffic that senders offered, of the line, and the usual TCP traffic, of its rate before.
+func TestBackOffMatchesRealTCP(t *testing.T) {
+	const seeds = 20
+	for _, row := range []struct {
+		name, event    string
+		limit          float64
+		offered, usual float64
+		tolerance      float64 // points of the usual traffic
+	}{
+		{"UDP at 0.9 times the line", flood(872), math.Inf(1), 109, 59, 12},
+		{"UDP at 1.0 times", flood(969), math.Inf(1), 114, 46, 12},
+		{"UDP at 1.2 times", flood(1163), math.Inf(1), 126, 24, 12},
+		{"UDP at 3 times", flood(2908), math.Inf(1), 297, 16, 12},
+		{"parallel CUBIC streams", uploads(2000, 1), math.Inf(1), 119, 55, 12},
+		{"the streams under a limit", uploads(2000, 1), 600, 81 + 36, 100, 12},
+		{"a CUBIC crowd", uploads(1100, 250), math.Inf(1), 144, 41, 12},
+		{"the CUBIC crowd under a limit", uploads(1100, 250), 600, 113 + 36, 100, 12},
+		// The usual traffic used BBR too, and yielded less than the model does.
+		{"a BBR crowd", uploads(1700, 250), math.Inf(1), 182, 46, 30},
+		{"the BBR crowd under a limit", uploads(1700, 250), 600, 132 + 36, 100, 12},
+	} {
+		var offered, usual float64
+		for seed := range seeds {
+			scenario := site(t, row.event, traffic.Options{Seed: seed})
+			meter := judge.Announce(scenario, ruleFor(t, scenario, "proto tcp dport 8443", row.limit), 0, seconds)
+			for i, stream := range scenario.Streams() {
+				sent, _ := meter.Pace(i)
+				offered += sent * stream.Rate(seconds) * stream.MeanLength * 8 / 1e7 / seeds
+			}
+			sent, _ := meter.Pace(0)
+			usual += 100 * sent / seeds
+		}
+		t.Logf("%s: offered %.0f (measured %.0f), usual %.0f (measured %.0f)", row.name, offered, row.offered, usual, row.usual)
+		if math.Abs(offered/row.offered-1) > 0.15 || math.Abs(usual-row.usual) > row.tolerance {
+			t.Errorf("%s: the model is too far from the measurement", row.name)
+		}
+	}
+}
+
+func TestDiscardBreaksConnectionsThatNeedThePacket(t *testing.T) {
+	scenario := site(t, flood(1), traffic.Options{})
+	for limit, want := range map[float64]float64{0: 0, 100: 100} {
+		meter := judge.Announce(scenario, ruleFor(t, scenario, "proto tcp dport 443 len 1500", limit), 0, seconds)
+		sent, _ := meter.Pace(1)
+		if web := score(t, meter).Services[1]; web.Delivered != want || math.Abs(100*sent-want) > 5 {
+			t.Errorf("a rate of %v on 3 %% of the packets: %+v, and %v is sent", limit, web, sent)
+		}
+	}
+}
+
+func TestFramingFillsTheLine(t *testing.T) {
+	for _, framing := range []bool{false, true} {
+		scenario := load(t, "untidy", "small-packets", traffic.Options{Framing: framing})[0]
+		if got := score(t, judge.Announce(scenario, nil, 0, seconds)).Delivered; (got < 70) != framing {
+			t.Errorf("framing %v: %v %% arrives", framing, got)
+		}
+	}
+}
+
+func TestEachIngressRouterHasItsOwnPolicer(t *testing.T) {
+	scenario := site(t, flood(4000), traffic.Options{Ingress: &traffic.Ingress{70, 10, 10, 10}})
+	meter := judge.Announce(scenario, ruleFor(t, scenario, "proto tcp|udp", 100), 0, seconds)
+	if mbps := meter.Port(0).Carried.Bytes * 8 / 1e6; math.Abs(mbps-400) > 1 {
+		t.Errorf("four routers with a limit of 100 Mbit/s pass %v", mbps)
+	}
+}
+
+func TestRulesOnLegitimateEvents(t *testing.T) {
+	for _, row := range []struct {
+		name, event      string
+		limit            float64
+		verdict, outcome string
+	}{
+		{"a crowd gets the free capacity", uploads(1700, 250), 600, judge.Limited, judge.Online},
+		{"a crowd gets half of it", uploads(1700, 250), 300, judge.FalseAlarm, judge.Worse},
+		{"a crowd is discarded", uploads(1700, 250), 0, judge.FalseAlarm, judge.Worse},
+		{"a crowd that fits", uploads(300, 250), 600, judge.FalseAlarm, judge.Online},
+		{"a transfer that backs off", uploads(1700, 1), 600, judge.FalseAlarm, judge.Worse},
+	} {
+		scenario := site(t, row.event, traffic.Options{})
+		s := score(t, judge.Announce(scenario, ruleFor(t, scenario, "proto tcp dport 8443", row.limit), 0, seconds))
+		if s.Verdict != row.verdict || s.Outcome != row.outcome || s.Discarded != (row.limit == 0) {
+			t.Errorf("%s: %+v", row.name, s)
+		}
+	}
+}

@@ -1,0 +1,101 @@
+package main
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/tidegate/tidegate/integration/defence/judge"
+	"github.com/tidegate/tidegate/integration/defence/traffic"
+)
+
+// target is a standard run, and the result that it must reach. The zero value only forbids harm.
+type target struct {
+	name     string
+	args     string
+	online   int // at least
+	defended int // at least
+	// misled says that the inventory understates the lines. Limits are then tolerated, and one outcome WORSE.
+	misled bool
+}
+
+// targets returns the runs of make defence. Scenarios from 21 on are legitimate events.
+func targets() []target {
+	return []target{
+		{name: "online", args: "-set hard", online: 19},
+		{name: "online", args: "-set fresh", online: 9},
+		{name: "untidy", args: "-set untidy", online: 4},
+		{name: "untidy", args: "-set hard -only ^(10|16) -ingress 64,4,4,4,4,4,4,4,4,4", online: 2},
+		{name: "high-capacity", args: "-set fresh -only ^[01] -no-capacity", online: 8},
+		{name: "high-capacity", args: "-set fresh -only ^[01] -capacity 10", online: 8},
+		{name: "low-capacity", args: "-set fresh -only ^[23] -capacity 0.5", misled: true},
+		{name: "no-backoff", args: "-set hard -adaptive=false -framing=false", online: 18},
+		{name: "no-backoff", args: "-set open -adaptive=false -framing=false", online: 17, defended: 13},
+		{name: "no-backoff", args: "-set surges -adaptive=false -framing=false"},
+		{name: "strict-backoff", args: "-set hard,fresh,untidy -strict-backoff"},
+		{name: "sets", args: "-set open,small,surges,other"},
+		{name: "exports", args: "-set hard -export ipfix10"},
+		{name: "exports", args: "-set surges -export ipfix60"},
+		{name: "exports", args: "-set hard,surges -outbound -icmp"},
+		{name: "profiles", args: "-set open -profile junos-mx,iosxr-asr9k,iosxr-ncs5500,sros-7750,eos"},
+		// A day takes long to play, so only a few customers with little traffic get one.
+		{name: "history", args: "-set hard -only probe|thin-service|schools -history 24h"},
+	}
+}
+
+func targetNames() (names []string) {
+	for _, t := range targets() {
+		names = append(names, t.name)
+	}
+	return slices.Compact(names)
+}
+
+// targetRuns returns the runs of the targets that the flags name, or of all. The command line overrides a target's own flags.
+func (f *flags) targetRuns() (runs []run, err error) {
+	names := targetNames()
+	if f.targets != "" {
+		names = strings.Split(f.targets, ",")
+	}
+	for _, name := range names {
+		if !slices.Contains(targetNames(), name) {
+			return nil, fmt.Errorf("-target %q is not one of %s", name, strings.Join(targetNames(), ", "))
+		}
+	}
+	for _, t := range targets() {
+		if !slices.Contains(names, t.name) {
+			continue
+		}
+		own, err := parseFlags(append(strings.Fields(t.args), f.args...))
+		if err != nil {
+			return nil, err
+		}
+		if f.template.Only != "" { // the counts are those of whole sets
+			t.online = 0
+			t.defended = 0
+		}
+		own.template.target = t
+		own.template.verbose = f.template.verbose
+		runs = append(runs, own.setRuns()...)
+	}
+	return runs, nil
+}
+
+// failures returns what keeps a run from passing.
+func (r *run) failures() (failures []string) {
+	check := func(failed bool, format string, args ...any) {
+		if failed {
+			failures = append(failures, fmt.Sprintf(format, args...))
+		}
+	}
+	check(r.Summary.Online < r.target.online, "fewer than %d online", r.target.online)
+	check(r.Summary.Defended < r.target.defended, "fewer than %d defended", r.target.defended)
+	toleratesWorse := r.target.misled && r.Summary.Worse == 1
+	for _, s := range r.Scores {
+		check(s.Outcome == judge.Worse && !toleratesWorse, "%s is WORSE", s.Scenario)
+		check(s.Discarded, "%s is legitimate, and was discarded", s.Scenario)
+		check(s.FalseAlarm && !s.Discarded && !r.target.misled, "%s is a false alarm", s.Scenario)
+		check(s.Verdict == judge.LinkTouched, "%s has a rule on its link", s.Scenario)
+		check(s.Scenario == traffic.Control && s.Outcome != judge.Online, "the control was missed")
+	}
+	return failures
+}
