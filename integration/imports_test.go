@@ -57,13 +57,14 @@ var layers = []layer{
 	{path: "policy/reason", pure: true},
 	{path: "policy/space", may: []string{"policy/reason", "bgp/flowspec"}, pure: true, libraries: []string{"github.com/gaissmai/bart"}},
 	{path: "policy/table", pure: true},
+	{path: "policy/internal/opaque", may: []string{"policy/space"}, pure: true},
 	// The ledger of links.
-	{path: "policy/links", may: []string{"policy/space"}, pure: true},
+	{path: "policy/links", may: []string{"policy/space", "policy/internal/opaque"}, pure: true},
 	{path: "policy/attack", may: []string{"policy/reason", "policy/space", "bgp/flowspec", "bgp/wanted", "internal/format"}, pure: true},
 	{
 		path: "policy/inventory",
 		may: []string{
-			"policy/reason", "policy/space", "policy/table", "policy/attack", "bgp/flowspec", "bgp/wanted",
+			"policy/reason", "policy/space", "policy/table", "policy/attack", "bgp/flowspec", "bgp/wanted", "policy/internal/opaque",
 			"bgp/profile", "bgp/community", "internal/format",
 		},
 		pure: true, libraries: []string{"cel.dev/cel-go", "reflect"},

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/tidegate/tidegate/bgp/wanted"
+	"github.com/tidegate/tidegate/policy/internal/opaque"
 	"github.com/tidegate/tidegate/policy/reason"
 	"github.com/tidegate/tidegate/policy/space"
 )
@@ -141,7 +142,7 @@ func contains(q, p netip.Prefix) bool { return q.Bits() <= p.Bits() && q.Overlap
 
 // official checks the i-th official prefix p of d against those of others, around it and inside it.
 func (c *crossCheck) official(d *Customer, i int, p netip.Prefix) {
-	for q, o := range c.inv.official.Table.Supernets(p) {
+	for q, o := range opaque.Read(c.inv.official).Table.Supernets(p) {
 		for _, other := range o.owners {
 			switch {
 			case other.ID == d.ID:
@@ -156,7 +157,7 @@ func (c *crossCheck) official(d *Customer, i int, p netip.Prefix) {
 			}
 		}
 	}
-	for q, o := range c.inv.official.Table.Subnets(p) {
+	for q, o := range opaque.Read(c.inv.official).Table.Subnets(p) {
 		for _, other := range o.owners {
 			// What is itself touched has been, or will be, reported from its own side.
 			if other.ID == d.ID || p == q || c.touched[other.Ref()] || c.liesWithin(other, d.ID) {
@@ -183,10 +184,10 @@ func (c *crossCheck) link(d *Customer, i int, p netip.Prefix) {
 			c.add(d.Ref(), item("links", i)+".prefix", problem, "correct the prefix, or remove it from one of the two: a link has one customer")
 		}
 	}
-	for q, ps := range c.inv.protected.Table.Supernets(p) {
+	for q, ps := range opaque.Read(c.inv.protected).Table.Supernets(p) {
 		report(q, ps)
 	}
-	for q, ps := range c.inv.protected.Table.Subnets(p) {
+	for q, ps := range opaque.Read(c.inv.protected).Table.Subnets(p) {
 		if q != p {
 			report(q, ps)
 		}
@@ -258,7 +259,7 @@ func (c *crossCheck) ancestry(d *Customer) {
 
 // unnested reports customers around p, not touched themselves, in which d is no longer declared to lie.
 func (c *crossCheck) unnested(d *Customer, i int, p netip.Prefix) {
-	for q, o := range c.inv.official.Table.Supernets(p) {
+	for q, o := range opaque.Read(c.inv.official).Table.Supernets(p) {
 		for _, other := range o.owners {
 			if other.ID == d.ID || q == p || c.touched[other.Ref()] || c.liesWithin(d, other.ID) {
 				continue

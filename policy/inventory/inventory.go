@@ -12,6 +12,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/tidegate/tidegate/policy/internal/opaque"
 	"github.com/tidegate/tidegate/policy/space"
 	"github.com/tidegate/tidegate/policy/table"
 )
@@ -65,8 +66,8 @@ type Inventory struct {
 	scrubbers  table.Table[*Scrubber]
 
 	byPriority table.Table[*Policy] // by priority descending, then name
-	official   space.Map[*officialSpace]
-	protected  space.Map[*protectedSpace]
+	official   opaque.Map[*officialSpace]
+	protected  opaque.Map[*protectedSpace]
 	links      int
 	effective  *Safeguards
 }
@@ -95,11 +96,11 @@ func New() Inventory {
 		upstreams:  table.New[*Upstream](),
 		scrubbers:  table.New[*Scrubber](),
 		byPriority: table.New[*Policy](),
-		official:   space.NewMap[*officialSpace](),
-		protected:  space.NewMap[*protectedSpace](),
+		official:   opaque.NewMap[*officialSpace](),
+		protected:  opaque.NewMap[*protectedSpace](),
 		effective:  DefaultSafeguards(),
 	}
-	inv.protected.Own()
+	opaque.Edit(&inv.protected).Own()
 	for _, e := range BuiltInProtected() {
 		inv.protect(e)
 	}
@@ -143,8 +144,8 @@ func (inv *Inventory) Commit() {
 	inv.upstreams.Commit()
 	inv.scrubbers.Commit()
 	inv.byPriority.Commit()
-	inv.official.Commit()
-	inv.protected.Commit()
+	opaque.Edit(&inv.official).Commit()
+	opaque.Edit(&inv.protected).Commit()
 }
 
 // Put adds or replaces a document.
@@ -325,8 +326,8 @@ func (inv *Inventory) Count() int {
 
 // Own prepares the spaces for an entry with many prefixes: they are copied once, not for each.
 func (inv *Inventory) Own() {
-	inv.official.Own()
-	inv.protected.Own()
+	opaque.Edit(&inv.official).Own()
+	opaque.Edit(&inv.protected).Own()
 }
 
 // Customers yields the customers, by id.
@@ -354,10 +355,10 @@ func (inv *Inventory) Safeguards() *Safeguards { return inv.effective }
 func (inv *Inventory) LinkCount() int { return inv.links }
 
 // Official returns all official prefixes, sorted.
-func (inv *Inventory) Official() []netip.Prefix { return inv.official.Prefixes() }
+func (inv *Inventory) Official() []netip.Prefix { return opaque.Read(inv.official).Prefixes() }
 
 // Protected returns all protected prefixes, sorted.
-func (inv *Inventory) Protected() []netip.Prefix { return inv.protected.Prefixes() }
+func (inv *Inventory) Protected() []netip.Prefix { return opaque.Read(inv.protected).Prefixes() }
 
 // Documents yields the documents of a kind, by name.
 func (inv *Inventory) Documents(k DocumentKind) iter.Seq[Document] {
@@ -467,7 +468,7 @@ func (inv *Inventory) setOfficial(p netip.Prefix, old, now *Customer) {
 		return
 	}
 	next := &officialSpace{prefix: p}
-	if o, ok := inv.official.Get(p); ok {
+	if o, ok := opaque.Read(inv.official).Get(p); ok {
 		for _, c := range o.owners {
 			if c != old && c != now {
 				next.owners = append(next.owners, c)
@@ -479,11 +480,11 @@ func (inv *Inventory) setOfficial(p netip.Prefix, old, now *Customer) {
 		slices.SortFunc(next.owners, func(a, b *Customer) int { return cmp.Compare(a.ID, b.ID) })
 	}
 	if len(next.owners) == 0 {
-		inv.official.Remove(p)
+		opaque.Edit(&inv.official).Remove(p)
 		return
 	}
 	next.owner = next.owners[0]
-	inv.official.Set(p, next)
+	opaque.Edit(&inv.official).Set(p, next)
 }
 
 func (inv *Inventory) protect(e space.Exemption) {
@@ -493,26 +494,26 @@ func (inv *Inventory) protect(e space.Exemption) {
 	}
 	e.Prefix = p
 	next := &protectedSpace{}
-	if old, ok := inv.protected.Get(p); ok {
+	if old, ok := opaque.Read(inv.protected).Get(p); ok {
 		next.reasons = slices.Clone(old.reasons)
 	}
 	next.reasons = append(next.reasons, e)
 	slices.SortFunc(next.reasons, space.CompareExemptions)
-	inv.protected.Set(p, next)
+	opaque.Edit(&inv.protected).Set(p, next)
 }
 
 func (inv *Inventory) unprotect(e space.Exemption) {
 	e.Prefix, _ = space.Canonical(e.Prefix)
-	old, ok := inv.protected.Get(e.Prefix)
+	old, ok := opaque.Read(inv.protected).Get(e.Prefix)
 	if !ok {
 		return
 	}
 	next := &protectedSpace{reasons: removeOne(old.reasons, e)}
 	if len(next.reasons) == 0 {
-		inv.protected.Remove(e.Prefix)
+		opaque.Edit(&inv.protected).Remove(e.Prefix)
 		return
 	}
-	inv.protected.Set(e.Prefix, next)
+	opaque.Edit(&inv.protected).Set(e.Prefix, next)
 }
 
 // removeOne returns list without the first element that is v: what was added twice must be removed twice.

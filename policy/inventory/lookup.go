@@ -5,6 +5,7 @@ import (
 	"net/netip"
 	"slices"
 
+	"github.com/tidegate/tidegate/policy/internal/opaque"
 	"github.com/tidegate/tidegate/policy/space"
 )
 
@@ -24,10 +25,10 @@ func (inv *Inventory) Lookup(a netip.Addr) Lookup {
 		a = a.Unmap().WithZone("")
 	}
 	var l Lookup
-	if o, ok := inv.official.Table.Lookup(a); ok {
+	if o, ok := opaque.Read(inv.official).Table.Lookup(a); ok {
 		l.Customer, l.Official = o.owner, o.prefix
 	}
-	if p, ok := inv.protected.Table.Lookup(a); ok {
+	if p, ok := opaque.Read(inv.protected).Table.Lookup(a); ok {
 		l.Protected, l.Protection = true, p.reasons[0]
 	}
 	return l
@@ -39,7 +40,7 @@ func (inv *Inventory) Owner(p netip.Prefix) (netip.Prefix, *Customer, bool) {
 	if !ok {
 		return netip.Prefix{}, nil, false
 	}
-	o, ok := inv.official.Table.LookupPrefix(p)
+	o, ok := opaque.Read(inv.official).Table.LookupPrefix(p)
 	if !ok {
 		return netip.Prefix{}, nil, false
 	}
@@ -96,7 +97,7 @@ func (inv *Inventory) OfficialInside(p netip.Prefix) iter.Seq2[netip.Prefix, Cus
 		if !ok {
 			return
 		}
-		for q, o := range inv.official.Table.Subnets(p) {
+		for q, o := range opaque.Read(inv.official).Table.Subnets(p) {
 			for _, c := range o.owners {
 				if !yield(q, c.ID) {
 					return
@@ -114,12 +115,12 @@ func (inv *Inventory) ProtectedOverlapping(p netip.Prefix) []space.Exemption {
 		return nil
 	}
 	var out []space.Exemption
-	for q, ps := range inv.protected.Table.Supernets(p) {
+	for q, ps := range opaque.Read(inv.protected).Table.Supernets(p) {
 		if q != p { // p itself is among its subnets
 			out = append(out, ps.reasons...)
 		}
 	}
-	for _, ps := range inv.protected.Table.Subnets(p) {
+	for _, ps := range opaque.Read(inv.protected).Table.Subnets(p) {
 		out = append(out, ps.reasons...)
 	}
 	slices.SortFunc(out, space.CompareExemptions)
@@ -132,7 +133,7 @@ func (inv *Inventory) Covering(t netip.Prefix) (space.Exemption, bool) {
 	if !ok {
 		return space.Exemption{}, false
 	}
-	p, ok := inv.protected.Table.LookupPrefix(t)
+	p, ok := opaque.Read(inv.protected).Table.LookupPrefix(t)
 	if !ok {
 		return space.Exemption{}, false
 	}

@@ -5,6 +5,7 @@ import (
 	"net/netip"
 	"slices"
 
+	"github.com/tidegate/tidegate/policy/internal/opaque"
 	"github.com/tidegate/tidegate/policy/space"
 )
 
@@ -20,28 +21,28 @@ type Ledger struct {
 	judged  []Span  // the days that were judged
 	note    string  // of the last of them
 	strays  []Stray // of the latest CleanWindow days
-	records space.Map[*Record]
+	records opaque.Map[*Record]
 }
 
 // New returns an empty ledger.
-func New() Ledger { return Ledger{records: space.NewMap[*Record]()} }
+func New() Ledger { return Ledger{records: opaque.NewMap[*Record]()} }
 
 // Restore adds what Judged, Note, Strays and Records of a ledger returned, which may be in several parts.
 func (l *Ledger) Restore(judged []Span, note string, strays []Stray, records []Record) {
 	l.judged, l.note, l.strays = append(l.judged, judged...), l.note+note, append(l.strays, strays...)
 	for i := range records {
-		l.records.Set(records[i].Prefix, &records[i])
+		opaque.Edit(&l.records).Set(records[i].Prefix, &records[i])
 	}
 }
 
 // Own makes the ledger ready for many changes, until Commit.
-func (l *Ledger) Own() { l.records.Own() }
+func (l *Ledger) Own() { opaque.Edit(&l.records).Own() }
 
 // Commit ends the changes: from here on the ledger may be read by many.
-func (l *Ledger) Commit() { l.records.Commit() }
+func (l *Ledger) Commit() { opaque.Edit(&l.records).Commit() }
 
 // Len is the number of records.
-func (l *Ledger) Len() int { return l.records.Table.Size() }
+func (l *Ledger) Len() int { return opaque.Read(l.records).Table.Size() }
 
 // Judged returns the days that were judged.
 func (l *Ledger) Judged() []Span { return l.judged }
@@ -63,15 +64,15 @@ func (l *Ledger) Note() string {
 }
 
 // Record returns what is known of a link.
-func (l *Ledger) Record(p netip.Prefix) (*Record, bool) { return l.records.Get(p) }
+func (l *Ledger) Record(p netip.Prefix) (*Record, bool) { return opaque.Read(l.records).Get(p) }
 
 // Around returns what is known of the link that an address or a prefix lies in.
-func (l *Ledger) Around(p netip.Prefix) (*Record, bool) { return l.records.Table.LookupPrefix(p) }
+func (l *Ledger) Around(p netip.Prefix) (*Record, bool) { return opaque.Read(l.records).Table.LookupPrefix(p) }
 
 // Records yields all records in the order of their prefixes.
 func (l *Ledger) Records() iter.Seq[*Record] {
 	return func(yield func(*Record) bool) {
-		for _, r := range l.records.Table.AllSorted() {
+		for _, r := range opaque.Read(l.records).Table.AllSorted() {
 			if !yield(r) {
 				return
 			}
@@ -228,30 +229,30 @@ func (l *Ledger) Apply(c *Change) {
 	for i := range c.Sending {
 		r := l.edit(c.Sending[i].Prefix, c)
 		r.send(l.judged, c.Day, &c.Sending[i])
-		l.records.Set(r.Prefix, r)
+		opaque.Edit(&l.records).Set(r.Prefix, r)
 	}
 	for i := range c.Unknown {
 		for _, p := range c.Unknown[i].Links {
 			r := l.edit(p, c)
 			r.forget(c.Day)
 			r.gap(Span{c.Day, c.Day, c.Unknown[i].Why})
-			l.records.Set(p, r)
+			opaque.Edit(&l.records).Set(p, r)
 		}
 	}
 	for _, p := range c.Clean {
 		r := l.edit(p, c)
 		r.forget(c.Day)
-		l.records.Set(p, r)
+		opaque.Edit(&l.records).Set(p, r)
 	}
 	for _, p := range c.Gone {
 		if old, ok := l.Record(p); ok {
 			r := *old
 			r.Gone = l.next(c.Day)
-			l.records.Set(p, &r)
+			opaque.Edit(&l.records).Set(p, &r)
 		}
 	}
 	for _, p := range c.Forgotten {
-		l.records.Remove(p)
+		opaque.Edit(&l.records).Remove(p)
 	}
 	if c.Over {
 		if c.Day >= l.Last() {
