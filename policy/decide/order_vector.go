@@ -48,10 +48,10 @@ func (p *draft) asPolicy(s *policy.State, r *StartRequest, match *flowspec.Match
 	}
 	var why reason.Reason
 	p.variants, p.notes, why = orderedMatches(sig, match, p.action, f)
-	if !asked && pol.Scales() && p.customer.Capacity > 0 {
+	if !asked && pol.Scales() && p.customer.Bottleneck() > 0 {
 		rate, _ := newCircuitLoad(s, p.customer, sig, p.groups, attack.CommonShare(p.variants)).limit(pol.CapacityShare)
 		p.action.Rate = policy.RoundLimit(rate)
-		notes = []string{fmt.Sprintf("policy %s answers %s with %s for a capacity of %s", pol.Name, r.Vector, p.action, p.customer.Capacity)}
+		notes = []string{fmt.Sprintf("policy %s answers %s with %s for a capacity of %s", pol.Name, r.Vector, p.action, p.customer.Bottleneck())}
 	}
 	p.notes = slices.Concat(notes, p.notes)
 	if asksClass(p.action) && why.Code == "" {

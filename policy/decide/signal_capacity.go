@@ -36,7 +36,7 @@ type circuitLoad struct {
 
 func newCircuitLoad(s *policy.State, customer *inventory.Customer, sig *attack.Signal, groups []string, collateral float64) circuitLoad {
 	routers, clients := s.Enforcing(s.Receivers(&policy.Mitigation{Targets: sig.Targets, Groups: groups}))
-	l := circuitLoad{8 * float64(customer.Capacity), sig.BitsPerSecond, sig.BaselineBitsPerSecond, collateral, float64(max(routers+clients, 1))}
+	l := circuitLoad{8 * float64(customer.Bottleneck()), sig.BitsPerSecond, sig.BaselineBitsPerSecond, collateral, float64(max(routers+clients, 1))}
 	length := sig.MeanLength()
 	if l.attack == 0 {
 		l.attack = 8 * length * sig.PacketsPerSecond
@@ -88,7 +88,7 @@ func (c *signalCase) described() bool {
 func (c *signalCase) scaled() (Decision, bool) {
 	p := c.draft
 	described := c.described()
-	if !p.taken.Scales() || !described && !c.sig.Inseparable && p.customer.Capacity == 0 && c.sig.BaselineBitsPerSecond == 0 {
+	if !p.taken.Scales() || !described && !c.sig.Inseparable && p.customer.Bottleneck() == 0 && c.sig.BaselineBitsPerSecond == 0 {
 		return Decision{}, false
 	}
 	l := newCircuitLoad(c.s, p.customer, c.sig, p.groups, c.chosen.collateral())
@@ -99,7 +99,7 @@ func (c *signalCase) scaled() (Decision, bool) {
 		return Decision{}, true // see detour
 	}
 	// Up to twice the capacity most legitimate packets survive congestion, and a limit would only drop more of them.
-	tolerable := l.capacity == 0 || l.attack <= 2*8*float64(p.customer.Capacity)
+	tolerable := l.capacity == 0 || l.attack <= 2*8*float64(p.customer.Bottleneck())
 	limited := c.current != nil && c.current.Policy == p.policy && l.capacity > 0 // it stays, or it would flap with the rate
 	if described && l.collateral >= imitationShare && tolerable && !limited && !p.taken.Diverts() {
 		return c.noSafeRule(p.customer, "it looks like a legitimate service"), true
@@ -109,7 +109,7 @@ func (c *signalCase) scaled() (Decision, bool) {
 	if l.capacity > 0 {
 		rate, floor = l.limit(p.taken.CapacityShare)
 		rate = max(rate/float64(1+c.otherLimits(policy.RoundLimit(floor))), floor)
-		p.notes = append(p.notes, fmt.Sprintf("the rate limit follows the capacity of %s: attack traffic below the limit still reaches the customer", p.customer.Capacity))
+		p.notes = append(p.notes, fmt.Sprintf("the rate limit follows the capacity of %s: attack traffic below the limit still reaches the customer", p.customer.Bottleneck()))
 	}
 	p.setRate(policy.RoundLimit(rate))
 	c.reuseRate(policy.RoundLimit(floor))

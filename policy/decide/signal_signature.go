@@ -139,7 +139,7 @@ func (c *signalCase) nextFallback(d *Decision) (fallback, bool) {
 	case reason.SourceProtected, reason.Contradiction:
 		widen = hints
 	case reason.RouterProfile, reason.TooManyVariants:
-		widen = hints || c.chosen.customer.Capacity > 0 // a fixed coarse limit may be worse than none
+		widen = hints || c.chosen.customer.Bottleneck() > 0 // a fixed coarse limit may be worse than none
 	case reason.RouterEntries, reason.RouterBudget:
 		widen = hints && c.current == nil
 	default:

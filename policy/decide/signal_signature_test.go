@@ -197,3 +197,27 @@ func TestAnswerNamesWhatIsNotMatched(t *testing.T) {
 	})
 	expectText(t, anything(t).must(policy.Mitigated, reason.Mitigated, mixed).Verdict.Reason, "only 17 (udp) is matched")
 }
+
+func TestScaledLimitFollowsTheBottleneck(t *testing.T) {
+	const gbps = 125e6
+	for _, tc := range []struct {
+		name         string
+		own, circuit flowspec.BytesPerSecond
+	}{
+		{"only its own line", 6 * gbps, 0},
+		{"a narrower circuit", 10 * gbps, 6 * gbps},
+		{"a wider circuit", 6 * gbps, 10 * gbps},
+		{"only a circuit", 0, 6 * gbps},
+	} {
+		t.Run(tc.name, func(t *testing.T) {
+			w := signatureWorld(t, func(c *inventory.Customer, _ *inventory.Router, _ *inventory.Policy) {
+				c.Capacity = tc.own
+				if tc.circuit > 0 {
+					c.Circuit = inventory.Circuit{Name: "ring", Capacity: tc.circuit}
+				}
+			})
+			w.must(policy.Mitigated, reason.Mitigated, w.signed("a"))
+			w.expectRules("proto udp => rate 5.6Gbps")
+		})
+	}
+}

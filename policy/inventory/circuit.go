@@ -12,6 +12,15 @@ type Circuit struct {
 	Capacity flowspec.BytesPerSecond `level:"5"` // for all of its customers together
 }
 
+// Bottleneck returns the most that can reach the customer: the smaller of its own capacity and that of its shared circuit.
+// It is 0 if the document states neither.
+func (d *Customer) Bottleneck() flowspec.BytesPerSecond {
+	if d.Capacity == 0 || d.Circuit.Capacity == 0 {
+		return max(d.Capacity, d.Circuit.Capacity)
+	}
+	return min(d.Capacity, d.Circuit.Capacity)
+}
+
 // leastPacketCapacity is below what any firewall forwards: a smaller value lacks its k or M.
 const leastPacketCapacity = 1000
 
