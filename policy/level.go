@@ -21,8 +21,10 @@ const (
 	LevelRelease Level = 3 // the link ledger, customer mail, upstream blackholing, web sign-ins
 	LevelDefence Level = 4 // attack signatures, composed mitigations, customer capacity, certificate revocation, scrubbers
 	LevelOutcome Level = 5 // proposals and remembered signatures, packet capacity, shared circuits, extra matches of routers
+	// LevelIncident adds what measured harm and incidents need; docs/compatibility.md lists it.
+	LevelIncident Level = 6
 	// LevelMax is the newest level that this version knows. A new cluster has it at once.
-	LevelMax = LevelOutcome
+	LevelMax = LevelIncident
 )
 
 // LevelOf returns the level from which on a change may be decided. What stands in a log is carried out at any level: some of it
