@@ -121,6 +121,7 @@ var (
 		{inventory.Link{}, "Prefix PE Interface Block State"},
 		{inventory.Mail{}, ""},
 		{inventory.Circuit{}, ""},
+		{inventory.Port{}, ""},
 		{inventory.Detection{}, ""},
 		{attack.Service{}, "Prefixes Protocol Ports Note"},
 		{inventory.ProtectedBlock{}, "Name Kind Prefixes Note"},

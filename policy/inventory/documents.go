@@ -82,6 +82,7 @@ type Customer struct {
 	PacketCapacity flowspec.PacketsPerSecond `level:"5"`
 	Circuit        Circuit                   `level:"5"` // zero: it shares none
 	Detection      Detection                 `level:"5"`
+	Ports          []Port                    `level:"6"` // whose counters measure its line
 }
 
 // LinkState says how far a link is on its way from carrying customer traffic to joining two routers only.

@@ -132,6 +132,7 @@ func (d *Customer) Validate() []reason.Violation {
 		c.add("capacity", fmt.Sprintf("%s is not a plausible capacity", d.Capacity), "write the bandwidth of the access circuits, at least 1Mbps")
 	}
 	c.capacities(d)
+	c.customerPorts(d.Ports)
 	c.detection(&d.Detection)
 	return c.found
 }

@@ -5,6 +5,7 @@ import (
 	"math"
 	"net/netip"
 	"slices"
+	"strings"
 
 	"google.golang.org/protobuf/proto"
 
@@ -72,7 +73,12 @@ func CheckCollector(req *pb.ReportCollectorRequest, maxExporters int) error {
 		if !slices.Contains([]string{"learning", "watched", "unseen"}, one.GetState()) {
 			one.State = "unseen" // a newer collector may know more states
 		}
-		figures = append(figures, one.GetUsualBitsPerSecond(), one.GetUsualPacketsPerSecond())
+		figures = append(figures, one.GetUsualBitsPerSecond(), one.GetUsualPacketsPerSecond(), one.GetSampledBitsPerSecond())
+		if port := one.GetPort(); port != nil {
+			figures = append(figures, port.GetBitsPerSecond(), port.GetPacketsPerSecond(), port.GetSpeedBitsPerSecond(),
+				port.GetDiscardShare(), port.GetDiscardsPerSecond(), port.GetAge().AsDuration().Seconds())
+		}
+		optional("collector.customers.port_problems", strings.Join(one.GetPortProblems(), "; "))
 	}
 	if slices.ContainsFunc(figures, func(f float64) bool { return f < 0 || math.IsNaN(f) || math.IsInf(f, 0) }) {
 		v.Add("collector", "a rate or share is negative or not finite", "send numbers from 0")

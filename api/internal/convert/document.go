@@ -126,6 +126,9 @@ func customerFrom(v *Violations, in *tidegatev1.Customer) *inventory.Customer {
 			To: slices.Clone(in.GetMail().GetTo()), Language: in.GetMail().GetLanguage(), QuietHours: in.GetMail().GetQuietHours(),
 		},
 	}
+	for _, p := range in.GetPorts() {
+		out.Ports = append(out.Ports, inventory.Port{SFlow: p.GetSflow(), SNMP: p.GetSnmp(), Interface: p.GetInterface()})
+	}
 	for _, s := range in.GetManualVectors() {
 		out.ManualVectors = append(out.ManualVectors, attack.Vector(s)) // which there are is for policy to say
 	}
@@ -320,6 +323,9 @@ func customerProto(x *inventory.Customer) *tidegatev1.Customer {
 	}
 	if m := x.Mail; len(m.To) > 0 || m.Language != "" || m.QuietHours != "" {
 		out.Mail = &tidegatev1.Mail{To: m.To, Language: m.Language, QuietHours: m.QuietHours}
+	}
+	for _, p := range x.Ports {
+		out.Ports = append(out.Ports, &tidegatev1.CustomerPort{Sflow: p.SFlow, Snmp: p.SNMP, Interface: p.Interface})
 	}
 	for _, v := range x.ManualVectors {
 		out.ManualVectors = append(out.ManualVectors, string(v))

@@ -73,6 +73,11 @@ func targetProto(c *inventory.Customer) *tidegatev1.DetectionTarget {
 	for _, l := range c.Links {
 		out.Links = append(out.Links, l.Prefix.String())
 	}
+	for _, p := range c.Ports {
+		if p.SFlow != "" {
+			out.Ports = append(out.Ports, &tidegatev1.CustomerPort{Sflow: p.SFlow, Interface: p.Interface})
+		}
+	}
 	for _, service := range c.Services {
 		match := flowspec.Proto(service.Protocol).String()
 		if len(service.Ports) > 0 {

@@ -264,8 +264,8 @@ func (x *DetectionSummary) GetCollectorsWorking() uint32 {
 // DetectionProblem is a fault that alerts.
 type DetectionProblem struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// collector_down, collector_hung, no_flows, no_customers, loss, exporter_silent, exporter_unused, kafka, shard_unserved or
-	// quarantine.
+	// collector_down, collector_hung, no_flows, no_customers, loss, exporter_silent, exporter_unused, kafka, shard_unserved,
+	// quarantine, port_counters, capacity or sampling_rate.
 	Kind string `protobuf:"bytes,1,opt,name=kind,proto3" json:"kind,omitempty"`
 	// "page": detection is lost, for some traffic or for all. "warning": it is not, for example thanks to another collector.
 	Severity string `protobuf:"bytes,2,opt,name=severity,proto3" json:"severity,omitempty"`
@@ -835,8 +835,14 @@ type CustomerDetection struct {
 	// Set by the node. A capacity of 0 is not stated.
 	Name                  string  `protobuf:"bytes,6,opt,name=name,proto3" json:"name,omitempty"`
 	CapacityBitsPerSecond float64 `protobuf:"fixed64,7,opt,name=capacity_bits_per_second,json=capacityBitsPerSecond,proto3" json:"capacity_bits_per_second,omitempty"`
-	unknownFields         protoimpl.UnknownFields
-	sizeCache             protoimpl.SizeCache
+	// What the counters of its ports show; unset: it names no ports, or their counters are missing or stale.
+	Port *PortLoad `protobuf:"bytes,20,opt,name=port,proto3" json:"port,omitempty"`
+	// Why the counters are missing, and what they contradict, one clause each.
+	PortProblems []string `protobuf:"bytes,21,rep,name=port_problems,json=portProblems,proto3" json:"port_problems,omitempty"`
+	// Its inbound traffic on the wire, estimated from the last samples. Only in collectors' reports.
+	SampledBitsPerSecond *float64 `protobuf:"fixed64,22,opt,name=sampled_bits_per_second,json=sampledBitsPerSecond,proto3,oneof" json:"sampled_bits_per_second,omitempty"`
+	unknownFields        protoimpl.UnknownFields
+	sizeCache            protoimpl.SizeCache
 }
 
 func (x *CustomerDetection) Reset() {
@@ -918,6 +924,132 @@ func (x *CustomerDetection) GetCapacityBitsPerSecond() float64 {
 	return 0
 }
 
+func (x *CustomerDetection) GetPort() *PortLoad {
+	if x != nil {
+		return x.Port
+	}
+	return nil
+}
+
+func (x *CustomerDetection) GetPortProblems() []string {
+	if x != nil {
+		return x.PortProblems
+	}
+	return nil
+}
+
+func (x *CustomerDetection) GetSampledBitsPerSecond() float64 {
+	if x != nil && x.SampledBitsPerSecond != nil {
+		return *x.SampledBitsPerSecond
+	}
+	return 0
+}
+
+// PortLoad is the traffic toward a customer, measured by the counters of all of its ports. Rates are means over the interval.
+type PortLoad struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// On the wire, with Ethernet's framing.
+	BitsPerSecond    float64 `protobuf:"fixed64,1,opt,name=bits_per_second,json=bitsPerSecond,proto3" json:"bits_per_second,omitempty"`
+	PacketsPerSecond float64 `protobuf:"fixed64,2,opt,name=packets_per_second,json=packetsPerSecond,proto3" json:"packets_per_second,omitempty"`
+	// Of the ports that are up; 0: not known.
+	SpeedBitsPerSecond float64 `protobuf:"fixed64,3,opt,name=speed_bits_per_second,json=speedBitsPerSecond,proto3" json:"speed_bits_per_second,omitempty"`
+	// The share of the offered packets that the ports discarded, 0 to 1; unset: they do not count discards.
+	DiscardShare      *float64             `protobuf:"fixed64,4,opt,name=discard_share,json=discardShare,proto3,oneof" json:"discard_share,omitempty"`
+	DiscardsPerSecond *float64             `protobuf:"fixed64,5,opt,name=discards_per_second,json=discardsPerSecond,proto3,oneof" json:"discards_per_second,omitempty"`
+	PortsDown         uint32               `protobuf:"varint,6,opt,name=ports_down,json=portsDown,proto3" json:"ports_down,omitempty"`
+	Interval          *durationpb.Duration `protobuf:"bytes,7,opt,name=interval,proto3" json:"interval,omitempty"`
+	// How long before this message the interval ended.
+	Age           *durationpb.Duration `protobuf:"bytes,8,opt,name=age,proto3" json:"age,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PortLoad) Reset() {
+	*x = PortLoad{}
+	mi := &file_tidegate_v1_detection_proto_msgTypes[8]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PortLoad) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PortLoad) ProtoMessage() {}
+
+func (x *PortLoad) ProtoReflect() protoreflect.Message {
+	mi := &file_tidegate_v1_detection_proto_msgTypes[8]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PortLoad.ProtoReflect.Descriptor instead.
+func (*PortLoad) Descriptor() ([]byte, []int) {
+	return file_tidegate_v1_detection_proto_rawDescGZIP(), []int{8}
+}
+
+func (x *PortLoad) GetBitsPerSecond() float64 {
+	if x != nil {
+		return x.BitsPerSecond
+	}
+	return 0
+}
+
+func (x *PortLoad) GetPacketsPerSecond() float64 {
+	if x != nil {
+		return x.PacketsPerSecond
+	}
+	return 0
+}
+
+func (x *PortLoad) GetSpeedBitsPerSecond() float64 {
+	if x != nil {
+		return x.SpeedBitsPerSecond
+	}
+	return 0
+}
+
+func (x *PortLoad) GetDiscardShare() float64 {
+	if x != nil && x.DiscardShare != nil {
+		return *x.DiscardShare
+	}
+	return 0
+}
+
+func (x *PortLoad) GetDiscardsPerSecond() float64 {
+	if x != nil && x.DiscardsPerSecond != nil {
+		return *x.DiscardsPerSecond
+	}
+	return 0
+}
+
+func (x *PortLoad) GetPortsDown() uint32 {
+	if x != nil {
+		return x.PortsDown
+	}
+	return 0
+}
+
+func (x *PortLoad) GetInterval() *durationpb.Duration {
+	if x != nil {
+		return x.Interval
+	}
+	return nil
+}
+
+func (x *PortLoad) GetAge() *durationpb.Duration {
+	if x != nil {
+		return x.Age
+	}
+	return nil
+}
+
 type ReportCollectorRequest struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
 	Collector *Collector             `protobuf:"bytes,1,opt,name=collector,proto3" json:"collector,omitempty"`
@@ -929,7 +1061,7 @@ type ReportCollectorRequest struct {
 
 func (x *ReportCollectorRequest) Reset() {
 	*x = ReportCollectorRequest{}
-	mi := &file_tidegate_v1_detection_proto_msgTypes[8]
+	mi := &file_tidegate_v1_detection_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -941,7 +1073,7 @@ func (x *ReportCollectorRequest) String() string {
 func (*ReportCollectorRequest) ProtoMessage() {}
 
 func (x *ReportCollectorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_detection_proto_msgTypes[8]
+	mi := &file_tidegate_v1_detection_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -954,7 +1086,7 @@ func (x *ReportCollectorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportCollectorRequest.ProtoReflect.Descriptor instead.
 func (*ReportCollectorRequest) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_detection_proto_rawDescGZIP(), []int{8}
+	return file_tidegate_v1_detection_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *ReportCollectorRequest) GetCollector() *Collector {
@@ -976,14 +1108,16 @@ type ReportCollectorResponse struct {
 	// Another collector lacks some of this one's exporters, and needs its services.
 	ServicesWanted bool `protobuf:"varint,1,opt,name=services_wanted,json=servicesWanted,proto3" json:"services_wanted,omitempty"`
 	// From the last reports of the collectors that have exporters which this one lacks. Its rules must spare them.
-	Services      []*ZoneServices `protobuf:"bytes,2,rep,name=services,proto3" json:"services,omitempty"`
+	Services []*ZoneServices `protobuf:"bytes,2,rep,name=services,proto3" json:"services,omitempty"`
+	// The ports that the node polls by SNMP, by customer.
+	Ports         map[string]*PortLoad `protobuf:"bytes,20,rep,name=ports,proto3" json:"ports,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ReportCollectorResponse) Reset() {
 	*x = ReportCollectorResponse{}
-	mi := &file_tidegate_v1_detection_proto_msgTypes[9]
+	mi := &file_tidegate_v1_detection_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -995,7 +1129,7 @@ func (x *ReportCollectorResponse) String() string {
 func (*ReportCollectorResponse) ProtoMessage() {}
 
 func (x *ReportCollectorResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_detection_proto_msgTypes[9]
+	mi := &file_tidegate_v1_detection_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1008,7 +1142,7 @@ func (x *ReportCollectorResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportCollectorResponse.ProtoReflect.Descriptor instead.
 func (*ReportCollectorResponse) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_detection_proto_rawDescGZIP(), []int{9}
+	return file_tidegate_v1_detection_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *ReportCollectorResponse) GetServicesWanted() bool {
@@ -1025,6 +1159,13 @@ func (x *ReportCollectorResponse) GetServices() []*ZoneServices {
 	return nil
 }
 
+func (x *ReportCollectorResponse) GetPorts() map[string]*PortLoad {
+	if x != nil {
+		return x.Ports
+	}
+	return nil
+}
+
 type ForgetCollectorRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The name of a collector, or the address of an exporter.
@@ -1035,7 +1176,7 @@ type ForgetCollectorRequest struct {
 
 func (x *ForgetCollectorRequest) Reset() {
 	*x = ForgetCollectorRequest{}
-	mi := &file_tidegate_v1_detection_proto_msgTypes[10]
+	mi := &file_tidegate_v1_detection_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1047,7 +1188,7 @@ func (x *ForgetCollectorRequest) String() string {
 func (*ForgetCollectorRequest) ProtoMessage() {}
 
 func (x *ForgetCollectorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_detection_proto_msgTypes[10]
+	mi := &file_tidegate_v1_detection_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1060,7 +1201,7 @@ func (x *ForgetCollectorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForgetCollectorRequest.ProtoReflect.Descriptor instead.
 func (*ForgetCollectorRequest) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_detection_proto_rawDescGZIP(), []int{10}
+	return file_tidegate_v1_detection_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *ForgetCollectorRequest) GetName() string {
@@ -1079,7 +1220,7 @@ type ForgetCollectorResponse struct {
 
 func (x *ForgetCollectorResponse) Reset() {
 	*x = ForgetCollectorResponse{}
-	mi := &file_tidegate_v1_detection_proto_msgTypes[11]
+	mi := &file_tidegate_v1_detection_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1091,7 +1232,7 @@ func (x *ForgetCollectorResponse) String() string {
 func (*ForgetCollectorResponse) ProtoMessage() {}
 
 func (x *ForgetCollectorResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_detection_proto_msgTypes[11]
+	mi := &file_tidegate_v1_detection_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1104,7 +1245,7 @@ func (x *ForgetCollectorResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForgetCollectorResponse.ProtoReflect.Descriptor instead.
 func (*ForgetCollectorResponse) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_detection_proto_rawDescGZIP(), []int{11}
+	return file_tidegate_v1_detection_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *ForgetCollectorResponse) GetText() string {
@@ -1128,7 +1269,7 @@ type CollectorMemory struct {
 
 func (x *CollectorMemory) Reset() {
 	*x = CollectorMemory{}
-	mi := &file_tidegate_v1_detection_proto_msgTypes[12]
+	mi := &file_tidegate_v1_detection_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1140,7 +1281,7 @@ func (x *CollectorMemory) String() string {
 func (*CollectorMemory) ProtoMessage() {}
 
 func (x *CollectorMemory) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_detection_proto_msgTypes[12]
+	mi := &file_tidegate_v1_detection_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1153,7 +1294,7 @@ func (x *CollectorMemory) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CollectorMemory.ProtoReflect.Descriptor instead.
 func (*CollectorMemory) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_detection_proto_rawDescGZIP(), []int{12}
+	return file_tidegate_v1_detection_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *CollectorMemory) GetSentAt() *timestamppb.Timestamp {
@@ -1263,7 +1404,7 @@ const file_tidegate_v1_detection_proto_rawDesc = "" +
 	"\x0eloss_corrected\x18\x13 \x01(\bR\rlossCorrected\x12\x16\n" +
 	"\x06advice\x18\x14 \x03(\tR\x06adviceB\x12\n" +
 	"\x10_length_overheadB\x11\n" +
-	"\x0f_customer_share\"\x98\x02\n" +
+	"\x0f_customer_share\"\xc0\x03\n" +
 	"\x11CustomerDetection\x12\x1a\n" +
 	"\bcustomer\x18\x01 \x01(\tR\bcustomer\x12\x14\n" +
 	"\x05state\x18\x02 \x01(\tR\x05state\x12\x18\n" +
@@ -1271,13 +1412,34 @@ const file_tidegate_v1_detection_proto_rawDesc = "" +
 	"\x15usual_bits_per_second\x18\x04 \x01(\x01R\x12usualBitsPerSecond\x127\n" +
 	"\x18usual_packets_per_second\x18\x05 \x01(\x01R\x15usualPacketsPerSecond\x12\x12\n" +
 	"\x04name\x18\x06 \x01(\tR\x04name\x127\n" +
-	"\x18capacity_bits_per_second\x18\a \x01(\x01R\x15capacityBitsPerSecond\"\x83\x01\n" +
+	"\x18capacity_bits_per_second\x18\a \x01(\x01R\x15capacityBitsPerSecond\x12)\n" +
+	"\x04port\x18\x14 \x01(\v2\x15.tidegate.v1.PortLoadR\x04port\x12#\n" +
+	"\rport_problems\x18\x15 \x03(\tR\fportProblems\x12:\n" +
+	"\x17sampled_bits_per_second\x18\x16 \x01(\x01H\x00R\x14sampledBitsPerSecond\x88\x01\x01B\x1a\n" +
+	"\x18_sampled_bits_per_second\"\x9f\x03\n" +
+	"\bPortLoad\x12&\n" +
+	"\x0fbits_per_second\x18\x01 \x01(\x01R\rbitsPerSecond\x12,\n" +
+	"\x12packets_per_second\x18\x02 \x01(\x01R\x10packetsPerSecond\x121\n" +
+	"\x15speed_bits_per_second\x18\x03 \x01(\x01R\x12speedBitsPerSecond\x12(\n" +
+	"\rdiscard_share\x18\x04 \x01(\x01H\x00R\fdiscardShare\x88\x01\x01\x123\n" +
+	"\x13discards_per_second\x18\x05 \x01(\x01H\x01R\x11discardsPerSecond\x88\x01\x01\x12\x1d\n" +
+	"\n" +
+	"ports_down\x18\x06 \x01(\rR\tportsDown\x125\n" +
+	"\binterval\x18\a \x01(\v2\x19.google.protobuf.DurationR\binterval\x12+\n" +
+	"\x03age\x18\b \x01(\v2\x19.google.protobuf.DurationR\x03ageB\x10\n" +
+	"\x0e_discard_shareB\x16\n" +
+	"\x14_discards_per_second\"\x83\x01\n" +
 	"\x16ReportCollectorRequest\x124\n" +
 	"\tcollector\x18\x01 \x01(\v2\x16.tidegate.v1.CollectorR\tcollector\x123\n" +
-	"\asent_at\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x06sentAt\"y\n" +
+	"\asent_at\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x06sentAt\"\x91\x02\n" +
 	"\x17ReportCollectorResponse\x12'\n" +
 	"\x0fservices_wanted\x18\x01 \x01(\bR\x0eservicesWanted\x125\n" +
-	"\bservices\x18\x02 \x03(\v2\x19.tidegate.v1.ZoneServicesR\bservices\",\n" +
+	"\bservices\x18\x02 \x03(\v2\x19.tidegate.v1.ZoneServicesR\bservices\x12E\n" +
+	"\x05ports\x18\x14 \x03(\v2/.tidegate.v1.ReportCollectorResponse.PortsEntryR\x05ports\x1aO\n" +
+	"\n" +
+	"PortsEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12+\n" +
+	"\x05value\x18\x02 \x01(\v2\x15.tidegate.v1.PortLoadR\x05value:\x028\x01\",\n" +
 	"\x16ForgetCollectorRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\"-\n" +
 	"\x17ForgetCollectorResponse\x12\x12\n" +
@@ -1308,7 +1470,7 @@ func file_tidegate_v1_detection_proto_rawDescGZIP() []byte {
 	return file_tidegate_v1_detection_proto_rawDescData
 }
 
-var file_tidegate_v1_detection_proto_msgTypes = make([]protoimpl.MessageInfo, 14)
+var file_tidegate_v1_detection_proto_msgTypes = make([]protoimpl.MessageInfo, 16)
 var file_tidegate_v1_detection_proto_goTypes = []any{
 	(*GetDetectionRequest)(nil),     // 0: tidegate.v1.GetDetectionRequest
 	(*GetDetectionResponse)(nil),    // 1: tidegate.v1.GetDetectionResponse
@@ -1318,55 +1480,62 @@ var file_tidegate_v1_detection_proto_goTypes = []any{
 	(*ZoneServices)(nil),            // 5: tidegate.v1.ZoneServices
 	(*Exporter)(nil),                // 6: tidegate.v1.Exporter
 	(*CustomerDetection)(nil),       // 7: tidegate.v1.CustomerDetection
-	(*ReportCollectorRequest)(nil),  // 8: tidegate.v1.ReportCollectorRequest
-	(*ReportCollectorResponse)(nil), // 9: tidegate.v1.ReportCollectorResponse
-	(*ForgetCollectorRequest)(nil),  // 10: tidegate.v1.ForgetCollectorRequest
-	(*ForgetCollectorResponse)(nil), // 11: tidegate.v1.ForgetCollectorResponse
-	(*CollectorMemory)(nil),         // 12: tidegate.v1.CollectorMemory
-	nil,                             // 13: tidegate.v1.CollectorMemory.ForgottenEntry
-	(*ReadInfo)(nil),                // 14: tidegate.v1.ReadInfo
-	(*timestamppb.Timestamp)(nil),   // 15: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),     // 16: google.protobuf.Duration
+	(*PortLoad)(nil),                // 8: tidegate.v1.PortLoad
+	(*ReportCollectorRequest)(nil),  // 9: tidegate.v1.ReportCollectorRequest
+	(*ReportCollectorResponse)(nil), // 10: tidegate.v1.ReportCollectorResponse
+	(*ForgetCollectorRequest)(nil),  // 11: tidegate.v1.ForgetCollectorRequest
+	(*ForgetCollectorResponse)(nil), // 12: tidegate.v1.ForgetCollectorResponse
+	(*CollectorMemory)(nil),         // 13: tidegate.v1.CollectorMemory
+	nil,                             // 14: tidegate.v1.ReportCollectorResponse.PortsEntry
+	nil,                             // 15: tidegate.v1.CollectorMemory.ForgottenEntry
+	(*ReadInfo)(nil),                // 16: tidegate.v1.ReadInfo
+	(*timestamppb.Timestamp)(nil),   // 17: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),     // 18: google.protobuf.Duration
 }
 var file_tidegate_v1_detection_proto_depIdxs = []int32{
 	2,  // 0: tidegate.v1.GetDetectionResponse.summary:type_name -> tidegate.v1.DetectionSummary
 	4,  // 1: tidegate.v1.GetDetectionResponse.collectors:type_name -> tidegate.v1.Collector
 	7,  // 2: tidegate.v1.GetDetectionResponse.customers:type_name -> tidegate.v1.CustomerDetection
-	14, // 3: tidegate.v1.GetDetectionResponse.read:type_name -> tidegate.v1.ReadInfo
+	16, // 3: tidegate.v1.GetDetectionResponse.read:type_name -> tidegate.v1.ReadInfo
 	3,  // 4: tidegate.v1.DetectionSummary.problems:type_name -> tidegate.v1.DetectionProblem
-	15, // 5: tidegate.v1.Collector.last_contact:type_name -> google.protobuf.Timestamp
-	15, // 6: tidegate.v1.Collector.started:type_name -> google.protobuf.Timestamp
-	15, // 7: tidegate.v1.Collector.last_tick:type_name -> google.protobuf.Timestamp
-	15, // 8: tidegate.v1.Collector.lossy_since:type_name -> google.protobuf.Timestamp
+	17, // 5: tidegate.v1.Collector.last_contact:type_name -> google.protobuf.Timestamp
+	17, // 6: tidegate.v1.Collector.started:type_name -> google.protobuf.Timestamp
+	17, // 7: tidegate.v1.Collector.last_tick:type_name -> google.protobuf.Timestamp
+	17, // 8: tidegate.v1.Collector.lossy_since:type_name -> google.protobuf.Timestamp
 	6,  // 9: tidegate.v1.Collector.exporters:type_name -> tidegate.v1.Exporter
 	7,  // 10: tidegate.v1.Collector.customers:type_name -> tidegate.v1.CustomerDetection
-	16, // 11: tidegate.v1.Collector.kafka_lag:type_name -> google.protobuf.Duration
+	18, // 11: tidegate.v1.Collector.kafka_lag:type_name -> google.protobuf.Duration
 	5,  // 12: tidegate.v1.Collector.services:type_name -> tidegate.v1.ZoneServices
-	15, // 13: tidegate.v1.Exporter.last_datagram:type_name -> google.protobuf.Timestamp
-	15, // 14: tidegate.v1.Exporter.last_flow:type_name -> google.protobuf.Timestamp
-	16, // 15: tidegate.v1.Exporter.active_timeout:type_name -> google.protobuf.Duration
-	16, // 16: tidegate.v1.Exporter.inactive_timeout:type_name -> google.protobuf.Duration
-	16, // 17: tidegate.v1.Exporter.longest_flow:type_name -> google.protobuf.Duration
-	15, // 18: tidegate.v1.Exporter.unused_since:type_name -> google.protobuf.Timestamp
-	15, // 19: tidegate.v1.Exporter.lossy_since:type_name -> google.protobuf.Timestamp
-	4,  // 20: tidegate.v1.ReportCollectorRequest.collector:type_name -> tidegate.v1.Collector
-	15, // 21: tidegate.v1.ReportCollectorRequest.sent_at:type_name -> google.protobuf.Timestamp
-	5,  // 22: tidegate.v1.ReportCollectorResponse.services:type_name -> tidegate.v1.ZoneServices
-	15, // 23: tidegate.v1.CollectorMemory.sent_at:type_name -> google.protobuf.Timestamp
-	4,  // 24: tidegate.v1.CollectorMemory.collectors:type_name -> tidegate.v1.Collector
-	13, // 25: tidegate.v1.CollectorMemory.forgotten:type_name -> tidegate.v1.CollectorMemory.ForgottenEntry
-	15, // 26: tidegate.v1.CollectorMemory.ForgottenEntry.value:type_name -> google.protobuf.Timestamp
-	0,  // 27: tidegate.v1.DetectionService.GetDetection:input_type -> tidegate.v1.GetDetectionRequest
-	8,  // 28: tidegate.v1.DetectionService.ReportCollector:input_type -> tidegate.v1.ReportCollectorRequest
-	10, // 29: tidegate.v1.DetectionService.ForgetCollector:input_type -> tidegate.v1.ForgetCollectorRequest
-	1,  // 30: tidegate.v1.DetectionService.GetDetection:output_type -> tidegate.v1.GetDetectionResponse
-	9,  // 31: tidegate.v1.DetectionService.ReportCollector:output_type -> tidegate.v1.ReportCollectorResponse
-	11, // 32: tidegate.v1.DetectionService.ForgetCollector:output_type -> tidegate.v1.ForgetCollectorResponse
-	30, // [30:33] is the sub-list for method output_type
-	27, // [27:30] is the sub-list for method input_type
-	27, // [27:27] is the sub-list for extension type_name
-	27, // [27:27] is the sub-list for extension extendee
-	0,  // [0:27] is the sub-list for field type_name
+	17, // 13: tidegate.v1.Exporter.last_datagram:type_name -> google.protobuf.Timestamp
+	17, // 14: tidegate.v1.Exporter.last_flow:type_name -> google.protobuf.Timestamp
+	18, // 15: tidegate.v1.Exporter.active_timeout:type_name -> google.protobuf.Duration
+	18, // 16: tidegate.v1.Exporter.inactive_timeout:type_name -> google.protobuf.Duration
+	18, // 17: tidegate.v1.Exporter.longest_flow:type_name -> google.protobuf.Duration
+	17, // 18: tidegate.v1.Exporter.unused_since:type_name -> google.protobuf.Timestamp
+	17, // 19: tidegate.v1.Exporter.lossy_since:type_name -> google.protobuf.Timestamp
+	8,  // 20: tidegate.v1.CustomerDetection.port:type_name -> tidegate.v1.PortLoad
+	18, // 21: tidegate.v1.PortLoad.interval:type_name -> google.protobuf.Duration
+	18, // 22: tidegate.v1.PortLoad.age:type_name -> google.protobuf.Duration
+	4,  // 23: tidegate.v1.ReportCollectorRequest.collector:type_name -> tidegate.v1.Collector
+	17, // 24: tidegate.v1.ReportCollectorRequest.sent_at:type_name -> google.protobuf.Timestamp
+	5,  // 25: tidegate.v1.ReportCollectorResponse.services:type_name -> tidegate.v1.ZoneServices
+	14, // 26: tidegate.v1.ReportCollectorResponse.ports:type_name -> tidegate.v1.ReportCollectorResponse.PortsEntry
+	17, // 27: tidegate.v1.CollectorMemory.sent_at:type_name -> google.protobuf.Timestamp
+	4,  // 28: tidegate.v1.CollectorMemory.collectors:type_name -> tidegate.v1.Collector
+	15, // 29: tidegate.v1.CollectorMemory.forgotten:type_name -> tidegate.v1.CollectorMemory.ForgottenEntry
+	8,  // 30: tidegate.v1.ReportCollectorResponse.PortsEntry.value:type_name -> tidegate.v1.PortLoad
+	17, // 31: tidegate.v1.CollectorMemory.ForgottenEntry.value:type_name -> google.protobuf.Timestamp
+	0,  // 32: tidegate.v1.DetectionService.GetDetection:input_type -> tidegate.v1.GetDetectionRequest
+	9,  // 33: tidegate.v1.DetectionService.ReportCollector:input_type -> tidegate.v1.ReportCollectorRequest
+	11, // 34: tidegate.v1.DetectionService.ForgetCollector:input_type -> tidegate.v1.ForgetCollectorRequest
+	1,  // 35: tidegate.v1.DetectionService.GetDetection:output_type -> tidegate.v1.GetDetectionResponse
+	10, // 36: tidegate.v1.DetectionService.ReportCollector:output_type -> tidegate.v1.ReportCollectorResponse
+	12, // 37: tidegate.v1.DetectionService.ForgetCollector:output_type -> tidegate.v1.ForgetCollectorResponse
+	35, // [35:38] is the sub-list for method output_type
+	32, // [32:35] is the sub-list for method input_type
+	32, // [32:32] is the sub-list for extension type_name
+	32, // [32:32] is the sub-list for extension extendee
+	0,  // [0:32] is the sub-list for field type_name
 }
 
 func init() { file_tidegate_v1_detection_proto_init() }
@@ -1376,13 +1545,15 @@ func file_tidegate_v1_detection_proto_init() {
 	}
 	file_tidegate_v1_mitigation_proto_init()
 	file_tidegate_v1_detection_proto_msgTypes[6].OneofWrappers = []any{}
+	file_tidegate_v1_detection_proto_msgTypes[7].OneofWrappers = []any{}
+	file_tidegate_v1_detection_proto_msgTypes[8].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_tidegate_v1_detection_proto_rawDesc), len(file_tidegate_v1_detection_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   14,
+			NumMessages:   16,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -233,7 +233,9 @@ type Customer struct {
 	// Set if the customer shares a circuit with other customers.
 	Circuit *Circuit `protobuf:"bytes,84,opt,name=circuit,proto3" json:"circuit,omitempty"`
 	// Overrides the detector's settings for this customer.
-	Detection     *DetectionSettings `protobuf:"bytes,85,opt,name=detection,proto3" json:"detection,omitempty"`
+	Detection *DetectionSettings `protobuf:"bytes,85,opt,name=detection,proto3" json:"detection,omitempty"`
+	// The interfaces that face the customer. Optional; their counters measure its line.
+	Ports         []*CustomerPort `protobuf:"bytes,86,rep,name=ports,proto3" json:"ports,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -390,6 +392,13 @@ func (x *Customer) GetCircuit() *Circuit {
 func (x *Customer) GetDetection() *DetectionSettings {
 	if x != nil {
 		return x.Detection
+	}
+	return nil
+}
+
+func (x *Customer) GetPorts() []*CustomerPort {
+	if x != nil {
+		return x.Ports
 	}
 	return nil
 }
@@ -3676,7 +3685,7 @@ const file_tidegate_v1_inventory_proto_rawDesc = "" +
 	"\bupstream\x18\a \x01(\v2\x15.tidegate.v1.UpstreamH\x00R\bupstream\x123\n" +
 	"\bscrubber\x18\b \x01(\v2\x15.tidegate.v1.ScrubberH\x00R\bscrubberB\n" +
 	"\n" +
-	"\bdocument\"\xf7\x04\n" +
+	"\bdocument\"\xa8\x05\n" +
 	"\bCustomer\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x1a\n" +
@@ -3697,7 +3706,8 @@ const file_tidegate_v1_inventory_proto_rawDesc = "" +
 	"\bcapacity\x18R \x01(\tR\bcapacity\x12'\n" +
 	"\x0fpacket_capacity\x18S \x01(\tR\x0epacketCapacity\x12.\n" +
 	"\acircuit\x18T \x01(\v2\x14.tidegate.v1.CircuitR\acircuit\x12<\n" +
-	"\tdetection\x18U \x01(\v2\x1e.tidegate.v1.DetectionSettingsR\tdetection\"9\n" +
+	"\tdetection\x18U \x01(\v2\x1e.tidegate.v1.DetectionSettingsR\tdetection\x12/\n" +
+	"\x05ports\x18V \x03(\v2\x19.tidegate.v1.CustomerPortR\x05ports\"9\n" +
 	"\aCircuit\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1a\n" +
 	"\bcapacity\x18\x02 \x01(\tR\bcapacity\"S\n" +
@@ -4084,14 +4094,15 @@ var file_tidegate_v1_inventory_proto_goTypes = []any{
 	(*LookupRequest)(nil),         // 37: tidegate.v1.LookupRequest
 	(*LookupResponse)(nil),        // 38: tidegate.v1.LookupResponse
 	(*DetectionSettings)(nil),     // 39: tidegate.v1.DetectionSettings
-	(*durationpb.Duration)(nil),   // 40: google.protobuf.Duration
-	(*Action)(nil),                // 41: tidegate.v1.Action
-	(*Step)(nil),                  // 42: tidegate.v1.Step
-	(*Verdict)(nil),               // 43: tidegate.v1.Verdict
-	(*ReadInfo)(nil),              // 44: tidegate.v1.ReadInfo
-	(*Carrier)(nil),               // 45: tidegate.v1.Carrier
-	(*WriteInfo)(nil),             // 46: tidegate.v1.WriteInfo
-	(*Exemption)(nil),             // 47: tidegate.v1.Exemption
+	(*CustomerPort)(nil),          // 40: tidegate.v1.CustomerPort
+	(*durationpb.Duration)(nil),   // 41: google.protobuf.Duration
+	(*Action)(nil),                // 42: tidegate.v1.Action
+	(*Step)(nil),                  // 43: tidegate.v1.Step
+	(*Verdict)(nil),               // 44: tidegate.v1.Verdict
+	(*ReadInfo)(nil),              // 45: tidegate.v1.ReadInfo
+	(*Carrier)(nil),               // 46: tidegate.v1.Carrier
+	(*WriteInfo)(nil),             // 47: tidegate.v1.WriteInfo
+	(*Exemption)(nil),             // 48: tidegate.v1.Exemption
 }
 var file_tidegate_v1_inventory_proto_depIdxs = []int32{
 	1,  // 0: tidegate.v1.Document.customer:type_name -> tidegate.v1.Customer
@@ -4107,84 +4118,85 @@ var file_tidegate_v1_inventory_proto_depIdxs = []int32{
 	3,  // 10: tidegate.v1.Customer.mail:type_name -> tidegate.v1.Mail
 	2,  // 11: tidegate.v1.Customer.circuit:type_name -> tidegate.v1.Circuit
 	39, // 12: tidegate.v1.Customer.detection:type_name -> tidegate.v1.DetectionSettings
-	40, // 13: tidegate.v1.Router.hold_time:type_name -> google.protobuf.Duration
-	41, // 14: tidegate.v1.Policy.action:type_name -> tidegate.v1.Action
-	40, // 15: tidegate.v1.Policy.lifetime:type_name -> google.protobuf.Duration
-	42, // 16: tidegate.v1.Policy.ladder:type_name -> tidegate.v1.Step
-	40, // 17: tidegate.v1.Policy.quiet:type_name -> google.protobuf.Duration
-	9,  // 18: tidegate.v1.Policy.aggregate:type_name -> tidegate.v1.Aggregate
-	39, // 19: tidegate.v1.Detector.detection:type_name -> tidegate.v1.DetectionSettings
-	12, // 20: tidegate.v1.Upstream.routers:type_name -> tidegate.v1.UpstreamRouter
-	13, // 21: tidegate.v1.Upstream.classes:type_name -> tidegate.v1.UpstreamClass
-	40, // 22: tidegate.v1.Safeguards.default_lifetime:type_name -> google.protobuf.Duration
-	40, // 23: tidegate.v1.Safeguards.max_lifetime:type_name -> google.protobuf.Duration
-	40, // 24: tidegate.v1.Safeguards.max_operator_lifetime:type_name -> google.protobuf.Duration
-	40, // 25: tidegate.v1.Safeguards.approval_timeout:type_name -> google.protobuf.Duration
-	40, // 26: tidegate.v1.Safeguards.break_glass_lifetime:type_name -> google.protobuf.Duration
-	40, // 27: tidegate.v1.Safeguards.canary_time:type_name -> google.protobuf.Duration
-	19, // 28: tidegate.v1.Safeguards.widest:type_name -> tidegate.v1.WidestByAction
-	20, // 29: tidegate.v1.Safeguards.min_confidence:type_name -> tidegate.v1.ConfidenceByAction
-	21, // 30: tidegate.v1.Safeguards.quarantine:type_name -> tidegate.v1.QuarantineThresholds
-	16, // 31: tidegate.v1.Scrubber.ipv4:type_name -> tidegate.v1.ScrubberTarget
-	16, // 32: tidegate.v1.Scrubber.ipv6:type_name -> tidegate.v1.ScrubberTarget
-	17, // 33: tidegate.v1.Scrubber.health_check:type_name -> tidegate.v1.HealthCheck
-	40, // 34: tidegate.v1.HealthCheck.interval:type_name -> google.protobuf.Duration
-	40, // 35: tidegate.v1.HealthCheck.hold_down:type_name -> google.protobuf.Duration
-	18, // 36: tidegate.v1.WidestByAction.discard:type_name -> tidegate.v1.Widths
-	18, // 37: tidegate.v1.WidestByAction.rate:type_name -> tidegate.v1.Widths
-	18, // 38: tidegate.v1.WidestByAction.redirect:type_name -> tidegate.v1.Widths
-	18, // 39: tidegate.v1.WidestByAction.rtbh:type_name -> tidegate.v1.Widths
-	18, // 40: tidegate.v1.WidestByAction.mark:type_name -> tidegate.v1.Widths
-	40, // 41: tidegate.v1.QuarantineThresholds.duration:type_name -> google.protobuf.Duration
-	22, // 42: tidegate.v1.Plan.added:type_name -> tidegate.v1.DocumentRef
-	22, // 43: tidegate.v1.Plan.changed:type_name -> tidegate.v1.DocumentRef
-	22, // 44: tidegate.v1.Plan.removed:type_name -> tidegate.v1.DocumentRef
-	24, // 45: tidegate.v1.Plan.differences:type_name -> tidegate.v1.Difference
-	22, // 46: tidegate.v1.Difference.document:type_name -> tidegate.v1.DocumentRef
-	0,  // 47: tidegate.v1.PlanRequest.documents:type_name -> tidegate.v1.Document
-	22, // 48: tidegate.v1.PlanRequest.deletes:type_name -> tidegate.v1.DocumentRef
-	25, // 49: tidegate.v1.PlanPartsRequest.part:type_name -> tidegate.v1.PlanRequest
-	28, // 50: tidegate.v1.PlanPartsResponse.response:type_name -> tidegate.v1.PlanResponse
-	43, // 51: tidegate.v1.PlanResponse.verdict:type_name -> tidegate.v1.Verdict
-	23, // 52: tidegate.v1.PlanResponse.plan:type_name -> tidegate.v1.Plan
-	44, // 53: tidegate.v1.PlanResponse.read:type_name -> tidegate.v1.ReadInfo
-	45, // 54: tidegate.v1.PlanResponse.still_carried:type_name -> tidegate.v1.Carrier
-	0,  // 55: tidegate.v1.ApplyRequest.documents:type_name -> tidegate.v1.Document
-	22, // 56: tidegate.v1.ApplyRequest.deletes:type_name -> tidegate.v1.DocumentRef
-	29, // 57: tidegate.v1.ApplyPartsRequest.part:type_name -> tidegate.v1.ApplyRequest
-	32, // 58: tidegate.v1.ApplyPartsResponse.response:type_name -> tidegate.v1.ApplyResponse
-	23, // 59: tidegate.v1.ApplyResponse.plan:type_name -> tidegate.v1.Plan
-	46, // 60: tidegate.v1.ApplyResponse.write:type_name -> tidegate.v1.WriteInfo
-	43, // 61: tidegate.v1.ApplyResponse.verdict:type_name -> tidegate.v1.Verdict
-	45, // 62: tidegate.v1.ApplyResponse.still_carried:type_name -> tidegate.v1.Carrier
-	22, // 63: tidegate.v1.GetDocumentRequest.ref:type_name -> tidegate.v1.DocumentRef
-	0,  // 64: tidegate.v1.GetDocumentResponse.document:type_name -> tidegate.v1.Document
-	44, // 65: tidegate.v1.GetDocumentResponse.read:type_name -> tidegate.v1.ReadInfo
-	0,  // 66: tidegate.v1.ListDocumentsResponse.documents:type_name -> tidegate.v1.Document
-	44, // 67: tidegate.v1.ListDocumentsResponse.read:type_name -> tidegate.v1.ReadInfo
-	47, // 68: tidegate.v1.LookupResponse.protection:type_name -> tidegate.v1.Exemption
-	5,  // 69: tidegate.v1.LookupResponse.link:type_name -> tidegate.v1.Link
-	44, // 70: tidegate.v1.LookupResponse.read:type_name -> tidegate.v1.ReadInfo
-	45, // 71: tidegate.v1.LookupResponse.still_carried:type_name -> tidegate.v1.Carrier
-	25, // 72: tidegate.v1.InventoryService.Plan:input_type -> tidegate.v1.PlanRequest
-	29, // 73: tidegate.v1.InventoryService.Apply:input_type -> tidegate.v1.ApplyRequest
-	26, // 74: tidegate.v1.InventoryService.PlanParts:input_type -> tidegate.v1.PlanPartsRequest
-	30, // 75: tidegate.v1.InventoryService.ApplyParts:input_type -> tidegate.v1.ApplyPartsRequest
-	33, // 76: tidegate.v1.InventoryService.GetDocument:input_type -> tidegate.v1.GetDocumentRequest
-	35, // 77: tidegate.v1.InventoryService.ListDocuments:input_type -> tidegate.v1.ListDocumentsRequest
-	37, // 78: tidegate.v1.InventoryService.Lookup:input_type -> tidegate.v1.LookupRequest
-	28, // 79: tidegate.v1.InventoryService.Plan:output_type -> tidegate.v1.PlanResponse
-	32, // 80: tidegate.v1.InventoryService.Apply:output_type -> tidegate.v1.ApplyResponse
-	27, // 81: tidegate.v1.InventoryService.PlanParts:output_type -> tidegate.v1.PlanPartsResponse
-	31, // 82: tidegate.v1.InventoryService.ApplyParts:output_type -> tidegate.v1.ApplyPartsResponse
-	34, // 83: tidegate.v1.InventoryService.GetDocument:output_type -> tidegate.v1.GetDocumentResponse
-	36, // 84: tidegate.v1.InventoryService.ListDocuments:output_type -> tidegate.v1.ListDocumentsResponse
-	38, // 85: tidegate.v1.InventoryService.Lookup:output_type -> tidegate.v1.LookupResponse
-	79, // [79:86] is the sub-list for method output_type
-	72, // [72:79] is the sub-list for method input_type
-	72, // [72:72] is the sub-list for extension type_name
-	72, // [72:72] is the sub-list for extension extendee
-	0,  // [0:72] is the sub-list for field type_name
+	40, // 13: tidegate.v1.Customer.ports:type_name -> tidegate.v1.CustomerPort
+	41, // 14: tidegate.v1.Router.hold_time:type_name -> google.protobuf.Duration
+	42, // 15: tidegate.v1.Policy.action:type_name -> tidegate.v1.Action
+	41, // 16: tidegate.v1.Policy.lifetime:type_name -> google.protobuf.Duration
+	43, // 17: tidegate.v1.Policy.ladder:type_name -> tidegate.v1.Step
+	41, // 18: tidegate.v1.Policy.quiet:type_name -> google.protobuf.Duration
+	9,  // 19: tidegate.v1.Policy.aggregate:type_name -> tidegate.v1.Aggregate
+	39, // 20: tidegate.v1.Detector.detection:type_name -> tidegate.v1.DetectionSettings
+	12, // 21: tidegate.v1.Upstream.routers:type_name -> tidegate.v1.UpstreamRouter
+	13, // 22: tidegate.v1.Upstream.classes:type_name -> tidegate.v1.UpstreamClass
+	41, // 23: tidegate.v1.Safeguards.default_lifetime:type_name -> google.protobuf.Duration
+	41, // 24: tidegate.v1.Safeguards.max_lifetime:type_name -> google.protobuf.Duration
+	41, // 25: tidegate.v1.Safeguards.max_operator_lifetime:type_name -> google.protobuf.Duration
+	41, // 26: tidegate.v1.Safeguards.approval_timeout:type_name -> google.protobuf.Duration
+	41, // 27: tidegate.v1.Safeguards.break_glass_lifetime:type_name -> google.protobuf.Duration
+	41, // 28: tidegate.v1.Safeguards.canary_time:type_name -> google.protobuf.Duration
+	19, // 29: tidegate.v1.Safeguards.widest:type_name -> tidegate.v1.WidestByAction
+	20, // 30: tidegate.v1.Safeguards.min_confidence:type_name -> tidegate.v1.ConfidenceByAction
+	21, // 31: tidegate.v1.Safeguards.quarantine:type_name -> tidegate.v1.QuarantineThresholds
+	16, // 32: tidegate.v1.Scrubber.ipv4:type_name -> tidegate.v1.ScrubberTarget
+	16, // 33: tidegate.v1.Scrubber.ipv6:type_name -> tidegate.v1.ScrubberTarget
+	17, // 34: tidegate.v1.Scrubber.health_check:type_name -> tidegate.v1.HealthCheck
+	41, // 35: tidegate.v1.HealthCheck.interval:type_name -> google.protobuf.Duration
+	41, // 36: tidegate.v1.HealthCheck.hold_down:type_name -> google.protobuf.Duration
+	18, // 37: tidegate.v1.WidestByAction.discard:type_name -> tidegate.v1.Widths
+	18, // 38: tidegate.v1.WidestByAction.rate:type_name -> tidegate.v1.Widths
+	18, // 39: tidegate.v1.WidestByAction.redirect:type_name -> tidegate.v1.Widths
+	18, // 40: tidegate.v1.WidestByAction.rtbh:type_name -> tidegate.v1.Widths
+	18, // 41: tidegate.v1.WidestByAction.mark:type_name -> tidegate.v1.Widths
+	41, // 42: tidegate.v1.QuarantineThresholds.duration:type_name -> google.protobuf.Duration
+	22, // 43: tidegate.v1.Plan.added:type_name -> tidegate.v1.DocumentRef
+	22, // 44: tidegate.v1.Plan.changed:type_name -> tidegate.v1.DocumentRef
+	22, // 45: tidegate.v1.Plan.removed:type_name -> tidegate.v1.DocumentRef
+	24, // 46: tidegate.v1.Plan.differences:type_name -> tidegate.v1.Difference
+	22, // 47: tidegate.v1.Difference.document:type_name -> tidegate.v1.DocumentRef
+	0,  // 48: tidegate.v1.PlanRequest.documents:type_name -> tidegate.v1.Document
+	22, // 49: tidegate.v1.PlanRequest.deletes:type_name -> tidegate.v1.DocumentRef
+	25, // 50: tidegate.v1.PlanPartsRequest.part:type_name -> tidegate.v1.PlanRequest
+	28, // 51: tidegate.v1.PlanPartsResponse.response:type_name -> tidegate.v1.PlanResponse
+	44, // 52: tidegate.v1.PlanResponse.verdict:type_name -> tidegate.v1.Verdict
+	23, // 53: tidegate.v1.PlanResponse.plan:type_name -> tidegate.v1.Plan
+	45, // 54: tidegate.v1.PlanResponse.read:type_name -> tidegate.v1.ReadInfo
+	46, // 55: tidegate.v1.PlanResponse.still_carried:type_name -> tidegate.v1.Carrier
+	0,  // 56: tidegate.v1.ApplyRequest.documents:type_name -> tidegate.v1.Document
+	22, // 57: tidegate.v1.ApplyRequest.deletes:type_name -> tidegate.v1.DocumentRef
+	29, // 58: tidegate.v1.ApplyPartsRequest.part:type_name -> tidegate.v1.ApplyRequest
+	32, // 59: tidegate.v1.ApplyPartsResponse.response:type_name -> tidegate.v1.ApplyResponse
+	23, // 60: tidegate.v1.ApplyResponse.plan:type_name -> tidegate.v1.Plan
+	47, // 61: tidegate.v1.ApplyResponse.write:type_name -> tidegate.v1.WriteInfo
+	44, // 62: tidegate.v1.ApplyResponse.verdict:type_name -> tidegate.v1.Verdict
+	46, // 63: tidegate.v1.ApplyResponse.still_carried:type_name -> tidegate.v1.Carrier
+	22, // 64: tidegate.v1.GetDocumentRequest.ref:type_name -> tidegate.v1.DocumentRef
+	0,  // 65: tidegate.v1.GetDocumentResponse.document:type_name -> tidegate.v1.Document
+	45, // 66: tidegate.v1.GetDocumentResponse.read:type_name -> tidegate.v1.ReadInfo
+	0,  // 67: tidegate.v1.ListDocumentsResponse.documents:type_name -> tidegate.v1.Document
+	45, // 68: tidegate.v1.ListDocumentsResponse.read:type_name -> tidegate.v1.ReadInfo
+	48, // 69: tidegate.v1.LookupResponse.protection:type_name -> tidegate.v1.Exemption
+	5,  // 70: tidegate.v1.LookupResponse.link:type_name -> tidegate.v1.Link
+	45, // 71: tidegate.v1.LookupResponse.read:type_name -> tidegate.v1.ReadInfo
+	46, // 72: tidegate.v1.LookupResponse.still_carried:type_name -> tidegate.v1.Carrier
+	25, // 73: tidegate.v1.InventoryService.Plan:input_type -> tidegate.v1.PlanRequest
+	29, // 74: tidegate.v1.InventoryService.Apply:input_type -> tidegate.v1.ApplyRequest
+	26, // 75: tidegate.v1.InventoryService.PlanParts:input_type -> tidegate.v1.PlanPartsRequest
+	30, // 76: tidegate.v1.InventoryService.ApplyParts:input_type -> tidegate.v1.ApplyPartsRequest
+	33, // 77: tidegate.v1.InventoryService.GetDocument:input_type -> tidegate.v1.GetDocumentRequest
+	35, // 78: tidegate.v1.InventoryService.ListDocuments:input_type -> tidegate.v1.ListDocumentsRequest
+	37, // 79: tidegate.v1.InventoryService.Lookup:input_type -> tidegate.v1.LookupRequest
+	28, // 80: tidegate.v1.InventoryService.Plan:output_type -> tidegate.v1.PlanResponse
+	32, // 81: tidegate.v1.InventoryService.Apply:output_type -> tidegate.v1.ApplyResponse
+	27, // 82: tidegate.v1.InventoryService.PlanParts:output_type -> tidegate.v1.PlanPartsResponse
+	31, // 83: tidegate.v1.InventoryService.ApplyParts:output_type -> tidegate.v1.ApplyPartsResponse
+	34, // 84: tidegate.v1.InventoryService.GetDocument:output_type -> tidegate.v1.GetDocumentResponse
+	36, // 85: tidegate.v1.InventoryService.ListDocuments:output_type -> tidegate.v1.ListDocumentsResponse
+	38, // 86: tidegate.v1.InventoryService.Lookup:output_type -> tidegate.v1.LookupResponse
+	80, // [80:87] is the sub-list for method output_type
+	73, // [73:80] is the sub-list for method input_type
+	73, // [73:73] is the sub-list for extension type_name
+	73, // [73:73] is the sub-list for extension extendee
+	0,  // [0:73] is the sub-list for field type_name
 }
 
 func init() { file_tidegate_v1_inventory_proto_init() }

@@ -4565,6 +4565,70 @@ func (x *TakenService) GetBitsPerSecond() float64 {
 	return 0
 }
 
+// CustomerPort is an interface that faces a customer. It has either sflow or snmp.
+type CustomerPort struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The address of the sFlow agent that sends its counter samples.
+	Sflow string `protobuf:"bytes,1,opt,name=sflow,proto3" json:"sflow,omitempty"`
+	// Where the router answers SNMP: an address, with or without a port.
+	Snmp string `protobuf:"bytes,2,opt,name=snmp,proto3" json:"snmp,omitempty"`
+	// Its name or ifIndex.
+	Interface     string `protobuf:"bytes,3,opt,name=interface,proto3" json:"interface,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CustomerPort) Reset() {
+	*x = CustomerPort{}
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[51]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CustomerPort) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CustomerPort) ProtoMessage() {}
+
+func (x *CustomerPort) ProtoReflect() protoreflect.Message {
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[51]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CustomerPort.ProtoReflect.Descriptor instead.
+func (*CustomerPort) Descriptor() ([]byte, []int) {
+	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{51}
+}
+
+func (x *CustomerPort) GetSflow() string {
+	if x != nil {
+		return x.Sflow
+	}
+	return ""
+}
+
+func (x *CustomerPort) GetSnmp() string {
+	if x != nil {
+		return x.Snmp
+	}
+	return ""
+}
+
+func (x *CustomerPort) GetInterface() string {
+	if x != nil {
+		return x.Interface
+	}
+	return ""
+}
+
 // DetectionSettings override the defaults of tidegate flows --detect. Collectors apply them within 15 seconds.
 type DetectionSettings struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -4581,7 +4645,7 @@ type DetectionSettings struct {
 
 func (x *DetectionSettings) Reset() {
 	*x = DetectionSettings{}
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[51]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4593,7 +4657,7 @@ func (x *DetectionSettings) String() string {
 func (*DetectionSettings) ProtoMessage() {}
 
 func (x *DetectionSettings) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[51]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4606,7 +4670,7 @@ func (x *DetectionSettings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DetectionSettings.ProtoReflect.Descriptor instead.
 func (*DetectionSettings) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{51}
+	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *DetectionSettings) GetMode() string {
@@ -5069,7 +5133,11 @@ const file_tidegate_v1_mitigation_proto_rawDesc = "" +
 	"\vdestination\x18\x01 \x01(\tR\vdestination\x12\x18\n" +
 	"\aservice\x18\x02 \x01(\tR\aservice\x12\x18\n" +
 	"\aanswers\x18\x03 \x01(\bR\aanswers\x12&\n" +
-	"\x0fbits_per_second\x18\x04 \x01(\x01R\rbitsPerSecond\"}\n" +
+	"\x0fbits_per_second\x18\x04 \x01(\x01R\rbitsPerSecond\"V\n" +
+	"\fCustomerPort\x12\x14\n" +
+	"\x05sflow\x18\x01 \x01(\tR\x05sflow\x12\x12\n" +
+	"\x04snmp\x18\x02 \x01(\tR\x04snmp\x12\x1c\n" +
+	"\tinterface\x18\x03 \x01(\tR\tinterface\"}\n" +
 	"\x11DetectionSettings\x12\x12\n" +
 	"\x04mode\x18\x01 \x01(\tR\x04mode\x12\x19\n" +
 	"\bmin_rate\x18\x02 \x01(\tR\aminRate\x12\x1f\n" +
@@ -5112,7 +5180,7 @@ func file_tidegate_v1_mitigation_proto_rawDescGZIP() []byte {
 }
 
 var file_tidegate_v1_mitigation_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_tidegate_v1_mitigation_proto_msgTypes = make([]protoimpl.MessageInfo, 52)
+var file_tidegate_v1_mitigation_proto_msgTypes = make([]protoimpl.MessageInfo, 53)
 var file_tidegate_v1_mitigation_proto_goTypes = []any{
 	(VerdictKind)(0),                // 0: tidegate.v1.VerdictKind
 	(*ReadInfo)(nil),                // 1: tidegate.v1.ReadInfo
@@ -5166,50 +5234,51 @@ var file_tidegate_v1_mitigation_proto_goTypes = []any{
 	(*Delivery)(nil),                // 49: tidegate.v1.Delivery
 	(*Interval)(nil),                // 50: tidegate.v1.Interval
 	(*TakenService)(nil),            // 51: tidegate.v1.TakenService
-	(*DetectionSettings)(nil),       // 52: tidegate.v1.DetectionSettings
-	(*durationpb.Duration)(nil),     // 53: google.protobuf.Duration
-	(*timestamppb.Timestamp)(nil),   // 54: google.protobuf.Timestamp
-	(*RuleOnRouters)(nil),           // 55: tidegate.v1.RuleOnRouters
-	(*wrapperspb.StringValue)(nil),  // 56: google.protobuf.StringValue
-	(*wrapperspb.DoubleValue)(nil),  // 57: google.protobuf.DoubleValue
+	(*CustomerPort)(nil),            // 52: tidegate.v1.CustomerPort
+	(*DetectionSettings)(nil),       // 53: tidegate.v1.DetectionSettings
+	(*durationpb.Duration)(nil),     // 54: google.protobuf.Duration
+	(*timestamppb.Timestamp)(nil),   // 55: google.protobuf.Timestamp
+	(*RuleOnRouters)(nil),           // 56: tidegate.v1.RuleOnRouters
+	(*wrapperspb.StringValue)(nil),  // 57: google.protobuf.StringValue
+	(*wrapperspb.DoubleValue)(nil),  // 58: google.protobuf.DoubleValue
 }
 var file_tidegate_v1_mitigation_proto_depIdxs = []int32{
-	53,  // 0: tidegate.v1.ReadInfo.age:type_name -> google.protobuf.Duration
+	54,  // 0: tidegate.v1.ReadInfo.age:type_name -> google.protobuf.Duration
 	0,   // 1: tidegate.v1.Verdict.kind:type_name -> tidegate.v1.VerdictKind
-	53,  // 2: tidegate.v1.Verdict.retry_after:type_name -> google.protobuf.Duration
+	54,  // 2: tidegate.v1.Verdict.retry_after:type_name -> google.protobuf.Duration
 	3,   // 3: tidegate.v1.Verdict.violations:type_name -> tidegate.v1.FieldViolation
-	54,  // 4: tidegate.v1.Cause.since:type_name -> google.protobuf.Timestamp
+	55,  // 4: tidegate.v1.Cause.since:type_name -> google.protobuf.Timestamp
 	5,   // 5: tidegate.v1.Step.action:type_name -> tidegate.v1.Action
-	53,  // 6: tidegate.v1.Step.after:type_name -> google.protobuf.Duration
-	54,  // 7: tidegate.v1.Event.at:type_name -> google.protobuf.Timestamp
+	54,  // 6: tidegate.v1.Step.after:type_name -> google.protobuf.Duration
+	55,  // 7: tidegate.v1.Event.at:type_name -> google.protobuf.Timestamp
 	5,   // 8: tidegate.v1.Mitigation.action:type_name -> tidegate.v1.Action
 	6,   // 9: tidegate.v1.Mitigation.exempt:type_name -> tidegate.v1.Exemption
-	53,  // 10: tidegate.v1.Mitigation.lifetime:type_name -> google.protobuf.Duration
-	54,  // 11: tidegate.v1.Mitigation.created:type_name -> google.protobuf.Timestamp
-	54,  // 12: tidegate.v1.Mitigation.expires:type_name -> google.protobuf.Timestamp
+	54,  // 10: tidegate.v1.Mitigation.lifetime:type_name -> google.protobuf.Duration
+	55,  // 11: tidegate.v1.Mitigation.created:type_name -> google.protobuf.Timestamp
+	55,  // 12: tidegate.v1.Mitigation.expires:type_name -> google.protobuf.Timestamp
 	8,   // 13: tidegate.v1.Mitigation.causes:type_name -> tidegate.v1.Cause
-	54,  // 14: tidegate.v1.Mitigation.ended_at:type_name -> google.protobuf.Timestamp
+	55,  // 14: tidegate.v1.Mitigation.ended_at:type_name -> google.protobuf.Timestamp
 	7,   // 15: tidegate.v1.Mitigation.overridden:type_name -> tidegate.v1.Override
 	9,   // 16: tidegate.v1.Mitigation.ladder:type_name -> tidegate.v1.Step
-	54,  // 17: tidegate.v1.Mitigation.step_since:type_name -> google.protobuf.Timestamp
-	54,  // 18: tidegate.v1.Mitigation.next_step:type_name -> google.protobuf.Timestamp
+	55,  // 17: tidegate.v1.Mitigation.step_since:type_name -> google.protobuf.Timestamp
+	55,  // 18: tidegate.v1.Mitigation.next_step:type_name -> google.protobuf.Timestamp
 	10,  // 19: tidegate.v1.Mitigation.history:type_name -> tidegate.v1.Event
-	53,  // 20: tidegate.v1.Mitigation.quiet_time:type_name -> google.protobuf.Duration
-	54,  // 21: tidegate.v1.Mitigation.ends_at:type_name -> google.protobuf.Timestamp
-	54,  // 22: tidegate.v1.Mitigation.held_until:type_name -> google.protobuf.Timestamp
+	54,  // 20: tidegate.v1.Mitigation.quiet_time:type_name -> google.protobuf.Duration
+	55,  // 21: tidegate.v1.Mitigation.ends_at:type_name -> google.protobuf.Timestamp
+	55,  // 22: tidegate.v1.Mitigation.held_until:type_name -> google.protobuf.Timestamp
 	14,  // 23: tidegate.v1.Mitigation.awaits:type_name -> tidegate.v1.Awaiting
-	54,  // 24: tidegate.v1.Mitigation.approved_at:type_name -> google.protobuf.Timestamp
-	54,  // 25: tidegate.v1.Mitigation.break_glass_until:type_name -> google.protobuf.Timestamp
+	55,  // 24: tidegate.v1.Mitigation.approved_at:type_name -> google.protobuf.Timestamp
+	55,  // 25: tidegate.v1.Mitigation.break_glass_until:type_name -> google.protobuf.Timestamp
 	16,  // 26: tidegate.v1.Mitigation.prices:type_name -> tidegate.v1.Price
 	13,  // 27: tidegate.v1.Mitigation.collateral:type_name -> tidegate.v1.Collateral
 	15,  // 28: tidegate.v1.Mitigation.near_misses:type_name -> tidegate.v1.NearMiss
-	54,  // 29: tidegate.v1.Freeze.since:type_name -> google.protobuf.Timestamp
-	54,  // 30: tidegate.v1.Freeze.until:type_name -> google.protobuf.Timestamp
-	54,  // 31: tidegate.v1.Awaiting.at:type_name -> google.protobuf.Timestamp
-	54,  // 32: tidegate.v1.Awaiting.until:type_name -> google.protobuf.Timestamp
+	55,  // 29: tidegate.v1.Freeze.since:type_name -> google.protobuf.Timestamp
+	55,  // 30: tidegate.v1.Freeze.until:type_name -> google.protobuf.Timestamp
+	55,  // 31: tidegate.v1.Awaiting.at:type_name -> google.protobuf.Timestamp
+	55,  // 32: tidegate.v1.Awaiting.until:type_name -> google.protobuf.Timestamp
 	17,  // 33: tidegate.v1.Price.routers:type_name -> tidegate.v1.RouterRoom
 	5,   // 34: tidegate.v1.StartRequest.action:type_name -> tidegate.v1.Action
-	53,  // 35: tidegate.v1.StartRequest.lifetime:type_name -> google.protobuf.Duration
+	54,  // 35: tidegate.v1.StartRequest.lifetime:type_name -> google.protobuf.Duration
 	4,   // 36: tidegate.v1.StartResponse.verdict:type_name -> tidegate.v1.Verdict
 	11,  // 37: tidegate.v1.StartResponse.mitigation:type_name -> tidegate.v1.Mitigation
 	2,   // 38: tidegate.v1.StartResponse.write:type_name -> tidegate.v1.WriteInfo
@@ -5220,65 +5289,65 @@ var file_tidegate_v1_mitigation_proto_depIdxs = []int32{
 	11,  // 43: tidegate.v1.PreviewResponse.mitigation:type_name -> tidegate.v1.Mitigation
 	1,   // 44: tidegate.v1.PreviewResponse.read:type_name -> tidegate.v1.ReadInfo
 	48,  // 45: tidegate.v1.PreviewResponse.impact:type_name -> tidegate.v1.Impact
-	53,  // 46: tidegate.v1.SuggestRequest.since:type_name -> google.protobuf.Duration
+	54,  // 46: tidegate.v1.SuggestRequest.since:type_name -> google.protobuf.Duration
 	25,  // 47: tidegate.v1.SuggestResponse.suggestion:type_name -> tidegate.v1.Suggestion
 	1,   // 48: tidegate.v1.SuggestResponse.read:type_name -> tidegate.v1.ReadInfo
 	24,  // 49: tidegate.v1.SuggestResponse.access_lists:type_name -> tidegate.v1.AccessList
 	27,  // 50: tidegate.v1.Suggestion.rules:type_name -> tidegate.v1.SuggestedRule
-	54,  // 51: tidegate.v1.Suggestion.from:type_name -> google.protobuf.Timestamp
-	54,  // 52: tidegate.v1.Suggestion.to:type_name -> google.protobuf.Timestamp
-	54,  // 53: tidegate.v1.Suggestion.baseline_from:type_name -> google.protobuf.Timestamp
-	54,  // 54: tidegate.v1.Suggestion.baseline_to:type_name -> google.protobuf.Timestamp
+	55,  // 51: tidegate.v1.Suggestion.from:type_name -> google.protobuf.Timestamp
+	55,  // 52: tidegate.v1.Suggestion.to:type_name -> google.protobuf.Timestamp
+	55,  // 53: tidegate.v1.Suggestion.baseline_from:type_name -> google.protobuf.Timestamp
+	55,  // 54: tidegate.v1.Suggestion.baseline_to:type_name -> google.protobuf.Timestamp
 	26,  // 55: tidegate.v1.Suggestion.options:type_name -> tidegate.v1.SuggestedOption
 	51,  // 56: tidegate.v1.Suggestion.legitimate:type_name -> tidegate.v1.TakenService
 	11,  // 57: tidegate.v1.GetResponse.mitigation:type_name -> tidegate.v1.Mitigation
 	1,   // 58: tidegate.v1.GetResponse.read:type_name -> tidegate.v1.ReadInfo
-	55,  // 59: tidegate.v1.GetResponse.evidence:type_name -> tidegate.v1.RuleOnRouters
+	56,  // 59: tidegate.v1.GetResponse.evidence:type_name -> tidegate.v1.RuleOnRouters
 	11,  // 60: tidegate.v1.ListResponse.mitigations:type_name -> tidegate.v1.Mitigation
 	1,   // 61: tidegate.v1.ListResponse.read:type_name -> tidegate.v1.ReadInfo
 	12,  // 62: tidegate.v1.ListResponse.freeze:type_name -> tidegate.v1.Freeze
 	11,  // 63: tidegate.v1.WatchResponse.mitigation:type_name -> tidegate.v1.Mitigation
 	1,   // 64: tidegate.v1.WatchResponse.read:type_name -> tidegate.v1.ReadInfo
-	53,  // 65: tidegate.v1.ExtendRequest.lifetime:type_name -> google.protobuf.Duration
-	53,  // 66: tidegate.v1.ExtendRequest.by:type_name -> google.protobuf.Duration
+	54,  // 65: tidegate.v1.ExtendRequest.lifetime:type_name -> google.protobuf.Duration
+	54,  // 66: tidegate.v1.ExtendRequest.by:type_name -> google.protobuf.Duration
 	11,  // 67: tidegate.v1.ExtendResponse.mitigation:type_name -> tidegate.v1.Mitigation
 	2,   // 68: tidegate.v1.ExtendResponse.write:type_name -> tidegate.v1.WriteInfo
 	4,   // 69: tidegate.v1.ExtendResponse.verdict:type_name -> tidegate.v1.Verdict
 	45,  // 70: tidegate.v1.ExtendResponse.still_carried:type_name -> tidegate.v1.Carrier
-	56,  // 71: tidegate.v1.ChangeRequest.match:type_name -> google.protobuf.StringValue
+	57,  // 71: tidegate.v1.ChangeRequest.match:type_name -> google.protobuf.StringValue
 	5,   // 72: tidegate.v1.ChangeRequest.action:type_name -> tidegate.v1.Action
-	53,  // 73: tidegate.v1.ChangeRequest.lifetime:type_name -> google.protobuf.Duration
+	54,  // 73: tidegate.v1.ChangeRequest.lifetime:type_name -> google.protobuf.Duration
 	4,   // 74: tidegate.v1.ChangeResponse.verdict:type_name -> tidegate.v1.Verdict
 	11,  // 75: tidegate.v1.ChangeResponse.mitigation:type_name -> tidegate.v1.Mitigation
 	2,   // 76: tidegate.v1.ChangeResponse.write:type_name -> tidegate.v1.WriteInfo
 	45,  // 77: tidegate.v1.ChangeResponse.still_carried:type_name -> tidegate.v1.Carrier
-	53,  // 78: tidegate.v1.WithdrawRequest.legitimate_for:type_name -> google.protobuf.Duration
-	54,  // 79: tidegate.v1.Exception.expires:type_name -> google.protobuf.Timestamp
+	54,  // 78: tidegate.v1.WithdrawRequest.legitimate_for:type_name -> google.protobuf.Duration
+	55,  // 79: tidegate.v1.Exception.expires:type_name -> google.protobuf.Timestamp
 	39,  // 80: tidegate.v1.ListExceptionsResponse.exceptions:type_name -> tidegate.v1.Exception
 	1,   // 81: tidegate.v1.ListExceptionsResponse.read:type_name -> tidegate.v1.ReadInfo
 	2,   // 82: tidegate.v1.RemoveExceptionResponse.write:type_name -> tidegate.v1.WriteInfo
 	11,  // 83: tidegate.v1.WithdrawResponse.mitigation:type_name -> tidegate.v1.Mitigation
 	2,   // 84: tidegate.v1.WithdrawResponse.write:type_name -> tidegate.v1.WriteInfo
-	54,  // 85: tidegate.v1.WithdrawResponse.gone_at_latest:type_name -> google.protobuf.Timestamp
+	55,  // 85: tidegate.v1.WithdrawResponse.gone_at_latest:type_name -> google.protobuf.Timestamp
 	45,  // 86: tidegate.v1.WithdrawResponse.still_carried:type_name -> tidegate.v1.Carrier
 	39,  // 87: tidegate.v1.WithdrawResponse.exception:type_name -> tidegate.v1.Exception
-	54,  // 88: tidegate.v1.Carrier.until:type_name -> google.protobuf.Timestamp
-	53,  // 89: tidegate.v1.WithdrawAllRequest.freeze_for:type_name -> google.protobuf.Duration
+	55,  // 88: tidegate.v1.Carrier.until:type_name -> google.protobuf.Timestamp
+	54,  // 89: tidegate.v1.WithdrawAllRequest.freeze_for:type_name -> google.protobuf.Duration
 	2,   // 90: tidegate.v1.WithdrawAllResponse.write:type_name -> tidegate.v1.WriteInfo
-	54,  // 91: tidegate.v1.WithdrawAllResponse.gone_at_latest:type_name -> google.protobuf.Timestamp
+	55,  // 91: tidegate.v1.WithdrawAllResponse.gone_at_latest:type_name -> google.protobuf.Timestamp
 	45,  // 92: tidegate.v1.WithdrawAllResponse.still_carried:type_name -> tidegate.v1.Carrier
 	12,  // 93: tidegate.v1.WithdrawAllResponse.freeze:type_name -> tidegate.v1.Freeze
 	4,   // 94: tidegate.v1.WithdrawAllResponse.verdict:type_name -> tidegate.v1.Verdict
-	54,  // 95: tidegate.v1.Impact.from:type_name -> google.protobuf.Timestamp
-	54,  // 96: tidegate.v1.Impact.to:type_name -> google.protobuf.Timestamp
+	55,  // 95: tidegate.v1.Impact.from:type_name -> google.protobuf.Timestamp
+	55,  // 96: tidegate.v1.Impact.to:type_name -> google.protobuf.Timestamp
 	50,  // 97: tidegate.v1.Impact.taken:type_name -> tidegate.v1.Interval
 	50,  // 98: tidegate.v1.Impact.attack_percent:type_name -> tidegate.v1.Interval
-	54,  // 99: tidegate.v1.Impact.wanted_from:type_name -> google.protobuf.Timestamp
-	54,  // 100: tidegate.v1.Impact.wanted_to:type_name -> google.protobuf.Timestamp
+	55,  // 99: tidegate.v1.Impact.wanted_from:type_name -> google.protobuf.Timestamp
+	55,  // 100: tidegate.v1.Impact.wanted_to:type_name -> google.protobuf.Timestamp
 	50,  // 101: tidegate.v1.Impact.wanted:type_name -> tidegate.v1.Interval
 	50,  // 102: tidegate.v1.Impact.wanted_percent:type_name -> tidegate.v1.Interval
 	51,  // 103: tidegate.v1.Impact.most:type_name -> tidegate.v1.TakenService
-	57,  // 104: tidegate.v1.Impact.service_lost_share:type_name -> google.protobuf.DoubleValue
+	58,  // 104: tidegate.v1.Impact.service_lost_share:type_name -> google.protobuf.DoubleValue
 	49,  // 105: tidegate.v1.Impact.delivered:type_name -> tidegate.v1.Delivery
 	49,  // 106: tidegate.v1.Impact.services:type_name -> tidegate.v1.Delivery
 	18,  // 107: tidegate.v1.MitigationService.Start:input_type -> tidegate.v1.StartRequest
@@ -5324,7 +5393,7 @@ func file_tidegate_v1_mitigation_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_tidegate_v1_mitigation_proto_rawDesc), len(file_tidegate_v1_mitigation_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   52,
+			NumMessages:   53,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -1122,7 +1122,9 @@ type DetectionTarget struct {
 	// Traffic that an operator declared legitimate. Nodes start no rule for it.
 	Exceptions []*Exception `protobuf:"bytes,9,rep,name=exceptions,proto3" json:"exceptions,omitempty"`
 	// From the customer's document.
-	Detection     *DetectionSettings `protobuf:"bytes,10,opt,name=detection,proto3" json:"detection,omitempty"`
+	Detection *DetectionSettings `protobuf:"bytes,10,opt,name=detection,proto3" json:"detection,omitempty"`
+	// Those of its ports whose counters come by sFlow.
+	Ports         []*CustomerPort `protobuf:"bytes,20,rep,name=ports,proto3" json:"ports,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1227,6 +1229,13 @@ func (x *DetectionTarget) GetDetection() *DetectionSettings {
 	return nil
 }
 
+func (x *DetectionTarget) GetPorts() []*CustomerPort {
+	if x != nil {
+		return x.Ports
+	}
+	return nil
+}
+
 var File_tidegate_v1_signal_proto protoreflect.FileDescriptor
 
 const file_tidegate_v1_signal_proto_rawDesc = "" +
@@ -1316,7 +1325,7 @@ const file_tidegate_v1_signal_proto_rawDesc = "" +
 	"\x04ipv4\x18\x03 \x01(\bR\x04ipv4\x12\x12\n" +
 	"\x04ipv6\x18\x04 \x01(\bR\x04ipv6\x122\n" +
 	"\x05rules\x18\x05 \x01(\v2\x1c.google.protobuf.UInt32ValueR\x05rules\x126\n" +
-	"\aentries\x18\x06 \x01(\v2\x1c.google.protobuf.UInt32ValueR\aentries\"\xba\x03\n" +
+	"\aentries\x18\x06 \x01(\v2\x1c.google.protobuf.UInt32ValueR\aentries\"\xeb\x03\n" +
 	"\x0fDetectionTarget\x12\x1a\n" +
 	"\bcustomer\x18\x01 \x01(\tR\bcustomer\x12\x1a\n" +
 	"\bprefixes\x18\x02 \x03(\tR\bprefixes\x12\x14\n" +
@@ -1330,7 +1339,8 @@ const file_tidegate_v1_signal_proto_rawDesc = "" +
 	"exceptions\x18\t \x03(\v2\x16.tidegate.v1.ExceptionR\n" +
 	"exceptions\x12<\n" +
 	"\tdetection\x18\n" +
-	" \x01(\v2\x1e.tidegate.v1.DetectionSettingsR\tdetection*m\n" +
+	" \x01(\v2\x1e.tidegate.v1.DetectionSettingsR\tdetection\x12/\n" +
+	"\x05ports\x18\x14 \x03(\v2\x19.tidegate.v1.CustomerPortR\x05ports*m\n" +
 	"\n" +
 	"SignalKind\x12\x1b\n" +
 	"\x17SIGNAL_KIND_UNSPECIFIED\x10\x00\x12\x15\n" +
@@ -1381,6 +1391,7 @@ var file_tidegate_v1_signal_proto_goTypes = []any{
 	(*DetectionSettings)(nil),            // 20: tidegate.v1.DetectionSettings
 	(*wrapperspb.UInt32Value)(nil),       // 21: google.protobuf.UInt32Value
 	(*Exception)(nil),                    // 22: tidegate.v1.Exception
+	(*CustomerPort)(nil),                 // 23: tidegate.v1.CustomerPort
 }
 var file_tidegate_v1_signal_proto_depIdxs = []int32{
 	0,  // 0: tidegate.v1.Signal.kind:type_name -> tidegate.v1.SignalKind
@@ -1407,19 +1418,20 @@ var file_tidegate_v1_signal_proto_depIdxs = []int32{
 	21, // 21: tidegate.v1.RouterLimits.entries:type_name -> google.protobuf.UInt32Value
 	22, // 22: tidegate.v1.DetectionTarget.exceptions:type_name -> tidegate.v1.Exception
 	20, // 23: tidegate.v1.DetectionTarget.detection:type_name -> tidegate.v1.DetectionSettings
-	5,  // 24: tidegate.v1.SignalService.Report:input_type -> tidegate.v1.ReportRequest
-	7,  // 25: tidegate.v1.SignalService.StreamSignals:input_type -> tidegate.v1.StreamSignalsRequest
-	9,  // 26: tidegate.v1.SignalService.Preview:input_type -> tidegate.v1.SignalServicePreviewRequest
-	11, // 27: tidegate.v1.SignalService.ListTargets:input_type -> tidegate.v1.ListTargetsRequest
-	6,  // 28: tidegate.v1.SignalService.Report:output_type -> tidegate.v1.ReportResponse
-	8,  // 29: tidegate.v1.SignalService.StreamSignals:output_type -> tidegate.v1.StreamSignalsResponse
-	10, // 30: tidegate.v1.SignalService.Preview:output_type -> tidegate.v1.SignalServicePreviewResponse
-	12, // 31: tidegate.v1.SignalService.ListTargets:output_type -> tidegate.v1.ListTargetsResponse
-	28, // [28:32] is the sub-list for method output_type
-	24, // [24:28] is the sub-list for method input_type
-	24, // [24:24] is the sub-list for extension type_name
-	24, // [24:24] is the sub-list for extension extendee
-	0,  // [0:24] is the sub-list for field type_name
+	23, // 24: tidegate.v1.DetectionTarget.ports:type_name -> tidegate.v1.CustomerPort
+	5,  // 25: tidegate.v1.SignalService.Report:input_type -> tidegate.v1.ReportRequest
+	7,  // 26: tidegate.v1.SignalService.StreamSignals:input_type -> tidegate.v1.StreamSignalsRequest
+	9,  // 27: tidegate.v1.SignalService.Preview:input_type -> tidegate.v1.SignalServicePreviewRequest
+	11, // 28: tidegate.v1.SignalService.ListTargets:input_type -> tidegate.v1.ListTargetsRequest
+	6,  // 29: tidegate.v1.SignalService.Report:output_type -> tidegate.v1.ReportResponse
+	8,  // 30: tidegate.v1.SignalService.StreamSignals:output_type -> tidegate.v1.StreamSignalsResponse
+	10, // 31: tidegate.v1.SignalService.Preview:output_type -> tidegate.v1.SignalServicePreviewResponse
+	12, // 32: tidegate.v1.SignalService.ListTargets:output_type -> tidegate.v1.ListTargetsResponse
+	29, // [29:33] is the sub-list for method output_type
+	25, // [25:29] is the sub-list for method input_type
+	25, // [25:25] is the sub-list for extension type_name
+	25, // [25:25] is the sub-list for extension extendee
+	0,  // [0:25] is the sub-list for field type_name
 }
 
 func init() { file_tidegate_v1_signal_proto_init() }

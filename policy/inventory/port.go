@@ -1,0 +1,63 @@
+package inventory
+
+import (
+	"fmt"
+	"net/netip"
+	"slices"
+)
+
+// Port is an interface of ours that faces a customer. Its outbound counters measure the customer's line.
+// Exactly one of SFlow and SNMP is set.
+type Port struct {
+	SFlow     string `level:"6"` // the address of the sFlow agent that sends its counter samples
+	SNMP      string `level:"6"` // where the router answers SNMP, as ParseAgent reads it
+	Interface string `level:"6"` // its name or ifIndex
+}
+
+// maxPorts allows for the members of a large bundle.
+const maxPorts = 16
+
+// customerPorts checks a customer's ports. They are added up, so all need the same source, and none may be listed twice.
+func (c *checker) customerPorts(ports []Port) {
+	if len(ports) > maxPorts {
+		c.add("ports", fmt.Sprintf("there are %d, at most %d", len(ports), maxPorts), "name the bundle instead of its members")
+		return
+	}
+	agents := make([]netip.AddrPort, len(ports))
+	for i, p := range ports {
+		field := item("ports", i)
+		agents[i] = c.portAgent(field, p)
+		c.text(field+".interface", p.Interface)
+		if p.Interface == "" {
+			c.add(field+".interface", "it is missing", "write the name or the ifIndex of the interface that faces the customer")
+		}
+		for j, other := range ports[:i] {
+			if agents[j] == agents[i] && other.Interface == p.Interface {
+				c.add(field, "the port is listed twice", "remove one of the two")
+			}
+		}
+	}
+	if slices.ContainsFunc(ports, func(p Port) bool { return (p.SNMP == "") != (ports[0].SNMP == "") }) {
+		c.add("ports", "some have sflow and others snmp", "use one of the two for all ports of a customer")
+	}
+}
+
+func (c *checker) portAgent(field string, p Port) netip.AddrPort {
+	if (p.SFlow == "") == (p.SNMP == "") {
+		c.add(field, "it needs either sflow or snmp", "write where its counters come from, such as {sflow: 192.0.2.11, interface: xe-0/0/1}")
+		return netip.AddrPort{}
+	}
+	agent, err := ParseAgent(p.SFlow + p.SNMP)
+	address := agent.Addr()
+	plain := address.Zone() == "" && !address.Is4In6()
+	valid := err == nil && plain && agent.Port() != 0 && !address.IsUnspecified() && !address.IsMulticast()
+	if _, err := netip.ParseAddr(p.SFlow); p.SFlow != "" && (err != nil || !valid) {
+		c.add(field+".sflow", fmt.Sprintf("%q is not the address of a router", Clip(p.SFlow)),
+			"write the exporter's address as tidegate detector status shows it, such as 192.0.2.11")
+	}
+	if p.SNMP != "" && !valid {
+		c.add(field+".snmp", fmt.Sprintf("%q is not the address of a router, with or without a port", Clip(p.SNMP)),
+			"write where the router answers SNMP, such as 192.0.2.11 or 192.0.2.11:1161")
+	}
+	return agent
+}

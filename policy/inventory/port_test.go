@@ -1,0 +1,35 @@
+package inventory
+
+import (
+	"strings"
+	"testing"
+)
+
+func TestPorts(t *testing.T) {
+	for name, row := range map[string]struct {
+		ports []Port
+		want  string // the fields that are refused
+	}{
+		"sFlow":               {[]Port{{"192.0.2.1", "", "7"}, {"192.0.2.2", "", "7"}}, ""},
+		"SNMP":                {[]Port{{"", "[2001:db8::1]:1161", "xe-0/0/1"}}, ""},
+		"no source":           {[]Port{{"", "", "7"}}, "ports[0]"},
+		"both sources":        {[]Port{{"192.0.2.1", "192.0.2.1", "7"}}, "ports[0]"},
+		"no interface":        {[]Port{{"192.0.2.1", "", ""}}, "ports[0].interface"},
+		"sFlow with a port":   {[]Port{{"192.0.2.1:6343", "", "7"}}, "ports[0].sflow"},
+		"a host name":         {[]Port{{"", "pe1", "7"}}, "ports[0].snmp"},
+		"multicast":           {[]Port{{"", "224.0.0.1", "7"}}, "ports[0].snmp"},
+		"twice, spelled anew": {[]Port{{"", "192.0.2.1", "7"}, {"", "192.0.2.1:161", "7"}}, "ports[1]"},
+		"mixed sources":       {[]Port{{"192.0.2.1", "", "7"}, {"", "192.0.2.2", "7"}}, "ports"},
+		"too many":            {make([]Port, maxPorts+1), "ports"},
+	} {
+		var c checker
+		c.customerPorts(row.ports)
+		var fields []string
+		for _, violation := range c.found {
+			fields = append(fields, violation.Field)
+		}
+		if got := strings.Join(fields, " "); got != row.want {
+			t.Errorf("%s: refused %q, want %q", name, got, row.want)
+		}
+	}
+}
