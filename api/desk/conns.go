@@ -22,6 +22,7 @@ type API struct {
 	Cluster     pb.ClusterServiceClient
 	Audit       pb.AuditServiceClient
 	Traffic     pb.TrafficServiceClient
+	Incidents   pb.IncidentServiceClient
 	selfService []string // what the user's customer may do by itself; set while a page is made
 	Links       pb.LinkServiceClient
 	Upstreams   pb.UpstreamServiceClient
@@ -80,7 +81,8 @@ func (c *conns) of(u signin.User) (*API, error) {
 	return &API{
 		User: u, Mitigations: pb.NewMitigationServiceClient(one), Approvals: pb.NewApprovalServiceClient(one), Inventory: pb.NewInventoryServiceClient(one),
 		Rules: pb.NewRuleServiceClient(one), Cluster: pb.NewClusterServiceClient(one), Audit: pb.NewAuditServiceClient(one),
-		Traffic: pb.NewTrafficServiceClient(one), Links: pb.NewLinkServiceClient(one), Upstreams: pb.NewUpstreamServiceClient(one),
+		Incidents: pb.NewIncidentServiceClient(one),
+		Traffic:   pb.NewTrafficServiceClient(one), Links: pb.NewLinkServiceClient(one), Upstreams: pb.NewUpstreamServiceClient(one),
 		Scrubbers: pb.NewScrubberServiceClient(one), Detection: pb.NewDetectionServiceClient(one),
 	}, nil
 }

@@ -97,6 +97,7 @@ func (c *signalCase) answer() Decision {
 	}
 	if (d.Verdict.Mitigation != 0 || len(c.skipped) > 0) && len(c.seen.warnings) > 0 {
 		d.Verdict.Reason.Text += "; " + strings.Join(c.seen.warnings, "; ")
+		d.Verdict.Omitted = strings.Join(c.seen.omitted, "; ")
 	}
 	return d
 }

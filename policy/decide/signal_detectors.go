@@ -39,6 +39,7 @@ type reportedAttack struct {
 	imitates   bool     // its match turned out to be that of a legitimate service
 	skipped    []string // policies that cannot use their scrubber
 	warnings   []string // where the answer differs from what the signal asks for
+	omitted    []string // the warnings about signatures that got no rule
 }
 
 // gatherReports finds what else is reported of the signal's targets at the time now.

@@ -44,7 +44,7 @@ func (c *chosen) matchProposal(s *policy.State, sig *reportedAttack) reason.Reas
 		last = r
 		omitted++
 		if omitted <= maxOmissions {
-			sig.warnings = append(sig.warnings, fmt.Sprintf("%s%q: %s", policy.OmittedSignature, m, r.Text))
+			sig.omit(fmt.Sprintf("%q: %s", m, r.Text))
 		}
 	}
 	if omitted > maxOmissions {

@@ -80,7 +80,7 @@ func (c *chosen) matchSignatures(s *policy.State, sig *reportedAttack) reason.Re
 		matches, r := c.usable(s, sig.Signal, g)
 		if r.Code != "" {
 			last = r
-			sig.warnings = append(sig.warnings, fmt.Sprintf("%s%s: %s", policy.OmittedSignature, g, r.Text))
+			sig.omit(fmt.Sprintf("%s: %s", g, r.Text))
 			continue
 		}
 		c.variants, c.signatures = append(c.variants, matches...), append(c.signatures, g)
@@ -184,4 +184,10 @@ func (c *signalCase) lostEvidence() bool {
 	}
 	pol, ok := c.s.Policy(c.current.Policy)
 	return ok && !c.seen.meets(pol.Require)
+}
+
+// omit warns that a signature gets no rule.
+func (seen *reportedAttack) omit(why string) {
+	seen.warnings = append(seen.warnings, policy.OmittedSignature+why)
+	seen.omitted = append(seen.omitted, policy.OmittedSignature+why)
 }

@@ -301,6 +301,7 @@ func (c *codec) packResult(r policy.Result) *raftv1.Result {
 			Mitigation: uint64(r.Verdict.Mitigation),
 			RetryAfter: span(r.Verdict.RetryAfter),
 			Approval:   uint64(r.Verdict.Approval),
+			Omitted:    r.Verdict.Omitted,
 		},
 		Mitigations: list(r.Mitigations, func(id policy.MitigationID) uint64 { return uint64(id) }),
 	}
@@ -317,6 +318,7 @@ func (c *codec) result(r *raftv1.Result) policy.Result {
 			Mitigation: policy.MitigationID(v.GetMitigation()),
 			RetryAfter: c.duration(v.GetRetryAfter()),
 			Approval:   policy.ApprovalID(v.GetApproval()),
+			Omitted:    v.GetOmitted(),
 		},
 		Mitigations: list(r.GetMitigations(), func(id uint64) policy.MitigationID { return policy.MitigationID(id) }),
 	}

@@ -56,6 +56,7 @@ type Client struct {
 	Desk        pb.DeskServiceClient
 	Certs       pb.CertificateServiceClient
 	Traffic     pb.TrafficServiceClient
+	Incidents   pb.IncidentServiceClient
 	Links       pb.LinkServiceClient
 	Upstreams   pb.UpstreamServiceClient
 	Scrubbers   pb.ScrubberServiceClient
@@ -110,6 +111,7 @@ func New(cfg Config) (*Client, error) {
 		Tokens:                 pb.NewTokenServiceClient(p),
 		Desk:                   pb.NewDeskServiceClient(p),
 		Certs:                  pb.NewCertificateServiceClient(p),
+		Incidents:              pb.NewIncidentServiceClient(p),
 		Traffic:                pb.NewTrafficServiceClient(p),
 		Links:                  pb.NewLinkServiceClient(p),
 		Upstreams:              pb.NewUpstreamServiceClient(p),

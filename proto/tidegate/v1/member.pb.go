@@ -842,6 +842,12 @@ type ShareTrafficRequest struct {
 	// The estimates for mitigations, and why the attacks and mitigations without one have none; with whole only.
 	Effects       []*MitigationEffect `protobuf:"bytes,7,rep,name=effects,proto3" json:"effects,omitempty"`
 	EffectUnknown string              `protobuf:"bytes,8,opt,name=effect_unknown,json=effectUnknown,proto3" json:"effect_unknown,omitempty"`
+	// The leader names incidents and fills in the facts of ReportedAttack. Older leaders do neither.
+	NamesIncidents bool `protobuf:"varint,9,opt,name=names_incidents,json=namesIncidents,proto3" json:"names_incidents,omitempty"`
+	// The IDs of open incidents, by an opaque key of their victim. Without whole, only those of new incidents.
+	Incidents map[string]string `protobuf:"bytes,10,rep,name=incidents,proto3" json:"incidents,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	// The findings of the harm check; with whole only.
+	Harmed        []*Harm `protobuf:"bytes,11,rep,name=harmed,proto3" json:"harmed,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -932,6 +938,27 @@ func (x *ShareTrafficRequest) GetEffectUnknown() string {
 	return ""
 }
 
+func (x *ShareTrafficRequest) GetNamesIncidents() bool {
+	if x != nil {
+		return x.NamesIncidents
+	}
+	return false
+}
+
+func (x *ShareTrafficRequest) GetIncidents() map[string]string {
+	if x != nil {
+		return x.Incidents
+	}
+	return nil
+}
+
+func (x *ShareTrafficRequest) GetHarmed() []*Harm {
+	if x != nil {
+		return x.Harmed
+	}
+	return nil
+}
+
 // UnreachedMitigation is announced, and no router receives it.
 type UnreachedMitigation struct {
 	state      protoimpl.MessageState `protogen:"open.v1"`
@@ -1000,7 +1027,18 @@ type ReportedAttack struct {
 	Attack  *Attack                `protobuf:"bytes,1,opt,name=attack,proto3" json:"attack,omitempty"`
 	Verdict VerdictKind            `protobuf:"varint,2,opt,name=verdict,proto3,enum=tidegate.v1.VerdictKind" json:"verdict,omitempty"`
 	// Its detector says that it is over, which proves nothing while a provider discards it.
-	Unseen        bool `protobuf:"varint,3,opt,name=unseen,proto3" json:"unseen,omitempty"`
+	Unseen bool `protobuf:"varint,3,opt,name=unseen,proto3" json:"unseen,omitempty"`
+	// As in Signal.
+	AllVectors bool `protobuf:"varint,4,opt,name=all_vectors,json=allVectors,proto3" json:"all_vectors,omitempty"`
+	Doubtful   bool `protobuf:"varint,5,opt,name=doubtful,proto3" json:"doubtful,omitempty"`
+	// The leader has added the result of its flow analysis to the signal.
+	Refined bool `protobuf:"varint,6,opt,name=refined,proto3" json:"refined,omitempty"`
+	// The verdict's warnings about signatures that got no rule.
+	OmittedSignatures string `protobuf:"bytes,7,opt,name=omitted_signatures,json=omittedSignatures,proto3" json:"omitted_signatures,omitempty"`
+	// When the detector last stated a rate from fresh samples.
+	Measured *timestamppb.Timestamp `protobuf:"bytes,8,opt,name=measured,proto3" json:"measured,omitempty"`
+	// As in Signal.
+	Harmful       bool `protobuf:"varint,9,opt,name=harmful,proto3" json:"harmful,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1052,6 +1090,48 @@ func (x *ReportedAttack) GetVerdict() VerdictKind {
 func (x *ReportedAttack) GetUnseen() bool {
 	if x != nil {
 		return x.Unseen
+	}
+	return false
+}
+
+func (x *ReportedAttack) GetAllVectors() bool {
+	if x != nil {
+		return x.AllVectors
+	}
+	return false
+}
+
+func (x *ReportedAttack) GetDoubtful() bool {
+	if x != nil {
+		return x.Doubtful
+	}
+	return false
+}
+
+func (x *ReportedAttack) GetRefined() bool {
+	if x != nil {
+		return x.Refined
+	}
+	return false
+}
+
+func (x *ReportedAttack) GetOmittedSignatures() string {
+	if x != nil {
+		return x.OmittedSignatures
+	}
+	return ""
+}
+
+func (x *ReportedAttack) GetMeasured() *timestamppb.Timestamp {
+	if x != nil {
+		return x.Measured
+	}
+	return nil
+}
+
+func (x *ReportedAttack) GetHarmful() bool {
+	if x != nil {
+		return x.Harmful
 	}
 	return false
 }
@@ -1331,6 +1411,294 @@ func (x *SyncCollectorsResponse) GetNewer() *CollectorMemory {
 	return nil
 }
 
+type SyncHistoryRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The cursor of the previous response; empty: from the beginning.
+	Cursor        []byte `protobuf:"bytes,1,opt,name=cursor,proto3" json:"cursor,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SyncHistoryRequest) Reset() {
+	*x = SyncHistoryRequest{}
+	mi := &file_tidegate_v1_member_proto_msgTypes[20]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SyncHistoryRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SyncHistoryRequest) ProtoMessage() {}
+
+func (x *SyncHistoryRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_tidegate_v1_member_proto_msgTypes[20]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SyncHistoryRequest.ProtoReflect.Descriptor instead.
+func (*SyncHistoryRequest) Descriptor() ([]byte, []int) {
+	return file_tidegate_v1_member_proto_rawDescGZIP(), []int{20}
+}
+
+func (x *SyncHistoryRequest) GetCursor() []byte {
+	if x != nil {
+		return x.Cursor
+	}
+	return nil
+}
+
+type SyncHistoryResponse struct {
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Entries []*HistoryEntry        `protobuf:"bytes,1,rep,name=entries,proto3" json:"entries,omitempty"`
+	Cursor  []byte                 `protobuf:"bytes,2,opt,name=cursor,proto3" json:"cursor,omitempty"`
+	// There are more entries after the cursor.
+	More          bool `protobuf:"varint,3,opt,name=more,proto3" json:"more,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SyncHistoryResponse) Reset() {
+	*x = SyncHistoryResponse{}
+	mi := &file_tidegate_v1_member_proto_msgTypes[21]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SyncHistoryResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SyncHistoryResponse) ProtoMessage() {}
+
+func (x *SyncHistoryResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_tidegate_v1_member_proto_msgTypes[21]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SyncHistoryResponse.ProtoReflect.Descriptor instead.
+func (*SyncHistoryResponse) Descriptor() ([]byte, []int) {
+	return file_tidegate_v1_member_proto_rawDescGZIP(), []int{21}
+}
+
+func (x *SyncHistoryResponse) GetEntries() []*HistoryEntry {
+	if x != nil {
+		return x.Entries
+	}
+	return nil
+}
+
+func (x *SyncHistoryResponse) GetCursor() []byte {
+	if x != nil {
+		return x.Cursor
+	}
+	return nil
+}
+
+func (x *SyncHistoryResponse) GetMore() bool {
+	if x != nil {
+		return x.More
+	}
+	return false
+}
+
+// HistoryEntry is the unit in which the incident history is stored, replicated and backed up.
+type HistoryEntry struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Types that are valid to be assigned to Entry:
+	//
+	//	*HistoryEntry_Incident
+	//	*HistoryEntry_Mitigation
+	Entry         isHistoryEntry_Entry `protobuf_oneof:"entry"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *HistoryEntry) Reset() {
+	*x = HistoryEntry{}
+	mi := &file_tidegate_v1_member_proto_msgTypes[22]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *HistoryEntry) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*HistoryEntry) ProtoMessage() {}
+
+func (x *HistoryEntry) ProtoReflect() protoreflect.Message {
+	mi := &file_tidegate_v1_member_proto_msgTypes[22]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use HistoryEntry.ProtoReflect.Descriptor instead.
+func (*HistoryEntry) Descriptor() ([]byte, []int) {
+	return file_tidegate_v1_member_proto_rawDescGZIP(), []int{22}
+}
+
+func (x *HistoryEntry) GetEntry() isHistoryEntry_Entry {
+	if x != nil {
+		return x.Entry
+	}
+	return nil
+}
+
+func (x *HistoryEntry) GetIncident() *Incident {
+	if x != nil {
+		if x, ok := x.Entry.(*HistoryEntry_Incident); ok {
+			return x.Incident
+		}
+	}
+	return nil
+}
+
+func (x *HistoryEntry) GetMitigation() *MitigationHistory {
+	if x != nil {
+		if x, ok := x.Entry.(*HistoryEntry_Mitigation); ok {
+			return x.Mitigation
+		}
+	}
+	return nil
+}
+
+type isHistoryEntry_Entry interface {
+	isHistoryEntry_Entry()
+}
+
+type HistoryEntry_Incident struct {
+	// Its ended is always set: while it goes on, to the time at which it was saved.
+	Incident *Incident `protobuf:"bytes,1,opt,name=incident,proto3,oneof"`
+}
+
+type HistoryEntry_Mitigation struct {
+	Mitigation *MitigationHistory `protobuf:"bytes,2,opt,name=mitigation,proto3,oneof"`
+}
+
+func (*HistoryEntry_Incident) isHistoryEntry_Entry() {}
+
+func (*HistoryEntry_Mitigation) isHistoryEntry_Entry() {}
+
+// MitigationHistory is the traffic of a mitigation over its whole life.
+type MitigationHistory struct {
+	state      protoimpl.MessageState `protogen:"open.v1"`
+	Mitigation uint64                 `protobuf:"varint,1,opt,name=mitigation,proto3" json:"mitigation,omitempty"`
+	// Tells mitigations apart whose number was used again after a restore.
+	Created *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=created,proto3" json:"created,omitempty"`
+	// The start of the last recorded step.
+	Last *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=last,proto3" json:"last,omitempty"`
+	// The points and the summary.
+	Traffic *GetTrafficResponse `protobuf:"bytes,4,opt,name=traffic,proto3" json:"traffic,omitempty"`
+	// The denominators of the summary's passed_share and matched_share, with which recording continues after a restart.
+	Arrived float64 `protobuf:"fixed64,5,opt,name=arrived,proto3" json:"arrived,omitempty"`
+	Sampled float64 `protobuf:"fixed64,6,opt,name=sampled,proto3" json:"sampled,omitempty"`
+	// How many steps were recorded. Of two nodes' records, the longer one is kept.
+	Steps         uint64 `protobuf:"varint,7,opt,name=steps,proto3" json:"steps,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *MitigationHistory) Reset() {
+	*x = MitigationHistory{}
+	mi := &file_tidegate_v1_member_proto_msgTypes[23]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *MitigationHistory) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*MitigationHistory) ProtoMessage() {}
+
+func (x *MitigationHistory) ProtoReflect() protoreflect.Message {
+	mi := &file_tidegate_v1_member_proto_msgTypes[23]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use MitigationHistory.ProtoReflect.Descriptor instead.
+func (*MitigationHistory) Descriptor() ([]byte, []int) {
+	return file_tidegate_v1_member_proto_rawDescGZIP(), []int{23}
+}
+
+func (x *MitigationHistory) GetMitigation() uint64 {
+	if x != nil {
+		return x.Mitigation
+	}
+	return 0
+}
+
+func (x *MitigationHistory) GetCreated() *timestamppb.Timestamp {
+	if x != nil {
+		return x.Created
+	}
+	return nil
+}
+
+func (x *MitigationHistory) GetLast() *timestamppb.Timestamp {
+	if x != nil {
+		return x.Last
+	}
+	return nil
+}
+
+func (x *MitigationHistory) GetTraffic() *GetTrafficResponse {
+	if x != nil {
+		return x.Traffic
+	}
+	return nil
+}
+
+func (x *MitigationHistory) GetArrived() float64 {
+	if x != nil {
+		return x.Arrived
+	}
+	return 0
+}
+
+func (x *MitigationHistory) GetSampled() float64 {
+	if x != nil {
+		return x.Sampled
+	}
+	return 0
+}
+
+func (x *MitigationHistory) GetSteps() uint64 {
+	if x != nil {
+		return x.Steps
+	}
+	return 0
+}
+
 type WantedRoute_Withheld struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Router string                 `protobuf:"bytes,1,opt,name=router,proto3" json:"router,omitempty"`
@@ -1344,7 +1712,7 @@ type WantedRoute_Withheld struct {
 
 func (x *WantedRoute_Withheld) Reset() {
 	*x = WantedRoute_Withheld{}
-	mi := &file_tidegate_v1_member_proto_msgTypes[20]
+	mi := &file_tidegate_v1_member_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1356,7 +1724,7 @@ func (x *WantedRoute_Withheld) String() string {
 func (*WantedRoute_Withheld) ProtoMessage() {}
 
 func (x *WantedRoute_Withheld) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_member_proto_msgTypes[20]
+	mi := &file_tidegate_v1_member_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1459,7 +1827,7 @@ const file_tidegate_v1_member_proto_rawDesc = "" +
 	"\bWithheld\x12\x16\n" +
 	"\x06router\x18\x01 \x01(\tR\x06router\x12\x12\n" +
 	"\x04code\x18\x02 \x01(\tR\x04code\x12\x10\n" +
-	"\x03why\x18\x03 \x01(\tR\x03why\"\x86\x03\n" +
+	"\x03why\x18\x03 \x01(\tR\x03why\"\xe7\x04\n" +
 	"\x13ShareTrafficRequest\x12*\n" +
 	"\x02at\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\x02at\x12\x14\n" +
 	"\x05whole\x18\x02 \x01(\bR\x05whole\x125\n" +
@@ -1468,17 +1836,31 @@ const file_tidegate_v1_member_proto_rawDesc = "" +
 	"\x04sums\x18\x05 \x03(\v2\x17.tidegate.v1.TrafficSumR\x04sums\x12>\n" +
 	"\tunreached\x18\x06 \x03(\v2 .tidegate.v1.UnreachedMitigationR\tunreached\x127\n" +
 	"\aeffects\x18\a \x03(\v2\x1d.tidegate.v1.MitigationEffectR\aeffects\x12%\n" +
-	"\x0eeffect_unknown\x18\b \x01(\tR\reffectUnknown\"y\n" +
+	"\x0eeffect_unknown\x18\b \x01(\tR\reffectUnknown\x12'\n" +
+	"\x0fnames_incidents\x18\t \x01(\bR\x0enamesIncidents\x12M\n" +
+	"\tincidents\x18\n" +
+	" \x03(\v2/.tidegate.v1.ShareTrafficRequest.IncidentsEntryR\tincidents\x12)\n" +
+	"\x06harmed\x18\v \x03(\v2\x11.tidegate.v1.HarmR\x06harmed\x1a<\n" +
+	"\x0eIncidentsEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"y\n" +
 	"\x13UnreachedMitigation\x12\x1e\n" +
 	"\n" +
 	"mitigation\x18\x01 \x01(\x04R\n" +
 	"mitigation\x120\n" +
 	"\x05since\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x05since\x12\x10\n" +
-	"\x03why\x18\x03 \x01(\tR\x03why\"\x89\x01\n" +
+	"\x03why\x18\x03 \x01(\tR\x03why\"\xe1\x02\n" +
 	"\x0eReportedAttack\x12+\n" +
 	"\x06attack\x18\x01 \x01(\v2\x13.tidegate.v1.AttackR\x06attack\x122\n" +
 	"\averdict\x18\x02 \x01(\x0e2\x18.tidegate.v1.VerdictKindR\averdict\x12\x16\n" +
-	"\x06unseen\x18\x03 \x01(\bR\x06unseen\"\x97\x01\n" +
+	"\x06unseen\x18\x03 \x01(\bR\x06unseen\x12\x1f\n" +
+	"\vall_vectors\x18\x04 \x01(\bR\n" +
+	"allVectors\x12\x1a\n" +
+	"\bdoubtful\x18\x05 \x01(\bR\bdoubtful\x12\x18\n" +
+	"\arefined\x18\x06 \x01(\bR\arefined\x12-\n" +
+	"\x12omitted_signatures\x18\a \x01(\tR\x11omittedSignatures\x126\n" +
+	"\bmeasured\x18\b \x01(\v2\x1a.google.protobuf.TimestampR\bmeasured\x12\x18\n" +
+	"\aharmful\x18\t \x01(\bR\aharmful\"\x97\x01\n" +
 	"\n" +
 	"TrafficSum\x12\x1e\n" +
 	"\n" +
@@ -1499,7 +1881,29 @@ const file_tidegate_v1_member_proto_rawDesc = "" +
 	"\x15SyncCollectorsRequest\x122\n" +
 	"\x05known\x18\x01 \x01(\v2\x1c.tidegate.v1.CollectorMemoryR\x05known\"L\n" +
 	"\x16SyncCollectorsResponse\x122\n" +
-	"\x05newer\x18\x01 \x01(\v2\x1c.tidegate.v1.CollectorMemoryR\x05newer2\xe1\x04\n" +
+	"\x05newer\x18\x01 \x01(\v2\x1c.tidegate.v1.CollectorMemoryR\x05newer\",\n" +
+	"\x12SyncHistoryRequest\x12\x16\n" +
+	"\x06cursor\x18\x01 \x01(\fR\x06cursor\"v\n" +
+	"\x13SyncHistoryResponse\x123\n" +
+	"\aentries\x18\x01 \x03(\v2\x19.tidegate.v1.HistoryEntryR\aentries\x12\x16\n" +
+	"\x06cursor\x18\x02 \x01(\fR\x06cursor\x12\x12\n" +
+	"\x04more\x18\x03 \x01(\bR\x04more\"\x8e\x01\n" +
+	"\fHistoryEntry\x123\n" +
+	"\bincident\x18\x01 \x01(\v2\x15.tidegate.v1.IncidentH\x00R\bincident\x12@\n" +
+	"\n" +
+	"mitigation\x18\x02 \x01(\v2\x1e.tidegate.v1.MitigationHistoryH\x00R\n" +
+	"mitigationB\a\n" +
+	"\x05entry\"\x9e\x02\n" +
+	"\x11MitigationHistory\x12\x1e\n" +
+	"\n" +
+	"mitigation\x18\x01 \x01(\x04R\n" +
+	"mitigation\x124\n" +
+	"\acreated\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\acreated\x12.\n" +
+	"\x04last\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\x04last\x129\n" +
+	"\atraffic\x18\x04 \x01(\v2\x1f.tidegate.v1.GetTrafficResponseR\atraffic\x12\x18\n" +
+	"\aarrived\x18\x05 \x01(\x01R\aarrived\x12\x18\n" +
+	"\asampled\x18\x06 \x01(\x01R\asampled\x12\x14\n" +
+	"\x05steps\x18\a \x01(\x04R\x05steps2\xe1\x04\n" +
 	"\rMemberService\x12P\n" +
 	"\vLocalStatus\x12\x1f.tidegate.v1.LocalStatusRequest\x1a .tidegate.v1.LocalStatusResponse\x12P\n" +
 	"\vCheckpoints\x12\x1f.tidegate.v1.CheckpointsRequest\x1a .tidegate.v1.CheckpointsResponse\x12P\n" +
@@ -1507,7 +1911,9 @@ const file_tidegate_v1_member_proto_rawDesc = "" +
 	"\fReportCanary\x12 .tidegate.v1.ReportCanaryRequest\x1a!.tidegate.v1.ReportCanaryResponse\x12S\n" +
 	"\fWantedRoutes\x12 .tidegate.v1.WantedRoutesRequest\x1a!.tidegate.v1.WantedRoutesResponse\x12U\n" +
 	"\fShareTraffic\x12 .tidegate.v1.ShareTrafficRequest\x1a!.tidegate.v1.ShareTrafficResponse(\x01\x12Y\n" +
-	"\x0eSyncCollectors\x12\".tidegate.v1.SyncCollectorsRequest\x1a#.tidegate.v1.SyncCollectorsResponseB;Z9github.com/tidegate/tidegate/proto/tidegate/v1;tidegatev1b\x06proto3"
+	"\x0eSyncCollectors\x12\".tidegate.v1.SyncCollectorsRequest\x1a#.tidegate.v1.SyncCollectorsResponse2b\n" +
+	"\x0eHistoryService\x12P\n" +
+	"\vSyncHistory\x12\x1f.tidegate.v1.SyncHistoryRequest\x1a .tidegate.v1.SyncHistoryResponseB;Z9github.com/tidegate/tidegate/proto/tidegate/v1;tidegatev1b\x06proto3"
 
 var (
 	file_tidegate_v1_member_proto_rawDescOnce sync.Once
@@ -1521,7 +1927,7 @@ func file_tidegate_v1_member_proto_rawDescGZIP() []byte {
 	return file_tidegate_v1_member_proto_rawDescData
 }
 
-var file_tidegate_v1_member_proto_msgTypes = make([]protoimpl.MessageInfo, 21)
+var file_tidegate_v1_member_proto_msgTypes = make([]protoimpl.MessageInfo, 26)
 var file_tidegate_v1_member_proto_goTypes = []any{
 	(*LocalStatusRequest)(nil),     // 0: tidegate.v1.LocalStatusRequest
 	(*LocalStatusResponse)(nil),    // 1: tidegate.v1.LocalStatusResponse
@@ -1543,63 +1949,82 @@ var file_tidegate_v1_member_proto_goTypes = []any{
 	(*MitigationCount)(nil),        // 17: tidegate.v1.MitigationCount
 	(*SyncCollectorsRequest)(nil),  // 18: tidegate.v1.SyncCollectorsRequest
 	(*SyncCollectorsResponse)(nil), // 19: tidegate.v1.SyncCollectorsResponse
-	(*WantedRoute_Withheld)(nil),   // 20: tidegate.v1.WantedRoute.Withheld
-	(*Node)(nil),                   // 21: tidegate.v1.Node
-	(*SpeakerStatus)(nil),          // 22: tidegate.v1.SpeakerStatus
-	(*RouterReport)(nil),           // 23: tidegate.v1.RouterReport
-	(*CounterSource)(nil),          // 24: tidegate.v1.CounterSource
-	(*UnconfirmedSession)(nil),     // 25: tidegate.v1.UnconfirmedSession
-	(*durationpb.Duration)(nil),    // 26: google.protobuf.Duration
-	(*timestamppb.Timestamp)(nil),  // 27: google.protobuf.Timestamp
-	(*Attack)(nil),                 // 28: tidegate.v1.Attack
-	(*MitigationEffect)(nil),       // 29: tidegate.v1.MitigationEffect
-	(VerdictKind)(0),               // 30: tidegate.v1.VerdictKind
-	(*TrafficPoint)(nil),           // 31: tidegate.v1.TrafficPoint
-	(*CollectorMemory)(nil),        // 32: tidegate.v1.CollectorMemory
+	(*SyncHistoryRequest)(nil),     // 20: tidegate.v1.SyncHistoryRequest
+	(*SyncHistoryResponse)(nil),    // 21: tidegate.v1.SyncHistoryResponse
+	(*HistoryEntry)(nil),           // 22: tidegate.v1.HistoryEntry
+	(*MitigationHistory)(nil),      // 23: tidegate.v1.MitigationHistory
+	(*WantedRoute_Withheld)(nil),   // 24: tidegate.v1.WantedRoute.Withheld
+	nil,                            // 25: tidegate.v1.ShareTrafficRequest.IncidentsEntry
+	(*Node)(nil),                   // 26: tidegate.v1.Node
+	(*SpeakerStatus)(nil),          // 27: tidegate.v1.SpeakerStatus
+	(*RouterReport)(nil),           // 28: tidegate.v1.RouterReport
+	(*CounterSource)(nil),          // 29: tidegate.v1.CounterSource
+	(*UnconfirmedSession)(nil),     // 30: tidegate.v1.UnconfirmedSession
+	(*durationpb.Duration)(nil),    // 31: google.protobuf.Duration
+	(*timestamppb.Timestamp)(nil),  // 32: google.protobuf.Timestamp
+	(*Attack)(nil),                 // 33: tidegate.v1.Attack
+	(*MitigationEffect)(nil),       // 34: tidegate.v1.MitigationEffect
+	(*Harm)(nil),                   // 35: tidegate.v1.Harm
+	(VerdictKind)(0),               // 36: tidegate.v1.VerdictKind
+	(*TrafficPoint)(nil),           // 37: tidegate.v1.TrafficPoint
+	(*CollectorMemory)(nil),        // 38: tidegate.v1.CollectorMemory
+	(*Incident)(nil),               // 39: tidegate.v1.Incident
+	(*GetTrafficResponse)(nil),     // 40: tidegate.v1.GetTrafficResponse
 }
 var file_tidegate_v1_member_proto_depIdxs = []int32{
-	21, // 0: tidegate.v1.LocalStatusResponse.node:type_name -> tidegate.v1.Node
-	22, // 1: tidegate.v1.LocalStatusResponse.speaker:type_name -> tidegate.v1.SpeakerStatus
-	23, // 2: tidegate.v1.LocalStatusResponse.evidence:type_name -> tidegate.v1.RouterReport
-	23, // 3: tidegate.v1.LocalStatusResponse.incomplete_evidence:type_name -> tidegate.v1.RouterReport
-	24, // 4: tidegate.v1.LocalStatusResponse.counter_sources:type_name -> tidegate.v1.CounterSource
+	26, // 0: tidegate.v1.LocalStatusResponse.node:type_name -> tidegate.v1.Node
+	27, // 1: tidegate.v1.LocalStatusResponse.speaker:type_name -> tidegate.v1.SpeakerStatus
+	28, // 2: tidegate.v1.LocalStatusResponse.evidence:type_name -> tidegate.v1.RouterReport
+	28, // 3: tidegate.v1.LocalStatusResponse.incomplete_evidence:type_name -> tidegate.v1.RouterReport
+	29, // 4: tidegate.v1.LocalStatusResponse.counter_sources:type_name -> tidegate.v1.CounterSource
 	4,  // 5: tidegate.v1.CheckpointsResponse.checkpoints:type_name -> tidegate.v1.Checkpoint
-	25, // 6: tidegate.v1.WantedRoutesRequest.unconfirmed:type_name -> tidegate.v1.UnconfirmedSession
+	30, // 6: tidegate.v1.WantedRoutesRequest.unconfirmed:type_name -> tidegate.v1.UnconfirmedSession
 	11, // 7: tidegate.v1.WantedRoutesResponse.routes:type_name -> tidegate.v1.WantedRoute
-	26, // 8: tidegate.v1.WantedRoute.remaining:type_name -> google.protobuf.Duration
-	20, // 9: tidegate.v1.WantedRoute.withheld:type_name -> tidegate.v1.WantedRoute.Withheld
-	27, // 10: tidegate.v1.ShareTrafficRequest.at:type_name -> google.protobuf.Timestamp
+	31, // 8: tidegate.v1.WantedRoute.remaining:type_name -> google.protobuf.Duration
+	24, // 9: tidegate.v1.WantedRoute.withheld:type_name -> tidegate.v1.WantedRoute.Withheld
+	32, // 10: tidegate.v1.ShareTrafficRequest.at:type_name -> google.protobuf.Timestamp
 	14, // 11: tidegate.v1.ShareTrafficRequest.attacks:type_name -> tidegate.v1.ReportedAttack
-	28, // 12: tidegate.v1.ShareTrafficRequest.ended:type_name -> tidegate.v1.Attack
+	33, // 12: tidegate.v1.ShareTrafficRequest.ended:type_name -> tidegate.v1.Attack
 	15, // 13: tidegate.v1.ShareTrafficRequest.sums:type_name -> tidegate.v1.TrafficSum
 	13, // 14: tidegate.v1.ShareTrafficRequest.unreached:type_name -> tidegate.v1.UnreachedMitigation
-	29, // 15: tidegate.v1.ShareTrafficRequest.effects:type_name -> tidegate.v1.MitigationEffect
-	27, // 16: tidegate.v1.UnreachedMitigation.since:type_name -> google.protobuf.Timestamp
-	28, // 17: tidegate.v1.ReportedAttack.attack:type_name -> tidegate.v1.Attack
-	30, // 18: tidegate.v1.ReportedAttack.verdict:type_name -> tidegate.v1.VerdictKind
-	31, // 19: tidegate.v1.TrafficSum.point:type_name -> tidegate.v1.TrafficPoint
-	17, // 20: tidegate.v1.ShareTrafficResponse.counts:type_name -> tidegate.v1.MitigationCount
-	32, // 21: tidegate.v1.SyncCollectorsRequest.known:type_name -> tidegate.v1.CollectorMemory
-	32, // 22: tidegate.v1.SyncCollectorsResponse.newer:type_name -> tidegate.v1.CollectorMemory
-	0,  // 23: tidegate.v1.MemberService.LocalStatus:input_type -> tidegate.v1.LocalStatusRequest
-	2,  // 24: tidegate.v1.MemberService.Checkpoints:input_type -> tidegate.v1.CheckpointsRequest
-	5,  // 25: tidegate.v1.MemberService.ConvictRule:input_type -> tidegate.v1.ConvictRuleRequest
-	7,  // 26: tidegate.v1.MemberService.ReportCanary:input_type -> tidegate.v1.ReportCanaryRequest
-	9,  // 27: tidegate.v1.MemberService.WantedRoutes:input_type -> tidegate.v1.WantedRoutesRequest
-	12, // 28: tidegate.v1.MemberService.ShareTraffic:input_type -> tidegate.v1.ShareTrafficRequest
-	18, // 29: tidegate.v1.MemberService.SyncCollectors:input_type -> tidegate.v1.SyncCollectorsRequest
-	1,  // 30: tidegate.v1.MemberService.LocalStatus:output_type -> tidegate.v1.LocalStatusResponse
-	3,  // 31: tidegate.v1.MemberService.Checkpoints:output_type -> tidegate.v1.CheckpointsResponse
-	6,  // 32: tidegate.v1.MemberService.ConvictRule:output_type -> tidegate.v1.ConvictRuleResponse
-	8,  // 33: tidegate.v1.MemberService.ReportCanary:output_type -> tidegate.v1.ReportCanaryResponse
-	10, // 34: tidegate.v1.MemberService.WantedRoutes:output_type -> tidegate.v1.WantedRoutesResponse
-	16, // 35: tidegate.v1.MemberService.ShareTraffic:output_type -> tidegate.v1.ShareTrafficResponse
-	19, // 36: tidegate.v1.MemberService.SyncCollectors:output_type -> tidegate.v1.SyncCollectorsResponse
-	30, // [30:37] is the sub-list for method output_type
-	23, // [23:30] is the sub-list for method input_type
-	23, // [23:23] is the sub-list for extension type_name
-	23, // [23:23] is the sub-list for extension extendee
-	0,  // [0:23] is the sub-list for field type_name
+	34, // 15: tidegate.v1.ShareTrafficRequest.effects:type_name -> tidegate.v1.MitigationEffect
+	25, // 16: tidegate.v1.ShareTrafficRequest.incidents:type_name -> tidegate.v1.ShareTrafficRequest.IncidentsEntry
+	35, // 17: tidegate.v1.ShareTrafficRequest.harmed:type_name -> tidegate.v1.Harm
+	32, // 18: tidegate.v1.UnreachedMitigation.since:type_name -> google.protobuf.Timestamp
+	33, // 19: tidegate.v1.ReportedAttack.attack:type_name -> tidegate.v1.Attack
+	36, // 20: tidegate.v1.ReportedAttack.verdict:type_name -> tidegate.v1.VerdictKind
+	32, // 21: tidegate.v1.ReportedAttack.measured:type_name -> google.protobuf.Timestamp
+	37, // 22: tidegate.v1.TrafficSum.point:type_name -> tidegate.v1.TrafficPoint
+	17, // 23: tidegate.v1.ShareTrafficResponse.counts:type_name -> tidegate.v1.MitigationCount
+	38, // 24: tidegate.v1.SyncCollectorsRequest.known:type_name -> tidegate.v1.CollectorMemory
+	38, // 25: tidegate.v1.SyncCollectorsResponse.newer:type_name -> tidegate.v1.CollectorMemory
+	22, // 26: tidegate.v1.SyncHistoryResponse.entries:type_name -> tidegate.v1.HistoryEntry
+	39, // 27: tidegate.v1.HistoryEntry.incident:type_name -> tidegate.v1.Incident
+	23, // 28: tidegate.v1.HistoryEntry.mitigation:type_name -> tidegate.v1.MitigationHistory
+	32, // 29: tidegate.v1.MitigationHistory.created:type_name -> google.protobuf.Timestamp
+	32, // 30: tidegate.v1.MitigationHistory.last:type_name -> google.protobuf.Timestamp
+	40, // 31: tidegate.v1.MitigationHistory.traffic:type_name -> tidegate.v1.GetTrafficResponse
+	0,  // 32: tidegate.v1.MemberService.LocalStatus:input_type -> tidegate.v1.LocalStatusRequest
+	2,  // 33: tidegate.v1.MemberService.Checkpoints:input_type -> tidegate.v1.CheckpointsRequest
+	5,  // 34: tidegate.v1.MemberService.ConvictRule:input_type -> tidegate.v1.ConvictRuleRequest
+	7,  // 35: tidegate.v1.MemberService.ReportCanary:input_type -> tidegate.v1.ReportCanaryRequest
+	9,  // 36: tidegate.v1.MemberService.WantedRoutes:input_type -> tidegate.v1.WantedRoutesRequest
+	12, // 37: tidegate.v1.MemberService.ShareTraffic:input_type -> tidegate.v1.ShareTrafficRequest
+	18, // 38: tidegate.v1.MemberService.SyncCollectors:input_type -> tidegate.v1.SyncCollectorsRequest
+	20, // 39: tidegate.v1.HistoryService.SyncHistory:input_type -> tidegate.v1.SyncHistoryRequest
+	1,  // 40: tidegate.v1.MemberService.LocalStatus:output_type -> tidegate.v1.LocalStatusResponse
+	3,  // 41: tidegate.v1.MemberService.Checkpoints:output_type -> tidegate.v1.CheckpointsResponse
+	6,  // 42: tidegate.v1.MemberService.ConvictRule:output_type -> tidegate.v1.ConvictRuleResponse
+	8,  // 43: tidegate.v1.MemberService.ReportCanary:output_type -> tidegate.v1.ReportCanaryResponse
+	10, // 44: tidegate.v1.MemberService.WantedRoutes:output_type -> tidegate.v1.WantedRoutesResponse
+	16, // 45: tidegate.v1.MemberService.ShareTraffic:output_type -> tidegate.v1.ShareTrafficResponse
+	19, // 46: tidegate.v1.MemberService.SyncCollectors:output_type -> tidegate.v1.SyncCollectorsResponse
+	21, // 47: tidegate.v1.HistoryService.SyncHistory:output_type -> tidegate.v1.SyncHistoryResponse
+	40, // [40:48] is the sub-list for method output_type
+	32, // [32:40] is the sub-list for method input_type
+	32, // [32:32] is the sub-list for extension type_name
+	32, // [32:32] is the sub-list for extension extendee
+	0,  // [0:32] is the sub-list for field type_name
 }
 
 func init() { file_tidegate_v1_member_proto_init() }
@@ -1613,15 +2038,19 @@ func file_tidegate_v1_member_proto_init() {
 	file_tidegate_v1_mitigation_proto_init()
 	file_tidegate_v1_rule_proto_init()
 	file_tidegate_v1_traffic_proto_init()
+	file_tidegate_v1_member_proto_msgTypes[22].OneofWrappers = []any{
+		(*HistoryEntry_Incident)(nil),
+		(*HistoryEntry_Mitigation)(nil),
+	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_tidegate_v1_member_proto_rawDesc), len(file_tidegate_v1_member_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   21,
+			NumMessages:   26,
 			NumExtensions: 0,
-			NumServices:   1,
+			NumServices:   2,
 		},
 		GoTypes:           file_tidegate_v1_member_proto_goTypes,
 		DependencyIndexes: file_tidegate_v1_member_proto_depIdxs,

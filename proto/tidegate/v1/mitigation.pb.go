@@ -307,6 +307,9 @@ type Verdict struct {
 	// On a reported signal: the matches of its signatures, verbatim, if routers say that their rules miss the traffic that flow samples show.
 	// The detector should derive them again without packet lengths, TCP flags and fragment bits, which exporters may report wrongly.
 	ContradictedSignatures []string `protobuf:"bytes,181,rep,name=contradicted_signatures,json=contradictedSignatures,proto3" json:"contradicted_signatures,omitempty"`
+	// The signal's matches, if router counters show that their rules drop far more than they match in the flow samples. A router may
+	// ignore or misread a component, such as fragment bits, ICMP types or TCP flags.
+	OverreachingSignatures []string `protobuf:"bytes,240,rep,name=overreaching_signatures,json=overreachingSignatures,proto3" json:"overreaching_signatures,omitempty"`
 	unknownFields          protoimpl.UnknownFields
 	sizeCache              protoimpl.SizeCache
 }
@@ -400,6 +403,13 @@ func (x *Verdict) GetCaution() string {
 func (x *Verdict) GetContradictedSignatures() []string {
 	if x != nil {
 		return x.ContradictedSignatures
+	}
+	return nil
+}
+
+func (x *Verdict) GetOverreachingSignatures() []string {
+	if x != nil {
+		return x.OverreachingSignatures
 	}
 	return nil
 }
@@ -4718,7 +4728,7 @@ const file_tidegate_v1_mitigation_proto_rawDesc = "" +
 	"\bdocument\x18\x01 \x01(\tR\bdocument\x12\x14\n" +
 	"\x05field\x18\x02 \x01(\tR\x05field\x12\x18\n" +
 	"\aproblem\x18\x03 \x01(\tR\aproblem\x12\x10\n" +
-	"\x03fix\x18\x04 \x01(\tR\x03fix\"\xe9\x02\n" +
+	"\x03fix\x18\x04 \x01(\tR\x03fix\"\xa3\x03\n" +
 	"\aVerdict\x12,\n" +
 	"\x04kind\x18\x01 \x01(\x0e2\x18.tidegate.v1.VerdictKindR\x04kind\x12\x12\n" +
 	"\x04code\x18\x02 \x01(\tR\x04code\x12\x12\n" +
@@ -4733,7 +4743,8 @@ const file_tidegate_v1_mitigation_proto_rawDesc = "" +
 	"violations\x12\x1a\n" +
 	"\bapproval\x18\x14 \x01(\tR\bapproval\x12\x19\n" +
 	"\acaution\x18\xb4\x01 \x01(\tR\acaution\x128\n" +
-	"\x17contradicted_signatures\x18\xb5\x01 \x03(\tR\x16contradictedSignatures\"\x9b\x02\n" +
+	"\x17contradicted_signatures\x18\xb5\x01 \x03(\tR\x16contradictedSignatures\x128\n" +
+	"\x17overreaching_signatures\x18\xf0\x01 \x03(\tR\x16overreachingSignatures\"\x9b\x02\n" +
 	"\x06Action\x12\x18\n" +
 	"\adiscard\x18\x01 \x01(\bR\adiscard\x12\x12\n" +
 	"\x04rate\x18\x02 \x01(\tR\x04rate\x12\x1a\n" +

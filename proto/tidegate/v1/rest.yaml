@@ -49,6 +49,9 @@ http:
     - {selector: tidegate.v1.EvidenceService.ReportEvidence, post: "/v1/evidence", body: "*"}
     - {selector: tidegate.v1.TrafficService.ListAttacks, get: "/v1/attacks"}
     - {selector: tidegate.v1.TrafficService.GetAttack, get: "/v1/attack"}
+    - {selector: tidegate.v1.IncidentService.ListIncidents, get: "/v1/incidents"}
+    - {selector: tidegate.v1.IncidentService.GetIncident, get: "/v1/incidents/{id}"}
+    - {selector: tidegate.v1.IncidentService.MarkIncident, post: "/v1/incidents/{id}:mark", body: "*"}
     - {selector: tidegate.v1.TrafficService.GetTraffic, get: "/v1/traffic"}
     - {selector: tidegate.v1.RuleService.ReleaseRules, post: "/v1/rules/{router}:release", body: "*"}
 

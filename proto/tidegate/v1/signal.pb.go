@@ -173,9 +173,22 @@ type Signal struct {
 	// the whole attack.
 	PartOf string `protobuf:"bytes,23,opt,name=part_of,json=partOf,proto3" json:"part_of,omitempty"`
 	// The detector has no fresh samples of the attack. The signal renews a running mitigation, and never starts or changes one.
-	RenewOnly     bool `protobuf:"varint,24,opt,name=renew_only,json=renewOnly,proto3" json:"renew_only,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	RenewOnly bool `protobuf:"varint,24,opt,name=renew_only,json=renewOnly,proto3" json:"renew_only,omitempty"`
+	// With drill: the attack is real, and the detector is in observe mode. It is recorded like any other, and nothing is announced.
+	ObserveMode bool `protobuf:"varint,40,opt,name=observe_mode,json=observeMode,proto3" json:"observe_mode,omitempty"`
+	// The rates cover all attack traffic to the targets, whatever its vector, and the signal is repeated at least every 15 seconds.
+	// Such reports on the same targets are one attack, and their rates are not added.
+	AllVectors bool `protobuf:"varint,41,opt,name=all_vectors,json=allVectors,proto3" json:"all_vectors,omitempty"`
+	// The traffic overloads a bottleneck, or the usual traffic has fallen beside it.
+	Harmful bool `protobuf:"varint,42,opt,name=harmful,proto3" json:"harmful,omitempty"`
+	// A person should look: the rule limits senders that may be legitimate, or there is harm and no rule.
+	NeedsPerson bool `protobuf:"varint,43,opt,name=needs_person,json=needsPerson,proto3" json:"needs_person,omitempty"`
+	// The setting that measurements contradict: capacity_too_low, capacity_too_high or sampling_rate; empty: none.
+	Contradiction string `protobuf:"bytes,44,opt,name=contradiction,proto3" json:"contradiction,omitempty"`
+	// The capacity that the measurements suggest; 0 means not stated.
+	MeasuredCapacityBitsPerSecond float64 `protobuf:"fixed64,45,opt,name=measured_capacity_bits_per_second,json=measuredCapacityBitsPerSecond,proto3" json:"measured_capacity_bits_per_second,omitempty"`
+	unknownFields                 protoimpl.UnknownFields
+	sizeCache                     protoimpl.SizeCache
 }
 
 func (x *Signal) Reset() {
@@ -374,6 +387,48 @@ func (x *Signal) GetRenewOnly() bool {
 		return x.RenewOnly
 	}
 	return false
+}
+
+func (x *Signal) GetObserveMode() bool {
+	if x != nil {
+		return x.ObserveMode
+	}
+	return false
+}
+
+func (x *Signal) GetAllVectors() bool {
+	if x != nil {
+		return x.AllVectors
+	}
+	return false
+}
+
+func (x *Signal) GetHarmful() bool {
+	if x != nil {
+		return x.Harmful
+	}
+	return false
+}
+
+func (x *Signal) GetNeedsPerson() bool {
+	if x != nil {
+		return x.NeedsPerson
+	}
+	return false
+}
+
+func (x *Signal) GetContradiction() string {
+	if x != nil {
+		return x.Contradiction
+	}
+	return ""
+}
+
+func (x *Signal) GetMeasuredCapacityBitsPerSecond() float64 {
+	if x != nil {
+		return x.MeasuredCapacityBitsPerSecond
+	}
+	return 0
 }
 
 // Proposal is rules with one action that may cost legitimate traffic, and their estimated outcome.
@@ -1243,7 +1298,7 @@ const file_tidegate_v1_signal_proto_rawDesc = "" +
 	"\x18tidegate/v1/signal.proto\x12\vtidegate.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x1egoogle/protobuf/wrappers.proto\x1a\x1ctidegate/v1/mitigation.proto\"-\n" +
 	"\x05Range\x12\x10\n" +
 	"\x03low\x18\x01 \x01(\rR\x03low\x12\x12\n" +
-	"\x04high\x18\x02 \x01(\rR\x04high\"\xd4\a\n" +
+	"\x04high\x18\x02 \x01(\rR\x04high\"\xc5\t\n" +
 	"\x06Signal\x12\x1b\n" +
 	"\tattack_id\x18\x01 \x01(\tR\battackId\x12\x10\n" +
 	"\x03seq\x18\x02 \x01(\x04R\x03seq\x12+\n" +
@@ -1275,7 +1330,14 @@ const file_tidegate_v1_signal_proto_rawDesc = "" +
 	"\bproposal\x18\x16 \x01(\v2\x15.tidegate.v1.ProposalR\bproposal\x12\x17\n" +
 	"\apart_of\x18\x17 \x01(\tR\x06partOf\x12\x1d\n" +
 	"\n" +
-	"renew_only\x18\x18 \x01(\bR\trenewOnly\"\xff\x01\n" +
+	"renew_only\x18\x18 \x01(\bR\trenewOnly\x12!\n" +
+	"\fobserve_mode\x18( \x01(\bR\vobserveMode\x12\x1f\n" +
+	"\vall_vectors\x18) \x01(\bR\n" +
+	"allVectors\x12\x18\n" +
+	"\aharmful\x18* \x01(\bR\aharmful\x12!\n" +
+	"\fneeds_person\x18+ \x01(\bR\vneedsPerson\x12$\n" +
+	"\rcontradiction\x18, \x01(\tR\rcontradiction\x12H\n" +
+	"!measured_capacity_bits_per_second\x18- \x01(\x01R\x1dmeasuredCapacityBitsPerSecond\"\xff\x01\n" +
 	"\bProposal\x12\x18\n" +
 	"\amatches\x18\x01 \x03(\tR\amatches\x121\n" +
 	"\x15limit_bits_per_second\x18\x02 \x01(\x01R\x12limitBitsPerSecond\x12'\n" +

@@ -87,6 +87,186 @@ func (AttackState) EnumDescriptor() ([]byte, []int) {
 	return file_tidegate_v1_traffic_proto_rawDescGZIP(), []int{0}
 }
 
+// IncidentKind says what opened an incident.
+type IncidentKind int32
+
+const (
+	IncidentKind_INCIDENT_KIND_UNSPECIFIED IncidentKind = 0
+	// A detector's report, or the harm check.
+	IncidentKind_INCIDENT_KIND_ATTACK IncidentKind = 1
+	// Reports that have Attack.harmless. Nobody is notified.
+	IncidentKind_INCIDENT_KIND_HARMLESS IncidentKind = 2
+	// A manual mitigation without a reported attack.
+	IncidentKind_INCIDENT_KIND_MANUAL IncidentKind = 3
+)
+
+// Enum value maps for IncidentKind.
+var (
+	IncidentKind_name = map[int32]string{
+		0: "INCIDENT_KIND_UNSPECIFIED",
+		1: "INCIDENT_KIND_ATTACK",
+		2: "INCIDENT_KIND_HARMLESS",
+		3: "INCIDENT_KIND_MANUAL",
+	}
+	IncidentKind_value = map[string]int32{
+		"INCIDENT_KIND_UNSPECIFIED": 0,
+		"INCIDENT_KIND_ATTACK":      1,
+		"INCIDENT_KIND_HARMLESS":    2,
+		"INCIDENT_KIND_MANUAL":      3,
+	}
+)
+
+func (x IncidentKind) Enum() *IncidentKind {
+	p := new(IncidentKind)
+	*p = x
+	return p
+}
+
+func (x IncidentKind) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (IncidentKind) Descriptor() protoreflect.EnumDescriptor {
+	return file_tidegate_v1_traffic_proto_enumTypes[1].Descriptor()
+}
+
+func (IncidentKind) Type() protoreflect.EnumType {
+	return &file_tidegate_v1_traffic_proto_enumTypes[1]
+}
+
+func (x IncidentKind) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use IncidentKind.Descriptor instead.
+func (IncidentKind) EnumDescriptor() ([]byte, []int) {
+	return file_tidegate_v1_traffic_proto_rawDescGZIP(), []int{1}
+}
+
+// IncidentNeed says why an incident needs a person. Of several reasons, the highest number is given.
+type IncidentNeed int32
+
+const (
+	IncidentNeed_INCIDENT_NEED_UNSPECIFIED IncidentNeed = 0
+	// The detector asks for a review: it limits senders that may be legitimate, or has no rule against a harm.
+	IncidentNeed_INCIDENT_NEED_REVIEW IncidentNeed = 1
+	// No rule acts on an attack, and nobody chose that. This includes links.
+	IncidentNeed_INCIDENT_NEED_NOT_MITIGATED IncidentNeed = 2
+	// Too much of an attack gets through the rules.
+	IncidentNeed_INCIDENT_NEED_LEAKS IncidentNeed = 3
+	// A mitigation awaits approval.
+	IncidentNeed_INCIDENT_NEED_APPROVAL IncidentNeed = 4
+	// The rules leave a service worse off than no rule would.
+	IncidentNeed_INCIDENT_NEED_RULE_HARMS IncidentNeed = 5
+	// The harm check finds the customer harmed.
+	IncidentNeed_INCIDENT_NEED_HARMED IncidentNeed = 6
+)
+
+// Enum value maps for IncidentNeed.
+var (
+	IncidentNeed_name = map[int32]string{
+		0: "INCIDENT_NEED_UNSPECIFIED",
+		1: "INCIDENT_NEED_REVIEW",
+		2: "INCIDENT_NEED_NOT_MITIGATED",
+		3: "INCIDENT_NEED_LEAKS",
+		4: "INCIDENT_NEED_APPROVAL",
+		5: "INCIDENT_NEED_RULE_HARMS",
+		6: "INCIDENT_NEED_HARMED",
+	}
+	IncidentNeed_value = map[string]int32{
+		"INCIDENT_NEED_UNSPECIFIED":   0,
+		"INCIDENT_NEED_REVIEW":        1,
+		"INCIDENT_NEED_NOT_MITIGATED": 2,
+		"INCIDENT_NEED_LEAKS":         3,
+		"INCIDENT_NEED_APPROVAL":      4,
+		"INCIDENT_NEED_RULE_HARMS":    5,
+		"INCIDENT_NEED_HARMED":        6,
+	}
+)
+
+func (x IncidentNeed) Enum() *IncidentNeed {
+	p := new(IncidentNeed)
+	*p = x
+	return p
+}
+
+func (x IncidentNeed) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (IncidentNeed) Descriptor() protoreflect.EnumDescriptor {
+	return file_tidegate_v1_traffic_proto_enumTypes[2].Descriptor()
+}
+
+func (IncidentNeed) Type() protoreflect.EnumType {
+	return &file_tidegate_v1_traffic_proto_enumTypes[2]
+}
+
+func (x IncidentNeed) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use IncidentNeed.Descriptor instead.
+func (IncidentNeed) EnumDescriptor() ([]byte, []int) {
+	return file_tidegate_v1_traffic_proto_rawDescGZIP(), []int{2}
+}
+
+// HarmCause is the evidence of a harm.
+type HarmCause int32
+
+const (
+	HarmCause_HARM_CAUSE_UNSPECIFIED HarmCause = 0
+	// Unusual traffic and the usual traffic together exceed the line or the shared circuit.
+	HarmCause_HARM_CAUSE_OVERLOAD HarmCause = 1
+	// The usual traffic has collapsed beside unusual traffic, whatever the stated capacity.
+	HarmCause_HARM_CAUSE_COLLAPSE HarmCause = 2
+	// The usual traffic has collapsed under the rules, or they drop most of it.
+	HarmCause_HARM_CAUSE_RULES HarmCause = 3
+)
+
+// Enum value maps for HarmCause.
+var (
+	HarmCause_name = map[int32]string{
+		0: "HARM_CAUSE_UNSPECIFIED",
+		1: "HARM_CAUSE_OVERLOAD",
+		2: "HARM_CAUSE_COLLAPSE",
+		3: "HARM_CAUSE_RULES",
+	}
+	HarmCause_value = map[string]int32{
+		"HARM_CAUSE_UNSPECIFIED": 0,
+		"HARM_CAUSE_OVERLOAD":    1,
+		"HARM_CAUSE_COLLAPSE":    2,
+		"HARM_CAUSE_RULES":       3,
+	}
+)
+
+func (x HarmCause) Enum() *HarmCause {
+	p := new(HarmCause)
+	*p = x
+	return p
+}
+
+func (x HarmCause) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (HarmCause) Descriptor() protoreflect.EnumDescriptor {
+	return file_tidegate_v1_traffic_proto_enumTypes[3].Descriptor()
+}
+
+func (HarmCause) Type() protoreflect.EnumType {
+	return &file_tidegate_v1_traffic_proto_enumTypes[3]
+}
+
+func (x HarmCause) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use HarmCause.Descriptor instead.
+func (HarmCause) EnumDescriptor() ([]byte, []int) {
+	return file_tidegate_v1_traffic_proto_rawDescGZIP(), []int{3}
+}
+
 // ListAttacksRequest selects attacks; what is empty selects all.
 type ListAttacksRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -99,7 +279,9 @@ type ListAttacksRequest struct {
 	// With mitigation: also the attacks on addresses within its targets that it was not started for.
 	Overlapping bool `protobuf:"varint,4,opt,name=overlapping,proto3" json:"overlapping,omitempty"`
 	// Also fill in recorded, from this time on.
-	Since         *timestamppb.Timestamp `protobuf:"bytes,5,opt,name=since,proto3" json:"since,omitempty"`
+	Since *timestamppb.Timestamp `protobuf:"bytes,5,opt,name=since,proto3" json:"since,omitempty"`
+	// Leave out the attacks that have Attack.harmless.
+	HideHarmless  bool `protobuf:"varint,6,opt,name=hide_harmless,json=hideHarmless,proto3" json:"hide_harmless,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -169,6 +351,13 @@ func (x *ListAttacksRequest) GetSince() *timestamppb.Timestamp {
 	return nil
 }
 
+func (x *ListAttacksRequest) GetHideHarmless() bool {
+	if x != nil {
+		return x.HideHarmless
+	}
+	return false
+}
+
 type ListAttacksResponse struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Attacks []*Attack              `protobuf:"bytes,1,rep,name=attacks,proto3" json:"attacks,omitempty"`
@@ -182,9 +371,17 @@ type ListAttacksResponse struct {
 	TotalHit uint32 `protobuf:"varint,6,opt,name=total_hit,json=totalHit,proto3" json:"total_hit,omitempty"`
 	// Estimates for the selected mitigations that are announced without a reported attack, such as manual ones.
 	Unreported []*MitigationEffect `protobuf:"bytes,7,rep,name=unreported,proto3" json:"unreported,omitempty"`
-	// With since: the attacks that the answering node has recorded and that had not ended by then, the latest first, whatever the limit.
+	// With since: the attacks that the answering node has recorded and that had not ended by then, the latest first, about 2,000 at most.
 	// Only attack and ended are set, without estimates and prepared rules: GetAttack has the rest.
-	Recorded      []*AttackSummary `protobuf:"bytes,8,rep,name=recorded,proto3" json:"recorded,omitempty"`
+	Recorded []*AttackSummary `protobuf:"bytes,8,rep,name=recorded,proto3" json:"recorded,omitempty"`
+	// How many current attacks hide_harmless has left out.
+	HiddenHarmless uint32 `protobuf:"varint,9,opt,name=hidden_harmless,json=hiddenHarmless,proto3" json:"hidden_harmless,omitempty"`
+	// The selected customers that the harm check finds harmed now, whether or not an attack is reported.
+	Harmed []*Harm `protobuf:"bytes,10,rep,name=harmed,proto3" json:"harmed,omitempty"`
+	// With since: the incidents of the recorded attacks, and those without a report, as in ListIncidents.
+	Incidents []*Incident `protobuf:"bytes,11,rep,name=incidents,proto3" json:"incidents,omitempty"`
+	// With since: what the history lacks, and why, as clauses.
+	Missing       []string `protobuf:"bytes,12,rep,name=missing,proto3" json:"missing,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -271,6 +468,34 @@ func (x *ListAttacksResponse) GetUnreported() []*MitigationEffect {
 func (x *ListAttacksResponse) GetRecorded() []*AttackSummary {
 	if x != nil {
 		return x.Recorded
+	}
+	return nil
+}
+
+func (x *ListAttacksResponse) GetHiddenHarmless() uint32 {
+	if x != nil {
+		return x.HiddenHarmless
+	}
+	return 0
+}
+
+func (x *ListAttacksResponse) GetHarmed() []*Harm {
+	if x != nil {
+		return x.Harmed
+	}
+	return nil
+}
+
+func (x *ListAttacksResponse) GetIncidents() []*Incident {
+	if x != nil {
+		return x.Incidents
+	}
+	return nil
+}
+
+func (x *ListAttacksResponse) GetMissing() []string {
+	if x != nil {
+		return x.Missing
 	}
 	return nil
 }
@@ -388,6 +613,10 @@ type Effect struct {
 	DoubtfulBitsPerSecond float64 `protobuf:"fixed64,40,opt,name=doubtful_bits_per_second,json=doubtfulBitsPerSecond,proto3" json:"doubtful_bits_per_second,omitempty"`
 	// What routers say against the estimate, as a clause; empty: nothing. The shares above then are those of the routers.
 	Contradiction string `protobuf:"bytes,41,opt,name=contradiction,proto3" json:"contradiction,omitempty"`
+	// Router counters show that the rules drop far more than they match in the flow samples. Harms and contradiction are set too.
+	Overblocks bool `protobuf:"varint,42,opt,name=overblocks,proto3" json:"overblocks,omitempty"`
+	// The last seconds hold no samples of the attack. The rates above, if any, are means over a longer period.
+	Paused        bool `protobuf:"varint,43,opt,name=paused,proto3" json:"paused,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -576,6 +805,20 @@ func (x *Effect) GetContradiction() string {
 	return ""
 }
 
+func (x *Effect) GetOverblocks() bool {
+	if x != nil {
+		return x.Overblocks
+	}
+	return false
+}
+
+func (x *Effect) GetPaused() bool {
+	if x != nil {
+		return x.Paused
+	}
+	return false
+}
+
 // Attack is an attack, however many collectors, detectors and signals report it. It has the highest rate among them, and the state of
 // the one that needs the most attention.
 type Attack struct {
@@ -642,8 +885,18 @@ type Attack struct {
 	Confidence float64 `protobuf:"fixed64,70,opt,name=confidence,proto3" json:"confidence,omitempty"`
 	// What its detector estimates that signatures would do; unset: not stated.
 	SignatureEffect *SignatureEffect `protobuf:"bytes,91,opt,name=signature_effect,json=signatureEffect,proto3" json:"signature_effect,omitempty"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// The incident that it belongs to; empty during its first second.
+	Incident string `protobuf:"bytes,92,opt,name=incident,proto3" json:"incident,omitempty"`
+	// The traffic may be legitimate, is small for the customer's line, and does no measured harm.
+	Harmless bool `protobuf:"varint,93,opt,name=harmless,proto3" json:"harmless,omitempty"`
+	// The attack_id of each of its reports.
+	AttackIds []string `protobuf:"bytes,94,rep,name=attack_ids,json=attackIds,proto3" json:"attack_ids,omitempty"`
+	// As in Signal.
+	NeedsPerson                   bool    `protobuf:"varint,95,opt,name=needs_person,json=needsPerson,proto3" json:"needs_person,omitempty"`
+	Contradiction                 string  `protobuf:"bytes,96,opt,name=contradiction,proto3" json:"contradiction,omitempty"`
+	MeasuredCapacityBitsPerSecond float64 `protobuf:"fixed64,97,opt,name=measured_capacity_bits_per_second,json=measuredCapacityBitsPerSecond,proto3" json:"measured_capacity_bits_per_second,omitempty"`
+	unknownFields                 protoimpl.UnknownFields
+	sizeCache                     protoimpl.SizeCache
 }
 
 func (x *Attack) Reset() {
@@ -928,6 +1181,48 @@ func (x *Attack) GetSignatureEffect() *SignatureEffect {
 	return nil
 }
 
+func (x *Attack) GetIncident() string {
+	if x != nil {
+		return x.Incident
+	}
+	return ""
+}
+
+func (x *Attack) GetHarmless() bool {
+	if x != nil {
+		return x.Harmless
+	}
+	return false
+}
+
+func (x *Attack) GetAttackIds() []string {
+	if x != nil {
+		return x.AttackIds
+	}
+	return nil
+}
+
+func (x *Attack) GetNeedsPerson() bool {
+	if x != nil {
+		return x.NeedsPerson
+	}
+	return false
+}
+
+func (x *Attack) GetContradiction() string {
+	if x != nil {
+		return x.Contradiction
+	}
+	return ""
+}
+
+func (x *Attack) GetMeasuredCapacityBitsPerSecond() float64 {
+	if x != nil {
+		return x.MeasuredCapacityBitsPerSecond
+	}
+	return 0
+}
+
 // SignatureEffect is what discarding the signatures of an attack would do. Shares are from 0 to 1.
 type SignatureEffect struct {
 	state       protoimpl.MessageState `protogen:"open.v1"`
@@ -989,7 +1284,7 @@ type GetTrafficRequest struct {
 	Mitigation string                 `protobuf:"bytes,2,opt,name=mitigation,proto3" json:"mitigation,omitempty"`
 	// How far back; unset: 1 h, which is also the longest for a customer or a mitigation. All together are kept for 24 h.
 	Last *durationpb.Duration `protobuf:"bytes,3,opt,name=last,proto3" json:"last,omitempty"`
-	// With mitigation, instead of last: its whole life in at most 120 points. Nodes keep that on disk for 7 days after it ends.
+	// With mitigation, instead of last: its whole life in at most 120 points. Nodes keep that as long as incidents.
 	History       bool `protobuf:"varint,4,opt,name=history,proto3" json:"history,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1431,8 +1726,10 @@ type GetAttackResponse struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Summary *AttackSummary         `protobuf:"bytes,1,opt,name=summary,proto3" json:"summary,omitempty"`
 	// When the previous attacks that the request selects were first reported, the latest first; at most 10.
-	Earlier       []*timestamppb.Timestamp `protobuf:"bytes,2,rep,name=earlier,proto3" json:"earlier,omitempty"`
-	Read          *ReadInfo                `protobuf:"bytes,3,opt,name=read,proto3" json:"read,omitempty"`
+	Earlier []*timestamppb.Timestamp `protobuf:"bytes,2,rep,name=earlier,proto3" json:"earlier,omitempty"`
+	Read    *ReadInfo                `protobuf:"bytes,3,opt,name=read,proto3" json:"read,omitempty"`
+	// The incident that the attack belongs to, with its timeline. Its attacks are brief, as in ListAttacksResponse.recorded.
+	Incident      *Incident `protobuf:"bytes,4,opt,name=incident,proto3" json:"incident,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1488,7 +1785,14 @@ func (x *GetAttackResponse) GetRead() *ReadInfo {
 	return nil
 }
 
-// AttackSummary describes an attack. Each node makes it from its own flow store, and keeps it on disk for 7 days after the attack.
+func (x *GetAttackResponse) GetIncident() *Incident {
+	if x != nil {
+		return x.Incident
+	}
+	return nil
+}
+
+// AttackSummary describes an attack. Each node makes it from its own flow store, and keeps it with its incident.
 // What comes from flow samples is an estimate.
 type AttackSummary struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1615,6 +1919,1148 @@ func (x *AttackSummary) GetMissing() []string {
 	return nil
 }
 
+// Incident is everything that happened to one victim without a break of 10 minutes, whatever the vectors, targets, detectors and mode.
+// The victim is a customer, one of its links, or an address that belongs to no customer.
+type Incident struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// For example "I20261231-031500-4f2a9c07". It is the same on all nodes, and after a restore.
+	Id           string       `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	Kind         IncidentKind `protobuf:"varint,2,opt,name=kind,proto3,enum=tidegate.v1.IncidentKind" json:"kind,omitempty"`
+	Customer     string       `protobuf:"bytes,3,opt,name=customer,proto3" json:"customer,omitempty"`
+	CustomerName string       `protobuf:"bytes,4,opt,name=customer_name,json=customerName,proto3" json:"customer_name,omitempty"`
+	// The link that is attacked; empty: none.
+	Link  string                 `protobuf:"bytes,5,opt,name=link,proto3" json:"link,omitempty"`
+	Began *timestamppb.Timestamp `protobuf:"bytes,6,opt,name=began,proto3" json:"began,omitempty"`
+	// Unset: it goes on. It is unset again if the attack resumes within 10 minutes.
+	Ended *timestamppb.Timestamp `protobuf:"bytes,7,opt,name=ended,proto3" json:"ended,omitempty"`
+	// All that it has had, in the order of their first appearance; at most 256 of each.
+	Targets     []string `protobuf:"bytes,8,rep,name=targets,proto3" json:"targets,omitempty"`
+	Vectors     []string `protobuf:"bytes,9,rep,name=vectors,proto3" json:"vectors,omitempty"`
+	Mitigations []string `protobuf:"bytes,10,rep,name=mitigations,proto3" json:"mitigations,omitempty"`
+	Detectors   []string `protobuf:"bytes,11,rep,name=detectors,proto3" json:"detectors,omitempty"`
+	// The latest state of the attack that needs the most attention, and the reason, as in Attack.
+	State   AttackState `protobuf:"varint,12,opt,name=state,proto3,enum=tidegate.v1.AttackState" json:"state,omitempty"`
+	WhyCode string      `protobuf:"bytes,13,opt,name=why_code,json=whyCode,proto3" json:"why_code,omitempty"`
+	Why     string      `protobuf:"bytes,14,opt,name=why,proto3" json:"why,omitempty"`
+	// Why a person has to act now; unspecified: nobody has to.
+	Need IncidentNeed `protobuf:"varint,15,opt,name=need,proto3,enum=tidegate.v1.IncidentNeed" json:"need,omitempty"`
+	// Of all its attacks together, as reported or estimated; 0: unknown.
+	BitsPerSecond        float64 `protobuf:"fixed64,16,opt,name=bits_per_second,json=bitsPerSecond,proto3" json:"bits_per_second,omitempty"`
+	PeakBitsPerSecond    float64 `protobuf:"fixed64,17,opt,name=peak_bits_per_second,json=peakBitsPerSecond,proto3" json:"peak_bits_per_second,omitempty"`
+	PeakPacketsPerSecond float64 `protobuf:"fixed64,18,opt,name=peak_packets_per_second,json=peakPacketsPerSecond,proto3" json:"peak_packets_per_second,omitempty"`
+	// When its first rule was announced; unset: none was. The time to mitigate is from began until then.
+	Mitigated *timestamppb.Timestamp `protobuf:"bytes,19,opt,name=mitigated,proto3" json:"mitigated,omitempty"`
+	// Its detector was in observe mode at the latest report.
+	ObserveMode bool `protobuf:"varint,20,opt,name=observe_mode,json=observeMode,proto3" json:"observe_mode,omitempty"`
+	// The latest finding of the harm check; unset: it never found harm. It is current while need is INCIDENT_NEED_HARMED.
+	Harm *Harm `protobuf:"bytes,21,opt,name=harm,proto3" json:"harm,omitempty"`
+	// Unset: nobody has marked it.
+	Mark *IncidentMark `protobuf:"bytes,22,opt,name=mark,proto3" json:"mark,omitempty"`
+	// For how long a node has followed it. Of two nodes' records, the longer one is kept.
+	Followed *durationpb.Duration `protobuf:"bytes,23,opt,name=followed,proto3" json:"followed,omitempty"`
+	// Attack incidents that begin within 60 seconds of the first one share its ID here, so that they are notified together.
+	Group string `protobuf:"bytes,24,opt,name=group,proto3" json:"group,omitempty"`
+	// The victim is the network's own protected space.
+	Infrastructure bool `protobuf:"varint,25,opt,name=infrastructure,proto3" json:"infrastructure,omitempty"`
+	// In order; at most 500 events, of which the first 100 are always kept.
+	Timeline []*IncidentEvent `protobuf:"bytes,30,rep,name=timeline,proto3" json:"timeline,omitempty"`
+	// The attack traffic of all its attacks together, without the usual traffic.
+	Traffic *GetTrafficResponse `protobuf:"bytes,31,opt,name=traffic,proto3" json:"traffic,omitempty"`
+	// In the order in which they began; at most 256.
+	Attacks []*AttackSummary `protobuf:"bytes,32,rep,name=attacks,proto3" json:"attacks,omitempty"`
+	// Only with GetIncidentRequest.with_sources.
+	Sources       *SampledSources `protobuf:"bytes,33,opt,name=sources,proto3" json:"sources,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Incident) Reset() {
+	*x = Incident{}
+	mi := &file_tidegate_v1_traffic_proto_msgTypes[13]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Incident) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Incident) ProtoMessage() {}
+
+func (x *Incident) ProtoReflect() protoreflect.Message {
+	mi := &file_tidegate_v1_traffic_proto_msgTypes[13]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Incident.ProtoReflect.Descriptor instead.
+func (*Incident) Descriptor() ([]byte, []int) {
+	return file_tidegate_v1_traffic_proto_rawDescGZIP(), []int{13}
+}
+
+func (x *Incident) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *Incident) GetKind() IncidentKind {
+	if x != nil {
+		return x.Kind
+	}
+	return IncidentKind_INCIDENT_KIND_UNSPECIFIED
+}
+
+func (x *Incident) GetCustomer() string {
+	if x != nil {
+		return x.Customer
+	}
+	return ""
+}
+
+func (x *Incident) GetCustomerName() string {
+	if x != nil {
+		return x.CustomerName
+	}
+	return ""
+}
+
+func (x *Incident) GetLink() string {
+	if x != nil {
+		return x.Link
+	}
+	return ""
+}
+
+func (x *Incident) GetBegan() *timestamppb.Timestamp {
+	if x != nil {
+		return x.Began
+	}
+	return nil
+}
+
+func (x *Incident) GetEnded() *timestamppb.Timestamp {
+	if x != nil {
+		return x.Ended
+	}
+	return nil
+}
+
+func (x *Incident) GetTargets() []string {
+	if x != nil {
+		return x.Targets
+	}
+	return nil
+}
+
+func (x *Incident) GetVectors() []string {
+	if x != nil {
+		return x.Vectors
+	}
+	return nil
+}
+
+func (x *Incident) GetMitigations() []string {
+	if x != nil {
+		return x.Mitigations
+	}
+	return nil
+}
+
+func (x *Incident) GetDetectors() []string {
+	if x != nil {
+		return x.Detectors
+	}
+	return nil
+}
+
+func (x *Incident) GetState() AttackState {
+	if x != nil {
+		return x.State
+	}
+	return AttackState_ATTACK_STATE_UNSPECIFIED
+}
+
+func (x *Incident) GetWhyCode() string {
+	if x != nil {
+		return x.WhyCode
+	}
+	return ""
+}
+
+func (x *Incident) GetWhy() string {
+	if x != nil {
+		return x.Why
+	}
+	return ""
+}
+
+func (x *Incident) GetNeed() IncidentNeed {
+	if x != nil {
+		return x.Need
+	}
+	return IncidentNeed_INCIDENT_NEED_UNSPECIFIED
+}
+
+func (x *Incident) GetBitsPerSecond() float64 {
+	if x != nil {
+		return x.BitsPerSecond
+	}
+	return 0
+}
+
+func (x *Incident) GetPeakBitsPerSecond() float64 {
+	if x != nil {
+		return x.PeakBitsPerSecond
+	}
+	return 0
+}
+
+func (x *Incident) GetPeakPacketsPerSecond() float64 {
+	if x != nil {
+		return x.PeakPacketsPerSecond
+	}
+	return 0
+}
+
+func (x *Incident) GetMitigated() *timestamppb.Timestamp {
+	if x != nil {
+		return x.Mitigated
+	}
+	return nil
+}
+
+func (x *Incident) GetObserveMode() bool {
+	if x != nil {
+		return x.ObserveMode
+	}
+	return false
+}
+
+func (x *Incident) GetHarm() *Harm {
+	if x != nil {
+		return x.Harm
+	}
+	return nil
+}
+
+func (x *Incident) GetMark() *IncidentMark {
+	if x != nil {
+		return x.Mark
+	}
+	return nil
+}
+
+func (x *Incident) GetFollowed() *durationpb.Duration {
+	if x != nil {
+		return x.Followed
+	}
+	return nil
+}
+
+func (x *Incident) GetGroup() string {
+	if x != nil {
+		return x.Group
+	}
+	return ""
+}
+
+func (x *Incident) GetInfrastructure() bool {
+	if x != nil {
+		return x.Infrastructure
+	}
+	return false
+}
+
+func (x *Incident) GetTimeline() []*IncidentEvent {
+	if x != nil {
+		return x.Timeline
+	}
+	return nil
+}
+
+func (x *Incident) GetTraffic() *GetTrafficResponse {
+	if x != nil {
+		return x.Traffic
+	}
+	return nil
+}
+
+func (x *Incident) GetAttacks() []*AttackSummary {
+	if x != nil {
+		return x.Attacks
+	}
+	return nil
+}
+
+func (x *Incident) GetSources() *SampledSources {
+	if x != nil {
+		return x.Sources
+	}
+	return nil
+}
+
+// IncidentEvent is an entry of a timeline.
+type IncidentEvent struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	At    *timestamppb.Timestamp `protobuf:"bytes,1,opt,name=at,proto3" json:"at,omitempty"`
+	// attack (a new vector or target), mitigation, need, relief (the need is over), ended or resumed.
+	What string `protobuf:"bytes,2,opt,name=what,proto3" json:"what,omitempty"`
+	// For people to read.
+	Text string `protobuf:"bytes,3,opt,name=text,proto3" json:"text,omitempty"`
+	// The mitigation that it is about; empty: none.
+	Mitigation string `protobuf:"bytes,4,opt,name=mitigation,proto3" json:"mitigation,omitempty"`
+	// The reason or the detector's words. Customers do not see it.
+	Detail        string `protobuf:"bytes,5,opt,name=detail,proto3" json:"detail,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *IncidentEvent) Reset() {
+	*x = IncidentEvent{}
+	mi := &file_tidegate_v1_traffic_proto_msgTypes[14]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *IncidentEvent) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*IncidentEvent) ProtoMessage() {}
+
+func (x *IncidentEvent) ProtoReflect() protoreflect.Message {
+	mi := &file_tidegate_v1_traffic_proto_msgTypes[14]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use IncidentEvent.ProtoReflect.Descriptor instead.
+func (*IncidentEvent) Descriptor() ([]byte, []int) {
+	return file_tidegate_v1_traffic_proto_rawDescGZIP(), []int{14}
+}
+
+func (x *IncidentEvent) GetAt() *timestamppb.Timestamp {
+	if x != nil {
+		return x.At
+	}
+	return nil
+}
+
+func (x *IncidentEvent) GetWhat() string {
+	if x != nil {
+		return x.What
+	}
+	return ""
+}
+
+func (x *IncidentEvent) GetText() string {
+	if x != nil {
+		return x.Text
+	}
+	return ""
+}
+
+func (x *IncidentEvent) GetMitigation() string {
+	if x != nil {
+		return x.Mitigation
+	}
+	return ""
+}
+
+func (x *IncidentEvent) GetDetail() string {
+	if x != nil {
+		return x.Detail
+	}
+	return ""
+}
+
+// IncidentMark is a person's judgement of an incident.
+type IncidentMark struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// False: the mark was taken back.
+	NotAnAttack   bool                   `protobuf:"varint,1,opt,name=not_an_attack,json=notAnAttack,proto3" json:"not_an_attack,omitempty"`
+	By            string                 `protobuf:"bytes,2,opt,name=by,proto3" json:"by,omitempty"`
+	At            *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=at,proto3" json:"at,omitempty"`
+	Reason        string                 `protobuf:"bytes,4,opt,name=reason,proto3" json:"reason,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *IncidentMark) Reset() {
+	*x = IncidentMark{}
+	mi := &file_tidegate_v1_traffic_proto_msgTypes[15]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *IncidentMark) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*IncidentMark) ProtoMessage() {}
+
+func (x *IncidentMark) ProtoReflect() protoreflect.Message {
+	mi := &file_tidegate_v1_traffic_proto_msgTypes[15]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use IncidentMark.ProtoReflect.Descriptor instead.
+func (*IncidentMark) Descriptor() ([]byte, []int) {
+	return file_tidegate_v1_traffic_proto_rawDescGZIP(), []int{15}
+}
+
+func (x *IncidentMark) GetNotAnAttack() bool {
+	if x != nil {
+		return x.NotAnAttack
+	}
+	return false
+}
+
+func (x *IncidentMark) GetBy() string {
+	if x != nil {
+		return x.By
+	}
+	return ""
+}
+
+func (x *IncidentMark) GetAt() *timestamppb.Timestamp {
+	if x != nil {
+		return x.At
+	}
+	return nil
+}
+
+func (x *IncidentMark) GetReason() string {
+	if x != nil {
+		return x.Reason
+	}
+	return ""
+}
+
+// Harm is a finding of the harm check, which reads flow samples and ignores what detectors say. Rates include Ethernet framing.
+type Harm struct {
+	state    protoimpl.MessageState `protogen:"open.v1"`
+	Customer string                 `protobuf:"bytes,1,opt,name=customer,proto3" json:"customer,omitempty"`
+	Cause    HarmCause              `protobuf:"varint,2,opt,name=cause,proto3,enum=tidegate.v1.HarmCause" json:"cause,omitempty"`
+	Since    *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=since,proto3" json:"since,omitempty"`
+	// The finding with its figures, as a clause.
+	Text string `protobuf:"bytes,4,opt,name=text,proto3" json:"text,omitempty"`
+	// The unusual traffic that the rules pass.
+	UnusualBitsPerSecond float64 `protobuf:"fixed64,5,opt,name=unusual_bits_per_second,json=unusualBitsPerSecond,proto3" json:"unusual_bits_per_second,omitempty"`
+	// The address that receives the most of it; empty: there is none.
+	Target        string `protobuf:"bytes,6,opt,name=target,proto3" json:"target,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Harm) Reset() {
+	*x = Harm{}
+	mi := &file_tidegate_v1_traffic_proto_msgTypes[16]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Harm) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Harm) ProtoMessage() {}
+
+func (x *Harm) ProtoReflect() protoreflect.Message {
+	mi := &file_tidegate_v1_traffic_proto_msgTypes[16]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Harm.ProtoReflect.Descriptor instead.
+func (*Harm) Descriptor() ([]byte, []int) {
+	return file_tidegate_v1_traffic_proto_rawDescGZIP(), []int{16}
+}
+
+func (x *Harm) GetCustomer() string {
+	if x != nil {
+		return x.Customer
+	}
+	return ""
+}
+
+func (x *Harm) GetCause() HarmCause {
+	if x != nil {
+		return x.Cause
+	}
+	return HarmCause_HARM_CAUSE_UNSPECIFIED
+}
+
+func (x *Harm) GetSince() *timestamppb.Timestamp {
+	if x != nil {
+		return x.Since
+	}
+	return nil
+}
+
+func (x *Harm) GetText() string {
+	if x != nil {
+		return x.Text
+	}
+	return ""
+}
+
+func (x *Harm) GetUnusualBitsPerSecond() float64 {
+	if x != nil {
+		return x.UnusualBitsPerSecond
+	}
+	return 0
+}
+
+func (x *Harm) GetTarget() string {
+	if x != nil {
+		return x.Target
+	}
+	return ""
+}
+
+// SampledSources are the senders of an incident's unusual traffic, from flow samples. Sources of the usual traffic are left out.
+type SampledSources struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The largest first; at most 1,000.
+	Sources []*SampledSource `protobuf:"bytes,1,rep,name=sources,proto3" json:"sources,omitempty"`
+	// More sources were sampled than are kept.
+	Truncated bool `protobuf:"varint,2,opt,name=truncated,proto3" json:"truncated,omitempty"`
+	// The sources were deleted at the end of their retention.
+	Expired       bool `protobuf:"varint,3,opt,name=expired,proto3" json:"expired,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SampledSources) Reset() {
+	*x = SampledSources{}
+	mi := &file_tidegate_v1_traffic_proto_msgTypes[17]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SampledSources) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SampledSources) ProtoMessage() {}
+
+func (x *SampledSources) ProtoReflect() protoreflect.Message {
+	mi := &file_tidegate_v1_traffic_proto_msgTypes[17]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SampledSources.ProtoReflect.Descriptor instead.
+func (*SampledSources) Descriptor() ([]byte, []int) {
+	return file_tidegate_v1_traffic_proto_rawDescGZIP(), []int{17}
+}
+
+func (x *SampledSources) GetSources() []*SampledSource {
+	if x != nil {
+		return x.Sources
+	}
+	return nil
+}
+
+func (x *SampledSources) GetTruncated() bool {
+	if x != nil {
+		return x.Truncated
+	}
+	return false
+}
+
+func (x *SampledSources) GetExpired() bool {
+	if x != nil {
+		return x.Expired
+	}
+	return false
+}
+
+// SampledSource is what one address sent with one protocol. The address may be spoofed.
+type SampledSource struct {
+	state     protoimpl.MessageState `protogen:"open.v1"`
+	Address   string                 `protobuf:"bytes,1,opt,name=address,proto3" json:"address,omitempty"`
+	Protocol  uint32                 `protobuf:"varint,2,opt,name=protocol,proto3" json:"protocol,omitempty"`
+	FirstSeen *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=first_seen,json=firstSeen,proto3" json:"first_seen,omitempty"`
+	LastSeen  *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=last_seen,json=lastSeen,proto3" json:"last_seen,omitempty"`
+	// Those of the sample at first_seen.
+	SourcePort      uint32 `protobuf:"varint,5,opt,name=source_port,json=sourcePort,proto3" json:"source_port,omitempty"`
+	Destination     string `protobuf:"bytes,6,opt,name=destination,proto3" json:"destination,omitempty"`
+	DestinationPort uint32 `protobuf:"varint,7,opt,name=destination_port,json=destinationPort,proto3" json:"destination_port,omitempty"`
+	// The union over all samples.
+	TcpFlags uint32 `protobuf:"varint,8,opt,name=tcp_flags,json=tcpFlags,proto3" json:"tcp_flags,omitempty"`
+	// Sampled packets, and the highest sampling rate among them (1 in N).
+	Samples      uint64 `protobuf:"varint,9,opt,name=samples,proto3" json:"samples,omitempty"`
+	SamplingRate uint64 `protobuf:"varint,10,opt,name=sampling_rate,json=samplingRate,proto3" json:"sampling_rate,omitempty"`
+	// Estimated totals. Bytes are those of IP.
+	Packets float64 `protobuf:"fixed64,11,opt,name=packets,proto3" json:"packets,omitempty"`
+	Bytes   float64 `protobuf:"fixed64,12,opt,name=bytes,proto3" json:"bytes,omitempty"`
+	// 0: the flows do not say.
+	SourceAs      uint32 `protobuf:"varint,13,opt,name=source_as,json=sourceAs,proto3" json:"source_as,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SampledSource) Reset() {
+	*x = SampledSource{}
+	mi := &file_tidegate_v1_traffic_proto_msgTypes[18]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SampledSource) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SampledSource) ProtoMessage() {}
+
+func (x *SampledSource) ProtoReflect() protoreflect.Message {
+	mi := &file_tidegate_v1_traffic_proto_msgTypes[18]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SampledSource.ProtoReflect.Descriptor instead.
+func (*SampledSource) Descriptor() ([]byte, []int) {
+	return file_tidegate_v1_traffic_proto_rawDescGZIP(), []int{18}
+}
+
+func (x *SampledSource) GetAddress() string {
+	if x != nil {
+		return x.Address
+	}
+	return ""
+}
+
+func (x *SampledSource) GetProtocol() uint32 {
+	if x != nil {
+		return x.Protocol
+	}
+	return 0
+}
+
+func (x *SampledSource) GetFirstSeen() *timestamppb.Timestamp {
+	if x != nil {
+		return x.FirstSeen
+	}
+	return nil
+}
+
+func (x *SampledSource) GetLastSeen() *timestamppb.Timestamp {
+	if x != nil {
+		return x.LastSeen
+	}
+	return nil
+}
+
+func (x *SampledSource) GetSourcePort() uint32 {
+	if x != nil {
+		return x.SourcePort
+	}
+	return 0
+}
+
+func (x *SampledSource) GetDestination() string {
+	if x != nil {
+		return x.Destination
+	}
+	return ""
+}
+
+func (x *SampledSource) GetDestinationPort() uint32 {
+	if x != nil {
+		return x.DestinationPort
+	}
+	return 0
+}
+
+func (x *SampledSource) GetTcpFlags() uint32 {
+	if x != nil {
+		return x.TcpFlags
+	}
+	return 0
+}
+
+func (x *SampledSource) GetSamples() uint64 {
+	if x != nil {
+		return x.Samples
+	}
+	return 0
+}
+
+func (x *SampledSource) GetSamplingRate() uint64 {
+	if x != nil {
+		return x.SamplingRate
+	}
+	return 0
+}
+
+func (x *SampledSource) GetPackets() float64 {
+	if x != nil {
+		return x.Packets
+	}
+	return 0
+}
+
+func (x *SampledSource) GetBytes() float64 {
+	if x != nil {
+		return x.Bytes
+	}
+	return 0
+}
+
+func (x *SampledSource) GetSourceAs() uint32 {
+	if x != nil {
+		return x.SourceAs
+	}
+	return 0
+}
+
+// ListIncidentsRequest selects incidents; what is empty selects all.
+type ListIncidentsRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Customer's id. The customer may have been deleted since.
+	Customer string `protobuf:"bytes,1,opt,name=customer,proto3" json:"customer,omitempty"`
+	// An address or a prefix that overlaps a target.
+	Target string `protobuf:"bytes,2,opt,name=target,proto3" json:"target,omitempty"`
+	Vector string `protobuf:"bytes,3,opt,name=vector,proto3" json:"vector,omitempty"`
+	// Those that had not ended by since, and began before until.
+	Since *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=since,proto3" json:"since,omitempty"`
+	Until *timestamppb.Timestamp `protobuf:"bytes,5,opt,name=until,proto3" json:"until,omitempty"`
+	// Also those of INCIDENT_KIND_HARMLESS.
+	WithHarmless bool `protobuf:"varint,6,opt,name=with_harmless,json=withHarmless,proto3" json:"with_harmless,omitempty"`
+	// At most this many, up to 10,000; 0 means 1,000.
+	Limit uint32 `protobuf:"varint,7,opt,name=limit,proto3" json:"limit,omitempty"`
+	// The next_page_token of the previous response.
+	PageToken     string `protobuf:"bytes,8,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListIncidentsRequest) Reset() {
+	*x = ListIncidentsRequest{}
+	mi := &file_tidegate_v1_traffic_proto_msgTypes[19]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListIncidentsRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListIncidentsRequest) ProtoMessage() {}
+
+func (x *ListIncidentsRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_tidegate_v1_traffic_proto_msgTypes[19]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListIncidentsRequest.ProtoReflect.Descriptor instead.
+func (*ListIncidentsRequest) Descriptor() ([]byte, []int) {
+	return file_tidegate_v1_traffic_proto_rawDescGZIP(), []int{19}
+}
+
+func (x *ListIncidentsRequest) GetCustomer() string {
+	if x != nil {
+		return x.Customer
+	}
+	return ""
+}
+
+func (x *ListIncidentsRequest) GetTarget() string {
+	if x != nil {
+		return x.Target
+	}
+	return ""
+}
+
+func (x *ListIncidentsRequest) GetVector() string {
+	if x != nil {
+		return x.Vector
+	}
+	return ""
+}
+
+func (x *ListIncidentsRequest) GetSince() *timestamppb.Timestamp {
+	if x != nil {
+		return x.Since
+	}
+	return nil
+}
+
+func (x *ListIncidentsRequest) GetUntil() *timestamppb.Timestamp {
+	if x != nil {
+		return x.Until
+	}
+	return nil
+}
+
+func (x *ListIncidentsRequest) GetWithHarmless() bool {
+	if x != nil {
+		return x.WithHarmless
+	}
+	return false
+}
+
+func (x *ListIncidentsRequest) GetLimit() uint32 {
+	if x != nil {
+		return x.Limit
+	}
+	return 0
+}
+
+func (x *ListIncidentsRequest) GetPageToken() string {
+	if x != nil {
+		return x.PageToken
+	}
+	return ""
+}
+
+type ListIncidentsResponse struct {
+	state     protoimpl.MessageState `protogen:"open.v1"`
+	Incidents []*Incident            `protobuf:"bytes,1,rep,name=incidents,proto3" json:"incidents,omitempty"`
+	// Empty on the last page.
+	NextPageToken string `protobuf:"bytes,2,opt,name=next_page_token,json=nextPageToken,proto3" json:"next_page_token,omitempty"`
+	// What the history lacks, and why, as clauses.
+	Missing       []string  `protobuf:"bytes,3,rep,name=missing,proto3" json:"missing,omitempty"`
+	Read          *ReadInfo `protobuf:"bytes,4,opt,name=read,proto3" json:"read,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListIncidentsResponse) Reset() {
+	*x = ListIncidentsResponse{}
+	mi := &file_tidegate_v1_traffic_proto_msgTypes[20]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListIncidentsResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListIncidentsResponse) ProtoMessage() {}
+
+func (x *ListIncidentsResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_tidegate_v1_traffic_proto_msgTypes[20]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListIncidentsResponse.ProtoReflect.Descriptor instead.
+func (*ListIncidentsResponse) Descriptor() ([]byte, []int) {
+	return file_tidegate_v1_traffic_proto_rawDescGZIP(), []int{20}
+}
+
+func (x *ListIncidentsResponse) GetIncidents() []*Incident {
+	if x != nil {
+		return x.Incidents
+	}
+	return nil
+}
+
+func (x *ListIncidentsResponse) GetNextPageToken() string {
+	if x != nil {
+		return x.NextPageToken
+	}
+	return ""
+}
+
+func (x *ListIncidentsResponse) GetMissing() []string {
+	if x != nil {
+		return x.Missing
+	}
+	return nil
+}
+
+func (x *ListIncidentsResponse) GetRead() *ReadInfo {
+	if x != nil {
+		return x.Read
+	}
+	return nil
+}
+
+type GetIncidentRequest struct {
+	state       protoimpl.MessageState `protogen:"open.v1"`
+	Id          string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	WithSources bool                   `protobuf:"varint,2,opt,name=with_sources,json=withSources,proto3" json:"with_sources,omitempty"`
+	// Only an incident of this customer.
+	Customer      string `protobuf:"bytes,3,opt,name=customer,proto3" json:"customer,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GetIncidentRequest) Reset() {
+	*x = GetIncidentRequest{}
+	mi := &file_tidegate_v1_traffic_proto_msgTypes[21]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GetIncidentRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GetIncidentRequest) ProtoMessage() {}
+
+func (x *GetIncidentRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_tidegate_v1_traffic_proto_msgTypes[21]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GetIncidentRequest.ProtoReflect.Descriptor instead.
+func (*GetIncidentRequest) Descriptor() ([]byte, []int) {
+	return file_tidegate_v1_traffic_proto_rawDescGZIP(), []int{21}
+}
+
+func (x *GetIncidentRequest) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *GetIncidentRequest) GetWithSources() bool {
+	if x != nil {
+		return x.WithSources
+	}
+	return false
+}
+
+func (x *GetIncidentRequest) GetCustomer() string {
+	if x != nil {
+		return x.Customer
+	}
+	return ""
+}
+
+type GetIncidentResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Incident      *Incident              `protobuf:"bytes,1,opt,name=incident,proto3" json:"incident,omitempty"`
+	Read          *ReadInfo              `protobuf:"bytes,2,opt,name=read,proto3" json:"read,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GetIncidentResponse) Reset() {
+	*x = GetIncidentResponse{}
+	mi := &file_tidegate_v1_traffic_proto_msgTypes[22]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GetIncidentResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GetIncidentResponse) ProtoMessage() {}
+
+func (x *GetIncidentResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_tidegate_v1_traffic_proto_msgTypes[22]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GetIncidentResponse.ProtoReflect.Descriptor instead.
+func (*GetIncidentResponse) Descriptor() ([]byte, []int) {
+	return file_tidegate_v1_traffic_proto_rawDescGZIP(), []int{22}
+}
+
+func (x *GetIncidentResponse) GetIncident() *Incident {
+	if x != nil {
+		return x.Incident
+	}
+	return nil
+}
+
+func (x *GetIncidentResponse) GetRead() *ReadInfo {
+	if x != nil {
+		return x.Read
+	}
+	return nil
+}
+
+type MarkIncidentRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Id    string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	// False takes the mark back.
+	NotAnAttack bool `protobuf:"varint,2,opt,name=not_an_attack,json=notAnAttack,proto3" json:"not_an_attack,omitempty"`
+	// Required.
+	Reason        string `protobuf:"bytes,3,opt,name=reason,proto3" json:"reason,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *MarkIncidentRequest) Reset() {
+	*x = MarkIncidentRequest{}
+	mi := &file_tidegate_v1_traffic_proto_msgTypes[23]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *MarkIncidentRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*MarkIncidentRequest) ProtoMessage() {}
+
+func (x *MarkIncidentRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_tidegate_v1_traffic_proto_msgTypes[23]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use MarkIncidentRequest.ProtoReflect.Descriptor instead.
+func (*MarkIncidentRequest) Descriptor() ([]byte, []int) {
+	return file_tidegate_v1_traffic_proto_rawDescGZIP(), []int{23}
+}
+
+func (x *MarkIncidentRequest) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *MarkIncidentRequest) GetNotAnAttack() bool {
+	if x != nil {
+		return x.NotAnAttack
+	}
+	return false
+}
+
+func (x *MarkIncidentRequest) GetReason() string {
+	if x != nil {
+		return x.Reason
+	}
+	return ""
+}
+
+type MarkIncidentResponse struct {
+	state    protoimpl.MessageState `protogen:"open.v1"`
+	Incident *Incident              `protobuf:"bytes,1,opt,name=incident,proto3" json:"incident,omitempty"`
+	// Its mitigations that are still announced.
+	Announced     []string `protobuf:"bytes,2,rep,name=announced,proto3" json:"announced,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *MarkIncidentResponse) Reset() {
+	*x = MarkIncidentResponse{}
+	mi := &file_tidegate_v1_traffic_proto_msgTypes[24]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *MarkIncidentResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*MarkIncidentResponse) ProtoMessage() {}
+
+func (x *MarkIncidentResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_tidegate_v1_traffic_proto_msgTypes[24]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use MarkIncidentResponse.ProtoReflect.Descriptor instead.
+func (*MarkIncidentResponse) Descriptor() ([]byte, []int) {
+	return file_tidegate_v1_traffic_proto_rawDescGZIP(), []int{24}
+}
+
+func (x *MarkIncidentResponse) GetIncident() *Incident {
+	if x != nil {
+		return x.Incident
+	}
+	return nil
+}
+
+func (x *MarkIncidentResponse) GetAnnounced() []string {
+	if x != nil {
+		return x.Announced
+	}
+	return nil
+}
+
 // AttackAction is a change of the rules against an attack.
 type AttackAction struct {
 	state      protoimpl.MessageState `protogen:"open.v1"`
@@ -1628,7 +3074,7 @@ type AttackAction struct {
 
 func (x *AttackAction) Reset() {
 	*x = AttackAction{}
-	mi := &file_tidegate_v1_traffic_proto_msgTypes[13]
+	mi := &file_tidegate_v1_traffic_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1640,7 +3086,7 @@ func (x *AttackAction) String() string {
 func (*AttackAction) ProtoMessage() {}
 
 func (x *AttackAction) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_traffic_proto_msgTypes[13]
+	mi := &file_tidegate_v1_traffic_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1653,7 +3099,7 @@ func (x *AttackAction) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AttackAction.ProtoReflect.Descriptor instead.
 func (*AttackAction) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_traffic_proto_rawDescGZIP(), []int{13}
+	return file_tidegate_v1_traffic_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *AttackAction) GetAt() *timestamppb.Timestamp {
@@ -1693,7 +3139,7 @@ type Breakdown struct {
 
 func (x *Breakdown) Reset() {
 	*x = Breakdown{}
-	mi := &file_tidegate_v1_traffic_proto_msgTypes[14]
+	mi := &file_tidegate_v1_traffic_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1705,7 +3151,7 @@ func (x *Breakdown) String() string {
 func (*Breakdown) ProtoMessage() {}
 
 func (x *Breakdown) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_traffic_proto_msgTypes[14]
+	mi := &file_tidegate_v1_traffic_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1718,7 +3164,7 @@ func (x *Breakdown) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Breakdown.ProtoReflect.Descriptor instead.
 func (*Breakdown) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_traffic_proto_rawDescGZIP(), []int{14}
+	return file_tidegate_v1_traffic_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *Breakdown) GetDimension() string {
@@ -1757,7 +3203,7 @@ type TrafficPart struct {
 
 func (x *TrafficPart) Reset() {
 	*x = TrafficPart{}
-	mi := &file_tidegate_v1_traffic_proto_msgTypes[15]
+	mi := &file_tidegate_v1_traffic_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1769,7 +3215,7 @@ func (x *TrafficPart) String() string {
 func (*TrafficPart) ProtoMessage() {}
 
 func (x *TrafficPart) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_traffic_proto_msgTypes[15]
+	mi := &file_tidegate_v1_traffic_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1782,7 +3228,7 @@ func (x *TrafficPart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TrafficPart.ProtoReflect.Descriptor instead.
 func (*TrafficPart) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_traffic_proto_rawDescGZIP(), []int{15}
+	return file_tidegate_v1_traffic_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *TrafficPart) GetValue() string {
@@ -1824,7 +3270,7 @@ var File_tidegate_v1_traffic_proto protoreflect.FileDescriptor
 
 const file_tidegate_v1_traffic_proto_rawDesc = "" +
 	"\n" +
-	"\x19tidegate/v1/traffic.proto\x12\vtidegate.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x1ctidegate/v1/mitigation.proto\x1a\x18tidegate/v1/signal.proto\"\xba\x01\n" +
+	"\x19tidegate/v1/traffic.proto\x12\vtidegate.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x1ctidegate/v1/mitigation.proto\x1a\x18tidegate/v1/signal.proto\"\xdf\x01\n" +
 	"\x12ListAttacksRequest\x12\x1a\n" +
 	"\bcustomer\x18\x01 \x01(\tR\bcustomer\x12\x1e\n" +
 	"\n" +
@@ -1832,7 +3278,8 @@ const file_tidegate_v1_traffic_proto_rawDesc = "" +
 	"mitigation\x12\x14\n" +
 	"\x05limit\x18\x03 \x01(\rR\x05limit\x12 \n" +
 	"\voverlapping\x18\x04 \x01(\bR\voverlapping\x120\n" +
-	"\x05since\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\x05since\"\xe9\x02\n" +
+	"\x05since\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\x05since\x12#\n" +
+	"\rhide_harmless\x18\x06 \x01(\bR\fhideHarmless\"\x8c\x04\n" +
 	"\x13ListAttacksResponse\x12-\n" +
 	"\aattacks\x18\x01 \x03(\v2\x13.tidegate.v1.AttackR\aattacks\x12\x14\n" +
 	"\x05total\x18\x02 \x01(\rR\x05total\x12\x1d\n" +
@@ -1844,14 +3291,19 @@ const file_tidegate_v1_traffic_proto_rawDesc = "" +
 	"\n" +
 	"unreported\x18\a \x03(\v2\x1d.tidegate.v1.MitigationEffectR\n" +
 	"unreported\x126\n" +
-	"\brecorded\x18\b \x03(\v2\x1a.tidegate.v1.AttackSummaryR\brecorded\"\x95\x01\n" +
+	"\brecorded\x18\b \x03(\v2\x1a.tidegate.v1.AttackSummaryR\brecorded\x12'\n" +
+	"\x0fhidden_harmless\x18\t \x01(\rR\x0ehiddenHarmless\x12)\n" +
+	"\x06harmed\x18\n" +
+	" \x03(\v2\x11.tidegate.v1.HarmR\x06harmed\x123\n" +
+	"\tincidents\x18\v \x03(\v2\x15.tidegate.v1.IncidentR\tincidents\x12\x18\n" +
+	"\amissing\x18\f \x03(\tR\amissing\"\x95\x01\n" +
 	"\x10MitigationEffect\x12\x1e\n" +
 	"\n" +
 	"mitigation\x18\x01 \x01(\tR\n" +
 	"mitigation\x12\x1a\n" +
 	"\bcustomer\x18\x02 \x01(\tR\bcustomer\x12\x18\n" +
 	"\atargets\x18\x03 \x03(\tR\atargets\x12+\n" +
-	"\x06effect\x18\x04 \x01(\v2\x13.tidegate.v1.EffectR\x06effect\"\xa2\t\n" +
+	"\x06effect\x18\x04 \x01(\v2\x13.tidegate.v1.EffectR\x06effect\"\xda\t\n" +
 	"\x06Effect\x12\x18\n" +
 	"\aunknown\x18\x01 \x01(\tR\aunknown\x12/\n" +
 	"\x05as_of\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x04asOf\x128\n" +
@@ -1876,7 +3328,11 @@ const file_tidegate_v1_traffic_proto_rawDesc = "" +
 	"stopped_by\x18\x13 \x01(\tR\tstoppedBy\x12\x1b\n" +
 	"\tharmed_by\x18\x14 \x01(\tR\bharmedBy\x127\n" +
 	"\x18doubtful_bits_per_second\x18( \x01(\x01R\x15doubtfulBitsPerSecond\x12$\n" +
-	"\rcontradiction\x18) \x01(\tR\rcontradictionB\x19\n" +
+	"\rcontradiction\x18) \x01(\tR\rcontradiction\x12\x1e\n" +
+	"\n" +
+	"overblocks\x18* \x01(\bR\n" +
+	"overblocks\x12\x16\n" +
+	"\x06paused\x18+ \x01(\bR\x06pausedB\x19\n" +
 	"\x17_attack_bits_per_secondB\x1c\n" +
 	"\x1a_attack_packets_per_secondB\x10\n" +
 	"\x0e_matched_shareB\x0f\n" +
@@ -1885,7 +3341,7 @@ const file_tidegate_v1_traffic_proto_rawDesc = "" +
 	"\x18_dropped_bits_per_secondB\x1d\n" +
 	"\x1b_legitimate_bits_per_secondB\x18\n" +
 	"\x16_legitimate_lost_shareB\x15\n" +
-	"\x13_service_lost_share\"\x90\v\n" +
+	"\x13_service_lost_share\"\xfa\f\n" +
 	"\x06Attack\x12\x16\n" +
 	"\x06source\x18\x01 \x01(\tR\x06source\x12\x1b\n" +
 	"\tattack_id\x18\x02 \x01(\tR\battackId\x12\x1a\n" +
@@ -1929,7 +3385,14 @@ const file_tidegate_v1_traffic_proto_rawDesc = "" +
 	"\n" +
 	"confidence\x18F \x01(\x01R\n" +
 	"confidence\x12G\n" +
-	"\x10signature_effect\x18[ \x01(\v2\x1c.tidegate.v1.SignatureEffectR\x0fsignatureEffectB\x1a\n" +
+	"\x10signature_effect\x18[ \x01(\v2\x1c.tidegate.v1.SignatureEffectR\x0fsignatureEffect\x12\x1a\n" +
+	"\bincident\x18\\ \x01(\tR\bincident\x12\x1a\n" +
+	"\bharmless\x18] \x01(\bR\bharmless\x12\x1d\n" +
+	"\n" +
+	"attack_ids\x18^ \x03(\tR\tattackIds\x12!\n" +
+	"\fneeds_person\x18_ \x01(\bR\vneedsPerson\x12$\n" +
+	"\rcontradiction\x18` \x01(\tR\rcontradiction\x12H\n" +
+	"!measured_capacity_bits_per_second\x18a \x01(\x01R\x1dmeasuredCapacityBitsPerSecondB\x1a\n" +
 	"\x18_through_bits_per_secondB\x0f\n" +
 	"\r_passed_share\"y\n" +
 	"\x0fSignatureEffect\x12!\n" +
@@ -1987,11 +3450,12 @@ const file_tidegate_v1_traffic_proto_rawDesc = "" +
 	"mitigation\x18\x02 \x01(\tR\n" +
 	"mitigation\x12*\n" +
 	"\x02at\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\x02at\x12\x1a\n" +
-	"\bcustomer\x18\x04 \x01(\tR\bcustomer\"\xaa\x01\n" +
+	"\bcustomer\x18\x04 \x01(\tR\bcustomer\"\xdd\x01\n" +
 	"\x11GetAttackResponse\x124\n" +
 	"\asummary\x18\x01 \x01(\v2\x1a.tidegate.v1.AttackSummaryR\asummary\x124\n" +
 	"\aearlier\x18\x02 \x03(\v2\x1a.google.protobuf.TimestampR\aearlier\x12)\n" +
-	"\x04read\x18\x03 \x01(\v2\x15.tidegate.v1.ReadInfoR\x04read\"\xa6\x04\n" +
+	"\x04read\x18\x03 \x01(\v2\x15.tidegate.v1.ReadInfoR\x04read\x121\n" +
+	"\bincident\x18\x04 \x01(\v2\x15.tidegate.v1.IncidentR\bincident\"\xa6\x04\n" +
 	"\rAttackSummary\x12+\n" +
 	"\x06attack\x18\x01 \x01(\v2\x13.tidegate.v1.AttackR\x06attack\x120\n" +
 	"\x05ended\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x05ended\x129\n" +
@@ -2004,7 +3468,108 @@ const file_tidegate_v1_traffic_proto_rawDesc = "" +
 	"\bservices\x18\t \x03(\v2\x15.tidegate.v1.DeliveryR\bservices\x12\x18\n" +
 	"\amissing\x18\n" +
 	" \x03(\tR\amissingB\x18\n" +
-	"\x16_usual_bits_per_second\"n\n" +
+	"\x16_usual_bits_per_second\"\x9a\t\n" +
+	"\bIncident\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\x12-\n" +
+	"\x04kind\x18\x02 \x01(\x0e2\x19.tidegate.v1.IncidentKindR\x04kind\x12\x1a\n" +
+	"\bcustomer\x18\x03 \x01(\tR\bcustomer\x12#\n" +
+	"\rcustomer_name\x18\x04 \x01(\tR\fcustomerName\x12\x12\n" +
+	"\x04link\x18\x05 \x01(\tR\x04link\x120\n" +
+	"\x05began\x18\x06 \x01(\v2\x1a.google.protobuf.TimestampR\x05began\x120\n" +
+	"\x05ended\x18\a \x01(\v2\x1a.google.protobuf.TimestampR\x05ended\x12\x18\n" +
+	"\atargets\x18\b \x03(\tR\atargets\x12\x18\n" +
+	"\avectors\x18\t \x03(\tR\avectors\x12 \n" +
+	"\vmitigations\x18\n" +
+	" \x03(\tR\vmitigations\x12\x1c\n" +
+	"\tdetectors\x18\v \x03(\tR\tdetectors\x12.\n" +
+	"\x05state\x18\f \x01(\x0e2\x18.tidegate.v1.AttackStateR\x05state\x12\x19\n" +
+	"\bwhy_code\x18\r \x01(\tR\awhyCode\x12\x10\n" +
+	"\x03why\x18\x0e \x01(\tR\x03why\x12-\n" +
+	"\x04need\x18\x0f \x01(\x0e2\x19.tidegate.v1.IncidentNeedR\x04need\x12&\n" +
+	"\x0fbits_per_second\x18\x10 \x01(\x01R\rbitsPerSecond\x12/\n" +
+	"\x14peak_bits_per_second\x18\x11 \x01(\x01R\x11peakBitsPerSecond\x125\n" +
+	"\x17peak_packets_per_second\x18\x12 \x01(\x01R\x14peakPacketsPerSecond\x128\n" +
+	"\tmitigated\x18\x13 \x01(\v2\x1a.google.protobuf.TimestampR\tmitigated\x12!\n" +
+	"\fobserve_mode\x18\x14 \x01(\bR\vobserveMode\x12%\n" +
+	"\x04harm\x18\x15 \x01(\v2\x11.tidegate.v1.HarmR\x04harm\x12-\n" +
+	"\x04mark\x18\x16 \x01(\v2\x19.tidegate.v1.IncidentMarkR\x04mark\x125\n" +
+	"\bfollowed\x18\x17 \x01(\v2\x19.google.protobuf.DurationR\bfollowed\x12\x14\n" +
+	"\x05group\x18\x18 \x01(\tR\x05group\x12&\n" +
+	"\x0einfrastructure\x18\x19 \x01(\bR\x0einfrastructure\x126\n" +
+	"\btimeline\x18\x1e \x03(\v2\x1a.tidegate.v1.IncidentEventR\btimeline\x129\n" +
+	"\atraffic\x18\x1f \x01(\v2\x1f.tidegate.v1.GetTrafficResponseR\atraffic\x124\n" +
+	"\aattacks\x18  \x03(\v2\x1a.tidegate.v1.AttackSummaryR\aattacks\x125\n" +
+	"\asources\x18! \x01(\v2\x1b.tidegate.v1.SampledSourcesR\asources\"\x9b\x01\n" +
+	"\rIncidentEvent\x12*\n" +
+	"\x02at\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\x02at\x12\x12\n" +
+	"\x04what\x18\x02 \x01(\tR\x04what\x12\x12\n" +
+	"\x04text\x18\x03 \x01(\tR\x04text\x12\x1e\n" +
+	"\n" +
+	"mitigation\x18\x04 \x01(\tR\n" +
+	"mitigation\x12\x16\n" +
+	"\x06detail\x18\x05 \x01(\tR\x06detail\"\x86\x01\n" +
+	"\fIncidentMark\x12\"\n" +
+	"\rnot_an_attack\x18\x01 \x01(\bR\vnotAnAttack\x12\x0e\n" +
+	"\x02by\x18\x02 \x01(\tR\x02by\x12*\n" +
+	"\x02at\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\x02at\x12\x16\n" +
+	"\x06reason\x18\x04 \x01(\tR\x06reason\"\xe5\x01\n" +
+	"\x04Harm\x12\x1a\n" +
+	"\bcustomer\x18\x01 \x01(\tR\bcustomer\x12,\n" +
+	"\x05cause\x18\x02 \x01(\x0e2\x16.tidegate.v1.HarmCauseR\x05cause\x120\n" +
+	"\x05since\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\x05since\x12\x12\n" +
+	"\x04text\x18\x04 \x01(\tR\x04text\x125\n" +
+	"\x17unusual_bits_per_second\x18\x05 \x01(\x01R\x14unusualBitsPerSecond\x12\x16\n" +
+	"\x06target\x18\x06 \x01(\tR\x06target\"~\n" +
+	"\x0eSampledSources\x124\n" +
+	"\asources\x18\x01 \x03(\v2\x1a.tidegate.v1.SampledSourceR\asources\x12\x1c\n" +
+	"\ttruncated\x18\x02 \x01(\bR\ttruncated\x12\x18\n" +
+	"\aexpired\x18\x03 \x01(\bR\aexpired\"\xd0\x03\n" +
+	"\rSampledSource\x12\x18\n" +
+	"\aaddress\x18\x01 \x01(\tR\aaddress\x12\x1a\n" +
+	"\bprotocol\x18\x02 \x01(\rR\bprotocol\x129\n" +
+	"\n" +
+	"first_seen\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\tfirstSeen\x127\n" +
+	"\tlast_seen\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\blastSeen\x12\x1f\n" +
+	"\vsource_port\x18\x05 \x01(\rR\n" +
+	"sourcePort\x12 \n" +
+	"\vdestination\x18\x06 \x01(\tR\vdestination\x12)\n" +
+	"\x10destination_port\x18\a \x01(\rR\x0fdestinationPort\x12\x1b\n" +
+	"\ttcp_flags\x18\b \x01(\rR\btcpFlags\x12\x18\n" +
+	"\asamples\x18\t \x01(\x04R\asamples\x12#\n" +
+	"\rsampling_rate\x18\n" +
+	" \x01(\x04R\fsamplingRate\x12\x18\n" +
+	"\apackets\x18\v \x01(\x01R\apackets\x12\x14\n" +
+	"\x05bytes\x18\f \x01(\x01R\x05bytes\x12\x1b\n" +
+	"\tsource_as\x18\r \x01(\rR\bsourceAs\"\xa0\x02\n" +
+	"\x14ListIncidentsRequest\x12\x1a\n" +
+	"\bcustomer\x18\x01 \x01(\tR\bcustomer\x12\x16\n" +
+	"\x06target\x18\x02 \x01(\tR\x06target\x12\x16\n" +
+	"\x06vector\x18\x03 \x01(\tR\x06vector\x120\n" +
+	"\x05since\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\x05since\x120\n" +
+	"\x05until\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\x05until\x12#\n" +
+	"\rwith_harmless\x18\x06 \x01(\bR\fwithHarmless\x12\x14\n" +
+	"\x05limit\x18\a \x01(\rR\x05limit\x12\x1d\n" +
+	"\n" +
+	"page_token\x18\b \x01(\tR\tpageToken\"\xb9\x01\n" +
+	"\x15ListIncidentsResponse\x123\n" +
+	"\tincidents\x18\x01 \x03(\v2\x15.tidegate.v1.IncidentR\tincidents\x12&\n" +
+	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\x12\x18\n" +
+	"\amissing\x18\x03 \x03(\tR\amissing\x12)\n" +
+	"\x04read\x18\x04 \x01(\v2\x15.tidegate.v1.ReadInfoR\x04read\"c\n" +
+	"\x12GetIncidentRequest\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\x12!\n" +
+	"\fwith_sources\x18\x02 \x01(\bR\vwithSources\x12\x1a\n" +
+	"\bcustomer\x18\x03 \x01(\tR\bcustomer\"s\n" +
+	"\x13GetIncidentResponse\x121\n" +
+	"\bincident\x18\x01 \x01(\v2\x15.tidegate.v1.IncidentR\bincident\x12)\n" +
+	"\x04read\x18\x02 \x01(\v2\x15.tidegate.v1.ReadInfoR\x04read\"a\n" +
+	"\x13MarkIncidentRequest\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\x12\"\n" +
+	"\rnot_an_attack\x18\x02 \x01(\bR\vnotAnAttack\x12\x16\n" +
+	"\x06reason\x18\x03 \x01(\tR\x06reason\"g\n" +
+	"\x14MarkIncidentResponse\x121\n" +
+	"\bincident\x18\x01 \x01(\v2\x15.tidegate.v1.IncidentR\bincident\x12\x1c\n" +
+	"\tannounced\x18\x02 \x03(\tR\tannounced\"n\n" +
 	"\fAttackAction\x12*\n" +
 	"\x02at\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\x02at\x12\x1e\n" +
 	"\n" +
@@ -2030,12 +3595,34 @@ const file_tidegate_v1_traffic_proto_rawDesc = "" +
 	"\x15ATTACK_STATE_AWAITING\x10\x02\x12\x15\n" +
 	"\x11ATTACK_STATE_HELD\x10\x03\x12\x19\n" +
 	"\x15ATTACK_STATE_UNPROVEN\x10\x04\x12\x19\n" +
-	"\x15ATTACK_STATE_OBSERVED\x10\x052\xfd\x01\n" +
+	"\x15ATTACK_STATE_OBSERVED\x10\x05*}\n" +
+	"\fIncidentKind\x12\x1d\n" +
+	"\x19INCIDENT_KIND_UNSPECIFIED\x10\x00\x12\x18\n" +
+	"\x14INCIDENT_KIND_ATTACK\x10\x01\x12\x1a\n" +
+	"\x16INCIDENT_KIND_HARMLESS\x10\x02\x12\x18\n" +
+	"\x14INCIDENT_KIND_MANUAL\x10\x03*\xd5\x01\n" +
+	"\fIncidentNeed\x12\x1d\n" +
+	"\x19INCIDENT_NEED_UNSPECIFIED\x10\x00\x12\x18\n" +
+	"\x14INCIDENT_NEED_REVIEW\x10\x01\x12\x1f\n" +
+	"\x1bINCIDENT_NEED_NOT_MITIGATED\x10\x02\x12\x17\n" +
+	"\x13INCIDENT_NEED_LEAKS\x10\x03\x12\x1a\n" +
+	"\x16INCIDENT_NEED_APPROVAL\x10\x04\x12\x1c\n" +
+	"\x18INCIDENT_NEED_RULE_HARMS\x10\x05\x12\x18\n" +
+	"\x14INCIDENT_NEED_HARMED\x10\x06*o\n" +
+	"\tHarmCause\x12\x1a\n" +
+	"\x16HARM_CAUSE_UNSPECIFIED\x10\x00\x12\x17\n" +
+	"\x13HARM_CAUSE_OVERLOAD\x10\x01\x12\x17\n" +
+	"\x13HARM_CAUSE_COLLAPSE\x10\x02\x12\x14\n" +
+	"\x10HARM_CAUSE_RULES\x10\x032\xfd\x01\n" +
 	"\x0eTrafficService\x12P\n" +
 	"\vListAttacks\x12\x1f.tidegate.v1.ListAttacksRequest\x1a .tidegate.v1.ListAttacksResponse\x12J\n" +
 	"\tGetAttack\x12\x1d.tidegate.v1.GetAttackRequest\x1a\x1e.tidegate.v1.GetAttackResponse\x12M\n" +
 	"\n" +
-	"GetTraffic\x12\x1e.tidegate.v1.GetTrafficRequest\x1a\x1f.tidegate.v1.GetTrafficResponseB;Z9github.com/tidegate/tidegate/proto/tidegate/v1;tidegatev1b\x06proto3"
+	"GetTraffic\x12\x1e.tidegate.v1.GetTrafficRequest\x1a\x1f.tidegate.v1.GetTrafficResponse2\x90\x02\n" +
+	"\x0fIncidentService\x12V\n" +
+	"\rListIncidents\x12!.tidegate.v1.ListIncidentsRequest\x1a\".tidegate.v1.ListIncidentsResponse\x12P\n" +
+	"\vGetIncident\x12\x1f.tidegate.v1.GetIncidentRequest\x1a .tidegate.v1.GetIncidentResponse\x12S\n" +
+	"\fMarkIncident\x12 .tidegate.v1.MarkIncidentRequest\x1a!.tidegate.v1.MarkIncidentResponseB;Z9github.com/tidegate/tidegate/proto/tidegate/v1;tidegatev1b\x06proto3"
 
 var (
 	file_tidegate_v1_traffic_proto_rawDescOnce sync.Once
@@ -2049,82 +3636,133 @@ func file_tidegate_v1_traffic_proto_rawDescGZIP() []byte {
 	return file_tidegate_v1_traffic_proto_rawDescData
 }
 
-var file_tidegate_v1_traffic_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_tidegate_v1_traffic_proto_msgTypes = make([]protoimpl.MessageInfo, 16)
+var file_tidegate_v1_traffic_proto_enumTypes = make([]protoimpl.EnumInfo, 4)
+var file_tidegate_v1_traffic_proto_msgTypes = make([]protoimpl.MessageInfo, 28)
 var file_tidegate_v1_traffic_proto_goTypes = []any{
 	(AttackState)(0),              // 0: tidegate.v1.AttackState
-	(*ListAttacksRequest)(nil),    // 1: tidegate.v1.ListAttacksRequest
-	(*ListAttacksResponse)(nil),   // 2: tidegate.v1.ListAttacksResponse
-	(*MitigationEffect)(nil),      // 3: tidegate.v1.MitigationEffect
-	(*Effect)(nil),                // 4: tidegate.v1.Effect
-	(*Attack)(nil),                // 5: tidegate.v1.Attack
-	(*SignatureEffect)(nil),       // 6: tidegate.v1.SignatureEffect
-	(*GetTrafficRequest)(nil),     // 7: tidegate.v1.GetTrafficRequest
-	(*GetTrafficResponse)(nil),    // 8: tidegate.v1.GetTrafficResponse
-	(*TrafficSummary)(nil),        // 9: tidegate.v1.TrafficSummary
-	(*TrafficPoint)(nil),          // 10: tidegate.v1.TrafficPoint
-	(*GetAttackRequest)(nil),      // 11: tidegate.v1.GetAttackRequest
-	(*GetAttackResponse)(nil),     // 12: tidegate.v1.GetAttackResponse
-	(*AttackSummary)(nil),         // 13: tidegate.v1.AttackSummary
-	(*AttackAction)(nil),          // 14: tidegate.v1.AttackAction
-	(*Breakdown)(nil),             // 15: tidegate.v1.Breakdown
-	(*TrafficPart)(nil),           // 16: tidegate.v1.TrafficPart
-	(*timestamppb.Timestamp)(nil), // 17: google.protobuf.Timestamp
-	(*ReadInfo)(nil),              // 18: tidegate.v1.ReadInfo
-	(*Proposal)(nil),              // 19: tidegate.v1.Proposal
-	(*StartRequest)(nil),          // 20: tidegate.v1.StartRequest
-	(*durationpb.Duration)(nil),   // 21: google.protobuf.Duration
-	(*Delivery)(nil),              // 22: tidegate.v1.Delivery
+	(IncidentKind)(0),             // 1: tidegate.v1.IncidentKind
+	(IncidentNeed)(0),             // 2: tidegate.v1.IncidentNeed
+	(HarmCause)(0),                // 3: tidegate.v1.HarmCause
+	(*ListAttacksRequest)(nil),    // 4: tidegate.v1.ListAttacksRequest
+	(*ListAttacksResponse)(nil),   // 5: tidegate.v1.ListAttacksResponse
+	(*MitigationEffect)(nil),      // 6: tidegate.v1.MitigationEffect
+	(*Effect)(nil),                // 7: tidegate.v1.Effect
+	(*Attack)(nil),                // 8: tidegate.v1.Attack
+	(*SignatureEffect)(nil),       // 9: tidegate.v1.SignatureEffect
+	(*GetTrafficRequest)(nil),     // 10: tidegate.v1.GetTrafficRequest
+	(*GetTrafficResponse)(nil),    // 11: tidegate.v1.GetTrafficResponse
+	(*TrafficSummary)(nil),        // 12: tidegate.v1.TrafficSummary
+	(*TrafficPoint)(nil),          // 13: tidegate.v1.TrafficPoint
+	(*GetAttackRequest)(nil),      // 14: tidegate.v1.GetAttackRequest
+	(*GetAttackResponse)(nil),     // 15: tidegate.v1.GetAttackResponse
+	(*AttackSummary)(nil),         // 16: tidegate.v1.AttackSummary
+	(*Incident)(nil),              // 17: tidegate.v1.Incident
+	(*IncidentEvent)(nil),         // 18: tidegate.v1.IncidentEvent
+	(*IncidentMark)(nil),          // 19: tidegate.v1.IncidentMark
+	(*Harm)(nil),                  // 20: tidegate.v1.Harm
+	(*SampledSources)(nil),        // 21: tidegate.v1.SampledSources
+	(*SampledSource)(nil),         // 22: tidegate.v1.SampledSource
+	(*ListIncidentsRequest)(nil),  // 23: tidegate.v1.ListIncidentsRequest
+	(*ListIncidentsResponse)(nil), // 24: tidegate.v1.ListIncidentsResponse
+	(*GetIncidentRequest)(nil),    // 25: tidegate.v1.GetIncidentRequest
+	(*GetIncidentResponse)(nil),   // 26: tidegate.v1.GetIncidentResponse
+	(*MarkIncidentRequest)(nil),   // 27: tidegate.v1.MarkIncidentRequest
+	(*MarkIncidentResponse)(nil),  // 28: tidegate.v1.MarkIncidentResponse
+	(*AttackAction)(nil),          // 29: tidegate.v1.AttackAction
+	(*Breakdown)(nil),             // 30: tidegate.v1.Breakdown
+	(*TrafficPart)(nil),           // 31: tidegate.v1.TrafficPart
+	(*timestamppb.Timestamp)(nil), // 32: google.protobuf.Timestamp
+	(*ReadInfo)(nil),              // 33: tidegate.v1.ReadInfo
+	(*Proposal)(nil),              // 34: tidegate.v1.Proposal
+	(*StartRequest)(nil),          // 35: tidegate.v1.StartRequest
+	(*durationpb.Duration)(nil),   // 36: google.protobuf.Duration
+	(*Delivery)(nil),              // 37: tidegate.v1.Delivery
 }
 var file_tidegate_v1_traffic_proto_depIdxs = []int32{
-	17, // 0: tidegate.v1.ListAttacksRequest.since:type_name -> google.protobuf.Timestamp
-	5,  // 1: tidegate.v1.ListAttacksResponse.attacks:type_name -> tidegate.v1.Attack
-	17, // 2: tidegate.v1.ListAttacksResponse.as_of:type_name -> google.protobuf.Timestamp
-	18, // 3: tidegate.v1.ListAttacksResponse.read:type_name -> tidegate.v1.ReadInfo
-	3,  // 4: tidegate.v1.ListAttacksResponse.unreported:type_name -> tidegate.v1.MitigationEffect
-	13, // 5: tidegate.v1.ListAttacksResponse.recorded:type_name -> tidegate.v1.AttackSummary
-	4,  // 6: tidegate.v1.MitigationEffect.effect:type_name -> tidegate.v1.Effect
-	17, // 7: tidegate.v1.Effect.as_of:type_name -> google.protobuf.Timestamp
-	17, // 8: tidegate.v1.Attack.first_reported:type_name -> google.protobuf.Timestamp
-	17, // 9: tidegate.v1.Attack.last_reported:type_name -> google.protobuf.Timestamp
-	0,  // 10: tidegate.v1.Attack.state:type_name -> tidegate.v1.AttackState
-	4,  // 11: tidegate.v1.Attack.effect:type_name -> tidegate.v1.Effect
-	19, // 12: tidegate.v1.Attack.proposal:type_name -> tidegate.v1.Proposal
-	20, // 13: tidegate.v1.Attack.prepared:type_name -> tidegate.v1.StartRequest
-	6,  // 14: tidegate.v1.Attack.signature_effect:type_name -> tidegate.v1.SignatureEffect
-	21, // 15: tidegate.v1.GetTrafficRequest.last:type_name -> google.protobuf.Duration
-	17, // 16: tidegate.v1.GetTrafficResponse.start:type_name -> google.protobuf.Timestamp
-	21, // 17: tidegate.v1.GetTrafficResponse.step:type_name -> google.protobuf.Duration
-	10, // 18: tidegate.v1.GetTrafficResponse.points:type_name -> tidegate.v1.TrafficPoint
-	4,  // 19: tidegate.v1.GetTrafficResponse.effect:type_name -> tidegate.v1.Effect
-	9,  // 20: tidegate.v1.GetTrafficResponse.summary:type_name -> tidegate.v1.TrafficSummary
-	17, // 21: tidegate.v1.TrafficSummary.peak_at:type_name -> google.protobuf.Timestamp
-	21, // 22: tidegate.v1.TrafficSummary.leaked:type_name -> google.protobuf.Duration
-	21, // 23: tidegate.v1.TrafficSummary.harmed:type_name -> google.protobuf.Duration
-	17, // 24: tidegate.v1.GetAttackRequest.at:type_name -> google.protobuf.Timestamp
-	13, // 25: tidegate.v1.GetAttackResponse.summary:type_name -> tidegate.v1.AttackSummary
-	17, // 26: tidegate.v1.GetAttackResponse.earlier:type_name -> google.protobuf.Timestamp
-	18, // 27: tidegate.v1.GetAttackResponse.read:type_name -> tidegate.v1.ReadInfo
-	5,  // 28: tidegate.v1.AttackSummary.attack:type_name -> tidegate.v1.Attack
-	17, // 29: tidegate.v1.AttackSummary.ended:type_name -> google.protobuf.Timestamp
-	8,  // 30: tidegate.v1.AttackSummary.traffic:type_name -> tidegate.v1.GetTrafficResponse
-	14, // 31: tidegate.v1.AttackSummary.actions:type_name -> tidegate.v1.AttackAction
-	17, // 32: tidegate.v1.AttackSummary.sampled:type_name -> google.protobuf.Timestamp
-	15, // 33: tidegate.v1.AttackSummary.composition:type_name -> tidegate.v1.Breakdown
-	22, // 34: tidegate.v1.AttackSummary.services:type_name -> tidegate.v1.Delivery
-	17, // 35: tidegate.v1.AttackAction.at:type_name -> google.protobuf.Timestamp
-	16, // 36: tidegate.v1.Breakdown.parts:type_name -> tidegate.v1.TrafficPart
-	1,  // 37: tidegate.v1.TrafficService.ListAttacks:input_type -> tidegate.v1.ListAttacksRequest
-	11, // 38: tidegate.v1.TrafficService.GetAttack:input_type -> tidegate.v1.GetAttackRequest
-	7,  // 39: tidegate.v1.TrafficService.GetTraffic:input_type -> tidegate.v1.GetTrafficRequest
-	2,  // 40: tidegate.v1.TrafficService.ListAttacks:output_type -> tidegate.v1.ListAttacksResponse
-	12, // 41: tidegate.v1.TrafficService.GetAttack:output_type -> tidegate.v1.GetAttackResponse
-	8,  // 42: tidegate.v1.TrafficService.GetTraffic:output_type -> tidegate.v1.GetTrafficResponse
-	40, // [40:43] is the sub-list for method output_type
-	37, // [37:40] is the sub-list for method input_type
-	37, // [37:37] is the sub-list for extension type_name
-	37, // [37:37] is the sub-list for extension extendee
-	0,  // [0:37] is the sub-list for field type_name
+	32, // 0: tidegate.v1.ListAttacksRequest.since:type_name -> google.protobuf.Timestamp
+	8,  // 1: tidegate.v1.ListAttacksResponse.attacks:type_name -> tidegate.v1.Attack
+	32, // 2: tidegate.v1.ListAttacksResponse.as_of:type_name -> google.protobuf.Timestamp
+	33, // 3: tidegate.v1.ListAttacksResponse.read:type_name -> tidegate.v1.ReadInfo
+	6,  // 4: tidegate.v1.ListAttacksResponse.unreported:type_name -> tidegate.v1.MitigationEffect
+	16, // 5: tidegate.v1.ListAttacksResponse.recorded:type_name -> tidegate.v1.AttackSummary
+	20, // 6: tidegate.v1.ListAttacksResponse.harmed:type_name -> tidegate.v1.Harm
+	17, // 7: tidegate.v1.ListAttacksResponse.incidents:type_name -> tidegate.v1.Incident
+	7,  // 8: tidegate.v1.MitigationEffect.effect:type_name -> tidegate.v1.Effect
+	32, // 9: tidegate.v1.Effect.as_of:type_name -> google.protobuf.Timestamp
+	32, // 10: tidegate.v1.Attack.first_reported:type_name -> google.protobuf.Timestamp
+	32, // 11: tidegate.v1.Attack.last_reported:type_name -> google.protobuf.Timestamp
+	0,  // 12: tidegate.v1.Attack.state:type_name -> tidegate.v1.AttackState
+	7,  // 13: tidegate.v1.Attack.effect:type_name -> tidegate.v1.Effect
+	34, // 14: tidegate.v1.Attack.proposal:type_name -> tidegate.v1.Proposal
+	35, // 15: tidegate.v1.Attack.prepared:type_name -> tidegate.v1.StartRequest
+	9,  // 16: tidegate.v1.Attack.signature_effect:type_name -> tidegate.v1.SignatureEffect
+	36, // 17: tidegate.v1.GetTrafficRequest.last:type_name -> google.protobuf.Duration
+	32, // 18: tidegate.v1.GetTrafficResponse.start:type_name -> google.protobuf.Timestamp
+	36, // 19: tidegate.v1.GetTrafficResponse.step:type_name -> google.protobuf.Duration
+	13, // 20: tidegate.v1.GetTrafficResponse.points:type_name -> tidegate.v1.TrafficPoint
+	7,  // 21: tidegate.v1.GetTrafficResponse.effect:type_name -> tidegate.v1.Effect
+	12, // 22: tidegate.v1.GetTrafficResponse.summary:type_name -> tidegate.v1.TrafficSummary
+	32, // 23: tidegate.v1.TrafficSummary.peak_at:type_name -> google.protobuf.Timestamp
+	36, // 24: tidegate.v1.TrafficSummary.leaked:type_name -> google.protobuf.Duration
+	36, // 25: tidegate.v1.TrafficSummary.harmed:type_name -> google.protobuf.Duration
+	32, // 26: tidegate.v1.GetAttackRequest.at:type_name -> google.protobuf.Timestamp
+	16, // 27: tidegate.v1.GetAttackResponse.summary:type_name -> tidegate.v1.AttackSummary
+	32, // 28: tidegate.v1.GetAttackResponse.earlier:type_name -> google.protobuf.Timestamp
+	33, // 29: tidegate.v1.GetAttackResponse.read:type_name -> tidegate.v1.ReadInfo
+	17, // 30: tidegate.v1.GetAttackResponse.incident:type_name -> tidegate.v1.Incident
+	8,  // 31: tidegate.v1.AttackSummary.attack:type_name -> tidegate.v1.Attack
+	32, // 32: tidegate.v1.AttackSummary.ended:type_name -> google.protobuf.Timestamp
+	11, // 33: tidegate.v1.AttackSummary.traffic:type_name -> tidegate.v1.GetTrafficResponse
+	29, // 34: tidegate.v1.AttackSummary.actions:type_name -> tidegate.v1.AttackAction
+	32, // 35: tidegate.v1.AttackSummary.sampled:type_name -> google.protobuf.Timestamp
+	30, // 36: tidegate.v1.AttackSummary.composition:type_name -> tidegate.v1.Breakdown
+	37, // 37: tidegate.v1.AttackSummary.services:type_name -> tidegate.v1.Delivery
+	1,  // 38: tidegate.v1.Incident.kind:type_name -> tidegate.v1.IncidentKind
+	32, // 39: tidegate.v1.Incident.began:type_name -> google.protobuf.Timestamp
+	32, // 40: tidegate.v1.Incident.ended:type_name -> google.protobuf.Timestamp
+	0,  // 41: tidegate.v1.Incident.state:type_name -> tidegate.v1.AttackState
+	2,  // 42: tidegate.v1.Incident.need:type_name -> tidegate.v1.IncidentNeed
+	32, // 43: tidegate.v1.Incident.mitigated:type_name -> google.protobuf.Timestamp
+	20, // 44: tidegate.v1.Incident.harm:type_name -> tidegate.v1.Harm
+	19, // 45: tidegate.v1.Incident.mark:type_name -> tidegate.v1.IncidentMark
+	36, // 46: tidegate.v1.Incident.followed:type_name -> google.protobuf.Duration
+	18, // 47: tidegate.v1.Incident.timeline:type_name -> tidegate.v1.IncidentEvent
+	11, // 48: tidegate.v1.Incident.traffic:type_name -> tidegate.v1.GetTrafficResponse
+	16, // 49: tidegate.v1.Incident.attacks:type_name -> tidegate.v1.AttackSummary
+	21, // 50: tidegate.v1.Incident.sources:type_name -> tidegate.v1.SampledSources
+	32, // 51: tidegate.v1.IncidentEvent.at:type_name -> google.protobuf.Timestamp
+	32, // 52: tidegate.v1.IncidentMark.at:type_name -> google.protobuf.Timestamp
+	3,  // 53: tidegate.v1.Harm.cause:type_name -> tidegate.v1.HarmCause
+	32, // 54: tidegate.v1.Harm.since:type_name -> google.protobuf.Timestamp
+	22, // 55: tidegate.v1.SampledSources.sources:type_name -> tidegate.v1.SampledSource
+	32, // 56: tidegate.v1.SampledSource.first_seen:type_name -> google.protobuf.Timestamp
+	32, // 57: tidegate.v1.SampledSource.last_seen:type_name -> google.protobuf.Timestamp
+	32, // 58: tidegate.v1.ListIncidentsRequest.since:type_name -> google.protobuf.Timestamp
+	32, // 59: tidegate.v1.ListIncidentsRequest.until:type_name -> google.protobuf.Timestamp
+	17, // 60: tidegate.v1.ListIncidentsResponse.incidents:type_name -> tidegate.v1.Incident
+	33, // 61: tidegate.v1.ListIncidentsResponse.read:type_name -> tidegate.v1.ReadInfo
+	17, // 62: tidegate.v1.GetIncidentResponse.incident:type_name -> tidegate.v1.Incident
+	33, // 63: tidegate.v1.GetIncidentResponse.read:type_name -> tidegate.v1.ReadInfo
+	17, // 64: tidegate.v1.MarkIncidentResponse.incident:type_name -> tidegate.v1.Incident
+	32, // 65: tidegate.v1.AttackAction.at:type_name -> google.protobuf.Timestamp
+	31, // 66: tidegate.v1.Breakdown.parts:type_name -> tidegate.v1.TrafficPart
+	4,  // 67: tidegate.v1.TrafficService.ListAttacks:input_type -> tidegate.v1.ListAttacksRequest
+	14, // 68: tidegate.v1.TrafficService.GetAttack:input_type -> tidegate.v1.GetAttackRequest
+	10, // 69: tidegate.v1.TrafficService.GetTraffic:input_type -> tidegate.v1.GetTrafficRequest
+	23, // 70: tidegate.v1.IncidentService.ListIncidents:input_type -> tidegate.v1.ListIncidentsRequest
+	25, // 71: tidegate.v1.IncidentService.GetIncident:input_type -> tidegate.v1.GetIncidentRequest
+	27, // 72: tidegate.v1.IncidentService.MarkIncident:input_type -> tidegate.v1.MarkIncidentRequest
+	5,  // 73: tidegate.v1.TrafficService.ListAttacks:output_type -> tidegate.v1.ListAttacksResponse
+	15, // 74: tidegate.v1.TrafficService.GetAttack:output_type -> tidegate.v1.GetAttackResponse
+	11, // 75: tidegate.v1.TrafficService.GetTraffic:output_type -> tidegate.v1.GetTrafficResponse
+	24, // 76: tidegate.v1.IncidentService.ListIncidents:output_type -> tidegate.v1.ListIncidentsResponse
+	26, // 77: tidegate.v1.IncidentService.GetIncident:output_type -> tidegate.v1.GetIncidentResponse
+	28, // 78: tidegate.v1.IncidentService.MarkIncident:output_type -> tidegate.v1.MarkIncidentResponse
+	73, // [73:79] is the sub-list for method output_type
+	67, // [67:73] is the sub-list for method input_type
+	67, // [67:67] is the sub-list for extension type_name
+	67, // [67:67] is the sub-list for extension extendee
+	0,  // [0:67] is the sub-list for field type_name
 }
 
 func init() { file_tidegate_v1_traffic_proto_init() }
@@ -2140,16 +3778,16 @@ func file_tidegate_v1_traffic_proto_init() {
 	file_tidegate_v1_traffic_proto_msgTypes[8].OneofWrappers = []any{}
 	file_tidegate_v1_traffic_proto_msgTypes[9].OneofWrappers = []any{}
 	file_tidegate_v1_traffic_proto_msgTypes[12].OneofWrappers = []any{}
-	file_tidegate_v1_traffic_proto_msgTypes[15].OneofWrappers = []any{}
+	file_tidegate_v1_traffic_proto_msgTypes[27].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_tidegate_v1_traffic_proto_rawDesc), len(file_tidegate_v1_traffic_proto_rawDesc)),
-			NumEnums:      1,
-			NumMessages:   16,
+			NumEnums:      4,
+			NumMessages:   28,
 			NumExtensions: 0,
-			NumServices:   1,
+			NumServices:   2,
 		},
 		GoTypes:           file_tidegate_v1_traffic_proto_goTypes,
 		DependencyIndexes: file_tidegate_v1_traffic_proto_depIdxs,

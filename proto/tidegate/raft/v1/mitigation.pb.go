@@ -2256,7 +2256,9 @@ type Verdict struct {
 	Mitigation uint64                 `protobuf:"varint,3,opt,name=mitigation,proto3" json:"mitigation,omitempty"`
 	RetryAfter *durationpb.Duration   `protobuf:"bytes,4,opt,name=retry_after,json=retryAfter,proto3" json:"retry_after,omitempty"`
 	// The order that awaits a second person.
-	Approval      uint64 `protobuf:"varint,10,opt,name=approval,proto3" json:"approval,omitempty"`
+	Approval uint64 `protobuf:"varint,10,opt,name=approval,proto3" json:"approval,omitempty"`
+	// The warnings about signatures that got no rule. Level 6.
+	Omitted       string `protobuf:"bytes,11,opt,name=omitted,proto3" json:"omitted,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2324,6 +2326,13 @@ func (x *Verdict) GetApproval() uint64 {
 		return x.Approval
 	}
 	return 0
+}
+
+func (x *Verdict) GetOmitted() string {
+	if x != nil {
+		return x.Omitted
+	}
+	return ""
 }
 
 // Freeze says that policies start nothing.
@@ -2756,7 +2765,7 @@ const file_tidegate_raft_v1_mitigation_proto_rawDesc = "" +
 	"unanswered\x12\x1e\n" +
 	"\n" +
 	"signatures\x18\x18 \x01(\fR\n" +
-	"signatures\"\xe6\x01\n" +
+	"signatures\"\x80\x02\n" +
 	"\aVerdict\x121\n" +
 	"\x04kind\x18\x01 \x01(\x0e2\x1d.tidegate.raft.v1.VerdictKindR\x04kind\x120\n" +
 	"\x06reason\x18\x02 \x01(\v2\x18.tidegate.raft.v1.ReasonR\x06reason\x12\x1e\n" +
@@ -2766,7 +2775,8 @@ const file_tidegate_raft_v1_mitigation_proto_rawDesc = "" +
 	"\vretry_after\x18\x04 \x01(\v2\x19.google.protobuf.DurationR\n" +
 	"retryAfter\x12\x1a\n" +
 	"\bapproval\x18\n" +
-	" \x01(\x04R\bapproval\"\x94\x01\n" +
+	" \x01(\x04R\bapproval\x12\x18\n" +
+	"\aomitted\x18\v \x01(\tR\aomitted\"\x94\x01\n" +
 	"\x06Freeze\x12\x0e\n" +
 	"\x02by\x18\x01 \x01(\tR\x02by\x12\x16\n" +
 	"\x06reason\x18\x02 \x01(\tR\x06reason\x120\n" +
