@@ -203,6 +203,7 @@ var layers = []layer{
 	{path: "internal/flow/flowstest", may: []string{"bgp/flowspec", "internal/flow"}},
 	{path: "internal/flow/kafka", may: []string{"internal/flow/decode"}},
 	{path: "internal/flow/nfdump", may: []string{"bgp/flowspec", "internal/flow", "internal/flow/decode"}},
+	{path: "internal/flow/ports", may: []string{"internal/detect/signature", "internal/flow/decode", "proto/tidegate/v1"}},
 	{path: "internal/flow/unknown", pure: true},
 	{path: "internal/format", pure: true},
 	{path: "internal/importer", may: []string{"bgp/flowspec", "policy/inventory", "policy/reason", "proto/tidegate/v1"}},
@@ -226,10 +227,10 @@ var layers = []layer{
 		"bgp/flowspec", "controller", "internal/flow", "policy", "policy/decide", "policy/inventory", "policy/links",
 		"policy/space",
 	}},
-	{path: "internal/monitor/detection", may: []string{"internal/detect/shard", "policy", "proto/tidegate/v1"}},
+	{path: "internal/monitor/detection", may: []string{"internal/flow/ports", "internal/telemetry/snmp", "policy/inventory", "internal/detect/shard", "policy", "proto/tidegate/v1"}},
 	{path: "internal/detect/heartbeat", may: []string{
 		"internal/detect", "internal/flow", "internal/flow/collector", "internal/flow/decode", "internal/monitor/detection", "proto/tidegate/v1",
-		"internal/detect/shard", "internal/flow/kafka", "bgp/flowspec",
+		"internal/detect/shard", "internal/flow/kafka", "internal/flow/ports", "bgp/flowspec",
 	}},
 	{path: "internal/monitor/summary", may: []string{
 		"internal/flow", "internal/impact", "internal/monitor/effect", "internal/monitor/traffic", "policy", "policy/inventory", "policy/space",
@@ -257,7 +258,7 @@ var layers = []layer{
 	}},
 	{path: "internal/replay", may: []string{
 		"api/offline", "internal/detect", "internal/flow", "internal/flow/capture", "internal/flow/clickhouse", "internal/flow/collector",
-		"internal/flow/decode", "internal/flow/kafka", "internal/flow/nfdump", "proto/tidegate/v1",
+		"internal/flow/decode", "internal/flow/kafka", "internal/flow/nfdump", "internal/flow/ports", "proto/tidegate/v1",
 	}},
 	{path: "internal/report", may: []string{"internal/format", "internal/report/plot", "policy/attack", "policy/reason", "proto/tidegate/v1"}},
 	{path: "internal/report/plot", may: []string{"internal/format", "proto/tidegate/v1"}},

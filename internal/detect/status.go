@@ -41,6 +41,7 @@ type CustomerStatus struct {
 	State    CustomerState
 	Observe  bool
 	Usual    signature.Rate
+	Recent   signature.Rate
 	Capacity float64 // bits per second; 0 if it is not stated
 }
 
@@ -95,7 +96,7 @@ func (d *Detector) customerStates() []CustomerStatus {
 	}
 	out := make([]CustomerStatus, 0, len(d.sites))
 	for _, s := range d.sites {
-		c := CustomerStatus{ID: s.ID, State: Watched, Observe: s.observe, Usual: s.usual, Capacity: s.Capacity}
+		c := CustomerStatus{ID: s.ID, State: Watched, Observe: s.observe, Usual: s.usual, Recent: s.recent, Capacity: s.Capacity}
 		// A line that has been overloaded from the start has no baseline. Its load shows if the capacity is stated too low.
 		unlearned := slices.ContainsFunc(s.zones, func(z *zone) bool { return z.attacked && d.tooShort(z.baseline) })
 		switch {

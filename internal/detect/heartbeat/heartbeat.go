@@ -18,6 +18,7 @@ import (
 	"github.com/tidegate/tidegate/internal/flow"
 	"github.com/tidegate/tidegate/internal/flow/collector"
 	"github.com/tidegate/tidegate/internal/flow/kafka"
+	"github.com/tidegate/tidegate/internal/flow/ports"
 	"github.com/tidegate/tidegate/internal/monitor/detection"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
@@ -51,6 +52,7 @@ type Deps struct {
 	Collector func() collector.Status
 	Detector  func() detect.Status
 	Kafka     func() kafka.Status // nil: it reads no topic
+	Ports     *ports.Meter        // nil: it reads no counters
 	Sharer    Sharer
 	Send      func(context.Context, *pb.ReportCollectorRequest) (*pb.ReportCollectorResponse, error)
 	Logger    *slog.Logger
@@ -108,6 +110,9 @@ func (r *Reporter) Run(ctx context.Context) error {
 		answer, err := r.deps.Send(call, r.report(time.Now()))
 		cancel()
 		r.takeServices(answer)
+		if r.deps.Ports != nil {
+			r.deps.Ports.AddPolled(time.Now(), answer.GetPorts())
+		}
 		if err != nil && !failing && ctx.Err() == nil {
 			r.deps.Logger.Warn("no node takes the collector's status: they are down, or older than this collector", "error", err)
 		}
@@ -134,10 +139,7 @@ func (r *Reporter) report(now time.Time) *pb.ReportCollectorRequest {
 		describeKafka(c, r.deps.Kafka())
 	}
 	for _, one := range detector.Customers {
-		c.Customers = append(c.Customers, &pb.CustomerDetection{
-			Customer: one.ID, State: string(one.State), Observe: one.Observe,
-			UsualBitsPerSecond: max(one.Usual.Bits, 0), UsualPacketsPerSecond: max(one.Usual.Packets, 0),
-		})
+		c.Customers = append(c.Customers, r.customer(one, now))
 	}
 	counts := map[netip.Addr]detect.ExporterStatus{}
 	for _, e := range detector.Exporters {
@@ -149,6 +151,23 @@ func (r *Reporter) report(now time.Time) *pb.ReportCollectorRequest {
 		c.Exporters = append(c.Exporters, r.exporter(e, counts[e.Address], all, now))
 	}
 	return &pb.ReportCollectorRequest{Collector: c, SentAt: timestamppb.New(now)}
+}
+
+func (r *Reporter) customer(c detect.CustomerStatus, now time.Time) *pb.CustomerDetection {
+	out := &pb.CustomerDetection{
+		Customer: c.ID, State: string(c.State), Observe: c.Observe,
+		UsualBitsPerSecond: max(c.Usual.Bits, 0), UsualPacketsPerSecond: max(c.Usual.Packets, 0),
+	}
+	if r.deps.Ports == nil {
+		return out
+	}
+	out.SampledBitsPerSecond = new(max(c.Recent.Wire(), 0))
+	var problem string
+	out.Port, problem = r.deps.Ports.Load(c.ID, now)
+	if problem != "" {
+		out.PortProblems = []string{problem}
+	}
+	return out
 }
 
 // followDirections notes whether only outbound traffic is sampled. One exporter may do so, if another samples the inbound traffic.

@@ -36,6 +36,8 @@ type Config struct {
 
 	// Tap receives every flow except duplicates. It runs in a socket's reader, one call at a time, so it must not block, and must not keep f.
 	Tap func(at time.Time, f *decode.Flow)
+	// Counters receives the interface counters of sFlow, from several readers at a time. It may be nil.
+	Counters func(at time.Time, c decode.Counters)
 	// Learned answers for flow.Learner; nil if there is no detector.
 	Learned func(targets []netip.Prefix) (*flow.Samples, error)
 	// Metrics are served with the collector's own.

@@ -41,7 +41,7 @@ type origin struct {
 func (c *Collector) openLanes() {
 	memory := int(min(max(c.cfg.Memory/8, leastForDecoders), mostForDecoders))
 	c.lanes = make([]lane, max(memory/laneMemory, 1))
-	cfg := decode.Config{Sampling: c.cfg.Sampling, Exporters: maxExporters, Memory: memory / len(c.lanes)}
+	cfg := decode.Config{Sampling: c.cfg.Sampling, Exporters: maxExporters, Memory: memory / len(c.lanes), Counters: c.cfg.Counters}
 	for i := range c.lanes {
 		l := &c.lanes[i]
 		l.recent = newRecentDatagrams()

@@ -50,6 +50,8 @@ type Config struct {
 	Exporters int
 	// Memory bounds what is kept for all exporters together, in octets; 0: 64 MiB. The table of long flows takes a quarter more.
 	Memory int
+	// Counters takes the interface counters of sFlow. If it is nil, they are not read.
+	Counters func(at time.Time, c Counters)
 }
 
 // RateOf returns the configured sampling rate of an exporter, or 0.

@@ -46,6 +46,7 @@ func opaque(b []byte) (format uint32, body, rest []byte, whole bool) {
 // sflow reads the samples one by one, so that one that cannot be read costs no other.
 func (d *Decoder) sflow(e *exporter, b []byte) (err error) {
 	subAgent := be32(b)
+	uptime := be32(b[8:])
 	samples := be32(b[12:])
 	d.follow(e, streamKey{id: subAgent}, 1, 1)
 	b = b[16:]
@@ -55,8 +56,13 @@ func (d *Decoder) sflow(e *exporter, b []byte) (err error) {
 			return fmt.Errorf("cannot read all of sFlow: %w", errShort)
 		}
 		b = rest
-		if format == flowSample || format == expandedFlowSample { // others have counters or drop notifications
+		switch format {
+		case flowSample, expandedFlowSample:
 			err = cmp.Or(err, d.sample(e, subAgent, format, body))
+		case counterSample, expandedCounterSample:
+			if d.cfg.Counters != nil {
+				err = cmp.Or(err, d.counterSample(Counters{Agent: e.address, SubAgent: subAgent, Uptime: uptime}, format, body))
+			}
 		}
 	}
 	return err

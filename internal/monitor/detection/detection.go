@@ -51,6 +51,7 @@ type Registry struct {
 	mu         sync.Mutex            // guards the fields below
 	collectors map[key]*pb.Collector // replaced, never modified
 	forgotten  map[string]time.Time  // by the name of a collector, or the address of an exporter
+	lines      map[string]line       // by customer; replaced, never modified
 	savedAt    time.Time             // of the file that was loaded
 }
 

@@ -51,7 +51,10 @@ func (m *Metrics) Collect(ch chan<- prometheus.Metric) {
 	for _, p := range status.GetSummary().GetProblems() {
 		counts[[2]string{p.GetKind(), p.GetSeverity()}]++
 	}
-	kinds := []string{CollectorDown, CollectorHung, NoFlows, NoCustomers, Loss, ExporterSilent, ExporterUnused, Kafka, ShardUnserved, Quarantine}
+	kinds := []string{
+		CollectorDown, CollectorHung, NoFlows, NoCustomers, Loss, ExporterSilent, ExporterUnused, Kafka, ShardUnserved, Quarantine,
+		PortCounters, Capacity, SamplingRate,
+	}
 	for _, kind := range kinds {
 		for _, severity := range []string{Page, Warning} {
 			gauge(m.problems, counts[[2]string{kind, severity}], kind, severity)

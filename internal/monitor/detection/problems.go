@@ -49,6 +49,7 @@ type judgement struct {
 	now        time.Time
 	state      *policy.State // nil: not known
 	collectors []*judged
+	lines      map[string]line
 	problems   []*pb.DetectionProblem
 }
 
@@ -60,7 +61,7 @@ type judged struct {
 }
 
 func (r *Registry) judge(now time.Time, s *policy.State) *judgement {
-	j := &judgement{now: now, state: s}
+	j := &judgement{now: now, state: s, lines: r.allLines()}
 	for _, c := range r.all() {
 		one := &judged{Collector: withoutCustomers(c), customers: c.GetCustomers(), exporters: map[string]*pb.Exporter{}}
 		one.State = r.collectorState(c, now)
@@ -85,6 +86,7 @@ func (r *Registry) judge(now time.Time, s *policy.State) *judgement {
 		j.adviseFullExport(c)
 	}
 	j.checkShards()
+	j.checkPorts()
 	j.checkQuarantines()
 	slices.SortStableFunc(j.problems, func(a, b *pb.DetectionProblem) int { return cmp.Compare(a.GetSeverity(), b.GetSeverity()) })
 	return j
@@ -133,6 +135,9 @@ func (j *judgement) checkExporter(c *judged, e *pb.Exporter) {
 	name := "exporter " + e.GetAddress()
 	at := "collector " + c.GetName()
 	if c.GetKafkaProblem() != "" { // that is the problem
+		return
+	}
+	if j.sendsOnlyCounters(c, e) {
 		return
 	}
 	covered := j.coveredAt(c, e.GetAddress())

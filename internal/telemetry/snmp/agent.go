@@ -12,6 +12,7 @@ import (
 
 	"github.com/gosnmp/gosnmp"
 
+	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/internal/flow"
 	"github.com/tidegate/tidegate/policy"
 )
@@ -26,6 +27,13 @@ const (
 	ifHCInUcastPkts = ".1.3.6.1.2.1.31.1.1.1.7."
 	ifHCInMcastPkts = ".1.3.6.1.2.1.31.1.1.1.8."
 	ifHCInBcastPkts = ".1.3.6.1.2.1.31.1.1.1.9."
+
+	ifOutDiscards    = ".1.3.6.1.2.1.2.2.1.19."
+	ifHCOutOctets    = ".1.3.6.1.2.1.31.1.1.1.10."
+	ifHCOutUcastPkts = ".1.3.6.1.2.1.31.1.1.1.11."
+	ifHCOutMcastPkts = ".1.3.6.1.2.1.31.1.1.1.12."
+	ifHCOutBcastPkts = ".1.3.6.1.2.1.31.1.1.1.13."
+	ifHighSpeed      = ".1.3.6.1.2.1.31.1.1.1.15." // in Mbit/s
 )
 
 // Values of ifOperStatus with which nothing arrives.
@@ -36,8 +44,8 @@ const (
 )
 
 const (
-	// perPacket is of how many interfaces an answer fits into a packet that is not fragmented.
-	perPacket = 7
+	// perPacket is how many objects fit into an answer that is not fragmented.
+	perPacket = 42
 	// seekEvery is the time between two searches for an interface that the router does not have: it may have thousands.
 	seekEvery = time.Minute
 
@@ -49,6 +57,8 @@ type agent struct {
 	at   netip.AddrPort
 	open func(context.Context, netip.AddrPort) (session, error)
 	to   session // nil: none. Used while busy only.
+
+	outbound bool
 
 	mu     sync.Mutex       // guards what follows
 	busy   bool             // it owes an answer
@@ -145,7 +155,7 @@ func (a *agent) read(ctx context.Context) (err error) {
 			seek = append(seek, p)
 		}
 	}
-	for some := range slices.Chunk(known, perPacket) {
+	for some := range slices.Chunk(known, perPacket/(1+len(a.columns()))) {
 		if err := a.count(some); err != nil {
 			return err
 		}
@@ -162,11 +172,20 @@ func (a *agent) read(ctx context.Context) (err error) {
 	return nil
 }
 
+// columns are what is asked of each interface after its name.
+func (a *agent) columns() []string {
+	if a.outbound {
+		return []string{ifHCOutOctets, ifHCOutUcastPkts, ifHCOutMcastPkts, ifHCOutBcastPkts, ifOperStatus, ifOutDiscards, ifHighSpeed}
+	}
+	return []string{ifHCInOctets, ifHCInUcastPkts, ifHCInMcastPkts, ifHCInBcastPkts, ifOperStatus}
+}
+
 // count reads the counters of interfaces whose index is known.
 func (a *agent) count(ports []*port) error {
 	var oids []string
 	for _, p := range ports {
-		for _, column := range [...]string{p.column, ifHCInOctets, ifHCInUcastPkts, ifHCInMcastPkts, ifHCInBcastPkts, ifOperStatus} {
+		oids = append(oids, p.column+p.index)
+		for _, column := range a.columns() {
 			oids = append(oids, column+p.index)
 		}
 	}
@@ -188,14 +207,20 @@ func (a *agent) count(ports []*port) error {
 		switch is := text(of[0]); {
 		case is != p.is && p.numbered:
 			p.counters = counters{}
-			p.problem = fmt.Sprintf("has other numbers for its interfaces: %s is now %s, and was %s; write the name in the document of the upstream", p.name, cmp.Or(is, "missing"), p.is)
+			p.problem = fmt.Sprintf("has other numbers for its interfaces: %s is now %s, and was %s; write the name in the document", p.name, cmp.Or(is, "missing"), p.is)
 		case is != p.is:
 			*p = port{name: p.name, problem: justAsked} // look for it again
 		case !counted || !both:
 			p.problem = "has no 64-bit counters for " + p.name + ", and 32-bit counters overflow within seconds: use a flow store"
 		default:
 			p.problem = ""
-			p.counters.add(at, octets, unicast+multicast+broadcast)
+			var discards uint
+			if a.outbound {
+				discards, p.counters.hasDiscards = of[6].Value.(uint)
+				mbps, _ := of[7].Value.(uint)
+				p.counters.speed = flowspec.BytesPerSecond(mbps) * 1e6 / 8
+			}
+			p.counters.add(at, octets, unicast+multicast+broadcast, uint32(discards))
 			p.counters.down = status == down || status == notPresent || status == lowerLayerDown
 		}
 	}
@@ -221,7 +246,7 @@ func (a *agent) seek(ports []*port) {
 		case err != nil:
 			p.problem = fmt.Sprintf("does not tell all its interfaces, and %s is not among the others: %v", p.name, err)
 		default:
-			p.problem = fmt.Sprintf("has no interface %s: write it in the document of the upstream as the router's ifName says", p.name)
+			p.problem = fmt.Sprintf("has no interface %s: write it in the document as the router's ifName says", p.name)
 		}
 	}
 }

@@ -1,6 +1,7 @@
 package snmp
 
 import (
+	"math"
 	"slices"
 	"time"
 
@@ -27,23 +28,27 @@ type counters struct {
 	answered time.Time // last
 	down     bool      // the port was, then
 	changes  []change  // oldest first
+
+	speed       flowspec.BytesPerSecond
+	hasDiscards bool
 }
 
 // change is an answer whose figures were new.
 type change struct {
 	at              time.Time
 	octets, packets uint64
+	discards        uint32        // it wraps
 	age             time.Duration // of the figures, at most
 }
 
-func (c *counters) add(at time.Time, octets, packets uint64) {
-	now := change{at, octets, packets, at.Sub(c.answered)} // of the first answer the age is not known: it is nearly endless
+func (c *counters) add(at time.Time, octets, packets uint64, discards uint32) {
+	now := change{at, octets, packets, discards, at.Sub(c.answered)} // of the first answer the age is not known: it is nearly endless
 	c.answered = at
 	if n := len(c.changes); n > 0 {
 		switch last := c.changes[n-1]; {
 		case octets == last.octets && packets == last.packets:
 			return
-		case octets < last.octets || packets < last.packets: // they began again
+		case octets < last.octets || packets < last.packets || discards-last.discards > math.MaxInt32: // they began again
 			c.changes = nil
 		}
 	}
@@ -58,7 +63,7 @@ func (c *counters) load() (Load, bool) {
 	}
 	newest := c.changes[len(c.changes)-1].at
 	if c.down && c.answered.After(newest) {
-		return Load{At: c.answered}, true
+		return Load{At: c.answered, Down: true}, true
 	}
 	for i, last := range slices.Backward(c.changes) {
 		var pause time.Duration
@@ -72,7 +77,11 @@ func (c *counters) load() (Load, bool) {
 			seconds, bytes := over.Seconds(), float64(last.octets-first.octets+onWire*(last.packets-first.packets))
 			n, x, y, xx, xy = n+1, x+seconds, y+bytes, xx+seconds*seconds, xy+seconds*bytes
 			if over/least >= max(first.age, last.age) && over >= min(cycles*pause, enough) {
-				return Load{Rate: flowspec.BytesPerSecond((n*xy - x*y) / (n*xx - x*x)), At: last.at, Over: over}, true
+				return Load{
+					Rate: flowspec.BytesPerSecond((n*xy - x*y) / (n*xx - x*x)), At: last.at, Over: over,
+					Packets: float64(last.packets-first.packets) / seconds, Speed: c.speed,
+					Discards: float64(last.discards-first.discards) / seconds, HasDiscards: c.hasDiscards,
+				}, true
 			}
 		}
 	}

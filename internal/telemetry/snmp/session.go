@@ -92,7 +92,7 @@ func unanswered(at netip.AddrPort, err error) string {
 	case errors.Is(err, gosnmp.ErrMaxRetriesExceeded):
 		return fmt.Sprintf("does not answer SNMP at %s: check the address, the community or the user with its passwords, and whom the router lets ask", at)
 	case errors.Is(err, syscall.ECONNREFUSED):
-		return fmt.Sprintf("has no SNMP at %s: enable it there, or write snmp: ADDRESS:PORT in the document of the upstream", at)
+		return fmt.Sprintf("has no SNMP at %s: enable it there, or write snmp: ADDRESS:PORT in the document", at)
 	case errors.Is(err, gosnmp.ErrUnknownUsername), errors.Is(err, gosnmp.ErrWrongDigest), strings.Contains(err.Error(), "not authentic"):
 		return fmt.Sprintf("refuses the SNMP user at %s: check its name, password and hash in the config file and on the router", at)
 	}

@@ -82,6 +82,14 @@ func (r *router) get(oids []string) (out []gosnmp.SnmpPDU, err error) {
 			v.Value = uint64(5)
 		case column == ifHCInOctets:
 			v.Value = uint64(1e9 * busy)
+		case column == ifHCOutOctets:
+			v.Value = uint64(98e6 * busy)
+		case column == ifHCOutUcastPkts:
+			v.Value = uint64(1e5 * busy)
+		case column == ifOutDiscards: // it wraps after 30 s
+			v.Value = uint(uint32(int64(25e3 * (busy - 3630))))
+		case column == ifHighSpeed:
+			v.Value = uint(1000)
 		case column == ifHCInUcastPkts:
 			v.Value = uint64(1e6 * busy)
 		}
@@ -230,4 +238,22 @@ func TestExactNameWins(t *testing.T) {
 			t.Errorf("%q is polled for %q", p.is, p.name)
 		}
 	}
+}
+
+func TestOutboundLoad(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
+		m := NewOutbound(Config{})
+		defer m.Close()
+		m.open = func(context.Context, netip.AddrPort) (session, error) { return &router{begin: time.Now()}, nil }
+		p := Port{Agent: netip.MustParseAddrPort("192.0.2.1:161"), Interface: "ae20"}
+		for range 25 {
+			m.Ask(t.Context(), []Port{p})
+			time.Sleep(2 * time.Second)
+		}
+		got, why := m.Load(p, time.Now())
+		want := Load{Name: "ae20", Rate: 1e8, At: got.At, Over: 40 * time.Second, Packets: 1e5, Speed: 125e6, Discards: 25e3, HasDiscards: true}
+		if got != want {
+			t.Errorf("got %+v (%s), want %+v", got, why, want)
+		}
+	})
 }
