@@ -39,6 +39,7 @@ const (
 	EventMailDelayed EventKind = "mail-delayed" // the mail server did not accept a mail, which is retried; level 4
 	EventFellBack    EventKind = "fell-back"    // its scrubber is down or full; level 4
 	EventDiverted    EventKind = "diverted"     // it returned to its scrubber, or follows a new target; level 4
+	EventRevised     EventKind = "revised"      // its detector corrected the rules; level 6
 )
 
 // Event is one thing that happened to a mitigation.

@@ -166,6 +166,7 @@ var (
 		{attack.Estimate{}, ""},
 		{attack.Signature{}, ""},
 		{attack.Proposal{}, ""},
+		{attack.LimitShare{}, ""},
 		{Mailed{}, ""},
 		{NoticeKey{}, ""},
 

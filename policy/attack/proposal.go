@@ -1,6 +1,10 @@
 package attack
 
-import "github.com/tidegate/tidegate/bgp/flowspec"
+import (
+	"net/netip"
+
+	"github.com/tidegate/tidegate/bgp/flowspec"
+)
 
 // MaxProposed is how many matches a proposal may have. All sources but a dozen networks take about 100 prefixes.
 const MaxProposed = 128
@@ -17,6 +21,19 @@ type Proposal struct {
 	DeliveredWithout float64 `level:"5"`
 	// LegitimateShare is the dropped share of the worst-hit legitimate service, 0 to 1.
 	LegitimateShare float64 `level:"5"`
+	// Separable means that the matches take no usual traffic, and are only limited because their senders may be legitimate.
+	Separable bool `level:"6"`
+	// Shares divide the limit among the destinations; empty: by their number of addresses.
+	Shares []LimitShare `level:"6"`
+}
+
+// MaxLimitShares is how many shares a proposal may have: twice the destinations that a mitigation has at most by default.
+const MaxLimitShares = 64
+
+// LimitShare is the part of a rate limit that the traffic to a prefix needs.
+type LimitShare struct {
+	Prefix netip.Prefix `level:"6"`
+	Share  float64      `level:"6"` // 0 to 1
 }
 
 // Helps reports whether more legitimate traffic arrives with the rules than without them.
@@ -39,3 +56,8 @@ func MatchLimit(matches []flowspec.Match) int {
 
 // MeasuresOutcome reports whether the detector has measured what its rules cost.
 func (s *Signal) MeasuresOutcome() bool { return s.Proposal != nil || s.HasCleanSignatures() }
+
+// HasSeparableLimit reports whether the signal proposes a limit that policies select as they do clean signatures.
+func (s *Signal) HasSeparableLimit() bool {
+	return s.Proposal != nil && s.Proposal.Separable && !s.Doubtful
+}

@@ -61,6 +61,8 @@ type Signal struct {
 	PartOf string `level:"5"`
 	// RenewOnly means that the detector has no fresh samples. The signal renews a mitigation, and never starts or changes one.
 	RenewOnly bool `level:"5"`
+	// Revision says why the detector changes its rules. An end that has one withdraws them without a hold-down time.
+	Revision string `level:"6"`
 }
 
 // Estimate is how much wanted traffic rules take.

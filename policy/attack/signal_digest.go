@@ -49,6 +49,9 @@ func appendProposal(b []byte, s *Signal) []byte {
 		return b
 	}
 	b = appendCounted(b, fmt.Sprintln(p.LimitBitsPerSecond, p.IngressRouters, p.DeliveredWith, p.DeliveredWithout, p.LegitimateShare))
+	if p.Separable || len(p.Shares) > 0 {
+		b = appendCounted(b, fmt.Sprintln(p.Separable, p.Shares))
+	}
 	var matches []string
 	for _, m := range p.Matches {
 		matches = append(matches, m.String())

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"math"
+	"net/netip"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/internal/format"
@@ -37,6 +38,7 @@ func (v *Violations) Signal(source string, in *tidegatev1.Signal) attack.Signal 
 		BaselinePacketsPerSecond: in.GetBaselinePacketsPerSecond(),
 		Inseparable:              in.GetInseparable(),
 		Explanation:              in.GetExplanation(),
+		Revision:                 in.GetRevision(),
 		Doubtful:                 in.GetDoubtful(),
 		PartOf:                   in.GetPartOf(),
 		RenewOnly:                in.GetRenewOnly(),
@@ -76,6 +78,11 @@ func (v *Violations) proposal(in *tidegatev1.Proposal, family flowspec.Family) *
 		DeliveredWith:      in.GetDeliveredWith(),
 		DeliveredWithout:   in.GetDeliveredWithout(),
 		LegitimateShare:    in.GetLegitimateShare(),
+		Separable:          in.GetSeparable(),
+	}
+	for _, share := range in.GetShares()[:min(len(in.GetShares()), attack.MaxLimitShares+1)] {
+		prefix, _ := netip.ParsePrefix(share.GetPrefix()) // policy refuses the zero prefix
+		out.Shares = append(out.Shares, attack.LimitShare{Prefix: prefix.Masked(), Share: share.GetShare()})
 	}
 	for i, text := range in.GetMatches()[:min(len(in.GetMatches()), attack.MaxProposed+1)] {
 		out.Matches = append(out.Matches, v.match(item("proposal.matches", i), text, family))

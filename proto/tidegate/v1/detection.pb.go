@@ -1110,9 +1110,13 @@ type ReportCollectorResponse struct {
 	// From the last reports of the collectors that have exporters which this one lacks. Its rules must spare them.
 	Services []*ZoneServices `protobuf:"bytes,2,rep,name=services,proto3" json:"services,omitempty"`
 	// The ports that the node polls by SNMP, by customer.
-	Ports         map[string]*PortLoad `protobuf:"bytes,20,rep,name=ports,proto3" json:"ports,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Ports map[string]*PortLoad `protobuf:"bytes,20,rep,name=ports,proto3" json:"ports,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	// Services that came earlier no longer count if they are from these detectors (quarantined, or with a trust of 0), or from
+	// collectors of these names (tidegate detector forget).
+	UntrustedDetectors  []string `protobuf:"bytes,4,rep,name=untrusted_detectors,json=untrustedDetectors,proto3" json:"untrusted_detectors,omitempty"`
+	ForgottenCollectors []string `protobuf:"bytes,5,rep,name=forgotten_collectors,json=forgottenCollectors,proto3" json:"forgotten_collectors,omitempty"`
+	unknownFields       protoimpl.UnknownFields
+	sizeCache           protoimpl.SizeCache
 }
 
 func (x *ReportCollectorResponse) Reset() {
@@ -1162,6 +1166,20 @@ func (x *ReportCollectorResponse) GetServices() []*ZoneServices {
 func (x *ReportCollectorResponse) GetPorts() map[string]*PortLoad {
 	if x != nil {
 		return x.Ports
+	}
+	return nil
+}
+
+func (x *ReportCollectorResponse) GetUntrustedDetectors() []string {
+	if x != nil {
+		return x.UntrustedDetectors
+	}
+	return nil
+}
+
+func (x *ReportCollectorResponse) GetForgottenCollectors() []string {
+	if x != nil {
+		return x.ForgottenCollectors
 	}
 	return nil
 }
@@ -1431,11 +1449,13 @@ const file_tidegate_v1_detection_proto_rawDesc = "" +
 	"\x14_discards_per_second\"\x83\x01\n" +
 	"\x16ReportCollectorRequest\x124\n" +
 	"\tcollector\x18\x01 \x01(\v2\x16.tidegate.v1.CollectorR\tcollector\x123\n" +
-	"\asent_at\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x06sentAt\"\x91\x02\n" +
+	"\asent_at\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x06sentAt\"\xf5\x02\n" +
 	"\x17ReportCollectorResponse\x12'\n" +
 	"\x0fservices_wanted\x18\x01 \x01(\bR\x0eservicesWanted\x125\n" +
 	"\bservices\x18\x02 \x03(\v2\x19.tidegate.v1.ZoneServicesR\bservices\x12E\n" +
-	"\x05ports\x18\x14 \x03(\v2/.tidegate.v1.ReportCollectorResponse.PortsEntryR\x05ports\x1aO\n" +
+	"\x05ports\x18\x14 \x03(\v2/.tidegate.v1.ReportCollectorResponse.PortsEntryR\x05ports\x12/\n" +
+	"\x13untrusted_detectors\x18\x04 \x03(\tR\x12untrustedDetectors\x121\n" +
+	"\x14forgotten_collectors\x18\x05 \x03(\tR\x13forgottenCollectors\x1aO\n" +
 	"\n" +
 	"PortsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12+\n" +

@@ -164,6 +164,9 @@ type Signal struct {
 	Inseparable bool `protobuf:"varint,19,opt,name=inseparable,proto3" json:"inseparable,omitempty"`
 	// One line for the operator, at most 512 bytes.
 	Explanation string `protobuf:"bytes,20,opt,name=explanation,proto3" json:"explanation,omitempty"`
+	// Why the detector changes its rules: one line for the mitigation's history, at most 512 bytes. On an end it says that the rules
+	// were wrong, so they are withdrawn at once, without a hold-down time.
+	Revision string `protobuf:"bytes,25,opt,name=revision,proto3" json:"revision,omitempty"`
 	// The traffic is new, may be legitimate, and overloads nothing. It is listed with its proposal, pages nobody, and gets no
 	// automatic rule. Set inseparable too, so that older nodes announce nothing.
 	Doubtful bool `protobuf:"varint,21,opt,name=doubtful,proto3" json:"doubtful,omitempty"`
@@ -361,6 +364,13 @@ func (x *Signal) GetExplanation() string {
 	return ""
 }
 
+func (x *Signal) GetRevision() string {
+	if x != nil {
+		return x.Revision
+	}
+	return ""
+}
+
 func (x *Signal) GetDoubtful() bool {
 	if x != nil {
 		return x.Doubtful
@@ -445,8 +455,14 @@ type Proposal struct {
 	DeliveredWithout float64 `protobuf:"fixed64,5,opt,name=delivered_without,json=deliveredWithout,proto3" json:"delivered_without,omitempty"`
 	// Share of the worst-hit legitimate service that the proposed rules drop, 0 to 1.
 	LegitimateShare float64 `protobuf:"fixed64,6,opt,name=legitimate_share,json=legitimateShare,proto3" json:"legitimate_share,omitempty"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// The matches take no usual traffic, but their senders may be legitimate. Policies select the signal as one with clean signatures,
+	// and announce the proposed limit in place of a discard. Only with a limit.
+	Separable bool `protobuf:"varint,7,opt,name=separable,proto3" json:"separable,omitempty"`
+	// How the limit is divided where the targets need several rules, as they do around a link. At most 64. Without shares it is
+	// divided by the number of addresses.
+	Shares        []*LimitShare `protobuf:"bytes,8,rep,name=shares,proto3" json:"shares,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Proposal) Reset() {
@@ -521,6 +537,74 @@ func (x *Proposal) GetLegitimateShare() float64 {
 	return 0
 }
 
+func (x *Proposal) GetSeparable() bool {
+	if x != nil {
+		return x.Separable
+	}
+	return false
+}
+
+func (x *Proposal) GetShares() []*LimitShare {
+	if x != nil {
+		return x.Shares
+	}
+	return nil
+}
+
+// LimitShare is the part of a rate limit that the traffic to a prefix needs.
+type LimitShare struct {
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	Prefix string                 `protobuf:"bytes,1,opt,name=prefix,proto3" json:"prefix,omitempty"`
+	// 0 to 1.
+	Share         float64 `protobuf:"fixed64,2,opt,name=share,proto3" json:"share,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *LimitShare) Reset() {
+	*x = LimitShare{}
+	mi := &file_tidegate_v1_signal_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *LimitShare) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*LimitShare) ProtoMessage() {}
+
+func (x *LimitShare) ProtoReflect() protoreflect.Message {
+	mi := &file_tidegate_v1_signal_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use LimitShare.ProtoReflect.Descriptor instead.
+func (*LimitShare) Descriptor() ([]byte, []int) {
+	return file_tidegate_v1_signal_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *LimitShare) GetPrefix() string {
+	if x != nil {
+		return x.Prefix
+	}
+	return ""
+}
+
+func (x *LimitShare) GetShare() float64 {
+	if x != nil {
+		return x.Share
+	}
+	return 0
+}
+
 // Signature is a match for a part of an attack.
 type Signature struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -538,7 +622,7 @@ type Signature struct {
 
 func (x *Signature) Reset() {
 	*x = Signature{}
-	mi := &file_tidegate_v1_signal_proto_msgTypes[3]
+	mi := &file_tidegate_v1_signal_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -550,7 +634,7 @@ func (x *Signature) String() string {
 func (*Signature) ProtoMessage() {}
 
 func (x *Signature) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_signal_proto_msgTypes[3]
+	mi := &file_tidegate_v1_signal_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -563,7 +647,7 @@ func (x *Signature) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Signature.ProtoReflect.Descriptor instead.
 func (*Signature) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_signal_proto_rawDescGZIP(), []int{3}
+	return file_tidegate_v1_signal_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *Signature) GetMatch() string {
@@ -604,7 +688,7 @@ type ReportRequest struct {
 
 func (x *ReportRequest) Reset() {
 	*x = ReportRequest{}
-	mi := &file_tidegate_v1_signal_proto_msgTypes[4]
+	mi := &file_tidegate_v1_signal_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -616,7 +700,7 @@ func (x *ReportRequest) String() string {
 func (*ReportRequest) ProtoMessage() {}
 
 func (x *ReportRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_signal_proto_msgTypes[4]
+	mi := &file_tidegate_v1_signal_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -629,7 +713,7 @@ func (x *ReportRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportRequest.ProtoReflect.Descriptor instead.
 func (*ReportRequest) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_signal_proto_rawDescGZIP(), []int{4}
+	return file_tidegate_v1_signal_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *ReportRequest) GetSignals() []*Signal {
@@ -648,7 +732,7 @@ type ReportResponse struct {
 
 func (x *ReportResponse) Reset() {
 	*x = ReportResponse{}
-	mi := &file_tidegate_v1_signal_proto_msgTypes[5]
+	mi := &file_tidegate_v1_signal_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -660,7 +744,7 @@ func (x *ReportResponse) String() string {
 func (*ReportResponse) ProtoMessage() {}
 
 func (x *ReportResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_signal_proto_msgTypes[5]
+	mi := &file_tidegate_v1_signal_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -673,7 +757,7 @@ func (x *ReportResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportResponse.ProtoReflect.Descriptor instead.
 func (*ReportResponse) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_signal_proto_rawDescGZIP(), []int{5}
+	return file_tidegate_v1_signal_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *ReportResponse) GetVerdicts() []*Verdict {
@@ -694,7 +778,7 @@ type StreamSignalsRequest struct {
 
 func (x *StreamSignalsRequest) Reset() {
 	*x = StreamSignalsRequest{}
-	mi := &file_tidegate_v1_signal_proto_msgTypes[6]
+	mi := &file_tidegate_v1_signal_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -706,7 +790,7 @@ func (x *StreamSignalsRequest) String() string {
 func (*StreamSignalsRequest) ProtoMessage() {}
 
 func (x *StreamSignalsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_signal_proto_msgTypes[6]
+	mi := &file_tidegate_v1_signal_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -719,7 +803,7 @@ func (x *StreamSignalsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StreamSignalsRequest.ProtoReflect.Descriptor instead.
 func (*StreamSignalsRequest) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_signal_proto_rawDescGZIP(), []int{6}
+	return file_tidegate_v1_signal_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *StreamSignalsRequest) GetBatchId() uint64 {
@@ -746,7 +830,7 @@ type StreamSignalsResponse struct {
 
 func (x *StreamSignalsResponse) Reset() {
 	*x = StreamSignalsResponse{}
-	mi := &file_tidegate_v1_signal_proto_msgTypes[7]
+	mi := &file_tidegate_v1_signal_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -758,7 +842,7 @@ func (x *StreamSignalsResponse) String() string {
 func (*StreamSignalsResponse) ProtoMessage() {}
 
 func (x *StreamSignalsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_signal_proto_msgTypes[7]
+	mi := &file_tidegate_v1_signal_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -771,7 +855,7 @@ func (x *StreamSignalsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StreamSignalsResponse.ProtoReflect.Descriptor instead.
 func (*StreamSignalsResponse) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_signal_proto_rawDescGZIP(), []int{7}
+	return file_tidegate_v1_signal_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *StreamSignalsResponse) GetBatchId() uint64 {
@@ -799,7 +883,7 @@ type SignalServicePreviewRequest struct {
 
 func (x *SignalServicePreviewRequest) Reset() {
 	*x = SignalServicePreviewRequest{}
-	mi := &file_tidegate_v1_signal_proto_msgTypes[8]
+	mi := &file_tidegate_v1_signal_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -811,7 +895,7 @@ func (x *SignalServicePreviewRequest) String() string {
 func (*SignalServicePreviewRequest) ProtoMessage() {}
 
 func (x *SignalServicePreviewRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_signal_proto_msgTypes[8]
+	mi := &file_tidegate_v1_signal_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -824,7 +908,7 @@ func (x *SignalServicePreviewRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SignalServicePreviewRequest.ProtoReflect.Descriptor instead.
 func (*SignalServicePreviewRequest) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_signal_proto_rawDescGZIP(), []int{8}
+	return file_tidegate_v1_signal_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *SignalServicePreviewRequest) GetSignal() *Signal {
@@ -854,7 +938,7 @@ type SignalServicePreviewResponse struct {
 
 func (x *SignalServicePreviewResponse) Reset() {
 	*x = SignalServicePreviewResponse{}
-	mi := &file_tidegate_v1_signal_proto_msgTypes[9]
+	mi := &file_tidegate_v1_signal_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -866,7 +950,7 @@ func (x *SignalServicePreviewResponse) String() string {
 func (*SignalServicePreviewResponse) ProtoMessage() {}
 
 func (x *SignalServicePreviewResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_signal_proto_msgTypes[9]
+	mi := &file_tidegate_v1_signal_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -879,7 +963,7 @@ func (x *SignalServicePreviewResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SignalServicePreviewResponse.ProtoReflect.Descriptor instead.
 func (*SignalServicePreviewResponse) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_signal_proto_rawDescGZIP(), []int{9}
+	return file_tidegate_v1_signal_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *SignalServicePreviewResponse) GetVerdict() *Verdict {
@@ -920,7 +1004,7 @@ type ListTargetsRequest struct {
 
 func (x *ListTargetsRequest) Reset() {
 	*x = ListTargetsRequest{}
-	mi := &file_tidegate_v1_signal_proto_msgTypes[10]
+	mi := &file_tidegate_v1_signal_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -932,7 +1016,7 @@ func (x *ListTargetsRequest) String() string {
 func (*ListTargetsRequest) ProtoMessage() {}
 
 func (x *ListTargetsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_signal_proto_msgTypes[10]
+	mi := &file_tidegate_v1_signal_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -945,7 +1029,7 @@ func (x *ListTargetsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTargetsRequest.ProtoReflect.Descriptor instead.
 func (*ListTargetsRequest) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_signal_proto_rawDescGZIP(), []int{10}
+	return file_tidegate_v1_signal_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *ListTargetsRequest) GetPageToken() string {
@@ -980,7 +1064,7 @@ type ListTargetsResponse struct {
 
 func (x *ListTargetsResponse) Reset() {
 	*x = ListTargetsResponse{}
-	mi := &file_tidegate_v1_signal_proto_msgTypes[11]
+	mi := &file_tidegate_v1_signal_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -992,7 +1076,7 @@ func (x *ListTargetsResponse) String() string {
 func (*ListTargetsResponse) ProtoMessage() {}
 
 func (x *ListTargetsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_signal_proto_msgTypes[11]
+	mi := &file_tidegate_v1_signal_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1005,7 +1089,7 @@ func (x *ListTargetsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTargetsResponse.ProtoReflect.Descriptor instead.
 func (*ListTargetsResponse) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_signal_proto_rawDescGZIP(), []int{11}
+	return file_tidegate_v1_signal_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *ListTargetsResponse) GetTargets() []*DetectionTarget {
@@ -1089,7 +1173,7 @@ type RouterLimits struct {
 
 func (x *RouterLimits) Reset() {
 	*x = RouterLimits{}
-	mi := &file_tidegate_v1_signal_proto_msgTypes[12]
+	mi := &file_tidegate_v1_signal_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1101,7 +1185,7 @@ func (x *RouterLimits) String() string {
 func (*RouterLimits) ProtoMessage() {}
 
 func (x *RouterLimits) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_signal_proto_msgTypes[12]
+	mi := &file_tidegate_v1_signal_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1114,7 +1198,7 @@ func (x *RouterLimits) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RouterLimits.ProtoReflect.Descriptor instead.
 func (*RouterLimits) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_signal_proto_rawDescGZIP(), []int{12}
+	return file_tidegate_v1_signal_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *RouterLimits) GetProfile() string {
@@ -1186,7 +1270,7 @@ type DetectionTarget struct {
 
 func (x *DetectionTarget) Reset() {
 	*x = DetectionTarget{}
-	mi := &file_tidegate_v1_signal_proto_msgTypes[13]
+	mi := &file_tidegate_v1_signal_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1198,7 +1282,7 @@ func (x *DetectionTarget) String() string {
 func (*DetectionTarget) ProtoMessage() {}
 
 func (x *DetectionTarget) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_signal_proto_msgTypes[13]
+	mi := &file_tidegate_v1_signal_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1211,7 +1295,7 @@ func (x *DetectionTarget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DetectionTarget.ProtoReflect.Descriptor instead.
 func (*DetectionTarget) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_signal_proto_rawDescGZIP(), []int{13}
+	return file_tidegate_v1_signal_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *DetectionTarget) GetCustomer() string {
@@ -1298,7 +1382,7 @@ const file_tidegate_v1_signal_proto_rawDesc = "" +
 	"\x18tidegate/v1/signal.proto\x12\vtidegate.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x1egoogle/protobuf/wrappers.proto\x1a\x1ctidegate/v1/mitigation.proto\"-\n" +
 	"\x05Range\x12\x10\n" +
 	"\x03low\x18\x01 \x01(\rR\x03low\x12\x12\n" +
-	"\x04high\x18\x02 \x01(\rR\x04high\"\xc5\t\n" +
+	"\x04high\x18\x02 \x01(\rR\x04high\"\xe1\t\n" +
 	"\x06Signal\x12\x1b\n" +
 	"\tattack_id\x18\x01 \x01(\tR\battackId\x12\x10\n" +
 	"\x03seq\x18\x02 \x01(\x04R\x03seq\x12+\n" +
@@ -1326,6 +1410,7 @@ const file_tidegate_v1_signal_proto_rawDesc = "" +
 	"\x1bbaseline_packets_per_second\x18\x12 \x01(\x01R\x18baselinePacketsPerSecond\x12 \n" +
 	"\vinseparable\x18\x13 \x01(\bR\vinseparable\x12 \n" +
 	"\vexplanation\x18\x14 \x01(\tR\vexplanation\x12\x1a\n" +
+	"\brevision\x18\x19 \x01(\tR\brevision\x12\x1a\n" +
 	"\bdoubtful\x18\x15 \x01(\bR\bdoubtful\x121\n" +
 	"\bproposal\x18\x16 \x01(\v2\x15.tidegate.v1.ProposalR\bproposal\x12\x17\n" +
 	"\apart_of\x18\x17 \x01(\tR\x06partOf\x12\x1d\n" +
@@ -1337,14 +1422,20 @@ const file_tidegate_v1_signal_proto_rawDesc = "" +
 	"\aharmful\x18* \x01(\bR\aharmful\x12!\n" +
 	"\fneeds_person\x18+ \x01(\bR\vneedsPerson\x12$\n" +
 	"\rcontradiction\x18, \x01(\tR\rcontradiction\x12H\n" +
-	"!measured_capacity_bits_per_second\x18- \x01(\x01R\x1dmeasuredCapacityBitsPerSecond\"\xff\x01\n" +
+	"!measured_capacity_bits_per_second\x18- \x01(\x01R\x1dmeasuredCapacityBitsPerSecond\"\xce\x02\n" +
 	"\bProposal\x12\x18\n" +
 	"\amatches\x18\x01 \x03(\tR\amatches\x121\n" +
 	"\x15limit_bits_per_second\x18\x02 \x01(\x01R\x12limitBitsPerSecond\x12'\n" +
 	"\x0fingress_routers\x18\x03 \x01(\rR\x0eingressRouters\x12%\n" +
 	"\x0edelivered_with\x18\x04 \x01(\x01R\rdeliveredWith\x12+\n" +
 	"\x11delivered_without\x18\x05 \x01(\x01R\x10deliveredWithout\x12)\n" +
-	"\x10legitimate_share\x18\x06 \x01(\x01R\x0flegitimateShare\"\xca\x01\n" +
+	"\x10legitimate_share\x18\x06 \x01(\x01R\x0flegitimateShare\x12\x1c\n" +
+	"\tseparable\x18\a \x01(\bR\tseparable\x12/\n" +
+	"\x06shares\x18\b \x03(\v2\x17.tidegate.v1.LimitShareR\x06shares\":\n" +
+	"\n" +
+	"LimitShare\x12\x16\n" +
+	"\x06prefix\x18\x01 \x01(\tR\x06prefix\x12\x14\n" +
+	"\x05share\x18\x02 \x01(\x01R\x05share\"\xca\x01\n" +
 	"\tSignature\x12\x14\n" +
 	"\x05match\x18\x01 \x01(\tR\x05match\x12!\n" +
 	"\fattack_share\x18\x02 \x01(\x01R\vattackShare\x12G\n" +
@@ -1428,72 +1519,74 @@ func file_tidegate_v1_signal_proto_rawDescGZIP() []byte {
 }
 
 var file_tidegate_v1_signal_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_tidegate_v1_signal_proto_msgTypes = make([]protoimpl.MessageInfo, 14)
+var file_tidegate_v1_signal_proto_msgTypes = make([]protoimpl.MessageInfo, 15)
 var file_tidegate_v1_signal_proto_goTypes = []any{
 	(SignalKind)(0),                      // 0: tidegate.v1.SignalKind
 	(*Range)(nil),                        // 1: tidegate.v1.Range
 	(*Signal)(nil),                       // 2: tidegate.v1.Signal
 	(*Proposal)(nil),                     // 3: tidegate.v1.Proposal
-	(*Signature)(nil),                    // 4: tidegate.v1.Signature
-	(*ReportRequest)(nil),                // 5: tidegate.v1.ReportRequest
-	(*ReportResponse)(nil),               // 6: tidegate.v1.ReportResponse
-	(*StreamSignalsRequest)(nil),         // 7: tidegate.v1.StreamSignalsRequest
-	(*StreamSignalsResponse)(nil),        // 8: tidegate.v1.StreamSignalsResponse
-	(*SignalServicePreviewRequest)(nil),  // 9: tidegate.v1.SignalServicePreviewRequest
-	(*SignalServicePreviewResponse)(nil), // 10: tidegate.v1.SignalServicePreviewResponse
-	(*ListTargetsRequest)(nil),           // 11: tidegate.v1.ListTargetsRequest
-	(*ListTargetsResponse)(nil),          // 12: tidegate.v1.ListTargetsResponse
-	(*RouterLimits)(nil),                 // 13: tidegate.v1.RouterLimits
-	(*DetectionTarget)(nil),              // 14: tidegate.v1.DetectionTarget
-	(*timestamppb.Timestamp)(nil),        // 15: google.protobuf.Timestamp
-	(*wrapperspb.DoubleValue)(nil),       // 16: google.protobuf.DoubleValue
-	(*Verdict)(nil),                      // 17: tidegate.v1.Verdict
-	(*Mitigation)(nil),                   // 18: tidegate.v1.Mitigation
-	(*ReadInfo)(nil),                     // 19: tidegate.v1.ReadInfo
-	(*DetectionSettings)(nil),            // 20: tidegate.v1.DetectionSettings
-	(*wrapperspb.UInt32Value)(nil),       // 21: google.protobuf.UInt32Value
-	(*Exception)(nil),                    // 22: tidegate.v1.Exception
-	(*CustomerPort)(nil),                 // 23: tidegate.v1.CustomerPort
+	(*LimitShare)(nil),                   // 4: tidegate.v1.LimitShare
+	(*Signature)(nil),                    // 5: tidegate.v1.Signature
+	(*ReportRequest)(nil),                // 6: tidegate.v1.ReportRequest
+	(*ReportResponse)(nil),               // 7: tidegate.v1.ReportResponse
+	(*StreamSignalsRequest)(nil),         // 8: tidegate.v1.StreamSignalsRequest
+	(*StreamSignalsResponse)(nil),        // 9: tidegate.v1.StreamSignalsResponse
+	(*SignalServicePreviewRequest)(nil),  // 10: tidegate.v1.SignalServicePreviewRequest
+	(*SignalServicePreviewResponse)(nil), // 11: tidegate.v1.SignalServicePreviewResponse
+	(*ListTargetsRequest)(nil),           // 12: tidegate.v1.ListTargetsRequest
+	(*ListTargetsResponse)(nil),          // 13: tidegate.v1.ListTargetsResponse
+	(*RouterLimits)(nil),                 // 14: tidegate.v1.RouterLimits
+	(*DetectionTarget)(nil),              // 15: tidegate.v1.DetectionTarget
+	(*timestamppb.Timestamp)(nil),        // 16: google.protobuf.Timestamp
+	(*wrapperspb.DoubleValue)(nil),       // 17: google.protobuf.DoubleValue
+	(*Verdict)(nil),                      // 18: tidegate.v1.Verdict
+	(*Mitigation)(nil),                   // 19: tidegate.v1.Mitigation
+	(*ReadInfo)(nil),                     // 20: tidegate.v1.ReadInfo
+	(*DetectionSettings)(nil),            // 21: tidegate.v1.DetectionSettings
+	(*wrapperspb.UInt32Value)(nil),       // 22: google.protobuf.UInt32Value
+	(*Exception)(nil),                    // 23: tidegate.v1.Exception
+	(*CustomerPort)(nil),                 // 24: tidegate.v1.CustomerPort
 }
 var file_tidegate_v1_signal_proto_depIdxs = []int32{
 	0,  // 0: tidegate.v1.Signal.kind:type_name -> tidegate.v1.SignalKind
 	1,  // 1: tidegate.v1.Signal.source_ports:type_name -> tidegate.v1.Range
 	1,  // 2: tidegate.v1.Signal.destination_ports:type_name -> tidegate.v1.Range
 	1,  // 3: tidegate.v1.Signal.packet_lengths:type_name -> tidegate.v1.Range
-	15, // 4: tidegate.v1.Signal.detected_at:type_name -> google.protobuf.Timestamp
-	4,  // 5: tidegate.v1.Signal.signatures:type_name -> tidegate.v1.Signature
+	16, // 4: tidegate.v1.Signal.detected_at:type_name -> google.protobuf.Timestamp
+	5,  // 5: tidegate.v1.Signal.signatures:type_name -> tidegate.v1.Signature
 	3,  // 6: tidegate.v1.Signal.proposal:type_name -> tidegate.v1.Proposal
-	16, // 7: tidegate.v1.Signature.legitimate_share:type_name -> google.protobuf.DoubleValue
-	2,  // 8: tidegate.v1.ReportRequest.signals:type_name -> tidegate.v1.Signal
-	17, // 9: tidegate.v1.ReportResponse.verdicts:type_name -> tidegate.v1.Verdict
-	2,  // 10: tidegate.v1.StreamSignalsRequest.signals:type_name -> tidegate.v1.Signal
-	17, // 11: tidegate.v1.StreamSignalsResponse.verdicts:type_name -> tidegate.v1.Verdict
-	2,  // 12: tidegate.v1.SignalServicePreviewRequest.signal:type_name -> tidegate.v1.Signal
-	17, // 13: tidegate.v1.SignalServicePreviewResponse.verdict:type_name -> tidegate.v1.Verdict
-	18, // 14: tidegate.v1.SignalServicePreviewResponse.mitigations:type_name -> tidegate.v1.Mitigation
-	19, // 15: tidegate.v1.SignalServicePreviewResponse.read:type_name -> tidegate.v1.ReadInfo
-	17, // 16: tidegate.v1.SignalServicePreviewResponse.would:type_name -> tidegate.v1.Verdict
-	14, // 17: tidegate.v1.ListTargetsResponse.targets:type_name -> tidegate.v1.DetectionTarget
-	13, // 18: tidegate.v1.ListTargetsResponse.routers:type_name -> tidegate.v1.RouterLimits
-	20, // 19: tidegate.v1.ListTargetsResponse.detection:type_name -> tidegate.v1.DetectionSettings
-	21, // 20: tidegate.v1.RouterLimits.rules:type_name -> google.protobuf.UInt32Value
-	21, // 21: tidegate.v1.RouterLimits.entries:type_name -> google.protobuf.UInt32Value
-	22, // 22: tidegate.v1.DetectionTarget.exceptions:type_name -> tidegate.v1.Exception
-	20, // 23: tidegate.v1.DetectionTarget.detection:type_name -> tidegate.v1.DetectionSettings
-	23, // 24: tidegate.v1.DetectionTarget.ports:type_name -> tidegate.v1.CustomerPort
-	5,  // 25: tidegate.v1.SignalService.Report:input_type -> tidegate.v1.ReportRequest
-	7,  // 26: tidegate.v1.SignalService.StreamSignals:input_type -> tidegate.v1.StreamSignalsRequest
-	9,  // 27: tidegate.v1.SignalService.Preview:input_type -> tidegate.v1.SignalServicePreviewRequest
-	11, // 28: tidegate.v1.SignalService.ListTargets:input_type -> tidegate.v1.ListTargetsRequest
-	6,  // 29: tidegate.v1.SignalService.Report:output_type -> tidegate.v1.ReportResponse
-	8,  // 30: tidegate.v1.SignalService.StreamSignals:output_type -> tidegate.v1.StreamSignalsResponse
-	10, // 31: tidegate.v1.SignalService.Preview:output_type -> tidegate.v1.SignalServicePreviewResponse
-	12, // 32: tidegate.v1.SignalService.ListTargets:output_type -> tidegate.v1.ListTargetsResponse
-	29, // [29:33] is the sub-list for method output_type
-	25, // [25:29] is the sub-list for method input_type
-	25, // [25:25] is the sub-list for extension type_name
-	25, // [25:25] is the sub-list for extension extendee
-	0,  // [0:25] is the sub-list for field type_name
+	4,  // 7: tidegate.v1.Proposal.shares:type_name -> tidegate.v1.LimitShare
+	17, // 8: tidegate.v1.Signature.legitimate_share:type_name -> google.protobuf.DoubleValue
+	2,  // 9: tidegate.v1.ReportRequest.signals:type_name -> tidegate.v1.Signal
+	18, // 10: tidegate.v1.ReportResponse.verdicts:type_name -> tidegate.v1.Verdict
+	2,  // 11: tidegate.v1.StreamSignalsRequest.signals:type_name -> tidegate.v1.Signal
+	18, // 12: tidegate.v1.StreamSignalsResponse.verdicts:type_name -> tidegate.v1.Verdict
+	2,  // 13: tidegate.v1.SignalServicePreviewRequest.signal:type_name -> tidegate.v1.Signal
+	18, // 14: tidegate.v1.SignalServicePreviewResponse.verdict:type_name -> tidegate.v1.Verdict
+	19, // 15: tidegate.v1.SignalServicePreviewResponse.mitigations:type_name -> tidegate.v1.Mitigation
+	20, // 16: tidegate.v1.SignalServicePreviewResponse.read:type_name -> tidegate.v1.ReadInfo
+	18, // 17: tidegate.v1.SignalServicePreviewResponse.would:type_name -> tidegate.v1.Verdict
+	15, // 18: tidegate.v1.ListTargetsResponse.targets:type_name -> tidegate.v1.DetectionTarget
+	14, // 19: tidegate.v1.ListTargetsResponse.routers:type_name -> tidegate.v1.RouterLimits
+	21, // 20: tidegate.v1.ListTargetsResponse.detection:type_name -> tidegate.v1.DetectionSettings
+	22, // 21: tidegate.v1.RouterLimits.rules:type_name -> google.protobuf.UInt32Value
+	22, // 22: tidegate.v1.RouterLimits.entries:type_name -> google.protobuf.UInt32Value
+	23, // 23: tidegate.v1.DetectionTarget.exceptions:type_name -> tidegate.v1.Exception
+	21, // 24: tidegate.v1.DetectionTarget.detection:type_name -> tidegate.v1.DetectionSettings
+	24, // 25: tidegate.v1.DetectionTarget.ports:type_name -> tidegate.v1.CustomerPort
+	6,  // 26: tidegate.v1.SignalService.Report:input_type -> tidegate.v1.ReportRequest
+	8,  // 27: tidegate.v1.SignalService.StreamSignals:input_type -> tidegate.v1.StreamSignalsRequest
+	10, // 28: tidegate.v1.SignalService.Preview:input_type -> tidegate.v1.SignalServicePreviewRequest
+	12, // 29: tidegate.v1.SignalService.ListTargets:input_type -> tidegate.v1.ListTargetsRequest
+	7,  // 30: tidegate.v1.SignalService.Report:output_type -> tidegate.v1.ReportResponse
+	9,  // 31: tidegate.v1.SignalService.StreamSignals:output_type -> tidegate.v1.StreamSignalsResponse
+	11, // 32: tidegate.v1.SignalService.Preview:output_type -> tidegate.v1.SignalServicePreviewResponse
+	13, // 33: tidegate.v1.SignalService.ListTargets:output_type -> tidegate.v1.ListTargetsResponse
+	30, // [30:34] is the sub-list for method output_type
+	26, // [26:30] is the sub-list for method input_type
+	26, // [26:26] is the sub-list for extension type_name
+	26, // [26:26] is the sub-list for extension extendee
+	0,  // [0:26] is the sub-list for field type_name
 }
 
 func init() { file_tidegate_v1_signal_proto_init() }
@@ -1508,7 +1601,7 @@ func file_tidegate_v1_signal_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_tidegate_v1_signal_proto_rawDesc), len(file_tidegate_v1_signal_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   14,
+			NumMessages:   15,
 			NumExtensions: 0,
 			NumServices:   1,
 		},
