@@ -2,6 +2,7 @@ package attack
 
 import (
 	"fmt"
+	"math"
 	"slices"
 	"strings"
 
@@ -157,15 +158,24 @@ func NearlyCovers(outer, inner []flowspec.Match) bool {
 			if _, ok := m.Component(t); !ok {
 				continue
 			}
-			ranges := m.Takes(t)
-			for j, r := range ranges {
-				slack := min((r.Hi-r.Lo)/50, r.Lo/20) // an open range must not swallow the small values
-				ranges[j] = flowspec.Range{Lo: r.Lo - slack, Hi: min(r.Hi+slack, 65535)}
-			}
-			padded[i] = with(padded[i], flowspec.Values(t, flowspec.JoinRanges(ranges)...))
+			padded[i] = with(padded[i], flowspec.Values(t, padRanges(m.Takes(t))...))
 		}
 	}
 	return !slices.ContainsFunc(inner, func(m flowspec.Match) bool { return !slices.ContainsFunc(padded, m.Inside) })
+}
+
+// padRanges lengthens sorted ranges by their sampling noise. It closes no gap between them, since a gap spares a service.
+func padRanges(ranges []flowspec.Range) []flowspec.Range {
+	out := make([]flowspec.Range, len(ranges))
+	for i, r := range ranges {
+		slack := min((r.Hi-r.Lo)/50, r.Lo/20) // an open range must not swallow the small values
+		out[i] = flowspec.Range{Lo: r.Lo - slack, Hi: min(r.Hi+slack, math.MaxUint16)}
+		if i > 0 && out[i].Lo <= out[i-1].Hi+1 {
+			out[i-1].Hi = ranges[i-1].Hi
+			out[i].Lo = r.Lo
+		}
+	}
+	return out
 }
 
 // matches returns what the vector matches without hints; none for the vectors that name no kind of packet.
