@@ -132,7 +132,7 @@ func (r *recutting) giveWay(weak, strong *policy.Mitigation, at []netip.Prefix) 
 // reshape gives m other destinations. False if none are left, or they cannot be told in rules for which routers have room.
 func (r *recutting) reshape(m *policy.Mitigation, parts []attack.Part) bool {
 	now := r.current(m)
-	rules, why := makeRules(parts, now.Action)
+	rules, why := makeRules(parts, now.Action, limitSharesOf(now))
 	if len(parts) == 0 || why.Code != "" || !r.budget.room(now, parts) {
 		return false
 	}

@@ -80,7 +80,12 @@ func decideEnd(s *policy.State, sig *attack.Signal, att policy.Attack, known boo
 		d.Changes = append(d.Changes, attack)
 		return d
 	}
-	d.removeCause(m, attack, policy.EndAttackOver, note, e)
+	end := policy.EndAttackOver
+	if sig.Revision != "" { // a hold-down time would keep a harmful rule
+		end = policy.EndSuperseded
+		note = fmt.Sprintf("%s revised its rules: %s", sig.Source, sig.Revision)
+	}
+	d.removeCause(m, attack, end, note, e)
 	now := d.Mitigations[0]
 	text := fmt.Sprintf("attack %q of %s is over: M%d ends", sig.AttackID, sig.Source, m.ID)
 	if now.Phase == policy.Active {

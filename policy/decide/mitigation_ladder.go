@@ -264,7 +264,7 @@ func withAction(m *policy.Mitigation, s *policy.State, old *policy.Mitigation, a
 	if why = p.unlimits(m); why.Code != "" {
 		return nil, why
 	}
-	rules, why := makeRules(p.shaped(), p.action)
+	rules, why := makeRules(p.shaped(), p.action, p.limitShares)
 	if why.Code != "" {
 		return nil, why
 	}
@@ -307,6 +307,7 @@ func draftFor(m *policy.Mitigation, s *policy.State, action attack.Action) (*dra
 	p := &draft{
 		origin: m.Origin, policy: m.Policy, source: m.Source, vector: m.Vector, customer: customer, targets: m.Targets, variants: m.AttackMatches(),
 		action: action, groups: m.Groups, lifetime: m.Lifetime, services: m.Services, reported: m.Reported,
+		limitShares: limitSharesOf(m),
 	}
 	if old := replacedBy(m, s); old != nil {
 		p.gathered = []*policy.Mitigation{old}

@@ -229,7 +229,7 @@ func approveStart(s *policy.State, m *policy.Mitigation, breakGlass bool, e poli
 	if r := checkSources(s, p.variants); breakGlass && r.Code != "" {
 		return refuse(reason.Reason{Code: r.Code, Text: r.Text + ": that needs approval, also with --break-glass"})
 	}
-	rules, why := makeRules(p.shaped(), p.action)
+	rules, why := makeRules(p.shaped(), p.action, p.limitShares)
 	if why.Code != "" {
 		return refuse(why)
 	}

@@ -60,6 +60,8 @@ type draft struct {
 	attacked []flowspec.Match
 	edges    []string      // the edge routers of the providers that are asked
 	fallback attack.Action // see Diversion
+	// limitShares divide a rate limit among the pieces; empty: by their size.
+	limitShares []attack.LimitShare
 }
 
 // chosen is who answers a signal, and what is matched of it.
@@ -91,7 +93,7 @@ func chosenFor(s *policy.State, sig *reportedAttack) (chosen, Decision, bool) {
 		return c, noPolicy(s, sig, c.customer), false
 	}
 	c.action = c.policy.First().Action
-	if c.policy.Require == inventory.RequireProposal {
+	if sig.usesProposedAction(c.policy) {
 		c.action = policy.ProposedActionFor(s, sig.Signal, c.policy.Groups)
 	}
 	action, family := c.action, space.FamilyOf(c.targets[0])
@@ -131,8 +133,9 @@ func (c *chosen) draft(s *policy.State, sig *reportedAttack) (*draft, Decision) 
 			p.notes = append(p.notes, w)
 		}
 	}
-	if len(pol.Ladder) > 1 {
-		p.ladder = pol.Ladder
+	p.ladder = sig.ladderOf(pol, c.action)
+	if p.proposed {
+		p.limitShares = sig.Proposal.Shares
 	}
 	if asked := cmp.Or(pol.Lifetime, sg.DefaultLifetime); asked > p.lifetime {
 		p.notes = append(p.notes, fmt.Sprintf("policy %s asks for %s, the safeguards permit %s", pol.Name, reason.Span(asked), reason.Span(p.lifetime)))
@@ -220,7 +223,7 @@ func sameMatches(had, now []flowspec.Match) bool {
 
 // mitigation makes the record of a draft.
 func (p *draft) mitigation(s *policy.State, e policy.Entry) (*policy.Mitigation, reason.Reason) {
-	rules, r := makeRules(p.shaped(), p.action)
+	rules, r := makeRules(p.shaped(), p.action, p.limitShares)
 	if r.Code != "" {
 		return nil, r
 	}
@@ -240,6 +243,9 @@ func (p *draft) mitigation(s *policy.State, e policy.Entry) (*policy.Mitigation,
 	m.Services, m.Reported = p.services, withReported(nil, p.reported)
 	if len(p.ladder) > 0 {
 		m.StepSince = e.At
+	}
+	if p.seen != nil {
+		noteRevision(s, m, p.seen.Revision, e)
 	}
 	return m, reason.Reason{}
 }

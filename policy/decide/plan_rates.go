@@ -13,16 +13,83 @@ import (
 	"github.com/tidegate/tidegate/policy/space"
 )
 
-// A rate belongs to a mitigation. Its rules share it, because each of them is a policer of its own on every router: by the size of
-// their destinations, so that a hole of a few addresses changes little for all others.
+// A rate belongs to a mitigation. Its rules share it, because each of them is a policer of its own on every router. They share it by
+// their traffic if the detector states that, and otherwise by the size of their destinations.
 
 // sharing says how the rules of a mitigation share its rate.
-type sharing struct{ least, sum float64 }
+type sharing struct {
+	least, sum float64 // of the destinations' weights
+	shares     []attack.LimitShare
+	scale      float64 // turns a stated share into a weight; 0: no shares are used
+}
+
+// idleShare is the part of its share by size that a destination keeps without any stated traffic, since sampling misses small flows.
+const idleShare = 0.1
 
 // smallestShare bounds what a small destination gets less than the largest: a single address beside a /48 needs some rate, too.
 const smallestShare = 1.0 / 128
 
-func sharingOf(parts []attack.Part, a attack.Action) sharing {
+func sharingOf(parts []attack.Part, a attack.Action, shares []attack.LimitShare) sharing {
+	bySize := sharingBySize(parts, a)
+	stated := 0.0
+	for i := range parts {
+		for _, p := range parts[i].Pieces {
+			stated += statedShare(shares, p)
+		}
+	}
+	if stated < smallestShare { // there are none, or they are about other addresses
+		return bySize
+	}
+	byTraffic := sharing{least: bySize.least, shares: shares, scale: bySize.sum / stated}
+	if byTraffic.add(parts) > a.Limit() { // some rule would get less than a byte per second
+		return bySize
+	}
+	return byTraffic
+}
+
+// statedShare returns the share of a destination. That of a wider prefix counts as spread evenly over its addresses.
+func statedShare(shares []attack.LimitShare, p netip.Prefix) (sum float64) {
+	for _, s := range shares {
+		if s.Prefix.Overlaps(p) {
+			sum += math.Ldexp(s.Share, min(s.Prefix.Bits()-p.Bits(), 0))
+		}
+	}
+	return sum
+}
+
+// limitSharesOf returns the shares that the rules of m were made with, so that they outlast an approval or a new link. It returns nil
+// if they share the limit by size.
+func limitSharesOf(m *policy.Mitigation) []attack.LimitShare {
+	if m.Origin != policy.FromPolicy || m.Action.Kind != attack.RateLimit || len(m.Cut.Pieces) < 2 || len(m.Rules) == 0 {
+		return nil
+	}
+	const roundingError = 1e-6 // rates are float32 on the wire
+	bySize := sharingBySize(partsOf(m), m.Action)
+	rates := ratesByDestination(m.Rules)
+	var shares []attack.LimitShare
+	differs := false
+	for _, p := range m.Cut.Pieces {
+		share := rates[p] / m.Action.Limit()
+		shares = append(shares, attack.LimitShare{Prefix: p, Share: share})
+		differs = differs || math.Abs(share-1/bySize.parts(p, 1)) > roundingError
+	}
+	if !differs {
+		return nil
+	}
+	return shares
+}
+
+// ratesByDestination adds up what the rules of a limit pass to each destination.
+func ratesByDestination(rules []flowspec.Rule) map[netip.Prefix]float64 {
+	rates := map[netip.Prefix]float64{}
+	for i := range rules {
+		dst, _ := rules[i].Match.Destination()
+		rates[dst] += policy.RateOf(&rules[i])
+	}
+	return rates
+}
+
+func sharingBySize(parts []attack.Part, a attack.Action) sharing {
 	most := 0.0
 	for i := range parts {
 		for _, p := range parts[i].Pieces {
@@ -53,7 +120,13 @@ func (s *sharing) add(parts []attack.Part) float64 {
 	return most
 }
 
-func (s sharing) weight(p netip.Prefix) float64 { return max(s.least, math.Ldexp(1, -p.Bits())) }
+func (s sharing) weight(p netip.Prefix) float64 {
+	size := max(s.least, math.Ldexp(1, -p.Bits()))
+	if s.scale == 0 {
+		return size
+	}
+	return max(s.scale*statedShare(s.shares, p), idleShare*size)
+}
 
 // parts returns in how many parts the rate is cut for one of the rules of a destination, which has so many of them.
 func (s sharing) parts(p netip.Prefix, rules int) float64 {

@@ -16,26 +16,23 @@ import (
 )
 
 // makeRules combines every piece of a part with every match of it into the rules that carry out the action, which share
-// its rate by the size of the pieces. The rule of a blackhole route has a destination and no action: it is no FlowSpec rule
+// its rate (see sharing). The rule of a blackhole route has a destination and no action: it is no FlowSpec rule
 // (wanted.Route).
-func makeRules(parts []attack.Part, a attack.Action) ([]flowspec.Rule, reason.Reason) {
-	sharing := sharingOf(parts, a)
-	type alike struct {
-		bits, matches int
-	}
-	shares := map[alike][]flowspec.Action{} // shared: nothing that is in a State is changed
+func makeRules(parts []attack.Part, a attack.Action, shares []attack.LimitShare) ([]flowspec.Rule, reason.Reason) {
+	sharing := sharingOf(parts, a, shares)
+	byDivisor := map[float64][]flowspec.Action{} // shared: nothing that is in a State is changed
 	var rules []flowspec.Rule
 	for _, part := range parts {
 		rules = slices.Grow(rules, len(part.Pieces)*len(part.Matches))
 		for _, p := range part.Pieces {
-			like := alike{p.Bits(), len(part.Matches)}
-			actions, known := shares[like]
+			divisor := sharing.parts(p, len(part.Matches))
+			actions, known := byDivisor[divisor]
 			if !known {
 				var r reason.Reason
-				if actions, r = a.Wire(sharing.parts(p, len(part.Matches))); r.Code != "" {
+				if actions, r = a.Wire(divisor); r.Code != "" {
 					return nil, r
 				}
-				shares[like] = actions
+				byDivisor[divisor] = actions
 			}
 			for _, v := range part.Matches {
 				m, err := v.WithDestination(p)

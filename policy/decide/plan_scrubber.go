@@ -123,7 +123,9 @@ func (c *signalCase) scrubsImitation() bool {
 }
 
 // inseparable reports whether no rule can tell the attack from legitimate traffic, by its detector or by its match.
-func (seen *reportedAttack) inseparable() bool { return seen.Inseparable || seen.imitates }
+func (seen *reportedAttack) inseparable() bool {
+	return (seen.Inseparable && !seen.HasSeparableLimit()) || seen.imitates
+}
 
 // scrubberOption is the part of an operator's options that is about scrubbers.
 func scrubberOption(s *policy.State) string {

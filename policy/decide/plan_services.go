@@ -126,7 +126,7 @@ func (p *draft) acting() acting {
 		return p.variants
 	}
 	return acting{p.action, p.cut.Pieces, at, func(piece netip.Prefix) float64 {
-		return float64(attack.ShareOf(p.action.Limit(), sharingOf(p.shaped(), p.action).parts(piece, len(at(piece)))))
+		return float64(attack.ShareOf(p.action.Limit(), sharingOf(p.shaped(), p.action, p.limitShares).parts(piece, len(at(piece)))))
 	}, p.groups, p.precedence()}
 }
 

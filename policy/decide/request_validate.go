@@ -82,9 +82,8 @@ func CheckSignal(sig *attack.Signal) []reason.Violation {
 func (vs *violations) analysis(sig *attack.Signal) {
 	vs.rate("baseline_bits_per_second", sig.BaselineBitsPerSecond)
 	vs.rate("baseline_packets_per_second", sig.BaselinePacketsPerSecond)
-	if text := sig.Explanation; len(text) > attack.MaxExplanation || !utf8.ValidString(text) || strings.ContainsFunc(text, unicode.IsControl) {
-		vs.add("explanation", fmt.Sprintf("write one line of at most %d bytes", attack.MaxExplanation), "it is too long or has control characters")
-	}
+	vs.line("explanation", sig.Explanation)
+	vs.line("revision", sig.Revision)
 	if sig.Inseparable && len(sig.Signatures) > 0 {
 		vs.add("inseparable", "send one of the two", "an inseparable attack has no signatures")
 	}
@@ -117,6 +116,10 @@ func (vs *violations) proposal(sig *attack.Signal) {
 	vs.share("proposal.delivered_with", p.DeliveredWith)
 	vs.share("proposal.delivered_without", p.DeliveredWithout)
 	vs.share("proposal.legitimate_share", p.LegitimateShare)
+	vs.limitShares(p.Shares)
+	if p.Separable && p.LimitBitsPerSecond == 0 {
+		vs.add("proposal.separable", "state a limit, or send signatures", "the proposal is a discard")
+	}
 	switch n := len(p.Matches); {
 	case n == 0:
 		vs.add("proposal.matches", "name at least one match, or leave the proposal out", "there is none")
@@ -126,6 +129,27 @@ func (vs *violations) proposal(sig *attack.Signal) {
 		for i, m := range p.Matches {
 			vs.signatureMatch(fmt.Sprintf("proposal.matches[%d]", i), m, space.FamilyOfFirst(sig.Targets))
 		}
+	}
+}
+
+func (vs *violations) limitShares(shares []attack.LimitShare) {
+	if len(shares) > attack.MaxLimitShares {
+		vs.add("proposal.shares", fmt.Sprintf("send at most %d", attack.MaxLimitShares), "there are too many")
+		return
+	}
+	for i, s := range shares {
+		at := fmt.Sprintf("proposal.shares[%d].", i)
+		vs.share(at+"share", s.Share)
+		if !s.Prefix.IsValid() {
+			vs.add(at+"prefix", "write a prefix such as 203.0.113.8/29", "it is missing or not a prefix")
+		}
+	}
+}
+
+// line checks a detector's text for the operator.
+func (vs *violations) line(field, text string) {
+	if len(text) > attack.MaxExplanation || !utf8.ValidString(text) || strings.ContainsFunc(text, unicode.IsControl) {
+		vs.add(field, fmt.Sprintf("write one line of at most %d bytes", attack.MaxExplanation), "it is too long or has control characters")
 	}
 }
 

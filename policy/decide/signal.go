@@ -23,7 +23,7 @@ type signalCase struct {
 	att       policy.Attack
 	attack    *policy.PutAttack  // what is to be remembered of it
 	current   *policy.Mitigation // what the attack keeps active so far; nil if nothing
-	peers     []*policy.Attack   // other collectors' reports of the same attack
+	peers     []*policy.Attack   // other detectors' discards on its targets
 	withdrawn *policy.Mitigation // what an operator withdrew of it
 	alone     bool               // current has no other attack, and ends without this one
 
@@ -257,12 +257,15 @@ func (c *signalCase) keepCurrent() (Decision, bool) {
 	if c.current == nil || !c.draft.fits(c.current) || c.alone && !holdsStill(c.current, c.draft, c.e) {
 		return Decision{}, false
 	}
+	if d, changed := c.rebalance(); changed {
+		return d, true
+	}
 	return c.draft.keepCurrent(c.s, c.attack, c.current, c.alone, c.e), true
 }
 
 func (c *signalCase) joins() (Decision, bool) {
 	c.found = findOverlaps(c.s, c.draft, c.current, c.alone)
-	if d, yes := c.draft.stays(c.s, c.current, c.found.shield, &c.attack.Attack); yes && !c.lostEvidence() {
+	if d, yes := c.draft.stays(c.s, c.current, c.found.shield, &c.attack.Attack); yes && !c.lostEvidence() && c.sig.Revision == "" {
 		return d, true
 	}
 	if c.found.cover == nil || c.found.cover.Phase != policy.Active {

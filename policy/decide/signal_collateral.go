@@ -51,6 +51,6 @@ func (p *draft) estimatedBy(e *attack.Estimate) bool {
 	if len(e.Matches) == 0 {
 		return true
 	}
-	rules, _ := makeRules(p.shaped(), p.action)
+	rules, _ := makeRules(p.shaped(), p.action, p.limitShares)
 	return slices.EqualFunc(rules, e.Matches, func(r flowspec.Rule, m flowspec.Match) bool { return r.Match.Equal(m) })
 }

@@ -6,65 +6,87 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
-	"github.com/tidegate/tidegate/policy/space"
 )
 
-// Collectors that get the flows of different routers know different services. Each one's signature holds the attack and spares the
-// services that it knows, so only the packets that both would discard are known to be safe to discard.
+// The signatures of several detectors are united: each may be about another flood. But detectors that see different routers know
+// different services. If one reports "udp len 200-1400" and another "udp dport !=51820 len 200-1400", the second knows a service on that
+// port, and neither rule takes it.
 
-// agreeWith narrows the signal's discards to what the other reporters of the same attack discard too.
-func (c *signalCase) agreeWith(peers, siblings []*policy.Attack) {
-	mine := slices.Clone(c.attack.Attack.Signatures.Discards)
-	for _, a := range siblings {
-		mine = append(mine, a.Signatures.Discards...)
-	}
-	narrowed := false
-	for i, peer := range peers {
-		if slices.ContainsFunc(peers[:i], func(earlier *policy.Attack) bool { return sameReporter(peer, earlier) }) {
-			continue
-		}
-		var theirs []flowspec.Match
-		for _, a := range peers[i:] {
-			if sameReporter(a, peer) {
-				theirs = append(theirs, a.Signatures.Discards...)
-			}
-		}
-		changed, _ := c.rewriteMatches(func(m flowspec.Match) []flowspec.Match { return agreed(m, mine, theirs) })
-		narrowed = narrowed || changed
-	}
-	if narrowed {
-		c.remarks = append(c.remarks, "narrowed to what another collector's signatures match too, since it may know other services")
-	}
+const (
+	allPorts = 1 << 16
+	// maxSparedPorts is more than the services of a host, and less than the system ports, from which reflected floods come.
+	maxSparedPorts = 256
+)
+
+// sparePeerServices takes the services that other detectors spare out of the signal's discards.
+func (c *signalCase) sparePeerServices(peers []*policy.Attack) {
 	c.peers = peers
+	var theirs []flowspec.Match
+	for _, peer := range peers {
+		theirs = append(theirs, peer.Signatures.Discards...)
+	}
+	narrowed, _ := c.rewriteMatches(func(m flowspec.Match) []flowspec.Match {
+		return []flowspec.Match{withoutServicesOf(m, theirs)}
+	})
+	if narrowed {
+		c.remarks = append(c.remarks, "ports are left out that another detector's signatures spare, since it may know services there")
+	}
 }
 
-// agreed returns what is left of m, one of mine, beside another reporter's matches. A match about a vector that the other has not
-// reported stays whole.
-func agreed(m flowspec.Match, mine, theirs []flowspec.Match) []flowspec.Match {
-	if attack.NearlyCovers(theirs, []flowspec.Match{m}) {
-		return []flowspec.Match{m}
+// withoutServicesOf returns m without the few ports that each of the other matches spares, where that one takes all the rest of m.
+// A match on particular ports stays whole: its flood may be on the very port that the other spares.
+func withoutServicesOf(m flowspec.Match, others []flowspec.Match) flowspec.Match {
+	if portCount(m, flowspec.SourcePort) < allPorts/2 || portCount(m, flowspec.DestinationPort) < allPorts/2 {
+		return m
 	}
-	var out []flowspec.Match
-	for _, other := range meeting(m, theirs) {
-		aboutAnotherVector := !nested(m, other) && slices.ContainsFunc(mine, func(own flowspec.Match) bool { return nested(own, other) })
-		if !aboutAnotherVector {
-			out = append(out, attack.Common(m, other))
+	out := m
+	for _, other := range others {
+		whole, ports := fillSparedPorts(other)
+		if len(ports.Components) > 0 && attack.NearlyCovers([]flowspec.Match{whole}, []flowspec.Match{m}) {
+			out = attack.Common(out, ports)
 		}
-	}
-	if len(out) == 0 {
-		return []flowspec.Match{m}
 	}
 	return out
 }
 
-// nested reports whether one match lies in the other, but for sampling noise.
-func nested(a, b flowspec.Match) bool {
-	one, other := []flowspec.Match{a}, []flowspec.Match{b}
-	return attack.NearlyCovers(one, other) || attack.NearlyCovers(other, one)
+// fillSparedPorts returns m without the small gaps in its ranges of ports, and the components that have such gaps.
+func fillSparedPorts(m flowspec.Match) (whole, withGaps flowspec.Match) {
+	whole.Family = m.Family
+	withGaps.Family = m.Family
+	for _, c := range m.Components {
+		isPort := c.Type == flowspec.DestinationPort || c.Type == flowspec.SourcePort
+		if !isPort || len(m.Takes(c.Type)) < 2 {
+			whole.Components = append(whole.Components, c)
+			continue
+		}
+		ranges := m.Takes(c.Type)
+		span := flowspec.Range{Lo: ranges[0].Lo, Hi: ranges[len(ranges)-1].Hi}
+		width := span.Hi - span.Lo + 1
+		if width-portCount(m, c.Type) > maxSparedPorts {
+			whole.Components = append(whole.Components, c)
+			continue
+		}
+		withGaps.Components = append(withGaps.Components, c)
+		if width < allPorts {
+			whole.Components = append(whole.Components, flowspec.Values(c.Type, span))
+		}
+	}
+	return whole, withGaps
 }
 
-// replaceWider has the draft take the place of the peers' mitigations that only widen its matches. Otherwise these would go on cutting
-// a service until their own collectors report again.
+// portCount returns how many source or destination ports m takes.
+func portCount(m flowspec.Match, side flowspec.ComponentType) (n uint64) {
+	if _, named := m.Component(side); !named {
+		return allPorts
+	}
+	for _, r := range m.Takes(side) {
+		n += r.Hi - r.Lo + 1
+	}
+	return n
+}
+
+// replaceWider has the draft take the place of the peers' mitigations that add nothing to it but the services that it spares. Otherwise
+// these would go on cutting a service until their own detectors report again.
 func (c *signalCase) replaceWider() {
 	p := c.draft
 	for _, a := range c.peers {
@@ -72,55 +94,13 @@ func (c *signalCase) replaceWider() {
 		if !ok || m == c.current || m.Phase != policy.Active || m.Policy != p.policy || m.Action != p.action || slices.Contains(p.gathered, m) {
 			continue
 		}
-		hasOtherVector := slices.ContainsFunc(m.AttackMatches(), func(wide flowspec.Match) bool {
-			return !slices.ContainsFunc(p.variants, func(own flowspec.Match) bool { return nested(wide, own) })
-		})
-		if !hasOtherVector && targetsWithin(m.Targets, p.targets) && !attack.NearlyCovers(p.variants, m.AttackMatches()) {
+		var spared []flowspec.Match
+		for _, wide := range m.AttackMatches() {
+			spared = append(spared, withoutServicesOf(wide, p.variants))
+		}
+		addsOnlyServices := attack.NearlyCovers(p.variants, spared) && !sameMatches(m.AttackMatches(), spared)
+		if addsOnlyServices && targetsWithin(m.Targets, p.targets) {
 			p.gathered = append(p.gathered, m)
 		}
 	}
-}
-
-// mayNarrowTo reports whether a's discards still stop its flood if they are narrowed to those of another report on some of its targets.
-// A report of another vector, or on only a part of the targets, may be about another flood, so its matches must show that it is not.
-func mayNarrowTo(a *policy.Attack, other *policy.Attack) bool {
-	covered := space.Covered(a.Targets, other.Targets)
-	if covered && a.Vector == other.Vector {
-		return true
-	}
-	met := false
-	for _, own := range a.Signatures.Discards {
-		theirs := meeting(own, other.Signatures.Discards)
-		sameFlood := func(m flowspec.Match) bool { return onlySpares(own, m) || (covered && sameLengths(own, m)) }
-		if len(theirs) > 0 && !slices.ContainsFunc(theirs, sameFlood) {
-			return false
-		}
-		met = met || len(theirs) > 0
-	}
-	return met
-}
-
-// maxSparedPorts is more than the services of a host, and less than the system ports, from which reflected floods come.
-const maxSparedPorts = 256
-
-// onlySpares reports whether other takes all packets of own, but for those of a few ports.
-func onlySpares(own, other flowspec.Match) bool {
-	rest := other
-	rest.Components = slices.DeleteFunc(slices.Clone(other.Components), func(c flowspec.Component) bool {
-		if c.Type != flowspec.DestinationPort && c.Type != flowspec.SourcePort {
-			return false
-		}
-		spared := uint64(1 << 16)
-		for _, r := range other.Takes(c.Type) {
-			spared -= r.Hi - r.Lo + 1
-		}
-		return spared <= maxSparedPorts
-	})
-	return attack.NearlyCovers([]flowspec.Match{rest}, []flowspec.Match{own})
-}
-
-// sameLengths reports whether one match lies in the other and both name the same packet lengths, which two floods seldom have.
-func sameLengths(a, b flowspec.Match) bool {
-	_, named := a.Component(flowspec.PacketLength)
-	return named && slices.Equal(a.Takes(flowspec.PacketLength), b.Takes(flowspec.PacketLength)) && nested(a, b)
 }

@@ -25,7 +25,29 @@ const (
 
 // usesProposal reports whether a policy that takes the signal announces the matches of its proposal.
 func (seen *reportedAttack) usesProposal(pol *inventory.Policy) bool {
-	return seen.Proposal != nil && (pol.Require == inventory.RequireProposal || seen.Doubtful)
+	return seen.Proposal != nil && (pol.Require == inventory.RequireProposal || seen.Doubtful || seen.HasSeparableLimit())
+}
+
+// usesProposedAction reports whether a policy that takes the signal announces the proposal's action in place of its own first one.
+func (seen *reportedAttack) usesProposedAction(pol *inventory.Policy) bool {
+	return pol.Require == inventory.RequireProposal || (seen.HasSeparableLimit() && pol.First().Action.Kind == attack.Discard)
+}
+
+// ladderOf returns the escalation steps of a policy for the signal, beginning with an action; nil if there is only that one. Senders
+// that may be legitimate are discarded only with an approval.
+func (seen *reportedAttack) ladderOf(pol *inventory.Policy, first attack.Action) []inventory.Step {
+	steps := pol.Ladder
+	if len(steps) > 1 && seen.HasSeparableLimit() {
+		steps = slices.Clone(steps)
+		steps[0].Action = first
+		steps = slices.DeleteFunc(steps, func(step inventory.Step) bool {
+			return step.Action.Kind == attack.Discard && step.Mode != inventory.ModeApprove
+		})
+	}
+	if len(steps) < 2 {
+		return nil
+	}
+	return steps
 }
 
 // matchProposal uses the matches of the signal's proposal. One that may not be announced is left out with a warning.
@@ -85,7 +107,7 @@ func proposedOutcome(p *attack.Proposal) string {
 // reuseProposedLimit keeps the limit of a running mitigation with the same matches if the proposed one is close to it.
 func (c *signalCase) reuseProposedLimit() {
 	p := c.draft
-	if p.taken.Require != inventory.RequireProposal || p.action.Kind != attack.RateLimit {
+	if !c.seen.usesProposedAction(p.taken) || p.action.Kind != attack.RateLimit {
 		return
 	}
 	for m := range c.s.ActiveNear(p.customer.ID, p.cut.Pieces, false) {
@@ -96,6 +118,7 @@ func (c *signalCase) reuseProposedLimit() {
 		trial.action.Rate = m.Action.Rate
 		if trial.fit(c.s).Code == "" && trial.fits(m) {
 			p.action.Rate = m.Action.Rate
+			p.ladder = c.seen.ladderOf(p.taken, p.action)
 			return
 		}
 	}

@@ -72,13 +72,13 @@ func (c *signalCase) reviewed() (Decision, bool) {
 		}
 	}
 	if len(c.attack.Attack.Signatures.Discards) > 0 {
-		c.agreeWith(peers, siblings)
+		c.sparePeerServices(peers)
 	}
 	return Decision{}, false
 }
 
-// neighbours returns the other attacks on the signal's targets: the parts of the same attack, and the recent discards of the same
-// flood by other detectors or collectors.
+// neighbours returns the other attacks on the signal's targets: the parts of the same attack, and the recent discards of
+// other detectors or collectors.
 func (c *signalCase) neighbours() (siblings, peers []*policy.Attack) {
 	mine := &c.attack.Attack
 	for _, t := range mine.Targets {
@@ -90,9 +90,7 @@ func (c *signalCase) neighbours() (siblings, peers []*policy.Attack) {
 			case sameReporter(a, mine):
 				siblings = append(siblings, a)
 			case recent && len(a.Signatures.Discards) > 0 && len(peers) < policy.MaxCauses:
-				if mayNarrowTo(mine, a) {
-					peers = append(peers, a)
-				}
+				peers = append(peers, a)
 			}
 		}
 	}

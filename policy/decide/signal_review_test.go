@@ -47,43 +47,76 @@ func TestCollectorsSpareEachOthersServices(t *testing.T) {
 	const flood, vpn = "ipv4 proto udp dport 4000 len 500", "ipv4 proto udp dport 51820 len 500"
 	for name, views := range map[string][]string{
 		"one inside the other": {"ipv4 proto udp dport !=51820 len 200-1400", "ipv4 proto udp len 200-1400"},
+		"user ports":           {"ipv4 proto udp dport 1024-51819|51821-65535", "ipv4 proto udp dport 1024-65535"},
 		"different components": {"ipv4 proto udp dport !=51820", "ipv4 proto udp len 200-1400"},
 	} {
 		for range 2 {
 			slices.Reverse(views)
 			w := signatureWorld(t, nil)
-			for round := range 3 {
+			var settled policy.MitigationID
+			for round := range 4 {
 				w.decide(w.signed("one", views[0]))
 				w.decide(w.signed("two", views[1]))
-				if w.firstRule(flood) == nil || w.firstRule(vpn) != nil || w.s.ActiveCount() != 1 {
-					t.Fatalf("%s, round %d, first %q: flood %v, VPN %v, %d mitigations",
-						name, round, views[0], w.firstRule(flood), w.firstRule(vpn), w.s.ActiveCount())
+				if w.firstRule(flood) == nil || w.firstRule(vpn) != nil {
+					t.Fatalf("%s, round %d, first %q: flood %v, VPN %v", name, round, views[0], w.firstRule(flood), w.firstRule(vpn))
+				}
+				if round == 1 { // each has now reported after the other
+					settled = w.s.NextID()
 				}
 				w.now = w.now.Add(time.Minute)
 			}
-			if w.s.NextID() > 3 {
+			if w.s.NextID() != settled {
 				t.Errorf("%s: the rule flaps, next is M%d", name, w.s.NextID())
 			}
 		}
 	}
 }
 
-func TestCollectorsFollowTheAttack(t *testing.T) {
-	const narrow, wide, ntp = "ipv4 proto udp len 600-900", "ipv4 proto udp len 300-1200", "ipv4 proto udp sport 123"
+func TestSecondReportKeepsTheDefence(t *testing.T) {
+	for _, tc := range []struct {
+		name            string
+		reports, floods [2]string
+	}{
+		{"a length and a port", [2]string{"len 1100", "dport 5000"}, [2]string{"dport 9 len 1100", "dport 5000 len 80"}},
+		{"a part of the first", [2]string{"len 1100", "dport 5000 len 1100"}, [2]string{"dport 9 len 1100", "dport 5000 len 1100"}},
+		{"overlapping lengths", [2]string{"len 300-900", "len 800-1400"}, [2]string{"len 300", "len 1400"}},
+		{"a reflection at a spared port", [2]string{"sport 123", "dport !=443"}, [2]string{"sport 123 dport 443", "sport 9 dport 9"}},
+		{"a flood on a spared port", [2]string{"dport 53|443 len 900", "dport !=443"}, [2]string{"dport 443 len 900", "dport 9"}},
+		{"a port spared of other packets", [2]string{"len 1100", "dport !=443 len 80"}, [2]string{"dport 443 len 1100", "dport 9 len 80"}},
+		{"many ports left out", [2]string{"len 1100", "dport 0-9|40000-65535"}, [2]string{"dport 5000 len 1100", "dport 9 len 80"}},
+	} {
+		for first := range 2 {
+			w := signatureWorld(t, nil)
+			for round := range 3 {
+				w.decide(w.signed("one", "ipv4 proto udp "+tc.reports[first]))
+				w.decide(w.signed("two", "ipv4 proto udp "+tc.reports[1-first]))
+				for _, flood := range tc.floods {
+					if w.firstRule("ipv4 proto udp "+flood) == nil {
+						t.Errorf("%s, order %d, round %d: no rule matches %q", tc.name, first, round, flood)
+					}
+				}
+				w.now = w.now.Add(time.Minute)
+			}
+			if w.s.NextID() > 3 {
+				t.Errorf("%s, order %d: the rules flap, next is M%d", tc.name, first, w.s.NextID())
+			}
+		}
+	}
+}
+
+func TestSilentDetectorSparesNothing(t *testing.T) {
 	w := signatureWorld(t, nil)
-	w.decide(w.signed("one", narrow))
-	w.decide(w.signed("two", narrow))
-	w.decide(w.signed("one", wide))
-	w.expectRules("proto udp len 600-900 => discard")
-	w.decide(w.signed("two", wide))
-	same(t, "widened by both", true, w.firstRule("ipv4 proto udp len 300") != nil)
-
-	w.decide(w.signed("two", wide, ntp))
-	same(t, "a vector that only one sees", true, w.firstRule("ipv4 proto udp sport 123 len 100") != nil)
-
+	w.decide(w.signed("one", "ipv4 proto udp dport !=51820"))
 	w.now = w.now.Add(policy.AttackWindow)
 	w.decide(w.signed("two", "ipv4 proto udp"))
-	same(t, "a silent collector no longer counts", true, w.firstRule("ipv4 proto udp sport 9 len 100") != nil)
+	same(t, "the port is discarded", true, w.firstRule("ipv4 proto udp dport 51820") != nil)
+}
+
+func TestCollectorsShareAProposedDiscard(t *testing.T) {
+	w := signatureWorld(t, nil, proposalPolicy())
+	w.decide(w.proposed("one", 0, "src 20.1.0.0/16 proto tcp len 52-903"))
+	w.decide(w.proposed("two", 0, "src 20.1.0.0/16 proto tcp len 52-904"))
+	w.expectRules("src 20.1.0.0/16 proto tcp len 52-903 => discard")
 }
 
 func TestCollectorsAgreeAcrossVectorsAndTargets(t *testing.T) {
@@ -95,7 +128,7 @@ func TestCollectorsAgreeAcrossVectorsAndTargets(t *testing.T) {
 		spared                     bool
 	}{
 		{"another name", host, "ipv4 proto udp", "ipv4 proto udp dport !=51820", attack.VectorNTPAmplification, true},
-		{"the same lengths", host, "ipv4 proto udp len 468", "ipv4 proto udp sport 123 len 468", attack.VectorNTPAmplification, true},
+		{"the same lengths", host, "ipv4 proto udp len 468", "ipv4 proto udp sport 123 len 468", attack.VectorNTPAmplification, false},
 		{"wider targets", network, "ipv4 proto udp", "ipv4 proto udp dport !=51820", attack.VectorUDPFlood, true},
 		{"another flood", host, "ipv4 proto udp", "ipv4 proto udp sport 123", attack.VectorNTPAmplification, false},
 		{"another flood on one host", network, "ipv4 proto udp", "ipv4 proto udp dport 4000", attack.VectorUDPFlood, false},

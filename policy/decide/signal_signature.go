@@ -33,7 +33,7 @@ func (seen *reportedAttack) meets(r inventory.Requirement) bool {
 	case r == inventory.RequireProposal: // doubtful traffic harms nothing, so no rule against it delivers more
 		return seen.Proposal != nil && (seen.Proposal.Helps() || seen.Doubtful)
 	case seen.Inseparable:
-		return false
+		return seen.HasSeparableLimit()
 	case r == inventory.RequireCleanSignature:
 		return seen.HasCleanSignatures()
 	case len(seen.Signatures) > 0:
@@ -157,7 +157,8 @@ func (c *signalCase) widensMeasured() bool {
 // another attack leads that mitigation, two collectors share it, and it follows the first.
 func (c *signalCase) reuseSignatures() {
 	p := c.draft
-	if len(c.chosen.signatures) == 0 {
+	proposedDiscard := p.proposed && p.action.Kind == attack.Discard
+	if len(c.chosen.signatures) == 0 && !proposedDiscard {
 		return
 	}
 	for m := range c.s.ActiveNear(p.customer.ID, p.cut.Pieces, false) {

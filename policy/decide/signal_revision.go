@@ -1,0 +1,81 @@
+package decide
+
+import (
+	"fmt"
+	"net/netip"
+	"slices"
+	"time"
+
+	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/attack"
+	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/space"
+)
+
+// The shares of a running limit change only if a destination needs clearly more than it has, so that sampling noise changes no rule.
+const (
+	// rebalanceFactor is how many times its rate a destination must need.
+	rebalanceFactor = 1.5
+	// rebalanceShare is the part of the whole limit that it must lack.
+	rebalanceShare = 0.05
+	// rebalanceEvery keeps a flood that moves between destinations from causing a stream of BGP updates.
+	rebalanceEvery = 20 * time.Second
+)
+
+// noteRevision records why the detector changed the rules of m, a copy that nobody else has seen yet.
+func noteRevision(s *policy.State, m *policy.Mitigation, why string, e policy.Entry) {
+	switch {
+	case why == "":
+	case s.Level() < policy.LevelIncident:
+		addNotes(m, "revised: "+why)
+	default:
+		m.AddEvent(policy.Event{At: e.At, What: policy.EventRevised, By: e.By, Code: reason.Mitigated, Text: why})
+	}
+}
+
+// rebalance divides the limit of the attack's mitigation again if its traffic has moved. Of several detectors, it follows the first.
+func (c *signalCase) rebalance() (Decision, bool) {
+	m := c.current
+	if len(c.draft.limitShares) == 0 || m.Action.Kind != attack.RateLimit || c.s.Level() < policy.LevelIncident {
+		return Decision{}, false
+	}
+	leads := len(m.Causes) > 0 && c.attack.Attack.IsCause(m.Causes[0])
+	due := c.e.At.Sub(lastRevised(m)) >= rebalanceEvery
+	if !leads || !due || !slices.Equal(m.Targets, c.draft.targets) || c.draft.mayStart(c.s, c.e).Code != "" {
+		return Decision{}, false
+	}
+	rules, refusal := makeRules(partsOf(m), m.Action, c.draft.limitShares)
+	starved := starvedDestinations(m, rules)
+	if refusal.Code != "" || len(rules) != len(m.Rules) || len(starved) == 0 {
+		return Decision{}, false
+	}
+	next := *m
+	next.Rules = rules
+	noteRevision(c.s, &next, fmt.Sprintf("the traffic to %s needs a larger share of the rate limit", space.List(starved)), c.e)
+	d := repetition(&next)
+	d.Changes = []policy.Change{&policy.PutMitigation{Mitigation: &next}}
+	return d, true
+}
+
+// starvedDestinations returns those to which the rules of m pass far less than the wanted rules.
+func starvedDestinations(m *policy.Mitigation, wanted []flowspec.Rule) []netip.Prefix {
+	has := ratesByDestination(m.Rules)
+	needs := ratesByDestination(wanted)
+	var starved []netip.Prefix
+	for _, p := range m.Cut.Pieces {
+		if needs[p] > rebalanceFactor*has[p] && needs[p]-has[p] > rebalanceShare*m.Action.Limit() {
+			starved = append(starved, p)
+		}
+	}
+	return starved
+}
+
+func lastRevised(m *policy.Mitigation) time.Time {
+	for _, event := range slices.Backward(m.History) {
+		if event.What == policy.EventRevised {
+			return event.At
+		}
+	}
+	return m.Created
+}

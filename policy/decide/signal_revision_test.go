@@ -1,0 +1,151 @@
+package decide_test
+
+import (
+	"math"
+	"net/netip"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/attack"
+	"github.com/tidegate/tidegate/policy/decide"
+	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/reason"
+)
+
+func revisions(m *policy.Mitigation) (texts []string) {
+	for _, event := range m.History {
+		if event.What == policy.EventRevised {
+			texts = append(texts, event.Text)
+		}
+	}
+	return texts
+}
+
+func TestRevisionReplacesAHarmfulDiscard(t *testing.T) {
+	const why = "new connections to tcp/443 make no progress"
+	held := &inventory.Policy{Name: "held", Priority: 2, Require: inventory.RequireCleanSignature, Quiet: time.Minute}
+	held.Action.Kind = attack.Discard
+	w := signatureWorld(t, nil, proposalPolicy(), held)
+	discard := w.must(policy.Mitigated, reason.Mitigated, w.signed("flows", "ipv4 proto tcp len 1500")).Verdict.Mitigation
+
+	limit := w.proposed("flows-limit", 600e6, "ipv4 proto tcp len 1500")
+	limit.Signal.PartOf = "flows"
+	limit.Signal.Revision = why
+	revised := w.must(policy.Mitigated, reason.Mitigated, limit).Verdict.Mitigation
+	end := w.signed("flows")
+	end.Signal.Kind = attack.SignalEnd
+	end.Signal.Revision = why + "\n"
+	same(t, "a reason of two lines", policy.Refused, w.decide(end).Verdict.Kind)
+	end.Signal.Revision = why
+	w.must(policy.Ended, reason.AttackOver, end)
+
+	w.expectRules("proto tcp len 1500 => rate 600Mbps")
+	same(t, "history of the limit", []string{why}, revisions(w.mitigation(revised)))
+	if m := w.mitigation(discard); m.Phase != policy.Over || !strings.Contains(m.EndNote, why) {
+		t.Errorf("the discard is %v, with the note %q", m.Phase, m.EndNote)
+	}
+}
+
+func TestSeparableLimitFollowsThePolicyForSignatures(t *testing.T) {
+	discard := attack.Action{Kind: attack.Discard}
+	limit := attack.Action{Kind: attack.RateLimit, Rate: 10e6}
+	for _, tc := range []struct {
+		name   string
+		stored inventory.Policy
+		want   []string
+	}{
+		{"a discard becomes the limit", inventory.Policy{Action: discard}, []string{"proto gre => rate 600Mbps"}},
+		{"its own limit stays", inventory.Policy{Action: limit}, []string{"proto gre => rate 80Mbps"}},
+		{"it observes", inventory.Policy{Action: discard, Mode: inventory.ModeObserve}, nil},
+		{
+			"it does not escalate to a discard",
+			inventory.Policy{Ladder: []inventory.Step{{Action: limit}, {Action: discard, After: time.Minute}}},
+			[]string{"proto gre => rate 80Mbps"},
+		},
+	} {
+		t.Run(tc.name, func(t *testing.T) {
+			tc.stored.Name = "stored"
+			tc.stored.Priority = 2
+			tc.stored.Require = inventory.RequireCleanSignature
+			w := signatureWorld(t, nil, &tc.stored, proposalPolicy())
+			for _, proposed := range []float64{600e6, 610e6} {
+				r := w.proposed("a", proposed, "ipv4 proto gre")
+				r.Signal.Proposal.Separable = true
+				w.decide(r)
+				w.expectRules(tc.want...)
+			}
+			for m := range w.s.Active() {
+				same(t, "escalation steps", 0, len(m.Ladder))
+			}
+		})
+	}
+}
+
+// carpetLimit proposes 1 Gbit/s for a /24, of which one server needs a share.
+func (w *world) carpetLimit(server string, share float64) *decide.SignalRequest {
+	r := w.proposed("a", 1e9, "ipv4 proto udp dport 443")
+	r.Signal.Targets = pfxs("198.51.100.0/24")
+	r.Signal.Proposal.Shares = []attack.LimitShare{{Prefix: pfxs(server)[0], Share: share}, {Prefix: r.Signal.Targets[0], Share: 1 - share}}
+	return r
+}
+
+// expectShare checks the part of a limit that the rule for an address passes, and that all rules together pass the limit.
+func (w *world) expectShare(id policy.MitigationID, address string, want float64) {
+	w.t.Helper()
+	m := w.mitigation(id)
+	var got, sum float64
+	for i := range m.Rules {
+		share := policy.RateOf(&m.Rules[i]) / m.Action.Limit()
+		sum += share
+		if dst, _ := m.Rules[i].Match.Destination(); dst.Contains(netip.MustParseAddr(address)) {
+			got += share
+		}
+	}
+	if math.Abs(got-want) > 0.02 || sum > 1 || sum < 0.999 {
+		w.t.Errorf("%s gets %.3f of the limit, want %.2f; all rules pass %f", address, got, want, sum)
+	}
+}
+
+func TestLimitFollowsTheTrafficAroundALink(t *testing.T) {
+	var customer inventory.Customer
+	w := signatureWorld(t, func(c *inventory.Customer, _ *inventory.Router, _ *inventory.Policy) {
+		c.Links = []inventory.Link{{Prefix: pfxs("198.51.100.252/30")[0], State: inventory.LinkInUse}}
+		customer = *c
+	}, proposalPolicy())
+	id := w.must(policy.Mitigated, reason.Mitigated, w.carpetLimit("198.51.100.249/32", 0.4)).Verdict.Mitigation
+	w.expectShare(id, "198.51.100.249", 0.41)
+	w.expectShare(id, "198.51.100.253", 0)
+
+	w.decide(w.carpetLimit("198.51.100.241/32", 0.4)) // too soon
+	w.now = w.now.Add(20 * time.Second)
+	w.decide(w.carpetLimit("198.51.100.249/32", 0.5)) // too little
+	w.expectShare(id, "198.51.100.249", 0.41)
+
+	w.decide(w.carpetLimit("198.51.100.241/32", 1))
+	w.expectShare(id, "198.51.100.241", 0.91)
+	w.expectShare(id, "198.51.100.1", 0.05) // the idle half keeps something
+	same(t, "revisions", 1, len(revisions(w.mitigation(id))))
+
+	customer.Links = append(slices.Clone(customer.Links), inventory.Link{Prefix: pfxs("198.51.100.0/31")[0], State: inventory.LinkInUse})
+	w.must(policy.Mitigated, reason.Applied, applyOne(&customer))
+	w.expectShare(id, "198.51.100.241", 0.91)
+	w.expectShare(id, "198.51.100.1", 0)
+}
+
+func TestWrongLimitShares(t *testing.T) {
+	w := signatureWorld(t, nil, proposalPolicy())
+	host := pfxs("198.51.100.7/32")[0]
+	for name, shares := range map[string][]attack.LimitShare{
+		"no prefix":    {{Share: 1}},
+		"not a number": {{Prefix: host, Share: math.NaN()}},
+		"negative":     {{Prefix: host, Share: -1}},
+		"too many":     slices.Repeat([]attack.LimitShare{{Prefix: host}}, attack.MaxLimitShares+1),
+	} {
+		r := w.proposed("a", 1e9, "ipv4 proto udp")
+		r.Signal.Proposal.Shares = shares
+		same(t, name, policy.Refused, w.decide(r).Verdict.Kind)
+	}
+}
