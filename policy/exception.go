@@ -12,14 +12,43 @@ import (
 // DefaultExceptionLifetime is long enough for a weekly event to recur, and for baselines to learn it.
 const DefaultExceptionLifetime = 7 * 24 * time.Hour
 
-// Exception is traffic that an operator declared legitimate by withdrawing its mitigation. It holds for every attack ID and
-// detector, until it expires.
+// Exception is traffic that an operator declared legitimate in advance, or by withdrawing its mitigation. It holds for every
+// attack ID and detector, within its bounds, until it expires.
 type Exception struct {
 	Withdrawal Withdrawal           `level:"5"`
 	Customer   inventory.CustomerID `level:"5"`
 	Until      time.Time            `level:"5"` // zero: the exception is removed
 	By         Principal            `level:"5"`
 	Reason     string               `level:"5"`
+
+	// Number identifies an exception that was added without a mitigation. Withdrawal.Mitigation is then 0.
+	Number uint64          `level:"6"`
+	From   time.Time       `level:"6"` // zero: since it was stored
+	Bounds ExceptionBounds `level:"6"`
+}
+
+// ExceptionBounds limit an exception to the traffic that the operator saw or expects. A zero field is no bound.
+type ExceptionBounds struct {
+	BitsPerSecond    float64 `level:"6"`
+	PacketsPerSecond float64 `level:"6"`
+	// Sources is how many source addresses it may take to make up 90 % of the packets. Only collectors can check it.
+	Sources uint32 `level:"6"`
+}
+
+// ID returns the name by which operators and collectors know the exception, such as M17 or E204.
+func (x *Exception) ID() string {
+	if x.Number != 0 {
+		return fmt.Sprintf("E%d", x.Number)
+	}
+	return fmt.Sprintf("M%d", x.Withdrawal.Mitigation)
+}
+
+// key sorts the exceptions of withdrawals before those that were added.
+func (x *Exception) key() []byte {
+	if x.Number != 0 {
+		return append([]byte{0xff}, table.NumberKey(x.Number)...)
+	}
+	return table.NumberKey(uint64(x.Withdrawal.Mitigation))
 }
 
 // PutException adds, replaces or removes an exception.
@@ -31,10 +60,10 @@ func (*PutException) isChange() {}
 func (*PutException) isRecord() {}
 
 func (c *PutException) auditObject() string {
-	return fmt.Sprintf("Exception/M%d", c.Exception.Withdrawal.Mitigation)
+	return "Exception/" + c.Exception.ID()
 }
 
-// Exceptions yields the exceptions that hold at a time, the oldest first.
+// Exceptions yields the exceptions that have not expired at a time, including those that start later.
 func (s *State) Exceptions(at time.Time) iter.Seq[*Exception] {
 	return func(yield func(*Exception) bool) {
 		for c := range s.exceptions.Values() {
@@ -52,10 +81,10 @@ func (s *State) HasException(id MitigationID) bool {
 }
 
 func (s *State) putException(c *PutException) error {
-	if c == nil || c.Exception.Withdrawal.Mitigation == 0 {
-		return fmt.Errorf("cannot store an exception without its mitigation: %w", ErrBadChange)
+	if c == nil || (c.Exception.Withdrawal.Mitigation == 0 && c.Exception.Number == 0) {
+		return fmt.Errorf("cannot store an exception without an ID: %w", ErrBadChange)
 	}
-	key := table.NumberKey(uint64(c.Exception.Withdrawal.Mitigation))
+	key := c.Exception.key()
 	if c.Exception.Until.IsZero() {
 		s.exceptions.Remove(key)
 	} else {

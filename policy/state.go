@@ -85,7 +85,9 @@ type State struct {
 
 	scrubbers   table.Table[*ScrubberStatus]    // by name
 	revocations table.Table[*RevokeCertificate] // by identity, then serial number
-	exceptions  table.Table[*PutException]      // by mitigation
+	exceptions  table.Table[*PutException]      // see Exception.key
+
+	mailedAlerts table.Table[*PutMailedAlert] // by fingerprint and address
 
 	canaries table.Table[*keyedMitigation] // mitigations whose rules are with one router only, by id
 	audit    auditTrail
@@ -315,6 +317,8 @@ func (s *State) commit() {
 	s.partial.Commit()
 	s.diversions.Commit()
 	s.scrubbers.Commit()
+	s.exceptions.Commit()
+	s.mailedAlerts.Commit()
 	s.orders.Commit()
 	s.openOrders.Commit()
 	s.closedOrders.Commit()

@@ -92,6 +92,8 @@ func (s *State) changeHold(c Change, e Entry) error {
 		return s.putScrubberStatus(c)
 	case *PutException:
 		return s.putException(c)
+	case *PutMailedAlert:
+		return s.putMailedAlert(c)
 	case *RevokeCertificate:
 		return s.revokeCertificate(c)
 	case *RevokeSignIns:

@@ -74,6 +74,8 @@ func tagOf(r Record) byte {
 		return 152
 	case *PutException:
 		return 153
+	case *PutMailedAlert:
+		return 170
 	case *PutLinks:
 		return 160
 	case *PutLinkPlan:

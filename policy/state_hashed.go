@@ -64,6 +64,7 @@ var (
 		reflect.TypeFor[*PutLetter]():          "PutLetter",
 		reflect.TypeFor[*PutScrubberStatus]():  "PutScrubberStatus",
 		reflect.TypeFor[*PutException]():       "PutException",
+		reflect.TypeFor[*PutMailedAlert]():     "PutMailedAlert",
 	}
 
 	hashedFields = placesOfAll([]fieldOrder{
@@ -104,6 +105,9 @@ var (
 		{Withdrawal{}, ""},
 		{Exception{}, ""},
 		{PutException{}, ""},
+		{ExceptionBounds{}, ""},
+		{MailedAlert{}, ""},
+		{PutMailedAlert{}, ""},
 		{Result{}, "RequestID By Digest Index At Verdict Mitigations"},
 		{Verdict{}, "Kind Reason Mitigation RetryAfter Approval"},
 		{PendingRequest{}, "ID Kind Customer UpTo Documents Prune Effect By Reason At Until Why Status DecidedBy DecidedAt Note Changed"},

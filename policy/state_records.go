@@ -11,7 +11,7 @@ import (
 
 // Record is one piece of a State on its way to disk: one of *MetaRecord, *RouteRecord, *PutDocument, *PutMitigation,
 // *PutAttack, *PutResult, *PutOrder, *PutFreeze, *PutQuarantine, *PutToken, *PutMember, *PutQuarantinedRule,
-// *RevokeSignIns, *RevokeCertificate, *PutScrubberStatus, *PutException, *PutLinks, *PutLinkPlan, *PutLinkBlock and *PutLetter.
+// *RevokeSignIns, *RevokeCertificate, *PutScrubberStatus, *PutException, *PutMailedAlert, *PutLinks, *PutLinkPlan, *PutLinkBlock and *PutLetter.
 type Record interface{ isRecord() }
 
 // MetaRecord is the first record of a State.
@@ -45,7 +45,7 @@ func (*PutResult) isRecord()     {}
 func (s *State) Records() iter.Seq[Record] {
 	return func(yield func(Record) bool) {
 		count := s.orders.N + s.mitigations.N + s.routes.N + s.attacks.N + s.results.N + s.inv.Count() + s.quarantines.N + s.tokens.N + s.members.N +
-			s.quarantinedRules.N + s.signIns.N + s.revocations.N + s.scrubbers.N + s.exceptions.N + s.linkRecordCount()
+			s.quarantinedRules.N + s.signIns.N + s.revocations.N + s.scrubbers.N + s.exceptions.N + s.mailedAlerts.N + s.linkRecordCount()
 		if s.freeze != nil {
 			count++
 		}
@@ -132,6 +132,11 @@ func (s *State) holdRecords(yield func(Record) bool) {
 		}
 	}
 	for r := range s.revocations.Values() {
+		if !yield(r) {
+			return
+		}
+	}
+	for r := range s.mailedAlerts.Values() {
 		if !yield(r) {
 			return
 		}
@@ -262,6 +267,8 @@ func (b *restorer) addHold(r Record) error {
 		return b.s.putScrubberStatus(r)
 	case *PutException:
 		return b.s.putException(r)
+	case *PutMailedAlert:
+		return b.s.putMailedAlert(r)
 	case *RevokeCertificate:
 		return b.s.revokeCertificate(r)
 	case *RevokeSignIns:

@@ -63,6 +63,8 @@ type Signal struct {
 	RenewOnly bool `level:"5"`
 	// Revision says why the detector changes its rules. An end that has one withdraws them without a hold-down time.
 	Revision string `level:"6"`
+	// ExceededExceptions are the IDs of exceptions whose bounds or sources the traffic exceeds. They do not apply to this signal.
+	ExceededExceptions []string `level:"6"`
 }
 
 // Estimate is how much wanted traffic rules take.

@@ -32,6 +32,9 @@ func SignalDigest(s Signal) [32]byte {
 	for _, v := range [...]float64{s.BitsPerSecond, s.PacketsPerSecond, s.Confidence} {
 		b = binary.BigEndian.AppendUint64(b, math.Float64bits(v))
 	}
+	for _, id := range space.SortedSet(s.ExceededExceptions, cmp.Compare[string]) {
+		b = appendCounted(b, id)
+	}
 	drill := byte(0)
 	if s.Drill {
 		drill = 1

@@ -54,6 +54,8 @@ type WithdrawRequest struct {
 	ID policy.MitigationID
 	// LegitimateFor is how long an exception holds for its traffic; 0: none is stored.
 	LegitimateFor time.Duration `level:"5"`
+	// Bounds limit that exception. The leader measures them, so they are not part of the request's digest.
+	Bounds policy.ExceptionBounds `level:"6"`
 }
 
 // WithdrawAllRequest ends every active mitigation, or those of one customer.
@@ -215,6 +217,8 @@ func decideAdmin(s *policy.State, r Request, e policy.Entry) Decision {
 		return decideCanary(s, r, e)
 	case *RemoveExceptionRequest:
 		return decideRemoveException(s, r, e)
+	case *AddExceptionRequest:
+		return decideAddException(s, r, e)
 	case *ApproveRequest:
 		return decideApprove(s, r, e)
 	case *RejectRequest:

@@ -15,23 +15,25 @@ import (
 const (
 	// maxExceptionLifetime bounds how long a forgotten exception leaves a signature undefended.
 	maxExceptionLifetime = 90 * 24 * time.Hour
-	// maxExceptions bounds the exceptions that each signal is held against.
-	maxExceptions = 1000
+	// MaxExceptions bounds the exceptions that each signal is held against.
+	MaxExceptions = 1000
 )
 
-// RemoveExceptionRequest removes the exception that the withdrawal of a mitigation stored.
+// RemoveExceptionRequest removes the exception of a withdrawn mitigation, or the added one with a number.
 type RemoveExceptionRequest struct {
-	ID policy.MitigationID `level:"5"`
+	ID     policy.MitigationID `level:"5"`
+	Number uint64              `level:"6"`
 }
 
 func (*RemoveExceptionRequest) isRequest() {}
 
-func removalOfException(id policy.MitigationID) *policy.PutException {
-	return &policy.PutException{Exception: policy.Exception{Withdrawal: policy.Withdrawal{Mitigation: id}}}
+func removalOfException(id policy.MitigationID, number uint64) *policy.PutException {
+	return &policy.PutException{Exception: policy.Exception{Withdrawal: policy.Withdrawal{Mitigation: id}, Number: number}}
 }
 
-// withException adds an exception for the traffic of m to its withdrawal, and clears away those that have expired.
-func (d Decision) withException(s *policy.State, m *policy.Mitigation, lifetime time.Duration, e policy.Entry) Decision {
+// withException adds an exception for the traffic of m to its withdrawal.
+func (d Decision) withException(s *policy.State, m *policy.Mitigation, r *WithdrawRequest, e policy.Entry) Decision {
+	lifetime := r.LegitimateFor
 	if lifetime < 0 || lifetime > maxExceptionLifetime {
 		var vs violations
 		vs.add("legitimate_for", "write a duration of up to 90 days", "%s is not permitted", reason.Span(lifetime))
@@ -41,36 +43,60 @@ func (d Decision) withException(s *policy.State, m *policy.Mitigation, lifetime 
 		return refusef(reason.TooVague, "M%d takes every packet to %s, so an exception would end all defence there: withdraw it without --legitimate",
 			m.ID, space.List(m.Targets))
 	}
+	x := policy.Exception{Withdrawal: withdrawalOf(m), Customer: m.Customer, Until: e.At.Add(lifetime), By: e.By, Reason: e.Reason}
+	if s.Level() >= policy.LevelIncident {
+		x.Bounds = r.Bounds
+	}
+	d.Verdict.Reason.Text += "; its traffic counts as legitimate until " + x.Until.UTC().Format(time.RFC3339)
+	return d.storingException(s, x, e)
+}
+
+// storingException adds an exception to the decision, and clears away those that have expired.
+func (d Decision) storingException(s *policy.State, x policy.Exception, e policy.Entry) Decision {
 	held := 0
 	for old := range s.Exceptions(time.Time{}) { // with those that have expired
 		if old.Until.After(e.At) {
 			held++
 		} else {
-			d.Changes = append(d.Changes, removalOfException(old.Withdrawal.Mitigation))
+			d.Changes = append(d.Changes, removalOfException(old.Withdrawal.Mitigation, old.Number))
 		}
 	}
-	if held >= maxExceptions {
-		return refusef(reason.TooLarge, "there are %d exceptions, the most that is kept: remove some, or withdraw without --legitimate", held)
+	if held >= MaxExceptions {
+		return refusef(reason.TooLarge, "there are %d exceptions, the most that is kept: remove some first", held)
 	}
-	x := policy.Exception{Withdrawal: withdrawalOf(m), Customer: m.Customer, Until: e.At.Add(lifetime), By: e.By, Reason: e.Reason}
 	d.Changes = append(d.Changes, &policy.PutException{Exception: x})
-	d.Verdict.Reason.Text += "; its traffic counts as legitimate until " + x.Until.UTC().Format(time.RFC3339)
 	return d
 }
 
 func decideRemoveException(s *policy.State, r *RemoveExceptionRequest, e policy.Entry) Decision {
+	removal := removalOfException(r.ID, r.Number)
+	id := removal.Exception.ID()
 	for x := range s.Exceptions(e.At) {
-		if x.Withdrawal.Mitigation == r.ID {
-			why := reason.Withdrawn.Textf("the exception of M%d is removed: policies may act on its traffic in a new attack", r.ID)
-			return Decision{Verdict: policy.Verdict{Kind: policy.Ended, Reason: why}, Changes: []policy.Change{removalOfException(r.ID)}}
+		if x.ID() == id {
+			why := reason.Withdrawn.Textf("exception %s is removed: policies may act on its traffic in a new attack", id)
+			return Decision{Verdict: policy.Verdict{Kind: policy.Ended, Reason: why}, Changes: []policy.Change{removal}}
 		}
 	}
-	return refusef(reason.UnknownException, "no exception of M%d holds: tidegate mitigation exception list shows all", r.ID)
+	return refusef(reason.UnknownException, "there is no exception %s: tidegate mitigation exception list shows all", id)
+}
+
+// exceptionHolds reports whether the exception has started, and the signal is within its bounds.
+func (c *signalCase) exceptionHolds(x *policy.Exception) bool {
+	if c.e.At.Before(x.From) || slices.Contains(c.sig.ExceededExceptions, x.ID()) {
+		return false
+	}
+	tooManyBits := x.Bounds.BitsPerSecond > 0 && c.sig.BitsPerSecond > x.Bounds.BitsPerSecond
+	tooManyPackets := x.Bounds.PacketsPerSecond > 0 && c.sig.PacketsPerSecond > x.Bounds.PacketsPerSecond
+	if !tooManyBits && !tooManyPackets {
+		return true
+	}
+	// The rate of an attack that also hits other hosts says nothing about the excepted ones.
+	return !targetsWithin(space.Outermost(c.sig.Targets), x.Withdrawal.Targets)
 }
 
 // exceptionApplies reports whether the exception is about some of the signal's targets, and these still belong to its customer.
 func exceptionApplies(x *policy.Exception, c *signalCase) bool {
-	if !withdrawalConcerns(&x.Withdrawal, c.sig.Targets) {
+	if !withdrawalConcerns(&x.Withdrawal, c.sig.Targets) || !c.exceptionHolds(x) {
 		return false
 	}
 	customer, ok := c.s.Customer(x.Customer)
@@ -79,6 +105,9 @@ func exceptionApplies(x *policy.Exception, c *signalCase) bool {
 
 // exceptedMatches returns the matches of the exception that hold against a signal. An exception for all UDP must not let NTP amplification in.
 func exceptedMatches(x *policy.Exception, sig *attack.Signal) []flowspec.Match {
+	if isPlanned(x) {
+		return plannedMatches(x, sig.Vector)
+	}
 	if len(sig.Signatures) == 0 || sig.Vector == x.Withdrawal.Vector {
 		return x.Withdrawal.Matches
 	}
@@ -111,12 +140,13 @@ func (c *signalCase) sparesExceptions() (Decision, bool) {
 	p := c.draft
 	for x := range c.s.Exceptions(c.e.At) {
 		w := &x.Withdrawal
-		if x.Customer != p.customer.ID {
+		if x.Customer != p.customer.ID || !c.exceptionHolds(x) {
 			continue
 		}
 		overlaps := slices.ContainsFunc(p.variants, func(m flowspec.Match) bool { return len(meeting(m, exceptedMatches(x, c.sig))) > 0 })
 		precise := len(c.chosen.signatures) > 0 || c.chosen.proposed
-		sameTraffic := precise || p.vector == w.Vector || attack.NearlyCovers(w.Matches, p.variants)
+		mayBePlanned := isPlanned(x) && resemblesTransfer(p.vector)
+		sameTraffic := precise || mayBePlanned || p.vector == w.Vector || attack.NearlyCovers(w.Matches, p.variants)
 		if !overlaps || !sameTraffic {
 			continue
 		}
@@ -129,7 +159,7 @@ func (c *signalCase) sparesExceptions() (Decision, bool) {
 		if len(p.cut.Pieces) == 0 {
 			return c.standDown(exceptionReason(x)), true
 		}
-		p.notes = append(p.notes, fmt.Sprintf("%s is left out: its traffic was declared legitimate (M%d)", space.List(out), w.Mitigation))
+		p.notes = append(p.notes, fmt.Sprintf("%s is left out: its traffic was declared legitimate (%s)", space.List(out), x.ID()))
 	}
 	return Decision{}, false
 }
@@ -145,6 +175,6 @@ func (p *draft) leaveOutExcepted(s *policy.State) bool {
 }
 
 func exceptionReason(x *policy.Exception) reason.Reason {
-	return reason.Excepted.Textf("no rule: %s declared this traffic legitimate until %s (tidegate mitigation exception remove M%d)",
-		x.By, x.Until.UTC().Format(time.RFC3339), x.Withdrawal.Mitigation)
+	return reason.Excepted.Textf("no rule: %s declared this traffic legitimate until %s (tidegate mitigation exception remove %s)",
+		x.By, x.Until.UTC().Format(time.RFC3339), x.ID())
 }

@@ -2,9 +2,11 @@ package decide_test
 
 import (
 	"fmt"
+	"slices"
 	"testing"
 	"time"
 
+	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/decide"
@@ -94,4 +96,93 @@ func TestUnspecificExceptionLetsNoOtherVectorIn(t *testing.T) {
 	memcached := w.signed("c", "ipv4 proto udp sport 11211")
 	memcached.Signal.Vector = attack.VectorMemcachedAmplification
 	w.must(policy.Mitigated, reason.Mitigated, memcached)
+}
+
+func TestExceptionBounds(t *testing.T) {
+	for _, row := range []struct {
+		name   string
+		change func(*attack.Signal)
+		want   reason.Code
+	}{
+		{"at the bounds", func(*attack.Signal) {}, reason.Excepted},
+		{"more bits", func(s *attack.Signal) { s.BitsPerSecond++ }, reason.Mitigated},
+		{"more packets", func(s *attack.Signal) { s.PacketsPerSecond++ }, reason.Mitigated},
+		{"more sources", func(s *attack.Signal) { s.ExceededExceptions = []string{"M1"} }, reason.Mitigated},
+		{"another exception is exceeded", func(s *attack.Signal) { s.ExceededExceptions = []string{"E1"} }, reason.Excepted},
+	} {
+		t.Run(row.name, func(t *testing.T) {
+			w := signatureWorld(t, nil)
+			w.must(policy.Mitigated, reason.Mitigated, w.signed("a", survey))
+			bounds := policy.ExceptionBounds{BitsPerSecond: 2e9, PacketsPerSecond: 2e5}
+			w.must(policy.Ended, reason.Withdrawn, &decide.WithdrawRequest{ID: 1, LegitimateFor: time.Hour, Bounds: bounds})
+			next := w.signed("b", survey)
+			next.Signal.BitsPerSecond = bounds.BitsPerSecond
+			next.Signal.PacketsPerSecond = bounds.PacketsPerSecond
+			row.change(&next.Signal)
+			same(t, "reason", row.want, w.decide(next).Verdict.Reason.Code)
+		})
+	}
+}
+
+// plannedTransfer starts in an hour, and lasts for two.
+func plannedTransfer(now time.Time) *decide.AddExceptionRequest {
+	sender := flowspec.Match{Family: flowspec.IPv4, Components: []flowspec.Component{flowspec.Source(pfxs("192.0.2.128/28")[0])}}
+	return &decide.AddExceptionRequest{
+		Targets: pfxs("198.51.100.7/32"), Matches: []flowspec.Match{sender}, From: now.Add(time.Hour), Lifetime: 2 * time.Hour,
+	}
+}
+
+func TestPlannedException(t *testing.T) {
+	const transfer = "ipv4 proto udp dport 33001"
+	for _, row := range []struct {
+		name   string
+		after  time.Duration
+		vector attack.Vector
+		match  string
+		want   reason.Code
+	}{
+		{"before its start", 59 * time.Minute, attack.VectorUDPFlood, transfer, reason.Mitigated},
+		{"after its start", 61 * time.Minute, attack.VectorUDPFlood, transfer, reason.Excepted},
+		{"amplification meanwhile", 61 * time.Minute, attack.VectorNTPAmplification, "ipv4 proto udp sport 123", reason.Mitigated},
+		{"after its end", 181 * time.Minute, attack.VectorUDPFlood, transfer, reason.Mitigated},
+	} {
+		t.Run(row.name, func(t *testing.T) {
+			w := signatureWorld(t, nil)
+			w.must(policy.Merged, reason.Excepted, plannedTransfer(w.now))
+			w.now = w.now.Add(row.after)
+			signal := w.signed("a", row.match)
+			signal.Signal.Vector = row.vector
+			same(t, "reason", row.want, w.decide(signal).Verdict.Reason.Code)
+		})
+	}
+}
+
+func TestMalformedPlannedException(t *testing.T) {
+	for name, change := range map[string]func(*decide.AddExceptionRequest){
+		"no target":             func(r *decide.AddExceptionRequest) { r.Targets = nil },
+		"nobody's target":       func(r *decide.AddExceptionRequest) { r.Targets = pfxs("198.18.99.1/32") },
+		"every packet":          func(r *decide.AddExceptionRequest) { r.Matches[0].Components = nil },
+		"every sender":          func(r *decide.AddExceptionRequest) { r.Matches[0].Components[0].Prefix = pfxs("0.0.0.0/0")[0] },
+		"no end":                func(r *decide.AddExceptionRequest) { r.Lifetime = 0 },
+		"two ends":              func(r *decide.AddExceptionRequest) { r.Until = r.From.Add(time.Hour) },
+		"ends before it starts": func(r *decide.AddExceptionRequest) { r.Lifetime = -time.Minute },
+		"in the past":           func(r *decide.AddExceptionRequest) { r.From = r.From.AddDate(0, 0, -1) },
+		"too long":              func(r *decide.AddExceptionRequest) { r.Lifetime = 91 * 24 * time.Hour },
+		"wrong year":            func(r *decide.AddExceptionRequest) { r.From = r.From.AddDate(2, 0, 0) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			w := signatureWorld(t, nil)
+			r := plannedTransfer(w.now)
+			change(r)
+			w.must(policy.Refused, reason.Malformed, r)
+		})
+	}
+}
+
+// Snapshots are written from earlier States, while the log goes on.
+func TestExceptionLeavesEarlierStatesAlone(t *testing.T) {
+	w := exceptionWorld(t)
+	before := w.s
+	w.must(policy.Merged, reason.Excepted, plannedTransfer(w.now))
+	same(t, "exceptions of the earlier state", 1, len(slices.Collect(before.Exceptions(w.now))))
 }

@@ -14,6 +14,8 @@ type MailedRequest struct {
 	Mails   []policy.Mailed `level:"3"`
 	Letters []links.Letter  `level:"3"` // about links; Queued is not read
 	Attack  links.Attack    `level:"4"` // on a link: it is recorded, and the customer is told
+
+	Alerts []policy.MailedAlert `level:"6"` // mailed to staff
 }
 
 func (*MailedRequest) isRequest() {}
@@ -27,6 +29,9 @@ func recordDelivery(s *policy.State, r *MailedRequest) Decision {
 		}
 	}
 	d.Changes = append(d.Changes, lettersMailed(s, r.Letters)...)
+	for _, a := range r.Alerts {
+		d.Changes = append(d.Changes, &policy.PutMailedAlert{Alert: a})
+	}
 	if r.Attack.Link.IsValid() {
 		d.Changes = append(d.Changes, s.LinkAttackChanges(r.Attack, links.DayOf(s.At()))...)
 	}

@@ -35,7 +35,7 @@ func decideWithdraw(s *policy.State, r *WithdrawRequest, e policy.Entry) Decisio
 		d.Verdict.Reason.Text += fmt.Sprintf("; so is M%d, which was to take its place", trial.ID)
 	}
 	if r.LegitimateFor != 0 {
-		return d.withException(s, m, r.LegitimateFor, e)
+		return d.withException(s, m, r, e)
 	}
 	return d
 }

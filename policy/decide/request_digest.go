@@ -18,6 +18,11 @@ func RequestDigest(r Request) (d [32]byte, err error) {
 		cp.Member.RaftAddress = ""
 		r = &cp
 	}
+	if w, ok := r.(*WithdrawRequest); ok { // the bounds are measured anew when the request is repeated
+		cp := *w
+		cp.Bounds = policy.ExceptionBounds{}
+		r = &cp
+	}
 	h := sha256.New()
 	fmt.Fprintf(h, "*policy.%s\n", requestNames[reflect.TypeOf(r)]) // "policy" is part of what is hashed, whatever the package
 	if a, ok := r.(*ApplyRequest); ok {

@@ -50,10 +50,12 @@ var (
 		reflect.TypeFor[*QueueLettersRequest]():       "QueueLettersRequest",
 		reflect.TypeFor[*ScrubberRequest]():           "ScrubberRequest",
 		reflect.TypeFor[*RemoveExceptionRequest]():    "RemoveExceptionRequest",
+		reflect.TypeFor[*AddExceptionRequest]():       "AddExceptionRequest",
 	}
 
 	requestFields = placesOfRequests([]requestLine{
 		{RemoveExceptionRequest{}, ""},
+		{AddExceptionRequest{}, ""},
 		{ScrubberRequest{}, ""},
 		{ApproveRequest{}, "Mitigation Order BreakGlass Report"},
 		{RejectRequest{}, "Mitigation Order"},

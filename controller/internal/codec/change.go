@@ -40,6 +40,8 @@ func (c *codec) packChange(ch policy.Change) *raftv1.Change {
 		return &raftv1.Change{Change: &raftv1.Change_PutScrubberStatus{PutScrubberStatus: c.packFields(&ch.Status)}}
 	case *policy.PutException:
 		return &raftv1.Change{Change: &raftv1.Change_PutException{PutException: c.packFields(&ch.Exception)}}
+	case *policy.PutMailedAlert:
+		return &raftv1.Change{Change: &raftv1.Change_PutMailedAlert{PutMailedAlert: c.packFields(&ch.Alert)}}
 	case *policy.PutLease:
 		return &raftv1.Change{Change: &raftv1.Change_PutLease{PutLease: &raftv1.PutLease{}}}
 	}
@@ -96,6 +98,8 @@ func (c *codec) change(ch *raftv1.Change) policy.Change {
 		return &policy.PutScrubberStatus{Status: unpackFields[policy.ScrubberStatus](c, ch.PutScrubberStatus)}
 	case *raftv1.Change_PutException:
 		return &policy.PutException{Exception: unpackFields[policy.Exception](c, ch.PutException)}
+	case *raftv1.Change_PutMailedAlert:
+		return &policy.PutMailedAlert{Alert: unpackFields[policy.MailedAlert](c, ch.PutMailedAlert)}
 	case *raftv1.Change_PutLease:
 		return &policy.PutLease{}
 	case *raftv1.Change_NoteMailed:

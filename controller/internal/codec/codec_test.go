@@ -161,7 +161,7 @@ func changes() []policy.Change {
 		&policy.PutLevel{}, &policy.PutMember{}, &policy.RemoveMember{}, &policy.MoveLeader{},
 		&policy.PutQuarantinedRule{}, &policy.EndQuarantinedRule{}, &policy.RevokeSignIns{}, &policy.RevokeCertificate{}, &policy.NoteMailed{},
 		&policy.NoteLinkDay{}, &policy.PutLinks{}, &policy.PutLinkPlan{}, &policy.PutLinkBlock{}, &policy.PutLetter{}, &policy.PutScrubberStatus{},
-		&policy.PutException{},
+		&policy.PutException{}, &policy.PutMailedAlert{},
 	}
 }
 
@@ -299,7 +299,7 @@ func TestEveryRecordComesBackFromASnapshot(t *testing.T) {
 		&policy.PutResult{}, &policy.PutFreeze{}, &policy.PutQuarantine{},
 		&policy.AuditRecord{}, &policy.PutOrder{}, &policy.PutToken{}, &policy.PutMember{}, &policy.PutQuarantinedRule{}, &policy.RevokeSignIns{}, &policy.RevokeCertificate{},
 		&policy.PutLinks{}, &policy.PutLinkPlan{}, &policy.PutLinkBlock{}, &policy.PutLetter{}, &policy.PutScrubberStatus{},
-		&policy.PutException{},
+		&policy.PutException{}, &policy.PutMailedAlert{},
 	}
 	for _, kind := range records {
 		for range 100 {

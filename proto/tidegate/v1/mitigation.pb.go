@@ -2189,14 +2189,16 @@ func (x *PreviewResponse) GetImpact() *Impact {
 
 type SuggestRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Addresses or prefixes of one customer and address family.
+	// Official addresses or prefixes of one customer and address family, or addresses of any number of links.
 	Targets []string `protobuf:"bytes,1,rep,name=targets,proto3" json:"targets,omitempty"`
 	// How long ago the attack began. By default this is found from reports and flows.
 	Since *durationpb.Duration `protobuf:"bytes,2,opt,name=since,proto3" json:"since,omitempty"`
 	// Do not query the flow store: the client analyses a capture.
 	InventoryOnly bool `protobuf:"varint,3,opt,name=inventory_only,json=inventoryOnly,proto3" json:"inventory_only,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	// If the targets are link addresses, the access lists also cover every other link that is under attack.
+	AllAttackedLinks bool `protobuf:"varint,4,opt,name=all_attacked_links,json=allAttackedLinks,proto3" json:"all_attacked_links,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *SuggestRequest) Reset() {
@@ -2250,6 +2252,13 @@ func (x *SuggestRequest) GetInventoryOnly() bool {
 	return false
 }
 
+func (x *SuggestRequest) GetAllAttackedLinks() bool {
+	if x != nil {
+		return x.AllAttackedLinks
+	}
+	return false
+}
+
 type SuggestResponse struct {
 	state      protoimpl.MessageState `protogen:"open.v1"`
 	Suggestion *Suggestion            `protobuf:"bytes,1,opt,name=suggestion,proto3" json:"suggestion,omitempty"`
@@ -2266,8 +2275,10 @@ type SuggestResponse struct {
 	// The profiles of the routers that would receive the rules.
 	Profiles []string `protobuf:"bytes,8,rep,name=profiles,proto3" json:"profiles,omitempty"`
 	// The link that the targets are in. No rule is ever announced toward it, so there are access lists in place of commands.
-	Link          string        `protobuf:"bytes,9,opt,name=link,proto3" json:"link,omitempty"`
-	AccessLists   []*AccessList `protobuf:"bytes,10,rep,name=access_lists,json=accessLists,proto3" json:"access_lists,omitempty"`
+	Link        string        `protobuf:"bytes,9,opt,name=link,proto3" json:"link,omitempty"`
+	AccessLists []*AccessList `protobuf:"bytes,10,rep,name=access_lists,json=accessLists,proto3" json:"access_lists,omitempty"`
+	// Every link that the access lists were derived for. The fields link and suggestion describe the first one.
+	Links         []*LinkSuggestion `protobuf:"bytes,11,rep,name=links,proto3" json:"links,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2372,6 +2383,91 @@ func (x *SuggestResponse) GetAccessLists() []*AccessList {
 	return nil
 }
 
+func (x *SuggestResponse) GetLinks() []*LinkSuggestion {
+	if x != nil {
+		return x.Links
+	}
+	return nil
+}
+
+// LinkSuggestion is the part of an access list that is for one link.
+type LinkSuggestion struct {
+	state      protoimpl.MessageState `protogen:"open.v1"`
+	Link       string                 `protobuf:"bytes,1,opt,name=link,proto3" json:"link,omitempty"`
+	Customer   string                 `protobuf:"bytes,2,opt,name=customer,proto3" json:"customer,omitempty"`
+	Targets    []string               `protobuf:"bytes,3,rep,name=targets,proto3" json:"targets,omitempty"`
+	Suggestion *Suggestion            `protobuf:"bytes,4,opt,name=suggestion,proto3" json:"suggestion,omitempty"`
+	// Why the access lists discard nothing toward this link, as a clause. Empty if they do.
+	NotCovered    string `protobuf:"bytes,5,opt,name=not_covered,json=notCovered,proto3" json:"not_covered,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *LinkSuggestion) Reset() {
+	*x = LinkSuggestion{}
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[23]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *LinkSuggestion) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*LinkSuggestion) ProtoMessage() {}
+
+func (x *LinkSuggestion) ProtoReflect() protoreflect.Message {
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[23]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use LinkSuggestion.ProtoReflect.Descriptor instead.
+func (*LinkSuggestion) Descriptor() ([]byte, []int) {
+	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{23}
+}
+
+func (x *LinkSuggestion) GetLink() string {
+	if x != nil {
+		return x.Link
+	}
+	return ""
+}
+
+func (x *LinkSuggestion) GetCustomer() string {
+	if x != nil {
+		return x.Customer
+	}
+	return ""
+}
+
+func (x *LinkSuggestion) GetTargets() []string {
+	if x != nil {
+		return x.Targets
+	}
+	return nil
+}
+
+func (x *LinkSuggestion) GetSuggestion() *Suggestion {
+	if x != nil {
+		return x.Suggestion
+	}
+	return nil
+}
+
+func (x *LinkSuggestion) GetNotCovered() string {
+	if x != nil {
+		return x.NotCovered
+	}
+	return ""
+}
+
 // AccessList is router configuration that drops an attack on a link, to be applied by hand.
 type AccessList struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -2385,7 +2481,7 @@ type AccessList struct {
 
 func (x *AccessList) Reset() {
 	*x = AccessList{}
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[23]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2397,7 +2493,7 @@ func (x *AccessList) String() string {
 func (*AccessList) ProtoMessage() {}
 
 func (x *AccessList) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[23]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2410,7 +2506,7 @@ func (x *AccessList) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AccessList.ProtoReflect.Descriptor instead.
 func (*AccessList) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{23}
+	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *AccessList) GetFormat() string {
@@ -2454,7 +2550,7 @@ type Suggestion struct {
 
 func (x *Suggestion) Reset() {
 	*x = Suggestion{}
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[24]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2466,7 +2562,7 @@ func (x *Suggestion) String() string {
 func (*Suggestion) ProtoMessage() {}
 
 func (x *Suggestion) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[24]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2479,7 +2575,7 @@ func (x *Suggestion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Suggestion.ProtoReflect.Descriptor instead.
 func (*Suggestion) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{24}
+	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *Suggestion) GetVerdict() string {
@@ -2592,7 +2688,7 @@ type SuggestedOption struct {
 
 func (x *SuggestedOption) Reset() {
 	*x = SuggestedOption{}
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[25]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2604,7 +2700,7 @@ func (x *SuggestedOption) String() string {
 func (*SuggestedOption) ProtoMessage() {}
 
 func (x *SuggestedOption) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[25]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2617,7 +2713,7 @@ func (x *SuggestedOption) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SuggestedOption.ProtoReflect.Descriptor instead.
 func (*SuggestedOption) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{25}
+	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *SuggestedOption) GetMatches() []string {
@@ -2679,7 +2775,7 @@ type SuggestedRule struct {
 
 func (x *SuggestedRule) Reset() {
 	*x = SuggestedRule{}
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[26]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2691,7 +2787,7 @@ func (x *SuggestedRule) String() string {
 func (*SuggestedRule) ProtoMessage() {}
 
 func (x *SuggestedRule) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[26]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2704,7 +2800,7 @@ func (x *SuggestedRule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SuggestedRule.ProtoReflect.Descriptor instead.
 func (*SuggestedRule) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{26}
+	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *SuggestedRule) GetMatches() []string {
@@ -2753,7 +2849,7 @@ type GetRequest struct {
 
 func (x *GetRequest) Reset() {
 	*x = GetRequest{}
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[27]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2765,7 +2861,7 @@ func (x *GetRequest) String() string {
 func (*GetRequest) ProtoMessage() {}
 
 func (x *GetRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[27]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2778,7 +2874,7 @@ func (x *GetRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetRequest.ProtoReflect.Descriptor instead.
 func (*GetRequest) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{27}
+	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *GetRequest) GetId() string {
@@ -2806,7 +2902,7 @@ type GetResponse struct {
 
 func (x *GetResponse) Reset() {
 	*x = GetResponse{}
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[28]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2818,7 +2914,7 @@ func (x *GetResponse) String() string {
 func (*GetResponse) ProtoMessage() {}
 
 func (x *GetResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[28]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2831,7 +2927,7 @@ func (x *GetResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetResponse.ProtoReflect.Descriptor instead.
 func (*GetResponse) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{28}
+	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *GetResponse) GetMitigation() *Mitigation {
@@ -2875,7 +2971,7 @@ type ListRequest struct {
 
 func (x *ListRequest) Reset() {
 	*x = ListRequest{}
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[29]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2887,7 +2983,7 @@ func (x *ListRequest) String() string {
 func (*ListRequest) ProtoMessage() {}
 
 func (x *ListRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[29]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2900,7 +2996,7 @@ func (x *ListRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRequest.ProtoReflect.Descriptor instead.
 func (*ListRequest) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{29}
+	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *ListRequest) GetCustomer() string {
@@ -2961,7 +3057,7 @@ type ListResponse struct {
 
 func (x *ListResponse) Reset() {
 	*x = ListResponse{}
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[30]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2973,7 +3069,7 @@ func (x *ListResponse) String() string {
 func (*ListResponse) ProtoMessage() {}
 
 func (x *ListResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[30]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2986,7 +3082,7 @@ func (x *ListResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListResponse.ProtoReflect.Descriptor instead.
 func (*ListResponse) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{30}
+	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *ListResponse) GetMitigations() []*Mitigation {
@@ -3033,7 +3129,7 @@ type WatchRequest struct {
 
 func (x *WatchRequest) Reset() {
 	*x = WatchRequest{}
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[31]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3045,7 +3141,7 @@ func (x *WatchRequest) String() string {
 func (*WatchRequest) ProtoMessage() {}
 
 func (x *WatchRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[31]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3058,7 +3154,7 @@ func (x *WatchRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchRequest.ProtoReflect.Descriptor instead.
 func (*WatchRequest) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{31}
+	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *WatchRequest) GetCustomer() string {
@@ -3078,7 +3174,7 @@ type WatchResponse struct {
 
 func (x *WatchResponse) Reset() {
 	*x = WatchResponse{}
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[32]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3090,7 +3186,7 @@ func (x *WatchResponse) String() string {
 func (*WatchResponse) ProtoMessage() {}
 
 func (x *WatchResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[32]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3103,7 +3199,7 @@ func (x *WatchResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchResponse.ProtoReflect.Descriptor instead.
 func (*WatchResponse) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{32}
+	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *WatchResponse) GetMitigation() *Mitigation {
@@ -3135,7 +3231,7 @@ type ExtendRequest struct {
 
 func (x *ExtendRequest) Reset() {
 	*x = ExtendRequest{}
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[33]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3147,7 +3243,7 @@ func (x *ExtendRequest) String() string {
 func (*ExtendRequest) ProtoMessage() {}
 
 func (x *ExtendRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[33]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3160,7 +3256,7 @@ func (x *ExtendRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExtendRequest.ProtoReflect.Descriptor instead.
 func (*ExtendRequest) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{33}
+	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *ExtendRequest) GetRequestId() string {
@@ -3214,7 +3310,7 @@ type ExtendResponse struct {
 
 func (x *ExtendResponse) Reset() {
 	*x = ExtendResponse{}
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[34]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3226,7 +3322,7 @@ func (x *ExtendResponse) String() string {
 func (*ExtendResponse) ProtoMessage() {}
 
 func (x *ExtendResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[34]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3239,7 +3335,7 @@ func (x *ExtendResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExtendResponse.ProtoReflect.Descriptor instead.
 func (*ExtendResponse) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{34}
+	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *ExtendResponse) GetMitigation() *Mitigation {
@@ -3299,7 +3395,7 @@ type ChangeRequest struct {
 
 func (x *ChangeRequest) Reset() {
 	*x = ChangeRequest{}
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[35]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3311,7 +3407,7 @@ func (x *ChangeRequest) String() string {
 func (*ChangeRequest) ProtoMessage() {}
 
 func (x *ChangeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[35]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3324,7 +3420,7 @@ func (x *ChangeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeRequest.ProtoReflect.Descriptor instead.
 func (*ChangeRequest) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{35}
+	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *ChangeRequest) GetRequestId() string {
@@ -3404,7 +3500,7 @@ type ChangeResponse struct {
 
 func (x *ChangeResponse) Reset() {
 	*x = ChangeResponse{}
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[36]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3416,7 +3512,7 @@ func (x *ChangeResponse) String() string {
 func (*ChangeResponse) ProtoMessage() {}
 
 func (x *ChangeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[36]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3429,7 +3525,7 @@ func (x *ChangeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeResponse.ProtoReflect.Descriptor instead.
 func (*ChangeResponse) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{36}
+	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *ChangeResponse) GetVerdict() *Verdict {
@@ -3475,7 +3571,7 @@ type WithdrawRequest struct {
 
 func (x *WithdrawRequest) Reset() {
 	*x = WithdrawRequest{}
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[37]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3487,7 +3583,7 @@ func (x *WithdrawRequest) String() string {
 func (*WithdrawRequest) ProtoMessage() {}
 
 func (x *WithdrawRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[37]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3500,7 +3596,7 @@ func (x *WithdrawRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WithdrawRequest.ProtoReflect.Descriptor instead.
 func (*WithdrawRequest) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{37}
+	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *WithdrawRequest) GetRequestId() string {
@@ -3541,7 +3637,7 @@ func (x *WithdrawRequest) GetLegitimateFor() *durationpb.Duration {
 // Exception is traffic that an operator declared legitimate.
 type Exception struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// That of the withdrawn mitigation, e.g. "M17".
+	// That of the withdrawn mitigation, e.g. "M17", or e.g. "E204" for an exception that was added without one.
 	Id       string   `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
 	Customer string   `protobuf:"bytes,2,opt,name=customer,proto3" json:"customer,omitempty"`
 	Targets  []string `protobuf:"bytes,3,rep,name=targets,proto3" json:"targets,omitempty"`
@@ -3552,14 +3648,21 @@ type Exception struct {
 	By     string `protobuf:"bytes,6,opt,name=by,proto3" json:"by,omitempty"`
 	Reason string `protobuf:"bytes,7,opt,name=reason,proto3" json:"reason,omitempty"`
 	// What it was taken for; empty for a manual mitigation without a vector.
-	Vector        string `protobuf:"bytes,8,opt,name=vector,proto3" json:"vector,omitempty"`
+	Vector string `protobuf:"bytes,8,opt,name=vector,proto3" json:"vector,omitempty"`
+	// Unset if it has held since it was stored.
+	Starts *timestamppb.Timestamp `protobuf:"bytes,9,opt,name=starts,proto3" json:"starts,omitempty"`
+	// The bounds. While the matching traffic exceeds one, the exception does not apply. 0 means no bound.
+	MaxBitsPerSecond    float64 `protobuf:"fixed64,10,opt,name=max_bits_per_second,json=maxBitsPerSecond,proto3" json:"max_bits_per_second,omitempty"`
+	MaxPacketsPerSecond float64 `protobuf:"fixed64,11,opt,name=max_packets_per_second,json=maxPacketsPerSecond,proto3" json:"max_packets_per_second,omitempty"`
+	// How many source addresses it may take to make up 90 % of the matching packets.
+	MaxSources    uint32 `protobuf:"varint,12,opt,name=max_sources,json=maxSources,proto3" json:"max_sources,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Exception) Reset() {
 	*x = Exception{}
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[38]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3571,7 +3674,7 @@ func (x *Exception) String() string {
 func (*Exception) ProtoMessage() {}
 
 func (x *Exception) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[38]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3584,7 +3687,7 @@ func (x *Exception) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Exception.ProtoReflect.Descriptor instead.
 func (*Exception) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{38}
+	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *Exception) GetId() string {
@@ -3643,6 +3746,34 @@ func (x *Exception) GetVector() string {
 	return ""
 }
 
+func (x *Exception) GetStarts() *timestamppb.Timestamp {
+	if x != nil {
+		return x.Starts
+	}
+	return nil
+}
+
+func (x *Exception) GetMaxBitsPerSecond() float64 {
+	if x != nil {
+		return x.MaxBitsPerSecond
+	}
+	return 0
+}
+
+func (x *Exception) GetMaxPacketsPerSecond() float64 {
+	if x != nil {
+		return x.MaxPacketsPerSecond
+	}
+	return 0
+}
+
+func (x *Exception) GetMaxSources() uint32 {
+	if x != nil {
+		return x.MaxSources
+	}
+	return 0
+}
+
 type ListExceptionsRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -3651,7 +3782,7 @@ type ListExceptionsRequest struct {
 
 func (x *ListExceptionsRequest) Reset() {
 	*x = ListExceptionsRequest{}
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[39]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3663,7 +3794,7 @@ func (x *ListExceptionsRequest) String() string {
 func (*ListExceptionsRequest) ProtoMessage() {}
 
 func (x *ListExceptionsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[39]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3676,7 +3807,7 @@ func (x *ListExceptionsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListExceptionsRequest.ProtoReflect.Descriptor instead.
 func (*ListExceptionsRequest) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{39}
+	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{40}
 }
 
 type ListExceptionsResponse struct {
@@ -3689,7 +3820,7 @@ type ListExceptionsResponse struct {
 
 func (x *ListExceptionsResponse) Reset() {
 	*x = ListExceptionsResponse{}
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[40]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3701,7 +3832,7 @@ func (x *ListExceptionsResponse) String() string {
 func (*ListExceptionsResponse) ProtoMessage() {}
 
 func (x *ListExceptionsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[40]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3714,7 +3845,7 @@ func (x *ListExceptionsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListExceptionsResponse.ProtoReflect.Descriptor instead.
 func (*ListExceptionsResponse) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{40}
+	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *ListExceptionsResponse) GetExceptions() []*Exception {
@@ -3742,7 +3873,7 @@ type RemoveExceptionRequest struct {
 
 func (x *RemoveExceptionRequest) Reset() {
 	*x = RemoveExceptionRequest{}
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[41]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3754,7 +3885,7 @@ func (x *RemoveExceptionRequest) String() string {
 func (*RemoveExceptionRequest) ProtoMessage() {}
 
 func (x *RemoveExceptionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[41]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3767,7 +3898,7 @@ func (x *RemoveExceptionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveExceptionRequest.ProtoReflect.Descriptor instead.
 func (*RemoveExceptionRequest) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{41}
+	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *RemoveExceptionRequest) GetRequestId() string {
@@ -3801,7 +3932,7 @@ type RemoveExceptionResponse struct {
 
 func (x *RemoveExceptionResponse) Reset() {
 	*x = RemoveExceptionResponse{}
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[42]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3813,7 +3944,7 @@ func (x *RemoveExceptionResponse) String() string {
 func (*RemoveExceptionResponse) ProtoMessage() {}
 
 func (x *RemoveExceptionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[42]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3826,7 +3957,7 @@ func (x *RemoveExceptionResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveExceptionResponse.ProtoReflect.Descriptor instead.
 func (*RemoveExceptionResponse) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{42}
+	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *RemoveExceptionResponse) GetWrite() *WriteInfo {
@@ -3860,7 +3991,7 @@ type WithdrawResponse struct {
 
 func (x *WithdrawResponse) Reset() {
 	*x = WithdrawResponse{}
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[43]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3872,7 +4003,7 @@ func (x *WithdrawResponse) String() string {
 func (*WithdrawResponse) ProtoMessage() {}
 
 func (x *WithdrawResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[43]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3885,7 +4016,7 @@ func (x *WithdrawResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WithdrawResponse.ProtoReflect.Descriptor instead.
 func (*WithdrawResponse) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{43}
+	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *WithdrawResponse) GetMitigation() *Mitigation {
@@ -3939,7 +4070,7 @@ type Carrier struct {
 
 func (x *Carrier) Reset() {
 	*x = Carrier{}
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[44]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3951,7 +4082,7 @@ func (x *Carrier) String() string {
 func (*Carrier) ProtoMessage() {}
 
 func (x *Carrier) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[44]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3964,7 +4095,7 @@ func (x *Carrier) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Carrier.ProtoReflect.Descriptor instead.
 func (*Carrier) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{44}
+	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *Carrier) GetNode() string {
@@ -4013,7 +4144,7 @@ type WithdrawAllRequest struct {
 
 func (x *WithdrawAllRequest) Reset() {
 	*x = WithdrawAllRequest{}
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[45]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4025,7 +4156,7 @@ func (x *WithdrawAllRequest) String() string {
 func (*WithdrawAllRequest) ProtoMessage() {}
 
 func (x *WithdrawAllRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[45]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4038,7 +4169,7 @@ func (x *WithdrawAllRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WithdrawAllRequest.ProtoReflect.Descriptor instead.
 func (*WithdrawAllRequest) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{45}
+	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *WithdrawAllRequest) GetRequestId() string {
@@ -4100,7 +4231,7 @@ type WithdrawAllResponse struct {
 
 func (x *WithdrawAllResponse) Reset() {
 	*x = WithdrawAllResponse{}
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[46]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4112,7 +4243,7 @@ func (x *WithdrawAllResponse) String() string {
 func (*WithdrawAllResponse) ProtoMessage() {}
 
 func (x *WithdrawAllResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[46]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4125,7 +4256,7 @@ func (x *WithdrawAllResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WithdrawAllResponse.ProtoReflect.Descriptor instead.
 func (*WithdrawAllResponse) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{46}
+	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *WithdrawAllResponse) GetIds() []string {
@@ -4212,7 +4343,7 @@ type Impact struct {
 
 func (x *Impact) Reset() {
 	*x = Impact{}
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[47]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4224,7 +4355,7 @@ func (x *Impact) String() string {
 func (*Impact) ProtoMessage() {}
 
 func (x *Impact) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[47]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4237,7 +4368,7 @@ func (x *Impact) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Impact.ProtoReflect.Descriptor instead.
 func (*Impact) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{47}
+	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *Impact) GetUnknown() string {
@@ -4395,7 +4526,7 @@ type Delivery struct {
 
 func (x *Delivery) Reset() {
 	*x = Delivery{}
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[48]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4407,7 +4538,7 @@ func (x *Delivery) String() string {
 func (*Delivery) ProtoMessage() {}
 
 func (x *Delivery) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[48]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4420,7 +4551,7 @@ func (x *Delivery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Delivery.ProtoReflect.Descriptor instead.
 func (*Delivery) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{48}
+	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *Delivery) GetService() string {
@@ -4462,7 +4593,7 @@ type Interval struct {
 
 func (x *Interval) Reset() {
 	*x = Interval{}
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[49]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4474,7 +4605,7 @@ func (x *Interval) String() string {
 func (*Interval) ProtoMessage() {}
 
 func (x *Interval) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[49]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4487,7 +4618,7 @@ func (x *Interval) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Interval.ProtoReflect.Descriptor instead.
 func (*Interval) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{49}
+	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *Interval) GetLow() float64 {
@@ -4519,7 +4650,7 @@ type TakenService struct {
 
 func (x *TakenService) Reset() {
 	*x = TakenService{}
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[50]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4531,7 +4662,7 @@ func (x *TakenService) String() string {
 func (*TakenService) ProtoMessage() {}
 
 func (x *TakenService) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[50]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4544,7 +4675,7 @@ func (x *TakenService) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TakenService.ProtoReflect.Descriptor instead.
 func (*TakenService) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{50}
+	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *TakenService) GetDestination() string {
@@ -4590,7 +4721,7 @@ type CustomerPort struct {
 
 func (x *CustomerPort) Reset() {
 	*x = CustomerPort{}
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[51]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4602,7 +4733,7 @@ func (x *CustomerPort) String() string {
 func (*CustomerPort) ProtoMessage() {}
 
 func (x *CustomerPort) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[51]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4615,7 +4746,7 @@ func (x *CustomerPort) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CustomerPort.ProtoReflect.Descriptor instead.
 func (*CustomerPort) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{51}
+	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *CustomerPort) GetSflow() string {
@@ -4655,7 +4786,7 @@ type DetectionSettings struct {
 
 func (x *DetectionSettings) Reset() {
 	*x = DetectionSettings{}
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[52]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4667,7 +4798,7 @@ func (x *DetectionSettings) String() string {
 func (*DetectionSettings) ProtoMessage() {}
 
 func (x *DetectionSettings) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[52]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4680,7 +4811,7 @@ func (x *DetectionSettings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DetectionSettings.ProtoReflect.Descriptor instead.
 func (*DetectionSettings) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{52}
+	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *DetectionSettings) GetMode() string {
@@ -4926,11 +5057,12 @@ const file_tidegate_v1_mitigation_proto_rawDesc = "" +
 	"mitigation\x18\x02 \x01(\v2\x17.tidegate.v1.MitigationR\n" +
 	"mitigation\x12)\n" +
 	"\x04read\x18\x03 \x01(\v2\x15.tidegate.v1.ReadInfoR\x04read\x12+\n" +
-	"\x06impact\x18\x04 \x01(\v2\x13.tidegate.v1.ImpactR\x06impact\"\x82\x01\n" +
+	"\x06impact\x18\x04 \x01(\v2\x13.tidegate.v1.ImpactR\x06impact\"\xb0\x01\n" +
 	"\x0eSuggestRequest\x12\x18\n" +
 	"\atargets\x18\x01 \x03(\tR\atargets\x12/\n" +
 	"\x05since\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\x05since\x12%\n" +
-	"\x0einventory_only\x18\x03 \x01(\bR\rinventoryOnly\"\x9d\x03\n" +
+	"\x0einventory_only\x18\x03 \x01(\bR\rinventoryOnly\x12,\n" +
+	"\x12all_attacked_links\x18\x04 \x01(\bR\x10allAttackedLinks\"\xd0\x03\n" +
 	"\x0fSuggestResponse\x127\n" +
 	"\n" +
 	"suggestion\x18\x01 \x01(\v2\x17.tidegate.v1.SuggestionR\n" +
@@ -4944,7 +5076,17 @@ const file_tidegate_v1_mitigation_proto_rawDesc = "" +
 	"\bprofiles\x18\b \x03(\tR\bprofiles\x12\x12\n" +
 	"\x04link\x18\t \x01(\tR\x04link\x12:\n" +
 	"\faccess_lists\x18\n" +
-	" \x03(\v2\x17.tidegate.v1.AccessListR\vaccessLists\"8\n" +
+	" \x03(\v2\x17.tidegate.v1.AccessListR\vaccessLists\x121\n" +
+	"\x05links\x18\v \x03(\v2\x1b.tidegate.v1.LinkSuggestionR\x05links\"\xb4\x01\n" +
+	"\x0eLinkSuggestion\x12\x12\n" +
+	"\x04link\x18\x01 \x01(\tR\x04link\x12\x1a\n" +
+	"\bcustomer\x18\x02 \x01(\tR\bcustomer\x12\x18\n" +
+	"\atargets\x18\x03 \x03(\tR\atargets\x127\n" +
+	"\n" +
+	"suggestion\x18\x04 \x01(\v2\x17.tidegate.v1.SuggestionR\n" +
+	"suggestion\x12\x1f\n" +
+	"\vnot_covered\x18\x05 \x01(\tR\n" +
+	"notCovered\"8\n" +
 	"\n" +
 	"AccessList\x12\x16\n" +
 	"\x06format\x18\x01 \x01(\tR\x06format\x12\x12\n" +
@@ -5054,7 +5196,7 @@ const file_tidegate_v1_mitigation_proto_rawDesc = "" +
 	"\n" +
 	"legitimate\x18\x04 \x01(\bR\n" +
 	"legitimate\x12@\n" +
-	"\x0elegitimate_for\x18\x05 \x01(\v2\x19.google.protobuf.DurationR\rlegitimateFor\"\xe1\x01\n" +
+	"\x0elegitimate_for\x18\x05 \x01(\v2\x19.google.protobuf.DurationR\rlegitimateFor\"\x9a\x03\n" +
 	"\tException\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1a\n" +
 	"\bcustomer\x18\x02 \x01(\tR\bcustomer\x12\x18\n" +
@@ -5063,7 +5205,13 @@ const file_tidegate_v1_mitigation_proto_rawDesc = "" +
 	"\aexpires\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\aexpires\x12\x0e\n" +
 	"\x02by\x18\x06 \x01(\tR\x02by\x12\x16\n" +
 	"\x06reason\x18\a \x01(\tR\x06reason\x12\x16\n" +
-	"\x06vector\x18\b \x01(\tR\x06vector\"\x17\n" +
+	"\x06vector\x18\b \x01(\tR\x06vector\x122\n" +
+	"\x06starts\x18\t \x01(\v2\x1a.google.protobuf.TimestampR\x06starts\x12-\n" +
+	"\x13max_bits_per_second\x18\n" +
+	" \x01(\x01R\x10maxBitsPerSecond\x123\n" +
+	"\x16max_packets_per_second\x18\v \x01(\x01R\x13maxPacketsPerSecond\x12\x1f\n" +
+	"\vmax_sources\x18\f \x01(\rR\n" +
+	"maxSources\"\x17\n" +
 	"\x15ListExceptionsRequest\"{\n" +
 	"\x16ListExceptionsResponse\x126\n" +
 	"\n" +
@@ -5191,7 +5339,7 @@ func file_tidegate_v1_mitigation_proto_rawDescGZIP() []byte {
 }
 
 var file_tidegate_v1_mitigation_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_tidegate_v1_mitigation_proto_msgTypes = make([]protoimpl.MessageInfo, 53)
+var file_tidegate_v1_mitigation_proto_msgTypes = make([]protoimpl.MessageInfo, 54)
 var file_tidegate_v1_mitigation_proto_goTypes = []any{
 	(VerdictKind)(0),                // 0: tidegate.v1.VerdictKind
 	(*ReadInfo)(nil),                // 1: tidegate.v1.ReadInfo
@@ -5217,179 +5365,183 @@ var file_tidegate_v1_mitigation_proto_goTypes = []any{
 	(*PreviewResponse)(nil),         // 21: tidegate.v1.PreviewResponse
 	(*SuggestRequest)(nil),          // 22: tidegate.v1.SuggestRequest
 	(*SuggestResponse)(nil),         // 23: tidegate.v1.SuggestResponse
-	(*AccessList)(nil),              // 24: tidegate.v1.AccessList
-	(*Suggestion)(nil),              // 25: tidegate.v1.Suggestion
-	(*SuggestedOption)(nil),         // 26: tidegate.v1.SuggestedOption
-	(*SuggestedRule)(nil),           // 27: tidegate.v1.SuggestedRule
-	(*GetRequest)(nil),              // 28: tidegate.v1.GetRequest
-	(*GetResponse)(nil),             // 29: tidegate.v1.GetResponse
-	(*ListRequest)(nil),             // 30: tidegate.v1.ListRequest
-	(*ListResponse)(nil),            // 31: tidegate.v1.ListResponse
-	(*WatchRequest)(nil),            // 32: tidegate.v1.WatchRequest
-	(*WatchResponse)(nil),           // 33: tidegate.v1.WatchResponse
-	(*ExtendRequest)(nil),           // 34: tidegate.v1.ExtendRequest
-	(*ExtendResponse)(nil),          // 35: tidegate.v1.ExtendResponse
-	(*ChangeRequest)(nil),           // 36: tidegate.v1.ChangeRequest
-	(*ChangeResponse)(nil),          // 37: tidegate.v1.ChangeResponse
-	(*WithdrawRequest)(nil),         // 38: tidegate.v1.WithdrawRequest
-	(*Exception)(nil),               // 39: tidegate.v1.Exception
-	(*ListExceptionsRequest)(nil),   // 40: tidegate.v1.ListExceptionsRequest
-	(*ListExceptionsResponse)(nil),  // 41: tidegate.v1.ListExceptionsResponse
-	(*RemoveExceptionRequest)(nil),  // 42: tidegate.v1.RemoveExceptionRequest
-	(*RemoveExceptionResponse)(nil), // 43: tidegate.v1.RemoveExceptionResponse
-	(*WithdrawResponse)(nil),        // 44: tidegate.v1.WithdrawResponse
-	(*Carrier)(nil),                 // 45: tidegate.v1.Carrier
-	(*WithdrawAllRequest)(nil),      // 46: tidegate.v1.WithdrawAllRequest
-	(*WithdrawAllResponse)(nil),     // 47: tidegate.v1.WithdrawAllResponse
-	(*Impact)(nil),                  // 48: tidegate.v1.Impact
-	(*Delivery)(nil),                // 49: tidegate.v1.Delivery
-	(*Interval)(nil),                // 50: tidegate.v1.Interval
-	(*TakenService)(nil),            // 51: tidegate.v1.TakenService
-	(*CustomerPort)(nil),            // 52: tidegate.v1.CustomerPort
-	(*DetectionSettings)(nil),       // 53: tidegate.v1.DetectionSettings
-	(*durationpb.Duration)(nil),     // 54: google.protobuf.Duration
-	(*timestamppb.Timestamp)(nil),   // 55: google.protobuf.Timestamp
-	(*RuleOnRouters)(nil),           // 56: tidegate.v1.RuleOnRouters
-	(*wrapperspb.StringValue)(nil),  // 57: google.protobuf.StringValue
-	(*wrapperspb.DoubleValue)(nil),  // 58: google.protobuf.DoubleValue
+	(*LinkSuggestion)(nil),          // 24: tidegate.v1.LinkSuggestion
+	(*AccessList)(nil),              // 25: tidegate.v1.AccessList
+	(*Suggestion)(nil),              // 26: tidegate.v1.Suggestion
+	(*SuggestedOption)(nil),         // 27: tidegate.v1.SuggestedOption
+	(*SuggestedRule)(nil),           // 28: tidegate.v1.SuggestedRule
+	(*GetRequest)(nil),              // 29: tidegate.v1.GetRequest
+	(*GetResponse)(nil),             // 30: tidegate.v1.GetResponse
+	(*ListRequest)(nil),             // 31: tidegate.v1.ListRequest
+	(*ListResponse)(nil),            // 32: tidegate.v1.ListResponse
+	(*WatchRequest)(nil),            // 33: tidegate.v1.WatchRequest
+	(*WatchResponse)(nil),           // 34: tidegate.v1.WatchResponse
+	(*ExtendRequest)(nil),           // 35: tidegate.v1.ExtendRequest
+	(*ExtendResponse)(nil),          // 36: tidegate.v1.ExtendResponse
+	(*ChangeRequest)(nil),           // 37: tidegate.v1.ChangeRequest
+	(*ChangeResponse)(nil),          // 38: tidegate.v1.ChangeResponse
+	(*WithdrawRequest)(nil),         // 39: tidegate.v1.WithdrawRequest
+	(*Exception)(nil),               // 40: tidegate.v1.Exception
+	(*ListExceptionsRequest)(nil),   // 41: tidegate.v1.ListExceptionsRequest
+	(*ListExceptionsResponse)(nil),  // 42: tidegate.v1.ListExceptionsResponse
+	(*RemoveExceptionRequest)(nil),  // 43: tidegate.v1.RemoveExceptionRequest
+	(*RemoveExceptionResponse)(nil), // 44: tidegate.v1.RemoveExceptionResponse
+	(*WithdrawResponse)(nil),        // 45: tidegate.v1.WithdrawResponse
+	(*Carrier)(nil),                 // 46: tidegate.v1.Carrier
+	(*WithdrawAllRequest)(nil),      // 47: tidegate.v1.WithdrawAllRequest
+	(*WithdrawAllResponse)(nil),     // 48: tidegate.v1.WithdrawAllResponse
+	(*Impact)(nil),                  // 49: tidegate.v1.Impact
+	(*Delivery)(nil),                // 50: tidegate.v1.Delivery
+	(*Interval)(nil),                // 51: tidegate.v1.Interval
+	(*TakenService)(nil),            // 52: tidegate.v1.TakenService
+	(*CustomerPort)(nil),            // 53: tidegate.v1.CustomerPort
+	(*DetectionSettings)(nil),       // 54: tidegate.v1.DetectionSettings
+	(*durationpb.Duration)(nil),     // 55: google.protobuf.Duration
+	(*timestamppb.Timestamp)(nil),   // 56: google.protobuf.Timestamp
+	(*RuleOnRouters)(nil),           // 57: tidegate.v1.RuleOnRouters
+	(*wrapperspb.StringValue)(nil),  // 58: google.protobuf.StringValue
+	(*wrapperspb.DoubleValue)(nil),  // 59: google.protobuf.DoubleValue
 }
 var file_tidegate_v1_mitigation_proto_depIdxs = []int32{
-	54,  // 0: tidegate.v1.ReadInfo.age:type_name -> google.protobuf.Duration
+	55,  // 0: tidegate.v1.ReadInfo.age:type_name -> google.protobuf.Duration
 	0,   // 1: tidegate.v1.Verdict.kind:type_name -> tidegate.v1.VerdictKind
-	54,  // 2: tidegate.v1.Verdict.retry_after:type_name -> google.protobuf.Duration
+	55,  // 2: tidegate.v1.Verdict.retry_after:type_name -> google.protobuf.Duration
 	3,   // 3: tidegate.v1.Verdict.violations:type_name -> tidegate.v1.FieldViolation
-	55,  // 4: tidegate.v1.Cause.since:type_name -> google.protobuf.Timestamp
+	56,  // 4: tidegate.v1.Cause.since:type_name -> google.protobuf.Timestamp
 	5,   // 5: tidegate.v1.Step.action:type_name -> tidegate.v1.Action
-	54,  // 6: tidegate.v1.Step.after:type_name -> google.protobuf.Duration
-	55,  // 7: tidegate.v1.Event.at:type_name -> google.protobuf.Timestamp
+	55,  // 6: tidegate.v1.Step.after:type_name -> google.protobuf.Duration
+	56,  // 7: tidegate.v1.Event.at:type_name -> google.protobuf.Timestamp
 	5,   // 8: tidegate.v1.Mitigation.action:type_name -> tidegate.v1.Action
 	6,   // 9: tidegate.v1.Mitigation.exempt:type_name -> tidegate.v1.Exemption
-	54,  // 10: tidegate.v1.Mitigation.lifetime:type_name -> google.protobuf.Duration
-	55,  // 11: tidegate.v1.Mitigation.created:type_name -> google.protobuf.Timestamp
-	55,  // 12: tidegate.v1.Mitigation.expires:type_name -> google.protobuf.Timestamp
+	55,  // 10: tidegate.v1.Mitigation.lifetime:type_name -> google.protobuf.Duration
+	56,  // 11: tidegate.v1.Mitigation.created:type_name -> google.protobuf.Timestamp
+	56,  // 12: tidegate.v1.Mitigation.expires:type_name -> google.protobuf.Timestamp
 	8,   // 13: tidegate.v1.Mitigation.causes:type_name -> tidegate.v1.Cause
-	55,  // 14: tidegate.v1.Mitigation.ended_at:type_name -> google.protobuf.Timestamp
+	56,  // 14: tidegate.v1.Mitigation.ended_at:type_name -> google.protobuf.Timestamp
 	7,   // 15: tidegate.v1.Mitigation.overridden:type_name -> tidegate.v1.Override
 	9,   // 16: tidegate.v1.Mitigation.ladder:type_name -> tidegate.v1.Step
-	55,  // 17: tidegate.v1.Mitigation.step_since:type_name -> google.protobuf.Timestamp
-	55,  // 18: tidegate.v1.Mitigation.next_step:type_name -> google.protobuf.Timestamp
+	56,  // 17: tidegate.v1.Mitigation.step_since:type_name -> google.protobuf.Timestamp
+	56,  // 18: tidegate.v1.Mitigation.next_step:type_name -> google.protobuf.Timestamp
 	10,  // 19: tidegate.v1.Mitigation.history:type_name -> tidegate.v1.Event
-	54,  // 20: tidegate.v1.Mitigation.quiet_time:type_name -> google.protobuf.Duration
-	55,  // 21: tidegate.v1.Mitigation.ends_at:type_name -> google.protobuf.Timestamp
-	55,  // 22: tidegate.v1.Mitigation.held_until:type_name -> google.protobuf.Timestamp
+	55,  // 20: tidegate.v1.Mitigation.quiet_time:type_name -> google.protobuf.Duration
+	56,  // 21: tidegate.v1.Mitigation.ends_at:type_name -> google.protobuf.Timestamp
+	56,  // 22: tidegate.v1.Mitigation.held_until:type_name -> google.protobuf.Timestamp
 	14,  // 23: tidegate.v1.Mitigation.awaits:type_name -> tidegate.v1.Awaiting
-	55,  // 24: tidegate.v1.Mitigation.approved_at:type_name -> google.protobuf.Timestamp
-	55,  // 25: tidegate.v1.Mitigation.break_glass_until:type_name -> google.protobuf.Timestamp
+	56,  // 24: tidegate.v1.Mitigation.approved_at:type_name -> google.protobuf.Timestamp
+	56,  // 25: tidegate.v1.Mitigation.break_glass_until:type_name -> google.protobuf.Timestamp
 	16,  // 26: tidegate.v1.Mitigation.prices:type_name -> tidegate.v1.Price
 	13,  // 27: tidegate.v1.Mitigation.collateral:type_name -> tidegate.v1.Collateral
 	15,  // 28: tidegate.v1.Mitigation.near_misses:type_name -> tidegate.v1.NearMiss
-	55,  // 29: tidegate.v1.Freeze.since:type_name -> google.protobuf.Timestamp
-	55,  // 30: tidegate.v1.Freeze.until:type_name -> google.protobuf.Timestamp
-	55,  // 31: tidegate.v1.Awaiting.at:type_name -> google.protobuf.Timestamp
-	55,  // 32: tidegate.v1.Awaiting.until:type_name -> google.protobuf.Timestamp
+	56,  // 29: tidegate.v1.Freeze.since:type_name -> google.protobuf.Timestamp
+	56,  // 30: tidegate.v1.Freeze.until:type_name -> google.protobuf.Timestamp
+	56,  // 31: tidegate.v1.Awaiting.at:type_name -> google.protobuf.Timestamp
+	56,  // 32: tidegate.v1.Awaiting.until:type_name -> google.protobuf.Timestamp
 	17,  // 33: tidegate.v1.Price.routers:type_name -> tidegate.v1.RouterRoom
 	5,   // 34: tidegate.v1.StartRequest.action:type_name -> tidegate.v1.Action
-	54,  // 35: tidegate.v1.StartRequest.lifetime:type_name -> google.protobuf.Duration
+	55,  // 35: tidegate.v1.StartRequest.lifetime:type_name -> google.protobuf.Duration
 	4,   // 36: tidegate.v1.StartResponse.verdict:type_name -> tidegate.v1.Verdict
 	11,  // 37: tidegate.v1.StartResponse.mitigation:type_name -> tidegate.v1.Mitigation
 	2,   // 38: tidegate.v1.StartResponse.write:type_name -> tidegate.v1.WriteInfo
-	45,  // 39: tidegate.v1.StartResponse.still_carried:type_name -> tidegate.v1.Carrier
+	46,  // 39: tidegate.v1.StartResponse.still_carried:type_name -> tidegate.v1.Carrier
 	18,  // 40: tidegate.v1.PreviewRequest.start:type_name -> tidegate.v1.StartRequest
-	36,  // 41: tidegate.v1.PreviewRequest.change:type_name -> tidegate.v1.ChangeRequest
+	37,  // 41: tidegate.v1.PreviewRequest.change:type_name -> tidegate.v1.ChangeRequest
 	4,   // 42: tidegate.v1.PreviewResponse.verdict:type_name -> tidegate.v1.Verdict
 	11,  // 43: tidegate.v1.PreviewResponse.mitigation:type_name -> tidegate.v1.Mitigation
 	1,   // 44: tidegate.v1.PreviewResponse.read:type_name -> tidegate.v1.ReadInfo
-	48,  // 45: tidegate.v1.PreviewResponse.impact:type_name -> tidegate.v1.Impact
-	54,  // 46: tidegate.v1.SuggestRequest.since:type_name -> google.protobuf.Duration
-	25,  // 47: tidegate.v1.SuggestResponse.suggestion:type_name -> tidegate.v1.Suggestion
+	49,  // 45: tidegate.v1.PreviewResponse.impact:type_name -> tidegate.v1.Impact
+	55,  // 46: tidegate.v1.SuggestRequest.since:type_name -> google.protobuf.Duration
+	26,  // 47: tidegate.v1.SuggestResponse.suggestion:type_name -> tidegate.v1.Suggestion
 	1,   // 48: tidegate.v1.SuggestResponse.read:type_name -> tidegate.v1.ReadInfo
-	24,  // 49: tidegate.v1.SuggestResponse.access_lists:type_name -> tidegate.v1.AccessList
-	27,  // 50: tidegate.v1.Suggestion.rules:type_name -> tidegate.v1.SuggestedRule
-	55,  // 51: tidegate.v1.Suggestion.from:type_name -> google.protobuf.Timestamp
-	55,  // 52: tidegate.v1.Suggestion.to:type_name -> google.protobuf.Timestamp
-	55,  // 53: tidegate.v1.Suggestion.baseline_from:type_name -> google.protobuf.Timestamp
-	55,  // 54: tidegate.v1.Suggestion.baseline_to:type_name -> google.protobuf.Timestamp
-	26,  // 55: tidegate.v1.Suggestion.options:type_name -> tidegate.v1.SuggestedOption
-	51,  // 56: tidegate.v1.Suggestion.legitimate:type_name -> tidegate.v1.TakenService
-	11,  // 57: tidegate.v1.GetResponse.mitigation:type_name -> tidegate.v1.Mitigation
-	1,   // 58: tidegate.v1.GetResponse.read:type_name -> tidegate.v1.ReadInfo
-	56,  // 59: tidegate.v1.GetResponse.evidence:type_name -> tidegate.v1.RuleOnRouters
-	11,  // 60: tidegate.v1.ListResponse.mitigations:type_name -> tidegate.v1.Mitigation
-	1,   // 61: tidegate.v1.ListResponse.read:type_name -> tidegate.v1.ReadInfo
-	12,  // 62: tidegate.v1.ListResponse.freeze:type_name -> tidegate.v1.Freeze
-	11,  // 63: tidegate.v1.WatchResponse.mitigation:type_name -> tidegate.v1.Mitigation
-	1,   // 64: tidegate.v1.WatchResponse.read:type_name -> tidegate.v1.ReadInfo
-	54,  // 65: tidegate.v1.ExtendRequest.lifetime:type_name -> google.protobuf.Duration
-	54,  // 66: tidegate.v1.ExtendRequest.by:type_name -> google.protobuf.Duration
-	11,  // 67: tidegate.v1.ExtendResponse.mitigation:type_name -> tidegate.v1.Mitigation
-	2,   // 68: tidegate.v1.ExtendResponse.write:type_name -> tidegate.v1.WriteInfo
-	4,   // 69: tidegate.v1.ExtendResponse.verdict:type_name -> tidegate.v1.Verdict
-	45,  // 70: tidegate.v1.ExtendResponse.still_carried:type_name -> tidegate.v1.Carrier
-	57,  // 71: tidegate.v1.ChangeRequest.match:type_name -> google.protobuf.StringValue
-	5,   // 72: tidegate.v1.ChangeRequest.action:type_name -> tidegate.v1.Action
-	54,  // 73: tidegate.v1.ChangeRequest.lifetime:type_name -> google.protobuf.Duration
-	4,   // 74: tidegate.v1.ChangeResponse.verdict:type_name -> tidegate.v1.Verdict
-	11,  // 75: tidegate.v1.ChangeResponse.mitigation:type_name -> tidegate.v1.Mitigation
-	2,   // 76: tidegate.v1.ChangeResponse.write:type_name -> tidegate.v1.WriteInfo
-	45,  // 77: tidegate.v1.ChangeResponse.still_carried:type_name -> tidegate.v1.Carrier
-	54,  // 78: tidegate.v1.WithdrawRequest.legitimate_for:type_name -> google.protobuf.Duration
-	55,  // 79: tidegate.v1.Exception.expires:type_name -> google.protobuf.Timestamp
-	39,  // 80: tidegate.v1.ListExceptionsResponse.exceptions:type_name -> tidegate.v1.Exception
-	1,   // 81: tidegate.v1.ListExceptionsResponse.read:type_name -> tidegate.v1.ReadInfo
-	2,   // 82: tidegate.v1.RemoveExceptionResponse.write:type_name -> tidegate.v1.WriteInfo
-	11,  // 83: tidegate.v1.WithdrawResponse.mitigation:type_name -> tidegate.v1.Mitigation
-	2,   // 84: tidegate.v1.WithdrawResponse.write:type_name -> tidegate.v1.WriteInfo
-	55,  // 85: tidegate.v1.WithdrawResponse.gone_at_latest:type_name -> google.protobuf.Timestamp
-	45,  // 86: tidegate.v1.WithdrawResponse.still_carried:type_name -> tidegate.v1.Carrier
-	39,  // 87: tidegate.v1.WithdrawResponse.exception:type_name -> tidegate.v1.Exception
-	55,  // 88: tidegate.v1.Carrier.until:type_name -> google.protobuf.Timestamp
-	54,  // 89: tidegate.v1.WithdrawAllRequest.freeze_for:type_name -> google.protobuf.Duration
-	2,   // 90: tidegate.v1.WithdrawAllResponse.write:type_name -> tidegate.v1.WriteInfo
-	55,  // 91: tidegate.v1.WithdrawAllResponse.gone_at_latest:type_name -> google.protobuf.Timestamp
-	45,  // 92: tidegate.v1.WithdrawAllResponse.still_carried:type_name -> tidegate.v1.Carrier
-	12,  // 93: tidegate.v1.WithdrawAllResponse.freeze:type_name -> tidegate.v1.Freeze
-	4,   // 94: tidegate.v1.WithdrawAllResponse.verdict:type_name -> tidegate.v1.Verdict
-	55,  // 95: tidegate.v1.Impact.from:type_name -> google.protobuf.Timestamp
-	55,  // 96: tidegate.v1.Impact.to:type_name -> google.protobuf.Timestamp
-	50,  // 97: tidegate.v1.Impact.taken:type_name -> tidegate.v1.Interval
-	50,  // 98: tidegate.v1.Impact.attack_percent:type_name -> tidegate.v1.Interval
-	55,  // 99: tidegate.v1.Impact.wanted_from:type_name -> google.protobuf.Timestamp
-	55,  // 100: tidegate.v1.Impact.wanted_to:type_name -> google.protobuf.Timestamp
-	50,  // 101: tidegate.v1.Impact.wanted:type_name -> tidegate.v1.Interval
-	50,  // 102: tidegate.v1.Impact.wanted_percent:type_name -> tidegate.v1.Interval
-	51,  // 103: tidegate.v1.Impact.most:type_name -> tidegate.v1.TakenService
-	58,  // 104: tidegate.v1.Impact.service_lost_share:type_name -> google.protobuf.DoubleValue
-	49,  // 105: tidegate.v1.Impact.delivered:type_name -> tidegate.v1.Delivery
-	49,  // 106: tidegate.v1.Impact.services:type_name -> tidegate.v1.Delivery
-	18,  // 107: tidegate.v1.MitigationService.Start:input_type -> tidegate.v1.StartRequest
-	20,  // 108: tidegate.v1.MitigationService.Preview:input_type -> tidegate.v1.PreviewRequest
-	22,  // 109: tidegate.v1.MitigationService.Suggest:input_type -> tidegate.v1.SuggestRequest
-	28,  // 110: tidegate.v1.MitigationService.Get:input_type -> tidegate.v1.GetRequest
-	30,  // 111: tidegate.v1.MitigationService.List:input_type -> tidegate.v1.ListRequest
-	32,  // 112: tidegate.v1.MitigationService.Watch:input_type -> tidegate.v1.WatchRequest
-	34,  // 113: tidegate.v1.MitigationService.Extend:input_type -> tidegate.v1.ExtendRequest
-	36,  // 114: tidegate.v1.MitigationService.Change:input_type -> tidegate.v1.ChangeRequest
-	38,  // 115: tidegate.v1.MitigationService.Withdraw:input_type -> tidegate.v1.WithdrawRequest
-	46,  // 116: tidegate.v1.MitigationService.WithdrawAll:input_type -> tidegate.v1.WithdrawAllRequest
-	40,  // 117: tidegate.v1.MitigationService.ListExceptions:input_type -> tidegate.v1.ListExceptionsRequest
-	42,  // 118: tidegate.v1.MitigationService.RemoveException:input_type -> tidegate.v1.RemoveExceptionRequest
-	19,  // 119: tidegate.v1.MitigationService.Start:output_type -> tidegate.v1.StartResponse
-	21,  // 120: tidegate.v1.MitigationService.Preview:output_type -> tidegate.v1.PreviewResponse
-	23,  // 121: tidegate.v1.MitigationService.Suggest:output_type -> tidegate.v1.SuggestResponse
-	29,  // 122: tidegate.v1.MitigationService.Get:output_type -> tidegate.v1.GetResponse
-	31,  // 123: tidegate.v1.MitigationService.List:output_type -> tidegate.v1.ListResponse
-	33,  // 124: tidegate.v1.MitigationService.Watch:output_type -> tidegate.v1.WatchResponse
-	35,  // 125: tidegate.v1.MitigationService.Extend:output_type -> tidegate.v1.ExtendResponse
-	37,  // 126: tidegate.v1.MitigationService.Change:output_type -> tidegate.v1.ChangeResponse
-	44,  // 127: tidegate.v1.MitigationService.Withdraw:output_type -> tidegate.v1.WithdrawResponse
-	47,  // 128: tidegate.v1.MitigationService.WithdrawAll:output_type -> tidegate.v1.WithdrawAllResponse
-	41,  // 129: tidegate.v1.MitigationService.ListExceptions:output_type -> tidegate.v1.ListExceptionsResponse
-	43,  // 130: tidegate.v1.MitigationService.RemoveException:output_type -> tidegate.v1.RemoveExceptionResponse
-	119, // [119:131] is the sub-list for method output_type
-	107, // [107:119] is the sub-list for method input_type
-	107, // [107:107] is the sub-list for extension type_name
-	107, // [107:107] is the sub-list for extension extendee
-	0,   // [0:107] is the sub-list for field type_name
+	25,  // 49: tidegate.v1.SuggestResponse.access_lists:type_name -> tidegate.v1.AccessList
+	24,  // 50: tidegate.v1.SuggestResponse.links:type_name -> tidegate.v1.LinkSuggestion
+	26,  // 51: tidegate.v1.LinkSuggestion.suggestion:type_name -> tidegate.v1.Suggestion
+	28,  // 52: tidegate.v1.Suggestion.rules:type_name -> tidegate.v1.SuggestedRule
+	56,  // 53: tidegate.v1.Suggestion.from:type_name -> google.protobuf.Timestamp
+	56,  // 54: tidegate.v1.Suggestion.to:type_name -> google.protobuf.Timestamp
+	56,  // 55: tidegate.v1.Suggestion.baseline_from:type_name -> google.protobuf.Timestamp
+	56,  // 56: tidegate.v1.Suggestion.baseline_to:type_name -> google.protobuf.Timestamp
+	27,  // 57: tidegate.v1.Suggestion.options:type_name -> tidegate.v1.SuggestedOption
+	52,  // 58: tidegate.v1.Suggestion.legitimate:type_name -> tidegate.v1.TakenService
+	11,  // 59: tidegate.v1.GetResponse.mitigation:type_name -> tidegate.v1.Mitigation
+	1,   // 60: tidegate.v1.GetResponse.read:type_name -> tidegate.v1.ReadInfo
+	57,  // 61: tidegate.v1.GetResponse.evidence:type_name -> tidegate.v1.RuleOnRouters
+	11,  // 62: tidegate.v1.ListResponse.mitigations:type_name -> tidegate.v1.Mitigation
+	1,   // 63: tidegate.v1.ListResponse.read:type_name -> tidegate.v1.ReadInfo
+	12,  // 64: tidegate.v1.ListResponse.freeze:type_name -> tidegate.v1.Freeze
+	11,  // 65: tidegate.v1.WatchResponse.mitigation:type_name -> tidegate.v1.Mitigation
+	1,   // 66: tidegate.v1.WatchResponse.read:type_name -> tidegate.v1.ReadInfo
+	55,  // 67: tidegate.v1.ExtendRequest.lifetime:type_name -> google.protobuf.Duration
+	55,  // 68: tidegate.v1.ExtendRequest.by:type_name -> google.protobuf.Duration
+	11,  // 69: tidegate.v1.ExtendResponse.mitigation:type_name -> tidegate.v1.Mitigation
+	2,   // 70: tidegate.v1.ExtendResponse.write:type_name -> tidegate.v1.WriteInfo
+	4,   // 71: tidegate.v1.ExtendResponse.verdict:type_name -> tidegate.v1.Verdict
+	46,  // 72: tidegate.v1.ExtendResponse.still_carried:type_name -> tidegate.v1.Carrier
+	58,  // 73: tidegate.v1.ChangeRequest.match:type_name -> google.protobuf.StringValue
+	5,   // 74: tidegate.v1.ChangeRequest.action:type_name -> tidegate.v1.Action
+	55,  // 75: tidegate.v1.ChangeRequest.lifetime:type_name -> google.protobuf.Duration
+	4,   // 76: tidegate.v1.ChangeResponse.verdict:type_name -> tidegate.v1.Verdict
+	11,  // 77: tidegate.v1.ChangeResponse.mitigation:type_name -> tidegate.v1.Mitigation
+	2,   // 78: tidegate.v1.ChangeResponse.write:type_name -> tidegate.v1.WriteInfo
+	46,  // 79: tidegate.v1.ChangeResponse.still_carried:type_name -> tidegate.v1.Carrier
+	55,  // 80: tidegate.v1.WithdrawRequest.legitimate_for:type_name -> google.protobuf.Duration
+	56,  // 81: tidegate.v1.Exception.expires:type_name -> google.protobuf.Timestamp
+	56,  // 82: tidegate.v1.Exception.starts:type_name -> google.protobuf.Timestamp
+	40,  // 83: tidegate.v1.ListExceptionsResponse.exceptions:type_name -> tidegate.v1.Exception
+	1,   // 84: tidegate.v1.ListExceptionsResponse.read:type_name -> tidegate.v1.ReadInfo
+	2,   // 85: tidegate.v1.RemoveExceptionResponse.write:type_name -> tidegate.v1.WriteInfo
+	11,  // 86: tidegate.v1.WithdrawResponse.mitigation:type_name -> tidegate.v1.Mitigation
+	2,   // 87: tidegate.v1.WithdrawResponse.write:type_name -> tidegate.v1.WriteInfo
+	56,  // 88: tidegate.v1.WithdrawResponse.gone_at_latest:type_name -> google.protobuf.Timestamp
+	46,  // 89: tidegate.v1.WithdrawResponse.still_carried:type_name -> tidegate.v1.Carrier
+	40,  // 90: tidegate.v1.WithdrawResponse.exception:type_name -> tidegate.v1.Exception
+	56,  // 91: tidegate.v1.Carrier.until:type_name -> google.protobuf.Timestamp
+	55,  // 92: tidegate.v1.WithdrawAllRequest.freeze_for:type_name -> google.protobuf.Duration
+	2,   // 93: tidegate.v1.WithdrawAllResponse.write:type_name -> tidegate.v1.WriteInfo
+	56,  // 94: tidegate.v1.WithdrawAllResponse.gone_at_latest:type_name -> google.protobuf.Timestamp
+	46,  // 95: tidegate.v1.WithdrawAllResponse.still_carried:type_name -> tidegate.v1.Carrier
+	12,  // 96: tidegate.v1.WithdrawAllResponse.freeze:type_name -> tidegate.v1.Freeze
+	4,   // 97: tidegate.v1.WithdrawAllResponse.verdict:type_name -> tidegate.v1.Verdict
+	56,  // 98: tidegate.v1.Impact.from:type_name -> google.protobuf.Timestamp
+	56,  // 99: tidegate.v1.Impact.to:type_name -> google.protobuf.Timestamp
+	51,  // 100: tidegate.v1.Impact.taken:type_name -> tidegate.v1.Interval
+	51,  // 101: tidegate.v1.Impact.attack_percent:type_name -> tidegate.v1.Interval
+	56,  // 102: tidegate.v1.Impact.wanted_from:type_name -> google.protobuf.Timestamp
+	56,  // 103: tidegate.v1.Impact.wanted_to:type_name -> google.protobuf.Timestamp
+	51,  // 104: tidegate.v1.Impact.wanted:type_name -> tidegate.v1.Interval
+	51,  // 105: tidegate.v1.Impact.wanted_percent:type_name -> tidegate.v1.Interval
+	52,  // 106: tidegate.v1.Impact.most:type_name -> tidegate.v1.TakenService
+	59,  // 107: tidegate.v1.Impact.service_lost_share:type_name -> google.protobuf.DoubleValue
+	50,  // 108: tidegate.v1.Impact.delivered:type_name -> tidegate.v1.Delivery
+	50,  // 109: tidegate.v1.Impact.services:type_name -> tidegate.v1.Delivery
+	18,  // 110: tidegate.v1.MitigationService.Start:input_type -> tidegate.v1.StartRequest
+	20,  // 111: tidegate.v1.MitigationService.Preview:input_type -> tidegate.v1.PreviewRequest
+	22,  // 112: tidegate.v1.MitigationService.Suggest:input_type -> tidegate.v1.SuggestRequest
+	29,  // 113: tidegate.v1.MitigationService.Get:input_type -> tidegate.v1.GetRequest
+	31,  // 114: tidegate.v1.MitigationService.List:input_type -> tidegate.v1.ListRequest
+	33,  // 115: tidegate.v1.MitigationService.Watch:input_type -> tidegate.v1.WatchRequest
+	35,  // 116: tidegate.v1.MitigationService.Extend:input_type -> tidegate.v1.ExtendRequest
+	37,  // 117: tidegate.v1.MitigationService.Change:input_type -> tidegate.v1.ChangeRequest
+	39,  // 118: tidegate.v1.MitigationService.Withdraw:input_type -> tidegate.v1.WithdrawRequest
+	47,  // 119: tidegate.v1.MitigationService.WithdrawAll:input_type -> tidegate.v1.WithdrawAllRequest
+	41,  // 120: tidegate.v1.MitigationService.ListExceptions:input_type -> tidegate.v1.ListExceptionsRequest
+	43,  // 121: tidegate.v1.MitigationService.RemoveException:input_type -> tidegate.v1.RemoveExceptionRequest
+	19,  // 122: tidegate.v1.MitigationService.Start:output_type -> tidegate.v1.StartResponse
+	21,  // 123: tidegate.v1.MitigationService.Preview:output_type -> tidegate.v1.PreviewResponse
+	23,  // 124: tidegate.v1.MitigationService.Suggest:output_type -> tidegate.v1.SuggestResponse
+	30,  // 125: tidegate.v1.MitigationService.Get:output_type -> tidegate.v1.GetResponse
+	32,  // 126: tidegate.v1.MitigationService.List:output_type -> tidegate.v1.ListResponse
+	34,  // 127: tidegate.v1.MitigationService.Watch:output_type -> tidegate.v1.WatchResponse
+	36,  // 128: tidegate.v1.MitigationService.Extend:output_type -> tidegate.v1.ExtendResponse
+	38,  // 129: tidegate.v1.MitigationService.Change:output_type -> tidegate.v1.ChangeResponse
+	45,  // 130: tidegate.v1.MitigationService.Withdraw:output_type -> tidegate.v1.WithdrawResponse
+	48,  // 131: tidegate.v1.MitigationService.WithdrawAll:output_type -> tidegate.v1.WithdrawAllResponse
+	42,  // 132: tidegate.v1.MitigationService.ListExceptions:output_type -> tidegate.v1.ListExceptionsResponse
+	44,  // 133: tidegate.v1.MitigationService.RemoveException:output_type -> tidegate.v1.RemoveExceptionResponse
+	122, // [122:134] is the sub-list for method output_type
+	110, // [110:122] is the sub-list for method input_type
+	110, // [110:110] is the sub-list for extension type_name
+	110, // [110:110] is the sub-list for extension extendee
+	0,   // [0:110] is the sub-list for field type_name
 }
 
 func init() { file_tidegate_v1_mitigation_proto_init() }
@@ -5404,7 +5556,7 @@ func file_tidegate_v1_mitigation_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_tidegate_v1_mitigation_proto_rawDesc), len(file_tidegate_v1_mitigation_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   53,
+			NumMessages:   54,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

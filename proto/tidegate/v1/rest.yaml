@@ -25,6 +25,10 @@ http:
     - {selector: tidegate.v1.MitigationService.WithdrawAll, post: "/v1/mitigations:withdraw_all", body: "*"}
     - {selector: tidegate.v1.MitigationService.ListExceptions, get: "/v1/exceptions"}
     - {selector: tidegate.v1.MitigationService.RemoveException, post: "/v1/exceptions/{id}:remove", body: "*"}
+    - {selector: tidegate.v1.ExceptionService.AddException, post: "/v1/exceptions", body: "*"}
+    - {selector: tidegate.v1.AlertService.TestAlert, post: "/v1/alerts:test", body: "*"}
+    - {selector: tidegate.v1.LoadService.GetLoad, get: "/v1/load"}
+    - {selector: tidegate.v1.LoadService.ListLines, get: "/v1/lines"}
 
     - {selector: tidegate.v1.ApprovalService.ListApprovals, get: "/v1/approvals"}
     - {selector: tidegate.v1.ApprovalService.GetApproval, get: "/v1/approvals/{id}"}

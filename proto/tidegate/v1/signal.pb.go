@@ -190,8 +190,10 @@ type Signal struct {
 	Contradiction string `protobuf:"bytes,44,opt,name=contradiction,proto3" json:"contradiction,omitempty"`
 	// The capacity that the measurements suggest; 0 means not stated.
 	MeasuredCapacityBitsPerSecond float64 `protobuf:"fixed64,45,opt,name=measured_capacity_bits_per_second,json=measuredCapacityBitsPerSecond,proto3" json:"measured_capacity_bits_per_second,omitempty"`
-	unknownFields                 protoimpl.UnknownFields
-	sizeCache                     protoimpl.SizeCache
+	// The IDs of exceptions whose bounds or sources the traffic exceeds, at most 1,000. They do not apply to this signal.
+	ExceededExceptions []string `protobuf:"bytes,60,rep,name=exceeded_exceptions,json=exceededExceptions,proto3" json:"exceeded_exceptions,omitempty"`
+	unknownFields      protoimpl.UnknownFields
+	sizeCache          protoimpl.SizeCache
 }
 
 func (x *Signal) Reset() {
@@ -439,6 +441,13 @@ func (x *Signal) GetMeasuredCapacityBitsPerSecond() float64 {
 		return x.MeasuredCapacityBitsPerSecond
 	}
 	return 0
+}
+
+func (x *Signal) GetExceededExceptions() []string {
+	if x != nil {
+		return x.ExceededExceptions
+	}
+	return nil
 }
 
 // Proposal is rules with one action that may cost legitimate traffic, and their estimated outcome.
@@ -1382,7 +1391,8 @@ const file_tidegate_v1_signal_proto_rawDesc = "" +
 	"\x18tidegate/v1/signal.proto\x12\vtidegate.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x1egoogle/protobuf/wrappers.proto\x1a\x1ctidegate/v1/mitigation.proto\"-\n" +
 	"\x05Range\x12\x10\n" +
 	"\x03low\x18\x01 \x01(\rR\x03low\x12\x12\n" +
-	"\x04high\x18\x02 \x01(\rR\x04high\"\xe1\t\n" +
+	"\x04high\x18\x02 \x01(\rR\x04high\"\x92\n" +
+	"\n" +
 	"\x06Signal\x12\x1b\n" +
 	"\tattack_id\x18\x01 \x01(\tR\battackId\x12\x10\n" +
 	"\x03seq\x18\x02 \x01(\x04R\x03seq\x12+\n" +
@@ -1422,7 +1432,8 @@ const file_tidegate_v1_signal_proto_rawDesc = "" +
 	"\aharmful\x18* \x01(\bR\aharmful\x12!\n" +
 	"\fneeds_person\x18+ \x01(\bR\vneedsPerson\x12$\n" +
 	"\rcontradiction\x18, \x01(\tR\rcontradiction\x12H\n" +
-	"!measured_capacity_bits_per_second\x18- \x01(\x01R\x1dmeasuredCapacityBitsPerSecond\"\xce\x02\n" +
+	"!measured_capacity_bits_per_second\x18- \x01(\x01R\x1dmeasuredCapacityBitsPerSecond\x12/\n" +
+	"\x13exceeded_exceptions\x18< \x03(\tR\x12exceededExceptions\"\xce\x02\n" +
 	"\bProposal\x12\x18\n" +
 	"\amatches\x18\x01 \x03(\tR\amatches\x121\n" +
 	"\x15limit_bits_per_second\x18\x02 \x01(\x01R\x12limitBitsPerSecond\x12'\n" +

@@ -114,6 +114,7 @@ type Change struct {
 	//	*Change_Link
 	//	*Change_PutScrubberStatus
 	//	*Change_PutException
+	//	*Change_PutMailedAlert
 	Change        isChange_Change `protobuf_oneof:"change"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -408,6 +409,15 @@ func (x *Change) GetPutException() []byte {
 	return nil
 }
 
+func (x *Change) GetPutMailedAlert() []byte {
+	if x != nil {
+		if x, ok := x.Change.(*Change_PutMailedAlert); ok {
+			return x.PutMailedAlert
+		}
+	}
+	return nil
+}
+
 type isChange_Change interface {
 	isChange_Change()
 }
@@ -526,6 +536,11 @@ type Change_PutException struct {
 	PutException []byte `protobuf:"bytes,250,opt,name=put_exception,json=putException,proto3,oneof"`
 }
 
+type Change_PutMailedAlert struct {
+	// Level 6; written in the same way.
+	PutMailedAlert []byte `protobuf:"bytes,270,opt,name=put_mailed_alert,json=putMailedAlert,proto3,oneof"`
+}
+
 func (*Change_PutDocument) isChange_Change() {}
 
 func (*Change_DeleteDocument) isChange_Change() {}
@@ -581,6 +596,8 @@ func (*Change_Link) isChange_Change() {}
 func (*Change_PutScrubberStatus) isChange_Change() {}
 
 func (*Change_PutException) isChange_Change() {}
+
+func (*Change_PutMailedAlert) isChange_Change() {}
 
 // PutDocument adds or replaces a document.
 type PutDocument struct {
@@ -2242,7 +2259,7 @@ var File_tidegate_raft_v1_change_proto protoreflect.FileDescriptor
 
 const file_tidegate_raft_v1_change_proto_rawDesc = "" +
 	"\n" +
-	"\x1dtidegate/raft/v1/change.proto\x12\x10tidegate.raft.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x1ftidegate/raft/v1/document.proto\x1a!tidegate/raft/v1/mitigation.proto\"\xc4\x0e\n" +
+	"\x1dtidegate/raft/v1/change.proto\x12\x10tidegate.raft.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x1ftidegate/raft/v1/document.proto\x1a!tidegate/raft/v1/mitigation.proto\"\xf1\x0e\n" +
 	"\x06Change\x12B\n" +
 	"\fput_document\x18\x01 \x01(\v2\x1d.tidegate.raft.v1.PutDocumentH\x00R\vputDocument\x12K\n" +
 	"\x0fdelete_document\x18\x02 \x01(\v2 .tidegate.raft.v1.DeleteDocumentH\x00R\x0edeleteDocument\x12H\n" +
@@ -2282,7 +2299,8 @@ const file_tidegate_raft_v1_change_proto_rawDesc = "" +
 	"\x12revoke_certificate\x18\xdd\x01 \x01(\v2#.tidegate.raft.v1.RevokeCertificateH\x00R\x11revokeCertificate\x123\n" +
 	"\x04link\x18\xe6\x01 \x01(\v2\x1c.tidegate.raft.v1.LinkChangeH\x00R\x04link\x121\n" +
 	"\x13put_scrubber_status\x18\xf0\x01 \x01(\fH\x00R\x11putScrubberStatus\x12&\n" +
-	"\rput_exception\x18\xfa\x01 \x01(\fH\x00R\fputExceptionB\b\n" +
+	"\rput_exception\x18\xfa\x01 \x01(\fH\x00R\fputException\x12+\n" +
+	"\x10put_mailed_alert\x18\x8e\x02 \x01(\fH\x00R\x0eputMailedAlertB\b\n" +
 	"\x06change\"E\n" +
 	"\vPutDocument\x126\n" +
 	"\bdocument\x18\x01 \x01(\v2\x1a.tidegate.raft.v1.DocumentR\bdocument\"X\n" +
@@ -2559,6 +2577,7 @@ func file_tidegate_raft_v1_change_proto_init() {
 		(*Change_Link)(nil),
 		(*Change_PutScrubberStatus)(nil),
 		(*Change_PutException)(nil),
+		(*Change_PutMailedAlert)(nil),
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
