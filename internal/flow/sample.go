@@ -128,6 +128,7 @@ type Record struct {
 	LengthSlack                 uint8          `json:",omitzero"` // by how many octets a packet may be shorter than Bytes says
 	Exporter                    netip.Addr     `json:",omitzero"` // invalid if the store does not say
 	Input                       uint32         `json:",omitzero"` // the exporter's ifIndex; 0 if unknown
+	SourceAS                    uint32         `json:",omitzero"` // as exported, which may be the neighbour's AS; 0 if unknown
 }
 
 // Status says what the exporter did with the packets of a record. Zero is unknown.

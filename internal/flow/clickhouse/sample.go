@@ -33,9 +33,9 @@ func (s *Store) Sample(ctx context.Context, q flow.SampleQuery) (*flow.Samples, 
 		return nil, err
 	}
 	text := fmt.Sprintf("SELECT SrcAddr, DstAddr, toUnixTimestamp(TimeReceived), Proto, %s, SrcPort, %s, %s, Packets, Bytes, SamplingRate, %s, "+
-		"cityHash64(toString(%s)), cityHash64(toString(%s))%s ORDER BY rand() LIMIT %d",
+		"cityHash64(toString(%s)), cityHash64(toString(%s)), %s%s ORDER BY rand() LIMIT %d",
 		t.or("TCPFlags", "0"), t.destinationPort(), t.or("IPFragmentOffset", "0"), t.or("ForwardingStatus", "0"),
-		t.or("ExporterAddress", t.or("ExporterName", "0")), t.or("InIfName", "0"), t.selection(question), q.Limit)
+		t.or("ExporterAddress", t.or("ExporterName", "0")), t.or("InIfName", "0"), t.or("SrcAS", "0"), t.selection(question), q.Limit)
 	var origins []flow.Origin
 	var bad error
 	address := func(c cell) netip.Addr {
@@ -43,10 +43,11 @@ func (s *Store) Sample(ctx context.Context, q flow.SampleQuery) (*flow.Samples, 
 		bad = cmp.Or(bad, err)
 		return a
 	}
-	err = s.values(ctx, text, 2, 12, func(c []cell, n []uint64) {
+	err = s.values(ctx, text, 2, 13, func(c []cell, n []uint64) {
 		r := flow.Record{
 			Time: time.Unix(int64(n[0]), 0).UTC(), Protocol: uint8(n[1]), TCPFlags: uint8(n[2]),
 			SourcePort: uint16(n[3]), DestinationPort: uint16(n[4]), Packets: n[6], Bytes: n[7], Rate: n[8], Weight: 1, Status: flow.StatusOf(uint8(n[9])),
+			SourceAS: uint32(n[12]),
 		}
 		r.Source, r.Destination = flow.Unmap(address(c[0]), address(c[1]))
 		if n[5] > 0 { // the offset does not tell a first fragment from a whole packet

@@ -111,7 +111,7 @@ func (c *Collector) Sample(ctx context.Context, q flow.SampleQuery) (*flow.Sampl
 			Source: sourceAddress(r.source, r.destination), Destination: address(r.destination), Protocol: r.protocol, TCPFlags: r.flags,
 			SourcePort: r.sourcePort, DestinationPort: r.destinationPort, Fragment: r.fragment, FragmentKnown: r.fragmentKnown,
 			Packets: r.packets, Bytes: r.bytes, Rate: uint64(r.rate), Weight: float64(r.weight), Status: r.status,
-			Unknown: r.unknown, LengthSlack: r.lengthSlack, Exporter: exporters[r.exporter], Input: r.input,
+			Unknown: r.unknown, LengthSlack: r.lengthSlack, Exporter: exporters[r.exporter], Input: r.input, SourceAS: r.sourceAS,
 		})
 	}
 	return &flow.Samples{

@@ -29,6 +29,7 @@ type record struct {
 	at             int64  // of receipt, in Unix milliseconds
 	packets, bytes uint64 // as sampled
 	rate           uint32
+	sourceAS       uint32
 	thinnedRate    uint32  // the sampling rate that is as imprecise as the thinning so far
 	weight         float32 // how many records it stands for
 	duration       uint16  // in tenths of a second
@@ -43,7 +44,7 @@ func newRecord(k key, f *decode.Flow) record {
 	r := record{
 		key: k, packets: f.Packets, bytes: f.Bytes, rate: uint32(min(f.Rate, math.MaxUint32)), weight: 1,
 		duration: uint16(f.Duration / (time.Second / 10)), fragment: f.Fragment, fragmentKnown: f.FragmentKnown,
-		unknown: f.Unknown, lengthSlack: f.LengthSlack,
+		unknown: f.Unknown, lengthSlack: f.LengthSlack, sourceAS: f.SourceAS,
 	}
 	switch {
 	case f.Dropped:

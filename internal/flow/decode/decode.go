@@ -29,6 +29,7 @@ type Flow struct {
 	Duration      time.Duration // from the first packet to the last; 0 if unknown
 	Age           time.Duration // from the last packet to the export; 0 if unknown
 	Domain        uint32        // observation domain (IPFIX) or source ID (NetFlow v9)
+	SourceAS      uint32        // as the exporter's routing table has it; 0 if unknown
 	Fragment      uint8         // see flowspec.FragmentBits
 	FragmentKnown bool
 	Dropped       bool // the exporter discarded the packets

@@ -26,6 +26,7 @@ const (
 	slotFragmentOffset
 	slotEndReason
 	slotFrameLength
+	slotSourceAS
 
 	slotBytes
 	slotPackets
@@ -111,6 +112,7 @@ var elementSlots = map[uint16]slot{
 	11:  slotDestinationPort, // destinationTransportPort
 	12:  slotDestination,     // destinationIPv4Address
 	14:  slotOutput,          // egressInterface
+	16:  slotSourceAS,        // bgpSourceAsNumber
 	23:  slotPostBytes,       // postOctetDeltaCount
 	24:  slotPostPackets,     // postPacketDeltaCount
 	27:  slotSource,          // sourceIPv6Address

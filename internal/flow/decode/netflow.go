@@ -31,7 +31,7 @@ func (d *Decoder) netflow5(e *exporter, b []byte) error {
 			Source: netip.AddrFrom4([4]byte(r)), Destination: netip.AddrFrom4([4]byte(r[4:])),
 			Input: uint32(be16(r[12:])), Output: uint32(be16(r[14:])),
 			Packets: uint64(be32(r[16:])), Bytes: uint64(be32(r[20:])),
-			SourcePort: be16(r[32:]), DestinationPort: be16(r[34:]), TCPFlags: r[37], Protocol: r[38],
+			SourcePort: be16(r[32:]), DestinationPort: be16(r[34:]), TCPFlags: r[37], Protocol: r[38], SourceAS: uint32(be16(r[40:])),
 		}
 		t := times{start: timestamp{sinceBoot, int64(be32(r[24:]))}, end: timestamp{sinceBoot, int64(be32(r[28:]))}}
 		f.Duration, f.Age = t.resolve(e.sent)

@@ -145,7 +145,7 @@ func (r *record) forward(f *Flow) (exact bool) {
 	status := v[slotForwarding] >> 6 & 3
 	*f = Flow{
 		Input: uint32(cmp.Or(v[slotInput], v[slotPhysicalInput])), Output: uint32(cmp.Or(v[slotOutput], v[slotPhysicalOutput])),
-		Egress: v[slotDirection] == 1, Forwarded: status == forwarded, Dropped: status == dropped,
+		Egress: v[slotDirection] == 1, Forwarded: status == forwarded, Dropped: status == dropped, SourceAS: uint32(v[slotSourceAS]),
 	}
 	if !r.source.IsValid() {
 		length := uint32(v[slotFrameLength])

@@ -12,6 +12,7 @@ import (
 const (
 	flowSample, expandedFlowSample          = 1, 3
 	sampledHeader, sampledIPv4, sampledIPv6 = 1, 3, 4
+	extendedGateway                         = 1003
 	// discarded is the format of an output interface that holds a drop reason.
 	discarded = 1
 )
@@ -149,14 +150,13 @@ func (d *Decoder) sample(e *exporter, subAgent, format uint32, b []byte) (err er
 			header = header[:min(uint64(len(header)), uint64(be32(body[12:])))]
 			length := be32(body[4:])
 			exact = readFrame(f, be32(body), header, length-min(length, be32(body[8:])))
+		case format == extendedGateway:
+			f.SourceAS = gatewaySourceAS(body)
 		case summary != nil:
 		case format == sampledIPv4 && len(body) >= ipv4Summary:
 			summary = body[:ipv4Summary]
 		case format == sampledIPv6 && len(body) >= ipv6Summary:
 			summary = body[:ipv6Summary]
-		}
-		if exact && f.Unknown == 0 {
-			break
 		}
 	}
 	switch {
@@ -170,6 +170,19 @@ func (d *Decoder) sample(e *exporter, subAgent, format uint32, b []byte) (err er
 	}
 	d.emit(e, f, rate)
 	return nil
+}
+
+// gatewaySourceAS reads src_as of an extended_gateway, which follows the next hop and the router's own AS. It is 0 if the record is malformed.
+func gatewaySourceAS(b []byte) uint32 {
+	nextHopLengths := [...]int{0, 4, 16} // by address type: unknown, IPv4, IPv6
+	if len(b) < 4 || be32(b) >= uint32(len(nextHopLengths)) {
+		return 0
+	}
+	offset := 4 + nextHopLengths[be32(b)] + 4
+	if len(b) < offset+4 {
+		return 0
+	}
+	return be32(b[offset:])
 }
 
 // The lengths of sampled_ipv4 and sampled_ipv6, without their last field.

@@ -29,6 +29,7 @@ const (
 	legacySamplerRecord, flowRecord, samplerRecord                = 9, 11, 15
 	genericExtension, ipv4Extension, ipv6Extension, miscExtension = 1, 2, 3, 4
 	ipv4SenderExtension, ipv6SenderExtension                      = 12, 13
+	asExtension                                                   = 7
 
 	lzoCompressed, bzip2Compressed, lz4Compressed, zstdCompressed = 1, 2, 3, 4
 )
@@ -45,6 +46,7 @@ type record struct {
 	first, last     int64 // Unix milliseconds, by the exporter's clock
 	received        int64 // by nfcapd's clock
 	input, output   uint32
+	sourceAS        uint32
 	exporter        uint16     // nfcapd's number for an observation domain
 	sender          netip.Addr // of the datagram; invalid if the file does not say
 	egress          bool
@@ -215,6 +217,8 @@ func (r *record) decode(b []byte) bool {
 			r.sender = ipv4(v)
 		case kind == ipv6SenderExtension && len(v) >= 16:
 			r.sender = ipv6(v).Unmap()
+		case kind == asExtension && len(v) >= 4:
+			r.sourceAS = u32(v)
 		case kind == miscExtension && len(v) >= 12:
 			r.input, r.output, r.egress = u32(v), u32(v[4:]), v[10] == 1
 		}

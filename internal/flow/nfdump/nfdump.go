@@ -142,7 +142,7 @@ func (s *Store) Sample(ctx context.Context, q flow.SampleQuery) (*flow.Samples, 
 			Time: when, Duration: time.Duration(max(0, r.last-r.first)) * time.Millisecond, Source: r.Src, Destination: r.Dst,
 			Protocol: r.Protocol, TCPFlags: uint8(r.TCPFlags), SourcePort: r.SrcPort, DestinationPort: r.DstPort | uint16(r.ICMPType)<<8 | uint16(r.ICMPCode),
 			Packets: r.samples(), Bytes: uint64(float64(r.bytes) / max(1, perSample)), Rate: r.rate, Weight: part * perSample / float64(max(1, r.rate)),
-			Status: flow.StatusOf(r.status), Exporter: r.sender, Input: r.input,
+			Status: flow.StatusOf(r.status), Exporter: r.sender, Input: r.input, SourceAS: r.sourceAS,
 		}
 	})
 	if err != nil {
