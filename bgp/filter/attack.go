@@ -3,6 +3,7 @@ package filter
 import (
 	"fmt"
 	"net/netip"
+	"reflect"
 	"slices"
 	"strconv"
 	"strings"
@@ -31,9 +32,50 @@ func Lacking() []flowspec.ComponentType {
 // PrintAttack writes a filter that discards the signatures toward the targets, and never BGP, BFD, ICMP errors or neighbour discovery.
 // A signature that the formats cannot say exactly is left out with a warning, never widened. Without any other, there is no text.
 func PrintAttack(f Format, a Attack) string {
-	if len(a.Targets) == 0 {
+	return PrintAttacks(f, []Attack{a})
+}
+
+// PrintAttacks is PrintAttack for several links. It writes one filter for each address family, since an interface takes only one.
+// Each link gets only its own signatures: what floods one link may be a service on another.
+func PrintAttacks(f Format, attacks []Attack) string {
+	p := &page{Config: Config{Outside: []string{"IFACE"}}, mark: "!", attack: map[string][]entry{}, severalAttacks: len(attacks) > 1}
+	for _, a := range attacks {
+		if len(a.Targets) == 0 {
+			continue
+		}
+		entries, checked := a.entries()
+		for _, sentence := range checked {
+			if p.severalAttacks {
+				sentence = a.Targets[0].Addr().String() + ": " + sentence
+			}
+			p.Checked = append(p.Checked, sentence)
+		}
+		if len(entries) > 0 {
+			p.addAttack(a.Targets, entries)
+		}
+	}
+	if len(p.Blocks) == 0 {
 		return ""
 	}
+	p.ordered = p.Blocks
+	return p.print(f)
+}
+
+// addAttack adds targets to the block that has the same entries, or as a new block. Routers with prefix lists then need fewer terms.
+func (p *page) addAttack(targets []netip.Prefix, entries []entry) {
+	for i, b := range p.Blocks {
+		if reflect.DeepEqual(p.attack[b.Name], entries) {
+			p.Blocks[i].Prefixes = slices.Concat(b.Prefixes, targets)
+			return
+		}
+	}
+	name := "attack-" + strings.NewReplacer(".", "-", ":", "-").Replace(targets[0].Addr().String())
+	p.Blocks = append(p.Blocks, Block{Name: name, Prefixes: targets, Denying: true})
+	p.attack[name] = entries
+}
+
+// entries returns the entries against the attack, none if no signature can be written, and the sentences for the top of the text.
+func (a *Attack) entries() ([]entry, []string) {
 	var fragments, others []entry
 	checked := slices.Clone(a.Checked)
 	for _, m := range a.Signatures {
@@ -50,14 +92,10 @@ func PrintAttack(f Format, a Attack) string {
 		}
 	}
 	if len(fragments)+len(others) == 0 {
-		return ""
+		return nil, checked
 	}
-	address := a.Targets[0].Addr()
-	block := Block{Name: "attack-" + strings.NewReplacer(".", "-", ":", "-").Replace(address.String()), Prefixes: a.Targets, Denying: true}
-	p := &page{Config: Config{Blocks: []Block{block}, Outside: []string{"IFACE"}, Checked: checked}, mark: "!", ordered: []Block{block}}
 	// Some routers take fragments for matches of any port: they come first.
-	p.attack = slices.Concat(fragments, vital(address.Is6()), others)
-	return p.print(f)
+	return slices.Concat(fragments, vital(a.Targets[0].Addr().Is6()), others), checked
 }
 
 // vital is what keeps a link and its sessions up. The neighbours are not known, so BGP and BFD pass from any source.
@@ -173,7 +211,13 @@ func protocolWord(f flowspec.Family, number uint64) string {
 
 // attackTop is top for a filter against an attack.
 func (p *page) attackTop(source string, apply, read, remove func()) {
-	p.say("tidegate: filter against an attack on %s. It DISCARDS the attack's packets, and passes all others.", p.ordered[0].Prefixes[0].Addr())
+	var targets []string
+	for _, b := range p.ordered {
+		for _, target := range b.Prefixes {
+			targets = append(targets, target.Addr().String())
+		}
+	}
+	p.say("tidegate: filter against an attack on %s. It DISCARDS the attack's packets, and passes all others.", strings.Join(targets, ", "))
 	p.say("BGP, BFD and ICMP errors pass from any source, and so does a flood that imitates them.")
 	for _, c := range p.Checked {
 		p.say("%s", c)

@@ -166,3 +166,30 @@ func removalIn(text string) (out string) {
 	}
 	return out
 }
+
+// Several links share one list for each family, in which each is filtered only by its own signatures.
+func TestSeveralAttacks(t *testing.T) {
+	attacks := []filter.Attack{
+		attackOn(t, "198.51.100.2/32", "proto udp sport 389"),
+		attackOn(t, "198.51.100.4/32", "proto udp sport 53"),
+		attackOn(t, "198.51.100.6/32", "proto udp sport 389"),
+		attackOn(t, "198.51.100.8/32", "proto udp len 100"),
+		attackOn(t, "2001:db8::1/128", "ipv6 proto udp sport 389"),
+	}
+	text := filter.PrintAttacks(filter.IOSXR, attacks)
+	got := regexp.MustCompile(`(?m)^ipv. access-list .*|deny .*|permit ipv. any any|\S+ WARNING: "`).FindAllString(text, -1)
+	want := []string{
+		`198.51.100.8: WARNING: "`,
+		"ipv4 access-list tidegate_attacks-v4",
+		"deny udp any eq 389 198.51.100.2/32",
+		"deny udp any eq 389 198.51.100.6/32",
+		"deny udp any eq 53 198.51.100.4/32",
+		"permit ipv4 any any",
+		"ipv6 access-list tidegate_attacks-v6",
+		"deny udp any eq 389 2001:db8::1/128",
+		"permit ipv6 any any",
+	}
+	if !slices.Equal(want, got) {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}

@@ -130,9 +130,9 @@ func (e entry) limited() bool { return e.needed && !e.from.IsValid() && !e.unlim
 const limitMbps = 10
 
 // entries are the kinds of packets that are told apart, in order.
-func (p *page) entries(f flowspec.Family) []entry {
+func (p *page) entries(f flowspec.Family, b Block) []entry {
 	if p.attack != nil {
-		return p.attack
+		return p.attack[b.Name]
 	}
 	// Some routers take fragments for matches of any port: they come first.
 	out := []entry{{counter: "unexplained-fragments", note: "Fragments of packets.", match: match{fragments: true}}}
@@ -176,10 +176,12 @@ func (p *page) entries(f flowspec.Family) []entry {
 type page struct {
 	Config
 	ordered []Block
-	attack  []entry // of a filter against an attack; nil for one of blocks
-	denying bool    // for at least one block
-	mark    string  // begins a comment
+	attack  map[string][]entry // of a filter against attacks, by block name; nil for one of protected blocks
+	denying bool               // for at least one block
+	mark    string             // begins a comment
 	b       strings.Builder
+
+	severalAttacks bool
 }
 
 func (p *page) line(format string, args ...any) { fmt.Fprintf(&p.b, format+"\n", args...) }
@@ -296,6 +298,9 @@ func suffix(f flowspec.Family) string { return "-" + strings.TrimPrefix(lower(f)
 
 // table is what the names of the filter's lists begin with.
 func (p *page) table() string {
+	if p.severalAttacks {
+		return "tidegate_attacks" // the same when links come and go, so that a new print replaces the last
+	}
 	if p.All {
 		return "tidegate_all" // unlike the name for any block
 	}

@@ -72,7 +72,7 @@ func (p *page) listEntries(f flowspec.Family, ip, indent string) {
 
 func (p *page) blockEntries(f flowspec.Family, b Block, ip string, line func(string, ...any)) {
 	said := ""
-	for _, e := range p.entries(f) {
+	for _, e := range p.entries(f, b) {
 		if e.fragments && f == flowspec.IPv6 {
 			continue // NCS 5500 before Jericho2 refuses the keyword in IPv6 lists; for EOS we know no source that allows it
 		}

@@ -52,7 +52,7 @@ func (p *page) junos() {
 				p.line("set policy-options prefix-list %s %s", b.list(f), to)
 			}
 			numbers := make(map[string]int)
-			for _, e := range p.entries(f) {
+			for _, e := range p.entries(f, b) {
 				numbers[e.counter]++
 				if numbers[e.counter] == 1 {
 					p.say("%s: %s", e.counter, e.note)

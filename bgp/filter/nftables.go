@@ -32,7 +32,7 @@ func (p *page) nftables() {
 			}
 			p.line("\tset %s-links {\n\t\ttype %s_addr\n\t\tflags interval\n\t\tauto-merge\n\t\telements = { %s }\n\t}", p.nftChain(f, b), lower(f), strings.Join(prefixes, ", "))
 			p.line("\tchain %s {", p.nftChain(f, b))
-			for _, e := range p.entries(f) {
+			for _, e := range p.entries(f, b) {
 				p.nftRule(f, b, e)
 			}
 			p.line("\t}")

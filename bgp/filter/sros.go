@@ -50,7 +50,7 @@ func (p *page) sros() {
 			for _, to := range b.Prefixes {
 				p.line(`/configure filter match-list %s-prefix-list "%s" prefix %s`, ipWord(f), b.list(f), to)
 			}
-			for _, e := range p.entries(f) {
+			for _, e := range p.entries(f, b) {
 				if e.counter != said {
 					said = e.counter
 					p.say("%s: %s", e.counter, e.note)
