@@ -34,4 +34,8 @@ type Entry struct {
 	Digest [32]byte
 	// Precomputed is what the first changes come to, if that is at hand; nil if not. It makes State.Apply quicker and changes nothing.
 	Precomputed *Precomputed
+	// Tried is ignored, which changes no result.
+	//
+	// Deprecated: Set Precomputed.
+	Tried *Precomputed
 }
