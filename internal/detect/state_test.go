@@ -1,0 +1,53 @@
+package detect
+
+import (
+	"log/slog"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"testing"
+
+	"github.com/google/go-cmp/cmp"
+)
+
+// Both files have two customers with a web server each, and a flood. df2c70f9 wrote one while it ran, and the other when it stopped.
+func TestBaselinesOfDf2c70f9Load(t *testing.T) {
+	dir := t.TempDir()
+	if err := os.CopyFS(dir, os.DirFS("testdata")); err != nil {
+		t.Fatal(err)
+	}
+	for name, wantRules := range map[string][]string{
+		"running": {"ipv4 proto udp sport 123 len 468"},
+		"stopped": {"ipv4 proto udp len 1100"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			d := New(Config{Memory: 32 << 20}, slog.New(slog.DiscardHandler))
+			if err := d.Load(filepath.Join(dir, "baselines-df2c70f9-"+name)); err != nil {
+				t.Fatal(err)
+			}
+			loaded := d.snapshot()
+			if len(loaded.zones) != 2 || len(loaded.Customers) != 2 || loaded.Customers[0].Capacity != 1e9 {
+				t.Fatalf("%d zones of the customers %+v", len(loaded.zones), loaded.Customers)
+			}
+			for _, z := range loaded.zones {
+				packets := 0.0
+				for _, usual := range z.Usual {
+					packets += usual.Packets
+				}
+				samples := z.Baseline.window([]netip.Prefix{z.Prefix}).Samples
+				if packets < 20e3 || packets > 80e3 || len(samples) < 100 || samples[0].DstPort != 443 {
+					t.Errorf("%s has %d samples and %.0f packets a second, want about 40,000 to port 443", z.Prefix, len(samples), packets)
+				}
+			}
+			var rules []string
+			for _, a := range loaded.Attacks {
+				for _, m := range discards(a.Parts) {
+					rules = append(rules, m.String())
+				}
+			}
+			if diff := cmp.Diff(wantRules, rules); diff != "" {
+				t.Errorf("running discards (-want +got):\n%s", diff)
+			}
+		})
+	}
+}
