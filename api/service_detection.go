@@ -53,7 +53,7 @@ func (s *detectionService) ReportCollector(ctx context.Context, req *tidegatev1.
 	if err := s.deps.Collectors.Report(from.Name, req.GetCollector(), req.GetSentAt().AsTime()); err != nil {
 		return nil, status.Error(codes.ResourceExhausted, err.Error())
 	}
-	return s.deps.Collectors.Answer(from.Name, req.GetCollector().GetName()), nil
+	return s.deps.Collectors.Answer(s.ctrl.State(), from.Name, req.GetCollector().GetName()), nil
 }
 
 // ForgetCollector forgets a collector or an exporter here and on the leader, which audits it. The other nodes follow

@@ -38,8 +38,9 @@ type sharedServices struct {
 	zones    bart.Table[[]sharedZone] // changed only between analyses
 	complete map[string]time.Time     // by collector: when it last showed that all its zones are known here
 
-	mu      sync.Mutex // guards waiting
-	waiting []ZoneServices
+	mu        sync.Mutex // guards the fields below, which wait for the next tick
+	waiting   []ZoneServices
+	untrusted func(collector string) bool
 }
 
 type sharedZone struct {
@@ -88,30 +89,72 @@ func (d *Detector) Share(zones []ZoneServices) {
 	}
 }
 
+// Distrust drops the services that some collectors have shared, at the next tick. It is safe for concurrent use.
+func (d *Detector) Distrust(untrusted func(collector string) bool) {
+	d.shared.mu.Lock()
+	defer d.shared.mu.Unlock()
+	d.shared.untrusted = untrusted
+}
+
 // takeShared stores the waiting services, and has the attacks on newly described zones analyzed again.
 func (d *Detector) takeShared() {
 	d.shared.mu.Lock()
 	waiting := d.shared.waiting
 	d.shared.waiting = nil
+	untrusted := d.shared.untrusted
+	d.shared.untrusted = nil
 	d.shared.mu.Unlock()
 
 	maps.DeleteFunc(d.shared.complete, func(_ string, at time.Time) bool { return d.now.Sub(at) > roundTime })
 	for _, z := range waiting {
 		d.storeShared(z)
 	}
+	if untrusted != nil {
+		d.dropShared(untrusted)
+	}
+}
+
+// dropShared forgets the services of untrusted collectors, and has the attacks whose rules spared them analyzed again.
+func (d *Detector) dropShared(untrusted func(collector string) bool) {
+	isUntrusted := func(z sharedZone) bool { return untrusted(z.collector) }
+	remaining := map[netip.Prefix][]sharedZone{}
+	for prefix, zones := range d.shared.zones.All() {
+		if slices.ContainsFunc(zones, isUntrusted) {
+			remaining[prefix] = slices.DeleteFunc(zones, isUntrusted)
+		}
+	}
+	for prefix, zones := range remaining {
+		if len(zones) == 0 {
+			d.shared.zones.Delete(prefix)
+		} else {
+			d.shared.zones.Insert(prefix, zones)
+		}
+		for _, a := range d.actingOn(prefix) {
+			a.reconsider = true
+		}
+	}
+}
+
+// actingOn returns the attacks that ask for rules in a zone.
+func (d *Detector) actingOn(zone netip.Prefix) []*incident {
+	owner, isOurs := d.allocations.Lookup(zone.Addr())
+	if !isOurs {
+		return nil
+	}
+	return slices.DeleteFunc(slices.Clone(owner.attacks), func(a *incident) bool {
+		return !a.acts() || !slices.ContainsFunc(a.targets, zone.Overlaps)
+	})
 }
 
 // storeShared takes no changes to a zone under attack: the other collector may get a harmless part of the flood, and learn it. Only the
 // first round of its descriptions counts even then.
 func (d *Detector) storeShared(z ZoneServices) {
-	owner, isOurs := d.allocations.Lookup(z.Prefix.Addr())
+	_, isOurs := d.allocations.Lookup(z.Prefix.Addr())
 	known, stored := d.shared.zones.Get(z.Prefix)
 	if !isOurs || (!stored && d.shared.zones.Size() >= d.maxZones) {
 		return
 	}
-	attacks := slices.DeleteFunc(slices.Clone(owner.attacks), func(a *incident) bool {
-		return !a.acts() || !slices.ContainsFunc(a.targets, z.Prefix.Overlaps)
-	})
+	attacks := d.actingOn(z.Prefix)
 	_, complete := d.shared.complete[z.Collector]
 	known = slices.DeleteFunc(known, d.outdated)
 	i := slices.IndexFunc(known, func(k sharedZone) bool { return k.collector == z.Collector })
@@ -164,4 +207,30 @@ func (d *Detector) sharedFor(targets []netip.Prefix) []flowspec.Match {
 		d.shared.zones.Subnets(t)(collect)
 	}
 	return out
+}
+
+// savedServices is a sharedZone in the file of baselines. Without it, a collector that restarts while another is down would cut the
+// services that only the other knows.
+type savedServices struct {
+	Prefix    netip.Prefix
+	Collector string
+	Services  []flowspec.Key
+	Heard     time.Time
+}
+
+func (s *sharedServices) snapshot() []savedServices {
+	var out []savedServices
+	for prefix, zones := range s.zones.All() {
+		for _, z := range zones {
+			out = append(out, savedServices{Prefix: prefix, Collector: z.collector, Services: z.services, Heard: z.heard})
+		}
+	}
+	return out
+}
+
+func (s *sharedServices) restore(saved []savedServices) {
+	for _, z := range saved {
+		known, _ := s.zones.Get(z.Prefix)
+		s.zones.Insert(z.Prefix, append(known, sharedZone{collector: z.Collector, services: z.Services, first: z.Heard, heard: z.Heard}))
+	}
 }

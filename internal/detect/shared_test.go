@@ -3,6 +3,7 @@ package detect
 import (
 	"fmt"
 	"net/netip"
+	"path/filepath"
 	"testing"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
@@ -162,6 +163,32 @@ func TestTooManySharedServicesAllowNoDiscard(t *testing.T) {
 	reports := w.play(6, host, likeTheLast)
 	if rules := discards(reports); len(reports) == 0 || len(rules) > 0 {
 		t.Errorf("%d reports discard %v", len(reports), rules)
+	}
+}
+
+func TestSharedServicesLastUntilTheirCollectorIsDistrusted(t *testing.T) {
+	service, err := flowspec.ParseMatch(fmt.Sprintf("ipv4 dst %s proto udp dport 1024-65535 sport 1024-65535 len 900", host))
+	if err != nil {
+		t.Fatal(err)
+	}
+	before := learned(t, "{}")
+	before.Share([]ZoneServices{{Collector: "other", Prefix: prefix("10.1.2.0/24"), Services: []flowspec.Match{service}}})
+	before.play(1, host)
+	file := filepath.Join(t.TempDir(), "baselines")
+	if err := before.snapshot().save(file); err != nil {
+		t.Fatal(err)
+	}
+
+	w := newWorld(t, "{}")
+	restored(t, w, file)
+	flood := sim.Stream{PPS: 500e3, Protocol: 17, Size: sim.Values{{900}}}
+	w.Distrust(func(collector string) bool { return collector == "a third" })
+	if rules := discards(w.play(6, host, flood)); len(rules) > 0 {
+		t.Errorf("after a restart, %v is discarded", rules)
+	}
+	w.Distrust(func(collector string) bool { return collector == "other" })
+	if share := flood.Matched(host, discards(w.play(20, host, flood))); share < 0.95 {
+		t.Errorf("without the shared service, %.2f of the flood is discarded", share)
 	}
 }
 

@@ -36,6 +36,7 @@ type state struct {
 	Mitigated map[string]bool
 	Attacks   []savedAttack
 	LastSeen  map[string]time.Time // by customer
+	Shared    []savedServices
 
 	zones []savedZone
 }
@@ -76,6 +77,7 @@ func (d *Detector) snapshot() *state {
 		}
 		s.zones = append(s.zones, saved)
 	}
+	s.Shared = d.shared.snapshot()
 	s.LastSeen = map[string]time.Time{}
 	for _, site := range d.sites {
 		s.LastSeen[site.ID] = site.lastSeen
@@ -168,6 +170,7 @@ func (d *Detector) Load(file string) error {
 
 func (d *Detector) restore(s *state) {
 	d.observed = s.Observed
+	d.shared.restore(s.Shared)
 	d.inbox.exporters = s.Exporters
 	for i, e := range s.Exporters {
 		d.inbox.index[e.Address] = uint16(i)

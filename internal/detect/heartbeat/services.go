@@ -2,6 +2,8 @@ package heartbeat
 
 import (
 	"net/netip"
+	"slices"
+	"strings"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/internal/detect"
@@ -12,6 +14,7 @@ import (
 type Sharer interface {
 	Services(from int) (page []detect.ZoneServices, next int)
 	Share(zones []detect.ZoneServices)
+	Distrust(untrusted func(collector string) bool)
 }
 
 // nextServices returns the next page of the detector's services, if another collector needs them.
@@ -52,5 +55,13 @@ func (r *Reporter) takeServices(answer *pb.ReportCollectorResponse) {
 	}
 	if len(zones) > 0 {
 		r.deps.Sharer.Share(zones)
+	}
+	detectors := answer.GetUntrustedDetectors()
+	collectors := answer.GetForgottenCollectors()
+	if len(detectors)+len(collectors) > 0 {
+		r.deps.Sharer.Distrust(func(collector string) bool {
+			detector, name, _ := strings.Cut(collector, "/")
+			return slices.Contains(detectors, detector) || slices.Contains(collectors, name)
+		})
 	}
 }

@@ -1,11 +1,14 @@
 package detection
 
 import (
+	"maps"
 	"math/rand/v2"
 	"slices"
+	"time"
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/tidegate/tidegate/policy"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -13,8 +16,9 @@ import (
 const maxAnswer = 2 << 20
 
 // Answer returns the answer to a collector's report: the latest services of the collectors that get flows which it does not get, and
-// whether one needs its own. Collectors with the same exporters exchange nothing.
-func (r *Registry) Answer(detector, name string) *pb.ReportCollectorResponse {
+// whether one needs its own. Collectors with the same exporters exchange nothing. A service weakens the rules that spare it,
+// so the answer also names those whose services no longer count.
+func (r *Registry) Answer(state *policy.State, detector, name string) *pb.ReportCollectorResponse {
 	out := &pb.ReportCollectorResponse{}
 	all := r.all()
 	i := slices.IndexFunc(all, func(c *pb.Collector) bool { return keyOf(c) == key{detector, name} })
@@ -22,6 +26,8 @@ func (r *Registry) Answer(detector, name string) *pb.ReportCollectorResponse {
 		return out
 	}
 	own := all[i]
+	out.UntrustedDetectors = untrustedDetectors(state, all, r.now())
+	out.ForgottenCollectors = r.forgottenCollectors(all)
 	size := 0
 	for _, n := range rand.Perm(len(all)) { // so that each gets its turn when the answer is full
 		other := all[n]
@@ -29,7 +35,8 @@ func (r *Registry) Answer(detector, name string) *pb.ReportCollectorResponse {
 			continue
 		}
 		out.ServicesWanted = out.GetServicesWanted() || len(missingAt(other, own)) > 0
-		if len(missingAt(own, other)) == 0 || size >= maxAnswer {
+		untrusted := slices.Contains(out.GetUntrustedDetectors(), other.GetDetector())
+		if untrusted || len(missingAt(own, other)) == 0 || size >= maxAnswer {
 			continue
 		}
 		from := other.GetDetector() + "/" + other.GetName()
@@ -40,6 +47,28 @@ func (r *Registry) Answer(detector, name string) *pb.ReportCollectorResponse {
 		}
 	}
 	return out
+}
+
+// untrustedDetectors returns those of the collectors' detectors that are quarantined or have a trust of 0.
+func untrustedDetectors(state *policy.State, collectors []*pb.Collector, now time.Time) []string {
+	var out []string
+	for _, c := range collectors {
+		_, quarantined := state.Quarantined(c.GetDetector(), now)
+		document, hasDocument := state.Detector(c.GetDetector())
+		if quarantined || (hasDocument && document.Trust == 0) {
+			out = append(out, c.GetDetector())
+		}
+	}
+	return slices.Compact(out)
+}
+
+// forgottenCollectors returns the forgotten names, except those of the collectors that have reported again.
+func (r *Registry) forgottenCollectors(known []*pb.Collector) []string {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return slices.DeleteFunc(slices.Sorted(maps.Keys(r.forgotten)), func(name string) bool {
+		return slices.ContainsFunc(known, func(c *pb.Collector) bool { return c.GetName() == name })
+	})
 }
 
 // shareCustomers reports whether some customer may be watched by both collectors.
