@@ -15,16 +15,11 @@ import (
 
 // In seconds.
 const (
-	// floodDelay is how long a flood must stay inseparable: its first samples may be too few for a signature.
-	floodDelay = 2
 	// doubtDelay is how long traffic must stay doubtful: every flood is, until its samples prove the overload.
 	doubtDelay = 8
 	// moveTime is how long after its last victim an attack must reach another for that to count as a move.
 	moveTime = 4
 )
-
-// fullLine is the most that legitimate senders keep up, in multiples of the capacity. Nothing is learned above it.
-const fullLine = 1.1
 
 // followShare is the part of an attack's rate from which the same traffic to another victim belongs to it.
 const followShare = 0.25
@@ -36,37 +31,63 @@ type analysis struct {
 	current, outbound pool
 	peak              peakLoad
 	pooled            []flowspec.Match
+	windows           map[float64]pool // see window
+
+	health        signature.Health
+	brief         bool // the load may be a burst
+	contradiction contradiction
 }
 
 // analyze derives the rules for a site's victims, and starts or updates its attacks.
 func (d *Detector) analyze(s *site) {
 	e := s.episode
-	a := &analysis{Detector: d, site: s, pooled: d.pooledFor(s)}
+	a := &analysis{Detector: d, site: s, pooled: d.pooledFor(s), windows: map[float64]pool{}}
 	// A window of minutes understates long flows, whose last records are still to come. That would lower the rate of a known attack.
 	longest := float64(longestWindow)
 	if slices.ContainsFunc(s.attacks, (*incident).acts) {
 		longest = longWindow
 	}
-	a.current = e.current(e.windowLength(longest))
+	a.current = e.current(e.windowLength(longest, s.limited()))
 	a.current.Samples = e.thin(a.current.Samples, windowSamples)
 	a.outbound = e.recent(a.current.Seconds, func(b *batch) []sample { return b.outbound })
 	a.peak = e.peakOver(a.current.Seconds)
-	if e.triggered > e.analyzed {
+	e.load = a.load()
+	a.measureHarm()
+	if e.triggered > e.analyzed && (e.surveyed == e.age || a.urgent()) {
 		for _, g := range a.victims() {
 			a.examine(g)
 		}
+		e.examined = e.age
 	}
 	for _, attack := range s.attacks {
+		if attack.settingsChanged {
+			a.recheck(attack)
+		}
 		if attack.due() {
 			a.apply(attack, group{targets: attack.targets, link: attack.link}, a.derive(attack.targets, attack.link, attack))
 		}
+		a.verify(attack)
+		attack.revision = ""
 	}
 	e.analyzed = e.age
 	e.load = a.load()
 	// Not learning needs less proof than a rule: two standard errors above the capacity.
-	if s.Capacity > 0 && e.load.passing.Bits-2*math.Sqrt(e.load.variance.Bits) > s.Capacity*fullLine {
+	if s.Capacity > 0 && e.load.passing.Wire()-2*math.Sqrt(e.load.variance.Bits) > s.Capacity*signature.CrowdMargin {
 		s.overloadedLeft = overloadMemory
 	}
+}
+
+// urgent reports whether the site's excess could get a rule. Derivations are costly, and other excess can wait for the next survey.
+func (a *analysis) urgent() bool {
+	s := a.site
+	mayBeUnwanted := s.unwanted.recent.Reaches(s.threshold.Times(memberShare)) || s.seesBothDirections() || len(a.pooled) > 0
+	if mayBeUnwanted || slices.ContainsFunc(s.attacks, (*incident).acts) {
+		return true
+	}
+	line := s.line()
+	line = line.Assumed()
+	full := line.Utilization(s.episode.load.passing) >= signature.NearlyFull || s.circuit.full()
+	return !a.brief && (full || s.episode.capacity > 0)
 }
 
 // examine derives the rules for victims whose excess no rule matches yet. They join an attack if that has reached them.
@@ -181,6 +202,12 @@ func allMatches(r *signature.Result) []flowspec.Match {
 
 // derive asks for the rules for some targets. Attack is the one that has rules for them so far, or nil.
 func (a *analysis) derive(targets []netip.Prefix, link bool, attack *incident) signature.Result {
+	r := signature.Derive(a.input(targets, link, attack))
+	a.noteContradiction(&r)
+	return r
+}
+
+func (a *analysis) input(targets []netip.Prefix, link bool, attack *incident) signature.Input {
 	s := a.site
 	family := space.FamilyOf(targets[0])
 	baseline := s.baselineOf(targets, link, maxPerZone, &s.episode.thinner)
@@ -191,6 +218,11 @@ func (a *analysis) derive(targets []netip.Prefix, link bool, attack *incident) s
 		Services:       s.Services,
 		Shared:         a.sharedFor(targets),
 		Protected:      a.cluster.isProtected,
+		NoLimits:       a.cluster.legacy,
+
+		Health:           a.health,
+		Brief:            a.brief && !attack.acts(),
+		MeasuredCapacity: s.episode.capacity,
 	}
 	if len(in.Shared) >= maxShared { // some are left out, so the services are as unknown as without a baseline
 		in.Learning = true
@@ -202,9 +234,10 @@ func (a *analysis) derive(targets []netip.Prefix, link bool, attack *incident) s
 	in.Current, in.Line = a.divide(targets, link, attack)
 	in.Line.Neighbours = a.neighbours(baseline)
 	if s.circuit != nil {
-		in.Circuit = s.circuit.lineWithout(s.load())
-		in.Circuit.Elsewhere = in.Circuit.Elsewhere.Plus(in.Line.Elsewhere)
-		in.Circuit.Neighbours = in.Circuit.Neighbours.Plus(in.Line.Neighbours)
+		shared := s.circuit.lineWithout(s.load())
+		shared.Elsewhere = shared.Elsewhere.Plus(in.Line.Elsewhere)
+		shared.Neighbours = shared.Neighbours.Plus(in.Line.Neighbours)
+		in.Circuits = append(in.Circuits, shared)
 	}
 	if !link { // a link gets no rule, so the routers' tables do not limit its signature
 		in.Pooled = a.pooled
@@ -214,11 +247,10 @@ func (a *analysis) derive(targets []netip.Prefix, link bool, attack *incident) s
 	}
 	if attack != nil {
 		in.Previous, in.Proposed = attack.rules()
-		if attack.contradicted {
-			in.Without = append(slices.Clip(in.Without), flowspec.PacketLength, flowspec.TCPFlags)
-		}
+		in.Demoted = attack.demoted
+		in.Without = slices.Concat(in.Without, attack.without)
 	}
-	return signature.Derive(in)
+	return in
 }
 
 // tooShort reports whether a baseline is too short to show the services.
@@ -314,12 +346,16 @@ func (a *analysis) apply(attack *incident, g group, r signature.Result) {
 			r = unspared(r)
 		}
 	}
-	if attack != nil && r.CutsShared && !separable {
-		attack.end(signaturePart)
+	if attack != nil && r.CutsService {
+		attack.revision = "a discard cuts a legitimate service"
+		if !separable {
+			attack.replace(signaturePart, attack.revision)
+		}
 	}
 	rest := a.lastingRest(&r)
 	if attack != nil && (rest == nil || rest.Verdict == signature.Doubtful || len(rest.Proposals) == 0) {
-		attack.parts[limitPart].relax(r.Free)
+		attack.parts[limitPart].retune(r.Free, attack.revision)
+		a.divideLimit(attack)
 	}
 	if !separable && rest == nil {
 		a.logSurge(g, &r)
@@ -351,10 +387,29 @@ func (a *analysis) update(attack *incident, g group, r signature.Result, separab
 		rest.Excess = r.Excess
 		changed = attack.setRest(*rest) || changed
 	}
+	if changed && separable && rest == nil {
+		a.dropIdleLimit(attack)
+	}
 	a.noteExporters(attack)
+	a.divideLimit(attack)
 	if changed {
 		a.resetMeters(attack)
 	}
+}
+
+// dropIdleLimit ends a rate limit whose flood the signatures have taken over. On some routers it would shield the flood from them.
+func (a *analysis) dropIdleLimit(attack *incident) {
+	p := attack.parts[limitPart]
+	if p == nil || rateOf(a.matchedBy(attack, p), a.current.Seconds).Bits > p.used()/2 {
+		return
+	}
+	discarded := a.matchedBy(attack, attack.parts[signaturePart])
+	for _, m := range p.matches {
+		if !slices.ContainsFunc(discarded, func(s *sample) bool { return s.matches([]flowspec.Match{m}) }) {
+			return
+		}
+	}
+	attack.replace(limitPart, "more samples show that a discard spares the usual traffic")
 }
 
 // lastingRest returns the flood or the doubtful traffic that a result's signatures leave, if it has lasted long enough for a report.
@@ -367,7 +422,8 @@ func (a *analysis) lastingRest(r *signature.Result) *signature.Result {
 	if rest == nil {
 		return nil
 	}
-	if rest.Overloaded {
+	overloaded := rest.Overloaded || rest.Harmful
+	if overloaded {
 		a.site.overloadedLeft = overloadMemory
 	}
 	large := r.Excess.Reaches(a.site.threshold)
@@ -375,8 +431,8 @@ func (a *analysis) lastingRest(r *signature.Result) *signature.Result {
 		large = rest.Excess.Reaches(a.site.threshold)
 	}
 	switch {
-	case !large && (a.site.strict || !rest.Overloaded):
-	case rest.Verdict == signature.Inseparable && e.flood.lasts(e, floodDelay):
+	case !large && (a.site.strict || !overloaded):
+	case rest.Verdict == signature.Inseparable:
 		return rest
 	case rest.Verdict == signature.Doubtful && e.doubtful.lasts(e, doubtDelay):
 		return rest
@@ -401,7 +457,7 @@ func (a *analysis) worthReport(r *signature.Result) bool {
 		matched = matched.Plus(s.Attack)
 		pooled = pooled || slices.ContainsFunc(a.pooled, s.Match.Equal)
 	}
-	if pooled || (r.Overloaded && !a.site.strict) {
+	if pooled || (r.Harmful && !a.site.strict) {
 		return matched.Reaches(a.site.threshold.Times(memberShare))
 	}
 	return matched.Reaches(a.site.threshold)
@@ -441,7 +497,7 @@ func (a *analysis) spareZones(g group, matches []flowspec.Match) []netip.Prefix 
 	return space.Subtract(g.targets, space.Fewest(harmed))
 }
 
-// noteExporters notes which exporters see an attack, and at how many routers it enters.
+// noteExporters notes which exporters see an attack.
 func (a *analysis) noteExporters(attack *incident) {
 	bits := map[uint16]float64{}
 	most := 0.0
@@ -452,7 +508,7 @@ func (a *analysis) noteExporters(attack *incident) {
 			most = max(most, bits[s.exporter])
 		}
 	}
-	// A router that sees only a trickle never fills its rate limit, and its silence says nothing about the attack.
+	// The silence of a router that sees only a trickle says nothing about the attack.
 	if len(bits) > 0 {
 		clear(attack.exporters)
 	}

@@ -42,6 +42,9 @@ type circuit struct {
 	load     siteLoad // of all sites, at their last analyses
 }
 
+// full reports whether the circuit, which may be nil, has been full lately.
+func (c *circuit) full() bool { return c != nil && c.left > 0 }
+
 // siteLoad is what a site puts on its circuit.
 type siteLoad struct {
 	passing, variance, usual signature.Rate
@@ -64,6 +67,9 @@ func (s *site) load() siteLoad {
 		l = s.episode.load
 	}
 	l.usual = s.usual
+	if s.episode != nil && s.episode.age > 0 { // the meters have learned the start of the excess
+		l.usual = s.episode.reference.load
+	}
 	return l
 }
 
@@ -72,6 +78,7 @@ func (c *circuit) lineWithout(own siteLoad) signature.Line {
 	others := c.load.plus(own, -1)
 	return signature.Line{
 		Capacity:      signature.Rate{Bits: c.capacity},
+		Usual:         c.load.usual,
 		Elsewhere:     others.passing,
 		Variance:      signature.Rate{Bits: max(others.variance.Bits, 0), Packets: max(others.variance.Packets, 0)},
 		Neighbours:    others.usual,
@@ -124,7 +131,7 @@ func (d *Detector) triggerCampaigns(elapsed float64) {
 		var bits float64
 		c.load = siteLoad{}
 		for _, s := range c.sites {
-			bits += s.recent.Bits
+			bits += s.recent.Wire()
 			c.load = c.load.plus(s.load(), 1)
 		}
 		d.advance(&c.campaign, bits > c.capacity, elapsed, c.sites, func(s *site) signature.Rate {

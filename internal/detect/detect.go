@@ -3,7 +3,8 @@
 //
 // Each customer is a site, whose address space is divided into zones. A zone has cheap meters and a sampled baseline (zone.go). When
 // the meters of a zone, a site or many sites trigger (trigger.go, campaign.go), an episode keeps the site's recent samples (episode.go).
-// An analysis finds the victims (victims.go), and has package signature derive their rules (analysis.go). An attack is then followed to
+// An analysis finds the victims (victims.go), and has package signature derive their rules (analysis.go). The usual traffic and the port's
+// counters show the harm (health.go, port.go, capacity.go). An attack's rules are verified (verify.go), and it is followed to
 // its end (incident.go). Detector has no clock; run.go connects it to real time and to the cluster.
 package detect
 
@@ -54,6 +55,7 @@ type Detector struct {
 	rhythms  []rhythm    // by exporter
 	heard    exporterSet // those that are not silent
 	observed float64     // seconds in which flows arrived
+	catchUp  float64     // seconds left in which flows may be the backlog of a stall
 	overdue  func() bool // reports that the tick has used its time; nil in simulated time
 	busy     float64     // share of the time in ticks
 
@@ -112,6 +114,7 @@ func (d *Detector) Tick(now time.Time) []Report {
 	}
 	d.now = now
 	d.takeShared()
+	d.takePorts()
 	d.distribute()
 	flowing := d.markGaps(elapsed)
 	if flowing {
@@ -125,8 +128,10 @@ func (d *Detector) Tick(now time.Time) []Report {
 	d.measureForeign(elapsed)
 
 	active := d.trigger(elapsed)
-	d.poolEvidence()
-	d.analyzeDue(active)
+	if !d.catchesUp(active, elapsed) {
+		d.poolEvidence()
+		d.analyzeDue(active)
+	}
 	reports := d.orphans
 	d.orphans = nil
 	attacks := 0

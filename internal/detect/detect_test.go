@@ -92,6 +92,10 @@ func silent(t *testing.T, reports []Report) {
 // defended checks that the last report stops the vectors and spares the office.
 func defended(t *testing.T, reports []Report, target netip.Prefix, vectors ...sim.Stream) Report {
 	t.Helper()
+	// A limit may bridge the time until the samples justify a discard.
+	if r := reports; len(r) > 0 && r[len(r)-1].Ended && r[len(r)-1].Revision != "" {
+		reports = r[:len(r)-1]
+	}
 	if len(reports) == 0 {
 		t.Fatal("no report")
 	}
@@ -299,7 +303,7 @@ func TestRestart(t *testing.T) {
 		t.Fatal(err)
 	}
 	w.SetCustomers(customers)
-	reports := w.play(3, host, resets(), sim.Office()[4].Imitation(100e3))
+	reports := w.play(6, host, resets(), sim.Office()[4].Imitation(50e3))
 	if r := defended(t, reports, host, sim.Reflection(), resets()); r.ID != before.ID {
 		t.Errorf("the attack %s became %s", before.ID, r.ID)
 	}
@@ -348,9 +352,9 @@ func TestRandomDestinationsStayWithinMemory(t *testing.T) {
 	defended(t, w.play(3, host, sim.Reflection()), host, sim.Reflection())
 }
 
-// resets returns more resets than a customer without a packet capacity is assumed to take.
+// resets returns more resets than the office's line takes.
 func resets() sim.Stream {
 	s := sim.Resets()
-	s.PPS = 1.2e6
+	s.PPS = 5e6
 	return s
 }

@@ -76,10 +76,10 @@ func (d *Detector) receive(r route, s *sample) {
 }
 
 // prepare sets what the customer's settings say about a zone's fresh samples.
-func (d *Detector) prepare(z *zone) {
+func (z *zone) prepare() {
 	for i := range z.fresh {
 		s := &z.fresh[i]
 		s.classify(z.owner.Services)
-		s.passive = z.owner.trusts(s.source()) || z.owner.excepts(s, d.now)
+		s.passive = z.owner.trusts(s.source())
 	}
 }

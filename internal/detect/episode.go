@@ -13,17 +13,17 @@ const (
 	// longestWindow is for a small line that is sampled thinly, where minutes pass until the samples prove an overload.
 	longestWindow = 300
 	// eagerTime is how long a site is analyzed at every tick after its excess has begun or grown. After that it is analyzed
-	// at every calmInterval while its line is full, and otherwise at every surveyInterval.
+	// at every calmInterval.
 	eagerTime, calmInterval = 8, 4
-	// surveyInterval is how often the long window is used although the short one has enough samples.
+	// surveyInterval is how often the long window is used although the short one has enough samples, and harmless excess is examined.
 	surveyInterval = 8
 )
 
 const (
 	// windowSamples is how many samples of a window are analyzed.
 	windowSamples = 2000
-	// enoughSamples is how many make a window long enough: the lower confidence bound of a load is then 80 % of it.
-	enoughSamples = 800
+	// enoughSamples is how many make a window long enough: they prove 85 % of a load, and show whether TCP flows recur.
+	enoughSamples = 1200
 	// newGrowth is the factor by which excess must grow to call for a closer look.
 	newGrowth = 1.25
 )
@@ -40,10 +40,12 @@ type episode struct {
 	peak     signature.Rate
 	load     siteLoad // at the last analysis
 	logged   bool     // as a surge
-	flood    suspicion
 	doubtful suspicion
 
-	triggered, eagerUntil, analyzed, surveyed float64
+	reference reference
+	capacity  float64 // of the line in bits per second, if the usual traffic has failed below the stated one
+
+	triggered, eagerUntil, analyzed, examined, surveyed float64
 }
 
 // batch is the samples of one tick.
@@ -58,7 +60,7 @@ type suspicion struct{ since, last float64 }
 // lasts notes the verdict, and reports whether it has held for so many seconds. It has not if analyses have missed it for a while.
 func (s *suspicion) lasts(e *episode, seconds float64) bool {
 	now := e.age
-	missed := s.last < e.analyzed && now-s.last > reportInterval
+	missed := s.last < e.examined && now-s.last > reportInterval
 	if s.last == 0 || missed {
 		s.since = now
 	}
@@ -119,22 +121,16 @@ func (e *episode) forget() {
 
 // due reports whether excess that no rule matches needs an analysis.
 func (e *episode) due() bool {
-	interval := float64(surveyInterval)
-	switch {
-	case e.age <= e.eagerUntil:
-		interval = 0
-	case e.full:
-		interval = calmInterval
-	}
-	return e.triggered > e.analyzed && e.age-e.analyzed >= interval
+	return e.triggered > e.analyzed && (e.age <= e.eagerUntil || e.age-e.analyzed >= calmInterval)
 }
 
 // windowLength returns the shortest time that has enough samples, and now and then a long one, of at most so many seconds.
-func (e *episode) windowLength(longest float64) float64 {
+// Limited says that a rate limit is in force.
+func (e *episode) windowLength(longest float64, limited bool) float64 {
 	switch {
-	case e.triggered < e.age: // rules match all excess, and only its rate is wanted
+	case e.triggered < e.age && !limited: // discards match all excess, and only its rate is wanted
 		return min(max(e.timeFor(enoughSamples/4), shortWindow), longWindow)
-	case e.age-e.surveyed >= surveyInterval:
+	case e.triggered == e.age && e.age-e.surveyed >= surveyInterval:
 		e.surveyed = e.age
 		return min(max(e.timeFor(windowSamples), longWindow), longest)
 	}

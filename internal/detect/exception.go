@@ -21,12 +21,17 @@ type Exception struct {
 	// Specific are the matches that also hold against other vectors: an exception for all UDP must not hide NTP amplification.
 	Specific []flowspec.Match
 	Expires  time.Time
+	Starts   time.Time
+	// MaxRate and MaxSources bound the covered traffic; 0 sets no bound.
+	MaxRate    signature.Rate
+	MaxSources uint32
 }
 
 func exceptionOf(in *tidegatev1.Exception) Exception {
 	x := Exception{
 		ID: in.GetId(), Vector: attack.Vector(in.GetVector()), Targets: space.Fewest(parsePrefixes(in.GetTargets())),
-		Expires: in.GetExpires().AsTime(),
+		Expires: in.GetExpires().AsTime(), Starts: in.GetStarts().AsTime(), MaxSources: in.GetMaxSources(),
+		MaxRate: signature.Rate{Bits: in.GetMaxBitsPerSecond(), Packets: in.GetMaxPacketsPerSecond()},
 	}
 	for _, text := range in.GetMatches() {
 		m, err := flowspec.ParseMatch(text)
@@ -50,21 +55,15 @@ func (x *Exception) covers(s *sample) bool {
 	return s.matches(x.Matches)
 }
 
-// excepts reports whether one of the customer's exceptions covers a classified sample at a time.
-func (c *Customer) excepts(s *sample, now time.Time) bool {
-	for i := range c.Exceptions {
-		if x := &c.Exceptions[i]; now.Before(x.Expires) && x.covers(s) {
-			return true
-		}
-	}
-	return false
+func (x *Exception) inForce(now time.Time) bool {
+	return !now.Before(x.Starts) && now.Before(x.Expires)
 }
 
 // obeyNewExceptions takes the traffic of the exceptions that the site did not know out of its episode and its attacks.
 func (s *site) obeyNewExceptions(known []Exception, now time.Time) {
 	for i := range s.Exceptions {
 		x := &s.Exceptions[i]
-		if hasException(known, x.ID) || s.episode == nil || !now.Before(x.Expires) {
+		if hasException(known, x.ID) || s.episode == nil || !x.inForce(now) {
 			continue
 		}
 		for _, b := range s.episode.batches {

@@ -76,7 +76,7 @@ func TestExceptionKeepsTheOtherVectorOfAnAttack(t *testing.T) {
 
 func TestRemovedExceptionIsUnlearned(t *testing.T) {
 	w := learned(t, "{}")
-	flood := tunnels(200e3)
+	flood := spoofed(200e3)
 	w.exceptReport(last(t, w.play(12, host, flood)))
 	w.play(60, host, flood)
 	w.SetInventory(officeInventory())

@@ -5,8 +5,8 @@ import (
 	"time"
 )
 
-// A gap in an exporter's flows says nothing about the usual traffic, so the zones that it feeds learn nothing meanwhile. A pause that the
-// exporter often makes is no gap: its next burst has the flows of that time. Nor does learning wait for an exporter that has many gaps,
+// A gap in an exporter's flows says nothing about the usual rates, so the meters of the zones that it feeds pause. A pause that the
+// exporter often makes is no gap: its next burst has the flows of that time. Nor do they wait for an exporter that has many gaps,
 // such as a standby router.
 
 // In seconds.
@@ -119,9 +119,8 @@ func (d *Detector) markGaps(elapsed float64) (flowing bool) {
 	flowing = delivering != 0
 	for _, z := range d.zones {
 		z.exporters &= delivering | missing | unreliable
-		// A part of the traffic makes a better baseline than none.
-		lacksPart := z.exporters&missing != 0 && !d.tooShort(z.baseline)
-		z.inGap = !flowing || lacksPart
+		z.lacksExporter = z.exporters&missing != 0 && !d.tooShort(z.baseline) // a part of the rate is better than none
+		z.inGap = !flowing
 	}
 	for _, s := range d.foreign {
 		z := s.zones[0]
@@ -156,6 +155,23 @@ func (d *Detector) dropBacklog(exporter uint16) {
 			age += b.seconds
 		}
 	}
+}
+
+// catchesUp reports whether the collector may still be reading what has piled up while it was stalled. Nothing says when those flows
+// were sent, so they are dropped from the episodes, and prove no rate.
+func (d *Detector) catchesUp(active []*site, elapsed float64) bool {
+	d.catchUp = max(d.catchUp-elapsed, 0)
+	if elapsed > reportInterval {
+		d.catchUp = calmInterval
+	}
+	if d.catchUp == 0 {
+		return false
+	}
+	for _, s := range active {
+		s.episode.batches = nil
+		s.surges = nil
+	}
+	return true
 }
 
 // lastFlows returns when each exporter last sent a usable flow.

@@ -33,6 +33,7 @@ type inbox struct {
 	exporters []exporter
 	index     map[netip.Addr]uint16
 	answers   map[string]answer        // by attack ID
+	ports     map[string]portReading   // by customer, since the last tick
 	foreign   *bart.Table[*allocation] // Detector.foreignByPrefix
 }
 
@@ -55,7 +56,11 @@ type exporter struct {
 type sampleCounts struct{ all, forCustomers, inbound uint64 }
 
 // answer is what the cluster has said about a report.
-type answer struct{ known, mitigated, contradicted bool }
+type answer struct {
+	known, mitigated bool
+	contradicted     bool     // routers drop far less than the rules should match
+	overreaching     []string // the matches by which they drop far more
+}
 
 func (in *inbox) init(seed uint64, capacity int) {
 	in.capacity = capacity

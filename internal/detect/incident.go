@@ -1,6 +1,7 @@
 package detect
 
 import (
+	"cmp"
 	"math"
 	"net/netip"
 	"slices"
@@ -21,7 +22,15 @@ type Report struct {
 	Observe   bool             // nothing is to be announced
 	RenewOnly bool             // there are no fresh samples, so no mitigation may start
 	Ended     bool
+
+	NeedsPerson bool
+	RouterShare float64  // of a rate limit, what each router may pass; 0 divides it by Ingress
+	Revision    string   // why the rules differ from those of the last report; with Ended, why they must go at once
+	Exceeded    []string // IDs of the exceptions that do not hold for the attack
 }
+
+// legacyConfidence is what signatures had before outcomeLevel. The policies of such a cluster may ask for it.
+const legacyConfidence = 0.9
 
 // The parts of an attack. Each is a signal of its own, since a mitigation has one action.
 const (
@@ -47,12 +56,15 @@ type incident struct {
 	destinations int               // of its rules
 	costs        map[string][2]int // rules and entries for one destination, by router profile
 
-	moves        int
-	contradicted bool // routers show that its rules miss the traffic
-	reconsider   bool // it needs an analysis now
+	moves           int
+	without         []flowspec.ComponentType // that routers have contradicted
+	demoted         []flowspec.Match         // discards that have done harm
+	revision        string                   // why the next analysis changes the rules, if it does
+	settingsChanged bool                     // since its rules were derived
+	reconsider      bool                     // it needs an analysis now
 
 	// In seconds:
-	age, sinceAnalysis, sinceTargeted float64
+	sinceAnalysis, sinceVerified, sinceTargeted float64
 }
 
 func newIncident(id string, link bool) *incident {
@@ -122,8 +134,8 @@ func (a *incident) passing() (r signature.Rate) {
 
 // fade ages the moving averages before the samples of a tick are counted.
 func (a *incident) fade(elapsed float64) {
-	a.age += elapsed
 	a.sinceAnalysis += elapsed
+	a.sinceVerified += elapsed
 	a.sinceTargeted += elapsed
 	for _, p := range a.parts {
 		if p != nil {
@@ -147,12 +159,31 @@ func (a *incident) due() bool {
 	switch {
 	case matched.Packets > 1.5*reported.Packets: // the reported rate is from the ramp-up
 		interval = shortWindow
-	case a.parts[limitPart] != nil && a.age < longWindow: // more samples may show a better rule
+	case a.parts[limitPart] != nil && a.parts[limitPart].age < 2*settleTime: // more samples may show a better rule
 		interval = calmInterval
 	case a.parts[limitPart] != nil:
 		interval = reportInterval
 	}
 	return a.reconsider || (running && a.sinceAnalysis >= interval)
+}
+
+// unverified reports whether the effect of the rules needs another look: often while they are new, and also while the flood pauses.
+func (a *incident) unverified() bool {
+	for _, p := range a.parts {
+		if p == nil || !p.mitigated || p.filtered < settleTime || p.Result.Confidence == signature.ConfidenceUnwanted {
+			continue
+		}
+		if a.sinceVerified >= reportInterval || (a.sinceVerified >= calmInterval && p.filtered < filterDelay) {
+			return true
+		}
+	}
+	return false
+}
+
+// revise has the attack analyzed again, and names the reason for what that changes.
+func (a *incident) revise(why string) {
+	a.revision = why
+	a.reconsider = true
 }
 
 // retarget moves all parts to other targets.
@@ -165,6 +196,7 @@ func (a *incident) retarget(targets []netip.Prefix) {
 	for _, p := range a.parts {
 		if p != nil {
 			p.restart()
+			p.Revision = "the attack's targets have changed"
 		}
 	}
 }
@@ -200,7 +232,7 @@ func (a *incident) setRest(r signature.Result) (changed bool) {
 	}
 	for _, kind := range []int{restPart, limitPart} {
 		if !wanted[kind] {
-			a.end(kind)
+			a.replace(kind, "other rules deliver more of the usual traffic")
 		}
 	}
 	return changed
@@ -227,14 +259,30 @@ func (a *incident) set(kind int, r signature.Result, matches []flowspec.Match) b
 		p.quiet = 0
 		p.unseen = 0
 	}
+	hadRules := len(p.matches) > 0
+	limit := p.limit()
 	p.update(r, matches)
+	switch {
+	case changed && hadRules:
+		p.Revision = cmp.Or(a.revision, "new samples show another vector, or a better match")
+	case changed:
+		p.Revision = a.revision
+	case hadRules && p.limit() != limit:
+		p.Revision = cmp.Or(a.revision, freeCapacityChanged)
+	}
 	return changed
 }
 
-// end ends a part, if the attack has it.
-func (a *incident) end(kind int) {
+// end ends a part, if the attack has it. Its rules stay for the policy's hold-down time.
+func (a *incident) end(kind int) { a.endWith(kind, "") }
+
+// replace ends a part, if the attack has it, and has its rules withdrawn at once.
+func (a *incident) replace(kind int, why string) { a.endWith(kind, cmp.Or(a.revision, why)) }
+
+func (a *incident) endWith(kind int, revision string) {
 	if p := a.parts[kind]; p != nil {
 		p.Ended = true
+		p.Revision = revision
 		p.Targets = a.targets
 		a.ended = append(a.ended, p.Report)
 		a.parts[kind] = nil
@@ -260,13 +308,9 @@ func (d *Detector) follow(s *site, elapsed float64) (reports []Report) {
 			}
 			answer := d.inbox.answer(p.ID)
 			p.advance(elapsed, s, answer, heard)
-			if (answer.contradicted || p.leaks()) && !a.contradicted {
-				d.log.Warn("routers show that a rule misses its attack; deriving it again without lengths and TCP flags",
-					"attack", p.ID, "customer", s.ID)
-				a.contradicted = true
-				a.reconsider = true
-			}
+			a.heedRouters(p, answer)
 			p.Customer = s.ID
+			p.Exceeded = s.exceeded(a)
 			if p.Observe != s.observe {
 				p.nextReport = 0
 			}
@@ -287,9 +331,14 @@ func (d *Detector) follow(s *site, elapsed float64) (reports []Report) {
 func (d *Detector) appendReport(reports []Report, a *incident, p *part, heard bool) []Report {
 	p.nextReport = reportInterval
 	r := p.Report
+	p.Revision = ""
 	r.Targets = a.targets
+	r.NeedsPerson = r.Result.NeedsPerson() && p.age >= 2*settleTime // until then, more samples may settle the matter
 	r.Ingress = len(a.exporters)
-	r.RenewOnly = p.restored || p.unseen >= reportInterval
+	r.RenewOnly = p.restored || (p.unseen >= reportInterval && r.Revision == "")
+	if d.cluster.legacy && r.Result.Confidence == signature.ConfidenceOverload {
+		r.Result.Confidence = legacyConfidence
+	}
 	switch {
 	case !r.RenewOnly:
 	case !heard:

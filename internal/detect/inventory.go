@@ -1,7 +1,6 @@
 package detect
 
 import (
-	"math"
 	"math/rand/v2"
 	"net/netip"
 	"reflect"
@@ -10,7 +9,6 @@ import (
 	"github.com/gaissmai/bart"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
-	"github.com/tidegate/tidegate/internal/detect/signature"
 	"github.com/tidegate/tidegate/policy/space"
 	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
@@ -131,7 +129,7 @@ func (d *Detector) SetCustomers(customers []Customer) {
 		if s == nil {
 			s = &site{random: rand.New(rand.NewPCG(d.seed, 0))}
 		}
-		s.profile = d.settings.profile(c)
+		s.setProfile(d.settings.profile(c))
 		s.zones = nil
 		s.attacks = nil
 		d.sites = append(d.sites, s)
@@ -150,6 +148,33 @@ func (d *Detector) SetCustomers(customers []Customer) {
 	for _, s := range d.sites {
 		d.followExceptions(s, exceptions[s])
 		s.obeyNewExceptions(exceptions[s], d.now)
+	}
+}
+
+// setProfile replaces a site's settings. If those have changed that say what an attack is, its attacks are judged again.
+func (s *site) setProfile(p *profile) {
+	old := s.profile
+	s.profile = p
+	if old == nil || s.episode == nil {
+		return
+	}
+	sameLine := old.Capacity == p.Capacity && old.PacketCapacity == p.PacketCapacity && old.CircuitCapacity == p.CircuitCapacity
+	sameTrust := slices.Equal(old.Own.Trusted, p.Own.Trusted) && slices.Equal(old.Network.Trusted, p.Network.Trusted)
+	if sameLine && sameTrust {
+		return
+	}
+	if !sameLine {
+		s.episode.capacity = 0
+	}
+	for _, b := range s.episode.batches {
+		for i := range b.inbound {
+			x := &b.inbound[i]
+			x.passive = x.passive || p.trusts(x.source())
+		}
+	}
+	for _, a := range s.attacks {
+		a.settingsChanged = true
+		a.reconsider = true
 	}
 }
 
@@ -266,21 +291,4 @@ func (d *Detector) allocationsIn(prefix netip.Prefix) (out []*allocation) {
 		out = append(out, a)
 	}
 	return out
-}
-
-// line returns the customer's line without any load.
-func (c *Customer) line() signature.Line {
-	return signature.Line{Capacity: signature.Rate{Bits: c.Capacity, Packets: c.PacketCapacity}}
-}
-
-// limit returns the capacity as a threshold, which nothing reaches in a unit that is not stated.
-func (c *Customer) limit() signature.Rate {
-	limit := c.line().Capacity
-	if limit.Bits == 0 {
-		limit.Bits = math.Inf(1)
-	}
-	if limit.Packets == 0 {
-		limit.Packets = math.Inf(1)
-	}
-	return limit
 }

@@ -27,6 +27,11 @@ func tunnels(pps float64) sim.Stream {
 	return sim.Stream{PPS: pps, Protocol: 50, Size: sim.Values{{1000}}, Crowd: 5, Sources: 3000, Flows: 3000}
 }
 
+// spoofed returns ESP packets without recurring flows.
+func spoofed(pps float64) sim.Stream {
+	return sim.Stream{PPS: pps, Protocol: 50, Size: sim.Values{{1000}}}
+}
+
 func last(t *testing.T, reports []Report) Report {
 	t.Helper()
 	running := slices.DeleteFunc(slices.Clone(reports), func(r Report) bool { return r.Ended })
@@ -122,7 +127,7 @@ func TestEvidenceIsPooled(t *testing.T) {
 		"unwanted traffic to many customers":   {0, weak, customers},
 		"doubtful traffic to many customers":   {0, tunnels(8000), 0},
 		"the same on a circuit with room":      {10e9, tunnels(8000), 0},
-		"the same on a circuit that overflows": {1.6e9, tunnels(8000), customers},
+		"the same on a circuit that overflows": {1.6e9, spoofed(8000), customers},
 	} {
 		t.Run(name, func(t *testing.T) {
 			play := crowd(t, customers, tt.circuit)
@@ -197,12 +202,13 @@ func TestInventoryChangesKeepBaselinesAndAttacks(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			w := learned(t, "{}")
-			flood := tunnels(400e3)
+			flood := spoofed(400e3)
 			before := defended(t, w.play(5, host, flood), host, flood)
 			w.SetCustomers(changed)
 			reports := w.play(12, host, flood, resets())
 			after := defended(t, reports, host, flood, resets())
-			if ended(reports) || after.ID != before.ID || after.Customer != changed[0].ID {
+			over := slices.ContainsFunc(reports, func(r Report) bool { return r.Ended && r.ID == before.ID })
+			if over || after.ID != before.ID || after.Customer != changed[0].ID {
 				t.Errorf("%+v became %+v", before, after)
 			}
 		})
@@ -352,7 +358,7 @@ func TestBaselinesOfDe3fddbdLoad(t *testing.T) {
 		t.Errorf("got %+v, want the attack renewed", r)
 	}
 	// Without the baseline the flood would only be limited.
-	defended(t, w.play(5, host, tunnels(400e3)), host, sim.Reflection(), tunnels(400e3))
+	defended(t, w.play(5, host, spoofed(400e3)), host, sim.Reflection(), spoofed(400e3))
 }
 
 func TestStatus(t *testing.T) {
@@ -418,8 +424,8 @@ func TestOneRetryDelaysNoOtherAttack(t *testing.T) {
 
 func TestRulesEndWithTheirReason(t *testing.T) {
 	w := learned(t, "{}")
-	defended(t, w.play(5, host, tunnels(400e3)), host, tunnels(400e3))
-	reports := w.play(filterDelay+endAfter+20, host, tunnels(20e3))
+	defended(t, w.play(5, host, spoofed(400e3)), host, spoofed(400e3))
+	reports := w.play(filterDelay+endAfter+20, host, spoofed(20e3))
 	if r := last(t, reports); !ended(reports) || r.Result.Verdict != signature.Doubtful {
 		t.Errorf("at a fifth of the line: %+v", r)
 	}

@@ -3,6 +3,7 @@ package detect
 import (
 	"cmp"
 	"math"
+	"slices"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/internal/detect/signature"
@@ -28,6 +29,9 @@ const (
 	filterDelay = 30
 )
 
+// freeCapacityChanged is the usual reason for a new rate limit.
+const freeCapacityChanged = "the free capacity has changed"
+
 // part is one signal of an attack.
 type part struct {
 	Report
@@ -37,6 +41,8 @@ type part struct {
 	matched, behindFilter, forwarded signature.Rate
 	peak                             signature.Rate // the most that its signatures have matched
 
+	overreaching []string // see answer
+
 	mitigated bool // the cluster has rules for it
 	refused   bool // the cluster has answered, and has none
 	visible   bool // the exporters show it in spite of the filter
@@ -44,6 +50,7 @@ type part struct {
 	logged    bool
 
 	// In seconds:
+	age        float64
 	filtered   float64 // since the present rules were accepted
 	quiet      float64 // without the attack, while its exporters were heard
 	unseen     float64 // without the attack
@@ -61,17 +68,17 @@ func (p *part) limit() float64 {
 // used returns what the part's rate limit passes of a flood, in bits per second.
 func (p *part) used() float64 { return cmp.Or(p.Result.Proposals[0].Passes, p.limit()) }
 
-// relax raises the rate limit of a part, which may be nil, when the line has clearly more room than at its last derivation.
+// retune fits the rate limit of a part, which may be nil, to the free capacity while the samples show no flood to derive it from.
 // Otherwise a limit that was tight beside other load would go on cutting the service that the flood imitated.
-func (p *part) relax(free float64) {
-	const clearlyMore = 1.1
-	if p == nil || free <= clearlyMore*p.used() {
+func (p *part) retune(free float64, why string) {
+	if p == nil || free == 0 || math.Abs(free-p.limit()) <= signature.LimitTolerance*p.limit() {
 		return
 	}
 	proposal := p.Result.Proposals[0]
-	proposal.Limit *= free / p.used()
-	proposal.Passes = free
+	proposal.Passes *= free / proposal.Limit
+	proposal.Limit = free
 	p.Result.Proposals = []signature.Proposal{proposal}
+	p.Revision = cmp.Or(why, freeCapacityChanged)
 	p.nextReport = 0
 }
 
@@ -130,6 +137,10 @@ func (p *part) update(r signature.Result, matches []flowspec.Match) {
 	before := p.Result
 	limit := p.limit()
 	p.visible = p.visible || (p.filtered > filterDelay+usualTimeout && !p.limits())
+	for i, s := range r.Signatures { // a pause does not make a vector wanted
+		wasUnwanted := func(old signature.Signature) bool { return old.Unwanted && old.Match.Equal(s.Match) }
+		r.Signatures[i].Unwanted = s.Unwanted || slices.ContainsFunc(before.Signatures, wasUnwanted)
+	}
 	p.Result = r
 	p.matches = matches
 	var matched signature.Rate
@@ -183,6 +194,7 @@ func (p *part) advance(elapsed float64, s *site, answer answer, heard bool) {
 	floor := p.floor(s.threshold)
 	p.mitigated = answer.mitigated
 	p.refused = answer.known && !answer.mitigated
+	p.age += elapsed
 	p.nextReport -= elapsed
 	p.filtered += elapsed
 	if !p.mitigated {

@@ -36,7 +36,7 @@ func (c *cluster) Targets(context.Context) (*tidegatev1.ListTargetsResponse, err
 		return nil, errors.New("down")
 	}
 	return &tidegatev1.ListTargetsResponse{
-		Targets:         []*tidegatev1.DetectionTarget{{Customer: "office", Prefixes: []string{"10.1.2.0/24"}}},
+		Targets:         []*tidegatev1.DetectionTarget{{Customer: "office", CapacityBitsPerSecond: 8e8, Prefixes: []string{"10.1.2.0/24"}}},
 		Level:           outcomeLevel,
 		UnsupportedIpv4: []uint32{uint32(flowspec.PacketLength)},
 	}, nil

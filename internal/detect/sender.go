@@ -1,6 +1,7 @@
 package detect
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"sync"
@@ -42,6 +43,9 @@ func (s *sender) enqueue(reports []Report) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, r := range reports {
+		if !r.Ended {
+			r.Revision = cmp.Or(r.Revision, s.waiting[r.ID].Revision)
+		}
 		s.waiting[r.ID] = r
 	}
 	select {
@@ -126,6 +130,9 @@ func (s *sender) note(r Report, v *tidegatev1.Verdict) {
 	in := &s.detector.inbox
 	log := s.detector.log
 	kind := v.GetKind()
+	if r.Revision != "" {
+		log.Info("rules are revised", "attack", r.ID, "customer", r.Customer, "reason", r.Revision)
+	}
 	if kind == tidegatev1.VerdictKind_VERDICT_KIND_RETRY {
 		s.retry(r, v.GetRetryAfter().AsDuration())
 	} else if r.Ended {
@@ -144,7 +151,10 @@ func (s *sender) note(r Report, v *tidegatev1.Verdict) {
 	withdrawn := code == reason.StaysWithdrawn || code == reason.Excepted
 	gone := withdrawn || code == reason.NothingToRenew || code == reason.NotApproved
 	stays := in.answer(r.ID).mitigated && !gone
-	in.setAnswer(r.ID, answer{known: true, mitigated: accepted || stays, contradicted: len(v.GetContradictedSignatures()) > 0})
+	in.setAnswer(r.ID, answer{
+		known: true, mitigated: accepted || stays,
+		contradicted: len(v.GetContradictedSignatures()) > 0, overreaching: v.GetOverreachingSignatures(),
+	})
 
 	matches := allMatches(&r.Result)
 	outcome := fmt.Sprint(accepted, r.Result.Verdict, r.Targets, matches)
@@ -171,7 +181,7 @@ func (s *sender) note(r Report, v *tidegatev1.Verdict) {
 
 func (r *Report) signal(seq uint64, started bool) *tidegatev1.Signal {
 	if r.Ended { // also in observe mode, which may have been turned on during the attack
-		return &tidegatev1.Signal{AttackId: r.ID, Seq: seq, Kind: tidegatev1.SignalKind_SIGNAL_KIND_END}
+		return &tidegatev1.Signal{AttackId: r.ID, Seq: seq, Kind: tidegatev1.SignalKind_SIGNAL_KIND_END, Revision: r.Revision}
 	}
 	s := &tidegatev1.Signal{
 		AttackId: r.ID, Seq: seq, Kind: tidegatev1.SignalKind_SIGNAL_KIND_START, Drill: r.Observe, Confidence: r.Result.Confidence,
@@ -179,6 +189,9 @@ func (r *Report) signal(seq uint64, started bool) *tidegatev1.Signal {
 		Inseparable: r.Result.Verdict != signature.Separable, Doubtful: r.Result.Verdict == signature.Doubtful,
 		BitsPerSecond: r.Result.Excess.Bits, PacketsPerSecond: r.Result.Excess.Packets,
 		BaselineBitsPerSecond: r.Result.Baseline.Bits, BaselinePacketsPerSecond: r.Result.Baseline.Packets,
+		ObserveMode: r.Observe, AllVectors: true, Harmful: r.Result.Harmful, NeedsPerson: r.NeedsPerson,
+		Contradiction: string(r.Result.Contradiction), MeasuredCapacityBitsPerSecond: r.Result.MeasuredCapacity,
+		Revision: r.Revision, ExceededExceptions: r.Exceeded,
 	}
 	if started {
 		s.Kind = tidegatev1.SignalKind_SIGNAL_KIND_UPDATE
@@ -196,9 +209,13 @@ func (r *Report) signal(seq uint64, started bool) *tidegatev1.Signal {
 		})
 	}
 	for _, p := range r.Result.Proposals {
+		limit, routers := r.perRouter(p.Limit)
 		s.Proposal = &tidegatev1.Proposal{
-			LimitBitsPerSecond: p.Limit, IngressRouters: uint32(r.Ingress),
+			LimitBitsPerSecond: limit, IngressRouters: routers, Separable: p.Separable && !s.GetDoubtful(),
 			DeliveredWith: p.With, DeliveredWithout: p.Without, LegitimateShare: p.ServiceShare,
+		}
+		for _, one := range p.Shares {
+			s.Proposal.Shares = append(s.Proposal.Shares, &tidegatev1.LimitShare{Prefix: one.Prefix.String(), Share: one.Share})
 		}
 		for _, m := range p.Matches {
 			s.Proposal.Matches = append(s.Proposal.Matches, m.String())

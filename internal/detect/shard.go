@@ -87,7 +87,8 @@ func (d *Detector) foreignOwner(s *sample) *allocation {
 func (d *Detector) measureForeign(elapsed float64) {
 	for _, s := range d.foreign {
 		z := s.zones[0]
-		d.prepare(z)
+		z.prepare()
+		d.applyExceptions(s, elapsed)
 		z.measure(elapsed)
 		s.unwanted = z.meters[classUnwanted]
 	}

@@ -35,9 +35,12 @@ type site struct {
 	outbound       []sample // since the last tick
 	overloadedLeft float64  // seconds
 
+	port    port
+	surges  []surge
 	episode *episode
 	attacks []*incident
 	prior   map[string]priorBaselines // by the ID of the exception
+	usages  map[string]*usage         // likewise
 }
 
 // send counts an outbound sample.
@@ -63,7 +66,10 @@ func (d *Detector) measure(s *site, elapsed float64) {
 		a.fade(elapsed)
 	}
 	for _, z := range s.zones {
-		d.prepare(z)
+		z.prepare()
+	}
+	d.applyExceptions(s, elapsed)
+	for _, z := range s.zones {
 		z.measure(elapsed)
 		z.attacked = s.overloadedLeft > 0
 		for _, a := range s.attacks {
@@ -73,6 +79,7 @@ func (d *Detector) measure(s *site, elapsed float64) {
 			}
 		}
 	}
+	s.port.count(s.zones, elapsed)
 }
 
 // covering returns the attack and its part whose rules match a sample, if any. Link says whether the sample goes to a link.
@@ -123,9 +130,14 @@ func (s *site) baselineEnd(targets []netip.Prefix) (end float64) {
 	return end
 }
 
+// limited reports whether one of the site's attacks has a rate limit.
+func (s *site) limited() bool {
+	return slices.ContainsFunc(s.attacks, func(a *incident) bool { return a.parts[limitPart] != nil })
+}
+
 // due reports whether the site needs an analysis.
 func (s *site) due() bool {
-	return s.episode.due() || slices.ContainsFunc(s.attacks, func(a *incident) bool { return a.due() })
+	return s.episode.due() || slices.ContainsFunc(s.attacks, func(a *incident) bool { return a.due() || a.unverified() })
 }
 
 // urgency orders the analyses: by the part of the line that untreated excess takes, and by the time that it has waited.

@@ -3,6 +3,7 @@ package detect
 import (
 	"hash/fnv"
 	"math/rand/v2"
+	"slices"
 
 	"github.com/tidegate/tidegate/internal/detect/signature"
 )
@@ -37,6 +38,11 @@ func (d *Detector) trigger(elapsed float64) (active []*site) {
 				d.scratch = append(d.scratch, x)
 			}
 		}
+		calm := !slices.ContainsFunc(s.zones, func(z *zone) bool { return !z.learning() || z.pending[1].Seconds == 0 })
+		if e := s.episode; e.age == 0 || (calm && e.age-e.reference.taken > longWindow) {
+			d.takeReference(s)
+		}
+		s.noteSurge(d.scratch, d.observed, elapsed)
 		s.episode.record(d.scratch, outbound, perTick, elapsed)
 		active = append(active, s)
 	}
@@ -86,7 +92,7 @@ func (d *Detector) triggerSite(s *site) {
 		load = load.Plus(a.passing())
 	}
 	// A rate limit fills the line on purpose, and its attack is analyzed anyway.
-	full := load.Reaches(s.limit()) && s.recent.Reaches(s.limit().Times(earlyShare))
+	full := s.utilization(load) >= 1 && s.utilization(s.recent) >= earlyShare
 	if full && !triggered {
 		d.exciteAll(s)
 		excess = s.recent

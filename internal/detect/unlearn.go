@@ -24,6 +24,7 @@ func (d *Detector) followExceptions(s *site, known []Exception) {
 			s.unlearn(x)
 		}
 		delete(s.prior, x.ID)
+		delete(s.usages, x.ID)
 	}
 	for i := range s.Exceptions {
 		x := &s.Exceptions[i]

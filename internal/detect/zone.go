@@ -32,7 +32,9 @@ type zone struct {
 	baselineEnd  float64 // Detector.observed up to which the baseline reaches
 
 	exporters exporterSet // that feed it
-	inGap     bool        // some of their flows are missing
+	inGap     bool        // no exporter delivers
+	// lacksExporter says that some of them are silent. Services are learned from the others, but the usual rates stay as they were.
+	lacksExporter bool
 
 	attacked     bool    // nothing of its present traffic may be learned
 	excited      float64 // seconds since its excess began
@@ -102,7 +104,7 @@ func (z *zone) learning() bool {
 func (z *zone) measure(elapsed float64) {
 	fast := elapsed / (elapsed + recentTime)
 	slow := 0.0
-	if z.learning() {
+	if z.learning() && !z.lacksExporter {
 		z.age += elapsed
 		slow = elapsed / min(z.age, usualTime+elapsed)
 	}

@@ -41,6 +41,8 @@ type baseline struct {
 	services map[serviceKey]*service
 	thin     bool                  // it has too few samples to show which services there are
 	sources  map[netip.Prefix]bool // see networks
+
+	connections map[*service]*connections // see connectionsByService
 }
 
 // networks returns the networks (/22, IPv6 /48) that the legitimate traffic comes from.

@@ -12,17 +12,18 @@ const (
 	noticeableShare = 0.015
 	// fringeShare is the part of the excess below which new traffic may be the fringe of a surge that the baseline has not seen.
 	fringeShare = 0.2
-	// causeShare is the part of the load from which recurring flows count as a cause of an overload, and not as its victims.
-	causeShare = 1.0 / 3
-	// nearlyFull is the utilization down to which further vectors are discarded, once an overload is certain.
-	nearlyFull = 0.9
 )
 
 // cover is the excess, divided into boxes that spare the baseline.
 type cover struct {
 	signatures []flowspec.Match // there is a reason to discard them
-	limitable  []search         // they overload the line, but a discard might hit what the baseline does not show
+	limitable  []search         // they overload the line, but someone may want them
 	doubtful   []flowspec.Match // there is no reason
+}
+
+// unlimited reports whether a point is outside the limitable boxes.
+func (c *cover) unlimited(p *point) bool {
+	return !slices.ContainsFunc(c.limitable, func(s search) bool { return s.class == p.class() && s.contains(p) })
 }
 
 // adopt returns the pooled signatures that match the target's excess and spare its services. What others suffer does not outweigh what
@@ -36,7 +37,7 @@ func (d *derivation) adopt(excess []*point) (out []flowspec.Match) {
 		declared := share(matched, func(p *point) bool { return matchesAny(d.Services, p) }) > 1-mostly
 		suspect := share(matched, func(p *point) bool { return Suspect(&p.Sample) || p.laterFragment() }) > mostly
 		wanted := suspect && (declared || d.requests(matched) == asked)
-		if !wanted && (suspect || !d.Learning) && d.fits(out, m) {
+		if !wanted && (suspect || !d.Learning) && !d.demoted(m) && d.fits(out, m) {
 			out = append(out, m)
 		}
 	}
@@ -56,7 +57,17 @@ func (d *derivation) keep(matches []flowspec.Match) (kept []flowspec.Match) {
 // fits reports whether a match adds something to a list, within the limits on rules and on legitimate traffic.
 func (d *derivation) fits(list []flowspec.Match, m flowspec.Match) bool {
 	all := append(slices.Clip(list), m)
-	return len(list) < MaxSignatures && !slices.ContainsFunc(list, m.Inside) && d.affordable(all) && d.baseline.spares(all...)
+	return len(list) < MaxSignatures && !slices.ContainsFunc(list, m.Inside) && d.affordable(all) && d.clean(all)
+}
+
+// clean reports whether discarding the matches spares the packets and the connections of every service.
+func (d *derivation) clean(matches []flowspec.Match) bool {
+	return d.baseline.spares(matches...) && d.baseline.sparesConnections(matches)
+}
+
+// demoted reports whether a match overlaps a discard that has done harm.
+func (d *derivation) demoted(m flowspec.Match) bool {
+	return slices.ContainsFunc(d.Demoted, func(other flowspec.Match) bool { return !m.Disjoint(other) })
 }
 
 // choose keeps the previous signatures if nothing worth a rule escapes them, and otherwise changes as few of them as it can.
@@ -119,23 +130,26 @@ func (d *derivation) cover(signatures []flowspec.Match) cover {
 	if t := sum(unwanted); t.gain >= fringeShare || t.excess.Reaches(d.Threshold) {
 		c.signatures = d.listAmplifiers(c.signatures, unwanted)
 		d.eachBox(&c, true, func(_ search, found []flowspec.Match, _ totals) bool {
-			c.signatures = slices.Concat(c.signatures, found)
-			return true
+			clean := d.baseline.sparesConnections(found)
+			if clean {
+				c.signatures = slices.Concat(c.signatures, found)
+			}
+			return clean
 		})
 	}
-	certain := false // of an overload
 	d.eachBox(&c, false, func(s search, found []flowspec.Match, load totals) bool {
 		t := d.traitsOf(s.attack)
-		switch d.judge(&s, &t, load, certain) {
+		t.novel = true
+		switch d.judge(&s, &t, load) {
 		case discard:
 			c.signatures = slices.Concat(c.signatures, found)
-			certain = true
 			return true
 		case limit:
 			c.limitable = append(c.limitable, s)
-		case list:
-			c.doubtful = append(c.doubtful, found...)
 		case leave:
+			if d.worthListing(&t) {
+				c.doubtful = append(c.doubtful, found...)
+			}
 		}
 		return false
 	})
@@ -164,7 +178,7 @@ func (d *derivation) coverOrphans(c *cover) {
 }
 
 // eachBox searches the largest part of the remaining excess, unwanted or not, until none is worth a rule. It calls visit for each box
-// that spares the baseline, with the load that the signatures leave. Visit reports whether it has made the box a signature.
+// that spares the baseline, with the load that the cover leaves so far. Visit reports whether it has made the box a signature.
 func (d *derivation) eachBox(c *cover, unwanted bool, visit func(s search, found []flowspec.Match, load totals) bool) {
 	// The answers of each amplifier get a box of their own: one around all of them would take the ports in between.
 	type kind struct {
@@ -194,7 +208,7 @@ func (d *derivation) eachBox(c *cover, unwanted bool, visit func(s search, found
 		s, found := d.searchClass(largest.class, excess, usual, c.signatures)
 		if found == nil {
 			exhausted[largest] = true
-		} else if !visit(s, found, sum(rest)) {
+		} else if !visit(s, found, sum(filter(rest, c.unlimited))) {
 			passed = append(passed, found...)
 		}
 	}
@@ -221,70 +235,32 @@ func (d *derivation) searchClass(c class, excess, usual []*point, signatures []f
 // worthRule reports whether points are a noticeable part of the excess or of the capacity, and enough to tell their shape.
 func (d *derivation) worthRule(points []*point) bool {
 	t := sum(points)
-	noticeable := t.excess.Reaches(d.excess.Times(noticeableShare)) || d.Line.utilization(t.excess) > floodShare
+	noticeable := t.excess.Reaches(d.excess.Times(noticeableShare)) || d.Line.Utilization(t.excess) > floodShare
 	return t.sampled >= minSamples/2 && noticeable
 }
 
-// action is what becomes of a box of traffic that someone may want.
-type action uint8
-
-const (
-	leave action = iota
-	list
-	limit
-	discard
-)
-
-// judge decides on a box that spares the baseline. Being new is no reason: so is a first backup, or a failover. The more the traffic
-// behaves like those, the more harm it must do. Load is what the signatures leave; certain says that it has been an overload.
-func (d *derivation) judge(s *search, t *traits, load totals, certain bool) action {
-	overload := d.overloadBy(t, load)
-	cause := d.causes(t, load.rate)
-	fringe := t.gain < fringeShare && !certain
-	overloads := cause && (overload > t.provenOverload(fringe) || (certain && d.keepsLineFull(t, load.rate)))
-	switch {
-	case overloads && d.baselineVouches(s, t):
-		return discard
-	case overloads && (!d.Learning || !t.adaptive()):
-		return limit
-	case d.Learning || t.familiar:
+// judge decides on a box that spares the baseline. Being new is no reason for a rule: so is a first backup, or a failover.
+func (d *derivation) judge(s *search, t *traits, load totals) action {
+	if t.gain < fringeShare && !d.harmed && t.senders != Flowless {
 		return leave
-	case t.flowless && d.exceedsAssumedCapacity(t.totals) && d.requests(s.attack) != asked:
-		return discard
-	case fringe:
+	}
+	h := d.harmBy(t, load)
+	if h == harmless {
 		return leave
-	case cause && overload > plainOverload && !t.tcp:
-		return limit // a transfer still gets all that is free
-	case t.adaptive() && t.bulk && overload <= plainOverload:
-		return leave // transfers, and there is room for them
 	}
-	return list
-}
-
-// provenOverload returns the load, in multiples of the capacity, that legitimate senders with these traits do not reach.
-func (t *traits) provenOverload(fringe bool) float64 {
-	switch {
-	case t.adaptive() || t.familiar || fringe:
-		return severeOverload
-	case t.flowless:
-		return flowlessOverload
+	matches := s.matches()
+	expendable := !d.Learning && !t.familiar && !slices.ContainsFunc(matches, d.demoted) && d.baseline.sparesConnections(matches)
+	if d.NoLimits && expendable && !(t.recurring && t.tcp) {
+		return discard
 	}
-	return plainOverload
+	unseenServices := d.baseline.thin && !s.narrow()
+	return actionFor(h, t.senders, expendable && !unseenServices)
 }
 
-// keepsLineFull reports whether a further vector of an attack would leave no room on the line.
-func (d *derivation) keepsLineFull(t *traits, load Rate) bool {
-	line := d.bottleneck(load)
-	return !t.adaptive() && !t.familiar && line.utilization(load.Plus(line.Elsewhere)) > nearlyFull
-}
-
-// baselineVouches reports whether a box that spares the baseline is also likely to spare what the baseline does not show.
-func (d *derivation) baselineVouches(s *search, t *traits) bool {
-	// Connections cannot overload a line for long. If a download seems to, the capacity is more likely stated too low.
-	download := t.tcp && t.bulk && t.sources <= manyReflectors
-	requested := !t.flowless && (download || d.requests(s.attack) == asked)
-	unseenServices := d.Learning || (d.baseline.thin && !s.narrow())
-	return !t.familiar && !requested && !unseenServices
+// worthListing reports whether a person may want to see harmless new traffic. Transfers and known peers are everyday events.
+func (d *derivation) worthListing(t *traits) bool {
+	transfer := t.bulk && (t.senders == FewNetworks || (t.senders == ManyNetworks && t.tcp))
+	return !d.Learning && !t.familiar && !transfer && t.gain >= fringeShare
 }
 
 // floods returns a box around each large class of the excess.

@@ -105,6 +105,7 @@ type Service struct {
 type chain struct {
 	rules            []Rule
 	passes, intended []float64
+	broken           map[*service]fate // see brokenBy
 }
 
 // fate is what a chain does to a packet.
@@ -133,9 +134,18 @@ func (c *chain) fate(p *point) fate {
 	return f
 }
 
+// inConnection returns the fate of a legitimate packet, which is of no use if its connection breaks.
+func (c *chain) inConnection(p *point, own fate) fate {
+	if left, broken := c.broken[p.service]; broken && own.passes > 0 {
+		own.passes *= left.passes
+		own.by = left.by
+	}
+	return own
+}
+
 // newChain finds how full each rate limit is. It assumes that the load is spread evenly over the routers.
 func newChain(rules []Rule, load []*point, e *Effect) *chain {
-	c := &chain{rules, make([]float64, len(rules)), make([]float64, len(rules))}
+	c := &chain{rules: rules, passes: make([]float64, len(rules)), intended: make([]float64, len(rules))}
 	left := make([]float64, len(load)) // the share of each point that reaches the next rule
 	for i := range left {
 		left[i] = 1
@@ -215,6 +225,7 @@ func Measure(l *Legitimate, current, load Window, rules []Rule) Effect {
 		e.measurePassage(c, points, nil)
 		return e
 	}
+	c.broken = l.brokenBy(c)
 	e.measurePassage(c, points, filter(l.points, func(p *point) bool { return !p.assumed && !p.service.stray }))
 	for _, p := range points {
 		p.service = l.serviceOf(&p.Sample)
@@ -330,7 +341,7 @@ func (e *Effect) measureLoss(l *Legitimate, fates []fate, c *chain) {
 	var services []*damage
 	of, connections := map[*service]*damage{}, map[Service]*damage{}
 	for i, p := range l.points {
-		f := fates[i]
+		f := c.inConnection(p, fates[i])
 		lost := 1 - f.passes - f.redirected
 		least, most := lost, 1-f.passes // what a scrubber returns is unknown
 		if p.Unknown != 0 || p.LengthSlack > 0 {

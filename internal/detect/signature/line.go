@@ -7,14 +7,10 @@ const (
 	// 5.6 standard errors (p = 1e-8) allow one false alarm in 1,000 such days.
 	standardErrors = 5.6
 
-	// Overload begins above what legitimate senders can offer, in multiples of the capacity.
-
-	// flowlessOverload is for traffic without recurring flows. It allows only for a capacity that is stated a little too low.
-	flowlessOverload = 1.1
-	// plainOverload is more than senders with congestion control keep up.
-	plainOverload = 1.2
-	// severeOverload is more than a crowd of real clients offers while a third of its packets are lost.
-	severeOverload = 1.5
+	// targetUtilization is how full a rate limit lets the line be. The rest is for the fluctuation of the usual traffic.
+	targetUtilization = 0.95
+	// smallestLimit is the share of the capacity that a rate limit always passes.
+	smallestLimit = 0.02
 
 	// AssumedPacketCapacity is how many packets without recurring flows a customer takes if it states no packet capacity. Each may
 	// open a session, and large firewalls open some hundred thousand a second.
@@ -25,10 +21,12 @@ const (
 	usualHeadroom = 4
 )
 
-// Line is a customer's line, or a circuit that customers share, and its load beside the targets' traffic.
+// Line is a bottleneck, such as a customer's line or a circuit that customers share, and its load beside the targets' traffic.
 type Line struct {
-	// Capacity is 0 in a unit that is not stated.
+	// Capacity is 0 in a unit that is not stated. Its bits are those on the wire; all other rates count IP bytes.
 	Capacity Rate
+	// Usual is all that the line carried before the new traffic. Derive takes zero for the baseline plus Neighbours.
+	Usual Rate
 	// Elsewhere is what the rules in force leave of the traffic to other targets, and Variance is its sampling variance.
 	Elsewhere, Variance Rate
 	// Neighbours is the usual traffic to those targets.
@@ -43,29 +41,45 @@ type Line struct {
 
 // fits returns the share of a load that the line delivers. A full line drops in proportion.
 func (l *Line) fits(load Rate) float64 {
-	return 1 / max(l.utilization(load.Plus(l.Elsewhere)), 1)
-}
-
-// utilization returns a load in multiples of the capacity, in the unit that is fuller; 0 if no capacity is stated.
-func (l *Line) utilization(load Rate) float64 {
-	var most float64
-	if l.Capacity.Bits > 0 {
-		most = load.Bits / l.Capacity.Bits
-	}
-	if l.Capacity.Packets > 0 {
-		most = max(most, load.Packets/l.Capacity.Packets)
-	}
-	return most
+	return 1 / max(l.Utilization(load, l.Elsewhere), 1)
 }
 
 // surely returns a lower confidence bound of the utilization with the given traffic on top of the other load.
 func (l *Line) surely(t totals) float64 {
-	load := t.rate.Plus(l.Elsewhere)
-	bound := lowerBound(load, t.variance.Plus(l.Variance))
-	if l.Peak > 0 && bound.Bits > l.Peak {
-		bound = bound.Times(l.Peak / bound.Bits)
+	return l.Utilization(l.atOneTime(lowerBound(t.rate.Plus(l.Elsewhere), t.variance.Plus(l.Variance))))
+}
+
+// atOneTime caps a load at the line's peak.
+func (l *Line) atOneTime(load Rate) Rate {
+	if l.Peak > 0 && load.Bits > l.Peak {
+		return load.Times(l.Peak / load.Bits)
 	}
-	return l.utilization(bound)
+	return load
+}
+
+// Assumed returns the line with an assumed capacity in each unit in which none is stated.
+func (l *Line) Assumed() Line {
+	out := *l
+	if out.Capacity.Bits == 0 {
+		out.Capacity.Bits = max(assumedCapacity, usualHeadroom*l.Usual.Wire())
+	}
+	if out.Capacity.Packets == 0 { // whoever has a line can fill it with transfers
+		out.Capacity.Packets = max(AssumedPacketCapacity, usualHeadroom*l.Usual.Packets, out.Capacity.Bits/(8*fullPacket))
+	}
+	return out
+}
+
+// Free returns the rate limit, in bits of IP per second, at which packets like those of a flood fill the line beside other traffic.
+// It is 0 without a capacity or a flood.
+func (l *Line) Free(other, flood Rate) float64 {
+	share := math.Inf(1) // of the flood
+	for _, unit := range []Line{{Capacity: Rate{Bits: l.Capacity.Bits}}, {Capacity: Rate{Packets: l.Capacity.Packets}}} {
+		share = min(share, max(targetUtilization-unit.Utilization(other), smallestLimit)/unit.Utilization(flood))
+	}
+	if math.IsInf(share, 1) {
+		return 0
+	}
+	return share * flood.Bits
 }
 
 // LowerBound returns the lower confidence bound of a sampled rate. The square root of a Poisson count has a constant variance,
@@ -80,51 +94,4 @@ func LowerBound(rate, variance float64) float64 {
 
 func lowerBound(r, variance Rate) Rate {
 	return Rate{LowerBound(r.Bits, variance.Bits), LowerBound(r.Packets, variance.Packets)}
-}
-
-// overload returns the lower confidence bound of the utilization of the line or the circuit, whichever is fuller.
-func (d *derivation) overload(t totals) float64 {
-	return max(d.Line.surely(t), d.Circuit.surely(t))
-}
-
-// overloadBy returns the overload that counts against some traffic. Conversations answer only for their own load on top of the usual
-// one: a transfer is not to blame for a flood on another host or on the link, and would only lose what it still gets.
-func (d *derivation) overloadBy(t *traits, load totals) float64 {
-	if !t.adaptive() {
-		return d.overload(load)
-	}
-	most := 0.0
-	for _, line := range []Line{d.Line, d.Circuit} {
-		line.Elsewhere = Rate{min(line.Elsewhere.Bits, line.Neighbours.Bits), min(line.Elsewhere.Packets, line.Neighbours.Packets)}
-		line.Variance = Rate{}
-		most = max(most, line.surely(load))
-	}
-	return most
-}
-
-// causes reports whether traffic is a cause of a line's load, and not one of its victims.
-func (d *derivation) causes(t *traits, load Rate) bool {
-	line := d.bottleneck(load)
-	own := line.utilization(t.excess)
-	all := line.utilization(load.Plus(line.Elsewhere))
-	return own >= min(causeShare*all, nearlyFull) || (t.flowless && own >= floodShare)
-}
-
-// bottleneck returns the line or the circuit, whichever is fuller with the given load.
-func (d *derivation) bottleneck(load Rate) Line {
-	onLine := d.Line.utilization(load.Plus(d.Line.Elsewhere))
-	onCircuit := d.Circuit.utilization(load.Plus(d.Circuit.Elsewhere))
-	if onCircuit > onLine {
-		return d.Circuit
-	}
-	return d.Line
-}
-
-// exceedsAssumedCapacity reports whether traffic without recurring flows is too much in a unit for which no capacity is stated.
-func (d *derivation) exceedsAssumedCapacity(t totals) bool {
-	usual := d.usual.Plus(d.Line.Neighbours).Times(usualHeadroom)
-	bound := lowerBound(t.rate, t.variance).Times(t.excess.shareOf(t.rate))
-	tooManyPackets := d.Line.Capacity.Packets == 0 && bound.Packets > max(AssumedPacketCapacity, usual.Packets)
-	tooManyBits := d.Line.Capacity.Bits == 0 && bound.Bits > max(assumedCapacity, usual.Bits)
-	return tooManyPackets || tooManyBits
 }

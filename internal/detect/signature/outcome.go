@@ -57,7 +57,7 @@ func (e *Effect) measurePassage(c *chain, current, legitimate []*point) {
 			index[p.service] = i
 			e.Services = append(e.Services, ServiceEffect{Service: p.serviceName()})
 		}
-		f := c.fate(p)
+		f := c.inConnection(p, c.fate(p))
 		s := &e.Services[i]
 		s.Usual = s.Usual.Plus(p.rate)
 		s.Kept = s.Kept.Plus(p.rate.Times(f.passes + f.redirected))

@@ -89,10 +89,10 @@ func TestADiscardNeedsAReason(t *testing.T) {
 		},
 		"tunnels that fit":               {esp(50e3), nil, signature.Doubtful, signature.ConfidenceDoubtful},
 		"tunnels that just fill it":      {esp(95e3), nil, signature.Doubtful, signature.ConfidenceDoubtful},
-		"tunnels at three times it":      {esp(300e3), nil, signature.Separable, signature.ConfidenceOverload},
+		"tunnels at three times it":      {esp(300e3), nil, signature.Inseparable, signature.ConfidenceOverload},
 		"the same without a capacity":    {esp(300e3), func(in *signature.Input) { in.Line = line(0) }, signature.Doubtful, signature.ConfidenceDoubtful},
 		"the answers of a port survey":   {synAcks(100e3), nil, signature.Doubtful, signature.ConfidenceDoubtful},
-		"above the assumed packet limit": {synAcks(900e3), nil, signature.Separable, signature.ConfidenceOverload},
+		"above the assumed packet limit": {synAcks(900e3), nil, signature.Inseparable, signature.ConfidenceOverload},
 		"below a stated packet capacity": {synAcks(900e3), func(in *signature.Input) {
 			in.Line.Capacity.Packets = 2e6
 		}, signature.Doubtful, signature.ConfidenceDoubtful},
@@ -100,8 +100,8 @@ func TestADiscardNeedsAReason(t *testing.T) {
 			in.Line.Capacity.Packets = 50e3
 		}, signature.Separable, signature.ConfidenceOverload},
 		"a shared circuit is overloaded": {esp(60e3), func(in *signature.Input) {
-			in.Circuit = line(2e8)
-		}, signature.Separable, signature.ConfidenceOverload},
+			in.Circuits = []signature.Line{line(2e8)}
+		}, signature.Inseparable, signature.ConfidenceOverload},
 		"somebody else overloads the line": {esp(30e3), func(in *signature.Input) {
 			in.Line.Elsewhere = signature.Rate{Bits: 5e9, Packets: 5e5}
 		}, signature.Doubtful, signature.ConfidenceDoubtful},
@@ -131,8 +131,11 @@ func TestADiscardNeedsAReason(t *testing.T) {
 				t.Fatalf("got %s with confidence %v, want %s with %v: %s", r.Verdict, r.Confidence, tt.verdict, tt.confidence, r.Explanation)
 			}
 			matches := r.Matches()
-			if r.Verdict == signature.Doubtful {
+			if r.Verdict != signature.Separable {
 				matches = r.Proposals[0].Matches
+			}
+			if r.Verdict == signature.Inseparable && r.Proposals[0].Limit == 0 {
+				t.Errorf("got %+v, want a rate limit", r.Proposals)
 			}
 			if unwanted := strings.Contains(r.Explanation, "Nobody asks"); unwanted != (r.Confidence == signature.ConfidenceUnwanted) {
 				t.Errorf("the explanation gives the wrong reason: %s", r.Explanation)
@@ -223,7 +226,7 @@ func TestNothingHelpsTheOnlyService(t *testing.T) {
 func TestRulesStayWithinTheRouters(t *testing.T) {
 	floods := map[string][]stream{
 		"SYNs":         {{PPS: 600e3, Protocol: tcp, To: values{{587}}, Size: values{{40}}, Flags: values{{2}}}},
-		"ACKs":         {{PPS: 300e3, Protocol: tcp, To: values{{587}}, Size: values{{1234}}, Flags: values{{16}}}},
+		"ACKs":         {{PPS: 600e3, Protocol: tcp, To: values{{587}}, Size: values{{1234}}, Flags: values{{16}}}},
 		"random ports": {{PPS: 400e3, Protocol: udp, Size: values{{530, 740}}}},
 		"fragments": {
 			{PPS: 100e3, Protocol: udp, From: values{{53}}, Size: values{{1500}}, Fragment: flowspec.FirstFragment},
@@ -272,10 +275,10 @@ func TestNoConditionThatSparesNothing(t *testing.T) {
 
 // Each flood is exported wrongly in some way. The rules must match its real packets.
 func TestRulesUseOnlyWhatWasMeasured(t *testing.T) {
-	acks := stream{PPS: 300e3, Protocol: tcp, To: values{{8080}}, Size: values{{1000}}, Flags: values{{16}}}
+	acks := stream{PPS: 600e3, Protocol: tcp, To: values{{8080}}, Size: values{{1000}}, Flags: values{{16}}}
 	oneSize := stream{PPS: 300e3, Protocol: udp, Size: values{{1028}}}
 	first := stream{PPS: 100e3, Protocol: udp, From: values{{53}}, Size: values{{1500}}, Fragment: flowspec.FirstFragment}
-	later := stream{PPS: 200e3, Protocol: udp, Size: values{{800, 1500}}, Fragment: flowspec.IsFragment}
+	later := stream{PPS: 300e3, Protocol: udp, Size: values{{800, 1500}}, Fragment: flowspec.IsFragment}
 	for name, tt := range map[string]struct {
 		seed     uint64
 		exported stream
@@ -339,13 +342,13 @@ func TestAProbeIsNoService(t *testing.T) {
 		from, to float64 // seconds of the baseline
 		want     signature.Verdict
 	}{
-		"amplifier answers, briefly":            {ntp, 0, 20, 30, signature.Separable},
-		"amplifier answers, all the time":       {ntp, 0, 0, 90, signature.Separable},
-		"the same from fifty steady reflectors": {ntp, 50, 0, 90, signature.Separable},
-		"the same from two steady peers":        {ntp, 2, 0, 90, signature.Inseparable},
-		"other traffic, briefly":                {game, 0, 20, 30, signature.Separable},
-		"other traffic, all the time":           {game, 0, 0, 90, signature.Inseparable},
-		"other traffic that has begun":          {game, 0, 75, 90, signature.Inseparable},
+		"amplifier answers, briefly":       {ntp, 0, 20, 30, signature.Separable},
+		"amplifier answers, all the time":  {ntp, 0, 0, 90, signature.Separable},
+		"the same from fifty steady peers": {ntp, 50, 0, 90, signature.Inseparable},
+		"the same from two steady peers":   {ntp, 2, 0, 90, signature.Inseparable},
+		"other traffic, briefly":           {game, 0, 20, 30, signature.Separable},
+		"other traffic, all the time":      {game, 0, 0, 90, signature.Inseparable},
+		"other traffic that has begun":     {game, 0, 75, 90, signature.Inseparable},
 	} {
 		flood := tt.probe
 		flood.PPS = 900e3

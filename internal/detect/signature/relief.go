@@ -2,7 +2,6 @@ package signature
 
 import (
 	"math"
-	"net/netip"
 	"slices"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
@@ -12,28 +11,23 @@ import (
 const MaxProposalMatches = 128
 
 const (
-	// targetUtilization is how full a rate limit lets the line be. The imitated service gets more with every bit that passes.
-	targetUtilization = 0.97
-	// smallestLimit is the share of the capacity that a rate limit always passes.
-	smallestLimit = 0.02
-	// smallestDestination is about the share of a rate limit that the policy engine gives a destination at least.
-	smallestDestination = 1.0 / 256
 	// floodShare is the part of the load from which a class of traffic is limited. What is smaller is left alone.
 	floodShare = 0.1
 	// maxLimitedClasses and maxNarrowings bound the search.
 	maxLimitedClasses = 3
 	maxNarrowings     = 4
 
-	// clearGain is by how much rules must raise the score, or by which factor where little arrives anyway.
-	clearGain       = 0.1
-	clearGainFactor = 1.5
-	// changeGain is by how much a plan must beat a simpler one, or the one in force.
+	// clearGain is how much more must arrive under rules that cost legitimate traffic, or half as much again where little arrives.
+	clearGain = 0.1
+	// changeGain is by how much a plan must beat no rule, a simpler plan, or the one in force.
 	changeGain = 0.03
 	// discardPenalty is the price of each share of a service that is discarded instead of limited. A rate limit costs nothing once
 	// the flood has gone, and a discard does until it is withdrawn.
 	discardPenalty = 0.25
 	// harmTolerance is how much less than under a plain rate limit, or under no rule, any service may get.
 	harmTolerance = 0.03
+	// LimitTolerance is by which share a rate limit may be off before it is replaced.
+	LimitTolerance = 0.1
 )
 
 // Proposal is rules with one action that may cost legitimate traffic, or that lack a reason.
@@ -47,6 +41,10 @@ type Proposal struct {
 	With, Without float64
 	Legitimate    Rate    // baseline traffic that the matches hit
 	ServiceShare  float64 // what the rules drop of the worst-hit service, 0 to 1
+	Offered       Rate    // to the rate limit
+	Assumed       bool    // the rate limit follows an assumed capacity
+	Separable     bool    // the matches of the rate limit take hardly any usual traffic
+	Shares        []Share // of the rate limit; none if the destinations share it by their sizes
 }
 
 // plan is a candidate for the relief of an overloaded line. Where a discard and the limit overlap, the discard acts.
@@ -59,6 +57,8 @@ type plan struct {
 	blind   bool    // it discards a service that is assumed: nobody knows what that costs
 }
 
+func (p *plan) limited(q *point) bool { return !matchesAny(p.discards, q) && matchesAny(p.limits, q) }
+
 // option is what a plan does about one class of traffic.
 type option struct{ discards, limits []flowspec.Match }
 
@@ -70,6 +70,10 @@ type planner struct {
 	observed  []*point // the baseline that they leave, thinned
 	assumed   []*point
 	signature []flowspec.Match
+
+	busy       float64 // the line's load before the attack, in multiples of its baseline, which is a day's mean
+	unrelieved float64 // the share of its demand that the line delivers if no victim gets a rule
+	mayDiscard bool
 }
 
 func (d *derivation) newPlanner(signatures []flowspec.Match) *planner {
@@ -80,12 +84,20 @@ func (d *derivation) newPlanner(signatures []flowspec.Match) *planner {
 	r.assumed = filter(usual, func(p *point) bool { return p.assumed })
 
 	load := sum(r.load).rate
-	r.line = d.bottleneck(load)
-	r.line.Elsewhere.Bits -= r.line.RivalsPassed
-	r.line.Elsewhere = steadier(r.line.Elsewhere, r.line.Variance, r.line.Neighbours)
-	if own := load.Bits - d.usual.Bits; r.line.RivalsOffered > 0 && own > 0 {
-		free := max(r.line.Capacity.Bits-r.line.Elsewhere.Bits-d.usual.Bits, 0)
-		r.line.Capacity.Bits -= free * r.line.RivalsOffered / (own + r.line.RivalsOffered)
+	r.line = d.fullest(load)
+	r.busy = 1
+	if mean := d.usual.Bits + r.line.Neighbours.Bits; mean > 0 && r.line.Usual.Bits > 0 {
+		r.busy = r.line.Usual.Bits / mean
+	}
+	excess := sum(weigh(r.load, filter(d.baseline.points, unmatched))).excess
+	r.unrelieved = min(r.line.fits(load), 1/max(r.line.Utilization(excess, r.line.Usual), 1))
+	if r.line.RivalsPassed > 0 {
+		r.line.Elsewhere = r.line.Elsewhere.Times(max(1-r.line.RivalsPassed/r.line.Elsewhere.Bits, 0))
+	}
+	r.line.Elsewhere = steadier(r.line.Elsewhere, r.line.Variance, r.line.Neighbours.Times(r.busy))
+	if r.line.RivalsOffered > 0 && excess.Bits > 0 {
+		free := max(targetUtilization*r.line.Capacity.Bits-r.line.Elsewhere.Wire()-r.busy*d.usual.Wire(), 0)
+		r.line.Elsewhere.Bits += free * r.line.RivalsOffered / (excess.Bits + r.line.RivalsOffered)
 	}
 	return r
 }
@@ -103,6 +115,8 @@ func steadier(now, variance, usual Rate) Rate {
 // that may be limited.
 func (r *planner) relieve(floods []search) []Proposal {
 	nothing := r.evaluate(plan{})
+	nothing.outcome.With = min(nothing.outcome.With, r.unrelieved)
+	nothing.score = min(nothing.score, r.unrelieved*r.unrelieved)
 	choices := make([][]option, len(floods))
 	chosen := make([]option, len(floods))
 	for i, s := range floods {
@@ -134,11 +148,11 @@ func (r *planner) relieve(floods []search) []Proposal {
 			trial := slices.Clone(chosen)
 			trial[i] = o
 			p := r.combine(trial)
-			if !r.usable(&p) {
+			if !r.usable(&p) || !r.permits(p.discards) {
 				continue
 			}
 			p = r.evaluate(p)
-			if p.score > best.score+changeGain && !p.blind && !harms(&p, &plain) {
+			if p.score > best.score+changeGain && !p.blind && !worsens(&p, &plain) {
 				best = p
 				chosen = trial
 			}
@@ -147,15 +161,19 @@ func (r *planner) relieve(floods []search) []Proposal {
 	if running := r.running(); len(r.Proposed) > 0 && r.usable(&running) {
 		retuned := running
 		retuned.limit = 0
-		for _, p := range []plan{r.evaluate(retuned), r.evaluate(running)} {
-			if p.score > best.score-changeGain && !harms(&p, &plain) {
-				best = p
-			}
+		retuned = r.evaluate(retuned)
+		if math.Abs(retuned.limit-running.limit) <= LimitTolerance*running.limit {
+			retuned = r.evaluate(running)
+		}
+		if retuned.score > best.score-changeGain && !worsens(&retuned, &plain) {
+			best = retuned
 		}
 	}
-	gain := best.score - nothing.score
-	worthIt := gain >= clearGain || (gain >= changeGain && best.score >= clearGainFactor*nothing.score)
-	if !worthIt {
+	needed := changeGain
+	if !r.baseline.spares(slices.Concat(best.discards, best.limits)...) {
+		needed = max(min(clearGain, nothing.outcome.With/2), changeGain)
+	}
+	if best.outcome.With < nothing.outcome.With+needed {
 		return nil
 	}
 	return r.proposals(&best, &nothing)
@@ -234,6 +252,9 @@ func (r *planner) sourceOptions(s search) []option {
 		if len(b.sources) > 0 && share(s.attack, b.contains) > floodShare {
 			named := r.prune(b, r.signature)
 			out = append(out, option{discards: named.matches(), limits: whole})
+			if !r.mayDiscard {
+				out = append(out, option{limits: named.matches()})
+			}
 		}
 	}
 	// The clients of a service are the same whatever they send: its few SYNs show less of them than its other packets.
@@ -256,7 +277,22 @@ func (r *planner) combine(options []option) (p plan) {
 		p.discards = append(p.discards, o.discards...)
 		p.limits = append(p.limits, o.limits...)
 	}
+	// A vector that pauses, or that its limit hides, keeps its place. Otherwise two vectors could take turns.
+	for _, old := range r.running().limits {
+		replaced := slices.ContainsFunc(slices.Concat(r.signature, p.discards, p.limits), func(m flowspec.Match) bool { return !m.Disjoint(old) })
+		if !replaced && len(p.limits) < MaxSignatures && r.baseline.spares(old) {
+			p.limits = append(p.limits, old)
+		}
+	}
 	return p
+}
+
+// permits reports whether a plan may have these discards.
+func (r *planner) permits(discards []flowspec.Match) bool {
+	if len(discards) == 0 {
+		return true
+	}
+	return r.mayDiscard && !slices.ContainsFunc(discards, r.demoted) && r.baseline.sparesConnections(discards)
 }
 
 func (r *planner) usable(p *plan) bool {
@@ -266,8 +302,8 @@ func (r *planner) usable(p *plan) bool {
 	return r.affordable(slices.Concat(r.signature, p.discards, p.limits))
 }
 
-// harms reports whether a plan gives some service less than both no rule and the plain rate limit would.
-func harms(p, plain *plan) bool {
+// worsens reports whether a plan gives some service less than both no rule and the plain rate limit would.
+func worsens(p, plain *plan) bool {
 	for i, s := range p.outcome.Services {
 		if s.With < min(s.Without, plain.outcome.Services[i].With)-harmTolerance {
 			return true
@@ -309,6 +345,7 @@ func (r *planner) evaluate(p plan) plan {
 		}
 	}
 	p.score = (p.outcome.With + mean(shares, p.outcome.With)) / 2
+	p.score *= r.line.fits(observed.Passing) // on a full line, connections lose far more than their share
 
 	if len(p.discards) > 0 {
 		onlyDiscards := newChain(rules[:len(p.discards)], nil, &discarded)
@@ -335,50 +372,28 @@ func mean(values []float64, ifNone float64) float64 {
 	return total / float64(len(values))
 }
 
-// freeCapacity returns what the rest leaves free for a plan's limited traffic, and what that offers, in bits per second.
-func (r *planner) freeCapacity(p *plan) (limit, offeredBits float64) {
-	limited := func(q *point) bool { return !matchesAny(p.discards, q) && matchesAny(p.limits, q) }
+// split returns what the line must carry beside a plan's limited traffic, and what that offers.
+func (r *planner) split(p *plan) (other, offered Rate) {
 	passing := func(q *point) bool { return !matchesAny(p.discards, q) && !matchesAny(p.limits, q) }
-	offered := sum(filter(r.load, limited)).rate
 	now := sum(filter(r.load, passing))
-	usual := sum(filter(r.observed, passing)).rate
-	taken := steadier(now.rate, now.variance, usual).Plus(r.line.Elsewhere)
-
-	free := math.Inf(1)
-	floor := 0.0
-	if capacity := r.line.Capacity.Bits; capacity > 0 {
-		free = targetUtilization*capacity - taken.Bits
-		floor = smallestLimit * capacity
-	}
-	if capacity := r.line.Capacity.Packets; capacity > 0 && offered.Packets > 0 {
-		bitsPerPacket := offered.Bits / offered.Packets
-		free = min(free, (targetUtilization*capacity-taken.Packets)*bitsPerPacket)
-		floor = smallestLimit * capacity * bitsPerPacket
-	}
-	if math.IsInf(free, 1) {
-		return 0, offered.Bits
-	}
-	return max(free, floor), offered.Bits
+	usual := sum(filter(r.observed, passing)).rate.Times(r.busy)
+	return steadier(now.rate, now.variance, usual).Plus(r.line.Elsewhere), sum(filter(r.load, p.limited)).rate
 }
 
 // setLimit gives the limited traffic what the rest leaves free, and drops a limit that the discards make needless.
 func (r *planner) setLimit(p *plan) {
-	free, offered := r.freeCapacity(p)
-	if free == 0 || offered <= free {
+	other, offered := r.split(p)
+	free := r.line.Free(other, offered)
+	if free == 0 || offered.Bits <= free {
 		p.limits = nil
 		return
 	}
 	p.limit = free
-	// Each destination has a policer with a fixed share. The shares of those without a flood go unused, so the total may be higher.
-	const rounds = 3
-	for i := 0; i < rounds && len(r.Destinations) > 1; i++ {
-		p.limit = min(p.limit*free/max(r.passes(p), 1), free*float64(len(r.Destinations)))
-	}
 }
 
 // passes returns what a plan's rate limit lets pass, in bits per second.
 func (r *planner) passes(p *plan) float64 {
-	limited := filter(r.load, func(q *point) bool { return !matchesAny(p.discards, q) && matchesAny(p.limits, q) })
+	limited := filter(r.load, p.limited)
 	var e Effect
 	e.measurePassage(newChain(r.rules(&plan{limits: p.limits, limit: p.limit}), limited, &e), limited, nil)
 	return e.Passing.Bits
@@ -390,20 +405,18 @@ func (r *planner) rules(p *plan) (out []Rule) {
 		out = append(out, Rule{Match: m, Owner: 1})
 	}
 	each := p.limit / float64(max(len(p.limits), 1))
-	size := func(d netip.Prefix) float64 { return math.Ldexp(1, -d.Bits()) }
-	total := 0.0
-	for _, d := range r.Destinations {
-		total += size(d)
+	var shares []Share
+	if len(p.limits) > 0 && len(r.Destinations)*len(p.limits) <= MaxProposalMatches {
+		shares = r.shares(p)
 	}
 	for _, m := range p.limits {
-		if len(r.Destinations) <= 1 || len(r.Destinations)*len(p.limits) > MaxProposalMatches {
+		if shares == nil {
 			out = append(out, Rule{Match: m, Owner: 1, Limit: each})
-			continue
 		}
-		for _, d := range r.Destinations {
-			one, err := m.WithDestination(d)
+		for _, s := range shares {
+			one, err := m.WithDestination(s.Prefix)
 			if err == nil {
-				out = append(out, Rule{Match: one, Owner: 1, Limit: max(each*size(d)/total, each*smallestDestination)})
+				out = append(out, Rule{Match: one, Owner: 1, Limit: each * s.Share})
 			}
 		}
 	}
@@ -427,6 +440,10 @@ func (r *planner) proposals(p, nothing *plan) []Proposal {
 		one := Proposal{Matches: matches, Limit: part.limit, With: p.outcome.With, Without: nothing.outcome.With}
 		if part.limit > 0 {
 			one.Passes = r.passes(p)
+			_, one.Offered = r.split(p)
+			one.Shares = r.shares(p)
+			one.Separable = !r.Learning && r.baseline.spares(matches...)
+			one.Assumed = r.assumesCapacity
 		}
 		one.Legitimate = sum(r.baseline.matchedBy(matches...)).rate
 		for _, s := range e.Services {

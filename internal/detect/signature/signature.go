@@ -3,11 +3,12 @@
 //
 // The baseline is divided into services (baseline.go), and the current traffic beyond it is the excess. A greedy cover takes one box
 // of header values after another from the excess (search.go). A box that spares every service becomes a signature if there is a reason
-// to discard it (cover.go): nobody wants such traffic (unwanted.go), or it overloads the customer (line.go). If the line is still
+// to discard it (cover.go): nobody wants such traffic (unwanted.go), or it harms the customer (harm.go, decision.go). If the line is still
 // overloaded, rate limits and source rules are compared with doing nothing (relief.go), by the estimator (outcome.go, effect.go).
 package signature
 
 import (
+	"cmp"
 	"fmt"
 	"net/netip"
 	"slices"
@@ -32,7 +33,7 @@ func DefaultThreshold() Rate { return Rate{Bits: 100e6, Packets: 20e3} }
 // The confidences of a Result. Policies choose their caution by them.
 const (
 	ConfidenceUnwanted  = 0.95 // nobody wants the traffic
-	ConfidenceOverload  = 0.85 // it overloads the customer, and the signatures spare every known service
+	ConfidenceOverload  = 0.85 // it overloads the customer, and the matches spare every known service
 	ConfidenceRelief    = 0.7  // it overloads the customer, and every rule may cost legitimate traffic
 	ConfidenceNoHistory = 0.6  // the same without a baseline
 	ConfidenceDoubtful  = 0.3  // it is new, and harms nothing for certain
@@ -49,8 +50,14 @@ type Input struct {
 	Outbound       Window
 	BothDirections bool
 
-	// Line is the customer's, and Circuit is one that it shares with others, if any.
-	Line, Circuit Line
+	// Line is the customer's. Circuits are the further bottlenecks in front of it, each with its Usual load.
+	Line     Line
+	Circuits []Line
+	// MeasuredCapacity is what the line seems to take, in bits per second, if it fails below its stated capacity or has none.
+	MeasuredCapacity float64
+	Health           Health
+	// Brief says that the load may be a burst, which harms nobody for long.
+	Brief bool
 	// Threshold is the excess from which unwanted traffic gets a rule; zero means DefaultThreshold.
 	Threshold Rate
 	// Services are what the customer declares, as matches without a destination.
@@ -62,6 +69,10 @@ type Input struct {
 	Previous []flowspec.Match
 	// Proposed are the proposals in force. They stay unless others deliver clearly more.
 	Proposed []Proposal
+	// Demoted are signatures that have done harm. Their traffic is at most limited.
+	Demoted []flowspec.Match
+	// NoLimits says that the cluster cannot announce proposals, so that a flood gets a clean discard or nothing.
+	NoLimits bool
 	// Pooled are signatures that were derived, with a reason, from the samples of many customers. A few samples are enough for them.
 	Pooled []flowspec.Match
 
@@ -95,6 +106,8 @@ type Signature struct {
 	Attack       Rate           // the same as a rate
 	Legitimate   Rate           // baseline traffic that it matches
 	ServiceShare float64        // of the worst-hit service, 0 to 1
+	Unwanted     bool           // nobody wants what it matches
+	Recurring    bool           // what it matches may be wanted, and has recurring flows
 }
 
 // Result is the outcome of a derivation.
@@ -110,10 +123,31 @@ type Result struct {
 	Overloaded       bool    // without rules, the line is offered more than it takes
 	Free             float64 // what the rate limit in force may pass now without filling the line, in bits per second
 	Flooded          bool    // what the signatures leave is still a flood
-	CutsShared       bool    // the previous signatures cut a service that only another collector knows
+	CutsService      bool    // the previous signatures cut a service
 	Rest             *Result // what they leave, if the verdict is Separable and that is a flood or doubtful
 	Sources          int     // distinct addresses in the samples, so a lower bound
 	Explanation      string  // one line
+
+	Harmful bool // without rules, the new traffic harms the customer
+	Senders Senders
+	// Contradiction and MeasuredCapacity, in bits per second, are set by the caller, which has the measurements.
+	Contradiction    Contradiction
+	MeasuredCapacity float64
+}
+
+// Contradiction names a setting that measurements contradict.
+type Contradiction string
+
+// The contradictions.
+const (
+	CapacityTooLow    Contradiction = "capacity_too_low"
+	CapacityTooHigh   Contradiction = "capacity_too_high" // or missing
+	WrongSamplingRate Contradiction = "sampling_rate"
+)
+
+// NeedsPerson reports whether no rule helps against a flood, or whether a limit rests on an assumption or may hit legitimate senders.
+func (r *Result) NeedsPerson() bool {
+	return r.Verdict == Inseparable && (len(r.Proposals) == 0 || r.Proposals[0].Assumed || r.Senders != Flowless)
 }
 
 // Matches returns the matches of the signatures.
@@ -130,9 +164,10 @@ type derivation struct {
 	abilities         abilities
 	baseline          *baseline
 	current, outbound []*point
-	shared            []*point // of the baseline, those that stand for Input.Shared
 	usual, excess     Rate
 	slack             uint8 // by how much the lengths of the excess may be too large
+	harmed            bool  // some of the excess has been found harmful
+	assumesCapacity   bool  // rate limits follow an assumed capacity
 }
 
 // Derive finds the rules for the excess traffic. It does not modify its input.
@@ -146,13 +181,17 @@ func Derive(in Input) Result {
 	}
 	excess := d.prepare()
 	all := sum(d.current)
-	r := Result{Excess: d.excess, Baseline: d.usual, Overloaded: d.overload(all) > plainOverload}
-	_, sparesShared := loss(filter(d.shared, func(p *point) bool { return matchesAny(in.Previous, p) }))
-	r.CutsShared = !sparesShared
-	if len(in.Proposed) > 0 {
-		planner := d.newPlanner(in.Previous)
-		running := planner.running()
-		r.Free, _ = planner.freeCapacity(&running)
+	r := Result{Excess: d.excess, Baseline: d.usual, Overloaded: d.overloaded(all)}
+	r.CutsService = len(in.Previous) > 0 && !d.clean(in.Previous)
+	for _, p := range in.Proposed {
+		if p.Limit > 0 {
+			d.assumesCapacity = p.Assumed
+			planner := d.newPlanner(in.Previous)
+			running := planner.running()
+			// The flood's packets count, and not the present ones: a pause must not raise the limit.
+			other, offered := planner.split(&running)
+			r.Free = planner.line.Free(other, cmp.Or(p.Offered, offered))
+		}
 	}
 	pooled := d.adopt(excess)
 	sampled := sum(excess).sampled
@@ -189,7 +228,7 @@ func (d *derivation) prepare() []*point {
 		}
 	}
 	d.baseline = newBaseline(usual, &d.Baseline, d.Services, d.current)
-	d.shared = d.baseline.assumeShared(d.Shared, d.current[0].Dst)
+	d.baseline.assumeShared(d.Shared, d.current[0].Dst)
 	flows := make(map[flowKey]bool, len(d.current))
 	for i, p := range d.current {
 		p.repeat = flows[p.flow()]
@@ -198,8 +237,12 @@ func (d *derivation) prepare() []*point {
 		p.allowForExport(i)
 	}
 	excess := weigh(d.current, d.baseline.points)
-	markUnwanted(excess, d.Services, d.requests)
+	markUnwanted(excess, slices.Concat(d.Services, d.Demoted), d.requests)
+	if d.Learning {
+		sparePolling(excess, d.Threshold)
+	}
 	d.usual = sum(d.baseline.points).rate
+	d.Line.Usual = cmp.Or(d.Line.Usual, d.usual.Plus(d.Line.Neighbours))
 	d.excess = sum(excess).excess
 	return excess
 }
@@ -253,7 +296,7 @@ func Spares(w Window, declared, matches []flowspec.Match) bool {
 		return true
 	}
 	b := newBaseline(points, &w, declared, points[:1])
-	return b.spares(matches...)
+	return b.spares(matches...) && b.sparesConnections(matches)
 }
 
 // conclude fills in the verdict and the figures.
@@ -261,11 +304,14 @@ func (d *derivation) conclude(r *Result, c cover) {
 	excess := weigh(d.current, d.baseline.points)
 	rest := excess
 	for _, m := range c.signatures {
-		t := sum(filter(rest, func(p *point) bool { return p.MayMatch(&m) }))
+		matched := filter(rest, func(p *point) bool { return p.MayMatch(&m) })
+		t := d.traitsOf(matched)
 		rest = filter(rest, func(p *point) bool { return !p.MayMatch(&m) })
 		hit := d.baseline.matchedBy(m)
 		worst, _ := loss(hit)
 		s := Signature{Match: m, Share: min(t.gain, 1-r.Coverage), Attack: t.excess, Legitimate: sum(hit).rate, ServiceShare: worst}
+		s.Unwanted = share(matched, func(p *point) bool { return p.unwanted }) > mostly
+		s.Recurring = t.recurring && !s.Unwanted && !matched[0].laterFragment()
 		r.Signatures = append(r.Signatures, s)
 		r.Coverage += s.Share
 	}
@@ -280,6 +326,7 @@ func (d *derivation) conclude(r *Result, c cover) {
 	if share(stopped, func(p *point) bool { return p.unwanted }) > nearlyAll-fewUnknown {
 		r.Confidence = ConfidenceUnwanted
 	}
+	r.Harmful = r.Overloaded || r.Confidence == ConfidenceOverload
 	d.explain(r, stopped)
 	left := d.judgeRest(Result{Excess: sum(rest).excess, Baseline: d.usual, Overloaded: r.Overloaded}, c)
 	if left.Verdict != Surge {
@@ -301,29 +348,28 @@ func (d *derivation) judgeRest(r Result, c cover) Result {
 		return r
 	}
 	t := d.traitsOf(excess)
-	overload := 0.0
-	if d.causes(&t, sum(load).rate) {
-		overload = d.overloadBy(&t, sum(load))
-	}
-	// Without a baseline, connections above the capacity more likely mean that the capacity is stated too low.
-	severe := overload > severeOverload && !(d.Learning && t.adaptive())
-	unlimited := t.flowless && !t.familiar && d.exceedsAssumedCapacity(t.totals)
-	// A crowd can pass for flowless if it is large enough, but it uses TCP.
-	severe = severe || (overload > plainOverload && t.flowless && (unlimited || !t.tcp))
+	// What no box separates from the baseline may be a flood too.
+	imitation := d.traitsOf(filter(excess, c.unlimited))
+	imitates := imitation.sampled >= minSamples/2 && d.harmBy(&imitation, sum(filter(load, c.unlimited))) != harmless
 	planner := d.newPlanner(c.signatures)
 	switch {
-	case severe || unlimited || len(c.limitable) > 0:
+	case imitates || len(c.limitable) > 0:
 		r.Verdict = Inseparable
 		r.Flooded = true
+		r.Harmful = true
 		r.Confidence = ConfidenceRelief
 		if d.Learning {
 			r.Confidence = ConfidenceNoHistory
 		}
 		floods := c.limitable
-		if severe {
+		if imitates {
 			floods = d.floods(c, excess, sum(load).rate)
 		}
+		planner.mayDiscard = d.harmed && t.senders == Flowless
 		r.Proposals = planner.relieve(floods)
+		if len(r.Proposals) == 1 && r.Proposals[0].Separable {
+			r.Confidence = ConfidenceOverload
+		}
 	case len(c.doubtful) > 0:
 		r.Verdict = Doubtful
 		r.Confidence = ConfidenceDoubtful
@@ -331,11 +377,10 @@ func (d *derivation) judgeRest(r Result, c cover) Result {
 		prepared := planner.evaluate(plan{discards: c.doubtful})
 		nothing := planner.evaluate(plan{})
 		r.Proposals = planner.proposals(&prepared, &nothing)
-	case overload > plainOverload:
+	case d.overloaded(sum(load)) && planner.line.burdenedBy(&t, sum(load).rate):
 		r.Verdict = Doubtful
 		r.Confidence = ConfidenceDoubtful
 		r.Proposals = planner.relieve(d.floods(c, excess, sum(load).rate))
-		r.Proposals = r.Proposals[max(len(r.Proposals)-1, 0):] // the rate limit, if there is one
 	}
 	d.explain(&r, excess)
 	return r

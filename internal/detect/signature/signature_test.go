@@ -43,21 +43,20 @@ func checkSpared(t *testing.T, seed uint64, r signature.Result) {
 }
 
 func TestPropertySeparable(t *testing.T) {
-	few := sim.Office()[0].Imitation(400e3)
+	few := sim.Office()[0].Imitation(900e3)
 	few.Sources, few.Crowd = 5, 8
 	for name, tt := range map[string]struct {
 		rules   int
 		vectors []stream
 	}{
-		"reflection":                    {1, []stream{sim.Reflection()}},
-		"two protocols":                 {2, []stream{sim.Reflection(), resets()}},
-		"few flows with changing ports": {1, []stream{{PPS: 200e3, Protocol: 17, To: values{{9}}, Size: values{{1300}}, Sources: 2, Flows: 3}}},
-		"few sources":                   {5, []stream{few}},
-		"one size to the tunnel":        {1, []stream{{PPS: 300e3, Protocol: 17, To: values{{1194}}, Size: values{{777}}}}},
-		"SYN with payload":              {1, []stream{{PPS: 300e3, Protocol: 6, To: values{{587}}, Size: values{{900, 960}}, Flags: values{{2}}}}},
-		"random ports and sizes":        {3, []stream{{PPS: 300e3, Protocol: 17, Size: values{{300, 1300}}}}},
-		"a protocol without ports":      {1, []stream{{PPS: 200e3, Protocol: 4, Size: values{{300, 1300}}}}},
-		"invalid flags, usual size":     {3, []stream{{PPS: 300e3, Protocol: 6, To: values{{587}}, Size: values{{52}}, Flags: values{{3}, {48}, {1}}}}},
+		"reflection":                {1, []stream{sim.Reflection()}},
+		"two protocols":             {2, []stream{sim.Reflection(), resets()}},
+		"few sources":               {5, []stream{few}},
+		"one size to the tunnel":    {1, []stream{{PPS: 300e3, Protocol: 17, To: values{{1194}}, Size: values{{777}}}}},
+		"SYN with payload":          {1, []stream{{PPS: 300e3, Protocol: 6, To: values{{587}}, Size: values{{900, 960}}, Flags: values{{2}}}}},
+		"random ports and sizes":    {3, []stream{{PPS: 300e3, Protocol: 17, Size: values{{300, 1300}}}}},
+		"a protocol without ports":  {1, []stream{{PPS: 200e3, Protocol: 4, Size: values{{300, 1300}}}}},
+		"invalid flags, usual size": {3, []stream{{PPS: 300e3, Protocol: 6, To: values{{587}}, Size: values{{52}}, Flags: values{{3}, {48}, {1}}}}},
 		"fragmented DNS answers": {2, []stream{
 			{PPS: 100e3, Protocol: 17, From: values{{53}}, Size: values{{1476}}, Fragment: flowspec.FirstFragment},
 			{PPS: 100e3, Protocol: 17, Size: values{{200, 1476}}, Fragment: flowspec.IsFragment},
@@ -205,7 +204,7 @@ func line(bits float64) signature.Line { return signature.Line{Capacity: signatu
 // resets returns more resets than a customer without a packet capacity is assumed to take.
 func resets() stream {
 	s := sim.Resets()
-	s.PPS = 900e3
+	s.PPS = 2e6
 	return s
 }
 

@@ -13,6 +13,10 @@ const (
 	manyNetworks = 100
 	// manyFlows is the effective number of 5-tuples from which packets no longer look like parts of conversations.
 	manyFlows = 20000
+	// manyConnections replaces it for TCP segments and at high rates: a crowd or a batch farm has tens of thousands of connections.
+	manyConnections = 200000
+	// slowestFlow is the packet rate of a flow below which it carries no conversation.
+	slowestFlow = 5
 	// bulkLength is the mean packet length from which traffic can be a data transfer.
 	bulkLength = 600
 	// unseenPairs are added to the pairs of samples that share a flow or a network, so that a few samples do not pass for diverse.
@@ -25,19 +29,25 @@ const (
 // traits is how traffic behaves, as opposed to what its headers say.
 type traits struct {
 	totals
-	sources     int  // in the samples
-	distributed bool // it comes from all over the Internet
-	flowless    bool // 5-tuples hardly repeat
-	familiar    bool // most of it comes from a few networks that the baseline knows
-	bulk        bool // its packets are large
-	tcp         bool
+	senders   Senders
+	sources   int  // in the samples
+	recurring bool // the samples prove that flows recur; with few samples, senders are only presumed to have flows
+	familiar  bool // most of it comes from a few networks that the baseline knows
+	requested bool // outbound samples show that the targets ask for it
+	novel     bool // a box separates it from the baseline
+	bulk      bool // its packets are large
+	tcp       bool
 }
 
-// adaptive reports whether the traffic may be conversations that slow down on a full line: connections, or transfers from few networks.
-func (t *traits) adaptive() bool { return !t.flowless && (t.tcp || !t.distributed) }
+// provenExcess returns the lower confidence bound of the excess.
+func (t *traits) provenExcess() Rate {
+	return lowerBound(t.rate, t.variance).Times(t.excess.shareOf(t.rate))
+}
 
 // traitsOf estimates the number of flows and networks from how often two samples share one, which does not depend on the sampling rate.
 func (d *derivation) traitsOf(points []*point) traits {
+	t := traits{totals: sum(points), sources: countSources(points), requested: d.requests(points) == asked}
+	points = d.withPorts(points)
 	flows := map[flowKey]float64{}
 	networks := map[netip.Prefix]float64{}
 	var packets, flowPairs, networkPairs float64
@@ -55,13 +65,37 @@ func (d *derivation) traitsOf(points []*point) traits {
 	unseen := unseenPairs * packets * packets / float64(len(points)*len(points))
 	known := d.baseline.networks()
 
-	t := traits{totals: sum(points), sources: countSources(points)}
-	t.distributed = pairs > manyNetworks*(networkPairs+unseen)
-	t.flowless = pairs > manyFlows*(flowPairs+unseen)
-	t.familiar = !t.distributed && share(points, func(p *point) bool { return known[p.network(22, 48)] }) > 0.5
+	distributed := pairs > manyNetworks*(networkPairs+unseen)
+	segments := share(points, (*point).established) > 0.5
+	mostFlows := min(max(t.rate.Packets/slowestFlow, manyFlows), manyConnections)
+	if segments {
+		mostFlows = manyConnections
+	}
+	switch {
+	case pairs > mostFlows*(flowPairs+unseen):
+		t.senders = Flowless
+	case distributed:
+		t.senders = ManyNetworks
+	default:
+		t.senders = FewNetworks
+	}
+	t.recurring = pairs < mostFlows*LowerBound(flowPairs, flowPairs*unseen)
+	t.familiar = !distributed && share(points, func(p *point) bool { return known[p.network(22, 48)] }) > 0.5
 	t.bulk = t.excess.Bits > 8*bulkLength*t.excess.Packets
 	t.tcp = share(points, func(p *point) bool { return p.Protocol == protoTCP }) > 0.5
 	return t
+}
+
+// withPorts replaces later fragments by the first ones, if there are any. Without ports, all datagrams of a source look like one flow.
+func (d *derivation) withPorts(points []*point) []*point {
+	out := filter(points, func(p *point) bool { return !p.laterFragment() })
+	if len(out) == 0 && len(points) > 0 {
+		out = filter(d.current, func(p *point) bool { return p.Protocol == points[0].Protocol && p.startsFragments() })
+	}
+	if len(out) < minSamples/2 {
+		return points
+	}
+	return out
 }
 
 func countSources(points []*point) int {

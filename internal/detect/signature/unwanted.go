@@ -138,28 +138,38 @@ func markUnwanted(excess []*point, declared []flowspec.Match, requests func([]*p
 	}
 }
 
+// sparePolling unmarks the answers of amplifiers while they are many packets but few bits. Without a baseline, they cannot be told
+// from those of devices that the customer has always polled.
+func sparePolling(excess []*point, threshold Rate) {
+	answers := filter(excess, func(p *point) bool { return p.unwanted && p.Protocol == protoUDP })
+	if sum(answers).rate.Bits >= threshold.Bits {
+		return
+	}
+	for _, p := range answers {
+		p.unwanted = false
+	}
+}
+
 // withoutUnwanted returns a baseline without the traffic that nobody wants, so that neither scans nor a weak probe become a service.
-// What the customer declares stays, and so do a few sources that send all the time, such as devices that are polled by SNMP.
+// What the customer declares stays, and so do sources that keep sending, such as devices that are polled by SNMP.
 func withoutUnwanted(points []*point, declared []flowspec.Match, seconds float64) []*point {
 	suspect := func(p *point) bool {
 		scan := p.invalidTCP() && (p.handshake() == 0 || p.Length <= p.ipHeader()+20)
 		return (p.amplified() || scan) && !matchesAny(declared, p)
 	}
-	periods := map[flowKey]period{}
-	sender := func(p *point) flowKey { return flowKey{src: p.Src, srcPort: p.SrcPort, protocol: p.Protocol} }
-	for _, p := range filter(points, suspect) {
-		periods[sender(p)] = periods[sender(p)].with(p)
-	}
-	steady := map[flowKey]bool{}
-	senders := map[uint16]int{} // by source port
-	for key, seen := range periods {
-		if key.protocol == protoUDP && seen.samples >= serviceFlows && seen.length() > (1-steadyShare)*seconds {
-			steady[key] = true
-			senders[key.srcPort]++
+	periods := map[uint16]period{} // by source port, of the samples whose sender was seen before
+	seen := map[flowKey]bool{}
+	for _, p := range filter(points, (*point).amplified) {
+		sender := flowKey{src: p.Src, srcPort: p.SrcPort}
+		if seen[sender] || p.Count > 1 {
+			periods[p.SrcPort] = periods[p.SrcPort].with(p)
 		}
+		seen[sender] = true
 	}
 	drop := func(p *point) bool {
-		return suspect(p) && !(steady[sender(p)] && senders[p.SrcPort] <= manyReflectors)
+		repeats := periods[p.SrcPort]
+		steady := p.Protocol == protoUDP && repeats.length() > min(seconds/2, longestBurst)
+		return suspect(p) && !steady
 	}
 	var first, dropped float64
 	for _, p := range points {

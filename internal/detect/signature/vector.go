@@ -69,6 +69,7 @@ func noun(v attack.Vector) string {
 // explain names the main vectors of the points, and compares them with the baseline.
 func (d *derivation) explain(r *Result, points []*point) {
 	t := d.traitsOf(points)
+	r.Senders = t.senders
 	conclusion := d.conclusion(r, points)
 	// Fragments go by the name of the packets that they complete.
 	if named := filter(points, func(p *point) bool { return !p.laterFragment() }); sum(named).gain > sum(points).gain/10 {
@@ -99,6 +100,9 @@ func (d *derivation) conclusion(r *Result, points []*point) string {
 	case Surge:
 		return " It looks like a legitimate surge."
 	case Doubtful:
+		if d.Health >= Impaired {
+			return " It may be legitimate, but the usual traffic suffers beside it."
+		}
 		if !r.Overloaded {
 			return " It may be legitimate, and overloads nothing for certain."
 		}
@@ -111,8 +115,15 @@ func (d *derivation) conclusion(r *Result, points []*point) string {
 			return " It overloads the line, and there is no baseline yet: what dominates it is limited to the free capacity."
 		}
 		p := r.Proposals[0]
-		return fmt.Sprintf(" It overloads the line, and no rule is sure to spare all legitimate traffic: an estimated %s of that arrives "+
-			"with the proposed rules, %s without.", format.Percent(p.With), format.Percent(p.Without))
+		why := "It overloads the line, and no rule is sure to spare all legitimate traffic"
+		switch {
+		case p.Assumed && !d.harmed:
+			why = "It exceeds what the customer is assumed to take (state its capacity and packet_capacity), so it is only limited"
+		case r.Senders != Flowless:
+			why = "It overloads the line, but its senders may be legitimate, so they are limited to the free capacity"
+		}
+		return fmt.Sprintf(" %s: an estimated %s of the usual traffic arrives with the proposed rules, %s without.",
+			why, format.Percent(p.With), format.Percent(p.Without))
 	default:
 	}
 	text := " It overloads the customer."

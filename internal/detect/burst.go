@@ -1,0 +1,50 @@
+package detect
+
+import (
+	"slices"
+
+	"github.com/tidegate/tidegate/internal/detect/signature"
+)
+
+// longestBurst is the time, in seconds, that a load must exceed to count as harmful. A burst of two seconds touches three ticks.
+const longestBurst = 3.5
+
+// surge is a site's traffic above the usual one during a tick.
+type surge struct {
+	at      float64 // Detector.observed
+	seconds float64 // of the tick, or of the flows that were exported in it
+	bits    float64 // per second on the wire
+}
+
+// noteSurge records a tick of an episode. The record outlives the episode, so that the pulses of a pulse wave add up.
+func (s *site) noteSurge(samples []sample, at, elapsed float64) {
+	var bits, bitSeconds float64
+	for i := range samples {
+		x := &samples[i]
+		bits += x.volume().Wire()
+		bitSeconds += x.volume().Wire() * max(float64(x.span)-float64(x.waited), elapsed)
+	}
+	s.surges = slices.DeleteFunc(s.surges, func(old surge) bool { return at-old.at > endAfter })
+	if excess := bits/elapsed - s.episode.reference.load.Wire(); excess > 0 {
+		s.surges = append(s.surges, surge{at: at, seconds: bitSeconds / bits, bits: excess})
+	}
+}
+
+// surgeTime returns for how many seconds the surges have been overloads, or at least half as high as the highest one since a time.
+func surgeTime(surges []surge, since, capacity float64) (seconds float64) {
+	level := 0.0
+	for _, s := range surges {
+		if s.at > since {
+			level = max(level, s.bits/2)
+		}
+	}
+	if capacity > 0 {
+		level = min(level, signature.TransferMargin*capacity)
+	}
+	for _, s := range surges {
+		if s.bits >= level {
+			seconds += s.seconds
+		}
+	}
+	return seconds
+}

@@ -1,0 +1,114 @@
+package detect
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+
+	"github.com/tidegate/tidegate/internal/detect/signature"
+	"github.com/tidegate/tidegate/internal/format"
+)
+
+// leastHeadroom is how many times its usual traffic a line is taken to carry, however deeply that has fallen.
+const leastHeadroom = 1.25
+
+// contradiction is a setting that measurements contradict, and the capacity that they suggest, in bits per second.
+type contradiction struct {
+	kind     signature.Contradiction
+	capacity float64
+}
+
+func (c contradiction) String() string {
+	switch c.kind {
+	case signature.CapacityTooLow:
+		return fmt.Sprintf("The line seems to carry %s, more than its capacity: check the capacity and the sampling rate.", format.Rate(c.capacity))
+	case signature.CapacityTooHigh:
+		return fmt.Sprintf("The line takes only an estimated %s: correct the customer's capacity.", format.Rate(c.capacity))
+	case signature.WrongSamplingRate:
+		return "The flows show far more traffic than the port's counters: check the sampling rate."
+	}
+	return ""
+}
+
+// line returns the site's line with its usual load. The site must have an episode.
+func (s *site) line() signature.Line {
+	return signature.Line{Capacity: signature.Rate{Bits: s.port.capacity(s.Capacity), Packets: s.PacketCapacity}, Usual: s.episode.reference.load}
+}
+
+// utilization returns a load in multiples of the capacity of the site's line; 0 if that is unknown.
+func (s *site) utilization(load signature.Rate) float64 {
+	line := signature.Line{Capacity: signature.Rate{Bits: s.port.capacity(s.Capacity), Packets: s.PacketCapacity}}
+	return line.Utilization(load)
+}
+
+// narrowerCapacity estimates a line's capacity from the share of its usual traffic that a load leaves. All rates are bits per second on
+// the wire. It returns 0 if the capacity so far, which may be 0, explains the loss, or if too little is new to have caused it.
+func narrowerCapacity(capacity, load, usual, left float64) float64 {
+	added := load - left*usual
+	explained := capacity > 0 && added+usual > signature.CrowdMargin*capacity
+	if explained || added < usual/2 {
+		return 0
+	}
+	return max(load*left, leastHeadroom*usual)
+}
+
+// measureHarm finds the site's health, and corrects the capacity of its line if the usual traffic fails below it.
+func (a *analysis) measureHarm() {
+	s := a.site
+	e := s.episode
+	capacity := s.port.capacity(s.Capacity)
+	acting := slices.ContainsFunc(s.attacks, (*incident).acts)
+	lasted := surgeTime(s.surges, a.observed-a.current.Seconds, capacity)
+	a.brief = lasted < longestBurst
+	usual := a.trend(e.age, func(*sample) bool { return true })
+	a.health = healthOf(usual, s.port.health(s.Capacity), lasted)
+	if !acting {
+		e.capacity = 0
+	} else if a.health == signature.Healthy { // that may be owed to the rules
+		a.health = signature.Pending
+	}
+	load := e.load.passing
+	a.contradiction = s.port.contradiction(s.Capacity)
+	if a.health == signature.Healthy && a.contradiction.kind == "" && capacity > 0 && load.Wire() > signature.TransferMargin*capacity {
+		a.contradiction = contradiction{signature.CapacityTooLow, load.Wire()}
+	}
+	if !usual.fallen || s.circuit.full() {
+		return
+	}
+	settled := s.settledFor()
+	if s.limited() { // the line stays nearly full, so senders take longer to recover
+		settled -= settleTime
+	}
+	usual = a.trend(settled, e.reference.mice())
+	notBack := s.limited() && usual.fallen && settled >= filterDelay
+	if !usual.collapsed() && !notBack {
+		return
+	}
+	narrower := narrowerCapacity(cmp.Or(e.capacity, capacity), load.Wire(), e.reference.load.Wire(), usual.left)
+	if narrower == 0 || narrower == e.capacity {
+		return
+	}
+	e.capacity = narrower
+	for _, attack := range s.attacks {
+		if p := attack.parts[limitPart]; p != nil {
+			p.filtered = 0
+			attack.revise("the usual traffic did not return under the rate limit")
+		}
+	}
+}
+
+// noteContradiction adds to a result what the measurements say against the settings.
+func (a *analysis) noteContradiction(r *signature.Result) {
+	c := a.contradiction
+	if measured := a.site.episode.capacity; measured > 0 && r.Harmful {
+		c = contradiction{signature.CapacityTooHigh, measured}
+	}
+	if c.kind != "" {
+		r.Contradiction = c.kind
+		r.MeasuredCapacity = c.capacity
+		r.Explanation += " " + c.String()
+	}
+	if r.Rest != nil {
+		a.noteContradiction(r.Rest)
+	}
+}

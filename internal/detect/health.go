@@ -1,0 +1,197 @@
+package detect
+
+import (
+	"math"
+	"slices"
+
+	"github.com/tidegate/tidegate/internal/detect/signature"
+)
+
+// TCP and QUIC slow down when they lose packets, and flow samples show that even though they are taken in front of the line. So the
+// connections that a customer had just before an episode measure whether it is harmed, and whether a rule has helped.
+
+const (
+	// fallenShare is the part of the usual traffic below which it has fallen. A flood of 0.9 times the line left 0.6 of Linux TCP.
+	fallenShare = 0.8
+	// collapsedShare is less than legitimate load leaves of it: crowds and parallel transfers left 0.41 to 0.55.
+	collapsedShare = 0.4
+	// fallErrors is by how many standard errors it must have fallen. Chance does that once in 30,000 looks.
+	fallErrors = 4
+	// witnessSamples is how many samples must be expected for their absence to be noticed.
+	witnessSamples = 20
+	// elephantShare is the part of the usual traffic from which a single source could cause a fall by ending its transfer.
+	elephantShare = 0.1
+)
+
+// reference is a site's traffic shortly before its excess. The baseline cannot serve: it is the mean of day and night.
+type reference struct {
+	responsive pool
+	load       signature.Rate // of all traffic
+	span       float64        // of the longest flow record, in seconds
+	taken      float64        // episode.age
+}
+
+// takeReference reads the samples that wait to be learned, without the last seconds, in which the excess began.
+func (d *Detector) takeReference(s *site) {
+	e := s.episode
+	ref := reference{taken: e.age}
+	var all pool
+	for _, z := range s.zones {
+		ref.load = ref.load.Plus(z.baselineRate)
+		recent := pool{slices.Concat(z.pending[1].Samples, z.pending[0].Samples), z.pending[1].Seconds + z.pending[0].Seconds - shortWindow}
+		recent.Samples = slices.DeleteFunc(recent.Samples, func(x sample) bool { return float64(x.Learned) > d.observed-1-shortWindow })
+		if !d.tooShort(z.baseline) {
+			all.add(recent)
+		}
+	}
+	var load signature.Rate
+	variance := 0.0
+	ref.responsive.Seconds = all.Seconds
+	for _, x := range all.Samples {
+		rate := x.volume().Times(1 / all.Seconds)
+		load = load.Plus(rate)
+		variance += rate.Bits * rate.Bits
+		ref.span = max(ref.span, float64(x.span))
+		if x.responsive() {
+			x.Weight *= float32(all.Seconds / max(float64(x.span), all.Seconds))
+			ref.responsive.Samples = append(ref.responsive.Samples, x)
+		}
+	}
+	// The baseline has more samples, so it stands unless the recent load clearly differs.
+	if len(all.Samples) >= witnessSamples && math.Abs(load.Bits-ref.load.Bits) > fallErrors*math.Sqrt(variance) {
+		ref.load = load
+	}
+	ref.responsive.Samples = slices.Clone(e.thin(ref.responsive.Samples, enoughSamples))
+	e.reference = ref
+}
+
+func (s *sample) responsive() bool {
+	expanded := s.expand()
+	return expanded.Responsive()
+}
+
+// serviceID names the service of a connection by its lower port.
+type serviceID struct {
+	protocol uint8
+	port     uint16
+	client   bool // the port is the peer's
+}
+
+func (s *sample) service() serviceID {
+	return serviceID{s.Protocol, min(s.SrcPort, s.DstPort), s.SrcPort < s.DstPort}
+}
+
+// trend is how some usual traffic has changed.
+type trend struct {
+	left     float64 // share of its packet rate
+	measured bool    // there are enough samples to notice a collapse
+	fallen   bool    // by more than sampling explains
+}
+
+func (t trend) collapsed() bool { return t.fallen && t.left < collapsedShare }
+
+// trendOf compares the selected samples of two periods. Services that have grown are left out, since they hold new traffic.
+func trendOf(before, now pool, selected func(*sample) bool) trend {
+	type count struct{ before, beforeVariance, now, samples float64 } // packets in the length of the later period
+	var counts []count
+	index := map[serviceID]int{}
+	for i := range before.Samples {
+		s := &before.Samples[i]
+		if !selected(s) {
+			continue
+		}
+		if _, known := index[s.service()]; !known {
+			index[s.service()] = len(counts)
+			counts = append(counts, count{})
+		}
+		c := &counts[index[s.service()]]
+		packets := float64(s.Weight) * now.Seconds / before.Seconds
+		c.before += packets
+		c.beforeVariance += packets * packets
+	}
+	meanWeight := 0.0
+	for i := range now.Samples {
+		s := &now.Samples[i]
+		meanWeight += float64(s.Weight) / float64(len(now.Samples))
+		if at, known := index[s.service()]; known && s.responsive() && selected(s) {
+			counts[at].now += float64(s.Weight)
+			counts[at].samples++
+		}
+	}
+	var all count
+	for _, c := range counts {
+		if grown := c.samples >= witnessSamples && c.now > 2*c.before; !grown {
+			all = count{all.before + c.before, all.beforeVariance + c.beforeVariance, all.now + c.now, all.samples + c.samples}
+		}
+	}
+	if all.before == 0 || meanWeight == 0 {
+		return trend{}
+	}
+	// The square root of a count has a variance of a quarter of a sample's weight, however few samples there are.
+	weight := (all.now + meanWeight) / (all.samples + 1)
+	standardError := math.Sqrt(weight+all.beforeVariance/all.before) / 2
+	return trend{
+		left:     all.now / all.before,
+		measured: all.before >= witnessSamples*weight,
+		fallen:   math.Sqrt(fallenShare*all.before)-math.Sqrt(all.now) > fallErrors*standardError,
+	}
+}
+
+// trend returns the trend of the selected usual traffic that no rule matches, within the last seconds. It tries short windows first,
+// which show a deep fall soonest.
+func (a *analysis) trend(seconds float64, selected func(*sample) bool) (t trend) {
+	e := a.site.episode
+	outdated := e.age-e.reference.taken > usualTime
+	lacksFlows := slices.ContainsFunc(a.site.zones, func(z *zone) bool { return z.inGap || z.lacksExporter })
+	if outdated || lacksFlows || seconds < max(shortWindow, e.reference.span) {
+		return t
+	}
+	unmatched := func(s *sample) bool {
+		_, p := a.site.covering(s, false)
+		return p == nil && selected(s)
+	}
+	for _, window := range []float64{shortWindow, reportInterval, longWindow} {
+		t = trendOf(e.reference.responsive, a.window(max(min(window, seconds), e.reference.span)), unmatched)
+		if t.fallen || window >= seconds {
+			break
+		}
+	}
+	return t
+}
+
+// window returns the site's traffic of the last seconds.
+func (a *analysis) window(seconds float64) pool {
+	if _, known := a.windows[seconds]; !known {
+		a.windows[seconds] = a.site.episode.current(seconds)
+	}
+	return a.windows[seconds]
+}
+
+// mice selects the samples of all sources but the largest of the reference.
+func (r *reference) mice() func(*sample) bool {
+	bySource := map[[16]byte]float32{}
+	var all float32
+	for _, s := range r.responsive.Samples {
+		bySource[s.Src] += s.Weight
+		all += s.Weight
+	}
+	return func(s *sample) bool { return bySource[s.Src] <= elephantShare*all }
+}
+
+// healthOf combines the trend of the usual traffic with what the port says, after new traffic has run for some seconds.
+// A fall outweighs a port with room, since the bottleneck may lie behind the port.
+func healthOf(usual trend, port signature.Health, seconds float64) signature.Health {
+	switch {
+	case usual.collapsed():
+		return signature.Collapsed
+	case usual.fallen:
+		return max(port, signature.Impaired)
+	case port != signature.Unmeasured:
+		return port
+	case usual.measured && seconds >= settleTime:
+		return signature.Healthy
+	case seconds < 2*settleTime:
+		return signature.Pending
+	}
+	return signature.Unmeasured
+}

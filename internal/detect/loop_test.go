@@ -1,0 +1,366 @@
+package detect
+
+import (
+	"maps"
+	"net/netip"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/internal/detect/signature"
+	"github.com/tidegate/tidegate/internal/flow/decode"
+	"github.com/tidegate/tidegate/internal/lab/sim"
+)
+
+// loop is a customer with a line of 1 Gbps, whose downloads (300 Mbps) and web server react to congestion and to the rules.
+type loop struct {
+	*world
+	rules   map[string]Report
+	history []Report // those that changed the rules
+	load    float64  // of the line in the last second, in multiples of its capacity
+	stalled func() bool
+}
+
+func downloads() sim.Stream {
+	return sim.Stream{PPS: 25e3, Protocol: 6, From: sim.Values{{443}}, Size: sim.Values{{1500}}, Flags: sim.Values{{16}}, Crowd: 11, Sources: 500, Flows: 900}
+}
+
+func visitors() sim.Stream {
+	return sim.Stream{PPS: 20e3, Protocol: 6, To: sim.Values{{443}}, Size: sim.Values{{52}}, Flags: sim.Values{{16}}, Crowd: 12, Sources: 500, Flows: 900}
+}
+
+func ackFlood(length int) sim.Stream {
+	return sim.Stream{PPS: 700e3, Protocol: 6, To: sim.Values{{443}}, Size: sim.Values{{length}}, Flags: sim.Values{{16}}}
+}
+
+func newLoop(t *testing.T, statedCapacity float64) *loop {
+	t.Helper()
+	l := &loop{world: newWorld(t, "{}"), rules: map[string]Report{}, stalled: func() bool { return false }}
+	l.change(func(c *Customer) { c.Capacity = statedCapacity })
+	l.run(100)
+	return l
+}
+
+func (l *loop) change(edit func(*Customer)) {
+	c := l.customers[0]
+	edit(&c)
+	l.SetCustomers([]Customer{c})
+}
+
+// passes returns the share of a stream of one packet length that the rules let pass.
+func (l *loop) passes(s sim.Stream) float64 {
+	packet := newSample(flowOf(s.Draw(l.random, host, 1)))
+	share := 1.0
+	for _, r := range l.rules {
+		if packet.matches(r.Result.Matches()) {
+			return 0
+		}
+		for _, p := range r.Result.Proposals {
+			if packet.matches(p.Matches) {
+				share = min(share, p.Limit/float64(len(p.Matches))/rateOfStream(s).Bits)
+			}
+		}
+	}
+	return share
+}
+
+func rateOfStream(s sim.Stream) signature.Rate {
+	return signature.Rate{Bits: 8 * s.PPS * float64(s.Size[0][0]), Packets: s.PPS}
+}
+
+// run plays an event, and returns the highest load of the line.
+func (l *loop) run(seconds int, event ...sim.Stream) (peak float64) {
+	for range seconds {
+		l.usual = []sim.Stream{downloads(), visitors()}
+		usual := rateOfStream(downloads()).Plus(rateOfStream(visitors())).Wire() / 1e9
+		l.load = usual
+		for _, s := range event {
+			l.load += l.passes(s) * rateOfStream(s).Wire() / 1e9
+		}
+		peak = max(peak, l.load)
+		for i := range l.usual {
+			l.usual[i].PPS *= min(max(1-(l.load-1)/usual, 0.1), 1)
+		}
+		if l.stalled() {
+			l.usual[1].PPS /= 50
+		}
+		for _, r := range l.play(1, host, event...) {
+			if _, known := l.rules[r.ID]; r.Result.Verdict != signature.Doubtful && (!known || r.Ended || r.Revision != "") {
+				l.history = append(l.history, r)
+			}
+			l.rules[r.ID] = r
+		}
+		maps.DeleteFunc(l.rules, func(_ string, r Report) bool { return r.Ended || r.Result.Verdict == signature.Doubtful })
+	}
+	return peak
+}
+
+// plant starts a discard as if the detector had derived it.
+func (l *loop) plant(t *testing.T, text string, flood sim.Stream) {
+	t.Helper()
+	m, err := flowspec.ParseMatch("ipv4 " + text)
+	if err != nil {
+		t.Fatal(err)
+	}
+	a := newIncident("planted", false)
+	a.targets = []netip.Prefix{host}
+	a.setSignatures(signature.Result{
+		Verdict: signature.Separable, Confidence: signature.ConfidenceOverload, Excess: rateOfStream(flood),
+		Signatures: []signature.Signature{{Match: m, Attack: rateOfStream(flood)}},
+	})
+	l.moveAttack(a)
+	l.run(1, flood)
+	if l.passes(flood) > 0 {
+		t.Fatal("the planted rule is not in force")
+	}
+}
+
+func (l *loop) wantLimit(t *testing.T, flood sim.Stream) {
+	t.Helper()
+	l.run(1, flood)
+	if l.passes(flood) == 0 || l.load > 1.02 || l.load < 0.85 {
+		t.Fatalf("the line's load is %.2f, want a limit at the free capacity: %+v", l.load, l.history)
+	}
+}
+
+func (l *loop) wantRevision(t *testing.T, words string) {
+	t.Helper()
+	if !slices.ContainsFunc(l.history, func(r Report) bool { return strings.Contains(r.Revision, words) }) {
+		t.Errorf("no revision says %q: %+v", words, l.history)
+	}
+}
+
+func TestWrongFirstRuleIsRevised(t *testing.T) {
+	for name, tt := range map[string]struct {
+		match  string
+		flood  sim.Stream
+		stalls bool
+		reason string
+	}{
+		"connections need a packet that no sample showed": {"proto tcp dport 443 len 700", ackFlood(700), true, "make no progress"},
+		"connections need a full segment":                 {"proto tcp dport 443 len 1500", ackFlood(1500), false, "cuts a legitimate service"},
+		"the senders may be a crowd":                      {"proto esp", tunnels(300e3), false, "recurring flows"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			l := newLoop(t, 1e9)
+			l.stalled = func() bool { return tt.stalls && l.passes(tt.flood) == 0 }
+			l.plant(t, tt.match, tt.flood)
+			peak := l.run(28, tt.flood)
+			l.wantLimit(t, tt.flood)
+			l.wantRevision(t, tt.reason)
+			if peak > 1.02 {
+				t.Errorf("the load reached %.2f during the revision", peak)
+			}
+		})
+	}
+}
+
+func TestTooWideRuleBecomesNarrower(t *testing.T) {
+	l := newLoop(t, 1e9)
+	l.plant(t, "proto tcp dport 443", ackFlood(700))
+	l.run(28, ackFlood(700))
+	if l.passes(visitors()) < 1 || l.load > 1.02 {
+		t.Errorf("load %.2f with %+v", l.load, l.rules)
+	}
+	l.wantRevision(t, "cuts a legitimate service")
+}
+
+func TestFakedLossAndPausesGainOnlyTheFreeCapacity(t *testing.T) {
+	l := newLoop(t, 1e9)
+	flood := ackFlood(700)
+	l.run(40, flood)
+	if l.passes(flood) > 0 || len(l.history) != 1 {
+		t.Fatalf("a discard that works must stay: %+v", l.history)
+	}
+	// The attacker was the server's main client. It stops, and pauses the flood while the rule is revised.
+	l.stalled = func() bool { return true }
+	l.run(25)
+	l.wantLimit(t, flood)
+	l.stalled = func() bool { return false }
+	for range 2 {
+		if peak := max(l.run(60), l.run(15, flood)); peak > 1.02 {
+			t.Errorf("the load reached %.2f after a pause", peak)
+		}
+	}
+	l.wantLimit(t, flood)
+	if len(l.history) > 5 {
+		t.Errorf("%d changes: %+v", len(l.history), l.history)
+	}
+}
+
+func TestVectorsCannotTakeTurns(t *testing.T) {
+	l := newLoop(t, 1e9)
+	esp := tunnels(300e3)
+	gre := esp
+	gre.Protocol = 47
+	l.run(15, esp)
+	l.run(45, gre)
+	if peak := max(l.run(15, esp), l.run(5, esp, gre)); peak > 1.02 {
+		t.Errorf("the load reached %.2f: %+v", peak, l.history)
+	}
+}
+
+func TestBurstsAddUp(t *testing.T) {
+	l := newLoop(t, 1e9)
+	flood := spoofed(500e3)
+	l.run(2, flood)
+	l.run(40)
+	silent(t, l.history)
+	l.run(2, flood)
+	if l.passes(flood) > 0.2 {
+		t.Error("the second burst got no rule")
+	}
+}
+
+func TestFloodOfTheLinesSize(t *testing.T) {
+	for name, flood := range map[string]sim.Stream{"spoofed": spoofed(115e3), "bots": tunnels(125e3)} {
+		l := newLoop(t, 1e9)
+		l.run(20, flood)
+		if l.load > 1.02 || last(t, l.history).Result.Senders == signature.FewNetworks {
+			t.Errorf("%s: load %.2f with %+v", name, l.load, l.history)
+		}
+	}
+}
+
+func TestWrongCapacity(t *testing.T) {
+	for name, stated := range map[string]float64{"missing": 0, "tenfold": 10e9, "double": 2e9} {
+		l := newLoop(t, stated)
+		l.run(40, tunnels(400e3))
+		if r := last(t, l.history).Result; l.load > 1.02 || r.Contradiction != signature.CapacityTooHigh || !r.NeedsPerson() {
+			t.Errorf("%s: load %.2f with %+v", name, l.load, l.history)
+		}
+	}
+	l := newLoop(t, 5e8)
+	transfer := tunnels(75e3)
+	transfer.Sources = 4
+	if r := last(t, l.play(30, host, transfer)).Result; r.Verdict != signature.Doubtful || r.Contradiction != signature.CapacityTooLow {
+		t.Errorf("half: %+v", r)
+	}
+}
+
+func TestPortCountersCorrectTheCapacity(t *testing.T) {
+	l := newLoop(t, 0)
+	l.AddPort("office", l.clock, signature.Port{Speed: 1e9, Load: 3.2e8})
+	l.run(8, tunnels(400e3))
+	l.wantLimit(t, tunnels(400e3))
+
+	l = newLoop(t, 5e8)
+	l.AddPort("office", l.clock, signature.Port{Speed: 1e9, Load: 9e8})
+	l.run(20, tunnels(75e3))
+	silent(t, l.history)
+}
+
+func TestCorrectedSettingsEndARule(t *testing.T) {
+	for name, tt := range map[string]struct {
+		edit func(*Customer)
+		ends bool
+	}{
+		"a capacity with room": {func(c *Customer) { c.Capacity = 10e9 }, true},
+		"one without":          {func(c *Customer) { c.Capacity = 1.2e9 }, false},
+		"trusted sources":      {func(c *Customer) { c.Own.Trusted = []netip.Prefix{prefix("0.0.0.0/0")} }, true},
+	} {
+		l := newLoop(t, 1e9)
+		l.run(10, spoofed(400e3))
+		l.change(tt.edit)
+		l.run(1, spoofed(400e3))
+		if len(l.history) == 0 || (len(l.rules) == 0) != tt.ends {
+			t.Errorf("%s: %+v", name, l.history)
+		}
+	}
+}
+
+func TestRouterThatDropsTooMuch(t *testing.T) {
+	l := newLoop(t, 1e9)
+	flood := sim.Stream{PPS: 400e3, Protocol: 17, To: sim.Values{{7777}}, Size: sim.Values{{1050}}}
+	l.run(6, flood)
+	for _, reason := range []string{"no longer used", "becomes a rate limit"} {
+		r := last(t, l.history)
+		l.inbox.setAnswer(r.ID, answer{known: true, mitigated: true, overreaching: []string{r.Result.Matches()[0].String()}})
+		l.run(3, flood)
+		l.wantRevision(t, reason)
+	}
+	l.wantLimit(t, flood)
+}
+
+func TestServicesAreLearnedBesideASilentExporter(t *testing.T) {
+	w := newWorld(t, "{}")
+	w.export = func(f *decode.Flow) {
+		if f.Protocol == 6 {
+			f.Exporter = router.Next()
+		}
+	}
+	w.play(120, host)
+	w.usual = sim.Office()[2:]
+	w.play(60, host, tunnels(3000))
+	if !slices.ContainsFunc(w.Baseline([]netip.Prefix{host}).Samples, func(s signature.Sample) bool { return s.Protocol == 50 }) {
+		t.Error("the new service is not in the baseline")
+	}
+}
+
+func TestSlowlyReadBacklogProvesNoRate(t *testing.T) {
+	w := learned(t, "{}")
+	w.clock = w.clock.Add(40 * time.Second)
+	silent(t, slices.Concat(w.play(4, host, spoofed(500e3)), w.play(6, host, spoofed(50e3))))
+}
+
+func TestSteadyPollingStays(t *testing.T) {
+	snmp := sim.Stream{PPS: 25e3, Protocol: 17, From: sim.Values{{161}}, Size: sim.Values{{90, 300}}, Crowd: 13, Sources: 40}
+	w := newWorld(t, "{}")
+	silent(t, w.play(120, host, snmp))
+	r := defended(t, w.play(5, host, snmp, sim.Reflection()), host, sim.Reflection())
+	if lost := snmp.Matched(host, r.Result.Matches()); lost > 0 {
+		t.Errorf("%v matches %.2f of the answers", r.Result.Matches(), lost)
+	}
+}
+
+func TestExceptionBounds(t *testing.T) {
+	few := tunnels(200e3)
+	few.Sources = 3
+	for name, tt := range map[string]struct {
+		bounds         Exception
+		traffic        sim.Stream
+		rule, exceeded bool
+	}{
+		"within all":      {Exception{MaxRate: signature.Rate{Bits: 2e9}, MaxSources: 6}, few, false, false},
+		"too many bits":   {Exception{MaxRate: signature.Rate{Bits: 2e9}}, spoofed(400e3), true, true},
+		"too many pps":    {Exception{MaxRate: signature.Rate{Packets: 2e5}}, spoofed(400e3), true, true},
+		"other sources":   {Exception{MaxRate: signature.Rate{Bits: 2e9}, MaxSources: 6}, spoofed(200e3), true, true},
+		"before its time": {Exception{Starts: time.Unix(2e9, 0)}, spoofed(200e3), true, false},
+	} {
+		l := newLoop(t, 1e9)
+		l.except("esp_flood", "ipv4 proto esp")
+		x := &l.sites[0].Exceptions[0]
+		x.MaxRate = tt.bounds.MaxRate
+		x.MaxSources = tt.bounds.MaxSources
+		x.Starts = tt.bounds.Starts
+		l.run(15, tt.traffic)
+		if (len(l.rules) > 0) != tt.rule || (tt.rule && (len(last(t, l.history).Exceeded) > 0) != tt.exceeded) {
+			t.Errorf("%s: %+v", name, l.history)
+		}
+	}
+}
+
+func TestExceptedOverloadIsNotBlamedOnANeighbour(t *testing.T) {
+	w := learned(t, "{}")
+	w.except("esp_flood", "ipv4 proto esp")
+	answers := sim.Stream{PPS: 60e3, Protocol: 17, From: sim.Values{{53}}, Size: sim.Values{{500}}}
+	var reports []Report
+	for range 25 {
+		w.send(prefix("10.1.7.7/32"), answers)
+		reports = append(reports, w.play(1, host, tunnels(200e3))...)
+	}
+	if len(reports) == 0 || slices.ContainsFunc(reports, func(r Report) bool { return r.Result.Verdict != signature.Doubtful }) {
+		t.Errorf("got %+v, want the answers only listed", reports)
+	}
+}
+
+func TestOlderNodesGetSignatures(t *testing.T) {
+	w := learned(t, "{}")
+	w.cluster.legacy = true
+	idle := prefix("10.1.7.7/32")
+	if r := defended(t, w.play(6, idle, tunnels(400e3)), idle, tunnels(400e3)); r.Result.Confidence != 0.9 {
+		t.Errorf("got %+v", r)
+	}
+}

@@ -1,0 +1,147 @@
+package signature
+
+import (
+	"math"
+
+	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/internal/flow/unknown"
+)
+
+// A discard also takes every retransmission, so it costs each connection that needs one matched packet, however few bytes those are.
+
+const (
+	// quicPort is the UDP port of HTTP/3.
+	quicPort = 443
+	// probesPerService is how many connections stand for a service, which resolves a loss of a few percent.
+	probesPerService = 60
+)
+
+// Responsive reports whether the packet belongs to a connection whose sender slows down when it loses packets: TCP or QUIC.
+func (s *Sample) Responsive() bool {
+	if s.Protocol == protoTCP {
+		return s.established()
+	}
+	return s.ports() && (s.SrcPort == quicPort || s.DstPort == quicPort)
+}
+
+// established reports whether the packet may be a segment of an open TCP connection.
+func (s *Sample) established() bool {
+	acknowledges := s.TCPFlags&flowspec.ACK != 0 || s.Unknown.Has(unknown.TCPFlags)
+	return s.Protocol == protoTCP && s.ports() && acknowledges && s.handshake() == 0
+}
+
+// neededBy returns packets without which the i-th connection like a sample cannot start. They may be too rare to be sampled: a file
+// server gets one full segment, that of a TLS ClientHello, for thousands of acknowledgements.
+func neededBy(like *point, i int) []*point {
+	packet := func(length uint32, flags uint16) *point {
+		p := *like
+		p.Length = length
+		p.TCPFlags = flags
+		p.Unknown = 0
+		p.LengthSlack = 0
+		p.Fragment = 0
+		return &p
+	}
+	if like.Protocol == protoUDP {
+		initials := [...]uint32{1200, 1250, 1252, 1350} // datagrams are padded to at least 1,200 octets (RFC 9000 section 14.1)
+		return []*point{packet(like.ipHeader()+8+initials[i%len(initials)], 0)}
+	}
+	mtus := [...]uint32{1500, 1500, 1500, 1500, 1500, 1492, 1480, 1420, 1400, 1280} // Ethernet, PPPoE and tunnels
+	headers := [...]uint32{20, 32, 32}                                              // without and with timestamps
+	return []*point{packet(mtus[i%len(mtus)], flowspec.ACK), packet(like.ipHeader()+headers[i%len(headers)], flowspec.ACK)}
+}
+
+// connections is the traffic of one service with connections.
+type connections struct {
+	points []*point
+	needed [][]*point // for each of probesPerService connections
+	// packets is the mean number of a TCP connection's packets; 0 if no handshake was sampled.
+	packets float64
+}
+
+func (b *baseline) connectionsByService() map[*service]*connections {
+	if b.connections != nil {
+		return b.connections
+	}
+	b.connections = map[*service]*connections{}
+	for _, p := range b.points {
+		carriesConnections := p.Responsive() && (p.Protocol == protoTCP || p.service.port == quicPort)
+		if !carriesConnections || p.service.stray {
+			continue
+		}
+		if b.connections[p.service] == nil {
+			b.connections[p.service] = &connections{}
+		}
+		c := b.connections[p.service]
+		c.points = append(c.points, p)
+	}
+	for s, c := range b.connections {
+		for i := range probesPerService {
+			c.needed = append(c.needed, neededBy(c.points[i*len(c.points)/probesPerService], i))
+		}
+		key := s.serviceKey
+		key.handshake = flowspec.SYN
+		if key.side == sourcePort {
+			key.handshake |= flowspec.ACK
+		}
+		if opened := b.services[key]; opened != nil && opened.rate.Packets > 0 {
+			c.packets = s.rate.Packets / opened.rate.Packets
+		}
+	}
+	return b.connections
+}
+
+// broken returns the share of the connections that need a discarded packet.
+func (c *connections) broken(discarded func(*point) bool) float64 {
+	failed := 0.0
+	for _, packets := range c.needed {
+		if len(filter(packets, discarded)) > 0 {
+			failed++
+		}
+	}
+	var evidence, lost float64
+	for _, p := range c.points {
+		closing := p.TCPFlags&(flowspec.RST|flowspec.FIN) != 0
+		// A rule on addresses or ports takes whole connections, which the needed packets have shown.
+		if !p.assumed && !closing && discarded(p) && !discarded(neededBy(p, 0)[0]) {
+			evidence += p.evidence
+			lost += p.rate.Packets / p.service.rate.Packets
+		}
+	}
+	if evidence < serviceFlows { // any rule hits a sample or two by chance
+		lost = 0
+	}
+	return max(failed/probesPerService, 1-math.Pow(1-min(lost, 1), c.packets))
+}
+
+// sparesConnections reports whether discarding the matches breaks at most maxLoss of the connections of each service.
+func (b *baseline) sparesConnections(matches []flowspec.Match) bool {
+	for _, c := range b.connectionsByService() {
+		if c.broken(func(p *point) bool { return matchesAny(matches, p) }) > maxLoss {
+			return false
+		}
+	}
+	return true
+}
+
+// brokenBy returns the services of which a chain's discards break clearly more connections than packets, each with the share of its
+// passing packets that is still of use.
+func (b *baseline) brokenBy(rules *chain) map[*service]fate {
+	out := map[*service]fate{}
+	for s, c := range b.connectionsByService() {
+		var by uint64
+		discarded := func(p *point) bool {
+			f := rules.fate(p.asExported())
+			if f.passes > 0 || f.redirected > 0 {
+				return false
+			}
+			by = f.by
+			return true
+		}
+		packets := sum(filter(c.points, discarded)).rate.worstShareOf(sum(c.points).rate)
+		if broken := c.broken(discarded); broken > packets+maxLoss {
+			out[s] = fate{passes: (1 - broken) / (1 - packets), by: by}
+		}
+	}
+	return out
+}

@@ -1,0 +1,95 @@
+package signature
+
+// The decision on traffic that someone may want has two steps: does it harm the customer (harms), and which action do its senders
+// permit (actionFor)? Package detect asks afterwards whether the rule has helped.
+
+// Margins, in multiples of the capacity.
+const (
+	// NearlyFull is the load below which a line drops nothing, however much its usual traffic is.
+	NearlyFull = 0.9
+	// CrowdMargin is the demand from which recurring flows from many networks are limited. It allows for a rounded capacity.
+	CrowdMargin = 1.1
+	// TransferMargin is more than parallel transfers offer to a full line. With Linux, 32 BBR streams reached 1.3.
+	TransferMargin = 1.4
+	// unconfirmedMargin is the load that needs no measured harm. Transfers stay below it even if half the true capacity is stated.
+	unconfirmedMargin = 2.6
+)
+
+// Senders classifies the sources of traffic by their behavior.
+type Senders string
+
+// The kinds of senders.
+const (
+	FewNetworks  Senders = "few_networks"  // recurring flows: transfers, tunnels, or a few rented servers
+	ManyNetworks Senders = "many_networks" // recurring flows: a crowd, or bots
+	Flowless     Senders = "flowless"      // 5-tuples do not recur, so the packets belong to no conversation
+)
+
+// Health is what measurements say about the customer's usual traffic beside the new one.
+type Health uint8
+
+// The states of health. The last two are degrees of harm.
+const (
+	Unmeasured Health = iota // there is too little of it
+	Pending                  // the new traffic has only just begun
+	Healthy                  // it has stayed at its level for a while, or the port has room
+	Impaired                 // it has fallen, or the port discards
+	Collapsed                // more so than legitimate load causes
+)
+
+// strain is what some new traffic does to one bottleneck. Loads are in multiples of its capacity.
+type strain struct {
+	offered float64 // the load as sampled
+	proven  float64 // its lower confidence bound
+	// demand is the new traffic plus the usual one. TCP yields to a flood, so the offered load hides how much is missing.
+	demand float64
+	health Health
+	novel  bool // the traffic is unlike every known service
+}
+
+// harms reports whether new traffic needs a rule. The more its senders resemble legitimate ones, the more evidence that takes.
+func harms(who Senders, s strain) bool {
+	switch {
+	case s.proven > unconfirmedMargin:
+		return true
+	case s.offered < NearlyFull:
+		return false
+	case who == Flowless:
+		return s.demand > 1
+	case who == FewNetworks:
+		confirmed := s.health == Collapsed || (s.health == Unmeasured && s.novel)
+		return confirmed && s.proven > TransferMargin
+	}
+	confirmed := s.health >= Impaired || (s.health != Healthy && s.novel)
+	return confirmed && s.demand > CrowdMargin
+}
+
+// harm is how well an overload is established.
+type harm uint8
+
+const (
+	harmless    harm = iota
+	assumedHarm      // only an assumed capacity is exceeded
+	provenHarm       // a stated or measured one is
+)
+
+// action is what becomes of traffic that someone may want.
+type action uint8
+
+const (
+	leave action = iota
+	limit
+	discard
+)
+
+// actionFor chooses the action. Harm does not prove hostility, and a limit at the free capacity is the cheaper mistake: it wastes
+// nothing of the line, and drops nothing after the flood. Expendable says that no legitimate connection needs the matched packets.
+func actionFor(h harm, who Senders, expendable bool) action {
+	switch {
+	case h == harmless:
+		return leave
+	case h == provenHarm && who == Flowless && expendable:
+		return discard
+	}
+	return limit
+}

@@ -1,0 +1,76 @@
+package signature
+
+import (
+	"math"
+	"testing"
+)
+
+// The figures in this file are those of docs/detection.md.
+
+func TestHarmMargins(t *testing.T) {
+	for name, tt := range map[string]struct {
+		who    Senders
+		health Health
+		novel  bool
+		margin float64
+	}{
+		"spoofed packets":                {Flowless, Healthy, false, 1},
+		"a crowd that hurts":             {ManyNetworks, Impaired, false, 1.1},
+		"a sudden crowd of a new kind":   {ManyNetworks, Pending, true, 1.1},
+		"a crowd that hurts nobody":      {ManyNetworks, Healthy, true, 2.6},
+		"a known service's crowd":        {ManyNetworks, Unmeasured, false, 2.6},
+		"few senders that starve others": {FewNetworks, Collapsed, false, 1.4},
+		"few new senders, no evidence":   {FewNetworks, Unmeasured, true, 1.4},
+		"transfers that slow others":     {FewNetworks, Impaired, true, 2.6},
+		"transfers that have just begun": {FewNetworks, Pending, true, 2.6},
+	} {
+		for _, load := range []float64{tt.margin - 0.01, tt.margin + 0.01} {
+			got := harms(tt.who, strain{offered: load, proven: load, demand: load, health: tt.health, novel: tt.novel})
+			if got != (load > tt.margin) {
+				t.Errorf("%s at %.2f times the capacity: harmful is %t", name, load, got)
+			}
+		}
+	}
+	if harms(Flowless, strain{offered: 0.89, demand: 1.2}) || !harms(Flowless, strain{offered: 0.91, demand: 1.2}) {
+		t.Error("demand must count from a load of 90 %")
+	}
+}
+
+func TestOnlyProvenFlowlessHarmIsDiscarded(t *testing.T) {
+	for name, tt := range map[string]struct{ got, want action }{
+		"a spoofed flood":     {actionFor(provenHarm, Flowless, true), discard},
+		"connections need it": {actionFor(provenHarm, Flowless, false), limit},
+		"an assumed capacity": {actionFor(assumedHarm, Flowless, true), limit},
+		"bots or a crowd":     {actionFor(provenHarm, ManyNetworks, true), limit},
+		"a few senders":       {actionFor(provenHarm, FewNetworks, true), limit},
+		"the line has room":   {actionFor(harmless, Flowless, true), leave},
+	} {
+		if tt.got != tt.want {
+			t.Errorf("%s: got %d, want %d", name, tt.got, tt.want)
+		}
+	}
+}
+
+func TestDocumentedFigures(t *testing.T) {
+	gigabit := Line{Capacity: Rate{Bits: 1e9}}
+	large := Line{Capacity: Rate{Bits: 100e9}}
+	busy := Line{Usual: Rate{Bits: 2e9, Packets: 2e5}}
+	var quiet Line
+	for name, tt := range map[string]struct{ got, want float64 }{
+		"100 samples prove":         {LowerBound(1000, 1000*1000/100), 520},
+		"2,000 samples prove":       {LowerBound(1000, 1000*1000/2000), 880},
+		"the shortest frames":       {gigabit.Utilization(Rate{1488095 * 8 * 29, 1488095}), 1},
+		"the longest frames":        {gigabit.Utilization(Rate{81274 * 8 * 1500, 81274}), 1},
+		"a limit on small packets":  {gigabit.Free(Rate{Bits: 4e8}, Rate{8 * 60, 1}), 550e6 * 60 / 98},
+		"the smallest limit":        {gigabit.Free(Rate{Bits: 2e9}, Rate{8 * 1500, 1}), 19.5e6},
+		"assumed bits":              {quiet.Assumed().Capacity.Bits, 1e9},
+		"assumed packets":           {quiet.Assumed().Capacity.Packets, 500e3},
+		"assumed bits, busy":        {busy.Assumed().Capacity.Bits, 4 * 2.06e9},
+		"assumed packets, busy":     {busy.Assumed().Capacity.Packets, 800e3},
+		"assumed packets, 100 Gbps": {large.Assumed().Capacity.Packets, 8.9e6},
+	} {
+		if math.Abs(tt.got/tt.want-1) > 0.005 {
+			t.Errorf("%s: got %g, want %g", name, tt.got, tt.want)
+		}
+	}
+}

@@ -1,0 +1,211 @@
+package detect
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+
+	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/internal/detect/signature"
+)
+
+// Every discard is checked against what happens after it. One that does harm becomes a rate limit, and stays one until the attack ends:
+// so nothing flaps, and a sender that fakes a loss gains only the free capacity.
+
+// settleTime is how many seconds routers and senders get to react to a rule before its effect is judged.
+const settleTime = 8
+
+// aftermath is what is known about a discard in force.
+type aftermath struct {
+	unwanted    bool  // nobody wants what it matches
+	recurring   bool  // it matches recurring flows
+	overreaches bool  // routers drop far more than it should match, and it has no condition left that they may misread
+	service     trend // of the worst-off service on its ports
+	others      trend // of all other usual traffic
+}
+
+// fault returns why a discard must become a rate limit, or nothing if it may stay.
+func (m aftermath) fault() string {
+	switch {
+	case m.overreaches:
+		return "routers drop far more than it should match"
+	case m.unwanted:
+		return ""
+	case m.recurring:
+		return "it matches recurring flows, which may be legitimate"
+	case m.service.collapsed() && !m.others.fallen: // if all traffic suffers, the line is still full
+		return "connections on its ports make no progress"
+	}
+	return ""
+}
+
+// settledFor returns for how many seconds the samples show the effect of the site's present rules. It is negative while rules are
+// only asked for, as in observe mode.
+func (s *site) settledFor() float64 {
+	seconds := s.episode.age
+	for _, a := range s.attacks {
+		for _, p := range a.parts {
+			if p != nil && len(p.matches) > 0 {
+				seconds = min(seconds, p.filtered-settleTime)
+			}
+		}
+	}
+	return seconds
+}
+
+// verify replaces the harmful discards of an attack by a rate limit.
+func (a *analysis) verify(attack *incident) {
+	attack.sinceVerified = 0
+	if attack.link || a.cluster.legacy {
+		return
+	}
+	if p := attack.parts[signaturePart]; p != nil {
+		for _, s := range p.Result.Signatures {
+			matches := []flowspec.Match{s.Match}
+			m := aftermath{unwanted: s.Unwanted, recurring: s.Recurring, overreaches: p.overreaches(s.Match)}
+			if !s.Unwanted {
+				m.service, m.others = a.trendsBeside(attack, p, matches)
+			}
+			if fault := m.fault(); fault != "" {
+				a.demote(attack, signaturePart, matches, fault)
+			}
+		}
+	}
+	if p := attack.parts[restPart]; p != nil && len(p.matches) > 0 {
+		m := aftermath{overreaches: slices.ContainsFunc(p.matches, p.overreaches)}
+		m.service, m.others = a.trendsBeside(attack, p, p.matches)
+		if fault := m.fault(); fault != "" {
+			a.demote(attack, restPart, p.matches, fault)
+		}
+	}
+}
+
+// trendsBeside returns the trend of the worst-off service whose connections some discards of a part could break, and that of the rest.
+func (a *analysis) trendsBeside(attack *incident, p *part, matches []flowspec.Match) (worst, others trend) {
+	var onPorts []flowspec.Match
+	for _, m := range matches {
+		m.Components = slices.DeleteFunc(slices.Clone(m.Components), isDoubtful)
+		onPorts = append(onPorts, m)
+	}
+	exposed := func(s *sample) bool { return contains(attack.targets, s.destination()) && s.matches(onPorts) }
+	seconds := p.filtered - settleTime
+	samples := map[serviceID]int{}
+	for _, s := range a.site.episode.reference.responsive.Samples {
+		if !exposed(&s) {
+			continue
+		}
+		samples[s.service()]++
+		if samples[s.service()] != witnessSamples {
+			continue
+		}
+		worst = a.trend(seconds, func(x *sample) bool { return x.service() == s.service() && exposed(x) })
+		if worst.collapsed() {
+			return worst, a.trend(seconds, func(x *sample) bool { return !exposed(x) })
+		}
+	}
+	return worst, others
+}
+
+// doubtfulComponents returns the conditions that exporters misreport and routers misread. They also vary within a connection.
+func doubtfulComponents() []flowspec.ComponentType {
+	return []flowspec.ComponentType{flowspec.PacketLength, flowspec.TCPFlags, flowspec.Fragment}
+}
+
+func isDoubtful(c flowspec.Component) bool { return slices.Contains(doubtfulComponents(), c.Type) }
+
+// overreaches reports whether routers drop too much by one of the part's matches, and deriving it again has not replaced it.
+func (p *part) overreaches(m flowspec.Match) bool { return slices.Contains(p.overreaching, m.String()) }
+
+// heedRouters has an attack derived again, without the conditions in doubt, if routers contradict the rules of one of its parts.
+func (a *incident) heedRouters(p *part, answer answer) {
+	p.overreaching = answer.overreaching
+	switch {
+	case slices.ContainsFunc(p.matches, p.overreaches) && !p.limits() && !a.link && a.sinceAnalysis > 0:
+		a.without = doubtfulComponents()
+		a.revise("routers drop far more than a rule should match, so lengths, TCP flags and fragment bits are no longer used")
+	case (answer.contradicted || p.leaks()) && a.without == nil:
+		a.without = []flowspec.ComponentType{flowspec.PacketLength, flowspec.TCPFlags}
+		a.revise("routers show that a rule misses its attack, so lengths and TCP flags are no longer used")
+	}
+}
+
+// demote moves some discards of a part to the attack's rate limit. It needs no samples of the flood, which may be pausing or hidden.
+func (a *analysis) demote(attack *incident, kind int, matches []flowspec.Match, fault string) {
+	p := attack.parts[kind]
+	attack.revise(fmt.Sprintf("the discard of %q becomes a rate limit: %s", matches[0], fault))
+	attack.demoted = append(attack.demoted, matches...)
+
+	r := p.Result
+	r.Verdict = signature.Inseparable
+	r.Confidence = min(r.Confidence, signature.ConfidenceOverload)
+	r.Signatures = nil
+	r.Senders = "" // unknown after all
+	r.Explanation = "A discard was replaced by a rate limit at the free capacity: " + fault + "."
+	proposal := a.limitFor(cmp.Or(p.peak, r.Excess))
+	proposal.Separable = kind == signaturePart
+	if running := attack.parts[limitPart]; running != nil {
+		proposal = running.Result.Proposals[0]
+	}
+	proposal.Matches = slices.Concat(proposal.Matches, matches)
+	proposal.Matches = proposal.Matches[:min(len(proposal.Matches), signature.MaxProposalMatches)]
+	r.Proposals = []signature.Proposal{proposal}
+	attack.set(limitPart, r, proposal.Matches)
+
+	left := p.Result
+	left.Signatures = slices.DeleteFunc(slices.Clone(left.Signatures), func(s signature.Signature) bool { return s.Match.Equal(matches[0]) })
+	if len(left.Signatures) == 0 {
+		attack.replace(kind, fault)
+	} else {
+		attack.set(kind, left, left.Matches())
+	}
+	a.divideLimit(attack)
+}
+
+// limitFor returns a rate limit, without matches, that gives a flood what the usual traffic leaves of the narrowest bottleneck.
+func (a *analysis) limitFor(flood signature.Rate) signature.Proposal {
+	line := a.site.line()
+	line.Capacity.Bits = cmp.Or(a.site.episode.capacity, line.Capacity.Bits)
+	assumed := line.Capacity.Bits == 0
+	if assumed {
+		line = line.Assumed()
+	}
+	if c := a.site.circuit; c != nil {
+		if shared := c.lineWithout(siteLoad{}); shared.Free(shared.Usual, flood) < line.Free(line.Usual, flood) {
+			line = shared
+		}
+	}
+	without := 1 / max(line.Utilization(flood, line.Usual), 1)
+	return signature.Proposal{Limit: line.Free(line.Usual, flood), Offered: flood, Assumed: assumed, With: 1, Without: without}
+}
+
+// recheck ends the rules that an attack would not get under the customer's corrected settings. Rules whose traffic is not in the
+// samples stay, since they may be hiding it.
+func (a *analysis) recheck(attack *incident) {
+	attack.settingsChanged = false
+	in := a.input(attack.targets, attack.link, attack)
+	in.Previous = nil
+	in.Proposed = nil
+	in.Health = signature.Collapsed // the rules in force hide the harm
+	r := signature.Derive(in)
+	if r.Verdict == signature.Separable || r.Verdict == signature.Inseparable {
+		return
+	}
+	for kind, p := range attack.parts {
+		if p == nil || len(p.matches) == 0 {
+			continue
+		}
+		if seen := a.matchedBy(attack, p); rateOf(seen, a.current.Seconds).Reaches(p.Result.Excess.Times(0.5)) {
+			attack.replace(kind, "the traffic is no attack under the customer's new settings")
+		}
+	}
+}
+
+// matchedBy returns the current samples on which a part's rules act.
+func (a *analysis) matchedBy(attack *incident, p *part) (out []*sample) {
+	for i := range a.current.Samples {
+		if s := &a.current.Samples[i]; contains(attack.targets, s.destination()) && attack.partFor(s) == p {
+			out = append(out, s)
+		}
+	}
+	return out
+}
