@@ -183,6 +183,8 @@ type Deps struct {
 	Links Links
 	// Letters writes letters to customers about their links; nil: this node sends no mail.
 	Letters *mail.Texts
+	// TestAlert sends a test alert to this node's receivers; nil: it has none.
+	TestAlert func(ctx context.Context, severity string, by policy.Principal) []*tidegatev1.AlertDelivery
 	// Registerer takes the metrics; nil: none are registered.
 	Registerer prometheus.Registerer
 	// Now is the wall clock, for what people read; nil: time.Now.
@@ -204,6 +206,9 @@ type Server struct {
 	limiter *limiter
 
 	turns map[string]chan struct{} // of long requests, by method
+
+	loads *loadCache[tidegatev1.GetLoadResponse]
+	lines *loadCache[tidegatev1.ListLinesResponse]
 
 	drainOnce sync.Once
 	drained   chan struct{} // closed when streams have to end
@@ -254,6 +259,8 @@ func New(cfg Config, deps Deps) (*Server, error) {
 		ctrl:    deps.Controller,
 		auth:    auth.Authenticator{Cluster: cfg.Cluster, Rights: auth.Table(), Tokens: book{deps.Controller}, Now: deps.Now, Belongs: deps.Controller.Belongs, Revoked: book{deps.Controller}.revoked},
 		health:  health.NewServer(),
+		loads:   newLoadCache[tidegatev1.GetLoadResponse](),
+		lines:   newLoadCache[tidegatev1.ListLinesResponse](),
 		metrics: m,
 		limiter: newLimiter(cfg.Limits, deps.Elapsed),
 		drained: make(chan struct{}),

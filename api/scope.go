@@ -71,6 +71,8 @@ func (s *Server) scope(c auth.Caller, req any) error {
 			return s.scopeGet(own, r.GetMitigation(), "mitigation")
 		}
 		return narrow(&r.Customer, string(own))
+	case *tidegatev1.GetLoadRequest:
+		return narrow(&r.Customer, string(own))
 	case *tidegatev1.ListLinksRequest:
 		r.Block = "" // blocks are the operator's business
 		return narrow(&r.Customer, string(own))
@@ -198,6 +200,8 @@ func (o *owner) inventory(resp any) (any, error) {
 			out.Plan = &tidegatev1.LinkPlan{Customer: p.GetCustomer(), Deadline: p.GetDeadline(), MovesTo: p.GetMovesTo()}
 		}
 		return out, nil
+	case *tidegatev1.GetLoadResponse: // the request was narrowed to the customer, and no router is named
+		return r, nil
 	case *tidegatev1.GetDocumentResponse:
 		return &tidegatev1.GetDocumentResponse{Document: o.document(r.GetDocument()), Read: r.GetRead()}, nil
 	case *tidegatev1.ListDocumentsResponse:

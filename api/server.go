@@ -30,6 +30,9 @@ func Services() []string {
 		tidegatev1.EvidenceService_ServiceDesc.ServiceName,
 		tidegatev1.UpstreamService_ServiceDesc.ServiceName,
 		tidegatev1.ScrubberService_ServiceDesc.ServiceName,
+		tidegatev1.LoadService_ServiceDesc.ServiceName,
+		tidegatev1.AlertService_ServiceDesc.ServiceName,
+		tidegatev1.ExceptionService_ServiceDesc.ServiceName,
 		tidegatev1.TrafficService_ServiceDesc.ServiceName,
 		tidegatev1.DetectionService_ServiceDesc.ServiceName,
 		tidegatev1.ClusterService_ServiceDesc.ServiceName,
@@ -64,6 +67,9 @@ func (s *Server) Register(r grpc.ServiceRegistrar) {
 	tidegatev1.RegisterEvidenceServiceServer(r, &evidenceService{Server: s})
 	tidegatev1.RegisterUpstreamServiceServer(r, &upstreamService{Server: s})
 	tidegatev1.RegisterScrubberServiceServer(r, &scrubberService{Server: s})
+	tidegatev1.RegisterLoadServiceServer(r, &loadService{Server: s})
+	tidegatev1.RegisterAlertServiceServer(r, &alertService{Server: s})
+	tidegatev1.RegisterExceptionServiceServer(r, &exceptionService{Server: s})
 	tidegatev1.RegisterTrafficServiceServer(r, &trafficService{Server: s})
 	tidegatev1.RegisterDetectionServiceServer(r, &detectionService{Server: s})
 	tidegatev1.RegisterClusterServiceServer(r, &clusterService{Server: s})

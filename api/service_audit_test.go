@@ -101,6 +101,7 @@ func unaudited() map[string]string {
 		tidegatev1.ClusterService_FinalizeLevel_FullMethodName:      "changes nothing in a new cluster: see controller's TestOldClusterBeginsOnDemand",
 		tidegatev1.LinkService_NotifyLinks_FullMethodName:           "no role may call it",
 		tidegatev1.MitigationService_RemoveException_FullMethodName: "needs an exception: see TestExceptions",
+		tidegatev1.ExceptionService_AddException_FullMethodName:     "needs level 6: see TestPlannedException",
 		tidegatev1.RuleService_ReleaseRules_FullMethodName:          "needs a rule that a router did not bear: see TestConvictions",
 	}
 }

@@ -1,10 +1,16 @@
 package api_test
 
 import (
+	"errors"
+	"fmt"
+	"math"
+	"slices"
 	"testing"
+	"time"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/tidegate/tidegate/api/auth"
 	"github.com/tidegate/tidegate/policy"
@@ -43,5 +49,48 @@ func TestExceptions(t *testing.T) {
 		if status.Code(err) != want {
 			t.Errorf("removal %d: %v, want %s", i+1, err, want)
 		}
+	}
+}
+
+func TestPlannedException(t *testing.T) {
+	l := newLab(t, "n1")
+	l.load()
+	if err := l.fake.Put(&policy.PutLevel{Level: policy.LevelMax}); err != nil {
+		t.Fatal(err)
+	}
+	conn := l.dial("n1", auth.Operator, "alice")
+	add := func(ahead time.Duration, rate float64, sources ...string) (*tidegatev1.AddExceptionResponse, error) {
+		return tidegatev1.NewExceptionServiceClient(conn).AddException(t.Context(), &tidegatev1.AddExceptionRequest{
+			RequestId: ahead.String(), Reason: "transfer", Targets: []string{"203.0.113.77"}, Match: "proto udp", Sources: sources,
+			Starts: timestamppb.New(l.fake.State().At().Add(ahead)), Lifetime: minutes(60), MaxBitsPerSecond: rate,
+		})
+	}
+	_, noRate := add(0, math.NaN())
+	_, otherFamily := add(0, 1e9, "2001:db8::1")
+	_, noAddress := add(0, 1e9, "sender")
+	for _, err := range []error{noRate, otherFamily, noAddress} {
+		if status.Code(err) != codes.InvalidArgument {
+			t.Errorf("got %v, want an invalid argument", err)
+		}
+	}
+	later, errLater := add(time.Hour, 1e9)
+	soon, errSoon := add(time.Second, 2e9, "198.18.0.1", "198.18.1.0/24")
+	if err := errors.Join(errLater, errSoon); err != nil {
+		t.Fatal(err)
+	}
+	targets, err := tidegatev1.NewSignalServiceClient(conn).ListTargets(t.Context(), &tidegatev1.ListTargetsRequest{})
+	var told []string
+	for _, target := range targets.GetTargets() {
+		for _, x := range target.GetExceptions() {
+			told = append(told, fmt.Sprint(x.GetId(), x.GetMatches(), x.GetMaxBitsPerSecond()))
+		}
+	}
+	want := soon.GetException().GetId() + "[src 198.18.0.1/32 proto udp src 198.18.1.0/24 proto udp] 2e+09"
+	if err != nil || !slices.Equal(told, []string{want}) {
+		t.Errorf("collectors get %q, %v; want %q", told, err, want)
+	}
+	removal := &tidegatev1.RemoveExceptionRequest{RequestId: "r", Reason: "cancelled", Id: later.GetException().GetId()}
+	if _, err := tidegatev1.NewMitigationServiceClient(conn).RemoveException(t.Context(), removal); err != nil {
+		t.Error(err)
 	}
 }

@@ -335,7 +335,11 @@ func (s *mitigationService) Withdraw(ctx context.Context, req *tidegatev1.Withdr
 			return nil, err
 		}
 		id := v.MitigationID("id", req.GetId())
-		cmd.Request = &decide.WithdrawRequest{ID: id, LegitimateFor: v.ExceptionLifetime(req)}
+		withdrawal := &decide.WithdrawRequest{ID: id, LegitimateFor: v.ExceptionLifetime(req)}
+		if m, ok := s.ctrl.State().Mitigation(id); ok && req.GetLegitimate() {
+			withdrawal.Bounds = s.observedBounds(ctx, m.Customer, m.Targets, m.AttackMatches())
+		}
+		cmd.Request = withdrawal
 		out, shown, err := s.write(ctx, v, cmd)
 		if err != nil {
 			return nil, err

@@ -2,7 +2,6 @@ package api
 
 import (
 	"context"
-	"slices"
 	"time"
 
 	"github.com/tidegate/tidegate/api/internal/convert"
@@ -41,16 +40,32 @@ func (s *mitigationService) Suggest(ctx context.Context, req *tidegatev1.Suggest
 	if err := v.Err(); err != nil {
 		return nil, err
 	}
-	st, now := s.ctrl.State(), s.deps.Now()
-	victim, link := suggest.LinkRequest(st, targets)
-	if victim == nil || req.GetInventoryOnly() { // older clients would print commands that start rules
-		var err error
-		victim, err = suggest.RequestFor(st, targets, "")
-		if err != nil {
-			v.Add("targets", err.Error(), "name official addresses of one customer and address family")
-			return nil, v.Err()
-		}
+	ctx, cancel := context.WithTimeout(ctx, suggestTimeout)
+	defer cancel()
+	st := s.ctrl.State()
+	// With inventory_only, a client would print commands that start rules toward the link.
+	if _, onlyLinks := groupByLink(st, targets); onlyLinks && !req.GetInventoryOnly() {
+		return s.suggestAccessLists(ctx, st, req, targets), nil
 	}
+	victim, err := suggest.RequestFor(st, targets, "")
+	if err != nil {
+		v.Add("targets", err.Error(), "name official addresses of one customer and address family, or only link addresses")
+		return nil, v.Err()
+	}
+	out := s.suggestionFrame(st, victim)
+	if req.GetInventoryOnly() {
+		return out, nil
+	}
+	result, unknown := s.derive(ctx, st, req, victim)
+	out.Unknown = unknown
+	if unknown == "" {
+		out.Suggestion = result.Proto(victim.Targets)
+	}
+	return out, nil
+}
+
+// suggestionFrame returns the fields of a response that come from the inventory.
+func (s *Server) suggestionFrame(st *policy.State, victim *suggest.Request) *tidegatev1.SuggestResponse {
 	out := &tidegatev1.SuggestResponse{
 		Targets: convert.PrefixText(victim.Targets), Exempt: convert.PrefixText(victim.Exempt), CapacityBitsPerSecond: victim.Capacity, Read: s.readInfo(st),
 	}
@@ -60,35 +75,21 @@ func (s *mitigationService) Suggest(ctx context.Context, req *tidegatev1.Suggest
 	for _, r := range victim.Routers {
 		out.Profiles = append(out.Profiles, r.Profile.Name)
 	}
-	if req.GetInventoryOnly() {
-		return out, nil
-	}
+	return out
+}
+
+// derive analyses the victim's flows, or says why it cannot.
+func (s *Server) derive(ctx context.Context, st *policy.State, req *tidegatev1.SuggestRequest, victim *suggest.Request) (*suggest.Result, string) {
 	store, ok := s.deps.Flows.(flow.Sampler)
 	if !ok {
-		out.Unknown = "this node has no flow store: set flows in its config file, or use a capture (--pcap)"
-		return out, nil
+		return nil, noFlowStore + ": set flows in its config file, or use a capture (--pcap)"
 	}
-	if victim.Reported = s.firstReport(st, &policy.Mitigation{Targets: targets}); req.GetSince().AsDuration() > 0 {
-		victim.Reported = now.Add(-req.GetSince().AsDuration())
+	now := s.deps.Now()
+	victim.Reported = s.firstReport(st, &policy.Mitigation{Targets: victim.Targets})
+	if since := req.GetSince().AsDuration(); since > 0 {
+		victim.Reported = now.Add(-since)
 	}
-	ctx, cancel := context.WithTimeout(ctx, suggestTimeout)
-	defer cancel()
-	r, unknown := askFlows(ctx, s.Server, s.suggestions, func() (*suggest.Result, error) {
+	return askFlows(ctx, s, s.suggestions, func() (*suggest.Result, error) {
 		return suggest.NewAnalysis(store).Derive(ctx, victim, now)
 	})
-	out.Unknown = unknown
-	switch {
-	case unknown != "":
-	case link.IsValid():
-		out.Link = link.String()
-		out.Suggestion, out.AccessLists = r.LinkProto(victim)
-		for router := range st.RuleTables() {
-			if !slices.Contains(out.GetProfiles(), router.Profile) {
-				out.Profiles = append(out.Profiles, router.Profile)
-			}
-		}
-	default:
-		out.Suggestion = r.Proto(victim.Targets)
-	}
-	return out, nil
 }

@@ -67,6 +67,11 @@ func Table() Rights {
 		tidegatev1.UpstreamService_ListUpstreams_FullMethodName: see,
 		tidegatev1.ScrubberService_ListScrubbers_FullMethodName: see,
 
+		tidegatev1.ExceptionService_AddException_FullMethodName: act,
+		tidegatev1.AlertService_TestAlert_FullMethodName:        act,
+		tidegatev1.LoadService_GetLoad_FullMethodName:           ownToo,
+		tidegatev1.LoadService_ListLines_FullMethodName:         see,
+
 		tidegatev1.TrafficService_ListAttacks_FullMethodName: ownToo,
 		tidegatev1.TrafficService_GetAttack_FullMethodName:   ownToo,
 		tidegatev1.TrafficService_GetTraffic_FullMethodName:  ownToo,

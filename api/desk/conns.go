@@ -27,6 +27,8 @@ type API struct {
 	Links       pb.LinkServiceClient
 	Upstreams   pb.UpstreamServiceClient
 	Scrubbers   pb.ScrubberServiceClient
+	Exceptions  pb.ExceptionServiceClient
+	Load        pb.LoadServiceClient
 	Detection   pb.DetectionServiceClient
 }
 
@@ -84,6 +86,7 @@ func (c *conns) of(u signin.User) (*API, error) {
 		Incidents: pb.NewIncidentServiceClient(one),
 		Traffic:   pb.NewTrafficServiceClient(one), Links: pb.NewLinkServiceClient(one), Upstreams: pb.NewUpstreamServiceClient(one),
 		Scrubbers: pb.NewScrubberServiceClient(one), Detection: pb.NewDetectionServiceClient(one),
+		Exceptions: pb.NewExceptionServiceClient(one), Load: pb.NewLoadServiceClient(one),
 	}, nil
 }
 

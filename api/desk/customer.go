@@ -11,7 +11,7 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// customerPage is one customer: is it being hit, whom to call, its links, services, space and attacks.
+// customerPage is one customer: is it being hit, what fills its line, whom to call, its links, services, space and attacks.
 func customerPage() *page {
 	return &page{path: "/customers/{id}", file: "customer.tmpl", tab: "customers", show: showCustomer}
 }
@@ -34,6 +34,7 @@ type customerView struct {
 	Past     []*pb.Mitigation
 	PastAll  int
 	Curve    plot.Curve
+	Load     *loadView
 }
 
 func showCustomer(ctx context.Context, api *API, r *request) (any, error) {
@@ -60,5 +61,11 @@ func showCustomer(ctx context.Context, api *API, r *request) (any, error) {
 	}
 	v.Past, v.PastAll = past.GetMitigations(), int(past.GetTotal())
 	v.Curve, _, err = traffic(ctx, api, &pb.GetTrafficRequest{Customer: id, Last: durationpb.New(time.Hour)})
-	return v, err
+	if err != nil {
+		return nil, err
+	}
+	ctx, cancel := context.WithTimeout(ctx, loadWait)
+	defer cancel()
+	v.Load = loadOf(ctx, api, &pb.GetLoadRequest{Customer: id})
+	return v, nil
 }

@@ -4,8 +4,10 @@ import (
 	"fmt"
 	"net/http"
 	"net/netip"
+	"net/url"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/policy"
@@ -105,4 +107,23 @@ func TestPreparedRuleIsOneMitigation(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestPlanATransfer(t *testing.T) {
+	s := newSiteAtNewestLevel(t)
+	s.shows("viewer/vera", "/exceptions", "!Plan a transfer")
+	end := s.cluster.State().At().Add(24 * time.Hour).UTC()
+	fields := url.Values{
+		"target": {"203.0.113.10"}, "source": {"198.18.0.0/28"}, "rate": {"fast"}, "end": {end.Format("2006-01-02T15:04")}, "reason": {"backup"},
+	}
+	if code, _, _ := s.do("operator/olga", http.MethodPost, "/exceptions", fields); code != http.StatusConflict {
+		t.Errorf("a rate that is no number gives %d", code)
+	}
+	fields.Set("rate", "8Gbps")
+	for range 2 {
+		if code, body, _ := s.do("operator/olga", http.MethodPost, "/exceptions", fields); code != http.StatusSeeOther {
+			t.Fatalf("%d: %s", code, body)
+		}
+	}
+	s.shows("operator/olga", "/exceptions", "1 exception", "src 198.18.0.0/28", "up to 8Gbps", end.Format("2006-01-02 15:04"))
 }

@@ -56,6 +56,7 @@ type nowView struct {
 	Last     *pb.Mitigation // that ended last; nil: none is remembered
 	Curve    plot.Curve     // of the one customer that is being hit, or else of all attacks
 	MayAct   bool
+	Lines    *pb.ListLinesResponse // nil: the user does not see them
 }
 
 // hit is a customer that is being hit.
@@ -104,6 +105,7 @@ func showNow(ctx context.Context, api *API, r *request) (any, error) {
 		return nil, err
 	}
 	v.System.add(v.Alarm)
+	v.Lines = fullestLines(ctx, api)
 	for _, a := range list.GetAttacks() {
 		if a.GetWhyCode() == string(reason.Excepted) { // nothing is left to decide
 			continue

@@ -53,7 +53,7 @@ func allPages() []*page {
 }
 
 func (p *page) parse() error {
-	t, err := template.New(p.file).Funcs(functions()).ParseFS(pageFiles, "pages/frame.tmpl", "pages/parts.tmpl", "pages/"+p.file)
+	t, err := template.New(p.file).Funcs(functions()).ParseFS(pageFiles, "pages/frame.tmpl", "pages/parts.tmpl", "pages/load.tmpl", "pages/"+p.file)
 	if err != nil {
 		return fmt.Errorf("cannot read page %s: %w", p.path, err)
 	}

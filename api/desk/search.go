@@ -27,6 +27,7 @@ type searchView struct {
 	Found       []*pb.Customer
 	From, To    int // positions of the first and the last of them
 	Pager       pager
+	Load        *loadView // of an address or prefix
 }
 
 func showSearch(ctx context.Context, api *API, r *request) (any, error) {
@@ -57,11 +58,13 @@ func showSearch(ctx context.Context, api *API, r *request) (any, error) {
 	v.Found, v.Pager = onPage(r, all, pageSize), r.pager(req.GetPageToken() != "")
 	v.From, v.To = len(all)-len(v.Found)+1, len(all)
 	if a, err := netip.ParseAddr(place(v.Query)); err == nil {
+		v.Load = loadOf(ctx, api, &pb.GetLoadRequest{Target: a.String()})
 		err := v.address(ctx, api, a)
 		return v, err
 	}
 	if p, err := netip.ParsePrefix(v.Query); err == nil {
 		v.Headline = v.Query + " " + ownership(api, p.Masked(), all, v.Pager.Next != "")
+		v.Load = loadOf(ctx, api, &pb.GetLoadRequest{Target: p.Masked().String()})
 	}
 	return v, nil
 }

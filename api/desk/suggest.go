@@ -22,7 +22,8 @@ type suggestView struct {
 	Suggestion *pb.Suggestion
 	Link       string // that the target is in
 	Lists      []*pb.AccessList
-	profiles   []string // of our routers
+	Links      []*pb.LinkSuggestion // that the lists are for
+	profiles   []string             // of our routers
 }
 
 // Ours reports whether one of our routers takes a list.
@@ -33,10 +34,11 @@ func (v suggestView) Ours(l *pb.AccessList) bool {
 func showSuggestion(ctx context.Context, api *API, r *request) (any, error) {
 	target := r.URL.Query().Get("target")
 	targets := splitList(target)
-	got, err := api.Mitigations.Suggest(ctx, &pb.SuggestRequest{Targets: targets})
+	got, err := api.Mitigations.Suggest(ctx, &pb.SuggestRequest{Targets: targets, AllAttackedLinks: true})
 	v := suggestView{Target: strings.Join(targets, " "), Problem: got.GetUnknown(), Suggestion: got.GetSuggestion()}
 	v.Link = got.GetLink()
 	v.Lists = got.GetAccessLists()
+	v.Links = got.GetLinks()
 	v.profiles = got.GetProfiles()
 	if status.Code(err) == codes.InvalidArgument {
 		v.Problem, err = status.Convert(err).Message(), nil

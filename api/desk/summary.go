@@ -5,7 +5,6 @@ import (
 	"math"
 	"net/url"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
@@ -145,11 +144,3 @@ func (v summaryView) EarlierAt(began *timestamppb.Timestamp) string {
 
 // Confidence is how sure the detector is.
 func (v summaryView) Confidence() string { return format.Confidence(v.GetAttack().GetConfidence()) }
-
-// Heading names a breakdown.
-func (summaryView) Heading(b *pb.Breakdown) string { return format.Dimension(b.GetDimension()) }
-
-// Width is the length of the bar for a share.
-func (summaryView) Width(share float64) string {
-	return strconv.FormatFloat(100*share, 'f', 1, 64) + "%"
-}

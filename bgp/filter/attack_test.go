@@ -170,10 +170,10 @@ func removalIn(text string) (out string) {
 // Several links share one list for each family, in which each is filtered only by its own signatures.
 func TestSeveralAttacks(t *testing.T) {
 	attacks := []filter.Attack{
-		attackOn(t, "198.51.100.2/32", "proto udp sport 389"),
-		attackOn(t, "198.51.100.4/32", "proto udp sport 53"),
-		attackOn(t, "198.51.100.6/32", "proto udp sport 389"),
-		attackOn(t, "198.51.100.8/32", "proto udp len 100"),
+		attackOn(t, "198.51.100.2/32", "ipv4 proto udp sport 389"),
+		attackOn(t, "198.51.100.4/32", "ipv4 proto udp sport 53"),
+		attackOn(t, "198.51.100.6/32", "ipv4 proto udp sport 389"),
+		attackOn(t, "198.51.100.8/32", "ipv4 proto udp len 100"),
 		attackOn(t, "2001:db8::1/128", "ipv6 proto udp sport 389"),
 	}
 	text := filter.PrintAttacks(filter.IOSXR, attacks)

@@ -99,7 +99,7 @@ func showAccessList(ctx context.Context, c *client.Client, p *output.Printer, at
 		target, err := netip.ParsePrefix(text)
 		return err != nil || !link.Overlaps(target)
 	})
-	r, err := c.Mitigations.Suggest(ctx, &pb.SuggestRequest{Targets: targets})
+	r, err := c.Mitigations.Suggest(ctx, &pb.SuggestRequest{Targets: targets, AllAttackedLinks: true})
 	switch {
 	case status.Code(err) == codes.PermissionDenied: // a customer: the routers are not its own
 	case err != nil:

@@ -11,8 +11,8 @@ import (
 )
 
 func (a *app) customerCommand() *cobra.Command {
-	return a.group("customer", "list and show customers, look up the customer of an address, and preview their mail", "",
-		a.customerList(), a.customerShow(), a.customerLookup(), a.customerPreviewMail())
+	return a.group("customer", "show customers and their traffic, look up an address, and preview their mail", "",
+		a.customerList(), a.customerShow(), a.customerTraffic(), a.customerLookup(), a.customerPreviewMail())
 }
 
 func (a *app) customerList() *cobra.Command {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/tidegate/tidegate/internal/cli/client"
 	"github.com/tidegate/tidegate/internal/cli/output"
+	"github.com/tidegate/tidegate/internal/format"
 	"github.com/tidegate/tidegate/policy/reason"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
@@ -91,7 +92,8 @@ func (a *app) mitigationWithdraw() *cobra.Command {
 					return err
 				}
 				if x := r.GetException(); x != nil {
-					a.notice(fmt.Sprintf("the traffic of %s counts as legitimate until %s", id, x.GetExpires().AsTime().Format(time.RFC3339)))
+					a.notice(fmt.Sprintf("the traffic of %s counts as legitimate until %s (%s)", id, x.GetExpires().AsTime().Format(time.RFC3339),
+						format.ExceptionBounds(x.GetMaxBitsPerSecond(), x.GetMaxPacketsPerSecond(), x.GetMaxSources())))
 				} else if legitimate {
 					a.notice("warning: no exception is confirmed; check tidegate mitigation exception list, and upgrade older nodes")
 				}

@@ -2,9 +2,14 @@ package main
 
 import (
 	"context"
+	"fmt"
+	"time"
 
 	"github.com/spf13/cobra"
+	"google.golang.org/protobuf/types/known/durationpb"
+	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/tidegate/tidegate/bgp/flowspec/spelling"
 	"github.com/tidegate/tidegate/internal/cli/client"
 	"github.com/tidegate/tidegate/internal/cli/output"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
@@ -33,5 +38,69 @@ func (a *app) mitigationException() *cobra.Command {
 			return p.ExceptionRemoved(r)
 		})
 	w.add(remove)
-	return a.group("exception", "list and remove the exceptions of withdraw --legitimate", "", list, remove)
+	return a.group("exception", "add, list and remove exceptions for legitimate traffic", "", a.exceptionAdd(), list, remove)
+}
+
+const exceptionAddLong = `Declares traffic legitimate in advance, so that it gets no automatic rule. Name
+the senders, the packets, or both. Traffic above --max-rate is treated like any
+other. A time without a zone is local.
+
+  tidegate mitigation exception add --target 203.0.113.9 --source 192.0.2.0/28 \
+    --match "proto udp dport 33001" --max-rate 8Gbps \
+    --start "2027-03-01 22:00" --end 6h --reason "telescope data"`
+
+func (a *app) exceptionAdd() *cobra.Command {
+	var w writeFlags
+	var start, end string
+	req := &pb.AddExceptionRequest{}
+	cmd := a.command("add --target PREFIX --max-rate RATE --end TIME --reason TEXT", "declare a planned transfer legitimate", exceptionAddLong, exactly(),
+		func(ctx context.Context, c *client.Client, p *output.Printer, _ []string) (err error) {
+			req.Reason, err = w.why()
+			if err != nil {
+				return err
+			}
+			if req.GetMaxBitsPerSecond() == 0 {
+				return &client.UsageError{Text: "--max-rate is missing: write the highest rate that you expect, such as 8Gbps"}
+			}
+			if err := setExceptionPeriod(req, start, end); err != nil {
+				return err
+			}
+			req.RequestId = w.id(a)
+			r, err := c.Exceptions.AddException(ctx, req)
+			if err != nil {
+				return err
+			}
+			return p.ExceptionAdded(r)
+		})
+	f := cmd.Flags()
+	f.StringSliceVar(&req.Targets, "target", nil, "receiving addresses or prefixes of one customer (mandatory)")
+	f.StringSliceVar(&req.Sources, "source", nil, "sending addresses or prefixes (default: any)")
+	f.StringVar(&req.Match, "match", "", "which packets; see tidegate help match (default: all)")
+	measuredVar(f, &req.MaxBitsPerSecond, "max-rate", spelling.Bits, "the highest legitimate rate, e.g. 8Gbps (mandatory)")
+	f.Uint32Var(&req.MaxSources, "max-sources", 0, "the most senders that are legitimate (default: any number)")
+	f.StringVar(&start, "start", "", "when the exception starts (default: now)")
+	f.StringVar(&end, "end", "", "when it ends, or how long after its start, e.g. 6h (mandatory)")
+	selects(cmd, "source", "match", "start")
+	w.add(cmd)
+	return cmd
+}
+
+func setExceptionPeriod(req *pb.AddExceptionRequest, start, end string) error {
+	if start != "" {
+		t, err := spelling.Time(start, time.Local)
+		if err != nil {
+			return &client.UsageError{Text: "--start " + err.Error()}
+		}
+		req.Starts = timestamppb.New(t)
+	}
+	if lifetime, err := spelling.Duration(end); err == nil {
+		req.Lifetime = durationpb.New(lifetime)
+		return nil
+	}
+	t, err := spelling.Time(end, time.Local)
+	if err != nil {
+		return &client.UsageError{Text: fmt.Sprintf("--end %q is neither a duration nor a time; write 6h, or a time such as 2027-03-02T04:00:00Z", end)}
+	}
+	req.Expires = timestamppb.New(t)
+	return nil
 }

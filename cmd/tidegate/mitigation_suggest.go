@@ -24,7 +24,7 @@ import (
 const suggestLong = `Compares the traffic to an address or prefix with that before the attack, and
 derives rules that stop the attack and spare legitimate traffic. It shows what
 each would match, and the commands that start them. Nothing is changed.
-For a link address it prints an access list, to be applied by hand.
+For link addresses it prints one access list, to be applied by hand.
 
   tidegate mitigation suggest 203.0.113.9
   tidegate mitigation suggest 203.0.113.9 --pcap now.pcap --baseline usual.pcap`
@@ -32,6 +32,7 @@ For a link address it prints an access list, to be applied by hand.
 func (a *app) mitigationSuggest() *cobra.Command {
 	var pcap, baseline, format string
 	var since time.Duration
+	var allLinks bool
 	cmd := a.command("suggest TARGET...", "derive rules against an attack from flows or a capture", suggestLong, atLeast("TARGET"),
 		func(ctx context.Context, c *client.Client, p *output.Printer, args []string) error {
 			switch {
@@ -45,6 +46,7 @@ func (a *app) mitigationSuggest() *cobra.Command {
 			}
 			r, err := c.Mitigations.Suggest(ctx, &pb.SuggestRequest{
 				Targets: strings.Split(strings.Join(args, ","), ","), Since: durationpb.New(since), InventoryOnly: pcap != "",
+				AllAttackedLinks: allLinks,
 			})
 			if err == nil && pcap != "" {
 				err = suggestFromCapture(r, pcap, baseline)
@@ -61,6 +63,7 @@ func (a *app) mitigationSuggest() *cobra.Command {
 	cmd.Flags().StringVar(&pcap, "pcap", "", "use this capture (pcap or pcapng) instead of the flow store; it stays on this machine")
 	cmd.Flags().StringVar(&baseline, "baseline", "", "with --pcap: a capture of the target's normal traffic")
 	cmd.Flags().StringVar(&format, "format", "", listFormatUsage)
+	cmd.Flags().BoolVar(&allLinks, "all-links", false, "for a link: the access list also covers every other attacked link")
 	durationVar(cmd.Flags(), &since, "since", 0, "how long ago the attack began (default: found from reports and flows)")
 	return cmd
 }

@@ -30,6 +30,8 @@ func Dimension(name string) string {
 		return ""
 	case "tcp_flags":
 		return "TCP flags"
+	case "source_as":
+		return "Source AS"
 	case "router", "interface":
 		return "Ingress " + name
 	default:
@@ -47,4 +49,33 @@ func Part(share *float64, bits float64) string {
 	default:
 		return Percent(*share) + ", " + Rate(bits)
 	}
+}
+
+// Utilization is a load as a share of a capacity, which it may exceed: "130 %". It is empty without a capacity.
+func Utilization(bits, capacity float64) string {
+	if capacity <= 0 {
+		return ""
+	}
+	if bits < capacity {
+		return Percent(bits / capacity)
+	}
+	return fmt.Sprintf("%.0f %%", 100*bits/capacity)
+}
+
+// ExceptionBounds describes how much traffic an exception covers: "up to 4Gbps, 16 sources". Zero is no bound.
+func ExceptionBounds(bits, packets float64, sources uint32) string {
+	var bounds []string
+	if bits > 0 {
+		bounds = append(bounds, Rate(bits))
+	}
+	if packets > 0 {
+		bounds = append(bounds, Packets(packets))
+	}
+	if sources > 0 {
+		bounds = append(bounds, Plural(int(sources), "source"))
+	}
+	if len(bounds) == 0 {
+		return "at any rate"
+	}
+	return "up to " + strings.Join(bounds, ", ")
 }

@@ -32,6 +32,8 @@ const (
 	usualSwing = 3
 	// notMeasured is the value of a property that an exporter does not report.
 	notMeasured = "not measured"
+	// sourceASDimension has values only where exporters send AS numbers.
+	sourceASDimension = "source_as"
 
 	protocolTCP = 6
 	protocolUDP = 17
@@ -51,6 +53,7 @@ func dimensions() []dimension {
 		{"destination_port", func(r *flow.Record) string { return portOf(r, r.DestinationPort) }},
 		{"source", func(r *flow.Record) string { return r.Source.String() }},
 		{"source_network", func(r *flow.Record) string { return flow.Network(r.Source).String() }},
+		{sourceASDimension, sourceASOf},
 		{RouterDimension, routerOf},
 		{InterfaceDimension, interfaceOf},
 		{"tcp_flags", flagsOf},
@@ -108,6 +111,13 @@ func flagsOf(r *flow.Record) string {
 	return cmp.Or(strings.Join(set, "+"), "none")
 }
 
+func sourceASOf(r *flow.Record) string {
+	if r.SourceAS == 0 {
+		return ""
+	}
+	return fmt.Sprintf("AS%d", r.SourceAS)
+}
+
 func routerOf(r *flow.Record) string {
 	if !r.Exporter.IsValid() {
 		return ""
@@ -129,8 +139,11 @@ type composition struct {
 }
 
 func (v *Victim) compose(records []flow.Record, period time.Duration) *composition {
+	return v.composeBy(dimensions(), records, period)
+}
+
+func (v *Victim) composeBy(all []dimension, records []flow.Record, period time.Duration) *composition {
 	c := &composition{parts: map[string]map[string]signature.Rate{}}
-	all := dimensions()
 	for _, d := range all {
 		c.parts[d.name] = map[string]signature.Rate{}
 	}
@@ -170,9 +183,9 @@ func (c *composition) beside(usual *composition) []*pb.Breakdown {
 		if len(values) == 0 {
 			continue
 		}
-		// A learned baseline does not say where its traffic entered.
-		ingress := d.name == RouterDimension || d.name == InterfaceDimension
-		hasUsual := usual != nil && usual.total.Packets > 0 && (!ingress || len(usual.parts[d.name]) > 0)
+		// A learned baseline does not say where its traffic entered, nor from which AS.
+		optional := d.name == RouterDimension || d.name == InterfaceDimension || d.name == sourceASDimension
+		hasUsual := usual != nil && usual.total.Packets > 0 && (!optional || len(usual.parts[d.name]) > 0)
 		if hasUsual {
 			for _, value := range usual.largest(d.name, usualParts, nil) {
 				if !slices.Contains(values, value) && usual.shareOf(d.name, value) >= minorShare {

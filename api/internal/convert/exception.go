@@ -2,9 +2,17 @@ package convert
 
 import (
 	"cmp"
+	"fmt"
+	"math"
 	"time"
 
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/bgp/flowspec/spelling"
 	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/decide"
+	"github.com/tidegate/tidegate/policy/space"
 	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -23,16 +31,74 @@ func (v *Violations) ExceptionLifetime(in *tidegatev1.WithdrawRequest) time.Dura
 // ExceptionProto converts an exception.
 func ExceptionProto(x *policy.Exception) *tidegatev1.Exception {
 	out := &tidegatev1.Exception{
-		Id:       FormatID(x.Withdrawal.Mitigation),
+		Id:       x.ID(),
 		Customer: string(x.Customer),
 		Targets:  PrefixText(x.Withdrawal.Targets),
 		Expires:  TimeProto(x.Until),
 		By:       string(x.By),
 		Reason:   x.Reason,
 		Vector:   string(x.Withdrawal.Vector),
+		Starts:   TimeProto(x.From),
+
+		MaxBitsPerSecond:    x.Bounds.BitsPerSecond,
+		MaxPacketsPerSecond: x.Bounds.PacketsPerSecond,
+		MaxSources:          x.Bounds.Sources,
 	}
 	for _, m := range x.Withdrawal.Matches {
 		out.Matches = append(out.Matches, m.String())
 	}
 	return out
+}
+
+// AddExceptionRequest reads a planned exception. Each sender becomes the source of one match.
+func AddExceptionRequest(v *Violations, in *tidegatev1.AddExceptionRequest) *decide.AddExceptionRequest {
+	out := &decide.AddExceptionRequest{
+		Targets:  v.Prefixes("targets", in.GetTargets()),
+		From:     v.Time("starts", in.GetStarts()),
+		Until:    v.Time("expires", in.GetExpires()),
+		Lifetime: v.Duration("lifetime", in.GetLifetime(), false),
+		Bounds:   policy.ExceptionBounds{BitsPerSecond: in.GetMaxBitsPerSecond(), Sources: in.GetMaxSources()},
+	}
+	if rate := in.GetMaxBitsPerSecond(); rate <= 0 || math.IsNaN(rate) || math.IsInf(rate, 0) {
+		v.Add("max_bits_per_second", "it is not a positive rate", "write the highest rate that you expect")
+	}
+	family := space.FamilyOfFirst(out.Targets)
+	if family == 0 || v.tooMany("sources", len(in.GetSources()), decide.MaxExceptionMatches) {
+		return out
+	}
+	match := v.match("match", in.GetMatch(), family)
+	if len(in.GetSources()) == 0 {
+		out.Matches = []flowspec.Match{match}
+		return out
+	}
+	if _, named := match.Component(flowspec.SourcePrefix); named {
+		v.Add("sources", "the match names a source as well", "keep one of the two")
+	}
+	for _, source := range v.Prefixes("sources", in.GetSources()) {
+		if source.IsValid() && space.FamilyOf(source) != family {
+			v.Add("sources", fmt.Sprintf("%s is not %s like the targets", source, family), "add one exception for each address family")
+		}
+		components := append([]flowspec.Component{flowspec.Source(source)}, match.Components...)
+		out.Matches = append(out.Matches, flowspec.Match{Family: match.Family, Components: components})
+	}
+	return out
+}
+
+// RemoveExceptionRequest reads the ID of an exception, such as M17 or E204.
+func RemoveExceptionRequest(v *Violations, id string) *decide.RemoveExceptionRequest {
+	if letter, number, err := spelling.ID(id, "ME"); err == nil && letter == 'E' {
+		return &decide.RemoveExceptionRequest{Number: number}
+	}
+	return &decide.RemoveExceptionRequest{ID: v.MitigationID("id", id)}
+}
+
+// Time reads an optional time; unset is zero.
+func (v *Violations) Time(field string, t *timestamppb.Timestamp) time.Time {
+	if t == nil {
+		return time.Time{}
+	}
+	if !t.IsValid() {
+		v.Add(field, "it is not a valid time", "write one such as 2026-12-21T04:00:00Z")
+	}
+	return t.AsTime()
 }

@@ -43,6 +43,9 @@ func (v *Violations) Signal(source string, in *tidegatev1.Signal) attack.Signal 
 		PartOf:                   in.GetPartOf(),
 		RenewOnly:                in.GetRenewOnly(),
 	}
+	if !v.tooMany("exceeded_exceptions", len(in.GetExceededExceptions()), decide.MaxExceptions) {
+		out.ExceededExceptions = in.GetExceededExceptions()
+	}
 	out.Proposal = v.proposal(in.GetProposal(), cmp.Or(space.FamilyOfFirst(out.Targets), flowspec.IPv4))
 	for i, g := range in.GetSignatures()[:min(len(in.GetSignatures()), attack.MaxSignatures+1)] {
 		out.Signatures = append(out.Signatures, attack.Signature{

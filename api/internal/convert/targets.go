@@ -2,6 +2,7 @@ package convert
 
 import (
 	"slices"
+	"time"
 
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/wrapperspb"
@@ -18,6 +19,10 @@ const (
 	targetsPerPage    = 10_000
 	targetBytesOfPage = 1 << 20
 )
+
+// exceptionLead is how long before its start collectors get an exception. It covers their polling interval, and is no longer because
+// older collectors apply an exception at once.
+const exceptionLead = time.Minute
 
 // Targets returns a page of what the detector named source needs to know: the customers' prefixes and capacities, and on the
 // first page the routers' limits and the protected space. Detectors see nothing else of the inventory.
@@ -38,6 +43,9 @@ func Targets(st *policy.State, source, pageToken string) *tidegatev1.ListTargets
 	}
 	exceptions := map[inventory.CustomerID][]*tidegatev1.Exception{}
 	for x := range st.Exceptions(st.At()) {
+		if x.From.After(st.At().Add(exceptionLead)) {
+			continue
+		}
 		one := ExceptionProto(x)
 		one.By = ""
 		one.Reason = ""

@@ -60,6 +60,9 @@ type Client struct {
 	Links       pb.LinkServiceClient
 	Upstreams   pb.UpstreamServiceClient
 	Scrubbers   pb.ScrubberServiceClient
+	Load        pb.LoadServiceClient
+	Alerts      pb.AlertServiceClient
+	Exceptions  pb.ExceptionServiceClient
 	Detection   pb.DetectionServiceClient
 
 	pool *pool
@@ -116,6 +119,9 @@ func New(cfg Config) (*Client, error) {
 		Links:                  pb.NewLinkServiceClient(p),
 		Upstreams:              pb.NewUpstreamServiceClient(p),
 		Scrubbers:              pb.NewScrubberServiceClient(p),
+		Load:                   pb.NewLoadServiceClient(p),
+		Alerts:                 pb.NewAlertServiceClient(p),
+		Exceptions:             pb.NewExceptionServiceClient(p),
 		Detection:              pb.NewDetectionServiceClient(p),
 		pool:                   p,
 	}, nil

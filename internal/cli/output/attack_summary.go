@@ -124,8 +124,14 @@ func (p *Printer) composition(s *pb.AttackSummary) {
 	if len(s.GetComposition()) == 0 {
 		return
 	}
-	t := &table{head: []string{"BY", "VALUE", "DURING THE ATTACK", "USUAL"}, elastic: []string{"BY"}}
-	for _, b := range s.GetComposition() {
+	p.breakdowns("DURING THE ATTACK", s.GetComposition())
+	p.Sentence("Estimated from flow samples at %s. Shares are of all packets to the targets.", p.clock(s.GetSampled()))
+}
+
+// breakdowns prints the parts of the traffic in a period beside the usual ones.
+func (p *Printer) breakdowns(period string, all []*pb.Breakdown) {
+	t := &table{head: []string{"BY", "VALUE", period, "USUAL"}, elastic: []string{"BY"}}
+	for _, b := range all {
 		heading := format.Dimension(b.GetDimension())
 		for _, part := range b.GetParts() {
 			t.add(cell{heading, bold}, cell{text: part.GetValue()}, cell{text: format.Part(new(part.GetShare()), part.GetBitsPerSecond())},
@@ -135,5 +141,4 @@ func (p *Printer) composition(s *pb.AttackSummary) {
 	}
 	p.Sentence("")
 	p.table(t)
-	p.Sentence("Estimated from flow samples at %s. Shares are of all packets to the targets.", p.clock(s.GetSampled()))
 }

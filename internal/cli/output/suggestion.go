@@ -15,6 +15,11 @@ func (p *Printer) Suggested(r *pb.SuggestResponse) error {
 	if done, err := p.message(r); done {
 		return err
 	}
+	if len(r.GetLinks()) > 1 {
+		p.accessLists(r)
+		p.stale(r.GetRead())
+		return nil
+	}
 	s := r.GetSuggestion()
 	p.line("target", strings.Join(r.GetTargets(), ", "))
 	p.line("verdict", strings.ReplaceAll(s.GetVerdict(), "_", " "))
@@ -108,7 +113,11 @@ func takesFormat(profile, format string) bool {
 
 // accessLists prints those for the routers' operating systems against an attack on a link.
 func (p *Printer) accessLists(r *pb.SuggestResponse) {
-	p.Sentence("\n%s is a link: tidegate announces nothing toward it. Apply an access list by hand.", r.GetLink())
+	if len(r.GetLinks()) > 1 {
+		p.coveredLinks(r.GetLinks())
+	} else {
+		p.Sentence("\n%s is a link: tidegate announces nothing toward it. Apply an access list by hand.", r.GetLink())
+	}
 	printed := false
 	var formats []string
 	for _, l := range r.GetAccessLists() {
@@ -119,7 +128,22 @@ func (p *Printer) accessLists(r *pb.SuggestResponse) {
 			printed = true
 		}
 	}
-	if !printed {
+	if !printed && len(formats) > 0 {
 		p.Sentence("Add --format to print one: %s.", strings.Join(formats, ", "))
 	}
+}
+
+// coveredLinks prints what an access list for several links does for each.
+func (p *Printer) coveredLinks(all []*pb.LinkSuggestion) {
+	for _, l := range all {
+		p.Sentence("")
+		p.line("link", l.GetLink()+" of "+l.GetCustomer())
+		p.line("left out", l.GetNotCovered())
+		for _, rule := range l.GetSuggestion().GetRules() {
+			p.lines("signature", rule.GetMatches(), 0)
+		}
+		p.lines("in use", servicesInUse(l.GetSuggestion()), 0)
+		p.lines("note", l.GetSuggestion().GetNotes(), 0)
+	}
+	p.Sentence("\ntidegate announces nothing toward links. Apply one access list for all by hand.")
 }

@@ -33,8 +33,8 @@ func LinkRequest(s *policy.State, targets []netip.Prefix) (*Request, netip.Prefi
 	return r, link
 }
 
-// LinkProto is Proto for a link: with the legitimate traffic on it, and with access lists in place of commands.
-func (r *Result) LinkProto(req *Request) (*pb.Suggestion, []*pb.AccessList) {
+// LinkProto is Proto for a link: with the legitimate traffic on it, and with its part of an access list in place of commands.
+func (r *Result) LinkProto(req *Request) (*pb.Suggestion, filter.Attack) {
 	out := r.Proto(req.Targets)
 	out.Commands = nil
 	out.Options = nil
@@ -49,11 +49,5 @@ func (r *Result) LinkProto(req *Request) (*pb.Suggestion, []*pb.AccessList) {
 	if len(services) > 0 {
 		attack.Checked = append(attack.Checked, "By flow samples it spares the traffic from before the attack: "+strings.Join(services, ", ")+".")
 	}
-	var lists []*pb.AccessList
-	for _, f := range filter.Formats() {
-		if text := filter.PrintAttack(f, attack); text != "" {
-			lists = append(lists, &pb.AccessList{Format: string(f), Text: text})
-		}
-	}
-	return out, lists
+	return out, attack
 }

@@ -177,8 +177,8 @@ func TestLink(t *testing.T) {
 	req.Without = filter.Lacking()
 	r, err := suggest.NewAnalysis(attacked(-300)).Derive(t.Context(), req, at(30))
 	wantDefended(t, r, err, 350e3)
-	got, lists := r.LinkProto(req)
-	if len(got.GetCommands())+len(got.GetOptions()) > 0 || len(got.GetLegitimate()) == 0 || len(lists) != len(filter.Formats()) {
-		t.Errorf("%d access lists with %v", len(lists), got)
+	got, part := r.LinkProto(req)
+	if len(got.GetCommands())+len(got.GetOptions()) > 0 || len(got.GetLegitimate()) == 0 || filter.PrintAttack(filter.Junos, part) == "" {
+		t.Errorf("%v with %v", part, got)
 	}
 }

@@ -1,0 +1,79 @@
+package desk
+
+import (
+	"context"
+	"strconv"
+	"time"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/tidegate/tidegate/internal/report/plot"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
+)
+
+const (
+	// A live page waits only briefly for the flow store. The query goes on, and the page's next update has the answer.
+	loadWait  = 2 * time.Second
+	linesWait = 300 * time.Millisecond
+	// shownLines leave the first page to the attacks.
+	shownLines = 5
+	// fullLine is the utilization from which queues build up in bursts, and users notice.
+	fullLine = 0.9
+)
+
+// loadView is the traffic of a customer or an address.
+type loadView struct {
+	*pb.GetLoadResponse
+	Curve plot.Curve
+}
+
+// loadOf never fails: the rest of a page is useful without the traffic.
+func loadOf(ctx context.Context, api *API, req *pb.GetLoadRequest) *loadView {
+	got, err := api.Load.GetLoad(ctx, req)
+	if err != nil {
+		got = &pb.GetLoadResponse{Unknown: whyUnknown(err)}
+	}
+	return &loadView{got, summaryCurve(&pb.AttackSummary{
+		Traffic: got.GetTraffic(), UsualBitsPerSecond: got.UsualBitsPerSecond, CapacityBitsPerSecond: got.GetCapacityBitsPerSecond(),
+	})}
+}
+
+// Full reports whether the traffic fills the customer's line.
+func (v *loadView) Full() bool {
+	return v.GetCapacityBitsPerSecond() > 0 && v.GetBitsPerSecond() >= fullLine*v.GetCapacityBitsPerSecond()
+}
+
+// fullestLines returns nil for a user who may not see them.
+func fullestLines(ctx context.Context, api *API) *pb.ListLinesResponse {
+	if !api.May(pb.LoadService_ListLines_FullMethodName) {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, linesWait)
+	defer cancel()
+	got, err := api.Load.ListLines(ctx, &pb.ListLinesRequest{Limit: shownLines})
+	if err != nil {
+		return &pb.ListLinesResponse{Unknown: whyUnknown(err)}
+	}
+	return got
+}
+
+func whyUnknown(err error) string {
+	if status.Code(err) == codes.DeadlineExceeded {
+		return "the flow store has not answered yet"
+	}
+	return status.Convert(err).Message()
+}
+
+// breakdowns are the tables of a composition.
+type breakdowns struct {
+	Period string // the heading of the column beside the usual traffic
+	All    []*pb.Breakdown
+}
+
+func breakdownsOf(period string, all []*pb.Breakdown) breakdowns { return breakdowns{period, all} }
+
+// barWidth is the length of the bar for a part of a whole.
+func barWidth(part, whole float64) string {
+	return strconv.FormatFloat(100*min(part/whole, 1), 'f', 1, 64) + "%"
+}

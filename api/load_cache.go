@@ -1,0 +1,96 @@
+package api
+
+import (
+	"context"
+	"maps"
+	"sync"
+	"time"
+
+	"github.com/tidegate/tidegate/internal/flow"
+)
+
+const (
+	// loadTimeout bounds one round of queries, including its wait for others.
+	loadTimeout = 20 * time.Second
+	// liveLoadFresh is how long an answer of a collector is used again: the length of the period that it describes.
+	liveLoadFresh = 10 * time.Second
+	// diskLoadFresh is the same for a store on disk, whose queries cost more.
+	diskLoadFresh = 30 * time.Second
+	// maxCachedLoads bounds the memory of the cache, and the queries that wait.
+	maxCachedLoads = 64
+)
+
+// loadCache shares the answers of the flow store between callers, and refreshes them in the background, so that live pages neither
+// multiply the queries nor wait for them. It runs one round of queries at a time, because detection needs the store more.
+type loadCache[T any] struct {
+	limiter  *queryLimiter
+	querying sync.Mutex
+
+	mu      sync.Mutex // guards entries, and their fields
+	entries map[string]*cachedLoad[T]
+}
+
+type cachedLoad[T any] struct {
+	value     *T
+	unknown   string // why value is nil
+	at        time.Time
+	refreshed chan struct{} // closed when the running query ends; nil if none runs
+}
+
+func newLoadCache[T any]() *loadCache[T] {
+	return &loadCache[T]{limiter: newQueryLimiter(), entries: map[string]*cachedLoad[T]{}}
+}
+
+// get returns a recent answer, which the caller must not change, or why there is none. It waits for a first answer until ctx ends.
+func (c *loadCache[T]) get(ctx context.Context, s *Server, key string, query func(context.Context) (*T, error)) (*T, string) {
+	fresh := diskLoadFresh
+	if _, live := s.deps.Flows.(flow.Live); live {
+		fresh = liveLoadFresh
+	}
+	now := s.deps.Now()
+	outdated := func(e *cachedLoad[T]) bool { return now.Sub(e.at).Abs() > 2*fresh }
+
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	full := len(c.entries) >= maxCachedLoads
+	maps.DeleteFunc(c.entries, func(_ string, e *cachedLoad[T]) bool { return e.refreshed == nil && (full || outdated(e)) })
+	e := c.entries[key]
+	if e == nil {
+		if len(c.entries) >= maxCachedLoads {
+			return nil, "too many queries are waiting for the flow store"
+		}
+		e = &cachedLoad[T]{}
+		c.entries[key] = e
+	}
+	if e.refreshed == nil && now.Sub(e.at) > fresh {
+		e.refreshed = make(chan struct{})
+		go c.refresh(context.WithoutCancel(ctx), s, e, query)
+	}
+	if !outdated(e) {
+		return e.value, e.unknown
+	}
+	refreshed := e.refreshed
+	c.mu.Unlock()
+	select {
+	case <-refreshed:
+	case <-ctx.Done():
+	}
+	c.mu.Lock()
+	if outdated(e) {
+		return nil, "the flow store has not answered yet"
+	}
+	return e.value, e.unknown
+}
+
+func (c *loadCache[T]) refresh(ctx context.Context, s *Server, e *cachedLoad[T], query func(context.Context) (*T, error)) {
+	ctx, cancel := context.WithTimeout(ctx, loadTimeout)
+	defer cancel()
+	c.querying.Lock()
+	value, unknown := askFlows(ctx, s, c.limiter, func() (*T, error) { return query(ctx) })
+	c.querying.Unlock()
+
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	close(e.refreshed)
+	*e = cachedLoad[T]{value: value, unknown: unknown, at: s.deps.Now()}
+}

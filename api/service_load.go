@@ -1,0 +1,124 @@
+package api
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"net/netip"
+	"time"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/tidegate/tidegate/api/internal/convert"
+	"github.com/tidegate/tidegate/internal/flow"
+	"github.com/tidegate/tidegate/internal/impact"
+	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/space"
+	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+)
+
+const (
+	// A chart covers an hour by default. The shortest has 30 steps, and the longest is what a collector keeps.
+	defaultLoadChart = time.Hour
+	minLoadChart     = 5 * time.Minute
+	maxLoadChart     = 12 * time.Hour
+	// defaultLines fit on a screen.
+	defaultLines = 10
+
+	noFlowStore = "this node has no flow store"
+)
+
+type loadService struct {
+	tidegatev1.UnimplementedLoadServiceServer
+	*Server
+}
+
+// GetLoad shows the traffic to a customer or an address, whether or not it is attacked.
+func (s *loadService) GetLoad(ctx context.Context, req *tidegatev1.GetLoadRequest) (*tidegatev1.GetLoadResponse, error) {
+	v := &convert.Violations{}
+	last := cmp.Or(v.Duration("last", req.GetLast(), false), defaultLoadChart)
+	if last < minLoadChart || last > maxLoadChart {
+		v.Add("last", "it is out of range", "write a duration from 5m to 12h")
+	}
+	var targets []netip.Prefix
+	if req.GetTarget() != "" {
+		targets = v.Prefixes("target", []string{req.GetTarget()})
+	} else if req.GetCustomer() == "" {
+		v.Add("customer", "it is missing", "name a customer, an address or a prefix")
+	}
+	if err := v.Err(); err != nil {
+		return nil, err
+	}
+	st := s.ctrl.State()
+	out := &tidegatev1.GetLoadResponse{Customer: cmp.Or(req.GetCustomer(), ownerOfTarget(st, targets)), Read: s.readInfo(st)}
+	if out.GetCustomer() != "" {
+		c, ok := st.Customer(inventory.CustomerID(out.GetCustomer()))
+		if !ok {
+			return nil, WithReason(codes.NotFound, ReasonNotFound, "there is no customer "+convert.Quote(out.GetCustomer())).Err()
+		}
+		out.CustomerName = c.Name
+		out.CapacityBitsPerSecond = 8 * float64(c.Bottleneck())
+		own := impact.OwnSpace(st, c)
+		if len(targets) > 0 {
+			own = space.Intersect(own, targets)
+		}
+		if len(own) == 0 && len(targets) > 0 {
+			return nil, notOwn(fmt.Sprintf("%s is not in the address space of customer %s", space.List(targets), c.ID))
+		}
+		targets = own
+	}
+	out.Targets = convert.PrefixText(targets)
+	proto.Merge(out, s.measuredLoad(ctx, targets, last))
+	return out, nil
+}
+
+// ownerOfTarget returns the customer whose link or official prefix holds the whole target, if there is one.
+func ownerOfTarget(st *policy.State, targets []netip.Prefix) string {
+	if len(targets) == 0 {
+		return ""
+	}
+	if link, ok := linkOf(st, targets[0]); ok {
+		return link.Name
+	}
+	if _, c, ok := st.Owner(targets[0]); ok {
+		return string(c.ID)
+	}
+	return ""
+}
+
+// measuredLoad returns the fields of the response that come from the flow store.
+func (s *loadService) measuredLoad(ctx context.Context, targets []netip.Prefix, last time.Duration) *tidegatev1.GetLoadResponse {
+	store, ok := s.deps.Flows.(flow.Sampler)
+	if !ok {
+		return &tidegatev1.GetLoadResponse{Unknown: noFlowStore}
+	}
+	if len(targets) == 0 {
+		return &tidegatev1.GetLoadResponse{Unknown: "the customer has no addresses of its own"}
+	}
+	ctx, cancel := context.WithTimeout(ctx, suggestTimeout)
+	defer cancel()
+	load, unknown := s.loads.get(ctx, s.Server, fmt.Sprint(targets, last), func(ctx context.Context) (*tidegatev1.GetLoadResponse, error) {
+		return impact.DescribeLoad(ctx, store, targets, last, s.deps.Now())
+	})
+	if unknown != "" {
+		return &tidegatev1.GetLoadResponse{Unknown: unknown}
+	}
+	return load
+}
+
+// ListLines shows the fullest lines.
+func (s *loadService) ListLines(ctx context.Context, req *tidegatev1.ListLinesRequest) (*tidegatev1.ListLinesResponse, error) {
+	st := s.ctrl.State()
+	if s.deps.Flows == nil {
+		return &tidegatev1.ListLinesResponse{Unknown: noFlowStore, Read: s.readInfo(st)}, nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, suggestTimeout)
+	defer cancel()
+	all, unknown := s.lines.get(ctx, s.Server, "", func(ctx context.Context) (*tidegatev1.ListLinesResponse, error) {
+		return impact.FullestLines(ctx, s.deps.Flows, st, s.deps.Now())
+	})
+	shown := min(len(all.GetLines()), cmp.Or(int(req.GetLimit()), defaultLines))
+	return &tidegatev1.ListLinesResponse{Lines: all.GetLines()[:shown], Unknown: unknown, Sampled: all.GetSampled(), Read: s.readInfo(st)}, nil
+}

@@ -1,0 +1,126 @@
+package api
+
+import (
+	"context"
+	"fmt"
+	"net/netip"
+	"slices"
+
+	"github.com/tidegate/tidegate/api/internal/convert"
+	"github.com/tidegate/tidegate/bgp/filter"
+	"github.com/tidegate/tidegate/internal/detect/suggest"
+	"github.com/tidegate/tidegate/internal/format"
+	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/space"
+	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+)
+
+// maxFilteredLinks keeps an access list within the 1,000 entry numbers that it has on SR OS, at about ten entries for each link.
+const maxFilteredLinks = 100
+
+// attackedLink is a link and its attacked addresses.
+type attackedLink struct {
+	space.Exemption
+	targets []netip.Prefix
+}
+
+// linkOf returns the customer's link that holds the whole target.
+func linkOf(st *policy.State, target netip.Prefix) (space.Exemption, bool) {
+	l := st.Lookup(target.Addr())
+	return l.Protection, l.Protected && l.Protection.Kind == space.ExemptLink && space.Inside(target, l.Protection.Prefix)
+}
+
+// groupByLink returns the links of the targets in the order of their first target, and whether every target is in a link.
+func groupByLink(st *policy.State, targets []netip.Prefix) (found []attackedLink, onlyLinks bool) {
+	onlyLinks = len(targets) > 0
+	index := map[netip.Prefix]int{}
+	for _, target := range targets {
+		link, ok := linkOf(st, target)
+		if !ok {
+			onlyLinks = false
+			continue
+		}
+		i, known := index[link.Prefix]
+		if !known {
+			i = len(found)
+			index[link.Prefix] = i
+			found = append(found, attackedLink{Exemption: link})
+		}
+		found[i].targets = space.Fewest(append(found[i].targets, target))
+	}
+	return found, onlyLinks
+}
+
+// attackedLinkTargets returns the targets of the current attacks on links, in address order.
+func (s *Server) attackedLinkTargets(st *policy.State) []netip.Prefix {
+	var targets []netip.Prefix
+	for _, a := range s.deps.Traffic.Attacks(st, s.deps.Now()) {
+		if a.Link.IsValid() {
+			targets = append(targets, a.Targets...)
+		}
+	}
+	return space.Outermost(targets)
+}
+
+// suggestAccessLists derives the signatures of each link from its own traffic, and writes one access list for all links in each format.
+func (s *Server) suggestAccessLists(ctx context.Context, st *policy.State, req *tidegatev1.SuggestRequest, targets []netip.Prefix) *tidegatev1.SuggestResponse {
+	wanted, _ := groupByLink(st, targets)
+	attacked, _ := groupByLink(st, slices.Concat(targets, s.attackedLinkTargets(st)))
+	if req.GetAllAttackedLinks() {
+		wanted = attacked
+	}
+	first, _ := suggest.LinkRequest(st, wanted[0].targets)
+	out := s.suggestionFrame(st, first)
+	out.Targets = nil
+	var attacks []filter.Attack
+	for i, link := range wanted {
+		one := &tidegatev1.LinkSuggestion{Link: link.Prefix.String(), Customer: link.Name, Targets: convert.PrefixText(link.targets)}
+		part := filter.Attack{Targets: link.targets}
+		if i < maxFilteredLinks {
+			one.Suggestion, part, one.NotCovered = s.suggestForLink(ctx, st, req, link)
+		} else {
+			one.NotCovered = fmt.Sprintf("one list covers at most %d links, so filter their block with tidegate links filter", maxFilteredLinks)
+		}
+		if one.GetNotCovered() != "" {
+			part.Checked = []string{"WARNING: this link is not covered: " + one.GetNotCovered() + "."}
+		}
+		attacks = append(attacks, part)
+		out.Links = append(out.Links, one)
+		out.Targets = append(out.Targets, one.GetTargets()...)
+	}
+	out.Suggestion = out.GetLinks()[0].GetSuggestion()
+	if out.GetSuggestion() == nil {
+		out.Unknown = out.GetLinks()[0].GetNotCovered()
+		return out
+	}
+	out.Link = out.GetLinks()[0].GetLink()
+	if others := len(attacked) - len(wanted); others > 0 {
+		note := fmt.Sprintf("this leaves out %s, and an interface takes one list: add --all-links", format.Plural(others, "other attacked link"))
+		out.Suggestion.Notes = append(out.Suggestion.Notes, note)
+	}
+	for _, f := range filter.Formats() {
+		if text := filter.PrintAttacks(f, attacks); text != "" {
+			out.AccessLists = append(out.AccessLists, &tidegatev1.AccessList{Format: string(f), Text: text})
+		}
+	}
+	for router := range st.RuleTables() {
+		if !slices.Contains(out.GetProfiles(), router.Profile) {
+			out.Profiles = append(out.Profiles, router.Profile)
+		}
+	}
+	return out
+}
+
+// suggestForLink returns one link's part of an access list, and the reason if that discards nothing.
+func (s *Server) suggestForLink(ctx context.Context, st *policy.State, req *tidegatev1.SuggestRequest, link attackedLink) (*tidegatev1.Suggestion, filter.Attack, string) {
+	victim, _ := suggest.LinkRequest(st, link.targets)
+	result, unknown := s.derive(ctx, st, req, victim)
+	if unknown != "" {
+		return nil, filter.Attack{Targets: link.targets}, unknown
+	}
+	suggestion, part := result.LinkProto(victim)
+	if filter.PrintAttack(filter.NFTables, part) == "" { // all formats can write the same signatures
+		return suggestion, part, "the flows show no attack that an access list can separate from legitimate traffic"
+	}
+	return suggestion, part, ""
+}

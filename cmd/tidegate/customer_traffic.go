@@ -1,0 +1,72 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/tidegate/tidegate/bgp/flowspec/spelling"
+	"github.com/tidegate/tidegate/internal/cli/client"
+	"github.com/tidegate/tidegate/internal/cli/output"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
+)
+
+const customerTrafficLong = `Shows the inbound traffic of a customer, an address or a prefix, attacked or not:
+the load against the capacity and the usual load, a chart, and the top hosts,
+services and sources. Without an argument it lists the fullest lines.
+
+  tidegate customer traffic
+  tidegate customer traffic uni-a
+  tidegate customer traffic 203.0.113.9 --last 6h`
+
+func (a *app) customerTraffic() *cobra.Command {
+	var last time.Duration
+	var limit uint32
+	cmd := a.readCommand("traffic [ID|ADDRESS]", "show what fills a customer's line, or the fullest lines", customerTrafficLong, optional("ID|ADDRESS"),
+		func(ctx context.Context, c *client.Client, p *output.Printer, args []string) error {
+			if len(args) == 0 {
+				return showFullestLines(ctx, c, p, limit)
+			}
+			req := &pb.GetLoadRequest{Last: within(last)}
+			if _, err := spelling.Prefix(args[0]); err == nil || strings.ContainsAny(args[0], ":/") {
+				req.Target = args[0]
+			} else {
+				req.Customer = args[0]
+			}
+			r, err := c.Load.GetLoad(ctx, req)
+			if err != nil {
+				return err
+			}
+			if r.GetUnknown() != "" {
+				return fmt.Errorf("cannot show the traffic: %s", r.GetUnknown())
+			}
+			return p.CustomerLoad(r)
+		})
+	durationVar(cmd.Flags(), &last, "last", 0, "the period of the chart, 5m to 12h (default 1h)")
+	cmd.Flags().Uint32Var(&limit, "limit", 0, "how many lines to list (default 10)")
+	return cmd
+}
+
+func showFullestLines(ctx context.Context, c *client.Client, p *output.Printer, limit uint32) error {
+	r, err := c.Load.ListLines(ctx, &pb.ListLinesRequest{Limit: limit})
+	if err != nil {
+		return err
+	}
+	if r.GetUnknown() != "" {
+		return fmt.Errorf("cannot list the fullest lines: %s", r.GetUnknown())
+	}
+	return p.FullestLines(r)
+}
+
+// optional accepts one argument, or none.
+func optional(name string) cobra.PositionalArgs {
+	return func(cmd *cobra.Command, args []string) error {
+		if len(args) == 0 {
+			return nil
+		}
+		return exactly(name)(cmd, args)
+	}
+}

@@ -1,0 +1,75 @@
+package output
+
+import (
+	"cmp"
+	"fmt"
+
+	"github.com/tidegate/tidegate/internal/format"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
+)
+
+// CustomerLoad prints the traffic of a customer or an address.
+func (p *Printer) CustomerLoad(r *pb.GetLoadResponse) error {
+	if done, err := p.message(r); done {
+		return err
+	}
+	load := fmt.Sprintf("~%s (%s)", format.Rate(r.GetBitsPerSecond()), format.Packets(r.GetPacketsPerSecond()))
+	if used := format.Utilization(r.GetBitsPerSecond(), r.GetCapacityBitsPerSecond()); used != "" {
+		load += ", " + used + " of the capacity"
+	}
+	usual := "unknown"
+	if r.UsualBitsPerSecond != nil {
+		usual = "~" + format.Rate(r.GetUsualBitsPerSecond())
+	}
+	p.line("Customer", oneLine(cmp.Or(r.GetCustomerName(), r.GetCustomer(), "none")))
+	p.lines("Addresses", r.GetTargets(), shownRules)
+	p.line("Inbound", load)
+	p.line("Usual", usual)
+	p.line("Capacity", cmp.Or(format.KnownRate(r.GetCapacityBitsPerSecond()), "not stated"))
+	p.lines("Note", r.GetMissing(), 0)
+	p.loadChart(r.GetTraffic())
+	if len(r.GetComposition()) > 0 {
+		p.breakdowns("NOW", r.GetComposition())
+	}
+	p.Sentence("Estimated from flow samples at %s. Shares are of the bytes.", p.clock(r.GetSampled()))
+	p.Sentence("Most routers sample before they filter, so this includes what rules drop.")
+	p.stale(r.GetRead())
+	return nil
+}
+
+func (p *Printer) loadChart(chart *pb.GetTrafficResponse) {
+	top := 0.0
+	for _, point := range chart.GetPoints() {
+		top = max(top, point.GetArrives())
+	}
+	if top == 0 {
+		return
+	}
+	var bars []rune
+	for _, point := range chart.GetPoints() {
+		bars = append(bars, rateBar(point.Arrives, top))
+	}
+	p.Sentence("")
+	p.line("Chart", string(bars))
+	p.line(" ", fmt.Sprintf("%s a column; full height is %s; ? has no samples", Short(chart.GetStep().AsDuration()), format.Rate(top)))
+}
+
+// FullestLines prints the load of customer lines and shared circuits.
+func (p *Printer) FullestLines(r *pb.ListLinesResponse) error {
+	if done, err := p.message(r); done {
+		return err
+	}
+	t := &table{head: []string{"CUSTOMER", "LINE", "USED", "INBOUND", "CAPACITY"}, elastic: []string{"LINE"}, empty: "No traffic to a customer was sampled."}
+	for _, l := range r.GetLines() {
+		name := l.GetCustomerName()
+		if l.GetCircuit() != "" {
+			name = "shared circuit " + l.GetCircuit()
+		}
+		t.add(plainCells(l.GetCustomer(), orDash(oneLine(name)), orDash(format.Utilization(l.GetBitsPerSecond(), l.GetCapacityBitsPerSecond())),
+			"~"+format.Rate(l.GetBitsPerSecond()), orDash(format.KnownRate(l.GetCapacityBitsPerSecond())))...)
+	}
+	p.table(t)
+	p.Sentence("Estimated from flow samples at %s.", p.clock(r.GetSampled()))
+	p.stale(r.GetRead())
+	return nil
+}

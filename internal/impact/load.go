@@ -1,0 +1,181 @@
+package impact
+
+import (
+	"cmp"
+	"context"
+	"net/netip"
+	"slices"
+	"time"
+
+	"google.golang.org/protobuf/types/known/durationpb"
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/tidegate/tidegate/internal/detect/signature"
+	"github.com/tidegate/tidegate/internal/flow"
+	"github.com/tidegate/tidegate/internal/format"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
+)
+
+const (
+	// loadSamples shows a host with 1 % of the packets to within a fifth of its rate.
+	loadSamples = 3000
+	// fewSamples is the number below which the sampling error of a rate is above a fifth.
+	fewSamples = 25
+	// loadChartSteps and loadChartSamples give each step of an even chart a sampling error of about 6 %.
+	loadChartSteps   = 60
+	loadChartSamples = 16_000
+)
+
+// sampleLatest samples the shortest recent period that gives a correct rate.
+func sampleLatest(ctx context.Context, store flow.Sampler, v *Victim, now time.Time) (*flow.Samples, error) {
+	o := Observer{Store: store}
+	end, period, err := o.Latest(ctx, v, now)
+	if err != nil {
+		return nil, err
+	}
+	s, err := o.Current(ctx, v, end, period, loadSamples)
+	if unlessNoFlows(err) != nil {
+		return nil, err
+	}
+	// An exporter with a long active timeout reports each flow only once in that time.
+	longer := time.Minute
+	if err == nil {
+		if len(s.Records) >= fewSamples && s.Interval() <= period {
+			return s, checkRates(s.Records)
+		}
+		longer = min(max(longer, s.Interval()), BaselinePeriod)
+	}
+	allSilent := err != nil
+	s, err = o.Current(ctx, v, end, longer, loadSamples)
+	if err != nil {
+		return nil, err
+	}
+	if allSilent && s.Interval() <= period { // no timeout explains the silence, which would read as a falling load
+		return nil, flow.ErrNoFlows
+	}
+	return s, checkRates(s.Records)
+}
+
+// DescribeLoad returns the current traffic to some prefixes beside their usual traffic, and a chart of the last period.
+func DescribeLoad(ctx context.Context, store flow.Sampler, targets []netip.Prefix, last time.Duration, now time.Time) (*pb.GetLoadResponse, error) {
+	v := &Victim{Targets: targets}
+	current, err := sampleLatest(ctx, store, v, now)
+	if err != nil {
+		return nil, err
+	}
+	o := Observer{Store: store}
+	baseline, err := o.learned(ctx, v)
+	if err == nil && (baseline == nil || len(baseline.Records) == 0) {
+		baseline, err = o.Baseline(ctx, v, current.To)
+	}
+	if err != nil {
+		return nil, err
+	}
+	past, err := o.sample(ctx, v, current.To.Add(-last), current.To, loadChartSamples)
+	if err != nil {
+		return nil, err
+	}
+	traffic := v.composeBy(loadDimensions(), current.Records, current.To.Sub(current.From))
+	out := &pb.GetLoadResponse{
+		Sampled:          timestamppb.New(current.To),
+		BitsPerSecond:    new(traffic.total.Wire()),
+		PacketsPerSecond: new(traffic.total.Packets),
+		Traffic:          v.loadChart(past),
+		Missing:          loadCaveats(current),
+	}
+	var usual *composition
+	if baseline != nil {
+		usual = v.composeBy(loadDimensions(), baseline.Records, baseline.Duration)
+		out.UsualBitsPerSecond = new(usual.total.Wire())
+	}
+	out.Composition = traffic.topTalkers(usual)
+	return out, nil
+}
+
+func loadCaveats(s *flow.Samples) []string {
+	var out []string
+	if len(s.Records) == 0 {
+		out = append(out, "no packet was sampled: there is little traffic, or no exporter sees it")
+	} else if len(s.Records) < fewSamples {
+		out = append(out, "the figures are rough, since they rest on only "+format.Plural(len(s.Records), "sample"))
+	}
+	if len(s.Silent) > 0 {
+		out = append(out, "an exporter is silent, so some traffic is missing")
+	}
+	if s.Lost > flow.MaxLost {
+		out = append(out, format.Percent(s.Lost)+" of the flow datagrams were lost")
+	}
+	return out
+}
+
+// loadChart returns the load on the wire, in steps that end with the samples. A step without a sample is a gap.
+func (v *Victim) loadChart(s *flow.Samples) *pb.GetTrafficResponse {
+	period := s.To.Sub(s.From)
+	// The step is rounded up, so that the chart fits into a terminal.
+	step := max((period/loadChartSteps + time.Second - 1).Truncate(time.Second), currentPeriod, s.Interval())
+	rates := make([]signature.Rate, period/step)
+	start := s.To.Add(-step * time.Duration(len(rates)))
+	for i := range s.Records {
+		r := &s.Records[i]
+		if at := int(r.Time.Sub(start) / step); !r.Time.Before(start) && at < len(rates) {
+			rates[at] = rates[at].Plus(v.rateOf(r, step))
+		}
+	}
+	chart := &pb.GetTrafficResponse{Start: timestamppb.New(start), Step: durationpb.New(step), Estimated: true}
+	for _, rate := range rates {
+		point := &pb.TrafficPoint{}
+		if rate.Packets > 0 {
+			point.Arrives = new(rate.Wire())
+		}
+		chart.Points = append(chart.Points, point)
+	}
+	return chart
+}
+
+func loadDimensions() []dimension {
+	return []dimension{
+		{"host", func(r *flow.Record) string { return r.Destination.String() }},
+		{"service", serviceOfRecord},
+		{"source", func(r *flow.Record) string { return r.Source.String() }},
+		{"source_network", func(r *flow.Record) string { return flow.Network(r.Source).String() }},
+		{sourceASDimension, sourceASOf},
+		{"protocol", protocolOf},
+	}
+}
+
+// serviceOfRecord names a flow by its server's port: the well-known one, or else the lower one.
+func serviceOfRecord(r *flow.Record) string {
+	if portOf(r, r.DestinationPort) == "" {
+		return protocolOf(r)
+	}
+	fromServer := r.SourcePort < r.DestinationPort
+	if flow.IsService(r.SourcePort) != flow.IsService(r.DestinationPort) {
+		fromServer = flow.IsService(r.SourcePort)
+	}
+	if fromServer {
+		return portOf(r, r.SourcePort) + " replies"
+	}
+	return portOf(r, r.DestinationPort)
+}
+
+// topTalkers returns the largest parts by their bytes, which are what fills a line. The baseline may be nil.
+func (c *composition) topTalkers(usual *composition) []*pb.Breakdown {
+	var out []*pb.Breakdown
+	for _, d := range loadDimensions() {
+		b := &pb.Breakdown{Dimension: d.name, Distinct: uint32(len(c.parts[d.name]))}
+		for _, value := range c.largest(d.name, currentParts, nil) {
+			bits := c.parts[d.name][value].Bits
+			part := &pb.TrafficPart{Value: value, BitsPerSecond: bits, Share: bits / max(c.total.Bits, 1)}
+			if usual != nil && len(usual.parts[d.name]) > 0 {
+				part.UsualBitsPerSecond = new(usual.parts[d.name][value].Bits)
+				part.UsualShare = new(part.GetUsualBitsPerSecond() / max(usual.total.Bits, 1))
+			}
+			b.Parts = append(b.Parts, part)
+		}
+		slices.SortStableFunc(b.GetParts(), func(x, y *pb.TrafficPart) int { return cmp.Compare(y.GetShare(), x.GetShare()) })
+		if len(b.GetParts()) > 0 {
+			out = append(out, b)
+		}
+	}
+	return out
+}

@@ -1,0 +1,119 @@
+package impact_test
+
+import (
+	"cmp"
+	"errors"
+	"math"
+	"net/netip"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/internal/flow"
+	"github.com/tidegate/tidegate/internal/flow/flowstest"
+	"github.com/tidegate/tidegate/internal/format"
+	"github.com/tidegate/tidegate/internal/impact"
+	"github.com/tidegate/tidegate/internal/lab/sim"
+	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/space"
+)
+
+// transfer is 1.2 Gbit/s from so many senders; 0 is a new one for each packet.
+func transfer(sources uint64) sim.Stream {
+	return sim.Stream{PPS: 100e3, Protocol: 17, From: sim.Values{{40000, 50000}}, To: sim.Values{{33001}}, Size: sim.Values{{1500}}, Sources: sources}
+}
+
+func TestLoadNamesWhatFillsTheLine(t *testing.T) {
+	s := attacked(-300, transfer(1))
+	s.export = func(samples *flow.Samples) error {
+		samples.Records = slices.DeleteFunc(samples.Records, func(r flow.Record) bool { return r.Time.Before(at(-290)) })
+		for i := range samples.Records {
+			samples.Records[i].SourceAS = 64500
+		}
+		return nil
+	}
+	got, err := impact.DescribeLoad(t.Context(), s, host, time.Hour, at(60))
+	if err != nil {
+		t.Fatal(err)
+	}
+	if added := got.GetBitsPerSecond() - got.GetUsualBitsPerSecond(); added < 1.1e9 || added > 1.35e9 {
+		t.Errorf("the load is %g above the usual one, want 1.23e9", added)
+	}
+	top := map[string]string{}
+	for _, b := range got.GetComposition() {
+		top[b.GetDimension()] = b.GetParts()[0].GetValue()
+	}
+	if top["host"] != "203.0.113.9" || top["service"] != "udp/33001" || top["source_as"] != "AS64500" {
+		t.Errorf("the largest parts are %v", top)
+	}
+	points := got.GetTraffic().GetPoints()
+	if len(points) != 36 || points[0].Arrives != nil || points[29].GetArrives() > 1e9 || points[30].GetArrives() < 1e9 {
+		t.Errorf("want a gap, the usual traffic, and a minute of the transfer: %v", points)
+	}
+}
+
+func TestSilentExportersAreNoLowLoad(t *testing.T) {
+	s := attacked(-300)
+	s.export = func(samples *flow.Samples) error {
+		if samples.From.After(at(0)) {
+			return flow.ErrNoFlows
+		}
+		return nil
+	}
+	if got, err := impact.DescribeLoad(t.Context(), s, host, time.Hour, at(30)); !errors.Is(err, flow.ErrNoFlows) {
+		t.Errorf("got %g bit/s, %v", got.GetBitsPerSecond(), err)
+	}
+}
+
+func TestMatchingCountsOnlyFewSenders(t *testing.T) {
+	match, err := flowspec.ParseMatch("ipv4 proto udp dport 33001")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for senders, want := range map[uint64]int{3: 3, 5000: 0, 0: 0} {
+		got, err := impact.MeasureMatching(t.Context(), attacked(-10, transfer(senders)), host, []flowspec.Match{match}, at(60))
+		if err != nil || got.Sources != want || math.Abs(got.Rate.Bits-1.2e9) > 0.15e9 {
+			t.Errorf("%d senders: got %+v, %v", senders, got, err)
+		}
+	}
+}
+
+// A nested customer and its link lie in the same /24 as the outer customer, and both share a circuit.
+func TestFullestLines(t *testing.T) {
+	circuit := inventory.Circuit{Name: "metro", Capacity: 2e9 / 8}
+	outer := &inventory.Customer{ID: "uni", Official: official, Capacity: 10e9 / 8, Circuit: circuit}
+	nested := &inventory.Customer{
+		ID: "clinic", Within: "uni", Official: []netip.Prefix{netip.MustParsePrefix("203.0.113.128/25")}, Capacity: 0.5e9 / 8, Circuit: circuit,
+		Links: []inventory.Link{{Prefix: netip.MustParsePrefix("203.0.113.0/31")}},
+	}
+	other := &inventory.Customer{ID: "school", Official: []netip.Prefix{netip.MustParsePrefix("2001:db8::/32")}}
+	st, err := policy.NewState().Apply(policy.Entry{Index: 1, At: at(0)},
+		[]policy.Change{&policy.PutDocument{Document: outer}, &policy.PutDocument{Document: nested}, &policy.PutDocument{Document: other}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if size := space.SizeOf(impact.OwnSpace(st, outer)) * (1 << 32); size != 126 {
+		t.Errorf("the outer customer has %g addresses of its own, want 126", size)
+	}
+	sums := &flowstest.Store{}
+	for address, megabits := range map[string]uint64{"203.0.113.9": 900, "203.0.113.200": 400, "203.0.113.1": 200, "2001:db8:5::1": 5000, "198.18.0.1": 1} {
+		to := netip.MustParseAddr(address)
+		packets := megabits * 1000 // in 10 s, of 1,250 octets on the wire
+		sums.Add(flow.Row{Time: at(55), Source: to, Destination: to, Packets: packets, Bytes: packets * 1212, Rate: 1000})
+	}
+	samples := attacked(0)
+	got, err := impact.FullestLines(t.Context(), struct {
+		flow.Store
+		flow.Sampler
+		flow.Live
+	}{sums, samples, samples}, st, at(60))
+	var lines []string
+	for _, l := range got.GetLines() {
+		lines = append(lines, cmp.Or(l.GetCircuit(), l.GetCustomer())+" "+format.Rate(l.GetBitsPerSecond()))
+	}
+	if want := []string{"clinic 600Mbps", "metro 1.5Gbps", "uni 900Mbps", "school 5Gbps"}; err != nil || !slices.Equal(lines, want) {
+		t.Errorf("got %q, %v; want %q", lines, err, want)
+	}
+}

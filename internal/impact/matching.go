@@ -1,0 +1,63 @@
+package impact
+
+import (
+	"context"
+	"maps"
+	"net/netip"
+	"slices"
+	"time"
+
+	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/internal/detect/signature"
+	"github.com/tidegate/tidegate/internal/flow"
+)
+
+const (
+	// mainShare is the share of the packets whose senders are counted. The rest may be scans and other noise.
+	mainShare = 0.9
+	// samplesPerSource is how often each main sender must be sampled on average. With fewer samples, most senders were never seen.
+	samplesPerSource = 5
+)
+
+// Matching is the current traffic that some matches select.
+type Matching struct {
+	Rate signature.Rate
+	// Sources is how many addresses send most of it. It is 0 if they are too many to be counted from samples.
+	Sources int
+}
+
+// MeasureMatching samples the current traffic to the targets, and describes the part that one of the matches selects.
+func MeasureMatching(ctx context.Context, store flow.Sampler, targets []netip.Prefix, matches []flowspec.Match, now time.Time) (*Matching, error) {
+	v := &Victim{Targets: targets}
+	current, err := sampleLatest(ctx, store, v, now)
+	if err != nil {
+		return nil, err
+	}
+	period := current.To.Sub(current.From)
+	out := &Matching{}
+	packetsBySource := map[netip.Addr]float64{}
+	samples := 0
+	for i := range current.Records {
+		r := &current.Records[i]
+		packet := sampleOf(r, period).Packet
+		if !slices.ContainsFunc(matches, func(m flowspec.Match) bool { return m.Matches(&packet) }) {
+			continue
+		}
+		rate := v.rateOf(r, period)
+		out.Rate = out.Rate.Plus(rate)
+		packetsBySource[r.Source] += rate.Packets
+		samples += int(r.Packets)
+	}
+	counted := 0.0
+	for _, packets := range slices.Backward(slices.Sorted(maps.Values(packetsBySource))) {
+		if counted >= mainShare*out.Rate.Packets {
+			break
+		}
+		counted += packets
+		out.Sources++
+	}
+	if samples < samplesPerSource*out.Sources {
+		out.Sources = 0
+	}
+	return out, nil
+}
