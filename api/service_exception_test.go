@@ -10,6 +10,7 @@ import (
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/tidegate/tidegate/api/auth"
@@ -62,7 +63,7 @@ func TestPlannedException(t *testing.T) {
 	add := func(ahead time.Duration, rate float64, sources ...string) (*tidegatev1.AddExceptionResponse, error) {
 		return tidegatev1.NewExceptionServiceClient(conn).AddException(t.Context(), &tidegatev1.AddExceptionRequest{
 			RequestId: ahead.String(), Reason: "transfer", Targets: []string{"203.0.113.77"}, Match: "proto udp", Sources: sources,
-			Starts: timestamppb.New(l.fake.State().At().Add(ahead)), Lifetime: minutes(60), MaxBitsPerSecond: rate,
+			Starts: timestamppb.New(l.fake.State().At().Add(ahead)), Lifetime: durationpb.New(time.Hour), MaxBitsPerSecond: rate,
 		})
 	}
 	_, noRate := add(0, math.NaN())
