@@ -221,7 +221,21 @@ func (f *surveyed) admit(s *policy.State, p *draft) reason.Reason {
 	if r := checkSources(s, p.variants); r.Code != "" && p.origin == policy.FromPolicy { // an operator's awaits a second person
 		return r
 	}
-	return p.checkRouters(s)
+	return p.replacing(s, f.ends).checkRouters(s)
+}
+
+// replacing returns the draft with credit for the rules of the mitigation that its detector gives up for it, which may be nil.
+// Without that, no rule on a full router could be corrected, or exchanged for a cheaper one.
+func (p *draft) replacing(s *policy.State, old *policy.Mitigation) *draft {
+	if old == nil || p.seen == nil || !p.seen.MeasuresOutcome() || len(p.gathered) > 0 {
+		return p
+	}
+	if old.Source != p.source || !slices.Equal(old.Groups, p.groups) {
+		return p
+	}
+	credited := *p
+	credited.has = p.soleRules(s, []*policy.Mitigation{old})
+	return &credited
 }
 
 // addsNothing reports whether the draft narrows a mitigation and takes no more rules for that. Then it is no matter that a limit is exceeded, as

@@ -1,6 +1,7 @@
 package decide_test
 
 import (
+	"fmt"
 	"math"
 	"net/netip"
 	"slices"
@@ -148,4 +149,19 @@ func TestWrongLimitShares(t *testing.T) {
 		r.Signal.Proposal.Shares = shares
 		same(t, name, policy.Refused, w.decide(r).Verdict.Kind)
 	}
+}
+
+func TestRuleOnAFullRouterCanBeRevised(t *testing.T) {
+	w := signatureWorld(t, func(_ *inventory.Customer, r *inventory.Router, _ *inventory.Policy) { r.MaxPrefix = 20 }, proposalPolicy())
+	limit := func(attackID, port int) policy.VerdictKind {
+		return w.decide(w.proposed(fmt.Sprint(attackID), 600e6, fmt.Sprint("ipv4 proto udp dport ", port))).Verdict.Kind
+	}
+	for i := range 20 {
+		limit(i, 1000+i)
+	}
+	full := w.s.RulesActive()
+	same(t, "a further attack", policy.Refused, limit(20, 2000))
+	same(t, "another rule for the first attack", policy.Mitigated, limit(0, 3000))
+	same(t, "rules", full, w.s.RulesActive())
+	same(t, "two rules for one", policy.Refused, w.decide(w.proposed("0", 600e6, "ipv4 proto tcp", "ipv4 proto gre")).Verdict.Kind)
 }
