@@ -34,7 +34,8 @@ type routerKind struct {
 	profile                *routerprofile.Profile
 	ipv4, ipv6             bool
 	rules, entries         int // that this detector may hold; math.MaxInt if no limit is known
-	usedRules, usedEntries int
+	usedRules, usedEntries int // what the attacks ask for, which may be more
+	attacks                int // that ask for any
 }
 
 func newClusterLimits(inventory *tidegatev1.ListTargetsResponse, customers []Customer) clusterLimits {
@@ -110,11 +111,15 @@ func (d *Detector) countRules(active []*site) {
 		k := &d.cluster.routers[i]
 		k.usedRules = 0
 		k.usedEntries = 0
+		k.attacks = 0
 		for _, s := range active {
 			for _, a := range s.attacks {
 				rules, entries := k.cost(a)
 				k.usedRules += rules
 				k.usedEntries += entries
+				if rules > 0 {
+					k.attacks++
+				}
 			}
 		}
 	}
@@ -132,14 +137,27 @@ func (c *clusterLimits) room(f flowspec.Family, destinations int, a *incident) (
 		ownRules, ownEntries := k.cost(a)
 		r := signature.Router{Profile: k.profile}
 		if k.rules != math.MaxInt {
-			r.Rules = max((k.rules-k.usedRules+ownRules)/destinations, leastRoom)
+			r.Rules = max(allowance(k.rules, k.usedRules, ownRules, k.attacks)/destinations, leastRoom)
 		}
 		if k.entries != math.MaxInt {
 			free := k.entries - k.usedEntries + ownEntries
-			r.Entries = max(free/destinations, leastRoom)
+			r.Entries = max(allowance(k.entries, k.usedEntries, ownEntries, k.attacks)/destinations, leastRoom)
 			r.Thrifty = max(min(k.entries/plannedVictims, free/reserveShare)/destinations, 1)
 		}
 		out = append(out, r)
 	}
 	return out
+}
+
+// allowance returns how much of a table one attack may take, where all attacks together ask for used, and this one for own.
+func allowance(size, used, own, attacks int) int {
+	equalShare := size / max(attacks, 1)
+	switch {
+	case used > size: // some victim has no rule, so the costly rules give way
+		return min(own, equalShare)
+	case own == 0:
+		return own + size - used
+	default: // if each took all that is free, the table would overflow again and rules would flap
+		return own + (size-used)/max(attacks, 1)
+	}
 }

@@ -30,7 +30,21 @@ func (d *derivation) prune(b box, others []flowspec.Match) box {
 			}
 		}
 	}
-	for !d.thrifty(slices.Concat(others, r.matches())) {
+	return r.cheapen(d.thrifty, others)
+}
+
+// pruneLimit is prune for a rate limit. If the routers have no room for the box, it also gives up the conditions that spare assumed
+// services only. These then share the limit with the flood, as they would share the full line without a rule.
+func (d *derivation) pruneLimit(b box, others []flowspec.Match) box {
+	r := pruner{box: d.prune(b, others)}
+	r.known = filter(d.baseline.points, func(p *point) bool { return p.class() == b.class && !p.assumed })
+	r.typical = filter(d.baseline.points, func(p *point) bool { return p.class() == b.class && p.assumed })
+	return r.cheapen(d.affordable, others)
+}
+
+// cheapen widens the box until it fits beside the other matches, or until each cheaper box would hit known traffic.
+func (r *pruner) cheapen(fits func([]flowspec.Match) bool, others []flowspec.Match) box {
+	for !fits(slices.Concat(others, r.matches())) {
 		options := slices.DeleteFunc(slices.Concat(r.roundings(), r.simplifications()), func(wider box) bool {
 			return wider.entries() >= r.entries() || !r.sparesKnown(&wider)
 		})

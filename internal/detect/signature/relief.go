@@ -213,7 +213,8 @@ func (r *planner) options(s search) []option {
 		b = r.prune(b, r.signature)
 		return b.matches()
 	}
-	whole := matches(s.box)
+	flood := r.pruneLimit(s.box, r.signature)
+	whole := flood.matches()
 	out := []option{{limits: whole}}
 
 	// Each narrower box has less legitimate traffic for its share of the flood.
