@@ -18,6 +18,7 @@
 package api
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -36,12 +37,12 @@ import (
 	"github.com/tidegate/tidegate/bgp/wanted"
 	"github.com/tidegate/tidegate/controller"
 	"github.com/tidegate/tidegate/internal/certwatch"
-	"github.com/tidegate/tidegate/internal/detect/refine"
 	"github.com/tidegate/tidegate/internal/flow"
+	"github.com/tidegate/tidegate/internal/incident"
+	"github.com/tidegate/tidegate/internal/incident/history"
+	"github.com/tidegate/tidegate/internal/incident/watch"
 	"github.com/tidegate/tidegate/internal/monitor/counters"
 	"github.com/tidegate/tidegate/internal/monitor/detection"
-	"github.com/tidegate/tidegate/internal/monitor/summary"
-	"github.com/tidegate/tidegate/internal/monitor/traffic"
 	"github.com/tidegate/tidegate/internal/notify/mail"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
@@ -160,9 +161,11 @@ type Deps struct {
 	// Refused counts a call that this node refused, by who made it and the code of the refusal; nil: nobody counts.
 	Refused func(by, code string)
 	// Traffic knows the attacks that detectors report; nil: one of its own.
-	Traffic *traffic.Book
-	// Summaries has the composition and the history of attacks; nil: only current attacks are shown, without these.
-	Summaries *summary.Recorder
+	Traffic *incident.Store
+	// History has the past incidents of Traffic; nil: only those in memory are shown.
+	History *history.History
+	// Scheduler runs the background queries of Flows, and must not run yet; nil: one of its own, which Serve runs.
+	Scheduler *watch.Scheduler
 	// Collectors knows the states of collectors; nil: one of its own.
 	Collectors *detection.Registry
 	// Counters has what routers count, on the clock Elapsed; nil: a store of its own.
@@ -218,10 +221,11 @@ type Server struct {
 	speakers speakers
 	evidence *counters.Store
 	impacts  *impacts
-	starts   *queryLimiter // for signals, which wait for less
+	starts   *watch.Limiter // for signals, which wait for less
 
-	suggestions *queryLimiter
-	refiner     *refine.Refiner // nil: signals are not refined
+	scheduler   *watch.Scheduler
+	suggestions *watch.Limiter
+	refiner     *watch.Refiner // nil: signals are not refined
 }
 
 // New returns the API of a node. Nothing runs yet. It fails when cfg or deps are incomplete.
@@ -240,7 +244,10 @@ func New(cfg Config, deps Deps) (*Server, error) {
 		deps.Elapsed = func() time.Duration { return time.Since(start) }
 	}
 	if deps.Traffic == nil {
-		deps.Traffic = traffic.New(traffic.Config{})
+		deps.Traffic = incident.New(incident.Config{})
+	}
+	if deps.History == nil {
+		deps.History = history.New(history.Config{}, history.Deps{Incidents: deps.Traffic, Now: deps.Now, Logger: deps.Logger})
 	}
 	if deps.Collectors == nil {
 		deps.Collectors = detection.New(deps.Now)
@@ -259,18 +266,21 @@ func New(cfg Config, deps Deps) (*Server, error) {
 		ctrl:    deps.Controller,
 		auth:    auth.Authenticator{Cluster: cfg.Cluster, Rights: auth.Table(), Tokens: book{deps.Controller}, Now: deps.Now, Belongs: deps.Controller.Belongs, Revoked: book{deps.Controller}.revoked},
 		health:  health.NewServer(),
-		loads:   newLoadCache[tidegatev1.GetLoadResponse](),
-		lines:   newLoadCache[tidegatev1.ListLinesResponse](),
+		loads:   newLoadCache[tidegatev1.GetLoadResponse](&deps),
+		lines:   newLoadCache[tidegatev1.ListLinesResponse](&deps),
 		metrics: m,
 		limiter: newLimiter(cfg.Limits, deps.Elapsed),
 		drained: make(chan struct{}),
-		impacts: newImpacts(),
-		starts:  newQueryLimiter(),
+		impacts: &impacts{limiter: watch.NewLimiter(deps.Now, deps.Logger), kept: map[string]keptImpact{}},
+		starts:  watch.NewLimiter(deps.Now, deps.Logger),
 		turns: map[string]chan struct{}{
 			tidegatev1.InventoryService_Plan_FullMethodName: make(chan struct{}, 1), tidegatev1.InventoryService_Apply_FullMethodName: make(chan struct{}, 1),
 		},
 	}
-	s.suggestions, s.refiner = newQueryLimiter(), s.newRefiner()
+	sampler, _ := deps.Flows.(flow.Sampler)
+	s.scheduler = cmp.Or(deps.Scheduler, watch.NewScheduler(sampler, deps.Now))
+	s.suggestions = watch.NewLimiter(deps.Now, deps.Logger)
+	s.refiner = s.newRefiner()
 	s.evidence = deps.Counters
 	s.inside = auth.NewInside(s.admits)
 	s.SetServing(false)

@@ -3,8 +3,9 @@ package api
 import (
 	"slices"
 
-	"github.com/tidegate/tidegate/internal/detect/suggest"
-	"github.com/tidegate/tidegate/internal/monitor/traffic"
+	"github.com/tidegate/tidegate/internal/impact"
+	"github.com/tidegate/tidegate/internal/incident"
+	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
 	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
@@ -12,21 +13,34 @@ import (
 // contradicted returns the matches of a signal's own signatures and proposal that its detector should derive again, because routers
 // contradict the estimate of their effect. Sent is the signal as the detector wrote it.
 func (s *Server) contradicted(sig *attack.Signal, sent *tidegatev1.Signal) (matches []string) {
-	effect := s.deps.Traffic.Effects().Attacks[traffic.Key{Source: sig.Source, ID: sig.AttackID}]
-	if effect == nil || effect.Contradiction == "" || len(sent.GetSignatures()) != len(sig.Signatures) {
+	effect := s.deps.Traffic.Effects().Attacks[incident.Key{Source: sig.Source, ID: sig.AttackID}]
+	if effect == nil || effect.Contradiction == "" || effect.Overblocks || len(sent.GetSignatures()) != len(sig.Signatures) {
 		return nil
 	}
 	for i, g := range sig.Signatures {
-		if suggest.HasDoubtfulCondition(g.Match) {
+		if impact.HasCondition(g.Match, impact.DoubtfulConditions(false)) {
 			matches = append(matches, sent.GetSignatures()[i].GetMatch())
 		}
 	}
 	if texts := sent.GetProposal().GetMatches(); sig.Proposal != nil && len(texts) == len(sig.Proposal.Matches) {
 		for i, m := range sig.Proposal.Matches {
-			if suggest.HasDoubtfulCondition(m) {
+			if impact.HasCondition(m, impact.DoubtfulConditions(false)) {
 				matches = append(matches, texts[i])
 			}
 		}
 	}
 	return slices.Compact(matches)
+}
+
+// overreaching returns all matches of a signal if routers drop far more at its mitigation than it should match. Counters are summed
+// for each mitigation, so they do not tell which match is to blame.
+func (s *Server) overreaching(sig *attack.Signal, sent *tidegatev1.Signal, v policy.Verdict) (matches []string) {
+	effect := s.deps.Traffic.Effects().Attacks[incident.Key{Source: sig.Source, ID: sig.AttackID}]
+	if effect == nil || !effect.Overblocks || effect.HarmedBy != v.Mitigation {
+		return nil
+	}
+	for _, g := range sent.GetSignatures() {
+		matches = append(matches, g.GetMatch())
+	}
+	return append(matches, sent.GetProposal().GetMatches()...)
 }

@@ -6,7 +6,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/tidegate/tidegate/api/auth"
-	"github.com/tidegate/tidegate/internal/monitor/traffic"
+	"github.com/tidegate/tidegate/internal/incident"
 	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -39,8 +39,8 @@ func TestVerdictNamesContradictedMatches(t *testing.T) {
 				}
 			}
 			expect(nil)
-			effects := map[traffic.Key]*traffic.Effect{{Source: "fnm", ID: "a"}: {Contradiction: "routers count nothing"}}
-			l.nodes["n1"].attacks.Publish(traffic.Effects{Attacks: effects})
+			effects := map[incident.Key]*incident.Effect{{Source: "fnm", ID: "a"}: {Contradiction: "routers count nothing"}}
+			l.nodes["n1"].attacks.Publish(incident.Effects{Attacks: effects})
 			expect([]string{doubtful})
 		})
 	}

@@ -8,6 +8,7 @@ import (
 	"github.com/tidegate/tidegate/internal/detect/signature"
 	"github.com/tidegate/tidegate/internal/flow"
 	"github.com/tidegate/tidegate/internal/impact"
+	"github.com/tidegate/tidegate/internal/incident/watch"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/space"
@@ -55,7 +56,7 @@ func (s *Server) matchingTraffic(ctx context.Context, targets []netip.Prefix, ma
 	}
 	ctx, cancel := context.WithTimeout(ctx, impactTimeout)
 	defer cancel()
-	seen, unknown := askFlows(ctx, s, s.loads.limiter, func() (*impact.Matching, error) {
+	seen, unknown := watch.Ask(ctx, s.loads.limiter, func() (*impact.Matching, error) {
 		return impact.MeasureMatching(ctx, store, targets, matches, s.deps.Now())
 	})
 	if unknown != "" {

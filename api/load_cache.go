@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/tidegate/tidegate/internal/flow"
+	"github.com/tidegate/tidegate/internal/incident/watch"
 )
 
 const (
@@ -23,7 +24,7 @@ const (
 // loadCache shares the answers of the flow store between callers, and refreshes them in the background, so that live pages neither
 // multiply the queries nor wait for them. It runs one round of queries at a time, because detection needs the store more.
 type loadCache[T any] struct {
-	limiter  *queryLimiter
+	limiter  *watch.Limiter
 	querying sync.Mutex
 
 	mu      sync.Mutex // guards entries, and their fields
@@ -37,8 +38,8 @@ type cachedLoad[T any] struct {
 	refreshed chan struct{} // closed when the running query ends; nil if none runs
 }
 
-func newLoadCache[T any]() *loadCache[T] {
-	return &loadCache[T]{limiter: newQueryLimiter(), entries: map[string]*cachedLoad[T]{}}
+func newLoadCache[T any](deps *Deps) *loadCache[T] {
+	return &loadCache[T]{limiter: watch.NewLimiter(deps.Now, deps.Logger), entries: map[string]*cachedLoad[T]{}}
 }
 
 // get returns a recent answer, which the caller must not change, or why there is none. It waits for a first answer until ctx ends.
@@ -86,7 +87,7 @@ func (c *loadCache[T]) refresh(ctx context.Context, s *Server, e *cachedLoad[T],
 	ctx, cancel := context.WithTimeout(ctx, loadTimeout)
 	defer cancel()
 	c.querying.Lock()
-	value, unknown := askFlows(ctx, s, c.limiter, func() (*T, error) { return query(ctx) })
+	value, unknown := watch.Ask(ctx, c.limiter, func() (*T, error) { return query(ctx) })
 	c.querying.Unlock()
 
 	c.mu.Lock()

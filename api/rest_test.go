@@ -184,7 +184,8 @@ func TestRolesOverREST(t *testing.T) {
 	info := l.nodes["n1"].server.GRPC(&tls.Config{MinVersion: tls.VersionTLS13}).GetServiceInfo()
 	streams := map[string]bool{}
 	for service, s := range info {
-		if service == tidegatev1.MemberService_ServiceDesc.ServiceName || !strings.HasPrefix(service, "tidegate.") {
+		betweenNodes := service == tidegatev1.MemberService_ServiceDesc.ServiceName || service == tidegatev1.HistoryService_ServiceDesc.ServiceName
+		if betweenNodes || !strings.HasPrefix(service, "tidegate.") {
 			continue
 		}
 		for _, m := range s.Methods {

@@ -15,7 +15,7 @@ import (
 	"github.com/tidegate/tidegate/api/internal/convert"
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/bgp/flowspec/spelling"
-	"github.com/tidegate/tidegate/internal/monitor/traffic"
+	"github.com/tidegate/tidegate/internal/incident"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
@@ -66,6 +66,10 @@ func (s *Server) scope(c auth.Caller, req any) error {
 		return narrowAttacks(r.GetMitigation(), &r.Customer)
 	case *tidegatev1.GetAttackRequest:
 		return narrowAttacks(r.GetMitigation(), &r.Customer)
+	case *tidegatev1.ListIncidentsRequest:
+		return narrow(&r.Customer, string(own))
+	case *tidegatev1.GetIncidentRequest:
+		return narrow(&r.Customer, string(own))
 	case *tidegatev1.GetTrafficRequest:
 		if r.GetMitigation() != "" {
 			return s.scopeGet(own, r.GetMitigation(), "mitigation")
@@ -167,22 +171,10 @@ func (s *Server) scoped(c auth.Caller, resp any) (any, error) {
 		return out, nil
 	case *tidegatev1.WatchResponse:
 		return &tidegatev1.WatchResponse{Mitigation: o.mitigation(r.GetMitigation()), Read: r.GetRead()}, nil
-	case *tidegatev1.ListAttacksResponse:
-		out := &tidegatev1.ListAttacksResponse{Total: r.GetTotal(), TotalOpen: r.GetTotalOpen(), AsOf: r.GetAsOf(), Read: r.GetRead(), TotalHit: r.GetTotalHit()}
-		out.Unreported = r.GetUnreported() // the request was narrowed to the customer
-		for _, a := range r.GetAttacks() {
-			if own := o.attack(a); own != nil {
-				out.Attacks = append(out.Attacks, own)
-			}
-		}
-		out.Recorded = o.summaries(r.GetRecorded())
-		return out, nil
-	case *tidegatev1.GetAttackResponse: // the request was narrowed to the customer
-		return &tidegatev1.GetAttackResponse{Summary: o.summary(r.GetSummary()), Earlier: r.GetEarlier(), Read: r.GetRead()}, nil
 	case *tidegatev1.GetTrafficResponse, *tidegatev1.CreateLinkResponse: // of what the request was narrowed to, or of the caller
 		return r, nil
 	}
-	return o.inventory(resp)
+	return o.attacks(resp)
 }
 
 // inventory is scoped for what is told of documents and addresses.
@@ -423,12 +415,13 @@ func (o *owner) attack(in *tidegatev1.Attack) *tidegatev1.Attack {
 		State: in.GetState(), Mitigation: in.GetMitigation(), WhyCode: in.GetWhyCode(), Why: in.GetWhy(),
 		Hit: in.GetHit(), Estimated: in.GetEstimated(), InboundBitsPerSecond: in.GetInboundBitsPerSecond(), PassedShare: in.PassedShare,
 		PeakBitsPerSecond: in.GetPeakBitsPerSecond(), Effect: in.GetEffect(), Mitigations: in.GetMitigations(), Doubtful: in.GetDoubtful(),
+		Incident: in.GetIncident(), Harmless: in.GetHarmless(),
 	}
 	out.Targets = slices.DeleteFunc(slices.Clone(out.GetTargets()), func(t string) bool { return !o.owns(t) })
 	if len(out.GetTargets()) < len(in.GetTargets()) { // it goes to others, too, and they are not counted here
 		out.TargetCount = uint32(len(out.GetTargets()))
 	}
-	about := []string{string(traffic.HeldCode), string(traffic.GetsThroughCode), string(traffic.UnprovenCode), string(traffic.HarmsCode)} // the customer's own mitigation
+	about := []string{string(incident.HeldCode), string(incident.GetsThroughCode), string(incident.UnprovenCode), string(incident.HarmsCode)} // the customer's own mitigation
 	switch {
 	case in.GetState() == tidegatev1.AttackState_ATTACK_STATE_AWAITING:
 		out.Why = in.GetMitigation() + " awaits approval by the operator"

@@ -16,6 +16,7 @@ import (
 	"google.golang.org/grpc/reflection"
 
 	"github.com/tidegate/tidegate/api/auth"
+	"github.com/tidegate/tidegate/internal/incident/share"
 	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -34,6 +35,7 @@ func Services() []string {
 		tidegatev1.AlertService_ServiceDesc.ServiceName,
 		tidegatev1.ExceptionService_ServiceDesc.ServiceName,
 		tidegatev1.TrafficService_ServiceDesc.ServiceName,
+		tidegatev1.IncidentService_ServiceDesc.ServiceName,
 		tidegatev1.DetectionService_ServiceDesc.ServiceName,
 		tidegatev1.ClusterService_ServiceDesc.ServiceName,
 		tidegatev1.AuditService_ServiceDesc.ServiceName,
@@ -42,6 +44,7 @@ func Services() []string {
 		tidegatev1.CertificateService_ServiceDesc.ServiceName,
 		tidegatev1.LinkService_ServiceDesc.ServiceName,
 		tidegatev1.MemberService_ServiceDesc.ServiceName,
+		tidegatev1.HistoryService_ServiceDesc.ServiceName,
 	}
 }
 
@@ -71,6 +74,7 @@ func (s *Server) Register(r grpc.ServiceRegistrar) {
 	tidegatev1.RegisterAlertServiceServer(r, &alertService{Server: s})
 	tidegatev1.RegisterExceptionServiceServer(r, &exceptionService{Server: s})
 	tidegatev1.RegisterTrafficServiceServer(r, &trafficService{Server: s})
+	tidegatev1.RegisterIncidentServiceServer(r, &incidentService{Server: s})
 	tidegatev1.RegisterDetectionServiceServer(r, &detectionService{Server: s})
 	tidegatev1.RegisterClusterServiceServer(r, &clusterService{Server: s})
 	tidegatev1.RegisterAuditServiceServer(r, &auditService{Server: s})
@@ -79,6 +83,7 @@ func (s *Server) Register(r grpc.ServiceRegistrar) {
 	tidegatev1.RegisterCertificateServiceServer(r, &certificateService{Server: s})
 	tidegatev1.RegisterLinkServiceServer(r, &linkService{Server: s})
 	tidegatev1.RegisterMemberServiceServer(r, &memberService{Server: s})
+	tidegatev1.RegisterHistoryServiceServer(r, &historyService{Server: s})
 }
 
 // The windows of HTTP/2 flow control, in octets: how much of one stream, and of one connection, may have arrived and
@@ -130,44 +135,20 @@ func (s *Server) Serve(ctx context.Context, l net.Listener, cfg *tls.Config) err
 	g := s.GRPC(cfg)
 	failed := make(chan error, 1)
 	go func() { failed <- g.Serve(auth.Bound(l, maxConns)) }()
-	within := make(chan struct{})
-	go func() {
-		defer close(within)
-		_ = g.Serve(s.inside) // a listener in memory ends with the server and not before
-	}()
 	listening, stop := context.WithCancel(ctx)
-	ended := make(chan struct{})
-	go func() {
-		defer close(ended)
-		s.listen(listening)
-	}()
-	shared := make(chan struct{})
-	go func() {
-		defer close(shared)
-		s.shareTraffic(listening)
-	}()
-	confessed := make(chan struct{})
-	go func() {
-		defer close(confessed)
-		s.reportRules(listening)
-	}()
-	var synced sync.WaitGroup
-	synced.Go(func() { s.syncCollectors(listening) })
-	refined := make(chan struct{})
-	go func() {
-		defer close(refined)
-		if s.refiner != nil {
-			s.refiner.Run(listening)
-		}
-	}()
+	var loops sync.WaitGroup
+	loops.Go(func() { _ = g.Serve(s.inside) }) // a listener in memory ends with the server and not before
+	loops.Go(func() { s.listen(listening) })
+	loops.Go(func() { s.shareTraffic(listening) })
+	loops.Go(func() { share.Replicate(listening, s.deps.History, s.otherHistories) })
+	loops.Go(func() { s.reportRules(listening) })
+	loops.Go(func() { s.syncCollectors(listening) })
+	if s.deps.Scheduler == nil && s.refiner != nil {
+		loops.Go(func() { _ = s.scheduler.Run(listening) }) // it never fails
+	}
 	defer func() {
 		stop()
-		synced.Wait()
-		<-refined
-		<-ended
-		<-shared
-		<-confessed
-		<-within
+		loops.Wait()
 		s.hearers.asks.Wait()
 	}()
 	var err error

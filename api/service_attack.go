@@ -1,91 +1,156 @@
 package api
 
 import (
+	"cmp"
 	"context"
-	"fmt"
 	"slices"
+	"time"
 
-	"google.golang.org/grpc/codes"
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/tidegate/tidegate/api/internal/convert"
 	"github.com/tidegate/tidegate/internal/impact"
-	"github.com/tidegate/tidegate/internal/monitor/summary"
-	"github.com/tidegate/tidegate/internal/monitor/traffic"
+	"github.com/tidegate/tidegate/internal/incident"
+	"github.com/tidegate/tidegate/internal/incident/history"
 	"github.com/tidegate/tidegate/policy"
 	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
+// maxEarlier is how many earlier attacks fit into a line of links.
+const maxEarlier = 10
+
 // GetAttack shows an attack as this node has recorded it.
 func (s *trafficService) GetAttack(_ context.Context, req *tidegatev1.GetAttackRequest) (*tidegatev1.GetAttackResponse, error) {
 	st := s.ctrl.State()
-	q, err := attackQuery(st, req)
+	f, err := attackFilter(st, req)
 	if err != nil {
 		return nil, err
 	}
-	out := &tidegatev1.GetAttackResponse{Read: s.readInfo(st)}
-	if s.deps.Summaries != nil {
-		out.Summary, out.Earlier = s.deps.Summaries.Find(q)
-	}
-	if past := out.GetSummary(); past == nil || (past.GetEnded() != nil && q.At.IsZero()) {
-		if current := s.unrecorded(st, q); current != nil {
-			out.Summary = current
-			out.Earlier = nil
+	out := s.recorded(f)
+	out.Read = s.readInfo(st)
+	over := out.GetSummary() == nil || out.GetSummary().GetEnded() != nil && f.Until.IsZero()
+	for _, row := range s.deps.Traffic.Rows(st, "", s.deps.Now()) {
+		if over && selectsRow(f, st, &row) {
+			out = &tidegatev1.GetAttackResponse{Read: out.GetRead(), Summary: &tidegatev1.AttackSummary{
+				Attack:  row.Proto(st),
+				Missing: []string{"its traffic is not recorded yet: it has just begun, or too many attacks are more urgent"},
+			}}
+		}
+		a := out.GetSummary().GetAttack()
+		if out.GetSummary().GetEnded() == nil && a.GetSource() == row.Source && slices.Contains(a.GetAttackIds(), row.ID) {
+			addPrepared(a, st, &row)
+			break
 		}
 	}
 	if out.GetSummary() == nil {
-		return nil, WithReason(codes.NotFound, ReasonNotFound,
-			fmt.Sprintf("this node has no record of an attack for %s%s: it keeps them for 7 days", req.GetTarget(), req.GetMitigation())).Err()
+		return nil, s.notRecorded("an attack for " + req.GetTarget() + req.GetMitigation())
 	}
-	out.Summary.Actions = actionsAgainst(st, out.GetSummary().GetAttack())
+	out.Summary.Actions = actionsAgainst(st, out.GetSummary())
 	return out, nil
 }
 
-func attackQuery(st *policy.State, req *tidegatev1.GetAttackRequest) (summary.Query, error) {
+// selectsRow converts only the rows that come into question: there may be 20,000.
+func selectsRow(f history.Filter, st *policy.State, row *incident.Row) bool {
+	candidate := string(row.Customer) == f.Customer || slices.ContainsFunc(row.Targets, f.Target.Overlaps)
+	return candidate && f.SelectsAttack(&tidegatev1.AttackSummary{Attack: row.Proto(st)})
+}
+
+// recorded returns the latest selected attack with its incident. Without a time in the filter, one that goes on comes first.
+func (s *trafficService) recorded(f history.Filter) *tidegatev1.GetAttackResponse {
+	out := &tidegatev1.GetAttackResponse{}
+	var found []*tidegatev1.AttackSummary
+	incidents := map[*tidegatev1.AttackSummary]*tidegatev1.Incident{}
+	for summary, in := range s.deps.History.Attacks(s.deps.History.List(f, 1+maxEarlier), f) {
+		found = append(found, summary)
+		incidents[summary] = in
+	}
+	if len(found) == 0 {
+		return out
+	}
+	slices.SortStableFunc(found, latestFirst)
+	if i := slices.IndexFunc(found, func(one *tidegatev1.AttackSummary) bool { return one.GetEnded() == nil }); i > 0 && f.Until.IsZero() {
+		found = found[i:]
+	}
+	out.Summary = found[0]
+	for _, one := range found[1:min(len(found), 1+maxEarlier)] {
+		out.Earlier = append(out.Earlier, one.GetAttack().GetFirstReported())
+	}
+	out.Incident = incidents[found[0]]
+	for i, one := range out.GetIncident().GetAttacks() {
+		out.Incident.Attacks[i] = briefAttack(one)
+	}
+	return out
+}
+
+// latestFirst puts an attack before the harmless surge that it began as.
+func latestFirst(a, b *tidegatev1.AttackSummary) int {
+	order := b.GetAttack().GetFirstReported().AsTime().Compare(a.GetAttack().GetFirstReported().AsTime())
+	switch {
+	case order != 0 || a.GetAttack().GetHarmless() == b.GetAttack().GetHarmless():
+		return order
+	case a.GetAttack().GetHarmless():
+		return 1
+	default:
+		return -1
+	}
+}
+
+// briefAttack is a summary for a list: without traffic, estimate or prepared rule.
+func briefAttack(s *tidegatev1.AttackSummary) *tidegatev1.AttackSummary {
+	a := proto.CloneOf(cmp.Or(s.GetAttack(), &tidegatev1.Attack{}))
+	a.Effect = nil
+	a.Proposal = nil
+	a.Prepared = nil
+	a.StartCommands = nil
+	return &tidegatev1.AttackSummary{Attack: a, Ended: s.GetEnded()}
+}
+
+func attackFilter(st *policy.State, req *tidegatev1.GetAttackRequest) (history.Filter, error) {
 	v := &convert.Violations{}
-	q := summary.Query{Customer: req.GetCustomer()}
+	f := history.Filter{Customer: req.GetCustomer()}
 	if (req.GetTarget() == "") == (req.GetMitigation() == "") {
 		v.Add("target", "exactly one of target and mitigation is required", "name an address, a prefix, or a mitigation such as M17")
-	} else if req.GetTarget() != "" {
-		if targets := v.Prefixes("target", []string{req.GetTarget()}); len(targets) > 0 {
-			q.Target = targets[0]
-		}
+	} else {
+		f.Target = optionalTarget(v, req.GetTarget())
 	}
 	if req.GetAt() != nil {
-		q.At = req.GetAt().AsTime()
+		f.Until = req.GetAt().AsTime().Truncate(time.Second).Add(time.Second)
 	}
 	_, mitigation, err := trafficOf(v, st, req)
-	q.Mitigation = convert.FormatID(mitigation)
-	return q, err
+	return ofMitigation(f, st, mitigation), err
 }
 
-// unrecorded returns a current attack that has no summary: it is seconds old, or there are too many. It returns nil if there is none.
-func (s *trafficService) unrecorded(st *policy.State, q summary.Query) *tidegatev1.AttackSummary {
-	for _, a := range s.deps.Traffic.Merged(st, "", s.deps.Now()) {
-		brief := &tidegatev1.Attack{Customer: string(a.Customer), FirstReported: convert.TimeProto(a.First)}
-		for _, id := range a.Mitigations {
-			brief.Mitigations = append(brief.Mitigations, convert.FormatID(id))
-		}
-		if q.Selects(brief, a.Targets) {
-			return &tidegatev1.AttackSummary{
-				Attack:  ListedAttack(st, &a),
-				Missing: []string{"its traffic is not recorded yet: it has just begun, or too many attacks are more urgent"},
-			}
+// clockSlack allows for the clocks of the leader, which dates a mitigation, and of the node that recorded its attack.
+const clockSlack = 2 * time.Second
+
+// ofMitigation narrows a filter to a mitigation, if there is one. After a restore its ID may also stand in earlier records.
+func ofMitigation(f history.Filter, st *policy.State, id policy.MitigationID) history.Filter {
+	if m, ok := st.Mitigation(id); ok {
+		f.Mitigation = convert.FormatID(id)
+		f.Customer = cmp.Or(f.Customer, string(m.Customer))
+		if created := m.Created.Add(-clockSlack); created.After(f.Since) {
+			f.Since = created
 		}
 	}
-	return nil
+	return f
 }
 
-// ListedAttack is an attack as ListAttacks shows it.
-func ListedAttack(st *policy.State, a *traffic.Merged) *tidegatev1.Attack {
-	return listedAttack(st, a, effectProto(a.Effect))
+// recordedMitigation returns a mitigation that a record names; nil if it is forgotten, or its ID was used again after a restore.
+func recordedMitigation(st *policy.State, id, customer string, ended *timestamppb.Timestamp) *policy.Mitigation {
+	m, ok := st.Mitigation((&convert.Violations{}).MitigationID("mitigation", id))
+	if !ok || string(m.Customer) != customer || ended != nil && m.Created.Sub(ended.AsTime()) > clockSlack {
+		return nil
+	}
+	return m
 }
 
 // actionsAgainst returns when the rules of an attack's mitigations changed.
-func actionsAgainst(st *policy.State, a *tidegatev1.Attack) []*tidegatev1.AttackAction {
+func actionsAgainst(st *policy.State, s *tidegatev1.AttackSummary) []*tidegatev1.AttackAction {
 	var out []*tidegatev1.AttackAction
-	for _, id := range a.GetMitigations() {
-		m, ok := st.Mitigation((&convert.Violations{}).MitigationID("mitigation", id))
-		if !ok || string(m.Customer) != a.GetCustomer() {
+	for _, id := range s.GetAttack().GetMitigations() {
+		m := recordedMitigation(st, id, s.GetAttack().GetCustomer(), s.GetEnded())
+		if m == nil {
 			continue
 		}
 		for _, e := range convert.MitigationProto(st, m).GetHistory() {

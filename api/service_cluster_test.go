@@ -23,7 +23,7 @@ import (
 	"github.com/tidegate/tidegate/internal/certwatch"
 	"github.com/tidegate/tidegate/internal/config/manifest"
 	"github.com/tidegate/tidegate/internal/flow"
-	"github.com/tidegate/tidegate/internal/monitor/traffic"
+	"github.com/tidegate/tidegate/internal/incident"
 	"github.com/tidegate/tidegate/internal/notify/mail"
 	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
@@ -63,7 +63,7 @@ func (f *flowStore) Sample(ctx context.Context, q flow.SampleQuery) (*flow.Sampl
 }
 
 type node struct {
-	attacks *traffic.Book
+	attacks *incident.Store
 	ctrl    *apitest.Controller
 	server  *api.Server
 	addr    string
@@ -141,7 +141,7 @@ func (l *lab) startNode(name string, ln net.Listener) {
 	if err != nil {
 		l.t.Fatal(err)
 	}
-	n := &node{ctrl: l.fake.Node(name), addr: ln.Addr().String(), attacks: traffic.New(traffic.Config{})}
+	n := &node{ctrl: l.fake.Node(name), addr: ln.Addr().String(), attacks: incident.New(incident.Config{})}
 	n.clients = certwatch.New(filepath.Join(l.t.TempDir(), "certificates.json"), n.ctrl, slog.New(slog.DiscardHandler))
 	n.server, err = api.New(api.Config{NoRefinement: true, Cluster: testCluster, Version: "v0-test", StatusTimeout: l.waits, LeaderWait: 2 * time.Second, ListenEvery: time.Hour}, api.Deps{
 		Controller: n.ctrl, Logger: slog.New(slog.NewTextHandler(l.logs, nil)), Dial: dialer.Dial, Now: func() time.Time { return start0.Add(time.Duration(l.wall.Load())) }, Refused: n.refused.note,

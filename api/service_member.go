@@ -4,6 +4,7 @@ import (
 	"bufio"
 	"context"
 	"fmt"
+	"io"
 	"net"
 	"net/netip"
 	"slices"
@@ -271,8 +272,19 @@ func (w partWriter) Write(b []byte) (int, error) {
 // Backup sends the state of this node, whoever leads: a backup is wanted most when nobody does.
 func (s *clusterService) Backup(_ *tidegatev1.BackupRequest, stream tidegatev1.ClusterService_BackupServer) error {
 	out := bufio.NewWriterSize(partWriter{stream}, backupPart)
-	if _, err := s.ctrl.Backup(out); err != nil {
+	if _, err := s.backup(out); err != nil {
 		return err
 	}
 	return out.Flush()
+}
+
+// backup adds the incident history if the controller can carry it. Other implementations of View need not.
+func (s *clusterService) backup(w io.Writer) (controller.BackupHead, error) {
+	carrier, ok := s.ctrl.(interface {
+		BackupWithHistory(w io.Writer, history func(io.Writer) error) (controller.BackupHead, error)
+	})
+	if !ok {
+		return s.ctrl.Backup(w)
+	}
+	return carrier.BackupWithHistory(w, func(to io.Writer) error { return s.deps.History.Export(to, controller.MaxBackupHistory) })
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/tidegate/tidegate/api/auth"
 	"github.com/tidegate/tidegate/api/internal/convert"
 	"github.com/tidegate/tidegate/controller"
+	"github.com/tidegate/tidegate/internal/incident"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/decide"
@@ -95,11 +96,11 @@ func (s *signalService) decide(ctx context.Context, by auth.Caller, in []*tidega
 	if len(good) == 0 {
 		return nil
 	}
-	report := s.report
-	if s.refiner != nil {
-		report = s.refiner.Report
+	facts := make([]incident.Facts, len(good))
+	for i := range good {
+		facts[i] = incident.FactsOf(in[at[i]])
 	}
-	verdicts, err := report(ctx, by.Principal(), good)
+	verdicts, err := s.refineAndReport(ctx, by.Principal(), good, facts)
 	var follower *controller.NotLeaderError
 	if errors.As(err, &follower) {
 		return s.decideThere(ctx, follower, in, at, out)
@@ -114,14 +115,22 @@ func (s *signalService) decide(ctx context.Context, by auth.Caller, in []*tidega
 	for i, v := range verdicts {
 		said[i] = convert.VerdictProto(v)
 		said[i].ContradictedSignatures = s.contradicted(&good[i], in[at[i]])
+		said[i].OverreachingSignatures = s.overreaching(&good[i], in[at[i]], v)
 		out[at[i]] = said[i]
 		if v.Kind == policy.Refused {
 			s.refused(by, string(v.Reason.Code))
 		}
-		s.deps.Traffic.Judged(s.ctrl.State(), &good[i], v, s.deps.Now())
+		s.deps.Traffic.Add(s.ctrl.State(), &good[i], v, s.deps.Now(), facts[i])
 	}
 	s.caution(said)
 	return nil
+}
+
+func (s *signalService) refineAndReport(ctx context.Context, by policy.Principal, signals []attack.Signal, facts []incident.Facts) ([]policy.Verdict, error) {
+	if s.refiner == nil {
+		return s.report(ctx, by, signals)
+	}
+	return s.refiner.Report(ctx, by, signals, facts)
 }
 
 // decideThere has the leader judge the signals at the given places.

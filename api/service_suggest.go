@@ -5,9 +5,9 @@ import (
 	"time"
 
 	"github.com/tidegate/tidegate/api/internal/convert"
-	"github.com/tidegate/tidegate/internal/detect/refine"
-	"github.com/tidegate/tidegate/internal/detect/suggest"
 	"github.com/tidegate/tidegate/internal/flow"
+	"github.com/tidegate/tidegate/internal/impact"
+	"github.com/tidegate/tidegate/internal/incident/watch"
 	"github.com/tidegate/tidegate/policy"
 	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
@@ -16,15 +16,16 @@ import (
 const suggestTimeout = 8 * time.Second
 
 // newRefiner returns nil if signals are not refined.
-func (s *Server) newRefiner() *refine.Refiner {
-	store, ok := s.deps.Flows.(flow.Sampler)
-	if !ok || s.cfg.NoRefinement {
+func (s *Server) newRefiner() *watch.Refiner {
+	if _, ok := s.deps.Flows.(flow.Sampler); !ok || s.cfg.NoRefinement {
 		return nil
 	}
-	return refine.New(refine.Deps{
-		Store: store, State: s.ctrl.State, Decide: (&signalService{Server: s}).report, Traffic: s.deps.Traffic, Now: s.deps.Now, Logger: s.log,
-		Leads: func() bool { _, self, _ := s.ctrl.Leader(); return self },
-	})
+	cluster := watch.Cluster{State: s.ctrl.State, Leads: func() bool {
+		_, self, _ := s.ctrl.Leader()
+		return self
+	}}
+	deps := watch.Deps{Cluster: cluster, Scheduler: s.scheduler, Incidents: s.deps.Traffic, Logger: s.log}
+	return watch.NewRefiner(deps, (&signalService{Server: s}).report)
 }
 
 // Suggest derives rules from this node's flow store.
@@ -47,7 +48,7 @@ func (s *mitigationService) Suggest(ctx context.Context, req *tidegatev1.Suggest
 	if _, onlyLinks := groupByLink(st, targets); onlyLinks && !req.GetInventoryOnly() {
 		return s.suggestAccessLists(ctx, st, req, targets), nil
 	}
-	victim, err := suggest.RequestFor(st, targets, "")
+	victim, err := impact.RequestFor(st, targets, "")
 	if err != nil {
 		v.Add("targets", err.Error(), "name official addresses of one customer and address family, or only link addresses")
 		return nil, v.Err()
@@ -65,7 +66,7 @@ func (s *mitigationService) Suggest(ctx context.Context, req *tidegatev1.Suggest
 }
 
 // suggestionFrame returns the fields of a response that come from the inventory.
-func (s *Server) suggestionFrame(st *policy.State, victim *suggest.Request) *tidegatev1.SuggestResponse {
+func (s *Server) suggestionFrame(st *policy.State, victim *impact.Request) *tidegatev1.SuggestResponse {
 	out := &tidegatev1.SuggestResponse{
 		Targets: convert.PrefixText(victim.Targets), Exempt: convert.PrefixText(victim.Exempt), CapacityBitsPerSecond: victim.Capacity, Read: s.readInfo(st),
 	}
@@ -79,7 +80,7 @@ func (s *Server) suggestionFrame(st *policy.State, victim *suggest.Request) *tid
 }
 
 // derive analyses the victim's flows, or says why it cannot.
-func (s *Server) derive(ctx context.Context, st *policy.State, req *tidegatev1.SuggestRequest, victim *suggest.Request) (*suggest.Result, string) {
+func (s *Server) derive(ctx context.Context, st *policy.State, req *tidegatev1.SuggestRequest, victim *impact.Request) (*impact.Suggestion, string) {
 	store, ok := s.deps.Flows.(flow.Sampler)
 	if !ok {
 		return nil, noFlowStore + ": set flows in its config file, or use a capture (--pcap)"
@@ -89,7 +90,10 @@ func (s *Server) derive(ctx context.Context, st *policy.State, req *tidegatev1.S
 	if since := req.GetSince().AsDuration(); since > 0 {
 		victim.Reported = now.Add(-since)
 	}
-	return askFlows(ctx, s, s.suggestions, func() (*suggest.Result, error) {
-		return suggest.NewAnalysis(store).Derive(ctx, victim, now)
+	return watch.Ask(ctx, s.suggestions, func() (*impact.Suggestion, error) {
+		if req.GetSince().AsDuration() > 0 { // the operator asks for another baseline
+			return impact.NewSession(store).Derive(ctx, victim, now)
+		}
+		return s.scheduler.Session(victim.Targets, victim.Reported).Derive(ctx, victim, now)
 	})
 }

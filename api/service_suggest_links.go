@@ -8,8 +8,8 @@ import (
 
 	"github.com/tidegate/tidegate/api/internal/convert"
 	"github.com/tidegate/tidegate/bgp/filter"
-	"github.com/tidegate/tidegate/internal/detect/suggest"
 	"github.com/tidegate/tidegate/internal/format"
+	"github.com/tidegate/tidegate/internal/impact"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/space"
 	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
@@ -69,7 +69,7 @@ func (s *Server) suggestAccessLists(ctx context.Context, st *policy.State, req *
 	if req.GetAllAttackedLinks() {
 		wanted = attacked
 	}
-	first, _ := suggest.LinkRequest(st, wanted[0].targets)
+	first, _ := impact.LinkRequest(st, wanted[0].targets)
 	out := s.suggestionFrame(st, first)
 	out.Targets = nil
 	var attacks []filter.Attack
@@ -113,7 +113,7 @@ func (s *Server) suggestAccessLists(ctx context.Context, st *policy.State, req *
 
 // suggestForLink returns one link's part of an access list, and the reason if that discards nothing.
 func (s *Server) suggestForLink(ctx context.Context, st *policy.State, req *tidegatev1.SuggestRequest, link attackedLink) (*tidegatev1.Suggestion, filter.Attack, string) {
-	victim, _ := suggest.LinkRequest(st, link.targets)
+	victim, _ := impact.LinkRequest(st, link.targets)
 	result, unknown := s.derive(ctx, st, req, victim)
 	if unknown != "" {
 		return nil, filter.Attack{Targets: link.targets}, unknown

@@ -10,9 +10,9 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/tidegate/tidegate/api/internal/convert"
-	"github.com/tidegate/tidegate/internal/format"
-	"github.com/tidegate/tidegate/internal/monitor/summary"
-	"github.com/tidegate/tidegate/internal/monitor/traffic"
+	"github.com/tidegate/tidegate/internal/impact"
+	"github.com/tidegate/tidegate/internal/incident"
+	"github.com/tidegate/tidegate/internal/incident/history"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/inventory"
 	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
@@ -41,61 +41,83 @@ func (s *trafficService) ListAttacks(_ context.Context, req *tidegatev1.ListAtta
 	if _, leads, _ := s.ctrl.Leader(); leads { // it hears of each signal
 		out.AsOf = convert.TimeProto(now)
 	}
-	var around []netip.Prefix
-	if m, ok := st.Mitigation(mitigation); ok && req.GetOverlapping() {
-		around = m.Targets
-	}
-	attacks, effects := s.deps.Traffic.Merged(st, customer, now), map[*traffic.Effect]*tidegatev1.Effect{}
-	for _, a := range attacks {
-		if mitigation != 0 && !slices.Contains(a.Mitigations, mitigation) && !traffic.Overlap(around, a.Targets) {
-			continue
+	s.addCurrent(out, st, req, mitigation)
+	for _, harm := range s.deps.Traffic.Harms() {
+		if mitigation == 0 && (customer == "" || harm.GetCustomer() == string(customer)) {
+			out.Harmed = append(out.Harmed, harm)
 		}
-		if a.Hit {
-			out.TotalHit++
-		}
-		if a.State == traffic.Open {
-			out.TotalOpen++
-		}
-		if out.Total++; len(out.GetAttacks()) == pageSize(req.GetLimit()) {
-			continue
-		}
-		if effects[a.Effect] == nil {
-			effects[a.Effect] = effectProto(a.Effect)
-		}
-		out.Attacks = append(out.Attacks, listedAttack(st, &a, effects[a.Effect]))
 	}
 	for _, m := range s.deps.Traffic.Unreported(st, s.deps.Traffic.List(st, customer, now)) {
 		if (customer == "" || m.Customer == customer) && (mitigation == 0 || m.ID == mitigation) {
 			out.Unreported = append(out.Unreported, &tidegatev1.MitigationEffect{
-				Mitigation: convert.FormatID(m.ID), Customer: string(m.Customer), Targets: convert.PrefixText(m.Targets[:min(len(m.Targets), traffic.MaxTargets)]),
-				Effect: effectProto(s.deps.Traffic.Effects().OfMitigation(m.ID)),
+				Mitigation: convert.FormatID(m.ID), Customer: string(m.Customer), Targets: convert.PrefixText(m.Targets[:min(len(m.Targets), incident.MaxTargets)]),
+				Effect: s.deps.Traffic.Effects().OfMitigation(m.ID).Proto(),
 			})
 		}
 	}
-	if req.GetSince() != nil && s.deps.Summaries != nil {
-		q := summary.Query{Customer: string(customer), Mitigation: convert.FormatID(mitigation)}
-		out.Recorded = s.deps.Summaries.List(q, req.GetSince().AsTime())
+	if req.GetSince() != nil {
+		f := history.Filter{Customer: string(customer), Since: req.GetSince().AsTime(), HideHarmless: req.GetHideHarmless()}
+		s.addRecorded(out, ofMitigation(f, st, mitigation))
 	}
 	return out, nil
 }
 
-// listedAttack is an attack and what is done about it.
-func listedAttack(st *policy.State, a *traffic.Merged, effect *tidegatev1.Effect) *tidegatev1.Attack {
-	one := attackProto(a.Attack)
-	if c, ok := st.Customer(a.Customer); ok {
-		one.CustomerName = c.Name
+// addCurrent adds the selected rows, and counts them.
+func (s *trafficService) addCurrent(out *tidegatev1.ListAttacksResponse, st *policy.State, req *tidegatev1.ListAttacksRequest, mitigation policy.MitigationID) {
+	var around []netip.Prefix
+	if m, ok := st.Mitigation(mitigation); ok && req.GetOverlapping() {
+		around = m.Targets
 	}
-	one.State, one.Mitigation, one.WhyCode, one.Why = tidegatev1.AttackState(a.State), convert.FormatID(a.Mitigation), string(a.Why.Code), format.RoundRates(a.Why.Text)
-	if a.Share >= 0 && a.Bits > 0 && !a.Estimated {
-		one.ThroughBitsPerSecond = new(a.Bits * a.Share)
+	for _, row := range s.deps.Traffic.AllRows(st, inventory.CustomerID(req.GetCustomer()), s.deps.Now()) {
+		if mitigation != 0 && !slices.Contains(row.Mitigations, mitigation) && !impact.Overlap(around, row.Targets) {
+			continue
+		}
+		if row.Harmless && req.GetHideHarmless() {
+			out.HiddenHarmless++
+			continue
+		}
+		out.Total++
+		if row.Hit {
+			out.TotalHit++
+		}
+		if row.State == incident.Open {
+			out.TotalOpen++
+		}
+		if len(out.GetAttacks()) < pageSize(req.GetLimit()) {
+			one := row.Proto(st)
+			one.Incident = s.deps.Traffic.IncidentOf(&row)
+			addPrepared(one, st, &row)
+			out.Attacks = append(out.Attacks, one)
+		}
 	}
-	one.Effect = effect
-	one.Hit = a.Hit
-	one.Estimated = a.Estimated
-	one.InboundBitsPerSecond = a.Inbound
-	one.PassedShare = figureProto(a.Share)
-	addMerged(one, st, a)
-	return one
+}
+
+// addPrepared adds the rules that an operator can start.
+func addPrepared(out *tidegatev1.Attack, st *policy.State, row *incident.Row) {
+	if row.Prepared == nil {
+		return
+	}
+	if rules := row.Prepared.PreparedRules(st); rules != nil {
+		out.Prepared = convert.PreparedProto(rules.Targets, rules.Match(), rules.Action)
+		out.StartCommands = []string{rules.Command(row.ID)}
+	}
+}
+
+// addRecorded adds the latest incidents and their attacks.
+func (s *trafficService) addRecorded(out *tidegatev1.ListAttacksResponse, f history.Filter) {
+	const maxRecorded = 2000 // about 2 MB
+	out.Incidents = s.deps.History.List(f, maxRecorded)
+	for summary := range s.deps.History.Attacks(out.GetIncidents(), f) {
+		out.Recorded = append(out.Recorded, briefAttack(summary))
+		if len(out.GetRecorded()) == maxRecorded {
+			break
+		}
+	}
+	slices.SortStableFunc(out.GetRecorded(), latestFirst)
+	out.Missing = s.deps.History.Missing(f.Since)
+	if len(out.GetIncidents()) == maxRecorded || len(out.GetRecorded()) == maxRecorded {
+		out.Missing = append(out.Missing, fmt.Sprintf("only the latest %d are listed: ask for one customer, or a shorter period", maxRecorded))
+	}
 }
 
 // trafficOf reads whose traffic is asked for, and refuses what there is not.
@@ -120,63 +142,44 @@ func trafficOf(v *convert.Violations, st *policy.State, req interface {
 	return customer, mitigation, nil
 }
 
-// attackProto is an attack as its detector reported it.
-func attackProto(a *traffic.Attack) *tidegatev1.Attack {
-	out := &tidegatev1.Attack{
-		Source: a.Source, AttackId: a.ID, Customer: string(a.Customer), Vector: string(a.Vector), TargetCount: uint32(a.TargetCount), Explanation: a.Explanation,
-		BitsPerSecond: a.Bits, PacketsPerSecond: a.Packets, FirstReported: convert.TimeProto(a.First), LastReported: convert.TimeProto(a.Last),
-		PeakBitsPerSecond: a.Peak, Confidence: a.Confidence, PartOf: a.PartOf, Signatures: a.Signatures, Proposal: proposalProto(a.Proposal),
-		SignatureEffect: signatureEffectProto(a.SignatureEffect),
-	}
-	if a.Link.IsValid() {
-		out.Link = a.Link.String()
-	}
-	for _, t := range a.Targets {
-		out.Targets = append(out.Targets, t.String())
-	}
-	return out
-}
-
 // GetTraffic is traffic over time, as this node knows it.
 func (s *trafficService) GetTraffic(_ context.Context, req *tidegatev1.GetTrafficRequest) (*tidegatev1.GetTrafficResponse, error) {
-	v, last := &convert.Violations{}, traffic.Span
+	v, last := &convert.Violations{}, incident.Span
 	if req.GetLast() != nil {
 		last = v.Duration("last", req.GetLast(), true)
 	}
 	if req.GetHistory() && req.GetMitigation() == "" {
 		v.Add("history", "it needs a mitigation", "name one, such as M17")
 	}
-	st, book := s.ctrl.State(), s.deps.Traffic
+	st := s.ctrl.State()
+	store := s.deps.Traffic
 	customer, mitigation, err := trafficOf(v, st, req)
 	if err != nil {
 		return nil, err
 	}
-	start, step, points := book.Curve(customer, mitigation, last, s.deps.Now())
-	out := &tidegatev1.GetTrafficResponse{Estimated: book.EstimatedSince(customer, mitigation, start)}
+	start, step, points := store.Curve(customer, mitigation, last, s.deps.Now())
+	out := &tidegatev1.GetTrafficResponse{Estimated: store.EstimatedSince(customer, mitigation, start)}
 	if m, ok := st.Mitigation(mitigation); ok && (customer == "" || customer == m.Customer) {
 		if m.Announced() {
-			out.Effect = effectProto(book.Effects().OfMitigation(m.ID))
+			out.Effect = store.Effects().OfMitigation(m.ID).Proto()
 		}
-		history, recorded := book.History(m)
-		if recorded {
-			out.Summary, out.Estimated = summaryProto(history.Summary), history.Estimated
+		life := s.deps.History.Mitigation(m)
+		if life != nil {
+			out.Summary = life.GetSummary()
+			out.Estimated = life.GetEstimated()
 		}
-		if book.FillRestored(m, start, points); req.GetHistory() {
-			start, step, points = cmp.Or(history.Start, m.Created), cmp.Or(history.Step, traffic.Step), nil
-			for _, p := range history.Points {
-				one := pointProto(p.Point)
-				one.LegitimateLostShare, one.ServiceLostShare = figureProto(p.Lost), figureProto(p.ServiceLost)
-				out.Points = append(out.Points, one)
-			}
+		if req.GetHistory() {
+			out.Start = cmp.Or(life.GetStart(), convert.TimeProto(m.Created))
+			out.Step = cmp.Or(life.GetStep(), durationpb.New(incident.Step))
+			out.Points = life.GetPoints()
+			return out, nil
 		}
+		store.FillFromHistory(life, start, points)
 	}
-	out.Start, out.Step = convert.TimeProto(start), durationpb.New(step)
+	out.Start = convert.TimeProto(start)
+	out.Step = durationpb.New(step)
 	for _, p := range points {
-		out.Points = append(out.Points, pointProto(p))
+		out.Points = append(out.Points, p.Proto())
 	}
 	return out, nil
-}
-
-func pointProto(p traffic.Point) *tidegatev1.TrafficPoint {
-	return &tidegatev1.TrafficPoint{Arrives: figureProto(p.Arrives), Through: figureProto(p.Through)}
 }

@@ -11,7 +11,7 @@ import (
 	"github.com/tidegate/tidegate/api/internal/convert"
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/bgp/wanted"
-	"github.com/tidegate/tidegate/internal/monitor/traffic"
+	"github.com/tidegate/tidegate/internal/incident"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/reason"
 	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
@@ -22,8 +22,8 @@ const maxLookedUp = 1000
 
 // Unreached says which of these mitigations no router receives, and why. All nodes are asked for their sessions. Only where no router takes
 // all of its rules, single ones are looked up: those of the first mitigations.
-func (s *Server) Unreached(ctx context.Context, st *policy.State, ms []*policy.Mitigation) map[policy.MitigationID]traffic.Unreached {
-	out := make(map[policy.MitigationID]traffic.Unreached)
+func (s *Server) Unreached(ctx context.Context, st *policy.State, ms []*policy.Mitigation) map[policy.MitigationID]incident.Unreached {
+	out := make(map[policy.MitigationID]incident.Unreached)
 	if len(ms) == 0 {
 		return out
 	}
@@ -44,12 +44,12 @@ func (s *Server) Unreached(ctx context.Context, st *policy.State, ms []*policy.M
 		}
 		switch {
 		case len(r.hearers) == 0:
-			out[m.ID] = traffic.Unreached{Why: fmt.Sprintf("there is no router to receive %s", convert.FormatID(m.ID))}
+			out[m.ID] = incident.Unreached{Why: fmt.Sprintf("there is no router to receive %s", convert.FormatID(m.ID))}
 		case len(r.routers) == 0:
-			out[m.ID] = traffic.Unreached{Why: fmt.Sprintf("the rules of %s are quarantined at %s", convert.FormatID(m.ID), reason.List(r.hearers, strings.Clone))}
+			out[m.ID] = incident.Unreached{Why: fmt.Sprintf("the rules of %s are quarantined at %s", convert.FormatID(m.ID), reason.List(r.hearers, strings.Clone))}
 		case !r.known: // the speakers may have sessions, and do not answer
 		case !r.up:
-			out[m.ID] = traffic.Unreached{Since: r.since, Why: peers.why(m, r.routers)}
+			out[m.ID] = incident.Unreached{Since: r.since, Why: peers.why(m, r.routers)}
 		case !r.all && len(keys)+len(m.Rules) <= maxLookedUp:
 			doubtful[m] = r.routers
 			keys = append(keys, m.Keys()...)
@@ -64,7 +64,7 @@ func (s *Server) Unreached(ctx context.Context, st *policy.State, ms []*policy.M
 	own := s.ctrl.SpeakerStatus(wanted.Part{Keys: keys, Most: len(keys)})
 	for m, routers := range doubtful {
 		if why := keptOff(&own, m, routers, &peers); why != "" {
-			out[m.ID] = traffic.Unreached{Since: s.deps.Now(), Why: why}
+			out[m.ID] = incident.Unreached{Since: s.deps.Now(), Why: why}
 		}
 	}
 	return out

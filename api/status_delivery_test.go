@@ -12,7 +12,7 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/bgp/wanted"
 	"github.com/tidegate/tidegate/controller"
-	"github.com/tidegate/tidegate/internal/monitor/traffic"
+	"github.com/tidegate/tidegate/internal/incident"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/decide"
@@ -63,26 +63,26 @@ func TestUnreached(t *testing.T) {
 		edge1, edge2 wanted.SessionStatus
 		out          *wanted.Out
 		lost         bool // the speaker does not answer
-		want         traffic.Unreached
+		want         incident.Unreached
 	}{
 		{name: "both have it", edge1: up, edge2: up},
 		{name: "one has it", edge1: up, edge2: down(time.Hour)},
 		{
 			name: "no session", edge1: down(time.Hour), edge2: down(time.Minute),
-			want: traffic.Unreached{Since: now.Add(-time.Minute), Why: "no router has a session (M1 is for edge1, edge2)"},
+			want: incident.Unreached{Since: now.Add(-time.Minute), Why: "no router has a session (M1 is for edge1, edge2)"},
 		},
 		{
 			name: "other sessions", edge1: other, edge2: down(time.Hour),
-			want: traffic.Unreached{Since: began, Why: "no session carries IPv4 rules (M1 is for edge1, edge2)"},
+			want: incident.Unreached{Since: began, Why: "no session carries IPv4 rules (M1 is for edge1, edge2)"},
 		},
 		{
 			name: "out", edge1: up, edge2: up, out: &wanted.Out{},
-			want: traffic.Unreached{Since: began, Why: "everything is withdrawn at an operator's request (M1 is for edge1, edge2)"},
+			want: incident.Unreached{Since: began, Why: "everything is withdrawn at an operator's request (M1 is for edge1, edge2)"},
 		},
 		{name: "no room at one", edge1: full, edge2: up},
 		{name: "room for this one", edge1: full, edge2: others},
-		{name: "no room", edge1: down(time.Hour), edge2: full, want: traffic.Unreached{Since: now, Why: "edge2 has no room for M1: the router's budget is used up"}},
-		{name: "refused", edge1: refuses, edge2: refuses, want: traffic.Unreached{Since: now, Why: "the rules of M1 are refused: it overlaps 203.0.113.8/30"}},
+		{name: "no room", edge1: down(time.Hour), edge2: full, want: incident.Unreached{Since: now, Why: "edge2 has no room for M1: the router's budget is used up"}},
+		{name: "refused", edge1: refuses, edge2: refuses, want: incident.Unreached{Since: now, Why: "the rules of M1 are refused: it overlaps 203.0.113.8/30"}},
 		{name: "not known", lost: true},
 	} {
 		n1.Speaker = func() wanted.Status {

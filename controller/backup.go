@@ -3,6 +3,7 @@ package controller
 import (
 	"bytes"
 	"crypto/sha256"
+	"encoding/base64"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -45,10 +46,35 @@ type Backup struct {
 
 	Digest [32]byte // of the whole file but itself
 	State  *policy.State
+	// History is what BackupWithHistory was given; empty in other backups.
+	History string
 }
 
 // Backup writes this node's State. Secrets are not in it: of tokens there are hashes, of routers' passwords names.
-func (c *Controller) Backup(w io.Writer) (BackupHead, error) {
+func (c *Controller) Backup(w io.Writer) (BackupHead, error) { return c.BackupWithHistory(w, nil) }
+
+// MaxBackupHistory is about how many bytes of history fit into a backup beside the largest State.
+const MaxBackupHistory = maxBackup / 2
+
+// writeHead writes the first two lines. The history is one more field of the JSON, so that older versions read the rest of the backup.
+func writeHead(w io.Writer, head []byte, history func(io.Writer) error) error {
+	if history == nil {
+		_, err := fmt.Fprintf(w, "%s%s\n", backupMagic, head)
+		return err
+	}
+	if _, err := fmt.Fprintf(w, `%s%s,"history":"`, backupMagic, bytes.TrimSuffix(head, []byte("}"))); err != nil {
+		return err
+	}
+	encoder := base64.NewEncoder(base64.StdEncoding, w)
+	if err := errors.Join(history(encoder), encoder.Close()); err != nil {
+		return err
+	}
+	_, err := io.WriteString(w, "\"}\n")
+	return err
+}
+
+// BackupWithHistory is Backup with data from outside the State, which history writes. It may be nil.
+func (c *Controller) BackupWithHistory(w io.Writer, history func(io.Writer) error) (BackupHead, error) {
 	s := c.State()
 	head := BackupHead{Cluster: c.cfg.Cluster, Level: s.Level(), Index: s.Index(), At: s.At(), Node: c.cfg.NodeID, Version: c.cfg.Version}
 	if err := c.fsm.stoppedBy(); err != nil {
@@ -60,7 +86,7 @@ func (c *Controller) Backup(w io.Writer) (BackupHead, error) {
 	}
 	sum := sha256.New()
 	out := io.MultiWriter(w, sum)
-	if _, err = out.Write(append([]byte(backupMagic), append(line, '\n')...)); err == nil {
+	if err = writeHead(out, line, history); err == nil {
 		err = codec.WriteSnapshot(out, s, nil)
 	}
 	if err == nil {
@@ -90,9 +116,14 @@ func ReadBackup(r io.Reader) (*Backup, error) {
 		return nil, fmt.Errorf("cannot use backup: it was changed or cut short, its checksum is wrong: %w", ErrCorrupt)
 	}
 	line, snap, _ := bytes.Cut(rest[:len(rest)-sha256.Size], []byte("\n"))
-	if err := json.Unmarshal(line, &b.BackupHead); err != nil {
+	head := struct {
+		*BackupHead
+		History []byte `json:"history"`
+	}{BackupHead: &b.BackupHead}
+	if err := json.Unmarshal(line, &head); err != nil {
 		return nil, fmt.Errorf("cannot read the head of the backup: %w: %w", ErrCorrupt, err)
 	}
+	b.History = string(head.History)
 	if b.State, err = codec.ReadSnapshot(bytes.NewReader(snap)); err != nil {
 		return nil, fmt.Errorf("cannot use backup of version %s at level %d: %w", b.Version, b.Level, err)
 	}

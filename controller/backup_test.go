@@ -3,6 +3,7 @@ package controller
 import (
 	"bytes"
 	"errors"
+	"io"
 	"slices"
 	"testing"
 	"time"
@@ -42,8 +43,12 @@ func TestBackupAndRestore(t *testing.T) {
 		l.write(apply("a"))
 		l.write(start("203.0.113.9/32", "b"))
 		cl.level()
+		const history = "any\n\"bytes\xff"
 		var file bytes.Buffer
-		head, err := cl.others(l)[0].c.Backup(&file)
+		head, err := cl.others(l)[0].c.BackupWithHistory(&file, func(w io.Writer) error {
+			_, err := io.WriteString(w, history)
+			return err
+		})
 		if err != nil || head.Cluster != "test" || head.Index != l.c.State().Index() || head.Level != policy.LevelMax {
 			t.Fatalf("%+v, %v", head, err)
 		}
@@ -53,6 +58,9 @@ func TestBackupAndRestore(t *testing.T) {
 		b, err := ReadBackup(bytes.NewReader(file.Bytes()))
 		if err != nil {
 			t.Fatal(err)
+		}
+		if b.History != history || b.Cluster != "test" {
+			t.Errorf("the backup of %q has the history %q", b.Cluster, b.History)
 		}
 		if err := cl.nodes[0].stopped().Restore(b); !errors.Is(err, ErrNotEmpty) {
 			t.Errorf("over data that is there: %v", err)

@@ -110,8 +110,8 @@ var layers = []layer{
 	// What the speaker says of itself comes back through the controller as a value of the border, so api reads it.
 	{path: "api", may: []string{
 		"api/auth", "api/client", "api/internal/convert", "api/offline", "bgp/flowspec", "bgp/wanted", "controller",
-		"internal/certwatch", "internal/config/manifest", "internal/detect/refine", "internal/detect/signature", "internal/detect/suggest", "internal/monitor/effect", "internal/flow", "internal/format",
-		"internal/monitor/canary", "internal/monitor/counters", "internal/monitor/summary", "internal/monitor/links", "internal/monitor/detection", "internal/monitor/traffic", "internal/monitor/upstream", "internal/impact",
+		"internal/certwatch", "internal/config/manifest", "internal/detect/signature", "internal/flow", "internal/format",
+		"internal/monitor/canary", "internal/monitor/counters", "internal/monitor/links", "internal/monitor/detection", "internal/incident/...", "internal/monitor/upstream", "internal/impact",
 		"internal/notify/mail", "policy", "policy/decide", "policy/attack", "policy/inventory", "policy/links", "policy/reason",
 		"policy/space", "proto/tidegate/v1",
 	}},
@@ -130,8 +130,8 @@ var layers = []layer{
 			"api", "api/auth", "api/auth/pki", "api/desk", "api/desk/signin", "api/gateway",
 			"api/webhook", "bgp", "bgp/flowspec", "bgp/remote", "bgp/wanted", "controller",
 			"internal/certwatch", "internal/config/strict", "internal/flow", "internal/flow/clickhouse", "internal/flow/collector", "internal/flow/nfdump",
-			"internal/format", "internal/monitor/effect", "internal/monitor/links", "internal/monitor/traffic", "internal/monitor/upstream", "internal/notify", "internal/notify/mail",
-			"internal/monitor/counters", "internal/monitor/detection", "internal/monitor/scrubber", "internal/monitor/summary", "internal/telemetry/...", "proto/tidegate/speaker/v1", "proto/tidegate/v1",
+			"internal/format", "internal/monitor/links", "internal/incident/...", "internal/monitor/upstream", "internal/notify", "internal/notify/mail",
+			"internal/monitor/counters", "internal/monitor/detection", "internal/monitor/scrubber", "internal/telemetry/...", "proto/tidegate/speaker/v1", "proto/tidegate/v1",
 		},
 	},
 	{path: "internal/cli/newnode", may: []string{"api/auth", "api/auth/pki", "bgp/flowspec", "internal/node"}},
@@ -139,7 +139,7 @@ var layers = []layer{
 		path: "internal/cli/output",
 		may: []string{
 			"api/auth", "api/auth/pki", "api/client", "bgp/flowspec", "controller", "internal/cli/rehearse", "internal/replay",
-			"internal/config/manifest", "internal/format", "internal/importer/routers", "internal/monitor/detection", "internal/monitor/traffic", "internal/impact", "policy/inventory",
+			"internal/config/manifest", "internal/format", "internal/importer/routers", "internal/monitor/detection", "internal/incident/...", "internal/impact", "policy/inventory",
 			"policy/reason", "proto/tidegate/speaker/v1", "proto/tidegate/v1",
 		},
 	},
@@ -152,7 +152,7 @@ var layers = []layer{
 		"api/internal/convert", "bgp/flowspec", "policy", "policy/decide", "policy/attack", "policy/reason", "proto/tidegate/v1",
 	}},
 	{path: "api/desk", may: []string{
-		"api/auth", "api/desk/signin", "bgp/flowspec", "internal/config/manifest", "internal/format", "internal/impact", "internal/report",
+		"api/auth", "api/desk/signin", "bgp/flowspec", "internal/config/manifest", "internal/format", "internal/impact", "internal/incident", "internal/report",
 		"internal/report/plot", "policy/attack", "policy/reason", "proto/tidegate/v1",
 	}},
 	{path: "api/desk/signin", may: []string{"api/auth", "policy", "policy/inventory"}},
@@ -180,20 +180,12 @@ var layers = []layer{
 		"bgp/flowspec", "internal/config/strict", "internal/detect/shard", "internal/detect/signature", "internal/flow/decode", "policy/attack", "policy/space",
 		"proto/tidegate/v1", "bgp/profile", "policy/reason",
 	}},
-	{path: "internal/detect/refine", may: []string{
-		"bgp/flowspec", "internal/detect/signature", "internal/flow", "internal/impact", "internal/monitor/traffic", "policy", "policy/decide",
-		"policy/attack", "policy/inventory", "policy/reason", "policy/space", "internal/detect/suggest",
-	}},
 	{
 		path: "internal/detect/signature",
 		may:  []string{"bgp/flowspec", "bgp/profile", "internal/format", "policy/attack", "policy/space"},
 		pure: true, libraries: []string{"sync"},
 	},
 	{path: "internal/detect/shard"},
-	{path: "internal/detect/suggest", may: []string{
-		"bgp/filter", "bgp/flowspec", "internal/detect/signature", "internal/flow", "internal/impact", "policy", "policy/decide", "policy/attack",
-		"policy/inventory", "policy/space", "proto/tidegate/v1",
-	}},
 	{path: "internal/flow", may: []string{"bgp/flowspec", "policy/space"}},
 	{path: "internal/flow/busiest"},
 	{path: "internal/flow/capture", may: []string{"bgp/flowspec"}},
@@ -216,12 +208,8 @@ var layers = []layer{
 	{path: "internal/monitor/canary", may: []string{"bgp/flowspec", "bgp/wanted", "policy", "policy/decide"}},
 	// Not controller: polling shares no lock with decisions. Nor may canary import it: missing counters must not end a trial.
 	{path: "internal/monitor/counters", may: []string{
-		"bgp/flowspec", "bgp/wanted", "internal/monitor/traffic", "internal/telemetry", "policy", "policy/inventory",
+		"bgp/flowspec", "bgp/wanted", "internal/incident", "internal/telemetry", "policy", "policy/inventory",
 		"proto/tidegate/v1",
-	}},
-	{path: "internal/monitor/effect", may: []string{
-		"bgp/flowspec", "bgp/wanted", "internal/detect/signature", "internal/flow", "internal/monitor/traffic",
-		"internal/impact", "policy", "policy/inventory", "policy/space",
 	}},
 	{path: "internal/monitor/links", may: []string{
 		"bgp/flowspec", "controller", "internal/flow", "policy", "policy/decide", "policy/inventory", "policy/links",
@@ -232,31 +220,41 @@ var layers = []layer{
 		"internal/detect", "internal/flow", "internal/flow/collector", "internal/flow/decode", "internal/monitor/detection", "proto/tidegate/v1",
 		"internal/detect/shard", "internal/flow/kafka", "internal/flow/ports", "bgp/flowspec",
 	}},
-	{path: "internal/monitor/summary", may: []string{
-		"internal/flow", "internal/impact", "internal/monitor/effect", "internal/monitor/traffic", "policy", "policy/inventory", "policy/space",
-		"proto/tidegate/v1",
+	// What a node knows of attacks. Imports run from its subpackages to it, and on to impact (docs/decisions/0009).
+	{path: "internal/incident", may: []string{
+		"bgp/flowspec", "internal/detect/signature", "internal/flow", "internal/format", "internal/impact", "policy", "policy/attack",
+		"policy/inventory", "policy/reason", "policy/space", "proto/tidegate/v1",
 	}},
-	{path: "internal/monitor/traffic", may: []string{"bgp/flowspec", "internal/format", "policy", "policy/attack", "policy/inventory", "policy/reason", "policy/space"}},
+	{path: "internal/incident/history", may: []string{"internal/incident", "policy", "proto/tidegate/v1"}},
+	{path: "internal/incident/share", may: []string{
+		"bgp/flowspec", "internal/incident", "internal/incident/history", "policy", "policy/inventory", "proto/tidegate/v1",
+	}},
+	{path: "internal/incident/watch", may: []string{
+		"bgp/flowspec", "internal/detect/signature", "internal/flow", "internal/impact", "internal/incident", "policy", "policy/attack",
+		"policy/decide", "policy/inventory", "policy/reason", "policy/space", "proto/tidegate/v1",
+	}},
 	{path: "internal/monitor/scrubber", may: []string{
-		"bgp/flowspec", "controller", "internal/monitor/traffic", "policy", "policy/attack", "policy/inventory",
+		"bgp/flowspec", "controller", "internal/incident", "policy", "policy/attack", "policy/inventory",
 	}},
 	{path: "internal/monitor/upstream", may: []string{
 		"bgp/flowspec", "bgp/wanted", "controller", "internal/flow", "internal/telemetry/snmp", "policy",
 		"policy/inventory",
 	}},
 	{path: "internal/impact", may: []string{
+		"bgp/filter", "bgp/wanted", "policy/attack", "policy/decide",
 		"bgp/flowspec", "internal/detect/signature", "internal/flow", "internal/flow/capture", "policy", "policy/inventory", "internal/format", "policy/space", "proto/tidegate/v1",
 	}},
 	{path: "internal/notify", may: []string{
 		"internal/monitor/detection",
-		"controller", "internal/certwatch", "internal/format", "internal/monitor/traffic", "internal/monitor/upstream", "internal/signing",
+		"controller", "internal/certwatch", "internal/format", "internal/incident", "internal/monitor/upstream", "internal/signing",
 		"policy", "policy/inventory", "policy/reason",
 	}},
 	{path: "internal/notify/mail", may: []string{
-		"controller", "internal/format", "internal/monitor/traffic", "internal/report", "policy", "policy/decide", "policy/attack", "policy/reason",
+		"controller", "internal/format", "internal/incident", "internal/report", "policy", "policy/decide", "policy/attack", "policy/reason",
 		"policy/inventory", "policy/links", "proto/tidegate/v1",
 	}},
 	{path: "internal/replay", may: []string{
+		"bgp/flowspec", "internal/incident", "internal/incident/watch", "policy", "policy/attack",
 		"api/offline", "internal/detect", "internal/flow", "internal/flow/capture", "internal/flow/clickhouse", "internal/flow/collector",
 		"internal/flow/decode", "internal/flow/kafka", "internal/flow/nfdump", "internal/flow/ports", "proto/tidegate/v1",
 	}},

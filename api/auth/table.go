@@ -76,6 +76,10 @@ func Table() Rights {
 		tidegatev1.TrafficService_GetAttack_FullMethodName:   ownToo,
 		tidegatev1.TrafficService_GetTraffic_FullMethodName:  ownToo,
 
+		tidegatev1.IncidentService_ListIncidents_FullMethodName: ownToo,
+		tidegatev1.IncidentService_GetIncident_FullMethodName:   ownToo,
+		tidegatev1.IncidentService_MarkIncident_FullMethodName:  act,
+
 		tidegatev1.DetectionService_GetDetection_FullMethodName:    see,
 		tidegatev1.DetectionService_ReportCollector_FullMethodName: {Detector},
 		tidegatev1.DetectionService_ForgetCollector_FullMethodName: act,
@@ -124,6 +128,7 @@ func Table() Rights {
 		tidegatev1.MemberService_ReportCanary_FullMethodName:   {Member},
 		tidegatev1.MemberService_WantedRoutes_FullMethodName:   {Member},
 		tidegatev1.MemberService_SyncCollectors_FullMethodName: {Member},
+		tidegatev1.HistoryService_SyncHistory_FullMethodName:   {Member},
 		tidegatev1.MemberService_ShareTraffic_FullMethodName:   {Member},
 
 		"/grpc.health.v1.Health/Check": AllRoles(),

@@ -11,6 +11,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/tidegate/tidegate/internal/format"
+	"github.com/tidegate/tidegate/internal/incident"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -99,6 +100,22 @@ func hitting(list *pb.ListAttacksResponse) []*pb.Attack {
 			a.Why = m.GetMitigation() + ": " + through(a)
 			out = append(out, a)
 		}
+	}
+	for _, harm := range list.GetHarmed() { // our rules may do harm after the attack has ended
+		if slices.ContainsFunc(out, func(a *pb.Attack) bool { return a.GetCustomer() == harm.GetCustomer() }) {
+			continue
+		}
+		a := &pb.Attack{
+			Customer: harm.GetCustomer(), Hit: true, State: pb.AttackState_ATTACK_STATE_UNPROVEN,
+			WhyCode: string(incident.HarmedCode), Why: harm.GetText(),
+		}
+		for _, m := range list.GetUnreported() {
+			if m.GetCustomer() == harm.GetCustomer() {
+				a.Targets = m.GetTargets()
+				a.Mitigation = m.GetMitigation()
+			}
+		}
+		out = append(out, a)
 	}
 	return out
 }

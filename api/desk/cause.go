@@ -7,6 +7,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/tidegate/tidegate/internal/format"
+	"github.com/tidegate/tidegate/internal/incident"
 	"github.com/tidegate/tidegate/policy/reason"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
@@ -29,6 +30,10 @@ func cause(a *pb.Attack) string {
 		return not + "a rule on a link could disconnect the customer."
 	case a.GetMitigation() != "":
 		return sentence(clause(a))
+	case a.GetWhyCode() == string(incident.HarmedCode):
+		return sentence(a.GetWhy())
+	case a.GetDoubtful() && a.GetHit():
+		return not + "it may be legitimate, but the customer is harmed."
 	case a.GetDoubtful():
 		return "Doubtful: it may be legitimate, and overloads nothing."
 	case a.GetObserveMode():

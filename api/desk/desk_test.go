@@ -23,8 +23,9 @@ import (
 	"github.com/tidegate/tidegate/api/desk/signin"
 	"github.com/tidegate/tidegate/controller"
 	"github.com/tidegate/tidegate/internal/flow"
+	"github.com/tidegate/tidegate/internal/incident"
+	reported "github.com/tidegate/tidegate/internal/incident"
 	"github.com/tidegate/tidegate/internal/monitor/detection"
-	reported "github.com/tidegate/tidegate/internal/monitor/traffic"
 	"github.com/tidegate/tidegate/internal/notify/mail"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
@@ -159,7 +160,7 @@ func TestAlarmAmongMany(t *testing.T) {
 		if i == 0 {
 			sig.BitsPerSecond, sig.Targets = 1e6, []netip.Prefix{netip.MustParsePrefix("203.0.113.9/32")}
 		}
-		s.attacks.Judged(s.cluster.State(), sig, refused, time.Now())
+		s.attacks.Add(s.cluster.State(), sig, refused, time.Now(), incident.Facts{})
 	}
 	if _, body, _ := s.do("viewer/vera", http.MethodGet, "/routers", nil); !strings.Contains(body, "is being hit.") {
 		t.Errorf("no alarm:\n%s", body)

@@ -96,7 +96,7 @@ type todo struct {
 }
 
 func showNow(ctx context.Context, api *API, r *request) (any, error) {
-	list, err := api.Traffic.ListAttacks(ctx, &pb.ListAttacksRequest{Limit: maxAttacks})
+	list, err := api.Traffic.ListAttacks(ctx, &pb.ListAttacksRequest{Limit: maxAttacks, HideHarmless: true})
 	if err != nil {
 		return nil, err
 	}
@@ -421,12 +421,12 @@ type attacksView struct {
 	PastAll int
 }
 
-// pastSpan is how long nodes keep the record of an attack.
+// pastSpan is how far back the list of attacks goes. The list of incidents has the rest.
 const pastSpan = 7 * 24 * time.Hour
 
 func showAttacks(ctx context.Context, api *API, r *request) (any, error) {
 	end := r.pageNumber() * pageSize
-	l, err := api.Traffic.ListAttacks(ctx, &pb.ListAttacksRequest{Limit: uint32(end), Since: timestamppb.New(r.Now.Add(-pastSpan))})
+	l, err := api.Traffic.ListAttacks(ctx, &pb.ListAttacksRequest{Limit: uint32(end), Since: timestamppb.New(r.Now.Add(-pastSpan)), HideHarmless: true})
 	past := filter(l.GetRecorded(), func(s *pb.AttackSummary) bool { return s.GetEnded() != nil })
 	return attacksView{
 		Attacks: onPage(r, l.GetAttacks(), pageSize), All: l.GetTotal(), Stale: stale(l, r.Now),

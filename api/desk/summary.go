@@ -13,6 +13,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/tidegate/tidegate/internal/format"
+	"github.com/tidegate/tidegate/internal/incident"
 	"github.com/tidegate/tidegate/internal/report/plot"
 	"github.com/tidegate/tidegate/policy/reason"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
@@ -144,3 +145,8 @@ func (v summaryView) EarlierAt(began *timestamppb.Timestamp) string {
 
 // Confidence is how sure the detector is.
 func (v summaryView) Confidence() string { return format.Confidence(v.GetAttack().GetConfidence()) }
+
+// Contradiction names the setting that measurements contradict; empty if there is none.
+func (v summaryView) Contradiction() string {
+	return incident.Contradicted(v.GetAttack().GetContradiction(), v.GetAttack().GetMeasuredCapacityBitsPerSecond())
+}

@@ -154,6 +154,7 @@ func (g *Gateway) register() error {
 		tidegatev1.RegisterExceptionServiceHandlerClient(ctx, g.mux, tidegatev1.NewExceptionServiceClient(conn)),
 		tidegatev1.RegisterDetectionServiceHandlerClient(ctx, g.mux, tidegatev1.NewDetectionServiceClient(conn)),
 		tidegatev1.RegisterTrafficServiceHandlerClient(ctx, g.mux, tidegatev1.NewTrafficServiceClient(conn)),
+		tidegatev1.RegisterIncidentServiceHandlerClient(ctx, g.mux, tidegatev1.NewIncidentServiceClient(conn)),
 		tidegatev1.RegisterClusterServiceHandlerClient(ctx, g.mux, tidegatev1.NewClusterServiceClient(conn)),
 		tidegatev1.RegisterTokenServiceHandlerClient(ctx, g.mux, tidegatev1.NewTokenServiceClient(conn)),
 		tidegatev1.RegisterDeskServiceHandlerClient(ctx, g.mux, tidegatev1.NewDeskServiceClient(conn)),

@@ -27,6 +27,8 @@ const Detector = "flows"
 type Cluster struct {
 	// Full is the links to upstreams that count as full.
 	Full []policy.LinkLoad
+	// Judged is told of each well-formed signal, as sent and as read, and of its verdict. It may be nil.
+	Judged func(*tidegatev1.Signal, *attack.Signal, policy.Verdict)
 
 	state      *policy.State
 	start, now time.Time
@@ -144,6 +146,9 @@ func (c *Cluster) Judge(source string, in *tidegatev1.Signal, estimate *attack.E
 			}
 		}
 		c.reported[verdict.Mitigation] = last
+	}
+	if c.Judged != nil {
+		c.Judged(in, &signal, verdict)
 	}
 	return convert.VerdictProto(verdict)
 }

@@ -12,12 +12,13 @@ import (
 )
 
 func (a *app) attackCommand() *cobra.Command {
-	return a.group("attack", "list and show the attacks that detectors report", "", a.attackList(), a.attackShow())
+	return a.group("attack", "list and show the attacks that detectors report", "", a.attackList(), a.attackShow(), a.attackMark())
 }
 
 func (a *app) attackList() *cobra.Command {
 	var req pb.ListAttacksRequest
 	var since string
+	var all bool
 	c := a.readCommand("list", "list attacks, unmitigated ones first",
 		`PASSED is the share of the attack that reaches the customer. LOSS is the share
 of the worst-hit legitimate service that the rules drop. A figure with ~ is an
@@ -31,6 +32,7 @@ estimate from flow samples, which does not prove that routers enforce the rules;
 				}
 				req.Since = timestamppb.New(from)
 			}
+			req.HideHarmless = !all
 			r, err := c.Traffic.ListAttacks(ctx, &req)
 			if err != nil {
 				return err
@@ -47,7 +49,8 @@ estimate from flow samples, which does not prove that routers enforce the rules;
 	c.Flags().StringVar(&req.Customer, "customer", "", "only those on this customer")
 	c.Flags().StringVar(&req.Mitigation, "mitigation", "", "only those that this mitigation is for")
 	c.Flags().BoolVar(&req.Overlapping, "overlapping", false, "with --mitigation: also other attacks within its targets")
-	c.Flags().StringVar(&since, "since", "", "also those that ended in this time, e.g. 24h; nodes keep 7 days")
+	c.Flags().StringVar(&since, "since", "", "also the incidents of this time, e.g. 24h")
+	c.Flags().BoolVar(&all, "all", false, "also harmless surges: traffic that may be legitimate, and is small for the line")
 	c.Flags().Uint32Var(&req.Limit, "limit", 0, "list at most this many (default 1000)")
 	return c
 }

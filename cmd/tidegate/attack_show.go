@@ -22,7 +22,8 @@ const attackShowLong = `Name an attacked address or prefix, or a mitigation such
 takes the first attack of attack list. It shows the latest attack there, mitigated
 or not: why it was reported, its traffic over time, its composition beside the usual
 one, and what each service gets with and without the rules. For a link under attack
-it adds an access list. Each node keeps an attack for 7 days after its end.`
+it adds an access list. With the ID of an incident, it shows all attacks of that
+incident on a timeline; -o wide adds the reasons.`
 
 func (a *app) attackShow() *cobra.Command {
 	var at, format string
@@ -36,6 +37,9 @@ func (a *app) attackShow() *cobra.Command {
 		func(ctx context.Context, c *client.Client, p *output.Printer, args []string) error {
 			if err := checkListFormat(format); err != nil {
 				return err
+			}
+			if len(args) > 0 && strings.HasPrefix(args[0], "I") {
+				return showIncident(ctx, c, p, args[0])
 			}
 			req, err := attackRequest(ctx, c, args, at)
 			if err != nil {
@@ -59,6 +63,14 @@ func (a *app) attackShow() *cobra.Command {
 	c.Flags().StringVar(&at, "at", "", "the latest attack that had begun by this time (RFC 3339)")
 	c.Flags().StringVar(&format, "format", "", listFormatUsage)
 	return c
+}
+
+func showIncident(ctx context.Context, c *client.Client, p *output.Printer, id string) error {
+	r, err := c.Incidents.GetIncident(ctx, &pb.GetIncidentRequest{Id: id})
+	if err != nil {
+		return err
+	}
+	return p.Incident(r)
 }
 
 // attackRequest selects the attack that the argument names or, without one, that which needs the most attention.

@@ -14,14 +14,16 @@ import (
 	"github.com/tidegate/tidegate/controller"
 	"github.com/tidegate/tidegate/internal/cli/client"
 	"github.com/tidegate/tidegate/internal/cli/output"
+	"github.com/tidegate/tidegate/internal/format"
+	"github.com/tidegate/tidegate/internal/incident/history"
 	"github.com/tidegate/tidegate/internal/node"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 func (a *app) clusterBackup() *cobra.Command {
 	return a.readCommand("backup FILE", "write the state of a node to a new file",
-		`Any node answers with its own state; the output says how recent it is. The file has documents, mitigations, the last audit records and
-hashes of tokens, but no secrets. It is read back and checked before the command ends.`, exactly("FILE"),
+		`Any node answers with its own state; the output says how recent it is. The file has documents, mitigations, incidents, the last audit
+records and hashes of tokens, but no secrets. It is read back and checked before the command ends.`, exactly("FILE"),
 		func(ctx context.Context, c *client.Client, p *output.Printer, args []string) error {
 			f, err := os.OpenFile(args[0], os.O_CREATE|os.O_EXCL|os.O_RDWR, 0o600)
 			if err != nil {
@@ -72,6 +74,13 @@ func describe(p *output.Printer, b *controller.Backup) {
 		customers++
 	}
 	p.Sentence("cluster %s, level %d, entry %d: %d customers, %d active mitigations", b.Cluster, b.Level, b.Index, customers, b.State.ActiveCount())
+	incidents, complete, err := history.Count(strings.NewReader(b.History))
+	if incidents > 0 {
+		p.Sentence("history: %s", format.Plural(incidents, "incident"))
+	}
+	if err != nil || !complete {
+		p.Caution("the incident history in this backup is incomplete: it exceeds 512 MiB, or the node could not read or write it.")
+	}
 	p.Sentence("SHA-256 %x", b.Digest)
 }
 

@@ -16,7 +16,6 @@ import (
 	"github.com/tidegate/tidegate/internal/cli/client"
 	"github.com/tidegate/tidegate/internal/cli/output"
 	"github.com/tidegate/tidegate/internal/detect/signature"
-	"github.com/tidegate/tidegate/internal/detect/suggest"
 	"github.com/tidegate/tidegate/internal/impact"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
@@ -86,7 +85,7 @@ func keepListFormat(r *pb.SuggestResponse, format string) {
 
 // suggestFromCapture completes a response that holds only what the inventory says.
 func suggestFromCapture(r *pb.SuggestResponse, pcap, baseline string) (err error) {
-	v := &suggest.Request{Victim: impact.Victim{Capacity: r.GetCapacityBitsPerSecond()}}
+	v := &impact.Request{Victim: impact.Victim{Capacity: r.GetCapacityBitsPerSecond()}}
 	for _, name := range r.GetProfiles() {
 		if p, known := profile.Lookup(name); known {
 			v.Routers = append(v.Routers, signature.Router{Profile: p})
@@ -101,7 +100,7 @@ func suggestFromCapture(r *pb.SuggestResponse, pcap, baseline string) (err error
 	for _, t := range r.GetUnsupportedComponents() {
 		v.Without = append(v.Without, flowspec.ComponentType(t))
 	}
-	result, err := suggest.FromCapture(v, pcap, baseline)
+	result, err := impact.SuggestFromCapture(v, pcap, baseline)
 	if err != nil {
 		return &client.UsageError{Text: err.Error()}
 	}

@@ -37,8 +37,8 @@ func OwnSpace(s *policy.State, c *inventory.Customer) []netip.Prefix {
 // othersInside returns the official prefixes and links within p that belong to other customers than one.
 func othersInside(s *policy.State, p netip.Prefix, except inventory.CustomerID) []netip.Prefix {
 	var others []netip.Prefix
-	for inner, owner := range s.OfficialInside(p) {
-		if owner != except {
+	for inner := range s.OfficialInside(p) {
+		if _, owner, ok := s.Owner(inner); ok && owner.ID != except { // a nested customer may have the same prefix as its parent
 			others = append(others, inner)
 		}
 	}

@@ -50,8 +50,7 @@ func (o *Observer) Current(ctx context.Context, v *Victim, end time.Time, period
 	return o.sample(ctx, v, end.Add(-period), end, limit)
 }
 
-// Baseline finds the start of the attack, which may be long before its report, and samples the traffic before it. If the store has nothing
-// from that time, it returns what the store's detector has learned, or nil.
+// Baseline samples the traffic before the attack. If the store has nothing from that time, it returns what its detector has learned, or nil.
 func (o *Observer) Baseline(ctx context.Context, v *Victim, now time.Time) (*Baseline, error) {
 	end, err := o.baselineEnd(ctx, v, now)
 	if err != nil {
@@ -60,7 +59,7 @@ func (o *Observer) Baseline(ctx context.Context, v *Victim, now time.Time) (*Bas
 	return o.baselineUntil(ctx, v, end, baselineSamples)
 }
 
-// baselineEnd is zero if the store has too little from before the attack.
+// baselineEnd finds the start of the attack, which may be long before its report. It is zero if the store has too little from before the attack.
 func (o *Observer) baselineEnd(ctx context.Context, v *Victim, now time.Time) (time.Time, error) {
 	began := now
 	if !v.Reported.IsZero() && v.Reported.Before(now) {
@@ -102,6 +101,7 @@ func beforeRamp(historyFrom, began time.Time) time.Time {
 	return began.Add(-min(began.Sub(historyFrom)/4, ramp))
 }
 
+// baselineUntil samples the traffic before a time. Without a time, it returns what the store's detector has learned, or nil.
 func (o *Observer) baselineUntil(ctx context.Context, v *Victim, end time.Time, limit int) (*Baseline, error) {
 	if end.IsZero() {
 		return o.learned(ctx, v)

@@ -35,9 +35,8 @@ type Traffic struct {
 	Notes                        []string
 }
 
-// Preview estimates what the rules would take, from the samples that a Meter uses once they are announced.
-func Preview(ctx context.Context, store flow.Sampler, q *Query, now time.Time) (*pb.Impact, error) {
-	m := NewMeter(store)
+// Preview estimates what the rules would take, from the samples that Measure uses once they are announced.
+func (m *Session) Preview(ctx context.Context, q *Query, now time.Time) (*pb.Impact, error) {
 	end, period, err := m.observer.Latest(ctx, &q.Victim, now)
 	if err != nil {
 		return nil, err
@@ -45,11 +44,7 @@ func Preview(ctx context.Context, store flow.Sampler, q *Query, now time.Time) (
 	if q.Reported.Sub(end) > currentPeriod {
 		return &pb.Impact{Unknown: fmt.Sprintf("the flow store has flows up to %s UTC only", end.UTC().Format(time.TimeOnly))}, nil
 	}
-	until, err := m.observer.baselineEnd(ctx, &q.Victim, end)
-	if err != nil {
-		return nil, err
-	}
-	t, err := m.observer.baselines(ctx, &q.Victim, until)
+	t, err := m.previewBaselines(ctx, &q.Victim, end)
 	if err != nil {
 		return nil, err
 	}
@@ -74,12 +69,27 @@ func Preview(ctx context.Context, store flow.Sampler, q *Query, now time.Time) (
 	return estimate(q, t, m.legitimate)
 }
 
-// baselines samples the victim and its neighbours up to a time, both at once.
-func (o *Observer) baselines(ctx context.Context, v *Victim, end time.Time) (*Traffic, error) {
-	t := &Traffic{Onset: o.onset}
+// previewBaselines reuses the session's baseline, if it has one.
+func (m *Session) previewBaselines(ctx context.Context, v *Victim, end time.Time) (*Traffic, error) {
+	if known := m.shared.Load(); known != nil {
+		m.observer.onset = known.onset
+		return m.observer.baselines(ctx, v, known.until, known.baseline)
+	}
+	until, err := m.observer.baselineEnd(ctx, v, end)
+	if err != nil {
+		return nil, err
+	}
+	return m.observer.baselines(ctx, v, until, nil)
+}
+
+// baselines samples the victim, unless its baseline is known, and its neighbours up to a time, both at once.
+func (o *Observer) baselines(ctx context.Context, v *Victim, end time.Time, known *Baseline) (*Traffic, error) {
+	t := &Traffic{Onset: o.onset, Baseline: known}
 	queries, ctx := errgroup.WithContext(ctx)
 	queries.Go(func() (err error) {
-		t.Baseline, err = o.baselineUntil(ctx, v, end, baselineSamples)
+		if known == nil {
+			t.Baseline, err = o.baselineUntil(ctx, v, end, baselineSamples)
+		}
 		return err
 	})
 	if neighbours := v.neighbours(); neighbours != nil {
@@ -113,7 +123,7 @@ func PreviewCapture(q *Query, path string) (*pb.Impact, error) {
 
 // Estimate is Preview for traffic that the caller has.
 func Estimate(q *Query, t *Traffic) (*pb.Impact, error) {
-	var m Meter
+	var m Session
 	if err := m.learn(&q.Victim, t.Baseline); err != nil {
 		return nil, err
 	}
@@ -123,7 +133,7 @@ func Estimate(q *Query, t *Traffic) (*pb.Impact, error) {
 // Collateral is the upper end of a preview's wanted_percent for rules that pass nothing. It needs no current traffic, and so fewer queries.
 // Unknown says why there is no figure.
 func Collateral(ctx context.Context, store flow.Sampler, q *Query, now time.Time) (percent float64, unknown string, err error) {
-	m := NewMeter(store)
+	m := NewSession(store)
 	// A signal waits for this, and a store on disk has time for one round of queries. There the report stands for the attack's start.
 	until := q.Reported.Add(-ramp)
 	if _, live := store.(flow.Live); live || q.Reported.IsZero() {
@@ -132,7 +142,7 @@ func Collateral(ctx context.Context, store flow.Sampler, q *Query, now time.Time
 			return 0, "", err
 		}
 	}
-	t, err := m.observer.baselines(ctx, &q.Victim, until)
+	t, err := m.observer.baselines(ctx, &q.Victim, until, nil)
 	if err != nil {
 		return 0, "", err
 	}

@@ -13,7 +13,6 @@ import (
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/internal/detect/signature"
-	"github.com/tidegate/tidegate/internal/detect/suggest"
 	"github.com/tidegate/tidegate/internal/flow"
 	"github.com/tidegate/tidegate/internal/flow/unknown"
 	"github.com/tidegate/tidegate/internal/impact"
@@ -92,7 +91,7 @@ func TestPreview(t *testing.T) {
 		{"a redirect takes all", "proto udp sport 53 => redirect 65001:666", 30, span{100, 3}, span{0.29, 0.5}, "udp/53 replies"},
 	} {
 		t.Run(row.name, func(t *testing.T) {
-			got, err := impact.Preview(t.Context(), attacked(-600, long), query(t, at(2), row.rule), at(row.age))
+			got, err := impact.NewSession(attacked(-600, long)).Preview(t.Context(), query(t, at(2), row.rule), at(row.age))
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -113,11 +112,11 @@ func TestOneEstimator(t *testing.T) {
 	for _, since := range []int{-20, -90, -900} {
 		s := attacked(since, sim.Reflection())
 		q := query(t, at(2), "proto udp => discard")
-		suggested, err := suggest.NewAnalysis(s).Derive(t.Context(), &suggest.Request{Victim: q.Victim}, at(60))
+		suggested, err := impact.NewSession(s).Derive(t.Context(), &impact.Request{Victim: q.Victim}, at(60))
 		if err != nil {
 			t.Fatal(err)
 		}
-		preview, err := impact.Preview(t.Context(), s, q, at(60))
+		preview, err := impact.NewSession(s).Preview(t.Context(), q, at(60))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -126,7 +125,7 @@ func TestOneEstimator(t *testing.T) {
 			t.Fatal(why, err)
 		}
 		rules := impact.Rules{Rules: []signature.Rule{impact.RuleOf(q.Rules[0], 1, 2)}}
-		effect, err := impact.NewMeter(s).Measure(t.Context(), &q.Victim, rules, at(60))
+		effect, err := impact.NewSession(s).Measure(t.Context(), &q.Victim, rules, at(60))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -155,7 +154,7 @@ func TestPreviewOfPoorFlows(t *testing.T) {
 	preview := func(since int, export func(*flow.Samples) error, rule string) (*pb.Impact, error) {
 		s := attacked(since, sim.Resets())
 		s.export = export
-		return impact.Preview(t.Context(), s, query(t, at(2), rule), at(30))
+		return impact.NewSession(s).Preview(t.Context(), query(t, at(2), rule), at(30))
 	}
 	const resets = "proto tcp tcp-flags rst => discard"
 
@@ -207,7 +206,7 @@ func TestDelivery(t *testing.T) {
 	answers := sim.Stream{PPS: 200e3, Protocol: 17, From: sim.Values{{53}}, Size: sim.Values{{1200, 1400}}, Crowd: 8, Sources: 900}
 	q := query(t, at(2), "proto udp sport 53 => discard")
 	q.Capacity = 1e9
-	got, err := impact.Preview(t.Context(), attacked(-300, answers), q, at(30))
+	got, err := impact.NewSession(attacked(-300, answers)).Preview(t.Context(), q, at(30))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -222,7 +221,7 @@ func TestDelivery(t *testing.T) {
 	clean := impact.RuleOf(query(t, at(2), "proto udp sport 53 len >=1000 => discard").Rules[0], 1, 1)
 	q.Before = []signature.Rule{clean}
 	q.Beside = q.Before
-	got, err = impact.Preview(t.Context(), attacked(-300, answers), q, at(30))
+	got, err = impact.NewSession(attacked(-300, answers)).Preview(t.Context(), q, at(30))
 	if all := got.GetDelivered(); err != nil || all.GetWithoutRules() < 0.99 || all.GetWithRules() >= all.GetWithoutRules() {
 		t.Errorf("beside a rule that stops the flood: %v, %v", all, err)
 	}
@@ -232,7 +231,7 @@ func TestDelivery(t *testing.T) {
 func TestDoubt(t *testing.T) {
 	tunnels := sim.Stream{PPS: 20e3, Protocol: 50, Size: sim.Values{{1250}}, Sources: 30}
 	for rule, want := range map[string]float64{"proto 50 => discard": 200e6, "proto udp sport 19 => discard": 0, "proto 50 => mark 8": 0} {
-		got, err := impact.Preview(t.Context(), attacked(-300, tunnels, sim.Reflection()), query(t, at(2), rule), at(30))
+		got, err := impact.NewSession(attacked(-300, tunnels, sim.Reflection())).Preview(t.Context(), query(t, at(2), rule), at(30))
 		if err != nil || math.Abs(got.GetDoubtfulBitsPerSecond()-want) > want/4 {
 			t.Errorf("%s: %g bit/s may be legitimate, want %g; %v", rule, got.GetDoubtfulBitsPerSecond(), want, err)
 		}
@@ -254,11 +253,11 @@ func TestLearnedBaseline(t *testing.T) {
 	s := restarted{attacked(60, sim.Reflection())}
 	q := query(t, at(2), "proto udp sport 19 => discard")
 	rules := impact.Rules{Rules: []signature.Rule{impact.RuleOf(q.Rules[0], 1, 1)}}
-	got, err := impact.NewMeter(s).Measure(t.Context(), &q.Victim, rules, at(100))
+	got, err := impact.NewSession(s).Measure(t.Context(), &q.Victim, rules, at(100))
 	if err != nil || math.Abs(got.Usual.Bits/85e6-1) > 0.15 || got.Matched < 0.99 {
 		t.Errorf("%+v, %v", got, err)
 	}
-	suggested, err := suggest.NewAnalysis(s).Derive(t.Context(), &suggest.Request{Victim: q.Victim}, at(100))
+	suggested, err := impact.NewSession(s).Derive(t.Context(), &impact.Request{Victim: q.Victim}, at(100))
 	if err != nil || suggested.Verdict != signature.Separable {
 		t.Errorf("%+v, %v", suggested, err)
 	}
@@ -271,7 +270,7 @@ func TestLullIsNoOnset(t *testing.T) {
 		s.Records = slices.DeleteFunc(s.Records, func(r flow.Record) bool { return r.Time.Before(at(-897)) })
 		return nil
 	}
-	got, err := impact.Preview(t.Context(), s, query(t, time.Time{}, "=> discard"), at(0))
+	got, err := impact.NewSession(s).Preview(t.Context(), query(t, time.Time{}, "=> discard"), at(0))
 	if err != nil || got.GetWantedTo().AsTime().Sub(got.GetWantedFrom().AsTime()) != impact.BaselinePeriod {
 		t.Errorf("%v, %v", got, err)
 	}
@@ -290,7 +289,7 @@ func TestBaselineAcrossSilence(t *testing.T) {
 	}
 	q := query(t, at(2), "proto udp sport 19 => discard")
 	rules := impact.Rules{Rules: []signature.Rule{impact.RuleOf(q.Rules[0], 1, 1)}}
-	got, err := impact.NewMeter(s).Measure(t.Context(), &q.Victim, rules, at(60))
+	got, err := impact.NewSession(s).Measure(t.Context(), &q.Victim, rules, at(60))
 	if err != nil || math.Abs(got.Usual.Bits/85e6-1) > 0.15 || got.PassedShare > 0.005 {
 		t.Errorf("%+v, %v", got, err)
 	}

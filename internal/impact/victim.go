@@ -1,6 +1,6 @@
 // Package impact estimates what rules do to real traffic. It chooses the samples from a flow store or a capture, a baseline from before the
 // attack and the current traffic, and hands them to signature.Measure. Previews, approvals, max_collateral, the attack list, alerts and reports
-// all get their figures here, and package suggest derives its rules from the same samples. It decides nothing.
+// all get their figures here, and suggested rules are derived from the same samples. It decides nothing.
 package impact
 
 import (
@@ -25,6 +25,7 @@ type Victim struct {
 	Targets        []netip.Prefix // of one address family
 	Exempt         []netip.Prefix // no rule acts on these, so their traffic is ignored
 	Space          []netip.Prefix // all official prefixes of the customer, which share its line
+	Foreign        []netip.Prefix // other customers' prefixes and links inside Space, whose traffic is ignored
 	Capacity       float64        // bits per second; 0 if unknown
 	PacketCapacity float64        // packets per second; 0 if unknown
 	Reported       time.Time      // when the attack was first reported; zero if it was not
@@ -58,12 +59,31 @@ func VictimOf(s *policy.State, targets []netip.Prefix) (*Victim, error) {
 		owner = c
 	}
 	v.Space = owner.Official
-	v.Capacity = 8 * float64(owner.Capacity)
-	if shared := 8 * float64(owner.Circuit.Capacity); shared > 0 && (v.Capacity == 0 || shared < v.Capacity) {
-		v.Capacity = shared
-	}
+	v.Foreign = foreignSpace(s, owner)
+	v.Capacity = 8 * float64(owner.Bottleneck())
 	v.PacketCapacity = float64(owner.PacketCapacity)
 	return v, nil
+}
+
+// CustomerVictim returns all that a customer's line carries: its official prefixes of both families, and its links.
+func CustomerVictim(s *policy.State, c *inventory.Customer) *Victim {
+	targets := slices.Clone(c.Official)
+	for _, link := range c.Links {
+		targets = append(targets, link.Prefix)
+	}
+	return &Victim{
+		Targets: space.Fewest(targets), Space: c.Official, Foreign: foreignSpace(s, c),
+		Capacity: 8 * float64(c.Bottleneck()), PacketCapacity: float64(c.PacketCapacity),
+	}
+}
+
+// foreignSpace returns the prefixes of nested customers, and other customers' links, inside a customer's official prefixes.
+func foreignSpace(s *policy.State, c *inventory.Customer) []netip.Prefix {
+	var out []netip.Prefix
+	for _, official := range c.Official {
+		out = append(out, othersInside(s, official, c.ID)...)
+	}
+	return space.Fewest(out)
 }
 
 // Line is the customer's line, without the load of other targets.
@@ -76,11 +96,11 @@ func (v *Victim) neighbours() *Victim {
 	if len(v.Space) == 0 || space.Covered(v.Space, v.Targets) {
 		return nil
 	}
-	return &Victim{Targets: v.Space, Exempt: v.Targets}
+	return &Victim{Targets: v.Space, Exempt: v.Targets, Foreign: v.Foreign}
 }
 
 // ignores reports whether the traffic to an address is none of the victim's.
-func (v *Victim) ignores(a netip.Addr) bool { return contains(v.Exempt, a) }
+func (v *Victim) ignores(a netip.Addr) bool { return contains(v.Exempt, a) || contains(v.Foreign, a) }
 
 // Window converts the records of a period for package signature.
 func (v *Victim) Window(records []flow.Record, period time.Duration) (signature.Window, error) {

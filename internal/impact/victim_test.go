@@ -1,8 +1,11 @@
 package impact_test
 
 import (
+	"net/netip"
 	"testing"
+	"time"
 
+	"github.com/tidegate/tidegate/internal/flow"
 	"github.com/tidegate/tidegate/internal/impact"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/inventory"
@@ -28,6 +31,27 @@ func TestSharedCircuitBoundsTheCapacity(t *testing.T) {
 		v, err := impact.VictimOf(s, host)
 		if err != nil || v.Capacity != tc.want {
 			t.Errorf("%+v, %v: want a capacity of %g", v, err, tc.want)
+		}
+	}
+}
+
+func TestANestedCustomersTrafficIsLeftOut(t *testing.T) {
+	nested := netip.MustParsePrefix("203.0.113.192/26")
+	s, err := policy.NewState().Apply(policy.Entry{Index: 1, At: at(0)}, []policy.Change{
+		&policy.PutDocument{Document: &inventory.Customer{ID: "uni-a", Official: official}},
+		&policy.PutDocument{Document: &inventory.Customer{ID: "clinic", Official: []netip.Prefix{nested}, Within: "uni-a"}},
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	toClinic := []flow.Record{{Destination: nested.Addr(), Packets: 1, Bytes: 100, Rate: 1, Weight: 1}}
+	for target, want := range map[netip.Prefix]int{official[0]: 0, nested: 1} {
+		v, err := impact.VictimOf(s, []netip.Prefix{target})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if w, err := v.Window(toClinic, time.Second); err != nil || len(w.Samples) != want {
+			t.Errorf("%s has %d of the clinic's samples, want %d; %v", target, len(w.Samples), want, err)
 		}
 	}
 }

@@ -35,7 +35,7 @@ func Lines(i *pb.Impact, m *pb.Mitigation) []string {
 	if a := i.GetAttackPercent(); a != nil {
 		first += fmt.Sprintf(", %s of the attack", percent(a))
 	}
-	lines := []string{first, wanted(i, cmp.Or(i.GetCustomerName(), m.GetCustomer(), "the customer"))}
+	lines := []string{first, wantedText(i, cmp.Or(i.GetCustomerName(), m.GetCustomer(), "the customer"))}
 	if i.GetServiceLostShare().GetValue() > 0 {
 		lines = append(lines, fmt.Sprintf("worst-hit service: %s of %s", format.Percent(i.GetServiceLostShare().GetValue()), i.GetService()))
 	}
@@ -93,7 +93,7 @@ func protocolName(protocol uint8, port uint16) string {
 	return fmt.Sprintf("%s/%d", name, port)
 }
 
-func wanted(i *pb.Impact, customer string) string {
+func wantedText(i *pb.Impact, customer string) string {
 	if i.GetWantedUnknown() != "" {
 		return "legitimate traffic hit: not known, " + i.GetWantedUnknown()
 	}

@@ -2,16 +2,12 @@ package node
 
 import (
 	"net/url"
-	"path/filepath"
 	"strings"
 
-	"github.com/tidegate/tidegate/api"
 	"github.com/tidegate/tidegate/internal/config/strict"
-	"github.com/tidegate/tidegate/internal/flow"
+	"github.com/tidegate/tidegate/internal/incident"
+	"github.com/tidegate/tidegate/internal/incident/watch"
 	"github.com/tidegate/tidegate/internal/monitor/detection"
-	"github.com/tidegate/tidegate/internal/monitor/effect"
-	"github.com/tidegate/tidegate/internal/monitor/summary"
-	"github.com/tidegate/tidegate/internal/monitor/traffic"
 	"github.com/tidegate/tidegate/internal/notify"
 	"github.com/tidegate/tidegate/internal/notify/mail"
 )
@@ -22,9 +18,9 @@ type Alerts struct {
 	Token         string   // secret that they want as bearer token; empty: none
 	User, Secret  string   // basic authentication, instead of Token
 	Webhooks      []AlertWebhook
-	// MaxThrough is how much of an attack may get through before somebody is told, in percent; 0: traffic.DefaultMaxThrough.
+	// MaxThrough is how much of an attack may get through before somebody is told, in percent; 0: incident.DefaultMaxThrough.
 	MaxThrough float64
-	// MaxLoss is the same for how much of a legitimate service the rules may drop; 0: effect.DefaultMaxLoss.
+	// MaxLoss is the same for how much of a legitimate service the rules may drop; 0: watch.DefaultMaxLoss.
 	MaxLoss float64
 }
 
@@ -37,7 +33,7 @@ func readAlerts(s *strict.Section, secrets map[string]string) Alerts {
 	if !ok {
 		return Alerts{}
 	}
-	a := Alerts{Token: secretIn(sub, "token", secrets), MaxThrough: 100 * traffic.DefaultMaxThrough, MaxLoss: 100 * effect.DefaultMaxLoss}
+	a := Alerts{Token: secretIn(sub, "token", secrets), MaxThrough: 100 * incident.DefaultMaxThrough, MaxLoss: 100 * watch.DefaultMaxLoss}
 	switch a.User, a.Secret = sub.Text("user"), secretIn(sub, "secret", secrets); {
 	case (a.User == "") != (a.Secret == ""):
 		sub.Bad("user", "and secret go together; write both, or neither")
@@ -90,26 +86,8 @@ func secretIn(s *strict.Section, key string, secrets map[string]string) string {
 	return name
 }
 
-// estimator returns what estimates the effect of mitigations, and registers its metrics.
-func (w *wiring) estimator(book *traffic.Book, store flow.Store) *effect.Estimator {
-	cluster := effect.Cluster{State: w.controller.State, Leads: func() bool { _, self, _ := w.controller.Leader(); return self }}
-	w.registry.MustRegister(effect.NewCollector(cluster, book))
-	sampler, _ := store.(flow.Sampler)
-	return effect.New(effect.Config{MaxThrough: w.n.cfg.Alerts.MaxThrough / 100, MaxLoss: w.n.cfg.Alerts.MaxLoss / 100},
-		effect.Deps{Cluster: cluster, Store: sampler, Traffic: book, Logger: w.n.log.With("part", "effect")})
-}
-
-// summaries returns what records each attack.
-func (w *wiring) summaries(book *traffic.Book, store flow.Store) *summary.Recorder {
-	sampler, _ := store.(flow.Sampler)
-	return summary.New(summary.Deps{
-		State: w.controller.State, Traffic: book, Store: sampler, Listed: api.ListedAttack,
-		Path: filepath.Join(w.n.cfg.DataDir, "attack-summaries"), Logger: w.n.log.With("part", "effect"),
-	})
-}
-
 // notifier returns what tells people on call.
-func (w *wiring) notifier(book *traffic.Book, detectors *detection.Registry, mailer *mail.Sender) *notify.Notifier {
+func (w *wiring) notifier(book *incident.Store, detectors *detection.Registry, mailer *mail.Sender) *notify.Notifier {
 	cfg := w.n.cfg
 	to := notify.Config{Cluster: cfg.Cluster.Name, Node: cfg.Node, Pages: cfg.Desk.URL}
 	token, _ := w.n.secret(cfg.Alerts.Token)

@@ -40,6 +40,7 @@ type Config struct {
 	Log      Log
 	Limits   api.Limits
 	Alerts   Alerts
+	History  History
 	Mail     Mail
 	Desk     Desk
 	Flows    Flows
@@ -202,6 +203,7 @@ func readTop(s *strict.Section, dir string) Config {
 		s.Bad("speaker", "%s; write a shorter one, e.g. speaker: {socket: /run/tidegate/%s.sock}", err, c.Node)
 	}
 	c.REST = readREST(s, c.Secrets)
+	c.History = readHistory(s)
 	c.Alerts = readAlerts(s, c.Secrets)
 	c.Mail = readMail(s, dir, c.Secrets)
 	c.Desk = readDesk(s, dir, c.Secrets)

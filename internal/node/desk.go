@@ -11,7 +11,7 @@ import (
 	"github.com/tidegate/tidegate/api/desk"
 	"github.com/tidegate/tidegate/api/desk/signin"
 	"github.com/tidegate/tidegate/internal/config/strict"
-	"github.com/tidegate/tidegate/internal/monitor/traffic"
+	"github.com/tidegate/tidegate/internal/incident"
 )
 
 // DefaultDesk is the address of a desk section without one.
@@ -57,7 +57,7 @@ func (w *wiring) signIn() (*signin.SignIn, error) {
 }
 
 // desk is the pages, which run after the API and stop before it.
-func (w *wiring) desk(server *api.Server, signIn *signin.SignIn, book *traffic.Book) (part, error) {
+func (w *wiring) desk(server *api.Server, signIn *signin.SignIn, book *incident.Store) (part, error) {
 	cfg := w.n.cfg
 	var attacks atomic.Uint64 // that began or ended
 	flows := w.flowStore() != nil

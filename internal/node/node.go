@@ -28,9 +28,9 @@ import (
 	"github.com/tidegate/tidegate/controller/audit"
 	"github.com/tidegate/tidegate/internal/certwatch"
 	"github.com/tidegate/tidegate/internal/config/strict"
+	"github.com/tidegate/tidegate/internal/incident"
 	"github.com/tidegate/tidegate/internal/monitor/detection"
 	"github.com/tidegate/tidegate/internal/monitor/scrubber"
-	"github.com/tidegate/tidegate/internal/monitor/traffic"
 	"github.com/tidegate/tidegate/internal/monitor/upstream"
 )
 
@@ -236,7 +236,7 @@ func (w *wiring) parts() ([]part, error) {
 	if err := trail.Register(w.registry); err != nil {
 		return nil, err
 	}
-	book := traffic.New(traffic.Config{MaxThrough: cfg.Alerts.MaxThrough / 100})
+	book := incident.New(incident.Config{MaxThrough: cfg.Alerts.MaxThrough / 100})
 	detectors := detection.New(time.Now)
 	collectorsFile := detection.OpenFile(detectors, cfg.collectorsFile(), log.With("part", "detection"))
 	signIn, err := w.signIn()
@@ -257,7 +257,8 @@ func (w *wiring) parts() ([]part, error) {
 	if err != nil {
 		return nil, err
 	}
-	summaries := w.summaries(book, store)
+	past := newHistory(cfg, book, log)
+	scheduler := w.watchIncidents(book, past, store, detectors)
 	server, err := api.New(api.Config{
 		Cluster: cfg.Cluster.Name, Version: w.n.deps.Version, ASN: cfg.BGP.ASN, RouterID: cfg.BGP.RouterID, Limits: cfg.Limits,
 		BGPAddress: cfg.BGP.LocalAddress, BGPIPv6: cfg.BGP.LocalIPv6, RTBHAddress: cfg.BGP.RTBHAddress, RTBHIPv6: cfg.BGP.RTBHIPv6,
@@ -266,7 +267,7 @@ func (w *wiring) parts() ([]part, error) {
 		Controller: w.controller, Logger: log.With("part", "api"), Dial: w.dialer.Dial, Registerer: w.registry,
 		AuditFiles: trail, Refused: refusals.Note, Certificate: w.keys, Clients: w.clients, OwnQuarantined: w.speaker.OwnQuarantined,
 		Traffic: book, Links: links, Flows: store, FlowsProblem: watcher.Problem, LoadProblem: loads.Problem, Letters: w.letters(),
-		Counters: polled.Store, Elapsed: polled.Elapsed, Collectors: detectors, Summaries: summaries,
+		Counters: polled.Store, Elapsed: polled.Elapsed, Collectors: detectors, History: past, Scheduler: scheduler,
 	})
 	if err != nil {
 		return nil, err
@@ -295,7 +296,7 @@ func (w *wiring) parts() ([]part, error) {
 	}
 	parts = append(parts, w.speakerParts()...)
 	parts = append(parts, []part{
-		{"history", traffic.OpenFile(book, filepath.Join(cfg.DataDir, "traffic-history"), log.With("part", "effect")).Run}, // it stops after the API
+		{"history", past.Run}, // it stops after the API
 		{"detection", collectorsFile.Run},
 		{"controller", w.controller.Run},
 		{"api", func(ctx context.Context) error {
@@ -306,8 +307,7 @@ func (w *wiring) parts() ([]part, error) {
 		{"mail", mailer.Run},
 		{"links", watcher.Run},
 		{"upstreams", loads.Run},
-		{"effect", w.estimator(book, store).Run},
-		{"summaries", summaries.Run},
+		{"incidents", scheduler.Run},
 		{"counters", poller.Run},
 		{"scrubbers", scrubber.NewWatcher(scrubber.Deps{Cluster: w.controller, Traffic: book, Probe: scrubber.Probe, Logger: log.With("part", "scrubbers")}).Run},
 		{"alerts", w.notifier(book, detectors, mailer).Run},
@@ -330,6 +330,7 @@ func (w *wiring) parts() ([]part, error) {
 		}
 		parts = append(parts, pages)
 	}
+	past.Open() // last, since only its part closes it
 	return parts, nil
 }
 

@@ -70,6 +70,9 @@ func Restore(cfg Config, version string, b *controller.Backup, replace bool, now
 	if err == nil {
 		err = c.Restore(b)
 	}
+	if err == nil {
+		err = restoreHistory(cfg, b, log)
+	}
 	return aside, errors.Join(err, c.Close())
 }
 

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/tidegate/tidegate/internal/format"
-	"github.com/tidegate/tidegate/internal/monitor/traffic"
+	"github.com/tidegate/tidegate/internal/incident"
 	"github.com/tidegate/tidegate/internal/monitor/upstream"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/inventory"
@@ -72,32 +72,32 @@ const Heartbeat = "TidegateHeartbeat"
 
 // reported is an attack, and what is done about it.
 type reported struct {
-	*traffic.Attack
-	traffic.Standing
+	*incident.Report
+	incident.Status
 }
 
 // ofCluster are the alerts that the leader sends.
-func ofCluster(s *policy.State, book *traffic.Book, now time.Time) []Alert {
+func ofCluster(s *policy.State, book *incident.Store, now time.Time) []Alert {
 	out := []Alert{newAlert(Heartbeat, none, "heartbeat", "tidegate can send alerts", "This alert is always sent. Have somebody told when it stops.")}
 	largest := make(map[policy.MitigationID]reported)   // of the attacks that each mitigation is about
 	open := make(map[place]reported)                    // the largest that nothing holds
 	leaks := make(map[inventory.CustomerID]reported)    // the largest of which too much gets through
 	observed := make(map[inventory.CustomerID]reported) // the largest that hits, and is only observed
-	attacks := book.Merged(s, "", now)
+	attacks := book.Rows(s, "", now)
 	for _, a := range attacks {
-		r := reported{a.Attack, a.Standing}
+		r := reported{a.Report, a.Status}
 		for _, id := range a.Mitigations {
 			if r.largerThan(largest[id]) {
 				largest[id] = r
 			}
 		}
 		switch p := (place{r.Customer, r.Link}); {
-		case r.State == traffic.Observed && r.Hit && !r.Effect.Harms && !byChoice(r.Why.Code):
+		case r.State == incident.Observed && r.Hit && !r.Effect.Harms && !byChoice(r.Why.Code):
 			if r.largerThan(observed[r.Customer]) {
 				observed[r.Customer] = r
 			}
-		case r.State != traffic.Open || r.Customer == "" || r.Infrastructure():
-		case r.Why.Code == traffic.GetsThroughCode:
+		case r.State != incident.Open || r.Customer == "" || r.Infrastructure():
+		case r.Why.Code == incident.GetsThroughCode:
 			if r.largerThan(leaks[r.Customer]) {
 				leaks[r.Customer] = r
 			}
@@ -120,7 +120,7 @@ func ofCluster(s *policy.State, book *traffic.Book, now time.Time) []Alert {
 	for _, c := range slices.Sorted(maps.Keys(observed)) {
 		out = append(out, largeObserved(s, observed[c]))
 	}
-	out = slices.Concat(out, leakingUnreported(s, book, leaks, now), harmful(s, book.Effects()), doubtful(s, book.Effects()))
+	out = slices.Concat(out, leakingUnreported(s, book, leaks, now), harmed(s, book.Harms()), harmful(s, book.Effects()), doubtful(s, book.Effects()))
 	for o := range s.OpenOrders() {
 		if id := fmt.Sprintf("A%d", o.ID); o.Until.After(now) {
 			out = append(out, newAlert("TidegateApprovalAwaited", page, "approval "+id,
@@ -164,10 +164,10 @@ func incidentOf(id inventory.CustomerID) string { return "customer " + string(id
 // awaited is the alert of a mitigation of which something awaits a second person.
 func awaited(s *policy.State, m *policy.Mitigation, r reported) Alert {
 	id, attack := fmt.Sprintf("M%d", m.ID), ""
-	if r.Attack != nil {
+	if r.Report != nil {
 		attack = r.words()
 		if r.Share >= 0 {
-			attack += ", " + traffic.Percent(r.Share) + " gets through"
+			attack += ", " + incident.Percent(r.Share) + " gets through"
 			if r.Estimated {
 				attack += " (estimate)"
 			}
@@ -201,9 +201,9 @@ func notHeld(s *policy.State, p place, r reported) Alert {
 			with("customer", string(p.customer)).with("link", p.link.String())
 	}
 	summary, why := fmt.Sprintf("%s: %s, not mitigated", nameOf(s, p.customer), r.words()), "Why: "+r.Why.Text+"."
-	if r.Why.Code == traffic.UnreachedCode {
+	if r.Why.Code == incident.UnreachedCode {
 		summary += ": " + r.Why.Text
-		why += fmt.Sprintf(" See each session with: tidegate peers. What it would do: tidegate mitigation show M%d", r.Standing.Mitigation)
+		why += fmt.Sprintf(" See each session with: tidegate peers. What it would do: tidegate mitigation show M%d", r.Status.Mitigation)
 	}
 	return newAlert("TidegateAttackNotMitigated", page, incidentOf(p.customer), summary+".", why).with("customer", string(p.customer))
 }
@@ -214,8 +214,8 @@ func getsThrough(s *policy.State, r reported) Alert {
 		return leaking(r.Customer, r.Targets[0], fmt.Sprintf("%s: %s, %s.", nameOf(s, r.Customer), r.words(), r.Why.Text))
 	}
 	return newAlert("TidegateAttackGetsThrough", page, incidentOf(r.Customer),
-		fmt.Sprintf("%s: %s, %s gets through M%d.", nameOf(s, r.Customer), r.words(), traffic.Percent(r.Share), r.Standing.Mitigation),
-		fmt.Sprintf("See what each router does with its rules: tidegate mitigation show M%d", r.Standing.Mitigation)).with("customer", string(r.Customer))
+		fmt.Sprintf("%s: %s, %s gets through M%d.", nameOf(s, r.Customer), r.words(), incident.Percent(r.Share), r.Status.Mitigation),
+		fmt.Sprintf("See what each router does with its rules: tidegate mitigation show M%d", r.Status.Mitigation)).with("customer", string(r.Customer))
 }
 
 // takesEffect is how long a link may be full before somebody is told: a policy asks the provider meanwhile, and the link is measured again.
@@ -270,7 +270,7 @@ func (r reported) words() string {
 
 // largerThan reports whether r is larger than o, which may be none. Of two of a size always the same one is told.
 func (r reported) largerThan(o reported) bool {
-	return o.Attack == nil || cmp.Or(cmp.Compare(r.Inbound, o.Inbound), cmp.Compare(r.Bits, o.Bits), o.First.Compare(r.First), cmp.Compare(o.Source, r.Source), cmp.Compare(o.ID, r.ID)) > 0
+	return o.Report == nil || cmp.Or(cmp.Compare(r.Inbound, o.Inbound), cmp.Compare(r.Bits, o.Bits), o.First.Compare(r.First), cmp.Compare(o.Source, r.Source), cmp.Compare(o.ID, r.ID)) > 0
 }
 
 func clock(t time.Time) string { return t.UTC().Format("15:04 UTC") }

@@ -7,21 +7,22 @@ import (
 	"slices"
 	"time"
 
-	"github.com/tidegate/tidegate/internal/monitor/traffic"
+	"github.com/tidegate/tidegate/internal/incident"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 // harmful returns an alert for each customer whose legitimate traffic the rules drop. Without a reported attack, a manual rule pages nobody:
 // it may be meant to block a service.
-func harmful(s *policy.State, effects traffic.Effects) []Alert {
+func harmful(s *policy.State, effects incident.Effects) []Alert {
 	type harm struct {
-		*traffic.Effect
+		*incident.Effect
 		severity string
 	}
 	worst := map[inventory.CustomerID]harm{}
-	note := func(e *traffic.Effect, attacked bool) {
+	note := func(e *incident.Effect, attacked bool) {
 		m, ok := s.Mitigation(e.HarmedBy)
 		if !e.Harms || !ok || !m.Announced() {
 			return
@@ -52,7 +53,7 @@ func harmful(s *policy.State, effects traffic.Effects) []Alert {
 
 // doubtful returns an alert for each customer whose new traffic a policy's rules drop although it may be legitimate. It pages nobody: most
 // such traffic is an attack.
-func doubtful(s *policy.State, effects traffic.Effects) (out []Alert) {
+func doubtful(s *policy.State, effects incident.Effects) (out []Alert) {
 	told := map[inventory.CustomerID]bool{}
 	for _, id := range slices.Sorted(maps.Keys(effects.Mitigations)) {
 		e := effects.Mitigations[id]
@@ -69,13 +70,13 @@ func doubtful(s *policy.State, effects traffic.Effects) (out []Alert) {
 }
 
 // leakingUnreported returns the alerts of mitigations that leak an attack which no detector reports, for customers without such an alert.
-func leakingUnreported(s *policy.State, book *traffic.Book, told map[inventory.CustomerID]reported, now time.Time) (out []Alert) {
+func leakingUnreported(s *policy.State, book *incident.Store, told map[inventory.CustomerID]reported, now time.Time) (out []Alert) {
 	effects, done := book.Effects(), map[inventory.CustomerID]bool{}
 	if len(effects.Mitigations) == 0 {
 		return nil
 	}
 	for _, m := range book.Unreported(s, book.List(s, "", now)) {
-		if e := effects.OfMitigation(m.ID); e.Leaks && told[m.Customer].Attack == nil && !done[m.Customer] {
+		if e := effects.OfMitigation(m.ID); e.Leaks && told[m.Customer].Report == nil && !done[m.Customer] {
 			done[m.Customer], out = true, append(out, leaking(m.Customer, m.Targets[0], fmt.Sprintf("%s: M%d %s.", nameOf(s, m.Customer), m.ID, e.Leak())))
 		}
 	}
@@ -97,4 +98,18 @@ func byChoice(why reason.Code) bool {
 func largeObserved(s *policy.State, r reported) Alert {
 	return newAlert("TidegateLargeAttackObserved", info, incidentOf(r.Customer),
 		fmt.Sprintf("%s: %s, only observed.", nameOf(s, r.Customer), r.words()), "Why: "+r.Why.Text+".").with("customer", string(r.Customer))
+}
+
+// harmed returns a page for each customer that the harm check finds harmed, whatever the mode, the verdict and the exceptions.
+func harmed(s *policy.State, harms []*pb.Harm) (out []Alert) {
+	for _, h := range harms {
+		c := inventory.CustomerID(h.GetCustomer())
+		advice := "Review its rules: tidegate mitigation list --customer " + h.GetCustomer()
+		if target := h.GetTarget(); target != "" {
+			advice = fmt.Sprintf("See the traffic: tidegate attack show %s. Derive rules: tidegate mitigation suggest --target %s", target, target)
+		}
+		summary := fmt.Sprintf("%s is harmed: %s.", nameOf(s, c), h.GetText())
+		out = append(out, newAlert("TidegateCustomerHarmed", page, incidentOf(c), summary, advice).with("customer", string(c)))
+	}
+	return out
 }

@@ -4,11 +4,11 @@ import (
 	"fmt"
 
 	"github.com/tidegate/tidegate/internal/format"
-	"github.com/tidegate/tidegate/internal/monitor/traffic"
+	"github.com/tidegate/tidegate/internal/incident"
 )
 
 // attackedInfrastructure is one alert for all attacks on the network's own addresses, which names the largest.
-func attackedInfrastructure(attacks []traffic.Merged) []Alert {
+func attackedInfrastructure(attacks []incident.Row) []Alert {
 	var largest reported
 	count := 0
 	for _, a := range attacks {
@@ -16,7 +16,7 @@ func attackedInfrastructure(attacks []traffic.Merged) []Alert {
 			continue
 		}
 		count++
-		if r := (reported{a.Attack, a.Standing}); r.largerThan(largest) {
+		if r := (reported{a.Report, a.Status}); r.largerThan(largest) {
 			largest = r
 		}
 	}

@@ -20,8 +20,8 @@ import (
 
 	"github.com/tidegate/tidegate/controller"
 	"github.com/tidegate/tidegate/internal/certwatch"
+	"github.com/tidegate/tidegate/internal/incident"
 	"github.com/tidegate/tidegate/internal/monitor/detection"
-	"github.com/tidegate/tidegate/internal/monitor/traffic"
 	"github.com/tidegate/tidegate/internal/signing"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/inventory"
@@ -78,7 +78,7 @@ type Cluster interface {
 type Deps struct {
 	Cluster Cluster
 	Unready func() []string // why this node should not be sent work; empty: it should
-	Traffic *traffic.Book   // the attacks that detectors report
+	Traffic *incident.Store // the attacks that detectors report
 	Logger  *slog.Logger
 	Client  *http.Client // nil: one that follows no redirect
 

@@ -22,7 +22,7 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/controller"
 	"github.com/tidegate/tidegate/integration/faketime"
-	"github.com/tidegate/tidegate/internal/monitor/traffic"
+	"github.com/tidegate/tidegate/internal/incident"
 	"github.com/tidegate/tidegate/internal/signing"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
@@ -42,7 +42,7 @@ func prefixes(texts ...string) (out []netip.Prefix) {
 type world struct {
 	*apitest.Cluster
 	t    *testing.T
-	book *traffic.Book
+	book *incident.Store
 	seq  uint64
 }
 
@@ -51,7 +51,7 @@ func newWorld(t *testing.T) *world {
 	w := &world{
 		Cluster: apitest.NewCluster(time.Date(2026, 12, 1, 3, 2, 0, 0, time.UTC), controller.Member{ID: "n1"}, controller.Member{ID: "n2"}),
 		t:       t,
-		book:    traffic.New(traffic.Config{}),
+		book:    incident.New(incident.Config{}),
 	}
 	w.write(&decide.ApplyRequest{Documents: []inventory.Document{
 		&inventory.Customer{
@@ -89,13 +89,13 @@ func (w *world) report(id string, v attack.Vector, gigabits float64, kind attack
 	if err != nil {
 		w.t.Fatal(err)
 	}
-	w.book.Judged(w.State(), &s, verdicts[0], w.State().At())
+	w.book.Add(w.State(), &s, verdicts[0], w.State().At(), incident.Facts{})
 }
 
 // count has routers count packets of a mitigation for so many steps, and let a share of them pass.
 func (w *world) count(id policy.MitigationID, passed float64, steps int) {
 	for i := range steps {
-		w.book.Step(w.State(), map[policy.MitigationID]traffic.Count{id: {Met: 1e9, Passed: passed * 1e9}}, w.State().At().Add(time.Duration(i+1)*traffic.Step))
+		w.book.Step(w.State(), map[policy.MitigationID]incident.Count{id: {Met: 1e9, Passed: passed * 1e9}}, w.State().At().Add(time.Duration(i+1)*incident.Step))
 	}
 }
 
@@ -132,11 +132,11 @@ func TestAlerts(t *testing.T) {
 		}, []string{"page customer uni-a: University A: DNS amplification 42Gbps, 8 % gets through M1."}},
 		{"a large attack is only observed", func(w *world) {
 			s := attack.Signal{Source: "flowmon", AttackID: "a", Vector: "udp_flood", Targets: prefixes("203.0.113.10/32"), BitsPerSecond: 40e9}
-			w.book.Judged(w.State(), &s, policy.Verdict{Kind: policy.Observed, Reason: reason.PolicyObserves.Textf("so it is")}, w.State().At())
+			w.book.Add(w.State(), &s, policy.Verdict{Kind: policy.Observed, Reason: reason.PolicyObserves.Textf("so it is")}, w.State().At(), incident.Facts{})
 		}, []string{"info customer uni-a: University A: UDP flood 40Gbps, only observed."}},
 		{"flows show a leak and harm", func(w *world) {
 			w.report("a", "dns_amplification", 42, start, "203.0.113.10/32")
-			w.book.Publish(traffic.Effects{Attacks: map[traffic.Key]*traffic.Effect{{Source: "flowmon", ID: "a"}: {
+			w.book.Publish(incident.Effects{Attacks: map[incident.Key]*incident.Effect{{Source: "flowmon", ID: "a"}: {
 				Bits: 9e9, Passed: 0.4, PassedVector: "syn_flood", Leaks: true, Harms: true, HarmedBy: 1, Service: "udp/53 replies", ServiceLost: 0.98,
 			}}})
 		}, []string{
@@ -145,8 +145,8 @@ func TestAlerts(t *testing.T) {
 		}},
 		{"a manual rule without a report leaks, and blocks a service", func(w *world) {
 			w.write(&decide.StartRequest{Targets: prefixes("203.0.113.10/32"), Vector: "dns_amplification"})
-			w.book.Publish(traffic.Effects{Mitigations: map[policy.MitigationID]*traffic.Effect{1: {
-				Passed: traffic.Unknown, PassedBits: 2e9, Leaks: true, Harms: true, HarmedBy: 1, Service: "udp/53 replies", ServiceLost: 1,
+			w.book.Publish(incident.Effects{Mitigations: map[policy.MitigationID]*incident.Effect{1: {
+				Passed: incident.Unknown, PassedBits: 2e9, Leaks: true, Harms: true, HarmedBy: 1, Service: "udp/53 replies", ServiceLost: 1,
 			}}})
 		}, []string{
 			"page customer uni-a: University A: M1 lets 2Gbps through (estimate).",
@@ -154,7 +154,7 @@ func TestAlerts(t *testing.T) {
 		}},
 		{"the rules drop traffic that may be legitimate", func(w *world) {
 			w.report("a", "dns_amplification", 42, start, "203.0.113.10/32")
-			w.book.Publish(traffic.Effects{Mitigations: map[policy.MitigationID]*traffic.Effect{1: {Doubtful: 2e8}}})
+			w.book.Publish(incident.Effects{Mitigations: map[policy.MitigationID]*incident.Effect{1: {Doubtful: 2e8}}})
 		}, []string{"info customer uni-a: University A: M1 drops 200Mbps of new traffic that may be legitimate (estimate)."}},
 		{"too much got through for a moment", func(w *world) {
 			w.report("a", "dns_amplification", 42, start, "203.0.113.10/32")
@@ -170,12 +170,12 @@ func TestAlerts(t *testing.T) {
 		}, []string{"page customer uni-a: University A: UDP flood 3Gbps, not mitigated."}},
 		{"no router receives what would hold it", func(w *world) {
 			w.report("a", "dns_amplification", 42, start, "203.0.113.10/32")
-			w.book.Reach(map[policy.MitigationID]traffic.Unreached{1: {Why: "no router has a session (M1 is for edge1)"}}, w.State().At())
+			w.book.Reach(map[policy.MitigationID]incident.Unreached{1: {Why: "no router has a session (M1 is for edge1)"}}, w.State().At())
 		}, []string{"page customer uni-a: University A: DNS amplification 42Gbps, not mitigated: no router has a session (M1 is for edge1)."}},
 		{"a session is lost for a moment", func(w *world) {
 			w.report("a", "dns_amplification", 42, start, "203.0.113.10/32")
 			now := w.State().At()
-			w.book.Reach(map[policy.MitigationID]traffic.Unreached{1: {Since: now.Add(-20 * time.Second), Why: "no router has a session (M1 is for edge1)"}}, now)
+			w.book.Reach(map[policy.MitigationID]incident.Unreached{1: {Since: now.Add(-20 * time.Second), Why: "no router has a session (M1 is for edge1)"}}, now)
 		}, nil},
 		{"a link is attacked", func(w *world) { w.report("a", "udp_flood", 2, start, "100.64.0.2/32") }, []string{
 			"page customer uni-a: University A: its link 100.64.0.0/30 is attacked, UDP flood 2Gbps. Filter it on the routers.",

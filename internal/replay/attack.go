@@ -2,12 +2,12 @@ package replay
 
 import (
 	"cmp"
-	"net/netip"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/tidegate/tidegate/api/offline"
+	"github.com/tidegate/tidegate/internal/incident"
 	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -20,6 +20,7 @@ const (
 // Attack is what the detector would have reported, and what the cluster would have done about it.
 type Attack struct {
 	ID           string    `json:"id"`
+	Incident     string    `json:"incident"` // attacks on one victim without a long break share it
 	Customer     string    `json:"customer,omitempty"`
 	Targets      []string  `json:"targets"`
 	Vector       string    `json:"vector"`
@@ -37,7 +38,7 @@ type Attack struct {
 	Suggested    []string  `json:"suggested,omitempty"`     // matches that got no rule
 	Estimate     Estimate  `json:"estimate"`
 
-	running map[string]bool // the IDs of its signals that have not ended
+	harmless bool // it has been so throughout
 }
 
 // Estimate is what the detector expects of its matches near the attack's peak. Shares are from 0 to 1; nil is unknown.
@@ -48,32 +49,80 @@ type Estimate struct {
 	DeliveredWithout  *float64 `json:"delivered_without"`
 }
 
-// attackList collects signals and verdicts into attacks.
+// attackList adds to each row of the incident store the rules that it would have got.
 type attackList struct {
-	cluster  *offline.Cluster
-	attacks  []*Attack
-	running  map[string]*Attack // by the IDs of their signals, and by their own
-	overflow bool
+	attacks, harmless []*Attack
+	running           map[string]*Attack // by the IDs of their reports
+	answers           []answer           // of the current second
+	overflow          bool
+}
+
+type answer struct {
+	signal  *tidegatev1.Signal
+	verdict *tidegatev1.Verdict
 }
 
 func (l *attackList) judged(signal *tidegatev1.Signal, verdict *tidegatev1.Verdict) {
-	id := signal.GetAttackId()
-	if signal.GetKind() == tidegatev1.SignalKind_SIGNAL_KIND_END {
-		l.end(id)
+	l.answers = append(l.answers, answer{signal, verdict})
+}
+
+// follow takes the answers of a second, once the store has grouped their signals.
+func (l *attackList) follow(p *Pipeline) {
+	if len(l.answers) == 0 {
 		return
 	}
-	a := l.find(signal)
+	running := map[string]*Attack{}
+	reports := map[string]*incident.Report{}
+	for _, row := range p.Incidents.Rows(p.Cluster.State(), "", p.Cluster.Now()) {
+		a := l.find(&row)
+		if a == nil {
+			continue
+		}
+		a.Incident = p.Incidents.IncidentOf(&row)
+		for _, report := range row.Reports {
+			running[report.ID] = a
+			reports[report.ID] = report
+		}
+	}
+	for _, one := range l.answers {
+		id := one.signal.GetAttackId()
+		fresh := one.signal.GetKind() != tidegatev1.SignalKind_SIGNAL_KIND_END && !one.signal.GetRenewOnly()
+		if a := running[id]; a != nil && fresh {
+			a.add(p.Cluster, one, reports[id].SignatureEffect)
+		}
+	}
+	l.running = running
+	l.answers = nil
+}
+
+// find returns the attack of a row; nil if the list is full.
+func (l *attackList) find(row *incident.Row) *Attack {
+	var a *Attack
+	for _, report := range row.Reports {
+		a = cmp.Or(a, l.running[report.ID], l.running[report.PartOf])
+	}
 	if a == nil {
-		return
+		if len(l.attacks)+len(l.harmless) == maxAttacks {
+			l.overflow = true
+			return nil
+		}
+		a = &Attack{ID: cmp.Or(row.PartOf, row.ID), Customer: string(row.Customer), Start: row.First, End: row.First, Rules: []string{}, harmless: true}
+		l.harmless = append(l.harmless, a)
 	}
-	a.running[id] = true
-	l.running[id] = a
-	if signal.GetRenewOnly() {
-		return
+	if a.harmless && !row.Harmless {
+		a.harmless = false
+		l.harmless = slices.DeleteFunc(l.harmless, func(other *Attack) bool { return other == a })
+		l.attacks = append(l.attacks, a)
 	}
-	a.End = l.cluster.Now()
+	return a
+}
+
+func (a *Attack) add(cluster *offline.Cluster, one answer, effect *incident.SignatureEffect) {
+	signal := one.signal
+	verdict := one.verdict
+	a.End = cluster.Now()
 	hadRules := len(a.Rules) > 0
-	mitigation := l.cluster.Mitigation(verdict.GetMitigation())
+	mitigation := cluster.Mitigation(verdict.GetMitigation())
 	acts := mitigation.GetPhase() == "active"
 	if acts {
 		a.OmittedRules = !addNew(&a.Rules, mitigation.GetRules()) || a.OmittedRules
@@ -86,61 +135,13 @@ func (l *attackList) judged(signal *tidegatev1.Signal, verdict *tidegatev1.Verdi
 	switch {
 	case acts && !hadRules:
 		a.Estimate = Estimate{}
-		a.describe(signal, verdict, acts)
+		a.describe(signal, verdict, effect, acts)
 	case nearPeak && acts == hadRules:
-		a.describe(signal, verdict, acts)
+		a.describe(signal, verdict, effect, acts)
 	}
 }
 
-// find returns the attack that a signal belongs to; nil if the list is full.
-func (l *attackList) find(signal *tidegatev1.Signal) *Attack {
-	id := cmp.Or(signal.GetPartOf(), signal.GetAttackId())
-	if a := l.running[id]; a != nil {
-		return a
-	}
-	if len(l.attacks) == maxAttacks {
-		l.overflow = true
-		return nil
-	}
-	a := &Attack{ID: id, Start: l.cluster.Now(), End: l.cluster.Now(), Rules: []string{}, running: map[string]bool{}}
-	for _, text := range signal.GetTargets() {
-		if target, err := netip.ParsePrefix(text); err == nil {
-			a.Customer = cmp.Or(a.Customer, l.owner(target))
-		}
-	}
-	l.attacks = append(l.attacks, a)
-	l.running[id] = a
-	return a
-}
-
-func (l *attackList) owner(target netip.Prefix) string {
-	state := l.cluster.State()
-	if _, customer, ok := state.Owner(target); ok {
-		return string(customer.ID)
-	}
-	for _, exemption := range state.ProtectedOverlapping(target) {
-		if link, ok := state.Link(exemption.Prefix); ok {
-			return string(link.Customer.ID)
-		}
-	}
-	return ""
-}
-
-func (l *attackList) end(id string) {
-	a := l.running[id]
-	if a == nil {
-		return
-	}
-	delete(a.running, id)
-	if id != a.ID {
-		delete(l.running, id)
-	}
-	if len(a.running) == 0 {
-		delete(l.running, a.ID)
-	}
-}
-
-func (a *Attack) describe(signal *tidegatev1.Signal, verdict *tidegatev1.Verdict, acts bool) {
+func (a *Attack) describe(signal *tidegatev1.Signal, verdict *tidegatev1.Verdict, effect *incident.SignatureEffect, acts bool) {
 	a.Vector = signal.GetVector()
 	a.Doubtful = signal.GetDoubtful()
 	a.Explanation = signal.GetExplanation()
@@ -150,7 +151,7 @@ func (a *Attack) describe(signal *tidegatev1.Signal, verdict *tidegatev1.Verdict
 		a.Code = verdict.GetCode()
 		a.Text = verdict.GetText()
 	}
-	a.Suggested = a.Estimate.update(signal)
+	a.Suggested = a.Estimate.update(signal, effect)
 	if acts {
 		a.Verdict = "mitigated"
 		a.Suggested = nil
@@ -158,21 +159,20 @@ func (a *Attack) describe(signal *tidegatev1.Signal, verdict *tidegatev1.Verdict
 }
 
 // update takes the figures that a signal states, and returns its matches.
-func (e *Estimate) update(signal *tidegatev1.Signal) (matches []string) {
+func (e *Estimate) update(signal *tidegatev1.Signal, effect *incident.SignatureEffect) (matches []string) {
 	if proposal := signal.GetProposal(); proposal != nil {
 		e.DeliveredWith = new(proposal.GetDeliveredWith())
 		e.DeliveredWithout = new(proposal.GetDeliveredWithout())
 		e.LegitimateMatched = new(proposal.GetLegitimateShare())
 		return proposal.GetMatches()
 	}
-	var attack, legitimate float64
 	for _, signature := range signal.GetSignatures() {
 		matches = append(matches, signature.GetMatch())
-		attack += signature.GetAttackShare()
-		legitimate = max(legitimate, signature.GetLegitimateShare().GetValue())
-		e.AttackMatched = new(min(attack, 1))
-		if signature.GetLegitimateShare() != nil && e.DeliveredWith == nil {
-			e.LegitimateMatched = new(legitimate)
+	}
+	if effect != nil {
+		e.AttackMatched = new(effect.AttackShare)
+		if e.DeliveredWith == nil {
+			e.LegitimateMatched = incident.FigureProto(effect.LegitimateShare)
 		}
 	}
 	return matches

@@ -11,8 +11,13 @@ import (
 
 	"github.com/tidegate/tidegate/api/offline"
 	"github.com/tidegate/tidegate/internal/detect"
+	"github.com/tidegate/tidegate/internal/flow"
 	"github.com/tidegate/tidegate/internal/flow/collector"
 	"github.com/tidegate/tidegate/internal/flow/decode"
+	"github.com/tidegate/tidegate/internal/incident"
+	"github.com/tidegate/tidegate/internal/incident/watch"
+	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/attack"
 	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -29,6 +34,8 @@ type Config struct {
 	Detect    detect.Config
 	// Judged is told of every signal and its verdict. It may be nil.
 	Judged func(*tidegatev1.Signal, *tidegatev1.Verdict)
+	// Measure keeps the samples of the last minutes, for the leader's estimates and its harm check.
+	Measure bool
 }
 
 // Pipeline is a collector with detection, and a cluster. It is for one goroutine.
@@ -36,6 +43,8 @@ type Pipeline struct {
 	Decoder  *decode.Decoder
 	Detector *detect.Detector
 	Cluster  *offline.Cluster
+	// Incidents is what a node would show and alert about.
+	Incidents *incident.Store
 
 	// Flows counts those that were passed in or decoded, and Duplicates those of them that others account for.
 	Flows, Duplicates uint64
@@ -46,6 +55,8 @@ type Pipeline struct {
 	feed          uint16    // its protocol version
 	inventory     *tidegatev1.ListTargetsResponse
 	nextInventory time.Time
+	scheduler     *watch.Scheduler
+	samples       *sampleStore // nil without Config.Measure
 }
 
 // NewPipeline returns a pipeline whose clock stands at start.
@@ -57,7 +68,24 @@ func NewPipeline(cfg Config, start time.Time, log *slog.Logger) (*Pipeline, erro
 	p := &Pipeline{Detector: detect.New(cfg.Detect, log), Cluster: cluster, judged: cfg.Judged}
 	p.duplicates = collector.NewDuplicateFilter(cfg.Detect.Memory / duplicatesShare)
 	p.Decoder = decode.New(cfg.Decode, log, func(f *decode.Flow) { p.Flow(p.received, f) })
+	p.watchIncidents(cfg.Measure, log)
 	return p, p.poll(context.Background(), start)
+}
+
+// watchIncidents wires the incidents as a leader does.
+func (p *Pipeline) watchIncidents(measure bool, log *slog.Logger) {
+	var store flow.Sampler
+	if measure {
+		p.samples = &sampleStore{since: p.Cluster.Now(), current: flow.NewReservoir(samplesPerSecond)}
+		store = p.samples
+	}
+	p.Incidents = incident.New(incident.Config{})
+	p.scheduler = watch.NewScheduler(store, p.Cluster.Now)
+	leader := watch.Cluster{State: p.Cluster.State, Leads: func() bool { return true }}
+	watch.Watch(watch.Config{}, watch.Deps{Cluster: leader, Scheduler: p.scheduler, Incidents: p.Incidents, Logger: log})
+	p.Cluster.Judged = func(sent *tidegatev1.Signal, signal *attack.Signal, verdict policy.Verdict) {
+		p.Incidents.Add(p.Cluster.State(), signal, verdict, p.Cluster.Now(), incident.FactsOf(sent))
+	}
 }
 
 // Datagram takes a datagram of an exporter. After an error, the flows before the damage count.
@@ -82,12 +110,15 @@ func (p *Pipeline) Flow(at time.Time, f *decode.Flow) {
 	p.Flows++
 	if p.duplicates.Unique(at, f, p.feed) {
 		p.Detector.Add(at, f)
+		if p.samples != nil {
+			p.samples.add(at, f)
+		}
 	} else {
 		p.Duplicates++
 	}
 }
 
-// Step does the work of one second: the leader's timers, the detector's tick, and the verdicts on its signals.
+// Step does the work of one second: the leader's timers, the detector's tick, the verdicts on its signals, and the incidents.
 func (p *Pipeline) Step(ctx context.Context, now time.Time) error {
 	p.Cluster.Advance(now)
 	if !now.Before(p.nextInventory) {
@@ -96,6 +127,11 @@ func (p *Pipeline) Step(ctx context.Context, now time.Time) error {
 		}
 	}
 	_, err := p.Detector.Step(ctx, now, connection{p.Cluster, p.judged})
+	if p.samples != nil {
+		p.samples.advance(now)
+	}
+	p.scheduler.Step(ctx)
+	p.Incidents.Unsaved(false) // there is no history to take them
 	return err
 }
 

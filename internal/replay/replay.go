@@ -41,7 +41,8 @@ type Result struct {
 	Flows      uint64    `json:"flows"`
 	Duplicates uint64    `json:"duplicates"` // flows that others account for
 	Attacks    []*Attack `json:"attacks"`
-	Notes      []string  `json:"notes"` // what was left out, and what detection could not see
+	Harmless   []*Attack `json:"harmless,omitempty"` // surges that may be legitimate, and are small for the line
+	Notes      []string  `json:"notes"`              // what was left out, and what detection could not see
 
 	// Detector has the baselines at the end.
 	Detector *detect.Detector `json:"-"`
@@ -133,7 +134,7 @@ func (p *player) begin(start time.Time) error {
 		return err
 	}
 	p.pipeline = pipeline
-	p.list = attackList{cluster: pipeline.Cluster, attacks: []*Attack{}, running: map[string]*Attack{}}
+	p.list = attackList{attacks: []*Attack{}}
 	p.nextTick = start.Truncate(time.Second).Add(time.Second)
 	p.result.From = start
 	p.result.To = start
@@ -148,6 +149,8 @@ func (p *player) tick(ctx context.Context) error {
 	p.nextTick = p.nextTick.Add(time.Second)
 	p.result.Flows = p.pipeline.Flows
 	p.result.Duplicates = p.pipeline.Duplicates
+	p.list.follow(p.pipeline)
+	p.result.Harmless = p.list.harmless
 	p.result.Attacks = p.list.attacks
 	if p.Progress != nil {
 		p.Progress(p.result, p.input.done())
@@ -191,6 +194,9 @@ func (p *player) noteGaps() {
 	}
 	if p.late > 0 {
 		note("%d records were left out, because they come after flows that are more than %s newer", p.late, maxLateness)
+	}
+	if n := len(p.list.harmless); n > 0 {
+		note("%s not listed: -o json has them", format.Plural(n, "harmless surge"))
 	}
 	if p.list.overflow {
 		note("only the first %d attacks are listed; replay a shorter period", maxAttacks)

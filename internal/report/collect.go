@@ -102,9 +102,11 @@ func Collect(ctx context.Context, api API, q Question, now time.Time) (*Report, 
 	if len(q.IDs) > 0 {
 		return out, nil
 	}
-	out.Unmitigated, err = api.unmitigated(ctx, q, customers[q.Customer], pause)
-	if err == nil && api.Links != nil {
+	if api.Links != nil {
 		out.LinkAttacks, err = api.linkAttacks(ctx, q)
+	}
+	if err == nil {
+		out.Unmitigated, err = api.unmitigated(ctx, q, customers[q.Customer], out.LinkAttacks, pause)
 	}
 	return out, err
 }

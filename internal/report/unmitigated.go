@@ -16,7 +16,7 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// Unmitigated is an attack that had no mitigation. Nodes remember such attacks for 7 days.
+// Unmitigated is an attack that had no mitigation.
 type Unmitigated struct {
 	Customer string     `json:"customer"` // name; empty: no customer has the targets
 	Vector   string     `json:"vector,omitempty"`
@@ -35,10 +35,10 @@ func (u Unmitigated) Label() string {
 	return u.Targets[0] + " at " + u.Began.UTC().Format(time.DateTime)
 }
 
-// unmitigated returns the attacks since q.Since that had no mitigation, the oldest first. It leaves out attacked links, which have their
-// own table, and traffic that was declared legitimate. A customer's version is for c.
-func (api API) unmitigated(ctx context.Context, q Question, c Customer, pause time.Duration) ([]Unmitigated, error) {
-	list, err := api.Traffic.ListAttacks(ctx, &pb.ListAttacksRequest{Customer: q.Customer, Limit: 1, Since: timestamppb.New(q.Since)})
+// unmitigated returns the attacks since q.Since that had no mitigation, the oldest first. It leaves out harmless surges, what the
+// table of attacked links has, and traffic that was declared legitimate. A customer's version is for c.
+func (api API) unmitigated(ctx context.Context, q Question, c Customer, links []LinkAttack, pause time.Duration) ([]Unmitigated, error) {
+	list, err := api.Traffic.ListAttacks(ctx, &pb.ListAttacksRequest{Customer: q.Customer, Limit: 1, Since: timestamppb.New(q.Since), HideHarmless: true})
 	if code := status.Code(err); code == codes.Unimplemented || code == codes.NotFound { // an older node; a deleted customer
 		return nil, nil
 	}
@@ -54,7 +54,7 @@ func (api API) unmitigated(ctx context.Context, q Question, c Customer, pause ti
 			one.Why = ""
 			one.Rules = nil
 		}
-		toldElsewhere := len(a.GetMitigations()) > 0 || a.GetLink() != "" || a.GetWhyCode() == string(reason.Excepted)
+		toldElsewhere := len(a.GetMitigations()) > 0 || slices.ContainsFunc(links, one.isIn(a.GetLink())) || a.GetWhyCode() == string(reason.Excepted)
 		if toldElsewhere || len(one.Targets) == 0 {
 			continue
 		}
@@ -104,4 +104,12 @@ func (api API) summaryOf(ctx context.Context, a *pb.Attack, pause time.Duration)
 		return nil, nil
 	}
 	return r.GetSummary(), nil
+}
+
+// isIn returns a test for whether a row of the table of attacked links is this attack. The ledger of links has one for each day,
+// and none of what was only observed.
+func (u Unmitigated) isIn(link string) func(LinkAttack) bool {
+	return func(row LinkAttack) bool {
+		return row.Link == link && row.Began.UTC().Format(time.DateOnly) == u.Began.UTC().Format(time.DateOnly)
+	}
 }

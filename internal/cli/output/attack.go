@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/tidegate/tidegate/internal/format"
-	"github.com/tidegate/tidegate/internal/monitor/traffic"
+	"github.com/tidegate/tidegate/internal/incident"
 	"github.com/tidegate/tidegate/policy/reason"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
@@ -84,13 +84,24 @@ func (p *Printer) Attacks(r *pb.ListAttacksResponse) error {
 		p.Sentence("~ estimated from flow samples. LOSS: of the worst-hit legitimate service.")
 	}
 	p.attackNotes(r, doubts)
-	p.endedAttacks(r.GetRecorded())
+	p.pastAttacks(r)
 	p.stale(r.GetRead())
 	return nil
 }
 
 // attackNotes prints what else to know about a list of attacks. Doubts says that the loss of some is unsure.
 func (p *Printer) attackNotes(r *pb.ListAttacksResponse, doubts bool) {
+	for _, harm := range r.GetHarmed() {
+		p.warn(red, "%s is harmed: %s.", harm.GetCustomer(), harm.GetText())
+	}
+	for _, a := range r.GetAttacks() {
+		if text := incident.Contradicted(a.GetContradiction(), a.GetMeasuredCapacityBitsPerSecond()); text != "" {
+			p.warn(yellow, "%s, %s: %s.", a.GetCustomer(), firstTarget(a), text)
+		}
+	}
+	if n := int(r.GetHiddenHarmless()); n > 0 {
+		p.Sentence("%s not listed: --all shows them.", format.Plural(n, "harmless surge"))
+	}
 	if i := slices.IndexFunc(r.GetAttacks(), func(a *pb.Attack) bool { return a.GetLink() != "" && len(a.GetTargets()) > 0 }); i >= 0 {
 		p.Sentence("A link gets no rule. For an access list: tidegate mitigation suggest %s", r.GetAttacks()[i].GetTargets()[0])
 	}
@@ -143,7 +154,7 @@ func (p *Printer) attackReasons(attacks []*pb.Attack) {
 		if ids := a.GetMitigations(); len(ids) > 1 {
 			p.Sentence("%s: mitigations %s.", about, strings.Join(ids, ", "))
 		}
-		if e.GetHarms() && a.GetWhyCode() != string(traffic.HarmsCode) {
+		if e.GetHarms() && a.GetWhyCode() != string(incident.HarmsCode) {
 			p.warn(red, "%s: %s drops legitimate %s (estimate).", about, e.GetHarmedBy(), e.GetService())
 		}
 		if doubtful := e.GetDoubtfulBitsPerSecond(); doubtful > 0 {
@@ -181,7 +192,7 @@ func share(v *float64, estimated bool) cell {
 // heldBy is what holds an attack.
 func heldBy(a *pb.Attack) cell {
 	m := a.GetMitigation()
-	switch e, leaks := a.GetEffect(), a.GetWhyCode() == string(traffic.GetsThroughCode); {
+	switch e, leaks := a.GetEffect(), a.GetWhyCode() == string(incident.GetsThroughCode); {
 	case a.GetWhyCode() == string(reason.Excepted):
 		return cell{"no, false alarm", dim}
 	case a.GetDoubtful():
@@ -192,7 +203,7 @@ func heldBy(a *pb.Attack) cell {
 		return cell{"no, infrastructure", red}
 	case a.GetWhyCode() == string(reason.NoSafeRule) && m == "" && a.GetProposal() == nil:
 		return cell{"no, no safe rule", red}
-	case a.GetWhyCode() == string(traffic.HarmsCode):
+	case a.GetWhyCode() == string(incident.HarmsCode):
 		return cell{e.GetHarmedBy() + " harms", red}
 	case a.GetState() != pb.AttackState_ATTACK_STATE_OPEN || !leaks:
 	case e.GetHarms():
@@ -207,7 +218,7 @@ func heldBy(a *pb.Attack) cell {
 		}
 		return cell{"by " + m, green}
 	case pb.AttackState_ATTACK_STATE_UNPROVEN:
-		if a.GetWhyCode() == string(traffic.PartCode) {
+		if a.GetWhyCode() == string(incident.PartCode) {
 			return cell{"a part, by " + m, yellow}
 		}
 		if a.GetEstimated() {

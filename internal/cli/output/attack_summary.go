@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/tidegate/tidegate/internal/format"
+	"github.com/tidegate/tidegate/internal/incident"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -24,6 +25,7 @@ func (p *Printer) Attack(r *pb.GetAttackResponse) error {
 	a := s.GetAttack()
 	p.line("Attack", fmt.Sprintf("%s on %s", cmp.Or(a.GetVector(), "traffic"), firstTarget(a)))
 	p.line("Customer", oneLine(cmp.Or(a.GetCustomerName(), a.GetCustomer())))
+	p.line("Incident", a.GetIncident())
 	p.line("Link", a.GetLink())
 	p.line("Began", p.when(a.GetFirstReported()))
 	if s.GetEnded() != nil {
@@ -38,6 +40,7 @@ func (p *Printer) Attack(r *pb.GetAttackResponse) error {
 		p.line("Usual", "~"+format.Rate(s.GetUsualBitsPerSecond()))
 	}
 	p.line("Capacity", format.KnownRate(s.GetCapacityBitsPerSecond()))
+	p.line("Check", incident.Contradicted(a.GetContradiction(), a.GetMeasuredCapacityBitsPerSecond()))
 	p.line("Detector", oneLine(strings.Join(a.GetDetectors(), ", ")))
 	p.line("Why", oneLine(a.GetExplanation()))
 	p.line("Confidence", format.Confidence(a.GetConfidence()))

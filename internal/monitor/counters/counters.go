@@ -17,7 +17,7 @@ import (
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/bgp/wanted"
-	"github.com/tidegate/tidegate/internal/monitor/traffic"
+	"github.com/tidegate/tidegate/internal/incident"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/inventory"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
@@ -56,13 +56,13 @@ type report struct {
 	answered   *time.Duration    // nil: never
 	incomplete string            // why rules that are not listed are unknown
 	rules      map[flowspec.Key]*pb.RuleEvidence
-	counts     map[flowspec.Key]traffic.Count // of the rules whose rates are known, zero if they are idle
+	counts     map[flowspec.Key]incident.Count // of the rules whose rates are known, zero if they are idle
 }
 
 // count notes the rates of a listed rule, unless it may carry traffic at an unknown rate.
 func (r *report) count(key flowspec.Key, h *series, cached bool) {
 	if r.rules[key].GetState() != pb.EvidenceState_EVIDENCE_STATE_REFUSED && (h.rates != nil || h.idle(cached)) {
-		r.counts[key] = traffic.Count{Met: h.rates.GetBitsPerSecond(), Passed: h.rates.GetBitsPerSecond() - h.rates.GetDiscardedBitsPerSecond()}
+		r.counts[key] = incident.Count{Met: h.rates.GetBitsPerSecond(), Passed: h.rates.GetBitsPerSecond() - h.rates.GetDiscardedBitsPerSecond()}
 	}
 }
 
@@ -107,7 +107,7 @@ func (s *Store) Put(router string, req *pb.ReportEvidenceRequest, now time.Durat
 	r := &report{
 		source: &pb.CounterSource{Router: router, Reader: Reported, State: OK, Problem: req.GetIncomplete()},
 		at:     now, maxAge: MaxAge, answered: &now, incomplete: req.GetIncomplete(), rules: make(map[flowspec.Key]*pb.RuleEvidence, len(req.GetRules())),
-		counts: make(map[flowspec.Key]traffic.Count, len(req.GetRules())),
+		counts: make(map[flowspec.Key]incident.Count, len(req.GetRules())),
 	}
 	s.putting.Lock()
 	defer s.putting.Unlock()
@@ -151,8 +151,8 @@ func (s *Store) Put(router string, req *pb.ReportEvidenceRequest, now time.Durat
 
 // Rates sums the routers' rates by mitigation, and leaves out those of which nothing is known. A count is not Known if a router that is polled or reports should
 // have one of the rules and gives no rate for it: the attack may pass there.
-func (s *Store) Rates(st *policy.State, now time.Duration) map[policy.MitigationID]traffic.Count {
-	out := make(map[policy.MitigationID]traffic.Count)
+func (s *Store) Rates(st *policy.State, now time.Duration) map[policy.MitigationID]incident.Count {
+	out := make(map[policy.MitigationID]incident.Count)
 	reports := slices.DeleteFunc(s.all(now), func(r *report) bool { return r.source.GetProblem() == notLeader })
 	if len(reports) == 0 {
 		return out
@@ -163,13 +163,13 @@ func (s *Store) Rates(st *policy.State, now time.Duration) map[policy.Mitigation
 		routers[i], _ = doc.(*inventory.Router)
 	}
 	for key, route := range st.Routes() {
-		var sum traffic.Count
+		var sum incident.Count
 		for i, r := range reports {
 			if c, known := r.counts[key]; known && r.valid(now) {
 				c.Routers = 1
 				sum = sum.Add(c)
 			} else if routers[i] != nil && routers[i].Hears(route.Kind, route.Groups, route.Rule.Match.Family) {
-				sum.Passed = traffic.Unknown
+				sum.Passed = incident.Unknown
 			}
 		}
 		for _, id := range route.Owners {
@@ -181,7 +181,7 @@ func (s *Store) Rates(st *policy.State, now time.Duration) map[policy.Mitigation
 			out[id] = total
 		}
 	}
-	maps.DeleteFunc(out, func(_ policy.MitigationID, c traffic.Count) bool { return c == traffic.Count{} })
+	maps.DeleteFunc(out, func(_ policy.MitigationID, c incident.Count) bool { return c == incident.Count{} })
 	return out
 }
 

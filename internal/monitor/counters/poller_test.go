@@ -22,7 +22,7 @@ import (
 	"github.com/tidegate/tidegate/bgp/wanted"
 	"github.com/tidegate/tidegate/controller"
 	"github.com/tidegate/tidegate/integration/faketime"
-	"github.com/tidegate/tidegate/internal/monitor/traffic"
+	"github.com/tidegate/tidegate/internal/incident"
 	"github.com/tidegate/tidegate/internal/sleep"
 	"github.com/tidegate/tidegate/internal/telemetry"
 	"github.com/tidegate/tidegate/policy"
@@ -122,7 +122,7 @@ func (w *world) poll(t telemetry.Table) *pb.RuleEvidence {
 
 // rate is that of the first mitigation.
 // rate leaves out how many routers count.
-func (w *world) rate() traffic.Count {
+func (w *world) rate() incident.Count {
 	c := w.store.Rates(w.State(), w.now)[1]
 	c.Routers = 0
 	return c
@@ -214,7 +214,7 @@ func TestPartlyUnknown(t *testing.T) {
 	before := w.rate()
 	for i, incomplete := range []string{"half", "", "", "", "", ""} { // unknown, then absent
 		w.poll(telemetry.Table{Rules: []telemetry.Rule{w.row("dst 198.18.0.1/32 proto udp", uint64(8+i))}, Incomplete: incomplete})
-		if after := w.rate(); before != (traffic.Count{Met: 160}) || after.Known() {
+		if after := w.rate(); before != (incident.Count{Met: 160}) || after.Known() {
 			t.Errorf("poll %d: rates %v, then %v", i, before, after)
 		}
 	}
@@ -245,23 +245,23 @@ func TestSecondRouter(t *testing.T) {
 		}
 	}
 	const installed, last = pb.EvidenceState_EVIDENCE_STATE_INSTALLED, 9
-	moving, unknown := func(poll uint64) uint64 { return 100 * poll }, traffic.Count{Met: 80, Passed: traffic.Unknown}
+	moving, unknown := func(poll uint64) uint64 { return 100 * poll }, incident.Count{Met: 80, Passed: incident.Unknown}
 	for name, row := range map[string]struct {
 		second event
-		want   traffic.Count
+		want   incident.Count
 	}{
-		"reports a rate":             {push("edge2", installed, moving), traffic.Count{Met: 160, Passed: 80}},
-		"reports an idle rule":       {push("edge2", installed, func(uint64) uint64 { return 100 }), traffic.Count{Met: 80}},
+		"reports a rate":             {push("edge2", installed, moving), incident.Count{Met: 160, Passed: 80}},
+		"reports an idle rule":       {push("edge2", installed, func(uint64) uint64 { return 100 }), incident.Count{Met: 80}},
 		"reports a reset counter":    {push("edge2", installed, func(poll uint64) uint64 { return 1 + poll%last }), unknown},
 		"refuses the rule":           {push("edge2", pb.EvidenceState_EVIDENCE_STATE_REFUSED, func(uint64) uint64 { return 0 }), unknown},
 		"omits the rule":             {push("edge2", 0, nil), unknown},
-		"omits another family":       {push("ipv6", 0, nil), traffic.Count{Met: 80}},
-		"lists an idle rule":         {poll("edge2", 0, last, 5, nil), traffic.Count{Met: 80}},
+		"omits another family":       {push("ipv6", 0, nil), incident.Count{Met: 80}},
+		"lists an idle rule":         {poll("edge2", 0, last, 5, nil), incident.Count{Met: 80}},
 		"was polled only once":       {poll("edge2", last, last, 5, nil), unknown},
 		"fails":                      {poll("edge2", 0, last, 0, errors.New("no answer")), unknown},
-		"fails, with another family": {poll("ipv6", 0, last, 0, errors.New("no answer")), traffic.Count{Met: 80}},
+		"fails, with another family": {poll("ipv6", 0, last, 0, errors.New("no answer")), incident.Count{Met: 80}},
 		"is stale":                   {poll("edge2", 0, 1, 0, nil), unknown},
-		"is polled by another node":  {func(w *world, _ uint64) { NewPoller([]Target{{Router: "edge2"}}, interval, w.poller.deps) }, traffic.Count{Met: 80}},
+		"is polled by another node":  {func(w *world, _ uint64) { NewPoller([]Target{{Router: "edge2"}}, interval, w.poller.deps) }, incident.Count{Met: 80}},
 	} {
 		w := newWorld(t)
 		w.start(match, discard)
@@ -283,7 +283,7 @@ func TestIdleRuleIsCounted(t *testing.T) {
 	for range 5 {
 		w.poll(rows(w.row(match, 0)))
 	}
-	if got := w.store.Rates(w.State(), w.now)[1]; got != (traffic.Count{Routers: 1}) {
+	if got := w.store.Rates(w.State(), w.now)[1]; got != (incident.Count{Routers: 1}) {
 		t.Errorf("%+v", got)
 	}
 }
@@ -396,7 +396,7 @@ func BenchmarkRound(b *testing.B) {
 			w.store.set(w.poller.poll(b.Context(), &Target{Router: fmt.Sprint("r", i), Via: "edge1", Reader: reader}, &histories[i]))
 		}
 		rates := w.store.Rates(w.State(), w.now)
-		maps.DeleteFunc(rates, func(_ policy.MitigationID, c traffic.Count) bool { return !c.Known() })
+		maps.DeleteFunc(rates, func(_ policy.MitigationID, c incident.Count) bool { return !c.Known() })
 		return len(rates)
 	}
 	for range 6 {

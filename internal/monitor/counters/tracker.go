@@ -10,7 +10,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
-	"github.com/tidegate/tidegate/internal/monitor/traffic"
+	"github.com/tidegate/tidegate/internal/incident"
 	"github.com/tidegate/tidegate/internal/telemetry"
 	"github.com/tidegate/tidegate/policy/inventory"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
@@ -84,7 +84,7 @@ func (l listing) doubt(t *telemetry.Table, m flowspec.Match) string {
 func (k *tracker) update(r *report, x *index, router *inventory.Router, t *telemetry.Table, start time.Duration) {
 	l := x.list(t)
 	next := tracker{make(map[flowspec.Key]*tracked, len(k.listed)), make(map[flowspec.Key]time.Duration)}
-	r.rules, r.counts = make(map[flowspec.Key]*pb.RuleEvidence, len(l.rows)), make(map[flowspec.Key]traffic.Count, len(l.rows))
+	r.rules, r.counts = make(map[flowspec.Key]*pb.RuleEvidence, len(l.rows)), make(map[flowspec.Key]incident.Count, len(l.rows))
 	r.source.Problem = t.Incomplete
 	for _, route := range x.routes {
 		rule, heard := x.state.Heard(route.key, router.Group)

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
-	"github.com/tidegate/tidegate/internal/monitor/traffic"
+	"github.com/tidegate/tidegate/internal/incident"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/inventory"
@@ -14,13 +14,13 @@ import (
 
 // rates returns the reported attack rate behind each diversion. An attack counts once, however many report it.
 // Without a report a rate is 0 if the book is complete, and else left out.
-func rates(st *policy.State, book *traffic.Book, complete bool, now time.Time) []policy.DiversionRate {
+func rates(st *policy.State, book *incident.Store, complete bool, now time.Time) []policy.DiversionRate {
 	all := slices.Collect(st.Diversions())
 	if len(all) == 0 {
 		return nil
 	}
 	byCustomer := map[inventory.CustomerID][]*policy.Mitigation{}
-	carried := map[policy.MitigationID][]*traffic.Attack{}
+	carried := map[policy.MitigationID][]*incident.Report{}
 	for _, m := range all {
 		byCustomer[m.Customer] = append(byCustomer[m.Customer], m)
 	}
@@ -32,7 +32,7 @@ func rates(st *policy.State, book *traffic.Book, complete bool, now time.Time) [
 	var out []policy.DiversionRate
 	for _, m := range all {
 		if len(carried[m.ID]) > 0 || complete || m.Phase != policy.Active {
-			bits, _ := traffic.Total(carried[m.ID])
+			bits, _ := incident.Total(carried[m.ID])
 			out = append(out, policy.DiversionRate{ID: m.ID, Rate: flowspec.BytesPerSecond(bits / 8)})
 		}
 	}
@@ -40,7 +40,7 @@ func rates(st *policy.State, book *traffic.Book, complete bool, now time.Time) [
 }
 
 // carriers returns the one diverted mitigation that takes an attack to a scrubber, or else all in standby that would.
-func carriers(st *policy.State, a *traffic.Attack, of []*policy.Mitigation) []*policy.Mitigation {
+func carriers(st *policy.State, a *incident.Report, of []*policy.Mitigation) []*policy.Mitigation {
 	if len(of) == 0 {
 		return nil
 	}

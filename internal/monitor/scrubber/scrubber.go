@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/tidegate/tidegate/controller"
-	"github.com/tidegate/tidegate/internal/monitor/traffic"
+	"github.com/tidegate/tidegate/internal/incident"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/inventory"
 )
@@ -29,7 +29,7 @@ type Cluster interface {
 // Deps is what a Watcher works with.
 type Deps struct {
 	Cluster Cluster
-	Traffic *traffic.Book
+	Traffic *incident.Store
 	Probe   func(context.Context, inventory.HealthCheck) error // Probe, except in tests
 	Logger  *slog.Logger
 }

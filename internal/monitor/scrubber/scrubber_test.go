@@ -21,7 +21,7 @@ import (
 
 	"github.com/tidegate/tidegate/controller"
 	"github.com/tidegate/tidegate/integration/faketime"
-	"github.com/tidegate/tidegate/internal/monitor/traffic"
+	"github.com/tidegate/tidegate/internal/incident"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/inventory"
@@ -152,7 +152,7 @@ func TestWatcher(t *testing.T) {
 		}
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
-		go NewWatcher(Deps{Cluster: c, Traffic: traffic.New(traffic.Config{}), Probe: probe, Logger: slog.New(slog.DiscardHandler)}).Run(ctx) //nolint:errcheck // always nil
+		go NewWatcher(Deps{Cluster: c, Traffic: incident.New(incident.Config{}), Probe: probe, Logger: slog.New(slog.DiscardHandler)}).Run(ctx) //nolint:errcheck // always nil
 		time.Sleep(tick / 2)
 		for _, step := range []struct {
 			leads, broken bool
@@ -190,7 +190,7 @@ func TestRates(t *testing.T) {
 	st := stateOf(t, named("a"), &policy.PutDocument{Document: &inventory.Customer{ID: "uni", Official: []netip.Prefix{netip.MustParsePrefix("203.0.113.0/24")}}},
 		diversion(1, "203.0.113.0/28", ""), diversion(2, "203.0.113.1/32", ""), diversion(3, "203.0.113.64/32", reason.ScrubberFull), diversion(4, "203.0.113.99/32", ""),
 		discard, &policy.PutAttack{Attack: policy.Attack{Source: "x", AttackID: "discarded", Mitigation: 5}})
-	book := traffic.New(traffic.Config{})
+	book := incident.New(incident.Config{})
 	for _, a := range []struct {
 		source, id, target string
 		bits               float64
@@ -203,7 +203,7 @@ func TestRates(t *testing.T) {
 		{"x", "elsewhere", "203.0.113.200/32", 8000},
 	} {
 		sig := &attack.Signal{Source: a.source, AttackID: a.id, Kind: attack.SignalStart, Targets: []netip.Prefix{netip.MustParsePrefix(a.target)}, BitsPerSecond: a.bits}
-		book.Judged(st, sig, policy.Verdict{}, time.Now())
+		book.Add(st, sig, policy.Verdict{}, time.Now(), incident.Facts{})
 	}
 	want := []policy.DiversionRate{{ID: 1, Rate: 30}, {ID: 3, Rate: 100}}
 	if diff := cmp.Diff(want, rates(st, book, false, time.Now())); diff != "" {

@@ -8,16 +8,16 @@ import (
 	"time"
 
 	"github.com/tidegate/tidegate/internal/format"
-	"github.com/tidegate/tidegate/internal/monitor/traffic"
+	"github.com/tidegate/tidegate/internal/incident"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/links"
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
-// Attacks are those that detectors report; *traffic.Book is one.
+// Attacks are those that detectors report; *incident.Store is one.
 type Attacks interface {
-	Attacks(s *policy.State, now time.Time) []*traffic.Attack
+	Attacks(s *policy.State, now time.Time) []*incident.Report
 	Changed() <-chan struct{}
 }
 
@@ -49,11 +49,11 @@ func (s *Sender) watchLinks(ctx context.Context) {
 }
 
 // attackedLinks returns, for each link, the largest attack that was refused because it targets the link.
-func attackedLinks(all []*traffic.Attack) []links.Attack {
+func attackedLinks(all []*incident.Report) []links.Attack {
 	var out []links.Attack
 	index := make(map[netip.Prefix]int)
 	for _, a := range all {
-		if !a.Link.IsValid() || a.Verdict.Reason.Code != reason.TargetProtected || time.Since(a.Last) > traffic.StillReported {
+		if !a.Link.IsValid() || a.Verdict.Reason.Code != reason.TargetProtected || time.Since(a.Last) > incident.StillReported {
 			continue
 		}
 		one := links.Attack{Link: a.Link, Began: a.First.UTC(), Vector: string(a.Vector), BitsPerSecond: uint64(min(a.Bits, 1<<62))}

@@ -14,7 +14,7 @@ import (
 	"golang.org/x/oauth2"
 
 	"github.com/tidegate/tidegate/controller"
-	"github.com/tidegate/tidegate/internal/monitor/traffic"
+	"github.com/tidegate/tidegate/internal/incident"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/decide"
 )
@@ -72,7 +72,7 @@ type Deps struct {
 	Logger   *slog.Logger
 	Dial     func(ctx context.Context, network, address string) (net.Conn, error) // nil: over the network
 	// Unreached says of which mitigations no router receives the rules, and why; nil: all are received.
-	Unreached func(context.Context, *policy.State, []*policy.Mitigation) map[policy.MitigationID]traffic.Unreached
+	Unreached func(context.Context, *policy.State, []*policy.Mitigation) map[policy.MitigationID]incident.Unreached
 	Attacks   Attacks // nil: attacks on links are not recorded
 }
 

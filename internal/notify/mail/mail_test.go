@@ -25,7 +25,7 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/controller"
 	"github.com/tidegate/tidegate/integration/faketime"
-	"github.com/tidegate/tidegate/internal/monitor/traffic"
+	"github.com/tidegate/tidegate/internal/incident"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/decide"
@@ -225,11 +225,11 @@ func (w *world) sender(node string, s *server, address string) *Sender {
 		Deps{Cluster: w.Node(node), Resolver: resolver{}, Logger: slog.New(slog.DiscardHandler), Dial: s.dial, Unreached: w.unreached})
 }
 
-func (w *world) unreached(_ context.Context, _ *policy.State, ms []*policy.Mitigation) map[policy.MitigationID]traffic.Unreached {
-	out := make(map[policy.MitigationID]traffic.Unreached)
+func (w *world) unreached(_ context.Context, _ *policy.State, ms []*policy.Mitigation) map[policy.MitigationID]incident.Unreached {
+	out := make(map[policy.MitigationID]incident.Unreached)
 	for _, m := range ms {
 		if w.down.Load() {
-			out[m.ID] = traffic.Unreached{Why: "no router has a session"}
+			out[m.ID] = incident.Unreached{Why: "no router has a session"}
 		}
 	}
 	return out

@@ -13,7 +13,7 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/controller"
 	"github.com/tidegate/tidegate/integration/faketime"
-	"github.com/tidegate/tidegate/internal/monitor/traffic"
+	"github.com/tidegate/tidegate/internal/incident"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/decide"
@@ -113,8 +113,8 @@ type linkFlood struct{ bits atomic.Uint64 }
 
 func (*linkFlood) Changed() <-chan struct{} { return nil }
 
-func (f *linkFlood) Attacks(s *policy.State, now time.Time) []*traffic.Attack {
-	return []*traffic.Attack{{
+func (f *linkFlood) Attacks(s *policy.State, now time.Time) []*incident.Report {
+	return []*incident.Report{{
 		First: s.At(), Last: now, Vector: "udp_flood", Bits: float64(f.bits.Load()), Customer: "uni-a", Link: link,
 		Verdict: policy.Verdict{Kind: policy.Refused, Reason: reason.Reason{Code: reason.TargetProtected}},
 	}}
@@ -143,7 +143,7 @@ func TestAttackedLink(t *testing.T) {
 			w.pass(time.Minute)
 		}
 		records := slices.Collect(w.State().LinkAttacks("uni-a"))
-		if again := s.take(); len(again) > 0 || len(records) != 1 || records[0].Attack.BitsPerSecond != 42e9 {
+		if again := s.take(); len(again) > 0 || len(records) != 1 || records[0].Report.BitsPerSecond != 42e9 {
 			t.Errorf("mailed again to %v; records %v", again, records)
 		}
 		if others := slices.Collect(w.State().Letters("uni-a")); len(others) > 0 {

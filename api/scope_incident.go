@@ -1,0 +1,77 @@
+package api
+
+import (
+	"slices"
+
+	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+)
+
+// incident is what a customer sees of an incident: no detector, no verdict, no person, and nothing of other customers' addresses.
+// It returns nil for another customer's.
+func (o *owner) incident(in *tidegatev1.Incident) *tidegatev1.Incident {
+	if in.GetCustomer() != string(o.id) {
+		return nil
+	}
+	out := &tidegatev1.Incident{
+		Id: in.GetId(), Kind: in.GetKind(), Customer: in.GetCustomer(), CustomerName: in.GetCustomerName(), Link: in.GetLink(),
+		Began: in.GetBegan(), Ended: in.GetEnded(), Mitigated: in.GetMitigated(), State: in.GetState(),
+		Vectors: in.GetVectors(), Mitigations: in.GetMitigations(), Attacks: o.summaries(in.GetAttacks()),
+		BitsPerSecond: in.GetBitsPerSecond(), PeakBitsPerSecond: in.GetPeakBitsPerSecond(), PeakPacketsPerSecond: in.GetPeakPacketsPerSecond(),
+	}
+	if mark := in.GetMark(); mark != nil {
+		out.Mark = &tidegatev1.IncidentMark{NotAnAttack: mark.GetNotAnAttack(), At: mark.GetAt()}
+	}
+	out.Targets = slices.DeleteFunc(slices.Clone(in.GetTargets()), func(t string) bool { return !o.owns(t) })
+	if len(out.GetTargets()) < len(in.GetTargets()) {
+		return out
+	}
+	out.Traffic = in.GetTraffic()
+	out.Sources = in.GetSources()
+	for _, e := range in.GetTimeline() {
+		if e.GetWhat() != "need" && e.GetWhat() != "relief" {
+			out.Timeline = append(out.Timeline, &tidegatev1.IncidentEvent{At: e.GetAt(), What: e.GetWhat(), Text: e.GetText(), Mitigation: e.GetMitigation()})
+		}
+	}
+	return out
+}
+
+// incidents is incident for a list.
+func (o *owner) incidents(all []*tidegatev1.Incident) []*tidegatev1.Incident {
+	var out []*tidegatev1.Incident
+	for _, in := range all {
+		if own := o.incident(in); own != nil {
+			out = append(out, own)
+		}
+	}
+	return out
+}
+
+// attacks is scoped for what is told of attacks and incidents.
+func (o *owner) attacks(resp any) (any, error) {
+	switch r := resp.(type) {
+	case *tidegatev1.ListAttacksResponse:
+		out := &tidegatev1.ListAttacksResponse{Total: r.GetTotal(), TotalOpen: r.GetTotalOpen(), AsOf: r.GetAsOf(), Read: r.GetRead(), TotalHit: r.GetTotalHit()}
+		out.Unreported = r.GetUnreported() // the request was narrowed to the customer
+		for _, a := range r.GetAttacks() {
+			if own := o.attack(a); own != nil {
+				out.Attacks = append(out.Attacks, own)
+			}
+		}
+		out.Recorded = o.summaries(r.GetRecorded())
+		out.Incidents = o.incidents(r.GetIncidents())
+		out.HiddenHarmless = r.GetHiddenHarmless()
+		out.Missing = r.GetMissing()
+		return out, nil
+	case *tidegatev1.GetAttackResponse: // the request was narrowed to the customer
+		return &tidegatev1.GetAttackResponse{
+			Summary: o.summary(r.GetSummary()), Incident: o.incident(r.GetIncident()), Earlier: r.GetEarlier(), Read: r.GetRead(),
+		}, nil
+	case *tidegatev1.ListIncidentsResponse:
+		return &tidegatev1.ListIncidentsResponse{
+			Incidents: o.incidents(r.GetIncidents()), NextPageToken: r.GetNextPageToken(), Missing: r.GetMissing(), Read: r.GetRead(),
+		}, nil
+	case *tidegatev1.GetIncidentResponse:
+		return &tidegatev1.GetIncidentResponse{Incident: o.incident(r.GetIncident()), Read: r.GetRead()}, nil
+	}
+	return o.inventory(resp)
+}

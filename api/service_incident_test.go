@@ -1,0 +1,103 @@
+package api_test
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/tidegate/tidegate/api/auth"
+	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+)
+
+// incidentLab has an incident of uni-a with two vectors on one host, and one of lab-b. It returns their IDs by customer.
+func incidentLab(t *testing.T) (*lab, map[string]string) {
+	l := newLab(t, "n1")
+	l.load()
+	var signals []*tidegatev1.Signal
+	for i, one := range [][2]string{{"203.0.113.50", "dns_amplification"}, {"203.0.113.50", "gre_flood"}, {"203.0.113.130", "gre_flood"}} {
+		signals = append(signals, &tidegatev1.Signal{
+			AttackId: fmt.Sprint(i), Seq: 1, Kind: tidegatev1.SignalKind_SIGNAL_KIND_START, Targets: one[:1], Vector: one[1],
+			BitsPerSecond: float64(1+i) * 1e9,
+		})
+	}
+	detector := tidegatev1.NewSignalServiceClient(l.dial("n1", auth.Detector, "fnm"))
+	if _, err := detector.Report(t.Context(), &tidegatev1.ReportRequest{Signals: signals}); err != nil {
+		t.Fatal(err)
+	}
+	l.nodes["n1"].attacks.Tick(l.fake.State(), true, start0)
+
+	ids := map[string]string{}
+	client := tidegatev1.NewIncidentServiceClient(l.dial("n1", auth.Viewer, "v"))
+	req := &tidegatev1.ListIncidentsRequest{Limit: 1}
+	for range 2 {
+		page, err := client.ListIncidents(t.Context(), req)
+		if err != nil || len(page.GetIncidents()) != 1 {
+			t.Fatalf("%v, %v", page, err)
+		}
+		ids[page.GetIncidents()[0].GetCustomer()] = page.GetIncidents()[0].GetId()
+		req.PageToken = page.GetNextPageToken()
+	}
+	if len(ids) != 2 || req.GetPageToken() != "" {
+		t.Fatalf("%v, and then %q", ids, req.GetPageToken())
+	}
+	return l, ids
+}
+
+func TestGetAttackShowsThatOfTheMitigation(t *testing.T) {
+	l, ids := incidentLab(t)
+	r, err := tidegatev1.NewTrafficServiceClient(l.dial("n1", auth.Viewer, "v")).GetAttack(t.Context(), &tidegatev1.GetAttackRequest{Mitigation: "M1"})
+	a := r.GetSummary().GetAttack()
+	if a.GetVector() != "dns_amplification" || a.GetPeakBitsPerSecond() != 1e9 || a.GetIncident() != ids["uni-a"] || r.GetIncident().GetPeakBitsPerSecond() != 3e9 {
+		t.Errorf("%v, %v", r, err)
+	}
+}
+
+func TestMarkIncident(t *testing.T) {
+	l, ids := incidentLab(t)
+	client := tidegatev1.NewIncidentServiceClient(l.dial("n1", auth.Operator, "alice"))
+	for req, want := range map[*tidegatev1.MarkIncidentRequest]codes.Code{
+		{Id: ids["uni-a"]}:                             codes.InvalidArgument,
+		{Id: ids["uni-a"], Reason: "a\x1b[2J"}:         codes.InvalidArgument,
+		{Id: "M1", Reason: "a"}:                        codes.InvalidArgument,
+		{Id: "I20200101-000000-00000000", Reason: "a"}: codes.NotFound,
+	} {
+		if _, err := client.MarkIncident(t.Context(), req); status.Code(err) != want {
+			t.Errorf("%v: %v, want %v", req, err, want)
+		}
+	}
+	for _, marked := range []bool{true, false} { // the clock stands still
+		r, err := client.MarkIncident(t.Context(), &tidegatev1.MarkIncidentRequest{Id: ids["uni-a"], NotAnAttack: marked, Reason: "a survey"})
+		if err != nil || !slices.Equal(r.GetAnnounced(), []string{"M1"}) {
+			t.Fatalf("%v, %v", r, err)
+		}
+		got, err := client.GetIncident(t.Context(), &tidegatev1.GetIncidentRequest{Id: ids["uni-a"]})
+		if mark := got.GetIncident().GetMark(); mark.GetNotAnAttack() != marked || mark.GetBy() != "operator/alice" {
+			t.Errorf("%v, %v", mark, err)
+		}
+	}
+}
+
+func TestCustomerIncidents(t *testing.T) {
+	l, ids := incidentLab(t)
+	client := tidegatev1.NewIncidentServiceClient(l.dial("n1", auth.Customer, "uni-a/bob"))
+	if _, err := client.GetIncident(t.Context(), &tidegatev1.GetIncidentRequest{Id: ids["lab-b"]}); status.Code(err) != codes.NotFound {
+		t.Errorf("another customer's incident: %v", err)
+	}
+	list, err := client.ListIncidents(t.Context(), &tidegatev1.ListIncidentsRequest{})
+	if err != nil || len(list.GetIncidents()) != 1 {
+		t.Errorf("%v, %v", list, err)
+	}
+	own, err := client.GetIncident(t.Context(), &tidegatev1.GetIncidentRequest{Id: ids["uni-a"]})
+	if err != nil || len(own.GetIncident().GetTimeline()) == 0 {
+		t.Fatalf("%v, %v", own, err)
+	}
+	for _, secret := range []string{"fnm", "policy", ids["lab-b"]} {
+		if strings.Contains(own.String(), secret) {
+			t.Errorf("the customer sees %q: %v", secret, own)
+		}
+	}
+}

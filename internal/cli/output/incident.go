@@ -1,0 +1,121 @@
+package output
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/tidegate/tidegate/internal/format"
+	"github.com/tidegate/tidegate/internal/incident"
+	"github.com/tidegate/tidegate/policy/reason"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
+)
+
+// incidents prints a list of incidents. An ID begins with the time of the start in UTC.
+func (p *Printer) incidents(all []*pb.Incident) {
+	t := &table{
+		head:     []string{"INCIDENT", "CUSTOMER", "TARGET", "VECTOR", "PEAK", "LASTED", "OUTCOME"},
+		optional: []string{"VECTOR", "TARGET"}, elastic: []string{"VECTOR", "CUSTOMER"},
+	}
+	for _, in := range all {
+		lasted := "goes on"
+		if in.GetEnded() != nil {
+			lasted = Short(in.GetEnded().AsTime().Sub(in.GetBegan().AsTime()))
+		}
+		t.add(plainCells(in.GetId(), orDash(in.GetCustomer()), orDash(first(in.GetTargets())), orDash(first(in.GetVectors())),
+			orDash(format.KnownRate(in.GetPeakBitsPerSecond())), lasted, incident.Outcome(in))...)
+	}
+	p.Sentence("%s, the latest first:", format.Plural(len(all), "incident"))
+	p.table(t)
+}
+
+// pastAttacks prints the past part of a list of attacks. An older node has no incidents.
+func (p *Printer) pastAttacks(r *pb.ListAttacksResponse) {
+	if len(r.GetIncidents()) > 0 {
+		p.incidents(r.GetIncidents())
+	} else {
+		p.endedAttacks(r.GetRecorded())
+	}
+	for _, missing := range r.GetMissing() {
+		p.Caution(missing + ".")
+	}
+}
+
+// Incident prints one incident with its chart and its timeline.
+func (p *Printer) Incident(r *pb.GetIncidentResponse) error {
+	if done, err := p.message(r); done {
+		return err
+	}
+	in := r.GetIncident()
+	p.line("Incident", in.GetId())
+	p.line("Customer", oneLine(cmp.Or(in.GetCustomerName(), in.GetCustomer())))
+	p.line("Link", in.GetLink())
+	p.line("Targets", reason.List(in.GetTargets(), strings.Clone))
+	p.line("Vectors", strings.Join(in.GetVectors(), ", "))
+	p.line("Began", p.when(in.GetBegan()))
+	if in.GetEnded() != nil {
+		p.line("Ended", p.when(in.GetEnded()))
+	}
+	if need := incident.NeedText(in.GetNeed()); need != "" {
+		p.toned("Outcome", cell{"needs a person: " + need, red})
+	} else {
+		p.line("Outcome", incident.Outcome(in))
+	}
+	p.line("State", oneLine(format.WithoutOptions(in.GetWhy())))
+	if mark := in.GetMark(); mark.GetBy() != "" {
+		p.line("Marked", oneLine("by "+mark.GetBy()+": "+mark.GetReason()))
+	}
+	p.line("Peak", format.KnownRate(in.GetPeakBitsPerSecond()))
+	if in.GetMitigated() != nil {
+		p.line("First rule", Short(in.GetMitigated().AsTime().Sub(in.GetBegan().AsTime()))+" after the first report")
+	}
+	chart := &pb.AttackSummary{Traffic: in.GetTraffic()}
+	var events []string
+	for _, e := range in.GetTimeline() {
+		text := p.clock(e.GetAt()) + " " + e.GetText()
+		if p.Wide && e.GetDetail() != "" {
+			text += ": " + oneLine(e.GetDetail())
+		}
+		events = append(events, text)
+		if e.GetMitigation() != "" {
+			chart.Actions = append(chart.Actions, &pb.AttackAction{At: e.GetAt()})
+		}
+	}
+	p.lines("Timeline", events, 0)
+	p.chart(chart)
+	p.largestAttack(in.GetAttacks())
+	p.stale(r.GetRead())
+	return nil
+}
+
+// largestAttack prints the command that shows the composition of an incident's largest attack.
+func (p *Printer) largestAttack(attacks []*pb.AttackSummary) {
+	if len(attacks) == 0 {
+		return
+	}
+	a := slices.MaxFunc(attacks, func(a, b *pb.AttackSummary) int {
+		return cmp.Compare(a.GetAttack().GetPeakBitsPerSecond(), b.GetAttack().GetPeakBitsPerSecond())
+	}).GetAttack()
+	if len(a.GetTargets()) > 0 {
+		p.Sentence("Details: tidegate attack show %s --at %s", a.GetTargets()[0], a.GetFirstReported().AsTime().Format(time.RFC3339))
+	}
+}
+
+// MarkedIncident prints what a mark has done, and what it has not.
+func (p *Printer) MarkedIncident(r *pb.MarkIncidentResponse) error {
+	if done, err := p.message(r); done {
+		return err
+	}
+	in := r.GetIncident()
+	if !in.GetMark().GetNotAnAttack() {
+		p.Sentence("%s counts as an attack again.", in.GetId())
+		return nil
+	}
+	p.Sentence("%s is marked as not an attack.", in.GetId())
+	for _, id := range r.GetAnnounced() {
+		p.Caution(fmt.Sprintf("%s is still announced: tidegate mitigation withdraw %s --legitimate --reason TEXT", id, id))
+	}
+	return nil
+}

@@ -1,0 +1,108 @@
+package impact
+
+import (
+	"net/netip"
+	"slices"
+	"time"
+
+	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/bgp/wanted"
+	"github.com/tidegate/tidegate/internal/detect/signature"
+	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/space"
+)
+
+// Acting is what routers and providers do to a victim's traffic. It is not changed once it is in use.
+type Acting struct {
+	Rules
+	Upstream   policy.MitigationID          // asks a provider to discard, before any sample is taken
+	Offline    bool                         // that provider is asked to discard everything
+	Deliberate map[policy.MitigationID]bool // mitigations that are meant to take their targets offline
+	First      time.Time                    // when the oldest of the mitigations was started; zero if there is none
+}
+
+// Equal reports whether both do the same to every packet.
+func (r *Acting) Equal(o *Acting) bool {
+	return r.Upstream == o.Upstream && r.Offline == o.Offline && slices.EqualFunc(r.Rules.Rules, o.Rules.Rules, func(a, b signature.Rule) bool {
+		return a.Owner == b.Owner && a.Limit == b.Limit && a.Packets == b.Packets && a.Routers == b.Routers && a.Redirect == b.Redirect &&
+			a.Continue == b.Continue && a.Match.Equal(b.Match)
+	})
+}
+
+// ActingOn returns the rules on a victim's targets, and on all other destinations that share their rate limits.
+func ActingOn(s *policy.State, mitigations []*policy.Mitigation, targets []netip.Prefix) *Acting {
+	out := announced(s, mitigations, targets)
+	shared := slices.Clone(targets)
+	for _, r := range out.Rules.Rules {
+		if Limits(r) {
+			shared = append(shared, destination(r.Match))
+		}
+	}
+	if shared = space.Fewest(shared); !space.Covered(shared, targets) {
+		wider := announced(s, mitigations, shared)
+		out.Rules.Rules = wider.Rules.Rules
+		out.Shared = shared
+	}
+	return out
+}
+
+func destination(m flowspec.Match) netip.Prefix {
+	c, _ := m.Component(flowspec.DestinationPrefix)
+	return c.Prefix
+}
+
+// announced returns what routers receive for some destinations: blackholes, then FlowSpec rules in the order of RFC 8955 section 5.1.
+func announced(s *policy.State, mitigations []*policy.Mitigation, to []netip.Prefix) *Acting {
+	out := &Acting{Deliberate: map[policy.MitigationID]bool{}}
+	var blackholes, flowSpec []signature.Rule
+	for _, m := range mitigations {
+		if !Overlap(m.Targets, to) {
+			continue
+		}
+		out.Deliberate[m.ID] = m.TakesAll()
+		if out.First.IsZero() || m.Created.Before(out.First) {
+			out.First = m.Created
+		}
+		for step := range m.InForce {
+			routers, clients := s.Enforcing(s.Receivers(step))
+			all := slices.Clip(step.Rules)
+			if step.Action.RouteKind() == wanted.FlowSpec {
+				for _, o := range m.Overlaps {
+					if o.Kind == policy.OverlapAdded {
+						all = append(all, o.Rule)
+					}
+				}
+			}
+			for i := range all {
+				if routers+clients == 0 || !slices.ContainsFunc(to, destination(all[i].Match).Overlaps) {
+					continue
+				}
+				switch step.Action.RouteKind() {
+				case wanted.Upstream:
+					out.Upstream = m.ID
+					out.Offline = out.Offline || step.Action.GivesUp() && space.Covered(to, step.Cut.Pieces)
+				case wanted.FlowSpec:
+					// Of mitigations with the same match, one decides the action.
+					if route, ok := s.Route(step.Action.Key(&all[i])); ok && route.Owners[0] == m.ID {
+						flowSpec = append(flowSpec, RuleOf(route.Rule, uint64(m.ID), routers+clients))
+					}
+				default:
+					blackholes = append(blackholes, signature.Rule{Match: all[i].Match, Owner: uint64(m.ID)})
+				}
+			}
+		}
+	}
+	slices.SortStableFunc(flowSpec, func(a, b signature.Rule) int { return flowspec.Compare(a.Match, b.Match) })
+	out.Rules.Rules = append(blackholes, slices.CompactFunc(flowSpec, func(a, b signature.Rule) bool { return a.Match.Equal(b.Match) })...)
+	return out
+}
+
+// InForce returns the rules of some announced mitigations that act on some destinations, in the order in which routers apply them.
+func InForce(s *policy.State, mitigations []*policy.Mitigation, to []netip.Prefix) []signature.Rule {
+	return announced(s, mitigations, to).Rules.Rules
+}
+
+// Overlap reports whether two lists of prefixes have an address in common.
+func Overlap(a, b []netip.Prefix) bool {
+	return slices.ContainsFunc(a, func(p netip.Prefix) bool { return slices.ContainsFunc(b, p.Overlaps) })
+}

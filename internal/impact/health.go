@@ -1,0 +1,213 @@
+package impact
+
+import (
+	"context"
+	"maps"
+	"math"
+	"net/netip"
+	"slices"
+	"time"
+
+	"github.com/tidegate/tidegate/internal/detect/signature"
+	"github.com/tidegate/tidegate/internal/flow"
+)
+
+const (
+	// healthSamples leaves the usual traffic 40 samples beside a flood of a hundred times its packets.
+	healthSamples = 4000
+	// healthPeriod averages over the bursts of ordinary transfers.
+	healthPeriod = 20 * time.Second
+	// fewNetworks is how many source networks (/16, IPv6 /32) a CDN or a set of partners sends most of its traffic from.
+	fewNetworks = 30
+	// bulkLength is the mean packet length, in bytes, from which traffic can be a data transfer.
+	bulkLength = 600
+	// impossibleLoad is a multiple of the capacity that no usual traffic without congestion control keeps up.
+	impossibleLoad = 1.5
+)
+
+// Health is the state of a customer's line according to flow samples alone.
+type Health struct {
+	Baseline bool // without one, all traffic is unusual
+	// Usual is the baseline, and Kept the part of it that the rules pass.
+	Usual, Kept signature.Rate
+	// Unusual is the traffic beyond the baseline that the rules pass.
+	Unusual signature.Rate
+	// These describe the larger part of Unusual.
+	TCP      bool
+	Transfer bool       // it is large packets from few networks, in recurring flows or TCP
+	Limited  bool       // it has passed a rate limit
+	Host     netip.Addr // receives more of it than any other
+	Spread   bool       // Host receives less than half
+
+	// Left is an upper bound of the share of the usual TCP traffic that is still sent. TCP backs off when it loses packets, so this
+	// measures harm wherever the loss is. It is 1 if the samples cannot tell.
+	Left float64
+	// LeftUnderRules is Left for the destinations of the rules.
+	LeftUnderRules float64
+}
+
+// Health samples the latest traffic to a whole customer, as CustomerVictim returns it.
+func (m *Session) Health(ctx context.Context, v *Victim, rules []signature.Rule, now time.Time) (*Health, error) {
+	end, period, err := m.observer.Latest(ctx, v, now)
+	if err != nil {
+		return nil, err
+	}
+	before, err := m.reference(ctx, v, end)
+	if err != nil {
+		return nil, err
+	}
+	period = max(period, healthPeriod)
+	current, err := m.observer.sample(ctx, v, end.Add(-period), end, healthSamples)
+	if err == nil && (hasLongFlows(current, period) || hasFewLargeRecords(current, period)) {
+		longer := min(max(time.Minute, current.Interval()), BaselinePeriod)
+		current, err = m.observer.sample(ctx, v, end.Add(-longer), end, healthSamples)
+	}
+	if err != nil {
+		return nil, err
+	}
+	if err := checkRates(current.Records); err != nil {
+		return nil, err
+	}
+	return v.health(before.baseline, current, rules), nil
+}
+
+// comparison is a customer's current traffic beside its baseline.
+type comparison struct {
+	*Victim
+	*classifier
+	baseline *Baseline
+	current  *flow.Samples
+	grown    map[class]float64
+	policers *policers
+}
+
+func (v *Victim) health(b *Baseline, current *flow.Samples, rules []signature.Rule) *Health {
+	h := &Health{Baseline: b != nil && !v.holdsFlood(b)}
+	if !h.Baseline {
+		b = &Baseline{}
+	}
+	c := comparison{Victim: v, classifier: v.newClassifier(b), baseline: b, current: current, policers: v.policersOf(rules, current)}
+	c.grown = c.growth(v, current)
+	for i := range b.Records {
+		r := &b.Records[i]
+		rate := v.rateOf(r, b.Duration)
+		h.Usual = h.Usual.Plus(rate)
+		h.Kept = h.Kept.Plus(rate.Times(c.policers.passes(r)))
+	}
+	c.describeUnusual(h)
+	var ruled []netip.Prefix
+	for _, rule := range rules {
+		ruled = append(ruled, destination(rule.Match))
+	}
+	h.Left = c.left(v.Targets)
+	h.LeftUnderRules = c.left(slices.Compact(ruled))
+	return h
+}
+
+// holdsFlood reports whether a baseline was sampled during a flood, as after a slow ramp or the restart of a collector.
+func (v *Victim) holdsFlood(b *Baseline) bool {
+	var load float64
+	for i := range b.Records {
+		if r := &b.Records[i]; r.Protocol != protocolTCP {
+			load += v.rateOf(r, b.Duration).Wire()
+		}
+	}
+	return v.Capacity > 0 && load > impossibleLoad*v.Capacity
+}
+
+// connection is the addresses and ports of a flow.
+type connection struct{ from, to netip.AddrPort }
+
+func connectionOf(r *flow.Record) connection {
+	return connection{netip.AddrPortFrom(r.Source, r.SourcePort), netip.AddrPortFrom(r.Destination, r.DestinationPort)}
+}
+
+// describeUnusual sets Unusual and what is known of its senders.
+func (c *comparison) describeUnusual(h *Health) {
+	var total, tcp, limited, recurring float64
+	networks := map[netip.Prefix]float64{}
+	hosts := map[netip.Addr]float64{}
+	seen := map[connection]bool{}
+	for i := range c.current.Records {
+		r := &c.current.Records[i]
+		rate := c.rateOf(r, c.current.To.Sub(c.current.From)).Times(c.grown[c.classOf(r)] * c.policers.passes(r))
+		load := rate.Wire()
+		if load == 0 {
+			continue
+		}
+		h.Unusual = h.Unusual.Plus(rate)
+		total += load
+		networks[providerNetwork(r.Source)] += load
+		hosts[r.Destination] += load
+		if hosts[r.Destination] > hosts[h.Host] {
+			h.Host = r.Destination
+		}
+		if r.Protocol == protocolTCP {
+			tcp += load
+		}
+		if n := c.policers.ruleFor(r); n >= 0 && Limits(c.policers.rules[n]) {
+			limited += load
+		}
+		if seen[connectionOf(r)] || r.Packets > 1 {
+			recurring += load
+		}
+		seen[connectionOf(r)] = true
+	}
+	var fromFew float64
+	ascending := slices.Sorted(maps.Values(networks))
+	for _, load := range ascending[max(len(ascending)-fewNetworks, 0):] {
+		fromFew += load
+	}
+	most := func(load float64) bool { return load > total/2 }
+	bulk := h.Unusual.Bits > 8*bulkLength*h.Unusual.Packets
+	h.TCP = most(tcp)
+	h.Transfer = bulk && most(fromFew) && (h.TCP || most(recurring))
+	h.Limited = most(limited)
+	h.Spread = !most(hosts[h.Host])
+}
+
+// providerNetwork is the /16 or /32 of an address, the size of a typical allocation.
+func providerNetwork(a netip.Addr) netip.Prefix {
+	if a.Is4() {
+		return netip.PrefixFrom(a, 16).Masked()
+	}
+	return netip.PrefixFrom(a, 32).Masked()
+}
+
+// left is Health.Left for some destinations. Only classes that have not grown can tell, and no handshakes: failing clients repeat those.
+func (c *comparison) left(to []netip.Prefix) float64 {
+	tells := func(r *flow.Record) bool {
+		k := c.classOf(r)
+		return k.protocol == protocolTCP && !k.handshake && c.grown[k] == 0 && contains(to, r.Destination)
+	}
+	var usual signature.Rate
+	var largest float64
+	connections := map[connection]float64{}
+	for i := range c.baseline.Records {
+		if r := &c.baseline.Records[i]; tells(r) {
+			rate := c.rateOf(r, c.baseline.Duration)
+			usual = usual.Plus(rate)
+			connections[connectionOf(r)] += rate.Wire()
+			largest = max(largest, connections[connectionOf(r)])
+		}
+	}
+	expected := usual.Wire() - largest // one transfer may simply have finished
+	incomplete := len(c.current.Records) == 0 || len(c.current.Silent) > 0 || c.current.Lost > flow.MaxLost
+	if incomplete || expected <= 0 {
+		return 1
+	}
+	period := c.current.To.Sub(c.current.From)
+	var load, variance, packetsPerSample float64
+	for i := range c.current.Records {
+		r := &c.current.Records[i]
+		packetsPerSample = max(packetsPerSample, float64(r.Rate)*r.Weight)
+		if tells(r) {
+			one := c.rateOf(r, period).Wire()
+			load += one
+			variance += varianceOf(r, one)
+		}
+	}
+	perSample := packetsPerSample * usual.Wire() / usual.Packets / period.Seconds()
+	unseen := counted(0).high * perSample
+	return min((load+z*math.Sqrt(variance)+unseen)/expected, 1)
+}

@@ -1,0 +1,120 @@
+package impact
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/internal/detect/signature"
+	"github.com/tidegate/tidegate/internal/flow"
+)
+
+// currentSamples shows the shape of a vector that is 1.5 % of the attack.
+const currentSamples = 3000
+
+// Suggestion is a derivation and the data behind it.
+type Suggestion struct {
+	signature.Result
+	From, To                 time.Time
+	BaselineFrom, BaselineTo time.Time // zero without a baseline
+	Notes                    []string
+	// Doubtful says that some signatures match new traffic which may be legitimate, and which overloads nothing.
+	Doubtful bool
+
+	baseline *Baseline
+}
+
+// Derive analyses the latest traffic.
+func (m *Session) Derive(ctx context.Context, req *Request, now time.Time) (*Suggestion, error) {
+	v := &req.Victim
+	end, period, err := m.observer.Latest(ctx, v, now)
+	if err != nil {
+		return nil, err
+	}
+	before, err := m.reference(ctx, v, end)
+	if err != nil {
+		return nil, err
+	}
+	longer := max(time.Minute, 5*period)
+	current, err := m.observer.Current(ctx, v, end, period, currentSamples)
+	switch {
+	case errors.Is(err, flow.ErrNoFlows):
+	case err != nil:
+		return nil, err
+	case current.Interval() > period:
+		longer = min(current.Interval(), BaselinePeriod)
+	default:
+		r, err := derive(req, before.baseline, current)
+		if err != nil {
+			return nil, err
+		}
+		sparseOrPaused := r.Verdict == signature.TooFewSamples || r.Verdict == signature.NoExcess
+		if len(req.Previous) > 0 || !sparseOrPaused {
+			return r, nil
+		}
+	}
+	current, err = m.observer.Current(ctx, v, end, longer, currentSamples)
+	if err != nil {
+		return nil, err
+	}
+	return derive(req, before.baseline, current)
+}
+
+func derive(req *Request, baseline *Baseline, current *flow.Samples) (*Suggestion, error) {
+	r := &Suggestion{From: current.From, To: current.To, baseline: baseline}
+	in := signature.Input{
+		Line: req.Line(), Routers: req.Routers, Without: req.Without, Services: req.Services, Protected: req.Protected,
+		Previous: req.Previous, Proposed: req.Proposed,
+	}
+	var err error
+	in.Current, err = req.Window(current.Records, current.To.Sub(current.From))
+	if err != nil {
+		return nil, err
+	}
+	if baseline != nil {
+		r.BaselineFrom = baseline.From
+		r.BaselineTo = baseline.To
+		in.Baseline, err = req.Window(baseline.Records, baseline.Duration)
+		if err != nil {
+			return nil, err
+		}
+		if baseline.Learned {
+			r.Notes = append(r.Notes, LearnedNote)
+		}
+	}
+	r.Result = signature.Derive(in)
+	// Somebody has called this traffic an attack, which is the reason that a doubtful discard lacks. As previous matches, the prepared
+	// ones become signatures if they spare every service.
+	if prepared := preparedDiscards(&r.Result); len(prepared) > 0 {
+		in.Previous = slices.Concat(r.Matches(), prepared)
+		if confirmed := signature.Derive(in); confirmed.Coverage > r.Coverage {
+			r.Result = confirmed
+			r.Doubtful = true
+			r.Notes = append(r.Notes, "the rules match new traffic that may be legitimate, and that does not overload the customer")
+		}
+	}
+	if r.Verdict == signature.Separable && len(in.Baseline.Samples) == 0 {
+		r.Notes = append(r.Notes, "no traffic from before the attack was seen: common services are assumed and spared, others may be hit")
+	}
+	if r.Verdict == signature.Separable && r.Flooded {
+		r.Notes = append(r.Notes, fmt.Sprintf("%.0f %% of the attack cannot be separated from legitimate traffic", 100*(1-r.Coverage)))
+	}
+	if len(current.Duplicates) > 0 {
+		r.Notes = append(r.Notes, flow.DuplicatesNote(current.Duplicates))
+	}
+	return r, nil
+}
+
+// preparedDiscards returns the matches that would stop doubtful traffic.
+func preparedDiscards(r *signature.Result) []flowspec.Match {
+	if r.Rest != nil {
+		r = r.Rest
+	}
+	if r.Verdict != signature.Doubtful || len(r.Proposals) == 0 || r.Proposals[0].Limit > 0 {
+		return nil
+	}
+	return r.Proposals[0].Matches
+}

@@ -1,0 +1,81 @@
+package impact
+
+import (
+	"fmt"
+	"net/netip"
+	"strings"
+
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/internal/detect/signature"
+	"github.com/tidegate/tidegate/internal/format"
+	"github.com/tidegate/tidegate/policy/attack"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
+)
+
+// SignalSignatures returns the signatures as a signal carries them.
+func (r *Suggestion) SignalSignatures() (out []attack.Signature) {
+	for _, s := range r.Signatures {
+		out = append(out, attack.Signature{
+			Match: s.Match, AttackShare: s.Share, LegitimateShare: s.ServiceShare, Measured: true, LegitimateBitsPerSecond: s.Legitimate.Bits,
+		})
+	}
+	return out
+}
+
+// Proto returns the result with the commands that start its rules.
+func (r *Suggestion) Proto(targets []netip.Prefix) *pb.Suggestion {
+	out := &pb.Suggestion{
+		Verdict: string(r.Verdict), Explanation: r.Explanation, Notes: r.Notes, From: timestamppb.New(r.From), To: timestamppb.New(r.To),
+		ExcessBitsPerSecond: r.Excess.Bits, BaselineBitsPerSecond: r.Baseline.Bits,
+	}
+	if !r.BaselineFrom.IsZero() {
+		out.BaselineFrom, out.BaselineTo = timestamppb.New(r.BaselineFrom), timestamppb.New(r.BaselineTo)
+	}
+	var texts []string
+	for _, t := range targets {
+		texts = append(texts, t.String())
+	}
+	for _, s := range r.Signatures {
+		matches, why := attack.Signature{Match: s.Match}.Matches()
+		if why.Code != "" {
+			out.Notes = append(out.Notes, why.Text)
+			continue
+		}
+		rule := &pb.SuggestedRule{
+			AttackShare: s.Share, AttackBitsPerSecond: s.Attack.Bits, LegitimateShare: s.ServiceShare, LegitimateBitsPerSecond: s.Legitimate.Bits,
+		}
+		for _, m := range matches {
+			rule.Matches = append(rule.Matches, m.String())
+			out.Commands = append(out.Commands, command(texts, m, 0))
+		}
+		out.Rules = append(out.Rules, rule)
+	}
+	if r.Doubtful {
+		out.Verdict = string(signature.Doubtful)
+	}
+	proposals := r.Proposals
+	if r.Rest != nil {
+		proposals = r.Rest.Proposals
+	}
+	for _, p := range proposals {
+		option := &pb.SuggestedOption{LimitBitsPerSecond: p.Limit, DeliveredWith: p.With, DeliveredWithout: p.Without, LegitimateShare: p.ServiceShare}
+		for _, m := range p.Matches {
+			option.Matches = append(option.Matches, m.String())
+			option.Commands = append(option.Commands, command(texts, m, p.Limit/float64(len(p.Matches))))
+		}
+		out.Options = append(out.Options, option)
+	}
+	return out
+}
+
+// command starts a rule that passes so many bits per second.
+func command(targets []string, m flowspec.Match, limit float64) string {
+	action := "--discard"
+	if limit > 0 {
+		action = "--rate " + format.Rate(limit)
+	}
+	// Single quotes, because an interactive shell expands the ! of TCP flags.
+	return fmt.Sprintf("tidegate mitigation start --target %s --match '%s' %s --reason 'suggested signature'", strings.Join(targets, ","), m, action)
+}

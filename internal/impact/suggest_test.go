@@ -1,0 +1,181 @@
+package impact_test
+
+import (
+	"context"
+	"encoding/binary"
+	"errors"
+	"math"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/tidegate/tidegate/bgp/filter"
+	"github.com/tidegate/tidegate/internal/detect/signature"
+	"github.com/tidegate/tidegate/internal/flow"
+	"github.com/tidegate/tidegate/internal/impact"
+	"github.com/tidegate/tidegate/internal/lab/sim"
+)
+
+func victim() *impact.Request {
+	return &impact.Request{Victim: impact.Victim{Targets: []netip.Prefix{netip.MustParsePrefix("203.0.113.9/32")}, Capacity: 1e9}}
+}
+
+// attacked returns a store in which a reflection begins at second 0.
+func flooded(since int) *sim.Store {
+	return &sim.Store{Since: at(since), Streams: sim.OfficeWith(at(0), sim.Reflection())}
+}
+
+type samplerFunc func(context.Context, flow.SampleQuery) (*flow.Samples, error)
+
+func (f samplerFunc) Sample(ctx context.Context, q flow.SampleQuery) (*flow.Samples, error) {
+	return f(ctx, q)
+}
+
+func wantDefended(t *testing.T, r *impact.Suggestion, err error, packets float64) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+	flood, target := sim.Reflection(), victim().Targets[0]
+	if flood.Matched(target, r.Matches()) < 0.95 || math.Abs(r.Excess.Packets/packets-1) > 0.15 {
+		t.Errorf("the attack is not stopped, or its rate is wrong: %+v", r)
+	}
+	for _, s := range sim.Office() {
+		if s.Matched(target, r.Matches()) > 0.05 {
+			t.Errorf("%v hits %s", r.Matches(), s.Name)
+		}
+	}
+}
+
+func TestDerive(t *testing.T) {
+	during := func(floods func(second float64) bool) *sim.Store {
+		s := flooded(-900)
+		s.Streams = func(t time.Time) []sim.Stream {
+			if floods(t.Sub(at(0)).Seconds()) {
+				return append(sim.Office(), sim.Reflection())
+			}
+			return sim.Office()
+		}
+		return s
+	}
+	lagging := samplerFunc(func(ctx context.Context, q flow.SampleQuery) (*flow.Samples, error) {
+		if q.To.After(at(30)) {
+			q.To = at(30)
+		}
+		return flooded(-600).Sample(ctx, q)
+	})
+	for name, row := range map[string]struct {
+		store         flow.Sampler
+		reported, now time.Time
+		packets       float64
+	}{
+		"seconds into the attack":       {flooded(-120), at(3), at(3), 350e3},
+		"reported five minutes late":    {flooded(-900), at(300), at(300), 350e3},
+		"not reported":                  {flooded(-900), time.Time{}, at(90), 350e3},
+		"running for hours":             {flooded(-900), at(5), at(9000), 350e3},
+		"the store lags":                {lagging, at(5), at(280), 350e3},
+		"an earlier flood":              {during(func(s float64) bool { return s >= 0 || s > -400 && s < -300 }), at(2), at(20), 350e3},
+		"in a pause between two pulses": {during(func(s float64) bool { return s >= 0 && s < 20 }), at(2), at(40), 175e3},
+	} {
+		t.Run(name, func(t *testing.T) {
+			v := victim()
+			v.Reported = row.reported
+			r, err := impact.NewSession(row.store).Derive(t.Context(), v, row.now)
+			wantDefended(t, r, err, row.packets)
+		})
+	}
+}
+
+func TestNoRuleWithoutEvidence(t *testing.T) {
+	for since, want := range map[int]signature.Verdict{95: signature.NoBaseline, 20: signature.NoExcess} {
+		store := &sim.Store{Since: at(since), Streams: sim.OfficeWith(at(0), sim.Stream{PPS: 50e3, Protocol: 17, To: sim.Values{{5000}}, Size: sim.Values{{900}}})}
+		r, err := impact.NewSession(store).Derive(t.Context(), victim(), at(100))
+		if err != nil || r.Verdict != want {
+			t.Errorf("the store began %d s into the attack: %+v, %v", since, r, err)
+		}
+	}
+	unscaled := samplerFunc(func(_ context.Context, q flow.SampleQuery) (*flow.Samples, error) {
+		return &flow.Samples{From: q.From, To: q.To, Records: []flow.Record{{Time: q.From, Packets: 1e6, Bytes: 1e9, Weight: 1}}}, nil
+	})
+	if _, err := impact.NewSession(unscaled).Derive(t.Context(), victim(), at(0)); !errors.Is(err, impact.ErrUnknownRate) {
+		t.Errorf("without a sampling rate: %v", err)
+	}
+}
+
+// captureOf writes the samples of some seconds as a pcap file.
+func captureOf(t *testing.T, from, to int, link uint32) string {
+	t.Helper()
+	s, err := flooded(-900).Sample(t.Context(), flow.SampleQuery{From: at(from), To: at(to), Targets: victim().Targets, Limit: flow.MaxSamples})
+	if err != nil {
+		t.Fatal(err)
+	}
+	var b []byte
+	words := func(all ...uint32) {
+		for _, w := range all {
+			b = binary.LittleEndian.AppendUint32(b, w)
+		}
+	}
+	words(0xa1b2c3d4, 4<<16|2, 0, 0, 128, link)
+	for _, r := range s.Records {
+		frame := sim.Frame(sim.Flow{
+			Source: r.Source, Destination: r.Destination, Protocol: r.Protocol, TCPFlags: r.TCPFlags, SourcePort: r.SourcePort, DestinationPort: r.DestinationPort,
+		}, 0)
+		binary.BigEndian.PutUint16(frame[16:], uint16(r.Bytes))
+		words(uint32(r.Time.Unix()), 0, uint32(len(frame)), uint32(r.Bytes)+14)
+		b = append(b, frame...)
+	}
+	path := filepath.Join(t.TempDir(), "test.pcap")
+	if err := os.WriteFile(path, b, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	return path
+}
+
+func TestFromCapture(t *testing.T) {
+	flood := captureOf(t, 0, 10, 1)
+	for _, row := range []struct {
+		path, baseline string
+		warns          bool
+	}{{captureOf(t, -120, 10, 1), "", false}, {flood, captureOf(t, -200, -80, 1), false}, {flood, "", true}} {
+		r, err := impact.SuggestFromCapture(victim(), row.path, row.baseline)
+		wantDefended(t, r, err, 175)
+		if slices.ContainsFunc(r.Notes, func(n string) bool { return strings.Contains(n, "--baseline") }) != row.warns {
+			t.Errorf("%+v: notes %q", row, r.Notes)
+		}
+	}
+	for path, want := range map[string]string{captureOf(t, 0, 2, 178): "link type 178", captureOf(t, 0, 1, 1): "same timestamp", flood + "x": "no such file"} {
+		if _, err := impact.SuggestFromCapture(victim(), path, ""); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("got %v, want %q", err, want)
+		}
+	}
+}
+
+// Traffic that may be legitimate, and fits the line, gets rules too: somebody has asked for them. The verdict says that it is doubtful.
+func TestDoubtfulTraffic(t *testing.T) {
+	tunnels := sim.Stream{PPS: 30e3, Protocol: 47, Size: sim.Values{{900, 1400}}, Sources: 300}
+	store := &sim.Store{Since: at(-300), Streams: sim.OfficeWith(at(0), tunnels)}
+	r, err := impact.NewSession(store).Derive(t.Context(), victim(), at(30))
+	if err != nil {
+		t.Fatal(err)
+	}
+	got := r.Proto(victim().Targets)
+	if tunnels.Matched(victim().Targets[0], r.Matches()) < 0.95 || got.GetVerdict() != "doubtful" || len(got.GetCommands()) == 0 {
+		t.Errorf("%v", got)
+	}
+}
+
+// For a link there are access lists and the traffic that they spare, and nothing that would start a rule.
+func TestLink(t *testing.T) {
+	req := victim()
+	req.Without = filter.Lacking()
+	r, err := impact.NewSession(flooded(-300)).Derive(t.Context(), req, at(30))
+	wantDefended(t, r, err, 350e3)
+	got, part := r.LinkProto(req)
+	if len(got.GetCommands())+len(got.GetOptions()) > 0 || len(got.GetLegitimate()) == 0 || filter.PrintAttack(filter.Junos, part) == "" {
+		t.Errorf("%v with %v", part, got)
+	}
+}

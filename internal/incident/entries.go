@@ -1,0 +1,144 @@
+package incident
+
+import (
+	"bytes"
+	"cmp"
+	"slices"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
+)
+
+// adoptAfter is how much longer another node must have followed something before its record replaces the one in memory.
+// Nodes that were all running differ by seconds.
+const adoptAfter = 20 * time.Second
+
+// Entry wraps an incident for the history.
+func Entry(in *pb.Incident) *pb.HistoryEntry {
+	return &pb.HistoryEntry{Entry: &pb.HistoryEntry_Incident{Incident: in}}
+}
+
+// saved returns the incident as it is stored: as if it ended now, which is all that is known after a crash.
+func (r *record) saved() *pb.Incident {
+	out := r.whole()
+	out.Sources = r.sources.proto()
+	setEnded(out, r.seen)
+	for _, a := range out.GetAttacks() {
+		a.Ended = cmp.Or(a.GetEnded(), out.GetEnded())
+	}
+	return out
+}
+
+// Unsaved returns the incidents that began, ended or were marked since the last call, and with all, whatever else has changed.
+func (store *Store) Unsaved(all bool) []*pb.HistoryEntry {
+	var out []*pb.HistoryEntry
+	if all {
+		out = store.histories.unsaved()
+	}
+	store.incidents.mu.Lock()
+	defer store.incidents.mu.Unlock()
+	for _, in := range store.incidents.retired {
+		out = append(out, Entry(in))
+	}
+	store.incidents.retired = nil
+	for _, r := range store.incidents.open {
+		if r.urgent || all && r.changed {
+			out = append(out, Entry(r.saved()))
+			r.urgent = false
+			r.changed = false
+		}
+	}
+	return out
+}
+
+// Resume continues a saved entry, from this node's disk or from another node, if it is recent and more complete than that in memory.
+func (store *Store) Resume(entry *pb.HistoryEntry, now time.Time) {
+	if h := entry.GetMitigation(); h != nil {
+		store.histories.resume(h, now)
+	}
+	in := entry.GetIncident()
+	if in == nil || now.Sub(in.GetEnded().AsTime()) > ResumeWithin {
+		return
+	}
+	store.incidents.mu.Lock()
+	defer store.incidents.mu.Unlock()
+	k := subjectOf(in)
+	switch own := store.incidents.open[k]; {
+	case own == nil:
+		store.incidents.open[k] = recordFrom(proto.CloneOf(in))
+	case own.brief.GetId() != in.GetId():
+	case in.GetFollowed().AsDuration() > own.brief.GetFollowed().AsDuration()+adoptAfter:
+		adopted := recordFrom(mergeIncidents(own.saved(), in))
+		adopted.brief.Ended = own.brief.GetEnded()
+		adopted.brief.Need = own.brief.GetNeed()
+		store.incidents.open[k] = adopted
+	default:
+		own.mark(in.GetMark())
+	}
+}
+
+// MergeEntries combines two records of the same incident or mitigation. The order does not matter, so all nodes converge.
+func MergeEntries(a, b *pb.HistoryEntry) *pb.HistoryEntry {
+	if a.GetIncident() != nil {
+		return Entry(mergeIncidents(a.GetIncident(), b.GetIncident()))
+	}
+	peak := func(e *pb.HistoryEntry) float64 {
+		return e.GetMitigation().GetTraffic().GetSummary().GetPeakBitsPerSecond()
+	}
+	if cmp.Or(cmp.Compare(a.GetMitigation().GetSteps(), b.GetMitigation().GetSteps()), cmp.Compare(peak(a), peak(b)), compareBytes(a, b)) < 0 {
+		return b
+	}
+	return a
+}
+
+// mergeIncidents keeps the more complete record, with the extremes and the later mark of both.
+func mergeIncidents(a, b *pb.Incident) *pb.Incident {
+	both := []*pb.Incident{proto.CloneOf(a), proto.CloneOf(b)}
+	for _, in := range both {
+		in.Ended = later(a.GetEnded(), b.GetEnded())
+		in.Mark = laterMark(a.GetMark(), b.GetMark())
+		in.PeakBitsPerSecond = max(a.GetPeakBitsPerSecond(), b.GetPeakBitsPerSecond())
+		in.PeakPacketsPerSecond = max(a.GetPeakPacketsPerSecond(), b.GetPeakPacketsPerSecond())
+	}
+	return slices.MaxFunc(both, func(x, y *pb.Incident) int {
+		if order := cmp.Compare(completeness(x), completeness(y)); order != 0 {
+			return order
+		}
+		return compareBytes(x, y)
+	})
+}
+
+// completeness is the time for which a record was followed. With flow samples it counts twice, so that a node without a flow store
+// prevails only over one that has missed most of the incident.
+func completeness(in *pb.Incident) time.Duration {
+	followed := in.GetFollowed().AsDuration() + time.Second // a migrated record has no such time
+	if slices.ContainsFunc(in.GetAttacks(), func(a *pb.AttackSummary) bool { return a.GetSampled() != nil }) {
+		return 2 * followed
+	}
+	return followed
+}
+
+// compareBytes breaks a tie in the same way on every node, in favour of the message that says more.
+func compareBytes(a, b proto.Message) int {
+	x, _ := proto.MarshalOptions{Deterministic: true}.Marshal(a) // a message that cannot be encoded loses
+	y, _ := proto.MarshalOptions{Deterministic: true}.Marshal(b)
+	return cmp.Or(cmp.Compare(len(x), len(y)), bytes.Compare(x, y))
+}
+
+// later returns the later time. Nil is the earliest.
+func later(a, b *timestamppb.Timestamp) *timestamppb.Timestamp {
+	if b.AsTime().After(a.AsTime()) {
+		return b
+	}
+	return a
+}
+
+func laterMark(a, b *pb.IncidentMark) *pb.IncidentMark {
+	if cmp.Or(a.GetAt().AsTime().Compare(b.GetAt().AsTime()), compareBytes(a, b)) < 0 {
+		return b
+	}
+	return a
+}

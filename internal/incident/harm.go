@@ -1,0 +1,95 @@
+package incident
+
+import (
+	"slices"
+	"time"
+
+	"github.com/tidegate/tidegate/internal/detect/signature"
+	"github.com/tidegate/tidegate/internal/impact"
+	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/attack"
+	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/reason"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
+)
+
+const (
+	// HarmedCode is the reason of an incident whose customer the harm check finds harmed.
+	HarmedCode reason.Code = "harmed"
+	// harmCheck stands for the detector in the record of a harm that no detector reports. No certificate can have this name.
+	harmCheck = "harm check"
+)
+
+// SetHarms replaces the findings of the harm check, which are sorted by customer.
+func (store *Store) SetHarms(harms []*pb.Harm) {
+	if !slices.Equal(harms, store.Harms()) {
+		store.harms.Store(&harms)
+		store.edits.Add(1)
+	}
+}
+
+// Harms returns the customers that are harmed now. The caller must not change them.
+func (store *Store) Harms() []*pb.Harm {
+	if harms := store.harms.Load(); harms != nil {
+		return *harms
+	}
+	return nil
+}
+
+// AllRows is Rows after one more for each harm by traffic that no detector reports, which is so listed and recorded like any attack.
+// The caller must not change them.
+func (store *Store) AllRows(s *policy.State, of inventory.CustomerID, now time.Time) []Row {
+	rows := store.Rows(s, of, now)
+	var unreported []Row
+	for _, h := range store.Harms() {
+		targets := Prefixes([]string{h.GetTarget()})
+		selected := of == "" || h.GetCustomer() == string(of)
+		if !selected || len(targets) == 0 || slices.ContainsFunc(rows, func(row Row) bool { return impact.Overlap(row.Targets, targets) }) {
+			continue
+		}
+		report := &Report{
+			Key: Key{harmCheck, h.GetCustomer()}, First: h.GetSince().AsTime(), Last: now, Vector: attack.VectorUnknown,
+			Targets: targets, TargetCount: 1, Customer: inventory.CustomerID(h.GetCustomer()), Explanation: h.GetText(),
+		}
+		if targets[0].IsSingleIP() {
+			_, report.Link = whose(s, targets)
+		}
+		effect := store.Effects().OfAttack(report.Key)
+		status := Status{
+			State: Open, Why: HarmedCode.Textf("no detector reports this traffic"), Share: 1, Hit: true,
+			Effect: effect, Inbound: max(effect.Bits, 0),
+		}
+		unreported = append(unreported, Row{Listed: Listed{report, status}, Reports: []*Report{report}, Detectors: []string{harmCheck}})
+	}
+	if len(unreported) == 0 {
+		return rows
+	}
+	return append(unreported, rows...)
+}
+
+// markHarm sets Hit in the rows of harmed customers, and Harmless in those that may be legitimate and together are small for the line.
+func markHarm(s *policy.State, rows []Row, harms []*pb.Harm) {
+	harmed := map[inventory.CustomerID]bool{}
+	for _, h := range harms {
+		harmed[inventory.CustomerID(h.GetCustomer())] = true
+	}
+	loads := map[inventory.CustomerID]float64{}
+	for i := range rows {
+		row := &rows[i]
+		row.Hit = row.Hit || harmed[row.Customer]
+		row.Harmless = row.State == Observed && !row.Hit && len(row.Mitigations) == 0 && !slices.ContainsFunc(row.Reports, (*Report).alarming)
+		if row.Harmless {
+			loads[row.Customer] += signature.Rate{Bits: max(row.Peak, row.Inbound), Packets: row.Packets}.Wire()
+		}
+	}
+	for i := range rows {
+		row := &rows[i]
+		row.Harmless = row.Harmless && loads[row.Customer] < Large(s, row.Customer)
+	}
+}
+
+// alarming reports whether the detector is sure of an attack, or has seen harm.
+func (a *Report) alarming() bool {
+	mayBeLegitimate := a.Doubtful || a.Verdict.Reason.Code == reason.LegitimateSurge
+	return !mayBeLegitimate || a.Harmful || a.NeedsPerson
+}

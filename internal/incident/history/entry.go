@@ -1,0 +1,236 @@
+package history
+
+import (
+	"bytes"
+	"cmp"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"net/netip"
+	"slices"
+	"time"
+
+	bolt "go.etcd.io/bbolt"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/tidegate/tidegate/internal/incident"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
+)
+
+// batchSize is how many entries one transaction writes. It bounds memory, and the time for which readers may wait.
+const batchSize = 200
+
+func keyOf(e *pb.HistoryEntry) []byte {
+	if m := e.GetMitigation(); m != nil {
+		return mitigationKey(m.GetMitigation(), m.GetCreated().AsTime())
+	}
+	return []byte(e.GetIncident().GetId())
+}
+
+func mitigationKey(id uint64, created time.Time) []byte {
+	return fmt.Appendf(nil, "M%020d-%d", created.UnixNano(), id)
+}
+
+func isIncident(key []byte) bool { return bytes.HasPrefix(key, []byte("I")) }
+
+// afterIncidents is a key above those of all incidents, and below all others.
+const afterIncidents = "J"
+
+func endOf(e *pb.HistoryEntry) time.Time {
+	return cmp.Or(e.GetIncident().GetEnded(), e.GetMitigation().GetLast()).AsTime()
+}
+
+// index lets a query skip an entry without decoding it. It has the sequence number of the entry's last change, its end in Unix
+// seconds, the lowest and the highest address of its targets, the incident as lists show it, and a checksum.
+type index []byte
+
+// Where the fields of an index begin.
+const (
+	endedAt   = 8
+	lowestAt  = 16
+	highestAt = 32
+	briefAt   = 48
+)
+
+func newIndex(sequence uint64, e *pb.HistoryEntry) (index, error) {
+	out := make([]byte, briefAt)
+	binary.BigEndian.PutUint64(out, sequence)
+	binary.BigEndian.PutUint64(out[endedAt:], uint64(endOf(e).Unix()))
+	for i, target := range targetsOf(e.GetIncident()) {
+		lowest, highest := bounds(target)
+		if i == 0 || bytes.Compare(lowest, out[lowestAt:highestAt]) < 0 {
+			copy(out[lowestAt:], lowest)
+		}
+		if bytes.Compare(highest, out[highestAt:]) > 0 {
+			copy(out[highestAt:], highest)
+		}
+	}
+	out, err := proto.MarshalOptions{}.MarshalAppend(out, briefOf(e.GetIncident()))
+	return seal(out), err
+}
+
+func targetsOf(in *pb.Incident) []netip.Prefix { return incident.Prefixes(in.GetTargets()) }
+
+// briefOf returns a copy of an incident as lists show it; nil for nil.
+func briefOf(in *pb.Incident) *pb.Incident {
+	brief := proto.CloneOf(in)
+	if brief != nil {
+		incident.StripDetails(brief)
+	}
+	return brief
+}
+
+// bounds returns the first and the last address of a prefix, in 16 bytes each.
+func bounds(p netip.Prefix) (lowest, highest []byte) {
+	first := p.Masked().Addr().As16()
+	last := first
+	for bit := range p.Addr().BitLen() - p.Bits() {
+		last[len(last)-1-bit/8] |= 1 << (bit % 8)
+	}
+	return first[:], last[:]
+}
+
+func (x index) sequence() []byte { return x[:endedAt] }
+
+func (x index) ended() time.Time { return time.Unix(int64(binary.BigEndian.Uint64(x[endedAt:])), 0) }
+
+func readEntry(tx *bolt.Tx, key []byte, withSources bool) (*pb.HistoryEntry, error) {
+	e := &pb.HistoryEntry{}
+	if err := getMessage(tx, entriesBucket, key, e); err != nil {
+		return nil, err
+	}
+	if in := e.GetIncident(); in != nil && withSources {
+		in.Sources = &pb.SampledSources{}
+		switch err := getMessage(tx, sourcesBucket, key, in.GetSources()); {
+		case errors.Is(err, errAbsent):
+			in.Sources.Expired = true
+		case err != nil:
+			return nil, err
+		}
+	}
+	return e, nil
+}
+
+// get returns nil if there is no such entry, or if it is damaged.
+func (h *History) get(tx *bolt.Tx, key []byte, withSources bool) *pb.HistoryEntry {
+	e, err := readEntry(tx, key, withSources)
+	if err != nil && !errors.Is(err, errAbsent) {
+		h.file.damaged.Store(true)
+	}
+	return e
+}
+
+func deleteEntry(tx *bolt.Tx, key []byte) error {
+	var errs []error
+	if old := index(bucket(tx, indexBucket).Get(key)); old != nil {
+		errs = append(errs, bucket(tx, changesBucket).Delete(old.sequence()))
+	}
+	for _, name := range []string{entriesBucket, indexBucket, sourcesBucket} {
+		errs = append(errs, bucket(tx, name).Delete(key))
+	}
+	return errors.Join(errs...)
+}
+
+// writeEntry replaces an entry, which it takes over.
+func writeEntry(tx *bolt.Tx, e *pb.HistoryEntry) error {
+	key := keyOf(e)
+	if err := deleteEntry(tx, key); err != nil {
+		return err
+	}
+	if in := e.GetIncident(); in != nil {
+		if !in.GetSources().GetExpired() {
+			if err := putMessage(tx, sourcesBucket, key, in.GetSources()); err != nil {
+				return err
+			}
+		}
+		in.Sources = nil
+	}
+	sequence, err := bucket(tx, changesBucket).NextSequence()
+	if err != nil {
+		return err
+	}
+	x, err := newIndex(sequence, e)
+	return errors.Join(err, putMessage(tx, entriesBucket, key, e), bucket(tx, indexBucket).Put(key, x), bucket(tx, changesBucket).Put(x.sequence(), key))
+}
+
+// put merges entries into the file.
+func (h *History) put(entries []*pb.HistoryEntry) error {
+	for some := range slices.Chunk(entries, batchSize) {
+		if nearlyFull(h.cfg.Dir) {
+			return errDiskFull
+		}
+		err := h.file.update(func(tx *bolt.Tx) error {
+			for _, e := range some {
+				if err := h.merge(tx, proto.CloneOf(e)); err != nil {
+					return err
+				}
+			}
+			return nil
+		})
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// merge writes only if the entry adds something, so that replication comes to rest. It skips what has expired, and what it cannot store.
+func (h *History) merge(tx *bolt.Tx, e *pb.HistoryEntry) error {
+	key := keyOf(e)
+	age := h.deps.Now().Sub(endOf(e))
+	known := e.GetMitigation() != nil || isIncident(key) && len(key) <= bolt.MaxKeySize
+	if !known || age > h.cfg.Keep {
+		return nil
+	}
+	if _, err := proto.Marshal(e); err != nil {
+		h.deps.Logger.Warn("cannot encode an entry of the incident history", "entry", string(key), "error", err)
+		return nil
+	}
+	if in := e.GetIncident(); in != nil {
+		in.Sources = cmp.Or(in.GetSources(), &pb.SampledSources{})
+		if age > h.cfg.KeepSources {
+			incident.DeleteSources(in)
+		}
+	}
+	if old := h.get(tx, key, true); old != nil {
+		e = incident.MergeEntries(old, e)
+		if proto.Equal(e, old) {
+			return nil
+		}
+	}
+	return writeEntry(tx, e)
+}
+
+// Expire deletes the entries and the source addresses whose retention is over.
+func (h *History) Expire() error {
+	now := h.deps.Now()
+	h.removeOldFiles(now)
+	var due [][]byte
+	err := h.file.view(func(tx *bolt.Tx) error {
+		sources := bucket(tx, sourcesBucket)
+		for key, entry := range newestFirst(tx, indexBucket, nil) {
+			if age := now.Sub(index(entry).ended()); age > h.cfg.Keep || age > h.cfg.KeepSources && sources.Get(key) != nil {
+				due = append(due, bytes.Clone(key))
+			}
+		}
+		return nil
+	})
+	for some := range slices.Chunk(due, batchSize) {
+		if err != nil {
+			break
+		}
+		err = h.file.update(func(tx *bolt.Tx) error {
+			var errs []error
+			for _, key := range some {
+				if e := h.get(tx, key, false); e.GetIncident() == nil || now.Sub(endOf(e)) > h.cfg.Keep {
+					errs = append(errs, deleteEntry(tx, key))
+				} else {
+					incident.DeleteSources(e.GetIncident())
+					errs = append(errs, writeEntry(tx, e))
+				}
+			}
+			return errors.Join(errs...)
+		})
+	}
+	return err
+}

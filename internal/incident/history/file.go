@@ -1,0 +1,246 @@
+package history
+
+import (
+	"bytes"
+	"crypto/rand"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"hash/crc32"
+	"iter"
+	"maps"
+	"os"
+	"runtime/debug"
+	"slices"
+	"sync/atomic"
+	"syscall"
+	"time"
+
+	bolt "go.etcd.io/bbolt"
+	bolterrors "go.etcd.io/bbolt/errors"
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
+)
+
+// The buckets. The key of an incident is its ID, which begins with I and sorts by time. That of a mitigation begins with M.
+const (
+	entriesBucket = "entries" // key: a HistoryEntry without its sources
+	indexBucket   = "index"   // key: see index
+	sourcesBucket = "sources" // key: SampledSources, until the source addresses of the incident are deleted
+	changesBucket = "changes" // the sequence number of an entry's last change: its key
+	metaBucket    = "meta"
+
+	instanceKey = "instance" // random; tells other nodes that this is a new file
+	dayKey      = "day"      // incident.Store.Day
+	damagedKey  = "damaged"  // when damage was last found
+)
+
+// reservedSpace is the free disk space, in bytes, that the history leaves to the raft log.
+const reservedSpace = 64 << 20
+
+var (
+	errClosed   = errors.New("the history is not open")
+	errDamaged  = errors.New("the history is damaged")
+	errAbsent   = errors.New("there is no such entry")
+	errDiskFull = errors.New("the disk has less than 64 MiB free")
+)
+
+// file is a bbolt file whose damage cannot crash the node.
+type file struct {
+	path    string
+	db      atomic.Pointer[bolt.DB]
+	damaged atomic.Bool // the next open replaces it
+}
+
+// guard turns a panic into errDamaged. bbolt panics at a page that it cannot read, and a truncated file faults in its memory map.
+func (f *file) guard(work func() error) (err error) {
+	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
+	defer func() {
+		if cause := recover(); cause != nil {
+			f.damaged.Store(true)
+			err = fmt.Errorf("%w: %v", errDamaged, cause)
+		}
+	}()
+	return work()
+}
+
+func (f *file) view(work func(*bolt.Tx) error) error {
+	db := f.db.Load()
+	if db == nil {
+		return errClosed
+	}
+	return f.guard(func() error { return db.View(work) })
+}
+
+func (f *file) update(work func(*bolt.Tx) error) error {
+	db := f.db.Load()
+	if db == nil {
+		return errClosed
+	}
+	if f.damaged.Load() {
+		return errDamaged
+	}
+	return f.guard(func() error { return db.Update(work) })
+}
+
+// open opens the file unless it is open and sound. A damaged file is replaced by one with all that can still be read.
+func (f *file) open(now time.Time) error {
+	if f.path == "" {
+		return errClosed
+	}
+	var err error
+	if f.db.Load() == nil && !f.damaged.Load() {
+		err = f.create()
+	}
+	if !f.damaged.Load() {
+		return err
+	}
+	if err := os.Rename(f.path, f.path+damagedSuffix); err != nil {
+		return fmt.Errorf("cannot move the damaged history aside: %w", err)
+	}
+	old := &file{}
+	old.db.Store(f.db.Swap(nil))
+	old.damaged.Store(true)
+	f.damaged.Store(false)
+	err = f.create()
+	if err == nil {
+		err = errors.Join(f.noteDamage(now), f.salvage(old))
+	}
+	return errors.Join(err, old.close())
+}
+
+// damagedSuffix is added to the name of a file that was replaced.
+const damagedSuffix = ".damaged"
+
+func (f *file) noteDamage(now time.Time) error {
+	return f.update(func(tx *bolt.Tx) error { return putMessage(tx, metaBucket, []byte(damagedKey), timestamppb.New(now)) })
+}
+
+// create opens the file, and adds the buckets that it lacks.
+func (f *file) create() error {
+	err := f.guard(func() error {
+		db, err := bolt.Open(f.path, 0o600, &bolt.Options{Timeout: time.Second, FreelistType: bolt.FreelistMapType})
+		f.db.Store(db)
+		return err
+	})
+	if err != nil {
+		_, bySystem := errors.AsType[syscall.Errno](err) // such as a full disk, or a missing permission
+		f.damaged.Store(!bySystem && !errors.Is(err, bolterrors.ErrTimeout))
+		return fmt.Errorf("cannot open %q: %w", f.path, err)
+	}
+	ready := false
+	if err := f.view(func(tx *bolt.Tx) error { ready = bucket(tx, metaBucket) != nil; return nil }); err != nil || ready {
+		return err
+	}
+	err = f.update(func(tx *bolt.Tx) error {
+		for _, name := range []string{entriesBucket, indexBucket, sourcesBucket, changesBucket, metaBucket} {
+			if _, err := tx.CreateBucketIfNotExists([]byte(name)); err != nil {
+				return err
+			}
+		}
+		return bucket(tx, metaBucket).Put([]byte(instanceKey), []byte(rand.Text()))
+	})
+	if err != nil {
+		return errors.Join(err, f.close())
+	}
+	return nil
+}
+
+// salvage copies the entries of a damaged file that can still be read. Two buckets list the keys, in case one has lost pages.
+func (f *file) salvage(old *file) error {
+	keys := map[string]bool{}
+	for _, name := range []string{indexBucket, entriesBucket} {
+		_ = old.view(func(tx *bolt.Tx) error { // it fails at the damage
+			for key := range newestFirst(tx, name, nil) {
+				keys[string(key)] = true
+			}
+			return nil
+		})
+	}
+	for some := range slices.Chunk(slices.Sorted(maps.Keys(keys)), batchSize) {
+		err := f.update(func(tx *bolt.Tx) error {
+			for _, key := range some {
+				var e *pb.HistoryEntry
+				unreadable := old.view(func(from *bolt.Tx) (err error) {
+					e, err = readEntry(from, []byte(key), true)
+					return err
+				})
+				if unreadable != nil {
+					continue
+				}
+				if err := writeEntry(tx, e); err != nil {
+					return err
+				}
+			}
+			return nil
+		})
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (f *file) close() error {
+	db := f.db.Swap(nil)
+	switch {
+	case db == nil:
+		return nil
+	case f.damaged.Load():
+		go func() { _ = f.guard(db.Close) }() // not awaited: after a panic, bbolt may still hold one of its locks
+		return nil
+	default:
+		return f.guard(db.Close)
+	}
+}
+
+func bucket(tx *bolt.Tx, name string) *bolt.Bucket { return tx.Bucket([]byte(name)) }
+
+// newestFirst yields a bucket in descending order, from below a key, or from its end.
+func newestFirst(tx *bolt.Tx, name string, below []byte) iter.Seq2[[]byte, []byte] {
+	return func(yield func(key, value []byte) bool) {
+		c := bucket(tx, name).Cursor()
+		key, value := c.Last()
+		if below != nil && bytes.Compare(key, below) >= 0 {
+			c.Seek(below)
+			key, value = c.Prev()
+		}
+		for key != nil && yield(key, value) {
+			key, value = c.Prev()
+		}
+	}
+}
+
+// seal appends a checksum: bbolt has none for values.
+func seal(data []byte) []byte { return binary.BigEndian.AppendUint32(data, crc32.ChecksumIEEE(data)) }
+
+// unseal returns a value without its checksum.
+func unseal(value []byte) ([]byte, error) {
+	n := len(value) - crc32.Size
+	if n < 0 || binary.BigEndian.Uint32(value[n:]) != crc32.ChecksumIEEE(value[:n]) {
+		return nil, errDamaged
+	}
+	return value[:n], nil
+}
+
+func putMessage(tx *bolt.Tx, name string, key []byte, m proto.Message) error {
+	data, err := proto.Marshal(m)
+	if err != nil {
+		return err
+	}
+	return bucket(tx, name).Put(key, seal(data))
+}
+
+func getMessage(tx *bolt.Tx, name string, key []byte, into proto.Message) error {
+	value := bucket(tx, name).Get(key)
+	if value == nil {
+		return errAbsent
+	}
+	data, err := unseal(value)
+	if err != nil {
+		return err
+	}
+	return proto.Unmarshal(data, into)
+}

@@ -1,0 +1,300 @@
+package history
+
+import (
+	"bytes"
+	"encoding/base64"
+	"errors"
+	"fmt"
+	"hash/crc32"
+	"log/slog"
+	"math"
+	"math/rand/v2"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"runtime"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/google/go-cmp/cmp"
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/testing/protocmp"
+	"google.golang.org/protobuf/types/known/durationpb"
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/tidegate/tidegate/internal/incident"
+	"github.com/tidegate/tidegate/policy"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
+)
+
+const day = 24 * time.Hour
+
+var today = time.Date(2027, 1, 2, 3, 0, 0, 0, time.UTC)
+
+func open(t testing.TB, dir string, now time.Time) *History {
+	h := New(Config{Dir: dir}, Deps{Incidents: incident.New(incident.Config{}), Now: func() time.Time { return now }, Logger: slog.New(slog.DiscardHandler)})
+	h.Open()
+	t.Cleanup(func() { must(t, h.Close()) })
+	return h
+}
+
+func must(t testing.TB, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+const attacker = "192.0.2.66"
+
+// past returns the nth incident, which ended some time ago. There are 200 customers.
+func past(n int, ago time.Duration) *pb.Incident {
+	began := today.Add(-ago - time.Minute)
+	return &pb.Incident{
+		Id: fmt.Sprintf("%s-%08x", began.Format("I20060102-150405"), n), Kind: pb.IncidentKind_INCIDENT_KIND_ATTACK,
+		Customer: fmt.Sprint("c", n%200), Targets: []string{fmt.Sprintf("198.18.%d.%d/32", n%200, n%7)},
+		Vectors: []string{[]string{"udp_flood", "syn_flood", "ntp_amplification"}[n%3]},
+		Began:   timestamppb.New(began), Ended: timestamppb.New(today.Add(-ago)), Why: "M1 discards src " + attacker + "/32",
+		Sources: &pb.SampledSources{Sources: []*pb.SampledSource{{Address: attacker}}},
+		Attacks: []*pb.AttackSummary{{
+			Attack:      &pb.Attack{Explanation: strings.Repeat("x", 500)},
+			Composition: []*pb.Breakdown{{Dimension: "source", Parts: []*pb.TrafficPart{{Value: attacker}}}},
+		}},
+	}
+}
+
+// fill saves n incidents, spread over a period, and returns them, the latest first.
+func fill(t testing.TB, h *History, n int, period time.Duration) []*pb.Incident {
+	var all []*pb.Incident
+	var entries []*pb.HistoryEntry
+	for i := range n {
+		all = append(all, past(i, time.Hour+period/time.Duration(n)*time.Duration(i)))
+		entries = append(entries, incident.Entry(all[i]))
+	}
+	must(t, h.put(entries))
+	return all
+}
+
+func ids(all []*pb.Incident) (out []string) {
+	for _, in := range all {
+		out = append(out, in.GetId())
+	}
+	return out
+}
+
+func everything(h *History) (out []*pb.Incident) {
+	for _, brief := range h.List(Filter{}, math.MaxInt) {
+		out = append(out, h.Incident(brief.GetId(), true))
+	}
+	return out
+}
+
+func same(t *testing.T, want, got []*pb.Incident) {
+	t.Helper()
+	if !slices.EqualFunc(want, got, func(a, b *pb.Incident) bool { return proto.Equal(a, b) }) {
+		t.Errorf("(-want +got):\n%s", cmp.Diff(want, got, protocmp.Transform()))
+	}
+}
+
+// pull returns how many entries were sent.
+func pull(t *testing.T, to, from *History) (sent int) {
+	t.Helper()
+	for more := true; more; {
+		var err error
+		more, err = to.Pull("other", func(cursor []byte) (*pb.SyncHistoryResponse, error) {
+			r, err := from.Changes(cursor)
+			sent += len(r.GetEntries())
+			return r, err
+		})
+		must(t, err)
+	}
+	return sent
+}
+
+// Pages through the index give what a plain scan gives.
+func TestListAgreesWithAScan(t *testing.T) {
+	h := open(t, t.TempDir(), today)
+	all := fill(t, h, 1000, 390*day)
+	for _, f := range []Filter{
+		{},
+		{Customer: "c1"},
+		{Vector: "syn_flood", Since: today.Add(-90 * day), Until: today.Add(-60 * day)},
+		{Target: netip.MustParsePrefix("198.18.3.3/32")},
+		{Target: netip.MustParsePrefix("198.18.8.0/21")},
+	} {
+		want := ids(slices.DeleteFunc(slices.Clone(all), func(in *pb.Incident) bool { return !f.selects(in) }))
+		var got []string
+		for page := h.List(f, 7); len(page) > 0; page = h.List(f, 7) {
+			got = append(got, ids(page)...)
+			f.Before = got[len(got)-1]
+		}
+		if diff := cmp.Diff(want, got); diff != "" || len(want) == 0 {
+			t.Errorf("%+v (-want +got):\n%s", f, diff)
+		}
+	}
+}
+
+func TestRetention(t *testing.T) {
+	dir := t.TempDir()
+	h := open(t, dir, today)
+	in := fill(t, h, 1, 0)[0]
+	for _, row := range []struct {
+		days          time.Duration
+		kept, sources bool
+	}{{29, true, true}, {30, true, false}, {399, true, false}, {400, false, false}} {
+		must(t, h.Close())
+		h = open(t, dir, today.Add(row.days*day))
+		must(t, h.Expire())
+		must(t, h.put([]*pb.HistoryEntry{incident.Entry(in)})) // from a node that was down, or from a backup
+		got := h.Incident(in.GetId(), true)
+		if (got != nil) != row.kept || strings.Contains(got.String(), attacker) != row.sources || (len(h.Missing(in.GetEnded().AsTime())) == 0) != row.kept {
+			t.Errorf("after %d days: %v", row.days, got)
+		}
+	}
+}
+
+func TestNodesConverge(t *testing.T) {
+	a := open(t, t.TempDir(), today)
+	b := open(t, t.TempDir(), today)
+	want := fill(t, a, 2000, 20*day) // more than one response
+	want[0].Followed = durationpb.New(time.Hour)
+	must(t, b.put([]*pb.HistoryEntry{incident.Entry(want[0])}))
+	want[0].Mark = &pb.IncidentMark{NotAnAttack: true, At: timestamppb.New(today)}
+	must(t, a.Mark(want[0].GetId(), want[0].GetMark()))
+	for range 2 {
+		pull(t, b, a)
+		pull(t, a, b)
+	}
+	same(t, want, everything(a))
+	same(t, want, everything(b))
+	if sent := pull(t, a, b) + pull(t, b, a); sent > 0 {
+		t.Errorf("%d entries are still sent", sent)
+	}
+
+	replaced := open(t, t.TempDir(), today)
+	want = append(want, past(0, 25*day))
+	must(t, replaced.put([]*pb.HistoryEntry{incident.Entry(want[len(want)-1])}))
+	pull(t, a, replaced) // with the cursor of the node that it replaces
+	pull(t, replaced, a)
+	same(t, want, everything(a))
+	same(t, want, everything(replaced))
+}
+
+func TestExportAndImport(t *testing.T) {
+	h := open(t, t.TempDir(), today)
+	want := fill(t, h, 450, 20*day)
+	var whole, cut bytes.Buffer
+	must(t, errors.Join(h.Export(&whole, math.MaxInt), h.Export(&cut, 1)))
+	if n, complete, err := Count(bytes.NewReader(whole.Bytes())); n != len(want) || !complete || err != nil {
+		t.Errorf("the whole export has %d incidents, complete: %v, %v", n, complete, err)
+	}
+	if _, complete, err := Count(&cut); complete || err != nil {
+		t.Errorf("an export beyond its limit passes for complete: %v", err)
+	}
+	restored := open(t, t.TempDir(), today)
+	if restored.Import(bytes.NewReader(whole.Bytes()[:whole.Len()/2])) == nil {
+		t.Error("half an export is accepted")
+	}
+	must(t, restored.Import(&whole))
+	same(t, want, everything(restored))
+}
+
+// Whatever happens to the file, the node goes on, says what is missing, and gets it back from another node.
+func TestDamagedFile(t *testing.T) {
+	const page = 4096
+	sound := open(t, t.TempDir(), today)
+	want := fill(t, sound, 60, 20*day)
+	data, err := os.ReadFile(sound.file.path)
+	must(t, err)
+	data = data[:(len(bytes.TrimRight(data, "\x00"))/page+1)*page]
+	damages := map[string][]byte{
+		"no database": []byte("hello"), "cut short": data[:3*page], "cut in half": data[:len(data)/2],
+		"a changed byte": bytes.Replace(data, []byte("xxx"), []byte("xyx"), 1),
+	}
+	random := rand.NewChaCha8([32]byte{})
+	for at := 2 * page; at < len(data); at += page {
+		garbled := bytes.Clone(data)
+		_, _ = random.Read(garbled[at : at+page]) // it never fails
+		damages[fmt.Sprint("page ", at/page)] = garbled
+	}
+	for name, content := range damages {
+		t.Run(name, func(t *testing.T) {
+			dir := t.TempDir()
+			must(t, os.WriteFile(filepath.Join(dir, FileName), content, 0o600))
+			h := open(t, dir, today)
+			everything(h)
+			h.Save(true)
+			h.Save(true)
+			left := len(everything(h))
+			if left < len(want) && len(h.Missing(time.Time{})) == 0 || name == "a changed byte" && left != len(want)-1 {
+				t.Errorf("%d of %d incidents are left, and it says %q", left, len(want), h.Missing(time.Time{}))
+			}
+			pull(t, h, sound)
+			same(t, want, everything(h))
+		})
+	}
+}
+
+func TestUnwritableDisk(t *testing.T) {
+	dir := filepath.Join(t.TempDir(), "not yet")
+	h := open(t, dir, today)
+	in := past(0, time.Minute)
+	h.deps.Incidents.Resume(incident.Entry(in), today)
+	h.deps.Incidents.Tick(policy.NewState(), true, today.Add(time.Hour)) // it leaves the store
+	h.Save(false)
+	if len(everything(h)) != 1 || !h.Failing() || len(h.Missing(today)) == 0 {
+		t.Errorf("without a disk: %v, missing %q", everything(h), h.Missing(today))
+	}
+	must(t, os.Mkdir(dir, 0o700))
+	must(t, h.Close())
+	if h = open(t, dir, today); h.Incident(in.GetId(), false) == nil || len(h.Missing(today)) > 0 {
+		t.Errorf("it was not saved once the disk was back: %q", h.Missing(today))
+	}
+}
+
+func FuzzOldFiles(f *testing.F) {
+	f.Add([]byte(`{"History":{"Mitigation":1,"Created":"2027-01-02T03:00:00Z","First":179885880,"Last":179885880,"Width":1,"Points":"AAMAAwADAAM="}}`))
+	f.Add([]byte(`{"Day":[{"Step":5986980,"Arrives":1,"Arrived":1}]}`))
+	summary, err := proto.Marshal(&pb.AttackSummary{Attack: &pb.Attack{Targets: []string{"::/0"}, LastReported: timestamppb.New(today)}})
+	must(f, err)
+	f.Add(summary)
+	f.Fuzz(func(t *testing.T, content []byte) {
+		h := New(Config{}, Deps{Incidents: incident.New(incident.Config{})})
+		sum := crc32.ChecksumIEEE(content)
+		mitigations, _ := h.readTraffic(fmt.Appendf(nil, "%08x %s\n", sum, content))
+		incidents, _ := readSummaries(fmt.Appendf(nil, "%08x %s\n", sum, base64.StdEncoding.EncodeToString(content)))
+		for _, e := range slices.Concat(mitigations, incidents) {
+			h.deps.Incidents.Resume(e, today)
+			if _, err := newIndex(1, e); err != nil {
+				t.Error(err)
+			}
+		}
+		h.deps.Incidents.Tick(policy.NewState(), true, today)
+	})
+}
+
+// BenchmarkList filters 100,000 incidents, and reports the heap that remains with the history open.
+func BenchmarkList(b *testing.B) {
+	h := open(b, b.TempDir(), today)
+	fill(b, h, 100_000, 390*day)
+	for name, f := range map[string]Filter{
+		"customer":     {Customer: "c77"},
+		"target":       {Target: netip.MustParsePrefix("198.18.3.3/32")},
+		"oldest month": {Vector: "syn_flood", Until: today.Add(-360 * day)},
+		"all decoded":  {Until: today.Add(-389 * day)},
+	} {
+		b.Run(name, func(b *testing.B) {
+			for b.Loop() {
+				if len(h.List(f, 1000)) == 0 {
+					b.Fatal("nothing is found")
+				}
+			}
+			var memory runtime.MemStats
+			runtime.GC()
+			runtime.ReadMemStats(&memory)
+			b.ReportMetric(float64(memory.HeapAlloc)/1e6, "MB-heap")
+		})
+	}
+}

@@ -1,0 +1,211 @@
+package history
+
+import (
+	"bytes"
+	"encoding/base64"
+	"encoding/binary"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"hash/crc32"
+	"io"
+	"io/fs"
+	"math"
+	"os"
+	"path/filepath"
+	"time"
+
+	bolt "go.etcd.io/bbolt"
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/durationpb"
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/tidegate/tidegate/internal/incident"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
+)
+
+// The files of older versions. Each line has the CRC-32 of its content, a space, and the content.
+const (
+	summariesFile = "attack-summaries" // an AttackSummary in base64; the checksum is of the decoded bytes
+	trafficFile   = "traffic-history"  // an oldLine in JSON
+
+	// oldFilesKept is how long they stay for a downgrade: as long as older versions keep their content. They hold source addresses.
+	oldFilesKept = 7 * 24 * time.Hour
+	// maxOldFile bounds what is read of each, in bytes. Older versions wrote at most 20 MB.
+	maxOldFile = 64 << 20
+)
+
+// oldLine is a line of trafficFile. The names of its fields are the format. A negative figure is unknown.
+type oldLine struct {
+	History *oldHistory
+	Day     []struct {
+		Step              int64 // in units of incident.LongStep since 1970
+		Arrives, Through  float64
+		Arrived, Measured float64 // how many points each of the two sums has
+	}
+}
+
+type oldHistory struct {
+	Mitigation                        uint64
+	Created, PeakAt                   time.Time
+	PeakBits, PeakPackets             float64
+	Arrived, Passed, Sampled, Matched float64
+	Lost, ServiceLost, Doubtful       float64
+	Estimated                         bool
+	Service                           string
+	Leaked, Harmed                    time.Duration
+	First, Last, Width                uint32 // in units of incident.Step since 1970
+	Points                            []byte // four figures of two bytes for each point
+}
+
+// migrate merges the files of older versions into the history, once for each time that an older version has written them.
+func (h *History) migrate() {
+	readers := map[string]func([]byte) ([]*pb.HistoryEntry, int){summariesFile: readSummaries, trafficFile: h.readTraffic}
+	for name, read := range readers {
+		info, err := os.Stat(filepath.Join(h.cfg.Dir, name))
+		if err != nil || h.migrated(info) {
+			continue
+		}
+		if err := h.migrateFile(info, read); err != nil {
+			h.deps.Logger.Warn("cannot migrate the history of an older version; the next start tries again", "file", name, "error", err)
+		}
+	}
+}
+
+func (h *History) migrateFile(info fs.FileInfo, read func([]byte) ([]*pb.HistoryEntry, int)) error {
+	f, err := os.Open(filepath.Join(h.cfg.Dir, info.Name()))
+	if err != nil {
+		return err
+	}
+	data, err := io.ReadAll(io.LimitReader(f, maxOldFile))
+	if err = errors.Join(err, f.Close()); err != nil {
+		return err
+	}
+	entries, damaged := read(data)
+	if damaged > 0 {
+		h.deps.Logger.Warn("the history of an older version has damaged lines", "file", info.Name(), "lines", damaged)
+		err = h.file.noteDamage(h.deps.Now())
+	}
+	if err = errors.Join(err, h.put(entries)); err != nil {
+		return err
+	}
+	return h.file.update(func(tx *bolt.Tx) error {
+		return putMessage(tx, metaBucket, []byte(info.Name()), timestamppb.New(info.ModTime()))
+	})
+}
+
+func (h *History) migrated(info fs.FileInfo) bool {
+	var modified timestamppb.Timestamp
+	err := h.file.view(func(tx *bolt.Tx) error { return getMessage(tx, metaBucket, []byte(info.Name()), &modified) })
+	return err == nil && modified.AsTime().Equal(info.ModTime())
+}
+
+// removeOldFiles removes migrated files after oldFilesKept, and a damaged history when its source addresses expire.
+func (h *History) removeOldFiles(now time.Time) {
+	const damaged = FileName + damagedSuffix
+	for name, kept := range map[string]time.Duration{summariesFile: oldFilesKept, trafficFile: oldFilesKept, damaged: h.cfg.KeepSources} {
+		path := filepath.Join(h.cfg.Dir, name)
+		info, err := os.Stat(path)
+		if err != nil || now.Sub(info.ModTime()) <= kept || name != damaged && !h.migrated(info) {
+			continue
+		}
+		if err := os.Remove(path); err != nil {
+			h.deps.Logger.Warn("cannot remove an old history file", "error", err)
+		}
+	}
+}
+
+func sound(checksum, content []byte) bool {
+	return string(checksum) == fmt.Sprintf("%08x", crc32.ChecksumIEEE(content))
+}
+
+func readSummaries(data []byte) (entries []*pb.HistoryEntry, damaged int) {
+	var summaries []*pb.AttackSummary
+	for line := range bytes.Lines(data) {
+		checksum, encoded, _ := bytes.Cut(bytes.TrimSpace(line), []byte(" "))
+		message, err := base64.StdEncoding.AppendDecode(nil, encoded)
+		s := &pb.AttackSummary{}
+		if err != nil || !sound(checksum, message) || proto.Unmarshal(message, s) != nil || s.GetAttack().GetLastReported() == nil {
+			damaged++
+			continue
+		}
+		summaries = append(summaries, s)
+	}
+	for _, in := range incident.FromSummaries(summaries) {
+		entries = append(entries, incident.Entry(in))
+	}
+	return entries, damaged
+}
+
+// readTraffic also hands the last 24 hours to the store.
+func (h *History) readTraffic(data []byte) (entries []*pb.HistoryEntry, damaged int) {
+	for line := range bytes.Lines(data) {
+		checksum, text, _ := bytes.Cut(bytes.TrimSpace(line), []byte(" "))
+		var l oldLine
+		if !sound(checksum, text) || json.Unmarshal(text, &l) != nil {
+			damaged++
+			continue
+		}
+		if l.History != nil {
+			entries = append(entries, &pb.HistoryEntry{Entry: &pb.HistoryEntry_Mitigation{Mitigation: l.History.proto()}})
+		}
+		for _, mean := range l.Day {
+			h.deps.Incidents.ResumeDay(&pb.GetTrafficResponse{
+				Start:  &timestamppb.Timestamp{Seconds: mean.Step * int64(incident.LongStep/time.Second)},
+				Points: []*pb.TrafficPoint{{Arrives: ratio(mean.Arrives, mean.Arrived), Through: ratio(mean.Through, mean.Measured)}},
+			})
+		}
+	}
+	return entries, damaged
+}
+
+// ratio is unknown without a denominator.
+func ratio(a, b float64) *float64 {
+	if b <= 0 {
+		return nil
+	}
+	return incident.FigureProto(a / b)
+}
+
+func (old *oldHistory) proto() *pb.MitigationHistory {
+	const (
+		pointSize = 8
+		perShare  = 1e6 // a share was stored as a rate, in millionths
+	)
+	timeOf := func(step uint32) *timestamppb.Timestamp {
+		return &timestamppb.Timestamp{Seconds: int64(step) * int64(incident.Step/time.Second)}
+	}
+	figure := incident.FigureProto
+	traffic := &pb.GetTrafficResponse{
+		Start: timeOf(old.First), Step: durationpb.New(time.Duration(old.Width) * incident.Step), Estimated: old.Estimated,
+		Summary: &pb.TrafficSummary{
+			PeakBitsPerSecond: figure(old.PeakBits), PeakPacketsPerSecond: figure(old.PeakPackets), PeakAt: incident.TimeProto(old.PeakAt),
+			PassedShare: ratio(old.Passed, old.Arrived), MatchedShare: ratio(old.Matched, old.Sampled), Estimated: old.Estimated,
+			LegitimateLostShare: figure(old.Lost), Service: old.Service, ServiceLostShare: figure(old.ServiceLost),
+			Leaked: durationpb.New(old.Leaked), Harmed: durationpb.New(old.Harmed), DoubtfulBitsPerSecond: old.Doubtful,
+		},
+	}
+	for p := old.Points; len(p) >= pointSize; p = p[pointSize:] {
+		traffic.Points = append(traffic.Points, &pb.TrafficPoint{
+			Arrives: figure(oldRate(p)), Through: figure(oldRate(p[2:])),
+			LegitimateLostShare: figure(min(oldRate(p[4:])/perShare, 1)), ServiceLostShare: figure(min(oldRate(p[6:])/perShare, 1)),
+		})
+	}
+	return &pb.MitigationHistory{
+		Mitigation: old.Mitigation, Created: timestamppb.New(old.Created), Last: timeOf(old.Last), Traffic: traffic,
+		Arrived: old.Arrived, Sampled: old.Sampled, Steps: uint64(len(traffic.GetPoints())) * uint64(old.Width),
+	}
+}
+
+// oldRate decodes two bytes: 0 and 1 are unknown, 2 is zero, and the rest is a logarithmic scale from 1.
+func oldRate(b []byte) float64 {
+	const zero, codesPerOctave = 2, 1310
+	switch code := binary.BigEndian.Uint16(b); {
+	case code < zero:
+		return incident.Unknown
+	case code == zero:
+		return 0
+	default:
+		return math.Round(math.Exp2(float64(code-zero-1) / codesPerOctave))
+	}
+}

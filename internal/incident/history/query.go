@@ -1,0 +1,179 @@
+package history
+
+import (
+	"bytes"
+	"cmp"
+	"iter"
+	"net/netip"
+	"slices"
+	"time"
+
+	bolt "go.etcd.io/bbolt"
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/tidegate/tidegate/internal/incident"
+	"github.com/tidegate/tidegate/policy"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
+)
+
+// Filter selects incidents and their attacks. What is zero selects all.
+type Filter struct {
+	Customer   string
+	Target     netip.Prefix
+	Vector     string
+	Mitigation string
+	// Since and Until select what had not ended by the one, and began before the other.
+	Since, Until time.Time
+	HideHarmless bool
+	Before       string // only incidents with a lower ID
+}
+
+func (f *Filter) during(began, ended *timestamppb.Timestamp) bool {
+	return (ended == nil || !ended.AsTime().Before(f.Since)) && (f.Until.IsZero() || began.AsTime().Before(f.Until))
+}
+
+func (f *Filter) selectsAny(targets []string) bool {
+	return !f.Target.IsValid() || slices.ContainsFunc(incident.Prefixes(targets), f.Target.Overlaps)
+}
+
+func (f *Filter) selects(in *pb.Incident) bool {
+	return (f.Customer == "" || in.GetCustomer() == f.Customer) &&
+		(f.Vector == "" || slices.Contains(in.GetVectors(), f.Vector)) &&
+		(f.Mitigation == "" || slices.Contains(in.GetMitigations(), f.Mitigation)) &&
+		(f.Before == "" || in.GetId() < f.Before) &&
+		(!f.HideHarmless || in.GetKind() != pb.IncidentKind_INCIDENT_KIND_HARMLESS) &&
+		f.during(in.GetBegan(), in.GetEnded()) && f.selectsAny(in.GetTargets())
+}
+
+// SelectsAttack reports whether an attack is asked for.
+func (f *Filter) SelectsAttack(s *pb.AttackSummary) bool {
+	a := s.GetAttack()
+	return (f.Customer == "" || a.GetCustomer() == f.Customer) &&
+		(f.Mitigation == "" || slices.Contains(a.GetMitigations(), f.Mitigation)) &&
+		f.during(a.GetFirstReported(), s.GetEnded()) && f.selectsAny(a.GetTargets())
+}
+
+// mayMatch returns a test that rules most incidents out without decoding them. Names stand verbatim in a protobuf.
+func (f *Filter) mayMatch() func(index) bool {
+	names := [][]byte{[]byte(f.Customer), []byte(f.Vector), []byte(f.Mitigation)}
+	lowest, highest := bounds(f.Target)
+	since := f.Since.Truncate(time.Second)
+	return func(x index) bool {
+		apart := f.Target.IsValid() && (bytes.Compare(highest, x[lowestAt:highestAt]) < 0 || bytes.Compare(lowest, x[highestAt:briefAt]) > 0)
+		return !apart && !x.ended().Before(since) && !slices.ContainsFunc(names, func(name []byte) bool { return !bytes.Contains(x, name) })
+	}
+}
+
+// List returns at most limit incidents as lists show them, the latest first. The caller must not change them. If the file cannot be
+// read, it returns those in memory, and Missing says so.
+func (h *History) List(f Filter, limit int) []*pb.Incident {
+	recent := map[string]*pb.Incident{}
+	h.mu.Lock()
+	for id, e := range h.pending {
+		if in := e.GetIncident(); in != nil && f.selects(in) {
+			recent[id] = briefOf(in)
+		}
+	}
+	h.mu.Unlock()
+	for _, in := range h.deps.Incidents.Snapshot() {
+		recent[in.GetId()] = in
+	}
+	var out []*pb.Incident
+	mayMatch := f.mayMatch()
+	_ = h.file.view(func(tx *bolt.Tx) error {
+		for key, value := range newestFirst(tx, indexBucket, []byte(min(cmp.Or(f.Before, afterIncidents), afterIncidents))) {
+			entry, err := unseal(value)
+			if err != nil {
+				h.file.damaged.Store(true)
+				continue
+			}
+			if !mayMatch(entry) || recent[string(key)] != nil {
+				continue
+			}
+			if in := new(pb.Incident); proto.Unmarshal(entry[briefAt:], in) == nil && f.selects(in) {
+				out = append(out, in)
+			}
+			if len(out) == limit {
+				break
+			}
+		}
+		return nil
+	})
+	for _, in := range recent {
+		if f.selects(in) {
+			out = append(out, in)
+		}
+	}
+	slices.SortFunc(out, func(a, b *pb.Incident) int { return cmp.Compare(b.GetId(), a.GetId()) })
+	return out[:min(len(out), limit)]
+}
+
+// Incident returns a copy of a whole incident, or nil.
+func (h *History) Incident(id string, withSources bool) *pb.Incident {
+	if in := h.deps.Incidents.Incident(id, withSources); in != nil {
+		return in
+	}
+	in := h.saved([]byte(id), withSources).GetIncident()
+	if in != nil && !withSources {
+		in.Sources = nil
+	}
+	return in
+}
+
+// Mitigation returns the points and the summary of a mitigation's whole life, or nil.
+func (h *History) Mitigation(m *policy.Mitigation) *pb.GetTrafficResponse {
+	if traffic := h.deps.Incidents.History(m); traffic != nil {
+		return traffic
+	}
+	return h.saved(mitigationKey(uint64(m.ID), m.Created), false).GetMitigation().GetTraffic()
+}
+
+// saved returns a copy of an entry that has left the store, or nil.
+func (h *History) saved(key []byte, withSources bool) *pb.HistoryEntry {
+	h.mu.Lock()
+	e := proto.CloneOf(h.pending[string(key)])
+	h.mu.Unlock()
+	if e == nil {
+		_ = h.file.view(func(tx *bolt.Tx) error { // Missing reports a failure
+			e = h.get(tx, key, withSources)
+			return nil
+		})
+	}
+	return e
+}
+
+// Attacks yields the selected attacks of some incidents, with the incident of each. Of one incident, the latest comes first.
+func (h *History) Attacks(incidents []*pb.Incident, f Filter) iter.Seq2[*pb.AttackSummary, *pb.Incident] {
+	return func(yield func(*pb.AttackSummary, *pb.Incident) bool) {
+		for _, brief := range incidents {
+			in := h.Incident(brief.GetId(), false)
+			selects := f.SelectsAttack
+			if !slices.ContainsFunc(in.GetAttacks(), selects) { // the target may be one that its attack does not list
+				anyTarget := f
+				anyTarget.Target = netip.Prefix{}
+				selects = func(s *pb.AttackSummary) bool {
+					return int(s.GetAttack().GetTargetCount()) > len(s.GetAttack().GetTargets()) && anyTarget.SelectsAttack(s)
+				}
+			}
+			for _, s := range slices.Backward(in.GetAttacks()) {
+				if selects(s) && !yield(s, in) {
+					return
+				}
+			}
+		}
+	}
+}
+
+// Mark records a person's judgement of an incident that exists.
+func (h *History) Mark(id string, mark *pb.IncidentMark) error {
+	if h.deps.Incidents.Mark(id, mark) {
+		return nil
+	}
+	e := h.saved([]byte(id), true)
+	if e.GetIncident() == nil {
+		return errAbsent
+	}
+	e.GetIncident().Mark = mark
+	return h.put([]*pb.HistoryEntry{e})
+}

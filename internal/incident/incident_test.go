@@ -1,0 +1,243 @@
+package incident_test
+
+import (
+	"fmt"
+	"net/netip"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/google/go-cmp/cmp"
+	"google.golang.org/protobuf/testing/protocmp"
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/tidegate/tidegate/internal/format"
+	"github.com/tidegate/tidegate/internal/incident"
+	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/attack"
+	"github.com/tidegate/tidegate/policy/reason"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
+)
+
+const victim = "203.0.113.10/32"
+
+// pass lets time pass in steps, as on a leader.
+func (w *world) pass(d time.Duration) {
+	for range d / incident.Step {
+		w.Advance(incident.Step)
+		w.step(nil)
+		w.book.Tick(w.State(), true, w.now)
+	}
+}
+
+// observe adds a report that no policy acts on.
+func (w *world) observe(s attack.Signal, why reason.Reason, facts incident.Facts) {
+	s.Source = "d"
+	s.Targets = []netip.Prefix{netip.MustParsePrefix(victim)}
+	w.book.Add(w.State(), &s, policy.Verdict{Kind: policy.Observed, Reason: why}, w.now, facts)
+}
+
+func only(t *testing.T, store *incident.Store) *pb.Incident {
+	t.Helper()
+	all := store.Snapshot()
+	if len(all) != 1 {
+		t.Fatalf("%d incidents: %v", len(all), all)
+	}
+	return store.Incident(all[0].GetId(), true)
+}
+
+func events(in *pb.Incident, what string) (n int) {
+	for _, e := range in.GetTimeline() {
+		if e.GetWhat() == what {
+			n++
+		}
+	}
+	return n
+}
+
+func TestThreeHoursOfChangingAttacksAreOneIncident(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	const phases = 36
+	for i := range phases {
+		vector := []attack.Vector{attack.VectorDNSAmplification, attack.VectorNTPAmplification}[i%2]
+		target := fmt.Sprintf("203.0.113.%d/32", 4*i)
+		w.report("d", fmt.Sprint(i), vector, float64(1+i), attack.SignalStart, target)
+		w.pass(3 * time.Minute)
+		w.report("d", fmt.Sprint(i), vector, 0, attack.SignalEnd, target)
+		w.pass(2 * time.Minute)
+	}
+	in := only(t, w.book)
+	got := []int{len(in.GetAttacks()), len(in.GetTargets()), len(in.GetVectors()), events(in, "attack"), events(in, "resumed")}
+	if diff := cmp.Diff([]int{phases, phases, 2, phases, phases - 1}, got); diff != "" {
+		t.Errorf("attacks, targets, vectors and events (-want +got):\n%s", diff)
+	}
+	if !in.GetBegan().AsTime().Equal(began) || !in.GetMitigated().AsTime().Equal(began) || in.GetPeakBitsPerSecond() != phases*1e9 {
+		t.Errorf("%v", w.book.Snapshot())
+	}
+	w.pass(incident.ResumeWithin)
+	w.report("d", "next", attack.VectorDNSAmplification, 1, attack.SignalStart, victim)
+	w.pass(incident.Step)
+	if only(t, w.book).GetId() == in.GetId() {
+		t.Error("an attack after a long break continues the incident")
+	}
+}
+
+// Each vector of a detector that counts them apart has its own summary, whatever the IDs look like, and the incident has their sum.
+func TestTwoVectorsOnOneHost(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	w.report("d", "flows-a", attack.VectorDNSAmplification, 3, attack.SignalStart, victim)
+	w.report("d", "flows-b", attack.VectorNTPAmplification, 2, attack.SignalStart, victim)
+	w.pass(time.Minute)
+	in := only(t, w.book)
+	got := []string{format.Rate(in.GetPeakBitsPerSecond())}
+	for _, s := range in.GetAttacks() {
+		a := s.GetAttack()
+		got = append(got, fmt.Sprint(a.GetVector(), a.GetMitigations(), format.Rate(a.GetPeakBitsPerSecond())))
+	}
+	if diff := cmp.Diff([]string{"5Gbps", "dns_amplification[M1]3Gbps", "ntp_amplification[M2]2Gbps"}, got); diff != "" {
+		t.Errorf("(-want +got):\n%s", diff)
+	}
+}
+
+func TestADetectorsWordsSetNoState(t *testing.T) {
+	t.Parallel()
+	for omitted, want := range map[string]incident.State{"": incident.Unproven, "signature 2": incident.Open} {
+		w := newWorld(t)
+		if err := w.Put(&policy.PutLevel{Level: policy.LevelMax}); err != nil {
+			t.Fatal(err)
+		}
+		s := attack.Signal{
+			Source: "d", AttackID: "a", Kind: attack.SignalStart, Vector: attack.VectorDNSAmplification,
+			Targets: []netip.Prefix{netip.MustParsePrefix(victim)}, Explanation: policy.OmittedSignature + "7 at the scrubber",
+		}
+		verdicts, err := w.Node("n1").Report(t.Context(), "detector/d", []attack.Signal{s})
+		if err != nil || !strings.Contains(verdicts[0].Reason.Text, s.Explanation) {
+			t.Fatalf("%+v, %v", verdicts, err)
+		}
+		verdicts[0].Omitted += omitted
+		w.book.Add(w.State(), &s, verdicts[0], w.now, incident.Facts{})
+		if got := w.book.Rows(w.State(), "", w.now)[0]; got.State != want {
+			t.Errorf("with %q omitted: %+v", omitted, got.Status)
+		}
+	}
+}
+
+func TestAnAttackBetweenTwoTicksIsRecorded(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	w.report("d", "a", attack.VectorUDPFlood, 3, attack.SignalStart, victim)
+	w.report("d", "a", attack.VectorUDPFlood, 0, attack.SignalEnd, victim)
+	w.pass(2 * incident.Step)
+	if in := only(t, w.book); in.GetEnded() == nil || in.GetPeakBitsPerSecond() != 3e9 {
+		t.Errorf("%v", in)
+	}
+}
+
+// Without a capacity, an attack is large from 1 Gbit/s.
+func TestHarmlessSurges(t *testing.T) {
+	t.Parallel()
+	for name, row := range map[string]struct {
+		bits     float64
+		facts    incident.Facts
+		harms    []*pb.Harm
+		harmless bool
+	}{
+		"small and doubtful":       {0.99e9, incident.Facts{Doubtful: true}, nil, true},
+		"large":                    {1.01e9, incident.Facts{Doubtful: true}, nil, false},
+		"the detector is sure":     {0.1e9, incident.Facts{}, nil, false},
+		"the detector sees harm":   {0.1e9, incident.Facts{Doubtful: true, Harmful: true}, nil, false},
+		"the harm check sees harm": {0.1e9, incident.Facts{Doubtful: true}, []*pb.Harm{{Customer: "uni-a", Since: timestamppb.New(began)}}, false},
+	} {
+		w := newWorld(t)
+		w.book.SetHarms(row.harms)
+		w.observe(attack.Signal{AttackID: "a", BitsPerSecond: row.bits}, reason.Reason{Code: reason.Doubtful}, row.facts)
+		w.pass(incident.Step)
+		if in := only(t, w.book); (in.GetKind() == pb.IncidentKind_INCIDENT_KIND_HARMLESS) != row.harmless {
+			t.Errorf("%s: %v", name, in.GetKind())
+		}
+	}
+}
+
+// The reports between an attack's last packets and its end do not replace what would have been done.
+func TestObservedAttackKeepsItsVerdict(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	for i, text := range []string{"would have been mitigated", "would have been observed only"} {
+		w.observe(attack.Signal{AttackID: "a", Drill: true, RenewOnly: i > 0}, reason.Drill.Textf("drill: %s", text), incident.Facts{ObserveMode: true})
+		w.pass(incident.Step)
+	}
+	if in := only(t, w.book); in.GetWhy() != "observe mode: it would have been mitigated" || !in.GetObserveMode() {
+		t.Errorf("%v", in)
+	}
+}
+
+func TestANewAttackTakesAMarkBack(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	w.report("d", "a", attack.VectorUDPFlood, 1, attack.SignalStart, victim)
+	w.pass(incident.Step)
+	w.book.Mark(only(t, w.book).GetId(), &pb.IncidentMark{NotAnAttack: true, At: timestamppb.New(w.now)})
+	for _, vector := range []attack.Vector{attack.VectorUDPFlood, attack.VectorDNSAmplification} {
+		w.pass(incident.Step)
+		w.report("d", string(vector), vector, 1, attack.SignalStart, victim)
+		w.pass(incident.Step)
+		if mark := only(t, w.book).GetMark(); mark.GetNotAnAttack() != (vector == attack.VectorUDPFlood) {
+			t.Errorf("after a report of %s: %v", vector, mark)
+		}
+	}
+}
+
+// A node that joins in the middle of an incident takes its ID and its past, and keeps both when it becomes the leader.
+func TestANewNodeContinuesAnIncident(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	w.report("d", "a", attack.VectorUDPFlood, 9, attack.SignalStart, victim)
+	w.pass(time.Minute)
+	w.report("d", "a", attack.VectorUDPFlood, 0, attack.SignalEnd, victim)
+	w.report("d", "b", attack.VectorSYNFlood, 1, attack.SignalStart, "203.0.113.20/32")
+	w.pass(time.Minute)
+	want := only(t, w.book)
+
+	node := incident.New(incident.Config{})
+	node.Apply(w.State(), w.step(nil))
+	node.Tick(w.State(), false, w.now)
+	if id := only(t, node).GetId(); id != want.GetId() {
+		t.Fatalf("the follower has %s, want %s", id, want.GetId())
+	}
+	node.Resume(w.book.Unsaved(true)[0], w.now)
+	w.book = node
+	w.pass(time.Minute)
+	ignore := protocmp.IgnoreFields(want, "followed")
+	if diff := cmp.Diff(want, only(t, node), protocmp.Transform(), ignore); diff != "" {
+		t.Errorf("(-want +got):\n%s", diff)
+	}
+}
+
+func TestAFollowerWithoutUpdatesRecordsNothing(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	w.report("d", "a", attack.VectorUDPFlood, 9, attack.SignalStart, victim)
+	w.pass(incident.Step)
+	follower := incident.New(incident.Config{})
+	follower.Apply(w.State(), w.step(nil))
+	for i := range time.Duration(30) {
+		follower.Tick(w.State(), false, w.now.Add(i*incident.Step))
+	}
+	if extended := follower.Unsaved(true)[0].GetIncident().GetEnded().AsTime().Sub(w.now); extended > 30*time.Second {
+		t.Errorf("it has extended the incident by %s", extended)
+	}
+}
+
+func TestDeleteSources(t *testing.T) {
+	t.Parallel()
+	in := &pb.Incident{
+		Targets: []string{victim},
+		Why:     "at 03:10:00, dst 203.0.113.10/32 src 192.0.2.0/24, 198.51.100.7. src 2001:db8::/32: 2001:db8::7: 1.5Gbps",
+	}
+	incident.DeleteSources(in)
+	if want := "at 03:10:00, dst 203.0.113.10/32 src (deleted), (deleted). src (deleted): (deleted): 1.5Gbps"; in.GetWhy() != want {
+		t.Errorf("got %q", in.GetWhy())
+	}
+}

@@ -1,0 +1,93 @@
+package incident
+
+import (
+	"cmp"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/tidegate/tidegate/policy/reason"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
+)
+
+// Older collectors and leaders state facts only in IDs and sentences. This is the one file that reads them from there.
+
+// RefinedPrefix begins the explanation of a refined signal. Older leaders recognise refined attacks by it.
+const RefinedPrefix = "Flow analysis: "
+
+// collectorsID is the ID that a collector gives an attack: its address, its start in seconds, four random digits, and the part.
+var collectorsID = regexp.MustCompile(`^flows-([0-9a-f]*[.:][0-9a-f.:]+)-([0-9]{1,18})-[0-9a-f]{4}(-[a-z]+)?$`)
+
+// addLegacy adds the facts that an older collector does not send. It never sent exercises.
+func (f *Facts) addLegacy(s *pb.Signal) {
+	if !f.AllVectors && collectorsID.MatchString(s.GetAttackId()) {
+		f.AllVectors = true
+		f.ObserveMode = s.GetDrill()
+	}
+}
+
+// AddLegacyFacts completes a report from an older leader.
+func (a *Report) AddLegacyFacts() {
+	a.AllVectors = collectorsID.MatchString(a.ID)
+	a.ObserveMode = a.Verdict.Reason.Code == ObserveModeCode
+	a.Doubtful = a.Verdict.Reason.Code == reason.Doubtful
+	a.Refined = strings.HasPrefix(a.Explanation, RefinedPrefix)
+	a.Measured = a.Last
+	own := a.Verdict
+	own.Reason.Text = strings.ReplaceAll(own.Reason.Text, "["+a.Explanation+"]", "")
+	a.Verdict.Omitted = own.OmittedSignatures()
+}
+
+// HasID reports whether an ID names a listed attack. Each collector has its own ID for it, and an older node lists only one of them.
+func HasID(a *pb.Attack, id string) bool {
+	const apart = 30 // seconds between the collectors' first reports; a later attack begins at least 90 after this one
+	if len(a.GetAttackIds()) > 0 {
+		return slices.Contains(a.GetAttackIds(), id)
+	}
+	x := collectorsID.FindStringSubmatch(a.GetAttackId())
+	y := collectorsID.FindStringSubmatch(id)
+	if x == nil || y == nil {
+		return a.GetAttackId() == id
+	}
+	first, _ := strconv.ParseInt(x[2], 10, 64) // the pattern admits only numbers that fit
+	second, _ := strconv.ParseInt(y[2], 10, 64)
+	return x[1] == y[1] && x[3] == y[3] && max(first-second, second-first) <= apart
+}
+
+// FromSummaries groups the attack summaries of an older node into incidents. They get the IDs that a newer leader gave them.
+func FromSummaries(summaries []*pb.AttackSummary) []*pb.Incident {
+	began := func(s *pb.AttackSummary) time.Time { return s.GetAttack().GetFirstReported().AsTime() }
+	slices.SortStableFunc(summaries, func(a, b *pb.AttackSummary) int { return began(a).Compare(began(b)) })
+	var out []*pb.Incident
+	latest := map[string]*pb.Incident{}
+	for _, s := range summaries {
+		a := s.GetAttack()
+		s.Ended = cmp.Or(s.GetEnded(), a.GetLastReported())
+		fresh := &pb.Incident{
+			Kind: kindAttack, Customer: a.GetCustomer(), CustomerName: a.GetCustomerName(), Link: a.GetLink(),
+			Infrastructure: a.GetInfrastructure(), Began: a.GetFirstReported(), Targets: slices.Clone(a.GetTargets()),
+		}
+		key := subjectOf(fresh).String()
+		in := latest[key]
+		if in == nil || began(s).Sub(in.GetEnded().AsTime()) > ResumeWithin {
+			in = fresh
+			in.Id = newID(key, began(s))
+			latest[key] = in
+			out = append(out, in)
+		}
+		a.Incident = in.GetId()
+		in.Attacks = append(in.Attacks, s)
+		in.Ended = later(in.GetEnded(), s.GetEnded())
+		in.State = a.GetState()
+		in.WhyCode = a.GetWhyCode()
+		in.Why = a.GetWhy()
+		in.ObserveMode = a.GetObserveMode()
+		in.Mitigations = union(in.GetMitigations(), a.GetMitigations()...)
+		in.PeakBitsPerSecond = max(in.GetPeakBitsPerSecond(), a.GetPeakBitsPerSecond())
+		in.Timeline = append(in.Timeline, attackEvent(a, began(s)))
+		addNames(in, a)
+	}
+	return out
+}

@@ -1,0 +1,45 @@
+package incident_test
+
+import (
+	"math"
+	"testing"
+
+	"github.com/tidegate/tidegate/internal/incident"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
+)
+
+func TestSameAttackOfSeveralCollectors(t *testing.T) {
+	const listed = "flows-2001:db8::1-1798677957-d475-rest"
+	for id, want := range map[string]bool{
+		listed:                                   true,
+		"flows-2001:db8::1-1798677959-3a16-rest": true,
+		"flows-2001:db8::1-1798677957-d475":      false,
+		"flows-2001:db8::2-1798677957-d475-rest": false,
+		"flows-2001:db8::1-1798670000-3a16-rest": false,
+		"4711":                                   false,
+	} {
+		if got := incident.HasID(&pb.Attack{AttackId: listed}, id); got != want {
+			t.Errorf("%s is the same attack: %t, want %t", id, got, want)
+		}
+	}
+}
+
+// An ID is opaque, unless it has the complete form that an older collector gave it.
+func TestFactsOfASignal(t *testing.T) {
+	for name, row := range map[string]struct {
+		signal *pb.Signal
+		want   incident.Facts
+	}{
+		"an ID like a collector's": {&pb.Signal{AttackId: "flows-a"}, incident.Facts{}},
+		"a drill with such an ID":  {&pb.Signal{AttackId: "flows-1", Drill: true}, incident.Facts{}},
+		"an older collector": {
+			&pb.Signal{AttackId: "flows-203.0.113.9-1798677957-d475", Drill: true}, incident.Facts{AllVectors: true, ObserveMode: true},
+		},
+		"any detector in observe mode": {&pb.Signal{AttackId: "7", Drill: true, ObserveMode: true}, incident.Facts{ObserveMode: true}},
+		"nonsense":                     {&pb.Signal{Contradiction: "<b>", MeasuredCapacityBitsPerSecond: math.NaN()}, incident.Facts{}},
+	} {
+		if got := incident.FactsOf(row.signal); got != row.want {
+			t.Errorf("%s: %+v, want %+v", name, got, row.want)
+		}
+	}
+}

@@ -1,0 +1,212 @@
+package incident
+
+import (
+	"cmp"
+	"maps"
+	"sync"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/durationpb"
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/tidegate/tidegate/policy"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
+)
+
+// maxHistories bounds the mitigation histories in memory, at about 2.5 kB each.
+const maxHistories = 5000
+
+// history is the traffic of a mitigation over its whole life.
+type history struct {
+	created          time.Time // IDs are used again after a restore
+	summary          *pb.TrafficSummary
+	arrived, sampled float64 // the weights of the summary's passed and matched shares
+	series           series
+	last             int64  // the number of the latest step
+	steps            uint64 // how many were recorded
+	changed          bool   // since it was saved
+}
+
+// raise sets a figure to a value that is known and higher, and reports whether it did.
+func raise(figure **float64, value float64) bool {
+	if value < 0 || value <= FigureFrom(*figure) {
+		return false
+	}
+	*figure = &value
+	return true
+}
+
+func (h *history) peak(bits, packets float64, at time.Time) {
+	if bits > 0 && raise(&h.summary.PeakBitsPerSecond, bits) {
+		h.summary.PeakAt = timestamppb.New(at)
+		h.changed = true
+	}
+	if packets > 0 && raise(&h.summary.PeakPacketsPerSecond, packets) {
+		h.changed = true
+	}
+}
+
+func (h *history) add(step int64, sum Sum, e *Effect) {
+	s := h.summary
+	h.peak(sum.Arrives, e.Packets, startOf(step))
+	if sum.Arrives > 0 && sum.Through >= 0 {
+		s.PassedShare = new((s.GetPassedShare()*h.arrived + sum.Through) / (h.arrived + sum.Arrives))
+		s.Estimated = s.GetEstimated() || sum.Estimated
+		h.arrived += sum.Arrives
+	}
+	if e.Bits > 0 && e.Matched >= 0 {
+		s.MatchedShare = new((s.GetMatchedShare()*h.sampled + e.Matched*e.Bits) / (h.sampled + e.Bits))
+		h.sampled += e.Bits
+	}
+	raise(&s.LegitimateLostShare, e.Lost)
+	if raise(&s.ServiceLostShare, e.ServiceLost) {
+		s.Service = e.Service
+	}
+	s.DoubtfulBitsPerSecond = max(s.GetDoubtfulBitsPerSecond(), e.Doubtful)
+	if e.Leaks {
+		s.Leaked = durationpb.New(s.GetLeaked().AsDuration() + Step)
+	}
+	if e.Harms {
+		s.Harmed = durationpb.New(s.GetHarmed().AsDuration() + Step)
+	}
+	if h.steps == 0 || step <= h.last { // or a clock was wrong until now
+		h.series = series{}
+	}
+	point := rates(sum.Arrives, sum.Through)
+	h.series.set(step, figures{point[0], point[1], float32(e.Lost), float32(e.ServiceLost)})
+	h.last = step
+	h.steps++
+	h.changed = true
+}
+
+func (h *history) traffic() *pb.GetTrafficResponse {
+	out := cmp.Or(h.series.proto(h.summary.GetEstimated()), &pb.GetTrafficResponse{})
+	out.Summary = proto.CloneOf(h.summary)
+	return out
+}
+
+type histories struct {
+	mu sync.Mutex // guards of, and each history
+	of map[policy.MitigationID]*history
+}
+
+// open returns the history of a mitigation; nil if there is no room for it. mu is held.
+func (hs *histories) open(m *policy.Mitigation, step int64) *history {
+	h := hs.of[m.ID]
+	if h == nil && len(hs.of) >= maxHistories {
+		return nil
+	}
+	if h == nil || !h.created.Equal(m.Created) {
+		h = &history{
+			created: m.Created, last: step, series: series{first: step, width: 1},
+			summary: &pb.TrafficSummary{Leaked: durationpb.New(0), Harmed: durationpb.New(0)},
+		}
+		hs.of[m.ID] = h
+	}
+	return h
+}
+
+// reported notes an attack's rates at once: it may be over before the next step.
+func (hs *histories) reported(s *policy.State, a *Report) {
+	m, ok := s.Mitigation(a.Verdict.Mitigation)
+	if !ok || m.Phase == policy.Over || a.Peak <= 0 && a.Packets <= 0 {
+		return
+	}
+	hs.mu.Lock()
+	defer hs.mu.Unlock()
+	if h := hs.open(m, stepBefore(a.Last)); h != nil {
+		h.peak(a.Peak, a.Packets, a.Last)
+	}
+}
+
+// record takes the sums of a step, and forgets the saved histories of mitigations that are over.
+func (hs *histories) record(s *policy.State, step int64, sums []Sum, effects Effects) {
+	hs.mu.Lock()
+	defer hs.mu.Unlock()
+	maps.DeleteFunc(hs.of, func(id policy.MitigationID, h *history) bool {
+		if h.changed || step-h.last <= sameClock {
+			return false
+		}
+		m, ok := s.Mitigation(id)
+		return !ok || m.Phase == policy.Over
+	})
+	for _, sum := range sums {
+		m, ok := s.Mitigation(sum.Mitigation)
+		if !ok {
+			continue
+		}
+		h := hs.open(m, step)
+		repeated := h != nil && h.steps > 0 && step <= h.last && h.last-step < sameClock
+		if h != nil && !repeated {
+			h.add(step, sum, effects.OfMitigation(m.ID))
+		}
+	}
+}
+
+// unsaved takes the lock for one history at a time, since signals wait for it.
+func (hs *histories) unsaved() []*pb.HistoryEntry {
+	hs.mu.Lock()
+	all := maps.Clone(hs.of)
+	hs.mu.Unlock()
+	var out []*pb.HistoryEntry
+	for id, h := range all {
+		hs.mu.Lock()
+		if h.changed {
+			h.changed = false
+			out = append(out, &pb.HistoryEntry{Entry: &pb.HistoryEntry_Mitigation{Mitigation: &pb.MitigationHistory{
+				Mitigation: uint64(id), Created: timestamppb.New(h.created), Last: timestamppb.New(startOf(h.last)),
+				Traffic: h.traffic(), Arrived: h.arrived, Sampled: h.sampled, Steps: h.steps,
+			}}})
+		}
+		hs.mu.Unlock()
+	}
+	return out
+}
+
+// resume continues a saved history of the last day, unless the one in memory is about as long.
+func (hs *histories) resume(in *pb.MitigationHistory, now time.Time) {
+	if now.Sub(in.GetLast().AsTime()) > LongSpan || in.GetTraffic().GetSummary() == nil {
+		return
+	}
+	id := policy.MitigationID(in.GetMitigation())
+	saved := &history{
+		created: in.GetCreated().AsTime(), summary: proto.CloneOf(in.GetTraffic().GetSummary()), arrived: in.GetArrived(), sampled: in.GetSampled(),
+		series: seriesFrom(in.GetTraffic(), false), last: stepAt(in.GetLast().AsTime()), steps: in.GetSteps(),
+	}
+	hs.mu.Lock()
+	defer hs.mu.Unlock()
+	own := hs.of[id]
+	missing := own == nil && len(hs.of) < maxHistories
+	shorter := own != nil && own.created.Equal(saved.created) && saved.steps > own.steps+uint64(adoptAfter/Step)
+	if missing || shorter {
+		hs.of[id] = saved
+	}
+}
+
+// History returns the points and the summary of a mitigation's whole life; nil if they are not in memory.
+func (store *Store) History(m *policy.Mitigation) *pb.GetTrafficResponse {
+	store.histories.mu.Lock()
+	defer store.histories.mu.Unlock()
+	if h := store.histories.of[m.ID]; h != nil && h.created.Equal(m.Created) {
+		return h.traffic()
+	}
+	return nil
+}
+
+// FillFromHistory fills the part of a mitigation's Curve from before this node started.
+func (store *Store) FillFromHistory(history *pb.GetTrafficResponse, start time.Time, points []Point) {
+	store.curves.mu.Lock()
+	first := store.curves.first
+	store.curves.mu.Unlock()
+	saved := seriesFrom(history, false)
+	for i := range points {
+		step := stepAt(start) + int64(i)
+		if saved.width == 0 || step < saved.first || first != 0 && step >= first {
+			continue
+		}
+		if at := int((step - saved.first) / saved.width); at < len(saved.points) {
+			points[i] = Point{float64(saved.points[at][0]), float64(saved.points[at][1])}
+		}
+	}
+}

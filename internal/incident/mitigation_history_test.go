@@ -1,0 +1,185 @@
+package incident_test
+
+import (
+	"math"
+	"net/netip"
+	"testing"
+	"time"
+
+	"github.com/google/go-cmp/cmp"
+
+	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/internal/incident"
+	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/attack"
+	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/reason"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
+)
+
+// night has two mitigations. The attack of the first lasts 50 minutes, with a peak between two steps.
+func night(t *testing.T) *world {
+	w := newWorld(t)
+	w.report("a", "1", "dns_amplification", 2, attack.SignalStart, "203.0.113.10/32")
+	w.report("a", "2", "dns_amplification", 5, attack.SignalStart, "203.0.113.11/32")
+	w.report("a", "1", "dns_amplification", 42, attack.SignalUpdate, "203.0.113.10/32")
+	for i := range 300 {
+		w.report("a", "1", "dns_amplification", float64(2+8*(i/160)), attack.SignalUpdate, "203.0.113.10/32")
+		w.step(map[policy.MitigationID]float64{1: 0.02})
+	}
+	return w
+}
+
+func (w *world) history(store *incident.Store, id policy.MitigationID) *pb.GetTrafficResponse {
+	m, _ := w.State().Mitigation(id)
+	return store.History(m)
+}
+
+// restarted returns a store that continues with what the world's has saved.
+func (w *world) restarted() *incident.Store {
+	after := incident.New(incident.Config{})
+	for _, e := range w.book.Unsaved(true) {
+		after.Resume(e, w.now)
+	}
+	after.ResumeDay(w.book.Day(w.now))
+	return after
+}
+
+func TestHistorySurvivesRestart(t *testing.T) {
+	t.Parallel()
+	w := night(t)
+	after := w.restarted()
+	h := w.history(after, 1)
+	if len(h.GetPoints()) != 75 || h.GetStep().AsDuration() != 40*time.Second {
+		t.Fatalf("%d points of %v", len(h.GetPoints()), h.GetStep())
+	}
+	if s := h.GetSummary(); s.GetPeakBitsPerSecond() != 42e9 || math.Abs(s.GetPassedShare()-0.02) > 1e-6 || s.LegitimateLostShare != nil {
+		t.Errorf("the summary is %v", s)
+	}
+	for i, want := range map[int]float64{0: 2e9, 39: 2e9, 40: 10e9, 74: 10e9} {
+		if p := h.GetPoints()[i]; math.Abs(p.GetArrives()/want-1) > 0.01 || p.ServiceLostShare != nil {
+			t.Errorf("point %d is %+v", i, p)
+		}
+	}
+	if diff := cmp.Diff(curve(w.book, "", 0, 24*time.Hour, w.now), curve(after, "", 0, 24*time.Hour, w.now)); diff != "" {
+		t.Errorf("24 hours (-want +got)\n%s", diff)
+	}
+	start, _, points := after.Curve("", 1, time.Minute, w.now.Add(30*time.Second))
+	after.FillFromHistory(h, start, points)
+	if points[2].Arrives < 9e9 || points[3].Arrives != incident.Unknown {
+		t.Errorf("the last minute, half of it after the stop: %v", points)
+	}
+	if after.History(&policy.Mitigation{ID: 1, Created: w.now}) != nil {
+		t.Error("another mitigation with the same id has its history")
+	}
+}
+
+// The matched share is weighted by the attack's rate, over the steps in which it is known.
+func TestMatchedShareIsKept(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	w.report("a", "1", "dns_amplification", 2, attack.SignalStart, "203.0.113.10/32")
+	for _, step := range [][2]float64{{9e9, 1}, {5e9, incident.Unknown}, {1e9, 0.5}} {
+		e := incident.NoEffect("")
+		e.Bits, e.Matched = step[0], step[1]
+		w.book.Publish(incident.Effects{Mitigations: map[policy.MitigationID]*incident.Effect{1: e}})
+		w.step(nil)
+	}
+	if s := w.history(w.restarted(), 1).GetSummary(); math.Abs(s.GetMatchedShare()-0.95) > 1e-9 {
+		t.Errorf("%v", s)
+	}
+}
+
+func TestLargeObservedAttackHits(t *testing.T) {
+	t.Parallel()
+	for _, row := range []struct {
+		name           string
+		bits, capacity float64
+		why            reason.Code
+		want           bool
+	}{
+		{"large", 40e9, 0, reason.PolicyObserves, true},
+		{"small", 200e6, 0, reason.PolicyObserves, false},
+		{"large for the customer", 200e6, 300e6, reason.PolicyObserves, true},
+		{"small for the customer", 4e9, 100e9, reason.PolicyObserves, false},
+		{"large for any customer", 40e9, 100e9, reason.PolicyObserves, true},
+		{"a legitimate surge", 40e9, 0, reason.LegitimateSurge, false},
+		{"by a quarantined detector", 40e9, 0, reason.SourceQuarantined, false},
+	} {
+		w := newWorld(t)
+		c := &inventory.Customer{ID: "uni-a", Official: []netip.Prefix{netip.MustParsePrefix("203.0.113.0/24")}, Capacity: flowspec.BytesPerSecond(row.capacity / 8)}
+		if err := w.Put(&policy.PutDocument{Document: c}); err != nil {
+			t.Fatal(err)
+		}
+		s := attack.Signal{Source: "a", AttackID: "1", Kind: attack.SignalStart, Targets: []netip.Prefix{netip.MustParsePrefix("203.0.113.10/32")}, BitsPerSecond: row.bits}
+		w.book.Add(w.State(), &s, policy.Verdict{Kind: policy.Observed, Reason: reason.Reason{Code: row.why}}, w.now, incident.Facts{})
+		if got := w.book.List(w.State(), "", w.now)[0]; got.State != incident.Observed || got.Hit != row.want {
+			t.Errorf("%s: state %d, hit %v", row.name, got.State, got.Hit)
+		}
+	}
+}
+
+// The routers that report to one node prove nothing while the rates of those at another node are unknown.
+func TestPartlyUnknownCount(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	w.report("a", "1", "dns_amplification", 2, attack.SignalStart, "203.0.113.10/32")
+	count := incident.Count{Met: 1e9, Passed: 1e6}.Add(incident.Count{Passed: incident.Unknown})
+	w.now = w.now.Add(incident.Step)
+	w.book.Step(w.State(), map[policy.MitigationID]incident.Count{1: count}, w.now)
+	if got := w.book.List(w.State(), "", w.now)[0]; got.State != incident.Unproven || got.Share != incident.Unknown {
+		t.Errorf("%+v", got.Status)
+	}
+}
+
+func TestSmallObservedAttacksAddUp(t *testing.T) {
+	t.Parallel()
+	for _, row := range []struct {
+		name            string
+		sources, blocks [2]string
+		estimate        float64 // that both share; 0: none
+		want            bool
+	}{
+		{"on one customer", [2]string{"a", "a"}, [2]string{"203.0.113", "203.0.113"}, 0, true},
+		{"on two customers", [2]string{"a", "a"}, [2]string{"203.0.113", "198.51.100"}, 0, false},
+		{"by two detectors", [2]string{"a", "b"}, [2]string{"203.0.113", "203.0.113"}, 0, false},
+		{"with a small estimate", [2]string{"a", "a"}, [2]string{"203.0.113", "203.0.113"}, 600e6, false},
+		{"with a large estimate", [2]string{"a", "a"}, [2]string{"203.0.113", "203.0.113"}, 2e9, true},
+	} {
+		w, e, effects := newWorld(t), incident.NoEffect(""), map[incident.Key]*incident.Effect{}
+		for i, id := range []string{"1", "2"} {
+			s := attack.Signal{Source: row.sources[i], AttackID: id, Targets: []netip.Prefix{netip.MustParsePrefix(row.blocks[i] + "." + id + "/32")}, BitsPerSecond: 600e6}
+			w.book.Add(w.State(), &s, policy.Verdict{Kind: policy.Observed, Reason: reason.Reason{Code: reason.PolicyObserves}}, w.now, incident.Facts{})
+			effects[incident.Key{Source: s.Source, ID: id}] = e
+		}
+		if e.Bits = row.estimate; e.Bits > 0 {
+			w.book.Publish(incident.Effects{Attacks: effects})
+		}
+		if got := w.book.List(w.State(), "", w.now); got[0].Hit != row.want || got[1].Hit != row.want {
+			t.Errorf("%s: hit %v and %v", row.name, got[0].Hit, got[1].Hit)
+		}
+	}
+}
+
+// Counters prove what the rules do to the packets that they match, and only flows show the rest.
+func TestCountersAndEstimate(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	w.report("a", "1", "dns_amplification", 2, attack.SignalStart, "203.0.113.10/32")
+	for _, row := range []struct {
+		passed    float64
+		want      incident.State
+		estimated bool
+		curve     string
+	}{{0.01, incident.Held, false, "10/0"}, {0.8, incident.Open, true, "10/8"}} {
+		e := incident.NoEffect("")
+		e.At, e.Bits, e.Passed, e.PassedBits, e.Leaks, e.Stopped, e.StoppedBy = w.now.Add(time.Second), 10e9, row.passed, 10e9*row.passed, row.estimated, !row.estimated, 1
+		w.book.Publish(incident.Effects{Attacks: map[incident.Key]*incident.Effect{{Source: "a", ID: "1"}: e}})
+		follower := incident.New(incident.Config{})
+		follower.Apply(w.State(), w.step(map[policy.MitigationID]float64{1: 0}))
+		got, points := follower.List(w.State(), "", w.now)[0], curve(follower, "", 1, incident.Step, w.now)
+		if got.State != row.want || got.Estimated != row.estimated || got.Inbound != 10e9 || points[0] != row.curve {
+			t.Errorf("%v passes: %+v, %v", row.passed, got.Status, points)
+		}
+	}
+}

@@ -1,0 +1,49 @@
+package incident_test
+
+import (
+	"net/netip"
+	"slices"
+	"testing"
+
+	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/controller"
+	"github.com/tidegate/tidegate/internal/incident"
+	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/attack"
+	"github.com/tidegate/tidegate/policy/decide"
+)
+
+// The prepared rules have all targets, also those that are not listed, and only a mitigation of all of them answers the attack.
+func TestPreparedRulesOfManyTargets(t *testing.T) {
+	udp, err := flowspec.ParseMatch("ipv4 proto udp")
+	if err != nil {
+		t.Fatal(err)
+	}
+	var targets []netip.Prefix
+	for i := range byte(3 * incident.MaxTargets) {
+		targets = append(targets, netip.PrefixFrom(netip.AddrFrom4([4]byte{203, 0, 113, 2 * i}), 32))
+	}
+	w := newWorld(t)
+	w.send(attack.Signal{
+		AttackID: "a", Vector: attack.VectorUDPFlood, Targets: targets, Inseparable: true, Doubtful: true,
+		Proposal: &attack.Proposal{Matches: []flowspec.Match{udp}},
+	})
+	listed := func() incident.Row { return w.book.Rows(w.State(), "", w.now)[0] }
+	order := listed().Prepared.PreparedRules(w.State())
+	if order == nil || !slices.Equal(order.Targets, targets) {
+		t.Fatalf("order %+v, want one for %v", order, targets)
+	}
+	if got, want := order.Command("a"), "tidegate mitigation start --prepared 'a' --reason 'prepared rule'"; got != want {
+		t.Errorf("command %q, want %q", got, want)
+	}
+	for _, started := range [][]netip.Prefix{targets[:incident.MaxTargets], targets} {
+		request := &decide.StartRequest{Targets: started, Match: udp, Action: order.Action}
+		out, err := w.Node("n1").Write(t.Context(), controller.Command{By: "operator/ann", Reason: "test", Request: request})
+		if err != nil || out.Decision.Verdict.Kind != policy.Mitigated {
+			t.Fatalf("%v %+v", err, out.Decision.Verdict)
+		}
+		if answered, want := listed().Prepared == nil, len(started) == len(targets); answered != want {
+			t.Errorf("with %d targets mitigated: answered %v, want %v", len(started), answered, want)
+		}
+	}
+}

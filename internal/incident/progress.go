@@ -1,0 +1,173 @@
+package incident
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/tidegate/tidegate/internal/format"
+	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/reason"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
+)
+
+// update records one tick of an incident that goes on.
+func (t *tick) update(r *record, a *activity) {
+	in := r.brief
+	if in.GetEnded() != nil && !r.restored {
+		r.log(&pb.IncidentEvent{At: timestamppb.New(t.now), What: "resumed", Text: "the incident resumed"})
+	}
+	in.Ended = nil
+	r.seen = t.now
+	r.restored = false
+	r.changed = true
+	if c, ok := t.state.Customer(inventory.CustomerID(in.GetCustomer())); ok {
+		in.CustomerName = c.Name
+	}
+	r.followRows(t.state, a, t.now)
+	for _, m := range a.mitigations {
+		r.addMitigation(m.ID)
+		if len(a.rows) == 0 {
+			in.Targets = union(in.GetTargets(), prefixTexts(m.Targets[:min(len(m.Targets), MaxTargets)])...)
+			in.Vectors = union(in.GetVectors(), string(m.Vector))
+		}
+	}
+	r.addRates(t.total(a), t.now)
+	t.updateState(r, a)
+}
+
+// updateState sets the state, and whether a person is needed.
+func (t *tick) updateState(r *record, a *activity) {
+	in := r.brief
+	status := Status{State: Unproven, Why: UnprovenCode.Textf("rules are announced, and no detector reports an attack")}
+	need := pb.IncidentNeed_INCIDENT_NEED_UNSPECIFIED
+	if len(a.rows) > 0 {
+		row := slices.MaxFunc(a.rows, func(x, y *Row) int { return cmp.Compare(x.need(), y.need()) })
+		status = row.Status
+		need = row.need()
+		in.ObserveMode = row.ObserveMode
+		in.Infrastructure = row.Infrastructure()
+	}
+	for id := range r.logged {
+		// Without an attack, a manual rule may be meant to block a service.
+		if e := t.effects.Mitigations[id]; e != nil && e.Harms && e.HarmedBy == id && in.GetKind() == kindAttack {
+			status.Why = reason.Reason{Code: HarmsCode, Text: e.Harm()}
+			need = pb.IncidentNeed_INCIDENT_NEED_RULE_HARMS
+		}
+	}
+	if a.harm != nil {
+		status = Status{State: Open, Why: reason.Reason{Code: HarmedCode, Text: a.harm.GetText()}}
+		need = pb.IncidentNeed_INCIDENT_NEED_HARMED
+		in.Harm = a.harm
+	}
+	in.State = pb.AttackState(status.State)
+	in.WhyCode = string(status.Why.Code)
+	in.Why = format.RoundRates(status.Why.Text)
+	if need == in.GetNeed() {
+		return
+	}
+	in.Need = need
+	event := &pb.IncidentEvent{At: timestamppb.New(t.now), What: "relief", Text: "it no longer needs a person"}
+	if need != pb.IncidentNeed_INCIDENT_NEED_UNSPECIFIED {
+		event.What = "need"
+		event.Text = "it needs a person: " + NeedText(need)
+		event.Detail = format.WithoutOptions(in.GetWhy())
+	}
+	r.log(event)
+}
+
+// need says why a row needs a person.
+func (row *Row) need() pb.IncidentNeed {
+	switch {
+	case row.Customer == "" && !row.Infrastructure():
+		return pb.IncidentNeed_INCIDENT_NEED_UNSPECIFIED
+	case row.Effect.Harms:
+		return pb.IncidentNeed_INCIDENT_NEED_RULE_HARMS
+	case row.State == Awaiting:
+		return pb.IncidentNeed_INCIDENT_NEED_APPROVAL
+	case row.State == Open && row.Why.Code == GetsThroughCode:
+		return pb.IncidentNeed_INCIDENT_NEED_LEAKS
+	case row.State == Open:
+		return pb.IncidentNeed_INCIDENT_NEED_NOT_MITIGATED
+	case row.NeedsPerson && row.Why.Code != reason.SourceQuarantined && row.Why.Code != reason.Excepted:
+		return pb.IncidentNeed_INCIDENT_NEED_REVIEW
+	default:
+		return pb.IncidentNeed_INCIDENT_NEED_UNSPECIFIED
+	}
+}
+
+// attackRate is the attack traffic of an incident at one tick.
+type attackRate struct {
+	total
+	packets   float64
+	estimated bool
+}
+
+// total adds up what was measured of an incident in the last moments. An estimate covers all attacks on its targets, so it counts once.
+func (t *tick) total(a *activity) attackRate {
+	var sum attackRate
+	counted := map[*Effect]bool{}
+	addEstimate := func(e *Effect) bool {
+		if e.Bits >= 0 && !e.Paused && !counted[e] {
+			counted[e] = true
+			sum.add(Point{e.Bits, e.PassedBits})
+			sum.packets += max(e.Packets, 0)
+			sum.estimated = true
+		}
+		return e.Bits >= 0 || e.Paused
+	}
+	for _, row := range a.rows {
+		if !addEstimate(row.Effect) && row.Bits+row.Packets > 0 && t.now.Sub(row.Measured) <= Step {
+			sum.add(row.reportedPoint())
+			sum.packets += row.Packets
+		}
+	}
+	if len(a.rows) == 0 {
+		for _, m := range a.mitigations {
+			addEstimate(t.effects.OfMitigation(m.ID))
+		}
+	}
+	return sum
+}
+
+// reportedPoint is what the detector and the routers say.
+func (row *Row) reportedPoint() Point {
+	switch {
+	case row.Bits <= 0:
+		return Point{Unknown, Unknown}
+	case row.Share < 0:
+		return Point{row.Bits, Unknown}
+	default:
+		return Point{row.Bits, row.Bits * row.Share}
+	}
+}
+
+func (r *record) addRates(sum attackRate, now time.Time) {
+	in := r.brief
+	in.BitsPerSecond = sum.Arrives
+	in.PeakBitsPerSecond = max(in.GetPeakBitsPerSecond(), sum.Arrives)
+	in.PeakPacketsPerSecond = max(in.GetPeakPacketsPerSecond(), sum.packets)
+	if sum.known {
+		r.chart.set(stepAt(now), rates(sum.Arrives, sum.point().Through))
+		r.estimated = r.estimated || sum.estimated
+	}
+}
+
+// end notes that nothing goes on any more.
+func (r *record) end() {
+	if r.brief.GetEnded() != nil {
+		return
+	}
+	setEnded(r.brief, r.seen)
+	r.endAttacks(nil)
+	r.log(&pb.IncidentEvent{At: r.brief.GetEnded(), What: "ended", Text: "the incident ended"})
+	r.urgent = true
+}
+
+func setEnded(in *pb.Incident, at time.Time) {
+	in.Ended = timestamppb.New(at)
+	in.Need = pb.IncidentNeed_INCIDENT_NEED_UNSPECIFIED
+	in.BitsPerSecond = 0
+}

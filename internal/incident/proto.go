@@ -1,0 +1,277 @@
+package incident
+
+import (
+	"fmt"
+	"net/netip"
+	"strconv"
+	"strings"
+	"time"
+
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/tidegate/tidegate/internal/format"
+	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/attack"
+	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/reason"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
+)
+
+// FigureProto is nil for Unknown.
+func FigureProto(v float64) *float64 {
+	if v >= 0 {
+		return &v
+	}
+	return nil
+}
+
+// FigureFrom is the inverse of FigureProto.
+func FigureFrom(v *float64) float64 {
+	if v == nil {
+		return Unknown
+	}
+	return *v
+}
+
+// Proto converts the estimate.
+func (e *Effect) Proto() *pb.Effect {
+	return &pb.Effect{
+		Unknown: e.NoAttack, LegitimateUnknown: e.NoLegitimate, AsOf: TimeProto(e.At),
+		AttackBitsPerSecond: FigureProto(e.Bits), AttackPacketsPerSecond: FigureProto(e.Packets),
+		MatchedShare: FigureProto(e.Matched), PassedShare: FigureProto(e.Passed), PassedVector: string(e.PassedVector),
+		PassedBitsPerSecond: FigureProto(e.PassedBits), DroppedBitsPerSecond: FigureProto(e.DroppedBits),
+		LegitimateBitsPerSecond: FigureProto(e.LegitimateBits), LegitimateLostShare: FigureProto(e.Lost),
+		Service: e.Service, ServiceLostShare: FigureProto(e.ServiceLost),
+		DoubtfulBitsPerSecond: e.Doubtful, Contradiction: e.Contradiction, Overblocks: e.Overblocks, Paused: e.Paused,
+		ForwardingStatus: e.ForwardingStatus, Stopped: e.Stopped, Leaks: e.Leaks, Harms: e.Harms,
+		StoppedBy: mitigationText(e.StoppedBy), HarmedBy: mitigationText(e.HarmedBy),
+	}
+}
+
+// EffectFrom is the inverse of Effect.Proto; in is not nil.
+func EffectFrom(in *pb.Effect) *Effect {
+	e := &Effect{
+		NoAttack: in.GetUnknown(), NoLegitimate: in.GetLegitimateUnknown(),
+		Bits: FigureFrom(in.AttackBitsPerSecond), Packets: FigureFrom(in.AttackPacketsPerSecond),
+		Matched: FigureFrom(in.MatchedShare), Passed: FigureFrom(in.PassedShare), PassedVector: attack.Vector(in.GetPassedVector()),
+		PassedBits: FigureFrom(in.PassedBitsPerSecond), DroppedBits: FigureFrom(in.DroppedBitsPerSecond),
+		LegitimateBits: FigureFrom(in.LegitimateBitsPerSecond), Lost: FigureFrom(in.LegitimateLostShare),
+		Service: in.GetService(), ServiceLost: FigureFrom(in.ServiceLostShare),
+		Doubtful: in.GetDoubtfulBitsPerSecond(), Contradiction: in.GetContradiction(), Overblocks: in.GetOverblocks(), Paused: in.GetPaused(),
+		ForwardingStatus: in.GetForwardingStatus(), Stopped: in.GetStopped(), Leaks: in.GetLeaks(), Harms: in.GetHarms(),
+		StoppedBy: mitigationID(in.GetStoppedBy()), HarmedBy: mitigationID(in.GetHarmedBy()),
+	}
+	if in.GetAsOf() != nil {
+		e.At = in.GetAsOf().AsTime()
+	}
+	return e
+}
+
+// proto is an attack as its detector reported it.
+func (a *Report) proto() *pb.Attack {
+	out := &pb.Attack{
+		Source: a.Source, AttackId: a.ID, Customer: string(a.Customer), Vector: string(a.Vector), TargetCount: uint32(a.TargetCount), Explanation: a.Explanation,
+		BitsPerSecond: a.Bits, PacketsPerSecond: a.Packets, FirstReported: TimeProto(a.First), LastReported: TimeProto(a.Last),
+		PeakBitsPerSecond: a.Peak, Confidence: a.Confidence, PartOf: a.PartOf, Signatures: a.Signatures, Proposal: proposalProto(a.Proposal),
+		NeedsPerson: a.NeedsPerson, Contradiction: a.Contradiction, MeasuredCapacityBitsPerSecond: a.MeasuredCapacity,
+	}
+	if a.ObserveMode {
+		out.SignatureEffect = signatureEffectProto(a.SignatureEffect)
+	}
+	if a.Link.IsValid() {
+		out.Link = a.Link.String()
+	}
+	for _, t := range a.Targets {
+		out.Targets = append(out.Targets, t.String())
+	}
+	return out
+}
+
+func proposalProto(p *Proposal) *pb.Proposal {
+	if p == nil {
+		return nil
+	}
+	return &pb.Proposal{
+		Matches: p.Matches, LimitBitsPerSecond: p.Limit, IngressRouters: uint32(p.IngressRouters),
+		DeliveredWith: p.DeliveredWith, DeliveredWithout: p.DeliveredWithout, LegitimateShare: p.LegitimateShare,
+	}
+}
+
+func proposalFrom(p *pb.Proposal) *Proposal {
+	if p == nil {
+		return nil
+	}
+	return &Proposal{
+		Matches: p.GetMatches(), Limit: p.GetLimitBitsPerSecond(), IngressRouters: int(p.GetIngressRouters()),
+		DeliveredWith: p.GetDeliveredWith(), DeliveredWithout: p.GetDeliveredWithout(), LegitimateShare: p.GetLegitimateShare(),
+	}
+}
+
+func signatureEffectProto(e *SignatureEffect) *pb.SignatureEffect {
+	if e == nil {
+		return nil
+	}
+	return &pb.SignatureEffect{AttackShare: e.AttackShare, LegitimateShare: FigureProto(e.LegitimateShare)}
+}
+
+func signatureEffectFrom(e *pb.SignatureEffect) *SignatureEffect {
+	if e == nil {
+		return nil
+	}
+	out := &SignatureEffect{AttackShare: e.GetAttackShare(), LegitimateShare: Unknown}
+	if e.LegitimateShare != nil {
+		out.LegitimateShare = e.GetLegitimateShare()
+	}
+	return out
+}
+
+// Proto is a row as lists show it, without its incident and the request that starts its prepared rules.
+func (row *Row) Proto(s *policy.State) *pb.Attack {
+	out := row.proto()
+	if c, ok := s.Customer(row.Customer); ok {
+		out.CustomerName = c.Name
+	}
+	out.State = pb.AttackState(row.State)
+	out.Mitigation = mitigationText(row.Mitigation)
+	out.WhyCode = string(row.Why.Code)
+	out.Why = format.RoundRates(row.Why.Text)
+	if row.Share >= 0 && row.Bits > 0 && !row.Estimated {
+		out.ThroughBitsPerSecond = new(row.Bits * row.Share)
+	}
+	out.Effect = row.Effect.Proto()
+	out.Hit = row.Hit
+	out.Harmless = row.Harmless
+	out.Estimated = row.Estimated
+	out.InboundBitsPerSecond = row.Inbound
+	out.PassedShare = FigureProto(row.Share)
+	for _, id := range row.Mitigations {
+		out.Mitigations = append(out.Mitigations, mitigationText(id))
+	}
+	for _, report := range row.Reports {
+		out.AttackIds = union(out.GetAttackIds(), report.ID)
+	}
+	out.Detectors = row.Detectors
+	out.Doubtful = row.Why.Code == reason.Doubtful
+	out.ObserveMode = row.Why.Code == ObserveModeCode
+	out.Infrastructure = row.Infrastructure()
+	out.Proposal = nil
+	if len(row.Mitigations) > 0 { // observe mode began during the attack
+		out.Signatures = nil
+		out.SignatureEffect = nil
+	}
+	if row.Prepared != nil {
+		prepared := row.Prepared.proto()
+		out.Proposal = prepared.GetProposal()
+		out.Signatures = prepared.GetSignatures()
+		out.SignatureEffect = prepared.GetSignatureEffect()
+	}
+	return out
+}
+
+// Shared is a report as the leader sends it to its followers.
+func (a *Report) Shared() *pb.ReportedAttack {
+	one := a.proto()
+	one.Mitigation = mitigationText(a.Verdict.Mitigation)
+	one.WhyCode = string(a.Verdict.Reason.Code)
+	one.Why = a.Verdict.Reason.Text
+	one.ObserveMode = a.ObserveMode
+	if len(a.Unlisted) > 0 { // among members, this field holds only the further targets of the prepared rules
+		one.Prepared = &pb.StartRequest{Targets: prefixTexts(a.Unlisted)}
+	}
+	return &pb.ReportedAttack{
+		Attack: one, Verdict: pb.VerdictKind(a.Verdict.Kind), Unseen: a.Unseen, OmittedSignatures: a.Verdict.Omitted,
+		AllVectors: a.AllVectors, Doubtful: a.Doubtful, Harmful: a.Harmful, Refined: a.Refined, Measured: TimeProto(a.Measured),
+	}
+}
+
+// ReportFrom is the inverse of Report.Shared.
+func ReportFrom(r *pb.ReportedAttack) (*Report, error) {
+	in := r.GetAttack()
+	a := &Report{
+		Key: Key{Source: in.GetSource(), ID: in.GetAttackId()}, Customer: inventory.CustomerID(in.GetCustomer()),
+		First: in.GetFirstReported().AsTime(), Last: in.GetLastReported().AsTime(), Measured: TimeFrom(r.GetMeasured()),
+		Vector: attack.Vector(in.GetVector()), Bits: in.GetBitsPerSecond(), Packets: in.GetPacketsPerSecond(), Peak: in.GetPeakBitsPerSecond(),
+		Targets: Prefixes(in.GetTargets()), Unlisted: Prefixes(in.GetPrepared().GetTargets()), TargetCount: int(in.GetTargetCount()),
+		Explanation: in.GetExplanation(), Confidence: in.GetConfidence(), PartOf: in.GetPartOf(), Unseen: r.GetUnseen(),
+		Signatures: in.GetSignatures(), Proposal: proposalFrom(in.GetProposal()), SignatureEffect: signatureEffectFrom(in.GetSignatureEffect()),
+		Facts: Facts{
+			ObserveMode: in.GetObserveMode(), AllVectors: r.GetAllVectors(), Doubtful: r.GetDoubtful(), Harmful: r.GetHarmful(),
+			NeedsPerson: in.GetNeedsPerson(), Refined: r.GetRefined(),
+			Contradiction: in.GetContradiction(), MeasuredCapacity: in.GetMeasuredCapacityBitsPerSecond(),
+		},
+		Verdict: policy.Verdict{
+			Kind: policy.VerdictKind(r.GetVerdict()), Reason: reason.Reason{Code: reason.Code(in.GetWhyCode()), Text: in.GetWhy()},
+			Mitigation: mitigationID(in.GetMitigation()), Omitted: r.GetOmittedSignatures(),
+		},
+	}
+	var err error
+	a.Link, err = netip.ParsePrefix(in.GetLink())
+	badLink := err != nil && in.GetLink() != ""
+	badTarget := len(a.Targets)+len(a.Unlisted) < len(in.GetTargets())+len(in.GetPrepared().GetTargets())
+	if badLink || badTarget {
+		return nil, fmt.Errorf("cannot read the report %q: a target or its link is not a prefix", a.ID)
+	}
+	return a, nil
+}
+
+// Proto converts the point.
+func (p Point) Proto() *pb.TrafficPoint {
+	return &pb.TrafficPoint{Arrives: FigureProto(p.Arrives), Through: FigureProto(p.Through)}
+}
+
+// PointFrom is the inverse of Point.Proto. Nil is a gap.
+func PointFrom(p *pb.TrafficPoint) Point {
+	if p == nil {
+		return Point{Unknown, Unknown}
+	}
+	return Point{FigureFrom(p.Arrives), FigureFrom(p.Through)}
+}
+
+// TimeProto is nil for the zero time.
+func TimeProto(t time.Time) *timestamppb.Timestamp {
+	if t.IsZero() {
+		return nil
+	}
+	return timestamppb.New(t)
+}
+
+// TimeFrom is the inverse of TimeProto.
+func TimeFrom(t *timestamppb.Timestamp) time.Time {
+	if t == nil {
+		return time.Time{}
+	}
+	return t.AsTime()
+}
+
+// Prefixes parses the texts that are prefixes, and skips the others.
+func Prefixes(texts []string) []netip.Prefix {
+	var out []netip.Prefix
+	for _, text := range texts {
+		if p, err := netip.ParsePrefix(text); err == nil {
+			out = append(out, p)
+		}
+	}
+	return out
+}
+
+func prefixTexts(prefixes []netip.Prefix) []string {
+	var out []string
+	for _, p := range prefixes {
+		out = append(out, p.String())
+	}
+	return out
+}
+
+// mitigationText is empty for no mitigation.
+func mitigationText(id policy.MitigationID) string {
+	if id == 0 {
+		return ""
+	}
+	return "M" + strconv.FormatUint(uint64(id), 10)
+}
+
+// mitigationID is the inverse of mitigationText.
+func mitigationID(text string) policy.MitigationID {
+	id, _ := strconv.ParseUint(strings.TrimPrefix(text, "M"), 10, 64) // 0 for an empty text
+	return policy.MitigationID(id)
+}

@@ -1,0 +1,127 @@
+package incident
+
+import (
+	"cmp"
+	"maps"
+	"net/netip"
+	"regexp"
+	"slices"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/tidegate/tidegate/internal/flow"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
+)
+
+// maxSources bounds the sources of an incident, at about 100 bytes each on disk.
+const maxSources = 1000
+
+type sourceKey struct {
+	address  string
+	protocol uint32
+}
+
+// sources are the largest senders of an incident's unusual traffic.
+type sources struct {
+	of        map[sourceKey]*pb.SampledSource
+	truncated bool
+}
+
+func sourcesFrom(in *pb.SampledSources) sources {
+	out := sources{of: map[sourceKey]*pb.SampledSource{}, truncated: in.GetTruncated()}
+	for _, s := range in.GetSources() {
+		out.of[sourceKey{s.GetAddress(), s.GetProtocol()}] = s
+	}
+	return out
+}
+
+// add counts the records that are newer than what is known of their source. Overlapping victims deliver the same ones again.
+func (all *sources) add(records []flow.Record) {
+	counted := map[sourceKey]time.Time{}
+	for k, s := range all.of {
+		counted[k] = s.GetLastSeen().AsTime()
+	}
+	for _, r := range slices.SortedStableFunc(slices.Values(records), func(a, b flow.Record) int { return a.Time.Compare(b.Time) }) {
+		k := sourceKey{r.Source.String(), uint32(r.Protocol)}
+		if !r.Time.After(counted[k]) {
+			continue
+		}
+		s := all.of[k]
+		if s == nil {
+			s = &pb.SampledSource{
+				Address: k.address, Protocol: k.protocol, FirstSeen: timestamppb.New(r.Time.Add(-r.Duration)), SourceAs: r.SourceAS,
+				SourcePort: uint32(r.SourcePort), Destination: r.Destination.String(), DestinationPort: uint32(r.DestinationPort),
+			}
+			all.of[k] = s
+		}
+		scale := float64(r.Rate) * r.Weight
+		s.LastSeen = timestamppb.New(r.Time)
+		s.TcpFlags |= uint32(r.TCPFlags)
+		s.Samples += r.Packets
+		s.SamplingRate = max(s.GetSamplingRate(), r.Rate)
+		s.Packets += scale * float64(r.Packets)
+		s.Bytes += scale * float64(r.Bytes)
+	}
+	if len(all.of) > maxSources {
+		*all = sourcesFrom(&pb.SampledSources{Sources: all.largestFirst()[:maxSources], Truncated: true})
+	}
+}
+
+func (all *sources) largestFirst() []*pb.SampledSource {
+	return slices.SortedFunc(maps.Values(all.of), func(a, b *pb.SampledSource) int {
+		return cmp.Or(
+			cmp.Compare(flow.Volume(b.GetBytes(), b.GetPackets()), flow.Volume(a.GetBytes(), a.GetPackets())),
+			cmp.Compare(a.GetFirstSeen().GetSeconds(), b.GetFirstSeen().GetSeconds()),
+			cmp.Compare(a.GetAddress(), b.GetAddress()),
+			cmp.Compare(a.GetProtocol(), b.GetProtocol()),
+		)
+	})
+}
+
+func (all *sources) proto() *pb.SampledSources {
+	return proto.CloneOf(&pb.SampledSources{Sources: all.largestFirst(), Truncated: all.truncated})
+}
+
+// addressLike finds what may be an IPv4 or IPv6 address, with or without a prefix length.
+var addressLike = regexp.MustCompile(`([0-9]+(\.[0-9]+){3}|[0-9a-fA-F]*(:[0-9a-fA-F]*)+(:[0-9a-fA-F]+|::)|[0-9a-fA-F]+::)(/[0-9]+)?`)
+
+// DeleteSources removes all source addresses from an incident, also those that rules and explanations name.
+func DeleteSources(in *pb.Incident) {
+	own := Prefixes(append([]string{in.GetLink()}, in.GetTargets()...))
+	redact := func(text string) string {
+		return addressLike.ReplaceAllStringFunc(text, func(found string) string {
+			p, err := netip.ParsePrefix(found)
+			if address, notOne := netip.ParseAddr(found); notOne == nil {
+				p, err = address.Prefix(address.BitLen())
+			}
+			if err != nil || slices.ContainsFunc(own, p.Overlaps) {
+				return found
+			}
+			return "(deleted)"
+		})
+	}
+	in.Sources = &pb.SampledSources{Expired: true}
+	in.Why = redact(in.GetWhy())
+	for _, e := range in.GetTimeline() {
+		e.Detail = redact(e.GetDetail())
+	}
+	for _, s := range in.GetAttacks() {
+		s.Composition = slices.DeleteFunc(s.GetComposition(), func(b *pb.Breakdown) bool {
+			return b.GetDimension() == "source" || b.GetDimension() == "source_network"
+		})
+		if s.GetSampled() != nil {
+			s.Missing = union(s.GetMissing(), "its source addresses were deleted at the end of their retention")
+		}
+		a := cmp.Or(s.GetAttack(), &pb.Attack{})
+		a.Why = redact(a.GetWhy())
+		a.Explanation = redact(a.GetExplanation())
+		a.Proposal = nil
+		a.Prepared = nil
+		a.StartCommands = nil
+		for i, match := range a.GetSignatures() {
+			a.Signatures[i] = redact(match)
+		}
+	}
+}

@@ -1,0 +1,546 @@
+package incident_test
+
+import (
+	"fmt"
+	"math"
+	"net/netip"
+	"testing"
+	"time"
+
+	"github.com/google/go-cmp/cmp"
+
+	"github.com/tidegate/tidegate/api/apitest"
+	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/bgp/wanted"
+	"github.com/tidegate/tidegate/controller"
+	"github.com/tidegate/tidegate/internal/format"
+	"github.com/tidegate/tidegate/internal/incident"
+	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/attack"
+	"github.com/tidegate/tidegate/policy/decide"
+	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/reason"
+)
+
+// began is the start of a step.
+var began = time.Date(2026, 12, 1, 3, 0, 0, 0, time.UTC)
+
+// world is a leader with a customer, and what it knows of traffic.
+type world struct {
+	*apitest.Cluster
+	t    *testing.T
+	book *incident.Store
+	now  time.Time
+	seq  uint64
+}
+
+func newWorld(t *testing.T) *world {
+	t.Helper()
+	w := &world{Cluster: apitest.NewCluster(began, controller.Member{ID: "n1"}), t: t, book: incident.New(incident.Config{}), now: began}
+	act := func(name string, v attack.Vector, a attack.Action) *inventory.Policy {
+		return &inventory.Policy{Name: name, Vectors: []attack.Vector{v}, Action: a, Lifetime: time.Hour, Quiet: 5 * time.Minute}
+	}
+	out, err := w.Node("n1").Write(t.Context(), controller.Command{By: "operator/ann", Reason: "test", Request: &decide.ApplyRequest{Documents: []inventory.Document{
+		&inventory.Customer{ID: "uni-a", Official: []netip.Prefix{netip.MustParsePrefix("203.0.113.0/24")}},
+		&inventory.Customer{ID: "uni-b", Official: []netip.Prefix{netip.MustParsePrefix("198.51.100.0/24")}},
+		act("dns", attack.VectorDNSAmplification, attack.Action{Kind: attack.Discard}),
+		act("ntp", attack.VectorNTPAmplification, attack.Action{Kind: attack.RateLimit, Rate: 100e6 / 8}),
+		&inventory.Router{
+			Name: "edge1", Address: netip.MustParseAddr("192.0.2.1"), ASN: 65010, Group: "edge", Families: []flowspec.Family{flowspec.IPv4},
+			Validation: inventory.ValidationDisabled, Profile: "gobgp", MaxPrefix: 1000,
+		},
+	}}})
+	if err != nil || out.Decision.Verdict.Kind == policy.Refused {
+		t.Fatalf("%v %+v", err, out.Decision)
+	}
+	return w
+}
+
+// report has a detector report an attack.
+func (w *world) report(detector, id string, v attack.Vector, gigabits float64, kind attack.SignalKind, target string) {
+	w.t.Helper()
+	w.seq++
+	s := attack.Signal{Source: detector, AttackID: id, Seq: w.seq, Kind: kind, Vector: v, Targets: []netip.Prefix{netip.MustParsePrefix(target)}, BitsPerSecond: gigabits * 1e9, Confidence: 1}
+	verdicts, err := w.Node("n1").Report(w.t.Context(), policy.Principal("detector/"+detector), []attack.Signal{s})
+	if err != nil {
+		w.t.Fatal(err)
+	}
+	w.book.Add(w.State(), &s, verdicts[0], w.now, incident.Facts{AllVectors: detector == "flows"})
+}
+
+// step lets 10 seconds pass, in which routers let this share of each mitigation's packets pass.
+func (w *world) step(passed map[policy.MitigationID]float64) incident.Update {
+	w.now = w.now.Add(incident.Step)
+	counts := make(map[policy.MitigationID]incident.Count)
+	for id, share := range passed {
+		counts[id] = incident.Count{Met: 2e9, Passed: share * 2e9}
+	}
+	return w.book.Step(w.State(), counts, w.now)
+}
+
+// curve is the last while in Gbit/s, arrives/through, "-" where it is not known.
+func curve(b *incident.Store, customer inventory.CustomerID, id policy.MitigationID, last time.Duration, now time.Time) (out []string) {
+	word := func(rate float64) string {
+		if rate < 0 {
+			return "-"
+		}
+		return fmt.Sprint(math.Round(rate/1e8) / 10)
+	}
+	_, _, points := b.Curve(customer, id, last, now)
+	for _, p := range points {
+		out = append(out, word(p.Arrives)+"/"+word(p.Through))
+	}
+	return out
+}
+
+// TestListFollowsChanges: the list is made once while nothing changes, and anew after whatever it shows has changed.
+func TestListFollowsChanges(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	lists := func(b *incident.Store, after string, want ...string) {
+		t.Helper()
+		first, again := b.List(w.State(), "", w.now), b.List(w.State(), "", w.now)
+		var got []string
+		for _, a := range first {
+			got = append(got, fmt.Sprint(format.KnownRate(a.Bits), " ", a.Why.Code))
+		}
+		if diff := cmp.Diff(want, got); diff != "" {
+			t.Errorf("after %s (-want +got)\n%s", after, diff)
+		}
+		if len(first) > 0 && &first[0] != &again[0] {
+			t.Errorf("after %s the list is made twice", after)
+		}
+	}
+	follower := incident.New(incident.Config{})
+	w.report("a", "1", "dns_amplification", 40, attack.SignalStart, "203.0.113.10/32")
+	lists(w.book, "a start", "40Gbps no_evidence")
+	lists(follower, "no news")
+	sig := attack.Signal{Source: "a", AttackID: "1", Kind: attack.SignalUpdate, BitsPerSecond: 50e9}
+	w.book.Add(w.State(), &sig, policy.Verdict{Kind: policy.Merged, Mitigation: 1}, w.now, incident.Facts{})
+	lists(w.book, "a report that changes no State", "50Gbps no_evidence")
+	follower.Apply(w.State(), w.step(map[policy.MitigationID]float64{1: 0}))
+	lists(w.book, "a step", "50Gbps held")
+	lists(follower, "news", "50Gbps held")
+	w.book.Reach(map[policy.MitigationID]incident.Unreached{1: {Since: w.now.Add(-time.Hour)}}, w.now)
+	lists(w.book, "a look at the routers", "50Gbps unreached")
+	if _, err := w.Node("n1").Write(t.Context(), controller.Command{By: "operator/ann", Reason: "test", Request: &decide.WithdrawRequest{ID: 1}}); err != nil {
+		t.Fatal(err)
+	}
+	lists(w.book, "a withdrawal", "50Gbps "+string(reason.MitigationOver))
+	w.now = w.now.Add(2 * time.Hour)
+	lists(w.book, "the lifetime")
+}
+
+// TestCurves: what arrives and gets through, and what is not known.
+func TestCurves(t *testing.T) {
+	t.Parallel()
+	const start, update, end = attack.SignalStart, attack.SignalUpdate, attack.SignalEnd
+	w := newWorld(t)
+	w.step(nil)
+	w.report("a", "1", "dns_amplification", 40, start, "203.0.113.10/32") // M1
+	w.report("b", "x", "dns_amplification", 30, start, "203.0.113.10/32") // another detector sees the same
+	w.report("a", "2", "gre_flood", 2, start, "203.0.113.11/32")          // nothing holds it
+	w.report("a", "3", "gre_flood", 1, start, "198.51.100.1/32")
+	w.step(nil) // no router has reported yet
+	w.step(map[policy.MitigationID]float64{1: 0.1})
+	w.report("a", "1", "dns_amplification", 20, update, "203.0.113.10/32")
+	w.report("b", "x", "", 0, end, "203.0.113.10/32")
+	w.step(map[policy.MitigationID]float64{1: 0})
+	w.report("a", "1", "", 0, end, "203.0.113.10/32")
+	w.report("a", "2", "", 0, end, "203.0.113.11/32")
+	w.step(map[policy.MitigationID]float64{1: 0}) // routers still see packets of it
+	w.step(nil)
+	for _, row := range []struct {
+		name     string
+		customer inventory.CustomerID
+		id       policy.MitigationID
+		want     []string
+	}{
+		{"all together", "", 0, []string{"-/-", "0/0", "43/-", "43/7", "23/3", "3/1", "1/1"}},
+		{"a mitigation", "", 1, []string{"-/-", "-/-", "40/-", "40/4", "20/0", "2/0", "-/-"}},
+		{"its customer", "uni-a", 0, []string{"-/-", "0/0", "42/-", "42/6", "22/2", "2/0", "0/0"}},
+		{"another customer", "uni-b", 0, []string{"-/-", "0/0", "1/1", "1/1", "1/1", "1/1", "1/1"}},
+	} {
+		if diff := cmp.Diff(row.want, curve(w.book, row.customer, row.id, 70*time.Second, w.now)); diff != "" {
+			t.Errorf("%s (-want +got)\n%s", row.name, diff)
+		}
+	}
+	if got := curve(w.book, "", 0, 10*time.Minute, w.now.Add(time.Minute)); got[59] != "-/-" || got[50] == "-/-" {
+		t.Errorf("a minute without news is not a gap: %v", got)
+	}
+	if got := curve(w.book, "", 0, 24*time.Hour, w.now); len(got) != 288 || got[286] != "-/-" || got[287] != "18.8/2.4" {
+		t.Errorf("24 hours end with %v", got[286:])
+	}
+}
+
+// TestNewLeader: a member that has heard everything goes on where the leader ended.
+func TestNewLeader(t *testing.T) {
+	t.Parallel()
+	const start, end = attack.SignalStart, attack.SignalEnd
+	w, heard := newWorld(t), incident.New(incident.Config{})
+	w.report("a", "1", "dns_amplification", 40, start, "203.0.113.10/32")
+	heard.Apply(w.State(), w.step(map[policy.MitigationID]float64{1: 0.1}))
+	w.report("a", "2", "gre_flood", 2, start, "203.0.113.11/32")
+	heard.Apply(w.State(), w.book.Changes(w.now))
+	ids := func() (out []string) {
+		for _, a := range heard.Attacks(w.State(), w.now) {
+			out = append(out, a.ID)
+		}
+		return out
+	}
+	if got := ids(); len(got) != 2 {
+		t.Errorf("heard of %v", got)
+	}
+	w.report("a", "2", "", 0, end, "203.0.113.11/32")
+	heard.Apply(w.State(), w.book.Changes(w.now))
+	if got := ids(); len(got) != 1 {
+		t.Errorf("after an end heard of %v", got)
+	}
+	w.book = heard // it leads now
+	w.step(map[policy.MitigationID]float64{1: 0.1})
+	w.report("a", "1", "", 0, end, "203.0.113.10/32")
+	w.step(nil)
+	if diff := cmp.Diff([]string{"40/4", "40/4", "0/0"}, curve(heard, "", 0, 30*time.Second, w.now)); diff != "" {
+		t.Errorf("curve (-want +got)\n%s", diff)
+	}
+	if got := ids(); len(got) != 0 {
+		t.Errorf("attacks after the end: %v", got)
+	}
+}
+
+// TestClocks: a curve outlives a clock that was wrong.
+func TestClocks(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	w.report("a", "1", "gre_flood", 2, attack.SignalStart, "203.0.113.11/32")
+	for _, row := range []struct {
+		name string
+		by   time.Duration
+		want []string
+	}{
+		{"right", 0, []string{"-/-", "-/-", "2/2"}},
+		{"a little behind", -10 * time.Second, []string{"-/-", "-/-", "2/2"}},
+		{"a day ahead", 24 * time.Hour, []string{"-/-", "-/-", "2/2"}},
+		{"right again", -24 * time.Hour, []string{"-/-", "-/-", "2/2"}},
+		{"goes on", 0, []string{"-/-", "2/2", "2/2"}},
+	} {
+		w.now = w.now.Add(row.by)
+		w.report("a", "1", "gre_flood", 2, attack.SignalUpdate, "203.0.113.11/32")
+		w.step(nil)
+		if diff := cmp.Diff(row.want, curve(w.book, "", 0, 30*time.Second, w.now)); diff != "" {
+			t.Errorf("%s (-want +got)\n%s", row.name, diff)
+		}
+	}
+}
+
+// TestWithoutLeader: nobody heard of ends meanwhile, so what was known before counts no more.
+func TestWithoutLeader(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	w.report("a", "1", "gre_flood", 2, attack.SignalStart, "203.0.113.11/32")
+	w.step(nil)
+	w.now = w.now.Add(incident.StillReported + time.Second)
+	w.report("a", "2", "gre_flood", 2, attack.SignalStart, "203.0.113.12/32")
+	if got := w.book.Attacks(w.State(), w.now); len(got) != 2 {
+		t.Errorf("a follower knows %d attacks", len(got))
+	}
+	w.book.Lead(w.State(), w.now)
+	if got := w.book.Attacks(w.State(), w.now); len(got) != 1 || got[0].ID != "2" {
+		t.Errorf("a leader knows %d attacks", len(got))
+	}
+}
+
+// TestStanding: whether an attack is held.
+func TestStanding(t *testing.T) {
+	t.Parallel()
+	for _, row := range []struct {
+		name   string
+		vector attack.Vector
+		passed []float64 // of each step; below 0: no router counts
+		want   incident.State
+		why    string
+	}{
+		{"no router counts", "dns_amplification", []float64{-1}, incident.Unproven, "M1 is announced, and router counters do not prove its effect"},
+		{"discarded", "dns_amplification", []float64{0}, incident.Held, "M1 lets nothing through"},
+		{"a router begins late", "dns_amplification", []float64{1, 1, 0}, incident.Held, "M1 lets nothing through"},
+		{"a router does not discard", "dns_amplification", []float64{0, 0.5, 0.5, 0.5}, incident.Open, "M1 lets 50 % through"},
+		{"and then it does", "dns_amplification", []float64{0.5, 0.5, 0.5, 0, 0, 0}, incident.Held, "M1 lets nothing through"},
+		{"a rate lets through what it means to", "ntp_amplification", []float64{0.1, 0.1, 0.1}, incident.Held, "M1 lets 10 % through"},
+		{"several routers let the rate through", "ntp_amplification", []float64{0.2, 0.2, 0.2}, incident.Held, "M1 lets 20 % through"},
+		{"a router does not limit", "ntp_amplification", []float64{1, 1, 1, 1}, incident.Open, "M1 lets 100 % through"},
+		{"nothing holds it", "gre_flood", nil, incident.Open, "no policy takes vector gre_flood for customer uni-a from a"},
+	} {
+		t.Run(row.name, func(t *testing.T) {
+			t.Parallel()
+			w := newWorld(t)
+			w.report("a", "1", row.vector, 1, attack.SignalStart, "203.0.113.10/32")
+			for _, share := range row.passed {
+				if share < 0 {
+					w.step(nil)
+				} else {
+					w.step(map[policy.MitigationID]float64{1: share})
+				}
+			}
+			got := w.book.Status(w.State(), w.book.Attacks(w.State(), w.now)[0])
+			if got.State != row.want || got.Why.Text != row.why {
+				t.Errorf("got %d, %s", got.State, got.Why.Text)
+			}
+		})
+	}
+}
+
+// TestLimitBehindReflectors: each router that acts on a limit lets it through once. Two reflectors of a group have the same clients, and a
+// session for blackholes is no further router.
+func TestLimitBehindReflectors(t *testing.T) {
+	t.Parallel()
+	for _, row := range []struct {
+		passed float64
+		want   incident.State
+	}{{0.45, incident.Held}, {0.7, incident.Open}} {
+		w := newWorld(t)
+		w.report("a", "1", attack.VectorNTPAmplification, 2, attack.SignalStart, "203.0.113.10/32")
+		if err := w.Put(
+			&policy.PutDocument{Document: &inventory.Router{Name: "rr1", Group: "edge", Clients: 4}}, &policy.PutDocument{Document: &inventory.Router{Name: "rr2", Group: "edge", Clients: 4}},
+			&policy.PutDocument{Document: &inventory.Router{Name: "edge1-holes", Group: "edge", Carries: wanted.RTBH, DiscardIPv4: netip.MustParseAddr("192.0.2.9")}},
+		); err != nil {
+			t.Fatal(err)
+		}
+		for range 4 {
+			w.step(map[policy.MitigationID]float64{1: row.passed})
+		}
+		if got := w.book.Status(w.State(), w.book.Attacks(w.State(), w.now)[0]); got.State != row.want {
+			t.Errorf("5 routers with a limit of 100 Mbps let %g Gbps through: state %d, %s", 2*row.passed, got.State, got.Why.Text)
+		}
+	}
+}
+
+// TestByHand: what somebody starts against an attack counts as its mitigation, if it has the vector and all targets.
+func TestByHand(t *testing.T) {
+	t.Parallel()
+	for _, row := range []struct {
+		name   string
+		vector attack.Vector
+		target string
+		want   incident.State
+	}{
+		{"against it", "gre_flood", "203.0.113.8/30", incident.Unproven},
+		{"against another vector", "syn_flood", "203.0.113.8/30", incident.Open},
+		{"for another address", "gre_flood", "203.0.113.11/32", incident.Open},
+	} {
+		t.Run(row.name, func(t *testing.T) {
+			t.Parallel()
+			w := newWorld(t)
+			w.report("a", "1", "gre_flood", 1, attack.SignalStart, "203.0.113.10/32")
+			order := &decide.StartRequest{Targets: []netip.Prefix{netip.MustParsePrefix(row.target)}, Vector: row.vector, Action: attack.Action{Kind: attack.Discard}, Lifetime: time.Hour}
+			if out, err := w.Node("n1").Write(t.Context(), controller.Command{By: "operator/ann", Reason: "test", Request: order}); err != nil || out.Decision.Verdict.Kind != policy.Mitigated {
+				t.Fatalf("%v %+v", err, out.Decision.Verdict)
+			}
+			if got := w.book.Status(w.State(), w.book.Attacks(w.State(), w.now)[0]); got.State != row.want {
+				t.Errorf("got %d, %s", got.State, got.Why.Text)
+			}
+		})
+	}
+}
+
+// TestUpstream: what all providers discard wholly is held, until it is reported all the same. That nothing arrives any more is no end.
+func TestUpstream(t *testing.T) {
+	t.Parallel()
+	const again, ended, withdrawn = "it is reported half a minute later", "its detector says that it is over", "the mitigation is withdrawn"
+	const approved, probed, silent = "it is approved only now", "it is lifted as a probe", "nobody reports anything for two hours"
+	for _, row := range []struct {
+		name  string
+		asks  []string
+		then  []string
+		want  incident.State
+		why   string
+		curve string // of the mitigation, in the last step
+	}{
+		{"a provider", []string{"transit-a"}, nil, incident.Held, "M1 has transit-a discard it", "97/-"},
+		{"a provider that discards nothing", []string{"transit-a"}, []string{again}, incident.Unproven, "M1 asks transit-a to discard it, and it is still reported", "97/-"},
+		{"an order that waited for approval", []string{"transit-a"}, []string{again, approved}, incident.Held, "M1 has transit-a discard it", "97/-"},
+		{"a probe", []string{"transit-a"}, []string{probed}, incident.Observed, "M1 does nothing during a probe until 2026-12-01T03:05:00Z", "97/97"},
+		{"a long time", []string{"transit-a"}, []string{silent}, incident.Held, "M1 has transit-a discard it", "-/-"},
+		{"an exchange", []string{"ix"}, nil, incident.Unproven, "M1 asks ix to discard it, and ix discards a part only", "97/-"},
+		{"both", []string{"ix", "transit-a"}, nil, incident.Unproven, "M1 asks ix, transit-a to discard it, and ix discards a part only", "97/-"},
+		{"nothing arrives", []string{"transit-a"}, []string{ended}, incident.Held, "M1 has transit-a discard it", "-/-"},
+		{"nothing arrives, nor is it discarded", []string{"transit-a"}, []string{ended, withdrawn}, incident.Gone, "", "-/-"},
+	} {
+		t.Run(row.name, func(t *testing.T) {
+			t.Parallel()
+			w, heard := newWorld(t), incident.New(incident.Config{})
+			p := netip.MustParsePrefix("203.0.113.10/32")
+			if err := w.Put(
+				&policy.PutDocument{Document: &inventory.Upstream{Name: "transit-a"}}, &policy.PutDocument{Document: &inventory.Upstream{Name: "ix", Effect: inventory.EffectPartial}},
+				&policy.PutMitigation{Mitigation: &policy.Mitigation{
+					ID: 1, Origin: policy.FromOperator, Phase: policy.Active, Customer: "uni-a", Targets: []netip.Prefix{p}, Cut: policy.Cut{Pieces: []netip.Prefix{p}},
+					Rules:  []flowspec.Rule{{Match: flowspec.Match{Family: flowspec.IPv4, Components: []flowspec.Component{flowspec.Destination(p)}}}},
+					Action: attack.AskUpstream(row.asks...), Created: w.now, Lifetime: time.Hour, Expires: w.now.Add(3 * time.Hour),
+				}},
+			); err != nil {
+				t.Fatal(err)
+			}
+			change := func(f func(*policy.Mitigation)) {
+				was, _ := w.State().Mitigation(1)
+				m := *was
+				f(&m)
+				if err := w.Put(&policy.PutMitigation{Mitigation: &m}); err != nil {
+					t.Fatal(err)
+				}
+			}
+			w.report("a", "1", "gre_flood", 97, attack.SignalStart, "203.0.113.10/32")
+			for _, event := range row.then {
+				switch event {
+				case approved:
+					change(func(m *policy.Mitigation) { m.ApprovedAt = w.now })
+				case probed:
+					change(func(m *policy.Mitigation) {
+						m.Origin, m.Step, m.StepSince, m.Rules = policy.FromPolicy, -1, w.now, nil
+						m.Hold = policy.Hold{For: 30 * time.Minute, Until: w.now.Add(5 * time.Minute)}
+					})
+				case silent:
+					w.step(nil)
+					w.now = w.now.Add(2 * time.Hour)
+				case again:
+					w.now = w.now.Add(40 * time.Second)
+					w.report("a", "1", "gre_flood", 97, attack.SignalUpdate, "203.0.113.10/32")
+				case ended:
+					w.report("a", "1", "", 0, attack.SignalEnd, "203.0.113.10/32")
+				case withdrawn:
+					if _, err := w.Node("n1").Write(t.Context(), controller.Command{By: "operator/ann", Reason: "test", Request: &decide.WithdrawRequest{ID: 1}}); err != nil {
+						t.Fatal(err)
+					}
+				}
+			}
+			heard.Apply(w.State(), w.step(nil))
+			for who, book := range map[string]*incident.Store{"the leader": w.book, "another member": heard} {
+				got := book.Status(w.State(), book.Attacks(w.State(), w.now)[0])
+				if got.State != row.want || got.Why.Text != row.why {
+					t.Errorf("%s: got %d, %s", who, got.State, got.Why.Text)
+				}
+				if c := curve(book, "", 1, incident.Step, w.now); c[0] != row.curve {
+					t.Errorf("%s: %v arrives and gets through, want %s", who, c, row.curve)
+				}
+			}
+		})
+	}
+}
+
+// TestBounds: of more attacks than are remembered, those of other detectors stay. What was not judged takes no place.
+func TestBounds(t *testing.T) {
+	t.Parallel()
+	b, s := incident.New(incident.Config{}), policy.NewState()
+	report := func(source string, n int, v policy.Verdict) {
+		for i := range n {
+			b.Add(s, &attack.Signal{Source: source, AttackID: fmt.Sprint(i), Kind: attack.SignalStart}, v, began, incident.Facts{})
+		}
+	}
+	report("a", 100, policy.Verdict{})
+	report("b", 5*incident.MaxAttacks, policy.Verdict{})
+	report("c", 10, policy.Verdict{Kind: policy.Retry, Reason: reason.Reason{Code: reason.Overload}})
+	got := make(map[string]int)
+	for _, a := range b.Attacks(s, began) {
+		got[a.Source]++
+	}
+	if got["a"] != 100 || got["b"] < incident.MaxAttacks*8/10 || got["b"] > incident.MaxAttacks-100 || got["c"] != 0 {
+		t.Errorf("attacks are remembered: %v", got)
+	}
+}
+
+// TestUnreached: an attack is open when no router has received its mitigation for longer than a session needs to come back, on every member.
+func TestUnreached(t *testing.T) {
+	t.Parallel()
+	const down = "no router has a session"
+	for _, row := range []struct {
+		name  string
+		since []time.Duration // of each step: how long no router receives the rules by then; below 0: one does
+		want  []incident.State
+	}{
+		{"a session comes back", []time.Duration{5 * time.Second, 15 * time.Second, -1}, []incident.State{incident.Unproven, incident.Unproven, incident.Unproven}},
+		{"none does", []time.Duration{0, 0, 0, 0, -1}, []incident.State{incident.Unproven, incident.Unproven, incident.Unproven, incident.Open, incident.Unproven}},
+		{"none had one before", []time.Duration{time.Hour, time.Hour}, []incident.State{incident.Open, incident.Open}},
+	} {
+		t.Run(row.name, func(t *testing.T) {
+			t.Parallel()
+			w, heard := newWorld(t), incident.New(incident.Config{})
+			w.report("a", "1", "dns_amplification", 1, attack.SignalStart, "203.0.113.10/32")
+			if got := w.book.Announced(w.State(), w.now); len(got) != 1 || got[0].ID != 1 {
+				t.Fatalf("announced: %v", got)
+			}
+			var got, others []incident.State
+			for i, since := range row.since {
+				found := make(map[policy.MitigationID]incident.Unreached)
+				at := w.now.Add(incident.Step)
+				if since >= 0 {
+					found[1] = incident.Unreached{Since: at.Add(-since), Why: down}
+				}
+				w.book.Reach(found, at)
+				heard.Apply(w.State(), w.step(nil))
+				a := w.book.Attacks(w.State(), w.now)[0]
+				is := w.book.Status(w.State(), a)
+				got, others = append(got, is.State), append(others, heard.Status(w.State(), a).State)
+				through := map[incident.State]string{incident.Open: "1/1", incident.Unproven: "1/-"}[row.want[i]]
+				if c := curve(w.book, "", 1, incident.Step, w.now); c[0] != through {
+					t.Errorf("step %d: %v", i, c)
+				}
+				if is.State == incident.Open && (is.Why.Code != incident.UnreachedCode || is.Why.Text != down) {
+					t.Errorf("step %d: %+v", i, is)
+				}
+			}
+			if diff := cmp.Diff([][]incident.State{row.want, row.want}, [][]incident.State{got, others}); diff != "" {
+				t.Errorf("(-want +got)\n%s", diff)
+			}
+		})
+	}
+}
+
+// TestUnjudged: a signal that was late, repeated or could not be judged changes nothing of what is known of its attack.
+func TestUnjudged(t *testing.T) {
+	t.Parallel()
+	for _, code := range []reason.Code{reason.Stale, reason.SeqConflict, reason.Overload, reason.LeaderLost} {
+		w := newWorld(t)
+		w.report("a", "1", "gre_flood", 2, attack.SignalStart, "203.0.113.11/32")
+		for _, kind := range []attack.SignalKind{attack.SignalUpdate, attack.SignalEnd} {
+			v := policy.Verdict{Kind: policy.Observed, Reason: reason.Reason{Code: code}}
+			w.book.Add(w.State(), &attack.Signal{Source: "a", AttackID: "1", Kind: kind, Vector: "gre_flood"}, v, w.now, incident.Facts{})
+			all := w.book.Attacks(w.State(), w.now)
+			if len(all) != 1 || all[0].Bits != 2e9 || w.book.Status(w.State(), all[0]).State != incident.Open {
+				t.Errorf("%s, signal %v: %+v", code, kind, all)
+			}
+		}
+	}
+}
+
+func TestAttacksInOrderOfMitigations(t *testing.T) {
+	w := newWorld(t)
+	var want, got []policy.MitigationID
+	for i := range 20 {
+		w.report("d1", fmt.Sprint("a", 20-i), attack.VectorDNSAmplification, 1, attack.SignalStart, fmt.Sprintf("203.0.113.%d/32", 200-10*i))
+		want = append(want, policy.MitigationID(i+1))
+	}
+	for _, a := range w.book.Attacks(w.State(), w.now) {
+		got = append(got, a.Verdict.Mitigation)
+	}
+	if diff := cmp.Diff(want, got); diff != "" {
+		t.Errorf("mitigations of the attacks (-want +got):\n%s", diff)
+	}
+}
+
+func TestOmittedSignatureLeavesAttackOpen(t *testing.T) {
+	w := newWorld(t)
+	s := attack.Signal{Source: "d", AttackID: "a", Kind: attack.SignalStart, Vector: attack.VectorDNSAmplification, Targets: []netip.Prefix{netip.MustParsePrefix("203.0.113.9/32")}}
+	for _, text := range []string{"ipv4 proto udp sport 53", "ipv4 proto icmp icmp-type 3 icmp-code 4"} {
+		m, err := flowspec.ParseMatch(text)
+		if err != nil {
+			t.Fatal(err)
+		}
+		s.Signatures = append(s.Signatures, attack.Signature{Match: m})
+	}
+	verdicts, err := w.Node("n1").Report(t.Context(), "detector/d", []attack.Signal{s})
+	if err != nil {
+		t.Fatal(err)
+	}
+	w.book.Add(w.State(), &s, verdicts[0], w.now, incident.Facts{})
+	if got := w.book.Status(w.State(), w.book.Attacks(w.State(), w.now)[0]); got.State != incident.Open || got.Mitigation != 1 {
+		t.Errorf("%+v", got)
+	}
+}

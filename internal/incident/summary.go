@@ -1,0 +1,239 @@
+package incident
+
+import (
+	"cmp"
+	"maps"
+	"net/netip"
+	"slices"
+	"time"
+
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/tidegate/tidegate/internal/impact"
+	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/space"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
+)
+
+const (
+	// ChartBefore is how much of an attack's chart lies before its first report.
+	ChartBefore = 5 * time.Minute
+	// attackPause is how long an attack may be gone, or a node may take to restart, before a report gets a new summary.
+	attackPause = 2 * time.Minute
+)
+
+// attackRecord is the summary of one row over time.
+type attackRecord struct {
+	summary *pb.AttackSummary // without its traffic
+	targets []netip.Prefix
+	seen    time.Time
+	chart   series
+	charted time.Time // up to when the chart is final; zero while it has no flow samples
+}
+
+func attackRecordFrom(s *pb.AttackSummary) *attackRecord {
+	a := &attackRecord{
+		summary: s, targets: space.Fewest(Prefixes(s.GetAttack().GetTargets())), seen: s.GetEnded().AsTime(),
+		chart: seriesFrom(s.GetTraffic(), true),
+	}
+	if s.GetTraffic().GetEstimated() {
+		a.charted = a.seen.Truncate(Step).Add(-Step)
+	}
+	s.Traffic = nil
+	return a
+}
+
+// attackOf returns the summary that has one of a row's reports, or nil. The incident may be nil.
+func (r *record) attackOf(row *Row) *attackRecord {
+	if r == nil {
+		return nil
+	}
+	for _, report := range row.Reports {
+		if a := r.byReport[report.Key]; a != nil {
+			return a
+		}
+	}
+	return nil
+}
+
+// followRows brings the summaries up to date.
+func (r *record) followRows(s *policy.State, act *activity, now time.Time) {
+	current := map[*attackRecord]bool{}
+	for i, row := range act.rows {
+		for _, id := range row.Mitigations {
+			r.addMitigation(id)
+		}
+		r.brief.PeakBitsPerSecond = max(r.brief.GetPeakBitsPerSecond(), row.Peak)
+		a := r.attackOf(row)
+		if i >= act.detailed && a == nil {
+			continue
+		}
+		targets := row.fullTargets(s)
+		if a == nil || current[a] || now.Sub(a.seen) > attackPause {
+			a = r.continued(row, targets, current, now)
+		}
+		if a == nil {
+			continue
+		}
+		current[a] = true
+		r.followRow(s, a, row, targets, now)
+		for _, m := range act.mitigations {
+			if m.Policy == "" && impact.Overlap(m.Targets, targets) {
+				a.summary.Attack.Mitigations = union(a.summary.GetAttack().GetMitigations(), mitigationText(m.ID))
+			}
+		}
+	}
+	r.endAttacks(current)
+}
+
+// continued returns the summary of the same traffic under another ID, or else a new one; nil if there is no room.
+func (r *record) continued(row *Row, targets []netip.Prefix, taken map[*attackRecord]bool, now time.Time) *attackRecord {
+	for _, a := range r.attacks {
+		same := a.summary.GetAttack().GetVector() == string(row.Vector) && slices.Equal(a.targets, targets)
+		if same && !taken[a] && now.Sub(a.seen) <= attackPause {
+			return a
+		}
+	}
+	if len(r.attacks) >= maxListed && !r.dropSmallest() {
+		return nil
+	}
+	a := &attackRecord{}
+	a.reset(row.First)
+	r.attacks = append(r.attacks, a)
+	return a
+}
+
+func (a *attackRecord) reset(began time.Time) {
+	a.summary = &pb.AttackSummary{Missing: []string{"no flow samples of it have been read"}}
+	a.chart = series{peaks: true, first: stepAt(began.Add(-ChartBefore)), width: 1}
+	a.charted = time.Time{}
+}
+
+// dropSmallest forgets the smallest attack that is over, and reports whether there was one.
+func (r *record) dropSmallest() bool {
+	over := slices.DeleteFunc(slices.Clone(r.attacks), func(a *attackRecord) bool { return a.summary.GetEnded() == nil })
+	if len(over) == 0 {
+		return false
+	}
+	smallest := slices.MinFunc(over, func(a, b *attackRecord) int {
+		return cmp.Compare(a.summary.GetAttack().GetPeakBitsPerSecond(), b.summary.GetAttack().GetPeakBitsPerSecond())
+	})
+	r.attacks = slices.DeleteFunc(r.attacks, func(a *attackRecord) bool { return a == smallest })
+	maps.DeleteFunc(r.byReport, func(_ Key, a *attackRecord) bool { return a == smallest })
+	return true
+}
+
+// followRow takes the latest listing, and keeps the start, the peak and the mitigations of earlier ones.
+func (r *record) followRow(s *policy.State, a *attackRecord, row *Row, targets []netip.Prefix, now time.Time) {
+	listed := row.Proto(s)
+	listed.Incident = r.brief.GetId()
+	listed.PeakBitsPerSecond = max(row.Peak, row.Inbound)
+	was := a.summary.GetAttack()
+	if was != nil {
+		listed.FirstReported = was.GetFirstReported()
+		listed.PeakBitsPerSecond = max(listed.GetPeakBitsPerSecond(), was.GetPeakBitsPerSecond())
+		listed.Mitigations = union(was.GetMitigations(), listed.GetMitigations()...)
+	}
+	switch {
+	case was == nil:
+		r.logAttack(listed, row.First)
+	case was.GetVector() != listed.GetVector() || !space.Covered(targets, a.targets):
+		r.logAttack(listed, now)
+	}
+	if was != nil && !slices.Equal(a.targets, targets) && !ownedBy(s, row.Customer, a.targets) {
+		a.reset(row.First) // what was sampled may be the traffic of others
+	}
+	addNames(r.brief, listed)
+	if row.TargetCount > len(row.Targets) && !slices.Equal(a.targets, targets) {
+		r.brief.Targets = union(r.brief.GetTargets(), prefixTexts(targets)...)
+	}
+	a.summary.Attack = listed
+	a.summary.Ended = nil
+	a.targets = targets
+	a.seen = now
+	if c, ok := s.Customer(row.Customer); ok {
+		a.summary.CapacityBitsPerSecond = 8 * float64(c.Bottleneck())
+	}
+	if len(r.byReport) > MaxAttacks { // a detector that takes a new ID for each report
+		clear(r.byReport)
+	}
+	for _, report := range row.Reports {
+		r.byReport[report.Key] = a
+	}
+	unplotted := was == nil || now.Sub(row.Measured) <= Step
+	if p := row.reportedPoint(); a.charted.IsZero() && p.Arrives > 0 && unplotted {
+		a.chart.set(stepAt(row.Measured), rates(p.Arrives, p.Through))
+	}
+}
+
+// logAttack notes a new vector or target. Whoever marked the incident as no attack has not seen it.
+func (r *record) logAttack(a *pb.Attack, at time.Time) {
+	event := attackEvent(a, at)
+	r.log(event)
+	known := slices.Contains(r.brief.GetVectors(), a.GetVector()) && impact.Overlap(Prefixes(a.GetTargets()), Prefixes(r.brief.GetTargets()))
+	if r.brief.GetMark().GetNotAnAttack() && !known && a.GetWhyCode() != string(reason.Excepted) {
+		r.mark(&pb.IncidentMark{By: "tidegate", At: event.GetAt(), Reason: "a new attack began: " + event.GetText()})
+	}
+}
+
+// endAttacks ends all summaries but the current ones.
+func (r *record) endAttacks(current map[*attackRecord]bool) {
+	for _, a := range r.attacks {
+		if !current[a] && a.summary.GetEnded() == nil {
+			a.summary.Ended = timestamppb.New(a.seen)
+		}
+	}
+}
+
+// Measurement is what flow samples show of a victim.
+type Measurement struct {
+	// Description has the fields sampled, composition, services, usual_bits_per_second and missing.
+	Description *pb.AttackSummary
+	// Chart may be nil. Its rates may be Unknown.
+	Chart *impact.Chart
+}
+
+// SetMeasurement adds flow samples to the summaries of a victim's rows.
+func (store *Store) SetMeasurement(s *policy.State, v *Victim, m Measurement) {
+	store.incidents.mu.Lock()
+	defer store.incidents.mu.Unlock()
+	for _, row := range v.Rows {
+		r := store.incidents.open[store.incidents.subjectFor(row)]
+		a := r.attackOf(row)
+		if a == nil || !slices.Equal(a.targets, v.Targets) {
+			continue
+		}
+		a.describe(m.Description)
+		if m.Chart == nil || len(m.Chart.Steps) == 0 {
+			continue
+		}
+		a.plot(m.Chart)
+		if r.brief.GetKind() == kindAttack && (row.Customer == "" || ownedBy(s, row.Customer, v.Targets)) {
+			r.sources.add(m.Chart.Unusual)
+		}
+	}
+}
+
+// describe keeps an earlier composition if there is no new one.
+func (a *attackRecord) describe(d *pb.AttackSummary) {
+	a.summary.Missing = slices.Clone(d.GetMissing())
+	if d.GetSampled() != nil {
+		a.summary.Sampled = d.GetSampled()
+		a.summary.Composition = d.GetComposition()
+		a.summary.Services = d.GetServices()
+		a.summary.UsualBitsPerSecond = d.UsualBitsPerSecond
+	}
+}
+
+// plot never changes a final step: the targets may have moved since.
+func (a *attackRecord) plot(c *impact.Chart) {
+	for _, step := range c.Steps {
+		if !step.At.Before(a.charted) {
+			a.chart.set(stepAt(step.At), rates(step.Offered, step.Passed))
+		}
+	}
+	if c.Final.After(a.charted) {
+		a.charted = c.Final
+	}
+}

@@ -1,0 +1,240 @@
+package incident
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"time"
+
+	"google.golang.org/protobuf/types/known/durationpb"
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/tidegate/tidegate/internal/impact"
+	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/inventory"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
+)
+
+// staleUpdate is three missed updates. A follower then stops recording: it would only repeat what it heard last.
+const staleUpdate = 3 * Step
+
+// activity is what keeps an incident going at one tick.
+type activity struct {
+	began       time.Time
+	rows        []*Row               // the most urgent first
+	detailed    int                  // how many of the rows get a summary
+	mitigations []*policy.Mitigation // without a report
+	harm        *pb.Harm
+}
+
+// tick is one pass over all incidents. Their lock is held.
+type tick struct {
+	*incidents
+	state    *policy.State
+	now      time.Time
+	effects  Effects
+	active   map[subject]*activity
+	subjects []subject // those of active, in a fixed order
+}
+
+// Tick carries the current rows, mitigations and harms into the incidents, and publishes a Snapshot.
+func (store *Store) Tick(s *policy.State, leads bool, now time.Time) {
+	names, fleeting := store.beginTick(leads, now)
+	rows := slices.Concat(store.AllRows(s, "", now), store.list(s, fleeting).merged)
+	informed := leads || now.Sub(store.AsOf()) <= staleUpdate || len(names) > 0 && store.AsOf().IsZero()
+	t := tick{incidents: &store.incidents, state: s, now: now, effects: store.Effects(), active: map[subject]*activity{}}
+
+	t.mu.Lock()
+	var opened map[string]string
+	if informed {
+		t.gather(rows, store.Harms())
+		opened = t.name(names, leads || names == nil)
+		t.advance()
+	}
+	for k, r := range t.open {
+		if now.Sub(r.seen) > ResumeWithin {
+			t.retire(k)
+		}
+	}
+	t.ticked = now
+	store.publish()
+	t.mu.Unlock()
+
+	if leads && len(opened) > 0 {
+		store.announce(opened)
+	}
+}
+
+// beginTick returns the leader's IDs, and the reports that began and ended since the last tick.
+func (store *Store) beginTick(leads bool, now time.Time) (names map[string]string, fleeting []*Report) {
+	store.mu.Lock()
+	defer store.mu.Unlock()
+	names = maps.Clone(store.names)
+	fleeting = store.fleeting
+	store.fleeting = nil
+	store.ticked = now
+	if leads {
+		store.names = nil
+	}
+	return names, fleeting
+}
+
+// announce has the IDs of new incidents sent to the followers.
+func (store *Store) announce(opened map[string]string) {
+	store.mu.Lock()
+	defer store.mu.Unlock()
+	if len(store.opened) < maxNews {
+		maps.Copy(store.opened, opened)
+	}
+	store.wake()
+}
+
+// ids returns the ID of each subject's incident.
+func (all *incidents) ids() map[string]string {
+	all.mu.Lock()
+	defer all.mu.Unlock()
+	out := make(map[string]string, len(all.open))
+	for k, r := range all.open {
+		out[k.String()] = r.brief.GetId()
+	}
+	return out
+}
+
+// subjectFor keeps an attack in its incident while it fades. mu is held.
+func (all *incidents) subjectFor(row *Row) subject {
+	attacked := row.subject(kindAttack)
+	if !row.Harmless || all.open[attacked].attackOf(row) != nil {
+		return attacked
+	}
+	return row.subject(kindHarmless)
+}
+
+func (t *tick) activityOf(k subject, began time.Time) *activity {
+	a := t.active[k]
+	if a == nil {
+		a = &activity{began: began}
+		t.active[k] = a
+		t.subjects = append(t.subjects, k)
+	}
+	if began.Before(a.began) {
+		a.began = began
+	}
+	return a
+}
+
+// gather assigns everything that goes on to its subject.
+func (t *tick) gather(rows []Row, harms []*pb.Harm) {
+	reported := map[policy.MitigationID]bool{}
+	mostUrgent := map[inventory.CustomerID]subject{}
+	for i := range rows {
+		row := &rows[i]
+		k := t.subjectFor(row)
+		began := row.First
+		if t.now.Sub(began) > ResumeWithin && t.open[row.subject(kindHarmless)].attackOf(row) != nil {
+			began = t.now // hours of a harmless surge are no part of the attack
+		}
+		a := t.activityOf(k, began)
+		a.rows = append(a.rows, row)
+		if i < MaxVictims || a.detailed == 0 {
+			a.detailed++
+		}
+		for _, id := range row.Mitigations {
+			reported[id] = true
+		}
+		if _, known := mostUrgent[row.Customer]; !known && k.kind == kindAttack {
+			mostUrgent[row.Customer] = k
+		}
+	}
+	for _, h := range harms {
+		customer := inventory.CustomerID(h.GetCustomer())
+		k := cmp.Or(mostUrgent[customer], subject{kind: kindAttack, customer: customer})
+		t.activityOf(k, h.GetSince().AsTime()).harm = h
+	}
+	for m := range t.state.Active() {
+		if !reported[m.ID] && m.Announced() {
+			t.gatherMitigation(m)
+		}
+	}
+}
+
+// gatherMitigation assigns a mitigation that no row names.
+func (t *tick) gatherMitigation(m *policy.Mitigation) {
+	k := subject{kind: kindAttack, customer: m.Customer}
+	manual := subject{kind: kindManual, customer: m.Customer}
+	onTargets := func(row *Row) bool { return impact.Overlap(row.Targets, m.Targets) }
+	if t.open[manual].has(m.ID) {
+		t.activityOf(manual, m.Created).addMitigation(m)
+	}
+	switch {
+	case m.Policy != "":
+		if m.Phase == policy.Active { // its reports were lost in a restart
+			t.activityOf(k, Began(m)).addMitigation(m)
+		}
+	case t.active[k] != nil && slices.ContainsFunc(t.active[k].rows, onTargets):
+		t.active[k].addMitigation(m)
+	case !t.open[k].has(m.ID) && !t.open[manual].has(m.ID) && t.now.Sub(m.Created) < ResumeWithin:
+		t.activityOf(manual, m.Created).addMitigation(m)
+	}
+}
+
+func (a *activity) addMitigation(m *policy.Mitigation) { a.mitigations = append(a.mitigations, m) }
+
+// name opens the incidents that are missing, under the leader's IDs, and returns these. Without mayName, the others wait for theirs.
+func (t *tick) name(names map[string]string, mayName bool) (opened map[string]string) {
+	opened = map[string]string{}
+	for _, k := range t.subjects {
+		key := k.String()
+		id := names[key]
+		if r := t.open[k]; r != nil {
+			if id == "" || id == r.brief.GetId() {
+				continue
+			}
+			t.retire(k)
+		}
+		if id == "" && !mayName || len(t.open) >= MaxAttacks {
+			continue
+		}
+		began := t.active[k].began
+		in := &pb.Incident{Id: cmp.Or(id, newID(key, began)), Kind: k.kind, Customer: string(k.customer), Began: timestamppb.New(began)}
+		if k.customer != "" && k.place.IsValid() {
+			in.Link = k.place.String()
+		}
+		in.Group = t.groupOf(in)
+		t.open[k] = recordFrom(in)
+		t.open[k].urgent = true
+		opened[key] = in.GetId()
+	}
+	return opened
+}
+
+func (t *tick) groupOf(in *pb.Incident) string {
+	if in.GetKind() != kindAttack {
+		return in.GetId()
+	}
+	if t.group == nil || in.GetBegan().AsTime().Sub(t.group.GetBegan().AsTime()).Abs() > groupWithin {
+		t.group = in
+	}
+	return t.group.GetId()
+}
+
+// advance updates every record.
+func (t *tick) advance() {
+	elapsed := min(max(t.now.Sub(t.ticked), 0), Step)
+	for k, r := range t.open {
+		r.brief.Followed = durationpb.New(r.brief.GetFollowed().AsDuration() + elapsed)
+		if a := t.active[k]; a != nil {
+			t.update(r, a)
+		} else {
+			r.end()
+		}
+		r.logMitigations(t.state)
+	}
+}
+
+// retire moves an incident out of memory. mu is held.
+func (all *incidents) retire(k subject) {
+	if len(all.retired) < MaxAttacks { // else nothing saves them
+		all.retired = append(all.retired, all.open[k].saved())
+	}
+	delete(all.open, k)
+}

@@ -1,0 +1,120 @@
+package incident
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/tidegate/tidegate/internal/format"
+	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/attack"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
+)
+
+const (
+	// maxEvents bounds a timeline. Beyond it, the oldest after the first keptEvents give way: how an incident began matters most.
+	maxEvents  = 500
+	keptEvents = 100
+)
+
+// log adds an event in the order of time, unless the timeline has it.
+func (r *record) log(e *pb.IncidentEvent) {
+	at := e.GetAt().AsTime()
+	place := len(r.timeline)
+	for i, other := range slices.Backward(r.timeline) {
+		order := other.GetAt().AsTime().Compare(at)
+		if order < 0 {
+			break
+		}
+		if order > 0 {
+			place = i
+		} else if other.GetText() == e.GetText() {
+			return
+		}
+	}
+	r.timeline = slices.Insert(r.timeline, place, e)
+	if len(r.timeline) > maxEvents {
+		r.timeline = slices.Delete(r.timeline, keptEvents, keptEvents+1)
+	}
+	r.changed = true
+}
+
+// attackEvent names only the first target, which is the customer's own unless a detector mixes customers.
+func attackEvent(a *pb.Attack, at time.Time) *pb.IncidentEvent {
+	text := cmp.Or(attack.Vector(a.GetVector()).Words(), "unusual traffic")
+	if targets := a.GetTargets(); len(targets) > 0 {
+		text += " on " + targets[0]
+	}
+	if a.GetTargetCount() > 1 {
+		text += fmt.Sprintf(" and %d more", a.GetTargetCount()-1)
+	}
+	if a.GetBitsPerSecond() > 0 {
+		text += ", " + format.Rate(a.GetBitsPerSecond())
+	}
+	return &pb.IncidentEvent{At: timestamppb.New(at), What: "attack", Text: text, Detail: a.GetExplanation()}
+}
+
+// has reports whether a mitigation belongs to the incident, which may be nil.
+func (r *record) has(id policy.MitigationID) bool {
+	if r == nil {
+		return false
+	}
+	_, known := r.logged[id]
+	return known
+}
+
+func (r *record) addMitigation(id policy.MitigationID) {
+	if !r.has(id) {
+		r.logged[id] = 0
+		r.brief.Mitigations = union(r.brief.GetMitigations(), mitigationText(id))
+	}
+}
+
+// logMitigations copies what has happened to the incident's mitigations, which the cluster forgets long before the incident.
+func (r *record) logMitigations(s *policy.State) {
+	for _, id := range slices.Sorted(maps.Keys(r.logged)) {
+		m, ok := s.Mitigation(id)
+		reused := ok && (string(m.Customer) != r.brief.GetCustomer() || r.restored && m.Created.After(r.seen))
+		if ok && !reused && m.Changed != r.logged[id] {
+			r.logged[id] = m.Changed
+			r.logMitigation(m)
+		}
+	}
+}
+
+func (r *record) logMitigation(m *policy.Mitigation) {
+	id := mitigationText(m.ID)
+	began := r.brief.GetBegan()
+	log := func(at time.Time, what, detail string) {
+		// A mitigation is created just before its report is recorded, and a standing rule long before.
+		when := later(timestamppb.New(at), began)
+		r.log(&pb.IncidentEvent{At: when, What: "mitigation", Text: id + " " + what, Mitigation: id, Detail: format.RoundRates(detail)})
+	}
+	log(m.Created, "created", m.Action.String()+": "+m.Reason.Text)
+	for _, e := range m.History {
+		routine := e.What == policy.EventMerged || e.What == policy.EventCauseOver || e.What == policy.EventHeld
+		if !routine && !e.At.Before(began.AsTime()) {
+			log(e.At, string(e.What), e.Text)
+		}
+	}
+	if m.Phase == policy.Over {
+		log(m.EndedAt, fmt.Sprintf("ended (%s)", m.End), m.EndNote)
+	}
+	if acts(m) && r.brief.GetMitigated() == nil {
+		r.brief.Mitigated = later(timestamppb.New(cmp.Or(m.ApprovedAt, m.Created)), began)
+	}
+	if m.FalseAlarm && r.onlyAbout(m) {
+		r.mark(&pb.IncidentMark{NotAnAttack: true, By: string(m.EndedBy), At: timestamppb.New(m.EndedAt), Reason: m.EndNote})
+	}
+}
+
+// onlyAbout reports whether the incident has no attack but that of a mitigation.
+func (r *record) onlyAbout(m *policy.Mitigation) bool {
+	return !slices.ContainsFunc(r.attacks, func(a *attackRecord) bool {
+		return !slices.Contains(a.summary.GetAttack().GetMitigations(), mitigationText(m.ID))
+	})
+}

@@ -1,0 +1,259 @@
+package watch
+
+import (
+	"cmp"
+	"context"
+	"maps"
+	"net/netip"
+	"slices"
+	"time"
+
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/tidegate/tidegate/internal/detect/signature"
+	"github.com/tidegate/tidegate/internal/impact"
+	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/inventory"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
+)
+
+const (
+	// checkInterval is the least time between two checks of a customer, and between two screenings.
+	checkInterval = 10 * time.Second
+	// harmLasts is how long a harm must be seen before it counts. It is longer than the 20 seconds in which one burst shows in the
+	// samples, and leaves the detector time to act. With screening and sampling, the page comes within 90 seconds.
+	harmLasts = 30 * time.Second
+	// unconfirmedFor is how long a harm stands while the flow store does not answer: silence is not health.
+	unconfirmedFor = 10 * time.Minute
+	// rulesRecent is how soon after a change of the rules a fall of the usual traffic is put down to them.
+	rulesRecent = 5 * time.Minute
+	// maxChecked bounds the customers that are checked at once, at about 1.5 MB each.
+	maxChecked = 200
+)
+
+// harmCheck finds the customers that stay harmed by unusual traffic or by our rules. It runs on the leader, and uses no verdict, mode
+// or exception. A screening of all customers' loads and the open incidents only decide where it looks closely.
+type harmCheck struct {
+	deps     Deps
+	failures failureLog
+	turn     turn
+
+	screening screening
+	suspects  map[inventory.CustomerID]*suspect // nil on a follower
+}
+
+// suspect is a customer that is being checked.
+type suspect struct {
+	id      inventory.CustomerID
+	since   time.Time // the baseline is from before
+	wanted  time.Time // when there last was a reason to check it
+	session *impact.Session
+	rules   *impact.Acting
+	due     time.Time
+	checked time.Time       // with success
+	passing *signature.Rate // what the rules pass; nil until it is checked
+
+	// credit rises while harm is seen, and falls half as fast while it is not, so that a pulsing flood counts and nothing flaps.
+	credit time.Duration
+	first  time.Time // when it began to rise
+	harm   *pb.Harm  // nil: it is not harmed
+}
+
+func (h *harmCheck) tick(now time.Time) {
+	if !h.deps.Leads() {
+		h.suspects = nil
+		return
+	}
+	if h.suspects == nil {
+		h.inherit(now)
+	}
+	s := h.deps.State()
+	for _, in := range h.deps.Incidents.Snapshot() {
+		id := inventory.CustomerID(in.GetCustomer())
+		// Our rules outlast the attack, and so may their harm. Half of the room is kept for customers that nobody reports.
+		concerned := in.GetKind() == pb.IncidentKind_INCIDENT_KIND_ATTACK && (in.GetEnded() == nil || s.ActiveCountOf(id) > 0)
+		if concerned && (h.suspects[id] != nil || len(h.suspects) < maxChecked/2) {
+			h.suspect(id, in.GetBegan().AsTime(), now)
+		}
+	}
+	var harms []*pb.Harm
+	for _, id := range slices.Sorted(maps.Keys(h.suspects)) {
+		c := h.suspects[id]
+		_, exists := s.Customer(id)
+		if now.Sub(c.checked) > unconfirmedFor {
+			c.harm = nil
+			c.credit = 0
+		}
+		if !exists || c.credit == 0 && now.Sub(c.wanted) > sessionKept {
+			delete(h.suspects, id)
+		} else if c.harm != nil {
+			harms = append(harms, c.harm)
+		}
+	}
+	h.deps.Incidents.SetHarms(harms)
+}
+
+// inherit continues with the findings of the previous leader, so that its pages do not flap.
+func (h *harmCheck) inherit(now time.Time) {
+	h.suspects = map[inventory.CustomerID]*suspect{}
+	for _, harm := range h.deps.Incidents.Harms() {
+		if c := h.suspect(inventory.CustomerID(harm.GetCustomer()), harm.GetSince().AsTime(), now); c != nil {
+			c.harm = harm
+			c.first = c.since
+			c.credit = harmLasts
+		}
+	}
+}
+
+// suspect has a customer checked. It returns nil if there is no room.
+func (h *harmCheck) suspect(id inventory.CustomerID, since, now time.Time) *suspect {
+	c := h.suspects[id]
+	if c == nil {
+		if len(h.suspects) >= maxChecked {
+			return nil
+		}
+		c = &suspect{id: id, since: since, checked: now}
+		h.suspects[id] = c
+	}
+	c.wanted = now
+	return c
+}
+
+func (h *harmCheck) interval() time.Duration {
+	if h.deps.Scheduler.live() {
+		return checkInterval
+	}
+	return harmLasts
+}
+
+func (h *harmCheck) next(now time.Time) *job {
+	if h.suspects == nil || h.deps.Scheduler.store == nil {
+		return nil
+	}
+	if j := h.screen(now); j != nil || !h.turn.free(now) {
+		return j
+	}
+	var c *suspect
+	for _, one := range h.suspects {
+		if !one.due.After(now) && (c == nil || cmp.Or(one.due.Compare(c.due), cmp.Compare(one.id, c.id)) < 0) {
+			c = one
+		}
+	}
+	if c == nil {
+		return nil
+	}
+	c.due = now.Add(h.interval())
+	s := h.deps.State()
+	customer, ok := s.Customer(c.id)
+	if !ok {
+		return nil
+	}
+	return h.turn.take(h.check(s, customer, c, now), now, len(h.suspects))
+}
+
+func (h *harmCheck) check(s *policy.State, customer *inventory.Customer, c *suspect, began time.Time) job {
+	v := impact.CustomerVictim(s, customer)
+	v.Reported = c.since
+	if c.session == nil {
+		c.session = impact.NewSession(h.deps.Scheduler.store)
+	}
+	mitigations := h.deps.reached(s, c.id)
+	if rules := impact.ActingOn(s, mitigations, v.Targets); c.rules == nil || !rules.Equal(c.rules) {
+		rules.Since = began
+		c.rules = rules
+	}
+	e := evidence{
+		line: v.Line(), circuit: h.circuit(s, customer), rules: h.defends(mitigations, c),
+		recentBaseline: c.credit > 0 || began.Sub(c.since) < oldBaseline,
+		recentRules:    c.credit > 0 || began.Sub(c.rules.Since) < rulesRecent,
+	}
+	if h.deps.Port != nil {
+		e.addPort(h.deps.Port(string(c.id)))
+	}
+	query := func(ctx context.Context) (err error) {
+		e.Health, err = c.session.Health(ctx, v, c.rules.Rules.Rules, began)
+		return err
+	}
+	return job{query, func(err error, now time.Time) {
+		if err != nil {
+			h.failures.explain(err, "the harm check", now)
+			return
+		}
+		c.record(s, &e, now)
+	}}
+}
+
+// defends reports whether a customer's rules are there against an attack, and are meant to spare its usual traffic.
+func (h *harmCheck) defends(mitigations []*policy.Mitigation, c *suspect) bool {
+	deliberate := slices.ContainsFunc(mitigations, (*policy.Mitigation).TakesAll) || c.rules.Upstream != 0
+	diverted := slices.ContainsFunc(c.rules.Rules.Rules, func(r signature.Rule) bool { return r.Redirect })
+	// A manual rule from before the baseline stands, and may be meant to block a service.
+	standing := func(m *policy.Mitigation) bool { return m.Policy == "" && m.Created.Before(c.since) }
+	attacked := slices.ContainsFunc(h.deps.Incidents.Snapshot(), func(in *pb.Incident) bool {
+		return in.GetCustomer() == string(c.id) && in.GetKind() == pb.IncidentKind_INCIDENT_KIND_ATTACK
+	})
+	return attacked && !deliberate && !diverted && len(slices.DeleteFunc(mitigations, standing)) > 0
+}
+
+// circuit returns a customer's shared circuit with the load of its other customers.
+func (h *harmCheck) circuit(s *policy.State, customer *inventory.Customer) signature.Line {
+	line := signature.Line{Capacity: signature.Rate{Bits: 8 * float64(customer.Circuit.Capacity)}}
+	if line.Capacity.Bits == 0 {
+		return line
+	}
+	for other := range s.Customers() {
+		if other.ID == customer.ID || other.Circuit.Name != customer.Circuit.Name {
+			continue
+		}
+		load := h.screening.loads[other.ID]
+		if c := h.suspects[other.ID]; c != nil && c.passing != nil {
+			load = *c.passing
+		}
+		line.Elsewhere = line.Elsewhere.Plus(load)
+	}
+	return line
+}
+
+// record takes the result of a check.
+func (c *suspect) record(s *policy.State, e *evidence, now time.Time) {
+	elapsed := min(now.Sub(c.checked), harmLasts)
+	c.checked = now
+	c.passing = new(e.Kept.Plus(e.Unusual))
+	cause, text := e.harm()
+	if cause == pb.HarmCause_HARM_CAUSE_UNSPECIFIED {
+		c.relax(e, elapsed, now)
+		return
+	}
+	if c.credit == 0 {
+		c.first = now
+		elapsed = time.Second // nothing is known of the time since the previous check
+	}
+	c.credit = min(c.credit+elapsed, harmLasts)
+	if c.credit < harmLasts && c.harm == nil {
+		return
+	}
+	harm := &pb.Harm{Customer: string(c.id), Cause: cause, Text: text, Since: timestamppb.New(c.first), UnusualBitsPerSecond: e.Unusual.Wire()}
+	if cause != pb.HarmCause_HARM_CAUSE_RULES && e.Host.IsValid() {
+		target := netip.PrefixFrom(e.Host, e.Host.BitLen())
+		if official, owner, ok := s.Owner(target); ok && e.Spread && owner.ID == c.id {
+			target = official
+		}
+		harm.Target = target.String()
+	}
+	c.harm = harm
+}
+
+// relax takes a check that found no harm. A customer that stays suspect, such as one with a busy line, gets a new baseline from
+// time to time, but not while a flood may become part of it.
+func (c *suspect) relax(e *evidence, elapsed time.Duration, now time.Time) {
+	c.credit = max(c.credit-elapsed/2, 0)
+	if c.credit > 0 {
+		return
+	}
+	c.harm = nil
+	calm := !e.rules && (e.Transfer || e.Unusual.Wire() <= e.Usual.Wire())
+	if calm && now.Sub(c.since) > impact.BaselinePeriod {
+		c.session = nil
+		c.since = now
+	}
+}

@@ -1,0 +1,138 @@
+package watch_test
+
+import (
+	"context"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/tidegate/tidegate/integration/faketime"
+	"github.com/tidegate/tidegate/internal/flow"
+	"github.com/tidegate/tidegate/internal/lab/sim"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
+)
+
+// Sum makes the world a flow.Store, which the harm check screens.
+func (w *world) Sum(ctx context.Context, q flow.Question) (*flow.Answer, error) {
+	s, err := w.Sample(ctx, flow.SampleQuery{From: q.From, To: q.To, Targets: official(), Limit: 100})
+	if err != nil {
+		return nil, err
+	}
+	row := flow.Row{Destination: official()[0].Addr()}
+	for _, r := range s.Records {
+		row.Bytes += uint64(float64(r.Bytes*r.Rate) * r.Weight)
+		row.Packets += uint64(float64(r.Packets*r.Rate) * r.Weight)
+	}
+	return &flow.Answer{Rows: []flow.Row{row}}, nil
+}
+
+// backOff has the office's TCP fall by a share, beside other streams.
+func (w *world) backOff(loss float64, streams ...sim.Stream) {
+	w.set(func() { w.changes = append(w.changes, change{at: time.Now(), streams: streams, tcpLoss: loss}) })
+}
+
+func (w *world) harm() pb.HarmCause {
+	if harms := w.book.Harms(); len(harms) > 0 {
+		return harms[0].GetCause()
+	}
+	return pb.HarmCause_HARM_CAUSE_UNSPECIFIED
+}
+
+// spoofed is UDP from everywhere. Rates are on the wire.
+func spoofed(gigabits float64) sim.Stream {
+	return sim.Stream{PPS: gigabits * 1e5, Protocol: 17, From: sim.Values{{19}}, Size: sim.Values{{1212}}}
+}
+
+func bulk(protocol uint8, gigabits float64) sim.Stream {
+	return sim.Stream{PPS: gigabits * 1e5, Protocol: protocol, To: sim.Values{{5201}}, Size: sim.Values{{1212}}, Crowd: 7, Sources: 4, Flows: 32}
+}
+
+// No detector reports anything. The office has about 90 Mbit/s.
+func TestHarmCheck(t *testing.T) {
+	const (
+		none     = pb.HarmCause_HARM_CAUSE_UNSPECIFIED
+		overload = pb.HarmCause_HARM_CAUSE_OVERLOAD
+		collapse = pb.HarmCause_HARM_CAUSE_COLLAPSE
+	)
+	for name, row := range map[string]struct {
+		capacity float64
+		stream   sim.Stream
+		tcpLoss  float64
+		want     pb.HarmCause
+	}{
+		"a flood of about the line":            {1, spoofed(1.05), 0, overload},
+		"a flood that fits":                    {1, spoofed(0.8), 0, none},
+		"tiny packets fill it by their frames": {0.2, sim.Stream{PPS: 300e3, Protocol: 17, Size: sim.Values{{28}}}, 0, overload},
+		"the capacity is ten times too high":   {10, spoofed(1.2), 0.9, collapse},
+		"no capacity is stated":                {0, spoofed(1.2), 0.9, collapse},
+		"TCP transfers fill the line":          {1, bulk(6, 1.1), 0.6, none},
+		"a throughput test fills it":           {1, bulk(17, 1), 0.5, none},
+		"a flood from four sources":            {1, bulk(17, 1.6), 0, overload},
+	} {
+		t.Run(name, func(t *testing.T) {
+			faketime.Test(t, func(t *testing.T) {
+				w := onLine(t, row.capacity)
+				w.wait(12 * time.Second)
+				w.backOff(row.tcpLoss, row.stream)
+				w.wait(75 * time.Second)
+				if got := w.harm(); got != row.want {
+					t.Fatalf("%v, want %v: %v", got, row.want, w.book.Harms())
+				}
+				if row.want == none {
+					return
+				}
+				in := w.incident()
+				if in.GetNeed() != pb.IncidentNeed_INCIDENT_NEED_HARMED || !slices.Equal(in.GetTargets(), []string{host}) || w.summary().GetSampled() == nil {
+					t.Errorf("the incident is %v", in)
+				}
+			})
+		})
+	}
+}
+
+func TestHarmOverTime(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
+		w := onLine(t, 0.2)
+		want := func(harmed bool, period time.Duration, when string) {
+			t.Helper()
+			for range period / time.Second {
+				w.wait(time.Second)
+				if (w.harm() != 0) != harmed {
+					t.Fatalf("%s: %v", when, w.book.Harms())
+				}
+			}
+		}
+		w.flood(spoofed(2))
+		want(false, 4*time.Second, "during a burst")
+		w.flood()
+		want(false, time.Minute, "after a burst")
+		for range 3 {
+			w.flood(spoofed(0.6))
+			w.wait(10 * time.Second)
+			w.flood()
+			w.wait(20 * time.Second)
+		}
+		want(true, time.Second, "after three pulses")
+		w.set(func() { w.hangs = true })
+		want(true, 2*time.Minute, "while the store hangs")
+		w.set(func() { w.hangs = false })
+		w.wait(90 * time.Second)
+		want(false, time.Second, "after the flood")
+	})
+}
+
+// By the samples the rule takes no usual traffic. Only the clients' reaction shows what it breaks.
+func TestHarmUnderACleanRule(t *testing.T) {
+	for loss, want := range map[float64]pb.HarmCause{0.4: pb.HarmCause_HARM_CAUSE_UNSPECIFIED, 0.97: pb.HarmCause_HARM_CAUSE_RULES} {
+		faketime.Test(t, func(t *testing.T) {
+			w := onLine(t, 1)
+			w.attack(spoofed(1.5))
+			w.start(host, chargen, discard)
+			w.backOff(loss, spoofed(1.5))
+			w.wait(70 * time.Second)
+			if got := w.harm(); got != want {
+				t.Errorf("TCP falls by %g: %v, want %v", loss, got, want)
+			}
+		})
+	}
+}

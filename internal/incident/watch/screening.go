@@ -1,0 +1,85 @@
+package watch
+
+import (
+	"cmp"
+	"context"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/tidegate/tidegate/internal/detect/signature"
+	"github.com/tidegate/tidegate/internal/flow"
+	"github.com/tidegate/tidegate/internal/impact"
+	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/inventory"
+)
+
+const (
+	// nearlyFull is the utilization from which a line is checked closely.
+	nearlyFull = 0.8
+	// A customer is also checked if its load is riseFactor times its average: its stated capacity may be missing, or far too high.
+	// Below leastLoad, in bits per second, no line is in danger, and a few samples make such a rise.
+	riseFactor = 2
+	leastLoad  = 50e6
+	// averageWeight is that of one screening in the average, which so spans about ten minutes.
+	averageWeight = 1.0 / 60
+)
+
+// screening is the load of every customer before any rule, from one pass over the latest flows.
+type screening struct {
+	turn    turn
+	due     time.Time
+	loads   map[inventory.CustomerID]signature.Rate
+	average map[inventory.CustomerID]float64 // bits per second on the wire
+}
+
+// screen returns the next screening, or nil if none is due.
+func (h *harmCheck) screen(now time.Time) *job {
+	store, ok := h.deps.Scheduler.store.(flow.Store)
+	if !ok || now.Before(h.screening.due) || !h.screening.turn.free(now) {
+		return nil
+	}
+	h.screening.due = now.Add(h.interval())
+	period := checkInterval
+	if !h.deps.Scheduler.live() {
+		period = impact.BaselinePeriod // some write a file only every five minutes
+	}
+	s := h.deps.State()
+	var loads map[inventory.CustomerID]signature.Rate
+	query := func(ctx context.Context) (err error) {
+		loads, err = impact.CustomerLoads(ctx, store, s, now.Add(-period), now)
+		return err
+	}
+	return h.screening.turn.take(job{query, func(err error, done time.Time) {
+		if err != nil {
+			h.failures.explain(err, "screening the customers' loads", done)
+		} else if h.suspects != nil {
+			for _, id := range h.screening.record(s, loads) {
+				h.suspect(id, now.Add(-period), done)
+			}
+		}
+	}}, now, 1)
+}
+
+// record takes the loads, and returns the customers that deserve a close check, the fullest line first.
+func (sc *screening) record(s *policy.State, loads map[inventory.CustomerID]signature.Rate) []inventory.CustomerID {
+	average := make(map[inventory.CustomerID]float64, len(loads))
+	suspects := map[inventory.CustomerID]float64{}
+	for c := range s.Customers() {
+		load := loads[c.ID].Wire()
+		before, known := sc.average[c.ID]
+		if !known {
+			before = load
+		}
+		average[c.ID] = before + averageWeight*(load-before)
+		line := signature.Line{Capacity: signature.Rate{Bits: 8 * float64(c.Bottleneck()), Packets: float64(c.PacketCapacity)}}
+		if utilization := line.Utilization(loads[c.ID]); utilization >= nearlyFull || load > max(riseFactor*before, leastLoad) {
+			suspects[c.ID] = utilization
+		}
+	}
+	sc.loads = loads
+	sc.average = average
+	return slices.SortedFunc(maps.Keys(suspects), func(a, b inventory.CustomerID) int {
+		return cmp.Or(cmp.Compare(suspects[b], suspects[a]), cmp.Compare(a, b))
+	})
+}

@@ -1,0 +1,70 @@
+package incident
+
+import (
+	"github.com/tidegate/tidegate/internal/format"
+	"github.com/tidegate/tidegate/policy/reason"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
+)
+
+// Outcome says in a few words what became of an incident, for lists.
+func Outcome(in *pb.Incident) string {
+	switch {
+	case in.GetNeed() != pb.IncidentNeed_INCIDENT_NEED_UNSPECIFIED:
+		return "needs a person"
+	case in.GetMark().GetNotAnAttack():
+		return "not an attack"
+	case in.GetKind() == kindHarmless:
+		return "harmless"
+	case in.GetKind() == kindManual:
+		return "manual rule"
+	case in.GetMitigated() != nil, in.GetState() == pb.AttackState_ATTACK_STATE_HELD, in.GetState() == pb.AttackState_ATTACK_STATE_UNPROVEN:
+		return "mitigated"
+	case in.GetLink() != "":
+		return "link, no rule"
+	case in.GetObserveMode():
+		return "observe mode"
+	case in.GetWhyCode() == string(reason.Doubtful):
+		return "doubtful"
+	default:
+		return "not mitigated"
+	}
+}
+
+// NeedText says why an incident needs a person, as a clause; empty if it needs none.
+func NeedText(need pb.IncidentNeed) string {
+	switch need {
+	case pb.IncidentNeed_INCIDENT_NEED_REVIEW:
+		return "the detector asks for a review"
+	case pb.IncidentNeed_INCIDENT_NEED_NOT_MITIGATED:
+		return "an attack is not mitigated"
+	case pb.IncidentNeed_INCIDENT_NEED_LEAKS:
+		return "an attack gets through the rules"
+	case pb.IncidentNeed_INCIDENT_NEED_APPROVAL:
+		return "a mitigation awaits approval"
+	case pb.IncidentNeed_INCIDENT_NEED_RULE_HARMS:
+		return "the rules drop legitimate traffic"
+	case pb.IncidentNeed_INCIDENT_NEED_HARMED:
+		return "the customer is harmed"
+	default:
+		return ""
+	}
+}
+
+// Contradicted puts Facts.Contradiction into words; empty if there is none.
+func Contradicted(contradiction string, measuredCapacity float64) string {
+	var text string
+	switch contradiction {
+	case "capacity_too_low":
+		text = "the customer's line carries more than its stated capacity"
+	case "capacity_too_high":
+		text = "the customer's line is full below its stated capacity"
+	case "sampling_rate":
+		return "the flows disagree with the port's counters: check the sampling rate"
+	default:
+		return ""
+	}
+	if measuredCapacity > 0 {
+		text += ": measurements suggest " + format.Rate(measuredCapacity)
+	}
+	return text
+}

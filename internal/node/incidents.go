@@ -1,0 +1,88 @@
+package node
+
+import (
+	"errors"
+	"fmt"
+	"log/slog"
+	"strings"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/tidegate/tidegate/controller"
+	"github.com/tidegate/tidegate/internal/config/strict"
+	"github.com/tidegate/tidegate/internal/flow"
+	"github.com/tidegate/tidegate/internal/incident"
+	"github.com/tidegate/tidegate/internal/incident/history"
+	"github.com/tidegate/tidegate/internal/incident/watch"
+	"github.com/tidegate/tidegate/internal/monitor/detection"
+)
+
+// History is how long this node keeps incidents, in days. Zero values are the defaults.
+type History struct{ Days, SourceDays int }
+
+const day = 24 * time.Hour
+
+// readHistory reads the section of that name.
+func readHistory(s *strict.Section) History {
+	const maxDays = 3660 // ten years; more is a mistaken unit
+	sub, ok := s.Sub("history")
+	if !ok {
+		return History{}
+	}
+	h := History{Days: int(history.DefaultKeep / day)}
+	sub.Into("keep_days", &h.Days)
+	if h.Days < 1 || h.Days > maxDays {
+		sub.Bad("keep_days", "is %d; write a number of days from 1 to %d", h.Days, maxDays)
+		h.Days = maxDays
+	}
+	h.SourceDays = min(int(history.DefaultKeepSources/day), h.Days)
+	sub.Into("keep_sources_days", &h.SourceDays)
+	if h.SourceDays < 1 || h.SourceDays > h.Days {
+		sub.Bad("keep_sources_days", "is %d; write a number of days from 1 up to keep_days", h.SourceDays)
+	}
+	sub.Done()
+	return h
+}
+
+// newHistory returns the node's history, which is not open yet.
+func newHistory(cfg Config, incidents *incident.Store, log *slog.Logger) *history.History {
+	return history.New(
+		history.Config{Dir: cfg.DataDir, Keep: time.Duration(cfg.History.Days) * day, KeepSources: time.Duration(cfg.History.SourceDays) * day},
+		history.Deps{Incidents: incidents, Now: time.Now, Logger: log.With("part", "history")},
+	)
+}
+
+// restoreHistory adds the incidents of a backup to those of a stopped node.
+func restoreHistory(cfg Config, b *controller.Backup, log *slog.Logger) error {
+	if b.History == "" {
+		return nil
+	}
+	h := newHistory(cfg, incident.New(incident.Config{}), log)
+	h.Open()
+	if err := errors.Join(h.Import(strings.NewReader(b.History)), h.Close()); err != nil {
+		return fmt.Errorf("the state is restored and the node can start, but its incident history is incomplete: %w", err)
+	}
+	return nil
+}
+
+// watchIncidents returns the scheduler that keeps the incidents up to date, and registers their metrics.
+func (w *wiring) watchIncidents(incidents *incident.Store, past *history.History, store flow.Store, collectors *detection.Registry) *watch.Scheduler {
+	cluster := watch.Cluster{State: w.controller.State, Leads: func() bool {
+		_, self, _ := w.controller.Leader()
+		return self
+	}}
+	w.registry.MustRegister(watch.NewCollector(cluster, incidents), prometheus.NewGaugeFunc(prometheus.GaugeOpts{
+		Name: "tidegate_history_failing", Help: "1 while this node cannot write its incident history; else 0.",
+	}, func() float64 {
+		if past.Failing() {
+			return 1
+		}
+		return 0
+	}))
+	sampler, _ := store.(flow.Sampler)
+	scheduler := watch.NewScheduler(sampler, time.Now)
+	watch.Watch(watch.Config{MaxThrough: w.n.cfg.Alerts.MaxThrough / 100, MaxLoss: w.n.cfg.Alerts.MaxLoss / 100},
+		watch.Deps{Cluster: cluster, Scheduler: scheduler, Incidents: incidents, Port: collectors.Port, Logger: w.n.log.With("part", "incidents")})
+	return scheduler
+}
