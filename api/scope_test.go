@@ -69,6 +69,8 @@ func customerCalls() []customerCall {
 		{method: tidegatev1.TrafficService_GetAttack_FullMethodName, req: &tidegatev1.GetAttackRequest{Mitigation: "M2"}, code: codes.NotFound, reason: unknown},
 		{method: tidegatev1.TrafficService_GetAttack_FullMethodName, req: &tidegatev1.GetAttackRequest{Target: "0.0.0.0/0", Customer: "lab-b"}, code: codes.NotFound, reason: notYours},
 		{method: tidegatev1.IncidentService_ListIncidents_FullMethodName, req: &tidegatev1.ListIncidentsRequest{Customer: "lab-b"}, code: codes.NotFound, reason: notYours},
+		{method: tidegatev1.IncidentService_ListIncidents_FullMethodName, req: &tidegatev1.ListIncidentsRequest{}, has: []string{"read:"}},
+		{method: tidegatev1.IncidentService_GetIncident_FullMethodName, req: &tidegatev1.GetIncidentRequest{Id: "I20200101-000000-00000000"}, code: codes.NotFound, reason: api.ReasonNotFound},
 		{method: tidegatev1.IncidentService_GetIncident_FullMethodName, req: &tidegatev1.GetIncidentRequest{Customer: "lab-b"}, code: codes.NotFound, reason: notYours},
 		{method: tidegatev1.TrafficService_GetTraffic_FullMethodName, req: &tidegatev1.GetTrafficRequest{}, has: []string{"step:"}},
 		{method: tidegatev1.TrafficService_GetTraffic_FullMethodName, req: &tidegatev1.GetTrafficRequest{Customer: "lab-b"}, code: codes.NotFound, reason: notYours},

@@ -24,7 +24,6 @@ import (
 	"github.com/tidegate/tidegate/controller"
 	"github.com/tidegate/tidegate/internal/flow"
 	"github.com/tidegate/tidegate/internal/incident"
-	reported "github.com/tidegate/tidegate/internal/incident"
 	"github.com/tidegate/tidegate/internal/monitor/detection"
 	"github.com/tidegate/tidegate/internal/notify/mail"
 	"github.com/tidegate/tidegate/policy"
@@ -52,7 +51,7 @@ type site struct {
 	cluster *apitest.Cluster
 	desk    *Desk
 	api     *API // of an admin
-	attacks *reported.Book
+	attacks *incident.Store
 
 	collectors *detection.Registry
 }
@@ -74,7 +73,7 @@ func newSiteWithFlows(t testing.TB, flows flow.Store) *site {
 	if err != nil {
 		t.Fatal(err)
 	}
-	attacks := reported.New(reported.Config{})
+	attacks := incident.New(incident.Config{})
 	collectors := detection.New(time.Now)
 	limits := api.Limits{Customers: 1000} // a quick machine asks for more than 20 pages a second
 	server, err := api.New(api.Config{Cluster: "lab", Limits: limits}, api.Deps{Controller: cluster.Node("n1"), Logger: log, Traffic: attacks, Collectors: collectors, Letters: texts, Flows: flows})

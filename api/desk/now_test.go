@@ -17,6 +17,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/tidegate/tidegate/internal/incident"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/inventory"
@@ -154,7 +155,7 @@ func (s *site) observe(id string, vector attack.Vector, bits float64) {
 
 func (s *site) observeAt(target, id string, vector attack.Vector, bits float64) {
 	sig := &attack.Signal{Source: "flowmon", AttackID: id, Vector: vector, BitsPerSecond: bits, Targets: []netip.Prefix{netip.MustParsePrefix(target + "/32")}}
-	s.attacks.Judged(s.cluster.State(), sig, policy.Verdict{Kind: policy.Observed, Reason: reason.PolicyObserves.Textf("policy p only observes")}, time.Now())
+	s.attacks.Add(s.cluster.State(), sig, policy.Verdict{Kind: policy.Observed, Reason: reason.PolicyObserves.Textf("policy p only observes")}, time.Now(), incident.Facts{})
 }
 
 // nextStep is where the first button of the alarm leads an operator.
@@ -230,7 +231,7 @@ func TestHeadlineIsNotCalm(t *testing.T) {
 	t.Run("no customer's addresses, in packets", func(t *testing.T) {
 		s := newSite(t)
 		sig := &attack.Signal{Source: "flowmon", AttackID: "a", PacketsPerSecond: 30e6, Targets: []netip.Prefix{netip.MustParsePrefix("192.0.2.77/32")}}
-		s.attacks.Judged(s.cluster.State(), sig, policy.Verdict{Kind: policy.Refused, Reason: reason.TargetNotOfficial.Textf("no customer's")}, time.Now())
+		s.attacks.Add(s.cluster.State(), sig, policy.Verdict{Kind: policy.Refused, Reason: reason.TargetNotOfficial.Textf("no customer's")}, time.Now(), incident.Facts{})
 		s.shows("operator/olga", "/", "A large attack is not mitigated", "30Mpps of attack traffic")
 	})
 	t.Run("a customer is cut off", func(t *testing.T) {

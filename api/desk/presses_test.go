@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/tidegate/tidegate/controller"
+	"github.com/tidegate/tidegate/internal/incident"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
@@ -39,7 +40,7 @@ func (s *site) signal(one attack.Signal) {
 	if err != nil {
 		s.t.Fatal(err)
 	}
-	s.attacks.Judged(s.cluster.State(), &one, verdicts[0], time.Now())
+	s.attacks.Add(s.cluster.State(), &one, verdicts[0], time.Now(), incident.Facts{})
 }
 
 // press sends the form of that action from a page, after all of this was shown above its button. It returns where that leads.

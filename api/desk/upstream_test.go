@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/internal/incident"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/inventory"
@@ -60,7 +61,7 @@ func TestUpstreams(t *testing.T) {
 	}
 	for i, kind := range []attack.SignalKind{attack.SignalStart, attack.SignalEnd} {
 		one := attack.Signal{Source: "flowmon", AttackID: "a", Seq: uint64(i + 1), Kind: kind, Vector: attack.VectorUDPFlood, Targets: []netip.Prefix{p}, BitsPerSecond: 97e9}
-		s.attacks.Judged(s.cluster.State(), &one, policy.Verdict{Mitigation: 5}, now)
+		s.attacks.Add(s.cluster.State(), &one, policy.Verdict{Mitigation: 5}, now, incident.Facts{})
 	}
 	for _, name := range []string{"transit-b", "transit-c"} {
 		if _, err := s.api.Upstreams.ReportLoad(t.Context(), &pb.ReportLoadRequest{Upstream: name, Rate: "97Gbps"}); err != nil {

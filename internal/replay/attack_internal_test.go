@@ -13,7 +13,7 @@ import (
 // Replay and observe mode price the same rules alike: two signatures may both hit the same service.
 func TestEstimateIsThatOfObserveMode(t *testing.T) {
 	p, err := NewPipeline(Config{Documents: []*pb.Document{{
-		Kind: &pb.Document_Customer{Customer: &pb.Customer{Id: "uni-a", Official: []string{"203.0.113.0/24"}}},
+		Document: &pb.Document_Customer{Customer: &pb.Customer{Id: "uni-a", Official: []string{"203.0.113.0/24"}}},
 	}}}, time.Unix(1e9, 0), slog.New(slog.DiscardHandler))
 	if err != nil {
 		t.Fatal(err)

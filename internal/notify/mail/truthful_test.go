@@ -143,7 +143,7 @@ func TestAttackedLink(t *testing.T) {
 			w.pass(time.Minute)
 		}
 		records := slices.Collect(w.State().LinkAttacks("uni-a"))
-		if again := s.take(); len(again) > 0 || len(records) != 1 || records[0].Report.BitsPerSecond != 42e9 {
+		if again := s.take(); len(again) > 0 || len(records) != 1 || records[0].Attack.BitsPerSecond != 42e9 {
 			t.Errorf("mailed again to %v; records %v", again, records)
 		}
 		if others := slices.Collect(w.State().Letters("uni-a")); len(others) > 0 {

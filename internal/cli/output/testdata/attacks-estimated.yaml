@@ -24,6 +24,7 @@ attacks:
   detectors: []
   start_commands: []
   signatures: []
+  attack_ids: []
 - customer: uni-a
   vector: memcached_amplification
   targets:
@@ -51,6 +52,7 @@ attacks:
   detectors: []
   start_commands: []
   signatures: []
+  attack_ids: []
 - customer: polytechnic-institute
   vector: memcached_amplification
   targets:
@@ -74,6 +76,7 @@ attacks:
   detectors: []
   start_commands: []
   signatures: []
+  attack_ids: []
 - customer: uni-b
   vector: memcached_amplification
   targets:
@@ -90,6 +93,7 @@ attacks:
   detectors: []
   start_commands: []
   signatures: []
+  attack_ids: []
 total: 4
 total_open: 1
 as_of: '2026-11-23T03:04:05Z'
@@ -108,3 +112,6 @@ unreported:
     service_lost_share: 0
     harmed_by: M12
 recorded: []
+harmed: []
+incidents: []
+missing: []

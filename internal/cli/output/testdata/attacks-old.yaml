@@ -6,3 +6,6 @@ read:
   node: n1
 unreported: []
 recorded: []
+harmed: []
+incidents: []
+missing: []

@@ -5,3 +5,6 @@ read:
   node: n1
 unreported: []
 recorded: []
+harmed: []
+incidents: []
+missing: []

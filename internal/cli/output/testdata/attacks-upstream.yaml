@@ -12,6 +12,7 @@ attacks:
   detectors: []
   start_commands: []
   signatures: []
+  attack_ids: []
 total: 1
 as_of: '2026-11-23T03:04:05Z'
 read:
@@ -20,3 +21,6 @@ read:
   node: n1
 unreported: []
 recorded: []
+harmed: []
+incidents: []
+missing: []

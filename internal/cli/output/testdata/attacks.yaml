@@ -15,6 +15,7 @@ attacks:
   detectors: []
   start_commands: []
   signatures: []
+  attack_ids: []
 - customer: uni-a
   vector: udp_flood
   targets:
@@ -31,6 +32,7 @@ attacks:
   detectors: []
   start_commands: []
   signatures: []
+  attack_ids: []
 - customer: uni-b
   link: 100.64.0.0/30
   targets:
@@ -41,6 +43,7 @@ attacks:
   detectors: []
   start_commands: []
   signatures: []
+  attack_ids: []
 - customer: uni-b
   vector: dns_amplification
   targets:
@@ -52,6 +55,7 @@ attacks:
   detectors: []
   start_commands: []
   signatures: []
+  attack_ids: []
 - customer: uni-b
   vector: dns_amplification
   targets:
@@ -64,6 +68,7 @@ attacks:
   detectors: []
   start_commands: []
   signatures: []
+  attack_ids: []
 total: 6
 total_open: 3
 as_of: '2026-11-23T03:04:05Z'
@@ -73,3 +78,6 @@ read:
   node: n1
 unreported: []
 recorded: []
+harmed: []
+incidents: []
+missing: []

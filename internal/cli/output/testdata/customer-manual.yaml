@@ -12,6 +12,7 @@ document:
   - syn_flood
   services: []
   self_service: []
+  ports: []
 read:
   index: 21
   age: 0s

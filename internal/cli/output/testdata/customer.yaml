@@ -19,6 +19,7 @@ document:
   manual_vectors: []
   services: []
   self_service: []
+  ports: []
 read:
   index: 21
   age: 0s

@@ -19,6 +19,7 @@ documents:
   manual_vectors: []
   services: []
   self_service: []
+  ports: []
 - kind: ProtectedBlock
   name: links-1
   purpose: link-block

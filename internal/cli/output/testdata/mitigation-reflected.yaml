@@ -5,6 +5,7 @@ verdict:
   mitigation: M17
   violations: []
   contradicted_signatures: []
+  overreaching_signatures: []
 mitigation:
   id: M17
   customer: uni-a

@@ -4,6 +4,7 @@ verdict:
   text: this removes 1 of 5 links
   violations: []
   contradicted_signatures: []
+  overreaching_signatures: []
 plan:
   added:
   - kind: Customer
