@@ -2,6 +2,7 @@ package incident_test
 
 import (
 	"fmt"
+	"maps"
 	"net/netip"
 	"strings"
 	"testing"
@@ -11,10 +12,12 @@ import (
 	"google.golang.org/protobuf/testing/protocmp"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/tidegate/tidegate/controller"
 	"github.com/tidegate/tidegate/internal/format"
 	"github.com/tidegate/tidegate/internal/incident"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
+	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/reason"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
@@ -239,5 +242,46 @@ func TestDeleteSources(t *testing.T) {
 	incident.DeleteSources(in)
 	if want := "at 03:10:00, dst 203.0.113.10/32 src (deleted), (deleted). src (deleted): (deleted): 1.5Gbps"; in.GetWhy() != want {
 		t.Errorf("got %q", in.GetWhy())
+	}
+}
+
+// The peak counts neither an estimate twice that two vectors share, nor an attack while it moves to another target.
+func TestPeakCountsTrafficOnce(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	effects := map[incident.Key]*incident.Effect{}
+	estimate := func(id string, vector attack.Vector, target string) {
+		w.report("d", id, vector, 1, attack.SignalStart, target)
+		e := incident.NoEffect("") // on a follower, each report has its own copy
+		e.Bits = 2e9
+		effects[incident.Key{Source: "d", ID: id}] = e
+		w.book.Publish(incident.Effects{Attacks: maps.Clone(effects)})
+	}
+	estimate("a", attack.VectorDNSAmplification, victim)
+	estimate("b", attack.VectorNTPAmplification, victim)
+	w.pass(time.Minute)
+	estimate("c", attack.VectorNTPAmplification, "203.0.113.20/32")
+	for _, want := range []float64{2e9, 4e9} { // it has not moved after all
+		w.pass(incident.Step)
+		if peak := only(t, w.book).GetPeakBitsPerSecond(); peak != want {
+			t.Errorf("the peak is %g, want %g", peak, want)
+		}
+	}
+}
+
+func TestAManualMitigationOpensAnIncident(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	start := &decide.StartRequest{
+		Targets: []netip.Prefix{netip.MustParsePrefix(victim)}, Vector: attack.VectorNTPAmplification, Action: attack.Action{Kind: attack.Discard},
+	}
+	for _, request := range []decide.Request{start, &decide.WithdrawRequest{ID: 1}} {
+		if _, err := w.Node("n1").Write(t.Context(), controller.Command{By: "operator/ann", Reason: "test", Request: request}); err != nil {
+			t.Fatal(err)
+		}
+		w.pass(time.Minute)
+	}
+	if in := only(t, w.book); incident.Outcome(in) != "manual rule" || in.GetEnded() == nil || events(in, "mitigation") != 2 {
+		t.Errorf("%v", in)
 	}
 }

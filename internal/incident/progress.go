@@ -2,12 +2,14 @@ package incident
 
 import (
 	"cmp"
+	"net/netip"
 	"slices"
 	"time"
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/tidegate/tidegate/internal/format"
+	"github.com/tidegate/tidegate/internal/impact"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
@@ -102,34 +104,47 @@ func (row *Row) need() pb.IncidentNeed {
 type attackRate struct {
 	total
 	packets   float64
-	estimated bool
+	estimated []netip.Prefix // the targets whose rates come from flow samples
 }
 
-// total adds up what was measured of an incident in the last moments. An estimate covers all attacks on its targets, so it counts once.
+// settled is the age at which a row's rate is added to those of older rows. Rates are means of the last step, so until then an attack
+// that has moved still counts at its previous target.
+const settled = 2 * Step
+
+// total is what was measured of an incident in the last moments.
 func (t *tick) total(a *activity) attackRate {
-	var sum attackRate
-	counted := map[*Effect]bool{}
-	addEstimate := func(e *Effect) bool {
-		if e.Bits >= 0 && !e.Paused && !counted[e] {
-			counted[e] = true
-			sum.add(Point{e.Bits, e.PassedBits})
-			sum.packets += max(e.Packets, 0)
-			sum.estimated = true
-		}
-		return e.Bits >= 0 || e.Paused
-	}
+	var older, young attackRate
 	for _, row := range a.rows {
-		if !addEstimate(row.Effect) && row.Bits+row.Packets > 0 && t.now.Sub(row.Measured) <= Step {
+		sum := &older
+		if t.now.Sub(row.First) < settled {
+			sum = &young
+		}
+		switch {
+		case row.Effect.Bits >= 0 || row.Effect.Paused:
+			sum.addEstimate(row.Effect, row.Targets)
+		case row.Bits+row.Packets > 0 && t.now.Sub(row.Measured) <= Step:
 			sum.add(row.reportedPoint())
 			sum.packets += row.Packets
 		}
 	}
 	if len(a.rows) == 0 {
 		for _, m := range a.mitigations {
-			addEstimate(t.effects.OfMitigation(m.ID))
+			older.addEstimate(t.effects.OfMitigation(m.ID), m.Targets)
 		}
 	}
-	return sum
+	if cmp.Or(cmp.Compare(young.Arrives, older.Arrives), cmp.Compare(young.packets, older.packets)) > 0 {
+		return young
+	}
+	return older
+}
+
+// addEstimate counts no address twice: an estimate covers all attacks on its targets.
+func (sum *attackRate) addEstimate(e *Effect, targets []netip.Prefix) {
+	if e.Bits >= 0 && !e.Paused && !impact.Overlap(targets, sum.estimated) {
+		sum.add(Point{e.Bits, e.PassedBits})
+		sum.packets += max(e.Packets, 0)
+		sum.estimated = append(sum.estimated, targets...)
+	}
 }
 
 // reportedPoint is what the detector and the routers say.
@@ -151,7 +166,7 @@ func (r *record) addRates(sum attackRate, now time.Time) {
 	in.PeakPacketsPerSecond = max(in.GetPeakPacketsPerSecond(), sum.packets)
 	if sum.known {
 		r.chart.set(stepAt(now), rates(sum.Arrives, sum.point().Through))
-		r.estimated = r.estimated || sum.estimated
+		r.estimated = r.estimated || len(sum.estimated) > 0
 	}
 }
 

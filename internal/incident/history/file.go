@@ -37,14 +37,11 @@ const (
 	damagedKey  = "damaged"  // when damage was last found
 )
 
-// reservedSpace is the free disk space, in bytes, that the history leaves to the raft log.
-const reservedSpace = 64 << 20
-
 var (
 	errClosed   = errors.New("the history is not open")
 	errDamaged  = errors.New("the history is damaged")
 	errAbsent   = errors.New("there is no such entry")
-	errDiskFull = errors.New("the disk has less than 64 MiB free")
+	errDiskFull = errors.New("the disk is nearly full")
 )
 
 // file is a bbolt file whose damage cannot crash the node.

@@ -63,8 +63,9 @@ type History struct {
 
 	mu      sync.Mutex // guards the fields below
 	pending map[string]*pb.HistoryEntry
-	failure error // of the last write
-	lost    int   // entries for which pending had no room
+	failure error     // of the last write
+	lost    int       // entries for which pending had no room
+	behind  time.Time // when another node last had entries that this one has not stored yet
 }
 
 // New returns an inert History.
@@ -186,6 +187,9 @@ func (h *History) Missing(since time.Time) []string {
 	defer h.mu.Unlock()
 	if h.failure != nil {
 		out = append(out, "this node cannot write its history, so a restart loses the latest incidents: check its disk")
+	}
+	if h.deps.Now().Sub(h.behind).Abs() < checkpointEvery {
+		out = append(out, "this node has not yet copied all incidents from the others: ask another node")
 	}
 	if h.lost > 0 {
 		out = append(out, "some records were lost while this node could not write its history, unless another node has them")

@@ -109,6 +109,9 @@ func pull(t *testing.T, to, from *History) (sent int) {
 			return r, err
 		})
 		must(t, err)
+		if more && len(to.Missing(today)) == 0 {
+			t.Error("a node that is still copying says that nothing is missing")
+		}
 	}
 	return sent
 }

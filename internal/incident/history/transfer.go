@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"slices"
+	"time"
 
 	bolt "go.etcd.io/bbolt"
 	"google.golang.org/protobuf/encoding/protodelim"
@@ -68,7 +69,9 @@ func (h *History) Pull(node string, changes func(cursor []byte) (*pb.SyncHistory
 	for _, e := range r.GetEntries() {
 		h.deps.Incidents.Resume(e, h.deps.Now())
 	}
-	if err := h.put(r.GetEntries()); err != nil {
+	err = h.put(r.GetEntries())
+	h.noteBacklog(err != nil || r.GetMore())
+	if err != nil {
 		return false, err
 	}
 	return r.GetMore(), h.file.update(func(tx *bolt.Tx) error {
@@ -77,6 +80,15 @@ func (h *History) Pull(node string, changes func(cursor []byte) (*pb.SyncHistory
 		}
 		return bucket(tx, metaBucket).Put(cursorKey(node), r.GetCursor())
 	})
+}
+
+func (h *History) noteBacklog(behind bool) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.behind = time.Time{}
+	if behind {
+		h.behind = h.deps.Now()
+	}
 }
 
 // countingWriter counts the bytes that pass through it.

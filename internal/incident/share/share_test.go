@@ -103,7 +103,8 @@ func TestDecodeFromAnOlderLeader(t *testing.T) {
 	}{
 		"a collector": {
 			&tidegatev1.Attack{AttackId: "flows-2001:db8::1-1798677957-d475-rest", WhyCode: "observe_mode"},
-			incident.Facts{AllVectors: true, ObserveMode: true}, "",
+			incident.Facts{AllVectors: true, ObserveMode: true},
+			"",
 		},
 		"a similar ID":         {&tidegatev1.Attack{AttackId: "flows-a"}, incident.Facts{}, ""},
 		"a refined signal":     {&tidegatev1.Attack{Explanation: "Flow analysis: NTP"}, incident.Facts{Refined: true}, ""},
