@@ -53,7 +53,9 @@ func (s *detectionService) ReportCollector(ctx context.Context, req *tidegatev1.
 	if err := s.deps.Collectors.Report(from.Name, req.GetCollector(), req.GetSentAt().AsTime()); err != nil {
 		return nil, status.Error(codes.ResourceExhausted, err.Error())
 	}
-	return s.deps.Collectors.Answer(s.ctrl.State(), from.Name, req.GetCollector().GetName()), nil
+	answer := s.deps.Collectors.Answer(s.ctrl.State(), from.Name, req.GetCollector().GetName())
+	answer.Ports = s.deps.Collectors.PolledPorts()
+	return answer, nil
 }
 
 // ForgetCollector forgets a collector or an exporter here and on the leader, which audits it. The other nodes follow

@@ -26,7 +26,9 @@ import (
 	"github.com/tidegate/tidegate/internal/flow"
 	"github.com/tidegate/tidegate/internal/flow/collector"
 	"github.com/tidegate/tidegate/internal/flow/kafka"
+	"github.com/tidegate/tidegate/internal/flow/ports"
 	"github.com/tidegate/tidegate/internal/impact"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 // detectFlags are those of `tidegate flows --detect`.
@@ -179,6 +181,8 @@ func (a *app) detection(
 	if err := d.Load(file); err != nil {
 		log.Warn("cannot load the baselines; learning starts again", "error", err)
 	}
+	meter := ports.New(d.AddPort)
+	cfg.Counters = meter.Add
 	cfg.Tap = d.Add
 	cfg.Metrics = append(cfg.Metrics, d.Metrics()...)
 	cfg.Learned = func(targets []netip.Prefix) (*flow.Samples, error) {
@@ -192,14 +196,28 @@ func (a *app) detection(
 		if !o.shard.Whole() {
 			fmt.Fprintf(a.stdout, "Watches the customers of shard %s.\n", o.shard)
 		}
-		deps := heartbeat.Deps{Collector: c.Status, Detector: d.Status, Sharer: d, Send: cluster.ReportCollector, Logger: log}
+		deps := heartbeat.Deps{Collector: c.Status, Detector: d.Status, Ports: meter, Sharer: d, Send: cluster.ReportCollector, Logger: log}
 		if topic != nil {
 			deps.Kafka = topic.Status
 		}
 		reporter := heartbeat.New(heartbeat.Config{Name: o.name, Version: version(), Shard: o.shard}, deps)
 		g, ctx := errgroup.WithContext(ctx)
-		g.Go(func() error { return d.Run(ctx, cluster, file) })
+		g.Go(func() error { return d.Run(ctx, meteredCluster{cluster, meter}, file) })
 		g.Go(func() error { return reporter.Run(ctx) })
 		return errors.Join(g.Wait(), cluster.Close())
 	}, nil
+}
+
+// meteredCluster hands each inventory that the detector fetches to the port meter, too.
+type meteredCluster struct {
+	detect.Cluster
+	meter *ports.Meter
+}
+
+func (c meteredCluster) Targets(ctx context.Context) (*pb.ListTargetsResponse, error) {
+	inventory, err := c.Cluster.Targets(ctx)
+	if err == nil {
+		c.meter.SetInventory(inventory)
+	}
+	return inventory, err
 }

@@ -62,6 +62,7 @@ func parseFlags(args []string) (*flags, error) {
 	set.BoolVar(&r.Adaptive, "adaptive", true, "senders with congestion control slow down when they lose packets")
 	set.BoolVar(&r.StrictBackOff, "strict-backoff", false, "these senders yield to any loss above 1 %")
 	set.BoolVar(&r.Framing, "framing", true, "lines carry 38 bytes of Ethernet framing for each packet")
+	set.BoolVar(&r.Counters, "counters", false, "customers name their ports, whose counters come by sFlow every 20 s")
 	set.BoolVar(&r.Twice, "twice", false, "a core router behind the filter samples everything again")
 	set.BoolVar(&r.Filtered, "filtered", false, "all routers sample behind their filter")
 	set.IntVar(&r.Delay, "delay", 0, "seconds until routers obey a change; the reference rules wait, too")

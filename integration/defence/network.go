@@ -34,6 +34,7 @@ type network struct {
 	meters    []*judge.Meter
 	routers   []*export.Router // that draw samples
 	exporters []*export.Router // these and their other ingress routers
+	access    export.Switch
 	pipeline  *replay.Pipeline
 	trace     *trace
 
@@ -45,7 +46,7 @@ type network struct {
 }
 
 func newNetwork(r *run, scenarios []*traffic.Scenario, trace *trace) (*network, error) {
-	n := &network{trace: trace, delay: r.Delay}
+	n := &network{trace: trace, delay: r.Delay, access: export.Switch{Address: netip.MustParseAddr("127.0.0.10")}}
 	for _, scenario := range scenarios {
 		router, err := n.routerFor(scenario, r.Export, false)
 		if err != nil {
@@ -62,7 +63,7 @@ func newNetwork(r *run, scenarios []*traffic.Scenario, trace *trace) (*network, 
 		}
 		n.meters = append(n.meters, meter)
 	}
-	documents, err := inventory(r, scenarios)
+	documents, err := n.inventory(r, scenarios)
 	if err != nil {
 		return nil, err
 	}
@@ -100,8 +101,8 @@ func (n *network) routerFor(scenario *traffic.Scenario, format string, core bool
 	return group[0], nil
 }
 
-// inventory returns the customers, the filtering router and the policies.
-func inventory(r *run, scenarios []*traffic.Scenario) ([]*tidegatev1.Document, error) {
+// inventory returns the customers, the filtering router and the policies. With counters, it connects the customers to the switch.
+func (n *network) inventory(r *run, scenarios []*traffic.Scenario) ([]*tidegatev1.Document, error) {
 	type object = map[string]any
 	edge := object{
 		"kind": "Router", "name": "edge", "address": "127.0.0.2", "asn": 65001, "group": "edge",
@@ -119,13 +120,17 @@ func inventory(r *run, scenarios []*traffic.Scenario) ([]*tidegatev1.Document, e
 		other["address"] = fmt.Sprintf("127.0.%d.2", i)
 		objects = append(objects, other)
 	}
-	for _, scenario := range scenarios {
-		for _, c := range scenario.Customers {
+	for i, scenario := range scenarios {
+		for j, c := range scenario.Customers {
 			customer := object{
 				"kind": "Customer", "id": c.ID, "name": c.ID, "official": []netip.Prefix{c.Prefix},
 				"links": []object{{"prefix": c.Link}}, "capacity": fmt.Sprintf("%.0fMbps", scenario.LineMbps*r.Capacity),
 			}
 			maps.Copy(customer, scenario.Document)
+			if r.Counters {
+				index := n.access.Connect(n.meters[i], j, scenario.LineMbps)
+				customer["ports"] = []object{{"sflow": n.access.Address, "interface": fmt.Sprint(index)}}
+			}
 			if r.NoCapacity {
 				delete(customer, "capacity")
 			}
@@ -170,6 +175,10 @@ func (n *network) play(ctx context.Context, second int) error {
 			})
 		}
 	}
+	n.access.Export(func(datagram []byte) {
+		end := epoch().Add(time.Duration(second+1) * time.Second)
+		failed = errors.Join(failed, n.pipeline.Datagram(n.access.Address, end, datagram))
+	})
 	return failed
 }
 

@@ -23,10 +23,11 @@ type run struct {
 	Seconds    int           `json:"seconds"`
 	History    time.Duration `json:"history,omitempty"` // of usual traffic before second 0
 	NoCapacity bool          `json:"no_capacity,omitempty"`
-	Capacity   float64       `json:"capacity"`        // in the inventory, in multiples of the line
-	Twice      bool          `json:"twice,omitempty"` // a core router samples everything again
-	Delay      int           `json:"delay,omitempty"` // seconds until routers obey a change
-	Only       string        `json:"only,omitempty"`  // a pattern of scenario names
+	Capacity   float64       `json:"capacity"`           // in the inventory, in multiples of the line
+	Counters   bool          `json:"counters,omitempty"` // of the customers' ports are exported
+	Twice      bool          `json:"twice,omitempty"`    // a core router samples everything again
+	Delay      int           `json:"delay,omitempty"`    // seconds until routers obey a change
+	Only       string        `json:"only,omitempty"`     // a pattern of scenario names
 
 	Summary  judge.Summary `json:"summary"`
 	Scores   []judge.Score `json:"scores"`
@@ -145,6 +146,7 @@ func (r *run) title() string {
 	add(!r.Framing, "no framing")
 	add(r.Filtered, "filtered")
 	add(r.Twice, "sampled twice")
+	add(r.Counters, "counters")
 	add(r.Daily, "daily")
 	add(r.Delay > 0, fmt.Sprintf("delay %d s", r.Delay))
 	add(r.Ingress != nil, fmt.Sprintf("%d routers", r.Ingress.Routers()))

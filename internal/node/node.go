@@ -298,6 +298,7 @@ func (w *wiring) parts() ([]part, error) {
 	parts = append(parts, []part{
 		{"history", past.Run}, // it stops after the API
 		{"detection", collectorsFile.Run},
+		{"ports", func(ctx context.Context) error { return detectors.WatchPorts(ctx, w.controller.State, w.portPoller()) }},
 		{"controller", w.controller.Run},
 		{"api", func(ctx context.Context) error {
 			return errors.Join(server.Serve(ctx, w.api, w.keys.ServerWith(func() bool { return w.controller.State().TokenCount() > 0 })), w.dialer.Close())

@@ -2,6 +2,7 @@ package node
 
 import (
 	"github.com/tidegate/tidegate/internal/config/strict"
+	"github.com/tidegate/tidegate/internal/monitor/detection"
 	"github.com/tidegate/tidegate/internal/monitor/upstream"
 	"github.com/tidegate/tidegate/internal/telemetry/snmp"
 )
@@ -54,6 +55,14 @@ func (w *wiring) routerMeter() upstream.Routers {
 		return nil
 	}
 	return snmp.New(c.with(w.n.secrets))
+}
+
+// portPoller reads the counters of customers' ports; nil: they are not polled.
+func (w *wiring) portPoller() detection.Poller {
+	if w.n.cfg.SNMP == (SNMP{}) {
+		return nil
+	}
+	return snmp.NewOutbound(w.n.cfg.SNMP.with(w.n.secrets))
 }
 
 func (c SNMP) with(secrets map[string]string) snmp.Config {

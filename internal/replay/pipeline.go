@@ -14,6 +14,7 @@ import (
 	"github.com/tidegate/tidegate/internal/flow"
 	"github.com/tidegate/tidegate/internal/flow/collector"
 	"github.com/tidegate/tidegate/internal/flow/decode"
+	"github.com/tidegate/tidegate/internal/flow/ports"
 	"github.com/tidegate/tidegate/internal/incident"
 	"github.com/tidegate/tidegate/internal/incident/watch"
 	"github.com/tidegate/tidegate/policy"
@@ -45,6 +46,7 @@ type Pipeline struct {
 	Cluster  *offline.Cluster
 	// Incidents is what a node would show and alert about.
 	Incidents *incident.Store
+	Ports     *ports.Meter
 
 	// Flows counts those that were passed in or decoded, and Duplicates those of them that others account for.
 	Flows, Duplicates uint64
@@ -67,6 +69,8 @@ func NewPipeline(cfg Config, start time.Time, log *slog.Logger) (*Pipeline, erro
 	}
 	p := &Pipeline{Detector: detect.New(cfg.Detect, log), Cluster: cluster, judged: cfg.Judged}
 	p.duplicates = collector.NewDuplicateFilter(cfg.Detect.Memory / duplicatesShare)
+	p.Ports = ports.New(p.Detector.AddPort)
+	cfg.Decode.Counters = p.Ports.Add
 	p.Decoder = decode.New(cfg.Decode, log, func(f *decode.Flow) { p.Flow(p.received, f) })
 	p.watchIncidents(cfg.Measure, log)
 	return p, p.poll(context.Background(), start)
@@ -82,7 +86,11 @@ func (p *Pipeline) watchIncidents(measure bool, log *slog.Logger) {
 	p.Incidents = incident.New(incident.Config{})
 	p.scheduler = watch.NewScheduler(store, p.Cluster.Now)
 	leader := watch.Cluster{State: p.Cluster.State, Leads: func() bool { return true }}
-	watch.Watch(watch.Config{}, watch.Deps{Cluster: leader, Scheduler: p.scheduler, Incidents: p.Incidents, Logger: log})
+	port := func(customer string) *tidegatev1.PortLoad {
+		load, _ := p.Ports.Load(customer, p.Cluster.Now())
+		return load
+	}
+	watch.Watch(watch.Config{}, watch.Deps{Cluster: leader, Scheduler: p.scheduler, Incidents: p.Incidents, Port: port, Logger: log})
 	p.Cluster.Judged = func(sent *tidegatev1.Signal, signal *attack.Signal, verdict policy.Verdict) {
 		p.Incidents.Add(p.Cluster.State(), signal, verdict, p.Cluster.Now(), incident.FactsOf(sent))
 	}
@@ -141,6 +149,7 @@ func (p *Pipeline) poll(ctx context.Context, now time.Time) error {
 	if err == nil && !proto.Equal(inventory, p.inventory) {
 		p.inventory = inventory
 		p.Detector.SetInventory(inventory)
+		p.Ports.SetInventory(inventory)
 	}
 	return err
 }

@@ -177,9 +177,35 @@ func (p *Printer) watchedCustomers(r *pb.GetDetectionResponse) {
 		t.add(append(row, plainCells(orDash(format.KnownRate(usual)), orDash(format.KnownRate(capacity)), used)...)...)
 	}
 	p.table(t)
+	p.customerPorts(r.GetCustomers())
 	if total := r.GetWatched() + r.GetLearning() + r.GetUnseen(); int(total) > len(r.GetCustomers()) {
 		p.Sentence("%s watched, %s learning, %s unseen. --limit shows more.",
 			grouped(int(r.GetWatched())), grouped(int(r.GetLearning())), grouped(int(r.GetUnseen())))
+	}
+}
+
+// customerPorts prints what the counters of ports show, if a customer names some.
+func (p *Printer) customerPorts(customers []*pb.CustomerDetection) {
+	t := &table{head: []string{"CUSTOMER", "PORT SPEED", "PORT LOAD", "DISCARDS", "PORTS DOWN", "MEASURED"}}
+	for _, c := range customers {
+		port := c.GetPort()
+		if port == nil {
+			continue
+		}
+		discards := "-"
+		if port.DiscardShare != nil {
+			discards = format.Percent(port.GetDiscardShare())
+		}
+		t.add(plainCells(c.GetCustomer(), orDash(format.KnownRate(port.GetSpeedBitsPerSecond())), format.Rate(port.GetBitsPerSecond()),
+			discards, fmt.Sprint(port.GetPortsDown()), fmt.Sprintf("%ds ago", port.GetAge().GetSeconds()))...)
+	}
+	if len(t.rows) > 0 {
+		p.table(t)
+	}
+	for _, c := range customers {
+		for _, problem := range c.GetPortProblems() {
+			p.warn(yellow, "%s: %s.", c.GetCustomer(), problem)
+		}
 	}
 }
 

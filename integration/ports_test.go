@@ -1,0 +1,108 @@
+package integration_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"google.golang.org/protobuf/encoding/protojson"
+
+	"github.com/tidegate/tidegate/integration/routers"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
+)
+
+const portsNode = `node: n1
+data_dir: n1
+api: 127.0.0.1:7400
+bgp: {asn: 65001, router_id: 192.0.2.251, local_address: 127.0.0.1}
+secrets: {community: community}
+snmp: {community_secret: community}
+`
+
+// portsCustomers name the same interface in both ways, and one that does not exist.
+const portsCustomers = `{kind: Customer, id: by-sflow, official: [203.0.113.0/24], ports: [{sflow: 127.0.0.8, interface: 7}]}
+---
+{kind: Customer, id: by-snmp, official: [198.51.100.0/25], ports: [{snmp: "127.0.0.1:1161", interface: customer}]}
+---
+{kind: Customer, id: mistyped, official: [198.51.100.128/25], ports: [{sflow: 127.0.0.8, interface: 8}]}
+`
+
+const portsPmacct = `daemonize: false
+pcap_interface: customer
+pcap_filter: udp
+plugins: sfprobe
+sfprobe_receiver: 127.0.0.1:6343
+sfprobe_agentip: 127.0.0.8
+sfprobe_direction: out
+sfprobe_ifindex: 7
+sfprobe_ifspeed: 100000000
+`
+
+// TestPortCounters: a node shows a customer's load from pmacct's sFlow counter samples, and from Debian's snmpd.
+//
+//suite:slow
+func TestPortCounters(t *testing.T) {
+	for _, program := range []string{"snmpd", "pmacctd"} {
+		if _, err := exec.LookPath(program); err != nil {
+			routers.Missing(t, program)
+		}
+	}
+	s := newStreet(t)
+	dir := s.edge.Dir()
+	start := func(name string, argv ...string) {
+		if _, err := s.edge.Start(name, argv...); err != nil {
+			t.Fatal(err)
+		}
+	}
+	start("snmpd", "env", "SNMP_PERSISTENT_DIR="+filepath.Join(dir, "snmp"), "snmpd", "-f", "-Lo", "-C", "-c", writeFile(t, s.edge, "snmpd.conf", snmpd))
+	writeFile(t, s.edge, "community", "a-community\n")
+	start("n1", binary, "serve", "--config", writeFile(t, s.edge, "n1.yaml", portsNode))
+	admin := &cli{t: t, lab: s.edge, servers: []string{"127.0.0.1:7400"}, tlsDir: filepath.Join(dir, "n1", "pki", "admin")}
+	documents := writeFile(t, s.edge, "documents.yaml", portsCustomers)
+	eventually(t, "the node takes documents", func(context.Context) error {
+		if r := admin.run("apply", "-f", documents, "--reason", "test"); r.Code != 0 {
+			return errors.New(r.Stdout + r.Stderr)
+		}
+		return nil
+	})
+	start("flows", binary, "flows", "--detect", "--server", "127.0.0.1:7400", "--tls-dir", filepath.Join(dir, "n1", "pki", "detector"),
+		"--listen", "127.0.0.1:6343", "--data", filepath.Join(dir, "flows"))
+	start("pmacct", "pmacctd", "-f", writeFile(t, s.edge, "pmacctd.conf", portsPmacct))
+
+	const packets, size = 200, 1000                      // a second; bytes in each
+	const want = 8 * packets * (size + 8 + 20 + 14 + 20) // with UDP, IP, Ethernet, preamble and gap
+	out := s.dialFrom(s.visitor, "203.0.113.20:9")
+	began := time.Now()
+	for sent := 0; time.Since(began) < 75*time.Second; time.Sleep(10 * time.Millisecond) {
+		for ; sent < int(packets*time.Since(began).Seconds()); sent++ {
+			_, _ = out.Write(make([]byte, size)) // nothing listens there
+		}
+	}
+
+	status := &pb.GetDetectionResponse{}
+	if err := protojson.Unmarshal([]byte(admin.ok("detector", "status", "-o", "json")), status); err != nil {
+		t.Fatal(err)
+	}
+	loads := map[string]*pb.PortLoad{}
+	for _, c := range status.GetCustomers() {
+		loads[c.GetCustomer()] = c.GetPort()
+	}
+	for customer, speed := range map[string]float64{"by-sflow": 100e6, "by-snmp": 10e9} {
+		load := loads[customer]
+		if math.Abs(load.GetBitsPerSecond()/want-1) > 0.1 || load.GetSpeedBitsPerSecond() != speed || load.DiscardShare == nil {
+			t.Errorf("%s: %v; want %d of %g bit/s", customer, load, want, speed)
+		}
+	}
+	r := admin.run("detector", "status")
+	text := fmt.Sprintln(r.Stdout, r.Stderr)
+	t.Log("\n" + text)
+	if !strings.Contains(text, `mistyped: 127.0.0.8 has sent no counter samples for interface "8"`) || !strings.Contains(text, "PORT LOAD") {
+		t.Error("the status lacks the ports, or the problem of one")
+	}
+}
