@@ -117,14 +117,16 @@ topology:
           --route 2001:db8:113::/48=2001:db8:fffe::1 --route 2001:db8:ffff::/127=2001:db8:fffe::1
           --route 198.51.100.0/24=192.0.2.67 --route 198.51.100.128/25=192.0.2.65 --route 192.0.2.2/31=192.0.2.67
           --route 2001:db8:100::/48=2001:db8:fffe::3 --route 2001:db8:ffff::2/127=2001:db8:fffe::3
+          --route 100.64.0.0/10=198.19.0.2
     attacker:
       mgmt-ipv4: 10.250.0.31
       exec:
         - /tidegate lab net eth1=198.18.0.2/24 eth1=2001:db8:bad::2/64 --route 0.0.0.0/0=198.18.0.1 --route ::/0=2001:db8:bad::1
+    # It also has all of 100.64.0.0/10, for crowds.
     visitor:
       mgmt-ipv4: 10.250.0.32
       exec:
-        - /tidegate lab net eth1=198.19.0.2/24 eth1=2001:db8:900d::2/64 --route 0.0.0.0/0=198.19.0.1 --route ::/0=2001:db8:900d::1
+        - /tidegate lab net eth1=198.19.0.2/24 eth1=2001:db8:900d::2/64 --route 0.0.0.0/0=198.19.0.1 --route ::/0=2001:db8:900d::1 --route 100.64.0.0/10=local
 
     # Answers at every address of its official prefixes. The office behind it leaves with the address of the link: the case
     # that a rule against a link address would cut off.

@@ -39,7 +39,7 @@ func playable(t *topology.Topology, all []*Scenario, repeat int) error {
 	}
 	var not []string
 	for _, s := range all {
-		if s.Transit != nil || slices.ContainsFunc(s.Steps, func(x Step) bool {
+		if s.Transit != nil || s.Line != nil || slices.ContainsFunc(s.Steps, func(x Step) bool {
 			f := x.Fault
 			return f != nil && (f.What == FillDisk || f.What == Pause && slices.Contains(f.Nodes, DetectorNode) || f.What == Kill && slices.ContainsFunc(f.Nodes, linked))
 		}) {

@@ -66,6 +66,8 @@ type Record struct {
 	Traffic    []Series    `json:"traffic,omitempty"`
 	// Transit is the link to a provider, if the scenario limits it.
 	Transit *Load `json:"transit,omitempty"`
+	// Line is the bits per second to which the scenario shapes a customer's line; 0: it shapes none.
+	Line float64 `json:"line,omitempty"`
 	// Broken says why the run could not be played to its end; empty: it was.
 	Broken string `json:"broken,omitempty"`
 }

@@ -38,7 +38,7 @@ func (r *Report) Figures() []Figure {
 	var links Counted
 	for _, run := range r.Runs {
 		for _, c := range run.Result.Classes {
-			if c.Side == Link {
+			if c.Side == Link && run.Record.Line == 0 {
 				links = links.plus(c)
 			}
 		}

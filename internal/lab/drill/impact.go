@@ -43,6 +43,8 @@ func packetsOf(t *traffic.Trip) []flowspec.Packet {
 	switch t.Kind {
 	case traffic.TCP:
 		add(6, 80, syn, ack, push|ack)
+	case traffic.HTTPS, traffic.Bulk:
+		add(6, traffic.HTTPSPort, syn, ack, push|ack)
 	case traffic.BGP:
 		add(6, 179, syn, ack, push|ack)
 	case traffic.DNS:
@@ -69,7 +71,7 @@ func packetsOf(t *traffic.Trip) []flowspec.Packet {
 // what a store would know.
 func impacts(r *Record) []Impact {
 	var out []Impact
-	if len(r.Attacks) == 0 || r.Transit != nil { // what a full link takes is not the rules' doing
+	if len(r.Attacks) == 0 || r.Transit != nil || r.Line > 0 { // what a full link takes is not the rules' doing
 		return nil
 	}
 	first := slices.MinFunc(r.Attacks, func(a, b Attacked) int { return int(a.From - b.From) }).From

@@ -2,6 +2,7 @@ package drill
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -151,7 +152,7 @@ func senders(s *Scenario, standard []Flowing) map[string]*traffic.Spec {
 			continue
 		}
 		trip := *f.Trip
-		trip.Duration = s.Lasts - time.Second // the last answers are awaited
+		trip.Duration = s.Lasts - trip.Start - time.Second // the last answers are awaited
 		sender.Trips = append(sender.Trips, trip)
 	}
 	return out
@@ -187,6 +188,8 @@ func customers() []string { return []string{"customer1", "customer2"} }
 func answer(t traffic.Trip) (traffic.Answer, bool) {
 	port := t.Port
 	switch {
+	case t.UsesTLS():
+		return traffic.Answer{Kind: traffic.HTTPS, At: netip.AddrPortFrom(t.To, cmp.Or(port, traffic.HTTPSPort))}, true
 	case t.Kind == traffic.TCP && port == 0:
 		port = 80
 	case t.Kind == traffic.BGP && port == 0:

@@ -137,6 +137,9 @@ func (p *play) now() Offset { return Offset(time.Since(p.began)) }
 
 // prepare applies the documents of the scenario. If it limits a link, it waits for the sessions that they ask for.
 func (p *play) prepare(ctx context.Context) error {
+	if err := p.shapeLine(ctx); err != nil {
+		return err
+	}
 	if len(p.scenario.Documents) == 0 {
 		return nil
 	}

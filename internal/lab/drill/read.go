@@ -85,6 +85,10 @@ func (r *reader) scenario(s *strict.Section, name string, standard []Flowing) {
 	if text := s.Text("transit"); text != "" {
 		r.transit(s, strings.Fields(text))
 	}
+	if line, ok := s.Sub("line"); ok {
+		r.line(line)
+		line.Done()
+	}
 	for _, w := range s.List("wanted") {
 		if f, ok := r.flowing(w, out.Lasts); ok {
 			out.Wanted = append(out.Wanted, f)
@@ -98,7 +102,8 @@ func (r *reader) scenario(s *strict.Section, name string, standard []Flowing) {
 		}
 		t.Done()
 	}
-	if len(out.Steps) == 0 {
+	surges := slices.ContainsFunc(out.Wanted, func(f Flowing) bool { return f.Trip != nil && f.Trip.Start > 0 })
+	if len(out.Steps) == 0 && !surges {
 		s.Bad("timeline", "nothing happens; write a list of attack, signal, fault, apply and call, each with at")
 	}
 	slices.SortStableFunc(out.Steps, func(a, b Step) int { return int(a.At - b.At) })
@@ -120,7 +125,14 @@ func (r *reader) scenario(s *strict.Section, name string, standard []Flowing) {
 func (r *reader) links(standard []Flowing) {
 	for _, f := range slices.Concat(standard, r.out.Wanted) {
 		said := slices.ContainsFunc(r.out.Objectives, func(o Objective) bool { return o.Measure == Loss && o.Of == f.class() })
-		if f.Side == Link && !said {
+		switch {
+		case f.Side != Link || said:
+		case r.out.Line != nil:
+			r.out.Objectives = append(r.out.Objectives, Objective{
+				Measure: Arrives, Of: f.class(), Least: linkCheckPercent, Most: 100,
+				From: Offset(max(r.out.Lasts-linkCheckSpan, 0)), Until: Offset(r.out.Lasts),
+			})
+		default:
 			r.out.Objectives = append(r.out.Objectives, Objective{Measure: Loss, Of: f.class()})
 		}
 	}

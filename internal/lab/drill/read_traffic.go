@@ -113,6 +113,8 @@ func (r *reader) flowing(s *strict.Section, lasts time.Duration) (Flowing, bool)
 		Class: class, Kind: traffic.Kind(kind), Duration: lasts, From: address(s, "source"), To: address(s, "to"),
 		Port: uint16(whole(s, "port", 65_535)), Hops: whole(s, "hops", 64), Size: whole(s, "size", 1500),
 		Every: duration(s, "every", 0, 0, time.Minute), Patience: duration(s, "patience", 0, 0, time.Minute),
+		Start: duration(s, "start", 0, 0, lasts-shortest), Sources: prefixes(s, "sources"), Congestion: s.Text("congestion"),
+		Upload: whole(s, "upload", traffic.MaxTransfer), Download: whole(s, "download", traffic.MaxTransfer),
 	}
 	if err := (&traffic.Spec{Trips: []traffic.Trip{t}}).Check(); err != nil && t.To.IsValid() {
 		s.Bad("kind", "%s", strings.TrimPrefix(err.Error(), "trip 1: "))

@@ -23,6 +23,8 @@ type Scenario struct {
 	Documents []*pb.Document
 	// Transit is the link to a provider that is limited; nil: there is none.
 	Transit *Transit
+	// Line is the customer's line that is shaped; nil: there is none.
+	Line *Line
 	// Wanted goes on beside what Standard has in every scenario.
 	Wanted []Flowing
 	Steps  []Step // in the order of At

@@ -12,6 +12,32 @@ const queued = 50
 // Limit bounds what one node sends over its links to another, in bits per second, by a token bucket (TBF); 0 removes the bound. The
 // other direction stays as it is.
 func (n *Network) Limit(ctx context.Context, from, to string, bits uint64) error {
+	return n.limit(ctx, from, to, bits, 0)
+}
+
+// Shape is Limit for an Ethernet line, on which checksum, preamble and inter-frame gap count too.
+func (n *Network) Shape(ctx context.Context, from, to string, bits uint64) error {
+	const framing = 24 // the kernel counts the header
+	return n.limit(ctx, from, to, bits, framing)
+}
+
+// SetOffload turns TCP segmentation offload on or off on all links. While it is on, samplers and rules see packets of up to 64 kB.
+func (n *Network) SetOffload(ctx context.Context, on bool) error {
+	segments := "1"
+	if on {
+		segments = "65535"
+	}
+	for _, l := range n.topology.Links {
+		for _, end := range []Endpoint{l.A, l.B} {
+			if err := n.Node(end.Node).run(ctx, []string{"ip", "link", "set", end.Interface, "gso_max_segs", segments}); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+func (n *Network) limit(ctx context.Context, from, to string, bits uint64, overhead int) error {
 	found := false
 	for _, l := range n.topology.Links {
 		for _, end := range [][2]Endpoint{{l.A, l.B}, {l.B, l.A}} {
@@ -19,7 +45,7 @@ func (n *Network) Limit(ctx context.Context, from, to string, bits uint64) error
 				continue
 			}
 			found = true
-			if err := n.Node(from).limit(ctx, end[0].Interface, bits); err != nil {
+			if err := n.Node(from).limit(ctx, end[0].Interface, bits, overhead); err != nil {
 				return fmt.Errorf("cannot limit the link from %s to %s (the kernel needs sch_tbf): %w", from, to, err)
 			}
 		}
@@ -30,12 +56,13 @@ func (n *Network) Limit(ctx context.Context, from, to string, bits uint64) error
 	return nil
 }
 
-func (n *Node) limit(ctx context.Context, device string, bits uint64) error {
+func (n *Node) limit(ctx context.Context, device string, bits uint64, overhead int) error {
 	if bits == 0 {
 		return n.run(ctx, []string{"tc", "qdisc", "delete", "dev", device, "root"})
 	}
 	err := n.run(ctx, []string{
 		"tc", "qdisc", "replace", "dev", device, "root", "handle", "1:", "tbf", "rate", fmt.Sprintf("%dbit", bits), "burst", "10kb", "latency", "50ms",
+		"overhead", fmt.Sprint(overhead),
 	})
 	if err != nil {
 		return err

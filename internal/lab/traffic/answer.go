@@ -17,6 +17,9 @@ const longestSession = time.Minute
 
 // serve answers trips until ctx ends.
 func (a Answer) serve(ctx context.Context) error {
+	if a.Kind == HTTPS {
+		return a.serveHTTPS(ctx)
+	}
 	var cfg net.ListenConfig
 	if a.Kind == DNS {
 		c, err := cfg.ListenPacket(ctx, "udp", a.At.String())

@@ -1,6 +1,7 @@
 package traffic
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"slices"
@@ -20,6 +21,7 @@ const (
 	maxPacket  = 65_535
 	mtu        = 1500
 	leastEvery = 10 * time.Millisecond
+	usualEvery = 100 * time.Millisecond
 	farthest   = 64 // hops
 )
 
@@ -54,8 +56,8 @@ func (s *Spec) Check() error {
 		}
 	}
 	for i, a := range s.Answers {
-		if !slices.Contains([]Kind{TCP, BGP, DNS}, a.Kind) {
-			return fmt.Errorf("answer %d: kind %q: write tcp, bgp or dns; the kernel answers the others", i+1, a.Kind)
+		if !slices.Contains([]Kind{TCP, HTTPS, BGP, DNS}, a.Kind) {
+			return fmt.Errorf("answer %d: kind %q: write https, tcp, bgp or dns; the kernel answers the others", i+1, a.Kind)
 		}
 		if !a.At.IsValid() || a.At.Port() == 0 {
 			return fmt.Errorf("answer %d: at: write an address with a port, such as 203.0.113.10:80", i+1)
@@ -174,8 +176,8 @@ func (t *Trip) check() error {
 	if err := errors.Join(checkClass(t.Class), checkTime(t.Start, t.Duration)); err != nil {
 		return err
 	}
-	if !slices.Contains([]Kind{TCP, BGP, DNS, Ping, PMTUD, Traceroute}, t.Kind) {
-		return fmt.Errorf("kind %q: write one of tcp, bgp, dns, ping, pmtud, traceroute", t.Kind)
+	if !slices.Contains([]Kind{TCP, BGP, DNS, Ping, PMTUD, Traceroute, HTTPS, Bulk}, t.Kind) {
+		return fmt.Errorf("kind %q: write one of tcp, bgp, dns, ping, pmtud, traceroute, https, bulk", t.Kind)
 	}
 	if !t.To.IsValid() || t.To.IsUnspecified() {
 		return errors.New("to is missing: write the address that is asked")
@@ -183,7 +185,23 @@ func (t *Trip) check() error {
 	if t.From.IsValid() && t.From.Is4() != t.To.Is4() {
 		return fmt.Errorf("from %s and to %s are of different families", t.From, t.To)
 	}
-	return t.checkNumbers()
+	return cmp.Or(t.checkNumbers(), t.checkTransfer())
+}
+
+func (t *Trip) checkTransfer() error {
+	hasKeys := t.Upload != 0 || t.Download != 0 || t.Congestion != "" || len(t.Sources) > 0
+	seconds := min(cmp.Or(t.Every, usualEvery).Seconds(), 1)
+	switch {
+	case hasKeys && !t.UsesTLS():
+		return errors.New("only https and bulk have upload, download, congestion and sources")
+	case min(t.Upload, t.Download) < 0 || float64(max(t.Upload, t.Download)) > MaxTransfer*seconds:
+		return fmt.Errorf("upload %d, download %d: write at most %d bytes for a request, and for a second", t.Upload, t.Download, MaxTransfer)
+	case !slices.Contains([]string{"", "cubic", "bbr", "reno"}, t.Congestion):
+		return fmt.Errorf("congestion %q: write cubic, bbr or reno", t.Congestion)
+	case slices.ContainsFunc(t.Sources, func(p Prefix) bool { return !p.Addr().Is4() || !t.To.Is4() }):
+		return errors.New("sources: write IPv4 prefixes, and an IPv4 address in to")
+	}
+	return nil
 }
 
 func (t *Trip) checkNumbers() error {

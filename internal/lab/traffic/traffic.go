@@ -22,9 +22,14 @@ const (
 	MaxPacketsPerSecond = 20_000
 	// MaxDuration is the latest end of a flow, counted from the begin of the Spec.
 	MaxDuration = 30 * time.Minute
+	// MaxTransfer is the most bytes that a trip uploads or downloads in one request, and in one second.
+	MaxTransfer = 12_500_000
 	// Bucket is the time that a Sample speaks of.
 	Bucket = 10 * time.Millisecond
 )
+
+// HTTPSPort is the default port of HTTPS and Bulk trips.
+const HTTPSPort = 443
 
 // Other is the class of packets that bear no mark and that no Watch names.
 const Other = "other"
@@ -87,6 +92,10 @@ type Kind string
 const (
 	// TCP opens a connection, sends a request, reads the answer and closes, each time anew.
 	TCP Kind = "tcp"
+	// HTTPS makes each request on a new TLS connection, whose ClientHello takes two segments.
+	HTTPS Kind = "https"
+	// Bulk makes HTTPS requests one after the other on a single connection. It is opened again when a request times out.
+	Bulk Kind = "bulk"
 	// BGP keeps one connection open as a BGP session does, and sends a KEEPALIVE (RFC 4271 section 4.4) that is answered by
 	// another one. It is opened again when it breaks.
 	BGP Kind = "bgp"
@@ -120,9 +129,18 @@ type Trip struct {
 	Patience time.Duration `yaml:"patience,omitempty"`
 	Start    time.Duration `yaml:"start,omitempty"`
 	Duration time.Duration `yaml:"duration"`
+
+	// Only of HTTPS and Bulk:
+	Upload     int      `yaml:"upload,omitempty"`     // bytes of each request
+	Download   int      `yaml:"download,omitempty"`   // bytes of each response
+	Congestion string   `yaml:"congestion,omitempty"` // cubic (the default), bbr or reno
+	Sources    []Prefix `yaml:"sources,omitempty"`    // local IPv4 prefixes; each connection comes from a random address of them
 }
 
-// Answer is a service that Receive offers to trips of other nodes: TCP, BGP or DNS.
+// UsesTLS reports whether the trip needs an HTTPS server.
+func (t *Trip) UsesTLS() bool { return t.Kind == HTTPS || t.Kind == Bulk }
+
+// Answer is a service that Receive offers to trips of other nodes: TCP, HTTPS, BGP or DNS.
 type Answer struct {
 	Kind Kind           `yaml:"kind"`
 	At   netip.AddrPort `yaml:"at"`

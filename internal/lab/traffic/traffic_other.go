@@ -21,6 +21,8 @@ func Replay(context.Context, Recording, io.Writer) error { return onlyLinux() }
 // Capture needs Linux.
 func Capture(context.Context, []string, func(time.Time, []byte)) error { return onlyLinux() }
 
+func (Answer) serveHTTPS(context.Context) error { return onlyLinux() }
+
 func onlyLinux() error {
 	return errors.Join(errors.New("cannot send or see packets: only Linux has the sockets for it"), errors.ErrUnsupported)
 }

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"io"
@@ -29,14 +30,18 @@ func (t *Trip) run(ctx context.Context, l *ledger) error {
 			return err
 		}
 	}
+	if t.UsesTLS() {
+		if err := t.checkClient(); err != nil {
+			return err
+		}
+	}
 	every := t.Every
 	if every == 0 {
-		every = 100 * time.Millisecond
+		every = usualEvery
 		if t.Kind == Traceroute {
 			every = time.Second
 		}
 	}
-	patience := cmp.Or(t.Patience, time.Second)
 	ask, hangUp := t.question()
 	var asked sync.WaitGroup
 	defer hangUp()
@@ -54,7 +59,7 @@ func (t *Trip) run(ctx context.Context, l *ledger) error {
 		l.add(at, t.Class, Sent, 1, 0)
 		asked.Go(func() {
 			// A question that was asked is waited for, also when ctx ends: what became of it is not known before.
-			ctx, cancel := context.WithDeadline(context.WithoutCancel(ctx), at.Add(patience))
+			ctx, cancel := context.WithDeadline(context.WithoutCancel(ctx), at.Add(t.patience()))
 			defer cancel()
 			event := Answered
 			if ask(ctx) != nil {
@@ -64,6 +69,16 @@ func (t *Trip) run(ctx context.Context, l *ledger) error {
 		})
 	}
 	return nil
+}
+
+func (t *Trip) patience() time.Duration { return cmp.Or(t.Patience, time.Second) }
+
+// randomSource returns an address of one of some IPv4 prefixes.
+func randomSource(sources []Prefix) netip.Addr {
+	prefix := sources[rand.N(len(sources))]
+	octets := prefix.Addr().As4()
+	binary.BigEndian.PutUint32(octets[:], binary.BigEndian.Uint32(octets[:])|rand.Uint32()>>prefix.Bits())
+	return netip.AddrFrom4(octets)
 }
 
 // own sees whether From is an address of this node.
@@ -81,6 +96,8 @@ func (t *Trip) question() (ask func(context.Context) error, hangUp func()) {
 	switch t.Kind {
 	case TCP:
 		return t.askTCP, nothing
+	case HTTPS, Bulk:
+		return t.httpsClient()
 	case BGP:
 		s := &session{trip: t}
 		return s.ask, s.close

@@ -1,0 +1,60 @@
+package drill
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/internal/config/strict"
+)
+
+// A full line drops packets to link addresses too. What is expected of them is that most arrive at the end of the scenario.
+const (
+	linkCheckSpan    = 10 * time.Second
+	linkCheckPercent = 80
+)
+
+// Line is a customer's access line, shaped toward the customer.
+type Line struct {
+	Edge, Customer string // nodes
+	Rate           flowspec.BytesPerSecond
+}
+
+func (r *reader) line(s *strict.Section) {
+	const slowest, fastest = 1e6 / 8, 100e6 / 8 // the standard traffic fits, and a lab can fill it
+	line := &Line{Customer: s.Text("customer")}
+	for _, edge := range edges() {
+		if slices.Contains(customers(), line.Customer) && r.lab.Linked(edge, line.Customer) {
+			line.Edge = edge
+		}
+	}
+	if line.Edge == "" {
+		s.Bad("customer", "%q has no line to an edge router; write one of %s", line.Customer, strings.Join(customers(), ", "))
+	}
+	var err error
+	line.Rate, err = flowspec.ParseRate(s.Text("rate"))
+	if err != nil || line.Rate < slowest || line.Rate > fastest {
+		s.Bad("rate", "write the bandwidth of the line, from 1Mbps to 100Mbps")
+	}
+	r.out.Line = line
+}
+
+// shapeLine limits the scenario's line, if it has one, until the faults are mended.
+func (p *play) shapeLine(ctx context.Context) error {
+	line := p.scenario.Line
+	if line == nil {
+		return nil
+	}
+	network := p.arena.net
+	if err := network.Shape(ctx, line.Edge, line.Customer, uint64(line.Rate*8)); err != nil {
+		return err
+	}
+	p.record.Line = float64(line.Rate * 8)
+	p.mends = append(p.mends, func(ctx context.Context) error {
+		return errors.Join(network.Shape(ctx, line.Edge, line.Customer, 0), network.SetOffload(ctx, true))
+	})
+	return network.SetOffload(ctx, false)
+}

@@ -1,0 +1,140 @@
+package traffic
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"crypto/ed25519"
+	"crypto/rand"
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"io"
+	"log"
+	"net"
+	"net/http"
+	"net/netip"
+	"strconv"
+	"syscall"
+
+	"golang.org/x/sys/unix"
+)
+
+// downloadPace is the bytes per second at which the server sends to one client. The lab's links have no delay, so an unpaced
+// download would be one burst with hardly any acknowledgements.
+const downloadPace = 3_000_000
+
+// httpsClient returns the function that makes one request, and the one that closes the kept connection of a Bulk trip.
+func (t *Trip) httpsClient() (ask func(context.Context) error, hangUp func()) {
+	transport := &http.Transport{
+		DialContext:         t.dialClient,
+		DisableKeepAlives:   t.Kind == HTTPS,
+		TLSHandshakeTimeout: t.patience(),
+		// The post-quantum key share makes the ClientHello longer than one segment, as it is in current browsers.
+		TLSClientConfig: &tls.Config{
+			ServerName: "www.customer.example", NextProtos: []string{"http/1.1"}, CurvePreferences: []tls.CurveID{tls.X25519MLKEM768, tls.X25519},
+			InsecureSkipVerify: true, // the lab's server signs its own certificate, and only zeros are sent
+		},
+	}
+	if t.Kind == Bulk {
+		transport.MaxConnsPerHost = 1
+	}
+	url := fmt.Sprintf("https://%s/?bytes=%d", netip.AddrPortFrom(t.To, cmp.Or(t.Port, HTTPSPort)), t.Download)
+	upload := make([]byte, t.Upload)
+	return func(ctx context.Context) error {
+		request, err := http.NewRequestWithContext(ctx, http.MethodPost, url, bytes.NewReader(upload))
+		if err != nil {
+			return err
+		}
+		response, err := transport.RoundTrip(request)
+		if err != nil {
+			return err
+		}
+		n, err := io.Copy(io.Discard, response.Body)
+		if err == nil && (response.StatusCode != http.StatusOK || n != int64(t.Download)) {
+			err = fmt.Errorf("the answer is %q with %d bytes", response.Status, n)
+		}
+		return errors.Join(err, response.Body.Close())
+	}, transport.CloseIdleConnections
+}
+
+func (t *Trip) dialClient(ctx context.Context, network, address string) (net.Conn, error) {
+	dialer := net.Dialer{Timeout: t.patience(), Control: socketOptions(t.setClientOptions)}
+	from := t.From
+	if len(t.Sources) > 0 {
+		from = randomSource(t.Sources)
+	}
+	if from.IsValid() {
+		dialer.LocalAddr = net.TCPAddrFromAddrPort(netip.AddrPortFrom(from, 0))
+	}
+	return dialer.DialContext(ctx, network, address)
+}
+
+func (t *Trip) setClientOptions(fd int) error {
+	algorithm := cmp.Or(t.Congestion, "cubic")
+	err := unix.SetsockoptString(fd, unix.IPPROTO_TCP, unix.TCP_CONGESTION, algorithm)
+	if err != nil && t.Congestion != "" { // without CUBIC, the kernel's default will do
+		return fmt.Errorf("cannot use congestion control %q, which needs the kernel module tcp_%[1]s: %w", algorithm, err)
+	}
+	// Without this, the kernel would go on sending an upload that its user has given up.
+	return unix.SetsockoptLinger(fd, unix.SOL_SOCKET, unix.SO_LINGER, &unix.Linger{Onoff: 1})
+}
+
+// checkClient returns an error if the node cannot make the trip's connections, which would otherwise count as lost.
+func (t *Trip) checkClient() error {
+	for _, source := range t.Sources {
+		if err := (&Trip{From: source.Addr()}).own(); err != nil {
+			return err
+		}
+	}
+	fd, err := unix.Socket(unix.AF_INET, unix.SOCK_STREAM|unix.SOCK_CLOEXEC, 0)
+	if err != nil {
+		return err
+	}
+	return errors.Join(t.setClientOptions(fd), unix.Close(fd))
+}
+
+func socketOptions(set func(fd int) error) func(network, address string, c syscall.RawConn) error {
+	return func(_, _ string, c syscall.RawConn) error {
+		var failed error
+		err := c.Control(func(fd uintptr) { failed = set(int(fd)) })
+		return errors.Join(err, failed)
+	}
+}
+
+// serveHTTPS takes uploads and sends downloads until ctx ends.
+func (a Answer) serveHTTPS(ctx context.Context) error {
+	public, private, err := ed25519.GenerateKey(nil)
+	if err != nil {
+		return err
+	}
+	certificate, err := x509.CreateCertificate(rand.Reader, &x509.Certificate{}, &x509.Certificate{}, public, private)
+	if err != nil {
+		return err
+	}
+	cfg := net.ListenConfig{Control: socketOptions(func(fd int) error {
+		return unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_MAX_PACING_RATE, downloadPace)
+	})}
+	cfg.SetMultipathTCP(false) // such a socket has no pacing rate
+	listener, err := cfg.Listen(ctx, "tcp", a.At.String())
+	if err != nil {
+		return fmt.Errorf("cannot answer %s: %w", a.Kind, err)
+	}
+	zeros := make([]byte, MaxTransfer)
+	server := &http.Server{
+		TLSConfig:   &tls.Config{Certificates: []tls.Certificate{{Certificate: [][]byte{certificate}, PrivateKey: private}}},
+		ReadTimeout: longestSession,
+		ErrorLog:    log.New(io.Discard, "", 0), // clients count the failures
+		Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			size, sizeErr := strconv.ParseUint(r.URL.Query().Get("bytes"), 10, 32)
+			if _, err := io.Copy(io.Discard, r.Body); err != nil || sizeErr != nil || size > MaxTransfer {
+				w.WriteHeader(http.StatusBadRequest)
+				return
+			}
+			_, _ = w.Write(zeros[:size]) // the client notices
+		}),
+	}
+	defer context.AfterFunc(ctx, func() { _ = server.Close() })()
+	return ended(ctx, server.ServeTLS(listener, "", ""))
+}

@@ -1,0 +1,56 @@
+package traffic
+
+import (
+	"context"
+	"encoding/binary"
+	"io"
+	"net"
+	"net/netip"
+	"testing"
+)
+
+func TestClientHelloNeedsTwoSegments(t *testing.T) {
+	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = listener.Close() })
+	at := netip.MustParseAddrPort(listener.Addr().String())
+	clients := netip.MustParsePrefix("127.5.0.0/16")
+	ask, _ := (&Trip{Kind: HTTPS, To: at.Addr(), Port: at.Port(), Sources: []Prefix{{clients}}}).httpsClient()
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	go func() {
+		_ = ask(ctx) // it gets no answer
+		_ = listener.Close()
+	}()
+	conn, err := listener.Accept()
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = conn.Close() })
+	header := make([]byte, 5)
+	_, err = io.ReadFull(conn, header)
+	const segment = 1448 // with TCP timestamps
+	if length := len(header) + int(binary.BigEndian.Uint16(header[3:])); err != nil || length <= segment {
+		t.Errorf("the ClientHello has %d bytes, %v", length, err)
+	}
+	if from := netip.MustParseAddrPort(conn.RemoteAddr().String()); !clients.Contains(from.Addr()) {
+		t.Errorf("it comes from %s", from)
+	}
+}
+
+func TestTransfersAreChecked(t *testing.T) {
+	for name, trip := range map[string]Trip{
+		"an upload by ping":  {Kind: Ping, Upload: 1},
+		"a negative size":    {Kind: HTTPS, Download: -1},
+		"too fast":           {Kind: Bulk, Upload: 2_000_000},
+		"an unknown control": {Kind: HTTPS, Congestion: "fast"},
+		"another family":     {Kind: HTTPS, Sources: []Prefix{{netip.MustParsePrefix("2001:db8::/32")}}},
+	} {
+		trip.To = netip.MustParseAddr("203.0.113.1")
+		if trip.checkTransfer() == nil {
+			t.Errorf("%s is accepted", name)
+		}
+	}
+}
