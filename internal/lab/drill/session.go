@@ -128,6 +128,9 @@ func (s *Session) Ask(ctx context.Context, c *client.Client, where, source strin
 	}
 	defer abandon()
 	for n, x := range s.Scenarios {
+		if len(x.Steps) == 0 && len(s.Scenarios) > 1 { // only legitimate traffic, so there is no signal to preview
+			continue
+		}
 		s.Screen.begin(n+1, len(s.Scenarios), x, "the cluster is only asked")
 		r, err := Against(ctx, c, where, source, x, targets, s.Screen.event)
 		if err != nil {
