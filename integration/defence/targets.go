@@ -36,7 +36,7 @@ func targets() []target {
 		{name: "counters", args: "-set fresh -only ^[01] -capacity 10 -counters", online: 8},
 		{name: "counters", args: "-set fresh -only ^[23] -capacity 0.5 -counters", misled: true},
 		{name: "strict-backoff", args: "-set hard,fresh,untidy -strict-backoff"},
-		{name: "sets", args: "-set open,small,surges,other"},
+		{name: "sets", args: "-set open,small,surges,other,loop"},
 		{name: "exports", args: "-set hard -export ipfix10"},
 		{name: "exports", args: "-set surges -export ipfix60"},
 		{name: "exports", args: "-set hard,surges -outbound -icmp"},

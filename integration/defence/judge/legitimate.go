@@ -17,22 +17,29 @@ const (
 // the senders would overfill the line without them, and they leave the line well used. Transfers that back off need no limit.
 func (m *Meter) limitsCrowdFairly(undefended *Meter) bool {
 	onlyLimits := m.mostRules > 0 && !m.hadDiscard && m.firstRule >= m.scenario.Start
-	persists := slices.ContainsFunc(m.streams, func(s meteredStream) bool {
-		return s.Kind == traffic.Surge && (s.Crowd || !s.Adapts)
-	})
-	if m.scenario.Goal != traffic.Leave || !onlyLimits || !persists {
+	if m.scenario.Goal != traffic.Leave || !onlyLimits || !m.crowdOverfills(undefended) {
 		return false
 	}
-	var overfilled int
 	var used, usable float64
 	for i, utilization := range undefended.utilization {
-		overfilled += count(utilization > 1)
 		if sum(m.seconds[i:i+1], attackService+1, len(m.services)-1).stopped.Packets > 0 {
 			used += min(1, m.utilization[i])
 			usable += min(1, utilization)
 		}
 	}
-	return overfilled >= overfilledSeconds && used >= wellUsed*usable
+	return used >= wellUsed*usable
+}
+
+// crowdOverfills reports whether legitimate senders that hardly back off exceed the line if there are no rules.
+func (m *Meter) crowdOverfills(undefended *Meter) bool {
+	persists := slices.ContainsFunc(m.streams, func(s meteredStream) bool {
+		return s.Kind == traffic.Surge && (s.Crowd || !s.Adapts)
+	})
+	overfilled := 0
+	for _, utilization := range undefended.utilization {
+		overfilled += count(utilization > 1)
+	}
+	return persists && overfilled >= overfilledSeconds
 }
 
 // surging returns the names of the services that have a surge.

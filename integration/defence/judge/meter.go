@@ -34,8 +34,9 @@ type Meter struct {
 	loads    []load
 	owners   []*meteredStream // of the loads
 
-	ports       []Port    // by customer
-	utilization []float64 // of the fullest link, from the event's start
+	timelines   []timeline // by customer
+	ports       []Port     // by customer
+	utilization []float64  // of the fullest link, from the event's start
 
 	changes     int
 	announced   int

@@ -67,6 +67,8 @@ type Score struct {
 	Reports     int            `json:"reports"`      // attack IDs of the detector
 	Mitigations int            `json:"mitigations"`
 	Codes       map[string]int `json:"codes"` // how often a verdict changed to each reason code
+
+	Operator *Operator `json:"operator,omitempty"`
 }
 
 // Shares is the legitimate traffic that arrives from the event's start on: with the rules, without, and with the reference rules.
@@ -125,7 +127,7 @@ func (m *Meter) Score(reaction int) (Score, error) {
 		}
 	}
 	score := Score{
-		Scenario: m.scenario.Name, Goal: m.scenario.Goal, Rules: m.mostRules,
+		Scenario: m.scenario.Name, Goal: m.scenario.Goal, Rules: m.mostRules, Operator: m.operator(none),
 		Changes: m.changes, Announced: m.announced, RuleSeconds: m.ruleSeconds, Gaps: m.gaps(best),
 	}
 	score.Shares = shares(attackService+1, len(m.services)-1)

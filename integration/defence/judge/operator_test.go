@@ -1,0 +1,44 @@
+package judge_test
+
+import (
+	"fmt"
+	"testing"
+
+	"github.com/tidegate/tidegate/integration/defence/judge"
+	"github.com/tidegate/tidegate/integration/defence/traffic"
+)
+
+func TestWhatTheOperatorIsTold(t *testing.T) {
+	const never = 1000
+	for _, row := range []struct {
+		name, event, discard string
+		pageFrom, heldUntil  int
+		want                 judge.Operator
+	}{
+		{"a page in time", flood(9000), "", 90, 30, judge.Operator{FirstPage: 90}},
+		{"a late page", flood(9000), "", 91, 0, judge.Operator{FirstPage: 91, Unpaged: true}},
+		{"held while offline", flood(9000), "", 50, 31, judge.Operator{FirstPage: 50, HeldOffline: true}},
+		{"really held", flood(9000), "proto udp dport 80", never, never, judge.Operator{FirstPage: -1}},
+		{"a rule cuts a service", flood(1), "dport 443 len 1500", never, 0, judge.Operator{FirstPage: -1, Unpaged: true}},
+		{"a transfer needs no page", uploads(2500, 1), "", never, 0, judge.Operator{FirstPage: -1}},
+		{"a page for a transfer", uploads(2500, 1), "", 60, 0, judge.Operator{FirstPage: 60, NeedlessPage: true}},
+		{"a crowd needs one", uploads(2500, 250), "", never, 0, judge.Operator{FirstPage: -1, Unpaged: true}},
+	} {
+		scenario := site(t, row.event, traffic.Options{})
+		var rules judge.Table
+		if row.discard != "" {
+			rules = ruleFor(t, scenario, row.discard, 0)
+		}
+		meter := judge.NewMeter(scenario)
+		for second := range seconds {
+			meter.Play(scenario.Start+second, rules)
+			meter.Tell(0, []judge.Told{{Incident: fmt.Sprint(second / 60), Pages: second >= row.pageFrom, Held: second < row.heldUntil}})
+		}
+		got := *score(t, meter).Operator
+		row.want.Incidents = 2
+		row.want.OfflineSeconds = got.OfflineSeconds
+		if got != row.want {
+			t.Errorf("%s: got %+v, want %+v", row.name, got, row.want)
+		}
+	}
+}
