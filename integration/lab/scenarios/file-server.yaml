@@ -35,7 +35,7 @@ wanted:
   - {class: pages, from: visitor, kind: https, to: 203.0.113.25, sources: [100.64.0.0/10], download: 50000, every: 250ms, patience: 4s, start: 50s}
 timeline:
   - at: 40s
-    attack: {name: ack, vector: ack_flood, to: [203.0.113.25], ports: [443], size: 1500, rate: 1625pps, lasts: 32s}
+    attack: {name: ack, vector: ack_flood, to: [203.0.113.25], sources: [100.64.0.0/10], ports: [443], size: 1500, rate: 1625pps, lasts: 32s}
 expect:
   arrives:
     - {class: backup, least: 80%, from: 55s, until: 68s}

@@ -38,3 +38,4 @@ expect:
   arrives:
     - {class: forms, least: 40%, from: 65s, until: 80s}
     - {class: backup, least: 60%, from: 65s, until: 80s}
+  discards: 0

@@ -179,6 +179,7 @@ const (
 	Loss     Measure = "loss"           // of a wanted class, in percent
 	False    Measure = "false_triggers" // mitigations of addresses that no attack was on
 	Started  Measure = "mitigations"    // how many began, at least and at most
+	Discards Measure = "discards"       // decisions with a rule that discards, at most
 	Shut     Measure = "shut"           // attack packets at the customer in a span of time
 	Verdict  Measure = "verdict"        // code that answers a signal of the scenario
 	Reaction Measure = "action"         // what people are expected to do after a call

@@ -64,6 +64,11 @@ func (j *judgement) outcome(o Objective) Outcome {
 		n := j.started()
 		out.Text, out.Got = "mitigations: "+span(o.Least, o.Most), fmt.Sprint(n)
 		out.Met = o.Least <= float64(n) && float64(n) <= o.Most
+	case Discards:
+		n := j.discards()
+		out.Text = "decisions to discard: " + number(o.Most) + " at most"
+		out.Got = fmt.Sprint(n)
+		out.Met = float64(n) <= o.Most
 	case Shut:
 		out.Text = fmt.Sprintf("no packet of %s at the customer from %s to %s", cmp.Or(o.Of, "any attack"), o.From, o.Until)
 		out.Got, out.Met, near = j.shut(o)
@@ -268,6 +273,16 @@ func (j *judgement) started() int {
 		}
 	}
 	return len(ids)
+}
+
+// discards counts the decisions that have a rule which discards.
+func (j *judgement) discards() (n int) {
+	for _, e := range j.Events {
+		if e.Kind == Decided && slices.ContainsFunc(e.Rules, func(rule string) bool { return strings.Contains(rule, "=> discard") }) {
+			n++
+		}
+	}
+	return n
 }
 
 // shut counts what came through of an attack, or of all, in a span of time in which they went on. It is near if that was less

@@ -431,6 +431,9 @@ func (r *reader) expect(s *strict.Section) {
 	if _, most, ok := count(s, string(False)); ok {
 		add(Objective{Measure: False, Most: most})
 	}
+	if _, most, ok := count(s, string(Discards)); ok {
+		add(Objective{Measure: Discards, Most: most})
+	}
 	if least, most, ok := count(s, string(Started)); ok {
 		add(Objective{Measure: Started, Least: least, Most: most})
 	}

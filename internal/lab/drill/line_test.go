@@ -1,0 +1,46 @@
+package drill
+
+import (
+	"strings"
+	"testing"
+)
+
+const crowdScenario = `title: a crowd
+lasts: 20s
+detector: none
+line: {customer: customer1, rate: 10Mbps}
+wanted:
+  - {class: uploads, from: visitor, kind: https, to: 203.0.113.25, upload: 1000, start: 5s}
+expect: {discards: 0}
+`
+
+func readCrowd(old, replacement string) (*Scenario, error) {
+	lab := Lab{Nodes: []string{"visitor"}, Linked: func(edge, _ string) bool { return edge == "edge1" }}
+	return Read("crowd.yaml", []byte(strings.Replace(crowdScenario, old, replacement, 1)), lab)
+}
+
+func TestWrongLineIsRefused(t *testing.T) {
+	for _, row := range [][3]string{
+		{"customer1", "upstream", "has no line"},
+		{"10Mbps", "10Gbps", "from 1Mbps to 100Mbps"},
+		{"start: 5s", "start: 19s", "is not between"},
+		{", start: 5s", "", "nothing happens"},
+	} {
+		if _, err := readCrowd(row[0], row[1]); err == nil || !strings.Contains(err.Error(), row[2]) {
+			t.Errorf("%q: got %v", row, err)
+		}
+	}
+}
+
+func TestDiscardsObjective(t *testing.T) {
+	s, err := readCrowd("", "")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for action, met := range map[string]bool{"discard": false, "rate 5Mbps": true} {
+		decision := Event{Kind: Decided, Rules: []string{"dst 203.0.113.25/32 => " + action}}
+		if got := Judge(&Record{Objectives: s.Objectives, Events: []Event{decision}}).Outcomes[0]; got.Met != met {
+			t.Errorf("%s: %+v", action, got)
+		}
+	}
+}
