@@ -36,12 +36,12 @@ const portsCustomers = `{kind: Customer, id: by-sflow, official: [203.0.113.0/24
 const portsPmacct = `daemonize: false
 pcap_interface: customer
 pcap_filter: udp
-plugins: sfprobe
+plugins: sfprobe[port]
 sfprobe_receiver: 127.0.0.1:6343
 sfprobe_agentip: 127.0.0.8
-sfprobe_direction: out
-sfprobe_ifindex: 7
-sfprobe_ifspeed: 100000000
+sfprobe_direction[port]: out
+sfprobe_ifindex[port]: 7
+sfprobe_ifspeed[port]: 100000000
 `
 
 // TestPortCounters: a node shows a customer's load from pmacct's sFlow counter samples, and from Debian's snmpd.
