@@ -33,8 +33,12 @@ func TestBuiltIn(t *testing.T) {
 			fastnetmon++
 		}
 		for _, class := range []string{"office", "link", "link6"} { // whatever the file says
-			if !slices.Contains(s.Objectives, Objective{Measure: Loss, Of: class}) {
-				t.Errorf("%s does not expect that %s loses nothing", s.Name, class)
+			want := Objective{Measure: Loss, Of: class}
+			if s.Line != nil { // a full line drops blindly until a rule acts
+				want = Objective{Measure: Arrives, Of: class, Least: 80, Most: 100, From: Offset(s.Lasts - linkCheckSpan), Until: Offset(s.Lasts)}
+			}
+			if !slices.Contains(s.Objectives, want) {
+				t.Errorf("%s lacks the objective %+v", s.Name, want)
 			}
 		}
 	}
