@@ -13,8 +13,9 @@ import (
 type target struct {
 	name     string
 	args     string
-	online   int // at least
-	defended int // at least
+	online   int  // at least
+	noRules  bool // not even a fair limit on a crowd
+	defended int  // at least
 	// misled says that the inventory understates the lines. Limits are then tolerated, and one outcome WORSE.
 	misled bool
 }
@@ -31,7 +32,7 @@ func targets() []target {
 		{name: "low-capacity", args: "-set fresh -only ^[23] -capacity 0.5", misled: true},
 		{name: "no-backoff", args: "-set hard -adaptive=false -framing=false", online: 18},
 		{name: "no-backoff", args: "-set open -adaptive=false -framing=false", online: 17, defended: 13},
-		{name: "no-backoff", args: "-set surges -adaptive=false -framing=false"},
+		{name: "no-backoff", args: "-set surges -adaptive=false -framing=false", noRules: true},
 		{name: "counters", args: "-set untidy -counters", online: 4},
 		{name: "counters", args: "-set fresh -only ^[01] -capacity 10 -counters", online: 8},
 		{name: "counters", args: "-set fresh -only ^[23] -capacity 0.5 -counters", misled: true},
@@ -97,6 +98,7 @@ func (r *run) failures() (failures []string) {
 		check(s.Outcome == judge.Worse && !toleratesWorse, "%s is WORSE", s.Scenario)
 		check(s.Discarded, "%s is legitimate, and was discarded", s.Scenario)
 		check(s.FalseAlarm && !s.Discarded && !r.target.misled, "%s is a false alarm", s.Scenario)
+		check(s.Verdict == judge.Limited && r.target.noRules, "%s has a limit", s.Scenario)
 		check(s.Verdict == judge.LinkTouched, "%s has a rule on its link", s.Scenario)
 		check(s.Scenario == traffic.Control && s.Outcome != judge.Online, "the control was missed")
 	}

@@ -9,6 +9,8 @@ import (
 const (
 	// wellUsed is the mean utilization at which a limit counts as leaving the crowd all free capacity. The usual traffic swells by 12 %.
 	wellUsed = 0.85
+	// freeUsed is the share of the free capacity that the crowd must get as well, which matters on a line that is usually busy.
+	freeUsed = 0.75
 	// overfilledSeconds is for how long a crowd must exceed its line to be more than a burst.
 	overfilledSeconds = 10
 )
@@ -20,14 +22,15 @@ func (m *Meter) limitsCrowdFairly(undefended *Meter) bool {
 	if m.scenario.Goal != traffic.Leave || !onlyLimits || !m.crowdOverfills(undefended) {
 		return false
 	}
-	var used, usable float64
+	var used, usable, usual float64
 	for i, utilization := range undefended.utilization {
 		if sum(m.seconds[i:i+1], attackService+1, len(m.services)-1).stopped.Packets > 0 {
 			used += min(1, m.utilization[i])
+			usual += m.calm
 			usable += min(1, utilization)
 		}
 	}
-	return used >= wellUsed*usable
+	return used >= wellUsed*usable && used-usual >= freeUsed*(usable-usual)
 }
 
 // crowdOverfills reports whether legitimate senders that hardly back off exceed the line if there are no rules.

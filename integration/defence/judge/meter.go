@@ -34,6 +34,7 @@ type Meter struct {
 	loads    []load
 	owners   []*meteredStream // of the loads
 
+	calm        float64    // the utilization in the second before the event
 	timelines   []timeline // by customer
 	ports       []Port     // by customer
 	utilization []float64  // of the fullest link, from the event's start
@@ -86,6 +87,7 @@ func (m *Meter) Play(second int, table Table) {
 	m.rules.police(m.loads)
 	fits, utilization := m.congest()
 	if second < m.scenario.Start {
+		m.calm = utilization
 		return
 	}
 	for i := range m.streams {

@@ -16,8 +16,8 @@ const (
 	pageWithin = 90
 	// heldWithin is how many seconds the status may say "held" while the customer is offline: the time allowed for a revision.
 	heldWithin = 30
-	// throughout is the share of a period's seconds in which a customer must be offline, so that noise excuses no silence.
-	throughout = 0.9
+	// recoveredAfter is how many seconds online end an outage. The seconds of one that pulses faster are added up.
+	recoveredAfter = 30
 )
 
 // Told is what the operator sees of one of a customer's open incidents.
@@ -104,19 +104,19 @@ func (m *Meter) operator(undefended *Meter) *Operator {
 	return o
 }
 
-// staysOffline reports whether the customer was offline throughout a period in which a condition always held.
+// staysOffline reports whether an outage had more than so many seconds while a condition held without a break.
 func (t *timeline) staysOffline(seconds int, while func(moment) bool) bool {
-	lasted := 0
-	for i, at := range t.moments {
-		lasted++
-		if !while(at) {
-			lasted = 0
+	var offline, online int
+	for _, at := range t.moments {
+		online++
+		if at.offline {
+			offline++
+			online = 0
 		}
-		if lasted <= seconds {
-			continue
+		if !while(at) || online >= recoveredAfter {
+			offline = 0
 		}
-		period := t.moments[i-seconds : i]
-		if period[0].offline && at.offline && float64(offlineSeconds(period)) >= throughout*float64(seconds) {
+		if offline > seconds {
 			return true
 		}
 	}

@@ -2,6 +2,7 @@ package judge_test
 
 import (
 	"fmt"
+	"strings"
 	"testing"
 
 	"github.com/tidegate/tidegate/integration/defence/judge"
@@ -18,6 +19,7 @@ func TestWhatTheOperatorIsTold(t *testing.T) {
 		{"a page in time", flood(9000), "", 90, 30, judge.Operator{FirstPage: 90}},
 		{"a late page", flood(9000), "", 91, 0, judge.Operator{FirstPage: 91, Unpaged: true}},
 		{"held while offline", flood(9000), "", 50, 31, judge.Operator{FirstPage: 50, HeldOffline: true}},
+		{"an outage that pulses", strings.Replace(flood(9000), "}", ", pulse = [20, 6]}", 1), "", never, 0, judge.Operator{FirstPage: -1, Unpaged: true}},
 		{"really held", flood(9000), "proto udp dport 80", never, never, judge.Operator{FirstPage: -1}},
 		{"a rule cuts a service", flood(1), "dport 443 len 1500", never, 0, judge.Operator{FirstPage: -1, Unpaged: true}},
 		{"a transfer needs no page", uploads(2500, 1), "", never, 0, judge.Operator{FirstPage: -1}},
