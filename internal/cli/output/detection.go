@@ -200,6 +200,7 @@ func (p *Printer) customerPorts(customers []*pb.CustomerDetection) {
 			discards, fmt.Sprint(port.GetPortsDown()), fmt.Sprintf("%ds ago", port.GetAge().GetSeconds()))...)
 	}
 	if len(t.rows) > 0 {
+		p.Sentence("")
 		p.table(t)
 	}
 	for _, c := range customers {

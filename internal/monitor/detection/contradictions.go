@@ -22,19 +22,19 @@ const (
 const (
 	// confirmAfter is how long a finding must last. It spans two readings at the longest interval, so that one straddled burst is none.
 	confirmAfter = 3 * time.Minute
-	// capacityMemory is how long a contradicted capacity is reported: the evidence returns only with the next busy hour.
-	capacityMemory = 25 * time.Hour
+	// findingMemory is how long a contradiction is reported: the evidence returns only with the next busy hour.
+	findingMemory = 25 * time.Hour
 	// capacityMargin allows for shapers that leave out framing, and for late counters.
 	capacityMargin = 1.2
-	// congestedShare is the share of discards that microbursts do not explain.
-	congestedShare = 0.05
+	// congestedShare is the share of discards that microbursts do not explain. The detector corrects a capacity from the same share on.
+	congestedShare = 0.02
 
 	// samplingWindow is over how long samples and counters are compared: five active timeouts of a flow cache.
 	samplingWindow = 5 * time.Minute
 	// minComparedBits gives 125 samples of full packets in that window at 1:10,000, which is exact to 20 %.
 	minComparedBits = 50e6
 	// maxSampledRatio is below the factor of two of traffic that is counted twice.
-	maxSampledRatio = 1.7
+	maxSampledRatio = 1.5
 	// minSampledRatio allows for traffic from other customers and from caches, which passes no sampled interface.
 	minSampledRatio = 0.3
 )
@@ -47,7 +47,7 @@ type line struct {
 
 	counters, capacity finding
 	comparison         comparison
-	sampling           string // what the last comparison found
+	sampling           finding // what the last comparison found
 }
 
 // finding is a problem that is reported once it has lasted.
@@ -100,10 +100,12 @@ func (l *line) check(now time.Time, hasRules, hasNested bool) {
 		l.missing = ""
 	}
 	l.counters.note(l.missing, now, 0)
-	l.capacity.note(l.capacityEvidence(hasRules), now, capacityMemory)
+	l.capacity.note(l.capacityEvidence(hasRules), now, findingMemory)
 
 	c := &l.comparison
-	canCompare := l.load != nil && l.sampled && !hasRules && !hasNested && l.load.GetDiscardShare() < congestedShare
+	l.sampling.note("", now, findingMemory)
+	carriesAll := l.load != nil && l.load.GetPortsDown() == 0 && l.load.GetDiscardShare() < congestedShare
+	canCompare := carriesAll && l.sampled && !hasRules && !hasNested
 	if !canCompare || c.since.IsZero() {
 		*c = comparison{since: now}
 		return
@@ -113,7 +115,7 @@ func (l *line) check(now time.Time, hasRules, hasNested bool) {
 	c.sampledMax += l.sampledMax
 	c.sampledSum += l.sampledSum
 	if now.Sub(c.since) >= samplingWindow {
-		l.sampling = c.evidence()
+		l.sampling = finding{text: c.evidence(), confirmed: now}
 		*c = comparison{since: now}
 	}
 }
@@ -147,7 +149,7 @@ func (c *comparison) evidence() string {
 
 // problems returns all that is wrong with a line, and why it has no reading even if that has not lasted yet.
 func (l *line) problems() []string {
-	return slices.DeleteFunc([]string{l.missing, l.capacity.text, l.sampling}, func(text string) bool { return text == "" })
+	return slices.DeleteFunc([]string{l.missing, l.capacity.text, l.sampling.text}, func(text string) bool { return text == "" })
 }
 
 // checkPorts adds one warning for each kind of problem, since one router's fault affects all of its customers.
@@ -156,7 +158,7 @@ func (j *judgement) checkPorts() {
 		"Check the customer's ports, and that the router exports their counters at least every 60 s. Until then, detection uses flows alone.")
 	j.warnOfLines(Capacity, func(l line) string { return l.capacity.text },
 		"Correct capacity or ports in the customer's document: detection and rate limits follow them.")
-	j.warnOfLines(SamplingRate, func(l line) string { return l.sampling },
+	j.warnOfLines(SamplingRate, func(l line) string { return l.sampling.text },
 		"Check the exporters' sampling rates and --sampling, that all ingress is sampled once, and that the ports are those of this customer alone.")
 }
 
