@@ -108,7 +108,7 @@ func (a *analysis) examine(g group) {
 	r := a.derive(g.targets, g.link, attack)
 	// A neighbour with a surge of its own needs no rule, and must not cost the victims theirs.
 	if matches := allMatches(&r); len(matches) > 0 {
-		hit := a.hit(g.targets, g.link, func(s *sample) bool { return !contains(known, s.destination()) && s.matches(matches) })
+		hit := a.hit(g.targets, g.link, r.Excess.Times(hostShare/4), func(s *sample) bool { return !contains(known, s.destination()) && s.matches(matches) })
 		hit = space.Fewest(slices.Concat(known, hit))
 		if len(hit) > 0 && !slices.Equal(hit, g.targets) {
 			g.targets = hit
@@ -354,7 +354,9 @@ func (a *analysis) apply(attack *incident, g group, r signature.Result) {
 	}
 	rest := a.lastingRest(&r)
 	if attack != nil && (rest == nil || rest.Verdict == signature.Doubtful || len(rest.Proposals) == 0) {
-		attack.parts[limitPart].retune(r.Free, attack.revision)
+		if !a.keepsLimit(attack) {
+			attack.parts[limitPart].retune(r.Free, attack.revision)
+		}
 		a.divideLimit(attack)
 	}
 	if !separable && rest == nil {
@@ -385,6 +387,10 @@ func (a *analysis) update(attack *incident, g group, r signature.Result, separab
 	}
 	if rest != nil {
 		rest.Excess = r.Excess
+		if !changed && rest.Verdict == signature.Inseparable && a.keepsLimit(attack) {
+			_, rest.Proposals = attack.rules()
+			rest.Confidence = attack.parts[limitPart].Result.Confidence
+		}
 		changed = attack.setRest(*rest) || changed
 	}
 	if changed && separable && rest == nil {

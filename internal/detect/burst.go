@@ -48,3 +48,14 @@ func surgeTime(surges []surge, since, capacity float64) (seconds float64) {
 	}
 	return seconds
 }
+
+// rising reports whether the last two surges are clearly higher than those three ticks earlier, or too few to tell.
+func rising(surges []surge) bool {
+	n := len(surges)
+	if n < shortWindow+2 {
+		return true
+	}
+	earlier := surges[:n-shortWindow]
+	lastTwo := func(s []surge) float64 { return s[len(s)-1].bits + s[len(s)-2].bits }
+	return lastTwo(surges) > newGrowth*lastTwo(earlier)
+}

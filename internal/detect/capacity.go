@@ -49,7 +49,8 @@ func narrowerCapacity(capacity, load, usual, left float64) float64 {
 	if explained || added < usual/2 {
 		return 0
 	}
-	return max(load*left, leastHeadroom*usual)
+	// Senders never fall silent, so a deep fall understates the overload. No crowd causes one, and a tight limit costs nothing.
+	return max(load*left*min(left/collapsedShare, 1), leastHeadroom*usual)
 }
 
 // measureHarm finds the site's health, and corrects the capacity of its line if the usual traffic fails below it.
@@ -58,10 +59,12 @@ func (a *analysis) measureHarm() {
 	e := s.episode
 	capacity := s.port.capacity(s.Capacity)
 	acting := slices.ContainsFunc(s.attacks, (*incident).acts)
-	lasted := surgeTime(s.surges, a.observed-a.current.Seconds, capacity)
-	a.brief = lasted < longestBurst
+	a.brief = surgeTime(s.surges, a.observed-a.current.Seconds, capacity) < longestBurst
 	usual := a.trend(e.age, func(*sample) bool { return true })
-	a.health = healthOf(usual, s.port.health(s.Capacity), lasted)
+	a.health = healthOf(usual, s.port.health(s.Capacity), e.age)
+	if a.health <= signature.Pending && !acting && rising(s.surges) {
+		a.health = signature.Rising
+	}
 	if !acting {
 		e.capacity = 0
 	} else if a.health == signature.Healthy { // that may be owed to the rules

@@ -23,7 +23,7 @@ const (
 	elephantShare = 0.1
 )
 
-// reference is a site's traffic shortly before its excess. The baseline cannot serve: it is the mean of day and night.
+// reference is a site's traffic shortly before its excess. The baseline alone cannot serve: it is the mean of day and night.
 type reference struct {
 	responsive pool
 	load       signature.Rate // of all traffic
@@ -46,20 +46,26 @@ func (d *Detector) takeReference(s *site) {
 	}
 	var load signature.Rate
 	variance := 0.0
-	ref.responsive.Seconds = all.Seconds
 	for _, x := range all.Samples {
 		rate := x.volume().Times(1 / all.Seconds)
 		load = load.Plus(rate)
 		variance += rate.Bits * rate.Bits
-		ref.span = max(ref.span, float64(x.span))
+	}
+	// The baseline has more samples. Its load stands unless the recent one clearly differs, and it adds its samples if both agree.
+	deviation := math.Abs(load.Bits-ref.load.Bits) / math.Sqrt(variance)
+	if len(all.Samples) >= witnessSamples && deviation > fallErrors {
+		ref.load = load
+	} else if len(all.Samples) < enoughSamples/2 && deviation < fallErrors/2 {
+		older := s.baselineOf(s.Prefixes, false, enoughSamples, &e.thinner)
+		all = pool{slices.Concat(all.Samples, older.Samples), all.Seconds + older.Seconds}
+	}
+	ref.responsive.Seconds = all.Seconds
+	for _, x := range all.Samples {
 		if x.responsive() {
+			ref.span = max(ref.span, min(float64(x.span), 2*usualTimeout))
 			x.Weight *= float32(all.Seconds / max(float64(x.span), all.Seconds))
 			ref.responsive.Samples = append(ref.responsive.Samples, x)
 		}
-	}
-	// The baseline has more samples, so it stands unless the recent load clearly differs.
-	if len(all.Samples) >= witnessSamples && math.Abs(load.Bits-ref.load.Bits) > fallErrors*math.Sqrt(variance) {
-		ref.load = load
 	}
 	ref.responsive.Samples = slices.Clone(e.thin(ref.responsive.Samples, enoughSamples))
 	e.reference = ref
@@ -188,7 +194,7 @@ func healthOf(usual trend, port signature.Health, seconds float64) signature.Hea
 		return max(port, signature.Impaired)
 	case port != signature.Unmeasured:
 		return port
-	case usual.measured && seconds >= settleTime:
+	case usual.measured && seconds > settleTime:
 		return signature.Healthy
 	case seconds < 2*settleTime:
 		return signature.Pending

@@ -282,7 +282,10 @@ func (a *incident) replace(kind int, why string) { a.endWith(kind, cmp.Or(a.revi
 func (a *incident) endWith(kind int, revision string) {
 	if p := a.parts[kind]; p != nil {
 		p.Ended = true
-		p.Revision = revision
+		p.Revision = ""
+		if len(p.matches) > 0 {
+			p.Revision = revision
+		}
 		p.Targets = a.targets
 		a.ended = append(a.ended, p.Report)
 		a.parts[kind] = nil
@@ -331,6 +334,9 @@ func (d *Detector) follow(s *site, elapsed float64) (reports []Report) {
 func (d *Detector) appendReport(reports []Report, a *incident, p *part, heard bool) []Report {
 	p.nextReport = reportInterval
 	r := p.Report
+	if p.Revision != "" {
+		p.revised = p.age
+	}
 	p.Revision = ""
 	r.Targets = a.targets
 	r.NeedsPerson = r.Result.NeedsPerson() && p.age >= 2*settleTime // until then, more samples may settle the matter

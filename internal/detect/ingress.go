@@ -36,6 +36,9 @@ func (a *analysis) divideLimit(attack *incident) {
 	if share == 0 || math.Abs(share-p.RouterShare) <= signature.LimitTolerance*p.RouterShare {
 		return
 	}
+	if p.RouterShare > 0 && p.rests() && share*signature.TransferMargin > p.RouterShare {
+		return
+	}
 	if p.RouterShare > 0 && p.Revision == "" {
 		p.Revision = "the traffic has shifted between the ingress routers"
 	}

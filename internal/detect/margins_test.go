@@ -19,12 +19,12 @@ func TestHealthMargins(t *testing.T) {
 		seconds     float64
 		want        signature.Health
 	}{
-		"82 % are left":           {50000, 41000, 8, signature.Healthy},
-		"76 %":                    {50000, 38000, 8, signature.Impaired},
-		"42 %":                    {1000, 420, 8, signature.Impaired},
-		"38 %":                    {1000, 380, 8, signature.Collapsed},
-		"half of a few samples":   {30, 15, 8, signature.Healthy},
-		"too early to tell":       {1000, 1000, 7, signature.Pending},
+		"82 % are left":           {50000, 41000, 9, signature.Healthy},
+		"76 %":                    {50000, 38000, 9, signature.Impaired},
+		"42 %":                    {1000, 420, 9, signature.Impaired},
+		"38 %":                    {1000, 380, 9, signature.Collapsed},
+		"half of a few samples":   {30, 15, 9, signature.Healthy},
+		"too early to tell":       {1000, 1000, 8, signature.Pending},
 		"too few samples, so far": {10, 1, 15, signature.Pending},
 		"too few samples":         {10, 1, 16, signature.Unmeasured},
 		"the service is flooded":  {1000, 3000, 16, signature.Unmeasured},
@@ -68,8 +68,8 @@ func TestPortMargins(t *testing.T) {
 func TestNarrowerCapacity(t *testing.T) {
 	for name, tt := range map[string]struct{ capacity, load, left, want float64 }{
 		"the stated capacity explains it": {1000, 3000, 0.2, 0},
-		"it does not":                     {10000, 3000, 0.2, 600},
-		"none is stated":                  {0, 3000, 0.2, 600},
+		"it does not":                     {10000, 3000, 0.4, 1200},
+		"none is stated":                  {0, 6000, 0.2, 600},
 		"never below the usual traffic":   {0, 3000, 0.01, 500},
 		"a lecture has ended":             {0, 200, 0.2, 0},
 	} {

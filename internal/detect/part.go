@@ -51,6 +51,7 @@ type part struct {
 
 	// In seconds:
 	age        float64
+	revised    float64 // its age when its rules last changed
 	filtered   float64 // since the present rules were accepted
 	quiet      float64 // without the attack, while its exporters were heard
 	unseen     float64 // without the attack
@@ -81,6 +82,9 @@ func (p *part) retune(free float64, why string) {
 	p.Revision = cmp.Or(why, freeCapacityChanged)
 	p.nextReport = 0
 }
+
+// rests reports whether the part's rules are too new for a change that is not urgent. The wait grows with their age.
+func (p *part) rests() bool { return p.age-p.revised < min(max(p.revised, calmInterval), endAfter) }
 
 // limits reports whether the part, which may be nil, is a rate limit.
 func (p *part) limits() bool { return p != nil && p.limit() > 0 }

@@ -53,6 +53,23 @@ func (s *site) settledFor() float64 {
 	return seconds
 }
 
+// keepsLimit reports whether an attack has a rate limit that is to stay as it is for now, since it is new and the line has room.
+func (a *analysis) keepsLimit(attack *incident) bool {
+	p := attack.parts[limitPart]
+	if p == nil || !p.rests() || attack.revision != "" || attack.sinceTargeted == 0 {
+		return false
+	}
+	e := a.site.episode
+	line := a.site.line()
+	line.Capacity.Bits = cmp.Or(e.capacity, line.Capacity.Bits)
+	if p.Result.Proposals[0].Assumed {
+		line = line.Assumed()
+	}
+	proven := signature.LowerBound(e.load.passing.Bits, e.load.variance.Bits) / max(e.load.passing.Bits, 1)
+	circuitFull := a.site.circuit != nil && a.site.circuit.load.passing.Wire() > signature.CrowdMargin*a.site.circuit.capacity
+	return proven*line.Utilization(e.load.passing) <= 1 && !circuitFull
+}
+
 // verify replaces the harmful discards of an attack by a rate limit.
 func (a *analysis) verify(attack *incident) {
 	attack.sinceVerified = 0

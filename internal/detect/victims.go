@@ -230,13 +230,16 @@ func (a *analysis) around(samples []*sample) (out []netip.Prefix) {
 	return out
 }
 
-// hit returns the part of the targets that gets the traffic which some rules match.
-func (a *analysis) hit(targets []netip.Prefix, link bool, matched func(*sample) bool) []netip.Prefix {
+// hit returns the part of the targets that gets the traffic which some rules match, and nothing if that is below a rate.
+func (a *analysis) hit(targets []netip.Prefix, link bool, least signature.Rate, matched func(*sample) bool) []netip.Prefix {
 	var samples []*sample
 	for i := range a.current.Samples {
 		if s := &a.current.Samples[i]; s.link == link && !s.passive && contains(targets, s.destination()) && matched(s) {
 			samples = append(samples, s)
 		}
+	}
+	if !rateOf(samples, a.current.Seconds).Reaches(least) {
+		return nil
 	}
 	all := rateOf(samples, a.current.Seconds).Packets
 	heavy := a.heavyHosts(samples, all, func(netip.Addr) float64 { return 0 })

@@ -32,6 +32,7 @@ type Health uint8
 const (
 	Unmeasured Health = iota // there is too little of it
 	Pending                  // the new traffic has only just begun
+	Rising                   // it is still growing, as a crowd does, and the usual traffic has not fallen so far
 	Healthy                  // it has stayed at its level for a while, or the port has room
 	Impaired                 // it has fallen, or the port discards
 	Collapsed                // more so than legitimate load causes
@@ -60,7 +61,7 @@ func harms(who Senders, s strain) bool {
 		confirmed := s.health == Collapsed || (s.health == Unmeasured && s.novel)
 		return confirmed && s.proven > TransferMargin
 	}
-	confirmed := s.health >= Impaired || (s.health != Healthy && s.novel)
+	confirmed := s.health >= Impaired || (s.health <= Pending && s.novel)
 	return confirmed && s.demand > CrowdMargin
 }
 
@@ -70,7 +71,7 @@ type harm uint8
 const (
 	harmless    harm = iota
 	assumedHarm      // only an assumed capacity is exceeded
-	provenHarm       // a stated or measured one is
+	provenHarm       // a stated or measured one is, or a collapse confirms the assumed one
 )
 
 // action is what becomes of traffic that someone may want.

@@ -13,16 +13,23 @@ func (d *derivation) harmBy(t *traits, load totals) harm {
 		return harmless
 	}
 	lines := d.bottlenecks()
-	if t.senders == FewNetworks && t.bulk { // a transfer displaces other traffic on any line, so that shows no narrower one
+	transfer := t.senders == FewNetworks && t.bulk && (t.tcp || t.sources <= manyNetworks)
+	if transfer { // it displaces other traffic on any line, so that shows no narrower one
 		lines[0] = d.Line
 	}
 	overloads := func(l Line) bool { return l.burdenedBy(t, load.rate) && harms(t.senders, d.strainOn(l, t, load)) }
-	if slices.ContainsFunc(lines, overloads) {
+	assumed := lines[0].Assumed()
+	uninvited := t.senders == Flowless && !t.familiar && !t.requested && !d.Learning
+	exceedsAssumed := uninvited && assumed.Utilization(t.provenExcess()) > 1
+	switch {
+	case slices.ContainsFunc(lines, overloads):
 		d.harmed = true
 		return provenHarm
-	}
-	assumed := lines[0].Assumed()
-	if t.senders == Flowless && !t.familiar && !t.requested && !d.Learning && assumed.Utilization(t.provenExcess()) > 1 {
+	case exceedsAssumed && d.Health == Collapsed:
+		d.harmed = true
+		d.assumesCapacity = true
+		return provenHarm
+	case exceedsAssumed:
 		d.assumesCapacity = true
 		return assumedHarm
 	}

@@ -102,13 +102,17 @@ func (d *derivation) newPlanner(signatures []flowspec.Match) *planner {
 	return r
 }
 
-// steadier returns a usual rate, or the current one as far as it is surely higher. The few samples of a short window would move a rate
+// steadier returns a usual rate, or the current one if it is surely higher. The few samples of a short window would move a rate
 // limit up and down, and late flow records would understate what the other services need.
 func steadier(now, variance, usual Rate) Rate {
-	return Rate{
-		Bits:    max(now.Bits-math.Sqrt(variance.Bits), usual.Bits),
-		Packets: max(now.Packets-math.Sqrt(variance.Packets), usual.Packets),
+	const noise = 3 // standard errors
+	steady := func(now, variance, usual float64) float64 {
+		if now-noise*math.Sqrt(variance) > usual {
+			return now
+		}
+		return usual
 	}
+	return Rate{steady(now.Bits, variance.Bits, usual.Bits), steady(now.Packets, variance.Packets, usual.Packets)}
 }
 
 // relieve returns the rules that deliver most, or nothing if no rule is clearly better than none. Floods are the boxes of the excess
@@ -239,7 +243,9 @@ func (r *planner) options(s search) []option {
 
 // sourceOptions returns the options that tell a flood from a service by its sources.
 func (r *planner) sourceOptions(s search) []option {
-	if !s.usable(flowspec.SourcePrefix) {
+	// Each source gets an equal part of a limit, so a crowd could not use all of it.
+	mayBeCrowd := !r.mayDiscard && r.unrelieved*unconfirmedMargin > 1
+	if mayBeCrowd || !s.usable(flowspec.SourcePrefix) {
 		return nil
 	}
 	var out []option
