@@ -72,7 +72,7 @@ func (d *Detector) analyze(s *site) {
 	e.analyzed = e.age
 	e.load = a.load()
 	// Not learning needs less proof than a rule: two standard errors above the capacity.
-	if s.Capacity > 0 && e.load.passing.Wire()-2*math.Sqrt(e.load.variance.Bits) > s.Capacity*signature.CrowdMargin {
+	if s.capacity() > 0 && e.load.passing.Wire()-2*math.Sqrt(e.load.variance.Bits) > s.capacity()*signature.CrowdMargin {
 		s.overloadedLeft = overloadMemory
 	}
 }
@@ -227,6 +227,7 @@ func (a *analysis) input(targets []netip.Prefix, link bool, attack *incident) si
 	if len(in.Shared) >= maxShared { // some are left out, so the services are as unknown as without a baseline
 		in.Learning = true
 	}
+	in.Shared = append(in.Shared, a.exceptedServices(targets)...)
 	baseline.Seconds = max(baseline.Seconds, 1)
 	in.Baseline = baseline.window(targets)
 	in.Baseline.End = s.baselineEnd(targets)
@@ -415,7 +416,7 @@ func (a *analysis) dropIdleLimit(attack *incident) {
 			return
 		}
 	}
-	attack.replace(limitPart, "more samples show that a discard spares the usual traffic")
+	attack.supersede(limitPart, "more samples show that a discard spares the usual traffic")
 }
 
 // lastingRest returns the flood or the doubtful traffic that a result's signatures leave, if it has lasted long enough for a report.

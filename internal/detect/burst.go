@@ -18,15 +18,22 @@ type surge struct {
 
 // noteSurge records a tick of an episode. The record outlives the episode, so that the pulses of a pulse wave add up.
 func (s *site) noteSurge(samples []sample, at, elapsed float64) {
-	var bits, bitSeconds float64
+	var bits, longBits float64
 	for i := range samples {
 		x := &samples[i]
-		bits += x.volume().Wire()
-		bitSeconds += x.volume().Wire() * max(float64(x.span)-float64(x.waited), elapsed)
+		bits += x.volume().Wire() / elapsed
+		if float64(x.span)-float64(x.waited) > longestBurst {
+			longBits += x.volume().Wire() / elapsed
+		}
+	}
+	usual := s.episode.reference.load.Wire()
+	now := surge{at: at, seconds: elapsed, bits: bits - usual}
+	if longBits-usual > now.bits/2 { // the flow records themselves show that it has lasted
+		now.seconds = longestBurst
 	}
 	s.surges = slices.DeleteFunc(s.surges, func(old surge) bool { return at-old.at > endAfter })
-	if excess := bits/elapsed - s.episode.reference.load.Wire(); excess > 0 {
-		s.surges = append(s.surges, surge{at: at, seconds: bitSeconds / bits, bits: excess})
+	if now.bits > 0 {
+		s.surges = append(s.surges, now)
 	}
 }
 

@@ -30,14 +30,34 @@ func (c contradiction) String() string {
 	return ""
 }
 
+// capacity returns that of the site's line in bits per second, as stated or as its port shows; 0 if it is unknown.
+func (s *site) capacity() float64 {
+	if s.outgrown() {
+		return s.port.capacity(0)
+	}
+	return s.port.capacity(s.Capacity)
+}
+
+// outgrown reports whether the usual connections alone disprove the stated capacity: they would not keep up such a load.
+func (s *site) outgrown() bool {
+	return s.Capacity > 0 && s.carried > s.Capacity
+}
+
 // line returns the site's line with its usual load. The site must have an episode.
 func (s *site) line() signature.Line {
-	return signature.Line{Capacity: signature.Rate{Bits: s.port.capacity(s.Capacity), Packets: s.PacketCapacity}, Usual: s.episode.reference.load}
+	return signature.Line{Capacity: signature.Rate{Bits: s.capacity(), Packets: s.PacketCapacity}, Usual: s.episode.reference.load}
+}
+
+// measuredLine returns the line with the capacity that the episode has estimated, if any.
+func (s *site) measuredLine() signature.Line {
+	line := s.line()
+	line.Capacity.Bits = cmp.Or(s.episode.capacity, line.Capacity.Bits)
+	return line
 }
 
 // utilization returns a load in multiples of the capacity of the site's line; 0 if that is unknown.
 func (s *site) utilization(load signature.Rate) float64 {
-	line := signature.Line{Capacity: signature.Rate{Bits: s.port.capacity(s.Capacity), Packets: s.PacketCapacity}}
+	line := signature.Line{Capacity: signature.Rate{Bits: s.capacity(), Packets: s.PacketCapacity}}
 	return line.Utilization(load)
 }
 
@@ -57,7 +77,12 @@ func narrowerCapacity(capacity, load, usual, left float64) float64 {
 func (a *analysis) measureHarm() {
 	s := a.site
 	e := s.episode
-	capacity := s.port.capacity(s.Capacity)
+	// A load above the capacity is not learned, so a line that has been outgrown from the start would never get a baseline.
+	unlearned := !slices.ContainsFunc(s.zones, func(z *zone) bool { return !a.tooShort(z.baseline) })
+	if unlearned && !slices.ContainsFunc(s.attacks, (*incident).stopsLearning) && e.age > reportInterval && !s.outgrown() {
+		s.carried = responsiveLoad(a.window(longWindow))
+	}
+	capacity := s.capacity()
 	acting := slices.ContainsFunc(s.attacks, (*incident).acts)
 	a.brief = surgeTime(s.surges, a.observed-a.current.Seconds, capacity) < longestBurst
 	usual := a.trend(e.age, func(*sample) bool { return true })
@@ -74,6 +99,9 @@ func (a *analysis) measureHarm() {
 	a.contradiction = s.port.contradiction(s.Capacity)
 	if a.health == signature.Healthy && a.contradiction.kind == "" && capacity > 0 && load.Wire() > signature.TransferMargin*capacity {
 		a.contradiction = contradiction{signature.CapacityTooLow, load.Wire()}
+	}
+	if s.outgrown() {
+		a.contradiction = contradiction{signature.CapacityTooLow, s.carried}
 	}
 	if !usual.fallen || s.circuit.full() {
 		return

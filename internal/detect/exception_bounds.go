@@ -3,6 +3,7 @@ package detect
 import (
 	"maps"
 	"math/rand/v2"
+	"net/netip"
 	"slices"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
@@ -110,4 +111,16 @@ func (s *site) exceeded(a *incident) (ids []string) {
 		}
 	}
 	return ids
+}
+
+// exceptedServices describes the present traffic under the exceptions that apply. Rules must spare it even before it is learned.
+func (a *analysis) exceptedServices(targets []netip.Prefix) (out []flowspec.Match) {
+	for i := range a.site.Exceptions {
+		x := &a.site.Exceptions[i]
+		if u := a.site.usages[x.ID]; u != nil && u.suspended <= 0 && x.inForce(a.now) {
+			covered := u.current(reportInterval)
+			out = append(out, signature.Describe(covered.window(targets))...)
+		}
+	}
+	return out
 }

@@ -116,6 +116,7 @@ func (d *Detector) markGaps(elapsed float64) (flowing bool) {
 			missing |= setOf(uint16(i))
 		}
 	}
+	d.delivering = delivering
 	flowing = delivering != 0
 	for _, z := range d.zones {
 		z.exporters &= delivering | missing | unreliable

@@ -27,7 +27,7 @@ const (
 type reference struct {
 	responsive pool
 	load       signature.Rate // of all traffic
-	span       float64        // of the longest flow record, in seconds
+	span       float64        // of the longest flow record that is compared, in seconds
 	taken      float64        // episode.age
 }
 
@@ -53,22 +53,40 @@ func (d *Detector) takeReference(s *site) {
 	}
 	// The baseline has more samples. Its load stands unless the recent one clearly differs, and it adds its samples if both agree.
 	deviation := math.Abs(load.Bits-ref.load.Bits) / math.Sqrt(variance)
+	// Longer records would show a fall too late, and too few of them arrive in the reference's time.
+	longest := min(all.Seconds, longWindow)
+	tooLong := func(x sample) bool { return float64(x.span) > longest }
 	if len(all.Samples) >= witnessSamples && deviation > fallErrors {
 		ref.load = load
-	} else if len(all.Samples) < enoughSamples/2 && deviation < fallErrors/2 {
+	} else if len(all.Samples) < enoughSamples/2 && deviation < fallErrors/2 && !slices.ContainsFunc(all.Samples, tooLong) {
 		older := s.baselineOf(s.Prefixes, false, enoughSamples, &e.thinner)
 		all = pool{slices.Concat(all.Samples, older.Samples), all.Seconds + older.Seconds}
 	}
 	ref.responsive.Seconds = all.Seconds
 	for _, x := range all.Samples {
-		if x.responsive() {
-			ref.span = max(ref.span, min(float64(x.span), 2*usualTimeout))
-			x.Weight *= float32(all.Seconds / max(float64(x.span), all.Seconds))
+		if x.responsive() && !tooLong(x) {
+			ref.span = max(ref.span, float64(x.span))
 			ref.responsive.Samples = append(ref.responsive.Samples, x)
 		}
 	}
 	ref.responsive.Samples = slices.Clone(e.thin(ref.responsive.Samples, enoughSamples))
 	e.reference = ref
+	if stillOutgrown := s.outgrown() && ref.load.Wire() > s.Capacity; all.Seconds > 0 && !stillOutgrown {
+		s.carried = responsiveLoad(ref.responsive)
+	}
+}
+
+// responsiveLoad returns a lower bound of the bits per second on the wire that TCP and QUIC take.
+func responsiveLoad(p pool) float64 {
+	var bits, variance float64
+	for i := range p.Samples {
+		if s := &p.Samples[i]; s.responsive() && !s.passive {
+			one := s.volume().Wire() / p.Seconds
+			bits += one
+			variance += one * one
+		}
+	}
+	return signature.LowerBound(bits, variance)
 }
 
 func (s *sample) responsive() bool {
@@ -148,13 +166,13 @@ func trendOf(before, now pool, selected func(*sample) bool) trend {
 func (a *analysis) trend(seconds float64, selected func(*sample) bool) (t trend) {
 	e := a.site.episode
 	outdated := e.age-e.reference.taken > usualTime
-	lacksFlows := slices.ContainsFunc(a.site.zones, func(z *zone) bool { return z.inGap || z.lacksExporter })
-	if outdated || lacksFlows || seconds < max(shortWindow, e.reference.span) {
+	if outdated || seconds < max(shortWindow, e.reference.span) {
 		return t
 	}
 	unmatched := func(s *sample) bool {
 		_, p := a.site.covering(s, false)
-		return p == nil && selected(s)
+		isWitness := a.delivering&setOf(s.exporter) != 0 && float64(s.span) <= max(e.reference.span, settleTime)
+		return p == nil && isWitness && selected(s)
 	}
 	for _, window := range []float64{shortWindow, reportInterval, longWindow} {
 		t = trendOf(e.reference.responsive, a.window(max(min(window, seconds), e.reference.span)), unmatched)

@@ -52,6 +52,7 @@ type incident struct {
 	link         bool // the targets get no rule
 	parts        [partCount]*part
 	ended        []Report          // parts that others have replaced
+	superseded   []Report          // the same, while the cluster has not accepted those
 	exporters    map[uint16]bool   // that have seen it
 	destinations int               // of its rules
 	costs        map[string][2]int // rules and entries for one destination, by router profile
@@ -64,7 +65,7 @@ type incident struct {
 	reconsider      bool                     // it needs an analysis now
 
 	// In seconds:
-	sinceAnalysis, sinceVerified, sinceTargeted float64
+	sinceAnalysis, sinceVerified, sinceTargeted, sinceSuperseded float64
 }
 
 func newIncident(id string, link bool) *incident {
@@ -136,6 +137,7 @@ func (a *incident) passing() (r signature.Rate) {
 func (a *incident) fade(elapsed float64) {
 	a.sinceAnalysis += elapsed
 	a.sinceVerified += elapsed
+	a.sinceSuperseded += elapsed
 	a.sinceTargeted += elapsed
 	for _, p := range a.parts {
 		if p != nil {
@@ -150,7 +152,8 @@ func (a *incident) due() bool {
 	var matched, reported signature.Rate
 	for _, p := range a.parts {
 		if p != nil && len(p.matches) > 0 {
-			running = running || (p.quiet == 0 && !p.restored)
+			followsLine := p.limits() && p.quiet < endAfter // other load may end later than the flood
+			running = running || ((p.quiet == 0 || followsLine) && !p.restored)
 			matched = matched.Plus(p.matched)
 			reported.Packets = max(reported.Packets, p.Result.Excess.Packets)
 		}
@@ -232,7 +235,7 @@ func (a *incident) setRest(r signature.Result) (changed bool) {
 	}
 	for _, kind := range []int{restPart, limitPart} {
 		if !wanted[kind] {
-			a.replace(kind, "other rules deliver more of the usual traffic")
+			a.supersede(kind, "other rules deliver more of the usual traffic")
 		}
 	}
 	return changed
@@ -247,7 +250,9 @@ func (a *incident) set(kind int, r signature.Result, matches []flowspec.Match) b
 			p.PartOf = a.id
 		}
 		a.parts[kind] = p
-		a.ended = slices.DeleteFunc(a.ended, func(old Report) bool { return old.ID == p.ID })
+		same := func(old Report) bool { return old.ID == p.ID }
+		a.ended = slices.DeleteFunc(a.ended, same)
+		a.superseded = slices.DeleteFunc(a.superseded, same)
 	}
 	added := func(m flowspec.Match) bool { return !slices.ContainsFunc(p.matches, m.Equal) }
 	changed := len(matches) != len(p.matches) || slices.ContainsFunc(matches, added)
@@ -279,6 +284,35 @@ func (a *incident) end(kind int) { a.endWith(kind, "") }
 // replace ends a part, if the attack has it, and has its rules withdrawn at once.
 func (a *incident) replace(kind int, why string) { a.endWith(kind, cmp.Or(a.revision, why)) }
 
+// supersede ends a part that does no measured harm. Its rules stay until the cluster has accepted those that take their place.
+func (a *incident) supersede(kind int, why string) {
+	n := len(a.ended)
+	a.replace(kind, why)
+	if len(a.ended) > n && a.ended[n].Revision != "" {
+		a.superseded = append(a.superseded, a.ended[n])
+		a.ended = a.ended[:n]
+		a.sinceSuperseded = 0
+	}
+}
+
+// takeEnded returns the ends that are due. If the new rules stay refused, the superseded ones get their hold-down time.
+func (a *incident) takeEnded() []Report {
+	ended := a.ended
+	a.ended = nil
+	waiting := slices.ContainsFunc(a.parts[:], func(p *part) bool { return p != nil && len(p.matches) > 0 && !p.mitigated && !p.Observe })
+	if waiting && a.sinceSuperseded < endAfter {
+		return ended
+	}
+	for _, r := range a.superseded {
+		if waiting {
+			r.Revision = ""
+		}
+		ended = append(ended, r)
+	}
+	a.superseded = nil
+	return ended
+}
+
 func (a *incident) endWith(kind int, revision string) {
 	if p := a.parts[kind]; p != nil {
 		p.Ended = true
@@ -298,7 +332,7 @@ func (a *incident) endAll() []Report {
 	for kind := range a.parts {
 		a.end(kind)
 	}
-	return a.ended
+	return a.takeEnded()
 }
 
 // follow advances a site's attacks, and returns the reports that are due. Ends come last, so that new rules are out before old ones go.
@@ -324,8 +358,7 @@ func (d *Detector) follow(s *site, elapsed float64) (reports []Report) {
 				reports = d.appendReport(reports, a, p, heard)
 			}
 		}
-		reports = append(reports, a.ended...)
-		a.ended = nil
+		reports = append(reports, a.takeEnded()...)
 	}
 	s.attacks = slices.DeleteFunc(s.attacks, func(a *incident) bool { return a.parts == [partCount]*part{} })
 	return reports

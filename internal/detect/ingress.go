@@ -32,6 +32,11 @@ func (a *analysis) divideLimit(attack *incident) {
 	for _, s := range a.matchedBy(attack, p) {
 		offered[s.exporter] += s.volume().Bits / a.current.Seconds
 	}
+	for exporter, rate := range offered { // a full policer may hide more, or have made the senders slow down
+		if p.RouterShare > 0 && rate > signature.NearlyFull*p.RouterShare*p.used() {
+			offered[exporter] = math.Inf(1)
+		}
+	}
 	share := routerShare(slices.Collect(maps.Values(offered)), p.used())
 	if share == 0 || math.Abs(share-p.RouterShare) <= signature.LimitTolerance*p.RouterShare {
 		return

@@ -261,8 +261,7 @@ func (d *Detector) inherit(from *zone) {
 }
 
 // moveAttack gives an attack to the customer that has most of its targets, and ends it if nobody has any.
-func (d *Detector) moveAttack(a *incident) {
-	var owner *site
+func (d *Detector) moveAttack(a *incident) (owner *site) {
 	var owned []netip.Prefix
 	for _, target := range a.targets {
 		for _, candidate := range d.allocationsIn(target) {
@@ -275,11 +274,12 @@ func (d *Detector) moveAttack(a *incident) {
 	}
 	if owner == nil {
 		d.orphans = append(d.orphans, a.endAll()...)
-		return
+		return nil
 	}
 	a.retarget(space.Fewest(owned))
 	owner.attacks = append(owner.attacks, a)
 	d.openEpisode(owner)
+	return owner
 }
 
 // allocationsIn returns the allocation that holds a prefix, or else those inside it.

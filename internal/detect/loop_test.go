@@ -3,6 +3,7 @@ package detect
 import (
 	"maps"
 	"net/netip"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -361,6 +362,57 @@ func TestOlderNodesGetSignatures(t *testing.T) {
 	w.cluster.legacy = true
 	idle := prefix("10.1.7.7/32")
 	if r := defended(t, w.play(6, idle, tunnels(400e3)), idle, tunnels(400e3)); r.Result.Confidence != 0.9 {
+		t.Errorf("got %+v", r)
+	}
+}
+
+func TestRevisionsSurviveARestart(t *testing.T) {
+	l := newLoop(t, 10e9)
+	flood := ackFlood(700)
+	l.stalled = func() bool { return l.passes(flood) == 0 }
+	l.run(40, flood)
+	l.wantRevision(t, "make no progress")
+	file := filepath.Join(t.TempDir(), "baselines")
+	if err := l.Save(file); err != nil {
+		t.Fatal(err)
+	}
+	l.Detector = New(Config{Memory: 32 << 20}, l.log)
+	if err := l.Load(file); err != nil {
+		t.Fatal(err)
+	}
+	if peak := l.run(20, flood); peak > 1.02 || l.passes(flood) == 0 {
+		t.Errorf("load %.2f with %+v", peak, l.rules)
+	}
+}
+
+func TestRuleStaysWhileItsReplacementIsRefused(t *testing.T) {
+	l := newLoop(t, 1e9)
+	l.plant(t, "proto esp", tunnels(300e3))
+	for range 30 {
+		l.inbox.setAnswer(partID("planted", limitPart), answer{known: true})
+		l.run(1, tunnels(300e3))
+	}
+	if ended(l.history) {
+		t.Fatalf("got %+v", l.history)
+	}
+	l.run(reportInterval+1, tunnels(300e3))
+	l.wantLimit(t, tunnels(300e3))
+}
+
+func TestOneHeavyFlowHidesNoFlood(t *testing.T) {
+	heavy := tunnels(20e3)
+	heavy.Sources = 1
+	l := newLoop(t, 1e9)
+	l.run(20, spoofed(105e3), heavy)
+	if len(l.rules) == 0 {
+		t.Error("no rule")
+	}
+}
+
+func TestUsualTrafficDisprovesTheCapacity(t *testing.T) {
+	l := newLoop(t, 1e8)
+	l.run(20)
+	if r := last(t, l.play(20, host, tunnels(50e3))).Result; r.Verdict != signature.Doubtful || r.Contradiction != signature.CapacityTooLow {
 		t.Errorf("got %+v", r)
 	}
 }

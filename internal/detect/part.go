@@ -167,12 +167,9 @@ func (p *part) harmful(s *site) signature.Rate {
 	if p.limits() {
 		return signature.Rate{Bits: p.used(), Packets: math.Inf(1)}
 	}
-	harmful := p.peak.Times(0.5)
-	if s.Capacity > 0 {
-		harmful.Bits = min(harmful.Bits, 0.75*max(s.Capacity-s.usual.Bits, 0))
-	}
-	harmful.Packets = min(harmful.Packets, 0.75*cmp.Or(s.PacketCapacity, signature.AssumedPacketCapacity))
-	return harmful
+	line := s.measuredLine()
+	line = line.Assumed()
+	return p.peak.Times(min(0.5, 0.75*line.Free(line.Usual, p.peak)/max(p.peak.Bits, 1)))
 }
 
 // floor returns the matched rate from which the samples show the attack.

@@ -29,6 +29,7 @@ type port struct {
 
 	// What the rules passed of the sampled traffic since the reading:
 	bits, variance, seconds float64
+	paused                  bool // there was not always excess, so the mean load is below the port's capacity
 }
 
 // AddPort takes a reading of the counters of a customer's ports. It is safe for concurrent use.
@@ -60,12 +61,13 @@ func (d *Detector) takePorts() {
 	}
 }
 
-// count adds a tick's samples that no rule matches.
-func (p *port) count(zones []*zone, elapsed float64) {
+// count adds a tick's samples that no rule matches. Surging says that the site has excess traffic.
+func (p *port) count(zones []*zone, elapsed float64, surging bool) {
 	if p.at.IsZero() {
 		return
 	}
 	p.seconds += elapsed
+	p.paused = p.paused || !surging
 	for _, z := range zones {
 		for i := range z.fresh {
 			if s := &z.fresh[i]; !s.dropped {
@@ -79,7 +81,7 @@ func (p *port) count(zones []*zone, elapsed float64) {
 
 func (p *port) read(r portReading) {
 	next := port{portReading: r}
-	if r.Discards >= congestedDiscards && p.Discards >= congestedDiscards {
+	if r.Discards >= congestedDiscards && p.Discards >= congestedDiscards && !p.paused {
 		next.saturated = max(r.Load, p.Load)
 	}
 	// Not every full port counts its discards.

@@ -36,6 +36,7 @@ type site struct {
 	overloadedLeft float64  // seconds
 
 	port    port
+	carried float64 // bits per second on the wire of its usual TCP and QUIC, at the start of the last episode
 	surges  []surge
 	episode *episode
 	attacks []*incident
@@ -79,7 +80,8 @@ func (d *Detector) measure(s *site, elapsed float64) {
 			}
 		}
 	}
-	s.port.count(s.zones, elapsed)
+	surging := s.episode != nil && (s.episode.triggered == s.episode.age || s.limited())
+	s.port.count(s.zones, elapsed, surging)
 }
 
 // covering returns the attack and its part whose rules match a sample, if any. Link says whether the sample goes to a link.

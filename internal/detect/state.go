@@ -15,6 +15,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/internal/atomicfile"
 	"github.com/tidegate/tidegate/internal/detect/signature"
 )
@@ -59,6 +60,11 @@ type savedAttack struct {
 	Link      bool
 	Parts     []Report
 	Exporters []uint16 // that have seen it
+
+	// What its revisions have found:
+	Demoted  []flowspec.Match
+	Without  []flowspec.ComponentType
+	Capacity float64
 }
 
 // snapshot returns the state, which another goroutine may then save.
@@ -83,6 +89,9 @@ func (d *Detector) snapshot() *state {
 		s.LastSeen[site.ID] = site.lastSeen
 		for _, a := range site.attacks {
 			saved := savedAttack{ID: a.id, Targets: a.targets, Link: a.link, Exporters: slices.Collect(maps.Keys(a.exporters))}
+			saved.Demoted = slices.Clone(a.demoted)
+			saved.Without = a.without
+			saved.Capacity = site.episode.capacity
 			for _, p := range a.parts {
 				if p != nil {
 					saved.Parts = append(saved.Parts, p.Report)
@@ -207,6 +216,8 @@ func (d *Detector) restore(s *state) {
 func (d *Detector) restoreAttack(saved savedAttack, mitigated map[string]bool) {
 	a := newIncident(saved.ID, saved.Link)
 	a.targets = saved.Targets
+	a.demoted = saved.Demoted
+	a.without = saved.Without
 	for _, i := range saved.Exporters {
 		if int(i) < len(d.inbox.exporters) {
 			a.exporters[i] = true
@@ -228,5 +239,7 @@ func (d *Detector) restoreAttack(saved savedAttack, mitigated map[string]bool) {
 		}
 		d.inbox.setAnswer(r.ID, answer{known: true, mitigated: mitigated[r.ID]})
 	}
-	d.moveAttack(a)
+	if owner := d.moveAttack(a); owner != nil {
+		owner.episode.capacity = saved.Capacity
+	}
 }

@@ -15,6 +15,9 @@ import (
 // settleTime is how many seconds routers and senders get to react to a rule before its effect is judged.
 const settleTime = 8
 
+// recurringFault is the one reason against a discard that is no measured harm.
+const recurringFault = "it matches recurring flows, which may be legitimate"
+
 // aftermath is what is known about a discard in force.
 type aftermath struct {
 	unwanted    bool  // nobody wants what it matches
@@ -32,7 +35,7 @@ func (m aftermath) fault() string {
 	case m.unwanted:
 		return ""
 	case m.recurring:
-		return "it matches recurring flows, which may be legitimate"
+		return recurringFault
 	case m.service.collapsed() && !m.others.fallen: // if all traffic suffers, the line is still full
 		return "connections on its ports make no progress"
 	}
@@ -60,8 +63,7 @@ func (a *analysis) keepsLimit(attack *incident) bool {
 		return false
 	}
 	e := a.site.episode
-	line := a.site.line()
-	line.Capacity.Bits = cmp.Or(e.capacity, line.Capacity.Bits)
+	line := a.site.measuredLine()
 	if p.Result.Proposals[0].Assumed {
 		line = line.Assumed()
 	}
@@ -170,18 +172,20 @@ func (a *analysis) demote(attack *incident, kind int, matches []flowspec.Match, 
 
 	left := p.Result
 	left.Signatures = slices.DeleteFunc(slices.Clone(left.Signatures), func(s signature.Signature) bool { return s.Match.Equal(matches[0]) })
-	if len(left.Signatures) == 0 {
-		attack.replace(kind, fault)
-	} else {
+	switch {
+	case len(left.Signatures) > 0:
 		attack.set(kind, left, left.Matches())
+	case fault == recurringFault:
+		attack.supersede(kind, fault)
+	default:
+		attack.replace(kind, fault)
 	}
 	a.divideLimit(attack)
 }
 
 // limitFor returns a rate limit, without matches, that gives a flood what the usual traffic leaves of the narrowest bottleneck.
 func (a *analysis) limitFor(flood signature.Rate) signature.Proposal {
-	line := a.site.line()
-	line.Capacity.Bits = cmp.Or(a.site.episode.capacity, line.Capacity.Bits)
+	line := a.site.measuredLine()
 	assumed := line.Capacity.Bits == 0
 	if assumed {
 		line = line.Assumed()

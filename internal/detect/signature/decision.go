@@ -58,10 +58,13 @@ func harms(who Senders, s strain) bool {
 	case who == Flowless:
 		return s.demand > 1
 	case who == FewNetworks:
+		// Such a load, if real, makes the usual traffic collapse. A mere fall means that the capacity is stated too low.
 		confirmed := s.health == Collapsed || (s.health == Unmeasured && s.novel)
 		return confirmed && s.proven > TransferMargin
 	}
-	confirmed := s.health >= Impaired || (s.health <= Pending && s.novel)
+	sudden := s.health == Pending && s.proven > TransferMargin
+	unlikeACrowd := sudden || s.offered > unconfirmedMargin || (s.health <= Pending && s.novel)
+	confirmed := s.health >= Impaired || unlikeACrowd
 	return confirmed && s.demand > CrowdMargin
 }
 

@@ -18,6 +18,7 @@ func TestHarmMargins(t *testing.T) {
 		"a crowd that hurts":             {ManyNetworks, Impaired, false, 1.1},
 		"a sudden crowd of a new kind":   {ManyNetworks, Pending, true, 1.1},
 		"a crowd that is gathering":      {ManyNetworks, Rising, true, 2.6},
+		"a sudden imitation":             {ManyNetworks, Pending, false, 1.4},
 		"a crowd that hurts nobody":      {ManyNetworks, Healthy, true, 2.6},
 		"a known service's crowd":        {ManyNetworks, Unmeasured, false, 2.6},
 		"few senders that starve others": {FewNetworks, Collapsed, false, 1.4},

@@ -18,7 +18,7 @@ const (
 	maxNarrowings     = 4
 
 	// clearGain is how much more must arrive under rules that cost legitimate traffic, or half as much again where little arrives.
-	clearGain = 0.1
+	clearGain = 0.15
 	// changeGain is by how much a plan must beat no rule, a simpler plan, or the one in force.
 	changeGain = 0.03
 	// discardPenalty is the price of each share of a service that is discarded instead of limited. A rate limit costs nothing once
@@ -287,7 +287,8 @@ func (r *planner) combine(options []option) (p plan) {
 	// A vector that pauses, or that its limit hides, keeps its place. Otherwise two vectors could take turns.
 	for _, old := range r.running().limits {
 		replaced := slices.ContainsFunc(slices.Concat(r.signature, p.discards, p.limits), func(m flowspec.Match) bool { return !m.Disjoint(old) })
-		if !replaced && len(p.limits) < MaxSignatures && r.baseline.spares(old) {
+		fitsItsPart := sum(r.baseline.matchedBy(old)).rate.Bits*r.busy*float64(len(p.limits)+1) < r.running().limit
+		if !replaced && len(p.limits) < MaxSignatures && fitsItsPart {
 			p.limits = append(p.limits, old)
 		}
 	}

@@ -32,14 +32,17 @@ func (r *planner) shares(p *plan) []Share {
 	for _, d := range r.Destinations {
 		toward := func(q *point) bool { return d.Contains(q.Dst) }
 		bits := r.busy*sum(filter(usual, toward)).rate.Bits + spare*sum(filter(offered, toward)).rate.Bits
-		bits = max(bits, smallestLimit*p.limit) // for what no sample shows
+		bits = max(bits, smallestLimit*p.limit/float64(len(r.Destinations))) // for what no sample shows
 		out = append(out, Share{d, bits})
 		total += bits
 	}
 	for i := range out {
 		out[i].Share /= total
 	}
-	similar := func(a, b Share) bool { return a.Prefix == b.Prefix && math.Abs(a.Share-b.Share) <= LimitTolerance }
+	similar := func(a, b Share) bool {
+		starved := b.Share > 2*a.Share+smallestLimit
+		return a.Prefix == b.Prefix && math.Abs(a.Share-b.Share) <= LimitTolerance && !starved
+	}
 	for _, running := range r.Proposed {
 		if slices.EqualFunc(running.Shares, out, similar) {
 			return running.Shares

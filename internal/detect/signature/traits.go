@@ -65,7 +65,8 @@ func (d *derivation) traitsOf(points []*point) traits {
 	unseen := unseenPairs * packets * packets / float64(len(points)*len(points))
 	known := d.baseline.networks()
 
-	distributed := pairs > manyNetworks*(networkPairs+unseen)
+	// A few heavy networks must not make the many others pass for a transfer.
+	distributed := pairs > manyNetworks*(networkPairs+unseen) || mostlyLight(networks, packets)
 	segments := share(points, (*point).established) > 0.5
 	mostFlows := min(max(t.rate.Packets/slowestFlow, manyFlows), manyConnections)
 	if segments {
@@ -84,6 +85,17 @@ func (d *derivation) traitsOf(points []*point) traits {
 	t.bulk = t.excess.Bits > 8*bulkLength*t.excess.Packets
 	t.tcp = share(points, func(p *point) bool { return p.Protocol == protoTCP }) > 0.5
 	return t
+}
+
+// mostlyLight reports whether most packets come from networks that each send less than one in manyNetworks of them.
+func mostlyLight(networks map[netip.Prefix]float64, packets float64) bool {
+	light := 0.0
+	for _, own := range networks {
+		if own*manyNetworks < packets {
+			light += own
+		}
+	}
+	return light > (1-causeShare)*packets
 }
 
 // withPorts replaces later fragments by the first ones, if there are any. Without ports, all datagrams of a source look like one flow.
