@@ -30,7 +30,7 @@ documents: |
   min_confidence: 0.6
   lifetime: 10m
 wanted:
-  - {class: backup, from: visitor, kind: bulk, to: 203.0.113.30, port: 8443, upload: 30000}
+  - {class: backup, from: visitor, kind: bulk, to: 203.0.113.30, port: 8443, upload: 30000, patience: 4s}
   - {class: pages, from: visitor, kind: https, to: 203.0.113.25, sources: [100.64.0.0/10], download: 50000, every: 250ms, patience: 2s}
   - {class: uploads, from: visitor, kind: https, to: 203.0.113.25, sources: [100.64.0.0/10], congestion: bbr, upload: 300000, every: 140ms, patience: 10s, start: 40s}
   - {class: forms, from: visitor, kind: https, to: 203.0.113.25, sources: [100.64.0.0/10], congestion: bbr, upload: 3000, every: 250ms, patience: 10s, start: 40s}

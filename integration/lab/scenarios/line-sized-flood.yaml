@@ -29,14 +29,14 @@ documents: |
   min_confidence: 0.6
   lifetime: 10m
 wanted:
-  - {class: backup, from: visitor, kind: bulk, to: 203.0.113.30, port: 8443, upload: 30000}
+  - {class: backup, from: visitor, kind: bulk, to: 203.0.113.30, port: 8443, upload: 30000, patience: 4s}
   - {class: pages, from: visitor, kind: https, to: 203.0.113.25, sources: [100.64.0.0/10], download: 50000, every: 250ms, patience: 2s}
 timeline:
   - at: 40s
     attack: {name: udp, vector: udp_flood, to: [203.0.113.25], size: 1200, rate: 1010pps, lasts: 32s}
 expect:
   arrives:
-    - {class: backup, least: 90%, from: 58s, until: 70s}
-    - {class: pages, least: 90%, from: 58s, until: 70s}
+    - {class: backup, least: 90%, from: 55s, until: 68s}
+    - {class: pages, least: 90%, from: 55s, until: 68s}
   mitigations: 1-3
   false_triggers: 0
