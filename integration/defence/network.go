@@ -68,7 +68,7 @@ func newNetwork(r *run, scenarios []*traffic.Scenario, trace *trace) (*network, 
 		return nil, err
 	}
 	cfg := replay.Config{
-		Documents: documents, Judged: trace.judged,
+		Documents: documents, Judged: trace.judged, Measure: true,
 		Detect: detect.Config{Memory: detectorMemory, Seed: uint64(r.Seed)},
 	}
 	n.pipeline, err = replay.NewPipeline(cfg, epoch().Add(-r.History), trace.logger())
@@ -179,7 +179,29 @@ func (n *network) play(ctx context.Context, second int) error {
 		end := epoch().Add(time.Duration(second+1) * time.Second)
 		failed = errors.Join(failed, n.pipeline.Datagram(n.access.Address, end, datagram))
 	})
+	n.tell()
 	return failed
+}
+
+// tell hands the judge the open incidents of which staff are notified.
+func (n *network) tell() {
+	told := map[string][]judge.Told{}
+	for _, incident := range n.pipeline.Incidents.Snapshot() {
+		n.trace.incident(incident)
+		if incident.GetEnded() != nil || incident.GetKind() == tidegatev1.IncidentKind_INCIDENT_KIND_HARMLESS {
+			continue
+		}
+		told[incident.GetCustomer()] = append(told[incident.GetCustomer()], judge.Told{
+			Incident: incident.GetId(),
+			Pages:    incident.GetNeed() != tidegatev1.IncidentNeed_INCIDENT_NEED_UNSPECIFIED,
+			Held:     incident.GetState() == tidegatev1.AttackState_ATTACK_STATE_HELD,
+		})
+	}
+	for i, scenario := range n.trace.scenarios {
+		for j, customer := range scenario.Customers {
+			n.meters[i].Tell(j, told[customer.ID])
+		}
+	}
 }
 
 // install gives the router what the node wants to announce.

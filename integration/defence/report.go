@@ -21,7 +21,7 @@ func seconds(n float64) string {
 func printScores(out io.Writer, r *run, details bool) error {
 	fmt.Fprintf(out, "%s, seed %d\n", r.title(), r.Seed)
 	table := newTable(out)
-	fmt.Fprintln(table, "SCENARIO\tDELIVERED\tUNDEFENDED\tACHIEVABLE\tOUTCOME\tVERDICT\tSECONDS\tSTOPPED\tRULES\tCHANGES\tWORST KEPT")
+	fmt.Fprintln(table, "SCENARIO\tDELIVERED\tUNDEFENDED\tACHIEVABLE\tOUTCOME\tVERDICT\tSECONDS\tSTOPPED\tRULES\tCHANGES\tOFFLINE S\tPAGED AT\tINCIDENTS\tWORST KEPT")
 	for _, s := range r.Scores {
 		verdict := s.Verdict
 		if s.FalseAlarm && verdict != judge.FalseAlarm {
@@ -35,13 +35,14 @@ func printScores(out io.Writer, r *run, details bool) error {
 		case s.Reported && s.Rules == 0:
 			verdict += ", listed"
 		}
-		fmt.Fprintf(table, "%s\t%.1f\t%.1f\t%.1f\t%s %s\t%s\t%s\t%.1f\t%d\t%d\t%.1f %s\n", s.Scenario, s.Delivered, s.Undefended, s.Achievable,
-			s.Outcome, s.Harmed, verdict, seconds(float64(s.Seconds)), s.Stopped, s.Rules, s.Changes, s.WorstKept, s.Worst)
+		fmt.Fprintf(table, "%s\t%.1f\t%.1f\t%.1f\t%s %s\t%s\t%s\t%.1f\t%d\t%d\t%d\t%s\t%d\t%.1f %s\n", s.Scenario, s.Delivered, s.Undefended, s.Achievable,
+			s.Outcome, s.Harmed, verdict, seconds(float64(s.Seconds)), s.Stopped, s.Rules, s.Changes,
+			s.Operator.OfflineSeconds, seconds(float64(s.Operator.FirstPage)), s.Operator.Incidents, s.WorstKept, s.Worst)
 		if !details {
 			continue
 		}
 		for _, service := range s.Services {
-			fmt.Fprintf(table, "  %s\t%.1f\t%.1f\t%.1f\t\t\t\t\t\t\t\n", service.Name, service.Delivered, service.Undefended, service.Achievable)
+			fmt.Fprintf(table, "  %s\t%.1f\t%.1f\t%.1f\t\t\t\t\t\t\t\t\t\t\n", service.Name, service.Delivered, service.Undefended, service.Achievable)
 		}
 	}
 	fmt.Fprintln(table)

@@ -98,7 +98,7 @@ func networks(scenarios []*traffic.Scenario) (groups [][]*traffic.Scenario) {
 }
 
 func (r *run) playNetwork(ctx context.Context, scenarios []*traffic.Scenario) error {
-	trace := &trace{out: r.verbose, repeats: r.repeats, scenarios: scenarios, attacks: map[string]*tracedAttack{}}
+	trace := &trace{out: r.verbose, repeats: r.repeats, scenarios: scenarios, attacks: map[string]*tracedAttack{}, incidents: map[string]string{}}
 	trace.begin()
 	n, err := newNetwork(r, scenarios, trace)
 	if err != nil {

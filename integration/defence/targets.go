@@ -16,7 +16,8 @@ type target struct {
 	online   int  // at least
 	noRules  bool // not even a fair limit on a crowd
 	defended int  // at least
-	// misled says that the inventory understates the lines. Limits are then tolerated, and one outcome WORSE.
+	restPage bool // an attack whose victim is not online must page
+	// misled says that the inventory understates the lines. Limits and pages are then tolerated, and one outcome WORSE.
 	misled bool
 }
 
@@ -27,14 +28,14 @@ func targets() []target {
 		{name: "online", args: "-set fresh", online: 9},
 		{name: "untidy", args: "-set untidy", online: 4},
 		{name: "untidy", args: "-set hard -only ^(10|16) -ingress 64,4,4,4,4,4,4,4,4,4", online: 2},
-		{name: "high-capacity", args: "-set fresh -only ^[01] -no-capacity", online: 8},
-		{name: "high-capacity", args: "-set fresh -only ^[01] -capacity 10", online: 8},
+		{name: "high-capacity", args: "-set fresh -only ^[01] -no-capacity", online: 8, restPage: true},
+		{name: "high-capacity", args: "-set fresh -only ^[01] -capacity 10", online: 8, restPage: true},
 		{name: "low-capacity", args: "-set fresh -only ^[23] -capacity 0.5", misled: true},
 		{name: "no-backoff", args: "-set hard -adaptive=false -framing=false", online: 18},
 		{name: "no-backoff", args: "-set open -adaptive=false -framing=false", online: 17, defended: 13},
 		{name: "no-backoff", args: "-set surges -adaptive=false -framing=false", noRules: true},
 		{name: "counters", args: "-set untidy -counters", online: 4},
-		{name: "counters", args: "-set fresh -only ^[01] -capacity 10 -counters", online: 8},
+		{name: "counters", args: "-set fresh -only ^[01] -capacity 10 -counters", online: 8, restPage: true},
 		{name: "counters", args: "-set fresh -only ^[23] -capacity 0.5 -counters", misled: true},
 		{name: "strict-backoff", args: "-set hard,fresh,untidy -strict-backoff"},
 		{name: "sets", args: "-set open,small,surges,other,loop"},
@@ -101,6 +102,14 @@ func (r *run) failures() (failures []string) {
 		check(s.Verdict == judge.Limited && r.target.noRules, "%s has a limit", s.Scenario)
 		check(s.Verdict == judge.LinkTouched, "%s has a rule on its link", s.Scenario)
 		check(s.Scenario == traffic.Control && s.Outcome != judge.Online, "the control was missed")
+
+		silent := s.Outcome != judge.Online && s.Operator.FirstPage < 0
+		check(silent && r.target.restPage, "%s is not online, and pages nobody", s.Scenario)
+		check(s.Operator.Unpaged, "%s is offline without a page", s.Scenario)
+		check(s.Operator.HeldOffline, "%s is shown as held while it is offline", s.Scenario)
+		check(s.Operator.NeedlessPage && !r.target.misled, "%s pages needlessly", s.Scenario)
+		check(s.Verdict == judge.Limited && s.Operator.Incidents == 0, "%s is limited without an incident", s.Scenario)
+		check(s.Operator.Incidents > 1, "%s has %d incidents for one customer", s.Scenario, s.Operator.Incidents)
 	}
 	return failures
 }

@@ -23,6 +23,7 @@ type trace struct {
 	scenarios []*traffic.Scenario
 	second    int
 	attacks   map[string]*tracedAttack
+	incidents map[string]string // the last printed state, by ID
 }
 
 type tracedAttack struct {
@@ -121,6 +122,19 @@ func (t *trace) judged(signal *tidegatev1.Signal, verdict *tidegatev1.Verdict) {
 	if t.out != nil && (isNews || t.repeats) {
 		t.printf(attack.scenario, "signal %s", prototext.MarshalOptions{}.Format(signal))
 		t.printf(attack.scenario, "verdict %s %s: %s", verdict.GetMitigation(), verdict.GetCode(), verdict.GetText())
+	}
+}
+
+// incident prints an incident whose state has changed.
+func (t *trace) incident(i *tidegatev1.Incident) {
+	if t.out == nil {
+		return
+	}
+	state := fmt.Sprintf("%s %s %s ended=%t", i.GetKind(), i.GetState(), i.GetNeed(), i.GetEnded() != nil)
+	if t.incidents[i.GetId()] != state {
+		t.incidents[i.GetId()] = state
+		scenario := t.scenarioOf(func(c *traffic.Customer) bool { return c.ID == i.GetCustomer() })
+		t.printf(scenario, "incident %s %s: %s %s", i.GetId(), state, i.GetWhy(), i.GetHarm().GetText())
 	}
 }
 

@@ -48,11 +48,11 @@ type timeline struct {
 
 // Tell records a customer's open incidents, which may be none. Call it after each Play, for each customer.
 func (m *Meter) Tell(customer int, incidents []Told) {
-	if len(m.seconds) == 0 {
-		return
-	}
 	if m.timelines == nil {
 		m.timelines = make([]timeline, len(m.prefixes))
+	}
+	if len(m.seconds) == 0 {
+		return
 	}
 	t := &m.timelines[customer]
 	now := moment{offline: m.isOffline(customer)}
