@@ -79,7 +79,7 @@ func describe(p *output.Printer, b *controller.Backup) {
 		p.Sentence("history: %s", format.Plural(incidents, "incident"))
 	}
 	if err != nil || !complete {
-		p.Caution("the incident history in this backup is incomplete: it exceeds 512 MiB, or the node could not read or write it.")
+		p.Caution("the incident history in this backup is incomplete: it exceeds 512 MiB, or the node does not have all of it.")
 	}
 	p.Sentence("SHA-256 %x", b.Digest)
 }

@@ -53,7 +53,7 @@ func (m *Session) Chart(ctx context.Context, v *Victim, rules Rules, from, now t
 		if at.Before(s.From) {
 			continue
 		}
-		if one := v.chartStep(during(s, at, end), v.policersOf(rules.Rules, during(policed, at, end))); one.Offered > 0 {
+		if one := v.chartStep(during(s, at, end), v.policersOf(rules.Rules, during(policed, at, end)), rules.Since); one.Offered > 0 {
 			out.Steps = append(out.Steps, one)
 		}
 	}
@@ -61,15 +61,13 @@ func (m *Session) Chart(ctx context.Context, v *Victim, rules Rules, from, now t
 	return out, nil
 }
 
-func (v *Victim) chartStep(s *flow.Samples, p *policers) ChartStep {
+func (v *Victim) chartStep(s *flow.Samples, p *policers, announced time.Time) ChartStep {
 	out := ChartStep{At: s.From}
 	for i := range s.Records {
 		r := &s.Records[i]
 		bits := v.rateOf(r, s.To.Sub(s.From)).Bits
 		out.Offered += bits
-		if r.Status != flow.Dropped {
-			out.Passed += bits * p.passes(r)
-		}
+		out.Passed += bits * p.passed(r, announced)
 	}
 	return out
 }
@@ -85,6 +83,7 @@ func during(s *flow.Samples, from, to time.Time) *flow.Samples {
 		}
 		if r.Duration > 0 {
 			r.Weight *= float64(min(end, to.Sub(from))-max(start, 0)) / float64(r.Duration)
+			r.Time = r.Time.Add(-r.Duration)
 			r.Duration = 0
 		}
 		out.Records = append(out.Records, r)

@@ -27,7 +27,8 @@ const (
 
 // Health is the state of a customer's line according to flow samples alone.
 type Health struct {
-	Baseline bool // without one, all traffic is unusual
+	Baseline   bool // without one, all traffic is unusual
+	Incomplete bool // an exporter is silent, so a flood may be missing
 	// Usual is the baseline, and Kept the part of it that the rules pass.
 	Usual, Kept signature.Rate
 	// Unusual is the traffic beyond the baseline that the rules pass.
@@ -47,7 +48,7 @@ type Health struct {
 }
 
 // Health samples the latest traffic to a whole customer, as CustomerVictim returns it.
-func (m *Session) Health(ctx context.Context, v *Victim, rules []signature.Rule, now time.Time) (*Health, error) {
+func (m *Session) Health(ctx context.Context, v *Victim, rules Rules, now time.Time) (*Health, error) {
 	end, period, err := m.observer.Latest(ctx, v, now)
 	if err != nil {
 		return nil, err
@@ -81,12 +82,12 @@ type comparison struct {
 	policers *policers
 }
 
-func (v *Victim) health(b *Baseline, current *flow.Samples, rules []signature.Rule) *Health {
-	h := &Health{Baseline: b != nil && !v.holdsFlood(b)}
+func (v *Victim) health(b *Baseline, current *flow.Samples, rules Rules) *Health {
+	h := &Health{Baseline: b != nil && !v.holdsFlood(b), Incomplete: len(current.Silent) > 0}
 	if !h.Baseline {
 		b = &Baseline{}
 	}
-	c := comparison{Victim: v, classifier: v.newClassifier(b), baseline: b, current: current, policers: v.policersOf(rules, current)}
+	c := comparison{Victim: v, classifier: v.newClassifier(b), baseline: b, current: current, policers: v.policersOf(rules.Rules, current)}
 	c.grown = c.growth(v, current)
 	for i := range b.Records {
 		r := &b.Records[i]
@@ -94,9 +95,9 @@ func (v *Victim) health(b *Baseline, current *flow.Samples, rules []signature.Ru
 		h.Usual = h.Usual.Plus(rate)
 		h.Kept = h.Kept.Plus(rate.Times(c.policers.passes(r)))
 	}
-	c.describeUnusual(h)
+	c.describeUnusual(h, rules.Since)
 	var ruled []netip.Prefix
-	for _, rule := range rules {
+	for _, rule := range rules.Rules {
 		ruled = append(ruled, destination(rule.Match))
 	}
 	h.Left = c.left(v.Targets)
@@ -123,14 +124,14 @@ func connectionOf(r *flow.Record) connection {
 }
 
 // describeUnusual sets Unusual and what is known of its senders.
-func (c *comparison) describeUnusual(h *Health) {
+func (c *comparison) describeUnusual(h *Health, announced time.Time) {
 	var total, tcp, limited, recurring float64
 	networks := map[netip.Prefix]float64{}
 	hosts := map[netip.Addr]float64{}
 	seen := map[connection]bool{}
 	for i := range c.current.Records {
 		r := &c.current.Records[i]
-		rate := c.rateOf(r, c.current.To.Sub(c.current.From)).Times(c.grown[c.classOf(r)] * c.policers.passes(r))
+		rate := c.rateOf(r, c.current.To.Sub(c.current.From)).Times(c.grown[c.classOf(r)] * c.policers.passed(r, announced))
 		load := rate.Wire()
 		if load == 0 {
 			continue
@@ -182,16 +183,16 @@ func (c *comparison) left(to []netip.Prefix) float64 {
 	}
 	var usual signature.Rate
 	var largest float64
-	connections := map[connection]float64{}
+	senders := map[netip.Addr]float64{}
 	for i := range c.baseline.Records {
 		if r := &c.baseline.Records[i]; tells(r) {
 			rate := c.rateOf(r, c.baseline.Duration)
 			usual = usual.Plus(rate)
-			connections[connectionOf(r)] += rate.Wire()
-			largest = max(largest, connections[connectionOf(r)])
+			senders[r.Source] += rate.Wire()
+			largest = max(largest, senders[r.Source])
 		}
 	}
-	expected := usual.Wire() - largest // one transfer may simply have finished
+	expected := usual.Wire() - largest // one sender's transfers may simply have finished
 	incomplete := len(c.current.Records) == 0 || len(c.current.Silent) > 0 || c.current.Lost > flow.MaxLost
 	if incomplete || expected <= 0 {
 		return 1

@@ -79,6 +79,22 @@ func (p *policers) passes(r *flow.Record) float64 {
 	return passed / offered
 }
 
+// installed is how long after its announcement a rule is taken to be in force.
+const installed = 5 * time.Second
+
+// passed is passes, unless the exporter says what it did with a record under the rules that were announced at a time.
+func (p *policers) passed(r *flow.Record, announced time.Time) float64 {
+	switch {
+	case r.Status == flow.Dropped:
+		return 0
+	case r.Status == flow.Forwarded && r.Time.Add(-r.Duration).Sub(announced) > installed:
+		if n := p.ruleFor(r); n < 0 || !p.rules[n].Redirect {
+			return 1
+		}
+	}
+	return p.passes(r)
+}
+
 // evenly returns rules that pass as much with an even load, which is what signature.Measure assumes.
 func (p *policers) evenly() []signature.Rule {
 	out := slices.Clone(p.rules)

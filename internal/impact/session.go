@@ -177,7 +177,6 @@ func hasFewLargeRecords(s *flow.Samples, period time.Duration) bool {
 }
 
 func (m *Session) measure(ctx context.Context, v *Victim, rules Rules, current *flow.Samples) (*Measurement, error) {
-	const installed = 5 * time.Second // after its announcement, a rule is taken to be in force
 	out := &Measurement{
 		To: current.To, Baseline: m.legitimate != nil, Silent: current.Silent, Gaps: current.Lost, current: current,
 		Settled: current.From.Add(-current.Interval()).After(rules.Since.Add(installed)),

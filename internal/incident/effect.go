@@ -124,11 +124,18 @@ func (store *Store) Unreported(s *policy.State, attacks []Listed) (out []*policy
 	return out
 }
 
-// Large is the rate, in bits per second, from which an attack affects a customer: half of its capacity and at most 10 Gbit/s, which
-// few hosts withstand; 1 Gbit/s if the capacity is unknown.
+// Large is the rate, in bits per second, from which an attack affects a customer.
 func Large(s *policy.State, id inventory.CustomerID) float64 {
-	if c, ok := s.Customer(id); ok && c.Bottleneck() > 0 {
-		return min(8*float64(c.Bottleneck())/2, 10e9)
+	if c, ok := s.Customer(id); ok {
+		return largeFor(8 * float64(c.Bottleneck()))
+	}
+	return largeFor(0)
+}
+
+// largeFor is half of a capacity and at most 10 Gbit/s, which few hosts withstand; 1 Gbit/s if the capacity is unknown.
+func largeFor(capacity float64) float64 {
+	if capacity > 0 {
+		return min(capacity/2, 10e9)
 	}
 	return 1e9
 }

@@ -94,31 +94,51 @@ func MergeEntries(a, b *pb.HistoryEntry) *pb.HistoryEntry {
 	return a
 }
 
-// mergeIncidents keeps the more complete record, with the extremes and the later mark of both.
+// mergeIncidents keeps the more complete record, with the extremes, the names and the later mark of both.
 func mergeIncidents(a, b *pb.Incident) *pb.Incident {
 	both := []*pb.Incident{proto.CloneOf(a), proto.CloneOf(b)}
 	for _, in := range both {
+		in.Began = earlier(a.GetBegan(), b.GetBegan())
+		in.Mitigated = earlier(a.GetMitigated(), b.GetMitigated())
 		in.Ended = later(a.GetEnded(), b.GetEnded())
 		in.Mark = laterMark(a.GetMark(), b.GetMark())
 		in.PeakBitsPerSecond = max(a.GetPeakBitsPerSecond(), b.GetPeakBitsPerSecond())
 		in.PeakPacketsPerSecond = max(a.GetPeakPacketsPerSecond(), b.GetPeakPacketsPerSecond())
 	}
-	return slices.MaxFunc(both, func(x, y *pb.Incident) int {
+	out := slices.MaxFunc(both, func(x, y *pb.Incident) int {
 		if order := cmp.Compare(completeness(x), completeness(y)); order != 0 {
 			return order
 		}
 		return compareBytes(x, y)
 	})
+	for _, in := range both {
+		out.Targets = union(out.GetTargets(), in.GetTargets()...)
+		out.Vectors = union(out.GetVectors(), in.GetVectors()...)
+		out.Mitigations = union(out.GetMitigations(), in.GetMitigations()...)
+	}
+	return out
 }
 
-// completeness is the time for which a record was followed. With flow samples it counts twice, so that a node without a flow store
-// prevails only over one that has missed most of the incident.
+// completeness is the time for which a record was followed. The time up to its last flow samples counts twice, so that a node whose
+// flow store has failed prevails only over one that has missed much of the incident.
 func completeness(in *pb.Incident) time.Duration {
 	followed := in.GetFollowed().AsDuration() + time.Second // a migrated record has no such time
-	if slices.ContainsFunc(in.GetAttacks(), func(a *pb.AttackSummary) bool { return a.GetSampled() != nil }) {
-		return 2 * followed
+	var sampled time.Duration
+	for _, a := range in.GetAttacks() {
+		if chart := a.GetTraffic(); chart.GetEstimated() {
+			end := chart.GetStart().AsTime().Add(time.Duration(len(chart.GetPoints())) * chart.GetStep().AsDuration())
+			sampled = max(sampled, end.Sub(in.GetBegan().AsTime()))
+		}
 	}
-	return followed
+	return followed + min(sampled, followed)
+}
+
+// earlier returns the earlier of the times that are set.
+func earlier(a, b *timestamppb.Timestamp) *timestamppb.Timestamp {
+	if a == nil || b != nil && b.AsTime().Before(a.AsTime()) {
+		return b
+	}
+	return a
 }
 
 // compareBytes breaks a tie in the same way on every node, in favour of the message that says more.

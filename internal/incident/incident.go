@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/tidegate/tidegate/internal/flow"
 	"github.com/tidegate/tidegate/policy"
@@ -81,10 +82,11 @@ type record struct {
 	// logged says up to which change each of its mitigations is in the timeline.
 	logged map[policy.MitigationID]policy.Index
 
-	estimated bool // flow samples have contributed to the chart
-	restored  bool // it was loaded, and has not gone on since
-	changed   bool // since it was saved
-	urgent    bool // it began, ended or was marked since then
+	estimated  bool    // flow samples have contributed to the chart
+	restored   bool    // it was loaded, and has not gone on since
+	changed    bool    // since it was saved
+	urgent     bool    // it began, ended or was marked since then
+	markedPeak float64 // its peak when it was marked
 }
 
 // incidents are the records in memory.
@@ -113,6 +115,7 @@ func recordFrom(in *pb.Incident) *record {
 	}
 	StripDetails(in)
 	r.brief = in
+	r.markedPeak = in.GetPeakBitsPerSecond()
 	return r
 }
 
@@ -209,7 +212,15 @@ func (store *Store) Mark(id string, mark *pb.IncidentMark) bool {
 func (r *record) mark(mark *pb.IncidentMark) {
 	if latest := laterMark(r.brief.GetMark(), mark); latest != r.brief.GetMark() {
 		r.brief.Mark = latest
+		r.markedPeak = r.brief.GetPeakBitsPerSecond()
 		r.urgent = true
+	}
+}
+
+// unmark takes back an earlier "not an attack", because of something that its author had not seen.
+func (r *record) unmark(at time.Time, why string) {
+	if r.brief.GetMark().GetNotAnAttack() {
+		r.mark(&pb.IncidentMark{By: "tidegate", At: timestamppb.New(at), Reason: why})
 	}
 }
 

@@ -105,6 +105,7 @@ type attackRate struct {
 	total
 	packets   float64
 	estimated []netip.Prefix // the targets whose rates come from flow samples
+	sampled   time.Time      // the end of the latest of those samples
 }
 
 // settled is the age at which a row's rate is added to those of older rows. Rates are means of the last step, so until then an attack
@@ -144,6 +145,9 @@ func (sum *attackRate) addEstimate(e *Effect, targets []netip.Prefix) {
 		sum.add(Point{e.Bits, e.PassedBits})
 		sum.packets += max(e.Packets, 0)
 		sum.estimated = append(sum.estimated, targets...)
+		if e.At.After(sum.sampled) {
+			sum.sampled = e.At
+		}
 	}
 }
 
@@ -164,8 +168,12 @@ func (r *record) addRates(sum attackRate, now time.Time) {
 	in.BitsPerSecond = sum.Arrives
 	in.PeakBitsPerSecond = max(in.GetPeakBitsPerSecond(), sum.Arrives)
 	in.PeakPacketsPerSecond = max(in.GetPeakPacketsPerSecond(), sum.packets)
+	const outgrown = 4 // more than a transfer ramps up after somebody has looked at it
+	if r.markedPeak > 0 && in.GetPeakBitsPerSecond() > outgrown*r.markedPeak {
+		r.unmark(now, "the traffic has grown to "+format.Rate(in.GetPeakBitsPerSecond()))
+	}
 	if sum.known {
-		r.chart.set(stepAt(now), rates(sum.Arrives, sum.point().Through))
+		r.chart.set(stepAt(cmp.Or(sum.sampled, now)), rates(sum.Arrives, sum.point().Through))
 		r.estimated = r.estimated || len(sum.estimated) > 0
 	}
 }

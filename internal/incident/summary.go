@@ -172,8 +172,8 @@ func (r *record) logAttack(a *pb.Attack, at time.Time) {
 	event := attackEvent(a, at)
 	r.log(event)
 	known := slices.Contains(r.brief.GetVectors(), a.GetVector()) && impact.Overlap(Prefixes(a.GetTargets()), Prefixes(r.brief.GetTargets()))
-	if r.brief.GetMark().GetNotAnAttack() && !known && a.GetWhyCode() != string(reason.Excepted) {
-		r.mark(&pb.IncidentMark{By: "tidegate", At: event.GetAt(), Reason: "a new attack began: " + event.GetText()})
+	if !known && a.GetWhyCode() != string(reason.Excepted) {
+		r.unmark(at, "a new attack began: "+event.GetText())
 	}
 }
 

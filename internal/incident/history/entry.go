@@ -33,6 +33,14 @@ func mitigationKey(id uint64, created time.Time) []byte {
 
 func isIncident(key []byte) bool { return bytes.HasPrefix(key, []byte("I")) }
 
+// mostValuableFirst orders keys for a copy that may end early: incidents before mitigations, and of each the latest first.
+func mostValuableFirst(a, b string) int {
+	if isIncident([]byte(a)) != isIncident([]byte(b)) {
+		return cmp.Compare(a, b)
+	}
+	return cmp.Compare(b, a)
+}
+
 // afterIncidents is a key above those of all incidents, and below all others.
 const afterIncidents = "J"
 
@@ -115,7 +123,7 @@ func readEntry(tx *bolt.Tx, key []byte, withSources bool) (*pb.HistoryEntry, err
 func (h *History) get(tx *bolt.Tx, key []byte, withSources bool) *pb.HistoryEntry {
 	e, err := readEntry(tx, key, withSources)
 	if err != nil && !errors.Is(err, errAbsent) {
-		h.file.damaged.Store(true)
+		h.file.markDamaged(tx.DB())
 	}
 	return e
 }

@@ -10,6 +10,7 @@ import (
 	"iter"
 	"maps"
 	"os"
+	"path/filepath"
 	"runtime/debug"
 	"slices"
 	"sync/atomic"
@@ -33,8 +34,9 @@ const (
 	metaBucket    = "meta"
 
 	instanceKey = "instance" // random; tells other nodes that this is a new file
-	dayKey      = "day"      // incident.Store.Day
-	damagedKey  = "damaged"  // when damage was last found
+	createdKey  = "created"
+	dayKey      = "day"     // incident.Store.Day
+	damagedKey  = "damaged" // when damage was last found
 )
 
 var (
@@ -51,12 +53,19 @@ type file struct {
 	damaged atomic.Bool // the next open replaces it
 }
 
+// markDamaged ignores a reader that has found damage in a database which has been replaced meanwhile.
+func (f *file) markDamaged(db *bolt.DB) {
+	if f.db.Load() == db {
+		f.damaged.Store(true)
+	}
+}
+
 // guard turns a panic into errDamaged. bbolt panics at a page that it cannot read, and a truncated file faults in its memory map.
-func (f *file) guard(work func() error) (err error) {
+func (f *file) guard(db *bolt.DB, work func() error) (err error) {
 	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
 	defer func() {
 		if cause := recover(); cause != nil {
-			f.damaged.Store(true)
+			f.markDamaged(db)
 			err = fmt.Errorf("%w: %v", errDamaged, cause)
 		}
 	}()
@@ -68,7 +77,7 @@ func (f *file) view(work func(*bolt.Tx) error) error {
 	if db == nil {
 		return errClosed
 	}
-	return f.guard(func() error { return db.View(work) })
+	return f.guard(db, func() error { return db.View(work) })
 }
 
 func (f *file) update(work func(*bolt.Tx) error) error {
@@ -79,7 +88,7 @@ func (f *file) update(work func(*bolt.Tx) error) error {
 	if f.damaged.Load() {
 		return errDamaged
 	}
-	return f.guard(func() error { return db.Update(work) })
+	return f.guard(db, func() error { return db.Update(work) })
 }
 
 // open opens the file unless it is open and sound. A damaged file is replaced by one with all that can still be read.
@@ -89,46 +98,66 @@ func (f *file) open(now time.Time) error {
 	}
 	var err error
 	if f.db.Load() == nil && !f.damaged.Load() {
-		err = f.create()
+		err = f.create(now)
 	}
 	if !f.damaged.Load() {
 		return err
 	}
-	if err := os.Rename(f.path, f.path+damagedSuffix); err != nil {
+	old := &file{path: f.path + damagedSuffix + now.UTC().Format("20060102T150405Z")}
+	if err := os.Rename(f.path, old.path); err != nil {
 		return fmt.Errorf("cannot move the damaged history aside: %w", err)
 	}
-	old := &file{}
 	old.db.Store(f.db.Swap(nil))
+	if old.db.Load() == nil {
+		_ = old.openWith(bolt.Options{ReadOnly: true}) // this needs no list of free pages; if it fails too, nothing is salvaged
+	}
 	old.damaged.Store(true)
 	f.damaged.Store(false)
-	err = f.create()
+	err = f.create(now)
 	if err == nil {
 		err = errors.Join(f.noteDamage(now), f.salvage(old))
 	}
 	return errors.Join(err, old.close())
 }
 
-// damagedSuffix is added to the name of a file that was replaced.
-const damagedSuffix = ".damaged"
+// damagedSuffix and the time are added to the name of a file that was replaced.
+const damagedSuffix = ".damaged-"
 
 func (f *file) noteDamage(now time.Time) error {
 	return f.update(func(tx *bolt.Tx) error { return putMessage(tx, metaBucket, []byte(damagedKey), timestamppb.New(now)) })
 }
 
-// create opens the file, and adds the buckets that it lacks.
-func (f *file) create() error {
-	err := f.guard(func() error {
-		db, err := bolt.Open(f.path, 0o600, &bolt.Options{Timeout: time.Second, FreelistType: bolt.FreelistMapType})
+func (f *file) openWith(options bolt.Options) error {
+	options.Timeout = time.Second
+	return f.guard(nil, func() error {
+		db, err := bolt.Open(f.path, 0o600, &options)
 		f.db.Store(db)
 		return err
 	})
+}
+
+// create opens the file, and adds the buckets that it lacks.
+func (f *file) create(now time.Time) error {
+	var err error
+	// A panic while opening leaks the file's lock. That of a read-only trial is shared, and leaves the file readable for salvage.
+	if info, absent := os.Stat(f.path); absent == nil && info.Size() > 0 {
+		trial := &file{path: f.path}
+		err = errors.Join(trial.openWith(bolt.Options{ReadOnly: true, PreLoadFreelist: true}), trial.close())
+	}
+	if err == nil {
+		err = f.openWith(bolt.Options{FreelistType: bolt.FreelistMapType})
+	}
 	if err != nil {
 		_, bySystem := errors.AsType[syscall.Errno](err) // such as a full disk, or a missing permission
 		f.damaged.Store(!bySystem && !errors.Is(err, bolterrors.ErrTimeout))
 		return fmt.Errorf("cannot open %q: %w", f.path, err)
 	}
 	ready := false
-	if err := f.view(func(tx *bolt.Tx) error { ready = bucket(tx, metaBucket) != nil; return nil }); err != nil || ready {
+	err = f.view(func(tx *bolt.Tx) error {
+		ready = bucket(tx, metaBucket) != nil
+		return nil
+	})
+	if err != nil || ready {
 		return err
 	}
 	err = f.update(func(tx *bolt.Tx) error {
@@ -137,7 +166,10 @@ func (f *file) create() error {
 				return err
 			}
 		}
-		return bucket(tx, metaBucket).Put([]byte(instanceKey), []byte(rand.Text()))
+		return errors.Join(
+			bucket(tx, metaBucket).Put([]byte(instanceKey), []byte(rand.Text())),
+			putMessage(tx, metaBucket, []byte(createdKey), timestamppb.New(now)),
+		)
 	})
 	if err != nil {
 		return errors.Join(err, f.close())
@@ -156,7 +188,10 @@ func (f *file) salvage(old *file) error {
 			return nil
 		})
 	}
-	for some := range slices.Chunk(slices.Sorted(maps.Keys(keys)), batchSize) {
+	for some := range slices.Chunk(slices.SortedFunc(maps.Keys(keys), mostValuableFirst), batchSize) {
+		if nearlyFull(filepath.Dir(f.path)) {
+			return errDiskFull
+		}
 		err := f.update(func(tx *bolt.Tx) error {
 			for _, key := range some {
 				var e *pb.HistoryEntry
@@ -186,10 +221,10 @@ func (f *file) close() error {
 	case db == nil:
 		return nil
 	case f.damaged.Load():
-		go func() { _ = f.guard(db.Close) }() // not awaited: after a panic, bbolt may still hold one of its locks
+		go func() { _ = f.guard(db, db.Close) }() // not awaited: after a panic, bbolt may still hold one of its locks
 		return nil
 	default:
-		return f.guard(db.Close)
+		return f.guard(db, db.Close)
 	}
 }
 

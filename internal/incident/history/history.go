@@ -173,6 +173,9 @@ func (h *History) Missing(since time.Time) []string {
 		out = append(out, "incidents that ended before "+oldest.UTC().Format(time.DateOnly)+" are no longer kept")
 	}
 	err := h.file.view(func(tx *bolt.Tx) error {
+		if begins := h.begins(tx); !since.IsZero() && since.Before(begins.Truncate(incident.LongSpan)) {
+			out = append(out, "the records begin on "+begins.Format(time.DateOnly))
+		}
 		var at timestamppb.Timestamp
 		if getMessage(tx, metaBucket, []byte(damagedKey), &at) == nil && at.AsTime().After(since) {
 			out = append(out, "this node's history was found damaged on "+at.AsTime().Format(time.DateOnly)+
@@ -180,6 +183,9 @@ func (h *History) Missing(since time.Time) []string {
 		}
 		return nil
 	})
+	if h.copying() {
+		out = append(out, "this node has not yet copied all incidents from the others: ask another node")
+	}
 	if h.file.path != "" && (err != nil || h.file.damaged.Load()) {
 		out = append(out, "this node cannot read all of its history, so past incidents are missing: see its log")
 	}
@@ -188,13 +194,23 @@ func (h *History) Missing(since time.Time) []string {
 	if h.failure != nil {
 		out = append(out, "this node cannot write its history, so a restart loses the latest incidents: check its disk")
 	}
-	if h.deps.Now().Sub(h.behind).Abs() < checkpointEvery {
-		out = append(out, "this node has not yet copied all incidents from the others: ask another node")
-	}
 	if h.lost > 0 {
 		out = append(out, "some records were lost while this node could not write its history, unless another node has them")
 	}
 	return out
+}
+
+// begins returns when the file was made, or the start of its oldest incident if that was migrated, restored or copied.
+func (h *History) begins(tx *bolt.Tx) time.Time {
+	var created timestamppb.Timestamp
+	if getMessage(tx, metaBucket, []byte(createdKey), &created) != nil {
+		return time.Time{}
+	}
+	oldest, _ := bucket(tx, indexBucket).Cursor().First()
+	if began := h.get(tx, oldest, false).GetIncident().GetBegan(); began != nil && began.AsTime().Before(created.AsTime()) {
+		return began.AsTime()
+	}
+	return created.AsTime()
 }
 
 // resume hands the latest changes to the store, which takes those that are recent enough.

@@ -222,6 +222,7 @@ func TestDamagedFile(t *testing.T) {
 		_, _ = random.Read(garbled[at : at+page]) // it never fails
 		damages[fmt.Sprint("page ", at/page)] = garbled
 	}
+	totalLosses := 0
 	for name, content := range damages {
 		t.Run(name, func(t *testing.T) {
 			dir := t.TempDir()
@@ -234,9 +235,15 @@ func TestDamagedFile(t *testing.T) {
 			if left < len(want) && len(h.Missing(time.Time{})) == 0 || name == "a changed byte" && left != len(want)-1 {
 				t.Errorf("%d of %d incidents are left, and it says %q", left, len(want), h.Missing(time.Time{}))
 			}
+			if left == 0 && strings.HasPrefix(name, "page") {
+				totalLosses++
+			}
 			pull(t, h, sound)
 			same(t, want, everything(h))
 		})
+	}
+	if totalLosses > 3 { // the root pages of the file, of the entries and of the sources
+		t.Errorf("each of %d pages costs all incidents", totalLosses)
 	}
 }
 
@@ -299,5 +306,15 @@ func BenchmarkList(b *testing.B) {
 			runtime.ReadMemStats(&memory)
 			b.ReportMetric(float64(memory.HeapAlloc)/1e6, "MB-heap")
 		})
+	}
+}
+
+func TestUnrecordedTimeIsNamed(t *testing.T) {
+	h := open(t, t.TempDir(), today)
+	must(t, h.put([]*pb.HistoryEntry{incident.Entry(past(0, 7*day))}))
+	for ago, want := range map[time.Duration][]string{6 * day: nil, 30 * day: {"the records begin on 2026-12-26"}} {
+		if got := h.Missing(today.Add(-ago)); !slices.Equal(got, want) {
+			t.Errorf("of the last %s, it lacks %q", ago, got)
+		}
 	}
 }

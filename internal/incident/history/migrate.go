@@ -13,6 +13,7 @@ import (
 	"math"
 	"os"
 	"path/filepath"
+	"strings"
 	"time"
 
 	bolt "go.etcd.io/bbolt"
@@ -100,17 +101,21 @@ func (h *History) migrated(info fs.FileInfo) bool {
 	return err == nil && modified.AsTime().Equal(info.ModTime())
 }
 
-// removeOldFiles removes migrated files after oldFilesKept, and a damaged history when its source addresses expire.
+// removeOldFiles removes migrated files after oldFilesKept, and damaged histories when their source addresses expire.
 func (h *History) removeOldFiles(now time.Time) {
-	const damaged = FileName + damagedSuffix
-	for name, kept := range map[string]time.Duration{summariesFile: oldFilesKept, trafficFile: oldFilesKept, damaged: h.cfg.KeepSources} {
-		path := filepath.Join(h.cfg.Dir, name)
-		info, err := os.Stat(path)
-		if err != nil || now.Sub(info.ModTime()) <= kept || name != damaged && !h.migrated(info) {
+	files, _ := os.ReadDir(h.cfg.Dir) // the next round tries again
+	for _, f := range files {
+		info, err := f.Info()
+		if err != nil {
 			continue
 		}
-		if err := os.Remove(path); err != nil {
-			h.deps.Logger.Warn("cannot remove an old history file", "error", err)
+		age := now.Sub(info.ModTime())
+		migrated := (f.Name() == summariesFile || f.Name() == trafficFile) && h.migrated(info)
+		damaged := strings.HasPrefix(f.Name(), FileName+damagedSuffix)
+		if migrated && age > oldFilesKept || damaged && age > h.cfg.KeepSources {
+			if err := os.Remove(filepath.Join(h.cfg.Dir, f.Name())); err != nil {
+				h.deps.Logger.Warn("cannot remove an old history file", "error", err)
+			}
 		}
 	}
 }

@@ -85,7 +85,7 @@ func (h *History) List(f Filter, limit int) []*pb.Incident {
 		for key, value := range newestFirst(tx, indexBucket, []byte(min(cmp.Or(f.Before, afterIncidents), afterIncidents))) {
 			entry, err := unseal(value)
 			if err != nil {
-				h.file.damaged.Store(true)
+				h.file.markDamaged(tx.DB())
 				continue
 			}
 			if !mayMatch(entry) || recent[string(key)] != nil {

@@ -91,6 +91,13 @@ func (h *History) noteBacklog(behind bool) {
 	}
 }
 
+// copying reports whether another node has entries that this one has yet to store.
+func (h *History) copying() bool {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return h.deps.Now().Sub(h.behind).Abs() < checkpointEvery
+}
+
 // countingWriter counts the bytes that pass through it.
 type countingWriter struct {
 	io.Writer
@@ -108,29 +115,26 @@ func (h *History) Export(w io.Writer, limit int) error {
 	h.Save(true)
 	counter := &countingWriter{Writer: w}
 	out := gzip.NewWriter(counter)
-	var incidents, mitigations [][]byte
+	var keys []string
 	unreadable := h.file.view(func(tx *bolt.Tx) error {
 		for key := range newestFirst(tx, indexBucket, nil) {
-			if isIncident(key) {
-				incidents = append(incidents, bytes.Clone(key))
-			} else {
-				mitigations = append(mitigations, bytes.Clone(key))
-			}
+			keys = append(keys, string(key))
 		}
 		return nil
 	})
+	slices.SortFunc(keys, mostValuableFirst)
 	// Each entry has a transaction of its own, so that a slow client holds up no write.
-	for _, key := range slices.Concat(incidents, mitigations) {
+	for _, key := range keys {
 		if counter.written > limit {
 			break
 		}
-		if e := h.saved(key, true); e != nil {
+		if e := h.saved([]byte(key), true); e != nil {
 			if _, err := protodelim.MarshalTo(out, e); err != nil {
 				return err
 			}
 		}
 	}
-	if unreadable != nil || counter.written > limit || h.file.damaged.Load() || h.Failing() {
+	if unreadable != nil || counter.written > limit || h.file.damaged.Load() || h.Failing() || h.copying() {
 		if _, err := protodelim.MarshalTo(out, &pb.HistoryEntry{}); err != nil {
 			return err
 		}

@@ -253,7 +253,7 @@ func TestOneBaselineForEachVictim(t *testing.T) {
 		request := &impact.Request{Victim: impact.Victim{Targets: []netip.Prefix{netip.MustParsePrefix(host)}, Reported: time.Now()}}
 		w.wait(3 * time.Minute)
 		suggestion, err := w.scheduler.Session(request.Targets, request.Reported).Derive(t.Context(), request, time.Now())
-		if err != nil || len(suggestion.Signatures) == 0 || w.baselines.Load() != 1 {
+		if err != nil || suggestion.Excess.Bits < 2.5e9 || w.baselines.Load() != 1 {
 			t.Errorf("%d baselines; %+v, %v", w.baselines.Load(), suggestion, err)
 		}
 	})

@@ -35,9 +35,10 @@ const (
 type evidence struct {
 	*impact.Health
 	line, circuit signature.Line // Elsewhere is the load of the circuit's other customers
-	// rules says that rules act against an attack, and that none is meant to block or divert everything.
+	// rules says that rules act against an attack.
 	rules bool
-	// The usual traffic also falls in the evening. So a fall counts only against a recent baseline, or soon after the rules changed.
+	// The usual traffic also falls in the evening. So a fall counts only against a baseline that held until recently,
+	// and against the rules only soon after they changed.
 	recentBaseline, recentRules bool
 	discards                    float64 // the share of packets that the customer's port drops; 0 if unknown
 }
@@ -76,9 +77,12 @@ func (e *evidence) overloaded() bool {
 	}
 }
 
+// substantial reports whether there is enough unusual traffic to explain a collapse.
+func (e *evidence) substantial() bool { return e.Unusual.Wire() > (1-collapsed)*e.Usual.Wire() }
+
 // displaced reports whether unusual traffic has taken the place of the usual traffic. It needs no capacity.
 func (e *evidence) displaced() bool {
-	if !e.recentBaseline || e.Unusual.Wire() < e.Usual.Wire() {
+	if !e.recentBaseline || !e.substantial() {
 		return false
 	}
 	if e.Transfer {
@@ -93,11 +97,11 @@ func (e *evidence) harm() (pb.HarmCause, string) {
 	if !e.Baseline {
 		unusual = format.Rate(e.Unusual.Wire()) + " of traffic"
 	}
-	besideTransfer := e.Transfer && !e.Limited && e.Unusual.Wire() >= e.Usual.Wire()
+	besideTransfer := e.Transfer && !e.Limited && e.substantial()
 	switch _, load := e.load(); {
 	case e.overloaded():
 		return pb.HarmCause_HARM_CAUSE_OVERLOAD, fmt.Sprintf("%s bring the line to %.0f %% of its capacity (estimate)", unusual, 100*load)
-	case e.discards > lossyPort && !e.Transfer && !e.TCP && e.Unusual.Wire() >= e.Usual.Wire():
+	case e.discards > lossyPort && !e.Transfer && !e.TCP && e.substantial():
 		return pb.HarmCause_HARM_CAUSE_OVERLOAD, fmt.Sprintf("its port discards %s of the packets beside %s", format.Percent(e.discards), unusual)
 	case e.displaced():
 		return pb.HarmCause_HARM_CAUSE_COLLAPSE,

@@ -13,6 +13,7 @@ import (
 	"github.com/tidegate/tidegate/internal/detect/signature"
 	"github.com/tidegate/tidegate/internal/impact"
 	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/inventory"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
@@ -44,14 +45,16 @@ type harmCheck struct {
 
 // suspect is a customer that is being checked.
 type suspect struct {
-	id      inventory.CustomerID
-	since   time.Time // the baseline is from before
-	wanted  time.Time // when there last was a reason to check it
-	session *impact.Session
-	rules   *impact.Acting
-	due     time.Time
-	checked time.Time       // with success
-	passing *signature.Rate // what the rules pass; nil until it is checked
+	id        inventory.CustomerID
+	since     time.Time // the baseline is from before
+	wanted    time.Time // when there last was a reason to check it
+	session   *impact.Session
+	rules     *impact.Acting
+	due       time.Time
+	checked   time.Time // with success
+	confirmed time.Time // when the usual traffic was last about that of the baseline
+	admitted  time.Time
+	passing   *signature.Rate // what the rules pass; nil until it is checked
 
 	// credit rises while harm is seen, and falls half as fast while it is not, so that a pulsing flood counts and nothing flaps.
 	credit time.Duration
@@ -109,14 +112,29 @@ func (h *harmCheck) inherit(now time.Time) {
 func (h *harmCheck) suspect(id inventory.CustomerID, since, now time.Time) *suspect {
 	c := h.suspects[id]
 	if c == nil {
-		if len(h.suspects) >= maxChecked {
+		if len(h.suspects) >= maxChecked && !h.evict(now) {
 			return nil
 		}
-		c = &suspect{id: id, since: since, checked: now}
+		c = &suspect{id: id, since: since, checked: now, admitted: now}
 		h.suspects[id] = c
 	}
 	c.wanted = now
 	return c
+}
+
+// evict gives up the customer that has been found healthy for the longest time, so that all suspects get a turn.
+func (h *harmCheck) evict(now time.Time) bool {
+	var oldest *suspect
+	for _, c := range h.suspects {
+		healthy := c.passing != nil && c.credit == 0 && now.Sub(c.admitted) > harmLasts
+		if healthy && (oldest == nil || c.admitted.Before(oldest.admitted)) {
+			oldest = c
+		}
+	}
+	if oldest != nil {
+		delete(h.suspects, oldest.id)
+	}
+	return oldest != nil
 }
 
 func (h *harmCheck) interval() time.Duration {
@@ -162,16 +180,19 @@ func (h *harmCheck) check(s *policy.State, customer *inventory.Customer, c *susp
 		rules.Since = began
 		c.rules = rules
 	}
+	for _, m := range mitigations {
+		if bypassesLine(m) {
+			v.Exempt = append(v.Exempt, m.Cut.Pieces...)
+		}
+	}
 	e := evidence{
 		line: v.Line(), circuit: h.circuit(s, customer), rules: h.defends(mitigations, c),
-		recentBaseline: c.credit > 0 || began.Sub(c.since) < oldBaseline,
+		recentBaseline: c.credit > 0 || began.Sub(c.since) < oldBaseline || began.Sub(c.confirmed) < rulesRecent,
 		recentRules:    c.credit > 0 || began.Sub(c.rules.Since) < rulesRecent,
 	}
-	if h.deps.Port != nil {
-		e.addPort(h.deps.Port(string(c.id)))
-	}
+	e.addPort(h.port(c.id))
 	query := func(ctx context.Context) (err error) {
-		e.Health, err = c.session.Health(ctx, v, c.rules.Rules.Rules, began)
+		e.Health, err = c.session.Health(ctx, v, c.rules.Rules, began)
 		return err
 	}
 	return job{query, func(err error, now time.Time) {
@@ -183,16 +204,20 @@ func (h *harmCheck) check(s *policy.State, customer *inventory.Customer, c *susp
 	}}
 }
 
-// defends reports whether a customer's rules are there against an attack, and are meant to spare its usual traffic.
+// bypassesLine reports whether our routers are meant to discard all traffic to a mitigation's targets, or to divert it.
+func bypassesLine(m *policy.Mitigation) bool {
+	diverts := m.Action.Kind == attack.Redirect || m.Action.Kind == attack.RedirectIP && !m.Action.Copy
+	return (m.TakesAll() || diverts) && m.Action.Upstreams == "" && !m.Suspended()
+}
+
+// defends reports whether a customer's rules are there against an attack. What a provider discards cannot be judged.
 func (h *harmCheck) defends(mitigations []*policy.Mitigation, c *suspect) bool {
-	deliberate := slices.ContainsFunc(mitigations, (*policy.Mitigation).TakesAll) || c.rules.Upstream != 0
-	diverted := slices.ContainsFunc(c.rules.Rules.Rules, func(r signature.Rule) bool { return r.Redirect })
 	// A manual rule from before the baseline stands, and may be meant to block a service.
 	standing := func(m *policy.Mitigation) bool { return m.Policy == "" && m.Created.Before(c.since) }
 	attacked := slices.ContainsFunc(h.deps.Incidents.Snapshot(), func(in *pb.Incident) bool {
 		return in.GetCustomer() == string(c.id) && in.GetKind() == pb.IncidentKind_INCIDENT_KIND_ATTACK
 	})
-	return attacked && !deliberate && !diverted && len(slices.DeleteFunc(mitigations, standing)) > 0
+	return attacked && c.rules.Upstream == 0 && len(slices.DeleteFunc(mitigations, standing)) > 0
 }
 
 // circuit returns a customer's shared circuit with the load of its other customers.
@@ -216,10 +241,13 @@ func (h *harmCheck) circuit(s *policy.State, customer *inventory.Customer) signa
 
 // record takes the result of a check.
 func (c *suspect) record(s *policy.State, e *evidence, now time.Time) {
+	cause, text := e.harm()
+	if e.Incomplete && cause == pb.HarmCause_HARM_CAUSE_UNSPECIFIED {
+		return
+	}
 	elapsed := min(now.Sub(c.checked), harmLasts)
 	c.checked = now
 	c.passing = new(e.Kept.Plus(e.Unusual))
-	cause, text := e.harm()
 	if cause == pb.HarmCause_HARM_CAUSE_UNSPECIFIED {
 		c.relax(e, elapsed, now)
 		return
@@ -251,9 +279,21 @@ func (c *suspect) relax(e *evidence, elapsed time.Duration, now time.Time) {
 		return
 	}
 	c.harm = nil
-	calm := !e.rules && (e.Transfer || e.Unusual.Wire() <= e.Usual.Wire())
+	const drift = 0.25 // by which traffic may differ from its baseline and still be as usual
+	if min(e.Left, e.LeftUnderRules) >= 1-drift {
+		c.confirmed = now
+	}
+	calm := !e.rules && (e.Transfer || !e.Baseline || e.Unusual.Wire() <= drift*e.Usual.Wire())
 	if calm && now.Sub(c.since) > impact.BaselinePeriod {
 		c.session = nil
 		c.since = now
 	}
+}
+
+// port returns nil without a fresh reading.
+func (h *harmCheck) port(id inventory.CustomerID) *pb.PortLoad {
+	if h.deps.Port == nil {
+		return nil
+	}
+	return h.deps.Port(string(id))
 }

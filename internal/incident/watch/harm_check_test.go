@@ -2,6 +2,7 @@ package watch_test
 
 import (
 	"context"
+	"net/netip"
 	"slices"
 	"testing"
 	"time"
@@ -9,6 +10,7 @@ import (
 	"github.com/tidegate/tidegate/integration/faketime"
 	"github.com/tidegate/tidegate/internal/flow"
 	"github.com/tidegate/tidegate/internal/lab/sim"
+	"github.com/tidegate/tidegate/policy/decide"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -115,7 +117,12 @@ func TestHarmOverTime(t *testing.T) {
 		want(true, time.Second, "after three pulses")
 		w.set(func() { w.hangs = true })
 		want(true, 2*time.Minute, "while the store hangs")
-		w.set(func() { w.hangs = false })
+		w.set(func() {
+			w.hangs = false
+			w.export = func(s *flow.Samples) { s.Silent = []string{"192.0.2.2"} }
+		})
+		want(true, 90*time.Second, "while an exporter is silent")
+		w.set(func() { w.export = nil })
 		w.wait(90 * time.Second)
 		want(false, time.Second, "after the flood")
 	})
@@ -126,12 +133,31 @@ func TestHarmUnderACleanRule(t *testing.T) {
 	for loss, want := range map[float64]pb.HarmCause{0.4: pb.HarmCause_HARM_CAUSE_UNSPECIFIED, 0.97: pb.HarmCause_HARM_CAUSE_RULES} {
 		faketime.Test(t, func(t *testing.T) {
 			w := onLine(t, 1)
+			w.write(&decide.StartRequest{Targets: []netip.Prefix{netip.MustParsePrefix("203.0.113.99/32")}, Action: discard, AtOnce: "another host"})
 			w.attack(spoofed(1.5))
 			w.start(host, chargen, discard)
 			w.backOff(loss, spoofed(1.5))
 			w.wait(70 * time.Second)
 			if got := w.harm(); got != want {
 				t.Errorf("TCP falls by %g: %v, want %v", loss, got, want)
+			}
+		})
+	}
+}
+
+// What a router says that it did counts more than what it was told to do.
+func TestHarmFollowsTheForwardingStatus(t *testing.T) {
+	for status, announced := range map[flow.Status]bool{flow.Forwarded: true, flow.Dropped: false} {
+		faketime.Test(t, func(t *testing.T) {
+			w := onLine(t, 0.2)
+			w.status(status)
+			w.attack(spoofed(0.6))
+			if announced {
+				w.start(host, chargen, discard)
+			}
+			w.wait(70 * time.Second)
+			if harmed := w.harm() != 0; harmed != (status == flow.Forwarded) {
+				t.Errorf("with status %d: %v", status, w.book.Harms())
 			}
 		})
 	}

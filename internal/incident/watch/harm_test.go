@@ -1,10 +1,15 @@
 package watch
 
 import (
+	"slices"
+	"strings"
 	"testing"
 
+	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/internal/detect/signature"
 	"github.com/tidegate/tidegate/internal/impact"
+	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/inventory"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -47,6 +52,46 @@ func TestHarmMargins(t *testing.T) {
 			if cause, text := e.harm(); (cause != 0) != want {
 				t.Errorf("%s at %g: %v, %s", name, figure, cause, text)
 			}
+		}
+	}
+}
+
+// Loads are in Mbit/s, before and now. Customers whose name begins with "shares" are on one circuit of 1 Gbit/s.
+func TestScreening(t *testing.T) {
+	rows := map[inventory.CustomerID]struct {
+		before, now, capacity float64
+		suspect               bool
+	}{
+		"busy": {790, 790, 1000, false}, "nearly-full": {810, 810, 1000, true},
+		"steady": {600, 890, 0, false}, "risen": {600, 910, 0, true}, "tiny": {1, 49, 0, false},
+		"shares-a": {450, 450, 0, true}, "shares-b": {450, 450, 0, true}, "shares-idle": {10, 10, 0, false},
+		"lossy-port": {100, 100, 10000, true},
+	}
+	var changes []policy.Change
+	before := map[inventory.CustomerID]signature.Rate{}
+	now := map[inventory.CustomerID]signature.Rate{}
+	for id, row := range rows {
+		c := &inventory.Customer{ID: id, Capacity: flowspec.BytesPerSecond(row.capacity * 1e6 / 8)}
+		if strings.HasPrefix(string(id), "shares") {
+			c.Circuit = inventory.Circuit{Name: "ring", Capacity: 1e9 / 8}
+		}
+		changes = append(changes, &policy.PutDocument{Document: c})
+		before[id] = signature.Rate{Bits: row.before * 1e6}
+		now[id] = signature.Rate{Bits: row.now * 1e6}
+	}
+	s, err := policy.NewState().Apply(policy.Entry{Index: 1}, changes)
+	if err != nil {
+		t.Fatal(err)
+	}
+	port := func(id inventory.CustomerID) *pb.PortLoad {
+		return map[inventory.CustomerID]*pb.PortLoad{"lossy-port": {DiscardShare: new(0.2)}}[id]
+	}
+	var sc screening
+	sc.record(s, before, port)
+	got := sc.record(s, now, port)
+	for id, row := range rows {
+		if slices.Contains(got, id) != row.suspect {
+			t.Errorf("%s should be suspect: %v", id, row.suspect)
 		}
 	}
 }

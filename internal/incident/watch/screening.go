@@ -12,6 +12,7 @@ import (
 	"github.com/tidegate/tidegate/internal/impact"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/inventory"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 const (
@@ -19,7 +20,7 @@ const (
 	nearlyFull = 0.8
 	// A customer is also checked if its load is riseFactor times its average: its stated capacity may be missing, or far too high.
 	// Below leastLoad, in bits per second, no line is in danger, and a few samples make such a rise.
-	riseFactor = 2
+	riseFactor = 1.5
 	leastLoad  = 50e6
 	// averageWeight is that of one screening in the average, which so spans about ten minutes.
 	averageWeight = 1.0 / 60
@@ -54,7 +55,7 @@ func (h *harmCheck) screen(now time.Time) *job {
 		if err != nil {
 			h.failures.explain(err, "screening the customers' loads", done)
 		} else if h.suspects != nil {
-			for _, id := range h.screening.record(s, loads) {
+			for _, id := range h.screening.record(s, loads, h.port) {
 				h.suspect(id, now.Add(-period), done)
 			}
 		}
@@ -62,9 +63,13 @@ func (h *harmCheck) screen(now time.Time) *job {
 }
 
 // record takes the loads, and returns the customers that deserve a close check, the fullest line first.
-func (sc *screening) record(s *policy.State, loads map[inventory.CustomerID]signature.Rate) []inventory.CustomerID {
+func (sc *screening) record(s *policy.State, loads map[inventory.CustomerID]signature.Rate, port func(inventory.CustomerID) *pb.PortLoad) []inventory.CustomerID {
 	average := make(map[inventory.CustomerID]float64, len(loads))
 	suspects := map[inventory.CustomerID]float64{}
+	circuits := map[string]float64{}
+	for c := range s.Customers() {
+		circuits[c.Circuit.Name] += loads[c.ID].Wire()
+	}
 	for c := range s.Customers() {
 		load := loads[c.ID].Wire()
 		before, known := sc.average[c.ID]
@@ -73,7 +78,12 @@ func (sc *screening) record(s *policy.State, loads map[inventory.CustomerID]sign
 		}
 		average[c.ID] = before + averageWeight*(load-before)
 		line := signature.Line{Capacity: signature.Rate{Bits: 8 * float64(c.Bottleneck()), Packets: float64(c.PacketCapacity)}}
-		if utilization := line.Utilization(loads[c.ID]); utilization >= nearlyFull || load > max(riseFactor*before, leastLoad) {
+		utilization := line.Utilization(loads[c.ID])
+		if shared := 8 * float64(c.Circuit.Capacity); shared > 0 && load >= causeShare*shared {
+			utilization = max(utilization, circuits[c.Circuit.Name]/shared)
+		}
+		risen := load > max(riseFactor*before, leastLoad)
+		if utilization >= nearlyFull || risen || port(c.ID).GetDiscardShare() > lossyPort {
 			suspects[c.ID] = utilization
 		}
 	}
