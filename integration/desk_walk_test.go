@@ -252,6 +252,11 @@ func (w *walk) afterAttack() {
 	w.prints(w.on(w.node, "bob"), "report --since 1h", trialHost, "Source port", "!"+watchedRouter, "!"+surveyHost)
 	w.shows("/attacks", "ended in the last 7 days", peak)
 	w.looks("past", "/attacks")
+	incident := shown.GetIncident().GetId()
+	w.prints(viewer, "attack show "+incident, "Timeline", "observe mode", peak)
+	w.shows("/incidents/"+incident, "<b>Trial</b> College", "Timeline", peak)
+	w.looks("incident", "/incidents/"+incident)
+	w.looks("incidents", "/incidents")
 	w.shows("/attack?target="+trialHost, "Over", "sport 123", "Source port", "!Start the prepared rule")
 	w.looks("ended", "/attack?target="+trialHost)
 }

@@ -4,9 +4,14 @@ import (
 	"context"
 	"fmt"
 	"net/netip"
+	"os"
+	"path/filepath"
 	"regexp"
 	"strings"
 	"testing"
+
+	"github.com/tidegate/tidegate/internal/incident/history"
+	"github.com/tidegate/tidegate/internal/node"
 )
 
 // The pages that tell how nodes join and leave, and what to do when all are lost.
@@ -35,6 +40,34 @@ func TestMembersAndBackup(t *testing.T) {
 	const rule = "dst 203.0.113.10/32 => discard"
 	c.as("operator").mitigation("--target", "203.0.113.10", "--discard")
 	c.waitTables([]string{rule}, c.members...)
+
+	var incident string
+	recorded := func(m *member) {
+		t.Helper()
+		eventually(t, m.id+" has the incident", func(context.Context) error {
+			list := c.as("viewer").run("attack", "list", "--since", "1h", "--server", m.api).Stdout
+			found := regexp.MustCompile(`(?m)^I[0-9a-f-]{24}`).FindAllString(list, -1)
+			if len(found) != 1 || incident != "" && found[0] != incident {
+				return fmt.Errorf("want one incident %s in\n%s", incident, list)
+			}
+			incident = found[0]
+			return nil
+		})
+	}
+	// Only replication and the backup carry the mark: a node cannot learn it from the log or from the leader's updates.
+	marked := func(m *member) {
+		t.Helper()
+		recorded(m)
+		eventually(t, m.id+" has the mark", func(context.Context) error {
+			if shown := c.as("viewer").run("attack", "show", incident, "--server", m.api).Stdout; !strings.Contains(shown, "an exercise") {
+				return fmt.Errorf("it shows\n%s", shown)
+			}
+			return nil
+		})
+	}
+	recorded(c.members[2])
+	c.as("operator").ok("attack", "mark", incident, "--reason", "an exercise", "--server", c.members[2].api)
+	marked(c.members[0])
 
 	n4 := &member{id: "n4", address: netip.MustParseAddr("127.0.0.4"), api: "127.0.0.4:7400", http: "127.0.0.4:7401", raft: "127.0.0.4:7500"}
 	c.ok("pki", "issue", "member/n4", "--dir", "authority", "--host", n4.address.String(), "--out", "n4/tls")
@@ -70,6 +103,7 @@ func TestMembersAndBackup(t *testing.T) {
 	c.routers = all[len(all)-1:]
 	c.waitTables([]string{rule}, c.members[0], c.members[1], n4)
 	c.routers = all
+	marked(n4)
 	c.as("admin").ok(pageCommand(t, membersPage, "transfer")...)
 	c.as("admin").ok(pageCommand(t, "compatibility.md", "finalize")...)
 	c.as("admin").ok(pageCommand(t, backupPage, "backup")...)
@@ -91,12 +125,20 @@ func TestMembersAndBackup(t *testing.T) {
 		return args
 	}
 	for _, m := range c.members {
+		cfg, err := node.ReadConfig(m.file)
+		if err == nil {
+			err = os.Remove(filepath.Join(cfg.DataDir, history.FileName))
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
 		c.ok(on(m, "restore")...)
 	}
 	for _, m := range c.members {
 		c.start(m)
 	}
 	c.waitSessions(c.members...)
+	marked(c.members[1])
 	c.waitTables([]string{rule}, c.members...)
 
 	for _, m := range c.members {

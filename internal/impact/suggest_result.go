@@ -24,6 +24,20 @@ func (r *Suggestion) SignalSignatures() (out []attack.Signature) {
 	return out
 }
 
+// ProposalsToSignatures is for a cluster that takes no proposals yet. The clean matches of a limit become signatures, so that the flood
+// is still mitigated, and the other proposals are dropped.
+func (r *Suggestion) ProposalsToSignatures() {
+	for _, p := range r.Proposals {
+		if r.Verdict == signature.Inseparable && p.Separable && len(p.Matches) <= attack.MaxSignatures {
+			r.Verdict = signature.Separable
+			for _, m := range p.Matches {
+				r.Signatures = append(r.Signatures, signature.Signature{Match: m, ServiceShare: p.ServiceShare})
+			}
+		}
+	}
+	r.Proposals = nil
+}
+
 // Proto returns the result with the commands that start its rules.
 func (r *Suggestion) Proto(targets []netip.Prefix) *pb.Suggestion {
 	out := &pb.Suggestion{

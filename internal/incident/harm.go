@@ -88,8 +88,9 @@ func markHarm(s *policy.State, rows []Row, harms []*pb.Harm) {
 	}
 }
 
-// alarming reports whether the detector is sure of an attack, or has seen harm.
+// alarming reports whether the detector is sure of an attack, has seen harm, or states no rate.
 func (a *Report) alarming() bool {
 	mayBeLegitimate := a.Doubtful || a.Verdict.Reason.Code == reason.LegitimateSurge
-	return !mayBeLegitimate || a.Harmful || a.NeedsPerson
+	unsized := a.Peak+a.Packets <= 0
+	return !mayBeLegitimate || unsized || a.Harmful || a.NeedsPerson
 }

@@ -151,6 +151,7 @@ func TestHarmlessSurges(t *testing.T) {
 		harmless bool
 	}{
 		"small and doubtful":       {0.99e9, incident.Facts{Doubtful: true}, nil, true},
+		"of unknown size":          {0, incident.Facts{Doubtful: true}, nil, false},
 		"large":                    {1.01e9, incident.Facts{Doubtful: true}, nil, false},
 		"the detector is sure":     {0.1e9, incident.Facts{}, nil, false},
 		"the detector sees harm":   {0.1e9, incident.Facts{Doubtful: true, Harmful: true}, nil, false},

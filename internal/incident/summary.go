@@ -144,6 +144,7 @@ func (r *record) followRow(s *policy.State, a *attackRecord, row *Row, targets [
 	if was != nil && !slices.Equal(a.targets, targets) && !ownedBy(s, row.Customer, a.targets) {
 		a.reset(row.First) // what was sampled may be the traffic of others
 	}
+	r.brief.PeakBitsPerSecond = max(r.brief.GetPeakBitsPerSecond(), listed.GetPeakBitsPerSecond())
 	addNames(r.brief, listed)
 	if row.TargetCount > len(row.Targets) && !slices.Equal(a.targets, targets) {
 		r.brief.Targets = union(r.brief.GetTargets(), prefixTexts(targets)...)

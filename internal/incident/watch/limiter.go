@@ -43,7 +43,7 @@ func explain(err error) (why string, broken bool) {
 	case errors.Is(err, flow.ErrTooLarge):
 		return "the flow store has too many flows of this traffic", false
 	default:
-		return "the flow store refused, the log of the node says why", true
+		return "the flow store failed: its collector may be down, and the log of the node says more", true
 	}
 }
 

@@ -90,6 +90,10 @@ func (f finding) apply(s attack.Signal) attack.Signal {
 	for _, p := range f.proposals {
 		s.Proposal = &attack.Proposal{
 			Matches: p.Matches, LimitBitsPerSecond: p.Limit, DeliveredWith: p.With, DeliveredWithout: p.Without, LegitimateShare: p.ServiceShare,
+			Separable: p.Separable,
+		}
+		for _, one := range p.Shares {
+			s.Proposal.Shares = append(s.Proposal.Shares, attack.LimitShare{Prefix: one.Prefix, Share: one.Share})
 		}
 	}
 	s.BitsPerSecond, s.PacketsPerSecond = max(s.BitsPerSecond, f.excess.Bits), max(s.PacketsPerSecond, f.excess.Packets)

@@ -197,7 +197,7 @@ func (r *Refiner) analyse(v *analysis, start time.Time) *job {
 		about.Without = slices.Concat(about.Without, v.distrusted)
 		result, err = v.session.Derive(ctx, about, start)
 		if err == nil && state.Level() < policy.LevelOutcome {
-			result.Proposals = nil
+			result.ProposalsToSignatures()
 		}
 		return err
 	}

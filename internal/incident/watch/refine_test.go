@@ -265,3 +265,18 @@ func TestDetectorsOwnVerdictStands(t *testing.T) {
 		w.want("")
 	})
 }
+
+// A flood from a few sources gets a limit where the cluster takes one. Either way, the policy for clean signatures answers it.
+func TestAFloodFromFewSourcesIsMitigatedAtEveryLevel(t *testing.T) {
+	flood := []sim.Stream{threeSources()}
+	for level := policy.LevelDefence; level <= policy.LevelMax; level++ {
+		run(t, flood, flood, func(w *refining) {
+			if level > w.State().Level() {
+				w.write(&decide.FinalizeRequest{Level: level})
+			}
+			w.report()
+			w.pass(8)
+			w.want("signature", flood...)
+		})
+	}
+}
