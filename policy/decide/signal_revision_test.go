@@ -165,3 +165,14 @@ func TestRuleOnAFullRouterCanBeRevised(t *testing.T) {
 	same(t, "rules", full, w.s.RulesActive())
 	same(t, "two rules for one", policy.Refused, w.decide(w.proposed("0", 600e6, "ipv4 proto tcp", "ipv4 proto gre")).Verdict.Kind)
 }
+
+func TestSmallRevisionIsNotTakenForNoise(t *testing.T) {
+	w := signatureWorld(t, nil)
+	w.decide(w.signed("a", "ipv4 proto tcp len 1000-1500"))
+	narrower := w.signed("a", "ipv4 proto tcp len 1000-1499")
+	w.decide(narrower)
+	w.expectRules("proto tcp len 1000-1500 => discard")
+	narrower.Signal.Revision = "connections need full segments"
+	w.decide(narrower)
+	w.expectRules("proto tcp len 1000-1499 => discard")
+}

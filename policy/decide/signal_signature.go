@@ -161,6 +161,9 @@ func (c *signalCase) reuseSignatures() {
 	if len(c.chosen.signatures) == 0 && !proposedDiscard {
 		return
 	}
+	if c.sig.Revision != "" { // however small the change is, it is no noise
+		return
+	}
 	for m := range c.s.ActiveNear(p.customer.ID, p.cut.Pieces, false) {
 		if m.Policy != p.policy || !targetsWithin(p.targets, m.Targets) || !attack.NearlyCovers(m.AttackMatches(), p.variants) {
 			continue
