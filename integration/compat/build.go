@@ -20,6 +20,7 @@ const (
 	Level2 = "ace80b3"
 	Level3 = "ba5567d7"
 	Level4 = "de3fddbd"
+	Level5 = "df2c70f9"
 )
 
 // written are programs against the packages of those commits.
@@ -78,15 +79,7 @@ func build(ctx context.Context, commit, dir string) error {
 	if err := errors.Join(os.Mkdir(tree, 0o700), os.Mkdir(out, 0o700)); err != nil {
 		return err
 	}
-	archive := filepath.Join(tmp, "tree.tar")
-	top, err := exec.CommandContext(ctx, "go", "list", "-m", "-f", "{{.Dir}}").Output()
-	if err != nil {
-		return fmt.Errorf("cannot find the source: %w", err)
-	}
-	if err := run(ctx, string(top[:len(top)-1]), "git", "-c", "safe.directory=*", "archive", "-o", archive, commit); err != nil {
-		return fmt.Errorf("a shallow clone lacks it, git fetch --unshallow brings it: %w", err)
-	}
-	if err := run(ctx, tree, "tar", "-xf", archive); err != nil {
+	if err := extract(ctx, commit, tree); err != nil {
 		return err
 	}
 	for _, name := range []string{"client", "flowspec"} {
@@ -109,6 +102,19 @@ func build(ctx context.Context, commit, dir string) error {
 		return err
 	}
 	return nil
+}
+
+// extract writes the source of a commit into a directory.
+func extract(ctx context.Context, commit, dir string) error {
+	top, err := exec.CommandContext(ctx, "go", "list", "-m", "-f", "{{.Dir}}").Output()
+	if err != nil {
+		return fmt.Errorf("cannot find the source: %w", err)
+	}
+	archive := filepath.Join(dir, "source.tar")
+	if err := run(ctx, string(top[:len(top)-1]), "git", "-c", "safe.directory=*", "archive", "-o", archive, commit); err != nil {
+		return fmt.Errorf("a shallow clone lacks it, git fetch --unshallow brings it: %w", err)
+	}
+	return errors.Join(run(ctx, dir, "tar", "-xf", archive), os.Remove(archive))
 }
 
 func run(ctx context.Context, in, name string, args ...string) error {

@@ -28,7 +28,7 @@ const patience = 30 * time.Second
 
 // eachCommit runs a test against each commit that stays compatible.
 func eachCommit(t *testing.T, test func(t *testing.T, commit string)) {
-	for _, commit := range []string{Level2, Level3, Level4} {
+	for _, commit := range []string{Level2, Level3, Level4, Level5} {
 		t.Run(commit, func(t *testing.T) { test(t, commit) })
 	}
 }
@@ -305,6 +305,16 @@ var level4Commands = [][]string{
 	{"admin", "cluster", "finalize", "--reason", "nothing to do"},
 }
 
+// level5Commands are those that df2c70f9 added.
+var level5Commands = [][]string{
+	{"operator", "detector", "status"},
+	{"operator", "attack", "show", "M3"},
+	{"operator", "attack", "list", "--since", "1h"},
+	{"operator", "mitigation", "withdraw", "M3", "--legitimate", "--reason", "a resolver"},
+	{"operator", "mitigation", "exception", "list"},
+	{"operator", "mitigation", "exception", "remove", "M3", "--reason", "it was an attack"},
+}
+
 // requests are calls over HTTPS as they were documented: method, path, role or "token", body.
 var requests = [][4]string{
 	{"GET", "/v1/cluster", "operator", ""},
@@ -333,8 +343,11 @@ func drive(t *testing.T, commit, cli, server string) map[string]answer {
 	if commit != Level2 { // they refuse to shorten without --shorten
 		list = slices.DeleteFunc(slices.Concat(commands, level3Commands), func(c []string) bool { return slices.Contains(c, "shorter") })
 	}
-	if commit == Level4 {
+	if commit == Level4 || commit == Level5 {
 		list = append(list, level4Commands...)
+	}
+	if commit == Level5 {
+		list = append(list, level5Commands...)
 	}
 	n := start(t, server, t.TempDir(), "in-process")
 	page, err := os.ReadFile(p.Tutorial)

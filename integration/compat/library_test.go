@@ -3,10 +3,8 @@ package compat
 import (
 	"bytes"
 	"fmt"
-	"go/ast"
 	gobuild "go/build"
 	"go/importer"
-	"go/parser"
 	"go/token"
 	"go/types"
 	"io"
@@ -77,18 +75,7 @@ func exported(t *testing.T, fset *token.FileSet, dir string, imports types.Impor
 	if err != nil {
 		t.Fatal(err)
 	}
-	var files []*ast.File
-	for _, name := range in.GoFiles {
-		f, err := parser.ParseFile(fset, filepath.Join(dir, name), nil, parser.SkipObjectResolution)
-		if err != nil {
-			t.Fatal(err)
-		}
-		files = append(files, f)
-	}
-	pkg, err := (&types.Config{Importer: imports, IgnoreFuncBodies: true}).Check(in.Name, fset, files, nil)
-	if err != nil {
-		t.Fatal(err)
-	}
+	pkg := checkDeclarations(t, fset, listedPackage{ImportPath: in.Name, Dir: dir, GoFiles: in.GoFiles}, imports)
 	var out []string
 	add := func(o types.Object, of string) {
 		if o.Exported() {

@@ -1,0 +1,123 @@
+package compat
+
+import (
+	"go/types"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/google/go-cmp/cmp"
+	"golang.org/x/exp/apidiff"
+)
+
+// TestExportedAPI: every package of df2c70f9 that another module can import keeps its exported API.
+func TestExportedAPI(t *testing.T) {
+	// The meaning of these constants is "the newest", so their values grow.
+	growing := []string{"./policy.LevelMax: value changed", "./controller.LevelMax: value changed"}
+	old := loadModule(t, sourceOf(t, Level5))
+	for _, change := range breakingChanges(old, loadModule(t, "../..")) {
+		if !slices.ContainsFunc(growing, func(start string) bool { return strings.HasPrefix(change, start) }) {
+			t.Error(change)
+		}
+	}
+}
+
+// TestMovedNames: the upgrade notes name each declaration and package that de3fddbd exported and that could not stay in its place.
+//
+//suite:slow
+func TestMovedNames(t *testing.T) {
+	const notes = "../../docs/reference/go-packages.md"
+	text, err := os.ReadFile(notes)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, change := range breakingChanges(loadModule(t, sourceOf(t, Level4)), loadModule(t, "../..")) {
+		subject, removed := strings.CutSuffix(change, ": removed")
+		name := subject[strings.LastIndex(subject, ".")+1:]
+		if path, isPackage := strings.CutPrefix(subject, "package "+modulePath+"/"); isPackage {
+			name = path
+		}
+		if removed && !strings.Contains(string(text), name+"`") {
+			t.Errorf("%s, and %s does not say where it is now", change, notes)
+		}
+	}
+}
+
+func TestBreakingChanges(t *testing.T) {
+	module := func(files map[string]string) *apidiff.Module {
+		dir := t.TempDir()
+		files["go.mod"] = "module " + modulePath + "\ngo 1.24"
+		for name, text := range files {
+			file := filepath.Join(dir, name)
+			if err := os.MkdirAll(filepath.Dir(file), 0o700); err != nil {
+				t.Fatal(err)
+			}
+			if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
+				t.Fatal(err)
+			}
+		}
+		return loadModule(t, dir)
+	}
+	old := module(map[string]string{
+		"internal/store/store.go": "package store; type Store struct{}",
+		"gone/gone.go":            "package gone",
+		"api/api.go": `package api; import "` + modulePath + `/internal/store"
+			type Deps struct{ Store *store.Store; Name string }
+			func (*Deps) Use(store.Store) {}
+			func (*Deps) Close() {}
+			func Open() *store.Store { return nil }
+			func Limit(int) {}`,
+	})
+	now := module(map[string]string{"api/api.go": "package api; type Deps struct{ Added int }; func Limit(uint) {}"})
+	want := []string{
+		"./api.(*Deps).Close: removed",
+		"./api.Deps.Name: removed",
+		"./api.Limit: changed from func(int) to func(uint)",
+		"package " + modulePath + "/gone: removed",
+	}
+	if diff := cmp.Diff(want, breakingChanges(old, now)); diff != "" {
+		t.Errorf("changes (-want +got):\n%s", diff)
+	}
+}
+
+// breakingChanges returns apidiff's incompatible changes, except those of declarations that need an internal type. No other
+// module could use these.
+func breakingChanges(old, now *apidiff.Module) []string {
+	exempt := map[string]bool{}
+	for _, pkg := range old.Packages {
+		for name, typ := range declarations(pkg) {
+			exempt["."+strings.TrimPrefix(pkg.Path(), modulePath)+"."+name] = isInternal(typ.String())
+		}
+	}
+	withoutPointer := strings.NewReplacer("(*", "", ")", "")
+	var out []string
+	for _, change := range apidiff.ModuleChanges(old, now).Changes {
+		subject, _, _ := strings.Cut(change.Message, ": ")
+		if !change.Compatible && !exempt[withoutPointer.Replace(subject)] {
+			out = append(out, change.Message)
+		}
+	}
+	return out
+}
+
+// declarations returns the types of a package's names, and of their fields and methods as "Type.Name".
+func declarations(pkg *types.Package) map[string]types.Type {
+	out := map[string]types.Type{}
+	for _, name := range pkg.Scope().Names() {
+		typ := pkg.Scope().Lookup(name).Type()
+		out[name] = typ
+		for _, receiver := range []types.Type{typ, types.NewPointer(typ)} {
+			for method := range types.NewMethodSet(receiver).Methods() {
+				out[name+"."+method.Obj().Name()] = method.Type()
+			}
+		}
+		if s, ok := typ.Underlying().(*types.Struct); ok {
+			for field := range s.Fields() {
+				out[name+"."+field.Name()] = field.Type()
+			}
+		}
+	}
+	return out
+}
