@@ -172,11 +172,15 @@ fmt: $(GENERATORS) $(TOOLS)/golangci-lint ## format Go (gofumpt) and .proto file
 	$(TOOLS)/buf format -w
 
 .PHONY: lint
-lint: lint-go lint-proto lint-drift lint-mod lint-licences ## linters, formats, generated code, go.mod, licences
+lint: lint-go lint-shell lint-proto lint-drift lint-mod lint-licences ## linters, formats, generated code, go.mod, licences
 
 .PHONY: lint-go
 lint-go: $(TOOLS)/golangci-lint
 	$(TOOLS)/golangci-lint run ./...
+
+.PHONY: lint-shell
+lint-shell:
+	git grep -lzIE '^#!.*\b(ba)?sh\b' -- ':!*.go' ':!*.md' ':!*/testdata/*' | xargs -0 shellcheck
 
 .PHONY: lint-proto
 lint-proto: $(TOOLS)/buf
