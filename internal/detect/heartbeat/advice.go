@@ -17,7 +17,7 @@ func advice(e collector.ExporterStatus, counts detect.ExporterStatus, f faults) 
 	var out []string
 	add := func(format string, args ...any) { out = append(out, fmt.Sprintf(format, args...)) }
 	if f.noTemplate {
-		add("Its records are dropped for lack of their template; have it send templates every 30 s.")
+		add("Its records are dropped for lack of their template; have it send templates at least once a minute.")
 	}
 	if f.onlyOutbound {
 		add("Only traffic from customers is sampled; sample ingress on the transit and peering interfaces.")
@@ -44,7 +44,7 @@ func advice(e collector.ExporterStatus, counts detect.ExporterStatus, f faults) 
 		add("It samples whole flows, which makes rates unreliable; sample packets.")
 	}
 	if timeout := max(e.ActiveTimeout, e.LongestFlow); timeout > slowTimeout {
-		add("Long flows are exported after %s; set the active timeout to 10 s.", timeout.Round(time.Second))
+		add("Long flows are exported after %s; set the active timeout to 10 s, or the router's minimum (Huawei 15 s, SR OS 30 s).", timeout.Round(time.Second))
 	}
 	if e.Missing != 0 {
 		add("Export %s, for narrower rules.", e.Missing)
