@@ -46,3 +46,11 @@ func TestLimitIsSharedByTraffic(t *testing.T) {
 		t.Errorf("got %+v, want nearly all for the piece with the traffic", p)
 	}
 }
+
+func TestFewAmplifiersAreNoTransfer(t *testing.T) {
+	in := input(0, stream{PPS: 350e3, Protocol: udp, From: values{{123}}, Size: values{{468}}, Crowd: 20, Sources: 3, Flows: 3})
+	in.Health = signature.Healthy
+	if r := signature.Derive(in); r.Verdict != signature.Inseparable || len(r.Proposals) != 1 {
+		t.Errorf("got %+v, want a limit", r)
+	}
+}

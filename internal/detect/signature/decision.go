@@ -43,9 +43,10 @@ type strain struct {
 	offered float64 // the load as sampled
 	proven  float64 // its lower confidence bound
 	// demand is the new traffic plus the usual one. TCP yields to a flood, so the offered load hides how much is missing.
-	demand float64
-	health Health
-	novel  bool // the traffic is unlike every known service
+	demand  float64
+	health  Health
+	novel   bool // the traffic is unlike every known service
+	suspect bool // it has the shape of an attack, such as the answers of an amplifier
 }
 
 // harms reports whether new traffic needs a rule. The more its senders resemble legitimate ones, the more evidence that takes.
@@ -55,7 +56,7 @@ func harms(who Senders, s strain) bool {
 		return true
 	case s.offered < NearlyFull:
 		return false
-	case who == Flowless:
+	case who == Flowless || s.suspect:
 		return s.demand > 1
 	case who == FewNetworks:
 		// Such a load, if real, makes the usual traffic collapse. A mere fall means that the capacity is stated too low.

@@ -35,6 +35,7 @@ type traits struct {
 	familiar  bool // most of it comes from a few networks that the baseline knows
 	requested bool // outbound samples show that the targets ask for it
 	novel     bool // a box separates it from the baseline
+	suspect   bool // it has a shape that no transfer has, but too few sources to count as unwanted
 	bulk      bool // its packets are large
 	tcp       bool
 }
@@ -82,6 +83,7 @@ func (d *derivation) traitsOf(points []*point) traits {
 	}
 	t.recurring = pairs < mostFlows*LowerBound(flowPairs, flowPairs*unseen)
 	t.familiar = !distributed && share(points, func(p *point) bool { return known[p.network(22, 48)] }) > 0.5
+	t.suspect = !t.requested && share(points, func(p *point) bool { return Suspect(&p.Sample) }) > mostly
 	t.bulk = t.excess.Bits > 8*bulkLength*t.excess.Packets
 	t.tcp = share(points, func(p *point) bool { return p.Protocol == protoTCP }) > 0.5
 	return t
