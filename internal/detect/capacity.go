@@ -103,19 +103,39 @@ func (a *analysis) measureHarm() {
 	if s.outgrown() {
 		a.contradiction = contradiction{signature.CapacityTooLow, s.carried}
 	}
-	if !usual.fallen || s.circuit.full() {
+	if usual.fallen && !s.circuit.full() {
+		a.narrowLine()
+	}
+}
+
+// narrowLine lowers the estimate of the line's capacity if the usual traffic has collapsed, or has not returned under a rate limit.
+func (a *analysis) narrowLine() {
+	s := a.site
+	e := s.episode
+	line := s.measuredLine()
+	// A crowd's bursts disturb the usual traffic even under the right limit, and it must keep all the free capacity.
+	mayBeCrowd := func(attack *incident) bool {
+		p := attack.parts[limitPart]
+		if p == nil || p.Result.Senders == signature.Flowless || line.Utilization(p.matched) > signature.UnconfirmedMargin {
+			return false
+		}
+		limited := a.matchedBy(attack, p)
+		all := len(limited)
+		return 2*len(slices.DeleteFunc(limited, (*sample).responsive)) < all
+	}
+	if slices.ContainsFunc(s.attacks, mayBeCrowd) {
 		return
 	}
 	settled := s.settledFor()
 	if s.limited() { // the line stays nearly full, so senders take longer to recover
 		settled -= settleTime
 	}
-	usual = a.trend(settled, e.reference.mice())
+	usual := a.trend(settled, e.reference.mice())
 	notBack := s.limited() && usual.fallen && settled >= filterDelay
 	if !usual.collapsed() && !notBack {
 		return
 	}
-	narrower := narrowerCapacity(cmp.Or(e.capacity, capacity), load.Wire(), e.reference.load.Wire(), usual.left)
+	narrower := narrowerCapacity(line.Capacity.Bits, e.load.passing.Wire(), e.reference.load.Wire(), usual.left)
 	if narrower == 0 || narrower == e.capacity {
 		return
 	}

@@ -416,3 +416,16 @@ func TestUsualTrafficDisprovesTheCapacity(t *testing.T) {
 		t.Errorf("got %+v", r)
 	}
 }
+
+func TestCrowdKeepsTheFreeCapacity(t *testing.T) {
+	uploads := downloads()
+	uploads.From = nil
+	uploads.To = sim.Values{{8443}}
+	uploads.Crowd = 14
+	uploads.PPS = 140e3
+	l := newLoop(t, 1e9)
+	l.run(15, uploads)
+	l.stalled = func() bool { return true }
+	l.run(60, uploads)
+	l.wantLimit(t, uploads)
+}

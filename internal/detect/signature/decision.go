@@ -11,8 +11,8 @@ const (
 	CrowdMargin = 1.1
 	// TransferMargin is more than parallel transfers offer to a full line. With Linux, 32 BBR streams reached 1.3.
 	TransferMargin = 1.4
-	// unconfirmedMargin is the load that needs no measured harm. Transfers stay below it even if half the true capacity is stated.
-	unconfirmedMargin = 2.6
+	// UnconfirmedMargin is the load that needs no measured harm. Transfers stay below it even if half the true capacity is stated.
+	UnconfirmedMargin = 2.6
 )
 
 // Senders classifies the sources of traffic by their behavior.
@@ -52,7 +52,7 @@ type strain struct {
 // harms reports whether new traffic needs a rule. The more its senders resemble legitimate ones, the more evidence that takes.
 func harms(who Senders, s strain) bool {
 	switch {
-	case s.proven > unconfirmedMargin:
+	case s.proven > UnconfirmedMargin:
 		return true
 	case s.offered < NearlyFull:
 		return false
@@ -64,7 +64,7 @@ func harms(who Senders, s strain) bool {
 		return confirmed && s.proven > TransferMargin
 	}
 	sudden := s.health == Pending && s.proven > TransferMargin
-	unlikeACrowd := sudden || s.offered > unconfirmedMargin || (s.health <= Pending && s.novel)
+	unlikeACrowd := sudden || s.offered > UnconfirmedMargin || (s.health <= Pending && s.novel)
 	confirmed := s.health >= Impaired || unlikeACrowd
 	return confirmed && s.demand > CrowdMargin
 }

@@ -244,7 +244,7 @@ func (r *planner) options(s search) []option {
 // sourceOptions returns the options that tell a flood from a service by its sources.
 func (r *planner) sourceOptions(s search) []option {
 	// Each source gets an equal part of a limit, so a crowd could not use all of it.
-	mayBeCrowd := !r.mayDiscard && r.unrelieved*unconfirmedMargin > 1
+	mayBeCrowd := !r.mayDiscard && r.unrelieved*UnconfirmedMargin > 1
 	if mayBeCrowd || !s.usable(flowspec.SourcePrefix) {
 		return nil
 	}
