@@ -1,0 +1,206 @@
+package compat
+
+import (
+	"bytes"
+	"fmt"
+	"math/rand/v2"
+	"net"
+	"net/netip"
+	"os/exec"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/internal/lab/sim"
+)
+
+// harmfulFlood overloads a line of 1 Gbit/s, whether or not the inventory states that capacity.
+type harmfulFlood struct {
+	name     string
+	host     byte
+	capacity string
+	stream   sim.Stream
+}
+
+const (
+	serverHost = 10
+	idleHost   = 101
+	// upgradeStages are the old build, the upgraded one, and the finalized one. Each has victims of its own.
+	upgradeStages = 3
+)
+
+func harmfulFloods() []harmfulFlood {
+	spoofed := sim.Stream{PPS: 400e3, Protocol: 17, Size: sim.Values{{100, 1400}}}
+	oneLength := sim.Stream{PPS: 300e3, Protocol: 17, Size: sim.Values{{1100}}}
+	gre := sim.Stream{PPS: 300e3, Protocol: 47, Size: sim.Values{{1000}}, Sources: 300}
+	syn := sim.Stream{PPS: 1.6e6, Protocol: 6, To: sim.Values{{443}}, Size: sim.Values{{40}}, Flags: sim.Values{{2}}}
+	return []harmfulFlood{
+		{"UDP to an idle address", idleHost, "1Gbps", spoofed},
+		{"GRE to an idle address", idleHost, "1Gbps", gre},
+		{"UDP to a server", serverHost, "1Gbps", oneLength},
+		{"GRE to a server", serverHost, "1Gbps", gre},
+		{"SYNs to a server", serverHost, "1Gbps", syn},
+		{"a reflection", serverHost, "1Gbps", sim.Reflection()},
+		{"UDP to a server without a capacity", serverHost, "", oneLength},
+		{"UDP to an idle address without a capacity", idleHost, "", spoofed},
+	}
+}
+
+func victim(stage, flood int, host byte) netip.Prefix {
+	return netip.PrefixFrom(netip.AddrFrom4([4]byte{10, byte(stage), byte(flood), host}), 32)
+}
+
+// TestUpgradeKeepsProtection: with the default policies that an earlier build stored, each harmful flood that it mitigated is also
+// mitigated after the upgrade, before and after cluster finalize.
+//
+//suite:slow
+func TestUpgradeKeepsProtection(t *testing.T) {
+	const (
+		learning = 20 * time.Second // twice the collector's setting, so that no sample is still pending
+		// inventoryDelay is more than the time in which a collector hears of the cluster's level.
+		inventoryDelay = 12 * time.Second
+	)
+	now := present(t)
+	for _, commit := range []string{Level4, Level5} {
+		t.Run(commit, func(t *testing.T) {
+			old := programs(t, commit).Tidegate
+			n := start(t, old, t.TempDir(), "in-process")
+			n.write("inventory.yaml", append(victimInventory(t), n.must(old, "admin", "policy defaults")...))
+			n.must(old, "admin", "apply -f inventory.yaml")
+			c := n.collect(old)
+			c.export(learning, 0, nil)
+			before := c.mitigated(n, 0)
+			t.Logf("%s mitigates %q", commit, before)
+			if len(before) < len(harmfulFloods())/2 {
+				t.Fatal("that is too few to compare with")
+			}
+			c.stop()
+			n.stop()
+
+			n = start(t, now, n.dir, "in-process")
+			c = n.collect(now)
+			compare := func(stage int, when string) {
+				c.export(inventoryDelay, stage, nil)
+				after := c.mitigated(n, stage)
+				for _, name := range before {
+					if !slices.Contains(after, name) {
+						t.Errorf("%s, %s gets no rule", when, name)
+					}
+				}
+			}
+			compare(1, "before finalize")
+			n.must(now, "admin", "cluster finalize --reason upgraded")
+			compare(2, "after finalize")
+		})
+	}
+}
+
+// victimInventory has a router that never answers, and a customer for each stage and flood.
+func victimInventory(t *testing.T) []byte {
+	t.Helper()
+	_, port, _ := strings.Cut(freePort(t), ":")
+	out := fmt.Appendf(nil, "{kind: Router, name: edge1, address: 127.0.0.11, port: %s, asn: 65010, group: edge, "+
+		"validation: disabled-by-import-policy, profile: bird, max_prefix: 3000}\n---\n", port)
+	for stage := range upgradeStages {
+		for i, f := range harmfulFloods() {
+			out = fmt.Appendf(out, "{kind: Customer, id: c%d-%d, official: [%s/24], capacity: %q}\n---\n", stage, i, victim(stage, i, 0).Addr(), f.capacity)
+		}
+	}
+	return out
+}
+
+// detectingCollector is a process of tidegate flows --detect, and the sFlow agent that feeds it.
+type detectingCollector struct {
+	stop    func()
+	program string
+	agent   net.Conn
+	random  *rand.Rand
+}
+
+func (n *node) collect(program string) *detectingCollector {
+	n.t.Helper()
+	n.write("detect.yaml", []byte("learn: 10s\n"))
+	address := freePort(n.t)
+	process := &node{t: n.t, cmd: exec.Command(program, "flows", "--detect", "--detect-config", "detect.yaml", "--data", "flows",
+		"--listen", address, "--from", "127.0.0.1", "--answer", address, "--server", n.api, "--tls-dir", "data/pki/detector")}
+	var log bytes.Buffer
+	process.cmd.Dir = n.dir
+	process.cmd.Stderr = &log
+	if err := process.cmd.Start(); err != nil {
+		n.t.Fatal(err)
+	}
+	n.t.Cleanup(func() {
+		process.stop()
+		if n.t.Failed() {
+			n.t.Logf("%s flows:\n%s", program, log.String())
+		}
+	})
+	agent, err := net.Dial("udp", address)
+	if err != nil {
+		n.t.Fatal(err)
+	}
+	n.t.Cleanup(func() { _ = agent.Close() })
+	return &detectingCollector{stop: process.stop, program: program, agent: agent, random: rand.New(rand.NewPCG(1, 1))}
+}
+
+// export sends samples for some time: of all customers' web traffic, and of floods to the victims of one stage.
+func (c *detectingCollector) export(duration time.Duration, stage int, floods []harmfulFlood) {
+	const step = 100 * time.Millisecond
+	web := sim.Stream{PPS: 40e3, Protocol: 6, To: sim.Values{{443}}, Size: sim.Values{{52, 900}}, Flags: sim.Values{{16}}, Sources: 3000}
+	began := time.Now()
+	for sent := step; sent <= duration; sent += step {
+		time.Sleep(time.Until(began.Add(sent)))
+		for i := range harmfulFloods() {
+			for s := range upgradeStages {
+				c.send(victim(s, i, serverHost), web, step)
+			}
+		}
+		for i, f := range floods {
+			c.send(victim(stage, i, f.host), f.stream, step)
+		}
+	}
+}
+
+func (c *detectingCollector) send(target netip.Prefix, stream sim.Stream, span time.Duration) {
+	const (
+		samplingRate    = 2000
+		ethernetHeader  = 14
+		samplesPerBatch = 10 // they fit one unfragmented datagram
+	)
+	for records := range slices.Chunk(sim.Sample(c.random, target, samplingRate, span.Seconds(), stream), samplesPerBatch) {
+		datagram := sim.SFlow{Agent: netip.MustParseAddr("127.0.0.1")}
+		for _, r := range records {
+			f := sim.Flow{
+				Source: r.Source, Destination: r.Destination, Protocol: r.Protocol, TCPFlags: r.TCPFlags,
+				SourcePort: r.SourcePort, DestinationPort: r.DestinationPort,
+			}
+			length := ethernetHeader + int(r.Bytes)
+			header := sim.Frame(f, length-len(sim.Frame(f, 0)))
+			datagram.Samples = append(datagram.Samples, sim.FlowSample{Rate: samplingRate, Input: 1, Header: header, Length: length})
+		}
+		_, _ = c.agent.Write(datagram.Bytes()) // it fails while the collector starts
+	}
+}
+
+// mitigated floods the victims of a stage, and returns the names of the floods that rules match by then.
+func (c *detectingCollector) mitigated(n *node, stage int) (names []string) {
+	n.t.Helper()
+	const flooding = 20 * time.Second
+	c.export(flooding, stage, harmfulFloods())
+	var matches []flowspec.Match
+	for _, r := range read[struct{ Rules []struct{ Rule string } }](n, c.program, "rules").Rules {
+		rule, err := flowspec.ParseRule(r.Rule)
+		if err != nil {
+			n.t.Fatal(err)
+		}
+		matches = append(matches, rule.Match)
+	}
+	for i, f := range harmfulFloods() {
+		if f.stream.Matched(victim(stage, i, f.host), matches) >= 0.9 {
+			names = append(names, f.name)
+		}
+	}
+	return names
+}
