@@ -1,6 +1,7 @@
 package decide
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"time"
@@ -85,13 +86,35 @@ func (c *signalCase) exceptionHolds(x *policy.Exception) bool {
 	if c.e.At.Before(x.From) || slices.Contains(c.sig.ExceededExceptions, x.ID()) {
 		return false
 	}
-	tooManyBits := x.Bounds.BitsPerSecond > 0 && c.sig.BitsPerSecond > x.Bounds.BitsPerSecond
-	tooManyPackets := x.Bounds.PacketsPerSecond > 0 && c.sig.PacketsPerSecond > x.Bounds.PacketsPerSecond
-	if !tooManyBits && !tooManyPackets {
-		return true
+	share := exceptedShare(x, c.sig)
+	tooManyBits := x.Bounds.BitsPerSecond > 0 && share*c.sig.BitsPerSecond > x.Bounds.BitsPerSecond
+	tooManyPackets := x.Bounds.PacketsPerSecond > 0 && share*c.sig.PacketsPerSecond > x.Bounds.PacketsPerSecond
+	return !tooManyBits && !tooManyPackets
+}
+
+// exceptedShare is how much of a signal's rate is traffic of the exception. A flood on other ports says nothing about that traffic, and
+// one on several addresses counts as evenly spread.
+func exceptedShare(x *policy.Exception, sig *attack.Signal) float64 {
+	targets := space.Outermost(sig.Targets)
+	ofTargets := space.SizeOf(space.Intersect(targets, x.Withdrawal.Targets)) / space.SizeOf(targets)
+	if ofTargets == 0 || (len(sig.Signatures) == 0 && sig.Proposal == nil) {
+		return ofTargets
 	}
-	// The rate of an attack that also hits other hosts says nothing about the excepted ones.
-	return !targetsWithin(space.Outermost(c.sig.Targets), x.Withdrawal.Targets)
+	fromAnywhere := slices.Clone(x.Withdrawal.Matches) // signatures rarely name the senders
+	for i, m := range fromAnywhere {
+		fromAnywhere[i].Components = slices.DeleteFunc(slices.Clone(m.Components), func(c flowspec.Component) bool { return c.Type == flowspec.SourcePrefix })
+	}
+	inside := func(m flowspec.Match) bool { return attack.NearlyCovers(fromAnywhere, []flowspec.Match{m}) }
+	if sig.Proposal != nil && slices.ContainsFunc(sig.Proposal.Matches, inside) {
+		return ofTargets
+	}
+	ofMatches := 0.0
+	for _, g := range sig.Signatures {
+		if inside(g.Match) {
+			ofMatches += cmp.Or(g.AttackShare, 1)
+		}
+	}
+	return ofTargets * min(ofMatches, 1)
 }
 
 // exceptionApplies reports whether the exception is about some of the signal's targets, and these still belong to its customer.

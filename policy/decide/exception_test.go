@@ -118,6 +118,7 @@ func TestExceptionBounds(t *testing.T) {
 			next := w.signed("b", survey)
 			next.Signal.BitsPerSecond = bounds.BitsPerSecond
 			next.Signal.PacketsPerSecond = bounds.PacketsPerSecond
+			next.Signal.Signatures[0].AttackShare = 1
 			row.change(&next.Signal)
 			same(t, "reason", row.want, w.decide(next).Verdict.Reason.Code)
 		})
@@ -185,4 +186,26 @@ func TestExceptionLeavesEarlierStatesAlone(t *testing.T) {
 	before := w.s
 	w.must(policy.Merged, reason.Excepted, plannedTransfer(w.now))
 	same(t, "exceptions of the earlier state", 1, len(slices.Collect(before.Exceptions(w.now))))
+}
+
+func TestExceptionBoundsCountOnlyItsOwnTraffic(t *testing.T) {
+	for _, row := range []struct {
+		name, target, match string
+		discarded           bool
+	}{
+		{"a flood on other ports", "198.51.100.7/32", "ipv4 proto udp len 900", false},
+		{"a flood on its port, and on a neighbour", "198.51.100.6/31", survey, true},
+		{"a thin carpet", "198.51.100.0/24", survey, false},
+	} {
+		t.Run(row.name, func(t *testing.T) {
+			w := signatureWorld(t, nil)
+			w.must(policy.Mitigated, reason.Mitigated, w.signed("a", survey))
+			w.must(policy.Ended, reason.Withdrawn, &decide.WithdrawRequest{ID: 1, LegitimateFor: time.Hour, Bounds: policy.ExceptionBounds{BitsPerSecond: 1e9}})
+			flood := w.signed("b", row.match)
+			flood.Signal.Targets = pfxs(row.target)
+			flood.Signal.BitsPerSecond = 80e9
+			w.must(policy.Mitigated, reason.Mitigated, flood)
+			same(t, "the survey is discarded", row.discarded, w.firstRule("dst 198.51.100.7/32 proto udp sport 53 len 900") != nil)
+		})
+	}
 }
