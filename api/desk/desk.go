@@ -23,6 +23,7 @@ import (
 
 	"github.com/tidegate/tidegate/api/auth"
 	"github.com/tidegate/tidegate/api/desk/signin"
+	"github.com/tidegate/tidegate/internal/report"
 )
 
 // Limits of what a browser may send and hold.
@@ -93,6 +94,8 @@ func New(cfg Config, deps Deps) (*Desk, error) {
 	d.mux.HandleFunc("GET /live", d.serveLive)
 	d.mux.HandleFunc("GET /attacks/{id}/report", d.serveReport)
 	d.mux.HandleFunc("GET /report", d.serveReport)
+	d.mux.Handle("GET /incidents/{id}/evidence.csv", d.serveEvidence(report.CSV))
+	d.mux.Handle("GET /incidents/{id}/evidence.json", d.serveEvidence(report.JSON))
 	d.mux.HandleFunc("GET /drills/{name}", d.serveDrill)
 	for _, p := range append(allPages(), drillsPage(cfg.Drills)) {
 		if err := p.parse(); err != nil {

@@ -10,46 +10,11 @@ import (
 	"time"
 
 	"github.com/tidegate/tidegate/api/desk/signin"
-	"github.com/tidegate/tidegate/bgp/flowspec/spelling"
-	"github.com/tidegate/tidegate/internal/report"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 // ownStyle is the policy of documents that bring their own style sheet, and do nothing else.
 const ownStyle = "default-src 'none'; style-src 'unsafe-inline'; img-src data:; sandbox; frame-ancestors 'none'"
-
-// serveReport answers with the report of a mitigation, or of all in ?days=, which needs no other file and can be kept: ?customer= is the
-// version for them.
-func (d *Desk) serveReport(w http.ResponseWriter, r *http.Request) {
-	u, ok := d.known(w, r)
-	if !ok {
-		return
-	}
-	q := report.Question{Customer: r.URL.Query().Get("customer")}
-	if id := r.PathValue("id"); id != "" {
-		q.IDs = []string{id}
-	} else {
-		days, err := spelling.Whole(r.URL.Query().Get("days"), 1, 366)
-		if err != nil {
-			d.fail(w, r, u, errNotFound)
-			return
-		}
-		q.Since = time.Now().AddDate(0, 0, -days)
-	}
-	api, err := d.conns.of(u)
-	var doc *report.Report
-	if err == nil {
-		from := report.API{Mitigations: api.Mitigations, Inventory: api.Inventory, Cluster: api.Cluster, Audit: api.Audit, Traffic: api.Traffic, Links: api.Links}
-		doc, err = report.Collect(r.Context(), from, q, time.Now())
-	}
-	if err != nil {
-		d.fail(w, r, u, err)
-		return
-	}
-	w.Header().Set("Content-Security-Policy", ownStyle)
-	w.Header().Set("Content-Type", "text/html; charset=utf-8")
-	_ = doc.Write(w, report.HTML) // who went away does not read
-}
 
 // known returns who asks, or sends them to sign in.
 func (d *Desk) known(w http.ResponseWriter, r *http.Request) (signin.User, bool) {

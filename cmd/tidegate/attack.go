@@ -12,7 +12,7 @@ import (
 )
 
 func (a *app) attackCommand() *cobra.Command {
-	return a.group("attack", "list and show the attacks that detectors report", "", a.attackList(), a.attackShow(), a.attackMark())
+	return a.group("attack", "list and show the attacks that detectors report", "", a.attackList(), a.attackShow(), a.attackMark(), a.attackEvidence())
 }
 
 func (a *app) attackList() *cobra.Command {

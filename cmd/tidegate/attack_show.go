@@ -27,13 +27,7 @@ incident on a timeline; -o wide adds the reasons.`
 
 func (a *app) attackShow() *cobra.Command {
 	var at, format string
-	atMostOne := func(cmd *cobra.Command, args []string) error {
-		if len(args) == 0 {
-			return nil
-		}
-		return exactly("TARGET|ID")(cmd, args)
-	}
-	c := a.readCommand("show [TARGET|ID]", "show an attack's traffic, sources and effect", attackShowLong, atMostOne,
+	c := a.readCommand("show [TARGET|ID]", "show an attack's traffic, sources and effect", attackShowLong, optional("TARGET|ID"),
 		func(ctx context.Context, c *client.Client, p *output.Printer, args []string) error {
 			if err := checkListFormat(format); err != nil {
 				return err

@@ -2,9 +2,11 @@ package main
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"os"
 	"path/filepath"
 	"strings"
@@ -16,55 +18,94 @@ import (
 	"github.com/tidegate/tidegate/internal/report"
 )
 
-func (a *app) reportCommand() *cobra.Command {
-	var since, customer, format, file string
-	c := a.readCommand("report [ID...]", "write what happened, why and who decided, as a document",
-		`The report opens with a summary. For each mitigation it has the peak and the effect, the timeline, the rules and the hashes of the audit
-records. With --customer it is the version for that customer: it names nobody else. With --since it also has the attacks of the last
-7 days that got no rule. CSV has one row for each.
+const reportLong = `A report on a period opens with an overview of one page: incidents by customer and
+vector, peaks, time to mitigate, false alarms and a chart. The list of incidents
+and the details of recent mitigations follow. With --customer it is the version for
+that customer, which names nobody else. A time without a zone is local.
 
-  tidegate report M17 -f m17.html
-  tidegate report --since 24h -f all.csv
-  tidegate report --since 2026-12-01 --customer uni-a -f uni-a.html`,
+CSV has a row for each recent mitigation, and for each attack that got no rule.
+With --overview it has a row for each incident, as far back as the history goes.
+
+  tidegate report --since 2026-11-01 --until 2026-12-01 --overview -f november.html
+  tidegate report --since 365d --overview -f year.csv
+  tidegate report --since 30d --customer uni-a -f uni-a.html
+  tidegate report M17 -f m17.html`
+
+func (a *app) reportCommand() *cobra.Command {
+	var since, until, format, file string
+	var q report.Question
+	c := a.readCommand("report [ID...]", "write what happened, why and who decided, as a document", reportLong,
 		cobra.ArbitraryArgs, func(ctx context.Context, c *client.Client, _ *output.Printer, ids []string) error {
-			if len(ids) == 0 && since == "" {
-				return &client.UsageError{Text: "name mitigations, such as M17, or a time with --since, such as 24h"}
-			}
-			from, err := a.since(since)
-			if err != nil && since != "" {
+			q.IDs = ids
+			if err := a.setReportPeriod(&q, since, until); err != nil {
 				return err
 			}
 			form, err := reportFormat(format, file)
 			if err != nil {
 				return err
 			}
-			api := report.API{Mitigations: c.Mitigations, Inventory: c.InventoryServiceClient, Cluster: c.Cluster, Audit: c.Audit, Traffic: c.Traffic, Links: c.Links}
-			r, err := report.Collect(ctx, api, report.Question{IDs: ids, Since: from, Customer: customer}, a.now())
+			api := report.API{
+				Incidents:   c.Incidents,
+				Mitigations: c.Mitigations, Inventory: c.InventoryServiceClient, Cluster: c.Cluster, Audit: c.Audit, Traffic: c.Traffic, Links: c.Links,
+			}
+			r, err := report.Collect(ctx, api, q, a.now())
 			if e, ok := errors.AsType[*report.NotOfError](err); ok {
 				return &client.UsageError{Text: e.Error()}
 			}
 			if err != nil {
 				return err
 			}
-			if file == "" {
-				return r.Write(a.stdout, form)
+			if r.Overview != nil {
+				for _, missing := range r.Overview.Missing {
+					a.notice("warning: the report is incomplete: " + missing)
+				}
 			}
-			var b bytes.Buffer
-			if err := r.Write(&b, form); err != nil {
-				return err
-			}
-			if err := os.WriteFile(file, b.Bytes(), 0o600); err != nil {
-				return fmt.Errorf("cannot write report: %w", err)
-			}
-			return nil
+			return a.writeDocument(file, form, r.Write)
 		})
 	f := c.Flags()
-	f.StringVar(&since, "since", "", "all mitigations of this time, e.g. 24h, or since then, e.g. 2026-12-21T04:03:42Z")
-	f.StringVar(&customer, "customer", "", "the version for this customer, with its mitigations only")
+	f.StringVar(&since, "since", "", "the start of the period: how long ago, e.g. 24h, or a time, e.g. 2026-12-21T04:03:42Z")
+	f.StringVar(&until, "until", "", "the end of the period, which is not part of it (default: now)")
+	f.BoolVar(&q.OverviewOnly, "overview", false, "only the overview of the period; as CSV, its incidents")
+	f.StringVar(&q.Customer, "customer", "", "the version for this customer, with its mitigations only")
 	f.StringVar(&format, "format", "", "html, markdown, csv or json (default: as the file's name ends, else markdown)")
 	f.StringVarP(&file, "file", "f", "", "write to this file (default: standard output)")
-	selects(c, "customer", "since")
+	selects(c, "customer", "since", "until")
 	return c
+}
+
+func (a *app) setReportPeriod(q *report.Question, since, until string) (err error) {
+	switch {
+	case len(q.IDs) == 0 && since == "":
+		return &client.UsageError{Text: "name mitigations, such as M17, or a time with --since, such as 24h"}
+	case len(q.IDs) > 0 && (until != "" || q.OverviewOnly):
+		return &client.UsageError{Text: "--until and --overview are for a period: leave out the mitigations, and give --since"}
+	case since == "":
+		return nil
+	}
+	q.Since, err = a.since(since)
+	if err != nil || until == "" {
+		return err
+	}
+	q.Until, err = a.since(until)
+	if err != nil || !cmp.Or(q.Until, a.now()).After(q.Since) {
+		return &client.UsageError{Text: fmt.Sprintf("--until %q is not a time after --since; write one such as 2026-12-01", until)}
+	}
+	return nil
+}
+
+// writeDocument writes to standard output, or to a file that only its owner can read.
+func (a *app) writeDocument(file string, form report.Format, write func(io.Writer, report.Format) error) error {
+	if file == "" {
+		return write(a.stdout, form)
+	}
+	var b bytes.Buffer
+	if err := write(&b, form); err != nil {
+		return err
+	}
+	if err := os.WriteFile(file, b.Bytes(), 0o600); err != nil {
+		return fmt.Errorf("cannot write report: %w", err)
+	}
+	return nil
 }
 
 func reportFormat(format, file string) (report.Format, error) {

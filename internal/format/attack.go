@@ -77,5 +77,8 @@ func ExceptionBounds(bits, packets float64, sources uint32) string {
 	if len(bounds) == 0 {
 		return "at any rate"
 	}
+	if sources == 0 {
+		bounds = append(bounds, "any number of sources")
+	}
 	return "up to " + strings.Join(bounds, ", ")
 }

@@ -23,15 +23,22 @@ type API struct {
 	Cluster     pb.ClusterServiceClient
 	Audit       pb.AuditServiceClient
 	Traffic     pb.TrafficServiceClient
-	Links       pb.LinkServiceClient // nil: attacked links are left out
+	Links       pb.LinkServiceClient     // nil: attacked links are left out
+	Incidents   pb.IncidentServiceClient // nil: a period has no overview
 }
 
 // Question says what a report is about.
 type Question struct {
 	IDs      []string  // mitigations
 	Since    time.Time // in place of them: all that were there since then
+	Until    time.Time // and began before then; zero: now
 	Customer string    // id: the version for this customer, of its mitigations only; empty: the operator's
+
+	OverviewOnly bool // of a period: leave out the details
 }
+
+// endsBefore reports whether the period is over at a time.
+func (q Question) endsBefore(t time.Time) bool { return !q.Until.IsZero() && !t.Before(q.Until) }
 
 // NotOfError says that a mitigation is another customer's.
 type NotOfError struct{ ID, Customer, Of string }
@@ -61,7 +68,7 @@ func Collect(ctx context.Context, api API, q Question, now time.Time) (*Report, 
 		return nil, err
 	}
 	records := map[string][]*pb.AuditRecord{}
-	if q.Customer == "" {
+	if q.Customer == "" && len(mitigations) > 0 {
 		if records, err = api.records(ctx, mitigations); err != nil {
 			return nil, err
 		}
@@ -96,19 +103,33 @@ func Collect(ctx context.Context, api API, q Question, now time.Time) (*Report, 
 	}
 	out.Older = older
 	if !q.Since.IsZero() {
-		from := q.Since.UTC()
-		out.Since = &from
+		out.Since = new(q.Since.UTC())
 	}
 	if len(q.IDs) > 0 {
 		return out, nil
 	}
+	return out, api.addPeriod(ctx, out, q, customers[q.Customer], pause)
+}
+
+// addPeriod adds what only a report on a period has. A customer's version is for c.
+func (api API) addPeriod(ctx context.Context, r *Report, q Question, c Customer, pause time.Duration) (err error) {
+	r.OverviewOnly = q.OverviewOnly
+	if !q.Until.IsZero() {
+		r.Until = new(q.Until.UTC())
+	}
+	if api.Incidents != nil {
+		err = api.addIncidents(ctx, r, q, c)
+	}
+	if err != nil || q.OverviewOnly {
+		return err
+	}
 	if api.Links != nil {
-		out.LinkAttacks, err = api.linkAttacks(ctx, q)
+		r.LinkAttacks, err = api.linkAttacks(ctx, q)
 	}
 	if err == nil {
-		out.Unmitigated, err = api.unmitigated(ctx, q, customers[q.Customer], out.LinkAttacks, pause)
+		r.Unmitigated, err = api.unmitigated(ctx, q, c, r.LinkAttacks, pause)
 	}
-	return out, err
+	return err
 }
 
 // linkAttacks returns the attacks on links from the day of q.Since on, the oldest first.
@@ -124,7 +145,7 @@ func (api API) linkAttacks(ctx context.Context, q Question) ([]LinkAttack, error
 		}
 		for _, l := range r.GetLinks() {
 			for _, a := range l.GetAttacks() {
-				if a.GetDay() >= since {
+				if a.GetDay() >= since && !q.endsBefore(a.GetBegan().AsTime()) {
 					out = append(out, LinkAttack{
 						Customer: cmp.Or(l.GetCustomerName(), l.GetCustomer()), Link: l.GetPrefix(), Vector: strings.ReplaceAll(a.GetVector(), "_", " "),
 						Began: a.GetBegan().AsTime(), Peak: a.PeakBitsPerSecond,
@@ -204,7 +225,7 @@ func (api API) mitigations(ctx context.Context, q Question) ([]*pb.Mitigation, e
 		}
 		out = append(out, r.GetMitigation())
 	}
-	if len(q.IDs) > 0 {
+	if len(q.IDs) > 0 || q.OverviewOnly {
 		return out, nil
 	}
 	listed := 0
@@ -215,7 +236,8 @@ func (api API) mitigations(ctx context.Context, q Question) ([]*pb.Mitigation, e
 		}
 		listed += len(r.GetMitigations())
 		for _, m := range r.GetMitigations() {
-			if m.GetPhase() != "over" || !m.GetEndedAt().AsTime().Before(q.Since) {
+			endedEarlier := m.GetPhase() == "over" && m.GetEndedAt().AsTime().Before(q.Since)
+			if !endedEarlier && !q.endsBefore(m.GetCreated().AsTime()) {
 				out = append(out, m)
 			}
 		}

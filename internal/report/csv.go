@@ -11,7 +11,7 @@ import (
 	"github.com/tidegate/tidegate/internal/format"
 )
 
-// writeCSV writes a row for each mitigation and each attack without one (RFC 4180), after a byte order mark by which Excel detects UTF-8.
+// writeCSV writes a row for each mitigation and each attack without one.
 // An empty cell is unknown. Numbers are whole, since the decimal separator depends on the locale; they are rounded toward the worse result.
 func (r *Report) writeCSV(w io.Writer) error {
 	rows := [][]string{{
@@ -24,42 +24,49 @@ func (r *Report) writeCSV(w io.Writer) error {
 		}
 		return fmt.Sprintf("%.0f", round(float64(float32(*v*100)))) // as a float64, 0.07 × 100 is above 7
 	}
-	rate := func(v *float64) string {
-		if v == nil {
-			return ""
-		}
-		return fmt.Sprintf("%.0f", *v)
-	}
 	for _, m := range r.Mitigations {
-		o, ended, source := m.Outcome, "", ""
-		if m.Ended != nil {
-			ended = m.Ended.UTC().Format(time.DateTime)
-		}
+		o := m.Outcome
+		source := ""
 		if o.Passed != nil {
 			if source = "counters"; o.Estimated {
 				source = "estimate"
 			}
 		}
 		rows = append(rows, []string{
-			m.ID, m.Customer, m.Vector, strings.Join(m.Targets, " "), m.Done, m.Began.UTC().Format(time.DateTime), ended, m.End, rate(o.Peak),
+			m.ID, m.Customer, m.Vector, strings.Join(m.Targets, " "), m.Done, m.Began.UTC().Format(time.DateTime), timeCell(m.Ended), m.End, numberCell(o.Peak),
 			share(o.Matched, math.Floor), share(o.Passed, math.Ceil), source, share(o.LegitimateLost, math.Ceil), o.Service,
 			share(o.ServiceLost, math.Ceil),
 		})
 	}
 	for _, a := range r.LinkAttacks {
 		row := make([]string, len(rows[0]))
-		copy(row, []string{"", a.Customer, a.Vector, a.Link, "no rule: link address", a.Began.UTC().Format(time.DateTime), "", "", rate(a.Peak)})
+		copy(row, []string{"", a.Customer, a.Vector, a.Link, "no rule: link address", a.Began.UTC().Format(time.DateTime), "", "", numberCell(a.Peak)})
 		rows = append(rows, row)
 	}
 	for _, a := range r.Unmitigated {
-		ended := ""
-		if a.Ended != nil {
-			ended = a.Ended.UTC().Format(time.DateTime)
-		}
 		row := make([]string, len(rows[0]))
-		copy(row, []string{"", a.Customer, a.Vector, strings.Join(a.Targets, " "), "no rule", a.Began.UTC().Format(time.DateTime), ended, a.Why, rate(a.Peak)})
+		copy(row, []string{"", a.Customer, a.Vector, strings.Join(a.Targets, " "), "no rule", a.Began.UTC().Format(time.DateTime), timeCell(a.Ended), a.Why, numberCell(a.Peak)})
 		rows = append(rows, row)
 	}
+	return writeRows(w, rows)
+}
+
+func numberCell(v *float64) string {
+	if v == nil {
+		return ""
+	}
+	return fmt.Sprintf("%.0f", *v)
+}
+
+func timeCell(t *time.Time) string {
+	if t == nil {
+		return ""
+	}
+	return t.UTC().Format(time.DateTime)
+}
+
+// writeRows writes CSV (RFC 4180) without formulas, after a byte order mark by which Excel detects UTF-8.
+func writeRows(w io.Writer, rows [][]string) error {
 	for _, row := range rows {
 		for i := range row {
 			row[i] = format.Cell(row[i])

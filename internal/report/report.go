@@ -17,10 +17,17 @@ import (
 
 // Report is what a file holds, in any format. Times are UTC.
 type Report struct {
-	Made        time.Time    `json:"made"`
-	Cluster     string       `json:"cluster"`
-	Customer    string       `json:"customer,omitempty"` // name; only in a customer's version
-	Since       *time.Time   `json:"since,omitempty"`
+	Made     time.Time  `json:"made"`
+	Cluster  string     `json:"cluster"`
+	Customer string     `json:"customer,omitempty"` // name; only in a customer's version
+	Since    *time.Time `json:"since,omitempty"`
+	Until    *time.Time `json:"until,omitempty"`
+
+	// Overview and Incidents are only in a report on a period. With OverviewOnly, the fields after them are left empty.
+	OverviewOnly bool       `json:"overview_only,omitempty"`
+	Overview     *Overview  `json:"overview,omitempty"`
+	Incidents    []Incident `json:"incidents,omitempty"`
+
 	Mitigations []Mitigation `json:"mitigations"`
 	// Older is how many of the mitigations, the first ones, are not told in full: without effect and traffic, and in a line each where people read.
 	Older       int          `json:"older,omitempty"`

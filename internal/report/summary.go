@@ -2,7 +2,6 @@ package report
 
 import (
 	"fmt"
-	"strings"
 
 	"github.com/tidegate/tidegate/internal/format"
 )
@@ -50,10 +49,8 @@ func (r *Report) Summary() []string {
 	}
 	out := []string{totals + "."}
 	add := func(text string, ids []string) {
-		if n := len(ids); n > namedIDs {
-			out = append(out, fmt.Sprintf("%s: %s and %d more.", text, strings.Join(ids[:namedIDs], ", "), n-namedIDs))
-		} else if n > 0 {
-			out = append(out, fmt.Sprintf("%s: %s.", text, strings.Join(ids, ", ")))
+		if len(ids) > 0 {
+			out = append(out, text+": "+format.Some(ids, namedIDs)+".")
 		}
 	}
 	add("All traffic to the targets was discarded", cutOff)
@@ -61,7 +58,7 @@ func (r *Report) Summary() []string {
 		out = append(out, format.Plural(n, "attack")+" on link addresses, which are never mitigated automatically.")
 	}
 	if n := len(r.Unmitigated); n > 0 {
-		out = append(out, format.Plural(n, "attack")+" without a mitigation. Such attacks are on record for 7 days.")
+		out = append(out, format.Plural(n, "attack")+" without a mitigation.")
 	}
 	if harmful != nil {
 		out = append(out, fmt.Sprintf("Highest loss of legitimate traffic, by %s: %s.", harmful.ID, harmful.Outcome.LostText()))

@@ -55,7 +55,7 @@ func (api API) unmitigated(ctx context.Context, q Question, c Customer, links []
 			one.Rules = nil
 		}
 		toldElsewhere := len(a.GetMitigations()) > 0 || slices.ContainsFunc(links, one.isIn(a.GetLink())) || a.GetWhyCode() == string(reason.Excepted)
-		if toldElsewhere || len(one.Targets) == 0 {
+		if toldElsewhere || len(one.Targets) == 0 || q.endsBefore(one.Began) {
 			continue
 		}
 		if len(out) < withAttack {

@@ -2,7 +2,7 @@ package report
 
 import (
 	"bytes"
-	_ "embed"
+	"embed"
 	"encoding/json"
 	"fmt"
 	"html/template"
@@ -25,12 +25,8 @@ const (
 	CSV      Format = "csv"
 )
 
-var (
-	//go:embed report.html.tmpl
-	htmlText string
-	//go:embed report.md.tmpl
-	markdownText string
-)
+//go:embed *.tmpl
+var templates embed.FS
 
 func functions() map[string]any {
 	return map[string]any{
@@ -39,6 +35,7 @@ func functions() map[string]any {
 		"bytes":  bytesText,
 		"list":   func(l []string) string { return strings.Join(l, ", ") },
 		"md":     format.Markdown,
+		"some":   func(l []string) string { return format.Some(l, namedPerCell) },
 		"plot":   func(t *Traffic) template.HTML { return t.curve.Draw() },
 		"legend": func(t *Traffic) string { return t.curve.Legend() },
 		"rate":   func(bits *float64) string { return Outcome{Peak: bits}.PeakText() },
@@ -55,16 +52,17 @@ func (r *Report) Write(w io.Writer, f Format) error {
 	var err error
 	switch f {
 	case JSON:
-		enc := json.NewEncoder(&b)
-		enc.SetIndent("", "  ")
-		enc.SetEscapeHTML(false)
-		err = enc.Encode(r)
+		err = writeJSON(&b, r)
 	case CSV:
-		err = r.writeCSV(&b)
+		if r.OverviewOnly {
+			err = r.writeIncidentsCSV(&b)
+		} else {
+			err = r.writeCSV(&b)
+		}
 	case Markdown:
-		err = text.Must(text.New("report").Funcs(functions()).Parse(markdownText)).Execute(&b, r)
+		err = text.Must(text.New("report.md.tmpl").Funcs(functions()).ParseFS(templates, "*.md.tmpl")).Execute(&b, r)
 	case HTML:
-		err = template.Must(template.New("report").Funcs(functions()).Parse(htmlText)).Execute(&b, r)
+		err = template.Must(template.New("report.html.tmpl").Funcs(functions()).ParseFS(templates, "*.html.tmpl")).Execute(&b, r)
 	default:
 		return fmt.Errorf("cannot write a report as %q: write html, markdown, csv or json", f)
 	}
@@ -80,4 +78,11 @@ func (r *Report) Write(w io.Writer, f Format) error {
 func bytesText(n uint64) string {
 	prefix, size := format.Scale(float64(n))
 	return fmt.Sprintf("%.3g %sB", float64(n)/size, prefix)
+}
+
+func writeJSON(w io.Writer, v any) error {
+	enc := json.NewEncoder(w)
+	enc.SetIndent("", "  ")
+	enc.SetEscapeHTML(false)
+	return enc.Encode(v)
 }

@@ -1,0 +1,109 @@
+package desk
+
+import (
+	"fmt"
+	"io"
+	"net/http"
+	"time"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/tidegate/tidegate/bgp/flowspec/spelling"
+	"github.com/tidegate/tidegate/internal/report"
+)
+
+// maxReportDays is the longest retention that a node accepts.
+const maxReportDays = 3660
+
+// serveReport answers with the report of a mitigation or of a period, which needs no other file and can be kept.
+func (d *Desk) serveReport(w http.ResponseWriter, r *http.Request) {
+	d.serveDocument(w, r, func(api *API) error {
+		q, err := reportQuestion(r)
+		if err != nil {
+			return err
+		}
+		from := report.API{
+			Mitigations: api.Mitigations, Inventory: api.Inventory, Cluster: api.Cluster, Audit: api.Audit, Traffic: api.Traffic, Links: api.Links,
+			Incidents: api.Incidents,
+		}
+		doc, err := report.Collect(r.Context(), from, q, time.Now())
+		if err != nil {
+			return err
+		}
+		if r.URL.Query().Get("as") == "csv" {
+			download(w, "incidents", report.CSV, doc.Write)
+			return nil
+		}
+		w.Header().Set("Content-Security-Policy", ownStyle)
+		w.Header().Set("Content-Type", "text/html; charset=utf-8")
+		_ = doc.Write(w, report.HTML) // who went away does not read
+		return nil
+	})
+}
+
+// reportQuestion reads a mitigation's ID, ?days=, or the days ?from= and ?to=, both included. ?customer= asks for that customer's
+// version, and ?as=overview or ?as=csv for the incidents without details.
+func reportQuestion(r *http.Request) (report.Question, error) {
+	query := r.URL.Query()
+	q := report.Question{Customer: query.Get("customer")}
+	if id := r.PathValue("id"); id != "" {
+		q.IDs = []string{id}
+		return q, nil
+	}
+	q.OverviewOnly = query.Get("as") == "overview" || query.Get("as") == "csv"
+	if !query.Has("from") {
+		days, err := spelling.Whole(query.Get("days"), 1, maxReportDays)
+		if err != nil {
+			return q, errNotFound
+		}
+		q.Since = time.Now().AddDate(0, 0, -days)
+		return q, nil
+	}
+	from, errFrom := time.Parse(time.DateOnly, query.Get("from"))
+	to, errTo := time.Parse(time.DateOnly, query.Get("to"))
+	if errFrom != nil || errTo != nil || to.Before(from) {
+		return q, status.Error(codes.InvalidArgument, "a report needs its first and its last day, in that order, such as 2026-11-01 and 2026-11-30")
+	}
+	q.Since = from
+	q.Until = to.AddDate(0, 0, 1)
+	return q, nil
+}
+
+// serveEvidence answers with the sources of an incident as a file.
+func (d *Desk) serveEvidence(f report.Format) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		d.serveDocument(w, r, func(api *API) error {
+			evidence, err := report.CollectEvidence(r.Context(), api.Incidents, r.PathValue("id"))
+			if err == nil {
+				download(w, evidence.Incident.ID, f, evidence.Write)
+			}
+			return err
+		})
+	}
+}
+
+// serveDocument calls write with the API of the signed-in user, and shows its error as a page.
+func (d *Desk) serveDocument(w http.ResponseWriter, r *http.Request, write func(*API) error) {
+	u, ok := d.known(w, r)
+	if !ok {
+		return
+	}
+	api, err := d.conns.of(u)
+	if err == nil {
+		err = write(api)
+	}
+	if err != nil {
+		d.fail(w, r, u, err)
+	}
+}
+
+func download(w http.ResponseWriter, name string, f report.Format, write func(io.Writer, report.Format) error) {
+	contentType := "text/csv; charset=utf-8"
+	if f == report.JSON {
+		contentType = "application/json"
+	}
+	w.Header().Set("Content-Type", contentType)
+	w.Header().Set("Content-Disposition", fmt.Sprintf("attachment; filename=%q", name+"."+string(f)))
+	_ = write(w, f) // who went away does not read
+}

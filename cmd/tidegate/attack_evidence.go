@@ -1,0 +1,68 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"path/filepath"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/tidegate/tidegate/internal/cli/client"
+	"github.com/tidegate/tidegate/internal/cli/output"
+	"github.com/tidegate/tidegate/internal/report"
+)
+
+const attackEvidenceLong = `Exports the sampled sources of an incident for a CERT or an abuse contact: their
+addresses, AS numbers, ports, times in UTC, estimated rates and the sampling rate.
+Name an incident, a mitigation, or an address for the latest incident there.
+
+  tidegate attack evidence I20261231-031500-4f2a9c -f sources.csv
+  tidegate attack evidence 203.0.113.9 --format json`
+
+func (a *app) attackEvidence() *cobra.Command {
+	var formatName, file string
+	cmd := a.readCommand("evidence ID|TARGET", "export the sources of an incident as CSV or JSON", attackEvidenceLong, exactly("ID|TARGET"),
+		func(ctx context.Context, c *client.Client, p *output.Printer, args []string) error {
+			form := report.Format(cmp.Or(formatName, strings.ToLower(strings.TrimPrefix(filepath.Ext(file), "."))))
+			if form == "" && p.Format != output.Table {
+				form = report.JSON
+			}
+			form = cmp.Or(form, report.CSV)
+			if form != report.CSV && form != report.JSON {
+				return &client.UsageError{Text: fmt.Sprintf("evidence cannot be written as %q; use --format csv or --format json", form)}
+			}
+			id, err := incidentID(ctx, c, args[0])
+			if err != nil {
+				return err
+			}
+			evidence, err := report.CollectEvidence(ctx, c.Incidents, id)
+			if err != nil {
+				return err
+			}
+			for _, warning := range evidence.Warnings {
+				a.notice(warning)
+			}
+			return a.writeDocument(file, form, evidence.Write)
+		})
+	cmd.Flags().StringVar(&formatName, "format", "", "csv or json (default: as the file's name ends, else csv)")
+	cmd.Flags().StringVarP(&file, "file", "f", "", "write to this file (default: standard output)")
+	return cmd
+}
+
+// incidentID returns the incident that an argument names: by its ID, or as the latest one of a mitigation or a target.
+func incidentID(ctx context.Context, c *client.Client, arg string) (string, error) {
+	if strings.HasPrefix(arg, "I") {
+		return arg, nil
+	}
+	req, err := attackRequest(ctx, c, []string{arg}, "")
+	if err != nil {
+		return "", err
+	}
+	r, err := c.Traffic.GetAttack(ctx, req)
+	if err == nil && r.GetIncident() == nil {
+		return "", &client.NotFoundError{Text: "the attack has no incident yet: try again in a few seconds"}
+	}
+	return r.GetIncident().GetId(), err
+}

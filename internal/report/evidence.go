@@ -1,0 +1,167 @@
+package report
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"math"
+	"slices"
+	"time"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/policy/attack"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
+)
+
+const (
+	protocolTCP = 6
+	protocolUDP = 17
+	// minEvidencePeriod is the period that nodes sample at a time. A mean over a shorter one would overstate the rate of a single sample.
+	minEvidencePeriod = 10 * time.Second
+	// minOwnPeriodSamples is how many samples show when a source was sending. With fewer, its rate is a mean over the whole incident.
+	minOwnPeriodSamples = 5
+
+	spoofedWarning   = "may be spoofed: flow samples do not prove who sent a packet"
+	reflectorWarning = "probably an abused reflector and not the attacker; the address may also be spoofed"
+)
+
+// Evidence is the sampled sources of an incident, for a CERT or the network that they are in. It names no router and no other customer.
+type Evidence struct {
+	Incident Incident `json:"incident"`
+	Warnings []string `json:"warnings"`
+	// Truncated says that more sources were sampled than are listed.
+	Truncated bool             `json:"truncated"`
+	Sources   []EvidenceSource `json:"sources"`
+}
+
+// EvidenceSource is what one address sent with one protocol. Ports and destination are those of its first sample.
+type EvidenceSource struct {
+	Address         string    `json:"source"`
+	AS              *uint32   `json:"source_as"` // nil: the flows do not say
+	Protocol        uint32    `json:"protocol"`
+	SourcePort      *uint32   `json:"source_port"` // nil: the protocol has no ports
+	Destination     string    `json:"destination"`
+	DestinationPort *uint32   `json:"destination_port"`
+	TCPFlags        *uint32   `json:"tcp_flags"`
+	FirstSeen       time.Time `json:"first_seen_utc"`
+	LastSeen        time.Time `json:"last_seen_utc"`
+	Samples         uint64    `json:"sampled_packets"`
+	SamplingRate    uint64    `json:"sampling_rate"`
+	Bits            float64   `json:"bits_per_second_estimate"`
+	Packets         float64   `json:"packets_per_second_estimate"`
+	PeriodSeconds   float64   `json:"period_seconds"` // over which the rates are means
+	Warning         string    `json:"warning"`
+}
+
+// CollectEvidence asks for the sources of an incident. Without any it fails with codes.NotFound, since an empty file would not say why.
+func CollectEvidence(ctx context.Context, incidents pb.IncidentServiceClient, id string) (*Evidence, error) {
+	r, err := incidents.GetIncident(ctx, &pb.GetIncidentRequest{Id: id, WithSources: true})
+	if err != nil {
+		return nil, err
+	}
+	in := r.GetIncident()
+	if in.GetSources().GetExpired() {
+		return nil, status.Errorf(codes.NotFound, "the sources of %s were deleted at the end of their retention", in.GetId())
+	}
+	if len(in.GetSources().GetSources()) == 0 {
+		return nil, status.Errorf(codes.NotFound, "no sources of %s are on record: that takes flow samples of its unusual traffic", in.GetId())
+	}
+	return evidenceOf(in), nil
+}
+
+func evidenceOf(in *pb.Incident) *Evidence {
+	sources := in.GetSources().GetSources()
+	e := &Evidence{
+		Incident:  incidentOf(in),
+		Truncated: in.GetSources().GetTruncated(),
+		Warnings: []string{
+			"Source addresses may be spoofed, and reflectors are not the attacker. New legitimate clients may be among the sources.",
+			"Rates are estimates from sampled packets. They are rough for a source with few samples.",
+		},
+	}
+	if e.Truncated {
+		e.Warnings = append(e.Warnings, fmt.Sprintf("More sources were sampled. These are the %d largest.", len(sources)))
+	}
+	if e.Incident.Outcome == falseAlarm {
+		e.Warnings = append(e.Warnings, "This incident was marked as not an attack.")
+	}
+	whole := sampledPeriod(sources...)
+	for _, s := range sources {
+		period := whole
+		if s.GetSamples() >= minOwnPeriodSamples {
+			period = sampledPeriod(s)
+		}
+		one := EvidenceSource{
+			Address:       s.GetAddress(),
+			Protocol:      s.GetProtocol(),
+			Destination:   s.GetDestination(),
+			FirstSeen:     s.GetFirstSeen().AsTime(),
+			LastSeen:      s.GetLastSeen().AsTime(),
+			Samples:       s.GetSamples(),
+			SamplingRate:  s.GetSamplingRate(),
+			Bits:          math.Round(8 * s.GetBytes() / period.Seconds()),
+			Packets:       math.Ceil(s.GetPackets() / period.Seconds()),
+			PeriodSeconds: period.Seconds(),
+			Warning:       spoofedWarning,
+		}
+		if s.GetSourceAs() != 0 {
+			one.AS = new(s.GetSourceAs())
+		}
+		if one.Protocol == protocolTCP || one.Protocol == protocolUDP {
+			one.SourcePort = new(s.GetSourcePort())
+			one.DestinationPort = new(s.GetDestinationPort())
+		}
+		if one.Protocol == protocolTCP {
+			one.TCPFlags = new(s.GetTcpFlags())
+		}
+		if isReflector(s, in.GetVectors()) {
+			one.Warning = reflectorWarning
+		}
+		e.Sources = append(e.Sources, one)
+	}
+	return e
+}
+
+func sampledPeriod(sources ...*pb.SampledSource) time.Duration {
+	var times []time.Time
+	for _, s := range sources {
+		times = append(times, s.GetFirstSeen().AsTime(), s.GetLastSeen().AsTime())
+	}
+	return max(slices.MaxFunc(times, time.Time.Compare).Sub(slices.MinFunc(times, time.Time.Compare)), minEvidencePeriod)
+}
+
+// isReflector reports whether a source sent from the port of one of the incident's amplification vectors.
+func isReflector(s *pb.SampledSource, vectors []string) bool {
+	return s.GetProtocol() == protocolUDP && slices.ContainsFunc(vectors, func(v string) bool {
+		info, _ := attack.InfoOf(attack.Vector(v))
+		return slices.Contains(info.SourcePorts, flowspec.One(uint64(s.GetSourcePort())))
+	})
+}
+
+// Write writes the evidence as CSV or JSON. Each CSV row stands on its own, so that rows can be sent to different networks.
+func (e *Evidence) Write(w io.Writer, f Format) error {
+	if f == JSON {
+		return writeJSON(w, e)
+	}
+	optional := func(n *uint32) string {
+		if n == nil {
+			return ""
+		}
+		return fmt.Sprint(*n)
+	}
+	rows := [][]string{{
+		"incident", "source", "source_as", "protocol", "source_port", "destination", "destination_port", "tcp_flags", "first_seen_utc", "last_seen_utc",
+		"sampled_packets", "sampling_rate", "bits_per_second_estimate", "packets_per_second_estimate", "period_seconds", "warning",
+	}}
+	for _, s := range e.Sources {
+		rows = append(rows, []string{
+			e.Incident.ID, s.Address, optional(s.AS), fmt.Sprint(s.Protocol), optional(s.SourcePort), s.Destination, optional(s.DestinationPort),
+			optional(s.TCPFlags), s.FirstSeen.Format(time.RFC3339), s.LastSeen.Format(time.RFC3339),
+			fmt.Sprint(s.Samples), fmt.Sprint(s.SamplingRate), numberCell(&s.Bits), numberCell(&s.Packets), numberCell(&s.PeriodSeconds), s.Warning,
+		})
+	}
+	return writeRows(w, rows)
+}

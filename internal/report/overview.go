@@ -1,0 +1,174 @@
+package report
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"math"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/tidegate/tidegate/internal/format"
+)
+
+const (
+	// shownGroups and shownLargest make the overview fit on one printed page.
+	shownGroups  = 8
+	shownLargest = 5
+)
+
+// Overview is the first page of a report on a period. False alarms and manual rules are counted apart, and are in no other figure.
+type Overview struct {
+	Incidents int `json:"incidents"`
+	Mitigated int `json:"mitigated"`
+	OnLinks   int `json:"on_links"`
+	Observed  int `json:"in_observe_mode"`
+	// BeganEarlier is how many incidents were already going on when the period began.
+	BeganEarlier         int `json:"began_earlier"`
+	FalseAlarms          int `json:"false_alarms"`
+	FalseAlarmsWithRules int `json:"false_alarms_with_rules"`
+	ManualRules          int `json:"manual_rules"`
+
+	// The times from the first report to the first rule; nil if no incident was mitigated.
+	MedianSecondsToMitigate  *float64 `json:"median_seconds_to_mitigate"`
+	LongestSecondsToMitigate *float64 `json:"longest_seconds_to_mitigate"`
+
+	ByCustomer Groups     `json:"by_customer"`
+	ByVector   Groups     `json:"by_vector"` // an incident counts for each of its vectors
+	Largest    []Incident `json:"largest"`
+	Chart      Histogram  `json:"chart"`
+	Missing    []string   `json:"missing,omitempty"` // what the history lacks
+}
+
+// Group is the incidents of one customer or vector.
+type Group struct {
+	Name      string   `json:"name"`
+	Incidents int      `json:"incidents"`
+	Mitigated int      `json:"mitigated"`
+	Peak      *float64 `json:"peak_bits_per_second"` // of the largest incident; nil: unknown
+}
+
+// Groups are sorted by their number of incidents, then by their peak.
+type Groups []*Group
+
+// Shown are the groups that the page has room for.
+func (g Groups) Shown() Groups { return g[:min(len(g), shownGroups)] }
+
+// More is how many groups are not shown.
+func (g Groups) More() int { return len(g) - len(g.Shown()) }
+
+type groupsByKey map[string]*Group
+
+func (all groupsByKey) add(key, name string, in *Incident) {
+	if all[key] == nil {
+		all[key] = &Group{}
+	}
+	g := all[key]
+	g.Name = name // the latest, if a customer was renamed
+	g.Incidents++
+	if in.Outcome == mitigated {
+		g.Mitigated++
+	}
+	if orZero(in.Peak) > orZero(g.Peak) {
+		g.Peak = in.Peak
+	}
+}
+
+func (all groupsByKey) sorted() Groups {
+	out := slices.AppendSeq(Groups{}, maps.Values(all))
+	slices.SortFunc(out, func(a, b *Group) int {
+		return cmp.Or(cmp.Compare(b.Incidents, a.Incidents), cmp.Compare(a.Name, b.Name))
+	})
+	return out
+}
+
+// overviewOf sums up incidents, which are sorted by their beginning. A zero from is the beginning of the first.
+func overviewOf(all []Incident, from, to time.Time) *Overview {
+	o := &Overview{}
+	customers := groupsByKey{}
+	vectors := groupsByKey{}
+	attacks := []Incident{}
+	var delays []float64
+	for _, in := range all {
+		switch in.Outcome {
+		case manualRule:
+			o.ManualRules++
+			continue
+		case falseAlarm:
+			o.FalseAlarms++
+			if in.SecondsToMitigate != nil {
+				o.FalseAlarmsWithRules++
+			}
+			continue
+		case mitigated:
+			delays = append(delays, *in.SecondsToMitigate)
+		case onLink:
+			o.OnLinks++
+		case observed:
+			o.Observed++
+		}
+		if in.Began.Before(from) {
+			o.BeganEarlier++
+		}
+		attacks = append(attacks, in)
+		customers.add(in.CustomerID, in.Customer, &in)
+		for _, v := range in.Vectors {
+			vectors.add(v, v, &in)
+		}
+	}
+	o.Incidents = len(attacks)
+	o.Mitigated = len(delays)
+	if n := len(delays); n > 0 {
+		slices.Sort(delays)
+		o.MedianSecondsToMitigate = new((delays[(n-1)/2] + delays[n/2]) / 2)
+		o.LongestSecondsToMitigate = &delays[n-1]
+	}
+	o.ByCustomer = customers.sorted()
+	o.ByVector = vectors.sorted()
+	o.Chart = histogramOf(attacks, from, to)
+	slices.SortStableFunc(attacks, func(a, b Incident) int { return cmp.Compare(orZero(b.Peak), orZero(a.Peak)) })
+	o.Largest = attacks[:min(len(attacks), shownLargest)]
+	return o
+}
+
+// Figure is one of the numbers at the top of the overview.
+type Figure struct{ Name, Value, Note string }
+
+// Figures are the numbers that readers look for first.
+func (o *Overview) Figures() []Figure {
+	out := []Figure{{"Incidents", strconv.Itoa(o.Incidents), fmt.Sprintf("%d mitigated", o.Mitigated)}}
+	if len(o.Largest) > 0 {
+		out = append(out, Figure{"Highest peak", Outcome{Peak: o.Largest[0].Peak}.PeakText(), "reported or estimated"})
+	}
+	if o.Mitigated > 0 {
+		out = append(out, Figure{"Time to mitigate", delayText(*o.MedianSecondsToMitigate), "median after detection; longest " + delayText(*o.LongestSecondsToMitigate)})
+	}
+	return append(out, Figure{"False alarms", strconv.Itoa(o.FalseAlarms), fmt.Sprintf("%d with rules", o.FalseAlarmsWithRules)})
+}
+
+// Notes say what the figures count.
+func (o *Overview) Notes() string {
+	notes := []string{"An incident is all attacks on one victim until ten minutes pass without one. False alarms are not counted as incidents."}
+	if o.Mitigated > 0 {
+		notes = append(notes, "The time to mitigate runs from the detector's first report to the first rule, so it leaves out the time to detect.")
+	}
+	if rest := o.Incidents - o.Mitigated; rest > 0 {
+		notes = append(notes, fmt.Sprintf("Without a rule: %d on link addresses, %d in observe mode, %d other.", o.OnLinks, o.Observed, rest-o.OnLinks-o.Observed))
+	}
+	if o.BeganEarlier > 0 {
+		notes = append(notes, format.Plural(o.BeganEarlier, "incident")+" began before this period.")
+	}
+	if o.ManualRules > 0 {
+		notes = append(notes, "Not counted: "+format.Plural(o.ManualRules, "manual intervention")+" without a reported attack.")
+	}
+	return strings.Join(notes, " ")
+}
+
+func delayText(seconds float64) string {
+	if seconds < 1 {
+		return "under 1s"
+	}
+	return (time.Duration(math.Round(seconds)) * time.Second).String()
+}

@@ -1,0 +1,134 @@
+package report
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/google/go-cmp/cmp"
+	"google.golang.org/grpc"
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
+)
+
+// history answers with one incident on each page.
+type history struct {
+	pb.IncidentServiceClient
+	all []*pb.Incident
+}
+
+func (h history) ListIncidents(_ context.Context, req *pb.ListIncidentsRequest, _ ...grpc.CallOption) (*pb.ListIncidentsResponse, error) {
+	i := len(req.GetPageToken())
+	out := &pb.ListIncidentsResponse{Incidents: h.all[i:min(i+1, len(h.all))], Missing: []string{"the disk was full"}}
+	if i+1 < len(h.all) {
+		out.NextPageToken = req.GetPageToken() + "."
+	}
+	return out, nil
+}
+
+func (h history) GetIncident(context.Context, *pb.GetIncidentRequest, ...grpc.CallOption) (*pb.GetIncidentResponse, error) {
+	return &pb.GetIncidentResponse{Incident: h.all[0]}, nil
+}
+
+func november(day, second int) *timestamppb.Timestamp {
+	return timestamppb.New(time.Date(2026, 11, day, 0, 0, second, 0, time.UTC))
+}
+
+func overviewFor(t *testing.T, all ...*pb.Incident) *Report {
+	t.Helper()
+	q := Question{Since: november(1, 0).AsTime(), Until: november(31, 0).AsTime(), OverviewOnly: true}
+	r, err := Collect(t.Context(), API{Cluster: &node{}, Incidents: history{all: all}}, q, november(40, 0).AsTime())
+	if err != nil {
+		t.Fatal(err)
+	}
+	return r
+}
+
+func TestOverview(t *testing.T) {
+	const name = "=1+1 <b>|"
+	ntp := []string{"ntp_amplification"}
+	r := overviewFor(t,
+		&pb.Incident{Customer: "a", CustomerName: name, Vectors: ntp, Began: november(30, 0), Mitigated: november(30, 90), PeakBitsPerSecond: 2e9},
+		&pb.Incident{Customer: "a", Vectors: append(ntp, "syn_flood"), Began: november(3, 0), Mitigated: november(3, 2), PeakBitsPerSecond: 5e9},
+		&pb.Incident{Customer: "b", Vectors: ntp, Began: november(3, 5), Link: "198.51.100.0/31"},
+		&pb.Incident{Customer: "b", Began: november(0, 0), ObserveMode: true},
+		&pb.Incident{Customer: "c", Began: november(9, 0), Mitigated: november(9, 500), PeakBitsPerSecond: 9e9, Mark: &pb.IncidentMark{NotAnAttack: true}},
+		&pb.Incident{Customer: "c", Began: november(9, 0), Mitigated: november(9, 0), Kind: pb.IncidentKind_INCIDENT_KIND_MANUAL},
+	)
+	want := &Overview{
+		Incidents: 4, Mitigated: 2, OnLinks: 1, Observed: 1, BeganEarlier: 1, FalseAlarms: 1, FalseAlarmsWithRules: 1, ManualRules: 1,
+		MedianSecondsToMitigate: new(46.0), LongestSecondsToMitigate: new(90.0),
+		ByCustomer: Groups{{name, 2, 2, new(5e9)}, {"b", 2, 0, nil}},
+		ByVector:   Groups{{"NTP amplification", 3, 2, new(5e9)}, {"SYN flood", 1, 1, new(5e9)}},
+		Missing:    []string{"the disk was full"},
+		Largest:    r.Overview.Largest, Chart: r.Overview.Chart, // both are checked in the text
+	}
+	if diff := cmp.Diff(want, r.Overview); diff != "" {
+		t.Errorf("(-want +got)\n%s", diff)
+	}
+	for f, parts := range map[Format][]string{
+		Markdown: {"\n▄·█" + strings.Repeat("·", 26) + "▄\n", `\<b\>\|`, "Highest peak: **5Gbps**", "incomplete: the disk was full"},
+		HTML:     {"&lt;b&gt;", "3 Nov 2026: 2", "incomplete: the disk was full"},
+		CSV:      {",'=1+1", "false alarm,500"},
+	} {
+		var b strings.Builder
+		err := errors.Join(r.Write(&b, f), overviewFor(t).Write(io.Discard, f))
+		for _, part := range parts {
+			if err != nil || !strings.Contains(b.String(), part) {
+				t.Errorf("%s lacks %q: %v\n%s", f, part, err, &b)
+			}
+		}
+	}
+}
+
+func TestHistogramFitsAnyPeriod(t *testing.T) {
+	end := november(31, 0).AsTime()
+	for from, want := range map[time.Time]string{
+		end.Add(-90 * time.Minute): "2 hour",
+		end.AddDate(0, -2, 0):      "61 day",
+		end.AddDate(-1, 0, 0):      "12 month",
+		end.AddDate(-10, 0, 0):     "11 year",
+		{}:                         "1 hour",
+	} {
+		h := histogramOf([]Incident{{Began: end.Add(-time.Second)}}, from, end)
+		if got := fmt.Sprint(len(h.Bars), " ", h.Unit); got != want || h.Last().Incidents != 1 {
+			t.Errorf("from %s: got %s, want %s; the last bar is %v", from, got, want, h.Last())
+		}
+	}
+}
+
+func TestEvidence(t *testing.T) {
+	in := &pb.Incident{Id: "I1", Vectors: []string{"ntp_amplification"}, Sources: &pb.SampledSources{Sources: []*pb.SampledSource{
+		{
+			Address: "192.0.2.1", SourceAs: 64500, Protocol: 17, SourcePort: 123, Destination: "203.0.113.9", DestinationPort: 80,
+			FirstSeen: november(1, 0), LastSeen: november(1, 20), Samples: 5, SamplingRate: 1000, Packets: 4000, Bytes: 2e6,
+		},
+		{
+			Address: "192.0.2.2", Protocol: 47, Destination: "203.0.113.9",
+			FirstSeen: november(1, 40), LastSeen: november(1, 40), Samples: 1, SamplingRate: 1000, Packets: 1000, Bytes: 1e6,
+		},
+	}}}
+	h := history{all: []*pb.Incident{in}}
+	e, err := CollectEvidence(t.Context(), h, "I1")
+	var b strings.Builder
+	if err != nil || e.Write(&b, CSV) != nil {
+		t.Fatal(err)
+	}
+	want := []string{
+		"I1,192.0.2.1,64500,17,123,203.0.113.9,80,,2026-11-01T00:00:00Z,2026-11-01T00:00:20Z,5,1000,800000,200,20," + reflectorWarning,
+		"I1,192.0.2.2,,47,,203.0.113.9,,,2026-11-01T00:00:40Z,2026-11-01T00:00:40Z,1,1000,200000,25,40," + spoofedWarning,
+		"",
+	}
+	if diff := cmp.Diff(want, strings.Split(b.String(), "\r\n")[1:]); diff != "" {
+		t.Errorf("(-want +got)\n%s", diff)
+	}
+	in.Sources = &pb.SampledSources{Expired: true}
+	if _, err := CollectEvidence(t.Context(), h, "I1"); err == nil || !strings.Contains(err.Error(), "retention") {
+		t.Errorf("expired sources give %v", err)
+	}
+}
