@@ -187,7 +187,7 @@ type Deps struct {
 	// Letters writes letters to customers about their links; nil: this node sends no mail.
 	Letters *mail.Texts
 	// TestAlert sends a test alert to this node's receivers; nil: it has none.
-	TestAlert func(ctx context.Context, severity string, by policy.Principal) []*tidegatev1.AlertDelivery
+	TestAlert func(ctx context.Context, severity, by string) []*tidegatev1.AlertDelivery
 	// Registerer takes the metrics; nil: none are registered.
 	Registerer prometheus.Registerer
 	// Now is the wall clock, for what people read; nil: time.Now.
@@ -210,8 +210,9 @@ type Server struct {
 
 	turns map[string]chan struct{} // of long requests, by method
 
-	loads *loadCache[tidegatev1.GetLoadResponse]
-	lines *loadCache[tidegatev1.ListLinesResponse]
+	loads         *loadCache[tidegatev1.GetLoadResponse]
+	customerLoads *loadCache[tidegatev1.GetLoadResponse] // apart, so that customers cannot keep staff waiting
+	lines         *loadCache[tidegatev1.ListLinesResponse]
 
 	drainOnce sync.Once
 	drained   chan struct{} // closed when streams have to end
@@ -260,19 +261,20 @@ func New(cfg Config, deps Deps) (*Server, error) {
 		return nil, err
 	}
 	s := &Server{
-		cfg:     cfg.withDefaults(),
-		deps:    deps,
-		log:     deps.Logger,
-		ctrl:    deps.Controller,
-		auth:    auth.Authenticator{Cluster: cfg.Cluster, Rights: auth.Table(), Tokens: book{deps.Controller}, Now: deps.Now, Belongs: deps.Controller.Belongs, Revoked: book{deps.Controller}.revoked},
-		health:  health.NewServer(),
-		loads:   newLoadCache[tidegatev1.GetLoadResponse](&deps),
-		lines:   newLoadCache[tidegatev1.ListLinesResponse](&deps),
-		metrics: m,
-		limiter: newLimiter(cfg.Limits, deps.Elapsed),
-		drained: make(chan struct{}),
-		impacts: &impacts{limiter: watch.NewLimiter(deps.Now, deps.Logger), kept: map[string]keptImpact{}},
-		starts:  watch.NewLimiter(deps.Now, deps.Logger),
+		cfg:           cfg.withDefaults(),
+		deps:          deps,
+		log:           deps.Logger,
+		ctrl:          deps.Controller,
+		auth:          auth.Authenticator{Cluster: cfg.Cluster, Rights: auth.Table(), Tokens: book{deps.Controller}, Now: deps.Now, Belongs: deps.Controller.Belongs, Revoked: book{deps.Controller}.revoked},
+		health:        health.NewServer(),
+		loads:         newLoadCache[tidegatev1.GetLoadResponse](&deps),
+		customerLoads: newLoadCache[tidegatev1.GetLoadResponse](&deps),
+		lines:         newLoadCache[tidegatev1.ListLinesResponse](&deps),
+		metrics:       m,
+		limiter:       newLimiter(cfg.Limits, deps.Elapsed),
+		drained:       make(chan struct{}),
+		impacts:       &impacts{limiter: watch.NewLimiter(deps.Now, deps.Logger), kept: map[string]keptImpact{}},
+		starts:        watch.NewLimiter(deps.Now, deps.Logger),
 		turns: map[string]chan struct{}{
 			tidegatev1.InventoryService_Plan_FullMethodName: make(chan struct{}, 1), tidegatev1.InventoryService_Apply_FullMethodName: make(chan struct{}, 1),
 		},

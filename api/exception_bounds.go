@@ -10,8 +10,6 @@ import (
 	"github.com/tidegate/tidegate/internal/impact"
 	"github.com/tidegate/tidegate/internal/incident/watch"
 	"github.com/tidegate/tidegate/policy"
-	"github.com/tidegate/tidegate/policy/inventory"
-	"github.com/tidegate/tidegate/policy/space"
 )
 
 const (
@@ -22,16 +20,13 @@ const (
 	minSourceBound = 16
 )
 
-// observedBounds returns the bounds of an exception for traffic that an operator is looking at. They follow from the detectors' reports
+// observedBounds returns the bounds of an exception for the traffic of a mitigation. They follow from the detectors' reports
 // and from flow samples. If neither gives a rate, the bound is the customer's capacity.
-func (s *Server) observedBounds(ctx context.Context, customer inventory.CustomerID, targets []netip.Prefix, matches []flowspec.Match) policy.ExceptionBounds {
+func (s *Server) observedBounds(ctx context.Context, m *policy.Mitigation) policy.ExceptionBounds {
 	st := s.ctrl.State()
-	seen := s.matchingTraffic(ctx, targets, matches)
+	seen := s.matchingTraffic(ctx, m.Targets, m.AttackMatches())
 	for _, a := range s.deps.Traffic.Attacks(st, s.deps.Now()) {
-		if len(space.Intersect(space.Fewest(a.Targets), space.Fewest(targets))) == 0 {
-			continue
-		}
-		if a.Peak > seen.Rate.Bits {
+		if a.Verdict.Mitigation == m.ID && a.Peak > seen.Rate.Bits {
 			seen.Rate = signature.Rate{Bits: a.Peak}
 			if a.Bits > 0 {
 				seen.Rate.Packets = a.Packets * a.Peak / a.Bits
@@ -42,7 +37,7 @@ func (s *Server) observedBounds(ctx context.Context, customer inventory.Customer
 	if seen.Sources > 0 {
 		bounds.Sources = uint32(max(sourceMargin*seen.Sources, minSourceBound))
 	}
-	if c, ok := st.Customer(customer); ok && bounds.BitsPerSecond == 0 {
+	if c, ok := st.Customer(m.Customer); ok && bounds.BitsPerSecond == 0 {
 		bounds.BitsPerSecond = 8 * float64(c.Bottleneck())
 	}
 	return bounds
@@ -56,7 +51,8 @@ func (s *Server) matchingTraffic(ctx context.Context, targets []netip.Prefix, ma
 	}
 	ctx, cancel := context.WithTimeout(ctx, impactTimeout)
 	defer cancel()
-	seen, unknown := watch.Ask(ctx, s.loads.limiter, func() (*impact.Matching, error) {
+	// Withdrawals are rare, so each has a limiter of its own, and is tried even if other queries have just failed.
+	seen, unknown := watch.Ask(ctx, watch.NewLimiter(s.deps.Now, s.log), func() (*impact.Matching, error) {
 		return impact.MeasureMatching(ctx, store, targets, matches, s.deps.Now())
 	})
 	if unknown != "" {

@@ -11,7 +11,7 @@ import (
 )
 
 const (
-	// loadTimeout bounds one round of queries, including its wait for others.
+	// loadTimeout bounds one round of queries.
 	loadTimeout = 20 * time.Second
 	// liveLoadFresh is how long an answer of a collector is used again: the length of the period that it describes.
 	liveLoadFresh = 10 * time.Second
@@ -84,9 +84,9 @@ func (c *loadCache[T]) get(ctx context.Context, s *Server, key string, query fun
 }
 
 func (c *loadCache[T]) refresh(ctx context.Context, s *Server, e *cachedLoad[T], query func(context.Context) (*T, error)) {
+	c.querying.Lock()
 	ctx, cancel := context.WithTimeout(ctx, loadTimeout)
 	defer cancel()
-	c.querying.Lock()
 	value, unknown := watch.Ask(ctx, c.limiter, func() (*T, error) { return query(ctx) })
 	c.querying.Unlock()
 

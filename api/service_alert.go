@@ -31,7 +31,7 @@ func (s *alertService) TestAlert(ctx context.Context, req *tidegatev1.TestAlertR
 		leader, _, _ := s.ctrl.Leader()
 		out := &tidegatev1.TestAlertResponse{Node: leader.ID}
 		if s.deps.TestAlert != nil {
-			out.Deliveries = s.deps.TestAlert(ctx, severity, who.Principal())
+			out.Deliveries = s.deps.TestAlert(ctx, severity, who.Principal().Who())
 		}
 		return out, nil
 	})

@@ -10,8 +10,10 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/tidegate/tidegate/api/auth"
 	"github.com/tidegate/tidegate/api/internal/convert"
 	"github.com/tidegate/tidegate/internal/flow"
+	"github.com/tidegate/tidegate/internal/format"
 	"github.com/tidegate/tidegate/internal/impact"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/inventory"
@@ -26,6 +28,8 @@ const (
 	maxLoadChart     = 12 * time.Hour
 	// defaultLines fit on a screen.
 	defaultLines = 10
+	// noticeableDiscards is the packet loss from which TCP slows down markedly.
+	noticeableDiscards = 0.001
 
 	noFlowStore = "this node has no flow store"
 )
@@ -68,10 +72,34 @@ func (s *loadService) GetLoad(ctx context.Context, req *tidegatev1.GetLoadReques
 			return nil, notOwn(fmt.Sprintf("%s is not in the address space of customer %s", space.List(targets), c.ID))
 		}
 		targets = own
+		out.Missing = s.congestionBeside(ctx, c)
 	}
 	out.Targets = convert.PrefixText(targets)
 	proto.Merge(out, s.measuredLoad(ctx, targets, last))
 	return out, nil
+}
+
+// congestionBeside returns the signs of congestion that the customer's own flows do not show. They say nothing about single neighbours.
+func (s *loadService) congestionBeside(ctx context.Context, c *inventory.Customer) []string {
+	var out []string
+	if discards := s.deps.Collectors.Port(string(c.ID)).GetDiscardShare(); discards >= noticeableDiscards {
+		out = append(out, "the customer's port discards "+format.Percent(discards)+" of the packets, by its counters")
+	}
+	if c.Circuit.Name == "" {
+		return out
+	}
+	ctx, cancel := context.WithTimeout(ctx, impactTimeout)
+	defer cancel()
+	all := s.allLines(ctx)
+	if all.GetUnknown() != "" {
+		out = append(out, "the load of the shared circuit is not fully known")
+	}
+	for _, l := range all.GetLines() {
+		if l.GetCircuit() == c.Circuit.Name && impact.Full(l.GetBitsPerSecond(), l.GetCapacityBitsPerSecond()) {
+			out = append(out, "the circuit that this customer shares with others is full")
+		}
+	}
+	return out
 }
 
 // ownerOfTarget returns the customer whose link or official prefix holds the whole target, if there is one.
@@ -99,7 +127,11 @@ func (s *loadService) measuredLoad(ctx context.Context, targets []netip.Prefix, 
 	}
 	ctx, cancel := context.WithTimeout(ctx, suggestTimeout)
 	defer cancel()
-	load, unknown := s.loads.get(ctx, s.Server, fmt.Sprint(targets, last), func(ctx context.Context) (*tidegatev1.GetLoadResponse, error) {
+	cache := s.loads
+	if who, _ := auth.CallerFrom(ctx); who.Role == auth.Customer {
+		cache = s.customerLoads
+	}
+	load, unknown := cache.get(ctx, s.Server, fmt.Sprint(targets, last), func(ctx context.Context) (*tidegatev1.GetLoadResponse, error) {
 		return impact.DescribeLoad(ctx, store, targets, last, s.deps.Now())
 	})
 	if unknown != "" {
@@ -110,15 +142,20 @@ func (s *loadService) measuredLoad(ctx context.Context, targets []netip.Prefix, 
 
 // ListLines shows the fullest lines.
 func (s *loadService) ListLines(ctx context.Context, req *tidegatev1.ListLinesRequest) (*tidegatev1.ListLinesResponse, error) {
-	st := s.ctrl.State()
-	if s.deps.Flows == nil {
-		return &tidegatev1.ListLinesResponse{Unknown: noFlowStore, Read: s.readInfo(st)}, nil
-	}
 	ctx, cancel := context.WithTimeout(ctx, suggestTimeout)
 	defer cancel()
-	all, unknown := s.lines.get(ctx, s.Server, "", func(ctx context.Context) (*tidegatev1.ListLinesResponse, error) {
-		return impact.FullestLines(ctx, s.deps.Flows, st, s.deps.Now())
-	})
+	all := s.allLines(ctx)
 	shown := min(len(all.GetLines()), cmp.Or(int(req.GetLimit()), defaultLines))
-	return &tidegatev1.ListLinesResponse{Lines: all.GetLines()[:shown], Unknown: unknown, Sampled: all.GetSampled(), Read: s.readInfo(st)}, nil
+	return &tidegatev1.ListLinesResponse{Lines: all.GetLines()[:shown], Unknown: all.GetUnknown(), Sampled: all.GetSampled(), Read: s.readInfo(s.ctrl.State())}, nil
+}
+
+// allLines returns an answer that the caller must not change.
+func (s *loadService) allLines(ctx context.Context) *tidegatev1.ListLinesResponse {
+	if s.deps.Flows == nil {
+		return &tidegatev1.ListLinesResponse{Unknown: noFlowStore}
+	}
+	all, unknown := s.lines.get(ctx, s.Server, "", func(ctx context.Context) (*tidegatev1.ListLinesResponse, error) {
+		return impact.FullestLines(ctx, s.deps.Flows, s.ctrl.State(), s.deps.Now())
+	})
+	return cmp.Or(all, &tidegatev1.ListLinesResponse{Unknown: unknown})
 }

@@ -337,7 +337,7 @@ func (s *mitigationService) Withdraw(ctx context.Context, req *tidegatev1.Withdr
 		id := v.MitigationID("id", req.GetId())
 		withdrawal := &decide.WithdrawRequest{ID: id, LegitimateFor: v.ExceptionLifetime(req)}
 		if m, ok := s.ctrl.State().Mitigation(id); ok && req.GetLegitimate() {
-			withdrawal.Bounds = s.observedBounds(ctx, m.Customer, m.Targets, m.AttackMatches())
+			withdrawal.Bounds = s.observedBounds(ctx, m)
 		}
 		cmd.Request = withdrawal
 		out, shown, err := s.write(ctx, v, cmd)

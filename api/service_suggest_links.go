@@ -1,10 +1,13 @@
 package api
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"net/netip"
 	"slices"
+
+	"golang.org/x/sync/errgroup"
 
 	"github.com/tidegate/tidegate/api/internal/convert"
 	"github.com/tidegate/tidegate/bgp/filter"
@@ -17,6 +20,9 @@ import (
 
 // maxFilteredLinks keeps an access list within the 1,000 entry numbers that it has on SR OS, at about ten entries for each link.
 const maxFilteredLinks = 100
+
+// parallelLinks leaves one of the four query slots to other operators.
+const parallelLinks = 3
 
 // attackedLink is a link and its attacked addresses.
 type attackedLink struct {
@@ -73,26 +79,16 @@ func (s *Server) suggestAccessLists(ctx context.Context, st *policy.State, req *
 	out := s.suggestionFrame(st, first)
 	out.Targets = nil
 	var attacks []filter.Attack
-	for i, link := range wanted {
-		one := &tidegatev1.LinkSuggestion{Link: link.Prefix.String(), Customer: link.Name, Targets: convert.PrefixText(link.targets)}
-		part := filter.Attack{Targets: link.targets}
-		if i < maxFilteredLinks {
-			one.Suggestion, part, one.NotCovered = s.suggestForLink(ctx, st, req, link)
-		} else {
-			one.NotCovered = fmt.Sprintf("one list covers at most %d links, so filter their block with tidegate links filter", maxFilteredLinks)
-		}
-		if one.GetNotCovered() != "" {
-			part.Checked = []string{"WARNING: this link is not covered: " + one.GetNotCovered() + "."}
-		}
-		attacks = append(attacks, part)
-		out.Links = append(out.Links, one)
+	out.Links, attacks = s.suggestForLinks(ctx, st, req, wanted)
+	for _, one := range out.GetLinks() {
 		out.Targets = append(out.Targets, one.GetTargets()...)
 	}
-	out.Suggestion = out.GetLinks()[0].GetSuggestion()
-	if out.GetSuggestion() == nil {
-		out.Unknown = out.GetLinks()[0].GetNotCovered()
+	why := out.GetLinks()[0].GetNotCovered()
+	if !slices.ContainsFunc(out.GetLinks(), func(l *tidegatev1.LinkSuggestion) bool { return l.GetSuggestion() != nil }) {
+		out.Unknown = why
 		return out
 	}
+	out.Suggestion = cmp.Or(out.GetLinks()[0].GetSuggestion(), &tidegatev1.Suggestion{Verdict: "too_few_samples", Notes: []string{why}})
 	out.Link = out.GetLinks()[0].GetLink()
 	if others := len(attacked) - len(wanted); others > 0 {
 		note := fmt.Sprintf("this leaves out %s, and an interface takes one list: add --all-links", format.Plural(others, "other attacked link"))
@@ -111,12 +107,37 @@ func (s *Server) suggestAccessLists(ctx context.Context, st *policy.State, req *
 	return out
 }
 
+// suggestForLinks returns each link's part of an access list. A link that cannot be analysed gets a warning, and costs no other its part.
+func (s *Server) suggestForLinks(ctx context.Context, st *policy.State, req *tidegatev1.SuggestRequest, all []attackedLink) ([]*tidegatev1.LinkSuggestion, []filter.Attack) {
+	results := make([]*tidegatev1.LinkSuggestion, len(all))
+	parts := make([]filter.Attack, len(all))
+	var group errgroup.Group
+	group.SetLimit(parallelLinks)
+	for i, link := range all {
+		group.Go(func() error {
+			one := &tidegatev1.LinkSuggestion{Link: link.Prefix.String(), Customer: link.Name, Targets: convert.PrefixText(link.targets)}
+			if i < maxFilteredLinks {
+				one.Suggestion, parts[i], one.NotCovered = s.suggestForLink(ctx, st, req, link)
+			} else {
+				one.NotCovered = fmt.Sprintf("one list covers at most %d links, so filter their block with tidegate links filter", maxFilteredLinks)
+			}
+			if one.GetNotCovered() != "" {
+				parts[i] = filter.Attack{Targets: link.targets, Checked: []string{"WARNING: this link is not covered: " + one.GetNotCovered() + "."}}
+			}
+			results[i] = one
+			return nil
+		})
+	}
+	_ = group.Wait() // failures are in the results
+	return results, parts
+}
+
 // suggestForLink returns one link's part of an access list, and the reason if that discards nothing.
 func (s *Server) suggestForLink(ctx context.Context, st *policy.State, req *tidegatev1.SuggestRequest, link attackedLink) (*tidegatev1.Suggestion, filter.Attack, string) {
 	victim, _ := impact.LinkRequest(st, link.targets)
 	result, unknown := s.derive(ctx, st, req, victim)
 	if unknown != "" {
-		return nil, filter.Attack{Targets: link.targets}, unknown
+		return nil, filter.Attack{}, unknown
 	}
 	suggestion, part := result.LinkProto(victim)
 	if filter.PrintAttack(filter.NFTables, part) == "" { // all formats can write the same signatures

@@ -2,12 +2,16 @@ package desk
 
 import (
 	"context"
+	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/tidegate/tidegate/internal/format"
+	"github.com/tidegate/tidegate/internal/impact"
 	"github.com/tidegate/tidegate/internal/report/plot"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
@@ -18,8 +22,6 @@ const (
 	linesWait = 300 * time.Millisecond
 	// shownLines leave the first page to the attacks.
 	shownLines = 5
-	// fullLine is the utilization from which queues build up in bursts, and users notice.
-	fullLine = 0.9
 )
 
 // loadView is the traffic of a customer or an address.
@@ -41,7 +43,7 @@ func loadOf(ctx context.Context, api *API, req *pb.GetLoadRequest) *loadView {
 
 // Full reports whether the traffic fills the customer's line.
 func (v *loadView) Full() bool {
-	return v.GetCapacityBitsPerSecond() > 0 && v.GetBitsPerSecond() >= fullLine*v.GetCapacityBitsPerSecond()
+	return impact.Full(v.GetBitsPerSecond(), v.GetCapacityBitsPerSecond())
 }
 
 // fullestLines returns nil for a user who may not see them.
@@ -76,4 +78,15 @@ func breakdownsOf(period string, all []*pb.Breakdown) breakdowns { return breakd
 // barWidth is the length of the bar for a part of a whole.
 func barWidth(part, whole float64) string {
 	return strconv.FormatFloat(100*min(part/whole, 1), 'f', 1, 64) + "%"
+}
+
+// utilization keeps the number and its percent sign on one line.
+func utilization(bits, capacity float64) string {
+	return strings.ReplaceAll(format.Utilization(bits, capacity), " ", "\u00a0")
+}
+
+// UnexplainedLoad reports whether a line is full although nothing is attacked or mitigated.
+func (v *nowView) UnexplainedLoad() bool {
+	full := func(l *pb.LineLoad) bool { return impact.Full(l.GetBitsPerSecond(), l.GetCapacityBitsPerSecond()) }
+	return v.Quiet() && slices.ContainsFunc(v.Lines.GetLines(), full)
 }

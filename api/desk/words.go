@@ -54,7 +54,7 @@ func functions() template.FuncMap {
 		"free":  func(n *pb.LinkCounts) string { return count(n.GetClean() + n.GetFiltered()) },
 		"title": title, "sentence": sentence, "planned": planned, "asks": asks, "place": place, "first": first[string],
 		"sampling": format.Sampling, "timeouts": format.Timeouts, "blind": blindHeadline,
-		"utilization": format.Utilization, "bounds": format.ExceptionBounds, "dimension": format.Dimension, "barWidth": barWidth, "breakdowns": breakdownsOf,
+		"utilization": utilization, "bounds": format.ExceptionBounds, "dimension": format.Dimension, "barWidth": barWidth, "breakdowns": breakdownsOf,
 		"cause": cause, "verdict": verdict, "proposed": preparedAction, "cost": preparedCost, "gain": preparedGain,
 		"preparedStep": preparedStep, "recordAt": recordAt, "firstTarget": firstTarget,
 		"outcome": outcomeText, "reason": format.Reason, "happened": format.Happened, "packets": format.Packets,

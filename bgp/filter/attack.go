@@ -3,7 +3,6 @@ package filter
 import (
 	"fmt"
 	"net/netip"
-	"reflect"
 	"slices"
 	"strconv"
 	"strings"
@@ -64,7 +63,7 @@ func PrintAttacks(f Format, attacks []Attack) string {
 // addAttack adds targets to the block that has the same entries, or as a new block. Routers with prefix lists then need fewer terms.
 func (p *page) addAttack(targets []netip.Prefix, entries []entry) {
 	for i, b := range p.Blocks {
-		if reflect.DeepEqual(p.attack[b.Name], entries) {
+		if fmt.Sprint(p.attack[b.Name]) == fmt.Sprint(entries) { // entries hold slices, so == does not apply
 			p.Blocks[i].Prefixes = slices.Concat(b.Prefixes, targets)
 			return
 		}

@@ -55,7 +55,7 @@ func showFullestLines(ctx context.Context, c *client.Client, p *output.Printer, 
 	if err != nil {
 		return err
 	}
-	if r.GetUnknown() != "" {
+	if r.GetUnknown() != "" && len(r.GetLines()) == 0 {
 		return fmt.Errorf("cannot list the fullest lines: %s", r.GetUnknown())
 	}
 	return p.FullestLines(r)

@@ -7,6 +7,7 @@ import (
 	"maps"
 	"net/netip"
 	"slices"
+	"strings"
 	"time"
 
 	"google.golang.org/protobuf/types/known/timestamppb"
@@ -21,6 +22,12 @@ import (
 
 // maxLoadRows bounds an answer of the flow store. The destinations beyond it carry the least traffic.
 const maxLoadRows = 20_000
+
+// fullLine is the utilization from which queues build up in bursts, and users notice.
+const fullLine = 0.9
+
+// Full reports whether a load on the wire fills a stated capacity.
+func Full(bits, capacity float64) bool { return capacity > 0 && bits >= fullLine*capacity }
 
 // OwnSpace returns a customer's official prefixes and links, without the prefixes and links of other customers inside them.
 func OwnSpace(s *policy.State, c *inventory.Customer) []netip.Prefix {
@@ -123,7 +130,7 @@ func FullestLines(ctx context.Context, store flow.Store, s *policy.State, now ti
 	if err != nil {
 		return nil, err
 	}
-	return &pb.ListLinesResponse{Lines: rankLines(s, loads), Sampled: timestamppb.New(latest.To)}, nil
+	return &pb.ListLinesResponse{Lines: rankLines(s, loads), Sampled: timestamppb.New(latest.To), Unknown: strings.Join(missingFlows(latest), "; ")}, nil
 }
 
 func rankLines(s *policy.State, loads map[inventory.CustomerID]signature.Rate) []*pb.LineLoad {

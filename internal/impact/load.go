@@ -64,10 +64,7 @@ func DescribeLoad(ctx context.Context, store flow.Sampler, targets []netip.Prefi
 		return nil, err
 	}
 	o := Observer{Store: store}
-	baseline, err := o.learned(ctx, v)
-	if err == nil && (baseline == nil || len(baseline.Records) == 0) {
-		baseline, err = o.Baseline(ctx, v, current.To)
-	}
+	baseline, err := o.usual(ctx, v, current.To)
 	if err != nil {
 		return nil, err
 	}
@@ -92,6 +89,20 @@ func DescribeLoad(ctx context.Context, store flow.Sampler, targets []netip.Prefi
 	return out, nil
 }
 
+// usual returns the traffic before a recent steep rise, since a detector soon learns a legitimate one. Without such a rise, the
+// detector's baseline reaches further back than the last minutes. It returns nil if there is no baseline.
+func (o *Observer) usual(ctx context.Context, v *Victim, now time.Time) (*Baseline, error) {
+	recent, err := o.Baseline(ctx, v, now)
+	if err != nil || !o.onset.IsZero() {
+		return recent, err
+	}
+	learned, err := o.learned(ctx, v)
+	if learned == nil || len(learned.Records) == 0 {
+		return recent, err
+	}
+	return learned, nil
+}
+
 func loadCaveats(s *flow.Samples) []string {
 	var out []string
 	if len(s.Records) == 0 {
@@ -99,6 +110,12 @@ func loadCaveats(s *flow.Samples) []string {
 	} else if len(s.Records) < fewSamples {
 		out = append(out, "the figures are rough, since they rest on only "+format.Plural(len(s.Records), "sample"))
 	}
+	return append(out, missingFlows(s)...)
+}
+
+// missingFlows says why the samples may show too little.
+func missingFlows(s *flow.Samples) []string {
+	var out []string
 	if len(s.Silent) > 0 {
 		out = append(out, "an exporter is silent, so some traffic is missing")
 	}

@@ -69,6 +69,7 @@ func (p *Printer) FullestLines(r *pb.ListLinesResponse) error {
 			"~"+format.Rate(l.GetBitsPerSecond()), orDash(format.KnownRate(l.GetCapacityBitsPerSecond())))...)
 	}
 	p.table(t)
+	p.line("Note", r.GetUnknown())
 	p.Sentence("Estimated from flow samples at %s.", p.clock(r.GetSampled()))
 	p.stale(r.GetRead())
 	return nil

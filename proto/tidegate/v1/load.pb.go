@@ -109,7 +109,7 @@ type GetLoadResponse struct {
 	Traffic *GetTrafficResponse `protobuf:"bytes,10,opt,name=traffic,proto3" json:"traffic,omitempty"`
 	// By host, service, source, source_network, source_as and protocol. Here, shares are of the bytes.
 	Composition []*Breakdown `protobuf:"bytes,11,rep,name=composition,proto3" json:"composition,omitempty"`
-	// What is missing or uncertain, as clauses.
+	// What the figures miss, as clauses: lost flows, a full shared circuit, discards at the port.
 	Missing       []string  `protobuf:"bytes,12,rep,name=missing,proto3" json:"missing,omitempty"`
 	Read          *ReadInfo `protobuf:"bytes,13,opt,name=read,proto3" json:"read,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -286,7 +286,7 @@ type ListLinesResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The fullest first. Lines without a capacity follow, the busiest first. Lines without sampled traffic are left out.
 	Lines []*LineLoad `protobuf:"bytes,1,rep,name=lines,proto3" json:"lines,omitempty"`
-	// Why the load is unknown, as a clause. Empty if it is known.
+	// Why the load is unknown or, if there are lines, incomplete. Empty if it is known.
 	Unknown string `protobuf:"bytes,2,opt,name=unknown,proto3" json:"unknown,omitempty"`
 	// The end of the measured period.
 	Sampled       *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=sampled,proto3" json:"sampled,omitempty"`

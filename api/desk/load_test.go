@@ -1,0 +1,74 @@
+package desk
+
+import (
+	"context"
+	"net/http"
+	"net/netip"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/tidegate/tidegate/internal/flow"
+	"github.com/tidegate/tidegate/internal/lab/sim"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
+)
+
+// floodedStore has a reflection flood on every address, except that it has no flows for one.
+type floodedStore struct {
+	sim.Store
+	missing netip.Addr
+	queries atomic.Int64
+}
+
+func (s *floodedStore) Sample(ctx context.Context, q flow.SampleQuery) (*flow.Samples, error) {
+	s.queries.Add(1)
+	if q.Targets[0].Contains(s.missing) {
+		return nil, flow.ErrNoFlows
+	}
+	return s.Store.Sample(ctx, q)
+}
+
+// newClinicSite has a clinic with two links inside the prefix of uni-a.
+func newClinicSite(t *testing.T) (*site, *floodedStore) {
+	t.Helper()
+	began := time.Now().Truncate(time.Second).Add(-20 * time.Second)
+	store := &floodedStore{
+		Store:   sim.Store{Since: began.Add(-time.Minute), Streams: sim.OfficeWith(began, sim.Reflection())},
+		missing: netip.MustParseAddr("198.18.0.1"),
+	}
+	s := newSiteWithFlows(t, store)
+	s.apply(&pb.Document{Document: &pb.Document_Customer{Customer: &pb.Customer{
+		Id: "clinic", Within: "uni-a", Official: []string{"203.0.113.128/25"}, Links: []*pb.Link{{Prefix: "198.18.0.0/31"}, {Prefix: "198.18.0.2/31"}},
+	}}})
+	return s, store
+}
+
+func TestLoadOfAnAddress(t *testing.T) {
+	s, store := newClinicSite(t)
+	s.shows("viewer/vera", "/customers?q=203.0.113.200", "udp/19 replies")
+	asked := store.queries.Load()
+	s.shows("operator/olga", "/customers?q=203.0.113.200", "udp/19 replies")
+	s.shows("customer/uni-a/carl", "/customers?q=203.0.113.200", "Inbound traffic is unknown", "!udp/19")
+	if more := store.queries.Load() - asked; more > 0 {
+		t.Errorf("a repeated and a refused request made %d queries", more)
+	}
+	s.shows("customer/uni-a/carl", "/customers?q=203.0.113.0/24", "udp/19 replies", "203.0.113.0/25")
+	s.shows("customer/uni-a/carl", "/", "!The fullest lines")
+	s.shows("viewer/vera", "/customers?q=198.18.0.1", "Inbound traffic is unknown", "no flows")
+}
+
+func TestLinkWithoutFlowsLeavesTheOthersTheirList(t *testing.T) {
+	s, _ := newClinicSite(t)
+	s.shows("viewer/vera", "/suggest?target=198.18.0.1,198.18.0.3,203.0.113.5",
+		"One access list for 3 links", "this link is not covered", "eq 19 198.18.0.3/32", "eq 19 203.0.113.5/32", "!eq 19 198.18.0.1/32")
+}
+
+func TestReportPeriod(t *testing.T) {
+	s := newSite(t)
+	s.shows("viewer/vera", "/report?from=2026-11-01&to=2026-11-30&as=overview", "Until 2026-12-01 00:00:00", "False alarms", "!in detail")
+	for _, query := range []string{"from=2026-11-02&to=2026-11-01", "from=yesterday&to=2026-11-01", "from=2026-11-01"} {
+		if code, _, _ := s.do("viewer/vera", http.MethodGet, "/report?"+query, nil); code != http.StatusConflict {
+			t.Errorf("%s gives %d", query, code)
+		}
+	}
+}
