@@ -47,7 +47,14 @@ const watchedRouter = "edge-north"
 // startWatchedNetwork starts the nodes with the default policies and the documents, but no collector.
 func startWatchedNetwork(t *testing.T, documents string) *watchedNetwork {
 	t.Helper()
-	n := &watchedNetwork{cluster: &cluster{t: t, lab: newLab(t, routers.NewLocal)}, hosts: map[*member]*watchedHost{}, streams: map[string]aimed{}}
+	return startWatchedCluster(&cluster{t: t, lab: newLab(t, routers.NewLocal)}, documents)
+}
+
+// startWatchedCluster is startWatchedNetwork for a cluster without members, which may have more settings.
+func startWatchedCluster(c *cluster, documents string) *watchedNetwork {
+	t := c.t
+	t.Helper()
+	n := &watchedNetwork{cluster: c, hosts: map[*member]*watchedHost{}, streams: map[string]aimed{}}
 	for i := range 3 {
 		m := &member{id: fmt.Sprintf("n%d", i+1), address: netip.AddrFrom4([4]byte{127, 0, 0, byte(i + 1)})}
 		port := func() string { return strings.Replace(freePort(t), "127.0.0.1", m.address.String(), 1) }

@@ -109,6 +109,7 @@ var layers = []layer{
 	{path: "internal/config/strict", may: []string{"bgp/flowspec"}},
 	// What the speaker says of itself comes back through the controller as a value of the border, so api reads it.
 	{path: "api", may: []string{
+		"bgp/filter",
 		"api/auth", "api/client", "api/internal/convert", "api/offline", "bgp/flowspec", "bgp/wanted", "controller",
 		"internal/certwatch", "internal/config/manifest", "internal/detect/signature", "internal/flow", "internal/format",
 		"internal/monitor/canary", "internal/monitor/counters", "internal/monitor/links", "internal/monitor/detection", "internal/incident/...", "internal/monitor/upstream", "internal/impact",
@@ -245,6 +246,7 @@ var layers = []layer{
 		"bgp/flowspec", "internal/detect/signature", "internal/flow", "internal/flow/capture", "policy", "policy/inventory", "internal/format", "policy/space", "proto/tidegate/v1",
 	}},
 	{path: "internal/notify", may: []string{
+		"internal/notify/mail", "policy/attack", "policy/decide", "proto/tidegate/v1",
 		"internal/monitor/detection",
 		"controller", "internal/certwatch", "internal/format", "internal/incident", "internal/monitor/upstream", "internal/signing",
 		"policy", "policy/inventory", "policy/reason",
@@ -258,7 +260,7 @@ var layers = []layer{
 		"api/offline", "internal/detect", "internal/flow", "internal/flow/capture", "internal/flow/clickhouse", "internal/flow/collector",
 		"internal/flow/decode", "internal/flow/kafka", "internal/flow/nfdump", "internal/flow/ports", "proto/tidegate/v1",
 	}},
-	{path: "internal/report", may: []string{"internal/format", "internal/report/plot", "policy/attack", "policy/reason", "proto/tidegate/v1"}},
+	{path: "internal/report", may: []string{"bgp/flowspec", "internal/format", "internal/report/plot", "policy/attack", "policy/reason", "proto/tidegate/v1"}},
 	{path: "internal/report/plot", may: []string{"internal/format", "proto/tidegate/v1"}},
 	{path: "internal/signing"},
 	{path: "internal/atomicfile"},

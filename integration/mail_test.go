@@ -38,6 +38,7 @@ func startMailServer(t *testing.T, l *routers.Lab, address string) string {
 type letter struct {
 	to, id string
 	about  []string
+	text   string // subject, references and body
 }
 
 // readMail reads what a mail server kept.
@@ -63,6 +64,7 @@ func readMail(t *testing.T, dir string) []letter {
 			t.Fatal(err)
 		}
 		l := letter{to: strings.Trim(m.Header.Get("To"), "<>"), id: m.Header.Get("Message-ID")}
+		l.text = m.Header.Get("Subject") + "\n" + m.Header.Get("References") + "\n" + string(body)
 		for _, found := range reference.FindAllStringSubmatch(string(body), -1) {
 			l.about = append(l.about, found[1])
 		}

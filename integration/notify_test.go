@@ -3,52 +3,113 @@ package integration_test
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"net/http"
+	"net/http/httptest"
+	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
+	"slices"
 	"strings"
+	"sync"
 	"testing"
 
 	"github.com/tidegate/tidegate/integration/routers"
 )
 
-// TestAlertsArrive: a real Alertmanager takes what a node tells it, with the route of docs/how-to/monitoring.md.
-func TestAlertsArrive(t *testing.T) {
-	t.Parallel()
-	if _, err := exec.LookPath("prometheus-alertmanager"); err != nil {
+// onCall is a real Alertmanager with the shipped configuration, and local servers in place of Slack, Teams and PagerDuty.
+type onCall struct {
+	address string
+
+	mu       sync.Mutex          // guards messages
+	messages map[string][]string // decoded JSON, by receiver
+}
+
+// startOnCall replaces the URLs of the configuration, and the further pairs of old and new text.
+func startOnCall(t *testing.T, lab *routers.Lab, replace ...string) *onCall {
+	t.Helper()
+	version, err := exec.CommandContext(t.Context(), "prometheus-alertmanager", "--version").CombinedOutput()
+	if err != nil {
 		routers.Missing(t, "the Debian package prometheus-alertmanager")
 	}
-	manager := freePort(t)
+	o := &onCall{address: freePort(t), messages: map[string][]string{}}
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		var body any
+		if err := json.NewDecoder(r.Body).Decode(&body); err != nil {
+			t.Error(err)
+		}
+		o.mu.Lock()
+		defer o.mu.Unlock()
+		o.messages[r.URL.Path[1:]] = append(o.messages[r.URL.Path[1:]], fmt.Sprint(body))
+		fmt.Fprint(w, "ok")
+	}))
+	t.Cleanup(server.Close)
+	if regexp.MustCompile(`version 0\.2[0-7]\.`).Match(version) { // it has no Teams receiver, so a second Slack receiver carries that text
+		replace = append(replace, "#msteamsv2_configs:", "", "webhook_url:", "api_url:")
+	}
+	replace = append(replace,
+		"#msteamsv2", "msteamsv2", "#  ", "  ",
+		"https://hooks.slack.com/services/REPLACE", server.URL+"/slack",
+		"https://teams.invalid/REPLACE", server.URL+"/teams",
+		"https://events.pagerduty.com/v2/enqueue", server.URL+"/pagerduty",
+	)
+	config, errConfig := os.ReadFile(monitoring + "alertmanager.yml")
+	templates, errTemplates := os.ReadFile(monitoring + "tidegate.tmpl")
+	local := strings.NewReplacer(replace...).Replace(string(config))
+	if err := errors.Join(errConfig, errTemplates, lacks(local, "!https://", server.URL+"/pagerduty")); err != nil {
+		t.Fatal(err)
+	}
+	writeFile(t, lab, "tidegate.tmpl", string(templates))
+	_, err = lab.Start("alertmanager", "prometheus-alertmanager", "--config.file="+writeFile(t, lab, "alertmanager.yml", local),
+		"--storage.path="+filepath.Join(lab.Dir(), "alertmanager"), "--web.listen-address="+o.address, "--cluster.listen-address=")
+	if err != nil {
+		t.Fatal(err)
+	}
+	return o
+}
+
+// with returns the messages to a receiver that have the words, as lacks takes them.
+func (o *onCall) with(receiver string, words ...string) []string {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	return slices.DeleteFunc(slices.Clone(o.messages[receiver]), func(m string) bool { return lacks(m, words...) != nil })
+}
+
+// got is an error unless the receiver has a message with the words.
+func (o *onCall) got(receiver string, words ...string) error {
+	if len(o.with(receiver, words...)) == 0 {
+		return fmt.Errorf("no message to %s has %q: %q", receiver, words, o.with(receiver))
+	}
+	return nil
+}
+
+// TestAlertsArrive: with the shipped configuration, chat gets every alert in readable words, PagerDuty only pages, and names stay text.
+func TestAlertsArrive(t *testing.T) {
+	t.Parallel()
+	var o *onCall
 	s := startSingleWith(t, func(s *single) string {
-		_, route, _ := strings.Cut(docsPage(t, "how-to/monitoring.md"), "```yml\nroute:")
-		route, _, _ = strings.Cut("route:"+route, "```")
-		file := writeFile(t, s.lab, "alertmanager.yml", route+"receivers: [{name: team}, {name: on-call}, {name: dead-mans-switch}]\n")
-		if _, err := s.lab.Start("alertmanager", "prometheus-alertmanager", "--config.file="+file, "--storage.path="+filepath.Join(s.lab.Dir(), "alertmanager"),
-			"--web.listen-address="+manager, "--cluster.listen-address="); err != nil {
-			t.Fatal(err)
-		}
-		return fmt.Sprintf("alerts: {alertmanager: [\"http://%s\"]}\n", manager)
+		o = startOnCall(t, s.lab, "group_wait: 15s", "group_wait: 200ms", "group_interval: 1m", "group_interval: 500ms")
+		return fmt.Sprintf("alerts: {alertmanager: [%q]}\ndesk: {listen: %q, url: \"https://desk.example\"}\n", "http://"+o.address, freePort(t))
 	})
-	s.as("detector").run("signal", "send", "--attack", "a", "--target", "198.51.100.0", "--vector", "udp_flood", "--bps", "2G")
-	const want = "University A: its link 198.51.100.0/31 is attacked, UDP flood 2Gbps. Filter it on the routers."
-	eventually(t, "Alertmanager has the alert", func(ctx context.Context) error {
-		req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+manager+"/api/v2/alerts?receiver=on-call", nil)
-		if err != nil {
-			return err
-		}
-		resp, err := http.DefaultClient.Do(req)
-		if err != nil {
-			return err
-		}
-		defer resp.Body.Close()
-		var alerts []struct{ Annotations map[string]string }
-		if err := json.NewDecoder(resp.Body).Decode(&alerts); err != nil {
-			return err
-		}
-		if len(alerts) != 1 || alerts[0].Annotations["summary"] != want {
-			return fmt.Errorf("%+v", alerts)
-		}
-		return nil
+	const customer = `{kind: Customer, id: odd, name: "R&D <!here> [a](b)", official: [198.18.7.0/24], links: [{prefix: 198.18.8.0/31}]}`
+	s.as("admin").ok("apply", "-f", writeFile(t, s.lab, "odd.yaml", customer))
+	s.as("detector").run("signal", "send", "--attack", "a", "--target", "198.18.8.1", "--vector", "udp_flood", "--bps", "2G")
+	const attacked = ": its link 198.18.8.0/31 is attacked, UDP flood 2Gbps. Filter it on the routers."
+	eventually(t, "all receivers have the attack", func(context.Context) error {
+		return errors.Join(
+			o.got("slack", "ACTION NEEDED: R&amp;D &lt;!here&gt; [a](b)"+attacked, "<https://desk.example/incidents/I", "peak 2Gbps", "!<!here>"),
+			o.got("teams", `R&D \<!here\> \[a\](b)`+attacked, "[Open](https://desk.example/incidents/I"),
+			o.got("pagerduty", "summary:R&D <!here> [a](b)"+attacked, "severity:critical", "client_url:https://desk.example/incidents/I"),
+		)
 	})
+	s.as("admin").ok("cluster", "test-alert")
+	s.as("detector").ok("signal", "end", "--attack", "a", "--seq", "2")
+	eventually(t, "the test alert and the end arrive", func(context.Context) error {
+		return errors.Join(o.got("slack", "Test alert"), o.got("slack", "Resolved: R&amp;D"), o.got("pagerduty", "event_action:resolve"))
+	})
+	if pages := o.with("pagerduty", "event_action:trigger"); len(pages) != 1 {
+		t.Errorf("want one page, got %q", pages)
+	}
 }

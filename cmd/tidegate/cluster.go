@@ -16,7 +16,7 @@ import (
 func (a *app) clusterCommand() *cobra.Command {
 	return a.group("cluster", "show, freeze, back up and restore the cluster, and change its members", "", a.clusterStatus(), a.clusterFreeze(), a.clusterUnfreeze(),
 		a.clusterJoin(), a.clusterRemove(), a.clusterTransfer(), a.clusterFinalize(),
-		a.clusterBackup(), a.clusterRestore(), a.clusterRecover())
+		a.clusterBackup(), a.clusterRestore(), a.clusterRecover(), a.clusterTestAlert())
 }
 
 func (a *app) clusterStatus() *cobra.Command {

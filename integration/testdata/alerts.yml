@@ -21,7 +21,10 @@ tests:
       - {series: 'tidegate_pending_approvals{job="tidegate", instance="n1"}', values: 1x140}
       - {series: 'tidegate_frozen{job="tidegate", instance="n1"}', values: 1x100 0x40}
       - {series: 'tidegate_quarantined_detectors{job="tidegate", instance="n1"}', values: 0x140}
+      - {series: 'tidegate_alerts_delivered{job="tidegate", instance="n1"}', values: 0x140}
       - {series: 'tidegate_ready{job="tidegate", instance="n1"}', values: 1x50 0x5 1x85}
+      - {series: 'tidegate_customers_harmed{job="tidegate", instance="n1"}', values: 0x140}
+      - {series: 'tidegate_history_failing{job="tidegate", instance="n1"}', values: 0x30 1x5 0x105}
       - {series: 'tidegate_diverged_nodes{job="tidegate", instance="n1"}', values: 0x140}
       - {series: 'tidegate_certificate_end_seconds{job="tidegate", instance="n1"}', values: 2700000x140}
       - {series: 'tidegate_certificate_warnings{job="tidegate", instance="n1"}', values: 0x140}
@@ -186,3 +189,32 @@ tests:
         exp_samples:
           - {labels: '{alertname="TidegateDetectionLost", severity="page"}', value: 1}
           - {labels: '{alertname="TidegateDetectionDegraded", severity="warning"}', value: 1}
+
+  - name: what the nodes send themselves fires only after Alertmanager has stopped accepting their alerts
+    interval: 30s
+    input_series:
+      - {series: 'tidegate_alerts_delivered{job="tidegate", instance="n1"}', values: 1x20 0x20}
+      - {series: 'tidegate_customers_harmed{job="tidegate", instance="n1"}', values: 1x41}
+      - {series: 'tidegate_pending_mitigations{job="tidegate", instance="n1"}', values: 1x41}
+      - {series: 'tidegate_mitigations_leaking{job="tidegate", instance="n1"}', values: 1x41}
+      - {series: 'tidegate_mitigations_harming{job="tidegate", instance="n1"}', values: 1x41}
+      - {series: 'tidegate_quarantined_detectors{job="tidegate", instance="n1"}', values: 1x41}
+      - {series: 'tidegate_upstream_load_bits_per_second{job="tidegate", instance="n1", upstream="a"}', values: 100x41}
+      - {series: 'tidegate_upstream_capacity_bits_per_second{job="tidegate", instance="n1", upstream="a"}', values: 100x41}
+      - {series: 'tidegate_detection_problems{job="tidegate", instance="n1", kind="no_flows", severity="page"}', values: 1x41}
+      - {series: 'tidegate_detection_problems{job="tidegate", instance="n1", kind="loss", severity="warning"}', values: 1x41}
+    promql_expr_test:
+      - {expr: ALERTS, eval_time: 9m, exp_samples: []}
+      - {expr: 'count(ALERTS{alertstate="firing"})', eval_time: 15m, exp_samples: [{labels: '{}', value: 8}]}
+
+  - name: a customer is harmed, and the history cannot be written
+    interval: 30s
+    input_series:
+      - {series: 'tidegate_customers_harmed{job="tidegate", instance="n1"}', values: 1x20}
+      - {series: 'tidegate_history_failing{job="tidegate", instance="n1"}', values: 1x20}
+    promql_expr_test:
+      - expr: sum by (alertname, severity) (ALERTS{alertstate="firing"})
+        eval_time: 8m
+        exp_samples:
+          - {labels: '{alertname="TidegateCustomerHarmed", severity="page"}', value: 1}
+          - {labels: '{alertname="TidegateHistoryFailing", severity="warning"}', value: 1}

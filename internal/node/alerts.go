@@ -2,7 +2,10 @@ package node
 
 import (
 	"net/url"
+	"slices"
 	"strings"
+
+	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/tidegate/tidegate/internal/config/strict"
 	"github.com/tidegate/tidegate/internal/incident"
@@ -18,6 +21,8 @@ type Alerts struct {
 	Token         string   // secret that they want as bearer token; empty: none
 	User, Secret  string   // basic authentication, instead of Token
 	Webhooks      []AlertWebhook
+	MailTo        []string // staff addresses
+	MailSeverity  string   // the lowest that is mailed; empty: info
 	// MaxThrough is how much of an attack may get through before somebody is told, in percent; 0: incident.DefaultMaxThrough.
 	MaxThrough float64
 	// MaxLoss is the same for how much of a legitimate service the rules may drop; 0: watch.DefaultMaxLoss.
@@ -28,7 +33,7 @@ type Alerts struct {
 type AlertWebhook struct{ URL, Secret string }
 
 // readAlerts reads the section of that name.
-func readAlerts(s *strict.Section, secrets map[string]string) Alerts {
+func readAlerts(s *strict.Section, secrets map[string]string, server Mail) Alerts {
 	sub, ok := s.Sub("alerts")
 	if !ok {
 		return Alerts{}
@@ -65,11 +70,30 @@ func readAlerts(s *strict.Section, secrets map[string]string) Alerts {
 		one.Done()
 		a.Webhooks = append(a.Webhooks, w)
 	}
-	if len(a.Alertmanagers)+len(a.Webhooks) == 0 {
-		sub.Bad("alertmanager", "is missing; write the addresses of Alertmanager, e.g. [\"http://127.0.0.1:9093\"]")
+	a.readStaffMail(sub, server)
+	if len(a.Alertmanagers)+len(a.Webhooks)+len(a.MailTo) == 0 {
+		sub.Bad("alertmanager", "is missing; write the addresses of Alertmanager, e.g. [\"http://127.0.0.1:9093\"], or staff addresses under mail")
 	}
 	sub.Done()
 	return a
+}
+
+func (a *Alerts) readStaffMail(sub *strict.Section, server Mail) {
+	for _, item := range sub.Texts("mail") {
+		if !isMailAddress(item.Value) {
+			item.Bad("%q is not a mail address; write one such as soc@example.net", item.Value)
+		}
+		if !slices.Contains(a.MailTo, item.Value) {
+			a.MailTo = append(a.MailTo, item.Value)
+		}
+	}
+	if len(a.MailTo) > 0 && server.Server == "" {
+		sub.Bad("mail", "needs a mail server; add the top-level section mail, with server and from")
+	}
+	a.MailSeverity = sub.Text("mail_severity")
+	if !slices.Contains([]string{"", "info", "warning", "page"}, a.MailSeverity) {
+		sub.Bad("mail_severity", "is %q; write info, warning or page", a.MailSeverity)
+	}
 }
 
 func isURL(text string) bool {
@@ -89,7 +113,14 @@ func secretIn(s *strict.Section, key string, secrets map[string]string) string {
 // notifier returns what tells people on call.
 func (w *wiring) notifier(book *incident.Store, detectors *detection.Registry, mailer *mail.Sender) *notify.Notifier {
 	cfg := w.n.cfg
-	to := notify.Config{Cluster: cfg.Cluster.Name, Node: cfg.Node, Pages: cfg.Desk.URL}
+	mailServer := w.mailConfig()
+	to := notify.Config{
+		Cluster: cfg.Cluster.Name, Node: cfg.Node,
+		MailTo: cfg.Alerts.MailTo, MailSeverity: cfg.Alerts.MailSeverity, MailDomain: mailServer.Domain(),
+	}
+	if cfg.Desk.Listen != "" {
+		to.Pages = w.deskURL()
+	}
 	token, _ := w.n.secret(cfg.Alerts.Token)
 	for _, a := range cfg.Alerts.Alertmanagers {
 		r := notify.Alertmanager(a, token)
@@ -101,8 +132,17 @@ func (w *wiring) notifier(book *incident.Store, detectors *detection.Registry, m
 		key, _ := w.n.secret(h.Secret)
 		to.Receivers = append(to.Receivers, notify.Receiver{URL: h.URL, Key: key})
 	}
-	return notify.New(to, notify.Deps{
+	n := notify.New(to, notify.Deps{
 		Cluster: w.controller, Unready: w.unready, Traffic: book, Logger: w.n.log.With("part", "alerts"),
-		Certificates: w.certificateWarnings, MailFailures: mailer.Failures, Collectors: detectors,
+		Certificates: w.certificateWarnings, MailFailures: mailer.Failures, Collectors: detectors, SendMail: mailServer.Send,
 	})
+	w.registry.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{
+		Name: "tidegate_alerts_delivered", Help: "1 while an Alertmanager accepts the cluster's alerts from this node; else 0.",
+	}, func() float64 {
+		if n.Delivers() {
+			return 1
+		}
+		return 0
+	}))
+	return n
 }

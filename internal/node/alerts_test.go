@@ -24,6 +24,12 @@ func TestReadAlerts(t *testing.T) {
 		{"basic authentication", "  alertmanager: [\"http://am\"]\n  user: u\n  secret: am\n", Alerts{Alertmanagers: []string{"http://am"}, User: "u", Secret: "am", MaxThrough: 5, MaxLoss: 10}, ""},
 		{"a user and a token", "  user: u\n  secret: am\n  token: am\n", Alerts{}, "alerts.token: cannot be combined"},
 		{"nobody", "  token: am\n", Alerts{}, "alerts.alertmanager: is missing"},
+		{"only mail", "  mail: [a@example.net, a@example.net]\n  mail_severity: page\nmail: {server: \"localhost:25\", from: b@example.net}\n", Alerts{
+			MailTo: []string{"a@example.net"}, MailSeverity: "page", MaxThrough: 5, MaxLoss: 10,
+		}, ""},
+		{"mail without a server", "  mail: [a@example.net]\n", Alerts{}, "alerts.mail: needs a mail server"},
+		{"no mail address", "  mail: [soc]\n", Alerts{}, "is not a mail address"},
+		{"an unknown severity", "  mail_severity: critical\n", Alerts{}, "write info, warning or page"},
 		{"no address", "  alertmanager: [\"127.0.0.1:9093\"]\n", Alerts{}, "is not an address such as http://127.0.0.1:9093"},
 		{"a password in the address", "  alertmanager: [\"http://me:pa55@127.0.0.1:9093\"]\n", Alerts{}, "is not an address"},
 		{"an unknown secret", "  alertmanager: [\"http://127.0.0.1:9093\"]\n  token: other\n", Alerts{}, "alerts.token: is not the name of one of the secrets"},

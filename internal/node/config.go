@@ -204,8 +204,8 @@ func readTop(s *strict.Section, dir string) Config {
 	}
 	c.REST = readREST(s, c.Secrets)
 	c.History = readHistory(s)
-	c.Alerts = readAlerts(s, c.Secrets)
 	c.Mail = readMail(s, dir, c.Secrets)
+	c.Alerts = readAlerts(s, c.Secrets, c.Mail)
 	c.Desk = readDesk(s, dir, c.Secrets)
 	c.Flows = readFlows(s, dir, c.Secrets)
 	c.SNMP = readSNMP(s, c.Secrets)

@@ -1,6 +1,7 @@
 package node
 
 import (
+	"fmt"
 	"net"
 	netmail "net/mail"
 	"regexp"
@@ -10,7 +11,10 @@ import (
 
 	"github.com/tidegate/tidegate/api"
 	"github.com/tidegate/tidegate/internal/config/strict"
+	"github.com/tidegate/tidegate/internal/incident/history"
 	"github.com/tidegate/tidegate/internal/notify/mail"
+	"github.com/tidegate/tidegate/policy"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 // Mail is how this node, while it leads, tells customers of attacks on them. No server: it does not.
@@ -41,7 +45,7 @@ func readMail(s *strict.Section, dir string, secrets map[string]string) Mail {
 		sub.Bad("server", "%s; write host:port of your mail server, e.g. smtp.example.net:587", err)
 	}
 	for _, a := range []struct{ key, value string }{{"from", m.From}, {"reply_to", m.ReplyTo}} {
-		if parsed, err := netmail.ParseAddress(a.value); (err != nil || parsed.Address != a.value) && (a.value != "" || a.key == "from") {
+		if !isMailAddress(a.value) && (a.value != "" || a.key == "from") {
 			sub.Bad(a.key, "%q is not a mail address; write one such as noc@example.net", a.value)
 		}
 	}
@@ -103,17 +107,39 @@ func (w *wiring) letters() *mail.Texts {
 }
 
 // mailer returns what tells customers.
-func (w *wiring) mailer(server *api.Server, attacks mail.Attacks) *mail.Sender {
+func (w *wiring) mailer(server *api.Server, attacks mail.Attacks, past *history.History) *mail.Sender {
 	cfg, log := w.n.cfg, w.n.log.With("part", "mail")
 	texts, err := cfg.Mail.texts()
 	if err != nil {
 		log.Error("the templates for mail cannot be used: customers get those of tidegate", "error", err)
 	}
+	config := w.mailConfig()
+	config.Texts = texts
+	incidentOf := func(m *policy.Mitigation) *pb.Incident {
+		found := past.List(history.Filter{Customer: string(m.Customer), Mitigation: fmt.Sprintf("M%d", m.ID), Since: m.Created}, 1)
+		if len(found) == 0 {
+			return nil
+		}
+		return found[0]
+	}
+	return mail.New(*config, mail.Deps{
+		Cluster: w.controller, Resolver: net.DefaultResolver, Logger: log, Unreached: server.Unreached, Attacks: attacks, IncidentOf: incidentOf,
+	})
+}
+
+// mailConfig is how this node reaches its mail server.
+func (w *wiring) mailConfig() *mail.Config {
+	cfg := w.n.cfg
 	password, _ := w.n.secret(cfg.Mail.Secret)
-	return mail.New(mail.Config{
+	return &mail.Config{
 		Cluster: cfg.Cluster.Name, Node: cfg.Node, Server: cfg.Mail.Server, From: cfg.Mail.From, ReplyTo: cfg.Mail.ReplyTo,
-		User: cfg.Mail.User, Password: password, Texts: texts, Zone: cfg.Mail.Zone, EHLO: cfg.Mail.EHLO, OAuth: cfg.Mail.OAuth,
-	}, mail.Deps{Cluster: w.controller, Resolver: net.DefaultResolver, Logger: log, Unreached: server.Unreached, Attacks: attacks})
+		User: cfg.Mail.User, Password: password, Zone: cfg.Mail.Zone, EHLO: cfg.Mail.EHLO, OAuth: cfg.Mail.OAuth,
+	}
+}
+
+func isMailAddress(text string) bool {
+	parsed, err := netmail.ParseAddress(text)
+	return err == nil && parsed.Address == text
 }
 
 // mail checks the templates. The server is not called.

@@ -32,6 +32,8 @@ import (
 	"github.com/tidegate/tidegate/internal/monitor/detection"
 	"github.com/tidegate/tidegate/internal/monitor/scrubber"
 	"github.com/tidegate/tidegate/internal/monitor/upstream"
+	"github.com/tidegate/tidegate/internal/notify"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 // Deps is what a node takes from its surroundings.
@@ -259,6 +261,7 @@ func (w *wiring) parts() ([]part, error) {
 	}
 	past := newHistory(cfg, book, log)
 	scheduler := w.watchIncidents(book, past, store, detectors)
+	var notifier *notify.Notifier // it needs the server, and is set before that serves
 	server, err := api.New(api.Config{
 		Cluster: cfg.Cluster.Name, Version: w.n.deps.Version, ASN: cfg.BGP.ASN, RouterID: cfg.BGP.RouterID, Limits: cfg.Limits,
 		BGPAddress: cfg.BGP.LocalAddress, BGPIPv6: cfg.BGP.LocalIPv6, RTBHAddress: cfg.BGP.RTBHAddress, RTBHIPv6: cfg.BGP.RTBHIPv6,
@@ -268,6 +271,9 @@ func (w *wiring) parts() ([]part, error) {
 		AuditFiles: trail, Refused: refusals.Note, Certificate: w.keys, Clients: w.clients, OwnQuarantined: w.speaker.OwnQuarantined,
 		Traffic: book, Links: links, Flows: store, FlowsProblem: watcher.Problem, LoadProblem: loads.Problem, Letters: w.letters(),
 		Counters: polled.Store, Elapsed: polled.Elapsed, Collectors: detectors, History: past, Scheduler: scheduler,
+		TestAlert: func(ctx context.Context, severity, by string) []*pb.AlertDelivery {
+			return notifier.Test(ctx, severity, by)
+		},
 	})
 	if err != nil {
 		return nil, err
@@ -285,7 +291,8 @@ func (w *wiring) parts() ([]part, error) {
 		}
 		return 1
 	}))
-	mailer := w.mailer(server, book)
+	mailer := w.mailer(server, book, past)
+	notifier = w.notifier(book, detectors, mailer)
 	parts := []part{
 		{"http", func(ctx context.Context) error {
 			return serveHTTP(ctx, w.http, handler(w.unready, w.gatherer()))
@@ -311,7 +318,7 @@ func (w *wiring) parts() ([]part, error) {
 		{"incidents", scheduler.Run},
 		{"counters", poller.Run},
 		{"scrubbers", scrubber.NewWatcher(scrubber.Deps{Cluster: w.controller, Traffic: book, Probe: scrubber.Probe, Logger: log.With("part", "scrubbers")}).Run},
-		{"alerts", w.notifier(book, detectors, mailer).Run},
+		{"alerts", notifier.Run},
 	}...)
 	if w.own != nil && !cfg.ownsPKI() {
 		f := &othersWanted{speaker: w.narrowed, members: w.roster.members, self: cfg.Node, dial: w.dialer.Dial, log: log.With("part", "bgp"), removed: func() {}}

@@ -2,6 +2,8 @@ package notify
 
 import (
 	"cmp"
+	"crypto/sha256"
+	"encoding/hex"
 	"fmt"
 	"maps"
 	"net/netip"
@@ -14,13 +16,15 @@ import (
 	"github.com/tidegate/tidegate/internal/monitor/upstream"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/inventory"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 // The severities. Only a page wakes somebody up.
 const (
-	page = "page"
-	info = "info"
-	none = "none" // of the heartbeat
+	page    = "page"
+	warning = "warning"
+	info    = "info"
+	none    = "none" // of the heartbeat
 )
 
 // Alert is something that is true now, as Alertmanager's API takes it. Its labels stay the same for as long as it is: what
@@ -53,10 +57,13 @@ func (a Alert) with(label, value string) Alert {
 	return a
 }
 
-// path is that of the web page about the alert.
-func (a Alert) path() string {
+// path is that of the web page about the alert, which may be about an incident.
+func (a Alert) path(about *pb.Incident) string {
 	if id := a.Labels["approval"]; id != "" {
 		return "/approvals#" + id
+	}
+	if about != nil {
+		return incidentPath(about)
 	}
 	if a.Labels["incident"] == detectionIncident {
 		return "/detection"
@@ -66,6 +73,22 @@ func (a Alert) path() string {
 	}
 	return "/"
 }
+
+// fingerprint identifies an alert by its labels. The thread is left out, since it is chosen once the alert fires.
+func (a Alert) fingerprint() string {
+	h := sha256.New()
+	for _, name := range slices.Sorted(maps.Keys(a.Labels)) {
+		if name != threadLabel {
+			fmt.Fprintf(h, "%q=%q ", name, a.Labels[name])
+		}
+	}
+	return hex.EncodeToString(h.Sum(nil)[:16])
+}
+
+// local reports whether a node sends the alert whether or not it leads.
+func (a Alert) local() bool { return a.Labels["node"] != "" || a.Labels["alertname"] == leaderUnknown }
+
+const leaderUnknown = "TidegateLeaderUnknown"
 
 // Heartbeat is the name of the alert that is always sent: who does not hear it any more knows that nobody would be told.
 const Heartbeat = "TidegateHeartbeat"
@@ -197,7 +220,8 @@ func askWords(m *policy.Mitigation) string {
 func notHeld(s *policy.State, p place, r reported) Alert {
 	if p.link.IsValid() {
 		return newAlert("TidegateLinkAttacked", page, incidentOf(p.customer),
-			fmt.Sprintf("%s: its link %s is attacked, %s. Filter it on the routers.", nameOf(s, p.customer), p.link, r.words()), "tidegate never acts on links.").
+			fmt.Sprintf("%s: its link %s is attacked, %s. Filter it on the routers.", nameOf(s, p.customer), p.link, r.words()),
+			"tidegate never acts on links. Print one access list for all attacked links: tidegate attack show "+p.link.String()).
 			with("customer", string(p.customer)).with("link", p.link.String())
 	}
 	summary, why := fmt.Sprintf("%s: %s, not mitigated", nameOf(s, p.customer), r.words()), "Why: "+r.Why.Text+"."

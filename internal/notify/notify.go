@@ -1,9 +1,10 @@
-// Package notify tells people on call what needs them: it sends alerts to Alertmanager for as long as they are true. Nothing is
-// kept of what was sent, so that a new leader simply goes on, and nothing of it can hold up a mitigation.
+// Package notify tells the staff what happens and what needs them. It sends alerts to Alertmanager and webhooks for as long as they
+// are true, and mails their beginning and end. Nothing of it can hold up a mitigation.
 package notify
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -16,15 +17,19 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/tidegate/tidegate/controller"
 	"github.com/tidegate/tidegate/internal/certwatch"
 	"github.com/tidegate/tidegate/internal/incident"
 	"github.com/tidegate/tidegate/internal/monitor/detection"
+	"github.com/tidegate/tidegate/internal/notify/mail"
 	"github.com/tidegate/tidegate/internal/signing"
+	"github.com/tidegate/tidegate/internal/sleep"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/inventory"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 const (
@@ -42,13 +47,29 @@ const (
 	retryEvery = 2 * time.Second
 	// postTimeout bounds one request.
 	postTimeout = 5 * time.Second
+	// incidentWait is how long a new alert about a victim waits for its incident, which gives it its thread and its page.
+	incidentWait = 3 * time.Second
+	// deliveredFor is how long Alertmanager counts as served after it has accepted alerts. It spans a change of leader.
+	deliveredFor = 3 * resendEvery
 )
 
 // Config says whom to tell.
 type Config struct {
 	Cluster, Node string
 	Pages         string     // address of the web pages, to which alerts link; empty: there are none
-	Receivers     []Receiver // each gets every alert, as Alertmanager wants it; none: nobody is told
+	Receivers     []Receiver // each gets every alert, as Alertmanager wants it
+
+	MailTo       []string // staff addresses
+	MailSeverity string   // the lowest that is mailed; empty: info
+	MailDomain   string   // ends message identifiers
+}
+
+// pageAt is the address of a web page; empty if there are none.
+func (c *Config) pageAt(path string) string {
+	if c.Pages == "" {
+		return ""
+	}
+	return strings.TrimSuffix(c.Pages, "/") + path
 }
 
 // Receiver takes alerts in the form of Alertmanager's API.
@@ -65,11 +86,12 @@ func Alertmanager(address, token string) Receiver {
 	return Receiver{URL: strings.TrimSuffix(address, "/") + "/api/v2/alerts", Token: token}
 }
 
+// isAlertmanager tells it from a webhook, whose requests are always signed.
+func (r Receiver) isAlertmanager() bool { return r.Key == "" }
+
 // Cluster is what is looked at; *controller.Controller is one.
 type Cluster interface {
-	State() *policy.State
-	Updated() <-chan struct{}
-	Leader() (m controller.Member, self, known bool)
+	mail.Cluster
 	Status() controller.Status
 	Loads() []policy.LinkLoad
 }
@@ -82,9 +104,10 @@ type Deps struct {
 	Logger  *slog.Logger
 	Client  *http.Client // nil: one that follows no redirect
 
-	Collectors   *detection.Registry                      // the states of collectors; nil: none
-	Certificates func() []certwatch.Warning               // of this node and its clients; nil: none
-	MailFailures func() map[inventory.CustomerID][]string // why mail was not accepted lately; nil: none
+	Collectors   *detection.Registry                       // the states of collectors; nil: none
+	Certificates func() []certwatch.Warning                // of this node and its clients; nil: none
+	MailFailures func() map[inventory.CustomerID][]string  // why mail was not accepted lately; nil: none
+	SendMail     func(context.Context, mail.Message) error // needed with Config.MailTo
 }
 
 // Notifier sends alerts. Make one with New.
@@ -95,10 +118,21 @@ type Notifier struct {
 	leads bool                 // at the last look
 	ledAt time.Time            // when a leader was known last
 	ready time.Time            // when this node was ready last
-	sent  map[string]Alert     // by labels: what was true when it was sent last
+	sent  map[string]Alert     // by fingerprint: what was true when it was sent last
 	at    time.Time            // then
 	deaf  map[string]bool      // the receivers, by URL, that did not take them
 	full  map[string]time.Time // links to upstreams, by the name of the upstream, and from when on
+
+	held      map[string]time.Time // new alerts that wait for their incident, by fingerprint, and since when
+	mailers   []*staffMailer
+	firing    atomic.Pointer[firingAlerts] // for the mailers
+	delivered atomic.Pointer[time.Time]    // when an Alertmanager last accepted the cluster's alerts
+}
+
+// firingAlerts is the result of one look. It is not changed afterwards.
+type firingAlerts struct {
+	alerts    map[string]Alert        // by fingerprint
+	incidents map[string]*pb.Incident // by ID, with those that ended lately
 }
 
 // New makes an inert Notifier.
@@ -106,14 +140,34 @@ func New(cfg Config, deps Deps) *Notifier {
 	if deps.Client == nil {
 		deps.Client = &http.Client{CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }}
 	}
-	return &Notifier{cfg: cfg, deps: deps, sent: make(map[string]Alert), deaf: make(map[string]bool), full: make(map[string]time.Time)}
+	n := &Notifier{cfg: cfg, deps: deps, sent: make(map[string]Alert), deaf: make(map[string]bool), full: make(map[string]time.Time)}
+	n.firing.Store(&firingAlerts{})
+	for _, to := range cfg.MailTo {
+		n.mailers = append(n.mailers, newStaffMailer(to, cfg, deps))
+	}
+	return n
+}
+
+// Delivers reports whether an Alertmanager gets the cluster's alerts from this node. Prometheus then leaves out its own copies.
+func (n *Notifier) Delivers() bool {
+	at := n.delivered.Load()
+	return at != nil && time.Since(*at) < deliveredFor
 }
 
 // Run sends alerts until ctx is done.
 func (n *Notifier) Run(ctx context.Context) error {
-	if len(n.cfg.Receivers) == 0 {
+	if len(n.cfg.Receivers)+len(n.mailers) == 0 {
 		<-ctx.Done()
 		return nil
+	}
+	var mailing sync.WaitGroup
+	defer mailing.Wait()
+	for _, m := range n.mailers { // apart, so that a slow mail server delays no alert
+		mailing.Go(func() {
+			for sleep.For(ctx, settle) == nil {
+				m.step(ctx, n.firing.Load())
+			}
+		})
 	}
 	n.ledAt, n.ready = time.Now(), time.Now()
 	pause := time.NewTimer(0)
@@ -130,7 +184,7 @@ func (n *Notifier) Run(ctx context.Context) error {
 		if n.deps.Collectors != nil && !n.deps.Collectors.Empty() {
 			wait = detection.ReportEvery // silence announces itself by no event
 		}
-		if len(n.deaf) > 0 {
+		if len(n.deaf)+len(n.held) > 0 {
 			wait = retryEvery
 		}
 		again := time.NewTimer(wait)
@@ -154,22 +208,9 @@ func (n *Notifier) look(ctx context.Context, now time.Time) {
 		clear(n.full) // a link may recover, and fill anew, before this node leads again
 	}
 	n.leads = leads
-	current := make(map[string]Alert)
-	for _, a := range n.alerts(now) {
-		a.Labels["cluster"] = n.cfg.Cluster
-		if n.cfg.Pages != "" {
-			a.Page = strings.TrimSuffix(n.cfg.Pages, "/") + a.path()
-		}
-		k := key(a)
-		a.StartsAt, a.EndsAt = now, now.Add(endsAfter)
-		if a.Labels["alertname"] == Heartbeat {
-			a.EndsAt = now.Add(silentAfter)
-		}
-		if before, known := n.sent[k]; known {
-			a.StartsAt = before.StartsAt
-		}
-		current[k] = a
-	}
+	firing := n.prepare(n.alerts(now), now)
+	n.firing.Store(firing)
+	current := firing.alerts
 	changed := false
 	out := slices.Collect(maps.Values(current))
 	for k, a := range n.sent {
@@ -189,12 +230,39 @@ func (n *Notifier) look(ctx context.Context, now time.Time) {
 	n.send(ctx, out)
 }
 
-func key(a Alert) string {
-	var b strings.Builder
-	for _, k := range slices.Sorted(maps.Keys(a.Labels)) {
-		fmt.Fprintf(&b, "%q=%q ", k, a.Labels[k])
+// prepare gives alerts their thread, page and times.
+func (n *Notifier) prepare(alerts []Alert, now time.Time) *firingAlerts {
+	out := &firingAlerts{alerts: map[string]Alert{}, incidents: map[string]*pb.Incident{}}
+	snapshot := n.deps.Traffic.Snapshot()
+	for _, one := range snapshot {
+		out.incidents[one.GetId()] = one
 	}
-	return b.String()
+	byVictim := groupByVictim(snapshot)
+	held := map[string]time.Time{}
+	for _, a := range alerts {
+		about := byVictim.of(a)
+		a.Labels["cluster"] = n.cfg.Cluster
+		a.Labels[threadLabel] = cmp.Or(about.GetGroup(), a.Labels["incident"])
+		a.Page = n.cfg.pageAt(a.path(about))
+		a.StartsAt = now
+		a.EndsAt = now.Add(endsAfter)
+		if a.Labels["alertname"] == Heartbeat {
+			a.EndsAt = now.Add(silentAfter)
+		}
+		fingerprint := a.fingerprint()
+		since := cmp.Or(n.held[fingerprint], now)
+		hasVictim := a.Labels["customer"] != "" || a.Labels["incident"] == "infrastructure"
+		if before, known := n.sent[fingerprint]; known {
+			a.StartsAt = before.StartsAt
+			a.Labels[threadLabel] = before.Labels[threadLabel] // with another label it would page again
+		} else if hasVictim && about == nil && now.Sub(since) < incidentWait {
+			held[fingerprint] = since
+			continue
+		}
+		out.alerts[fingerprint] = a
+	}
+	n.held = held
+	return out
 }
 
 // alerts are those that this node has to send.
@@ -213,10 +281,12 @@ func (n *Notifier) alerts(now time.Time) []Alert {
 		n.deps.Traffic.Lead(s, now)
 		out = append(ofCluster(s, n.deps.Traffic, now), fullLinks(s, n.deps.Cluster.Loads(), n.full, now)...)
 		out = append(out, n.untold(s)...)
+		out = append(out, incidentAlerts(n.deps.Traffic.Snapshot(), now)...)
+		out = append(out, n.unmailedStaff()...)
 		out = append(out, n.detectionAlerts(s)...)
 	case now.Sub(n.ledAt) >= patience:
 		// Every node that finds no leader says so, in the same words: Alertmanager takes that as one alert.
-		out = append(out, newAlert("TidegateLeaderUnknown", page, "no leader", "A node finds no leader of tidegate: new attacks may not be mitigated.",
+		out = append(out, newAlert(leaderUnknown, page, "no leader", "A node finds no leader of tidegate: new attacks may not be mitigated.",
 			"Rules that are announced stay for now. Start the nodes that are down, and check TCP between their raft addresses. tidegate cluster status"))
 	}
 	out = append(out, n.certificateAlerts()...)
@@ -254,7 +324,11 @@ func (n *Notifier) send(ctx context.Context, alerts []Alert) {
 	if ctx.Err() != nil {
 		return
 	}
+	forCluster := slices.ContainsFunc(alerts, func(a Alert) bool { return a.Labels["node"] == "" })
 	for i, to := range n.cfg.Receivers {
+		if errs[i] == nil && forCluster && to.isAlertmanager() {
+			n.delivered.Store(new(time.Now()))
+		}
 		switch err := errs[i]; {
 		case err != nil && !n.deaf[to.URL]:
 			n.deps.Logger.Warn("alerts are not taken", "url", to.URL, "error", err)

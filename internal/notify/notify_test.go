@@ -85,7 +85,8 @@ func (w *world) report(id string, v attack.Vector, gigabits float64, kind attack
 	w.t.Helper()
 	w.seq++
 	s := attack.Signal{Source: "flowmon", AttackID: id, Seq: w.seq, Kind: kind, Vector: v, Targets: prefixes(targets...), BitsPerSecond: gigabits * 1e9, Confidence: 1}
-	verdicts, err := w.Node("n1").Report(w.t.Context(), "detector/flowmon", []attack.Signal{s})
+	leader, _, _ := w.Node("n1").Leader()
+	verdicts, err := w.Node(leader.ID).Report(w.t.Context(), "detector/flowmon", []attack.Signal{s})
 	if err != nil {
 		w.t.Fatal(err)
 	}
@@ -393,12 +394,19 @@ func TestPages(t *testing.T) {
 	w := newWorld(t)
 	w.report("a", "dns_amplification", 42, attack.SignalStart, "203.0.113.0/28")
 	w.report("b", "gre_flood", 1, attack.SignalStart, "198.51.100.10/32")
+	w.book.Tick(w.State(), true, w.State().At())
+	incidents := groupByVictim(w.book.Snapshot())
+	const site = "https://tidegate.example.net"
 	for pages, want := range map[string][]string{
-		"https://tidegate.example.net/": {"https://tidegate.example.net/", "https://tidegate.example.net/approvals#M1"},
-		"":                              {""},
+		site + "/": {
+			site + "/", site + "/approvals#M1",
+			site + "/incidents/" + incidents["customer uni-a"][0].GetId(), site + "/incidents/" + incidents["customer uni-b"][0].GetId(),
+		},
+		"": {""},
 	} {
 		n := New(Config{Cluster: "lab", Node: "n1", Pages: pages}, Deps{Cluster: w.Node("n1"), Unready: func() []string { return nil }, Traffic: w.book, Logger: slog.New(slog.DiscardHandler)})
-		n.look(t.Context(), time.Now())
+		n.look(t.Context(), w.State().At())
+		slices.Sort(want)
 		var got []string
 		for _, a := range n.sent {
 			got = append(got, a.Page)

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/tidegate/tidegate/internal/notify/mail"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
@@ -31,6 +32,18 @@ func (n *Notifier) untold(s *policy.State) []Alert {
 		all := whys[id]
 		out = append(out, newAlert("TidegateCustomerNotTold", info, incidentOf(id), nameOf(s, id)+": not everybody could be told by mail. Call them.",
 			reason.List(all, strings.Clone)+". See whom to call with: tidegate customer show "+string(id)).with("customer", string(id)))
+	}
+	return out
+}
+
+// unmailedStaff are the alerts about staff addresses for which the mail server fails.
+func (n *Notifier) unmailedStaff() []Alert {
+	var out []Alert
+	for _, m := range n.mailers {
+		if failure := m.failure.Load(); failure != nil {
+			summary := "Alerts cannot be mailed to " + m.to + "."
+			out = append(out, newAlert("TidegateStaffMailFails", warning, "staff mail", summary, mail.OneLine(*failure)).with("address", m.to))
+		}
 	}
 	return out
 }

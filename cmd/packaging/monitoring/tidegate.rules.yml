@@ -1,5 +1,6 @@
 # Alerts for clusters of tidegate, each scraped as a job whose name begins with "tidegate": docs/how-to/monitoring.md.
 # Severity page: mitigations cannot start, or are not on the routers. Everything else can wait until the morning.
+# The nodes send some of these alerts themselves. Such rules end with "unless … tidegate_alerts_delivered", so that nobody is paged twice.
 groups:
   - name: tidegate
     # With the default of a minute, lost detection would not alert within 90 s.
@@ -47,6 +48,7 @@ groups:
         expr: |
           max by (job, upstream) (tidegate_upstream_load_bits_per_second)
             >= 0.9 * max by (job, upstream) (tidegate_upstream_capacity_bits_per_second)
+            unless on (job) tidegate_alerts_delivered == 1
         for: 1m
         labels: {severity: page}
         annotations:
@@ -54,7 +56,9 @@ groups:
           runbook_url: https://github.com/tidegate/tidegate/blob/main/docs/how-to/link-full.md
 
       - alert: TidegateMitigationLeaks
-        expr: max by (job) (tidegate_mitigations_leaking) > 0
+        expr: |
+          max by (job) (tidegate_mitigations_leaking) > 0
+            unless on (job) tidegate_alerts_delivered == 1
         for: 1m
         labels: {severity: page}
         annotations:
@@ -62,15 +66,37 @@ groups:
           runbook_url: https://github.com/tidegate/tidegate/blob/main/docs/how-to/effect.md#leaks-and-harm
 
       - alert: TidegateMitigationHarms
-        expr: max by (job) (tidegate_mitigations_harming) > 0
+        expr: |
+          max by (job) (tidegate_mitigations_harming) > 0
+            unless on (job) tidegate_alerts_delivered == 1
         for: 1m
         labels: {severity: page}
         annotations:
           summary: "{{ $value }} mitigations drop legitimate traffic (estimate). `tidegate attack list -o wide` names the services; narrow or withdraw the rules."
           runbook_url: https://github.com/tidegate/tidegate/blob/main/docs/how-to/effect.md#leaks-and-harm
 
+      - alert: TidegateCustomerHarmed
+        # The leader has waited long enough, so there is no "for".
+        expr: |
+          max by (job) (tidegate_customers_harmed) > 0
+            unless on (job) tidegate_alerts_delivered == 1
+        labels: {severity: page}
+        annotations:
+          summary: "{{ $value }} customers are harmed by unusual traffic or by our rules. `tidegate attack list` names them."
+          runbook_url: https://github.com/tidegate/tidegate/blob/main/docs/how-to/slow-customer.md
+
+      - alert: TidegateHistoryFailing
+        expr: tidegate_history_failing == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} cannot write its incident history. Mitigations go on. Check its disk and its log."
+          runbook_url: https://github.com/tidegate/tidegate/blob/main/docs/how-to/incidents.md
+
       - alert: TidegateApprovalNeeded
-        expr: max by (job) (tidegate_pending_mitigations) > 0
+        expr: |
+          max by (job) (tidegate_pending_mitigations) > 0
+            unless on (job) tidegate_alerts_delivered == 1
         for: 1m
         labels: {severity: page}
         annotations:
@@ -91,6 +117,7 @@ groups:
         expr: |
           max by (job) (tidegate_quarantined_detectors) > 0
             unless max by (job) (tidegate_detection_problems{severity="page", kind="quarantine"}) == 0
+            unless on (job) tidegate_alerts_delivered == 1
         labels: {severity: page}
         annotations:
           summary: "The signals of {{ $value }} detectors start nothing. `tidegate detector list` says why; when the detector is mended, run `tidegate detector release NAME`."
@@ -98,14 +125,18 @@ groups:
 
       - alert: TidegateDetectionLost
         # A node that is cut off misses collectors that the others hear. The nodes have waited long enough, so there is no "for".
-        expr: min by (job, kind) (tidegate_detection_problems{severity="page", kind!="quarantine"}) > 0
+        expr: |
+          min by (job, kind) (tidegate_detection_problems{severity="page", kind!="quarantine"}) > 0
+            unless on (job) tidegate_alerts_delivered == 1
         labels: {severity: page}
         annotations:
           summary: "Attacks may go undetected in {{ $labels.job }}: {{ $labels.kind }}. `tidegate detector status` says what to do."
           runbook_url: https://github.com/tidegate/tidegate/blob/main/docs/troubleshooting.md#detection-is-lost
 
       - alert: TidegateDetectionDegraded
-        expr: min by (job, kind) (tidegate_detection_problems{severity="warning"}) > 0
+        expr: |
+          min by (job, kind) (tidegate_detection_problems{severity="warning"}) > 0
+            unless on (job) tidegate_alerts_delivered == 1
         labels: {severity: warning}
         annotations:
           summary: "Detection in {{ $labels.job }} still works, but has a fault: {{ $labels.kind }}. `tidegate detector status` says what to do."

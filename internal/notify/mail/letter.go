@@ -5,12 +5,12 @@ import (
 	"encoding/hex"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/links"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 // letter is one mail to one address. Which notices are in it follows from the State and the customer's quiet hours alone, so that a new
@@ -23,6 +23,7 @@ type letter struct {
 	id       string        // Message-ID of the complete letter, without its angle brackets
 	filtered bool          // we act on an attack on the customer, whether the letter is about it or not
 	link     *links.Letter // it is about the customer's links; nil: about notices
+	incident *pb.Incident  // whose thread it is in; nil: none
 }
 
 // due returns the letters whose time has come.
@@ -99,8 +100,7 @@ func (c *Config) addressed(l *letter) []*letter {
 // messageID is the same for a mail that is sent again.
 func (c *Config) messageID(k policy.NoticeKey, to string) string {
 	sum := sha256.Sum256(fmt.Appendf(nil, "%q M%d %s %d %q", c.Cluster, k.Mitigation, k.Kind, k.Due.UnixNano(), to))
-	_, domain, _ := strings.Cut(c.From, "@")
-	return hex.EncodeToString(sum[:16]) + "@" + domain
+	return hex.EncodeToString(sum[:16]) + "@" + c.Domain()
 }
 
 // kept is how long the letter waits for a leader that sends mail.

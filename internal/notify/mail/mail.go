@@ -17,6 +17,7 @@ import (
 	"github.com/tidegate/tidegate/internal/incident"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/decide"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 const (
@@ -74,6 +75,8 @@ type Deps struct {
 	// Unreached says of which mitigations no router receives the rules, and why; nil: all are received.
 	Unreached func(context.Context, *policy.State, []*policy.Mitigation) map[policy.MitigationID]incident.Unreached
 	Attacks   Attacks // nil: attacks on links are not recorded
+	// IncidentOf returns the incident of a mitigation, or nil. Without it, mails are in no thread.
+	IncidentOf func(*policy.Mitigation) *pb.Incident
 }
 
 // Sender sends mail to customers while this node leads. Make one with New.

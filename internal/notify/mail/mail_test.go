@@ -30,6 +30,7 @@ import (
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 const (
@@ -558,5 +559,39 @@ func TestStillFiltered(t *testing.T) {
 				t.Errorf("after the end of M%d: over %v", row.ends, m.Over)
 			}
 		}
+	}
+}
+
+// The mails about an incident are one thread, whichever leader sends them, and name all its vectors.
+func TestThreadOfAnIncident(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t, func(c *inventory.Customer) { c.Contacts = []string{noc} })
+	s := &server{}
+	deliver := func(id string) {
+		w.Advance(policy.NoticeNext)
+		w.write(&decide.LeaseRequest{})
+		sender := w.sender("n1", s, "127.0.0.1:25")
+		sender.deps.IncidentOf = func(*policy.Mitigation) *pb.Incident {
+			return &pb.Incident{Id: id, Mitigations: []string{"M1"}, Vectors: []string{"ntp_amplification", "syn_flood"}}
+		}
+		sender.look(t.Context())
+	}
+	w.write(&decide.StartRequest{
+		Targets: []netip.Prefix{netip.MustParsePrefix("203.0.113.10/32")}, Vector: "ntp_amplification", Action: attack.Action{Kind: attack.Discard}, Lifetime: time.Hour,
+	})
+	deliver("I1")
+	w.write(&decide.WithdrawRequest{ID: 1})
+	deliver("I1")
+	w.limit("203.0.113.11/32")
+	deliver("I2")
+	var threads []string
+	for _, m := range s.mails {
+		threads = append(threads, m.Header.Get("In-Reply-To"))
+	}
+	if len(threads) != 3 || threads[0] != threads[1] || threads[1] == threads[2] {
+		t.Fatalf("the threads are %q", threads)
+	}
+	if body, err := io.ReadAll(s.mails[0].Body); err != nil || !strings.Contains(string(body), "ntp amplification, syn flood") {
+		t.Errorf("%s, %v", body, err)
 	}
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/wneessen/go-mail"
 
 	"github.com/tidegate/tidegate/policy"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 const (
@@ -172,23 +173,27 @@ func loopback(host string) bool {
 
 // message makes the mail. What fails here fails each time.
 func (s *Sender) message(st *policy.State, l *letter) (*mail.Msg, error) {
+	l.incident = s.incidentOf(l)
 	t := s.cfg.Texts.letter(st, l, s.cfg.Zone, s.deps.Logger)
-	m := mail.NewMsg(mail.WithNoDefaultUserAgent())
-	err := errors.Join(m.From(s.cfg.From), m.To(l.to))
-	if s.cfg.ReplyTo != "" {
-		err = errors.Join(err, m.ReplyTo(s.cfg.ReplyTo))
+	m := Message{Text: t, To: l.to, ID: l.id}
+	if l.incident != nil {
+		m.References = ThreadReference(s.cfg.Cluster+" "+l.incident.GetId(), s.cfg.Domain())
 	}
-	if err != nil {
-		return nil, fmt.Errorf("cannot write to this address: %w", err)
-	}
-	id := l.id
 	if len(l.notices) > 0 { // tellable may have left some for a later mail
-		id = s.cfg.messageID(l.notices[0].Key(), l.to)
+		m.ID = s.cfg.messageID(l.notices[0].Key(), l.to)
 	}
-	m.SetMessageIDWithValue(id)
-	m.SetDate()
-	m.SetGenHeader("Auto-Submitted", "auto-generated") // RFC 3834: no automatic answers
-	m.Subject(t.Subject)
-	m.SetBodyString(mail.TypeTextPlain, t.Body)
-	return m, nil
+	return s.cfg.encode(m)
+}
+
+// incidentOf returns the incident of the letter's first mitigation that has one, or nil.
+func (s *Sender) incidentOf(l *letter) *pb.Incident {
+	if s.deps.IncidentOf == nil {
+		return nil
+	}
+	for _, w := range l.notices[:min(len(l.notices), maxListed)] {
+		if one := s.deps.IncidentOf(w.Mitigation); one != nil {
+			return one
+		}
+	}
+	return nil
 }

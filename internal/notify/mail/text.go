@@ -311,6 +311,10 @@ func about(l *letter, zone *time.Location) Mail {
 			Action: actionCode(m.Action.Kind), Rules: r.Done, CutOff: m.TakesAll(), Provider: strings.Join(m.Action.Upstream(), ", "),
 			Matches: r.Matches, Manual: r.Manual, Paused: r.Ended == nil && len(m.Rules) == 0, FalseAlarm: r.FalseAlarm,
 		}
+		// A mitigation keeps the name of its first vector, while its rules follow the attack.
+		if vectors := l.incident.GetVectors(); len(vectors) > 1 && slices.Equal(l.incident.GetMitigations(), []string{r.ID}) {
+			a.Vector = strings.ReplaceAll(strings.Join(vectors, ", "), "_", " ")
+		}
 		if _, a.Own = m.By.Scope(); r.Expires != nil {
 			a.Expires = clock(*r.Expires, zone)
 		}

@@ -1,0 +1,250 @@
+package integration_test
+
+import (
+	"errors"
+	"fmt"
+	"net/http"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/chromedp/chromedp"
+
+	"github.com/tidegate/tidegate/integration/routers"
+	"github.com/tidegate/tidegate/internal/lab/sim"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
+)
+
+// The addresses of jobDocuments.
+const (
+	campusHost = "198.18.1.10"
+	clinicHost = "198.18.1.200"
+	campusLink = "198.51.100.3"
+)
+
+// jobDocuments have a clinic inside a campus.
+const jobDocuments = `{kind: Customer, id: campus, name: "=Campus <b>North</b>", official: [198.18.1.0/24], capacity: 1Gbps, links: [{prefix: 198.51.100.2/31}]}
+---
+{kind: Customer, id: clinic, name: Clinic, official: [198.18.1.192/26], within: campus, capacity: 1Gbps}
+---
+{kind: Customer, id: lab, name: Laboratory, official: [198.18.3.0/24], capacity: 1Gbps}
+---
+{kind: Customer, id: school, name: School, official: [198.18.5.0/24], capacity: 1Gbps, links: [{prefix: 198.51.100.0/31}]}
+`
+
+// colleges is how many customers are attacked at once.
+const colleges = 30
+
+// jobs is a walk with a mailbox, chat and a pager.
+type jobs struct {
+	*walk
+	onCall  *onCall
+	mailbox string
+}
+
+// TestOperatorJobs does an operator's everyday jobs on three nodes with three collectors. In the middle of the incidents, the leader is
+// replaced by an empty node, which then writes the reports.
+//
+//suite:slow
+func TestOperatorJobs(t *testing.T) {
+	c := &cluster{t: t, lab: newLab(t, routers.NewLocal)}
+	smtp := freePort(t)
+	j := &jobs{onCall: startOnCall(t, c.lab), mailbox: startMailServer(t, c.lab, smtp)}
+	c.more = fmt.Sprintf("mail: {server: %q, from: noc@example.net}\nalerts: {alertmanager: [%q], mail: [soc@example.net]}\n", smtp, "http://"+j.onCall.address)
+	documents := jobDocuments
+	for i := range colleges {
+		documents += fmt.Sprintf("---\n{kind: Customer, id: c%d, name: College %[1]d, official: [198.19.%[1]d.0/24], detection: {mode: observe}}\n", i)
+	}
+	j.walk = &walk{checker: axe(t), b: openBrowser(t), watchedNetwork: startWatchedCluster(c, documents)}
+	j.node = j.members[(slices.Index(j.members, j.leader())+1)%len(j.members)]
+	j.b.look(1440, "light")
+	j.b.signInAs(j.on(j.node, "operator"))
+	j.shows("/customers/campus", "Inbound traffic is unknown")
+	j.prints(j.on(j.node, "operator"), "cluster test-alert --severity page", "alertmanager", "soc@example.net", "!FAILED")
+
+	for _, target := range []string{campusHost, labHost} {
+		j.send(target, target, sim.Office()...)
+	}
+	for target, port := range map[string]int{clinicHost: 11112, schoolLink: 443, campusLink: 443} {
+		j.send(target, target, sim.Stream{PPS: 10e3, Protocol: 6, To: sim.Values{{port}}, Size: sim.Values{{1500}}, Flags: sim.Values{{16}}, Sources: 9, Flows: 20})
+	}
+	j.startCollectors()
+	j.planTransfer()
+	j.waitDetection("the customers are watched", func(d *pb.GetDetectionResponse) bool {
+		return d.GetSummary().GetCollectorsWorking() == 3 && d.GetWatched() >= 4
+	})
+	j.slowCustomer()
+	j.manyVictims()
+	j.oneAccessList()
+	j.replaceLeader()
+	j.endOfIncidents()
+	j.reports()
+	j.b.complained()
+}
+
+func (j *jobs) planTransfer() {
+	j.shows("/exceptions", "Plan a transfer")
+	end := time.Now().UTC().Add(time.Hour).Format("2006-01-02T15:04")
+	for field, text := range map[string]string{"#target": campusHost, "#match": "proto udp dport 33001", "#rate": "2Gbps", "#end": end, "#reason": "telescope"} {
+		j.b.fill(field, text)
+	}
+	j.b.press("Add the exception", chromedp.WaitVisible(chromedp.CSS("#main table")))
+	operator := j.on(j.node, "operator")
+	operator.ok("mitigation", "exception", "add", "--target", labHost, "--match", "proto udp sport 123", "--max-rate", "9G",
+		"--start", end+"Z", "--end", "2h", "--reason", "it has not started when the laboratory is attacked")
+	j.prints(operator, "mitigation exception list -o wide", "up to 2Gbps", "up to 9Gbps")
+	j.looks("exceptions", "/exceptions")
+}
+
+// slowCustomer: the planned transfer overfills the line, gets no rule, and is found in one step.
+func (j *jobs) slowCustomer() {
+	j.send("transfer", campusHost, sim.Stream{PPS: 100e3, Protocol: 17, From: sim.Values{{40000}}, To: sim.Values{{33001}}, Size: sim.Values{{1400}}, Sources: 1})
+	j.shows("/customers/campus", "The line is full", "udp/33001", campusHost, "<b>North</b>")
+	j.looks("slow", "/customers/campus")
+	j.shows("/", "A line is full", "Clinic")
+	j.looks("lines", "/")
+	j.shows("/customers?q="+clinicHost, "tcp/11112")
+	j.looks("address", "/customers?q="+clinicHost)
+	j.prints(j.on(j.node, "viewer"), "customer traffic", "campus", "clinic")
+
+	j.ok("pki", "issue", "customer/campus/bob", "--dir", "authority", "--out", "bob")
+	bob := j.on(j.node, "bob")
+	for _, own := range []string{"campus", "198.18.1.0/24", "0.0.0.0/0"} {
+		j.prints(bob, "customer traffic "+own, "udp/33001", "!"+clinicHost, "!11112", "!"+labHost)
+	}
+	for _, foreign := range []string{"", "clinic", clinicHost} {
+		j.prints(bob, "customer traffic "+foreign, "!bps")
+	}
+	if rules := j.rulesTo(campusHost); len(rules) > 0 {
+		j.t.Errorf("the planned transfer has rules: %q", rules)
+	}
+	j.send("transfer", campusHost)
+}
+
+// mails returns those that have the words, as lacks takes them.
+func (j *jobs) mails(words ...string) []letter {
+	return slices.DeleteFunc(readMail(j.t, j.mailbox), func(l letter) bool { return lacks(l.text, words...) != nil })
+}
+
+func (j *jobs) awaitMail(words ...string) letter {
+	j.t.Helper()
+	err := j.slowly(5*patience, func() error { // the hold-down of the attack, then the pauses between mails
+		if len(j.mails(words...)) == 0 {
+			return fmt.Errorf("no mail has %q: %v", words, j.mails())
+		}
+		return nil
+	})
+	if err != nil {
+		j.t.Fatal(err)
+	}
+	return j.mails(words...)[0]
+}
+
+// flood starts the attacks on the colleges, the laboratory and two links, or ends them.
+func (j *jobs) flood(on bool) {
+	floods := map[string]sim.Stream{labHost: answers(123), schoolLink: answers(389), campusLink: answers(11211)}
+	for i := range colleges {
+		small := answers(1900)
+		small.PPS /= 4
+		floods[fmt.Sprintf("198.19.%d.1", i)] = small
+	}
+	for target, stream := range floods {
+		if !on {
+			stream.PPS = 0
+		}
+		j.send("flood "+target, target, stream)
+	}
+}
+
+func (j *jobs) manyVictims() {
+	j.flood(true)
+	j.waitRules(labHost, "sport 123")
+	words := []string{"Laboratory: NTP amplification", "Rules were announced", "observe mode", "ACTION NEEDED", "/incidents/I"}
+	for i := range colleges {
+		words = append(words, fmt.Sprintf("College %d: ", i))
+	}
+	j.awaitMail(words...)
+	j.await("chat and pager", func() error {
+		return errors.Join(j.onCall.got("slack", words...), j.onCall.got("pagerduty", "198.51.100.0/31", "198.51.100.2/31"), j.onCall.got("pagerduty", "Test alert"))
+	})
+}
+
+func (j *jobs) oneAccessList() {
+	both := []string{"deny udp any eq 389 " + schoolLink, "deny udp any eq 11211 " + campusLink, "!eq 389 " + campusLink}
+	viewer := j.on(j.node, "viewer")
+	j.prints(viewer, "mitigation suggest --format iosxr "+schoolLink+" "+campusLink, both...)
+	j.prints(viewer, "attack show --format iosxr "+schoolLink, both...)
+	j.prints(viewer, "mitigation suggest --format iosxr "+schoolLink, "--all-links", "!"+campusLink)
+	j.shows("/suggest?target="+schoolLink, "One access list for 2 links")
+	j.looks("links", "/suggest?target="+schoolLink)
+}
+
+// replaceLeader kills the leader, and has an empty node n4 take its addresses, and then the lead.
+func (j *jobs) replaceLeader() {
+	m := j.leader()
+	m.process.Kill()
+	admin := j.as("admin")
+	j.prints(admin, "cluster remove "+m.id+" --reason broken", "!tidegate:")
+	m.id = "n4"
+	j.ok("pki", "issue", "member/n4", "--dir", "authority", "--host", m.address.String(), "--out", "n4/tls")
+	section := fmt.Sprintf("cluster: {name: lab, raft: %q, join: true, members: [{id: n4, raft: %[1]q, api: %q}]}\n", m.raft, m.api)
+	m.file = j.write("n4.yaml", fmt.Sprintf(nodeFile, m.id, m.address, m.api, m.http, "in-process")+section+j.more+m.more)
+	j.start(m)
+	j.prints(admin, "cluster join n4 "+m.api+" --reason replacement", "!tidegate:")
+	j.prints(admin, "cluster transfer --to n4 --reason test", "!tidegate:")
+	if leader := j.leader(); leader != m {
+		j.t.Fatalf("%s leads", leader.id)
+	}
+	j.node = m
+	j.b.signInAs(j.on(m, "operator"))
+}
+
+// endOfIncidents: the third leader ends the thread that the first began, and nobody was told twice.
+func (j *jobs) endOfIncidents() {
+	j.flood(false)
+	end := j.awaitMail("RESOLVED", "Laboratory: NTP amplification", "It lasted")
+	begun := j.mails("Laboratory: NTP amplification", "It began")
+	if len(begun) != 1 || !strings.Contains(end.text, begun[0].id) {
+		j.t.Errorf("want one mail for the beginning, and the end in its thread: %v", j.mails())
+	}
+	j.await("the page is resolved", func() error { return j.onCall.got("pagerduty", "event_action:resolve", "198.51.100.0/31") })
+	keys := map[string]bool{}
+	for _, page := range j.onCall.with("pagerduty", "198.51.100.") {
+		keys[regexp.MustCompile(`dedup_key:\w+`).FindString(page)] = true
+	}
+	if len(keys) != 1 {
+		j.t.Errorf("want one PagerDuty incident: %q", j.onCall.with("pagerduty"))
+	}
+}
+
+func (j *jobs) reports() {
+	viewer := j.on(j.node, "viewer")
+	j.prints(viewer, "report --since 30d --overview", "Time to mitigate", "| SSDP amplification | 30 |", "2 on link addresses", "!in detail")
+	j.prints(viewer, "report --since 30d --until 1d", "Incidents: **0**", "!Laboratory")
+	j.prints(viewer, "report --since 365d --overview --format csv", "'=Campus", "link address")
+	j.prints(j.on(j.node, "bob"), "report --since 30d", "198.51.100.2/31", "!Laboratory", "!College")
+	j.prints(viewer, "attack evidence "+labHost, ",17,123,"+labHost, ",1000,", "reflector")
+	j.prints(viewer, "attack evidence --format json "+schoolLink, `"source_port": 389`, "spoofed")
+
+	var list pb.ListIncidentsResponse
+	j.message(&list, "/v1/incidents?customer=lab")
+	if len(list.GetIncidents()) != 1 {
+		j.t.Fatalf("want one incident: %v", &list)
+	}
+	page := "/incidents/" + list.GetIncidents()[0].GetId()
+	for who, want := range map[string]int{"viewer": http.StatusOK, "bob": http.StatusNotFound} {
+		if code, _ := j.get(who, j.hosts[j.node].desk+page+"/evidence.csv"); code != want {
+			j.t.Errorf("%s gets status %d for the evidence", who, code)
+		}
+	}
+	j.looks("incident", page)
+	j.looks("incidents", "/incidents?customer=lab")
+	j.shows("/incidents", "Report on a period")
+	j.b.press("Write the report", chromedp.WaitVisible(chromedp.CSS(".bars")))
+	file := filepath.Join(j.lab.Dir(), "month.html") // the web UI serves reports in a sandbox, in which axe cannot run
+	viewer.ok("report", "--since", "30d", "--overview", "-f", file)
+	j.b.looks(j.checker, "walk-report", "file://"+file)
+}

@@ -1,0 +1,21 @@
+package output
+
+import (
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
+)
+
+// AlertDeliveries prints which receivers accepted a test alert.
+func (p *Printer) AlertDeliveries(r *pb.TestAlertResponse) error {
+	if done, err := p.message(r); done {
+		return err
+	}
+	for _, d := range r.GetDeliveries() {
+		if d.GetError() == "" {
+			p.line("accepted", d.GetKind()+" "+d.GetReceiver())
+		} else {
+			p.line("FAILED", d.GetKind()+" "+d.GetReceiver()+": "+d.GetError())
+		}
+	}
+	p.Sentence("Sent by %s. Check that it arrives: Alertmanager first waits for its group_wait.", r.GetNode())
+	return nil
+}

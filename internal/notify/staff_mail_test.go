@@ -1,0 +1,182 @@
+package notify
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/tidegate/tidegate/integration/faketime"
+	"github.com/tidegate/tidegate/internal/notify/mail"
+	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/attack"
+	"github.com/tidegate/tidegate/policy/decide"
+	"github.com/tidegate/tidegate/policy/inventory"
+)
+
+// staff is a cluster of two nodes with thirty more customers, and the mailbox that both nodes write to.
+type staff struct {
+	*world
+	nodes   []*Notifier
+	mailbox []mail.Message
+	failure error // of the mail server
+}
+
+func newStaff(t *testing.T, severity string) *staff {
+	t.Helper()
+	s := &staff{world: newWorld(t)}
+	time.Sleep(time.Until(s.State().At()))
+	var changes []policy.Change
+	for i := range 30 {
+		changes = append(changes, &policy.PutDocument{Document: &inventory.Customer{
+			ID: inventory.CustomerID(fmt.Sprint("c", i)), Name: fmt.Sprintf("College\r\n%d", i), Official: prefixes(fmt.Sprintf("198.18.%d.0/24", i)),
+		}})
+	}
+	if err := s.Put(changes...); err != nil {
+		t.Fatal(err)
+	}
+	send := func(_ context.Context, m mail.Message) error {
+		if s.failure == nil {
+			s.mailbox = append(s.mailbox, m)
+		}
+		return s.failure
+	}
+	for _, node := range []string{"n1", "n2"} {
+		cfg := Config{Cluster: "lab", Node: node, Pages: "https://desk", MailTo: []string{"soc@example.net"}, MailSeverity: severity}
+		s.nodes = append(s.nodes, New(cfg, Deps{
+			Cluster: s.Node(node), Unready: func() []string { return nil }, Traffic: s.book, Logger: slog.New(slog.DiscardHandler), SendMail: send,
+		}))
+	}
+	return s
+}
+
+// expect lets time pass, and returns the mails of that time, whose subjects must begin as given.
+func (s *staff) expect(d time.Duration, subjects ...string) []mail.Message {
+	s.t.Helper()
+	s.mailbox = nil
+	for range d / time.Second {
+		time.Sleep(time.Second)
+		s.Advance(time.Second)
+		for _, n := range s.nodes {
+			n.look(s.t.Context(), time.Now())
+			n.mailers[0].step(s.t.Context(), n.firing.Load())
+		}
+		s.book.Tick(s.State(), true, time.Now()) // last: an alert may fire before its incident is opened
+	}
+	if !slices.EqualFunc(s.mailbox, subjects, func(m mail.Message, want string) bool { return strings.HasPrefix(m.Subject, want) }) {
+		s.t.Fatalf("want %q, got %+v", subjects, s.mailbox)
+	}
+	return s.mailbox
+}
+
+// flood reports an attack on a college. DNS amplification is discarded, and other vectors have no policy.
+func (s *staff) flood(college int, v attack.Vector, kind attack.SignalKind) {
+	s.report(fmt.Sprint(college, v), v, 2, kind, fmt.Sprintf("198.18.%d.1/32", college))
+}
+
+func TestThirtyVictimsAreOneThread(t *testing.T) {
+	t.Parallel()
+	faketime.Test(t, func(t *testing.T) {
+		s := newStaff(t, "")
+		for i := range 30 {
+			s.flood(i, "dns_amplification", attack.SignalStart)
+			s.expect(time.Duration(i%2) * time.Second)
+		}
+		first := s.expect(15*time.Second, "[tidegate info] 30 DDoS incidents: College 0 and 29 more")[0]
+		if n := strings.Count(first.Body, "https://desk/incidents/I"); n != 30 {
+			t.Errorf("%d links in %s", n, first.Body)
+		}
+		s.flood(7, "gre_flood", attack.SignalStart)
+		urgent := s.expect(15*time.Second, "[tidegate page] 30 DDoS incidents")[0]
+
+		s.Lead("n2")
+		s.expect(time.Minute)
+
+		s.flood(7, "gre_flood", attack.SignalEnd)
+		for i := range 30 {
+			s.flood(i, "dns_amplification", attack.SignalEnd)
+		}
+		last := s.expect(3*time.Minute, "[tidegate resolved] 30 DDoS incidents")[0]
+		if !strings.Contains(urgent.References, first.ID) || last.References != urgent.References || strings.Count(last.Body, "It lasted") != 30 {
+			t.Errorf("%+v\n%+v", urgent, last)
+		}
+		if left := slices.Collect(s.State().MailedAlerts()); len(left) > 0 {
+			t.Errorf("the log still has %v", left)
+		}
+	})
+}
+
+// unfinalized is a cluster whose log cannot hold mailed alerts yet.
+type unfinalized struct{ Cluster }
+
+func (unfinalized) State() *policy.State { return policy.NewState() }
+
+func TestStaffMail(t *testing.T) {
+	t.Parallel()
+	for _, row := range []struct {
+		name     string
+		severity string
+		run      func(*staff)
+	}{
+		{"only pages, of two victims at once", page, func(s *staff) {
+			s.flood(1, "dns_amplification", attack.SignalStart)
+			s.expect(20 * time.Second)
+			s.flood(2, "gre_flood", attack.SignalStart)
+			s.flood(3, "gre_flood", attack.SignalStart)
+			s.expect(20*time.Second, "[tidegate page] College 2: GRE flood")
+		}},
+		{"the mail server fails for a while", "", func(s *staff) {
+			s.failure = errors.New("451 try again")
+			s.flood(1, "dns_amplification", attack.SignalStart)
+			s.expect(20 * time.Second)
+			if len(s.nodes[0].unmailedStaff()) != 1 {
+				s.t.Error("no alert says that mail fails")
+			}
+			s.flood(1, "dns_amplification", attack.SignalEnd)
+			s.expect(2 * time.Minute)
+			s.failure = nil
+			s.expect(2*time.Minute, "[tidegate info] DDoS incident: College 1", "[tidegate resolved]")
+		}},
+		{"an incident ends before its mail is sent", "", func(s *staff) {
+			s.flood(1, "dns_amplification", attack.SignalStart)
+			s.expect(3 * time.Second)
+			s.flood(1, "dns_amplification", attack.SignalEnd)
+			s.expect(2*time.Minute, "[tidegate info] DDoS incident: College 1", "[tidegate resolved] DDoS incident: College 1")
+		}},
+		{"an alert flaps", "", func(s *staff) {
+			s.write(&decide.FreezeRequest{})
+			s.expect(6 * time.Second)
+			s.write(&decide.UnfreezeRequest{})
+			s.expect(2 * time.Second)
+			s.write(&decide.FreezeRequest{})
+			s.expect(4*time.Second, "[tidegate info] Policies start nothing")
+			s.write(&decide.UnfreezeRequest{})
+			s.expect(15 * time.Second)
+			s.write(&decide.FreezeRequest{})
+			s.expect(2 * time.Minute)
+		}},
+		{"before an upgrade is finalized, a new leader mails again", "", func(s *staff) {
+			for _, n := range s.nodes {
+				n.mailers[0].deps.Cluster = unfinalized{n.deps.Cluster}
+			}
+			s.write(&decide.FreezeRequest{})
+			s.expect(time.Minute, "[tidegate info]")
+			s.Lead("n2")
+			s.expect(time.Minute, "[tidegate info]")
+		}},
+		{"each node reports that there is no leader", "", func(s *staff) {
+			s.expect(time.Second)
+			s.Lead("")
+			s.expect(time.Minute, "[tidegate page] A node finds no leader", "[tidegate page] A node finds no leader")
+		}},
+	} {
+		t.Run(row.name, func(t *testing.T) {
+			t.Parallel()
+			faketime.Test(t, func(t *testing.T) { row.run(newStaff(t, row.severity)) })
+		})
+	}
+}

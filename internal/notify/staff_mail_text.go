@@ -1,0 +1,111 @@
+package notify
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/tidegate/tidegate/internal/format"
+	"github.com/tidegate/tidegate/internal/notify/mail"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
+)
+
+// maxMailed bounds the alerts that one section of a mail lists.
+const maxMailed = 100
+
+// urgency orders the severities. That of the heartbeat is the lowest.
+func urgency(severity string) int { return slices.Index([]string{info, warning, page}, severity) }
+
+// severity is the highest among the new alerts; empty if there is none.
+func (n *mailNews) severity() string {
+	highest := ""
+	for _, a := range n.firing {
+		if urgency(a.Labels["severity"]) > urgency(highest) {
+			highest = a.Labels["severity"]
+		}
+	}
+	return highest
+}
+
+func (n *mailNews) sort() {
+	slices.SortFunc(n.firing, func(a, b Alert) int { return cmp.Compare(a.Annotations["summary"], b.Annotations["summary"]) })
+	slices.SortFunc(n.resolved, func(a, b *mailedAlert) int { return cmp.Compare(a.Summary, b.Summary) })
+}
+
+// subject is that of a thread which begins with this mail. It stays true while the incidents change.
+func (n *mailNews) subject(incidents map[string]*pb.Incident) string {
+	var victims []string
+	for _, a := range n.firing {
+		if one := incidents[a.Labels[incidentIDLabel]]; one != nil {
+			victims = append(victims, victimOf(one))
+		}
+	}
+	switch {
+	case len(victims) > 1:
+		return mail.OneLine(fmt.Sprintf("%d DDoS incidents: %s and %d more", len(victims), victims[0], len(victims)-1))
+	case len(victims) == 1:
+		return mail.OneLine("DDoS incident: " + victims[0])
+	case len(n.firing) > 0:
+		return mail.OneLine(n.firing[0].Annotations["summary"])
+	default:
+		return ""
+	}
+}
+
+// tag begins the subject of one mail, for people and for mail filters.
+func (n *mailNews) tag(stillFiring int) string {
+	switch {
+	case len(n.firing) > 0:
+		return "[tidegate " + n.severity() + "]"
+	case stillFiring > 0:
+		return "[tidegate update]"
+	default:
+		return "[tidegate resolved]"
+	}
+}
+
+func (n *mailNews) body(cfg Config, incidents map[string]*pb.Incident, stillFiring int) string {
+	var urgent, others, resolved []string
+	for _, a := range n.firing {
+		item := mailItem(a.Annotations["summary"], a.Annotations["description"], a.Page)
+		if a.Labels["severity"] == page {
+			urgent = append(urgent, item)
+		} else {
+			others = append(others, item)
+		}
+	}
+	for _, a := range n.resolved {
+		if one := incidents[a.Incident]; one.GetEnded() != nil || one.GetMark().GetNotAnAttack() {
+			resolved = append(resolved, mailItem(incidentOutcome(one), cfg.pageAt(incidentPath(one))))
+		} else {
+			resolved = append(resolved, mailItem("No longer true: "+a.Summary))
+		}
+	}
+	text := mailSection("ACTION NEEDED", urgent) + mailSection("FOR YOUR INFORMATION", others) + mailSection("RESOLVED", resolved)
+	if stillFiring > 0 {
+		text += fmt.Sprintf("Still firing in this thread: %s.\n", format.Plural(stillFiring, "earlier alert"))
+	}
+	return text + fmt.Sprintf("Sent by node %s of cluster %s.\n", cfg.Node, cfg.Cluster)
+}
+
+// mailItem is an entry of a list. A line break in a name cannot start another one.
+func mailItem(summary string, details ...string) string {
+	lines := []string{"* " + mail.OneLine(summary)}
+	for _, detail := range details {
+		if detail != "" {
+			lines = append(lines, "  "+mail.OneLine(detail))
+		}
+	}
+	return strings.Join(lines, "\n")
+}
+
+func mailSection(heading string, items []string) string {
+	if len(items) == 0 {
+		return ""
+	}
+	if more := len(items) - maxMailed; more > 0 {
+		items = append(items[:maxMailed], fmt.Sprintf("* and %d more", more))
+	}
+	return heading + "\n\n" + strings.Join(items, "\n\n") + "\n\n"
+}

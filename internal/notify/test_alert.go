@@ -1,0 +1,85 @@
+package notify
+
+import (
+	"context"
+	"crypto/rand"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/url"
+	"sync"
+	"time"
+
+	"github.com/tidegate/tidegate/internal/notify/mail"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
+)
+
+const (
+	// testLasts is longer than the group_wait of common Alertmanager routes. An alert that ends before is never delivered.
+	testLasts = 2 * time.Minute
+	// testTimeout lets the answer arrive before a forwarded call gives up.
+	testTimeout = 8 * time.Second
+)
+
+// Test sends a test alert to all receivers and staff addresses, and returns which of them accepted it.
+func (n *Notifier) Test(ctx context.Context, severity, by string) []*pb.AlertDelivery {
+	ctx, cancel := context.WithTimeout(ctx, testTimeout)
+	defer cancel()
+	id := rand.Text() // Alertmanager would take a second test for a repetition of the first
+	a := newAlert("TidegateTest", severity, "test", fmt.Sprintf("Test alert from %s. No action is needed.", by), "It was sent with: tidegate cluster test-alert").
+		with("cluster", n.cfg.Cluster).with(threadLabel, "test "+id)
+	a.Page = n.cfg.pageAt("/")
+	a.StartsAt = time.Now()
+	a.EndsAt = a.StartsAt.Add(testLasts)
+
+	var out []*pb.AlertDelivery
+	var wg sync.WaitGroup
+	deliver := func(kind, receiver string, send func() error) {
+		delivery := &pb.AlertDelivery{Kind: kind, Receiver: receiver}
+		out = append(out, delivery)
+		wg.Go(func() {
+			err := send()
+			if withURL, ok := errors.AsType[*url.Error](err); ok { // the path of a webhook may be a secret
+				err = withURL.Err
+			}
+			if err != nil && ctx.Err() != nil {
+				delivery.Error = fmt.Sprintf("it did not answer within %s", testTimeout)
+			} else if err != nil {
+				delivery.Error = mail.OneLine(err.Error())
+			}
+		})
+	}
+	for _, to := range n.cfg.Receivers {
+		deliver(to.kind(), to.host(), func() error {
+			body, err := json.Marshal([]Alert{a})
+			if err != nil {
+				return err
+			}
+			return n.post(ctx, to, body)
+		})
+	}
+	news := &mailNews{firing: []Alert{a}}
+	text := mail.Text{Subject: news.tag(0) + " " + news.subject(nil), Body: news.body(n.cfg, nil, 0)}
+	for _, to := range n.cfg.MailTo {
+		deliver("mail", to, func() error {
+			return n.deps.SendMail(ctx, mail.Message{To: to, ID: rand.Text() + "@" + n.cfg.MailDomain, Text: text})
+		})
+	}
+	wg.Wait()
+	return out
+}
+
+func (r Receiver) kind() string {
+	if r.isAlertmanager() {
+		return "alertmanager"
+	}
+	return "webhook"
+}
+
+func (r Receiver) host() string {
+	u, err := url.Parse(r.URL)
+	if err != nil {
+		return ""
+	}
+	return u.Host
+}
