@@ -140,5 +140,8 @@ func (p *Printer) consent(c *pb.Customer) {
 	if capacity := c.GetCapacity(); capacity != "" {
 		p.lines("capacity", []string{capacity}, 0)
 	}
+	for _, port := range c.GetPorts() {
+		p.line("port", port.GetInterface()+" at "+port.GetSflow()+port.GetSnmp())
+	}
 	p.lines("self-service", c.GetSelfService(), 0)
 }
