@@ -34,10 +34,11 @@ func TestShortBenchmark(t *testing.T) {
 		online, defended int // at least
 	}{
 		{"-set open -only ^(01|03|07|12|16|17|24) -seconds 200", 5, 5},
-		{"-set open -only ^(03|10) -export ipfix10 -seconds 220", 2, 2},
+		{"-set open -only ^(01|03|10) -export ipfix10 -seconds 220", 3, 2}, // GRE has recurring flows, and gets a limit
 		{"-set open -only ^(01|07) -profile sros-7750 -seconds 200", 2, 2},
 		{"-set hard -only ^(05|07|10|13|14|17) -seconds 240", 6, 0},
-		{"-set surges -only ^(01|06|08|09) -seconds 200 -outbound -icmp -adaptive", 0, 0},
+		{"-set surges -only ^(01|06|08|09) -seconds 200 -outbound -icmp", 0, 0},
+		{"-set untidy -only ^(03|22) -seconds 240 -counters", 1, 0},
 	} {
 		t.Run(row.args, func(t *testing.T) {
 			t.Parallel()
