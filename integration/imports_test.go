@@ -128,6 +128,7 @@ var layers = []layer{
 	{
 		path: "internal/node",
 		may: []string{
+			"policy", // for the callback that finds a mitigation's incident
 			"api", "api/auth", "api/auth/pki", "api/desk", "api/desk/signin", "api/gateway",
 			"api/webhook", "bgp", "bgp/flowspec", "bgp/remote", "bgp/wanted", "controller",
 			"internal/certwatch", "internal/config/strict", "internal/flow", "internal/flow/clickhouse", "internal/flow/collector", "internal/flow/nfdump",
