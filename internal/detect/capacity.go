@@ -9,8 +9,12 @@ import (
 	"github.com/tidegate/tidegate/internal/format"
 )
 
-// leastHeadroom is how many times its usual traffic a line is taken to carry, however deeply that has fallen.
-const leastHeadroom = 1.25
+const (
+	// leastHeadroom is how many times its usual traffic a line is taken to carry, however deeply that has fallen.
+	leastHeadroom = 1.25
+	// leastLoad is the share of the stated capacity below which no load is blamed for a fall. Ports are shaped down to about a tenth.
+	leastLoad = 0.08
+)
 
 // contradiction is a setting that measurements contradict, and the capacity that they suggest, in bits per second.
 type contradiction struct {
@@ -66,7 +70,7 @@ func (s *site) utilization(load signature.Rate) float64 {
 func narrowerCapacity(capacity, load, usual, left float64) float64 {
 	added := load - left*usual
 	explained := capacity > 0 && added+usual > signature.CrowdMargin*capacity
-	if explained || added < usual/2 {
+	if explained || added < usual/2 || load < leastLoad*cmp.Or(capacity, signature.AssumedCapacity) {
 		return 0
 	}
 	// Senders never fall silent, so a deep fall understates the overload. No crowd causes one, and a tight limit costs nothing.
@@ -105,6 +109,8 @@ func (a *analysis) measureHarm() {
 	}
 	if usual.fallen && !s.circuit.full() {
 		a.narrowLine()
+	} else {
+		e.collapse = suspicion{}
 	}
 }
 
@@ -137,6 +143,11 @@ func (a *analysis) narrowLine() {
 	}
 	narrower := narrowerCapacity(line.Capacity.Bits, e.load.passing.Wire(), e.reference.load.Wire(), usual.left)
 	if narrower == 0 || narrower == e.capacity {
+		return
+	}
+	// Flows that are held up on their way look like a fall too, until they arrive.
+	if !e.collapse.lasts(e, shortWindow-1) {
+		e.eagerUntil = max(e.eagerUntil, e.age+shortWindow)
 		return
 	}
 	e.capacity = narrower

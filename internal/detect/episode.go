@@ -41,6 +41,7 @@ type episode struct {
 	load     siteLoad // at the last analysis
 	logged   bool     // as a surge
 	doubtful suspicion
+	collapse suspicion // of the usual traffic
 
 	reference reference
 	capacity  float64 // of the line in bits per second, if the usual traffic has failed below the stated one

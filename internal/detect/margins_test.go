@@ -71,9 +71,11 @@ func TestNarrowerCapacity(t *testing.T) {
 		"it does not":                     {10000, 3000, 0.4, 1200},
 		"none is stated":                  {0, 6000, 0.2, 600},
 		"never below the usual traffic":   {0, 3000, 0.01, 500},
+		"9 % of the stated capacity":      {10000, 900, 0.2, 500},
+		"7 % of it":                       {10000, 700, 0.2, 0},
 		"a lecture has ended":             {0, 200, 0.2, 0},
 	} {
-		if got := narrowerCapacity(tt.capacity, tt.load, 400, tt.left); got != tt.want {
+		if got := narrowerCapacity(tt.capacity*1e6, tt.load*1e6, 400e6, tt.left) / 1e6; got != tt.want {
 			t.Errorf("%s: got %v, want %v", name, got, tt.want)
 		}
 	}
