@@ -72,7 +72,8 @@ func DescribeLoad(ctx context.Context, store flow.Sampler, targets []netip.Prefi
 	if err != nil {
 		return nil, err
 	}
-	traffic := v.composeBy(loadDimensions(), current.Records, current.To.Sub(current.From))
+	by := loadDimensions(current.Records)
+	traffic := v.composeBy(by, current.Records, current.To.Sub(current.From))
 	out := &pb.GetLoadResponse{
 		Sampled:          timestamppb.New(current.To),
 		BitsPerSecond:    new(traffic.total.Wire()),
@@ -82,10 +83,10 @@ func DescribeLoad(ctx context.Context, store flow.Sampler, targets []netip.Prefi
 	}
 	var usual *composition
 	if baseline != nil {
-		usual = v.composeBy(loadDimensions(), baseline.Records, baseline.Duration)
+		usual = v.composeBy(by, baseline.Records, baseline.Duration)
 		out.UsualBitsPerSecond = new(usual.total.Wire())
 	}
-	out.Composition = traffic.topTalkers(usual)
+	out.Composition = traffic.topTalkers(by, usual)
 	return out, nil
 }
 
@@ -149,10 +150,15 @@ func (v *Victim) loadChart(s *flow.Samples) *pb.GetTrafficResponse {
 	return chart
 }
 
-func loadDimensions() []dimension {
+func loadDimensions(current []flow.Record) []dimension {
+	portUse := map[uint16]int{}
+	for i := range current {
+		portUse[current[i].SourcePort]++
+		portUse[current[i].DestinationPort]++
+	}
 	return []dimension{
 		{"host", func(r *flow.Record) string { return r.Destination.String() }},
-		{"service", serviceOfRecord},
+		{"service", func(r *flow.Record) string { return serviceOfRecord(r, portUse) }},
 		{"source", func(r *flow.Record) string { return r.Source.String() }},
 		{"source_network", func(r *flow.Record) string { return flow.Network(r.Source).String() }},
 		{sourceASDimension, sourceASOf},
@@ -160,12 +166,12 @@ func loadDimensions() []dimension {
 	}
 }
 
-// serviceOfRecord names a flow by its server's port: the well-known one, or else the lower one.
-func serviceOfRecord(r *flow.Record) string {
+// serviceOfRecord names a flow by its server's port: the well-known one, or else the one that more samples have, or else the lower one.
+func serviceOfRecord(r *flow.Record, portUse map[uint16]int) string {
 	if portOf(r, r.DestinationPort) == "" {
 		return protocolOf(r)
 	}
-	fromServer := r.SourcePort < r.DestinationPort
+	fromServer := cmp.Or(cmp.Compare(portUse[r.SourcePort], portUse[r.DestinationPort]), cmp.Compare(r.DestinationPort, r.SourcePort)) > 0
 	if flow.IsService(r.SourcePort) != flow.IsService(r.DestinationPort) {
 		fromServer = flow.IsService(r.SourcePort)
 	}
@@ -176,9 +182,9 @@ func serviceOfRecord(r *flow.Record) string {
 }
 
 // topTalkers returns the largest parts by their bytes, which are what fills a line. The baseline may be nil.
-func (c *composition) topTalkers(usual *composition) []*pb.Breakdown {
+func (c *composition) topTalkers(by []dimension, usual *composition) []*pb.Breakdown {
 	var out []*pb.Breakdown
-	for _, d := range loadDimensions() {
+	for _, d := range by {
 		b := &pb.Breakdown{Dimension: d.name, Distinct: uint32(len(c.parts[d.name]))}
 		for _, value := range c.largest(d.name, currentParts, nil) {
 			bits := c.parts[d.name][value].Bits

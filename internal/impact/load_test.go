@@ -22,7 +22,7 @@ import (
 
 // transfer is 1.2 Gbit/s from so many senders; 0 is a new one for each packet.
 func transfer(sources uint64) sim.Stream {
-	return sim.Stream{PPS: 100e3, Protocol: 17, From: sim.Values{{40000, 50000}}, To: sim.Values{{33001}}, Size: sim.Values{{1500}}, Sources: sources}
+	return sim.Stream{PPS: 100e3, Protocol: 17, From: sim.Values{{10000, 30000}}, To: sim.Values{{33001}}, Size: sim.Values{{1500}}, Sources: sources}
 }
 
 func TestLoadNamesWhatFillsTheLine(t *testing.T) {

@@ -79,7 +79,7 @@ func (all groupsByKey) add(key, name string, in *Incident) {
 func (all groupsByKey) sorted() Groups {
 	out := slices.AppendSeq(Groups{}, maps.Values(all))
 	slices.SortFunc(out, func(a, b *Group) int {
-		return cmp.Or(cmp.Compare(b.Incidents, a.Incidents), cmp.Compare(a.Name, b.Name))
+		return cmp.Or(cmp.Compare(b.Incidents, a.Incidents), cmp.Compare(orZero(b.Peak), orZero(a.Peak)), cmp.Compare(a.Name, b.Name))
 	})
 	return out
 }

@@ -55,15 +55,15 @@ func TestOverview(t *testing.T) {
 	r := overviewFor(t,
 		&pb.Incident{Customer: "a", CustomerName: name, Vectors: ntp, Began: november(30, 0), Mitigated: november(30, 90), PeakBitsPerSecond: 2e9},
 		&pb.Incident{Customer: "a", Vectors: append(ntp, "syn_flood"), Began: november(3, 0), Mitigated: november(3, 2), PeakBitsPerSecond: 5e9},
-		&pb.Incident{Customer: "b", Vectors: ntp, Began: november(3, 5), Link: "198.51.100.0/31"},
-		&pb.Incident{Customer: "b", Began: november(0, 0), ObserveMode: true},
+		&pb.Incident{Customer: "1st", Vectors: ntp, Began: november(3, 5), Link: "198.51.100.0/31"},
+		&pb.Incident{Customer: "1st", Began: november(0, 0), ObserveMode: true},
 		&pb.Incident{Customer: "c", Began: november(9, 0), Mitigated: november(9, 500), PeakBitsPerSecond: 9e9, Mark: &pb.IncidentMark{NotAnAttack: true}},
 		&pb.Incident{Customer: "c", Began: november(9, 0), Mitigated: november(9, 0), Kind: pb.IncidentKind_INCIDENT_KIND_MANUAL},
 	)
 	want := &Overview{
 		Incidents: 4, Mitigated: 2, OnLinks: 1, Observed: 1, BeganEarlier: 1, FalseAlarms: 1, FalseAlarmsWithRules: 1, ManualRules: 1,
 		MedianSecondsToMitigate: new(46.0), LongestSecondsToMitigate: new(90.0),
-		ByCustomer: Groups{{name, 2, 2, new(5e9)}, {"b", 2, 0, nil}},
+		ByCustomer: Groups{{name, 2, 2, new(5e9)}, {"1st", 2, 0, nil}},
 		ByVector:   Groups{{"NTP amplification", 3, 2, new(5e9)}, {"SYN flood", 1, 1, new(5e9)}},
 		Missing:    []string{"the disk was full"},
 		Largest:    r.Overview.Largest, Chart: r.Overview.Chart, // both are checked in the text

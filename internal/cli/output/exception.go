@@ -12,20 +12,20 @@ func (p *Printer) Exceptions(r *pb.ListExceptionsResponse) error {
 	if done, err := p.message(r); done {
 		return err
 	}
-	t := &table{
-		head:     []string{"ID", "CUSTOMER", "TARGETS", "MATCHES", "COVERS", "FROM", "UNTIL", "BY", "REASON"},
-		empty:    "There are no exceptions.",
-		optional: []string{"BY", "REASON"},
-		elastic:  []string{"REASON", "BY", "MATCHES", "TARGETS"},
+	if len(r.GetExceptions()) == 0 {
+		p.Sentence("There are no exceptions.")
 	}
-	for _, x := range r.GetExceptions() {
-		t.add(cell{x.GetId(), bold}, cell{text: x.GetCustomer()}, cell{text: strings.Join(x.GetTargets(), ", ")},
-			cell{text: strings.Join(x.GetMatches(), "; ")},
-			cell{text: format.ExceptionBounds(x.GetMaxBitsPerSecond(), x.GetMaxPacketsPerSecond(), x.GetMaxSources())},
-			cell{text: orDash(p.clock(x.GetStarts()))}, cell{text: p.clock(x.GetExpires())}, cell{text: x.GetBy()},
-			cell{text: orDash(x.GetReason())})
+	for i, x := range r.GetExceptions() { // a table would have to cut off the targets and matches
+		if i > 0 {
+			p.Sentence("")
+		}
+		p.line(x.GetId(), strings.Join(x.GetTargets(), ", ")+" of "+x.GetCustomer())
+		p.lines("matches", x.GetMatches(), shownRules)
+		p.line("covers", format.ExceptionBounds(x.GetMaxBitsPerSecond(), x.GetMaxPacketsPerSecond(), x.GetMaxSources()))
+		p.line("from", p.clock(x.GetStarts()))
+		p.line("until", p.clock(x.GetExpires()))
+		p.line("by", oneLine(x.GetBy()+": "+x.GetReason()))
 	}
-	p.table(t)
 	p.stale(r.GetRead())
 	return nil
 }
