@@ -115,6 +115,7 @@ func (s *incidentService) MarkIncident(ctx context.Context, req *tidegatev1.Mark
 		return nil, status.Errorf(codes.Unavailable, "cannot save the mark: %v; try another node", err)
 	}
 	s.log.InfoContext(ctx, "an incident was marked", "incident", in.GetId(), "not_an_attack", req.GetNotAnAttack(), "by", by.Principal(), "reason", why)
+	s.awaitCopy(ctx)
 	incident.StripDetails(in)
 	out := &tidegatev1.MarkIncidentResponse{Incident: in}
 	for _, id := range in.GetMitigations() {
@@ -123,6 +124,20 @@ func (s *incidentService) MarkIncident(ctx context.Context, req *tidegatev1.Mark
 		}
 	}
 	return out, nil
+}
+
+// awaitCopy waits until another node has fetched this one's history: nobody else could record a person's mark again. It gives up
+// soon, so that a node without its peers stays usable.
+func (s *incidentService) awaitCopy(ctx context.Context) {
+	const patience = 4 * time.Second // two rounds of replication
+	if len(s.others()) == 0 {
+		return
+	}
+	select {
+	case <-s.deps.History.Copied():
+	case <-time.After(patience):
+	case <-ctx.Done():
+	}
 }
 
 type historyService struct {

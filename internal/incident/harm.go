@@ -50,6 +50,7 @@ func (store *Store) AllRows(s *policy.State, of inventory.CustomerID, now time.T
 		report := &Report{
 			Key: Key{harmCheck, h.GetCustomer()}, First: h.GetSince().AsTime(), Last: now, Vector: attack.VectorUnknown,
 			Targets: targets, TargetCount: 1, Customer: inventory.CustomerID(h.GetCustomer()), Explanation: h.GetText(),
+			Peak: h.GetUnusualBitsPerSecond(),
 		}
 		if targets[0].IsSingleIP() {
 			_, report.Link = whose(s, targets)
@@ -57,7 +58,7 @@ func (store *Store) AllRows(s *policy.State, of inventory.CustomerID, now time.T
 		effect := store.Effects().OfAttack(report.Key)
 		status := Status{
 			State: Open, Why: HarmedCode.Textf("no detector reports this traffic"), Share: 1, Hit: true,
-			Effect: effect, Inbound: max(effect.Bits, 0),
+			Effect: effect, Inbound: h.GetUnusualBitsPerSecond(),
 		}
 		unreported = append(unreported, Row{Listed: Listed{report, status}, Reports: []*Report{report}, Detectors: []string{harmCheck}})
 	}

@@ -77,7 +77,9 @@ func (t *tick) updateState(r *record, a *activity) {
 		event.Text = "it needs a person: " + NeedText(need)
 		event.Detail = format.WithoutOptions(in.GetWhy())
 	}
-	r.log(event)
+	if event.GetText() != r.lastNeed() { // a restored record has forgotten its need
+		r.log(event)
+	}
 }
 
 // need says why a row needs a person.
@@ -173,7 +175,11 @@ func (r *record) addRates(sum attackRate, now time.Time) {
 		r.unmark(now, "the traffic has grown to "+format.Rate(in.GetPeakBitsPerSecond()))
 	}
 	if sum.known {
-		r.chart.set(stepAt(cmp.Or(sum.sampled, now)), rates(sum.Arrives, sum.point().Through))
+		point := rates(sum.Arrives, sum.point().Through)
+		if from := sum.sampled.Add(-Step); from.After(in.GetBegan().AsTime()) { // the sampled period reaches into the previous step
+			r.chart.set(stepAt(from), point)
+		}
+		r.chart.set(stepAt(cmp.Or(sum.sampled, now)), point)
 		r.estimated = r.estimated || len(sum.estimated) > 0
 	}
 }

@@ -96,7 +96,7 @@ func (r *record) logMitigation(m *policy.Mitigation) {
 	}
 	log(m.Created, "created", m.Action.String()+": "+m.Reason.Text)
 	for _, e := range m.History {
-		routine := e.What == policy.EventMerged || e.What == policy.EventCauseOver || e.What == policy.EventHeld
+		routine := e.What == policy.EventMerged || e.What == policy.EventCauseOver || e.What == policy.EventHeld || e.What == policy.EventTold
 		if !routine && !e.At.Before(began.AsTime()) {
 			log(e.At, string(e.What), e.Text)
 		}
@@ -117,4 +117,14 @@ func (r *record) onlyAbout(m *policy.Mitigation) bool {
 	return !slices.ContainsFunc(r.attacks, func(a *attackRecord) bool {
 		return !slices.Contains(a.summary.GetAttack().GetMitigations(), mitigationText(m.ID))
 	})
+}
+
+// lastNeed returns the text of the latest event that began or ended a need.
+func (r *record) lastNeed() string {
+	for _, e := range slices.Backward(r.timeline) {
+		if slices.Contains([]string{"need", "relief", "ended"}, e.GetWhat()) {
+			return e.GetText()
+		}
+	}
+	return ""
 }

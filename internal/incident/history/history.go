@@ -63,9 +63,10 @@ type History struct {
 
 	mu      sync.Mutex // guards the fields below
 	pending map[string]*pb.HistoryEntry
-	failure error     // of the last write
-	lost    int       // entries for which pending had no room
-	behind  time.Time // when another node last had entries that this one has not stored yet
+	failure error         // of the last write
+	lost    int           // entries for which pending had no room
+	behind  time.Time     // when another node last had entries that this one has not stored yet
+	copied  chan struct{} // closed when another node has next fetched all changes; nil: nobody waits
 }
 
 // New returns an inert History.
@@ -114,6 +115,9 @@ func (h *History) Run(ctx context.Context) error {
 
 // Save writes what incident.Store.Unsaved returns, and what earlier calls could not write. It returns how many entries are new.
 func (h *History) Save(all bool) int {
+	if h.cfg.Dir == "" {
+		return 0
+	}
 	h.saving.Lock()
 	defer h.saving.Unlock()
 	fresh := h.deps.Incidents.Unsaved(all)

@@ -318,3 +318,20 @@ func TestUnrecordedTimeIsNamed(t *testing.T) {
 		}
 	}
 }
+
+func TestCopiedWaitsForAnotherNode(t *testing.T) {
+	h := open(t, t.TempDir(), today)
+	copied := h.Copied()
+	for _, want := range []bool{false, true} {
+		got := false
+		select {
+		case <-copied:
+			got = true
+		default:
+		}
+		if got != want {
+			t.Errorf("copied: %v, want %v", got, want)
+		}
+		pull(t, open(t, t.TempDir(), today), h)
+	}
+}

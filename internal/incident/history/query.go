@@ -168,6 +168,7 @@ func (h *History) Attacks(incidents []*pb.Incident, f Filter) iter.Seq2[*pb.Atta
 // Mark records a person's judgement of an incident that exists.
 func (h *History) Mark(id string, mark *pb.IncidentMark) error {
 	if h.deps.Incidents.Mark(id, mark) {
+		h.Save(false)
 		return nil
 	}
 	e := h.saved([]byte(id), true)

@@ -26,6 +26,9 @@ const (
 
 // Changes returns the entries that have changed since a cursor. A cursor of another file starts from the beginning.
 func (h *History) Changes(cursor []byte) (*pb.SyncHistoryResponse, error) {
+	h.mu.Lock()
+	waiting := h.copied
+	h.mu.Unlock()
 	out := &pb.SyncHistoryResponse{}
 	err := h.file.view(func(tx *bolt.Tx) error {
 		instance := bucket(tx, metaBucket).Get([]byte(instanceKey))
@@ -46,7 +49,23 @@ func (h *History) Changes(cursor []byte) (*pb.SyncHistoryResponse, error) {
 		out.More = sequence != nil
 		return nil
 	})
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if err == nil && !out.GetMore() && waiting != nil && waiting == h.copied {
+		close(waiting)
+		h.copied = nil
+	}
 	return out, err
+}
+
+// Copied returns a channel that is closed when another node has fetched all that is saved.
+func (h *History) Copied() <-chan struct{} {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if h.copied == nil {
+		h.copied = make(chan struct{})
+	}
+	return h.copied
 }
 
 func cursorKey(node string) []byte { return []byte("cursor " + node) }

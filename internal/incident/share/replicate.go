@@ -14,7 +14,7 @@ import (
 
 const (
 	// pullEvery is how soon a node has what another has saved.
-	pullEvery   = 5 * time.Second
+	pullEvery   = 2 * time.Second
 	pullTimeout = 10 * time.Second
 	// olderFor is how long a member is left alone that does not know the call, since it runs an older version.
 	olderFor = time.Minute

@@ -97,7 +97,7 @@ func (v *victim) judgeAttack(out *incident.Effect, cfg Config, m *impact.Measure
 	out.StoppedBy = policy.MitigationID(m.StoppedBy)
 	// What is left of a faded attack, or a little more legitimate traffic than before, is no leak.
 	matters := m.Passed.Reaches(v.peak.Times(cfg.MaxThrough)) || m.Passed.Bits >= v.large/5
-	overloads := v.line.Utilization(m.Passed, m.Kept) > floodLoad && m.PassedShare > cfg.MaxThrough
+	overloads := v.line.Utilization(m.Passed, m.Kept) > busyLoad && m.PassedShare > cfg.MaxThrough
 	escapes := m.EscapesMoreThan(cfg.MaxThrough)
 	leaks = len(r.Rules.Rules) > 0 && matters && (escapes || overloads)
 	switch {
