@@ -43,11 +43,16 @@ type evidence struct {
 	discards                    float64 // the share of packets that the customer's port drops; 0 if unknown
 }
 
-// addPort takes a reading, which may be nil. No line is faster than its port, whatever the inventory says.
+// addPort takes a reading, which may be nil. No line is faster than its port, whatever the inventory says. A port that carries
+// more than the stated capacity without loss disproves that capacity.
 func (e *evidence) addPort(port *pb.PortLoad) {
 	e.discards = port.GetDiscardShare()
 	if speed := port.GetSpeedBitsPerSecond(); speed > 0 {
 		e.line.Capacity.Bits = min(cmp.Or(e.line.Capacity.Bits, speed), speed)
+	}
+	lossless := port != nil && port.DiscardShare != nil && e.discards == 0
+	if lossless && port.GetBitsPerSecond() > floodLoad*e.line.Capacity.Bits {
+		e.line.Capacity.Bits = port.GetSpeedBitsPerSecond()
 	}
 }
 

@@ -32,6 +32,10 @@ func TestHarmMargins(t *testing.T) {
 		"what the rules pass":    {well: 0.51, harmed: 0.49, set: func(e *evidence, v float64) { e.Kept = e.Usual.Times(v) }},
 		"the port's discards":    {well: 0.04, harmed: 0.06, set: func(e *evidence, v float64) { e.addPort(&pb.PortLoad{DiscardShare: &v}) }},
 		"the port's speed":       {well: 1e10, harmed: 1e8, set: func(e *evidence, v float64) { e.addPort(&pb.PortLoad{SpeedBitsPerSecond: v}) }},
+		"a port above the stated capacity": {well: 0, harmed: 0.01, set: func(e *evidence, v float64) {
+			e.Unusual = load(1.5)
+			e.addPort(&pb.PortLoad{SpeedBitsPerSecond: 1e10, BitsPerSecond: 1.7e9, DiscardShare: &v})
+		}},
 		"others on the circuit": {well: 1.59, harmed: 1.61, set: func(e *evidence, v float64) {
 			e.circuit = signature.Line{Capacity: load(2), Elsewhere: load(v)}
 		}},
