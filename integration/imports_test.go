@@ -250,7 +250,7 @@ var layers = []layer{
 		"internal/notify/mail", "policy/attack", "policy/decide", "proto/tidegate/v1",
 		"internal/monitor/detection",
 		"controller", "internal/certwatch", "internal/format", "internal/incident", "internal/monitor/upstream", "internal/signing",
-		"policy", "policy/inventory", "policy/reason", "proto/tidegate/v1",
+		"policy", "policy/inventory", "policy/reason",
 	}},
 	{path: "internal/notify/mail", may: []string{
 		"controller", "internal/format", "internal/incident", "internal/report", "policy", "policy/decide", "policy/attack", "policy/reason",
