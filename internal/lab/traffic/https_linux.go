@@ -37,12 +37,9 @@ func (t *Trip) httpsClient() (ask func(context.Context) error, hangUp func()) {
 			InsecureSkipVerify: true, // the lab's server signs its own certificate, and only zeros are sent
 		},
 	}
-	if t.Kind == Bulk {
-		transport.MaxConnsPerHost = 1
-	}
 	url := fmt.Sprintf("https://%s/?bytes=%d", netip.AddrPortFrom(t.To, cmp.Or(t.Port, HTTPSPort)), t.Download)
 	upload := make([]byte, t.Upload)
-	return func(ctx context.Context) error {
+	ask = func(ctx context.Context) error {
 		request, err := http.NewRequestWithContext(ctx, http.MethodPost, url, bytes.NewReader(upload))
 		if err != nil {
 			return err
@@ -56,7 +53,28 @@ func (t *Trip) httpsClient() (ask func(context.Context) error, hangUp func()) {
 			err = fmt.Errorf("the answer is %q with %d bytes", response.Status, n)
 		}
 		return errors.Join(err, response.Body.Close())
-	}, transport.CloseIdleConnections
+	}
+	if t.Kind == Bulk {
+		ask = t.inTurn(ask)
+	}
+	return ask, transport.CloseIdleConnections
+}
+
+// inTurn makes requests one after the other. One that has waited counts as lost at its deadline, but is not aborted:
+// that would close the connection for every request of a backlog, and the transfer would never catch up.
+func (t *Trip) inTurn(ask func(context.Context) error) func(context.Context) error {
+	turn := make(chan struct{}, 1)
+	return func(ctx context.Context) error {
+		select {
+		case turn <- struct{}{}:
+			defer func() { <-turn }()
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+		transfer, cancel := context.WithTimeout(context.WithoutCancel(ctx), t.patience())
+		defer cancel()
+		return errors.Join(ask(transfer), ctx.Err())
+	}
 }
 
 func (t *Trip) dialClient(ctx context.Context, network, address string) (net.Conn, error) {

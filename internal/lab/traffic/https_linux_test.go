@@ -54,3 +54,18 @@ func TestTransfersAreChecked(t *testing.T) {
 		}
 	}
 }
+
+func TestLateBulkRequestIsLostButNotAborted(t *testing.T) {
+	ctx, expire := context.WithCancel(t.Context())
+	defer expire()
+	ask := (&Trip{Patience: MaxDuration}).inTurn(func(transfer context.Context) error {
+		expire()
+		if transfer.Err() != nil {
+			t.Error("the transfer is aborted")
+		}
+		return nil
+	})
+	if ask(ctx) == nil {
+		t.Error("the request counts as answered")
+	}
+}
