@@ -221,6 +221,7 @@ func (a *analysis) input(targets []netip.Prefix, link bool, attack *incident) si
 		NoLimits:       a.cluster.legacy,
 
 		Health:           a.health,
+		PortHasRoom:      s.port.health(s.Capacity) == signature.Healthy,
 		Brief:            a.brief && !attack.acts(),
 		MeasuredCapacity: s.episode.capacity,
 	}

@@ -54,3 +54,48 @@ func TestFewAmplifiersAreNoTransfer(t *testing.T) {
 		t.Errorf("got %+v, want a limit", r)
 	}
 }
+
+func TestUnresponsiveFloodNeedsNoMeasuredHarm(t *testing.T) {
+	for name, tt := range map[string]struct {
+		traffic              stream
+		portHasRoom, limited bool
+	}{
+		"GRE":               {stream{PPS: 330e3, Protocol: 47, Size: values{{640}}}, false, true},
+		"the port has room": {stream{PPS: 330e3, Protocol: 47, Size: values{{640}}}, true, false},
+		"a small overload":  {stream{PPS: 200e3, Protocol: 47, Size: values{{640}}}, false, false},
+		"small datagrams":   {stream{PPS: 190e3, Protocol: udp, To: values{{6881}}, Size: values{{1150}}}, false, true},
+		"a swarm":           {stream{PPS: 180e3, Protocol: udp, To: values{{6881}}, Size: values{{1250}}}, false, false},
+		"TCP":               {stream{PPS: 330e3, Protocol: tcp, To: values{{6881}}, Size: values{{640}}, Flags: values{{16}}}, false, false},
+	} {
+		tt.traffic.Sources = 3000
+		tt.traffic.Flows = 3000
+		in := input(0, tt.traffic)
+		in.Line = line(1e9)
+		in.Health = signature.Healthy
+		in.PortHasRoom = tt.portHasRoom
+		r := signature.Derive(in)
+		limited := r.Verdict == signature.Inseparable && len(r.Proposals) == 1 && r.Proposals[0].Limit > 0
+		if limited != tt.limited || r.Signatures != nil {
+			t.Errorf("%s: got %+v", name, r)
+		}
+	}
+}
+
+func TestLimitOnACrowdMatchesItsNextClients(t *testing.T) {
+	web := stream{PPS: 5e3, Protocol: tcp, To: values{{443}}, Size: values{{1500}}, Flags: values{{16}}, Sources: 500, Flows: 500}
+	backup := stream{PPS: 30e3, Protocol: tcp, To: values{{8443}}, Size: values{{1500}}, Flags: values{{16}}, Sources: 1, Flows: 1}
+	for _, clients := range []uint64{9, 25, 50} {
+		crowd := web
+		crowd.PPS = 140e3
+		crowd.From = values{{32768, 60999}}
+		crowd.Crowd = 21
+		crowd.Sources = clients
+		crowd.Flows = 60
+		in := signature.Input{Baseline: window(0, 90, web, backup), Current: window(1, 10, web, backup, crowd), Line: line(1e9)}
+		in.Health = signature.Collapsed
+		p := signature.Derive(in).Proposals
+		if len(p) != 1 || p[0].Limit == 0 || web.Matched(hosts[0], p[0].Matches) < 1 || backup.Matched(hosts[0], p[0].Matches) > 0 {
+			t.Errorf("%d clients: got %+v, want a limit on all clients of the service", clients, p)
+		}
+	}
+}

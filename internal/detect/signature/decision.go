@@ -47,6 +47,8 @@ type strain struct {
 	health  Health
 	novel   bool // the traffic is unlike every known service
 	suspect bool // it has the shape of an attack, such as the answers of an amplifier
+	// unresponsive says that it is novel and has no congestion control, so its rate is no sign that the line carries it.
+	unresponsive bool
 }
 
 // harms reports whether new traffic needs a rule. The more its senders resemble legitimate ones, the more evidence that takes.
@@ -63,8 +65,8 @@ func harms(who Senders, s strain) bool {
 		confirmed := s.health == Collapsed || (s.health == Unmeasured && s.novel)
 		return confirmed && s.proven > TransferMargin
 	}
-	sudden := s.health == Pending && s.proven > TransferMargin
-	unlikeACrowd := sudden || s.offered > UnconfirmedMargin || (s.health <= Pending && s.novel)
+	forced := (s.health == Pending || s.unresponsive) && s.proven > TransferMargin
+	unlikeACrowd := forced || s.offered > UnconfirmedMargin || (s.health <= Pending && s.novel)
 	confirmed := s.health >= Impaired || unlikeACrowd
 	return confirmed && s.demand > CrowdMargin
 }

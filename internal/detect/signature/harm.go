@@ -51,6 +51,7 @@ func (l *Line) burdenedBy(t *traits, load Rate) bool {
 func (d *derivation) strainOn(l Line, t *traits, load totals) strain {
 	s := strain{offered: l.Utilization(load.rate, l.Elsewhere), proven: l.surely(load), health: d.Health, novel: t.novel && !t.familiar}
 	s.suspect = s.novel && t.suspect
+	s.unresponsive = s.novel && !t.mayYield && !t.requested && !d.PortHasRoom
 	own := l.Utilization(l.atOneTime(t.provenExcess()), l.Usual)
 	s.demand = max(s.proven, own)
 	if d.harmed { // the overload is proven, and a further vector must not keep the line full

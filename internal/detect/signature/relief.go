@@ -124,6 +124,7 @@ func (r *planner) relieve(floods []search) []Proposal {
 	choices := make([][]option, len(floods))
 	chosen := make([]option, len(floods))
 	for i, s := range floods {
+		s = r.anyClient(s)
 		if r.Learning {
 			s = s.dominant()
 		}
@@ -244,8 +245,7 @@ func (r *planner) options(s search) []option {
 // sourceOptions returns the options that tell a flood from a service by its sources.
 func (r *planner) sourceOptions(s search) []option {
 	// Each source gets an equal part of a limit, so a crowd could not use all of it.
-	mayBeCrowd := !r.mayDiscard && r.unrelieved*UnconfirmedMargin > 1
-	if mayBeCrowd || !s.usable(flowspec.SourcePrefix) {
+	if r.mayBeCrowd() || !s.usable(flowspec.SourcePrefix) {
 		return nil
 	}
 	var out []option

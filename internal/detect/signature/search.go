@@ -21,9 +21,10 @@ type search struct {
 	lost          []*point // legitimate traffic that earlier signatures match
 	abilities     *abilities
 	protected     func(netip.Prefix) bool
-	unknown       unknown.Fields // that the excess lacks
-	room          int            // rules left
-	selective     bool           // a cut gave up part of the excess
+	barred        []flowspec.ComponentType // get no further condition
+	unknown       unknown.Fields           // that the excess lacks
+	room          int                      // rules left
+	selective     bool                     // a cut gave up part of the excess
 }
 
 const (
@@ -98,6 +99,9 @@ func (s *search) clean() bool {
 
 // usable reports whether the routers can match a component, and the samples show what it is for the excess.
 func (s *search) usable(t flowspec.ComponentType) bool {
+	if slices.Contains(s.barred, t) {
+		return false
+	}
 	switch t {
 	case flowspec.TCPFlags:
 		return s.abilities.has(t) && s.ports && s.protocol == protoTCP && !s.unknown.Has(unknown.TCPFlags)

@@ -56,6 +56,8 @@ type Input struct {
 	// MeasuredCapacity is what the line seems to take, in bits per second, if it fails below its stated capacity or has none.
 	MeasuredCapacity float64
 	Health           Health
+	// PortHasRoom says that the port's counters disprove an overload of the stated capacity.
+	PortHasRoom bool
 	// Brief says that the load may be a burst, which harms nobody for long.
 	Brief bool
 	// Threshold is the excess from which unwanted traffic gets a rule; zero means DefaultThreshold.

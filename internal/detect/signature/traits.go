@@ -19,6 +19,8 @@ const (
 	slowestFlow = 5
 	// bulkLength is the mean packet length from which traffic can be a data transfer.
 	bulkLength = 600
+	// fullDatagram is the mean packet length from which UDP can be a transfer with its own congestion control, such as BitTorrent's.
+	fullDatagram = 1200
 	// unseenPairs are added to the pairs of samples that share a flow or a network, so that a few samples do not pass for diverse.
 	unseenPairs = 2
 	// fewReplies is the number of outbound packets for each inbound one below which nobody has asked for the inbound ones.
@@ -37,6 +39,7 @@ type traits struct {
 	novel     bool // a box separates it from the baseline
 	suspect   bool // it has a shape that no transfer has, but too few sources to count as unwanted
 	bulk      bool // its packets are large
+	mayYield  bool // its protocol may have congestion control
 	tcp       bool
 }
 
@@ -86,6 +89,8 @@ func (d *derivation) traitsOf(points []*point) traits {
 	t.suspect = !t.requested && share(points, func(p *point) bool { return Suspect(&p.Sample) }) > mostly
 	t.bulk = t.excess.Bits > 8*bulkLength*t.excess.Packets
 	t.tcp = share(points, func(p *point) bool { return p.Protocol == protoTCP }) > 0.5
+	full := t.excess.Bits > 8*fullDatagram*t.excess.Packets
+	t.mayYield = share(points, func(p *point) bool { return p.Responsive() || (full && p.Protocol == protoUDP) }) > 0.5
 	return t
 }
 
