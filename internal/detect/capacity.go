@@ -14,6 +14,9 @@ const (
 	leastHeadroom = 1.25
 	// leastLoad is the share of the stated capacity below which no load is blamed for a fall. Ports are shaped down to about a tenth.
 	leastLoad = 0.08
+	// blamelessShare is the part of a tolerated load below which a load causes no fall. Lost flow exports that feign a collapse leave
+	// less than collapsedShare, and the rest allows for sampling error.
+	blamelessShare = 0.6
 )
 
 // contradiction is a setting that measurements contradict, and the capacity that they suggest, in bits per second.
@@ -90,7 +93,16 @@ func (a *analysis) measureHarm() {
 	acting := slices.ContainsFunc(s.attacks, (*incident).acts)
 	a.brief = surgeTime(s.surges, a.observed-a.current.Seconds, capacity) < longestBurst
 	usual := a.trend(e.age, func(*sample) bool { return true })
+	if acting { // rules may hide their traffic
+		e.tolerated = 0
+	}
+	if usual.load < blamelessShare*e.tolerated { // the new traffic has fallen too, so flows are missing
+		usual.fallen = false
+	}
 	a.health = healthOf(usual, s.port.health(s.Capacity), e.age)
+	if a.health == signature.Healthy && usual.left >= fallenShare {
+		e.tolerated = max(e.tolerated, usual.load)
+	}
 	if a.health <= signature.Pending && !acting && rising(s.surges) {
 		a.health = signature.Rising
 	}

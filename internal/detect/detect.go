@@ -51,14 +51,13 @@ type Detector struct {
 	view                 atomic.Pointer[view]
 	thinner
 
-	now        time.Time
-	rhythms    []rhythm    // by exporter
-	heard      exporterSet // those that are not silent
-	delivering exporterSet // those whose flows arrive as usual
-	observed   float64     // seconds in which flows arrived
-	catchUp    float64     // seconds left in which flows may be the backlog of a stall
-	overdue    func() bool // reports that the tick has used its time; nil in simulated time
-	busy       float64     // share of the time in ticks
+	now      time.Time
+	rhythms  []rhythm    // by exporter
+	heard    exporterSet // those that are not silent
+	observed float64     // seconds in which flows arrived
+	catchUp  float64     // seconds left in which flows may be the backlog of a stall
+	overdue  func() bool // reports that the tick has used its time; nil in simulated time
+	busy     float64     // share of the time in ticks
 
 	customers   []Customer
 	sites       []*site

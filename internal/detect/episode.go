@@ -45,6 +45,7 @@ type episode struct {
 
 	reference reference
 	capacity  float64 // of the line in bits per second, if the usual traffic has failed below the stated one
+	tolerated float64 // the highest load beside which it was healthy without a rule, in bits per second on the wire
 
 	triggered, eagerUntil, analyzed, examined, surveyed float64
 }

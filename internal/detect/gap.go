@@ -23,6 +23,9 @@ const (
 // again. So its gaps take about a tenth of the learning time at most.
 const probationFactor = 10
 
+// lateFactor is how many times its usual pause an exporter's flows may take without being late. One missed tick exceeds it.
+const lateFactor = 1.5
+
 // exporterSet has a bit for each exporter. Beyond 64 they share bits, which at worst makes a zone pause without need.
 type exporterSet uint64
 
@@ -37,6 +40,7 @@ type rhythm struct {
 	pauseAge   float64 // since a pause of about that length
 	backlog    float64 // left of the time after a gap in which flows may be late
 	probation  float64 // left of the time that it must deliver after its gaps
+	punctual   float64 // since its flows, or the collector's ticks, were last late
 }
 
 // patience returns the longest silence that is no gap.
@@ -52,6 +56,10 @@ func (r *rhythm) advance(last time.Time, elapsed float64) (caughtUp bool) {
 	backlogEnds := r.backlog > 0 && r.backlog <= elapsed
 	r.silent += elapsed
 	r.pauseAge += elapsed
+	r.punctual += elapsed
+	if r.silent > lateFactor*r.usualPause || r.backlog > 0 {
+		r.punctual = 0
+	}
 	r.backlog = max(r.backlog-elapsed, 0)
 	if last.Equal(r.last) {
 		return false
@@ -116,7 +124,6 @@ func (d *Detector) markGaps(elapsed float64) (flowing bool) {
 			missing |= setOf(uint16(i))
 		}
 	}
-	d.delivering = delivering
 	flowing = delivering != 0
 	for _, z := range d.zones {
 		z.exporters &= delivering | missing | unreliable
@@ -129,6 +136,16 @@ func (d *Detector) markGaps(elapsed float64) (flowing bool) {
 		z.inGap = !flowing || z.exporters&missing != 0
 	}
 	return flowing
+}
+
+// punctualFor returns the exporters whose flows of the last seconds have all come on time.
+func (d *Detector) punctualFor(seconds float64) (set exporterSet) {
+	for i := range d.rhythms {
+		if r := &d.rhythms[i]; r.delivers() && r.punctual >= seconds {
+			set |= setOf(uint16(i))
+		}
+	}
+	return set
 }
 
 // cutOff reports whether all exporters that have fed a site are silent.

@@ -108,6 +108,7 @@ func (s *sample) service() serviceID {
 // trend is how some usual traffic has changed.
 type trend struct {
 	left     float64 // share of its packet rate
+	load     float64 // of all traffic in the later period, in bits per second on the wire
 	measured bool    // there are enough samples to notice a collapse
 	fallen   bool    // by more than sampling explains
 }
@@ -134,8 +135,10 @@ func trendOf(before, now pool, selected func(*sample) bool) trend {
 		c.beforeVariance += packets * packets
 	}
 	meanWeight := 0.0
+	load := 0.0
 	for i := range now.Samples {
 		s := &now.Samples[i]
+		load += s.volume().Wire() / now.Seconds
 		meanWeight += float64(s.Weight) / float64(len(now.Samples))
 		if at, known := index[s.service()]; known && s.responsive() && selected(s) {
 			counts[at].now += float64(s.Weight)
@@ -156,6 +159,7 @@ func trendOf(before, now pool, selected func(*sample) bool) trend {
 	standardError := math.Sqrt(weight+all.beforeVariance/all.before) / 2
 	return trend{
 		left:     all.now / all.before,
+		load:     load,
 		measured: all.before >= witnessSamples*weight,
 		fallen:   math.Sqrt(fallenShare*all.before)-math.Sqrt(all.now) > fallErrors*standardError,
 	}
@@ -169,13 +173,17 @@ func (a *analysis) trend(seconds float64, selected func(*sample) bool) (t trend)
 	if outdated || seconds < max(shortWindow, e.reference.span) {
 		return t
 	}
-	unmatched := func(s *sample) bool {
-		_, p := a.site.covering(s, false)
-		isWitness := a.delivering&setOf(s.exporter) != 0 && float64(s.span) <= max(e.reference.span, settleTime)
-		return p == nil && isWitness && selected(s)
-	}
 	for _, window := range []float64{shortWindow, reportInterval, longWindow} {
-		t = trendOf(e.reference.responsive, a.window(max(min(window, seconds), e.reference.span)), unmatched)
+		now := a.window(max(min(window, seconds), e.reference.span))
+		witnesses := a.punctualFor(now.Seconds) // a gap in the window would look like a fall
+		longer := trendOf(e.reference.responsive, now, func(s *sample) bool {
+			_, p := a.site.covering(s, false)
+			isWitness := witnesses&setOf(s.exporter) != 0 && float64(s.span) <= max(e.reference.span, settleTime)
+			return p == nil && isWitness && selected(s)
+		})
+		if longer.measured || longer.fallen {
+			t = longer
+		}
 		if t.fallen || window >= seconds {
 			break
 		}

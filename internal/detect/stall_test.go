@@ -1,0 +1,62 @@
+package detect
+
+import (
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/tidegate/tidegate/internal/flow/decode"
+	"github.com/tidegate/tidegate/internal/lab/sim"
+)
+
+// loseFlows makes a share of the flows unusable, as if they had not arrived.
+func (l *loop) loseFlows(share float64) {
+	l.export = func(f *decode.Flow) {
+		if l.random.Float64() < share {
+			f.Rate = 0
+		}
+	}
+}
+
+func TestMissingFlowsAreNoCollapse(t *testing.T) {
+	queries := sim.Stream{PPS: 100e3, Protocol: 17, To: sim.Values{{7777}}, Size: sim.Values{{600}}}
+	for name, tt := range map[string]struct {
+		after, seconds int
+		lost           float64
+		frozen         time.Duration
+	}{
+		"the exporter stalls briefly":    {after: 20, seconds: 3, lost: 1},
+		"it stalls for long":             {after: 20, seconds: 25, lost: 1},
+		"it stalls as the traffic rises": {after: 3, seconds: 9, lost: 1},
+		"most datagrams are lost":        {after: 20, seconds: 40, lost: 0.65},
+		"the collector freezes":          {after: 3, frozen: 8 * time.Second},
+	} {
+		t.Run(name, func(t *testing.T) {
+			l := newLoop(t, 1e9)
+			l.run(tt.after, queries)
+			l.clock = l.clock.Add(tt.frozen)
+			l.loseFlows(tt.lost)
+			l.run(tt.seconds, queries)
+			l.loseFlows(0)
+			l.run(30, queries)
+			silent(t, l.history)
+		})
+	}
+}
+
+func TestCollapseIsMeasuredAfterAStall(t *testing.T) {
+	for _, seconds := range []int{2, 9} {
+		t.Run(fmt.Sprint(seconds), func(t *testing.T) {
+			l := newLoop(t, 10e9)
+			flood := tunnels(400e3)
+			l.run(1, flood)
+			l.loseFlows(1)
+			l.run(seconds, flood)
+			l.loseFlows(0)
+			l.run(20, flood)
+			if l.load > 1.02 {
+				t.Errorf("load %.2f with %+v", l.load, l.history)
+			}
+		})
+	}
+}
