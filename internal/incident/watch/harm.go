@@ -59,6 +59,10 @@ func (e *evidence) addPort(port *pb.PortLoad) {
 // load returns how full the fuller bottleneck is with the unusual traffic alone, and with all traffic.
 func (e *evidence) load() (unusual, all float64) {
 	for _, line := range []signature.Line{e.line, e.circuit} {
+		understated := e.Baseline && line.Utilization(e.Usual) > busyLoad
+		if understated && e.TCP { // the capacity says nothing, so only displaced traffic can show that these senders do harm
+			continue
+		}
 		own := line.Utilization(e.Unusual)
 		if total := line.Utilization(e.Unusual, e.Kept, line.Elsewhere); own >= causeShare && total > all {
 			unusual = own

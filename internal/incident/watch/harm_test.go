@@ -36,6 +36,10 @@ func TestHarmMargins(t *testing.T) {
 			e.Unusual = load(1.5)
 			e.addPort(&pb.PortLoad{SpeedBitsPerSecond: 1e10, BitsPerSecond: 1.7e9, DiscardShare: &v})
 		}},
+		"usual traffic above the stated capacity": {impact.Health{TCP: true}, 1.26, 1.24, func(e *evidence, v float64) {
+			e.Usual = load(v)
+			e.Kept = load(v)
+		}},
 		"others on the circuit": {well: 1.59, harmed: 1.61, set: func(e *evidence, v float64) {
 			e.circuit = signature.Line{Capacity: load(2), Elsewhere: load(v)}
 		}},
