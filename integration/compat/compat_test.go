@@ -362,6 +362,9 @@ func drive(t *testing.T, commit, cli, server string) map[string]answer {
 	for _, c := range list {
 		code, out := n.ask(cli, c[0], append(slices.Clone(c[1:]), "-o", "json")...)
 		answers["tidegate "+strings.Join(c[1:], " ")] = answer{code, fields(t, out)}
+		if commit == Level5 && c[1] == "signal" && c[2] == "send" {
+			n.awaitChart(cli, c[slices.Index(c, "--target")+1])
+		}
 	}
 	for _, r := range requests {
 		role, token := r[2], ""
@@ -378,6 +381,20 @@ func drive(t *testing.T, commit, cli, server string) map[string]answer {
 	answers["a detector and a watcher"] = answer{code, []string{string(out)}}
 	answers["metrics"] = n.metrics()
 	return answers
+}
+
+// awaitChart waits until the node has recorded the first point of an attack's traffic.
+func (n *node) awaitChart(cli, target string) {
+	n.t.Helper()
+	for deadline := time.Now().Add(patience); ; pause(n.t) {
+		_, out := n.ask(cli, "operator", "attack", "show", target, "-o", "json")
+		if bytes.Contains(out, []byte(`"arrives"`)) {
+			return
+		}
+		if time.Now().After(deadline) {
+			n.t.Fatalf("the attack on %s has no chart: %s", target, out)
+		}
+	}
 }
 
 // metrics are the names of those that the node has, with the names of their labels.

@@ -339,8 +339,8 @@ func TestPrint(t *testing.T) {
 			Created: timestamppb.New(time.Date(2026, 3, 1, 2, 3, 4, 0, time.UTC)),
 		}, "id: M17\ntargets:\n- 203.0.113.7/32\naction:\n  discard: true\nrules: []\npieces: []\nexempt: []\nunprotected: []\nnotes: []\n" +
 			"groups: []\nlifetime: 1h\ncreated: '2026-03-01T02:03:04Z'\ncauses: []\nrouters: []\noverridden: []\nladder: []\nhistory: []\nprices: []\nspared: []\nnear_misses: []\n"},
-		{"enum", &tidegatev1.Verdict{Kind: tidegatev1.VerdictKind_VERDICT_KIND_MITIGATED}, "kind: mitigated\nviolations: []\ncontradicted_signatures: []\n"},
-		{"unknown enum", &tidegatev1.Verdict{Kind: 99}, "kind: '99'\nviolations: []\ncontradicted_signatures: []\n"},
+		{"enum", &tidegatev1.Verdict{Kind: tidegatev1.VerdictKind_VERDICT_KIND_MITIGATED}, "kind: mitigated\nviolations: []\ncontradicted_signatures: []\noverreaching_signatures: []\n"},
+		{"unknown enum", &tidegatev1.Verdict{Kind: 99}, "kind: '99'\nviolations: []\ncontradicted_signatures: []\noverreaching_signatures: []\n"},
 		{
 			"document inside", &tidegatev1.GetDocumentResponse{Document: wantInventory()[1], Read: &tidegatev1.ReadInfo{Index: 7}},
 			"document:\n  kind: ProtectedBlock\n  name: links-1\n  purpose: link-block\n  prefixes:\n  - 198.51.100.0/24\nread:\n  index: 7\n",
