@@ -40,26 +40,19 @@ func (s *Server) scope(c auth.Caller, req any) error {
 		return nil
 	}
 	own := c.CustomerID()
-	narrow := func(field *string, v string) error {
-		if *field != "" && *field != v {
-			return notOwn(fmt.Sprintf("there is no customer %s for you, only %s", convert.Quote(*field), v))
-		}
-		*field = v
-		return nil
-	}
 	narrowAttacks := func(mitigation string, customer *string) error {
 		if mitigation != "" {
 			if err := s.scopeGet(own, mitigation, "mitigation"); err != nil {
 				return err
 			}
 		}
-		return narrow(customer, string(own))
+		return narrowToOwn(customer, own)
 	}
 	switch r := req.(type) {
 	case *tidegatev1.ListRequest:
-		return narrow(&r.Customer, string(own))
+		return narrowToOwn(&r.Customer, own)
 	case *tidegatev1.WatchRequest:
-		return narrow(&r.Customer, string(own))
+		return narrowToOwn(&r.Customer, own)
 	case *tidegatev1.GetRequest:
 		return s.scopeGet(own, r.GetId(), "id")
 	case *tidegatev1.ListAttacksRequest:
@@ -67,19 +60,19 @@ func (s *Server) scope(c auth.Caller, req any) error {
 	case *tidegatev1.GetAttackRequest:
 		return narrowAttacks(r.GetMitigation(), &r.Customer)
 	case *tidegatev1.ListIncidentsRequest:
-		return narrow(&r.Customer, string(own))
+		return narrowToOwn(&r.Customer, own)
 	case *tidegatev1.GetIncidentRequest:
-		return narrow(&r.Customer, string(own))
+		return narrowToOwn(&r.Customer, own)
 	case *tidegatev1.GetTrafficRequest:
 		if r.GetMitigation() != "" {
 			return s.scopeGet(own, r.GetMitigation(), "mitigation")
 		}
-		return narrow(&r.Customer, string(own))
+		return narrowToOwn(&r.Customer, own)
 	case *tidegatev1.GetLoadRequest:
-		return narrow(&r.Customer, string(own))
+		return narrowToOwn(&r.Customer, own)
 	case *tidegatev1.ListLinksRequest:
 		r.Block = "" // blocks are the operator's business
-		return narrow(&r.Customer, string(own))
+		return narrowToOwn(&r.Customer, own)
 	case *tidegatev1.GetLinkRequest:
 		return s.scopeLink(own, r.GetLink())
 	case *tidegatev1.GetDocumentRequest:
@@ -100,6 +93,15 @@ func (s *Server) scope(c auth.Caller, req any) error {
 		return nil
 	}
 	return errUnscoped(req)
+}
+
+// narrowToOwn sets a request's customer field to the caller, and refuses a request that names another customer.
+func narrowToOwn(field *string, own inventory.CustomerID) error {
+	if *field != "" && *field != string(own) {
+		return notOwn(fmt.Sprintf("there is no customer %s for you, only %s", convert.Quote(*field), own))
+	}
+	*field = string(own)
+	return nil
 }
 
 // isHealth reports whether m is of the health service, which says nothing of anybody.

@@ -67,7 +67,9 @@ func (l *Ledger) Note() string {
 func (l *Ledger) Record(p netip.Prefix) (*Record, bool) { return opaque.Read(l.records).Get(p) }
 
 // Around returns what is known of the link that an address or a prefix lies in.
-func (l *Ledger) Around(p netip.Prefix) (*Record, bool) { return opaque.Read(l.records).Table.LookupPrefix(p) }
+func (l *Ledger) Around(p netip.Prefix) (*Record, bool) {
+	return opaque.Read(l.records).Table.LookupPrefix(p)
+}
 
 // Records yields all records in the order of their prefixes.
 func (l *Ledger) Records() iter.Seq[*Record] {
