@@ -155,9 +155,13 @@ func text(m proto.Message) string {
 // TestCustomerSees: each RPC that a customer may call shows what is its own, refuses what is not, and says nothing of others
 // either way.
 func TestCustomerSees(t *testing.T) {
-	_, bob := newCustomerLab(t)
+	const callsPerNode = 30 // below the burst that one node permits a customer
+	l, bob := newCustomerLab(t)
 	rows := map[string]int{}
 	for i, row := range customerCalls() {
+		if i == callsPerNode {
+			bob = l.dial("n1", auth.Customer, "uni-a/bob")
+		}
 		rows[row.method]++
 		t.Run(fmt.Sprintf("%d%s", i, row.method), func(t *testing.T) {
 			got, err := row.call(t, bob)
