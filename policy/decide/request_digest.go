@@ -18,7 +18,7 @@ func RequestDigest(r Request) (d [32]byte, err error) {
 		cp.Member.RaftAddress = ""
 		r = &cp
 	}
-	if w, ok := r.(*WithdrawRequest); ok { // the bounds are measured anew when the request is repeated
+	if w, ok := r.(*WithdrawRequest); ok { // the bounds are measured again when the request is repeated
 		cp := *w
 		cp.Bounds = policy.ExceptionBounds{}
 		r = &cp

@@ -18,7 +18,7 @@ func TestPorts(t *testing.T) {
 		"sFlow with a port":   {[]Port{{"192.0.2.1:6343", "", "7"}}, "ports[0].sflow"},
 		"a host name":         {[]Port{{"", "pe1", "7"}}, "ports[0].snmp"},
 		"multicast":           {[]Port{{"", "224.0.0.1", "7"}}, "ports[0].snmp"},
-		"twice, spelled anew": {[]Port{{"", "192.0.2.1", "7"}, {"", "192.0.2.1:161", "7"}}, "ports[1]"},
+		"twice, other syntax": {[]Port{{"", "192.0.2.1", "7"}, {"", "192.0.2.1:161", "7"}}, "ports[1]"},
 		"mixed sources":       {[]Port{{"192.0.2.1", "", "7"}, {"", "192.0.2.2", "7"}}, "ports"},
 		"too many":            {make([]Port, maxPorts+1), "ports"},
 	} {
