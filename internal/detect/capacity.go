@@ -153,8 +153,8 @@ func (a *analysis) narrowLine() {
 		settled -= settleTime
 	}
 	usual := a.trend(settled, e.reference.mice())
-	// A stated capacity is believed until even a slow router has the limit. An estimated or assumed one is more likely the cause.
-	guessed := e.capacity > 0 || s.capacity() == 0
+	// A stated capacity is believed until even a slow router has the limit. Any other, such as a port's speed, is more likely the cause.
+	guessed := e.capacity > 0 || s.capacity() == 0 || s.capacity() != s.Capacity
 	notBack := s.limited() && usual.fallen && (guessed || settled >= filterDelay)
 	if !usual.collapsed() && !notBack {
 		return

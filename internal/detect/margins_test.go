@@ -65,6 +65,28 @@ func TestPortMargins(t *testing.T) {
 	}
 }
 
+func TestPortRemembersItsShaperWhileTheExcessLasts(t *testing.T) {
+	for name, tt := range map[string]struct {
+		load   float64
+		paused bool
+		want   float64
+	}{
+		"a limit ends the congestion": {190, false, 200},
+		"the port carries more":       {230, false, 1000},
+		"the excess is over":          {50, true, 1000},
+	} {
+		var p port
+		for range 2 {
+			p.read(portReading{Port: signature.Port{Speed: 1000, Load: 200, Discards: 0.3}})
+		}
+		p.paused = tt.paused
+		p.read(portReading{Port: signature.Port{Speed: 1000, Load: tt.load}})
+		if got := p.capacity(0); got != tt.want {
+			t.Errorf("%s: got %v, want %v", name, got, tt.want)
+		}
+	}
+}
+
 func TestNarrowerCapacity(t *testing.T) {
 	for name, tt := range map[string]struct{ capacity, load, left, want float64 }{
 		"the stated capacity explains it": {1000, 3000, 0.2, 0},

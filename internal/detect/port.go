@@ -81,8 +81,12 @@ func (p *port) count(zones []*zone, elapsed float64, surging bool) {
 
 func (p *port) read(r portReading) {
 	next := port{portReading: r}
-	if r.Discards >= congestedDiscards && p.Discards >= congestedDiscards && !p.paused {
+	switch {
+	case p.paused:
+	case r.Discards >= congestedDiscards && p.Discards >= congestedDiscards:
 		next.saturated = max(r.Load, p.Load)
+	case r.Load <= signature.CrowdMargin*p.saturated: // a rate limit that has ended the congestion must not be raised again
+		next.saturated = p.saturated
 	}
 	// Not every full port counts its discards.
 	hasRoom := r.Discards < congestedDiscards && r.Load*signature.CrowdMargin < r.Speed

@@ -38,6 +38,7 @@ type state struct {
 	Attacks   []savedAttack
 	LastSeen  map[string]time.Time // by customer
 	Shared    []savedServices
+	Transits  []savedTransit
 	Leaving   map[string]float64 // see handover
 	Index     uint64             // of the inventory
 
@@ -88,6 +89,7 @@ func (d *Detector) snapshot() *state {
 	s.Index = cmp.Or(d.fetched.Load(), &Inventory{}).Index
 	s.Leaving = maps.Clone(d.handover.leaving)
 	s.Shared = d.shared.snapshot()
+	s.Transits = d.savedTransits()
 	s.LastSeen = map[string]time.Time{}
 	for _, site := range d.sites {
 		s.LastSeen[site.ID] = site.lastSeen
@@ -187,6 +189,7 @@ func (d *Detector) restore(s *state) {
 	d.handover.leaving = s.Leaving
 	d.fetched.Store(&Inventory{Index: s.Index})
 	d.shared.restore(s.Shared)
+	d.restoreTransits(s.Transits)
 	d.inbox.exporters = s.Exporters
 	for i, e := range s.Exporters {
 		d.inbox.index[e.Address] = uint16(i)

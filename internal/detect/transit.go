@@ -2,6 +2,7 @@ package detect
 
 import (
 	"context"
+	"maps"
 	"slices"
 	"time"
 
@@ -30,8 +31,8 @@ type transit struct {
 	age            float64 // of the measurement, in seconds
 	calm           float64 // moving average of the load while it had no victims and was not full; 0 if there was no such time
 
-	usual   float64           // calm, or an estimate in its place
-	victims map[*site]float64 // with their excess; they stay while they have rules, which may be what relieves the circuit
+	usual   float64            // calm, or an estimate in its place
+	victims map[string]float64 // their excess, by customer; they stay while they have rules, which may be what relieves the circuit
 }
 
 // SetTransits replaces the measured loads of the transit circuits. Run calls it by itself.
@@ -42,12 +43,38 @@ func (d *Detector) SetTransits(loads []*tidegatev1.TransitLoad) {
 		t := &transit{name: l.GetUpstream()}
 		if i := slices.IndexFunc(known, func(old *transit) bool { return old.name == t.name }); i >= 0 {
 			t = known[i]
+			known = slices.Delete(known, i, i+1)
 		}
 		t.capacity = l.GetCapacityBitsPerSecond()
 		t.load = l.GetBitsPerSecond()
 		t.full = l.GetFull()
 		t.age = 0
 		d.transits = append(d.transits, t)
+	}
+	for _, t := range known {
+		if len(t.victims) > 0 { // a new leader may not have measured the circuit yet
+			d.transits = append(d.transits, t)
+		}
+	}
+}
+
+// savedTransit is what survives a restart. Behind a provider's filter the circuit has room, so its victims could not be found again.
+type savedTransit struct {
+	Name           string
+	Capacity, Calm float64
+	Victims        map[string]float64
+}
+
+func (d *Detector) savedTransits() (saved []savedTransit) {
+	for _, t := range d.transits {
+		saved = append(saved, savedTransit{t.name, t.capacity, t.calm, maps.Clone(t.victims)})
+	}
+	return saved
+}
+
+func (d *Detector) restoreTransits(saved []savedTransit) {
+	for _, t := range saved {
+		d.transits = append(d.transits, &transit{name: t.Name, capacity: t.Capacity, calm: t.Calm, victims: t.Victims})
 	}
 }
 
@@ -109,13 +136,13 @@ func (d *Detector) attribute(t *transit) {
 		rise = (t.load - t.calm) / shards
 	}
 	before := t.victims
-	t.victims = map[*site]float64{}
+	t.victims = map[string]float64{}
 	for i, fills := range signature.TransitVictims(t.capacity, rise, excess) {
 		s := d.sites[i]
-		_, known := before[s]
+		_, known := before[s.ID]
 		fills = fills && t.full
 		if fills || (known && slices.ContainsFunc(s.attacks, (*incident).acts)) {
-			t.victims[s] = min(excess[i], t.capacity)
+			t.victims[s.ID] = min(excess[i], t.capacity)
 		}
 		if fills && s.growth().Reaches(s.threshold.Times(memberShare)) {
 			d.exciteAll(s)
@@ -165,7 +192,7 @@ func (d *Detector) anyTransitFull() bool {
 func (a *analysis) transitLines(baseline pool, own signature.Line) []signature.Line {
 	var lines []signature.Line
 	for _, t := range a.transits {
-		if _, victim := t.victims[a.site]; !victim {
+		if _, victim := t.victims[a.site.ID]; !victim {
 			continue
 		}
 		var targetsUsual signature.Rate
@@ -175,7 +202,7 @@ func (a *analysis) transitLines(baseline pool, own signature.Line) []signature.L
 		rivals := own.RivalsOffered
 		for _, s := range a.sites {
 			if s != a.site {
-				rivals += t.victims[s]
+				rivals += t.victims[s.ID]
 			}
 		}
 		// If the targets usually get more than the circuit carries, the rest comes by other paths.

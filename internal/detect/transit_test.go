@@ -119,6 +119,10 @@ func TestLimitAtTheProviderKeepsTheTransitFree(t *testing.T) {
 		l.crossTransit(0.2, []sim.Stream{flood}, nil)
 	}
 	for second := range 200 {
+		if second == 50 {
+			l.restart(t)
+			l.SetTransits(nil) // as from a new leader
+		}
 		passing := flood
 		passing.PPS *= l.passes(flood)
 		l.crossTransit(1, []sim.Stream{passing}, nil)
