@@ -38,6 +38,8 @@ type Health struct {
 	UsualTCP    bool // most of Usual is TCP, which falls if it is harmed
 	// Unusual is the traffic beyond the baseline that the rules pass.
 	Unusual signature.Rate
+	// UnusualVariance is the sampling variance of Unusual.Wire.
+	UnusualVariance float64
 	// These describe the larger part of Unusual.
 	TCP      bool
 	Requests bool       // it is small packets
@@ -151,6 +153,7 @@ func (c *comparison) describeUnusual(h *Health, announced time.Time) {
 			continue
 		}
 		h.Unusual = h.Unusual.Plus(rate)
+		h.UnusualVariance += varianceOf(r, load)
 		total += load
 		sampled += int(r.Packets)
 		networks[providerNetwork(r.Source)] += load

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"maps"
+	"math"
 	"net/netip"
 	"slices"
 	"time"
@@ -62,6 +63,9 @@ type suspect struct {
 	credit time.Duration
 	first  time.Time // when it began to rise
 	harm   *pb.Harm  // nil: it is not harmed
+
+	unusual signature.Rate // the mean of the checks since then
+	checks  float64        // in that mean
 }
 
 func (h *harmCheck) tick(now time.Time) {
@@ -243,6 +247,7 @@ func (h *harmCheck) circuit(s *policy.State, customer *inventory.Customer) signa
 
 // record takes the result of a check.
 func (c *suspect) record(s *policy.State, e *evidence, now time.Time) {
+	e.Unusual = c.average(e.Health)
 	cause, text := e.harm()
 	if e.Incomplete && c.harm != nil && cause == pb.HarmCause_HARM_CAUSE_UNSPECIFIED {
 		return
@@ -271,6 +276,22 @@ func (c *suspect) record(s *policy.State, e *evidence, now time.Time) {
 		harm.Target = target.String()
 	}
 	c.harm = harm
+}
+
+// average returns the mean unusual traffic since harm was first seen, as long as sampling error explains the differences. A line of
+// 250 Mbit/s at 1:16384 gives a check 30 samples, so a flood of 1.3 times the line often seems to fit.
+func (c *suspect) average(h *impact.Health) signature.Rate {
+	const (
+		sameErrors = 3  // standard errors within which the traffic has not changed
+		mostChecks = 12 // two minutes, so that the mean follows a slow decline
+	)
+	changed := math.Abs(h.Unusual.Wire()-c.unusual.Wire()) > sameErrors*math.Sqrt(h.UnusualVariance)
+	if c.credit == 0 || changed {
+		c.checks = 0
+	}
+	c.checks = min(c.checks+1, mostChecks)
+	c.unusual = c.unusual.Times(1 - 1/c.checks).Plus(h.Unusual.Times(1 / c.checks))
+	return c.unusual
 }
 
 // relax takes a check that found no harm. A customer that stays suspect, such as one with a busy line, gets a new baseline from

@@ -4,6 +4,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/internal/detect/signature"
@@ -13,9 +14,10 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
+func load(gigabits float64) signature.Rate { return signature.Rate{Bits: gigabits * 1e9} }
+
 // Each documented margin, just below and just above it. The line has 1 Gbit/s, of which the usual traffic takes a fifth.
 func TestHarmMargins(t *testing.T) {
-	load := func(gigabits float64) signature.Rate { return signature.Rate{Bits: gigabits * 1e9} }
 	for name, row := range map[string]struct {
 		senders      impact.Health
 		well, harmed float64
@@ -118,6 +120,31 @@ func TestScreening(t *testing.T) {
 	for id, row := range rows {
 		if slices.Contains(got, id) != row.suspect {
 			t.Errorf("%s should be suspect: %v", id, row.suspect)
+		}
+	}
+}
+
+func TestHarmWithFewSamples(t *testing.T) {
+	for name, row := range map[string]struct {
+		loads         []float64
+		standardError float64
+		harmed        bool
+	}{
+		"dips within the sampling error": {[]float64{1.3, 1.2, 0.9, 0.95}, 0.2, true},
+		"the same, measured exactly":     {[]float64{1.3, 1.2, 0.9, 0.95}, 0.02, false},
+		"one outlier":                    {[]float64{1.2, 0.8, 0.9, 0.8}, 0.2, false},
+		"a burst":                        {[]float64{9, 9, 0.5, 0.5}, 0.2, false},
+	} {
+		var c suspect
+		now := time.Now()
+		for _, figure := range row.loads {
+			now = now.Add(checkInterval)
+			deviation := load(row.standardError).Wire()
+			h := &impact.Health{Baseline: true, Left: 1, Unusual: load(figure), UnusualVariance: deviation * deviation}
+			c.record(nil, &evidence{Health: h, line: signature.Line{Capacity: load(1)}}, now)
+		}
+		if (c.harm != nil) != row.harmed {
+			t.Errorf("%s: %v", name, c.harm)
 		}
 	}
 }
