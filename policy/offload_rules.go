@@ -2,7 +2,7 @@ package policy
 
 import (
 	"cmp"
-	"fmt"
+	"maps"
 	"net/netip"
 	"slices"
 
@@ -72,16 +72,37 @@ func (s *State) ProviderRules(r *inventory.Router, trials ...*Mitigation) []Prov
 	for _, m := range append(slices.Collect(s.Offloaded()), trials...) {
 		byID[m.ID] = m
 	}
+	maps.DeleteFunc(byID, func(_ MitigationID, m *Mitigation) bool {
+		_, asked := s.reliefAt(r, m)
+		return !asked
+	})
 	var rules []ProviderRule
 	for _, m := range byID {
-		if relief, asked := s.reliefAt(r, m); asked {
-			rules = append(rules, providerRulesOf(m, relief, prof)...)
-		}
+		relief, _ := s.reliefAt(r, m)
+		own := append(m.OffloadableRules(), m.suppressedByOthers(byID)...)
+		rules = append(rules, providerRulesOf(m, own, relief, prof)...)
 	}
 	slices.SortStableFunc(rules, func(a, b ProviderRule) int {
 		return cmp.Or(cmp.Compare(b.Relief, a.Relief), cmp.Compare(a.Mitigation.ID, b.Mitigation.ID))
 	})
-	s.applyQuota(r, prof, rules)
+	return s.applyQuota(r, prof, rules)
+}
+
+// suppressedByOthers returns the rules of m that our routers do not get because of a mitigation that the provider does not enforce.
+func (m *Mitigation) suppressedByOthers(atProvider map[MitigationID]*Mitigation) []flowspec.Rule {
+	step := m.OffloadableStep()
+	if step == nil {
+		return nil
+	}
+	var rules []flowspec.Rule
+	for _, rule := range step.Rules {
+		alsoThere := func(o Overlap) bool {
+			return o.suppresses() && o.Rule.Match.Equal(rule.Match) && atProvider[o.With] != nil
+		}
+		if m.Suppresses(&rule) && !slices.ContainsFunc(m.Overlaps, alsoThere) {
+			rules = append(rules, rule)
+		}
+	}
 	return rules
 }
 
@@ -101,9 +122,9 @@ func (s *State) reliefAt(r *inventory.Router, m *Mitigation) (relief flowspec.By
 	return relief, asked
 }
 
-// providerRulesOf fits the rules of m to a profile. A rule is split or left out, and never widened.
-func providerRulesOf(m *Mitigation, relief flowspec.BytesPerSecond, prof *profile.Profile) []ProviderRule {
-	rules := m.OffloadableRules()
+// providerRulesOf fits the rules of m to a profile. A rule is split or left out, and never widened. Each piece of a rate limit
+// gets the whole rate, since one may carry all the legitimate traffic. Our own routers enforce the total.
+func providerRulesOf(m *Mitigation, rules []flowspec.Rule, relief flowspec.BytesPerSecond, prof *profile.Profile) []ProviderRule {
 	addresses := 0.0
 	for i := range rules {
 		addresses += destinationSize(&rules[i])
@@ -111,7 +132,7 @@ func providerRulesOf(m *Mitigation, relief flowspec.BytesPerSecond, prof *profil
 	var out []ProviderRule
 	for _, rule := range rules {
 		share := relief * flowspec.BytesPerSecond(destinationSize(&rule)/addresses)
-		rule.Actions = providerActions(rule.Actions, 1)
+		rule.Actions = providerActions(rule.Actions)
 		pieces := []flowspec.Rule{rule}
 		var err error
 		if len(prof.Check(rule)) > 0 {
@@ -122,7 +143,7 @@ func providerRulesOf(m *Mitigation, relief flowspec.BytesPerSecond, prof *profil
 			continue
 		}
 		for _, piece := range pieces {
-			piece.Actions = providerActions(rule.Actions, len(pieces))
+			piece.Actions = rule.Actions
 			out = append(out, ProviderRule{Mitigation: m, Rule: piece, Relief: share / flowspec.BytesPerSecond(len(pieces))})
 		}
 	}
@@ -134,49 +155,11 @@ func destinationSize(r *flowspec.Rule) float64 {
 	return AddressCount([]netip.Prefix{destination})
 }
 
-// providerActions keeps only the traffic rate, divided among some rules. A limit never rounds down to a discard.
-func providerActions(actions []flowspec.Action, rules int) []flowspec.Action {
-	var out []flowspec.Action
-	for _, a := range actions {
-		if a.Type != flowspec.TrafficRateBytes && a.Type != flowspec.TrafficRatePackets {
-			continue
-		}
-		if a.Rate > 0 {
-			a.Rate = max(attack.ShareOf(float64(a.Rate), float64(rules)), 1)
-		}
-		out = append(out, a)
-	}
-	return out
-}
-
-// applyQuota marks the rules that the router has no room for. Rules with the same match take one place.
-func (s *State) applyQuota(r *inventory.Router, prof *profile.Profile, rules []ProviderRule) {
-	room := s.Room(r)
-	placed := map[flowspec.Key]bool{}
-	entries := 0
-	for i := range rules {
-		rule := &rules[i]
-		key := rule.Rule.Match.Key()
-		price := prof.Price(rule.Rule).Entries
-		switch {
-		case rule.Omitted != "" || placed[key]:
-		case s.IsQuarantined(r.Name, key):
-			rule.Omitted = "it is quarantined, because it reset the session"
-		case prof.Excludes(rule.Rule.Match.Family, profile.Overlaps) && overlapsSent(rules[:i], rule):
-			rule.Omitted = fmt.Sprintf("it overlaps a rule with another action, which profile %s excludes", prof.Name)
-		case len(placed) >= room.RoutesStop:
-			rule.Omitted = fmt.Sprintf("the quota of %d rules is used up", room.RoutesStop)
-		case room.EntriesStop > 0 && entries+price > room.EntriesStop:
-			rule.Omitted = fmt.Sprintf("the quota of %d table entries is used up", room.EntriesStop)
-		default:
-			placed[key] = true
-			entries += price
-		}
-	}
-}
-
-func overlapsSent(earlier []ProviderRule, rule *ProviderRule) bool {
-	return slices.ContainsFunc(earlier, func(o ProviderRule) bool { return o.Omitted == "" && profile.NeedOrder(o.Rule, rule.Rule) })
+// providerActions keeps only the traffic rate.
+func providerActions(actions []flowspec.Action) []flowspec.Action {
+	return slices.DeleteFunc(slices.Clone(actions), func(a flowspec.Action) bool {
+		return a.Type != flowspec.TrafficRateBytes && a.Type != flowspec.TrafficRatePackets
+	})
 }
 
 // withProviderRoutes returns the routes for our own routers together with those for providers, in the order of their keys.
