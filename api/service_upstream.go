@@ -84,7 +84,7 @@ func (s *upstreamService) ReportLoad(ctx context.Context, req *tidegatev1.Report
 }
 
 // noCapacity is what follows for an upstream whose document does not say what its links carry.
-const noCapacity = "its links never count as full, since its document has no capacity"
+const noCapacity = "its circuits never count as full, since its document has no capacity"
 
 // upstreamNamed returns the document of that name, or says which there are.
 func upstreamNamed(st *policy.State, name string) (*inventory.Upstream, error) {

@@ -325,17 +325,24 @@ func (b *batch) stillReported(sig *attack.Signal, v policy.Verdict) {
 		last = b.term.reported[v.Mitigation]
 	}
 	last.renews = b.at
+	m, active := b.state.Mitigation(v.Mitigation)
 	if v.Kind != policy.Observed && !sig.RenewOnly {
 		last.at, last.confidence, last.source = b.at, sig.Confidence, sig.Source
-		last.mayBeLegitimate = sig.Proposal != nil && sig.Proposal.MayBeLegitimate
+		last.observeMode = active && b.state.InObserveMode(m)
 		of, rate := attackKey{sig.Source, sig.AttackID}, flowspec.BytesPerSecond(sig.BitsPerSecond/8)
+		if sig.Proposal != nil && sig.Proposal.MayBeLegitimate {
+			last.legitimateOf = of
+			last.legitimateAt = b.at
+		} else if of == last.legitimateOf {
+			last.legitimateAt = time.Time{}
+		}
 		if rate == 0 {
 			last.unstated = b.at
 		} else if rate >= last.rate || of == last.rateOf || b.at.Sub(last.rateAt) > policy.EscalationFreshness {
 			last.rate, last.rateOf, last.rateAt = rate, of, b.at
 		}
 	}
-	if m, ok := b.state.Mitigation(v.Mitigation); ok {
+	if active {
 		last.due = nextDue(m)
 		b.memory.renewSoon = b.memory.renewSoon || m.Expires.Sub(b.at) < 2*renewEvery
 	}

@@ -104,6 +104,42 @@ func TestEscalationNeedsASignalInThisTerm(t *testing.T) {
 	})
 }
 
+func TestObserveModeStopsEscalation(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
+		cl := newCluster(t, 1, nil).start()
+		defer cl.stop()
+		l := cl.leader()
+		l.write(laddered("a"))
+		sig := signal("fnm", "a", 1, "203.0.113.9/32")
+		sig.Confidence = 0.9
+		l.report(sig)
+		time.Sleep(3*time.Minute - 5*time.Second)
+		l.report(sig)
+		l.write(Command{By: operator, Reason: "test", RequestID: "b", Request: &decide.SetModeRequest{Mode: inventory.DetectionObserve, All: true}})
+		time.Sleep(time.Minute)
+		if l.stepOf(1) != 0 {
+			t.Fatal("a report from before observe mode caused a step")
+		}
+		l.report(sig) // the API passes on only those of external detectors
+		cl.wait("the step", func() bool { return l.stepOf(1) == 1 })
+	})
+}
+
+func TestOnlyItsOwnReportClearsACrowd(t *testing.T) {
+	b := &batch{state: policy.NewState(), memory: newMemory(), term: newMemory(), at: time.Now()}
+	for i, row := range []struct {
+		source      string
+		crowd, want bool
+	}{{"flows", true, true}, {"fnm", false, true}, {"flows", false, false}} {
+		sig := signal(row.source, "a", 1, "203.0.113.9/32")
+		sig.Proposal = &attack.Proposal{MayBeLegitimate: row.crowd}
+		b.stillReported(&sig, policy.Verdict{Kind: policy.Merged, Mitigation: 1})
+		if last := b.memory.reported[1]; last.mayBeLegitimate(b.at) != row.want {
+			t.Errorf("after report %d, want %t: %+v", i+1, row.want, last)
+		}
+	}
+}
+
 // TestQuietTimeEnds: the leader, and the one after it, end a quiet time by themselves when it is over, not before.
 func TestQuietTimeEnds(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {

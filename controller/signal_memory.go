@@ -103,7 +103,19 @@ type lastReport struct {
 	due        time.Time               // nextDue, as of the last report or look
 	unstated   time.Time               // when an attack was last reported without a rate
 
-	mayBeLegitimate bool // by its last proposal
+	observeMode  bool      // it came although observe mode was set, so its detector is not bound by that
+	legitimateOf attackKey // the attack that last said that its traffic may be legitimate
+	legitimateAt time.Time // when it did; zero once it says otherwise
+}
+
+// mayBeLegitimate reports whether an attack has said so lately. The reports of other attacks do not contradict it.
+func (r *lastReport) mayBeLegitimate(now time.Time) bool {
+	return now.Sub(r.legitimateAt) <= policy.EscalationFreshness
+}
+
+// predatesObserveMode reports whether an operator has set observe mode since the report, which then justifies no further action.
+func (r *lastReport) predatesObserveMode(s *policy.State, m *policy.Mitigation) bool {
+	return !r.observeMode && s.InObserveMode(m)
 }
 
 func newMemory() *memory {
@@ -208,14 +220,15 @@ func (m *memory) escalations(s *policy.State, now time.Time, loads []policy.Link
 			continue
 		}
 		due, ok := mit.StepDue()
-		if !ok || now.Before(due) || now.Sub(last.at) > policy.EscalationFreshness {
+		if !ok || now.Before(due) || now.Sub(last.at) > policy.EscalationFreshness || last.predatesObserveMode(s, mit) {
 			continue
 		}
 		asks := mit.NextAsks()
 		if now.Before(last.tried.Add(escalateEvery)) && (len(asks) == 0 || mit.Blocked.Code != "" && mit.Blocked.Code != reason.LinkNotFull && mit.Blocked.Code != reason.NoRelief) {
 			continue
 		}
-		report := policy.AttackReport{ID: id, At: last.at, Confidence: last.confidence, Source: last.source, Rate: last.rate, MayBeLegitimate: last.mayBeLegitimate}
+		report := policy.AttackReport{ID: id, At: last.at, Confidence: last.confidence, Source: last.source, Rate: last.rate}
+		report.MayBeLegitimate = last.mayBeLegitimate(now)
 		switch {
 		case len(asks) == 0:
 			r.Reports = append(r.Reports, report)
@@ -249,6 +262,9 @@ func (m *memory) offloads(s *policy.State, now time.Time, loads []policy.LinkLoa
 	}
 	for _, id := range slices.Sorted(maps.Keys(m.reported)) {
 		last := m.reported[id]
+		if mit, ok := s.Mitigation(id); !ok || last.predatesObserveMode(s, mit) {
+			continue
+		}
 		r.Reports = append(r.Reports, policy.AttackReport{ID: id, At: last.at, Source: last.source, Rate: last.rate})
 	}
 	return r
@@ -268,7 +284,7 @@ func (m *memory) attacks(s *policy.State, now time.Time) (all flowspec.BytesPerS
 		mit, ok := s.Mitigation(id)
 		switch {
 		case !ok || mit.Phase != policy.Active || now.Sub(last.at) > policy.EscalationFreshness || mit.Action.Upstreams != "" && len(mit.NextAsks()) == 0:
-		case last.mayBeLegitimate: // small attacks beside a crowd are not what fills the circuit
+		case last.mayBeLegitimate(now): // small attacks beside a crowd are not what fills the circuit
 		case last.rate == 0 || now.Sub(last.unstated) <= policy.EscalationFreshness:
 			return 0
 		default:

@@ -63,6 +63,16 @@ func (s *State) DetectorMode(name string) inventory.DetectionMode {
 	return cmp.Or(s.StoredMode(ref), inventory.DetectionOf(document).Mode, s.StoredMode(inventory.DocumentRef{}))
 }
 
+// InObserveMode reports whether observe mode is set for a mitigation's customer, or else for its detector. Only the built-in detector
+// is bound by it.
+func (s *State) InObserveMode(m *Mitigation) bool {
+	var mode inventory.DetectionMode
+	if c, ok := s.Customer(m.Customer); ok {
+		mode = s.CustomerMode(c)
+	}
+	return cmp.Or(mode, s.DetectorMode(m.Source)) == inventory.DetectionObserve
+}
+
 // StatesNewMode reports whether applying a document would give its detection.mode a new value. That value then replaces a stored mode.
 func (s *State) StatesNewMode(d inventory.Document) bool {
 	mode := inventory.DetectionOf(d).Mode
@@ -79,10 +89,29 @@ func (s *State) pruneDetectionRecords(before *State, c Change) {
 	case *PutDocument:
 		if before.StatesNewMode(c.Document) {
 			s.modes.Remove(documentKey(c.Document.Ref()))
+			s.pruneOverrides(before, c.Document)
 		}
 	case *DeleteDocument:
 		s.legacyConfidence.Remove(documentKey(c.Ref))
 	}
+}
+
+func (s *State) pruneOverrides(before *State, d inventory.Document) {
+	if d.Ref().Kind != inventory.KindDetector {
+		return
+	}
+	for c := range before.Customers() {
+		if s.EndsOverride(c, inventory.DetectionOf(d).Mode) {
+			s.modes.Remove(documentKey(c.Ref()))
+		}
+	}
+}
+
+// EndsOverride reports whether a new mode in a Detector document returns a customer to the mode in its own document, which a command
+// for all customers has overridden. Otherwise that customer alone would keep a mode that neither document states.
+func (s *State) EndsOverride(c *inventory.Customer, network inventory.DetectionMode) bool {
+	forAll := s.StoredMode(inventory.DocumentRef{})
+	return forAll != "" && s.StoredMode(c.Ref()) == forAll && c.Detection.Mode == network
 }
 
 func (s *State) detectionRecords(yield func(Record) bool) bool {

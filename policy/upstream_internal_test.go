@@ -150,11 +150,11 @@ func brokenUpstreams() []brokenDocument {
 		router("validation", func(d *inventory.Router) { d.Validation = inventory.ValidationDisabled }, "validation", "about FlowSpec rules", "leave it out"),
 		router("no next hop", func(d *inventory.Router) { d.DiscardIPv4, d.DiscardIPv6 = netip.Addr{}, netip.Addr{} }, "discard_ipv4", "no next hop", "192.0.2.66"),
 
-		policy("an upstream at once", func(d *inventory.Policy) { d.Action, d.Ladder = d.Ladder[1].Action, nil }, "action.upstream", "only while the link to it is full", "a later escalation step"),
+		policy("an upstream at once", func(d *inventory.Policy) { d.Action, d.Ladder = d.Ladder[1].Action, nil }, "action.upstream", "only while the circuit to it is full", "a later escalation step"),
 		policy("an upstream as the first step", func(d *inventory.Policy) {
 			d.Ladder = []inventory.Step{{Action: attack.AskUpstream("a/ntp")}, d.Ladder[1]}
 			d.Ladder[1].Action = attack.AskUpstream("a")
-		}, "ladder[0].action.upstream", "only while the link to it is full", "mode: approve"),
+		}, "ladder[0].action.upstream", "only while the circuit to it is full", "mode: approve"),
 		policy("a class beside its upstream", func(d *inventory.Policy) { d.Ladder[1].Action = attack.AskUpstream("a", "a/ntp") }, "ladder[1].action.upstream", "a discards everything, and a/ntp a part of it", "one of the two"),
 		policy("another upstream after an upstream", func(d *inventory.Policy) {
 			d.Ladder = append(d.Ladder, inventory.Step{Action: attack.AskUpstream("transit-b"), After: 2e9})
@@ -182,7 +182,7 @@ func TestUpstreamCautions(t *testing.T) {
 		want  []string // a part of each
 	}{
 		{"all is well", []inventory.Document{edge("e1", "192.0.2.31"), upstream("a", 1, "e1")}, a, nil},
-		{"no capacity", []inventory.Document{edge("e1", "192.0.2.31"), foreign(upstream("a", 1, "e1"), func(d *inventory.Upstream) { d.Capacity = 0 })}, a, []string{"its links never count as full and no policy asks it"}},
+		{"no capacity", []inventory.Document{edge("e1", "192.0.2.31"), foreign(upstream("a", 1, "e1"), func(d *inventory.Upstream) { d.Capacity = 0 })}, a, []string{"its circuits never count as full and no policy asks it"}},
 		{
 			"no capacity, and a policy comes",
 			[]inventory.Document{edge("e1", "192.0.2.31"), foreign(upstream("a", 1, "e1"), func(d *inventory.Upstream) { d.Capacity = 0 }), asking("a/ntp")},

@@ -255,7 +255,7 @@ func (s *set) piece(d dialect, i Item) (piece, error) {
 		}
 		p.prefix = dst
 		if i.Upstream != "" {
-			return p, fmt.Errorf("only the provider can discard this before it fills the link: announce the address from your edge router "+
+			return p, fmt.Errorf("only the provider can discard this before it fills the circuit: announce the address from your edge router "+
 				"with the communities that the Upstream document has for %s, or call the provider; %q shows them", i.Upstream, "tidegate document list --kind Upstream -o yaml")
 		}
 		return p, d.route(dst, s.options)

@@ -172,11 +172,11 @@ func TestProblems(t *testing.T) {
 			"rtbh dst 203.0.113.9/32: an RTBH route has a destination, and neither another condition nor an action",
 		}},
 		{"a provider shall discard it, and the routers too", render.Junos, []render.Item{item(t, "upstream dst 203.0.113.9/32"), item(t, "rtbh dst 203.0.113.9/32")}, options, []string{
-			"upstream dst 203.0.113.9/32: only the provider can discard this before it fills the link: announce the address from your edge router " +
+			"upstream dst 203.0.113.9/32: only the provider can discard this before it fills the circuit: announce the address from your edge router " +
 				`with the communities that the Upstream document has for transit-a, or call the provider; "tidegate document list --kind Upstream -o yaml" shows them`,
 		}},
 		{"a provider shall discard a class of packets", render.Junos, []render.Item{class}, options, []string{
-			"upstream dst 203.0.113.9/32: only the provider can discard this before it fills the link: announce the address from your edge router " +
+			"upstream dst 203.0.113.9/32: only the provider can discard this before it fills the circuit: announce the address from your edge router " +
 				`with the communities that the Upstream document has for transit-a/ntp, or call the provider; "tidegate document list --kind Upstream -o yaml" shows them`,
 		}},
 		{"no discard next hop", render.BIRD, []render.Item{item(t, "rtbh dst 203.0.113.9/32")}, render.Options{}, []string{

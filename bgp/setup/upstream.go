@@ -48,7 +48,7 @@ const (
 	whyClasses  = "For a class of packets the provider discards a part, and the router nothing: the route must not get into its forwarding table."
 	whyShut     = "Shut down: these routes would reach every neighbour that has no export policy for them yet. " +
 		"Enable it as the list at the end says. Print later versions with --again, or this line withdraws all blackholes."
-	whyInterval = "The router collects changes for up to 30 seconds before it tells an eBGP neighbour. A full link cannot wait."
+	whyInterval = "The router collects changes for up to 30 seconds before it tells an eBGP neighbour. A full circuit cannot wait."
 )
 
 // What has to be done before a neighbour's export policy gets another entry, in several formats.

@@ -118,7 +118,7 @@ func (p *page) xrPassedOn() {
 	}
 	p.apart()
 	p.say("IOS XR sends no communities to eBGP neighbours by default: a bare single address leaves, which asks for nothing.")
-	p.say("It also collects changes before it tells an eBGP neighbour. A full link cannot wait.")
+	p.say("It also collects changes before it tells an eBGP neighbour. A full circuit cannot wait.")
 	p.off("router bgp %d", p.Router.ASN)
 	for _, u := range p.Upstreams {
 		for _, a := range p.neighboursOf(u) {

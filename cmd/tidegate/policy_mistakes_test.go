@@ -36,7 +36,7 @@ func TestPolicyMistakes(t *testing.T) {
 		{"a lifetime above the maximum", "action: {discard: true}\nlifetime: 48h", "48h is longer than the safeguards' maximum of 24h; lower it, or raise max_lifetime"},
 		{"a blackhole that no router takes", "action: {rtbh: true}", "no router carries blackhole routes: every signal would be refused"},
 		{"an upstream that there is not", "ladder:\n  - action: {discard: true}\n  - {action: {upstream: transit-z}, after: 10s}", `ladder[1].action.upstream: there is no upstream "transit-z"; name one`},
-		{"an upstream at once", "action: {upstream: transit-a}", "only while the link to it is full; make it a later escalation step (ladder)"},
+		{"an upstream at once", "action: {upstream: transit-a}", "only while the circuit to it is full; make it a later escalation step (ladder)"},
 		{"two upstreams in braces", "action: {upstream: transit-a,transit-b}", "action.transit-b"},
 		{"a customer that there is not", "action: {discard: true}\ncustomers: [nobody]", `there is no customer "nobody"`},
 		{"a group that there is not", "action: {discard: true}\ngroups: [core]", `no router is in group "core"`},

@@ -67,7 +67,8 @@ func keptModes(s *policy.State, documents []inventory.Document, detectors []stri
 		case ref.Kind == inventory.KindDetector && isNewMode && slices.Contains(detectors, ref.Name):
 			for c := range s.Customers() {
 				stored := s.StoredMode(c.Ref())
-				if stored != "" && stored != inventory.DetectionOf(d).Mode {
+				network := inventory.DetectionOf(d).Mode
+				if stored != "" && stored != network && !s.EndsOverride(c, network) {
 					ids = append(ids, string(c.ID))
 				}
 			}

@@ -37,6 +37,9 @@ func TestModesSurviveApplies(t *testing.T) {
 		{"a new mode for the network", detector("b", live), live},
 		{"all go back again", &decide.SetModeRequest{Mode: observe, All: true}, observe},
 		{"the network's old mode again", detector("c", live), observe},
+		{"the document states a mode again", customer("c", observe), observe},
+		{"all go live again", &decide.SetModeRequest{Mode: live, All: true}, live},
+		{"the network's document takes all back", detector("c", observe), observe},
 	} {
 		if _, isCommand := step.request.(*decide.SetModeRequest); isCommand {
 			w.must(policy.Merged, reason.ModeSet, step.request)

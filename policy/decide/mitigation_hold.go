@@ -75,7 +75,7 @@ func forgetHold(m *policy.Mitigation, e policy.Entry) {
 
 // holdText says how long the step of m holds.
 func holdText(m *policy.Mitigation) string {
-	return fmt.Sprintf("it holds until %s, and is lifted then for %s to see whether the link fills again", m.Hold.Until.UTC().Format(time.RFC3339), reason.Span(policy.ProbeTime))
+	return fmt.Sprintf("it holds until %s, and is lifted then for %s to see whether the circuit fills again", m.Hold.Until.UTC().Format(time.RFC3339), reason.Span(policy.ProbeTime))
 }
 
 // lift is what becomes of m at the end of its hold, or of a probe in which it did nothing.
@@ -87,7 +87,7 @@ func (d *Decision) lift(s *policy.State, m *policy.Mitigation, e policy.Entry) p
 		}
 		note := notTakenAgain(m)
 		if note == "" {
-			note = fmt.Sprintf("the link was not full within %s after %s was lifted", reason.Span(policy.ProbeTime), m.Action)
+			note = fmt.Sprintf("the circuit was not full within %s after %s was lifted", reason.Span(policy.ProbeTime), m.Action)
 		}
 		d.end(m, cause, note, e)
 		return d.Changes[len(d.Changes)-1]
@@ -144,7 +144,7 @@ func forProbe(m *policy.Mitigation, s *policy.State, e policy.Entry) *policy.Mit
 	}
 	next.AddEvent(policy.Event{
 		At: e.At, What: policy.EventRelaxed, By: e.By, Code: reason.Probe,
-		Text: fmt.Sprintf("%s instead of %s for a probe of %s: if the link fills again, the provider is asked again at once, for twice as long", did, m.Action, reason.Span(policy.ProbeTime)),
+		Text: fmt.Sprintf("%s instead of %s for a probe of %s: if the circuit fills again, the provider is asked again at once, for twice as long", did, m.Action, reason.Span(policy.ProbeTime)),
 	})
 	if next.Phase == policy.Ending {
 		quieten(&next, e)

@@ -62,7 +62,7 @@ func TestHoldOutlivesSilence(t *testing.T) {
 			t.Errorf("during the probe: step %d, %s until %s", m.Step, m.Action, m.EndsAt)
 		}
 		w.expireAt(lifted.Add(5 * time.Minute))
-		if m := w.expectPhase(policy.Over, 0); m.End != policy.EndAttackOver || m.EndNote != "the attack did not fill the link again" {
+		if m := w.expectPhase(policy.Over, 0); m.End != policy.EndAttackOver || m.EndNote != "the attack did not fill the circuit again" {
 			t.Errorf("ended %q: %s", m.End, m.EndNote)
 		}
 		w.expectStory(1, policy.EventEscalated, policy.EventQuiet, policy.EventRelaxed)
@@ -273,7 +273,7 @@ func TestApprovalComesTooLate(t *testing.T) {
 	r := approve(1)
 	r.Report, r.Loads = &policy.AttackReport{ID: 1, At: w.now}, []policy.LinkLoad{w.carries(4 * gbps)}
 	d := w.must(policy.Refused, reason.LinkNotFull, r)
-	expectText(t, d.Verdict.Reason, "the link to transit-a is not full any more: approve the step if it fills again")
+	expectText(t, d.Verdict.Reason, "the circuit to transit-a is not full any more: approve the step if it fills again")
 	r.Loads = []policy.LinkLoad{w.carries(9.5 * gbps)}
 	w.must(policy.Mitigated, reason.Approved, r)
 }

@@ -151,7 +151,7 @@ func TestProbeWithoutAStepBefore(t *testing.T) {
 	t.Run("it is not", func(t *testing.T) {
 		w := begin(t)
 		w.expireAt(noon().Add(35 * time.Minute))
-		if m := w.expectPhase(policy.Over, 0); m.EndNote != "the link was not full within 5m after upstream transit-a was lifted" {
+		if m := w.expectPhase(policy.Over, 0); m.EndNote != "the circuit was not full within 5m after upstream transit-a was lifted" {
 			t.Errorf("ended %q: %s", m.End, m.EndNote)
 		}
 	})

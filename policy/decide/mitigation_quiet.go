@@ -125,7 +125,7 @@ func (d *Decision) quietOver(s *policy.State, m *policy.Mitigation, e policy.Ent
 	note := fmt.Sprintf("quiet for %s after the attack", reason.Span(m.QuietTime()))
 	if m.Lifted() {
 		if note = notTakenAgain(m); note == "" {
-			note = "the attack did not fill the link again"
+			note = "the attack did not fill the circuit again"
 		}
 	}
 	if m.Relax == inventory.RelaxAuto && m.Step > 0 {

@@ -50,7 +50,7 @@ func fullLinks(s *policy.State, loads []policy.LinkLoad, attacks flowspec.BytesP
 		}
 		link := &fullLink{LinkLoad: l, to: u, left: l.Rate - awaitedRelief(s, l), futile: s.Unrelieved(l)}
 		if 0 < attacks && attacks < helpsFrom*l.Rate && l.Rate-attacks >= policy.FullShare*u.Capacity {
-			link.ordinary = reason.LinkNotFull.Textf("at %s the attacks were at most %s of the %s that arrived from %s: without them the link would have stayed full; "+
+			link.ordinary = reason.LinkNotFull.Textf("at %s the attacks were at most %s of the %s that arrived from %s: without them the circuit would have stayed full; "+
 				"start a manual mitigation if it helps", now.UTC().Format(time.RFC3339), policy.RoundMeasured(attacks), policy.RoundMeasured(l.Rate), l.Upstream)
 		}
 		full[l.Upstream] = link
@@ -109,16 +109,10 @@ func stillFull(links map[string]*fullLink, upstreams []string, adds bool) (out [
 	return out, ordinary
 }
 
-// linksToBlackhole returns the full links for whose sake m may ask upstreams now, or why it may not. A provider's filter gets its chance
-// first. Traffic that may be legitimate is blackholed only by a step that a person approves.
-func linksToBlackhole(links map[string]*fullLink, upstreams []string, m *policy.Mitigation, r policy.AttackReport, now time.Time) ([]*fullLink, reason.Reason) {
+// linksToBlackhole returns the full circuits for which m may ask upstreams now, or why it may not. A provider's filter comes first.
+func linksToBlackhole(links map[string]*fullLink, upstreams []string, m *policy.Mitigation, now time.Time) ([]*fullLink, reason.Reason) {
 	full, why := stillFull(links, upstreams, m.Ladder[m.NextStepIndex()].Action.GivesUp() && !inProbe(m, now))
 	full = slices.DeleteFunc(full, func(l *fullLink) bool { return awaitsFilter(m, l.LinkLoad) })
-	automatic := m.Ladder[m.NextStepIndex()].Mode != inventory.ModeApprove
-	if len(full) > 0 && r.MayBeLegitimate && automatic {
-		return nil, reason.LowConfidence.Textf("the traffic may be a legitimate crowd or transfer, so no policy has it blackholed: " +
-			"ask the provider for a rate limit, or blackhole manually")
-	}
 	return full, why
 }
 
@@ -171,5 +165,5 @@ func waitsForLink(m *policy.Mitigation, s *policy.State) reason.Reason {
 		return reason.Reason{}
 	}
 	to := m.NextStepIndex()
-	return reason.LinkNotFull.Textf("step %d (%s) waits until the link is full: %s", to+1, m.Ladder[to].Action, strings.Join(full, ", or "))
+	return reason.LinkNotFull.Textf("step %d (%s) waits until the circuit is full: %s", to+1, m.Ladder[to].Action, strings.Join(full, ", or "))
 }

@@ -140,7 +140,7 @@ func TestStepSaysWhatItWaitsFor(t *testing.T) {
 	if !at.Equal(noon().Add(time.Minute)) || why.Code != reason.LinkNotFull {
 		t.Errorf("next step at %s, %+v", at, why)
 	}
-	expectText(t, why, "step 2 (upstream transit-a) waits until the link is full: 9Gbps or more from transit-a")
+	expectText(t, why, "step 2 (upstream transit-a) waits until the circuit is full: 9Gbps or more from transit-a")
 	d := w.must(policy.Mitigated, reason.Escalated, w.reported(w.carries(9.71234*gbps), 2*gbps))
 	const said = "9.71Gbps of 10Gbps (97 %) arrive from transit-a, as fnm-1 says; what is sent to 198.51.100.7 of customer uni-a is discarded there, to save up to 2 other customers"
 	expectText(t, d.Verdict.Reason, "1 mitigation takes the next step", said)
@@ -203,7 +203,7 @@ func TestFullOfOrdinaryTraffic(t *testing.T) {
 	}{
 		{
 			"a few attacks", 9.5 * gbps, 0.04 * gbps,
-			"at 2026-05-04T12:01:00Z the attacks were at most 40Mbps of the 9.5Gbps that arrived from transit-a: without them the link would have stayed full",
+			"at 2026-05-04T12:01:00Z the attacks were at most 40Mbps of the 9.5Gbps that arrived from transit-a: without them the circuit would have stayed full",
 		},
 		{"nearly 5 %", 10 * gbps, 0.499 * gbps, "at most 499Mbps of the 10Gbps"},
 		{"5 %", 10 * gbps, 0.5 * gbps, ""},
@@ -239,7 +239,7 @@ func TestInvalidByRPKI(t *testing.T) {
 		waits            string
 	}{
 		{"transit-a", "transit-a", "", "never for transit-a, which drops blackhole routes that are invalid by RPKI"},
-		{"transit-a,transit-b", "transit-a", "", "waits until the link is full: 9Gbps or more from transit-b"},
+		{"transit-a,transit-b", "transit-a", "", "waits until the circuit is full: 9Gbps or more from transit-b"},
 		{"transit-a,transit-b", "transit-b", "transit-b", ""},
 	} {
 		t.Run(row.asks+" while "+row.full+" is full", func(t *testing.T) {
@@ -372,7 +372,7 @@ func TestWaitsForUpstreamThatIsGone(t *testing.T) {
 		Documents: []inventory.Document{other}, Deletes: []inventory.DocumentRef{{Kind: inventory.KindUpstream, Name: "transit-a"}},
 	})
 	_, why := decide.NextStep(w.mitigation(1), w.s)
-	expectText(t, why, "waits until the link is full: never for transit-a, which has no Upstream document any more")
+	expectText(t, why, "waits until the circuit is full: never for transit-a, which has no Upstream document any more")
 }
 
 // TestStepWithoutWhatIsGone: what cannot be asked any more does not keep a step from asking the others, and a full link to it is no reason to.
@@ -408,7 +408,7 @@ func TestStepWithoutWhatIsGone(t *testing.T) {
 		l := w.carries(10 * gbps)
 		l.Upstream = "transit-b"
 		d := w.must(policy.Observed, reason.LinkNotFull, w.reported(l, 2*gbps))
-		expectText(t, d.Verdict.Reason, "waits until the link is full: 9Gbps or more from transit-a")
+		expectText(t, d.Verdict.Reason, "waits until the circuit is full: 9Gbps or more from transit-a")
 		w.must(policy.Mitigated, reason.Escalated, w.reported(w.carries(10*gbps), 2*gbps))
 		if m := w.mitigation(1); m.Action != attack.AskUpstream("transit-a") {
 			t.Errorf("it does %s", m.Action)

@@ -105,13 +105,22 @@ func offloadTo(s *policy.State, load policy.LinkLoad, rates attackRates, changed
 // attackRates is what the attacks of each mitigation bring at most; 0 if that is not stated.
 type attackRates map[policy.MitigationID]flowspec.BytesPerSecond
 
-// ratesOf counts the reported rate, which is that of the largest attack, for each attack of a mitigation.
+// ratesOf counts the reported rate, which is that of the largest attack, for each attack that one detector reports. Other detectors
+// see the same traffic.
 func ratesOf(s *policy.State, reports []policy.AttackReport) attackRates {
 	rates := attackRates{}
 	for _, r := range reports {
-		if m, known := s.Mitigation(r.ID); known {
-			rates[r.ID] = r.Rate * flowspec.BytesPerSecond(len(m.Causes)+m.MoreCauses)
+		m, known := s.Mitigation(r.ID)
+		if !known {
+			continue
 		}
+		bySource := map[string]int{}
+		most := 0
+		for _, c := range m.Causes {
+			bySource[c.Source]++
+			most = max(most, bySource[c.Source])
+		}
+		rates[r.ID] = r.Rate * flowspec.BytesPerSecond(most+m.MoreCauses)
 	}
 	return rates
 }
@@ -136,8 +145,9 @@ func offloadCandidates(s *policy.State, u *inventory.Upstream, rates attackRates
 		if step == nil || m.Phase != policy.Active || !m.Expires.After(e.At) || slices.Contains(m.OffloadedTo(), u.Name) {
 			continue
 		}
-		rate := rates[m.ID]
-		automatic := m.Origin == policy.FromPolicy && believed(m, s, e.At) && byHandOnly(m, s).Code == ""
+		rate, reported := rates[m.ID]
+		live := reported || !s.InObserveMode(m)
+		automatic := m.Origin == policy.FromPolicy && live && believed(m, s, e.At) && byHandOnly(m, s).Code == ""
 		relief := reliefOf(m, rate)
 		helps := rate == 0 || relief >= leastRelief*u.Capacity
 		if helps && (automatic || m.Precedence() == policy.FromOperator) {

@@ -8,6 +8,7 @@ import (
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/reason"
 	"github.com/tidegate/tidegate/policy/space"
 )
@@ -63,7 +64,9 @@ func advanceOffloads(s *policy.State, m *policy.Mitigation, rate flowspec.BytesP
 			forgetOffload(&next, o.Upstream, e)
 			note(o.Upstream + " no longer gets its rules: the Upstream document or the action has changed")
 		case e.At.Before(o.Hold.Until):
-			if relief := reliefOf(m, rate); relief > reliefGrowth*o.Relief {
+			relief := reliefOf(m, rate)
+			burdens := o.Relief > 0 || relief >= helpsFrom*u.Capacity // one without a rate has not been checked for its size
+			if burdens && relief > reliefGrowth*o.Relief {
 				o.Relief = relief
 				putOffload(s, &next, o, e)
 			}
@@ -86,10 +89,13 @@ func advanceOffloads(s *policy.State, m *policy.Mitigation, rate flowspec.BytesP
 	return &next
 }
 
-// hidesTargets reports whether a report may lack some targets of m only because a provider filters them. A revision is deliberate, so
-// it is followed.
-func hidesTargets(m *policy.Mitigation, reported []netip.Prefix, revised bool) bool {
-	return len(m.OffloadedTo()) > 0 && !revised && !targetsWithin(m.Targets, space.Outermost(reported))
+// hidesAttack reports whether a report may lack the vector or some targets of m only because a provider filters them. A revision is
+// deliberate, so it is followed.
+func hidesAttack(m *policy.Mitigation, targets []netip.Prefix, vector attack.Vector, revised bool) bool {
+	if len(m.OffloadedTo()) == 0 || revised {
+		return false
+	}
+	return vector != m.Vector || !targetsWithin(m.Targets, space.Outermost(targets))
 }
 
 // forgetOffload ends an offload of m, a private copy, without a probe. M then lives no longer than it would have without it.

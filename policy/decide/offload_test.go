@@ -193,7 +193,7 @@ func TestCrowdIsNotBlackholed(t *testing.T) {
 	if got := w.asked(); len(got) > 0 {
 		t.Fatalf("%v is blackholed", got)
 	}
-	expectText(t, w.mitigation(1).Blocked, "may be a legitimate crowd")
+	expectText(t, w.mitigation(1).Awaits.Why, "may be a legitimate crowd")
 }
 
 func TestProviderDocumentsAreChecked(t *testing.T) {
@@ -233,25 +233,82 @@ func TestSmallAttackIsNotOffloaded(t *testing.T) {
 	w := filteringTransit(t, providerPeer(100))
 	w.look(10*gbps, 0.3*gbps)
 	w.wantFiltered(t)
+	same := signal("a", 1, dns, pfxs("198.51.100.7/32"))
+	same.Signal.Source = "second"
+	w.must(policy.Merged, reason.Merged, same)
+	w.look(10*gbps, 0.3*gbps)
+	w.wantFiltered(t)
 	w.decide(signal("b", 1, dns, pfxs("198.51.100.7/32"))) // a second attack of that size joins it
 	w.look(10*gbps, 0.3*gbps)
 	w.wantFiltered(t, "198.51.100.7")
 }
 
-func TestProviderGetsComposedRules(t *testing.T) {
+func TestSmallAttackWithALateRateKeepsItsLifetime(t *testing.T) {
 	w := filteringTransit(t, providerPeer(100))
-	start := func(target, text string, action attack.Action) {
-		match, err := flowspec.ParseMatch("ipv4 " + text)
-		if err != nil {
-			t.Fatal(err)
-		}
-		w.decide(&decide.StartRequest{Targets: pfxs(target), Match: match, Action: action})
+	w.look(10*gbps, 0)
+	w.wantFiltered(t, "198.51.100.7")
+	w.look(10*gbps, 0.01*gbps)
+	if o := w.mitigation(1).Offloads[0]; o.Relief > 0 {
+		t.Errorf("it is held for a relief of %v", o.Relief)
 	}
-	start("198.51.100.40/30", "proto udp sport 123", attack.Action{Kind: attack.Discard})
-	start("198.51.100.40/32", "proto udp", attack.Action{Kind: attack.RateLimit, Rate: gbps})
+}
+
+func TestOffloadStaysWhenTheVectorChanges(t *testing.T) {
+	w := filteringTransit(t, providerPeer(100))
 	w.look(10*gbps, 8*gbps)
-	const added = "dst 198.51.100.40/32 proto udp sport 123 => discard"
-	if !slices.ContainsFunc(w.atProvider(), func(r flowspec.Rule) bool { return r.String() == added }) {
-		t.Errorf("the limit shields the discard: %v", w.atProvider())
+	before := w.atProvider()
+	w.must(policy.Mitigated, reason.Mitigated, signal("a", 2, attack.VectorNTPAmplification, pfxs("198.51.100.7/32")))
+	for _, rule := range before {
+		if !w.providerHas(rule.String()) {
+			t.Errorf("the provider has lost %q", rule)
+		}
+	}
+}
+
+func TestNoOffloadInObserveModeWithoutANewReport(t *testing.T) {
+	w := filteringTransit(t, providerPeer(100))
+	w.decide(&decide.SetModeRequest{Mode: inventory.DetectionObserve, All: true})
+	w.decide(&decide.OffloadRequest{Loads: []policy.LinkLoad{w.carries(10 * gbps)}})
+	w.wantFiltered(t)
+	w.look(10*gbps, 8*gbps)
+	w.wantFiltered(t, "198.51.100.7")
+}
+
+func (w *world) providerHas(rule string) bool {
+	return slices.ContainsFunc(w.atProvider(), func(r flowspec.Rule) bool { return r.String() == rule })
+}
+
+func TestProviderGetsNoLimitWithoutItsOverlapRule(t *testing.T) {
+	limits := 0
+	for maxPrefix := 2; maxPrefix < 8; maxPrefix++ {
+		w := filteringTransit(t, providerPeer(maxPrefix))
+		w.startRule("dst 198.51.100.40/32 proto udp => rate 1Gbps")
+		w.startRule("dst 198.51.100.40/30 proto udp sport 123 => discard")
+		w.look(10*gbps, 8*gbps)
+		if !w.providerHas("dst 198.51.100.40/32 proto udp => rate 1Gbps") {
+			continue
+		}
+		limits++
+		if !w.providerHas("dst 198.51.100.40/32 proto udp sport 123 => discard") {
+			t.Errorf("with max_prefix %d, the limit shields the discard: %v", maxPrefix, w.atProvider())
+		}
+	}
+	if limits == 0 {
+		t.Error("the provider never got the limit")
+	}
+}
+
+func TestProviderGetsALimitThatAnotherCoversAtOurEdge(t *testing.T) {
+	w := filteringTransit(t, providerPeer(100))
+	w.startRule("dst 198.51.100.40/32 proto udp => rate 1Gbps")
+	w.look(10*gbps, 8*gbps)
+	w.startRule("dst 198.51.100.40/30 proto udp => rate 500Mbps")
+	const covered = "dst 198.51.100.40/32 proto udp => rate 1Gbps"
+	if !w.providerHas(covered) {
+		t.Fatalf("the provider has %v", w.atProvider())
+	}
+	w.look(10*gbps, 8*gbps)
+	if w.providerHas(covered) {
+		t.Errorf("it shields the stricter limit: %v", w.atProvider())
 	}
 }

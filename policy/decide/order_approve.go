@@ -365,7 +365,7 @@ func linkFree(m *policy.Mitigation, s *policy.State, r *ApproveRequest, e policy
 	if len(measured) == 0 || slices.ContainsFunc(measured, s.Fills) {
 		return reason.Reason{}
 	}
-	return reason.LinkNotFull.Textf("the link to %s is not full any more: approve the step if it fills again, or start a manual mitigation", nameList(asks))
+	return reason.LinkNotFull.Textf("the circuit to %s is not full any more: approve the step if it fills again, or start a manual mitigation", nameList(asks))
 }
 
 // approveRelax takes the step before, for another quiet time.

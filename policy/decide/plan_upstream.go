@@ -187,10 +187,10 @@ func (p *draft) upstreamNotes(s *policy.State) []string {
 		if n := s.CustomerCount() - 1; n > 0 {
 			saved = fmt.Sprintf("up to %s %s", format.Plural(n, "other customer"), reason.Choose(n, "keeps", "keep"))
 		}
-		notes = append(notes, fmt.Sprintf("%s the %s to %s", saved, reason.Choose(len(full), "link", "links"), nameList(full)))
+		notes = append(notes, fmt.Sprintf("%s the %s to %s", saved, reason.Choose(len(full), "transit circuit", "transit circuits"), nameList(full)))
 	}
 	if partial = slices.Compact(partial); len(partial) > 0 {
-		notes = append(notes, fmt.Sprintf("%s %s only a part of what is sent to these addresses: the rest still fills the link", nameList(partial),
+		notes = append(notes, fmt.Sprintf("%s %s only a part of what is sent to these addresses: the rest still fills the circuit", nameList(partial),
 			reason.Choose(len(partial), "discards", "discard")))
 	}
 	if drop = slices.Compact(drop); len(drop) > 0 {

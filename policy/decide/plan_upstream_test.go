@@ -92,7 +92,7 @@ func TestUpstreamByHand(t *testing.T) {
 	same(t, "edges", []string{"up-1", "up-2"}, m.Edges)
 	same(t, "routes", "203.0.112.8 at up-1,up-2: transit-a; 203.0.112.9 at up-1,up-2: transit-a", asked(w.s))
 	expectText(t, notesOf(m), "transit-a discards everything to these addresses, and so do our edge routers that pass it on, from every side",
-		"up to 3 other customers keep the link to transit-a", "when this ends all of it arrives again")
+		"up to 3 other customers keep the transit circuit to transit-a", "when this ends all of it arrives again")
 
 	m = w.must(policy.Mitigated, reason.Started, ask("ix,transit-b", "203.0.112.9/32")).Mitigations[0]
 	same(t, "edges", []string{"up-2"}, m.Edges)

@@ -193,7 +193,7 @@ func (c *signalCase) repeated() (Decision, bool) {
 		return repetition(m), true
 	case m.Phase == policy.Active:
 		c.current, c.alone = m, len(m.Causes) == 1 && m.MoreCauses == 0 && !m.Hold.Until.After(c.e.At)
-		c.alone = c.alone && !hidesTargets(m, c.sig.Targets, c.sig.Revision != "")
+		c.alone = c.alone && !hidesAttack(m, c.sig.Targets, c.sig.Vector, c.sig.Revision != "")
 	case m.EndedByPerson() && targetsWithin(space.Outermost(c.sig.Targets), m.Targets):
 		if !c.remembersSignatures() {
 			return staysWithdrawn(c.sig, m), true

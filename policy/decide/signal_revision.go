@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"net/netip"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
@@ -24,15 +23,12 @@ const (
 	rebalanceEvery = 20 * time.Second
 )
 
-// revisedNote begins the note that stands for the event below level 6.
-const revisedNote = "revised: "
-
 // noteRevision records why the detector changed the rules of m, a copy that nobody else has seen yet.
 func noteRevision(s *policy.State, m *policy.Mitigation, why string, e policy.Entry) {
 	switch {
 	case why == "":
 	case s.Level() < policy.LevelIncident:
-		addNotes(m, revisedNote+why)
+		addNotes(m, "revised: "+why)
 	default:
 		m.AddEvent(policy.Event{At: e.At, What: policy.EventRevised, By: e.By, Code: reason.Mitigated, Text: why})
 	}
@@ -85,6 +81,5 @@ func lastRevised(m *policy.Mitigation) time.Time {
 }
 
 func wasRevised(m *policy.Mitigation) bool {
-	noted := slices.ContainsFunc(m.Notes, func(note string) bool { return strings.HasPrefix(note, revisedNote) })
-	return noted || slices.ContainsFunc(m.History, func(event policy.Event) bool { return event.What == policy.EventRevised })
+	return slices.ContainsFunc(m.History, func(event policy.Event) bool { return event.What == policy.EventRevised })
 }

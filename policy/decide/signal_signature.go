@@ -168,7 +168,9 @@ func (c *signalCase) reuseSignatures() {
 		if m.Policy != p.policy || !targetsWithin(p.targets, m.Targets) || !attack.NearlyCovers(m.AttackMatches(), p.variants) {
 			continue
 		}
-		if c.current != nil && m.ID < c.current.ID && wasRevised(c.current) { // the detector may have left m because it does harm
+		// The detector may have left m because it does harm. Older log levels do not record revisions.
+		older := c.current != nil && m.ID < c.current.ID
+		if older && (wasRevised(c.current) || c.s.Level() < policy.LevelIncident) {
 			continue
 		}
 		follows := m.Phase == policy.Active && len(m.Causes) > 0 && !c.attack.Attack.IsCause(m.Causes[0])

@@ -65,7 +65,8 @@ func (d *Decision) moveCause(current *policy.Mitigation, attack *policy.PutAttac
 		return
 	}
 	end := policy.EndSuperseded
-	if hidesTargets(current, to.Targets, wasRevised(to)) {
+	revisedNow := wasRevised(to) && lastRevised(to).Equal(e.At)
+	if hidesAttack(current, to.Targets, to.Vector, revisedNow) {
 		end = policy.EndAttackOver // so it stays for its hold
 	}
 	d.removeCause(current, attack, end, fmt.Sprintf("the attack moved to M%d", to.ID), e)

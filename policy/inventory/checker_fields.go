@@ -169,7 +169,7 @@ func (c *checker) ladder(d *Policy) {
 // firstUpstream refuses a policy that would ask a provider at once: by itself that happens only while the link to it is full.
 func (c *checker) firstUpstream(d *Policy, field string) {
 	if d.First().Action.RouteKind() == wanted.Upstream && d.Mode != ModeObserve && !d.AsksAtStart() {
-		c.add(Below(field, "upstream"), "the first step is taken at once, and a provider is asked only while the link to it is full", "make it a later escalation step (ladder), or write mode: approve")
+		c.add(Below(field, "upstream"), "the first step is taken at once, and a provider is asked only while the circuit to it is full", "make it a later escalation step (ladder), or write mode: approve")
 	}
 }
 

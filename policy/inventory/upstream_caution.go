@@ -67,7 +67,7 @@ func (inv *Inventory) cautionsOf(d *Upstream) []string {
 		out = append(out, fmt.Sprintf("upstream %s ", d.Name)+fmt.Sprintf(format, args...))
 	}
 	if d.Capacity == 0 {
-		add("has no capacity, so its links never count as full and no policy asks it; write what they carry together, such as capacity: 100Gbps")
+		add("has no capacity, so its circuits never count as full and no policy asks it; write what they carry together, such as capacity: 100Gbps")
 	}
 	if d.FiltersOnly() {
 		return out

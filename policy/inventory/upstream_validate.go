@@ -60,7 +60,7 @@ func (d *Upstream) Validate() []reason.Violation {
 
 func (c *checker) upstreamRouters(list []UpstreamRouter) {
 	if len(list) == 0 {
-		c.add("routers", "the list is empty, so no router can ask the provider", "list the edge routers with a link to it, such as {router: edge1-upstream, neighbour: 192.0.2.1}")
+		c.add("routers", "the list is empty, so no router can ask the provider", "list the edge routers with a circuit to it, such as {router: edge1-upstream, neighbour: 192.0.2.1}")
 	}
 	if c.count("routers", len(list), maxUpstreamRouters); len(list) > maxUpstreamRouters {
 		return

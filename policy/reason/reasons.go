@@ -451,8 +451,8 @@ func All() []Info {
 		{LastAddress, true, "no policy blackholes the last address of a customer"},
 		{PartlyEnforced, false, "an overlap with another mitigation cannot be resolved exactly"},
 		{NoRelief, false, "blackholes did not relieve the transit circuit: policies add no more"},
-		{LinkNotFull, false, "the step asks a provider: it waits until the link to it is full"},
-		{Probe, false, "the provider passes everything on for some minutes, to see whether the link fills again"},
+		{LinkNotFull, false, "the step asks a provider: it waits until the circuit to it is full"},
+		{Probe, false, "the provider passes everything on for some minutes, to see whether the circuit fills again"},
 		{LeaderLost, false, "leader changed while the signal was judged: send it again"},
 	}
 }

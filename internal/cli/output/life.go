@@ -34,9 +34,9 @@ func policyAction(q *pb.Policy) string {
 func (p *Printer) steps(m *pb.Mitigation) {
 	switch {
 	case m.GetHeldUntil() != nil && len(m.GetRules()) == 0:
-		p.toned("probe", cell{fmt.Sprintf("it does nothing until %s, to see whether the link fills again; if not, it ends then", p.clock(m.GetHeldUntil())), yellow})
+		p.toned("probe", cell{fmt.Sprintf("it does nothing until %s, to see whether the circuit fills again; if not, it ends then", p.clock(m.GetHeldUntil())), yellow})
 	case m.GetHeldUntil() != nil:
-		p.line("holds", fmt.Sprintf("until %s; then it is lifted for 5 minutes to see whether the link fills again", p.clock(m.GetHeldUntil())))
+		p.line("holds", fmt.Sprintf("until %s; then it is lifted for 5 minutes to see whether the circuit fills again", p.clock(m.GetHeldUntil())))
 	case m.GetPhase() == "ending":
 		p.toned("quiet", cell{fmt.Sprintf("the attack is over; announced until %s, in case that it comes back", p.clock(m.GetEndsAt())), yellow})
 	case m.GetQuietTime() != nil && m.GetPhase() == "active":

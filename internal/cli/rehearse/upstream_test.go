@@ -80,7 +80,7 @@ func TestUpstreamSteps(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	const next = "step 2 (upstream transit-a) waits until the link is full: 9Gbps or more from transit-a, from 1m after the start on"
+	const next = "step 2 (upstream transit-a) waits until the circuit is full: 9Gbps or more from transit-a, from 1m after the start on"
 	type came struct {
 		Next        string
 		Differences []string
@@ -90,7 +90,7 @@ func TestUpstreamSteps(t *testing.T) {
 		{"", nil},
 		{"", nil},
 		{next, []string{`full: there is no upstream "transit-z" in the inventory`}},
-		{next, []string{`full: upstream "transit-b" has no capacity, so its links never count as full: add capacity to its document`}},
+		{next, []string{`full: upstream "transit-b" has no capacity, so its circuits never count as full: add capacity to its document`}},
 	}
 	var got []came
 	for _, r := range results {
