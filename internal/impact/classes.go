@@ -92,7 +92,9 @@ func (c *classifier) growth(v *Victim, s *flow.Samples) map[class]float64 {
 	}
 	out := map[class]float64{}
 	for k, load := range loads {
-		if load-growthErrors*math.Sqrt(variances[k]) > usualGrowth*c.usual[k] {
+		// The square root of a count has a constant variance, so this also holds for the few records that a busy store keeps.
+		standardError := math.Sqrt(variances[k]/load) / 2
+		if math.Sqrt(load)-growthErrors*standardError > math.Sqrt(usualGrowth*c.usual[k]) {
 			out[k] = 1 - c.usual[k]/load
 		}
 	}

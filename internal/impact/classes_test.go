@@ -1,0 +1,28 @@
+package impact
+
+import (
+	"net/netip"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/tidegate/tidegate/internal/flow"
+)
+
+// Beside large floods, the store keeps only a few records of a small customer.
+func TestGrowthWithFewRecords(t *testing.T) {
+	host := netip.MustParsePrefix("192.0.2.1/32")
+	v := &Victim{Targets: []netip.Prefix{host}}
+	record := []flow.Record{{Destination: host.Addr(), Protocol: 17, Packets: 1, Bytes: 1400, Rate: 16384, Weight: 5}}
+	now := time.Now()
+	for _, row := range []struct {
+		usual, current int
+		grown          bool
+	}{{0, 2, false}, {0, 5, true}, {2, 9, false}, {2, 12, true}, {100, 185, false}, {100, 195, true}} {
+		c := v.newClassifier(&Baseline{Records: slices.Repeat(record, row.usual), Duration: healthPeriod})
+		grown := c.growth(v, &flow.Samples{From: now, To: now.Add(healthPeriod), Records: slices.Repeat(record, row.current)})
+		if (len(grown) > 0) != row.grown {
+			t.Errorf("%+v: got %v", row, grown)
+		}
+	}
+}
