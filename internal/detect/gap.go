@@ -41,6 +41,7 @@ type rhythm struct {
 	backlog    float64 // left of the time after a gap in which flows may be late
 	probation  float64 // left of the time that it must deliver after its gaps
 	punctual   float64 // since its flows, or the collector's ticks, were last late or lost
+	stalled    bool    // the collector has missed a tick since its last flow
 }
 
 // patience returns the longest silence that is no gap.
@@ -57,6 +58,7 @@ func (r *rhythm) advance(last time.Time, elapsed float64) (caughtUp bool) {
 	r.silent += elapsed
 	r.pauseAge += elapsed
 	r.punctual += elapsed
+	r.stalled = r.stalled || elapsed >= backlogPause.Seconds()
 	if r.silent > lateFactor*r.usualPause || r.backlog > 0 {
 		r.punctual = 0
 	}
@@ -78,7 +80,8 @@ func (r *rhythm) advance(last time.Time, elapsed float64) (caughtUp bool) {
 		*r = rhythm{last: last, backlog: r.backlog, probation: r.probation}
 		return false
 	}
-	if pause > r.usualPause || r.pauseAge > pauseMemory {
+	// If a stall of the collector became a usual pause, the backlog of the next one would count as current traffic.
+	if !r.stalled && (pause > r.usualPause || r.pauseAge > pauseMemory) {
 		r.usualPause = min(pause, patience) // a long pause must recur to become usual
 	}
 	if pause > r.usualPause/2 {
@@ -86,6 +89,7 @@ func (r *rhythm) advance(last time.Time, elapsed float64) (caughtUp bool) {
 	}
 	r.last = last
 	r.silent = 0
+	r.stalled = false
 	r.sending += pause
 	return backlogEnds && r.backlog == 0
 }

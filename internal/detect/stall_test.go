@@ -90,8 +90,10 @@ func TestBacklogOfAFreezeProvesNothing(t *testing.T) {
 					}
 				}
 				l := newLoop(t, 1e9)
-				freeze(l, queries)
-				l.run(15, queries)
+				for range 3 {
+					freeze(l, queries)
+					l.run(15, queries)
+				}
 				silent(t, l.history)
 
 				flood := ackFlood(700)
