@@ -358,7 +358,7 @@ func (a *analysis) apply(attack *incident, g group, r signature.Result) {
 	}
 	rest := a.lastingRest(&r)
 	if attack != nil && (rest == nil || rest.Verdict == signature.Doubtful || len(rest.Proposals) == 0) {
-		if !a.keepsLimit(attack) {
+		if !a.keepsLimit(attack, r.Free) {
 			attack.parts[limitPart].retune(r.Free, attack.revision)
 		}
 		a.divideLimit(attack)
@@ -391,7 +391,7 @@ func (a *analysis) update(attack *incident, g group, r signature.Result, separab
 	}
 	if rest != nil {
 		rest.Excess = r.Excess
-		if !changed && rest.Verdict == signature.Inseparable && a.keepsLimit(attack) {
+		if !changed && rest.Verdict == signature.Inseparable && a.keepsLimit(attack, r.Free) {
 			_, rest.Proposals = attack.rules()
 			rest.Confidence = attack.parts[limitPart].Result.Confidence
 		}

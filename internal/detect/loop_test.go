@@ -274,6 +274,20 @@ func TestWrongCapacity(t *testing.T) {
 	}
 }
 
+// TCP yields to the new traffic, so the offered load alone would leave the line overloaded.
+func TestLimitMakesRoomForFurtherTraffic(t *testing.T) {
+	for _, pps := range []float64{25e3, 60e3} { // a fifth and half of the line
+		l := newLoop(t, 1e9)
+		second := tunnels(pps)
+		second.Protocol = 47
+		l.run(15, tunnels(300e3))
+		l.run(15, tunnels(300e3), second)
+		if l.passes(second) < 1 || l.load > 1.05 {
+			t.Errorf("of %v packets a second, %.2f pass, and the line's load is %.2f", pps, l.passes(second), l.load)
+		}
+	}
+}
+
 func TestPortCountersCorrectTheCapacity(t *testing.T) {
 	l := newLoop(t, 0)
 	l.AddPort("office", l.clock, signature.Port{Speed: 1e9, Load: 3.2e8})

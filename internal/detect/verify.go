@@ -60,12 +60,18 @@ func (s *site) settledFor() float64 {
 }
 
 // keepsLimit reports whether an attack has a rate limit that is to stay as it is for now, since it is new and the line has room.
-func (a *analysis) keepsLimit(attack *incident) bool {
+// Free is what the line has left for it.
+func (a *analysis) keepsLimit(attack *incident, free float64) bool {
 	p := attack.parts[limitPart]
 	if p == nil || !p.rests() || attack.revision != "" || attack.sinceTargeted == 0 {
 		return false
 	}
 	e := a.site.episode
+	// If excess that no rule matches displaces the usual traffic, the load hides the overload.
+	displaced := a.health >= signature.Impaired && e.triggered == e.age
+	if displaced && free < (1-signature.LimitTolerance)*p.limit() && p.age-p.revised >= calmInterval {
+		return false
+	}
 	line := a.site.measuredLine()
 	if p.Result.Proposals[0].Assumed {
 		line = line.Assumed()

@@ -404,8 +404,11 @@ func mean(values []float64, ifNone float64) float64 {
 func (r *planner) split(p *plan) (other, offered Rate) {
 	passing := func(q *point) bool { return !matchesAny(p.discards, q) && !matchesAny(p.limits, q) }
 	now := sum(filter(r.load, passing))
-	usual := sum(filter(r.observed, passing)).rate.Times(r.busy)
-	return steadier(now.rate, now.variance, usual).Plus(r.line.Elsewhere), sum(filter(r.load, p.limited)).rate
+	usual := sum(filter(r.observed, passing)).rate
+	other = steadier(now.rate, now.variance, usual.Times(r.busy))
+	// TCP yields to new traffic, so the present rate hides what it needs. The excess already includes a busy hour.
+	demand := usual.Times(min(r.busy, 1)).Plus(now.excess)
+	return steadier(demand, now.variance, other).Plus(r.line.Elsewhere), sum(filter(r.load, p.limited)).rate
 }
 
 // setLimit gives the limited traffic what the rest leaves free, and drops a limit that the discards make needless.
