@@ -67,16 +67,20 @@ func (c *composer) excludeOverlaps(region []netip.Prefix) {
 	c.chooseAmong(claims)
 }
 
-// chooseAmong keeps the rule with the wider destination, and then the older one, unless another acts more strongly on all of its
-// packets. Otherwise a rule for one address would leave a whole prefix unprotected.
+// chooseAmong keeps the rule that is already announced, and then the older one, unless another displaces it.
 func (c *composer) chooseAmong(claims []policy.Claim) {
+	newcomer := map[*flowspec.Rule]int{} // 1 sorts after 0
+	for _, o := range claims {
+		if !c.wasAnnounced(o) {
+			newcomer[o.Rule] = 1
+		}
+	}
 	slices.SortStableFunc(claims, func(a, b policy.Claim) int {
-		first, _ := a.Rule.Match.Destination()
-		second, _ := b.Rule.Match.Destination()
-		return cmp.Or(cmp.Compare(yieldRank(a), yieldRank(b)), cmp.Compare(first.Bits(), second.Bits()), cmp.Compare(a.Mitigation.ID, b.Mitigation.ID))
+		return cmp.Or(cmp.Compare(yieldRank(a), yieldRank(b)), cmp.Compare(newcomer[a.Rule], newcomer[b.Rule]), cmp.Compare(a.Mitigation.ID, b.Mitigation.ID))
 	})
 	var kept []policy.Claim
-	// A rule that is replaced may have excluded others, so they get another pass. This ends, since only stronger rules replace.
+	// A rule that is replaced may have excluded others, so they get another pass. This ends, since each replacement is
+	// stronger, or as strong and wider.
 	for replaced := true; replaced; {
 		replaced = false
 		for _, next := range claims {
@@ -86,7 +90,7 @@ func (c *composer) chooseAmong(claims []policy.Claim) {
 			conflicts := func(o policy.Claim) bool { return c.conflictAt(o, next) != nil }
 			i := slices.IndexFunc(kept, func(o policy.Claim) bool { return conflicts(o) && makesRedundant(o, next) })
 			if i < 0 {
-				i = slices.IndexFunc(kept, func(o policy.Claim) bool { return conflicts(o) && !makesRedundant(next, o) })
+				i = slices.IndexFunc(kept, func(o policy.Claim) bool { return conflicts(o) && !displaces(next, o) })
 			}
 			if i >= 0 {
 				c.exclude(next, kept[i])
@@ -98,6 +102,26 @@ func (c *composer) chooseAmong(claims []policy.Claim) {
 			delete(c.excluded, next.Rule)
 		}
 	}
+}
+
+// wasAnnounced reports whether the mitigation announced this match, with this kind of action, before the decision.
+func (c *composer) wasAnnounced(o policy.Claim) bool {
+	old, _ := c.before.Mitigation(o.Mitigation.ID)
+	step := announcedRules(old)
+	if step == nil || step.Action.Kind != o.Mitigation.Action.Kind {
+		return false
+	}
+	i := slices.IndexFunc(step.Rules, func(r flowspec.Rule) bool { return r.Match.Equal(o.Rule.Match) })
+	return i >= 0 && !old.Suppresses(&step.Rules[i])
+}
+
+// displaces reports whether next takes the place of a kept rule. A wider destination wins, so that a rule for one address does not
+// leave a whole prefix unprotected, but only with an action that is at least as strong: a rate limit never ends a discard.
+func displaces(next, kept policy.Claim) bool {
+	outer, _ := next.Rule.Match.Destination()
+	inner, _ := kept.Rule.Match.Destination()
+	wider := outer.Bits() < inner.Bits() && yieldRank(next) <= yieldRank(kept)
+	return wider && next.Weakness() <= kept.Weakness() || makesRedundant(next, kept)
 }
 
 // yieldRank is higher for a rule that gives way sooner, however old it is.

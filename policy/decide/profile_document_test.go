@@ -124,16 +124,16 @@ func TestProfileWithoutOverlaps(t *testing.T) {
 	w.must(policy.Mitigated, reason.Started, w.manualRule("198.51.100.7/32", "proto tcp", 0))
 	w.wantRoutes(limit, other)
 
-	// The profile is restricted while both run. The narrower rule gives way, and returns when the wider one ends.
+	// The profile is restricted while both run. The later limit gives way, and returns when the discard ends.
 	w = restrictedWorld(t)
 	w.must(policy.Mitigated, reason.Started, w.manualRule("198.51.100.7/32", "proto udp sport 53", 0))
 	w.must(policy.Mitigated, reason.Started, w.manualRule("198.51.100.0/28", "proto udp", 1e6))
 	w.wantRoutes(limit, discard)
 	d = w.must(policy.Mitigated, reason.Applied, applyOf(ownProfile(profile.Overlaps)))
-	expectText(t, d.Verdict.Reason, "M1 is only partly enforced")
-	w.wantRoutes(limit)
-	w.must(policy.Ended, reason.Withdrawn, &decide.WithdrawRequest{ID: 2})
+	expectText(t, d.Verdict.Reason, "M2 is only partly enforced")
 	w.wantRoutes(discard)
+	w.must(policy.Ended, reason.Withdrawn, &decide.WithdrawRequest{ID: 1})
+	w.wantRoutes(limit)
 
 	// A stronger rule for all its packets replaces an earlier one.
 	w = restrictedWorld(t, profile.Overlaps)
@@ -148,6 +148,24 @@ func TestWiderRuleWinsWithoutOverlaps(t *testing.T) {
 	d := w.must(policy.Mitigated, reason.Started, w.manualRule("198.51.100.0/25", "proto udp sport 53", 0))
 	expectText(t, d.Verdict.Reason, "M1 is only partly enforced")
 	w.wantRoutes("dst 198.51.100.0/25 proto udp sport 53 => discard")
+}
+
+func TestWiderLimitKeepsARunningDiscard(t *testing.T) {
+	const discard = "dst 198.51.100.7/32 proto udp sport 123 => discard"
+	w := restrictedWorld(t, profile.Overlaps)
+	w.must(policy.Mitigated, reason.Started, w.manualRule("198.51.100.7/32", "proto udp sport 123", 0))
+	d := w.must(policy.Refused, reason.ShieldsStronger, w.manualRule("198.51.100.0/25", "proto udp dport 443", 1e6))
+	expectText(t, d.Verdict.Reason, "overlaps M1")
+	w.wantRoutes(discard)
+
+	// The limit is the older mitigation, but its rule was not announced when the discard began.
+	w = restrictedWorld(t, profile.Overlaps)
+	w.must(policy.Mitigated, reason.Started, w.manualRule("198.51.100.0/26", "proto udp dport 443", 1e6))
+	w.must(policy.Mitigated, reason.Started, w.manualRule("198.51.100.0/25", "proto udp sport 53", 0))
+	w.must(policy.Mitigated, reason.Started, w.manualRule("198.51.100.7/32", "proto udp sport 123", 0))
+	d = w.must(policy.Ended, reason.Withdrawn, &decide.WithdrawRequest{ID: 2})
+	expectText(t, d.Verdict.Reason, "M1 is only partly enforced", "overlaps M3")
+	w.wantRoutes(discard)
 }
 
 func TestReplacedRuleExcludesNoOther(t *testing.T) {
