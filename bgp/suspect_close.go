@@ -1,6 +1,9 @@
 package bgp
 
-import "time"
+import (
+	"slices"
+	"time"
+)
 
 // Some routers answer a rule that they cannot parse by closing the connection, without a NOTIFICATION. So do a restart, a firewall and a
 // second session from our address. A close therefore counts against the newest rules only when it repeats, and each trial begins with a
@@ -18,6 +21,8 @@ const (
 	closesAfterRelease = 20
 	// closeMemory is how long a session must last for earlier closes to be forgotten. A paced router needs minutes for a full table.
 	closeMemory = 10 * time.Minute
+	// longestFlap is the longest session that counts as flapping by itself. One longer session must not delay every trial by minutes.
+	longestFlap = 30 * time.Second
 )
 
 // closedSilently stands in place of the text of a NOTIFICATION.
@@ -25,14 +30,22 @@ const closedSilently = "closed the connection without a NOTIFICATION"
 
 // silentCloses counts the sessions in a row that a router closed without a NOTIFICATION.
 type silentCloses struct {
-	count    int           // negative while closes are ignored
-	controls int           // the last of them that broke early while all suspects were held back
-	shortest time.Duration // of those sessions
+	count    int // negative while closes are ignored
+	controls int // the last of them that broke early while all suspects were held back
+	// recent is how long the last sessions before the search lasted. It omits the first, which may have begun long before the rule.
+	recent [closesToSuspect - 1]time.Duration
 }
 
-// control returns how long the session must stay up without the suspects. It outlasts whatever closes sessions at a fixed period.
+// control returns how long the session must stay up without the suspects. It outlasts whatever closes sessions at a fixed period,
+// and the longest of the recent short sessions.
 func (c *silentCloses) control(provenAfter time.Duration) time.Duration {
-	return max(provenAfter, 2*c.shortest)
+	life := slices.Min(c.recent[:])
+	for _, lasted := range c.recent {
+		if lasted <= longestFlap {
+			life = max(life, lasted)
+		}
+	}
+	return max(provenAfter, 2*life)
 }
 
 // searchesAfterClose reports whether rules are suspected because of such closes.
@@ -49,8 +62,9 @@ func (s *suspicion) countEnd(closed bool, lasted, provenAfter time.Duration) boo
 		return false
 	}
 	s.closes.count++
-	if lasted <= closeMemory && (s.closes.shortest == 0 || lasted < s.closes.shortest) {
-		s.closes.shortest = lasted
+	if !s.searchesAfterClose() { // a trial includes its control, so counting it would double the next control
+		copy(s.closes.recent[1:], s.closes.recent[:])
+		s.closes.recent[0] = lasted
 	}
 	if s.searchesAfterClose() && s.trial == nil && lasted < s.closes.control(provenAfter) {
 		s.closes.controls++

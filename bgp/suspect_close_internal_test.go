@@ -25,3 +25,25 @@ func TestPeriodicClosesConvictNoRule(t *testing.T) {
 		}
 	}
 }
+
+func TestControlOutlastsRecentSessions(t *testing.T) {
+	for name, tt := range map[string]struct {
+		seconds []int
+		want    time.Duration
+	}{
+		"a short session first":      {[]int{2, 7, 7, 7}, 14 * time.Second},
+		"a short session last":       {[]int{7, 7, 7, 2}, 14 * time.Second},
+		"a bad rule after a restart": {[]int{20, 500, 1, 1}, defaultProvenAfter},
+	} {
+		var s suspicion
+		for _, n := range tt.seconds {
+			s.countEnd(true, time.Duration(n)*time.Second, defaultProvenAfter)
+		}
+		s.suspect([]flowspec.Key{"new"}, closedSilently, time.Time{})
+		s.next()
+		s.countEnd(true, tt.want+time.Second, defaultProvenAfter) // a failed trial
+		if got := s.closes.control(defaultProvenAfter); got != tt.want {
+			t.Errorf("%s: the control lasts %s, want %s", name, got, tt.want)
+		}
+	}
+}
