@@ -65,7 +65,7 @@ var plausibleMisreadings = []misreading{
 			}
 			return r
 		}),
-		check: "TCP flag", outcome: policy.CheckNotMeasured, want: without("tcp-flags"),
+		check: "TCP flag", outcome: policy.CheckTooMuch, want: without("tcp-flags"),
 	},
 	{
 		name:  "a full table takes no further rule",

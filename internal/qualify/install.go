@@ -25,7 +25,7 @@ const (
 	shortestStall = 5 * time.Second
 	// shortestSettling is how long after the marker a difference is measured again, in case the router installs out of order.
 	shortestSettling = 500 * time.Millisecond
-	// orphanSettling replaces it while a node is down. Its speaker may still run, and withdraws rules up to 2.5 seconds after the others.
+	// orphanSettling delays measurements while a node is down. Its speaker may still run, and withdraws rules up to 2.5 seconds after the others.
 	orphanSettling = 3 * time.Second
 	// recoveryTime is how long a session may stay down. BIRD waits a minute after an error, and Junos about as long.
 	recoveryTime = 2 * time.Minute
@@ -71,7 +71,9 @@ func (r *run) exchange(ctx context.Context, s site, packets []flowspec.Packet) (
 		return nil, err
 	}
 	control := s.packet(s.host(controlHost))
-	packets = append(slices.Clip(packets), control)
+	probes := len(packets)
+	controls := 1 + r.silent*copies // more after a loss, so that random loss does not look like silence
+	packets = slices.Concat(packets, slices.Repeat([]flowspec.Packet{control}, controls))
 	fates, err := r.Wire.Exchange(ctx, packets)
 	if err != nil {
 		return nil, err
@@ -86,7 +88,7 @@ func (r *run) exchange(ctx context.Context, s site, packets []flowspec.Packet) (
 		r.silent = 0
 		return nil, noControls(s.sender, control.Dst)
 	}
-	return fates[:len(fates)-1], nil
+	return fates[:probes], nil
 }
 
 // checkPath verifies that all test addresses are reachable without rules. It allows for neighbour discovery, and for a router
@@ -113,18 +115,22 @@ func (r *run) checkPath(ctx context.Context, s site) error {
 // first move before the rules, and one of them may stop later updates.
 func (r *run) install(ctx context.Context, s site, rules []flowspec.Rule, patience time.Duration) error {
 	r.requested = time.Now()
-	for range 2 {
-		if err := r.moveMarker(ctx, s, rules, patience); err != nil {
-			return err
+	if err := r.moveMarker(ctx, s, rules, patience); err != nil {
+		return err
+	}
+	orphansDone := time.Now().Add(orphanSettling)
+	if err := r.moveMarker(ctx, s, rules, patience); err != nil {
+		return err
+	}
+	r.settled = time.Now().Add(max(shortestSettling, r.installTime()))
+	if err := r.checkSessions(ctx); err != nil {
+		return err
+	}
+	for _, session := range r.sessions {
+		if session.Unknown { // its stale discard could make a rule that drops too little look exact
+			return sleep.For(ctx, time.Until(orphansDone))
 		}
 	}
-	settling := shortestSettling
-	for _, since := range r.sessions {
-		if since.IsZero() {
-			settling = orphanSettling
-		}
-	}
-	r.settled = time.Now().Add(max(settling, r.installTime()))
 	return nil
 }
 
@@ -136,7 +142,11 @@ func (r *run) moveMarker(ctx context.Context, s site, rules []flowspec.Rule, pat
 	}
 	pair := []flowspec.Packet{s.packet(s.host(firstMarker + next)), s.packet(s.host(firstMarker + r.marker))}
 	r.marker = next
-	for polled := began; time.Since(began) < patience; {
+	// A slow cluster or a pause of this host is not the router's fault: only probes sent after the deadline show that updates stopped.
+	deadline := time.Now().Add(patience)
+	polled := began
+	for overdue := false; !overdue; {
+		overdue = time.Now().After(deadline)
 		fates, err := r.exchange(ctx, s, slices.Repeat(pair, copies))
 		if err != nil {
 			return err
@@ -180,9 +190,9 @@ func (r *run) checkSessions(ctx context.Context) error {
 	}
 	before := r.sessions
 	r.sessions = now
-	for node, since := range now {
-		wasUp := !before[node].IsZero()
-		if wasUp && since.Sub(before[node]).Abs() > clockJitter {
+	for node, session := range now {
+		wasUp := !before[node].Since.IsZero()
+		if wasUp && !session.Unknown && session.Since.Sub(before[node].Since).Abs() > clockJitter {
 			return &disruption{verdict: verdict{policy.CheckResets, "the BGP session ended"}}
 		}
 	}

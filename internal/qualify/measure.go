@@ -42,7 +42,10 @@ func (r *run) measure(ctx context.Context, t *trial) (verdict, error) {
 		if v.outcome == policy.CheckExact && t.check.kind == countKind {
 			v.detail = fmt.Sprintf("%d rules were in force within %s", len(t.Rules), began.Sub(r.requested).Round(10*time.Millisecond))
 		}
-		confirmed := v == last || t.check.kind == limitKind && v.outcome.Differs() && v.outcome == last.outcome
+		confirmed := v == last
+		if t.check.kind == limitKind { // the rates in the detail vary, and a busy host needs all attempts
+			confirmed = v.outcome.Differs() && v.outcome == last.outcome
+		}
 		if err != nil || v.outcome == policy.CheckExact || confirmed {
 			return v, err
 		}
@@ -165,12 +168,26 @@ func (r *run) measureLimit(ctx context.Context, t *trial) (verdict, error) {
 		return notMeasured("control packets of the stream were lost"), nil
 	case offered < limit*limitTolerance*limitTolerance:
 		return notMeasured("this host sent only " + text(offered)), nil
-	case passed < limit/limitTolerance:
+	case passed < limit*sendingShare(fates[streamWarmUp:], limit)/limitTolerance:
 		return verdict{policy.CheckTooMuch, detail}, nil
+	case passed < limit/limitTolerance:
+		return notMeasured("this host is too busy to send a steady stream"), nil
 	case passed > limit*limitTolerance:
 		return verdict{policy.CheckTooLittle, detail}, nil
 	}
 	return verdict{policy.CheckExact, detail}, nil
+}
+
+// sendingShare returns the share of a stream's duration in which it offered at least limit packets per second. A policer with a small
+// burst allowance does not make up for the sender's pauses.
+func sendingShare(fates []probe.Fate, limit float64) float64 {
+	var sending, total float64
+	for i := 1; i < len(fates); i++ {
+		gap := fates[i].Sent.Sub(fates[i-1].Sent).Seconds()
+		sending += min(gap, 1/limit)
+		total += gap
+	}
+	return sending / total
 }
 
 func count(yes bool) int {

@@ -27,12 +27,18 @@ type Cluster interface {
 	Sessions(ctx context.Context) (Sessions, error)
 }
 
-// Sessions says for each node that answers since when its session with the router is established; zero if it is not.
-type Sessions map[string]time.Time
+// Sessions holds each node's BGP session with the router, by the node's name.
+type Sessions map[string]Session
+
+// Session is what a node reports of its BGP session.
+type Session struct {
+	Since   time.Time // when it was established; zero if it is down or unknown
+	Unknown bool      // the node does not answer, or is starting
+}
 
 func (s Sessions) anyUp() bool {
-	for _, since := range s {
-		if !since.IsZero() {
+	for _, session := range s {
+		if !session.Since.IsZero() {
 			return true
 		}
 	}
@@ -237,7 +243,8 @@ func (r *run) measureBatch(ctx context.Context, batch []*trial) error {
 			return err
 		}
 	}
-	if !failure.outcome.Differs() || slices.ContainsFunc(batch, (*trial).disrupted) {
+	explained := slices.ContainsFunc(batch, func(t *trial) bool { return t.disrupted() || t.spills })
+	if !failure.outcome.Differs() || explained {
 		return nil
 	}
 	// No check does it alone. It was chance, or the router cannot hold these rules together.
@@ -252,19 +259,21 @@ func (r *run) measureBatch(ctx context.Context, batch []*trial) error {
 
 // measureAlone measures one check. A disruption may have another cause, so it must recur, unless the rules have had that outcome before.
 func (r *run) measureAlone(ctx context.Context, t *trial, before policy.CheckOutcome) error {
-	failure, err := r.attempt(ctx, []*trial{t})
-	if failure != nil && err == nil && failure.outcome != before {
-		failure, err = r.attempt(ctx, []*trial{t})
+	for range attempts {
+		failure, err := r.attempt(ctx, []*trial{t})
+		if failure == nil {
+			return err
+		}
+		if err != nil || failure.outcome == before {
+			t.enforced = 0 // a disruption is never a caveat
+			t.spills = failure.outcome == policy.CheckTooMuch
+			t.conclude(failure.verdict)
+			return err
+		}
+		before = failure.outcome
 	}
-	if failure == nil {
-		return err
-	}
-	t.conclude(failure.verdict)
-	t.spills = failure.silence && err == nil
-	if t.spills {
-		t.Detail = "control packets stopped until the rule was withdrawn: the router may apply it to other destinations"
-	}
-	return err
+	t.conclude(notMeasured("repeated attempts failed in different ways"))
+	return nil
 }
 
 // attempt measures a batch, or returns why it could not. Unless there is an error, the router is then ready for the next.
@@ -288,7 +297,11 @@ func (r *run) attempt(ctx context.Context, batch []*trial) (*disruption, error) 
 		return &disruption{verdict: notMeasured("refused: " + refused.Text)}, r.announce(ctx, r.announced)
 	case errors.As(err, &d):
 		r.tell(s, d.detail+"; waiting for the router")
-		return d, r.recoverRouter(ctx, s)
+		err := r.recoverRouter(ctx, s)
+		if d.silence && err == nil {
+			d.verdict = verdict{policy.CheckTooMuch, "control packets stopped until the rule was withdrawn: the router applies it to other destinations"}
+		}
+		return d, err
 	}
 	return nil, err
 }
@@ -317,6 +330,10 @@ func (r *run) installBatch(ctx context.Context, batch []*trial) error {
 func (r *run) tryBatch(ctx context.Context, batch []*trial) error {
 	s := batch[0].site
 	controls, err := r.workingControls(ctx, batch)
+	var d *disruption
+	if errors.As(err, &d) {
+		d.silence = false // the rules are not announced yet, so they are not the cause
+	}
 	if err != nil {
 		return err
 	}

@@ -50,7 +50,7 @@ func TestMisreadings(t *testing.T) {
 				}
 				return []flowspec.Rule{r}
 			},
-			check: "non-initial fragments", outcome: policy.CheckNotMeasured, want: without("fragment"),
+			check: "non-initial fragments", outcome: policy.CheckTooMuch, want: without("fragment"),
 		},
 		{
 			name: "two matches together stop updates",
@@ -144,6 +144,7 @@ func TestNotMeasured(t *testing.T) {
 			sent++
 			return sent > 2000
 		}}},
+		{name: "the sender pauses", path: simulatedPath{pause: time.Second}, detail: "too busy", minExact: 150},
 		{name: "a very slow router", path: simulatedPath{delay: 20 * time.Second}, detail: "time limit", minExact: 50},
 		{name: "a safeguard refuses", refuses: refuseSources, detail: "the source is protected", minExact: 150},
 	} {
@@ -165,6 +166,44 @@ func TestNotMeasured(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestSlowClusterIsNoDifference(t *testing.T) {
+	held := 0
+	slow := func(rules []flowspec.Rule) error {
+		if len(rules) > held+50 {
+			time.Sleep(31 * time.Second) // on the fake clock, and longer than a router may take
+		}
+		held = len(rules)
+		return nil
+	}
+	misreadings[0].verify(t, simulate(t, &plantedRouter{refuses: slow}, &simulatedPath{}))
+}
+
+func TestSilentNodeIsNoReset(t *testing.T) {
+	router := &plantedRouter{}
+	router.refuses = func(rules []flowspec.Rule) error {
+		router.silentNode = len(rules) > 50
+		return nil
+	}
+	misreadings[0].verify(t, simulate(t, router, &simulatedPath{}))
+}
+
+// The router ignores a rule, while a stale rule from the speaker of a dead node drops the same packets for two seconds.
+func TestStaleDiscardMasksNothing(t *testing.T) {
+	var withdrawn time.Time
+	var stale flowspec.Rule
+	m := misreading{check: "ICMP type", outcome: policy.CheckTooLittle}
+	m.reads = skipping(func(r flowspec.Rule, _ []flowspec.Rule) bool {
+		if has(r, flowspec.ICMPType) && withdrawn.IsZero() {
+			stale = r
+			withdrawn = time.Now().Add(2 * time.Second)
+		}
+		return r.Equal(stale)
+	})
+	m.want.WithoutIPv4 = []profile.Feature{"icmp-type"}
+	path := &simulatedPath{loses: func(p *flowspec.Packet) bool { return time.Now().Before(withdrawn) && stale.Match.Matches(p) }}
+	m.verify(t, simulate(t, &plantedRouter{misreading: m, silentNode: true}, path))
 }
 
 func TestSlowRouter(t *testing.T) {

@@ -61,9 +61,11 @@ func (c *Remote) Sessions(ctx context.Context) (Sessions, error) {
 		switch {
 		case p.GetRouter() != c.Router || p.GetOut():
 		case p.GetState() == "established":
-			sessions[p.GetNode()] = p.GetSince().AsTime()
+			sessions[p.GetNode()] = Session{Since: p.GetSince().AsTime()}
+		case p.GetState() == "unknown" || p.GetState() == "waiting for a leader":
+			sessions[p.GetNode()] = Session{Unknown: true}
 		default:
-			sessions[p.GetNode()] = time.Time{}
+			sessions[p.GetNode()] = Session{}
 		}
 	}
 	return sessions, err

@@ -7,6 +7,9 @@ import (
 	"slices"
 	"time"
 
+	"google.golang.org/grpc"
+	"google.golang.org/protobuf/types/known/timestamppb"
+
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/bgp/profile"
 	"github.com/tidegate/tidegate/internal/qualify"
@@ -14,6 +17,7 @@ import (
 	"github.com/tidegate/tidegate/internal/qualify/qualifytest"
 	"github.com/tidegate/tidegate/internal/sleep"
 	"github.com/tidegate/tidegate/policy"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 var prefixes = []netip.Prefix{netip.MustParsePrefix(qualifytest.IPv4), netip.MustParsePrefix(qualifytest.IPv6)}
@@ -29,6 +33,9 @@ type plantedRouter struct {
 	idle      time.Duration        // how much longer than two seconds a session stays down
 	held      []flowspec.Rule      // in order of arrival
 	have      profile.Restrictions // of the current profile
+
+	silentNode           bool // the second node does not answer
+	pb.RuleServiceClient      // only ListPeers is implemented
 }
 
 func (p *plantedRouter) Announce(_ context.Context, rules []flowspec.Rule) error {
@@ -73,11 +80,22 @@ func (p *plantedRouter) Announce(_ context.Context, rules []flowspec.Rule) error
 	return p.program(set)
 }
 
-func (p *plantedRouter) Sessions(context.Context) (qualify.Sessions, error) {
+func (p *plantedRouter) Sessions(ctx context.Context) (qualify.Sessions, error) {
+	remote := qualify.Remote{Rules: p, Timeout: time.Minute}
+	return remote.Sessions(ctx)
+}
+
+func (p *plantedRouter) ListPeers(context.Context, *pb.ListPeersRequest, ...grpc.CallOption) (*pb.ListPeersResponse, error) {
+	state := "established"
 	if time.Now().Before(p.upSince) {
-		return qualify.Sessions{"n1": {}}, nil
+		state = "idle"
 	}
-	return qualify.Sessions{"n1": p.upSince}, nil
+	since := timestamppb.New(p.upSince)
+	peers := []*pb.Peer{{Node: "n1", State: state, Since: since}, {Node: "n2", State: state, Since: since}}
+	if p.silentNode {
+		peers[1].State = "unknown"
+	}
+	return &pb.ListPeersResponse{Peers: peers}, nil
 }
 
 func (p *plantedRouter) qualify(ctx context.Context, wire qualify.Wire) (*qualify.Result, error) {
@@ -90,6 +108,7 @@ func (p *plantedRouter) qualify(ctx context.Context, wire qualify.Wire) (*qualif
 // simulatedPath is a data plane in memory, and the wires on both sides of it.
 type simulatedPath struct {
 	delay time.Duration               // until rules act
+	pause time.Duration               // of the sender, after each second of sending
 	loses func(*flowspec.Packet) bool // in front of the router; it may also change the packet
 
 	pending  []pendingRules
@@ -122,7 +141,10 @@ func (s *simulatedPath) Exchange(ctx context.Context, packets []flowspec.Packet)
 	}
 	s.nextPass = map[netip.Addr]time.Time{}
 	var fates []probe.Fate
-	for _, p := range packets {
+	for i, p := range packets {
+		if (i+1)%probe.PacketsPerSecond == 0 {
+			now = now.Add(s.pause)
+		}
 		now = now.Add(time.Second / probe.PacketsPerSecond)
 		arrived := (s.loses == nil || !s.loses(&p)) && s.forwards(&p, now)
 		fates = append(fates, probe.Fate{Sent: now, Arrived: arrived, DSCP: p.DSCP})

@@ -133,7 +133,7 @@ func (s site) place(c check, slot int) (*trial, error) {
 
 // wrong reports whether a profile must exclude the rules.
 func (t *trial) wrong() bool {
-	return t.spills || t.Outcome != "" && t.Outcome.Differs() && !t.Caveat
+	return t.Outcome != "" && t.Outcome.Differs() && !t.Caveat
 }
 
 // disrupted reports whether the rules harmed more than their own packets.
