@@ -1,6 +1,7 @@
 package edge
 
 import (
+	"cmp"
 	"fmt"
 	"hash/crc32"
 	"math"
@@ -38,7 +39,12 @@ const deepest = 12
 // the kernel cannot follow stands in Plan.Rules with the reason, and packets meet the rules after it as if it were not
 // there.
 func Compile(set flowspec.RuleSet, rtbh []netip.Prefix) Plan {
-	c := compiler{remembers: remembers(set)}
+	return compile(set, rtbh, nil)
+}
+
+// compile is Compile that also refuses the redirects to some next hops, each with its reason.
+func compile(set flowspec.RuleSet, rtbh []netip.Prefix, badHops map[netip.Addr]string) Plan {
+	c := compiler{remembers: remembers(set), badHops: badHops}
 	base := Chain{Name: Base}
 	c.blackholes(&base, rtbh)
 	lines := make([][]Line, 0, set.Len())
@@ -56,6 +62,7 @@ func Compile(set flowspec.RuleSet, rtbh []netip.Prefix) Plan {
 
 type compiler struct {
 	remembers bool // whether marks and samples are remembered until the end
+	badHops   map[netip.Addr]string
 	out       Plan
 }
 
@@ -102,8 +109,8 @@ func remembers(set flowspec.RuleSet) bool {
 // rule plans one rule, and returns its lines.
 func (c *compiler) rule(r flowspec.Rule, key flowspec.Key) (Planned, []Line) {
 	w := wishOf(&r)
-	p := Planned{Rule: r, Key: key, Refused: w.refused}
-	if w.refused != "" {
+	p := Planned{Rule: r, Key: key, Refused: cmp.Or(w.refused, c.badHops[w.hop])}
+	if p.Refused != "" {
 		return p, nil
 	}
 	p.Matched, p.NextHop = objectName("m", string(key)), w.hop

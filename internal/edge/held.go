@@ -3,6 +3,8 @@ package edge
 import (
 	"cmp"
 	"context"
+	"errors"
+	"fmt"
 	"net/netip"
 	"slices"
 	"strings"
@@ -56,8 +58,7 @@ func (e *Edge) program(ctx context.Context) error {
 		return nil
 	}
 	defer e.save()
-	plan := Compile(set, rtbh)
-	changed, err := e.kernel.Program(&plan)
+	plan, changed, err := e.programKernel(set, rtbh)
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	defer poke(e.news)
@@ -90,6 +91,32 @@ func (e *Edge) program(ctx context.Context) error {
 	return nil
 }
 
+// redirectError says that the kernel refused the policy routing for a next hop.
+type redirectError struct {
+	hop netip.Addr
+	err error
+}
+
+func (e *redirectError) Error() string { return fmt.Sprintf("cannot redirect to %s: %v", e.hop, e.err) }
+
+// programKernel programs the rules. A redirect that cannot be set up is refused, so that the other rules are still enforced.
+func (e *Edge) programKernel(set flowspec.RuleSet, rtbh []netip.Prefix) (Plan, bool, error) {
+	logged := e.badHops
+	e.badHops = map[netip.Addr]string{}
+	for {
+		plan := compile(set, rtbh, e.badHops)
+		changed, err := e.kernel.Program(&plan)
+		var failed *redirectError
+		if !errors.As(err, &failed) {
+			return plan, changed, err
+		}
+		if logged[failed.hop] == "" {
+			e.log.Error("refusing the rules that redirect to a next hop", "error", err)
+		}
+		e.badHops[failed.hop] = err.Error()
+	}
+}
+
 // take notes what is announced, and returns the rules to enforce, or that they are those of the last time.
 func (e *Edge) take(table bgprouter.Table, restored map[flowspec.Key]restoredRoute) (set flowspec.RuleSet, rtbh []netip.Prefix, same bool) {
 	e.mu.Lock()
@@ -101,7 +128,7 @@ func (e *Edge) take(table bgprouter.Table, restored map[flowspec.Key]restoredRou
 			keys = append(keys, k)
 		}
 	}
-	same = len(keys) == len(e.rules) && !e.changed.IsZero() && e.trouble == ""
+	same = len(keys) == len(e.rules) && !e.changed.IsZero() && e.trouble == "" && len(e.badHops) == 0
 	next := make(map[flowspec.Key]*held, len(keys))
 	for _, k := range keys {
 		paths := table.Paths(k)

@@ -2,7 +2,6 @@ package edge
 
 import (
 	"errors"
-	"fmt"
 	"maps"
 	"net/netip"
 
@@ -44,13 +43,13 @@ func (t *Table) route(hops map[netip.Addr]bool) error {
 		if r.LinkIndex, r.Gw = found[0].LinkIndex, found[0].Gw; r.Gw == nil {
 			r.Gw = hop.AsSlice()
 		}
+		t.hops[hop] = true // also after a failure, so that unroute removes a route without its rule
 		if err = netlink.RouteReplace(r); err == nil {
 			err = netlink.RuleAdd(policyRule(hop))
 		}
 		if err != nil && !errors.Is(err, unix.EEXIST) {
-			return fmt.Errorf("cannot redirect to %s: %w", hop, err)
+			return &redirectError{hop: hop, err: err}
 		}
-		t.hops[hop] = true
 	}
 	return nil
 }

@@ -59,3 +59,25 @@ func TestRedirect(t *testing.T) {
 		}
 	}
 }
+
+func TestFailedRedirectLeavesOtherRules(t *testing.T) {
+	router := newCourse(t).router.Namespace()
+	// The kernel refuses this gateway in a route without the onlink flag.
+	command(t, "ip", "-n", router.Name(), "route", "add", "198.18.0.1", "via", "198.18.9.9", "dev", "out", "onlink")
+	table := edge.NewTable("tidegate", []string{"in"})
+	listen, socket := start(t, &kernel{table: func(p *edge.Plan) error {
+		return router.Do(func() error {
+			_, err := table.Program(p)
+			return err
+		})
+	}})
+	node := controller(t, listen, "192.0.2.1")
+	announce(t, node, 100, rule(t, "dst 203.0.113.7/32 => redirect-ip 198.18.0.1"))
+	announce(t, node, 100, rule(t, "dst 203.0.113.8/32 => discard"))
+	s := until(t, socket, func(s *edge.Status) bool { return len(s.Rules) == 2 && s.Rules[1].State == edge.Installed })
+	if s.Trouble != "" || !strings.Contains(s.Rules[0].Reason, "cannot redirect to 198.18.0.1") {
+		t.Errorf("got %+v, want a refused redirect and no trouble, which would stop lease renewals", s)
+	}
+	command(t, "ip", "-n", router.Name(), "route", "delete", "198.18.0.1")
+	until(t, socket, func(s *edge.Status) bool { return s.Rules[0].State == edge.Installed })
+}

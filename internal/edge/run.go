@@ -61,6 +61,8 @@ type Edge struct {
 	metrics      *metrics
 	restored     restored
 	rejectLogged time.Time // used by the accepting goroutine only
+	// badHops says why redirects to these next hops are refused. Only the enforcing goroutine uses it, and retries them each second.
+	badHops map[netip.Addr]string
 
 	heard chan struct{} // holds a token when the routes may have changed
 	news  chan struct{} // holds a token when there is something to report
@@ -237,7 +239,7 @@ func (e *Edge) enforce(ctx context.Context) {
 		case <-count.C:
 			e.maintain()
 			e.count()
-			if e.restored.expire(time.Now()) || e.troubled() {
+			if e.restored.expire(time.Now()) || e.troubled() || len(e.badHops) > 0 {
 				poke(e.heard)
 			}
 		}

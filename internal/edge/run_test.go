@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"net"
 	"net/netip"
 	"path/filepath"
 	"sync"
@@ -24,6 +25,7 @@ type kernel struct {
 	fails  bool
 	counts map[string]edge.Counts
 	closed bool
+	table  func(*edge.Plan) error // programs a real table; it may be nil
 }
 
 func (k *kernel) Program(p *edge.Plan) (bool, error) {
@@ -33,6 +35,9 @@ func (k *kernel) Program(p *edge.Plan) (bool, error) {
 		return false, errors.New("no buffer space available")
 	}
 	k.plan = *p
+	if k.table != nil {
+		return true, k.table(p)
+	}
 	return true, nil
 }
 
@@ -60,7 +65,7 @@ func (k *kernel) hit(packets, bytes uint64) {
 }
 
 // start runs an edge router until the test ends, and returns where it listens and its socket.
-func start(t *testing.T, k *kernel) (listen netip.AddrPort, socket string) {
+func start(t *testing.T, k *kernel, options ...func(*edge.Config)) (listen netip.AddrPort, socket string) {
 	t.Helper()
 	free, err := bgprouter.NewRouter(bgprouter.Config{}) // finds a port
 	if err != nil {
@@ -73,8 +78,11 @@ func start(t *testing.T, k *kernel) (listen netip.AddrPort, socket string) {
 		t.Fatal(err)
 	}
 	socket = filepath.Join(t.TempDir(), "edge.sock")
-	e, err := edge.New(edge.Config{Listen: listen, ASN: 65010, RouterID: netip.MustParseAddr("192.0.2.11"), Socket: socket},
-		edge.Deps{Logger: slog.New(slog.DiscardHandler), Kernel: k})
+	cfg := edge.Config{Listen: listen, ASN: 65010, RouterID: netip.MustParseAddr("192.0.2.11"), Socket: socket}
+	for _, option := range options {
+		option(&cfg)
+	}
+	e, err := edge.New(cfg, edge.Deps{Logger: slog.New(slog.DiscardHandler), Kernel: k})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -216,4 +224,16 @@ func TestKernelFails(t *testing.T) {
 	k.fails = false
 	k.mu.Unlock()
 	until(t, socket, func(s *edge.Status) bool { return s.Rules[0].State == edge.Installed && s.Trouble == "" })
+}
+
+func TestTakenMetricsPort(t *testing.T) {
+	taken, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer taken.Close()
+	listen, socket := start(t, &kernel{}, func(c *edge.Config) { c.Metrics = netip.MustParseAddrPort(taken.Addr().String()) })
+	until(t, socket, func(*edge.Status) bool { return true })
+	announce(t, controller(t, listen, "192.0.2.1"), 100, rule(t, "dst 203.0.113.7/32 => discard"))
+	until(t, socket, func(s *edge.Status) bool { return len(s.Rules) == 1 && s.Rules[0].State == edge.Installed })
 }
