@@ -72,7 +72,9 @@ func (l *land) survey() {
 		case *inventory.ProtectedBlock:
 			l.protected = append(l.protected, d.Prefixes...)
 		case *inventory.Router:
-			l.routers = append(l.routers, d)
+			if !d.Provider {
+				l.routers = append(l.routers, d)
+			}
 		case *inventory.Policy:
 			l.policies[d.Name] = d
 		case *inventory.Safeguards:
