@@ -49,6 +49,10 @@ func advice(e collector.ExporterStatus, counts detect.ExporterStatus, f faults) 
 	if e.PoolIgnored {
 		add("Its sample pool contradicts its sampling rate, so rates may be too low; check that rate and its sample limit.")
 	}
+	if e.Incomplete {
+		add("Through Kafka, its datagrams are late, missing or without usable sequence numbers, so a fall of its traffic does not count as harm; " +
+			"check the lag, the clocks and the drops of akvorado's inlet.")
+	}
 	if e.SamplesFlows {
 		add("It samples whole flows, which makes rates unreliable; sample packets.")
 	}

@@ -66,10 +66,19 @@ func kindOf(f *Flow) uint64 {
 
 // lossy reports whether so much is missing lately that it could be taken for a fall of the traffic.
 func (a *arrivals) lossy() bool {
+	return !a.unchanged && a.significant(a.recent.sent-a.recent.received)
+}
+
+// balanced reports whether about as much has arrived lately as was sent. More arrives if two routers share an address.
+func (a *arrivals) balanced() bool {
+	return !a.significant(math.Abs(a.recent.sent - a.recent.received))
+}
+
+// significant reports whether an amount is large beside what has arrived lately.
+func (a *arrivals) significant(amount float64) bool {
 	const tolerated, leastDatagrams = 0.1, 3
 	r := &a.recent
-	missing := r.sent - r.received
-	return !a.unchanged && missing > tolerated*r.received && missing*r.datagrams >= leastDatagrams*r.received
+	return amount > tolerated*r.received && amount*r.datagrams >= leastDatagrams*r.received
 }
 
 // add takes a datagram before its flows. Losing says that the last periods had gaps.

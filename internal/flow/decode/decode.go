@@ -36,7 +36,7 @@ type Flow struct {
 	Forwarded     bool // the exporter says that it forwarded them; sFlow never does, as it may sample before the filter
 	Egress        bool // sampled on the output interface
 	Twin          bool // the exporter has counted the same packets in another record
-	Lossy         bool // over a tenth of the exporter's recent datagrams were lost, so a fall of its traffic proves nothing
+	Lossy         bool // over a tenth of the exporter's recent datagrams may be missing, so a fall of its traffic proves nothing
 	ClockOff      bool // the exporter's clock is wrong; Duration and Age do not depend on it
 
 	Unknown unknown.Fields // what the exporter did not measure
@@ -130,6 +130,7 @@ type exporter struct {
 	timing           timing
 	skew             skew
 	ambiguous        time.Time // when it last seemed to be several routers
+	incomplete       time.Time // when a flow of its unordered datagrams was last lossy
 	paths            map[pathKey]*path
 	names            int // of interfaces
 
@@ -186,6 +187,8 @@ type Input struct {
 	// Unordered says that datagrams overtake each other by seconds, as in the partitions of a Kafka topic. A gap in their sequence
 	// numbers then raises no weight.
 	Unordered bool
+	// Late says that an unordered datagram has waited so long that the most recent traffic is missing.
+	Late bool
 	// Stale says that its flows are too old to count. Only its templates and options are read.
 	Stale bool
 	// SenderIsExporter says that sFlow's agent address is to be ignored.
@@ -241,7 +244,7 @@ func (d *Decoder) begin(in Input) {
 	d.delivery = Delivery{}
 	d.stream = nil
 	d.pool = nil
-	d.lossy = in.Dropping
+	d.lossy = in.Dropping || in.Unordered // until its sequence number shows otherwise
 	d.weight = max(in.Weight, 1)
 }
 
@@ -373,6 +376,9 @@ func (d *Decoder) emit(e *exporter, f *Flow, exported samplingRate) {
 	}
 	e.activity.add(d.now, f, rate, exported)
 	f.Lossy = d.lossy
+	if d.lossy && d.in.Unordered {
+		e.incomplete = d.now
+	}
 	kind := kindOf(f)
 	if d.stream != nil {
 		d.stream.arrivals.count(kind)

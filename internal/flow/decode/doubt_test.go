@@ -194,3 +194,62 @@ func TestStoredTotals(t *testing.T) {
 		}
 	}
 }
+
+func (r *simRouter) sendUnordered(b []byte, late bool) []decode.Flow {
+	r.t.Helper()
+	r.flows = nil
+	if _, err := r.Read(decode.Input{From: netip.AddrPortFrom(router, 0), At: r.now, Data: b, Unordered: true, Late: late}); err != nil {
+		r.t.Fatal(err)
+	}
+	return r.flows
+}
+
+// The router sends 100 datagrams a second. After 30 s, their numbers change as each row says.
+func TestLossThroughKafkaIsMarked(t *testing.T) {
+	const onset, end = 3000, 12000
+	for name, row := range map[string]struct {
+		sequence           func(i int) int
+		late, soon, atLast bool
+	}{
+		"reordered by 160 ms":     {sequence: func(i int) int { return onset + ((i - onset) ^ 15) }},
+		"a third is lost":         {sequence: func(i int) int { return i + (i-onset)/2 }, soon: true, atLast: true},
+		"a backlog was skipped":   {sequence: func(i int) int { return i + 2000 }, soon: true},
+		"the router restarts":     {sequence: func(i int) int { return i - onset }, soon: true},
+		"two routers, an address": {sequence: func(i int) int { return i/2 + i%2*onset/2 }, soon: true, atLast: true},
+		"no sequence numbers":     {sequence: func(int) int { return 0 }, soon: true, atLast: true},
+		"the topic lags":          {sequence: func(i int) int { return i }, late: true, soon: true, atLast: true},
+	} {
+		r := newRouter(t, basic)
+		soon := false
+		for i := range end {
+			r.now = noon.Add(time.Duration(i) * time.Second / 100)
+			sequence := i
+			if i >= onset {
+				sequence = row.sequence(i)
+			}
+			f := r.sendUnordered(pooled(sequence, 0, 0, 0), row.late && i >= onset)[0]
+			if f.Rate != 1000 || (f.Lossy && i < onset) {
+				t.Fatalf("%s: datagram %d gives %+v", name, i, f)
+			}
+			soon = soon || (f.Lossy && i < onset+100)
+		}
+		if atLast := r.Status(router).Incomplete; soon != row.soon || atLast != row.atLast {
+			t.Errorf("%s: marked within a second: %t; after 90 s: %t", name, soon, atLast)
+		}
+	}
+}
+
+func TestTwoLayoutsBehindOneAddress(t *testing.T) {
+	r := newRouter(t, basic)
+	both := []*simRouter{r, newRouter(t, "152:8 "+basic)}
+	for round := range 4 {
+		r.sendUnordered(sim.IPFIX(noon, 7, both[round%2].template), false)
+		for _, sender := range both[:min(round+1, 2)] {
+			record := sender.record(values{8: 0xc6336401, 12: 0xcb007107, 4: 17, 7: 123, 1: 468, 2: 1})
+			flows := r.sendUnordered(sim.IPFIX(noon, 7, sim.Set(256, record, record)), false)
+			if len(flows) != 2 || flows[1].SourcePort != 123 {
+				t.Errorf("round %d: %+v", round, flows)
+			}
+		}
+	}
+}

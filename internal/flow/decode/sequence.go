@@ -41,6 +41,8 @@ type stream struct {
 	inOrder  int  // datagrams that came exactly as expected, up to minInOrder
 	records  int  // of the last datagram
 	jumped   time.Time
+	advanced time.Time // when next last changed
+	balanced time.Time // when as many unordered datagrams had last arrived as were sent
 	loss     Corrector
 	arrivals arrivals
 }
@@ -57,6 +59,10 @@ const (
 	// minInOrder is how many datagrams must have followed each other before a gap raises a weight. Until then the exporter may count
 	// something else, such as what it sends to all of its collectors.
 	minInOrder = 3
+	// reorderGrace is how long a gap between unordered datagrams may stay open. Each Kafka broker answers within 100 ms.
+	reorderGrace = 250 * time.Millisecond
+	// longestDelay exceeds the age at which messages from Kafka are stale. Numbers that lag for longer show a restart of the exporter.
+	longestDelay = 15 * time.Second
 )
 
 // follow sets d.delivery and d.weight for a datagram that has n of what its sequence number counts, and so many records.
@@ -80,7 +86,7 @@ func (d *Decoder) follow(e *exporter, key streamKey, n, records int) {
 	oneSeries := step > n && e.lastStream != s && sequence == e.nextSequence
 	countsRecords := key.version == 9 && step > n && (step == records || step == s.records)
 	reordered := maxReordered
-	if d.in.Unordered {
+	if d.in.Unordered && d.now.Sub(s.advanced) < longestDelay {
 		reordered = maxGap
 	}
 	switch {
@@ -99,13 +105,20 @@ func (d *Decoder) follow(e *exporter, key streamKey, n, records int) {
 			s.inOrder = min(s.inOrder+1, minInOrder)
 		}
 	}
+	if next != s.next {
+		s.advanced = d.now
+	}
 	s.next = next
 	s.known = true
 	s.records = records
 	e.lastStream = s
 	e.nextSequence = sequence + uint32(n)
+	if d.in.Unordered {
+		d.lossy = !d.arrivesInFull(e, s)
+		return
+	}
 	// Usable numbers show whose datagrams the socket dropped. Without them, all exporters are taken to lose the same share.
-	if d.in.Unordered || s.inOrder < minInOrder || d.now.Sub(s.jumped) < distrust {
+	if s.inOrder < minInOrder || d.now.Sub(s.jumped) < distrust {
 		return
 	}
 	sent := float64(d.delivery.Sent)
@@ -113,6 +126,17 @@ func (d *Decoder) follow(e *exporter, key streamKey, n, records int) {
 		sent = 1
 	}
 	d.correctLoss(s, sent, float64(n))
+}
+
+// arrivesInFull reports whether a stream's unordered datagrams arrive in full and in time. akvorado's messages do not say what its inlet
+// has dropped, so only usable sequence numbers can show that.
+func (d *Decoder) arrivesInFull(e *exporter, s *stream) bool {
+	s.arrivals.add(d.now, float64(d.delivery.Sent), float64(d.delivery.Received), false)
+	if s.arrivals.balanced() {
+		s.balanced = d.now
+	}
+	usable := d.now.Sub(s.jumped) >= distrust && d.now.Sub(e.ambiguous) >= RefreshTime
+	return usable && !d.in.Late && d.now.Sub(s.balanced) < reorderGrace
 }
 
 // correctLoss sets d.weight by what a stream's numbers show as sent, and what has arrived.

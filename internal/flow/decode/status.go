@@ -29,6 +29,8 @@ type Status struct {
 	TemplateMissed time.Time // when its records were last dropped for lack of their template; zero: never
 
 	Ambiguous bool // see AmbiguousAdvice
+	// Incomplete says that its recent unordered datagrams were late, had gaps, or had no usable sequence numbers.
+	Incomplete bool
 
 	// Unreadable is the share of its recent samples that gave no flow, if they are many, and UnreadableCause is why, as a clause.
 	Unreadable      float64
@@ -138,6 +140,7 @@ func (d *Decoder) Status(address netip.Addr) Status {
 	s.Flows = e.activity.flows
 	s.Untimed = e.activity.untimed
 	s.Ambiguous = d.now.Sub(e.ambiguous) < RefreshTime
+	s.Incomplete = d.now.Sub(e.incomplete) < longestDelay
 	s.Unreadable = e.activity.unreadable()
 	s.UnreadableCause = e.activity.cause
 	s.PoolIgnored = d.now.Sub(e.poolIgnored) < statusPeriod

@@ -55,12 +55,19 @@ type template struct {
 	port  uint16
 	heard time.Time
 	flips flips
+	// replaced is the previous layout among unordered datagrams. Late ones still use it, and so may another router with the same address.
+	replaced *template
 	// The timeouts in the last record of options.
 	active, inactive time.Duration
 }
 
 // size is about its memory in octets.
-func (t *template) size() int { return 192 + 6*cap(t.fields) }
+func (t *template) size() int {
+	if t == nil {
+		return 0
+	}
+	return 192 + 6*cap(t.fields) + t.replaced.size()
+}
 
 // fits reports whether a set is whole records and padding.
 func (t *template) fits(records []byte) bool { return !t.fixed || len(records)%t.least < 4 }
@@ -168,6 +175,10 @@ func (d *Decoder) keep(e *exporter, key templateKey, t *template) bool {
 	default:
 		t.flips = d.flip(e, before.flips)
 		d.drop(e, shared)
+		if d.in.Unordered {
+			before.replaced = nil
+			t.replaced = before
+		}
 	}
 	if len(e.templates) >= maxTemplates {
 		d.dropOldest(e)
@@ -218,6 +229,9 @@ func (d *Decoder) dropOldest(e *exporter) {
 // template returns the one for a set of records, or nil.
 func (e *exporter) template(key templateKey, records []byte) *template {
 	t := e.templates[templateKey{key.anyPort(), key.id}]
+	if t != nil && t.replaced != nil && !t.fits(records) && t.replaced.fits(records) {
+		return t.replaced
+	}
 	if t != nil && t.port == key.port {
 		return t
 	}

@@ -411,3 +411,16 @@ func FuzzParse(f *testing.F) {
 		}
 	})
 }
+
+func TestLagIsMarked(t *testing.T) {
+	at := time.Unix(1e9, 0)
+	partition := kgo.FetchPartition{Records: []*kgo.Record{{Value: message(at, "datagram")}}}
+	fetches := kgo.Fetches{{Topics: []kgo.FetchTopic{{Partitions: []kgo.FetchPartition{partition}}}}}
+	for lag, want := range map[time.Duration]bool{3 * fetchWait: false, behindLag: true} {
+		var got []decode.Input
+		NewReader(Config{}, slog.New(slog.DiscardHandler)).deliver(fetches, at.Add(lag), func(batch []decode.Input, _ bool) { got = batch })
+		if len(got) != 1 || got[0].Late != want {
+			t.Errorf("after %s: %+v", lag, got)
+		}
+	}
+}

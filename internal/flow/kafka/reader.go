@@ -19,6 +19,8 @@ import (
 const (
 	// MaxLag is the age from which a message's flows are left out. It covers the election of a new leader.
 	MaxLag = 10 * time.Second
+	// lateLag is the age from which a backlog could look like a fall of the traffic: a third of the detector's shortest window.
+	lateLag = time.Second
 	// behindLag is the age from which a backlog is overload, and no longer batching.
 	behindLag = 2 * time.Second
 	// skipLag is the age from which a backlog is skipped, since reading it would keep detection from the present.
@@ -101,6 +103,7 @@ func (r *Reader) deliver(fetches kgo.Fetches, now time.Time, sink Sink) (backlog
 			lag = now.Sub(in.At)
 			// A time in the future is a wrong clock, which could hide any age.
 			in.Stale = lag.Abs() > MaxLag
+			in.Late = lag > lateLag
 			t.add(lag, in.Stale)
 			batch = append(batch, in)
 		}
