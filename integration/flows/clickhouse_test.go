@@ -119,7 +119,10 @@ func TestClickHouse(t *testing.T) {
 	store := clickhouse.New(clickhouse.Config{URL: e.url})
 	agree(t, store, simple, hour)
 	samplesAgree(t, store, simple, hour)
-	streamsAll(t, store, hour, len(all))
+	streamsAll(t, store, hour, len(all), 0)
+	e.do(t, fmt.Sprint("ALTER TABLE flows ADD COLUMN SrcAS UInt32 DEFAULT ", uint32(sourceAS)))
+	streamsAll(t, store, hour, len(all), sourceAS)
+	showsSourceAS(t, store, hour.Add(time.Hour))
 	// The same with akvorado's sums of hours.
 	e.do(t, `CREATE TABLE flows_1h0m0s ENGINE = SummingMergeTree((Bytes, Packets)) ORDER BY (TimeReceived, ExporterName, EType, Proto, InIfName, OutIfName, SamplingRate) AS
 		SELECT toStartOfHour(f.TimeReceived) AS TimeReceived, ExporterName, EType, Proto, InIfName, OutIfName, SamplingRate, f.Bytes AS Bytes, f.Packets AS Packets FROM flows AS f`)
@@ -268,7 +271,7 @@ func TestClickHouseSpeed(t *testing.T) {
 }
 
 // streamsAll checks that a replay gets every flow, in the order of time.
-func streamsAll(t *testing.T, store *clickhouse.Store, hour time.Time, want int) {
+func streamsAll(t *testing.T, store *clickhouse.Store, hour time.Time, want int, as uint32) {
 	t.Helper()
 	reader, err := store.NewReader(t.Context(), hour.Add(-24*time.Hour), hour.Add(24*time.Hour))
 	if err != nil {
@@ -277,7 +280,7 @@ func streamsAll(t *testing.T, store *clickhouse.Store, hour time.Time, want int)
 	var times []time.Time
 	err = reader.Stream(t.Context(), reader.From, reader.To, func(at time.Time, f *decode.Flow) bool {
 		times = append(times, at)
-		return f.Rate == rate && f.Exporter == netip.MustParseAddr("203.0.113.1")
+		return f.Rate == rate && f.SourceAS == as && f.Exporter == netip.MustParseAddr("203.0.113.1")
 	})
 	if err != nil || len(times) != want || !slices.IsSortedFunc(times, time.Time.Compare) {
 		t.Errorf("%d flows, want %d in order: %v", len(times), want, err)

@@ -15,9 +15,13 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/internal/flow"
 	"github.com/tidegate/tidegate/internal/flow/flowstest"
+	"github.com/tidegate/tidegate/internal/impact"
 )
 
 const rate = 100
+
+// sourceAS needs four octets.
+const sourceAS = 4_200_000_001
 
 // traffic is some flows of an hour, of one packet or more, of which one in rate was sampled.
 func traffic(r *rand.Rand, from time.Time, exporter string, n int) []flow.Row {
@@ -152,4 +156,17 @@ func statusesAgree(t *testing.T, store flow.Sampler, from time.Time) {
 	if diff := gocmp.Diff(forwardingStatuses, got); diff != "" {
 		t.Errorf("statuses (-want +got)\n%s", diff)
 	}
+}
+
+// showsSourceAS checks that the top sources of the current traffic to 192.0.2.1 name sourceAS.
+func showsSourceAS(t *testing.T, store flow.Sampler, now time.Time) {
+	t.Helper()
+	load, err := impact.DescribeLoad(t.Context(), store, []netip.Prefix{netip.MustParsePrefix("192.0.2.1/32")}, time.Hour, now)
+	succeed(t, err)
+	for _, b := range load.GetComposition() {
+		if b.GetDimension() == "source_as" && b.GetParts()[0].GetValue() == fmt.Sprint("AS", uint32(sourceAS)) {
+			return
+		}
+	}
+	t.Errorf("the top sources lack the AS: %v", load.GetComposition())
 }

@@ -4,6 +4,7 @@ import (
 	"bufio"
 	"bytes"
 	"context"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"math/rand/v2"
@@ -62,7 +63,13 @@ func TestNfdump(t *testing.T) {
 	}
 	dir := filepath.Join(top, "status")
 	capture(t, dir, statusDatagrams())
-	statusesAgree(t, nfdump.New(nfdump.Config{Directories: []string{dir}, Zone: time.UTC}), hour)
+	store = nfdump.New(nfdump.Config{Directories: []string{dir}, Zone: time.UTC})
+	statusesAgree(t, store, hour)
+	// Under the name of an earlier hour the file is complete, and its flows are spread over its period.
+	const name = "nfcapd.200601021504"
+	earlier := hour.Add(-time.Hour)
+	succeed(t, os.Rename(filepath.Join(dir, hour.Format(name)), filepath.Join(dir, earlier.Format(name))))
+	showsSourceAS(t, store, earlier.Add(5*time.Minute))
 }
 
 // statusDatagrams has the flows of statusesAgree, and a last datagram without any.
@@ -70,9 +77,9 @@ func statusDatagrams() [][]byte {
 	var records [][]byte
 	for status := range forwardingStatuses {
 		f := sim.Flow{Source: netip.MustParseAddr("198.18.0.1"), Destination: netip.MustParseAddr("192.0.2.1"), Protocol: 17, SourcePort: status, Packets: 1, Bytes: 100}
-		records = append(records, append(sim.Record(f), byte(status)))
+		records = append(records, binary.BigEndian.AppendUint32(append(sim.Record(f), byte(status)), sourceAS))
 	}
-	template := sim.Set(0, sim.Template(256, append(sim.FlowFields(false), sim.Field{Element: 89, Length: 1})...))
+	template := sim.Set(0, sim.Template(256, append(sim.FlowFields(false), sim.Field{Element: 89, Length: 1}, sim.Field{Element: 16, Length: 4})...))
 	return [][]byte{sim.V9(time.Now(), 1, template, sim.Set(256, records...)), sim.V9(time.Now(), 1, template)}
 }
 

@@ -37,7 +37,7 @@ func (s *sampleStore) add(at time.Time, f *decode.Flow) {
 		Time: at, Duration: f.Duration, Source: f.Source, Destination: f.Destination, Protocol: f.Protocol, TCPFlags: f.TCPFlags,
 		SourcePort: f.SourcePort, DestinationPort: f.DestinationPort, Fragment: f.Fragment, FragmentKnown: f.FragmentKnown,
 		Packets: f.Packets, Bytes: f.Bytes, Rate: f.Rate, Weight: 1, Unknown: f.Unknown, LengthSlack: f.LengthSlack,
-		Exporter: f.Exporter, Input: f.Input,
+		Exporter: f.Exporter, Input: f.Input, SourceAS: f.SourceAS,
 	}
 	if f.Dropped {
 		r.Status = flow.Dropped

@@ -51,7 +51,7 @@ func (r *Reader) query(from, to time.Time) string {
 	columns := []string{
 		"ExporterAddress", "SrcAddr", "DstAddr", "toUnixTimestamp(TimeReceived)", "Proto", t.or("TCPFlags", "0"), "SrcPort", t.destinationPort(),
 		"Packets", "Bytes", "SamplingRate", t.or("IPFragmentOffset", "0"), t.or("ForwardingStatus", "0"),
-		"CRC32(" + t.or("InIfName", "''") + ")", t.or(direction, "''") + " = 'egress'",
+		"CRC32(" + t.or("InIfName", "''") + ")", t.or(direction, "''") + " = 'egress'", t.or("SrcAS", "0"),
 	}
 	return fmt.Sprintf("SELECT %s FROM %s WHERE %s ORDER BY TimeReceived FORMAT TabSeparated", strings.Join(columns, ", "), t.name, during(from, to))
 }
@@ -144,6 +144,7 @@ func (r *Reader) parse(line string, f *decode.Flow) (time.Time, error) {
 	f.Forwarded = status == flow.Forwarded
 	f.Input = uint32(number())
 	f.Egress = number() == 1
+	f.SourceAS = uint32(number())
 	if f.Protocol == tcp && !r.table.has["TCPFlags"] {
 		f.Unknown |= unknown.TCPFlags
 	}
