@@ -83,3 +83,36 @@ sampling_rate[sflow]: 10
 	})
 	t.Log("\n" + n.as("admin").ok("detector", "status", "-o", "wide"))
 }
+
+// TestCollectorStartsOnFullDisk: it fetches the customers and reports to the node, without free blocks and without free inodes.
+func TestCollectorStartsOnFullDisk(t *testing.T) {
+	const onFullDisk = `mount -t tmpfs -o "$1" tmpfs "$0" && head -c 65536 /dev/zero >"$0/filler" && ! echo >"$0/more" && shift && exec "$@"`
+	s := newStreet(t)
+	n := s.startNode()
+	disks := []string{"size=64k", "nr_inodes=2"}
+	for i, options := range disks {
+		dir := t.TempDir()
+		_, err := s.edge.Start(fmt.Sprint("flows", i), "unshare", "--mount", "sh", "-c", onFullDisk, dir, options,
+			binary, "flows", "--detect", "--server", n.api, "--tls-dir", n.as("detector").tlsDir,
+			"--listen", "127.0.0.1:0", "--answer", "127.0.0.1:0", "--data", dir+"/flows")
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	eventually(t, "both collectors work", func(context.Context) error {
+		status := &pb.GetDetectionResponse{}
+		if err := protojson.Unmarshal([]byte(n.as("admin").ok("detector", "status", "-o", "json")), status); err != nil {
+			return err
+		}
+		working := 0
+		for _, c := range status.GetCollectors() {
+			if c.GetLastTick() != nil && c.GetInventoryIndex() > 0 {
+				working++
+			}
+		}
+		if working != len(disks) {
+			return fmt.Errorf("%v", status)
+		}
+		return nil
+	})
+}
