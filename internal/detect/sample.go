@@ -131,9 +131,8 @@ func (s *sample) classify(declared []flowspec.Match) {
 	const tcp, udp = 6, 17
 	size := class(min((int(s.Length)+800)/1000, 2)) // below 200 bytes, below 1,200, above
 	flags := uint16(s.TCPFlags)
-	established := s.Protocol == tcp && flags&^flowspec.PSH == flowspec.ACK // most traffic, and never suspect
 	switch {
-	case !established && s.suspect() && !s.matches(declared):
+	case !established(s.Protocol, s.TCPFlags) && s.suspect() && !s.matches(declared):
 		s.class = classUnwanted
 	case s.Protocol != tcp && s.Protocol != udp:
 		s.class = classOther
@@ -146,6 +145,12 @@ func (s *sample) classify(declared []flowspec.Match) {
 	default:
 		s.class = classTCP + size
 	}
+}
+
+// established reports whether packets belong to an open TCP connection. They are most of the traffic, and never suspect.
+func established(protocol, flags uint8) bool {
+	const tcp = 6
+	return protocol == tcp && uint16(flags)&^flowspec.PSH == flowspec.ACK
 }
 
 func (s *sample) suspect() bool {

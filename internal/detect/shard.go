@@ -70,6 +70,9 @@ func (in *inbox) elsewhere(f *decode.Flow) (is, inbound bool) {
 	if owner == nil {
 		return false, true
 	}
+	if established(f.Protocol, f.TCPFlags) {
+		return true, true
+	}
 	var s sample
 	s.set(f)
 	s.classify(nil)

@@ -10,28 +10,34 @@ import (
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/internal/detect"
+	"github.com/tidegate/tidegate/internal/detect/shard"
 	"github.com/tidegate/tidegate/internal/flow"
 	"github.com/tidegate/tidegate/internal/flow/decode"
 	"github.com/tidegate/tidegate/internal/lab/sim"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 // BenchmarkPath is for profiling. It takes 200,000 flows/s from their datagrams through the store and the detector, with the default
 // memory, in simulated time. An iteration is a second: -benchtime 60x fills the ring.
 func BenchmarkPath(b *testing.B) {
 	const customers, sampling, memory = 2000, 200, 320 << 20
-	for _, protocol := range []string{"sflow", "ipfix"} {
-		b.Run(protocol, func(b *testing.B) {
+	for _, row := range []struct {
+		protocol string
+		shards   uint32
+	}{{"sflow", 1}, {"ipfix", 1}, {"ipfix", 4}} {
+		b.Run(fmt.Sprintf("%s/shards=%d", row.protocol, row.shards), func(b *testing.B) {
 			log := slog.New(slog.DiscardHandler)
 			now := noon
-			detector := detect.New(detect.Config{Memory: memory, Settings: detect.Settings{Learn: 15 * time.Second}}, log)
+			own := shard.Shard{Index: 1, Count: row.shards}
+			detector := detect.New(detect.Config{Memory: memory, Shard: own, Settings: detect.Settings{Learn: 15 * time.Second}}, log)
 			cfg := Config{Dir: b.TempDir(), Minutes: 30, Memory: memory, Tap: detector.AddAll, Calm: detector.Calm}
 			c, err := NewWithClock(cfg, log, func() time.Time { return now })
 			if err != nil {
 				b.Fatal(err)
 			}
-			detector.SetCustomers(askAsTheLedger(b, c, customers))
+			detector.SetInventory(&pb.ListTargetsResponse{Targets: askAsTheLedger(b, c, customers)})
 			var datagrams []decode.Input
-			backbone := sim.NewBackbone(customers, protocol == "ipfix", func(router int, datagram []byte) {
+			backbone := sim.NewBackbone(customers, row.protocol == "ipfix", func(router int, datagram []byte) {
 				datagrams = append(datagrams, decode.Input{From: netip.AddrPortFrom(sim.RouterAddress(router), 1), At: now, Data: datagram})
 			})
 			var used time.Duration
@@ -55,12 +61,12 @@ func BenchmarkPath(b *testing.B) {
 }
 
 // askAsTheLedger registers hourly questions like those of the link ledger, for customers with one link each.
-func askAsTheLedger(b *testing.B, c *Collector, n int) (customers []detect.Customer) {
+func askAsTheLedger(b *testing.B, c *Collector, n int) (customers []*pb.DetectionTarget) {
 	var fromLinks, toLinks, toCustomers []flowspec.Match
 	for i := range n {
 		official := netip.PrefixFrom(sim.CustomerHost(i, 0), 24)
 		p2p := netip.PrefixFrom(sim.CustomerHost(i, 252), 31)
-		customers = append(customers, detect.Customer{ID: fmt.Sprint(i), Prefixes: []netip.Prefix{official, p2p}, Links: []netip.Prefix{p2p}})
+		customers = append(customers, &pb.DetectionTarget{Customer: fmt.Sprint(i), Prefixes: []string{official.String()}, Links: []string{p2p.String()}})
 		fromLinks = append(fromLinks, from(p2p.String()))
 		toLinks = append(toLinks, to(p2p.String()))
 		toCustomers = append(toCustomers, to(official.String()))
