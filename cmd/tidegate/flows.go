@@ -72,6 +72,7 @@ func (o *flowsFlags) define(f *pflag.FlagSet) {
 	f.BoolVar(&o.detection.on, "detect", false, "detect attacks and report them to the cluster")
 	f.StringVar(&o.detection.name, "name", "", "with --detect: name in tidegate detector status (default: generated, and kept in --data)")
 	f.StringVar(&o.detection.shardText, "shard", "", "with --detect: I/N, such as 2/4: watch only that part of the customers")
+	f.StringArrayVar(&o.detection.merge, "merge-baselines", nil, "with --detect: take over customers from the baselines file of a retired shard; repeatable")
 	f.BoolVar(&o.detection.observe, "observe", false, "with --detect: list what would be mitigated, and announce nothing")
 	f.BoolVar(&o.detection.untilLive, "until-live", false, "with --observe: let tidegate detector live, or a document, end observe mode")
 	f.StringVar(&o.detection.file, "detect-config", "", "with --detect: YAML file with trusted sources and per-customer thresholds")

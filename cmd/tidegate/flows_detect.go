@@ -38,6 +38,7 @@ type detectFlags struct {
 	untilLive   bool // has no effect without observe, so that removing --observe still ends observe mode
 	file        string
 	name        string
+	merge       []string
 	shardText   string
 	shard       shard.Shard
 	settings    detect.Settings
@@ -46,8 +47,8 @@ type detectFlags struct {
 // read checks the flags and reads the config file.
 func (o *detectFlags) read(cfg *collector.Config, fromKafka bool) error {
 	if !o.on {
-		if o.observe || o.file != "" || o.shardText != "" {
-			return &client.UsageError{Text: "--observe, --shard and --detect-config need --detect"}
+		if o.observe || o.file != "" || o.shardText != "" || len(o.merge) > 0 {
+			return &client.UsageError{Text: "--observe, --shard, --merge-baselines and --detect-config need --detect"}
 		}
 		return nil
 	}
@@ -200,6 +201,14 @@ func (a *app) detection(
 	file := filepath.Join(cfg.Dir, "baselines")
 	if err := d.Load(file); err != nil {
 		log.Warn("cannot load the baselines; learning starts again", "error", err)
+	}
+	for _, retired := range o.merge {
+		customers, err := d.Merge(retired)
+		if err != nil {
+			text := fmt.Sprintf("--merge-baselines: %v; name a copy of the file baselines in the retired shard's --data", err)
+			return nil, errors.Join(&client.UsageError{Text: text}, cluster.Close())
+		}
+		log.Info("merged the baselines of a retired shard", "file", retired, "customers", customers)
 	}
 	meter := ports.New(d.AddPort)
 	cfg.Counters = meter.Add

@@ -29,7 +29,7 @@ func flagGroupsOf(c *cobra.Command) []flagGroup {
 	case "flows":
 		return []flagGroup{
 			{common, "listen from detect sampling memory"},
-			{"Detection", "observe until-live detect-config name shard"},
+			{"Detection", "observe until-live detect-config name shard merge-baselines"},
 			{"Storage and queries", "data keep minutes answer answer-tls"},
 			kafka,
 		}

@@ -27,7 +27,7 @@ type handover struct {
 func (d *Detector) Defer(customers []string) {
 	d.handover.mu.Lock()
 	defer d.handover.mu.Unlock()
-	d.handover.deferred = customers
+	d.handover.deferred = append(d.handover.deferred, customers...)
 }
 
 // withoutDeferred leaves out the reports that are another shard's business. Rules that this one has already are still followed.

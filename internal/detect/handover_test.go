@@ -1,6 +1,8 @@
 package detect
 
 import (
+	"net/netip"
+	"path/filepath"
 	"slices"
 	"testing"
 
@@ -33,10 +35,45 @@ func TestFormerShardGoesOnDefending(t *testing.T) {
 	}
 }
 
+func TestMergeTakesOverARetiredShard(t *testing.T) {
+	retired := learned(t, "{}")
+	attack := defended(t, retired.play(3, host, sim.Reflection()), host, sim.Reflection())
+	file := filepath.Join(t.TempDir(), "baselines")
+	if err := retired.Save(file); err != nil {
+		t.Fatal(err)
+	}
+	other := prefix("10.2.0.0/32")
+	w, _ := playShard(t, shard.Shard{}, nil, 0)
+	merge := func(as shard.Shard, want int) {
+		t.Helper()
+		w.shard = as
+		if got, err := w.Merge(file); got != want || err != nil {
+			t.Fatalf("shard %s takes %d customers, want %d: %v", as, got, want, err)
+		}
+	}
+	merge(shard.Shard{Index: 3 - shard.Of("office", "", 2).Index, Count: 2}, 0)
+	merge(shard.Shard{}, 1)
+	merge(shard.Shard{}, 0)
+	w.clock = retired.clock
+	w.usual = sim.Office()
+	if defended(t, w.play(12, host, sim.Reflection()), host, sim.Reflection()).ID != attack.ID {
+		t.Error("the attack did not survive the merge")
+	}
+	for target, seconds := range map[netip.Prefix]float64{host: 90, other: 45} {
+		if got := w.Baseline([]netip.Prefix{target}); got.Seconds < seconds || len(got.Samples) == 0 {
+			t.Errorf("the baseline of %s has %d samples of %.0f s", target, len(got.Samples), got.Seconds)
+		}
+	}
+}
+
 func TestNewShardWaitsForTheFormer(t *testing.T) {
 	w := newWorld(t, "{}")
 	w.Defer([]string{"office"})
 	silent(t, w.play(15, host, sim.Reflection()))
+	saved := w.snapshot()
+	w = newWorld(t, "{}")
+	w.restore(saved)
+	silent(t, w.play(15, host, sim.Reflection())) // also after a restart
 	if reports := w.play(20, host, sim.Reflection()); !slices.ContainsFunc(reports, func(r Report) bool { return !r.Ended }) {
 		t.Error("it does not take over when the former shard is gone")
 	}

@@ -40,6 +40,7 @@ type state struct {
 	Shared    []savedServices
 	Transits  []savedTransit
 	Leaving   map[string]float64 // see handover
+	Deferred  []string           // likewise
 	Index     uint64             // of the inventory
 
 	zones []savedZone
@@ -88,6 +89,7 @@ func (d *Detector) snapshot() *state {
 	}
 	s.Index = cmp.Or(d.fetched.Load(), &Inventory{}).Index
 	s.Leaving = maps.Clone(d.handover.leaving)
+	s.Deferred = slices.Collect(maps.Keys(d.handover.until))
 	s.Shared = d.shared.snapshot()
 	s.Transits = d.savedTransits()
 	s.LastSeen = map[string]time.Time{}
@@ -187,6 +189,7 @@ func (d *Detector) Load(file string) error {
 func (d *Detector) restore(s *state) {
 	d.observed = s.Observed
 	d.handover.leaving = s.Leaving
+	d.Defer(s.Deferred)
 	d.fetched.Store(&Inventory{Index: s.Index})
 	d.shared.restore(s.Shared)
 	d.restoreTransits(s.Transits)
@@ -247,7 +250,8 @@ func (d *Detector) restoreAttack(saved savedAttack, mitigated map[string]bool) {
 		default:
 			a.parts[restPart] = p
 		}
-		d.inbox.setAnswer(r.ID, answer{known: true, mitigated: mitigated[r.ID]})
+		_, answered := mitigated[r.ID] // a deferred report has never been sent
+		d.inbox.setAnswer(r.ID, answer{known: answered, mitigated: mitigated[r.ID]})
 	}
 	if owner := d.moveAttack(a); owner != nil {
 		owner.episode.capacity = saved.Capacity

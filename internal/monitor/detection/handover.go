@@ -12,7 +12,7 @@ import (
 // between two reports, so that two collectors never wait for each other.
 const headStart = 15
 
-// defendedElsewhere returns the customers of a collector's shard that another shard has watched for longer, and still does.
+// defendedElsewhere returns the customers of a collector that another shard has watched for longer, and still does.
 func (r *Registry) defendedElsewhere(state *policy.State, own *pb.Collector, all []*pb.Collector) (customers []string) {
 	former := slices.DeleteFunc(slices.Clone(all), func(other *pb.Collector) bool {
 		otherShard := other.GetDetector() == own.GetDetector() && ShardText(other) != ShardText(own)
@@ -31,9 +31,13 @@ func (r *Registry) defendedElsewhere(state *policy.State, own *pb.Collector, all
 		restarting := sinceOrStart(other, nil) < startGrace
 		for _, c := range other.GetCustomers() {
 			defends := !c.GetObserve() && (c.GetState() != unseen || restarting)
-			longer := c.GetWatchedSeconds() > ownSeconds[c.GetCustomer()]+headStart
+			seconds, listed := ownSeconds[c.GetCustomer()] // also those that are leaving it
+			longer := c.GetWatchedSeconds() > seconds+headStart
 			document, exists := state.Customer(inventory.CustomerID(c.GetCustomer()))
-			if defends && longer && exists && !partial[document.Circuit.Name] && ShardOf(own).Has(c.GetCustomer(), document.Circuit.Name) {
+			if !defends || !longer || !exists || partial[document.Circuit.Name] {
+				continue
+			}
+			if listed || ShardOf(own).Has(c.GetCustomer(), document.Circuit.Name) {
 				customers = append(customers, c.GetCustomer())
 			}
 		}
@@ -55,4 +59,30 @@ func partialCircuits(state *policy.State, c *pb.Collector) map[string]bool {
 		}
 	}
 	return partial
+}
+
+// baselinesLostWith counts the customers of a stopped collector that have moved to other shards, and have only shorter baselines there.
+func (j *judgement) baselinesLostWith(stopped *judged) (n int) {
+	longest := map[string]uint32{}
+	moved := map[string]bool{}
+	for _, other := range j.collectors {
+		if other.GetState() != working || other.GetDetector() != stopped.GetDetector() {
+			continue
+		}
+		otherShard := ShardText(other.Collector) != ShardText(stopped.Collector)
+		for _, c := range other.customers {
+			id := c.GetCustomer()
+			if c.GetState() != learning { // nothing is learned during an attack
+				longest[id] = max(longest[id], c.GetWatchedSeconds())
+			}
+			moved[id] = moved[id] || otherShard
+		}
+	}
+	for _, c := range stopped.customers {
+		longer := c.GetWatchedSeconds() > longest[c.GetCustomer()]+headStart
+		if moved[c.GetCustomer()] && c.GetState() == watched && longer {
+			n++
+		}
+	}
+	return n
 }

@@ -53,7 +53,7 @@ func (m *Metrics) Collect(ch chan<- prometheus.Metric) {
 	}
 	kinds := []string{
 		CollectorDown, CollectorHung, NoFlows, NoCustomers, Loss, ExporterSilent, ExporterUnused, Kafka, ShardUnserved, Quarantine,
-		PortCounters, Capacity, SamplingRate,
+		StaleInventory, PortCounters, Capacity, SamplingRate,
 	}
 	for _, kind := range kinds {
 		for _, severity := range []string{Page, Warning} {

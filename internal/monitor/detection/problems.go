@@ -109,9 +109,7 @@ func (j *judgement) checkCollector(c *judged) {
 	switch {
 	case c.GetState() == Unknown:
 	case c.GetState() == down:
-		j.add(CollectorDown, j.covered(c), c, nil,
-			name+" has not reported for "+seconds(j.now.Sub(c.GetLastContact().AsTime())),
-			"Start it, or check its certificate and its connection to the nodes. If it is retired: tidegate detector forget "+c.GetName())
+		j.addDown(c)
 	case c.GetState() == hung:
 		j.add(CollectorHung, j.covered(c), c, nil,
 			name+" runs, but has not examined flows for "+seconds(sinceOrStart(c.Collector, c.GetLastTick())),
@@ -134,6 +132,16 @@ func (j *judgement) checkCollector(c *judged) {
 			name+" has had no current inventory for "+seconds(sinceOrStart(c.Collector, c.GetInventoryConfirmed()))+", and misses changes",
 			"List all nodes in its --server, and check them with tidegate cluster status.")
 	}
+}
+
+func (j *judgement) addDown(c *judged) {
+	text := "collector " + c.GetName() + " has not reported for " + seconds(j.now.Sub(c.GetLastContact().AsTime()))
+	retire := "tidegate detector forget " + c.GetName()
+	if n := j.baselinesLostWith(c); n > 0 {
+		text += ", and other shards have taken over " + format.Plural(n, "customer") + " without its baselines and running attacks"
+		retire = "restart the others with --merge-baselines and its baselines file, then " + retire
+	}
+	j.add(CollectorDown, j.covered(c), c, nil, text, "Start it, or check its certificate and its connection to the nodes. If it is retired: "+retire)
 }
 
 func (j *judgement) checkExporter(c *judged, e *pb.Exporter) {

@@ -6,6 +6,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/prometheus/client_golang/prometheus"
+
 	"github.com/tidegate/tidegate/internal/detect/shard"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/inventory"
@@ -118,6 +120,31 @@ func TestNewShardDefersToTheFormer(t *testing.T) {
 			t.Errorf("%s: the new shard defers %q", name, got)
 		}
 	}
+	r := New(clock.now)
+	heir := part("heir", index)
+	heir.Customers = []*pb.CustomerDetection{{Customer: "a", WatchedSeconds: 3600}, {Customer: "b"}}
+	report(t, r, heir)
+	report(t, r, part("interim", 3-index))
+	if got := r.Answer(s, "flows", "interim").GetDefendedElsewhere(); len(got) != 1 {
+		t.Errorf("a shard that had the customer only briefly defers %q", got)
+	}
+}
+
+func TestRetiredShardNamesLostBaselines(t *testing.T) {
+	clock := newClock()
+	r := New(clock.now)
+	retired := part("two", 2)
+	retired.Customers[0].WatchedSeconds = 3600
+	report(t, r, retired)
+	clock.pass(31)
+	for seconds, lost := range map[uint32]bool{30: true, 3630: false} {
+		heir := sound("one")
+		heir.Customers[0].WatchedSeconds = seconds
+		report(t, r, heir)
+		if p := r.Summary(nil).GetProblems()[0]; strings.Contains(p.GetAdvice(), "--merge-baselines") != lost {
+			t.Errorf("with a baseline of %d s: %v", seconds, p)
+		}
+	}
 }
 
 func TestStaleInventoryWarns(t *testing.T) {
@@ -127,5 +154,10 @@ func TestStaleInventoryWarns(t *testing.T) {
 		c.InventoryConfirmed = ago(age)
 		report(t, r, c)
 		want(t, r, state...)
+	}
+	registry := prometheus.NewRegistry()
+	registry.MustRegister(NewMetrics(r, policy.NewState))
+	if families, err := registry.Gather(); err != nil || !strings.Contains(fmt.Sprint(families), StaleInventory) {
+		t.Errorf("no metric has that kind of problem: %v", err)
 	}
 }
