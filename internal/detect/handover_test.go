@@ -38,6 +38,7 @@ func TestFormerShardGoesOnDefending(t *testing.T) {
 func TestMergeTakesOverARetiredShard(t *testing.T) {
 	retired := learned(t, "{}")
 	attack := defended(t, retired.play(3, host, sim.Reflection()), host, sim.Reflection())
+	retired.transits = []*transit{{name: "north", victims: map[string]float64{"office": 1e9}}}
 	file := filepath.Join(t.TempDir(), "baselines")
 	if err := retired.Save(file); err != nil {
 		t.Fatal(err)
@@ -54,6 +55,9 @@ func TestMergeTakesOverARetiredShard(t *testing.T) {
 	merge(shard.Shard{Index: 3 - shard.Of("office", "", 2).Index, Count: 2}, 0)
 	merge(shard.Shard{}, 1)
 	merge(shard.Shard{}, 0)
+	if got := w.savedTransits(); len(got) != 1 || got[0].Victims["office"] != 1e9 {
+		t.Errorf("the transit circuits are %+v", got)
+	}
 	w.clock = retired.clock
 	w.usual = sim.Office()
 	if defended(t, w.play(12, host, sim.Reflection()), host, sim.Reflection()).ID != attack.ID {

@@ -39,6 +39,7 @@ func (d *Detector) Merge(file string) (customers int, err error) {
 	own.Shared = nil // the detector still has them
 	d.sites = nil
 	d.zones = nil
+	d.transits = nil
 	d.restore(own)
 	d.handover.deferred = slices.DeleteFunc(d.handover.deferred, func(id string) bool { return taken[id] })
 	d.view.Store(nil)
@@ -82,6 +83,9 @@ func (s *state) deleteCustomers(deleted func(id string) bool) {
 	s.zones = slices.DeleteFunc(s.zones, func(z savedZone) bool { return theirs(z.Prefix) })
 	s.Attacks = slices.DeleteFunc(s.Attacks, func(a savedAttack) bool { return slices.ContainsFunc(a.Targets, theirs) })
 	maps.DeleteFunc(s.Since, func(prefix netip.Prefix, _ float64) bool { return theirs(prefix) })
+	for _, t := range s.Transits {
+		maps.DeleteFunc(t.Victims, func(id string, _ float64) bool { return deleted(id) })
+	}
 }
 
 // advanceTo moves Observed forward, and keeps all ages. Each collector counts it from its own first flow.
@@ -113,6 +117,15 @@ func (s *state) add(other *state) {
 	for _, z := range other.zones {
 		z.FedBy = 0 // the next flows show them
 		s.zones = append(s.zones, z)
+	}
+	for _, t := range other.Transits {
+		i := slices.IndexFunc(s.Transits, func(own savedTransit) bool { return own.Name == t.Name })
+		if i < 0 {
+			s.Transits = append(s.Transits, t)
+		} else if len(t.Victims) > 0 {
+			maps.Copy(t.Victims, s.Transits[i].Victims)
+			s.Transits[i].Victims = t.Victims
+		}
 	}
 	for _, a := range other.Attacks {
 		seenBy := a.Exporters
