@@ -36,6 +36,8 @@ type inbox struct {
 	answers   map[string]answer        // by attack ID
 	ports     map[string]portReading   // by customer, since the last tick
 	foreign   *bart.Table[*allocation] // Detector.foreignByPrefix
+
+	foreignNetworks *networkSet
 }
 
 // exporter is a source of flows. Its exported fields are saved.

@@ -2,6 +2,7 @@ package detect
 
 import (
 	"math"
+	"net/netip"
 	"slices"
 
 	"github.com/gaissmai/bart"
@@ -44,10 +45,45 @@ func (d *Detector) ownCustomers(all []Customer) []Customer {
 			d.foreignByPrefix.Insert(prefix, &allocation{site: s, prefix: prefix, link: slices.Contains(c.Links, prefix)})
 		}
 	}
+	networks := foreignNetworks(d.foreignByPrefix)
 	d.inbox.mu.Lock()
 	defer d.inbox.mu.Unlock()
 	d.inbox.foreign = d.foreignByPrefix
+	d.inbox.foreignNetworks = networks
 	return own
+}
+
+// networkSet has a bit for each IPv4 /24. The part that is in use stays in the processor's cache, unlike a trie.
+type networkSet [1 << 24 / 8]byte
+
+func networkNumber(a netip.Addr) int {
+	octets := a.As4()
+	return int(octets[0])<<16 | int(octets[1])<<8 | int(octets[2])
+}
+
+func (s *networkSet) has(a netip.Addr) bool {
+	if !a.Is4() {
+		return false
+	}
+	n := networkNumber(a)
+	return s[n/8]&(1<<(n%8)) != 0
+}
+
+// foreignNetworks returns those that belong wholly to other shards.
+func foreignNetworks(owners *bart.Table[*allocation]) *networkSet {
+	set := &networkSet{}
+	for prefix, owner := range owners.AllSorted4() { // a prefix comes before those inside it
+		first := networkNumber(prefix.Addr())
+		count := 1 << max(24-prefix.Bits(), 0)
+		for n := first; n < first+count; n++ {
+			if owner == nil {
+				set[n/8] &^= 1 << (n % 8)
+			} else if prefix.Bits() <= 24 {
+				set[n/8] |= 1 << (n % 8)
+			}
+		}
+	}
+	return set
 }
 
 func (d *Detector) watches(c *Customer) bool {
@@ -62,13 +98,15 @@ func (in *inbox) elsewhere(f *decode.Flow) (is, inbound bool) {
 	if in.foreign == nil {
 		return false, false
 	}
-	owner, known := in.foreign.Lookup(f.Destination)
-	if !known {
-		sender, _ := in.foreign.Lookup(f.Source)
-		return sender != nil, false
-	}
-	if owner == nil {
-		return false, true
+	if !in.foreignNetworks.has(f.Destination) {
+		owner, known := in.foreign.Lookup(f.Destination)
+		if !known {
+			sender, _ := in.foreign.Lookup(f.Source)
+			return sender != nil, false
+		}
+		if owner == nil {
+			return false, true
+		}
 	}
 	if established(f.Protocol, f.TCPFlags) {
 		return true, true

@@ -9,6 +9,8 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/gaissmai/bart"
+
 	"github.com/tidegate/tidegate/internal/detect/shard"
 	"github.com/tidegate/tidegate/internal/detect/signature"
 	"github.com/tidegate/tidegate/internal/lab/sim"
@@ -147,6 +149,21 @@ func TestGapMakesNoCampaignOfUsualTraffic(t *testing.T) {
 		flows(15)
 		if w.network.left > 0 {
 			t.Errorf("shard %s sees a campaign", s)
+		}
+	}
+}
+
+func TestForeignNetworksSpareOwnAddresses(t *testing.T) {
+	var owners bart.Table[*allocation]
+	for text, owner := range map[string]*allocation{"10.0.0.0/16": {}, "10.0.0.0/31": nil, "10.0.4.0/22": nil, "10.0.5.0/24": {}, "10.0.6.0/25": {}} {
+		owners.Insert(prefix(text), owner)
+	}
+	set := foreignNetworks(&owners)
+	for text, want := range map[string]bool{
+		"10.0.0.1": false, "10.0.1.1": true, "10.0.5.1": true, "10.0.6.200": false, "10.0.7.1": false, "10.0.255.1": true, "10.1.0.1": false, "::1": false,
+	} {
+		if got := set.has(netip.MustParseAddr(text)); got != want {
+			t.Errorf("%s counts as foreign: %t", text, got)
 		}
 	}
 }
