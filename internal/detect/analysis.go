@@ -287,6 +287,9 @@ func (a *analysis) divide(targets []netip.Prefix, link bool, attack *incident) (
 		if z := a.zoneAt(s.destination()); !s.link && !s.passive && z != nil && (p.limits() || (p == nil && z.isFlooded(s.class))) {
 			line.RivalsOffered += offered.Bits
 			line.RivalsPassed += passing.Bits
+			if p == nil {
+				line.Unlimited = line.Unlimited.Plus(offered)
+			}
 		}
 	}
 	return own, line

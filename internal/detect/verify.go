@@ -60,21 +60,21 @@ func (s *site) settledFor() float64 {
 }
 
 // keepsLimit reports whether an attack has a rate limit that is to stay as it is for now, since it is new and the line has room.
-// Free is what the line has left for it.
+// Free is what the line has left for it, or 0 if that is unknown.
 func (a *analysis) keepsLimit(attack *incident, free float64) bool {
 	p := attack.parts[limitPart]
 	if p == nil || !p.rests() || attack.revision != "" || attack.sinceTargeted == 0 {
 		return false
 	}
 	e := a.site.episode
-	// If excess that no rule matches displaces the usual traffic, the load hides the overload.
-	displaced := a.health >= signature.Impaired && e.triggered == e.age
-	if displaced && free < (1-signature.LimitTolerance)*p.limit() && p.age-p.revised >= calmInterval {
-		return false
-	}
 	line := a.site.measuredLine()
 	if p.Result.Proposals[0].Assumed {
 		line = line.Assumed()
+	}
+	// TCP yields to a limit that is too high, so the load alone would not show the overload.
+	tooHigh := free > 0 && line.Utilization(signature.Rate{Bits: p.limit() - free}) > signature.LimitTolerance
+	if tooHigh && p.age-p.revised >= calmInterval {
+		return false
 	}
 	proven := signature.LowerBound(e.load.passing.Bits, e.load.variance.Bits) / max(e.load.passing.Bits, 1)
 	circuitFull := a.site.circuit != nil && a.site.circuit.load.passing.Wire() > signature.CrowdMargin*a.site.circuit.capacity

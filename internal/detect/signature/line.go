@@ -34,6 +34,8 @@ type Line struct {
 	// RivalsOffered is the excess toward other victims that may need a rate limit too, and RivalsPassed is the part of Elsewhere
 	// that belongs to it. Both are in bits per second. The victims share the free capacity.
 	RivalsOffered, RivalsPassed float64
+	// Unlimited is the part of that excess that has no rate limit so far.
+	Unlimited Rate
 	// Peak is a lower confidence bound of the highest bit rate that the line was offered at one time; 0 if unknown. Long flow records
 	// that followed each other arrive together, and must not add up to an overload.
 	Peak float64

@@ -96,6 +96,10 @@ func (d *derivation) newPlanner(signatures []flowspec.Match) *planner {
 		r.line.Elsewhere = r.line.Elsewhere.Times(max(1-r.line.RivalsPassed/r.line.Elsewhere.Bits, 0))
 	}
 	r.line.Elsewhere = steadier(r.line.Elsewhere, r.line.Variance, r.line.Neighbours.Times(r.busy))
+	if r.line.Utilization(r.line.Unlimited, r.line.Usual) <= 1 { // it would fit by itself, so it gets no limit, and needs all of its rate
+		r.line.Elsewhere = r.line.Elsewhere.Plus(r.line.Unlimited)
+		r.line.RivalsOffered -= r.line.Unlimited.Bits
+	}
 	if r.line.RivalsOffered > 0 && excess.Bits > 0 {
 		free := max(targetUtilization*r.line.Capacity.Bits-r.line.Elsewhere.Wire()-r.busy*d.usual.Wire(), 0)
 		r.line.Elsewhere.Bits += free * r.line.RivalsOffered / (excess.Bits + r.line.RivalsOffered)

@@ -200,9 +200,12 @@ func Derive(in Input) Result {
 			d.assumesCapacity = p.Assumed
 			planner := d.newPlanner(in.Previous)
 			running := planner.running()
-			// The flood's packets count, and not the present ones: a pause must not raise the limit.
+			// The flood's packets count, and the present ones only if they use up the limit: a pause must not raise it.
 			other, offered := planner.split(&running)
-			r.Free = planner.line.Free(other, cmp.Or(p.Offered, offered))
+			if offered.Bits < p.Limit {
+				offered = cmp.Or(p.Offered, offered)
+			}
+			r.Free = planner.line.Free(other, offered)
 		}
 	}
 	pooled := d.adopt(excess)
