@@ -25,6 +25,8 @@ const (
 	largeSender = 0.05
 	// bulkLength is the mean packet length, in bytes, from which traffic can be a data transfer.
 	bulkLength = 600
+	// webPort is that of HTTPS and QUIC.
+	webPort = 443
 	// impossibleLoad is a multiple of the capacity that no usual traffic without congestion control keeps up.
 	impossibleLoad = 1.5
 )
@@ -167,7 +169,8 @@ func (c *comparison) describeUnusual(h *Health, announced time.Time) {
 		if n := c.policers.ruleFor(r); n >= 0 && Limits(c.policers.rules[n]) {
 			limited += load
 		}
-		if seen[connectionOf(r)] || r.Packets > 1 {
+		download := r.SourcePort == webPort // few samples do not show that its QUIC connections recur
+		if seen[connectionOf(r)] || r.Packets > 1 || download {
 			recurring += load
 		}
 		seen[connectionOf(r)] = true

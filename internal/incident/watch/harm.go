@@ -85,8 +85,8 @@ func (e *evidence) overloaded() bool {
 	switch {
 	case e.Transfer && e.TCP:
 		return unusual > transferLoad || unusual > streamLoad && e.Left < starved
-	case e.Transfer:
-		return unusual > streamLoad
+	case e.Transfer: // a collapse shows that the capacity is not stated too low
+		return unusual > streamLoad || unusual > signature.CrowdMargin && e.Left < collapsed
 	case e.TCP && e.Requests && !e.Limited && e.Baseline: // unlike transfers, they fill no line by design
 		return all > signature.CrowdMargin
 	case e.TCP || e.Limited || !e.Baseline:

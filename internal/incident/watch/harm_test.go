@@ -49,6 +49,10 @@ func TestHarmMargins(t *testing.T) {
 			e.addPort(&pb.PortLoad{SpeedBitsPerSecond: 1e10, BitsPerSecond: 1.7e9, DiscardShare: new(0.0)})
 		}},
 		"the port's discards beside TCP": {impact.Health{Transfer: true, TCP: true}, 0.49, 0.51, func(e *evidence, v float64) { e.discards = v }},
+		"UDP streams beside a collapse": {impact.Health{Transfer: true}, 1.09, 1.11, func(e *evidence, v float64) {
+			e.Unusual = load(v)
+			e.Left = 0.4
+		}},
 		"TCP that starves a line with room": {impact.Health{Transfer: true, TCP: true}, 0.71, 0.69, func(e *evidence, v float64) {
 			e.Unusual = load(v)
 			e.Left = 0.2
