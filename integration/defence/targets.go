@@ -39,7 +39,7 @@ func targets() []target {
 		{name: "counters", args: "-set fresh -only ^[01] -capacity 10 -counters", online: 8, restPage: true},
 		{name: "counters", args: "-set fresh -only ^[23] -capacity 0.5 -counters", misled: true},
 		{name: "strict-backoff", args: "-set hard,fresh,untidy -strict-backoff"},
-		{name: "sets", args: "-set open,small,surges,other,loop"},
+		{name: "sets", args: "-set open,small,surges,other,loop,mixed"},
 		{name: "exports", args: "-set hard -export ipfix10"},
 		{name: "exports", args: "-set surges -export ipfix60"},
 		{name: "exports", args: "-set hard,surges -outbound -icmp"},
