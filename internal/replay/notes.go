@@ -31,6 +31,9 @@ func (p *player) noteGaps() {
 	if p.list.overflow {
 		note("only the first %d attacks are listed; replay a shorter period", maxAttacks)
 	}
+	for u := range p.pipeline.Cluster.State().Upstreams() {
+		note("flows do not show the load of the transit circuit from %s, so a flood that fills only that circuit may be missing", u.Name)
+	}
 	status := p.pipeline.Detector.Status()
 	for _, e := range status.Exporters {
 		p.noteExporter(e)

@@ -65,7 +65,7 @@ func decideEscalate(s *policy.State, r *EscalateRequest, e policy.Entry) Decisio
 			continue
 		}
 		asks := nextAsked(m, trial)
-		full, why := linksToBlackhole(links, asks, m, e.At)
+		full, why := linksToBlackhole(links, asks, m, report, e.At)
 		var next *policy.Mitigation
 		switch {
 		case len(asks) == 0 || len(full) > 0:
@@ -158,14 +158,7 @@ func escalate(m *policy.Mitigation, s *policy.State, r policy.AttackReport, full
 		why.Text = fmt.Sprintf("step %d (%s): %s", to+1, m.Ladder[to].Action, why.Text)
 		return nil, why
 	}
-	var need reason.Reason
-	switch {
-	case len(full) > 0 && r.MayBeLegitimate:
-		need = inventory.Needed([]string{"the traffic may be a legitimate crowd or transfer"})
-	case !inProbe(m, e.At): // else it was approved before
-		need = stepApproval(m.Ladder[to], s, m, next)
-	}
-	if need.Code != "" {
+	if need := stepApproval(m.Ladder[to], s, m, next); need.Code != "" && !inProbe(m, e.At) { // else it was approved before
 		if m.Awaits.Kind != "" { // one question at a time
 			return nil, reason.AwaitsApproval.Textf("step %d (%s): %s awaits approval first", to+1, m.Ladder[to].Action, m.Asked())
 		}
