@@ -4,6 +4,7 @@ import (
 	"net/netip"
 	"path/filepath"
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/tidegate/tidegate/internal/detect/shard"
@@ -67,6 +68,23 @@ func TestMergeTakesOverARetiredShard(t *testing.T) {
 		if got := w.Baseline([]netip.Prefix{target}); got.Seconds < seconds || len(got.Samples) == 0 {
 			t.Errorf("the baseline of %s has %d samples of %.0f s", target, len(got.Samples), got.Seconds)
 		}
+	}
+}
+
+func TestLateMergeKeepsOwnAttacks(t *testing.T) {
+	retired := learned(t, "{}")
+	retired.play(3, host, sim.Reflection())
+	file := filepath.Join(t.TempDir(), "baselines")
+	if err := retired.Save(file); err != nil {
+		t.Fatal(err)
+	}
+	w := newWorld(t, "{}")
+	own := last(t, w.play(15, host, sim.Reflection()))
+	if taken, err := w.Merge(file); taken == 0 || err != nil {
+		t.Fatalf("%d customers were taken: %v", taken, err)
+	}
+	if attacks := w.snapshot().Attacks; len(attacks) != 1 || !strings.HasPrefix(own.ID, attacks[0].ID) {
+		t.Errorf("%s has become %+v", own.ID, attacks)
 	}
 }
 

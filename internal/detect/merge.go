@@ -30,8 +30,13 @@ func (d *Detector) Merge(file string) (customers int, err error) {
 			taken[c.ID] = true
 		}
 	}
+	// After a late merge, this shard already defends some of them, and must go on renewing and verifying those rules.
+	running := slices.DeleteFunc(slices.Clone(own.Attacks), func(a savedAttack) bool { return !own.mitigates(a) })
 	own.deleteCustomers(func(id string) bool { return taken[id] })
+	own.Attacks = append(slices.DeleteFunc(own.Attacks, own.mitigates), running...)
+	own.Transits = d.savedTransits()
 	other.deleteCustomers(func(id string) bool { return !taken[id] })
+	other.Attacks = slices.DeleteFunc(other.Attacks, func(a savedAttack) bool { return slices.ContainsFunc(running, a.overlaps) })
 	own.advanceTo(other.Observed)
 	other.advanceTo(own.Observed)
 	own.add(other)
@@ -46,6 +51,14 @@ func (d *Detector) Merge(file string) (customers int, err error) {
 	d.publish() // for the first report to the nodes
 	delete(taken, Infrastructure)
 	return len(taken), nil
+}
+
+func (s *state) mitigates(a savedAttack) bool {
+	return slices.ContainsFunc(a.Parts, func(part Report) bool { return s.Mitigated[part.ID] })
+}
+
+func (a savedAttack) overlaps(other savedAttack) bool {
+	return slices.ContainsFunc(a.Targets, func(p netip.Prefix) bool { return slices.ContainsFunc(other.Targets, p.Overlaps) })
 }
 
 // mergeMargin keeps rounding errors from counting as a longer baseline, in seconds.
@@ -137,7 +150,9 @@ func (s *state) add(other *state) {
 		}
 		s.Attacks = append(s.Attacks, a)
 		for _, part := range a.Parts {
-			s.Mitigated[part.ID] = other.Mitigated[part.ID]
+			if mitigated, answered := other.Mitigated[part.ID]; answered {
+				s.Mitigated[part.ID] = mitigated
+			}
 		}
 	}
 }
