@@ -4,6 +4,7 @@ import (
 	"math"
 	"slices"
 	"testing"
+	"time"
 
 	"github.com/tidegate/tidegate/internal/detect/signature"
 )
@@ -67,20 +68,23 @@ func TestPortMargins(t *testing.T) {
 
 func TestPortRemembersItsShaperWhileTheExcessLasts(t *testing.T) {
 	for name, tt := range map[string]struct {
-		load   float64
-		paused bool
-		want   float64
+		speed, load float64
+		after       time.Duration
+		paused      bool
+		want        float64
 	}{
-		"a limit ends the congestion": {190, false, 200},
-		"the port carries more":       {230, false, 1000},
-		"the excess is over":          {50, true, 1000},
+		"a limit ends the congestion":    {1000, 190, 29 * time.Minute, false, 200},
+		"long ago":                       {1000, 190, 31 * time.Minute, false, 1000},
+		"a member of the bundle returns": {2000, 190, 0, false, 2000},
+		"the port carries more":          {1000, 230, 0, false, 1000},
+		"the excess is over":             {1000, 50, 0, true, 1000},
 	} {
 		var p port
 		for range 2 {
 			p.read(portReading{Port: signature.Port{Speed: 1000, Load: 200, Discards: 0.3}})
 		}
 		p.paused = tt.paused
-		p.read(portReading{Port: signature.Port{Speed: 1000, Load: tt.load}})
+		p.read(portReading{signature.Port{Speed: tt.speed, Load: tt.load}, p.at.Add(tt.after)})
 		if got := p.capacity(0); got != tt.want {
 			t.Errorf("%s: got %v, want %v", name, got, tt.want)
 		}

@@ -9,6 +9,8 @@ import (
 const (
 	// portLifetime is how long a reading counts: three of the usual polling intervals.
 	portLifetime = 90 * time.Second
+	// saturatedLifetime is how long a saturated load counts without new congestion. A limit would hide that a shaper was raised.
+	saturatedLifetime = 30 * time.Minute
 	// congestedDiscards is the share of discarded packets from which a port is congested. Microbursts stay below it.
 	congestedDiscards = 0.02
 	// samplingTolerance is by which factor flows may show more than the port's counters. Less is normal: internal traffic is not sampled.
@@ -24,8 +26,9 @@ type portReading struct {
 // port is what the counters of a site's port say.
 type port struct {
 	portReading
-	saturated  float64 // its load, if two readings in a row were congested; the first is a mean with the time before
-	overstated int     // readings in a row during which the flows showed more than the port got
+	saturated  float64   // its load, if two readings in a row were congested; the first is a mean with the time before
+	congested  time.Time // when that was
+	overstated int       // readings in a row during which the flows showed more than the port got
 
 	// What the rules passed of the sampled traffic since the reading:
 	bits, variance, seconds float64
@@ -81,12 +84,15 @@ func (p *port) count(zones []*zone, elapsed float64, surging bool) {
 
 func (p *port) read(r portReading) {
 	next := port{portReading: r}
+	unchanged := r.Speed == p.Speed && r.at.Sub(p.congested) < saturatedLifetime
 	switch {
 	case p.paused:
 	case r.Discards >= congestedDiscards && p.Discards >= congestedDiscards:
 		next.saturated = max(r.Load, p.Load)
-	case r.Load <= signature.CrowdMargin*p.saturated: // a rate limit that has ended the congestion must not be raised again
+		next.congested = r.at
+	case unchanged && r.Load <= signature.CrowdMargin*p.saturated: // a rate limit that has ended the congestion must not be raised again
 		next.saturated = p.saturated
+		next.congested = p.congested
 	}
 	// Not every full port counts its discards.
 	hasRoom := r.Discards < congestedDiscards && r.Load*signature.CrowdMargin < r.Speed

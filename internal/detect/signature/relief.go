@@ -96,15 +96,26 @@ func (d *derivation) newPlanner(signatures []flowspec.Match) *planner {
 		r.line.Elsewhere = r.line.Elsewhere.Times(max(1-r.line.RivalsPassed/r.line.Elsewhere.Bits, 0))
 	}
 	r.line.Elsewhere = steadier(r.line.Elsewhere, r.line.Variance, r.line.Neighbours.Times(r.busy))
-	if r.line.Utilization(r.line.Unlimited, r.line.Usual) <= 1 { // it would fit by itself, so it gets no limit, and needs all of its rate
-		r.line.Elsewhere = r.line.Elsewhere.Plus(r.line.Unlimited)
-		r.line.RivalsOffered -= r.line.Unlimited.Bits
-	}
-	if r.line.RivalsOffered > 0 && excess.Bits > 0 {
-		free := max(targetUtilization*r.line.Capacity.Bits-r.line.Elsewhere.Wire()-r.busy*d.usual.Wire(), 0)
-		r.line.Elsewhere.Bits += free * r.line.RivalsOffered / (excess.Bits + r.line.RivalsOffered)
-	}
+	r.leaveRoomForRivals(excess)
 	return r
+}
+
+// leaveRoomForRivals adds to the line's other load what the excess toward other victims gets of the free capacity.
+func (r *planner) leaveRoomForRivals(excess Rate) {
+	line := &r.line
+	free := max(targetUtilization*line.Capacity.Bits-line.Elsewhere.Wire()-r.busy*r.usual.Wire(), 0)
+	// Excess that would fit by itself gets no limit, so it needs all of its rate. But a limit that cuts a service keeps half.
+	if reserved := line.Unlimited; reserved.Bits > 0 && line.Utilization(reserved, line.Usual) <= 1 {
+		line.RivalsOffered -= reserved.Bits
+		if !slices.ContainsFunc(r.Proposed, func(p Proposal) bool { return p.Separable }) {
+			reserved = reserved.Times(min(free/2/reserved.Wire(), 1))
+		}
+		line.Elsewhere = line.Elsewhere.Plus(reserved)
+		free = max(free-reserved.Wire(), 0)
+	}
+	if line.RivalsOffered > 0 && excess.Bits > 0 {
+		line.Elsewhere.Bits += free * line.RivalsOffered / (excess.Bits + line.RivalsOffered)
+	}
 }
 
 // steadier returns a usual rate, or the current one if it is surely higher. The few samples of a short window would move a rate

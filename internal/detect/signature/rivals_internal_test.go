@@ -1,0 +1,24 @@
+package signature
+
+import "testing"
+
+// The line takes 1000, of which the usual traffic leaves 750. The flood has 2700.
+func TestRoomForUnlimitedExcess(t *testing.T) {
+	for name, tt := range map[string]struct {
+		excess, want float64
+		separable    bool
+	}{
+		"it fits":                              {300, 300, false},
+		"beside a limit that cuts a service":   {700, 375, false},
+		"beside one that spares all services":  {700, 700, true},
+		"it does not fit, and will be limited": {900, 187.5, true},
+	} {
+		r := planner{derivation: &derivation{usual: Rate{Bits: 200}}, busy: 1}
+		r.Proposed = []Proposal{{Separable: tt.separable}}
+		r.line = Line{Capacity: Rate{Bits: 1000}, Usual: r.usual, Unlimited: Rate{Bits: tt.excess}, RivalsOffered: tt.excess}
+		r.leaveRoomForRivals(Rate{Bits: 2700})
+		if got := r.line.Elsewhere.Bits; got != tt.want {
+			t.Errorf("%s: it gets %v, want %v", name, got, tt.want)
+		}
+	}
+}
