@@ -26,3 +26,21 @@ func TestGrowthWithFewRecords(t *testing.T) {
 		}
 	}
 }
+
+func TestFewRecordsOfQUICCountAsADownload(t *testing.T) {
+	host := netip.MustParsePrefix("192.0.2.1/32")
+	v := &Victim{Targets: []netip.Prefix{host}}
+	now := time.Now()
+	for records, want := range map[uint16]bool{199: true, 200: false} {
+		current := &flow.Samples{From: now, To: now.Add(healthPeriod)}
+		for i := range records {
+			current.Records = append(current.Records, flow.Record{
+				Source: netip.MustParseAddr("198.51.100.1"), Destination: host.Addr(), Protocol: 17, SourcePort: 443, DestinationPort: 40000 + i,
+				Packets: 1, Bytes: 1300, Rate: 1000, Weight: 1,
+			})
+		}
+		if got := v.health(&Baseline{}, current, Rules{}).Transfer; got != want {
+			t.Errorf("%d records without a recurring flow are a transfer: %t", records, got)
+		}
+	}
+}

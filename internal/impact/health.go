@@ -27,6 +27,8 @@ const (
 	bulkLength = 600
 	// webPort is that of HTTPS and QUIC.
 	webPort = 443
+	// recurrenceRecords show that the connections of a download recur. With fewer, traffic from webPort is assumed to be one.
+	recurrenceRecords = 200
 	// impossibleLoad is a multiple of the capacity that no usual traffic without congestion control keeps up.
 	impossibleLoad = 1.5
 )
@@ -169,7 +171,7 @@ func (c *comparison) describeUnusual(h *Health, announced time.Time) {
 		if n := c.policers.ruleFor(r); n >= 0 && Limits(c.policers.rules[n]) {
 			limited += load
 		}
-		download := r.SourcePort == webPort // few samples do not show that its QUIC connections recur
+		download := r.SourcePort == webPort && len(c.current.Records) < recurrenceRecords
 		if seen[connectionOf(r)] || r.Packets > 1 || download {
 			recurring += load
 		}
