@@ -108,10 +108,11 @@ func (s *State) pruneOverrides(before *State, d inventory.Document) {
 }
 
 // EndsOverride reports whether a new mode in a Detector document returns a customer to the mode in its own document, which a command
-// for all customers has overridden. Otherwise that customer alone would keep a mode that neither document states.
+// for all customers has overridden. Otherwise that customer alone would keep a mode that neither document states. It never takes one live.
 func (s *State) EndsOverride(c *inventory.Customer, network inventory.DetectionMode) bool {
 	forAll := s.StoredMode(inventory.DocumentRef{})
-	return forAll != "" && s.StoredMode(c.Ref()) == forAll && c.Detection.Mode == network
+	overridden := forAll != "" && s.StoredMode(c.Ref()) == forAll
+	return overridden && network == inventory.DetectionObserve && c.Detection.Mode == network
 }
 
 func (s *State) detectionRecords(yield func(Record) bool) bool {

@@ -52,15 +52,21 @@ func (q *providerQuota) place(index int) {
 	q.ordered = append(q.ordered, *rule)
 }
 
-// placeStricter places the rules that take a flood out of a rate limit's traffic. Without them, that flood would use up the limit and
-// displace the legitimate traffic. It returns why the limit must be left out, or nothing.
-func (q *providerQuota) placeStricter(limit *flowspec.Rule) string {
+// LimitNeeds reports whether a stricter rule takes a flood out of a rate limit's traffic. Without that rule, the flood would use up the
+// limit and displace the legitimate traffic.
+func LimitNeeds(limit, other *flowspec.Rule) bool {
 	destination, _ := limit.Match.Destination()
+	to, _ := other.Match.Destination()
+	stricter := to.Overlaps(destination) && RateOf(other) < RateOf(limit)
+	return stricter && flowspec.Compare(other.Match, limit.Match) < 0 && !other.Match.Disjoint(limit.Match)
+}
+
+// placeStricter places the rules that a rate limit needs, and returns why the limit must be left out, or nothing. It does not wait for
+// a rule that the provider can never enforce: a full circuit harms more customers than a used-up limit.
+func (q *providerQuota) placeStricter(limit *flowspec.Rule) string {
 	for i := range q.rules {
 		other := &q.rules[i]
-		to, _ := other.Rule.Match.Destination()
-		stricter := to.Overlaps(destination) && RateOf(&other.Rule) < RateOf(limit)
-		if !stricter || flowspec.Compare(other.Rule.Match, limit.Match) >= 0 || other.Rule.Match.Disjoint(limit.Match) {
+		if !LimitNeeds(limit, &other.Rule) || len(q.profile.Check(other.Rule)) > 0 {
 			continue
 		}
 		q.place(i)

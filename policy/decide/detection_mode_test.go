@@ -40,6 +40,9 @@ func TestModesSurviveApplies(t *testing.T) {
 		{"the document states a mode again", customer("c", observe), observe},
 		{"all go live again", &decide.SetModeRequest{Mode: live, All: true}, live},
 		{"the network's document takes all back", detector("c", observe), observe},
+		{"the customer's document says live", customer("c", live), live},
+		{"a command takes all back", &decide.SetModeRequest{Mode: observe, All: true}, observe},
+		{"the network's document does not undo that override", detector("c", live), observe},
 	} {
 		if _, isCommand := step.request.(*decide.SetModeRequest); isCommand {
 			w.must(policy.Merged, reason.ModeSet, step.request)

@@ -109,10 +109,16 @@ func stillFull(links map[string]*fullLink, upstreams []string, adds bool) (out [
 	return out, ordinary
 }
 
-// linksToBlackhole returns the full circuits for which m may ask upstreams now, or why it may not. A provider's filter comes first.
-func linksToBlackhole(links map[string]*fullLink, upstreams []string, m *policy.Mitigation, now time.Time) ([]*fullLink, reason.Reason) {
+// linksToBlackhole returns the full links for whose sake m may ask upstreams now, or why it may not. A provider's filter gets its chance
+// first. Traffic that may be legitimate is blackholed only by a step that a person approves.
+func linksToBlackhole(links map[string]*fullLink, upstreams []string, m *policy.Mitigation, r policy.AttackReport, now time.Time) ([]*fullLink, reason.Reason) {
 	full, why := stillFull(links, upstreams, m.Ladder[m.NextStepIndex()].Action.GivesUp() && !inProbe(m, now))
 	full = slices.DeleteFunc(full, func(l *fullLink) bool { return awaitsFilter(m, l.LinkLoad) })
+	automatic := m.Ladder[m.NextStepIndex()].Mode != inventory.ModeApprove
+	if len(full) > 0 && r.MayBeLegitimate && automatic {
+		return nil, reason.LowConfidence.Textf("the traffic may be a legitimate crowd or transfer, so no policy has it blackholed: " +
+			"ask the provider for a rate limit, or blackhole manually")
+	}
 	return full, why
 }
 

@@ -9,6 +9,7 @@ import (
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
 )
@@ -55,6 +56,11 @@ func decideOffload(s *policy.State, r *OffloadRequest, e policy.Entry) Decision 
 			d.amend(offloadTo(s, load, rates, d.Mitigations, e))
 		}
 	}
+	if frozen(s, e).Code == "" {
+		for m := range s.Offloaded() {
+			d.offloadNeededBy(s, latestOf(d.Mitigations, m), rates, e)
+		}
+	}
 	if len(d.Mitigations) == 0 {
 		return observe(reason.NothingToDo, 0, "nothing changes at any provider")
 	}
@@ -74,11 +80,7 @@ func offloadTo(s *policy.State, load policy.LinkLoad, rates attackRates, changed
 	u, _ := s.Upstream(load.Upstream)
 	var trials []*policy.Mitigation
 	for _, c := range offloadCandidates(s, u, rates, e) {
-		m := c.mitigation
-		if i := slices.IndexFunc(changed, func(o *policy.Mitigation) bool { return o.ID == m.ID }); i >= 0 {
-			m = changed[i]
-		}
-		trials = append(trials, withOffload(s, m, u.Name, c.relief, e))
+		trials = append(trials, withOffload(s, latestOf(changed, c.mitigation), u.Name, c.relief, e))
 	}
 	if len(trials) == 0 {
 		return nil
@@ -100,6 +102,50 @@ func offloadTo(s *policy.State, load policy.LinkLoad, rates attackRates, changed
 		m.AddEvent(policy.Event{At: e.At, What: policy.EventOffloaded, By: e.By, Code: reason.Escalated, Text: text})
 	}
 	return trials
+}
+
+// latestOf returns the changed version of m, or else m.
+func latestOf(changed []*policy.Mitigation, m *policy.Mitigation) *policy.Mitigation {
+	if i := slices.IndexFunc(changed, func(o *policy.Mitigation) bool { return o.ID == m.ID }); i >= 0 {
+		return changed[i]
+	}
+	return m
+}
+
+// offloadNeededBy gives the holds of an offloaded rate limit to the stricter mitigations that it needs. Their floods pass through the
+// provider's limit, so they never fill the circuit.
+func (d *Decision) offloadNeededBy(s *policy.State, limit *policy.Mitigation, rates attackRates, e policy.Entry) {
+	step := limit.OffloadableStep()
+	if step == nil || step.Action.Holds() != attack.HoldSome {
+		return
+	}
+	needed := func(rule flowspec.Rule) bool {
+		return slices.ContainsFunc(step.Rules, func(own flowspec.Rule) bool { return policy.LimitNeeds(&own, &rule) })
+	}
+	for near := range s.ActiveNear(limit.Customer, limit.Cut.Pieces, true) {
+		for _, o := range limit.Offloads {
+			m := latestOf(d.Mitigations, near)
+			if o.Lifted || !mayOffload(s, m, o.Upstream, rates, e) || !slices.ContainsFunc(m.OffloadableRules(), needed) {
+				continue
+			}
+			next := *m
+			putOffload(s, &next, o, e)
+			text := fmt.Sprintf("%s is asked to enforce its rules, so that its flood does not use up the rate limit of M%d", o.Upstream, limit.ID)
+			next.AddEvent(policy.Event{At: e.At, What: policy.EventOffloaded, By: e.By, Code: reason.Escalated, Text: text})
+			d.amend([]*policy.Mitigation{&next})
+		}
+	}
+}
+
+// mayOffload reports whether an upstream may newly be asked to enforce m. A customer's own mitigation never uses the quota.
+func mayOffload(s *policy.State, m *policy.Mitigation, upstream string, rates attackRates, e policy.Entry) bool {
+	if m.OffloadableStep() == nil || m.Phase != policy.Active || !m.Expires.After(e.At) || slices.Contains(m.OffloadedTo(), upstream) {
+		return false
+	}
+	_, reported := rates[m.ID]
+	live := reported || !s.InObserveMode(m)
+	automatic := m.Origin == policy.FromPolicy && live && believed(m, s, e.At) && byHandOnly(m, s).Code == ""
+	return automatic || m.Precedence() == policy.FromOperator
 }
 
 // attackRates is what the attacks of each mitigation bring at most; 0 if that is not stated.
@@ -136,21 +182,16 @@ type offloadCandidate struct {
 }
 
 // offloadCandidates returns the mitigations whose rules may relieve a circuit, largest relief first. Those whose attack has no
-// known rate come last, such as an operator's. A customer's own mitigation never uses the quota.
+// known rate come last, such as an operator's.
 func offloadCandidates(s *policy.State, u *inventory.Upstream, rates attackRates, e policy.Entry) []offloadCandidate {
 	var total flowspec.BytesPerSecond
 	var out []offloadCandidate
 	for m := range s.Active() {
-		step := m.OffloadableStep()
-		if step == nil || m.Phase != policy.Active || !m.Expires.After(e.At) || slices.Contains(m.OffloadedTo(), u.Name) {
+		if !mayOffload(s, m, u.Name, rates, e) {
 			continue
 		}
-		rate, reported := rates[m.ID]
-		live := reported || !s.InObserveMode(m)
-		automatic := m.Origin == policy.FromPolicy && live && believed(m, s, e.At) && byHandOnly(m, s).Code == ""
-		relief := reliefOf(m, rate)
-		helps := rate == 0 || relief >= leastRelief*u.Capacity
-		if helps && (automatic || m.Precedence() == policy.FromOperator) {
+		relief := reliefOf(m, rates[m.ID])
+		if helps := rates[m.ID] == 0 || relief >= leastRelief*u.Capacity; helps {
 			out = append(out, offloadCandidate{m, relief})
 			total += relief
 		}

@@ -193,7 +193,12 @@ func TestCrowdIsNotBlackholed(t *testing.T) {
 	if got := w.asked(); len(got) > 0 {
 		t.Fatalf("%v is blackholed", got)
 	}
-	expectText(t, w.mitigation(1).Awaits.Why, "may be a legitimate crowd")
+	expectText(t, w.mitigation(1).Blocked, "may be a legitimate crowd")
+	r.Reports[0].MayBeLegitimate = false
+	w.decide(r)
+	if len(w.asked()) != 1 {
+		t.Error("the step is not taken once the traffic has proved hostile")
+	}
 }
 
 func TestProviderDocumentsAreChecked(t *testing.T) {
@@ -310,5 +315,24 @@ func TestProviderGetsALimitThatAnotherCoversAtOurEdge(t *testing.T) {
 	w.look(10*gbps, 8*gbps)
 	if w.providerHas(covered) {
 		t.Errorf("it shields the stricter limit: %v", w.atProvider())
+	}
+}
+
+func TestLaterDiscardFollowsALimitToTheProvider(t *testing.T) {
+	const (
+		inside = "dst 198.51.100.40/32 proto udp sport 123 => discard"
+		beside = "dst 198.51.100.40/32 proto tcp => discard"
+	)
+	w := filteringTransit(t, providerPeer(100))
+	w.startRule("dst 198.51.100.40/32 proto udp => rate 1Gbps")
+	w.look(10*gbps, 8*gbps)
+	w.startRule(inside)
+	w.startRule(beside)
+	w.look(2 * gbps)
+	if !w.providerHas(inside) || w.providerHas(beside) {
+		t.Errorf("the provider has %v", w.atProvider())
+	}
+	if d := w.decide(&decide.OffloadRequest{}); len(d.Changes) > 0 {
+		t.Errorf("the next look changes something again: %+v", d.Verdict)
 	}
 }
