@@ -54,6 +54,11 @@ func (s *clusterService) Status(ctx context.Context, _ *tidegatev1.StatusRequest
 	if out.GetDetection() != nil || st.Level() == policy.LevelDefence { // the collectors of that level do not report
 		out.Advice = rollout.Advice(st, s.deps.Collectors.Detectors())
 	}
+	if s.deps.History.Failing() {
+		node := s.ctrl.Status().NodeID
+		text := fmt.Sprintf("Node %s cannot write its incident history. Check its disk and its log.", node)
+		out.Advice = append(out.Advice, &tidegatev1.Advice{Kind: "history_failing", Text: text, Names: []string{node}})
+	}
 	leader, _, known := s.ctrl.Leader()
 	if known {
 		out.Leader = leader.ID

@@ -125,6 +125,9 @@ func (h *History) Save(all bool) int {
 	waiting := slices.Collect(maps.Values(h.pending))
 	h.mu.Unlock()
 	err := h.file.open(h.deps.Now())
+	if err == nil && nearlyFull(h.cfg.Dir) {
+		err = errDiskFull // also with nothing to save: a follower writes only what it pulls
+	}
 	if err == nil && len(fresh)+len(waiting) == 0 && !all {
 		return 0
 	}

@@ -357,3 +357,13 @@ func TestCopiedWaitsForAnotherNode(t *testing.T) {
 		pull(t, open(t, t.TempDir(), today), h)
 	}
 }
+
+func TestExpiryKeepsAnUnsalvagedFile(t *testing.T) {
+	dir := t.TempDir()
+	h := open(t, dir, today)
+	name := filepath.Join(dir, FileName+damagedSuffix+"20270101T000000Z"+unsalvagedSuffix)
+	must(t, os.WriteFile(name, nil, 0o600))
+	h.removeOldFiles(time.Now().Add(2 * DefaultKeepSources))
+	_, err := os.Stat(name)
+	must(t, err)
+}

@@ -113,7 +113,7 @@ func (h *History) removeOldFiles(now time.Time) {
 		}
 		age := now.Sub(info.ModTime())
 		migrated := (f.Name() == summariesFile || f.Name() == trafficFile) && h.migrated(info)
-		damaged := strings.HasPrefix(f.Name(), FileName+damagedSuffix)
+		damaged := strings.HasPrefix(f.Name(), FileName+damagedSuffix) && !strings.HasSuffix(f.Name(), unsalvagedSuffix)
 		if migrated && age > oldFilesKept || damaged && age > h.cfg.KeepSources {
 			if err := os.Remove(filepath.Join(h.cfg.Dir, f.Name())); err != nil {
 				h.deps.Logger.Warn("cannot remove an old history file", "error", err)
