@@ -12,7 +12,9 @@ import (
 	"strings"
 
 	"github.com/spf13/cobra"
+	"google.golang.org/grpc/metadata"
 
+	"github.com/tidegate/tidegate/api/auth"
 	"github.com/tidegate/tidegate/internal/cli/client"
 	"github.com/tidegate/tidegate/internal/cli/output"
 	"github.com/tidegate/tidegate/internal/config/manifest"
@@ -191,7 +193,7 @@ func (a *app) importFrom(ctx context.Context, p *output.Printer, f *importFlags,
 	if f.apply && (len(a.servers) == 0 || f.dir != "" || f.protect) {
 		return &client.UsageError{Text: "--apply changes the documents of a cluster: set --server, and leave out --dir and --protect"}
 	}
-	known, err := a.known(ctx, f.dir, f.alone)
+	known, err := a.known(ctx, f.dir, f.alone, f.apply || f.protect)
 	if err != nil {
 		return err
 	}
@@ -282,12 +284,29 @@ func (a *app) listSome(findings []importer.Finding, limit, dropped int) {
 	}
 }
 
+// currentDocuments reads from the leader, because a merge with the documents of a lagging node would erase newer fields.
+// An import that writes nothing to the cluster also works without a leader.
+func (a *app) currentDocuments(ctx context.Context, c *client.Client, writes bool) ([]*pb.Document, error) {
+	if a.consistent {
+		return a.documents(ctx, c)
+	}
+	documents, err := a.documents(metadata.AppendToOutgoingContext(ctx, auth.Consistency, "linearizable"), c)
+	if err == nil || writes {
+		return documents, err
+	}
+	documents, err = a.documents(ctx, c)
+	if err == nil {
+		a.notice("no leader answers, so the import is merged with documents that may be outdated: check it with tidegate plan")
+	}
+	return documents, err
+}
+
 // known are the documents that exist: those of the cluster, if one is named, and in place of these the ones in the directory.
-func (a *app) known(ctx context.Context, dir, alone string) ([]*pb.Document, error) {
+func (a *app) known(ctx context.Context, dir, alone string, writes bool) ([]*pb.Document, error) {
 	var out []*pb.Document
 	if len(a.servers) > 0 {
 		if err := a.connect(ctx, func(ctx context.Context, c *client.Client) (err error) {
-			out, err = a.documents(ctx, c)
+			out, err = a.currentDocuments(ctx, c, writes)
 			return err
 		}); err != nil {
 			return nil, err

@@ -58,7 +58,7 @@ func (a *app) importRouters() *cobra.Command {
 					return found, nil
 				}), saved.incomplete())
 			}
-			known, err := a.known(ctx, f.dir, f.alone)
+			known, err := a.known(ctx, f.dir, f.alone, false)
 			if err != nil {
 				return err
 			}
