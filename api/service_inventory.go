@@ -58,7 +58,7 @@ func (s *inventoryService) planProto(before *policy.State, p *decide.ApplyPlan, 
 
 // Plan says what Apply would do. A refusal is a verdict here: it is what was asked for, and the plan explains it.
 func (s *inventoryService) Plan(ctx context.Context, req *tidegatev1.PlanRequest) (*tidegatev1.PlanResponse, error) {
-	s.keepUnknownFields(ctx, req.GetDocuments())
+	kept := s.keepUnknownFields(ctx, req.GetDocuments())
 	by, err := caller(ctx)
 	if err != nil {
 		return nil, err
@@ -68,7 +68,7 @@ func (s *inventoryService) Plan(ctx context.Context, req *tidegatev1.PlanRequest
 	if err := v.Err(); err != nil {
 		return nil, err
 	}
-	return onLeaderFirst(ctx, s.Server, tidegatev1.InventoryService_Plan_FullMethodName, req, func(ctx context.Context) (*tidegatev1.PlanResponse, error) {
+	answer, err := onLeaderFirst(ctx, s.Server, tidegatev1.InventoryService_Plan_FullMethodName, req, func(ctx context.Context) (*tidegatev1.PlanResponse, error) {
 		d, index, err := s.ctrl.Preview(ctx, controller.Command{By: by.Principal(), Request: apply})
 		if err != nil {
 			return nil, err
@@ -80,6 +80,8 @@ func (s *inventoryService) Plan(ctx context.Context, req *tidegatev1.PlanRequest
 		resp.StillCarried = s.notFollowing(ctx, s.recut(resp.GetPlan()), impaired)
 		return resp, nil
 	})
+	warnOfKeptFields(answer.GetPlan(), kept)
+	return answer, err
 }
 
 // planVerdict is the verdict on documents. What is not refused is neither mitigated nor any other kind of verdict: those
@@ -94,8 +96,11 @@ func planVerdict(in policy.Verdict) *tidegatev1.Verdict {
 
 // Apply changes documents.
 func (s *inventoryService) Apply(ctx context.Context, req *tidegatev1.ApplyRequest) (*tidegatev1.ApplyResponse, error) {
-	s.keepUnknownFields(ctx, req.GetDocuments())
-	return onLeader(ctx, s.Server, tidegatev1.InventoryService_Apply_FullMethodName, req, func(ctx context.Context) (*tidegatev1.ApplyResponse, error) {
+	if err := s.refuseOlderCLIIfBehind(ctx); err != nil {
+		return nil, err
+	}
+	kept := s.keepUnknownFields(ctx, req.GetDocuments())
+	answer, err := onLeader(ctx, s.Server, tidegatev1.InventoryService_Apply_FullMethodName, req, func(ctx context.Context) (*tidegatev1.ApplyResponse, error) {
 		v := &convert.Violations{}
 		cmd, err := command(ctx, v, req)
 		if err != nil {
@@ -131,6 +136,8 @@ func (s *inventoryService) Apply(ctx context.Context, req *tidegatev1.ApplyReque
 		resp.StillCarried = s.stillCarried(ctx, rules, out.Index)
 		return resp, nil
 	})
+	warnOfKeptFields(answer.GetPlan(), kept)
+	return answer, err
 }
 
 // protects reports whether a document can exempt addresses from rules.

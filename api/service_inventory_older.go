@@ -8,6 +8,8 @@ import (
 	"google.golang.org/grpc/metadata"
 
 	"github.com/tidegate/tidegate/api/internal/convert"
+	"github.com/tidegate/tidegate/controller"
+	"github.com/tidegate/tidegate/internal/format"
 	"github.com/tidegate/tidegate/policy/inventory"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
@@ -22,10 +24,22 @@ func fromOlderCLI(ctx context.Context) bool {
 	return err == nil && by.Via == "" && strings.HasPrefix(agent, "tidegate ")
 }
 
+// refuseOlderCLIIfBehind sends an older command line to another node if this one would fill in outdated fields.
+func (s *inventoryService) refuseOlderCLIIfBehind(ctx context.Context) error {
+	leader, leads, known := s.ctrl.Leader()
+	status := s.ctrl.Status()
+	current := leads || (status.CaughtUp && status.Behind == "")
+	if current || !fromOlderCLI(ctx) {
+		return nil
+	}
+	return &controller.NotLeaderError{Leader: leader, Known: known}
+}
+
 // keepUnknownFields copies the stored fields that an older command line cannot have meant to remove into its documents.
-func (s *inventoryService) keepUnknownFields(ctx context.Context, docs []*pb.Document) {
+// It returns the customers with kept fields that a command line of level 5 may have meant to remove.
+func (s *inventoryService) keepUnknownFields(ctx context.Context, docs []*pb.Document) (ambiguous []string) {
 	if !fromOlderCLI(ctx) {
-		return
+		return nil
 	}
 	st := s.ctrl.State()
 	stored := func(kind inventory.DocumentKind, name string) *pb.Document {
@@ -46,8 +60,22 @@ func (s *inventoryService) keepUnknownFields(ctx context.Context, docs []*pb.Doc
 		}
 		if c := d.GetCustomer(); c != nil {
 			keepCustomerFields(c, stored(inventory.KindCustomer, c.GetId()).GetCustomer(), knowsLevel5)
+			if !knowsLevel5 && hasLevel5Fields(d) {
+				ambiguous = append(ambiguous, c.GetId())
+			}
 		}
 	}
+	return ambiguous
+}
+
+// warnOfKeptFields adds a caution about the customers that keepUnknownFields returned. The plan may be nil.
+func warnOfKeptFields(plan *pb.Plan, customers []string) {
+	const named = 5 // an import may have thousands
+	if plan == nil || len(customers) == 0 {
+		return
+	}
+	plan.Cautions = append(plan.Cautions, "the stored detection, circuit and packet_capacity of "+format.Some(customers, named)+
+		" are kept, because this older command line may not know these fields. To remove them, use the current command line")
 }
 
 // keepCustomerFields keeps those of level 5 only for imported customers. Nothing else tells the command lines of levels 4 and 5 apart,
