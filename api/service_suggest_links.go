@@ -58,25 +58,28 @@ func groupByLink(st *policy.State, targets []netip.Prefix) (found []attackedLink
 }
 
 // attackedLinkTargets returns the targets of the current attacks on links, in address order. Traffic that may be legitimate and does no
-// harm, or that was marked as not an attack, is filtered only if the user names its link.
-func (s *Server) attackedLinkTargets(st *policy.State) []netip.Prefix {
-	var targets []netip.Prefix
+// harm, or that was marked as not an attack, is filtered only if the user names its link: those links are returned as skipped.
+func (s *Server) attackedLinkTargets(st *policy.State) (targets, skipped []netip.Prefix) {
 	for _, row := range s.deps.Traffic.AllRows(st, "", s.deps.Now()) {
-		mayBeLegitimate := row.Harmless || (row.Doubtful && !row.Harmful)
-		if !row.Link.IsValid() || mayBeLegitimate {
+		mayBeLegitimate := row.Harmless || (row.Doubtful && !row.Harmful && !row.Hit)
+		if !row.Link.IsValid() {
 			continue
 		}
-		if in := s.deps.Traffic.Incident(s.deps.Traffic.IncidentOf(&row), false); !in.GetMark().GetNotAnAttack() {
+		in := s.deps.Traffic.Incident(s.deps.Traffic.IncidentOf(&row), false)
+		if mayBeLegitimate || in.GetMark().GetNotAnAttack() {
+			skipped = append(skipped, row.Link)
+		} else {
 			targets = append(targets, row.Targets...)
 		}
 	}
-	return space.Outermost(targets)
+	return space.Outermost(targets), space.Outermost(skipped)
 }
 
 // suggestAccessLists derives the signatures of each link from its own traffic, and writes one access list for all links in each format.
 func (s *Server) suggestAccessLists(ctx context.Context, st *policy.State, req *tidegatev1.SuggestRequest, targets []netip.Prefix) *tidegatev1.SuggestResponse {
 	wanted, _ := groupByLink(st, targets)
-	attacked, _ := groupByLink(st, slices.Concat(targets, s.attackedLinkTargets(st)))
+	reported, skipped := s.attackedLinkTargets(st)
+	attacked, _ := groupByLink(st, slices.Concat(targets, reported))
 	if req.GetAllAttackedLinks() {
 		wanted = attacked
 	}
@@ -98,6 +101,12 @@ func (s *Server) suggestAccessLists(ctx context.Context, st *policy.State, req *
 	if others := len(attacked) - len(wanted); others > 0 {
 		note := fmt.Sprintf("this leaves out %s, and an interface takes one list: add --all-links", format.Plural(others, "other attacked link"))
 		out.Suggestion.Notes = append(out.Suggestion.Notes, note)
+	}
+	for _, link := range skipped {
+		if !slices.ContainsFunc(attacked, func(l attackedLink) bool { return l.Prefix == link }) {
+			note := fmt.Sprintf("this leaves out %s, whose traffic may be legitimate: name it in tidegate mitigation suggest to filter it", link)
+			out.Suggestion.Notes = append(out.Suggestion.Notes, note)
+		}
 	}
 	for _, f := range filter.Formats() {
 		text := filter.PrintAttacks(f, attacks)

@@ -1,0 +1,60 @@
+package api_test
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/tidegate/tidegate/api/auth"
+	"github.com/tidegate/tidegate/internal/lab/sim"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
+)
+
+// The combined access list has only the links that need it, and the same name for any number of them.
+func TestCombinedAccessList(t *testing.T) {
+	const named = "198.51.100.1"
+	const other = "203.0.113.5"
+	for name, row := range map[string]struct{ doubtful, harmful, harmed, marked, filtered bool }{
+		"an attack":            {filtered: true},
+		"doubtful":             {doubtful: true},
+		"doubtful and harmful": {doubtful: true, harmful: true, filtered: true},
+		"doubtful, harm found": {doubtful: true, harmed: true, filtered: true},
+		"not an attack":        {marked: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			l := newLab(t, "n1")
+			l.load()
+			store := &sim.Store{Since: start0.Add(-time.Hour), Streams: sim.OfficeWith(start0.Add(-30*time.Second), sim.Reflection())}
+			l.flows.answer.Store(new(store.Sample))
+			s := signal("a", 1, pb.SignalKind_SIGNAL_KIND_START)
+			s.Targets = []string{other}
+			s.Doubtful = row.doubtful
+			s.Inseparable = row.doubtful
+			s.Harmful = row.harmful
+			_, err := pb.NewSignalServiceClient(l.dial("n1", auth.Detector, "fnm")).Report(t.Context(), &pb.ReportRequest{Signals: []*pb.Signal{s}})
+			if err != nil {
+				t.Fatal(err)
+			}
+			incidents := l.nodes["n1"].attacks
+			if row.harmed {
+				incidents.SetHarms([]*pb.Harm{{Customer: "uni-a"}})
+			}
+			incidents.Tick(l.fake.State(), true, start0)
+			operator := l.dial("n1", auth.Operator, "alice")
+			mark := &pb.MarkIncidentRequest{Id: incidents.Snapshot()[0].GetId(), NotAnAttack: row.marked, Reason: "reviewed"}
+			if _, err := pb.NewIncidentServiceClient(operator).MarkIncident(t.Context(), mark); err != nil {
+				t.Fatal(err)
+			}
+			got, err := pb.NewMitigationServiceClient(operator).Suggest(t.Context(), &pb.SuggestRequest{Targets: []string{named}, AllAttackedLinks: true})
+			lists := fmt.Sprint(got.GetAccessLists())
+			if err != nil || !strings.Contains(lists, "tidegate_attacks-v4") || strings.Contains(lists, other) != row.filtered {
+				t.Errorf("%v, %v", got, err)
+			}
+			notes := fmt.Sprint(got.GetSuggestion().GetNotes())
+			if strings.Contains(notes, "leaves out 203.0.113.4/30") == row.filtered {
+				t.Errorf("notes: %s", notes)
+			}
+		})
+	}
+}

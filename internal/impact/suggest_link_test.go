@@ -1,0 +1,28 @@
+package impact_test
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/tidegate/tidegate/bgp/filter"
+	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/internal/detect/signature"
+	"github.com/tidegate/tidegate/internal/impact"
+)
+
+// An access list cannot limit a rate. It discards what a limit would match, but only if that spares the usual traffic.
+func TestAccessListInPlaceOfALimit(t *testing.T) {
+	gre, err := flowspec.ParseMatch("ipv4 proto 47")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, separable := range []bool{true, false} {
+		limit := signature.Proposal{Matches: []flowspec.Match{gre}, Separable: separable}
+		r := &impact.Suggestion{Result: signature.Result{Verdict: signature.Inseparable, Proposals: []signature.Proposal{limit}}}
+		_, part := r.LinkProto(victim())
+		text := filter.PrintAttack(filter.IOSXR, part)
+		if strings.Contains(text, "deny") != separable || strings.Contains(text, "WARNING: the list discards") != separable {
+			t.Errorf("separable is %t:\n%s", separable, text)
+		}
+	}
+}
