@@ -40,3 +40,30 @@ func TestCustomerSeesOnlyItsOwnTraffic(t *testing.T) {
 		t.Errorf("the customer sees traffic to others: %v", got)
 	}
 }
+
+func TestMigratedSummaryHidesNestedCustomer(t *testing.T) {
+	cluster := apitest.NewCluster(time.Now(), controller.Member{ID: "n1"})
+	apply := &decide.ApplyRequest{Documents: []inventory.Document{
+		&inventory.Customer{ID: "uni-a", Official: []netip.Prefix{netip.MustParsePrefix("203.0.113.0/24")}},
+		&inventory.Customer{ID: "lab-b", Official: []netip.Prefix{netip.MustParsePrefix("203.0.113.128/26")}, Within: "uni-a"},
+	}}
+	if _, err := cluster.Node("n1").Write(t.Context(), controller.Command{By: "operator/ann", Reason: "test", Request: apply}); err != nil {
+		t.Fatal(err)
+	}
+	own := &owner{id: "uni-a", state: cluster.State()}
+	for name, row := range map[string]struct {
+		attack *tidegatev1.Attack
+		shown  bool
+	}{
+		"around the nested customer": {&tidegatev1.Attack{Targets: []string{"203.0.113.0/24"}}, false},
+		"beside it":                  {&tidegatev1.Attack{Targets: []string{"203.0.113.0/25"}}, true},
+		"with unlisted targets":      {&tidegatev1.Attack{Targets: []string{"203.0.113.9/32"}, TargetCount: 99}, false},
+		"not migrated":               {&tidegatev1.Attack{Targets: []string{"203.0.113.0/24"}, AttackIds: []string{"a"}}, true},
+	} {
+		row.attack.Customer = "uni-a"
+		got := own.summary(&tidegatev1.AttackSummary{Attack: row.attack, Composition: []*tidegatev1.Breakdown{{Dimension: "source"}}})
+		if got == nil || (len(got.GetComposition()) > 0) != row.shown {
+			t.Errorf("%s: the customer sees %v", name, got)
+		}
+	}
+}

@@ -5,9 +5,11 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/tidegate/tidegate/api/auth"
 	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
@@ -98,6 +100,18 @@ func TestCustomerIncidents(t *testing.T) {
 	for _, secret := range []string{"fnm", "policy", ids["lab-b"]} {
 		if strings.Contains(own.String(), secret) {
 			t.Errorf("the customer sees %q: %v", secret, own)
+		}
+	}
+}
+
+func TestListAttacksUntil(t *testing.T) {
+	l, _ := incidentLab(t)
+	client := tidegatev1.NewTrafficServiceClient(l.dial("n1", auth.Viewer, "v"))
+	for end, want := range map[time.Duration]int{-time.Minute: 0, time.Minute: 3} {
+		req := &tidegatev1.ListAttacksRequest{Since: timestamppb.New(start0.Add(-time.Hour)), Until: timestamppb.New(start0.Add(end))}
+		list, err := client.ListAttacks(t.Context(), req)
+		if err != nil || len(list.GetRecorded()) != want {
+			t.Errorf("until %s after their start: %v, %v", end, list.GetRecorded(), err)
 		}
 	}
 }

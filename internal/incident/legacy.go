@@ -84,9 +84,11 @@ func FromSummaries(summaries []*pb.AttackSummary) []*pb.Incident {
 		a.Incident = in.GetId()
 		in.Attacks = append(in.Attacks, s)
 		in.Ended = later(in.GetEnded(), s.GetEnded())
-		in.State = a.GetState()
-		in.WhyCode = a.GetWhyCode()
-		in.Why = a.GetWhy()
+		if !HadRules(in) { // only the state records that there were rules
+			in.State = a.GetState()
+			in.WhyCode = a.GetWhyCode()
+			in.Why = a.GetWhy()
+		}
 		in.ObserveMode = a.GetObserveMode()
 		in.Mitigations = union(in.GetMitigations(), a.GetMitigations()...)
 		in.PeakBitsPerSecond = max(in.GetPeakBitsPerSecond(), a.GetPeakBitsPerSecond())

@@ -43,3 +43,12 @@ func TestFactsOfASignal(t *testing.T) {
 		}
 	}
 }
+
+func TestMigratedIncidentRemembersItsRules(t *testing.T) {
+	for _, first := range []*pb.Attack{{State: pb.AttackState_ATTACK_STATE_HELD}, {WhyCode: string(incident.GetsThroughCode)}} {
+		all := incident.FromSummaries([]*pb.AttackSummary{{Attack: first}, {Attack: &pb.Attack{State: pb.AttackState_ATTACK_STATE_OPEN}}})
+		if len(all) != 1 || !incident.HadRules(all[0]) {
+			t.Errorf("%v", all)
+		}
+	}
+}

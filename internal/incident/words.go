@@ -33,7 +33,8 @@ func Outcome(in *pb.Incident) string {
 // HadRules reports whether rules were announced for an incident. One from an older version has no time of its first rule.
 func HadRules(in *pb.Incident) bool {
 	held := in.GetState() == pb.AttackState_ATTACK_STATE_HELD || in.GetState() == pb.AttackState_ATTACK_STATE_UNPROVEN
-	return in.GetMitigated() != nil || held
+	leaked := in.GetWhyCode() == string(GetsThroughCode)
+	return in.GetMitigated() != nil || held || leaked
 }
 
 // NeedText says why an incident needs a person, as a clause; empty if it needs none.

@@ -53,6 +53,8 @@ type Incident struct {
 	Mitigations []string   `json:"mitigations,omitempty"`
 	// SecondsToMitigate is from the first report to the first rule; nil if there was no rule, or an older version recorded it.
 	SecondsToMitigate *float64 `json:"seconds_to_mitigate"`
+
+	hadRules bool
 }
 
 func incidentOf(in *pb.Incident) Incident {
@@ -66,6 +68,7 @@ func incidentOf(in *pb.Incident) Incident {
 		Peak:        ifStated(in.GetPeakBitsPerSecond()),
 		PeakPackets: ifStated(in.GetPeakPacketsPerSecond()),
 		Outcome:     outcomeOfIncident(in),
+		hadRules:    incident.HadRules(in),
 		Mitigations: in.GetMitigations(),
 	}
 	for _, v := range in.GetVectors() {
@@ -103,7 +106,7 @@ func outcomeOfIncident(in *pb.Incident) string {
 		return falseAlarm
 	case incident.HadRules(in):
 		return mitigated
-	case in.GetWhyCode() == string(reason.Excepted) && len(in.GetVectors()) <= 1:
+	case in.GetWhyCode() == string(reason.Excepted) && len(in.GetVectors()) <= 1 && len(in.GetTargets()) <= 1: // the code is that of its last attack only
 		return excepted
 	case in.GetLink() != "":
 		return onLink

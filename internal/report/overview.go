@@ -102,7 +102,7 @@ func overviewOf(all []Incident, from, to time.Time) *Overview {
 			continue
 		case falseAlarm:
 			o.FalseAlarms++
-			if in.SecondsToMitigate != nil {
+			if in.hadRules {
 				o.FalseAlarmsWithRules++
 			}
 			continue

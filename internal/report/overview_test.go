@@ -68,7 +68,7 @@ func TestOverview(t *testing.T) {
 		Missing:    []string{"the disk was full"},
 		Largest:    r.Overview.Largest, Chart: r.Overview.Chart, // both are checked in the text
 	}
-	if diff := cmp.Diff(want, r.Overview); diff != "" {
+	if diff := cmp.Diff(want, r.Overview, cmp.AllowUnexported(Incident{})); diff != "" {
 		t.Errorf("(-want +got)\n%s", diff)
 	}
 	for f, parts := range map[Format][]string{
@@ -130,5 +130,36 @@ func TestEvidence(t *testing.T) {
 	in.Sources = &pb.SampledSources{Expired: true}
 	if _, err := CollectEvidence(t.Context(), h, "I1"); err == nil || !strings.Contains(err.Error(), "retention") {
 		t.Errorf("expired sources give %v", err)
+	}
+}
+
+func TestEvidenceRowsWarnOfFalseAlarmAndTruncation(t *testing.T) {
+	sources := &pb.SampledSources{Truncated: true, Sources: []*pb.SampledSource{{Address: "192.0.2.1"}}}
+	in := &pb.Incident{Mark: &pb.IncidentMark{NotAnAttack: true}, Sources: sources}
+	var b strings.Builder
+	err := evidenceOf(in).Write(&b, CSV)
+	if err != nil || !strings.Contains(b.String(), "marked as not an attack; only the largest sources") {
+		t.Errorf("%v\n%s", err, &b)
+	}
+}
+
+// A migrated incident has a state, but no time of its first rule.
+func TestOverviewOfMigratedAndExceptedIncidents(t *testing.T) {
+	const held = pb.AttackState_ATTACK_STATE_HELD
+	r := overviewFor(t,
+		&pb.Incident{Began: november(2, 0), State: held},
+		&pb.Incident{Began: november(3, 0), State: held, Mark: &pb.IncidentMark{NotAnAttack: true}},
+		&pb.Incident{Began: november(4, 0), WhyCode: "excepted", PeakBitsPerSecond: 9e9},
+		&pb.Incident{Began: november(5, 0), WhyCode: "excepted", Vectors: []string{"udp_flood", "syn_flood"}},
+		&pb.Incident{Began: november(6, 0), WhyCode: "excepted", Targets: []string{"203.0.113.1/32", "203.0.113.2/32"}},
+	)
+	o := r.Overview
+	if o.Incidents != 3 || o.Mitigated != 1 || o.Excepted != 1 || o.FalseAlarmsWithRules != 1 {
+		t.Errorf("%+v", o)
+	}
+	var b strings.Builder
+	err := r.Write(&b, Markdown)
+	if err != nil || strings.Contains(b.String(), "Time to mitigate:") || !strings.Contains(b.String(), "1 event under an exception") {
+		t.Errorf("%v\n%s", err, &b)
 	}
 }

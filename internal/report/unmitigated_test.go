@@ -81,3 +81,24 @@ func TestUnmitigatedAttacks(t *testing.T) {
 		}
 	}
 }
+
+// crowded is a node with more attacks than it lists.
+type crowded struct {
+	pb.TrafficServiceClient
+	asked *pb.ListAttacksRequest
+}
+
+func (c *crowded) ListAttacks(_ context.Context, req *pb.ListAttacksRequest, _ ...grpc.CallOption) (*pb.ListAttacksResponse, error) {
+	c.asked = req
+	return &pb.ListAttacksResponse{Missing: []string{"only the latest are listed"}}, nil
+}
+
+func TestUnmitigatedAttacksOfAPastPeriod(t *testing.T) {
+	n := &crowded{}
+	r := &Report{Overview: &Overview{}}
+	until := november(31, 0).AsTime()
+	err := API{Traffic: n}.addUnmitigated(t.Context(), r, Question{Until: until}, Customer{}, 0)
+	if err != nil || !n.asked.GetUntil().AsTime().Equal(until) || len(r.Overview.Missing) != 1 {
+		t.Errorf("asked %v, missing %q, error %v", n.asked, r.Overview.Missing, err)
+	}
+}
