@@ -58,7 +58,7 @@ func Reasons() []reason.Info {
 		{Code: ReasonRateLimited, Meaning: "too many calls a second: try again after the time stated"},
 		{Code: ReasonTooManyStreams, Meaning: "too many open streams of this caller"},
 		{Code: ReasonNoDesk, Meaning: "this node serves no pages: ask one whose config file has a desk section"},
-		{Code: ReasonNoMail, Meaning: "the leader sends no mail: write a section mail into the file of every node"},
+		{Code: ReasonNoMail, Meaning: "the leader sends no mail to customers: write a section mail, without staff_only, into the file of every node"},
 		{Code: ReasonLockout, Meaning: "the certificate to revoke is the caller's own, or that of a running node"},
 		{Code: ReasonNoProof, Meaning: "a link is made only for a caller with a certificate or a token, by the node that is asked"},
 		{Code: ReasonStreamed, Meaning: "a stream cannot be read from the leader: leave out --consistent"},

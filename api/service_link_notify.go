@@ -45,7 +45,7 @@ func (s *linkService) NotifyLinks(ctx context.Context, req *tidegatev1.NotifyLin
 			return out, s.writeLetters(st, due, out.GetLetters())
 		}
 		if s.deps.Letters == nil {
-			return nil, WithReason(codes.FailedPrecondition, ReasonNoMail, "the leader sends no mail: write a section mail into the file of every node").Err()
+			return nil, WithReason(codes.FailedPrecondition, ReasonNoMail, "the leader sends no mail to customers: write a section mail, without staff_only, into the file of every node").Err()
 		}
 		w, err := s.carryOut(ctx, &convert.Violations{}, req, queue)
 		if err != nil {

@@ -115,11 +115,8 @@ func (w *wiring) mailer(server *api.Server, attacks mail.Attacks, past *history.
 	if err != nil {
 		log.Error("the templates for mail cannot be used: customers get those of tidegate", "error", err)
 	}
-	config := w.mailConfig()
+	config := w.customerMailConfig()
 	config.Texts = texts
-	if cfg.Mail.StaffOnly {
-		config.Server = ""
-	}
 	incidentOf := func(m *policy.Mitigation) *pb.Incident {
 		found := past.List(history.Filter{Customer: string(m.Customer), Mitigation: fmt.Sprintf("M%d", m.ID), Since: m.Created}, 1)
 		if len(found) == 0 {
@@ -130,6 +127,15 @@ func (w *wiring) mailer(server *api.Server, attacks mail.Attacks, past *history.
 	return mail.New(*config, mail.Deps{
 		Cluster: w.controller, Resolver: net.DefaultResolver, Logger: log, Unreached: server.Unreached, Attacks: attacks, IncidentOf: incidentOf,
 	})
+}
+
+// customerMailConfig has no server if only staff get mail.
+func (w *wiring) customerMailConfig() *mail.Config {
+	config := w.mailConfig()
+	if w.n.cfg.Mail.StaffOnly {
+		config.Server = ""
+	}
+	return config
 }
 
 // mailConfig is how this node reaches its mail server.

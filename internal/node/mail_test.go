@@ -60,3 +60,21 @@ func TestBrokenTemplates(t *testing.T) {
 		t.Errorf("%+v", c.out)
 	}
 }
+
+func TestMailForStaffOnly(t *testing.T) {
+	t.Parallel()
+	const top = "node: n1\ndata_dir: data\nbgp: {asn: 65001, router_id: 192.0.2.1}\nmail:\n  server: 127.0.0.1:25\n  from: noc@example.net\n"
+	for setting, toCustomers := range map[string]bool{"": true, "  staff_only: true": false} {
+		cfg, err := ParseConfig("n1.yaml", "/etc/tidegate", []byte(top+setting))
+		if err != nil {
+			t.Fatal(err)
+		}
+		w := &wiring{n: &Node{cfg: cfg}}
+		staff := w.mailConfig().Server != ""
+		notices := w.customerMailConfig().Server != ""
+		letters := w.letters() != nil
+		if !staff || notices != toCustomers || letters != toCustomers {
+			t.Errorf("with %q: mail to staff %t, notices %t, letters about links %t", setting, staff, notices, letters)
+		}
+	}
+}

@@ -280,7 +280,7 @@ func (w *wiring) parts() ([]part, error) {
 		return nil, err
 	}
 	w.registry.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{
-		Name: "tidegate_certificate_end_seconds", Help: "Unix time at which the certificate that this node uses ends.",
+		Name: "tidegate_certificate_end_seconds", Help: "Expiry of this node's certificate, in Unix time.",
 	}, func() float64 { return float64(w.keys.Expires().Unix()) }))
 	w.registry.MustRegister(upstream.NewCollector(w.controller), scrubber.NewCollector(w.controller.State))
 	w.registry.MustRegister(detection.NewMetrics(detectors, w.controller.State))
