@@ -80,6 +80,10 @@ func (s *rolloutService) SetMode(ctx context.Context, req *tidegatev1.SetModeReq
 		}
 		st := s.ctrl.State()
 		resp := &tidegatev1.SetModeResponse{Write: writeInfo(out), Text: out.Decision.Verdict.Reason.Text, Summary: s.deps.Collectors.Summary(st)}
+		if s.deps.Collectors.Empty() {
+			const text = "No collector has reported, so this mode has no effect yet. It does not apply to other detectors, or to collectors that are too old to report."
+			resp.Summary.Warnings = append(resp.Summary.Warnings, &tidegatev1.Advice{Kind: "no_collector", Text: text})
+		}
 		if order.Mode == inventory.DetectionObserve {
 			resp.Running = s.automaticMitigations(st, order)
 		}

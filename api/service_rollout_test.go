@@ -44,3 +44,14 @@ func TestGoingLive(t *testing.T) {
 		}
 	}
 }
+
+func TestModeWithoutACollectorWarns(t *testing.T) {
+	l := newLab(t, "n1")
+	l.load()
+	rollout := tidegatev1.NewRolloutServiceClient(l.dial("n1", auth.Operator, "alice"))
+	set, err := rollout.SetMode(t.Context(), &tidegatev1.SetModeRequest{RequestId: "a", Reason: "test", Mode: "observe", All: true})
+	warnings := set.GetSummary().GetWarnings()
+	if err != nil || len(warnings) != 1 || warnings[0].GetKind() != "no_collector" {
+		t.Errorf("%v, %v", set, err)
+	}
+}

@@ -35,7 +35,11 @@ func (s *signalService) enforceObserveMode(detector string, signals []attack.Sig
 // detectionMode returns the mode of a target's customer, or else that of the detector; empty if neither has one.
 func detectionMode(state *policy.State, detector string, target netip.Prefix) inventory.DetectionMode {
 	mode := state.DetectorMode(detector)
-	if _, customer, ok := state.Owner(target); ok {
+	_, customer, ok := state.Owner(target)
+	if link, onLink := linkOf(state, target); onLink {
+		customer, ok = state.Customer(inventory.CustomerID(link.Name))
+	}
+	if ok {
 		mode = cmp.Or(state.CustomerMode(customer), mode)
 	}
 	return mode

@@ -326,3 +326,14 @@ func TestMergeKeepsTheBetterSampledRecord(t *testing.T) {
 		}
 	}
 }
+
+func TestHarmKeepsAnIncidentInTheTrial(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	w.observe(attack.Signal{AttackID: "a", Drill: true}, reason.Reason{}, incident.Facts{ObserveMode: true})
+	w.book.SetHarms([]*pb.Harm{{Customer: "uni-a", Target: "203.0.113.99/32", Since: timestamppb.New(w.now)}})
+	w.pass(incident.Step)
+	if in := only(t, w.book); !in.GetObserveMode() {
+		t.Errorf("%v", in)
+	}
+}

@@ -49,7 +49,11 @@ func (t *tick) updateState(r *record, a *activity) {
 		row := slices.MaxFunc(a.rows, func(x, y *Row) int { return cmp.Compare(x.need(), y.need()) })
 		status = row.Status
 		need = row.need()
-		in.ObserveMode = row.ObserveMode
+		if row.Why.Code == HarmedCode { // the harm check has no mode
+			in.ObserveMode = in.GetObserveMode() || slices.ContainsFunc(a.rows, func(other *Row) bool { return other.ObserveMode })
+		} else {
+			in.ObserveMode = row.ObserveMode
+		}
 		in.Infrastructure = row.Infrastructure()
 	}
 	for id := range r.logged {

@@ -51,7 +51,33 @@ func Trial(f Facts, customers []string) *pb.GetTrialResponse {
 	}
 	out.Total = uint32(len(out.GetCustomers()))
 	out.Missing = slices.Concat(f.missingInNetwork(), f.withoutPolicy(selected), capacityAdvice(f.State, selected), f.missingDetection(out.GetCustomers()))
+	out.Missing = slices.Concat(out.GetMissing(), f.missedHarm(selected), f.observedByDocument(selected))
 	return out
+}
+
+// missedHarm names the harmful incidents that are in no tally and had no mitigation, such as floods that no detector reported.
+func (f Facts) missedHarm(selected func(customer string) bool) []*pb.Advice {
+	var ids []string
+	for _, in := range f.Incidents {
+		handled := in.GetObserveMode() || len(in.GetMitigations()) > 0 || in.GetMark().GetNotAnAttack()
+		if in.GetHarm() != nil && !handled && selected(in.GetCustomer()) {
+			ids = append(ids, in.GetId())
+		}
+	}
+	return detection.NewAdvice("missed_harm", ids,
+		"Incidents that harmed a customer, and were neither mitigated nor reported in observe mode: %s. Review them with tidegate attack show.")
+}
+
+// observedByDocument names the customers that an admin may have meant to keep in observe mode.
+func (f Facts) observedByDocument(selected func(customer string) bool) []*pb.Advice {
+	var names []string
+	for c := range f.State.Customers() {
+		observed := c.Detection.Mode == inventory.DetectionObserve && f.State.CustomerMode(c) == inventory.DetectionObserve
+		if observed && selected(string(c.ID)) {
+			names = append(names, string(c.ID))
+		}
+	}
+	return detection.NewAdvice("observed_by_document", names, "Customers whose own document asks for observe mode: %s. Going live overrides that.")
 }
 
 func count(tally *pb.TrialTally, in *pb.Incident) {

@@ -197,3 +197,15 @@ func TestOneLiveCustomerAmongShards(t *testing.T) {
 		}
 	}
 }
+
+func TestTrialNamesMissedHarmAndObservingDocuments(t *testing.T) {
+	facts := rollout.Facts{State: network(t), Collectors: collectors(t, ""), Incidents: []*pb.Incident{
+		{Id: "I1", Harm: &pb.Harm{}},
+		{Id: "I2", Harm: &pb.Harm{}, ObserveMode: true},
+		{Id: "I3", Harm: &pb.Harm{}, Mitigations: []string{"M1"}},
+	}}
+	got := kinds(rollout.Trial(facts, nil).GetMissing())
+	if !slices.Contains(got, "missed_harm I1") || !slices.Contains(got, "observed_by_document c2") {
+		t.Errorf("missing: %q", got)
+	}
+}

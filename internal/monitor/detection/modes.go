@@ -59,7 +59,7 @@ func (j *judgement) modes() modes {
 		for _, id := range live {
 			m.live[id] = true
 		}
-		m.warnings = append(m.warnings, overrideAdvice(c.GetName(), overridden)...)
+		m.warnings = append(m.warnings, overrideAdvice(c.Collector, overridden)...)
 	}
 	var detectors []string
 	for _, c := range j.collectors {
@@ -120,14 +120,18 @@ func (r *Registry) Overrides(customers []string) (out []*pb.Advice) {
 	for _, c := range r.all() {
 		forces := forcedBy(c, c.GetCustomers())
 		forced := slices.DeleteFunc(slices.Clone(customers), func(id string) bool { return !forces(id) })
-		out = append(out, overrideAdvice(c.GetName(), forced)...)
+		out = append(out, overrideAdvice(c, forced)...)
 	}
 	return out
 }
 
-func overrideAdvice(collector string, customers []string) []*pb.Advice {
+func overrideAdvice(c *pb.Collector, customers []string) []*pb.Advice {
+	if c.GetLocalMode() == "" {
+		return NewAdvice("mode_overridden", customers, "Collector %[2]s still observes %[1]s, and is too old to report why. It follows mode mitigate "+
+			"within 15 seconds, unless its --observe flag or its --detect-config file overrides that.", c.GetName())
+	}
 	return NewAdvice("mode_overridden", customers, "Mode mitigate has no effect for %s on collector %s, whose own settings override it. "+
-		"Add --until-live to its --observe flag, or remove observe from its --detect-config file, and restart it.", collector)
+		"Add --until-live to its --observe flag, or remove observe from its --detect-config file, and restart it.", c.GetName())
 }
 
 // differingModes warns of collectors that mitigate while the others of their detector wait for customers to go live.

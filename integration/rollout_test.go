@@ -1,0 +1,74 @@
+package integration_test
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/tidegate/tidegate/internal/lab/sim"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
+)
+
+// trialDocuments put the network into observe mode, except for the school.
+const trialDocuments = `{kind: Detector, name: test, detection: {mode: observe}}
+---
+{kind: Customer, id: campus, name: "University of Applied Sciences <North>", official: [198.18.1.0/24]}
+---
+{kind: Customer, id: lab, name: Laboratory, official: [198.18.3.0/24], capacity: 1Gbps, detection: {mode: observe}}
+---
+{kind: Customer, id: school, name: School, official: [198.18.5.0/24], capacity: 1Gbps, detection: {mode: mitigate}, links: [{prefix: 198.51.100.0/31}]}
+`
+
+// TestGoingLiveAndBack changes modes during attacks, on three nodes with a Junos profile. The leader and its collector die on the way.
+//
+//suite:slow
+func TestGoingLiveAndBack(t *testing.T) {
+	w := &walk{checker: axe(t), b: openBrowser(t), watchedNetwork: startWatchedNetwork(t, trialDocuments)}
+	router := fmt.Sprintf(routerDocument, watchedRouter, "127.0.0.1", w.witness.Addr().Port(), 65010)
+	w.as("admin").ok("apply", "--accept-untested", "-f", w.write("junos.yaml", strings.Replace(router, "gobgp", "junos-mx", 1)))
+	leader := w.leader()
+	w.node = w.members[(slices.Index(w.members, leader)+1)%len(w.members)]
+	operator := w.on(w.node, "operator")
+	w.b.signInAs(operator)
+	later := []string{"198.18.1.11", "198.18.3.11", "198.18.5.11"}
+	for _, host := range later {
+		w.send(host, host, sim.Office()...)
+	}
+	w.startCollectors()
+	w.waitDetection("the customers are watched", func(d *pb.GetDetectionResponse) bool { return d.GetWatched() == 3 })
+	floodWithoutRules := func(state string, hosts ...string) {
+		t.Helper()
+		for _, host := range hosts {
+			w.send("flood "+host, host, answers(123))
+		}
+		for _, host := range hosts {
+			w.prints(operator, "attack show "+host, state)
+			w.waitRules(host)
+		}
+	}
+	w.prints(operator, "detector live lab typo --reason pilot", `no customer "typo"`)
+	w.prints(operator, "detector observe school typo --reason pilot", "no mode was changed")
+	w.prints(operator, "detector live lab --all --reason pilot", "name the customers")
+	w.prints(w.as("viewer"), "detector live --all --reason pilot", "tidegate:", "operator")
+	floodWithoutRules("observe mode", campusHost, labHost)
+	w.send("link", schoolLink, answers(389))
+	w.prints(operator, "attack list --customer school", "198.51.100.0/31", "!observe mode")
+
+	w.prints(operator, "detector live lab --reason pilot", "not qualified", "2 of 3 live")
+	w.waitRules(labHost, "sport 123")
+	w.waitRules(campusHost)
+	w.looks("go-live", "/go-live")
+
+	leader.process.Kill()
+	w.hosts[leader].collector.Kill()
+	w.prints(operator, "detector live --all --reason done", "3 of 3 live", "!tidegate:")
+	w.waitRules(campusHost, "sport 123")
+	w.shows("/go-live", "3 of 3 live")
+	w.b.fill("#reason", "false alarms")
+	w.b.press("Only observe all")
+	w.prints(operator, "cluster status", "0 of 3 live")
+	floodWithoutRules("observe mode", later[2])
+	floodWithoutRules("198.18.3.0/24", later[1]) // a running attack spreads, and its mitigation does not
+	w.waitRules(labHost, "sport 123")
+}
