@@ -34,7 +34,7 @@ func newMetrics(r prometheus.Registerer) (*metrics, error) {
 			Namespace: "tidegate", Subsystem: "api", Name: "signals_total", Help: "Signals answered, by verdict and reason code.",
 		}, []string{"verdict", "reason"}),
 		forwards: prometheus.NewCounterVec(prometheus.CounterOpts{
-			Namespace: "tidegate", Subsystem: "api", Name: "forwards_total", Help: "Calls made again at the leader, by gRPC code of its answer.",
+			Namespace: "tidegate", Subsystem: "api", Name: "forwards_total", Help: "Calls forwarded to the leader, by gRPC status code.",
 		}, []string{"code"}),
 		panics: prometheus.NewCounter(prometheus.CounterOpts{
 			Namespace: "tidegate", Subsystem: "api", Name: "panics_total", Help: "Calls that ended in a panic. Any is a fault of the program.",

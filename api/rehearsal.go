@@ -42,7 +42,7 @@ func (r *Rehearsal) Fill(upstreams []string) error {
 			return fmt.Errorf("there is no upstream %q in the inventory", name)
 		}
 		if u.Capacity == 0 {
-			return fmt.Errorf("upstream %q has no capacity, so its circuits never count as full: add capacity to its document", name)
+			return fmt.Errorf("upstream %q has no capacity, so its transit circuits never count as full: add capacity to its document", name)
 		}
 		full = append(full, policy.LinkLoad{Upstream: name, Rate: u.Capacity, Source: "the case"})
 	}

@@ -75,7 +75,7 @@ func (s *upstreamService) ReportLoad(ctx context.Context, req *tidegatev1.Report
 		if st.Fills(load) {
 			full = "full"
 		}
-		text := fmt.Sprintf("the links to %s are %s: %s", u.Name, full, arrives)
+		text := fmt.Sprintf("the transit circuits to %s are %s: %s", u.Name, full, arrives)
 		if rate > 0 {
 			text += fmt.Sprintf(", and they carry %s", u.Capacity)
 		}
@@ -84,7 +84,7 @@ func (s *upstreamService) ReportLoad(ctx context.Context, req *tidegatev1.Report
 }
 
 // noCapacity is what follows for an upstream whose document does not say what its links carry.
-const noCapacity = "its circuits never count as full, since its document has no capacity"
+const noCapacity = "its transit circuits never count as full, since its document has no capacity"
 
 // upstreamNamed returns the document of that name, or says which there are.
 func upstreamNamed(st *policy.State, name string) (*inventory.Upstream, error) {
@@ -107,7 +107,7 @@ func (s *upstreamService) ListUpstreams(ctx context.Context, req *tidegatev1.Lis
 		return s.upstreams(ctx, s.ctrl.Loads(), ""), nil
 	})
 	if err != nil && ctx.Err() == nil {
-		return s.upstreams(ctx, nil, "only the leader knows how full its links are, and it does not answer"), nil
+		return s.upstreams(ctx, nil, "only the leader knows how full its transit circuits are, and it does not answer"), nil
 	}
 	return out, err
 }
@@ -192,7 +192,7 @@ func (s *Server) transitLoads(st *policy.State) []*tidegatev1.TransitLoad {
 
 // unmeasured says why nobody knows how full the links to an upstream are, and what follows.
 func (s *upstreamService) unmeasured(name string) string {
-	text := "the load of its links is not reported, so no policy asks it"
+	text := "the load of its transit circuits is not reported, so no policy asks it"
 	if s.deps.LoadProblem != nil {
 		if why := s.deps.LoadProblem(name); why != "" {
 			return text + ": " + why

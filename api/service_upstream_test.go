@@ -62,9 +62,9 @@ func TestReportLoad(t *testing.T) {
 		text     string
 		known    bool // to the leader
 	}{
-		{"full", auth.Detector, "flowmon", "transit-a", "97Gbps", 0, codes.OK, "the links to transit-a are full: 97Gbps arrives, and they carry 100Gbps", true},
-		{"not full, by a router", auth.Router, "edge1", "transit-a", "40 Gbit/s", 10 * time.Second, codes.OK, "the links to transit-a are not full: 40Gbps arrives, and they carry 100Gbps", true},
-		{"nothing, by an operator", auth.Operator, "alice", "transit-a", "0bps", 0, codes.OK, "the links to transit-a are not full: nothing arrives", true},
+		{"full", auth.Detector, "flowmon", "transit-a", "97Gbps", 0, codes.OK, "the transit circuits to transit-a are full: 97Gbps arrives, and they carry 100Gbps", true},
+		{"not full, by a router", auth.Router, "edge1", "transit-a", "40 Gbit/s", 10 * time.Second, codes.OK, "the transit circuits to transit-a are not full: 40Gbps arrives, and they carry 100Gbps", true},
+		{"nothing, by an operator", auth.Operator, "alice", "transit-a", "0bps", 0, codes.OK, "the transit circuits to transit-a are not full: nothing arrives", true},
 		{"no capacity", auth.Detector, "other", "transit-b", "97Gbps", 0, codes.OK, "its document has no capacity", true},
 		{"a quarantined detector", auth.Detector, "mad", "transit-a", "97Gbps", 0, codes.OK, "mad is quarantined, so its report was ignored", false},
 		{"an unknown upstream", auth.Detector, "x", "transit", "97Gbps", 0, codes.NotFound, `there is no upstream "transit"; there is transit-a, transit-b`, false},
@@ -137,7 +137,7 @@ func TestListUpstreams(t *testing.T) {
 	}
 
 	l.wall.Add(int64(3 * time.Minute))
-	if a, _ = list(); a.BitsPerSecond != nil || !strings.Contains(a.GetCaution(), "the load of its links is not reported") {
+	if a, _ = list(); a.BitsPerSecond != nil || !strings.Contains(a.GetCaution(), "the load of its transit circuits is not reported") {
 		t.Errorf("3 minutes later: %v", a)
 	}
 	l.fake.Lead("")

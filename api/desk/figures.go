@@ -132,7 +132,7 @@ func (f figures) Lost() string {
 		return unknown
 	}
 	if f.Effect.GetDoubtfulBitsPerSecond() > 0 && f.Effect.GetServiceLostShare() == 0 {
-		return "unsure"
+		return "doubtful"
 	}
 	return format.Percent(f.Effect.GetLegitimateLostShare())
 }
@@ -191,7 +191,7 @@ func (f figures) State() badge {
 	case f.Leaks:
 		return badge{"hurt", "Not mitigated"}
 	case f.Harms:
-		return badge{"hurt", "Overblocking"}
+		return badge{"hurt", "Harming"}
 	case f.Mitigated:
 		return badge{"", "Mitigated"}
 	case len(f.Attacks) == 0:

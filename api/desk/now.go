@@ -216,7 +216,7 @@ func (v *nowView) Unconfirmed() int {
 // Standing counts the mitigations, and those that need attention.
 func (v *nowView) Standing() string {
 	text := format.Plural(len(v.All), "active mitigation")
-	for _, state := range []string{"Not mitigated", "Leaking", "Overblocking", "Unconfirmed"} {
+	for _, state := range []string{"Not mitigated", "Leaking", "Harming", "Unconfirmed"} {
 		if n := len(filter(v.All, func(r row) bool { return r.State().Text == state })); n > 0 {
 			text += ", " + count(n) + " " + strings.ToLower(state)
 		}

@@ -108,7 +108,7 @@ func TestNowAnswers(t *testing.T) {
 			"is being hit", "1 active mitigation, 1 leaking", "Leaking", "60 % 4Gbps passes", "Suggest rules from flows", "!No action",
 		}},
 		{"overblocking", []*pb.Attack{harms}, nil, []string{"is losing legitimate traffic", "49 % 98 % of udp/53 replies", "Change M1", "!No action"}},
-		{"another mitigation overblocks", []*pb.Attack{other}, nil, []string{"replies, by M7", "Change M7", "Mitigated", "!Overblocking"}},
+		{"another mitigation overblocks", []*pb.Attack{other}, nil, []string{"replies, by M7", "Change M7", "Mitigated", "!Harming"}},
 		{"a manual rule overblocks", nil, harms.GetEffect(), []string{"is losing legitimate traffic", "98 % of udp/53 replies", "Change M1"}},
 		{"a manual rule leaks", nil, &pb.Effect{AttackBitsPerSecond: new(10e9), PassedShare: new(0.6), Leaks: true}, []string{"is being hit", "6Gbps", "!No action"}},
 		{"two detectors report one attack", []*pb.Attack{reported("flowmon"), reported("tap")}, nil, []string{"7Gbps", "!14Gbps"}},

@@ -38,7 +38,7 @@ func (a *app) upstreamLoad() *cobra.Command {
 
   tidegate upstream load transit-a 97Gbps --over 10s
 
-Interface counters leave out 20 bytes per packet (preamble and gap), so a flood of small packets fills a link when they show
+Interface counters leave out 20 bytes per packet (preamble and gap), so a flood of small packets fills a circuit when they show
 76 %. Report 8 × (bytes + 20 × packets) per second.`, exactly("NAME", "RATE"),
 		func(ctx context.Context, c *client.Client, p *output.Printer, args []string) error {
 			r, err := c.Upstreams.ReportLoad(ctx, &pb.ReportLoadRequest{Upstream: args[0], Rate: args[1], Over: within(over)})

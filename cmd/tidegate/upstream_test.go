@@ -39,11 +39,11 @@ func TestUpstream(t *testing.T) {
 	}{
 		{"none", operator, "", "upstream list", 0, "No upstreams.", ""},
 		{"apply", admin, inventory + transit, "apply -f -", 0, "5 documents added", ""},
-		{"nobody measures it", operator, "", "upstream list", 0, "the load of its links is not reported, so no policy asks it", ""},
+		{"nobody measures it", operator, "", "upstream list", 0, "the load of its transit circuits is not reported, so no policy asks it", ""},
 		{"no unit", operator, "", "upstream load transit-a 97", 2, "", `"97" has no unit`},
 		{"no rate", operator, "", "upstream load transit-a", 2, "", "RATE is missing"},
 		{"another name", operator, "", "upstream load transit 97Gbps", 4, "", `there is no upstream "transit"; there is transit-a`},
-		{"full", operator, "", "upstream load transit-a 97Gbps --over 10s", 0, "The links to transit-a are full: 97Gbps arrives, and they carry 100Gbps.", ""},
+		{"full", operator, "", "upstream load transit-a 97Gbps --over 10s", 0, "The transit circuits to transit-a are full: 97Gbps arrives, and they carry 100Gbps.", ""},
 		{"everybody sees it", operator, "", "upstream list", 0, "transit-a 64510 97Gbps 100Gbps FULL, 97 % 0 of 50", ""},
 		{"what it would do", operator, "", "mitigation preview --target 203.0.113.17 --upstream transit-a", 0, "upstream transit-a", ""},
 		{"what the edge routers do", operator, "", "mitigation preview --target 203.0.113.17 --upstream transit-a", 0, "and so do our edge routers that pass it on, from every side", ""},

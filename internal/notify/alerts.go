@@ -292,7 +292,7 @@ func fullLinks(s *policy.State, loads []policy.LinkLoad, since map[string]time.T
 			continue
 		}
 		out = append(out, newAlert("TidegateUpstreamFull", page, "upstream "+u.Name,
-			fmt.Sprintf("The link to %s is full: %s of %s, %s.", u.Name, format.KnownRate(8*float64(load.Rate)), format.KnownRate(8*float64(u.Capacity)), holds),
+			fmt.Sprintf("The transit circuit to %s is full: %s of %s, %s.", u.Name, format.KnownRate(8*float64(load.Rate)), format.KnownRate(8*float64(u.Capacity)), holds),
 			"All customers behind it are affected. "+do).
 			with("upstream", u.Name))
 	}

@@ -268,10 +268,10 @@ func TestFullLinks(t *testing.T) {
 		{"nobody measures it", 0, 0, 0, "", ""},
 		{"not full", time.Second, 80, 0, "", ""},
 		{"full for a moment", time.Second, 97, 0, "", ""},
-		{"full for half a minute", 30 * time.Second, 95.5, 0, "", "page upstream transit-a: The link to transit-a is full: 95.5Gbps of 100Gbps, and the provider has not been asked to discard anything."},
+		{"full for half a minute", 30 * time.Second, 95.5, 0, "", "page upstream transit-a: The transit circuit to transit-a is full: 95.5Gbps of 100Gbps, and the provider has not been asked to discard anything."},
 		{"the provider is asked", 5 * time.Second, 95, 0, "203.0.113.9/32", ""},
 		{"full on average of a minute that began before", 40 * time.Second, 92, time.Minute, "", ""},
-		{"still full", time.Minute, 95, 0, "", "page upstream transit-a: The link to transit-a is full: 95Gbps of 100Gbps, although the provider has been asked to discard traffic to 1 target."},
+		{"still full", time.Minute, 95, 0, "", "page upstream transit-a: The transit circuit to transit-a is full: 95Gbps of 100Gbps, although the provider has been asked to discard traffic to 1 target."},
 		{"it recovers", 5 * time.Second, 20, 0, "", ""},
 		{"full again for a moment", 5 * time.Second, 97, 0, "", ""},
 	} {

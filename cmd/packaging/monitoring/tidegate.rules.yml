@@ -52,7 +52,7 @@ groups:
         for: 1m
         labels: {severity: page}
         annotations:
-          summary: "The link to {{ $labels.upstream }} is full: {{ $value | humanize }}bps arrive. `tidegate attack list` shows what fills it; `tidegate mitigation start --target ADDRESS --upstream {{ $labels.upstream }} --reason TEXT` takes that address offline."
+          summary: "The transit circuit to {{ $labels.upstream }} is full: {{ $value | humanize }}bps arrive. `tidegate attack list` shows what fills it; `tidegate mitigation start --target ADDRESS --upstream {{ $labels.upstream }} --reason TEXT` takes that address offline."
           runbook_url: https://github.com/tidegate/tidegate/blob/main/docs/how-to/link-full.md
 
       - alert: TidegateMitigationLeaks

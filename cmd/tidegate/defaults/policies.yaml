@@ -33,13 +33,13 @@
 #         after: 15m
 #         min_confidence: 0.8
 # - a blackhole: it needs a router with carries: rtbh, and it gives the attacker what he wanted, for one address. Where
-#   your own links fill up it is the lesser evil, as the last step of a ladder:
+#   your transit circuits fill up it is the lesser evil, as the last step of a ladder:
 #       - action: {rtbh: true}
 #         after: 30m
 #         min_confidence: 0.9
 #         mode: approve            # a second person approves it
-# - help from a provider: only it can keep a flood off the link to you. With an Upstream document (docs/reference/configuration.md)
-#   the last step of a ladder asks it, and only while that link is full:
+# - help from a provider: only it can keep a flood off your transit circuit. With an Upstream document (docs/reference/configuration.md)
+#   the last step of a ladder asks it, and only while that circuit is full:
 #       - action: {upstream: transit-a}
 #         after: 10s
 # - min_rate and min_packets: your detector has thresholds already. With them small attacks are left to the customer:

@@ -221,7 +221,7 @@ func (p *Plan) nextName(cfg *node.Config) string {
 func parseAddress(text string) (netip.Addr, error) {
 	a, err := netip.ParseAddr(text)
 	if err != nil || a.IsUnspecified() || a.IsMulticast() || a.Zone() != "" {
-		return a, fmt.Errorf("%q is not the IP address of a machine; write one such as 192.0.2.1", text)
+		return a, fmt.Errorf("%q is not the IP address of a machine; write one such as 192.0.2.1, not a DNS name", text)
 	}
 	return a.Unmap(), nil
 }

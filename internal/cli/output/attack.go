@@ -44,7 +44,7 @@ func (p *Printer) Attacks(r *pb.ListAttacksResponse) error {
 		}
 		loss := share(e.ServiceLostShare, true)
 		if e.GetDoubtfulBitsPerSecond() > 0 && !e.GetHarms() {
-			loss = cell{"unsure", yellow}
+			loss = cell{"doubtful", yellow}
 			doubts = true
 		}
 		if e.GetHarms() {
@@ -90,10 +90,13 @@ func (p *Printer) Attacks(r *pb.ListAttacksResponse) error {
 	return nil
 }
 
-// attackNotes prints what else to know about a list of attacks. Doubts says that the loss of some is unsure.
+// attackNotes prints what else to know about a list of attacks. Doubts says that the loss of some is doubtful.
 func (p *Printer) attackNotes(r *pb.ListAttacksResponse, doubts bool) {
 	for _, harm := range r.GetHarmed() {
-		p.warn(red, "%s is harmed: %s.", harm.GetCustomer(), harm.GetText())
+		p.warn(red, "Recent harm to %s: %s.", harm.GetCustomer(), harm.GetText())
+	}
+	if len(r.GetHarmed()) > 0 {
+		p.Sentence("Harm stays listed for about a minute after it ends, so that alerts do not flap.")
 	}
 	for _, a := range r.GetAttacks() {
 		if text := incident.Contradicted(a.GetContradiction(), a.GetMeasuredCapacityBitsPerSecond()); text != "" {
@@ -107,7 +110,7 @@ func (p *Printer) attackNotes(r *pb.ListAttacksResponse, doubts bool) {
 		p.Sentence("A link gets no rule. For an access list: tidegate mitigation suggest %s", r.GetAttacks()[i].GetTargets()[0])
 	}
 	if doubts {
-		p.Sentence("unsure: the rules drop new traffic that may be legitimate.")
+		p.Sentence("doubtful: the rules drop new traffic that may be legitimate.")
 	}
 	if n := len(r.GetAttacks()); n < int(r.GetTotal()) {
 		p.Sentence("%s of %s shown: --limit shows more.", grouped(n), grouped(int(r.GetTotal())))

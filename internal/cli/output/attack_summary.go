@@ -92,7 +92,7 @@ func (p *Printer) chart(s *pb.AttackSummary) {
 		}
 	}
 	p.Sentence("")
-	p.line("Offered", string(offered))
+	p.line("Inbound", string(offered))
 	p.line("Passed", string(passed))
 	p.line("Actions", string(marks))
 	p.line(" ", fmt.Sprintf("%s a column; full height is %s; ? is unknown", Short(step), format.Rate(top)))

@@ -34,9 +34,9 @@ func policyAction(q *pb.Policy) string {
 func (p *Printer) steps(m *pb.Mitigation) {
 	switch {
 	case m.GetHeldUntil() != nil && len(m.GetRules()) == 0:
-		p.toned("probe", cell{fmt.Sprintf("it does nothing until %s, to see whether the circuit fills again; if not, it ends then", p.clock(m.GetHeldUntil())), yellow})
+		p.toned("probe", cell{fmt.Sprintf("it does nothing until %s, to see whether the transit circuit fills again; if not, it ends then", p.clock(m.GetHeldUntil())), yellow})
 	case m.GetHeldUntil() != nil:
-		p.line("holds", fmt.Sprintf("until %s; then it is lifted for 5 minutes to see whether the circuit fills again", p.clock(m.GetHeldUntil())))
+		p.line("holds", fmt.Sprintf("until %s; then it is lifted for 5 minutes to see whether the transit circuit fills again", p.clock(m.GetHeldUntil())))
 	case m.GetPhase() == "ending":
 		p.toned("quiet", cell{fmt.Sprintf("the attack is over; announced until %s, in case that it comes back", p.clock(m.GetEndsAt())), yellow})
 	case m.GetQuietTime() != nil && m.GetPhase() == "active":
@@ -55,7 +55,7 @@ func (p *Printer) steps(m *pb.Mitigation) {
 		step := m.GetLadder()[next-1]
 		text := fmt.Sprintf("%s at %s, if the attack is still reported then", Action(step.GetAction()), p.clock(m.GetNextStep()))
 		if step.GetAction().GetUpstream() != "" {
-			text = fmt.Sprintf("%s, from %s on, while the link is full and the attack is reported", Action(step.GetAction()), p.clock(m.GetNextStep()))
+			text = fmt.Sprintf("%s, from %s on, while the transit circuit is full and the attack is reported", Action(step.GetAction()), p.clock(m.GetNextStep()))
 		}
 		if c := step.GetMinConfidence(); c > 0 {
 			text += fmt.Sprintf(" with a confidence of %v", c)

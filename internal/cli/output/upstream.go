@@ -14,7 +14,7 @@ func (p *Printer) Upstreams(r *pb.ListUpstreamsResponse) error {
 		return err
 	}
 	t := &table{
-		head: []string{"UPSTREAM", "AS", "INBOUND", "CAPACITY", "LINKS", "DISCARDS", "REPORTED"}, empty: "No upstreams. Write an Upstream document for each provider that accepts blackhole routes.",
+		head: []string{"UPSTREAM", "AS", "INBOUND", "CAPACITY", "CIRCUITS", "DISCARDS", "REPORTED"}, empty: "No upstreams. Write an Upstream document for each provider that accepts blackhole routes.",
 		elastic: []string{"REPORTED"},
 	}
 	for _, u := range r.GetUpstreams() {

@@ -113,7 +113,7 @@ func (p *parser) read(s *strict.Section) Case {
 	case len(c.Steps) == 0:
 		s.Bad("signals", "it has no signals; write one at least")
 	case c.Steps[0].Signal == nil:
-		s.Bad("signals", "it says only how much time passes or which links are full: begin with a signal")
+		s.Bad("signals", "it says only how much time passes or which transit circuits are full: begin with a signal")
 	}
 	if e, ok := s.Sub("expect"); ok {
 		c.Expects = expectation(e)

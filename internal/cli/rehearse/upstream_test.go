@@ -90,7 +90,7 @@ func TestUpstreamSteps(t *testing.T) {
 		{"", nil},
 		{"", nil},
 		{next, []string{`full: there is no upstream "transit-z" in the inventory`}},
-		{next, []string{`full: upstream "transit-b" has no capacity, so its circuits never count as full: add capacity to its document`}},
+		{next, []string{`full: upstream "transit-b" has no capacity, so its transit circuits never count as full: add capacity to its document`}},
 	}
 	var got []came
 	for _, r := range results {

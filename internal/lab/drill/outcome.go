@@ -48,7 +48,7 @@ func (j *judgement) outcome(o Objective) Outcome {
 		}
 		out.Got, out.Met = j.loss(o)
 	case Recover:
-		out.Text = fmt.Sprintf("within %s of the link being full less than 1 %% is lost, but of what goes to attacked addresses", o.Within)
+		out.Text = fmt.Sprintf("within %s of the transit circuit being full less than 1 %% is lost, but of what goes to attacked addresses", o.Within)
 		out.Got, out.Met, near = j.recover(o)
 	case Arrives:
 		share := "at most " + percent(o.Most)
@@ -228,11 +228,11 @@ func (j *judgement) recover(o Objective) (got string, met, near bool) {
 	discards := slices.IndexFunc(j.Events, func(e Event) bool { return e.Kind == Installed && e.Who == theProvider })
 	switch {
 	case j.result.Full == nil:
-		return "the link was never full", false, false
+		return "the transit circuit was never full", false, false
 	case took == nil:
 		return "never", false, false
 	case *took == 0:
-		return "nobody else lost a packet while the link was full", false, false
+		return "nobody else lost a packet while the transit circuit was full", false, false
 	case discards < 0 || *j.result.Recovered+knownWithin < j.Events[discards].At:
 		return "the others recovered before the provider discarded anything", false, false
 	}

@@ -115,7 +115,7 @@ func (r *reader) scenario(s *strict.Section, name string, standard []Flowing) {
 		s.Bad("expect", "nothing is expected; write at least loss or effect")
 	}
 	if recovers := slices.ContainsFunc(out.Objectives, func(o Objective) bool { return o.Measure == Recover }); recovers != (s.Text("transit") != "") {
-		s.Bad("expect", "recover and transit belong together: what a full link loses is judged by recover, not by loss; write both, or neither")
+		s.Bad("expect", "recover and transit belong together: what a full circuit loses is judged by recover, not by loss; write both, or neither")
 	}
 	r.links(standard)
 }

@@ -60,10 +60,10 @@ func TestRecover(t *testing.T) {
 		{"all but the attacked address", "2.09 s", "0 % (0 of 1600)", congested()},
 		{"one class does not", "never", "0 % (0 of 1600)", never},
 		{"a link address loses a packet later", "2.09 s", "0.13 % (2 of 1600)", later},
-		{"nobody suffers", "nobody else lost a packet while the link was full", "0 % (0 of 1600)", unharmed},
+		{"nobody suffers", "nobody else lost a packet while the transit circuit was full", "0 % (0 of 1600)", unharmed},
 		{"the rule of the edge router helps", "the others recovered before the provider discarded anything", "0 % (0 of 1600)", sooner},
 		{"the provider discards nothing", "the others recovered before the provider discarded anything", "0 % (0 of 1600)", alone},
-		{"the link was never full", "the link was never full", "12.5 % (200 of 1600)", unlimited},
+		{"the transit circuit was never full", "the transit circuit was never full", "12.5 % (200 of 1600)", unlimited},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			tt.record.Objectives = []Objective{{Measure: Recover, Within: seconds(10)}, {Measure: Loss, Of: "office"}}

@@ -324,7 +324,7 @@ func (p *play) reportLoad(ctx context.Context) {
 			return
 		}
 		if err != nil {
-			p.fail(fmt.Errorf("cannot report how full the link to %s is: %w", name, err))
+			p.fail(fmt.Errorf("cannot report how full the transit circuit to %s is: %w", name, err))
 			return
 		}
 		if now := rate >= fullFrom*p.transit.Limit; now != full {

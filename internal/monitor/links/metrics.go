@@ -17,13 +17,13 @@ func newMetrics(r prometheus.Registerer) (*metrics, error) {
 	m := &metrics{
 		judged: prometheus.NewGauge(prometheus.GaugeOpts{
 			Namespace: "tidegate", Subsystem: "links", Name: "judged_day_seconds",
-			Help: "Unix time at which the last day began for which this node found out from flows which links sent.",
+			Help: "Start of the last day for which links were classified, in Unix time.",
 		}),
 		seconds: prometheus.NewGauge(prometheus.GaugeOpts{
 			Namespace: "tidegate", Subsystem: "links", Name: "look_seconds", Help: "How long the flow store took for the last hours that it was asked about.",
 		}),
 		errors: prometheus.NewCounter(prometheus.CounterOpts{
-			Namespace: "tidegate", Subsystem: "links", Name: "errors_total", Help: "Attempts to find out from flows which links send that failed.",
+			Namespace: "tidegate", Subsystem: "links", Name: "errors_total", Help: "Failed flow queries for link usage.",
 		}),
 	}
 	if r == nil {

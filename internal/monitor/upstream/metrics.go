@@ -20,8 +20,8 @@ func NewCollector(c Cluster) *Collector {
 	}
 	return &Collector{
 		cluster:  c,
-		load:     desc("load_bits_per_second", "What arrives over all links to an upstream: from the leader only, and only while somebody measures it."),
-		capacity: desc("capacity_bits_per_second", "What all links to an upstream can carry together; absent if the document states none."),
+		load:     desc("load_bits_per_second", "What arrives over all transit circuits to an upstream: from the leader only, and only while somebody measures it."),
+		capacity: desc("capacity_bits_per_second", "What all transit circuits to an upstream can carry together; absent if the document states none."),
 		routes:   desc("routes", "Addresses whose traffic an upstream is asked to discard."),
 	}
 }

@@ -139,7 +139,7 @@ func (w *Watcher) look(ctx context.Context, now time.Time) {
 		return
 	}
 	if err != nil && !w.fails {
-		w.deps.Logger.Warn("the flow store does not tell how full the links to upstreams are", "error", err)
+		w.deps.Logger.Warn("the flow store does not tell how full the transit circuits to upstreams are", "error", err)
 	}
 	w.fails = err != nil
 	for _, u := range ask {
