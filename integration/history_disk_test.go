@@ -1,0 +1,64 @@
+package integration_test
+
+import (
+	"errors"
+	"os"
+	"path/filepath"
+	"syscall"
+	"testing"
+
+	"github.com/tidegate/tidegate/integration/routers"
+)
+
+// TestHistoryOnAFullDisk fills the disk of one of three nodes: first up to the space that is reserved for raft, and then completely.
+//
+//suite:slow
+func TestHistoryOnAFullDisk(t *testing.T) {
+	if os.Geteuid() != 0 {
+		t.Skip("mounting a file system needs root")
+	}
+	const megabyte = 1 << 20
+	c := &cluster{t: t, lab: newLab(t, routers.NewLocal)}
+	disk := filepath.Join(c.lab.Dir(), "n1", "data")
+	mount(t, "tmpfs", disk, "tmpfs", "size=64m,mode=700")
+	w := &walk{watchedNetwork: startWatchedCluster(c, jobDocuments)}
+	n1 := w.members[0]
+	viewer := w.on(n1, "viewer")
+	fill := func(megabytes int) {
+		err := os.WriteFile(filepath.Join(disk, "ballast"), make([]byte, megabytes*megabyte), 0o600)
+		if err != nil && !errors.Is(err, syscall.ENOSPC) {
+			t.Fatal(err)
+		}
+	}
+	mitigate := func(target string) {
+		w.as("detector").signal("send", "--vector", "ntp_amplification", "--attack", target, "--target", target)
+		w.waitRules(target, "sport 123")
+	}
+	const list = "attack list --since 1h"
+
+	fill(52)
+	w.prints(viewer, "cluster status", "n1 cannot write its incident history")
+	if w.leader() != n1 {
+		w.prints(w.as("admin"), "cluster transfer --to n1 --reason test", "!tidegate:")
+	}
+	mitigate(campusHost)
+	w.prints(viewer, list, campusHost, "cannot write its history")
+
+	fill(64)
+	mitigate(labHost)
+	w.prints(viewer, list, campusHost, "cannot write its history")
+
+	// The node's inventory is now outdated, and an import through it must not merge with that.
+	const museum = "{kind: Customer, id: museum, tags: [import-table], official: [198.18.9.0/24], detection: {mode: observe}}"
+	w.on(w.members[1], "admin").ok("apply", "-f", w.write("museum.yaml", museum))
+	w.prints(w.on(n1, "admin"), "import table "+w.write("customers.csv", "ID,Name,Prefix\nmuseum,Museum,198.18.9.0/24\n"), "mode: observe")
+
+	fill(0)
+	w.prints(viewer, list, campusHost, labHost, "!cannot write", "!not yet copied")
+	w.prints(viewer, "cluster status", "n1", "!cannot write")
+	for _, m := range w.members {
+		m.process.Kill()
+	}
+	w.start(n1) // alone, it has only its own file
+	w.prints(viewer, "report --since 1h --overview --format csv", "campus", "Laboratory")
+}
