@@ -66,7 +66,7 @@ func (p *Printer) ModeSet(r *pb.SetModeResponse) error {
 	p.advice(r.GetSummary().GetWarnings())
 	if len(r.GetRunning()) > 0 {
 		const named = 10 // they fit one line
-		p.warn(yellow, "Still announced: %s. A running mitigation may still escalate. To end it now: tidegate mitigation withdraw %s --reason TEXT",
+		p.warn(yellow, "Still announced: %s. To end one now: tidegate mitigation withdraw %s --reason TEXT",
 			format.Some(r.GetRunning(), named), r.GetRunning()[0])
 	}
 	return nil
