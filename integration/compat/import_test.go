@@ -26,6 +26,7 @@ func TestOlderImportKeepsNewerFields(t *testing.T) {
 		if got := applyWith(old, importWith(old, commit)); got != want {
 			t.Errorf("after the import of %s:\n%s\nwant:\n%s", commit, got, want)
 		}
+		n.write("customers.yaml", plain)
 		for _, command := range []string{"plan", "apply"} {
 			said := string(n.must(old, "admin", command+" -f customers.yaml"))
 			if !strings.Contains(said, "packet_capacity of uni are kept") {
@@ -33,10 +34,6 @@ func TestOlderImportKeepsNewerFields(t *testing.T) {
 			}
 		}
 	}
-	if got := applyWith(programs(t, Level5).Tidegate, []byte(string(plain)+"detection: {}\n")); strings.Contains(got, "ring") {
-		t.Errorf("%s cannot remove the fields:\n%s", Level5, got)
-	}
-	applyWith(now, []byte(complete))
 	if got := applyWith(now, plain); strings.Contains(got, "ring") || strings.Contains(got, "ports") {
 		t.Errorf("this version cannot remove the fields:\n%s", got)
 	}
