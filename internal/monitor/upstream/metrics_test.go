@@ -25,11 +25,11 @@ func TestMetrics(t *testing.T) {
 		c.Node("n1").ReportLoad(policy.LinkLoad{Upstream: name, Rate: 40e9 / 8, At: now, Source: "detector/flowmon"})
 	}
 	const capacity = `
-# HELP tidegate_upstream_capacity_bits_per_second What all links to an upstream can carry together; absent if the document states none.
+# HELP tidegate_upstream_capacity_bits_per_second What all transit circuits to an upstream can carry together; absent if the document states none.
 # TYPE tidegate_upstream_capacity_bits_per_second gauge
 tidegate_upstream_capacity_bits_per_second{upstream="transit-a"} 1e+11
 `
-	const load = `# HELP tidegate_upstream_load_bits_per_second What arrives over all links to an upstream: from the leader only, and only while somebody measures it.
+	const load = `# HELP tidegate_upstream_load_bits_per_second What arrives over all transit circuits to an upstream: from the leader only, and only while somebody measures it.
 # TYPE tidegate_upstream_load_bits_per_second gauge
 tidegate_upstream_load_bits_per_second{upstream="transit-a"} 4e+10
 tidegate_upstream_load_bits_per_second{upstream="transit-b"} 4e+10
