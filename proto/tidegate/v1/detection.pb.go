@@ -291,7 +291,8 @@ func (x *DetectionSummary) GetWarnings() []*Advice {
 type Advice struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// unused_settings, mode_overridden, modes_differ, no_collector, not_watched, no_capacity, no_policy, no_proposal_policy,
-	// high_confidence, legacy_confidence, no_router, unqualified_routers, no_alert_receiver or frozen.
+	// high_confidence, legacy_confidence, no_router, unqualified_routers, no_alert_receiver, frozen, history_failing, missed_harm
+	// or observed_by_document.
 	Kind string `protobuf:"bytes,1,opt,name=kind,proto3" json:"kind,omitempty"`
 	// What is wrong and what to do, in sentences.
 	Text string `protobuf:"bytes,2,opt,name=text,proto3" json:"text,omitempty"`
