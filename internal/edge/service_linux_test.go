@@ -126,6 +126,7 @@ func TestServiceRepairsItsTable(t *testing.T) {
 	for _, damage := range damages {
 		s.command("nft", damage)
 		s.untilDropping(true)
+		s.untilMetric("healthy 1") // the handover table drops packets before the repair is complete
 	}
 	s.untilMetric("repairs_total 3") // waking a dormant table needs no repair
 	s.command("nft", "list chain inet filter mine")
