@@ -112,13 +112,8 @@ func tearLog(ctx context.Context, w *World) error {
 	defer w.impair("log torn "+n.id, n.address)()
 	n.process.Kill()
 	var whole []byte
-	var path string
+	path := filepath.Join(n.site.Disk(), "data", "raft.db")
 	err := n.site.Do(func() (err error) {
-		files, err := filepath.Glob(filepath.Join(n.site.Disk(), "data", "*.db"))
-		if err != nil || len(files) != 1 {
-			return fmt.Errorf("cannot find the log of %s: %v, %w", n.id, files, err)
-		}
-		path = files[0]
 		if whole, err = os.ReadFile(path); err != nil {
 			return err
 		}
