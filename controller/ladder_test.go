@@ -13,13 +13,13 @@ import (
 )
 
 // laddered is the inventory with a policy of two steps.
-func laddered(id policy.RequestID) Command {
+func laddered() Command {
 	docs := stock()
 	docs[2] = &inventory.Policy{Name: "all", Lifetime: 10 * time.Minute, Ladder: []inventory.Step{
 		{Action: attack.Action{Kind: attack.RateLimit, Rate: 1e6}},
 		{Action: attack.Action{Kind: attack.Discard}, After: 3 * time.Minute, MinConfidence: 0.5},
 	}}
-	return Command{By: operator, Reason: "test", RequestID: id, Request: &decide.ApplyRequest{Documents: docs}}
+	return Command{By: operator, Reason: "test", RequestID: "a", Request: &decide.ApplyRequest{Documents: docs}}
 }
 
 func (n *node) stepOf(id policy.MitigationID) int {
@@ -37,7 +37,7 @@ func TestEscalation(t *testing.T) {
 		cl := newCluster(t, 3, nil).start()
 		defer cl.stop()
 		l := cl.leader()
-		l.write(laddered("a"))
+		l.write(laddered())
 		still, silent, unsure := signal("fnm", "still", 1, "203.0.113.9/32"), signal("fnm", "silent", 1, "203.0.113.10/32"), signal("fnm", "unsure", 1, "203.0.113.11/32")
 		still.Confidence, silent.Confidence, unsure.Confidence = 0.9, 0.9, 0.4
 		begin := time.Now()
@@ -86,7 +86,7 @@ func TestEscalationNeedsASignalInThisTerm(t *testing.T) {
 		cl := newCluster(t, 3, nil).start()
 		defer cl.stop()
 		l := cl.leader()
-		l.write(laddered("a"))
+		l.write(laddered())
 		sig := signal("fnm", "a", 1, "203.0.113.9/32")
 		sig.Confidence = 0.9
 		begin := time.Now()
@@ -109,7 +109,7 @@ func TestObserveModeStopsEscalation(t *testing.T) {
 		cl := newCluster(t, 1, nil).start()
 		defer cl.stop()
 		l := cl.leader()
-		l.write(laddered("a"))
+		l.write(laddered())
 		sig := signal("fnm", "a", 1, "203.0.113.9/32")
 		sig.Confidence = 0.9
 		l.report(sig)
@@ -146,7 +146,7 @@ func TestQuietTimeEnds(t *testing.T) {
 		cl := newCluster(t, 3, nil).start()
 		defer cl.stop()
 		l := cl.leader()
-		cmd := laddered("a")
+		cmd := laddered()
 		if apply, ok := cmd.Request.(*decide.ApplyRequest); ok {
 			if p, ok := apply.Documents[2].(*inventory.Policy); ok {
 				p.Quiet = 2 * time.Minute

@@ -85,15 +85,11 @@ func (d *Decoder) follow(e *exporter, key streamKey, n, records int) {
 	// Against the RFCs, some exporters number all of their domains in one series, or count records in NetFlow v9.
 	oneSeries := step > n && e.lastStream != s && sequence == e.nextSequence
 	countsRecords := key.version == 9 && step > n && (step == records || step == s.records)
-	reordered := maxReordered
-	if d.in.Unordered && d.now.Sub(s.advanced) < longestDelay {
-		reordered = maxGap
-	}
 	switch {
 	case d.in.Unordered && len(e.waiting) > 0: // the records that overtook their template were not counted
 		s.jumped = d.now
 	case !s.known:
-	case step < -reordered || step > maxGap || oneSeries:
+	case step < -d.mostReordered(s) || step > maxGap || oneSeries:
 		s.jumped = d.now
 	case d.now.Sub(s.jumped) < distrust:
 	case step <= 0: // it was counted as sent with the gap that it left
@@ -126,6 +122,14 @@ func (d *Decoder) follow(e *exporter, key streamKey, n, records int) {
 		sent = 1
 	}
 	d.correctLoss(s, sent, float64(n))
+}
+
+// mostReordered returns by how much a sequence number may lag without showing a restart of the exporter.
+func (d *Decoder) mostReordered(s *stream) int {
+	if d.in.Unordered && d.now.Sub(s.advanced) < longestDelay {
+		return maxGap
+	}
+	return maxReordered
 }
 
 // arrivesInFull reports whether a stream's unordered datagrams arrive in full and in time. akvorado's messages do not say what its inlet
