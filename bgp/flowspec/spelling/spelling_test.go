@@ -65,7 +65,7 @@ func read(kind, text string) (string, error) {
 	case "share":
 		v, err := spelling.Share(text)
 		return fmt.Sprint(v), err
-	case "truth":
+	case "boolean":
 		v, err := spelling.Truth(text)
 		return fmt.Sprint(v), err
 	}
@@ -134,7 +134,7 @@ func FuzzValues(f *testing.F) {
 	long := strings.Repeat("0", 3000)
 	f.Add(long)
 	f.Add(long + "M")
-	kinds := []string{"rate", "rate, in packets", "measured bits", "measured packets", "duration", "time", "protocol", "AS number", "port", "prefix", "id", "whole number", "number", "share", "truth"}
+	kinds := []string{"rate", "rate, in packets", "measured bits", "measured packets", "duration", "time", "protocol", "AS number", "port", "prefix", "id", "whole number", "number", "share", "boolean"}
 	f.Fuzz(func(t *testing.T, text string) {
 		for _, kind := range kinds {
 			if _, err := read(kind, text); err != nil && len(err.Error()) > 2000 {
