@@ -61,6 +61,7 @@ func dial(t *testing.T, front *netns.Namespace, to ...netip.Prefix) (sender *pro
 func TestMisreadingsInTheKernel(t *testing.T) {
 	routers.Require(t)
 	var all sync.WaitGroup
+	var programming sync.Mutex       // the nftables library numbers sets with an unguarded global
 	places := make(chan struct{}, 6) // the runs mostly wait, so more fit than -parallel allows
 	for _, m := range misreadings {
 		all.Go(func() {
@@ -73,6 +74,8 @@ func TestMisreadingsInTheKernel(t *testing.T) {
 				table := edge.NewTable("tidegate", []string{"front"})
 				planted := &plantedRouter{misreading: m, program: func(set flowspec.RuleSet) error {
 					plan := edge.Compile(set, nil)
+					programming.Lock()
+					defer programming.Unlock()
 					return router.Do(func() error {
 						_, err := table.Program(&plan)
 						return err
