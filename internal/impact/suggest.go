@@ -21,7 +21,7 @@ type Suggestion struct {
 	From, To                 time.Time
 	BaselineFrom, BaselineTo time.Time // zero without a baseline
 	Notes                    []string
-	// Doubtful says that some signatures match new traffic which may be legitimate, and which overloads nothing.
+	// Doubtful says that some signatures match new traffic which may be legitimate.
 	Doubtful bool
 
 	baseline *Baseline

@@ -46,7 +46,7 @@ func TestDoubtfulTrafficOnAFullTransit(t *testing.T) {
 			Inseparable: true, Doubtful: true, Proposal: &attack.Proposal{Matches: []flowspec.Match{udp}, LimitBitsPerSecond: limit, IngressRouters: 1},
 		})
 		a := w.behindTransit(true)
-		if a.GetProposal() != nil || strings.Contains(a.GetWhy(), "overloads nothing") || !strings.Contains(a.GetProviderRequest(), want) {
+		if a.GetProposal() != nil || !strings.Contains(a.GetWhy(), "fills a transit circuit") || !strings.Contains(a.GetProviderRequest(), want) {
 			t.Errorf("want no edge rule, and a request with %q: %v", want, a)
 		}
 	}

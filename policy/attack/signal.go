@@ -53,7 +53,7 @@ type Signal struct {
 	// Surge means that flow data shows a legitimate surge. The node sets it, never a detector.
 	Surge       bool   `level:"4"`
 	Explanation string `level:"4"` // one line for the operator
-	// Doubtful means that the traffic is new, may be legitimate, and overloads nothing.
+	// Doubtful means that the traffic is new and may be legitimate.
 	Doubtful bool `level:"5"`
 	// Proposal is the best option for inseparable traffic; nil: nothing helps.
 	Proposal *Proposal `level:"5"`

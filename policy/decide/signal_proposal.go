@@ -152,7 +152,7 @@ func (c *signalCase) whyNotProposed(taken *inventory.Policy, customer *inventory
 	return notUsed + "no policy with require: proposal takes it (apply default-proposal from tidegate policy defaults)"
 }
 
-// doubtful answers a signal about traffic that may be legitimate and overloads nothing, unless a policy has opted in and can act.
+// doubtful answers a signal about traffic that may be legitimate, unless a policy has opted in and can act.
 func (c *signalCase) doubtful() (Decision, bool) {
 	if !c.sig.Doubtful {
 		return Decision{}, false
@@ -164,7 +164,7 @@ func (c *signalCase) doubtful() (Decision, bool) {
 			return Decision{}, false
 		}
 	}
-	return c.standDown(reason.Doubtful.Textf("no rule: the new traffic to %s may be legitimate and overloads nothing%s",
+	return c.standDown(reason.Doubtful.Textf("no rule: the new traffic to %s may be legitimate%s",
 		space.List(c.sig.Targets), explained(c.sig))), true
 }
 

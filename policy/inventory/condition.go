@@ -36,7 +36,7 @@ func ConditionVariables() []ConditionVariable {
 		{"attack.confidence", "double", "of all detectors that report it now, weighed with the trust in each"},
 		{"attack.sources", "int", "how many detectors report it now"},
 		{"attack.inseparable", "bool", "no rule can tell it from legitimate traffic"},
-		{"signal.doubtful", "bool", "it may be legitimate and overloads nothing; only a condition that names this takes such a signal"},
+		{"signal.doubtful", "bool", "it may be legitimate; only a condition that names this takes such a signal"},
 		{"signal.family", "int", "4 or 6"},
 		{"signal.targets", "list(string)", "the targets, as prefixes"},
 		{"signal.addresses", "double", "how many addresses the targets have together"},

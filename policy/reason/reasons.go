@@ -58,7 +58,7 @@ const (
 	NoSafeRule Code = "no_safe_rule"
 	// LegitimateSurge is a reported attack that flow data shows to be legitimate traffic.
 	LegitimateSurge Code = "legitimate_surge"
-	// Doubtful is new traffic that may be legitimate and overloads nothing.
+	// Doubtful is new traffic that may be legitimate.
 	Doubtful Code = "doubtful"
 	// Infrastructure is an analysed attack on the network's own protected space.
 	Infrastructure Code = "target_infrastructure"
@@ -340,7 +340,7 @@ func All() []Info {
 		{TooVague, true, "unknown vector without a protocol"},
 		{NoSafeRule, false, "the attack looks like legitimate traffic: an operator must choose"},
 		{LegitimateSurge, false, "flow data shows a legitimate surge, not an attack"},
-		{Doubtful, false, "new traffic that may be legitimate and overloads nothing: listed, no rule"},
+		{Doubtful, false, "new traffic that may be legitimate: listed, no rule"},
 		{Infrastructure, true, "attack on the network's own protected space: reported, no rule"},
 		{UnknownException, true, "no exception holds for that mitigation"},
 		{NothingToRenew, false, "a renew_only signal without a mitigation to renew"},

@@ -27,7 +27,7 @@
   meaning: no rule can tell it from legitimate traffic
 - name: signal.doubtful
   type: bool
-  meaning: it may be legitimate and overloads nothing; only a condition that names this takes such a signal
+  meaning: it may be legitimate; only a condition that names this takes such a signal
 - name: signal.family
   type: int
   meaning: 4 or 6
