@@ -88,7 +88,7 @@ func (a *analysis) measureHarm() {
 	unlearned := !slices.ContainsFunc(s.zones, func(z *zone) bool { return !a.tooShort(z.baseline) })
 	if unlearned && !slices.ContainsFunc(s.attacks, (*incident).stopsLearning) && e.age > reportInterval && !s.outgrown() {
 		// A flood of ACKs that has just begun proves nothing, so the load must have been there throughout.
-		s.carried = min(responsiveLoad(a.window(longWindow)), e.leastLoad())
+		s.carried = min(responsiveLoad(a.window(longWindow)), e.leastLoad(len(e.batches)))
 	}
 	capacity := s.capacity()
 	acting := slices.ContainsFunc(s.attacks, (*incident).acts)
@@ -96,6 +96,7 @@ func (a *analysis) measureHarm() {
 	usual := a.trend(e.age, func(*sample) bool { return true })
 	if acting { // rules may hide their traffic
 		e.tolerated = 0
+		e.sustained = 0
 	}
 	if acting && !usual.fallen {
 		a.renewReference()
@@ -105,7 +106,7 @@ func (a *analysis) measureHarm() {
 	}
 	a.health = healthOf(usual, s.port.health(s.Capacity), e.age)
 	if a.health == signature.Healthy && usual.left >= fallenShare {
-		e.tolerated = max(e.tolerated, usual.load)
+		e.tolerate(usual.load, acting)
 	}
 	if a.health <= signature.Pending && !acting && rising(s.surges) {
 		a.health = signature.Rising
@@ -127,6 +128,15 @@ func (a *analysis) measureHarm() {
 		a.narrowLine()
 	} else {
 		e.collapse = suspicion{}
+	}
+}
+
+// tolerate notes a load beside which the usual traffic is healthy. Acting says that rules may drop a part of it.
+func (e *episode) tolerate(load float64, acting bool) {
+	e.tolerated = max(e.tolerated, load)
+	steady := e.age > longWindow && e.leastLoad(longWindow) > fallenShare*load // a burst must not raise the mean
+	if steady && !acting {
+		e.sustained = max(e.sustained, load)
 	}
 }
 
@@ -157,6 +167,9 @@ func (a *analysis) narrowLine() {
 	guessed := e.capacity > 0 || s.capacity() == 0 || s.capacity() != s.Capacity
 	notBack := s.limited() && usual.fallen && (guessed || settled >= filterDelay)
 	if !usual.collapsed() && !notBack {
+		return
+	}
+	if usual.load <= e.sustained { // the line has just carried more, so the usual traffic has ended by itself
 		return
 	}
 	narrower := narrowerCapacity(line.Capacity.Bits, e.load.passing.Wire(), e.reference.load.Wire(), usual.left)

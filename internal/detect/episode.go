@@ -47,6 +47,7 @@ type episode struct {
 	reference reference
 	capacity  float64 // of the line in bits per second, if the usual traffic has failed below the stated one
 	tolerated float64 // the highest load beside which it was healthy without a rule, in bits per second on the wire
+	sustained float64 // the same for a whole long window, in which no late flow records can hide a fall
 
 	triggered, eagerUntil, analyzed, examined, surveyed float64
 }
@@ -152,10 +153,10 @@ func (e *episode) timeFor(n int) (seconds float64) {
 	return seconds
 }
 
-// leastLoad returns the lowest load of any few ticks in a row, in bits per second on the wire.
-func (e *episode) leastLoad() float64 {
+// leastLoad returns the lowest load of any few ticks in a row among the last ones, in bits per second on the wire.
+func (e *episode) leastLoad(ticks int) float64 {
 	least := math.Inf(1)
-	for some := range slices.Chunk(e.batches, reportInterval/2) {
+	for some := range slices.Chunk(e.batches[max(len(e.batches)-ticks, 0):], reportInterval/2) {
 		var bits, seconds float64
 		for _, b := range some {
 			seconds += b.seconds

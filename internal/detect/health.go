@@ -15,8 +15,10 @@ const (
 	fallenShare = 0.8
 	// collapsedShare is less than legitimate load leaves of it: crowds and parallel transfers left 0.41 to 0.55.
 	collapsedShare = 0.4
-	// fallErrors is by how many standard errors it must have fallen. Chance does that once in 30,000 looks.
-	fallErrors = 4
+	// fallErrors is by how many standard errors it must be below that part. Chance does that less than once in 10,000 looks.
+	fallErrors = 3.5
+	// changeErrors is by how many the recent load must differ from the baseline's to replace it. Chance does that about as seldom.
+	changeErrors = 4
 	// witnessSamples is how many samples must be expected for their absence to be noticed.
 	witnessSamples = 20
 	// elephantShare is the part of the usual traffic from which a single source could cause a fall by ending its transfer.
@@ -54,9 +56,9 @@ func (d *Detector) takeReference(s *site) {
 	// Longer records would show a fall too late, and too few of them arrive in the reference's time.
 	longest := min(all.Seconds, longWindow)
 	tooLong := func(x sample) bool { return float64(x.span) > longest }
-	if len(all.Samples) >= witnessSamples && deviation > fallErrors {
+	if len(all.Samples) >= witnessSamples && deviation > changeErrors {
 		ref.load = load
-	} else if len(all.Samples) < enoughSamples/2 && deviation < fallErrors/2 && !slices.ContainsFunc(all.Samples, tooLong) {
+	} else if len(all.Samples) < enoughSamples/2 && deviation < changeErrors/2 && !slices.ContainsFunc(all.Samples, tooLong) {
 		older := s.baselineOf(s.Prefixes, false, enoughSamples, &e.thinner)
 		all = pool{slices.Concat(all.Samples, older.Samples), all.Seconds + older.Seconds}
 	}
@@ -196,14 +198,15 @@ func trendOf(before, now pool, selected func(*sample) bool) trend {
 	if all.before == 0 || meanWeight == 0 {
 		return trend{}
 	}
-	// The square root of a count has a variance of a quarter of a sample's weight, however few samples there are.
+	// The square root of a count has a variance of a quarter of a sample's weight. One sample is added to it, since
+	// otherwise none of four expected ones would be a fall, which chance gives once in 55 looks.
 	weight := (all.now + meanWeight) / (all.samples + 1)
 	standardError := math.Sqrt(weight+all.beforeVariance/all.before) / 2
 	return trend{
 		left:     all.now / all.before,
 		load:     load,
 		measured: all.before >= witnessSamples*weight,
-		fallen:   math.Sqrt(fallenShare*all.before)-math.Sqrt(all.now) > fallErrors*standardError,
+		fallen:   math.Sqrt(fallenShare*all.before)-math.Sqrt(all.now+weight) > fallErrors*standardError,
 	}
 }
 
