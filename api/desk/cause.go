@@ -36,8 +36,10 @@ func cause(a *pb.Attack) string {
 		return not + "it may be legitimate, but it fills a transit circuit."
 	case a.GetDoubtful() && a.GetHit():
 		return not + "it may be legitimate, but the customer is harmed."
+	case a.GetDoubtful() && a.GetNeedsPerson():
+		return not + "it is doubtful, and the detector asks for a review."
 	case a.GetDoubtful():
-		return "Doubtful: it may be legitimate, and overloads nothing."
+		return "Doubtful: it may be legitimate."
 	case a.GetObserveMode():
 		return not + "detection is in observe mode."
 	case a.GetWhyCode() == string(reason.NoSafeRule):

@@ -233,6 +233,10 @@ func (a *analysis) input(targets []netip.Prefix, link bool, attack *incident) si
 	in.Baseline = baseline.window(targets)
 	in.Baseline.End = s.baselineEnd(targets)
 	in.Outbound = a.outbound.from(targets)
+	in.Unacknowledged = slices.ContainsFunc(s.attacks, func(other *incident) bool {
+		rest := other.parts[restPart]
+		return rest.doubtful() && rest.Result.Unacknowledged && other.overlaps(group{targets: targets, link: link})
+	})
 	in.Current, in.Line = a.divide(targets, link, attack)
 	in.Line.Neighbours = a.neighbours(baseline)
 	if s.circuit != nil {
@@ -435,7 +439,7 @@ func (a *analysis) lastingRest(r *signature.Result) *signature.Result {
 	if rest == nil {
 		return nil
 	}
-	overloaded := rest.Overloaded || rest.Harmful
+	overloaded := rest.Overloaded || rest.Harmful || rest.Unacknowledged
 	if overloaded {
 		a.site.overloadedLeft = overloadMemory
 	}

@@ -519,3 +519,58 @@ func TestACKFloodWhileLearningDisprovesNoCapacity(t *testing.T) {
 		t.Errorf("the flood passes: %+v", l.rules)
 	}
 }
+
+// A lesson ends while a new service runs, which the line has carried without harm.
+func TestUsualTrafficEndsBesideASurge(t *testing.T) {
+	l := newLoop(t, 1e9)
+	surge := tunnels(75e3)
+	l.run(60, surge)
+	l.usual = []sim.Stream{visitors()}
+	l.usual[0].PPS /= 10
+	for _, r := range l.play(40, host, surge) {
+		if r.Result.Verdict != signature.Doubtful {
+			t.Fatalf("%s: %s", r.Result.Verdict, r.Result.Explanation)
+		}
+	}
+}
+
+func TestFloodAfterASurgeNarrowsTheLine(t *testing.T) {
+	l := newLoop(t, 10e9)
+	l.run(40, tunnels(60e3))
+	l.run(1, tunnels(3e6))
+	l.run(20, tunnels(60e3))
+	l.run(40, tunnels(150e3))
+	if l.load > 1.02 {
+		t.Errorf("load %.2f with %+v", l.load, l.history)
+	}
+}
+
+func TestUnacknowledgedFloodKeepsItsReview(t *testing.T) {
+	l := newLoop(t, 1e9)
+	outbound := sim.Stream{PPS: 20e3, Protocol: 17, To: sim.Values{{9}}, Size: sim.Values{{52}}}
+	l.export = func(f *decode.Flow) {
+		if f.Protocol == 17 {
+			f.Source, f.Destination = f.Destination, f.Source
+		}
+	}
+	flood := sim.Stream{PPS: 72e3, Protocol: 6, To: sim.Values{{80}}, Size: sim.Values{{1500}}, Flags: sim.Values{{16}}, Crowd: 7, Sources: 4, Flows: 16}
+	l.run(30, outbound)
+	l.run(40, outbound, flood)
+	flood.PPS = 55e3 // the usual traffic returns
+	l.run(80, outbound, flood)
+	if r := last(t, l.play(reportInterval, host, outbound, flood)); !r.NeedsPerson || r.Ended || len(l.history) > 0 {
+		t.Errorf("got %+v with the rules %+v", r, l.history)
+	}
+}
+
+func TestFallNeedsEnoughMissingSamples(t *testing.T) {
+	download := newSample(flowOf(new(downloads()).Draw(newWorld(t, "{}").random, host, 1)))
+	other := download
+	other.SrcPort = 22
+	for expected, want := range map[int]bool{9: false, 10: true} {
+		before := pool{slices.Repeat([]sample{download}, 100*expected), 1000}
+		if got := trendOf(before, pool{[]sample{other}, 10}, func(*sample) bool { return true }); got.fallen != want {
+			t.Errorf("none of %d expected samples: %+v", expected, got)
+		}
+	}
+}

@@ -425,3 +425,41 @@ func TestLaterFragmentsGoWithTheFirst(t *testing.T) {
 		t.Errorf("%v stops %.2f of the later fragments, and leaves %+v", r.Matches(), stopped, r.Rest)
 	}
 }
+
+// Four senders fill the line with full-size segments. They never get a rule.
+func TestFloodThatLooksLikeATransfer(t *testing.T) {
+	segments := stream{PPS: 250e3, Protocol: tcp, To: sim.Values{{80}}, Size: sim.Values{{1500}}, Flags: sim.Values{{16}}, Crowd: 7, Sources: 4, Flows: 16}
+	resets := segments
+	resets.Flags = sim.Values{{4}}
+	for name, tt := range map[string]struct {
+		health          signature.Health
+		outbound        []stream
+		before          bool
+		listed, reviews bool
+	}{
+		"the usual traffic is healthy": {health: signature.Healthy, outbound: sim.Office()},
+		"outbound is not sampled":      {health: signature.Impaired, listed: true},
+		"the host acknowledges":        {health: signature.Impaired, outbound: []stream{segments}, listed: true},
+		"the host is silent":           {health: signature.Impaired, outbound: sim.Office(), listed: true, reviews: true},
+		"the host sends resets":        {health: signature.Impaired, outbound: []stream{resets}, listed: true, reviews: true},
+		"the fall no longer shows":     {health: signature.Healthy, outbound: sim.Office(), before: true, listed: true, reviews: true},
+	} {
+		in := input(0, segments)
+		in.Line = line(3e9)
+		in.Health = tt.health
+		in.BothDirections = tt.outbound != nil
+		in.Outbound = reversed(tt.outbound...)
+		in.Unacknowledged = tt.before
+		want := signature.Surge
+		if tt.listed {
+			want = signature.Doubtful
+		}
+		r := signature.Derive(in)
+		if len(r.Proposals) > 0 && !tt.reviews {
+			t.Errorf("%s: a transfer has the proposals %+v", name, r.Proposals)
+		}
+		if r.Verdict != want || r.NeedsPerson() != tt.reviews {
+			t.Errorf("%s: %s, needs a person: %v: %s", name, r.Verdict, r.NeedsPerson(), r.Explanation)
+		}
+	}
+}

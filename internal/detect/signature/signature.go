@@ -77,6 +77,8 @@ type Input struct {
 	NoLimits bool
 	// CostlyRefused says that no policy takes proposals that cut a service. A separable flood must not share their fate.
 	CostlyRefused bool
+	// Unacknowledged is that of the last result. It stands while replies are missing, so that a wavering load does not page again and again.
+	Unacknowledged bool
 	// Pooled are signatures that were derived, with a reason, from the samples of many customers. A few samples are enough for them.
 	Pooled []flowspec.Match
 
@@ -124,6 +126,8 @@ type Result struct {
 	Protocol         uint8         // the dominant one
 	Excess, Baseline Rate
 	Coverage         float64 // sum of the shares
+	Displaces        bool    // the usual traffic has fallen beside an excess that is larger than it
+	Unacknowledged   bool    // that excess is TCP or QUIC, and gets no reply
 	Overloaded       bool    // without rules, the line is offered more than it takes
 	Free             float64 // what the rate limit in force may pass now without filling the line, in bits per second
 	Flooded          bool    // what the signatures leave is still a flood
@@ -152,12 +156,12 @@ const (
 )
 
 // NeedsPerson reports whether no rule helps against a flood, or whether the rules rest on an assumption, may hit legitimate senders,
-// or leave the customer harmed.
+// or leave the customer harmed. So does doubtful traffic that does harm and is surely no transfer.
 func (r *Result) NeedsPerson() bool {
 	// leastDelivered is the share of the usual traffic below which TCP hardly works: it yields far more than is dropped.
 	const leastDelivered = 0.75
 	if r.Verdict != Inseparable {
-		return false
+		return r.Unacknowledged
 	}
 	return len(r.Proposals) == 0 || r.Proposals[0].Assumed || r.Proposals[0].With < leastDelivered || r.Senders != Flowless
 }
@@ -366,6 +370,9 @@ func (d *derivation) judgeRest(r Result, c cover) Result {
 	// What no box separates from the baseline may be a flood too.
 	imitation := d.traitsOf(filter(excess, c.unlimited))
 	imitates := imitation.sampled >= minSamples/2 && d.harmBy(&imitation, sum(filter(load, c.unlimited))) != harmless
+	// A flood of about the line's size can look exactly like a transfer, so staff get to see both.
+	r.Displaces = d.Health >= Impaired && t.excess.Wire() > d.Line.Usual.Wire()
+	r.Unacknowledged = (r.Displaces || d.Unacknowledged) && t.connections && !t.familiar && d.unacknowledged(excess)
 	planner := d.newPlanner(c.signatures)
 	switch {
 	case imitates || len(c.limitable) > 0:
@@ -395,10 +402,13 @@ func (d *derivation) judgeRest(r Result, c cover) Result {
 		prepared := planner.evaluate(plan{discards: c.doubtful})
 		nothing := planner.evaluate(plan{})
 		r.Proposals = planner.proposals(&prepared, &nothing)
-	case d.overloaded(sum(load)) && planner.line.burdenedBy(&t, sum(load).rate):
+	case d.overloaded(sum(load)) && planner.line.burdenedBy(&t, sum(load).rate), r.Unacknowledged:
 		r.Verdict = Doubtful
 		r.Confidence = ConfidenceDoubtful
 		r.Proposals = planner.relieve(d.floods(c, excess, sum(load).rate))
+	case r.Displaces: // without a proposal, which a policy for doubtful traffic would start against a transfer
+		r.Verdict = Doubtful
+		r.Confidence = ConfidenceDoubtful
 	}
 	d.explain(&r, excess)
 	return r

@@ -26,6 +26,8 @@ const (
 	// fewReplies is the number of outbound packets for each inbound one below which nobody has asked for the inbound ones.
 	// Bulk TCP with delayed and aggregated acknowledgements stays above it.
 	fewReplies = 0.03
+	// expectedSamples of them make their absence certain. With three, chance shows none once in twenty times; with ten, once in 20,000.
+	expectedSamples = 10
 )
 
 // traits is how traffic behaves, as opposed to what its headers say.
@@ -158,8 +160,6 @@ func (d *derivation) requests(answers []*point) evidence {
 	received := sum(answers)
 	growth := sent.rate.Packets - usual.rate.Packets
 	needed := fewReplies * received.excess.Packets
-	// With three samples expected, seeing none happens once in twenty times; with ten, once in 20,000.
-	const expectedSamples = 10
 	switch {
 	case len(ports) == 0:
 		return noEvidence
@@ -169,4 +169,22 @@ func (d *derivation) requests(answers []*point) evidence {
 		return unasked
 	}
 	return noEvidence
+}
+
+// unacknowledged reports whether outbound samples show that the targets send nothing but resets to the points' main sources.
+// Congestion control needs feedback, so this is no transfer, whatever it looks like.
+func (d *derivation) unacknowledged(points []*point) bool {
+	sources := map[netip.Addr]float64{}
+	for _, p := range points {
+		sources[p.Src] += p.gain
+	}
+	heavy := func(source netip.Addr) bool { return sources[source]*manyNetworks > 1 } // unlike the usual clients of the same service
+	points = filter(points, func(p *point) bool { return heavy(p.Src) })
+	replies := filter(d.outbound, func(p *point) bool { return heavy(p.Dst) && p.ports() && p.TCPFlags&flowspec.RST == 0 })
+	// A long flow has one record, which may be yet to come, and the way out may be sampled more thinly.
+	records := float64(len(points))
+	if sent := sum(d.outbound).rate.Packets; sent > 0 {
+		records = min(records, float64(len(d.outbound))*sum(points).rate.Packets/sent)
+	}
+	return d.BothDirections && len(replies) == 0 && fewReplies*records >= expectedSamples
 }

@@ -108,11 +108,14 @@ func (d *derivation) conclusion(r *Result, points []*point) string {
 		if transit != "" {
 			return " It may be legitimate, although it fills " + bottleneck + "."
 		}
+		if r.Unacknowledged {
+			return " No acknowledgement was sampled: it is probably a flood."
+		}
 		if d.Health >= Impaired {
 			return " It may be legitimate, but the usual traffic suffers beside it."
 		}
 		if !r.Overloaded {
-			return " It may be legitimate, and overloads nothing for certain."
+			return " It may be legitimate, and no overload is proven."
 		}
 		return " It may be legitimate, although the line is overloaded: check the customer's capacity."
 	case Inseparable:
