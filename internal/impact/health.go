@@ -3,7 +3,6 @@ package impact
 import (
 	"context"
 	"maps"
-	"math"
 	"net/netip"
 	"slices"
 	"time"
@@ -19,44 +18,48 @@ const (
 	healthPeriod = 20 * time.Second
 	// fewNetworks is how many source networks (/16, IPv6 /32) a CDN or a set of partners sends most of its traffic from.
 	fewNetworks = 30
-	// samplesPerNetwork lowers that number for thin sampling: any 30 samples come from at most 30 networks.
+	// partnerNetworks is the same for one job, such as a backup or a download. Dozens of strangers seldom begin one together.
+	partnerNetworks = 8
+	// samplesPerNetwork lowers both for thin sampling: any 30 samples come from at most 30 networks.
 	samplesPerNetwork = 4
-	// largeSender is the share of the usual traffic from which a sender is one of a few that run a transfer together.
-	largeSender = 0.05
+	// fullLength is the least length, in bytes, to which TCP and QUIC fill their packets.
+	fullLength = 1200
 	// bulkLength is the mean packet length, in bytes, from which traffic can be a data transfer.
 	bulkLength = 600
 	// webPort is that of HTTPS and QUIC.
 	webPort = 443
 	// recurrenceRecords show that the connections of a download recur. With fewer, traffic from webPort is assumed to be one.
 	recurrenceRecords = 200
+	// mostFlows is more than the transfers from dozens of networks have, and fewer than one host makes up with random source ports.
+	mostFlows = 10000
 	// impossibleLoad is a multiple of the capacity that no usual traffic without congestion control keeps up.
 	impossibleLoad = 1.5
 )
 
 // Health is the state of a customer's line according to flow samples alone.
 type Health struct {
-	Baseline   bool // without one, all traffic is unusual
-	Incomplete bool // an exporter is silent or datagrams were lost, so a flood may be missing
+	From, To   time.Time // the sampled period
+	Baseline   bool      // without one, all traffic is unusual
+	Incomplete bool      // an exporter is silent or datagrams were lost, so a flood may be missing
 	// Usual is the baseline, and Kept the part of it that the rules pass.
 	Usual, Kept signature.Rate
 	UsualTCP    bool // most of Usual is TCP, which falls if it is harmed
-	// Unusual is the traffic beyond the baseline that the rules pass.
-	Unusual signature.Rate
+	// Unusual is the traffic beyond the baseline that the rules pass. If it pulses, this is the rate of a pulse, unlike MeanUnusual.
+	Unusual, MeanUnusual signature.Rate
 	// UnusualVariance is the sampling variance of Unusual.Wire.
 	UnusualVariance float64
 	// These describe the larger part of Unusual.
 	TCP      bool
 	Requests bool       // it is small packets
 	Transfer bool       // it is large packets from few networks, in recurring flows or TCP
+	FullSize bool       // its packets are as large as a path allows
+	Partners bool       // it comes from senders that the baseline has, or from a handful of networks
 	Limited  bool       // it has passed a rate limit
 	Host     netip.Addr // receives more of it than any other
 	Spread   bool       // Host receives less than half
 
-	// Left is an upper bound of the share of the usual TCP traffic that is still sent. TCP backs off when it loses packets, so this
-	// measures harm wherever the loss is. It is 1 if the samples cannot tell.
-	Left float64
-	// LeftUnderRules is Left for the destinations of the rules.
-	LeftUnderRules float64
+	// Left is about the whole customer, and LeftUnderRules about the destinations of the rules.
+	Left, LeftUnderRules Remainder
 }
 
 // Health samples the latest traffic to a whole customer, as CustomerVictim returns it.
@@ -97,6 +100,8 @@ type comparison struct {
 
 func (v *Victim) health(b *Baseline, current *flow.Samples, rules Rules) *Health {
 	h := &Health{Baseline: b != nil && !v.holdsFlood(b), Incomplete: len(current.Silent) > 0 || current.Lost > flow.MaxLost}
+	h.From = current.From
+	h.To = current.To
 	if !h.Baseline {
 		b = &Baseline{}
 	}
@@ -119,8 +124,8 @@ func (v *Victim) health(b *Baseline, current *flow.Samples, rules Rules) *Health
 	for _, rule := range rules.Rules {
 		ruled = append(ruled, destination(rule.Match))
 	}
-	h.Left = c.left(v.Targets, rules.Hidden)
-	h.LeftUnderRules = c.left(slices.Compact(ruled), rules.Hidden)
+	h.Left = c.remainder(v.Targets, rules.Hidden)
+	h.LeftUnderRules = c.remainder(slices.Compact(ruled), rules.Hidden)
 	return h
 }
 
@@ -144,11 +149,12 @@ func connectionOf(r *flow.Record) connection {
 
 // describeUnusual sets Unusual and what is known of its senders.
 func (c *comparison) describeUnusual(h *Health, announced time.Time) {
-	var total, tcp, limited, recurring float64
+	var total, tcp, limited, recurring, fullSize, known float64
 	networks := map[netip.Prefix]float64{}
 	hosts := map[netip.Addr]float64{}
 	seen := map[connection]bool{}
-	sampled := 0
+	loads := make([]float64, len(c.current.Records))
+	var sampled, records, sharing int
 	for i := range c.current.Records {
 		r := &c.current.Records[i]
 		rate := c.rateOf(r, c.current.To.Sub(c.current.From)).Times(c.grown[c.classOf(r)] * c.policers.passed(r, announced))
@@ -158,6 +164,7 @@ func (c *comparison) describeUnusual(h *Health, announced time.Time) {
 		}
 		h.Unusual = h.Unusual.Plus(rate)
 		h.UnusualVariance += varianceOf(r, load)
+		loads[i] = load
 		total += load
 		sampled += int(r.Packets)
 		networks[providerNetwork(r.Source)] += load
@@ -168,6 +175,12 @@ func (c *comparison) describeUnusual(h *Health, announced time.Time) {
 		if r.Protocol == protocolTCP {
 			tcp += load
 		}
+		if r.Bytes >= fullLength*r.Packets {
+			fullSize += load
+		}
+		if c.sources[r.Source] {
+			known += load
+		}
 		if n := c.policers.ruleFor(r); n >= 0 && Limits(c.policers.rules[n]) {
 			limited += load
 		}
@@ -175,21 +188,39 @@ func (c *comparison) describeUnusual(h *Health, announced time.Time) {
 		if seen[connectionOf(r)] || r.Packets > 1 || download {
 			recurring += load
 		}
+		if seen[connectionOf(r)] {
+			sharing++
+		}
 		seen[connectionOf(r)] = true
+		records++
 	}
-	var fromFew float64
 	ascending := slices.Sorted(maps.Values(networks))
-	few := min(fewNetworks, 1+sampled/samplesPerNetwork)
-	for _, load := range ascending[max(len(ascending)-few, 0):] {
-		fromFew += load
+	fromLargest := func(n int) (sum float64) {
+		n = min(n, 1+sampled/samplesPerNetwork, len(ascending))
+		for _, load := range ascending[len(ascending)-n:] {
+			sum += load
+		}
+		return sum
 	}
 	most := func(load float64) bool { return load > total/2 }
 	bulk := h.Unusual.Bits > 8*bulkLength*h.Unusual.Packets
 	h.Requests = !bulk
 	h.TCP = most(tcp)
-	h.Transfer = bulk && most(fromFew) && (h.TCP || most(recurring))
+	h.FullSize = most(fullSize)
+	h.Partners = most(known) || most(fromLargest(partnerNetworks))
+	// Two samples of n flows share one once in n times, whatever the sampling rate. One such pair may be chance.
+	fewFlows := (sharing-1)*mostFlows > records*records/2
+	// That is weak evidence. It neither earns the wide margins of partners, nor counts where no fall of TCP could show a flood.
+	hasFlows := h.TCP || most(recurring) || (fewFlows && !h.Partners && h.UsualTCP)
+	h.Transfer = bulk && hasFlows && most(fromLargest(fewNetworks))
 	h.Limited = most(limited)
 	h.Spread = !most(hosts[h.Host])
+	h.MeanUnusual = h.Unusual
+	if !h.Limited { // a policer flattens pulses
+		peak := c.pulse(loads)
+		h.Unusual = h.Unusual.Times(peak)
+		h.UnusualVariance *= peak * peak
+	}
 }
 
 // providerNetwork is the /16 or /32 of an address, the size of a typical allocation.
@@ -198,50 +229,4 @@ func providerNetwork(a netip.Addr) netip.Prefix {
 		return netip.PrefixFrom(a, 16).Masked()
 	}
 	return netip.PrefixFrom(a, 32).Masked()
-}
-
-// left is Health.Left for some destinations. Only classes that have not grown can tell, and no handshakes: failing clients repeat those.
-func (c *comparison) left(to, except []netip.Prefix) float64 {
-	tells := func(r *flow.Record) bool {
-		k := c.classOf(r)
-		return k.protocol == protocolTCP && !k.handshake && c.grown[k] == 0 && contains(to, r.Destination) && !contains(except, r.Destination)
-	}
-	var usual signature.Rate
-	var largest float64
-	senders := map[netip.Addr]float64{}
-	for i := range c.baseline.Records {
-		if r := &c.baseline.Records[i]; tells(r) {
-			rate := c.rateOf(r, c.baseline.Duration)
-			usual = usual.Plus(rate)
-			senders[r.Source] += rate.Wire()
-			largest = max(largest, senders[r.Source])
-		}
-	}
-	expected := usual.Wire() - largest // one sender's transfers may simply have finished
-	if c.transfer {                    // so may those of a few, where one job follows another
-		expected = 0
-		for _, load := range senders {
-			if load < largeSender*usual.Wire() {
-				expected += load
-			}
-		}
-	}
-	incomplete := len(c.current.Records) == 0 || len(c.current.Silent) > 0 || c.current.Lost > flow.MaxLost
-	if incomplete || expected <= 0 {
-		return 1
-	}
-	period := c.current.To.Sub(c.current.From)
-	var load, variance, packetsPerSample float64
-	for i := range c.current.Records {
-		r := &c.current.Records[i]
-		packetsPerSample = max(packetsPerSample, float64(r.Rate)*r.Weight)
-		if tells(r) {
-			one := c.rateOf(r, period).Wire()
-			load += one
-			variance += varianceOf(r, one)
-		}
-	}
-	perSample := packetsPerSample * usual.Wire() / usual.Packets / period.Seconds()
-	unseen := counted(0).high * perSample
-	return min((load+z*math.Sqrt(variance)+unseen)/expected, 1)
 }

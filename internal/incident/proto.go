@@ -42,7 +42,7 @@ func (e *Effect) Proto() *pb.Effect {
 		PassedBitsPerSecond: FigureProto(e.PassedBits), DroppedBitsPerSecond: FigureProto(e.DroppedBits),
 		LegitimateBitsPerSecond: FigureProto(e.LegitimateBits), LegitimateLostShare: FigureProto(e.Lost),
 		Service: e.Service, ServiceLostShare: FigureProto(e.ServiceLost),
-		DoubtfulBitsPerSecond: e.Doubtful, Contradiction: e.Contradiction, Overblocks: e.Overblocks, Paused: e.Paused,
+		DoubtfulBitsPerSecond: e.Doubtful, Contradiction: e.Contradiction, Overblocks: e.Overblocks, Paused: e.Paused, Unconfirmed: e.Unconfirmed,
 		ForwardingStatus: e.ForwardingStatus, Stopped: e.Stopped, Leaks: e.Leaks, Harms: e.Harms,
 		StoppedBy: mitigationText(e.StoppedBy), HarmedBy: mitigationText(e.HarmedBy),
 	}
@@ -58,6 +58,7 @@ func EffectFrom(in *pb.Effect) *Effect {
 		LegitimateBits: FigureFrom(in.LegitimateBitsPerSecond), Lost: FigureFrom(in.LegitimateLostShare),
 		Service: in.GetService(), ServiceLost: FigureFrom(in.ServiceLostShare),
 		Doubtful: in.GetDoubtfulBitsPerSecond(), Contradiction: in.GetContradiction(), Overblocks: in.GetOverblocks(), Paused: in.GetPaused(),
+		Unconfirmed:      in.GetUnconfirmed(),
 		ForwardingStatus: in.GetForwardingStatus(), Stopped: in.GetStopped(), Leaks: in.GetLeaks(), Harms: in.GetHarms(),
 		StoppedBy: mitigationID(in.GetStoppedBy()), HarmedBy: mitigationID(in.GetHarmedBy()),
 	}

@@ -24,7 +24,7 @@ const (
 	Open     State = 1 // nothing holds it, or too much gets through
 	Awaiting State = 2 // what would hold it awaits approval
 	Held     State = 3 // routers count and discard it, providers do, or flow samples show that the rules stop it
-	Unproven State = 4 // rules are announced, and router counters do not prove their effect
+	Unproven State = 4 // rules are announced, and nothing proves that they bring the customer online
 	Observed State = 5 // nothing is done, as a policy, a customer or an operator chose
 )
 
@@ -65,6 +65,10 @@ func (store *Store) Status(s *policy.State, a *Report) Status {
 		out.Inbound = e.Bits
 	}
 	out.estimate(s, a, e)
+	if out.State == Held && e.Unconfirmed != "" {
+		out.State = Unproven
+		out.Why = UnprovenCode.Textf("%s, but %s", out.Why.Text, e.Unconfirmed)
+	}
 	out.transit(s, a)
 	if e.Harms && (out.State == Held || out.State == Unproven) {
 		out.Why = reason.Reason{Code: HarmsCode, Text: e.Harm()}

@@ -227,7 +227,7 @@ func heldBy(a *pb.Attack) cell {
 		if a.GetWhyCode() == string(incident.PartCode) {
 			return cell{"a part, by " + m, yellow}
 		}
-		if a.GetEstimated() {
+		if a.GetEstimated() && !a.GetEffect().GetStopped() {
 			return cell{"partly by " + m, yellow}
 		}
 		return cell{"by " + m + ", unconfirmed", yellow}

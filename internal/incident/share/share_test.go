@@ -33,7 +33,8 @@ func TestEncodeAndDecode(t *testing.T) {
 		{Mitigation: 7, Customer: "uni-a", Point: incident.Point{Arrives: 42e9, Through: 0}, Estimated: true}, {Customer: "uni-b", Point: incident.Point{Arrives: incident.Unknown, Through: incident.Unknown}},
 	}}
 	effect := &incident.Effect{
-		At: now, NoLegitimate: "few", Overblocks: true, Paused: true, Bits: 1, Packets: 2, Matched: 0.3, Passed: 0.4, PassedBits: 5, DroppedBits: 6, PassedVector: "syn_flood", LegitimateBits: 7,
+		At: now, NoLegitimate: "few", Overblocks: true, Paused: true, Unconfirmed: "no check",
+		Bits: 1, Packets: 2, Matched: 0.3, Passed: 0.4, PassedBits: 5, DroppedBits: 6, PassedVector: "syn_flood", LegitimateBits: 7,
 		Lost: incident.Unknown, Service: "esp", ServiceLost: 0.9, ForwardingStatus: true, Stopped: true, Leaks: true, Harms: true, StoppedBy: 7, HarmedBy: 8,
 	}
 	whole.Effects = incident.Effects{

@@ -21,10 +21,22 @@ const (
 	streamLoad   = 1.3
 	transferLoad = 2.5
 
-	// collapsed is the share of the usual traffic below which a customer counts as harmed.
+	// These are shares of the usual TCP traffic. The more the unusual traffic looks like a transfer, the deeper the fall that counts.
+	// A real flood that left 60 % let a sixth of the pages load, and parallel transfers left 40 to 52 %.
+	impaired  = 2.0 / 3
 	collapsed = 0.5
-	// starved is the same where the cause is less certain. Parallel transfers leave other connections about 40 %.
-	starved = 0.25
+	starved   = 1.0 / 3
+	// fallen is what the samples must prove in any case. Steady traffic varies by a tenth within minutes.
+	fallen = 0.85
+	// They must do so by fallErrors standard errors, since chance has a try at each check. On a line that the load shows to be full,
+	// a fall is expected, and fullErrors are enough.
+	fallErrors = 2.5
+	fullErrors = 1.5
+	// drift is the share by which traffic may differ from its baseline and still be as usual.
+	drift = 0.25
+	// broken is the share below which the rules are blamed although they seem to spare the usual traffic.
+	broken = 0.25
+
 	// causeShare is the share of a bottleneck below which unusual traffic is not to blame for its load.
 	causeShare = 0.1
 	// lossyPort is the share of discards at which TCP hardly works any more. Bursts on a healthy port stay far below it.
@@ -39,9 +51,11 @@ type evidence struct {
 	line, circuit signature.Line // Elsewhere is the load of the circuit's other customers
 	// rules says that rules act against an attack.
 	rules bool
+	paged bool // the customer counts as harmed so far
 	// The usual traffic also falls in the evening. So a fall counts only against a baseline that held until recently,
 	// and against the rules only soon after they changed.
 	recentBaseline, recentRules bool
+	freshBaseline               bool    // it is minutes old, so that a slight fall counts too
 	discards                    float64 // the share of packets that the customer's port drops; 0 if unknown
 	portSpeed                   float64 // in bits per second; 0 if unknown
 }
@@ -80,13 +94,31 @@ func (e *evidence) load() (unusual, all float64) {
 	return unusual, all
 }
 
+// fallenBelow reports whether the usual TCP traffic has surely fallen, and by the estimate below a share. Bursty traffic must fall
+// further than it does by itself, but a collapse always counts.
+func (e *evidence) fallenBelow(share float64) bool {
+	needed := fallErrors
+	if _, load := e.load(); load > signature.CrowdMargin {
+		needed = fullErrors
+	}
+	return e.Left.ErrorsBelow(fallen) > needed && e.Left.Share < min(share, max(e.Left.Lull, collapsed))
+}
+
+// oneJob reports whether the unusual traffic has every mark of a backup or a download.
+func (e *evidence) oneJob() bool { return e.Transfer && e.FullSize && e.Partners }
+
 func (e *evidence) overloaded() bool {
 	unusual, all := e.load()
+	// The load has many more samples than the usual traffic, so here that need not prove a fall. It only must not look healthy.
+	mayHaveFallen := e.Baseline && e.recentBaseline && !e.Incomplete && (e.Left.Samples == 0 || e.Left.Share < 1-drift)
+	leavesNoRoom := unusual > 1 && all > signature.CrowdMargin
 	switch {
+	case leavesNoRoom && mayHaveFallen && !e.oneJob():
+		return true
 	case e.Transfer && e.TCP:
-		return unusual > transferLoad || unusual > streamLoad && e.Left < starved
+		return unusual > transferLoad || unusual > signature.CrowdMargin && e.fallenBelow(starved)
 	case e.Transfer: // a collapse shows that the capacity is not stated too low
-		return unusual > streamLoad || unusual > signature.CrowdMargin && e.Left < collapsed
+		return unusual > streamLoad || unusual > signature.CrowdMargin && e.fallenBelow(collapsed)
 	case e.TCP && e.Requests && !e.Limited && e.Baseline: // unlike transfers, they fill no line by design
 		return all > signature.CrowdMargin
 	case e.TCP || e.Limited || !e.Baseline:
@@ -104,12 +136,23 @@ func (e *evidence) displaced() bool {
 	if !e.recentBaseline || !e.substantial() {
 		return false
 	}
-	if e.Transfer {
-		_, load := e.load()
+	_, load := e.load()
+	mustReturn := e.Limited || e.paged // a limit is meant to bring the usual traffic back, and only that ends a page
+	mayBeTransfer := e.Transfer && e.FullSize && !mustReturn
+	switch {
+	case mayBeTransfer && e.Partners:
 		onlyBusy := e.TCP && load >= signature.NearlyFull // the stated capacity explains the fall, and these senders keep to it
-		return !onlyBusy && e.Left < starved
+		return !onlyBusy && e.fallenBelow(starved)
+	case mayBeTransfer || !e.freshBaseline:
+		return e.fallenBelow(collapsed)
+	default:
+		return e.fallenBelow(impaired)
 	}
-	return e.Left < collapsed
+}
+
+// seemsLow reports whether the usual traffic is impaired by the estimate. That pages nobody, so it needs no proof.
+func (e *evidence) seemsLow() bool {
+	return e.Left.Samples > 0 && e.Left.Share < min(impaired, e.Left.Lull)
 }
 
 // harm returns the cause and a clause with the figures; no cause if the customer is not harmed.
@@ -127,13 +170,13 @@ func (e *evidence) harm() (pb.HarmCause, string) {
 		return pb.HarmCause_HARM_CAUSE_OVERLOAD, fmt.Sprintf("its port discards %s of the packets beside %s", format.Percent(e.discards), unusual)
 	case e.displaced():
 		return pb.HarmCause_HARM_CAUSE_COLLAPSE,
-			fmt.Sprintf("at most %s of the usual TCP traffic is left beside %s (estimate)", format.Percent(e.Left), unusual)
+			fmt.Sprintf("only %s of the usual TCP traffic is left beside %s (estimate)", format.Percent(e.Left.Share), unusual)
 	case e.rules && e.Kept.Wire() < collapsed*e.Usual.Wire():
 		return pb.HarmCause_HARM_CAUSE_RULES,
 			fmt.Sprintf("only %s of the usual traffic gets through the rules (estimate)", format.Percent(e.Kept.Wire()/e.Usual.Wire()))
-	case e.rules && e.recentRules && e.recentBaseline && e.LeftUnderRules < starved && !besideTransfer:
+	case e.rules && e.recentRules && e.recentBaseline && e.LeftUnderRules.AtMost() < broken && !besideTransfer:
 		return pb.HarmCause_HARM_CAUSE_RULES,
-			fmt.Sprintf("at most %s of the usual TCP traffic to the targets is left under the rules (estimate)", format.Percent(e.LeftUnderRules))
+			fmt.Sprintf("at most %s of the usual TCP traffic to the targets is left under the rules (estimate)", format.Percent(e.LeftUnderRules.AtMost()))
 	default:
 		return pb.HarmCause_HARM_CAUSE_UNSPECIFIED, ""
 	}

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"maps"
-	"math"
 	"net/netip"
 	"slices"
 	"time"
@@ -64,8 +63,9 @@ type suspect struct {
 	first  time.Time // when it began to rise
 	harm   *pb.Harm  // nil: it is not harmed
 
-	unusual signature.Rate // the mean of the checks since then
-	checks  float64        // in that mean
+	mean mean
+	// These are from the latest check: a harm that may not last, and a mere sign of one.
+	seemsHarmed, seemsLow bool
 }
 
 func (h *harmCheck) tick(now time.Time) {
@@ -92,6 +92,7 @@ func (h *harmCheck) tick(now time.Time) {
 		if now.Sub(c.checked) > unconfirmedFor {
 			c.harm = nil
 			c.credit = 0
+			c.seemsHarmed = false
 		}
 		if !exists || c.credit == 0 && now.Sub(c.wanted) > sessionKept {
 			delete(h.suspects, id)
@@ -110,6 +111,7 @@ func (h *harmCheck) inherit(now time.Time) {
 			c.harm = harm
 			c.first = c.since
 			c.credit = harmLasts
+			c.seemsHarmed = true
 		}
 	}
 }
@@ -192,8 +194,9 @@ func (h *harmCheck) check(s *policy.State, customer *inventory.Customer, c *susp
 		}
 	}
 	e := evidence{
-		line: v.Line(), circuit: h.circuit(s, customer), rules: h.defends(mitigations, c),
+		line: v.Line(), circuit: h.circuit(s, customer), rules: h.defends(mitigations, c), paged: c.harm != nil,
 		recentBaseline: c.credit > 0 || began.Sub(c.since) < oldBaseline || began.Sub(c.confirmed) < rulesRecent,
+		freshBaseline:  c.credit > 0 || began.Sub(c.since) < impact.BaselinePeriod,
 		recentRules:    c.credit > 0 || began.Sub(c.rules.Since) < rulesRecent,
 	}
 	query := func(ctx context.Context) (err error) {
@@ -247,14 +250,18 @@ func (h *harmCheck) circuit(s *policy.State, customer *inventory.Customer) signa
 
 // record takes the result of a check.
 func (c *suspect) record(s *policy.State, e *evidence, now time.Time) {
-	e.Unusual = c.average(e.Health)
+	c.mean.smooth(e.Health, c.credit > 0)
 	cause, text := e.harm()
 	if e.Incomplete && c.harm != nil && cause == pb.HarmCause_HARM_CAUSE_UNSPECIFIED {
 		return
 	}
 	elapsed := min(now.Sub(c.checked), harmLasts)
 	c.checked = now
-	c.passing = new(e.Kept.Plus(e.Unusual))
+	c.seemsHarmed = cause != pb.HarmCause_HARM_CAUSE_UNSPECIFIED
+	if !e.Incomplete {
+		c.seemsLow = e.seemsLow() && (e.freshBaseline || c.seemsLow)
+	}
+	c.passing = new(e.Kept.Plus(e.MeanUnusual))
 	if cause == pb.HarmCause_HARM_CAUSE_UNSPECIFIED {
 		c.relax(e, elapsed, now)
 		return
@@ -278,20 +285,26 @@ func (c *suspect) record(s *policy.State, e *evidence, now time.Time) {
 	c.harm = harm
 }
 
-// average returns the mean unusual traffic since harm was first seen, as long as sampling error explains the differences. A line of
-// 250 Mbit/s at 1:16384 gives a check 30 samples, so a flood of 1.3 times the line often seems to fit.
-func (c *suspect) average(h *impact.Health) signature.Rate {
-	const (
-		sameErrors = 3  // standard errors within which the traffic has not changed
-		mostChecks = 12 // two minutes, so that the mean follows a slow decline
-	)
-	changed := math.Abs(h.Unusual.Wire()-c.unusual.Wire()) > sameErrors*math.Sqrt(h.UnusualVariance)
-	if c.credit == 0 || changed {
-		c.checks = 0
+// doubt says why rules that stop an attack may not have brought a victim online; empty if nothing speaks against that. A rate limit
+// passes a flood by design, and rests on a capacity that may be wrong. So it needs a check whose samples were all taken under it.
+// The clauses have no figures, since customers read them, and a load may include that of their neighbours.
+func (h *harmCheck) doubt(v *victim, m *impact.Measurement) string {
+	c := h.suspects[v.Customer]
+	if c == nil {
+		return ""
 	}
-	c.checks = min(c.checks+1, mostChecks)
-	c.unusual = c.unusual.Times(1 - 1/c.checks).Plus(h.Unusual.Times(1 / c.checks))
-	return c.unusual
+	limited := !v.limited.IsZero()
+	checkedUnderLimit := c.passing != nil && c.checked.Sub(v.limited) >= harmLasts
+	switch {
+	case limited && m.Passed.Wire() >= leastLoad && !checkedUnderLimit:
+		return "it is not yet known whether the usual traffic is back"
+	case c.seemsHarmed && (limited || c.checked.After(v.rules.Since)):
+		return "the customer still seems to be harmed"
+	case c.seemsLow && limited:
+		return "the usual traffic does not seem to be back"
+	default:
+		return ""
+	}
 }
 
 // relax takes a check that found no harm. A customer that stays suspect, such as one with a busy line, gets a new baseline from
@@ -302,8 +315,7 @@ func (c *suspect) relax(e *evidence, elapsed time.Duration, now time.Time) {
 		return
 	}
 	c.harm = nil
-	const drift = 0.25 // by which traffic may differ from its baseline and still be as usual
-	if min(e.Left, e.LeftUnderRules) >= 1-drift {
+	if min(e.Left.AtMost(), e.LeftUnderRules.AtMost()) >= 1-drift {
 		c.confirmed = now
 	}
 	calm := !e.rules && (e.Transfer || !e.Baseline || e.Unusual.Wire() <= drift*e.Usual.Wire())

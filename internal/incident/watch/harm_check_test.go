@@ -4,11 +4,13 @@ import (
 	"context"
 	"net/netip"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
 	"github.com/tidegate/tidegate/integration/faketime"
 	"github.com/tidegate/tidegate/internal/flow"
+	"github.com/tidegate/tidegate/internal/incident"
 	"github.com/tidegate/tidegate/internal/lab/sim"
 	"github.com/tidegate/tidegate/policy/decide"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
@@ -49,6 +51,13 @@ func bulk(protocol uint8, gigabits float64) sim.Stream {
 	return sim.Stream{PPS: gigabits * 1e5, Protocol: protocol, To: sim.Values{{5201}}, Size: sim.Values{{1212}}, Crowd: 7, Sources: 4, Flows: 32}
 }
 
+// from gives a stream so many senders, each with ten flows.
+func from(sources uint64, s sim.Stream) sim.Stream {
+	s.Sources = sources
+	s.Flows = 10 * sources
+	return s
+}
+
 // No detector reports anything. The office has about 90 Mbit/s.
 func TestHarmCheck(t *testing.T) {
 	const (
@@ -69,6 +78,8 @@ func TestHarmCheck(t *testing.T) {
 		"no capacity is stated":                {0, spoofed(1.2), 0.9, collapse},
 		"TCP transfers fill the line":          {1, bulk(6, 1.1), 0.6, none},
 		"a throughput test fills it":           {1, bulk(17, 1), 0.5, none},
+		"dozens of bots imitate transfers":     {1, from(50, bulk(6, 1.1)), 0.6, overload},
+		"dozens of uploads fill the line":      {1, from(50, bulk(6, 0.9)), 0.2, none},
 		"a flood from four sources":            {1, bulk(17, 1.6), 0, overload},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -161,4 +172,92 @@ func TestHarmFollowsTheForwardingStatus(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestHarmByPulses(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
+		w := onLine(t, 1)
+		w.wait(12 * time.Second)
+		for range 4 {
+			w.flood(spoofed(2))
+			w.wait(6 * time.Second)
+			w.flood()
+			w.wait(14 * time.Second)
+		}
+		if got := w.harm(); got != pb.HarmCause_HARM_CAUSE_OVERLOAD {
+			t.Errorf("pulses of twice the line give %v", got)
+		}
+	})
+}
+
+func TestBatchedExportIsNoPulse(t *testing.T) {
+	for _, onlyTheFlood := range []bool{false, true} {
+		faketime.Test(t, func(t *testing.T) {
+			w := onLine(t, 1)
+			w.attack(spoofed(0.6))
+			w.wait(12 * time.Second)
+			w.editRecords(func(s *flow.Samples, r *flow.Record) {
+				if !onlyTheFlood || r.SourcePort == 19 {
+					r.Time = s.From
+					r.Exporter = netip.MustParseAddr("192.0.2.2")
+				}
+			})
+			w.wait(80 * time.Second)
+			if w.harm() != 0 {
+				t.Errorf("a flood that fits gives %v", w.book.Harms())
+			}
+		})
+	}
+}
+
+func (w *world) editRecords(edit func(*flow.Samples, *flow.Record)) {
+	w.set(func() {
+		w.export = func(s *flow.Samples) {
+			for i := range s.Records {
+				edit(s, &s.Records[i])
+			}
+		}
+	})
+}
+
+func TestCollapseBesideUnknownSamplingRates(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
+		w := onLine(t, 10)
+		w.editRecords(func(_ *flow.Samples, r *flow.Record) {
+			if r.Protocol == 6 && r.DestinationPort%50 == 0 {
+				r.Rate = 0
+			}
+		})
+		w.wait(12 * time.Second)
+		w.backOff(0.9, spoofed(1.2))
+		w.wait(75 * time.Second)
+		if got := w.harm(); got != pb.HarmCause_HARM_CAUSE_COLLAPSE {
+			t.Errorf("got %v", got)
+		}
+	})
+}
+
+// The capacity is stated too high, so by the model the limit leaves the line nearly empty.
+func TestLimitHoldsOnlyWithTheUsualTraffic(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
+		w := onLine(t, 10)
+		want := func(state incident.State, why string) {
+			t.Helper()
+			got := w.book.List(w.State(), "", time.Now())[0]
+			if got.State != state || !strings.Contains(got.Why.Text, why) {
+				t.Errorf("state %d, want %d with %q: %s", got.State, state, why, got.Why.Text)
+			}
+		}
+		w.attack(spoofed(3))
+		w.start(host, chargen, limit(400))
+		w.backOff(0.7, spoofed(3))
+		w.wait(15 * time.Second)
+		want(incident.Unproven, "not yet known")
+		w.wait(35 * time.Second)
+		want(incident.Unproven, "still seems to be harmed")
+		w.flood(spoofed(3))
+		w.report(host, 3)
+		w.wait(40 * time.Second)
+		want(incident.Held, "M1 lets")
+	})
 }

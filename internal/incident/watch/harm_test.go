@@ -16,8 +16,23 @@ import (
 
 func load(gigabits float64) signature.Rate { return signature.Rate{Bits: gigabits * 1e9} }
 
+// left is a share of steady traffic, measured exactly.
+func left(share float64) impact.Remainder {
+	return impact.Remainder{Share: share, Samples: 1e6, BaselineSamples: 1e6, Lull: 0.85}
+}
+
 // Each documented margin, just below and just above it. The line has 1 Gbit/s, of which the usual traffic takes a fifth.
 func TestHarmMargins(t *testing.T) {
+	stream := impact.Health{Transfer: true, FullSize: true, Partners: true}
+	backup := impact.Health{Transfer: true, FullSize: true, Partners: true, TCP: true}
+	strangers := impact.Health{Transfer: true, FullSize: true, TCP: true}
+	fall := func(e *evidence, v float64) { e.Left = left(v) }
+	loadLeaving := func(share float64) func(*evidence, float64) {
+		return func(e *evidence, v float64) {
+			e.Unusual = load(v)
+			e.Left = left(share)
+		}
+	}
 	for name, row := range map[string]struct {
 		senders      impact.Health
 		well, harmed float64
@@ -27,11 +42,11 @@ func TestHarmMargins(t *testing.T) {
 		"a TCP crowd":            {senders: impact.Health{TCP: true}, well: 1.04, harmed: 1.06},
 		"small TCP packets":      {senders: impact.Health{TCP: true, Requests: true}, well: 0.89, harmed: 0.91},
 		"what a limit passes":    {senders: impact.Health{Limited: true}, well: 1.04, harmed: 1.06},
-		"a few UDP streams":      {senders: impact.Health{Transfer: true}, well: 1.29, harmed: 1.31},
-		"TCP transfers":          {senders: impact.Health{Transfer: true, TCP: true}, well: 2.49, harmed: 2.51},
-		"a fall beside a flood":  {well: 0.51, harmed: 0.49, set: func(e *evidence, v float64) { e.Left = v }},
-		"a fall beside a stream": {impact.Health{Transfer: true}, 0.26, 0.24, func(e *evidence, v float64) { e.Left = v }},
-		"a fall under the rules": {well: 0.26, harmed: 0.24, set: func(e *evidence, v float64) { e.LeftUnderRules = v }},
+		"a few UDP streams":      {senders: stream, well: 1.29, harmed: 1.31},
+		"TCP transfers":          {senders: backup, well: 2.49, harmed: 2.51},
+		"a fall beside a flood":  {well: 0.67, harmed: 0.66, set: fall},
+		"a fall beside a stream": {stream, 0.34, 0.33, fall},
+		"a fall under the rules": {well: 0.26, harmed: 0.24, set: func(e *evidence, v float64) { e.LeftUnderRules = left(v) }},
 		"what the rules pass":    {well: 0.51, harmed: 0.49, set: func(e *evidence, v float64) { e.Kept = e.Usual.Times(v) }},
 		"the port's discards":    {well: 0.04, harmed: 0.06, set: func(e *evidence, v float64) { e.addPort(&pb.PortLoad{DiscardShare: &v}) }},
 		"the port's speed":       {well: 1e10, harmed: 1e8, set: func(e *evidence, v float64) { e.addPort(&pb.PortLoad{SpeedBitsPerSecond: v}) }},
@@ -48,14 +63,43 @@ func TestHarmMargins(t *testing.T) {
 			e.UsualTCP = v > 0
 			e.addPort(&pb.PortLoad{SpeedBitsPerSecond: 1e10, BitsPerSecond: 1.7e9, DiscardShare: new(0.0)})
 		}},
-		"the port's discards beside TCP": {impact.Health{Transfer: true, TCP: true}, 0.49, 0.51, func(e *evidence, v float64) { e.discards = v }},
-		"UDP streams beside a collapse": {impact.Health{Transfer: true}, 1.09, 1.11, func(e *evidence, v float64) {
-			e.Unusual = load(v)
-			e.Left = 0.4
+		"the port's discards beside TCP":                 {backup, 0.49, 0.51, func(e *evidence, v float64) { e.discards = v }},
+		"UDP streams beside a collapse":                  {stream, 1.09, 1.11, loadLeaving(0.4)},
+		"TCP that starves a line with room":              {backup, 0.71, 0.69, loadLeaving(0.2)},
+		"TCP that starves a line by overfilling it":      {backup, 1.09, 1.11, loadLeaving(0.3)},
+		"strangers that leave no room":                   {strangers, 0.99, 1.01, loadLeaving(0.7)},
+		"a fall beside strangers":                        {strangers, 0.51, 0.49, fall},
+		"a fall beside half-filled packets":              {impact.Health{Transfer: true, Partners: true}, 0.67, 0.66, fall},
+		"a fall beside a limited stream":                 {impact.Health{Transfer: true, FullSize: true, Partners: true, Limited: true}, 0.67, 0.66, fall},
+		"strangers on a line that is faster than stated": {strangers, 0.76, 0.74, func(e *evidence, v float64) { loadLeaving(v)(e, 2) }},
+		"strangers without usual TCP, unless flows are lost": {strangers, 1, 0, func(e *evidence, v float64) {
+			e.Unusual = load(1.2)
+			e.Left = impact.Remainder{}
+			e.Incomplete = v > 0
 		}},
-		"TCP that starves a line with room": {impact.Health{Transfer: true, TCP: true}, 0.71, 0.69, func(e *evidence, v float64) {
-			e.Unusual = load(v)
-			e.Left = 0.2
+		"a fall in few samples": {well: 60, harmed: 90, set: func(e *evidence, v float64) {
+			e.Left = left(0.6)
+			e.Left.Samples = v
+		}},
+		"a fall from a baseline of few samples": {well: 50, harmed: 70, set: func(e *evidence, v float64) {
+			e.Left = left(0.6)
+			e.Left.BaselineSamples = v
+		}},
+		"a fall in few samples on a full line": {impact.Health{TCP: true}, 20, 35, func(e *evidence, v float64) {
+			loadLeaving(0.6)(e, 0.95)
+			e.Left.Samples = v
+		}},
+		"the end of a page beside one job": {backup, 0.67, 0.66, func(e *evidence, v float64) {
+			loadLeaving(v)(e, 1)
+			e.paged = true
+		}},
+		"a fall of bursty traffic": {well: 0.51, harmed: 0.49, set: func(e *evidence, v float64) {
+			e.Left = left(v)
+			e.Left.Lull = 0.3
+		}},
+		"a fall from an old baseline": {well: 0.51, harmed: 0.49, set: func(e *evidence, v float64) {
+			e.Left = left(v)
+			e.freshBaseline = false
 		}},
 		"a flood on a line whose usual TCP exceeds the stated capacity": {well: 6.3, harmed: 6.5, set: func(e *evidence, v float64) {
 			e.Usual = load(2)
@@ -69,10 +113,11 @@ func TestHarmMargins(t *testing.T) {
 		for figure, want := range map[float64]bool{row.well: false, row.harmed: true} {
 			e := evidence{
 				Health: &impact.Health{
-					Baseline: true, UsualTCP: true, Usual: load(0.2), Kept: load(0.2), Unusual: load(0.3), Left: 1, LeftUnderRules: 1,
+					Baseline: true, UsualTCP: true, Usual: load(0.2), Kept: load(0.2), Unusual: load(0.3), Left: left(1), LeftUnderRules: left(1),
 					TCP: row.senders.TCP, Transfer: row.senders.Transfer, Limited: row.senders.Limited, Requests: row.senders.Requests,
+					FullSize: row.senders.FullSize, Partners: row.senders.Partners,
 				},
-				line: signature.Line{Capacity: load(1)}, rules: true, recentBaseline: true, recentRules: true,
+				line: signature.Line{Capacity: load(1)}, rules: true, recentBaseline: true, recentRules: true, freshBaseline: true,
 			}
 			if row.set == nil {
 				e.Unusual = load(figure)
@@ -144,11 +189,31 @@ func TestHarmWithFewSamples(t *testing.T) {
 		for _, figure := range row.loads {
 			now = now.Add(checkInterval)
 			deviation := load(row.standardError).Wire()
-			h := &impact.Health{Baseline: true, Left: 1, Unusual: load(figure), UnusualVariance: deviation * deviation}
+			h := &impact.Health{Baseline: true, Left: left(1), Unusual: load(figure), UnusualVariance: deviation * deviation}
 			c.record(nil, &evidence{Health: h, line: signature.Line{Capacity: load(1)}}, now)
 		}
 		if (c.harm != nil) != row.harmed {
 			t.Errorf("%s: %v", name, c.harm)
+		}
+	}
+}
+
+// No single check of 24 samples proves that half is left. Several do, unless a store on disk gives each the same flows.
+func TestFallWithFewSamples(t *testing.T) {
+	for step, want := range map[time.Duration]bool{checkInterval: true, 0: false} {
+		var c suspect
+		now := time.Now()
+		from := now
+		for i := range 6 {
+			now = now.Add(checkInterval)
+			from = from.Add(step)
+			wavering := load(1 + 0.1*float64(i%2))
+			h := &impact.Health{From: from, To: from.Add(2 * checkInterval), Baseline: true, Unusual: wavering, Left: left(0.5)}
+			h.Left.Samples = 24
+			c.record(nil, &evidence{Health: h, recentBaseline: true, freshBaseline: true}, now)
+		}
+		if (c.harm != nil) != want {
+			t.Errorf("with new flows every %v: %v", step, c.harm)
 		}
 	}
 }

@@ -25,6 +25,8 @@ const (
 	leastLoad  = 50e6
 	// riseErrors is by how many standard errors of sampling it must have risen. Chance does that to about one of 10,000 customers.
 	riseErrors = 4.5
+	// leastSeconds of flows are needed. The first moments of a collector give any rate, and a suspect keeps its short baseline.
+	leastSeconds = 5
 	// averageSpan is how many screenings the average spans: about ten minutes.
 	averageSpan = 60
 )
@@ -58,7 +60,7 @@ func (h *harmCheck) screen(now time.Time) *job {
 	return h.screening.turn.take(job{query, func(err error, done time.Time) {
 		if err != nil {
 			h.failures.explain(err, "screening the customers' loads", done)
-		} else if h.suspects != nil && loads.Seconds > 0 {
+		} else if h.suspects != nil && loads.Seconds >= leastSeconds {
 			for _, id := range h.screening.record(s, loads, h.port) {
 				h.suspect(id, now.Add(-period), done)
 			}

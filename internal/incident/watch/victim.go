@@ -26,6 +26,7 @@ type victim struct {
 	since    time.Time // the baseline is from before
 	session  *impact.Session
 	rules    *impact.Acting
+	limited  time.Time // since when the rules include a rate limit; zero: they do not
 	due      time.Time
 	asked    bool
 	outdated time.Time // since when effect is that of other rules; zero: it is not
@@ -49,6 +50,15 @@ type victim struct {
 }
 
 func (v *victim) attacked() bool { return len(v.Rows) > 0 || v.Automatic || v.answered }
+
+// loseFigures keeps only the doubt about a rate limit: silence is not health.
+func (v *victim) loseFigures(why string) {
+	none := incident.NoEffect(why)
+	if !v.limited.IsZero() {
+		none.Unconfirmed = v.effect.Unconfirmed
+	}
+	v.effect = none
+}
 
 func (v *victim) before(o *victim) bool {
 	if v.asked != o.asked {
@@ -134,6 +144,10 @@ func (w *watcher) followRules(s *policy.State, now time.Time) {
 		}
 		next.Since = now
 		v.rules = next
+		v.limited = cmp.Or(v.limited, now)
+		if !slices.ContainsFunc(next.Rules.Rules, impact.Limits) {
+			v.limited = time.Time{}
+		}
 		v.contradicted = latch{}
 		v.overblocks = latch{}
 		v.doubtful = 0

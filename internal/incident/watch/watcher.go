@@ -65,6 +65,7 @@ func (d *Deps) reached(s *policy.State, customer inventory.CustomerID) []*policy
 type watcher struct {
 	cfg  Config
 	deps Deps
+	harm *harmCheck
 
 	turn      turn
 	failures  failureLog
@@ -81,7 +82,8 @@ func Watch(cfg Config, deps Deps) {
 	cfg.MaxThrough = cmp.Or(cfg.MaxThrough, incident.DefaultMaxThrough)
 	cfg.MaxLoss = cmp.Or(cfg.MaxLoss, DefaultMaxLoss)
 	failures := failureLog{log: deps.Logger}
-	deps.Scheduler.tasks = append(deps.Scheduler.tasks, &harmCheck{deps: deps, failures: failures}, &watcher{cfg: cfg, deps: deps, failures: failures})
+	harm := &harmCheck{deps: deps, failures: failures}
+	deps.Scheduler.tasks = append(deps.Scheduler.tasks, harm, &watcher{cfg: cfg, deps: deps, harm: harm, failures: failures})
 }
 
 func (w *watcher) tick(now time.Time) {
@@ -115,7 +117,7 @@ func (w *watcher) publish(now time.Time) {
 	for _, v := range w.victims {
 		outdated := !v.outdated.IsZero() && now.Sub(v.outdated) > outdatedAfter
 		if (outdated || now.Sub(v.due) > staleAfter) && v.effect.NoAttack != NoAnswer {
-			v.effect = incident.NoEffect(NoAnswer)
+			v.loseFigures(NoAnswer)
 		}
 		for _, row := range v.Rows {
 			for _, report := range row.Reports {
@@ -223,10 +225,11 @@ func (w *watcher) record(v *victim, m *measurement, err error, now time.Time) {
 	case !m.official:
 		v.effect = incident.NoEffect("the targets are not official addresses of one customer")
 	case err != nil:
-		v.effect = incident.NoEffect(failure)
+		v.loseFigures(failure)
 	default:
 		v.line.Capacity = m.about.Line().Capacity
 		v.effect = v.judge(w.cfg, m.Measurement, m.rules, now)
+		v.effect.Unconfirmed = w.harm.doubt(v, m.Measurement)
 		v.believeRouters(v.effect, m.Measurement, m.rules, w.deps.Incidents, now)
 		v.checkOverblocking(s, m.Measurement, m.rules, w.deps.Incidents, now)
 	}

@@ -167,7 +167,7 @@ type Signal struct {
 	// Why the detector changes its rules: one line for the mitigation's history, at most 512 bytes. On an end it says that the rules
 	// were wrong, so they are withdrawn at once, without a hold-down time.
 	Revision string `protobuf:"bytes,25,opt,name=revision,proto3" json:"revision,omitempty"`
-	// The traffic is new, may be legitimate, and overloads nothing. It is listed with its proposal, pages nobody, and gets no
+	// The traffic is new and may be legitimate. It is listed with its proposal, pages only with needs_person, and gets no
 	// automatic rule. Set inseparable too, so that older nodes announce nothing.
 	Doubtful bool `protobuf:"varint,21,opt,name=doubtful,proto3" json:"doubtful,omitempty"`
 	// The best option for traffic without a clean signature. Only with inseparable.

@@ -34,7 +34,7 @@ const (
 	AttackState_ATTACK_STATE_AWAITING AttackState = 2
 	// Routers count and discard it, or providers do; with Attack.estimated, flow samples show that the rules stop it.
 	AttackState_ATTACK_STATE_HELD AttackState = 3
-	// Rules are announced, and no router says that it counts packets.
+	// Rules are announced, and no router says that it counts packets, or Effect.unconfirmed is set.
 	AttackState_ATTACK_STATE_UNPROVEN AttackState = 4
 	// Nothing is done about it, as a policy, a customer or an operator chose.
 	AttackState_ATTACK_STATE_OBSERVED AttackState = 5
@@ -625,7 +625,9 @@ type Effect struct {
 	// Router counters show that the rules drop far more than they match in the flow samples. Harms and contradiction are set too.
 	Overblocks bool `protobuf:"varint,42,opt,name=overblocks,proto3" json:"overblocks,omitempty"`
 	// The last seconds hold no samples of the attack. The rates above, if any, are means over a longer period.
-	Paused        bool `protobuf:"varint,43,opt,name=paused,proto3" json:"paused,omitempty"`
+	Paused bool `protobuf:"varint,43,opt,name=paused,proto3" json:"paused,omitempty"`
+	// Why the customer may be offline whatever the rules stop, as a clause; empty: there is no such sign. While it is set, no attack is held.
+	Unconfirmed   string `protobuf:"bytes,44,opt,name=unconfirmed,proto3" json:"unconfirmed,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -828,6 +830,13 @@ func (x *Effect) GetPaused() bool {
 	return false
 }
 
+func (x *Effect) GetUnconfirmed() string {
+	if x != nil {
+		return x.Unconfirmed
+	}
+	return ""
+}
+
 // Attack is an attack, however many collectors, detectors and signals report it. It has the highest rate among them, and the state of
 // the one that needs the most attention.
 type Attack struct {
@@ -875,7 +884,7 @@ type Attack struct {
 	// All mitigations of the attack, and all detectors that report it.
 	Mitigations []string `protobuf:"bytes,50,rep,name=mitigations,proto3" json:"mitigations,omitempty"`
 	Detectors   []string `protobuf:"bytes,51,rep,name=detectors,proto3" json:"detectors,omitempty"`
-	// The traffic is new, may be legitimate, and overloads nothing. It gets no automatic rule, and its state is observed.
+	// The traffic is new and may be legitimate. It gets no automatic rule, and its state is observed.
 	Doubtful bool `protobuf:"varint,52,opt,name=doubtful,proto3" json:"doubtful,omitempty"`
 	// The detector's best option and its estimated cost, while no mitigation acts; unset: none.
 	Proposal *Proposal `protobuf:"bytes,53,opt,name=proposal,proto3" json:"proposal,omitempty"`
@@ -3331,7 +3340,7 @@ const file_tidegate_v1_traffic_proto_rawDesc = "" +
 	"mitigation\x12\x1a\n" +
 	"\bcustomer\x18\x02 \x01(\tR\bcustomer\x12\x18\n" +
 	"\atargets\x18\x03 \x03(\tR\atargets\x12+\n" +
-	"\x06effect\x18\x04 \x01(\v2\x13.tidegate.v1.EffectR\x06effect\"\xda\t\n" +
+	"\x06effect\x18\x04 \x01(\v2\x13.tidegate.v1.EffectR\x06effect\"\xfc\t\n" +
 	"\x06Effect\x12\x18\n" +
 	"\aunknown\x18\x01 \x01(\tR\aunknown\x12/\n" +
 	"\x05as_of\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x04asOf\x128\n" +
@@ -3360,7 +3369,8 @@ const file_tidegate_v1_traffic_proto_rawDesc = "" +
 	"\n" +
 	"overblocks\x18* \x01(\bR\n" +
 	"overblocks\x12\x16\n" +
-	"\x06paused\x18+ \x01(\bR\x06pausedB\x19\n" +
+	"\x06paused\x18+ \x01(\bR\x06paused\x12 \n" +
+	"\vunconfirmed\x18, \x01(\tR\vunconfirmedB\x19\n" +
 	"\x17_attack_bits_per_secondB\x1c\n" +
 	"\x1a_attack_packets_per_secondB\x10\n" +
 	"\x0e_matched_shareB\x0f\n" +
