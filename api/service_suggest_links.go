@@ -61,7 +61,7 @@ func groupByLink(st *policy.State, targets []netip.Prefix) (found []attackedLink
 // harm, or that was marked as not an attack, is filtered only if the user names its link: those links are returned as skipped.
 func (s *Server) attackedLinkTargets(st *policy.State) (targets, skipped []netip.Prefix) {
 	for _, row := range s.deps.Traffic.AllRows(st, "", s.deps.Now()) {
-		mayBeLegitimate := row.Harmless || (row.Doubtful && !row.NeedsPerson && !row.Hit)
+		mayBeLegitimate := row.Harmless || (row.Doubtful && !row.Harmful && !row.Hit)
 		if !row.Link.IsValid() {
 			continue
 		}

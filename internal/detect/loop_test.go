@@ -556,6 +556,9 @@ func TestUnacknowledgedFloodKeepsItsReview(t *testing.T) {
 	flood := sim.Stream{PPS: 72e3, Protocol: 6, To: sim.Values{{80}}, Size: sim.Values{{1500}}, Flags: sim.Values{{16}}, Crowd: 7, Sources: 4, Flows: 16}
 	l.run(30, outbound)
 	l.run(40, outbound, flood)
+	if r := last(t, l.play(reportInterval, host, outbound, flood)); !r.Result.Harmful {
+		t.Errorf("no harm is reported: %+v", r)
+	}
 	flood.PPS = 55e3 // the usual traffic returns
 	l.run(80, outbound, flood)
 	if r := last(t, l.play(reportInterval, host, outbound, flood)); !r.NeedsPerson || r.Ended || len(l.history) > 0 {

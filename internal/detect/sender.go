@@ -189,7 +189,7 @@ func (r *Report) signal(seq uint64, started bool) *tidegatev1.Signal {
 		Inseparable: r.Result.Verdict != signature.Separable, Doubtful: r.Result.Verdict == signature.Doubtful,
 		BitsPerSecond: r.Result.Excess.Bits, PacketsPerSecond: r.Result.Excess.Packets,
 		BaselineBitsPerSecond: r.Result.Baseline.Bits, BaselinePacketsPerSecond: r.Result.Baseline.Packets,
-		ObserveMode: r.Observe, AllVectors: true, Harmful: r.Result.Harmful || r.Result.Displaces, NeedsPerson: r.NeedsPerson,
+		ObserveMode: r.Observe, AllVectors: true, Harmful: r.Result.Harmful, NeedsPerson: r.NeedsPerson,
 		Contradiction: string(r.Result.Contradiction), MeasuredCapacityBitsPerSecond: r.Result.MeasuredCapacity,
 		Revision: r.Revision, ExceededExceptions: r.Exceeded,
 	}
