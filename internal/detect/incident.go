@@ -375,7 +375,8 @@ func (d *Detector) appendReport(reports []Report, a *incident, p *part, heard bo
 	p.Revision = ""
 	r.Targets = a.targets
 	r.NeedsPerson = r.Result.NeedsPerson() && p.age >= 2*settleTime // until then, more samples may settle the matter
-	if r.Result.Displaces && !a.link { // a download to a link's address must not get into the access list for attacked links
+	// A download to a link's address must not get into the access list for attacked links.
+	if r.Result.Displaces && !a.link {
 		r.Result.Harmful = true
 	}
 	r.Ingress = len(a.exporters)
