@@ -77,7 +77,7 @@ type Input struct {
 	NoLimits bool
 	// CostlyRefused says that no policy takes proposals that cut a service. A separable flood must not share their fate.
 	CostlyRefused bool
-	// Unacknowledged is that of the last result. It stands while replies are missing, so that a wavering load does not page again and again.
+	// Unacknowledged is that of the last result. It stays set while replies are missing, so that the page does not flap.
 	Unacknowledged bool
 	// Pooled are signatures that were derived, with a reason, from the samples of many customers. A few samples are enough for them.
 	Pooled []flowspec.Match

@@ -33,7 +33,7 @@ func (m *mean) smooth(h *impact.Health, harmSeen bool) {
 	if changed || !harmSeen {
 		m.unusualChecks = 0
 	}
-	// The usual traffic has too few samples to start anew whenever a flood wavers.
+	// The usual traffic has few samples, so small fluctuations of the flood must not reset its average.
 	otherLoad := changed && change > drift*m.unusual.Wire()
 	if otherLoad || differ(m.left, h.Left) {
 		m.leftChecks = 0

@@ -207,8 +207,8 @@ func TestFallWithFewSamples(t *testing.T) {
 		for i := range 6 {
 			now = now.Add(checkInterval)
 			from = from.Add(step)
-			wavering := load(1 + 0.1*float64(i%2))
-			h := &impact.Health{From: from, To: from.Add(2 * checkInterval), Baseline: true, Unusual: wavering, Left: left(0.5)}
+			fluctuating := load(1 + 0.1*float64(i%2))
+			h := &impact.Health{From: from, To: from.Add(2 * checkInterval), Baseline: true, Unusual: fluctuating, Left: left(0.5)}
 			h.Left.Samples = 24
 			c.record(nil, &evidence{Health: h, recentBaseline: true, freshBaseline: true}, now)
 		}
