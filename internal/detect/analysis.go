@@ -364,6 +364,9 @@ func (a *analysis) apply(attack *incident, g group, r signature.Result) {
 		}
 	}
 	rest := a.lastingRest(&r)
+	if rest != nil && rest.ListOnly && attack != nil && attack.parts[restPart].mitigatedByChoice() {
+		rest = nil // the new verdict would withdraw that mitigation without its hold-down time
+	}
 	if attack != nil && (rest == nil || rest.Verdict == signature.Doubtful || len(rest.Proposals) == 0) {
 		if !a.keepsLimit(attack, r.Free) {
 			attack.parts[limitPart].retune(r.Free, attack.revision)

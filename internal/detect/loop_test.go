@@ -563,6 +563,8 @@ func TestUnacknowledgedFloodKeepsItsReview(t *testing.T) {
 	l.run(80, outbound, flood)
 	if r := last(t, l.play(reportInterval, host, outbound, flood)); !r.NeedsPerson || r.Ended || len(l.history) > 0 {
 		t.Errorf("got %+v with the rules %+v", r, l.history)
+	} else if s := r.signal(1, true); !s.GetListOnly() || !s.GetRenewOnly() {
+		t.Errorf("a policy may act on %v", s)
 	}
 }
 

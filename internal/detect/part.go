@@ -92,6 +92,9 @@ func (p *part) limits() bool { return p != nil && p.limit() > 0 }
 // doubtful reports whether the part, which may be nil, is only listed because it may be legitimate.
 func (p *part) doubtful() bool { return p != nil && p.Result.Verdict == signature.Doubtful }
 
+// mitigatedByChoice reports whether a policy acts on the part, as by diverting it, although the detector asks for no rule.
+func (p *part) mitigatedByChoice() bool { return p != nil && p.mitigated && len(p.matches) == 0 }
+
 // passes returns the share of the matched traffic that reaches the line. The part may be nil. In observe mode the rules are taken to
 // act, so that the trial shows what would happen.
 func (p *part) passes(link bool) float64 {

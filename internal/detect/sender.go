@@ -193,6 +193,10 @@ func (r *Report) signal(seq uint64, started bool) *tidegatev1.Signal {
 		Contradiction: string(r.Result.Contradiction), MeasuredCapacityBitsPerSecond: r.Result.MeasuredCapacity,
 		Revision: r.Revision, ExceededExceptions: r.Exceeded,
 	}
+	if r.Result.ListOnly && !r.RenewOnly {
+		s.ListOnly = true
+		s.RenewOnly = true // for older nodes
+	}
 	if started {
 		s.Kind = tidegatev1.SignalKind_SIGNAL_KIND_UPDATE
 	}

@@ -86,7 +86,8 @@ func (l *attackList) follow(p *Pipeline) {
 	}
 	for _, one := range l.answers {
 		id := one.signal.GetAttackId()
-		fresh := one.signal.GetKind() != tidegatev1.SignalKind_SIGNAL_KIND_END && !one.signal.GetRenewOnly()
+		stale := one.signal.GetRenewOnly() && !one.signal.GetListOnly()
+		fresh := one.signal.GetKind() != tidegatev1.SignalKind_SIGNAL_KIND_END && !stale
 		if a := running[id]; a != nil && fresh {
 			a.add(p.Cluster, one, reports[id].SignatureEffect)
 		}

@@ -50,7 +50,7 @@ type Signal struct {
 	BaselinePacketsPerSecond float64 `level:"4"`
 	// Inseparable means that no match separates the attack from legitimate traffic.
 	Inseparable bool `level:"4"`
-	// Surge means that flow data shows a legitimate surge. The node sets it, never a detector.
+	// Surge means that flow data shows a legitimate surge. The node sets it by its own analysis, or for list_only.
 	Surge       bool   `level:"4"`
 	Explanation string `level:"4"` // one line for the operator
 	// Doubtful means that the traffic is new and may be legitimate.

@@ -160,7 +160,7 @@ func (c *signalCase) doubtful() (Decision, bool) {
 	customer, r := customerOf(c.s, space.Outermost(c.seen.Targets), c.s.Safeguards())
 	if r.Code == "" && customer.OptedOut(c.sig.Vector).Code == "" {
 		pol := policyFor(c.s, c.seen, customer)
-		if pol != nil && (pol.Diverts() || c.seen.usesProposal(pol)) {
+		if pol != nil && !c.sig.Surge && (pol.Diverts() || c.seen.usesProposal(pol)) {
 			return Decision{}, false
 		}
 	}

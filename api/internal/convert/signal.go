@@ -43,6 +43,10 @@ func (v *Violations) Signal(source string, in *tidegatev1.Signal) attack.Signal 
 		PartOf:                   in.GetPartOf(),
 		RenewOnly:                in.GetRenewOnly(),
 	}
+	if in.GetListOnly() {
+		out.Surge = true
+		out.RenewOnly = false
+	}
 	if !v.tooMany("exceeded_exceptions", len(in.GetExceededExceptions()), decide.MaxExceptions) {
 		out.ExceededExceptions = in.GetExceededExceptions()
 	}

@@ -458,7 +458,7 @@ func TestFloodThatLooksLikeATransfer(t *testing.T) {
 		if len(r.Proposals) > 0 && !tt.reviews {
 			t.Errorf("%s: a transfer has the proposals %+v", name, r.Proposals)
 		}
-		if r.Verdict != want || r.NeedsPerson() != tt.reviews {
+		if r.Verdict != want || r.ListOnly != tt.listed || r.NeedsPerson() != tt.reviews {
 			t.Errorf("%s: %s, needs a person: %v: %s", name, r.Verdict, r.NeedsPerson(), r.Explanation)
 		}
 	}

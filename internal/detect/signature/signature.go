@@ -128,6 +128,7 @@ type Result struct {
 	Coverage         float64 // sum of the shares
 	Displaces        bool    // the usual traffic has fallen beside an excess that is larger than it
 	Unacknowledged   bool    // that excess is TCP or QUIC, and gets no reply
+	ListOnly         bool    // it is doubtful for those reasons alone, so no policy may act on it
 	Overloaded       bool    // without rules, the line is offered more than it takes
 	Free             float64 // what the rate limit in force may pass now without filling the line, in bits per second
 	Flooded          bool    // what the signatures leave is still a flood
@@ -402,13 +403,17 @@ func (d *derivation) judgeRest(r Result, c cover) Result {
 		prepared := planner.evaluate(plan{discards: c.doubtful})
 		nothing := planner.evaluate(plan{})
 		r.Proposals = planner.proposals(&prepared, &nothing)
-	case d.overloaded(sum(load)) && planner.line.burdenedBy(&t, sum(load).rate), r.Unacknowledged:
+	case d.overloaded(sum(load)) && planner.line.burdenedBy(&t, sum(load).rate):
 		r.Verdict = Doubtful
 		r.Confidence = ConfidenceDoubtful
 		r.Proposals = planner.relieve(d.floods(c, excess, sum(load).rate))
-	case r.Displaces: // without a proposal, which a policy for doubtful traffic would start against a transfer
+	case r.Displaces || r.Unacknowledged:
 		r.Verdict = Doubtful
 		r.Confidence = ConfidenceDoubtful
+		r.ListOnly = true
+		if r.Unacknowledged {
+			r.Proposals = planner.relieve(d.floods(c, excess, sum(load).rate))
+		}
 	}
 	d.explain(&r, excess)
 	return r

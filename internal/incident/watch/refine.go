@@ -91,7 +91,7 @@ func (r *Refiner) active() bool {
 
 // refinable reports whether the detector has left the analysis to us. A confident detector's hints stand.
 func refinable(s *attack.Signal) bool {
-	return s.Kind != attack.SignalEnd && len(s.Signatures) == 0 && !s.Inseparable &&
+	return s.Kind != attack.SignalEnd && len(s.Signatures) == 0 && !s.Inseparable && !s.Surge &&
 		len(decide.CheckSignal(s)) == 0 && (s.Confidence < 0.8 || !s.HasDistinctHints())
 }
 

@@ -1,0 +1,36 @@
+package api_test
+
+import (
+	"testing"
+
+	"github.com/tidegate/tidegate/api/auth"
+	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/attack"
+	"github.com/tidegate/tidegate/policy/inventory"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
+)
+
+func TestNoPolicyActsOnAListOnlySignal(t *testing.T) {
+	for _, listOnly := range []bool{false, true} {
+		l := newLab(t, "n1")
+		l.load()
+		redirect := attack.Action{Kind: attack.Redirect, Target: flowspec.RouteTargetAS(64500, 666)}
+		if err := l.fake.Put(&policy.PutDocument{Document: &inventory.Policy{Name: "divert", When: "signal.doubtful", Action: redirect}}); err != nil {
+			t.Fatal(err)
+		}
+		s := signal("a", 1, pb.SignalKind_SIGNAL_KIND_START)
+		s.Doubtful = true
+		s.Inseparable = true
+		s.ListOnly = listOnly
+		s.RenewOnly = listOnly
+		got, err := pb.NewSignalServiceClient(l.dial("n1", auth.Detector, "fnm")).Report(t.Context(), &pb.ReportRequest{Signals: []*pb.Signal{s}})
+		if err != nil {
+			t.Fatal(err)
+		}
+		rows := l.nodes["n1"].attacks.Rows(l.fake.State(), "", start0)
+		if len(rows) != 1 || (rows[0].Mitigation == 0) != listOnly {
+			t.Errorf("list_only %v gives %v, and %d attacks", listOnly, got, len(rows))
+		}
+	}
+}
