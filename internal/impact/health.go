@@ -32,6 +32,10 @@ const (
 	recurrenceRecords = 200
 	// mostFlows is more than the transfers from dozens of networks have, and fewer than one host makes up with random source ports.
 	mostFlows = 10000
+	// crowdGrowth is how many times its usual rate a crowd may bring to a service. Beyond that, the service hardly existed.
+	crowdGrowth = 100
+	// pulseWave is the ratio of peak to mean of senders that pause for a third of the time. Independent clients never do so together.
+	pulseWave = 1.5
 	// impossibleLoad is a multiple of the capacity that no usual traffic without congestion control keeps up.
 	impossibleLoad = 1.5
 )
@@ -54,6 +58,8 @@ type Health struct {
 	Transfer bool       // it is large packets from few networks, in recurring flows or TCP
 	FullSize bool       // its packets are as large as a path allows
 	Partners bool       // it comes from senders that the baseline has, or from a handful of networks
+	Familiar bool       // it goes to services that the baseline has
+	Pulses   bool       // it starts and stops
 	Limited  bool       // it has passed a rate limit
 	Host     netip.Addr // receives more of it than any other
 	Spread   bool       // Host receives less than half
@@ -208,19 +214,34 @@ func (c *comparison) describeUnusual(h *Health, announced time.Time) {
 	h.TCP = most(tcp)
 	h.FullSize = most(fullSize)
 	h.Partners = most(known) || most(fromLargest(partnerNetworks))
+	connections := h.TCP || most(recurring)
 	// Two samples of n flows share one once in n times, whatever the sampling rate. One such pair may be chance.
 	fewFlows := (sharing-1)*mostFlows > records*records/2
 	// That is weak evidence. It neither earns the wide margins of partners, nor counts where no fall of TCP could show a flood.
-	hasFlows := h.TCP || most(recurring) || (fewFlows && !h.Partners && h.UsualTCP)
+	hasFlows := connections || (fewFlows && !h.Partners && h.UsualTCP)
 	h.Transfer = bulk && hasFlows && most(fromLargest(fewNetworks))
+	h.Familiar = most(c.familiar(loads, connections || fewFlows))
 	h.Limited = most(limited)
 	h.Spread = !most(hosts[h.Host])
 	h.MeanUnusual = h.Unusual
-	if !h.Limited { // a policer flattens pulses
-		peak := c.pulse(loads)
+	if !h.Limited && total > 0 { // a policer flattens pulses
+		peak := 1 + c.pulse(loads)/total
+		h.Pulses = peak > pulseWave
 		h.Unusual = h.Unusual.Times(peak)
 		h.UnusualVariance *= peak * peak
 	}
+}
+
+// familiar adds up the loads that go to services of the baseline. All unlisted ports share a class, so there only connections count,
+// and no flood to random ports.
+func (c *comparison) familiar(loads []float64, connections bool) (sum float64) {
+	for i, load := range loads {
+		k := c.classOf(&c.current.Records[i])
+		if c.grown[k] < 1-1.0/crowdGrowth && (k.service != 0 || connections) {
+			sum += load
+		}
+	}
+	return sum
 }
 
 // providerNetwork is the /16 or /32 of an address, the size of a typical allocation.

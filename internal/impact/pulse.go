@@ -9,50 +9,89 @@ import (
 const (
 	// pulseSeconds of overload stall connections. A shorter burst counts with its mean over that time.
 	pulseSeconds = 5
-	// pulseErrors is by how many standard errors the fullest seconds of steady traffic may exceed its mean.
-	pulseErrors = 2
+	// pulseErrors is by how many standard errors a pulse must stand out. It is high because 300 overlapping windows are tested.
+	pulseErrors = 4
 	// clockRecords of the usual traffic show whether the exporter sends evenly.
 	clockRecords = 20
 )
 
-// pulse returns how many times its mean the unusual traffic surely reaches for a few seconds; at least 1. A pulse wave takes a customer
-// offline although its mean fits the line. Loads has the unusual part of each current record.
-func (c *comparison) pulse(loads []float64) float64 {
-	seconds := int(c.current.To.Sub(c.current.From) / time.Second)
+// bin is the records of one second, or of several.
+type bin struct {
+	load, variance float64 // of the classes that have grown
+	// These count the records of the main exporter.
+	records, usualRecords float64
+}
+
+func (s *bin) add(other bin) {
+	s.load += other.load
+	s.variance += other.variance
+	s.records += other.records
+	s.usualRecords += other.usualRecords
+}
+
+// pulse returns by how many bits per second the unusual traffic exceeds its mean for a few seconds; 0 if sampling error explains that.
+// A pulse wave takes a customer offline although its mean fits the line. Loads has the unusual part of each current record.
+func (c *comparison) pulse(loads []float64) (excess float64) {
+	n := int(c.current.To.Sub(c.current.From) / time.Second)
 	// A long record does not say when its packets came, and in a long period one burst would count for many checks.
-	if seconds <= pulseSeconds || seconds > int(healthPeriod/time.Second) || c.current.Interval() > time.Second {
-		return 1
+	if n <= pulseSeconds || n > int(healthPeriod/time.Second) || c.current.Interval() > time.Second {
+		return 0
 	}
-	exporter := c.mainExporter(loads)
-	type sums struct{ load, variance, usualRecords float64 }
-	var whole sums
-	windows := make([]sums, seconds-pulseSeconds+1)
-	for i, load := range loads {
-		r := &c.current.Records[i]
-		usual := c.grown[c.classOf(r)] == 0 && r.Exporter == exporter
-		add := func(to *sums) {
-			to.load += load
-			to.variance += varianceOf(r, load)
-			if usual {
-				to.usualRecords++
+	seconds := c.bySecond(loads, n)
+	var whole bin
+	exported := 0
+	for _, s := range seconds {
+		whole.add(s)
+		if s.records > 0 {
+			exported++
+		}
+	}
+	mayBeBatches := whole.usualRecords < clockRecords && exported <= n/2
+	if whole.load == 0 || mayBeBatches {
+		return 0
+	}
+	// The arcsine of the square root of a share has this standard error, whatever the share is.
+	standardError := math.Sqrt(whole.variance) / whole.load / 2
+	angle := func(share float64) float64 { return math.Asin(math.Sqrt(min(share, 1))) }
+	highest := math.Inf(-1)
+	for first := range n {
+		var window bin
+		for length := 1; length < n; length++ {
+			window.add(seconds[(first+length-1)%n]) // the period may begin in one pulse and end in the next
+			// An exporter that sends in batches makes the usual traffic pulse too.
+			even := max(float64(length)/float64(n), window.usualRecords/max(whole.usualRecords, 1))
+			standsOut := angle(window.load/whole.load)-angle(even) > pulseErrors*standardError
+			// Ranking by the lower bound prefers a whole pulse to the part of it that happens to have the most samples.
+			atLeast := (window.load - pulseErrors*math.Sqrt(window.variance)) / even
+			if length >= pulseSeconds && standsOut && atLeast > highest {
+				highest = atLeast
+				excess = window.load/even - whole.load
 			}
 		}
-		add(&whole)
-		second := c.current.BinOf(r, seconds)
-		for first := max(second-pulseSeconds+1, 0); first <= min(second, len(windows)-1); first++ {
-			add(&windows[first])
+	}
+	return excess
+}
+
+func (c *comparison) bySecond(loads []float64, n int) []bin {
+	exporter := c.mainExporter(loads)
+	seconds := make([]bin, n)
+	for i, load := range loads {
+		r := &c.current.Records[i]
+		s := &seconds[c.current.BinOf(r, n)]
+		grown := c.grown[c.classOf(r)]
+		if grown > 0 { // the usual part of a class is steady, so the whole rise is unusual
+			s.load += load / grown
+			s.variance += varianceOf(r, load/grown)
+		}
+		if r.Exporter != exporter {
+			continue
+		}
+		s.records++
+		if grown == 0 {
+			s.usualRecords++
 		}
 	}
-	if whole.load == 0 || whole.usualRecords < clockRecords {
-		return 1
-	}
-	highest := 1.0
-	for _, w := range windows {
-		// An exporter that sends in batches makes the usual traffic pulse too.
-		even := max(pulseSeconds/float64(seconds), w.usualRecords/whole.usualRecords)
-		highest = max(highest, (w.load-pulseErrors*math.Sqrt(w.variance))/(even*whole.load))
-	}
-	return highest
+	return seconds
 }
 
 // mainExporter returns the exporter of most of the loads.

@@ -14,6 +14,8 @@ const (
 	// requestLength is the mean packet length, in bytes, below which packets are counted instead of bytes. A server gets mostly
 	// acknowledgements, and its few large packets would decide the figure by chance.
 	requestLength = 2 * smallPacket
+	// dnsPort is that of DNS (RFC 1035).
+	dnsPort = 53
 )
 
 // Remainder is how much of the usual TCP traffic is still sent. TCP backs off when it loses packets, so this measures harm wherever the
@@ -23,6 +25,7 @@ type Remainder struct {
 	Samples         float64 // how many of equal weight are expected without a fall
 	BaselineSamples float64 // on how many that expectation rests
 	Lull            float64 // the share to which this traffic falls by itself, judging by how it varied during the baseline
+	DNS             bool    // it is mostly DNS queries, which end before they can back off, so only a fall means anything
 }
 
 // AtMost returns the upper confidence bound of the share.
@@ -64,12 +67,15 @@ func (c *comparison) remainder(to, except []netip.Prefix) Remainder {
 	if usual.Bits < 8*requestLength*usual.Packets {
 		amount = func(r signature.Rate) float64 { return r.Packets }
 	}
-	var baselineVariance float64
+	var baselineVariance, dns float64
 	senders := map[netip.Addr]float64{}
 	for _, r := range witnesses {
 		one := amount(c.rateOf(r, c.baseline.Duration))
 		senders[r.Source] += one
 		baselineVariance += varianceOf(r, one)
+		if c.classOf(r).service == dnsPort {
+			dns += one
+		}
 	}
 	expected := c.lasting(senders, amount(usual))
 	incomplete := len(c.current.Records) == 0 || len(c.current.Silent) > 0 || c.current.Lost > flow.MaxLost
@@ -91,7 +97,7 @@ func (c *comparison) remainder(to, except []netip.Prefix) Remainder {
 	typical := packetsPerSample * amount(usual) / usual.Packets / period.Seconds()
 	perSample := (variance + typical*typical) / (load + typical)
 	return Remainder{
-		Share: load / expected, Samples: expected / perSample,
+		Share: load / expected, Samples: expected / perSample, DNS: dns > amount(usual)/2,
 		BaselineSamples: amount(usual) * amount(usual) / baselineVariance, Lull: 1 / (1 + z*history.drift(0)),
 	}
 }
