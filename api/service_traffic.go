@@ -42,6 +42,7 @@ func (s *trafficService) ListAttacks(_ context.Context, req *tidegatev1.ListAtta
 		out.AsOf = convert.TimeProto(now)
 	}
 	s.addCurrent(out, st, req, mitigation)
+	out.Unchecked = s.deps.Traffic.Unchecked()
 	for _, harm := range s.deps.Traffic.Harms() {
 		if mitigation == 0 && (customer == "" || harm.GetCustomer() == string(customer)) {
 			out.Harmed = append(out.Harmed, harm)

@@ -102,19 +102,23 @@ func hitting(list *pb.ListAttacksResponse) []*pb.Attack {
 		}
 	}
 	for _, harm := range list.GetHarmed() { // our rules may do harm after the attack has ended
-		if slices.ContainsFunc(out, func(a *pb.Attack) bool { return a.GetCustomer() == harm.GetCustomer() }) {
+		sameCustomer := func(a *pb.Attack) bool { return a.GetCustomer() == harm.GetCustomer() }
+		if slices.ContainsFunc(out, sameCustomer) {
 			continue
 		}
-		a := &pb.Attack{
-			Customer: harm.GetCustomer(), Hit: true, State: pb.AttackState_ATTACK_STATE_UNPROVEN,
-			WhyCode: string(incident.HarmedCode), Why: harm.GetText(),
-		}
+		a := &pb.Attack{Customer: harm.GetCustomer(), State: pb.AttackState_ATTACK_STATE_UNPROVEN}
 		for _, m := range list.GetUnreported() {
 			if m.GetCustomer() == harm.GetCustomer() {
 				a.Targets = m.GetTargets()
 				a.Mitigation = m.GetMitigation()
 			}
 		}
+		if i := slices.IndexFunc(list.GetAttacks(), sameCustomer); i >= 0 {
+			a = proto.CloneOf(list.GetAttacks()[i])
+		}
+		a.Hit = true
+		a.WhyCode = string(incident.HarmCode(harm))
+		a.Why = harm.GetText()
 		out = append(out, a)
 	}
 	return out
@@ -141,10 +145,14 @@ func (a alarm) Headline() string {
 // Customers says who is being hit; empty: nobody.
 func (a alarm) Customers() string {
 	switch {
+	case len(a.Hit) > 1 && len(filter(a.Hit, unverified)) == len(a.Hit):
+		return count(len(a.Hit)) + " customers may be offline"
 	case len(a.Hit) > 1:
 		return count(len(a.Hit)) + " customers are being hit"
 	case len(a.Hit) == 0:
 		return ""
+	case unverified(a.Hit[0]):
+		return customerName(a.Hit[0]) + " may be offline"
 	case unstopped(a.Hit[0]):
 		return customerName(a.Hit[0]) + " is being hit"
 	default:

@@ -28,6 +28,8 @@ func cause(a *pb.Attack) string {
 	switch {
 	case a.GetLink() != "":
 		return not + "a rule on a link could disconnect the customer."
+	case unverified(a):
+		return sentence(a.GetWhy())
 	case a.GetMitigation() != "":
 		return sentence(clause(a))
 	case a.GetWhyCode() == string(incident.HarmedCode):
@@ -85,3 +87,5 @@ func verdict(a *pb.Attack) string {
 	}
 	return sentence(strings.Join(kept, "; "))
 }
+
+func unverified(a *pb.Attack) bool { return a.GetWhyCode() == string(incident.UnverifiedCode) }

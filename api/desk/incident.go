@@ -100,5 +100,8 @@ func (v incidentView) Attention() string {
 	if v.GetNeed() == pb.IncidentNeed_INCIDENT_NEED_HARMED {
 		return incident.NeedText(v.GetNeed()) + ": " + v.GetHarm().GetText()
 	}
+	if v.GetNeed() == pb.IncidentNeed_INCIDENT_NEED_UNVERIFIED {
+		return incident.NeedText(v.GetNeed()) + ": " + v.GetWhy()
+	}
 	return incident.NeedText(v.GetNeed())
 }

@@ -59,3 +59,22 @@ func TestHarmWithoutAReportRaisesTheAlarm(t *testing.T) {
 		}
 	}
 }
+
+func TestUnverifiedCustomerIsNotCalledHit(t *testing.T) {
+	s := newSite(t)
+	s.attacks.SetHarms([]*pb.Harm{{
+		Customer: "uni-a", Cause: pb.HarmCause_HARM_CAUSE_UNVERIFIED, Text: "nothing is measured", Target: "203.0.113.10/32", Since: timestamppb.Now(),
+	}})
+	_, body, _ := s.do("operator/olga", http.MethodGet, "/", nil)
+	if !strings.Contains(body, "may be offline") || !strings.Contains(body, "Nothing is measured") || strings.Contains(body, "being hit") {
+		t.Error(body)
+	}
+}
+
+func TestFailingHarmCheckIsOnTheFirstPage(t *testing.T) {
+	s := newSite(t)
+	s.attacks.SetUnchecked("the store is down")
+	if _, body, _ := s.do("operator/olga", http.MethodGet, "/", nil); !strings.Contains(body, "may go unnoticed: the store is down") {
+		t.Error(body)
+	}
+}

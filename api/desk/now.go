@@ -118,6 +118,9 @@ func showNow(ctx context.Context, api *API, r *request) (any, error) {
 		return nil, err
 	}
 	v.System.add(v.Alarm)
+	if why := list.GetUnchecked(); why != "" {
+		v.System.Problems = append(v.System.Problems, "harm to customers may go unnoticed: "+why)
+	}
 	v.Lines = fullestLines(ctx, api)
 	for _, a := range list.GetAttacks() {
 		if a.GetWhyCode() == string(reason.Excepted) { // nothing is left to decide

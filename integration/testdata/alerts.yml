@@ -24,6 +24,8 @@ tests:
       - {series: 'tidegate_alerts_delivered{job="tidegate", instance="n1"}', values: 0x140}
       - {series: 'tidegate_ready{job="tidegate", instance="n1"}', values: 1x50 0x5 1x85}
       - {series: 'tidegate_customers_harmed{job="tidegate", instance="n1"}', values: 0x140}
+      - {series: 'tidegate_customers_unverified{job="tidegate", instance="n1"}', values: 0x140}
+      - {series: 'tidegate_harm_check_failing{job="tidegate", instance="n1"}', values: 0x140}
       - {series: 'tidegate_history_failing{job="tidegate", instance="n1"}', values: 0x30 1x5 0x105}
       - {series: 'tidegate_diverged_nodes{job="tidegate", instance="n1"}', values: 0x140}
       - {series: 'tidegate_certificate_end_seconds{job="tidegate", instance="n1"}', values: 2700000x140}
@@ -211,10 +213,14 @@ tests:
     interval: 30s
     input_series:
       - {series: 'tidegate_customers_harmed{job="tidegate", instance="n1"}', values: 1x20}
+      - {series: 'tidegate_customers_unverified{job="tidegate", instance="n1"}', values: 1x20}
+      - {series: 'tidegate_harm_check_failing{job="tidegate", instance="n1"}', values: 1x20}
       - {series: 'tidegate_history_failing{job="tidegate", instance="n1"}', values: 1x20}
     promql_expr_test:
       - expr: sum by (alertname, severity) (ALERTS{alertstate="firing"})
         eval_time: 8m
         exp_samples:
           - {labels: '{alertname="TidegateCustomerHarmed", severity="page"}', value: 1}
+          - {labels: '{alertname="TidegateCustomerUnverified", severity="page"}', value: 1}
+          - {labels: '{alertname="TidegateHarmCheckFailing", severity="warning"}', value: 1}
           - {labels: '{alertname="TidegateHistoryFailing", severity="warning"}', value: 1}

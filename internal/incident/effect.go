@@ -28,7 +28,7 @@ type Effect struct {
 	ServiceLost             float64
 	Doubtful                float64 // bits per second of dropped new traffic that may be legitimate; 0: none is known
 	Contradiction           string  // what routers say against the estimate; empty: nothing
-	Unconfirmed             string  // why the customer may be offline although the rules stop the attack; empty: there is no such sign
+	Unconfirmed             string  // why the customer may be offline whatever the rules stop; empty: there is no such sign
 	ForwardingStatus        bool
 	Stopped, Leaks, Harms   bool
 	StoppedBy, HarmedBy     policy.MitigationID

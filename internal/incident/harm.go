@@ -16,9 +16,22 @@ import (
 const (
 	// HarmedCode is the reason of an incident whose customer the harm check finds harmed.
 	HarmedCode reason.Code = "harmed"
+	// UnverifiedCode is the reason code for a customer that cannot be shown to be online.
+	UnverifiedCode reason.Code = "unverified"
 	// harmCheck stands for the detector in the record of a harm that no detector reports. No certificate can have this name.
 	harmCheck = "harm check"
 )
+
+// Unverified reports whether a finding says only that the harm check cannot tell.
+func Unverified(h *pb.Harm) bool { return h.GetCause() == pb.HarmCause_HARM_CAUSE_UNVERIFIED }
+
+// HarmCode returns the reason code of a finding.
+func HarmCode(h *pb.Harm) reason.Code {
+	if Unverified(h) {
+		return UnverifiedCode
+	}
+	return HarmedCode
+}
 
 // SetHarms replaces the findings of the harm check, which are sorted by customer.
 func (store *Store) SetHarms(harms []*pb.Harm) {
@@ -28,12 +41,23 @@ func (store *Store) SetHarms(harms []*pb.Harm) {
 	}
 }
 
-// Harms returns the customers that are harmed now. The caller must not change them.
+// Harms returns the customers that are harmed or unverified now. The caller must not change them.
 func (store *Store) Harms() []*pb.Harm {
 	if harms := store.harms.Load(); harms != nil {
 		return *harms
 	}
 	return nil
+}
+
+// SetUnchecked records why the harm check does not cover all customers, as a clause; empty if it does.
+func (store *Store) SetUnchecked(why string) { store.unchecked.Store(&why) }
+
+// Unchecked returns that clause.
+func (store *Store) Unchecked() string {
+	if why := store.unchecked.Load(); why != nil {
+		return *why
+	}
+	return ""
 }
 
 // AllRows is Rows after one more for each harm by traffic that no detector reports, which is so listed and recorded like any attack.
@@ -57,8 +81,13 @@ func (store *Store) AllRows(s *policy.State, of inventory.CustomerID, now time.T
 		}
 		effect := store.Effects().OfAttack(report.Key)
 		status := Status{
-			State: Open, Why: HarmedCode.Textf("no detector reports this traffic"), Share: 1, Hit: true,
+			State: Open, Why: HarmCode(h).Textf("no detector reports this traffic"), Share: 1, Hit: true,
 			Effect: effect, Inbound: h.GetUnusualBitsPerSecond(),
+		}
+		if Unverified(h) {
+			report.Doubtful = true
+			status.State = Observed
+			status.Hit = false
 		}
 		unreported = append(unreported, Row{Listed: Listed{report, status}, Reports: []*Report{report}, Detectors: []string{harmCheck}})
 	}
@@ -72,13 +101,15 @@ func (store *Store) AllRows(s *policy.State, of inventory.CustomerID, now time.T
 func markHarm(s *policy.State, rows []Row, harms []*pb.Harm) {
 	harmed := map[inventory.CustomerID]bool{}
 	for _, h := range harms {
-		harmed[inventory.CustomerID(h.GetCustomer())] = true
+		harmed[inventory.CustomerID(h.GetCustomer())] = !Unverified(h)
 	}
 	loads := map[inventory.CustomerID]float64{}
 	for i := range rows {
 		row := &rows[i]
-		row.Hit = row.Hit || harmed[row.Customer]
-		row.Harmless = row.State == Observed && !row.Hit && len(row.Mitigations) == 0 && !slices.ContainsFunc(row.Reports, (*Report).alarming)
+		proven, found := harmed[row.Customer]
+		row.Hit = row.Hit || proven
+		unaffected := !row.Hit && !found && row.Effect.Unconfirmed == ""
+		row.Harmless = row.State == Observed && unaffected && len(row.Mitigations) == 0 && !slices.ContainsFunc(row.Reports, (*Report).alarming)
 		if row.Harmless {
 			loads[row.Customer] += signature.Rate{Bits: max(row.Peak, row.Inbound), Packets: row.Packets}.Wire()
 		}

@@ -37,7 +37,21 @@ func (t *tick) update(r *record, a *activity) {
 		}
 	}
 	r.addRates(t.total(a), t.now)
+	if a.harm != nil {
+		r.addHarm(a.harm, t.now)
+	}
 	t.updateState(r, a)
+}
+
+// addHarm records a finding of the harm check. One that is merely unverified replaces no proven harm.
+func (r *record) addHarm(harm *pb.Harm, now time.Time) {
+	in := r.brief
+	if !Unverified(harm) || in.GetHarm() == nil || Unverified(in.GetHarm()) {
+		in.Harm = harm
+	}
+	if Unverified(harm) && harm.GetSince().AsTime().After(in.GetMark().GetAt().AsTime()) {
+		r.unmark(now, "the traffic has grown to "+format.Rate(harm.GetUnusualBitsPerSecond()))
+	}
 }
 
 // updateState sets the state, and whether a person is needed.
@@ -49,7 +63,7 @@ func (t *tick) updateState(r *record, a *activity) {
 		row := slices.MaxFunc(a.rows, func(x, y *Row) int { return cmp.Compare(x.need(), y.need()) })
 		status = row.Status
 		need = row.need()
-		if row.Why.Code == HarmedCode { // the harm check has no mode
+		if row.Source == harmCheck { // the harm check has no mode
 			in.ObserveMode = in.GetObserveMode() || slices.ContainsFunc(a.rows, func(other *Row) bool { return other.ObserveMode })
 		} else {
 			in.ObserveMode = row.ObserveMode
@@ -63,10 +77,15 @@ func (t *tick) updateState(r *record, a *activity) {
 			need = pb.IncidentNeed_INCIDENT_NEED_RULE_HARMS
 		}
 	}
-	if a.harm != nil {
-		status = Status{State: Open, Why: reason.Reason{Code: HarmedCode, Text: a.harm.GetText()}}
+	found := Status{State: Open, Why: reason.Reason{Code: HarmCode(a.harm), Text: a.harm.GetText()}}
+	switch {
+	case a.harm == nil:
+	case !Unverified(a.harm):
+		status = found
 		need = pb.IncidentNeed_INCIDENT_NEED_HARMED
-		in.Harm = a.harm
+	case need == pb.IncidentNeed_INCIDENT_NEED_UNSPECIFIED:
+		status = found
+		need = pb.IncidentNeed_INCIDENT_NEED_UNVERIFIED
 	}
 	in.State = pb.AttackState(status.State)
 	in.WhyCode = string(status.Why.Code)

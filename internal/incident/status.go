@@ -69,6 +69,9 @@ func (store *Store) Status(s *policy.State, a *Report) Status {
 		out.State = Unproven
 		out.Why = UnprovenCode.Textf("%s, but %s", out.Why.Text, e.Unconfirmed)
 	}
+	if out.State == Observed && e.Unconfirmed != "" {
+		out.Why.Text += "; " + e.Unconfirmed
+	}
 	out.transit(s, a)
 	if e.Harms && (out.State == Held || out.State == Unproven) {
 		out.Why = reason.Reason{Code: HarmsCode, Text: e.Harm()}

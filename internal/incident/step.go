@@ -58,7 +58,10 @@ func (store *Store) Step(s *policy.State, counts map[policy.MitigationID]Count, 
 	store.news = nil
 	maps.Copy(ids, store.opened)
 	clear(store.opened)
-	return Update{At: now, Whole: true, Attacks: attacks, Sums: sums, Unreached: no.of, Effects: effects, Harms: store.Harms(), Incidents: ids}
+	return Update{
+		At: now, Whole: true, Attacks: attacks, Sums: sums, Unreached: no.of, Effects: effects, Incidents: ids,
+		Harms: store.Harms(), Unchecked: store.Unchecked(),
+	}
 }
 
 // inbound is what arrives at a curve, and the estimate of its largest attack.

@@ -99,6 +99,7 @@ type Store struct {
 	incidents incidents
 	snapshot  atomic.Pointer[[]*pb.Incident]
 	harms     atomic.Pointer[[]*pb.Harm]
+	unchecked atomic.Pointer[string]
 
 	curves    curves
 	histories histories

@@ -21,6 +21,7 @@ type Update struct {
 	Unreached map[policy.MitigationID]Unreached
 	Effects   Effects    // with Whole only
 	Harms     []*pb.Harm // with Whole only
+	Unchecked string     // with Whole only
 	// Incidents are the IDs of open incidents by their subject, without Whole only of the new ones. It is nil from an older leader.
 	Incidents map[string]Name
 }
@@ -52,6 +53,7 @@ func (store *Store) Apply(s *policy.State, n Update) {
 		store.histories.record(s, stepBefore(n.At), n.Sums, n.Effects)
 		store.Publish(n.Effects)
 		store.SetHarms(n.Harms)
+		store.SetUnchecked(n.Unchecked)
 	}
 	for _, a := range n.Attacks {
 		store.histories.reported(s, a)

@@ -17,6 +17,8 @@ func Outcome(in *pb.Incident) string {
 		return "harmless"
 	case in.GetKind() == kindManual:
 		return "manual rule"
+	case in.GetEnded() == nil && in.GetState() == pb.AttackState_ATTACK_STATE_UNPROVEN:
+		return "unconfirmed"
 	case HadRules(in):
 		return "mitigated"
 	case in.GetLink() != "":
@@ -52,6 +54,8 @@ func NeedText(need pb.IncidentNeed) string {
 		return "the rules drop legitimate traffic"
 	case pb.IncidentNeed_INCIDENT_NEED_HARMED:
 		return "the customer is harmed"
+	case pb.IncidentNeed_INCIDENT_NEED_UNVERIFIED:
+		return "the customer may be offline"
 	default:
 		return ""
 	}

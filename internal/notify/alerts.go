@@ -148,6 +148,7 @@ func ofCluster(s *policy.State, book *incident.Store, now time.Time) []Alert {
 		out = append(out, largeObserved(s, observed[c]))
 	}
 	out = slices.Concat(out, leakingUnreported(s, book, leaks, now), harmed(s, book.Harms()), harmful(s, book.Effects()), doubtful(s, book.Effects()))
+	out = append(out, unchecked(book.Unchecked())...)
 	for o := range s.OpenOrders() {
 		if id := fmt.Sprintf("A%d", o.ID); o.Until.After(now) {
 			out = append(out, newAlert("TidegateApprovalAwaited", page, "approval "+id,

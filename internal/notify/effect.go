@@ -108,8 +108,23 @@ func harmed(s *policy.State, harms []*pb.Harm) (out []Alert) {
 		if target := h.GetTarget(); target != "" {
 			advice = fmt.Sprintf("See the traffic: tidegate attack show %s. Derive rules: tidegate mitigation suggest --target %s", target, target)
 		}
+		name := "TidegateCustomerHarmed"
 		summary := fmt.Sprintf("%s is harmed: %s.", nameOf(s, c), h.GetText())
-		out = append(out, newAlert("TidegateCustomerHarmed", page, incidentOf(c), summary, advice).with("customer", string(c)))
+		if incident.Unverified(h) {
+			name = "TidegateCustomerUnverified"
+			summary = fmt.Sprintf("%s may be offline: %s.", nameOf(s, c), h.GetText())
+			advice = "Check its port, or call the customer. " + advice
+		}
+		out = append(out, newAlert(name, page, incidentOf(c), summary, advice).with("customer", string(c)))
 	}
 	return out
+}
+
+// unchecked warns that the harm check does not work, so that its silence is not taken for health.
+func unchecked(why string) []Alert {
+	if why == "" {
+		return nil
+	}
+	return []Alert{newAlert("TidegateHarmCheckFailing", warning, "harm-check", "Harm to customers may go unnoticed: "+why+".",
+		"Run tidegate check on the leader to test its flow store.")}
 }

@@ -1,6 +1,7 @@
 package notify
 
 import (
+	"slices"
 	"testing"
 	"time"
 
@@ -13,14 +14,32 @@ import (
 
 func TestAHarmedCustomerPagesWithoutAReport(t *testing.T) {
 	store := incident.New(incident.Config{})
-	store.SetHarms([]*pb.Harm{{Customer: "uni-a", Text: "its line is full", Target: "203.0.113.9/32"}})
+	store.SetHarms([]*pb.Harm{
+		{Customer: "uni-a", Text: "its line is full", Target: "203.0.113.9/32"},
+		{Customer: "uni-b", Text: "nothing is measured", Cause: pb.HarmCause_HARM_CAUSE_UNVERIFIED},
+	})
 	var got []string
 	for _, a := range ofCluster(policy.NewState(), store, time.Now()) {
 		if a.Labels["severity"] == page {
 			got = append(got, a.Labels["alertname"]+": "+a.Annotations["summary"])
 		}
 	}
-	if diff := cmp.Diff([]string{"TidegateCustomerHarmed: uni-a is harmed: its line is full."}, got); diff != "" {
+	want := []string{
+		"TidegateCustomerHarmed: uni-a is harmed: its line is full.",
+		"TidegateCustomerUnverified: uni-b may be offline: nothing is measured.",
+	}
+	if diff := cmp.Diff(want, got); diff != "" {
 		t.Errorf("(-want +got):\n%s", diff)
+	}
+}
+
+func TestAFailingHarmCheckWarns(t *testing.T) {
+	store := incident.New(incident.Config{})
+	for why, want := range map[string]bool{"": false, "the flow store does not answer": true} {
+		store.SetUnchecked(why)
+		warns := func(a Alert) bool { return a.Labels["alertname"] == "TidegateHarmCheckFailing" }
+		if got := slices.ContainsFunc(ofCluster(policy.NewState(), store, time.Now()), warns); got != want {
+			t.Errorf("with %q: %v", why, got)
+		}
 	}
 }

@@ -60,7 +60,8 @@ func (f Facts) missedHarm(selected func(customer string) bool) []*pb.Advice {
 	var ids []string
 	for _, in := range f.Incidents {
 		handled := in.GetObserveMode() || len(in.GetMitigations()) > 0 || in.GetMark().GetNotAnAttack()
-		if in.GetHarm() != nil && !handled && selected(in.GetCustomer()) {
+		harmed := in.GetHarm() != nil && in.GetHarm().GetCause() != pb.HarmCause_HARM_CAUSE_UNVERIFIED
+		if harmed && !handled && selected(in.GetCustomer()) {
 			ids = append(ids, in.GetId())
 		}
 	}

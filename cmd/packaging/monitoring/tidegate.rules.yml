@@ -75,6 +75,15 @@ groups:
           summary: "{{ $value }} mitigations drop legitimate traffic (estimate). `tidegate attack list -o wide` names the services; narrow or withdraw the rules."
           runbook_url: https://github.com/tidegate/tidegate/blob/main/docs/how-to/effect.md#leaks-and-harm
 
+      - alert: TidegateCustomerUnverified
+        expr: |
+          max by (job) (tidegate_customers_unverified) > 0
+            unless on (job) max_over_time(tidegate_alerts_delivered[2m]) == 1
+        labels: {severity: page}
+        annotations:
+          summary: "{{ $value }} customers get flood-like traffic and may be offline. `tidegate attack list` names them."
+          runbook_url: https://github.com/tidegate/tidegate/blob/main/docs/how-to/effect.md#when-the-check-cannot-tell
+
       - alert: TidegateCustomerHarmed
         # The leader has waited long enough, so there is no "for".
         expr: |
@@ -84,6 +93,15 @@ groups:
         annotations:
           summary: "{{ $value }} customers are harmed by unusual traffic or by our rules. `tidegate attack list` names them."
           runbook_url: https://github.com/tidegate/tidegate/blob/main/docs/how-to/slow-customer.md
+
+      - alert: TidegateHarmCheckFailing
+        expr: |
+          max by (job) (tidegate_harm_check_failing) == 1
+            unless on (job) max_over_time(tidegate_alerts_delivered[2m]) == 1
+        labels: {severity: warning}
+        annotations:
+          summary: "Harm to customers may go unnoticed. `tidegate attack list` says why."
+          runbook_url: https://github.com/tidegate/tidegate/blob/main/docs/how-to/effect.md#when-the-check-cannot-tell
 
       - alert: TidegateHistoryFailing
         expr: tidegate_history_failing == 1

@@ -92,10 +92,17 @@ func (p *Printer) Attacks(r *pb.ListAttacksResponse) error {
 
 // attackNotes prints what else to know about a list of attacks. Doubts says that the loss of some is doubtful.
 func (p *Printer) attackNotes(r *pb.ListAttacksResponse, doubts bool) {
-	for _, harm := range r.GetHarmed() {
-		p.warn(red, "Recent harm to %s: %s.", harm.GetCustomer(), harm.GetText())
+	if why := r.GetUnchecked(); why != "" {
+		p.warn(yellow, "Harm to customers may go unnoticed: %s.", why)
 	}
-	if len(r.GetHarmed()) > 0 {
+	for _, harm := range r.GetHarmed() {
+		if incident.Unverified(harm) {
+			p.warn(yellow, "%s may be offline: %s.", harm.GetCustomer(), harm.GetText())
+		} else {
+			p.warn(red, "Recent harm to %s: %s.", harm.GetCustomer(), harm.GetText())
+		}
+	}
+	if slices.ContainsFunc(r.GetHarmed(), func(harm *pb.Harm) bool { return !incident.Unverified(harm) }) {
 		p.Sentence("Harm stays listed for about a minute after it ends, so that alerts do not flap.")
 	}
 	for _, a := range r.GetAttacks() {

@@ -3,6 +3,7 @@
 package share
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -41,6 +42,7 @@ func Encode(u incident.Update) []*pb.ShareTrafficRequest {
 		first.IncidentGroups[key] = name.Group
 	}
 	first.Harmed = u.Harms
+	first.Unchecked = u.Unchecked
 	for _, k := range u.Ended {
 		first.Ended = append(first.Ended, &pb.Attack{Source: k.Source, AttackId: k.ID})
 	}
@@ -98,6 +100,7 @@ func Decode(u *incident.Update, r *pb.ShareTrafficRequest) error {
 	u.At = r.GetAt().AsTime()
 	u.Whole = r.GetWhole()
 	u.Harms = append(u.Harms, r.GetHarmed()...)
+	u.Unchecked = cmp.Or(u.Unchecked, r.GetUnchecked())
 	if r.GetNamesIncidents() {
 		u.Incidents = map[string]incident.Name{}
 		for key, id := range r.GetIncidents() {

@@ -58,17 +58,19 @@ type evidence struct {
 	freshBaseline               bool    // it is minutes old, so that a slight fall counts too
 	discards                    float64 // the share of packets that the customer's port drops; 0 if unknown
 	portSpeed                   float64 // in bits per second; 0 if unknown
+	hasDiscards                 bool    // the port's discards are known
 }
 
 // addPort takes a reading, which may be nil. No line is faster than its port, whatever the inventory says. A port that carries
 // more than the stated capacity without loss disproves that capacity, unless a loss behind the port would go unnoticed.
 func (e *evidence) addPort(port *pb.PortLoad) {
 	e.discards = port.GetDiscardShare()
+	e.hasDiscards = port != nil && port.DiscardShare != nil
 	e.portSpeed = port.GetSpeedBitsPerSecond()
 	if speed := port.GetSpeedBitsPerSecond(); speed > 0 {
 		e.line.Capacity.Bits = min(cmp.Or(e.line.Capacity.Bits, speed), speed)
 	}
-	lossless := port != nil && port.DiscardShare != nil && e.discards == 0
+	lossless := e.hasDiscards && e.discards == 0
 	if lossless && e.UsualTCP && port.GetBitsPerSecond() > floodLoad*e.line.Capacity.Bits {
 		e.line.Capacity.Bits = port.GetSpeedBitsPerSecond()
 	}
@@ -119,7 +121,7 @@ func (e *evidence) overloaded() bool {
 		return unusual > transferLoad || unusual > signature.CrowdMargin && e.fallenBelow(starved)
 	case e.Transfer: // a collapse shows that the capacity is not stated too low
 		return unusual > streamLoad || unusual > signature.CrowdMargin && e.fallenBelow(collapsed)
-	case e.TCP && e.Requests && !e.Limited && e.Baseline: // unlike transfers, they fill no line by design
+	case e.TCP && (e.Requests || e.Pulses) && !e.Limited && e.Baseline: // unlike transfers, they fill no line by design
 		return all > signature.CrowdMargin
 	case e.TCP || e.Limited || !e.Baseline:
 		return all > busyLoad

@@ -11,7 +11,9 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/tidegate/tidegate/internal/detect/signature"
+	"github.com/tidegate/tidegate/internal/format"
 	"github.com/tidegate/tidegate/internal/impact"
+	"github.com/tidegate/tidegate/internal/incident"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/inventory"
@@ -32,6 +34,8 @@ const (
 	firstBaseline = time.Minute
 	// maxChecked bounds the customers that are checked at once, at about 1.5 MB each.
 	maxChecked = 200
+	// missedChecks in a row are reported: two minutes with a live flow store, which is longer than the restart of a collector.
+	missedChecks = 12
 )
 
 // harmCheck finds the customers that stay harmed by unusual traffic or by our rules. It runs on the leader, and uses no verdict, mode
@@ -43,6 +47,7 @@ type harmCheck struct {
 
 	screening screening
 	suspects  map[inventory.CustomerID]*suspect // nil on a follower
+	refused   time.Time                         // when there last was no room for a suspect
 }
 
 // suspect is a customer that is being checked.
@@ -63,10 +68,15 @@ type suspect struct {
 	first  time.Time // when it began to rise
 	harm   *pb.Harm  // nil: it is not harmed
 
+	verification verification
+
 	mean mean
 	// These are from the latest check: a harm that may not last, and a mere sign of one.
 	seemsHarmed, seemsLow bool
 }
+
+// calm reports whether no page is open or on its way.
+func (c *suspect) calm() bool { return c.credit == 0 && c.verification.paged.credit == 0 }
 
 func (h *harmCheck) tick(now time.Time) {
 	if !h.deps.Leads() {
@@ -83,6 +93,11 @@ func (h *harmCheck) tick(now time.Time) {
 		concerned := in.GetKind() == pb.IncidentKind_INCIDENT_KIND_ATTACK && (in.GetEnded() == nil || s.ActiveCountOf(id) > 0)
 		if concerned && (h.suspects[id] != nil || len(h.suspects) < maxChecked/2) {
 			h.suspect(id, in.GetBegan().AsTime(), now)
+		} else if concerned {
+			h.refused = now
+		}
+		if c := h.suspects[id]; c != nil {
+			c.verification.followMark(in)
 		}
 	}
 	var harms []*pb.Harm
@@ -93,21 +108,53 @@ func (h *harmCheck) tick(now time.Time) {
 			c.harm = nil
 			c.credit = 0
 			c.seemsHarmed = false
+			c.verification = verification{}
 		}
-		if !exists || c.credit == 0 && now.Sub(c.wanted) > sessionKept {
+		if !exists || c.calm() && now.Sub(c.wanted) > sessionKept {
 			delete(h.suspects, id)
-		} else if c.harm != nil {
-			harms = append(harms, c.harm)
+		} else if harm := cmp.Or(c.harm, c.verification.finding); harm != nil {
+			harms = append(harms, harm)
 		}
 	}
 	h.deps.Incidents.SetHarms(harms)
+	h.deps.Incidents.SetUnchecked(h.unchecked(now))
+}
+
+// unchecked says why harm may go unnoticed, as a clause; empty if the check works, or has no flow store by choice.
+func (h *harmCheck) unchecked(now time.Time) string {
+	if h.deps.Scheduler.store == nil {
+		return ""
+	}
+	overdue := func(last time.Time) bool { return now.Sub(last) > missedChecks*h.interval() }
+	missed := 0
+	for _, c := range h.suspects {
+		if overdue(c.checked) {
+			missed++
+		}
+	}
+	switch {
+	case h.screening.failure != "" && overdue(h.screening.succeeded):
+		return h.screening.failure
+	case missed > 0:
+		return "flow samples are missing or late for " + format.Plural(missed, "customer")
+	case !overdue(h.refused):
+		return "too many customers need a check at once"
+	default:
+		return ""
+	}
 }
 
 // inherit continues with the findings of the previous leader, so that its pages do not flap.
 func (h *harmCheck) inherit(now time.Time) {
 	h.suspects = map[inventory.CustomerID]*suspect{}
+	h.screening.succeeded = now
 	for _, harm := range h.deps.Incidents.Harms() {
-		if c := h.suspect(inventory.CustomerID(harm.GetCustomer()), harm.GetSince().AsTime(), now); c != nil {
+		switch c := h.suspect(inventory.CustomerID(harm.GetCustomer()), harm.GetSince().AsTime(), now); {
+		case c == nil:
+		case incident.Unverified(harm):
+			on := debounce{credit: unverifiedAfter, since: c.since, on: true}
+			c.verification = verification{lastUnverified: now, listed: on, paged: on, finding: harm}
+		default:
 			c.harm = harm
 			c.first = c.since
 			c.credit = harmLasts
@@ -121,6 +168,7 @@ func (h *harmCheck) suspect(id inventory.CustomerID, since, now time.Time) *susp
 	c := h.suspects[id]
 	if c == nil {
 		if len(h.suspects) >= maxChecked && !h.evict(now) {
+			h.refused = now
 			return nil
 		}
 		c = &suspect{id: id, since: since, checked: now, admitted: now}
@@ -134,7 +182,7 @@ func (h *harmCheck) suspect(id inventory.CustomerID, since, now time.Time) *susp
 func (h *harmCheck) evict(now time.Time) bool {
 	var oldest *suspect
 	for _, c := range h.suspects {
-		healthy := c.passing != nil && c.credit == 0 && now.Sub(c.admitted) > harmLasts
+		healthy := c.passing != nil && c.calm() && now.Sub(c.admitted) > harmLasts
 		if healthy && (oldest == nil || c.admitted.Before(oldest.admitted)) {
 			oldest = c
 		}
@@ -196,7 +244,7 @@ func (h *harmCheck) check(s *policy.State, customer *inventory.Customer, c *susp
 	e := evidence{
 		line: v.Line(), circuit: h.circuit(s, customer), rules: h.defends(mitigations, c), paged: c.harm != nil,
 		recentBaseline: c.credit > 0 || began.Sub(c.since) < oldBaseline || began.Sub(c.confirmed) < rulesRecent,
-		freshBaseline:  c.credit > 0 || began.Sub(c.since) < impact.BaselinePeriod,
+		freshBaseline:  !c.calm() || began.Sub(c.since) < impact.BaselinePeriod,
 		recentRules:    c.credit > 0 || began.Sub(c.rules.Since) < rulesRecent,
 	}
 	query := func(ctx context.Context) (err error) {
@@ -262,6 +310,7 @@ func (c *suspect) record(s *policy.State, e *evidence, now time.Time) {
 		c.seemsLow = e.seemsLow() && (e.freshBaseline || c.seemsLow)
 	}
 	c.passing = new(e.Kept.Plus(e.MeanUnusual))
+	c.verify(s, e, elapsed, now)
 	if cause == pb.HarmCause_HARM_CAUSE_UNSPECIFIED {
 		c.relax(e, elapsed, now)
 		return
@@ -274,7 +323,11 @@ func (c *suspect) record(s *policy.State, e *evidence, now time.Time) {
 	if c.credit < harmLasts && c.harm == nil {
 		return
 	}
-	harm := &pb.Harm{Customer: string(c.id), Cause: cause, Text: text, Since: timestamppb.New(c.first), UnusualBitsPerSecond: e.Unusual.Wire()}
+	c.harm = c.finding(s, e, cause, text, c.first)
+}
+
+func (c *suspect) finding(s *policy.State, e *evidence, cause pb.HarmCause, text string, since time.Time) *pb.Harm {
+	harm := &pb.Harm{Customer: string(c.id), Cause: cause, Text: text, Since: timestamppb.New(since), UnusualBitsPerSecond: e.Unusual.Wire()}
 	if cause != pb.HarmCause_HARM_CAUSE_RULES && e.Host.IsValid() {
 		target := netip.PrefixFrom(e.Host, e.Host.BitLen())
 		if official, owner, ok := s.Owner(target); ok && e.Spread && owner.ID == c.id {
@@ -282,29 +335,7 @@ func (c *suspect) record(s *policy.State, e *evidence, now time.Time) {
 		}
 		harm.Target = target.String()
 	}
-	c.harm = harm
-}
-
-// doubt says why rules that stop an attack may not have brought a victim online; empty if nothing speaks against that. A rate limit
-// passes a flood by design, and rests on a capacity that may be wrong. So it needs a check whose samples were all taken under it.
-// The clauses have no figures, since customers read them, and a load may include that of their neighbours.
-func (h *harmCheck) doubt(v *victim, m *impact.Measurement) string {
-	c := h.suspects[v.Customer]
-	if c == nil {
-		return ""
-	}
-	limited := !v.limited.IsZero()
-	checkedUnderLimit := c.passing != nil && c.checked.Sub(v.limited) >= harmLasts
-	switch {
-	case limited && m.Passed.Wire() >= leastLoad && !checkedUnderLimit:
-		return "it is not yet known whether the usual traffic is back"
-	case c.seemsHarmed && (limited || c.checked.After(v.rules.Since)):
-		return "the customer still seems to be harmed"
-	case c.seemsLow && limited:
-		return "the usual traffic does not seem to be back"
-	default:
-		return ""
-	}
+	return harm
 }
 
 // relax takes a check that found no harm. A customer that stays suspect, such as one with a busy line, gets a new baseline from
@@ -318,9 +349,9 @@ func (c *suspect) relax(e *evidence, elapsed time.Duration, now time.Time) {
 	if min(e.Left.AtMost(), e.LeftUnderRules.AtMost()) >= 1-drift {
 		c.confirmed = now
 	}
-	calm := !e.rules && (e.Transfer || !e.Baseline || e.Unusual.Wire() <= drift*e.Usual.Wire())
+	settled := c.calm() && !e.rules && (e.Transfer || !e.Baseline || e.Unusual.Wire() <= drift*e.Usual.Wire())
 	age := now.Sub(c.since)
-	if calm && (age > impact.BaselinePeriod || (!e.Baseline && age > firstBaseline)) {
+	if settled && (age > impact.BaselinePeriod || (!e.Baseline && age > firstBaseline)) {
 		c.session = nil
 		c.since = now
 	}

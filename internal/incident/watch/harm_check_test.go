@@ -8,11 +8,16 @@ import (
 	"testing"
 	"time"
 
+	"google.golang.org/protobuf/types/known/timestamppb"
+
 	"github.com/tidegate/tidegate/integration/faketime"
 	"github.com/tidegate/tidegate/internal/flow"
 	"github.com/tidegate/tidegate/internal/incident"
 	"github.com/tidegate/tidegate/internal/lab/sim"
+	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/decide"
+	"github.com/tidegate/tidegate/policy/reason"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -75,6 +80,7 @@ func TestHarmCheck(t *testing.T) {
 		"a flood that fits":                    {1, spoofed(0.8), 0, none},
 		"tiny packets fill it by their frames": {0.2, sim.Stream{PPS: 300e3, Protocol: 17, Size: sim.Values{{28}}}, 0, overload},
 		"the capacity is ten times too high":   {10, spoofed(1.2), 0.9, collapse},
+		"the usual TCP shows that it is true":  {10, spoofed(2), 0, none},
 		"no capacity is stated":                {0, spoofed(1.2), 0.9, collapse},
 		"TCP transfers fill the line":          {1, bulk(6, 1.1), 0.6, none},
 		"a throughput test fills it":           {1, bulk(17, 1), 0.5, none},
@@ -259,5 +265,114 @@ func TestLimitHoldsOnlyWithTheUsualTraffic(t *testing.T) {
 		w.report(host, 3)
 		w.wait(40 * time.Second)
 		want(incident.Held, "M1 lets")
+	})
+}
+
+// The pulses imitate the office's downloads, so no other TCP could show a fall.
+func TestHarmByTCPPulses(t *testing.T) {
+	for gigabits, harmed := range map[float64]bool{0.85: false, 1.15: true} {
+		faketime.Test(t, func(t *testing.T) {
+			w := onLine(t, 1)
+			w.wait(12 * time.Second)
+			for range 8 {
+				w.flood(sim.Stream{PPS: gigabits * 1e5, Protocol: 6, From: sim.Values{{443}}, Size: sim.Values{{1212}}})
+				w.wait(5 * time.Second)
+				w.flood()
+				w.wait(5 * time.Second)
+			}
+			if (w.harm() == pb.HarmCause_HARM_CAUSE_OVERLOAD) != harmed {
+				t.Errorf("pulses of %g Gbit/s give %v", gigabits, w.book.Harms())
+			}
+		})
+	}
+}
+
+// nameServer states 10 Gbit/s, and its only TCP is DNS.
+func nameServer(t *testing.T) *world {
+	t.Helper()
+	w := onLine(t, 10)
+	w.editRecords(func(_ *flow.Samples, r *flow.Record) {
+		if r.Protocol == 6 {
+			r.DestinationPort = 53
+		}
+	})
+	w.wait(12 * time.Second)
+	return w
+}
+
+func TestUnverifiedPagesUntilItIsMarked(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
+		w := nameServer(t)
+		after := func(period time.Duration, pages bool, when string) {
+			t.Helper()
+			w.wait(period)
+			if in := w.incident(); (in.GetNeed() == pb.IncidentNeed_INCIDENT_NEED_UNVERIFIED) != pages {
+				t.Fatalf("%s: %v, %s", when, in.GetNeed(), in.GetWhy())
+			}
+		}
+		w.flood(spoofed(1.8))
+		after(85*time.Second, true, "during a flood")
+		w.book.Mark(w.incident().GetId(), &pb.IncidentMark{NotAnAttack: true, At: timestamppb.Now()})
+		after(15*time.Second, false, "after the mark")
+		w.flood(spoofed(3.2))
+		after(85*time.Second, false, "at under twice the rate")
+		w.flood(spoofed(4))
+		after(85*time.Second, true, "at over twice the rate")
+		after(time.Minute, true, "a minute later")
+		w.flood()
+		after(150*time.Second, false, "after the flood")
+	})
+}
+
+func TestUnverifiedTransferIsListedWithoutAPage(t *testing.T) {
+	for gigabits, harmless := range map[float64]bool{0.8: true, 1.8: false} {
+		faketime.Test(t, func(t *testing.T) {
+			w := nameServer(t)
+			w.flood(bulk(17, gigabits))
+			s := attack.Signal{
+				Source: "d", AttackID: "a", Kind: attack.SignalStart, Targets: []netip.Prefix{netip.MustParsePrefix(host)},
+				BitsPerSecond: gigabits * 1e9,
+			}
+			for range 9 {
+				w.wait(10 * time.Second)
+				w.book.Add(w.State(), &s, policy.Verdict{Kind: policy.Observed, Reason: reason.Doubtful.Textf("no rule")}, time.Now(), incident.Facts{Doubtful: true})
+			}
+			row := w.book.Rows(w.State(), "", time.Now())[0]
+			if row.Harmless != harmless || strings.Contains(row.Why.Text, "no measurement") == harmless || w.harm() != 0 {
+				t.Errorf("%g Gbit/s: harmless is %v: %s; %v", gigabits, row.Harmless, row.Why.Text, w.book.Harms())
+			}
+		})
+	}
+}
+
+func TestUnverifiedLimitIsNotHeld(t *testing.T) {
+	for megabits, want := range map[float64]incident.State{800: incident.Held, 1200: incident.Unproven} {
+		faketime.Test(t, func(t *testing.T) {
+			w := nameServer(t)
+			w.attack(spoofed(8))
+			w.start(host, chargen, limit(megabits))
+			w.wait(48 * time.Second)
+			if got := w.book.List(w.State(), "", time.Now())[0]; got.State != want {
+				t.Errorf("a limit of %g Mbit/s has state %d: %s", megabits, got.State, got.Why.Text)
+			}
+		})
+	}
+}
+
+func TestFailingHarmCheckIsReported(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
+		w := onLine(t, 1)
+		after := func(period time.Duration, hangs, reported bool) {
+			t.Helper()
+			w.set(func() { w.hangs = hangs })
+			w.wait(period)
+			if why := w.book.Unchecked(); (why != "") != reported {
+				t.Fatalf("after %v in which hangs is %v: %q", period, hangs, why)
+			}
+		}
+		after(3*time.Minute, false, false)
+		after(100*time.Second, true, false)
+		after(30*time.Second, true, true)
+		after(90*time.Second, false, false)
 	})
 }

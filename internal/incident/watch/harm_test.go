@@ -41,6 +41,7 @@ func TestHarmMargins(t *testing.T) {
 		"a flood":                {well: 0.84, harmed: 0.86},
 		"a TCP crowd":            {senders: impact.Health{TCP: true}, well: 1.04, harmed: 1.06},
 		"small TCP packets":      {senders: impact.Health{TCP: true, Requests: true}, well: 0.89, harmed: 0.91},
+		"TCP pulses":             {senders: impact.Health{TCP: true, Pulses: true}, well: 0.89, harmed: 0.91},
 		"what a limit passes":    {senders: impact.Health{Limited: true}, well: 1.04, harmed: 1.06},
 		"a few UDP streams":      {senders: stream, well: 1.29, harmed: 1.31},
 		"TCP transfers":          {senders: backup, well: 2.49, harmed: 2.51},
@@ -115,7 +116,7 @@ func TestHarmMargins(t *testing.T) {
 				Health: &impact.Health{
 					Baseline: true, UsualTCP: true, Usual: load(0.2), Kept: load(0.2), Unusual: load(0.3), Left: left(1), LeftUnderRules: left(1),
 					TCP: row.senders.TCP, Transfer: row.senders.Transfer, Limited: row.senders.Limited, Requests: row.senders.Requests,
-					FullSize: row.senders.FullSize, Partners: row.senders.Partners,
+					FullSize: row.senders.FullSize, Partners: row.senders.Partners, Pulses: row.senders.Pulses,
 				},
 				line: signature.Line{Capacity: load(1)}, rules: true, recentBaseline: true, recentRules: true, freshBaseline: true,
 			}

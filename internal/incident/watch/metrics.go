@@ -18,7 +18,7 @@ type Collector struct {
 	store   *incident.Store
 	figures []figure
 
-	hit, harmed, leaking, harming, service *prometheus.Desc
+	hit, harmed, unverified, failing, leaking, harming, service *prometheus.Desc
 }
 
 type figure struct {
@@ -36,11 +36,13 @@ func NewCollector(c Cluster, store *incident.Store) *Collector {
 	}
 	return &Collector{
 		cluster: c, store: store,
-		hit:     count("customers_hit", "Customers that an attack or its mitigation affects."),
-		harmed:  count("customers_harmed", "Customers that stay harmed by unusual traffic or by the rules, by the harm check."),
-		leaking: count("mitigations_leaking", "Mitigations known to pass too much of an attack, by counters or estimate."),
-		harming: count("mitigations_harming", "Mitigations against attacks estimated to drop too much of a legitimate service."),
-		service: desc("service_lost_ratio", "Share of the worst-hit legitimate service that the rules drop.", "service"),
+		hit:        count("customers_hit", "Customers that an attack or its mitigation affects."),
+		harmed:     count("customers_harmed", "Customers that stay harmed by unusual traffic or by the rules, by the harm check."),
+		unverified: count("customers_unverified", "Customers with flood-like traffic that the harm check cannot show to be online."),
+		failing:    count("harm_check_failing", "1 while the harm check does not cover all customers; else 0."),
+		leaking:    count("mitigations_leaking", "Mitigations known to pass too much of an attack, by counters or estimate."),
+		harming:    count("mitigations_harming", "Mitigations against attacks estimated to drop too much of a legitimate service."),
+		service:    desc("service_lost_ratio", "Share of the worst-hit legitimate service that the rules drop.", "service"),
 		figures: []figure{
 			{desc("attack_bits_per_second", "Current rate of the attack."), func(e *incident.Effect) float64 { return e.Bits }},
 			{desc("matched_ratio", "Share of the attack that the rules match."), func(e *incident.Effect) float64 { return e.Matched }},
@@ -54,6 +56,8 @@ func NewCollector(c Cluster, store *incident.Store) *Collector {
 func (c *Collector) Describe(ch chan<- *prometheus.Desc) {
 	ch <- c.hit
 	ch <- c.harmed
+	ch <- c.unverified
+	ch <- c.failing
 	ch <- c.leaking
 	ch <- c.harming
 	ch <- c.service
@@ -114,11 +118,21 @@ func (c *Collector) Collect(ch chan<- prometheus.Metric) {
 			harming[m.ID] = true
 		}
 	}
-	harms := c.store.Harms()
-	for _, h := range harms {
+	var harmed, unverified int
+	for _, h := range c.store.Harms() {
+		if incident.Unverified(h) {
+			unverified++
+			continue
+		}
+		harmed++
 		hit[inventory.CustomerID(h.GetCustomer())] = true
 	}
-	for desc, n := range map[*prometheus.Desc]int{c.hit: len(hit), c.harmed: len(harms), c.leaking: len(leaking), c.harming: len(harming)} {
+	counts := map[*prometheus.Desc]int{c.hit: len(hit), c.harmed: harmed, c.unverified: unverified, c.leaking: len(leaking), c.harming: len(harming)}
+	counts[c.failing] = 0
+	if c.store.Unchecked() != "" {
+		counts[c.failing] = 1
+	}
+	for desc, n := range counts {
 		ch <- prometheus.MustNewConstMetric(desc, prometheus.GaugeValue, float64(n))
 	}
 }

@@ -38,6 +38,9 @@ type screening struct {
 	loads   map[inventory.CustomerID]signature.Rate
 	average map[inventory.CustomerID]float64 // bits per second on the wire
 	seconds float64                          // of traffic in the average
+
+	succeeded time.Time
+	failure   string // why the latest one failed; empty: it did not
 }
 
 // screen returns the next screening, or nil if none is due.
@@ -59,8 +62,12 @@ func (h *harmCheck) screen(now time.Time) *job {
 	}
 	return h.screening.turn.take(job{query, func(err error, done time.Time) {
 		if err != nil {
-			h.failures.explain(err, "screening the customers' loads", done)
-		} else if h.suspects != nil && loads.Seconds >= leastSeconds {
+			h.screening.failure = h.failures.explain(err, "screening the customers' loads", done)
+			return
+		}
+		h.screening.succeeded = done
+		h.screening.failure = ""
+		if h.suspects != nil && loads.Seconds >= leastSeconds {
 			for _, id := range h.screening.record(s, loads, h.port) {
 				h.suspect(id, now.Add(-period), done)
 			}

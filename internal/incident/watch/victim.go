@@ -51,10 +51,10 @@ type victim struct {
 
 func (v *victim) attacked() bool { return len(v.Rows) > 0 || v.Automatic || v.answered }
 
-// loseFigures keeps only the doubt about a rate limit: silence is not health.
+// loseFigures keeps only the doubt about a rate limit or unmitigated traffic: silence is not health.
 func (v *victim) loseFigures(why string) {
 	none := incident.NoEffect(why)
-	if !v.limited.IsZero() {
+	if !v.limited.IsZero() || len(v.Mitigations) == 0 {
 		none.Unconfirmed = v.effect.Unconfirmed
 	}
 	v.effect = none

@@ -850,8 +850,10 @@ type ShareTrafficRequest struct {
 	Harmed []*Harm `protobuf:"bytes,11,rep,name=harmed,proto3" json:"harmed,omitempty"`
 	// Incident.group, by the keys of incidents.
 	IncidentGroups map[string]string `protobuf:"bytes,12,rep,name=incident_groups,json=incidentGroups,proto3" json:"incident_groups,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// As in ListAttacksResponse; with whole only.
+	Unchecked     string `protobuf:"bytes,13,opt,name=unchecked,proto3" json:"unchecked,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ShareTrafficRequest) Reset() {
@@ -966,6 +968,13 @@ func (x *ShareTrafficRequest) GetIncidentGroups() map[string]string {
 		return x.IncidentGroups
 	}
 	return nil
+}
+
+func (x *ShareTrafficRequest) GetUnchecked() string {
+	if x != nil {
+		return x.Unchecked
+	}
+	return ""
 }
 
 // UnreachedMitigation is announced, and no router receives it.
@@ -1836,7 +1845,7 @@ const file_tidegate_v1_member_proto_rawDesc = "" +
 	"\bWithheld\x12\x16\n" +
 	"\x06router\x18\x01 \x01(\tR\x06router\x12\x12\n" +
 	"\x04code\x18\x02 \x01(\tR\x04code\x12\x10\n" +
-	"\x03why\x18\x03 \x01(\tR\x03why\"\x89\x06\n" +
+	"\x03why\x18\x03 \x01(\tR\x03why\"\xa7\x06\n" +
 	"\x13ShareTrafficRequest\x12*\n" +
 	"\x02at\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\x02at\x12\x14\n" +
 	"\x05whole\x18\x02 \x01(\bR\x05whole\x125\n" +
@@ -1850,7 +1859,8 @@ const file_tidegate_v1_member_proto_rawDesc = "" +
 	"\tincidents\x18\n" +
 	" \x03(\v2/.tidegate.v1.ShareTrafficRequest.IncidentsEntryR\tincidents\x12)\n" +
 	"\x06harmed\x18\v \x03(\v2\x11.tidegate.v1.HarmR\x06harmed\x12]\n" +
-	"\x0fincident_groups\x18\f \x03(\v24.tidegate.v1.ShareTrafficRequest.IncidentGroupsEntryR\x0eincidentGroups\x1a<\n" +
+	"\x0fincident_groups\x18\f \x03(\v24.tidegate.v1.ShareTrafficRequest.IncidentGroupsEntryR\x0eincidentGroups\x12\x1c\n" +
+	"\tunchecked\x18\r \x01(\tR\tunchecked\x1a<\n" +
 	"\x0eIncidentsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1aA\n" +

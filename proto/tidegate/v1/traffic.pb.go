@@ -160,6 +160,8 @@ const (
 	IncidentNeed_INCIDENT_NEED_RULE_HARMS IncidentNeed = 5
 	// The harm check finds the customer harmed.
 	IncidentNeed_INCIDENT_NEED_HARMED IncidentNeed = 6
+	// The harm check cannot tell whether the customer is online. Any other reason takes precedence.
+	IncidentNeed_INCIDENT_NEED_UNVERIFIED IncidentNeed = 7
 )
 
 // Enum value maps for IncidentNeed.
@@ -172,6 +174,7 @@ var (
 		4: "INCIDENT_NEED_APPROVAL",
 		5: "INCIDENT_NEED_RULE_HARMS",
 		6: "INCIDENT_NEED_HARMED",
+		7: "INCIDENT_NEED_UNVERIFIED",
 	}
 	IncidentNeed_value = map[string]int32{
 		"INCIDENT_NEED_UNSPECIFIED":   0,
@@ -181,6 +184,7 @@ var (
 		"INCIDENT_NEED_APPROVAL":      4,
 		"INCIDENT_NEED_RULE_HARMS":    5,
 		"INCIDENT_NEED_HARMED":        6,
+		"INCIDENT_NEED_UNVERIFIED":    7,
 	}
 )
 
@@ -222,6 +226,8 @@ const (
 	HarmCause_HARM_CAUSE_COLLAPSE HarmCause = 2
 	// The usual traffic has collapsed under the rules, or they drop most of it.
 	HarmCause_HARM_CAUSE_RULES HarmCause = 3
+	// No harm is proven. Much unusual traffic arrives, and neither port counters nor the usual traffic show that the customer is online.
+	HarmCause_HARM_CAUSE_UNVERIFIED HarmCause = 4
 )
 
 // Enum value maps for HarmCause.
@@ -231,12 +237,14 @@ var (
 		1: "HARM_CAUSE_OVERLOAD",
 		2: "HARM_CAUSE_COLLAPSE",
 		3: "HARM_CAUSE_RULES",
+		4: "HARM_CAUSE_UNVERIFIED",
 	}
 	HarmCause_value = map[string]int32{
 		"HARM_CAUSE_UNSPECIFIED": 0,
 		"HARM_CAUSE_OVERLOAD":    1,
 		"HARM_CAUSE_COLLAPSE":    2,
 		"HARM_CAUSE_RULES":       3,
+		"HARM_CAUSE_UNVERIFIED":  4,
 	}
 )
 
@@ -385,8 +393,10 @@ type ListAttacksResponse struct {
 	Recorded []*AttackSummary `protobuf:"bytes,8,rep,name=recorded,proto3" json:"recorded,omitempty"`
 	// How many current attacks hide_harmless has left out.
 	HiddenHarmless uint32 `protobuf:"varint,9,opt,name=hidden_harmless,json=hiddenHarmless,proto3" json:"hidden_harmless,omitempty"`
-	// The selected customers that the harm check finds harmed now, whether or not an attack is reported.
+	// The selected customers that the harm check finds harmed now or cannot verify, whether or not an attack is reported.
 	Harmed []*Harm `protobuf:"bytes,10,rep,name=harmed,proto3" json:"harmed,omitempty"`
+	// Why the harm check does not cover all customers now, as a clause; empty: it does, or the leader has no flow store.
+	Unchecked string `protobuf:"bytes,20,opt,name=unchecked,proto3" json:"unchecked,omitempty"`
 	// With since: the incidents of the recorded attacks, and those without a report, as in ListIncidents.
 	Incidents []*Incident `protobuf:"bytes,11,rep,name=incidents,proto3" json:"incidents,omitempty"`
 	// With since: what the history lacks, and why, as clauses.
@@ -493,6 +503,13 @@ func (x *ListAttacksResponse) GetHarmed() []*Harm {
 		return x.Harmed
 	}
 	return nil
+}
+
+func (x *ListAttacksResponse) GetUnchecked() string {
+	if x != nil {
+		return x.Unchecked
+	}
+	return ""
 }
 
 func (x *ListAttacksResponse) GetIncidents() []*Incident {
@@ -626,7 +643,8 @@ type Effect struct {
 	Overblocks bool `protobuf:"varint,42,opt,name=overblocks,proto3" json:"overblocks,omitempty"`
 	// The last seconds hold no samples of the attack. The rates above, if any, are means over a longer period.
 	Paused bool `protobuf:"varint,43,opt,name=paused,proto3" json:"paused,omitempty"`
-	// Why the customer may be offline whatever the rules stop, as a clause; empty: there is no such sign. While it is set, no attack is held.
+	// Why the customer may be offline whatever the rules stop, as a clause; empty: there is no such sign. While it is set, no attack is held
+	// or harmless.
 	Unconfirmed   string `protobuf:"bytes,44,opt,name=unconfirmed,proto3" json:"unconfirmed,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1988,7 +2006,7 @@ type Incident struct {
 	Mitigated *timestamppb.Timestamp `protobuf:"bytes,19,opt,name=mitigated,proto3" json:"mitigated,omitempty"`
 	// Its detector was in observe mode at the latest report.
 	ObserveMode bool `protobuf:"varint,20,opt,name=observe_mode,json=observeMode,proto3" json:"observe_mode,omitempty"`
-	// The latest finding of the harm check; unset: it never found harm. It is current while need is INCIDENT_NEED_HARMED.
+	// The latest finding of the harm check; unset: it had none. It is current while need is INCIDENT_NEED_HARMED.
 	Harm *Harm `protobuf:"bytes,21,opt,name=harm,proto3" json:"harm,omitempty"`
 	// Unset: nobody has marked it.
 	Mark *IncidentMark `protobuf:"bytes,22,opt,name=mark,proto3" json:"mark,omitempty"`
@@ -3316,7 +3334,7 @@ const file_tidegate_v1_traffic_proto_rawDesc = "" +
 	"\voverlapping\x18\x04 \x01(\bR\voverlapping\x120\n" +
 	"\x05since\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\x05since\x12#\n" +
 	"\rhide_harmless\x18\x06 \x01(\bR\fhideHarmless\x120\n" +
-	"\x05until\x18\a \x01(\v2\x1a.google.protobuf.TimestampR\x05until\"\x8c\x04\n" +
+	"\x05until\x18\a \x01(\v2\x1a.google.protobuf.TimestampR\x05until\"\xaa\x04\n" +
 	"\x13ListAttacksResponse\x12-\n" +
 	"\aattacks\x18\x01 \x03(\v2\x13.tidegate.v1.AttackR\aattacks\x12\x14\n" +
 	"\x05total\x18\x02 \x01(\rR\x05total\x12\x1d\n" +
@@ -3331,7 +3349,8 @@ const file_tidegate_v1_traffic_proto_rawDesc = "" +
 	"\brecorded\x18\b \x03(\v2\x1a.tidegate.v1.AttackSummaryR\brecorded\x12'\n" +
 	"\x0fhidden_harmless\x18\t \x01(\rR\x0ehiddenHarmless\x12)\n" +
 	"\x06harmed\x18\n" +
-	" \x03(\v2\x11.tidegate.v1.HarmR\x06harmed\x123\n" +
+	" \x03(\v2\x11.tidegate.v1.HarmR\x06harmed\x12\x1c\n" +
+	"\tunchecked\x18\x14 \x01(\tR\tunchecked\x123\n" +
 	"\tincidents\x18\v \x03(\v2\x15.tidegate.v1.IncidentR\tincidents\x12\x18\n" +
 	"\amissing\x18\f \x03(\tR\amissing\"\x95\x01\n" +
 	"\x10MitigationEffect\x12\x1e\n" +
@@ -3640,7 +3659,7 @@ const file_tidegate_v1_traffic_proto_rawDesc = "" +
 	"\x19INCIDENT_KIND_UNSPECIFIED\x10\x00\x12\x18\n" +
 	"\x14INCIDENT_KIND_ATTACK\x10\x01\x12\x1a\n" +
 	"\x16INCIDENT_KIND_HARMLESS\x10\x02\x12\x18\n" +
-	"\x14INCIDENT_KIND_MANUAL\x10\x03*\xd5\x01\n" +
+	"\x14INCIDENT_KIND_MANUAL\x10\x03*\xf3\x01\n" +
 	"\fIncidentNeed\x12\x1d\n" +
 	"\x19INCIDENT_NEED_UNSPECIFIED\x10\x00\x12\x18\n" +
 	"\x14INCIDENT_NEED_REVIEW\x10\x01\x12\x1f\n" +
@@ -3648,12 +3667,14 @@ const file_tidegate_v1_traffic_proto_rawDesc = "" +
 	"\x13INCIDENT_NEED_LEAKS\x10\x03\x12\x1a\n" +
 	"\x16INCIDENT_NEED_APPROVAL\x10\x04\x12\x1c\n" +
 	"\x18INCIDENT_NEED_RULE_HARMS\x10\x05\x12\x18\n" +
-	"\x14INCIDENT_NEED_HARMED\x10\x06*o\n" +
+	"\x14INCIDENT_NEED_HARMED\x10\x06\x12\x1c\n" +
+	"\x18INCIDENT_NEED_UNVERIFIED\x10\a*\x8a\x01\n" +
 	"\tHarmCause\x12\x1a\n" +
 	"\x16HARM_CAUSE_UNSPECIFIED\x10\x00\x12\x17\n" +
 	"\x13HARM_CAUSE_OVERLOAD\x10\x01\x12\x17\n" +
 	"\x13HARM_CAUSE_COLLAPSE\x10\x02\x12\x14\n" +
-	"\x10HARM_CAUSE_RULES\x10\x032\xfd\x01\n" +
+	"\x10HARM_CAUSE_RULES\x10\x03\x12\x19\n" +
+	"\x15HARM_CAUSE_UNVERIFIED\x10\x042\xfd\x01\n" +
 	"\x0eTrafficService\x12P\n" +
 	"\vListAttacks\x12\x1f.tidegate.v1.ListAttacksRequest\x1a .tidegate.v1.ListAttacksResponse\x12J\n" +
 	"\tGetAttack\x12\x1d.tidegate.v1.GetAttackRequest\x1a\x1e.tidegate.v1.GetAttackResponse\x12M\n" +

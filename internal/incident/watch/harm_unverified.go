@@ -1,0 +1,178 @@
+package watch
+
+import (
+	"cmp"
+	"fmt"
+	"time"
+
+	"github.com/tidegate/tidegate/internal/detect/signature"
+	"github.com/tidegate/tidegate/internal/format"
+	"github.com/tidegate/tidegate/internal/impact"
+	"github.com/tidegate/tidegate/policy"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
+)
+
+const (
+	// unverifiedAfter is how long the check collects samples before it says that it cannot tell. The page still comes within 90 seconds.
+	unverifiedAfter = 50 * time.Second
+	// onlineErrors is by how many standard errors the usual TCP traffic must be above a collapse. That takes about ten samples.
+	onlineErrors = 2
+	// dismissedGrowth is how many times larger traffic may become, after an operator has called it legitimate, without a new page.
+	dismissedGrowth = 2
+)
+
+// online reports whether a measurement shows that the customer is online. The stated capacity is no measurement.
+func (e *evidence) online() bool {
+	_, load := e.load()
+	lossElsewhere := e.seemsLow() || (load > 1 && e.discards == 0) // a bottleneck may lie behind the port
+	if e.hasDiscards && !lossElsewhere {
+		mayBackOff := e.Transfer || (e.TCP && !e.Requests && !e.Pulses) // such senders cause discards by design
+		return e.discards <= lossyPort || mayBackOff
+	}
+	left := e.Left
+	left.Share = min(left.Share, 1) // an apparent rise does not make up for too few samples
+	notCollapsed := -left.ErrorsBelow(collapsed) > onlineErrors
+	asUsual := e.Left.Share >= min(1-drift, e.Left.Lull) || !e.freshBaseline
+	return notCollapsed && asUsual && !e.Left.DNS
+}
+
+// reliesOnCapacity reports whether the unusual traffic would overload a line with a tenth of the stated capacity. Inventories often
+// have the port's speed instead of the subscribed rate.
+func (e *evidence) reliesOnCapacity() bool {
+	unusual, _ := e.load()
+	return max(unusual, e.line.Utilization(e.Unusual)) >= causeShare || e.line.Capacity.Bits == 0
+}
+
+// unverified reports whether only the stated capacity says that the customer is online, under a load that would be too much for
+// a customer who states none, or that seems to displace the usual traffic.
+func (e *evidence) unverified() bool {
+	unknown := signature.Line{Usual: e.Usual}
+	large := e.Unusual.Plus(e.Kept).Wire() > unknown.Assumed().Capacity.Bits
+	probablyFallen := e.freshBaseline && e.seemsLow() && e.Left.ErrorsBelow(fallen) > fullErrors
+	displaces := probablyFallen && e.Unusual.Wire() > max(e.Usual.Wire(), leastLoad)
+	return (displaces || (large && e.reliesOnCapacity())) && !e.online()
+}
+
+// floodLike reports whether unverified traffic is worth a page. What may be a transfer or a crowd needs a sign of harm.
+// Sudden says that the time of day cannot explain the growth.
+func (e *evidence) floodLike(sudden bool) bool {
+	low := e.recentBaseline && e.seemsLow()
+	switch {
+	case e.oneJob() || !e.Baseline:
+		return false
+	case e.Transfer:
+		strangers := !e.Partners && !e.Familiar
+		noSignPossible := (e.Left.Samples == 0 && !e.Incomplete) || e.Left.DNS
+		return (low && e.Left.Share < collapsed) || (strangers && noSignPossible)
+	case e.Familiar:
+		return low || (sudden && (e.Requests || e.Pulses) && !e.Partners)
+	default:
+		return true
+	}
+}
+
+// debounce turns on when a condition has held for unverifiedAfter longer than it has not, and off in the same way.
+type debounce struct {
+	credit time.Duration
+	since  time.Time // when the credit began to rise
+	on     bool
+}
+
+func (d *debounce) add(holds bool, elapsed time.Duration, now time.Time) {
+	switch {
+	case !holds:
+		d.credit = max(d.credit-elapsed, 0)
+	case d.credit == 0:
+		d.credit = time.Second // nothing is known of the time since the previous check
+		d.since = now
+	default:
+		d.credit = min(d.credit+elapsed, unverifiedAfter)
+	}
+	d.on = d.credit == unverifiedAfter || (d.on && d.credit > 0)
+}
+
+// verification is whether measurements show a customer to be online. Finding no harm does not show that.
+type verification struct {
+	lastVerified   time.Time // a check also counts if there was too little unusual traffic to matter
+	lastUnverified time.Time
+	full           bool // the latest check found the line full of unusual traffic, and no proof that the customer is online
+	listed, paged  debounce
+	finding        *pb.Harm // nil unless paged is on
+
+	marked    time.Time // of the latest mark on one of the customer's incidents
+	dismissed float64   // the unusual load that it calls legitimate; 0: none
+}
+
+// followMark ends the page when an operator marks one of the customer's incidents as not an attack.
+func (v *verification) followMark(in *pb.Incident) {
+	at := in.GetMark().GetAt().AsTime()
+	if in.GetMark() == nil || !at.After(v.marked) {
+		return
+	}
+	v.marked = at
+	v.dismissed = 0
+	predatesPage := v.paged.on && at.Before(v.paged.since)
+	if in.GetMark().GetNotAnAttack() && !predatesPage {
+		recorded := max(in.GetHarm().GetUnusualBitsPerSecond(), in.GetPeakBitsPerSecond())
+		v.dismissed = cmp.Or(v.finding.GetUnusualBitsPerSecond(), recorded)
+		v.paged = debounce{}
+		v.finding = nil
+	}
+}
+
+// verify takes the result of a check.
+func (c *suspect) verify(s *policy.State, e *evidence, elapsed time.Duration, now time.Time) {
+	v := &c.verification
+	online := e.online()
+	unverified := e.unverified()
+	mayMissTheFlood := e.Incomplete && !online && v.listed.on && now.Sub(v.lastUnverified) < unconfirmedFor
+	switch {
+	case unverified:
+		v.lastUnverified = now
+	case mayMissTheFlood:
+		return
+	case !online: // it may be the pause of a pulse wave
+		elapsed /= 2
+	}
+	if online || (!e.reliesOnCapacity() && !e.Incomplete) {
+		v.lastVerified = now
+	}
+	_, load := e.load()
+	v.full = load > 1 && !online
+	dismissed := e.Unusual.Wire() < dismissedGrowth*v.dismissed
+	pages := unverified && !dismissed && e.floodLike(v.paged.on || now.Sub(c.since) < oldBaseline)
+	v.listed.add(unverified, elapsed, now)
+	v.paged.add(pages, elapsed, now)
+	switch {
+	case !v.paged.on:
+		v.finding = nil
+	case pages:
+		text := fmt.Sprintf("it gets %s of unusual traffic (estimate), and no measurement shows that its line can carry this load", format.Rate(e.Unusual.Wire()))
+		v.finding = c.finding(s, e, pb.HarmCause_HARM_CAUSE_UNVERIFIED, text, v.paged.since)
+	}
+}
+
+// doubt says why a victim may be offline whatever its rules stop; empty if nothing suggests that. A rate limit passes a flood by design,
+// and rests on a capacity that may be wrong. So it needs a check whose samples were all taken under it.
+// The clauses have no figures, since customers read them, and a load may include that of their neighbours.
+func (h *harmCheck) doubt(v *victim, m *impact.Measurement) string {
+	c := cmp.Or(h.suspects[v.Customer], &suspect{})
+	limited := !v.limited.IsZero()
+	needsProof := limited && v.attacked() && m.Passed.Wire() >= leastLoad
+	checkedUnderLimit := c.passing != nil && c.checked.Sub(v.limited) >= harmLasts
+	verified := c.verification.lastVerified
+	verifiedUnderLimit := verified.Sub(v.limited) >= harmLasts && c.checked.Sub(verified) < unverifiedAfter
+	aboutTheseRules := len(v.rules.Rules.Rules) > 0 && (limited || c.checked.After(v.rules.Since))
+	switch {
+	case needsProof && !checkedUnderLimit:
+		return "it is not yet known whether the usual traffic is back"
+	case c.seemsHarmed && aboutTheseRules:
+		return "the customer still seems to be harmed"
+	case c.seemsLow && limited:
+		return "the usual traffic does not seem to be back"
+	case c.verification.listed.on, c.verification.full && aboutTheseRules, needsProof && !verifiedUnderLimit:
+		return "no measurement shows that the customer is online"
+	default:
+		return ""
+	}
+}
