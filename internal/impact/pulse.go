@@ -61,9 +61,13 @@ func (c *comparison) pulse(loads []float64) (excess float64) {
 			// An exporter that sends in batches makes the usual traffic pulse too.
 			even := max(float64(length)/float64(n), window.usualRecords/max(whole.usualRecords, 1))
 			standsOut := angle(window.load/whole.load)-angle(even) > pulseErrors*standardError
+			if length < pulseSeconds || !standsOut {
+				continue
+			}
 			// Ranking by the lower bound prefers a whole pulse to the part of it that happens to have the most samples.
-			atLeast := (window.load - pulseErrors*math.Sqrt(window.variance)) / even
-			if length >= pulseSeconds && standsOut && atLeast > highest {
+			// It is that of the square root, which stays positive for few samples.
+			atLeast := (math.Sqrt(window.load) - pulseErrors*math.Sqrt(window.variance/window.load)/2) / math.Sqrt(even)
+			if atLeast > highest {
 				highest = atLeast
 				excess = window.load/even - whole.load
 			}
