@@ -126,7 +126,7 @@ func showNow(ctx context.Context, api *API, r *request) (any, error) {
 		if a.GetWhyCode() == string(reason.Excepted) { // nothing is left to decide
 			continue
 		}
-		if !actedOn(a) && (!a.GetHit() || a.GetCustomer() == "") {
+		if !actedOn(a) && !unverified(a) && (!a.GetHit() || a.GetCustomer() == "") {
 			v.Left = append(v.Left, a)
 		}
 		if a.GetCustomer() != "" && a.GetLink() == "" && !v.Alarm.blackholed(a) && a.GetInboundBitsPerSecond() > v.Largest.GetInboundBitsPerSecond() {

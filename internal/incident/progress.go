@@ -50,7 +50,7 @@ func (r *record) addHarm(harm *pb.Harm, now time.Time) {
 		in.Harm = harm
 	}
 	if Unverified(harm) && harm.GetSince().AsTime().After(in.GetMark().GetAt().AsTime()) {
-		r.unmark(now, "the traffic has grown to "+format.Rate(harm.GetUnusualBitsPerSecond()))
+		r.unmark(now, "the harm check has found other or more traffic")
 	}
 }
 

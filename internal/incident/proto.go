@@ -153,7 +153,7 @@ func (row *Row) Proto(s *policy.State) *pb.Attack {
 		out.AttackIds = union(out.GetAttackIds(), report.ID)
 	}
 	out.Detectors = row.Detectors
-	out.Doubtful = row.Why.Code == reason.Doubtful
+	out.Doubtful = row.Why.Code == reason.Doubtful || row.Why.Code == UnverifiedCode
 	out.ObserveMode = row.Why.Code == ObserveModeCode
 	out.Infrastructure = row.Infrastructure()
 	out.ProviderRequest = row.providerRequest(s)

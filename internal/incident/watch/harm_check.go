@@ -87,17 +87,19 @@ func (h *harmCheck) tick(now time.Time) {
 		h.inherit(now)
 	}
 	s := h.deps.State()
+	attacked := map[inventory.CustomerID]bool{}
 	for _, in := range h.deps.Incidents.Snapshot() {
 		id := inventory.CustomerID(in.GetCustomer())
 		// Our rules outlast the attack, and so may their harm. Half of the room is kept for customers that nobody reports.
 		concerned := in.GetKind() == pb.IncidentKind_INCIDENT_KIND_ATTACK && (in.GetEnded() == nil || s.ActiveCountOf(id) > 0)
-		if concerned && (h.suspects[id] != nil || len(h.suspects) < maxChecked/2) {
+		if concerned && (h.suspects[id] != nil || len(attacked) < maxChecked/2) {
+			attacked[id] = true
 			h.suspect(id, in.GetBegan().AsTime(), now)
 		} else if concerned {
 			h.refused = now
 		}
 		if c := h.suspects[id]; c != nil {
-			c.verification.followMark(in)
+			c.followMark(in)
 		}
 	}
 	var harms []*pb.Harm
@@ -133,10 +135,10 @@ func (h *harmCheck) unchecked(now time.Time) string {
 		}
 	}
 	switch {
-	case h.screening.failure != "" && overdue(h.screening.succeeded):
-		return h.screening.failure
+	case (h.screening.failure != "" || h.screening.turn.busy) && overdue(h.screening.succeeded):
+		return cmp.Or(h.screening.failure, NoAnswer)
 	case missed > 0:
-		return "flow samples are missing or late for " + format.Plural(missed, "customer")
+		return "flow samples are missing, late or unusable for " + format.Plural(missed, "customer")
 	case !overdue(h.refused):
 		return "too many customers need a check at once"
 	default:
@@ -147,7 +149,11 @@ func (h *harmCheck) unchecked(now time.Time) string {
 // inherit continues with the findings of the previous leader, so that its pages do not flap.
 func (h *harmCheck) inherit(now time.Time) {
 	h.suspects = map[inventory.CustomerID]*suspect{}
-	h.screening.succeeded = now
+	h.screening.failure = h.deps.Incidents.Unchecked()
+	h.screening.succeeded = time.Time{}
+	if h.screening.failure == "" {
+		h.screening.succeeded = now
+	}
 	for _, harm := range h.deps.Incidents.Harms() {
 		switch c := h.suspect(inventory.CustomerID(harm.GetCustomer()), harm.GetSince().AsTime(), now); {
 		case c == nil:

@@ -321,6 +321,13 @@ func TestUnverifiedPagesUntilItIsMarked(t *testing.T) {
 		after(time.Minute, true, "a minute later")
 		w.flood()
 		after(150*time.Second, false, "after the flood")
+		w.book.Mark(w.incident().GetId(), &pb.IncidentMark{NotAnAttack: true, At: timestamppb.Now()})
+		w.wait(30 * time.Second)
+		w.flood(spoofed(3))
+		w.wait(85 * time.Second)
+		if w.harm() != pb.HarmCause_HARM_CAUSE_UNVERIFIED {
+			t.Error("the mark of earlier traffic hides a new flood")
+		}
 	})
 }
 

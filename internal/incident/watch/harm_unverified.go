@@ -3,11 +3,14 @@ package watch
 import (
 	"cmp"
 	"fmt"
+	"net/netip"
+	"slices"
 	"time"
 
 	"github.com/tidegate/tidegate/internal/detect/signature"
 	"github.com/tidegate/tidegate/internal/format"
 	"github.com/tidegate/tidegate/internal/impact"
+	"github.com/tidegate/tidegate/internal/incident"
 	"github.com/tidegate/tidegate/policy"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
@@ -100,21 +103,39 @@ type verification struct {
 	finding        *pb.Harm // nil unless paged is on
 
 	marked    time.Time // of the latest mark on one of the customer's incidents
-	dismissed float64   // the unusual load that it calls legitimate; 0: none
+	dismissed dismissal
+}
+
+// dismissal is the unusual traffic that an operator has called legitimate. The zero value covers nothing.
+type dismissal struct {
+	load    float64
+	targets []netip.Prefix
+}
+
+func (d dismissal) covers(e *evidence) bool {
+	sameTarget := func(t netip.Prefix) bool { return t.Contains(e.Host) || (e.Spread && !t.IsSingleIP()) }
+	return e.Unusual.Wire() < dismissedGrowth*d.load && slices.ContainsFunc(d.targets, sameTarget)
 }
 
 // followMark ends the page when an operator marks one of the customer's incidents as not an attack.
-func (v *verification) followMark(in *pb.Incident) {
+func (c *suspect) followMark(in *pb.Incident) {
+	v := &c.verification
+	began := c.since
+	if v.paged.on {
+		began = v.paged.since
+	}
+	aboutEarlierTraffic := in.GetEnded() != nil && in.GetEnded().AsTime().Before(began)
 	at := in.GetMark().GetAt().AsTime()
-	if in.GetMark() == nil || !at.After(v.marked) {
+	if in.GetMark() == nil || !at.After(v.marked) || aboutEarlierTraffic {
 		return
 	}
 	v.marked = at
-	v.dismissed = 0
+	v.dismissed = dismissal{}
 	predatesPage := v.paged.on && at.Before(v.paged.since)
 	if in.GetMark().GetNotAnAttack() && !predatesPage {
 		recorded := max(in.GetHarm().GetUnusualBitsPerSecond(), in.GetPeakBitsPerSecond())
-		v.dismissed = cmp.Or(v.finding.GetUnusualBitsPerSecond(), recorded)
+		v.dismissed.load = cmp.Or(v.finding.GetUnusualBitsPerSecond(), recorded)
+		v.dismissed.targets = incident.Prefixes(append([]string{in.GetHarm().GetTarget()}, in.GetTargets()...))
 		v.paged = debounce{}
 		v.finding = nil
 	}
@@ -139,8 +160,10 @@ func (c *suspect) verify(s *policy.State, e *evidence, elapsed time.Duration, no
 	}
 	_, load := e.load()
 	v.full = load > 1 && !online
-	dismissed := e.Unusual.Wire() < dismissedGrowth*v.dismissed
-	pages := unverified && !dismissed && e.floodLike(v.paged.on || now.Sub(c.since) < oldBaseline)
+	if ended := !v.listed.on && !e.Incomplete && e.Unusual.Wire() < drift*v.dismissed.load; ended {
+		v.dismissed = dismissal{}
+	}
+	pages := unverified && !v.dismissed.covers(e) && e.floodLike(v.paged.on || now.Sub(c.since) < oldBaseline)
 	v.listed.add(unverified, elapsed, now)
 	v.paged.add(pages, elapsed, now)
 	switch {

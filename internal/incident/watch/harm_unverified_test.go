@@ -1,6 +1,7 @@
 package watch
 
 import (
+	"net/netip"
 	"testing"
 	"time"
 
@@ -78,4 +79,13 @@ func TestUnverifiedOverTime(t *testing.T) {
 	after(10*time.Second, flood, true, "after six")
 	after(9*time.Minute, missing, true, "while flows are missing")
 	after(3*time.Minute, missing, false, "when they stay missing")
+}
+
+func TestMarkCoversOnlyItsTargets(t *testing.T) {
+	d := dismissal{load: 3e9, targets: []netip.Prefix{netip.MustParsePrefix("192.0.2.1/32")}}
+	for host, want := range map[string]bool{"192.0.2.1": true, "192.0.2.2": false} {
+		if got := d.covers(unmeasured(impact.Health{Host: netip.MustParseAddr(host)})); got != want {
+			t.Errorf("%s: %v", host, got)
+		}
+	}
 }
