@@ -232,8 +232,8 @@ func (c *comparison) describeUnusual(h *Health, announced time.Time) {
 	}
 }
 
-// familiar adds up the loads that go to services of the baseline. All unlisted ports share a class, so there only connections count,
-// and no flood to random ports.
+// familiar adds up the loads that go to services of the baseline. All unlisted ports share a class, which counts only if the flows recur.
+// That excludes a flood to random ports.
 func (c *comparison) familiar(loads []float64, connections bool) (sum float64) {
 	for i, load := range loads {
 		k := c.classOf(&c.current.Records[i])

@@ -65,7 +65,7 @@ func (c *comparison) pulse(loads []float64) (excess float64) {
 				continue
 			}
 			// Ranking by the lower bound prefers a whole pulse to the part of it that happens to have the most samples.
-			// It is that of the square root, which stays positive for few samples.
+			// The bound uses the square-root transform, so that it stays positive for few samples.
 			atLeast := (math.Sqrt(window.load) - pulseErrors*math.Sqrt(window.variance/window.load)/2) / math.Sqrt(even)
 			if atLeast > highest {
 				highest = atLeast

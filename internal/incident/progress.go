@@ -43,14 +43,14 @@ func (t *tick) update(r *record, a *activity) {
 	t.updateState(r, a)
 }
 
-// addHarm records a finding of the harm check. One that is merely unverified replaces no proven harm.
+// addHarm records a finding of the harm check. An unverified finding does not overwrite a proven harm.
 func (r *record) addHarm(harm *pb.Harm, now time.Time) {
 	in := r.brief
 	if !Unverified(harm) || in.GetHarm() == nil || Unverified(in.GetHarm()) {
 		in.Harm = harm
 	}
 	if Unverified(harm) && harm.GetSince().AsTime().After(in.GetMark().GetAt().AsTime()) {
-		r.unmark(now, "the harm check has found other or more traffic")
+		r.unmark(now, "the unusual traffic has grown, moved or returned")
 	}
 }
 
@@ -63,7 +63,7 @@ func (t *tick) updateState(r *record, a *activity) {
 		row := slices.MaxFunc(a.rows, func(x, y *Row) int { return cmp.Compare(x.need(), y.need()) })
 		status = row.Status
 		need = row.need()
-		if row.Source == harmCheck { // the harm check has no mode
+		if row.Why.Code == HarmedCode || row.Why.Code == UnverifiedCode { // the harm check has no mode
 			in.ObserveMode = in.GetObserveMode() || slices.ContainsFunc(a.rows, func(other *Row) bool { return other.ObserveMode })
 		} else {
 			in.ObserveMode = row.ObserveMode

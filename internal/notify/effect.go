@@ -126,5 +126,5 @@ func unchecked(why string) []Alert {
 		return nil
 	}
 	return []Alert{newAlert("TidegateHarmCheckFailing", warning, "harm-check", "Harm to customers may go unnoticed: "+why+".",
-		"Run tidegate check on the leader to test its flow store.")}
+		"Run tidegate check on the leader to test its flow store. Until this resolves, watch the load of the customers' ports.")}
 }

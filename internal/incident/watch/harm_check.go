@@ -75,7 +75,7 @@ type suspect struct {
 	seemsHarmed, seemsLow bool
 }
 
-// calm reports whether no page is open or on its way.
+// calm reports whether no alert is firing or pending.
 func (c *suspect) calm() bool { return c.credit == 0 && c.verification.paged.credit == 0 }
 
 func (h *harmCheck) tick(now time.Time) {
@@ -122,7 +122,7 @@ func (h *harmCheck) tick(now time.Time) {
 	h.deps.Incidents.SetUnchecked(h.unchecked(now))
 }
 
-// unchecked says why harm may go unnoticed, as a clause; empty if the check works, or has no flow store by choice.
+// unchecked says why harm may go unnoticed, as a clause; empty if the check works, or no flow store is configured.
 func (h *harmCheck) unchecked(now time.Time) string {
 	if h.deps.Scheduler.store == nil {
 		return ""

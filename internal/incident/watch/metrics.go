@@ -39,7 +39,7 @@ func NewCollector(c Cluster, store *incident.Store) *Collector {
 		hit:        count("customers_hit", "Customers that an attack or its mitigation affects."),
 		harmed:     count("customers_harmed", "Customers that stay harmed by unusual traffic or by the rules, by the harm check."),
 		unverified: count("customers_unverified", "Customers with flood-like traffic that the harm check cannot show to be online."),
-		failing:    count("harm_check_failing", "1 while the harm check does not cover all customers; else 0."),
+		failing:    count("harm_check_failing", "1 while the harm check fails or skips customers; else 0, also if no flow store is configured."),
 		leaking:    count("mitigations_leaking", "Mitigations known to pass too much of an attack, by counters or estimate."),
 		harming:    count("mitigations_harming", "Mitigations against attacks estimated to drop too much of a legitimate service."),
 		service:    desc("service_lost_ratio", "Share of the worst-hit legitimate service that the rules drop.", "service"),
