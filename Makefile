@@ -29,16 +29,13 @@ BENCH ?= .
 # What `make microbench` measures: the packages' own benchmarks.
 BENCH_PACKAGES ?= ./bgp/... ./policy/... ./controller/... ./api/... ./internal/...
 
-# Further targets that `make test` runs while its tests wait.
-WITH ?=
-
 TOOLS := bin/tools
 GENERATORS := $(addprefix $(TOOLS)/,buf protoc-gen-go protoc-gen-go-grpc protoc-gen-grpc-gateway protoc-gen-openapiv2)
 # The description of the API over HTTP, which the gateway serves.
 OPENAPI := api/gateway/openapi.swagger.json
 # Hidden from ./... by its dot, or a second copy of the packages would appear there.
 GENERATED := bin/.generated
-RUN = $(MAKE) --no-print-directory --silent $(TOOLS)/gotestsum && FUZZTIME=$(FUZZTIME) WITH='$(WITH)' .ci/test
+RUN = $(MAKE) --no-print-directory --silent $(TOOLS)/gotestsum && FUZZTIME=$(FUZZTIME) .ci/test
 
 ## For every day
 
@@ -61,8 +58,12 @@ screenshot: build ## docs/web-ui.png: the first page of the demo's web UI (chrom
 	CI=true TIDEGATE_BIN=$(CURDIR)/bin/tidegate TIDEGATE_SHOTS=$(CURDIR)/docs $(GO) test -count=1 -timeout 15m -run '^TestDemoKeep$$' ./integration
 
 .PHONY: test
-test: ## all but the slow tests and fuzzing; WITH=lint adds the linters, as in CI (as root: installs the routers)
+test: ## every package's short tests and a three-node cluster; no root needed
 	@$(RUN) test
+
+.PHONY: test-rest
+test-rest: build ## what .ci/run adds to make test: race detector, properties, routers, upgrades, linters (root; see make setup)
+	@$(RUN) rest
 
 .PHONY: test-all
 test-all: ## everything: the slow tests, all cases, fuzzing, every fault and drill
@@ -122,7 +123,7 @@ clean: ## remove everything that was built
 ## Single steps of make test-all
 
 .PHONY: unit
-unit: ## what make race runs, without the race detector: the quick answer
+unit: ## the packages' tests, slow ones included, without the race detector
 	@$(RUN) unit
 
 .PHONY: race
@@ -139,7 +140,7 @@ fuzz: ## each fuzz target for FUZZTIME (default 10s)
 
 .PHONY: interop
 interop: build ## integration tests against FRR, BIRD, ExaBGP, gobgpd (root; see make setup)
-	@$(RUN) interop
+	@$(RUN) interop lab
 
 .PHONY: faults
 faults: build ## every fault on a cluster at work, judged by three routers (root; FAULTS_SEED=, FAULTS_ONLY=)

@@ -106,8 +106,6 @@ func TestInit(t *testing.T) {
 }
 
 // TestFromOneNodeToThree: the router never misses a rule while two nodes join a first one, and that one ends.
-//
-//suite:slow
 func TestFromOneNodeToThree(t *testing.T) {
 	for _, tt := range []struct {
 		name string

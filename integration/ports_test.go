@@ -45,8 +45,6 @@ sfprobe_ifspeed[port]: 100000000
 `
 
 // TestPortCounters: a node shows a customer's load from pmacct's sFlow counter samples, and from Debian's snmpd.
-//
-//suite:slow
 func TestPortCounters(t *testing.T) {
 	for _, program := range []string{"snmpd", "pmacctd"} {
 		if _, err := exec.LookPath(program); err != nil {

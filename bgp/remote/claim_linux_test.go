@@ -54,9 +54,11 @@ func TestClaim(t *testing.T) {
 }
 
 // TestClaimTakenByAStranger: another user of the machine can take the name, and keeps no speaker from starting.
+//
+//suite:root
 func TestClaimTakenByAStranger(t *testing.T) {
 	if os.Geteuid() != 0 {
-		if os.Getenv("CI") == "true" { // on a laptop make test counts it as skipped; in CI it must run
+		if os.Getenv("CI") == "true" {
 			t.Fatal("only root can be another user: run as root")
 		}
 		t.Skip("only root can be another user")

@@ -19,9 +19,11 @@ import (
 )
 
 // Another user may not give orders, even if somebody opened the socket to them.
+//
+//suite:root
 func TestAnotherUser(t *testing.T) {
 	if os.Geteuid() != 0 {
-		if os.Getenv("CI") == "true" { // on a laptop make test counts it as skipped; in CI it must run
+		if os.Getenv("CI") == "true" {
 			t.Fatal("only root can be another user: run as root")
 		}
 		t.Skip("only root can be another user")

@@ -181,6 +181,8 @@ func (s *site) begin(inventory, file string, names ...string) *routers.Process {
 
 // TestEdgeEnforces: an order on a node becomes discarded packets on the edge router, the address of the customer's link is
 // left alone, and the router proves it to the node.
+//
+//suite:root
 func TestEdgeEnforces(t *testing.T) {
 	s := &site{course: newCourse(t), t: t, binary: program(t)}
 	router := s.begin(inventory, edgeFile, "edge1")
@@ -218,6 +220,8 @@ func TestEdgeEnforces(t *testing.T) {
 
 // TestEdgeProvesBlackholes: a router has a document and a name of its own for its session with blackhole routes, and proves
 // those under that name.
+//
+//suite:root
 func TestEdgeProvesBlackholes(t *testing.T) {
 	s := &site{course: newCourse(t), t: t, binary: program(t)}
 	s.begin(inventory+`---

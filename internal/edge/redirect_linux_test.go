@@ -11,6 +11,8 @@ import (
 )
 
 // TestRedirect: matching packets leave toward the next hop instead of by the default route, and nothing stays behind.
+//
+//suite:root
 func TestRedirect(t *testing.T) {
 	c := newCourse(t)
 	ip := func(argv string) []string {
@@ -60,6 +62,7 @@ func TestRedirect(t *testing.T) {
 	}
 }
 
+//suite:root
 func TestFailedRedirectLeavesOtherRules(t *testing.T) {
 	router := newCourse(t).router.Namespace()
 	// The kernel refuses this gateway in a route without the onlink flag.

@@ -114,6 +114,7 @@ func (s *service) command(argv ...string) {
 	}
 }
 
+//suite:root
 func TestServiceRepairsItsTable(t *testing.T) {
 	s := newService(t, "1m")
 	s.untilMetric("discarded_packets_total 1")
@@ -132,6 +133,7 @@ func TestServiceRepairsItsTable(t *testing.T) {
 	s.command("nft", "list chain inet filter mine")
 }
 
+//suite:root
 func TestServiceChecksNeighboursAndInterfaces(t *testing.T) {
 	s := newService(t, "1m")
 	if answer, _ := s.exchange("127.0.0.9", "127.0.0.1:1790", ""); answer != "" {

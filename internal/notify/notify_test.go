@@ -418,8 +418,8 @@ func TestPages(t *testing.T) {
 	}
 }
 
-// TestRedirect: alerts and the token go to whom the file names, and to nobody else.
-func TestRedirect(t *testing.T) {
+// TestRedirectIsNotFollowed: alerts and the token go to whom the file names, and to nobody else.
+func TestRedirectIsNotFollowed(t *testing.T) {
 	t.Parallel()
 	var token string
 	elsewhere := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { t.Error("the redirect was followed") }))

@@ -90,6 +90,7 @@ func TestMisreadingsInTheKernel(t *testing.T) {
 	all.Wait()
 }
 
+//suite:root
 func TestProbesStayInTheTestPrefix(t *testing.T) {
 	routers.Require(t)
 	front, _ := kernelPath(t)

@@ -285,8 +285,8 @@ func TestTokens(t *testing.T) {
 	}
 }
 
-// TestRedirect: no other host hears of a request.
-func TestRedirect(t *testing.T) {
+// TestRedirectIsNotFollowed: no other host hears of a request.
+func TestRedirectIsNotFollowed(t *testing.T) {
 	other := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { t.Error("another host was asked") }))
 	defer other.Close()
 	f := newFake(t, campus())

@@ -81,7 +81,7 @@ func TestSample(t *testing.T) {
 	}
 }
 
-func TestLab(t *testing.T) {
+func TestLabFiles(t *testing.T) {
 	l, err := newLab(t.TempDir(), "/nope", func(*process) {})
 	if err != nil {
 		t.Fatal(err)

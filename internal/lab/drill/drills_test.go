@@ -50,6 +50,8 @@ func possible(t *testing.T) {
 
 // TestScenarios plays every scenario in one lab, two of them with -short. Each must meet its objectives, and all together what is promised. The
 // report stays in $TIDEGATE_DRILLS, if that is set.
+//
+//suite:root
 func TestScenarios(t *testing.T) {
 	possible(t)
 	where, remove, err := drill.Topology("")

@@ -13,6 +13,8 @@ import (
 
 // TestSideBySide: a lab that starts, and so looks for what killed ones have left, is not disturbed by one that ends in the
 // same moment.
+//
+//suite:root
 func TestSideBySide(t *testing.T) {
 	if _, err := exec.LookPath("ip"); err != nil || os.Geteuid() != 0 {
 		routers.Missing(t, "root", "the Debian package iproute2")

@@ -23,6 +23,8 @@ topology:
 `
 
 // TestDeployedLabs: what is asked of Docker's command line, and what people read when there is no such lab.
+//
+//suite:root
 func TestDeployedLabs(t *testing.T) {
 	if missing := absent(); len(missing) > 0 {
 		routers.Missing(t, missing...)

@@ -60,6 +60,8 @@ func until(t *testing.T, what string, try func(context.Context) error) {
 }
 
 // TestLab has the shipped topology at work, and everything that a drill does to it.
+//
+//suite:root
 func TestLab(t *testing.T) {
 	require(t)
 	shape, err := Load(shipped)
@@ -370,6 +372,8 @@ func testCluster(t *testing.T, n *Network) {
 }
 
 // TestLabOfCommand starts the lab as a person does: Ctrl-C removes it, and after SIGKILL the next command does.
+//
+//suite:root
 func TestLabOfCommand(t *testing.T) {
 	require(t)
 	program := binary(t)

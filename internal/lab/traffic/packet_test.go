@@ -79,8 +79,8 @@ func TestPackets(t *testing.T) {
 	}
 }
 
-// TestRedirect: a packet whose destination was replaced is the one that would have been made for it, checksums included.
-func TestRedirect(t *testing.T) {
+// TestReplacedDestination: a packet whose destination was replaced is the one that would have been made for it, checksums included.
+func TestReplacedDestination(t *testing.T) {
 	rows := []struct{ name, to, want string }{
 		{"to an address", "192.0.2.200", "192.0.2.200"},
 		{"into a prefix", "10.20.0.0/16", "10.20.113.10"},
