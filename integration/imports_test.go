@@ -43,6 +43,7 @@ var layers = []layer{
 	// Random rules for everybody's tests. Chance is no pure thing, so it is a layer of its own; what ships may not import it.
 	{path: "bgp/flowspec/flowspectest", may: []string{"bgp/flowspec"}},
 	{path: "bgp/community", pure: true},
+	{path: "internal/line", pure: true},
 	{path: "bgp/wanted", may: []string{"bgp/flowspec", "bgp/community"}, pure: true},
 	// What a router can do with a rule, and what it costs there; the policy asks before it announces.
 	{path: "bgp/profile", may: []string{"bgp/flowspec", "internal/format"}, pure: true},
@@ -309,7 +310,7 @@ var layers = []layer{
 }
 
 // helpers are small packages that import nothing of ours. Every layer may use them; a pure layer only the pure ones.
-var helpers = []string{"internal/atomicfile", "internal/flow/busiest", "internal/flow/unknown", "internal/format", "internal/sleep", "policy/ident"}
+var helpers = []string{"internal/atomicfile", "internal/flow/busiest", "internal/flow/unknown", "internal/format", "internal/line", "internal/sleep", "policy/ident"}
 
 // pureStandard is what a pure package may use of the standard library: no I/O, no clock to
 // read (time is there for durations; the linter forbids time.Now), no randomness, no

@@ -965,6 +965,8 @@ type CustomerDetection struct {
 	WatchedSeconds uint32 `protobuf:"varint,340,opt,name=watched_seconds,json=watchedSeconds,proto3" json:"watched_seconds,omitempty"`
 	// The collector's flags or file keep it in observe mode, whatever the cluster says. Only in collectors' reports.
 	ObserveForced bool `protobuf:"varint,360,opt,name=observe_forced,json=observeForced,proto3" json:"observe_forced,omitempty"`
+	// A collector's report has only the capacity, and only if the collector has measured it.
+	Line          *Line `protobuf:"bytes,23,opt,name=line,proto3" json:"line,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1081,6 +1083,13 @@ func (x *CustomerDetection) GetObserveForced() bool {
 		return x.ObserveForced
 	}
 	return false
+}
+
+func (x *CustomerDetection) GetLine() *Line {
+	if x != nil {
+		return x.Line
+	}
+	return nil
 }
 
 // PortLoad is the traffic toward a customer, measured by the counters of all of its ports. Rates are means over the interval.
@@ -1487,7 +1496,7 @@ var File_tidegate_v1_detection_proto protoreflect.FileDescriptor
 
 const file_tidegate_v1_detection_proto_rawDesc = "" +
 	"\n" +
-	"\x1btidegate/v1/detection.proto\x12\vtidegate.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x1ctidegate/v1/mitigation.proto\"_\n" +
+	"\x1btidegate/v1/detection.proto\x12\vtidegate.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16tidegate/v1/line.proto\x1a\x1ctidegate/v1/mitigation.proto\"_\n" +
 	"\x13GetDetectionRequest\x12\x1a\n" +
 	"\bcustomer\x18\x01 \x01(\tR\bcustomer\x12\x14\n" +
 	"\x05limit\x18\x02 \x01(\rR\x05limit\x12\x16\n" +
@@ -1580,7 +1589,7 @@ const file_tidegate_v1_detection_proto_rawDesc = "" +
 	"\x0eloss_corrected\x18\x13 \x01(\bR\rlossCorrected\x12\x16\n" +
 	"\x06advice\x18\x14 \x03(\tR\x06adviceB\x12\n" +
 	"\x10_length_overheadB\x11\n" +
-	"\x0f_customer_share\"\x92\x04\n" +
+	"\x0f_customer_share\"\xb9\x04\n" +
 	"\x11CustomerDetection\x12\x1a\n" +
 	"\bcustomer\x18\x01 \x01(\tR\bcustomer\x12\x14\n" +
 	"\x05state\x18\x02 \x01(\tR\x05state\x12\x18\n" +
@@ -1593,7 +1602,8 @@ const file_tidegate_v1_detection_proto_rawDesc = "" +
 	"\rport_problems\x18\x15 \x03(\tR\fportProblems\x12:\n" +
 	"\x17sampled_bits_per_second\x18\x16 \x01(\x01H\x00R\x14sampledBitsPerSecond\x88\x01\x01\x12(\n" +
 	"\x0fwatched_seconds\x18\xd4\x02 \x01(\rR\x0ewatchedSeconds\x12&\n" +
-	"\x0eobserve_forced\x18\xe8\x02 \x01(\bR\robserveForcedB\x1a\n" +
+	"\x0eobserve_forced\x18\xe8\x02 \x01(\bR\robserveForced\x12%\n" +
+	"\x04line\x18\x17 \x01(\v2\x11.tidegate.v1.LineR\x04lineB\x1a\n" +
 	"\x18_sampled_bits_per_second\"\x9f\x03\n" +
 	"\bPortLoad\x12&\n" +
 	"\x0fbits_per_second\x18\x01 \x01(\x01R\rbitsPerSecond\x12,\n" +
@@ -1673,6 +1683,7 @@ var file_tidegate_v1_detection_proto_goTypes = []any{
 	(*ReadInfo)(nil),                // 17: tidegate.v1.ReadInfo
 	(*timestamppb.Timestamp)(nil),   // 18: google.protobuf.Timestamp
 	(*durationpb.Duration)(nil),     // 19: google.protobuf.Duration
+	(*Line)(nil),                    // 20: tidegate.v1.Line
 }
 var file_tidegate_v1_detection_proto_depIdxs = []int32{
 	2,  // 0: tidegate.v1.GetDetectionResponse.summary:type_name -> tidegate.v1.DetectionSummary
@@ -1698,28 +1709,29 @@ var file_tidegate_v1_detection_proto_depIdxs = []int32{
 	18, // 20: tidegate.v1.Exporter.unused_since:type_name -> google.protobuf.Timestamp
 	18, // 21: tidegate.v1.Exporter.lossy_since:type_name -> google.protobuf.Timestamp
 	9,  // 22: tidegate.v1.CustomerDetection.port:type_name -> tidegate.v1.PortLoad
-	19, // 23: tidegate.v1.PortLoad.interval:type_name -> google.protobuf.Duration
-	19, // 24: tidegate.v1.PortLoad.age:type_name -> google.protobuf.Duration
-	5,  // 25: tidegate.v1.ReportCollectorRequest.collector:type_name -> tidegate.v1.Collector
-	18, // 26: tidegate.v1.ReportCollectorRequest.sent_at:type_name -> google.protobuf.Timestamp
-	6,  // 27: tidegate.v1.ReportCollectorResponse.services:type_name -> tidegate.v1.ZoneServices
-	15, // 28: tidegate.v1.ReportCollectorResponse.ports:type_name -> tidegate.v1.ReportCollectorResponse.PortsEntry
-	18, // 29: tidegate.v1.CollectorMemory.sent_at:type_name -> google.protobuf.Timestamp
-	5,  // 30: tidegate.v1.CollectorMemory.collectors:type_name -> tidegate.v1.Collector
-	16, // 31: tidegate.v1.CollectorMemory.forgotten:type_name -> tidegate.v1.CollectorMemory.ForgottenEntry
-	9,  // 32: tidegate.v1.ReportCollectorResponse.PortsEntry.value:type_name -> tidegate.v1.PortLoad
-	18, // 33: tidegate.v1.CollectorMemory.ForgottenEntry.value:type_name -> google.protobuf.Timestamp
-	0,  // 34: tidegate.v1.DetectionService.GetDetection:input_type -> tidegate.v1.GetDetectionRequest
-	10, // 35: tidegate.v1.DetectionService.ReportCollector:input_type -> tidegate.v1.ReportCollectorRequest
-	12, // 36: tidegate.v1.DetectionService.ForgetCollector:input_type -> tidegate.v1.ForgetCollectorRequest
-	1,  // 37: tidegate.v1.DetectionService.GetDetection:output_type -> tidegate.v1.GetDetectionResponse
-	11, // 38: tidegate.v1.DetectionService.ReportCollector:output_type -> tidegate.v1.ReportCollectorResponse
-	13, // 39: tidegate.v1.DetectionService.ForgetCollector:output_type -> tidegate.v1.ForgetCollectorResponse
-	37, // [37:40] is the sub-list for method output_type
-	34, // [34:37] is the sub-list for method input_type
-	34, // [34:34] is the sub-list for extension type_name
-	34, // [34:34] is the sub-list for extension extendee
-	0,  // [0:34] is the sub-list for field type_name
+	20, // 23: tidegate.v1.CustomerDetection.line:type_name -> tidegate.v1.Line
+	19, // 24: tidegate.v1.PortLoad.interval:type_name -> google.protobuf.Duration
+	19, // 25: tidegate.v1.PortLoad.age:type_name -> google.protobuf.Duration
+	5,  // 26: tidegate.v1.ReportCollectorRequest.collector:type_name -> tidegate.v1.Collector
+	18, // 27: tidegate.v1.ReportCollectorRequest.sent_at:type_name -> google.protobuf.Timestamp
+	6,  // 28: tidegate.v1.ReportCollectorResponse.services:type_name -> tidegate.v1.ZoneServices
+	15, // 29: tidegate.v1.ReportCollectorResponse.ports:type_name -> tidegate.v1.ReportCollectorResponse.PortsEntry
+	18, // 30: tidegate.v1.CollectorMemory.sent_at:type_name -> google.protobuf.Timestamp
+	5,  // 31: tidegate.v1.CollectorMemory.collectors:type_name -> tidegate.v1.Collector
+	16, // 32: tidegate.v1.CollectorMemory.forgotten:type_name -> tidegate.v1.CollectorMemory.ForgottenEntry
+	9,  // 33: tidegate.v1.ReportCollectorResponse.PortsEntry.value:type_name -> tidegate.v1.PortLoad
+	18, // 34: tidegate.v1.CollectorMemory.ForgottenEntry.value:type_name -> google.protobuf.Timestamp
+	0,  // 35: tidegate.v1.DetectionService.GetDetection:input_type -> tidegate.v1.GetDetectionRequest
+	10, // 36: tidegate.v1.DetectionService.ReportCollector:input_type -> tidegate.v1.ReportCollectorRequest
+	12, // 37: tidegate.v1.DetectionService.ForgetCollector:input_type -> tidegate.v1.ForgetCollectorRequest
+	1,  // 38: tidegate.v1.DetectionService.GetDetection:output_type -> tidegate.v1.GetDetectionResponse
+	11, // 39: tidegate.v1.DetectionService.ReportCollector:output_type -> tidegate.v1.ReportCollectorResponse
+	13, // 40: tidegate.v1.DetectionService.ForgetCollector:output_type -> tidegate.v1.ForgetCollectorResponse
+	38, // [38:41] is the sub-list for method output_type
+	35, // [35:38] is the sub-list for method input_type
+	35, // [35:35] is the sub-list for extension type_name
+	35, // [35:35] is the sub-list for extension extendee
+	0,  // [0:35] is the sub-list for field type_name
 }
 
 func init() { file_tidegate_v1_detection_proto_init() }
@@ -1727,6 +1739,7 @@ func file_tidegate_v1_detection_proto_init() {
 	if File_tidegate_v1_detection_proto != nil {
 		return
 	}
+	file_tidegate_v1_line_proto_init()
 	file_tidegate_v1_mitigation_proto_init()
 	file_tidegate_v1_detection_proto_msgTypes[7].OneofWrappers = []any{}
 	file_tidegate_v1_detection_proto_msgTypes[8].OneofWrappers = []any{}

@@ -645,7 +645,9 @@ type Effect struct {
 	Paused bool `protobuf:"varint,43,opt,name=paused,proto3" json:"paused,omitempty"`
 	// Why the customer may be offline whatever the rules stop, as a clause; empty: there is no such sign. While it is set, no attack is held
 	// or harmless.
-	Unconfirmed   string `protobuf:"bytes,44,opt,name=unconfirmed,proto3" json:"unconfirmed,omitempty"`
+	Unconfirmed string `protobuf:"bytes,44,opt,name=unconfirmed,proto3" json:"unconfirmed,omitempty"`
+	// The customer's line, as the harm check last judged it; unset: it has not yet.
+	Line          *Line `protobuf:"bytes,45,opt,name=line,proto3" json:"line,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -853,6 +855,13 @@ func (x *Effect) GetUnconfirmed() string {
 		return x.Unconfirmed
 	}
 	return ""
+}
+
+func (x *Effect) GetLine() *Line {
+	if x != nil {
+		return x.Line
+	}
+	return nil
 }
 
 // Attack is an attack, however many collectors, detectors and signals report it. It has the highest rate among them, and the state of
@@ -3324,7 +3333,7 @@ var File_tidegate_v1_traffic_proto protoreflect.FileDescriptor
 
 const file_tidegate_v1_traffic_proto_rawDesc = "" +
 	"\n" +
-	"\x19tidegate/v1/traffic.proto\x12\vtidegate.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x1ctidegate/v1/mitigation.proto\x1a\x18tidegate/v1/signal.proto\"\x91\x02\n" +
+	"\x19tidegate/v1/traffic.proto\x12\vtidegate.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16tidegate/v1/line.proto\x1a\x1ctidegate/v1/mitigation.proto\x1a\x18tidegate/v1/signal.proto\"\x91\x02\n" +
 	"\x12ListAttacksRequest\x12\x1a\n" +
 	"\bcustomer\x18\x01 \x01(\tR\bcustomer\x12\x1e\n" +
 	"\n" +
@@ -3359,7 +3368,8 @@ const file_tidegate_v1_traffic_proto_rawDesc = "" +
 	"mitigation\x12\x1a\n" +
 	"\bcustomer\x18\x02 \x01(\tR\bcustomer\x12\x18\n" +
 	"\atargets\x18\x03 \x03(\tR\atargets\x12+\n" +
-	"\x06effect\x18\x04 \x01(\v2\x13.tidegate.v1.EffectR\x06effect\"\xfc\t\n" +
+	"\x06effect\x18\x04 \x01(\v2\x13.tidegate.v1.EffectR\x06effect\"\xa3\n" +
+	"\n" +
 	"\x06Effect\x12\x18\n" +
 	"\aunknown\x18\x01 \x01(\tR\aunknown\x12/\n" +
 	"\x05as_of\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x04asOf\x128\n" +
@@ -3389,7 +3399,8 @@ const file_tidegate_v1_traffic_proto_rawDesc = "" +
 	"overblocks\x18* \x01(\bR\n" +
 	"overblocks\x12\x16\n" +
 	"\x06paused\x18+ \x01(\bR\x06paused\x12 \n" +
-	"\vunconfirmed\x18, \x01(\tR\vunconfirmedB\x19\n" +
+	"\vunconfirmed\x18, \x01(\tR\vunconfirmed\x12%\n" +
+	"\x04line\x18- \x01(\v2\x11.tidegate.v1.LineR\x04lineB\x19\n" +
 	"\x17_attack_bits_per_secondB\x1c\n" +
 	"\x1a_attack_packets_per_secondB\x10\n" +
 	"\x0e_matched_shareB\x0f\n" +
@@ -3734,10 +3745,11 @@ var file_tidegate_v1_traffic_proto_goTypes = []any{
 	(*TrafficPart)(nil),           // 31: tidegate.v1.TrafficPart
 	(*timestamppb.Timestamp)(nil), // 32: google.protobuf.Timestamp
 	(*ReadInfo)(nil),              // 33: tidegate.v1.ReadInfo
-	(*Proposal)(nil),              // 34: tidegate.v1.Proposal
-	(*StartRequest)(nil),          // 35: tidegate.v1.StartRequest
-	(*durationpb.Duration)(nil),   // 36: google.protobuf.Duration
-	(*Delivery)(nil),              // 37: tidegate.v1.Delivery
+	(*Line)(nil),                  // 34: tidegate.v1.Line
+	(*Proposal)(nil),              // 35: tidegate.v1.Proposal
+	(*StartRequest)(nil),          // 36: tidegate.v1.StartRequest
+	(*durationpb.Duration)(nil),   // 37: google.protobuf.Duration
+	(*Delivery)(nil),              // 38: tidegate.v1.Delivery
 }
 var file_tidegate_v1_traffic_proto_depIdxs = []int32{
 	32, // 0: tidegate.v1.ListAttacksRequest.since:type_name -> google.protobuf.Timestamp
@@ -3751,80 +3763,81 @@ var file_tidegate_v1_traffic_proto_depIdxs = []int32{
 	17, // 8: tidegate.v1.ListAttacksResponse.incidents:type_name -> tidegate.v1.Incident
 	7,  // 9: tidegate.v1.MitigationEffect.effect:type_name -> tidegate.v1.Effect
 	32, // 10: tidegate.v1.Effect.as_of:type_name -> google.protobuf.Timestamp
-	32, // 11: tidegate.v1.Attack.first_reported:type_name -> google.protobuf.Timestamp
-	32, // 12: tidegate.v1.Attack.last_reported:type_name -> google.protobuf.Timestamp
-	0,  // 13: tidegate.v1.Attack.state:type_name -> tidegate.v1.AttackState
-	7,  // 14: tidegate.v1.Attack.effect:type_name -> tidegate.v1.Effect
-	34, // 15: tidegate.v1.Attack.proposal:type_name -> tidegate.v1.Proposal
-	35, // 16: tidegate.v1.Attack.prepared:type_name -> tidegate.v1.StartRequest
-	9,  // 17: tidegate.v1.Attack.signature_effect:type_name -> tidegate.v1.SignatureEffect
-	36, // 18: tidegate.v1.GetTrafficRequest.last:type_name -> google.protobuf.Duration
-	32, // 19: tidegate.v1.GetTrafficResponse.start:type_name -> google.protobuf.Timestamp
-	36, // 20: tidegate.v1.GetTrafficResponse.step:type_name -> google.protobuf.Duration
-	13, // 21: tidegate.v1.GetTrafficResponse.points:type_name -> tidegate.v1.TrafficPoint
-	7,  // 22: tidegate.v1.GetTrafficResponse.effect:type_name -> tidegate.v1.Effect
-	12, // 23: tidegate.v1.GetTrafficResponse.summary:type_name -> tidegate.v1.TrafficSummary
-	32, // 24: tidegate.v1.TrafficSummary.peak_at:type_name -> google.protobuf.Timestamp
-	36, // 25: tidegate.v1.TrafficSummary.leaked:type_name -> google.protobuf.Duration
-	36, // 26: tidegate.v1.TrafficSummary.harmed:type_name -> google.protobuf.Duration
-	32, // 27: tidegate.v1.GetAttackRequest.at:type_name -> google.protobuf.Timestamp
-	16, // 28: tidegate.v1.GetAttackResponse.summary:type_name -> tidegate.v1.AttackSummary
-	32, // 29: tidegate.v1.GetAttackResponse.earlier:type_name -> google.protobuf.Timestamp
-	33, // 30: tidegate.v1.GetAttackResponse.read:type_name -> tidegate.v1.ReadInfo
-	17, // 31: tidegate.v1.GetAttackResponse.incident:type_name -> tidegate.v1.Incident
-	8,  // 32: tidegate.v1.AttackSummary.attack:type_name -> tidegate.v1.Attack
-	32, // 33: tidegate.v1.AttackSummary.ended:type_name -> google.protobuf.Timestamp
-	11, // 34: tidegate.v1.AttackSummary.traffic:type_name -> tidegate.v1.GetTrafficResponse
-	29, // 35: tidegate.v1.AttackSummary.actions:type_name -> tidegate.v1.AttackAction
-	32, // 36: tidegate.v1.AttackSummary.sampled:type_name -> google.protobuf.Timestamp
-	30, // 37: tidegate.v1.AttackSummary.composition:type_name -> tidegate.v1.Breakdown
-	37, // 38: tidegate.v1.AttackSummary.services:type_name -> tidegate.v1.Delivery
-	1,  // 39: tidegate.v1.Incident.kind:type_name -> tidegate.v1.IncidentKind
-	32, // 40: tidegate.v1.Incident.began:type_name -> google.protobuf.Timestamp
-	32, // 41: tidegate.v1.Incident.ended:type_name -> google.protobuf.Timestamp
-	0,  // 42: tidegate.v1.Incident.state:type_name -> tidegate.v1.AttackState
-	2,  // 43: tidegate.v1.Incident.need:type_name -> tidegate.v1.IncidentNeed
-	32, // 44: tidegate.v1.Incident.mitigated:type_name -> google.protobuf.Timestamp
-	20, // 45: tidegate.v1.Incident.harm:type_name -> tidegate.v1.Harm
-	19, // 46: tidegate.v1.Incident.mark:type_name -> tidegate.v1.IncidentMark
-	36, // 47: tidegate.v1.Incident.followed:type_name -> google.protobuf.Duration
-	18, // 48: tidegate.v1.Incident.timeline:type_name -> tidegate.v1.IncidentEvent
-	11, // 49: tidegate.v1.Incident.traffic:type_name -> tidegate.v1.GetTrafficResponse
-	16, // 50: tidegate.v1.Incident.attacks:type_name -> tidegate.v1.AttackSummary
-	21, // 51: tidegate.v1.Incident.sources:type_name -> tidegate.v1.SampledSources
-	32, // 52: tidegate.v1.IncidentEvent.at:type_name -> google.protobuf.Timestamp
-	32, // 53: tidegate.v1.IncidentMark.at:type_name -> google.protobuf.Timestamp
-	3,  // 54: tidegate.v1.Harm.cause:type_name -> tidegate.v1.HarmCause
-	32, // 55: tidegate.v1.Harm.since:type_name -> google.protobuf.Timestamp
-	22, // 56: tidegate.v1.SampledSources.sources:type_name -> tidegate.v1.SampledSource
-	32, // 57: tidegate.v1.SampledSource.first_seen:type_name -> google.protobuf.Timestamp
-	32, // 58: tidegate.v1.SampledSource.last_seen:type_name -> google.protobuf.Timestamp
-	32, // 59: tidegate.v1.ListIncidentsRequest.since:type_name -> google.protobuf.Timestamp
-	32, // 60: tidegate.v1.ListIncidentsRequest.until:type_name -> google.protobuf.Timestamp
-	17, // 61: tidegate.v1.ListIncidentsResponse.incidents:type_name -> tidegate.v1.Incident
-	33, // 62: tidegate.v1.ListIncidentsResponse.read:type_name -> tidegate.v1.ReadInfo
-	17, // 63: tidegate.v1.GetIncidentResponse.incident:type_name -> tidegate.v1.Incident
-	33, // 64: tidegate.v1.GetIncidentResponse.read:type_name -> tidegate.v1.ReadInfo
-	17, // 65: tidegate.v1.MarkIncidentResponse.incident:type_name -> tidegate.v1.Incident
-	32, // 66: tidegate.v1.AttackAction.at:type_name -> google.protobuf.Timestamp
-	31, // 67: tidegate.v1.Breakdown.parts:type_name -> tidegate.v1.TrafficPart
-	4,  // 68: tidegate.v1.TrafficService.ListAttacks:input_type -> tidegate.v1.ListAttacksRequest
-	14, // 69: tidegate.v1.TrafficService.GetAttack:input_type -> tidegate.v1.GetAttackRequest
-	10, // 70: tidegate.v1.TrafficService.GetTraffic:input_type -> tidegate.v1.GetTrafficRequest
-	23, // 71: tidegate.v1.IncidentService.ListIncidents:input_type -> tidegate.v1.ListIncidentsRequest
-	25, // 72: tidegate.v1.IncidentService.GetIncident:input_type -> tidegate.v1.GetIncidentRequest
-	27, // 73: tidegate.v1.IncidentService.MarkIncident:input_type -> tidegate.v1.MarkIncidentRequest
-	5,  // 74: tidegate.v1.TrafficService.ListAttacks:output_type -> tidegate.v1.ListAttacksResponse
-	15, // 75: tidegate.v1.TrafficService.GetAttack:output_type -> tidegate.v1.GetAttackResponse
-	11, // 76: tidegate.v1.TrafficService.GetTraffic:output_type -> tidegate.v1.GetTrafficResponse
-	24, // 77: tidegate.v1.IncidentService.ListIncidents:output_type -> tidegate.v1.ListIncidentsResponse
-	26, // 78: tidegate.v1.IncidentService.GetIncident:output_type -> tidegate.v1.GetIncidentResponse
-	28, // 79: tidegate.v1.IncidentService.MarkIncident:output_type -> tidegate.v1.MarkIncidentResponse
-	74, // [74:80] is the sub-list for method output_type
-	68, // [68:74] is the sub-list for method input_type
-	68, // [68:68] is the sub-list for extension type_name
-	68, // [68:68] is the sub-list for extension extendee
-	0,  // [0:68] is the sub-list for field type_name
+	34, // 11: tidegate.v1.Effect.line:type_name -> tidegate.v1.Line
+	32, // 12: tidegate.v1.Attack.first_reported:type_name -> google.protobuf.Timestamp
+	32, // 13: tidegate.v1.Attack.last_reported:type_name -> google.protobuf.Timestamp
+	0,  // 14: tidegate.v1.Attack.state:type_name -> tidegate.v1.AttackState
+	7,  // 15: tidegate.v1.Attack.effect:type_name -> tidegate.v1.Effect
+	35, // 16: tidegate.v1.Attack.proposal:type_name -> tidegate.v1.Proposal
+	36, // 17: tidegate.v1.Attack.prepared:type_name -> tidegate.v1.StartRequest
+	9,  // 18: tidegate.v1.Attack.signature_effect:type_name -> tidegate.v1.SignatureEffect
+	37, // 19: tidegate.v1.GetTrafficRequest.last:type_name -> google.protobuf.Duration
+	32, // 20: tidegate.v1.GetTrafficResponse.start:type_name -> google.protobuf.Timestamp
+	37, // 21: tidegate.v1.GetTrafficResponse.step:type_name -> google.protobuf.Duration
+	13, // 22: tidegate.v1.GetTrafficResponse.points:type_name -> tidegate.v1.TrafficPoint
+	7,  // 23: tidegate.v1.GetTrafficResponse.effect:type_name -> tidegate.v1.Effect
+	12, // 24: tidegate.v1.GetTrafficResponse.summary:type_name -> tidegate.v1.TrafficSummary
+	32, // 25: tidegate.v1.TrafficSummary.peak_at:type_name -> google.protobuf.Timestamp
+	37, // 26: tidegate.v1.TrafficSummary.leaked:type_name -> google.protobuf.Duration
+	37, // 27: tidegate.v1.TrafficSummary.harmed:type_name -> google.protobuf.Duration
+	32, // 28: tidegate.v1.GetAttackRequest.at:type_name -> google.protobuf.Timestamp
+	16, // 29: tidegate.v1.GetAttackResponse.summary:type_name -> tidegate.v1.AttackSummary
+	32, // 30: tidegate.v1.GetAttackResponse.earlier:type_name -> google.protobuf.Timestamp
+	33, // 31: tidegate.v1.GetAttackResponse.read:type_name -> tidegate.v1.ReadInfo
+	17, // 32: tidegate.v1.GetAttackResponse.incident:type_name -> tidegate.v1.Incident
+	8,  // 33: tidegate.v1.AttackSummary.attack:type_name -> tidegate.v1.Attack
+	32, // 34: tidegate.v1.AttackSummary.ended:type_name -> google.protobuf.Timestamp
+	11, // 35: tidegate.v1.AttackSummary.traffic:type_name -> tidegate.v1.GetTrafficResponse
+	29, // 36: tidegate.v1.AttackSummary.actions:type_name -> tidegate.v1.AttackAction
+	32, // 37: tidegate.v1.AttackSummary.sampled:type_name -> google.protobuf.Timestamp
+	30, // 38: tidegate.v1.AttackSummary.composition:type_name -> tidegate.v1.Breakdown
+	38, // 39: tidegate.v1.AttackSummary.services:type_name -> tidegate.v1.Delivery
+	1,  // 40: tidegate.v1.Incident.kind:type_name -> tidegate.v1.IncidentKind
+	32, // 41: tidegate.v1.Incident.began:type_name -> google.protobuf.Timestamp
+	32, // 42: tidegate.v1.Incident.ended:type_name -> google.protobuf.Timestamp
+	0,  // 43: tidegate.v1.Incident.state:type_name -> tidegate.v1.AttackState
+	2,  // 44: tidegate.v1.Incident.need:type_name -> tidegate.v1.IncidentNeed
+	32, // 45: tidegate.v1.Incident.mitigated:type_name -> google.protobuf.Timestamp
+	20, // 46: tidegate.v1.Incident.harm:type_name -> tidegate.v1.Harm
+	19, // 47: tidegate.v1.Incident.mark:type_name -> tidegate.v1.IncidentMark
+	37, // 48: tidegate.v1.Incident.followed:type_name -> google.protobuf.Duration
+	18, // 49: tidegate.v1.Incident.timeline:type_name -> tidegate.v1.IncidentEvent
+	11, // 50: tidegate.v1.Incident.traffic:type_name -> tidegate.v1.GetTrafficResponse
+	16, // 51: tidegate.v1.Incident.attacks:type_name -> tidegate.v1.AttackSummary
+	21, // 52: tidegate.v1.Incident.sources:type_name -> tidegate.v1.SampledSources
+	32, // 53: tidegate.v1.IncidentEvent.at:type_name -> google.protobuf.Timestamp
+	32, // 54: tidegate.v1.IncidentMark.at:type_name -> google.protobuf.Timestamp
+	3,  // 55: tidegate.v1.Harm.cause:type_name -> tidegate.v1.HarmCause
+	32, // 56: tidegate.v1.Harm.since:type_name -> google.protobuf.Timestamp
+	22, // 57: tidegate.v1.SampledSources.sources:type_name -> tidegate.v1.SampledSource
+	32, // 58: tidegate.v1.SampledSource.first_seen:type_name -> google.protobuf.Timestamp
+	32, // 59: tidegate.v1.SampledSource.last_seen:type_name -> google.protobuf.Timestamp
+	32, // 60: tidegate.v1.ListIncidentsRequest.since:type_name -> google.protobuf.Timestamp
+	32, // 61: tidegate.v1.ListIncidentsRequest.until:type_name -> google.protobuf.Timestamp
+	17, // 62: tidegate.v1.ListIncidentsResponse.incidents:type_name -> tidegate.v1.Incident
+	33, // 63: tidegate.v1.ListIncidentsResponse.read:type_name -> tidegate.v1.ReadInfo
+	17, // 64: tidegate.v1.GetIncidentResponse.incident:type_name -> tidegate.v1.Incident
+	33, // 65: tidegate.v1.GetIncidentResponse.read:type_name -> tidegate.v1.ReadInfo
+	17, // 66: tidegate.v1.MarkIncidentResponse.incident:type_name -> tidegate.v1.Incident
+	32, // 67: tidegate.v1.AttackAction.at:type_name -> google.protobuf.Timestamp
+	31, // 68: tidegate.v1.Breakdown.parts:type_name -> tidegate.v1.TrafficPart
+	4,  // 69: tidegate.v1.TrafficService.ListAttacks:input_type -> tidegate.v1.ListAttacksRequest
+	14, // 70: tidegate.v1.TrafficService.GetAttack:input_type -> tidegate.v1.GetAttackRequest
+	10, // 71: tidegate.v1.TrafficService.GetTraffic:input_type -> tidegate.v1.GetTrafficRequest
+	23, // 72: tidegate.v1.IncidentService.ListIncidents:input_type -> tidegate.v1.ListIncidentsRequest
+	25, // 73: tidegate.v1.IncidentService.GetIncident:input_type -> tidegate.v1.GetIncidentRequest
+	27, // 74: tidegate.v1.IncidentService.MarkIncident:input_type -> tidegate.v1.MarkIncidentRequest
+	5,  // 75: tidegate.v1.TrafficService.ListAttacks:output_type -> tidegate.v1.ListAttacksResponse
+	15, // 76: tidegate.v1.TrafficService.GetAttack:output_type -> tidegate.v1.GetAttackResponse
+	11, // 77: tidegate.v1.TrafficService.GetTraffic:output_type -> tidegate.v1.GetTrafficResponse
+	24, // 78: tidegate.v1.IncidentService.ListIncidents:output_type -> tidegate.v1.ListIncidentsResponse
+	26, // 79: tidegate.v1.IncidentService.GetIncident:output_type -> tidegate.v1.GetIncidentResponse
+	28, // 80: tidegate.v1.IncidentService.MarkIncident:output_type -> tidegate.v1.MarkIncidentResponse
+	75, // [75:81] is the sub-list for method output_type
+	69, // [69:75] is the sub-list for method input_type
+	69, // [69:69] is the sub-list for extension type_name
+	69, // [69:69] is the sub-list for extension extendee
+	0,  // [0:69] is the sub-list for field type_name
 }
 
 func init() { file_tidegate_v1_traffic_proto_init() }
@@ -3832,6 +3845,7 @@ func file_tidegate_v1_traffic_proto_init() {
 	if File_tidegate_v1_traffic_proto != nil {
 		return
 	}
+	file_tidegate_v1_line_proto_init()
 	file_tidegate_v1_mitigation_proto_init()
 	file_tidegate_v1_signal_proto_init()
 	file_tidegate_v1_traffic_proto_msgTypes[3].OneofWrappers = []any{}
