@@ -21,6 +21,8 @@ FUZZTIME ?= 10s
 # How long `make soak` causes faults, and the seed of the first cluster; empty: a new one.
 MINUTES ?= 10
 SEED ?=
+# Whether tidegate probes the link in `make wire`.
+PROBES ?= false
 # What `make drill` plays, and how many times `make drill-repeat` does.
 SCENARIO ?= all
 N ?= 20
@@ -82,6 +84,17 @@ bench: build ## every promised figure with its definition and target, in 5 to 10
 .PHONY: defence
 defence: ## simulated attacks and surges through detection and policy, scored (DEFENCE='-set hard -v')
 	$(GO) run ./integration/defence $(DEFENCE)
+
+WIRE_PACKAGES := curl ethtool iperf3 iputils-ping:ping nginx ngtcp2-client:gtlsclient ngtcp2-server:gtlsserver openssl procps:sysctl unbound
+.PHONY: wire
+wire: build ## real applications on a flooded line, scored, in about 25 minutes (root; SEED='1 2', PROBES=true, SCENARIOS=file, WIRE='--only 14')
+	.ci/setup $(WIRE_PACKAGES)
+	@mkdir -p bin/wire
+	for seed in $(SEED); do /usr/bin/python3 integration/wire/draw.py $$seed > bin/wire/seed-$$seed.toml || exit; done
+	status=0; for file in $(or $(strip $(SCENARIOS) $(SEED:%=bin/wire/seed-%.toml)),integration/wire/scenarios.toml); do \
+	  /usr/bin/python3 integration/wire/run.py bin/tidegate --scenarios $$file --set probes=$(PROBES) \
+	    --out bin/wire/$$(basename $$file .toml)-probes-$(PROBES) $(WIRE) || status=$$?; \
+	done; exit $$status
 
 .PHONY: bench-flows
 bench-flows: build ## the same flows to tidegate and FastNetMon: fixed and marginal CPU, loss, memory (TIDEGATE_FLOWS=40000)
@@ -171,12 +184,13 @@ generate: $(GENERATORS) ## renew the Go code beside each .proto, and the OpenAPI
 	cp $(GENERATED)/$(OPENAPI) $(OPENAPI)
 
 .PHONY: fmt
-fmt: $(GENERATORS) $(TOOLS)/golangci-lint ## format Go (gofumpt) and .proto files
+fmt: $(GENERATORS) $(TOOLS)/golangci-lint ## format Go (gofumpt), .proto and Python files
 	$(TOOLS)/golangci-lint fmt .
 	$(TOOLS)/buf format -w
+	$(BLACK)
 
 .PHONY: lint
-lint: lint-go lint-shell lint-proto lint-drift lint-mod lint-licences ## linters, formats, generated code, go.mod, licences
+lint: lint-go lint-shell lint-python lint-c lint-proto lint-drift lint-mod lint-licences ## linters, formats, generated code, go.mod, licences
 
 # The packages that have a file with the build constraint $(1).
 tagged = $$(git grep -l '^//go:build $(1)' -- '*.go' | xargs dirname | sort -u | sed 's,^,./,')
@@ -193,6 +207,17 @@ lint-go: $(TOOLS)/golangci-lint
 .PHONY: lint-shell
 lint-shell:
 	git grep -lzIE '^#!.*\b(ba)?sh\b' -- ':!*.go' ':!*.md' ':!*/testdata/*' | xargs -0 shellcheck
+
+# black formats the benchmarks. It cannot wrap strings and comments, and puts spaces into slices (E203).
+BLACK = black --quiet --line-length 120 integration/wire
+.PHONY: lint-python
+lint-python:
+	$(BLACK) --check --diff
+	git ls-files -z '*.py' | xargs -0 flake8 --max-line-length 160 --extend-ignore E203
+
+.PHONY: lint-c
+lint-c:
+	git ls-files -z '*.c' | xargs -0 -n1 gcc -O2 -Wall -Wextra -Wpedantic -Wconversion -Wshadow -Werror -fanalyzer -S -o /dev/null
 
 .PHONY: lint-proto
 lint-proto: $(TOOLS)/buf

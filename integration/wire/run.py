@@ -1,0 +1,286 @@
+#!/usr/bin/env python3
+"""Does a customer stay online, with real applications and Linux TCP? See README.md."""
+import argparse
+import json
+import os
+import re
+import shutil
+import subprocess
+import sys
+import tempfile
+import tomllib
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+HERE = Path(__file__).resolve().parent
+PATH = "/usr/sbin:/usr/bin:/sbin:/bin"
+TOOLS = "cc curl ethtool gtlsclient gtlsserver ip iperf3 nft nginx openssl ping pmacctd tc unbound unshare".split()
+DEFAULTS = {
+    "line": 10,
+    "capacity": 1000,
+    "sampling": 1000,  # Mbit/s really; Mbit/s and sampling rate as tidegate sees them
+    "framing": "ethernet",
+    "queue": "packets",
+    "queue_ms": 60,
+    "rtt_ms": 20,
+    "tcp": "cubic",  # or: ip; bytes; bbr
+    "export": "sflow",
+    "filtered": False,
+    "profile": "linux-edge-pbr",
+    "customer": "",  # or: ipfix; samples from behind the filter
+    "stated": 1,
+    "node": "",  # the inventory's capacity as a multiple of the true one, or 0 for none; further lines of node.yaml
+    "probes": False,
+    "echo": "answers",  # whether tidegate may probe the link; how the customer's router replies (ECHO in network.py)
+    "enforces": True,  # False: the router accepts tidegate's rules, but filters on the wrong interface
+    "page_kb": 100,
+    "download_mb": 0,
+    "cookie": 0,
+    "quic": False,
+    "curl": "libcurl.so.4",
+    "calm": 100,
+    "seconds": 50,
+    "grace": 15,
+    "compared": 32,  # seconds of the runs without tidegate, in which nothing changes after the first 10
+    "legitimate": False,
+    "flood": [],
+    "iperf": [],
+    "crowd": None,
+    "reference": [],
+}
+APPLICATIONS = ("web", "browse", "dns", "bulk", "call", "quic", "crowd")
+MARGIN = 20  # points; about three standard errors of 50 pages
+
+
+def play(job, out):
+    if job["defence"] in ("none", "reference"):
+        job = job | {
+            "seconds": job["compared"],
+            "grace": 10,
+            "built": 0,
+            "probes": False,
+        }  # a new build need not repeat these
+    folder = out / f"{job['name']}.{job['defence']}"
+    result = folder / "result.json"
+    if (
+        result.exists()
+        and json.loads((folder / "job.json").read_text()) == job
+        and not json.loads(result.read_text())["invalid"]
+    ):
+        return json.loads(result.read_text())
+    shutil.rmtree(folder, ignore_errors=True)
+    folder.mkdir()
+    (folder / "job.json").write_text(json.dumps(job))
+    with open(folder / "lab.log", "w") as log:
+        subprocess.run(
+            [
+                "timeout",
+                "--foreground",
+                "-s",
+                "KILL",
+                str(job["calm"] + job["seconds"] + 150),
+                "unshare",
+                "--net",
+                "--pid",
+                "--mount-proc",
+                "--kill-child",
+                sys.executable,
+                "-B",
+                HERE / "lab.py",
+            ],
+            cwd=folder,
+            env={"PATH": PATH},
+            stdout=log,
+            stderr=log,
+        )
+    print("played", folder.name, file=sys.stderr)
+    return json.loads(result.read_text()) if result.exists() else {"invalid": [f"see {folder.name}/lab.log"]}
+
+
+def returns(rules):
+    """Counts how often discards, or all rules, left the router and came back."""
+
+    def gaps(word):
+        present = "".join("1" if any(word in r for r in now) else "0" for _, now in rules)
+        return len(re.findall("10+(?=1)", present))
+
+    return max(gaps("discard"), gaps(""))
+
+
+def verdict_of_surge(scenario, arms):
+    """Only a crowd may get a limit, since flows cannot tell it from bots. It must get what the others leave of the line."""
+    rules = [rule for _, now in arms["tidegate"]["rules"] for rule in now]
+    if not rules:
+        return "left alone"
+    if not scenario["crowd"] or any("discard" in rule for rule in rules):
+        return "FALSE ALARM"
+    if "none" not in arms:
+        return "unjudged"
+    none, ours = arms["none"]["scores"], arms["tidegate"]["scores"]
+    others_suffer = any(ours[a] < none[a] - MARGIN for a in ours if a != "crowd")
+    line_is_wasted = arms["tidegate"]["during"]["line"] < 85
+    return "WORSE" if others_suffer or line_is_wasted else "limited"
+
+
+def verdict(scenario, arms):
+    if any(r["invalid"] for r in arms.values()):
+        return "INVALID"
+    if scenario["legitimate"] and "tidegate" in arms:
+        return verdict_of_surge(scenario, arms)
+    if not scenario["enforces"] and "tidegate" in arms:
+        return "paged" if arms["tidegate"]["pages"] else "offline"
+    if len(arms) < 3:
+        return "unjudged"
+    none, ours, reference = (arms[d]["scores"] for d in ("none", "tidegate", "reference"))
+    if arms["tidegate"]["during"]["line"] < 90 and any(ours[a] < 10 and reference[a] > 50 for a in ours):
+        return "CUT"
+    if arms["tidegate"]["rules"] and any(ours[a] < min(none[a], reference[a]) - MARGIN for a in ours):
+        return "WORSE"
+    if all(ours[a] >= reference[a] - MARGIN for a in ours):
+        return "FLAPS" if returns(arms["tidegate"]["rules"]) else "online"
+    return "partly" if any(ours[a] > none[a] + MARGIN for a in ours) else "offline"
+
+
+def paging(scenario, arms, found):
+    """A customer that a flood keeps offline must page within 90 s. One whose applications all work need not, nor one with only transfers."""
+    ours = arms.get("tidegate", {})
+    if "scores" not in ours:
+        return ""
+    if ours["pages"]:
+        only_transfers = scenario["legitimate"] and not scenario["crowd"]
+        return "NEEDLESS" if only_transfers or min(ours["scores"].values()) >= 90 else ""
+    suffers = found in ("offline", "partly", "CUT", "WORSE")
+    return "SILENT" if suffers and scenario["seconds"] >= 90 else ""
+
+
+def table(titles, rows):
+    return "".join("| " + " | ".join(map(str, row)) + " |\n" for row in [titles, ["---"] * len(titles), *rows]) + "\n"
+
+
+def report(results, verdicts, told):
+    felt = []
+    seen = []
+    notes = []
+    for name, arms in results.items():
+        notes += [f"- {name}, {d}: INVALID: {', '.join(r['invalid'])}" for d, r in arms.items() if r["invalid"]]
+        three = [arms.get(d, {}).get("scores", {}) for d in ("none", "tidegate", "reference")]
+        cells = [
+            " / ".join(str(one.get(a, "-")) for one in three) if any(a in one for one in three) else ""
+            for a in APPLICATIONS
+        ]
+        rules = arms.get("tidegate", {}).get("rules", [])
+        pages = ", ".join(
+            f"{alert.removeprefix('Tidegate')} {at} s"
+            for alert, at in arms.get("tidegate", {}).get("pages", {}).items()
+        )
+        felt.append(
+            [
+                name,
+                verdicts[name],
+                *cells,
+                rules[0][0] if rules else "",
+                len(rules),
+                returns(rules),
+                f"{told[name]} {pages}".strip(),
+            ]
+        )
+        notes += [f"- {name}, {at} s, {len(now)} rules: `{'; '.join(now[:3])}`" for at, now in rules]
+        if "during" in (r := arms.get("none") or arms.get("tidegate", {})):
+            now = r["during"]
+            seen.append(
+                [
+                    name,
+                    round(now["offered"]),
+                    round(now["line"]),
+                    now["discards"],
+                    *(round(100 * now[k] / max(r["before"][k], 0.001)) for k in ("usual_tcp", "all_tcp")),
+                    now["ping_loss"],
+                    now["ping-large_loss"],
+                    now["ping_ms"],
+                ]
+            )
+    return (
+        "Percent: no defence / tidegate / reference.\n\n"
+        + table(["scenario", "verdict", *APPLICATIONS, "first rule, s", "changes", "returns", "pages"], felt)
+        + "Evidence without defence (with tidegate if only that ran), in percent of the line, of the packets, or of the rate before.\n\n"
+        + table(
+            [
+                "scenario",
+                "offered, IP",
+                "port load",
+                "port discards",
+                "usual TCP",
+                "all TCP",
+                "pings lost",
+                "large pings lost",
+                "ping, ms",
+            ],
+            seen,
+        )
+        + "Rules in the kernel, with rates scaled to the real line:\n\n"
+        + "\n".join(notes)
+        + "\n"
+    )
+
+
+def main():
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("binary", type=Path)
+    parser.add_argument("--scenarios", type=Path, default=HERE / "scenarios.toml")
+    parser.add_argument("--only", default="", help="a regular expression for names")
+    parser.add_argument("--defences", default="tidegate,none,reference")
+    parser.add_argument(
+        "--set", action="append", default=[], metavar="KEY=VALUE", help="override a key of every scenario, in TOML"
+    )
+    parser.add_argument(
+        "--peer",
+        help="a command to score in tidegate's place: it gets unscaled flows on port 6343, and announces to port 1179",
+    )
+    parser.add_argument("--jobs", type=int, default=3)
+    parser.add_argument("--out", type=Path, help="valid runs of the same job and binary in it are not repeated")
+    o = parser.parse_args()
+    missing = [t for t in TOOLS if not shutil.which(t, path=PATH)] + ["root"] * (os.geteuid() != 0)
+    if missing:
+        parser.error("needs " + ", ".join(missing))
+    out = (o.out or Path(tempfile.mkdtemp(prefix="wire-"))).resolve()
+    out.mkdir(parents=True, exist_ok=True)
+    subprocess.run(["cc", "-O2", "-o", out / "delay", HERE / "delay.c"], check=True)
+    subprocess.run(
+        "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=www.example -keyout key.pem -out cert.pem".split(),
+        cwd=out,
+        check=True,
+        capture_output=True,
+    )
+    overrides = tomllib.loads("\n".join(o.set))
+    scenarios = {
+        n: DEFAULTS | keys | overrides
+        for n, keys in tomllib.loads(o.scenarios.read_text()).items()
+        if re.search(o.only, n)
+    }
+    if not scenarios or any(set(s) - set(DEFAULTS) for s in scenarios.values()):
+        parser.error("no scenario, or an unknown key")
+    jobs = [
+        s | {"name": name, "defence": d, "binary": str(o.binary.resolve()), "built": o.binary.stat().st_mtime}
+        for d in o.defences.split(",")
+        for name, s in scenarios.items()
+        if d != "reference" or s["reference"]
+    ]
+    if o.peer:
+        jobs = [job | {"defence": "peer", "peer": o.peer} if job["defence"] == "tidegate" else job for job in jobs]
+    results = {name: {} for name in scenarios}
+    with ThreadPoolExecutor(o.jobs) as pool:
+        for job, result in zip(jobs, pool.map(lambda job: play(job, out), jobs)):
+            results[job["name"]][job["defence"].replace("peer", "tidegate")] = result
+    verdicts = {name: verdict(scenarios[name], arms) for name, arms in results.items()}
+    found = list(verdicts.values())
+    right = sum(map(found.count, ("online", "left alone", "limited", "paged")))
+    counts = ", ".join(f"{found.count(v)} {v}" for v in sorted(set(found)))
+    told = {name: "" if o.peer else paging(scenarios[name], arms, verdicts[name]) for name, arms in results.items()}
+    pages = ", ".join(f"{list(told.values()).count(word)} {word.lower()}" for word in ("SILENT", "NEEDLESS"))
+    text = report(results, verdicts, told) + f"\n{right} of {len(found)} right: {counts}; pages: {pages}\n"
+    (out / "scores.md").write_text(text)
+    print(f"Logs: {out}\n\n{text}", end="")
+    return 2 if {"INVALID", "unjudged"} & set(found) else int(right < len(found) or any(told.values()))
+
+
+sys.exit(main())
