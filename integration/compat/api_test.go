@@ -12,14 +12,16 @@ import (
 	"golang.org/x/exp/apidiff"
 )
 
-// TestExportedAPI: every package of df2c70f9 that another module can import keeps its exported API.
+// TestExportedAPI: every package of df2c70f9 and 3952a20a that another module can import keeps its exported API.
 func TestExportedAPI(t *testing.T) {
 	// The meaning of these constants is "the newest", so their values grow.
 	growing := []string{"./policy.LevelMax: value changed", "./controller.LevelMax: value changed"}
-	old := loadModule(t, sourceOf(t, Level5))
-	for _, change := range breakingChanges(old, loadModule(t, "../..")) {
-		if !slices.ContainsFunc(growing, func(start string) bool { return strings.HasPrefix(change, start) }) {
-			t.Error(change)
+	now := loadModule(t, "../..")
+	for _, commit := range []string{Level5, Level6} {
+		for _, change := range breakingChanges(loadModule(t, sourceOf(t, commit)), now) {
+			if !slices.ContainsFunc(growing, func(start string) bool { return strings.HasPrefix(change, start) }) {
+				t.Errorf("since %s: %s", commit, change)
+			}
 		}
 	}
 }

@@ -21,6 +21,7 @@ const (
 	Level3 = "ba5567d7"
 	Level4 = "de3fddbd"
 	Level5 = "df2c70f9"
+	Level6 = "3952a20a"
 )
 
 // written are programs against the packages of those commits.

@@ -26,9 +26,16 @@ import (
 // patience bounds each thing that a test waits for.
 const patience = 30 * time.Second
 
+// commits are those that stay compatible, the oldest first.
+var commits = []string{Level2, Level3, Level4, Level5, Level6}
+
+func atLeast(commit, first string) bool {
+	return slices.Index(commits, commit) >= slices.Index(commits, first)
+}
+
 // eachCommit runs a test against each commit that stays compatible.
 func eachCommit(t *testing.T, test func(t *testing.T, commit string)) {
-	for _, commit := range []string{Level2, Level3, Level4, Level5} {
+	for _, commit := range commits {
 		t.Run(commit, func(t *testing.T) { test(t, commit) })
 	}
 }
@@ -343,10 +350,10 @@ func drive(t *testing.T, commit, cli, server string) map[string]answer {
 	if commit != Level2 { // they refuse to shorten without --shorten
 		list = slices.DeleteFunc(slices.Concat(commands, level3Commands), func(c []string) bool { return slices.Contains(c, "shorter") })
 	}
-	if commit == Level4 || commit == Level5 {
+	if atLeast(commit, Level4) {
 		list = append(list, level4Commands...)
 	}
-	if commit == Level5 {
+	if atLeast(commit, Level5) {
 		list = append(list, level5Commands...)
 	}
 	n := start(t, server, t.TempDir(), "in-process")
@@ -362,9 +369,12 @@ func drive(t *testing.T, commit, cli, server string) map[string]answer {
 	for _, c := range list {
 		code, out := n.ask(cli, c[0], append(slices.Clone(c[1:]), "-o", "json")...)
 		answers["tidegate "+strings.Join(c[1:], " ")] = answer{code, fields(t, out)}
-		if commit == Level5 && c[1] == "signal" && c[2] == "send" {
+		if atLeast(commit, Level5) && c[1] == "signal" && c[2] == "send" {
 			n.awaitChart(cli, c[slices.Index(c, "--target")+1])
 		}
+	}
+	if atLeast(commit, Level6) {
+		n.driveLevel6(cli, answers)
 	}
 	for _, r := range requests {
 		role, token := r[2], ""
@@ -381,6 +391,44 @@ func drive(t *testing.T, commit, cli, server string) map[string]answer {
 	answers["a detector and a watcher"] = answer{code, []string{string(out)}}
 	answers["metrics"] = n.metrics()
 	return answers
+}
+
+// driveLevel6 adds the answers to the commands and calls that 3952a20a added.
+func (n *node) driveLevel6(cli string, answers map[string]answer) {
+	n.t.Helper()
+	n.write("lab-b.yaml", []byte("{kind: Customer, id: lab-b, name: Lab B, official: [198.18.2.0/24]}"))
+	n.must(cli, "admin", "apply -f lab-b.yaml")
+	n.must(cli, "detector", "signal send --attack dns-3 --target 198.18.2.10 --vector dns_amplification --bps 4e9")
+	n.awaitChart(cli, "198.18.2.10")
+	id := read[struct{ Incident struct{ ID string } }](n, cli, "attack show 198.18.2.10").Incident.ID
+	for _, command := range []string{
+		"attack show INCIDENT",
+		"attack list --all --since 1h --customer lab-b",
+		"attack evidence INCIDENT",
+		"report --since 1h --overview --customer lab-b --format json",
+		"attack mark INCIDENT --reason survey",
+		"attack mark INCIDENT --undo --reason mistake",
+		"customer traffic",
+		"detector trial",
+		"detector observe uni-a --reason trial",
+		"detector live uni-a --yes --reason done",
+		"mitigation exception add --target 198.18.2.9 --source 192.0.2.0/28 --max-rate 1Gbps --end 6h --reason transfer",
+	} {
+		code, out := n.ask(cli, "admin", strings.Fields(strings.ReplaceAll(command, "INCIDENT", id)+" -o json")...)
+		answers["tidegate "+command] = answer{code, fields(n.t, out)}
+	}
+	for _, r := range [][3]string{
+		{"GET", "/v1/incidents?customer=lab-b"},
+		{"GET", "/v1/incidents/INCIDENT?with_sources=true"},
+		{"POST", "/v1/incidents/INCIDENT:mark", `{"not_an_attack":true,"reason":"survey"}`},
+		{"GET", "/v1/detection/trial"},
+		{"GET", "/v1/lines"},
+		{"GET", "/v1/load?customer=lab-b"},
+		{"GET", "/v1/qualifications/edge1"},
+	} {
+		code, out := n.post(r[0], strings.ReplaceAll(r[1], "INCIDENT", id), "admin", "", r[2])
+		answers[r[0]+" "+r[1]] = answer{code, fields(n.t, out)}
+	}
 }
 
 // awaitChart waits until the node has recorded the first point of an attack's traffic.

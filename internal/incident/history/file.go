@@ -29,12 +29,17 @@ const (
 	metaBucket    = "meta"
 
 	instanceKey = "instance" // random; tells other nodes that this is a new file
+	formatKey   = "format"
 	createdKey  = "created"
 	dayKey      = "day"     // incident.Store.Day
 	damagedKey  = "damaged" // when damage was last found
 )
 
+// formatVersion changes when an older build would misread or damage the file. A file without a version has this format.
+const formatVersion = "1"
+
 var (
+	errNewer    = errors.New("a newer version of tidegate has written it")
 	errClosed   = errors.New("the history is not open")
 	errDamaged  = errors.New("the history is damaged")
 	errAbsent   = errors.New("there is no such entry")
@@ -134,20 +139,39 @@ func (f *file) openWith(options bolt.Options) error {
 	})
 }
 
+// checkFormat opens a file read-only, and returns errNewer if this build does not know its format.
+func checkFormat(path string) error {
+	trial := &file{path: path}
+	if err := trial.openWith(bolt.Options{ReadOnly: true, PreLoadFreelist: true}); err != nil {
+		return err
+	}
+	err := trial.view(func(tx *bolt.Tx) error {
+		meta := bucket(tx, metaBucket)
+		if meta == nil || meta.Get([]byte(formatKey)) == nil {
+			return nil
+		}
+		version, err := unseal(meta.Get([]byte(formatKey)))
+		if err == nil && string(version) != formatVersion {
+			return fmt.Errorf("%w in format %s, and this one reads format %s: upgrade the node", errNewer, version, formatVersion)
+		}
+		return err
+	})
+	return errors.Join(err, trial.close())
+}
+
 // create opens the file, and adds the buckets that it lacks.
 func (f *file) create(now time.Time) error {
 	var err error
 	// A panic while opening leaks the file's lock. That of a read-only trial is shared, and leaves the file readable for salvage.
 	if info, absent := os.Stat(f.path); absent == nil && info.Size() > 0 {
-		trial := &file{path: f.path}
-		err = errors.Join(trial.openWith(bolt.Options{ReadOnly: true, PreLoadFreelist: true}), trial.close())
+		err = checkFormat(f.path)
 	}
 	if err == nil {
 		err = f.openWith(bolt.Options{FreelistType: bolt.FreelistMapType})
 	}
 	if err != nil {
 		_, bySystem := errors.AsType[syscall.Errno](err) // such as a full disk, or a missing permission
-		f.damaged.Store(!bySystem && !errors.Is(err, bolterrors.ErrTimeout))
+		f.damaged.Store(!bySystem && !errors.Is(err, errNewer) && !errors.Is(err, bolterrors.ErrTimeout))
 		return fmt.Errorf("cannot open %q: %w", f.path, err)
 	}
 	ready := false
@@ -165,6 +189,7 @@ func (f *file) create(now time.Time) error {
 			}
 		}
 		return errors.Join(
+			bucket(tx, metaBucket).Put([]byte(formatKey), seal([]byte(formatVersion))),
 			bucket(tx, metaBucket).Put([]byte(instanceKey), []byte(rand.Text())),
 			putMessage(tx, metaBucket, []byte(createdKey), timestamppb.New(now)),
 		)

@@ -1,0 +1,49 @@
+package compat
+
+import (
+	"os/exec"
+	"slices"
+	"strings"
+	"testing"
+)
+
+// completions returns the commands or flags that a program offers a shell for the last word.
+func completions(t *testing.T, program string, words ...string) (names []string) {
+	t.Helper()
+	out, err := exec.CommandContext(t.Context(), program, append([]string{"__complete"}, words...)...).Output()
+	if err != nil {
+		t.Fatalf("%q: %v", words, err)
+	}
+	for line := range strings.Lines(string(out)) {
+		if name, _, described := strings.Cut(line, "\t"); described && name != "help" {
+			names = append(names, name)
+		}
+	}
+	return names
+}
+
+// TestCommandsAndFlags: every command of 3952a20a still exists, with all its flags.
+//
+//suite:slow
+func TestCommandsAndFlags(t *testing.T) {
+	old := programs(t, Level6).Tidegate
+	now := present(t)
+	all := [][]string{nil}
+	for i := 0; i < len(all); i++ {
+		for _, start := range []string{"", "-"} {
+			words := slices.Concat(all[i], []string{start})
+			got := completions(t, now, words...)
+			for _, name := range completions(t, old, words...) {
+				if !slices.Contains(got, name) {
+					t.Errorf("tidegate %s has lost %s", strings.Join(all[i], " "), name)
+				}
+				if !strings.HasPrefix(name, "-") && !slices.Contains(all[i], name) {
+					all = append(all, slices.Concat(all[i], []string{name}))
+				}
+			}
+		}
+	}
+	if len(all) < 100 {
+		t.Errorf("only %d commands were compared", len(all))
+	}
+}

@@ -1,0 +1,72 @@
+package history
+
+import (
+	"bytes"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/google/go-cmp/cmp"
+	bolt "go.etcd.io/bbolt"
+	"google.golang.org/protobuf/encoding/protojson"
+	"google.golang.org/protobuf/testing/protocmp"
+
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
+)
+
+func readFile(t *testing.T, path ...string) []byte {
+	t.Helper()
+	data, err := os.ReadFile(filepath.Join(path...))
+	must(t, err)
+	return data
+}
+
+// storedNodes opens the histories of three nodes of 3952a20a, which were stopped one by one during simulated attacks. Only n1 had a
+// collector, n1 missed the last attacks, and only n3 has the last mark. Beside each file are that build's REST answers and its backup.
+func storedNodes(t *testing.T) (nodes []*History) {
+	dir := t.TempDir()
+	must(t, exec.CommandContext(t.Context(), "tar", "-xzf", "../../../integration/compat/testdata/3952a20a/history.tgz", "-C", dir).Run())
+	for _, name := range []string{"n1", "n2", "n3"} {
+		nodes = append(nodes, open(t, filepath.Join(dir, name), today))
+	}
+	return nodes
+}
+
+func TestStoredHistoryKeepsEveryField(t *testing.T) {
+	for _, h := range storedNodes(t) {
+		var want pb.ListIncidentsResponse
+		must(t, protojson.Unmarshal(readFile(t, h.cfg.Dir, "answers.json"), &want))
+		same(t, want.GetIncidents(), everything(h))
+		must(t, readExport(bytes.NewReader(readFile(t, h.cfg.Dir, "export")), func(e *pb.HistoryEntry) error {
+			if diff := cmp.Diff(e, h.saved(keyOf(e), true), protocmp.Transform()); diff != "" {
+				t.Errorf("(-in the old backup +opened):\n%s", diff)
+			}
+			return nil
+		}))
+	}
+}
+
+func TestNewerFormatIsLeftUnchanged(t *testing.T) {
+	dir := t.TempDir()
+	h := open(t, dir, today)
+	fill(t, h, 3, day)
+	must(t, h.file.update(func(tx *bolt.Tx) error { return bucket(tx, metaBucket).Put([]byte(formatKey), seal([]byte("2"))) }))
+	must(t, h.Close())
+	before := readFile(t, dir, FileName)
+
+	h = open(t, dir, today.Add(2*DefaultKeep))
+	h.Save(true)
+	if h.Expire() == nil || !h.Failing() || len(h.Missing(time.Time{})) == 0 {
+		t.Fatal("the file was accepted")
+	}
+	if text := h.failure.Error(); !strings.Contains(text, FileName) || !strings.Contains(text, "format 2") {
+		t.Errorf("the refusal is %q", text)
+	}
+	must(t, h.Close())
+	if !bytes.Equal(before, readFile(t, dir, FileName)) {
+		t.Error("the file was changed")
+	}
+}
