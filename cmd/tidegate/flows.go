@@ -67,7 +67,7 @@ func (o *flowsFlags) define(f *pflag.FlagSet) {
 	f.StringVar(&o.tls, "answer-tls", "", "directory with ca.pem, and cert.pem and key.pem of member/NAME, for nodes on other machines")
 	f.StringVar(&o.cfg.Dir, "data", filepath.Join(usualDataDir, "flows"), "directory for hourly sums and baselines")
 	durationVar(f, &o.cfg.Keep, "keep", 400*24*time.Hour, "retention of hourly sums")
-	f.IntVar(&o.cfg.Minutes, "minutes", 30, "the flows of this many minutes get most of the memory")
+	f.IntVar(&o.cfg.Minutes, "minutes", collector.DefaultMinutes, "the flows of this many minutes get most of the memory")
 	f.Int64Var(&o.memory, "memory", 1024, "memory limit in MiB; when it is full, older flows are sampled down")
 	f.BoolVar(&o.detection.on, "detect", false, "detect attacks and report them to the cluster")
 	f.StringVar(&o.detection.name, "name", "", "with --detect: name in tidegate detector status (default: generated, and kept in --data)")

@@ -85,6 +85,9 @@ func (a Alert) fingerprint() string {
 	return hex.EncodeToString(h.Sum(nil)[:16])
 }
 
+// IsPage reports whether the alert wakes somebody up.
+func (a Alert) IsPage() bool { return a.Labels["severity"] == page }
+
 // local reports whether a node sends the alert whether or not it leads.
 func (a Alert) local() bool { return a.Labels["node"] != "" || a.Labels["alertname"] == leaderUnknown }
 
@@ -99,9 +102,19 @@ type reported struct {
 	incident.Status
 }
 
-// ofCluster are the alerts that the leader sends.
+// heartbeat returns the alert of that name.
+func heartbeat() Alert {
+	return newAlert(Heartbeat, none, "heartbeat", "tidegate can send alerts", "This alert is always sent. Have somebody told when it stops.")
+}
+
+// TrafficAlerts returns the leader's alerts about attacks, harm, mitigations and approvals, live and in replays.
+func TrafficAlerts(s *policy.State, book *incident.Store, now time.Time) []Alert {
+	return append(ofCluster(s, book, now), incidentAlerts(book.Snapshot(), now)...)
+}
+
+// ofCluster are the TrafficAlerts that do not announce an incident.
 func ofCluster(s *policy.State, book *incident.Store, now time.Time) []Alert {
-	out := []Alert{newAlert(Heartbeat, none, "heartbeat", "tidegate can send alerts", "This alert is always sent. Have somebody told when it stops.")}
+	var out []Alert
 	largest := make(map[policy.MitigationID]reported)   // of the attacks that each mitigation is about
 	open := make(map[place]reported)                    // the largest that nothing holds
 	leaks := make(map[inventory.CustomerID]reported)    // the largest of which too much gets through

@@ -282,9 +282,9 @@ func (n *Notifier) alerts(now time.Time) []Alert {
 	switch {
 	case leads:
 		n.deps.Traffic.Lead(s, now)
-		out = append(ofCluster(s, n.deps.Traffic, now), fullLinks(s, n.deps.Cluster.Loads(), n.full, now)...)
+		out = append(TrafficAlerts(s, n.deps.Traffic, now), heartbeat())
+		out = append(out, fullLinks(s, n.deps.Cluster.Loads(), n.full, now)...)
 		out = append(out, n.untold(s)...)
-		out = append(out, incidentAlerts(n.deps.Traffic.Snapshot(), now)...)
 		out = append(out, n.unmailedStaff()...)
 		out = append(out, n.detectionAlerts(s)...)
 	case now.Sub(n.ledAt) >= patience:

@@ -15,8 +15,10 @@ import (
 	"github.com/tidegate/tidegate/internal/flow/collector"
 	"github.com/tidegate/tidegate/internal/flow/decode"
 	"github.com/tidegate/tidegate/internal/flow/ports"
+	"github.com/tidegate/tidegate/internal/impact"
 	"github.com/tidegate/tidegate/internal/incident"
 	"github.com/tidegate/tidegate/internal/incident/watch"
+	"github.com/tidegate/tidegate/internal/notify"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
 	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
@@ -35,7 +37,7 @@ type Config struct {
 	Detect    detect.Config
 	// Judged is told of every signal and its verdict. It may be nil.
 	Judged func(*tidegatev1.Signal, *tidegatev1.Verdict)
-	// Measure keeps the samples of the last minutes, for the leader's estimates and its harm check.
+	// Measure keeps recent flows for the leader's estimates and its harm check. As in a collector, they get as much memory as the detector.
 	Measure bool
 }
 
@@ -59,7 +61,7 @@ type Pipeline struct {
 	inventory     *tidegatev1.ListTargetsResponse
 	nextInventory time.Time
 	scheduler     *watch.Scheduler
-	samples       *sampleStore // nil without Config.Measure
+	samples       *collector.Simulated // nil without Config.Measure
 }
 
 // NewPipeline returns a pipeline whose clock stands at start.
@@ -73,15 +75,18 @@ func NewPipeline(cfg Config, start time.Time, log *slog.Logger) (*Pipeline, erro
 	p.Ports = ports.New(p.Detector.AddPort)
 	cfg.Decode.Counters = p.Ports.Add
 	p.Decoder = decode.New(cfg.Decode, log, p.flow)
-	p.watchIncidents(cfg.Measure, log)
+	p.watchIncidents(cfg, log)
 	return p, p.poll(context.Background(), start)
 }
 
 // watchIncidents wires the incidents as a leader does.
-func (p *Pipeline) watchIncidents(measure bool, log *slog.Logger) {
+func (p *Pipeline) watchIncidents(cfg Config, log *slog.Logger) {
 	var store flow.Sampler
-	if measure {
-		p.samples = &sampleStore{since: p.Cluster.Now(), current: flow.NewReservoir(samplesPerSecond)}
+	if cfg.Measure {
+		learned := func(targets []netip.Prefix) (*flow.Samples, error) {
+			return impact.SamplesOf(p.Detector.Baseline(targets), p.Cluster.Now())
+		}
+		p.samples = collector.NewSimulated(collector.Config{Minutes: collector.DefaultMinutes, Memory: cfg.Detect.Memory, Learned: learned}, p.Cluster.Now())
 		store = p.samples
 	}
 	p.Incidents = incident.New(incident.Config{})
@@ -107,6 +112,9 @@ func (p *Pipeline) read(e *Event, now time.Time) error {
 	p.received = now
 	p.delay = now.Sub(e.At)
 	p.feed = 0
+	if p.samples != nil {
+		p.samples.Advance(now)
+	}
 	if e.Datagram == nil {
 		p.Decoder.ReadStored(now, &e.Flow)
 		return nil
@@ -117,7 +125,10 @@ func (p *Pipeline) read(e *Event, now time.Time) error {
 		}
 		p.feed = e.Port<<4 ^ uint16(e.Datagram[1])
 	}
-	_, err := p.Decoder.Read(decode.Input{From: e.From, At: now, Data: e.Datagram, Unordered: e.Unordered, SenderIsExporter: e.SenderIsExporter})
+	datagram, err := p.Decoder.Read(decode.Input{From: e.From, At: now, Data: e.Datagram, Unordered: e.Unordered, SenderIsExporter: e.SenderIsExporter})
+	if p.samples != nil {
+		p.samples.AddDatagram(datagram)
+	}
 	return err
 }
 
@@ -129,7 +140,7 @@ func (p *Pipeline) flow(f *decode.Flow) {
 		f.Age += p.delay // so that a backlog is not taken for a burst
 		p.Detector.Add(at, f)
 		if p.samples != nil {
-			p.samples.add(at, f)
+			p.samples.Add(f)
 		}
 	}
 	p.Duplicates = p.sieve.Duplicates
@@ -145,11 +156,16 @@ func (p *Pipeline) Step(ctx context.Context, now time.Time) error {
 	}
 	_, err := p.Detector.Step(ctx, now, connection{p.Cluster, p.judged})
 	if p.samples != nil {
-		p.samples.advance(now)
+		p.samples.Advance(now)
 	}
 	p.scheduler.Step(ctx)
 	p.Incidents.Unsaved(false) // there is no history to take them
 	return err
+}
+
+// Alerts returns the alerts about traffic that the leader would be sending.
+func (p *Pipeline) Alerts() []notify.Alert {
+	return notify.TrafficAlerts(p.Cluster.State(), p.Incidents, p.Cluster.Now())
 }
 
 func (p *Pipeline) poll(ctx context.Context, now time.Time) error {

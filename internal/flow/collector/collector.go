@@ -47,6 +47,9 @@ type Config struct {
 	Metrics []prometheus.Collector
 }
 
+// ringMemory leaves an eighth to the queue and the duplicate filter.
+func (c *Config) ringMemory() int64 { return c.Memory * 7 / 8 }
+
 const (
 	// maxExporters bounds what forged senders can fill, in each lane. The places of all lanes together fit into 16 bits.
 	maxExporters = 4096
@@ -76,8 +79,8 @@ type Collector struct {
 
 	mu      sync.Mutex // guards the store, which follows
 	ring    *ring
-	hours   *hours
-	writing error // why the last hour could not be written
+	hours   *hours // nil in a Simulated
+	writing error  // why the last hour could not be written
 }
 
 // New opens the sockets and files of a collector.
@@ -105,7 +108,7 @@ func NewWithClock(cfg Config, log *slog.Logger, now func() time.Time) (*Collecto
 		return nil, fmt.Errorf("cannot make the directory of the collector: %w", err)
 	}
 	s := newServices()
-	c.ring = newRing(cfg.Minutes, cfg.Memory*7/8, s, now())
+	c.ring = newRing(cfg.Minutes, cfg.ringMemory(), s, now())
 	var err error
 	if c.hours, err = openHours(cfg.Dir, s, now(), log); err != nil {
 		return nil, err
@@ -242,7 +245,7 @@ func (c *Collector) write(blocks []block) {
 // advance begins a new minute and a new hour when it is time.
 func (c *Collector) advance(now time.Time) {
 	c.ring.advance(now)
-	if !c.hours.advance(now) {
+	if c.hours == nil || !c.hours.advance(now) {
 		return
 	}
 	blocks := c.hours.close(now, c.names)
