@@ -96,6 +96,10 @@ wire: build ## real applications on a flooded line, scored, in about 25 minutes 
 	    --out bin/wire/$$(basename $$file .toml)-probes-$(PROBES) $(WIRE) || status=$$?; \
 	done; exit $$status
 
+.PHONY: calm
+calm: ## ordinary days without an attack: false rules, pages and incidents (CALM='-run morning -capacity true')
+	$(GO) run ./integration/calm $(CALM)
+
 .PHONY: bench-flows
 bench-flows: build ## the same flows to tidegate and FastNetMon: fixed and marginal CPU, loss, memory (TIDEGATE_FLOWS=40000)
 	TIDEGATE_BIN=$(CURDIR)/bin/tidegate $(GO) test -v -run '^$$' -bench '^BenchmarkFlows$$/$(BENCH)' -benchtime 1x -timeout 30m ./integration/bench

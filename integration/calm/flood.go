@@ -1,0 +1,98 @@
+package main
+
+import (
+	"math/rand/v2"
+	"slices"
+	"strings"
+
+	"github.com/tidegate/tidegate/bgp/flowspec"
+)
+
+const (
+	floodFactor   = 3        // times the line
+	floodLasts    = 480      // seconds
+	floodsAfter   = 1200     // seconds at the start of a run, in which baselines fill
+	floodsMargin  = 900      // seconds at its end, in which the last flood ends and its aftermath shows
+	largestVictim = 2 * giga // floods of larger lines take too long to simulate
+)
+
+// flood is a planted attack on an official address.
+type flood struct {
+	flow
+	victim      *site
+	filteredFor int // seconds in which the rules dropped nearly all of it
+}
+
+// floodVectors returns those that a list names.
+func floodVectors(names string) []flow {
+	all := []flow{
+		{app: "flood-ntp", proto: udp, sport: 123, conns: 3000, shape: newShape(part{1, 468, 468, 0})},
+		{app: "flood-dns", proto: udp, sport: 53, conns: 3000, shape: newShape(part{1, 1300, 1500, 0})},
+		{app: "flood-udp", proto: udp, shape: newShape(part{1, 1000, 1000, 0})},
+		{app: "flood-syn", proto: tcp, dport: 80, shape: newShape(part{1, 40, 40, syn})},
+	}
+	return slices.DeleteFunc(all, func(f flow) bool { return !strings.Contains(names, strings.TrimPrefix(f.app, "flood-")) })
+}
+
+// planFloods takes the victims and the vectors in turn.
+func (n *network) planFloods() {
+	vectors := floodVectors(n.vectors)
+	victims := slices.DeleteFunc(slices.Clone(n.sites), func(s *site) bool { return s.only == s.link || s.capacity > largestVictim })
+	if n.floodEvery == 0 || len(victims) == 0 {
+		return
+	}
+	for t := n.first() + floodsAfter; t < n.end()-floodsMargin; t++ {
+		if t%n.floodEvery != 0 {
+			continue
+		}
+		i := len(n.floods)
+		f := &flood{flow: vectors[i%len(vectors)], victim: victims[i%len(victims)]}
+		f.dst = f.victim.server(80)
+		f.key = mix(uint64(i))
+		f.rigid = true
+		f.from = t
+		f.until = t + floodLasts
+		f.limit = floodFactor * f.victim.capacity / f.shape.wire
+		n.floods = append(n.floods, f)
+	}
+}
+
+func (n *network) plantFloods(t int) {
+	for _, f := range n.floods {
+		if f.from == t {
+			f.victim.flows = append(f.victim.flows, &f.flow)
+		}
+	}
+}
+
+// filter applies the rules to the flood for one second. They do not act on other traffic.
+func (f *flood) filter(rules []flowspec.Rule, random *rand.Rand) {
+	const (
+		draws     = 100 // gives each rule's share in percent
+		nearlyAll = 0.95
+	)
+	matched := make([]float64, len(rules))
+	for range draws {
+		p := f.draw(random)
+		drawn := flowspec.Packet{
+			Src: address(p.src), Dst: address(p.dst), Protocol: p.proto, HasPorts: true, SrcPort: p.sport, DstPort: p.dport,
+			TCPFlags: uint16(p.flags), Length: uint32(p.length),
+		}
+		if i := slices.IndexFunc(rules, func(r flowspec.Rule) bool { return r.Match.Matches(&drawn) }); i >= 0 {
+			matched[i]++
+		}
+	}
+	bitsPerUnit := map[flowspec.ActionType]float64{flowspec.TrafficRateBytes: 8, flowspec.TrafficRatePackets: f.shape.bits}
+	f.filtered = 0
+	for i, rule := range rules {
+		for _, action := range rule.Actions {
+			if bits, limits := bitsPerUnit[action.Type]; limits {
+				passed := routerCount * bits * float64(action.Rate) // each router polices by itself
+				f.filtered += max(0, matched[i]/draws-passed/f.limit)
+			}
+		}
+	}
+	if f.filtered > nearlyAll {
+		f.filteredFor++
+	}
+}

@@ -1,0 +1,130 @@
+package main
+
+import (
+	"fmt"
+	"io"
+	"slices"
+)
+
+const (
+	learning   = 90  // seconds at the start of a run that do not count as watched
+	afterFlood = 600 // seconds in which an event still belongs to a flood
+
+	// The target allows maxAttacks listed attacks in up to targetHours customer-hours, and no rule or page.
+	maxAttacks  = 5
+	targetHours = 2000
+)
+
+// score counts the events that no flood explains, and the floods.
+type score struct {
+	hours         float64
+	counts        map[string]int // by the kind of event
+	floods, found int
+}
+
+func (s *score) add(other score) {
+	s.hours += other.hours
+	s.floods += other.floods
+	s.found += other.found
+	for what, n := range other.counts {
+		s.counts[what] += n
+	}
+}
+
+func (s *score) String() string {
+	return fmt.Sprintf("%.0f customer-hours: rules %d, pages %d, warnings %d, listed attacks %d, harmless surges %d; floods found %d of %d",
+		s.hours, s.counts[mitigation], s.counts[page], s.counts[warning], s.counts[attack], s.counts[harmless], s.found, s.floods)
+}
+
+// check returns an error if the target is missed.
+func (s *score) check() error {
+	allowed := int(maxAttacks * max(1, s.hours/targetHours))
+	quiet := s.counts[mitigation] == 0 && s.counts[page] == 0 && s.counts[attack] <= allowed
+	if quiet && s.found == s.floods {
+		return nil
+	}
+	return fmt.Errorf("%w: no rule, no page, at most %d listed attacks, and every flood found", errMissed, allowed)
+}
+
+// judge prints and counts the events of a finished run.
+func (o *observer) judge(out io.Writer) score {
+	s := score{hours: o.hours(), counts: map[string]int{}, floods: len(o.floods)}
+	rest := slices.Clone(o.events)
+	for _, f := range o.floods {
+		if o.judgeFlood(out, f) {
+			s.found++
+		}
+		rest = slices.DeleteFunc(rest, f.explains)
+	}
+	pagedUntil := map[string]int{}
+	counted := map[string]string{} // the kind of event, by the ID of an incident or mitigation
+	for _, e := range rest {
+		switch e.what {
+		case page: // overlapping alerts about one customer wake a person once
+			if until, paged := pagedUntil[e.customer]; !paged || e.from > until {
+				s.counts[page]++
+			}
+			pagedUntil[e.customer] = max(pagedUntil[e.customer], e.until)
+		case warning:
+			s.counts[warning]++
+		default:
+			if before := counted[e.id]; before == e.what || before == attack {
+				continue
+			}
+			counted[e.id] = e.what
+		}
+		if e.what != harmless {
+			o.print(out, e)
+		}
+	}
+	for _, what := range counted {
+		s.counts[what]++
+	}
+	return s
+}
+
+// hours returns the customer-hours of one kind of capacity.
+func (n *network) hours() float64 {
+	return float64(len(n.sites)*(n.end()-n.first()-learning)) / hour
+}
+
+func (f *flood) explains(e *event) bool {
+	return e.customer == f.victim.id && f.from <= e.from && e.from < f.until+afterFlood
+}
+
+// judgeFlood prints a flood with its rules and alerts, and reports whether it was listed as an attack while it lasted.
+func (o *observer) judgeFlood(out io.Writer, f *flood) (found bool) {
+	outcome := "MISSED"
+	held := 0
+	var details string
+	for _, e := range o.events {
+		overlap := min(e.until, f.until) - max(e.from, f.from)
+		listed := e.customer == f.victim.id && e.what == attack && overlap > 0
+		if listed && !found {
+			found = true
+			outcome = fmt.Sprintf("found after %d s", max(0, e.from-f.from))
+		}
+		if listed && e.held {
+			held += overlap
+		}
+		if f.explains(e) && e.what != attack && e.what != harmless {
+			details += fmt.Sprintf("    %s after %d s: %s [%s]\n", e.what, e.from-f.from, e.text, f.victim.truthAt(e))
+		}
+	}
+	fmt.Fprintf(out, "%s %s capacity=%s %s: %s; of %d s, filtered %d, shown as mitigated %d\n%s",
+		clock(f.from), f.victim.id, o.capacity, f.app, outcome, floodLasts, f.filteredFor, held, details)
+	fmt.Fprintln(out, "    repeat:", o.repeatFlags(f.victim.id, o.capacity, f.until))
+	return found
+}
+
+func (o *observer) print(out io.Writer, e *event) {
+	fmt.Fprintf(out, "%s %s capacity=%s %s for %d s: %s\n", clock(e.from), e.customer, o.capacity, e.what, e.until-e.from, e.text)
+	for _, s := range o.sites {
+		if s.id == e.customer {
+			fmt.Fprintln(out, "    truth: ", s.truthAt(e))
+		}
+	}
+	fmt.Fprintln(out, "    repeat:", o.repeatFlags(e.customer, o.capacity, e.from))
+}
+
+func clock(t int) string { return date(t).Format("Mon 15:04:05") }

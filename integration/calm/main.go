@@ -1,0 +1,186 @@
+// Calm plays ordinary days of a regional network through tidegate in simulated time, and counts the rules, pages and listed attacks
+// that no attack explains. It sends no packet. See README.md.
+package main
+
+import (
+	"context"
+	"errors"
+	"flag"
+	"fmt"
+	"io"
+	"os"
+	"os/signal"
+	"runtime"
+	"runtime/debug"
+	"runtime/pprof"
+	"slices"
+	"strings"
+	"sync"
+
+	"golang.org/x/sync/errgroup"
+)
+
+// customRun is the name of a run that the flags alone describe.
+const customRun = "custom"
+
+var errMissed = errors.New("the target is missed")
+
+func main() {
+	debug.SetGCPercent(200) // trades memory for time
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
+	err := execute(ctx, os.Args[1:], os.Stdout)
+	stop()
+	if err == nil {
+		return
+	}
+	fmt.Fprintln(os.Stderr, "calm:", err)
+	if errors.Is(err, errMissed) {
+		os.Exit(1)
+	}
+	os.Exit(2)
+}
+
+// options are the flags.
+type options struct {
+	run
+	names, policies, profile, saveTo string
+	parallel                         int
+	verbose                          bool
+}
+
+func parse(args []string) (*options, error) {
+	o := &options{}
+	set := flag.NewFlagSet("calm", flag.ExitOnError)
+	o.define(set)
+	set.StringVar(&o.names, "run", "", "standard runs, with commas; other flags override theirs (default: "+strings.Join(runNames(), ",")+")")
+	set.StringVar(&o.policies, "policies", "cmd/tidegate/defaults/policies.yaml", "file of policies")
+	set.StringVar(&o.profile, "cpuprofile", "", "write a CPU profile to this file")
+	set.StringVar(&o.saveTo, "save", "", "only write one run's pcap and inventories to this directory")
+	set.IntVar(&o.parallel, "parallel", runtime.GOMAXPROCS(0), "runs at a time")
+	set.BoolVar(&o.verbose, "v", false, "print tidegate's log to standard error")
+	if err := set.Parse(args); err != nil {
+		return nil, err
+	}
+	if set.NArg() > 0 {
+		return nil, fmt.Errorf("unexpected argument %q", set.Arg(0))
+	}
+	notRepeated := []string{"run", "for", "capacity", "customer", "cpuprofile", "parallel", "v"}
+	set.Visit(func(f *flag.Flag) {
+		if f.Name == "from" && o.names == "" {
+			o.names = customRun
+		}
+		if !slices.Contains(notRepeated, f.Name) {
+			o.args = append(o.args, fmt.Sprintf("-%s=%s", f.Name, f.Value))
+		}
+	})
+	return o, nil
+}
+
+func runNames() (names []string) {
+	for _, standard := range standardRuns() {
+		names = append(names, standard.name)
+	}
+	return names
+}
+
+// selectRuns returns the chosen runs that have customers. The command line overrides the flags of each.
+func (o *options) selectRuns(args []string) (runs []run, err error) {
+	names := runNames()
+	if o.names != "" {
+		names = strings.Split(o.names, ",")
+	}
+	known := append(standardRuns(), preset{name: customRun})
+	for _, name := range names {
+		i := slices.IndexFunc(known, func(p preset) bool { return p.name == name })
+		if i < 0 {
+			return nil, fmt.Errorf("unknown run %q; use %s", name, strings.Join(runNames(), ", "))
+		}
+		merged, err := parse(append(strings.Fields(known[i].flags), args...))
+		if err != nil {
+			return nil, err
+		}
+		r := merged.run
+		r.name = name
+		r.args = o.args
+		if err := r.check(); err != nil {
+			return nil, err
+		}
+		if len(newNetwork(r).sites) > 0 {
+			runs = append(runs, r)
+		}
+	}
+	if len(runs) == 0 {
+		return nil, errors.New("no customer matches -only and -customer")
+	}
+	return runs, nil
+}
+
+func execute(ctx context.Context, args []string, out io.Writer) (err error) {
+	o, err := parse(args)
+	if err != nil {
+		return err
+	}
+	runs, err := o.selectRuns(args)
+	if err != nil {
+		return err
+	}
+	if o.saveTo != "" {
+		if len(runs) > 1 {
+			return errors.New("-save takes one run; choose it with -run or -from")
+		}
+		return runs[0].save(ctx, o.saveTo)
+	}
+	if o.profile != "" {
+		file, createErr := os.Create(o.profile)
+		if createErr != nil {
+			return createErr
+		}
+		defer func() { err = errors.Join(err, file.Close()) }()
+		if err := pprof.StartCPUProfile(file); err != nil {
+			return err
+		}
+		defer pprof.StopCPUProfile()
+	}
+	return o.playAll(ctx, runs, out)
+}
+
+// playAll prints each run when it ends, and then the total.
+func (o *options) playAll(ctx context.Context, runs []run, out io.Writer) error {
+	policies, err := os.ReadFile(o.policies)
+	if err != nil {
+		return err
+	}
+	var log io.Writer
+	if o.verbose {
+		log = os.Stderr
+	}
+	var mu sync.Mutex // guards total and out
+	total := score{counts: map[string]int{}}
+	group, ctx := errgroup.WithContext(ctx)
+	group.SetLimit(max(o.parallel, 1))
+	for _, r := range runs {
+		for _, stream := range r.streams() {
+			group.Go(func() error {
+				observers, err := stream.observe(ctx, policies, log)
+				if err != nil {
+					return fmt.Errorf("cannot play run %q: %w", r.name, err)
+				}
+				mu.Lock()
+				defer mu.Unlock()
+				for _, one := range observers {
+					s := one.judge(out)
+					fmt.Fprintf(out, "== %s, capacity=%s, %s\n", r.name, one.capacity, &s)
+					total.add(s)
+				}
+				return nil
+			})
+		}
+	}
+	if err := group.Wait(); err != nil {
+		return err
+	}
+	const hundredCustomerWeeks = 100 * 7 * 24
+	fmt.Fprintf(out, "== total, %s\n", &total)
+	fmt.Fprintf(out, "That is %.0f pages a week for 100 customers.\n", float64(total.counts[page])*hundredCustomerWeeks/total.hours)
+	return total.check()
+}

@@ -1,0 +1,320 @@
+package main
+
+// This file says who the customers are and what they do. The order of the random draws is part of the traffic.
+
+import (
+	"fmt"
+	"math"
+	"math/rand/v2"
+)
+
+type customer struct {
+	*kind
+	*rand.Rand // decides the traffic; sampling has its own, so that it does not change the traffic
+	line
+	id      string
+	number  int
+	network uint32  // a /22
+	link    uint32  // the customer's end of a /31
+	only    uint32  // the NAT address, if any
+	busy    float64 // the rate of browsing in the busiest hour
+	mood    float64 // the logarithm of a slowly drifting factor of activity
+	partner uint32  // the other site, for tunnels and backups
+	vpn     flow    // its protocol is 0 if there is no tunnel
+	bell    int     // the second of the day at which lessons begin
+
+	backupAt   int // second of the day; -1: never
+	backupSize float64
+	backupIn   bool // it receives the backup
+
+	mice, dns, visit *flow   // these never end
+	crowd, crowdGoal float64 // additional visitors, as a multiple of the usual ones
+}
+
+func newCustomer(seed uint64, number int) *customer {
+	c := &customer{Rand: rand.New(rand.NewPCG(seed, mix(uint64(number)))), number: number}
+	for i, n := 0, number*13%50; n >= 0; i++ {
+		c.kind = &kinds[i]
+		n -= c.in50
+	}
+	c.id = fmt.Sprintf("%s%d", c.name, number)
+	c.network = 100<<24 | 64<<16 + uint32(number)<<10
+	c.link = 198<<24 | 18<<16 + uint32(2*number+1)
+	c.capacity = c.lines[c.IntN(len(c.lines))] * mega
+	c.busy = c.capacity * min(c.around(c.use, .6), .4)
+	if c.chance(c.nat) {
+		c.only = []uint32{c.link, c.network + 1}[c.IntN(2)]
+	}
+	c.partner = outside(c.Uint64())
+	c.bell = 8*hour + 300*c.IntN(4)
+	c.backupAt = -1
+	if c.name != "school" && c.name != "dorm" && c.chance(.6) {
+		c.backupAt = (22+c.IntN(6))%24*hour + c.IntN(60)
+		c.backupIn = c.chance(.4)
+		c.backupSize = c.around(min(c.capacity, giga)/8*600, .8)
+	}
+	if (c.name == "office" || c.name == "campus") && c.chance(.5) {
+		c.vpn = []flow{{proto: esp}, {proto: udp, sport: 4500, dport: 4500}, {proto: udp, sport: 51820, dport: 51820}}[c.IntN(3)]
+	}
+	c.add(flow{app: "scans", proto: tcp, shape: scans, dst: c.network, hosts: 1024, rigid: true, limit: 100 * scans.bits})
+	c.mice = c.add(flow{app: "pages", proto: tcp, shape: pages, sport: 443, dst: c.server(100), rigid: true})
+	if c.only == 0 {
+		c.mice.hosts = 400
+	}
+	c.dns = c.add(flow{app: "dns", proto: udp, shape: answers, sport: 53, dst: c.server(53), rigid: true})
+	if c.name == "hosting" || c.name == "campus" {
+		c.visit = c.add(flow{app: "visitors", proto: tcp, shape: requests, dport: 443, dst: c.server(80), rigid: true})
+	}
+	return c
+}
+
+func (c *customer) chance(p float64) bool { return c.Float64() < p }
+func (c *customer) daily(n float64) bool  { return c.chance(n / day) }
+
+// around draws from a log-normal distribution.
+func (c *customer) around(median, sigma float64) float64 {
+	return median * math.Exp(sigma*c.NormFloat64())
+}
+
+func (c *customer) server(n int) uint32 {
+	if c.only != 0 {
+		return c.only
+	}
+	return c.network + uint32(n)
+}
+
+func (c *customer) client() uint32 { return c.server(100 + c.IntN(400)) }
+
+func (c *customer) add(f flow) *flow {
+	f.key = c.Uint64()
+	c.flows = append(c.flows, &f)
+	return &f
+}
+
+// size draws from AGH's flows above 1 MB, with a power law between the published points.
+func (c *customer) size() float64 {
+	share := flowsAbove[0] * (1 - c.Float64())
+	i := 0
+	for i < 3 && share < flowsAbove[i+1] {
+		i++
+	}
+	return mega * math.Pow(10, min(4.5, float64(i)+math.Log(flowsAbove[i]/share)/math.Log(flowsAbove[i]/flowsAbove[i+1])))
+}
+
+// download is one connection to a content server. Half of them are videos.
+func (c *customer) download() flow {
+	f := flow{app: "download", proto: tcp, shape: segments, src: content(c.Uint64()), sport: 443, dst: c.client(), conns: 1}
+	f.left = c.size()
+	f.limit = min(c.around(40*mega, 1), hostRate)
+	if c.chance(quicShare) {
+		f.app = "quic-download"
+		f.proto = udp
+		f.shape = quic
+	}
+	if c.chance(.5) {
+		f.app = "video"
+		f.pace = c.around(3*mega, .6)
+	}
+	return f
+}
+
+// level is the activity, relative to the busiest hour.
+func (c *customer) level(t int) float64 {
+	h := t % day / hour
+	within := float64(t%hour) / hour
+	level := (c.profile[h]*(1-within) + c.profile[(h+1)%24]*within) / 100
+	if weekend(t) && c.profile == &workDay {
+		level = min(level, .25)
+	}
+	if c.name == "school" {
+		switch since := t%day - c.bell; {
+		case weekend(t) || since < -1800 || since > 8*3300:
+			level *= .2
+		case since%3300 >= 2700: // a break
+			level *= 2
+		}
+	}
+	return level
+}
+
+func weekend(t int) bool { return t/day%7 >= 5 }
+
+// act starts what the customer's people and machines start in second t.
+func (c *customer) act(t int) {
+	c.mood += -c.mood/1800 + .3*math.Sqrt(2.0/1800)*c.NormFloat64() // log-normal volumes: Alasmar et al., INFOCOM 2019
+	level := c.level(t) * math.Exp(c.mood)
+	rate := c.busy * level
+	people := c.busy / (.3 * mega)
+	working := !weekend(t) && t%day >= 8*hour && t%day < 16*hour
+
+	c.mice.limit = c.around(rate*miceShare, .3)
+	c.dns.limit = c.mice.limit / 100
+	for due := rate*(1-miceShare)/8/meanDownload - c.ExpFloat64(); due > 0; due -= c.ExpFloat64() {
+		c.add(c.download())
+	}
+	if c.daily(level * (1 + people/100)) {
+		c.add(flow{
+			app: "speed-test", proto: tcp, shape: segments, src: outside(c.Uint64N(8)), sport: 8080, dst: c.client(), conns: 4 + c.IntN(5),
+			until: t + 10 + c.IntN(6), limit: min(c.around(300*mega, .8), hostRate),
+		})
+	}
+	if t%day == c.backupAt {
+		f := flow{
+			app: "backup", proto: tcp, shape: segments, src: c.partner, dport: 22, dst: c.server(20), conns: 1 + c.number%4,
+			left: c.around(c.backupSize, .4), limit: min(c.around(500*mega, .4), hostRate),
+		}
+		if !c.backupIn {
+			f = c.outgoing(f)
+		} else if c.vpn.proto != 0 {
+			f = c.tunnelled(f)
+		}
+		c.add(f)
+	}
+	if c.vpn.proto != 0 && c.chance(.1*rate/8/meanDownload) {
+		c.add(c.tunnelled(flow{app: "file", conns: 1, left: c.size(), limit: min(c.around(80*mega, .8), hostRate)}))
+	}
+	if c.visit != nil {
+		if c.daily(1.0 / 7) { // a newsletter, or exam results
+			c.crowdGoal = c.around(3, .5)
+		}
+		c.crowd += (c.crowdGoal - c.crowd) / 60
+		c.crowdGoal *= 1 - 1.0/900
+		c.visit.limit = min(c.around(5000*level*(1+c.crowd), .2), 40000) * requests.bits
+	}
+	if working && c.profile == &workDay {
+		c.work(t, people)
+	}
+	switch c.name {
+	case "dorm":
+		c.play(t, level, people)
+	case "lab":
+		c.research(t)
+	}
+}
+
+// work starts the calls, updates and lessons of working hours.
+func (c *customer) work(t int, people float64) {
+	meetingsBegin := t%hour < 180
+	if c.name != "school" && meetingsBegin {
+		for due := .05*people/180 - c.ExpFloat64(); due > 0; due -= c.ExpFloat64() { // Teams: UDP 3478 to 3481, at most 4 Mbit/s
+			c.add(flow{
+				app: "call", proto: udp, shape: media, src: 52<<24 | 112<<16 + c.Uint32N(1<<18), sport: 3478 + uint16(c.IntN(4)), dst: c.client(),
+				conns: 1, rigid: true, until: t + 1500 + c.IntN(1800), limit: min(c.around(1.2*mega, .5), 4*mega),
+			})
+		}
+	}
+	if c.daily(3.0 / 5) { // once a week, a room of computers updates itself
+		size := c.around(500*mega, .6)
+		network := cdn(c.Uint64()) &^ 63
+		for range 10 + c.IntN(20) {
+			c.add(flow{
+				app: "os-update", proto: tcp, shape: segments, src: network + c.Uint32N(16), sport: 80, dst: c.client(), conns: 2,
+				from: t + c.IntN(300), left: size, limit: min(c.around(60*mega, .6), hostRate),
+			})
+		}
+	}
+	if c.name == "school" && c.daily(3*people/100) { // a class opens the same video
+		f := c.download()
+		for range 25 {
+			f.app = "class-video"
+			f.dst = c.client()
+			f.from = t + c.IntN(40)
+			f.pace = 2.5 * mega
+			f.left = 100 * mega
+			c.add(f)
+		}
+	}
+}
+
+// play starts a dormitory's game updates and torrents.
+func (c *customer) play(t int, level, people float64) {
+	games := level * people / 25
+	if since := t%(7*day) - (day + 19*hour); since >= 0 && since < 2*hour { // a popular game's weekly patch
+		games *= 8
+	}
+	if c.daily(games) { // Steam opens about 20 connections: the bloat mailing list, April 2017
+		c.add(flow{
+			app: "game-update", proto: tcp, shape: segments, src: cdn(c.Uint64()), servers: 4 + c.IntN(5), sport: 443, dst: c.client(), conns: 20,
+			left: min(c.around(2*giga, 1.3), 100*giga), limit: min(c.around(250*mega, .7), hostRate),
+		})
+	}
+	if c.daily(level * people / 50) {
+		f := flow{
+			app: "torrent", proto: tcp, shape: segments, dst: c.client(), conns: 20 + c.IntN(60), from: t, ramp: 30,
+			left: min(c.around(2*giga, 1), 60*giga), limit: min(c.around(80*mega, .8), hostRate),
+		}
+		if c.chance(.6) {
+			f.app = "torrent-utp"
+			f.proto = udp
+			f.shape = tunnel
+			f.dport = ephemeral(c.Uint64())
+		}
+		c.add(f)
+	}
+}
+
+// research starts a laboratory's transfers and throughput tests.
+func (c *customer) research(t int) {
+	if c.daily(200) {
+		f := flow{
+			app: "transfer", proto: tcp, shape: segments, src: outside(100 + c.Uint64N(20)), servers: 1 + c.IntN(4), dst: c.server(10 + c.IntN(2)),
+			conns: 4 << c.IntN(3), left: min(c.around(5*giga, 1.6), 2000*giga), limit: min(c.around(giga, 1), 9.5*giga),
+		}
+		if c.chance(.5) {
+			f = c.outgoing(f)
+		}
+		c.add(f)
+	}
+	if c.daily(16) {
+		c.add(flow{
+			app: "throughput-test", proto: tcp, shape: segments, src: outside(200 + c.Uint64N(4)), dport: 5201, dst: c.server(12), conns: 1,
+			until: t + 20, limit: min(c.around(5*giga, .5), 9.5*giga),
+		})
+	}
+}
+
+// outgoing turns a transfer round. What comes in is one acknowledgement for two to eight segments.
+func (c *customer) outgoing(f flow) flow {
+	ratio := acks.bits / segments.bits / float64(2+c.IntN(7))
+	f.app += "-acks"
+	f.shape = acks
+	f.sport, f.dport = f.dport, f.sport
+	f.left *= ratio
+	f.limit = min(f.limit, .95*c.capacity) * ratio
+	return f
+}
+
+func (c *customer) tunnelled(f flow) flow {
+	f.app = "vpn-" + f.app
+	f.shape = tunnel
+	f.src = c.partner
+	f.dst = c.server(2)
+	f.proto = c.vpn.proto
+	f.sport = c.vpn.sport
+	f.dport = c.vpn.dport
+	return f
+}
+
+// content is a server. Three in four belong to a CDN.
+func content(h uint64) uint32 {
+	if h&3 == 0 {
+		return outside(h >> 2 % 50000)
+	}
+	return cdn(h >> 2)
+}
+
+// cdn is one of 64 servers in one of two /24 of eight networks. The first network has a third of the traffic.
+func cdn(h uint64) uint32 {
+	network := [16]uint64{0, 0, 0, 0, 0, 1, 1, 1, 2, 2, 3, 3, 4, 5, 6, 7}[h&15]
+	return outside(1<<40+network)&^0xfff + uint32(h>>4&1)<<8 + uint32(h>>5&63)
+}
+
+func outside(n uint64) uint32   { return 20<<24 + uint32(mix(n+1)%(79<<24)) }
+func ephemeral(h uint64) uint16 { return 32768 + uint16(h%28000) }
+
+// mix is the finalizer of SplitMix64.
+func mix(x uint64) uint64 {
+	x = (x ^ x>>30) * 0xbf58476d1ce4e5b9
+	x = (x ^ x>>27) * 0x94d049bb133111eb
+	return x ^ x>>31
+}

@@ -1,0 +1,144 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"math/rand/v2"
+	"net/netip"
+	"slices"
+	"strings"
+	"time"
+)
+
+const (
+	ticks           = 4 // exports in a second
+	routerCount     = 2
+	counterInterval = 20   // seconds, a usual setting of sFlow agents
+	maxCustomers    = 4096 // each has a /22 of 100.64.0.0/10
+)
+
+func address(a uint32) netip.Addr { return netip.AddrFrom4([4]byte(words(make([]byte, 0, 4), a))) }
+
+// date returns the time of a second of the model, which begins on a Monday.
+func date(t int) time.Time { return time.Date(2026, 10, 5, 0, 0, t, 0, time.UTC) }
+
+// site is a customer and what is measured of it.
+type site struct {
+	*customer
+	sampler *rand.Rand
+	port    port
+	truth   map[int]interval // by the second divided by truthStep
+}
+
+// network is the traffic of a run.
+type network struct {
+	run
+	sites  []*site
+	floods []*flood
+}
+
+func newNetwork(r run) *network {
+	n := &network{run: r}
+	names := strings.Split(r.only, ",")
+	for i := range r.customers {
+		s := &site{
+			customer: newCustomer(r.seed, i),
+			sampler:  rand.New(rand.NewPCG(^r.seed, mix(uint64(i)))),
+			port:     port{index: uint32(100 + i), speed: giga},
+			truth:    map[int]interval{},
+		}
+		if s.capacity > giga {
+			s.port.speed = 10 * giga
+		}
+		if r.only == "" || slices.Contains(names, s.id) || slices.Contains(names, s.name) {
+			n.sites = append(n.sites, s)
+		}
+	}
+	n.planFloods()
+	if r.alone != "" {
+		n.sites = slices.DeleteFunc(n.sites, func(s *site) bool { return s.id != r.alone })
+		n.floods = slices.DeleteFunc(n.floods, func(f *flood) bool { return f.victim.id != r.alone })
+	}
+	return n
+}
+
+// inventory returns the routers and customers, with one kind of capacity.
+func (n *network) inventory(capacity string) []byte {
+	const settings = "asn: 65001, group: edge, profile: bird, validation: ibgp-9117, max_prefix: 3000, families: [ipv4]"
+	var b []byte
+	for i := range uint32(routerCount) {
+		b = fmt.Appendf(b, "---\n{kind: Router, name: edge%d, address: %s, %s}\n", i+1, address(firstRouter+i), settings)
+	}
+	for _, s := range n.sites {
+		b = fmt.Appendf(b, "---\n{kind: Customer, id: %s, official: [%s/22], links: [{prefix: %s/31}]", s.id, address(s.network), address(s.link-1))
+		switch capacity {
+		case "true":
+			b = fmt.Appendf(b, ", capacity: %.0fMbps", s.capacity/mega)
+		case "port":
+			b = fmt.Appendf(b, ", capacity: %.0fMbps", s.port.speed/mega)
+		}
+		if n.counters {
+			b = fmt.Appendf(b, `, ports: [{sflow: %s, interface: "%d"}]`, address(firstRouter), s.port.index)
+		}
+		b = append(b, "}\n"...)
+	}
+	return b
+}
+
+// warmUp plays the time before the export.
+func (n *network) warmUp() {
+	for _, s := range n.sites {
+		for t := int(n.origin.Seconds()); t < n.first(); t++ {
+			s.act(t)
+			s.share(t, s.Rand)
+		}
+	}
+}
+
+// play exports the traffic. It calls step in the middle of each second.
+func (n *network) play(ctx context.Context, send sink, step func(t int, now time.Time) error) error {
+	n.warmUp()
+	now := date(n.first())
+	var routers [routerCount]*router
+	for i := range routers {
+		routers[i] = &router{address: firstRouter + uint32(i), sampling: uint32(n.sampling), boot: now.Add(-time.Hour), send: send}
+		if n.ipfix {
+			routers[i].cache = map[tuple]*record{}
+		}
+	}
+	var due [ticks][]packet
+	for t := n.first(); t < n.end() && ctx.Err() == nil; t++ {
+		for _, s := range n.sites {
+			s.act(t)
+			s.share(t, s.Rand)
+			s.measure(t)
+			s.sample(s.sampler, float64(n.sampling), func(p packet) {
+				tick := s.sampler.IntN(ticks)
+				due[tick] = append(due[tick], p)
+			})
+			if n.counters && (t+s.number)%counterInterval == 0 {
+				routers[0].counters(&s.port, now)
+			}
+		}
+		n.plantFloods(t)
+		for tick := range due {
+			if tick == ticks/2 {
+				if err := step(t, now); err != nil {
+					return err
+				}
+			}
+			for _, p := range due[tick] {
+				routers[mix(uint64(p.src>>12))%routerCount].add(p, now) // a source network keeps its router
+			}
+			for _, e := range routers {
+				if n.ipfix && tick == 0 {
+					e.expire(now)
+				}
+				e.flush(now)
+			}
+			due[tick] = due[tick][:0]
+			now = now.Add(time.Second / ticks)
+		}
+	}
+	return ctx.Err()
+}

@@ -1,0 +1,131 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"math/rand/v2"
+	"strings"
+	"time"
+
+	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/bgp/wanted"
+	"github.com/tidegate/tidegate/internal/config/manifest"
+	"github.com/tidegate/tidegate/internal/config/strict"
+	"github.com/tidegate/tidegate/internal/detect"
+	"github.com/tidegate/tidegate/internal/replay"
+	"github.com/tidegate/tidegate/policy"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
+)
+
+// detectorMemory is that of a collector with default settings.
+const detectorMemory = 320 << 20
+
+// The kinds of event. The first two are severities of alerts.
+const (
+	page       = "page"
+	warning    = "warning"
+	mitigation = "rule"
+	attack     = "attack"
+	harmless   = "harmless"
+)
+
+// subject is what stays the same during an event.
+type subject struct {
+	what, id, customer string
+	held               bool // the incident is shown as mitigated
+}
+
+// event is something that tidegate showed without a break.
+type event struct {
+	subject
+	from, until int
+	text        string // at its start
+}
+
+// observer runs tidegate with one kind of capacity, and records what it shows.
+type observer struct {
+	*network
+	capacity string
+	pipeline *replay.Pipeline
+	random   *rand.Rand
+	state    *policy.State
+	rules    []flowspec.Rule // of that state
+	events   []*event        // by their start
+	latest   map[subject]*event
+}
+
+func newObserver(n *network, capacity string, policies []byte, log *slog.Logger) (*observer, error) {
+	documents, err := manifest.ParseFiles(
+		strict.File{Name: "inventory.yaml", Data: n.inventory(capacity)},
+		strict.File{Name: "policies.yaml", Data: policies})
+	if err != nil {
+		return nil, err
+	}
+	o := &observer{network: n, capacity: capacity, random: rand.New(rand.NewPCG(1, 1)), latest: map[subject]*event{}}
+	cfg := replay.Config{Documents: manifest.Protos(documents), Measure: true, Detect: detect.Config{Memory: detectorMemory, Seed: n.seed}}
+	o.pipeline, err = replay.NewPipeline(cfg, date(n.first()), log)
+	return o, err
+}
+
+// step plays second t.
+func (o *observer) step(ctx context.Context, t int, now time.Time) error {
+	if err := o.pipeline.Step(ctx, now); err != nil {
+		return err
+	}
+	for _, a := range o.pipeline.Alerts() {
+		if severity := a.Labels["severity"]; severity == page || severity == warning {
+			about := subject{what: severity, id: fmt.Sprint(a.Labels), customer: a.Labels["customer"]}
+			o.note(t, about, func() string { return a.Labels["alertname"] + ": " + a.Annotations["summary"] })
+		}
+	}
+	for _, in := range o.pipeline.Incidents.Snapshot() {
+		if in.GetEnded() == nil {
+			o.noteIncident(t, in)
+		}
+	}
+	for _, f := range o.floods {
+		if f.from <= t && t < f.until {
+			f.filter(o.announced(), o.random)
+		}
+	}
+	return nil
+}
+
+func (o *observer) noteIncident(t int, in *pb.Incident) {
+	about := subject{what: harmless, id: in.GetId(), customer: in.GetCustomer(), held: in.GetState() == pb.AttackState_ATTACK_STATE_HELD}
+	if in.GetKind() == pb.IncidentKind_INCIDENT_KIND_ATTACK {
+		about.what = attack
+	}
+	o.note(t, about, func() string { return fmt.Sprintf("%s on %s: %s", in.GetVectors(), in.GetTargets(), in.GetWhy()) })
+	for _, id := range in.GetMitigations() {
+		o.note(t, subject{what: mitigation, id: id, customer: in.GetCustomer()}, func() string {
+			return id + ": " + strings.Join(o.pipeline.Cluster.Mitigation(id).GetRules(), "; ")
+		})
+	}
+}
+
+// note begins an event, or extends it by second t.
+func (o *observer) note(t int, about subject, text func() string) {
+	e := o.latest[about]
+	if e == nil || e.until < t {
+		e = &event{subject: about, from: t, text: text()}
+		o.latest[about] = e
+		o.events = append(o.events, e)
+	}
+	e.until = t + 1
+}
+
+// announced returns the rules that the routers have.
+func (o *observer) announced() []flowspec.Rule {
+	if s := o.pipeline.Cluster.State(); s != o.state {
+		o.state = s
+		o.rules = nil
+		for _, route := range s.Wanted(policy.WantedInput{}).Set.Routes {
+			if route.Kind == wanted.FlowSpec {
+				o.rules = append(o.rules, route.Rule)
+			}
+		}
+	}
+	return o.rules
+}

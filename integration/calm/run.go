@@ -1,0 +1,153 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"flag"
+	"fmt"
+	"io"
+	"log/slog"
+	"slices"
+	"strings"
+	"time"
+)
+
+// preset is a named set of flags.
+type preset struct{ name, flags string }
+
+// standardRuns returns the runs of the target. The long ones come first, so that all processors stay busy.
+func standardRuns() []preset {
+	const small = "-only school,office,hosting "
+	return []preset{
+		{"day", small + "-origin 7h -from 8h -for 3h"},
+		{"night", small + "-origin 20h30m -from 21h30m -for 7h30m"},
+		{"morning", small + "-origin 4h -from 5h -for 2h45m"},
+		{"afternoon", small + "-origin 13h -from 14h -for 2h30m"},
+		{"patch-evening", "-only dorm -origin 41h30m -from 42h30m -for 3h"},
+		{"large-day", "-only campus,lab -origin 8h -from 9h -for 2h"},
+		{"large-night", "-only campus,lab -origin 22h -from 23h -for 2h"},
+		{"floods", small + "-customers 20 -origin 9h -from 10h -for 48m -floods 100"},
+	}
+}
+
+// run is a period of some customers' traffic.
+type run struct {
+	name string
+	args []string // the flags of the command line that change its traffic or its policies
+
+	seed                 uint64
+	customers            int
+	only, alone          string
+	origin, from, length time.Duration
+	sampling             uint
+	ipfix, counters      bool
+	capacities           []string
+	floodEvery           int
+	vectors              string
+}
+
+func (r *run) define(set *flag.FlagSet) {
+	set.Uint64Var(&r.seed, "seed", 1, "seed of the traffic")
+	set.IntVar(&r.customers, "customers", 50, "size of the network, before -only")
+	set.StringVar(&r.only, "only", "", "IDs or kinds of customer, with commas: school, office, hosting, dorm, campus, lab")
+	set.StringVar(&r.alone, "customer", "", "play only this customer, with the traffic and the floods that it has in the whole run")
+	set.DurationVar(&r.origin, "origin", 0, "when the model starts, since Monday 00:00")
+	set.DurationVar(&r.from, "from", 0, "when the export starts, since Monday 00:00; without -run, it replaces the standard runs")
+	set.DurationVar(&r.length, "for", time.Hour, "how long the export lasts")
+	set.UintVar(&r.sampling, "sampling", 1000, "sample one in so many packets")
+	set.BoolVar(&r.ipfix, "ipfix", false, "export IPFIX with timeouts of 60 and 15 s, instead of sFlow")
+	set.BoolVar(&r.counters, "counters", false, "export sFlow counters of the customers' ports")
+	set.IntVar(&r.floodEvery, "floods", 0, "plant a flood every so many seconds, except in the first 20 and the last 15 minutes")
+	set.StringVar(&r.vectors, "vectors", "ntp,dns,udp,syn", "vectors of the floods")
+	r.capacities = []string{"true", "port", "none"}
+	set.Func("capacity", "what the inventory states: true, port or none (default: all three)", func(text string) error {
+		if !slices.Contains([]string{"true", "port", "none"}, text) {
+			return errors.New("use true, port or none")
+		}
+		r.capacities = []string{text}
+		return nil
+	})
+}
+
+func (r run) check() error {
+	switch {
+	case r.customers < 1 || r.customers > maxCustomers:
+		return fmt.Errorf("-customers must be from 1 to %d", maxCustomers)
+	case r.origin < 0 || r.from < r.origin:
+		return errors.New("-origin must be between 0 and -from")
+	case r.end()-r.first() <= learning:
+		return fmt.Errorf("-for must be longer than the %d s of learning", learning)
+	case r.sampling == 0:
+		return errors.New("-sampling must be at least 1")
+	case r.ipfix && r.counters:
+		return errors.New("-counters needs sFlow; remove -ipfix")
+	case len(floodVectors(r.vectors)) != len(strings.Split(r.vectors, ",")):
+		return errors.New("-vectors takes ntp, dns, udp and syn")
+	case r.floodEvery < 0:
+		return errors.New("-floods must not be negative")
+	default:
+		return nil
+	}
+}
+
+func (r run) first() int { return int(r.from.Seconds()) }
+func (r run) end() int   { return int((r.from + r.length).Seconds()) }
+
+// repeatFlags returns the flags that play one customer until a while after second t. The floods up to then stay the same.
+func (r run) repeatFlags(customer, capacity string, t int) string {
+	length := date(min(t+floodsMargin+1, r.end())).Sub(date(r.first()))
+	flags := append([]string{"-run", r.name}, r.args...)
+	return fmt.Sprintf("%s -for %s -capacity %s -customer=%s", strings.Join(flags, " "), length, capacity, customer)
+}
+
+// streams splits a run by capacity if it has floods, because rules then change the traffic.
+func (r run) streams() (out []run) {
+	if r.floodEvery == 0 {
+		return []run{r}
+	}
+	for _, capacity := range r.capacities {
+		one := r
+		one.capacities = []string{capacity}
+		out = append(out, one)
+	}
+	return out
+}
+
+// observe generates the traffic once, and feeds it to one tidegate for each kind of capacity. The log may be nil.
+func (r run) observe(ctx context.Context, policies []byte, logTo io.Writer) ([]*observer, error) {
+	n := newNetwork(r)
+	second := r.first()
+	simulatedTime := func(_ []string, a slog.Attr) slog.Attr {
+		if a.Key == slog.TimeKey {
+			return slog.String(a.Key, clock(second))
+		}
+		return a
+	}
+	log := slog.New(slog.DiscardHandler)
+	if logTo != nil {
+		log = slog.New(slog.NewTextHandler(logTo, &slog.HandlerOptions{Level: slog.LevelDebug, ReplaceAttr: simulatedTime}))
+	}
+	var observers []*observer
+	for _, capacity := range r.capacities {
+		o, err := newObserver(n, capacity, policies, log.With("run", r.name+"/"+capacity))
+		if err != nil {
+			return nil, err
+		}
+		observers = append(observers, o)
+	}
+	var failure error
+	send := func(router uint32, datagram []byte, now time.Time) {
+		for _, o := range observers {
+			failure = cmp.Or(failure, o.pipeline.Datagram(address(router), now, datagram))
+		}
+	}
+	err := n.play(ctx, send, func(t int, now time.Time) error {
+		second = t
+		for _, o := range observers {
+			failure = cmp.Or(failure, o.step(ctx, t, now))
+		}
+		return failure
+	})
+	return observers, cmp.Or(err, failure)
+}
