@@ -243,7 +243,7 @@ var layers = []layer{
 		"bgp/flowspec", "internal/incident", "internal/incident/history", "policy", "policy/inventory", "proto/tidegate/v1",
 	}},
 	{path: "internal/incident/watch", may: []string{
-		"bgp/flowspec", "internal/detect/signature", "internal/flow", "internal/impact", "internal/incident", "policy", "policy/attack",
+		"bgp/flowspec", "internal/detect/signature", "internal/flow", "internal/flow/ports", "internal/impact", "internal/incident", "policy", "policy/attack",
 		"policy/decide", "policy/inventory", "policy/reason", "policy/space", "proto/tidegate/v1",
 	}},
 	{path: "internal/monitor/scrubber", may: []string{

@@ -63,6 +63,7 @@ func parseFlags(args []string) (*flags, error) {
 	set.BoolVar(&r.StrictBackOff, "strict-backoff", false, "these senders yield to any loss above 1 %")
 	set.BoolVar(&r.Framing, "framing", true, "lines carry 38 bytes of Ethernet framing for each packet")
 	set.BoolVar(&r.Counters, "counters", false, "customers name their ports, whose counters come by sFlow every 20 s")
+	set.StringVar(&r.Probes, "probes", "", "probe the links, which answer, are swamped by the event, or are spared by a full line")
 	set.BoolVar(&r.Twice, "twice", false, "a core router behind the filter samples everything again")
 	set.BoolVar(&r.Filtered, "filtered", false, "all routers sample behind their filter")
 	set.IntVar(&r.Delay, "delay", 0, "seconds until routers obey a change; the reference rules wait, too")
@@ -94,6 +95,9 @@ func parseFlags(args []string) (*flags, error) {
 	}
 	if valid := r.Capacity > 0 && r.Night > 0 && r.Delay >= 0; !valid {
 		return nil, errors.New("-capacity and -night must be positive, and -delay must not be negative")
+	}
+	if !slices.Contains(echoModes(), r.Probes) {
+		return nil, fmt.Errorf("-probes %q is not one of answer, swamped, spared", r.Probes)
 	}
 	f.verbose = f.verbose || r.repeats
 	var err error

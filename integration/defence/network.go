@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"math/rand/v2"
 	"net/netip"
 	"slices"
 	"time"
@@ -18,6 +19,7 @@ import (
 	"github.com/tidegate/tidegate/internal/config/manifest"
 	"github.com/tidegate/tidegate/internal/config/strict"
 	"github.com/tidegate/tidegate/internal/detect"
+	"github.com/tidegate/tidegate/internal/line"
 	"github.com/tidegate/tidegate/internal/replay"
 	"github.com/tidegate/tidegate/policy"
 	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
@@ -35,6 +37,7 @@ type network struct {
 	routers   []*export.Router // that draw samples
 	exporters []*export.Router // these and their other ingress routers
 	access    export.Switch
+	links     map[string]*link // by customer; none without probes
 	pipeline  *replay.Pipeline
 	trace     *trace
 
@@ -71,8 +74,22 @@ func newNetwork(r *run, scenarios []*traffic.Scenario, trace *trace) (*network, 
 		Documents: documents, Judged: trace.judged, Measure: true,
 		Detect: detect.Config{Memory: detectorMemory, Seed: uint64(r.Seed)},
 	}
+	if r.Probes != "" {
+		n.probeLinks(r, scenarios)
+		cfg.Probes = func(customer string) line.Probes { return n.links[customer].probes }
+	}
 	n.pipeline, err = replay.NewPipeline(cfg, epoch().Add(-r.History), trace.logger())
 	return n, err
+}
+
+func (n *network) probeLinks(r *run, scenarios []*traffic.Scenario) {
+	n.links = map[string]*link{}
+	for i, scenario := range scenarios {
+		for j, c := range scenario.Customers {
+			random := rand.New(rand.NewPCG(uint64(r.Seed), uint64(scenario.Start+j)))
+			n.links[c.ID] = &link{meter: n.meters[i], customer: j, start: scenario.Start, mode: r.Probes, random: random}
+		}
+	}
 }
 
 // routerFor returns the first ingress router that samples as a scenario asks, or the core router behind it.
@@ -179,6 +196,9 @@ func (n *network) play(ctx context.Context, second int) error {
 		end := epoch().Add(time.Duration(second+1) * time.Second)
 		failed = errors.Join(failed, n.pipeline.Datagram(n.access.Address, end, datagram))
 	})
+	for _, l := range n.links {
+		l.probe(second)
+	}
 	n.tell()
 	return failed
 }

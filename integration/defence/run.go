@@ -25,6 +25,7 @@ type run struct {
 	NoCapacity bool          `json:"no_capacity,omitempty"`
 	Capacity   float64       `json:"capacity"`           // in the inventory, in multiples of the line
 	Counters   bool          `json:"counters,omitempty"` // of the customers' ports are exported
+	Probes     string        `json:"probes,omitempty"`   // how links answer; empty: they are not probed
 	Twice      bool          `json:"twice,omitempty"`    // a core router samples everything again
 	Delay      int           `json:"delay,omitempty"`    // seconds until routers obey a change
 	Only       string        `json:"only,omitempty"`     // a pattern of scenario names
@@ -147,6 +148,7 @@ func (r *run) title() string {
 	add(r.Filtered, "filtered")
 	add(r.Twice, "sampled twice")
 	add(r.Counters, "counters")
+	add(r.Probes != "", "probes "+r.Probes)
 	add(r.Daily, "daily")
 	add(r.Delay > 0, fmt.Sprintf("delay %d s", r.Delay))
 	add(r.Ingress != nil, fmt.Sprintf("%d routers", r.Ingress.Routers()))

@@ -9,6 +9,7 @@ import (
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/internal/detect/signature"
+	"github.com/tidegate/tidegate/internal/line"
 	policyattack "github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/space"
 )
@@ -33,6 +34,8 @@ type analysis struct {
 	pooled            []flowspec.Match
 	windows           map[float64]pool // see window
 
+	account       line.Account
+	usual         trend // on which the account rests
 	health        signature.Health
 	brief         bool // the load may be a burst
 	contradiction contradiction
@@ -44,7 +47,7 @@ func (d *Detector) analyze(s *site) {
 	a := &analysis{Detector: d, site: s, pooled: d.pooledFor(s), windows: map[float64]pool{}}
 	// A window of minutes understates long flows, whose last records are still to come. That would lower the rate of a known attack.
 	longest := float64(longestWindow)
-	if slices.ContainsFunc(s.attacks, (*incident).acts) {
+	if s.acting() {
 		longest = longWindow
 	}
 	a.current = e.current(e.windowLength(longest, s.limited()))
@@ -72,7 +75,7 @@ func (d *Detector) analyze(s *site) {
 	e.analyzed = e.age
 	e.load = a.load()
 	// Not learning needs less proof than a rule: two standard errors above the capacity.
-	if s.capacity() > 0 && e.load.passing.Wire()-2*math.Sqrt(e.load.variance.Bits) > s.capacity()*signature.CrowdMargin {
+	if s.capacity() > 0 && e.load.passing.Wire()-2*math.Sqrt(e.load.variance.Bits) > s.capacity()*line.CrowdMargin {
 		s.overloadedLeft = overloadMemory
 	}
 }
@@ -81,13 +84,13 @@ func (d *Detector) analyze(s *site) {
 func (a *analysis) urgent() bool {
 	s := a.site
 	mayBeUnwanted := s.unwanted.recent.Reaches(s.threshold.Times(memberShare)) || s.seesBothDirections() || len(a.pooled) > 0
-	if mayBeUnwanted || slices.ContainsFunc(s.attacks, (*incident).acts) {
+	if mayBeUnwanted || s.acting() {
 		return true
 	}
-	line := s.line()
-	line = line.Assumed()
-	full := line.Utilization(s.episode.load.passing) >= signature.NearlyFull || s.circuit.full() || a.anyTransitFull()
-	return !a.brief && (full || s.episode.capacity > 0)
+	bottleneck := s.line()
+	bottleneck = bottleneck.Assumed()
+	full := bottleneck.Utilization(s.episode.load.passing) >= line.NearlyFull || s.circuit.full() || a.anyTransitFull()
+	return a.account.Measures(line.Congested) || (!a.brief && (full || s.episode.search.Bits > 0))
 }
 
 // examine derives the rules for victims whose excess no rule matches yet. They join an attack if that has reached them.
@@ -221,9 +224,10 @@ func (a *analysis) input(targets []netip.Prefix, link bool, attack *incident) si
 		NoLimits:       a.cluster.legacy,
 
 		Health:           a.health,
-		PortHasRoom:      s.port.health(s.Capacity) == signature.Healthy,
+		PortHasRoom:      s.port.hasRoom(s.Capacity),
 		Brief:            a.brief && !attack.acts(),
-		MeasuredCapacity: s.episode.capacity,
+		SearchedCapacity: s.episode.search.Bits,
+		Account:          a.account,
 	}
 	if len(in.Shared) >= maxShared { // some are left out, so the services are as unknown as without a baseline
 		in.Learning = true
@@ -386,6 +390,7 @@ func (a *analysis) update(attack *incident, g group, r signature.Result, separab
 		id := fmt.Sprintf("flows-%s-%d-%04x", g.targets[0].Addr(), a.now.Unix(), a.site.episode.random.Uint32N(1<<16))
 		attack = newIncident(id, g.link)
 		a.site.attacks = append(a.site.attacks, attack)
+		a.site.episode.reported = true
 	}
 	if !separable && attack.acts() { // the rules in force keep their targets
 		g.targets = space.Fewest(slices.Concat(attack.targets, g.targets))

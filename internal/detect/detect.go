@@ -3,9 +3,9 @@
 //
 // Each customer is a site, whose address space is divided into zones. A zone has cheap meters and a sampled baseline (zone.go). When
 // the meters of a zone, a site or many sites trigger (trigger.go, campaign.go), an episode keeps the site's recent samples (episode.go).
-// An analysis finds the victims (victims.go), and has package signature derive their rules (analysis.go). The usual traffic and the port's
-// counters show the harm (health.go, port.go, capacity.go). An attack's rules are verified (verify.go), and it is followed to
-// its end (incident.go). Detector has no clock; run.go connects it to real time and to the cluster.
+// An analysis finds the victims (victims.go), and has package signature derive their rules (analysis.go). Probes, port counters and the usual traffic
+// give the account of the line (account.go), which also sizes rate limits (feedback.go). An attack's rules are verified (verify.go), and it
+// is followed to its end (incident.go). Detector has no clock; run.go connects it to real time and to the cluster.
 package detect
 
 import (
@@ -133,6 +133,7 @@ func (d *Detector) Tick(now time.Time) []Report {
 	d.measureForeign(elapsed)
 
 	active := d.trigger(elapsed)
+	d.exchangeProbes(active)
 	if !d.catchesUp(active, elapsed) {
 		d.poolEvidence()
 		d.analyzeDue(active)
@@ -144,7 +145,7 @@ func (d *Detector) Tick(now time.Time) []Report {
 		reports = append(reports, d.follow(s, elapsed)...)
 		attacks += len(s.attacks)
 		if len(s.attacks) == 0 && s.episode.age-s.episode.triggered > reportInterval {
-			s.episode = nil
+			d.closeEpisode(s)
 		}
 	}
 	d.episodes = len(active)

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/tidegate/tidegate/internal/detect/signature"
+	"github.com/tidegate/tidegate/internal/line"
 )
 
 // In seconds.
@@ -44,10 +45,14 @@ type episode struct {
 	doubtful suspicion
 	collapse suspicion // of the usual traffic
 
-	reference reference
-	capacity  float64 // of the line in bits per second, if the usual traffic has failed below the stated one
-	tolerated float64 // the highest load beside which it was healthy without a rule, in bits per second on the wire
-	sustained float64 // the same for a whole long window, in which no late flow records can hide a fall
+	reference  reference
+	probes     line.Probes
+	congested  bool // the line has been, by better evidence than its stated capacity
+	probesTell bool // measurements have shown that
+	search     line.Search
+	reported   bool    // some of its traffic was, as an attack or as doubtful
+	tolerated  float64 // the highest load beside which it was healthy without a rule, in bits per second on the wire
+	sustained  float64 // the same for a whole long window, in which no late flow records can hide a fall
 
 	triggered, eagerUntil, analyzed, examined, surveyed float64
 }

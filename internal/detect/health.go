@@ -5,24 +5,17 @@ import (
 	"slices"
 
 	"github.com/tidegate/tidegate/internal/detect/signature"
+	"github.com/tidegate/tidegate/internal/line"
 )
 
 // TCP and QUIC slow down when they lose packets, and flow samples show that even though they are taken in front of the line. So the
 // connections that a customer had just before an episode measure whether it is harmed, and whether a rule has helped.
 
 const (
-	// fallenShare is the part of the usual traffic below which it has fallen. A flood of 0.9 times the line left 0.6 of Linux TCP.
-	fallenShare = 0.8
-	// collapsedShare is less than legitimate load leaves of it: crowds and parallel transfers left 0.41 to 0.55.
-	collapsedShare = 0.4
-	// fallErrors is by how many standard errors it must be below that part. Chance does that less than once in 10,000 looks.
+	// fallErrors is by how many standard errors the usual traffic must have fallen or changed. Chance does that less than once in 2,000 looks.
 	fallErrors = 3.5
-	// changeErrors is by how many the recent load must differ from the baseline's to replace it. Chance does that about as seldom.
-	changeErrors = 4
 	// witnessSamples is how many samples must be expected for their absence to be noticed.
 	witnessSamples = 20
-	// elephantShare is the part of the usual traffic from which a single source could cause a fall by ending its transfer.
-	elephantShare = 0.1
 )
 
 // reference is a site's traffic shortly before its excess. The baseline alone cannot serve: it is the mean of day and night.
@@ -56,9 +49,9 @@ func (d *Detector) takeReference(s *site) {
 	// Longer records would show a fall too late, and too few of them arrive in the reference's time.
 	longest := min(all.Seconds, longWindow)
 	tooLong := func(x sample) bool { return float64(x.span) > longest }
-	if len(all.Samples) >= witnessSamples && deviation > changeErrors {
+	if len(all.Samples) >= witnessSamples && deviation > fallErrors {
 		ref.load = load
-	} else if len(all.Samples) < enoughSamples/2 && deviation < changeErrors/2 && !slices.ContainsFunc(all.Samples, tooLong) {
+	} else if len(all.Samples) < enoughSamples/2 && deviation < fallErrors/2 && !slices.ContainsFunc(all.Samples, tooLong) {
 		older := s.baselineOf(s.Prefixes, false, enoughSamples, &e.thinner)
 		all = pool{slices.Concat(all.Samples, older.Samples), all.Seconds + older.Seconds}
 	}
@@ -157,7 +150,7 @@ type trend struct {
 	fallen   bool    // by more than sampling explains
 }
 
-func (t trend) collapsed() bool { return t.fallen && t.left < collapsedShare }
+func (t trend) collapsed() bool { return t.fallen && t.left < line.CollapsedShare }
 
 // trendOf compares the selected samples of two periods. Services that have grown are left out, since they hold new traffic.
 func trendOf(before, now pool, selected func(*sample) bool) trend {
@@ -206,7 +199,7 @@ func trendOf(before, now pool, selected func(*sample) bool) trend {
 		left:     all.now / all.before,
 		load:     load,
 		measured: all.before >= witnessSamples*weight,
-		fallen:   math.Sqrt(fallenShare*all.before)-math.Sqrt(all.now+weight) > fallErrors*standardError,
+		fallen:   math.Sqrt(line.FallenShare*all.before)-math.Sqrt(all.now+weight) > fallErrors*standardError,
 	}
 }
 
@@ -244,28 +237,45 @@ func (a *analysis) window(seconds float64) pool {
 	return a.windows[seconds]
 }
 
-// mice selects the samples of all sources but the largest of the reference.
-func (r *reference) mice() func(*sample) bool {
-	bySource := map[[16]byte]float32{}
+// unfinished selects the samples of all sources but the large ones that have fallen silent. A download that has ended sends nothing,
+// while one that a congested line slows down keeps sending.
+func (a *analysis) unfinished() func(*sample) bool {
+	ref := &a.site.episode.reference
+	silent := map[[16]byte]float32{}
 	var all float32
-	for _, s := range r.responsive.Samples {
-		bySource[s.Src] += s.Weight
+	for _, s := range ref.responsive.Samples {
+		silent[s.Src] += s.Weight
 		all += s.Weight
 	}
-	return func(s *sample) bool { return bySource[s.Src] <= elephantShare*all }
+	for _, s := range a.window(max(shortWindow, ref.span)).Samples {
+		delete(silent, s.Src)
+	}
+	return func(s *sample) bool { return silent[s.Src] <= line.LargeSender*all }
 }
 
-// healthOf combines the trend of the usual traffic with what the port says, after new traffic has run for some seconds.
-// A fall outweighs a port with room, since the bottleneck may lie behind the port.
-func healthOf(usual trend, port signature.Health, seconds float64) signature.Health {
+// condition returns the trend as a witness of the line.
+func (t trend) condition() line.Usual {
 	switch {
-	case usual.collapsed():
+	case t.collapsed():
+		return line.Collapsed
+	case t.fallen:
+		return line.Fallen
+	case t.measured && t.left >= line.FallenShare:
+		return line.Well
+	}
+	return line.Unmeasured
+}
+
+// healthOf combines the trend of the usual traffic with the line's measurements, after new traffic has run for some seconds.
+// A fall outweighs a port with room, since the bottleneck may lie behind the port.
+func healthOf(usual trend, account *line.Account, portHasRoom bool, seconds float64) signature.Health {
+	congested := account.Measures(line.Congested) && account.Lasting
+	switch {
+	case usual.collapsed(), congested && account.HeavyLoss:
 		return signature.Collapsed
-	case usual.fallen:
-		return max(port, signature.Impaired)
-	case port != signature.Unmeasured:
-		return port
-	case usual.measured && seconds > settleTime:
+	case usual.fallen, congested:
+		return signature.Impaired
+	case portHasRoom, usual.measured && seconds > settleTime:
 		return signature.Healthy
 	case seconds < 2*settleTime:
 		return signature.Pending

@@ -11,6 +11,7 @@ import (
 
 	"github.com/tidegate/tidegate/internal/flow/busiest"
 	"github.com/tidegate/tidegate/internal/flow/decode"
+	"github.com/tidegate/tidegate/internal/line"
 )
 
 const (
@@ -35,6 +36,8 @@ type inbox struct {
 	latest    uint16                   // the exporter of the last flow
 	answers   map[string]answer        // by attack ID
 	ports     map[string]portReading   // by customer, since the last tick
+	probes    map[string]line.Probes   // likewise
+	wanted    []string                 // see WantsProbes
 	foreign   *bart.Table[*allocation] // Detector.foreignByPrefix
 
 	foreignNetworks *networkSet

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/tidegate/tidegate/internal/detect/signature"
+	"github.com/tidegate/tidegate/internal/line"
 )
 
 // routerShare returns the share of a total rate that each router may pass. All routers get the same rule, and one that is offered less
@@ -33,7 +34,7 @@ func (a *analysis) divideLimit(attack *incident) {
 		offered[s.exporter] += s.volume().Bits / a.current.Seconds
 	}
 	for exporter, rate := range offered { // a full policer may hide more, or have made the senders slow down
-		if p.RouterShare > 0 && rate > signature.NearlyFull*p.RouterShare*p.used() {
+		if p.RouterShare > 0 && rate > line.NearlyFull*p.RouterShare*p.used() {
 			offered[exporter] = math.Inf(1)
 		}
 	}
@@ -41,7 +42,7 @@ func (a *analysis) divideLimit(attack *incident) {
 	if share == 0 || math.Abs(share-p.RouterShare) <= signature.LimitTolerance*p.RouterShare {
 		return
 	}
-	if p.RouterShare > 0 && p.rests() && share*signature.TransferMargin > p.RouterShare {
+	if p.RouterShare > 0 && p.rests() && share*line.TransferMargin > p.RouterShare {
 		return
 	}
 	if p.RouterShare > 0 && p.Revision == "" {

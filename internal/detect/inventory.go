@@ -9,6 +9,7 @@ import (
 	"github.com/gaissmai/bart"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/internal/line"
 	"github.com/tidegate/tidegate/policy/space"
 	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
@@ -157,6 +158,10 @@ func (d *Detector) SetCustomers(customers []Customer) {
 func (s *site) setProfile(p *profile) {
 	old := s.profile
 	s.profile = p
+	if old != nil && old.Capacity != p.Capacity { // the line may have been changed
+		s.measured = line.Capacity{}
+		s.peak = line.Peak{}
+	}
 	if old == nil || s.episode == nil {
 		return
 	}
@@ -166,7 +171,7 @@ func (s *site) setProfile(p *profile) {
 		return
 	}
 	if !sameLine {
-		s.episode.capacity = 0
+		s.episode.search = line.Search{}
 	}
 	for _, b := range s.episode.batches {
 		for i := range b.inbound {

@@ -13,6 +13,7 @@ import (
 	"github.com/tidegate/tidegate/internal/detect/signature"
 	"github.com/tidegate/tidegate/internal/flow/decode"
 	"github.com/tidegate/tidegate/internal/lab/sim"
+	"github.com/tidegate/tidegate/internal/line"
 )
 
 // loop is a customer with a line of 1 Gbps, whose downloads (300 Mbps) and web server react to congestion and to the rules.
@@ -262,7 +263,7 @@ func TestWrongCapacity(t *testing.T) {
 	for name, stated := range map[string]float64{"missing": 0, "tenfold": 10e9, "double": 2e9} {
 		l := newLoop(t, stated)
 		l.run(40, tunnels(400e3))
-		if r := last(t, l.history).Result; l.load > 1.02 || r.Contradiction != signature.CapacityTooHigh || !r.NeedsPerson() {
+		if r := last(t, l.history).Result; l.load > 1.02 || r.Contradiction != signature.CapacityTooHigh || r.NeedsPerson() {
 			t.Errorf("%s: load %.2f with %+v", name, l.load, l.history)
 		}
 	}
@@ -290,12 +291,12 @@ func TestLimitMakesRoomForFurtherTraffic(t *testing.T) {
 
 func TestPortCountersCorrectTheCapacity(t *testing.T) {
 	l := newLoop(t, 0)
-	l.AddPort("office", l.clock, signature.Port{Speed: 1e9, Load: 3.2e8})
+	l.AddPort("office", l.clock, line.Reading{Speed: 1e9, Load: 3.2e8})
 	l.run(8, tunnels(400e3))
 	l.wantLimit(t, tunnels(400e3))
 
 	l = newLoop(t, 5e8)
-	l.AddPort("office", l.clock, signature.Port{Speed: 1e9, Load: 9e8})
+	l.AddPort("office", l.clock, line.Reading{Speed: 1e9, Load: 9e8})
 	l.run(20, tunnels(75e3))
 	silent(t, l.history)
 }
@@ -527,7 +528,11 @@ func TestUsualTrafficEndsBesideASurge(t *testing.T) {
 	l.run(60, surge)
 	l.usual = []sim.Stream{visitors()}
 	l.usual[0].PPS /= 10
-	for _, r := range l.play(40, host, surge) {
+	reports := l.play(40, host, surge)
+	if len(reports) == 0 {
+		t.Fatal("the surge was not noticed")
+	}
+	for _, r := range reports {
 		if r.Result.Verdict != signature.Doubtful {
 			t.Fatalf("%s: %s", r.Result.Verdict, r.Result.Explanation)
 		}

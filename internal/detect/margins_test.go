@@ -4,9 +4,9 @@ import (
 	"math"
 	"slices"
 	"testing"
-	"time"
 
 	"github.com/tidegate/tidegate/internal/detect/signature"
+	"github.com/tidegate/tidegate/internal/line"
 )
 
 // The figures in this file are those of docs/how-detection-decides.md.
@@ -31,78 +31,36 @@ func TestHealthMargins(t *testing.T) {
 		"the service is flooded":  {1000, 3000, 16, signature.Unmeasured},
 	} {
 		usual := trendOf(segments(tt.before), segments(tt.now), func(*sample) bool { return true })
-		if got := healthOf(usual, signature.Unmeasured, tt.seconds); got != tt.want {
+		if got := healthOf(usual, &line.Account{}, false, tt.seconds); got != tt.want {
 			t.Errorf("%s: got %d, want %d", name, got, tt.want)
 		}
 	}
 }
 
-func TestPortMargins(t *testing.T) {
+func TestPortAgainstFlows(t *testing.T) {
 	for name, tt := range map[string]struct {
-		reading       signature.Port
-		sampled       float64
-		health        signature.Health
-		contradiction signature.Contradiction
+		reading          line.Reading
+		sampled, surging float64
+		hasRoom          bool
+		contradiction    signature.Contradiction
 	}{
-		"microbursts":          {reading: signature.Port{Load: 1000, Discards: 0.019}},
-		"congestion":           {reading: signature.Port{Load: 1000, Discards: 0.021}, health: signature.Impaired},
-		"a shaper":             {signature.Port{Load: 500, Discards: 0.3}, 0, signature.Collapsed, signature.CapacityTooHigh},
-		"a slower port":        {reading: signature.Port{Speed: 100}, contradiction: signature.CapacityTooHigh},
-		"about the capacity":   {reading: signature.Port{Load: 1090}},
-		"more":                 {signature.Port{Load: 1110}, 0, signature.Healthy, signature.CapacityTooLow},
-		"flows show 1.4 times": {reading: signature.Port{Speed: 1000, Load: 500}, sampled: 700},
-		"flows show 1.6 times": {signature.Port{Speed: 1000, Load: 500}, 800, signature.Healthy, signature.WrongSamplingRate},
-		"silent discards":      {reading: signature.Port{Speed: 1000, Load: 1000}, sampled: 3000},
+		"a shaper":                  {reading: line.Reading{Load: 500, Discards: 0.3}, surging: 1, contradiction: signature.CapacityTooHigh},
+		"a slower port":             {reading: line.Reading{Speed: 100}, contradiction: signature.CapacityTooHigh},
+		"about the capacity":        {reading: line.Reading{Load: 1090}},
+		"more":                      {reading: line.Reading{Load: 1110}, hasRoom: true, contradiction: signature.CapacityTooLow},
+		"flows show 1.4 times":      {reading: line.Reading{Speed: 1000, Load: 500}, sampled: 700},
+		"flows show 1.6 times":      {line.Reading{Speed: 1000, Load: 500}, 800, 0, true, signature.WrongSamplingRate},
+		"a shaper without discards": {reading: line.Reading{Speed: 10000, Load: 1000}, sampled: 3000, surging: 1},
 	} {
 		var p port
 		for range 2 {
 			p.bits = tt.sampled
 			p.seconds = 1
-			p.read(portReading{Port: tt.reading})
+			p.surging = tt.surging
+			p.read(portReading{Reading: tt.reading})
 		}
-		if p.health(1000) != tt.health || p.contradiction(1000).kind != tt.contradiction {
-			t.Errorf("%s: got %d and %+v", name, p.health(1000), p.contradiction(1000))
-		}
-	}
-}
-
-func TestPortRemembersItsShaperWhileTheExcessLasts(t *testing.T) {
-	for name, tt := range map[string]struct {
-		speed, load float64
-		after       time.Duration
-		paused      bool
-		want        float64
-	}{
-		"a limit ends the congestion":    {1000, 190, 29 * time.Minute, false, 200},
-		"long ago":                       {1000, 190, 31 * time.Minute, false, 1000},
-		"a member of the bundle returns": {2000, 190, 0, false, 2000},
-		"the port carries more":          {1000, 230, 0, false, 1000},
-		"the excess is over":             {1000, 50, 0, true, 1000},
-	} {
-		var p port
-		for range 2 {
-			p.read(portReading{Port: signature.Port{Speed: 1000, Load: 200, Discards: 0.3}})
-		}
-		p.paused = tt.paused
-		p.read(portReading{signature.Port{Speed: tt.speed, Load: tt.load}, p.at.Add(tt.after)})
-		if got := p.capacity(0); got != tt.want {
-			t.Errorf("%s: got %v, want %v", name, got, tt.want)
-		}
-	}
-}
-
-func TestNarrowerCapacity(t *testing.T) {
-	for name, tt := range map[string]struct{ capacity, load, left, want float64 }{
-		"the stated capacity explains it": {1000, 3000, 0.2, 0},
-		"it does not":                     {10000, 3000, 0.4, 1200},
-		"none is stated":                  {0, 6000, 0.2, 600},
-		"never below the usual traffic":   {0, 3000, 0.01, 500},
-		"9 % of the stated capacity":      {10000, 900, 0.2, 500},
-		"7 % of it":                       {10000, 700, 0.2, 0},
-		"a lecture has ended":             {0, 200, 0.2, 0},
-	} {
-		if got := narrowerCapacity(tt.capacity*1e6, tt.load*1e6, 400e6, tt.left) / 1e6; got != tt.want {
-			t.Errorf("%s: got %v, want %v", name, got, tt.want)
+		if p.hasRoom(1000) != tt.hasRoom || p.contradiction(1000).kind != tt.contradiction {
+			t.Errorf("%s: got %v and %+v", name, p.hasRoom(1000), p.contradiction(1000))
 		}
 	}
 }

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/tidegate/tidegate/internal/detect/signature"
+	"github.com/tidegate/tidegate/internal/line"
 )
 
 const (
@@ -37,13 +38,15 @@ type site struct {
 	outbound       []sample // since the last tick
 	overloadedLeft float64  // seconds
 
-	port    port
-	carried float64 // bits per second on the wire of its usual TCP and QUIC, at the start of the last episode
-	surges  []surge
-	episode *episode
-	attacks []*incident
-	prior   map[string]priorBaselines // by the ID of the exception
-	usages  map[string]*usage         // likewise
+	port     port
+	carried  float64 // bits per second on the wire of its usual TCP and QUIC, at the start of the last episode
+	peak     line.Peak
+	measured line.Capacity // by an earlier congestion
+	surges   []surge
+	episode  *episode
+	attacks  []*incident
+	prior    map[string]priorBaselines // by the ID of the exception
+	usages   map[string]*usage         // likewise
 }
 
 // send counts an outbound sample.
@@ -134,6 +137,9 @@ func (s *site) baselineEnd(targets []netip.Prefix) (end float64) {
 	return end
 }
 
+// acting reports whether one of the site's attacks asks for rules.
+func (s *site) acting() bool { return slices.ContainsFunc(s.attacks, (*incident).acts) }
+
 // limited reports whether one of the site's attacks has a rate limit.
 func (s *site) limited() bool {
 	return slices.ContainsFunc(s.attacks, func(a *incident) bool { return a.parts[limitPart] != nil })
@@ -141,7 +147,7 @@ func (s *site) limited() bool {
 
 // due reports whether the site needs an analysis.
 func (s *site) due() bool {
-	return s.episode.due() || slices.ContainsFunc(s.attacks, func(a *incident) bool { return a.due() || a.unverified() })
+	return s.episode.due() || s.probesCall() || slices.ContainsFunc(s.attacks, func(a *incident) bool { return a.due() || a.unverified() })
 }
 
 // urgency orders the analyses: by the part of the line that untreated excess takes, and by the time that it has waited.
@@ -153,7 +159,7 @@ func (s *site) urgency() float64 {
 	e := s.episode
 	capacity := s.Capacity
 	if capacity == 0 {
-		capacity = 1e9
+		capacity = line.AssumedCapacity
 	}
 	harm := max(e.excess.Bits/capacity, e.excess.Packets/s.threshold.Packets/100)
 	if e.triggered < e.age {

@@ -98,7 +98,11 @@ func TestBacklogOfAFreezeProvesNothing(t *testing.T) {
 
 				flood := ackFlood(700)
 				freeze(l, flood)
-				for _, r := range l.play(15, host, flood) {
+				reports := l.play(15, host, flood)
+				if len(reports) == 0 {
+					t.Error("the flood is not reported")
+				}
+				for _, r := range reports {
 					if r.Result.Excess.Packets > 1.3*flood.PPS {
 						t.Errorf("a flood of %.0f packets a second is reported with %.0f", flood.PPS, r.Result.Excess.Packets)
 					}

@@ -18,6 +18,7 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/internal/atomicfile"
 	"github.com/tidegate/tidegate/internal/detect/signature"
+	"github.com/tidegate/tidegate/internal/line"
 )
 
 const (
@@ -37,6 +38,7 @@ type state struct {
 	Mitigated map[string]bool
 	Attacks   []savedAttack
 	LastSeen  map[string]time.Time // by customer
+	Lines     map[string]savedLine // likewise
 	Shared    []savedServices
 	Transits  []savedTransit
 	Leaving   map[string]float64 // see handover
@@ -44,6 +46,11 @@ type state struct {
 	Index     uint64             // of the inventory
 
 	zones []savedZone
+}
+
+type savedLine struct {
+	Peak     line.Peak
+	Measured line.Capacity
 }
 
 type savedZone struct {
@@ -93,13 +100,15 @@ func (d *Detector) snapshot() *state {
 	s.Shared = d.shared.snapshot()
 	s.Transits = d.savedTransits()
 	s.LastSeen = map[string]time.Time{}
+	s.Lines = map[string]savedLine{}
 	for _, site := range d.sites {
+		s.Lines[site.ID] = savedLine{site.peak, site.measured}
 		s.LastSeen[site.ID] = site.lastSeen
 		for _, a := range site.attacks {
 			saved := savedAttack{ID: a.id, Targets: a.targets, Link: a.link, Exporters: slices.Collect(maps.Keys(a.exporters))}
 			saved.Demoted = slices.Clone(a.demoted)
 			saved.Without = a.without
-			saved.Capacity = site.episode.capacity
+			saved.Capacity = site.episode.search.Bits
 			for _, p := range a.parts {
 				if p != nil {
 					saved.Parts = append(saved.Parts, p.Report)
@@ -201,6 +210,8 @@ func (d *Detector) restore(s *state) {
 	for prefix, a := range d.allocations.All() {
 		a.since = s.Since[prefix]
 		a.lastSeen = s.LastSeen[a.ID]
+		a.peak = s.Lines[a.ID].Peak
+		a.measured = s.Lines[a.ID].Measured
 	}
 	for _, saved := range s.zones {
 		owner, ok := d.allocations.LookupPrefix(saved.Prefix)
@@ -254,6 +265,6 @@ func (d *Detector) restoreAttack(saved savedAttack, mitigated map[string]bool) {
 		d.inbox.setAnswer(r.ID, answer{known: answered, mitigated: mitigated[r.ID]})
 	}
 	if owner := d.moveAttack(a); owner != nil {
-		owner.episode.capacity = saved.Capacity
+		owner.episode.search = line.Search{Bits: saved.Capacity, Lowered: true}
 	}
 }

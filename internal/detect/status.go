@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/tidegate/tidegate/internal/detect/signature"
+	"github.com/tidegate/tidegate/internal/line"
 )
 
 const (
@@ -53,6 +54,7 @@ type CustomerStatus struct {
 	Usual    signature.Rate
 	Recent   signature.Rate
 	Capacity float64 // bits per second; 0 if it is not stated
+	Measured line.Capacity
 	Watched  float64 // for so many seconds, up to the span of a baseline
 }
 
@@ -112,6 +114,7 @@ func (d *Detector) customerStates() []CustomerStatus {
 	for _, s := range d.sites {
 		c := CustomerStatus{ID: s.ID, State: Watched, Observe: s.observe, Usual: s.usual, Recent: s.recent, Capacity: s.Capacity, Watched: watched[s]}
 		c.Forced = s.forced
+		c.Measured = s.measured
 		// A line that has been overloaded from the start has no baseline. Its load shows if the capacity is stated too low.
 		unlearned := slices.ContainsFunc(s.zones, func(z *zone) bool { return z.attacked && d.tooShort(z.baseline) })
 		switch {

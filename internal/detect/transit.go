@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/tidegate/tidegate/internal/detect/signature"
+	"github.com/tidegate/tidegate/internal/line"
 	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -150,7 +151,7 @@ func (d *Detector) attribute(t *transit) {
 			s.episode.trigger(s.growth())
 		}
 		if fills && !known && s.episode != nil {
-			s.episode.capacity = 0 // the circuit explains the loss that was blamed on the line
+			s.episode.search = line.Search{} // the circuit explains the loss that was blamed on the line
 			for _, a := range s.attacks {
 				a.revise("the transit circuit from " + t.name + " is full")
 			}

@@ -123,3 +123,11 @@ func (d *Detector) openEpisode(s *site) {
 	name.Write([]byte(s.ID))
 	s.episode = &episode{thinner: thinner{random: rand.New(rand.NewPCG(d.seed+uint64(d.observed), name.Sum64()))}}
 }
+
+// closeEpisode ends a site's episode, and remembers the load that its line has carried.
+func (d *Detector) closeEpisode(s *site) {
+	if !s.episode.reported {
+		s.peak.Add(s.episode.sustained, d.now)
+	}
+	s.episode = nil
+}

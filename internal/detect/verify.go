@@ -7,6 +7,7 @@ import (
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/internal/detect/signature"
+	"github.com/tidegate/tidegate/internal/line"
 )
 
 // Every discard is checked against what happens after it. One that does harm becomes a rate limit, and stays one until the attack ends:
@@ -59,6 +60,9 @@ func (s *site) settledFor() float64 {
 	return seconds
 }
 
+// ruledFor returns for how many seconds the site's present rules have been in force. The site must have some.
+func (s *site) ruledFor() float64 { return s.settledFor() + settleTime }
+
 // keepsLimit reports whether an attack has a rate limit that is to stay as it is for now, since it is new and the line has room.
 // Free is what the line has left for it, or 0 if that is unknown.
 func (a *analysis) keepsLimit(attack *incident, free float64) bool {
@@ -67,18 +71,18 @@ func (a *analysis) keepsLimit(attack *incident, free float64) bool {
 		return false
 	}
 	e := a.site.episode
-	line := a.site.measuredLine()
+	bottleneck := a.site.measuredLine()
 	if p.Result.Proposals[0].Assumed {
-		line = line.Assumed()
+		bottleneck = bottleneck.Assumed()
 	}
 	// TCP yields to a limit that is too high, so the load alone would not show the overload.
-	tooHigh := free > 0 && line.Utilization(signature.Rate{Bits: p.limit() - free}) > signature.LimitTolerance
+	tooHigh := free > 0 && bottleneck.Utilization(signature.Rate{Bits: p.limit() - free}) > signature.LimitTolerance
 	if tooHigh && p.age-p.revised >= calmInterval {
 		return false
 	}
 	proven := signature.LowerBound(e.load.passing.Bits, e.load.variance.Bits) / max(e.load.passing.Bits, 1)
-	circuitFull := a.site.circuit != nil && a.site.circuit.load.passing.Wire() > signature.CrowdMargin*a.site.circuit.capacity
-	return proven*line.Utilization(e.load.passing) <= 1 && !circuitFull
+	circuitFull := a.site.circuit != nil && a.site.circuit.load.passing.Wire() > line.CrowdMargin*a.site.circuit.capacity
+	return proven*bottleneck.Utilization(e.load.passing) <= 1 && !circuitFull
 }
 
 // verify replaces the harmful discards of an attack by a rate limit.

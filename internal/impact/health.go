@@ -50,6 +50,8 @@ type Health struct {
 	UsualTCP    bool // most of Usual is TCP, which falls if it is harmed
 	// Unusual is the traffic beyond the baseline that the rules pass. If it pulses, this is the rate of a pulse, unlike MeanUnusual.
 	Unusual, MeanUnusual signature.Rate
+	// Filtered is the traffic beyond the baseline that the rules should drop, and that no router reports as dropped.
+	Filtered signature.Rate
 	// UnusualVariance is the sampling variance of Unusual.Wire.
 	UnusualVariance float64
 	// These describe the larger part of Unusual.
@@ -101,7 +103,7 @@ type comparison struct {
 	current  *flow.Samples
 	grown    map[class]float64
 	policers *policers
-	transfer bool // the unusual traffic is TCP transfers
+	transfer bool // the unusual traffic may be transfers
 }
 
 func (v *Victim) health(b *Baseline, current *flow.Samples, rules Rules) *Health {
@@ -125,7 +127,7 @@ func (v *Victim) health(b *Baseline, current *flow.Samples, rules Rules) *Health
 	}
 	h.UsualTCP = tcp > h.Usual.Bits/2
 	c.describeUnusual(h, rules.Since)
-	c.transfer = h.Transfer && h.TCP
+	c.transfer = h.Transfer && h.FullSize
 	var ruled []netip.Prefix
 	for _, rule := range rules.Rules {
 		ruled = append(ruled, destination(rule.Match))
@@ -163,7 +165,12 @@ func (c *comparison) describeUnusual(h *Health, announced time.Time) {
 	var sampled, records, sharing int
 	for i := range c.current.Records {
 		r := &c.current.Records[i]
-		rate := c.rateOf(r, c.current.To.Sub(c.current.From)).Times(c.grown[c.classOf(r)] * c.policers.passed(r, announced))
+		offered := c.rateOf(r, c.current.To.Sub(c.current.From)).Times(c.grown[c.classOf(r)])
+		passed := c.policers.passed(r, announced)
+		if r.Status != flow.Dropped {
+			h.Filtered = h.Filtered.Plus(offered.Times(1 - passed))
+		}
+		rate := offered.Times(passed)
 		load := rate.Wire()
 		if load == 0 {
 			continue

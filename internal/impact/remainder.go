@@ -6,11 +6,10 @@ import (
 
 	"github.com/tidegate/tidegate/internal/detect/signature"
 	"github.com/tidegate/tidegate/internal/flow"
+	"github.com/tidegate/tidegate/internal/line"
 )
 
 const (
-	// largeSender is the share of the usual traffic from which a sender is one of a few that run a transfer together.
-	largeSender = 0.05
 	// requestLength is the mean packet length, in bytes, below which packets are counted instead of bytes. A server gets mostly
 	// acknowledgements, and its few large packets would decide the figure by chance.
 	requestLength = 2 * smallPacket
@@ -77,7 +76,7 @@ func (c *comparison) remainder(to, except []netip.Prefix) Remainder {
 			dns += one
 		}
 	}
-	expected := c.lasting(senders, amount(usual))
+	expected := c.lasting(senders, amount(usual), tells)
 	incomplete := len(c.current.Records) == 0 || len(c.current.Silent) > 0 || c.current.Lost > flow.MaxLost
 	if incomplete || expected <= 0 {
 		return Remainder{}
@@ -102,18 +101,23 @@ func (c *comparison) remainder(to, except []netip.Prefix) Remainder {
 	}
 }
 
-// lasting returns the usual load without the transfers that may simply have finished: those of the largest sender, or of all large ones
-// where one job follows another.
-func (c *comparison) lasting(senders map[netip.Addr]float64, usual float64) float64 {
-	var largest, small float64
-	for _, load := range senders {
-		largest = max(largest, load)
-		if load < largeSender*usual {
-			small += load
+// lasting returns the usual load without the transfers that may simply have finished: those whose connections have fallen silent, or
+// all large ones where one job follows another. A transfer that a congested line slows down keeps sending.
+func (c *comparison) lasting(senders map[netip.Addr]float64, usual float64, tells func(*flow.Record) bool) (sum float64) {
+	earlier := map[connection]bool{}
+	for i := range c.baseline.Records {
+		earlier[connectionOf(&c.baseline.Records[i])] = true
+	}
+	sending := map[netip.Addr]bool{}
+	for i := range c.current.Records {
+		if r := &c.current.Records[i]; tells(r) && earlier[connectionOf(r)] && !c.transfer {
+			sending[r.Source] = true
 		}
 	}
-	if c.transfer {
-		return small
+	for sender, load := range senders {
+		if load < line.LargeSender*usual || sending[sender] {
+			sum += load
+		}
 	}
-	return usual - largest
+	return sum
 }

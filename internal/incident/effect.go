@@ -13,6 +13,7 @@ import (
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 // Effect is an estimate from flow samples, as tidegate.v1.Effect describes it. Any figure may be Unknown. It is not changed once published.
@@ -32,8 +33,9 @@ type Effect struct {
 	ForwardingStatus        bool
 	Stopped, Leaks, Harms   bool
 	StoppedBy, HarmedBy     policy.MitigationID
-	Overblocks              bool // routers drop far more than the rules match in the samples
-	Paused                  bool // the last seconds hold no samples of the attack
+	Overblocks              bool     // routers drop far more than the rules match in the samples
+	Paused                  bool     // the last seconds hold no samples of the attack
+	Line                    *pb.Line // nil: the harm check has not judged it
 }
 
 // NoEffect returns an Effect without figures.

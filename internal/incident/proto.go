@@ -7,9 +7,11 @@ import (
 	"strings"
 	"time"
 
+	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/tidegate/tidegate/internal/format"
+	"github.com/tidegate/tidegate/internal/line"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/inventory"
@@ -44,8 +46,20 @@ func (e *Effect) Proto() *pb.Effect {
 		Service: e.Service, ServiceLostShare: FigureProto(e.ServiceLost),
 		DoubtfulBitsPerSecond: e.Doubtful, Contradiction: e.Contradiction, Overblocks: e.Overblocks, Paused: e.Paused, Unconfirmed: e.Unconfirmed,
 		ForwardingStatus: e.ForwardingStatus, Stopped: e.Stopped, Leaks: e.Leaks, Harms: e.Harms,
-		StoppedBy: mitigationText(e.StoppedBy), HarmedBy: mitigationText(e.HarmedBy),
+		StoppedBy: mitigationText(e.StoppedBy), HarmedBy: mitigationText(e.HarmedBy), Line: e.Line,
 	}
+}
+
+// LineProto converts the account of a line.
+func LineProto(a line.Account) *pb.Line {
+	out := &pb.Line{State: string(a.State), Source: string(a.Source), CapacityBitsPerSecond: a.Capacity.Bits, CapacitySource: string(a.Capacity.Source)}
+	if a.Probes.Sent > 0 {
+		out.ProbeLossShare = new(a.Probes.Loss())
+	}
+	if a.Probes.Sent > a.Probes.Lost {
+		out.ProbeDelay = durationpb.New(a.Probes.Delay)
+	}
+	return out
 }
 
 // EffectFrom is the inverse of Effect.Proto; in is not nil.
@@ -60,7 +74,7 @@ func EffectFrom(in *pb.Effect) *Effect {
 		Doubtful: in.GetDoubtfulBitsPerSecond(), Contradiction: in.GetContradiction(), Overblocks: in.GetOverblocks(), Paused: in.GetPaused(),
 		Unconfirmed:      in.GetUnconfirmed(),
 		ForwardingStatus: in.GetForwardingStatus(), Stopped: in.GetStopped(), Leaks: in.GetLeaks(), Harms: in.GetHarms(),
-		StoppedBy: mitigationID(in.GetStoppedBy()), HarmedBy: mitigationID(in.GetHarmedBy()),
+		StoppedBy: mitigationID(in.GetStoppedBy()), HarmedBy: mitigationID(in.GetHarmedBy()), Line: in.GetLine(),
 	}
 	if in.GetAsOf() != nil {
 		e.At = in.GetAsOf().AsTime()

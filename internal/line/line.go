@@ -37,6 +37,7 @@ const (
 	ByProbes       Source = "probes"
 	ByCounters     Source = "port_counters"
 	ByUsualTraffic Source = "usual_traffic"
+	ByDetector     Source = "detector"  // the capacity that its search has reached so far
 	ByInventory    Source = "inventory" // for a state: the sampled load against the stated capacity
 	ByPortSpeed    Source = "port_speed"
 )
@@ -61,9 +62,20 @@ const (
 	Collapsed // further than legitimate load makes it fall
 )
 
+// Shares of the usual traffic.
+const (
+	// FallenShare is the part below which it has fallen. A flood of 0.9 times the line left 0.6 of Linux TCP.
+	FallenShare = 0.8
+	// CollapsedShare is less than legitimate load leaves of it: crowds and parallel transfers left 0.41 to 0.55.
+	CollapsedShare = 0.4
+	// LargeSender is the part from which a sender runs a transfer that may simply end. A game update has about 20 of them.
+	LargeSender = 0.03
+)
+
 // Witnesses is all that a judge knows of a line. Any of it may be missing.
 type Witnesses struct {
 	Probes Signs
+	Brief  bool // the probes cover only a few seconds, which a burst may fill
 	Port   Port
 	Usual  Usual
 	// Load is what flow samples show the rules to pass, and UsualLoad is what the line carried before the unusual traffic.
@@ -87,13 +99,17 @@ type Account struct {
 	Suspected bool
 	// Severe says that the congestion is worse than transfers or a crowd cause.
 	Severe bool
+	// HeavyLoss says that measured loss shows that.
+	HeavyLoss bool
 	// Surged says that the load is several times what the line is known to carry.
 	Surged bool
+	// Lasting says that the evidence covers more time than a burst takes.
+	Lasting bool
 }
 
 // Judge weighs the witnesses.
 func Judge(w Witnesses) Account {
-	a := Account{State: Unknown, Capacity: w.capacity(), Probes: w.Probes, Usual: w.Usual}
+	a := Account{State: Unknown, Capacity: w.capacity(), Probes: w.Probes, Usual: w.Usual, Lasting: !w.Brief}
 	carried := max(w.Carried, w.UsualLoad)
 	a.Surged = w.Load > UnconfirmedMargin*carried
 
@@ -109,7 +125,7 @@ func Judge(w Witnesses) Account {
 		a.set(Down, ByCounters)
 	case confirmedLoss || confirmedQueue:
 		a.set(Congested, ByProbes)
-	case w.Port.Congested():
+	case w.Port.Congested(), w.Port.full() && w.Port.suspects(w.Load):
 		a.set(Congested, ByCounters)
 	case w.Probes.Silent && w.Usual != Well:
 		a.set(Down, ByProbes)
@@ -126,8 +142,8 @@ func Judge(w Witnesses) Account {
 		a.set(Congested, ByInventory)
 	}
 	a.Suspected = a.Observed() || w.Probes.Lossy || w.Probes.Queue || w.Port.suspects(w.Load)
-	heavyLoss := w.Port.Discards > floodedDiscards || (w.Probes.Queue && w.Probes.Loss() > floodedDiscards)
-	a.Severe = a.State == Congested && (collapse || heavyLoss)
+	a.HeavyLoss = w.Port.Discards > floodedDiscards || (w.Probes.Queue && w.Probes.Loss() > floodedDiscards)
+	a.Severe = a.State == Congested && (collapse || a.HeavyLoss)
 	return a
 }
 

@@ -18,6 +18,7 @@ import (
 	"github.com/tidegate/tidegate/internal/impact"
 	"github.com/tidegate/tidegate/internal/incident"
 	"github.com/tidegate/tidegate/internal/incident/watch"
+	"github.com/tidegate/tidegate/internal/line"
 	"github.com/tidegate/tidegate/internal/notify"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
@@ -39,6 +40,8 @@ type Config struct {
 	Judged func(*tidegatev1.Signal, *tidegatev1.Verdict)
 	// Measure keeps recent flows for the leader's estimates and its harm check. As in a collector, they get as much memory as the detector.
 	Measure bool
+	// Probes stands in for the leader's prober. It may be nil.
+	Probes func(customer string) line.Probes
 }
 
 // Pipeline is a collector with detection, and a cluster. It is for one goroutine.
@@ -54,6 +57,7 @@ type Pipeline struct {
 	Flows, Duplicates uint64
 
 	judged        func(*tidegatev1.Signal, *tidegatev1.Verdict)
+	probes        func(customer string) line.Probes
 	sieve         *collector.Sieve
 	received      time.Time     // of the datagram that is being decoded
 	feed          uint16        // its port and protocol version
@@ -70,7 +74,7 @@ func NewPipeline(cfg Config, start time.Time, log *slog.Logger) (*Pipeline, erro
 	if err != nil {
 		return nil, err
 	}
-	p := &Pipeline{Detector: detect.New(cfg.Detect, log), Cluster: cluster, judged: cfg.Judged}
+	p := &Pipeline{Detector: detect.New(cfg.Detect, log), Cluster: cluster, judged: cfg.Judged, probes: cfg.Probes}
 	p.sieve = collector.NewSieve(cfg.Detect.Memory/duplicatesShare, p.Detector.Calm)
 	p.Ports = ports.New(p.Detector.AddPort)
 	cfg.Decode.Counters = p.Ports.Add
@@ -96,7 +100,7 @@ func (p *Pipeline) watchIncidents(cfg Config, log *slog.Logger) {
 		load, _ := p.Ports.Load(customer, p.Cluster.Now())
 		return load
 	}
-	watch.Watch(watch.Config{}, watch.Deps{Cluster: leader, Scheduler: p.scheduler, Incidents: p.Incidents, Port: port, Logger: log})
+	watch.Watch(watch.Config{}, watch.Deps{Cluster: leader, Scheduler: p.scheduler, Incidents: p.Incidents, Port: port, Probes: p.probes, Logger: log})
 	p.Cluster.Judged = func(sent *tidegatev1.Signal, signal *attack.Signal, verdict policy.Verdict) {
 		p.Incidents.Add(p.Cluster.State(), signal, verdict, p.Cluster.Now(), incident.FactsOf(sent))
 	}
@@ -153,6 +157,13 @@ func (p *Pipeline) Step(ctx context.Context, now time.Time) error {
 		if err := p.poll(ctx, now); err != nil {
 			return err
 		}
+	}
+	if p.probes != nil {
+		wanted := map[string]line.Probes{}
+		for _, customer := range p.Detector.WantsProbes() {
+			wanted[customer] = p.probes(customer)
+		}
+		p.Detector.SetProbes(wanted)
 	}
 	_, err := p.Detector.Step(ctx, now, connection{p.Cluster, p.judged})
 	if p.samples != nil {

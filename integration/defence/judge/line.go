@@ -8,7 +8,10 @@ const (
 )
 
 // Port is what a customer's line was offered in a second, and what it carried. Bytes are those of IP.
-type Port struct{ Offered, Carried Amount }
+type Port struct {
+	Offered, Carried Amount
+	Loss             float64 // the share that the line or the shared link dropped
+}
 
 // Port returns the last second of the line of one of the scenario's customers.
 func (m *Meter) Port(customer int) Port { return m.ports[customer] }
@@ -43,6 +46,7 @@ func (m *Meter) congest() (fits []float64, fullest float64) {
 	clear(m.ports)
 	for i, l := range m.loads {
 		customer := m.owners[i].customer
+		m.ports[customer].Loss = 1 - fits[customer]
 		m.ports[customer].Offered.add(l.offered, l.passes*shared)
 		m.ports[customer].Carried.add(l.offered, l.passes*fits[customer])
 	}

@@ -167,6 +167,9 @@ func (r *Reporter) customer(c detect.CustomerStatus, now time.Time) *pb.Customer
 		Customer: c.ID, State: string(c.State), Observe: c.Observe, ObserveForced: c.Forced, WatchedSeconds: uint32(c.Watched),
 		UsualBitsPerSecond: max(c.Usual.Bits, 0), UsualPacketsPerSecond: max(c.Usual.Packets, 0),
 	}
+	if c.Measured.Bits > 0 {
+		out.Line = &pb.Line{CapacityBitsPerSecond: c.Measured.Bits, CapacitySource: string(c.Measured.Source)}
+	}
 	if r.deps.Ports == nil {
 		return out
 	}

@@ -1,19 +1,9 @@
 package signature
 
+import "github.com/tidegate/tidegate/internal/line"
+
 // The decision on traffic that someone may want has two steps: does it harm the customer (harms), and which action do its senders
 // permit (actionFor)? Package detect asks afterwards whether the rule has helped.
-
-// Margins, in multiples of the capacity.
-const (
-	// NearlyFull is the load below which a line drops nothing, however much its usual traffic is.
-	NearlyFull = 0.9
-	// CrowdMargin is the demand from which recurring flows from many networks are limited. It allows for a rounded capacity.
-	CrowdMargin = 1.1
-	// TransferMargin is more than parallel transfers offer to a full line. With Linux, 32 BBR streams reached 1.3.
-	TransferMargin = 1.4
-	// UnconfirmedMargin is the load that needs no measured harm. Transfers stay below it even if half the true capacity is stated.
-	UnconfirmedMargin = 2.6
-)
 
 // Senders classifies the sources of traffic by their behavior.
 type Senders string
@@ -46,6 +36,7 @@ type strain struct {
 	demand  float64
 	health  Health
 	novel   bool // the traffic is unlike every known service
+	dozens  bool // it has more senders than a transfer
 	suspect bool // it has the shape of an attack, such as the answers of an amplifier
 	// unresponsive says that it is novel and has no congestion control, so its rate is no sign that the line carries it.
 	unresponsive bool
@@ -54,22 +45,22 @@ type strain struct {
 // harms reports whether new traffic needs a rule. The more its senders resemble legitimate ones, the more evidence that takes.
 func harms(who Senders, s strain) bool {
 	switch {
-	case s.proven > UnconfirmedMargin:
+	case s.proven > line.UnconfirmedMargin:
 		return true
-	case s.offered < NearlyFull:
+	case s.offered < line.NearlyFull:
 		return false
 	case who == Flowless || s.suspect:
 		// The demand is a lower bound, and a measured fall makes up for its margin.
-		return s.demand > 1 || (s.health >= Impaired && s.demand > NearlyFull)
+		return s.demand > 1 || (s.health >= Impaired && s.demand > line.NearlyFull)
 	case who == FewNetworks:
 		// Such a load, if real, makes the usual traffic collapse. A mere fall means that the capacity is stated too low.
-		confirmed := s.health == Collapsed || (s.health == Unmeasured && s.novel)
-		return confirmed && s.proven > TransferMargin
+		confirmed := s.health == Collapsed || (s.health == Unmeasured && (s.novel || s.dozens)) || (s.health == Impaired && s.dozens)
+		return confirmed && s.proven > line.TransferMargin
 	}
-	forced := (s.health == Pending || s.unresponsive) && s.proven > TransferMargin
-	unlikeACrowd := forced || s.offered > UnconfirmedMargin || (s.health <= Pending && s.novel)
+	forced := (s.health == Pending || s.unresponsive) && s.proven > line.TransferMargin
+	unlikeACrowd := forced || s.offered > line.UnconfirmedMargin || (s.health <= Pending && s.novel)
 	confirmed := s.health >= Impaired || unlikeACrowd
-	return confirmed && s.demand > CrowdMargin
+	return confirmed && s.demand > line.CrowdMargin
 }
 
 // harm is how well an overload is established.

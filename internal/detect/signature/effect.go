@@ -241,9 +241,35 @@ func Measure(l *Legitimate, current, load Window, rules []Rule) Effect {
 		usual[i] = c.fate(p.asExported())
 		before[side(usual[i])] = append(before[side(usual[i])], p)
 	}
-	e.measureAttack(slices.Concat(weigh(now[0], before[0]), weigh(now[1], before[1])), fates)
+	unmatched := weigh(now[0], before[0])
+	if len(rules) > 0 {
+		unmatched = withoutDownloads(unmatched)
+	}
+	e.measureAttack(slices.Concat(unmatched, weigh(now[1], before[1])), fates)
 	e.measureLoss(l, usual, c)
 	return e
+}
+
+// withoutDownloads removes the full-sized TCP and QUIC packets of a few servers. A video that begins during an attack is no leak,
+// and the harm check finds an imitation that fills the line.
+func withoutDownloads(excess []*point) []*point {
+	download := func(p *point) bool { return p.Responsive() && p.SrcPort < firstUserPort && p.Length >= fullDatagram }
+	flows := map[flowKey]float64{}
+	all := 0.0
+	for _, p := range filter(excess, download) {
+		flows[p.flow()] += p.Packets
+		all += p.Packets
+	}
+	heavy := 0.0
+	for _, packets := range flows {
+		if packets*manyReflectors > all {
+			heavy += packets
+		}
+	}
+	if heavy < all/2 {
+		return excess
+	}
+	return filter(excess, func(p *point) bool { return !download(p) })
 }
 
 // worstShareOf returns the larger of r's shares of the bits and of the packets.

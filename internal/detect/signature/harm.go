@@ -1,6 +1,10 @@
 package signature
 
-import "slices"
+import (
+	"slices"
+
+	"github.com/tidegate/tidegate/internal/line"
+)
 
 // causeShare is the part of the load from which traffic counts as a cause of an overload, whatever else the line carries.
 const causeShare = 1.0 / 3
@@ -9,14 +13,13 @@ const causeShare = 1.0 / 3
 func (d *derivation) harmBy(t *traits, load totals) harm {
 	// Without a baseline, connections above the capacity more likely mean that the capacity is stated too low.
 	unjudged := d.Learning && t.senders != Flowless && (t.tcp || t.senders == FewNetworks)
-	if d.Brief || unjudged {
+	blamed := d.blames(t)
+	if unjudged || (d.Brief && !(blamed && d.Account.Measures(line.Congested))) {
 		return harmless
 	}
-	lines := d.bottlenecks()
-	transfer := t.senders == FewNetworks && t.bulk && (t.tcp || t.sources <= manyNetworks)
-	if transfer { // it displaces other traffic on any line, so that shows no narrower one
-		lines[0] = d.Line
-	}
+	// A transfer displaces other traffic on any line, so that shows no narrower one.
+	searched := blamed || (d.searched && t.kind() < line.Stream)
+	lines := d.bottlenecks(searched)
 	overloads := func(l Line) bool {
 		if l.Transit != "" {
 			return l.Full && l.burdenedBy(t, load.rate) && harmsTransit(t, d.Health)
@@ -24,11 +27,11 @@ func (d *derivation) harmBy(t *traits, load totals) harm {
 		return l.burdenedBy(t, load.rate) && harms(t.senders, d.strainOn(l, t, load))
 	}
 	assumed := lines[0].Assumed()
-	uninvited := t.senders == Flowless && !t.familiar && !t.requested && !d.Learning
-	exceedsAssumed := uninvited && assumed.Utilization(t.provenExcess()) > 1
+	exceedsAssumed := d.uninvited(t) && assumed.Utilization(t.provenExcess()) > 1
 	switch {
-	case slices.ContainsFunc(lines, overloads):
+	case blamed && lines[0].congestedBy(t, load.rate), slices.ContainsFunc(lines, overloads):
 		d.harmed = true
+		d.searched = d.searched || searched
 		return provenHarm
 	case exceedsAssumed && d.Health == Collapsed:
 		d.harmed = true
@@ -41,6 +44,30 @@ func (d *derivation) harmBy(t *traits, load totals) harm {
 	return harmless
 }
 
+// uninvited reports whether traffic consists of no conversation, and nothing shows that the customer expects it.
+func (d *derivation) uninvited(t *traits) bool {
+	return t.senders == Flowless && !t.familiar && !t.requested && !d.Learning
+}
+
+// blames reports whether the line's account holds some new traffic responsible. Spoofed packets at several times the customer's whole
+// load need no proof of overload if a rule can tell them from the usual traffic, unless the line is measured to be clear.
+func (d *derivation) blames(t *traits) bool {
+	hugeCrowd := t.connections && t.fullSize
+	hostile := d.uninvited(t) && t.novel && !t.transactions && !hugeCrowd && t.provenExcess().Wire() > 2*d.Line.Usual.Wire()
+	if hostile && d.Account.Surged && !d.Account.Measures(line.Clear) {
+		return true
+	}
+	return d.Account.Blames(t.kind())
+}
+
+// congestedBy reports whether traffic is large enough to have caused a congestion. A few senders must overfill the line by themselves.
+func (l *Line) congestedBy(t *traits, load Rate) bool {
+	if t.senders == FewNetworks && !t.dozens {
+		return l.Utilization(l.atOneTime(t.provenExcess())) > line.CrowdMargin && l.Utilization(t.excess) > line.TransferMargin
+	}
+	return l.Utilization(t.excess, l.Usual) > 1 && l.burdenedBy(t, load)
+}
+
 // burdenedBy reports whether traffic is a cause of the line's load, and not a bystander of an overload that no rule can end.
 func (l *Line) burdenedBy(t *traits, load Rate) bool {
 	rivals := Rate{Bits: l.RivalsPassed}
@@ -48,19 +75,20 @@ func (l *Line) burdenedBy(t *traits, load Rate) bool {
 	if t.senders != FewNetworks && t.novel {
 		own = l.Utilization(t.excess, rivals)
 	}
-	major := own >= min(causeShare*l.Utilization(load, l.Elsewhere), NearlyFull)
-	fullAnyway := l.Utilization(l.Elsewhere)-l.Utilization(rivals) > NearlyFull
+	major := own >= min(causeShare*l.Utilization(load, l.Elsewhere), line.NearlyFull)
+	fullAnyway := l.Utilization(l.Elsewhere)-l.Utilization(rivals) > line.NearlyFull
 	return major || (own >= floodShare && !fullAnyway)
 }
 
 func (d *derivation) strainOn(l Line, t *traits, load totals) strain {
 	s := strain{offered: l.Utilization(load.rate, l.Elsewhere), proven: l.surely(load), health: d.Health, novel: t.novel && !t.familiar}
+	s.dozens = t.dozens
 	s.suspect = s.novel && t.suspect
 	s.unresponsive = s.novel && !t.mayYield && !t.requested && !d.PortHasRoom
 	own := l.Utilization(l.atOneTime(t.provenExcess()), l.Usual)
 	s.demand = max(s.proven, own)
 	if d.harmed { // the overload is proven, and a further vector must not keep the line full
-		s.demand = max(s.demand, CrowdMargin*l.Utilization(t.excess, l.Usual))
+		s.demand = max(s.demand, line.CrowdMargin*l.Utilization(t.excess, l.Usual))
 		s.offered = max(s.offered, l.Utilization(t.excess, l.Usual))
 	}
 	if t.senders != Flowless { // conversations are not to blame for a flood beside them
@@ -69,18 +97,18 @@ func (d *derivation) strainOn(l Line, t *traits, load totals) strain {
 	return s
 }
 
-// bottlenecks returns the customer's line, with its measured capacity if there is one, and then the circuits in front of it.
-func (d *derivation) bottlenecks() []Line {
-	line := d.Line
-	if d.MeasuredCapacity > 0 {
-		line.Capacity.Bits = d.MeasuredCapacity
+// bottlenecks returns the customer's line, with the searched capacity if that is wanted and known, and then the circuits in front of it.
+func (d *derivation) bottlenecks(searched bool) []Line {
+	own := d.Line
+	if searched && d.SearchedCapacity > 0 {
+		own.Capacity.Bits = d.SearchedCapacity
 	}
-	return append([]Line{line}, d.Circuits...)
+	return append([]Line{own}, d.Circuits...)
 }
 
 // fullest returns the bottleneck that a load fills most.
 func (d *derivation) fullest(load Rate) Line {
-	lines := d.bottlenecks()
+	lines := d.bottlenecks(d.searched)
 	fullest := lines[0]
 	if d.assumesCapacity {
 		fullest = fullest.Assumed()
@@ -95,6 +123,6 @@ func (d *derivation) fullest(load Rate) Line {
 
 // overloaded reports whether a load surely exceeds a stated capacity, be that harmful or not.
 func (d *derivation) overloaded(load totals) bool {
-	exceeded := func(l Line) bool { return l.Full || (l.Transit == "" && l.surely(load) > CrowdMargin) }
+	exceeded := func(l Line) bool { return l.Full || (l.Transit == "" && l.surely(load) > line.CrowdMargin) }
 	return exceeded(d.Line) || slices.ContainsFunc(d.Circuits, exceeded)
 }

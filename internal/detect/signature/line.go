@@ -1,6 +1,10 @@
 package signature
 
-import "math"
+import (
+	"math"
+
+	"github.com/tidegate/tidegate/internal/line"
+)
 
 const (
 	// standardErrors is the margin of a lower confidence bound. The overload test runs every second, and a line may be full all day:
@@ -15,8 +19,6 @@ const (
 	// AssumedPacketCapacity is how many packets without recurring flows a customer takes if it states no packet capacity. Each may
 	// open a session, and large firewalls open some hundred thousand a second.
 	AssumedPacketCapacity = 500e3
-	// AssumedCapacity is the bit rate of such packets that a customer without a capacity takes.
-	AssumedCapacity = 1e9
 	// usualHeadroom is how many times its usual traffic a customer is assumed to take at least.
 	usualHeadroom = 4
 )
@@ -66,7 +68,7 @@ func (l *Line) atOneTime(load Rate) Rate {
 func (l *Line) Assumed() Line {
 	out := *l
 	if out.Capacity.Bits == 0 {
-		out.Capacity.Bits = max(AssumedCapacity, usualHeadroom*l.Usual.Wire())
+		out.Capacity.Bits = max(line.AssumedCapacity, usualHeadroom*l.Usual.Wire())
 	}
 	if out.Capacity.Packets == 0 { // whoever has a line can fill it with transfers
 		out.Capacity.Packets = max(AssumedPacketCapacity, usualHeadroom*l.Usual.Packets, out.Capacity.Bits/(8*fullPacket))

@@ -35,10 +35,3 @@ func (l *Line) Utilization(loads ...Rate) float64 {
 	}
 	return most
 }
-
-// Port is a reading of the counters of a customer's port, in the direction of the customer.
-type Port struct {
-	Speed    float64 // bits per second; 0 if unknown
-	Load     float64 // bits per second on the wire, since the previous reading
-	Discards float64 // share of the offered packets, 0 to 1
-}

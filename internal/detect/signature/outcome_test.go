@@ -447,6 +447,10 @@ func TestFloodThatLooksLikeATransfer(t *testing.T) {
 		in := input(0, segments)
 		in.Line = line(3e9)
 		in.Health = tt.health
+		if tt.health == signature.Impaired {
+			in.Account.State = "congested"
+			in.Account.Severe = true
+		}
 		in.BothDirections = tt.outbound != nil
 		in.Outbound = reversed(tt.outbound...)
 		in.Unacknowledged = tt.before

@@ -20,6 +20,7 @@ type pruner struct {
 func (d *derivation) prune(b box, others []flowspec.Match) box {
 	inClass := func(p *point) bool { return p.class() == b.class }
 	r := pruner{box: b, known: filter(d.baseline.points, inClass), typical: typicalTraffic(&b, d.current[0])}
+	r.outflank(d.inForce())
 	for simplified := true; simplified; {
 		simplified = false
 		for _, wider := range r.simplifications() {
@@ -31,6 +32,34 @@ func (d *derivation) prune(b box, others []flowspec.Match) box {
 		}
 	}
 	return r.cheapen(d.thrifty, others)
+}
+
+// inForce returns the matches of the attack's present rules.
+func (d *derivation) inForce() []flowspec.Match {
+	matches := slices.Clone(d.Previous)
+	for _, p := range d.Proposed {
+		matches = append(matches, p.Matches...)
+	}
+	return matches
+}
+
+// outflank removes the condition that an attacker keeps changing, if it spares no known traffic. Two earlier rules that differ from
+// the box in nothing else show that.
+func (r *pruner) outflank(earlier []flowspec.Match) {
+	for _, f := range []field{length, destinationPort, sourcePort} {
+		wider := r.box
+		wider.ranges[f] = nil
+		evaded := 0
+		for _, old := range earlier {
+			overlaps := func(m flowspec.Match) bool { return !m.Disjoint(old) }
+			if slices.ContainsFunc(wider.matches(), overlaps) && !slices.ContainsFunc(r.matches(), overlaps) {
+				evaded++
+			}
+		}
+		if evaded > 1 && r.sparesKnown(&wider) {
+			r.box = wider
+		}
+	}
 }
 
 // pruneLimit is prune for a rate limit. If the routers have no room for the box, it also gives up the conditions that spare assumed

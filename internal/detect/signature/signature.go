@@ -15,6 +15,7 @@ import (
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/internal/flow/unknown"
+	"github.com/tidegate/tidegate/internal/line"
 	"github.com/tidegate/tidegate/policy/attack"
 )
 
@@ -53,8 +54,10 @@ type Input struct {
 	// Line is the customer's. Circuits are the further bottlenecks in front of it, each with its Usual load.
 	Line     Line
 	Circuits []Line
-	// MeasuredCapacity is what the line seems to take, in bits per second, if it fails below its stated capacity or has none.
-	MeasuredCapacity float64
+	// Account is the verdict on the customer's line.
+	Account line.Account
+	// SearchedCapacity is what the line may take, in bits per second, if its stated capacity is missing or does not explain the account.
+	SearchedCapacity float64
 	Health           Health
 	// PortHasRoom says that the port's counters disprove an overload of the stated capacity.
 	PortHasRoom bool
@@ -156,15 +159,15 @@ const (
 	WrongSamplingRate Contradiction = "sampling_rate"
 )
 
-// NeedsPerson reports whether no rule helps against a flood, or whether the rules rest on an assumption, may hit legitimate senders,
-// or leave the customer harmed. So does doubtful traffic that does harm and is surely no transfer.
+// NeedsPerson reports whether no rule helps against a flood, or whether the rules leave the customer harmed. So does doubtful
+// traffic that does harm and is surely no transfer. A rate limit that keeps the customer online needs nobody.
 func (r *Result) NeedsPerson() bool {
 	// leastDelivered is the share of the usual traffic below which TCP hardly works: it yields far more than is dropped.
 	const leastDelivered = 0.75
 	if r.Verdict != Inseparable {
 		return r.Unacknowledged
 	}
-	return len(r.Proposals) == 0 || r.Proposals[0].Assumed || r.Proposals[0].With < leastDelivered || r.Senders != Flowless
+	return len(r.Proposals) == 0 || r.Proposals[0].With < leastDelivered
 }
 
 // Matches returns the matches of the signatures.
@@ -184,6 +187,7 @@ type derivation struct {
 	usual, excess     Rate
 	slack             uint8 // by how much the lengths of the excess may be too large
 	harmed            bool  // some of the excess has been found harmful
+	searched          bool  // rate limits follow SearchedCapacity
 	assumesCapacity   bool  // rate limits follow an assumed capacity
 }
 
@@ -203,6 +207,7 @@ func Derive(in Input) Result {
 	for _, p := range in.Proposed {
 		if p.Limit > 0 {
 			d.assumesCapacity = p.Assumed
+			d.searched = true
 			planner := d.newPlanner(in.Previous)
 			running := planner.running()
 			// The flood's packets count, and the present ones only if they use up the limit: a pause must not raise it.
@@ -372,7 +377,7 @@ func (d *derivation) judgeRest(r Result, c cover) Result {
 	imitation := d.traitsOf(filter(excess, c.unlimited))
 	imitates := imitation.sampled >= minSamples/2 && d.harmBy(&imitation, sum(filter(load, c.unlimited))) != harmless
 	// A flood of about the line's size can look exactly like a transfer, so staff get to see both.
-	r.Displaces = d.Health >= Impaired && t.excess.Wire() > d.Line.Usual.Wire()
+	r.Displaces = d.Account.Observed() && t.excess.Wire() > d.Line.Usual.Wire()
 	r.Unacknowledged = (r.Displaces || d.Unacknowledged) && t.connections && !t.familiar && d.unacknowledged(excess)
 	planner := d.newPlanner(c.signatures)
 	switch {
@@ -407,7 +412,7 @@ func (d *derivation) judgeRest(r Result, c cover) Result {
 		r.Verdict = Doubtful
 		r.Confidence = ConfidenceDoubtful
 		r.Proposals = planner.relieve(d.floods(c, excess, sum(load).rate))
-	case r.Displaces || r.Unacknowledged:
+	case (r.Displaces && d.Account.Severe) || r.Unacknowledged:
 		r.Verdict = Doubtful
 		r.Confidence = ConfidenceDoubtful
 		r.ListOnly = true

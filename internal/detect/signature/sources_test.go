@@ -48,7 +48,7 @@ func TestAssumedCapacityAloneCutsNoService(t *testing.T) {
 	for health, wantLimit := range map[Health]bool{Healthy: false, Unmeasured: false, Impaired: true} {
 		in := synsLikeClients(1, 10e9)
 		in.Health = health
-		if r := Derive(in); (len(r.Proposals) > 0) != wantLimit || !r.NeedsPerson() {
+		if r := Derive(in); (len(r.Proposals) > 0) != wantLimit || r.NeedsPerson() == wantLimit {
 			t.Errorf("with health %d: %s", health, r.Explanation)
 		}
 	}

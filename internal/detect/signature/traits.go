@@ -4,6 +4,7 @@ import (
 	"net/netip"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/internal/line"
 )
 
 const (
@@ -35,16 +36,35 @@ type traits struct {
 	totals
 	senders   Senders
 	sources   int  // in the samples
+	dozens    bool // it is spread over more sources than a client gets bulk answers from
 	recurring bool // the samples prove that flows recur; with few samples, senders are only presumed to have flows
 	familiar  bool // most of it comes from a few networks that the baseline knows
 	requested bool // outbound samples show that the targets ask for it
 	novel     bool // a box separates it from the baseline
 	suspect   bool // it has a shape that no transfer has, but too few sources to count as unwanted
 	bulk      bool // its packets are large
+	fullSize  bool // they are as large as transfers make them
 	mayYield  bool // its protocol may have congestion control
 	tcp       bool
 
-	connections bool // most of it is TCP or QUIC
+	transactions bool // it may be queries or their answers, whose flows do not recur either
+	connections  bool // most of it is TCP or QUIC
+}
+
+// kind says how much the traffic resembles legitimate use.
+func (t *traits) kind() line.Traffic {
+	few := t.senders == FewNetworks
+	switch {
+	case t.senders == Flowless || (t.suspect && t.novel):
+		return line.Spoofed
+	case few && t.connections && (t.fullSize || (t.bulk && !t.dozens)) && (t.tcp || t.sources <= manyNetworks):
+		return line.Transfer
+	case few && t.fullSize && t.sources <= manyNetworks:
+		return line.Stream
+	case t.mayYield || t.requested || t.familiar || !t.novel:
+		return line.Crowd
+	}
+	return line.Unresponsive
 }
 
 // provenExcess returns the lower confidence bound of the excess.
@@ -58,13 +78,16 @@ func (d *derivation) traitsOf(points []*point) traits {
 	points = d.withPorts(points)
 	flows := map[flowKey]float64{}
 	networks := map[netip.Prefix]float64{}
-	var packets, flowPairs, networkPairs float64
+	sources := map[netip.Addr]float64{}
+	var packets, flowPairs, networkPairs, sourcePairs float64
 	for _, p := range points {
 		inRecord := p.Packets * p.Packets * (1 - 1/float64(p.Count)) / 2 * p.keptShare()
 		flow := p.flow()
 		network := p.network(16, 32)
 		flowPairs += p.Packets*flows[flow] + inRecord
 		networkPairs += p.Packets*networks[network] + inRecord
+		sourcePairs += p.Packets*sources[p.Src] + inRecord
+		sources[p.Src] += p.Packets
 		flows[flow] += p.Packets
 		networks[network] += p.Packets
 		packets += p.Packets
@@ -88,14 +111,17 @@ func (d *derivation) traitsOf(points []*point) traits {
 	default:
 		t.senders = FewNetworks
 	}
+	t.dozens = pairs > manyReflectors*(sourcePairs+unseen)
 	t.recurring = pairs < mostFlows*LowerBound(flowPairs, flowPairs*unseen)
 	t.familiar = !distributed && share(points, func(p *point) bool { return known[p.network(22, 48)] }) > 0.5
 	t.suspect = !t.requested && share(points, func(p *point) bool { return Suspect(&p.Sample) }) > mostly
 	t.bulk = t.excess.Bits > 8*bulkLength*t.excess.Packets
+	answers := share(points, func(p *point) bool { return p.ports() && p.SrcPort < firstUserPort }) > 0.5
+	t.transactions = answers || t.excess.Bits < 8*bulkLength/2*t.excess.Packets
 	t.tcp = share(points, func(p *point) bool { return p.Protocol == protoTCP }) > 0.5
 	t.connections = share(points, (*point).Responsive) > 0.5
-	full := t.excess.Bits > 8*fullDatagram*t.excess.Packets
-	t.mayYield = share(points, func(p *point) bool { return p.Responsive() || (full && p.Protocol == protoUDP) }) > 0.5
+	t.fullSize = t.excess.Bits > 8*fullDatagram*t.excess.Packets
+	t.mayYield = share(points, func(p *point) bool { return p.Responsive() || (t.fullSize && p.Protocol == protoUDP) }) > 0.5
 	return t
 }
 

@@ -118,7 +118,7 @@ func markUnwanted(excess []*point, declared []flowspec.Match, requests func([]*p
 	}
 	if answers := filter(undeclared, (*point).dnsAnswer); fromMany(answers) {
 		said := requests(answers)
-		oversize := share(answers, (*point).oversizeDNS) > mostly
+		oversize := share(answers, (*point).oversizeDNS) > floodShare // a resolver gets hardly any
 		if said == unasked || (oversize && said != asked) {
 			mark(answers)
 		}

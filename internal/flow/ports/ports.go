@@ -14,16 +14,16 @@ import (
 
 	"google.golang.org/protobuf/types/known/durationpb"
 
-	"github.com/tidegate/tidegate/internal/detect/signature"
 	"github.com/tidegate/tidegate/internal/flow/decode"
+	"github.com/tidegate/tidegate/internal/line"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// MaxAge is how long a reading counts: three of the usual polling intervals of 30 s.
-const MaxAge = 90 * time.Second
+// MaxAge is how long a reading counts.
+const MaxAge = line.MaxAge
 
 // Sink takes the reading of a customer's line for an interval that ended at a time. The intervals of a customer do not overlap.
-type Sink func(customer string, at time.Time, reading signature.Port)
+type Sink func(customer string, at time.Time, reading line.Reading)
 
 // key names an interface as a document does: by its name or its ifIndex.
 type key struct {
@@ -102,7 +102,18 @@ func (m *Meter) AddPolled(now time.Time, loads map[string]*pb.PortLoad) {
 
 func (m *Meter) deliver(customer string, at time.Time, load *pb.PortLoad) {
 	m.delivered[customer] = at
-	m.sink(customer, at, signature.Port{Speed: load.GetSpeedBitsPerSecond(), Load: load.GetBitsPerSecond(), Discards: load.GetDiscardShare()})
+	m.sink(customer, at, Reading(load))
+}
+
+// Reading converts the sum of a customer's ports.
+func Reading(load *pb.PortLoad) line.Reading {
+	return line.Reading{
+		Speed:    load.GetSpeedBitsPerSecond(),
+		Load:     load.GetBitsPerSecond(),
+		Discards: load.GetDiscardShare(),
+		Counted:  load.DiscardShare != nil && (load.GetPortsDown() == 0 || load.GetSpeedBitsPerSecond() > 0),
+		Down:     load.GetPortsDown() > 0 && load.GetSpeedBitsPerSecond() == 0 && load.GetPacketsPerSecond() == 0,
+	}
 }
 
 // Load returns the sum of a customer's sFlow ports, or why there is none. Both are empty if it has no such ports.

@@ -1,12 +1,12 @@
 package watch
 
 import (
-	"cmp"
 	"fmt"
 
 	"github.com/tidegate/tidegate/internal/detect/signature"
 	"github.com/tidegate/tidegate/internal/format"
 	"github.com/tidegate/tidegate/internal/impact"
+	"github.com/tidegate/tidegate/internal/line"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -14,12 +14,8 @@ import (
 const (
 	// floodLoad is from where traffic that ignores loss does harm. The margin is for sampling error.
 	floodLoad = 1.05
-	// busyLoad is the same for traffic that fills a line by design: TCP from many clients, and what a rate limit passes.
+	// busyLoad is from where traffic does harm that fills a line by design: TCP from many clients, and what a rate limit passes.
 	busyLoad = 1.25
-	// streamLoad is the same for a few bulk flows of another protocol, and transferLoad for a few TCP senders. Both count without the
-	// usual traffic. Real transfers offer up to 1.1 times the line; the rest allows for a capacity that is stated too low.
-	streamLoad   = 1.3
-	transferLoad = 2.5
 
 	// These are shares of the usual TCP traffic. The more the unusual traffic looks like a transfer, the deeper the fall that counts.
 	// A real flood that left 60 % let a sixth of the pages load, and parallel transfers left 40 to 52 %.
@@ -39,10 +35,6 @@ const (
 
 	// causeShare is the share of a bottleneck below which unusual traffic is not to blame for its load.
 	causeShare = 0.1
-	// lossyPort is the share of discards at which TCP hardly works any more. Bursts on a healthy port stay far below it.
-	lossyPort = 0.05
-	// floodedPort replaces it for senders that may back off. Real transfers and crowds made a port discard up to 32 %.
-	floodedPort = 0.5
 )
 
 // evidence is all that the harm check knows of a customer.
@@ -55,25 +47,10 @@ type evidence struct {
 	// The usual traffic also falls in the evening. So a fall counts only against a baseline that held until recently,
 	// and against the rules only soon after they changed.
 	recentBaseline, recentRules bool
-	freshBaseline               bool    // it is minutes old, so that a slight fall counts too
-	discards                    float64 // the share of packets that the customer's port drops; 0 if unknown
-	portSpeed                   float64 // in bits per second; 0 if unknown
-	hasDiscards                 bool    // the port's discards are known
-}
+	freshBaseline               bool // it is minutes old, so that a slight fall counts too
 
-// addPort takes a reading, which may be nil. No line is faster than its port, whatever the inventory says. A port that carries
-// more than the stated capacity without loss disproves that capacity, unless a loss behind the port would go unnoticed.
-func (e *evidence) addPort(port *pb.PortLoad) {
-	e.discards = port.GetDiscardShare()
-	e.hasDiscards = port != nil && port.DiscardShare != nil
-	e.portSpeed = port.GetSpeedBitsPerSecond()
-	if speed := port.GetSpeedBitsPerSecond(); speed > 0 {
-		e.line.Capacity.Bits = min(cmp.Or(e.line.Capacity.Bits, speed), speed)
-	}
-	lossless := e.hasDiscards && e.discards == 0
-	if lossless && e.UsualTCP && port.GetBitsPerSecond() > floodLoad*e.line.Capacity.Bits {
-		e.line.Capacity.Bits = port.GetSpeedBitsPerSecond()
-	}
+	memory lineMemory
+	probes line.Signs
 }
 
 // load returns how full the fuller bottleneck is with the unusual traffic alone, and with all traffic.
@@ -84,7 +61,7 @@ func (e *evidence) load() (unusual, all float64) {
 			continue
 		}
 		if understated && e.UsualTCP && line.Utilization(e.Kept) > busyLoad { // TCP would not keep up that load on such a line
-			unknown := signature.Line{Capacity: signature.Rate{Bits: e.portSpeed}, Usual: e.Kept, Elsewhere: line.Elsewhere}
+			unknown := signature.Line{Capacity: signature.Rate{Bits: e.memory.port.Speed}, Usual: e.Kept, Elsewhere: line.Elsewhere}
 			line = unknown.Assumed()
 		}
 		own := line.Utilization(e.Unusual)
@@ -100,7 +77,7 @@ func (e *evidence) load() (unusual, all float64) {
 // further than it does by itself, but a collapse always counts.
 func (e *evidence) fallenBelow(share float64) bool {
 	needed := fallErrors
-	if _, load := e.load(); load > signature.CrowdMargin {
+	if _, load := e.load(); load > line.CrowdMargin {
 		needed = fullErrors
 	}
 	return e.Left.ErrorsBelow(fallen) > needed && e.Left.Share < min(share, max(e.Left.Lull, collapsed))
@@ -113,16 +90,19 @@ func (e *evidence) overloaded() bool {
 	unusual, all := e.load()
 	// The load has many more samples than the usual traffic, so here that need not prove a fall. It only must not look healthy.
 	mayHaveFallen := e.Baseline && e.recentBaseline && !e.Incomplete && (e.Left.Samples == 0 || e.Left.Share < 1-drift)
-	leavesNoRoom := unusual > 1 && all > signature.CrowdMargin
+	leavesNoRoom := unusual > 1 && all > line.CrowdMargin
+	account := e.account()
 	switch {
+	case account.Measures(line.Clear) && account.Usual == line.Well && e.line.Capacity.Packets == 0: // the inventory is wrong
+		return false
 	case leavesNoRoom && mayHaveFallen && !e.oneJob():
 		return true
 	case e.Transfer && e.TCP:
-		return unusual > transferLoad || unusual > signature.CrowdMargin && e.fallenBelow(starved)
+		return unusual > line.UnconfirmedMargin || unusual > line.CrowdMargin && e.fallenBelow(starved)
 	case e.Transfer: // a collapse shows that the capacity is not stated too low
-		return unusual > streamLoad || unusual > signature.CrowdMargin && e.fallenBelow(collapsed)
+		return unusual > line.TransferMargin || unusual > line.CrowdMargin && e.fallenBelow(collapsed)
 	case e.TCP && (e.Requests || e.Pulses) && !e.Limited && e.Baseline: // unlike transfers, they fill no line by design
-		return all > signature.CrowdMargin
+		return all > line.CrowdMargin
 	case e.TCP || e.Limited || !e.Baseline:
 		return all > busyLoad
 	default:
@@ -135,21 +115,44 @@ func (e *evidence) substantial() bool { return e.Unusual.Wire() > (1-collapsed)*
 
 // displaced reports whether unusual traffic has taken the place of the usual traffic. It needs no capacity.
 func (e *evidence) displaced() bool {
-	if !e.recentBaseline || !e.substantial() {
+	_, load := e.load()
+	congested := e.account().Observed() || load >= line.NearlyFull // the account knows neither packet rates nor shared circuits
+	if !e.recentBaseline || !e.substantial() || !congested {
 		return false
 	}
-	_, load := e.load()
 	mustReturn := e.Limited || e.paged // a limit is meant to bring the usual traffic back, and only that ends a page
 	mayBeTransfer := e.Transfer && e.FullSize && !mustReturn
 	switch {
 	case mayBeTransfer && e.Partners:
-		onlyBusy := e.TCP && load >= signature.NearlyFull // the stated capacity explains the fall, and these senders keep to it
+		onlyBusy := e.TCP && load >= line.NearlyFull // the stated capacity explains the fall, and these senders keep to it
 		return !onlyBusy && e.fallenBelow(starved)
 	case mayBeTransfer || !e.freshBaseline:
 		return e.fallenBelow(collapsed)
 	default:
 		return e.fallenBelow(impaired)
 	}
+}
+
+// ignored reports whether the line stays congested by a flood that the rules should drop.
+func (e *evidence) ignored() bool {
+	if !e.rules || e.Filtered.Wire() < max(e.Unusual.Wire(), e.Usual.Wire()) || (e.oneJob() && e.substantial() && !e.Limited) {
+		return false
+	}
+	account := e.accountWith(e.Unusual.Plus(e.Filtered).Wire())
+	return account.Measures(line.Congested) || (account.Observed() && e.recentRules && !e.account().Measures(line.Clear))
+}
+
+// congestion words the evidence of a congested line, as a clause.
+func (e *evidence) congestion() string {
+	switch {
+	case e.probes.Lossy || e.probes.Queue:
+		return fmt.Sprintf("its link loses %s of the probes and delays them by %d ms", format.Percent(e.probes.Loss()), e.probes.Delay.Milliseconds())
+	case e.memory.port.Congested():
+		return "its port discards " + format.Percent(e.memory.port.Discards) + " of the packets"
+	case e.usual() >= line.Fallen:
+		return "only " + format.Percent(e.Left.Share) + " of the usual TCP traffic is left (estimate)"
+	}
+	return "its port is full"
 }
 
 // seemsLow reports whether the usual traffic is impaired by the estimate. That pages nobody, so it needs no proof.
@@ -164,19 +167,28 @@ func (e *evidence) harm() (pb.HarmCause, string) {
 		unusual = format.Rate(e.Unusual.Wire()) + " of traffic"
 	}
 	besideTransfer := e.Transfer && !e.Limited && e.substantial()
-	portOverloaded := e.discards > floodedPort || (e.discards > lossyPort && !e.Transfer && !e.TCP)
+	dropsUsual := e.rules && e.Kept.Wire() < collapsed*e.Usual.Wire()
+	stalls := e.rules && e.recentRules && e.recentBaseline && e.LeftUnderRules.AtMost() < broken && !besideTransfer
+	account := e.account()
+	blamed := account.Blames(e.kind()) || (account.HeavyLoss && e.memory.port.Congested())
+	attacked := e.rules || (e.Unusual.Wire() > max(e.Usual.Wire(), leastLoad) && !e.oneJob())
 	switch _, load := e.load(); {
+	case account.State == line.Down && attacked:
+		return pb.HarmCause_HARM_CAUSE_OVERLOAD, "its line is down, or answers no probe, during an attack"
+	case e.ignored() && (account.Measures(line.Congested) || !(dropsUsual || stalls)):
+		return pb.HarmCause_HARM_CAUSE_OVERLOAD,
+			fmt.Sprintf("%s, although the rules should drop %s: a router seems to ignore them", e.congestion(), format.Rate(e.Filtered.Wire()))
 	case e.overloaded():
 		return pb.HarmCause_HARM_CAUSE_OVERLOAD, fmt.Sprintf("%s bring the line to %.0f %% of its capacity (estimate)", unusual, 100*load)
-	case portOverloaded && e.substantial():
-		return pb.HarmCause_HARM_CAUSE_OVERLOAD, fmt.Sprintf("its port discards %s of the packets beside %s", format.Percent(e.discards), unusual)
+	case account.Measures(line.Congested) && blamed && e.Unusual.Wire() > drift*e.Usual.Wire():
+		return pb.HarmCause_HARM_CAUSE_OVERLOAD, e.congestion() + " beside " + unusual
 	case e.displaced():
 		return pb.HarmCause_HARM_CAUSE_COLLAPSE,
 			fmt.Sprintf("only %s of the usual TCP traffic is left beside %s (estimate)", format.Percent(e.Left.Share), unusual)
-	case e.rules && e.Kept.Wire() < collapsed*e.Usual.Wire():
+	case dropsUsual:
 		return pb.HarmCause_HARM_CAUSE_RULES,
 			fmt.Sprintf("only %s of the usual traffic gets through the rules (estimate)", format.Percent(e.Kept.Wire()/e.Usual.Wire()))
-	case e.rules && e.recentRules && e.recentBaseline && e.LeftUnderRules.AtMost() < broken && !besideTransfer:
+	case stalls:
 		return pb.HarmCause_HARM_CAUSE_RULES,
 			fmt.Sprintf("at most %s of the usual TCP traffic to the targets is left under the rules (estimate)", format.Percent(e.LeftUnderRules.AtMost()))
 	default:

@@ -14,6 +14,7 @@ import (
 	"github.com/tidegate/tidegate/internal/format"
 	"github.com/tidegate/tidegate/internal/impact"
 	"github.com/tidegate/tidegate/internal/incident"
+	"github.com/tidegate/tidegate/internal/line"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/inventory"
@@ -47,7 +48,8 @@ type harmCheck struct {
 
 	screening screening
 	suspects  map[inventory.CustomerID]*suspect // nil on a follower
-	refused   time.Time                         // when there last was no room for a suspect
+	lines     map[inventory.CustomerID]*lineMemory
+	refused   time.Time // when there last was no room for a suspect
 }
 
 // suspect is a customer that is being checked.
@@ -73,6 +75,8 @@ type suspect struct {
 	mean mean
 	// These are from the latest check: a harm that may not last, and a mere sign of one.
 	seemsHarmed, seemsLow bool
+	surging               bool          // it has unusual traffic, before the rules
+	account               *line.Account // nil until it is checked
 }
 
 // calm reports whether no alert is firing or pending.
@@ -149,6 +153,7 @@ func (h *harmCheck) unchecked(now time.Time) string {
 // inherit continues with the findings of the previous leader, so that its pages do not flap.
 func (h *harmCheck) inherit(now time.Time) {
 	h.suspects = map[inventory.CustomerID]*suspect{}
+	h.lines = map[inventory.CustomerID]*lineMemory{}
 	h.screening.failure = h.deps.Incidents.Unchecked()
 	h.screening.succeeded = time.Time{}
 	if h.screening.failure == "" {
@@ -262,8 +267,13 @@ func (h *harmCheck) check(s *policy.State, customer *inventory.Customer, c *susp
 			h.failures.explain(err, "the harm check", now)
 			return
 		}
-		e.addPort(h.port(c.id))
+		c.surging = e.substantial() || e.rules
+		memory := h.lineOf(c.id, c.surging, now)
+		e.addLine(memory, h.probesOf(c, now))
 		c.record(s, &e, now)
+		if c.calm() && !e.rules && e.online() {
+			memory.peak.Add(c.passing.Wire(), now)
+		}
 	}}
 }
 
@@ -311,6 +321,7 @@ func (c *suspect) record(s *policy.State, e *evidence, now time.Time) {
 	}
 	elapsed := min(now.Sub(c.checked), harmLasts)
 	c.checked = now
+	c.account = e.account()
 	c.seemsHarmed = cause != pb.HarmCause_HARM_CAUSE_UNSPECIFIED
 	if !e.Incomplete {
 		c.seemsLow = e.seemsLow() && (e.freshBaseline || c.seemsLow)
@@ -361,12 +372,4 @@ func (c *suspect) relax(e *evidence, elapsed time.Duration, now time.Time) {
 		c.session = nil
 		c.since = now
 	}
-}
-
-// port returns nil without a fresh reading.
-func (h *harmCheck) port(id inventory.CustomerID) *pb.PortLoad {
-	if h.deps.Port == nil {
-		return nil
-	}
-	return h.deps.Port(string(id))
 }

@@ -147,7 +147,7 @@ func TestHarmOverTime(t *testing.T) {
 
 // By the samples the rule takes no usual traffic. Only the clients' reaction shows what it breaks.
 func TestHarmUnderACleanRule(t *testing.T) {
-	for loss, want := range map[float64]pb.HarmCause{0.4: pb.HarmCause_HARM_CAUSE_UNSPECIFIED, 0.97: pb.HarmCause_HARM_CAUSE_RULES} {
+	for loss, want := range map[float64]pb.HarmCause{0.2: pb.HarmCause_HARM_CAUSE_UNSPECIFIED, 0.97: pb.HarmCause_HARM_CAUSE_RULES} {
 		faketime.Test(t, func(t *testing.T) {
 			w := onLine(t, 1)
 			w.write(&decide.StartRequest{Targets: []netip.Prefix{netip.MustParsePrefix("203.0.113.99/32")}, Action: discard, AtOnce: "another host"})

@@ -9,9 +9,9 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/internal/detect/signature"
 	"github.com/tidegate/tidegate/internal/impact"
+	"github.com/tidegate/tidegate/internal/line"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/inventory"
-	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 func load(gigabits float64) signature.Rate { return signature.Rate{Bits: gigabits * 1e9} }
@@ -19,6 +19,13 @@ func load(gigabits float64) signature.Rate { return signature.Rate{Bits: gigabit
 // left is a share of steady traffic, measured exactly.
 func left(share float64) impact.Remainder {
 	return impact.Remainder{Share: share, Samples: 1e6, BaselineSamples: 1e6, Lull: 0.85}
+}
+
+func (e *evidence) addPort(r line.Reading) {
+	var m lineMemory
+	r.Counted = true
+	m.port.Add(r, line.Surging)
+	e.addLine(&m, line.Signs{})
 }
 
 // Each documented margin, just below and just above it. The line has 1 Gbit/s, of which the usual traffic takes a fifth.
@@ -43,17 +50,17 @@ func TestHarmMargins(t *testing.T) {
 		"small TCP packets":      {senders: impact.Health{TCP: true, Requests: true}, well: 0.89, harmed: 0.91},
 		"TCP pulses":             {senders: impact.Health{TCP: true, Pulses: true}, well: 0.89, harmed: 0.91},
 		"what a limit passes":    {senders: impact.Health{Limited: true}, well: 1.04, harmed: 1.06},
-		"a few UDP streams":      {senders: stream, well: 1.29, harmed: 1.31},
-		"TCP transfers":          {senders: backup, well: 2.49, harmed: 2.51},
+		"a few UDP streams":      {senders: stream, well: 1.39, harmed: 1.41},
+		"TCP transfers":          {senders: backup, well: 2.59, harmed: 2.61},
 		"a fall beside a flood":  {well: 0.67, harmed: 0.66, set: fall},
 		"a fall beside a stream": {stream, 0.34, 0.33, fall},
 		"a fall under the rules": {well: 0.26, harmed: 0.24, set: func(e *evidence, v float64) { e.LeftUnderRules = left(v) }},
 		"what the rules pass":    {well: 0.51, harmed: 0.49, set: func(e *evidence, v float64) { e.Kept = e.Usual.Times(v) }},
-		"the port's discards":    {well: 0.04, harmed: 0.06, set: func(e *evidence, v float64) { e.addPort(&pb.PortLoad{DiscardShare: &v}) }},
-		"the port's speed":       {well: 1e10, harmed: 1e8, set: func(e *evidence, v float64) { e.addPort(&pb.PortLoad{SpeedBitsPerSecond: v}) }},
-		"a port above the stated capacity": {well: 0, harmed: 0.01, set: func(e *evidence, v float64) {
+		"the port's discards":    {well: 0.01, harmed: 0.03, set: func(e *evidence, v float64) { e.addPort(line.Reading{Discards: v}) }},
+		"the port's speed":       {well: 1e10, harmed: 1e8, set: func(e *evidence, v float64) { e.addPort(line.Reading{Speed: v, Load: 1e8}) }},
+		"a port above the stated capacity": {well: 0, harmed: 0.03, set: func(e *evidence, v float64) {
 			e.Unusual = load(1.5)
-			e.addPort(&pb.PortLoad{SpeedBitsPerSecond: 1e10, BitsPerSecond: 1.7e9, DiscardShare: &v})
+			e.addPort(line.Reading{Speed: 1e10, Load: 1.7e9, Discards: v})
 		}},
 		"usual traffic above the stated capacity": {impact.Health{TCP: true}, 1.26, 1.24, func(e *evidence, v float64) {
 			e.Usual = load(v)
@@ -62,9 +69,10 @@ func TestHarmMargins(t *testing.T) {
 		"a lossless port without usual TCP": {well: 1, harmed: 0, set: func(e *evidence, v float64) {
 			e.Unusual = load(1.5)
 			e.UsualTCP = v > 0
-			e.addPort(&pb.PortLoad{SpeedBitsPerSecond: 1e10, BitsPerSecond: 1.7e9, DiscardShare: new(0.0)})
+			e.Left.Samples *= v
+			e.addPort(line.Reading{Speed: 1e10, Load: 1.7e9})
 		}},
-		"the port's discards beside TCP":                 {backup, 0.49, 0.51, func(e *evidence, v float64) { e.discards = v }},
+		"the port's discards beside TCP":                 {backup, 0.49, 0.51, func(e *evidence, v float64) { e.addPort(line.Reading{Discards: v}) }},
 		"UDP streams beside a collapse":                  {stream, 1.09, 1.11, loadLeaving(0.4)},
 		"TCP that starves a line with room":              {backup, 0.71, 0.69, loadLeaving(0.2)},
 		"TCP that starves a line by overfilling it":      {backup, 1.09, 1.11, loadLeaving(0.3)},
@@ -160,9 +168,7 @@ func TestScreening(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	port := func(id inventory.CustomerID) *pb.PortLoad {
-		return map[inventory.CustomerID]*pb.PortLoad{"lossy-port": {DiscardShare: new(0.2)}}[id]
-	}
+	port := func(id inventory.CustomerID, _ bool) bool { return id == "lossy-port" }
 	samples := map[inventory.CustomerID]uint64{"risen": 1000, "by-chance": 60}
 	var sc screening
 	sc.record(s, &impact.Loads{Rates: before, Seconds: 10}, port)

@@ -11,6 +11,7 @@ import (
 	"github.com/tidegate/tidegate/internal/format"
 	"github.com/tidegate/tidegate/internal/impact"
 	"github.com/tidegate/tidegate/internal/incident"
+	"github.com/tidegate/tidegate/internal/line"
 	"github.com/tidegate/tidegate/policy"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
@@ -26,17 +27,9 @@ const (
 
 // online reports whether a measurement shows that the customer is online. The stated capacity is no measurement.
 func (e *evidence) online() bool {
-	_, load := e.load()
-	lossElsewhere := e.seemsLow() || (load > 1 && e.discards == 0) // a bottleneck may lie behind the port
-	if e.hasDiscards && !lossElsewhere {
-		mayBackOff := e.Transfer || (e.TCP && !e.Requests && !e.Pulses) // such senders cause discards by design
-		return e.discards <= lossyPort || mayBackOff
-	}
-	left := e.Left
-	left.Share = min(left.Share, 1) // an apparent rise does not make up for too few samples
-	notCollapsed := -left.ErrorsBelow(collapsed) > onlineErrors
-	asUsual := e.Left.Share >= min(1-drift, e.Left.Lull) || !e.freshBaseline
-	return notCollapsed && asUsual && !e.Left.DNS
+	account := e.account()
+	lossElsewhere := account.Source == line.ByCounters && e.seemsLow() // a bottleneck may lie behind the port
+	return account.State == line.Clear && !lossElsewhere
 }
 
 // reliesOnCapacity reports whether the unusual traffic would overload a line with a tenth of the stated capacity. Inventories often
@@ -52,7 +45,7 @@ func (e *evidence) unverified() bool {
 	unknown := signature.Line{Usual: e.Usual}
 	large := e.Unusual.Plus(e.Kept).Wire() > unknown.Assumed().Capacity.Bits
 	probablyFallen := e.freshBaseline && e.seemsLow() && e.Left.ErrorsBelow(fallen) > fullErrors
-	displaces := probablyFallen && e.Unusual.Wire() > max(e.Usual.Wire(), leastLoad)
+	displaces := probablyFallen && e.Unusual.Wire() > max(e.Usual.Wire(), e.memory.peak.Bits, leastLoad)
 	return (displaces || (large && e.reliesOnCapacity())) && !e.online()
 }
 

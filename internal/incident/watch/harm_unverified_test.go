@@ -7,7 +7,7 @@ import (
 
 	"github.com/tidegate/tidegate/internal/detect/signature"
 	"github.com/tidegate/tidegate/internal/impact"
-	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
+	"github.com/tidegate/tidegate/internal/line"
 )
 
 // unmeasured is 2 Gbit/s of unusual traffic to a customer that states 5 Gbit/s, and has no usual TCP.
@@ -36,8 +36,8 @@ func TestUnverifiedMargins(t *testing.T) {
 			e.Left.Samples = v
 		}},
 		"a small load beside a probable fall": {impact.Health{Left: left(0.6)}, 0.09, 0.11, func(e *evidence, v float64) { e.Unusual = load(v) }},
-		"discards beside a SYN flood": {impact.Health{TCP: true, Requests: true}, 0.04, 0.06, func(e *evidence, v float64) {
-			e.addPort(&pb.PortLoad{DiscardShare: &v})
+		"discards beside a SYN flood": {impact.Health{TCP: true, Requests: true}, 0.01, 0.03, func(e *evidence, v float64) {
+			e.addPort(line.Reading{Load: 2e9, Discards: v})
 		}},
 		"a crowd":                  {impact.Health{Familiar: true}, 0.67, 0.66, fall},
 		"queries":                  {impact.Health{Familiar: true}, 0, 1, func(e *evidence, v float64) { e.Requests = v > 0 }},

@@ -13,7 +13,6 @@ import (
 	"github.com/tidegate/tidegate/internal/impact"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/inventory"
-	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 const (
@@ -68,7 +67,8 @@ func (h *harmCheck) screen(now time.Time) *job {
 		h.screening.succeeded = done
 		h.screening.failure = ""
 		if h.suspects != nil && loads.Seconds >= leastSeconds {
-			for _, id := range h.screening.record(s, loads, h.port) {
+			discards := func(id inventory.CustomerID, risen bool) bool { return h.lineOf(id, risen, done).port.Congested() }
+			for _, id := range h.screening.record(s, loads, discards) {
 				h.suspect(id, now.Add(-period), done)
 			}
 		}
@@ -76,7 +76,7 @@ func (h *harmCheck) screen(now time.Time) *job {
 }
 
 // record takes the loads, and returns the customers that deserve a close check, the fullest line first.
-func (sc *screening) record(s *policy.State, measured *impact.Loads, port func(inventory.CustomerID) *pb.PortLoad) []inventory.CustomerID {
+func (sc *screening) record(s *policy.State, measured *impact.Loads, discards func(id inventory.CustomerID, risen bool) bool) []inventory.CustomerID {
 	loads := measured.Rates
 	sc.seconds = min(sc.seconds+measured.Seconds, averageSpan*measured.Seconds)
 	weight := measured.Seconds / sc.seconds
@@ -104,7 +104,7 @@ func (sc *screening) record(s *policy.State, measured *impact.Loads, port func(i
 			standardError := math.Sqrt(1/(1-weight)) / 2
 			risen = math.Sqrt(samples)-math.Sqrt(samples*before/load) > riseErrors*standardError
 		}
-		if utilization >= nearlyFull || risen || port(c.ID).GetDiscardShare() > lossyPort {
+		if discards(c.ID, risen) || utilization >= nearlyFull || risen {
 			suspects[c.ID] = utilization
 		}
 	}

@@ -13,6 +13,7 @@ import (
 	"github.com/tidegate/tidegate/internal/detect/signature"
 	"github.com/tidegate/tidegate/internal/impact"
 	"github.com/tidegate/tidegate/internal/incident"
+	"github.com/tidegate/tidegate/internal/line"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/inventory"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
@@ -52,6 +53,8 @@ type Deps struct {
 	Logger    *slog.Logger
 	// Port returns the latest reading of a customer's ports, or nil. It may be nil itself.
 	Port func(customer string) *pb.PortLoad
+	// Probes returns the latest probes of a customer's link, and asks for more. It may be nil.
+	Probes func(customer string) line.Probes
 }
 
 // reached returns the mitigations of a customer that routers receive.
@@ -220,17 +223,38 @@ func (w *watcher) record(v *victim, m *measurement, err error, now time.Time) {
 	if !m.chartFrom.IsZero() {
 		w.deps.Incidents.SetMeasurement(s, v.Victim, v.describe(s, m, failure))
 	}
+	if !w.leads {
+		return
+	}
+	account := w.accountOf(v, now)
 	switch {
-	case !w.leads:
 	case !m.official:
 		v.effect = incident.NoEffect("the targets are not official addresses of one customer")
 	case err != nil:
 		v.loseFigures(failure)
 	default:
 		v.line.Capacity = m.about.Line().Capacity
+		v.line.Capacity.Bits = cmp.Or(account.Capacity.Bits, v.line.Capacity.Bits)
 		v.effect = v.judge(w.cfg, m.Measurement, m.rules, now)
 		v.effect.Unconfirmed = w.harm.doubt(v, m.Measurement)
 		v.believeRouters(v.effect, m.Measurement, m.rules, w.deps.Incidents, now)
 		v.checkOverblocking(s, m.Measurement, m.rules, w.deps.Incidents, now)
 	}
+	v.effect.Line = incident.LineProto(account)
+}
+
+// accountOf returns the harm check's account of a victim's line. It adds the capacity that the detector has sized its limits for.
+func (w *watcher) accountOf(v *victim, now time.Time) line.Account {
+	account := line.Account{State: line.Unknown}
+	if c := w.harm.suspects[v.Customer]; c != nil && c.account != nil && now.Sub(c.checked) < staleAfter {
+		account = *c.account
+	}
+	for _, row := range v.Rows {
+		for _, report := range row.Reports {
+			if report.MeasuredCapacity > 0 && !account.Capacity.Source.Measured() {
+				account.Capacity = line.Capacity{Bits: report.MeasuredCapacity, Source: line.ByDetector}
+			}
+		}
+	}
+	return account
 }

@@ -7,7 +7,9 @@ import (
 	"slices"
 	"time"
 
+	"github.com/tidegate/tidegate/internal/flow/ports"
 	"github.com/tidegate/tidegate/internal/format"
+	"github.com/tidegate/tidegate/internal/line"
 	"github.com/tidegate/tidegate/policy/inventory"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
@@ -24,27 +26,22 @@ const (
 	confirmAfter = 3 * time.Minute
 	// findingMemory is how long a contradiction is reported: the evidence returns only with the next busy hour.
 	findingMemory = 25 * time.Hour
-	// capacityMargin allows for shapers that leave out framing, and for late counters.
-	capacityMargin = 1.2
-	// congestedShare is the share of discards that microbursts do not explain. The detector corrects a capacity from the same share on.
-	congestedShare = 0.02
 
 	// samplingWindow is over how long samples and counters are compared: five active timeouts of a flow cache.
 	samplingWindow = 5 * time.Minute
 	// minComparedBits gives 125 samples of full packets in that window at 1:10,000, which is exact to 20 %.
 	minComparedBits = 50e6
-	// maxSampledRatio is below the factor of two of traffic that is counted twice.
-	maxSampledRatio = 1.5
 	// minSampledRatio allows for traffic from other customers and from caches, which passes no sampled interface.
 	minSampledRatio = 0.3
 )
 
-// line is the ports of one customer, and what their counters have contradicted.
-type line struct {
+// customerLine is the ports of one customer, and what their counters have contradicted.
+type customerLine struct {
 	reading
 	customer *inventory.Customer
 	agents   []string // of sFlow, as exporters are named
 
+	port               line.Port
 	counters, capacity finding
 	comparison         comparison
 	sampling           finding // what the last comparison found
@@ -79,9 +76,9 @@ type comparison struct {
 }
 
 // nextLine returns a line without its reading. It also forgets the findings if the document has been corrected.
-func nextLine(l line, c *inventory.Customer) line {
+func nextLine(l customerLine, c *inventory.Customer) customerLine {
 	if l.customer == nil || l.customer.Bottleneck() != c.Bottleneck() || !slices.Equal(l.customer.Ports, c.Ports) {
-		l = line{}
+		l = customerLine{}
 		for _, p := range c.Ports {
 			if agent, err := netip.ParseAddr(p.SFlow); err == nil {
 				l.agents = append(l.agents, agent.String())
@@ -95,16 +92,17 @@ func nextLine(l line, c *inventory.Customer) line {
 
 // check compares the reading with the document and with the samples. Rules drop traffic between the two, and the port of a customer
 // with nested customers may carry their traffic too.
-func (l *line) check(now time.Time, hasRules, hasNested bool) {
+func (l *customerLine) check(now time.Time, hasRules, hasNested bool) {
 	if l.load != nil {
 		l.missing = ""
+		l.port.Add(ports.Reading(l.load), line.Surging) // steady discards are a finding here
 	}
 	l.counters.note(l.missing, now, 0)
 	l.capacity.note(l.capacityEvidence(hasRules), now, findingMemory)
 
 	c := &l.comparison
 	l.sampling.note("", now, findingMemory)
-	carriesAll := l.load != nil && l.load.GetPortsDown() == 0 && l.load.GetDiscardShare() < congestedShare
+	carriesAll := l.load != nil && l.load.GetPortsDown() == 0 && !l.port.Congested()
 	canCompare := carriesAll && l.sampled && !hasRules && !hasNested
 	if !canCompare || c.since.IsZero() {
 		*c = comparison{since: now}
@@ -120,27 +118,26 @@ func (l *line) check(now time.Time, hasRules, hasNested bool) {
 	}
 }
 
-func (l *line) capacityEvidence(hasRules bool) string {
+func (l *customerLine) capacityEvidence(hasRules bool) string {
 	stated := 8 * float64(l.customer.Bottleneck())
-	speed := l.load.GetSpeedBitsPerSecond()
-	load := l.load.GetBitsPerSecond()
+	other := l.port.Contradicts(stated)
 	ownLine := l.customer.Circuit.Name == "" // a shared circuit also fills with the traffic of others
 	claim := "its capacity is " + format.Rate(stated)
 	switch {
-	case l.load == nil || stated == 0 || l.load.GetPortsDown() > 0:
-	case speed > 0 && stated > speed*capacityMargin:
-		return claim + ", but its ports have a speed of " + format.Rate(speed)
-	case load > stated*capacityMargin && !hasRules:
-		return claim + ", but its ports carried " + format.Rate(load)
-	case ownLine && l.load.GetDiscardShare() >= congestedShare && stated > load*capacityMargin:
-		return fmt.Sprintf("%s, but its ports discarded %s of the packets at %s", claim, format.Percent(l.load.GetDiscardShare()), format.Rate(load))
+	case l.load == nil || other.Bits == 0 || l.load.GetPortsDown() > 0:
+	case other.Source == line.ByPortSpeed:
+		return claim + ", but its ports have a speed of " + format.Rate(other.Bits)
+	case other.Bits*line.NearlyFull > line.CrowdMargin*stated && !hasRules: // shapers may leave out framing
+		return claim + ", but its ports carried " + format.Rate(other.Bits)
+	case other.Bits < stated && ownLine && l.port.Congested():
+		return fmt.Sprintf("%s, but its ports discarded %s of the packets at %s", claim, format.Percent(l.port.Discards), format.Rate(other.Bits))
 	}
 	return ""
 }
 
 func (c *comparison) evidence() string {
 	enough := max(c.counted, c.sampledMax) >= minComparedBits*c.readings
-	agree := c.sampledMax <= c.counted*maxSampledRatio && c.sampledSum >= c.counted*minSampledRatio
+	agree := c.sampledMax <= c.counted*line.SamplingTolerance && c.sampledSum >= c.counted*minSampledRatio
 	if !enough || agree {
 		return ""
 	}
@@ -148,21 +145,21 @@ func (c *comparison) evidence() string {
 }
 
 // problems returns all that is wrong with a line, and why it has no reading even if that has not lasted yet.
-func (l *line) problems() []string {
+func (l *customerLine) problems() []string {
 	return slices.DeleteFunc([]string{l.missing, l.capacity.text, l.sampling.text}, func(text string) bool { return text == "" })
 }
 
 // checkPorts adds one warning for each kind of problem, since one router's fault affects all of its customers.
 func (j *judgement) checkPorts() {
-	j.warnOfLines(PortCounters, func(l line) string { return l.counters.text },
+	j.warnOfLines(PortCounters, func(l customerLine) string { return l.counters.text },
 		"Check the customer's ports, and that the router exports their counters at least every 60 s. Until then, detection uses flows alone.")
-	j.warnOfLines(Capacity, func(l line) string { return l.capacity.text },
+	j.warnOfLines(Capacity, func(l customerLine) string { return l.capacity.text },
 		"Correct capacity or ports in the customer's document: detection and rate limits follow them.")
-	j.warnOfLines(SamplingRate, func(l line) string { return l.sampling.text },
+	j.warnOfLines(SamplingRate, func(l customerLine) string { return l.sampling.text },
 		"Check the exporters' sampling rates and --sampling, that all ingress is sampled once, and that the ports are those of this customer alone.")
 }
 
-func (j *judgement) warnOfLines(kind string, textOf func(line) string, advice string) {
+func (j *judgement) warnOfLines(kind string, textOf func(customerLine) string, advice string) {
 	affected := slices.DeleteFunc(slices.Collect(maps.Keys(j.lines)), func(id string) bool { return textOf(j.lines[id]) == "" })
 	if len(affected) == 0 {
 		return

@@ -48,11 +48,11 @@ type Registry struct {
 	now     func() time.Time
 	started time.Time
 
-	mu         sync.Mutex            // guards the fields below
-	collectors map[key]*pb.Collector // replaced, never modified
-	forgotten  map[string]time.Time  // by the name of a collector, or the address of an exporter
-	lines      map[string]line       // by customer; replaced, never modified
-	savedAt    time.Time             // of the file that was loaded
+	mu         sync.Mutex              // guards the fields below
+	collectors map[key]*pb.Collector   // replaced, never modified
+	forgotten  map[string]time.Time    // by the name of a collector, or the address of an exporter
+	lines      map[string]customerLine // by customer; replaced, never modified
+	savedAt    time.Time               // of the file that was loaded
 }
 
 // New returns an empty Registry.

@@ -52,7 +52,7 @@ func (r *Registry) WatchPorts(ctx context.Context, current func() *policy.State,
 func (r *Registry) readPorts(ctx context.Context, s *policy.State, poller Poller) {
 	now := r.now()
 	before := r.allLines()
-	lines := map[string]line{}
+	lines := map[string]customerLine{}
 	hosts := map[inventory.CustomerID]bool{}
 	for c := range s.Customers() {
 		hosts[c.Within] = true
@@ -79,7 +79,7 @@ func (r *Registry) readPorts(ctx context.Context, s *policy.State, poller Poller
 }
 
 // takeReports gives each line the newest reading of a working collector, and the traffic that the collectors' samples show.
-func (r *Registry) takeReports(lines map[string]line, s *policy.State, now time.Time) {
+func (r *Registry) takeReports(lines map[string]customerLine, s *policy.State, now time.Time) {
 	for _, c := range r.all() {
 		if _, quarantined := s.Quarantined(c.GetDetector(), now); quarantined || r.collectorState(c, now) != working {
 			continue
@@ -145,7 +145,7 @@ func poll(poller Poller, all []snmp.Port, now time.Time) (sum *pb.PortLoad, miss
 	return ports.Sum(loads), ""
 }
 
-func (r *Registry) allLines() map[string]line {
+func (r *Registry) allLines() map[string]customerLine {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.lines

@@ -50,7 +50,7 @@ type judgement struct {
 	now        time.Time
 	state      *policy.State // nil: not known
 	collectors []*judged
-	lines      map[string]line
+	lines      map[string]customerLine
 	problems   []*pb.DetectionProblem
 }
 

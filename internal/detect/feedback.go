@@ -1,0 +1,142 @@
+package detect
+
+import (
+	"cmp"
+	"math"
+	"slices"
+
+	"github.com/tidegate/tidegate/internal/detect/signature"
+	"github.com/tidegate/tidegate/internal/line"
+)
+
+// A rate limit gives a flood what the usual traffic leaves of the line. If the stated capacity is missing or does not explain a
+// congestion, the first limit follows a guess, and the line's account under each limit corrects that.
+
+// searchCapacity makes the first guess, or the next step of the search.
+func (a *analysis) searchCapacity() {
+	s := a.site
+	e := s.episode
+	if !s.acting() {
+		e.search = line.Search{}
+		e.congested = false
+		e.probesTell = false
+	}
+	if s.circuit.full() || a.anyTransitFull() { // that explains the harm
+		return
+	}
+	e.congested = e.congested || a.account.Observed()
+	e.probesTell = e.probesTell || a.account.Measures(line.Congested)
+	// The first samples understate a flood, so the stated capacity may explain the congestion after all.
+	offered := e.load.passing.Wire()
+	if s.limited() {
+		offered = max(offered, s.matched().Plus(e.reference.load).Wire())
+	}
+	explained := s.capacity() > 0 && offered >= line.NearlyFull*s.capacity()
+	switch {
+	case explained && !e.search.Lowered && e.search.Bits > 0 && e.search.Bits < s.capacity():
+		e.search = line.Search{}
+		a.reviseLimits(freeCapacityChanged)
+	case s.limited():
+		a.followFeedback()
+	case !explained && (a.account.Suspected || a.account.Surged):
+		e.search = line.Search{Bits: a.guessCapacity()}
+	}
+}
+
+// guessCapacity returns a capacity for a line that the present load congests; 0 if too little of that is new to be the cause.
+func (a *analysis) guessCapacity() float64 {
+	s := a.site
+	load := s.episode.load.passing.Wire()
+	usual := s.episode.reference.load.Wire()
+	least := line.Step * max(usual, s.threshold.Bits/2)
+	if load < line.Step*least {
+		return 0
+	}
+	for _, known := range []float64{s.port.Saturated, s.measured.Bits, s.port.Speed} {
+		if known > usual && load > known {
+			return known
+		}
+	}
+	guess := line.Between(usual, load)
+	if a.account.Source == line.ByUsualTraffic && a.account.Observed() {
+		// Without a measurement each step takes long. Senders never fall silent, so a deep fall understates the overload.
+		left := a.usual.left
+		guess = min(guess, load*left*min(left/line.CollapsedShare, 1))
+	}
+	return max(guess, least)
+}
+
+// followFeedback lowers the capacity while the line is congested under a rate limit, and raises it while measurements show room.
+func (a *analysis) followFeedback() {
+	s := a.site
+	e := s.episode
+	capacity := s.measuredLine().Capacity.Bits
+	crowd := slices.ContainsFunc(s.attacks, a.mayBeCrowd)
+	if a.limitFails(crowd) {
+		guess := a.guessCapacity()
+		if guess > 0 && (capacity == 0 || guess < capacity) {
+			e.search.Lower(guess)
+			a.reviseLimits("the line stayed congested under the rate limit")
+		}
+		return
+	}
+	// Probes that have not shown this congestion may be spared by the line's queueing.
+	trusted := e.probesTell || a.account.Source == line.ByCounters
+	if !a.account.Measures(line.Clear) || !trusted || !a.account.Lasting || !slices.ContainsFunc(s.attacks, a.fillsLimit) {
+		return
+	}
+	if e.search.Found {
+		s.measured = line.Capacity{Bits: capacity, Source: a.account.Source}
+	}
+	// A step too far congests the line for some seconds. Only a crowd is worth that where the inventory may be right.
+	ceiling := math.Inf(1)
+	if !crowd {
+		ceiling = cmp.Or(s.capacity(), ceiling)
+	}
+	rests := (e.search.Found || capacity == s.measured.Bits) && s.ruledFor() < usualTime
+	if capacity > 0 && capacity < ceiling && !rests {
+		e.search.Raise(capacity, ceiling)
+		a.reviseLimits("the line has room under the rate limit")
+	}
+}
+
+// limitFails reports whether the line is congested under the present rate limits.
+func (a *analysis) limitFails(crowd bool) bool {
+	s := a.site
+	stated := s.episode.search.Bits == 0 && s.capacity() > 0
+	switch {
+	case stated && s.ruledFor() < filterDelay && (crowd || !a.account.Source.Measured()): // a slow router may not have the limit yet
+		return false
+	case crowd: // its bursts disturb the usual traffic even under the right limit, and it must keep all the free capacity
+		return (a.account.Measures(line.Congested) && a.account.Lasting) || (a.account.Severe && !stated && s.settledFor() > settleTime)
+	}
+	return a.account.Observed() || a.account.Probes.Queue
+}
+
+// mayBeCrowd reports whether an attack has a rate limit on connections that visitors could make.
+func (a *analysis) mayBeCrowd(attack *incident) bool {
+	p := attack.parts[limitPart]
+	bottleneck := a.site.measuredLine()
+	if p == nil || p.Result.Senders == signature.Flowless || bottleneck.Utilization(p.matched) > line.UnconfirmedMargin {
+		return false
+	}
+	limited := a.matchedBy(attack, p)
+	all := len(limited)
+	return 2*len(slices.DeleteFunc(limited, (*sample).responsive)) < all
+}
+
+// fillsLimit reports whether an attack uses up its rate limit. Otherwise a clear line says nothing about that limit.
+func (a *analysis) fillsLimit(attack *incident) bool {
+	p := attack.parts[limitPart]
+	return p != nil && p.unseen == 0 && rateOf(a.matchedBy(attack, p), a.current.Seconds).Bits >= line.NearlyFull*p.used()
+}
+
+// reviseLimits has the site's rate limits fitted to a new capacity.
+func (a *analysis) reviseLimits(why string) {
+	for _, attack := range a.site.attacks {
+		if p := attack.parts[limitPart]; p != nil {
+			p.filtered = 0
+			attack.revise(why)
+		}
+	}
+}

@@ -1,0 +1,110 @@
+package watch
+
+import (
+	"time"
+
+	"github.com/tidegate/tidegate/internal/flow/ports"
+	"github.com/tidegate/tidegate/internal/line"
+	"github.com/tidegate/tidegate/policy/inventory"
+)
+
+// lineMemory is what the harm check has learned of a customer's line. It takes nothing from the detector.
+type lineMemory struct {
+	port line.Port
+	read time.Time // the end of the port's latest interval
+	peak line.Peak
+}
+
+// lineOf returns the memory of a customer's line, after it has taken the port's latest reading.
+// Surging says that the customer has unusual traffic.
+func (h *harmCheck) lineOf(id inventory.CustomerID, surging bool, now time.Time) *lineMemory {
+	m := h.lines[id]
+	if m == nil {
+		m = &lineMemory{}
+		h.lines[id] = m
+	}
+	if h.deps.Port == nil {
+		return m
+	}
+	load := h.deps.Port(string(id))
+	end := now.Add(-load.GetAge().AsDuration())
+	interval := line.Calm
+	if c := h.suspects[id]; surging || (c != nil && c.surging) {
+		interval = line.Surging
+	}
+	switch {
+	case load == nil:
+		m.port = line.Port{}
+	case end.Sub(m.read) > load.GetInterval().AsDuration()/2: // it is a new one
+		m.port.Add(ports.Reading(load), interval)
+		m.read = end
+	}
+	return m
+}
+
+// probesOf evaluates the probes since the previous check. Trouble from long before the unusual traffic has another cause.
+func (h *harmCheck) probesOf(c *suspect, now time.Time) line.Signs {
+	if h.deps.Probes == nil {
+		return line.Signs{}
+	}
+	probes := h.deps.Probes(string(c.id))
+	if probes.Troubled > now.Sub(c.since)+line.MaxAge {
+		return line.Signs{}
+	}
+	return probes.Last(checkInterval)
+}
+
+// addLine takes the measurements of the line. A port that carries more than the stated capacity without loss disproves that
+// capacity, unless a loss behind the port would go unnoticed.
+func (e *evidence) addLine(m *lineMemory, probes line.Signs) {
+	e.memory = *m
+	e.probes = probes
+	capacity := &e.line.Capacity.Bits
+	*capacity = m.port.Corrects(*capacity)
+	if m.port.Counted && m.port.Discards == 0 && e.UsualTCP && m.port.Exceeds(*capacity) {
+		*capacity = m.port.Speed
+	}
+}
+
+// usual returns the usual TCP traffic as a witness of the line.
+func (e *evidence) usual() line.Usual {
+	left := e.Left
+	left.Share = min(left.Share, 1) // an apparent rise does not make up for too few samples
+	notCollapsed := -left.ErrorsBelow(collapsed) > onlineErrors
+	asUsual := e.Left.Share >= min(1-drift, e.Left.Lull) || !e.freshBaseline
+	switch {
+	case e.recentBaseline && e.fallenBelow(starved):
+		return line.Collapsed
+	case e.recentBaseline && e.fallenBelow(collapsed), e.freshBaseline && e.fallenBelow(impaired):
+		return line.Fallen
+	case notCollapsed && asUsual && !e.Left.DNS:
+		return line.Well
+	}
+	return line.Unmeasured
+}
+
+// account judges the line under what the rules pass.
+func (e *evidence) account() *line.Account { return e.accountWith(e.Unusual.Wire()) }
+
+// accountWith judges the line as if so much unusual traffic reached it.
+func (e *evidence) accountWith(unusual float64) *line.Account {
+	return new(line.Judge(line.Witnesses{
+		Probes: e.probes, Port: e.memory.port, Usual: e.usual(), Carried: e.memory.peak.Carried(), Stated: e.line.Capacity.Bits,
+		Load: unusual + e.Kept.Wire(), UsualLoad: e.Usual.Wire(),
+	}))
+}
+
+// kind says how much the unusual traffic resembles legitimate use. A page needs less proof than a rule, and a limit is meant to clear the line.
+func (e *evidence) kind() line.Traffic {
+	switch {
+	case e.Limited:
+		return line.Unresponsive
+	case e.Transfer && e.TCP && (e.FullSize || e.Partners):
+		return line.Transfer
+	case e.Transfer && e.FullSize:
+		return line.Stream
+	case e.Transfer || e.TCP || e.Familiar || !e.Baseline:
+		return line.Crowd
+	}
+	return line.Unresponsive
+}

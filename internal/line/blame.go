@@ -1,0 +1,31 @@
+package line
+
+// Traffic classifies new traffic by how much it resembles legitimate use.
+type Traffic uint8
+
+// The kinds of traffic, the most hostile first.
+const (
+	Spoofed      Traffic = iota // its flows do not recur
+	Unresponsive                // recurring flows without congestion control
+	Crowd                       // TCP or QUIC from many networks: visitors, or bots
+	Stream                      // full-sized datagrams from few networks: a throughput test, or rented servers
+	Transfer                    // TCP or QUIC from few networks
+)
+
+// Blames reports whether the evidence is enough to hold some new traffic responsible for harm, whatever the inventory says.
+// Transfers and crowds fill a line too, so the more the traffic resembles them, the more that takes.
+func (a *Account) Blames(t Traffic) bool {
+	switch t {
+	case Spoofed:
+		return a.Suspected
+	case Unresponsive:
+		return a.Observed()
+	case Crowd:
+		// A crowd's bursts pass, and its downloads may fill the outbound direction, where the replies to probes are lost.
+		return a.Severe || (a.Measures(Congested) && a.Lasting && (a.Surged || a.Usual >= Fallen))
+	case Stream:
+		return a.HeavyLoss && a.Lasting
+	default:
+		return false
+	}
+}
