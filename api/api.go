@@ -43,6 +43,7 @@ import (
 	"github.com/tidegate/tidegate/internal/incident/watch"
 	"github.com/tidegate/tidegate/internal/monitor/counters"
 	"github.com/tidegate/tidegate/internal/monitor/detection"
+	"github.com/tidegate/tidegate/internal/monitor/probes"
 	"github.com/tidegate/tidegate/internal/notify/mail"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
@@ -168,6 +169,8 @@ type Deps struct {
 	Scheduler *watch.Scheduler
 	// Collectors knows the states of collectors; nil: one of its own.
 	Collectors *detection.Registry
+	// Probes measures customers' lines; nil: probes are off.
+	Probes *probes.Prober
 	// Counters has what routers count, on the clock Elapsed; nil: a store of its own.
 	Counters *counters.Store
 	// Certificate is the node's own, for ClusterService.Status; nil: nothing is said of it.
@@ -254,6 +257,9 @@ func New(cfg Config, deps Deps) (*Server, error) {
 	}
 	if deps.Collectors == nil {
 		deps.Collectors = detection.New(deps.Now)
+	}
+	if deps.Probes == nil {
+		deps.Probes = probes.New(probes.Deps{Now: deps.Now})
 	}
 	if deps.Counters == nil {
 		deps.Counters = &counters.Store{}

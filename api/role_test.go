@@ -107,6 +107,7 @@ var golden = map[string]string{
 	"/tidegate.v1.DetectionService/GetDetection":                     ".aov.p..",
 	"/tidegate.v1.DetectionService/ReportCollector":                  "....d...",
 	"/tidegate.v1.DetectionService/ForgetCollector":                  ".ao.....",
+	"/tidegate.v1.ProbeService/PollProbes":                           "....d...",
 	"/tidegate.v1.ClusterService/Join":                               ".a......",
 	"/tidegate.v1.ClusterService/Remove":                             ".a......",
 	"/tidegate.v1.ClusterService/TransferLeader":                     ".a......",

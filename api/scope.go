@@ -467,7 +467,7 @@ func (o *owner) document(in *tidegatev1.Document) *tidegatev1.Document {
 	own := &tidegatev1.Customer{
 		Id: c.GetId(), Name: c.GetName(), Official: c.GetOfficial(), Contacts: c.GetContacts(), MaxMitigations: c.GetMaxMitigations(),
 		Capacity: c.GetCapacity(), MaxRules: c.GetMaxRules(), Mitigation: c.GetMitigation(), ManualVectors: c.GetManualVectors(), Services: c.GetServices(), SelfService: c.GetSelfService(),
-		Mail: c.GetMail(), PacketCapacity: c.GetPacketCapacity(),
+		Mail: c.GetMail(), PacketCapacity: c.GetPacketCapacity(), Probe: c.GetProbe(),
 	}
 	for _, l := range c.GetLinks() {
 		own.Links = append(own.Links, &tidegatev1.Link{Prefix: l.GetPrefix(), Pe: l.GetPe(), Interface: l.GetInterface(), State: l.GetState()})

@@ -39,6 +39,7 @@ func Services() []string {
 		tidegatev1.TrafficService_ServiceDesc.ServiceName,
 		tidegatev1.IncidentService_ServiceDesc.ServiceName,
 		tidegatev1.DetectionService_ServiceDesc.ServiceName,
+		tidegatev1.ProbeService_ServiceDesc.ServiceName,
 		tidegatev1.ClusterService_ServiceDesc.ServiceName,
 		tidegatev1.AuditService_ServiceDesc.ServiceName,
 		tidegatev1.TokenService_ServiceDesc.ServiceName,
@@ -80,6 +81,7 @@ func (s *Server) Register(r grpc.ServiceRegistrar) {
 	tidegatev1.RegisterTrafficServiceServer(r, &trafficService{Server: s})
 	tidegatev1.RegisterIncidentServiceServer(r, &incidentService{Server: s})
 	tidegatev1.RegisterDetectionServiceServer(r, &detectionService{Server: s})
+	tidegatev1.RegisterProbeServiceServer(r, &probeService{Server: s})
 	tidegatev1.RegisterClusterServiceServer(r, &clusterService{Server: s})
 	tidegatev1.RegisterAuditServiceServer(r, &auditService{Server: s})
 	tidegatev1.RegisterTokenServiceServer(r, &tokenService{Server: s})

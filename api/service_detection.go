@@ -93,7 +93,11 @@ func (s *detectionService) ForgetCollector(ctx context.Context, req *tidegatev1.
 
 // SyncCollectors answers another node.
 func (s *memberService) SyncCollectors(_ context.Context, req *tidegatev1.SyncCollectorsRequest) (*tidegatev1.SyncCollectorsResponse, error) {
-	return &tidegatev1.SyncCollectorsResponse{Newer: s.deps.Collectors.Newer(req.GetKnown())}, nil
+	out := &tidegatev1.SyncCollectorsResponse{Newer: s.deps.Collectors.Newer(req.GetKnown())}
+	if _, leads, _ := s.ctrl.Leader(); leads {
+		out.Probes = s.deps.Probes.Memory()
+	}
+	return out, nil
 }
 
 // syncCollectors asks the other members about collectors until ctx ends.
@@ -119,5 +123,6 @@ func (s *Server) syncWith(ctx context.Context, m controller.Member) {
 	resp, err := tidegatev1.NewMemberServiceClient(conn).SyncCollectors(ctx, req)
 	if err == nil {
 		s.deps.Collectors.Merge(resp.GetNewer())
+		s.deps.Probes.Copy(resp.GetProbes())
 	}
 }

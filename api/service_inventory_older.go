@@ -2,6 +2,7 @@ package api
 
 import (
 	"context"
+	"fmt"
 	"slices"
 	"strings"
 
@@ -10,6 +11,7 @@ import (
 	"github.com/tidegate/tidegate/api/internal/convert"
 	"github.com/tidegate/tidegate/controller"
 	"github.com/tidegate/tidegate/internal/format"
+	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/inventory"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
@@ -17,11 +19,21 @@ import (
 // An apply replaces whole documents, so an older command line would erase the fields that it does not know. The node that gets its call
 // fills them in. A later field of an existing kind of document belongs here too.
 
-// fromOlderCLI reports whether a call comes directly from a command line of level 5 or below. These name no level in their user agent.
-func fromOlderCLI(ctx context.Context) bool {
-	by, err := caller(ctx)
+// callerLevel returns the level of a command line that calls directly, and LevelMax for any other caller.
+// Those of level 5 and below name no level in their user agent.
+func callerLevel(ctx context.Context) policy.Level {
+	if by, err := caller(ctx); err != nil || by.Via != "" {
+		return policy.LevelMax
+	}
 	agent := strings.Join(metadata.ValueFromIncomingContext(ctx, "user-agent"), "")
-	return err == nil && by.Via == "" && strings.HasPrefix(agent, "tidegate ")
+	if strings.HasPrefix(agent, "tidegate ") {
+		return policy.LevelOutcome
+	}
+	var level policy.Level
+	if _, err := fmt.Sscanf(agent, "tidegate/level%d", &level); err != nil {
+		return policy.LevelMax
+	}
+	return level
 }
 
 // refuseOlderCLIIfBehind sends an older command line to another node if this one would fill in outdated fields.
@@ -29,7 +41,7 @@ func (s *inventoryService) refuseOlderCLIIfBehind(ctx context.Context) error {
 	leader, leads, known := s.ctrl.Leader()
 	status := s.ctrl.Status()
 	current := leads || (status.CaughtUp && status.Behind == "")
-	if current || !fromOlderCLI(ctx) {
+	if current || callerLevel(ctx) >= policy.LevelMax {
 		return nil
 	}
 	return &controller.NotLeaderError{Leader: leader, Known: known}
@@ -38,7 +50,8 @@ func (s *inventoryService) refuseOlderCLIIfBehind(ctx context.Context) error {
 // keepUnknownFields copies the stored fields that an older command line cannot have meant to remove into its documents.
 // It returns the customers with kept fields that a command line of level 5 may have meant to remove.
 func (s *inventoryService) keepUnknownFields(ctx context.Context, docs []*pb.Document) (ambiguous []string) {
-	if !fromOlderCLI(ctx) {
+	level := callerLevel(ctx)
+	if level >= policy.LevelMax {
 		return nil
 	}
 	st := s.ctrl.State()
@@ -50,6 +63,12 @@ func (s *inventoryService) keepUnknownFields(ctx context.Context, docs []*pb.Doc
 	}
 	knowsLevel5 := slices.ContainsFunc(docs, hasLevel5Fields)
 	for _, d := range docs {
+		if c := d.GetCustomer(); c != nil {
+			c.Probe = stored(inventory.KindCustomer, c.GetId()).GetCustomer().GetProbe()
+		}
+		if level >= policy.LevelIncident {
+			continue
+		}
 		if r := d.GetRouter(); r != nil {
 			old := stored(inventory.KindRouter, r.GetName()).GetRouter()
 			r.Provider = old.GetProvider()

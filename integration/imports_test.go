@@ -114,6 +114,7 @@ var layers = []layer{
 		"api/auth", "api/client", "api/internal/convert", "api/offline", "bgp/flowspec", "bgp/wanted", "controller",
 		"internal/certwatch", "internal/config/manifest", "internal/detect/signature", "internal/flow", "internal/format",
 		"internal/rollout", "internal/monitor/canary", "internal/monitor/counters", "internal/monitor/links", "internal/monitor/detection", "internal/incident/...", "internal/monitor/upstream", "internal/impact",
+		"internal/monitor/probes",
 		"internal/notify/mail", "policy", "policy/decide", "policy/attack", "policy/inventory", "policy/links", "policy/reason",
 		"policy/space", "proto/tidegate/v1",
 	}},
@@ -135,6 +136,7 @@ var layers = []layer{
 			"internal/certwatch", "internal/config/strict", "internal/flow", "internal/flow/clickhouse", "internal/flow/collector", "internal/flow/nfdump",
 			"internal/format", "internal/monitor/links", "internal/incident/...", "internal/monitor/upstream", "internal/notify", "internal/notify/mail",
 			"internal/monitor/counters", "internal/monitor/detection", "internal/monitor/scrubber", "internal/telemetry/...", "proto/tidegate/speaker/v1", "proto/tidegate/v1",
+			"internal/monitor/probes",
 		},
 	},
 	{path: "internal/cli/newnode", may: []string{"api/auth", "api/auth/pki", "bgp/flowspec", "internal/node"}},
@@ -229,6 +231,7 @@ var layers = []layer{
 	}},
 	{path: "internal/rollout", may: []string{"internal/monitor/detection", "policy", "policy/decide", "policy/inventory", "proto/tidegate/v1"}},
 	{path: "internal/monitor/detection", may: []string{"internal/flow/ports", "internal/telemetry/snmp", "policy/inventory", "internal/detect/shard", "policy", "proto/tidegate/v1"}},
+	{path: "internal/monitor/probes", may: []string{"bgp/flowspec", "policy", "policy/attack", "policy/inventory", "proto/tidegate/v1"}},
 	{path: "internal/detect/heartbeat", may: []string{
 		"internal/detect", "internal/flow", "internal/flow/collector", "internal/flow/decode", "internal/monitor/detection", "proto/tidegate/v1",
 		"internal/detect/shard", "internal/flow/kafka", "internal/flow/ports", "bgp/flowspec",

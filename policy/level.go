@@ -24,8 +24,10 @@ const (
 	LevelOutcome Level = 5 // proposals and remembered signatures, packet capacity, shared circuits, extra matches of routers
 	// LevelIncident adds what measured harm and incidents need; docs/compatibility.md lists it.
 	LevelIncident Level = 6
+	// LevelLine adds the probe setting of customers.
+	LevelLine Level = 7
 	// LevelMax is the newest level that this version knows. A new cluster has it at once.
-	LevelMax = LevelIncident
+	LevelMax = LevelLine
 )
 
 // LevelOf returns the level from which on a change may be decided. What stands in a log is carried out at any level: some of it

@@ -28,7 +28,7 @@ func TestPlacesOfFields(t *testing.T) {
 		want  string
 	}{
 		{"a field that went", fieldOrder{good{}, "Name Gone Weight"}, "has no field Gone: keep it, since old logs have it"}, // and those after it would move
-		{"a new field without a level", fieldOrder{struct{ Name, Note string }{}, "Name"}, "Note has no valid level: write `level:\"6\"`"},
+		{"a new field without a level", fieldOrder{struct{ Name, Note string }{}, "Name"}, "Note has no valid level: write `level:\"7\"`"},
 		{"a level that is no number", fieldOrder{struct {
 			Note string `level:"new"`
 		}{}, ""}, "Note has no valid level"},

@@ -90,6 +90,7 @@ func Table() Rights {
 		tidegatev1.DetectionService_GetDetection_FullMethodName:    see,
 		tidegatev1.DetectionService_ReportCollector_FullMethodName: {Detector},
 		tidegatev1.DetectionService_ForgetCollector_FullMethodName: act,
+		tidegatev1.ProbeService_PollProbes_FullMethodName:          {Detector},
 
 		// Who may withdraw everything by hand may also keep it from coming back by itself.
 		tidegatev1.ClusterService_Status_FullMethodName:             see,

@@ -155,6 +155,7 @@ func (g *Gateway) register() error {
 		tidegatev1.RegisterQualificationServiceHandlerClient(ctx, g.mux, tidegatev1.NewQualificationServiceClient(conn)),
 		tidegatev1.RegisterRolloutServiceHandlerClient(ctx, g.mux, tidegatev1.NewRolloutServiceClient(conn)),
 		tidegatev1.RegisterDetectionServiceHandlerClient(ctx, g.mux, tidegatev1.NewDetectionServiceClient(conn)),
+		tidegatev1.RegisterProbeServiceHandlerClient(ctx, g.mux, tidegatev1.NewProbeServiceClient(conn)),
 		tidegatev1.RegisterTrafficServiceHandlerClient(ctx, g.mux, tidegatev1.NewTrafficServiceClient(conn)),
 		tidegatev1.RegisterIncidentServiceHandlerClient(ctx, g.mux, tidegatev1.NewIncidentServiceClient(conn)),
 		tidegatev1.RegisterClusterServiceHandlerClient(ctx, g.mux, tidegatev1.NewClusterServiceClient(conn)),

@@ -29,6 +29,7 @@ import (
 	"github.com/tidegate/tidegate/internal/flow/kafka"
 	"github.com/tidegate/tidegate/internal/flow/ports"
 	"github.com/tidegate/tidegate/internal/impact"
+	"github.com/tidegate/tidegate/internal/monitor/probes"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -236,6 +237,7 @@ func (a *app) detection(
 		g, ctx := errgroup.WithContext(ctx)
 		g.Go(func() error { return d.Run(ctx, meteredCluster{cluster, meter}, file) })
 		g.Go(func() error { return reporter.Run(ctx) })
+		g.Go(func() error { return probes.Poll(ctx, d, cluster.PollProbes) })
 		return errors.Join(g.Wait(), cluster.Close())
 	}, nil
 }

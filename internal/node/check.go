@@ -54,6 +54,7 @@ func Check(cfg Config, now time.Time) []Finding {
 	c.counters()
 	c.desk()
 	c.detection()
+	c.probes()
 	return c.out
 }
 

@@ -46,6 +46,7 @@ type Config struct {
 	Flows    Flows
 	SNMP     SNMP
 	Counters Counters
+	Probes   Probes
 }
 
 // TLSFiles are PEM files. All empty: the node makes its own authority in DataDir/pki (single nodes only).
@@ -210,6 +211,7 @@ func readTop(s *strict.Section, dir string) Config {
 	c.Flows = readFlows(s, dir, c.Secrets)
 	c.SNMP = readSNMP(s, c.Secrets)
 	c.Counters = readCounters(s, dir, c.Secrets, c.SNMP)
+	c.Probes = readProbes(s)
 	distinct(s, c)
 	c.Log = readLog(s)
 	c.Limits = readLimits(s)

@@ -16,6 +16,7 @@ import (
 	"github.com/tidegate/tidegate/internal/incident/history"
 	"github.com/tidegate/tidegate/internal/incident/watch"
 	"github.com/tidegate/tidegate/internal/monitor/detection"
+	"github.com/tidegate/tidegate/internal/monitor/probes"
 )
 
 // History is how long this node keeps incidents, in days. Zero values are the defaults.
@@ -67,11 +68,10 @@ func restoreHistory(cfg Config, b *controller.Backup, log *slog.Logger) error {
 }
 
 // watchIncidents returns the scheduler that keeps the incidents up to date, and registers their metrics.
-func (w *wiring) watchIncidents(incidents *incident.Store, past *history.History, store flow.Store, collectors *detection.Registry) *watch.Scheduler {
-	cluster := watch.Cluster{State: w.controller.State, Leads: func() bool {
-		_, self, _ := w.controller.Leader()
-		return self
-	}}
+func (w *wiring) watchIncidents(
+	incidents *incident.Store, past *history.History, store flow.Store, collectors *detection.Registry, prober *probes.Prober,
+) *watch.Scheduler {
+	cluster := watch.Cluster{State: w.controller.State, Leads: w.leads}
 	w.registry.MustRegister(watch.NewCollector(cluster, incidents), prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 		Name: "tidegate_history_failing", Help: "1 while this node cannot write its incident history; else 0.",
 	}, func() float64 {
@@ -83,6 +83,6 @@ func (w *wiring) watchIncidents(incidents *incident.Store, past *history.History
 	sampler, _ := store.(flow.Sampler)
 	scheduler := watch.NewScheduler(sampler, time.Now)
 	watch.Watch(watch.Config{MaxThrough: w.n.cfg.Alerts.MaxThrough / 100, MaxLoss: w.n.cfg.Alerts.MaxLoss / 100},
-		watch.Deps{Cluster: cluster, Scheduler: scheduler, Incidents: incidents, Port: collectors.Port, Logger: w.n.log.With("part", "incidents")})
+		watch.Deps{Cluster: cluster, Scheduler: scheduler, Incidents: incidents, Port: collectors.Port, Probes: prober.Want, Logger: w.n.log.With("part", "incidents")})
 	return scheduler
 }

@@ -260,7 +260,8 @@ func (w *wiring) parts() ([]part, error) {
 		return nil, err
 	}
 	past := newHistory(cfg, book, log)
-	scheduler := w.watchIncidents(book, past, store, detectors)
+	prober := w.prober()
+	scheduler := w.watchIncidents(book, past, store, detectors, prober)
 	var notifier *notify.Notifier // it needs the server, and is set before that serves
 	server, err := api.New(api.Config{
 		Cluster: cfg.Cluster.Name, Version: w.n.deps.Version, ASN: cfg.BGP.ASN, RouterID: cfg.BGP.RouterID, Limits: cfg.Limits,
@@ -271,7 +272,7 @@ func (w *wiring) parts() ([]part, error) {
 		AuditFiles: trail, Refused: refusals.Note, Certificate: w.keys, Clients: w.clients, OwnQuarantined: w.speaker.OwnQuarantined,
 		Traffic: book, Links: links, Flows: store, FlowsProblem: watcher.Problem, LoadProblem: loads.Problem, Letters: w.letters(),
 		Counters: polled.Store, Elapsed: polled.Elapsed, Collectors: detectors, History: past, Scheduler: scheduler,
-		HasAlertReceiver: cfg.Alerts.hasReceiver(),
+		HasAlertReceiver: cfg.Alerts.hasReceiver(), Probes: prober,
 		TestAlert: func(ctx context.Context, severity, by string) []*pb.AlertDelivery {
 			return notifier.Test(ctx, severity, by)
 		},
@@ -315,6 +316,7 @@ func (w *wiring) parts() ([]part, error) {
 		{"members", w.keepRoster},
 		{"mail", mailer.Run},
 		{"links", watcher.Run},
+		{"probes", prober.Run},
 		{"upstreams", loads.Run},
 		{"incidents", scheduler.Run},
 		{"counters", poller.Run},

@@ -84,6 +84,7 @@ func (c *crossCheck) add(ref DocumentRef, field, problem, fix string) {
 
 func (c *crossCheck) customer(d *Customer) {
 	c.within(d)
+	c.probe(d)
 	for i, p := range d.Official {
 		if p, ok := space.Canonical(p); ok {
 			c.official(d, i, p)
@@ -224,6 +225,7 @@ func (c *crossCheck) dependants() {
 			c.within(d)
 		}
 		c.ancestry(d)
+		c.probe(d)
 		for i := range d.Links {
 			l := &d.Links[i]
 			if l.Block == "" || !c.touched[DocumentRef{KindProtectedBlock, l.Block}] {

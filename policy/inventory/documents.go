@@ -84,6 +84,8 @@ type Customer struct {
 	Circuit        Circuit                   `level:"5"` // zero: it shares none
 	Detection      Detection                 `level:"5"`
 	Ports          []Port                    `level:"6"` // whose counters measure its line
+	// Probe is ProbeOff, or the address that is probed instead of its links; empty: its links are probed.
+	Probe string `level:"7"`
 }
 
 // LinkState says how far a link is on its way from carrying customer traffic to joining two routers only.

@@ -133,6 +133,7 @@ func (d *Customer) Validate() []reason.Violation {
 	}
 	c.capacities(d)
 	c.customerPorts(d.Ports)
+	c.probe(d)
 	c.detection(&d.Detection)
 	return c.found
 }

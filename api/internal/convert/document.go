@@ -121,6 +121,7 @@ func customerFrom(v *Violations, in *tidegatev1.Customer) *inventory.Customer {
 		Capacity:       v.capacity("capacity", in.GetCapacity()),
 		PacketCapacity: v.packets("packet_capacity", in.GetPacketCapacity()),
 		Detection:      v.detection(in.GetDetection()),
+		Probe:          in.GetProbe(),
 		Circuit: inventory.Circuit{
 			Name:     in.GetCircuit().GetName(),
 			Capacity: v.capacity("circuit.capacity", in.GetCircuit().GetCapacity()),
@@ -317,7 +318,7 @@ func customerProto(x *inventory.Customer) *tidegatev1.Customer {
 	out := &tidegatev1.Customer{
 		Id: string(x.ID), Name: x.Name, Official: PrefixText(x.Official), Within: string(x.Within),
 		Contacts: x.Contacts, Tags: x.Tags, MaxMitigations: uint32(x.MaxMitigations), MaxRules: uint32(x.MaxRules),
-		Mitigation: string(x.Mitigation), Services: servicesProto(x.Services), Detection: detectionProto(&x.Detection),
+		Mitigation: string(x.Mitigation), Services: servicesProto(x.Services), Detection: detectionProto(&x.Detection), Probe: x.Probe,
 	}
 	if x.Capacity != 0 {
 		out.Capacity = x.Capacity.String()

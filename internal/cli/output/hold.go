@@ -143,5 +143,6 @@ func (p *Printer) consent(c *pb.Customer) {
 	for _, port := range c.GetPorts() {
 		p.line("port", port.GetInterface()+" at "+port.GetSflow()+port.GetSnmp())
 	}
+	p.line("probe", c.GetProbe())
 	p.lines("self-service", c.GetSelfService(), 0)
 }

@@ -93,10 +93,14 @@ type GetDetectionResponse struct {
 	// By the working collector that knows each best. Unseen ones come first, then learning ones, then the fullest.
 	Customers []*CustomerDetection `protobuf:"bytes,3,rep,name=customers,proto3" json:"customers,omitempty"`
 	// How many of the selected customers are in each state.
-	Watched       uint32    `protobuf:"varint,4,opt,name=watched,proto3" json:"watched,omitempty"`
-	Learning      uint32    `protobuf:"varint,5,opt,name=learning,proto3" json:"learning,omitempty"`
-	Unseen        uint32    `protobuf:"varint,6,opt,name=unseen,proto3" json:"unseen,omitempty"`
-	Read          *ReadInfo `protobuf:"bytes,7,opt,name=read,proto3" json:"read,omitempty"`
+	Watched  uint32    `protobuf:"varint,4,opt,name=watched,proto3" json:"watched,omitempty"`
+	Learning uint32    `protobuf:"varint,5,opt,name=learning,proto3" json:"learning,omitempty"`
+	Unseen   uint32    `protobuf:"varint,6,opt,name=unseen,proto3" json:"unseen,omitempty"`
+	Read     *ReadInfo `protobuf:"bytes,7,opt,name=read,proto3" json:"read,omitempty"`
+	// For how many of the selected customers probes or port counters measure the line; unset: the node is too old to say.
+	LinesMeasured *uint32 `protobuf:"varint,8,opt,name=lines_measured,json=linesMeasured,proto3,oneof" json:"lines_measured,omitempty"`
+	// The other customers, the most frequent reason first.
+	Unmeasured    []*UnmeasuredLines `protobuf:"bytes,9,rep,name=unmeasured,proto3" json:"unmeasured,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -180,6 +184,83 @@ func (x *GetDetectionResponse) GetRead() *ReadInfo {
 	return nil
 }
 
+func (x *GetDetectionResponse) GetLinesMeasured() uint32 {
+	if x != nil && x.LinesMeasured != nil {
+		return *x.LinesMeasured
+	}
+	return 0
+}
+
+func (x *GetDetectionResponse) GetUnmeasured() []*UnmeasuredLines {
+	if x != nil {
+		return x.Unmeasured
+	}
+	return nil
+}
+
+// UnmeasuredLines is the customers whose lines are not measured for the same reason.
+type UnmeasuredLines struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Why, and what to do about it.
+	Reason string `protobuf:"bytes,1,opt,name=reason,proto3" json:"reason,omitempty"`
+	Count  uint32 `protobuf:"varint,2,opt,name=count,proto3" json:"count,omitempty"`
+	// The first few.
+	Customers     []string `protobuf:"bytes,3,rep,name=customers,proto3" json:"customers,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *UnmeasuredLines) Reset() {
+	*x = UnmeasuredLines{}
+	mi := &file_tidegate_v1_detection_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *UnmeasuredLines) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*UnmeasuredLines) ProtoMessage() {}
+
+func (x *UnmeasuredLines) ProtoReflect() protoreflect.Message {
+	mi := &file_tidegate_v1_detection_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use UnmeasuredLines.ProtoReflect.Descriptor instead.
+func (*UnmeasuredLines) Descriptor() ([]byte, []int) {
+	return file_tidegate_v1_detection_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *UnmeasuredLines) GetReason() string {
+	if x != nil {
+		return x.Reason
+	}
+	return ""
+}
+
+func (x *UnmeasuredLines) GetCount() uint32 {
+	if x != nil {
+		return x.Count
+	}
+	return 0
+}
+
+func (x *UnmeasuredLines) GetCustomers() []string {
+	if x != nil {
+		return x.Customers
+	}
+	return nil
+}
+
 // DetectionSummary says whether attacks are detected.
 type DetectionSummary struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -203,7 +284,7 @@ type DetectionSummary struct {
 
 func (x *DetectionSummary) Reset() {
 	*x = DetectionSummary{}
-	mi := &file_tidegate_v1_detection_proto_msgTypes[2]
+	mi := &file_tidegate_v1_detection_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -215,7 +296,7 @@ func (x *DetectionSummary) String() string {
 func (*DetectionSummary) ProtoMessage() {}
 
 func (x *DetectionSummary) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_detection_proto_msgTypes[2]
+	mi := &file_tidegate_v1_detection_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -228,7 +309,7 @@ func (x *DetectionSummary) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DetectionSummary.ProtoReflect.Descriptor instead.
 func (*DetectionSummary) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_detection_proto_rawDescGZIP(), []int{2}
+	return file_tidegate_v1_detection_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *DetectionSummary) GetState() string {
@@ -304,7 +385,7 @@ type Advice struct {
 
 func (x *Advice) Reset() {
 	*x = Advice{}
-	mi := &file_tidegate_v1_detection_proto_msgTypes[3]
+	mi := &file_tidegate_v1_detection_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -316,7 +397,7 @@ func (x *Advice) String() string {
 func (*Advice) ProtoMessage() {}
 
 func (x *Advice) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_detection_proto_msgTypes[3]
+	mi := &file_tidegate_v1_detection_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -329,7 +410,7 @@ func (x *Advice) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Advice.ProtoReflect.Descriptor instead.
 func (*Advice) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_detection_proto_rawDescGZIP(), []int{3}
+	return file_tidegate_v1_detection_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *Advice) GetKind() string {
@@ -374,7 +455,7 @@ type DetectionProblem struct {
 
 func (x *DetectionProblem) Reset() {
 	*x = DetectionProblem{}
-	mi := &file_tidegate_v1_detection_proto_msgTypes[4]
+	mi := &file_tidegate_v1_detection_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -386,7 +467,7 @@ func (x *DetectionProblem) String() string {
 func (*DetectionProblem) ProtoMessage() {}
 
 func (x *DetectionProblem) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_detection_proto_msgTypes[4]
+	mi := &file_tidegate_v1_detection_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -399,7 +480,7 @@ func (x *DetectionProblem) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DetectionProblem.ProtoReflect.Descriptor instead.
 func (*DetectionProblem) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_detection_proto_rawDescGZIP(), []int{4}
+	return file_tidegate_v1_detection_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *DetectionProblem) GetKind() string {
@@ -495,7 +576,7 @@ type Collector struct {
 
 func (x *Collector) Reset() {
 	*x = Collector{}
-	mi := &file_tidegate_v1_detection_proto_msgTypes[5]
+	mi := &file_tidegate_v1_detection_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -507,7 +588,7 @@ func (x *Collector) String() string {
 func (*Collector) ProtoMessage() {}
 
 func (x *Collector) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_detection_proto_msgTypes[5]
+	mi := &file_tidegate_v1_detection_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -520,7 +601,7 @@ func (x *Collector) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Collector.ProtoReflect.Descriptor instead.
 func (*Collector) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_detection_proto_rawDescGZIP(), []int{5}
+	return file_tidegate_v1_detection_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *Collector) GetName() string {
@@ -684,7 +765,7 @@ type ZoneServices struct {
 
 func (x *ZoneServices) Reset() {
 	*x = ZoneServices{}
-	mi := &file_tidegate_v1_detection_proto_msgTypes[6]
+	mi := &file_tidegate_v1_detection_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -696,7 +777,7 @@ func (x *ZoneServices) String() string {
 func (*ZoneServices) ProtoMessage() {}
 
 func (x *ZoneServices) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_detection_proto_msgTypes[6]
+	mi := &file_tidegate_v1_detection_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -709,7 +790,7 @@ func (x *ZoneServices) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ZoneServices.ProtoReflect.Descriptor instead.
 func (*ZoneServices) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_detection_proto_rawDescGZIP(), []int{6}
+	return file_tidegate_v1_detection_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *ZoneServices) GetPrefix() string {
@@ -774,7 +855,7 @@ type Exporter struct {
 
 func (x *Exporter) Reset() {
 	*x = Exporter{}
-	mi := &file_tidegate_v1_detection_proto_msgTypes[7]
+	mi := &file_tidegate_v1_detection_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -786,7 +867,7 @@ func (x *Exporter) String() string {
 func (*Exporter) ProtoMessage() {}
 
 func (x *Exporter) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_detection_proto_msgTypes[7]
+	mi := &file_tidegate_v1_detection_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -799,7 +880,7 @@ func (x *Exporter) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Exporter.ProtoReflect.Descriptor instead.
 func (*Exporter) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_detection_proto_rawDescGZIP(), []int{7}
+	return file_tidegate_v1_detection_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *Exporter) GetAddress() string {
@@ -966,14 +1047,16 @@ type CustomerDetection struct {
 	// The collector's flags or file keep it in observe mode, whatever the cluster says. Only in collectors' reports.
 	ObserveForced bool `protobuf:"varint,360,opt,name=observe_forced,json=observeForced,proto3" json:"observe_forced,omitempty"`
 	// A collector's report has only the capacity, and only if the collector has measured it.
-	Line          *Line `protobuf:"bytes,23,opt,name=line,proto3" json:"line,omitempty"`
+	Line *Line `protobuf:"bytes,23,opt,name=line,proto3" json:"line,omitempty"`
+	// Set by the node: why probes do not measure the line; empty: they do.
+	Unprobed      string `protobuf:"bytes,24,opt,name=unprobed,proto3" json:"unprobed,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *CustomerDetection) Reset() {
 	*x = CustomerDetection{}
-	mi := &file_tidegate_v1_detection_proto_msgTypes[8]
+	mi := &file_tidegate_v1_detection_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -985,7 +1068,7 @@ func (x *CustomerDetection) String() string {
 func (*CustomerDetection) ProtoMessage() {}
 
 func (x *CustomerDetection) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_detection_proto_msgTypes[8]
+	mi := &file_tidegate_v1_detection_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -998,7 +1081,7 @@ func (x *CustomerDetection) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CustomerDetection.ProtoReflect.Descriptor instead.
 func (*CustomerDetection) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_detection_proto_rawDescGZIP(), []int{8}
+	return file_tidegate_v1_detection_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *CustomerDetection) GetCustomer() string {
@@ -1092,6 +1175,13 @@ func (x *CustomerDetection) GetLine() *Line {
 	return nil
 }
 
+func (x *CustomerDetection) GetUnprobed() string {
+	if x != nil {
+		return x.Unprobed
+	}
+	return ""
+}
+
 // PortLoad is the traffic toward a customer, measured by the counters of all of its ports. Rates are means over the interval.
 type PortLoad struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1113,7 +1203,7 @@ type PortLoad struct {
 
 func (x *PortLoad) Reset() {
 	*x = PortLoad{}
-	mi := &file_tidegate_v1_detection_proto_msgTypes[9]
+	mi := &file_tidegate_v1_detection_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1125,7 +1215,7 @@ func (x *PortLoad) String() string {
 func (*PortLoad) ProtoMessage() {}
 
 func (x *PortLoad) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_detection_proto_msgTypes[9]
+	mi := &file_tidegate_v1_detection_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1138,7 +1228,7 @@ func (x *PortLoad) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PortLoad.ProtoReflect.Descriptor instead.
 func (*PortLoad) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_detection_proto_rawDescGZIP(), []int{9}
+	return file_tidegate_v1_detection_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *PortLoad) GetBitsPerSecond() float64 {
@@ -1208,7 +1298,7 @@ type ReportCollectorRequest struct {
 
 func (x *ReportCollectorRequest) Reset() {
 	*x = ReportCollectorRequest{}
-	mi := &file_tidegate_v1_detection_proto_msgTypes[10]
+	mi := &file_tidegate_v1_detection_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1220,7 +1310,7 @@ func (x *ReportCollectorRequest) String() string {
 func (*ReportCollectorRequest) ProtoMessage() {}
 
 func (x *ReportCollectorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_detection_proto_msgTypes[10]
+	mi := &file_tidegate_v1_detection_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1233,7 +1323,7 @@ func (x *ReportCollectorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportCollectorRequest.ProtoReflect.Descriptor instead.
 func (*ReportCollectorRequest) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_detection_proto_rawDescGZIP(), []int{10}
+	return file_tidegate_v1_detection_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *ReportCollectorRequest) GetCollector() *Collector {
@@ -1270,7 +1360,7 @@ type ReportCollectorResponse struct {
 
 func (x *ReportCollectorResponse) Reset() {
 	*x = ReportCollectorResponse{}
-	mi := &file_tidegate_v1_detection_proto_msgTypes[11]
+	mi := &file_tidegate_v1_detection_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1282,7 +1372,7 @@ func (x *ReportCollectorResponse) String() string {
 func (*ReportCollectorResponse) ProtoMessage() {}
 
 func (x *ReportCollectorResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_detection_proto_msgTypes[11]
+	mi := &file_tidegate_v1_detection_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1295,7 +1385,7 @@ func (x *ReportCollectorResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportCollectorResponse.ProtoReflect.Descriptor instead.
 func (*ReportCollectorResponse) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_detection_proto_rawDescGZIP(), []int{11}
+	return file_tidegate_v1_detection_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *ReportCollectorResponse) GetServicesWanted() bool {
@@ -1350,7 +1440,7 @@ type ForgetCollectorRequest struct {
 
 func (x *ForgetCollectorRequest) Reset() {
 	*x = ForgetCollectorRequest{}
-	mi := &file_tidegate_v1_detection_proto_msgTypes[12]
+	mi := &file_tidegate_v1_detection_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1362,7 +1452,7 @@ func (x *ForgetCollectorRequest) String() string {
 func (*ForgetCollectorRequest) ProtoMessage() {}
 
 func (x *ForgetCollectorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_detection_proto_msgTypes[12]
+	mi := &file_tidegate_v1_detection_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1375,7 +1465,7 @@ func (x *ForgetCollectorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForgetCollectorRequest.ProtoReflect.Descriptor instead.
 func (*ForgetCollectorRequest) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_detection_proto_rawDescGZIP(), []int{12}
+	return file_tidegate_v1_detection_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *ForgetCollectorRequest) GetName() string {
@@ -1394,7 +1484,7 @@ type ForgetCollectorResponse struct {
 
 func (x *ForgetCollectorResponse) Reset() {
 	*x = ForgetCollectorResponse{}
-	mi := &file_tidegate_v1_detection_proto_msgTypes[13]
+	mi := &file_tidegate_v1_detection_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1406,7 +1496,7 @@ func (x *ForgetCollectorResponse) String() string {
 func (*ForgetCollectorResponse) ProtoMessage() {}
 
 func (x *ForgetCollectorResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_detection_proto_msgTypes[13]
+	mi := &file_tidegate_v1_detection_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1419,7 +1509,7 @@ func (x *ForgetCollectorResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForgetCollectorResponse.ProtoReflect.Descriptor instead.
 func (*ForgetCollectorResponse) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_detection_proto_rawDescGZIP(), []int{13}
+	return file_tidegate_v1_detection_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *ForgetCollectorResponse) GetText() string {
@@ -1443,7 +1533,7 @@ type CollectorMemory struct {
 
 func (x *CollectorMemory) Reset() {
 	*x = CollectorMemory{}
-	mi := &file_tidegate_v1_detection_proto_msgTypes[14]
+	mi := &file_tidegate_v1_detection_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1455,7 +1545,7 @@ func (x *CollectorMemory) String() string {
 func (*CollectorMemory) ProtoMessage() {}
 
 func (x *CollectorMemory) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_detection_proto_msgTypes[14]
+	mi := &file_tidegate_v1_detection_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1468,7 +1558,7 @@ func (x *CollectorMemory) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CollectorMemory.ProtoReflect.Descriptor instead.
 func (*CollectorMemory) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_detection_proto_rawDescGZIP(), []int{14}
+	return file_tidegate_v1_detection_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *CollectorMemory) GetSentAt() *timestamppb.Timestamp {
@@ -1500,7 +1590,7 @@ const file_tidegate_v1_detection_proto_rawDesc = "" +
 	"\x13GetDetectionRequest\x12\x1a\n" +
 	"\bcustomer\x18\x01 \x01(\tR\bcustomer\x12\x14\n" +
 	"\x05limit\x18\x02 \x01(\rR\x05limit\x12\x16\n" +
-	"\x06offset\x18\x03 \x01(\rR\x06offset\"\xbe\x02\n" +
+	"\x06offset\x18\x03 \x01(\rR\x06offset\"\xbb\x03\n" +
 	"\x14GetDetectionResponse\x127\n" +
 	"\asummary\x18\x01 \x01(\v2\x1d.tidegate.v1.DetectionSummaryR\asummary\x126\n" +
 	"\n" +
@@ -1510,7 +1600,16 @@ const file_tidegate_v1_detection_proto_rawDesc = "" +
 	"\awatched\x18\x04 \x01(\rR\awatched\x12\x1a\n" +
 	"\blearning\x18\x05 \x01(\rR\blearning\x12\x16\n" +
 	"\x06unseen\x18\x06 \x01(\rR\x06unseen\x12)\n" +
-	"\x04read\x18\a \x01(\v2\x15.tidegate.v1.ReadInfoR\x04read\"\xc5\x02\n" +
+	"\x04read\x18\a \x01(\v2\x15.tidegate.v1.ReadInfoR\x04read\x12*\n" +
+	"\x0elines_measured\x18\b \x01(\rH\x00R\rlinesMeasured\x88\x01\x01\x12<\n" +
+	"\n" +
+	"unmeasured\x18\t \x03(\v2\x1c.tidegate.v1.UnmeasuredLinesR\n" +
+	"unmeasuredB\x11\n" +
+	"\x0f_lines_measured\"]\n" +
+	"\x0fUnmeasuredLines\x12\x16\n" +
+	"\x06reason\x18\x01 \x01(\tR\x06reason\x12\x14\n" +
+	"\x05count\x18\x02 \x01(\rR\x05count\x12\x1c\n" +
+	"\tcustomers\x18\x03 \x03(\tR\tcustomers\"\xc5\x02\n" +
 	"\x10DetectionSummary\x12\x14\n" +
 	"\x05state\x18\x01 \x01(\tR\x05state\x129\n" +
 	"\bproblems\x18\x02 \x03(\v2\x1d.tidegate.v1.DetectionProblemR\bproblems\x12\x18\n" +
@@ -1589,7 +1688,7 @@ const file_tidegate_v1_detection_proto_rawDesc = "" +
 	"\x0eloss_corrected\x18\x13 \x01(\bR\rlossCorrected\x12\x16\n" +
 	"\x06advice\x18\x14 \x03(\tR\x06adviceB\x12\n" +
 	"\x10_length_overheadB\x11\n" +
-	"\x0f_customer_share\"\xb9\x04\n" +
+	"\x0f_customer_share\"\xd5\x04\n" +
 	"\x11CustomerDetection\x12\x1a\n" +
 	"\bcustomer\x18\x01 \x01(\tR\bcustomer\x12\x14\n" +
 	"\x05state\x18\x02 \x01(\tR\x05state\x12\x18\n" +
@@ -1603,7 +1702,8 @@ const file_tidegate_v1_detection_proto_rawDesc = "" +
 	"\x17sampled_bits_per_second\x18\x16 \x01(\x01H\x00R\x14sampledBitsPerSecond\x88\x01\x01\x12(\n" +
 	"\x0fwatched_seconds\x18\xd4\x02 \x01(\rR\x0ewatchedSeconds\x12&\n" +
 	"\x0eobserve_forced\x18\xe8\x02 \x01(\bR\robserveForced\x12%\n" +
-	"\x04line\x18\x17 \x01(\v2\x11.tidegate.v1.LineR\x04lineB\x1a\n" +
+	"\x04line\x18\x17 \x01(\v2\x11.tidegate.v1.LineR\x04line\x12\x1a\n" +
+	"\bunprobed\x18\x18 \x01(\tR\bunprobedB\x1a\n" +
 	"\x18_sampled_bits_per_second\"\x9f\x03\n" +
 	"\bPortLoad\x12&\n" +
 	"\x0fbits_per_second\x18\x01 \x01(\x01R\rbitsPerSecond\x12,\n" +
@@ -1661,77 +1761,79 @@ func file_tidegate_v1_detection_proto_rawDescGZIP() []byte {
 	return file_tidegate_v1_detection_proto_rawDescData
 }
 
-var file_tidegate_v1_detection_proto_msgTypes = make([]protoimpl.MessageInfo, 17)
+var file_tidegate_v1_detection_proto_msgTypes = make([]protoimpl.MessageInfo, 18)
 var file_tidegate_v1_detection_proto_goTypes = []any{
 	(*GetDetectionRequest)(nil),     // 0: tidegate.v1.GetDetectionRequest
 	(*GetDetectionResponse)(nil),    // 1: tidegate.v1.GetDetectionResponse
-	(*DetectionSummary)(nil),        // 2: tidegate.v1.DetectionSummary
-	(*Advice)(nil),                  // 3: tidegate.v1.Advice
-	(*DetectionProblem)(nil),        // 4: tidegate.v1.DetectionProblem
-	(*Collector)(nil),               // 5: tidegate.v1.Collector
-	(*ZoneServices)(nil),            // 6: tidegate.v1.ZoneServices
-	(*Exporter)(nil),                // 7: tidegate.v1.Exporter
-	(*CustomerDetection)(nil),       // 8: tidegate.v1.CustomerDetection
-	(*PortLoad)(nil),                // 9: tidegate.v1.PortLoad
-	(*ReportCollectorRequest)(nil),  // 10: tidegate.v1.ReportCollectorRequest
-	(*ReportCollectorResponse)(nil), // 11: tidegate.v1.ReportCollectorResponse
-	(*ForgetCollectorRequest)(nil),  // 12: tidegate.v1.ForgetCollectorRequest
-	(*ForgetCollectorResponse)(nil), // 13: tidegate.v1.ForgetCollectorResponse
-	(*CollectorMemory)(nil),         // 14: tidegate.v1.CollectorMemory
-	nil,                             // 15: tidegate.v1.ReportCollectorResponse.PortsEntry
-	nil,                             // 16: tidegate.v1.CollectorMemory.ForgottenEntry
-	(*ReadInfo)(nil),                // 17: tidegate.v1.ReadInfo
-	(*timestamppb.Timestamp)(nil),   // 18: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),     // 19: google.protobuf.Duration
-	(*Line)(nil),                    // 20: tidegate.v1.Line
+	(*UnmeasuredLines)(nil),         // 2: tidegate.v1.UnmeasuredLines
+	(*DetectionSummary)(nil),        // 3: tidegate.v1.DetectionSummary
+	(*Advice)(nil),                  // 4: tidegate.v1.Advice
+	(*DetectionProblem)(nil),        // 5: tidegate.v1.DetectionProblem
+	(*Collector)(nil),               // 6: tidegate.v1.Collector
+	(*ZoneServices)(nil),            // 7: tidegate.v1.ZoneServices
+	(*Exporter)(nil),                // 8: tidegate.v1.Exporter
+	(*CustomerDetection)(nil),       // 9: tidegate.v1.CustomerDetection
+	(*PortLoad)(nil),                // 10: tidegate.v1.PortLoad
+	(*ReportCollectorRequest)(nil),  // 11: tidegate.v1.ReportCollectorRequest
+	(*ReportCollectorResponse)(nil), // 12: tidegate.v1.ReportCollectorResponse
+	(*ForgetCollectorRequest)(nil),  // 13: tidegate.v1.ForgetCollectorRequest
+	(*ForgetCollectorResponse)(nil), // 14: tidegate.v1.ForgetCollectorResponse
+	(*CollectorMemory)(nil),         // 15: tidegate.v1.CollectorMemory
+	nil,                             // 16: tidegate.v1.ReportCollectorResponse.PortsEntry
+	nil,                             // 17: tidegate.v1.CollectorMemory.ForgottenEntry
+	(*ReadInfo)(nil),                // 18: tidegate.v1.ReadInfo
+	(*timestamppb.Timestamp)(nil),   // 19: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),     // 20: google.protobuf.Duration
+	(*Line)(nil),                    // 21: tidegate.v1.Line
 }
 var file_tidegate_v1_detection_proto_depIdxs = []int32{
-	2,  // 0: tidegate.v1.GetDetectionResponse.summary:type_name -> tidegate.v1.DetectionSummary
-	5,  // 1: tidegate.v1.GetDetectionResponse.collectors:type_name -> tidegate.v1.Collector
-	8,  // 2: tidegate.v1.GetDetectionResponse.customers:type_name -> tidegate.v1.CustomerDetection
-	17, // 3: tidegate.v1.GetDetectionResponse.read:type_name -> tidegate.v1.ReadInfo
-	4,  // 4: tidegate.v1.DetectionSummary.problems:type_name -> tidegate.v1.DetectionProblem
-	3,  // 5: tidegate.v1.DetectionSummary.warnings:type_name -> tidegate.v1.Advice
-	18, // 6: tidegate.v1.Collector.last_contact:type_name -> google.protobuf.Timestamp
-	18, // 7: tidegate.v1.Collector.started:type_name -> google.protobuf.Timestamp
-	18, // 8: tidegate.v1.Collector.last_tick:type_name -> google.protobuf.Timestamp
-	18, // 9: tidegate.v1.Collector.lossy_since:type_name -> google.protobuf.Timestamp
-	7,  // 10: tidegate.v1.Collector.exporters:type_name -> tidegate.v1.Exporter
-	8,  // 11: tidegate.v1.Collector.customers:type_name -> tidegate.v1.CustomerDetection
-	19, // 12: tidegate.v1.Collector.kafka_lag:type_name -> google.protobuf.Duration
-	6,  // 13: tidegate.v1.Collector.services:type_name -> tidegate.v1.ZoneServices
-	18, // 14: tidegate.v1.Collector.inventory_confirmed:type_name -> google.protobuf.Timestamp
-	18, // 15: tidegate.v1.Exporter.last_datagram:type_name -> google.protobuf.Timestamp
-	18, // 16: tidegate.v1.Exporter.last_flow:type_name -> google.protobuf.Timestamp
-	19, // 17: tidegate.v1.Exporter.active_timeout:type_name -> google.protobuf.Duration
-	19, // 18: tidegate.v1.Exporter.inactive_timeout:type_name -> google.protobuf.Duration
-	19, // 19: tidegate.v1.Exporter.longest_flow:type_name -> google.protobuf.Duration
-	18, // 20: tidegate.v1.Exporter.unused_since:type_name -> google.protobuf.Timestamp
-	18, // 21: tidegate.v1.Exporter.lossy_since:type_name -> google.protobuf.Timestamp
-	9,  // 22: tidegate.v1.CustomerDetection.port:type_name -> tidegate.v1.PortLoad
-	20, // 23: tidegate.v1.CustomerDetection.line:type_name -> tidegate.v1.Line
-	19, // 24: tidegate.v1.PortLoad.interval:type_name -> google.protobuf.Duration
-	19, // 25: tidegate.v1.PortLoad.age:type_name -> google.protobuf.Duration
-	5,  // 26: tidegate.v1.ReportCollectorRequest.collector:type_name -> tidegate.v1.Collector
-	18, // 27: tidegate.v1.ReportCollectorRequest.sent_at:type_name -> google.protobuf.Timestamp
-	6,  // 28: tidegate.v1.ReportCollectorResponse.services:type_name -> tidegate.v1.ZoneServices
-	15, // 29: tidegate.v1.ReportCollectorResponse.ports:type_name -> tidegate.v1.ReportCollectorResponse.PortsEntry
-	18, // 30: tidegate.v1.CollectorMemory.sent_at:type_name -> google.protobuf.Timestamp
-	5,  // 31: tidegate.v1.CollectorMemory.collectors:type_name -> tidegate.v1.Collector
-	16, // 32: tidegate.v1.CollectorMemory.forgotten:type_name -> tidegate.v1.CollectorMemory.ForgottenEntry
-	9,  // 33: tidegate.v1.ReportCollectorResponse.PortsEntry.value:type_name -> tidegate.v1.PortLoad
-	18, // 34: tidegate.v1.CollectorMemory.ForgottenEntry.value:type_name -> google.protobuf.Timestamp
-	0,  // 35: tidegate.v1.DetectionService.GetDetection:input_type -> tidegate.v1.GetDetectionRequest
-	10, // 36: tidegate.v1.DetectionService.ReportCollector:input_type -> tidegate.v1.ReportCollectorRequest
-	12, // 37: tidegate.v1.DetectionService.ForgetCollector:input_type -> tidegate.v1.ForgetCollectorRequest
-	1,  // 38: tidegate.v1.DetectionService.GetDetection:output_type -> tidegate.v1.GetDetectionResponse
-	11, // 39: tidegate.v1.DetectionService.ReportCollector:output_type -> tidegate.v1.ReportCollectorResponse
-	13, // 40: tidegate.v1.DetectionService.ForgetCollector:output_type -> tidegate.v1.ForgetCollectorResponse
-	38, // [38:41] is the sub-list for method output_type
-	35, // [35:38] is the sub-list for method input_type
-	35, // [35:35] is the sub-list for extension type_name
-	35, // [35:35] is the sub-list for extension extendee
-	0,  // [0:35] is the sub-list for field type_name
+	3,  // 0: tidegate.v1.GetDetectionResponse.summary:type_name -> tidegate.v1.DetectionSummary
+	6,  // 1: tidegate.v1.GetDetectionResponse.collectors:type_name -> tidegate.v1.Collector
+	9,  // 2: tidegate.v1.GetDetectionResponse.customers:type_name -> tidegate.v1.CustomerDetection
+	18, // 3: tidegate.v1.GetDetectionResponse.read:type_name -> tidegate.v1.ReadInfo
+	2,  // 4: tidegate.v1.GetDetectionResponse.unmeasured:type_name -> tidegate.v1.UnmeasuredLines
+	5,  // 5: tidegate.v1.DetectionSummary.problems:type_name -> tidegate.v1.DetectionProblem
+	4,  // 6: tidegate.v1.DetectionSummary.warnings:type_name -> tidegate.v1.Advice
+	19, // 7: tidegate.v1.Collector.last_contact:type_name -> google.protobuf.Timestamp
+	19, // 8: tidegate.v1.Collector.started:type_name -> google.protobuf.Timestamp
+	19, // 9: tidegate.v1.Collector.last_tick:type_name -> google.protobuf.Timestamp
+	19, // 10: tidegate.v1.Collector.lossy_since:type_name -> google.protobuf.Timestamp
+	8,  // 11: tidegate.v1.Collector.exporters:type_name -> tidegate.v1.Exporter
+	9,  // 12: tidegate.v1.Collector.customers:type_name -> tidegate.v1.CustomerDetection
+	20, // 13: tidegate.v1.Collector.kafka_lag:type_name -> google.protobuf.Duration
+	7,  // 14: tidegate.v1.Collector.services:type_name -> tidegate.v1.ZoneServices
+	19, // 15: tidegate.v1.Collector.inventory_confirmed:type_name -> google.protobuf.Timestamp
+	19, // 16: tidegate.v1.Exporter.last_datagram:type_name -> google.protobuf.Timestamp
+	19, // 17: tidegate.v1.Exporter.last_flow:type_name -> google.protobuf.Timestamp
+	20, // 18: tidegate.v1.Exporter.active_timeout:type_name -> google.protobuf.Duration
+	20, // 19: tidegate.v1.Exporter.inactive_timeout:type_name -> google.protobuf.Duration
+	20, // 20: tidegate.v1.Exporter.longest_flow:type_name -> google.protobuf.Duration
+	19, // 21: tidegate.v1.Exporter.unused_since:type_name -> google.protobuf.Timestamp
+	19, // 22: tidegate.v1.Exporter.lossy_since:type_name -> google.protobuf.Timestamp
+	10, // 23: tidegate.v1.CustomerDetection.port:type_name -> tidegate.v1.PortLoad
+	21, // 24: tidegate.v1.CustomerDetection.line:type_name -> tidegate.v1.Line
+	20, // 25: tidegate.v1.PortLoad.interval:type_name -> google.protobuf.Duration
+	20, // 26: tidegate.v1.PortLoad.age:type_name -> google.protobuf.Duration
+	6,  // 27: tidegate.v1.ReportCollectorRequest.collector:type_name -> tidegate.v1.Collector
+	19, // 28: tidegate.v1.ReportCollectorRequest.sent_at:type_name -> google.protobuf.Timestamp
+	7,  // 29: tidegate.v1.ReportCollectorResponse.services:type_name -> tidegate.v1.ZoneServices
+	16, // 30: tidegate.v1.ReportCollectorResponse.ports:type_name -> tidegate.v1.ReportCollectorResponse.PortsEntry
+	19, // 31: tidegate.v1.CollectorMemory.sent_at:type_name -> google.protobuf.Timestamp
+	6,  // 32: tidegate.v1.CollectorMemory.collectors:type_name -> tidegate.v1.Collector
+	17, // 33: tidegate.v1.CollectorMemory.forgotten:type_name -> tidegate.v1.CollectorMemory.ForgottenEntry
+	10, // 34: tidegate.v1.ReportCollectorResponse.PortsEntry.value:type_name -> tidegate.v1.PortLoad
+	19, // 35: tidegate.v1.CollectorMemory.ForgottenEntry.value:type_name -> google.protobuf.Timestamp
+	0,  // 36: tidegate.v1.DetectionService.GetDetection:input_type -> tidegate.v1.GetDetectionRequest
+	11, // 37: tidegate.v1.DetectionService.ReportCollector:input_type -> tidegate.v1.ReportCollectorRequest
+	13, // 38: tidegate.v1.DetectionService.ForgetCollector:input_type -> tidegate.v1.ForgetCollectorRequest
+	1,  // 39: tidegate.v1.DetectionService.GetDetection:output_type -> tidegate.v1.GetDetectionResponse
+	12, // 40: tidegate.v1.DetectionService.ReportCollector:output_type -> tidegate.v1.ReportCollectorResponse
+	14, // 41: tidegate.v1.DetectionService.ForgetCollector:output_type -> tidegate.v1.ForgetCollectorResponse
+	39, // [39:42] is the sub-list for method output_type
+	36, // [36:39] is the sub-list for method input_type
+	36, // [36:36] is the sub-list for extension type_name
+	36, // [36:36] is the sub-list for extension extendee
+	0,  // [0:36] is the sub-list for field type_name
 }
 
 func init() { file_tidegate_v1_detection_proto_init() }
@@ -1741,16 +1843,17 @@ func file_tidegate_v1_detection_proto_init() {
 	}
 	file_tidegate_v1_line_proto_init()
 	file_tidegate_v1_mitigation_proto_init()
-	file_tidegate_v1_detection_proto_msgTypes[7].OneofWrappers = []any{}
+	file_tidegate_v1_detection_proto_msgTypes[1].OneofWrappers = []any{}
 	file_tidegate_v1_detection_proto_msgTypes[8].OneofWrappers = []any{}
 	file_tidegate_v1_detection_proto_msgTypes[9].OneofWrappers = []any{}
+	file_tidegate_v1_detection_proto_msgTypes[10].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_tidegate_v1_detection_proto_rawDesc), len(file_tidegate_v1_detection_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   17,
+			NumMessages:   18,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -251,7 +251,9 @@ type Customer struct {
 	// Overrides the detector's settings for this customer.
 	Detection *DetectionSettings `protobuf:"bytes,85,opt,name=detection,proto3" json:"detection,omitempty"`
 	// The interfaces that face the customer. Optional; their counters measure its line.
-	Ports         []*CustomerPort `protobuf:"bytes,86,rep,name=ports,proto3" json:"ports,omitempty"`
+	Ports []*CustomerPort `protobuf:"bytes,86,rep,name=ports,proto3" json:"ports,omitempty"`
+	// "off": its links are never probed. An address of its links or official prefixes: that is probed instead of all its links.
+	Probe         string `protobuf:"bytes,87,opt,name=probe,proto3" json:"probe,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -417,6 +419,13 @@ func (x *Customer) GetPorts() []*CustomerPort {
 		return x.Ports
 	}
 	return nil
+}
+
+func (x *Customer) GetProbe() string {
+	if x != nil {
+		return x.Probe
+	}
+	return ""
 }
 
 // Circuit is a line that several customers share. All of them state the same name and capacity.
@@ -3729,7 +3738,7 @@ const file_tidegate_v1_inventory_proto_rawDesc = "" +
 	"\bscrubber\x18\b \x01(\v2\x15.tidegate.v1.ScrubberH\x00R\bscrubber\x120\n" +
 	"\aprofile\x18\t \x01(\v2\x14.tidegate.v1.ProfileH\x00R\aprofileB\n" +
 	"\n" +
-	"\bdocument\"\xa8\x05\n" +
+	"\bdocument\"\xbe\x05\n" +
 	"\bCustomer\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x1a\n" +
@@ -3751,7 +3760,8 @@ const file_tidegate_v1_inventory_proto_rawDesc = "" +
 	"\x0fpacket_capacity\x18S \x01(\tR\x0epacketCapacity\x12.\n" +
 	"\acircuit\x18T \x01(\v2\x14.tidegate.v1.CircuitR\acircuit\x12<\n" +
 	"\tdetection\x18U \x01(\v2\x1e.tidegate.v1.DetectionSettingsR\tdetection\x12/\n" +
-	"\x05ports\x18V \x03(\v2\x19.tidegate.v1.CustomerPortR\x05ports\"9\n" +
+	"\x05ports\x18V \x03(\v2\x19.tidegate.v1.CustomerPortR\x05ports\x12\x14\n" +
+	"\x05probe\x18W \x01(\tR\x05probe\"9\n" +
 	"\aCircuit\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1a\n" +
 	"\bcapacity\x18\x02 \x01(\tR\bcapacity\"S\n" +

@@ -110,8 +110,12 @@ type GetLoadResponse struct {
 	// By host, service, source, source_network, source_as and protocol. Here, shares are of the bytes.
 	Composition []*Breakdown `protobuf:"bytes,11,rep,name=composition,proto3" json:"composition,omitempty"`
 	// What the figures miss, as clauses: lost flows, a full shared circuit, discards at the port.
-	Missing       []string  `protobuf:"bytes,12,rep,name=missing,proto3" json:"missing,omitempty"`
-	Read          *ReadInfo `protobuf:"bytes,13,opt,name=read,proto3" json:"read,omitempty"`
+	Missing []string  `protobuf:"bytes,12,rep,name=missing,proto3" json:"missing,omitempty"`
+	Read    *ReadInfo `protobuf:"bytes,13,opt,name=read,proto3" json:"read,omitempty"`
+	// The customer's line; unset: the target belongs to no customer.
+	Line *Line `protobuf:"bytes,14,opt,name=line,proto3" json:"line,omitempty"`
+	// Why probes do not measure the line; empty: they do. Customers are not told.
+	Unprobed      string `protobuf:"bytes,15,opt,name=unprobed,proto3" json:"unprobed,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -235,6 +239,20 @@ func (x *GetLoadResponse) GetRead() *ReadInfo {
 		return x.Read
 	}
 	return nil
+}
+
+func (x *GetLoadResponse) GetLine() *Line {
+	if x != nil {
+		return x.Line
+	}
+	return nil
+}
+
+func (x *GetLoadResponse) GetUnprobed() string {
+	if x != nil {
+		return x.Unprobed
+	}
+	return ""
 }
 
 type ListLinesRequest struct {
@@ -438,11 +456,11 @@ var File_tidegate_v1_load_proto protoreflect.FileDescriptor
 
 const file_tidegate_v1_load_proto_rawDesc = "" +
 	"\n" +
-	"\x16tidegate/v1/load.proto\x12\vtidegate.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x1ctidegate/v1/mitigation.proto\x1a\x19tidegate/v1/traffic.proto\"s\n" +
+	"\x16tidegate/v1/load.proto\x12\vtidegate.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16tidegate/v1/line.proto\x1a\x1ctidegate/v1/mitigation.proto\x1a\x19tidegate/v1/traffic.proto\"s\n" +
 	"\x0eGetLoadRequest\x12\x1a\n" +
 	"\bcustomer\x18\x01 \x01(\tR\bcustomer\x12\x16\n" +
 	"\x06target\x18\x02 \x01(\tR\x06target\x12-\n" +
-	"\x04last\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\x04last\"\x8c\x05\n" +
+	"\x04last\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\x04last\"\xcf\x05\n" +
 	"\x0fGetLoadResponse\x12\x1a\n" +
 	"\bcustomer\x18\x01 \x01(\tR\bcustomer\x12#\n" +
 	"\rcustomer_name\x18\x02 \x01(\tR\fcustomerName\x12\x18\n" +
@@ -457,7 +475,9 @@ const file_tidegate_v1_load_proto_rawDesc = "" +
 	" \x01(\v2\x1f.tidegate.v1.GetTrafficResponseR\atraffic\x128\n" +
 	"\vcomposition\x18\v \x03(\v2\x16.tidegate.v1.BreakdownR\vcomposition\x12\x18\n" +
 	"\amissing\x18\f \x03(\tR\amissing\x12)\n" +
-	"\x04read\x18\r \x01(\v2\x15.tidegate.v1.ReadInfoR\x04readB\x12\n" +
+	"\x04read\x18\r \x01(\v2\x15.tidegate.v1.ReadInfoR\x04read\x12%\n" +
+	"\x04line\x18\x0e \x01(\v2\x11.tidegate.v1.LineR\x04line\x12\x1a\n" +
+	"\bunprobed\x18\x0f \x01(\tR\bunprobedB\x12\n" +
 	"\x10_bits_per_secondB\x15\n" +
 	"\x13_packets_per_secondB\x18\n" +
 	"\x16_usual_bits_per_second\"(\n" +
@@ -502,6 +522,7 @@ var file_tidegate_v1_load_proto_goTypes = []any{
 	(*GetTrafficResponse)(nil),    // 7: tidegate.v1.GetTrafficResponse
 	(*Breakdown)(nil),             // 8: tidegate.v1.Breakdown
 	(*ReadInfo)(nil),              // 9: tidegate.v1.ReadInfo
+	(*Line)(nil),                  // 10: tidegate.v1.Line
 }
 var file_tidegate_v1_load_proto_depIdxs = []int32{
 	5,  // 0: tidegate.v1.GetLoadRequest.last:type_name -> google.protobuf.Duration
@@ -509,18 +530,19 @@ var file_tidegate_v1_load_proto_depIdxs = []int32{
 	7,  // 2: tidegate.v1.GetLoadResponse.traffic:type_name -> tidegate.v1.GetTrafficResponse
 	8,  // 3: tidegate.v1.GetLoadResponse.composition:type_name -> tidegate.v1.Breakdown
 	9,  // 4: tidegate.v1.GetLoadResponse.read:type_name -> tidegate.v1.ReadInfo
-	4,  // 5: tidegate.v1.ListLinesResponse.lines:type_name -> tidegate.v1.LineLoad
-	6,  // 6: tidegate.v1.ListLinesResponse.sampled:type_name -> google.protobuf.Timestamp
-	9,  // 7: tidegate.v1.ListLinesResponse.read:type_name -> tidegate.v1.ReadInfo
-	0,  // 8: tidegate.v1.LoadService.GetLoad:input_type -> tidegate.v1.GetLoadRequest
-	2,  // 9: tidegate.v1.LoadService.ListLines:input_type -> tidegate.v1.ListLinesRequest
-	1,  // 10: tidegate.v1.LoadService.GetLoad:output_type -> tidegate.v1.GetLoadResponse
-	3,  // 11: tidegate.v1.LoadService.ListLines:output_type -> tidegate.v1.ListLinesResponse
-	10, // [10:12] is the sub-list for method output_type
-	8,  // [8:10] is the sub-list for method input_type
-	8,  // [8:8] is the sub-list for extension type_name
-	8,  // [8:8] is the sub-list for extension extendee
-	0,  // [0:8] is the sub-list for field type_name
+	10, // 5: tidegate.v1.GetLoadResponse.line:type_name -> tidegate.v1.Line
+	4,  // 6: tidegate.v1.ListLinesResponse.lines:type_name -> tidegate.v1.LineLoad
+	6,  // 7: tidegate.v1.ListLinesResponse.sampled:type_name -> google.protobuf.Timestamp
+	9,  // 8: tidegate.v1.ListLinesResponse.read:type_name -> tidegate.v1.ReadInfo
+	0,  // 9: tidegate.v1.LoadService.GetLoad:input_type -> tidegate.v1.GetLoadRequest
+	2,  // 10: tidegate.v1.LoadService.ListLines:input_type -> tidegate.v1.ListLinesRequest
+	1,  // 11: tidegate.v1.LoadService.GetLoad:output_type -> tidegate.v1.GetLoadResponse
+	3,  // 12: tidegate.v1.LoadService.ListLines:output_type -> tidegate.v1.ListLinesResponse
+	11, // [11:13] is the sub-list for method output_type
+	9,  // [9:11] is the sub-list for method input_type
+	9,  // [9:9] is the sub-list for extension type_name
+	9,  // [9:9] is the sub-list for extension extendee
+	0,  // [0:9] is the sub-list for field type_name
 }
 
 func init() { file_tidegate_v1_load_proto_init() }
@@ -528,6 +550,7 @@ func file_tidegate_v1_load_proto_init() {
 	if File_tidegate_v1_load_proto != nil {
 		return
 	}
+	file_tidegate_v1_line_proto_init()
 	file_tidegate_v1_mitigation_proto_init()
 	file_tidegate_v1_traffic_proto_init()
 	file_tidegate_v1_load_proto_msgTypes[1].OneofWrappers = []any{}

@@ -1386,8 +1386,10 @@ func (x *SyncCollectorsRequest) GetKnown() *CollectorMemory {
 }
 
 type SyncCollectorsResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Newer         *CollectorMemory       `protobuf:"bytes,1,opt,name=newer,proto3" json:"newer,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Newer *CollectorMemory       `protobuf:"bytes,1,opt,name=newer,proto3" json:"newer,omitempty"`
+	// Only from the leader.
+	Probes        *ProbeMemory `protobuf:"bytes,2,opt,name=probes,proto3" json:"probes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1425,6 +1427,13 @@ func (*SyncCollectorsResponse) Descriptor() ([]byte, []int) {
 func (x *SyncCollectorsResponse) GetNewer() *CollectorMemory {
 	if x != nil {
 		return x.Newer
+	}
+	return nil
+}
+
+func (x *SyncCollectorsResponse) GetProbes() *ProbeMemory {
+	if x != nil {
+		return x.Probes
 	}
 	return nil
 }
@@ -1783,7 +1792,7 @@ var File_tidegate_v1_member_proto protoreflect.FileDescriptor
 
 const file_tidegate_v1_member_proto_rawDesc = "" +
 	"\n" +
-	"\x18tidegate/v1/member.proto\x12\vtidegate.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x19tidegate/v1/cluster.proto\x1a\x1btidegate/v1/detection.proto\x1a\x1atidegate/v1/evidence.proto\x1a\x1ctidegate/v1/mitigation.proto\x1a\x16tidegate/v1/rule.proto\x1a\x19tidegate/v1/traffic.proto\"\x9f\x01\n" +
+	"\x18tidegate/v1/member.proto\x12\vtidegate.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x19tidegate/v1/cluster.proto\x1a\x1btidegate/v1/detection.proto\x1a\x1atidegate/v1/evidence.proto\x1a\x1ctidegate/v1/mitigation.proto\x1a\x17tidegate/v1/probe.proto\x1a\x16tidegate/v1/rule.proto\x1a\x19tidegate/v1/traffic.proto\"\x9f\x01\n" +
 	"\x12LocalStatusRequest\x12\x1d\n" +
 	"\n" +
 	"with_rules\x18\x01 \x01(\bR\twithRules\x12\x14\n" +
@@ -1902,9 +1911,10 @@ const file_tidegate_v1_member_proto_rawDesc = "" +
 	"\x06passed\x18\x03 \x01(\x01R\x06passed\x12\x18\n" +
 	"\arouters\x18\x04 \x01(\rR\arouters\"K\n" +
 	"\x15SyncCollectorsRequest\x122\n" +
-	"\x05known\x18\x01 \x01(\v2\x1c.tidegate.v1.CollectorMemoryR\x05known\"L\n" +
+	"\x05known\x18\x01 \x01(\v2\x1c.tidegate.v1.CollectorMemoryR\x05known\"~\n" +
 	"\x16SyncCollectorsResponse\x122\n" +
-	"\x05newer\x18\x01 \x01(\v2\x1c.tidegate.v1.CollectorMemoryR\x05newer\",\n" +
+	"\x05newer\x18\x01 \x01(\v2\x1c.tidegate.v1.CollectorMemoryR\x05newer\x120\n" +
+	"\x06probes\x18\x02 \x01(\v2\x18.tidegate.v1.ProbeMemoryR\x06probes\",\n" +
 	"\x12SyncHistoryRequest\x12\x16\n" +
 	"\x06cursor\x18\x01 \x01(\fR\x06cursor\"v\n" +
 	"\x13SyncHistoryResponse\x123\n" +
@@ -1992,8 +2002,9 @@ var file_tidegate_v1_member_proto_goTypes = []any{
 	(VerdictKind)(0),               // 37: tidegate.v1.VerdictKind
 	(*TrafficPoint)(nil),           // 38: tidegate.v1.TrafficPoint
 	(*CollectorMemory)(nil),        // 39: tidegate.v1.CollectorMemory
-	(*Incident)(nil),               // 40: tidegate.v1.Incident
-	(*GetTrafficResponse)(nil),     // 41: tidegate.v1.GetTrafficResponse
+	(*ProbeMemory)(nil),            // 40: tidegate.v1.ProbeMemory
+	(*Incident)(nil),               // 41: tidegate.v1.Incident
+	(*GetTrafficResponse)(nil),     // 42: tidegate.v1.GetTrafficResponse
 }
 var file_tidegate_v1_member_proto_depIdxs = []int32{
 	27, // 0: tidegate.v1.LocalStatusResponse.node:type_name -> tidegate.v1.Node
@@ -2023,33 +2034,34 @@ var file_tidegate_v1_member_proto_depIdxs = []int32{
 	17, // 24: tidegate.v1.ShareTrafficResponse.counts:type_name -> tidegate.v1.MitigationCount
 	39, // 25: tidegate.v1.SyncCollectorsRequest.known:type_name -> tidegate.v1.CollectorMemory
 	39, // 26: tidegate.v1.SyncCollectorsResponse.newer:type_name -> tidegate.v1.CollectorMemory
-	22, // 27: tidegate.v1.SyncHistoryResponse.entries:type_name -> tidegate.v1.HistoryEntry
-	40, // 28: tidegate.v1.HistoryEntry.incident:type_name -> tidegate.v1.Incident
-	23, // 29: tidegate.v1.HistoryEntry.mitigation:type_name -> tidegate.v1.MitigationHistory
-	33, // 30: tidegate.v1.MitigationHistory.created:type_name -> google.protobuf.Timestamp
-	33, // 31: tidegate.v1.MitigationHistory.last:type_name -> google.protobuf.Timestamp
-	41, // 32: tidegate.v1.MitigationHistory.traffic:type_name -> tidegate.v1.GetTrafficResponse
-	0,  // 33: tidegate.v1.MemberService.LocalStatus:input_type -> tidegate.v1.LocalStatusRequest
-	2,  // 34: tidegate.v1.MemberService.Checkpoints:input_type -> tidegate.v1.CheckpointsRequest
-	5,  // 35: tidegate.v1.MemberService.ConvictRule:input_type -> tidegate.v1.ConvictRuleRequest
-	7,  // 36: tidegate.v1.MemberService.ReportCanary:input_type -> tidegate.v1.ReportCanaryRequest
-	9,  // 37: tidegate.v1.MemberService.WantedRoutes:input_type -> tidegate.v1.WantedRoutesRequest
-	12, // 38: tidegate.v1.MemberService.ShareTraffic:input_type -> tidegate.v1.ShareTrafficRequest
-	18, // 39: tidegate.v1.MemberService.SyncCollectors:input_type -> tidegate.v1.SyncCollectorsRequest
-	20, // 40: tidegate.v1.HistoryService.SyncHistory:input_type -> tidegate.v1.SyncHistoryRequest
-	1,  // 41: tidegate.v1.MemberService.LocalStatus:output_type -> tidegate.v1.LocalStatusResponse
-	3,  // 42: tidegate.v1.MemberService.Checkpoints:output_type -> tidegate.v1.CheckpointsResponse
-	6,  // 43: tidegate.v1.MemberService.ConvictRule:output_type -> tidegate.v1.ConvictRuleResponse
-	8,  // 44: tidegate.v1.MemberService.ReportCanary:output_type -> tidegate.v1.ReportCanaryResponse
-	10, // 45: tidegate.v1.MemberService.WantedRoutes:output_type -> tidegate.v1.WantedRoutesResponse
-	16, // 46: tidegate.v1.MemberService.ShareTraffic:output_type -> tidegate.v1.ShareTrafficResponse
-	19, // 47: tidegate.v1.MemberService.SyncCollectors:output_type -> tidegate.v1.SyncCollectorsResponse
-	21, // 48: tidegate.v1.HistoryService.SyncHistory:output_type -> tidegate.v1.SyncHistoryResponse
-	41, // [41:49] is the sub-list for method output_type
-	33, // [33:41] is the sub-list for method input_type
-	33, // [33:33] is the sub-list for extension type_name
-	33, // [33:33] is the sub-list for extension extendee
-	0,  // [0:33] is the sub-list for field type_name
+	40, // 27: tidegate.v1.SyncCollectorsResponse.probes:type_name -> tidegate.v1.ProbeMemory
+	22, // 28: tidegate.v1.SyncHistoryResponse.entries:type_name -> tidegate.v1.HistoryEntry
+	41, // 29: tidegate.v1.HistoryEntry.incident:type_name -> tidegate.v1.Incident
+	23, // 30: tidegate.v1.HistoryEntry.mitigation:type_name -> tidegate.v1.MitigationHistory
+	33, // 31: tidegate.v1.MitigationHistory.created:type_name -> google.protobuf.Timestamp
+	33, // 32: tidegate.v1.MitigationHistory.last:type_name -> google.protobuf.Timestamp
+	42, // 33: tidegate.v1.MitigationHistory.traffic:type_name -> tidegate.v1.GetTrafficResponse
+	0,  // 34: tidegate.v1.MemberService.LocalStatus:input_type -> tidegate.v1.LocalStatusRequest
+	2,  // 35: tidegate.v1.MemberService.Checkpoints:input_type -> tidegate.v1.CheckpointsRequest
+	5,  // 36: tidegate.v1.MemberService.ConvictRule:input_type -> tidegate.v1.ConvictRuleRequest
+	7,  // 37: tidegate.v1.MemberService.ReportCanary:input_type -> tidegate.v1.ReportCanaryRequest
+	9,  // 38: tidegate.v1.MemberService.WantedRoutes:input_type -> tidegate.v1.WantedRoutesRequest
+	12, // 39: tidegate.v1.MemberService.ShareTraffic:input_type -> tidegate.v1.ShareTrafficRequest
+	18, // 40: tidegate.v1.MemberService.SyncCollectors:input_type -> tidegate.v1.SyncCollectorsRequest
+	20, // 41: tidegate.v1.HistoryService.SyncHistory:input_type -> tidegate.v1.SyncHistoryRequest
+	1,  // 42: tidegate.v1.MemberService.LocalStatus:output_type -> tidegate.v1.LocalStatusResponse
+	3,  // 43: tidegate.v1.MemberService.Checkpoints:output_type -> tidegate.v1.CheckpointsResponse
+	6,  // 44: tidegate.v1.MemberService.ConvictRule:output_type -> tidegate.v1.ConvictRuleResponse
+	8,  // 45: tidegate.v1.MemberService.ReportCanary:output_type -> tidegate.v1.ReportCanaryResponse
+	10, // 46: tidegate.v1.MemberService.WantedRoutes:output_type -> tidegate.v1.WantedRoutesResponse
+	16, // 47: tidegate.v1.MemberService.ShareTraffic:output_type -> tidegate.v1.ShareTrafficResponse
+	19, // 48: tidegate.v1.MemberService.SyncCollectors:output_type -> tidegate.v1.SyncCollectorsResponse
+	21, // 49: tidegate.v1.HistoryService.SyncHistory:output_type -> tidegate.v1.SyncHistoryResponse
+	42, // [42:50] is the sub-list for method output_type
+	34, // [34:42] is the sub-list for method input_type
+	34, // [34:34] is the sub-list for extension type_name
+	34, // [34:34] is the sub-list for extension extendee
+	0,  // [0:34] is the sub-list for field type_name
 }
 
 func init() { file_tidegate_v1_member_proto_init() }
@@ -2061,6 +2073,7 @@ func file_tidegate_v1_member_proto_init() {
 	file_tidegate_v1_detection_proto_init()
 	file_tidegate_v1_evidence_proto_init()
 	file_tidegate_v1_mitigation_proto_init()
+	file_tidegate_v1_probe_proto_init()
 	file_tidegate_v1_rule_proto_init()
 	file_tidegate_v1_traffic_proto_init()
 	file_tidegate_v1_member_proto_msgTypes[22].OneofWrappers = []any{

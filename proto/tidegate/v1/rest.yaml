@@ -80,6 +80,7 @@ http:
     - {selector: tidegate.v1.DetectionService.GetDetection, get: "/v1/detection"}
     - {selector: tidegate.v1.DetectionService.ReportCollector, post: "/v1/detection:report", body: "*"}
     - {selector: tidegate.v1.DetectionService.ForgetCollector, post: "/v1/detection:forget", body: "*"}
+    - {selector: tidegate.v1.ProbeService.PollProbes, post: "/v1/probes:poll", body: "*"}
 
     - {selector: tidegate.v1.TokenService.CreateToken, post: "/v1/tokens", body: "*"}
     - {selector: tidegate.v1.TokenService.ListTokens, get: "/v1/tokens"}

@@ -1,0 +1,131 @@
+package probes
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"github.com/tidegate/tidegate/internal/line"
+	"github.com/tidegate/tidegate/policy/inventory"
+)
+
+const (
+	// wantedFor outlasts the ten seconds between two harm checks.
+	wantedFor = 15 * time.Second
+	// eagerFor is how long a customer is probed at full rate after its traffic has become unusual.
+	eagerFor = 10 * time.Second
+	// recentPeriod is the echoes that compare links, and that a summary shows.
+	recentPeriod = 5 * time.Second
+)
+
+// Why probes do not measure a line.
+const (
+	reasonOff         = "probes are off; set probes: {enabled: true} in every node.yaml"
+	reasonLeaderOff   = "probes are off on the leader; set probes: {enabled: true} in every node.yaml"
+	reasonNoLeader    = "no probe results have come from a leader"
+	reasonOptedOut    = "the customer has opted out (probe: off)"
+	reasonNoLink      = "no link is a routable /30, /31, /126 or /127; add one, or set probe: ADDRESS"
+	reasonCalibrating = "the link is not calibrated yet"
+	reasonSilent      = "neither end of the link answers; check the nodes' routes and the ICMP filters"
+	reasonNamedSilent = "the probe address does not answer; check the nodes' routes and the ICMP filters"
+	reasonOneEnd      = "only one end of the link answers; allow echo requests on the other, or name the customer's end with probe: ADDRESS"
+	reasonLossy       = "the link lost too many echo requests during calibration; check it for errors and ICMP rate limits"
+	reasonOnTheWay    = "echo requests may be lost before they reach the line; check the path to our router, and its ICMP rate limit"
+	reasonFiltered    = "a mitigation applies to the probe address"
+)
+
+// customer is the links of one customer.
+type customer struct {
+	document                 *inventory.Customer
+	links                    []*link
+	wantedSince, wantedUntil time.Time
+	limited                  bool // it has a rate limit, which is sized by probes
+}
+
+func (c *customer) wanted(now time.Time) bool { return now.Before(c.wantedUntil) }
+
+func (c *customer) want(now time.Time) {
+	if !c.wanted(now) {
+		c.wantedSince = now
+	}
+	c.wantedUntil = now.Add(wantedFor)
+	for _, l := range c.links {
+		if l.calibrated != nil {
+			l.trial = nil // a renewal would learn the congestion
+		}
+	}
+}
+
+// probes returns the echoes of the worst link. A silent link counts only if all are silent: it may be an unused backup.
+func (c *customer) probes(now time.Time) line.Probes {
+	links := slices.DeleteFunc(slices.Clone(c.links), func(l *link) bool { return l.calibrated == nil || l.paused != "" })
+	if slices.ContainsFunc(links, func(l *link) bool { return !l.silent() }) {
+		links = slices.DeleteFunc(links, (*link).silent)
+	}
+	if len(links) == 0 {
+		return line.Probes{}
+	}
+	var all []line.Probes
+	for _, l := range links {
+		all = append(all, l.probes(now))
+	}
+	worst := slices.MaxFunc(all, func(a, b line.Probes) int { return cmp.Compare(severity(recent(a)), severity(recent(b))) })
+	worst.Partial = !c.coveredBy(links)
+	return worst
+}
+
+// recent evaluates the echoes of recentPeriod, or of as much longer as a verdict needs.
+func recent(p line.Probes) line.Signs {
+	if len(p.Echoes) == 0 {
+		return line.Signs{}
+	}
+	return p.Last(max(recentPeriod, p.Echoes[max(len(p.Echoes)-silentEchoes, 0)].Age))
+}
+
+// severity orders links. A queue outranks loss, which may be that of a policer.
+func severity(s line.Signs) float64 {
+	const clean, unknown, lossy, queue = 0, 1, 2, 3
+	switch {
+	case s.Queue:
+		return queue + s.Loss()
+	case s.Lossy:
+		return lossy + s.Loss()
+	case !s.Clean:
+		return unknown
+	}
+	return clean
+}
+
+// coveredBy reports whether these links measure all of the customer's lines. A line has at most one link of each family.
+func (c *customer) coveredBy(links []*link) bool {
+	if _, onLink := c.document.LinkOf(links[0].ends[0]); !onLink {
+		return true // an address of its prefixes is routed like its traffic
+	}
+	stated := map[bool]int{}
+	for _, l := range c.document.Links {
+		stated[l.Prefix.Addr().Is6()]++
+	}
+	measured := map[bool]int{}
+	for _, l := range links {
+		measured[l.ends[0].Is6()]++
+	}
+	return max(measured[false], measured[true]) >= max(stated[false], stated[true])
+}
+
+// summary returns what the latest probes show, or why there are none.
+func (c *customer) summary(now time.Time) (signs line.Signs, unprobed string) {
+	probes := c.probes(now)
+	signs = recent(probes)
+	allUnheard := !slices.ContainsFunc(probes.Echoes, func(e line.Echo) bool { return !e.Lost || !e.ControlLost })
+	switch {
+	case c.document.Probe == inventory.ProbeOff:
+		return signs, reasonOptedOut
+	case len(c.links) == 0:
+		return signs, reasonNoLink
+	case len(probes.Echoes) == 0:
+		return signs, cmp.Or(c.links[0].paused, c.links[0].problem)
+	case signs.Sent == 0 || allUnheard:
+		return line.Signs{}, reasonOnTheWay
+	}
+	return signs, ""
+}

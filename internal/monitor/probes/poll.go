@@ -1,0 +1,80 @@
+package probes
+
+import (
+	"context"
+	"time"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/types/known/durationpb"
+
+	"github.com/tidegate/tidegate/internal/line"
+	"github.com/tidegate/tidegate/internal/sleep"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
+)
+
+const (
+	// MaxPolled is the customers of one poll. The budget gives each of them more than a round a second.
+	MaxPolled = 256
+	// pollEvery is just below the time between two echoes.
+	pollEvery = 200 * time.Millisecond
+	// pollWhileOff applies while the cluster has no probes.
+	pollWhileOff = 5 * time.Second
+)
+
+// Answer returns the leader's answer to a poll.
+func (p *Prober) Answer(customers []string) *pb.PollProbesResponse {
+	out := &pb.PollProbesResponse{Enabled: p.Enabled(), Probes: map[string]*pb.LinkProbes{}}
+	for _, id := range customers {
+		probes := p.Want(id)
+		if probes.SteadyLoss == 0 {
+			continue
+		}
+		one := &pb.LinkProbes{SteadyLossShare: probes.SteadyLoss, Troubled: durationpb.New(probes.Troubled), Partial: probes.Partial}
+		for _, e := range probes.Echoes {
+			one.Echoes = append(one.Echoes, &pb.Echo{
+				Age: durationpb.New(e.Age), Lost: e.Lost, Delay: durationpb.New(e.Delay), Late: e.Late, ControlLost: e.ControlLost,
+			})
+		}
+		out.Probes[id] = one
+	}
+	return out
+}
+
+// Detector is the user of probes in a collector.
+type Detector interface {
+	// WantsProbes returns customers, the most urgent first.
+	WantsProbes() []string
+	SetProbes(map[string]line.Probes)
+}
+
+// Poll gives a detector the probes that it wants, until ctx ends. After a failed call it has none, and judges by other evidence.
+func Poll(ctx context.Context, d Detector, ask func(context.Context, []string) (*pb.PollProbesResponse, error)) error {
+	for wait := pollEvery; sleep.For(ctx, wait) == nil; {
+		wait = pollEvery
+		wanted := d.WantsProbes()
+		if len(wanted) == 0 {
+			continue
+		}
+		answer, err := ask(ctx, wanted[:min(len(wanted), MaxPolled)])
+		if status.Code(err) == codes.Unimplemented || (err == nil && !answer.GetEnabled()) {
+			wait = pollWhileOff
+		}
+		d.SetProbes(probesFrom(answer))
+	}
+	return nil
+}
+
+func probesFrom(answer *pb.PollProbesResponse) map[string]line.Probes {
+	out := map[string]line.Probes{}
+	for id, in := range answer.GetProbes() {
+		probes := line.Probes{SteadyLoss: in.GetSteadyLossShare(), Troubled: in.GetTroubled().AsDuration(), Partial: in.GetPartial()}
+		for _, e := range in.GetEchoes() {
+			probes.Echoes = append(probes.Echoes, line.Echo{
+				Age: e.GetAge().AsDuration(), Lost: e.GetLost(), Delay: e.GetDelay().AsDuration(), Late: e.GetLate(), ControlLost: e.GetControlLost(),
+			})
+		}
+		out[id] = probes
+	}
+	return out
+}

@@ -1,0 +1,320 @@
+package probes
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"net/netip"
+	"slices"
+	"testing"
+	"time"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/integration/faketime"
+	"github.com/tidegate/tidegate/internal/line"
+	"github.com/tidegate/tidegate/policy"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
+)
+
+const (
+	uniLink = "192.0.2.0/31"
+	ours    = "192.0.2.0"
+	theirs  = "192.0.2.1"
+)
+
+func congest(address string) func(*world) {
+	return func(w *world) {
+		w.host(address).delay += 10 * time.Millisecond
+		w.host(address).loseEach = 3
+	}
+}
+
+func lose(address string, each int) func(*world) {
+	return func(w *world) { w.host(address).loseEach = each }
+}
+
+func police(address string) func(*world) {
+	return func(w *world) { w.host(address).policer = 400 * time.Millisecond }
+}
+
+func TestOneLink(t *testing.T) {
+	nothing := func(*world) {}
+	cut := func(w *world) { w.cut = true }
+	swapped := func(w *world) { w.host(ours).hops = 5 }
+	tied := func(w *world) { w.host(ours).hops = 4 }
+	for _, tc := range []struct {
+		name           string
+		always, event  func(*world)
+		want, unprobed string
+	}{
+		{"healthy", nothing, nothing, "clean", ""},
+		{"congested", nothing, congest(theirs), "queue", ""},
+		{"a policed line has no queue", nothing, lose(theirs, 2), "lossy", ""},
+		{"down", nothing, lose(theirs, 1), "silent", ""},
+		{"the customer has the first address", swapped, congest(ours), "queue", ""},
+		{"equal hops, first end", tied, congest(ours), "queue", ""},
+		{"equal hops, second end", tied, congest(theirs), "queue", ""},
+		{"bursts are no queue", nothing, func(w *world) { w.host(theirs).burstEach = 5 }, "clean", ""},
+		{"bursts do not hide a queue", func(w *world) { w.host(theirs).burstEach = 5 }, congest(theirs), "queue", ""},
+		{"steady loss", lose(theirs, 10), nothing, "clean", ""},
+		{"heavy steady loss", lose(theirs, 3), nothing, "unknown", reasonLossy},
+		{"the customer polices ICMP", police(theirs), nothing, "clean", ""},
+		{"small MTU", func(w *world) { w.host(theirs).mtu = 1280 }, congest(theirs), "queue", ""},
+		{"the customer is silent", lose(theirs, 1), nothing, "unknown", reasonOneEnd},
+		{"unreachable", cut, nothing, "unknown", reasonSilent},
+		{"our router polices ICMP", police(ours), nothing, "clean", ""},
+		{"our router polices ICMP, congested", police(ours), congest(theirs), "queue", ""},
+		{"our router becomes busy", nothing, congest(ours), "clean", ""},
+		{"the path gets longer", nothing, func(w *world) { w.path *= 10 }, "clean", ""},
+		{"the node loses its network", nothing, cut, "unknown", reasonOnTheWay},
+		{"the same without a control", police(ours), cut, "unknown", reasonOnTheWay},
+		{"the same with equal hops", tied, cut, "unknown", reasonOnTheWay},
+		{"sending fails", nothing, func(w *world) { w.sendErr = errors.New("no route") }, "unknown", reasonOnTheWay},
+		{"denied socket", func(w *world) { w.openErr = errors.New("may not") }, nothing, "unknown", "the leader may not"},
+		{"the socket is permitted later", func(w *world) { w.openErr = errors.New("may not") }, func(w *world) { w.openErr = nil }, "clean", ""},
+		{"wrong token", func(w *world) { w.forge = func(r *Reply) { r.Token[15]++ } }, nothing, "unknown", reasonSilent},
+		{"wrong source", func(w *world) { w.forge = func(r *Reply) { r.From = r.From.Next() } }, nothing, "unknown", reasonSilent},
+	} {
+		t.Run(tc.name, func(t *testing.T) {
+			w := newWorld(t, linked("uni", uniLink))
+			tc.always(w)
+			w.run(time.Minute)
+			tc.event(w)
+			w.run(12*time.Second, "uni")
+			_, unprobed := w.Summary("uni")
+			if got := w.verdict("uni", 10*time.Second); got != tc.want || unprobed != tc.unprobed {
+				t.Errorf("got %s %q, want %s %q", got, unprobed, tc.want, tc.unprobed)
+			}
+		})
+	}
+}
+
+func TestSeveralLinks(t *testing.T) {
+	const backup = "192.0.2.5"
+	for _, tc := range []struct {
+		name, second string
+		events       []func(*world)
+		want         string
+	}{
+		{"both answer", "192.0.2.4/30", nil, "clean"},
+		{"the second is congested", "192.0.2.4/31", []func(*world){congest(backup)}, "queue"},
+		{"the backup goes down", "192.0.2.4/31", []func(*world){lose(backup, 1)}, "unknown"},
+		{"congested beside a silent backup", "192.0.2.4/31", []func(*world){lose(backup, 1), congest(theirs)}, "queue"},
+		{"both go down", "192.0.2.4/31", []func(*world){lose(backup, 1), lose(theirs, 1)}, "silent"},
+		{"the second cannot be probed", "192.0.2.8/29", nil, "unknown"},
+		{"dual stack", "2001:db8::/64", nil, "clean"},
+	} {
+		t.Run(tc.name, func(t *testing.T) {
+			w := newWorld(t, linked("uni", uniLink, tc.second))
+			w.run(time.Minute)
+			for _, event := range tc.events {
+				event(w)
+			}
+			w.run(6*time.Second, "uni")
+			if got := w.verdict("uni", 5*time.Second); got != tc.want {
+				t.Errorf("got %s, want %s", got, tc.want)
+			}
+		})
+	}
+}
+
+func TestProbedAddresses(t *testing.T) {
+	for probe, want := range map[string]string{
+		"":            "[192.0.2.0 192.0.2.1 192.0.2.5 192.0.2.6 2001:db8::1 2001:db8::2 2001:db8::a 2001:db8::b]",
+		"off":         "[]",
+		"192.0.2.6":   "[192.0.2.5 192.0.2.6]",
+		"192.0.2.10":  "[192.0.2.10]",
+		"203.0.113.9": "[203.0.113.9]",
+	} {
+		c := linked("uni", uniLink, "192.0.2.4/30", "192.0.2.8/29", "192.0.2.99/32", "2001:db8::/126", "2001:db8::a/127", "fe80::/127", "224.0.0.0/31")
+		w := newWorld(t, c)
+		w.run(15 * time.Second)
+		changed := *c
+		changed.Probe = probe
+		w.put(&changed)
+		w.run(2 * time.Second)
+		clear(w.sent)
+		w.run(15*time.Second, "uni", "nobody")
+		if got := fmt.Sprint(slices.SortedFunc(maps.Keys(w.sent), netip.Addr.Compare)); got != want {
+			t.Errorf("probe %q: got %s, want %s", probe, got, want)
+		}
+	}
+}
+
+func TestOwnRuleOnTheProbeAddress(t *testing.T) {
+	for match, want := range map[string]string{"proto udp": "", "proto icmp": reasonFiltered} {
+		c := linked("uni")
+		c.Official = []netip.Prefix{netip.MustParsePrefix("203.0.113.0/24")}
+		c.Probe = "203.0.113.9"
+		w := newWorld(t, c)
+		w.hosts[netip.MustParseAddr(c.Probe)] = &host{hops: 5}
+		rule, err := flowspec.ParseRule("ipv4 dst 203.0.113.0/24 " + match + " => discard")
+		if err != nil {
+			t.Fatal(err)
+		}
+		w.apply(&policy.PutMitigation{Mitigation: &policy.Mitigation{
+			ID: 1, Phase: policy.Active, Customer: c.ID, Targets: c.Official, Rules: []flowspec.Rule{rule}, Expires: w.now.Add(time.Hour),
+		}})
+		w.run(15 * time.Second)
+		if _, got := w.Summary("uni"); got != want {
+			t.Errorf("%s: got %q, want %q", match, got, want)
+		}
+	}
+}
+
+func TestTrouble(t *testing.T) {
+	w := newWorld(t, linked("uni", uniLink))
+	w.run(time.Minute)
+	congest(theirs)(w)
+	w.run(2*time.Second, "uni")
+	if got := w.verdict("uni", 2*time.Second); got != "queue" {
+		t.Errorf("after two seconds: %s", got)
+	}
+	w.run(2*time.Hour, "uni")
+	if got := w.Want("uni").Troubled; got < 2*time.Hour {
+		t.Errorf("a long attack was learned as normal: troubled for %s", got)
+	}
+	*w.host(theirs) = host{hops: 4}
+	w.run(2*time.Second, "uni")
+	if got := w.Want("uni").Troubled; got != 0 {
+		t.Errorf("still troubled for %s", got)
+	}
+	lose(theirs, 1)(w)
+	w.run(20 * time.Minute)
+	if _, got := w.Summary("uni"); got != reasonOneEnd {
+		t.Errorf("with a new ICMP filter: %q", got)
+	}
+}
+
+func TestLossOnManyLinksOfARouter(t *testing.T) {
+	for hit, want := range map[int]string{2: "lossy", 8: "unknown"} {
+		customers, ids := crowd(10, 1)
+		w := newWorld(t, customers...)
+		w.run(time.Minute)
+		for _, c := range customers[:hit] {
+			w.hosts[c.Links[0].Ends()[1]].loseEach = 2
+		}
+		w.run(6*time.Second, ids[0])
+		if got := w.verdict(ids[0], 5*time.Second); got != want {
+			t.Errorf("loss on %d links: got %s, want %s", hit, got, want)
+		}
+	}
+}
+
+func TestTakeover(t *testing.T) {
+	for _, tc := range []struct {
+		name          string
+		always, event func(*world)
+		want          string
+	}{
+		{"healthy", lose(ours, 0), lose(theirs, 0), "clean"},
+		{"during an attack", lose(ours, 0), congest(theirs), "queue"},
+		{"without a control", police(ours), lose(theirs, 0), "clean"},
+	} {
+		t.Run(tc.name, func(t *testing.T) {
+			w := newWorld(t, linked("uni", uniLink))
+			tc.always(w)
+			w.run(time.Minute)
+			tc.event(w)
+			w.run(6*time.Second, "uni")
+			follower := w.newProber(w)
+			follower.Copy(w.Memory())
+			if signs, _ := follower.Summary("uni"); verdictOf(signs) != tc.want {
+				t.Errorf("the follower shows %+v", signs)
+			}
+			w.leads = false
+			w.run(20*time.Second, "uni")
+			if _, why := follower.Summary("uni"); why != reasonNoLeader || w.requests(19*time.Second) > 0 {
+				t.Errorf("without a leader: %q, %d requests", why, w.requests(19*time.Second))
+			}
+			w.Prober = follower
+			w.leads = true
+			w.path *= 5
+			w.run(4*time.Second, "uni")
+			if got := w.verdict("uni", 5*time.Second); got != tc.want {
+				t.Errorf("the new leader sees %s", got)
+			}
+		})
+	}
+}
+
+func TestBudgets(t *testing.T) {
+	for _, tc := range []struct {
+		name               string
+		customers, routers int
+		rest, wanted       int // requests a second
+	}{
+		{"in total", 400, 20, 200, 800},
+		{"one router", 200, 1, 100, 100},
+	} {
+		t.Run(tc.name, func(t *testing.T) {
+			customers, ids := crowd(tc.customers, tc.routers)
+			w := newWorld(t, customers...)
+			for range 20 {
+				w.run(10 * time.Second)
+				if got := w.requests(10*time.Second) / 10; got > tc.rest+1 {
+					t.Fatalf("%d requests a second at rest", got)
+				}
+			}
+			w.run(10*time.Second, ids...)
+			if got := w.requests(9*time.Second) / 9; got > tc.wanted*101/100 || got < tc.wanted*9/10 {
+				t.Errorf("%d requests a second while all are wanted", got)
+			}
+			for _, id := range ids {
+				if probes := w.Want(id); probes.Last(10*time.Second).Sent < 2 {
+					t.Fatalf("%s is starved", id)
+				}
+			}
+		})
+	}
+}
+
+type pollingDetector struct{ sets int }
+
+func (*pollingDetector) WantsProbes() []string { return make([]string, 2*MaxPolled) }
+
+func (d *pollingDetector) SetProbes(map[string]line.Probes) { d.sets++ }
+
+func TestPoll(t *testing.T) {
+	for _, tc := range []struct {
+		name   string
+		answer *pb.PollProbesResponse
+		code   codes.Code
+		want   int
+	}{
+		{"enabled", &pb.PollProbesResponse{Enabled: true}, codes.OK, 45},
+		{"no leader", nil, codes.Unavailable, 45},
+		{"off", &pb.PollProbesResponse{}, codes.OK, 2},
+		{"an older cluster", nil, codes.Unimplemented, 2},
+	} {
+		faketime.Test(t, func(t *testing.T) {
+			ctx, cancel := context.WithTimeout(t.Context(), 9100*time.Millisecond)
+			defer cancel()
+			d := &pollingDetector{}
+			err := Poll(ctx, d, func(_ context.Context, customers []string) (*pb.PollProbesResponse, error) {
+				if len(customers) != MaxPolled {
+					t.Errorf("asks for %d customers", len(customers))
+				}
+				return tc.answer, status.Error(tc.code, "")
+			})
+			if err != nil || d.sets != tc.want {
+				t.Errorf("%s: %d polls, want %d: %v", tc.name, d.sets, tc.want, err)
+			}
+		})
+	}
+}
+
+func FuzzReplyToken(f *testing.F) {
+	f.Add(make([]byte, 24), false, false)
+	f.Add([]byte{0x4f}, false, true)
+	f.Fuzz(func(t *testing.T, packet []byte, v6, raw bool) {
+		if token, ok := replyToken(packet, v6, raw); ok && !bytes.Contains(packet, token[:]) {
+			t.Errorf("token %x is not in the packet", token)
+		}
+	})
+}

@@ -1,0 +1,18 @@
+//go:build !linux
+
+package probes
+
+import (
+	"errors"
+	"net/netip"
+)
+
+type unsupported struct{}
+
+// NewNetwork returns a network that cannot be opened.
+func NewNetwork() Network { return unsupported{} }
+
+func (unsupported) Open(bool) error                   { return errors.New("cannot probe: that needs Linux") }
+func (unsupported) Send(netip.Addr, int, Token) error { return errors.ErrUnsupported }
+func (unsupported) Receive() []Reply                  { return nil }
+func (unsupported) Close()                            {}

@@ -1,0 +1,170 @@
+package probes
+
+import (
+	"net/netip"
+	"slices"
+	"time"
+
+	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/attack"
+	"github.com/tidegate/tidegate/policy/inventory"
+)
+
+// target is the addresses that measure one line.
+type target struct {
+	ends  []netip.Addr // one or two
+	named bool         // the customer has named the first as its own
+	pe    string
+}
+
+// targetsOf returns all that may be probed for a customer.
+func targetsOf(c *inventory.Customer) []target {
+	if address, named := c.ProbeAddress(); named {
+		own, onLink := c.LinkOf(address)
+		t := target{ends: []netip.Addr{address}, named: true, pe: own.PE}
+		if i := slices.Index(own.Ends(), address); i >= 0 {
+			t.ends = append(t.ends, own.Ends()[1-i])
+		}
+		if !onLink && len(c.Links) > 0 {
+			t.pe = c.Links[0].PE
+		}
+		return []target{t}
+	}
+	var out []target
+	for _, l := range c.Links {
+		if ends := l.Ends(); ends != nil && c.Probe == "" {
+			out = append(out, target{ends: ends, pe: l.PE})
+		}
+	}
+	return out
+}
+
+// refresh follows the inventory and the mitigations, and opens the sockets that the links need.
+func (s *scheduler) refresh(now time.Time) {
+	s.refreshed = now
+	if state := s.State(); state != s.state {
+		s.state = state
+		if s.inventoryChanged() {
+			s.rebuild(now)
+		}
+	}
+	for _, c := range s.customers {
+		c.limited = false
+	}
+	for m := range s.state.Active() {
+		if c := s.customers[string(m.Customer)]; c != nil && m.Action.Kind == attack.RateLimit {
+			c.limited = true
+		}
+	}
+	deniedBefore := s.denied
+	s.denied = map[bool]error{}
+	for _, r := range s.routers {
+		for _, l := range r.links {
+			l.paused = s.obstacle(l)
+		}
+	}
+	for ipv6, err := range s.denied {
+		if err != nil && deniedBefore[ipv6] == nil {
+			s.Logger.Warn("cannot probe customers' links", "ipv6", ipv6, "error", err)
+		}
+	}
+}
+
+// obstacle says why a link cannot be probed now; it is empty if it can.
+func (s *scheduler) obstacle(l *link) string {
+	ipv6 := l.ends[0].Is6()
+	if _, tried := s.denied[ipv6]; !tried {
+		s.denied[ipv6] = s.Network.Open(ipv6)
+	}
+	if err := s.denied[ipv6]; err != nil {
+		return "the leader " + err.Error()
+	}
+	if l.named && filtered(s.state, l) {
+		return reasonFiltered
+	}
+	return ""
+}
+
+// filtered reports whether one of our own mitigations may drop or divert the requests to a named address.
+func filtered(s *policy.State, l *link) bool {
+	to := l.ends[0]
+	if s.Lookup(to).Protected {
+		return false
+	}
+	icmp := icmpOf(to.Is6())
+	packet := flowspec.Packet{
+		Src: to, // the node's address is not known, and is no attacker's either
+		Dst: to, Protocol: icmp.protocol, HasPorts: true, ICMPType: icmp.request,
+		Length: uint32(l.pace().size()), Fragment: flowspec.FragmentBits(to.Is4(), false, 0),
+	}
+	for m := range s.ActiveOf(l.customer.document.ID) {
+		routed := len(m.Rules) == 0 && slices.ContainsFunc(m.Targets, func(p netip.Prefix) bool { return p.Contains(to) })
+		if routed || slices.ContainsFunc(m.Rules, func(r flowspec.Rule) bool { return r.Match.Matches(&packet) }) {
+			return true
+		}
+	}
+	return false
+}
+
+func (s *scheduler) inventoryChanged() bool {
+	for document := range s.state.Customers() {
+		if c := s.customers[string(document.ID)]; c == nil || c.document != document {
+			return true
+		}
+	}
+	return len(s.customers) != s.state.CustomerCount()
+}
+
+// rebuild reads the inventory. A link whose addresses are unchanged keeps its calibration and echoes.
+func (s *scheduler) rebuild(now time.Time) {
+	before := s.customers
+	s.customers = map[string]*customer{}
+	s.routers = map[string]*router{}
+	s.awaited = map[Token]*request{}
+	count := 0
+	for document := range s.state.Customers() {
+		c := before[string(document.ID)]
+		if c == nil {
+			c = &customer{}
+		}
+		c.document = document
+		s.customers[string(document.ID)] = c
+		var links []*link
+		for _, t := range targetsOf(document) {
+			l := s.linkFor(c, t, now)
+			if s.routers[t.pe] == nil {
+				s.routers[t.pe] = &router{}
+			}
+			l.router = s.routers[t.pe]
+			l.router.links = append(l.router.links, l)
+			links = append(links, l)
+		}
+		c.links = links
+		count += len(links)
+	}
+	s.inherited = nil
+	for _, r := range s.routers {
+		seconds := max(float64(count)/restRounds, float64(len(r.links))/routerRounds) / restShare
+		r.restInterval = max(slowInterval, time.Duration(seconds*float64(time.Second)))
+	}
+}
+
+func (s *scheduler) linkFor(c *customer, t target, now time.Time) *link {
+	for _, l := range c.links {
+		if l.named != t.named || !slices.Equal(l.ends, t.ends) {
+			continue
+		}
+		for _, r := range l.pending {
+			for _, q := range r.requests {
+				s.awaited[q.token] = q
+			}
+		}
+		return l
+	}
+	l := &link{target: t, customer: c, problem: reasonCalibrating, lastSent: now, notBefore: now.Add(takeoverWait)}
+	for _, calibration := range s.inherited[string(c.document.ID)].GetLinks() {
+		l.inherit(calibration, now)
+	}
+	return l
+}

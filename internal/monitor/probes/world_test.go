@@ -1,0 +1,188 @@
+package probes
+
+import (
+	"fmt"
+	"log/slog"
+	"net/netip"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/tidegate/tidegate/internal/line"
+	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/inventory"
+)
+
+// host is how an address answers.
+type host struct {
+	hops      int
+	delay     time.Duration
+	burstEach int // every nth reply waits 30 ms more
+	loseEach  int // every nth request is lost
+	mtu       int
+	policer   time.Duration // the least time between two replies
+
+	lastReply time.Time
+}
+
+// world is a leader on a simulated network and clock.
+type world struct {
+	testing.TB
+	*Prober
+	now   time.Time
+	state *policy.State
+	leads bool
+
+	hosts            map[netip.Addr]*host
+	path             time.Duration // added to every round trip
+	cut              bool
+	openErr, sendErr error
+	forge            func(*Reply)
+	sent             map[netip.Addr][]time.Time
+	flying           []Reply
+}
+
+func newWorld(tb testing.TB, customers ...*inventory.Customer) *world {
+	w := &world{
+		TB: tb, now: time.Unix(1e9, 0), state: policy.NewState(), leads: true, path: 5 * time.Millisecond,
+		hosts: map[netip.Addr]*host{}, sent: map[netip.Addr][]time.Time{},
+	}
+	w.Prober = w.newProber(w)
+	w.put(customers...)
+	tb.Cleanup(func() {
+		for to, times := range w.sent {
+			for i := 4; i < len(times); i++ {
+				if span := times[i].Sub(times[i-4]); span <= time.Second {
+					tb.Fatalf("%s got five requests in %s", to, span)
+				}
+			}
+		}
+	})
+	return w
+}
+
+func (w *world) newProber(network Network) *Prober {
+	return New(Deps{
+		Network: network, State: func() *policy.State { return w.state }, Leads: func() bool { return w.leads },
+		Now: func() time.Time { return w.now }, Logger: slog.New(slog.DiscardHandler),
+	})
+}
+
+// put stores customers. The second end of each link is the customer's.
+func (w *world) put(customers ...*inventory.Customer) {
+	var changes []policy.Change
+	for _, c := range customers {
+		changes = append(changes, &policy.PutDocument{Document: c})
+		for _, l := range c.Links {
+			for i, end := range l.Ends() {
+				w.hosts[end] = &host{hops: 3 + i, delay: time.Duration(i) * time.Millisecond}
+			}
+		}
+	}
+	w.apply(changes...)
+}
+
+func (w *world) apply(changes ...policy.Change) {
+	var err error
+	if w.state, err = w.state.Apply(policy.Entry{Index: w.state.Index() + 1}, changes); err != nil {
+		w.Fatal(err)
+	}
+}
+
+func (w *world) host(address string) *host { return w.hosts[netip.MustParseAddr(address)] }
+
+func (w *world) Open(bool) error { return w.openErr }
+
+func (w *world) Close() {}
+
+func (w *world) Send(to netip.Addr, size int, token Token) error {
+	w.sent[to] = append(w.sent[to], w.now)
+	nth := func(n int) bool { return n > 0 && len(w.sent[to])%n == 0 }
+	h := w.hosts[to]
+	if h == nil || w.cut || w.sendErr != nil {
+		return w.sendErr
+	}
+	if nth(h.loseEach) || (h.mtu > 0 && size > h.mtu) || w.now.Sub(h.lastReply) < h.policer {
+		return nil
+	}
+	h.lastReply = w.now
+	reply := Reply{From: to, Token: token, Hops: h.hops, At: w.now.Add(w.path + h.delay)}
+	if nth(h.burstEach) {
+		reply.At = reply.At.Add(30 * time.Millisecond)
+	}
+	if w.forge != nil {
+		w.forge(&reply)
+	}
+	w.flying = append(w.flying, reply)
+	return nil
+}
+
+func (w *world) Receive() []Reply {
+	arrived := slices.DeleteFunc(slices.Clone(w.flying), func(r Reply) bool { return r.At.After(w.now) })
+	w.flying = slices.DeleteFunc(w.flying, func(r Reply) bool { return !r.At.After(w.now) })
+	return arrived
+}
+
+// run lets time pass while some customers are wanted.
+func (w *world) run(d time.Duration, wanted ...string) {
+	for i := range d / tick {
+		if i%20 == 0 {
+			for _, id := range wanted {
+				w.Want(id)
+			}
+		}
+		w.now = w.now.Add(tick)
+		w.step()
+	}
+}
+
+// requests counts those of the last period.
+func (w *world) requests(period time.Duration) (n int) {
+	for _, times := range w.sent {
+		for _, at := range times {
+			if w.now.Sub(at) < period {
+				n++
+			}
+		}
+	}
+	return n
+}
+
+// verdict words what a collector learns of a customer's last period.
+func (w *world) verdict(id string, period time.Duration) string {
+	probes := probesFrom(w.Answer([]string{id}))[id]
+	return verdictOf(probes.Last(period))
+}
+
+func verdictOf(s line.Signs) string {
+	switch {
+	case s.Silent:
+		return "silent"
+	case s.Queue:
+		return "queue"
+	case s.Lossy:
+		return "lossy"
+	case s.Clean:
+		return "clean"
+	}
+	return "unknown"
+}
+
+func linked(id string, links ...string) *inventory.Customer {
+	c := &inventory.Customer{ID: inventory.CustomerID(id)}
+	for _, l := range links {
+		c.Links = append(c.Links, inventory.Link{Prefix: netip.MustParsePrefix(l)})
+	}
+	return c
+}
+
+// crowd returns customers with loopback links, spread over routers.
+func crowd(count, routers int) (customers []*inventory.Customer, ids []string) {
+	for i := range count {
+		c := linked(fmt.Sprint("c", i), fmt.Sprintf("127.77.%d.%d/31", i/100, 2+i%100*2))
+		c.Links[0].PE = fmt.Sprint("pe", i%routers)
+		customers = append(customers, c)
+		ids = append(ids, string(c.ID))
+	}
+	return customers, ids
+}

@@ -1,0 +1,47 @@
+package node
+
+import (
+	"time"
+
+	"github.com/tidegate/tidegate/internal/config/strict"
+	"github.com/tidegate/tidegate/internal/monitor/probes"
+)
+
+// Probes says whether this node sends echo requests to customers' links while it leads.
+type Probes struct{ Enabled bool }
+
+func readProbes(s *strict.Section) Probes {
+	var p Probes
+	if sub, ok := s.Sub("probes"); ok {
+		sub.Into("enabled", &p.Enabled)
+		sub.Done()
+	}
+	return p
+}
+
+func (w *wiring) prober() *probes.Prober {
+	deps := probes.Deps{State: w.controller.State, Leads: w.leads, Now: time.Now, Logger: w.n.log.With("part", "probes")}
+	if w.n.cfg.Probes.Enabled {
+		deps.Network = probes.NewNetwork()
+	}
+	return probes.New(deps)
+}
+
+func (w *wiring) leads() bool {
+	_, self, _ := w.controller.Leader()
+	return self
+}
+
+// probes opens an ICMP socket, and sends nothing. A denied one is a caution, since a node works without probes.
+func (c *checker) probes() {
+	if !c.cfg.Probes.Enabled {
+		return
+	}
+	network := probes.NewNetwork()
+	defer network.Close()
+	if err := network.Open(false); err != nil {
+		c.add(Caution, "probes", "this user %s", err)
+		return
+	}
+	c.add(Good, "probes", "this user may open ICMP sockets")
+}

@@ -1,0 +1,93 @@
+package inventory
+
+import (
+	"fmt"
+	"net/netip"
+	"slices"
+
+	"github.com/tidegate/tidegate/policy/space"
+)
+
+// ProbeOff in Customer.Probe opts the customer out of probes.
+const ProbeOff = "off"
+
+// ProbeAddress returns the address that the customer names for probes, if it names one.
+func (d *Customer) ProbeAddress() (netip.Addr, bool) {
+	if d.Probe == "" {
+		return netip.Addr{}, false
+	}
+	a, err := netip.ParseAddr(d.Probe)
+	return a, err == nil && isHost(a)
+}
+
+// Ends returns the two addresses of a link that is a /30, /31, /126 or /127 of routable unicast addresses, and otherwise nil.
+func (l Link) Ends() []netip.Addr {
+	first := l.Prefix.Addr()
+	switch first.BitLen() - l.Prefix.Bits() {
+	case 1:
+	case 2:
+		first = first.Next()
+	default:
+		return nil
+	}
+	if !isHost(first) || !isHost(first.Next()) {
+		return nil
+	}
+	return []netip.Addr{first, first.Next()}
+}
+
+func isHost(a netip.Addr) bool {
+	return (a.IsGlobalUnicast() || a.IsLoopback()) && a.Zone() == "" && !a.Is4In6()
+}
+
+// LinkOf returns the customer's link that contains an address.
+func (d *Customer) LinkOf(a netip.Addr) (Link, bool) {
+	for _, l := range d.Links {
+		if l.Prefix.Contains(a) {
+			return l, true
+		}
+	}
+	return Link{}, false
+}
+
+func (c *checker) probe(d *Customer) {
+	if d.Probe == "" || d.Probe == ProbeOff {
+		return
+	}
+	const fix = "write off, or one address of the customer's links or official prefixes"
+	a, valid := d.ProbeAddress()
+	link, onLink := d.LinkOf(a)
+	official := slices.ContainsFunc(d.Official, func(p netip.Prefix) bool { return p.Contains(a) })
+	hasBroadcast := onLink && a.Is4() && link.Prefix.Bits() < 31
+	switch {
+	case !valid:
+		c.add("probe", fmt.Sprintf("%q is not a routable unicast address", Clip(d.Probe)), fix)
+	case !onLink && !official:
+		c.add("probe", fmt.Sprintf("%s is not an address of this customer", a), fix)
+	case hasBroadcast && (a == link.Prefix.Addr() || !link.Prefix.Contains(a.Next())):
+		c.add("probe", fmt.Sprintf("%s is the network or broadcast address of %s", a, link.Prefix), "write the address of the customer's router")
+	}
+}
+
+// otherProbeOwner returns the customer that the named probe address really belongs to: one that is nested in this one, or whose link
+// lies in its prefixes. It is empty if there is none.
+func (d *Customer) otherProbeOwner(lookup func(netip.Addr) Lookup) CustomerID {
+	a, named := d.ProbeAddress()
+	if _, onLink := d.LinkOf(a); !named || onLink {
+		return ""
+	}
+	found := lookup(a)
+	if found.Protected && found.Protection.Kind == space.ExemptLink {
+		return CustomerID(found.Protection.Name)
+	}
+	if found.Customer != nil && found.Customer.ID != d.ID {
+		return found.Customer.ID
+	}
+	return ""
+}
+
+func (c *crossCheck) probe(d *Customer) {
+	if other := d.otherProbeOwner(c.inv.Lookup); other != "" {
+		c.add(d.Ref(), "probe", fmt.Sprintf("%s belongs to customer %q", d.Probe, other), "name an address that this customer uses itself")
+	}
+}
