@@ -28,6 +28,7 @@ import (
 )
 
 const flowsReplayLong = `Runs past flows through detection and your policies, and lists each attack with its rules and their estimated effect.
+It also lists the pages that the traffic would have raised without probes, and their rate per week.
 It announces nothing. It reads pcap or pcapng captures of flow datagrams, files of nfcapd and sfcapd, directories of
 these, or akvorado's ClickHouse or Kafka topic. Damaged input is named, and the rest is used.
 

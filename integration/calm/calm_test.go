@@ -57,6 +57,13 @@ func TestStandardRunsCoverTheTarget(t *testing.T) {
 		n := networkOf(t, standard.flags)
 		hours += n.hours() * float64(len(n.capacities))
 		floods += len(n.floods)
+		flooded := map[*site]bool{}
+		for _, f := range n.floods {
+			if flooded[f.victim] {
+				t.Errorf("%s is flooded twice, so one incident would count for both floods", f.victim.id)
+			}
+			flooded[f.victim] = true
+		}
 		for _, s := range n.sites {
 			seen[s.name] = true
 		}

@@ -31,6 +31,12 @@ func (p *player) noteGaps() {
 	if p.list.overflow {
 		note("only the first %d attacks are listed; replay a shorter period", maxAttacks)
 	}
+	if p.result.PageCount > maxPages {
+		note("only the first %d pages are listed; all are counted", maxPages)
+	}
+	if p.unchecked != "" {
+		note("pages may be missing, because the harm check failed at times: %s", p.unchecked)
+	}
 	for u := range p.pipeline.Cluster.State().Upstreams() {
 		note("flows do not show the load of the transit circuit from %s, so a flood that fills only that circuit may be missing", u.Name)
 	}

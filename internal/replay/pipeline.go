@@ -42,6 +42,8 @@ type Config struct {
 	Measure bool
 	// Probes stands in for the leader's prober. It may be nil.
 	Probes func(customer string) line.Probes
+	// Recorded says that the routers never had the rules. That they forwarded a packet then does not show that a rule fails.
+	Recorded bool
 }
 
 // Pipeline is a collector with detection, and a cluster. It is for one goroutine.
@@ -58,6 +60,7 @@ type Pipeline struct {
 
 	judged        func(*tidegatev1.Signal, *tidegatev1.Verdict)
 	probes        func(customer string) line.Probes
+	recorded      bool
 	sieve         *collector.Sieve
 	received      time.Time     // of the datagram that is being decoded
 	feed          uint16        // its port and protocol version
@@ -74,7 +77,7 @@ func NewPipeline(cfg Config, start time.Time, log *slog.Logger) (*Pipeline, erro
 	if err != nil {
 		return nil, err
 	}
-	p := &Pipeline{Detector: detect.New(cfg.Detect, log), Cluster: cluster, judged: cfg.Judged, probes: cfg.Probes}
+	p := &Pipeline{Detector: detect.New(cfg.Detect, log), Cluster: cluster, judged: cfg.Judged, probes: cfg.Probes, recorded: cfg.Recorded}
 	p.sieve = collector.NewSieve(cfg.Detect.Memory/duplicatesShare, p.Detector.Calm)
 	p.Ports = ports.New(p.Detector.AddPort)
 	cfg.Decode.Counters = p.Ports.Add
@@ -142,6 +145,7 @@ func (p *Pipeline) flow(f *decode.Flow) {
 	p.Flows++
 	if p.sieve.Keeps(at, f, p.feed) {
 		f.Age += p.delay // so that a backlog is not taken for a burst
+		f.Forwarded = f.Forwarded && !p.recorded
 		p.Detector.Add(at, f)
 		if p.samples != nil {
 			p.samples.Add(f)

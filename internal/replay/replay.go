@@ -42,6 +42,9 @@ type Result struct {
 	Attacks    []*Attack `json:"attacks"`
 	Harmless   []*Attack `json:"harmless,omitempty"` // surges that may be legitimate, and are small for the line
 	Notes      []string  `json:"notes"`              // what was left out, and what detection could not see
+	Paging
+	// Probes is false: recordings have no answers to probes.
+	Probes bool `json:"probes"`
 
 	// Detector has the baselines at the end.
 	Detector *detect.Detector `json:"-"`
@@ -68,6 +71,7 @@ type player struct {
 
 	late, bad int
 	firstBad  error
+	unchecked string // why the harm check first failed
 }
 
 // Run replays the sources into the result. When ctx ends, the result has what was found until then.
@@ -133,6 +137,8 @@ func (p *player) open(start time.Time) (err error) {
 	if p.pipeline == nil {
 		cfg := p.Config
 		cfg.Judged = p.list.judged
+		cfg.Measure = true
+		cfg.Recorded = true
 		p.pipeline, err = NewPipeline(cfg, start, slog.New(&noteHandler{note: p.result.Note, seen: map[string]bool{}}))
 	}
 	return err
@@ -157,6 +163,7 @@ func (p *player) begin(start time.Time) error {
 	}
 	p.list = attackList{attacks: []*Attack{}}
 	p.nextTick = start.Truncate(time.Second).Add(time.Second)
+	p.result.Paging = Paging{Pages: []*Page{}, firing: map[string]*Page{}}
 	p.result.From = start
 	p.result.To = start
 	p.result.Detector = p.pipeline.Detector
@@ -171,6 +178,8 @@ func (p *player) tick(ctx context.Context) error {
 	p.result.Flows = p.pipeline.Flows
 	p.result.Duplicates = p.pipeline.Duplicates
 	p.list.follow(p.pipeline)
+	p.result.follow(p.pipeline)
+	p.unchecked = cmp.Or(p.unchecked, p.pipeline.Incidents.Unchecked())
 	p.result.Harmless = p.list.harmless
 	p.result.Attacks = p.list.attacks
 	if p.Progress != nil {

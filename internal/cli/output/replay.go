@@ -12,7 +12,7 @@ import (
 // shownReplayRules is how many rules of a replayed attack are printed without -o wide.
 const shownReplayRules = 8
 
-// Replay prints the attacks of a replay: a table, and then the rules of each.
+// Replay prints the attacks of a replay: a table, the rules of each, and then the pages.
 func (p *Printer) Replay(r *replay.Result) error {
 	if done, err := p.Value(r); done {
 		return err
@@ -45,8 +45,32 @@ func (p *Printer) Replay(r *replay.Result) error {
 			p.Sentence("   Estimate: %s.", text)
 		}
 	}
+	p.replayedPages(&r.Paging)
 	p.Sentence("\nReplayed %s from %s to %s. Nothing was announced.", format.Plural(int(r.Flows), "flow"), p.dateTime(r.From), p.dateTime(r.To))
 	return nil
+}
+
+func (p *Printer) replayedPages(r *replay.Paging) {
+	period := Short(time.Duration(r.Seconds) * time.Second)
+	if r.PageCount == 0 {
+		p.Sentence("\nNobody would have been paged for this traffic in %s.", period)
+	} else {
+		p.Sentence("\nStaff would have got %s in %s, which extrapolates to %s a week:", format.Plural(r.PageCount, "page"), period,
+			strings.TrimSuffix(fmt.Sprintf("%.1f", r.PagesPerWeek), ".0"))
+	}
+	for _, page := range r.Pages {
+		alerts := strings.Join(page.Alerts, ", ")
+		if page.Uncertain {
+			alerts += " (uncertain)"
+		}
+		p.Sentence("%s for %s: %s", p.dateTime(page.Start), Short(page.End.Sub(page.Start)), alerts)
+		p.Sentence("   %s", page.Summary)
+	}
+	if r.UncertainPages > 0 {
+		p.Sentence("Uncertain: %s began under rules. Recorded traffic does not react to them; live, the customer may recover.",
+			format.Plural(r.UncertainPages, "page"))
+	}
+	p.Sentence("A replay has no probes. With them, tidegate measures the lines, and its pages may differ.")
 }
 
 func (p *Printer) dateTime(t time.Time) string {

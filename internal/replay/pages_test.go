@@ -1,0 +1,91 @@
+package replay_test
+
+import (
+	"context"
+	"math"
+	"net/netip"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/tidegate/tidegate/integration/defence/traffic"
+	"github.com/tidegate/tidegate/internal/cli/output"
+	"github.com/tidegate/tidegate/internal/config/manifest"
+	"github.com/tidegate/tidegate/internal/flow/decode"
+	"github.com/tidegate/tidegate/internal/replay"
+)
+
+// recording is web traffic, and a lasting NTP reflection of 1.9 Gbps. The router reports that it forwarded all of it.
+func recording(server, target netip.Addr, collapses bool) replay.Source {
+	const webSamples, floodSamples = 10, 50
+	read := func(_ context.Context, _ replay.Note, each func(*replay.Event) bool) {
+		random := traffic.Seeded(1)
+		for second := range lastSecond {
+			flooded := second >= floodStart
+			for i := range webSamples + floodSamples {
+				f := decode.Flow{
+					Exporter: router, Source: anybody(&random), Destination: server, Protocol: traffic.TCP, TCPFlags: traffic.ACK,
+					SourcePort: uint16(30000 + random.Below(9000)), DestinationPort: 443, Packets: 1, Bytes: 468, Rate: 10_000, Forwarded: true,
+				}
+				sent := i == 0 || !flooded || !collapses
+				if i >= webSamples {
+					sent = flooded
+					f.Destination = target
+					f.Protocol = traffic.UDP
+					f.TCPFlags = 0
+					f.DestinationPort = f.SourcePort
+					f.SourcePort = 123
+				}
+				if sent && !each(&replay.Event{At: noon.Add(time.Duration(second) * time.Second), Flow: decode.Stored{Flow: f}}) {
+					return
+				}
+			}
+		}
+	}
+	return replay.Source{Start: noon, Size: 1, Read: read}
+}
+
+func TestPages(t *testing.T) {
+	server := netip.MustParseAddr("10.9.0.7")
+	link := netip.MustParseAddr("198.18.0.1")
+	const customer = "{kind: Customer, id: school, official: [10.9.0.0/24], links: [{prefix: 198.18.0.0/31}], capacity: 1Gbps}"
+	documents, err := manifest.Parse("school.yaml", []byte(customer))
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, row := range []struct {
+		name             string
+		source           replay.Source
+		pages, uncertain int
+		printed          string
+	}{
+		{"a rule would stop the flood", recording(server, server, false), 0, 0, "Nobody"},
+		{"no rule may act on a link", recording(server, link, true), 1, 0, "2016 a week"},
+		{"the recorded users do not return", recording(server, server, true), 1, 1, "does not react"},
+	} {
+		t.Run(row.name, func(t *testing.T) {
+			o := options(t, 0)
+			o.Documents = append(o.Documents, manifest.Protos(documents)...)
+			var result replay.Result
+			if err := replay.Run(t.Context(), o, []replay.Source{row.source}, &result); err != nil {
+				t.Fatal(err)
+			}
+			var text strings.Builder
+			if err := (&output.Printer{W: &text}).Replay(&result); err != nil {
+				t.Fatal(err)
+			}
+			t.Log(text.String())
+			perWeek := float64(row.pages) * 7 * traffic.Day / lastSecond
+			if len(result.Pages) != row.pages || result.UncertainPages != row.uncertain || math.Abs(result.PagesPerWeek-perWeek) > 1 {
+				t.Errorf("%+v; want %d pages, %d of them uncertain", result.Paging, row.pages, row.uncertain)
+			}
+			if slices.ContainsFunc(result.Pages, func(p *replay.Page) bool { return p.Customer != "school" || p.Start.Sub(noon) < floodStart*time.Second }) {
+				t.Error("a page is not about the flood")
+			}
+			if !strings.Contains(text.String(), row.printed) || !strings.Contains(text.String(), "no probes") {
+				t.Errorf("the text lacks %q, or does not mention probes", row.printed)
+			}
+		})
+	}
+}
