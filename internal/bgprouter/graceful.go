@@ -69,9 +69,12 @@ type stale struct {
 }
 
 // keeps reports whether the routes of s outlive it: it broke off without a word, and the neighbour said that it may.
+// An expired hold timer, on either side, is an outage and not a farewell (as in RFC 8538).
 func (r *Router) keeps(s *session, why error) bool {
+	const holdTimerExpired = 4
 	var n Notification
-	return r.cfg.Restart > 0 && s.restart != nil && s.restart.time > 0 && !r.closed && !errors.As(why, &n)
+	brokeOff := !errors.As(why, &n) || n.Code == holdTimerExpired
+	return r.cfg.Restart > 0 && s.restart != nil && s.restart.time > 0 && !r.closed && brokeOff
 }
 
 // keep lets the routes of s be for as long as the neighbour asked, and no longer than this router allows. It runs under mu.

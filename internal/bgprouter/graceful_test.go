@@ -112,6 +112,15 @@ func TestGracefulRestart(t *testing.T) {
 		}
 		wait(t, r, func(tab Table, s []Session) bool { return tab.Len() == 0 && s[0].KeptUntil.IsZero() })
 	})
+	t.Run("an expired hold timer", func(t *testing.T) {
+		r, n := begin(t, 60)
+		n.write(typeNotification, []byte{4, 0})
+		wait(t, r, broken)
+		if r.Table().Len() != 2 {
+			t.Error("nothing is kept")
+		}
+		n.breakOff()
+	})
 	t.Run("a farewell", func(t *testing.T) {
 		r, n := begin(t, 60)
 		n.write(typeNotification, []byte{6, 2})
