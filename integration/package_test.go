@@ -4,7 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
 	"os/exec"
+	"path/filepath"
 	"strings"
 	"testing"
 	"time"
@@ -200,6 +202,22 @@ func TestUnitsAreHardened(t *testing.T) {
 			"../cmd/packaging/"+name+".service").CombinedOutput()
 		if err != nil {
 			t.Errorf("%s: %v\n%s", name, err, out)
+		}
+	}
+}
+
+// A Go program that crashes exits with 2, like one with a wrong configuration, unless it is told to abort.
+func TestUnitsRestartAfterACrash(t *testing.T) {
+	units, err := filepath.Glob("../cmd/packaging/*.service")
+	if err != nil || len(units) == 0 {
+		t.Fatalf("no units: %v", err)
+	}
+	for _, unit := range units {
+		text, err := os.ReadFile(unit)
+		for _, line := range []string{"Restart=on-", "Environment=GOTRACEBACK=crash", "LimitCORE=1"} {
+			if !strings.Contains(string(text), "\n"+line) {
+				t.Errorf("%s lacks %s: %v", unit, line, err)
+			}
 		}
 	}
 }
