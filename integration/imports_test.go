@@ -229,7 +229,7 @@ var layers = []layer{
 		"bgp/flowspec", "controller", "internal/flow", "policy", "policy/decide", "policy/inventory", "policy/links",
 		"policy/space",
 	}},
-	{path: "internal/rollout", may: []string{"internal/monitor/detection", "policy", "policy/decide", "policy/inventory", "proto/tidegate/v1"}},
+	{path: "internal/rollout", may: []string{"internal/monitor/detection", "policy", "policy/decide", "policy/inventory", "policy/space", "proto/tidegate/v1"}},
 	{path: "internal/monitor/detection", may: []string{"internal/flow/ports", "internal/telemetry/snmp", "policy/inventory", "internal/detect/shard", "policy", "proto/tidegate/v1"}},
 	{path: "internal/monitor/probes", may: []string{"bgp/flowspec", "policy", "policy/attack", "policy/inventory", "proto/tidegate/v1"}},
 	{path: "internal/detect/heartbeat", may: []string{

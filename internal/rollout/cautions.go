@@ -51,7 +51,7 @@ func Cautions(s *policy.State, collectors *detection.Registry, applied []invento
 	for _, advice := range all {
 		out = append(out, strings.TrimSuffix(advice.GetText(), ".")) // clients add the full stop
 	}
-	return out
+	return append(out, providerCautions(s, applied)...)
 }
 
 // keptModes returns the customers whose stored mode may surprise: it differs from a new mode of the network, or they were deleted
