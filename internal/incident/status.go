@@ -72,7 +72,7 @@ func (store *Store) Status(s *policy.State, a *Report) Status {
 	if out.State == Observed && e.Unconfirmed != "" {
 		out.Why.Text += "; " + e.Unconfirmed
 	}
-	out.transit(s, a)
+	out.transit(s, a, store.AsOf())
 	if e.Harms && (out.State == Held || out.State == Unproven) {
 		out.Why = reason.Reason{Code: HarmsCode, Text: e.Harm()}
 	}

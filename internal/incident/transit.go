@@ -73,7 +73,7 @@ func attribute(s *policy.State, reports []*Report, full []*pb.TransitLoad) map[K
 }
 
 // transit corrects a status by what happens in front of our routers: a full circuit, or a provider's filter.
-func (out *Status) transit(s *policy.State, a *Report) {
+func (out *Status) transit(s *policy.State, a *Report, now time.Time) {
 	circuits := strings.Join(a.Transits, " and ")
 	if circuits != "" && out.Why.Code == reason.Doubtful {
 		out.Why.Text = "no rule: the new traffic may be legitimate, although it fills a transit circuit"
@@ -84,7 +84,7 @@ func (out *Status) transit(s *policy.State, a *Report) {
 		return
 	}
 	providers := strings.Join(m.OffloadedTo(), " and ")
-	settling := slices.ContainsFunc(m.Offloads, func(o policy.Offload) bool { return a.Last.Before(o.Since.Add(policy.OffloadSettles)) })
+	settling := slices.ContainsFunc(m.Offloads, func(o policy.Offload) bool { return now.Before(o.Since.Add(policy.OffloadSettles)) })
 	switch {
 	case circuits == "" && providers == "":
 	case circuits == "":
