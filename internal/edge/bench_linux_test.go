@@ -58,11 +58,11 @@ func framesFor(set flowspec.RuleSet) [][]byte {
 
 // flood sends a turn's packets in at an interface and returns how long they took, from the sender to where it is discarded:
 // a virtual wire does that in the sender's own time.
-func (c *course) flood(name string, frames [][]byte, from int) (time.Duration, error) {
+func (c *course) flood(name string, frames [][]byte, from, count int) (time.Duration, error) {
 	var took time.Duration
 	err := c.world.Namespace().Do(func() error {
 		start := time.Now()
-		for i := range benchBatch {
+		for i := range count {
 			if _, err := unix.Write(c.send[name], frames[(from+i)%len(frames)]); err != nil {
 				return err
 			}
@@ -112,7 +112,7 @@ func BenchmarkEdge(b *testing.B) {
 					frames [][]byte
 					to     *[]time.Duration
 				}{{"in", [][]byte{other}, &alone}, {"in", frames["in"], &one}, {"beside", frames["beside"], &many}} {
-					took, err := c.flood(turn.name, turn.frames, n*benchBatch)
+					took, err := c.flood(turn.name, turn.frames, n*benchBatch, benchBatch)
 					if err != nil {
 						b.Fatal(err)
 					}
@@ -130,6 +130,39 @@ func BenchmarkEdge(b *testing.B) {
 			b.ReportMetric(ratio, "ratio")
 			if ratio < leastRatio {
 				b.Errorf("10,000 rules discard at %.2f of the rate of one, want %.2f", ratio, leastRatio)
+			}
+		})
+	}
+}
+
+// BenchmarkHandWritten compares the service's table with one nftables rule, in turns and including the sender.
+func BenchmarkHandWritten(b *testing.B) {
+	const mostRatio = 1.3
+	const batch = 200 // fits a time slice on a busy machine
+	dropped := flowspec.Packet{
+		Src: netip.MustParseAddr("198.51.100.7"), Dst: netip.MustParseAddr("203.0.0.0"), Protocol: 17, HasPorts: true, SrcPort: 1000, Length: 60,
+	}
+	fragment := dropped
+	fragment.Fragment = flowspec.FirstFragment
+	forwarded := dropped
+	forwarded.Dst = netip.MustParseAddr("203.1.0.0")
+	for name, p := range map[string]flowspec.Packet{"dropped": dropped, "fragment": fragment, "forwarded": forwarded} {
+		b.Run(name, func(b *testing.B) {
+			ours := newCourse(b)
+			ours.enforce(b, spread(b, 2000, 1), time.Hour)
+			theirs := newCourse(b)
+			theirs.load(b, "table inet t { chain c { type filter hook prerouting priority -450; ip daddr 203.0.0.0 udp sport 1000 counter drop; }; }\n")
+			turns := map[*course][]time.Duration{}
+			for _, c := range slices.Repeat([]*course{ours, theirs}, benchTurns) {
+				took, err := c.flood("in", [][]byte{frame(edgetest.Bytes(&p, 0))}, 0, batch)
+				must(b, err)
+				turns[c] = append(turns[c], took)
+			}
+			ratio := float64(undisturbed(turns[ours])) / float64(undisturbed(turns[theirs]))
+			b.ReportMetric(float64(undisturbed(turns[ours]))/batch, "ns/op")
+			b.ReportMetric(ratio, "ratio")
+			if ratio > mostRatio {
+				b.Errorf("a packet costs %.2f times as much as with a hand-written rule, want %.1f", ratio, mostRatio)
 			}
 		})
 	}

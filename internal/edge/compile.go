@@ -33,18 +33,18 @@ func hopMark(hop netip.Addr) uint32 {
 
 // deepest is how many chains a packet goes through at most. The kernel follows 16; wider destinations beyond that are
 // written into the chain itself.
-const deepest = 12
+const deepest = 11
 
 // Compile turns rules, and destinations all of whose traffic is discarded (RTBH), into a plan. It never fails: a rule that
 // the kernel cannot follow stands in Plan.Rules with the reason, and packets meet the rules after it as if it were not
 // there.
 func Compile(set flowspec.RuleSet, rtbh []netip.Prefix) Plan {
-	return compile(set, rtbh, nil)
+	return compile(set, rtbh, nil, offload{})
 }
 
-// compile is Compile that also refuses the redirects to some next hops, each with its reason.
-func compile(set flowspec.RuleSet, rtbh []netip.Prefix, badHops map[netip.Addr]string) Plan {
-	c := compiler{remembers: remembers(set), badHops: badHops}
+// compile is Compile that also refuses the redirects to some next hops, each with its reason, and allows for receive offload.
+func compile(set flowspec.RuleSet, rtbh []netip.Prefix, badHops map[netip.Addr]string, merging offload) Plan {
+	c := compiler{remembers: remembers(set), badHops: badHops, offload: merging}
 	base := Chain{Name: Base}
 	c.blackholes(&base, rtbh)
 	lines := make([][]Line, 0, set.Len())
@@ -56,13 +56,14 @@ func compile(set flowspec.RuleSet, rtbh []netip.Prefix, badHops map[netip.Addr]s
 	if c.remembers {
 		base.Lines = append(base.Lines, c.settle(set)...)
 	}
-	c.out.Chains = append([]Chain{base}, c.out.Chains...)
+	c.out.Chains = append([]Chain{base, c.victims(set)}, c.out.Chains...)
 	return c.out
 }
 
 type compiler struct {
 	remembers bool // whether marks and samples are remembered until the end
 	badHops   map[netip.Addr]string
+	offload   offload
 	out       Plan
 }
 
@@ -81,6 +82,9 @@ func wishOf(r *flowspec.Rule) wish {
 		switch a := &r.Actions[i]; a.Type {
 		case flowspec.TrafficRateBytes, flowspec.TrafficRatePackets:
 			w.rate, w.discard = a, a.Discards()
+			if a.Rate > mostBytes || a.Type == flowspec.TrafficRatePackets && a.Rate > mostPackets {
+				w.refused = fmt.Sprintf("%q: nftables limits to at most 144Gbps or 1Gpps", a)
+			}
 		case flowspec.TrafficAction:
 			w.sample, w.goesOn = a.Sample, a.Continue
 		case flowspec.TrafficMarking:
@@ -109,10 +113,13 @@ func remembers(set flowspec.RuleSet) bool {
 // rule plans one rule, and returns its lines.
 func (c *compiler) rule(r flowspec.Rule, key flowspec.Key) (Planned, []Line) {
 	w := wishOf(&r)
-	p := Planned{Rule: r, Key: key, Refused: cmp.Or(w.refused, c.badHops[w.hop])}
+	merging := c.offload.effectOn(&r)
+	p := Planned{Rule: r, Key: key, Refused: cmp.Or(w.refused, c.badHops[w.hop], merging.refused)}
+	p.Falsified = merging.refused != "" || merging.inexact != ""
 	if p.Refused != "" {
 		return p, nil
 	}
+	p.Inexact = merging.inexact
 	p.Matched, p.NextHop = objectName("m", string(key)), w.hop
 	limit := ""
 	if w.rate != nil && !w.discard {
@@ -120,7 +127,7 @@ func (c *compiler) rule(r flowspec.Rule, key flowspec.Key) (Planned, []Line) {
 		limit = c.limit(key, w.rate)
 	}
 	var lines []Line
-	when := matching(r.Match)
+	when := matching(r.Match, merging.skipped)
 	for _, way := range when.either {
 		lines = append(lines, c.lines(slices.Concat(when.common, way), &w, &p, limit)...)
 	}
@@ -222,20 +229,16 @@ func version(f flowspec.Family) Test {
 	return Test{Field: IPVersion, Length: 1, Equal: []byte{v}}
 }
 
-// The greatest rates that the kernel counts with. No machine of a lab comes near them.
+// The greatest rates that the kernel counts with: bytes times nanoseconds must fit 64 bits, and a packet costs a nanosecond.
 const (
-	mostBytes   = 1e10
+	mostBytes   = 18e9
 	mostPackets = 1e9
 )
 
 // limit adds the policer of a rule and returns its name. It hangs on the rate too: the kernel cannot change it.
 func (c *compiler) limit(key flowspec.Key, a *flowspec.Action) string {
 	l := Limit{Packets: a.Type == flowspec.TrafficRatePackets}
-	most := mostBytes
-	if l.Packets {
-		most = mostPackets
-	}
-	l.Rate = uint64(math.Round(min(float64(a.Rate), most)))
+	l.Rate = max(1, uint64(math.Round(float64(a.Rate)))) // the kernel rejects 0
 	if l.Packets {
 		// A tenth of a second's worth; of bytes the kernel always has a whole second's.
 		l.Burst = uint32(max(1, l.Rate/10))
@@ -306,6 +309,21 @@ func (c *compiler) zones(base *Chain, prefix string, set flowspec.RuleSet, lines
 		}
 		base.Lines = append(base.Lines, c.enter(f, ways)...)
 	}
+}
+
+// victims returns the chain that tells the destinations of rules from all others.
+func (c *compiler) victims(set flowspec.RuleSet) Chain {
+	chain := Chain{Name: victimsChain}
+	for _, f := range both() {
+		var ways []Way
+		for _, zone := range set.Zones(f) {
+			for _, s := range zone.Spans {
+				ways = append(ways, Way{First: s.First, Last: s.Last, Chain: untrackChain})
+			}
+		}
+		chain.Lines = append(chain.Lines, c.enter(f, ways)...)
+	}
+	return chain
 }
 
 // enter leads from the base chain to the others. Most rules are for single addresses, which the kernel finds at once in a map

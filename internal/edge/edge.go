@@ -14,6 +14,7 @@ import (
 	"net/netip"
 	"os"
 	"path/filepath"
+	"slices"
 	"time"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
@@ -34,6 +35,8 @@ type Config struct {
 	PasswordFile string `yaml:"password_file"`
 	// Interfaces are those whose incoming packets the rules act on, such as that to the upstream; left out: all.
 	Interfaces []string `yaml:"interfaces"`
+	// Unfiltered are subinterfaces of those that are meant to have no rules. Any other is reported.
+	Unfiltered []string `yaml:"unfiltered"`
 	// Table is the name of the nftables table, of family inet, that it makes for itself; left out: tidegate.
 	Table string `yaml:"table"`
 	// Socket is where `tidegate lab edge status` asks; left out: the file's own name with .sock at its end.
@@ -105,6 +108,11 @@ func (c *Config) validate() error {
 	for _, name := range c.Interfaces {
 		if name == "" || len(name) > longestInterface {
 			return fmt.Errorf("interfaces: %q is no name of an interface: it has 1 to %d octets", name, longestInterface)
+		}
+	}
+	for _, name := range c.Unfiltered {
+		if slices.Contains(c.Interfaces, name) {
+			return fmt.Errorf("unfiltered: %q is in interfaces too; remove it from one of the two", name)
 		}
 	}
 	return nil

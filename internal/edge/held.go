@@ -19,6 +19,8 @@ type held struct {
 	best      bgprouter.Route
 	from      []netip.Addr
 	reason    string    // it is refused
+	inexact   string    // why it is installed and not exact
+	falsified bool      // GRO makes it refused or inexact
 	installed time.Time // zero: it is not in the kernel
 	matched   total
 	discarded total
@@ -82,6 +84,8 @@ func (e *Edge) program(ctx context.Context) error {
 		}
 		e.order = append(e.order, p.Key)
 		h.reason, h.names = p.Refused, [2]string{p.Matched, p.Discarded}
+		h.inexact = p.Inexact
+		h.falsified = p.Falsified
 		if h.reason != "" {
 			h.installed = time.Time{}
 		} else if h.installed.IsZero() {
@@ -104,7 +108,7 @@ func (e *Edge) programKernel(set flowspec.RuleSet, rtbh []netip.Prefix) (Plan, b
 	logged := e.badHops
 	e.badHops = map[netip.Addr]string{}
 	for {
-		plan := compile(set, rtbh, e.badHops)
+		plan := compile(set, rtbh, e.badHops, e.compiledFor)
 		changed, err := e.kernel.Program(&plan)
 		var failed *redirectError
 		if !errors.As(err, &failed) {
@@ -128,7 +132,8 @@ func (e *Edge) take(table bgprouter.Table, restored map[flowspec.Key]restoredRou
 			keys = append(keys, k)
 		}
 	}
-	same = len(keys) == len(e.rules) && !e.changed.IsZero() && e.trouble == "" && len(e.badHops) == 0
+	same = len(keys) == len(e.rules) && !e.changed.IsZero() && e.trouble == "" && len(e.badHops) == 0 && e.compiledFor == e.ingress.offload
+	e.compiledFor = e.ingress.offload
 	next := make(map[flowspec.Key]*held, len(keys))
 	for _, k := range keys {
 		paths := table.Paths(k)
@@ -230,7 +235,9 @@ func (e *Edge) Status() Status {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	s.Programmed = e.changed
-	s.Trouble = cmp.Or(e.trouble, e.badInterface)
+	s.Trouble = cmp.Or(e.trouble, e.ingress.bypass)
+	s.Doubt = e.ingress.doubt
+	s.Offload = e.ingress.offload.caution()
 	s.Reported = e.reported
 	s.ReportTrouble = e.unheard
 	seen := make(map[flowspec.Key]bool, len(e.rules))
@@ -258,6 +265,9 @@ func (h *held) status(k flowspec.Key, now time.Time) Rule {
 	}
 	if h.best.Unicast {
 		r.Rule, r.Kind = "dst "+h.best.Prefix.String()+" => discard", "rtbh"
+	}
+	if h.inexact != "" {
+		r.Reason = "inexact: " + h.inexact
 	}
 	r.DiscardedPackets = h.dropped().Packets
 	r.DiscardedBytes = h.dropped().Bytes

@@ -9,8 +9,17 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// The lease is a set whose elements, IPv4 and IPv6, time out in the kernel. The first rule of the table accepts every packet whose family
+// The lease is a set whose elements, IPv4 and IPv6, time out in the kernel. The chain leaseChain accepts every packet whose family
 // is not in it. So all rules stop acting when the process no longer renews the lease, however it has died.
+// Loading a saved ruleset restarts those timeouts, so the chain also accepts every packet after a deadline by the wall clock.
+
+const (
+	leaseChain = "lease"
+	// renewalsPerLease is low because each renewal is a commit, after which a running `nft list ruleset` starts again.
+	renewalsPerLease = 3
+	// metaTime is NFT_META_TIME_NS (Linux 5.4), which the library lacks.
+	metaTime expr.MetaKey = 30
+)
 
 // leaseSets is how many such sets there are. They are renewed in turn, because packets can miss an element while it is replaced.
 const leaseSets = 2
@@ -33,30 +42,35 @@ func (t *Table) leaseElements() []nftables.SetElement {
 	}
 }
 
-// addLease adds the sets to a new table, if that has a lease.
-func (t *Table) addLease(c *nftables.Conn) error {
+// addLease adds the sets and the chain to a new table, if that has a lease.
+func (t *Table) addLease(w *writer) error {
 	if t.lease == 0 {
 		return nil
 	}
 	for n := range leaseSets {
-		if err := c.AddSet(t.leaseSet(n), t.leaseElements()); err != nil {
+		if err := w.AddSet(t.leaseSet(n), t.leaseElements()); err != nil {
 			return err
 		}
 	}
+	w.addChain(leaseChain)
+	t.fillLeaseChain(w)
 	return nil
 }
 
-// addLeaseRule begins the base chain with the test of the lease, if there is one.
-func (t *Table) addLeaseRule(c *nftables.Conn, chain string) {
-	if t.lease == 0 || chain != Base {
-		return
-	}
-	c.AddRule(&nftables.Rule{Table: t.table, Chain: &nftables.Chain{Table: t.table, Name: Base}, Exprs: []expr.Any{
+func (t *Table) fillLeaseChain(w *writer) {
+	t.renewed = time.Now()
+	timedOut := []expr.Any{
 		&expr.Meta{Key: expr.MetaKeyNFPROTO, Register: 1},
 		&expr.Lookup{SourceRegister: 1, SetName: t.leaseSet(0).Name, Invert: true},
 		&expr.Lookup{SourceRegister: 1, SetName: t.leaseSet(1).Name, Invert: true},
-		&expr.Verdict{Kind: expr.VerdictAccept},
-	}})
+	}
+	pastDeadline := []expr.Any{
+		&expr.Meta{Key: metaTime, Register: 1},
+		&expr.Byteorder{Op: expr.ByteorderHton, SourceRegister: 1, DestRegister: 1, Len: 8, Size: 8},
+		&expr.Cmp{Op: expr.CmpOpGt, Register: 1, Data: number(uint64(t.renewed.Add(t.lease).UnixNano()), 8)},
+	}
+	w.addRule(leaseChain, timedOut, verdict(expr.VerdictAccept, ""))
+	w.addRule(leaseChain, pastDeadline, verdict(expr.VerdictAccept, ""))
 }
 
 // Leased reports whether the kernel has the table with a running lease, which may be that of an earlier process.
@@ -85,10 +99,19 @@ func (t *Table) handover(p *Plan) (done func()) {
 	return func() { _ = second.Close() }
 }
 
-// Renew checks that the table is as it was programmed, and restarts its lease. After an error the next Program writes all of it again.
-func (t *Table) Renew() error {
+// Maintain checks that the table is as it was programmed, and renews its lease when that is due. It is called every countEvery.
+// After an error the next Program writes all of the table again.
+func (t *Table) Maintain() error {
+	age := max(time.Since(t.renewed), time.Since(t.renewed.Round(0)).Abs()) // the wall clock may have been set
+	return t.check(age+countEvery/2 >= t.lease/renewalsPerLease || !t.Leased())
+}
+
+// Renew is Maintain that always renews.
+func (t *Table) Renew() error { return t.check(true) }
+
+func (t *Table) check(renew bool) error {
 	err := t.verify()
-	if err == nil && t.lease > 0 {
+	if err == nil && renew && t.lease > 0 {
 		err = t.renewLease()
 	}
 	if err != nil {
@@ -103,12 +126,17 @@ func (t *Table) renewLease() error {
 	if err != nil {
 		return err
 	}
-	c.AddTable(t.table) // clears the flag dormant
 	t.renewals++
 	c.FlushSet(t.leaseSet(t.renewals))
 	if err := c.SetAddElements(t.leaseSet(t.renewals), t.leaseElements()); err != nil {
 		return err
 	}
-	t.verified.generation++ // this commit changes no rule
-	return c.Flush()
+	w := t.writer(c)
+	w.flushChain(leaseChain)
+	t.fillLeaseChain(w)
+	if err := c.Flush(); err != nil {
+		return err
+	}
+	t.verified = verified{} // the deadline is part of the digest
+	return t.verify()
 }

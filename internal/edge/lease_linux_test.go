@@ -56,3 +56,21 @@ func TestCommitsLeakNoPacket(t *testing.T) {
 		}
 	}
 }
+
+// Each commit makes a running nft list ruleset start again.
+//
+//suite:root
+func TestFreshLeaseIsNotRenewed(t *testing.T) {
+	c := newCourse(t)
+	table := c.enforce(t, flowspec.RuleSet{}, time.Minute)
+	list := func() string { return c.nft(t, "--handle", "list", "chain", "inet", "tidegate", "lease") }
+	before := list()
+	inRouter(t, c, table.Maintain)
+	if after := list(); after != before {
+		t.Errorf("the lease was renewed:\n%s", after)
+	}
+	inRouter(t, c, table.Renew)
+	if list() == before {
+		t.Error("a renewal does not show")
+	}
+}

@@ -2,7 +2,6 @@ package edge
 
 import (
 	"encoding/binary"
-	"fmt"
 	"slices"
 
 	"github.com/google/nftables"
@@ -44,8 +43,8 @@ func (w *writer) test(t *Test) ([]expr.Any, error) {
 	switch t.Field {
 	case NoFragment:
 		return append(out, &expr.Cmp{Op: op, Register: 1, Data: []byte{0}}), nil
-	case FirstFragment:
-		return out, nil // to load it is the test
+	case FirstFragment: // to load it is the test, but nft lists only what is compared
+		return append(out, &expr.Range{Op: expr.CmpOpEq, Register: 1, FromData: []byte{0, 0, 0}, ToData: []byte{0xff, 0xff, 0xff}}), nil
 	case IPVersion:
 		equal = []byte{unix.NFPROTO_IPV4}
 		if t.Equal[0] == 6 {
@@ -108,27 +107,21 @@ func native(b []byte) []byte {
 	return binary.NativeEndian.AppendUint32(nil, binary.BigEndian.Uint32(b))
 }
 
-// kindOf is the type of a set of values of so many octets, which is only for people who list the table.
-func kindOf(length uint8) (nftables.SetDatatype, error) {
-	kind, ok := map[uint8]nftables.SetDatatype{1: nftables.TypeInetProto, 2: nftables.TypeInetService, 4: nftables.TypeIPAddr}[length]
-	if !ok {
-		return kind, fmt.Errorf("there is no set of values of %d octets", length)
-	}
-	return kind, nil
+// kindOf is the type of a set of values of so many octets. With any type but integer, nft lists names that it cannot read back.
+func kindOf(length uint8) nftables.SetDatatype {
+	kind := nftables.TypeInteger
+	kind.Bytes = uint32(length)
+	return kind
 }
 
 // values makes a set of ranges.
 func (w *writer) values(ranges []flowspec.Range, length uint8) (*expr.Lookup, error) {
-	kind, err := kindOf(length)
-	if err != nil {
-		return nil, err
-	}
 	interval := slices.ContainsFunc(ranges, isRange)
 	var elements []nftables.SetElement
 	for _, r := range ranges {
 		elements = append(elements, between(r, length, interval, nil)...)
 	}
-	return w.set(kind, elements, interval)
+	return w.set(kindOf(length), elements, interval)
 }
 
 func isRange(r flowspec.Range) bool { return r.Lo != r.Hi }
@@ -144,16 +137,12 @@ func between(r flowspec.Range, length uint8, interval bool, to *expr.Verdict) []
 
 // cases looks up the value of a field in a map of chains.
 func (w *writer) cases(out []expr.Any, l *Line) ([]expr.Any, error) {
-	kind, err := kindOf(l.By.Length)
-	if err != nil {
-		return nil, err
-	}
 	interval := slices.ContainsFunc(l.Cases, func(c Case) bool { return isRange(c.Values) })
 	var elements []nftables.SetElement
 	for _, c := range l.Cases {
 		elements = append(elements, between(c.Values, l.By.Length, interval, &expr.Verdict{Kind: expr.VerdictJump, Chain: c.Chain})...)
 	}
-	lookup, err := w.verdicts(kind, elements, interval)
+	lookup, err := w.verdicts(kindOf(l.By.Length), elements, interval)
 	if err != nil {
 		return nil, err
 	}
@@ -209,9 +198,6 @@ const (
 
 // step turns a step into expressions.
 func step(s Step) []expr.Any {
-	verdict := func(k expr.VerdictKind, chain string) []expr.Any {
-		return []expr.Any{&expr.Verdict{Kind: k, Chain: chain}}
-	}
 	switch s.Do {
 	case Count:
 		return []expr.Any{&expr.Objref{Type: objectCounter, Name: s.Name}}
@@ -238,7 +224,7 @@ func step(s Step) []expr.Any {
 			&expr.Meta{Key: expr.MetaKeyMARK, Register: 1, SourceRegister: true},
 		}
 	case Drop:
-		return verdict(expr.VerdictDrop, "")
+		return verdict(expr.VerdictGoto, discardChain)
 	case Accept:
 		return verdict(expr.VerdictAccept, "")
 	case GoTo:
@@ -247,6 +233,10 @@ func step(s Step) []expr.Any {
 		return verdict(expr.VerdictReturn, "")
 	}
 	return nil
+}
+
+func verdict(kind expr.VerdictKind, chain string) []expr.Any {
+	return []expr.Any{&expr.Verdict{Kind: kind, Chain: chain}}
 }
 
 // rewrite changes the first two octets of the IP header, and the checksum where there is one.

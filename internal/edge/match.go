@@ -2,6 +2,7 @@ package edge
 
 import (
 	"encoding/binary"
+	"math"
 	"slices"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
@@ -39,11 +40,9 @@ func (c *conditions) alsoEither(ways ...[]Test) {
 	c.either = all
 }
 
-// matching turns a match into conditions. That on the destination is left out: the way to the chain is one already, save
-// for a destination with an offset.
-func matching(m flowspec.Match) conditions {
-	c := conditions{either: [][]Test{nil}}
-	protocols, headers := m.Takes(flowspec.IPProtocol), false
+// protocolsOf returns the protocols that a match can have, and whether it reads their headers.
+func protocolsOf(m flowspec.Match) (protocols []flowspec.Range, headers bool) {
+	protocols = m.Takes(flowspec.IPProtocol)
 	for i := range m.Components {
 		switch m.Components[i].Type {
 		case flowspec.Port, flowspec.DestinationPort, flowspec.SourcePort:
@@ -57,7 +56,15 @@ func matching(m flowspec.Match) conditions {
 		}
 		headers = true
 	}
-	if !c.value(Test{Field: Protocol, Length: 1}, protocols, 255) {
+	return protocols, headers
+}
+
+// matching turns a match into conditions, without the skipped protocols. That on the destination is left out: the way to the chain
+// is one already, save for a destination with an offset.
+func matching(m flowspec.Match, skipped []uint64) conditions {
+	c := conditions{either: [][]Test{nil}}
+	protocols, headers := protocolsOf(m)
+	if !c.value(Test{Field: Protocol, Length: 1}, except(protocols, skipped), 255) {
 		return never()
 	}
 	if headers {
@@ -211,9 +218,20 @@ func (c *conditions) port(m flowspec.Match) bool {
 
 // flags adds what is asked of octets 13 and 14 of the TCP header.
 func (c *conditions) flags(m flowspec.Match) bool {
+	const allFlags = 0x0fff
 	named, values := m.TakesFlags()
 	if len(values) == 0 {
 		return false
+	}
+	if named > math.MaxUint8 { // nft may list a mask with reserved bits as "tcp flags", and then cannot read the values back
+		var all []uint16
+		for flags := range uint16(allFlags + 1) {
+			if _, matches := slices.BinarySearch(values, flags&named); matches {
+				all = append(all, flags)
+			}
+		}
+		named = allFlags
+		values = all
 	}
 	t := Test{Field: Transport, Offset: 12, Length: 2, Mask: number(uint64(named), 2)}
 	c.common = append(c.common, t.in(ranges(values)))
@@ -272,14 +290,14 @@ func (c *conditions) fragments6(m flowspec.Match) bool {
 	field := func(mask, value uint64, not bool) Test {
 		return Test{Field: FragmentBox, Offset: 2, Length: 2, Mask: number(mask, 2), Equal: number(value, 2), Not: not}
 	}
-	const offset, more = 0xfff8, 1
+	const offset, more = 0xfff8, 1 // tested one by one, or nft lists only one of them
 	var ways [][]Test
 	for _, v := range takes {
 		switch v {
 		case 0:
-			ways = append(ways, []Test{{Field: NoFragment}}, []Test{field(offset|more, 0, false)})
+			ways = append(ways, []Test{{Field: NoFragment}}, []Test{field(offset, 0, false), field(more, 0, false)})
 		case flowspec.FirstFragment:
-			ways = append(ways, []Test{field(offset|more, more, false)})
+			ways = append(ways, []Test{field(offset, 0, false), field(more, more, false)})
 		case flowspec.IsFragment:
 			ways = append(ways, []Test{field(offset, 0, true), field(more, more, false)})
 		default: // the last

@@ -34,7 +34,7 @@ func newMetrics(e *Edge) *metrics {
 	gauge("tidegate_enforce_sessions", "Established BGP sessions.", e.establishedSessions)
 	gauge("tidegate_enforce_installed_rules", "Rules in the kernel.", func() int { return e.countRules(true) })
 	gauge("tidegate_enforce_unenforced_rules", "Rules that were received and are not in the kernel.", func() int { return e.countRules(false) })
-	gauge("tidegate_enforce_healthy", "1 if the table is programmed and all interfaces exist.", e.healthy)
+	gauge("tidegate_enforce_healthy", "1 if the table is programmed, no traffic bypasses it, and GRO falsifies no rule.", e.healthy)
 	return m
 }
 
@@ -61,8 +61,13 @@ func (e *Edge) countRules(installed bool) (n int) {
 func (e *Edge) healthy() int {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	if e.trouble != "" || e.badInterface != "" {
+	if e.trouble != "" || e.ingress.bypass != "" {
 		return 0
+	}
+	for _, h := range e.rules {
+		if h.falsified {
+			return 0
+		}
 	}
 	return 1
 }

@@ -24,6 +24,12 @@ type Plan struct {
 // Base is the name of the chain in which every packet begins.
 const Base = "prerouting"
 
+// victimsChain leads from every destination that has a rule to untrackChain, which the Table adds (see fragments_linux.go).
+const (
+	victimsChain = "victims"
+	untrackChain = "untrack"
+)
+
 // Planned is what became of one rule.
 type Planned struct {
 	Rule flowspec.Rule
@@ -31,6 +37,10 @@ type Planned struct {
 	RTBH bool
 	// Refused says in a sentence why the rule is not in the table; empty if it is.
 	Refused string
+	// Inexact says why the rule is in the table and does not act exactly as announced; empty if it does.
+	Inexact string
+	// Falsified says that receive offload is the cause of either.
+	Falsified bool
 	// Matched and Discarded are the names of the rule's counters. They hang on the Key, so that they outlive every other
 	// change. Discarded is empty if the rule lets all packets through, or none, and then Matched counts those too.
 	Matched, Discarded string

@@ -75,7 +75,9 @@ type Edge struct {
 	reported time.Time
 	unheard  string // why the last report failed
 
-	badInterface string // why rules do not act on one of the interfaces
+	// Only the enforcing goroutine writes these, so it reads them without the lock.
+	ingress     ingress
+	compiledFor offload
 }
 
 // New returns an edge router that does nothing yet.
@@ -128,6 +130,7 @@ func (e *Edge) Run(ctx context.Context) (err error) {
 		defer status.Close() //nolint:errcheck // serve has usually closed it
 	}
 	e.restore()
+	e.watchIngress()
 	// Before any session: who may not program the kernel finds out now.
 	if err := e.program(ctx); err != nil {
 		return errors.Join(fmt.Errorf("cannot start the edge router (it takes root, or CAP_NET_ADMIN, and a kernel with nf_tables): %w", err), e.stopped())
@@ -148,6 +151,7 @@ func (e *Edge) Run(ctx context.Context) (err error) {
 		g.Go(e.ready)
 	}
 	if e.cfg.outlivesProcess() {
+		defer e.renewAtExit()
 		return g.Wait()
 	}
 	return errors.Join(g.Wait(), e.kernel.Close())
@@ -184,26 +188,18 @@ func (e *Edge) accepts(from netip.Addr) bool {
 	return false
 }
 
-// maintain renews the table's lease, and notes if the table or an interface is no longer as it should be.
+// maintain renews the table's lease, and notes if the table is no longer as it should be.
 func (e *Edge) maintain() {
 	table, ok := e.kernel.(*Table)
 	if !ok || e.troubled() {
 		return
 	}
-	badInterface := ""
-	if err := CheckInterfaces(e.cfg.Interfaces); err != nil {
-		badInterface = err.Error()
-	}
-	damage := table.Renew()
-	e.mu.Lock()
-	defer e.mu.Unlock()
-	if badInterface != "" && badInterface != e.badInterface {
-		e.log.Error("rules do not act on an interface", "error", badInterface)
-	}
-	e.badInterface = badInterface
+	damage := table.Maintain()
 	if damage == nil {
 		return
 	}
+	e.mu.Lock()
+	defer e.mu.Unlock()
 	e.log.Warn("repairing the table", "error", damage)
 	e.metrics.repairs.Inc()
 	e.trouble = damage.Error()
@@ -211,6 +207,17 @@ func (e *Edge) maintain() {
 		h.installed = time.Time{}
 		h.matched.last = Counts{}
 		h.discarded.last = Counts{}
+	}
+}
+
+// renewAtExit gives the next process the whole of expire_after.
+func (e *Edge) renewAtExit() {
+	table, ok := e.kernel.(*Table)
+	if !ok {
+		return
+	}
+	if err := table.Renew(); err != nil {
+		e.log.Warn("cannot renew the lease, so the rules may expire early", "error", err)
 	}
 }
 
@@ -237,6 +244,7 @@ func (e *Edge) enforce(ctx context.Context) {
 				e.log.Error("the kernel is not as it should be", "error", err)
 			}
 		case <-count.C:
+			e.watchIngress()
 			e.maintain()
 			e.count()
 			if e.restored.expire(time.Now()) || e.troubled() || len(e.badHops) > 0 {

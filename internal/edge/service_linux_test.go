@@ -7,6 +7,7 @@ import (
 	"io"
 	"net"
 	"net/netip"
+	"path/filepath"
 	"strings"
 	"syscall"
 	"testing"
@@ -25,7 +26,7 @@ socket: enforce.sock
 metrics: 127.0.0.1:7495
 `
 
-// service is router enforce with a node that has it discard the traffic to 203.0.113.9.
+// service is router enforce on a production router, with a node that has it discard the traffic to 203.0.113.9.
 type service struct {
 	*site
 	file          string
@@ -36,6 +37,11 @@ func newService(t *testing.T, expiry string) *service {
 	t.Helper()
 	s := &service{site: &site{course: newCourse(t), t: t, binary: program(t)}}
 	s.file = s.write("enforce.yaml", serviceFile+"expire_after: "+expiry+"\n")
+	files, err := filepath.Abs(production)
+	must(t, err)
+	s.command(files+".sh", "in")
+	_, err = s.router.Start("bird", "bird", "-f", "-c", files+".conf", "-s", "bird.ctl")
+	must(t, err)
 	s.run()
 	s.node = s.start("n1", "serve", "--config", s.write("n1.yaml", nodeFile))
 	s.do("apply", "-f", s.write("inventory.yaml", inventory), "--reason", "first inventory")
@@ -123,13 +129,15 @@ func TestServiceRepairsItsTable(t *testing.T) {
 		"flush table inet tidegate",
 		"insert rule inet tidegate prerouting accept",
 		"add table inet tidegate { flags dormant; }",
+		"flush set inet tidegate interfaces",
+		"flush set inet tidegate lease0; flush set inet tidegate lease1",
 	}
 	for _, damage := range damages {
 		s.command("nft", damage)
 		s.untilDropping(true)
 		s.untilMetric("healthy 1") // the handover table drops packets before the repair is complete
 	}
-	s.untilMetric("repairs_total 3") // waking a dormant table needs no repair
+	s.untilMetric("repairs_total 5") // a lease is only renewed
 	s.command("nft", "list chain inet filter mine")
 }
 
@@ -187,7 +195,12 @@ func TestServiceRulesExpire(t *testing.T) {
 		}
 	}
 	s.stop(syscall.SIGKILL)
+	saved := s.nft(t, "list", "ruleset")
 	s.untilDropping(false)
+	s.load(t, saved)
+	if s.drops() {
+		t.Error("a saved copy drops packets after its lease")
+	}
 
 	s.run()
 	s.untilDropping(true)
@@ -196,4 +209,45 @@ func TestServiceRulesExpire(t *testing.T) {
 	s.run()
 	s.untilMetric("installed_rules 1")
 	s.untilDropping(false) // no node confirms the restored rule
+}
+
+// untilSaid waits until a command prints a text.
+func (s *service) untilSaid(text string, args ...string) {
+	s.t.Helper()
+	s.until(text, func(ctx context.Context) error {
+		said, err := s.admin(ctx, args...)
+		if !strings.Contains(strings.Join(strings.Fields(said), " "), text) {
+			return errors.Join(err, errors.New(said))
+		}
+		return nil
+	})
+}
+
+//suite:slow
+func TestNodesLearnWhatIsNotEnforced(t *testing.T) {
+	s := newService(t, "1m")
+	s.do("pki", "issue", "router/edge1", "--dir", "n1/pki/authority", "--out", "edge1")
+	s.stop(syscall.SIGTERM)
+	s.write("enforce.yaml", serviceFile+`report: {servers: ["127.0.0.1:7400"], tls_dir: edge1}`)
+	s.run()
+	for _, tt := range []struct{ change, undo, said string }{
+		{"ip link add br0 type bridge; ip link set dev in master br0", "ip link delete br0", "port of a bridge"},
+		{"ip link set dev in down; ip link set dev in name wan", "ip link set dev wan name in; ip link set dev in up", "cannot find"},
+		{
+			"ip link set dev in down; ip link set dev port down; ip link set dev in name sub; ip link set dev port name in",
+			"ip link set dev in name port; ip link set dev sub name in; ip link set dev port up; ip link set dev in up", "stacked on",
+		},
+	} {
+		s.command("sh", "-ec", tt.change)
+		s.untilSaid("edge1 enforces 0 of 1", "mitigation", "show", "M1")
+		s.untilSaid(tt.said, "router", "counters")
+		s.command("sh", "-ec", tt.undo)
+		s.untilSaid("edge1 enforces 1 of 1", "mitigation", "show", "M1")
+	}
+	s.do("mitigation", "start", "--target", "203.0.113.10", "--match", "proto tcp len >=1000", "--discard", "--reason", "a test")
+	s.untilSaid("run ethtool -K port gro off", "mitigation", "show", "M2")
+	s.untilMetric("healthy 0")
+	s.command("ethtool", "-K", "port", "gro", "off")
+	s.untilSaid("edge1 enforces 1 of 1", "mitigation", "show", "M2")
+	s.untilMetric("healthy 1")
 }

@@ -1,6 +1,7 @@
 package edge
 
 import (
+	"cmp"
 	"net/netip"
 	"time"
 
@@ -30,9 +31,22 @@ type Status struct {
 	// Programmed is when the table in the kernel was changed last; Trouble is why it is not as it should be, empty if it is.
 	Programmed time.Time `json:"programmed,omitzero"`
 	Trouble    string    `json:"trouble,omitempty"`
+	// Doubt is why some traffic may bypass the rules. Offload says that interfaces merge packets, and how to turn that off.
+	Doubt   string `json:"doubt,omitempty"`
+	Offload string `json:"offload,omitempty"`
 	// Reported is when a node took the evidence last; ReportTrouble is why the last attempt failed, empty if it did not.
 	Reported      time.Time `json:"reported,omitzero"`
 	ReportTrouble string    `json:"report_trouble,omitempty"`
+}
+
+// Problem returns the most serious reason why the rules may not act as announced; empty if there is none.
+func (s *Status) Problem() string {
+	for i := range s.Rules {
+		if why := s.Rules[i].Reason; why != "" {
+			return cmp.Or(s.Trouble, why)
+		}
+	}
+	return cmp.Or(s.Trouble, s.Doubt)
 }
 
 // Session is a BGP session with a controller.

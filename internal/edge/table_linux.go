@@ -1,14 +1,15 @@
 package edge
 
 import (
+	"errors"
 	"fmt"
-	"maps"
 	"net/netip"
 	"reflect"
 	"slices"
 	"time"
 
 	"github.com/google/nftables"
+	"github.com/google/nftables/binaryutil"
 	"github.com/google/nftables/expr"
 	"github.com/google/nftables/userdata"
 	"github.com/mdlayher/netlink"
@@ -23,17 +24,20 @@ type Table struct {
 	hops       map[netip.Addr]bool // that have a routing table
 	lease      time.Duration       // 0: the rules do not expire
 	renewals   int
+	renewed    time.Time
 	verified   verified
 
 	// What the kernel has; nil before the first Program and after a failure, when nobody knows.
-	chains map[string][]Line
-	limits map[string]Limit
-	counts map[string]bool
+	chains     map[string][]Line
+	limits     map[string]Limit
+	counts     map[string]bool
+	fixedRules map[string]int // by chain: the nftables rules that are not lines of the plan
 }
 
 // NewTable returns the table of that name, without making it. Its rules act on what comes in by one of the interfaces, or
 // by any if there are none.
 func NewTable(name string, interfaces []string) *Table {
+	interfaces = slices.Compact(slices.Sorted(slices.Values(interfaces)))
 	return &Table{table: &nftables.Table{Family: nftables.TableFamilyINet, Name: name}, interfaces: interfaces, hops: map[netip.Addr]bool{}}
 }
 
@@ -84,20 +88,23 @@ func (t *Table) program(p *Plan) (bool, error) {
 	if err != nil {
 		return false, err
 	}
-	w := writer{Conn: c, table: t.table}
 	fresh := t.chains == nil
 	if fresh {
 		// One that is left over from a process that was killed goes away; to delete it, it has to be there.
 		c.AddTable(t.table)
 		c.DelTable(t.table)
 		c.AddTable(t.table)
-		if err := t.addLease(c); err != nil {
-			return false, err
-		}
+		t.fixedRules = map[string]int{}
 		t.chains, t.limits, t.counts = map[string][]Line{}, map[string]Limit{}, map[string]bool{}
 	}
 	chains, limits, counts := contents(p)
-	write := t.begin(&w, p)
+	w := t.writer(c)
+	write := t.begin(w, p)
+	if fresh {
+		if err := errors.Join(t.addInterfaces(w), t.addLease(w), t.addFragmentChains(w)); err != nil {
+			return false, err
+		}
+	}
 	gone := missing(t.chains, chains)
 	if len(write) == 0 && len(gone) == 0 && !fresh {
 		return false, nil
@@ -109,8 +116,10 @@ func (t *Table) program(p *Plan) (bool, error) {
 		c.AddObj(limitObject(t.table, limits[name]))
 	}
 	for _, ch := range write {
-		t.addLeaseRule(c, ch.Name)
-		if err := w.fill(ch, t.interfaces); err != nil {
+		if ch.Name == Base {
+			t.addGuards(w, Base)
+		}
+		if err := w.fill(ch); err != nil {
 			return false, err
 		}
 	}
@@ -143,7 +152,7 @@ func (t *Table) begin(w *writer, p *Plan) (write []*Chain) {
 			continue
 		}
 		if write = append(write, ch); known {
-			w.FlushChain(&nftables.Chain{Table: t.table, Name: ch.Name})
+			w.flushChain(ch.Name)
 		} else {
 			w.addChain(ch.Name)
 		}
@@ -236,28 +245,37 @@ func (t *Table) Close() error {
 // writer writes chains into a batch.
 type writer struct {
 	*nftables.Conn
-	table *nftables.Table
+	table      *nftables.Table
+	fixedRules map[string]int // that of the Table
+}
+
+func (t *Table) writer(c *nftables.Conn) *writer {
+	return &writer{Conn: c, table: t.table, fixedRules: t.fixedRules}
+}
+
+// addRule appends a rule that is not a line of the plan.
+func (w *writer) addRule(chain string, parts ...[]expr.Any) {
+	w.AddRule(&nftables.Rule{Table: w.table, Chain: &nftables.Chain{Table: w.table, Name: chain}, Exprs: slices.Concat(parts...)})
+	w.fixedRules[chain]++
+}
+
+func (w *writer) flushChain(name string) {
+	w.FlushChain(&nftables.Chain{Table: w.table, Name: name})
+	delete(w.fixedRules, name)
 }
 
 func (w *writer) addChain(name string) {
 	c := &nftables.Chain{Table: w.table, Name: name}
-	if name == Base {
-		at, accept := nftables.ChainPriority(priority), nftables.ChainPolicyAccept
+	if at, hooked := map[string]nftables.ChainPriority{Base: priority, survivorsChain: priority + 1}[name]; hooked {
+		accept := nftables.ChainPolicyAccept
 		c.Type, c.Hooknum, c.Priority, c.Policy = nftables.ChainTypeFilter, nftables.ChainHookPrerouting, &at, &accept
 	}
 	w.AddChain(c)
 }
 
 // fill writes the lines of a chain, which is empty.
-func (w *writer) fill(ch *Chain, interfaces []string) error {
+func (w *writer) fill(ch *Chain) error {
 	chain := &nftables.Chain{Table: w.table, Name: ch.Name}
-	if ch.Name == Base && len(interfaces) > 0 {
-		exprs, err := w.otherInterfaces(interfaces)
-		if err != nil {
-			return err
-		}
-		w.AddRule(&nftables.Rule{Table: w.table, Chain: chain, Exprs: exprs})
-	}
 	for i := range ch.Lines {
 		exprs, err := w.line(&ch.Lines[i])
 		if err != nil {
@@ -272,20 +290,29 @@ func (w *writer) fill(ch *Chain, interfaces []string) error {
 	return nil
 }
 
-// otherInterfaces lets packets pass that come in elsewhere.
-func (w *writer) otherInterfaces(names []string) ([]expr.Any, error) {
-	elements := map[string]nftables.SetElement{}
-	for _, n := range names {
+// interfaceSet holds the names of the interfaces. The library marks an anonymous set as big-endian, and nft then lists empty names.
+const interfaceSet = "interfaces"
+
+func (t *Table) addInterfaces(w *writer) error {
+	var elements []nftables.SetElement
+	for _, name := range t.interfaces {
 		key := make([]byte, unix.IFNAMSIZ)
-		copy(key, n)
-		elements[n] = nftables.SetElement{Key: key}
+		copy(key, name)
+		elements = append(elements, nftables.SetElement{Key: key})
 	}
-	lookup, err := w.set(nftables.TypeIFName, slices.Collect(maps.Values(elements)), false)
-	if err != nil {
-		return nil, err
+	_, err := w.fillSet(&nftables.Set{Table: t.table, Name: interfaceSet, KeyType: nftables.TypeIFName, KeyByteOrder: binaryutil.NativeEndian}, elements)
+	return err
+}
+
+// addGuards begins a chain with the rules that accept packets from other interfaces, and all packets after the lease.
+func (t *Table) addGuards(w *writer, chain string) {
+	if len(t.interfaces) > 0 {
+		elsewhere := []expr.Any{&expr.Meta{Key: expr.MetaKeyIIFNAME, Register: 1}, &expr.Lookup{SourceRegister: 1, SetName: interfaceSet, Invert: true}}
+		w.addRule(chain, elsewhere, verdict(expr.VerdictAccept, ""))
 	}
-	lookup.Invert = true
-	return []expr.Any{&expr.Meta{Key: expr.MetaKeyIIFNAME, Register: 1}, lookup, &expr.Verdict{Kind: expr.VerdictAccept}}, nil
+	if t.lease > 0 {
+		w.addRule(chain, verdict(expr.VerdictJump, leaseChain))
+	}
 }
 
 // elementsAtOnce keeps a list of elements below the 65,535 octets that an attribute may have.

@@ -38,3 +38,8 @@ func (*Table) Renew() error { return errLinux }
 
 // CheckInterfaces says the same.
 func CheckInterfaces([]string) error { return errLinux }
+
+// Maintain says the same.
+func (*Table) Maintain() error { return errLinux }
+
+func inspect(*Config) (ingress, error) { return ingress{}, errLinux }

@@ -6,7 +6,9 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"slices"
 
+	"github.com/google/nftables"
 	"github.com/mdlayher/netlink"
 	"golang.org/x/sys/unix"
 )
@@ -47,6 +49,34 @@ func (t *Table) verify() (err error) {
 		return errors.New("some of its nftables rules were replaced")
 	}
 	t.verified = verified{generation, digest}
+	return t.verifyActive()
+}
+
+// verifyActive returns an error if the rules are intact, and another program has kept them from acting.
+func (t *Table) verifyActive() error {
+	c, err := connect()
+	if err != nil {
+		return err
+	}
+	table, err := c.ListTableOfFamily(t.table.Name, t.table.Family)
+	if err != nil {
+		return err
+	}
+	elements, err := c.GetSetElements(&nftables.Set{Table: t.table, Name: interfaceSet})
+	if err != nil {
+		return err
+	}
+	var names []string
+	for _, e := range elements {
+		names = append(names, unix.ByteSliceToString(e.Key))
+	}
+	slices.Sort(names)
+	switch {
+	case table.Flags != 0:
+		return errors.New("it is dormant")
+	case !slices.Equal(names, t.interfaces):
+		return errors.New("its interfaces were changed")
+	}
 	return nil
 }
 
@@ -55,11 +85,8 @@ func (t *Table) ruleCount() (n int) {
 	for _, lines := range t.chains {
 		n += len(lines)
 	}
-	if len(t.interfaces) > 0 {
-		n++
-	}
-	if t.lease > 0 {
-		n++
+	for _, rules := range t.fixedRules {
+		n += rules
 	}
 	return n
 }

@@ -26,12 +26,14 @@ func (p *Printer) Enforcement(s *edge.Status) error {
 	}
 	p.table(t)
 	for _, r := range s.Rules {
-		if r.State == edge.Refused {
+		if r.Reason != "" {
 			p.Caution(r.Rule + ": " + r.Reason + ".")
 		}
 	}
-	if s.Trouble != "" {
-		p.Caution(s.Trouble + ".")
+	for _, caution := range []string{s.Trouble, s.Doubt, s.Offload} {
+		if caution != "" {
+			p.Caution(caution + ".")
+		}
 	}
 	if s.ReportTrouble != "" {
 		p.Caution("no node takes the counters: " + s.ReportTrouble + ".")

@@ -1,0 +1,119 @@
+package edge
+
+import (
+	"slices"
+	"time"
+
+	"github.com/google/nftables"
+	"github.com/google/nftables/expr"
+	"golang.org/x/sys/unix"
+
+	"github.com/tidegate/tidegate/bgp/flowspec"
+)
+
+// With connection tracking, the kernel reassembles all fragments in one pool of 4 MiB. If a rule drops a part of a datagram, the rest
+// waits there for up to a minute, and a full pool rejects everybody's fragments (inet_frag_find). So each dropped fragment records
+// its destination and protocol in a set, and the surviving fragments with that key bypass reassembly. All others are left alone,
+// because a stateful firewall and NAT need them reassembled.
+
+const (
+	// discardChain is where rules send the packets that they drop.
+	discardChain = "discard"
+	// survivorsChain is the base chain that sees what the rules have let pass.
+	survivorsChain = "survivors"
+
+	// cutTimeout is how long fragments bypass reassembly after the last one was dropped.
+	cutTimeout = 10 * time.Second
+	// maxCutHosts bounds the set. Each new key may strand one datagram: at most 384 a minute, or about a quarter of the pool.
+	// While the set is full, as in carpet bombing, the protocol's fragments bypass reassembly at every destination that has a rule.
+	maxCutHosts = 64
+	// ipProtocols is the number of IP protocols.
+	ipProtocols = 256
+)
+
+// fragmentFields are the expressions for the fragments of one family.
+type fragmentFields struct {
+	name        string
+	addressType nftables.SetDatatype
+	isFragment  []expr.Any
+	isWhole     []expr.Any
+	protocol    expr.Any   // loads it into register 1
+	key         []expr.Any // loads the protocol and the destination
+}
+
+func fragmentFieldsOf(family flowspec.Family) fragmentFields {
+	f := fragmentFields{name: "ipv4", addressType: nftables.TypeIPAddr}
+	nfproto := byte(unix.NFPROTO_IPV4)
+	position := &Test{Field: Network, Offset: 6, Length: 2, Mask: number(moreFragments|offsetMask, 2)}
+	protocol := &Test{Field: Network, Offset: 9, Length: 1}
+	destination := uint32(16)
+	if family == flowspec.IPv6 {
+		f = fragmentFields{name: "ipv6", addressType: nftables.TypeIP6Addr}
+		nfproto = unix.NFPROTO_IPV6
+		position = &Test{Field: NoFragment, Length: 1} // loads 1 if there is a fragment header
+		protocol = &Test{Field: FragmentBox, Length: 1}
+		destination = 24
+	}
+	positionIs := func(op expr.CmpOp) []expr.Any {
+		return slices.Concat(
+			load(&Test{Field: IPVersion}), []expr.Any{&expr.Cmp{Op: expr.CmpOpEq, Register: 1, Data: []byte{nfproto}}},
+			load(position), masked(position.Mask), []expr.Any{&expr.Cmp{Op: op, Register: 1, Data: make([]byte, position.Length)}},
+		)
+	}
+	f.isFragment = positionIs(expr.CmpOpNeq)
+	f.isWhole = positionIs(expr.CmpOpEq)
+	f.protocol = load(protocol)[0]
+	f.key = []expr.Any{
+		f.protocol,
+		&expr.Payload{DestRegister: unix.NFT_REG32_01, Base: expr.PayloadBaseNetworkHeader, Offset: destination, Len: f.addressType.Bytes},
+	}
+	return f
+}
+
+// addFragmentChains adds the chains and sets to a new table, whose victimsChain exists already.
+func (t *Table) addFragmentChains(w *writer) error {
+	const fragmentsChain = "fragments"
+	for _, name := range []string{discardChain, survivorsChain, fragmentsChain, untrackChain} {
+		w.addChain(name)
+	}
+	t.addGuards(w, fragmentsChain)
+	drop := verdict(expr.VerdictDrop, "")
+	for _, family := range both() {
+		f := fragmentFieldsOf(family)
+		hosts := t.cutSet("cut_hosts_"+f.name, nftables.MustConcatSetType(nftables.TypeInetProto, f.addressType), maxCutHosts)
+		protocols := t.cutSet("cut_protocols_"+f.name, nftables.TypeInetProto, ipProtocols)
+		for _, set := range []*nftables.Set{hosts, protocols} {
+			if err := w.AddSet(set, nil); err != nil {
+				return err
+			}
+		}
+		protocol := []expr.Any{f.protocol}
+		w.addRule(discardChain, f.isWhole, drop)                             // a short cut for most packets
+		w.addRule(discardChain, f.isFragment, f.key, updateSet(hosts), drop) // a full set ends this rule before its verdict
+		w.addRule(discardChain, f.isFragment, protocol, updateSet(protocols))
+		w.addRule(survivorsChain, f.isFragment, verdict(expr.VerdictGoto, fragmentsChain))
+		w.addRule(fragmentsChain, f.isFragment, f.key, inSet(hosts), verdict(expr.VerdictGoto, victimsChain))
+		w.addRule(fragmentsChain, f.isFragment, protocol, inSet(protocols), verdict(expr.VerdictGoto, victimsChain))
+	}
+	w.addRule(discardChain, drop)
+	// Fragments for the router's own addresses would be reassembled on delivery, in the same pool.
+	isLocal := []expr.Any{
+		&expr.Fib{Register: 1, FlagDADDR: true, ResultADDRTYPE: true},
+		&expr.Cmp{Op: expr.CmpOpEq, Register: 1, Data: native(number(unix.RTN_LOCAL, 4))},
+	}
+	w.addRule(untrackChain, isLocal, drop)
+	w.addRule(untrackChain, []expr.Any{&expr.Notrack{}})
+	return nil
+}
+
+func (t *Table) cutSet(name string, key nftables.SetDatatype, size uint32) *nftables.Set {
+	return &nftables.Set{Table: t.table, Name: name, KeyType: key, Dynamic: true, HasTimeout: true, Timeout: cutTimeout, Size: size}
+}
+
+func updateSet(s *nftables.Set) []expr.Any {
+	return []expr.Any{&expr.Dynset{Operation: unix.NFT_DYNSET_OP_UPDATE, SrcRegKey: 1, SetName: s.Name, SetID: s.ID}}
+}
+
+func inSet(s *nftables.Set) []expr.Any {
+	return []expr.Any{&expr.Lookup{SourceRegister: 1, SetName: s.Name, SetID: s.ID}}
+}

@@ -1,0 +1,125 @@
+package edge_test
+
+import (
+	"net"
+	"net/netip"
+	"testing"
+	"time"
+
+	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/integration/routers"
+	"github.com/tidegate/tidegate/internal/edge"
+	"github.com/tidegate/tidegate/internal/lab/netns"
+	"github.com/tidegate/tidegate/internal/qualify/qualifytest"
+)
+
+const production = "../../integration/routers/testdata/production"
+
+func must(t testing.TB, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+func ruleSet(t testing.TB, texts ...string) flowspec.RuleSet {
+	t.Helper()
+	var rules []flowspec.Rule
+	for _, text := range texts {
+		r, err := flowspec.ParseRule(text)
+		must(t, err)
+		rules = append(rules, r)
+	}
+	set, err := flowspec.NewRuleSet(rules)
+	must(t, err)
+	return set
+}
+
+// border is a production router between two hosts with ordinary sockets.
+type border struct {
+	t                          *testing.T
+	internet, router, customer *netns.Namespace
+}
+
+func newBorder(t *testing.T, rules ...string) *border {
+	t.Helper()
+	routers.Require(t)
+	open := func() *netns.Namespace {
+		ns, err := netns.New()
+		must(t, err)
+		t.Cleanup(func() { must(t, ns.Close()) })
+		return ns
+	}
+	b := &border{t, open(), open(), open()}
+	qualifytest.Connect(t, b.internet, b.router, b.customer)
+	command(t, "ip", "netns", "exec", b.router.Name(), production+".sh", "front", "100")
+	must(t, b.internet.Batch("route add 198.18.0.0/16 via "+qualifytest.Router, "route add 2001:db8::/32 via 2001:db8:1::1"))
+	must(t, b.router.Batch("route add 198.18.0.0/16 via 198.51.100.2", "route add 2001:db8::/32 via 2001:db8:2::2"))
+	plan := edge.Compile(ruleSet(t, rules...), nil)
+	must(t, b.router.Do(func() error {
+		_, err := edge.NewLeasedTable("tidegate", []string{"front"}, time.Minute).Program(&plan)
+		return err
+	}))
+	return b
+}
+
+func (b *border) socket(ns *netns.Namespace, port int) (conn *net.UDPConn) {
+	b.t.Helper()
+	must(b.t, ns.Do(func() (err error) {
+		conn, err = net.ListenUDP("udp", &net.UDPAddr{Port: port})
+		return err
+	}))
+	b.t.Cleanup(func() { must(b.t, conn.Close()) })
+	return conn
+}
+
+// A flood of 16 MB loses some fragments of each datagram. Fragments still reach a bystander, and through NAT a host with an idle rule.
+//
+//suite:root
+func TestFragmentedFloodSparesOthers(t *testing.T) {
+	for name, tt := range map[string]struct{ victims, rule string }{
+		"first fragments":      {"198.18.0.1/32", "proto udp sport 53 => discard"},
+		"later fragments":      {"198.18.0.1/32", "frag any:is-fragment => discard"},
+		"a limit":              {"198.18.0.1/32", "frag any:last-fragment => rate 1Mbps"},
+		"the router's address": {"192.0.2.1/32", "proto udp sport 53 => discard"},
+		"a carpet":             {"198.18.0.0/20", "frag any:last-fragment => discard"},
+		"IPv6":                 {"2001:db8:a::1/128", "proto udp sport 53 => rate 1Mbps"},
+		"an IPv6 carpet":       {"2001:db8:a::/64", "frag any:last-fragment => discard"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			victims := netip.MustParsePrefix(tt.victims)
+			others := []string{"198.51.100.2", "198.18.80.1"}
+			if victims.Addr().Is6() {
+				others = []string{"2001:db8:2::2", "2001:db8:80::1"}
+			}
+			b := newBorder(t, "dst "+tt.victims+" "+tt.rule, "dst "+others[1]+" proto udp sport 123 => discard")
+			attacker := b.socket(b.internet, 53)
+			sender := b.socket(b.internet, 4500)
+			receiver := b.socket(b.customer, 4500)
+			datagram := make([]byte, 4000)
+			wantArrival := func(when string) {
+				for _, to := range others {
+					_, err := sender.WriteToUDPAddrPort(datagram, netip.AddrPortFrom(netip.MustParseAddr(to), 4500))
+					must(t, err)
+					must(t, receiver.SetReadDeadline(time.Now().Add(5*time.Second)))
+					if _, err := receiver.Read(datagram); err != nil {
+						t.Fatalf("%s the flood, a datagram to %s: %v", when, to, err)
+					}
+				}
+			}
+			wantArrival("before")
+			victim := victims.Addr()
+			for range 4000 {
+				_, err := attacker.WriteToUDPAddrPort(datagram, netip.AddrPortFrom(victim, 9))
+				must(t, err)
+				if victims.Contains(victim.Next()) {
+					victim = victim.Next()
+				}
+			}
+			if !victims.IsSingleIP() { // the manual states this cost of a carpet
+				others = others[:1]
+			}
+			wantArrival("after")
+		})
+	}
+}

@@ -1,0 +1,45 @@
+package edge
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/tidegate/tidegate/bgp/flowspec"
+)
+
+func TestRulesThatCannotBeExact(t *testing.T) {
+	gro := offload{fix: "ethtool"}
+	for _, tt := range []struct {
+		rule             string
+		offload          offload
+		refused, inexact string
+	}{
+		{rule: "proto tcp len 1000-1100 => discard"},
+		{rule: "proto tcp dport 443 => rate 5Mbps", offload: gro},
+		{rule: "proto udp len 1000-1100 => rate 100pps", offload: gro},
+		{rule: "tcp-flags syn len 900 => rate 100pps", offload: gro},
+		{rule: "len 1500 frag any:is-fragment => discard", offload: gro},
+		{rule: "proto tcp len 40 => discard", offload: gro},
+		{rule: "proto tcp len 52 => discard", offload: gro, inexact: "missed"},
+		{rule: "proto tcp len <=600 => discard", offload: gro, inexact: "missed"},
+		{rule: "proto gre => rate 100pps", offload: gro, inexact: "more packets"},
+		{rule: "tcp-flags psh+ack => discard", offload: gro, inexact: "PSH"},
+		{rule: "sport 53 len >=1000 => discard", offload: gro, inexact: "protocols [6]"},
+		{rule: "proto tcp len 1000-1100 => discard", offload: gro, refused: "other lengths; run ethtool"},
+		{rule: "proto udp len 100 => discard", offload: offload{fix: "ethtool", udp: true}, refused: "other lengths"},
+		{rule: "proto tcp len <=40 => discard", offload: offload{fix: "ethtool", big: true}, refused: "other lengths"},
+		{rule: "=> rate 144Gbps"},
+		{rule: "=> rate 150Gbps", refused: "at most"},
+	} {
+		r, err := flowspec.ParseRule("dst 203.0.113.9 " + tt.rule)
+		if err != nil {
+			t.Fatal(err)
+		}
+		c := compiler{offload: tt.offload}
+		got, _ := c.rule(r, r.Match.Key())
+		says := func(text, part string) bool { return (text == "") == (part == "") && strings.Contains(text, part) }
+		if !says(got.Refused, tt.refused) || !says(got.Inexact, tt.inexact) {
+			t.Errorf("%s with %+v: refused %q, inexact %q", tt.rule, tt.offload, got.Refused, got.Inexact)
+		}
+	}
+}
