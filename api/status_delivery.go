@@ -17,19 +17,15 @@ import (
 	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// maxLookedUp bounds the rules that are looked up one by one where no router takes all that it should.
-const maxLookedUp = 1000
-
-// Unreached says which of these mitigations no router receives, and why. All nodes are asked for their sessions. Only where no router takes
-// all of its rules, single ones are looked up: those of the first mitigations.
+// Unreached says which of these mitigations no router receives or enforces, and why. It sums up Deliveries.
 func (s *Server) Unreached(ctx context.Context, st *policy.State, ms []*policy.Mitigation) map[policy.MitigationID]incident.Unreached {
 	out := make(map[policy.MitigationID]incident.Unreached)
 	if len(ms) == 0 {
 		return out
 	}
-	peers := sessionsOf(s.askAll(ctx, wanted.Part{}))
-	doubtful := make(map[*policy.Mitigation][]string) // and its routers
-	var keys []flowspec.Key
+	nodes := s.askAll(ctx, wanted.Part{})
+	peers := sessionsOf(nodes)
+	deliveries := s.deliveries(ctx, st, ms, nodes)
 	found := make(map[policy.Audience]*reception)
 	for _, m := range ms {
 		if !m.Announced() {
@@ -50,31 +46,34 @@ func (s *Server) Unreached(ctx context.Context, st *policy.State, ms []*policy.M
 		case !r.known: // the speakers may have sessions, and do not answer
 		case !r.up:
 			out[m.ID] = incident.Unreached{Since: r.since, Why: peers.why(m, r.routers)}
-		case !r.all && len(keys)+len(m.Rules) <= maxLookedUp:
-			doubtful[m] = r.routers
-			keys = append(keys, m.Keys()...)
-		}
-	}
-	if len(keys) == 0 {
-		return out
-	}
-	slices.Sort(keys)
-	keys = slices.Compact(keys)
-	// This node's speaker speaks for the others: they have the same rules, and the same room for them.
-	own := s.ctrl.SpeakerStatus(wanted.Part{Keys: keys, Most: len(keys)})
-	for m, routers := range doubtful {
-		if why := keptOff(&own, m, routers, &peers); why != "" {
-			out[m.ID] = incident.Unreached{Since: s.deps.Now(), Why: why}
+		default:
+			if why := peers.whyNone(m, deliveries[m.ID]); why != "" {
+				out[m.ID] = incident.Unreached{Since: s.deps.Now(), Why: why}
+			}
 		}
 	}
 	return out
+}
+
+// whyNone says why no router with a session has a rule of a mitigation; empty if one has or may have.
+func (s *sessions) whyNone(m *policy.Mitigation, routers []incident.Delivery) (why string) {
+	for _, d := range routers {
+		if up, _ := s.receive([]string{d.Router}, convert.FamilyWord(m.Family())); !up {
+			continue
+		}
+		if d.Presence != incident.HasNone {
+			return ""
+		}
+		why = d.Why
+	}
+	return why
 }
 
 // reception is how the routers of a mitigation receive it.
 type reception struct {
 	hearers []string
 	routers []string // those of them at which not all of its rules are quarantined
-	up, all bool     // see receive
+	up      bool     // see receive
 	since   time.Time
 	known   bool // see since
 }
@@ -82,7 +81,7 @@ type reception struct {
 func (s *sessions) reception(st *policy.State, m *policy.Mitigation, now time.Time) *reception {
 	r := &reception{hearers: st.Receivers(m)}
 	r.routers = receivers(st, m, r.hearers)
-	r.up, r.all = s.receive(r.routers, convert.FamilyWord(m.Family()))
+	r.up, _ = s.receive(r.routers, convert.FamilyWord(m.Family()))
 	r.since, r.known = s.since(r.routers, now)
 	return r
 }
@@ -164,37 +163,4 @@ func (s *sessions) why(m *policy.Mitigation, routers []string) string {
 		text += fmt.Sprintf("; %s did not answer", strings.Join(s.silent, ", "))
 	}
 	return text + ")"
-}
-
-// keptOff says why no router has a rule of a mitigation; empty: one has or is about to, or that is not known.
-func keptOff(own *wanted.Status, m *policy.Mitigation, routers []string, all *sessions) (why string) {
-	keys := make(map[flowspec.Key]bool, len(m.Rules))
-	for _, k := range m.Keys() {
-		keys[k] = true
-	}
-	for i := range own.Sessions {
-		session := &own.Sessions[i]
-		if !slices.Contains(routers, session.Router.Name) {
-			continue
-		}
-		for j := range session.Routes {
-			r := &session.Routes[j]
-			if !keys[r.Key] {
-				continue
-			}
-			switch state, detail := ruleState(r); state {
-			case tidegatev1.RuleState_RULE_STATE_OVER_BUDGET:
-				why = fmt.Sprintf("%s has no room for %s: %s", session.Router.Name, convert.FormatID(m.ID), detail)
-			case tidegatev1.RuleState_RULE_STATE_REFUSED:
-				why = fmt.Sprintf("the rules of %s are refused: %s", convert.FormatID(m.ID), detail)
-			case tidegatev1.RuleState_RULE_STATE_NO_SESSION:
-				if up, _ := all.receive([]string{session.Router.Name}, convert.FamilyWord(m.Family())); up {
-					return "" // another node has one: what it sends is not known here
-				}
-			default: // the router has the rule, or is about to
-				return ""
-			}
-		}
-	}
-	return why
 }

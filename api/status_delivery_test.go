@@ -17,6 +17,7 @@ import (
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 // TestUnreached: why no router receives a mitigation that is announced to two.
@@ -63,6 +64,8 @@ func TestUnreached(t *testing.T) {
 		edge1, edge2 wanted.SessionStatus
 		out          *wanted.Out
 		lost         bool // the speaker does not answer
+		bypassed     bool // edge1 reports that it does not enforce the rule
+		has          []incident.Presence
 		want         incident.Unreached
 	}{
 		{name: "both have it", edge1: up, edge2: up},
@@ -83,7 +86,13 @@ func TestUnreached(t *testing.T) {
 		{name: "room for this one", edge1: full, edge2: others},
 		{name: "no room", edge1: down(time.Hour), edge2: full, want: incident.Unreached{Since: now, Why: "edge2 has no room for M1: the router's budget is used up"}},
 		{name: "refused", edge1: refuses, edge2: refuses, want: incident.Unreached{Since: now, Why: "the rules of M1 are refused: it overlaps 203.0.113.8/30"}},
-		{name: "not known", lost: true},
+		{name: "not known", lost: true, has: []incident.Presence{incident.PresenceUnknown, incident.PresenceUnknown}},
+		{name: "one is bypassed", edge1: up, edge2: up, bypassed: true, has: []incident.Presence{incident.HasNone, incident.HasAll}},
+		{
+			name: "the only one is bypassed", edge1: up, edge2: down(time.Hour), bypassed: true,
+			has:  []incident.Presence{incident.HasNone, incident.HasNone},
+			want: incident.Unreached{Since: now, Why: "edge1 does not enforce M1: a flowtable"},
+		},
 	} {
 		n1.Speaker = func() wanted.Status {
 			if row.lost {
@@ -95,6 +104,17 @@ func TestUnreached(t *testing.T) {
 		s, err := New(Config{Cluster: "lab"}, Deps{Controller: n1, Logger: slog.New(slog.DiscardHandler), Now: func() time.Time { return now }})
 		if err != nil {
 			t.Fatal(err)
+		}
+		if row.bypassed {
+			said := &pb.RuleEvidence{Key: keyText(key), State: pb.EvidenceState_EVIDENCE_STATE_REFUSED, Detail: "a flowtable"}
+			if err := s.evidence.Put("edge1", &pb.ReportEvidenceRequest{Rules: []*pb.RuleEvidence{said}}, s.deps.Elapsed()); err != nil {
+				t.Fatal(err)
+			}
+		}
+		for i, want := range row.has {
+			if got := s.Deliveries(t.Context(), c.State(), []*policy.Mitigation{m})[1][i]; got.Presence != want {
+				t.Errorf("%s: %+v, want presence %d", row.name, got, want)
+			}
 		}
 		if diff := cmp.Diff(row.want, s.Unreached(t.Context(), c.State(), []*policy.Mitigation{m})[1]); diff != "" {
 			t.Errorf("%s (-want +got)\n%s", row.name, diff)

@@ -15,8 +15,13 @@ import (
 // role router, whose name is that of the Router document. The first server that answers takes it; the others ask that one.
 // It is not tried again: the next report says more.
 func (c *Client) ReportEvidence(ctx context.Context, rules []*tidegatev1.RuleEvidence) error {
+	return c.SendEvidence(ctx, &tidegatev1.ReportEvidenceRequest{Rules: rules})
+}
+
+// SendEvidence is ReportEvidence with all fields of the request.
+func (c *Client) SendEvidence(ctx context.Context, req *tidegatev1.ReportEvidenceRequest) error {
 	err := c.ask(ctx, silence, func(ctx context.Context, conn *grpc.ClientConn) error {
-		_, err := tidegatev1.NewEvidenceServiceClient(conn).ReportEvidence(ctx, &tidegatev1.ReportEvidenceRequest{Rules: rules})
+		_, err := tidegatev1.NewEvidenceServiceClient(conn).ReportEvidence(ctx, req)
 		return err
 	})
 	if status.Code(err) == codes.Unavailable {

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -32,10 +33,10 @@ func newEvidenceReporter(cfg router.Report) (*evidenceReporter, error) {
 
 // Report implements router.Reporter.
 func (r *evidenceReporter) Report(ctx context.Context, s *router.Status) error {
-	all := ruleEvidence(s)
+	report := &pb.ReportEvidenceRequest{Rules: ruleEvidence(s), Incomplete: evidenceText(s.Problem())}
 	var g errgroup.Group
 	for _, c := range r.names {
-		g.Go(func() error { return c.ReportEvidence(ctx, all) })
+		g.Go(func() error { return c.SendEvidence(ctx, report) })
 	}
 	return g.Wait()
 }
@@ -55,8 +56,11 @@ func ruleEvidence(s *router.Status) []*pb.RuleEvidence {
 	for i := range s.Rules {
 		r := &s.Rules[i]
 		e := &pb.RuleEvidence{
-			Key: r.Key, State: evidenceState(r.State), Detail: r.Reason, Packets: r.Packets, Bytes: r.Bytes,
+			Key: r.Key, State: evidenceState(r.State), Detail: evidenceText(cmp.Or(s.Trouble, r.Reason, s.Doubt)), Packets: r.Packets, Bytes: r.Bytes,
 			DiscardedPackets: r.DiscardedPackets, DiscardedBytes: r.DiscardedBytes,
+		}
+		if s.Trouble != "" { // the rule may be in the kernel, but traffic passes it
+			e.State = pb.EvidenceState_EVIDENCE_STATE_REFUSED
 		}
 		if !r.LastHit.IsZero() {
 			e.SinceHit = durationpb.New(max(0, s.At.Sub(r.LastHit)))
@@ -65,6 +69,9 @@ func ruleEvidence(s *router.Status) []*pb.RuleEvidence {
 	}
 	return out
 }
+
+// evidenceText shortens a text, so that a report with one for each of 10,000 rules fits a message.
+func evidenceText(text string) string { return fmt.Sprintf("%.250s", text) }
 
 func evidenceState(s router.State) pb.EvidenceState {
 	switch s {

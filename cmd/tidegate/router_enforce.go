@@ -125,6 +125,8 @@ func enforceSetup(c *setup.Config) (text string, open []string, err error) {
 	fmt.Fprintf(&b, "asn: %d\nrouter_id: %s\n", r.ASN, routerID)
 	fmt.Fprintf(&b, "neighbours: [%s]\ninterfaces: [%s]\n", strings.Join(neighbours, ", "), strings.Join(interfaces, ", "))
 	fmt.Fprintln(&b, "metrics: 127.0.0.1:7495")
+	fmt.Fprintln(&b, "# Tells the nodes when rules do not act here. The certificate is from: tidegate pki issue router/"+r.Name)
+	fmt.Fprintln(&b, `# report: {servers: ["NODE:7400"], tls_dir: DIRECTORY}`)
 	if r.HoldTime > 0 {
 		fmt.Fprintf(&b, "hold_time: %s\n", r.HoldTime)
 	}

@@ -78,6 +78,7 @@ func (p *Printer) onRouters(rules []*pb.RuleOnRouters) {
 			switch e.GetState() {
 			case pb.EvidenceState_EVIDENCE_STATE_INSTALLED, pb.EvidenceState_EVIDENCE_STATE_HITTING:
 				s.enforced++
+				s.why = cmp.Or(s.why, e.GetDetail())
 			case pb.EvidenceState_EVIDENCE_STATE_REFUSED:
 				s.refused = e.GetDetail()
 			case pb.EvidenceState_EVIDENCE_STATE_UNKNOWN, pb.EvidenceState_EVIDENCE_STATE_ACCEPTED:

@@ -66,6 +66,13 @@ func (r *report) count(key flowspec.Key, h *series, cached bool) {
 	}
 }
 
+// noteRefusal makes a rule that the router does not enforce a problem of the router.
+func (r *report) noteRefusal(e *pb.RuleEvidence) {
+	if e.GetState() == pb.EvidenceState_EVIDENCE_STATE_REFUSED {
+		r.source.Problem = cmp.Or(r.source.GetProblem(), e.GetDetail(), "the router refuses a rule")
+	}
+}
+
 func (r *report) valid(now time.Duration) bool { return r.maxAge > 0 && now-r.at <= r.maxAge }
 
 func (s *Store) set(r *report) {
@@ -125,6 +132,7 @@ func (s *Store) Put(router string, req *pb.ReportEvidenceRequest, now time.Durat
 			continue
 		}
 		r.source.RulesListed++
+		r.noteRefusal(rule)
 		h := before[key]
 		if h == nil || now-h.last.at > MaxAge {
 			h = &series{}
@@ -138,7 +146,7 @@ func (s *Store) Put(router string, req *pb.ReportEvidenceRequest, now time.Durat
 		rule.Rates, after[key] = h.rates, h
 		r.count(key, h, req.GetCachedCounters())
 	}
-	if r.incomplete != "" || r.source.GetRulesUnknown() > 0 {
+	if r.source.GetProblem() != "" || r.source.GetRulesUnknown() > 0 {
 		r.source.State = Incomplete
 	}
 	if s.series == nil {

@@ -106,6 +106,7 @@ func (k *tracker) update(r *report, x *index, router *inventory.Router, t *telem
 				next.listed[route.key] = h
 				r.count(route.key, &h.series, true)
 				r.source.RulesListed++
+				r.noteRefusal(e)
 				continue
 			}
 		}

@@ -1,0 +1,172 @@
+package api
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/tidegate/tidegate/api/internal/convert"
+	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/bgp/wanted"
+	"github.com/tidegate/tidegate/internal/incident"
+	"github.com/tidegate/tidegate/policy"
+	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+)
+
+// maxLookedUp bounds the rules that are looked up one by one. They are those of the first mitigations.
+const maxLookedUp = 1000
+
+// Deliveries says, for each announced mitigation and each router that should have its rules, whether the router really has them.
+// It combines the sessions of all nodes, what the speakers hold back, and what routers report. A route reflector stands for its
+// clients. Mitigations may share a slice, so callers must not change one.
+func (s *Server) Deliveries(ctx context.Context, st *policy.State, ms []*policy.Mitigation) map[policy.MitigationID][]incident.Delivery {
+	return s.deliveries(ctx, st, ms, s.askAll(ctx, wanted.Part{}))
+}
+
+func (s *Server) deliveries(ctx context.Context, st *policy.State, ms []*policy.Mitigation, nodes []nodeAnswer) map[policy.MitigationID][]incident.Delivery {
+	view := deliveryView{state: st, sessions: sessionsOf(nodes), troubled: map[string]bool{}, proof: prove(nil, s.deps.Now())}
+	for _, source := range counterSources(nodes) {
+		view.troubled[source.GetRouter()] = source.GetProblem() != "" || source.GetRulesAbsent() > 0
+	}
+	out := make(map[policy.MitigationID][]incident.Delivery, len(ms))
+	byAudience := map[policy.Audience][]incident.Delivery{}
+	var doubtful []*policy.Mitigation
+	var keys []flowspec.Key
+	for _, m := range ms {
+		if !m.Announced() {
+			continue
+		}
+		routers, known := byAudience[m.Audience()]
+		if !known {
+			for _, name := range st.Receivers(m) {
+				routers = append(routers, view.bySession(m, name))
+			}
+			byAudience[m.Audience()] = routers
+		}
+		out[m.ID] = routers
+		inDoubt := slices.ContainsFunc(routers, func(d incident.Delivery) bool { return view.needsLookup(m, d) })
+		if inDoubt && len(keys)+len(m.Rules) <= maxLookedUp {
+			doubtful = append(doubtful, m)
+			keys = append(keys, m.Keys()...)
+		}
+	}
+	if len(keys) == 0 {
+		return out
+	}
+	slices.Sort(keys)
+	keys = slices.Compact(keys)
+	view.addRules(s.askAll(ctx, wanted.Part{Keys: keys, Most: len(keys)}))
+	for _, m := range doubtful {
+		out[m.ID] = slices.Clone(out[m.ID])
+		for i, d := range out[m.ID] {
+			out[m.ID][i] = view.byRule(m, d)
+		}
+	}
+	return out
+}
+
+// deliveryView is what the nodes have answered about their routers.
+type deliveryView struct {
+	state    *policy.State
+	sessions sessions
+	troubled map[string]bool // has each router that reports or is polled: whether it may lack a rule
+	proof    *proof
+	rules    map[ruleAtRouter][]*tidegatev1.RuleOnSession
+}
+
+type ruleAtRouter struct{ key, router string }
+
+func (v *deliveryView) addRules(nodes []nodeAnswer) {
+	v.proof = prove(nodes, v.proof.now)
+	v.rules = map[ruleAtRouter][]*tidegatev1.RuleOnSession{}
+	for _, n := range nodes {
+		for _, r := range n.speaker.GetRules() {
+			at := ruleAtRouter{r.GetKey(), r.GetSession().GetRouter()}
+			v.rules[at] = append(v.rules[at], r.GetSession())
+		}
+	}
+}
+
+// bySession judges a router without looking at single rules.
+func (v *deliveryView) bySession(m *policy.Mitigation, router string) incident.Delivery {
+	d := incident.Delivery{Router: router}
+	up, all := v.sessions.receive([]string{router}, convert.FamilyWord(m.Family()))
+	since, known := v.sessions.since([]string{router}, v.proof.now)
+	switch {
+	case all && !v.troubled[router]:
+		d.Presence = incident.HasAll
+	case known && !up:
+		d.Presence = incident.HasNone
+		d.Why = fmt.Sprintf("no node announces %s rules to %s", m.Family(), router)
+		d.Since = since
+	}
+	return d
+}
+
+// needsLookup reports whether single rules can tell more than bySession. A router may keep rules without a session.
+func (v *deliveryView) needsLookup(m *policy.Mitigation, d incident.Delivery) bool {
+	_, reports := v.troubled[d.Router]
+	if d.Presence == incident.PresenceUnknown || d.Presence == incident.HasNone && reports {
+		return true
+	}
+	isQuarantined := func(k flowspec.Key) bool { return v.state.IsQuarantined(d.Router, k) }
+	return v.state.QuarantinedRuleCount() > 0 && slices.ContainsFunc(m.Keys(), isQuarantined)
+}
+
+// byRule corrects the result of bySession.
+func (v *deliveryView) byRule(m *policy.Mitigation, d incident.Delivery) incident.Delivery {
+	var missing []string
+	keys := m.Keys()
+	for _, key := range keys {
+		if why := v.whyMissing(m, key, d); why != "" {
+			missing = append(missing, why)
+		}
+	}
+	switch {
+	case len(missing) == 0 && len(v.sessions.of[d.Router]) == 0:
+		return d
+	case len(missing) == 0:
+		return incident.Delivery{Router: d.Router, Presence: incident.HasAll}
+	case len(missing) < len(keys):
+		d.Presence = incident.HasSome
+	default:
+		d.Presence = incident.HasNone
+	}
+	d.Why = missing[0]
+	return d
+}
+
+// whyMissing says why a router lacks one rule; empty if it has the rule or is about to.
+func (v *deliveryView) whyMissing(m *policy.Mitigation, key flowspec.Key, d incident.Delivery) string {
+	id := convert.FormatID(m.ID)
+	why := d.Why
+	if v.state.IsQuarantined(d.Router, key) {
+		why = fmt.Sprintf("a rule of %s is quarantined at %s", id, d.Router)
+	}
+	why = cmp.Or(why, heldBack(id, v.rules[ruleAtRouter{keyText(key), d.Router}]))
+	switch said := v.proof.of(d.Router, keyText(key)); said.GetState() {
+	case tidegatev1.EvidenceState_EVIDENCE_STATE_INSTALLED, tidegatev1.EvidenceState_EVIDENCE_STATE_HITTING:
+		return ""
+	case tidegatev1.EvidenceState_EVIDENCE_STATE_REFUSED, tidegatev1.EvidenceState_EVIDENCE_STATE_ABSENT:
+		return cmp.Or(why, fmt.Sprintf("%s does not enforce %s: %s", d.Router, id, cmp.Or(said.GetDetail(), "it has not installed the rule")))
+	default:
+		return why
+	}
+}
+
+// heldBack says why none of the sessions with one router carries a rule; empty if one does or is about to.
+func heldBack(id string, all []*tidegatev1.RuleOnSession) (why string) {
+	for _, s := range all {
+		switch s.GetState() {
+		case tidegatev1.RuleState_RULE_STATE_OVER_BUDGET:
+			why = fmt.Sprintf("%s has no room for %s: %s", s.GetRouter(), id, s.GetDetail())
+		case tidegatev1.RuleState_RULE_STATE_REFUSED:
+			why = fmt.Sprintf("the rules of %s are refused: %s", id, s.GetDetail())
+		case tidegatev1.RuleState_RULE_STATE_NO_SESSION:
+		default:
+			return ""
+		}
+	}
+	return why
+}
