@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net/netip"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -34,18 +35,22 @@ max_prefix: 3000
 test_prefixes: [203.0.113.240/28, "2001:db8:ffff::/64"]
 `
 
-// qualifySite is three nodes and a witness in front of the nftables edge, and a receiver behind it.
+// qualifySite is three nodes and a witness in front of a production Linux router, and a receiver behind it.
 type qualifySite struct {
 	*cluster
 	edge *routers.Lab
 }
 
-func startQualifySite(t *testing.T) *qualifySite {
+func startQualifySite(t *testing.T, inventory string) *qualifySite {
 	t.Helper()
 	open := func() (*routers.Lab, error) { return routers.New(routers.Config{}) }
 	s := &qualifySite{cluster: newCluster(t), edge: newLab(t, open)}
 	behind := newLab(t, open)
 	qualifytest.Connect(t, s.lab.Namespace(), s.edge.Namespace(), behind.Namespace())
+	const setup = "routers/testdata/production.sh front; ethtool -K port gro off"
+	if out, err := exec.CommandContext(t.Context(), "ip", "netns", "exec", s.edge.Namespace().Name(), "sh", "-ec", setup).CombinedOutput(); err != nil {
+		t.Fatalf("%v: %s", err, out)
+	}
 	for i, m := range s.members {
 		m.address = netip.AddrFrom4([4]byte{192, 0, 2, byte(11 + i)})
 		m.api = m.address.String() + ":7400"
@@ -55,7 +60,7 @@ func startQualifySite(t *testing.T) *qualifySite {
 	s.launch(behind, "receiver", "router", "receiver", "--listen", qualifytest.Receiver, "--prefix", qualifytest.IPv4+","+qualifytest.IPv6)
 	s.startWitness()
 	s.startNodes("supervised")
-	s.as("admin").ok("apply", "-f", s.write("inventory.yaml", qualifyInventory+s.routerDocuments()), "--reason", "test")
+	s.as("admin").ok("apply", "-f", s.write("inventory.yaml", inventory+s.routerDocuments()), "--reason", "test")
 	eventually(t, "each node has both sessions", func(context.Context) error {
 		if peers := s.as("viewer").ok("peers", "-o", "json"); strings.Count(peers, `"established"`) != 6 {
 			return errors.New(peers)
@@ -115,12 +120,19 @@ func (s *qualifySite) wantEnd(p *routers.Process, code int, text string) {
 	s.waitTestRules(false, patience)
 }
 
+// TestQualifyBehindFirewall runs every check of one family.
+func TestQualifyBehindFirewall(t *testing.T) {
+	t.Parallel()
+	s := startQualifySite(t, strings.Replace(qualifyInventory, `, "2001:db8:ffff::/64"]`, "]\nfamilies: [ipv4]", 1))
+	s.wantEnd(s.qualify("qualify"), 0, "qualified")
+}
+
 // TestQualifyCommand finds no difference on the nftables edge, although the leader dies, and sends no other router a rule.
 //
 //suite:slow
 func TestQualifyCommand(t *testing.T) {
 	t.Parallel()
-	s := startQualifySite(t)
+	s := startQualifySite(t, qualifyInventory)
 	run := s.qualify("qualify")
 	s.leader().process.Kill()
 	s.wantEnd(run, 0, "qualified")
@@ -153,7 +165,7 @@ func TestQualifyCommand(t *testing.T) {
 //suite:slow
 func TestQualifyInterrupted(t *testing.T) {
 	t.Parallel()
-	s := startQualifySite(t)
+	s := startQualifySite(t, qualifyInventory)
 	operator := s.as("operator")
 	run := s.qualify("interrupted")
 	id := operator.mitigation("--target", "203.0.113.7", "--match", "proto udp sport 53", "--discard")

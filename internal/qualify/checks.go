@@ -6,6 +6,7 @@ import (
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/bgp/profile"
+	"github.com/tidegate/tidegate/internal/qualify/probe"
 	"github.com/tidegate/tidegate/policy"
 )
 
@@ -17,6 +18,7 @@ const (
 	limitKind             // a stream exceeds a rate limit
 	sizeKind              // one long rule, announced alone
 	countKind             // many rules, announced alone
+	floodKind             // a fragmented flood must not harm another address
 )
 
 // check is one form of rule.
@@ -33,6 +35,8 @@ type check struct {
 	fallback *check
 	// probes returns further probes, given one that matches. Those around the values of each condition are always sent.
 	probes func(flowspec.Packet) []flowspec.Packet
+	// segments says that TCP probes are sent as consecutive segments.
+	segments bool
 	// blames is what the profile gives up if the router gets the check wrong.
 	blames profile.Feature
 	// caveat is an outcome that is reported and accepted, and why is the reason.
@@ -64,8 +68,9 @@ func checksOf(f flowspec.Family, room int) []check {
 		one("source", "source", "dst $A src $SENDER", "dst $B src $OTHER"),
 		sourceNetworkCheck(),
 	}
+	flood := check{name: "bystander of a fragmented flood", kind: floodKind, rules: []string{"proto udp sport 26112"}}
 	return slices.Concat(basic, protocolChecks(), portChecks(), icmpChecks(f), flagChecks(), fieldChecks(f), fragmentChecks(f),
-		combinationChecks(), actionChecks(), replacementChecks(), overlapChecks(), sizeChecks(f), []check{countCheck(room)})
+		combinationChecks(), actionChecks(), replacementChecks(), overlapChecks(), sizeChecks(f), []check{countCheck(room), flood})
 }
 
 // sourceNetworkCheck matches the sender's network and its sibling. Where those contain protected space, such as a link, it takes
@@ -81,6 +86,7 @@ func protocolChecks() []check {
 	return []check{
 		one("protocol", "protocol", "proto udp"),
 		one("protocol without ports", "protocol", "dst $A proto gre", "dst $B proto $ICMP").with(otherProtocols),
+		otherValues("protocol", "protocol", "proto", probe.TCP, probe.ESP),
 		one("protocol list", "protocol:list", "proto tcp|udp|esp").with(otherProtocols),
 		one("protocol range", "protocol:range", "dst $A proto >=18", "dst $B proto 7-47").with(otherProtocols),
 		one("protocol list of ranges", "protocol:list", "proto <=5|7-16|>=18").with(otherProtocols),
@@ -95,11 +101,21 @@ func numericChecks(name string, t flowspec.ComponentType, condition string, a, b
 	feature := profile.MatchFeature(t)
 	return []check{
 		one(name, feature, fmt.Sprintf("%s %d", condition, b)),
+		otherValues(name, feature, condition, a, c, d),
 		one(name+" list", feature.List(), fmt.Sprintf("%s %d|%d|%d|%d", condition, a, b, c, d)),
 		one(name+" range", feature.Range(), fmt.Sprintf("%s %d-%d", condition, b, c)),
 		one(name+" open range", feature.Range(), fmt.Sprintf("dst $A %s >=%d", condition, c), fmt.Sprintf("dst $B %s <=%d", condition, b)),
 		one(name+" list of ranges", feature.List(), fmt.Sprintf("%s %d-%d|%d-%d", condition, a, b, c, d)),
 	}
+}
+
+// otherValues tries the values of a match's lists and ranges one by one. A router that misreads one of them loses the whole match.
+func otherValues(name string, feature profile.Feature, condition string, values ...int) check {
+	c := one(name+", other values", feature)
+	for _, v := range values {
+		c.rules = append(c.rules, fmt.Sprint(condition, " ", v))
+	}
+	return c
 }
 
 // portChecks use unassigned ports, which filters on the path are least likely to treat specially.
@@ -135,6 +151,7 @@ func icmpChecks(f flowspec.Family) []check {
 	if f == flowspec.IPv4 {
 		return append([]check{
 			one("ICMP type", "icmp-type", "proto icmp icmp-type 8").with(lookalikeFragments),
+			otherValues("ICMP type", "icmp-type", "proto icmp icmp-type", 0, 3, 11),
 			one("ICMP type list", "icmp-type:list", "proto icmp icmp-type 0|8"),
 			one("ICMP type range", "icmp-type:range", "proto icmp icmp-type >=4"),
 			one("ICMP type list of ranges", "icmp-type:list", "proto icmp icmp-type <=2|>=4"),
@@ -142,6 +159,7 @@ func icmpChecks(f flowspec.Family) []check {
 	}
 	return append([]check{
 		one("ICMP type", "icmp-type", "proto icmpv6 icmp-type 128").with(lookalikeFragments),
+		otherValues("ICMP type", "icmp-type", "proto icmpv6 icmp-type", 1, 2, 3, 129),
 		one("ICMP type list", "icmp-type:list", "proto icmpv6 icmp-type 3|128"),
 		one("ICMP type range", "icmp-type:range", "proto icmpv6 icmp-type 5-132"),
 		one("ICMP type list of ranges", "icmp-type:list", "proto icmpv6 icmp-type 0|5-132|>=138"),
@@ -152,7 +170,7 @@ func flagChecks() []check {
 	return []check{
 		one("TCP flag", "tcp-flags", "proto tcp tcp-flags syn"),
 		one("TCP reset flag", "tcp-flags", "proto tcp tcp-flags rst").with(lookalikeFragments),
-		one("TCP flags, all set", "tcp-flags", "proto tcp tcp-flags syn+ack"),
+		one("TCP flags, all set", "tcp-flags", "dst $A proto tcp tcp-flags syn+ack", "dst $B proto tcp tcp-flags fin+ack"),
 		one("TCP flags, one clear", "tcp-flags:negation", "proto tcp tcp-flags syn&!any:ack"),
 		one("TCP flags, two clear", "tcp-flags:negation", "proto tcp tcp-flags ack&!any:syn+rst"),
 		one("TCP flags, all clear", "tcp-flags:negation", "proto tcp tcp-flags !any:syn+ack+rst").with(nullFlags),
@@ -163,6 +181,7 @@ func flagChecks() []check {
 func fieldChecks(f flowspec.Family) []check {
 	all := slices.Concat(
 		numericChecks("length", flowspec.PacketLength, "len", 120, 256, 500, 600),
+		[]check{{name: "length of consecutive segments", blames: "packet-length", rules: []string{"proto tcp len 256"}, segments: true}},
 		numericChecks("DSCP", flowspec.DSCP, "dscp", 8, 12, 18, 22),
 	)
 	if f == flowspec.IPv6 {
@@ -208,9 +227,10 @@ const (
 
 func actionChecks() []check {
 	return []check{
-		// Both limits are an eighth of the stream.
+		// The limits are an eighth of the stream.
 		{name: "rate limit in bits", kind: limitKind, blames: "rate-bytes", rules: []string{"proto udp => rate 400kbps"}},
 		{name: "rate limit in packets", kind: limitKind, blames: "rate-packets", rules: []string{"proto udp => rate 50pps"}},
+		{name: "packet limit on consecutive segments", kind: limitKind, blames: "rate-packets", rules: []string{"proto tcp => rate 50pps"}},
 		one("DSCP marking", "mark", "proto udp => mark 8"),
 	}
 }

@@ -65,16 +65,43 @@ func (r *run) renewIfDue(ctx context.Context) error {
 	return r.announce(ctx, r.announced)
 }
 
-// exchange sends packets, and then a control that ends the wait for them.
+// exchange sends packets, and returns their fates.
 func (r *run) exchange(ctx context.Context, s site, packets []flowspec.Packet) ([]probe.Fate, error) {
+	return r.exchangeAs(ctx, s, packets, r.burstOf)
+}
+
+// exchangeAs sends each packet in a burst. It has arrived if one of its copies there has.
+func (r *run) exchangeAs(ctx context.Context, s site, packets []flowspec.Packet, burstOf func(site, flowspec.Packet) probe.Burst) ([]probe.Fate, error) {
+	var bursts []probe.Burst
+	for _, p := range packets {
+		bursts = append(bursts, burstOf(s, p))
+	}
+	all, err := r.exchangeBursts(ctx, s, bursts)
+	if err != nil {
+		return nil, err
+	}
+	fates := make([]probe.Fate, len(packets))
+	for i, burst := range bursts {
+		for k, p := range burst {
+			if p == packets[i] && !fates[i].Arrived {
+				fates[i] = all[k]
+			}
+		}
+		all = all[len(burst):]
+	}
+	return fates, nil
+}
+
+// exchangeBursts sends bursts, and then a control that ends the wait for them.
+func (r *run) exchangeBursts(ctx context.Context, s site, bursts []probe.Burst) ([]probe.Fate, error) {
 	if err := r.renewIfDue(ctx); err != nil {
 		return nil, err
 	}
 	control := s.packet(s.host(controlHost))
-	probes := len(packets)
 	controls := 1 + r.silent*copies // more after a loss, so that random loss does not look like silence
-	packets = slices.Concat(packets, slices.Repeat([]flowspec.Packet{control}, controls))
-	fates, err := r.Wire.Exchange(ctx, packets)
+	bursts = slices.Concat(bursts, slices.Repeat([]probe.Burst{{control}}, controls))
+	packets := slices.Concat(bursts...)
+	fates, err := r.Wire.Exchange(ctx, bursts)
 	if err != nil {
 		return nil, err
 	}
@@ -88,7 +115,7 @@ func (r *run) exchange(ctx context.Context, s site, packets []flowspec.Packet) (
 		r.silent = 0
 		return nil, noControls(s.sender, control.Dst)
 	}
-	return fates[:probes], nil
+	return fates[:len(fates)-controls], nil
 }
 
 // checkPath verifies that all test addresses are reachable without rules. It allows for neighbour discovery, and for a router

@@ -1,8 +1,10 @@
 package qualify_test
 
 import (
+	"cmp"
 	"errors"
 	"net/netip"
+	"os/exec"
 	"strings"
 	"sync"
 	"testing"
@@ -13,6 +15,7 @@ import (
 	"github.com/tidegate/tidegate/internal/lab/netns"
 	"github.com/tidegate/tidegate/internal/qualify/probe"
 	"github.com/tidegate/tidegate/internal/qualify/qualifytest"
+	"github.com/tidegate/tidegate/policy"
 )
 
 func must(t *testing.T, err error) {
@@ -107,7 +110,7 @@ func TestProbesStayInTheTestPrefix(t *testing.T) {
 		"a forged source":     {Src: own.Next(), Dst: inside, Length: 100},
 		"a long packet":       {Src: own, Dst: inside, Length: probe.MaxLength + 1},
 	} {
-		if _, err := sender.Exchange(t.Context(), []flowspec.Packet{p}); err == nil {
+		if _, err := sender.Exchange(t.Context(), []probe.Burst{{p}}); err == nil {
 			t.Errorf("%s was sent", name)
 		}
 	}
@@ -115,12 +118,51 @@ func TestProbesStayInTheTestPrefix(t *testing.T) {
 		p := flowspec.Packet{Src: sender.Source(prefix.Addr()), Dst: prefix.Addr().Next(), Protocol: probe.UDP, Length: 100, DSCP: 10}
 		arrived := false
 		for try := 0; try < 30 && !arrived; try++ { // neighbour discovery comes first
-			fates, err := sender.Exchange(t.Context(), []flowspec.Packet{p})
+			fates, err := sender.Exchange(t.Context(), []probe.Burst{{p}})
 			must(t, err)
 			arrived = fates[0].Arrived && fates[0].DSCP == p.DSCP
 		}
 		if !arrived {
 			t.Errorf("no probe reached %s", p.Dst)
+		}
+	}
+}
+
+// TestProductionFaults: behind a stateful firewall every check is measured. A table that ignores GRO and strands fragments is found.
+//
+//suite:slow
+func TestProductionFaults(t *testing.T) {
+	routers.Require(t)
+	front, router := kernelPath(t)
+	shell := func(ns *netns.Namespace, script string) {
+		if out, err := exec.CommandContext(t.Context(), "ip", "netns", "exec", ns.Name(), "sh", "-ec", script).CombinedOutput(); err != nil {
+			t.Fatalf("%s: %v: %s", script, err, out)
+		}
+	}
+	// A veth merges only what a peer without TSO sends, and the timeout stands in for a card's interrupt moderation.
+	shell(front, "ethtool -K front tso off")
+	shell(router, "../../integration/routers/testdata/production.sh front 100; echo 500000 >/sys/class/net/port/gro_flush_timeout")
+	sender, err := dial(t, front, prefixes...)
+	must(t, err)
+	table := edge.NewTable("tidegate", []string{"front"})
+	planted := &plantedRouter{all: true, program: func(set flowspec.RuleSet) error {
+		defer shell(router, "nft flush chain inet tidegate survivors")
+		plan := edge.Compile(set, nil)
+		return router.Do(func() error {
+			_, err := table.Program(&plan)
+			return err
+		})
+	}}
+	result, err := planted.qualify(t.Context(), sender)
+	must(t, err)
+	differences := map[string]policy.CheckOutcome{
+		"length of consecutive segments":       policy.CheckTooLittle,
+		"packet limit on consecutive segments": policy.CheckTooLittle,
+		"bystander of a fragmented flood":      policy.CheckTooMuch,
+	}
+	for _, c := range result.Checks() {
+		if want := cmp.Or(differences[c.Name], policy.CheckExact); c.Outcome != want {
+			t.Errorf("%s, %s is %s, want %s: %s", c.Family, c.Name, c.Outcome, want, c.Detail)
 		}
 	}
 }

@@ -39,6 +39,9 @@ func (r *run) measure(ctx context.Context, t *trial) (verdict, error) {
 		if err == nil && v.outcome == policy.CheckExact && t.check.kind == limitKind {
 			v, err = r.measureLimit(ctx, t)
 		}
+		if err == nil && v.outcome == policy.CheckExact && t.check.kind == floodKind {
+			return r.measureFlood(ctx, t) // once: its effect lasts
+		}
 		if v.outcome == policy.CheckExact && t.check.kind == countKind {
 			v.detail = fmt.Sprintf("%d rules were in force within %s", len(t.Rules), began.Sub(r.requested).Round(10*time.Millisecond))
 		}
@@ -67,7 +70,11 @@ func (r *run) measureMatch(ctx context.Context, t *trial) (verdict, error) {
 	for _, p := range probes {
 		round = append(round, p, t.site.control(p))
 	}
-	fates, err := r.exchange(ctx, t.site, slices.Repeat(round, copies))
+	burstOf := r.burstOf
+	if t.check.segments {
+		burstOf = consecutiveSegments
+	}
+	fates, err := r.exchangeAs(ctx, t.site, slices.Repeat(round, copies), burstOf)
 	if err != nil {
 		return verdict{}, err
 	}
@@ -89,6 +96,7 @@ func (r *run) measureMatch(ctx context.Context, t *trial) (verdict, error) {
 			tooLittle = append(tooLittle, "passed "+text)
 		case mustDrop:
 			t.enforced++
+		case slices.ContainsFunc(burstOf(t.site, p), t.drops): // its datagram cannot be reassembled
 		case arrived == 0:
 			tooMuch = append(tooMuch, "dropped "+text)
 		case t.usesDSCP() && marked == 0 && dscp == p.DSCP:
@@ -122,6 +130,19 @@ func (t *trial) expected(p flowspec.Packet) (dropped bool, dscp uint8) {
 	return false, p.DSCP
 }
 
+func (t *trial) drops(p flowspec.Packet) bool {
+	dropped, _ := t.expected(p)
+	return dropped
+}
+
+// consecutiveSegments repeats a TCP probe as segments that receive offload can merge. They fit between two controls of a stream.
+func consecutiveSegments(_ site, p flowspec.Packet) probe.Burst {
+	if p.Protocol != probe.TCP {
+		return probe.Burst{p}
+	}
+	return slices.Repeat(probe.Burst{p}, controlEvery-1)
+}
+
 // usesDSCP reports whether a path that rewrites the DSCP makes the check meaningless.
 func (t *trial) usesDSCP() bool {
 	_, matches := t.Rules[0].Match.Component(flowspec.DSCP)
@@ -131,13 +152,11 @@ func (t *trial) usesDSCP() bool {
 // measureLimit sends a stream above the limit, and compares the rate that arrives.
 func (r *run) measureLimit(ctx context.Context, t *trial) (verdict, error) {
 	dst, _ := t.Rules[0].Match.Destination()
-	packet := t.site.packet(dst.Addr())
+	packet := satisfy(t.Rules[0].Match, t.site.packet(dst.Addr()))
 	packet.Length = probe.MaxLength
-	stream := slices.Repeat([]flowspec.Packet{packet}, streamPackets)
-	for i := 0; i < len(stream); i += controlEvery {
-		stream[i].Dst = t.site.host(controlHost)
-	}
-	fates, err := r.exchange(ctx, t.site, stream)
+	burst := consecutiveSegments(t.site, packet)
+	round := append([]probe.Burst{{t.site.control(packet)}}, slices.Repeat([]probe.Burst{burst}, (controlEvery-1)/len(burst))...)
+	fates, err := r.exchangeBursts(ctx, t.site, slices.Repeat(round, streamPackets/controlEvery))
 	if err != nil {
 		return verdict{}, err
 	}

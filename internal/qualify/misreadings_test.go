@@ -184,6 +184,19 @@ var misreadings = []misreading{
 		check: "length of padded packets", outcome: policy.CheckTooMuch, want: profile.Restrictions{WithoutIPv4: []profile.Feature{profile.ShortLengths}},
 	},
 	{
+		name: "long lengths include the Ethernet header",
+		reads: rewriting(func(c flowspec.Component) []flowspec.Op {
+			ops := slices.Clone(c.Ops)
+			for i := range ops {
+				if ops[i].Value > 300 {
+					ops[i].Value -= 14
+				}
+			}
+			return ops
+		}, flowspec.PacketLength),
+		check: "length, other values", outcome: policy.CheckTooLittle, want: without("packet-length"),
+	},
+	{
 		name: "a limit shields a discard",
 		reads: skipping(func(r flowspec.Rule, all []flowspec.Rule) bool {
 			return r.Actions[0].Discards() && slices.ContainsFunc(all, func(o flowspec.Rule) bool { return o.Actions[0].Rate > 0 && r.Match.Inside(o.Match) })

@@ -35,9 +35,11 @@ func (t *trial) probes() []flowspec.Packet {
 		matching := satisfy(rule.Match, plain)
 		switch t.check.kind {
 		case limitKind: // the stream tests what matches
-			plain.Protocol = probe.TCP
+			if matching.Protocol == probe.UDP {
+				plain.Protocol = probe.TCP
+			}
 			add(plain)
-		case countKind: // other checks test the conditions
+		case countKind, floodKind: // other checks test the conditions
 			add(matching, plain)
 		case matchKind, sizeKind:
 			add(matching)
@@ -58,8 +60,7 @@ func sendable(p flowspec.Packet) bool {
 	if p.Dst.Is4() {
 		data -= 20
 	}
-	fragmented := p.Fragment&^flowspec.DontFragment != 0
-	return p.Length >= probe.MinLength(&p) && (!fragmented || data%8 == 0)
+	return p.Length >= probe.MinLength(&p) && (!isFragment(p) || data%8 == 0)
 }
 
 // satisfy changes the fields of p that keep it from matching.

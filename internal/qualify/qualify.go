@@ -18,7 +18,7 @@ import (
 )
 
 // TimeLimit bounds the measurement, so that the command ends within ten minutes.
-const TimeLimit = 9 * time.Minute
+const TimeLimit = 9*time.Minute + 40*time.Second
 
 // Cluster announces test rules to one router.
 type Cluster interface {
@@ -57,7 +57,7 @@ func (e *RefusedError) Unwrap() error { return e.Err }
 // Wire sends probes through the router. A *probe.Sender is one.
 type Wire interface {
 	Source(dst netip.Addr) netip.Addr
-	Exchange(ctx context.Context, packets []flowspec.Packet) ([]probe.Fate, error)
+	Exchange(ctx context.Context, bursts []probe.Burst) ([]probe.Fate, error)
 }
 
 // Config is what a run needs.
@@ -106,16 +106,18 @@ type run struct {
 	installs  []time.Duration
 	sessions  Sessions
 	silent    int // exchanges in a row without a control
+
+	reassembles map[flowspec.Family]bool // the path holds back single fragments
 }
 
 // Run measures the router. Checks that it cannot finish within TimeLimit are not measured. After an error there is no result.
 // The caller withdraws the last test rules.
 func Run(ctx context.Context, cfg Config) (*Result, error) {
-	r := &run{Config: cfg, renewed: time.Now()}
+	r := &run{Config: cfg, renewed: time.Now(), reassembles: map[flowspec.Family]bool{}}
 	for _, prefix := range cfg.Prefixes {
 		s := site{prefix: prefix, sender: cfg.Wire.Source(prefix.Addr())}
-		for i, c := range checksOf(s.family(), cfg.MaxRules) {
-			t, err := s.place(c, i%slots)
+		for _, c := range checksOf(s.family(), cfg.MaxRules) {
+			t, err := s.place(c, 0) // measureRound gives it its slot
 			if err != nil {
 				return nil, err
 			}
@@ -153,7 +155,10 @@ func (r *run) measureAll(ctx context.Context) error {
 			return err
 		}
 	}
-	return r.measureSizes(ctx)
+	if err := r.measureSizes(ctx); err != nil {
+		return err
+	}
+	return r.measureFloods(ctx)
 }
 
 // open returns the selected trials that have no result yet.
@@ -171,6 +176,9 @@ func (r *run) measureFamily(ctx context.Context, trials []*trial) error {
 	s := trials[0].site
 	r.tell(s, "the path to the receiver, and a first rule")
 	err := r.checkPath(ctx, s)
+	if err == nil {
+		err = r.detectReassembly(ctx, s)
+	}
 	if err == nil {
 		err = r.installFirstRule(ctx, s)
 	}
@@ -205,6 +213,13 @@ func (r *run) installFirstRule(ctx context.Context, s site) error {
 
 func (r *run) measureRound(ctx context.Context, trials []*trial) error {
 	for batch := r.nextBatch(trials); len(batch) > 0; batch = r.nextBatch(trials) {
+		for slot, t := range batch {
+			placed, err := t.site.place(t.check, slot)
+			if err != nil {
+				return err
+			}
+			*t = *placed
+		}
 		if err := r.measureBatch(ctx, batch); err != nil {
 			return err
 		}

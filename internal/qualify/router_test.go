@@ -133,7 +133,7 @@ func (s *simulatedPath) Source(dst netip.Addr) netip.Addr {
 	return netip.MustParseAddr("2001:db8:1::10")
 }
 
-func (s *simulatedPath) Exchange(ctx context.Context, packets []flowspec.Packet) ([]probe.Fate, error) {
+func (s *simulatedPath) Exchange(ctx context.Context, bursts []probe.Burst) ([]probe.Fate, error) {
 	now := time.Now()
 	for len(s.pending) > 0 && !now.Before(s.pending[0].from) {
 		s.rules = s.pending[0].set
@@ -141,7 +141,7 @@ func (s *simulatedPath) Exchange(ctx context.Context, packets []flowspec.Packet)
 	}
 	s.nextPass = map[netip.Addr]time.Time{}
 	var fates []probe.Fate
-	for i, p := range packets {
+	for i, p := range slices.Concat(bursts...) {
 		if (i+1)%probe.PacketsPerSecond == 0 {
 			now = now.Add(s.pause)
 		}

@@ -17,7 +17,7 @@ func rounds(trials []*trial) [][]*trial {
 	for _, t := range trials {
 		i := slices.Index(untried, string(t.check.blames))
 		switch {
-		case t.check.kind == sizeKind || t.check.kind == countKind:
+		case t.check.kind == sizeKind || t.check.kind == countKind || t.check.kind == floodKind:
 		case t.check.replaces:
 			replacing = append(replacing, t)
 		case t.check.blames == profile.Overlaps:
@@ -34,13 +34,12 @@ func rounds(trials []*trial) [][]*trial {
 	return [][]*trial{first, others, replacing, overlaps}
 }
 
-// nextBatch returns the first open trial of each slot, and concludes those on the way that must not be tried.
+// nextBatch returns an open trial for each slot, and concludes those on the way that must not be tried.
 func (r *run) nextBatch(trials []*trial) (batch []*trial) {
 	restricted := r.restricted()
 	for _, t := range trials {
-		slotTaken := slices.ContainsFunc(batch, func(other *trial) bool { return other.slot == t.slot })
 		switch {
-		case t.Outcome != "" || slotTaken:
+		case t.Outcome != "" || len(batch) == slots:
 		case r.All || t.PermittedBy(restricted):
 			batch = append(batch, t)
 		case t.PermittedBy(r.Profile):

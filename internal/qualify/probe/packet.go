@@ -48,10 +48,18 @@ func headerLength(p *flowspec.Packet) int {
 // like the transport header of p, to expose routers that read ports there.
 func encode(p *flowspec.Packet, key, serial uint32) []byte {
 	b := make([]byte, p.Length)
-	var offset, more uint16
+	var offset uint16
 	if p.Fragment&flowspec.IsFragment != 0 {
 		offset = laterOffset
 	}
+	encodeHeader(b, p, serial, offset)
+	encodeTransport(b[headerLength(p):], p, uint64(key)<<32|uint64(serial))
+	return b
+}
+
+// encodeHeader writes the IP header. The offset of a fragment is in units of eight octets.
+func encodeHeader(b []byte, p *flowspec.Packet, id uint32, offset uint16) {
+	var more uint16
 	if p.Fragment&(flowspec.IsFragment|flowspec.FirstFragment) != 0 && p.Fragment&flowspec.LastFragment == 0 {
 		more = 1
 	}
@@ -59,7 +67,7 @@ func encode(p *flowspec.Packet, key, serial uint32) []byte {
 		b[0] = 4<<4 | ipv4Header/4
 		b[1] = p.DSCP << 2
 		binary.BigEndian.PutUint16(b[2:], uint16(len(b)))
-		binary.BigEndian.PutUint16(b[4:], uint16(serial))
+		binary.BigEndian.PutUint16(b[4:], max(1, uint16(id))) // the kernel replaces 0
 		binary.BigEndian.PutUint16(b[6:], uint16(p.Fragment&flowspec.DontFragment)<<14|more<<13|offset)
 		b[8] = hopLimit
 		b[9] = p.Protocol
@@ -77,11 +85,9 @@ func encode(p *flowspec.Packet, key, serial uint32) []byte {
 			b[6] = fragmentType
 			b[ipv6Header] = p.Protocol
 			binary.BigEndian.PutUint16(b[ipv6Header+2:], offset<<3|more)
-			binary.BigEndian.PutUint32(b[ipv6Header+4:], serial)
+			binary.BigEndian.PutUint32(b[ipv6Header+4:], id)
 		}
 	}
-	encodeTransport(b[headerLength(p):], p, uint64(key)<<32|uint64(serial))
-	return b
 }
 
 func encodeTransport(b []byte, p *flowspec.Packet, tag uint64) {

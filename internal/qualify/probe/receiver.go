@@ -37,7 +37,7 @@ type Receiver struct {
 }
 
 type subscriber struct {
-	key        []byte
+	key        uint32
 	reports    chan report
 	disconnect context.CancelFunc
 }
@@ -83,7 +83,7 @@ func (r *Receiver) Serve(ctx context.Context, tell func(string)) error {
 }
 
 func (r *Receiver) readPackets() error {
-	buffer := make([]byte, MaxLength)
+	buffer := make([]byte, 1<<16) // probes may arrive merged
 	for {
 		n, err := r.capture.Read(buffer)
 		if err != nil {
@@ -91,22 +91,25 @@ func (r *Receiver) readPackets() error {
 		}
 		dst, seen, ok := inspect(buffer[:n])
 		if ok && slices.ContainsFunc(r.prefixes, func(p netip.Prefix) bool { return p.Contains(dst) }) {
-			r.publish(buffer[:n], seen)
+			r.publish(buffer[:n], dst, seen)
 		}
 	}
 }
 
-func (r *Receiver) publish(packet []byte, seen report) {
+func (r *Receiver) publish(packet []byte, dst netip.Addr, seen report) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for s := range r.senders {
-		if !bytes.Contains(packet, s.key) {
-			continue
+		found := labels(packet, dst.AsSlice(), s.key)
+		if len(found) == 0 && bytes.Contains(packet, binary.BigEndian.AppendUint32(nil, s.key)) {
+			found = append(found, seen.Fingerprint)
 		}
-		select {
-		case s.reports <- seen:
-		default:
-			s.disconnect()
+		for _, one := range found {
+			select {
+			case s.reports <- report{Fingerprint: one, DSCP: seen.DSCP}:
+			default:
+				s.disconnect()
+			}
 		}
 	}
 }
@@ -134,7 +137,7 @@ func (r *Receiver) serveSender(ctx context.Context, conn net.Conn, tell func(str
 	}
 	ctx, disconnect := context.WithCancel(ctx)
 	defer disconnect()
-	s := &subscriber{key: binary.BigEndian.AppendUint32(nil, theirs.Key), reports: make(chan report, reportQueue), disconnect: disconnect}
+	s := &subscriber{key: theirs.Key, reports: make(chan report, reportQueue), disconnect: disconnect}
 	defer r.subscribe(s)()
 	reader.Go(func() {
 		_, _ = in.ReadByte() // the sender says nothing more, so this returns when it leaves

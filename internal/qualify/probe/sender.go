@@ -14,8 +14,6 @@ import (
 	"slices"
 	"sync"
 	"time"
-
-	"github.com/tidegate/tidegate/bgp/flowspec"
 )
 
 const (
@@ -150,20 +148,24 @@ func (s *Sender) readReports(in io.Reader) {
 	}
 }
 
-// Exchange sends the packets in order and returns their fates. It returns sooner if the last packet is one that arrives.
-func (s *Sender) Exchange(ctx context.Context, packets []flowspec.Packet) ([]Fate, error) {
-	fates := make([]Fate, len(packets))
+// Exchange sends the bursts in order and returns the fate of each packet. It returns sooner if the last packet is one that arrives.
+func (s *Sender) Exchange(ctx context.Context, bursts []Burst) ([]Fate, error) {
+	fates := make([]Fate, len(slices.Concat(bursts...)))
 	s.expect(map[fingerprint]*Fate{})
 	defer s.expect(nil)
 	pace := time.NewTicker(time.Second / PacketsPerSecond)
 	defer pace.Stop()
-	for i := range packets {
-		if _, err := s.wait(ctx, pace.C, nil); err != nil {
+	sent := 0
+	for _, burst := range bursts {
+		for range burst {
+			if _, err := s.wait(ctx, pace.C, nil); err != nil {
+				return nil, err
+			}
+		}
+		if err := s.send(burst, fates[sent:]); err != nil {
 			return nil, err
 		}
-		if err := s.send(&packets[i], &fates[i]); err != nil {
-			return nil, err
-		}
+		sent += len(burst)
 	}
 	timeout := time.After(lastProbeWait)
 	for len(fates) > 0 && !s.arrived(&fates[len(fates)-1]) {
@@ -201,24 +203,34 @@ func (s *Sender) wait(ctx context.Context, timer <-chan time.Time, event <-chan 
 	}
 }
 
-func (s *Sender) send(p *flowspec.Packet, fate *Fate) error {
-	via, ok := s.pathTo(p.Dst)
-	if !ok || p.Src != via.source {
-		return fmt.Errorf("cannot send from %s to %s: probes go from this host to a test prefix", p.Src, p.Dst)
+func (s *Sender) send(burst Burst, fates []Fate) error {
+	dst := burst[0].Dst
+	via, ok := s.pathTo(dst)
+	for _, p := range burst {
+		if !ok || p.Src != via.source || p.Dst != dst {
+			return fmt.Errorf("cannot send from %s to %s: probes go from this host to a test prefix", p.Src, p.Dst)
+		}
+		labelFits := len(burst) == 1 || int(p.Length) >= headerLength(&p)+labelOffset+labelLength
+		if p.Length < MinLength(&p) || p.Length > MaxLength || !labelFits {
+			return fmt.Errorf("cannot send a probe of %d octets", p.Length)
+		}
 	}
-	if p.Length < MinLength(p) || p.Length > MaxLength {
-		return fmt.Errorf("cannot send a probe of %d octets", p.Length)
-	}
-	s.serial++
-	b := encode(p, s.key, s.serial)
-	_, r, _ := inspect(b)
+	packets := encodeBurst(burst, s.key, s.serial+1)
+	s.serial += uint32(len(packets))
 	s.mu.Lock()
-	fate.Sent = time.Now()
-	s.expected[r.Fingerprint] = fate
+	for i, b := range packets {
+		_, whole, _ := inspect(b)
+		fates[i].Sent = time.Now()
+		for _, one := range append(labels(b, dst.AsSlice(), s.key), whole.Fingerprint) { // older receivers know no labels
+			s.expected[one] = &fates[i]
+		}
+	}
 	s.mu.Unlock()
-	_, err := via.socket.WriteTo(b, &net.IPAddr{IP: p.Dst.AsSlice()}) //nolint:forbidigo // raw sockets take no netip.Addr
-	if err != nil && !lostLocally(err) {
-		return fmt.Errorf("cannot send a probe: %w", err)
+	for _, b := range packets {
+		_, err := via.socket.WriteTo(b, &net.IPAddr{IP: dst.AsSlice()}) //nolint:forbidigo // raw sockets take no netip.Addr
+		if err != nil && !lostLocally(err) {
+			return fmt.Errorf("cannot send a probe: %w", err)
+		}
 	}
 	return nil
 }

@@ -1,0 +1,67 @@
+package probe
+
+import (
+	"bytes"
+	"crypto/sha256"
+	"encoding/binary"
+
+	"github.com/tidegate/tidegate/bgp/flowspec"
+)
+
+// Burst is packets that are sent back to back: a single one, consecutive segments of a TCP connection, or all fragments of a
+// datagram in order. The path may merge or reassemble several, so each of them carries a label by which the receiver knows it.
+type Burst []flowspec.Packet
+
+const (
+	// labelOffset is behind the transport header and a multiple of eight, so that fragmenting again never splits a label.
+	labelOffset = 24
+	labelLength = 8 // the inverted key, and a serial number
+)
+
+// encodeBurst returns the packets of a burst, which have the serial numbers from first on.
+func encodeBurst(burst Burst, key, first uint32) [][]byte {
+	if len(burst) == 1 {
+		return [][]byte{encode(&burst[0], key, first)}
+	}
+	var packets [][]byte
+	var data []byte // of the datagram or connection so far
+	for i := range burst {
+		p := &burst[i]
+		serial := first + uint32(i)
+		b := make([]byte, p.Length)
+		body := b[headerLength(p):]
+		binary.BigEndian.PutUint64(body[labelOffset:], uint64(^key)<<32|uint64(serial))
+		if p.Fragment == 0 {
+			sequence := first*MaxLength + uint32(len(data))
+			encodeHeader(b, p, serial, 0)
+			encodeTransport(body, p, uint64(sequence)<<32|uint64(key))
+			body = body[transportRoom:]
+		} else {
+			encodeHeader(b, p, first, uint16(len(data)/8))
+			encodeTransport(body, p, uint64(key)<<32|uint64(serial))
+		}
+		data = append(data, body...)
+		packets = append(packets, b)
+	}
+	if head := &burst[0]; head.Fragment != 0 { // its length and checksum cover the whole datagram
+		clear(data[:transportRoom])
+		encodeTransport(data, head, uint64(key)<<32|uint64(first))
+		copy(packets[0][headerLength(head):], data)
+	}
+	return packets
+}
+
+// labels returns the fingerprints of a sender's labels in a packet to dst.
+func labels(packet, dst []byte, key uint32) []fingerprint {
+	var found []fingerprint
+	mark := binary.BigEndian.AppendUint32(nil, ^key)
+	for {
+		at := bytes.Index(packet, mark)
+		if at < 0 || at+labelLength > len(packet) {
+			return found
+		}
+		sum := sha256.Sum256(append(bytes.Clone(dst), packet[at:at+labelLength]...))
+		found = append(found, fingerprint(sum[:]))
+		packet = packet[at+labelLength:]
+	}
+}
