@@ -23,7 +23,7 @@ func CheckInterfaces(names []string) error {
 			continue
 		}
 		master, err := netlink.LinkByIndex(link.Attrs().MasterIndex)
-		if err == nil && master.Type() != "vrf" { // a packet passes prerouting on a VRF's port, and again on the VRF
+		if err == nil && (master.Type() == "bridge" || master.Type() == "bond") {
 			return fmt.Errorf("interfaces: %q is a port of a %s, on which its packets arrive; write %s", name, master.Type(), master.Attrs().Name)
 		}
 	}
@@ -105,6 +105,8 @@ func (all links) checkStacking(cfg *Config, addresses []netlink.Addr) (bypass, d
 			mayBePPPoE := upper.Attrs().EncapType == "ppp" // the kernel does not name its parent
 			switch {
 			case slices.Contains(known, upper):
+			case upper.Attrs().Index == parent.Attrs().MasterIndex && upper.Type() != "vrf": // a VRF's ports pass prerouting themselves
+				bypass = fmt.Sprintf(advice, upper.Attrs().Name, name)
 			case !routed && (isStacked(upper, parent) || mayBePPPoE):
 				bypass = fmt.Sprintf(advice, upper.Attrs().Name, name)
 			case isSubinterface(upper, parent):

@@ -27,6 +27,7 @@ func TestStackedInterfaces(t *testing.T) {
 		bypass, doubt bool
 	}{
 		"a VLAN":                   {cfg: Config{Interfaces: []string{"vlan1"}}},
+		"a port":                   {cfg: Config{Interfaces: []string{"eth0"}}, bypass: true},
 		"a trunk":                  {cfg: Config{Interfaces: []string{"bond0"}}, bypass: true},
 		"a parent with an address": {cfg: Config{Interfaces: []string{"bond0"}}, addressed: 2, doubt: true},
 		"all accounted for":        {cfg: Config{Interfaces: []string{"bond0", "br0"}, Unfiltered: []string{"vlan1"}}, addressed: 5},

@@ -230,6 +230,7 @@ func TestNodesLearnWhatIsNotEnforced(t *testing.T) {
 	s.stop(syscall.SIGTERM)
 	s.write("enforce.yaml", serviceFile+`report: {servers: ["127.0.0.1:7400"], tls_dir: edge1}`)
 	s.run()
+	s.untilMetric("sessions 1")
 	for _, tt := range []struct{ change, undo, said string }{
 		{"ip link add br0 type bridge; ip link set dev in master br0", "ip link delete br0", "port of a bridge"},
 		{"ip link set dev in down; ip link set dev in name wan", "ip link set dev wan name in; ip link set dev in up", "cannot find"},
