@@ -57,8 +57,10 @@ func (d *Detector) analyze(s *site) {
 	e.load = a.load()
 	a.measureHarm()
 	if e.triggered > e.analyzed && (e.surveyed == e.age || a.urgent()) {
-		for _, g := range a.victims() {
-			a.examine(g)
+		if !a.onlyDownloads() {
+			for _, g := range a.victims() {
+				a.examine(g)
+			}
 		}
 		e.examined = e.age
 	}

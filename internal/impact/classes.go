@@ -36,10 +36,13 @@ type classifier struct {
 	major   map[netip.Addr]bool
 	sources map[netip.Addr]bool
 	usual   map[class]float64 // bits per second on the wire
+
+	connections map[connection]bool // of TCP
 }
 
 func (v *Victim) newClassifier(b *Baseline) *classifier {
 	c := &classifier{major: map[netip.Addr]bool{}, sources: map[netip.Addr]bool{}, usual: map[class]float64{}}
+	c.connections = map[connection]bool{}
 	hosts := map[netip.Addr]float64{}
 	var total float64
 	for i := range b.Records {
@@ -48,6 +51,9 @@ func (v *Victim) newClassifier(b *Baseline) *classifier {
 		hosts[r.Destination] += load
 		total += load
 		c.sources[r.Source] = true
+		if r.Protocol == protocolTCP {
+			c.connections[connectionOf(r)] = true
+		}
 	}
 	for host, load := range hosts {
 		if load > majorHost*total {

@@ -39,7 +39,7 @@ func TestFewRecordsOfQUICCountAsADownload(t *testing.T) {
 				Packets: 1, Bytes: 1300, Rate: 1000, Weight: 1,
 			})
 		}
-		if got := v.health(&Baseline{}, current, Rules{}).Transfer; got != want {
+		if got := new(Session).health(v, &Baseline{}, current, Rules{}).Transfer; got != want {
 			t.Errorf("%d records without a recurring flow are a transfer: %t", records, got)
 		}
 	}

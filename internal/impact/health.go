@@ -92,7 +92,7 @@ func (m *Session) Health(ctx context.Context, v *Victim, rules Rules, now time.T
 	if err := checkRates(current.Records); err != nil {
 		return nil, err
 	}
-	return v.health(before.baseline, current, rules), nil
+	return m.health(v, before.baseline, current, rules), nil
 }
 
 // comparison is a customer's current traffic beside its baseline.
@@ -106,14 +106,21 @@ type comparison struct {
 	transfer bool // the unusual traffic may be transfers
 }
 
-func (v *Victim) health(b *Baseline, current *flow.Samples, rules Rules) *Health {
+func (m *Session) health(v *Victim, b *Baseline, current *flow.Samples, rules Rules) *Health {
 	h := &Health{Baseline: b != nil && !v.holdsFlood(b), Incomplete: len(current.Silent) > 0 || current.Lost > flow.MaxLost}
 	h.From = current.From
 	h.To = current.To
 	if !h.Baseline {
 		b = &Baseline{}
 	}
-	c := comparison{Victim: v, classifier: v.newClassifier(b), baseline: b, current: current, policers: v.policersOf(rules.Rules, current)}
+	classes := m.classes
+	if reusable := h.Baseline && len(v.Exempt) == 0; !reusable {
+		classes = v.newClassifier(b)
+	} else if classes == nil {
+		classes = v.newClassifier(b)
+		m.classes = classes
+	}
+	c := comparison{Victim: v, classifier: classes, baseline: b, current: current, policers: v.policersOf(rules.Rules, current)}
 	c.grown = c.growth(v, current)
 	tcp := 0.0
 	for i := range b.Records {

@@ -49,8 +49,11 @@ func (r Remainder) ErrorsBelow(share float64) float64 {
 // remainder measures some destinations. Only classes that have not grown can tell, and no handshakes: failing clients repeat those.
 func (c *comparison) remainder(to, except []netip.Prefix) Remainder {
 	tells := func(r *flow.Record) bool {
+		if r.Protocol != protocolTCP || !contains(to, r.Destination) || contains(except, r.Destination) {
+			return false
+		}
 		k := c.classOf(r)
-		return k.protocol == protocolTCP && !k.handshake && c.grown[k] == 0 && contains(to, r.Destination) && !contains(except, r.Destination)
+		return !k.handshake && c.grown[k] == 0
 	}
 	var usual signature.Rate
 	var history tally
@@ -104,13 +107,9 @@ func (c *comparison) remainder(to, except []netip.Prefix) Remainder {
 // lasting returns the usual load without the transfers that may simply have finished: those whose connections have fallen silent, or
 // all large ones where one job follows another. A transfer that a congested line slows down keeps sending.
 func (c *comparison) lasting(senders map[netip.Addr]float64, usual float64, tells func(*flow.Record) bool) (sum float64) {
-	earlier := map[connection]bool{}
-	for i := range c.baseline.Records {
-		earlier[connectionOf(&c.baseline.Records[i])] = true
-	}
 	sending := map[netip.Addr]bool{}
 	for i := range c.current.Records {
-		if r := &c.current.Records[i]; tells(r) && earlier[connectionOf(r)] && !c.transfer {
+		if r := &c.current.Records[i]; !c.transfer && tells(r) && c.connections[connectionOf(r)] {
 			sending[r.Source] = true
 		}
 	}

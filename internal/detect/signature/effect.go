@@ -253,7 +253,7 @@ func Measure(l *Legitimate, current, load Window, rules []Rule) Effect {
 // withoutDownloads removes the full-sized TCP and QUIC packets of a few servers. A video that begins during an attack is no leak,
 // and the harm check finds an imitation that fills the line.
 func withoutDownloads(excess []*point) []*point {
-	download := func(p *point) bool { return p.Responsive() && p.SrcPort < firstUserPort && p.Length >= fullDatagram }
+	download := func(p *point) bool { return p.Responsive() && p.SrcPort < firstUserPort && p.Length >= FullDatagram }
 	flows := map[flowKey]float64{}
 	all := 0.0
 	for _, p := range filter(excess, download) {

@@ -46,13 +46,18 @@ func (d *derivation) inForce() []flowspec.Match {
 // outflank removes the condition that an attacker keeps changing, if it spares no known traffic. Two earlier rules that differ from
 // the box in nothing else show that.
 func (r *pruner) outflank(earlier []flowspec.Match) {
+	if len(earlier) < 2 || r.sources != nil {
+		return
+	}
 	for _, f := range []field{length, destinationPort, sourcePort} {
 		wider := r.box
 		wider.ranges[f] = nil
+		wide := wider.matches()
+		narrow := r.matches()
 		evaded := 0
 		for _, old := range earlier {
 			overlaps := func(m flowspec.Match) bool { return !m.Disjoint(old) }
-			if slices.ContainsFunc(wider.matches(), overlaps) && !slices.ContainsFunc(r.matches(), overlaps) {
+			if !namesSource(old) && slices.ContainsFunc(wide, overlaps) && !slices.ContainsFunc(narrow, overlaps) {
 				evaded++
 			}
 		}

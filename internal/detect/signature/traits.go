@@ -20,8 +20,8 @@ const (
 	slowestFlow = 5
 	// bulkLength is the mean packet length from which traffic can be a data transfer.
 	bulkLength = 600
-	// fullDatagram is the mean packet length from which UDP can be a transfer with its own congestion control, such as BitTorrent's.
-	fullDatagram = 1200
+	// FullDatagram is the mean packet length from which UDP can be a transfer with its own congestion control, such as BitTorrent's.
+	FullDatagram = 1200
 	// unseenPairs are added to the pairs of samples that share a flow or a network, so that a few samples do not pass for diverse.
 	unseenPairs = 2
 	// fewReplies is the number of outbound packets for each inbound one below which nobody has asked for the inbound ones.
@@ -120,7 +120,7 @@ func (d *derivation) traitsOf(points []*point) traits {
 	t.transactions = answers || t.excess.Bits < 8*bulkLength/2*t.excess.Packets
 	t.tcp = share(points, func(p *point) bool { return p.Protocol == protoTCP }) > 0.5
 	t.connections = share(points, (*point).Responsive) > 0.5
-	t.fullSize = t.excess.Bits > 8*fullDatagram*t.excess.Packets
+	t.fullSize = t.excess.Bits > 8*FullDatagram*t.excess.Packets
 	t.mayYield = share(points, func(p *point) bool { return p.Responsive() || (t.fullSize && p.Protocol == protoUDP) }) > 0.5
 	return t
 }

@@ -125,7 +125,7 @@ func (e *evidence) displaced() bool {
 	switch {
 	case mayBeTransfer && e.Partners:
 		onlyBusy := e.TCP && load >= line.NearlyFull // the stated capacity explains the fall, and these senders keep to it
-		return !onlyBusy && e.fallenBelow(starved)
+		return !onlyBusy && e.large() && e.fallenBelow(starved)
 	case mayBeTransfer || !e.freshBaseline:
 		return e.fallenBelow(collapsed)
 	default:

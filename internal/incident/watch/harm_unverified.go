@@ -39,14 +39,18 @@ func (e *evidence) reliesOnCapacity() bool {
 	return max(unusual, e.line.Utilization(e.Unusual)) >= causeShare || e.line.Capacity.Bits == 0
 }
 
+// large reports whether the load would be too much for a customer who states no capacity.
+func (e *evidence) large() bool {
+	unknown := signature.Line{Usual: e.Usual}
+	return e.Unusual.Plus(e.Kept).Wire() > unknown.Assumed().Capacity.Bits
+}
+
 // unverified reports whether only the stated capacity says that the customer is online, under a load that would be too much for
 // a customer who states none, or that seems to displace the usual traffic.
 func (e *evidence) unverified() bool {
-	unknown := signature.Line{Usual: e.Usual}
-	large := e.Unusual.Plus(e.Kept).Wire() > unknown.Assumed().Capacity.Bits
 	probablyFallen := e.freshBaseline && e.seemsLow() && e.Left.ErrorsBelow(fallen) > fullErrors
 	displaces := probablyFallen && e.Unusual.Wire() > max(e.Usual.Wire(), e.memory.peak.Bits, leastLoad)
-	return (displaces || (large && e.reliesOnCapacity())) && !e.online()
+	return (displaces || (e.large() && e.reliesOnCapacity())) && !e.online()
 }
 
 // floodLike reports whether unverified traffic is worth a page. What may be a transfer or a crowd needs a sign of harm.

@@ -1,0 +1,62 @@
+package detect
+
+import (
+	"github.com/tidegate/tidegate/internal/detect/signature"
+	"github.com/tidegate/tidegate/internal/flow"
+	"github.com/tidegate/tidegate/internal/line"
+)
+
+// onlyDownloads reports whether a site's excess is a few bulk flows that could get neither a rule nor a report. Most excess is,
+// and finding that out by a derivation would take most of the detector's time.
+func (a *analysis) onlyDownloads() bool {
+	s := a.site
+	load := s.episode.load
+	proven := signature.LowerBound(load.passing.Bits, load.variance.Bits) / max(load.passing.Bits, 1)
+	overfull := proven*s.utilization(load.passing) > line.CrowdMargin || s.circuit.full() || a.anyTransitFull()
+	mayBeReported := overfull || a.account.Severe || (a.account.Observed() && s.seesBothDirections())
+	mayBeUnwanted := s.unwanted.recent.Reaches(s.threshold.Times(memberShare)) || len(a.pooled) > 0
+	if mayBeReported || mayBeUnwanted || len(s.attacks) > 0 {
+		return false
+	}
+	bottleneck := s.line()
+	bottleneck = bottleneck.Assumed()
+	hasRoom := bottleneck.Utilization(load.passing) < line.NearlyFull && !a.account.Suspected
+	var rest signature.Rate
+	for c, now := range withoutDownloads(a.current, hasRoom) {
+		m := meter{recent: now, usual: s.episode.meters[c].usual}
+		rest = rest.Plus(m.growth())
+	}
+	return !rest.Reaches(s.threshold.Times(earlyShare))
+}
+
+// withoutDownloads returns the rate of each class without the largest flows of full-sized packets. On a line with room it also
+// leaves out what servers send in full-sized packets, and the acknowledgements of the largest uploads.
+func withoutDownloads(p pool, hasRoom bool) (rates [classes]signature.Rate) {
+	type connection struct {
+		source   [16]byte
+		from, to uint16
+	}
+	type tally struct {
+		packets float32
+		sampled int
+	}
+	flows := map[connection]tally{}
+	var all float32
+	for i := range p.Samples {
+		if s := &p.Samples[i]; s.Length >= signature.FullDatagram || (hasRoom && established(s.Protocol, s.TCPFlags)) {
+			k := connection{s.Src, s.SrcPort, s.DstPort}
+			flows[k] = tally{flows[k].packets + s.Weight, flows[k].sampled + int(s.Count)}
+			all += s.Weight
+		}
+	}
+	for i := range p.Samples {
+		s := &p.Samples[i]
+		own := flows[connection{s.Src, s.SrcPort, s.DstPort}]
+		large := own.sampled >= hostSamples && own.packets >= hostShare*all
+		served := hasRoom && s.Length >= signature.FullDatagram && s.SrcPort < s.DstPort && flow.IsService(s.SrcPort) && s.responsive()
+		if !large && !served {
+			rates[s.class] = rates[s.class].Plus(s.volume().Times(1 / p.Seconds))
+		}
+	}
+	return rates
+}
