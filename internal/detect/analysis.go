@@ -260,6 +260,7 @@ func (a *analysis) input(targets []netip.Prefix, link bool, attack *incident) si
 	}
 	if attack != nil {
 		in.Previous, in.Proposed = attack.rules()
+		in.Evaded = attack.evaded
 		in.Demoted = attack.demoted
 		in.CostlyRefused = attack.costlyRefused
 		in.Without = slices.Concat(in.Without, attack.without)
@@ -401,6 +402,8 @@ func (a *analysis) update(attack *incident, g group, r signature.Result, separab
 		}
 	}
 	attack.retarget(g.targets)
+	e := a.site.episode
+	escaped := attack.acts() && a.site.settledFor() > 0 && e.triggered == e.age
 	attack.destinations = max(len(a.destinations(g.targets)), 1)
 	changed := false
 	if separable {
@@ -420,6 +423,7 @@ func (a *analysis) update(attack *incident, g group, r signature.Result, separab
 	a.noteExporters(attack)
 	a.divideLimit(attack)
 	if changed {
+		attack.evaded = attack.evaded || escaped
 		a.resetMeters(attack)
 	}
 }

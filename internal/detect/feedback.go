@@ -85,6 +85,9 @@ func (a *analysis) followFeedback() {
 	if !a.account.Measures(line.Clear) || !trusted || !a.account.Lasting || !slices.ContainsFunc(s.attacks, a.fillsLimit) {
 		return
 	}
+	if a.account.Probes.Busy && !crowd && e.search.Raised() {
+		e.search.Found = true
+	}
 	if e.search.Found {
 		s.measured = line.Capacity{Bits: capacity, Source: a.account.Source}
 	}
@@ -110,7 +113,7 @@ func (a *analysis) limitFails(crowd bool) bool {
 	case crowd: // its bursts disturb the usual traffic even under the right limit, and it must keep all the free capacity
 		return (a.account.Measures(line.Congested) && a.account.Lasting) || (a.account.Severe && !stated && s.settledFor() > settleTime)
 	}
-	return a.account.Observed() || a.account.Probes.Queue
+	return a.account.Observed() || a.account.Probes.Queue || (a.account.Probes.Lossy && s.episode.search.Raised())
 }
 
 // mayBeCrowd reports whether an attack has a rate limit on connections that visitors could make.
@@ -118,6 +121,10 @@ func (a *analysis) mayBeCrowd(attack *incident) bool {
 	p := attack.parts[limitPart]
 	bottleneck := a.site.measuredLine()
 	if p == nil || p.Result.Senders == signature.Flowless || bottleneck.Utilization(p.matched) > line.UnconfirmedMargin {
+		return false
+	}
+	// Visitors fill a line with full-sized packets, or with those that the service usually gets.
+	if p.Result.Proposals[0].Separable && p.matched.Bits < 8*signature.FullDatagram*p.matched.Packets {
 		return false
 	}
 	limited := a.matchedBy(attack, p)

@@ -58,6 +58,7 @@ type incident struct {
 	costs        map[string][2]int // rules and entries for one destination, by router profile
 
 	moves           int
+	evaded          bool                     // see signature.Input
 	without         []flowspec.ComponentType // that routers have contradicted
 	demoted         []flowspec.Match         // discards that have done harm
 	revision        string                   // why the next analysis changes the rules, if it does

@@ -47,6 +47,7 @@ type Signs struct {
 	Queue  bool // nearly all replies were late
 	Silent bool // none came
 	Clean  bool // enough requests show neither loss nor a queue
+	Busy   bool // most replies were late, as on a line that is nearly full
 }
 
 // Loss returns the share of lost requests. It is not the share of the customer's packets that the line drops.
@@ -78,7 +79,9 @@ func (p *Probes) Last(period time.Duration) Signs {
 		slices.Sort(delays)
 		s.Delay = delays[len(delays)/2]
 	}
-	s.Queue = late >= queueReplies && float64(late) >= queuedShare*float64(len(delays))
+	enough := late > 1 && late+s.Lost/2 >= queueReplies // a heavy overload leaves few replies
+	s.Queue = enough && float64(late) >= queuedShare*float64(len(delays))
+	s.Busy = 2*late > len(delays)
 	s.Lossy = s.Lost > 1 && binomialTail(s.Lost, s.Sent, p.SteadyLoss) < lossChance
 	// A lossy path hits both ends alike, so a lost request is then as likely to be one to our end.
 	onTheWay := controlsLost > 0 && binomialTail(s.Lost, s.Lost+controlsLost, 0.5) >= lossChance

@@ -15,7 +15,7 @@ type Search struct {
 	Bits float64
 	// Lowered says that the line has been congested under a limit.
 	Lowered bool
-	// Found says that the line was clear at Bits, and congested one step higher.
+	// Found says that the line was clear at Bits, and has no room for another step.
 	Found bool
 
 	clear float64 // Bits before the last step, if that went up
@@ -29,12 +29,15 @@ func Between(carried, congested float64) float64 {
 
 // Lower takes back the last step if that went up, and otherwise tries a lower guess.
 func (s *Search) Lower(guess float64) {
-	if s.clear > 0 {
+	if s.Raised() {
 		*s = Search{Bits: s.clear, Lowered: true, Found: true}
 		return
 	}
 	*s = Search{Bits: guess, Lowered: true}
 }
+
+// Raised reports whether the last step went up.
+func (s *Search) Raised() bool { return s.clear > 0 }
 
 // Raise tries one step above a capacity at which the line is clear, but no more than a ceiling.
 func (s *Search) Raise(from, ceiling float64) {

@@ -20,7 +20,6 @@ type pruner struct {
 func (d *derivation) prune(b box, others []flowspec.Match) box {
 	inClass := func(p *point) bool { return p.class() == b.class }
 	r := pruner{box: b, known: filter(d.baseline.points, inClass), typical: typicalTraffic(&b, d.current[0])}
-	r.outflank(d.inForce())
 	for simplified := true; simplified; {
 		simplified = false
 		for _, wider := range r.simplifications() {
@@ -30,6 +29,9 @@ func (d *derivation) prune(b box, others []flowspec.Match) box {
 				break
 			}
 		}
+	}
+	if d.Evaded && r.sources == nil {
+		r.widenEvaded(d.inForce())
 	}
 	return r.cheapen(d.thrifty, others)
 }
@@ -43,26 +45,26 @@ func (d *derivation) inForce() []flowspec.Match {
 	return matches
 }
 
-// outflank removes the condition that an attacker keeps changing, if it spares no known traffic. Two earlier rules that differ from
-// the box in nothing else show that.
-func (r *pruner) outflank(earlier []flowspec.Match) {
-	if len(earlier) < 2 || r.sources != nil {
+// widenEvaded removes the condition that an attacker keeps changing, if it spares no known traffic. That is the only one in which
+// the box differs from an earlier rule.
+func (r *pruner) widenEvaded(earlier []flowspec.Match) {
+	narrow := r.matches()
+	if len(narrow) != 1 || slices.ContainsFunc(earlier, narrow[0].Inside) {
 		return
 	}
 	for _, f := range []field{length, destinationPort, sourcePort} {
 		wider := r.box
 		wider.ranges[f] = nil
 		wide := wider.matches()
-		narrow := r.matches()
-		evaded := 0
-		for _, old := range earlier {
-			overlaps := func(m flowspec.Match) bool { return !m.Disjoint(old) }
-			if !namesSource(old) && slices.ContainsFunc(wide, overlaps) && !slices.ContainsFunc(narrow, overlaps) {
-				evaded++
-			}
+		if r.ranges[f] == nil || len(wide) != 1 || !r.sparesKnown(&wider) {
+			continue
 		}
-		if evaded > 1 && r.sparesKnown(&wider) {
-			r.box = wider
+		sameKinds := func(a, b flowspec.Component) bool { return a.Type == b.Type }
+		for _, old := range earlier {
+			if old.Inside(wide[0]) && slices.EqualFunc(old.Components, narrow[0].Components, sameKinds) {
+				r.box = wider
+				return
+			}
 		}
 	}
 }

@@ -74,6 +74,8 @@ type Input struct {
 	Previous []flowspec.Match
 	// Proposed are the proposals in force. They stay unless others deliver clearly more.
 	Proposed []Proposal
+	// Evaded says that the attack has changed before so that its rules missed it.
+	Evaded bool
 	// Demoted are signatures that have done harm. Their traffic is at most limited.
 	Demoted []flowspec.Match
 	// NoLimits says that the cluster cannot announce proposals, so that a flood gets a clean discard or nothing.

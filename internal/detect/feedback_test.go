@@ -1,0 +1,118 @@
+package detect
+
+import (
+	"testing"
+	"time"
+
+	"github.com/tidegate/tidegate/internal/lab/sim"
+	"github.com/tidegate/tidegate/internal/line"
+)
+
+// probedLoop is a loop whose link is probed.
+type probedLoop struct {
+	*loop
+	probes line.Probes
+	// answer returns the outcome of a request at a load of the line.
+	answer func(load float64) line.Echo
+}
+
+func newProbedLoop(t *testing.T, statedCapacity float64) *probedLoop {
+	t.Helper()
+	l := &probedLoop{loop: newLoop(t, statedCapacity), probes: line.Probes{SteadyLoss: 0.03}}
+	l.answer = func(load float64) line.Echo { return line.Echo{Lost: l.random.Float64()*load > 1, Late: load > 1} }
+	return l
+}
+
+// run returns for how many of the seconds the line was overloaded.
+func (l *probedLoop) run(seconds int, event ...sim.Stream) (overloaded int) {
+	for range seconds {
+		l.loop.run(1, event...)
+		if l.load > 1 {
+			overloaded++
+		}
+		for range 4 {
+			for i := range l.probes.Echoes {
+				l.probes.Echoes[i].Age += time.Second / 4
+			}
+			echo := l.answer(l.load)
+			echo.Age = time.Second / 4
+			l.probes.Echoes = append(l.probes.Echoes, echo)
+			l.probes.Troubled += time.Second / 4
+			if !echo.Lost && !echo.Late {
+				l.probes.Troubled = 0
+			}
+		}
+		for _, customer := range l.WantsProbes() {
+			l.SetProbes(map[string]line.Probes{customer: l.probes})
+		}
+	}
+	return overloaded
+}
+
+func TestProbesSizeALimitAndRememberTheCapacity(t *testing.T) {
+	l := newProbedLoop(t, 0)
+	flood := tunnels(300e3)
+	l.run(3, flood)
+	if len(l.rules) == 0 {
+		t.Error("no rule after three seconds")
+	}
+	if overloaded := l.run(70, flood); overloaded > 12 || l.load > 1 || l.load < 0.83 {
+		t.Errorf("the load is %.2f after %d s of overload", l.load, overloaded)
+	}
+	l.restart(t)
+	if got := l.Status().Customers[0].Measured; got.Source != line.ByProbes || got.Bits < 0.85e9 || got.Bits > 1.1e9 {
+		t.Errorf("after a restart, the measured capacity is %v", got)
+	}
+}
+
+func TestMisleadingProbesCauseNoRule(t *testing.T) {
+	t.Run("a busy router", func(t *testing.T) {
+		l := newProbedLoop(t, 0)
+		l.answer = func(float64) line.Echo { return line.Echo{Lost: l.random.Float64() < 0.4} }
+		l.run(30, tunnels(60e3))
+		silent(t, l.history)
+	})
+	t.Run("a full outbound direction", func(t *testing.T) {
+		l := newProbedLoop(t, 0)
+		l.answer = func(float64) line.Echo { return line.Echo{Lost: l.random.Float64() < 0.2, Late: true} }
+		l.run(20)
+		l.run(30, tunnels(60e3))
+		silent(t, l.history)
+	})
+}
+
+func TestSparedProbesRaiseNoLimit(t *testing.T) {
+	l := newProbedLoop(t, 0)
+	l.answer = func(float64) line.Echo { return line.Echo{} }
+	l.run(20, tunnels(400e3))
+	if overloaded := l.run(90, tunnels(400e3)); overloaded > 0 {
+		t.Errorf("%d s of overload with %+v", overloaded, l.history)
+	}
+}
+
+func TestEvadedSignatureIsWidened(t *testing.T) {
+	l := newLoop(t, 1e9)
+	flood := func(length int) sim.Stream { return sim.Stream{PPS: 400e3, Protocol: 17, Size: sim.Values{{length}}} }
+	l.run(20, flood(600))
+	l.run(20, flood(900))
+	if l.passes(flood(1300)) < 1 {
+		t.Errorf("one change has widened the rule: %+v", l.rules)
+	}
+	l.run(20, flood(750))
+	if l.passes(flood(1300)) > 0 {
+		t.Errorf("a fourth length would pass: %+v", l.rules)
+	}
+}
+
+func TestLargeSpoofedTrafficNeedsNoProofOfOverload(t *testing.T) {
+	for name, tt := range map[string]struct {
+		from sim.Values
+		rule bool
+	}{"random ports": {rule: true}, "the answers to a survey": {from: sim.Values{{443}}}} {
+		l := newLoop(t, 10e9)
+		reports := l.play(15, host, sim.Stream{PPS: 200e3, Protocol: 17, From: tt.from, Size: sim.Values{{800}}})
+		if r := last(t, reports); (len(r.Result.Signatures) > 0) != tt.rule {
+			t.Errorf("%s: %s", name, r.Result.Explanation)
+		}
+	}
+}
