@@ -39,7 +39,7 @@ func (a *analysis) measureHealth() {
 	s := a.site
 	e := s.episode
 	acting := s.acting()
-	usual := a.trend(e.age, func(*sample) bool { return true })
+	usual := a.worstTrend(e.age, func(*sample) bool { return true })
 	if acting { // rules may hide their traffic
 		e.tolerated = 0
 		e.sustained = 0
@@ -64,6 +64,17 @@ func (a *analysis) measureHealth() {
 	}
 }
 
+// worstTrend is trend, but also looks at the full-sized packets alone. Acknowledgements hardly fall, and would dilute a fall.
+func (a *analysis) worstTrend(seconds float64, selected func(*sample) bool) trend {
+	all := a.trend(seconds, selected)
+	if all.fallen || all.left >= 1 {
+		return all
+	}
+	data := a.trend(seconds, func(s *sample) bool { return s.Length >= signature.FullDatagram && selected(s) })
+	all.fallen = data.fallen && all.measured
+	return all
+}
+
 // tolerate notes a load beside which the usual traffic is healthy. Acting says that rules may drop a part of it.
 func (e *episode) tolerate(load float64, acting bool) {
 	e.tolerated = max(e.tolerated, load)
@@ -85,7 +96,7 @@ func (a *analysis) confirm(all trend) trend {
 	if s.limited() { // the line stays nearly full, so senders take longer to recover
 		settled -= settleTime
 	}
-	usual := a.trend(settled, a.unfinished())
+	usual := a.worstTrend(settled, a.unfinished())
 	if !usual.fallen {
 		e.collapse = suspicion{}
 		return usual

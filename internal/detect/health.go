@@ -275,9 +275,9 @@ func healthOf(usual trend, account *line.Account, portHasRoom bool, seconds floa
 		return signature.Collapsed
 	case usual.fallen, congested:
 		return signature.Impaired
-	case portHasRoom, usual.measured && seconds > settleTime:
+	case portHasRoom, usual.condition() == line.Well && seconds > settleTime:
 		return signature.Healthy
-	case seconds < 2*settleTime:
+	case seconds < 2*settleTime, usual.measured:
 		return signature.Pending
 	}
 	return signature.Unmeasured

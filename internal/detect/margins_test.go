@@ -24,7 +24,7 @@ func TestHealthMargins(t *testing.T) {
 		"76 %":                    {50000, 38000, 9, signature.Impaired},
 		"42 %":                    {1000, 420, 9, signature.Impaired},
 		"38 %":                    {1000, 380, 9, signature.Collapsed},
-		"half of a few samples":   {30, 15, 9, signature.Healthy},
+		"half of a few samples":   {30, 15, 9, signature.Pending},
 		"too early to tell":       {1000, 1000, 8, signature.Pending},
 		"too few samples, so far": {10, 1, 15, signature.Pending},
 		"too few samples":         {10, 1, 16, signature.Unmeasured},

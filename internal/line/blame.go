@@ -7,6 +7,7 @@ type Traffic uint8
 const (
 	Spoofed      Traffic = iota // its flows do not recur
 	Unresponsive                // recurring flows without congestion control
+	Bots                        // TCP or QUIC of a new kind, in half-filled packets, which neither uploads nor downloads cause
 	Crowd                       // TCP or QUIC from many networks: visitors, or bots
 	Stream                      // full-sized datagrams from few networks: a throughput test, or rented servers
 	Transfer                    // TCP or QUIC from few networks
@@ -20,6 +21,8 @@ func (a *Account) Blames(t Traffic) bool {
 		return a.Suspected
 	case Unresponsive:
 		return a.Observed()
+	case Bots:
+		return (a.Observed() && a.Surged) || a.Blames(Crowd)
 	case Crowd:
 		// A crowd's bursts pass, and its downloads may fill the outbound direction, where the replies to probes are lost.
 		return a.Severe || (a.Measures(Congested) && a.Lasting && (a.Surged || a.Usual >= Fallen))

@@ -121,7 +121,7 @@ func TestPortRemembersItsShaperWhileTheExcessLasts(t *testing.T) {
 }
 
 func TestBlames(t *testing.T) {
-	all := []line.Traffic{line.Spoofed, line.Unresponsive, line.Crowd, line.Stream, line.Transfer}
+	all := []line.Traffic{line.Spoofed, line.Unresponsive, line.Bots, line.Crowd, line.Stream, line.Transfer}
 	queue := signs("ddddx", 8)
 	for name, tt := range map[string]struct {
 		line.Witnesses
@@ -130,9 +130,9 @@ func TestBlames(t *testing.T) {
 		"a clear line":              {line.Witnesses{Probes: signs(".", 40), Load: 2e9}, 0},
 		"a busy router":             {line.Witnesses{Probes: signs(".x", 20), Load: 2e9}, 1},
 		"a full outbound direction": {line.Witnesses{Probes: queue, Load: 8e8, Usual: line.Well}, 2},
-		"a burst":                   {line.Witnesses{Probes: queue, Load: 2e9, Brief: true}, 2},
-		"a lasting queue":           {line.Witnesses{Probes: queue, Load: 2e9}, 3},
-		"most probes are lost":      {line.Witnesses{Probes: signs("dxx", 13), Load: 2e9}, 4},
+		"a burst":                   {line.Witnesses{Probes: queue, Load: 2e9, Brief: true}, 3},
+		"a lasting queue":           {line.Witnesses{Probes: queue, Load: 2e9}, 4},
+		"most probes are lost":      {line.Witnesses{Probes: signs("dxx", 13), Load: 2e9}, 5},
 	} {
 		tt.UsualLoad = 4e8
 		account := line.Judge(tt.Witnesses)

@@ -21,7 +21,7 @@ type Health uint8
 // The states of health. The last two are degrees of harm.
 const (
 	Unmeasured Health = iota // there is too little of it
-	Pending                  // the new traffic has only just begun
+	Pending                  // the new traffic has only just begun, or the usual traffic seems low without proof
 	Rising                   // it is still growing, as a crowd does, and the usual traffic has not fallen so far
 	Healthy                  // it has stayed at its level for a while, or the port has room
 	Impaired                 // it has fallen, or the port discards

@@ -49,7 +49,14 @@ func (d *derivation) inForce() []flowspec.Match {
 // the box differs from an earlier rule.
 func (r *pruner) widenEvaded(earlier []flowspec.Match) {
 	narrow := r.matches()
-	if len(narrow) != 1 || slices.ContainsFunc(earlier, narrow[0].Inside) {
+	if len(narrow) != 1 {
+		return
+	}
+	sameType := func(a, b flowspec.Component) bool { return a.Type == b.Type }
+	earlier = slices.DeleteFunc(earlier, func(old flowspec.Match) bool {
+		return !slices.EqualFunc(old.Components, narrow[0].Components, sameType)
+	})
+	if slices.ContainsFunc(earlier, narrow[0].Inside) {
 		return
 	}
 	for _, f := range []field{length, destinationPort, sourcePort} {
@@ -59,12 +66,9 @@ func (r *pruner) widenEvaded(earlier []flowspec.Match) {
 		if r.ranges[f] == nil || len(wide) != 1 || !r.sparesKnown(&wider) {
 			continue
 		}
-		sameKinds := func(a, b flowspec.Component) bool { return a.Type == b.Type }
-		for _, old := range earlier {
-			if old.Inside(wide[0]) && slices.EqualFunc(old.Components, narrow[0].Components, sameKinds) {
-				r.box = wider
-				return
-			}
+		if slices.ContainsFunc(earlier, func(old flowspec.Match) bool { return old.Inside(wide[0]) }) {
+			r.box = wider
+			return
 		}
 	}
 }

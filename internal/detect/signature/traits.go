@@ -61,8 +61,10 @@ func (t *traits) kind() line.Traffic {
 		return line.Transfer
 	case few && t.fullSize && t.sources <= manyNetworks:
 		return line.Stream
-	case t.mayYield || t.requested || t.familiar || !t.novel:
+	case t.requested || t.familiar || !t.novel, t.mayYield && (t.fullSize || t.transactions):
 		return line.Crowd
+	case t.mayYield:
+		return line.Bots
 	}
 	return line.Unresponsive
 }

@@ -27,6 +27,7 @@ import (
 	"github.com/tidegate/tidegate/internal/incident"
 	"github.com/tidegate/tidegate/internal/incident/watch"
 	"github.com/tidegate/tidegate/internal/lab/sim"
+	"github.com/tidegate/tidegate/internal/line"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/decide"
@@ -60,6 +61,11 @@ type world struct {
 	changes []change
 	export  func(*flow.Samples) // may be nil
 	hangs   bool
+
+	port      atomic.Pointer[pb.PortLoad]
+	probes    atomic.Pointer[line.Probes]
+	follows   atomic.Bool
+	neighbour atomic.Bool // 198.51.100.0/24 gets the same load
 }
 
 type change struct {
@@ -122,8 +128,13 @@ func newWorld(t testing.TB) *world {
 
 // run watches until the test ends.
 func (w *world) run(store flow.Sampler) {
+	w.probes.Store(&line.Probes{})
 	w.scheduler = watch.NewScheduler(store, time.Now)
-	watch.Watch(watch.Config{}, watch.Deps{Cluster: w.cluster(), Scheduler: w.scheduler, Incidents: w.book, Logger: slog.New(slog.DiscardHandler)})
+	watch.Watch(watch.Config{}, watch.Deps{
+		Cluster: w.cluster(), Scheduler: w.scheduler, Incidents: w.book, Logger: slog.New(slog.DiscardHandler),
+		Port:   func(string) *pb.PortLoad { return w.port.Load() },
+		Probes: func(string) line.Probes { return *w.probes.Load() },
+	})
 	runScheduler(w.t, w.scheduler)
 }
 
@@ -138,7 +149,7 @@ func runScheduler(t testing.TB, scheduler *watch.Scheduler) {
 }
 
 func (w *world) cluster() watch.Cluster {
-	return watch.Cluster{State: w.State, Leads: func() bool { return true }}
+	return watch.Cluster{State: w.State, Leads: func() bool { return !w.follows.Load() }}
 }
 
 func (w *world) write(r decide.Request) {

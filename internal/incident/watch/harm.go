@@ -129,7 +129,7 @@ func (e *evidence) displaced() bool {
 	case mayBeTransfer || !e.freshBaseline:
 		return e.fallenBelow(collapsed)
 	default:
-		return e.fallenBelow(impaired)
+		return e.fallenBelow(e.harmfulFall())
 	}
 }
 

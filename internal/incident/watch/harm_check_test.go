@@ -32,7 +32,12 @@ func (w *world) Sum(ctx context.Context, q flow.Question) (*flow.Answer, error) 
 		row.Bytes += uint64(float64(r.Bytes*r.Rate) * r.Weight)
 		row.Packets += uint64(float64(r.Packets*r.Rate) * r.Weight)
 	}
-	return &flow.Answer{Rows: []flow.Row{row}}, nil
+	rows := []flow.Row{row}
+	if w.neighbour.Load() {
+		row.Destination = netip.MustParseAddr("198.51.100.0")
+		rows = append(rows, row)
+	}
+	return &flow.Answer{Rows: rows}, nil
 }
 
 // backOff has the office's TCP fall by a share, beside other streams.
@@ -147,7 +152,7 @@ func TestHarmOverTime(t *testing.T) {
 
 // By the samples the rule takes no usual traffic. Only the clients' reaction shows what it breaks.
 func TestHarmUnderACleanRule(t *testing.T) {
-	for loss, want := range map[float64]pb.HarmCause{0.2: pb.HarmCause_HARM_CAUSE_UNSPECIFIED, 0.97: pb.HarmCause_HARM_CAUSE_RULES} {
+	for loss, want := range map[float64]pb.HarmCause{0.1: pb.HarmCause_HARM_CAUSE_UNSPECIFIED, 0.97: pb.HarmCause_HARM_CAUSE_RULES} {
 		faketime.Test(t, func(t *testing.T) {
 			w := onLine(t, 1)
 			w.write(&decide.StartRequest{Targets: []netip.Prefix{netip.MustParsePrefix("203.0.113.99/32")}, Action: discard, AtOnce: "another host"})

@@ -71,16 +71,29 @@ func (e *evidence) usual() line.Usual {
 	left := e.Left
 	left.Share = min(left.Share, 1) // an apparent rise does not make up for too few samples
 	notCollapsed := -left.ErrorsBelow(collapsed) > onlineErrors
-	asUsual := e.Left.Share >= min(1-drift, e.Left.Lull) || !e.freshBaseline
+	asUsual := e.Left.Share >= min(line.FallenShare, e.Left.Lull) || !e.freshBaseline
 	switch {
 	case e.recentBaseline && e.fallenBelow(starved):
 		return line.Collapsed
-	case e.recentBaseline && e.fallenBelow(collapsed), e.freshBaseline && e.fallenBelow(impaired):
+	case e.recentBaseline && e.fallenBelow(collapsed), e.freshBaseline && e.fallenBelow(e.harmfulFall()):
 		return line.Fallen
 	case notCollapsed && asUsual && !e.Left.DNS:
 		return line.Well
 	}
 	return line.Unmeasured
+}
+
+// harmfulFall returns the share of the usual traffic below which the customer is harmed. Real TCP hides harm: with three quarters
+// of its bytes still offered, half of the pages failed. So any proven fall counts beside a flood that no download resembles.
+func (e *evidence) harmfulFall() float64 {
+	flood := e.Filtered
+	if !e.FullSize {
+		flood = flood.Plus(e.Unusual)
+	}
+	if flood.Wire() > line.UnconfirmedMargin*e.Usual.Wire() {
+		return line.FallenShare
+	}
+	return impaired
 }
 
 // account judges the line under what the rules pass.

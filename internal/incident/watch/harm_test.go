@@ -1,6 +1,7 @@
 package watch
 
 import (
+	"fmt"
 	"slices"
 	"strings"
 	"testing"
@@ -45,15 +46,21 @@ func TestHarmMargins(t *testing.T) {
 		well, harmed float64
 		set          func(*evidence, float64) // nil: the figures are the unusual load
 	}{
-		"a flood":                {well: 0.84, harmed: 0.86},
-		"a TCP crowd":            {senders: impact.Health{TCP: true}, well: 1.04, harmed: 1.06},
-		"small TCP packets":      {senders: impact.Health{TCP: true, Requests: true}, well: 0.89, harmed: 0.91},
-		"TCP pulses":             {senders: impact.Health{TCP: true, Pulses: true}, well: 0.89, harmed: 0.91},
-		"what a limit passes":    {senders: impact.Health{Limited: true}, well: 1.04, harmed: 1.06},
-		"a few UDP streams":      {senders: stream, well: 1.39, harmed: 1.41},
-		"TCP transfers":          {senders: backup, well: 2.59, harmed: 2.61},
-		"a fall beside a flood":  {well: 0.67, harmed: 0.66, set: fall},
-		"a fall beside a stream": {stream, 0.34, 0.33, fall},
+		"a flood":                      {well: 0.84, harmed: 0.86},
+		"a TCP crowd":                  {senders: impact.Health{TCP: true}, well: 1.04, harmed: 1.06},
+		"small TCP packets":            {senders: impact.Health{TCP: true, Requests: true}, well: 0.89, harmed: 0.91},
+		"TCP pulses":                   {senders: impact.Health{TCP: true, Pulses: true}, well: 0.89, harmed: 0.91},
+		"what a limit passes":          {senders: impact.Health{Limited: true}, well: 1.04, harmed: 1.06},
+		"a few UDP streams":            {senders: stream, well: 1.39, harmed: 1.41},
+		"TCP transfers":                {senders: backup, well: 2.59, harmed: 2.61},
+		"a fall beside a flood":        {well: 0.67, harmed: 0.66, set: fall},
+		"a fall beside a large stream": {stream, 0.34, 0.33, func(e *evidence, v float64) { loadLeaving(v)(e, 0.9) }},
+		"a fall beside a small one":    {stream, 0.79, 0.81, loadLeaving(0.1)},
+		"a fall beside a large flood":  {well: 0.81, harmed: 0.79, set: func(e *evidence, v float64) { loadLeaving(v)(e, 0.6) }},
+		"a fall below a load that the line has carried": {well: 0.71, harmed: 0.69, set: func(e *evidence, v float64) {
+			e.Left = left(0.1)
+			e.memory.peak.Bits = v * 1e9
+		}},
 		"a fall under the rules": {well: 0.26, harmed: 0.24, set: func(e *evidence, v float64) { e.LeftUnderRules = left(v) }},
 		"what the rules pass":    {well: 0.51, harmed: 0.49, set: func(e *evidence, v float64) { e.Kept = e.Usual.Times(v) }},
 		"the port's discards":    {well: 0.01, harmed: 0.03, set: func(e *evidence, v float64) { e.addPort(line.Reading{Discards: v}) }},
@@ -72,9 +79,12 @@ func TestHarmMargins(t *testing.T) {
 			e.Left.Samples *= v
 			e.addPort(line.Reading{Speed: 1e10, Load: 1.7e9})
 		}},
-		"the port's discards beside TCP":                 {backup, 0.49, 0.51, func(e *evidence, v float64) { e.addPort(line.Reading{Discards: v}) }},
-		"UDP streams beside a collapse":                  {stream, 1.09, 1.11, loadLeaving(0.4)},
-		"TCP that starves a line with room":              {backup, 0.71, 0.69, loadLeaving(0.2)},
+		"the port's discards beside TCP": {backup, 0.49, 0.51, func(e *evidence, v float64) { e.addPort(line.Reading{Discards: v}) }},
+		"UDP streams beside a collapse":  {stream, 1.09, 1.11, loadLeaving(0.4)},
+		"TCP that starves a line with room": {backup, 8.81, 8.79, func(e *evidence, v float64) {
+			loadLeaving(0.2)(e, v)
+			e.line.Capacity = load(10)
+		}},
 		"TCP that starves a line by overfilling it":      {backup, 1.09, 1.11, loadLeaving(0.3)},
 		"strangers that leave no room":                   {strangers, 0.99, 1.01, loadLeaving(0.7)},
 		"a fall beside strangers":                        {strangers, 0.51, 0.49, fall},
@@ -221,6 +231,42 @@ func TestFallWithFewSamples(t *testing.T) {
 		}
 		if (c.harm != nil) != want {
 			t.Errorf("with new flows every %v: %v", step, c.harm)
+		}
+	}
+}
+
+func TestHealthySuspectsMakeRoom(t *testing.T) {
+	now := time.Now()
+	h := &harmCheck{suspects: map[inventory.CustomerID]*suspect{}}
+	for i := range maxChecked {
+		c := h.suspect(inventory.CustomerID(fmt.Sprint(i)), now, now)
+		c.passing = &signature.Rate{}
+		c.credit = harmLasts
+	}
+	now = now.Add(time.Minute)
+	if h.suspect("new", now, now) != nil || !h.refused.Equal(now) {
+		t.Error("a harmed customer has made room")
+	}
+	h.suspects["7"].credit = 0
+	if h.suspect("new", now, now) == nil || h.suspects["7"] != nil {
+		t.Error("the healthy customer has not made room")
+	}
+}
+
+func TestNoPortVerifiesWhatItDoesNotDeliver(t *testing.T) {
+	for name, row := range map[string]struct {
+		line.Reading
+		online bool
+	}{
+		"it sends all":             {line.Reading{Load: 2.1e9}, true},
+		"heavy loss":               {Reading: line.Reading{Load: 2.1e9, Discards: 0.45}},
+		"a shaper counts no drops": {Reading: line.Reading{Load: 0.7e9}},
+		"it is down":               {Reading: line.Reading{Down: true}},
+	} {
+		e := unmeasured(impact.Health{TCP: true})
+		e.addPort(row.Reading)
+		if e.online() != row.online {
+			t.Errorf("%s: %+v", name, e.account())
 		}
 	}
 }

@@ -30,7 +30,7 @@ func TestUnverifiedMargins(t *testing.T) {
 		"the usual load":      {quiet: 0.53, pages: 0.52, set: func(e *evidence, v float64) { e.Usual = load(v) }},
 		"the stated capacity": {quiet: 20.1, pages: 19.9, set: func(e *evidence, v float64) { e.line.Capacity = load(v) }},
 		"no capacity":         {quiet: 100, pages: 0, set: func(e *evidence, v float64) { e.line.Capacity = load(v) }},
-		"the usual TCP":       {quiet: 0.76, pages: 0.74, set: fall},
+		"the usual TCP":       {quiet: 0.81, pages: 0.79, set: fall},
 		"its samples": {quiet: 12, pages: 9, set: func(e *evidence, v float64) {
 			e.Left = left(1)
 			e.Left.Samples = v
