@@ -9,13 +9,9 @@ import (
 // TestHints asks what is said of words that come near to the language.
 func TestHints(t *testing.T) {
 	for _, tt := range []struct{ name, in, want string }{
-		{"the long word", "ipv4 length 5", "did you mean len?"},
-		{"the field in words", "ipv4 packet-length 5", "did you mean len?"},
-		{"protocol", "ipv4 protocol udp", "did you mean proto?"},
-		{"fragment", "ipv4 fragment is-fragment", "did you mean frag?"},
-		{"source port", "ipv4 source-port 53", "did you mean sport?"},
+		{"the long word", "ipv4 lengths 5", "did you mean len?"},
+		{"the field in words", "ipv4 packet_length 5", "did you mean len?"},
 		{"destination port, half in full", "ipv4 dst_port 53", "did you mean dport?"},
-		{"source", "ipv4 source 192.0.2.1", "did you mean src?"},
 		{"a slip", "ipv4 spport 53", "did you mean sport?"},
 		{"a missing dash", "ipv4 tcpflags syn", "did you mean tcp-flags?"},
 		{"one of several", "ipv4 xport 53", "known are dst src proto"},

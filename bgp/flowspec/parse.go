@@ -49,6 +49,9 @@ func (e *SyntaxError) Unwrap() error { return e.Err }
 // contrary. Items are joined by | (or) and & (and); & binds closer. Items stay in the order given, so that every
 // valid rule has a text.
 //
+// The names of BIRD, ExaBGP and Junos are read too (see ComponentNamed), and so are =53, 1..5, [ 53 123 ], && and ||. ICMP
+// types have names once the text has told its family.
+//
 // After => stands accept, which is no action, or one or more actions joined by commas, in any order:
 //
 //	discard                      everything (traffic-rate-bytes of 0, RFC 8955 section 7.1)
@@ -103,8 +106,9 @@ func ParseMatch(s string) (Match, error) {
 
 // parser reads in from left to right; pos is the next octet.
 type parser struct {
-	in  string
-	pos int
+	in     string
+	pos    int
+	family Family // as far as the text has told it
 }
 
 // maxQuote is how much of the input an error repeats.
@@ -211,7 +215,15 @@ func (p *parser) match() (Match, error) {
 
 // condition reads the condition that begins with word.
 func (p *parser) condition(cs *conditions, at int, word string) error {
-	t := typeOfWord(word)
+	p.family = cs.family
+	t := ComponentNamed(word)
+	if t == 0 { // BIRD has names of two words
+		_, second := p.word()
+		t = ComponentNamed(word + "-" + second)
+	}
+	if t != 0 && strings.HasPrefix(strings.ToLower(word), "icmp6") && cs.family != IPv6 {
+		return p.fail(at, word, ErrFamily, "the rule is not known to be IPv6").advise("write %s", words()[t])
+	}
 	if t == 0 {
 		if word == "," {
 			return p.fail(at, word, nil, "a comma joins nothing here").advise("use | for a list, such as sport 53|123, and a space between conditions")
@@ -256,25 +268,31 @@ func familyOf(p netip.Prefix) Family {
 	return IPv6
 }
 
-func typeOfWord(word string) ComponentType {
-	for t, w := range words() {
-		if t > 0 && strings.EqualFold(w, word) {
-			return ComponentType(t)
-		}
+// skip moves past the token if it comes next.
+func (p *parser) skip(token string) bool {
+	rest, found := strings.CutPrefix(strings.TrimLeft(p.in[p.pos:], " \t"), token)
+	if found {
+		p.pos = len(p.in) - len(rest)
 	}
-	return 0
+	return found
 }
 
 func (p *parser) component(t ComponentType) (Component, error) {
 	if t.IsPrefix() {
 		return p.prefix(t)
 	}
+	const itemEnds = " \t,|&]"
 	c := Component{Type: t}
+	inList := p.skip("[")
 	var join OpFlags
 	for {
-		at, item := p.until(" \t,|&")
+		at, item := p.until(itemEnds)
 		if item == "" || item == "=>" {
 			return c, p.fail(at, item, ErrEmptyList, "%s needs a value", words()[t])
+		}
+		if strings.Trim(item, "<>=!") == "" { // BIRD has a space after the operator
+			_, value := p.until(itemEnds)
+			item += value
 		}
 		read := p.numbers
 		if t.IsBitmask() {
@@ -286,16 +304,14 @@ func (p *parser) component(t ComponentType) (Component, error) {
 		}
 		ops[0].Flags |= join
 		c.Ops = append(c.Ops, ops...)
-		end := p.pos
-		if p.space(); p.pos == len(p.in) || p.in[p.pos] != '|' && p.in[p.pos] != '&' {
-			p.pos = end
+		join = 0
+		switch {
+		case p.skip("&&"), p.skip("&"):
+			join = And
+		case p.skip("||"), p.skip("|"):
+		case !inList, p.skip("]"):
 			return c, nil
 		}
-		join = 0
-		if p.in[p.pos] == '&' {
-			join = And
-		}
-		p.pos++
 	}
 }
 
@@ -333,7 +349,7 @@ func (p *parser) prefix(t ComponentType) (Component, error) {
 
 // numbers reads one numeric item, which is two operators if it is a range.
 func (p *parser) numbers(t ComponentType, at int, item string) ([]Op, error) {
-	flags, text := EQ, item
+	flags, text := EQ, strings.TrimPrefix(item, "=")
 	for _, flag := range []OpFlags{GT | EQ, LT | EQ, LT | GT, GT, LT, 0, LT | GT | EQ} {
 		if rest, ok := strings.CutPrefix(item, comparisons()[flag]); ok {
 			flags, text = flag, rest
@@ -341,8 +357,9 @@ func (p *parser) numbers(t ComponentType, at int, item string) ([]Op, error) {
 		}
 	}
 	at += len(item) - len(text)
-	lo, hi, isRange := strings.Cut(text, "-")
-	if !isRange || flags != EQ {
+	lo, hi, isRange := strings.Cut(strings.Replace(text, "..", "-", 1), "-")
+	isName := (t == ICMPType || t == ICMPCode) && strings.Trim(lo, "0123456789") != ""
+	if !isRange || isName || flags != EQ {
 		v, err := p.number(t, at, text)
 		return []Op{{Flags: flags, Value: v}}, err
 	}
@@ -367,6 +384,9 @@ func (p *parser) number(t ComponentType, at int, text string) (uint64, error) {
 	known := t.names()
 	if t == Port || t == DestinationPort || t == SourcePort {
 		known = spelling.Services()
+	}
+	if t == ICMPType {
+		known = icmpTypes(p.family)
 	}
 	if v, ok := spelling.Lookup(known, text); ok {
 		return v, nil
@@ -415,7 +435,7 @@ func joinNames(t ComponentType) string {
 }
 
 func (p *parser) bits(t ComponentType, at int, text string) (uint64, error) {
-	if v, ok := spelling.Lookup(t.names(), text); ok {
+	if v, ok := spelling.Lookup(t.names(), bitAlias(text)); ok {
 		return v, nil
 	}
 	if text != "0" && !strings.HasPrefix(text, "0x") {

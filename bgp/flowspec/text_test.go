@@ -154,7 +154,7 @@ func TestParseRuleRefuses(t *testing.T) {
 		{"no port at the end", "ipv4 dport", 11, ErrEmptyList, "dport needs a value"},
 		{"nothing after |", "ipv4 dport 53| => discard", 16, ErrEmptyList, "dport needs a value"},
 		{"nothing before |", "ipv4 dport |53 => discard", 12, ErrEmptyList, "dport needs a value"},
-		{"nothing between", "ipv4 dport 53||54 => discard", 15, ErrEmptyList, "dport needs a value"},
+		{"nothing between", "ipv4 dport 53|&54 => discard", 15, ErrEmptyList, "dport needs a value"},
 		{"AND first", "ipv4 dport &53 => discard", 12, ErrEmptyList, "dport needs a value"},
 		{"comma in a list", "ipv4 dport 53,54 => discard", 14, nil, "use | for a list"},
 		{"unknown flag", "ipv4 tcp-flags syn+foo => discard", 20, ErrValue, "known are fin syn rst"},

@@ -1,0 +1,76 @@
+package flowspec
+
+import (
+	"strings"
+
+	"github.com/tidegate/tidegate/bgp/flowspec/spelling"
+)
+
+// ComponentNamed returns the type that a word names in the text form of a rule, or in the configuration of BIRD, ExaBGP or Junos.
+// It is 0 for any other word. BIRD's names of two words have a hyphen here.
+func ComponentNamed(word string) ComponentType {
+	for t, w := range words() {
+		if t > 0 && strings.EqualFold(w, word) {
+			return ComponentType(t)
+		}
+	}
+	return map[string]ComponentType{
+		"destination":      DestinationPrefix,
+		"destination-ipv4": DestinationPrefix,
+		"destination-ipv6": DestinationPrefix,
+		"source":           SourcePrefix,
+		"source-ipv4":      SourcePrefix,
+		"source-ipv6":      SourcePrefix,
+		"protocol":         IPProtocol,
+		"next-header":      IPProtocol,
+		"destination-port": DestinationPort,
+		"source-port":      SourcePort,
+		"icmp6-type":       ICMPType,
+		"icmp6-code":       ICMPCode,
+		"length":           PacketLength,
+		"packet-length":    PacketLength,
+		"traffic-class":    DSCP,
+		"fragment":         Fragment,
+		"flow-label":       FlowLabel,
+	}[strings.ToLower(word)]
+}
+
+// bitAlias returns our name for a TCP flag or a fragment bit of BIRD, ExaBGP or Junos.
+func bitAlias(word string) string {
+	switch strings.ToLower(word) {
+	case "push":
+		return "psh"
+	case "urgent":
+		return "urg"
+	}
+	return strings.ReplaceAll(word, "_", "-")
+}
+
+// icmpTypes returns the names of ICMP types (RFC 792, RFC 4443). The two families number them differently.
+func icmpTypes(f Family) []spelling.Name {
+	switch f {
+	case IPv4:
+		return []spelling.Name{
+			{Text: "echo-reply", Value: 0},
+			{Text: "unreachable", Value: 3},
+			{Text: "source-quench", Value: 4},
+			{Text: "redirect", Value: 5},
+			{Text: "echo-request", Value: 8},
+			{Text: "time-exceeded", Value: 11},
+			{Text: "parameter-problem", Value: 12},
+			{Text: "timestamp", Value: 13},
+			{Text: "timestamp-reply", Value: 14},
+		}
+	case IPv6:
+		return []spelling.Name{
+			{Text: "unreachable", Value: 1},
+			{Text: "destination-unreachable", Value: 1},
+			{Text: "packet-too-big", Value: 2},
+			{Text: "time-exceeded", Value: 3},
+			{Text: "parameter-problem", Value: 4},
+			{Text: "echo-request", Value: 128},
+			{Text: "echo-reply", Value: 129},
+		}
+	}
+	return nil
+}

@@ -1,0 +1,26 @@
+package flowspec
+
+import "testing"
+
+func TestOtherProgramsSpellings(t *testing.T) {
+	for text, want := range map[string]string{
+		"ipv4 protocol udp source-port =123 packet-length >=400":   "ipv4 proto udp sport 123 len >=400",
+		"source 192.0.2.1 destination-port [ 80 =443 >8080&<8088]": "src 192.0.2.1/32 dport 80|443|>8080&<8088",
+		"ipv4 length > 100 && < 200 || = 500 dport 1..5":           "ipv4 dport 1-5 len >100&<200|500",
+		"ipv4 fragment !is_fragment tcp flags push":                "ipv4 tcp-flags psh frag !is-fragment",
+		"ipv4 icmp type echo-request icmp code 0":                  "ipv4 icmp-type 8 icmp-code 0",
+		"ipv6 next header 58 icmp6-type echo-request flow-label 5": "ipv6 proto icmpv6 icmp-type 128 label 5",
+	} {
+		if got, err := ParseMatch(text); err != nil || got.String() != want {
+			t.Errorf("%q: %q, %v; want %q", text, got, err, want)
+		}
+	}
+	for _, text := range []string{
+		"ipv4 dport [ 80", "ipv4 dport [ ]", "ipv4 dport 80]", "ipv4 dport [ 80 proto udp", "ipv4 dport >", "ipv4 icmp6-type 128",
+		"icmp-type echo-request src 2001:db8::1", "ipv4 tcp flags 0x2/0x12",
+	} {
+		if got, err := ParseMatch(text); err == nil {
+			t.Errorf("%q is read as %s", text, got)
+		}
+	}
+}
