@@ -64,7 +64,7 @@ func TestBadStart(t *testing.T) {
 		{"port 70000", func(r *tidegatev1.StartRequest) { r.Match = "proto udp dport 70000" }, `match: column 17: "70000": destination port is above 65535; write conditions such as "proto udp sport 53", without a destination`},
 		{"a list with a comma", func(r *tidegatev1.StartRequest) { r.Match = "proto udp sport 53,54" }, `match: column 19: ",": a comma joins nothing here; use | for a list, such as sport 53|123, and a space between conditions`},
 		{"an accept rule", func(r *tidegatev1.StartRequest) { r.Match = "proto udp => accept" }, `match: column 11: "=>": a match has no action; give the action separately; accept rules are not supported`},
-		{"another word for len", func(r *tidegatev1.StartRequest) { r.Match = "proto udp length 100" }, `match: column 11: "length": unknown condition; did you mean len?`},
+		{"another word for len", func(r *tidegatev1.StartRequest) { r.Match = "proto udp lengths 100" }, `match: column 11: "lengths": unknown condition; did you mean len?`},
 		{"length 70000", func(r *tidegatev1.StartRequest) { r.Match = "len 70000" }, `match: column 5: "70000": packet length is above 65535; write conditions such as "proto udp sport 53", without a destination`},
 		{"no action", func(r *tidegatev1.StartRequest) { r.Action = nil }, "action: it is not said what to do; write discard: true, a rate such as 10Mbps or 5kpps, redirect, redirect_ip, mark, rtbh: true, or upstream or scrubber with the name of one"},
 		{"two actions", func(r *tidegatev1.StartRequest) { r.Action = &tidegatev1.Action{Discard: true, Rate: "1Mbps"} }, "action: discard and rate exclude each other; leave all but one out"},

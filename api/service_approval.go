@@ -88,7 +88,7 @@ func (s *approvalService) GetApproval(ctx context.Context, req *tidegatev1.GetAp
 			return nil, refusal(d)
 		}
 		st := s.ctrl.State()
-		out := &tidegatev1.GetApprovalResponse{Verdict: orderVerdict(st, d), Plan: convert.PlanProto(d.Plan), Read: s.readInfoAt(st, index)}
+		out := &tidegatev1.GetApprovalResponse{Verdict: orderVerdict(st, d, ""), Plan: convert.PlanProto(d.Plan), Read: s.readInfoAt(st, index)}
 		for _, m := range d.Mitigations {
 			out.After = append(out.After, pricedProto(st, m))
 		}

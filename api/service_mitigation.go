@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"iter"
 	"slices"
+	"strings"
 	"time"
 
 	"google.golang.org/protobuf/proto"
@@ -14,6 +15,7 @@ import (
 	"github.com/tidegate/tidegate/api/internal/convert"
 	"github.com/tidegate/tidegate/controller"
 	"github.com/tidegate/tidegate/internal/format"
+	"github.com/tidegate/tidegate/internal/typed"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
@@ -46,7 +48,7 @@ func (s *mitigationService) Start(ctx context.Context, req *tidegatev1.StartRequ
 		if err != nil {
 			return nil, err
 		}
-		return &tidegatev1.StartResponse{Verdict: orderVerdict(s.ctrl.State(), out.Decision), Mitigation: m, Write: writeInfo(out), StillCarried: s.carriedAfter(ctx, &out)}, nil
+		return &tidegatev1.StartResponse{Verdict: orderVerdict(s.ctrl.State(), out.Decision, req.GetMatch()), Mitigation: m, Write: writeInfo(out), StillCarried: s.carriedAfter(ctx, &out)}, nil
 	})
 }
 
@@ -65,15 +67,18 @@ func (s *mitigationService) Change(ctx context.Context, req *tidegatev1.ChangeRe
 		if err != nil {
 			return nil, err
 		}
-		return &tidegatev1.ChangeResponse{Verdict: orderVerdict(s.ctrl.State(), out.Decision), Mitigation: m, Write: writeInfo(out), StillCarried: s.carriedAfter(ctx, &out)}, nil
+		return &tidegatev1.ChangeResponse{Verdict: orderVerdict(s.ctrl.State(), out.Decision, ""), Mitigation: m, Write: writeInfo(out), StillCarried: s.carriedAfter(ctx, &out)}, nil
 	})
 }
 
 // orderVerdict is the verdict on an order, with what must not be overlooked of what it starts.
-func orderVerdict(st *policy.State, d decide.Decision) *tidegatev1.Verdict {
+func orderVerdict(st *policy.State, d decide.Decision, matches string) *tidegatev1.Verdict {
 	out := convert.VerdictProto(d.Verdict)
 	if m := decided(st, d); m != nil && d.Verdict.Kind != policy.Refused {
 		out.Caution = st.CutsOff(m)
+	}
+	if doubt := typed.MatchDoubt(matches); doubt != "" {
+		out.Caution = strings.TrimSuffix(doubt+"; "+out.GetCaution(), "; ")
 	}
 	return out
 }
@@ -151,7 +156,7 @@ func (s *mitigationService) Preview(ctx context.Context, req *tidegatev1.Preview
 			return nil, refusal(d)
 		}
 		st := s.ctrl.State()
-		out := &tidegatev1.PreviewResponse{Verdict: orderVerdict(st, d), Read: s.readInfoAt(st, index)}
+		out := &tidegatev1.PreviewResponse{Verdict: orderVerdict(st, d, req.GetStart().GetMatch()), Read: s.readInfoAt(st, index)}
 		if m := decided(st, d); m != nil {
 			out.Mitigation = pricedProto(st, m)
 			if req.GetWithImpact() {

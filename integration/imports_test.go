@@ -182,7 +182,7 @@ var layers = []layer{
 	{path: "controller/internal/readahead"},
 	{path: "internal/certwatch", may: []string{"api/auth", "policy"}},
 	{path: "internal/config/manifest", may: []string{"bgp/flowspec", "internal/config/strict", "policy/reason", "proto/tidegate/v1"}},
-	{path: "internal/config/profiledoc", may: []string{"bgp/profile", "proto/tidegate/v1"}},
+	{path: "internal/config/profiledoc", may: []string{"bgp/flowspec", "bgp/profile", "proto/tidegate/v1"}},
 	{path: "internal/detect", may: []string{
 		"bgp/flowspec", "internal/config/strict", "internal/detect/shard", "internal/detect/signature", "internal/flow", "internal/flow/decode", "policy/attack", "policy/space",
 		"proto/tidegate/v1", "bgp/profile", "policy/reason", "internal/config/profiledoc",
@@ -212,6 +212,7 @@ var layers = []layer{
 	{path: "internal/flow/ports", may: []string{"internal/detect/signature", "internal/flow/decode", "proto/tidegate/v1"}},
 	{path: "internal/flow/unknown", pure: true},
 	{path: "internal/format", pure: true},
+	{path: "internal/typed", may: []string{"bgp/flowspec"}},
 	{path: "internal/importer", may: []string{"bgp/flowspec", "policy/inventory", "policy/reason", "proto/tidegate/v1"}},
 	{path: "internal/importer/netbox", may: []string{"bgp/flowspec", "internal/importer", "policy/inventory", "policy/reason", "proto/tidegate/v1"}},
 	{path: "internal/importer/routers", may: []string{"bgp/flowspec", "internal/importer", "policy/inventory", "policy/reason", "proto/tidegate/v1"}},
@@ -312,8 +313,8 @@ var layers = []layer{
 	{path: "integration", may: []string{anything}},
 }
 
-// helpers are small packages that import nothing of ours. Every layer may use them; a pure layer only the pure ones.
-var helpers = []string{"internal/atomicfile", "internal/flow/busiest", "internal/flow/unknown", "internal/format", "internal/line", "internal/sleep", "policy/ident"}
+// helpers are small packages that import at most bgp/flowspec. Every layer may use them; a pure layer only the pure ones.
+var helpers = []string{"internal/atomicfile", "internal/flow/busiest", "internal/flow/unknown", "internal/format", "internal/line", "internal/sleep", "internal/typed", "policy/ident"}
 
 // pureStandard is what a pure package may use of the standard library: no I/O, no clock to
 // read (time is there for durations; the linter forbids time.Now), no randomness, no

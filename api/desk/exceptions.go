@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"crypto/rand"
+	"net/url"
 	"time"
 
 	"google.golang.org/grpc/codes"
@@ -11,6 +12,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/tidegate/tidegate/bgp/flowspec/spelling"
+	"github.com/tidegate/tidegate/internal/typed"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -26,7 +28,8 @@ type exceptionsView struct {
 	*pb.ListExceptionsResponse
 	MayRemove bool
 	MayAdd    bool
-	Once      string // makes a form that is sent twice add one exception
+	Doubts    []string // about the exception that was just added
+	Once      string   // makes a form that is sent twice add one exception
 }
 
 func showExceptions(ctx context.Context, api *API, r *request) (any, error) {
@@ -39,6 +42,7 @@ func showExceptions(ctx context.Context, api *API, r *request) (any, error) {
 		MayRemove:              api.May(pb.MitigationService_RemoveException_FullMethodName),
 		MayAdd:                 api.May(pb.ExceptionService_AddException_FullMethodName),
 		Once:                   rand.Text(),
+		Doubts:                 exceptionDoubts(r.URL.Query().Get),
 	}, err
 }
 
@@ -58,9 +62,8 @@ func removeException(ctx context.Context, api *API, f *form) (string, error) {
 
 func addException(ctx context.Context, api *API, f *form) (string, error) {
 	rate, errRate := spelling.Measured(f.PostFormValue("rate"), spelling.Bits)
-	starts, errStart := optionalTime(f.PostFormValue("start"))
-	expires, errEnd := optionalTime(f.PostFormValue("end"))
-	if err := cmp.Or(errRate, errStart, errEnd); err != nil {
+	starts, expires, errPeriod := exceptionPeriod(f.PostFormValue)
+	if err := cmp.Or(errRate, errPeriod); err != nil {
 		return "", status.Error(codes.InvalidArgument, err.Error())
 	}
 	_, err := api.Exceptions.AddException(ctx, &pb.AddExceptionRequest{
@@ -69,18 +72,39 @@ func addException(ctx context.Context, api *API, f *form) (string, error) {
 		Targets:          splitList(f.PostFormValue("target")),
 		Sources:          splitList(f.PostFormValue("source")),
 		Match:            f.PostFormValue("match"),
-		Starts:           starts,
-		Expires:          expires,
+		Starts:           optionalTime(starts.At),
+		Expires:          optionalTime(expires.At),
 		MaxBitsPerSecond: rate,
 	})
+	if len(exceptionDoubts(f.PostFormValue)) > 0 {
+		fields := url.Values{"rate": f.PostForm["rate"], "start": f.PostForm["start"], "end": f.PostForm["end"]}
+		return "/exceptions?" + fields.Encode(), err
+	}
 	return "/exceptions", err
 }
 
-// optionalTime reads a time in UTC; nil for an empty field.
-func optionalTime(text string) (*timestamppb.Timestamp, error) {
-	if text == "" {
-		return nil, nil
+// exceptionPeriod reads the fields start and end. An empty start is zero.
+func exceptionPeriod(field func(string) string) (start, end typed.Time, err error) {
+	clock := typed.Clock{Now: time.Now().UTC().Truncate(time.Minute)} // a double click makes the same request
+	if text := field("start"); text != "" {
+		if start, err = clock.Start(text); err != nil {
+			return start, end, err
+		}
 	}
-	t, err := spelling.Time(text, time.UTC)
-	return timestamppb.New(t), err
+	clock.From = cmp.Or(start.At, clock.Now)
+	end, err = clock.Time(field("end"))
+	return start, end.AsEnd(field("end")), err
+}
+
+// exceptionDoubts says how the ambiguous fields of the form are read.
+func exceptionDoubts(field func(string) string) []string {
+	_, end, _ := exceptionPeriod(field) // an invalid time has no doubt
+	return filter([]string{typed.RateDoubt(field("rate"), spelling.Bits), end.Doubt}, func(doubt string) bool { return doubt != "" })
+}
+
+func optionalTime(t time.Time) *timestamppb.Timestamp {
+	if t.IsZero() {
+		return nil
+	}
+	return timestamppb.New(t)
 }

@@ -1,6 +1,7 @@
 package desk
 
 import (
+	"cmp"
 	"fmt"
 	"io"
 	"net/http"
@@ -11,6 +12,7 @@ import (
 
 	"github.com/tidegate/tidegate/bgp/flowspec/spelling"
 	"github.com/tidegate/tidegate/internal/report"
+	"github.com/tidegate/tidegate/internal/typed"
 )
 
 // maxReportDays is the longest retention that a node accepts.
@@ -60,13 +62,14 @@ func reportQuestion(r *http.Request) (report.Question, error) {
 		q.Since = time.Now().AddDate(0, 0, -days)
 		return q, nil
 	}
-	from, errFrom := time.Parse(time.DateOnly, query.Get("from"))
-	to, errTo := time.Parse(time.DateOnly, query.Get("to"))
-	if errFrom != nil || errTo != nil || to.Before(from) {
+	clock := typed.Clock{Now: time.Now().UTC()}
+	from, errFrom := clock.Time(query.Get("from"))
+	to, errTo := clock.Time(query.Get("to"))
+	q.Since = from.At
+	q.Until = cmp.Or(to.End, to.At)
+	if errFrom != nil || errTo != nil || !q.Until.After(q.Since) {
 		return q, status.Error(codes.InvalidArgument, "a report needs its first and its last day, in that order, such as 2026-11-01 and 2026-11-30")
 	}
-	q.Since = from
-	q.Until = to.AddDate(0, 0, 1)
 	return q, nil
 }
 

@@ -136,6 +136,8 @@ func start(ctx context.Context, api *API, f *form) (string, error) {
 		return "", err
 	case o.Reason == "":
 		return "", status.Error(codes.InvalidArgument, "Give a reason for the audit log.")
+	case o.MatchDoubt() != "" && f.PostFormValue("separate") == "":
+		return "", status.Error(codes.InvalidArgument, "Match: "+o.MatchDoubt())
 	case o.Old.GetPhase() == "over": // its page says why: the button may have been pressed twice
 		return "/attacks/" + o.Old.GetId(), nil
 	}

@@ -1,6 +1,7 @@
 package webhook
 
 import (
+	"cmp"
 	"fmt"
 	"strings"
 	"unicode"
@@ -10,6 +11,7 @@ import (
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
 	"github.com/tidegate/tidegate/bgp/flowspec/spelling"
+	"github.com/tidegate/tidegate/internal/typed"
 	"github.com/tidegate/tidegate/policy/attack"
 	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
@@ -18,12 +20,14 @@ import (
 // without it the rule would be wider than the detector meant.
 func (r *reading) analysis(s *tidegatev1.Signal) {
 	skipped := len(r.left)
+	var doubt string
 	for _, v := range r.values(fieldSignatures) {
 		switch v := v.(type) {
 		case traits.Mapper:
 			s.Signatures = append(s.Signatures, r.signature(v))
 		case types.String:
-			for match := range strings.SplitSeq(string(v), ";") {
+			doubt = cmp.Or(doubt, typed.MatchDoubt(string(v)))
+			for _, match := range typed.Matches(string(v)) {
 				if strings.TrimSpace(match) != "" {
 					s.Signatures = append(s.Signatures, &tidegatev1.Signature{Match: match})
 				}
@@ -34,6 +38,9 @@ func (r *reading) analysis(s *tidegatev1.Signal) {
 	}
 	s.Inseparable = r.truth(fieldInseparable)
 	r.list = append(r.list, r.left[skipped:]...)
+	if doubt != "" {
+		r.skip(fieldSignatures, "it may be meant as one match", doubt)
+	}
 	s.BaselineBitsPerSecond, s.BaselinePacketsPerSecond = r.rate(fieldBaselineBits), r.rate(fieldBaselinePackets)
 	line := strings.Join(strings.FieldsFunc(r.text(fieldExplanation), unicode.IsControl), " ")
 	s.Explanation = strings.ToValidUTF8(line[:min(len(line), attack.MaxExplanation)], "")

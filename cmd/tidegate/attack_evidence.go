@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"path/filepath"
 	"strings"
+	"time"
 
 	"github.com/spf13/cobra"
 
@@ -56,7 +57,7 @@ func incidentID(ctx context.Context, c *client.Client, arg string) (string, erro
 	if strings.HasPrefix(arg, "I") {
 		return arg, nil
 	}
-	req, err := attackRequest(ctx, c, []string{arg}, "")
+	req, err := attackRequest(ctx, c, []string{arg}, time.Time{})
 	if err != nil {
 		return "", err
 	}

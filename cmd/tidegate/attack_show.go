@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"fmt"
 	"net/netip"
 	"slices"
 	"strings"
@@ -35,7 +34,11 @@ func (a *app) attackShow() *cobra.Command {
 			if len(args) > 0 && strings.HasPrefix(args[0], "I") {
 				return showIncident(ctx, c, p, args[0])
 			}
-			req, err := attackRequest(ctx, c, args, at)
+			by, err := a.timeFlag("--at", at, a.clock().Time)
+			if err != nil {
+				return err
+			}
+			req, err := attackRequest(ctx, c, args, by)
 			if err != nil {
 				return err
 			}
@@ -54,7 +57,7 @@ func (a *app) attackShow() *cobra.Command {
 			showAccessList(ctx, c, p, attack, format)
 			return nil
 		})
-	c.Flags().StringVar(&at, "at", "", "the latest attack that had begun by this time (RFC 3339)")
+	c.Flags().StringVar(&at, "at", "", "the latest attack that had begun by this time, e.g. 22:00")
 	c.Flags().StringVar(&format, "format", "", listFormatUsage)
 	return c
 }
@@ -68,14 +71,10 @@ func showIncident(ctx context.Context, c *client.Client, p *output.Printer, id s
 }
 
 // attackRequest selects the attack that the argument names or, without one, that which needs the most attention.
-func attackRequest(ctx context.Context, c *client.Client, args []string, at string) (*pb.GetAttackRequest, error) {
+func attackRequest(ctx context.Context, c *client.Client, args []string, at time.Time) (*pb.GetAttackRequest, error) {
 	req := &pb.GetAttackRequest{}
-	if at != "" {
-		t, err := time.Parse(time.RFC3339, at)
-		if err != nil {
-			return nil, &client.UsageError{Text: fmt.Sprintf("--at %q is not a time; write one such as 2026-03-01T02:30:00Z", at)}
-		}
-		req.At = timestamppb.New(t)
+	if !at.IsZero() {
+		req.At = timestamppb.New(at)
 	}
 	switch {
 	case len(args) == 0:

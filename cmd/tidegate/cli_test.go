@@ -152,7 +152,7 @@ func TestCommands(t *testing.T) {
 		{"records of all times", admin, "", "audit|list|--since|0", 0, "Customer/uni-a", ""},
 		{"records since later", admin, "", "audit|list|--since=-1h", 0, "Customer/uni-a", ""},
 		{"a port with a blank", detector, "", "signal|send|--attack|a|--target|203.0.113.9|--vector|udp_flood|--dport|53 123", 2, "", `--dport "53 123" is neither`},
-		{"neither a duration nor a time", admin, "", "audit|list|--since|yesterday", 2, "", `--since "yesterday" is neither a duration nor a time; write 24h`},
+		{"neither a duration nor a time", admin, "", "audit|list|--since|lately", 2, "", `--since "lately" is not a time; write one such as 22:00`},
 		{"an unknown key", admin, "kind: Customer\nid: x\noficial: []\n", "apply|-f|-", 2, "", `-:3:1: oficial: unknown key; did you mean "official"?`},
 		{"truncated YAML", admin, "kind: Customer\nofficial: [203.", "apply|-f|-", 2, "", "-:"},
 		{"overlap without nesting", admin, "kind: Customer\nid: x\nname: X\nofficial: [203.0.113.64/27]\ncontacts: [a@b.example]\n", "apply|-f|-", 2, "", `203.0.113.0/24 of customer "uni-a"`},

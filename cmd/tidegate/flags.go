@@ -11,7 +11,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/tidegate/tidegate/bgp/flowspec/spelling"
-	"github.com/tidegate/tidegate/internal/cli/client"
+	"github.com/tidegate/tidegate/internal/typed"
 )
 
 // spelled is a flag whose value is spelled as in files.
@@ -47,7 +47,33 @@ func durationVar(f *pflag.FlagSet, value *time.Duration, name string, byDefault 
 
 // measuredVar is a flag for a rate that was measured, such as --bps 4.2G.
 func measuredVar(f *pflag.FlagSet, value *float64, name string, unit spelling.Unit, usage string) {
-	f.Var(spelled[float64]{value, "rate", func(s string) (float64, error) { return spelling.Measured(s, unit) }}, name, usage)
+	read := func(text string) (float64, error) {
+		_, hasSuffix := spelling.Number(text)
+		if unitInName := strings.HasSuffix(name, "ps"); !unitInName || hasSuffix != nil {
+			f.Lookup(name).Annotations = map[string][]string{doubtKey: {typed.RateDoubt(text, unit)}}
+		}
+		return spelling.Measured(text, unit)
+	}
+	f.Var(spelled[float64]{value, "rate", read}, name, usage)
+}
+
+// doubtKey is the annotation of a flag whose value is ambiguous.
+const doubtKey = "doubt"
+
+// warnOfRate says how the flag is read if it is an ambiguous rate.
+func (a *app) warnOfRate(f *pflag.Flag) {
+	doubt := strings.Join(f.Annotations[doubtKey], "")
+	if f.Name == "rate" { // a text, which the node reads
+		doubt = typed.RateDoubt(f.Value.String(), spelling.Anything)
+	}
+	a.warn("--"+f.Name, doubt)
+}
+
+// warn prints the doubt about a flag, if there is one.
+func (a *app) warn(flag, doubt string) {
+	if doubt != "" {
+		a.notice("warning: " + flag + " " + doubt)
+	}
 }
 
 // flagProblem says what is wrong with a flag, in other words than those of Go for numbers.
@@ -72,21 +98,6 @@ func flagProblem(err error) string {
 		write = "a whole number"
 	}
 	return fmt.Sprintf("--%s %q cannot be read; write %s", bad.GetFlag().Name, bad.GetValue(), write)
-}
-
-// since reads a time, or how long ago it was. It is zero when everything is meant: for a duration of 0 or less.
-func (a *app) since(text string) (time.Time, error) {
-	if d, err := spelling.Duration(text); err == nil {
-		if d <= 0 {
-			return time.Time{}, nil
-		}
-		return a.now().Add(-d), nil
-	}
-	t, err := spelling.Time(text, time.Local)
-	if err != nil {
-		return t, &client.UsageError{Text: fmt.Sprintf("--since %q is neither a duration nor a time; write 24h, or a time such as 2026-12-21T04:03:42Z", text)}
-	}
-	return t, nil
 }
 
 // selects marks flags that say what is acted on. An empty text, as from a variable that is not set, would mean everything, and of two

@@ -17,7 +17,6 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/tidegate/tidegate/api"
-	"github.com/tidegate/tidegate/bgp/flowspec/spelling"
 	"github.com/tidegate/tidegate/internal/cli/client"
 	"github.com/tidegate/tidegate/internal/cli/output"
 	"github.com/tidegate/tidegate/internal/config/manifest"
@@ -110,11 +109,11 @@ func (o *replayFlags) options(a *app, paths []string) (options replay.Options, e
 	options.Detect.Memory = c.cfg.Memory / 2
 	options.Decode.Sampling = c.cfg.Sampling
 	options.Decode.Exporters = maxReplayedExporters
-	options.Since, err = a.pastTime("--since", o.since)
+	options.Since, err = a.timeFlag("--since", o.since, a.clock().TimeOrDuration)
 	if err != nil {
 		return options, err
 	}
-	options.Until, err = a.pastTime("--until", o.until)
+	options.Until, err = a.timeFlag("--until", o.until, a.clock().TimeOrDuration)
 	if err != nil {
 		return options, err
 	}
@@ -122,22 +121,6 @@ func (o *replayFlags) options(a *app, paths []string) (options replay.Options, e
 		return options, errors.New("--since is not before --until")
 	}
 	return options, checkNewFile(o.baselines)
-}
-
-// pastTime reads a time, or a duration before now.
-func (a *app) pastTime(flag, text string) (time.Time, error) {
-	if text == "" {
-		return time.Time{}, nil
-	}
-	at, err := spelling.Time(text, cmp.Or(a.location, time.UTC))
-	if err == nil {
-		return at, nil
-	}
-	ago, err := spelling.Duration(text)
-	if err != nil {
-		return time.Time{}, fmt.Errorf("%s %q is neither a time such as 2026-03-04T12:00:00Z nor a duration such as 24h", flag, text)
-	}
-	return a.now().Add(-ago), nil
 }
 
 // checkNewFile finds out before a long replay that its baselines could not be saved, or would replace others.

@@ -1,9 +1,8 @@
 package main
 
 import (
+	"cmp"
 	"context"
-	"fmt"
-	"time"
 
 	"github.com/spf13/cobra"
 	"google.golang.org/protobuf/types/known/durationpb"
@@ -62,7 +61,7 @@ func (a *app) exceptionAdd() *cobra.Command {
 			if req.GetMaxBitsPerSecond() == 0 {
 				return &client.UsageError{Text: "--max-rate is missing: write the highest rate that you expect, such as 8Gbps"}
 			}
-			if err := setExceptionPeriod(req, start, end); err != nil {
+			if err := a.setExceptionPeriod(req, start, end); err != nil {
 				return err
 			}
 			req.RequestId = w.id(a)
@@ -85,22 +84,27 @@ func (a *app) exceptionAdd() *cobra.Command {
 	return cmd
 }
 
-func setExceptionPeriod(req *pb.AddExceptionRequest, start, end string) error {
-	if start != "" {
-		t, err := spelling.Time(start, time.Local)
-		if err != nil {
-			return &client.UsageError{Text: "--start " + err.Error()}
-		}
-		req.Starts = timestamppb.New(t)
+func (a *app) setExceptionPeriod(req *pb.AddExceptionRequest, start, end string) error {
+	if end == "" {
+		return &client.UsageError{Text: "--end is missing: write a duration such as 6h, or a time such as 04:00"}
+	}
+	clock := a.clock()
+	from, err := a.timeFlag("--start", start, clock.Start)
+	if err != nil {
+		return err
+	}
+	if start != "" && start != "now" { // the leader knows best when now is
+		req.Starts = timestamppb.New(from)
+	}
+	clock.From = cmp.Or(from, clock.Now)
+	until, err := a.timeFlag("--end", end, clock.TimeOrDuration)
+	if err != nil {
+		return err
 	}
 	if lifetime, err := spelling.Duration(end); err == nil {
 		req.Lifetime = durationpb.New(lifetime)
-		return nil
+	} else {
+		req.Expires = timestamppb.New(until)
 	}
-	t, err := spelling.Time(end, time.Local)
-	if err != nil {
-		return &client.UsageError{Text: fmt.Sprintf("--end %q is neither a duration nor a time; write 6h, or a time such as 2027-03-02T04:00:00Z", end)}
-	}
-	req.Expires = timestamppb.New(t)
 	return nil
 }

@@ -12,13 +12,15 @@ import (
 
 	"github.com/tidegate/tidegate/internal/cli/client"
 	"github.com/tidegate/tidegate/internal/cli/output"
+	"github.com/tidegate/tidegate/internal/typed"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// forewarn previews a request that may discard, and prints its caution on standard error, where scripts expect it. A user at a terminal
-// is asked to confirm; otherwise the request goes ahead.
+// forewarn previews a request that may discard or has an ambiguous match, and prints its caution on standard error, where scripts expect it.
+// A user at a terminal is asked to confirm; otherwise the request goes ahead.
 func (a *app) forewarn(ctx context.Context, p *output.Printer, f *startFlags, order *pb.PreviewRequest) error {
-	if len(f.actions()) > 0 && !f.action.GetDiscard() && f.action.GetUpstream() == "" {
+	doubt := typed.MatchDoubt(f.match)
+	if doubt == "" && len(f.actions()) > 0 && !f.action.GetDiscard() && f.action.GetUpstream() == "" {
 		return nil
 	}
 	var v *pb.Verdict
@@ -29,10 +31,16 @@ func (a *app) forewarn(ctx context.Context, p *output.Printer, f *startFlags, or
 	}); err != nil {
 		return err
 	}
-	if v.GetCaution() == "" || v.GetKind() != pb.VerdictKind_VERDICT_KIND_MITIGATED {
+	caution := v.GetCaution()
+	if !strings.Contains(caution, doubt) { // a node of an earlier version
+		caution = strings.TrimSuffix(doubt+"; "+caution, "; ")
+	}
+	ambiguous := doubt != "" && v.GetKind() != pb.VerdictKind_VERDICT_KIND_REFUSED
+	harmful := caution != "" && v.GetKind() == pb.VerdictKind_VERDICT_KIND_MITIGATED
+	if !ambiguous && !harmful {
 		return nil
 	}
-	a.notice("caution: " + v.GetCaution())
+	a.notice("caution: " + caution)
 	if p.Width > 0 { // the answer goes to the terminal as well
 		p.Confirmed = v.GetCaution()
 	}

@@ -27,7 +27,7 @@ groups and lifetime. An action, --group or --lifetime take their place, and cond
 --vector syn_flood --match "dport 443" takes SYN packets to port 443. tidegate signal vectors lists the vectors.
 
 The match is written like a rule without its destination, see tidegate help match. Without --match and --vector every packet
-to the targets matches. Semicolons separate several matches. --prepared takes targets, matches and action from the
+to the targets matches. Write "; or" between several matches. --prepared takes targets, matches and action from the
 rules that tidegate attack list offers.
 
 Give exactly one action, or a vector:
@@ -195,7 +195,7 @@ func (a *app) mitigationStart() *cobra.Command {
 
 // addWrite adds the flags of an order that is carried out.
 func (f *startFlags) addWrite(c *cobra.Command) {
-	c.Flags().BoolVar(&f.yes, "yes", false, "do not ask on a terminal before a discard that takes every new connection")
+	c.Flags().BoolVar(&f.yes, "yes", false, "do not ask on a terminal about an ambiguous match, or a discard of every new connection")
 	addBreakGlass(c, &f.breakGlass)
 	f.write.add(c)
 }

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/spf13/cobra"
 	"google.golang.org/protobuf/types/known/durationpb"
@@ -29,12 +28,14 @@ For link addresses it prints one access list, to be applied by hand.
   tidegate mitigation suggest 203.0.113.9 --pcap now.pcap --baseline usual.pcap`
 
 func (a *app) mitigationSuggest() *cobra.Command {
-	var pcap, baseline, format string
-	var since time.Duration
+	var pcap, baseline, format, began string
 	var allLinks bool
 	cmd := a.command("suggest TARGET...", "derive rules against an attack from flows or a capture", suggestLong, atLeast("TARGET"),
 		func(ctx context.Context, c *client.Client, p *output.Printer, args []string) error {
+			since, err := a.ago(began)
 			switch {
+			case err != nil:
+				return err
 			case baseline != "" && pcap == "":
 				return &client.UsageError{Text: "--baseline needs --pcap, the capture of the attack"}
 			case since != 0 && pcap != "":
@@ -63,7 +64,7 @@ func (a *app) mitigationSuggest() *cobra.Command {
 	cmd.Flags().StringVar(&baseline, "baseline", "", "with --pcap: a capture of the target's normal traffic")
 	cmd.Flags().StringVar(&format, "format", "", listFormatUsage)
 	cmd.Flags().BoolVar(&allLinks, "all-links", false, "for a link: the access list also covers every other attacked link")
-	durationVar(cmd.Flags(), &since, "since", 0, "how long ago the attack began (default: found from reports and flows)")
+	cmd.Flags().StringVar(&began, "since", "", "when the attack began, e.g. 5m or 22:00 (default: found from reports and flows)")
 	return cmd
 }
 

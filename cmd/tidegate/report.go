@@ -63,7 +63,7 @@ func (a *app) reportCommand() *cobra.Command {
 			return a.writeDocument(file, form, r.Write)
 		})
 	f := c.Flags()
-	f.StringVar(&since, "since", "", "the start of the period: how long ago, e.g. 24h, or a time, e.g. 2026-12-21T04:03:42Z")
+	f.StringVar(&since, "since", "", "the start of the period: how long ago, e.g. 24h, or a time, e.g. 22:00, yesterday or 2026-12")
 	f.StringVar(&until, "until", "", "the end of the period, which is not part of it (default: now)")
 	f.BoolVar(&q.OverviewOnly, "overview", false, "only the overview of the period; as CSV, its incidents")
 	f.StringVar(&q.Customer, "customer", "", "the version for this customer, with its mitigations only")
@@ -86,8 +86,13 @@ func (a *app) setReportPeriod(q *report.Question, since, until string) (err erro
 	if err != nil || until == "" {
 		return err
 	}
-	q.Until, err = a.since(until)
-	if err != nil || !cmp.Or(q.Until, a.now()).After(q.Since) {
+	if !a.unbounded("--until", until) {
+		q.Until, err = a.timeFlag("--until", until, a.clock().TimeOrDuration)
+	}
+	if err != nil {
+		return err
+	}
+	if !cmp.Or(q.Until, a.now()).After(q.Since) {
 		return &client.UsageError{Text: fmt.Sprintf("--until %q is not a time after --since; write one such as 2026-12-01", until)}
 	}
 	return nil

@@ -34,6 +34,7 @@ func (a *app) root() *cobra.Command {
 		PersistentPreRunE: func(cmd *cobra.Command, _ []string) error {
 			a.callOwnNode()
 			a.timeoutGiven = cmd.Flags().Changed("timeout")
+			cmd.Flags().Visit(a.warnOfRate)
 			return missingFlag(cmd)
 		},
 	}

@@ -13,6 +13,8 @@ import (
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/bgp/wanted"
+	"github.com/tidegate/tidegate/internal/config/profiledoc"
+	"github.com/tidegate/tidegate/internal/typed"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/decide"
@@ -113,7 +115,7 @@ func customerFrom(v *Violations, in *tidegatev1.Customer) *inventory.Customer {
 		ID:             inventory.CustomerID(in.GetId()),
 		Name:           in.GetName(),
 		Within:         inventory.CustomerID(in.GetWithin()),
-		Contacts:       slices.Clone(in.GetContacts()),
+		Contacts:       typed.Contacts(in.GetContacts()),
 		Tags:           slices.Clone(in.GetTags()),
 		MaxMitigations: int(in.GetMaxMitigations()),
 		MaxRules:       int(in.GetMaxRules()),
@@ -127,7 +129,7 @@ func customerFrom(v *Violations, in *tidegatev1.Customer) *inventory.Customer {
 			Capacity: v.capacity("circuit.capacity", in.GetCircuit().GetCapacity()),
 		},
 		Mail: inventory.Mail{
-			To: slices.Clone(in.GetMail().GetTo()), Language: in.GetMail().GetLanguage(), QuietHours: in.GetMail().GetQuietHours(),
+			To: typed.Contacts(in.GetMail().GetTo()), Language: in.GetMail().GetLanguage(), QuietHours: in.GetMail().GetQuietHours(),
 		},
 	}
 	for _, p := range in.GetPorts() {
@@ -182,7 +184,7 @@ func routerFrom(v *Violations, in *tidegatev1.Router) *inventory.Router {
 		HoldTime:       v.pause("hold_time", in.GetHoldTime()),
 		Clients:        int(in.GetClients()),
 		ClientProfile:  in.GetClientProfile(),
-		ExtraMatches:   slices.Clone(in.GetExtraMatches()),
+		ExtraMatches:   profiledoc.Names(profiledoc.Features(in.GetExtraMatches())),
 		Provider:       in.GetProvider(),
 		TestPrefixes:   v.networks("test_prefixes", in.GetTestPrefixes()),
 		DiscardIPv4:    v.nextHop("discard_ipv4", in.GetDiscardIpv4()),

@@ -14,6 +14,7 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/bgp/wanted"
 	"github.com/tidegate/tidegate/internal/format"
+	"github.com/tidegate/tidegate/internal/typed"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/decide"
@@ -31,7 +32,11 @@ func StartRequest(v *Violations, in *tidegatev1.StartRequest) *decide.StartReque
 		BreakGlass: in.GetBreakGlass(),
 	}
 	family := space.FamilyOfFirst(out.Targets)
-	texts := strings.SplitN(in.GetMatch(), ";", decide.MaxOrderedMatches+1)
+	texts := typed.Matches(in.GetMatch())
+	if doubt := typed.MatchDoubt(in.GetMatch()); doubt != "" && strings.TrimSpace(texts[len(texts)-1]) == "" {
+		v.Add("match", "it ends with a semicolon", doubt)
+		texts = texts[:1]
+	}
 	if len(texts) > decide.MaxOrderedMatches {
 		v.Add("match", "there are too many matches", fmt.Sprintf("write at most %d", decide.MaxOrderedMatches))
 		texts = texts[:1]
@@ -104,12 +109,16 @@ func (v *Violations) match(field, s string, family flowspec.Family) flowspec.Mat
 	word := strings.ToLower(family.String())
 	stated, _, _ := strings.Cut(s, " ")
 	text, shift := s, 0
-	if stated != "ipv4" && stated != "ipv6" && !strings.Contains(s, "src ") && !strings.Contains(s, "dst ") {
+	if _, err := flowspec.ParseMatch(s); err != nil && !strings.EqualFold(stated, "ipv4") && !strings.EqualFold(stated, "ipv6") {
 		text, shift = word+" "+s, len(word)+1
 	}
 	m, err := flowspec.ParseMatch(text)
 	if err != nil {
 		problem, fix := matchProblem(err, shift)
+		if one := typed.OneMatch(s); one != "" && strings.Contains(s, ";") {
+			problem = "only one match is possible here, without semicolons"
+			fix = fmt.Sprintf("for one rule with all conditions, write %q", one)
+		}
 		v.Add(field, problem, fix)
 	}
 	// A source of /0 restricts nothing, so the safeguards must judge the rule like one without a source.

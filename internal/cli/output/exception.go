@@ -45,5 +45,8 @@ func (p *Printer) ExceptionAdded(r *pb.AddExceptionResponse) error {
 		return err
 	}
 	p.held(r)
+	if x := r.GetException(); x != nil {
+		p.Sentence("It covers traffic %s.", format.ExceptionBounds(x.GetMaxBitsPerSecond(), x.GetMaxPacketsPerSecond(), x.GetMaxSources()))
+	}
 	return nil
 }

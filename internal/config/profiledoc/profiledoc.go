@@ -3,6 +3,9 @@
 package profiledoc
 
 import (
+	"strings"
+
+	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/bgp/profile"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
@@ -29,16 +32,21 @@ func Derive(d *pb.Profile) (*profile.Profile, bool) {
 // Restrictions returns what a document removes from its base.
 func Restrictions(d *pb.Profile) profile.Restrictions {
 	return profile.Restrictions{
-		Without:       features(d.GetWithout()),
-		WithoutIPv4:   features(d.GetWithoutIpv4()),
-		WithoutIPv6:   features(d.GetWithoutIpv6()),
+		Without:       Features(d.GetWithout()),
+		WithoutIPv4:   Features(d.GetWithoutIpv4()),
+		WithoutIPv6:   Features(d.GetWithoutIpv6()),
 		MaxRuleOctets: int(d.GetMaxRuleOctets()),
 		MaxRules:      int(d.GetMaxRules()),
 	}
 }
 
-func features(names []string) (out []profile.Feature) {
+// Features reads names of features. A match may have any name that rules accept, such as frag or sport:range.
+func Features(names []string) (out []profile.Feature) {
 	for _, name := range names {
+		match, _, _ := strings.Cut(name, ":")
+		if t := flowspec.ComponentNamed(match); t != 0 {
+			name = string(profile.MatchFeature(t)) + name[len(match):]
+		}
 		out = append(out, profile.Feature(name))
 	}
 	return out

@@ -1,0 +1,24 @@
+package desk
+
+import (
+	"net/http"
+	"net/url"
+	"strings"
+	"testing"
+)
+
+func TestAmbiguousInputIsQuestioned(t *testing.T) {
+	s := newSiteAtNewestLevel(t)
+	fields := url.Values{"target": {"203.0.113.10"}, "match": {"proto 17; sport 123"}, "do": {"rate"}, "rate": {"8.000Mbps"}, "reason": {"test"}}
+	s.shows("operator/olga", "/start?"+fields.Encode(), "I mean separate rules", "proto 17 sport 123", "proto 17; or sport 123", "write 8000Mbps")
+	if code, body, _ := s.do("operator/olga", http.MethodPost, "/start", fields); code != http.StatusConflict || !strings.Contains(body, "semicolon") {
+		t.Errorf("without confirmation: %d %s", code, body)
+	}
+	fields.Set("separate", "on")
+	if code, body, _ := s.do("operator/olga", http.MethodPost, "/start", fields); code != http.StatusSeeOther {
+		t.Errorf("with confirmation: %d %s", code, body)
+	}
+	fields.Set("match", "proto 17; or sport 123")
+	s.shows("operator/olga", "/start?"+fields.Encode(), "!semicolon", "2 matches")
+	s.shows("operator/olga", "/exceptions?rate=8000&end=tomorrow", "write 8000Mbps", "not included")
+}

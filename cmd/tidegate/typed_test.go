@@ -1,0 +1,39 @@
+package main
+
+import (
+	"strings"
+	"testing"
+)
+
+// TestTypedInput: scripts keep working with ambiguous input, and are told how it is read.
+func TestTypedInput(t *testing.T) {
+	s := newShell(t)
+	documents := strings.Replace(inventory, "noc@uni-a.example", `"NOC <noc@uni-a.example>"`, 1) +
+		"---\n{kind: Profile, name: small, base: gobgp, without: [frag, 'sport:range']}\n"
+	const start = "mitigation start --target 203.0.113.17 --reason x "
+	const except = "mitigation exception add --target 203.0.113.9 --source 192.0.2.0/28 --reason x "
+	for _, row := range []struct {
+		command, last  string
+		code           int
+		stdout, stderr string
+	}{
+		{"apply -f", "-", 0, "4 documents added", ""},
+		{start + "--rate 8Mbps --match", "proto 17; sport 123", 0, "2 rules", `write "proto 17 sport 123"`},
+		{start + "--discard --match", "proto 17; sport 123;", 2, "", `write "proto 17 sport 123"`},
+		{start + "--rate 8.000Mbps --match", "protocol gre; or source-port =19", 0, "2 rules", "write 8000Mbps"},
+		{start + "--discard --match", "icmp type echo-request src 192.0.2.1", 0, "icmp-type 8", ""},
+		{"mitigation change M1 --reason x --match", "proto 17; sport 123", 2, "", `write "proto 17 sport 123"`},
+		{except + "--max-rate 8000 --end", "6h", 0, "up to 8kbps", "write 8000Mbps"},
+		{except + "--max-rate 8G --start 22:00 --end", "04:00", 0, "04:00:00 UTC", `--start "22:00" is read as`},
+		{except + "--max-rate 8G --start 22:00 --end", "04:00:00", 0, "02:00:00 UTC", "for the time of day write 04:00"},
+		{"audit list --since", "-24h", 0, "M1", "no limit"},
+		{"attack list --since", "tomorrow", 0, "", "in the future"},
+		{"report --since 1y --until", "yesterday", 0, "", "not included"},
+	} {
+		code, stdout, stderr := s.run(s.pki.Admin, documents, append(strings.Fields(row.command), row.last)...)
+		has := func(text, want string) bool { return strings.Contains(strings.Join(strings.Fields(text), " "), want) }
+		if code != row.code || !has(stdout, row.stdout) || !has(stderr, row.stderr) {
+			t.Errorf("%+v: exit code %d\n%s%s", row, code, stdout, stderr)
+		}
+	}
+}
