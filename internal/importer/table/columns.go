@@ -113,6 +113,7 @@ func (t *table) refine(mapped map[string]Field) {
 		}
 	}
 	slices.SortFunc(t.columns, func(a, b column) int { return cmp.Compare(a.index, b.index) })
+	t.joinRanges()
 	t.detectExport()
 }
 
@@ -138,6 +139,9 @@ func (r *reader) rowsLeft(t table) {
 	}
 	for i, row := range t.rows[:t.row+1] {
 		n := slices.IndexFunc(row, func(c cell) bool { _, err := netip.ParsePrefix(c.text); return err == nil })
+		if n < 0 && i == t.row {
+			n = slices.IndexFunc(row, func(c cell) bool { _, err := netip.ParseAddr(c.text); return err == nil })
+		}
 		switch {
 		case n < 0:
 		case i == t.row:

@@ -21,7 +21,9 @@ const (
 	ID        Field = "id"
 	Name      Field = "name"
 	Official  Field = "official"
-	Mask      Field = "mask" // of official, if the prefix is an address there
+	Mask      Field = "mask"  // of official, if the prefix is an address there
+	First     Field = "first" // address of a range
+	Last      Field = "last"
 	Link      Field = "link"
 	PE        Field = "pe"
 	Interface Field = "interface"
@@ -51,6 +53,8 @@ func Fields() []Names {
 			"ipv4network", "ipv6network", "ipprefix", "ipprefixes", "ipnetwork", "address", "addresses", "iprange", "netz", "netze", "netzwerk", "subnetz", "prafix", "prafixe", "ipnetz", "ipnetze", "ipv4netz", "ipv6netz", "adressbereich", "ipaddresses", "ipadressen", "adressen",
 		}},
 		{Mask, []string{"mask", "netmask", "subnetmask", "prefixlength", "prefixlen", "masklength", "maskbits", "prafixlange", "netzmaske", "subnetzmaske", "maske"}},
+		{First, rangeTitles("first", "start", "from", "begin", "erste", "von")},
+		{Last, rangeTitles("last", "end", "to", "letzte", "ende", "bis")},
 		{Link, []string{
 			"link", "links", "linkprefix", "linkprefixes", "linknetwork", "linksubnet", "linkaddress", "linkcidr", "linkipv4", "linkipv6", "linkipv4prefix", "linkipv6prefix", "p2p", "p2pprefix", "p2plink", "pointtopoint", "transfer",
 			"transfernetwork", "transfernet", "transfernetz", "linknetz", "linkprafix", "koppelnetz", "verbindungsnetz",
@@ -65,6 +69,14 @@ func Fields() []Names {
 		{Capacity, []string{"capacity", "linkcapacity", "accesscapacity", "kapazitat"}},
 		{Ignore, nil},
 	}
+}
+
+// rangeTitles returns titles such as "Start IP" and "ip_from" for the words that name one end of a range.
+func rangeTitles(words ...string) (titles []string) {
+	for _, w := range words {
+		titles = append(titles, w, w+"ip", w+"address", w+"ipaddress", w+"adresse", "ip"+w, "range"+w) //nolint:misspell // German
+	}
+	return titles
 }
 
 // flat is a name without what people write in different ways.
@@ -153,6 +165,8 @@ func readHeader(row, above []cell, mapped map[string]Field) []column {
 			_, sure = mappedTo(own, "", mapped)
 			f, ok = fieldOf(own, "", mapped)
 			switch around, known := fieldOf(group, "", nil); {
+			case f == First && around == Link:
+				f = Link
 			case f != Official, sure && around != Link:
 			case around == Link:
 				f = Link

@@ -63,9 +63,12 @@ func readText(text string, mapped map[string]Field) ([][]cell, error) {
 	best, most := separators[0], -1
 	for _, sep := range separators {
 		rows, err := split(text, sep, skipped, maxTitle)
-		score := 2 * len(findHeader(rows, mapped).columns)
+		score := 4 * len(findHeader(rows, mapped).columns) // one title outweighs both of the following
 		if err == nil {
 			score++
+		}
+		if len(rows) > 0 && len(rows[len(rows)-1]) > 1 {
+			score += 2
 		}
 		if score > most {
 			best, most = sep, score

@@ -3,6 +3,7 @@
 package table
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"net/netip"
@@ -14,6 +15,7 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/bgp/flowspec/spelling"
 	"github.com/tidegate/tidegate/internal/importer"
+	"github.com/tidegate/tidegate/internal/typed"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
@@ -105,7 +107,7 @@ func (r *reader) explain(t table) {
 	case t.ipam && len(t.columns) == 0:
 		r.Refuse(t.cellPlace(t.row, nil), "no header row names the columns of this type of network; export the file again")
 	case len(r.tables) == 0:
-		r.Refuse(t.place(), "no row has the names of the columns; the first row needs at least a customer and a prefix, such as id;name;prefix;link")
+		r.Refuse(t.place(), "no row has the names of the columns; the first row needs at least a customer and a prefix, such as id;name;prefix;link or name;first;last")
 	case len(t.rows) > 0:
 		r.Doubt(t.place(), "not read, since no row has the names of its columns")
 	}
@@ -376,7 +378,8 @@ func (r *reader) row(t table, i int, row []cell, id string) {
 func (r *reader) property(id string, c *column, text, place string) {
 	switch c.field {
 	case Contacts:
-		for _, s := range pieces(text) {
+		whole := strings.Join(typed.Contacts([]string{text}), ",") // a quoted name may have a comma
+		for _, s := range typed.Contacts(pieces(whole)) {
 			if !r.first(id, Contacts, s) {
 				continue
 			}
@@ -407,7 +410,7 @@ func (r *reader) property(id string, c *column, text, place string) {
 			text = same[0]
 		}
 		r.Customer(id).Within = text
-	case ID, Name, Official, Link, Mask, PE, Interface, State, Capacity, Ignore:
+	case ID, Name, Official, Link, Mask, First, Last, PE, Interface, State, Capacity, Ignore:
 	}
 }
 
@@ -484,6 +487,10 @@ func (r *reader) prefixes(value cell, mask string, f Field, place string) []neti
 			if from, to, found := strings.Cut(s, "-"); found {
 				if span, err := netipx.ParseIPRange(strings.TrimSpace(from) + "-" + strings.TrimSpace(to)); err == nil {
 					out = append(out, span.Prefixes()...)
+					continue
+				}
+				if _, err := netip.ParseAddr(cmp.Or(from, to)); err == nil {
+					r.Refuse(place, "%q is not a range; write its first and its last address, in that order", spelling.Short(s))
 					continue
 				}
 			}
