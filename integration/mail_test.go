@@ -21,14 +21,15 @@ import (
 )
 
 // startMailServer starts a mail server that keeps what it takes in a directory, and returns that.
-func startMailServer(t *testing.T, l *routers.Lab, address string) string {
+func startMailServer(t *testing.T, l *routers.Lab, address string, flags ...string) string {
 	t.Helper()
 	const python = "/usr/bin/python3" // Debian's, whichever comes first in PATH
 	if exec.CommandContext(t.Context(), python, "-c", "import aiosmtpd").Run() != nil {
 		routers.Missing(t, "the Debian package python3-aiosmtpd")
 	}
 	dir := filepath.Join(l.Dir(), "mail")
-	if _, err := l.Start("smtp", python, "-m", "aiosmtpd", "-n", "-l", address, "-c", "aiosmtpd.handlers.Mailbox", dir); err != nil {
+	argv := []string{python, "-m", "aiosmtpd", "-n", "-l", address, "-c", "aiosmtpd.handlers.Mailbox", dir}
+	if _, err := l.Start("smtp", append(argv, flags...)...); err != nil {
 		t.Fatal(err)
 	}
 	return filepath.Join(dir, "new")

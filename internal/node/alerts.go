@@ -13,6 +13,7 @@ import (
 	"github.com/tidegate/tidegate/internal/monitor/detection"
 	"github.com/tidegate/tidegate/internal/notify"
 	"github.com/tidegate/tidegate/internal/notify/mail"
+	"github.com/tidegate/tidegate/internal/typed"
 )
 
 // Alerts is whom this node tells what needs people. Secrets are names among Config.Secrets.
@@ -82,11 +83,14 @@ func (a *Alerts) hasReceiver() bool { return len(a.Alertmanagers)+len(a.Webhooks
 
 func (a *Alerts) readStaffMail(sub *strict.Section, server Mail) {
 	for _, item := range sub.Texts("mail") {
-		if !isMailAddress(item.Value) {
+		addresses := typed.MailAddresses(item.Value)
+		if addresses == nil {
 			item.Bad("%q is not a mail address; write one such as soc@example.net", item.Value)
 		}
-		if !slices.Contains(a.MailTo, item.Value) {
-			a.MailTo = append(a.MailTo, item.Value)
+		for _, address := range addresses {
+			if !slices.Contains(a.MailTo, address) {
+				a.MailTo = append(a.MailTo, address)
+			}
 		}
 	}
 	if len(a.MailTo) > 0 && server.Server == "" {

@@ -1,6 +1,7 @@
 package node
 
 import (
+	"crypto/x509"
 	"fmt"
 	"net"
 	netmail "net/mail"
@@ -28,6 +29,9 @@ type Mail struct {
 	EHLO          string      // empty: the host name
 	OAuth         *mail.OAuth // nil: Secret is a password
 	StaffOnly     bool        // customers get no mail
+	TLS           mail.TLSMode
+	CA            string // file; empty: the system's CAs
+	ServerName    string
 }
 
 // readMail reads the section of that name.
@@ -46,8 +50,8 @@ func readMail(s *strict.Section, dir string, secrets map[string]string) Mail {
 		sub.Bad("server", "%s; write host:port of your mail server, e.g. smtp.example.net:587", err)
 	}
 	for _, a := range []struct{ key, value string }{{"from", m.From}, {"reply_to", m.ReplyTo}} {
-		if !isMailAddress(a.value) && (a.value != "" || a.key == "from") {
-			sub.Bad(a.key, "%q is not a mail address; write one such as noc@example.net", a.value)
+		if _, err := netmail.ParseAddress(a.value); err != nil && (a.value != "" || a.key == "from") {
+			sub.Bad(a.key, "%q is not a mail address; write one such as noc@example.net or NOC <noc@example.net>", a.value)
 		}
 	}
 	if (m.User == "") != (m.Secret == "") {
@@ -59,6 +63,7 @@ func readMail(s *strict.Section, dir string, secrets map[string]string) Mail {
 	if !regexp.MustCompile(`^([\w.-]{0,253}|\[[\w.:]+\])$`).MatchString(m.EHLO) {
 		sub.Bad("ehlo", "%q is not a host name; write one such as n1.example.net", m.EHLO)
 	}
+	m.readTLS(sub, dir)
 	sub.Into("staff_only", &m.StaffOnly)
 	zone := sub.Text("time_zone")
 	var err error
@@ -67,6 +72,35 @@ func readMail(s *strict.Section, dir string, secrets map[string]string) Mail {
 	}
 	sub.Done()
 	return m
+}
+
+func (m *Mail) readTLS(sub *strict.Section, dir string) {
+	m.TLS = mail.TLSMode(strings.ToLower(sub.Text("tls")))
+	m.CA = within(dir, sub.Text("ca"))
+	m.ServerName = sub.Text("server_name")
+	host, _, _ := net.SplitHostPort(m.Server) // the caller reports a bad one
+	switch {
+	case m.TLS == "", m.TLS == mail.StartTLS, m.TLS == mail.ImplicitTLS:
+	case m.TLS != mail.NoTLS:
+		sub.Bad("tls", "is %q; write starttls, implicit or none", m.TLS)
+	case m.CA != "" || m.ServerName != "":
+		sub.Bad("tls", "is none, so no certificate is checked; remove it, or ca and server_name")
+	case m.User != "" && !mail.Loopback(host):
+		sub.Bad("tls", "is none, which would send the password unencrypted; remove it, or user and secret")
+	}
+}
+
+// roots reads the CA file. A missing one keeps no node from starting, and a renewed one needs no restart.
+func (m Mail) roots() (*x509.CertPool, error) {
+	data, err := readShort(m.CA)
+	if err != nil {
+		return nil, fmt.Errorf("cannot read mail.ca: %w", err)
+	}
+	pool := x509.NewCertPool()
+	if !pool.AppendCertsFromPEM(strict.Decode(data)) {
+		return nil, fmt.Errorf("cannot use mail.ca %q: it has no PEM certificate", m.CA)
+	}
+	return pool, nil
 }
 
 // readMailOAuth reads the section oauth; nil: there is none.
@@ -142,21 +176,25 @@ func (w *wiring) customerMailConfig() *mail.Config {
 func (w *wiring) mailConfig() *mail.Config {
 	cfg := w.n.cfg
 	password, _ := w.n.secret(cfg.Mail.Secret)
-	return &mail.Config{
+	config := &mail.Config{
 		Cluster: cfg.Cluster.Name, Node: cfg.Node, Server: cfg.Mail.Server, From: cfg.Mail.From, ReplyTo: cfg.Mail.ReplyTo,
 		User: cfg.Mail.User, Password: password, Zone: cfg.Mail.Zone, EHLO: cfg.Mail.EHLO, OAuth: cfg.Mail.OAuth,
+		TLS: cfg.Mail.TLS, ServerName: cfg.Mail.ServerName,
 	}
+	if cfg.Mail.CA != "" {
+		config.Roots = cfg.Mail.roots
+	}
+	return config
 }
 
-func isMailAddress(text string) bool {
-	parsed, err := netmail.ParseAddress(text)
-	return err == nil && parsed.Address == text
-}
-
-// mail checks the templates. The server is not called.
+// mail checks the CA file and the templates. The server is not called.
 func (c *checker) mail() {
 	m := c.cfg.Mail
 	if m.Server == "" {
+		return
+	}
+	if _, err := m.roots(); m.CA != "" && err != nil {
+		c.add(Bad, "mail.ca", "%s; no mail can be sent", err)
 		return
 	}
 	if _, err := m.texts(); err != nil {

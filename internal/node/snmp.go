@@ -1,6 +1,11 @@
 package node
 
 import (
+	"cmp"
+	"maps"
+	"slices"
+	"strings"
+
 	"github.com/tidegate/tidegate/internal/config/strict"
 	"github.com/tidegate/tidegate/internal/monitor/detection"
 	"github.com/tidegate/tidegate/internal/monitor/upstream"
@@ -12,7 +17,7 @@ import (
 type SNMP struct {
 	CommunitySecret                     string // of SNMPv2c; empty: SNMPv3
 	User, PasswordSecret, PrivacySecret string
-	SHA1                                bool
+	Hash, Cipher                        string // empty: the default
 }
 
 // readSNMP reads the section of that name.
@@ -26,13 +31,8 @@ func readSNMP(s *strict.Section, secrets map[string]string) SNMP {
 		CommunitySecret: secretIn(sub, "community_secret", secrets), User: sub.Text("user"),
 		PasswordSecret: secretIn(sub, "password_secret", secrets), PrivacySecret: secretIn(sub, "privacy_secret", secrets),
 	}
-	switch hash := sub.Text("hash"); hash {
-	case "", "sha256":
-	case "sha1":
-		c.SHA1 = true
-	default:
-		sub.Bad("hash", "%q is not one of sha256, sha1", hash)
-	}
+	c.Hash = readAlgorithm(sub, "hash", snmp.Hashes())
+	c.Cipher = readAlgorithm(sub, "cipher", snmp.Ciphers())
 	switch v3 := c.User != "" || c.PasswordSecret != "" || c.PrivacySecret != ""; {
 	case v3 && c.CommunitySecret != "":
 		sub.Bad("community_secret", "is of SNMPv2c, and user and passwords are of SNMPv3; write one of the two")
@@ -46,6 +46,17 @@ func readSNMP(s *strict.Section, secrets map[string]string) SNMP {
 	}
 	sub.Done()
 	return c
+}
+
+// readAlgorithm reads one of the known names, also as Net-SNMP spells it: AES-256-C.
+func readAlgorithm[T any](sub *strict.Section, key string, known map[string]T) string {
+	text := sub.Text(key)
+	name := strings.ToLower(strings.ReplaceAll(text, "-", ""))
+	name = cmp.Or(map[string]string{"aes": "aes128", "sha": "sha1"}[name], name)
+	if _, ok := known[name]; !ok && text != "" {
+		sub.Bad(key, "%q is not one of %s", text, strings.Join(slices.Sorted(maps.Keys(known)), ", "))
+	}
+	return name
 }
 
 // routerMeter reads the counters of routers; nil: they are not asked.
@@ -66,7 +77,7 @@ func (w *wiring) portPoller() detection.Poller {
 }
 
 func (c SNMP) with(secrets map[string]string) snmp.Config {
-	return snmp.Config{Community: secrets[c.CommunitySecret], User: c.User, Password: secrets[c.PasswordSecret], Privacy: secrets[c.PrivacySecret], SHA1: c.SHA1}
+	return snmp.Config{Community: secrets[c.CommunitySecret], User: c.User, Password: secrets[c.PasswordSecret], Privacy: secrets[c.PrivacySecret], Hash: c.Hash, Cipher: c.Cipher}
 }
 
 // shortestPassword is the least that routers take of SNMPv3 (RFC 3414 section 11.2), in octets.

@@ -16,16 +16,16 @@ func says(doubt, want string) bool {
 
 func TestMatchDoubt(t *testing.T) {
 	for text, want := range map[string]string{
-		"proto 17; sport 123":                     `write "proto 17 sport 123". For separate rules, write "proto 17; or sport 123"`,
-		"protocol udp;\n source-port =123;\n":     `"protocol udp source-port =123"`,
-		"next header 17; label 5":                 `"next header 17 label 5"`,
-		"ipv6 proto udp; src 2001:db8::/32":       "2 separate matches",
-		"proto 17; sport 123; sport 53":           `"proto 17 sport 123"`,
-		"proto gre; or proto udp; sport 123":      `"proto udp" alone`,
-		"proto 17; or sport 123":                  "",
-		"proto udp sport 53; proto udp sport 123": "",
-		"proto udp;": "",
-		"":           "",
+		"proto 17; sport 123":                  `write "proto 17 sport 123". For separate rules, write "proto 17; or sport 123"`,
+		"protocol udp;\n source-port =123;\n":  `"protocol udp source-port =123"`,
+		"next header 17; label 5":              `"next header 17 label 5"`,
+		"ipv6 proto udp; src 2001:db8::/32":    "2 separate matches",
+		"proto 17; sport 123; sport 53":        `"proto 17 sport 123"`,
+		"proto gre; or proto udp; sport 123":   `"proto udp" alone`,
+		"proto 17; or sport 123":               "",
+		"proto 17 sport 53; proto 17 sport 19": "",
+		"proto udp;":                           "",
+		"":                                     "",
 	} {
 		if got := MatchDoubt(text); !says(got, want) {
 			t.Errorf("%q: %q, want %q", text, got, want)

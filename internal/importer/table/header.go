@@ -74,7 +74,7 @@ func Fields() []Names {
 // rangeTitles returns titles such as "Start IP" and "ip_from" for the words that name one end of a range.
 func rangeTitles(words ...string) (titles []string) {
 	for _, w := range words {
-		titles = append(titles, w, w+"ip", w+"address", w+"ipaddress", w+"adresse", "ip"+w, "range"+w) //nolint:misspell // German
+		titles = append(titles, w, w+"ip", w+"address", w+"ipaddress", w+"adresse", "ip"+w, "range"+w)
 	}
 	return titles
 }

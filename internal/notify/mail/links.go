@@ -119,8 +119,7 @@ func (c *Config) linkLetter(s *policy.State, l *links.Letter) *letter {
 		kind += " " + l.Attack.Link.String()
 	}
 	sum := sha256.Sum256(fmt.Appendf(nil, "%q links %q %s %s %q", c.Cluster, l.Customer, kind, l.Day, l.Address))
-	_, domain, _ := strings.Cut(c.From, "@")
-	out.id = hex.EncodeToString(sum[:16]) + "@" + domain
+	out.id = hex.EncodeToString(sum[:16]) + "@" + c.Domain()
 	return out
 }
 

@@ -5,6 +5,7 @@ package mail
 import (
 	"cmp"
 	"context"
+	"crypto/x509"
 	"log/slog"
 	"net"
 	"slices"
@@ -42,11 +43,14 @@ const (
 // Config is the section mail of a node's file.
 type Config struct {
 	Cluster, Node  string
-	Server         string // host:port; empty: no mail is sent
-	From, ReplyTo  string // addresses; ReplyTo may be empty
-	User, Password string // empty: without
-	OAuth          *OAuth // if set, Password is the client secret
-	EHLO           string // empty: the host name
+	Server         string                         // host:port; empty: no mail is sent
+	From, ReplyTo  string                         // addresses, with or without a name; ReplyTo may be empty
+	TLS            TLSMode                        // empty: by the server's address
+	ServerName     string                         // in the server's certificate; empty: its host
+	Roots          func() (*x509.CertPool, error) // called for each connection; nil: those of the system
+	User, Password string                         // empty: without
+	OAuth          *OAuth                         // if set, Password is the client secret
+	EHLO           string                         // empty: the host name
 	Texts          *Texts
 	Zone           *time.Location // of quiet hours, and of the times in mails
 }

@@ -5,6 +5,7 @@ import (
 	"crypto/sha256"
 	"errors"
 	"fmt"
+	netmail "net/mail"
 	"strings"
 
 	"github.com/wneessen/go-mail"
@@ -33,8 +34,11 @@ func ThreadReference(name, domain string) string {
 
 // Domain returns the domain of the sender, which ends message identifiers.
 func (c *Config) Domain() string {
-	_, domain, _ := strings.Cut(c.From, "@")
-	return domain
+	from, err := netmail.ParseAddress(c.From)
+	if err != nil { // no mail is configured
+		return ""
+	}
+	return from.Address[strings.LastIndex(from.Address, "@")+1:]
 }
 
 // Send hands one message to the mail server, over a connection of its own.

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"net"
-	"net/netip"
 	"strconv"
 	"strings"
 	"time"
@@ -20,8 +19,6 @@ import (
 const (
 	// smtpTimeout bounds connecting, and then each mail. Servers delay their greeting, and scan a mail before they answer.
 	smtpTimeout = 2 * time.Minute
-	// tlsPort is where a server speaks TLS from the first octet on (RFC 8314).
-	tlsPort = 465
 )
 
 // send hands mails to the server, and records what became of them.
@@ -116,12 +113,17 @@ func (s *Sender) dial(ctx context.Context) (c *mail.Client, hangUp func(), err e
 		return nil, nil, fmt.Errorf("cannot use port %q: %w", port, err)
 	}
 	encryption, auth := mail.TLSMandatory, []mail.SMTPAuthType{mail.SMTPAuthSCRAMSHA256, mail.SMTPAuthPlain, mail.SMTPAuthLogin}
-	if loopback(host) {
+	mode := s.cfg.tlsMode(host, number)
+	secure, err := s.cfg.tlsConfig(host)
+	if err != nil {
+		return nil, nil, err
+	}
+	if mode == NoTLS {
 		encryption, auth = mail.NoTLS, []mail.SMTPAuthType{mail.SMTPAuthPlainNoEnc, mail.SMTPAuthLoginNoEnc}
 	}
 	closeConn := func() {}
 	options := []mail.Option{
-		mail.WithTimeout(smtpTimeout), mail.WithTLSPolicy(encryption), mail.WithPort(number),
+		mail.WithTimeout(smtpTimeout), mail.WithTLSPolicy(encryption), mail.WithTLSConfig(secure), mail.WithPort(number),
 		mail.WithDialContextFunc(func(dialCtx context.Context, network, address string) (net.Conn, error) {
 			conn, err := s.deps.Dial(dialCtx, network, address)
 			if err != nil {
@@ -132,13 +134,13 @@ func (s *Sender) dial(ctx context.Context) (c *mail.Client, hangUp func(), err e
 				stop()
 				_ = conn.Close() // all mails have their answers
 			}
-			if number == tlsPort {
-				return tls.Client(conn, &tls.Config{ServerName: host, MinVersion: tls.VersionTLS12}), nil
+			if mode == ImplicitTLS {
+				return tls.Client(conn, secure), nil
 			}
 			return conn, nil
 		}),
 	}
-	if number == tlsPort {
+	if mode == ImplicitTLS {
 		options = append(options, mail.WithSSL())
 	}
 	if s.cfg.EHLO != "" {
@@ -158,17 +160,12 @@ func (s *Sender) dial(ctx context.Context) (c *mail.Client, hangUp func(), err e
 	}
 	if err != nil {
 		closeConn() // the library leaves it open
-		return nil, nil, fmt.Errorf("cannot use mail server %q: %w", s.cfg.Server, err)
+		return nil, nil, fmt.Errorf("cannot use mail server %q: %w%s", s.cfg.Server, err, tlsAdvice(err))
 	}
 	return c, func() {
 		_ = c.Close() // says goodbye
 		closeConn()
 	}, nil
-}
-
-func loopback(host string) bool {
-	a, err := netip.ParseAddr(host)
-	return host == "localhost" || err == nil && a.IsLoopback()
 }
 
 // message makes the mail. What fails here fails each time.

@@ -127,13 +127,20 @@ func (a *agent) load(name string, now time.Time) (l Load, why string) {
 	}
 	l, known := p.counters.load()
 	l.Name = strings.TrimSuffix(p.is, ".0") // a port and its unit 0 are one circuit
+	cached := p.counters.cacheTime()
+	fresh := policy.LoadFreshness
+	if a.outbound && a.silent == "" { // the load of a transit circuit can cause a blackhole, so it must always be recent
+		fresh = min(fresh+cached, remembered)
+	}
 	switch {
-	case known && now.Sub(l.At) <= policy.LoadFreshness:
+	case known && now.Sub(l.At) <= fresh:
 		return l, ""
 	case a.silent != "":
 		return Load{}, a.silent
 	case p.problem != "":
 		return Load{}, p.problem
+	case cached > policy.LoadFreshness && now.Sub(l.At) <= policy.LoadFreshness+cached:
+		return Load{}, fmt.Sprintf("caches the counters of %s for %s or more; wait for the next refresh, or shorten that time", name, cached.Round(time.Second))
 	case now.Sub(l.At) > policy.LoadFreshness && !l.At.IsZero():
 		return Load{}, fmt.Sprintf("has not refreshed the counters of %s for %s", name, now.Sub(l.At).Round(time.Second))
 	}

@@ -14,15 +14,17 @@ const (
 	// least is how many times longer a rate is measured than its begin and its end are uncertain, so that it is 5 % wrong at most: from 90 % of
 	// the capacity on, addresses may be given up.
 	least = 20
-	// remembered is the longest time over which a rate is measured.
+	// remembered is the longest time over which a rate is measured, unless the router caches its counters.
 	remembered = 90 * time.Second
+	// longestCache is the usual polling interval of monitoring systems, for which agents are made. Counters that rest longer are idle.
+	longestCache = 5 * time.Minute
 	// cycles is how many of the longest pauses between changes a rate is measured, but not longer than enough: the counters of a bundle are sums of
 	// those of its line cards, each of which refreshes its own when it likes.
 	cycles = 5
 	enough = 55 * time.Second
 )
 
-// counters are those of an interface over the last 90 seconds. Many routers answer from a copy that they refresh now and then, so only answers with
+// counters are those of an interface in the recent past. Many routers answer from a copy that they refresh now and then, so only answers with
 // new figures are kept: their figures are as old as the answer before at most, whatever the router does.
 type counters struct {
 	answered time.Time // last
@@ -52,7 +54,17 @@ func (c *counters) add(at time.Time, octets, packets uint64, discards uint32) {
 			c.changes = nil
 		}
 	}
-	c.changes = append(slices.DeleteFunc(c.changes, func(old change) bool { return at.Sub(old.at) > remembered }), now)
+	c.changes = append(c.changes, now)
+	keep := remembered + c.cacheTime()
+	c.changes = slices.DeleteFunc(c.changes, func(old change) bool { return at.Sub(old.at) > keep })
+}
+
+// cacheTime returns how long the router has recently kept answering with the same figures before it had new ones.
+func (c *counters) cacheTime() (longest time.Duration) {
+	for i := 1; i < len(c.changes); i++ {
+		longest = max(longest, c.changes[i].at.Sub(c.changes[i-1].at)-c.changes[i].age)
+	}
+	return min(longest, longestCache)
 }
 
 // load returns what arrives; false: that is not known, and At is only when the counters changed last. The rate is the slope of the line that fits

@@ -101,9 +101,9 @@ func (j *Junos) failure(ctx context.Context, err error) error {
 	case ctx.Err() != nil, errors.Is(err, context.DeadlineExceeded):
 		return fmt.Errorf("the SNMP walk of %s timed out: raise counters.interval if the router is slow", j.at)
 	case errors.Is(err, gosnmp.ErrMaxRetriesExceeded):
-		return fmt.Errorf("no SNMP answer from %s: check the address, the credentials and the router's client list", j.at)
+		return fmt.Errorf("no SNMP answer from %s: check the address, the credentials, the cipher and the router's client list", j.at)
 	case errors.Is(err, gosnmp.ErrUnknownUsername), errors.Is(err, gosnmp.ErrWrongDigest), errors.Is(err, gosnmp.ErrDecryption), strings.Contains(err.Error(), "not authentic"):
-		return fmt.Errorf("%s refuses the SNMP user: check its name, passwords and hash", j.at)
+		return fmt.Errorf("%s refuses the SNMP user: check its name, passwords, hash and cipher", j.at)
 	case isNetwork:
 		return fmt.Errorf("cannot poll %s by SNMP: %w", j.at, network.Err)
 	}

@@ -1,6 +1,7 @@
 package snmp
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -24,7 +25,22 @@ type Config struct {
 	Community string // of SNMPv2c; empty: SNMPv3
 	// User, with its passwords for authentication and privacy, is that of SNMPv3.
 	User, Password, Privacy string
-	SHA1                    bool // in place of SHA-256
+	Hash, Cipher            string // keys of Hashes and Ciphers; empty: SHA-256 and AES-128
+}
+
+// Hashes returns the authentication protocols of SNMPv3 by name (RFC 3414, RFC 7860).
+func Hashes() map[string]gosnmp.SnmpV3AuthProtocol {
+	return map[string]gosnmp.SnmpV3AuthProtocol{
+		"sha1": gosnmp.SHA, "sha224": gosnmp.SHA224, "sha256": gosnmp.SHA256, "sha384": gosnmp.SHA384, "sha512": gosnmp.SHA512,
+	}
+}
+
+// Ciphers returns the privacy protocols of SNMPv3 by name. A key that is longer than the hash is extended as in
+// draft-blumenthal-aes-usm or, with the suffix c for Cisco, as in draft-reeder-snmpv3-usm-3desede.
+func Ciphers() map[string]gosnmp.SnmpV3PrivProtocol {
+	return map[string]gosnmp.SnmpV3PrivProtocol{
+		"aes128": gosnmp.AES, "aes192": gosnmp.AES192, "aes256": gosnmp.AES256, "aes192c": gosnmp.AES192C, "aes256c": gosnmp.AES256C,
+	}
 }
 
 // session is how a router is asked.
@@ -53,13 +69,11 @@ func (c Config) connect(ctx context.Context, at netip.AddrPort) (*gosnmp.GoSNMP,
 		Version: gosnmp.Version2c, Community: c.Community,
 	}
 	if c.Community == "" {
-		hash := gosnmp.SHA256
-		if c.SHA1 {
-			hash = gosnmp.SHA
-		}
+		hash := cmp.Or(Hashes()[c.Hash], gosnmp.SHA256)
+		cipher := cmp.Or(Ciphers()[c.Cipher], gosnmp.AES)
 		x.Version, x.SecurityModel, x.MsgFlags = gosnmp.Version3, gosnmp.UserSecurityModel, gosnmp.AuthPriv
 		x.SecurityParameters = &gosnmp.UsmSecurityParameters{
-			UserName: c.User, AuthenticationProtocol: hash, AuthenticationPassphrase: c.Password, PrivacyProtocol: gosnmp.AES, PrivacyPassphrase: c.Privacy,
+			UserName: c.User, AuthenticationProtocol: hash, AuthenticationPassphrase: c.Password, PrivacyProtocol: cipher, PrivacyPassphrase: c.Privacy,
 		}
 	}
 	return x, x.Connect()
@@ -90,11 +104,11 @@ func unanswered(at netip.AddrPort, err error) string {
 	case err == nil:
 		return ""
 	case errors.Is(err, gosnmp.ErrMaxRetriesExceeded):
-		return fmt.Sprintf("does not answer SNMP at %s: check the address, the community or the user with its passwords, and whom the router lets ask", at)
+		return fmt.Sprintf("does not answer SNMP at %s: check the address, the community or the user with its passwords and cipher, and whom the router lets ask", at)
 	case errors.Is(err, syscall.ECONNREFUSED):
 		return fmt.Sprintf("has no SNMP at %s: enable it there, or write snmp: ADDRESS:PORT in the document", at)
-	case errors.Is(err, gosnmp.ErrUnknownUsername), errors.Is(err, gosnmp.ErrWrongDigest), strings.Contains(err.Error(), "not authentic"):
-		return fmt.Sprintf("refuses the SNMP user at %s: check its name, password and hash in the config file and on the router", at)
+	case errors.Is(err, gosnmp.ErrUnknownUsername), errors.Is(err, gosnmp.ErrWrongDigest), errors.Is(err, gosnmp.ErrDecryption), strings.Contains(err.Error(), "not authentic"):
+		return fmt.Sprintf("refuses the SNMP user at %s: check its name, passwords, hash and cipher in the config file and on the router", at)
 	}
 	return fmt.Sprintf("cannot be asked by SNMP at %s: %v", at, err)
 }

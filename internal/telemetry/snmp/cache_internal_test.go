@@ -1,0 +1,37 @@
+package snmp
+
+import (
+	"context"
+	"math"
+	"net/netip"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/tidegate/tidegate/integration/faketime"
+)
+
+// TestCachedCounters: after three refreshes a port's load is right, and known without gaps unless it is over 90 seconds old.
+func TestCachedCounters(t *testing.T) {
+	for _, seconds := range []time.Duration{30, 46, 50, 60, 120, 300} {
+		refresh := seconds * time.Second
+		faketime.Test(t, func(t *testing.T) {
+			r := &router{begin: time.Now(), refresh: refresh}
+			m := NewOutbound(Config{})
+			m.open = func(context.Context, netip.AddrPort) (session, error) { return r, nil }
+			defer m.Close()
+			port := Port{Interface: "ae20"}
+			const interval = 2 * time.Second
+			for after := time.Duration(0); after < 8*refresh; after += interval {
+				m.Ask(t.Context(), []Port{port})
+				time.Sleep(interval)
+				l, why := m.Load(port, time.Now())
+				switch expired := after%refresh >= remembered; {
+				case after < 3*refresh:
+				case expired && !strings.Contains(why, "caches the counters"), !expired && math.Abs(float64(l.Rate)/1e8-1) > 0.05:
+					t.Fatalf("cached for %s, after %s: %s, %q", refresh, after, l.Rate, why)
+				}
+			}
+		})
+	}
+}
