@@ -35,9 +35,19 @@ func (p *play) flowDetector(ctx context.Context, node *topology.Node) (*process,
 	for _, name := range exporters {
 		from = append(from, p.arena.net.Node(name).Address().String())
 	}
-	return p.arena.listen(ctx, node, nil, func([]byte) error { return nil }, node.Path(binary), "flows", "--detect", "--detect-config", config,
+	argv := []string{
+		node.Path(binary), "flows", "--detect", "--detect-config", config,
 		"--listen", netip.AddrPortFrom(node.Address(), sflowPort).String(), "--from", strings.Join(from, ","), "--data", filepath.Join(dir, "data"),
-		"--server", strings.Join(p.arena.servers, ","), "--tls-dir", node.Path("/lab/tls"))
+		"--server", strings.Join(p.arena.servers, ","), "--tls-dir", node.Path("/lab/tls"),
+	}
+	if line := p.scenario.Line; line != nil && line.Probed {
+		certificate := filepath.Join(dir, "member")
+		if err := node.IssueMember(certificate); err != nil {
+			return nil, fmt.Errorf("cannot issue the collector's certificate: %w", err)
+		}
+		argv = append(argv, "--answer", p.queryAddress().String(), "--answer-tls", certificate)
+	}
+	return p.arena.listen(ctx, node, nil, func([]byte) error { return nil }, argv...)
 }
 
 // exporters returns where packets are sampled. The routers of a deployed lab may be of any make, so there it is the detector's mirror ports.

@@ -110,6 +110,7 @@ const (
 	Mended    Kind = "mended"    // the drill mended it
 	Called    Kind = "call"      // somebody is told something, and expected to act
 	Acted     Kind = "action"    // somebody acted
+	Paged     Kind = "page"      // the cluster paged about a customer
 	Noted     Kind = "note"
 )
 
@@ -183,6 +184,7 @@ const (
 	Shut     Measure = "shut"           // attack packets at the customer in a span of time
 	Verdict  Measure = "verdict"        // code that answers a signal of the scenario
 	Reaction Measure = "action"         // what people are expected to do after a call
+	Page     Measure = "page"           // the alert that pages about a customer, or none
 )
 
 // Objective is one thing that is expected of the defence.
@@ -198,6 +200,6 @@ type Objective struct {
 	// From and Until are the span of Shut and Arrives.
 	From  Offset `json:"from,omitempty"`
 	Until Offset `json:"until,omitempty"`
-	// Want is the code of a verdict, or the action.
+	// Want is the code of a verdict, the action, or the alert.
 	Want string `json:"want,omitempty"`
 }

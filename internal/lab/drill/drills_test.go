@@ -48,7 +48,7 @@ func possible(t *testing.T) {
 	}
 }
 
-// TestScenarios plays every scenario in one lab, two of them with -short. Each must meet its objectives, and all together what is promised. The
+// TestScenarios plays every scenario in one lab, three of them with -short. Each must meet its objectives, and all together what is promised. The
 // report stays in $TIDEGATE_DRILLS, if that is set.
 //
 //suite:root
@@ -61,7 +61,7 @@ func TestScenarios(t *testing.T) {
 	defer func() { _ = remove() }()
 	names := []string{"all"}
 	if testing.Short() {
-		names = []string{"leader-killed", "fastnetmon-dns"} // an attack on a link is in TestDeployedAttack
+		names = []string{"leader-killed", "fastnetmon-dns", "router-ignores-rule"} // an attack on a link is in TestDeployedAttack
 	}
 	all, err := drill.Find(names, drill.LabOf(where))
 	if err != nil {

@@ -3,6 +3,7 @@ package drill
 import (
 	"context"
 	"errors"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -21,11 +22,16 @@ const (
 type Line struct {
 	Edge, Customer string // nodes
 	Rate           flowspec.BytesPerSecond
+	Probed         bool // the nodes probe it, check for harm, and page
+	Unfiltered     bool // its edge router accepts rules, but applies them to the wrong interface
 }
 
 func (r *reader) line(s *strict.Section) {
 	const slowest, fastest = 1e6 / 8, 100e6 / 8 // the standard traffic fits, and a lab can fill it
-	line := &Line{Customer: s.Text("customer")}
+	line := &Line{Customer: s.Text("customer"), Probed: truth(s, "probes", false), Unfiltered: !truth(s, "filtered", true)}
+	if line.Probed && r.out.Detector != Flows {
+		s.Bad("probes", "only the built-in detector uses them; write detector: flows")
+	}
 	for _, edge := range edges() {
 		if slices.Contains(customers(), line.Customer) && r.lab.Linked(edge, line.Customer) {
 			line.Edge = edge
@@ -42,11 +48,24 @@ func (r *reader) line(s *strict.Section) {
 	r.out.Line = line
 }
 
-// shapeLine limits the scenario's line, if it has one, until the faults are mended.
+// shapeLine sets up and limits the scenario's line, if it has one, until the faults are mended.
 func (p *play) shapeLine(ctx context.Context) error {
 	line := p.scenario.Line
 	if line == nil {
 		return nil
+	}
+	if line.Unfiltered {
+		misplace := func(text string) string {
+			return regexp.MustCompile(`(?m)^interfaces:.*`).ReplaceAllString(text, "interfaces: [eth0]")
+		}
+		if err := p.reconfigure(ctx, []string{line.Edge}, "/lab/edge.yaml", misplace); err != nil {
+			return err
+		}
+	}
+	if line.Probed {
+		if err := p.enableProbes(ctx); err != nil {
+			return err
+		}
 	}
 	network := p.arena.net
 	if err := network.Shape(ctx, line.Edge, line.Customer, uint64(line.Rate*8)); err != nil {

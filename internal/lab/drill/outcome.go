@@ -75,6 +75,9 @@ func (j *judgement) outcome(o Objective) Outcome {
 	case Verdict:
 		out.Text = fmt.Sprintf("%s is answered with %s", o.Of, o.Want)
 		out.Got, out.Met = j.answered(Signalled, o)
+	case Page:
+		out.Text = "page: " + o.Want
+		out.Got, out.Met = j.paged(o)
 	case Reaction:
 		out.Text = fmt.Sprintf("%s: %s within %s", o.Of, o.Want, o.Within)
 		out.Got, out.Met = j.answered(Acted, o)

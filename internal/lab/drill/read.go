@@ -127,6 +127,7 @@ func (r *reader) links(standard []Flowing) {
 		said := slices.ContainsFunc(r.out.Objectives, func(o Objective) bool { return o.Measure == Loss && o.Of == f.class() })
 		switch {
 		case f.Side != Link || said:
+		case r.out.Line != nil && r.out.Line.Unfiltered: // it stays full
 		case r.out.Line != nil:
 			r.out.Objectives = append(r.out.Objectives, Objective{
 				Measure: Arrives, Of: f.class(), Least: linkCheckPercent, Most: 100,
@@ -430,6 +431,12 @@ func (r *reader) expect(s *strict.Section) {
 		}
 		add(o)
 		a.Done()
+	}
+	if alert := s.Text(string(Page)); alert != "" {
+		add(Objective{Measure: Page, Want: alert})
+		if r.out.Line == nil || !r.out.Line.Probed {
+			s.Bad(string(Page), "pages are recorded only for a line with probes: true")
+		}
 	}
 	if _, most, ok := count(s, string(False)); ok {
 		add(Objective{Measure: False, Most: most})

@@ -37,7 +37,7 @@ func TestBuiltIn(t *testing.T) {
 			if s.Line != nil { // a full line drops blindly until a rule acts
 				want = Objective{Measure: Arrives, Of: class, Least: 80, Most: 100, From: Offset(s.Lasts - linkCheckSpan), Until: Offset(s.Lasts)}
 			}
-			if !slices.Contains(s.Objectives, want) {
+			if staysFull := s.Line != nil && s.Line.Unfiltered; !staysFull && !slices.Contains(s.Objectives, want) {
 				t.Errorf("%s lacks the objective %+v", s.Name, want)
 			}
 		}

@@ -30,8 +30,9 @@ type Node struct {
 	// pid is a process in the network of the first container, which a restart changes; ns is the network that it began with.
 	pid atomic.Int64
 
-	mu   sync.Mutex // guards main
-	main *netns.Process
+	mu    sync.Mutex // guards the fields below
+	main  *netns.Process
+	extra []string // further arguments of main
 }
 
 // Spec is what the file says of the node. It is not to be changed.
@@ -118,12 +119,24 @@ func (n *Node) Start() error {
 	if len(argv) == 0 || n.running() {
 		return nil
 	}
-	p, err := n.ns.Process(n.Name(), n.Log(), n.spec.Env, argv...)
+	p, err := n.ns.Process(n.Name(), n.Log(), n.spec.Env, append(argv, n.extra...)...)
 	if err != nil {
 		return err
 	}
 	n.main = p
 	return nil
+}
+
+// RestartWith kills a node that is no container, and starts it with further arguments. Later starts have them too.
+func (n *Node) RestartWith(extra ...string) error {
+	if err := n.Kill(); err != nil {
+		return err
+	}
+	n.mu.Lock()
+	n.main = nil
+	n.extra = extra
+	n.mu.Unlock()
+	return n.Start()
 }
 
 // process is the main process that was started last; nil if there was none.

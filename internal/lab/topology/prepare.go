@@ -83,6 +83,15 @@ func Prepare(t *Topology, dir string) error {
 	return nil
 }
 
+// IssueMember writes a member's certificate for the node's address into a directory.
+func (n *Node) IssueMember(dir string) error {
+	ca, err := pki.ReadCA(filepath.Join(n.network.Dir(), "pki", "authority"))
+	if err != nil {
+		return err
+	}
+	return issue(ca, dir, string(auth.Member), n.Name(), n.Address().String())
+}
+
 func issue(ca *pki.CA, dir, role, name string, hosts ...string) error {
 	if _, err := os.Stat(auth.FilesIn(dir).Key); err == nil {
 		return nil

@@ -1,0 +1,72 @@
+package drill
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"net"
+	"net/http"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+)
+
+// noPage is the objective that nobody is paged.
+const noPage = "none"
+
+// receivePages plays Alertmanager until the faults are mended, and records the first page of each kind about a customer.
+func (p *play) receivePages() (net.Addr, error) {
+	node := p.arena.net.Node(vantage)
+	var listener net.Listener
+	err := node.Do(func() (err error) {
+		listener, err = net.Listen("tcp", net.JoinHostPort(node.Address().String(), "0"))
+		return err
+	})
+	if err != nil {
+		return nil, fmt.Errorf("cannot receive alerts: %w", err)
+	}
+	var seen sync.Map
+	receive := func(w http.ResponseWriter, r *http.Request) {
+		var alerts []struct {
+			Labels, Annotations map[string]string
+			EndsAt              time.Time
+		}
+		if err := json.NewDecoder(r.Body).Decode(&alerts); err != nil {
+			http.Error(w, err.Error(), http.StatusBadRequest)
+			return
+		}
+		for _, a := range alerts {
+			firing := a.EndsAt.IsZero() || a.EndsAt.After(time.Now())
+			if !firing || a.Labels["severity"] != "page" || a.Labels["customer"] == "" {
+				continue
+			}
+			name := a.Labels["alertname"]
+			if _, repeated := seen.LoadOrStore(name, true); !repeated {
+				p.noted(Event{Kind: Paged, Who: "the cluster", Code: name, Text: "pages with " + name + ": " + a.Annotations["summary"]})
+			}
+		}
+	}
+	server := &http.Server{Handler: http.HandlerFunc(receive), ReadHeaderTimeout: callWithin}
+	var serving sync.WaitGroup
+	serving.Go(func() { _ = server.Serve(listener) }) // it ends with Close
+	p.mends = append(p.mends, func(context.Context) error {
+		defer serving.Wait()
+		return server.Close()
+	})
+	return listener.Addr(), nil
+}
+
+// paged compares the pages with the expected one.
+func (j *judgement) paged(o Objective) (got string, met bool) {
+	var names []string
+	for _, e := range j.Events {
+		if e.Kind == Paged {
+			names = append(names, e.Code)
+		}
+	}
+	if len(names) == 0 {
+		names = []string{noPage}
+	}
+	return strings.Join(names, ", "), slices.Contains(names, o.Want)
+}

@@ -1,0 +1,94 @@
+package drill
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/netip"
+	"os"
+	"slices"
+	"strings"
+)
+
+// The nodes reach the links through networks of their own, so that replies return over the line and not over the management network.
+// Number 0 is the edge router. Only a lab of our own namespaces has a shaped line, and it has no route out.
+const (
+	probeAddress4 = "192.0.2.10%d"
+	probeAddress6 = "2001:db8:fffd::10%d"
+	linkBlock4    = "192.0.2.0/26"
+	linkBlock6    = "2001:db8:ffff::/48"
+	queryPort     = 7490
+)
+
+// enableProbes restarts the nodes with probes, the collector as their flow store, and the drill as their Alertmanager.
+func (p *play) enableProbes(ctx context.Context) error {
+	for i, name := range slices.Concat([]string{p.scenario.Line.Edge}, controllers()) {
+		if err := p.routeProbes(ctx, name, i); err != nil {
+			return err
+		}
+	}
+	pager, err := p.receivePages()
+	if err != nil {
+		return err
+	}
+	more := fmt.Sprintf("\nprobes: {enabled: true}\nflows: {collector: {url: 'https://%s'}}\nalerts: {alertmanager: ['http://%s']}\n", p.queryAddress(), pager)
+	return p.reconfigure(ctx, controllers(), "/lab/node.yaml", func(text string) string { return text + more })
+}
+
+func (p *play) queryAddress() netip.AddrPort {
+	return netip.AddrPortFrom(p.arena.net.Node(DetectorNode).Address(), queryPort)
+}
+
+func (p *play) routeProbes(ctx context.Context, name string, number int) error {
+	settings := []string{
+		fmt.Sprintf("address VERB "+probeAddress4+"/28 dev eth0", number),
+		fmt.Sprintf("address VERB "+probeAddress6+"/64 dev eth0", number),
+	}
+	if number > 0 {
+		settings = append(settings,
+			fmt.Sprintf("route VERB %s via "+probeAddress4, linkBlock4, 0),
+			fmt.Sprintf("route VERB %s via "+probeAddress6, linkBlock6, 0))
+	}
+	run := func(ctx context.Context, verb string) error {
+		cmd := p.arena.net.Node(name).Command(ctx, "ip", "-batch", "-")
+		cmd.Stdin = strings.NewReader(strings.ReplaceAll(strings.Join(settings, "\n"), "VERB", verb))
+		if out, err := cmd.CombinedOutput(); err != nil {
+			return fmt.Errorf("cannot %s the routes for probes on %s: %w: %s", verb, name, err, out)
+		}
+		return nil
+	}
+	if err := run(ctx, "replace"); err != nil {
+		return err
+	}
+	slices.Reverse(settings)
+	p.mends = append(p.mends, func(ctx context.Context) error { return run(ctx, "delete") })
+	return nil
+}
+
+// reconfigure restarts machines with an edited copy of their config file, until the faults are mended.
+func (p *play) reconfigure(ctx context.Context, names []string, file string, edit func(string) string) error {
+	edited := strings.TrimSuffix(file, ".yaml") + "-drill.yaml"
+	p.mends = append(p.mends, func(context.Context) error {
+		return each(names, func(name string) error { return p.arena.net.Node(name).RestartWith() })
+	})
+	err := each(names, func(name string) error {
+		node := p.arena.net.Node(name)
+		err := node.Do(func() error {
+			text, err := os.ReadFile(file)
+			if err != nil {
+				return err
+			}
+			return os.WriteFile(edited, []byte(edit(string(text))), 0o600)
+		})
+		if err != nil {
+			return fmt.Errorf("cannot configure %s: %w", name, err)
+		}
+		return node.RestartWith("--config", edited)
+	})
+	if err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeoutCause(ctx, wholeWithin, errors.New("the lab does not work with the scenario's settings"))
+	defer cancel()
+	return p.arena.until(ctx, p.arena.whole)
+}
