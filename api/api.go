@@ -294,6 +294,11 @@ func New(cfg Config, deps Deps) (*Server, error) {
 	s.evidence = deps.Counters
 	s.inside = auth.NewInside(s.admits)
 	s.SetServing(false)
+	if deps.Registerer != nil {
+		if err := deps.Registerer.Register(newLineMetrics(s)); err != nil {
+			return nil, err
+		}
+	}
 	return s, nil
 }
 

@@ -37,6 +37,7 @@ func (s *detectionService) GetDetection(_ context.Context, req *tidegatev1.GetDe
 	out := s.deps.Collectors.Status(st, req.GetCustomer())
 	rest := out.GetCustomers()[min(req.GetOffset(), uint32(len(out.GetCustomers()))):]
 	out.Customers = rest[:min(pageSize(req.GetLimit()), len(rest))]
+	s.addLines(out, st, req.GetCustomer())
 	out.Read = s.readInfo(st)
 	return out, nil
 }

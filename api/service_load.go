@@ -73,6 +73,11 @@ func (s *loadService) GetLoad(ctx context.Context, req *tidegatev1.GetLoadReques
 		}
 		targets = own
 		out.Missing = s.congestionBeside(ctx, c)
+		status := s.lineReader(st)(c)
+		out.Line = status.account
+		if who, _ := auth.CallerFrom(ctx); who.Role != auth.Customer {
+			out.Unprobed = status.unprobed
+		}
 	}
 	out.Targets = convert.PrefixText(targets)
 	proto.Merge(out, s.measuredLoad(ctx, targets, last))

@@ -53,6 +53,7 @@ type cluster struct {
 	routers []routers.Router
 	witness *bgprouter.Router // a router that remembers every UPDATE
 	more    string            // of each node's file
+	program []string          // starts a node; nil: the binary
 }
 
 const nodeFile = `node: %[1]s
@@ -191,7 +192,11 @@ func (c *cluster) start(m *member) {
 	if m.restarts++; m.restarts > 1 {
 		name = fmt.Sprintf("%s-%d", m.id, m.restarts)
 	}
-	p, err := c.lab.Start(name, binary, "serve", "--config", m.file)
+	program := c.program
+	if program == nil {
+		program = []string{binary}
+	}
+	p, err := c.lab.Start(name, slices.Concat(program, []string{"serve", "--config", m.file})...)
 	if err != nil {
 		c.t.Fatal(err)
 	}

@@ -45,6 +45,8 @@ func TestFirstDay(t *testing.T) {
 	connect(t, m, router)
 	m.boot()
 	router.boot()
+	// This sysctl belongs to the machine's own network namespace, so its service may write it.
+	m.ok("sh", "-ec", `mount --bind "$0" "$0"; mount -o remount,bind,rw "$0"`, "/proc/sys/net/ipv4/ping_group_range")
 	routerDir := filepath.Dir(router.packaged("deb", "0.1.0"))
 	dir := filepath.Dir(m.packaged("deb", "0.1.0"))
 	m.write(filepath.Join(dir, "customers.xlsx"), 0o644, spreadsheet(t))
@@ -94,6 +96,7 @@ func TestFirstDay(t *testing.T) {
 		}
 	}
 	m.typed(ctx, dir, "grep -q 203.0.113.10 first-day.html")
+	m.typedUntil(ctx, dir, "tidegate detector status | grep -c 'measured for 1 of'", "1\n")
 	if untilAttack == 0 || untilAttack > firstDayCommands {
 		t.Errorf("%d commands to the attack, want 1 to %d", untilAttack, firstDayCommands)
 	}
@@ -163,6 +166,9 @@ func connect(t *testing.T, m, router *machine) {
 		{"-n", edge, "address", "add", "192.0.2.11/24", "dev", "eth0"},
 		{"-n", node, "link", "set", "eth0", "up"},
 		{"-n", edge, "link", "set", "eth0", "up"},
+		// The router answers for the link of University A. Probes of the other links have no route.
+		{"-n", edge, "route", "add", "local", "100.127.0.0/31", "dev", "lo"},
+		{"-n", node, "route", "add", "100.127.0.0/31", "via", "192.0.2.11"},
 	} {
 		if err := netns.IP(args...); err != nil {
 			t.Fatal(err)

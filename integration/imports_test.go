@@ -158,7 +158,7 @@ var layers = []layer{
 	}},
 	{path: "api/desk", may: []string{
 		"api/auth", "api/desk/signin", "bgp/flowspec", "internal/config/manifest", "internal/format", "internal/impact", "internal/incident", "internal/report",
-		"internal/report/plot", "policy/attack", "policy/reason", "proto/tidegate/v1",
+		"internal/monitor/detection", "internal/report/plot", "policy/attack", "policy/reason", "proto/tidegate/v1",
 	}},
 	{path: "api/desk/signin", may: []string{"api/auth", "policy", "policy/inventory"}},
 	{path: "api/gateway", may: []string{

@@ -3,6 +3,7 @@ package desk
 import (
 	"context"
 
+	"github.com/tidegate/tidegate/internal/monitor/detection"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -44,6 +45,14 @@ func (v detectionView) Headline() string {
 
 // Customers counts all customers.
 func (v detectionView) Customers() int { return int(v.GetWatched() + v.GetLearning() + v.GetUnseen()) }
+
+// Measured says for how many customers the line is measured.
+func (v detectionView) Measured() string { return detection.MeasuredText(v.GetDetectionResponse) }
+
+// WhyUnmeasured says why some are not.
+func (detectionView) WhyUnmeasured(group *pb.UnmeasuredLines) string {
+	return detection.UnmeasuredText(group)
+}
 
 // Badge is the state of a collector, an exporter or a customer.
 func (detectionView) Badge(state string) badge {

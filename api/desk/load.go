@@ -12,6 +12,7 @@ import (
 
 	"github.com/tidegate/tidegate/internal/format"
 	"github.com/tidegate/tidegate/internal/impact"
+	"github.com/tidegate/tidegate/internal/monitor/detection"
 	"github.com/tidegate/tidegate/internal/report/plot"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
@@ -42,6 +43,9 @@ func loadOf(ctx context.Context, api *API, req *pb.GetLoadRequest) *loadView {
 		Traffic: got.GetTraffic(), UsualBitsPerSecond: got.UsualBitsPerSecond, CapacityBitsPerSecond: got.GetCapacityBitsPerSecond(),
 	})}
 }
+
+// LineWords is the account of the customer's line.
+func (v *loadView) LineWords() detection.LineWords { return detection.DescribeLine(v.GetLine()) }
 
 // Full reports whether the traffic fills the customer's line.
 func (v *loadView) Full() bool {

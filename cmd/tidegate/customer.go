@@ -12,7 +12,7 @@ import (
 
 func (a *app) customerCommand() *cobra.Command {
 	return a.group("customer", "show customers and their traffic, look up an address, and preview their mail", "",
-		a.customerList(), a.customerShow(), a.customerTraffic(), a.customerLookup(), a.customerPreviewMail())
+		a.customerList(), a.customerShow(), a.customerTraffic(), a.customerAdoptCapacity(), a.customerLookup(), a.customerPreviewMail())
 }
 
 func (a *app) customerList() *cobra.Command {

@@ -11,6 +11,7 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec/spelling"
 	"github.com/tidegate/tidegate/internal/cli/client"
 	"github.com/tidegate/tidegate/internal/cli/output"
+	"github.com/tidegate/tidegate/internal/monitor/detection"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -41,13 +42,26 @@ func (a *app) customerTraffic() *cobra.Command {
 				return err
 			}
 			if r.GetUnknown() != "" {
-				return fmt.Errorf("cannot show the traffic: %s", strings.Join(append([]string{r.GetUnknown()}, r.GetMissing()...), "; "))
+				return unknownTraffic(r)
 			}
 			return p.CustomerLoad(r)
 		})
 	durationVar(cmd.Flags(), &last, "last", 0, "the period of the chart, 5m to 12h (default 1h)")
 	cmd.Flags().Uint32Var(&limit, "limit", 0, "how many lines to list (default 10)")
 	return cmd
+}
+
+// unknownTraffic returns the error for a load without flow samples, with all that is known without them.
+func unknownTraffic(r *pb.GetLoadResponse) error {
+	clauses := append([]string{r.GetUnknown()}, r.GetMissing()...)
+	words := detection.DescribeLine(r.GetLine())
+	if words.State != "" {
+		clauses = append(clauses, "the line is "+words.State)
+	}
+	if words.Probes != "" {
+		clauses = append(clauses, "probes: "+words.Probes)
+	}
+	return fmt.Errorf("cannot show the traffic: %s", strings.Join(clauses, "; "))
 }
 
 func showFullestLines(ctx context.Context, c *client.Client, p *output.Printer, limit uint32) error {

@@ -49,6 +49,7 @@ With --exporter it also sets up attack detection from these routers' flows, for 
 	f.StringSlice("member", nil, "address of another node, or NAME=ADDRESS; repeat it or separate by commas")
 	f.StringSliceVar(&exporters, "exporter", nil, "addresses or prefixes of routers that send sFlow, NetFlow or IPFIX")
 	f.BoolVar(&plan.Observe, "observe", false, "with --exporter: only list attacks, until tidegate detector live")
+	f.BoolVar(&plan.Probes, "probes", false, "measure customers' lines with ICMP echo requests to their links")
 	f.StringVar(&plan.Cluster, "cluster", node.DefaultCluster, "name of the cluster")
 	f.Uint16Var(&plan.Port, "port", newnode.DefaultPort, "port of the API; metrics have the next one, and raft the hundredth after it")
 	return c
@@ -70,6 +71,12 @@ func (a *app) newNodes(cmd *cobra.Command, p *output.Printer, plan *newnode.Plan
 			return err
 		}
 		there = &cfg
+	}
+	if there != nil && plan.Probes {
+		p.Sentence("Unless they have it, add this line to %s and to the files of the other existing nodes, and restart them:\n\n  %s\n", plan.File(), newnode.ProbesLine)
+		if len(plan.Exporters) == 0 && !cmd.Flags().Changed("member") {
+			return nil
+		}
 	}
 	if there != nil && len(plan.Exporters) > 0 && !cmd.Flags().Changed("member") {
 		if err := plan.AddDetection(there); err != nil {
@@ -105,6 +112,9 @@ func (a *app) newNodes(cmd *cobra.Command, p *output.Printer, plan *newnode.Plan
 	if len(plan.Others) == 0 {
 		p.Sentence("Nothing was written.")
 		return nil
+	}
+	if !cmd.Flags().Changed("probes") {
+		plan.Probes = there.Probes.Enabled
 	}
 	cautions, err := plan.InheritDetection()
 	if err != nil {

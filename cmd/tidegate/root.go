@@ -68,7 +68,7 @@ func (a *app) root() *cobra.Command {
 		"daemons":    {a.serveCommand(), a.speakerCommand(), a.flowsCommand()},
 		"test":       {a.demoCommand(), a.drillCommand(), a.labCommand()},
 		"": {
-			exitCodesTopic(), reasonCodesTopic(), matchTopic(), a.manCommand(root),
+			exitCodesTopic(), reasonCodesTopic(), matchTopic(), a.manCommand(root), a.permitProbesCommand(),
 		},
 	} {
 		for _, c := range commands {

@@ -52,3 +52,16 @@ func TestOlderApplyKeepsTestPrefixes(t *testing.T) {
 		t.Errorf("after the apply of an older version:\n%s", got)
 	}
 }
+
+func TestOlderApplyKeepsProbe(t *testing.T) {
+	const customer = "kind: Customer\nid: uni\nofficial: [203.0.113.0/24]\n"
+	now := present(t)
+	n := start(t, now, t.TempDir(), "in-process")
+	n.write("customer.yaml", []byte(customer+"probe: 203.0.113.9\nports: [{sflow: 192.0.2.11, interface: \"519\"}]\n"))
+	n.must(now, "admin", "apply -f customer.yaml")
+	n.write("customer.yaml", []byte(customer))
+	n.must(programs(t, Level6).Tidegate, "admin", "apply -f customer.yaml")
+	if got := string(n.must(now, "admin", "document get Customer/uni")); !strings.Contains(got, "203.0.113.9") || strings.Contains(got, "ports") {
+		t.Errorf("want the probe address kept, and the ports removed:\n%s", got)
+	}
+}

@@ -25,7 +25,7 @@ func TestCompose(t *testing.T) {
 	frame := sim.Frame(flow, 0)
 	export := sim.SFlow{Agent: netip.MustParseAddr("192.0.2.11"), Samples: []sim.FlowSample{{Rate: 1000, Input: 1, Header: frame, Length: len(frame)}}}
 	for name, data := range map[string][]byte{
-		"customers.csv": []byte("ID,Name,Prefix,Capacity\nuni-a,University A,203.0.113.0/24,1Gbps\nuni-b,University B,198.51.100.0/24,1Gbps\n"),
+		"customers.csv": []byte("ID,Name,Prefix,Capacity,Link\nuni-a,University A,203.0.113.0/24,1Gbps,192.0.2.4/31\nuni-b,University B,198.51.100.0/24,1Gbps,\n"),
 		"datagram":      export.Bytes(),
 	} {
 		if err := os.WriteFile(filepath.Join(dir, name), data, 0o644); err != nil {
@@ -38,8 +38,9 @@ func TestCompose(t *testing.T) {
 			t.Log(e.run(context.WithoutCancel(t.Context()), script("docker-compose logs")...))
 		}
 	})
-	// In the engine's namespace, local packets to the host then come from the exporter's address.
+	// In the engine's namespace, local packets to the host then come from the exporter's address. Probes stay on its loopback.
 	e.must(t, script(`ip address add 192.0.2.1/32 dev lo; ip address add 192.0.2.11/32 dev lo
+		ip route add local 192.0.2.4/31 dev lo
 		ip route replace table local local 192.0.2.1 dev lo src 192.0.2.11`)...)
 
 	page, err := os.ReadFile("../../docs/how-to/containers.md")
@@ -62,6 +63,7 @@ func TestCompose(t *testing.T) {
 	}
 	expect("detector status", "1 of 1 collector working, 0 of 2 live")
 	expect("detector status", "1:1000 exported")
+	expect("detector status", "measured for 1 of 2")
 	expect("mitigation suggest 203.0.113.10", "verdict")
 	expect("detector live uni-a --reason tested", "1 of 2 live")
 	e.must(t, script("docker-compose run --rm cli report --since 24h -f /out/report.html; test -s out/report.html")...)

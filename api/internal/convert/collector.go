@@ -75,6 +75,8 @@ func CheckCollector(req *pb.ReportCollectorRequest, maxExporters int) error {
 			one.State = "unseen" // a newer collector may know more states
 		}
 		figures = append(figures, one.GetUsualBitsPerSecond(), one.GetUsualPacketsPerSecond(), one.GetSampledBitsPerSecond())
+		figures = append(figures, one.GetLine().GetCapacityBitsPerSecond())
+		optional("collector.customers.line.capacity_source", one.GetLine().GetCapacitySource())
 		if port := one.GetPort(); port != nil {
 			figures = append(figures, port.GetBitsPerSecond(), port.GetPacketsPerSecond(), port.GetSpeedBitsPerSecond(),
 				port.GetDiscardShare(), port.GetDiscardsPerSecond(), port.GetAge().AsDuration().Seconds())

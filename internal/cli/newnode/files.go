@@ -19,6 +19,9 @@ import (
 
 const tlsLine = "tls: {ca: tls/ca.pem, cert: tls/cert.pem, key: tls/key.pem}"
 
+// ProbesLine enables probes in a node's file.
+const ProbesLine = "probes: {enabled: true}"
+
 // at is host:port of a node, the port being counted from that of the API.
 func (p *Plan) at(a netip.Addr, port uint16) string {
 	return net.JoinHostPort(a.String(), strconv.Itoa(int(p.Port+port)))
@@ -54,6 +57,9 @@ http: %q # metrics and readiness, without a certificate
 	text += fmt.Sprintf("desk: {listen: %q} # web UI\n", p.WebUI(n))
 	if len(p.Exporters) > 0 {
 		text += p.FlowsLine(n) + "\n"
+	}
+	if p.Probes {
+		text += ProbesLine + " # echo requests to customers' links\n"
 	}
 	text += p.bgp(n) + p.section(members, n)
 	if join {

@@ -58,6 +58,7 @@ type Plan struct {
 	Exporters  []netip.Prefix // routers that send flows; if there are any, each node gets a collector that detects attacks
 	FlowsExtra []string       // further options of the collectors
 	Observe    bool           // the collectors start in observe mode
+	Probes     bool           // the nodes probe customers' links
 
 	// PlainQueries says that the collector beside an existing node cannot use its certificate, and answers without authentication.
 	PlainQueries bool

@@ -17,6 +17,10 @@ func (p *Printer) Detection(r *pb.GetDetectionResponse) error {
 	}
 	p.detectionLine(r.GetSummary())
 	p.detectionProblems(r.GetSummary())
+	p.line("lines", detection.MeasuredText(r))
+	for _, group := range r.GetUnmeasured() {
+		p.line(" ", oneLine(detection.UnmeasuredText(group)))
+	}
 	if len(r.GetCollectors()) == 0 {
 		p.Sentence("To detect attacks in your routers' flows, see tidegate init --help. Other detectors: tidegate detector list")
 		return nil
@@ -176,7 +180,7 @@ func (p *Printer) exporters(all []*pb.Collector) {
 }
 
 func (p *Printer) watchedCustomers(r *pb.GetDetectionResponse) {
-	t := &table{head: []string{"CUSTOMER", "STATE", "MODE", "USUAL", "CAPACITY", "USED"}, empty: "No customers."}
+	t := &table{head: []string{"CUSTOMER", "STATE", "MODE", "USUAL", "CAPACITY", "USED", "LINE"}, empty: "No customers."}
 	for _, c := range r.GetCustomers() {
 		usual := c.GetUsualBitsPerSecond()
 		capacity := c.GetCapacityBitsPerSecond()
@@ -185,7 +189,7 @@ func (p *Printer) watchedCustomers(r *pb.GetDetectionResponse) {
 			used = format.Percent(usual / capacity)
 		}
 		row := []cell{{c.GetCustomer(), bold}, {c.GetState(), detectionTone(c.GetState())}, mode(c.GetObserve())}
-		t.add(append(row, plainCells(orDash(format.KnownRate(usual)), orDash(format.KnownRate(capacity)), used)...)...)
+		t.add(append(row, plainCells(orDash(format.KnownRate(usual)), orDash(format.KnownRate(capacity)), used, orDash(c.GetLine().GetState()))...)...)
 	}
 	p.table(t)
 	p.customerPorts(r.GetCustomers())

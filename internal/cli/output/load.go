@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"github.com/tidegate/tidegate/internal/format"
+	"github.com/tidegate/tidegate/internal/monitor/detection"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -26,6 +27,7 @@ func (p *Printer) CustomerLoad(r *pb.GetLoadResponse) error {
 	p.line("Inbound", load)
 	p.line("Usual", usual)
 	p.line("Capacity", cmp.Or(format.KnownRate(r.GetCapacityBitsPerSecond()), "not stated"))
+	p.lineAccount(r)
 	p.lines("Note", r.GetMissing(), 0)
 	p.loadChart(r.GetTraffic())
 	if len(r.GetComposition()) > 0 {
@@ -35,6 +37,19 @@ func (p *Printer) CustomerLoad(r *pb.GetLoadResponse) error {
 	p.Sentence("Most routers sample before they filter, so this includes what rules drop.")
 	p.stale(r.GetRead())
 	return nil
+}
+
+func (p *Printer) lineAccount(r *pb.GetLoadResponse) {
+	if r.GetLine() == nil {
+		return
+	}
+	words := detection.DescribeLine(r.GetLine())
+	p.line("Carries", words.Capacity)
+	if words.Adoptable {
+		p.line(" ", "To store that: tidegate customer adopt-capacity "+r.GetCustomer())
+	}
+	p.line("Line", cmp.Or(words.State, "unknown"))
+	p.line("Probes", cmp.Or(words.Probes, r.GetUnprobed()))
 }
 
 func (p *Printer) loadChart(chart *pb.GetTrafficResponse) {

@@ -80,12 +80,12 @@ func (r *Registry) Status(s *policy.State, customer string) *pb.GetDetectionResp
 			continue
 		}
 		view := best[string(c.ID)]
-		line := j.lines[string(c.ID)]
+		ports := j.lines[string(c.ID)]
 		one := &pb.CustomerDetection{
 			Customer: string(c.ID), Name: c.Name, CapacityBitsPerSecond: 8 * float64(c.Capacity),
 			State: cmp.Or(view.GetState(), unseen), Observe: !m.live[c.ID],
 			UsualBitsPerSecond: view.GetUsualBitsPerSecond(), UsualPacketsPerSecond: view.GetUsualPacketsPerSecond(),
-			Port: line.load, PortProblems: line.problems(),
+			Port: ports.load, PortProblems: ports.problems(),
 		}
 		switch one.GetState() {
 		case watched:

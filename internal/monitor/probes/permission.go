@@ -18,8 +18,20 @@ func groupRange(group int) (text string, permitted bool) {
 	return fmt.Sprint(min(low, group), max(high, group)), low <= group && group <= high
 }
 
-// PermitCommand returns the command that lets a group open ICMP sockets.
-func PermitCommand(group int) string {
+// permitCommand returns the command that lets a group open ICMP sockets.
+func permitCommand(group int) string {
 	text, _ := groupRange(group)
 	return fmt.Sprintf("sysctl -w net.ipv4.ping_group_range=%q", text)
+}
+
+// Permit lets a group open ICMP sockets until the next boot. It needs root.
+func Permit(group int) error {
+	text, permitted := groupRange(group)
+	if permitted {
+		return nil
+	}
+	if err := os.WriteFile(groupRangeFile, []byte(text), 0); err != nil {
+		return fmt.Errorf("cannot permit probes with %s: %w", permitCommand(group), err)
+	}
+	return nil
 }

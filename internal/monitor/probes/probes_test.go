@@ -274,6 +274,19 @@ func TestBudgets(t *testing.T) {
 	}
 }
 
+func TestSilentLinksHoldUpNoOther(t *testing.T) {
+	customers, _ := crowd(150, 1)
+	w := newWorld(t, customers...)
+	clear(w.hosts)
+	last := linked("uni", uniLink)
+	last.Links[0].PE = customers[0].Links[0].PE
+	w.put(last)
+	w.run(2 * time.Minute)
+	if _, why := w.Summary("uni"); why != "" {
+		t.Error(why)
+	}
+}
+
 type pollingDetector struct{ sets int }
 
 func (*pollingDetector) WantsProbes() []string { return make([]string, 2*MaxPolled) }

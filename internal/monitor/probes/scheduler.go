@@ -117,9 +117,7 @@ func (s *scheduler) step() {
 		}
 	}
 	for _, r := range s.routers {
-		for _, l := range r.links {
-			s.plan(l, now)
-		}
+		s.plan(r, now)
 	}
 	slices.SortFunc(s.due, func(a, b *link) int { return cmp.Compare(b.urgency, a.urgency) })
 	for _, l := range s.due {
@@ -134,20 +132,30 @@ func (s *scheduler) step() {
 	}
 }
 
-// plan starts a link's calibration if it needs one, and lists the link if a round is due.
-func (s *scheduler) plan(l *link, now time.Time) {
-	if l.paused != "" || now.Before(l.notBefore) {
-		return
+// plan lists the links of a router that are due. It starts the calibrations of wanted links and, if there is room, the one that has
+// waited longest, so that retries of silent links hold up no other.
+func (s *scheduler) plan(r *router, now time.Time) {
+	var next *link
+	for _, l := range r.links {
+		if l.paused != "" || now.Before(l.notBefore) {
+			continue
+		}
+		switch {
+		case !l.needsCalibration(now):
+		case l.customer.wanted(now):
+			l.trial = &trial{}
+		case next == nil || l.calibrateAt.Before(next.calibrateAt):
+			next = l
+		}
+		l.urgency = l.overdue(now)
+		if l.urgency >= 1 {
+			s.due = append(s.due, l)
+		}
 	}
-	hasRoom := s.total.calibrating < restRounds/roundsPerCalibration && l.router.calibrating < routerRounds/roundsPerCalibration
-	if l.needsCalibration(now) && (hasRoom || l.customer.wanted(now)) {
-		l.trial = &trial{}
+	hasRoom := s.total.calibrating < restRounds/roundsPerCalibration && r.calibrating < routerRounds/roundsPerCalibration
+	if next != nil && hasRoom {
+		next.trial = &trial{}
 		s.total.calibrating++
-		l.router.calibrating++
-	}
-	l.urgency = l.overdue(now)
-	if l.urgency >= 1 {
-		s.due = append(s.due, l)
 	}
 }
 

@@ -44,7 +44,7 @@ type world struct {
 
 func newWorld(tb testing.TB, customers ...*inventory.Customer) *world {
 	w := &world{
-		TB: tb, now: time.Unix(1e9, 0), state: policy.NewState(), leads: true, path: 5 * time.Millisecond,
+		TB: tb, now: time.Now(), state: policy.NewState(), leads: true, path: 5 * time.Millisecond,
 		hosts: map[netip.Addr]*host{}, sent: map[netip.Addr][]time.Time{},
 	}
 	w.Prober = w.newProber(w)

@@ -1,0 +1,157 @@
+package api
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/tidegate/tidegate/internal/incident"
+	"github.com/tidegate/tidegate/internal/line"
+	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/inventory"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
+)
+
+const (
+	// judgedLasts is how long the harm check's account of a line is shown: three of its checks.
+	judgedLasts = 30 * time.Second
+	// namedUnmeasured customers fit on a line beside their reason.
+	namedUnmeasured = 3
+)
+
+// lineStatus is what this node knows of a customer's line.
+type lineStatus struct {
+	account  *pb.Line
+	unprobed string // why probes do not measure it
+	measured bool   // by probes or port counters
+}
+
+// lineReader returns a function that judges lines as of now.
+func (s *Server) lineReader(st *policy.State) func(*inventory.Customer) lineStatus {
+	witnesses := s.deps.Collectors.Witnesses(st)
+	judged := s.attackedLines(st)
+	return func(c *inventory.Customer) lineStatus {
+		var out lineStatus
+		w := witnesses[string(c.ID)]
+		w.Stated = 8 * float64(c.Bottleneck())
+		w.Probes, out.unprobed = s.deps.Probes.Summary(string(c.ID))
+		out.measured = out.unprobed == "" || w.Port.Counted
+		account := line.Judge(w)
+		// The harm check also knows the usual traffic, whose collapse outranks clean probes.
+		if other := judged[c.ID]; other != nil && (account.State == line.Unknown || other.GetState() == string(line.Congested)) {
+			account.State = line.State(other.GetState())
+			account.Source = line.Source(other.GetSource())
+		}
+		out.account = incident.LineProto(account)
+		return out
+	}
+}
+
+// attackedLines returns the harm check's accounts of the customers with attacks.
+func (s *Server) attackedLines(st *policy.State) map[inventory.CustomerID]*pb.Line {
+	now := s.deps.Now()
+	effects := s.deps.Traffic.Effects()
+	out := map[inventory.CustomerID]*pb.Line{}
+	for _, attack := range s.deps.Traffic.Attacks(st, now) {
+		if e := effects.Attacks[attack.Key]; e != nil && e.Line != nil && now.Sub(e.At) < judgedLasts {
+			out[attack.Customer] = e.Line
+		}
+	}
+	return out
+}
+
+// addLines adds the lines of the listed customers, and counts those of all customers or of the named one.
+func (s *Server) addLines(out *pb.GetDetectionResponse, st *policy.State, only string) {
+	listed := map[string]*pb.CustomerDetection{}
+	for _, c := range out.GetCustomers() {
+		listed[c.GetCustomer()] = c
+	}
+	lineOf := s.lineReader(st)
+	groups := map[string]*pb.UnmeasuredLines{}
+	var measured uint32
+	for c := range st.Customers() {
+		if only != "" && string(c.ID) != only {
+			continue
+		}
+		status := lineOf(c)
+		if row := listed[string(c.ID)]; row != nil {
+			row.Line = status.account
+			row.Unprobed = status.unprobed
+		}
+		if status.measured {
+			measured++
+			continue
+		}
+		group := groups[status.unprobed]
+		if group == nil {
+			group = &pb.UnmeasuredLines{Reason: status.unprobed}
+			groups[status.unprobed] = group
+			out.Unmeasured = append(out.Unmeasured, group)
+		}
+		group.Count++
+		if len(group.GetCustomers()) < namedUnmeasured {
+			group.Customers = append(group.Customers, string(c.ID))
+		}
+	}
+	out.LinesMeasured = &measured
+	slices.SortStableFunc(out.GetUnmeasured(), func(a, b *pb.UnmeasuredLines) int { return cmp.Compare(b.GetCount(), a.GetCount()) })
+}
+
+// lineMetrics has series only for the customers whose lines are measured.
+type lineMetrics struct {
+	server                                  *Server
+	customers, state, capacity, loss, delay *prometheus.Desc
+}
+
+func newLineMetrics(s *Server) *lineMetrics {
+	desc := func(name, help string, labels ...string) *prometheus.Desc {
+		return prometheus.NewDesc("tidegate_line_"+name, help, labels, nil)
+	}
+	return &lineMetrics{
+		server:    s,
+		customers: desc("measured_customers", "Customers whose line is measured by probes or port counters."),
+		state:     desc("state", "1 for the state of a measured line: clear, congested, down or unknown.", "customer", "source", "state"),
+		capacity:  desc("capacity_bytes_per_second", "Capacity of a measured line.", "customer", "source"),
+		loss:      desc("probe_loss_ratio", "Share of the latest echo requests to a customer that were lost.", "customer"),
+		delay:     desc("probe_delay_seconds", "Median delay of the latest echo replies beyond the calibrated round-trip time.", "customer"),
+	}
+}
+
+// Describe is part of prometheus.Collector.
+func (m *lineMetrics) Describe(ch chan<- *prometheus.Desc) {
+	for _, d := range []*prometheus.Desc{m.customers, m.state, m.capacity, m.loss, m.delay} {
+		ch <- d
+	}
+}
+
+// Collect is part of prometheus.Collector.
+func (m *lineMetrics) Collect(ch chan<- prometheus.Metric) {
+	gauge := func(desc *prometheus.Desc, v float64, labels ...string) {
+		ch <- prometheus.MustNewConstMetric(desc, prometheus.GaugeValue, v, labels...)
+	}
+	st := m.server.ctrl.State()
+	lineOf := m.server.lineReader(st)
+	measured := 0.0
+	for c := range st.Customers() {
+		status := lineOf(c)
+		if !status.measured {
+			continue
+		}
+		measured++
+		id := string(c.ID)
+		l := status.account
+		gauge(m.state, 1, id, l.GetSource(), l.GetState())
+		if bits := l.GetCapacityBitsPerSecond(); bits > 0 {
+			gauge(m.capacity, bits/8, id, l.GetCapacitySource())
+		}
+		if l.ProbeLossShare != nil {
+			gauge(m.loss, l.GetProbeLossShare(), id)
+		}
+		if delay := l.GetProbeDelay(); delay != nil {
+			gauge(m.delay, delay.AsDuration().Seconds(), id)
+		}
+	}
+	gauge(m.customers, measured)
+}

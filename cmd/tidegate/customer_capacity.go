@@ -1,0 +1,63 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"math"
+
+	"github.com/spf13/cobra"
+
+	"github.com/tidegate/tidegate/internal/cli/client"
+	"github.com/tidegate/tidegate/internal/cli/output"
+	"github.com/tidegate/tidegate/internal/monitor/detection"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
+)
+
+const adoptCapacityLong = `Sets the capacity in a customer's document to the one that was measured while its
+line was congested. tidegate customer traffic ID shows that figure. Correct your
+own files or spreadsheet too, or the next apply or import restores their value.
+
+  tidegate customer adopt-capacity uni-a`
+
+func (a *app) customerAdoptCapacity() *cobra.Command {
+	var w writeFlags
+	cmd := a.local("adopt-capacity ID", "store a customer's measured capacity in the inventory", adoptCapacityLong, exactly("ID"),
+		func(ctx context.Context, p *output.Printer, args []string) error {
+			a.consistent = true // a lagging follower's document would undo a later change
+			var document *pb.Document
+			err := a.ask(ctx, func(ctx context.Context, c *client.Client) (err error) {
+				document, err = withMeasuredCapacity(ctx, c, args[0])
+				return err
+			})
+			if err != nil {
+				return err
+			}
+			change := fmt.Sprintf("the measured capacity of %s is %s", args[0], document.GetCustomer().GetCapacity())
+			a.notice(change)
+			return a.applyDocuments(ctx, p, &pb.ApplyRequest{RequestId: w.id(a), Reason: cmp.Or(w.reason, change), Documents: []*pb.Document{document}}, nil)
+		})
+	w.add(cmd)
+	cmd.Flags().Lookup("reason").Usage = "why, in your words (default: the measured capacity)"
+	return cmd
+}
+
+// withMeasuredCapacity returns a customer's document with its measured capacity, in whole Mbit/s.
+func withMeasuredCapacity(ctx context.Context, c *client.Client, id string) (*pb.Document, error) {
+	status, err := c.Detection.GetDetection(ctx, &pb.GetDetectionRequest{Customer: id})
+	if err != nil {
+		return nil, err
+	}
+	stored, err := c.GetDocument(ctx, &pb.GetDocumentRequest{Ref: &pb.DocumentRef{Kind: "Customer", Name: id}})
+	if err != nil {
+		return nil, err
+	}
+	for _, row := range status.GetCustomers() {
+		if detection.DescribeLine(row.GetLine()).Adoptable {
+			stored.GetDocument().GetCustomer().Capacity = fmt.Sprintf("%.0fMbps", math.Ceil(row.GetLine().GetCapacityBitsPerSecond()/1e6))
+			return stored.GetDocument(), nil
+		}
+	}
+	return nil, fmt.Errorf("cannot adopt the capacity of %q: no working collector has measured it. "+
+		"That takes probes or port counters, and an attack that congests the line", id)
+}

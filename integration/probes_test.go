@@ -1,0 +1,118 @@
+package integration_test
+
+import (
+	"context"
+	"fmt"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/tidegate/tidegate/integration/routers"
+	"github.com/tidegate/tidegate/internal/cli/client"
+	"github.com/tidegate/tidegate/internal/lab/netns"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
+)
+
+const probedCustomers = `{kind: Customer, id: four, official: [203.0.113.0/24], links: [{prefix: 192.0.2.0/31}]}
+---
+{kind: Customer, id: six, links: [{prefix: "2001:db8::/126"}]}
+---
+{kind: Customer, id: private, links: [{prefix: 192.0.2.2/31}], probe: off}
+`
+
+// countEchoes counts the requests that must never arrive, and the others.
+const countEchoes = `table inet echoes {
+	counter forbidden {}
+	counter expected {}
+	chain input {
+		type filter hook input priority 0
+		ip daddr 192.0.2.3 counter name forbidden
+		icmp type echo-request limit rate over 4/second burst 2 packets counter name forbidden
+		icmpv6 type echo-request limit rate over 4/second burst 2 packets counter name forbidden
+		icmp type echo-request ip length 1400 counter name expected
+	}
+}
+`
+
+// TestProbes runs three nodes without root. Their namespace is also our end of the links, and has no route but those.
+func TestProbes(t *testing.T) {
+	c := newCluster(t)
+	customers := newLab(t, func() (*routers.Lab, error) { return routers.New(routers.Config{}) })
+	shell := func(l *routers.Lab, script string, args ...string) string {
+		t.Helper()
+		r, err := l.Run(t.Context(), nil, append([]string{"sh", "-ec", script}, args...)...)
+		if err != nil || r.Code != 0 {
+			t.Fatalf("%s: %v %s", script, err, r.Stderr)
+		}
+		return r.Stdout
+	}
+	if err := netns.IP("-n", c.lab.Namespace().Name(), "link", "add", "line", "type", "veth", "peer", "name", "line", "netns", customers.Namespace().Name()); err != nil {
+		t.Fatal(err)
+	}
+	const addresses = `ip address add $0/31 dev line; ip address add $1/31 dev line; ip address add $2/126 dev line nodad; ip link set line up`
+	shell(c.lab, addresses, "192.0.2.0", "192.0.2.2", "2001:db8::2")
+	shell(customers, addresses, "192.0.2.1", "192.0.2.3", "2001:db8::1")
+	shell(customers, `nft -f "$0"`, writeFile(t, customers, "echoes.nft", countEchoes))
+
+	shell(c.lab, `cp "$0" "$1/tidegate"`, binary, c.lab.Dir())
+	c.program = []string{"sh", "-c", `chown -fR nobody "$0"; exec setpriv --reuid nobody --regid nogroup --clear-groups "$0/tidegate" "$@"`, c.lab.Dir()}
+	c.more = "probes: {enabled: true}\n"
+	c.startNodes("in-process")
+	c.waitReady()
+	c.as("admin").ok("apply", "-f", c.write("customers.yaml", probedCustomers))
+	leader := c.leader()
+	followers := slices.DeleteFunc(slices.Clone(c.members), func(m *member) bool { return m == leader })
+	shows := func(m *member, want string, args ...string) {
+		t.Helper()
+		eventually(t, m.id+" shows "+want, func(context.Context) error {
+			r := c.asOn([]*member{m}, "admin").run(args...)
+			if out := strings.Join(strings.Fields(r.Stdout+r.Stderr), " "); !strings.Contains(out, want) {
+				time.Sleep(4 * look)
+				return fmt.Errorf("it shows: %s", out)
+			}
+			return nil
+		})
+	}
+	shows(leader, `sysctl -w net.ipv4.ping_group_range="65534 65534"`, "detector", "status")
+	shell(c.lab, `"$0" permit-probes nobody --config "$1"`, binary, leader.file)
+	for _, m := range followers {
+		shows(m, "measured for 2 of 3 customers Not measured for private: the customer has opted out", "detector", "status")
+	}
+
+	// A new leader could not calibrate a link that is down.
+	shell(customers, "nft add rule inet echoes input icmpv6 type echo-request drop")
+	leader.process.Kill()
+	detector, err := client.New(client.Config{
+		Servers: []string{followers[0].api}, TLSDir: filepath.Join(c.lab.Dir(), "detector"), Patience: patience, Dial: c.lab.Namespace().Dial,
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer func() { _ = detector.Close() }()
+	shows(followers[0], "the line is down (measured by probes)", "customer", "traffic", "six")
+	shows(followers[0], "the line is clear (measured by probes)", "customer", "traffic", "four")
+	for counter, want := range map[string]string{"forbidden": `packets 0 `, "expected": `packets \d\d+ `} {
+		if got := shell(customers, "nft list counter inet echoes "+counter); !regexp.MustCompile(want).MatchString(got) {
+			t.Errorf("want %q in:\n%s", want, got)
+		}
+	}
+
+	now := timestamppb.Now()
+	measured := []*pb.CustomerDetection{
+		{Customer: "four", Line: &pb.Line{CapacityBitsPerSecond: 939.6e6, CapacitySource: "probes"}},
+		{Customer: "six", Line: &pb.Line{CapacityBitsPerSecond: 500e6, CapacitySource: "usual_traffic"}},
+	}
+	report := &pb.ReportCollectorRequest{SentAt: now, Collector: &pb.Collector{Name: "paris", Started: now, LastTick: now, Customers: measured}}
+	if _, err := detector.Detection.ReportCollector(t.Context(), report); err != nil {
+		t.Fatal(err)
+	}
+	shows(followers[0], "1 changed", "customer", "adopt-capacity", "four")
+	shows(followers[0], "no working collector has measured it", "customer", "adopt-capacity", "six")
+	shows(followers[1], "940Mbps", "customer", "show", "four")
+	t.Log("\n" + c.asOn(followers[:1], "admin").ok("detector", "status"))
+}
