@@ -8,7 +8,7 @@ documents: |
   kind: Customer
   id: customer1
   official: [203.0.113.0/24, "2001:db8:113::/48"]
-  links: [{prefix: 192.0.2.0/31}]
+  links: [{prefix: 192.0.2.0/31}, {prefix: "2001:db8:ffff::/127"}]
   ---
   kind: Policy
   name: signature
