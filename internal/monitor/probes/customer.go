@@ -50,6 +50,7 @@ func (c *customer) want(now time.Time) {
 	}
 	c.wantedUntil = now.Add(wantedFor)
 	for _, l := range c.links {
+		l.wake()
 		if l.calibrated != nil {
 			l.trial = nil // a renewal would learn the congestion
 		}

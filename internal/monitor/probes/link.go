@@ -58,6 +58,7 @@ type link struct {
 	customer *customer
 	router   *router
 	paused   string // why nothing is sent
+	awake    bool   // it is in router.awake
 
 	notBefore, lastSent time.Time
 	urgency             float64
@@ -102,6 +103,13 @@ func (t *trouble) troubledFor(now time.Time) time.Duration {
 		return 0
 	}
 	return now.Sub(t.firstBad)
+}
+
+func (l *link) wake() {
+	if !l.awake {
+		l.awake = true
+		l.router.awake = append(l.router.awake, l)
+	}
 }
 
 func (l *link) pace() pace {

@@ -55,6 +55,7 @@ func (b *budget) bucket(wanted bool) *float64 {
 type router struct {
 	budget
 	links        []*link
+	awake        []*link // those that may need work before the next refresh; a tick skips the others
 	restInterval time.Duration
 }
 
@@ -108,7 +109,7 @@ func (s *scheduler) step() {
 	s.due = s.due[:0]
 	for _, r := range s.routers {
 		r.refill(elapsed, routerRounds, routerRounds)
-		for _, l := range r.links {
+		for _, l := range r.awake {
 			s.resolve(l, now)
 			if l.trial != nil {
 				r.calibrating++
@@ -136,7 +137,7 @@ func (s *scheduler) step() {
 // waited longest, so that retries of silent links hold up no other.
 func (s *scheduler) plan(r *router, now time.Time) {
 	var next *link
-	for _, l := range r.links {
+	for _, l := range r.awake {
 		if l.paused != "" || now.Before(l.notBefore) {
 			continue
 		}

@@ -60,8 +60,14 @@ func (s *scheduler) refresh(now time.Time) {
 	deniedBefore := s.denied
 	s.denied = map[bool]error{}
 	for _, r := range s.routers {
+		r.awake = r.awake[:0]
 		for _, l := range r.links {
 			l.paused = s.obstacle(l)
+			l.awake = false
+			busy := len(l.pending) > 0 || l.trial != nil || l.customer.wanted(now)
+			if soon := now.Add(2 * refreshEvery); busy || l.needsCalibration(soon) || l.overdue(soon) >= 1 {
+				l.wake()
+			}
 		}
 	}
 	for ipv6, err := range s.denied {
