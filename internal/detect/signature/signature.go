@@ -381,6 +381,8 @@ func (d *derivation) judgeRest(r Result, c cover) Result {
 	// A flood of about the line's size can look exactly like a transfer, so staff get to see both.
 	r.Displaces = d.Account.Observed() && t.excess.Wire() > d.Line.Usual.Wire()
 	r.Unacknowledged = (r.Displaces || d.Unacknowledged) && t.connections && !t.familiar && d.unacknowledged(excess)
+	unstated := (&Line{Usual: d.Line.Usual}).Assumed()
+	large := max(d.Line.Utilization(t.excess, d.Line.Usual), unstated.Utilization(t.excess)) >= line.NearlyFull
 	planner := d.newPlanner(c.signatures)
 	switch {
 	case imitates || len(c.limitable) > 0:
@@ -414,7 +416,7 @@ func (d *derivation) judgeRest(r Result, c cover) Result {
 		r.Verdict = Doubtful
 		r.Confidence = ConfidenceDoubtful
 		r.Proposals = planner.relieve(d.floods(c, excess, sum(load).rate))
-	case (r.Displaces && d.Account.Severe) || r.Unacknowledged:
+	case (r.Displaces && d.Account.Severe && large) || r.Unacknowledged:
 		r.Verdict = Doubtful
 		r.Confidence = ConfidenceDoubtful
 		r.ListOnly = true
