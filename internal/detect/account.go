@@ -17,7 +17,7 @@ func (a *analysis) measureHarm() {
 		// A flood of ACKs that has just begun proves nothing, so the load must have been there throughout.
 		s.carried = min(responsiveLoad(a.window(longWindow)), e.leastLoad(len(e.batches)))
 	}
-	if s.port.Saturated > 0 {
+	if s.port.Saturated > 0 && e.leastLoad(longWindow) > line.NearlyFull*s.port.Saturated { // the mean of pulses is no capacity
 		s.measured = line.Capacity{Bits: s.port.Saturated, Source: line.ByCounters}
 	}
 	a.measureHealth()
@@ -71,6 +71,7 @@ func (a *analysis) worstTrend(seconds float64, selected func(*sample) bool) tren
 		return all
 	}
 	data := a.trend(seconds, func(s *sample) bool { return s.Length >= signature.FullDatagram && selected(s) })
+	all.low = all.low || data.low
 	all.fallen = data.fallen && all.measured
 	return all
 }

@@ -13,7 +13,7 @@ func (a *analysis) onlyDownloads() bool {
 	load := s.episode.load
 	proven := signature.LowerBound(load.passing.Bits, load.variance.Bits) / max(load.passing.Bits, 1)
 	overfull := proven*s.utilization(load.passing) > line.CrowdMargin || s.circuit.full() || a.anyTransitFull()
-	mayBeReported := overfull || a.account.Severe || (a.account.Observed() && s.seesBothDirections())
+	mayBeReported := overfull || a.account.Observed()
 	mayBeUnwanted := s.unwanted.recent.Reaches(s.threshold.Times(memberShare)) || len(a.pooled) > 0
 	if mayBeReported || mayBeUnwanted || len(s.attacks) > 0 {
 		return false

@@ -76,19 +76,21 @@ func (a *analysis) followFeedback() {
 		guess := a.guessCapacity()
 		if guess > 0 && (capacity == 0 || guess < capacity) {
 			e.search.Lower(guess)
+			e.search.Confirmed = a.account.Measures(line.Congested) || a.account.Probes.Queue
 			a.reviseLimits("the line stayed congested under the rate limit")
 		}
 		return
 	}
 	// Probes that have not shown this congestion may be spared by the line's queueing.
-	trusted := e.probesTell || a.account.Source == line.ByCounters
+	trusted := e.probesTell || (a.account.Source == line.ByCounters && a.account.Unharmed())
 	if !a.account.Measures(line.Clear) || !trusted || !a.account.Lasting || !slices.ContainsFunc(s.attacks, a.fillsLimit) {
 		return
 	}
 	if a.account.Probes.Busy && !crowd && e.search.Raised() {
 		e.search.Found = true
+		e.search.Confirmed = true
 	}
-	if e.search.Found {
+	if e.search.Found && e.search.Confirmed {
 		s.measured = line.Capacity{Bits: capacity, Source: a.account.Source}
 	}
 	// A step too far congests the line for some seconds. Only a crowd is worth that where the inventory may be right.
@@ -96,7 +98,7 @@ func (a *analysis) followFeedback() {
 	if !crowd {
 		ceiling = cmp.Or(s.capacity(), ceiling)
 	}
-	rests := (e.search.Found || capacity == s.measured.Bits) && s.ruledFor() < usualTime
+	rests := e.search.Found && s.ruledFor() < usualTime
 	if capacity > 0 && capacity < ceiling && !rests {
 		e.search.Raise(capacity, ceiling)
 		a.reviseLimits("the line has room under the rate limit")
@@ -109,6 +111,8 @@ func (a *analysis) limitFails(crowd bool) bool {
 	stated := s.episode.search.Bits == 0 && s.capacity() > 0
 	switch {
 	case stated && s.ruledFor() < filterDelay && (crowd || !a.account.Source.Measured()): // a slow router may not have the limit yet
+		return false
+	case stated && a.account.Usual == line.Well: // the probes may be lost in a full outbound direction
 		return false
 	case crowd: // its bursts disturb the usual traffic even under the right limit, and it must keep all the free capacity
 		return (a.account.Measures(line.Congested) && a.account.Lasting) || (a.account.Severe && !stated && s.settledFor() > settleTime)

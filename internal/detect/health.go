@@ -147,6 +147,7 @@ type trend struct {
 	left     float64 // share of its packet rate
 	load     float64 // of all traffic in the later period, in bits per second on the wire
 	measured bool    // there are enough samples to notice a collapse
+	low      bool    // it has probably fallen
 	fallen   bool    // by more than sampling explains
 }
 
@@ -195,11 +196,13 @@ func trendOf(before, now pool, selected func(*sample) bool) trend {
 	// otherwise none of four expected ones would be a fall, which chance gives once in 55 looks.
 	weight := (all.now + meanWeight) / (all.samples + 1)
 	standardError := math.Sqrt(weight+all.beforeVariance/all.before) / 2
+	errors := (math.Sqrt(line.FallenShare*all.before) - math.Sqrt(all.now+weight)) / standardError
 	return trend{
 		left:     all.now / all.before,
 		load:     load,
 		measured: all.before >= witnessSamples*weight,
-		fallen:   math.Sqrt(line.FallenShare*all.before)-math.Sqrt(all.now+weight) > fallErrors*standardError,
+		low:      errors > fallErrors/2,
+		fallen:   errors > fallErrors,
 	}
 }
 
@@ -260,7 +263,7 @@ func (t trend) condition() line.Usual {
 		return line.Collapsed
 	case t.fallen:
 		return line.Fallen
-	case t.measured && t.left >= line.FallenShare:
+	case t.measured && t.left >= line.FallenShare && !t.low:
 		return line.Well
 	}
 	return line.Unmeasured
@@ -275,7 +278,7 @@ func healthOf(usual trend, account *line.Account, portHasRoom bool, seconds floa
 		return signature.Collapsed
 	case usual.fallen, congested:
 		return signature.Impaired
-	case portHasRoom, usual.condition() == line.Well && seconds > settleTime:
+	case portHasRoom, usual.measured && seconds > settleTime && (!usual.low || account.Measures(line.Clear)):
 		return signature.Healthy
 	case seconds < 2*settleTime, usual.measured:
 		return signature.Pending

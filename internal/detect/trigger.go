@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/tidegate/tidegate/internal/detect/signature"
+	"github.com/tidegate/tidegate/internal/line"
 )
 
 // earlyShare is the part of the threshold at which the meters trigger, since they lag. The samples are held against all of it.
@@ -128,6 +129,9 @@ func (d *Detector) openEpisode(s *site) {
 func (d *Detector) closeEpisode(s *site) {
 	if !s.episode.reported {
 		s.peak.Add(s.episode.sustained, d.now)
+	}
+	if s.episode.sustained > line.CrowdMargin*s.measured.Bits { // the line has been upgraded
+		s.measured = line.Capacity{}
 	}
 	s.episode = nil
 }

@@ -139,8 +139,9 @@ func (m *Session) health(v *Victim, b *Baseline, current *flow.Samples, rules Ru
 	for _, rule := range rules.Rules {
 		ruled = append(ruled, destination(rule.Match))
 	}
-	h.Left = c.remainder(v.Targets, rules.Hidden)
-	h.LeftUnderRules = c.remainder(slices.Compact(ruled), rules.Hidden)
+	flooded := !h.Transfer && !h.Partners && !h.Familiar && !h.Limited && h.Unusual.Wire() > h.Usual.Wire()
+	h.Left = c.remainder(v.Targets, rules.Hidden, flooded)
+	h.LeftUnderRules = c.remainder(slices.Compact(ruled), rules.Hidden, !c.transfer)
 	return h
 }
 

@@ -1,8 +1,10 @@
 package impact
 
 import (
+	"maps"
 	"math"
 	"net/netip"
+	"slices"
 
 	"github.com/tidegate/tidegate/internal/detect/signature"
 	"github.com/tidegate/tidegate/internal/flow"
@@ -47,7 +49,8 @@ func (r Remainder) ErrorsBelow(share float64) float64 {
 }
 
 // remainder measures some destinations. Only classes that have not grown can tell, and no handshakes: failing clients repeat those.
-func (c *comparison) remainder(to, except []netip.Prefix) Remainder {
+// Cut says that a flood or a rule may have silenced senders.
+func (c *comparison) remainder(to, except []netip.Prefix, cut bool) Remainder {
 	tells := func(r *flow.Record) bool {
 		if r.Protocol != protocolTCP || !contains(to, r.Destination) || contains(except, r.Destination) {
 			return false
@@ -80,6 +83,9 @@ func (c *comparison) remainder(to, except []netip.Prefix) Remainder {
 		}
 	}
 	expected := c.lasting(senders, amount(usual), tells)
+	if cut && len(senders) > 0 { // then only one of them is taken to have finished
+		expected = max(expected, amount(usual)-slices.Max(slices.Collect(maps.Values(senders))))
+	}
 	incomplete := len(c.current.Records) == 0 || len(c.current.Silent) > 0 || c.current.Lost > flow.MaxLost
 	if incomplete || expected <= 0 {
 		return Remainder{}

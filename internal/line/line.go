@@ -105,6 +105,8 @@ type Account struct {
 	Surged bool
 	// Lasting says that the evidence covers more time than a burst takes.
 	Lasting bool
+
+	loss float64 // the share of packets or of probes
 }
 
 // Judge weighs the witnesses.
@@ -119,32 +121,56 @@ func Judge(w Witnesses) Account {
 	confirmedLoss := w.Probes.Lossy && (displaced || overStated || w.Port.suspects(w.Load))
 	confirmedQueue := w.Probes.Queue && (w.Probes.Lost > 1 || displaced || a.Surged)
 	collapse := displaced && w.Usual == Collapsed
+	// Fair queueing spares sparse flows, so clean probes outrank only a slight fall under a modest load.
+	inferred := collapse || (displaced && (a.Surged || !w.Probes.Clean))
 
 	switch {
-	case w.Port.Down && !w.Probes.Clean:
-		a.set(Down, ByCounters)
 	case confirmedLoss || confirmedQueue:
 		a.set(Congested, ByProbes)
 	case w.Port.Congested(), w.Port.full() && w.Port.suspects(w.Load):
 		a.set(Congested, ByCounters)
-	case w.Probes.Silent && w.Usual != Well:
-		a.set(Down, ByProbes)
-	case collapse || (displaced && !w.Probes.Clean):
+	case inferred:
 		a.set(Congested, ByUsualTraffic)
-	case w.Probes.Clean && !displaced && !w.Port.Down && (w.Usual == Well || !overStated):
-		a.set(Clear, ByProbes)
-	case w.Probes.Clean: // fair queueing spares sparse flows, so the witnesses that disagree may be right
-	case !w.Probes.Lossy && w.Port.delivers(w.Load) && (w.Usual == Well || !w.Port.Exceeds(w.Stated)):
-		a.set(Clear, ByCounters)
-	case w.Usual == Well:
-		a.set(Clear, ByUsualTraffic)
-	case overStated:
-		a.set(Congested, ByInventory)
+	default:
+		a.set(w.uncongested(displaced, overStated))
 	}
-	a.Suspected = a.Observed() || w.Probes.Lossy || w.Probes.Queue || w.Port.suspects(w.Load)
-	a.HeavyLoss = w.Port.Discards > floodedDiscards || (w.Probes.Queue && w.Probes.Loss() > floodedDiscards)
-	a.Severe = a.State == Congested && (collapse || a.HeavyLoss)
+	a.weigh(&w, collapse)
 	return a
+}
+
+// uncongested returns the state of a line on which no witness has observed congestion.
+func (w *Witnesses) uncongested(displaced, overStated bool) (State, Source) {
+	well := w.Usual == Well
+	delivers := w.Port.delivers(w.Load)
+	switch {
+	case w.Port.Down && !well && !w.Probes.Clean:
+		return Down, ByCounters
+	case w.Probes.Silent && !well && !delivers:
+		return Down, ByProbes
+	case w.Probes.Clean && !displaced && (well || !(overStated || w.Port.Down)):
+		return Clear, ByProbes
+	case w.Probes.Clean:
+		return Unknown, ""
+	case delivers && !w.Probes.Lossy && (well || !w.Port.Exceeds(w.Stated)):
+		return Clear, ByCounters
+	case well:
+		return Clear, ByUsualTraffic
+	case overStated:
+		return Congested, ByInventory
+	}
+	return Unknown, ""
+}
+
+// weigh sets the degree of a congestion.
+func (a *Account) weigh(w *Witnesses, collapse bool) {
+	probes := w.Probes
+	unconfirmed := probes.Queue || ((probes.Lossy || w.Port.suspects(w.Load)) && w.Usual != Well)
+	a.Suspected = a.Observed() || unconfirmed
+	// A busy router adds its own loss to that of the line, so lost probes must be certain, or come with a collapse.
+	mostLost := probes.Loss() > floodedDiscards && (collapse || binomialTail(probes.Lost, probes.Sent, floodedDiscards) < lossChance)
+	a.HeavyLoss = w.Port.Discards > floodedDiscards || (probes.Queue && mostLost)
+	a.Severe = a.State == Congested && (collapse || a.HeavyLoss)
+	a.loss = max(w.Port.Discards, probes.Loss())
 }
 
 func (a *Account) set(state State, source Source) {
@@ -154,6 +180,9 @@ func (a *Account) set(state State, source Source) {
 
 // Observed reports whether the line is congested by better evidence than its stated capacity.
 func (a *Account) Observed() bool { return a.State == Congested && a.Source != ByInventory }
+
+// Unharmed reports whether measurements show a clear line, and the usual traffic shows no bottleneck behind it.
+func (a *Account) Unharmed() bool { return a.Measures(Clear) && a.Usual == Well }
 
 // Measures reports whether probes or counters show the line in a state.
 func (a *Account) Measures(state State) bool { return a.State == state && a.Source.Measured() }

@@ -42,37 +42,41 @@ func TestJudge(t *testing.T) {
 		state     line.State
 		source    line.Source
 	}{
-		"no witness":                        {w{}, line.Unknown, ""},
-		"a stated capacity proves no room":  {w{Stated: 1e10}, line.Unknown, ""},
-		"a load above it":                   {w{Stated: 5e8}, line.Congested, line.ByInventory},
-		"the usual traffic outranks it":     {w{Stated: 5e8, Usual: line.Well}, line.Clear, line.ByUsualTraffic},
-		"clean probes":                      {w{Probes: clean}, line.Clear, line.ByProbes},
-		"too few of them":                   {w{Probes: signs(".", 7)}, line.Unknown, ""},
-		"a link's steady loss":              {w{Probes: signs("...................x", 2)}, line.Clear, line.ByProbes},
-		"bursts":                            {w{Probes: signs("dd...", 8)}, line.Clear, line.ByProbes},
-		"loss alone":                        {w{Probes: lossy}, line.Unknown, ""},
-		"loss and delay":                    {w{Probes: signs("ddddx", 8)}, line.Congested, line.ByProbes},
-		"loss and a fall":                   {w{Probes: lossy, Usual: line.Fallen}, line.Congested, line.ByProbes},
-		"loss and load":                     {w{Probes: lossy, Stated: 5e8}, line.Congested, line.ByProbes},
-		"delay alone":                       {w{Probes: signs("d", 40)}, line.Unknown, ""},
-		"delay under a surge":               {w{Probes: signs("d", 4), Load: 2e9}, line.Congested, line.ByProbes},
-		"no reply":                          {w{Probes: signs("x", 40)}, line.Down, line.ByProbes},
-		"no reply from a working line":      {w{Probes: signs("x", 40), Usual: line.Well}, line.Clear, line.ByUsualTraffic},
-		"the node has lost its network":     {w{Probes: signs("b", 40)}, line.Unknown, ""},
-		"a lossy path to our router":        {w{Probes: signs(".xc.b", 8), Stated: 5e8}, line.Congested, line.ByInventory},
-		"our router polices its replies":    {w{Probes: signs(".c", 20)}, line.Clear, line.ByProbes},
-		"clean probes beside a fall":        {w{Probes: clean, Usual: line.Fallen}, line.Unknown, ""},
-		"clean probes beside a collapse":    {w{Probes: clean, Usual: line.Collapsed}, line.Congested, line.ByUsualTraffic},
-		"clean probes beside discards":      {w{Probes: clean, Port: port(line.Reading{Discards: 0.1})}, line.Congested, line.ByCounters},
-		"a collapse below a carried load":   {w{Usual: line.Collapsed, Carried: 2e9}, line.Unknown, ""},
-		"measured congestion below it":      {w{Probes: signs("ddddx", 8), Carried: 2e9}, line.Congested, line.ByProbes},
-		"a port that sends all":             {w{Port: port(line.Reading{Load: 9e8})}, line.Clear, line.ByCounters},
-		"a shaper that counts no discards":  {w{Port: port(line.Reading{Speed: 1e10, Load: 3e8})}, line.Unknown, ""},
-		"discards from before the event":    {w{Port: port(steady, steady, steady)}, line.Unknown, ""},
-		"discards that have grown":          {w{Port: port(steady, steady, line.Reading{Discards: 0.2})}, line.Congested, line.ByCounters},
-		"a port at its speed":               {w{Port: port(line.Reading{Speed: 5e8, Load: 5e8})}, line.Congested, line.ByCounters},
-		"a speed that a load has disproved": {w{Port: port(line.Reading{Speed: 1e8, Load: 3e8}, line.Reading{Speed: 1e8, Load: 1e8})}, line.Unknown, ""},
-		"a port that is down":               {w{Port: port(line.Reading{Down: true})}, line.Down, line.ByCounters},
+		"no witness":                             {w{}, line.Unknown, ""},
+		"a stated capacity proves no room":       {w{Stated: 1e10}, line.Unknown, ""},
+		"a load above it":                        {w{Stated: 5e8}, line.Congested, line.ByInventory},
+		"the usual traffic outranks it":          {w{Stated: 5e8, Usual: line.Well}, line.Clear, line.ByUsualTraffic},
+		"clean probes":                           {w{Probes: clean}, line.Clear, line.ByProbes},
+		"too few of them":                        {w{Probes: signs(".", 7)}, line.Unknown, ""},
+		"a link's steady loss":                   {w{Probes: signs("...................x", 2)}, line.Clear, line.ByProbes},
+		"bursts":                                 {w{Probes: signs("dd...", 8)}, line.Clear, line.ByProbes},
+		"loss alone":                             {w{Probes: lossy}, line.Unknown, ""},
+		"loss and delay":                         {w{Probes: signs("ddddx", 8)}, line.Congested, line.ByProbes},
+		"loss and a fall":                        {w{Probes: lossy, Usual: line.Fallen}, line.Congested, line.ByProbes},
+		"loss and load":                          {w{Probes: lossy, Stated: 5e8}, line.Congested, line.ByProbes},
+		"delay alone":                            {w{Probes: signs("d", 40)}, line.Unknown, ""},
+		"delay under a surge":                    {w{Probes: signs("d", 4), Load: 2e9}, line.Congested, line.ByProbes},
+		"no reply":                               {w{Probes: signs("x", 40)}, line.Down, line.ByProbes},
+		"no reply from a working line":           {w{Probes: signs("x", 40), Usual: line.Well}, line.Clear, line.ByUsualTraffic},
+		"the node has lost its network":          {w{Probes: signs("b", 40)}, line.Unknown, ""},
+		"a lossy path to our router":             {w{Probes: signs(".xc.b", 8), Stated: 5e8}, line.Congested, line.ByInventory},
+		"our router polices its replies":         {w{Probes: signs(".c", 20)}, line.Clear, line.ByProbes},
+		"clean probes beside a fall":             {w{Probes: clean, Usual: line.Fallen}, line.Unknown, ""},
+		"clean probes beside a collapse":         {w{Probes: clean, Usual: line.Collapsed}, line.Congested, line.ByUsualTraffic},
+		"clean probes beside discards":           {w{Probes: clean, Port: port(line.Reading{Discards: 0.1})}, line.Congested, line.ByCounters},
+		"a collapse below a carried load":        {w{Usual: line.Collapsed, Carried: 2e9}, line.Unknown, ""},
+		"measured congestion below it":           {w{Probes: signs("ddddx", 8), Carried: 2e9}, line.Congested, line.ByProbes},
+		"a port that sends all":                  {w{Port: port(line.Reading{Load: 9e8})}, line.Clear, line.ByCounters},
+		"a shaper that counts no discards":       {w{Port: port(line.Reading{Speed: 1e10, Load: 3e8})}, line.Unknown, ""},
+		"discards from before the event":         {w{Port: port(steady, steady, steady)}, line.Unknown, ""},
+		"discards that have grown":               {w{Port: port(steady, steady, line.Reading{Discards: 0.2})}, line.Congested, line.ByCounters},
+		"a port at its speed":                    {w{Port: port(line.Reading{Speed: 5e8, Load: 5e8})}, line.Congested, line.ByCounters},
+		"a speed that a load has disproved":      {w{Port: port(line.Reading{Speed: 1e8, Load: 3e8}, line.Reading{Speed: 1e8, Load: 1e8})}, line.Unknown, ""},
+		"a backup carries the traffic":           {w{Port: port(line.Reading{Down: true}), Usual: line.Well}, line.Clear, line.ByUsualTraffic},
+		"the backup is flooded":                  {w{Port: port(line.Reading{Down: true}), Usual: line.Collapsed}, line.Congested, line.ByUsualTraffic},
+		"the customer blocks ICMP":               {w{Probes: signs("x", 40), Port: port(line.Reading{Load: 9e8})}, line.Unknown, ""},
+		"clean probes beside a surge and a fall": {w{Probes: clean, Usual: line.Fallen, Load: 2e9}, line.Congested, line.ByUsualTraffic},
+		"a port that is down":                    {w{Port: port(line.Reading{Down: true})}, line.Down, line.ByCounters},
 	} {
 		tt.witnesses.UsualLoad = 4e8
 		tt.witnesses.Load = max(tt.witnesses.Load, 9e8)
@@ -121,18 +125,20 @@ func TestPortRemembersItsShaperWhileTheExcessLasts(t *testing.T) {
 }
 
 func TestBlames(t *testing.T) {
-	all := []line.Traffic{line.Spoofed, line.Unresponsive, line.Bots, line.Crowd, line.Stream, line.Transfer}
-	queue := signs("ddddx", 8)
+	all := []line.Traffic{line.Spoofed, line.Unresponsive, line.Bots, line.Crowd, line.Tunnel, line.Stream, line.Transfer}
+	queue := signs("dddddddddx", 4)
 	for name, tt := range map[string]struct {
 		line.Witnesses
 		blamed int // so many of all
 	}{
-		"a clear line":              {line.Witnesses{Probes: signs(".", 40), Load: 2e9}, 0},
-		"a busy router":             {line.Witnesses{Probes: signs(".x", 20), Load: 2e9}, 1},
-		"a full outbound direction": {line.Witnesses{Probes: queue, Load: 8e8, Usual: line.Well}, 2},
-		"a burst":                   {line.Witnesses{Probes: queue, Load: 2e9, Brief: true}, 3},
-		"a lasting queue":           {line.Witnesses{Probes: queue, Load: 2e9}, 4},
-		"most probes are lost":      {line.Witnesses{Probes: signs("dxx", 13), Load: 2e9}, 5},
+		"a clear line":                    {line.Witnesses{Probes: signs(".", 40), Load: 2e9}, 0},
+		"a busy router":                   {line.Witnesses{Probes: signs(".x", 20), Load: 2e9}, 1},
+		"a full outbound direction":       {line.Witnesses{Probes: queue, Load: 8e8, Usual: line.Well}, 2},
+		"a burst":                         {line.Witnesses{Probes: queue, Load: 2e9, Brief: true}, 3},
+		"a lasting queue":                 {line.Witnesses{Probes: queue, Load: 2e9}, 4},
+		"most probes are lost":            {line.Witnesses{Probes: signs("dxxx", 10), Load: 2e9}, 6},
+		"half of them are":                {line.Witnesses{Probes: signs("ddxxx", 8), Load: 2e9}, 5},
+		"a busy router on a healthy line": {line.Witnesses{Probes: signs(".x", 20), Load: 2e9, Usual: line.Well}, 0},
 	} {
 		tt.UsualLoad = 4e8
 		account := line.Judge(tt.Witnesses)

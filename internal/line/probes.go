@@ -90,7 +90,9 @@ func (p *Probes) Last(period time.Duration) Signs {
 	}
 	covers := s.Sent >= cleanEchoes && !p.Partial
 	s.Silent = covers && s.Lost == s.Sent
-	s.Clean = covers && !s.Lossy && !s.Queue
+	// Loss that is too little to prove congestion may still be too much to prove health.
+	doubtful := s.Lost > 1 && (s.Busy || s.Loss() > 2*p.SteadyLoss)
+	s.Clean = covers && !s.Lossy && !s.Queue && !doubtful
 	return s
 }
 

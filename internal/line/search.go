@@ -17,6 +17,8 @@ type Search struct {
 	Lowered bool
 	// Found says that the line was clear at Bits, and has no room for another step.
 	Found bool
+	// Confirmed says that more than lost probes have shown that, so that Bits counts as measured.
+	Confirmed bool
 
 	clear float64 // Bits before the last step, if that went up
 }

@@ -24,6 +24,11 @@ func (s *Sample) Responsive() bool {
 	return s.ports() && (s.SrcPort == quicPort || s.DstPort == quicPort)
 }
 
+// tunnel reports whether the packet may belong to a site-to-site VPN: ESP, or the same UDP port at both ends, as with WireGuard.
+func (s *Sample) tunnel() bool {
+	return s.Protocol == protoESP || (s.Protocol == protoUDP && s.ports() && s.SrcPort == s.DstPort && s.SrcPort >= firstUserPort)
+}
+
 // established reports whether the packet may be a segment of an open TCP connection.
 func (s *Sample) established() bool {
 	acknowledges := s.TCPFlags&flowspec.ACK != 0 || s.Unknown.Has(unknown.TCPFlags)

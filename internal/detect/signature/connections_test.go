@@ -99,3 +99,28 @@ func TestLimitOnACrowdMatchesItsNextClients(t *testing.T) {
 		}
 	}
 }
+
+func TestDownloadsAreNoLeak(t *testing.T) {
+	usual := stream{PPS: 20e3, Protocol: tcp, To: values{{443}}, Size: values{{52}}, Flags: values{{16}}, Sources: 500, Flows: 500}
+	flood := stream{PPS: 50e3, Protocol: 17, From: values{{123}}, Size: values{{468}}, Sources: 3000}
+	rules := []signature.Rule{{Match: match(t, "proto udp sport 123"), Owner: 1}}
+	for name, tt := range map[string]struct {
+		from, to int
+		senders  uint64
+		leaks    bool
+	}{
+		"a video":             {443, 50000, 2, false},
+		"a transfer in a VPN": {51820, 51820, 1, false},
+		"many servers":        {443, 50000, 3000, true},
+		"a UDP flood":         {40000, 80, 1, true},
+	} {
+		other := stream{PPS: 50e3, Protocol: 17, From: values{{tt.from}}, To: values{{tt.to}}, Size: values{{1400}}}
+		other.Sources = tt.senders
+		other.Flows = tt.senders
+		legitimate := signature.NewLegitimate(window(0, 90, usual), hosts[0].Addr())
+		e := signature.Measure(legitimate, window(1, 3, usual, flood, other), signature.Window{}, rules)
+		if e.EscapesMoreThan(0.2) != tt.leaks {
+			t.Errorf("%s: %.2f escapes", name, e.Escaped)
+		}
+	}
+}

@@ -250,10 +250,13 @@ func Measure(l *Legitimate, current, load Window, rules []Rule) Effect {
 	return e
 }
 
-// withoutDownloads removes the full-sized TCP and QUIC packets of a few servers. A video that begins during an attack is no leak,
-// and the harm check finds an imitation that fills the line.
+// withoutDownloads removes the full-sized packets of a few servers or tunnels. A video or a file transfer that begins during an attack
+// is no leak, and the harm check finds an imitation that fills the line.
 func withoutDownloads(excess []*point) []*point {
-	download := func(p *point) bool { return p.Responsive() && p.SrcPort < firstUserPort && p.Length >= FullDatagram }
+	download := func(p *point) bool {
+		served := p.Responsive() && p.SrcPort < firstUserPort
+		return (served || p.tunnel()) && p.Length >= FullDatagram
+	}
 	flows := map[flowKey]float64{}
 	all := 0.0
 	for _, p := range filter(excess, download) {

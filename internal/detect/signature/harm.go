@@ -18,7 +18,7 @@ func (d *derivation) harmBy(t *traits, load totals) harm {
 		return harmless
 	}
 	// A transfer displaces other traffic on any line, so that shows no narrower one.
-	searched := blamed || (d.searched && t.kind() < line.Stream)
+	searched := blamed || (d.searched && t.kind() < line.Tunnel)
 	lines := d.bottlenecks(searched)
 	overloads := func(l Line) bool {
 		if l.Transit != "" {
@@ -50,11 +50,11 @@ func (d *derivation) uninvited(t *traits) bool {
 }
 
 // blames reports whether the line's account holds some new traffic responsible. Spoofed packets at several times the customer's whole
-// load need no proof of overload if a rule can tell them from the usual traffic, unless the line is measured to be clear.
+// load need no proof of overload if a rule can tell them from the usual traffic, unless the customer is shown to be unharmed.
 func (d *derivation) blames(t *traits) bool {
 	hugeCrowd := t.connections && t.fullSize
 	hostile := d.uninvited(t) && t.novel && !t.transactions && !hugeCrowd && t.provenExcess().Wire() > 2*d.Line.Usual.Wire()
-	if hostile && d.Account.Surged && !d.Account.Measures(line.Clear) {
+	if hostile && d.Account.Surged && !d.Account.Unharmed() {
 		return true
 	}
 	return d.Account.Blames(t.kind())

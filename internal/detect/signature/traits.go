@@ -54,14 +54,20 @@ type traits struct {
 // kind says how much the traffic resembles legitimate use.
 func (t *traits) kind() line.Traffic {
 	few := t.senders == FewNetworks
+	servers := few && (t.tcp || t.sources <= manyNetworks)
+	expected := t.requested || t.familiar || !t.novel
 	switch {
+	case t.senders == Flowless && (expected || t.transactions):
+		return line.Unresponsive
 	case t.senders == Flowless || (t.suspect && t.novel):
 		return line.Spoofed
-	case few && t.connections && (t.fullSize || (t.bulk && !t.dozens)) && (t.tcp || t.sources <= manyNetworks):
+	case servers && t.bulk && t.connections && !t.dozens:
 		return line.Transfer
-	case few && t.fullSize && t.sources <= manyNetworks:
+	case servers && t.fullSize:
 		return line.Stream
-	case t.requested || t.familiar || !t.novel, t.mayYield && (t.fullSize || t.transactions):
+	case servers && t.bulk && !t.dozens:
+		return line.Tunnel
+	case expected, t.mayYield && (t.fullSize || t.transactions):
 		return line.Crowd
 	case t.mayYield:
 		return line.Bots

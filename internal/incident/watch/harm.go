@@ -93,7 +93,7 @@ func (e *evidence) overloaded() bool {
 	leavesNoRoom := unusual > 1 && all > line.CrowdMargin
 	account := e.account()
 	switch {
-	case account.Measures(line.Clear) && account.Usual == line.Well && e.line.Capacity.Packets == 0: // the inventory is wrong
+	case account.Unharmed() && e.line.Capacity.Packets == 0: // the inventory is wrong
 		return false
 	case leavesNoRoom && mayHaveFallen && !e.oneJob():
 		return true
@@ -138,8 +138,11 @@ func (e *evidence) ignored() bool {
 	if !e.rules || e.Filtered.Wire() < max(e.Unusual.Wire(), e.Usual.Wire()) || (e.oneJob() && e.substantial() && !e.Limited) {
 		return false
 	}
-	account := e.accountWith(e.Unusual.Plus(e.Filtered).Wire())
-	return account.Measures(line.Congested) || (account.Observed() && e.recentRules && !e.account().Measures(line.Clear))
+	// Whether the dropped load reaches the line is the question, so it cannot be the second witness of lost probes.
+	account := e.account()
+	measured := account.Measures(line.Congested) || e.probes.Queue
+	fallen := e.usual() >= line.Fallen && e.recentRules && !account.Measures(line.Clear)
+	return (measured || fallen) && e.accountWith(e.Unusual.Plus(e.Filtered).Wire()).Observed()
 }
 
 // congestion words the evidence of a congested line, as a clause.
@@ -170,10 +173,11 @@ func (e *evidence) harm() (pb.HarmCause, string) {
 	dropsUsual := e.rules && e.Kept.Wire() < collapsed*e.Usual.Wire()
 	stalls := e.rules && e.recentRules && e.recentBaseline && e.LeftUnderRules.AtMost() < broken && !besideTransfer
 	account := e.account()
-	blamed := account.Blames(e.kind()) || (account.HeavyLoss && e.memory.port.Congested())
+	blamed := account.Blames(e.kind()) || account.HeavyLoss
 	attacked := e.rules || (e.Unusual.Wire() > max(e.Usual.Wire(), leastLoad) && !e.oneJob())
+	down := account.State == line.Down || (e.memory.port.Down && account.Usual == line.Collapsed)
 	switch _, load := e.load(); {
-	case account.State == line.Down && attacked:
+	case down && attacked:
 		return pb.HarmCause_HARM_CAUSE_OVERLOAD, "its line is down, or answers no probe, during an attack"
 	case e.ignored() && (account.Measures(line.Congested) || !(dropsUsual || stalls)):
 		return pb.HarmCause_HARM_CAUSE_OVERLOAD,

@@ -60,7 +60,10 @@ func (e *evidence) addLine(m *lineMemory, probes line.Signs) {
 	e.memory = *m
 	e.probes = probes
 	capacity := &e.line.Capacity.Bits
-	*capacity = m.port.Corrects(*capacity)
+	if e.Pulses { // their mean is no capacity
+		e.memory.port.Saturated = 0
+	}
+	*capacity = e.memory.port.Corrects(*capacity)
 	if m.port.Counted && m.port.Discards == 0 && e.UsualTCP && m.port.Exceeds(*capacity) {
 		*capacity = m.port.Speed
 	}
@@ -87,7 +90,7 @@ func (e *evidence) usual() line.Usual {
 // of its bytes still offered, half of the pages failed. So any proven fall counts beside a flood that no download resembles.
 func (e *evidence) harmfulFall() float64 {
 	flood := e.Filtered
-	if !e.FullSize {
+	if !e.FullSize && e.kind() < line.Tunnel {
 		flood = flood.Plus(e.Unusual)
 	}
 	if flood.Wire() > line.UnconfirmedMargin*e.Usual.Wire() {
@@ -116,6 +119,8 @@ func (e *evidence) kind() line.Traffic {
 		return line.Transfer
 	case e.Transfer && e.FullSize:
 		return line.Stream
+	case e.Transfer && e.Partners:
+		return line.Tunnel
 	case e.Transfer || e.TCP || e.Familiar || !e.Baseline:
 		return line.Crowd
 	}

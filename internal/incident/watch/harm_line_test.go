@@ -20,7 +20,7 @@ func (w *world) answer(echoes ...line.Echo) {
 	w.probes.Store(&line.Probes{SteadyLoss: 0.03, Echoes: slices.Repeat(echoes, 10)})
 }
 
-// The line is stated as 1 Gbit/s, and the usual traffic stays at its level. Each row has one further piece of evidence.
+// The line is stated as 1 Gbit/s, and a flood brings 0.6. Each row adds some evidence.
 func TestHarmWitnesses(t *testing.T) {
 	late := line.Echo{Late: true}
 	lost := line.Echo{Lost: true}
@@ -28,10 +28,14 @@ func TestHarmWitnesses(t *testing.T) {
 		play func(*world)
 		want string // in the finding; empty: there is none
 	}{
-		"the port discards": {func(w *world) { w.port.Store(&pb.PortLoad{BitsPerSecond: 8.5e8, DiscardShare: new(0.2)}) }, "its port discards 20 %"},
-		"the port is down":  {func(w *world) { w.port.Store(&pb.PortLoad{PortsDown: 1}) }, "its line is down"},
-		"probes are queued": {func(w *world) { w.answer(late, late, late, lost) }, "loses 25 % of the probes"},
-		"a router is busy":  {func(w *world) { w.answer(line.Echo{}, lost) }, ""},
+		"the port discards":                 {func(w *world) { w.port.Store(&pb.PortLoad{BitsPerSecond: 8.5e8, DiscardShare: new(0.2)}) }, "its port discards 20 %"},
+		"a backup link carries the traffic": {func(w *world) { w.port.Store(&pb.PortLoad{PortsDown: 1}) }, ""},
+		"probes are queued":                 {func(w *world) { w.answer(late, late, late, lost) }, "loses 25 % of the probes"},
+		"a router is busy":                  {func(w *world) { w.answer(line.Echo{}, lost) }, ""},
+		"the port is down": {func(w *world) {
+			w.port.Store(&pb.PortLoad{PortsDown: 1})
+			w.backOff(0.99, spoofed(0.6))
+		}, "its line is down"},
 		"a transfer fills the line": {func(w *world) {
 			w.flood(bulk(6, 0.6))
 			w.answer(late, late, late, lost)
