@@ -34,7 +34,7 @@ type Probes struct {
 	SteadyLoss float64
 	// Troubled is for how long requests have been lost or late without a break; 0 if the latest ones were not.
 	Troubled time.Duration
-	// Partial says that the customer has another link that is not measured, and that may carry its traffic.
+	// Partial says that congestion may go unseen: another link is not measured, or the calibration may have learned it.
 	Partial bool
 }
 

@@ -51,6 +51,8 @@ type calibration struct {
 	far        int  // the customer's end, in target.ends
 	controlled bool // our end answers reliably
 	ambiguous  bool // the ends cannot be told apart
+	// provisional says that it was made beside unusual traffic, and may have learned a queue or loss. It proves no clear line.
+	provisional bool
 	// roundTrip leaves out that of the control, if there is one. It then holds for every node.
 	roundTrip, jitter time.Duration
 	steadyLoss        float64
@@ -137,7 +139,12 @@ func (l *link) conclude(now time.Time) {
 	l.reset(c)
 	l.failures = 0
 	l.calibrateAt = now.Add(renewAfter)
-	if c.slow || l.customer.wanted(now) {
+	mayBeCongested := c.slow || lost > 1 || c.roundTrip > leastJitter
+	c.provisional = mayBeCongested && l.customer.wanted(now)
+	switch {
+	case c.provisional:
+		l.calibrateAt = now
+	case c.slow:
 		l.calibrateAt = now.Add(lastRetry)
 	}
 	for _, r := range t.rounds {
@@ -159,6 +166,9 @@ func (t *trial) timing(c *calibration) (roundTrip, jitter time.Duration) {
 	roundTrip = median(samples)
 	for i := range samples {
 		samples[i] = (samples[i] - roundTrip).Abs()
+	}
+	if c.ambiguous {
+		roundTrip = roundTrip.Abs()
 	}
 	return roundTrip, max(leastJitter, jitterDeviations*median(samples))
 }

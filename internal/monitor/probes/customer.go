@@ -71,7 +71,8 @@ func (c *customer) probes(now time.Time) line.Probes {
 		all = append(all, l.probes(now))
 	}
 	worst := slices.MaxFunc(all, func(a, b line.Probes) int { return cmp.Compare(severity(recent(a)), severity(recent(b))) })
-	worst.Partial = !c.coveredBy(links)
+	provisional := slices.ContainsFunc(links, func(l *link) bool { return l.calibrated.provisional })
+	worst.Partial = provisional || !c.coveredBy(links)
 	return worst
 }
 

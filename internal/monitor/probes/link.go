@@ -199,7 +199,7 @@ func (l *link) measure(r *round) line.Echo {
 		case c.ambiguous: // the worse end counts as the customer's
 			e.Lost = !r.complete()
 			e.ControlLost = !near.answered && !far.answered
-			delay = delay.Abs()
+			delay = (far.roundTrip - l.controlRoundTrip).Abs() - c.roundTrip
 		case l.controlRoundTrip == 0:
 			delay = 0
 		}

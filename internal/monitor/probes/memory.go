@@ -81,7 +81,7 @@ func (s *scheduler) summaries() *pb.ProbeMemory {
 			Lossy: signs.Lossy, Queue: signs.Queue, Silent: signs.Silent, Clean: signs.Clean,
 		}
 		for _, l := range c.links {
-			if l.calibrated != nil {
+			if l.calibrated != nil && !l.calibrated.provisional {
 				summary.Links = append(summary.Links, l.calibrationProto(now))
 			}
 		}

@@ -287,6 +287,37 @@ func TestSilentLinksHoldUpNoOther(t *testing.T) {
 	}
 }
 
+func TestCalibrationUnderCongestionProvesNoHealth(t *testing.T) {
+	for _, hops := range []int{3, 4} { // with 4, the ends cannot be told apart
+		w := newWorld(t, linked("uni", uniLink))
+		w.host(ours).hops = hops
+		for _, delay := range []time.Duration{40 * time.Millisecond, time.Millisecond} {
+			w.host(theirs).delay = delay
+			w.run(20*time.Second, "uni")
+			if got := w.verdict("uni", 10*time.Second); got != "unknown" {
+				t.Errorf("%d hops, a delay of %s: %s", hops, delay, got)
+			}
+		}
+		w.run(time.Minute)
+		w.host(theirs).delay = 40 * time.Millisecond
+		w.run(12*time.Second, "uni")
+		if got := w.verdict("uni", 10*time.Second); got != "queue" {
+			t.Errorf("%d hops, after a quiet minute: %s", hops, got)
+		}
+	}
+}
+
+func TestCalibrationsStarveNoMeasuredLink(t *testing.T) {
+	customers, ids := crowd(150, 1)
+	w := newWorld(t, customers[0])
+	w.run(time.Minute)
+	w.put(customers[1:]...)
+	w.run(10*time.Second, ids...)
+	if probes := w.Want(ids[0]); probes.Last(5*time.Second).Sent < silentEchoes {
+		t.Errorf("got %+v", probes.Last(5*time.Second))
+	}
+}
+
 type pollingDetector struct{ sets int }
 
 func (*pollingDetector) WantsProbes() []string { return make([]string, 2*MaxPolled) }

@@ -133,7 +133,7 @@ func (s *scheduler) step() {
 	}
 }
 
-// plan lists the links of a router that are due. It starts the calibrations of wanted links and, if there is room, the one that has
+// plan lists the links of a router that are due. If there is room, it starts the calibrations of wanted links, and the one that has
 // waited longest, so that retries of silent links hold up no other.
 func (s *scheduler) plan(r *router, now time.Time) {
 	var next *link
@@ -144,7 +144,7 @@ func (s *scheduler) plan(r *router, now time.Time) {
 		switch {
 		case !l.needsCalibration(now):
 		case l.customer.wanted(now):
-			l.trial = &trial{}
+			s.startTrial(l)
 		case next == nil || l.calibrateAt.Before(next.calibrateAt):
 			next = l
 		}
@@ -153,10 +153,17 @@ func (s *scheduler) plan(r *router, now time.Time) {
 			s.due = append(s.due, l)
 		}
 	}
-	hasRoom := s.total.calibrating < restRounds/roundsPerCalibration && r.calibrating < routerRounds/roundsPerCalibration
-	if next != nil && hasRoom {
-		next.trial = &trial{}
+	if next != nil {
+		s.startTrial(next)
+	}
+}
+
+// startTrial begins a link's calibration, unless that would starve the calibrated links.
+func (s *scheduler) startTrial(l *link) {
+	if s.total.calibrating < restRounds/roundsPerCalibration && l.router.calibrating < routerRounds/roundsPerCalibration {
+		l.trial = &trial{}
 		s.total.calibrating++
+		l.router.calibrating++
 	}
 }
 
