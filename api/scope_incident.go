@@ -16,7 +16,7 @@ func (o *owner) incident(in *tidegatev1.Incident) *tidegatev1.Incident {
 	out := &tidegatev1.Incident{
 		Id: in.GetId(), Kind: in.GetKind(), Customer: in.GetCustomer(), CustomerName: in.GetCustomerName(), Link: in.GetLink(),
 		Began: in.GetBegan(), Ended: in.GetEnded(), Mitigated: in.GetMitigated(), State: in.GetState(), ObserveMode: in.GetObserveMode(),
-		Vectors: in.GetVectors(), Mitigations: in.GetMitigations(), Attacks: o.summaries(in.GetAttacks()),
+		Vectors: in.GetVectors(), Mitigations: in.GetMitigations(), FalseAlarms: in.GetFalseAlarms(), Attacks: o.summaries(in.GetAttacks()),
 		BitsPerSecond: in.GetBitsPerSecond(), PeakBitsPerSecond: in.GetPeakBitsPerSecond(), PeakPacketsPerSecond: in.GetPeakPacketsPerSecond(),
 	}
 	if in.GetWhyCode() == string(reason.Excepted) {
@@ -68,14 +68,14 @@ func (o *owner) attacks(resp any) (any, error) {
 		return out, nil
 	case *tidegatev1.GetAttackResponse: // the request was narrowed to the customer
 		return &tidegatev1.GetAttackResponse{
-			Summary: o.summary(r.GetSummary()), Incident: o.incident(r.GetIncident()), Earlier: r.GetEarlier(), Read: r.GetRead(),
+			Summary: o.summary(r.GetSummary()), Incident: o.incident(r.GetIncident()), Earlier: r.GetEarlier(), Missing: r.GetMissing(), Read: r.GetRead(),
 		}, nil
 	case *tidegatev1.ListIncidentsResponse:
 		return &tidegatev1.ListIncidentsResponse{
 			Incidents: o.incidents(r.GetIncidents()), NextPageToken: r.GetNextPageToken(), Missing: r.GetMissing(), Read: r.GetRead(),
 		}, nil
 	case *tidegatev1.GetIncidentResponse:
-		return &tidegatev1.GetIncidentResponse{Incident: o.incident(r.GetIncident()), Read: r.GetRead()}, nil
+		return &tidegatev1.GetIncidentResponse{Incident: o.incident(r.GetIncident()), Missing: r.GetMissing(), Read: r.GetRead()}, nil
 	}
 	return o.inventory(resp)
 }

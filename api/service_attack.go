@@ -47,6 +47,7 @@ func (s *trafficService) GetAttack(_ context.Context, req *tidegatev1.GetAttackR
 	if out.GetSummary() == nil {
 		return nil, s.notRecorded("an attack for " + req.GetTarget() + req.GetMitigation())
 	}
+	out.Missing = s.deps.History.Missing(out.GetSummary().GetAttack().GetFirstReported().AsTime())
 	out.Summary.Actions = actionsAgainst(st, out.GetSummary())
 	return out, nil
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/tidegate/tidegate/api/internal/convert"
 	"github.com/tidegate/tidegate/internal/incident"
 	"github.com/tidegate/tidegate/internal/incident/history"
+	"github.com/tidegate/tidegate/policy/inventory"
 	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -43,6 +44,9 @@ func (s *incidentService) ListIncidents(_ context.Context, req *tidegatev1.ListI
 	if err := v.Err(); err != nil {
 		return nil, err
 	}
+	if f.Customer != "" && !s.everKnown(f.Customer) {
+		return nil, noCustomer(s.ctrl.State(), f.Customer)
+	}
 	size := pageSize(req.GetLimit())
 	out := &tidegatev1.ListIncidentsResponse{Incidents: s.deps.History.List(f, size+1), Read: s.readInfo(s.ctrl.State())}
 	out.Missing = s.deps.History.Missing(f.Since)
@@ -51,6 +55,20 @@ func (s *incidentService) ListIncidents(_ context.Context, req *tidegatev1.ListI
 		out.NextPageToken = out.GetIncidents()[size-1].GetId()
 	}
 	return out, nil
+}
+
+// everKnown reports whether a customer is in the inventory, or has left an incident or a mitigation.
+func (s *Server) everKnown(customer string) bool {
+	st := s.ctrl.State()
+	if _, ok := st.Customer(inventory.CustomerID(customer)); ok {
+		return true
+	}
+	for m := range st.Mitigations() {
+		if string(m.Customer) == customer {
+			return true
+		}
+	}
+	return len(s.deps.History.List(history.Filter{Customer: customer}, 1)) > 0
 }
 
 // optionalTarget returns the invalid prefix for an empty text.
@@ -69,7 +87,8 @@ func (s *incidentService) GetIncident(_ context.Context, req *tidegatev1.GetInci
 	if err != nil {
 		return nil, err
 	}
-	return &tidegatev1.GetIncidentResponse{Incident: in, Read: s.readInfo(s.ctrl.State())}, nil
+	s.deps.History.WithholdLegitimate(in)
+	return &tidegatev1.GetIncidentResponse{Incident: in, Missing: s.deps.History.Missing(in.GetBegan().AsTime()), Read: s.readInfo(s.ctrl.State())}, nil
 }
 
 // find refuses another customer's incident in the words for one that does not exist.
@@ -115,9 +134,12 @@ func (s *incidentService) MarkIncident(ctx context.Context, req *tidegatev1.Mark
 		return nil, status.Errorf(codes.Unavailable, "cannot save the mark: %v; try another node", err)
 	}
 	s.log.InfoContext(ctx, "an incident was marked", "incident", in.GetId(), "not_an_attack", req.GetNotAnAttack(), "by", by.Principal(), "reason", why)
-	s.awaitCopy(ctx)
 	incident.StripDetails(in)
 	out := &tidegatev1.MarkIncidentResponse{Incident: in}
+	if !s.awaitCopy(ctx) {
+		out.Missing = []string{"no other node has a copy of this mark yet"}
+	}
+	out.Missing = append(out.Missing, s.deps.History.Missing(at)...)
 	for _, id := range in.GetMitigations() {
 		if m := recordedMitigation(s.ctrl.State(), id, in.GetCustomer(), in.GetEnded()); m != nil && m.Announced() {
 			out.Announced = append(out.Announced, id)
@@ -127,17 +149,19 @@ func (s *incidentService) MarkIncident(ctx context.Context, req *tidegatev1.Mark
 }
 
 // awaitCopy waits until another node has fetched this one's history: nobody else could record a person's mark again. It gives up
-// soon, so that a node without its peers stays usable.
-func (s *incidentService) awaitCopy(ctx context.Context) {
+// soon, so that a node without its peers stays usable, and then returns false.
+func (s *incidentService) awaitCopy(ctx context.Context) bool {
 	const patience = 4 * time.Second // two rounds of replication
 	if len(s.others()) == 0 {
-		return
+		return true
 	}
 	select {
 	case <-s.deps.History.Copied():
+		return true
 	case <-time.After(patience):
 	case <-ctx.Done():
 	}
+	return false
 }
 
 type historyService struct {
@@ -147,7 +171,7 @@ type historyService struct {
 
 // SyncHistory answers another node.
 func (s *historyService) SyncHistory(_ context.Context, req *tidegatev1.SyncHistoryRequest) (*tidegatev1.SyncHistoryResponse, error) {
-	out, err := s.deps.History.Changes(req.GetCursor())
+	out, err := s.deps.History.Serve(req)
 	if err != nil {
 		return nil, status.Error(codes.Unavailable, err.Error())
 	}

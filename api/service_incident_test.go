@@ -12,6 +12,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/tidegate/tidegate/api/auth"
+	"github.com/tidegate/tidegate/internal/incident"
 	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -112,6 +113,19 @@ func TestListAttacksUntil(t *testing.T) {
 		list, err := client.ListAttacks(t.Context(), req)
 		if err != nil || len(list.GetRecorded()) != want {
 			t.Errorf("until %s after their start: %v, %v", end, list.GetRecorded(), err)
+		}
+	}
+}
+
+func TestIncidentsOfAnUnknownCustomer(t *testing.T) {
+	l, _ := incidentLab(t)
+	deleted := &tidegatev1.Incident{Id: "I20200101-000000-00000000", Customer: "deleted", Ended: timestamppb.New(start0)}
+	l.nodes["n1"].attacks.Resume(incident.Entry(deleted), start0)
+	l.nodes["n1"].attacks.Tick(l.fake.State(), true, start0)
+	client := tidegatev1.NewIncidentServiceClient(l.dial("n1", auth.Viewer, "v"))
+	for customer, want := range map[string]codes.Code{"uni-a": codes.OK, "deleted": codes.OK, "uni-x": codes.NotFound} {
+		if _, err := client.ListIncidents(t.Context(), &tidegatev1.ListIncidentsRequest{Customer: customer}); status.Code(err) != want {
+			t.Errorf("%s: %v, want %v", customer, err, want)
 		}
 	}
 }

@@ -53,6 +53,8 @@ func TestHistoryOnAFullDisk(t *testing.T) {
 	w.on(w.members[1], "admin").ok("apply", "-f", w.write("museum.yaml", museum))
 	w.prints(w.on(n1, "admin"), "import table "+w.write("customers.csv", "ID,Name,Prefix\nmuseum,Museum,198.18.9.0/24\n"), "mode: observe")
 
+	const report = "report --since 1h --overview --format csv"
+	w.prints(viewer, report, "Laboratory") // the list shows an attack before it has an incident
 	fill(0)
 	w.prints(viewer, list, campusHost, labHost, "!cannot write", "!not yet copied")
 	w.prints(viewer, "cluster status", "n1", "!cannot write")
@@ -60,5 +62,5 @@ func TestHistoryOnAFullDisk(t *testing.T) {
 		m.process.Kill()
 	}
 	w.start(n1) // alone, it has only its own file
-	w.prints(viewer, "report --since 1h --overview --format csv", "campus", "Laboratory")
+	w.prints(viewer, report, "campus", "Laboratory")
 }

@@ -41,7 +41,7 @@ func showIncidents(ctx context.Context, api *API, r *request) (any, error) {
 		WithHarmless: query.Get("harmless") != "", PageToken: query.Get("before"), Limit: pageSize,
 	}}
 	list, err := api.Incidents.ListIncidents(ctx, v.Filter)
-	if status.Code(err) == codes.InvalidArgument {
+	if code := status.Code(err); code == codes.InvalidArgument || code == codes.NotFound {
 		v.Problem = status.Convert(err).Message()
 		return v, nil
 	}
@@ -60,6 +60,7 @@ type incidentView struct {
 	*pb.Incident
 	Curve   plot.Curve
 	MayMark bool
+	Missing []string
 }
 
 func showIncident(ctx context.Context, api *API, r *request) (any, error) {
@@ -70,7 +71,7 @@ func showIncident(ctx context.Context, api *API, r *request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	v := incidentView{Incident: got.GetIncident(), MayMark: api.May(pb.IncidentService_MarkIncident_FullMethodName)}
+	v := incidentView{Incident: got.GetIncident(), Missing: got.GetMissing(), MayMark: api.May(pb.IncidentService_MarkIncident_FullMethodName)}
 	v.Curve = summaryCurve(&pb.AttackSummary{Traffic: v.GetTraffic()})
 	v.Curve.Alt = "Attack traffic, at most " + format.Rate(v.Curve.Top())
 	return v, nil

@@ -36,7 +36,7 @@ records and hashes of tokens, but no secrets. It is read back and checked before
 				return errors.Join(err, os.Remove(args[0]))
 			}
 			p.Sentence("%s holds the state of %s at %s.", args[0], b.Node, b.At.UTC().Format(time.RFC3339))
-			describe(p, b)
+			describe(p, b, true)
 			return nil
 		})
 }
@@ -68,20 +68,29 @@ func receiveBackup(ctx context.Context, c *client.Client, f *os.File) (*controll
 }
 
 // describe says what a backup holds.
-func describe(p *output.Printer, b *controller.Backup) {
+func describe(p *output.Printer, b *controller.Backup, withHistory bool) {
 	customers := 0
 	for range b.State.Customers() {
 		customers++
 	}
 	p.Sentence("cluster %s, level %d, entry %d: %d customers, %d active mitigations", b.Cluster, b.Level, b.Index, customers, b.State.ActiveCount())
-	incidents, complete, err := history.Count(strings.NewReader(b.History))
+	if withHistory {
+		describeHistory(p, b)
+	}
+	p.Sentence("SHA-256 %x", b.Digest)
+}
+
+func describeHistory(p *output.Printer, b *controller.Backup) {
+	incidents, missing, err := history.Count(strings.NewReader(b.History))
 	if incidents > 0 {
 		p.Sentence("history: %s", format.Plural(incidents, "incident"))
 	}
-	if err != nil || !complete {
-		p.Caution("the incident history in this backup is incomplete: it exceeds 512 MiB, or the node does not have all of it.")
+	if err != nil {
+		missing = append(missing, err.Error())
 	}
-	p.Sentence("SHA-256 %x", b.Digest)
+	for _, why := range missing {
+		p.Caution("the incident history in this backup is incomplete: " + why + ".")
+	}
 }
 
 // confirmed demands that somebody wrote the name of the node.
@@ -116,7 +125,8 @@ and all that started later are withdrawn.`, exactly("FILE"),
 			if err = errors.Join(err, f.Close()); err != nil {
 				return err
 			}
-			describe(p, b)
+			const quickToCount = 4 << 20 // bytes of history; mitigation waits for the restore
+			describe(p, b, len(b.History) <= quickToCount)
 			if err := confirmed(cfg.Node, confirm); err != nil {
 				return err
 			}

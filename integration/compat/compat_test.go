@@ -487,6 +487,11 @@ func compareAnswers(t *testing.T, want, got map[string]answer) {
 	for what, w := range want {
 		// Whether the router was tried by then is a matter of time.
 		w.Fields = slices.DeleteFunc(slices.Clone(w.Fields), func(f string) bool { return f == ".peers[].last_error: string" })
+		// An incident has a rate for ten seconds after a report. On a busy machine, only the next command is that quick.
+		if what != "tidegate attack show INCIDENT" {
+			rates := []string{".incident.bits_per_second: float64", ".incidents[].bits_per_second: float64"}
+			w.Fields = slices.DeleteFunc(w.Fields, func(f string) bool { return slices.Contains(rates, f) })
+		}
 		g := got[what]
 		g.Fields = slices.DeleteFunc(g.Fields, func(f string) bool { return !slices.Contains(w.Fields, f) })
 		if diff := cmp.Diff(w, g); diff != "" {

@@ -19,6 +19,13 @@ func (q Question) Check() error {
 	if slices.Contains(q.By, Time) && (q.Step < time.Minute || q.Step%time.Minute != 0 || 24*time.Hour%q.Step != 0 && q.Step%(24*time.Hour) != 0) {
 		return fmt.Errorf("cannot ask for flows in steps of %s: write whole minutes, hours or days", q.Step)
 	}
+	seen := map[Column]bool{}
+	for _, column := range q.By {
+		if seen[column] {
+			return fmt.Errorf("cannot group flows by column %d twice: name each column once", column)
+		}
+		seen[column] = true
+	}
 	for _, m := range q.Where {
 		if err := m.Validate(); err != nil {
 			return fmt.Errorf("cannot ask for flows: %w", err)

@@ -64,6 +64,7 @@ func TestCheckQuestion(t *testing.T) {
 		{"no step", "in steps of 0s", Question{From: from, To: from.Add(time.Hour), By: []Column{Time}}},
 		{"steps that a day does not consist of", "in steps of 7m0s", Question{From: from, To: from.Add(time.Hour), By: []Column{Time}, Step: 7 * time.Minute}},
 		{"a match that takes all", "no component", Question{From: from, To: from.Add(time.Hour), Where: []flowspec.Match{{Family: flowspec.IPv4}}}},
+		{"a repeated column", "twice", Question{From: from, To: from.Add(time.Hour), By: []Column{Source, Protocol, Source}}},
 		{"fewer than no rows", "no rows", Question{From: from, To: from.Add(time.Hour), Most: -1}},
 	} {
 		t.Run(row.name, func(t *testing.T) {

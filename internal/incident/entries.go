@@ -1,7 +1,6 @@
 package incident
 
 import (
-	"bytes"
 	"cmp"
 	"slices"
 	"time"
@@ -9,7 +8,6 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/tidegate/tidegate/internal/impact"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -55,131 +53,74 @@ func (store *Store) Unsaved(all bool) []*pb.HistoryEntry {
 	return out
 }
 
-// Resume continues a saved entry, from this node's disk or from another node, if it is recent and more complete than that in memory.
+// Resume merges a saved entry, from this node's disk or from another node, into the record in memory. Without such a record, it
+// continues a recent entry.
 func (store *Store) Resume(entry *pb.HistoryEntry, now time.Time) {
 	if h := entry.GetMitigation(); h != nil {
 		store.histories.resume(h, now)
 	}
 	in := entry.GetIncident()
-	if in == nil || now.Sub(in.GetEnded().AsTime()) > ResumeWithin {
+	if in == nil {
 		return
 	}
 	store.incidents.mu.Lock()
 	defer store.incidents.mu.Unlock()
+	open := store.incidents.open
 	k := subjectOf(in)
-	switch own := store.incidents.open[k]; {
-	case own == nil:
-		store.incidents.open[k] = recordFrom(proto.CloneOf(in))
-	case own.brief.GetId() != in.GetId():
-	case in.GetFollowed().AsDuration() > own.brief.GetFollowed().AsDuration()+adoptAfter:
-		adopted := recordFrom(mergeIncidents(own.saved(), in))
-		adopted.brief.Ended = own.brief.GetEnded()
-		adopted.brief.Group = own.brief.GetGroup()
-		adopted.brief.Need = own.brief.GetNeed()
-		store.incidents.open[k] = adopted
-	default:
-		own.mark(in.GetMark())
-	}
-}
-
-// MergeEntries combines two records of the same incident or mitigation. The order does not matter, so all nodes converge.
-func MergeEntries(a, b *pb.HistoryEntry) *pb.HistoryEntry {
-	if a.GetIncident() != nil {
-		return Entry(mergeIncidents(a.GetIncident(), b.GetIncident()))
-	}
-	peak := func(e *pb.HistoryEntry) float64 {
-		return e.GetMitigation().GetTraffic().GetSummary().GetPeakBitsPerSecond()
-	}
-	if cmp.Or(cmp.Compare(a.GetMitigation().GetSteps(), b.GetMitigation().GetSteps()), cmp.Compare(peak(a), peak(b)), compareBytes(a, b)) < 0 {
-		return b
-	}
-	return a
-}
-
-// mergeIncidents keeps the more complete record, with the extremes, the names and the later mark of both.
-func mergeIncidents(a, b *pb.Incident) *pb.Incident {
-	both := []*pb.Incident{proto.CloneOf(a), proto.CloneOf(b)}
-	for _, in := range both {
-		in.Began = earlier(a.GetBegan(), b.GetBegan())
-		in.Mitigated = earlier(a.GetMitigated(), b.GetMitigated())
-		in.Ended = later(a.GetEnded(), b.GetEnded())
-		in.Mark = laterMark(a.GetMark(), b.GetMark())
-		in.PeakBitsPerSecond = max(a.GetPeakBitsPerSecond(), b.GetPeakBitsPerSecond())
-		in.PeakPacketsPerSecond = max(a.GetPeakPacketsPerSecond(), b.GetPeakPacketsPerSecond())
-	}
-	out := slices.MaxFunc(both, func(x, y *pb.Incident) int {
-		if order := cmp.Compare(completeness(x), completeness(y)); order != 0 {
-			return order
+	for _, own := range []*record{open[k], open[k.judgedAs(in.GetId())]} {
+		if own != nil && own.brief.GetId() == in.GetId() {
+			own.absorb(in)
+			return
 		}
-		return compareBytes(x, y)
-	})
-	for _, in := range both {
-		out.Targets = union(out.GetTargets(), in.GetTargets()...)
-		out.Vectors = union(out.GetVectors(), in.GetVectors()...)
-		out.Mitigations = union(out.GetMitigations(), in.GetMitigations()...)
-		addMissedAttacks(out, in)
 	}
-	return out
+	if in.GetMark().GetNotAnAttack() && k.kind != kindManual {
+		k = k.judgedAs(in.GetId())
+	}
+	if open[k] == nil && now.Sub(in.GetEnded().AsTime()) <= ResumeWithin && in.GetDuplicateOf() == "" {
+		open[k] = recordFrom(proto.CloneOf(in))
+	}
 }
 
-// addMissedAttacks adds the attacks that only another node has recorded, such as one that was over before the leader's next update.
-func addMissedAttacks(to, from *pb.Incident) {
-	events := record{timeline: to.GetTimeline()}
-	for _, s := range from.GetAttacks() {
-		a := s.GetAttack()
-		began := a.GetFirstReported().AsTime()
-		recorded := slices.ContainsFunc(to.GetAttacks(), func(other *pb.AttackSummary) bool {
-			b := other.GetAttack()
-			apart := began.After(other.GetEnded().AsTime()) || b.GetFirstReported().AsTime().After(s.GetEnded().AsTime())
-			return a.GetAttackId() == b.GetAttackId() || (!apart && impact.Overlap(Prefixes(a.GetTargets()), Prefixes(b.GetTargets())))
+// absorb adds to a record what lists show of another. It takes the details too if this node has missed a part of the incident.
+func (r *record) absorb(in *pb.Incident) {
+	markedBefore := r.brief.GetMark()
+	brief := mergeLive(r.whole(), in)
+	StripDetails(brief)
+	if in.GetFollowed().AsDuration() > r.brief.GetFollowed().AsDuration()+adoptAfter {
+		*r = *recordFrom(mergeIncidents(r.saved(), in))
+		r.urgent = true
+	}
+	r.brief = brief
+	if brief.GetEnded() != nil {
+		r.seen = brief.GetEnded().AsTime()
+	}
+	if !proto.Equal(markedBefore, brief.GetMark()) {
+		r.markedPeak = brief.GetPeakBitsPerSecond()
+	}
+}
+
+// Subject returns a key that the incidents of one kind and victim share.
+func Subject(in *pb.Incident) string { return subjectOf(in).String() }
+
+// Duplicates reports whether an incident records an attack of an earlier one with its subject, as on a node that missed the beginning.
+func Duplicates(in, earlier *pb.Incident) bool {
+	markedByHand := in.GetMark().GetNotAnAttack() && len(in.GetFalseAlarms()) == 0
+	if markedByHand && !earlier.GetMark().GetNotAnAttack() || earlier.GetMark().GetNotAnAttack() && !in.GetMark().GetNotAnAttack() {
+		return false // a mark must not spread to other traffic
+	}
+	if len(in.GetAttacks()) == 0 {
+		return intersects(in.GetMitigations(), earlier.GetMitigations())
+	}
+	return slices.ContainsFunc(in.GetAttacks(), func(a *pb.AttackSummary) bool {
+		return slices.ContainsFunc(earlier.GetAttacks(), func(b *pb.AttackSummary) bool {
+			return compareStarts(a, b) == 0 && (continues(a, b) || continues(b, a))
 		})
-		if !recorded && len(to.GetAttacks()) < maxListed {
-			to.Attacks = append(to.Attacks, s)
-			events.log(attackEvent(a, began))
-		}
-	}
-	to.Timeline = events.timeline
-}
-
-// completeness is the time for which a record was followed. The time up to its last flow samples counts twice, so that a node whose
-// flow store has failed prevails only over one that has missed much of the incident.
-func completeness(in *pb.Incident) time.Duration {
-	followed := in.GetFollowed().AsDuration() + time.Second // a migrated record has no such time
-	var sampled time.Duration
-	for _, a := range in.GetAttacks() {
-		if chart := a.GetTraffic(); chart.GetEstimated() {
-			end := chart.GetStart().AsTime().Add(time.Duration(len(chart.GetPoints())) * chart.GetStep().AsDuration())
-			sampled = max(sampled, end.Sub(in.GetBegan().AsTime()))
-		}
-	}
-	return followed + min(sampled, followed)
-}
-
-// earlier returns the earlier of the times that are set.
-func earlier(a, b *timestamppb.Timestamp) *timestamppb.Timestamp {
-	if a == nil || b != nil && b.AsTime().Before(a.AsTime()) {
-		return b
-	}
-	return a
-}
-
-// compareBytes breaks a tie in the same way on every node, in favour of the message that says more.
-func compareBytes(a, b proto.Message) int {
-	x, _ := proto.MarshalOptions{Deterministic: true}.Marshal(a) // a message that cannot be encoded loses
-	y, _ := proto.MarshalOptions{Deterministic: true}.Marshal(b)
-	return cmp.Or(cmp.Compare(len(x), len(y)), bytes.Compare(x, y))
+	})
 }
 
 // later returns the later time. Nil is the earliest.
 func later(a, b *timestamppb.Timestamp) *timestamppb.Timestamp {
 	if b.AsTime().After(a.AsTime()) {
-		return b
-	}
-	return a
-}
-
-func laterMark(a, b *pb.IncidentMark) *pb.IncidentMark {
-	if cmp.Or(a.GetAt().AsTime().Compare(b.GetAt().AsTime()), compareBytes(a, b)) < 0 {
 		return b
 	}
 	return a

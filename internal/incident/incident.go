@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"google.golang.org/protobuf/proto"
-	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/tidegate/tidegate/internal/flow"
 	"github.com/tidegate/tidegate/policy"
@@ -39,18 +38,23 @@ type subject struct {
 	kind     pb.IncidentKind
 	customer inventory.CustomerID
 	place    netip.Prefix // a link, or without a customer the first target's network; invalid: the customer's official addresses
+	judged   string       // the ID of an incident that was marked as not an attack, and takes no other traffic
 }
 
 // String is hashed into IDs and sent between nodes, so it must not change.
 func (k subject) String() string {
-	return fmt.Sprintf("%d %s %s", k.kind, k.customer, k.place.AppendTo(nil))
+	text := fmt.Sprintf("%d %s %s", k.kind, k.customer, k.place.AppendTo(nil))
+	if k.judged != "" {
+		text += judgedSeparator + k.judged
+	}
+	return text
 }
 
 func (a *Report) subject(kind pb.IncidentKind) subject {
 	if a.Customer == "" && len(a.Targets) > 0 {
 		return subject{kind: kind, place: flow.Network(a.Targets[0].Addr())}
 	}
-	return subject{kind, a.Customer, a.Link}
+	return subject{kind: kind, customer: a.Customer, place: a.Link}
 }
 
 func subjectOf(in *pb.Incident) subject {
@@ -86,6 +90,7 @@ type record struct {
 	restored   bool    // it was loaded, and has not gone on since
 	changed    bool    // since it was saved
 	urgent     bool    // it began, ended or was marked since then
+	superseded bool    // since its mark, the harm check has found other traffic
 	markedPeak float64 // its peak when it was marked
 }
 
@@ -93,13 +98,15 @@ type record struct {
 type incidents struct {
 	mu      sync.Mutex // guards the fields below, and each record
 	open    map[subject]*record
-	retired []*pb.Incident // left memory, and are not saved yet
-	group   *pb.Incident   // the first of the latest group
+	judged  map[subject][]*record // the marked ones among them as of the last tick, by their subject before the mark
+	retired []*pb.Incident        // left memory, and are not saved yet
+	group   *pb.Incident          // the first of the latest group
 	ticked  time.Time
 }
 
 // recordFrom continues a saved or a new incident, which it takes over.
 func recordFrom(in *pb.Incident) *record {
+	fold(in)
 	r := &record{
 		seen: in.GetEnded().AsTime(), timeline: in.GetTimeline(), restored: in.GetEnded() != nil,
 		chart: seriesFrom(in.GetTraffic(), true), estimated: in.GetTraffic().GetEstimated(), sources: sourcesFrom(in.GetSources()),
@@ -142,6 +149,14 @@ func (r *record) whole() *pb.Incident {
 	return out
 }
 
+func (r *record) summaries() []*pb.AttackSummary {
+	var out []*pb.AttackSummary
+	for _, a := range r.attacks {
+		out = append(out, a.summary)
+	}
+	return out
+}
+
 // find returns nil if the incident is not in memory. mu is held.
 func (all *incidents) find(id string) *record {
 	for _, r := range all.open {
@@ -156,7 +171,9 @@ func (all *incidents) find(id string) *record {
 func (store *Store) publish() {
 	out := make([]*pb.Incident, 0, len(store.incidents.open))
 	for _, r := range store.incidents.open {
-		out = append(out, proto.CloneOf(r.brief))
+		brief := proto.CloneOf(r.brief)
+		discountFalseAlarms(brief, r.summaries())
+		out = append(out, brief)
 	}
 	slices.SortFunc(out, func(a, b *pb.Incident) int { return cmp.Compare(b.GetId(), a.GetId()) })
 	store.snapshot.Store(&out)
@@ -217,14 +234,6 @@ func (r *record) mark(mark *pb.IncidentMark) {
 	}
 }
 
-// unmark takes back an earlier "not an attack", because of something that its author had not seen.
-func (r *record) unmark(at time.Time, why string) {
-	if r.brief.GetMark().GetNotAnAttack() {
-		afterMark := timestamppb.New(r.brief.GetMark().GetAt().AsTime().Add(time.Millisecond)) // the later mark wins
-		r.mark(&pb.IncidentMark{By: "tidegate", At: later(timestamppb.New(at), afterMark), Reason: why})
-	}
-}
-
 // union appends the names that a list lacks, as far as there is room.
 func union(list []string, names ...string) []string {
 	for _, name := range names {
@@ -233,6 +242,10 @@ func union(list []string, names ...string) []string {
 		}
 	}
 	return list
+}
+
+func intersects(a, b []string) bool {
+	return slices.ContainsFunc(a, func(name string) bool { return slices.Contains(b, name) })
 }
 
 // addNames adds an attack's targets, vector and detectors to an incident.

@@ -4,15 +4,12 @@ import (
 	"fmt"
 	"maps"
 	"net/netip"
-	"slices"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/google/go-cmp/cmp"
-	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/testing/protocmp"
-	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/tidegate/tidegate/controller"
@@ -180,22 +177,6 @@ func TestObservedAttackKeepsItsVerdict(t *testing.T) {
 	}
 }
 
-func TestANewAttackTakesAMarkBack(t *testing.T) {
-	t.Parallel()
-	w := newWorld(t)
-	w.report("d", "a", attack.VectorUDPFlood, 1, attack.SignalStart, victim)
-	w.pass(incident.Step)
-	w.book.Mark(only(t, w.book).GetId(), &pb.IncidentMark{NotAnAttack: true, At: timestamppb.New(w.now)})
-	for _, vector := range []attack.Vector{attack.VectorUDPFlood, attack.VectorDNSAmplification} {
-		w.pass(incident.Step)
-		w.report("d", string(vector), vector, 1, attack.SignalStart, victim)
-		w.pass(incident.Step)
-		if mark := only(t, w.book).GetMark(); mark.GetNotAnAttack() != (vector == attack.VectorUDPFlood) {
-			t.Errorf("after a report of %s: %v", vector, mark)
-		}
-	}
-}
-
 // A node that joins in the middle of an incident takes its ID and its past, and keeps both when it becomes the leader.
 func TestANewNodeContinuesAnIncident(t *testing.T) {
 	t.Parallel()
@@ -287,43 +268,6 @@ func TestAManualMitigationOpensAnIncident(t *testing.T) {
 	}
 	if in := only(t, w.book); incident.Outcome(in) != "manual rule" || in.GetEnded() == nil || events(in, "mitigation") != 2 {
 		t.Errorf("%v", in)
-	}
-}
-
-func TestAMuchLargerAttackTakesAMarkBack(t *testing.T) {
-	t.Parallel()
-	w := newWorld(t)
-	w.report("d", "a", attack.VectorUDPFlood, 1, attack.SignalStart, victim)
-	w.pass(incident.Step)
-	w.book.Mark(only(t, w.book).GetId(), &pb.IncidentMark{NotAnAttack: true, At: timestamppb.New(w.now)})
-	for _, gigabits := range []float64{3.9, 4.1} {
-		w.report("d", "a", attack.VectorUDPFlood, gigabits, attack.SignalUpdate, victim)
-		w.pass(incident.Step)
-		if mark := only(t, w.book).GetMark(); mark.GetNotAnAttack() != (gigabits < 4) {
-			t.Errorf("at %g Gbit/s: %v", gigabits, mark)
-		}
-	}
-}
-
-// The leader has followed the incident a little longer, but its flow store failed after a minute.
-func TestMergeKeepsTheBetterSampledRecord(t *testing.T) {
-	t.Parallel()
-	record := func(followed time.Duration, minutes int, vector string) *pb.HistoryEntry {
-		chart := &pb.GetTrafficResponse{
-			Start: timestamppb.New(began), Step: durationpb.New(time.Minute), Estimated: true, Points: slices.Repeat([]*pb.TrafficPoint{{}}, minutes),
-		}
-		return incident.Entry(&pb.Incident{
-			Began: timestamppb.New(began), Followed: durationpb.New(followed), Vectors: []string{vector}, Attacks: []*pb.AttackSummary{{Traffic: chart}},
-		})
-	}
-	leader := record(time.Hour+time.Second, 1, "syn_flood")
-	follower := record(time.Hour, 60, "udp_flood")
-	want := proto.CloneOf(follower)
-	want.GetIncident().Vectors = []string{"udp_flood", "syn_flood"}
-	for _, pair := range [][2]*pb.HistoryEntry{{leader, follower}, {follower, leader}, {want, leader}, {follower, want}} {
-		if got := incident.MergeEntries(pair[0], pair[1]); !proto.Equal(got, want) {
-			t.Errorf("%v", got)
-		}
 	}
 }
 

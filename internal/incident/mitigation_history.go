@@ -164,7 +164,7 @@ func (hs *histories) unsaved() []*pb.HistoryEntry {
 	return out
 }
 
-// resume continues a saved history of the last day, unless the one in memory is about as long.
+// resume continues a saved history of the last day, unless the one in memory is about as long. It keeps the extremes of both.
 func (hs *histories) resume(in *pb.MitigationHistory, now time.Time) {
 	if now.Sub(in.GetLast().AsTime()) > LongSpan || in.GetTraffic().GetSummary() == nil {
 		return
@@ -178,10 +178,21 @@ func (hs *histories) resume(in *pb.MitigationHistory, now time.Time) {
 	defer hs.mu.Unlock()
 	own := hs.of[id]
 	missing := own == nil && len(hs.of) < maxHistories
-	shorter := own != nil && own.created.Equal(saved.created) && saved.steps > own.steps+uint64(adoptAfter/Step)
-	if missing || shorter {
+	if missing {
 		hs.of[id] = saved
 	}
+	if own == nil || !own.created.Equal(saved.created) {
+		return
+	}
+	kept, other := own, saved
+	if saved.steps > own.steps+uint64(adoptAfter/Step) {
+		kept, other = saved, own
+	}
+	longer := &pb.MitigationHistory{Steps: 1, Traffic: &pb.GetTrafficResponse{Summary: kept.summary}}
+	shorter := &pb.MitigationHistory{Traffic: &pb.GetTrafficResponse{Summary: other.summary}}
+	kept.summary = unite(longer, shorter, mitigationRules()).GetTraffic().GetSummary()
+	kept.changed = own.changed
+	hs.of[id] = kept
 }
 
 // History returns the points and the summary of a mitigation's whole life; nil if they are not in memory.

@@ -38,19 +38,16 @@ func (t *tick) update(r *record, a *activity) {
 	}
 	r.addRates(t.total(a), t.now)
 	if a.harm != nil {
-		r.addHarm(a.harm, t.now)
+		r.addHarm(a.harm)
 	}
 	t.updateState(r, a)
 }
 
 // addHarm records a finding of the harm check. An unverified finding does not overwrite a proven harm.
-func (r *record) addHarm(harm *pb.Harm, now time.Time) {
+func (r *record) addHarm(harm *pb.Harm) {
 	in := r.brief
 	if !Unverified(harm) || in.GetHarm() == nil || Unverified(in.GetHarm()) {
 		in.Harm = harm
-	}
-	if Unverified(harm) && harm.GetSince().AsTime().After(in.GetMark().GetAt().AsTime()) {
-		r.unmark(now, "the unusual traffic has grown, moved or returned")
 	}
 }
 
@@ -193,10 +190,6 @@ func (r *record) addRates(sum attackRate, now time.Time) {
 	in.BitsPerSecond = sum.Arrives
 	in.PeakBitsPerSecond = max(in.GetPeakBitsPerSecond(), sum.Arrives)
 	in.PeakPacketsPerSecond = max(in.GetPeakPacketsPerSecond(), sum.packets)
-	const outgrown = 4 // more than a transfer ramps up after somebody has looked at it
-	if r.markedPeak > 0 && in.GetPeakBitsPerSecond() > outgrown*r.markedPeak {
-		r.unmark(now, "the traffic has grown to "+format.Rate(in.GetPeakBitsPerSecond()))
-	}
 	if sum.known {
 		point := rates(sum.Arrives, sum.point().Through)
 		if from := sum.sampled.Add(-Step); from.After(in.GetBegan().AsTime()) { // the sampled period reaches into the previous step

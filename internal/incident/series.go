@@ -69,8 +69,15 @@ func (s *series) set(step int64, values figures) {
 	}
 }
 
+// last returns the step at which the last point begins.
+func (s *series) last() int64 { return s.first + int64(max(len(s.points)-1, 0))*s.width }
+
 // halve merges each two points.
 func (s *series) halve() {
+	if s.peaks && s.first/s.width%2 == 1 { // all nodes merge the same pairs
+		s.first -= s.width
+		s.points = slices.Insert(s.points, 0, rates(Unknown, Unknown))
+	}
 	var merged []figures
 	for pair := range slices.Chunk(s.points, 2) {
 		merged = append(merged, s.merge(pair[0], pair[len(pair)-1]))
@@ -116,7 +123,7 @@ func (s *series) proto(estimated bool) *pb.GetTrafficResponse {
 // seriesFrom is the inverse of proto.
 func seriesFrom(in *pb.GetTrafficResponse, peaks bool) series {
 	out := series{peaks: peaks}
-	if !in.GetStart().IsValid() || in.GetStep().AsDuration() < Step {
+	if !in.GetStart().IsValid() || in.GetStart().GetSeconds() < 0 || in.GetStep().AsDuration() < Step {
 		return out
 	}
 	out.first = stepAt(in.GetStart().AsTime())

@@ -70,14 +70,16 @@ func (all *sources) add(records []flow.Record) {
 }
 
 func (all *sources) largestFirst() []*pb.SampledSource {
-	return slices.SortedFunc(maps.Values(all.of), func(a, b *pb.SampledSource) int {
-		return cmp.Or(
-			cmp.Compare(flow.Volume(b.GetBytes(), b.GetPackets()), flow.Volume(a.GetBytes(), a.GetPackets())),
-			cmp.Compare(a.GetFirstSeen().GetSeconds(), b.GetFirstSeen().GetSeconds()),
-			cmp.Compare(a.GetAddress(), b.GetAddress()),
-			cmp.Compare(a.GetProtocol(), b.GetProtocol()),
-		)
-	})
+	return slices.SortedFunc(maps.Values(all.of), largerFirst)
+}
+
+func largerFirst(a, b *pb.SampledSource) int {
+	return cmp.Or(
+		cmp.Compare(flow.Volume(b.GetBytes(), b.GetPackets()), flow.Volume(a.GetBytes(), a.GetPackets())),
+		cmp.Compare(a.GetFirstSeen().GetSeconds(), b.GetFirstSeen().GetSeconds()),
+		cmp.Compare(a.GetAddress(), b.GetAddress()),
+		cmp.Compare(a.GetProtocol(), b.GetProtocol()),
+	)
 }
 
 func (all *sources) proto() *pb.SampledSources {

@@ -11,7 +11,6 @@ import (
 
 	"github.com/tidegate/tidegate/internal/impact"
 	"github.com/tidegate/tidegate/policy"
-	"github.com/tidegate/tidegate/policy/reason"
 	"github.com/tidegate/tidegate/policy/space"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
@@ -41,6 +40,7 @@ func attackRecordFrom(s *pb.AttackSummary) *attackRecord {
 		a.charted = a.seen.Truncate(Step).Add(-Step)
 	}
 	s.Traffic = nil
+	s.Origin = originOf(s)
 	return a
 }
 
@@ -137,9 +137,9 @@ func (r *record) followRow(s *policy.State, a *attackRecord, row *Row, targets [
 	}
 	switch {
 	case was == nil:
-		r.logAttack(listed, row.First)
+		r.log(attackEvent(listed, row.First))
 	case was.GetVector() != listed.GetVector() || !space.Covered(targets, a.targets):
-		r.logAttack(listed, now)
+		r.log(attackEvent(listed, now))
 	}
 	if was != nil && !slices.Equal(a.targets, targets) && !ownedBy(s, row.Customer, a.targets) {
 		a.reset(row.First) // what was sampled may be the traffic of others
@@ -150,6 +150,7 @@ func (r *record) followRow(s *policy.State, a *attackRecord, row *Row, targets [
 		r.brief.Targets = union(r.brief.GetTargets(), prefixTexts(targets)...)
 	}
 	a.summary.Attack = listed
+	a.summary.Origin = originOf(a.summary)
 	a.summary.Ended = nil
 	a.targets = targets
 	a.seen = now
@@ -165,16 +166,6 @@ func (r *record) followRow(s *policy.State, a *attackRecord, row *Row, targets [
 	unplotted := was == nil || now.Sub(row.Measured) <= Step
 	if p := row.reportedPoint(); a.charted.IsZero() && p.Arrives > 0 && unplotted {
 		a.chart.set(stepAt(row.Measured), rates(p.Arrives, p.Through))
-	}
-}
-
-// logAttack notes a new vector or target. Whoever marked the incident as no attack has not seen it.
-func (r *record) logAttack(a *pb.Attack, at time.Time) {
-	event := attackEvent(a, at)
-	r.log(event)
-	known := slices.Contains(r.brief.GetVectors(), a.GetVector()) && impact.Overlap(Prefixes(a.GetTargets()), Prefixes(r.brief.GetTargets()))
-	if !known && a.GetWhyCode() != string(reason.Excepted) {
-		r.unmark(at, "a new attack began: "+event.GetText())
 	}
 }
 

@@ -37,7 +37,8 @@ type tick struct {
 	now      time.Time
 	effects  Effects
 	active   map[subject]*activity
-	subjects []subject // those of active, in a fixed order
+	waiting  map[string]bool // the subjects with a mark that the leader has and this node lacks
+	subjects []subject       // those of active, in a fixed order
 }
 
 // Tick carries the current rows, mitigations and harms into the incidents, and publishes a Snapshot.
@@ -56,8 +57,12 @@ func (store *Store) Tick(s *policy.State, leads bool, now time.Time) {
 	t.mu.Lock()
 	var opened map[string]Name
 	if informed {
+		opened = t.separate(store.Harms(), leads)
+		if !leads {
+			t.awaitMarks(names)
+		}
 		t.gather(rows, store.Harms())
-		opened = t.name(names, leads || names == nil)
+		maps.Copy(opened, t.name(names, leads || names == nil))
 		t.advance()
 	}
 	for k, r := range t.open {
@@ -128,18 +133,20 @@ func (all *incidents) ids() map[string]Name {
 	defer all.mu.Unlock()
 	out := make(map[string]Name, len(all.open))
 	for k, r := range all.open {
-		out[k.String()] = Name{r.brief.GetId(), r.brief.GetGroup()}
+		if k.judged == "" || r.brief.GetMark().GetNotAnAttack() {
+			out[k.String()] = Name{r.brief.GetId(), r.brief.GetGroup()}
+		}
 	}
 	return out
 }
 
 // subjectFor keeps an attack in its incident while it fades. mu is held.
 func (all *incidents) subjectFor(row *Row) subject {
-	attacked := row.subject(kindAttack)
+	attacked := all.route(row.subject(kindAttack), row)
 	if !row.Harmless || all.open[attacked].attackOf(row) != nil {
 		return attacked
 	}
-	return row.subject(kindHarmless)
+	return all.route(row.subject(kindHarmless), row)
 }
 
 func (t *tick) activityOf(k subject, began time.Time) *activity {
@@ -162,6 +169,7 @@ func (t *tick) gather(rows []Row, harms []*pb.Harm) {
 	for i := range rows {
 		row := &rows[i]
 		k := t.subjectFor(row)
+		row = t.sinceJudgement(k, row)
 		began := row.First
 		if t.now.Sub(began) > ResumeWithin && t.open[row.subject(kindHarmless)].attackOf(row) != nil {
 			began = t.now // hours of a harmless surge are no part of the attack
@@ -174,14 +182,14 @@ func (t *tick) gather(rows []Row, harms []*pb.Harm) {
 		for _, id := range row.Mitigations {
 			reported[id] = true
 		}
-		if _, known := mostUrgent[row.Customer]; !known && k.kind == kindAttack {
+		if first, known := mostUrgent[row.Customer]; (!known || first.judged != "") && k.kind == kindAttack {
 			mostUrgent[row.Customer] = k
 		}
 	}
 	for _, h := range harms {
 		customer := inventory.CustomerID(h.GetCustomer())
 		k := cmp.Or(mostUrgent[customer], subject{kind: kindAttack, customer: customer})
-		t.activityOf(k, h.GetSince().AsTime()).harm = h
+		t.activityOf(t.routeHarm(k, h), h.GetSince().AsTime()).harm = h
 	}
 	for m := range t.state.Active() {
 		if !reported[m.ID] && m.Announced() {
@@ -193,6 +201,9 @@ func (t *tick) gather(rows []Row, harms []*pb.Harm) {
 // gatherMitigation assigns a mitigation that no row names.
 func (t *tick) gatherMitigation(m *policy.Mitigation) {
 	k := subject{kind: kindAttack, customer: m.Customer}
+	if !t.open[k].has(m.ID) {
+		k = t.judgedWith(k, func(r *record) bool { return r.has(m.ID) })
+	}
 	manual := subject{kind: kindManual, customer: m.Customer}
 	announced := cmp.Or(m.ApprovedAt, m.Created)
 	onTargets := func(row *Row) bool { return impact.Overlap(row.Targets, m.Targets) }
@@ -201,7 +212,7 @@ func (t *tick) gatherMitigation(m *policy.Mitigation) {
 	}
 	switch {
 	case m.Policy != "":
-		if m.Phase == policy.Active { // its reports were lost in a restart
+		if m.Phase == policy.Active && t.now.Before(m.Expires) { // its reports were lost in a restart
 			t.activityOf(k, Began(m)).addMitigation(m)
 		}
 	case t.active[k] != nil && slices.ContainsFunc(t.active[k].rows, onTargets):
@@ -218,7 +229,13 @@ func (t *tick) name(names map[string]Name, mayName bool) (opened map[string]Name
 	opened = map[string]Name{}
 	for _, k := range t.subjects {
 		key := k.String()
+		if t.waiting[key] {
+			continue
+		}
 		id := names[key].ID
+		if t.open[k.judgedAs(id)] != nil && id != k.judged { // the name is from before its mark
+			id = ""
+		}
 		if r := t.open[k]; r != nil {
 			if id == "" || id == r.brief.GetId() {
 				r.brief.Group = cmp.Or(names[key].Group, r.brief.GetGroup())
@@ -230,7 +247,7 @@ func (t *tick) name(names map[string]Name, mayName bool) (opened map[string]Name
 			continue
 		}
 		began := t.active[k].began
-		in := &pb.Incident{Id: cmp.Or(id, newID(key, began)), Kind: k.kind, Customer: string(k.customer), Began: timestamppb.New(began)}
+		in := &pb.Incident{Id: cmp.Or(id, t.unusedID(k, began)), Kind: k.kind, Customer: string(k.customer), Began: timestamppb.New(began)}
 		if k.customer != "" && k.place.IsValid() {
 			in.Link = k.place.String()
 		}
@@ -257,6 +274,9 @@ func (t *tick) groupOf(in *pb.Incident, named string) string {
 func (t *tick) advance() {
 	elapsed := min(max(t.now.Sub(t.ticked), 0), Step)
 	for k, r := range t.open {
+		if len(t.waiting) > 0 && t.waiting[k.String()] {
+			continue
+		}
 		r.brief.Followed = durationpb.New(r.brief.GetFollowed().AsDuration() + elapsed)
 		if a := t.active[k]; a != nil {
 			t.update(r, a)

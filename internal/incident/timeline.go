@@ -36,11 +36,16 @@ func (r *record) log(e *pb.IncidentEvent) {
 			return
 		}
 	}
-	r.timeline = slices.Insert(r.timeline, place, e)
-	if len(r.timeline) > maxEvents {
-		r.timeline = slices.Delete(r.timeline, keptEvents, keptEvents+1)
-	}
+	r.timeline = trimEvents(slices.Insert(r.timeline, place, e), keptEvents, maxEvents)
 	r.changed = true
+}
+
+// trimEvents keeps the first events, and the latest up to a limit.
+func trimEvents(all []*pb.IncidentEvent, first, limit int) []*pb.IncidentEvent {
+	if len(all) <= limit {
+		return all
+	}
+	return slices.Delete(all, first, first+len(all)-limit)
 }
 
 // attackEvent names only the first target, which is the customer's own unless a detector mixes customers.
@@ -107,16 +112,6 @@ func (r *record) logMitigation(m *policy.Mitigation) {
 	if acts(m) && r.brief.GetMitigated() == nil {
 		r.brief.Mitigated = later(timestamppb.New(cmp.Or(m.ApprovedAt, m.Created)), began)
 	}
-	if m.FalseAlarm && r.onlyAbout(m) {
-		r.mark(&pb.IncidentMark{NotAnAttack: true, By: string(m.EndedBy), At: timestamppb.New(m.EndedAt), Reason: m.EndNote})
-	}
-}
-
-// onlyAbout reports whether the incident has no attack but that of a mitigation.
-func (r *record) onlyAbout(m *policy.Mitigation) bool {
-	return !slices.ContainsFunc(r.attacks, func(a *attackRecord) bool {
-		return !slices.Contains(a.summary.GetAttack().GetMitigations(), mitigationText(m.ID))
-	})
 }
 
 // lastNeed returns the text of the latest event that began or ended a need.

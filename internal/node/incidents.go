@@ -1,10 +1,8 @@
 package node
 
 import (
-	"errors"
 	"fmt"
 	"log/slog"
-	"strings"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -47,21 +45,19 @@ func readHistory(s *strict.Section) History {
 }
 
 // newHistory returns the node's history, which is not open yet.
-func newHistory(cfg Config, incidents *incident.Store, log *slog.Logger) *history.History {
+func newHistory(cfg Config, incidents *incident.Store, c *controller.Controller, log *slog.Logger) *history.History {
 	return history.New(
 		history.Config{Dir: cfg.DataDir, Keep: time.Duration(cfg.History.Days) * day, KeepSources: time.Duration(cfg.History.SourceDays) * day},
-		history.Deps{Incidents: incidents, Now: time.Now, Logger: log.With("part", "history")},
+		history.Deps{Incidents: incidents, State: c.State, Now: time.Now, Logger: log.With("part", "history")},
 	)
 }
 
-// restoreHistory adds the incidents of a backup to those of a stopped node.
-func restoreHistory(cfg Config, b *controller.Backup, log *slog.Logger) error {
+// restoreHistory leaves the incidents of a backup for a stopped node to import.
+func restoreHistory(cfg Config, b *controller.Backup) error {
 	if b.History == "" {
 		return nil
 	}
-	h := newHistory(cfg, incident.New(incident.Config{}), log)
-	h.Open()
-	if err := errors.Join(h.Import(strings.NewReader(b.History)), h.Close()); err != nil {
+	if err := history.Restore(cfg.DataDir, []byte(b.History)); err != nil {
 		return fmt.Errorf("the state is restored and the node can start, but its incident history is incomplete: %w", err)
 	}
 	return nil

@@ -259,7 +259,7 @@ func (w *wiring) parts() ([]part, error) {
 	if err != nil {
 		return nil, err
 	}
-	past := newHistory(cfg, book, log)
+	past := newHistory(cfg, book, w.controller, log)
 	prober := w.prober()
 	scheduler := w.watchIncidents(book, past, store, detectors, prober)
 	var notifier *notify.Notifier // it needs the server, and is set before that serves

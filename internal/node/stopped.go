@@ -71,7 +71,7 @@ func Restore(cfg Config, version string, b *controller.Backup, replace bool, now
 		err = c.Restore(b)
 	}
 	if err == nil {
-		err = restoreHistory(cfg, b, log)
+		err = restoreHistory(cfg, b)
 	}
 	return aside, errors.Join(err, c.Close(), returnDataDir(cfg))
 }

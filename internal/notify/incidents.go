@@ -82,9 +82,12 @@ type incidentsByVictim map[string][]*pb.Incident
 
 func groupByVictim(all []*pb.Incident) incidentsByVictim {
 	out := incidentsByVictim{}
-	for _, one := range slices.SortedFunc(slices.Values(all), func(a, b *pb.Incident) int { return cmp.Compare(a.GetId(), b.GetId()) }) {
-		if one.GetKind() == pb.IncidentKind_INCIDENT_KIND_ATTACK {
-			out[victimLabel(one)] = append(out[victimLabel(one)], one)
+	oldestFirst := slices.SortedFunc(slices.Values(all), func(a, b *pb.Incident) int { return cmp.Compare(a.GetId(), b.GetId()) })
+	for _, marked := range []bool{false, true} { // an alert is about the attack, not about a false alarm beside it
+		for _, one := range oldestFirst {
+			if one.GetKind() == pb.IncidentKind_INCIDENT_KIND_ATTACK && one.GetMark().GetNotAnAttack() == marked {
+				out[victimLabel(one)] = append(out[victimLabel(one)], one)
+			}
 		}
 	}
 	return out

@@ -48,7 +48,14 @@ func (r *Report) writeCSV(w io.Writer) error {
 		copy(row, []string{"", a.Customer, a.Vector, strings.Join(a.Targets, " "), "no rule", a.Began.UTC().Format(time.DateTime), timeCell(a.Ended), a.Why, numberCell(a.Peak)})
 		rows = append(rows, row)
 	}
-	return writeRows(w, rows)
+	return writeRows(w, rows, r.missing())
+}
+
+func (r *Report) missing() []string {
+	if r.Overview == nil {
+		return nil
+	}
+	return r.Overview.Missing
 }
 
 func numberCell(v *float64) string {
@@ -66,7 +73,14 @@ func timeCell(t *time.Time) string {
 }
 
 // writeRows writes CSV (RFC 4180) without formulas, after a byte order mark by which Excel detects UTF-8.
-func writeRows(w io.Writer, rows [][]string) error {
+// What is missing becomes the title of a last, empty column: programs would count a further row as a record.
+func writeRows(w io.Writer, rows [][]string, missing []string) error {
+	if len(missing) > 0 {
+		rows[0] = append(rows[0], "incomplete: "+strings.Join(missing, "; "))
+		for i := 1; i < len(rows); i++ {
+			rows[i] = append(rows[i], "")
+		}
+	}
 	for _, row := range rows {
 		for i := range row {
 			row[i] = format.Cell(row[i])

@@ -6,6 +6,7 @@ import (
 	"io"
 	"math"
 	"slices"
+	"strings"
 	"time"
 
 	"google.golang.org/grpc/codes"
@@ -24,9 +25,8 @@ const (
 	// minOwnPeriodSamples is how many samples show when a source was sending. With fewer, its rate is a mean over the whole incident.
 	minOwnPeriodSamples = 5
 
-	spoofedWarning    = "may be spoofed: flow samples do not prove who sent a packet"
-	reflectorWarning  = "probably an abused reflector and not the attacker; the address may also be spoofed"
-	falseAlarmWarning = "probably legitimate: this incident was marked as not an attack"
+	spoofedWarning   = "may be spoofed: flow samples do not prove who sent a packet"
+	reflectorWarning = "probably an abused reflector and not the attacker; the address may also be spoofed"
 )
 
 // Evidence is the sampled sources of an incident, for a CERT or the network that they are in. It names no router and no other customer.
@@ -36,6 +36,8 @@ type Evidence struct {
 	// Truncated says that more sources were sampled than are listed.
 	Truncated bool             `json:"truncated"`
 	Sources   []EvidenceSource `json:"sources"`
+	// Missing says what the node's history lacks, as clauses.
+	Missing []string `json:"missing,omitempty"`
 }
 
 // EvidenceSource is what one address sent with one protocol. Ports and destination are those of its first sample.
@@ -67,10 +69,20 @@ func CollectEvidence(ctx context.Context, incidents pb.IncidentServiceClient, id
 	if in.GetSources().GetExpired() {
 		return nil, status.Errorf(codes.NotFound, "the sources of %s were deleted at the end of their retention", in.GetId())
 	}
-	if len(in.GetSources().GetSources()) == 0 {
-		return nil, status.Errorf(codes.NotFound, "no sources of %s are on record: that takes flow samples of its unusual traffic", in.GetId())
+	none := len(in.GetSources().GetSources()) == 0
+	if in.GetMark().GetNotAnAttack() || none && in.GetSources().GetWithheld() > 0 {
+		return nil, status.Errorf(codes.NotFound, "there is no evidence for %s: its traffic was marked as legitimate", in.GetId())
 	}
-	return evidenceOf(in), nil
+	if none {
+		why := append([]string{"that takes flow samples of its unusual traffic"}, r.GetMissing()...)
+		return nil, status.Errorf(codes.NotFound, "no sources of %s are on record: %s", in.GetId(), strings.Join(why, "; "))
+	}
+	e := evidenceOf(in)
+	e.Missing = r.GetMissing()
+	for _, missing := range e.Missing {
+		e.Warnings = append(e.Warnings, "The evidence may be incomplete: "+missing+".")
+	}
+	return e, nil
 }
 
 func evidenceOf(in *pb.Incident) *Evidence {
@@ -86,8 +98,8 @@ func evidenceOf(in *pb.Incident) *Evidence {
 	if e.Truncated {
 		e.Warnings = append(e.Warnings, fmt.Sprintf("More sources were sampled. These are the %d largest.", len(sources)))
 	}
-	if e.Incident.Outcome == falseAlarm {
-		e.Warnings = append(e.Warnings, "This incident was marked as not an attack.")
+	if withheld := in.GetSources().GetWithheld(); withheld > 0 {
+		e.Warnings = append(e.Warnings, fmt.Sprintf("Sources of traffic that was marked as legitimate are left out: %d.", withheld))
 	}
 	whole := sampledPeriod(sources...)
 	for _, s := range sources {
@@ -120,9 +132,6 @@ func evidenceOf(in *pb.Incident) *Evidence {
 		}
 		if isReflector(s, in.GetVectors()) {
 			one.Warning = reflectorWarning
-		}
-		if e.Incident.Outcome == falseAlarm {
-			one.Warning = falseAlarmWarning
 		}
 		if e.Truncated {
 			one.Warning += "; only the largest sources are listed"
@@ -170,5 +179,5 @@ func (e *Evidence) Write(w io.Writer, f Format) error {
 			fmt.Sprint(s.Samples), fmt.Sprint(s.SamplingRate), numberCell(&s.Bits), numberCell(&s.Packets), numberCell(&s.PeriodSeconds), s.Warning,
 		})
 	}
-	return writeRows(w, rows)
+	return writeRows(w, rows, e.Missing)
 }

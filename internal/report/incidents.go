@@ -54,7 +54,8 @@ type Incident struct {
 	// SecondsToMitigate is from the first report to the first rule; nil if there was no rule, or an older version recorded it.
 	SecondsToMitigate *float64 `json:"seconds_to_mitigate"`
 
-	hadRules bool
+	hadRules    bool
+	falseAlarms int // beside its real attacks
 }
 
 func incidentOf(in *pb.Incident) Incident {
@@ -68,6 +69,7 @@ func incidentOf(in *pb.Incident) Incident {
 		Peak:        ifStated(in.GetPeakBitsPerSecond()),
 		PeakPackets: ifStated(in.GetPeakPacketsPerSecond()),
 		Outcome:     outcomeOfIncident(in),
+		falseAlarms: len(in.GetFalseAlarms()),
 		hadRules:    incident.HadRules(in),
 		Mitigations: in.GetMitigations(),
 	}
@@ -146,7 +148,9 @@ func (api API) addIncidents(ctx context.Context, r *Report, q Question, c Custom
 			}
 			r.Incidents = append(r.Incidents, one)
 		}
-		missing = page.GetMissing()
+		if len(page.GetMissing()) >= len(missing) { // a gap that closes meanwhile is still in the earlier pages
+			missing = page.GetMissing()
+		}
 		req.PageToken = page.GetNextPageToken()
 		if req.GetPageToken() == "" {
 			break
@@ -175,5 +179,5 @@ func (r *Report) writeIncidentsCSV(w io.Writer) error {
 			numberCell(in.Peak), numberCell(in.PeakPackets), in.Outcome, numberCell(in.SecondsToMitigate), strings.Join(in.Mitigations, " "),
 		})
 	}
-	return writeRows(w, rows)
+	return writeRows(w, rows, r.missing())
 }

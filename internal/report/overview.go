@@ -93,6 +93,8 @@ func overviewOf(all []Incident, from, to time.Time) *Overview {
 	attacks := []Incident{}
 	var delays []float64
 	for _, in := range all {
+		o.FalseAlarms += in.falseAlarms
+		o.FalseAlarmsWithRules += in.falseAlarms
 		switch in.Outcome {
 		case manualRule:
 			o.ManualRules++

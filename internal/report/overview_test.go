@@ -133,13 +133,18 @@ func TestEvidence(t *testing.T) {
 	}
 }
 
-func TestEvidenceRowsWarnOfFalseAlarmAndTruncation(t *testing.T) {
-	sources := &pb.SampledSources{Truncated: true, Sources: []*pb.SampledSource{{Address: "192.0.2.1"}}}
-	in := &pb.Incident{Mark: &pb.IncidentMark{NotAnAttack: true}, Sources: sources}
+func TestEvidenceSaysWhatItLacks(t *testing.T) {
+	in := &pb.Incident{Id: "I1", Sources: &pb.SampledSources{Truncated: true, Sources: []*pb.SampledSource{{Address: "192.0.2.1"}}}}
+	e := evidenceOf(in)
+	e.Missing = []string{"n2 is silent"}
 	var b strings.Builder
-	err := evidenceOf(in).Write(&b, CSV)
-	if err != nil || !strings.Contains(b.String(), "marked as not an attack; only the largest sources") {
+	err := e.Write(&b, CSV)
+	if err != nil || !strings.Contains(b.String(), ",incomplete: n2 is silent\r\n") || !strings.HasSuffix(b.String(), "largest sources are listed,\r\n") {
 		t.Errorf("%v\n%s", err, &b)
+	}
+	in.Mark = &pb.IncidentMark{NotAnAttack: true}
+	if _, err := CollectEvidence(t.Context(), history{all: []*pb.Incident{in}}, "I1"); err == nil || !strings.Contains(err.Error(), "legitimate") {
+		t.Errorf("a false alarm gives %v", err)
 	}
 }
 

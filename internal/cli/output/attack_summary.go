@@ -50,6 +50,7 @@ func (p *Printer) Attack(r *pb.GetAttackResponse) error {
 	}
 	p.lines("Actions", actions, 0)
 	p.lines("Missing", s.GetMissing(), 0)
+	p.historyGaps(r.GetMissing())
 	p.chart(s)
 	p.deliveries(s.GetServices(), len(a.GetMitigations()) > 0)
 	p.composition(s)

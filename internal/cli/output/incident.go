@@ -38,7 +38,12 @@ func (p *Printer) pastAttacks(r *pb.ListAttacksResponse) {
 	} else {
 		p.endedAttacks(r.GetRecorded())
 	}
-	for _, missing := range r.GetMissing() {
+	p.historyGaps(r.GetMissing())
+}
+
+// historyGaps warns of what the node's history lacks.
+func (p *Printer) historyGaps(clauses []string) {
+	for _, missing := range clauses {
 		p.Caution(missing + ".")
 	}
 }
@@ -91,6 +96,7 @@ func (p *Printer) Incident(r *pb.GetIncidentResponse) error {
 			p.providerRequest(a.GetAttack())
 		}
 	}
+	p.historyGaps(r.GetMissing())
 	p.stale(r.GetRead())
 	return nil
 }
@@ -114,6 +120,7 @@ func (p *Printer) MarkedIncident(r *pb.MarkIncidentResponse) error {
 		return err
 	}
 	in := r.GetIncident()
+	defer p.historyGaps(r.GetMissing())
 	if !in.GetMark().GetNotAnAttack() {
 		p.Sentence("%s counts as an attack again.", in.GetId())
 		return nil

@@ -70,3 +70,39 @@ func TestNewerFormatIsLeftUnchanged(t *testing.T) {
 		t.Error("the file was changed")
 	}
 }
+
+func TestStoredHistoriesUnite(t *testing.T) {
+	nodes := storedNodes(t)
+	sampled := nodes[0].Incident(nodes[0].List(Filter{Customer: "uni-a"}, 1)[0].GetId(), true)
+	want := everything(nodes[2])
+	for range 2 {
+		for i, h := range nodes {
+			pull(t, h, nodes[(i+1)%len(nodes)])
+		}
+	}
+	got := everything(nodes[0])
+	same(t, got, everything(nodes[1]))
+	same(t, got, everything(nodes[2]))
+
+	// The last node lacks only what the first one has sampled.
+	for _, in := range want {
+		if in.GetId() == sampled.GetId() {
+			in.Sources = sampled.GetSources()
+			from := sampled.GetAttacks()[0]
+			to := in.GetAttacks()[0]
+			to.Sampled = from.GetSampled()
+			to.Composition = from.GetComposition()
+			to.Services = from.GetServices()
+			to.Missing = from.GetMissing()
+			to.UsualBitsPerSecond = from.UsualBitsPerSecond
+		}
+	}
+	ownToEachNode := cmp.Options{
+		protocmp.IgnoreFields(&pb.Incident{}, "ended", "followed", "traffic"),
+		protocmp.IgnoreFields(&pb.AttackSummary{}, "ended", "traffic"),
+		protocmp.IgnoreFields(&pb.IncidentEvent{}, "at"),
+	}
+	if diff := cmp.Diff(want, got, protocmp.Transform(), ownToEachNode); diff != "" {
+		t.Errorf("(-want +got):\n%s", diff)
+	}
+}

@@ -81,7 +81,7 @@ func targetsOf(in *pb.Incident) []netip.Prefix { return incident.Prefixes(in.Get
 
 // briefOf returns a copy of an incident as lists show it; nil for nil.
 func briefOf(in *pb.Incident) *pb.Incident {
-	brief := proto.CloneOf(in)
+	brief := incident.Present(nil, proto.CloneOf(in))
 	if brief != nil {
 		incident.StripDetails(brief)
 	}
@@ -185,7 +185,8 @@ func (h *History) put(entries []*pb.HistoryEntry) error {
 // merge writes only if the entry adds something, so that replication comes to rest. It skips what has expired, and what it cannot store.
 func (h *History) merge(tx *bolt.Tx, e *pb.HistoryEntry) error {
 	key := keyOf(e)
-	age := h.deps.Now().Sub(endOf(e))
+	old := h.get(tx, key, true)
+	age := min(h.deps.Now().Sub(endOf(e)), h.deps.Now().Sub(endOf(old)))
 	known := e.GetMitigation() != nil || isIncident(key) && len(key) <= bolt.MaxKeySize
 	if !known || age > h.cfg.Keep {
 		return nil
@@ -200,16 +201,23 @@ func (h *History) merge(tx *bolt.Tx, e *pb.HistoryEntry) error {
 			incident.DeleteSources(in)
 		}
 	}
-	if old := h.get(tx, key, true); old != nil {
+	if old != nil {
 		e = incident.MergeEntries(old, e)
-		if proto.Equal(e, old) {
-			return nil
-		}
+	}
+	if in := e.GetIncident(); in != nil && age > h.cfg.KeepSources {
+		incident.DeleteSources(in)
+	}
+	h.deps.Incidents.Resume(e, h.deps.Now())
+	if proto.Equal(e, old) {
+		return nil
+	}
+	if in := e.GetIncident(); in != nil {
+		h.reviewFrom(in.GetBegan().AsTime())
 	}
 	return writeEntry(tx, e)
 }
 
-// Expire deletes the entries and the source addresses whose retention is over.
+// Expire deletes the entries and the source addresses whose retention is over, and purges them from the disk.
 func (h *History) Expire() error {
 	now := h.deps.Now()
 	h.removeOldFiles(now)
@@ -229,6 +237,9 @@ func (h *History) Expire() error {
 		}
 		err = h.file.update(func(tx *bolt.Tx) error {
 			var errs []error
+			if !h.expired { // after downtime or a shortened retention, compaction is due at once
+				errs = append(errs, bucket(tx, metaBucket).Delete([]byte(compactedKey)))
+			}
 			for _, key := range some {
 				if e := h.get(tx, key, false); e.GetIncident() == nil || now.Sub(endOf(e)) > h.cfg.Keep {
 					errs = append(errs, deleteEntry(tx, key))
@@ -240,5 +251,11 @@ func (h *History) Expire() error {
 			return errors.Join(errs...)
 		})
 	}
-	return err
+	if err != nil {
+		return err
+	}
+	h.saving.Lock()
+	defer h.saving.Unlock()
+	h.expired = true
+	return h.file.compact(now)
 }

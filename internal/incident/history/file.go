@@ -10,6 +10,7 @@ import (
 	"iter"
 	"os"
 	"runtime/debug"
+	"sync"
 	"sync/atomic"
 	"syscall"
 	"time"
@@ -28,11 +29,12 @@ const (
 	changesBucket = "changes" // the sequence number of an entry's last change: its key
 	metaBucket    = "meta"
 
-	instanceKey = "instance" // random; tells other nodes that this is a new file
-	formatKey   = "format"
-	createdKey  = "created"
-	dayKey      = "day"     // incident.Store.Day
-	damagedKey  = "damaged" // when damage was last found
+	instanceKey  = "instance" // random; tells other nodes that this is a new file
+	formatKey    = "format"
+	createdKey   = "created"
+	compactedKey = "compacted"
+	dayKey       = "day"     // incident.Store.Day
+	damagedKey   = "damaged" // when damage was last found
 )
 
 // formatVersion changes when an older build would misread or damage the file. A file without a version has this format.
@@ -49,6 +51,7 @@ var (
 // file is a bbolt file whose damage cannot crash the node.
 type file struct {
 	path       string
+	writing    sync.Mutex // held during a write, and while the file is compacted
 	db         atomic.Pointer[bolt.DB]
 	damaged    atomic.Bool // the next open replaces it
 	unsalvaged []*file     // replaced files whose entries are still to be copied
@@ -78,10 +81,16 @@ func (f *file) view(work func(*bolt.Tx) error) error {
 	if db == nil {
 		return errClosed
 	}
-	return f.guard(db, func() error { return db.View(work) })
+	err := f.guard(db, func() error { return db.View(work) })
+	if errors.Is(err, bolterrors.ErrDatabaseNotOpen) && f.db.Load() != db { // it has just been compacted
+		return f.view(work)
+	}
+	return err
 }
 
 func (f *file) update(work func(*bolt.Tx) error) error {
+	f.writing.Lock()
+	defer f.writing.Unlock()
 	db := f.db.Load()
 	if db == nil {
 		return errClosed
@@ -213,6 +222,8 @@ func (f *file) close() error {
 	}
 }
 
+func nearlyFull(dir string) bool { return lacksRoom(dir, 0) }
+
 func bucket(tx *bolt.Tx, name string) *bolt.Bucket { return tx.Bucket([]byte(name)) }
 
 // newestFirst yields a bucket in descending order, from below a key, or from its end.
@@ -243,7 +254,7 @@ func unseal(value []byte) ([]byte, error) {
 }
 
 func putMessage(tx *bolt.Tx, name string, key []byte, m proto.Message) error {
-	data, err := proto.Marshal(m)
+	data, err := proto.MarshalOptions{Deterministic: true}.Marshal(m) // nodes compare the checksums
 	if err != nil {
 		return err
 	}

@@ -17,6 +17,7 @@ import (
 
 	"github.com/tidegate/tidegate/internal/incident"
 	"github.com/tidegate/tidegate/internal/sleep"
+	"github.com/tidegate/tidegate/policy"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -35,6 +36,8 @@ const (
 	checkpointEvery = 30 * time.Second
 	perEntry        = 50 * time.Millisecond
 	expireEvery     = time.Hour
+	// reviewPause times the duration of a review passes before the next, so that reviews take at most 2 % of a processor.
+	reviewPause = 50
 	// maxPending bounds the entries that wait in memory while the file cannot be written.
 	maxPending = 2000
 )
@@ -49,6 +52,7 @@ type Config struct {
 // Deps are the history's neighbours.
 type Deps struct {
 	Incidents *incident.Store
+	State     func() *policy.State // needed by Run only
 	Now       func() time.Time
 	Logger    *slog.Logger
 }
@@ -59,21 +63,27 @@ type History struct {
 	deps Deps
 	file file
 
-	saving sync.Mutex // held during Save, which may replace the file
+	// Only Run uses these two.
+	expired  bool         // Expire has run since the start
+	reviewed policy.Index // of the state at the last review
 
-	mu      sync.Mutex // guards the fields below
-	pending map[string]*pb.HistoryEntry
-	failure error         // of the last write
-	lost    int           // entries for which pending had no room
-	behind  time.Time     // when another node last had entries that this one has not stored yet
-	copied  chan struct{} // closed when another node has next fetched all changes; nil: nobody waits
+	saving sync.Mutex // held during Save and compaction, which may replace the file
+
+	mu         sync.Mutex // guards the fields below
+	pending    map[string]*pb.HistoryEntry
+	failure    error      // of the last write
+	lost       int        // entries for which pending had no room
+	unpurged   bool       // the last Expire failed
+	unreviewed *time.Time // the earliest start of the incidents that await a review; nil: none does
+	peers      map[string]*Peer
+	copied     chan struct{} // closed when another node has next fetched all changes; nil: nobody waits
 }
 
 // New returns an inert History.
 func New(cfg Config, deps Deps) *History {
 	cfg.Keep = cmp.Or(cfg.Keep, DefaultKeep)
 	cfg.KeepSources = min(cmp.Or(cfg.KeepSources, DefaultKeepSources), cfg.Keep)
-	h := &History{cfg: cfg, deps: deps, pending: map[string]*pb.HistoryEntry{}}
+	h := &History{cfg: cfg, deps: deps, pending: map[string]*pb.HistoryEntry{}, peers: map[string]*Peer{}, unreviewed: &time.Time{}}
 	if cfg.Dir != "" {
 		h.file.path = filepath.Join(cfg.Dir, FileName)
 	}
@@ -95,18 +105,25 @@ func (h *History) Close() error {
 
 // Run saves what changes and deletes what expires until ctx ends, and then closes the history. Call Open first.
 func (h *History) Run(ctx context.Context) error {
-	var checkpoint, expiry time.Time
+	var importing sync.WaitGroup
+	importing.Go(func() { h.importRestores(ctx) })
+	var checkpoint, expiry, review time.Time
 	for sleep.For(ctx, saveEvery) == nil {
 		now := time.Now() // monotonic
+		if now.After(review) {
+			h.review(h.deps.State())
+			review = now.Add(reviewPause * time.Since(now))
+		}
 		if now.Before(checkpoint) {
 			h.Save(false)
 			continue
 		}
 		checkpoint = now.Add(checkpointEvery + perEntry*time.Duration(h.Save(true)))
-		if now.After(expiry) && h.Expire() == nil {
+		if now.After(expiry) && h.noteExpiry(h.Expire()) {
 			expiry = now.Add(expireEvery)
 		}
 	}
+	importing.Wait()
 	if err := h.Close(); err != nil {
 		h.deps.Logger.Warn("cannot close the incident history", "error", err)
 	}
@@ -166,11 +183,22 @@ func (h *History) note(err error) {
 	h.failure = err
 }
 
-// Failing reports whether the last write failed.
+// noteExpiry is note for Expire. It reports whether that succeeded.
+func (h *History) noteExpiry(err error) bool {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if err != nil && !h.unpurged {
+		h.deps.Logger.Warn("cannot purge expired source addresses from the incident history", "error", err)
+	}
+	h.unpurged = err != nil
+	return err == nil
+}
+
+// Failing reports whether the last write or the last purge failed.
 func (h *History) Failing() bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	return h.failure != nil
+	return h.failure != nil || h.unpurged
 }
 
 // Missing says what the history lacks of the time since then, as clauses. They name no file, since customers read them.
@@ -190,10 +218,18 @@ func (h *History) Missing(since time.Time) []string {
 		}
 		return nil
 	})
-	if h.copying() {
-		out = append(out, "this node has not yet copied all incidents from the others: ask another node")
+	return append(out, h.faults(err)...)
+}
+
+// faults says why the history may be incomplete now, given the outcome of reading it.
+func (h *History) faults(unreadable error) (out []string) {
+	if h.file.path == "" {
+		return nil
 	}
-	if h.file.path != "" && (err != nil || h.file.damaged.Load()) {
+	if len(h.restores()) > 0 {
+		out = append(out, "this node is still importing the incidents of a backup")
+	}
+	if unreadable != nil || h.file.damaged.Load() {
 		out = append(out, "this node cannot read all of its history, so past incidents are missing: see its log")
 	}
 	h.mu.Lock()
@@ -204,7 +240,7 @@ func (h *History) Missing(since time.Time) []string {
 	if h.lost > 0 {
 		out = append(out, "some records were lost while this node could not write its history, unless another node has them")
 	}
-	return out
+	return append(out, h.unheard()...)
 }
 
 // begins returns when the file was made, or the start of its oldest incident if that was migrated, restored or copied.

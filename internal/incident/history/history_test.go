@@ -2,6 +2,7 @@ package history
 
 import (
 	"bytes"
+	"context"
 	"encoding/base64"
 	"errors"
 	"fmt"
@@ -101,10 +102,11 @@ func same(t *testing.T, want, got []*pb.Incident) {
 // pull returns how many entries were sent.
 func pull(t *testing.T, to, from *History) (sent int) {
 	t.Helper()
+	peer := to.AddPeer("other")
 	for more := true; more; {
 		var err error
-		more, err = to.Pull("other", func(cursor []byte) (*pb.SyncHistoryResponse, error) {
-			r, err := from.Changes(cursor)
+		more, err = peer.Pull(func(req *pb.SyncHistoryRequest) (*pb.SyncHistoryResponse, error) {
+			r, err := from.Serve(req)
 			sent += len(r.GetEntries())
 			return r, err
 		})
@@ -155,6 +157,9 @@ func TestRetention(t *testing.T) {
 		if (got != nil) != row.kept || strings.Contains(got.String(), attacker) != row.sources || (len(h.Missing(in.GetEnded().AsTime())) == 0) != row.kept {
 			t.Errorf("after %d days: %v", row.days, got)
 		}
+		if onDisk := bytes.Contains(readFile(t, dir, FileName), []byte(attacker)); onDisk != row.sources {
+			t.Errorf("after %d days, the address is in the file: %t", row.days, onDisk)
+		}
 	}
 }
 
@@ -190,18 +195,26 @@ func TestExportAndImport(t *testing.T) {
 	want := fill(t, h, 450, 20*day)
 	var whole, cut bytes.Buffer
 	must(t, errors.Join(h.Export(&whole, math.MaxInt), h.Export(&cut, 1)))
-	if n, complete, err := Count(bytes.NewReader(whole.Bytes())); n != len(want) || !complete || err != nil {
-		t.Errorf("the whole export has %d incidents, complete: %v, %v", n, complete, err)
+	if n, missing, err := Count(bytes.NewReader(whole.Bytes())); n != len(want) || missing != nil || err != nil {
+		t.Errorf("the whole export has %d incidents, and lacks %q, %v", n, missing, err)
 	}
-	if _, complete, err := Count(&cut); complete || err != nil {
+	if _, missing, err := Count(&cut); missing == nil || err != nil {
 		t.Errorf("an export beyond its limit passes for complete: %v", err)
 	}
 	restored := open(t, t.TempDir(), today)
-	if restored.Import(bytes.NewReader(whole.Bytes()[:whole.Len()/2])) == nil {
-		t.Error("half an export is accepted")
-	}
-	must(t, restored.Import(&whole))
+	must(t, Restore(restored.cfg.Dir, whole.Bytes()))
+	wantMissing(t, restored, "still importing")
+	interrupted, stop := context.WithCancel(t.Context())
+	stop()
+	restored.importRestores(interrupted)
+	wantMissing(t, restored, "still importing")
+	restored.importRestores(t.Context())
+	wantMissing(t, restored, "")
 	same(t, want, everything(restored))
+
+	must(t, Restore(restored.cfg.Dir, whole.Bytes()[:whole.Len()/2]))
+	restored.importRestores(t.Context())
+	wantMissing(t, restored, "damaged")
 }
 
 // Whatever happens to the file, the node goes on, says what is missing, and gets it back from another node.
@@ -366,4 +379,68 @@ func TestExpiryKeepsAnUnsalvagedFile(t *testing.T) {
 	h.removeOldFiles(time.Now().Add(2 * DefaultKeepSources))
 	_, err := os.Stat(name)
 	must(t, err)
+}
+
+// wantMissing checks a part of what the history says that it lacks. An empty text stands for nothing.
+func wantMissing(t *testing.T, h *History, want string) {
+	t.Helper()
+	if got := strings.Join(h.Missing(time.Time{}), "; "); !strings.Contains(got, want) || want == "" && got != "" {
+		t.Errorf("it lacks %q, want %q", got, want)
+	}
+}
+
+func TestFailedPurgeLosesNothing(t *testing.T) {
+	h := open(t, t.TempDir(), today)
+	fill(t, h, 300, 20*day)
+	must(t, errors.Join(h.Expire(), h.Close()))
+	h = open(t, h.cfg.Dir, today)
+	h.cfg.KeepSources = time.Minute
+	copied := h.file.path + compactSuffix
+	must(t, os.MkdirAll(filepath.Join(copied, "in the way"), 0o700))
+	if h.noteExpiry(h.Expire()) || !h.Failing() {
+		t.Error("the failure is not reported")
+	}
+	want := everything(h)
+
+	must(t, errors.Join(os.RemoveAll(copied), os.WriteFile(copied, []byte("left by a crash"), 0o600)))
+	done := make(chan error, 1)
+	go func() { done <- h.Expire() }()
+	for len(done) == 0 {
+		same(t, want, everything(h))
+	}
+	must(t, <-done)
+	if len(everything(h)) != 300 || bytes.Contains(readFile(t, h.file.path), []byte(attacker)) {
+		t.Errorf("%d incidents are left, or the address is", len(everything(h)))
+	}
+}
+
+func TestEvidenceOmitsSendersOfAnEarlierFalseAlarm(t *testing.T) {
+	h := open(t, t.TempDir(), today)
+	survey := past(0, day)
+	survey.Attacks = []*pb.AttackSummary{{Attack: &pb.Attack{Targets: survey.GetTargets(), FirstReported: survey.GetBegan()}, Ended: survey.GetEnded()}}
+	must(t, h.put([]*pb.HistoryEntry{incident.Entry(survey)}))
+	for i, want := range []int{1, 2} { // marked, and then undone
+		must(t, h.Mark(survey.GetId(), &pb.IncidentMark{NotAnAttack: i == 0, At: &timestamppb.Timestamp{Seconds: int64(i)}}))
+		in := past(0, time.Hour)
+		in.Sources.Sources = nil
+		for _, address := range []string{"192.0.2.1", attacker} {
+			in.Sources.Sources = append(in.Sources.Sources, &pb.SampledSource{Address: address, Destination: "198.18.0.0", FirstSeen: in.GetBegan(), LastSeen: in.GetEnded()})
+		}
+		h.WithholdLegitimate(in)
+		if got := in.GetSources().GetSources(); len(got) != want || got[0].GetAddress() == attacker {
+			t.Errorf("want %d sources: %v", want, got)
+		}
+	}
+}
+
+func TestRunningNodePurgesWithinADay(t *testing.T) {
+	h := open(t, t.TempDir(), today)
+	must(t, h.put([]*pb.HistoryEntry{incident.Entry(past(0, DefaultKeepSources-time.Minute))}))
+	for after := time.Duration(0); after < day; after += expireEvery {
+		h.deps.Now = func() time.Time { return today.Add(after) }
+		must(t, h.Expire())
+	}
+	if bytes.Contains(readFile(t, h.file.path), []byte(attacker)) {
+		t.Error("the address is still in the file")
+	}
 }

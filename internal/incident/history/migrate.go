@@ -93,17 +93,20 @@ func (h *History) migrateFile(info fs.FileInfo, read func([]byte) ([]*pb.History
 		return err
 	}
 	return h.file.update(func(tx *bolt.Tx) error {
-		return putMessage(tx, metaBucket, []byte(info.Name()), timestamppb.New(info.ModTime()))
+		return putMessage(tx, metaBucket, migratedKey(info), timestamppb.New(info.ModTime()))
 	})
 }
 
+// migratedKey is not the one that 3952a20a used. That build could lose migrated details, so its files are read once more.
+func migratedKey(info fs.FileInfo) []byte { return []byte("merged " + info.Name()) }
+
 func (h *History) migrated(info fs.FileInfo) bool {
 	var modified timestamppb.Timestamp
-	err := h.file.view(func(tx *bolt.Tx) error { return getMessage(tx, metaBucket, []byte(info.Name()), &modified) })
+	err := h.file.view(func(tx *bolt.Tx) error { return getMessage(tx, metaBucket, migratedKey(info), &modified) })
 	return err == nil && modified.AsTime().Equal(info.ModTime())
 }
 
-// removeOldFiles removes migrated files after oldFilesKept, and damaged histories when their source addresses expire.
+// removeOldFiles removes migrated files after oldFilesKept, and all files in which source addresses would outlast their retention.
 func (h *History) removeOldFiles(now time.Time) {
 	files, _ := os.ReadDir(h.cfg.Dir) // the next round tries again
 	for _, f := range files {
@@ -114,7 +117,8 @@ func (h *History) removeOldFiles(now time.Time) {
 		age := now.Sub(info.ModTime())
 		migrated := (f.Name() == summariesFile || f.Name() == trafficFile) && h.migrated(info)
 		damaged := strings.HasPrefix(f.Name(), FileName+damagedSuffix) && !strings.HasSuffix(f.Name(), unsalvagedSuffix)
-		if migrated && age > oldFilesKept || damaged && age > h.cfg.KeepSources {
+		sourcesExpired := f.Name() == summariesFile && age+oldFilesKept > h.cfg.KeepSources
+		if migrated && (age > oldFilesKept || sourcesExpired) || damaged && age > purgeEvery {
 			if err := os.Remove(filepath.Join(h.cfg.Dir, f.Name())); err != nil {
 				h.deps.Logger.Warn("cannot remove an old history file", "error", err)
 			}

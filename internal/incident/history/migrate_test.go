@@ -11,7 +11,10 @@ import (
 	"time"
 
 	"github.com/google/go-cmp/cmp"
+	bolt "go.etcd.io/bbolt"
+	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/tidegate/tidegate/internal/incident"
 	"github.com/tidegate/tidegate/policy"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
@@ -53,5 +56,75 @@ func TestMigration(t *testing.T) {
 			t.Errorf("after %s, the last day is known: %v; the old file: %v; missing: %q", after, hasDay, err, h.Missing(written))
 		}
 		must(t, h.Close())
+	}
+}
+
+// 3952a20a migrated the file, and then replaced the incident by a record without details.
+func TestMigrationRecoversLostDetails(t *testing.T) {
+	dir := t.TempDir()
+	data := readFile(t, "../../../integration/compat/testdata/df2c70f9", summariesFile)
+	entries, _ := readSummaries(data)
+	want := entries[0].GetIncident()
+	h := open(t, dir, today)
+	must(t, h.put([]*pb.HistoryEntry{incident.Entry(briefOf(want))}))
+	must(t, h.file.update(func(tx *bolt.Tx) error {
+		return putMessage(tx, metaBucket, []byte(summariesFile), timestamppb.New(today))
+	}))
+	path := filepath.Join(dir, summariesFile)
+	must(t, errors.Join(h.Close(), os.WriteFile(path, data, 0o600), os.Chtimes(path, today, today)))
+
+	h = open(t, dir, today)
+	reopened := briefOf(want) // by a mitigation that is still active
+	reopened.Ended = timestamppb.New(today)
+	h.deps.Incidents.Resume(incident.Entry(reopened), today)
+	got := h.Incident(want.GetId(), false)
+	same(t, []*pb.Incident{{Attacks: want.GetAttacks()}}, []*pb.Incident{{Attacks: got.GetAttacks()}})
+}
+
+// migrateAttacks saves the attacks that an older node has recorded. They follow each other by a minute, and the nth has the mitigation Mn.
+func migrateAttacks(t *testing.T, h *History, numbers ...int) (id string) {
+	var summaries []*pb.AttackSummary
+	for _, n := range numbers {
+		at := timestamppb.New(today.Add(time.Duration(n)*time.Minute - day))
+		summaries = append(summaries, &pb.AttackSummary{Attack: &pb.Attack{
+			Customer: "uni-a", AttackId: fmt.Sprint(n), FirstReported: at, LastReported: at, Mitigations: []string{fmt.Sprint("M", n)},
+		}})
+	}
+	in := incident.FromSummaries(summaries)[0]
+	must(t, h.put([]*pb.HistoryEntry{incident.Entry(in)}))
+	return in.GetId()
+}
+
+func TestMigrationOfNodesThatMissedAttacks(t *testing.T) {
+	c := newCluster(t, 0)
+	first := migrateAttacks(t, c.nodes[0], 1, 2)
+	migrateAttacks(t, c.nodes[1], 2, 3)
+	last := migrateAttacks(t, c.nodes[2], 3, 4)
+	for range 2 {
+		c.settle()
+		c.nodes[1].review(policy.NewState())
+	}
+	c.settle()
+	for _, h := range c.nodes {
+		if all := everything(h); len(all) != 1 || len(all[0].GetAttacks()) != 4 || h.Incident(last, false).GetId() != first {
+			t.Errorf("want one incident with four attacks: %v", all)
+		}
+	}
+}
+
+func TestMigratedFalseAlarm(t *testing.T) {
+	h := open(t, t.TempDir(), today)
+	id := migrateAttacks(t, h, 1)
+	h.review(policy.NewState()) // before the log is replayed
+	s, err := policy.NewState().Apply(policy.Entry{Index: 1, At: today}, []policy.Change{
+		&policy.PutLevel{Level: policy.LevelMax},
+		&policy.PutMitigation{Mitigation: &policy.Mitigation{
+			ID: 1, Customer: "uni-a", Created: today.Add(-day), Phase: policy.Over, FalseAlarm: true, EndedBy: "operator/ann", EndedAt: today, Changed: 1,
+		}},
+	})
+	must(t, err)
+	h.review(s)
+	if mark := h.Incident(id, false).GetMark(); !mark.GetNotAnAttack() || mark.GetBy() != "operator/ann" {
+		t.Errorf("the mark is %v", mark)
 	}
 }

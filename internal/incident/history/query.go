@@ -38,7 +38,8 @@ func (f *Filter) selectsAny(targets []string) bool {
 }
 
 func (f *Filter) selects(in *pb.Incident) bool {
-	return (f.Customer == "" || in.GetCustomer() == f.Customer) &&
+	return !isDuplicate(in) &&
+		(f.Customer == "" || in.GetCustomer() == f.Customer) &&
 		(f.Vector == "" || slices.Contains(in.GetVectors(), f.Vector)) &&
 		(f.Mitigation == "" || slices.Contains(in.GetMitigations(), f.Mitigation)) &&
 		(f.Before == "" || in.GetId() < f.Before) &&
@@ -109,16 +110,35 @@ func (h *History) List(f Filter, limit int) []*pb.Incident {
 	return out[:min(len(out), limit)]
 }
 
-// Incident returns a copy of a whole incident, or nil.
+// Incident returns a copy of a whole incident, or nil. It is the union of this node's own record and all that it has copied.
 func (h *History) Incident(id string, withSources bool) *pb.Incident {
-	if in := h.deps.Incidents.Incident(id, withSources); in != nil {
-		return in
+	in := incident.Present(h.deps.Incidents.Incident(id, withSources), h.saved([]byte(id), withSources).GetIncident())
+	if isDuplicate(in) {
+		return h.Incident(in.GetDuplicateOf(), withSources)
 	}
-	in := h.saved([]byte(id), withSources).GetIncident()
 	if in != nil && !withSources {
 		in.Sources = nil
 	}
 	return in
+}
+
+// isDuplicate reports whether an earlier incident stands for this one. While it goes on, alerts refer to it, so it stays visible.
+func isDuplicate(in *pb.Incident) bool {
+	return in.GetDuplicateOf() != "" && in.GetDuplicateOf() < in.GetId() && in.GetEnded() != nil
+}
+
+// WithholdLegitimate removes from an incident the senders of all traffic to its customer that was marked as legitimate.
+func (h *History) WithholdLegitimate(in *pb.Incident) {
+	incident.WithholdLegitimate(in, in)
+	if len(in.GetSources().GetSources()) == 0 {
+		return
+	}
+	f := Filter{Customer: in.GetCustomer(), Since: in.GetBegan().AsTime().Add(-h.cfg.KeepSources), Until: incident.TimeFrom(in.GetEnded())}
+	for _, other := range h.List(f, incident.MaxAttacks) {
+		if other.GetMark() != nil {
+			incident.WithholdLegitimate(in, h.Incident(other.GetId(), true))
+		}
+	}
 }
 
 // Mitigation returns the points and the summary of a mitigation's whole life, or nil.
@@ -129,18 +149,20 @@ func (h *History) Mitigation(m *policy.Mitigation) *pb.GetTrafficResponse {
 	return h.saved(mitigationKey(uint64(m.ID), m.Created), false).GetMitigation().GetTraffic()
 }
 
-// saved returns a copy of an entry that has left the store, or nil.
+// saved returns a copy of an entry that is on disk or waits to be written, or nil.
 func (h *History) saved(key []byte, withSources bool) *pb.HistoryEntry {
 	h.mu.Lock()
 	e := proto.CloneOf(h.pending[string(key)])
 	h.mu.Unlock()
-	if e == nil {
-		_ = h.file.view(func(tx *bolt.Tx) error { // Missing reports a failure
-			e = h.get(tx, key, withSources)
-			return nil
-		})
+	var stored *pb.HistoryEntry
+	_ = h.file.view(func(tx *bolt.Tx) error { // Missing reports a failure
+		stored = h.get(tx, key, withSources)
+		return nil
+	})
+	if e == nil || stored == nil {
+		return cmp.Or(e, stored)
 	}
-	return e
+	return incident.MergeEntries(e, stored)
 }
 
 // Attacks yields the selected attacks of some incidents, with the incident of each. Of one incident, the latest comes first.

@@ -8,8 +8,12 @@ const (
 	reservedShare = 0.25
 )
 
-// nearlyFull reports whether a directory's file system has only the reserved space left.
-func nearlyFull(dir string) bool {
+// lacksRoom reports whether so many more bytes would leave a directory's file system less than the reserved space.
+func lacksRoom(dir string, bytes int64) bool {
 	var fs unix.Statfs_t
-	return unix.Statfs(dir, &fs) == nil && float64(fs.Bavail) < min(reservedBytes/float64(fs.Bsize), reservedShare*float64(fs.Blocks))
+	if unix.Statfs(dir, &fs) != nil {
+		return false
+	}
+	block := float64(fs.Bsize)
+	return float64(fs.Bavail)*block-float64(bytes) < min(reservedBytes, reservedShare*float64(fs.Blocks)*block)
 }

@@ -2,5 +2,5 @@
 
 package history
 
-// nearlyFull is known on Linux only. Elsewhere the history is written until a write fails.
-func nearlyFull(string) bool { return false }
+// lacksRoom is known on Linux only. Elsewhere the history is written until a write fails.
+func lacksRoom(string, int64) bool { return false }

@@ -2,6 +2,7 @@ package share
 
 import (
 	"context"
+	"sync"
 	"time"
 
 	"google.golang.org/grpc/codes"
@@ -16,40 +17,51 @@ const (
 	// pullEvery is how soon a node has what another has saved.
 	pullEvery   = 2 * time.Second
 	pullTimeout = 10 * time.Second
+	// minRest follows each pull of about 1 MiB, which bounds copying to about 20 MiB/s from each member.
+	minRest = 50 * time.Millisecond
 	// olderFor is how long a member is left alone that does not know the call, since it runs an older version.
 	olderFor = time.Minute
 )
 
-// Replicate merges the histories of the other members into this node's until ctx ends. A new or replaced node so gets all of them.
+// Replicate merges the histories of the other members into this node's until ctx ends. Each member has a goroutine, so that one that
+// is down delays no other.
 func Replicate(ctx context.Context, h *history.History, others func() map[string]pb.HistoryServiceClient) {
-	older := map[string]time.Time{}
-	for sleep.For(ctx, pullEvery) == nil {
-		for name, client := range others() {
-			if time.Now().Before(older[name]) {
+	var workers sync.WaitGroup
+	defer workers.Wait()
+	var followed sync.Map
+	for ctx.Err() == nil {
+		for name := range others() {
+			if _, known := followed.LoadOrStore(name, true); known {
 				continue
 			}
-			// After any other failure, the next round continues from the same cursor.
-			if code := status.Code(pull(ctx, h, name, client)); code == codes.Unimplemented || code == codes.PermissionDenied {
-				older[name] = time.Now().Add(olderFor)
-			}
+			workers.Go(func() {
+				follow(ctx, h.AddPeer(name), func() pb.HistoryServiceClient { return others()[name] })
+				h.RemovePeer(name)
+				followed.Delete(name)
+			})
 		}
+		_ = sleep.For(ctx, pullEvery) // the loop checks ctx
 	}
 }
 
-// pull rests as long as it works, so that copying a whole history leaves processor and disk to decisions.
-func pull(ctx context.Context, h *history.History, name string, client pb.HistoryServiceClient) error {
-	for {
+// follow pulls from a member until it has no client any more. It rests at least as long as it works, so that copying a whole history
+// leaves processor and disk to decisions.
+func follow(ctx context.Context, peer *history.Peer, dial func() pb.HistoryServiceClient) {
+	for client := dial(); client != nil; client = dial() {
 		began := time.Now()
-		more, err := h.Pull(name, func(cursor []byte) (*pb.SyncHistoryResponse, error) {
+		more, err := peer.Pull(func(req *pb.SyncHistoryRequest) (*pb.SyncHistoryResponse, error) {
 			limited, cancel := context.WithTimeout(ctx, pullTimeout)
 			defer cancel()
-			return client.SyncHistory(limited, &pb.SyncHistoryRequest{Cursor: cursor})
+			return client.SyncHistory(limited, req)
 		})
-		if err != nil || !more {
-			return err
+		pause := pullEvery
+		if code := status.Code(err); code == codes.Unimplemented || code == codes.PermissionDenied {
+			pause = olderFor
+		} else if more {
+			pause = max(time.Since(began), minRest)
 		}
-		if err := sleep.For(ctx, time.Since(began)); err != nil {
-			return err
+		if sleep.For(ctx, pause) != nil {
+			return
 		}
 	}
 }

@@ -311,7 +311,7 @@ func TestUnverifiedPagesUntilItIsMarked(t *testing.T) {
 		after := func(period time.Duration, pages bool, when string) {
 			t.Helper()
 			w.wait(period)
-			if in := w.incident(); (in.GetNeed() == pb.IncidentNeed_INCIDENT_NEED_UNVERIFIED) != pages {
+			if in := w.book.Snapshot()[0]; (in.GetNeed() == pb.IncidentNeed_INCIDENT_NEED_UNVERIFIED) != pages {
 				t.Fatalf("%s: %v, %s", when, in.GetNeed(), in.GetWhy())
 			}
 		}
@@ -326,7 +326,7 @@ func TestUnverifiedPagesUntilItIsMarked(t *testing.T) {
 		after(time.Minute, true, "a minute later")
 		w.flood()
 		after(150*time.Second, false, "after the flood")
-		w.book.Mark(w.incident().GetId(), &pb.IncidentMark{NotAnAttack: true, At: timestamppb.Now()})
+		w.book.Mark(w.book.Snapshot()[0].GetId(), &pb.IncidentMark{NotAnAttack: true, At: timestamppb.Now()})
 		w.wait(30 * time.Second)
 		w.flood(spoofed(3))
 		w.wait(85 * time.Second)

@@ -1441,7 +1441,15 @@ func (x *SyncCollectorsResponse) GetProbes() *ProbeMemory {
 type SyncHistoryRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The cursor of the previous response; empty: from the beginning.
-	Cursor        []byte `protobuf:"bytes,1,opt,name=cursor,proto3" json:"cursor,omitempty"`
+	Cursor []byte `protobuf:"bytes,1,opt,name=cursor,proto3" json:"cursor,omitempty"`
+	// The start of the caller's retention. Entries that ended earlier are left out. Callers of log level 6 do not set it.
+	Since *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=since,proto3" json:"since,omitempty"`
+	// Asks for digests with the last changes.
+	WithDigests bool `protobuf:"varint,3,opt,name=with_digests,json=withDigests,proto3" json:"with_digests,omitempty"`
+	// Asks for the entries of a key range instead of the changes. The cursor is then that of the previous response about this range.
+	Range string `protobuf:"bytes,4,opt,name=range,proto3" json:"range,omitempty"`
+	// The checksums of the caller's entries in that range, which are left out.
+	Known         []uint64 `protobuf:"fixed64,5,rep,packed,name=known,proto3" json:"known,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1483,12 +1491,42 @@ func (x *SyncHistoryRequest) GetCursor() []byte {
 	return nil
 }
 
+func (x *SyncHistoryRequest) GetSince() *timestamppb.Timestamp {
+	if x != nil {
+		return x.Since
+	}
+	return nil
+}
+
+func (x *SyncHistoryRequest) GetWithDigests() bool {
+	if x != nil {
+		return x.WithDigests
+	}
+	return false
+}
+
+func (x *SyncHistoryRequest) GetRange() string {
+	if x != nil {
+		return x.Range
+	}
+	return ""
+}
+
+func (x *SyncHistoryRequest) GetKnown() []uint64 {
+	if x != nil {
+		return x.Known
+	}
+	return nil
+}
+
 type SyncHistoryResponse struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Entries []*HistoryEntry        `protobuf:"bytes,1,rep,name=entries,proto3" json:"entries,omitempty"`
 	Cursor  []byte                 `protobuf:"bytes,2,opt,name=cursor,proto3" json:"cursor,omitempty"`
 	// There are more entries after the cursor.
-	More          bool `protobuf:"varint,3,opt,name=more,proto3" json:"more,omitempty"`
+	More bool `protobuf:"varint,3,opt,name=more,proto3" json:"more,omitempty"`
+	// The sum of the checksums in each key range. A range is a key prefix that covers about a day.
+	Digests       map[string]uint64 `protobuf:"bytes,4,rep,name=digests,proto3" json:"digests,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"fixed64,2,opt,name=value"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1544,6 +1582,13 @@ func (x *SyncHistoryResponse) GetMore() bool {
 	return false
 }
 
+func (x *SyncHistoryResponse) GetDigests() map[string]uint64 {
+	if x != nil {
+		return x.Digests
+	}
+	return nil
+}
+
 // HistoryEntry is the unit in which the incident history is stored, replicated and backed up.
 type HistoryEntry struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1551,7 +1596,9 @@ type HistoryEntry struct {
 	//
 	//	*HistoryEntry_Incident
 	//	*HistoryEntry_Mitigation
-	Entry         isHistoryEntry_Entry `protobuf_oneof:"entry"`
+	Entry isHistoryEntry_Entry `protobuf_oneof:"entry"`
+	// What a backup lacks, as clauses. Only its last entry has them, and nothing else.
+	Missing       []string `protobuf:"bytes,3,rep,name=missing,proto3" json:"missing,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1607,6 +1654,13 @@ func (x *HistoryEntry) GetMitigation() *MitigationHistory {
 		if x, ok := x.Entry.(*HistoryEntry_Mitigation); ok {
 			return x.Mitigation
 		}
+	}
+	return nil
+}
+
+func (x *HistoryEntry) GetMissing() []string {
+	if x != nil {
+		return x.Missing
 	}
 	return nil
 }
@@ -1914,18 +1968,27 @@ const file_tidegate_v1_member_proto_rawDesc = "" +
 	"\x05known\x18\x01 \x01(\v2\x1c.tidegate.v1.CollectorMemoryR\x05known\"~\n" +
 	"\x16SyncCollectorsResponse\x122\n" +
 	"\x05newer\x18\x01 \x01(\v2\x1c.tidegate.v1.CollectorMemoryR\x05newer\x120\n" +
-	"\x06probes\x18\x02 \x01(\v2\x18.tidegate.v1.ProbeMemoryR\x06probes\",\n" +
+	"\x06probes\x18\x02 \x01(\v2\x18.tidegate.v1.ProbeMemoryR\x06probes\"\xad\x01\n" +
 	"\x12SyncHistoryRequest\x12\x16\n" +
-	"\x06cursor\x18\x01 \x01(\fR\x06cursor\"v\n" +
+	"\x06cursor\x18\x01 \x01(\fR\x06cursor\x120\n" +
+	"\x05since\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x05since\x12!\n" +
+	"\fwith_digests\x18\x03 \x01(\bR\vwithDigests\x12\x14\n" +
+	"\x05range\x18\x04 \x01(\tR\x05range\x12\x14\n" +
+	"\x05known\x18\x05 \x03(\x06R\x05known\"\xfb\x01\n" +
 	"\x13SyncHistoryResponse\x123\n" +
 	"\aentries\x18\x01 \x03(\v2\x19.tidegate.v1.HistoryEntryR\aentries\x12\x16\n" +
 	"\x06cursor\x18\x02 \x01(\fR\x06cursor\x12\x12\n" +
-	"\x04more\x18\x03 \x01(\bR\x04more\"\x8e\x01\n" +
+	"\x04more\x18\x03 \x01(\bR\x04more\x12G\n" +
+	"\adigests\x18\x04 \x03(\v2-.tidegate.v1.SyncHistoryResponse.DigestsEntryR\adigests\x1a:\n" +
+	"\fDigestsEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\x06R\x05value:\x028\x01\"\xa8\x01\n" +
 	"\fHistoryEntry\x123\n" +
 	"\bincident\x18\x01 \x01(\v2\x15.tidegate.v1.IncidentH\x00R\bincident\x12@\n" +
 	"\n" +
 	"mitigation\x18\x02 \x01(\v2\x1e.tidegate.v1.MitigationHistoryH\x00R\n" +
-	"mitigationB\a\n" +
+	"mitigation\x12\x18\n" +
+	"\amissing\x18\x03 \x03(\tR\amissingB\a\n" +
 	"\x05entry\"\x9e\x02\n" +
 	"\x11MitigationHistory\x12\x1e\n" +
 	"\n" +
@@ -1960,7 +2023,7 @@ func file_tidegate_v1_member_proto_rawDescGZIP() []byte {
 	return file_tidegate_v1_member_proto_rawDescData
 }
 
-var file_tidegate_v1_member_proto_msgTypes = make([]protoimpl.MessageInfo, 27)
+var file_tidegate_v1_member_proto_msgTypes = make([]protoimpl.MessageInfo, 28)
 var file_tidegate_v1_member_proto_goTypes = []any{
 	(*LocalStatusRequest)(nil),     // 0: tidegate.v1.LocalStatusRequest
 	(*LocalStatusResponse)(nil),    // 1: tidegate.v1.LocalStatusResponse
@@ -1989,79 +2052,82 @@ var file_tidegate_v1_member_proto_goTypes = []any{
 	(*WantedRoute_Withheld)(nil),   // 24: tidegate.v1.WantedRoute.Withheld
 	nil,                            // 25: tidegate.v1.ShareTrafficRequest.IncidentsEntry
 	nil,                            // 26: tidegate.v1.ShareTrafficRequest.IncidentGroupsEntry
-	(*Node)(nil),                   // 27: tidegate.v1.Node
-	(*SpeakerStatus)(nil),          // 28: tidegate.v1.SpeakerStatus
-	(*RouterReport)(nil),           // 29: tidegate.v1.RouterReport
-	(*CounterSource)(nil),          // 30: tidegate.v1.CounterSource
-	(*UnconfirmedSession)(nil),     // 31: tidegate.v1.UnconfirmedSession
-	(*durationpb.Duration)(nil),    // 32: google.protobuf.Duration
-	(*timestamppb.Timestamp)(nil),  // 33: google.protobuf.Timestamp
-	(*Attack)(nil),                 // 34: tidegate.v1.Attack
-	(*MitigationEffect)(nil),       // 35: tidegate.v1.MitigationEffect
-	(*Harm)(nil),                   // 36: tidegate.v1.Harm
-	(VerdictKind)(0),               // 37: tidegate.v1.VerdictKind
-	(*TrafficPoint)(nil),           // 38: tidegate.v1.TrafficPoint
-	(*CollectorMemory)(nil),        // 39: tidegate.v1.CollectorMemory
-	(*ProbeMemory)(nil),            // 40: tidegate.v1.ProbeMemory
-	(*Incident)(nil),               // 41: tidegate.v1.Incident
-	(*GetTrafficResponse)(nil),     // 42: tidegate.v1.GetTrafficResponse
+	nil,                            // 27: tidegate.v1.SyncHistoryResponse.DigestsEntry
+	(*Node)(nil),                   // 28: tidegate.v1.Node
+	(*SpeakerStatus)(nil),          // 29: tidegate.v1.SpeakerStatus
+	(*RouterReport)(nil),           // 30: tidegate.v1.RouterReport
+	(*CounterSource)(nil),          // 31: tidegate.v1.CounterSource
+	(*UnconfirmedSession)(nil),     // 32: tidegate.v1.UnconfirmedSession
+	(*durationpb.Duration)(nil),    // 33: google.protobuf.Duration
+	(*timestamppb.Timestamp)(nil),  // 34: google.protobuf.Timestamp
+	(*Attack)(nil),                 // 35: tidegate.v1.Attack
+	(*MitigationEffect)(nil),       // 36: tidegate.v1.MitigationEffect
+	(*Harm)(nil),                   // 37: tidegate.v1.Harm
+	(VerdictKind)(0),               // 38: tidegate.v1.VerdictKind
+	(*TrafficPoint)(nil),           // 39: tidegate.v1.TrafficPoint
+	(*CollectorMemory)(nil),        // 40: tidegate.v1.CollectorMemory
+	(*ProbeMemory)(nil),            // 41: tidegate.v1.ProbeMemory
+	(*Incident)(nil),               // 42: tidegate.v1.Incident
+	(*GetTrafficResponse)(nil),     // 43: tidegate.v1.GetTrafficResponse
 }
 var file_tidegate_v1_member_proto_depIdxs = []int32{
-	27, // 0: tidegate.v1.LocalStatusResponse.node:type_name -> tidegate.v1.Node
-	28, // 1: tidegate.v1.LocalStatusResponse.speaker:type_name -> tidegate.v1.SpeakerStatus
-	29, // 2: tidegate.v1.LocalStatusResponse.evidence:type_name -> tidegate.v1.RouterReport
-	29, // 3: tidegate.v1.LocalStatusResponse.incomplete_evidence:type_name -> tidegate.v1.RouterReport
-	30, // 4: tidegate.v1.LocalStatusResponse.counter_sources:type_name -> tidegate.v1.CounterSource
+	28, // 0: tidegate.v1.LocalStatusResponse.node:type_name -> tidegate.v1.Node
+	29, // 1: tidegate.v1.LocalStatusResponse.speaker:type_name -> tidegate.v1.SpeakerStatus
+	30, // 2: tidegate.v1.LocalStatusResponse.evidence:type_name -> tidegate.v1.RouterReport
+	30, // 3: tidegate.v1.LocalStatusResponse.incomplete_evidence:type_name -> tidegate.v1.RouterReport
+	31, // 4: tidegate.v1.LocalStatusResponse.counter_sources:type_name -> tidegate.v1.CounterSource
 	4,  // 5: tidegate.v1.CheckpointsResponse.checkpoints:type_name -> tidegate.v1.Checkpoint
-	31, // 6: tidegate.v1.WantedRoutesRequest.unconfirmed:type_name -> tidegate.v1.UnconfirmedSession
+	32, // 6: tidegate.v1.WantedRoutesRequest.unconfirmed:type_name -> tidegate.v1.UnconfirmedSession
 	11, // 7: tidegate.v1.WantedRoutesResponse.routes:type_name -> tidegate.v1.WantedRoute
-	32, // 8: tidegate.v1.WantedRoute.remaining:type_name -> google.protobuf.Duration
+	33, // 8: tidegate.v1.WantedRoute.remaining:type_name -> google.protobuf.Duration
 	24, // 9: tidegate.v1.WantedRoute.withheld:type_name -> tidegate.v1.WantedRoute.Withheld
-	33, // 10: tidegate.v1.ShareTrafficRequest.at:type_name -> google.protobuf.Timestamp
+	34, // 10: tidegate.v1.ShareTrafficRequest.at:type_name -> google.protobuf.Timestamp
 	14, // 11: tidegate.v1.ShareTrafficRequest.attacks:type_name -> tidegate.v1.ReportedAttack
-	34, // 12: tidegate.v1.ShareTrafficRequest.ended:type_name -> tidegate.v1.Attack
+	35, // 12: tidegate.v1.ShareTrafficRequest.ended:type_name -> tidegate.v1.Attack
 	15, // 13: tidegate.v1.ShareTrafficRequest.sums:type_name -> tidegate.v1.TrafficSum
 	13, // 14: tidegate.v1.ShareTrafficRequest.unreached:type_name -> tidegate.v1.UnreachedMitigation
-	35, // 15: tidegate.v1.ShareTrafficRequest.effects:type_name -> tidegate.v1.MitigationEffect
+	36, // 15: tidegate.v1.ShareTrafficRequest.effects:type_name -> tidegate.v1.MitigationEffect
 	25, // 16: tidegate.v1.ShareTrafficRequest.incidents:type_name -> tidegate.v1.ShareTrafficRequest.IncidentsEntry
-	36, // 17: tidegate.v1.ShareTrafficRequest.harmed:type_name -> tidegate.v1.Harm
+	37, // 17: tidegate.v1.ShareTrafficRequest.harmed:type_name -> tidegate.v1.Harm
 	26, // 18: tidegate.v1.ShareTrafficRequest.incident_groups:type_name -> tidegate.v1.ShareTrafficRequest.IncidentGroupsEntry
-	33, // 19: tidegate.v1.UnreachedMitigation.since:type_name -> google.protobuf.Timestamp
-	34, // 20: tidegate.v1.ReportedAttack.attack:type_name -> tidegate.v1.Attack
-	37, // 21: tidegate.v1.ReportedAttack.verdict:type_name -> tidegate.v1.VerdictKind
-	33, // 22: tidegate.v1.ReportedAttack.measured:type_name -> google.protobuf.Timestamp
-	38, // 23: tidegate.v1.TrafficSum.point:type_name -> tidegate.v1.TrafficPoint
+	34, // 19: tidegate.v1.UnreachedMitigation.since:type_name -> google.protobuf.Timestamp
+	35, // 20: tidegate.v1.ReportedAttack.attack:type_name -> tidegate.v1.Attack
+	38, // 21: tidegate.v1.ReportedAttack.verdict:type_name -> tidegate.v1.VerdictKind
+	34, // 22: tidegate.v1.ReportedAttack.measured:type_name -> google.protobuf.Timestamp
+	39, // 23: tidegate.v1.TrafficSum.point:type_name -> tidegate.v1.TrafficPoint
 	17, // 24: tidegate.v1.ShareTrafficResponse.counts:type_name -> tidegate.v1.MitigationCount
-	39, // 25: tidegate.v1.SyncCollectorsRequest.known:type_name -> tidegate.v1.CollectorMemory
-	39, // 26: tidegate.v1.SyncCollectorsResponse.newer:type_name -> tidegate.v1.CollectorMemory
-	40, // 27: tidegate.v1.SyncCollectorsResponse.probes:type_name -> tidegate.v1.ProbeMemory
-	22, // 28: tidegate.v1.SyncHistoryResponse.entries:type_name -> tidegate.v1.HistoryEntry
-	41, // 29: tidegate.v1.HistoryEntry.incident:type_name -> tidegate.v1.Incident
-	23, // 30: tidegate.v1.HistoryEntry.mitigation:type_name -> tidegate.v1.MitigationHistory
-	33, // 31: tidegate.v1.MitigationHistory.created:type_name -> google.protobuf.Timestamp
-	33, // 32: tidegate.v1.MitigationHistory.last:type_name -> google.protobuf.Timestamp
-	42, // 33: tidegate.v1.MitigationHistory.traffic:type_name -> tidegate.v1.GetTrafficResponse
-	0,  // 34: tidegate.v1.MemberService.LocalStatus:input_type -> tidegate.v1.LocalStatusRequest
-	2,  // 35: tidegate.v1.MemberService.Checkpoints:input_type -> tidegate.v1.CheckpointsRequest
-	5,  // 36: tidegate.v1.MemberService.ConvictRule:input_type -> tidegate.v1.ConvictRuleRequest
-	7,  // 37: tidegate.v1.MemberService.ReportCanary:input_type -> tidegate.v1.ReportCanaryRequest
-	9,  // 38: tidegate.v1.MemberService.WantedRoutes:input_type -> tidegate.v1.WantedRoutesRequest
-	12, // 39: tidegate.v1.MemberService.ShareTraffic:input_type -> tidegate.v1.ShareTrafficRequest
-	18, // 40: tidegate.v1.MemberService.SyncCollectors:input_type -> tidegate.v1.SyncCollectorsRequest
-	20, // 41: tidegate.v1.HistoryService.SyncHistory:input_type -> tidegate.v1.SyncHistoryRequest
-	1,  // 42: tidegate.v1.MemberService.LocalStatus:output_type -> tidegate.v1.LocalStatusResponse
-	3,  // 43: tidegate.v1.MemberService.Checkpoints:output_type -> tidegate.v1.CheckpointsResponse
-	6,  // 44: tidegate.v1.MemberService.ConvictRule:output_type -> tidegate.v1.ConvictRuleResponse
-	8,  // 45: tidegate.v1.MemberService.ReportCanary:output_type -> tidegate.v1.ReportCanaryResponse
-	10, // 46: tidegate.v1.MemberService.WantedRoutes:output_type -> tidegate.v1.WantedRoutesResponse
-	16, // 47: tidegate.v1.MemberService.ShareTraffic:output_type -> tidegate.v1.ShareTrafficResponse
-	19, // 48: tidegate.v1.MemberService.SyncCollectors:output_type -> tidegate.v1.SyncCollectorsResponse
-	21, // 49: tidegate.v1.HistoryService.SyncHistory:output_type -> tidegate.v1.SyncHistoryResponse
-	42, // [42:50] is the sub-list for method output_type
-	34, // [34:42] is the sub-list for method input_type
-	34, // [34:34] is the sub-list for extension type_name
-	34, // [34:34] is the sub-list for extension extendee
-	0,  // [0:34] is the sub-list for field type_name
+	40, // 25: tidegate.v1.SyncCollectorsRequest.known:type_name -> tidegate.v1.CollectorMemory
+	40, // 26: tidegate.v1.SyncCollectorsResponse.newer:type_name -> tidegate.v1.CollectorMemory
+	41, // 27: tidegate.v1.SyncCollectorsResponse.probes:type_name -> tidegate.v1.ProbeMemory
+	34, // 28: tidegate.v1.SyncHistoryRequest.since:type_name -> google.protobuf.Timestamp
+	22, // 29: tidegate.v1.SyncHistoryResponse.entries:type_name -> tidegate.v1.HistoryEntry
+	27, // 30: tidegate.v1.SyncHistoryResponse.digests:type_name -> tidegate.v1.SyncHistoryResponse.DigestsEntry
+	42, // 31: tidegate.v1.HistoryEntry.incident:type_name -> tidegate.v1.Incident
+	23, // 32: tidegate.v1.HistoryEntry.mitigation:type_name -> tidegate.v1.MitigationHistory
+	34, // 33: tidegate.v1.MitigationHistory.created:type_name -> google.protobuf.Timestamp
+	34, // 34: tidegate.v1.MitigationHistory.last:type_name -> google.protobuf.Timestamp
+	43, // 35: tidegate.v1.MitigationHistory.traffic:type_name -> tidegate.v1.GetTrafficResponse
+	0,  // 36: tidegate.v1.MemberService.LocalStatus:input_type -> tidegate.v1.LocalStatusRequest
+	2,  // 37: tidegate.v1.MemberService.Checkpoints:input_type -> tidegate.v1.CheckpointsRequest
+	5,  // 38: tidegate.v1.MemberService.ConvictRule:input_type -> tidegate.v1.ConvictRuleRequest
+	7,  // 39: tidegate.v1.MemberService.ReportCanary:input_type -> tidegate.v1.ReportCanaryRequest
+	9,  // 40: tidegate.v1.MemberService.WantedRoutes:input_type -> tidegate.v1.WantedRoutesRequest
+	12, // 41: tidegate.v1.MemberService.ShareTraffic:input_type -> tidegate.v1.ShareTrafficRequest
+	18, // 42: tidegate.v1.MemberService.SyncCollectors:input_type -> tidegate.v1.SyncCollectorsRequest
+	20, // 43: tidegate.v1.HistoryService.SyncHistory:input_type -> tidegate.v1.SyncHistoryRequest
+	1,  // 44: tidegate.v1.MemberService.LocalStatus:output_type -> tidegate.v1.LocalStatusResponse
+	3,  // 45: tidegate.v1.MemberService.Checkpoints:output_type -> tidegate.v1.CheckpointsResponse
+	6,  // 46: tidegate.v1.MemberService.ConvictRule:output_type -> tidegate.v1.ConvictRuleResponse
+	8,  // 47: tidegate.v1.MemberService.ReportCanary:output_type -> tidegate.v1.ReportCanaryResponse
+	10, // 48: tidegate.v1.MemberService.WantedRoutes:output_type -> tidegate.v1.WantedRoutesResponse
+	16, // 49: tidegate.v1.MemberService.ShareTraffic:output_type -> tidegate.v1.ShareTrafficResponse
+	19, // 50: tidegate.v1.MemberService.SyncCollectors:output_type -> tidegate.v1.SyncCollectorsResponse
+	21, // 51: tidegate.v1.HistoryService.SyncHistory:output_type -> tidegate.v1.SyncHistoryResponse
+	44, // [44:52] is the sub-list for method output_type
+	36, // [36:44] is the sub-list for method input_type
+	36, // [36:36] is the sub-list for extension type_name
+	36, // [36:36] is the sub-list for extension extendee
+	0,  // [0:36] is the sub-list for field type_name
 }
 
 func init() { file_tidegate_v1_member_proto_init() }
@@ -2086,7 +2152,7 @@ func file_tidegate_v1_member_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_tidegate_v1_member_proto_rawDesc), len(file_tidegate_v1_member_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   27,
+			NumMessages:   28,
 			NumExtensions: 0,
 			NumServices:   2,
 		},

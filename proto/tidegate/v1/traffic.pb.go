@@ -1792,7 +1792,9 @@ type GetAttackResponse struct {
 	Earlier []*timestamppb.Timestamp `protobuf:"bytes,2,rep,name=earlier,proto3" json:"earlier,omitempty"`
 	Read    *ReadInfo                `protobuf:"bytes,3,opt,name=read,proto3" json:"read,omitempty"`
 	// The incident that the attack belongs to, with its timeline. Its attacks are brief, as in ListAttacksResponse.recorded.
-	Incident      *Incident `protobuf:"bytes,4,opt,name=incident,proto3" json:"incident,omitempty"`
+	Incident *Incident `protobuf:"bytes,4,opt,name=incident,proto3" json:"incident,omitempty"`
+	// What the history lacks, and why, as clauses.
+	Missing       []string `protobuf:"bytes,5,rep,name=missing,proto3" json:"missing,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1855,6 +1857,13 @@ func (x *GetAttackResponse) GetIncident() *Incident {
 	return nil
 }
 
+func (x *GetAttackResponse) GetMissing() []string {
+	if x != nil {
+		return x.Missing
+	}
+	return nil
+}
+
 // AttackSummary describes an attack. Each node makes it from its own flow store, and keeps it with its incident.
 // What comes from flow samples is an estimate.
 type AttackSummary struct {
@@ -1877,7 +1886,9 @@ type AttackSummary struct {
 	// The share of each legitimate service that gets through the customer's line, with the announced rules and without.
 	Services []*Delivery `protobuf:"bytes,9,rep,name=services,proto3" json:"services,omitempty"`
 	// What is missing or uncertain, and why, as clauses.
-	Missing       []string `protobuf:"bytes,10,rep,name=missing,proto3" json:"missing,omitempty"`
+	Missing []string `protobuf:"bytes,10,rep,name=missing,proto3" json:"missing,omitempty"`
+	// An opaque value by which nodes recognize versions of this summary while its attack changes.
+	Origin        string `protobuf:"bytes,60,opt,name=origin,proto3" json:"origin,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1982,6 +1993,13 @@ func (x *AttackSummary) GetMissing() []string {
 	return nil
 }
 
+func (x *AttackSummary) GetOrigin() string {
+	if x != nil {
+		return x.Origin
+	}
+	return ""
+}
+
 // Incident is everything that happened to one victim without a break of 10 minutes, whatever the vectors, targets, detectors and mode.
 // The victim is a customer, one of its links, or an address that belongs to no customer.
 type Incident struct {
@@ -2019,12 +2037,16 @@ type Incident struct {
 	Harm *Harm `protobuf:"bytes,21,opt,name=harm,proto3" json:"harm,omitempty"`
 	// Unset: nobody has marked it.
 	Mark *IncidentMark `protobuf:"bytes,22,opt,name=mark,proto3" json:"mark,omitempty"`
-	// For how long a node has followed it. Of two nodes' records, the longer one is kept.
+	// For how long a node has followed it.
 	Followed *durationpb.Duration `protobuf:"bytes,23,opt,name=followed,proto3" json:"followed,omitempty"`
 	// Attack incidents that begin within 60 seconds of the first one share its ID here, so that they are notified together.
 	Group string `protobuf:"bytes,24,opt,name=group,proto3" json:"group,omitempty"`
 	// The victim is the network's own protected space.
 	Infrastructure bool `protobuf:"varint,25,opt,name=infrastructure,proto3" json:"infrastructure,omitempty"`
+	// The mitigations that were withdrawn as legitimate, if it has other attacks too. Its peak is then that of the largest other attack.
+	FalseAlarms []string `protobuf:"bytes,60,rep,name=false_alarms,json=falseAlarms,proto3" json:"false_alarms,omitempty"`
+	// The earlier incident that has all of this one, if nodes recorded the same attack under two IDs. Lists show only that one.
+	DuplicateOf string `protobuf:"bytes,61,opt,name=duplicate_of,json=duplicateOf,proto3" json:"duplicate_of,omitempty"`
 	// In order; at most 500 events, of which the first 100 are always kept.
 	Timeline []*IncidentEvent `protobuf:"bytes,30,rep,name=timeline,proto3" json:"timeline,omitempty"`
 	// The attack traffic of all its attacks together, without the usual traffic.
@@ -2240,6 +2262,20 @@ func (x *Incident) GetInfrastructure() bool {
 		return x.Infrastructure
 	}
 	return false
+}
+
+func (x *Incident) GetFalseAlarms() []string {
+	if x != nil {
+		return x.FalseAlarms
+	}
+	return nil
+}
+
+func (x *Incident) GetDuplicateOf() string {
+	if x != nil {
+		return x.DuplicateOf
+	}
+	return ""
 }
 
 func (x *Incident) GetTimeline() []*IncidentEvent {
@@ -2517,7 +2553,9 @@ type SampledSources struct {
 	// More sources were sampled than are kept.
 	Truncated bool `protobuf:"varint,2,opt,name=truncated,proto3" json:"truncated,omitempty"`
 	// The sources were deleted at the end of their retention.
-	Expired       bool `protobuf:"varint,3,opt,name=expired,proto3" json:"expired,omitempty"`
+	Expired bool `protobuf:"varint,3,opt,name=expired,proto3" json:"expired,omitempty"`
+	// How many sources are left out because their traffic was marked as legitimate.
+	Withheld      uint32 `protobuf:"varint,4,opt,name=withheld,proto3" json:"withheld,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2571,6 +2609,13 @@ func (x *SampledSources) GetExpired() bool {
 		return x.Expired
 	}
 	return false
+}
+
+func (x *SampledSources) GetWithheld() uint32 {
+	if x != nil {
+		return x.Withheld
+	}
+	return 0
 }
 
 // SampledSource is what one address sent with one protocol. The address may be spoofed.
@@ -2958,9 +3003,11 @@ func (x *GetIncidentRequest) GetCustomer() string {
 }
 
 type GetIncidentResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Incident      *Incident              `protobuf:"bytes,1,opt,name=incident,proto3" json:"incident,omitempty"`
-	Read          *ReadInfo              `protobuf:"bytes,2,opt,name=read,proto3" json:"read,omitempty"`
+	state    protoimpl.MessageState `protogen:"open.v1"`
+	Incident *Incident              `protobuf:"bytes,1,opt,name=incident,proto3" json:"incident,omitempty"`
+	Read     *ReadInfo              `protobuf:"bytes,2,opt,name=read,proto3" json:"read,omitempty"`
+	// What the history lacks, and why, as clauses.
+	Missing       []string `protobuf:"bytes,3,rep,name=missing,proto3" json:"missing,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3005,6 +3052,13 @@ func (x *GetIncidentResponse) GetIncident() *Incident {
 func (x *GetIncidentResponse) GetRead() *ReadInfo {
 	if x != nil {
 		return x.Read
+	}
+	return nil
+}
+
+func (x *GetIncidentResponse) GetMissing() []string {
+	if x != nil {
+		return x.Missing
 	}
 	return nil
 }
@@ -3075,7 +3129,9 @@ type MarkIncidentResponse struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	Incident *Incident              `protobuf:"bytes,1,opt,name=incident,proto3" json:"incident,omitempty"`
 	// Its mitigations that are still announced.
-	Announced     []string `protobuf:"bytes,2,rep,name=announced,proto3" json:"announced,omitempty"`
+	Announced []string `protobuf:"bytes,2,rep,name=announced,proto3" json:"announced,omitempty"`
+	// What the history lacks, and why, as clauses.
+	Missing       []string `protobuf:"bytes,3,rep,name=missing,proto3" json:"missing,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3120,6 +3176,13 @@ func (x *MarkIncidentResponse) GetIncident() *Incident {
 func (x *MarkIncidentResponse) GetAnnounced() []string {
 	if x != nil {
 		return x.Announced
+	}
+	return nil
+}
+
+func (x *MarkIncidentResponse) GetMissing() []string {
+	if x != nil {
+		return x.Missing
 	}
 	return nil
 }
@@ -3520,12 +3583,13 @@ const file_tidegate_v1_traffic_proto_rawDesc = "" +
 	"mitigation\x18\x02 \x01(\tR\n" +
 	"mitigation\x12*\n" +
 	"\x02at\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\x02at\x12\x1a\n" +
-	"\bcustomer\x18\x04 \x01(\tR\bcustomer\"\xdd\x01\n" +
+	"\bcustomer\x18\x04 \x01(\tR\bcustomer\"\xf7\x01\n" +
 	"\x11GetAttackResponse\x124\n" +
 	"\asummary\x18\x01 \x01(\v2\x1a.tidegate.v1.AttackSummaryR\asummary\x124\n" +
 	"\aearlier\x18\x02 \x03(\v2\x1a.google.protobuf.TimestampR\aearlier\x12)\n" +
 	"\x04read\x18\x03 \x01(\v2\x15.tidegate.v1.ReadInfoR\x04read\x121\n" +
-	"\bincident\x18\x04 \x01(\v2\x15.tidegate.v1.IncidentR\bincident\"\xa6\x04\n" +
+	"\bincident\x18\x04 \x01(\v2\x15.tidegate.v1.IncidentR\bincident\x12\x18\n" +
+	"\amissing\x18\x05 \x03(\tR\amissing\"\xbe\x04\n" +
 	"\rAttackSummary\x12+\n" +
 	"\x06attack\x18\x01 \x01(\v2\x13.tidegate.v1.AttackR\x06attack\x120\n" +
 	"\x05ended\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x05ended\x129\n" +
@@ -3537,8 +3601,9 @@ const file_tidegate_v1_traffic_proto_rawDesc = "" +
 	"\vcomposition\x18\b \x03(\v2\x16.tidegate.v1.BreakdownR\vcomposition\x121\n" +
 	"\bservices\x18\t \x03(\v2\x15.tidegate.v1.DeliveryR\bservices\x12\x18\n" +
 	"\amissing\x18\n" +
-	" \x03(\tR\amissingB\x18\n" +
-	"\x16_usual_bits_per_second\"\x9a\t\n" +
+	" \x03(\tR\amissing\x12\x16\n" +
+	"\x06origin\x18< \x01(\tR\x06originB\x18\n" +
+	"\x16_usual_bits_per_second\"\xe0\t\n" +
 	"\bIncident\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12-\n" +
 	"\x04kind\x18\x02 \x01(\x0e2\x19.tidegate.v1.IncidentKindR\x04kind\x12\x1a\n" +
@@ -3565,7 +3630,9 @@ const file_tidegate_v1_traffic_proto_rawDesc = "" +
 	"\x04mark\x18\x16 \x01(\v2\x19.tidegate.v1.IncidentMarkR\x04mark\x125\n" +
 	"\bfollowed\x18\x17 \x01(\v2\x19.google.protobuf.DurationR\bfollowed\x12\x14\n" +
 	"\x05group\x18\x18 \x01(\tR\x05group\x12&\n" +
-	"\x0einfrastructure\x18\x19 \x01(\bR\x0einfrastructure\x126\n" +
+	"\x0einfrastructure\x18\x19 \x01(\bR\x0einfrastructure\x12!\n" +
+	"\ffalse_alarms\x18< \x03(\tR\vfalseAlarms\x12!\n" +
+	"\fduplicate_of\x18= \x01(\tR\vduplicateOf\x126\n" +
 	"\btimeline\x18\x1e \x03(\v2\x1a.tidegate.v1.IncidentEventR\btimeline\x129\n" +
 	"\atraffic\x18\x1f \x01(\v2\x1f.tidegate.v1.GetTrafficResponseR\atraffic\x124\n" +
 	"\aattacks\x18  \x03(\v2\x1a.tidegate.v1.AttackSummaryR\aattacks\x125\n" +
@@ -3589,11 +3656,12 @@ const file_tidegate_v1_traffic_proto_rawDesc = "" +
 	"\x05since\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\x05since\x12\x12\n" +
 	"\x04text\x18\x04 \x01(\tR\x04text\x125\n" +
 	"\x17unusual_bits_per_second\x18\x05 \x01(\x01R\x14unusualBitsPerSecond\x12\x16\n" +
-	"\x06target\x18\x06 \x01(\tR\x06target\"~\n" +
+	"\x06target\x18\x06 \x01(\tR\x06target\"\x9a\x01\n" +
 	"\x0eSampledSources\x124\n" +
 	"\asources\x18\x01 \x03(\v2\x1a.tidegate.v1.SampledSourceR\asources\x12\x1c\n" +
 	"\ttruncated\x18\x02 \x01(\bR\ttruncated\x12\x18\n" +
-	"\aexpired\x18\x03 \x01(\bR\aexpired\"\xd0\x03\n" +
+	"\aexpired\x18\x03 \x01(\bR\aexpired\x12\x1a\n" +
+	"\bwithheld\x18\x04 \x01(\rR\bwithheld\"\xd0\x03\n" +
 	"\rSampledSource\x12\x18\n" +
 	"\aaddress\x18\x01 \x01(\tR\aaddress\x12\x1a\n" +
 	"\bprotocol\x18\x02 \x01(\rR\bprotocol\x129\n" +
@@ -3629,17 +3697,19 @@ const file_tidegate_v1_traffic_proto_rawDesc = "" +
 	"\x12GetIncidentRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12!\n" +
 	"\fwith_sources\x18\x02 \x01(\bR\vwithSources\x12\x1a\n" +
-	"\bcustomer\x18\x03 \x01(\tR\bcustomer\"s\n" +
+	"\bcustomer\x18\x03 \x01(\tR\bcustomer\"\x8d\x01\n" +
 	"\x13GetIncidentResponse\x121\n" +
 	"\bincident\x18\x01 \x01(\v2\x15.tidegate.v1.IncidentR\bincident\x12)\n" +
-	"\x04read\x18\x02 \x01(\v2\x15.tidegate.v1.ReadInfoR\x04read\"a\n" +
+	"\x04read\x18\x02 \x01(\v2\x15.tidegate.v1.ReadInfoR\x04read\x12\x18\n" +
+	"\amissing\x18\x03 \x03(\tR\amissing\"a\n" +
 	"\x13MarkIncidentRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\"\n" +
 	"\rnot_an_attack\x18\x02 \x01(\bR\vnotAnAttack\x12\x16\n" +
-	"\x06reason\x18\x03 \x01(\tR\x06reason\"g\n" +
+	"\x06reason\x18\x03 \x01(\tR\x06reason\"\x81\x01\n" +
 	"\x14MarkIncidentResponse\x121\n" +
 	"\bincident\x18\x01 \x01(\v2\x15.tidegate.v1.IncidentR\bincident\x12\x1c\n" +
-	"\tannounced\x18\x02 \x03(\tR\tannounced\"n\n" +
+	"\tannounced\x18\x02 \x03(\tR\tannounced\x12\x18\n" +
+	"\amissing\x18\x03 \x03(\tR\amissing\"n\n" +
 	"\fAttackAction\x12*\n" +
 	"\x02at\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\x02at\x12\x1e\n" +
 	"\n" +

@@ -1,0 +1,128 @@
+package incident
+
+import (
+	"net/netip"
+	"slices"
+	"time"
+
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/attack"
+	"github.com/tidegate/tidegate/policy/reason"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
+)
+
+// NewFalseAlarms returns the mitigations of an incident that were withdrawn as legitimate, and that it does not record as such yet.
+func NewFalseAlarms(s *policy.State, in *pb.Incident) []*policy.Mitigation {
+	var out []*policy.Mitigation
+	for _, id := range in.GetMitigations() {
+		m, ok := s.Mitigation(mitigationID(id))
+		if !ok || !m.FalseAlarm || slices.Contains(in.GetFalseAlarms(), id) {
+			continue
+		}
+		reusedAfterRestore := string(m.Customer) != in.GetCustomer() || in.GetEnded() != nil && m.Created.Sub(in.GetEnded().AsTime()) > Step
+		if !reusedAfterRestore {
+			out = append(out, m)
+		}
+	}
+	return out
+}
+
+// AddFalseAlarm records such a mitigation. It marks the incident if none of its attacks is left.
+func AddFalseAlarm(in *pb.Incident, attacks []*pb.AttackSummary, m *policy.Mitigation) {
+	in.FalseAlarms = union(in.GetFalseAlarms(), mitigationText(m.ID))
+	if !slices.ContainsFunc(attacks, func(s *pb.AttackSummary) bool {
+		return !intersects(s.GetAttack().GetMitigations(), in.GetFalseAlarms())
+	}) {
+		in.Mark = laterMark(in.GetMark(), &pb.IncidentMark{NotAnAttack: true, By: string(m.EndedBy), At: timestamppb.New(m.EndedAt), Reason: m.EndNote})
+	}
+}
+
+func (r *record) noteFalseAlarms(s *policy.State) {
+	for _, m := range NewFalseAlarms(s, r.brief) {
+		AddFalseAlarm(r.brief, r.summaries(), m)
+		r.markedPeak = r.brief.GetPeakBitsPerSecond()
+		r.urgent = true
+	}
+}
+
+// discountFalseAlarms takes legitimate traffic out of the peak of an incident that has real attacks too. Of other incidents, the mark says all.
+func discountFalseAlarms(in *pb.Incident, attacks []*pb.AttackSummary) {
+	if len(in.GetFalseAlarms()) == 0 {
+		return
+	}
+	var peaks []float64
+	for _, s := range attacks {
+		a := s.GetAttack()
+		justified := slices.ContainsFunc(a.GetMitigations(), func(id string) bool { return !slices.Contains(in.GetFalseAlarms(), id) })
+		if justified || len(a.GetMitigations()) == 0 && a.GetWhyCode() != string(reason.Excepted) {
+			peaks = append(peaks, a.GetPeakBitsPerSecond())
+		}
+	}
+	if len(peaks) == 0 || in.GetMark().GetNotAnAttack() {
+		in.FalseAlarms = nil
+		return
+	}
+	in.PeakBitsPerSecond = slices.Max(peaks)
+	in.PeakPacketsPerSecond = 0 // it is not recorded for each attack
+}
+
+// WithholdLegitimate removes the sources that may have sent the legitimate traffic of an incident, which is the same or another one.
+func WithholdLegitimate(from, judged *pb.Incident) {
+	sources := from.GetSources()
+	before := len(sources.GetSources())
+	if before == 0 {
+		return
+	}
+	if from.GetMark().GetNotAnAttack() {
+		sources.Sources = nil
+	}
+	for _, s := range judged.GetAttacks() {
+		if legitimate(judged, s.GetAttack()) {
+			sources.Sources = slices.DeleteFunc(sources.GetSources(), senderOf(s, judged))
+		}
+	}
+	sources.Withheld += uint32(before - len(sources.GetSources()))
+}
+
+func legitimate(in *pb.Incident, a *pb.Attack) bool {
+	mark := in.GetMark()
+	markedBefore := mark.GetBy() == automatic && compareTimes(a.GetFirstReported(), mark.GetAt()) < 0
+	undone := mark != nil && mark.GetBy() != automatic && !mark.GetNotAnAttack()
+	excepted := a.GetWhyCode() == string(reason.Excepted) && !undone
+	return mark.GetNotAnAttack() || markedBefore || excepted || intersects(a.GetMitigations(), in.GetFalseAlarms())
+}
+
+// senderOf returns a test of whether a source fits the time, the targets and the vector of an attack.
+func senderOf(s *pb.AttackSummary, in *pb.Incident) func(*pb.SampledSource) bool {
+	const icmp, icmpV6 = 1, 58
+	a := s.GetAttack()
+	targets := Prefixes(a.GetTargets())
+	if int(a.GetTargetCount()) > len(targets) {
+		targets = Prefixes(in.GetTargets())
+	}
+	vector, _ := attack.InfoOf(attack.Vector(a.GetVector())) // an unknown vector fits all packets
+	recorded := map[string]bool{}                            // these may go on sending after the detector has stopped reporting them
+	if in.GetMark().GetNotAnAttack() {
+		for _, source := range in.GetSources().GetSources() {
+			recorded[source.GetAddress()] = true
+		}
+	}
+	return func(source *pb.SampledSource) bool {
+		tooEarly := a.GetFirstReported().AsTime().Sub(source.GetLastSeen().AsTime()) > time.Minute // the time to detect it
+		tooLate := s.GetEnded() != nil && compareTimes(source.GetFirstSeen(), s.GetEnded()) > 0 && !recorded[source.GetAddress()]
+		destination, _ := netip.ParseAddr(source.GetDestination()) // an invalid address is in no prefix
+		onTarget := slices.ContainsFunc(targets, func(p netip.Prefix) bool { return p.Contains(destination) })
+		protocol := uint8(source.GetProtocol())
+		if protocol == icmpV6 {
+			protocol = icmp
+		}
+		sameProtocol := len(vector.Protocols) == 0 || slices.Contains(vector.Protocols, protocol)
+		port := uint64(source.GetSourcePort()) // 0 in a fragment
+		samePort := len(vector.SourcePorts) == 0 || port == 0 ||
+			slices.ContainsFunc(vector.SourcePorts, func(r flowspec.Range) bool { return r.Lo <= port && port <= r.Hi })
+		return !tooEarly && !tooLate && onTarget && sameProtocol && samePort
+	}
+}

@@ -1,0 +1,240 @@
+package history
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"log/slog"
+	"maps"
+	"math"
+	"math/rand/v2"
+	"os"
+	"slices"
+	"testing"
+	"time"
+
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/tidegate/tidegate/internal/incident"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
+)
+
+// facts returns what a history knows, as values that may only grow.
+func facts(h *History) map[string]float64 {
+	out := map[string]float64{}
+	for _, in := range everything(h) {
+		id := in.GetId()
+		out[id+" peak"] = in.GetPeakBitsPerSecond()
+		out[id+" mark"] = float64(in.GetMark().GetAt().GetSeconds())
+		for _, target := range in.GetTargets() {
+			out[id+" target "+target] = 1
+		}
+		for _, e := range in.GetTimeline() {
+			out[id+" event "+e.GetText()] = 1
+		}
+		for _, s := range in.GetSources().GetSources() {
+			out[id+" source "+s.GetAddress()] = s.GetBytes()
+		}
+		for _, s := range in.GetAttacks() {
+			out[id+" attack "+s.GetAttack().GetAttackId()] = s.GetAttack().GetPeakBitsPerSecond()
+			out[id+" samples "+s.GetAttack().GetAttackId()] = float64(s.GetSampled().GetSeconds())
+		}
+	}
+	return out
+}
+
+// cluster is three histories on real files, with a simulated network and clock.
+type cluster struct {
+	*rand.Rand
+	t      *testing.T
+	now    time.Time
+	nodes  [3]*History
+	known  [3]map[string]float64 // the facts that each disk has had
+	images [3][]byte             // earlier copies of the files
+	backup []byte
+	cut    int // the node that is cut off; -1: none
+	sent   int
+}
+
+// restart kills a node, lets something happen to its disk, and starts it.
+func (c *cluster) restart(i int, meanwhile func(h *History) error) {
+	h := c.nodes[i]
+	must(c.t, errors.Join(h.file.close(), meanwhile(h)))
+	c.start(i, h.cfg.Dir)
+}
+
+func (c *cluster) start(i int, dir string) {
+	h := New(Config{Dir: dir}, Deps{Incidents: incident.New(incident.Config{}), Now: func() time.Time { return c.now }, Logger: slog.New(slog.DiscardHandler)})
+	h.Open()
+	c.t.Cleanup(func() { must(c.t, h.file.close()) })
+	h.importRestores(c.t.Context())
+	for j := range c.nodes {
+		if j != i {
+			h.AddPeer(fmt.Sprint(j))
+		}
+	}
+	c.nodes[i] = h
+}
+
+func (c *cluster) pull(to, from int) (more bool) {
+	if to == from {
+		return false
+	}
+	more, err := c.nodes[to].peers[fmt.Sprint(from)].Pull(func(req *pb.SyncHistoryRequest) (*pb.SyncHistoryResponse, error) {
+		if c.cut == to || c.cut == from {
+			return nil, os.ErrDeadlineExceeded
+		}
+		r, err := c.nodes[from].Serve(req)
+		c.sent += len(r.GetEntries())
+		return r, err
+	})
+	if !errors.Is(err, os.ErrDeadlineExceeded) {
+		must(c.t, err)
+	}
+	return more
+}
+
+// record saves one node's view of one of 20 incidents, and returns its ID.
+func (c *cluster) record(i int) string {
+	n := c.IntN(20)
+	in := past(n, time.Duration(n+1)*day)
+	target := fmt.Sprintf("198.18.0.%d/32", c.IntN(4))
+	in.Targets = []string{target}
+	in.PeakBitsPerSecond = c.Float64()
+	in.Timeline = []*pb.IncidentEvent{{At: in.GetBegan(), Text: c.now.String()}}
+	in.Sources.Sources = []*pb.SampledSource{{Address: fmt.Sprint("192.0.2.", c.IntN(9)), Bytes: c.Float64()}}
+	in.Attacks = []*pb.AttackSummary{{
+		Ended: in.GetEnded(), Sampled: &timestamppb.Timestamp{Seconds: c.Int64N(1000)},
+		Attack: &pb.Attack{AttackId: target, Targets: in.GetTargets(), FirstReported: in.GetBegan(), PeakBitsPerSecond: c.Float64()},
+	}}
+	must(c.t, c.nodes[i].put([]*pb.HistoryEntry{incident.Entry(in)}))
+	return in.GetId()
+}
+
+func (c *cluster) fault(i int) {
+	h := c.nodes[i]
+	switch c.IntN(8) {
+	case 0:
+		c.restart(i, func(*History) error { return nil })
+	case 1:
+		c.cut = c.IntN(4) - 1
+	case 2:
+		var b bytes.Buffer
+		must(c.t, h.Export(&b, math.MaxInt))
+		older := c.backup
+		c.backup = b.Bytes()
+		c.restart(i, func(h *History) error { return Restore(h.cfg.Dir, older) })
+	case 3: // a replaced node
+		c.known[i] = nil
+		c.restart(i, func(h *History) error { return os.Remove(h.file.path) })
+	case 4: // a disk snapshot is rolled back
+		c.known[i] = nil
+		older := c.images[i]
+		c.images[i] = readFile(c.t, h.file.path)
+		c.restart(i, func(h *History) error { return os.WriteFile(h.file.path, older, 0o600) })
+	case 5: // a mistyped retention is corrected
+		c.known[i] = nil
+		h.cfg.Keep = 10 * day
+		h.cfg.KeepSources = 3 * day
+		must(c.t, h.Expire())
+		c.restart(i, func(*History) error { return nil })
+	default:
+		must(c.t, h.Mark(c.record(i), &pb.IncidentMark{NotAnAttack: c.IntN(2) == 0, At: timestamppb.New(c.now)}))
+	}
+}
+
+// check fails if a node lacks some facts, and returns those that it has.
+func (c *cluster) check(i int, want map[string]float64) map[string]float64 {
+	got := facts(c.nodes[i])
+	for _, fact := range slices.Sorted(maps.Keys(want)) {
+		if got[fact] < want[fact] {
+			c.t.Fatalf("at %s, node %d has %g for %s, want %g", c.now, i, got[fact], fact, want[fact])
+		}
+	}
+	return got
+}
+
+// settle heals the network, and lets all nodes compare until nothing is sent any more.
+func (c *cluster) settle() {
+	c.cut = -1
+	for range 6 {
+		c.sent = 0
+		c.now = c.now.Add(compareEvery)
+		for pair := range 9 {
+			for more := true; more; {
+				more = c.pull(pair/3, pair%3)
+			}
+		}
+		if c.sent == 0 {
+			return
+		}
+	}
+	c.t.Fatal("replication does not come to rest")
+}
+
+func newCluster(t *testing.T, seed uint64) *cluster {
+	c := &cluster{Rand: rand.New(rand.NewPCG(seed, 0)), t: t, now: today, cut: -1}
+	for i := range c.nodes {
+		c.start(i, t.TempDir())
+	}
+	return c
+}
+
+func TestPropertyFaultsLoseNothing(t *testing.T) {
+	seeds := uint64(10)
+	if testing.Short() {
+		seeds = 1
+	}
+	for seed := range seeds {
+		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
+			c := newCluster(t, seed)
+			for range 200 {
+				c.now = c.now.Add(time.Second)
+				i := c.IntN(3)
+				c.record(i)
+				c.fault(i)
+				c.pull(i, c.IntN(3))
+				c.known[i] = c.check(i, c.known[i])
+			}
+			c.settle()
+			for i, h := range c.nodes {
+				same(t, everything(c.nodes[0]), everything(h))
+				c.check(0, c.known[i])
+			}
+		})
+	}
+}
+
+func TestRetentionsDiffer(t *testing.T) {
+	c := newCluster(t, 0)
+	want := fill(t, c.nodes[0], 20, 20*day)
+	c.nodes[2].cfg.Keep = 10 * day
+	c.nodes[2].cfg.KeepSources = 3 * day
+	c.pull(2, 0)
+	if c.sent > 11 { // the changes, and the first range that differs
+		t.Errorf("%d entries were sent for 10 days", c.sent)
+	}
+	c.settle()
+	same(t, want, everything(c.nodes[1]))
+	c.restart(2, func(*History) error { return nil })
+	c.settle()
+	same(t, want, everything(c.nodes[2]))
+}
+
+func TestUnheardPeersAreNamed(t *testing.T) {
+	c := newCluster(t, 0)
+	h := c.nodes[0]
+	wantMissing(t, h, "not heard from 1 since 2027-01-02T03:00:00Z or earlier")
+	c.settle()
+	wantMissing(t, h, "")
+	c.now = c.now.Add(time.Minute)
+	c.pull(0, 1)
+	wantMissing(t, h, "not heard from 2 since 2027-01-02T03:05:00Z,")
+	var backup bytes.Buffer
+	must(t, h.Export(&backup, math.MaxInt))
+	if _, missing, err := Count(&backup); err != nil || !slices.Equal(missing, h.Missing(time.Time{})) {
+		t.Errorf("the backup lacks %q, %v", missing, err)
+	}
+	h.RemovePeer("2")
+	wantMissing(t, h, "")
+}

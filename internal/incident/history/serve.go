@@ -1,0 +1,135 @@
+package history
+
+import (
+	"bytes"
+	"encoding/binary"
+	"hash/crc32"
+	"iter"
+	"slices"
+	"time"
+
+	bolt "go.etcd.io/bbolt"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/tidegate/tidegate/internal/incident"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
+)
+
+// maxResponse is the size, in bytes, from which a response takes no further entry.
+const maxResponse = 1 << 20
+
+// Serve answers another node's Pull.
+func (h *History) Serve(req *pb.SyncHistoryRequest) (*pb.SyncHistoryResponse, error) {
+	h.mu.Lock()
+	waiting := h.copied
+	h.mu.Unlock()
+	out := &pb.SyncHistoryResponse{Cursor: req.GetCursor()}
+	since := req.GetSince().AsTime()
+	err := h.file.view(func(tx *bolt.Tx) error {
+		wanted := changedKeys(tx, req.GetCursor())
+		if req.GetRange() != "" {
+			wanted = unknownKeys(tx, req)
+		}
+		size := 0
+		for cursor, key := range wanted {
+			if size >= maxResponse {
+				out.More = true
+				return nil
+			}
+			out.Cursor = bytes.Clone(cursor)
+			e := h.get(tx, key, true)
+			size += proto.Size(e)
+			if e.GetIncident() != nil && req.GetSince() == nil { // an older node would show each version of an attack
+				e = incident.Entry(incident.Present(nil, e.GetIncident()))
+			}
+			if e != nil && !endOf(e).Before(since) {
+				out.Entries = append(out.Entries, e)
+			}
+		}
+		if req.GetWithDigests() {
+			out.Digests = digests(tx, since)
+		}
+		return nil
+	})
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	hasAll := err == nil && !out.GetMore() && req.GetRange() == ""
+	if hasAll && waiting != nil && waiting == h.copied {
+		close(waiting)
+		h.copied = nil
+	}
+	return out, err
+}
+
+// Copied returns a channel that is closed when another node has fetched all that is saved.
+func (h *History) Copied() <-chan struct{} {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if h.copied == nil {
+		h.copied = make(chan struct{})
+	}
+	return h.copied
+}
+
+// changedKeys yields a cursor and the key of each change after a cursor. That of another file starts from the beginning.
+func changedKeys(tx *bolt.Tx, cursor []byte) iter.Seq2[[]byte, []byte] {
+	return func(yield func(cursor, key []byte) bool) {
+		changes := bucket(tx, changesBucket)
+		instance := bucket(tx, metaBucket).Get([]byte(instanceKey))
+		after, sameFile := bytes.CutPrefix(cursor, instance)
+		rolledBack := bytes.Compare(after, binary.BigEndian.AppendUint64(nil, changes.Sequence())) > 0
+		if !sameFile || rolledBack {
+			after = nil
+		}
+		c := changes.Cursor()
+		sequence, key := c.Seek(slices.Concat(after, []byte{0}))
+		for sequence != nil && yield(slices.Concat(instance, sequence), key) {
+			sequence, key = c.Next()
+		}
+	}
+}
+
+// unknownKeys yields a cursor and the key of each entry in a range that the caller lacks, or has in another version.
+func unknownKeys(tx *bolt.Tx, req *pb.SyncHistoryRequest) iter.Seq2[[]byte, []byte] {
+	known := slices.Sorted(slices.Values(req.GetKnown()))
+	return func(yield func(cursor, key []byte) bool) {
+		for key, sum := range checksums(tx, req.GetRange(), req.GetSince().AsTime()) {
+			_, same := slices.BinarySearch(known, sum)
+			if !same && bytes.Compare(key, req.GetCursor()) > 0 && !yield(key, key) {
+				return
+			}
+		}
+	}
+}
+
+// checksums yields the keys with a prefix that had not ended by some time, each with the stored checksums of its entry and its sources.
+func checksums(tx *bolt.Tx, prefix string, since time.Time) iter.Seq2[[]byte, uint64] {
+	return func(yield func([]byte, uint64) bool) {
+		parts := []*bolt.Bucket{bucket(tx, entriesBucket), bucket(tx, sourcesBucket)}
+		c := bucket(tx, indexBucket).Cursor()
+		for key, x := c.Seek([]byte(prefix)); key != nil && bytes.HasPrefix(key, []byte(prefix)); key, x = c.Next() {
+			var sum uint64
+			for _, part := range parts {
+				if value := part.Get(key); value != nil {
+					sum = sum<<32 | uint64(binary.BigEndian.Uint32(value[len(value)-crc32.Size:]))
+				}
+			}
+			if !index(x).ended().Before(since.Truncate(time.Second)) && !yield(key, sum) {
+				return
+			}
+		}
+	}
+}
+
+// digests adds up the checksums of each range. A range is the keys of about one day.
+func digests(tx *bolt.Tx, since time.Time) map[string]uint64 {
+	out := map[string]uint64{}
+	for key, sum := range checksums(tx, "", since) {
+		length := len("M017987") // leaves out 14 digits of nanoseconds, which are 28 hours
+		if isIncident(key) {
+			length = len("I20270102")
+		}
+		out[string(key[:min(len(key), length)])] += sum
+	}
+	return out
+}

@@ -1,0 +1,163 @@
+package incident
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/tidegate/tidegate/internal/impact"
+	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/space"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
+)
+
+// An incident that is marked as not an attack gets a subject of its own, and keeps only the traffic that was judged. All other traffic
+// to its victim opens a new incident.
+
+const (
+	judgedSeparator = " judged "
+	// outgrown is more than a transfer ramps up after somebody has looked at it.
+	outgrown = 4
+	// automatic is the author of a mark that no person has set.
+	automatic = "tidegate"
+)
+
+func (k subject) judgedAs(id string) subject {
+	k.judged = id
+	return k
+}
+
+// separate moves incidents whose mark has changed to their new subjects. It returns the names of those that it moved.
+func (t *tick) separate(harms []*pb.Harm, leads bool) map[string]Name {
+	moved := map[string]Name{}
+	t.judged = map[subject][]*record{}
+	for k, r := range maps.Clone(t.open) {
+		r.noteFalseAlarms(t.state)
+		if k.kind == kindManual {
+			continue
+		}
+		if leads && k.judged == "" {
+			r.revokeLateMark()
+		}
+		victim := k.judgedAs("")
+		to := victim
+		if mark := r.brief.GetMark(); mark.GetNotAnAttack() {
+			to = k.judgedAs(r.brief.GetId())
+			t.judged[victim] = append(t.judged[victim], r)
+			r.superseded = slices.ContainsFunc(harms, func(h *pb.Harm) bool {
+				return h.GetCustomer() == string(k.customer) && Unverified(h) && compareTimes(h.GetSince(), mark.GetAt()) > 0
+			})
+		}
+		if t.open[to] == nil {
+			delete(t.open, k)
+			t.open[to] = r
+			moved[to.String()] = Name{r.brief.GetId(), r.brief.GetGroup()}
+		}
+	}
+	for _, records := range t.judged {
+		slices.SortFunc(records, func(a, b *record) int { return cmp.Compare(b.brief.GetId(), a.brief.GetId()) })
+	}
+	return moved
+}
+
+// revokeLateMark takes back a mark that reached the leader only after a further attack had joined the incident, whose alerts it would end.
+func (r *record) revokeLateMark() {
+	mark := r.brief.GetMark()
+	if !mark.GetNotAnAttack() || len(r.attacks) == 0 {
+		return
+	}
+	for _, s := range r.summaries()[1:] {
+		a := s.GetAttack()
+		if compareTimes(a.GetFirstReported(), mark.GetAt()) > 0 && a.GetWhyCode() != string(reason.Excepted) {
+			why := "a new attack began: " + attackEvent(a, time.Time{}).GetText()
+			r.mark(&pb.IncidentMark{By: automatic, At: a.GetFirstReported(), Reason: why})
+			return
+		}
+	}
+}
+
+// awaitMarks pauses a follower's recording of a victim until it has the leader's marks. Otherwise it would mix the traffic of two incidents.
+func (t *tick) awaitMarks(names map[string]Name) {
+	t.waiting = map[string]bool{}
+	for key := range names {
+		if victim, id, marked := strings.Cut(key, judgedSeparator); marked {
+			r := t.find(id)
+			t.waiting[victim] = t.waiting[victim] || r == nil || !r.brief.GetMark().GetNotAnAttack()
+		}
+	}
+}
+
+// judgedWith returns the subject of a victim's latest marked incident that passes a test, or else the victim's own. mu is held.
+func (all *incidents) judgedWith(k subject, test func(*record) bool) subject {
+	if i := slices.IndexFunc(all.judged[k], test); i >= 0 {
+		return k.judgedAs(all.judged[k][i].brief.GetId())
+	}
+	return k
+}
+
+// route returns the subject for a row. What has become an attack stays one while it fades. mu is held.
+func (all *incidents) route(k subject, row *Row) subject {
+	if all.open[k].attackOf(row) != nil && row.Why.Code != reason.Excepted {
+		return k
+	}
+	return all.judgedWith(k, func(r *record) bool { return r.covers(row) })
+}
+
+// covers reports whether a row is the traffic that the author of the mark has seen.
+func (r *record) covers(row *Row) bool {
+	targets := Prefixes(r.brief.GetTargets())
+	if !impact.Overlap(row.Targets, targets) {
+		return false
+	}
+	if row.Why.Code == reason.Excepted {
+		return true
+	}
+	for _, id := range row.Mitigations {
+		if len(r.brief.GetFalseAlarms()) > 0 && !r.has(id) { // the exception does not apply to it
+			return false
+		}
+	}
+	sameVector := row.Vector == "" || slices.Contains(r.brief.GetVectors(), string(row.Vector))
+	sameTargets := len(targets) == maxListed || space.Covered(row.Targets, space.Fewest(targets))
+	grown := r.markedPeak > 0 && max(row.Bits, row.Inbound) > outgrown*r.markedPeak
+	return sameVector && sameTargets && !grown && !r.superseded
+}
+
+// routeHarm returns the subject for a finding of the harm check, given that of the customer's most urgent row.
+func (t *tick) routeHarm(k subject, h *pb.Harm) subject {
+	if r := t.open[k]; k.judged != "" && r.superseded {
+		return k.judgedAs("")
+	}
+	if t.active[k] != nil {
+		return k
+	}
+	return t.judgedWith(k, func(r *record) bool { return compareTimes(h.GetSince(), r.brief.GetMark().GetAt()) <= 0 })
+}
+
+// sinceJudgement returns a row without the start and the peak that its report had while it was part of a marked incident.
+func (t *tick) sinceJudgement(k subject, row *Row) *Row {
+	var since time.Time
+	if a := t.open[k].attackOf(row); a != nil {
+		since = a.summary.GetAttack().GetFirstReported().AsTime()
+	} else if before := t.judgedWith(k, func(r *record) bool { return r.attackOf(row) != nil }); before != k {
+		since = t.open[before].attackOf(row).seen
+	}
+	if !since.After(row.First) {
+		return row
+	}
+	out := *row
+	out.Report = new(*row.Report)
+	out.First = since
+	out.Peak = row.Bits
+	return &out
+}
+
+// unusedID avoids the ID of a marked incident that began in the same second.
+func (t *tick) unusedID(k subject, began time.Time) string {
+	for t.open[k.judgedAs(newID(k.String(), began))] != nil {
+		began = began.Add(time.Second)
+	}
+	return newID(k.String(), began)
+}

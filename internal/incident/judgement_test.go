@@ -1,0 +1,128 @@
+package incident_test
+
+import (
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/google/go-cmp/cmp"
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/tidegate/tidegate/controller"
+	"github.com/tidegate/tidegate/internal/incident"
+	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/attack"
+	"github.com/tidegate/tidegate/policy/decide"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
+)
+
+const otherHost = "203.0.113.77/32"
+
+// wantPeaks checks the peak in Gbit/s and the mark of each incident, the latest first.
+func wantPeaks(t *testing.T, store *incident.Store, want ...string) {
+	t.Helper()
+	var got []string
+	for _, in := range store.Snapshot() {
+		text := fmt.Sprint(in.GetPeakBitsPerSecond() / 1e9)
+		if in.GetMark().GetNotAnAttack() {
+			text += " marked"
+		}
+		got = append(got, text)
+	}
+	if diff := cmp.Diff(want, got); diff != "" {
+		t.Errorf("incidents (-want +got):\n%s", diff)
+	}
+}
+
+// markedSurge has marked a surge of 9 Gbit/s, which goes on.
+func markedSurge(t *testing.T) *world {
+	w := newWorld(t)
+	w.report("d", "a", attack.VectorUDPFlood, 9, attack.SignalStart, victim)
+	w.pass(incident.Step)
+	w.book.Mark(only(t, w.book).GetId(), &pb.IncidentMark{NotAnAttack: true, At: timestamppb.New(w.now)})
+	w.pass(incident.Step)
+	return w
+}
+
+func TestAMarkStaysWithItsTraffic(t *testing.T) {
+	t.Parallel()
+	for name, row := range map[string]struct {
+		id, target string
+		vector     attack.Vector
+		gigabits   float64
+		want       []string
+	}{
+		"the same traffic again":        {"b", victim, attack.VectorUDPFlood, 9, []string{"9 marked"}},
+		"under four times the peak":     {"a", victim, attack.VectorUDPFlood, 35, []string{"35 marked"}},
+		"over four times the peak":      {"a", victim, attack.VectorUDPFlood, 37, []string{"37", "9 marked"}},
+		"another host":                  {"b", otherHost, attack.VectorUDPFlood, 2, []string{"2", "9 marked"}},
+		"a wider target":                {"a", "203.0.113.8/29", attack.VectorUDPFlood, 2, []string{"2", "9 marked"}},
+		"another vector":                {"b", victim, attack.VectorDNSAmplification, 2, []string{"2", "9 marked"}},
+		"another vector in that report": {"a", victim, attack.VectorDNSAmplification, 2, []string{"2", "9 marked"}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			w := markedSurge(t)
+			w.report("d", row.id, row.vector, row.gigabits, attack.SignalUpdate, row.target)
+			w.pass(time.Minute)
+			wantPeaks(t, w.book, row.want...)
+
+			follower := incident.New(incident.Config{})
+			follower.Apply(w.State(), w.step(nil))
+			follower.Tick(w.State(), false, w.now) // before it has the mark
+			for _, e := range w.book.Unsaved(true) {
+				follower.Resume(e, w.now)
+			}
+			follower.Tick(w.State(), false, w.now)
+			wantPeaks(t, follower, row.want...)
+		})
+	}
+}
+
+func TestAnUndoneMarkReopensTheIncident(t *testing.T) {
+	t.Parallel()
+	w := markedSurge(t)
+	w.book.Mark(only(t, w.book).GetId(), &pb.IncidentMark{At: timestamppb.New(w.now)})
+	w.report("d", "b", attack.VectorUDPFlood, 2, attack.SignalStart, otherHost)
+	w.pass(time.Minute)
+	wantPeaks(t, w.book, "9")
+}
+
+func TestALateMarkHidesNoAttack(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	w.report("d", "a", attack.VectorUDPFlood, 9, attack.SignalStart, victim)
+	mark := &pb.IncidentMark{NotAnAttack: true, At: timestamppb.New(w.now)}
+	w.pass(time.Minute)
+	w.report("d", "b", attack.VectorUDPFlood, 2, attack.SignalStart, otherHost)
+	w.pass(incident.Step)
+	w.book.Mark(only(t, w.book).GetId(), mark)
+	w.pass(incident.Step)
+	wantPeaks(t, w.book, "9")
+}
+
+func TestAFalseAlarmDuringAnAttack(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	if err := w.Put(&policy.PutLevel{Level: policy.LevelMax}); err != nil {
+		t.Fatal(err)
+	}
+	w.report("d", "survey", attack.VectorDNSAmplification, 9, attack.SignalStart, victim)
+	w.report("d", "attack", attack.VectorNTPAmplification, 2, attack.SignalStart, victim)
+	w.pass(time.Minute)
+	withdraw := controller.Command{By: "operator/ann", Reason: "survey", Request: &decide.WithdrawRequest{ID: 1, LegitimateFor: time.Hour}}
+	if _, err := w.Node("n1").Write(t.Context(), withdraw); err != nil {
+		t.Fatal(err)
+	}
+	w.pass(incident.Step)
+	wantPeaks(t, w.book, "2")
+
+	in := incident.Present(only(t, w.book), nil)
+	now := timestamppb.New(w.now)
+	for _, port := range []uint32{53, 123, 0} {
+		in.Sources.Sources = append(in.Sources.Sources, &pb.SampledSource{Protocol: 17, SourcePort: port, Destination: "203.0.113.10", FirstSeen: now, LastSeen: now})
+	}
+	incident.WithholdLegitimate(in, in)
+	if got := in.GetSources(); got.GetWithheld() != 2 || got.GetSources()[0].GetSourcePort() != 123 {
+		t.Errorf("want only the NTP server: %v", got)
+	}
+}

@@ -1,0 +1,146 @@
+package incident
+
+import (
+	"bytes"
+	"cmp"
+	"slices"
+	"strings"
+
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/reflect/protoreflect"
+	"google.golang.org/protobuf/types/known/durationpb"
+	"google.golang.org/protobuf/types/known/timestamppb"
+)
+
+// rule merges some fields of two messages. It must be commutative, associative and idempotent, so that nodes converge.
+type rule[M proto.Message] struct {
+	fields string         // names or dotted paths, separated by spaces
+	merge  func(a, b M) M // its arguments and its result have only those fields
+}
+
+// greatest takes all its fields from the message in which the first of them is greater, later or true. An unset field loses.
+func greatest[M proto.Message](fields string) rule[M] { return extreme[M](fields, 1) }
+
+// least takes all its fields from the message in which the first of them is less or earlier. An unset field loses.
+func least[M proto.Message](fields string) rule[M] { return extreme[M](fields, -1) }
+
+func extreme[M proto.Message](fields string, direction int) rule[M] {
+	first, _, _ := strings.Cut(fields, " ")
+	return rule[M]{fields, func(a, b M) M {
+		x, field := locate(a, first)
+		y, _ := locate(b, first)
+		order := cmp.Or(compareBools(x.Has(field), y.Has(field)), direction*compareValues(x.Get(field), y.Get(field)))
+		return greater(a, b, order)
+	}}
+}
+
+// unite applies rules in order. Each consumes its fields, so a rule for a submessage gets what earlier rules have left of it.
+// The result may be one of the arguments, which are not changed.
+func unite[M proto.Message](a, b M, rules []rule[M]) M {
+	if proto.Equal(a, b) {
+		return a
+	}
+	a = proto.CloneOf(a)
+	b = proto.CloneOf(b)
+	out := extract(a, "")
+	for _, r := range rules {
+		proto.Merge(out, r.merge(extract(a, r.fields), extract(b, r.fields)))
+	}
+	proto.Merge(out, greater(a, b, 0)) // the fields of newer versions
+	return out
+}
+
+// extract moves fields into a new message.
+func extract[M proto.Message](from M, fields string) M {
+	out, _ := from.ProtoReflect().New().Interface().(M) // New keeps the type
+	for path := range strings.FieldsSeq(fields) {
+		source, field := locate(from, path)
+		target, _ := locate(out, path)
+		if source.Has(field) {
+			target.Set(field, source.Get(field))
+			source.Clear(field)
+		}
+	}
+	return out
+}
+
+// locate returns the field at a dotted path and the message that holds it, which it creates if necessary.
+func locate(m proto.Message, path string) (protoreflect.Message, protoreflect.FieldDescriptor) {
+	name, rest, nested := strings.Cut(path, ".")
+	holder := m.ProtoReflect()
+	field := holder.Descriptor().Fields().ByName(protoreflect.Name(name))
+	if nested {
+		return locate(holder.Mutable(field).Message().Interface(), rest)
+	}
+	return holder, field
+}
+
+// uniteSorted sorts the elements of two lists by a key, and merges those with the same key.
+func uniteSorted[E any](a, b []E, compareKeys func(x, y E) int, merge func(x, y E) E) []E {
+	var out []E
+	for _, e := range slices.SortedFunc(slices.Values(slices.Concat(a, b)), compareKeys) {
+		if last := len(out) - 1; last >= 0 && compareKeys(out[last], e) == 0 {
+			out[last] = merge(out[last], e)
+		} else {
+			out = append(out, e)
+		}
+	}
+	return out
+}
+
+// greater returns a if order is positive, and b if it is negative. A tie goes to the message that says more, on every node alike.
+func greater[M proto.Message](a, b M, order int) M {
+	if order == 0 {
+		x, _ := proto.MarshalOptions{Deterministic: true}.Marshal(a) // a message that cannot be encoded loses
+		y, _ := proto.MarshalOptions{Deterministic: true}.Marshal(b)
+		order = cmp.Or(cmp.Compare(len(x), len(y)), bytes.Compare(x, y))
+	}
+	if order < 0 {
+		return b
+	}
+	return a
+}
+
+// compareValues orders numbers, strings, times and durations. Other values are equal.
+func compareValues(a, b protoreflect.Value) int {
+	switch x := a.Interface().(type) {
+	case float32, float64:
+		return cmp.Compare(a.Float(), b.Float())
+	case int32, int64:
+		return cmp.Compare(a.Int(), b.Int())
+	case uint32, uint64:
+		return cmp.Compare(a.Uint(), b.Uint())
+	case protoreflect.EnumNumber:
+		return cmp.Compare(x, b.Enum())
+	case string:
+		return cmp.Compare(x, b.String())
+	case protoreflect.Message:
+		return slices.Compare(secondsAndNanos(x), secondsAndNanos(b.Message()))
+	default:
+		return 0
+	}
+}
+
+func secondsAndNanos(m protoreflect.Message) []int64 {
+	switch t := m.Interface().(type) {
+	case *timestamppb.Timestamp:
+		return []int64{t.GetSeconds(), int64(t.GetNanos())}
+	case *durationpb.Duration:
+		return []int64{t.GetSeconds(), int64(t.GetNanos())}
+	default:
+		return nil
+	}
+}
+
+func compareTimes(a, b *timestamppb.Timestamp) int { return a.AsTime().Compare(b.AsTime()) }
+
+func compareBools(a, b bool) int {
+	switch {
+	case a == b:
+		return 0
+	case a:
+		return 1
+	default:
+		return -1
+	}
+}

@@ -1,0 +1,184 @@
+package incident
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"reflect"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/google/go-cmp/cmp"
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/reflect/protoreflect"
+	"google.golang.org/protobuf/testing/protocmp"
+	"google.golang.org/protobuf/types/known/durationpb"
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
+)
+
+func checkRules[M proto.Message](t *testing.T, rules []rule[M]) {
+	t.Helper()
+	count := map[string]int{}
+	for _, r := range rules {
+		for field := range strings.FieldsSeq(r.fields) {
+			count[field]++
+		}
+	}
+	var m M
+	fields := m.ProtoReflect().Descriptor().Fields()
+	for i := range fields.Len() {
+		if n := count[string(fields.Get(i).Name())]; n != 1 {
+			t.Errorf("%s has %d merge rules: give it one in merge_rules.go", fields.Get(i).FullName(), n)
+		}
+	}
+}
+
+func TestEveryFieldHasAMergeRule(t *testing.T) {
+	checkRules(t, incidentRules())
+	checkRules(t, summaryRules())
+	checkRules(t, mitigationRules())
+	// uniteSources and uniteCharts build these messages field by field. Withheld is set in answers only.
+	checkRules(t, []rule[*pb.SampledSources]{{fields: "sources truncated expired withheld"}})
+	checkRules(t, []rule[*pb.TrafficPoint]{{fields: "arrives through legitimate_lost_share service_lost_share"}})
+}
+
+// generator fills every field by reflection, so that new ones are tested too. Few values make ties and equal keys frequent.
+type generator struct{ *rand.Rand }
+
+func (g generator) time(seconds int64) *timestamppb.Timestamp {
+	return &timestamppb.Timestamp{Seconds: 1_800_000_000 + g.Int64N(seconds)}
+}
+
+func (g generator) fill(m protoreflect.Message, depth int) {
+	switch known := m.Interface().(type) {
+	case *timestamppb.Timestamp:
+		known.Seconds = g.time(2).GetSeconds()
+		return
+	case *durationpb.Duration:
+		known.Seconds = g.Int64N(3)
+		return
+	}
+	fields := m.Descriptor().Fields()
+	for i := range fields.Len() {
+		switch field := fields.Get(i); {
+		case depth == 0 || g.IntN(4) == 0 || field.IsMap():
+		case field.IsList():
+			list := m.Mutable(field).List()
+			for range g.IntN(4) {
+				list.Append(g.value(list.NewElement(), depth))
+			}
+		default:
+			m.Set(field, g.value(m.NewField(field), depth))
+		}
+	}
+}
+
+func (g generator) value(zero protoreflect.Value, depth int) protoreflect.Value {
+	n := g.IntN(3)
+	for _, v := range []any{n > 0, int32(n), int64(n), uint32(n), uint64(n), float32(n), float64(n + 1), fmt.Sprint(n), protoreflect.EnumNumber(n)} {
+		if reflect.TypeOf(v) == reflect.TypeOf(zero.Interface()) {
+			return protoreflect.ValueOf(v)
+		}
+	}
+	if m, ok := zero.Interface().(protoreflect.Message); ok {
+		g.fill(m, depth-1)
+	}
+	return zero
+}
+
+func (g generator) chart() *pb.GetTrafficResponse {
+	s := series{first: stepAt(g.time(3000).AsTime()), width: g.Int64N(5)}
+	for range g.IntN(maxPoints) {
+		s.points = append(s.points, rates(float64(g.IntN(9)-1), float64(g.IntN(3)-1)))
+	}
+	return s.proto(g.IntN(2) == 0)
+}
+
+// incident adds so many random elements to each list.
+func (g generator) incident(elements int) *pb.HistoryEntry {
+	in := &pb.Incident{}
+	g.fill(in.ProtoReflect(), 3)
+	in.Traffic = g.chart()
+	for _, s := range in.GetAttacks() {
+		s.Traffic = g.chart()
+	}
+	if elements > 0 {
+		in.Sources = &pb.SampledSources{}
+	}
+	name := func() string { return fmt.Sprint(g.IntN(2 * elements)) }
+	for range elements {
+		in.Targets = union(in.GetTargets(), name())
+		in.Timeline = append(in.Timeline, &pb.IncidentEvent{At: g.time(2), Text: "flood on " + name(), Detail: name()})
+		in.Sources.Sources = append(in.Sources.Sources, &pb.SampledSource{Address: name(), Bytes: float64(g.IntN(50)), LastSeen: g.time(9)})
+		in.Attacks = append(in.Attacks, &pb.AttackSummary{
+			Origin: name(), Ended: g.time(9), Sampled: g.time(9), Attack: &pb.Attack{PeakBitsPerSecond: float64(2 + g.IntN(4))},
+		})
+	}
+	return Entry(in)
+}
+
+func (g generator) mitigation() *pb.HistoryEntry {
+	m := &pb.MitigationHistory{}
+	g.fill(m.ProtoReflect(), 3)
+	return &pb.HistoryEntry{Entry: &pb.HistoryEntry_Mitigation{Mitigation: m}}
+}
+
+func checkLaws(t *testing.T, seed uint64, a, b, c *pb.HistoryEntry) *pb.HistoryEntry {
+	t.Helper()
+	before := proto.CloneOf(a)
+	ab := MergeEntries(a, b)
+	for law, sides := range map[string][2]*pb.HistoryEntry{
+		"commutative":          {ab, MergeEntries(b, a)},
+		"associative":          {MergeEntries(ab, c), MergeEntries(a, MergeEntries(b, c))},
+		"idempotent":           {a, MergeEntries(a, a)},
+		"stable when repeated": {ab, MergeEntries(ab, b)},
+		"free of side effects": {before, a},
+	} {
+		if !proto.Equal(sides[0], sides[1]) {
+			t.Fatalf("seed %d: the union is not %s:\n%s", seed, law, cmp.Diff(sides[0], sides[1], protocmp.Transform()))
+		}
+	}
+	return ab
+}
+
+func TestPropertyUnion(t *testing.T) {
+	seeds := uint64(3000)
+	if testing.Short() {
+		seeds = 150
+	}
+	for seed := range seeds {
+		g := generator{rand.New(rand.NewPCG(seed, 0))}
+		Present(nil, checkLaws(t, seed, g.incident(0), g.incident(0), g.incident(0)).GetIncident())
+		checkLaws(t, seed, g.mitigation(), g.mitigation(), g.mitigation())
+		if seed%150 != 0 {
+			continue
+		}
+		const many = 1100
+		full := checkLaws(t, seed, g.incident(many), g.incident(many), g.incident(many)).GetIncident()
+		got := []int{len(full.GetTargets()), len(full.GetAttacks()), len(full.GetTimeline()), len(full.GetSources().GetSources())}
+		if want := []int{maxListed, storedVersions * maxListed, storedVersions * maxEvents, maxSources}; !slices.Equal(got, want) {
+			t.Errorf("seed %d: the lists have %v elements, and the limits are %v", seed, got, want)
+		}
+	}
+}
+
+// One node has flow samples of the first minute. The other has only the detector's reports, of two minutes.
+func TestUnionPrefersSampledPoints(t *testing.T) {
+	start := time.Unix(1_800_000_000, 0)
+	record := func(points int, rate float64, sampled bool) *pb.Incident {
+		chart := series{first: stepAt(start), width: 1, points: slices.Repeat([]figures{rates(rate, 0)}, points)}
+		return &pb.Incident{Attacks: []*pb.AttackSummary{{Attack: &pb.Attack{AttackId: "a"}, Traffic: chart.proto(sampled)}}}
+	}
+	var got []float64
+	for _, s := range Present(record(6, 3, true), record(12, 9, false)).GetAttacks() {
+		for _, p := range s.GetTraffic().GetPoints() {
+			got = append(got, p.GetArrives())
+		}
+	}
+	if diff := cmp.Diff([]float64{3, 3, 3, 3, 3, 3, 9, 9, 9, 9, 9, 9}, got); diff != "" {
+		t.Errorf("(-want +got):\n%s", diff)
+	}
+}

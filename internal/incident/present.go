@@ -1,0 +1,163 @@
+package incident
+
+import (
+	"cmp"
+	"math"
+	"slices"
+	"strings"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/tidegate/tidegate/policy/space"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
+)
+
+// endOfTime stands for the end of what goes on, whose state is later than any that was saved.
+func endOfTime() *timestamppb.Timestamp { return &timestamppb.Timestamp{Seconds: math.MaxUint32} }
+
+// Present returns an incident as users see it: the union of its records in memory and on disk, with each event and attack once.
+// It takes over both. Either may be nil.
+func Present(live, stored *pb.Incident) *pb.Incident {
+	out := cmp.Or(live, stored)
+	if out == nil {
+		return nil
+	}
+	if live != nil && stored != nil {
+		out = mergeLive(live, stored)
+	}
+	fold(out)
+	discountFalseAlarms(out, out.GetAttacks())
+	return out
+}
+
+// mergeLive is mergeIncidents for a record that may go on, which it takes over.
+func mergeLive(live, stored *pb.Incident) *pb.Incident {
+	replaceEnds(live, nil, endOfTime())
+	out := mergeIncidents(live, stored)
+	replaceEnds(out, endOfTime(), nil)
+	if out.GetEnded() == nil {
+		out.Group = live.GetGroup()
+		out.Harm = cmp.Or(live.GetHarm(), out.GetHarm())
+	}
+	return out
+}
+
+func replaceEnds(in *pb.Incident, from, to *timestamppb.Timestamp) {
+	if proto.Equal(in.GetEnded(), from) {
+		in.Ended = to
+	}
+	for _, s := range in.GetAttacks() {
+		if proto.Equal(s.GetEnded(), from) {
+			s.Ended = to
+		}
+	}
+}
+
+// fold combines the versions of events and attacks. It goes by similarity, which is not associative, so the union cannot do it.
+func fold(in *pb.Incident) {
+	replaceEnds(in, nil, endOfTime())
+	in.Timeline = foldEvents(in.GetTimeline())
+	in.Attacks = foldAttacks(in.GetAttacks())
+	replaceEnds(in, endOfTime(), nil)
+}
+
+// foldEvents drops an event that repeats the previous one on its topic within a step: each node dates events by its own ticks.
+func foldEvents(all []*pb.IncidentEvent) []*pb.IncidentEvent {
+	var out []*pb.IncidentEvent
+	latest := map[string]*pb.IncidentEvent{}
+	for _, e := range all {
+		topic := e.GetText() + e.GetDetail()
+		switch e.GetWhat() {
+		case "attack":
+			topic, _, _ = strings.Cut(e.GetText(), ", ") // without the rate
+		case "need", "relief":
+			topic = "need"
+		case "ended", "resumed":
+			topic = "ended"
+		}
+		previous := latest[topic]
+		same := previous != nil && (e.GetWhat() == "attack" || e.GetText() == previous.GetText())
+		lasting := topic == "need" || strings.HasSuffix(e.GetText(), " created") // a node that joins late logs these again
+		if same && (lasting || e.GetAt().AsTime().Sub(previous.GetAt().AsTime()) < Step) {
+			continue
+		}
+		if e.GetWhat() == "ended" {
+			delete(latest, "need")
+		}
+		latest[topic] = e
+		out = append(out, e)
+	}
+	return trimEvents(out, keptEvents, maxEvents)
+}
+
+func foldAttacks(all []*pb.AttackSummary) []*pb.AttackSummary {
+	var out []*pb.AttackSummary
+	latestFirst := func(a, b *pb.AttackSummary) int { return compareTimes(b.GetEnded(), a.GetEnded()) }
+	ordered := slices.SortedStableFunc(slices.Values(all), latestFirst)
+	versions := newPartition(len(ordered))
+	byOrigin := map[string]int{}
+	for i, s := range ordered {
+		if j, known := byOrigin[originOf(s)]; known {
+			versions.join(i, j)
+		} else if j := slices.IndexFunc(ordered[:i], func(later *pb.AttackSummary) bool { return continues(later, s) }); j >= 0 {
+			versions.join(i, j)
+		}
+		byOrigin[originOf(s)] = i
+	}
+	groups := versions.groups()
+	if len(groups) == len(all) && len(all) <= maxListed {
+		return all
+	}
+	for _, group := range groups {
+		out = append(out, foldVersions(ordered, group))
+	}
+	slices.SortStableFunc(out, func(a, b *pb.AttackSummary) int {
+		running := compareBools(proto.Equal(b.GetEnded(), endOfTime()), proto.Equal(a.GetEnded(), endOfTime()))
+		return cmp.Or(running, cmp.Compare(b.GetAttack().GetPeakBitsPerSecond(), a.GetAttack().GetPeakBitsPerSecond()))
+	})
+	out = out[:min(len(out), maxListed)]
+	slices.SortStableFunc(out, compareStarts)
+	return out
+}
+
+// continues reports whether a summary is about the same attack as one that ended no later. It must have all of that one's targets,
+// since they decide who may see the traffic.
+func continues(later, earlier *pb.AttackSummary) bool {
+	a := later.GetAttack()
+	b := earlier.GetAttack()
+	if compareTimes(a.GetFirstReported(), earlier.GetEnded()) > 0 {
+		return false
+	}
+	if a.GetSource() == b.GetSource() && a.GetAttackId() == b.GetAttackId() {
+		return space.Covered(Prefixes(b.GetTargets()), space.Fewest(Prefixes(a.GetTargets())))
+	}
+	return a.GetVector() == b.GetVector() && slices.Equal(a.GetTargets(), b.GetTargets())
+}
+
+// foldVersions unites a group of summaries. Reported rates are drawn only where the flow samples have ended.
+func foldVersions(all []*pb.AttackSummary, group []int) *pb.AttackSummary {
+	var sampledUntil time.Time
+	for _, i := range group {
+		chart := all[i].GetTraffic()
+		if end := pointTime(chart, len(chart.GetPoints())); chart.GetEstimated() && end.After(sampledUntil) {
+			sampledUntil = end
+		}
+	}
+	out := all[group[0]]
+	for _, i := range group {
+		chart := all[i].GetTraffic()
+		for p, point := range chart.GetPoints() {
+			if !chart.GetEstimated() && pointTime(chart, p).Before(sampledUntil) {
+				point.Reset()
+			}
+		}
+		out = unite(out, all[i], summaryRules())
+	}
+	return out
+}
+
+func pointTime(chart *pb.GetTrafficResponse, point int) time.Time {
+	return chart.GetStart().AsTime().Add(time.Duration(point) * chart.GetStep().AsDuration())
+}
