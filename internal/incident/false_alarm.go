@@ -104,15 +104,18 @@ func senderOf(s *pb.AttackSummary, in *pb.Incident) func(*pb.SampledSource) bool
 		targets = Prefixes(in.GetTargets())
 	}
 	vector, _ := attack.InfoOf(attack.Vector(a.GetVector())) // an unknown vector fits all packets
-	recorded := map[string]bool{}                            // these may go on sending after the detector has stopped reporting them
-	if in.GetMark().GetNotAnAttack() {
-		for _, source := range in.GetSources().GetSources() {
+	beganLater := func(source *pb.SampledSource) bool {
+		return s.GetEnded() != nil && compareTimes(source.GetFirstSeen(), s.GetEnded()) > 0
+	}
+	recorded := map[string]bool{} // these may go on sending after the detector has stopped reporting them
+	for _, source := range in.GetSources().GetSources() {
+		if in.GetMark().GetNotAnAttack() || !beganLater(source) {
 			recorded[source.GetAddress()] = true
 		}
 	}
 	return func(source *pb.SampledSource) bool {
 		tooEarly := a.GetFirstReported().AsTime().Sub(source.GetLastSeen().AsTime()) > time.Minute // the time to detect it
-		tooLate := s.GetEnded() != nil && compareTimes(source.GetFirstSeen(), s.GetEnded()) > 0 && !recorded[source.GetAddress()]
+		tooLate := beganLater(source) && !recorded[source.GetAddress()]
 		destination, _ := netip.ParseAddr(source.GetDestination()) // an invalid address is in no prefix
 		onTarget := slices.ContainsFunc(targets, func(p netip.Prefix) bool { return p.Contains(destination) })
 		protocol := uint8(source.GetProtocol())

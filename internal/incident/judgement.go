@@ -30,11 +30,14 @@ func (k subject) judgedAs(id string) subject {
 }
 
 // separate moves incidents whose mark has changed to their new subjects. It returns the names of those that it moved.
-func (t *tick) separate(harms []*pb.Harm, leads bool) map[string]Name {
+func (t *tick) separate(harms []*pb.Harm, names map[string]Name, leads bool) map[string]Name {
 	moved := map[string]Name{}
 	t.judged = map[subject][]*record{}
 	for k, r := range maps.Clone(t.open) {
-		r.noteFalseAlarms(t.state)
+		// A follower may have missed a real attack, which its mark would hide on every node.
+		if _, markedByLeader := names[k.judgedAs(r.brief.GetId()).String()]; leads || markedByLeader {
+			r.noteFalseAlarms(t.state)
+		}
 		if k.kind == kindManual {
 			continue
 		}

@@ -126,3 +126,32 @@ func TestAFalseAlarmDuringAnAttack(t *testing.T) {
 		t.Errorf("want only the NTP server: %v", got)
 	}
 }
+
+func TestAReturningFollowerMarksNoAttackThatItMissed(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	if err := w.Put(&policy.PutLevel{Level: policy.LevelMax}); err != nil {
+		t.Fatal(err)
+	}
+	w.report("d", "survey", attack.VectorDNSAmplification, 9, attack.SignalStart, victim)
+	w.pass(incident.Step)
+	follower := incident.New(incident.Config{})
+	for _, e := range w.book.Unsaved(true) {
+		follower.Resume(e, w.now)
+	}
+	w.report("d", "attack", attack.VectorNTPAmplification, 2, attack.SignalStart, otherHost)
+	w.pass(incident.Step)
+	withdraw := controller.Command{By: "operator/ann", Reason: "survey", Request: &decide.WithdrawRequest{ID: 1, LegitimateFor: time.Hour}}
+	if _, err := w.Node("n1").Write(t.Context(), withdraw); err != nil {
+		t.Fatal(err)
+	}
+	w.pass(incident.Step)
+
+	follower.Apply(w.State(), w.step(nil))
+	follower.Tick(w.State(), false, w.now)
+	for _, e := range follower.Unsaved(true) {
+		w.book.Resume(e, w.now)
+	}
+	w.pass(incident.Step)
+	wantPeaks(t, w.book, "2")
+}

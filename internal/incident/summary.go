@@ -2,6 +2,8 @@ package incident
 
 import (
 	"cmp"
+	"crypto/sha256"
+	"fmt"
 	"maps"
 	"net/netip"
 	"slices"
@@ -142,7 +144,10 @@ func (r *record) followRow(s *policy.State, a *attackRecord, row *Row, targets [
 		r.log(attackEvent(listed, now))
 	}
 	if was != nil && !slices.Equal(a.targets, targets) && !ownedBy(s, row.Customer, a.targets) {
-		a.reset(row.First) // what was sampled may be the traffic of others
+		// What was sampled may be the traffic of others. With its old origin, a merge would bring that back.
+		origin := fmt.Sprintf("%.8x", sha256.Sum256(fmt.Appendln(nil, a.summary.GetOrigin(), targets)))
+		a.reset(row.First)
+		a.summary.Origin = origin
 	}
 	r.brief.PeakBitsPerSecond = max(r.brief.GetPeakBitsPerSecond(), listed.GetPeakBitsPerSecond())
 	addNames(r.brief, listed)

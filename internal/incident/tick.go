@@ -57,7 +57,7 @@ func (store *Store) Tick(s *policy.State, leads bool, now time.Time) {
 	t.mu.Lock()
 	var opened map[string]Name
 	if informed {
-		opened = t.separate(store.Harms(), leads)
+		opened = t.separate(store.Harms(), names, leads)
 		if !leads {
 			t.awaitMarks(names)
 		}

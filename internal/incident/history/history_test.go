@@ -27,6 +27,7 @@ import (
 
 	"github.com/tidegate/tidegate/internal/incident"
 	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/reason"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -442,5 +443,42 @@ func TestRunningNodePurgesWithinADay(t *testing.T) {
 	}
 	if bytes.Contains(readFile(t, h.file.path), []byte(attacker)) {
 		t.Error("the address is still in the file")
+	}
+}
+
+func TestEvidenceOmitsLegitimateSendersOfUnmarkedIncidents(t *testing.T) {
+	for name, earlier := range map[string]*pb.Incident{
+		"beside a real attack": {FalseAlarms: []string{"M1"}},
+		"under an exception":   {WhyCode: string(reason.Excepted)},
+	} {
+		h := open(t, t.TempDir(), today)
+		proto.Merge(earlier, past(0, day))
+		survey := &pb.Attack{Targets: earlier.GetTargets(), FirstReported: earlier.GetBegan(), Mitigations: earlier.GetFalseAlarms(), WhyCode: earlier.GetWhyCode()}
+		earlier.Attacks = append(earlier.Attacks, &pb.AttackSummary{Attack: survey, Ended: earlier.GetEnded()})
+		must(t, h.put([]*pb.HistoryEntry{incident.Entry(earlier)}))
+		in := past(0, time.Hour)
+		in.Sources.Sources = nil
+		for _, address := range []string{"192.0.2.1", attacker} {
+			in.Sources.Sources = append(in.Sources.Sources, &pb.SampledSource{Address: address, Destination: "198.18.0.0", FirstSeen: in.GetBegan(), LastSeen: in.GetEnded()})
+		}
+		h.WithholdLegitimate(in)
+		if got := in.GetSources().GetSources(); len(got) != 1 || got[0].GetAddress() == attacker {
+			t.Errorf("%s: want only the new source: %v", name, got)
+		}
+	}
+}
+
+// After a weekend's downtime, the operator still gets time to copy what could not be salvaged.
+func TestDamagedFileAgesFromItsDiscovery(t *testing.T) {
+	dir := t.TempDir()
+	path := filepath.Join(dir, FileName)
+	written := today.Add(-2 * day)
+	must(t, errors.Join(os.WriteFile(path, []byte("no database"), 0o600), os.Chtimes(path, written, written)))
+	h := open(t, dir, today)
+	for days, want := range []int{1, 0} {
+		h.removeOldFiles(today.AddDate(0, 0, days))
+		if kept, err := filepath.Glob(path + damagedSuffix + "*"); err != nil || len(kept) != want {
+			t.Errorf("after %d days: %v, %v", days, kept, err)
+		}
 	}
 }

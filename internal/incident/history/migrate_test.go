@@ -116,6 +116,14 @@ func TestMigratedFalseAlarm(t *testing.T) {
 	h := open(t, t.TempDir(), today)
 	id := migrateAttacks(t, h, 1)
 	h.review(policy.NewState()) // before the log is replayed
+	h.review(withFalseAlarm(t))
+	if mark := h.Incident(id, false).GetMark(); !mark.GetNotAnAttack() || mark.GetBy() != "operator/ann" {
+		t.Errorf("the mark is %v", mark)
+	}
+}
+
+// withFalseAlarm returns a state in which M1 has just been withdrawn as legitimate.
+func withFalseAlarm(t *testing.T) *policy.State {
 	s, err := policy.NewState().Apply(policy.Entry{Index: 1, At: today}, []policy.Change{
 		&policy.PutLevel{Level: policy.LevelMax},
 		&policy.PutMitigation{Mitigation: &policy.Mitigation{
@@ -123,8 +131,19 @@ func TestMigratedFalseAlarm(t *testing.T) {
 		}},
 	})
 	must(t, err)
+	return s
+}
+
+func TestReviewAwaitsTheAttacksOfOtherNodes(t *testing.T) {
+	c := newCluster(t, 0)
+	h := c.nodes[0]
+	id := migrateAttacks(t, h, 1)
+	migrateAttacks(t, c.nodes[1], 1, 2)
+	s := withFalseAlarm(t)
 	h.review(s)
-	if mark := h.Incident(id, false).GetMark(); !mark.GetNotAnAttack() || mark.GetBy() != "operator/ann" {
-		t.Errorf("the mark is %v", mark)
+	c.settle()
+	h.review(s)
+	if in := h.Incident(id, false); in.GetMark() != nil || len(in.GetFalseAlarms()) != 1 {
+		t.Errorf("want an attack beside a false alarm: %v", in)
 	}
 }

@@ -68,10 +68,13 @@ func (p *Peer) Pull(call Call) (more bool, err error) {
 	if err != nil {
 		p.compared = time.Time{} // it may return with another file
 		p.differences = nil
-		return false, err
 	}
 	p.h.mu.Lock()
 	defer p.h.mu.Unlock()
+	if err != nil {
+		p.behind = p.behind || len(p.ranges) > 0
+		return false, err
+	}
 	p.behind = more
 	return more, nil
 }
@@ -165,10 +168,22 @@ func (p *Peer) fetch(call Call, req *pb.SyncHistoryRequest) (*pb.SyncHistoryResp
 	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	p.behind = p.behind || !p.answered || err != nil
+	p.behind = p.behind || !p.answered || err != nil || r.GetMore()
 	p.heard = h.deps.Now()
 	p.answered = true
 	return r, err
+}
+
+// copiedUntil returns the latest time at which this node had all records of some peer, and whether it has no peers.
+func (h *History) copiedUntil() (latest time.Time, alone bool) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	for _, p := range h.peers {
+		if p.answered && !p.behind && p.heard.After(latest) {
+			latest = p.heard
+		}
+	}
+	return latest, len(h.peers) == 0
 }
 
 // unheard says which peers may have records that this node lacks, as clauses. mu is held.

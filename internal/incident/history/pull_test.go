@@ -238,3 +238,32 @@ func TestUnheardPeersAreNamed(t *testing.T) {
 	h.RemovePeer("2")
 	wantMissing(t, h, "")
 }
+
+func TestFailedRepairIsNamed(t *testing.T) {
+	c := newCluster(t, 0)
+	c.settle()
+	c.now = c.now.Add(compareEvery)
+	_, err := c.nodes[0].peers["1"].Pull(func(req *pb.SyncHistoryRequest) (*pb.SyncHistoryResponse, error) {
+		if req.GetRange() != "" {
+			return nil, os.ErrDeadlineExceeded
+		}
+		return &pb.SyncHistoryResponse{Digests: map[string]uint64{"I20270101": 1}}, nil
+	})
+	if !errors.Is(err, os.ErrDeadlineExceeded) {
+		t.Errorf("got %v", err)
+	}
+	wantMissing(t, c.nodes[0], "not yet copied all incidents from 1")
+}
+
+func TestUnsavedMarkIsNotCopied(t *testing.T) {
+	c := newCluster(t, 0)
+	in := past(0, time.Minute)
+	c.nodes[0].pending[in.GetId()] = incident.Entry(in) // as on a full disk
+	copied := c.nodes[0].Copied()
+	c.pull(1, 0)
+	select {
+	case <-copied:
+		t.Error("it counts as copied")
+	default:
+	}
+}

@@ -14,6 +14,7 @@ import (
 
 	"github.com/tidegate/tidegate/internal/incident"
 	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/reason"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -135,7 +136,7 @@ func (h *History) WithholdLegitimate(in *pb.Incident) {
 	}
 	f := Filter{Customer: in.GetCustomer(), Since: in.GetBegan().AsTime().Add(-h.cfg.KeepSources), Until: incident.TimeFrom(in.GetEnded())}
 	for _, other := range h.List(f, incident.MaxAttacks) {
-		if other.GetMark() != nil {
+		if other.GetMark() != nil || len(other.GetFalseAlarms()) > 0 || other.GetWhyCode() == string(reason.Excepted) {
 			incident.WithholdLegitimate(in, h.Incident(other.GetId(), true))
 		}
 	}

@@ -12,6 +12,9 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
+// spreadWithin is the time for the leader to record a false alarm and save it, and for another node to copy it.
+const spreadWithin = 3 * saveEvery
+
 // reviewFrom makes the next review look at the incidents that had not ended by some time.
 func (h *History) reviewFrom(t time.Time) {
 	h.mu.Lock()
@@ -41,9 +44,14 @@ func (h *History) review(s *policy.State) {
 	for _, pair := range overlapping {
 		err = errors.Join(err, h.foldDuplicate(pair[0], pair[1]))
 	}
+	copiedUntil, alone := h.copiedUntil()
 	for _, id := range judged {
 		in := h.saved([]byte(id), true).GetIncident()
 		for _, m := range incident.NewFalseAlarms(s, in) {
+			if !alone && copiedUntil.Sub(m.EndedAt) < spreadWithin { // another node may know of a real attack in this incident
+				h.reviewFrom(in.GetEnded().AsTime())
+				continue
+			}
 			incident.AddFalseAlarm(in, h.Incident(id, false).GetAttacks(), m)
 			err = errors.Join(err, h.put([]*pb.HistoryEntry{incident.Entry(in)}))
 		}

@@ -46,6 +46,7 @@ func (f *file) salvageAll(now time.Time) error {
 			return err
 		}
 		f.unsalvaged = f.unsalvaged[1:]
+		_ = os.Chtimes(old.path, now, now) // its age counts from now; after a failure, it is only removed sooner
 		if err := errors.Join(old.close(), os.Rename(old.path, strings.TrimSuffix(old.path, unsalvagedSuffix))); err != nil {
 			return err
 		}

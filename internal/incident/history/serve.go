@@ -22,6 +22,7 @@ const maxResponse = 1 << 20
 func (h *History) Serve(req *pb.SyncHistoryRequest) (*pb.SyncHistoryResponse, error) {
 	h.mu.Lock()
 	waiting := h.copied
+	allSaved := len(h.pending) == 0
 	h.mu.Unlock()
 	out := &pb.SyncHistoryResponse{Cursor: req.GetCursor()}
 	since := req.GetSince().AsTime()
@@ -53,7 +54,7 @@ func (h *History) Serve(req *pb.SyncHistoryRequest) (*pb.SyncHistoryResponse, er
 	})
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	hasAll := err == nil && !out.GetMore() && req.GetRange() == ""
+	hasAll := allSaved && err == nil && !out.GetMore() && req.GetRange() == ""
 	if hasAll && waiting != nil && waiting == h.copied {
 		close(waiting)
 		h.copied = nil
@@ -61,7 +62,7 @@ func (h *History) Serve(req *pb.SyncHistoryRequest) (*pb.SyncHistoryResponse, er
 	return out, err
 }
 
-// Copied returns a channel that is closed when another node has fetched all that is saved.
+// Copied returns a channel that is closed when another node has fetched all that was to be saved.
 func (h *History) Copied() <-chan struct{} {
 	h.mu.Lock()
 	defer h.mu.Unlock()

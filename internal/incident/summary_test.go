@@ -1,0 +1,35 @@
+package incident
+
+import (
+	"net/netip"
+	"testing"
+	"time"
+
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/tidegate/tidegate/policy"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
+)
+
+// The targets of a summary decide who may see its samples.
+func TestSamplesOfWiderTargetsStayWithThem(t *testing.T) {
+	now := time.Unix(1_800_000_000, 0)
+	host := []netip.Prefix{netip.MustParsePrefix("203.0.113.10/32")}
+	row := &Row{Listed: Listed{Report: &Report{Targets: host, First: now}, Status: Status{Effect: &Effect{}}}}
+	r := recordFrom(&pb.Incident{})
+	a := r.continued(row, host, nil, now)
+	r.followRow(policy.NewState(), a, row, host, now)
+
+	a.targets = []netip.Prefix{netip.MustParsePrefix("203.0.113.0/24")}
+	a.summary.Attack.Targets = prefixTexts(a.targets)
+	a.describe(&pb.AttackSummary{Sampled: timestamppb.New(now)})
+	r.seen = now
+	stored := r.saved()
+
+	r.followRow(policy.NewState(), a, row, host, now.Add(Step))
+	for _, s := range Present(r.whole(), stored).GetAttacks() {
+		if wide := s.GetAttack().GetTargets()[0] != host[0].String(); wide != (s.GetSampled() != nil) {
+			t.Errorf("only the network was sampled: %v", s)
+		}
+	}
+}
