@@ -64,25 +64,46 @@ func parseRestart(v []byte) *restart {
 
 // stale is what is left of a session that broke off.
 type stale struct {
-	session SessionID
-	timer   *time.Timer
+	session  SessionID
+	timer    *time.Timer
+	timedOut bool
 }
 
 // keeps reports whether the routes of s outlive it: it broke off without a word, and the neighbour said that it may.
-// An expired hold timer, on either side, is an outage and not a farewell (as in RFC 8538).
 func (r *Router) keeps(s *session, why error) bool {
-	const holdTimerExpired = 4
 	var n Notification
-	brokeOff := !errors.As(why, &n) || n.Code == holdTimerExpired
+	brokeOff := !errors.As(why, &n) || timedOut(why)
 	return r.cfg.Restart > 0 && s.restart != nil && s.restart.time > 0 && !r.closed && brokeOff
 }
 
+// timedOut reports whether a hold timer has expired, on either side. That may be an outage, so routes are kept (as in RFC 8538).
+func timedOut(why error) bool {
+	const holdTimerExpired = 4
+	var n Notification
+	return errors.As(why, &n) && n.Code == holdTimerExpired
+}
+
+// dropTimedOut is called for each KEEPALIVE of s. If s has outlasted a session of its kind that timed out, only that neighbour has failed.
+// Its routes are dropped, since they would keep the others from withdrawing or changing a rule.
+func (r *Router) dropTimedOut(s *session) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for id, old := range r.stale {
+		gone := &r.sessions[old.session-1]
+		sameKind := slices.Equal(gone.Families, s.info.Families) && slices.Equal(gone.Unicast, s.info.Unicast)
+		if old.timedOut && sameKind && s.info.Up.Before(gone.Down) {
+			r.dropStale(id)
+			r.tell(*gone)
+		}
+	}
+}
+
 // keep lets the routes of s be for as long as the neighbour asked, and no longer than this router allows. It runs under mu.
-func (r *Router) keep(s *session) {
+func (r *Router) keep(s *session, why error) {
 	r.dropStale(s.info.neighbour())
 	id, wait := s.info.neighbour(), min(s.restart.time, r.cfg.Restart)
 	s.info.KeptUntil = time.Now().Add(wait)
-	r.stale[id] = &stale{session: s.info.ID, timer: time.AfterFunc(wait, func() {
+	r.stale[id] = &stale{session: s.info.ID, timedOut: timedOut(why), timer: time.AfterFunc(wait, func() {
 		r.mu.Lock()
 		defer r.mu.Unlock()
 		if old := r.stale[id]; old != nil && old.session == s.info.ID {

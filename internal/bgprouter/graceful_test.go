@@ -18,12 +18,17 @@ type restarter struct {
 // connect opens a session. With kept the neighbour says that its routes are still good.
 func connect(t *testing.T, r *Router, seconds byte, kept bool) *restarter {
 	t.Helper()
+	return connectAs(t, r, "192.0.2.2", seconds, kept)
+}
+
+func connectAs(t *testing.T, r *Router, routerID string, seconds byte, kept bool) *restarter {
+	t.Helper()
 	conn, err := net.Dial("tcp", r.Addr().String())
 	if err != nil {
 		t.Fatal(err)
 	}
 	n := &restarter{conn, t}
-	o := open{asn: 65001, holdTime: 90 * time.Second, routerID: id("192.0.2.2"), families: []flowspec.Family{flowspec.IPv4}, restarts: true}
+	o := open{asn: 65001, holdTime: 90 * time.Second, routerID: id(routerID), families: []flowspec.Family{flowspec.IPv4}, restarts: true}
 	b := o.marshal() // ends with the capability: time in two octets, AFI in two, SAFI, flags
 	b[len(b)-5] = seconds
 	if kept {
@@ -116,10 +121,23 @@ func TestGracefulRestart(t *testing.T) {
 		r, n := begin(t, 60)
 		n.write(typeNotification, []byte{4, 0})
 		wait(t, r, broken)
-		if r.Table().Len() != 2 {
-			t.Error("nothing is kept")
-		}
+		late := connectAs(t, r, "192.0.2.3", 60, true) // the first that is back after the outage
+		late.announce(100, discard(t, "203.0.113.3/32"))
+		wait(t, r, func(tab Table, _ []Session) bool { return tab.Len() == 3 })
 		n.breakOff()
+		late.breakOff()
+	})
+	t.Run("only one neighbour times out", func(t *testing.T) {
+		r, n := begin(t, 60)
+		other := connectAs(t, r, "192.0.2.3", 60, true)
+		other.announce(100, a)
+		wait(t, r, func(tab Table, _ []Session) bool { return len(tab.Paths(a.Match.Key())) == 2 })
+		n.write(typeNotification, []byte{4, 0})
+		wait(t, r, broken)
+		other.write(typeKeepalive, nil)
+		wait(t, r, func(tab Table, _ []Session) bool { return tab.Len() == 1 })
+		n.breakOff()
+		other.breakOff()
 	})
 	t.Run("a farewell", func(t *testing.T) {
 		r, n := begin(t, 60)

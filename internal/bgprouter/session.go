@@ -137,7 +137,9 @@ func (r *Router) listen(s *session, in *bufio.Reader) error {
 			return err
 		}
 		switch kind {
-		case typeKeepalive, typeRefresh:
+		case typeKeepalive:
+			r.dropTimedOut(s)
+		case typeRefresh:
 		case typeUpdate:
 			u, err := parseUpdate(body, r.cfg.Forgets)
 			if err != nil {
@@ -226,7 +228,7 @@ func (r *Router) retire(s *session, why error) {
 	delete(r.live, s.info.ID)
 	s.info.Down, s.info.Why = now, why.Error()
 	if r.keeps(s, why) {
-		r.keep(s)
+		r.keep(s, why)
 	} else {
 		r.forgetWhere(s.info.ID, func(*Route) bool { return true })
 	}
