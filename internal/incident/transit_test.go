@@ -6,8 +6,12 @@ import (
 	"testing"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/controller"
 	"github.com/tidegate/tidegate/internal/incident"
+	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
+	"github.com/tidegate/tidegate/policy/decide"
+	"github.com/tidegate/tidegate/policy/inventory"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -31,6 +35,37 @@ func TestEdgeRuleDoesNotHoldAFullTransit(t *testing.T) {
 	}
 	if a := w.behindTransit(false); a.GetHit() || a.GetProviderRequest() != "" {
 		t.Errorf("after the relief: %v", a)
+	}
+}
+
+// The wait for a provider's filter ends although the detector reports only once.
+func TestProviderThatDoesNotHelp(t *testing.T) {
+	w := newWorld(t)
+	write := func(r decide.Request) {
+		t.Helper()
+		out, err := w.Node("n1").Write(t.Context(), controller.Command{By: "operator/ann", Reason: "test", Request: r})
+		if err != nil || len(out.Decision.Changes) == 0 {
+			t.Fatalf("%v %+v", err, out.Decision)
+		}
+	}
+	const capacity = 10e9 / 8
+	write(&decide.ApplyRequest{Documents: []inventory.Document{
+		&inventory.Router{
+			Name: "peer-a", Group: "edge", Address: netip.MustParseAddr("192.0.2.41"), ASN: 64510, Profile: "bird", MaxPrefix: 100,
+			Validation: inventory.ValidationDisabled, Provider: true,
+		},
+		&inventory.Upstream{Name: "transit-a", ASN: 64510, Capacity: capacity, FlowSpec: []string{"peer-a"}},
+	}})
+	w.report("flowmon", "a", attack.VectorDNSAmplification, 9, attack.SignalStart, "203.0.113.7/32")
+	write(&decide.OffloadRequest{
+		Reports: []policy.AttackReport{{ID: 1, At: w.now, Confidence: 1, Rate: 0.9 * capacity}},
+		Loads:   []policy.LinkLoad{{Upstream: "transit-a", Rate: capacity, At: w.now, Source: "flowmon"}},
+	})
+	for _, want := range []string{"has just asked the provider", "so call the provider"} {
+		if got := w.behindTransit(true).GetWhy(); !strings.Contains(got, want) {
+			t.Errorf("got %q, want %q", got, want)
+		}
+		w.pass(policy.OffloadSettles)
 	}
 }
 
