@@ -26,6 +26,7 @@ import (
 	"log/slog"
 	"net/netip"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -228,6 +229,8 @@ type Server struct {
 	evidence *counters.Store
 	impacts  *impacts
 	starts   *watch.Limiter // for signals, which wait for less
+
+	refusedLengths atomic.Pointer[map[policy.MitigationID]bool] // on the leader, as of its last look
 
 	scheduler   *watch.Scheduler
 	suggestions *watch.Limiter

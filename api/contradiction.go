@@ -1,8 +1,10 @@
 package api
 
 import (
+	"context"
 	"slices"
 
+	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/internal/impact"
 	"github.com/tidegate/tidegate/internal/incident"
 	"github.com/tidegate/tidegate/policy"
@@ -10,11 +12,30 @@ import (
 	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
+// noteRefusedLengths records the mitigations that match on lengths and that a router refuses, as Linux does for TCP while GRO is on.
+func (s *Server) noteRefusedLengths(ctx context.Context, st *policy.State, ms []*policy.Mitigation) {
+	hasLength := func(r flowspec.Rule) bool {
+		return impact.HasCondition(r.Match, []flowspec.ComponentType{flowspec.PacketLength})
+	}
+	ms = slices.DeleteFunc(slices.Clone(ms), func(m *policy.Mitigation) bool { return !slices.ContainsFunc(m.Rules, hasLength) })
+	refused := map[policy.MitigationID]bool{}
+	if len(ms) > 0 {
+		for id, routers := range s.Deliveries(ctx, st, ms) {
+			refused[id] = slices.ContainsFunc(routers, func(d incident.Delivery) bool { return d.Refuses })
+		}
+	}
+	s.refusedLengths.Store(&refused)
+}
+
 // contradicted returns the matches of a signal's own signatures and proposal that its detector should derive again, because routers
-// contradict the estimate of their effect. Sent is the signal as the detector wrote it.
-func (s *Server) contradicted(sig *attack.Signal, sent *tidegatev1.Signal) (matches []string) {
+// refuse them or contradict the estimate of their effect. Sent is the signal as the detector wrote it.
+func (s *Server) contradicted(sig *attack.Signal, sent *tidegatev1.Signal, v policy.Verdict) (matches []string) {
 	effect := s.deps.Traffic.Effects().Attacks[incident.Key{Source: sig.Source, ID: sig.AttackID}]
-	if effect == nil || effect.Contradiction == "" || effect.Overblocks || len(sent.GetSignatures()) != len(sig.Signatures) {
+	misses := effect != nil && effect.Contradiction != "" && !effect.Overblocks
+	if refused := s.refusedLengths.Load(); refused != nil && (*refused)[v.Mitigation] {
+		misses = true
+	}
+	if !misses || len(sent.GetSignatures()) != len(sig.Signatures) {
 		return nil
 	}
 	for i, g := range sig.Signatures {

@@ -115,7 +115,7 @@ func (s *signalService) decide(ctx context.Context, by auth.Caller, in []*tidega
 	said := make([]*tidegatev1.Verdict, len(verdicts))
 	for i, v := range verdicts {
 		said[i] = convert.VerdictProto(v)
-		said[i].ContradictedSignatures = s.contradicted(&good[i], in[at[i]])
+		said[i].ContradictedSignatures = s.contradicted(&good[i], in[at[i]], v)
 		said[i].OverreachingSignatures = s.overreaching(&good[i], in[at[i]], v)
 		out[at[i]] = said[i]
 		if v.Kind == policy.Refused {

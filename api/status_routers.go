@@ -121,6 +121,7 @@ func (v *deliveryView) byRule(m *policy.Mitigation, d incident.Delivery) inciden
 	for _, key := range keys {
 		if why := v.whyMissing(m, key, d); why != "" {
 			missing = append(missing, why)
+			d.Refuses = d.Refuses || v.proof.of(d.Router, keyText(key)).GetState() == tidegatev1.EvidenceState_EVIDENCE_STATE_REFUSED
 		}
 	}
 	switch {

@@ -113,6 +113,7 @@ func (sh *sharer) look(ctx context.Context) {
 		if ctx.Err() == nil {
 			sh.deps.Traffic.Reach(found, sh.deps.Now())
 		}
+		sh.noteRefusedLengths(ctx, st, sh.deps.Traffic.Announced(st, sh.deps.Now()))
 	})
 }
 

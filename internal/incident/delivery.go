@@ -17,6 +17,7 @@ const (
 type Delivery struct {
 	Router   string
 	Presence Presence
+	Refuses  bool      // the router reports that it has received a rule and does not enforce it
 	Why      string    // rules are missing; a sentence without its end
 	Since    time.Time // when the last session ended; zero if they are missing for another reason
 }
