@@ -82,9 +82,6 @@ func wishOf(r *flowspec.Rule) wish {
 		switch a := &r.Actions[i]; a.Type {
 		case flowspec.TrafficRateBytes, flowspec.TrafficRatePackets:
 			w.rate, w.discard = a, a.Discards()
-			if a.Rate > mostBytes || a.Type == flowspec.TrafficRatePackets && a.Rate > mostPackets {
-				w.refused = fmt.Sprintf("%q: nftables limits to at most 144Gbps or 1Gpps", a)
-			}
 		case flowspec.TrafficAction:
 			w.sample, w.goesOn = a.Sample, a.Continue
 		case flowspec.TrafficMarking:
@@ -125,6 +122,9 @@ func (c *compiler) rule(r flowspec.Rule, key flowspec.Key) (Planned, []Line) {
 	if w.rate != nil && !w.discard {
 		p.Discarded = objectName("d", string(key))
 		limit = c.limit(key, w.rate)
+		if w.rate.Rate > highestRate(w.rate) {
+			p.Inexact = cmp.Or(p.Inexact, "the limit is lowered to the highest that nftables has, 144Gbps or 1Gpps")
+		}
 	}
 	var lines []Line
 	when := matching(r.Match, merging.skipped)
@@ -235,10 +235,17 @@ const (
 	mostPackets = 1e9
 )
 
+func highestRate(a *flowspec.Action) float32 {
+	if a.Type == flowspec.TrafficRatePackets {
+		return mostPackets
+	}
+	return mostBytes
+}
+
 // limit adds the policer of a rule and returns its name. It hangs on the rate too: the kernel cannot change it.
 func (c *compiler) limit(key flowspec.Key, a *flowspec.Action) string {
 	l := Limit{Packets: a.Type == flowspec.TrafficRatePackets}
-	l.Rate = max(1, uint64(math.Round(float64(a.Rate)))) // the kernel rejects 0
+	l.Rate = max(1, uint64(math.Round(float64(min(a.Rate, highestRate(a)))))) // the kernel rejects 0
 	if l.Packets {
 		// A tenth of a second's worth; of bytes the kernel always has a whole second's.
 		l.Burst = uint32(max(1, l.Rate/10))

@@ -1,6 +1,7 @@
 package edge
 
 import (
+	"net/netip"
 	"slices"
 	"time"
 
@@ -24,9 +25,9 @@ const (
 
 	// cutTimeout is how long fragments bypass reassembly after the last one was dropped.
 	cutTimeout = 10 * time.Second
-	// maxCutHosts bounds the set. Each new key may strand one datagram: at most 384 a minute, or about a quarter of the pool.
-	// While the set is full, as in carpet bombing, the protocol's fragments bypass reassembly at every destination that has a rule.
-	maxCutHosts = 64
+	// maxCutKeys bounds the sets of hosts and of networks. Each new key may strand one datagram: at most 384 a minute in both, or about
+	// a quarter of the pool. When carpet bombing has filled the first, networks are recorded, and after the second only the protocol.
+	maxCutKeys = 32
 	// ipProtocols is the number of IP protocols.
 	ipProtocols = 256
 )
@@ -37,8 +38,9 @@ type fragmentFields struct {
 	addressType nftables.SetDatatype
 	isFragment  []expr.Any
 	isWhole     []expr.Any
-	protocol    expr.Any   // loads it into register 1
-	key         []expr.Any // loads the protocol and the destination
+	protocol    expr.Any // loads it into register 1
+	destination expr.Any // loads it behind the protocol
+	network     expr.Any // masks the destination
 }
 
 func fragmentFieldsOf(family flowspec.Family) fragmentFields {
@@ -47,12 +49,14 @@ func fragmentFieldsOf(family flowspec.Family) fragmentFields {
 	position := &Test{Field: Network, Offset: 6, Length: 2, Mask: number(moreFragments|offsetMask, 2)}
 	protocol := &Test{Field: Network, Offset: 9, Length: 1}
 	destination := uint32(16)
+	mask := netip.MustParseAddr("255.255.255.0") // a site usually has a /24 and a /48
 	if family == flowspec.IPv6 {
 		f = fragmentFields{name: "ipv6", addressType: nftables.TypeIP6Addr}
 		nfproto = unix.NFPROTO_IPV6
 		position = &Test{Field: NoFragment, Length: 1} // loads 1 if there is a fragment header
 		protocol = &Test{Field: FragmentBox, Length: 1}
 		destination = 24
+		mask = netip.MustParseAddr("ffff:ffff:ffff::")
 	}
 	positionIs := func(op expr.CmpOp) []expr.Any {
 		return slices.Concat(
@@ -63,10 +67,10 @@ func fragmentFieldsOf(family flowspec.Family) fragmentFields {
 	f.isFragment = positionIs(expr.CmpOpNeq)
 	f.isWhole = positionIs(expr.CmpOpEq)
 	f.protocol = load(protocol)[0]
-	f.key = []expr.Any{
-		f.protocol,
-		&expr.Payload{DestRegister: unix.NFT_REG32_01, Base: expr.PayloadBaseNetworkHeader, Offset: destination, Len: f.addressType.Bytes},
-	}
+	const second = unix.NFT_REG32_01
+	length := f.addressType.Bytes
+	f.destination = &expr.Payload{DestRegister: second, Base: expr.PayloadBaseNetworkHeader, Offset: destination, Len: length}
+	f.network = &expr.Bitwise{SourceRegister: second, DestRegister: second, Len: length, Mask: mask.AsSlice(), Xor: make([]byte, length)}
 	return f
 }
 
@@ -80,20 +84,23 @@ func (t *Table) addFragmentChains(w *writer) error {
 	drop := verdict(expr.VerdictDrop, "")
 	for _, family := range both() {
 		f := fragmentFieldsOf(family)
-		hosts := t.cutSet("cut_hosts_"+f.name, nftables.MustConcatSetType(nftables.TypeInetProto, f.addressType), maxCutHosts)
-		protocols := t.cutSet("cut_protocols_"+f.name, nftables.TypeInetProto, ipProtocols)
-		for _, set := range []*nftables.Set{hosts, protocols} {
-			if err := w.AddSet(set, nil); err != nil {
+		w.addRule(discardChain, f.isWhole, drop) // a short cut for most packets
+		w.addRule(survivorsChain, f.isFragment, verdict(expr.VerdictGoto, fragmentsChain))
+		withAddress := nftables.MustConcatSetType(nftables.TypeInetProto, f.addressType)
+		for _, scope := range []struct {
+			set *nftables.Set
+			key []expr.Any
+		}{
+			{t.cutSet("cut_hosts_"+f.name, withAddress, maxCutKeys), []expr.Any{f.protocol, f.destination}},
+			{t.cutSet("cut_networks_"+f.name, withAddress, maxCutKeys), []expr.Any{f.protocol, f.destination, f.network}},
+			{t.cutSet("cut_protocols_"+f.name, nftables.TypeInetProto, ipProtocols), []expr.Any{f.protocol}},
+		} {
+			if err := w.AddSet(scope.set, nil); err != nil {
 				return err
 			}
+			w.addRule(discardChain, f.isFragment, scope.key, updateSet(scope.set), drop) // a full set ends this rule before its verdict
+			w.addRule(fragmentsChain, f.isFragment, scope.key, inSet(scope.set), verdict(expr.VerdictGoto, victimsChain))
 		}
-		protocol := []expr.Any{f.protocol}
-		w.addRule(discardChain, f.isWhole, drop)                             // a short cut for most packets
-		w.addRule(discardChain, f.isFragment, f.key, updateSet(hosts), drop) // a full set ends this rule before its verdict
-		w.addRule(discardChain, f.isFragment, protocol, updateSet(protocols))
-		w.addRule(survivorsChain, f.isFragment, verdict(expr.VerdictGoto, fragmentsChain))
-		w.addRule(fragmentsChain, f.isFragment, f.key, inSet(hosts), verdict(expr.VerdictGoto, victimsChain))
-		w.addRule(fragmentsChain, f.isFragment, protocol, inSet(protocols), verdict(expr.VerdictGoto, victimsChain))
 	}
 	w.addRule(discardChain, drop)
 	// Fragments for the router's own addresses would be reassembled on delivery, in the same pool.

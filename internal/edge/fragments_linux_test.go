@@ -83,6 +83,7 @@ func TestFragmentedFloodSparesOthers(t *testing.T) {
 		"a limit":              {"198.18.0.1/32", "frag any:last-fragment => rate 1Mbps"},
 		"the router's address": {"192.0.2.1/32", "proto udp sport 53 => discard"},
 		"a carpet":             {"198.18.0.0/20", "frag any:last-fragment => discard"},
+		"a wide carpet":        {"198.18.0.0/18", "frag any:last-fragment => discard"},
 		"IPv6":                 {"2001:db8:a::1/128", "proto udp sport 53 => rate 1Mbps"},
 		"an IPv6 carpet":       {"2001:db8:a::/64", "frag any:last-fragment => discard"},
 	} {
@@ -112,11 +113,13 @@ func TestFragmentedFloodSparesOthers(t *testing.T) {
 			for range 4000 {
 				_, err := attacker.WriteToUDPAddrPort(datagram, netip.AddrPortFrom(victim, 9))
 				must(t, err)
-				if victims.Contains(victim.Next()) {
-					victim = victim.Next()
+				for range 4 { // so that it covers a /18
+					if victims.Contains(victim.Next()) {
+						victim = victim.Next()
+					}
 				}
 			}
-			if !victims.IsSingleIP() { // the manual states this cost of a carpet
+			if victims.Bits() < 19 { // the manual states this cost of more than 32 networks
 				others = others[:1]
 			}
 			wantArrival("after")

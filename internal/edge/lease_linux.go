@@ -1,6 +1,7 @@
 package edge
 
 import (
+	"bytes"
 	"fmt"
 	"time"
 
@@ -82,7 +83,20 @@ func (t *Table) Leased() bool {
 	for n := range leaseSets {
 		elements, err := c.GetSetElements(t.leaseSet(n))
 		if err == nil && len(elements) > 0 {
-			return true
+			return !t.pastDeadline(c)
+		}
+	}
+	return false
+}
+
+// pastDeadline reports whether the deadline in the kernel has passed, as in a saved copy.
+func (t *Table) pastDeadline(c *nftables.Conn) bool {
+	rules, _ := c.GetRules(t.table, &nftables.Chain{Name: leaseChain}) // the table of an earlier build has no such chain
+	for _, rule := range rules {
+		for _, e := range rule.Exprs {
+			if deadline, ok := e.(*expr.Cmp); ok {
+				return bytes.Compare(number(uint64(time.Now().UnixNano()), 8), deadline.Data) > 0
+			}
 		}
 	}
 	return false

@@ -4,6 +4,7 @@ import (
 	"maps"
 	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -78,7 +79,7 @@ func TestSavedRulesetLoads(t *testing.T) {
 				"dst 203.0.1.2 tcp-flags syn&!any:fin+rst+psh+ack+urg+ece+cwr => discard",
 				"dst 203.0.1.3 tcp-flags !any:syn+ack+rst => discard",
 				"dst 203.0.1.4 tcp-flags any:fin+rst => discard",
-				"dst 203.0.1.5 icmp-type 0|8 => rate 144Gbps",
+				"dst 203.0.1.5 icmp-type 0|8 => rate 400Gbps",
 				"dst 2001::1 tcp-flags rst => discard",
 			)
 		}
@@ -98,5 +99,24 @@ func TestSavedRulesetLoads(t *testing.T) {
 				t.Errorf("the saved copy drops %+v", packets[i])
 			}
 		}
+	}
+}
+
+// A service that starts beside such a copy would otherwise restore the rules of its last run, however old they are.
+//
+//suite:root
+func TestOldCopyIsNotLeased(t *testing.T) {
+	c := newCourse(t)
+	table := c.enforce(t, flowspec.RuleSet{}, time.Minute)
+	saved := c.nft(t, "list", "ruleset")
+	old := regexp.MustCompile(`meta time > "[^"]*"`).ReplaceAllString(saved, `meta time > "2020-01-01 00:00:00"`)
+	for want, ruleset := range map[bool]string{true: saved, false: old} {
+		c.load(t, ruleset)
+		inRouter(t, c, func() error {
+			if got := table.Leased(); got != want {
+				t.Errorf("leased: %t, with\n%s", got, ruleset)
+			}
+			return nil
+		})
 	}
 }

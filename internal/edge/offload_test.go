@@ -29,7 +29,7 @@ func TestRulesThatCannotBeExact(t *testing.T) {
 		{rule: "proto udp len 100 => discard", offload: offload{fix: "ethtool", udp: true}, refused: "other lengths"},
 		{rule: "proto tcp len <=40 => discard", offload: offload{fix: "ethtool", big: true}, refused: "other lengths"},
 		{rule: "=> rate 144Gbps"},
-		{rule: "=> rate 150Gbps", refused: "at most"},
+		{rule: "=> rate 150Gbps", inexact: "lowered"},
 	} {
 		r, err := flowspec.ParseRule("dst 203.0.113.9 " + tt.rule)
 		if err != nil {
