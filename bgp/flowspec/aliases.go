@@ -56,10 +56,16 @@ func icmpTypes(f Family) []spelling.Name {
 			{Text: "source-quench", Value: 4},
 			{Text: "redirect", Value: 5},
 			{Text: "echo-request", Value: 8},
+			{Text: "router-advertisement", Value: 9},
+			{Text: "router-solicit", Value: 10},
 			{Text: "time-exceeded", Value: 11},
 			{Text: "parameter-problem", Value: 12},
 			{Text: "timestamp", Value: 13},
 			{Text: "timestamp-reply", Value: 14},
+			{Text: "info-request", Value: 15},
+			{Text: "info-reply", Value: 16},
+			{Text: "mask-request", Value: 17},
+			{Text: "mask-reply", Value: 18},
 		}
 	case IPv6:
 		return []spelling.Name{
@@ -73,4 +79,27 @@ func icmpTypes(f Family) []spelling.Name {
 		}
 	}
 	return nil
+}
+
+// icmpCodes returns the names of the codes of an ICMP type. Beside another type, their numbers would match other messages.
+func icmpCodes(f Family, icmpType uint64) (codes []spelling.Name) {
+	const timeExceeded = "ttl-eq-zero-during-transit ttl-eq-zero-during-reassembly"
+	fromZero := map[Family]map[uint64]string{
+		IPv4: {
+			3: `network-unreachable host-unreachable protocol-unreachable port-unreachable fragmentation-needed source-route-failed
+				destination-network-unknown destination-host-unknown source-host-isolated destination-network-prohibited
+				destination-host-prohibited network-unreachable-for-tos host-unreachable-for-tos communication-prohibited-by-filtering
+				host-precedence-violation precedence-cutoff-in-effect`,
+			5:  "redirect-for-network redirect-for-host redirect-for-tos-and-net redirect-for-tos-and-host",
+			11: timeExceeded,
+		},
+		IPv6: {
+			1: "no-route-to-destination administratively-prohibited beyond-scope address-unreachable port-unreachable",
+			3: timeExceeded,
+		},
+	}
+	for _, name := range strings.Fields(fromZero[f][icmpType]) {
+		codes = append(codes, spelling.Name{Text: name, Value: uint64(len(codes))})
+	}
+	return codes
 }

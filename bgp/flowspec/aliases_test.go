@@ -10,6 +10,12 @@ func TestOtherProgramsSpellings(t *testing.T) {
 		"ipv4 fragment !is_fragment tcp flags push":                "ipv4 tcp-flags psh frag !is-fragment",
 		"ipv4 icmp type echo-request icmp code 0":                  "ipv4 icmp-type 8 icmp-code 0",
 		"ipv6 next header 58 icmp6-type echo-request flow-label 5": "ipv6 proto icmpv6 icmp-type 128 label 5",
+		"ipv4 icmp-type unreachable icmp-code port-unreachable":    "ipv4 icmp-type 3 icmp-code 3",
+		"ipv6 icmp-type unreachable icmp-code port-unreachable":    "ipv6 icmp-type 1 icmp-code 4",
+		"ipv4 tcp-flags [ =fin+push ] fragment not-a-fragment":     "ipv4 tcp-flags fin+psh frag !any:is-fragment+first-fragment",
+		"ipv4 fragment !not-a-fragment":                            "ipv4 frag any:is-fragment+first-fragment",
+		"ipv4 tcp flags 0x2/0x16 || 0x0/0x3":                       "ipv4 tcp-flags syn&!any:rst+ack|!any:fin+syn",
+		"ipv4 tcp flags !0x12/0x12 && !0x0/0x3":                    "ipv4 tcp-flags !syn+ack&any:fin+syn",
 	} {
 		if got, err := ParseMatch(text); err != nil || got.String() != want {
 			t.Errorf("%q: %q, %v; want %q", text, got, err, want)
@@ -17,7 +23,8 @@ func TestOtherProgramsSpellings(t *testing.T) {
 	}
 	for _, text := range []string{
 		"ipv4 dport [ 80", "ipv4 dport [ ]", "ipv4 dport 80]", "ipv4 dport [ 80 proto udp", "ipv4 dport >", "ipv4 icmp6-type 128",
-		"icmp-type echo-request src 2001:db8::1", "ipv4 tcp flags 0x2/0x12",
+		"icmp-type echo-request src 2001:db8::1", "ipv4 tcp flags !0x2/0x12", "ipv4 tcp flags 0x3/0x12", "ipv4 tcp flags 0x0/0x0",
+		"ipv4 icmp-code network-unreachable", "ipv4 icmp-type 8 icmp-code network-unreachable",
 	} {
 		if got, err := ParseMatch(text); err == nil {
 			t.Errorf("%q is read as %s", text, got)

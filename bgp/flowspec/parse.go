@@ -49,8 +49,8 @@ func (e *SyntaxError) Unwrap() error { return e.Err }
 // contrary. Items are joined by | (or) and & (and); & binds closer. Items stay in the order given, so that every
 // valid rule has a text.
 //
-// The names of BIRD, ExaBGP and Junos are read too (see ComponentNamed), and so are =53, 1..5, [ 53 123 ], && and ||. ICMP
-// types have names once the text has told its family.
+// The names of BIRD, ExaBGP and Junos are read too (see ComponentNamed), and so are =53, 1..5, [ 53 123 ], &&, || and 0x2/0x12.
+// ICMP types have names once the text has told its family, and ICMP codes once it has told their type.
 //
 // After => stands accept, which is no action, or one or more actions joined by commas, in any order:
 //
@@ -108,7 +108,8 @@ func ParseMatch(s string) (Match, error) {
 type parser struct {
 	in     string
 	pos    int
-	family Family // as far as the text has told it
+	family Family          // as far as the text has told it
+	codes  []spelling.Name // of the ICMP type that the text has told
 }
 
 // maxQuote is how much of the input an error repeats.
@@ -245,6 +246,9 @@ func (p *parser) condition(cs *conditions, at int, word string) error {
 			return p.fail(start, p.in[start:p.pos], ErrFamily, "%s prefix, but %s says %s", f, cs.told, cs.family).advise("write rules of one family")
 		}
 		cs.family, cs.told = f, word
+	}
+	if t == ICMPType && len(c.Ops) == 1 && c.Ops[0].Flags == EQ {
+		p.codes = icmpCodes(cs.family, c.Ops[0].Value)
 	}
 	cs.at[t] = start + 1
 	cs.comps = append(cs.comps, c)
@@ -388,12 +392,18 @@ func (p *parser) number(t ComponentType, at int, text string) (uint64, error) {
 	if t == ICMPType {
 		known = icmpTypes(p.family)
 	}
+	if t == ICMPCode {
+		known = p.codes
+	}
 	if v, ok := spelling.Lookup(known, text); ok {
 		return v, nil
 	}
 	if text == "" || strings.Trim(text, "0123456789") != "" {
 		if t == IPProtocol {
 			return 0, p.fail(at, text, ErrValue, "not a protocol").advise("write a number or one of %s", joinNames(t))
+		}
+		if t == ICMPCode {
+			return 0, p.fail(at, text, ErrValue, "%s is not a number", t).advise("a name follows its type, as in icmp-type unreachable icmp-code port-unreachable")
 		}
 		return 0, p.fail(at, text, ErrValue, "%s is not a number", t)
 	}
@@ -410,6 +420,13 @@ func (p *parser) mask(t ComponentType, at int, item string) ([]Op, error) {
 	if rest, ok := strings.CutPrefix(text, "!"); ok {
 		op.Flags, text = op.Flags|Not, rest
 	}
+	text = strings.TrimPrefix(text, "=") // ExaBGP's sign for all bits
+	if t == Fragment && strings.EqualFold(text, "not-a-fragment") {
+		return []Op{{Flags: op.Flags&Not ^ Not, Value: IsFragment | FirstFragment}}, nil
+	}
+	if strings.HasPrefix(text, "0x") && strings.Contains(text, "/") {
+		return p.maskedValue(t, at, item)
+	}
 	if rest, ok := strings.CutPrefix(text, anyOf); ok {
 		op.Flags, text = op.Flags&^All, rest
 	}
@@ -423,6 +440,29 @@ func (p *parser) mask(t ComponentType, at int, item string) ([]Op, error) {
 		at += len(bit) + 1
 	}
 	return []Op{op}, nil
+}
+
+// maskedValue reads BIRD's value/mask: of the bits of the mask, exactly those of the value are set.
+func (p *parser) maskedValue(t ComponentType, at int, item string) ([]Op, error) {
+	text, negated := strings.CutPrefix(item, "!")
+	valueText, maskText, _ := strings.Cut(text, "/")
+	value, errValue := p.bits(t, at, valueText)
+	mask, errMask := p.bits(t, at, maskText)
+	var not OpFlags
+	if negated {
+		not = Not
+	}
+	switch {
+	case errValue != nil, errMask != nil, mask == 0, value&^mask != 0:
+		return nil, p.fail(at, item, ErrValue, "not a value within a mask, such as 0x2/0x12")
+	case value == mask:
+		return []Op{{Flags: All | not, Value: mask}}, nil
+	case value == 0:
+		return []Op{{Flags: Not ^ not, Value: mask}}, nil
+	case negated:
+		return nil, p.fail(at, item, ErrValue, "a negated value must be 0x0 or its mask").advise("name the bits, such as !syn|ack")
+	}
+	return []Op{{Flags: All, Value: value}, {Flags: And | Not, Value: mask &^ value}}, nil
 }
 
 // joinNames lists the words for values of type t.

@@ -287,6 +287,8 @@ func TestStringOfInvalid(t *testing.T) {
 }
 
 func FuzzParseRule(f *testing.F) {
+	f.Add("ipv4 tcp flags 0x2/0x12 length > 1 && < 9 port [ =1 3..5 ] fragment not-a-fragment => discard")
+	f.Add("ipv6 icmp type unreachable icmp code port-unreachable => discard")
 	f.Fuzz(func(t *testing.T, s string) {
 		r, err := ParseRule(s)
 		if err != nil {

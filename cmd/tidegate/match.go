@@ -14,7 +14,7 @@ all of them. The destination is not part of it: that is --target.
   proto                 numbers    IP protocol: 17, or a name such as icmp tcp udp gre esp ah icmpv6 ospf sctp
   port                  numbers    source or destination port
   sport, dport          numbers    source port, destination port
-  icmp-type, icmp-code  numbers    of ICMP or ICMPv6; types also by name, such as echo-request
+  icmp-type, icmp-code  numbers    of ICMP or ICMPv6; also by name, such as echo-request
   len                   numbers    length of the whole packet in bytes, at most 65535
   dscp                  numbers    0 to 63
   label                 numbers    IPv6 flow label
@@ -31,7 +31,7 @@ A semicolon means OR, unlike in BIRD, ExaBGP and Junos. Only start and preview t
   --match "proto udp sport 123"          one rule: UDP from port 123
   --match "proto gre; or sport 123"      two rules: all GRE, and all from port 123
 
-Their names for conditions work too, such as destination-port, packet-length or icmp type, and so do =53, 1..5 and [ 53 123 ].
+Their names for conditions work too, such as destination-port, packet-length or icmp type, and so do =53, 1..5, 0x2/0x12 and [ 53 123 ].
 
 What makes some routers fail is refused, with what to write instead: more than 5 values in one condition, and "not equal" (!=).`
 
