@@ -53,8 +53,8 @@ func Fields() []Names {
 			"ipv4network", "ipv6network", "ipprefix", "ipprefixes", "ipnetwork", "address", "addresses", "iprange", "netz", "netze", "netzwerk", "subnetz", "prafix", "prafixe", "ipnetz", "ipnetze", "ipv4netz", "ipv6netz", "adressbereich", "ipaddresses", "ipadressen", "adressen",
 		}},
 		{Mask, []string{"mask", "netmask", "subnetmask", "prefixlength", "prefixlen", "masklength", "maskbits", "prafixlange", "netzmaske", "subnetzmaske", "maske"}},
-		{First, rangeTitles("first", "start", "from", "begin", "erste", "von")},
-		{Last, rangeTitles("last", "end", "to", "letzte", "ende", "bis")},
+		{First, rangeTitles("first", "start", "starting", "from", "begin", "erste", "von")},
+		{Last, rangeTitles("last", "end", "ending", "to", "letzte", "ende", "bis")},
 		{Link, []string{
 			"link", "links", "linkprefix", "linkprefixes", "linknetwork", "linksubnet", "linkaddress", "linkcidr", "linkipv4", "linkipv6", "linkipv4prefix", "linkipv6prefix", "p2p", "p2pprefix", "p2plink", "pointtopoint", "transfer",
 			"transfernetwork", "transfernet", "transfernetz", "linknetz", "linkprafix", "koppelnetz", "verbindungsnetz",
@@ -74,7 +74,10 @@ func Fields() []Names {
 // rangeTitles returns titles such as "Start IP" and "ip_from" for the words that name one end of a range.
 func rangeTitles(words ...string) (titles []string) {
 	for _, w := range words {
-		titles = append(titles, w, w+"ip", w+"address", w+"ipaddress", w+"adresse", "ip"+w, "range"+w)
+		titles = append(titles, w)
+		for _, noun := range []string{"ip", "ipv4", "ipv6", "addr", "address", "ipaddress", "adresse", "range"} {
+			titles = append(titles, w+noun, noun+w)
+		}
 	}
 	return titles
 }

@@ -13,6 +13,7 @@ func TestRangeColumns(t *testing.T) {
 		mapped                map[string]Field
 	}{
 		{name: "titles", in: "Start IP,End IP,Name\n203.0.113.0,203.0.113.127,\"A, Inc\"\nStart IP,End IP,Name\n", want: official},
+		{name: "other titles", in: "id;Starting IPv4;IP Address End\na;203.0.113.0;203.0.113.127\n", want: official},
 		{name: "two prefixes", in: "id;von;bis\na;203.0.113.0;203.0.113.191\n", want: "- 203.0.113.0/25\n- 203.0.113.128/26"},
 		{name: "last before first", in: "id;last;first\na;203.0.113.127;203.0.113.0\nb;192.0.2.1\n", want: official, wrong: "row 3"},
 		{name: "IPv6", in: "id;first;last\na;2001:db8::;2001:db8::ffff\n", want: "2001:db8::/112"},
