@@ -257,6 +257,9 @@ func TestCustomerFindsNoLinks(t *testing.T) {
 	if on, near := ask(bob, link), ask(bob, beside); on != near || !strings.Contains(on, api.ReasonAskOperator) {
 		t.Errorf("on the link: %s\nbeside it: %s", on, near)
 	}
+	if on, near := ask(bob, far+"; src "+link), ask(bob, far+"; src "+beside); on != near || !strings.Contains(on, "REFUSED") {
+		t.Errorf("a second match on the link: %s\nbeside it: %s", on, near)
+	}
 	if got := ask(bob, far); !strings.Contains(got, "MITIGATED") {
 		t.Errorf("far from it: %s", got)
 	}

@@ -73,6 +73,9 @@ func TestReadsWhatIsThere(t *testing.T) {
 		{"signatures in an annotation", fieldSignatures, `"proto gre;proto esp"`, func(s *signal) {
 			s.Signatures = []*tidegatev1.Signature{{Match: "proto gre"}, {Match: "proto esp"}}
 		}, ""},
+		{"signatures that read as one", fieldSignatures, `"proto 17;sport 123"`, func(s *signal) {
+			s.Signatures = []*tidegatev1.Signature{{Match: "proto 17"}, {Match: "sport 123"}}
+		}, `write "proto 17 sport 123"`},
 		{"a measured signature", fieldSignatures, `[{"match":"proto gre","attack_share":"50%","legitimate_share":0}]`, func(s *signal) {
 			s.Signatures = []*tidegatev1.Signature{{Match: "proto gre", AttackShare: 0.5, LegitimateShare: wrapperspb.Double(0)}}
 		}, ""},

@@ -33,6 +33,10 @@ func TestPreparedRulesOfManyTargets(t *testing.T) {
 	if order == nil || !slices.Equal(order.Targets, targets) {
 		t.Fatalf("order %+v, want one for %v", order, targets)
 	}
+	order.Matches = []string{"proto udp sport 53", "frag is-fragment"}
+	if got, want := order.Match(), "ipv4 proto udp sport 53; ipv4 frag is-fragment"; got != want {
+		t.Errorf("matches that could be read as one: %q, want %q", got, want)
+	}
 	if got, want := order.Command("a"), "tidegate mitigation start --prepared 'a' --reason 'prepared rule'"; got != want {
 		t.Errorf("command %q, want %q", got, want)
 	}

@@ -20,17 +20,27 @@ var separator = spelling.Pattern(`;(?i:\s*or\s)?`)
 // Matches splits a text into its alternative matches.
 func Matches(text string) []string { return separator().Split(text, maxPieces) }
 
+// JoinMatches writes matches of a family so that they get no doubt. Where needed, each repeats the family: unlike "or", nodes of
+// earlier versions accept that.
+func JoinMatches(family flowspec.Family, matches []string) string {
+	if text := strings.Join(matches, "; "); MatchDoubt(text) == "" {
+		return text
+	}
+	word := strings.ToLower(family.String()) + " "
+	return word + strings.Join(matches, "; "+word)
+}
+
 // OneMatch returns the text as BIRD, ExaBGP and Junos read it, where a semicolon ends each condition of a single rule. It is
 // empty if the pieces do not form a valid match.
 func OneMatch(text string) string {
 	joined := strings.Join(pieces(text), " ")
-	if _, ok := parseMatch(joined); !ok {
+	if !isMatch(joined) {
 		return ""
 	}
 	return joined
 }
 
-// MatchDoubt returns the doubt about matches that read as conditions of one rule: two neighbours have no component in common, and
+// MatchDoubt returns the doubt about matches that read as conditions of one rule: two neighbours complement each other, and have
 // no "or" between them. It is empty for any other text.
 func MatchDoubt(text string) string {
 	all := pieces(text)
@@ -51,14 +61,9 @@ func MatchDoubt(text string) string {
 	return ""
 }
 
-// complement reports whether two texts are matches without a common component.
+// complement reports whether two matches also form a single one. They do not if both name the family, or the same component.
 func complement(first, second string) bool {
-	a, validA := parseMatch(first)
-	b, validB := parseMatch(second)
-	return validA && validB && !slices.ContainsFunc(a.Components, func(c flowspec.Component) bool {
-		_, common := b.Component(c.Type)
-		return common
-	})
+	return isMatch(first) && isMatch(second) && OneMatch(first+";"+second) != ""
 }
 
 // pieces returns the matches of a text that are not empty, without surrounding spaces.
@@ -71,12 +76,10 @@ func pieces(text string) (out []string) {
 	return out
 }
 
-// parseMatch reads a match of either family.
-func parseMatch(text string) (flowspec.Match, bool) {
-	for _, family := range []string{"ipv4 ", "ipv6 ", ""} {
-		if m, err := flowspec.ParseMatch(family + strings.TrimSpace(text)); err == nil {
-			return m, true
-		}
-	}
-	return flowspec.Match{}, false
+// isMatch reports whether a text is a match of either family.
+func isMatch(text string) bool {
+	return slices.ContainsFunc([]string{"ipv4 ", "ipv6 ", ""}, func(family string) bool {
+		_, err := flowspec.ParseMatch(family + strings.TrimSpace(text))
+		return err == nil
+	})
 }

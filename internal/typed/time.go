@@ -61,7 +61,8 @@ func (c Clock) Time(text string) (Time, error) {
 	}
 	if timeOfDay().MatchString(s) {
 		printedToday := zoneName != "" && len(s) == len(time.TimeOnly) // as tidegate prints today's times
-		wall.At = c.withDay(wall.At, zone, printedToday)
+		followsStart := c.From.After(c.Now)
+		wall.At = c.withDay(wall.At, zone, printedToday && !followsStart)
 	}
 	t := Time{At: inZone(wall.At, zone).In(c.Now.Location())}
 	if !wall.End.IsZero() {
@@ -140,7 +141,7 @@ func (c Clock) relative(s string) (time.Time, bool) {
 	return base.Add(time.Duration(sign) * d), err == nil && !strings.ContainsAny(s, ":+-")
 }
 
-// wallClock reads a time without a zone, as if it were UTC. A missing day or year is the current one.
+// wallClock reads a time without a zone, as if it were UTC. A missing day is today.
 func (c Clock) wallClock(s string) (Time, bool) {
 	today := inZone(c.Now, time.UTC)
 	day := func(n int) string { return today.AddDate(0, 0, n).Format(time.DateOnly) }
@@ -148,12 +149,12 @@ func (c Clock) wallClock(s string) (Time, bool) {
 	if timeOfDay().MatchString(s) {
 		s = day(0) + " " + s
 	}
-	for _, layout := range []string{"2006-1-2", "2 Jan 2006", "Monday, 2006-01-02,"} {
+	for _, layout := range []string{"2006-1-2", "2 Jan 2006", "2 January 2006", "Monday, 2006-01-02,"} {
 		if t, err := time.Parse(layout, s); err == nil {
 			return Time{At: t, End: t.AddDate(0, 0, 1)}, t.Year() > 0
 		}
 	}
-	for _, layout := range []string{"2006-01", "Jan 2006"} {
+	for _, layout := range []string{"2006-01", "Jan 2006", "January 2006"} {
 		if t, err := time.Parse(layout, s); err == nil {
 			return Time{At: t, End: t.AddDate(0, 1, 0)}, t.Year() > 0
 		}
@@ -162,14 +163,37 @@ func (c Clock) wallClock(s string) (Time, bool) {
 		const firstYear = 2001 // other numbers, such as 1800 or 2200, are seconds or a time of day
 		return Time{At: t, End: t.AddDate(1, 0, 0)}, c.From.IsZero() && t.Year() >= firstYear && t.Before(today)
 	}
-	for _, layout := range []string{"01-02 15:04", "2 Jan 15:04", "2 Jan 2006 15h", "2 Jan 2006 15:04"} {
-		if t, err := time.Parse("2006 "+layout, today.Format("2006 ")+s); err == nil {
+	for _, layout := range []string{"01-02 15:04", "2 Jan 15:04"} {
+		if t, ok := c.withYear(layout, s); ok {
 			return Time{At: t}, true
+		}
+	}
+	if t, ok := c.withYear("2 Jan", s); ok {
+		return Time{At: t, End: t.AddDate(0, 0, 1)}, true
+	}
+	for _, layout := range []string{"2 Jan 2006 15h", "2 Jan 2006 15:04"} {
+		if t, err := time.Parse(layout, s); err == nil {
+			return Time{At: t}, t.Year() > 0
 		}
 	}
 	t, err := spelling.Time(s, time.UTC)
 	_, zoneless := spelling.Time(s, nil)
 	return Time{At: t}, err == nil && zoneless != nil
+}
+
+// withYear reads a date without a year as the most recent one, or the next one if it lies ahead. One within a month of today is
+// never moved by a year.
+func (c Clock) withYear(layout, s string) (time.Time, bool) {
+	earliest := c.Now.AddDate(0, -1, 0)
+	if c.From.IsZero() {
+		earliest = c.Now.AddDate(-1, 1, 0)
+	}
+	for _, year := range []int{earliest.Year(), earliest.Year() + 1} {
+		if t, err := time.Parse("2006 "+layout, fmt.Sprint(year, " ", s)); err == nil && t.After(earliest) {
+			return t, true
+		}
+	}
+	return time.Time{}, false
 }
 
 // withDay moves a time of day to the day that is meant.

@@ -36,6 +36,9 @@ func TestTimes(t *testing.T) {
 		{"since", "yesterday at 22:00", "2027-01-14 22:00", ""},
 		{"since", "2026-12", "2026-12-01 00:00", ""},
 		{"since", "2026", "2026-01-01 00:00", ""},
+		{"since", "12-31 23:50", "2026-12-31 23:50", ""},
+		{"since", "3 Mar", "2026-03-03 00:00", ""},
+		{"start", "3 Mar 22:00", "2027-03-03 22:00", ""},
 		{"since", "1y", "2026-01-15 12:10", ""},
 		{"since", "2 days ago", "2027-01-13 12:10", ""},
 		{"since", "01:30:00", "2027-01-15 10:40", "time of day write 01:30"},
@@ -47,6 +50,7 @@ func TestTimes(t *testing.T) {
 		{"start", "02:00:00", "2027-01-16 02:00", ""},
 		{"start", "in 2h", "2027-01-15 14:10", ""},
 		{"end", "04:00", "2027-01-16 04:00", ""},
+		{"end", "04:00:00 CET", "2027-01-16 04:00", ""},
 		{"end", "04:00:00", "2027-01-16 02:10", "duration of 4h"},
 		{"end", "2027-01-31", "2027-01-31 00:00", "write 2027-02-01T00:00"},
 		{"end", "2027-02", "2027-02-01 00:00", "write 2027-03-01T00:00"},
@@ -81,10 +85,10 @@ func TestPropertyPrintedTimes(t *testing.T) {
 			c := Clock{Now: at.Add(within(23 * time.Hour))}
 			layouts := []string{
 				Layout, time.RFC3339, time.RFC3339Nano, time.DateTime, time.DateOnly, "2006-01-02 15:04 MST", "2006-01-02 15:04",
-				"2006-01-02 at 15:04", "2 Jan 2006 15h", "2 Jan 2006", "Jan 2006", "Monday, 2006-01-02, MST",
+				"2006-01-02 at 15:04", "2 Jan 2006 15h", "2 Jan 2006", "Jan 2006", "Monday, 2006-01-02, MST", "01-02 15:04", "2 Jan 15:04", "2 Jan",
 			}
 			if c.Now.Day() == at.Day() {
-				layouts = append(layouts, "15:04:05 MST", "15:04:05 MST (9m ago)", "15:04 MST", "15:04", time.TimeOnly, "01-02 15:04", "2 Jan 15:04")
+				layouts = append(layouts, "15:04:05 MST", "15:04:05 MST (9m ago)", "15:04 MST", "15:04", time.TimeOnly)
 			}
 			for _, layout := range layouts {
 				text := at.Format(layout)

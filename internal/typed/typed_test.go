@@ -24,6 +24,7 @@ func TestMatchDoubt(t *testing.T) {
 		"proto gre; or proto udp; sport 123":   `"proto udp" alone`,
 		"proto 17; or sport 123":               "",
 		"proto 17 sport 53; proto 17 sport 19": "",
+		"ipv4 proto 17; ipv4 sport 123":        "",
 		"proto udp;":                           "",
 		"":                                     "",
 	} {

@@ -8,10 +8,10 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec/spelling"
 )
 
-// zoneSuffix finds an abbreviation or an offset after a time.
+// zoneSuffix finds an abbreviation or an offset after a time, but not the month in "31 Dec".
 //
 //nolint:gochecknoglobals // Compiled once, and never written to.
-var zoneSuffix = spelling.Pattern(`^(.*[0-9],?) ([A-Za-z]{3,5}|[+-][0-9:]{2,5})$`)
+var zoneSuffix = spelling.Pattern(`^(.{2,}[0-9],?) ([A-Za-z]{3,5}|[+-][0-9:]{2,5})$`)
 
 func cutZone(s string) (rest, zone string) {
 	if m := zoneSuffix().FindStringSubmatch(s); m != nil {
