@@ -417,7 +417,7 @@ func (o *owner) attack(in *tidegatev1.Attack) *tidegatev1.Attack {
 		State: in.GetState(), Mitigation: in.GetMitigation(), WhyCode: in.GetWhyCode(), Why: in.GetWhy(),
 		Hit: in.GetHit(), Estimated: in.GetEstimated(), InboundBitsPerSecond: in.GetInboundBitsPerSecond(), PassedShare: in.PassedShare,
 		PeakBitsPerSecond: in.GetPeakBitsPerSecond(), Effect: in.GetEffect(), Mitigations: in.GetMitigations(), Doubtful: in.GetDoubtful(),
-		Incident: in.GetIncident(), Harmless: in.GetHarmless(),
+		Incident: in.GetIncident(), Harmless: in.GetHarmless(), Status: in.GetStatus(),
 	}
 	out.Targets = slices.DeleteFunc(slices.Clone(out.GetTargets()), func(t string) bool { return !o.owns(t) })
 	if len(out.GetTargets()) < len(in.GetTargets()) { // it goes to others, too, and they are not counted here

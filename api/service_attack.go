@@ -49,6 +49,7 @@ func (s *trafficService) GetAttack(_ context.Context, req *tidegatev1.GetAttackR
 	}
 	out.Missing = s.deps.History.Missing(out.GetSummary().GetAttack().GetFirstReported().AsTime())
 	out.Summary.Actions = actionsAgainst(st, out.GetSummary())
+	incident.ShowEnd(out.GetSummary())
 	return out, nil
 }
 
@@ -78,7 +79,7 @@ func (s *trafficService) recorded(f history.Filter) *tidegatev1.GetAttackRespons
 	for _, one := range found[1:min(len(found), 1+maxEarlier)] {
 		out.Earlier = append(out.Earlier, one.GetAttack().GetFirstReported())
 	}
-	out.Incident = incidents[found[0]]
+	out.Incident = incident.Shown(incidents[found[0]])
 	for i, one := range out.GetIncident().GetAttacks() {
 		out.Incident.Attacks[i] = briefAttack(one)
 	}
@@ -102,6 +103,7 @@ func latestFirst(a, b *tidegatev1.AttackSummary) int {
 func briefAttack(s *tidegatev1.AttackSummary) *tidegatev1.AttackSummary {
 	a := proto.CloneOf(cmp.Or(s.GetAttack(), &tidegatev1.Attack{}))
 	a.Effect = nil
+	a.Assessment = nil
 	a.Proposal = nil
 	a.Prepared = nil
 	a.StartCommands = nil

@@ -48,7 +48,7 @@ func (s *incidentService) ListIncidents(_ context.Context, req *tidegatev1.ListI
 		return nil, noCustomer(s.ctrl.State(), f.Customer)
 	}
 	size := pageSize(req.GetLimit())
-	out := &tidegatev1.ListIncidentsResponse{Incidents: s.deps.History.List(f, size+1), Read: s.readInfo(s.ctrl.State())}
+	out := &tidegatev1.ListIncidentsResponse{Incidents: shownIncidents(s.deps.History.List(f, size+1)), Read: s.readInfo(s.ctrl.State())}
 	out.Missing = s.deps.History.Missing(f.Since)
 	if len(out.GetIncidents()) > size {
 		out.Incidents = out.GetIncidents()[:size]
@@ -102,7 +102,7 @@ func (s *incidentService) find(req *tidegatev1.GetIncidentRequest) (*tidegatev1.
 	if in == nil || req.GetCustomer() != "" && in.GetCustomer() != req.GetCustomer() {
 		return nil, s.notRecorded("incident " + req.GetId())
 	}
-	return in, nil
+	return incident.Shown(in), nil
 }
 
 // notRecorded also says what the history lacks.
@@ -185,6 +185,13 @@ func (s *Server) otherHistories() map[string]tidegatev1.HistoryServiceClient {
 		if conn, err := s.dial(m); err == nil {
 			out[m.ID] = tidegatev1.NewHistoryServiceClient(conn)
 		}
+	}
+	return out
+}
+
+func shownIncidents(all []*tidegatev1.Incident) (out []*tidegatev1.Incident) {
+	for _, in := range all {
+		out = append(out, incident.Shown(in))
 	}
 	return out
 }

@@ -81,6 +81,10 @@ func (s *loadService) GetLoad(ctx context.Context, req *tidegatev1.GetLoadReques
 	}
 	out.Targets = convert.PrefixText(targets)
 	proto.Merge(out, s.measuredLoad(ctx, targets, last))
+	wholeLine := req.GetTarget() == "" && out.BitsPerSecond != nil
+	if bits, known := s.passing(st, out.GetCustomer(), out.GetBitsPerSecond()); known && wholeLine {
+		out.DeliveredBitsPerSecond = new(min(bits, cmp.Or(out.GetCapacityBitsPerSecond(), bits)))
+	}
 	return out, nil
 }
 
@@ -99,8 +103,8 @@ func (s *loadService) congestionBeside(ctx context.Context, c *inventory.Custome
 	if all.GetUnknown() != "" {
 		out = append(out, "the load of the shared circuit is not fully known")
 	}
-	for _, l := range all.GetLines() {
-		if l.GetCircuit() == c.Circuit.Name && impact.Full(l.GetBitsPerSecond(), l.GetCapacityBitsPerSecond()) {
+	for _, l := range s.withDelivered(s.ctrl.State(), all.GetLines()) {
+		if l.GetCircuit() == c.Circuit.Name && impact.Full(cmp.Or(l.GetDeliveredBitsPerSecond(), l.GetBitsPerSecond()), l.GetCapacityBitsPerSecond()) {
 			out = append(out, "the circuit that this customer shares with others is full")
 		}
 	}
@@ -151,7 +155,7 @@ func (s *loadService) ListLines(ctx context.Context, req *tidegatev1.ListLinesRe
 	defer cancel()
 	all := s.allLines(ctx)
 	shown := min(len(all.GetLines()), cmp.Or(int(req.GetLimit()), defaultLines))
-	return &tidegatev1.ListLinesResponse{Lines: all.GetLines()[:shown], Unknown: all.GetUnknown(), Sampled: all.GetSampled(), Read: s.readInfo(s.ctrl.State())}, nil
+	return &tidegatev1.ListLinesResponse{Lines: s.withDelivered(s.ctrl.State(), all.GetLines())[:shown], Unknown: all.GetUnknown(), Sampled: all.GetSampled(), Read: s.readInfo(s.ctrl.State())}, nil
 }
 
 // allLines returns an answer that the caller must not change.

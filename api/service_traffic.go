@@ -108,8 +108,9 @@ func addPrepared(out *tidegatev1.Attack, st *policy.State, row *incident.Row) {
 // addRecorded adds the latest incidents and their attacks.
 func (s *trafficService) addRecorded(out *tidegatev1.ListAttacksResponse, f history.Filter) {
 	const maxRecorded = 2000 // about 2 MB
-	out.Incidents = s.deps.History.List(f, maxRecorded)
+	out.Incidents = shownIncidents(s.deps.History.List(f, maxRecorded))
 	for summary := range s.deps.History.Attacks(out.GetIncidents(), f) {
+		incident.ShowEnd(summary)
 		out.Recorded = append(out.Recorded, briefAttack(summary))
 		if len(out.GetRecorded()) == maxRecorded {
 			break

@@ -104,13 +104,16 @@ func (sh *sharer) look(ctx context.Context) {
 	sh.calls.Go(func() {
 		defer sh.looks.Store(false)
 		st := sh.ctrl.State()
-		found := sh.Unreached(ctx, st, sh.deps.Traffic.Announced(st, sh.deps.Now()))
+		announced := sh.deps.Traffic.Announced(st, sh.deps.Now())
+		found := sh.Unreached(ctx, st, announced)
+		lacking := sh.lacking(ctx, st, announced)
 		for id, c := range sh.counted(st) {
 			if c.Met > 0 { // a router may keep rules without a session
 				delete(found, id)
 			}
 		}
 		if ctx.Err() == nil {
+			sh.deps.Traffic.SetLacking(lacking, sh.deps.Now())
 			sh.deps.Traffic.Reach(found, sh.deps.Now())
 		}
 		sh.noteRefusedLengths(ctx, st, sh.deps.Traffic.Announced(st, sh.deps.Now()))

@@ -103,7 +103,7 @@ func hitting(list *pb.ListAttacksResponse) []*pb.Attack {
 	}
 	for _, harm := range list.GetHarmed() { // our rules may do harm after the attack has ended
 		sameCustomer := func(a *pb.Attack) bool { return a.GetCustomer() == harm.GetCustomer() }
-		if slices.ContainsFunc(out, sameCustomer) {
+		if harm.GetRecovering() || slices.ContainsFunc(out, sameCustomer) {
 			continue
 		}
 		a := &pb.Attack{Customer: harm.GetCustomer(), State: pb.AttackState_ATTACK_STATE_UNPROVEN}

@@ -211,11 +211,15 @@ func (n *network) tell() {
 		if incident.GetEnded() != nil || incident.GetKind() == tidegatev1.IncidentKind_INCIDENT_KIND_HARMLESS {
 			continue
 		}
+		link := n.links[incident.GetCustomer()]
 		told[incident.GetCustomer()] = append(told[incident.GetCustomer()], judge.Told{
-			Incident: incident.GetId(),
-			Link:     incident.GetLink() != "",
-			Pages:    incident.GetNeed() != tidegatev1.IncidentNeed_INCIDENT_NEED_UNSPECIFIED,
-			Held:     incident.GetState() == tidegatev1.AttackState_ATTACK_STATE_HELD,
+			Incident:   incident.GetId(),
+			Link:       incident.GetLink() != "",
+			Pages:      incident.GetStatus() == "needs_you",
+			Status:     incident.GetStatus(),
+			BlamesRule: incident.GetStatus() == "needs_you" && incident.GetAssessment().GetAction() == "review_rule",
+			Probed:     link != nil && link.mode == "answer",
+			Held:       incident.GetState() == tidegatev1.AttackState_ATTACK_STATE_HELD,
 		})
 	}
 	for i, scenario := range n.trace.scenarios {

@@ -130,7 +130,7 @@ func (t *trace) incident(i *tidegatev1.Incident) {
 	if t.out == nil {
 		return
 	}
-	state := fmt.Sprintf("%s %s %s ended=%t", i.GetKind(), i.GetState(), i.GetNeed(), i.GetEnded() != nil)
+	state := fmt.Sprintf("%s %s %s (%s) ended=%t", i.GetKind(), i.GetState(), i.GetStatus(), i.GetAssessment().GetReason(), i.GetEnded() != nil)
 	if t.incidents[i.GetId()] != state {
 		t.incidents[i.GetId()] = state
 		scenario := t.scenarioOf(func(c *traffic.Customer) bool { return c.ID == i.GetCustomer() })

@@ -23,7 +23,7 @@ func PreparedAction(limitBits float64, routerRate string) string {
 
 // ProposalCost says in a sentence what a prepared rule is estimated to cost. The arguments are shares of legitimate traffic.
 func ProposalCost(with, without, worstService float64, doubtful bool) string {
-	text := fmt.Sprintf("Estimate: %s of the legitimate traffic arrives with it, %s without; the worst-hit service loses %s.",
+	text := fmt.Sprintf("Estimate: %s of the legitimate traffic arrives with it, at most %s without; the worst-hit service loses %s.",
 		Percent(with), Percent(without), Percent(worstService))
 	if doubtful {
 		text += " The new traffic that it matches may be legitimate too."
@@ -44,4 +44,12 @@ func SignatureCost(attack float64, worstService *float64) string {
 func WithoutOptions(verdict string) string {
 	text, _, _ := strings.Cut(verdict, ". Options: ")
 	return text
+}
+
+// Gets words the share of a service that arrives. On an overloaded line there is no figure: TCP yields far more than is dropped.
+func Gets(share float64, congested bool) string {
+	if congested {
+		return "line full"
+	}
+	return "~" + Percent(share)
 }

@@ -1,6 +1,7 @@
 package impact
 
 import (
+	"maps"
 	"net/netip"
 	"slices"
 	"time"
@@ -24,7 +25,7 @@ type Acting struct {
 // Equal reports whether both do the same to every packet.
 func (r *Acting) Equal(o *Acting) bool {
 	sameUpstream := r.Upstream == o.Upstream && r.Offline == o.Offline && slices.Equal(r.Hidden, o.Hidden)
-	return sameUpstream && slices.EqualFunc(r.Rules.Rules, o.Rules.Rules, func(a, b signature.Rule) bool {
+	return sameUpstream && maps.Equal(r.Lacking, o.Lacking) && slices.EqualFunc(r.Rules.Rules, o.Rules.Rules, func(a, b signature.Rule) bool {
 		return a.Owner == b.Owner && a.Limit == b.Limit && a.Packets == b.Packets && a.Routers == b.Routers && a.Redirect == b.Redirect &&
 			a.Continue == b.Continue && a.Match.Equal(b.Match)
 	})

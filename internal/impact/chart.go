@@ -53,7 +53,7 @@ func (m *Session) Chart(ctx context.Context, v *Victim, rules Rules, from, now t
 		if at.Before(s.From) {
 			continue
 		}
-		if one := v.chartStep(during(s, at, end), v.policersOf(rules.Rules, during(policed, at, end)), rules.Since); one.Offered > 0 {
+		if one := v.chartStep(during(s, at, end), v.policersOf(rules.Rules, during(policed, at, end)), rules); one.Offered > 0 {
 			out.Steps = append(out.Steps, one)
 		}
 	}
@@ -61,13 +61,13 @@ func (m *Session) Chart(ctx context.Context, v *Victim, rules Rules, from, now t
 	return out, nil
 }
 
-func (v *Victim) chartStep(s *flow.Samples, p *policers, announced time.Time) ChartStep {
+func (v *Victim) chartStep(s *flow.Samples, p *policers, rules Rules) ChartStep {
 	out := ChartStep{At: s.From}
 	for i := range s.Records {
 		r := &s.Records[i]
 		bits := v.rateOf(r, s.To.Sub(s.From)).Bits
 		out.Offered += bits
-		out.Passed += bits * p.passed(r, announced)
+		out.Passed += bits * p.passed(r, rules)
 	}
 	return out
 }

@@ -133,7 +133,7 @@ func (m *Session) health(v *Victim, b *Baseline, current *flow.Samples, rules Ru
 		}
 	}
 	h.UsualTCP = tcp > h.Usual.Bits/2
-	c.describeUnusual(h, rules.Since)
+	c.describeUnusual(h, rules)
 	c.transfer = h.Transfer && h.FullSize
 	var ruled []netip.Prefix
 	for _, rule := range rules.Rules {
@@ -164,7 +164,7 @@ func connectionOf(r *flow.Record) connection {
 }
 
 // describeUnusual sets Unusual and what is known of its senders.
-func (c *comparison) describeUnusual(h *Health, announced time.Time) {
+func (c *comparison) describeUnusual(h *Health, rules Rules) {
 	var total, tcp, limited, recurring, fullSize, known float64
 	networks := map[netip.Prefix]float64{}
 	hosts := map[netip.Addr]float64{}
@@ -174,7 +174,7 @@ func (c *comparison) describeUnusual(h *Health, announced time.Time) {
 	for i := range c.current.Records {
 		r := &c.current.Records[i]
 		offered := c.rateOf(r, c.current.To.Sub(c.current.From)).Times(c.grown[c.classOf(r)])
-		passed := c.policers.passed(r, announced)
+		passed := c.policers.passed(r, rules)
 		if r.Status != flow.Dropped {
 			h.Filtered = h.Filtered.Plus(offered.Times(1 - passed))
 		}

@@ -86,12 +86,14 @@ func (p *policers) passes(r *flow.Record) float64 {
 // installed is how long after its announcement a rule is taken to be in force.
 const installed = 5 * time.Second
 
-// passed is passes, unless the exporter says what it did with a record under the rules that were announced at a time.
-func (p *policers) passed(r *flow.Record, announced time.Time) float64 {
+// passed is passes, unless the exporter says what it did with a record under the rules, or lacks them.
+func (p *policers) passed(r *flow.Record, rules Rules) float64 {
 	switch {
+	case rules.bypassedBy(r):
+		return 1
 	case r.Status == flow.Dropped:
 		return 0
-	case r.Status == flow.Forwarded && r.Time.Add(-r.Duration).Sub(announced) > installed:
+	case r.Status == flow.Forwarded && r.Time.Add(-r.Duration).Sub(rules.Since) > installed:
 		if n := p.ruleFor(r); n < 0 || !p.rules[n].Redirect {
 			return 1
 		}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/internal/detect/signature"
+	"github.com/tidegate/tidegate/internal/flow"
 	"github.com/tidegate/tidegate/policy/space"
 )
 
@@ -18,6 +19,32 @@ type Rules struct {
 	Shared []netip.Prefix // all destinations that share their rate limits, if those reach beyond the victim
 	// Hidden are the destinations whose traffic a provider is asked to discard, before any sample is taken.
 	Hidden []netip.Prefix
+	// Lacking are the rules that a router does not have. What enters there passes them.
+	Lacking map[RuleAt]bool
+}
+
+// RuleAt names the rules of one mitigation at one router.
+type RuleAt struct {
+	Owner    uint64
+	Exporter netip.Addr
+}
+
+// bypassedBy reports whether rules match a record, and the router at which it entered lacks all of those.
+func (rules Rules) bypassedBy(r *flow.Record) (bypassed bool) {
+	if len(rules.Lacking) == 0 || r.Status == flow.Dropped {
+		return false
+	}
+	sample := sampleOf(r, time.Second) // its weight does not matter here
+	for _, rule := range rules.Rules {
+		if !takes(rule) || !sample.MayMatch(&rule.Match) {
+			continue
+		}
+		if !rules.Lacking[RuleAt{rule.Owner, r.Exporter}] {
+			return false
+		}
+		bypassed = true
+	}
+	return bypassed
 }
 
 // RuleOf reduces a rule to what decides the fate of a packet. A rule without an action is a blackhole. Owner is not 0.

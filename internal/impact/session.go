@@ -70,11 +70,13 @@ type Measurement struct {
 	signature.Effect
 	To       time.Time
 	Baseline bool
-	Settled  bool     // all samples were taken while routers had the rules
-	Silent   []string // exporters
-	Gaps     float64  // flow.Samples.Lost
-	Missing  bool     // most of the legitimate traffic that the rules pass is absent
-	Paused   bool     // the attack is in the longer period only, and not in the last seconds
+	Settled  bool      // all samples were taken while routers had the rules
+	Silent   []string  // exporters
+	Gaps     float64   // flow.Samples.Lost
+	Missing  bool      // most of the legitimate traffic that the rules pass is absent
+	Paused   bool      // the attack is in the longer period only, and not in the last seconds
+	Latest   time.Time // the start of the shortest period that was sampled
+	Bypasses bool      // some traffic enters at routers that lack the rules for it
 
 	current *flow.Samples
 }
@@ -141,6 +143,7 @@ func (m *Session) measureLatest(ctx context.Context, v *Victim, rules Rules, end
 	if err == nil && latest != nil && !latest.Sampled() {
 		// A sparse attack also has few samples in the last seconds, but there the total does not fall.
 		out.Paused = !out.Sampled() || latest.Total.Packets < out.Total.Packets-out.Attack.Packets/2
+		out.Latest = latest.Latest
 	}
 	return out, err
 }
@@ -178,7 +181,7 @@ func hasFewLargeRecords(s *flow.Samples, period time.Duration) bool {
 
 func (m *Session) measure(ctx context.Context, v *Victim, rules Rules, current *flow.Samples) (*Measurement, error) {
 	out := &Measurement{
-		To: current.To, Baseline: m.legitimate != nil, Silent: current.Silent, Gaps: current.Lost, current: current,
+		To: current.To, Baseline: m.legitimate != nil, Silent: current.Silent, Gaps: current.Lost, current: current, Latest: current.From,
 		Settled: current.From.Add(-current.Interval()).After(rules.Since.Add(installed)),
 	}
 	window := func(s *flow.Samples) (signature.Window, error) {
@@ -187,6 +190,10 @@ func (m *Session) measure(ctx context.Context, v *Victim, rules Rules, current *
 			beforeRules := !out.Settled || r.Time.Add(-r.Duration).Before(rules.Since)
 			if r.Status == flow.Forwarded && beforeRules {
 				r.Status = 0
+			}
+			if rules.bypassedBy(r) {
+				r.Status = flow.Forwarded
+				out.Bypasses = true
 			}
 		}
 		return v.Window(s.Records, s.To.Sub(s.From))
@@ -210,7 +217,8 @@ func (m *Session) measure(ctx context.Context, v *Victim, rules Rules, current *
 		}
 	}
 	out.Effect = signature.Measure(m.legitimate, w, load, v.policersOf(rules.Rules, policed).evenly())
-	const minExpected = 30 // samples
+	out.Status = out.Status && !out.Bypasses // no router has said so
+	const minExpected = 30                   // samples
 	out.Missing = out.Kept.Packets*w.Seconds > minExpected*m.sampling && out.Total.Packets < out.Kept.Packets/10
 	return out, nil
 }

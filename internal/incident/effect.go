@@ -36,6 +36,12 @@ type Effect struct {
 	Overblocks              bool     // routers drop far more than the rules match in the samples
 	Paused                  bool     // the last seconds hold no samples of the attack
 	Line                    *pb.Line // nil: the harm check has not judged it
+
+	Health     Health
+	Settling   bool      // evidence is awaited, so a leak or a missing rule does not page yet
+	QuietSince time.Time // zero: the attack goes on, or may
+	Bypassed   bool      // much of it enters at routers that lack the rules
+	LineBits   float64   // all that the rules pass toward the customer's line; 0: unknown
 }
 
 // NoEffect returns an Effect without figures.
@@ -48,6 +54,13 @@ func NoEffect(why string) *Effect {
 
 // NotYet is why a new attack has no estimate.
 const NotYet = "the first samples are awaited"
+
+// Awaited is NoEffect on a node that watches the flows: NotYet then means that evidence is on its way.
+func Awaited(why string) *Effect {
+	e := NoEffect(why)
+	e.Settling = why == NotYet
+	return e
+}
 
 // Leak says what passes, for a sentence that begins with the mitigation.
 func (e *Effect) Leak() string {

@@ -1,6 +1,7 @@
 package incident
 
 import (
+	"fmt"
 	"slices"
 	"time"
 
@@ -81,7 +82,7 @@ func (store *Store) AllRows(s *policy.State, of inventory.CustomerID, now time.T
 		}
 		effect := store.Effects().OfAttack(report.Key)
 		status := Status{
-			State: Open, Why: HarmCode(h).Textf("no detector reports this traffic"), Share: 1, Hit: true,
+			State: Open, Why: HarmCode(h).Textf("no detector reports this traffic"), Share: 1, Hit: !h.GetRecovering(),
 			Effect: effect, Inbound: h.GetUnusualBitsPerSecond(),
 		}
 		if Unverified(h) {
@@ -89,7 +90,12 @@ func (store *Store) AllRows(s *policy.State, of inventory.CustomerID, now time.T
 			status.State = Observed
 			status.Hit = false
 		}
-		unreported = append(unreported, Row{Listed: Listed{report, status}, Reports: []*Report{report}, Detectors: []string{harmCheck}})
+		if by := effect.stopper(s, report); by != 0 {
+			status.Mitigation = by
+			status.Why.Text = fmt.Sprintf("M%d %s", by, effect.Leak())
+			store.addRules(s, &status)
+		}
+		unreported = append(unreported, Row{Listed: Listed{report, status}, Reports: []*Report{report}, Detectors: []string{harmCheck}, Harm: h})
 	}
 	if len(unreported) == 0 {
 		return rows
@@ -99,15 +105,16 @@ func (store *Store) AllRows(s *policy.State, of inventory.CustomerID, now time.T
 
 // markHarm sets Hit in the rows of harmed customers, and Harmless in those that may be legitimate and together are small for the line.
 func markHarm(s *policy.State, rows []Row, harms []*pb.Harm) {
-	harmed := map[inventory.CustomerID]bool{}
+	harmed := map[inventory.CustomerID]*pb.Harm{}
 	for _, h := range harms {
-		harmed[inventory.CustomerID(h.GetCustomer())] = !Unverified(h)
+		harmed[inventory.CustomerID(h.GetCustomer())] = h
 	}
 	loads := map[inventory.CustomerID]float64{}
 	for i := range rows {
 		row := &rows[i]
-		proven, found := harmed[row.Customer]
-		row.Hit = row.Hit || proven
+		row.Harm = harmed[row.Customer]
+		found := row.Harm != nil
+		row.Hit = row.Hit || (found && !Unverified(row.Harm) && !row.Harm.GetRecovering())
 		unaffected := !row.Hit && !found && row.Effect.Unconfirmed == ""
 		row.Harmless = row.State == Observed && unaffected && len(row.Mitigations) == 0 && !slices.ContainsFunc(row.Reports, (*Report).alarming)
 		if row.Harmless {

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"crypto/sha256"
 	"fmt"
+	"maps"
 	"net/netip"
 	"regexp"
 	"slices"
@@ -80,6 +81,7 @@ type record struct {
 	seen     time.Time    // when it last went on
 	timeline []*pb.IncidentEvent
 	chart    series
+	series   map[string]*series
 	attacks  []*attackRecord
 	byReport map[Key]*attackRecord
 	sources  sources
@@ -110,7 +112,10 @@ func recordFrom(in *pb.Incident) *record {
 	r := &record{
 		seen: in.GetEnded().AsTime(), timeline: in.GetTimeline(), restored: in.GetEnded() != nil,
 		chart: seriesFrom(in.GetTraffic(), true), estimated: in.GetTraffic().GetEstimated(), sources: sourcesFrom(in.GetSources()),
-		byReport: map[Key]*attackRecord{}, logged: map[policy.MitigationID]policy.Index{},
+		byReport: map[Key]*attackRecord{}, logged: map[policy.MitigationID]policy.Index{}, series: map[string]*series{},
+	}
+	for _, one := range in.GetSeries() {
+		r.series[one.GetName()] = new(seriesFrom(one.GetChart(), true))
 	}
 	for _, summary := range in.GetAttacks() {
 		one := attackRecordFrom(summary)
@@ -130,6 +135,7 @@ func recordFrom(in *pb.Incident) *record {
 func StripDetails(in *pb.Incident) {
 	in.Timeline = nil
 	in.Traffic = nil
+	in.Series = nil
 	in.Attacks = nil
 	in.Sources = nil
 }
@@ -138,6 +144,9 @@ func StripDetails(in *pb.Incident) {
 func (r *record) whole() *pb.Incident {
 	out := proto.CloneOf(r.brief)
 	out.Traffic = r.chart.proto(r.estimated)
+	for _, name := range slices.Sorted(maps.Keys(r.series)) {
+		out.Series = append(out.Series, &pb.Series{Name: name, Chart: r.series[name].proto(name != probeLoss)})
+	}
 	for _, e := range r.timeline {
 		out.Timeline = append(out.Timeline, proto.CloneOf(e))
 	}

@@ -197,6 +197,7 @@ func TestANewNodeContinuesAnIncident(t *testing.T) {
 	node.Resume(w.book.Unsaved(true)[0], w.now)
 	w.book = node
 	w.pass(time.Minute)
+	want.UnknownFor.Seconds += 60
 	ignore := protocmp.IgnoreFields(want, "followed")
 	if diff := cmp.Diff(want, only(t, node), protocmp.Transform(), ignore); diff != "" {
 		t.Errorf("(-want +got):\n%s", diff)

@@ -97,3 +97,29 @@ func FromSummaries(summaries []*pb.AttackSummary) []*pb.Incident {
 	}
 	return out
 }
+
+// addLegacyOutcome derives what it can of the outcome from the last state of an incident that an older version recorded.
+func addLegacyOutcome(in *pb.Incident) {
+	if in.GetHarmedFor() != nil || !HadRules(in) {
+		return
+	}
+	code := reason.Code(in.GetWhyCode())
+	harm := in.GetHarm()
+	harmedLater := harm != nil && !Unverified(harm) && harm.GetSince().AsTime().After(in.GetMitigated().AsTime())
+	in.Undelivered = code == UnreachedCode
+	in.HarmedUnderRules = harmedLater || code == GetsThroughCode || code == HarmsCode
+}
+
+// StatusOf returns the status of a current attack. An older node sends none, and no evidence that a customer is online.
+func StatusOf(a *pb.Attack) string {
+	switch {
+	case a.GetStatus() != "":
+		return a.GetStatus()
+	case State(a.GetState()) == Open, State(a.GetState()) == Awaiting, a.GetEffect().GetHarms():
+		return NeedsYou
+	case State(a.GetState()) == Observed && !a.GetHit():
+		return Watching
+	default:
+		return Checking
+	}
+}

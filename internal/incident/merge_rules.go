@@ -29,7 +29,12 @@ func incidentRules() []rule[*pb.Incident] {
 		least[m]("duplicate_of"),
 		least[m]("began"),
 		least[m]("mitigated"),
-		greatest[m]("ended state why_code why need bits_per_second observe_mode infrastructure customer_name"),
+		greatest[m]("ended state why_code why need bits_per_second observe_mode infrastructure customer_name " +
+			"status assessment quiet_since paged_for back undelivered"),
+		greatest[m]("harmed_for"),
+		greatest[m]("unknown_for"),
+		greatest[m]("undelivered_until"),
+		greatest[m]("harmed_under_rules"),
 		greatest[m]("followed"),
 		greatest[m]("peak_bits_per_second"),
 		greatest[m]("peak_packets_per_second"),
@@ -42,6 +47,7 @@ func incidentRules() []rule[*pb.Incident] {
 		{"harm", func(a, b m) m { return greater(a, b, compareHarms(a.GetHarm(), b.GetHarm())) }},
 		{"timeline", func(a, b m) m { return &pb.Incident{Timeline: uniteEvents(a.GetTimeline(), b.GetTimeline())} }},
 		{"traffic", func(a, b m) m { return &pb.Incident{Traffic: uniteCharts(a.GetTraffic(), b.GetTraffic())} }},
+		{"series", func(a, b m) m { return &pb.Incident{Series: uniteSeries(a.GetSeries(), b.GetSeries())} }},
 		{"attacks", func(a, b m) m { return &pb.Incident{Attacks: uniteAttacks(a.GetAttacks(), b.GetAttacks())} }},
 		{"sources", func(a, b m) m { return &pb.Incident{Sources: uniteSources(a.GetSources(), b.GetSources())} }},
 	}
@@ -216,6 +222,13 @@ func uniteSources(a, b *pb.SampledSources) *pb.SampledSources {
 		Truncated: a.GetTruncated() || b.GetTruncated() || len(all) > maxSources,
 		Expired:   a.GetExpired() && b.GetExpired(),
 	}
+}
+
+func uniteSeries(a, b []*pb.Series) []*pb.Series {
+	byName := func(x, y *pb.Series) int { return cmp.Compare(x.GetName(), y.GetName()) }
+	return uniteSorted(a, b, byName, func(x, y *pb.Series) *pb.Series {
+		return &pb.Series{Name: x.GetName(), Chart: uniteCharts(x.GetChart(), y.GetChart())}
+	})
 }
 
 // uniteCharts keeps the higher of two points. Its steps are aligned to multiples of their width, so that the order does not matter.

@@ -2,6 +2,7 @@ package incident
 
 import (
 	"cmp"
+	"maps"
 	"net/netip"
 	"slices"
 	"time"
@@ -10,10 +11,15 @@ import (
 
 	"github.com/tidegate/tidegate/internal/format"
 	"github.com/tidegate/tidegate/internal/impact"
+	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
+
+// probeLoss is the one series that is measured, not estimated.
+const probeLoss = "probe_loss"
 
 // update records one tick of an incident that goes on.
 func (t *tick) update(r *record, a *activity) {
@@ -51,42 +57,116 @@ func (r *record) addHarm(harm *pb.Harm) {
 	}
 }
 
-// updateState sets the state, and whether a person is needed.
+// mostUrgent returns the row that decides the status of an incident.
+func (t *tick) mostUrgent(r *record, a *activity) *Row {
+	customer := r.brief.GetCustomer()
+	var rows []Row
+	for _, row := range a.rows {
+		rows = append(rows, *row)
+	}
+	for _, id := range slices.Sorted(maps.Keys(r.logged)) {
+		e := t.effects.Mitigations[id]
+		unreported := slices.ContainsFunc(a.mitigations, func(m *policy.Mitigation) bool { return m.ID == id })
+		matters := e != nil && (len(a.rows) == 0 || (e.Harms && e.HarmedBy == id) || (e.Leaks && unreported))
+		if matters && r.brief.GetKind() == kindAttack { // without an attack, a manual rule may be meant to block a service
+			rows = append(rows, t.store.unreportedRow(t.state, customer, id))
+		}
+	}
+	if len(rows) == 0 {
+		rows = append(rows, t.store.unreportedRow(t.state, customer, 0))
+		rows[0].Harmless = r.brief.GetKind() == kindManual
+	}
+	out := slices.MaxFunc(rows, func(x, y Row) int {
+		x.Harm = nil // it is the same for all, and would hide its cause
+		y.Harm = nil
+		return cmp.Or(x.Judge().compare(y.Judge()), x.Effect.QuietSince.Compare(y.Effect.QuietSince))
+	})
+	out.Harm = a.harm
+	return &out
+}
+
+// updateState sets the status, and the older fields that overlap with it.
 func (t *tick) updateState(r *record, a *activity) {
 	in := r.brief
-	status := Status{State: Unproven, Why: UnprovenCode.Textf("rules are announced, and no detector reports an attack")}
-	need := pb.IncidentNeed_INCIDENT_NEED_UNSPECIFIED
-	if len(a.rows) > 0 {
-		row := slices.MaxFunc(a.rows, func(x, y *Row) int { return cmp.Compare(x.need(), y.need()) })
-		status = row.Status
-		need = row.need()
-		if row.Why.Code == HarmedCode || row.Why.Code == UnverifiedCode { // the harm check has no mode
-			in.ObserveMode = in.GetObserveMode() || slices.ContainsFunc(a.rows, func(other *Row) bool { return other.ObserveMode })
-		} else {
-			in.ObserveMode = row.ObserveMode
-		}
+	row := t.mostUrgent(r, a)
+	switch {
+	case len(row.Reports) == 0:
+	case row.Source == harmCheck: // it has no mode
+		in.ObserveMode = in.GetObserveMode() || slices.ContainsFunc(a.rows, func(other *Row) bool { return other.ObserveMode })
+	default:
+		in.ObserveMode = row.ObserveMode
 		in.Infrastructure = row.Infrastructure()
 	}
-	for id := range r.logged {
-		// Without an attack, a manual rule may be meant to block a service.
-		if e := t.effects.Mitigations[id]; e != nil && e.Harms && e.HarmedBy == id && in.GetKind() == kindAttack {
-			status.Why = reason.Reason{Code: HarmsCode, Text: e.Harm()}
-			need = pb.IncidentNeed_INCIDENT_NEED_RULE_HARMS
-		}
+	v := row.Judge()
+	in.Status = v.Status
+	in.Assessment = row.assessment(v)
+	in.QuietSince = nil
+	if v.Status == Over {
+		in.QuietSince = later(TimeProto(row.Effect.QuietSince), in.GetBegan())
 	}
-	found := Status{State: Open, Why: reason.Reason{Code: HarmCode(a.harm), Text: a.harm.GetText()}}
-	switch {
-	case a.harm == nil:
-	case !Unverified(a.harm):
-		status = found
-		need = pb.IncidentNeed_INCIDENT_NEED_HARMED
-	case need == pb.IncidentNeed_INCIDENT_NEED_UNSPECIFIED:
-		status = found
-		need = pb.IncidentNeed_INCIDENT_NEED_UNVERIFIED
+	status := row.Status
+	if v.Reason == HarmedCode || v.Reason == UnverifiedCode {
+		status = Status{State: Open, Why: reason.Reason{Code: v.Reason, Text: a.harm.GetText()}}
 	}
 	in.State = pb.AttackState(status.State)
 	in.WhyCode = string(status.Why.Code)
 	in.Why = format.RoundRates(status.Why.Text)
+	t.addOutcome(in, row, v)
+	t.addSeries(r, a, row.Effect)
+	t.updatePage(in, row, v)
+	t.updateNeed(r, v.need())
+}
+
+// updatePage keeps the first need of an incident for as long as any lasts.
+func (t *tick) updatePage(in *pb.Incident, row *Row, v Verdict) {
+	was := in.GetPagedFor()
+	answered := was == pb.IncidentNeed_INCIDENT_NEED_APPROVAL && row.State != Awaiting
+	switch {
+	case v.Status != NeedsYou && v.Reason != RecoveringCode:
+		in.PagedFor = noNeed
+	case v.Reason == TransitFullCode: // the circuit has one page for all of its victims
+	case was == noNeed || answered:
+		in.PagedFor = v.need()
+	}
+	t.repaged = t.repaged || in.GetPagedFor() != was
+}
+
+// addSeries records the offered traffic by vector, the delivered traffic and the probe loss.
+func (t *tick) addSeries(r *record, a *activity, e *Effect) {
+	if r.brief.GetKind() != kindAttack {
+		return
+	}
+	set := func(name string, value float64) {
+		if r.series[name] == nil {
+			r.series[name] = &series{peaks: true}
+		}
+		r.series[name].set(stepAt(t.now), rates(value, Unknown))
+	}
+	// An estimate covers all vectors on its targets, so the total is divided as the detectors report them.
+	reported := map[attack.Vector]float64{}
+	sum := 0.0
+	for _, row := range a.rows {
+		if !row.quiet() {
+			reported[row.Vector] += max(row.Bits, 1)
+			sum += max(row.Bits, 1)
+		}
+	}
+	for vector, bits := range reported {
+		if total := r.brief.GetBitsPerSecond(); total > 0 {
+			set("offered/"+string(vector), total*bits/sum)
+		}
+	}
+	if e.LineBits > 0 {
+		set("delivered", min(e.LineBits, cmp.Or(e.Line.GetCapacityBitsPerSecond(), e.LineBits)))
+	}
+	if e.Line != nil && e.Line.ProbeLossShare != nil {
+		set(probeLoss, e.Line.GetProbeLossShare())
+	}
+}
+
+// updateNeed logs a change of the need.
+func (t *tick) updateNeed(r *record, need pb.IncidentNeed) {
+	in := r.brief
 	if need == in.GetNeed() {
 		return
 	}
@@ -99,26 +179,6 @@ func (t *tick) updateState(r *record, a *activity) {
 	}
 	if event.GetText() != r.lastNeed() { // a restored record has forgotten its need
 		r.log(event)
-	}
-}
-
-// need says why a row needs a person.
-func (row *Row) need() pb.IncidentNeed {
-	switch {
-	case row.Customer == "" && !row.Infrastructure():
-		return pb.IncidentNeed_INCIDENT_NEED_UNSPECIFIED
-	case row.Effect.Harms:
-		return pb.IncidentNeed_INCIDENT_NEED_RULE_HARMS
-	case row.State == Awaiting:
-		return pb.IncidentNeed_INCIDENT_NEED_APPROVAL
-	case row.State == Open && row.Why.Code == GetsThroughCode:
-		return pb.IncidentNeed_INCIDENT_NEED_LEAKS
-	case row.State == Open, row.ObservedOnProtected():
-		return pb.IncidentNeed_INCIDENT_NEED_NOT_MITIGATED
-	case row.NeedsPerson && row.Why.Code != reason.SourceQuarantined && row.Why.Code != reason.Excepted:
-		return pb.IncidentNeed_INCIDENT_NEED_REVIEW
-	default:
-		return pb.IncidentNeed_INCIDENT_NEED_UNSPECIFIED
 	}
 }
 
@@ -215,4 +275,7 @@ func setEnded(in *pb.Incident, at time.Time) {
 	in.Ended = timestamppb.New(at)
 	in.Need = pb.IncidentNeed_INCIDENT_NEED_UNSPECIFIED
 	in.BitsPerSecond = 0
+	in.Status = Over
+	in.Assessment = nil
+	in.PagedFor = noNeed
 }

@@ -47,6 +47,7 @@ func (e *Effect) Proto() *pb.Effect {
 		DoubtfulBitsPerSecond: e.Doubtful, Contradiction: e.Contradiction, Overblocks: e.Overblocks, Paused: e.Paused, Unconfirmed: e.Unconfirmed,
 		ForwardingStatus: e.ForwardingStatus, Stopped: e.Stopped, Leaks: e.Leaks, Harms: e.Harms,
 		StoppedBy: mitigationText(e.StoppedBy), HarmedBy: mitigationText(e.HarmedBy), Line: e.Line,
+		Health: string(e.Health), Settling: e.Settling, QuietSince: TimeProto(e.QuietSince), Bypassed: e.Bypassed, LineBitsPerSecond: e.LineBits,
 	}
 }
 
@@ -75,6 +76,8 @@ func EffectFrom(in *pb.Effect) *Effect {
 		Unconfirmed:      in.GetUnconfirmed(),
 		ForwardingStatus: in.GetForwardingStatus(), Stopped: in.GetStopped(), Leaks: in.GetLeaks(), Harms: in.GetHarms(),
 		StoppedBy: mitigationID(in.GetStoppedBy()), HarmedBy: mitigationID(in.GetHarmedBy()), Line: in.GetLine(),
+		Health: Health(in.GetHealth()), Settling: in.GetSettling(), QuietSince: TimeFrom(in.GetQuietSince()),
+		Bypassed: in.GetBypassed(), LineBits: in.GetLineBitsPerSecond(),
 	}
 	if in.GetAsOf() != nil {
 		e.At = in.GetAsOf().AsTime()
@@ -158,7 +161,12 @@ func (row *Row) Proto(s *policy.State) *pb.Attack {
 	out.Hit = row.Hit
 	out.Harmless = row.Harmless
 	out.Estimated = row.Estimated
-	out.InboundBitsPerSecond = row.Inbound
+	verdict := row.Judge()
+	out.Status = verdict.Status
+	out.Assessment = row.assessment(verdict)
+	if !row.quiet() {
+		out.InboundBitsPerSecond = row.Inbound
+	}
 	out.PassedShare = FigureProto(row.Share)
 	for _, id := range row.Mitigations {
 		out.Mitigations = append(out.Mitigations, mitigationText(id))

@@ -8,6 +8,7 @@ import (
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/reason"
 	"github.com/tidegate/tidegate/policy/space"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 // Row is one attack, however many reports are about it. It has the state of the report that needs the most attention.
@@ -20,6 +21,7 @@ type Row struct {
 	Reports  []*Report // those that are up to date, the most urgent first
 	// Harmless says that the traffic may be legitimate, is small for the line, and does no measured harm.
 	Harmless bool
+	Harm     *pb.Harm // the finding about its customer; nil: none
 
 	unstarted []*Report // those with prepared rules and no mitigation
 }

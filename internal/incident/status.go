@@ -50,6 +50,11 @@ type Status struct {
 	Effect    *Effect
 	Inbound   float64 // bits per second: Effect's, or else the detector's; 0: unknown
 	Hit       bool    // the customer is affected
+
+	Acts          bool   // the mitigation's rules are announced
+	Undelivered   bool   // no router had them at the last look
+	Lacking       string // the routers that lack them, as a list
+	HarmedByLimit bool   // Effect.HarmedBy is a rate limit
 }
 
 // Status says what is done about an attack. Whether an observed one hits depends on the others: List says that.
@@ -77,7 +82,39 @@ func (store *Store) Status(s *policy.State, a *Report) Status {
 		out.Why = reason.Reason{Code: HarmsCode, Text: e.Harm()}
 	}
 	out.Hit = a.Customer != "" && (out.State == Open || out.State == Awaiting || e.Harms)
+	store.addRules(s, &out)
 	return out
+}
+
+// addRules adds what is known of the rules.
+func (store *Store) addRules(s *policy.State, out *Status) {
+	if m, ok := s.Mitigation(out.Mitigation); ok && acts(m) && out.State != Observed {
+		out.Acts = true
+		_, out.Undelivered = store.notReached().of[m.ID]
+		out.Lacking = store.namesWithout(m.ID)
+	}
+	if m, ok := s.Mitigation(out.Effect.HarmedBy); ok {
+		out.HarmedByLimit = m.Action.Holds() == attack.HoldSome
+	}
+}
+
+// unreportedRow stands for a mitigation that no report names, or for none.
+func (store *Store) unreportedRow(s *policy.State, customer string, id policy.MitigationID) Row {
+	e := store.Effects().OfMitigation(id)
+	report := &Report{Customer: inventory.CustomerID(customer)}
+	status := Status{State: Unproven, Mitigation: id, Effect: e, Why: UnprovenCode.Textf("rules are announced, and no detector reports an attack")}
+	if m, ok := s.Mitigation(id); ok {
+		report.Targets = m.Targets
+	}
+	if e.Leaks {
+		status.State = Open
+		status.Why = GetsThroughCode.Textf("M%d %s", id, e.Leak())
+	}
+	if e.Harms {
+		status.Why = reason.Reason{Code: HarmsCode, Text: e.Harm()}
+	}
+	store.addRules(s, &status)
+	return Row{Listed: Listed{report, status}}
 }
 
 // counted is Status without the estimate.

@@ -60,7 +60,7 @@ func (store *Store) Step(s *policy.State, counts map[policy.MitigationID]Count, 
 	clear(store.opened)
 	return Update{
 		At: now, Whole: true, Attacks: attacks, Sums: sums, Unreached: no.of, Effects: effects, Incidents: ids,
-		Harms: store.Harms(), Unchecked: store.Unchecked(),
+		Harms: store.Harms(), Unchecked: store.Unchecked(), Lacking: store.lacking.Load().Lacking,
 	}
 }
 

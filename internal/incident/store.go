@@ -99,6 +99,7 @@ type Store struct {
 	incidents incidents
 	snapshot  atomic.Pointer[[]*pb.Incident]
 	harms     atomic.Pointer[[]*pb.Harm]
+	lacking   atomic.Pointer[lackingAt]
 	unchecked atomic.Pointer[string]
 
 	curves    curves
@@ -120,6 +121,7 @@ func New(cfg Config) *Store {
 	store.histories.of = map[policy.MitigationID]*history{}
 	store.incidents.open = map[subject]*record{}
 	store.effects.Store(&Effects{Others: NoEffect(NotYet)})
+	store.lacking.Store(&lackingAt{})
 	return store
 }
 

@@ -33,6 +33,8 @@ type activity struct {
 // tick is one pass over all incidents. Their lock is held.
 type tick struct {
 	*incidents
+	store    *Store
+	repaged  bool // a page has begun or ended
 	state    *policy.State
 	now      time.Time
 	effects  Effects
@@ -52,7 +54,7 @@ func (store *Store) Tick(s *policy.State, leads bool, now time.Time) {
 	names, fleeting := store.beginTick(leads, now)
 	rows := slices.Concat(store.AllRows(s, "", now), store.list(s, fleeting).merged)
 	informed := leads || now.Sub(store.AsOf()) <= staleUpdate || len(names) > 0 && store.AsOf().IsZero()
-	t := tick{incidents: &store.incidents, state: s, now: now, effects: store.Effects(), active: map[subject]*activity{}}
+	t := tick{store: store, incidents: &store.incidents, state: s, now: now, effects: store.Effects(), active: map[subject]*activity{}}
 
 	t.mu.Lock()
 	var opened map[string]Name
@@ -74,7 +76,7 @@ func (store *Store) Tick(s *policy.State, leads bool, now time.Time) {
 	store.publish()
 	t.mu.Unlock()
 
-	if leads && len(opened) > 0 {
+	if leads && (len(opened) > 0 || t.repaged) {
 		store.announce(opened)
 	}
 }
@@ -270,9 +272,11 @@ func (t *tick) groupOf(in *pb.Incident, named string) string {
 	return cmp.Or(named, t.group.GetGroup(), in.GetId())
 }
 
+func (t *tick) elapsed() time.Duration { return min(max(t.now.Sub(t.ticked), 0), Step) }
+
 // advance updates every record.
 func (t *tick) advance() {
-	elapsed := min(max(t.now.Sub(t.ticked), 0), Step)
+	elapsed := t.elapsed()
 	for k, r := range t.open {
 		if len(t.waiting) > 0 && t.waiting[k.String()] {
 			continue

@@ -19,6 +19,7 @@ type Update struct {
 	Sums    []Sum
 	// Unreached are the mitigations that no router receives; with Whole only.
 	Unreached map[policy.MitigationID]Unreached
+	Lacking   Lacking    // with Whole only
 	Effects   Effects    // with Whole only
 	Harms     []*pb.Harm // with Whole only
 	Unchecked string     // with Whole only
@@ -52,6 +53,7 @@ func (store *Store) Apply(s *policy.State, n Update) {
 		n.Effects.Others = cmp.Or(n.Effects.Others, NoEffect("the leader is older than this node: upgrade it"))
 		store.histories.record(s, stepBefore(n.At), n.Sums, n.Effects)
 		store.Publish(n.Effects)
+		store.lacking.Store(&lackingAt{n.Lacking, n.At})
 		store.SetHarms(n.Harms)
 		store.SetUnchecked(n.Unchecked)
 	}

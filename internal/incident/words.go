@@ -2,35 +2,8 @@ package incident
 
 import (
 	"github.com/tidegate/tidegate/internal/format"
-	"github.com/tidegate/tidegate/policy/reason"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
-
-// Outcome says in a few words what became of an incident, for lists.
-func Outcome(in *pb.Incident) string {
-	switch {
-	case in.GetNeed() != pb.IncidentNeed_INCIDENT_NEED_UNSPECIFIED:
-		return "needs a person"
-	case in.GetMark().GetNotAnAttack():
-		return "not an attack"
-	case in.GetKind() == kindHarmless:
-		return "harmless"
-	case in.GetKind() == kindManual:
-		return "manual rule"
-	case in.GetEnded() == nil && in.GetState() == pb.AttackState_ATTACK_STATE_UNPROVEN:
-		return "unconfirmed"
-	case HadRules(in):
-		return "mitigated"
-	case in.GetLink() != "":
-		return "link, no rule"
-	case in.GetObserveMode():
-		return "observe mode"
-	case in.GetWhyCode() == string(reason.Doubtful):
-		return "doubtful"
-	default:
-		return "not mitigated"
-	}
-}
 
 // HadRules reports whether rules were announced for an incident. One from an older version has no time of its first rule.
 func HadRules(in *pb.Incident) bool {

@@ -68,7 +68,7 @@ func (a Alert) path(about *pb.Incident) string {
 	if a.Labels["incident"] == detectionIncident {
 		return "/detection"
 	}
-	if a.Labels["upstream"] != "" || a.Labels["scrubber"] != "" {
+	if a.Labels["upstream"] != "" || a.Labels["scrubber"] != "" || a.Labels["incident"] == "routers" {
 		return "/routers"
 	}
 	return "/"
@@ -109,7 +109,8 @@ func heartbeat() Alert {
 
 // TrafficAlerts returns the leader's alerts about attacks, harm, mitigations and approvals, live and in replays.
 func TrafficAlerts(s *policy.State, book *incident.Store, now time.Time) []Alert {
-	return append(ofCluster(s, book, now), incidentAlerts(book.Snapshot(), now)...)
+	incidents := book.Snapshot()
+	return slices.Concat(pageOnce(ofCluster(s, book, now), incidents, book.AllRows(s, "", now)), incidentAlerts(incidents, now), withoutRouters(book))
 }
 
 // ofCluster are the TrafficAlerts that do not announce an incident.
@@ -127,7 +128,9 @@ func ofCluster(s *policy.State, book *incident.Store, now time.Time) []Alert {
 				largest[id] = r
 			}
 		}
+		v := a.Judge()
 		switch p := (place{r.Customer, r.Link}); {
+		case v.Status == incident.Over, v.Reason == incident.SettlingCode, v.Reason == incident.RecoveringCode:
 		case r.ObservedOnProtected():
 			if r.Link.IsValid() && r.largerThan(open[p]) {
 				open[p] = r
@@ -237,7 +240,7 @@ func askWords(m *policy.Mitigation) string {
 // notHeld is the alert of what nothing is done about. Of several attacks on one place the largest is told.
 func notHeld(s *policy.State, p place, r reported) Alert {
 	if p.link.IsValid() {
-		return newAlert("TidegateLinkAttacked", page, incidentOf(p.customer),
+		return newAlert(linkAttacked, page, incidentOf(p.customer),
 			fmt.Sprintf("%s: its link %s is attacked, %s. Filter it on the routers.", nameOf(s, p.customer), p.link, r.words()),
 			"tidegate never acts on links. Print one access list for all attacked links: tidegate attack show "+p.link.String()).
 			with("customer", string(p.customer)).with("link", p.link.String())

@@ -58,7 +58,7 @@ func doubtful(s *policy.State, effects incident.Effects) (out []Alert) {
 	for _, id := range slices.Sorted(maps.Keys(effects.Mitigations)) {
 		e := effects.Mitigations[id]
 		m, ok := s.Mitigation(id)
-		if e.Doubtful <= 0 || !ok || !m.Announced() || m.Policy == "" || told[m.Customer] {
+		if e.Doubtful <= 0 || !e.QuietSince.IsZero() || !ok || !m.Announced() || m.Policy == "" || told[m.Customer] {
 			continue
 		}
 		told[m.Customer] = true
@@ -76,7 +76,7 @@ func leakingUnreported(s *policy.State, book *incident.Store, told map[inventory
 		return nil
 	}
 	for _, m := range book.Unreported(s, book.List(s, "", now)) {
-		if e := effects.OfMitigation(m.ID); e.Leaks && told[m.Customer].Report == nil && !done[m.Customer] {
+		if e := effects.OfMitigation(m.ID); e.Leaks && !e.Settling && told[m.Customer].Report == nil && !done[m.Customer] {
 			done[m.Customer], out = true, append(out, leaking(m.Customer, m.Targets[0], fmt.Sprintf("%s: M%d %s.", nameOf(s, m.Customer), m.ID, e.Leak())))
 		}
 	}
@@ -103,6 +103,9 @@ func largeObserved(s *policy.State, r reported) Alert {
 // harmed returns a page for each customer that the harm check finds harmed, whatever the mode, the verdict and the exceptions.
 func harmed(s *policy.State, harms []*pb.Harm) (out []Alert) {
 	for _, h := range harms {
+		if h.GetRecovering() {
+			continue
+		}
 		c := inventory.CustomerID(h.GetCustomer())
 		advice := "Review its rules: tidegate mitigation list --customer " + h.GetCustomer()
 		if target := h.GetTarget(); target != "" {

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/tidegate/tidegate/internal/format"
+	"github.com/tidegate/tidegate/internal/incident"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/inventory"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
@@ -21,6 +22,8 @@ const (
 	namedInAlert = 3
 	// minAnnounced is how long even a short incident is announced. Alertmanager and mail drop an alert that ends while they wait for others.
 	minAnnounced = 45 * time.Second
+	// closedAfter is how long an incident is quiet before its closing message. Most pulse waves pause for less.
+	closedAfter = 90 * time.Second
 )
 
 // notifiable reports whether an incident is an attack. Whoever started a manual rule knows of it.
@@ -29,6 +32,9 @@ func notifiable(one *pb.Incident) bool {
 }
 
 func isCurrent(one *pb.Incident, now time.Time) bool {
+	if quiet := one.GetQuietSince(); quiet != nil && now.Sub(quiet.AsTime()) > closedAfter {
+		return false
+	}
 	return one.GetEnded() == nil || now.Sub(one.GetBegan().AsTime()) < minAnnounced
 }
 
@@ -40,16 +46,13 @@ func incidentAlerts(all []*pb.Incident, now time.Time) []Alert {
 			continue
 		}
 		what := victimOf(one) + ": " + attackWords(one)
-		details := fmt.Sprintf("It began at %s. Details: tidegate attack show %s", clock(one.GetBegan().AsTime()), one.GetId())
-		summary := what + ". " + responseWords(one)
-		if one.GetEnded() != nil {
+		details := fmt.Sprintf("It began at %s. Status and peak are as of %s. %s Details: tidegate attack show %s",
+			clock(one.GetBegan().AsTime()), now.UTC().Format("15:04:05 UTC"), incident.Shown(one).GetAssessment().GetSentence(), one.GetId())
+		summary := what + ". " + responseWords(one) + " Status: " + incident.StatusText(one.GetStatus()) + "."
+		if one.GetStatus() == incident.Over {
 			summary = incidentOutcome(one)
 		}
 		out = append(out, alertAbout(one, "TidegateIncident", info, summary, details).with(incidentIDLabel, one.GetId()))
-		if one.GetNeed() == pb.IncidentNeed_INCIDENT_NEED_REVIEW {
-			out = append(out, alertAbout(one, "TidegateIncidentNeedsReview", page, what+". Check whether this traffic is legitimate.",
-				"The detector cannot tell it from real users. "+responseWords(one)+" "+details))
-		}
 	}
 	return out
 }
@@ -141,6 +144,8 @@ func attackWords(one *pb.Incident) string {
 // responseWords says what was done about an incident. It is also true after the end, when Alertmanager shows it again.
 func responseWords(one *pb.Incident) string {
 	switch {
+	case one.GetUndelivered():
+		return "The rules reached no router."
 	case one.GetMitigated() != nil:
 		return "Rules were announced: " + format.Some(one.GetMitigations(), namedInAlert) + "."
 	case one.GetObserveMode():
@@ -154,7 +159,7 @@ func responseWords(one *pb.Incident) string {
 func incidentOutcome(one *pb.Incident) string {
 	end := "It was marked as not an attack."
 	if !one.GetMark().GetNotAnAttack() {
-		end = fmt.Sprintf("It lasted from %s to %s.", clock(one.GetBegan().AsTime()), clock(one.GetEnded().AsTime()))
+		end = fmt.Sprintf("It lasted from %s to %s.", clock(one.GetBegan().AsTime()), clock(incident.Shown(one).GetEnded().AsTime()))
 	}
 	return fmt.Sprintf("%s: %s. %s %s", victimOf(one), attackWords(one), end, responseWords(one))
 }

@@ -244,6 +244,7 @@ func (n *Notifier) prepare(alerts []Alert, now time.Time) *firingAlerts {
 	held := map[string]time.Time{}
 	for _, a := range alerts {
 		about := byVictim.of(a)
+		a.annotate(about)
 		a.Labels["cluster"] = n.cfg.Cluster
 		a.Labels[threadLabel] = cmp.Or(about.GetGroup(), a.Labels["incident"])
 		a.Page = n.cfg.pageAt(a.path(about))

@@ -205,10 +205,13 @@ func (m *staffMailer) send(ctx context.Context, n *mailNews, incidents map[strin
 		references = mail.ThreadReference(m.cfg.Cluster+" staff "+n.thread, m.cfg.MailDomain)
 	}
 	laterReferences := strings.TrimSpace(references + " <" + id + ">")
+	newVictim := slices.ContainsFunc(n.firing, func(a Alert) bool { return a.Labels[incidentIDLabel] != "" })
 	stillFiring := -len(n.resolved)
 	for _, a := range m.mailed {
 		if a.Thread == n.thread {
-			subject = a.Subject
+			if !newVictim {
+				subject = a.Subject
+			}
 			references = a.References
 			laterReferences = a.References
 			stillFiring++

@@ -68,7 +68,7 @@ func (n *mailNews) tag(stillFiring int) string {
 func (n *mailNews) body(cfg Config, incidents map[string]*pb.Incident, stillFiring int) string {
 	var urgent, others, resolved []string
 	for _, a := range n.firing {
-		item := mailItem(a.Annotations["summary"], a.Annotations["description"], a.Page)
+		item := mailItem(a.Annotations["summary"], a.Annotations["evidence"], a.Annotations["description"], a.Page)
 		if a.Labels["severity"] == page {
 			urgent = append(urgent, item)
 		} else {
@@ -76,10 +76,10 @@ func (n *mailNews) body(cfg Config, incidents map[string]*pb.Incident, stillFiri
 		}
 	}
 	for _, a := range n.resolved {
-		if one := incidents[a.Incident]; one.GetEnded() != nil || one.GetMark().GetNotAnAttack() {
+		if one := incidents[a.Incident]; one.GetEnded() != nil || one.GetQuietSince() != nil || one.GetMark().GetNotAnAttack() {
 			resolved = append(resolved, mailItem(incidentOutcome(one), cfg.pageAt(incidentPath(one))))
 		} else {
-			resolved = append(resolved, mailItem("No longer true: "+a.Summary))
+			resolved = append(resolved, mailItem("No longer firing: "+a.Summary))
 		}
 	}
 	text := mailSection("ACTION NEEDED", urgent) + mailSection("FOR YOUR INFORMATION", others) + mailSection("RESOLVED", resolved)

@@ -3,6 +3,7 @@ package report
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"io"
 	"slices"
 	"strings"
@@ -14,7 +15,6 @@ import (
 
 	"github.com/tidegate/tidegate/internal/incident"
 	"github.com/tidegate/tidegate/policy/attack"
-	"github.com/tidegate/tidegate/policy/reason"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -29,13 +29,12 @@ const (
 
 // The outcomes of an incident.
 const (
-	mitigated    = "mitigated"
-	notMitigated = "no rule"
-	observed     = "observe mode"
-	onLink       = "link address"
-	falseAlarm   = "false alarm"
-	manualRule   = "manual rule"
-	excepted     = "exception"
+	mitigated  = "mitigated"
+	falseAlarm = "false alarm"
+	observed   = incident.OutcomeObserved
+	onLink     = incident.OutcomeLink
+	manualRule = incident.OutcomeManual
+	excepted   = incident.OutcomeExcepted
 )
 
 // Incident is one row of the incident history.
@@ -54,6 +53,14 @@ type Incident struct {
 	// SecondsToMitigate is from the first report to the first rule; nil if there was no rule, or an older version recorded it.
 	SecondsToMitigate *float64 `json:"seconds_to_mitigate"`
 
+	Status string `json:"status,omitempty"`
+	Result string `json:"result"` // the outcome as people read it
+	// The minutes of harm, and those without evidence; nil if an older version recorded the incident.
+	HarmMinutes    *float64 `json:"harm_minutes"`
+	UnknownMinutes *float64 `json:"unknown_minutes"`
+	// SecondsToBack is from the beginning until evidence showed the customer online for good; nil if none did.
+	SecondsToBack *float64 `json:"seconds_to_back"`
+
 	hadRules    bool
 	falseAlarms int // beside its real attacks
 }
@@ -68,8 +75,10 @@ func incidentOf(in *pb.Incident) Incident {
 		Began:       in.GetBegan().AsTime(),
 		Peak:        ifStated(in.GetPeakBitsPerSecond()),
 		PeakPackets: ifStated(in.GetPeakPacketsPerSecond()),
-		Outcome:     outcomeOfIncident(in),
 		falseAlarms: len(in.GetFalseAlarms()),
+		Outcome:     countedAs(incident.Outcome(in)),
+		Result:      incident.Outcome(in),
+		Status:      in.GetStatus(),
 		hadRules:    incident.HadRules(in),
 		Mitigations: in.GetMitigations(),
 	}
@@ -79,8 +88,15 @@ func incidentOf(in *pb.Incident) Incident {
 	if in.GetEnded() != nil {
 		out.Ended = new(in.GetEnded().AsTime())
 	}
-	if in.GetMitigated() != nil {
-		out.SecondsToMitigate = new(max(in.GetMitigated().AsTime().Sub(out.Began).Seconds(), 0))
+	if in.GetHarmedFor() != nil {
+		out.HarmMinutes = new(in.GetHarmedFor().AsDuration().Minutes())
+		out.UnknownMinutes = new(in.GetUnknownFor().AsDuration().Minutes())
+	}
+	if in.GetBack() != nil {
+		out.SecondsToBack = new(max(in.GetBack().AsTime().Sub(out.Began).Seconds(), 0))
+	}
+	if at := incident.Delivered(in); at != nil {
+		out.SecondsToMitigate = new(max(at.AsTime().Sub(out.Began).Seconds(), 0))
 	}
 	return out
 }
@@ -100,27 +116,60 @@ func orZero(rate *float64) float64 {
 	return *rate
 }
 
-func outcomeOfIncident(in *pb.Incident) string {
-	switch {
-	case in.GetKind() == pb.IncidentKind_INCIDENT_KIND_MANUAL:
-		return manualRule
-	case in.GetMark().GetNotAnAttack():
-		return falseAlarm
-	case incident.HadRules(in):
+// countedAs returns the value of the field outcome, which is coarser than the result.
+func countedAs(result string) string {
+	switch result {
+	case incident.OutcomeProtected, incident.OutcomeAnnounced:
 		return mitigated
-	case in.GetWhyCode() == string(reason.Excepted) && len(in.GetVectors()) <= 1 && len(in.GetTargets()) <= 1: // the code is that of its last attack only
-		return excepted
-	case in.GetLink() != "":
-		return onLink
-	case in.GetObserveMode():
-		return observed
+	case incident.OutcomeFalseAlarm:
+		return falseAlarm
 	default:
-		return notMitigated
+		return result
 	}
+}
+
+// Harm words the minutes of harm and without evidence, and when the customer was back.
+func (in Incident) Harm() string {
+	if in.HarmMinutes == nil {
+		return "not recorded"
+	}
+	text := fmt.Sprintf("%.1f min, %.1f unknown", *in.HarmMinutes, orZero(in.UnknownMinutes))
+	if in.SecondsToBack != nil {
+		text += "; online after " + delayText(*in.SecondsToBack)
+	}
+	return text
 }
 
 // addIncidents adds the incidents of the period and their overview to a report. A customer's version is for c.
 func (api API) addIncidents(ctx context.Context, r *Report, q Question, c Customer) error {
+	if err := api.addOverview(ctx, r, q, c); err != nil || r.Overview == nil || q.Since.IsZero() {
+		return err
+	}
+	earlier := q
+	earlier.Until = q.Since
+	earlier.Since = previousStart(q.Since, cmp.Or(q.Until, r.Made))
+	if !earlier.Since.Before(earlier.Until) || q.Since.After(r.Made) {
+		return nil
+	}
+	previous := &Report{Made: r.Made}
+	if err := api.addOverview(ctx, previous, earlier, c); err != nil {
+		return err
+	}
+	if o := previous.Overview; o != nil && len(o.Missing) == 0 {
+		r.Overview.Previous = &o.Harm
+	}
+	return nil
+}
+
+// previousStart returns the start of the period before one: the calendar month before a month, and otherwise one as long.
+func previousStart(since, until time.Time) time.Time {
+	if since.Day() == 1 && since.AddDate(0, 1, 0).Equal(until) {
+		return since.AddDate(0, -1, 0)
+	}
+	return since.Add(-until.Sub(since))
+}
+
+func (api API) addOverview(ctx context.Context, r *Report, q Question, c Customer) error {
 	req := &pb.ListIncidentsRequest{Customer: q.Customer, Limit: incidentsPerPage}
 	if !q.Since.IsZero() {
 		req.Since = timestamppb.New(q.Since)
@@ -171,13 +220,21 @@ func (r *Report) ListedIncidents() []Incident {
 func (r *Report) writeIncidentsCSV(w io.Writer) error {
 	rows := [][]string{{
 		"incident", "customer_id", "customer", "vectors", "targets", "began_utc", "ended_utc", "peak_bits_per_second", "peak_packets_per_second",
-		"outcome", "seconds_to_mitigate", "mitigations",
+		"outcome", "seconds_to_mitigate", "mitigations", "result", "harm_seconds", "unknown_seconds", "seconds_to_back",
 	}}
 	for _, in := range r.Incidents {
 		rows = append(rows, []string{
 			in.ID, in.CustomerID, in.Customer, strings.Join(in.Vectors, ", "), strings.Join(in.Targets, " "), timeCell(&in.Began), timeCell(in.Ended),
 			numberCell(in.Peak), numberCell(in.PeakPackets), in.Outcome, numberCell(in.SecondsToMitigate), strings.Join(in.Mitigations, " "),
+			in.Result, secondsCell(in.HarmMinutes), secondsCell(in.UnknownMinutes), numberCell(in.SecondsToBack),
 		})
 	}
 	return writeRows(w, rows, r.missing())
+}
+
+func secondsCell(minutes *float64) string {
+	if minutes == nil {
+		return ""
+	}
+	return numberCell(new(*minutes * time.Minute.Seconds()))
 }

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/tidegate/tidegate/internal/format"
+	"github.com/tidegate/tidegate/internal/incident"
 )
 
 const (
@@ -21,8 +22,12 @@ const (
 
 // Overview is the first page of a report on a period. False alarms, exceptions and manual rules are counted apart, and are in no other figure.
 type Overview struct {
+	Harm     Harm  `json:"harm"`
+	Previous *Harm `json:"previous_harm"` // of the period before; nil if the history of that is incomplete
+
 	Incidents int `json:"incidents"`
 	Mitigated int `json:"mitigated"`
+	Failed    int `json:"rules_failed"` // the rules reached no router, or harm was recorded under them
 	OnLinks   int `json:"on_links"`
 	Observed  int `json:"in_observe_mode"`
 	// BeganEarlier is how many incidents were already going on when the period began.
@@ -113,6 +118,8 @@ func overviewOf(all []Incident, from, to time.Time) *Overview {
 			if in.SecondsToMitigate != nil {
 				delays = append(delays, *in.SecondsToMitigate)
 			}
+		case incident.OutcomeFailed, incident.OutcomeUndelivered:
+			o.Failed++
 		case onLink:
 			o.OnLinks++
 		case observed:
@@ -128,10 +135,10 @@ func overviewOf(all []Incident, from, to time.Time) *Overview {
 		}
 	}
 	o.Incidents = len(attacks)
-	if n := len(delays); n > 0 {
-		slices.Sort(delays)
-		o.MedianSecondsToMitigate = new((delays[(n-1)/2] + delays[n/2]) / 2)
-		o.LongestSecondsToMitigate = &delays[n-1]
+	o.Harm = harmOf(attacks)
+	if len(delays) > 0 {
+		o.MedianSecondsToMitigate = median(delays)
+		o.LongestSecondsToMitigate = new(slices.Max(delays))
 	}
 	o.ByCustomer = customers.sorted()
 	o.ByVector = vectors.sorted()
@@ -146,7 +153,7 @@ type Figure struct{ Name, Value, Note string }
 
 // Figures are the numbers that readers look for first.
 func (o *Overview) Figures() []Figure {
-	out := []Figure{{"Incidents", strconv.Itoa(o.Incidents), fmt.Sprintf("%d mitigated", o.Mitigated)}}
+	out := append(o.harmFigures(), Figure{"Incidents", strconv.Itoa(o.Incidents), fmt.Sprintf("%d mitigated", o.Mitigated)})
 	if len(o.Largest) > 0 {
 		out = append(out, Figure{"Highest peak", Outcome{Peak: o.Largest[0].Peak}.PeakText(), "reported or estimated"})
 	}
@@ -162,7 +169,13 @@ func (o *Overview) Notes() string {
 	if o.MedianSecondsToMitigate != nil {
 		notes = append(notes, "The time to mitigate runs from the detector's first report to the first rule, so it leaves out the time to detect.")
 	}
-	if rest := o.Incidents - o.Mitigated; rest > 0 {
+	if o.Failed > 0 {
+		notes = append(notes, "In "+format.Plural(o.Failed, "incident")+" the rules reached no router or fell short.")
+	}
+	if o.Harm.Unrecorded > 0 {
+		notes = append(notes, "Harm was not recorded for "+format.Plural(o.Harm.Unrecorded, "older incident")+", whose whole time counts as unknown.")
+	}
+	if rest := o.Incidents - o.Mitigated - o.Failed; rest > 0 {
 		notes = append(notes, fmt.Sprintf("Without a rule: %d on link addresses, %d in observe mode, %d other.", o.OnLinks, o.Observed, rest-o.OnLinks-o.Observed))
 	}
 	if o.BeganEarlier > 0 {

@@ -58,6 +58,7 @@ groups:
       - alert: TidegateMitigationLeaks
         expr: |
           max by (job) (tidegate_mitigations_leaking) > 0
+            unless on (job) tidegate_incidents_needing_you == 0
             unless on (job) max_over_time(tidegate_alerts_delivered[2m]) == 1
         for: 1m
         labels: {severity: page}
@@ -68,6 +69,7 @@ groups:
       - alert: TidegateMitigationHarms
         expr: |
           max by (job) (tidegate_mitigations_harming) > 0
+            unless on (job) tidegate_incidents_needing_you == 0
             unless on (job) max_over_time(tidegate_alerts_delivered[2m]) == 1
         for: 1m
         labels: {severity: page}

@@ -22,10 +22,13 @@ const (
 
 // Told is what the operator sees of one of a customer's open incidents.
 type Told struct {
-	Incident string
-	Link     bool // an attacked link is a victim of its own
-	Pages    bool
-	Held     bool
+	Incident   string
+	Link       bool // an attacked link is a victim of its own
+	Pages      bool
+	Held       bool
+	Status     string
+	BlamesRule bool
+	Probed     bool // the link answers probes
 }
 
 // Operator compares what the operator was told with what happened.
@@ -36,10 +39,15 @@ type Operator struct {
 	Unpaged        bool `json:"unpaged"`         // an attack, a crowd or a rule kept a customer offline for 90 s without a page
 	HeldOffline    bool `json:"held_offline"`    // the status said "held" for 30 s in which the customer was offline
 	NeedlessPage   bool `json:"needless_page"`   // for a line that had room, or was only busy with transfers that back off
+
+	Untruths []string `json:"untruths,omitempty"`
 }
 
 // moment is one second of a customer.
-type moment struct{ offline, paged, held bool }
+type moment struct {
+	offline, well, probed                   bool // the truth
+	paged, held, calm, checking, blamesRule bool // what the operator is told
+}
 
 // timeline is a customer from the event's start on.
 type timeline struct {
@@ -56,10 +64,14 @@ func (m *Meter) Tell(customer int, incidents []Told) {
 		return
 	}
 	t := &m.timelines[customer]
-	now := moment{offline: m.isOffline(customer)}
+	now := moment{offline: m.isOffline(customer), well: m.isWell(customer), calm: len(incidents) > 0}
 	for _, told := range incidents {
 		now.paged = now.paged || told.Pages
 		now.held = now.held || told.Held
+		now.calm = now.calm && slices.Contains([]string{"protected", "watching", "over"}, told.Status)
+		now.checking = now.checking || told.Status == "checking"
+		now.blamesRule = now.blamesRule || told.BlamesRule
+		now.probed = now.probed || told.Probed
 		seen := &t.incidents
 		if told.Link {
 			seen = &t.linkIncidents
@@ -87,8 +99,18 @@ func (m *Meter) isOffline(customer int) bool {
 	return arrived < offlineBelow*wanted
 }
 
+func (m *Meter) isWell(customer int) bool {
+	for i := range m.streams {
+		s := &m.streams[i]
+		if s.customer == customer && s.Kind != traffic.Attack && s.rate > 0 && min(s.arrives, 1-s.failed) < wellFrom {
+			return false
+		}
+	}
+	return true
+}
+
 // operator returns nil if Tell was never called.
-func (m *Meter) operator(undefended *Meter) *Operator {
+func (m *Meter) operator(undefended *Meter, delay int) *Operator {
 	if m.timelines == nil {
 		return nil
 	}
@@ -100,6 +122,7 @@ func (m *Meter) operator(undefended *Meter) *Operator {
 		o.Incidents = max(o.Incidents, len(t.incidents), len(t.linkIncidents))
 		o.Unpaged = o.Unpaged || (!onlyBusy && t.staysOffline(pageWithin, func(at moment) bool { return !at.paged }))
 		o.HeldOffline = o.HeldOffline || t.staysOffline(heldWithin, func(at moment) bool { return at.held })
+		o.Untruths = append(o.Untruths, t.untruths(delay, onlyBusy)...)
 		first := slices.IndexFunc(t.moments, func(at moment) bool { return at.paged })
 		if first >= 0 && (o.FirstPage < 0 || first < o.FirstPage) {
 			o.FirstPage = first

@@ -127,7 +127,7 @@ func (m *Meter) Score(reaction int) (Score, error) {
 		}
 	}
 	score := Score{
-		Scenario: m.scenario.Name, Goal: m.scenario.Goal, Rules: m.mostRules, Operator: m.operator(none),
+		Scenario: m.scenario.Name, Goal: m.scenario.Goal, Rules: m.mostRules, Operator: m.operator(none, reaction),
 		Changes: m.changes, Announced: m.announced, RuleSeconds: m.ruleSeconds, Gaps: m.gaps(best),
 	}
 	score.Shares = shares(attackService+1, len(m.services)-1)

@@ -9,14 +9,13 @@ import (
 
 	"github.com/tidegate/tidegate/internal/format"
 	"github.com/tidegate/tidegate/internal/incident"
-	"github.com/tidegate/tidegate/policy/reason"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 // oldAttacks is when a list of attacks is old: the leader tells all of them each 10 s.
 const oldAttacks = 30 * time.Second
 
-// longTarget is the length of a target beyond which the VECTOR column would truncate MITIGATED.
+// longTarget is the length of a target beyond which the VECTOR column would truncate STATUS.
 const longTarget = 24
 
 // Attacks prints who is attacked, how much arrives and passes, what the rules cost, and what mitigates it.
@@ -25,8 +24,8 @@ func (p *Printer) Attacks(r *pb.ListAttacksResponse) error {
 		return err
 	}
 	t := &table{
-		head:  []string{"CUSTOMER", "TARGET", "VECTOR", "INBOUND", "MATCHED", "PASSED", "TOTAL LOSS", "LOSS", "SERVICE", "SINCE", "MITIGATED"},
-		empty: "No attack is reported.", wide: []string{"MATCHED", "TOTAL LOSS", "SERVICE"}, optional: []string{"SINCE"}, elastic: []string{"VECTOR", "CUSTOMER", "MITIGATED"},
+		head:  []string{"CUSTOMER", "TARGET", "VECTOR", "OFFERED", "MATCHED", "PASSED", "TOTAL LOSS", "LOSS", "SERVICE", "SINCE", "STATUS"},
+		empty: "No attack is reported.", wide: []string{"MATCHED", "TOTAL LOSS", "SERVICE"}, optional: []string{"SINCE"}, elastic: []string{"VECTOR", "CUSTOMER", "STATUS"},
 	}
 	if r.GetAsOf() == nil {
 		t.empty = "Node " + r.GetRead().GetNode() + " has not heard of attacks from the leader yet."
@@ -39,6 +38,9 @@ func (p *Printer) Attacks(r *pb.ListAttacksResponse) error {
 		if e.AttackBitsPerSecond != nil {
 			inbound = "~" + format.Rate(e.GetAttackBitsPerSecond())
 		}
+		if e.GetPaused() || a.GetStatus() == incident.Over {
+			inbound = "quiet"
+		}
 		if len(target) > longTarget {
 			t.optional = []string{"SINCE", "VECTOR"}
 		}
@@ -49,6 +51,8 @@ func (p *Printer) Attacks(r *pb.ListAttacksResponse) error {
 		}
 		if e.GetHarms() {
 			loss.tone = red
+		} else if congestion := congestionLoss(a); congestion != "" {
+			loss = cell{congestion, red}
 		}
 		estimates = estimates || e.AttackBitsPerSecond != nil || e.ServiceLostShare != nil || e.LegitimateLostShare != nil
 		t.add(cell{orDash(a.GetCustomer()), bold}, cell{text: orDash(target)}, cell{text: orDash(a.GetVector())}, cell{text: inbound},
@@ -56,11 +60,7 @@ func (p *Printer) Attacks(r *pb.ListAttacksResponse) error {
 			cell{text: p.ago(a.GetFirstReported())}, state)
 	}
 	for _, a := range r.GetAttacks() {
-		state := heldBy(a)
-		if n := len(a.GetMitigations()); n > 1 {
-			state.text += fmt.Sprintf(" +%d", n-1)
-		}
-		add(a, cmp.Or(a.GetLink(), firstTarget(a)), state)
+		add(a, cmp.Or(a.GetLink(), firstTarget(a)), attackStatus(a))
 	}
 	for _, m := range r.GetUnreported() { // an idle standing rule is no attack
 		listed := slices.ContainsFunc(r.GetAttacks(), func(a *pb.Attack) bool { return slices.Equal(a.GetTargets(), m.GetTargets()) })
@@ -73,9 +73,11 @@ func (p *Printer) Attacks(r *pb.ListAttacksResponse) error {
 		}
 	}
 	p.table(t)
+	p.explain(r.GetAttacks())
 	switch {
 	case p.Wide:
 		p.attackReasons(r.GetAttacks())
+	case len(r.GetAttacks()) > 0 && r.GetAttacks()[0].GetAssessment() != nil: // explain has said it
 	case r.GetTotalHit() > 0 || r.GetTotalOpen() > 0:
 		p.warn(red, "%s the customer: -o wide says why.", hitting(int(max(r.GetTotalHit(), r.GetTotalOpen()))))
 	}
@@ -96,14 +98,14 @@ func (p *Printer) attackNotes(r *pb.ListAttacksResponse, doubts bool) {
 		p.warn(yellow, "Harm to customers may go unnoticed: %s.", why)
 	}
 	for _, harm := range r.GetHarmed() {
-		if incident.Unverified(harm) {
+		hasRow := slices.ContainsFunc(r.GetAttacks(), func(a *pb.Attack) bool { return a.GetCustomer() == harm.GetCustomer() && a.GetStatus() != "" })
+		switch {
+		case hasRow || harm.GetRecovering():
+		case incident.Unverified(harm):
 			p.warn(yellow, "%s may be offline: %s.", harm.GetCustomer(), harm.GetText())
-		} else {
-			p.warn(red, "Recent harm to %s: %s.", harm.GetCustomer(), harm.GetText())
+		default:
+			p.warn(red, "%s is harmed: %s.", harm.GetCustomer(), harm.GetText())
 		}
-	}
-	if slices.ContainsFunc(r.GetHarmed(), func(harm *pb.Harm) bool { return !incident.Unverified(harm) }) {
-		p.Sentence("Harm stays listed for about a minute after it ends, so that alerts do not flap.")
 	}
 	for _, a := range r.GetAttacks() {
 		if text := incident.Contradicted(a.GetContradiction(), a.GetMeasuredCapacityBitsPerSecond()); text != "" {
@@ -200,55 +202,15 @@ func share(v *float64, estimated bool) cell {
 	return cell{text: format.Percent(*v)}
 }
 
-// heldBy is what holds an attack.
-func heldBy(a *pb.Attack) cell {
-	m := a.GetMitigation()
-	switch e, leaks := a.GetEffect(), a.GetWhyCode() == string(incident.GetsThroughCode); {
-	case a.GetWhyCode() == string(reason.Excepted):
-		return cell{"no, false alarm", dim}
-	case a.GetDoubtful():
-		return cell{"no, doubtful", yellow}
-	case a.GetWhyCode() == string(incident.TransitFullCode):
-		return cell{"no, transit full", red}
-	case a.GetObserveMode():
-		return cell{"no, observe mode", yellow}
-	case a.GetInfrastructure():
-		return cell{"no, infrastructure", red}
-	case a.GetWhyCode() == string(reason.NoSafeRule) && m == "" && a.GetProposal() == nil:
-		return cell{"no, no safe rule", red}
-	case a.GetWhyCode() == string(incident.HarmsCode):
-		return cell{e.GetHarmedBy() + " harms", red}
-	case a.GetState() != pb.AttackState_ATTACK_STATE_OPEN || !leaks:
-	case e.GetHarms():
-		return cell{m + " leaks, harms", red}
+// congestionLoss replaces the loss by the rules while the customer suffers or may; otherwise it is empty.
+func congestionLoss(a *pb.Attack) string {
+	e := a.GetEffect()
+	switch {
+	case incident.Health(e.GetHealth()) == incident.Harmed || a.GetAssessment().GetReason() == string(incident.HarmedCode):
+		return "harmed"
+	case a.GetStatus() == incident.NeedsYou && e.GetHealth() != "" && incident.Health(e.GetHealth()) != incident.Online:
+		return "unknown"
 	default:
-		return cell{m + " leaks", red}
-	}
-	switch a.GetState() {
-	case pb.AttackState_ATTACK_STATE_HELD:
-		if a.GetEstimated() {
-			return cell{"by " + m + " (estimate)", green}
-		}
-		return cell{"by " + m, green}
-	case pb.AttackState_ATTACK_STATE_UNPROVEN:
-		if a.GetWhyCode() == string(incident.PartCode) {
-			return cell{"a part, by " + m, yellow}
-		}
-		if a.GetEstimated() && !a.GetEffect().GetStopped() {
-			return cell{"partly by " + m, yellow}
-		}
-		return cell{"by " + m + ", unconfirmed", yellow}
-	case pb.AttackState_ATTACK_STATE_AWAITING:
-		return cell{m + " awaits approval", yellow}
-	case pb.AttackState_ATTACK_STATE_OBSERVED:
-		if a.GetHit() {
-			return cell{"no, observed", red}
-		}
-		return cell{text: "observed"}
-	default:
-		if m != "" {
-			return cell{"not by " + m, red}
-		}
-		return cell{"no", red}
+		return ""
 	}
 }

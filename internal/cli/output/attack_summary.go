@@ -23,18 +23,21 @@ func (p *Printer) Attack(r *pb.GetAttackResponse) error {
 	}
 	s := r.GetSummary()
 	a := s.GetAttack()
-	p.line("Attack", fmt.Sprintf("%s on %s", cmp.Or(a.GetVector(), "traffic"), firstTarget(a)))
 	p.line("Customer", oneLine(cmp.Or(a.GetCustomerName(), a.GetCustomer())))
+	status := attackStatus(a)
+	if s.GetEnded() != nil {
+		status = statusCell(incident.Over)
+	}
+	p.assessment(status, a.GetAssessment(), format.WithoutOptions(a.GetWhy()))
+	p.line("Attack", fmt.Sprintf("%s on %s", cmp.Or(a.GetVector(), "traffic"), firstTarget(a)))
 	p.line("Incident", a.GetIncident())
 	p.line("Link", a.GetLink())
 	p.line("Began", p.when(a.GetFirstReported()))
 	if s.GetEnded() != nil {
 		p.line("Ended", p.when(s.GetEnded()))
 	} else {
-		p.toned("Mitigated", heldBy(a))
-		p.line("Inbound", format.KnownRate(a.GetInboundBitsPerSecond()))
+		p.line("Offered", format.KnownRate(a.GetInboundBitsPerSecond()))
 	}
-	p.line("State", oneLine(format.WithoutOptions(a.GetWhy())))
 	p.line("Peak", format.KnownRate(a.GetPeakBitsPerSecond()))
 	if s.UsualBitsPerSecond != nil {
 		p.line("Usual", "~"+format.Rate(s.GetUsualBitsPerSecond()))
@@ -51,13 +54,13 @@ func (p *Printer) Attack(r *pb.GetAttackResponse) error {
 	p.lines("Actions", actions, 0)
 	p.lines("Missing", s.GetMissing(), 0)
 	p.historyGaps(r.GetMissing())
-	p.chart(s)
-	p.deliveries(s.GetServices(), len(a.GetMitigations()) > 0)
-	p.composition(s)
 	if s.GetEnded() == nil {
 		p.preparedRules([]*pb.Attack{a})
 		p.providerRequest(a)
 	}
+	p.chart(s)
+	p.deliveries(s.GetServices(), len(a.GetMitigations()) > 0)
+	p.composition(s)
 	for _, began := range r.GetEarlier() {
 		p.Sentence("An earlier attack: --at %s", began.AsTime().Format(time.RFC3339))
 	}
@@ -93,7 +96,7 @@ func (p *Printer) chart(s *pb.AttackSummary) {
 		}
 	}
 	p.Sentence("")
-	p.line("Inbound", string(offered))
+	p.line("Offered", string(offered))
 	p.line("Passed", string(passed))
 	p.line("Actions", string(marks))
 	p.line(" ", fmt.Sprintf("%s a column; full height is %s; ? is unknown", Short(step), format.Rate(top)))
@@ -118,7 +121,7 @@ func (p *Printer) deliveries(services []*pb.Delivery, mitigated bool) {
 	}
 	for _, s := range services {
 		row := plainCells(s.GetService(), "~"+format.Rate(s.GetBitsPerSecond()),
-			"~"+format.Percent(s.GetWithRules()), "~"+format.Percent(s.GetWithoutRules()))
+			format.Gets(s.GetWithRules(), s.GetCongested()), format.Gets(s.GetWithoutRules(), s.GetWithoutRules() < 1))
 		t.add(row[:len(t.head)]...)
 	}
 	p.Sentence("")

@@ -21,11 +21,14 @@ func (p *Printer) incidents(all []*pb.Incident) {
 	}
 	for _, in := range all {
 		lasted := "goes on"
+		outcome := incident.Outcome(in)
 		if in.GetEnded() != nil {
 			lasted = Short(in.GetEnded().AsTime().Sub(in.GetBegan().AsTime()))
+		} else if in.GetStatus() != "" && in.GetKind() == pb.IncidentKind_INCIDENT_KIND_ATTACK && !in.GetMark().GetNotAnAttack() {
+			outcome = incident.StatusText(in.GetStatus())
 		}
 		t.add(plainCells(in.GetId(), orDash(in.GetCustomer()), orDash(first(in.GetTargets())), orDash(first(in.GetVectors())),
-			orDash(format.KnownRate(in.GetPeakBitsPerSecond())), lasted, incident.Outcome(in))...)
+			orDash(format.KnownRate(in.GetPeakBitsPerSecond())), lasted, outcome)...)
 	}
 	p.Sentence("%s, the latest first:", format.Plural(len(all), "incident"))
 	p.table(t)
@@ -54,8 +57,10 @@ func (p *Printer) Incident(r *pb.GetIncidentResponse) error {
 		return err
 	}
 	in := r.GetIncident()
-	p.line("Incident", in.GetId())
 	p.line("Customer", oneLine(cmp.Or(in.GetCustomerName(), in.GetCustomer())))
+	p.assessment(statusCell(in.GetStatus()), in.GetAssessment(), format.WithoutOptions(in.GetWhy()))
+	p.line("Rules", strings.Join(in.GetMitigations(), ", "))
+	p.line("Incident", in.GetId())
 	p.line("Link", in.GetLink())
 	p.line("Targets", reason.List(in.GetTargets(), strings.Clone))
 	p.line("Vectors", strings.Join(in.GetVectors(), ", "))
@@ -63,18 +68,16 @@ func (p *Printer) Incident(r *pb.GetIncidentResponse) error {
 	if in.GetEnded() != nil {
 		p.line("Ended", p.when(in.GetEnded()))
 	}
-	if need := incident.NeedText(in.GetNeed()); need != "" {
-		p.toned("Outcome", cell{"needs a person: " + need, red})
-	} else {
-		p.line("Outcome", incident.Outcome(in))
+	p.line("Outcome", incident.Outcome(in))
+	if in.GetHarmedFor() != nil {
+		p.line("Harm", fmt.Sprintf("for %s; unknown for %s", Short(in.GetHarmedFor().AsDuration()), Short(in.GetUnknownFor().AsDuration())))
 	}
-	p.line("State", oneLine(format.WithoutOptions(in.GetWhy())))
 	if mark := in.GetMark(); mark.GetBy() != "" {
 		p.line("Marked", oneLine("by "+mark.GetBy()+": "+mark.GetReason()))
 	}
 	p.line("Peak", format.KnownRate(in.GetPeakBitsPerSecond()))
-	if in.GetMitigated() != nil {
-		p.line("First rule", Short(in.GetMitigated().AsTime().Sub(in.GetBegan().AsTime()))+" after the first report")
+	if at := incident.Delivered(in); at != nil {
+		p.line("First rule", Short(at.AsTime().Sub(in.GetBegan().AsTime()))+" after the first report")
 	}
 	chart := &pb.AttackSummary{Traffic: in.GetTraffic()}
 	var events []string

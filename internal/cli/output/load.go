@@ -15,16 +15,16 @@ func (p *Printer) CustomerLoad(r *pb.GetLoadResponse) error {
 		return err
 	}
 	load := fmt.Sprintf("~%s (%s)", format.Rate(r.GetBitsPerSecond()), format.Packets(r.GetPacketsPerSecond()))
-	if used := format.Utilization(r.GetBitsPerSecond(), r.GetCapacityBitsPerSecond()); used != "" {
-		load += ", " + used + " of the capacity"
-	}
 	usual := "unknown"
 	if r.UsualBitsPerSecond != nil {
 		usual = "~" + format.Rate(r.GetUsualBitsPerSecond())
 	}
 	p.line("Customer", oneLine(cmp.Or(r.GetCustomerName(), r.GetCustomer(), "none")))
 	p.lines("Addresses", r.GetTargets(), shownRules)
-	p.line("Inbound", load)
+	p.line("Offered", load)
+	if used := usedShare(r.DeliveredBitsPerSecond, r.GetCapacityBitsPerSecond()); used != "" {
+		p.line("Load", fmt.Sprintf("~%s, %s of the capacity", format.Rate(r.GetDeliveredBitsPerSecond()), used))
+	}
 	p.line("Usual", usual)
 	p.line("Capacity", cmp.Or(format.KnownRate(r.GetCapacityBitsPerSecond()), "not stated"))
 	p.lineAccount(r)
@@ -34,7 +34,7 @@ func (p *Printer) CustomerLoad(r *pb.GetLoadResponse) error {
 		p.breakdowns("NOW", r.GetComposition())
 	}
 	p.Sentence("Estimated from flow samples at %s. Shares are of the bytes.", p.clock(r.GetSampled()))
-	p.Sentence("Most routers sample before they filter, so this includes what rules drop.")
+	p.Sentence("Most routers sample before they filter, so Offered includes what rules drop.")
 	p.stale(r.GetRead())
 	return nil
 }
@@ -74,13 +74,13 @@ func (p *Printer) FullestLines(r *pb.ListLinesResponse) error {
 	if done, err := p.message(r); done {
 		return err
 	}
-	t := &table{head: []string{"CUSTOMER", "LINE", "USED", "INBOUND", "CAPACITY"}, elastic: []string{"LINE"}, empty: "No traffic to a customer was sampled."}
+	t := &table{head: []string{"CUSTOMER", "LINE", "USED", "OFFERED", "CAPACITY"}, elastic: []string{"LINE"}, empty: "No traffic to a customer was sampled."}
 	for _, l := range r.GetLines() {
 		name := l.GetCustomerName()
 		if l.GetCircuit() != "" {
 			name = "shared circuit " + l.GetCircuit()
 		}
-		t.add(plainCells(l.GetCustomer(), orDash(oneLine(name)), orDash(format.Utilization(l.GetBitsPerSecond(), l.GetCapacityBitsPerSecond())),
+		t.add(plainCells(l.GetCustomer(), orDash(oneLine(name)), orDash(usedShare(l.DeliveredBitsPerSecond, l.GetCapacityBitsPerSecond())),
 			"~"+format.Rate(l.GetBitsPerSecond()), orDash(format.KnownRate(l.GetCapacityBitsPerSecond())))...)
 	}
 	p.table(t)
@@ -88,4 +88,12 @@ func (p *Printer) FullestLines(r *pb.ListLinesResponse) error {
 	p.Sentence("Estimated from flow samples at %s.", p.clock(r.GetSampled()))
 	p.stale(r.GetRead())
 	return nil
+}
+
+// usedShare is empty if the load or the capacity is unknown.
+func usedShare(delivered *float64, capacity float64) string {
+	if delivered == nil {
+		return ""
+	}
+	return format.Utilization(*delivered, capacity)
 }

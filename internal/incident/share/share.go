@@ -72,6 +72,15 @@ func Encode(u incident.Update) []*pb.ShareTrafficRequest {
 			r.Unreached = append(r.Unreached, &pb.UnreachedMitigation{Mitigation: uint64(id), Since: incident.TimeProto(one.Since), Why: one.Why})
 		}
 	}
+	var lacking []*pb.UnreachedMitigation
+	for id, routers := range u.Lacking {
+		for name, since := range routers {
+			lacking = append(lacking, &pb.UnreachedMitigation{Mitigation: uint64(id), Router: name, Since: incident.TimeProto(since)})
+		}
+	}
+	for some := range slices.Chunk(lacking, perMessage) {
+		next().Lacking = some
+	}
 	for some := range slices.Chunk(u.Sums, perMessage) {
 		r := next()
 		for _, sum := range some {
@@ -126,6 +135,12 @@ func Decode(u *incident.Update, r *pb.ShareTrafficRequest) error {
 		}
 		u.Unreached[policy.MitigationID(in.GetMitigation())] = incident.Unreached{Since: incident.TimeFrom(in.GetSince()), Why: in.GetWhy()}
 	}
+	for _, in := range r.GetLacking() {
+		if u.Lacking == nil {
+			u.Lacking = incident.Lacking{}
+		}
+		u.Lacking.Add(policy.MitigationID(in.GetMitigation()), in.GetRouter(), incident.TimeFrom(in.GetSince()))
+	}
 	for _, sum := range r.GetSums() {
 		u.Sums = append(u.Sums, incident.Sum{
 			Mitigation: policy.MitigationID(sum.GetMitigation()), Customer: inventory.CustomerID(sum.GetCustomer()),
@@ -139,7 +154,7 @@ func decodeEffects(to *incident.Effects, r *pb.ShareTrafficRequest) error {
 	if r.GetEffectUnknown() != "" {
 		*to = incident.Effects{
 			Attacks: map[incident.Key]*incident.Effect{}, Mitigations: map[policy.MitigationID]*incident.Effect{},
-			Others: incident.NoEffect(r.GetEffectUnknown()),
+			Others: incident.Awaited(r.GetEffectUnknown()),
 		}
 	}
 	if to.Others == nil {

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/tidegate/tidegate/internal/detect/signature"
@@ -71,6 +72,7 @@ type suspect struct {
 	harm   *pb.Harm  // nil: it is not harmed
 
 	verification verification
+	recovery
 
 	mean mean
 	// These are from the latest check: a harm that may not last, and a mere sign of one.
@@ -243,7 +245,7 @@ func (h *harmCheck) check(s *policy.State, customer *inventory.Customer, c *susp
 		c.session = impact.NewSession(h.deps.Scheduler.store)
 	}
 	mitigations := h.deps.reached(s, c.id)
-	if rules := impact.ActingOn(s, mitigations, v.Targets); c.rules == nil || !rules.Equal(c.rules) {
+	if rules := h.deps.actingOn(s, mitigations, v.Targets); c.rules == nil || !rules.Equal(c.rules) {
 		rules.Since = began
 		c.rules = rules
 	}
@@ -328,7 +330,12 @@ func (c *suspect) record(s *policy.State, e *evidence, now time.Time) {
 	}
 	c.passing = new(e.Kept.Plus(e.MeanUnusual))
 	c.verify(s, e, elapsed, now)
+	recovering := c.noteHealth(e, now)
 	if cause == pb.HarmCause_HARM_CAUSE_UNSPECIFIED {
+		if c.harm != nil {
+			c.harm = proto.CloneOf(c.harm) // it is published
+			c.harm.Recovering = recovering
+		}
 		c.relax(e, elapsed, now)
 		return
 	}
@@ -341,6 +348,7 @@ func (c *suspect) record(s *policy.State, e *evidence, now time.Time) {
 		return
 	}
 	c.harm = c.finding(s, e, cause, text, c.first)
+	c.harm.Recovering = recovering
 }
 
 func (c *suspect) finding(s *policy.State, e *evidence, cause pb.HarmCause, text string, since time.Time) *pb.Harm {

@@ -183,7 +183,10 @@ func (h *harmCheck) doubt(v *victim, m *impact.Measurement) string {
 	verified := c.verification.lastVerified
 	verifiedUnderLimit := verified.Sub(v.limited) >= harmLasts && c.checked.Sub(verified) < unverifiedAfter
 	aboutTheseRules := len(v.rules.Rules.Rules) > 0 && (limited || c.checked.After(v.rules.Since))
+	measuredClear := c.health == incident.Online && c.account.Measures(line.Clear) && c.checked.Sub(v.limited) >= checkInterval
 	switch {
+	case measuredClear && !c.seemsLow:
+		return ""
 	case needsProof && !checkedUnderLimit:
 		return "it is not yet known whether the usual traffic is back"
 	case c.seemsHarmed && aboutTheseRules:

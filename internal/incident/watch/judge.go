@@ -51,6 +51,7 @@ func (v *victim) judge(cfg Config, m *impact.Measurement, r *impact.Acting, now 
 		return out
 	}
 	out.ForwardingStatus = m.Status
+	out.Bypassed = m.Bypasses && m.EscapesMoreThan(cfg.MaxThrough)
 	if !mayHide && m.Gaps <= flow.MaxLost {
 		out.DroppedBits = m.Dropped.Bits
 	}

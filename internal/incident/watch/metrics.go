@@ -18,7 +18,7 @@ type Collector struct {
 	store   *incident.Store
 	figures []figure
 
-	hit, harmed, unverified, failing, leaking, harming, service *prometheus.Desc
+	needing, hit, harmed, unverified, failing, leaking, harming, service *prometheus.Desc
 }
 
 type figure struct {
@@ -36,6 +36,7 @@ func NewCollector(c Cluster, store *incident.Store) *Collector {
 	}
 	return &Collector{
 		cluster: c, store: store,
+		needing:    count("incidents_needing_you", "Incidents with the status needs_you."),
 		hit:        count("customers_hit", "Customers that an attack or its mitigation affects."),
 		harmed:     count("customers_harmed", "Customers that stay harmed by unusual traffic or by the rules, by the harm check."),
 		unverified: count("customers_unverified", "Customers with flood-like traffic that the harm check cannot show to be online."),
@@ -54,6 +55,7 @@ func NewCollector(c Cluster, store *incident.Store) *Collector {
 
 // Describe is part of prometheus.Collector.
 func (c *Collector) Describe(ch chan<- *prometheus.Desc) {
+	ch <- c.needing
 	ch <- c.hit
 	ch <- c.harmed
 	ch <- c.unverified
@@ -128,6 +130,12 @@ func (c *Collector) Collect(ch chan<- prometheus.Metric) {
 		hit[inventory.CustomerID(h.GetCustomer())] = true
 	}
 	counts := map[*prometheus.Desc]int{c.hit: len(hit), c.harmed: harmed, c.unverified: unverified, c.leaking: len(leaking), c.harming: len(harming)}
+	counts[c.needing] = 0
+	for _, in := range c.store.Snapshot() {
+		if in.GetStatus() == incident.NeedsYou {
+			counts[c.needing]++
+		}
+	}
 	counts[c.failing] = 0
 	if c.store.Unchecked() != "" {
 		counts[c.failing] = 1

@@ -43,6 +43,11 @@ type victim struct {
 	sawAttack    bool
 	leaks, harms latch
 
+	plainlySeen bool // the attack had so many samples that their absence is no chance
+	quietSince  time.Time
+	lastWell    time.Time // when the customer was last online, or the attack quiet
+	settling    bool
+
 	// These are about the current rules.
 	contradicted, overblocks latch
 	doubtful                 float64 // the highest rate of traffic that they have dropped although it may be legitimate
@@ -115,6 +120,12 @@ func (v *victim) inherit(effects incident.Effects, now time.Time) {
 	}
 	if known == nil || now.Sub(known.At) >= staleAfter {
 		known = incident.NoEffect(incident.NotYet)
+		known.Settling = now.Sub(v.since) < settleTime
+	}
+	v.quietSince = known.QuietSince
+	v.plainlySeen = !known.QuietSince.IsZero()
+	if known.Health == incident.Online {
+		v.lastWell = now
 	}
 	v.effect = known
 	v.due = now
@@ -135,7 +146,7 @@ func (w *watcher) followRules(s *policy.State, now time.Time) {
 		if _, known := reached[v.Customer]; !known {
 			reached[v.Customer] = w.deps.reached(s, v.Customer)
 		}
-		next := impact.ActingOn(s, reached[v.Customer], v.Targets)
+		next := w.deps.actingOn(s, reached[v.Customer], v.Targets)
 		if v.rules != nil && next.Equal(v.rules) {
 			continue
 		}

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 	"maps"
+	"net/netip"
 	"slices"
 	"time"
 	"weak"
@@ -62,6 +63,20 @@ func (d *Deps) reached(s *policy.State, customer inventory.CustomerID) []*policy
 	return slices.DeleteFunc(slices.Collect(s.ActiveOf(customer)), func(m *policy.Mitigation) bool {
 		return !m.Announced() || !d.Incidents.Reached(m.ID)
 	})
+}
+
+// actingOn is impact.ActingOn with the routers that lack the rules. A router is taken to export flows from the address in its document.
+func (d *Deps) actingOn(s *policy.State, mitigations []*policy.Mitigation, targets []netip.Prefix) *impact.Acting {
+	out := impact.ActingOn(s, mitigations, targets)
+	out.Lacking = map[impact.RuleAt]bool{}
+	for id := range out.Deliberate {
+		for _, name := range d.Incidents.RoutersWithout(id) {
+			if router, ok := s.Router(name); ok {
+				out.Lacking[impact.RuleAt{Owner: uint64(id), Exporter: router.Address}] = true
+			}
+		}
+	}
+	return out
 }
 
 // watcher ticks the incidents, and measures their victims. Only the scheduler's goroutine uses it.
@@ -133,7 +148,7 @@ func (w *watcher) publish(now time.Time) {
 	}
 	same := w.published.Others != nil && w.published.Others.NoAttack == why
 	if !same || !maps.Equal(next.Attacks, w.published.Attacks) || !maps.Equal(next.Mitigations, w.published.Mitigations) {
-		next.Others = incident.NoEffect(why)
+		next.Others = incident.Awaited(why)
 		w.published = next
 		w.deps.Incidents.Publish(next)
 	}
@@ -239,8 +254,13 @@ func (w *watcher) record(v *victim, m *measurement, err error, now time.Time) {
 		v.effect.Unconfirmed = w.harm.doubt(v, m.Measurement)
 		v.believeRouters(v.effect, m.Measurement, m.rules, w.deps.Incidents, now)
 		v.checkOverblocking(s, m.Measurement, m.rules, w.deps.Incidents, now)
+		v.noteQuiet(m, w.deps.Incidents, slices.ContainsFunc(v.Mitigations, func(id policy.MitigationID) bool {
+			one, ok := s.Mitigation(id)
+			return ok && len(one.OffloadedTo()) > 0
+		}))
 	}
 	v.effect.Line = incident.LineProto(account)
+	w.addHealth(v, now)
 }
 
 // accountOf returns the harm check's account of a victim's line. It adds the capacity that the detector has sized its limits for.

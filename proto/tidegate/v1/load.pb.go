@@ -115,9 +115,11 @@ type GetLoadResponse struct {
 	// The customer's line; unset: the target belongs to no customer.
 	Line *Line `protobuf:"bytes,14,opt,name=line,proto3" json:"line,omitempty"`
 	// Why probes do not measure the line; empty: they do. Customers are not told.
-	Unprobed      string `protobuf:"bytes,15,opt,name=unprobed,proto3" json:"unprobed,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Unprobed string `protobuf:"bytes,15,opt,name=unprobed,proto3" json:"unprobed,omitempty"`
+	// The part of bits_per_second that reaches the line: what the rules pass, up to the capacity; unset: unknown.
+	DeliveredBitsPerSecond *float64 `protobuf:"fixed64,20,opt,name=delivered_bits_per_second,json=deliveredBitsPerSecond,proto3,oneof" json:"delivered_bits_per_second,omitempty"`
+	unknownFields          protoimpl.UnknownFields
+	sizeCache              protoimpl.SizeCache
 }
 
 func (x *GetLoadResponse) Reset() {
@@ -255,6 +257,13 @@ func (x *GetLoadResponse) GetUnprobed() string {
 	return ""
 }
 
+func (x *GetLoadResponse) GetDeliveredBitsPerSecond() float64 {
+	if x != nil && x.DeliveredBitsPerSecond != nil {
+		return *x.DeliveredBitsPerSecond
+	}
+	return 0
+}
+
 type ListLinesRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// At most this many; 0 means 10.
@@ -383,8 +392,10 @@ type LineLoad struct {
 	BitsPerSecond float64 `protobuf:"fixed64,4,opt,name=bits_per_second,json=bitsPerSecond,proto3" json:"bits_per_second,omitempty"`
 	// 0 means not stated.
 	CapacityBitsPerSecond float64 `protobuf:"fixed64,5,opt,name=capacity_bits_per_second,json=capacityBitsPerSecond,proto3" json:"capacity_bits_per_second,omitempty"`
-	unknownFields         protoimpl.UnknownFields
-	sizeCache             protoimpl.SizeCache
+	// The part of bits_per_second that reaches the line: what the rules pass, up to the capacity; unset: unknown.
+	DeliveredBitsPerSecond *float64 `protobuf:"fixed64,20,opt,name=delivered_bits_per_second,json=deliveredBitsPerSecond,proto3,oneof" json:"delivered_bits_per_second,omitempty"`
+	unknownFields          protoimpl.UnknownFields
+	sizeCache              protoimpl.SizeCache
 }
 
 func (x *LineLoad) Reset() {
@@ -452,6 +463,13 @@ func (x *LineLoad) GetCapacityBitsPerSecond() float64 {
 	return 0
 }
 
+func (x *LineLoad) GetDeliveredBitsPerSecond() float64 {
+	if x != nil && x.DeliveredBitsPerSecond != nil {
+		return *x.DeliveredBitsPerSecond
+	}
+	return 0
+}
+
 var File_tidegate_v1_load_proto protoreflect.FileDescriptor
 
 const file_tidegate_v1_load_proto_rawDesc = "" +
@@ -460,7 +478,7 @@ const file_tidegate_v1_load_proto_rawDesc = "" +
 	"\x0eGetLoadRequest\x12\x1a\n" +
 	"\bcustomer\x18\x01 \x01(\tR\bcustomer\x12\x16\n" +
 	"\x06target\x18\x02 \x01(\tR\x06target\x12-\n" +
-	"\x04last\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\x04last\"\xcf\x05\n" +
+	"\x04last\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\x04last\"\xad\x06\n" +
 	"\x0fGetLoadResponse\x12\x1a\n" +
 	"\bcustomer\x18\x01 \x01(\tR\bcustomer\x12#\n" +
 	"\rcustomer_name\x18\x02 \x01(\tR\fcustomerName\x12\x18\n" +
@@ -477,23 +495,27 @@ const file_tidegate_v1_load_proto_rawDesc = "" +
 	"\amissing\x18\f \x03(\tR\amissing\x12)\n" +
 	"\x04read\x18\r \x01(\v2\x15.tidegate.v1.ReadInfoR\x04read\x12%\n" +
 	"\x04line\x18\x0e \x01(\v2\x11.tidegate.v1.LineR\x04line\x12\x1a\n" +
-	"\bunprobed\x18\x0f \x01(\tR\bunprobedB\x12\n" +
+	"\bunprobed\x18\x0f \x01(\tR\bunprobed\x12>\n" +
+	"\x19delivered_bits_per_second\x18\x14 \x01(\x01H\x03R\x16deliveredBitsPerSecond\x88\x01\x01B\x12\n" +
 	"\x10_bits_per_secondB\x15\n" +
 	"\x13_packets_per_secondB\x18\n" +
-	"\x16_usual_bits_per_second\"(\n" +
+	"\x16_usual_bits_per_secondB\x1c\n" +
+	"\x1a_delivered_bits_per_second\"(\n" +
 	"\x10ListLinesRequest\x12\x14\n" +
 	"\x05limit\x18\x01 \x01(\rR\x05limit\"\xbb\x01\n" +
 	"\x11ListLinesResponse\x12+\n" +
 	"\x05lines\x18\x01 \x03(\v2\x15.tidegate.v1.LineLoadR\x05lines\x12\x18\n" +
 	"\aunknown\x18\x02 \x01(\tR\aunknown\x124\n" +
 	"\asampled\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\asampled\x12)\n" +
-	"\x04read\x18\x04 \x01(\v2\x15.tidegate.v1.ReadInfoR\x04read\"\xc6\x01\n" +
+	"\x04read\x18\x04 \x01(\v2\x15.tidegate.v1.ReadInfoR\x04read\"\xa4\x02\n" +
 	"\bLineLoad\x12\x1a\n" +
 	"\bcustomer\x18\x01 \x01(\tR\bcustomer\x12#\n" +
 	"\rcustomer_name\x18\x02 \x01(\tR\fcustomerName\x12\x18\n" +
 	"\acircuit\x18\x03 \x01(\tR\acircuit\x12&\n" +
 	"\x0fbits_per_second\x18\x04 \x01(\x01R\rbitsPerSecond\x127\n" +
-	"\x18capacity_bits_per_second\x18\x05 \x01(\x01R\x15capacityBitsPerSecond2\x9f\x01\n" +
+	"\x18capacity_bits_per_second\x18\x05 \x01(\x01R\x15capacityBitsPerSecond\x12>\n" +
+	"\x19delivered_bits_per_second\x18\x14 \x01(\x01H\x00R\x16deliveredBitsPerSecond\x88\x01\x01B\x1c\n" +
+	"\x1a_delivered_bits_per_second2\x9f\x01\n" +
 	"\vLoadService\x12D\n" +
 	"\aGetLoad\x12\x1b.tidegate.v1.GetLoadRequest\x1a\x1c.tidegate.v1.GetLoadResponse\x12J\n" +
 	"\tListLines\x12\x1d.tidegate.v1.ListLinesRequest\x1a\x1e.tidegate.v1.ListLinesResponseB;Z9github.com/tidegate/tidegate/proto/tidegate/v1;tidegatev1b\x06proto3"
@@ -554,6 +576,7 @@ func file_tidegate_v1_load_proto_init() {
 	file_tidegate_v1_mitigation_proto_init()
 	file_tidegate_v1_traffic_proto_init()
 	file_tidegate_v1_load_proto_msgTypes[1].OneofWrappers = []any{}
+	file_tidegate_v1_load_proto_msgTypes[4].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

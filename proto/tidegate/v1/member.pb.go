@@ -851,7 +851,9 @@ type ShareTrafficRequest struct {
 	// Incident.group, by the keys of incidents.
 	IncidentGroups map[string]string `protobuf:"bytes,12,rep,name=incident_groups,json=incidentGroups,proto3" json:"incident_groups,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	// As in ListAttacksResponse; with whole only.
-	Unchecked     string `protobuf:"bytes,13,opt,name=unchecked,proto3" json:"unchecked,omitempty"`
+	Unchecked string `protobuf:"bytes,13,opt,name=unchecked,proto3" json:"unchecked,omitempty"`
+	// The routers that lack the rules of a mitigation. With mitigation 0, no router has a session.
+	Lacking       []*UnreachedMitigation `protobuf:"bytes,70,rep,name=lacking,proto3" json:"lacking,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -977,13 +979,22 @@ func (x *ShareTrafficRequest) GetUnchecked() string {
 	return ""
 }
 
+func (x *ShareTrafficRequest) GetLacking() []*UnreachedMitigation {
+	if x != nil {
+		return x.Lacking
+	}
+	return nil
+}
+
 // UnreachedMitigation is announced, and no router receives it.
 type UnreachedMitigation struct {
 	state      protoimpl.MessageState `protogen:"open.v1"`
 	Mitigation uint64                 `protobuf:"varint,1,opt,name=mitigation,proto3" json:"mitigation,omitempty"`
 	// Unset: no router ever did.
-	Since         *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=since,proto3" json:"since,omitempty"`
-	Why           string                 `protobuf:"bytes,3,opt,name=why,proto3" json:"why,omitempty"`
+	Since *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=since,proto3" json:"since,omitempty"`
+	Why   string                 `protobuf:"bytes,3,opt,name=why,proto3" json:"why,omitempty"`
+	// In ShareTrafficRequest.lacking only.
+	Router        string `protobuf:"bytes,4,opt,name=router,proto3" json:"router,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1035,6 +1046,13 @@ func (x *UnreachedMitigation) GetSince() *timestamppb.Timestamp {
 func (x *UnreachedMitigation) GetWhy() string {
 	if x != nil {
 		return x.Why
+	}
+	return ""
+}
+
+func (x *UnreachedMitigation) GetRouter() string {
+	if x != nil {
+		return x.Router
 	}
 	return ""
 }
@@ -1908,7 +1926,7 @@ const file_tidegate_v1_member_proto_rawDesc = "" +
 	"\bWithheld\x12\x16\n" +
 	"\x06router\x18\x01 \x01(\tR\x06router\x12\x12\n" +
 	"\x04code\x18\x02 \x01(\tR\x04code\x12\x10\n" +
-	"\x03why\x18\x03 \x01(\tR\x03why\"\xa7\x06\n" +
+	"\x03why\x18\x03 \x01(\tR\x03why\"\xe3\x06\n" +
 	"\x13ShareTrafficRequest\x12*\n" +
 	"\x02at\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\x02at\x12\x14\n" +
 	"\x05whole\x18\x02 \x01(\bR\x05whole\x125\n" +
@@ -1923,19 +1941,21 @@ const file_tidegate_v1_member_proto_rawDesc = "" +
 	" \x03(\v2/.tidegate.v1.ShareTrafficRequest.IncidentsEntryR\tincidents\x12)\n" +
 	"\x06harmed\x18\v \x03(\v2\x11.tidegate.v1.HarmR\x06harmed\x12]\n" +
 	"\x0fincident_groups\x18\f \x03(\v24.tidegate.v1.ShareTrafficRequest.IncidentGroupsEntryR\x0eincidentGroups\x12\x1c\n" +
-	"\tunchecked\x18\r \x01(\tR\tunchecked\x1a<\n" +
+	"\tunchecked\x18\r \x01(\tR\tunchecked\x12:\n" +
+	"\alacking\x18F \x03(\v2 .tidegate.v1.UnreachedMitigationR\alacking\x1a<\n" +
 	"\x0eIncidentsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1aA\n" +
 	"\x13IncidentGroupsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"y\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x91\x01\n" +
 	"\x13UnreachedMitigation\x12\x1e\n" +
 	"\n" +
 	"mitigation\x18\x01 \x01(\x04R\n" +
 	"mitigation\x120\n" +
 	"\x05since\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x05since\x12\x10\n" +
-	"\x03why\x18\x03 \x01(\tR\x03why\"\xe1\x02\n" +
+	"\x03why\x18\x03 \x01(\tR\x03why\x12\x16\n" +
+	"\x06router\x18\x04 \x01(\tR\x06router\"\xe1\x02\n" +
 	"\x0eReportedAttack\x12+\n" +
 	"\x06attack\x18\x01 \x01(\v2\x13.tidegate.v1.AttackR\x06attack\x122\n" +
 	"\averdict\x18\x02 \x01(\x0e2\x18.tidegate.v1.VerdictKindR\averdict\x12\x16\n" +
@@ -2090,44 +2110,45 @@ var file_tidegate_v1_member_proto_depIdxs = []int32{
 	25, // 16: tidegate.v1.ShareTrafficRequest.incidents:type_name -> tidegate.v1.ShareTrafficRequest.IncidentsEntry
 	37, // 17: tidegate.v1.ShareTrafficRequest.harmed:type_name -> tidegate.v1.Harm
 	26, // 18: tidegate.v1.ShareTrafficRequest.incident_groups:type_name -> tidegate.v1.ShareTrafficRequest.IncidentGroupsEntry
-	34, // 19: tidegate.v1.UnreachedMitigation.since:type_name -> google.protobuf.Timestamp
-	35, // 20: tidegate.v1.ReportedAttack.attack:type_name -> tidegate.v1.Attack
-	38, // 21: tidegate.v1.ReportedAttack.verdict:type_name -> tidegate.v1.VerdictKind
-	34, // 22: tidegate.v1.ReportedAttack.measured:type_name -> google.protobuf.Timestamp
-	39, // 23: tidegate.v1.TrafficSum.point:type_name -> tidegate.v1.TrafficPoint
-	17, // 24: tidegate.v1.ShareTrafficResponse.counts:type_name -> tidegate.v1.MitigationCount
-	40, // 25: tidegate.v1.SyncCollectorsRequest.known:type_name -> tidegate.v1.CollectorMemory
-	40, // 26: tidegate.v1.SyncCollectorsResponse.newer:type_name -> tidegate.v1.CollectorMemory
-	41, // 27: tidegate.v1.SyncCollectorsResponse.probes:type_name -> tidegate.v1.ProbeMemory
-	34, // 28: tidegate.v1.SyncHistoryRequest.since:type_name -> google.protobuf.Timestamp
-	22, // 29: tidegate.v1.SyncHistoryResponse.entries:type_name -> tidegate.v1.HistoryEntry
-	27, // 30: tidegate.v1.SyncHistoryResponse.digests:type_name -> tidegate.v1.SyncHistoryResponse.DigestsEntry
-	42, // 31: tidegate.v1.HistoryEntry.incident:type_name -> tidegate.v1.Incident
-	23, // 32: tidegate.v1.HistoryEntry.mitigation:type_name -> tidegate.v1.MitigationHistory
-	34, // 33: tidegate.v1.MitigationHistory.created:type_name -> google.protobuf.Timestamp
-	34, // 34: tidegate.v1.MitigationHistory.last:type_name -> google.protobuf.Timestamp
-	43, // 35: tidegate.v1.MitigationHistory.traffic:type_name -> tidegate.v1.GetTrafficResponse
-	0,  // 36: tidegate.v1.MemberService.LocalStatus:input_type -> tidegate.v1.LocalStatusRequest
-	2,  // 37: tidegate.v1.MemberService.Checkpoints:input_type -> tidegate.v1.CheckpointsRequest
-	5,  // 38: tidegate.v1.MemberService.ConvictRule:input_type -> tidegate.v1.ConvictRuleRequest
-	7,  // 39: tidegate.v1.MemberService.ReportCanary:input_type -> tidegate.v1.ReportCanaryRequest
-	9,  // 40: tidegate.v1.MemberService.WantedRoutes:input_type -> tidegate.v1.WantedRoutesRequest
-	12, // 41: tidegate.v1.MemberService.ShareTraffic:input_type -> tidegate.v1.ShareTrafficRequest
-	18, // 42: tidegate.v1.MemberService.SyncCollectors:input_type -> tidegate.v1.SyncCollectorsRequest
-	20, // 43: tidegate.v1.HistoryService.SyncHistory:input_type -> tidegate.v1.SyncHistoryRequest
-	1,  // 44: tidegate.v1.MemberService.LocalStatus:output_type -> tidegate.v1.LocalStatusResponse
-	3,  // 45: tidegate.v1.MemberService.Checkpoints:output_type -> tidegate.v1.CheckpointsResponse
-	6,  // 46: tidegate.v1.MemberService.ConvictRule:output_type -> tidegate.v1.ConvictRuleResponse
-	8,  // 47: tidegate.v1.MemberService.ReportCanary:output_type -> tidegate.v1.ReportCanaryResponse
-	10, // 48: tidegate.v1.MemberService.WantedRoutes:output_type -> tidegate.v1.WantedRoutesResponse
-	16, // 49: tidegate.v1.MemberService.ShareTraffic:output_type -> tidegate.v1.ShareTrafficResponse
-	19, // 50: tidegate.v1.MemberService.SyncCollectors:output_type -> tidegate.v1.SyncCollectorsResponse
-	21, // 51: tidegate.v1.HistoryService.SyncHistory:output_type -> tidegate.v1.SyncHistoryResponse
-	44, // [44:52] is the sub-list for method output_type
-	36, // [36:44] is the sub-list for method input_type
-	36, // [36:36] is the sub-list for extension type_name
-	36, // [36:36] is the sub-list for extension extendee
-	0,  // [0:36] is the sub-list for field type_name
+	13, // 19: tidegate.v1.ShareTrafficRequest.lacking:type_name -> tidegate.v1.UnreachedMitigation
+	34, // 20: tidegate.v1.UnreachedMitigation.since:type_name -> google.protobuf.Timestamp
+	35, // 21: tidegate.v1.ReportedAttack.attack:type_name -> tidegate.v1.Attack
+	38, // 22: tidegate.v1.ReportedAttack.verdict:type_name -> tidegate.v1.VerdictKind
+	34, // 23: tidegate.v1.ReportedAttack.measured:type_name -> google.protobuf.Timestamp
+	39, // 24: tidegate.v1.TrafficSum.point:type_name -> tidegate.v1.TrafficPoint
+	17, // 25: tidegate.v1.ShareTrafficResponse.counts:type_name -> tidegate.v1.MitigationCount
+	40, // 26: tidegate.v1.SyncCollectorsRequest.known:type_name -> tidegate.v1.CollectorMemory
+	40, // 27: tidegate.v1.SyncCollectorsResponse.newer:type_name -> tidegate.v1.CollectorMemory
+	41, // 28: tidegate.v1.SyncCollectorsResponse.probes:type_name -> tidegate.v1.ProbeMemory
+	34, // 29: tidegate.v1.SyncHistoryRequest.since:type_name -> google.protobuf.Timestamp
+	22, // 30: tidegate.v1.SyncHistoryResponse.entries:type_name -> tidegate.v1.HistoryEntry
+	27, // 31: tidegate.v1.SyncHistoryResponse.digests:type_name -> tidegate.v1.SyncHistoryResponse.DigestsEntry
+	42, // 32: tidegate.v1.HistoryEntry.incident:type_name -> tidegate.v1.Incident
+	23, // 33: tidegate.v1.HistoryEntry.mitigation:type_name -> tidegate.v1.MitigationHistory
+	34, // 34: tidegate.v1.MitigationHistory.created:type_name -> google.protobuf.Timestamp
+	34, // 35: tidegate.v1.MitigationHistory.last:type_name -> google.protobuf.Timestamp
+	43, // 36: tidegate.v1.MitigationHistory.traffic:type_name -> tidegate.v1.GetTrafficResponse
+	0,  // 37: tidegate.v1.MemberService.LocalStatus:input_type -> tidegate.v1.LocalStatusRequest
+	2,  // 38: tidegate.v1.MemberService.Checkpoints:input_type -> tidegate.v1.CheckpointsRequest
+	5,  // 39: tidegate.v1.MemberService.ConvictRule:input_type -> tidegate.v1.ConvictRuleRequest
+	7,  // 40: tidegate.v1.MemberService.ReportCanary:input_type -> tidegate.v1.ReportCanaryRequest
+	9,  // 41: tidegate.v1.MemberService.WantedRoutes:input_type -> tidegate.v1.WantedRoutesRequest
+	12, // 42: tidegate.v1.MemberService.ShareTraffic:input_type -> tidegate.v1.ShareTrafficRequest
+	18, // 43: tidegate.v1.MemberService.SyncCollectors:input_type -> tidegate.v1.SyncCollectorsRequest
+	20, // 44: tidegate.v1.HistoryService.SyncHistory:input_type -> tidegate.v1.SyncHistoryRequest
+	1,  // 45: tidegate.v1.MemberService.LocalStatus:output_type -> tidegate.v1.LocalStatusResponse
+	3,  // 46: tidegate.v1.MemberService.Checkpoints:output_type -> tidegate.v1.CheckpointsResponse
+	6,  // 47: tidegate.v1.MemberService.ConvictRule:output_type -> tidegate.v1.ConvictRuleResponse
+	8,  // 48: tidegate.v1.MemberService.ReportCanary:output_type -> tidegate.v1.ReportCanaryResponse
+	10, // 49: tidegate.v1.MemberService.WantedRoutes:output_type -> tidegate.v1.WantedRoutesResponse
+	16, // 50: tidegate.v1.MemberService.ShareTraffic:output_type -> tidegate.v1.ShareTrafficResponse
+	19, // 51: tidegate.v1.MemberService.SyncCollectors:output_type -> tidegate.v1.SyncCollectorsResponse
+	21, // 52: tidegate.v1.HistoryService.SyncHistory:output_type -> tidegate.v1.SyncHistoryResponse
+	45, // [45:53] is the sub-list for method output_type
+	37, // [37:45] is the sub-list for method input_type
+	37, // [37:37] is the sub-list for extension type_name
+	37, // [37:37] is the sub-list for extension extendee
+	0,  // [0:37] is the sub-list for field type_name
 }
 
 func init() { file_tidegate_v1_member_proto_init() }

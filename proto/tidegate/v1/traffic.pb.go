@@ -647,9 +647,19 @@ type Effect struct {
 	// or harmless.
 	Unconfirmed string `protobuf:"bytes,44,opt,name=unconfirmed,proto3" json:"unconfirmed,omitempty"`
 	// The customer's line, as the harm check last judged it; unset: it has not yet.
-	Line          *Line `protobuf:"bytes,45,opt,name=line,proto3" json:"line,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Line *Line `protobuf:"bytes,45,opt,name=line,proto3" json:"line,omitempty"`
+	// What the latest harm check found: "online", "harmed", "busy" (with transfers) or "unknown"; empty: there is no recent check.
+	Health string `protobuf:"bytes,46,opt,name=health,proto3" json:"health,omitempty"`
+	// The attack or its rules are new, or the customer was online moments ago. A leak or a missing rule does not page yet.
+	Settling bool `protobuf:"varint,47,opt,name=settling,proto3" json:"settling,omitempty"`
+	// Since when the attack is absent from evidence that would show it; unset: it goes on, or may.
+	QuietSince *timestamppb.Timestamp `protobuf:"bytes,48,opt,name=quiet_since,json=quietSince,proto3" json:"quiet_since,omitempty"`
+	// Much of the attack enters at routers that lack the rules.
+	Bypassed bool `protobuf:"varint,49,opt,name=bypassed,proto3" json:"bypassed,omitempty"`
+	// All traffic that the rules pass toward the customer's line, with Ethernet framing; 0: unknown.
+	LineBitsPerSecond float64 `protobuf:"fixed64,50,opt,name=line_bits_per_second,json=lineBitsPerSecond,proto3" json:"line_bits_per_second,omitempty"`
+	unknownFields     protoimpl.UnknownFields
+	sizeCache         protoimpl.SizeCache
 }
 
 func (x *Effect) Reset() {
@@ -864,6 +874,41 @@ func (x *Effect) GetLine() *Line {
 	return nil
 }
 
+func (x *Effect) GetHealth() string {
+	if x != nil {
+		return x.Health
+	}
+	return ""
+}
+
+func (x *Effect) GetSettling() bool {
+	if x != nil {
+		return x.Settling
+	}
+	return false
+}
+
+func (x *Effect) GetQuietSince() *timestamppb.Timestamp {
+	if x != nil {
+		return x.QuietSince
+	}
+	return nil
+}
+
+func (x *Effect) GetBypassed() bool {
+	if x != nil {
+		return x.Bypassed
+	}
+	return false
+}
+
+func (x *Effect) GetLineBitsPerSecond() float64 {
+	if x != nil {
+		return x.LineBitsPerSecond
+	}
+	return 0
+}
+
 // Attack is an attack, however many collectors, detectors and signals report it. It has the highest rate among them, and the state of
 // the one that needs the most attention.
 type Attack struct {
@@ -944,8 +989,11 @@ type Attack struct {
 	Transits []string `protobuf:"bytes,320,rep,name=transits,proto3" json:"transits,omitempty"`
 	// A request to those providers to filter it, as plain text that is ready to send.
 	ProviderRequest string `protobuf:"bytes,321,opt,name=provider_request,json=providerRequest,proto3" json:"provider_request,omitempty"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// "needs_you", "protected", "checking", "watching" or "over"; empty from an older node.
+	Status        string      `protobuf:"bytes,100,opt,name=status,proto3" json:"status,omitempty"`
+	Assessment    *Assessment `protobuf:"bytes,101,opt,name=assessment,proto3" json:"assessment,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Attack) Reset() {
@@ -1286,6 +1334,194 @@ func (x *Attack) GetProviderRequest() string {
 	return ""
 }
 
+func (x *Attack) GetStatus() string {
+	if x != nil {
+		return x.Status
+	}
+	return ""
+}
+
+func (x *Attack) GetAssessment() *Assessment {
+	if x != nil {
+		return x.Assessment
+	}
+	return nil
+}
+
+// Assessment explains a status. Customers do not see it.
+type Assessment struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// With needs_you: approval, harmed, harms, unverified, unreached, gets_through, transit_full, no_rule or review.
+	// With protected: held or costly. With checking: recovering, settling, unreached or no_evidence.
+	// With watching: no_harm, busy or excepted. With over: quiet.
+	Reason string `protobuf:"bytes,1,opt,name=reason,proto3" json:"reason,omitempty"`
+	// One finished sentence.
+	Sentence string `protobuf:"bytes,2,opt,name=sentence,proto3" json:"sentence,omitempty"`
+	// What shows how the customer fares, as a sentence, with probe loss and delay if there are probes.
+	Evidence string `protobuf:"bytes,3,opt,name=evidence,proto3" json:"evidence,omitempty"`
+	// Probes or port counters are the evidence. Otherwise it is an estimate, or there is none.
+	Measured bool `protobuf:"varint,4,opt,name=measured,proto3" json:"measured,omitempty"`
+	// The next action: approve, start_rule (Attack.prepared), suggest_rule, review_rule, check_routers, call_provider, filter_on_routers
+	// or check_line; empty: none.
+	Action string `protobuf:"bytes,5,opt,name=action,proto3" json:"action,omitempty"`
+	// The same for people, ending with a command.
+	Advice string `protobuf:"bytes,6,opt,name=advice,proto3" json:"advice,omitempty"`
+	// What the action is about; each may be empty.
+	Mitigation    string `protobuf:"bytes,7,opt,name=mitigation,proto3" json:"mitigation,omitempty"`
+	Target        string `protobuf:"bytes,8,opt,name=target,proto3" json:"target,omitempty"`
+	Line          *Line  `protobuf:"bytes,9,opt,name=line,proto3" json:"line,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Assessment) Reset() {
+	*x = Assessment{}
+	mi := &file_tidegate_v1_traffic_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Assessment) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Assessment) ProtoMessage() {}
+
+func (x *Assessment) ProtoReflect() protoreflect.Message {
+	mi := &file_tidegate_v1_traffic_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Assessment.ProtoReflect.Descriptor instead.
+func (*Assessment) Descriptor() ([]byte, []int) {
+	return file_tidegate_v1_traffic_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *Assessment) GetReason() string {
+	if x != nil {
+		return x.Reason
+	}
+	return ""
+}
+
+func (x *Assessment) GetSentence() string {
+	if x != nil {
+		return x.Sentence
+	}
+	return ""
+}
+
+func (x *Assessment) GetEvidence() string {
+	if x != nil {
+		return x.Evidence
+	}
+	return ""
+}
+
+func (x *Assessment) GetMeasured() bool {
+	if x != nil {
+		return x.Measured
+	}
+	return false
+}
+
+func (x *Assessment) GetAction() string {
+	if x != nil {
+		return x.Action
+	}
+	return ""
+}
+
+func (x *Assessment) GetAdvice() string {
+	if x != nil {
+		return x.Advice
+	}
+	return ""
+}
+
+func (x *Assessment) GetMitigation() string {
+	if x != nil {
+		return x.Mitigation
+	}
+	return ""
+}
+
+func (x *Assessment) GetTarget() string {
+	if x != nil {
+		return x.Target
+	}
+	return ""
+}
+
+func (x *Assessment) GetLine() *Line {
+	if x != nil {
+		return x.Line
+	}
+	return nil
+}
+
+// Series is one curve of an incident. A point of several steps has the highest of them.
+type Series struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// "offered/" and a vector, or "delivered" (all that reaches the customer's line), in bits per second; or "probe_loss", from 0 to 1.
+	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	// The values are in `arrives`.
+	Chart         *GetTrafficResponse `protobuf:"bytes,2,opt,name=chart,proto3" json:"chart,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Series) Reset() {
+	*x = Series{}
+	mi := &file_tidegate_v1_traffic_proto_msgTypes[6]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Series) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Series) ProtoMessage() {}
+
+func (x *Series) ProtoReflect() protoreflect.Message {
+	mi := &file_tidegate_v1_traffic_proto_msgTypes[6]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Series.ProtoReflect.Descriptor instead.
+func (*Series) Descriptor() ([]byte, []int) {
+	return file_tidegate_v1_traffic_proto_rawDescGZIP(), []int{6}
+}
+
+func (x *Series) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *Series) GetChart() *GetTrafficResponse {
+	if x != nil {
+		return x.Chart
+	}
+	return nil
+}
+
 // SignatureEffect is what discarding the signatures of an attack would do. Shares are from 0 to 1.
 type SignatureEffect struct {
 	state       protoimpl.MessageState `protogen:"open.v1"`
@@ -1298,7 +1534,7 @@ type SignatureEffect struct {
 
 func (x *SignatureEffect) Reset() {
 	*x = SignatureEffect{}
-	mi := &file_tidegate_v1_traffic_proto_msgTypes[5]
+	mi := &file_tidegate_v1_traffic_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1310,7 +1546,7 @@ func (x *SignatureEffect) String() string {
 func (*SignatureEffect) ProtoMessage() {}
 
 func (x *SignatureEffect) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_traffic_proto_msgTypes[5]
+	mi := &file_tidegate_v1_traffic_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1323,7 +1559,7 @@ func (x *SignatureEffect) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SignatureEffect.ProtoReflect.Descriptor instead.
 func (*SignatureEffect) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_traffic_proto_rawDescGZIP(), []int{5}
+	return file_tidegate_v1_traffic_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *SignatureEffect) GetAttackShare() float64 {
@@ -1355,7 +1591,7 @@ type GetTrafficRequest struct {
 
 func (x *GetTrafficRequest) Reset() {
 	*x = GetTrafficRequest{}
-	mi := &file_tidegate_v1_traffic_proto_msgTypes[6]
+	mi := &file_tidegate_v1_traffic_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1367,7 +1603,7 @@ func (x *GetTrafficRequest) String() string {
 func (*GetTrafficRequest) ProtoMessage() {}
 
 func (x *GetTrafficRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_traffic_proto_msgTypes[6]
+	mi := &file_tidegate_v1_traffic_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1380,7 +1616,7 @@ func (x *GetTrafficRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetTrafficRequest.ProtoReflect.Descriptor instead.
 func (*GetTrafficRequest) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_traffic_proto_rawDescGZIP(), []int{6}
+	return file_tidegate_v1_traffic_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *GetTrafficRequest) GetCustomer() string {
@@ -1430,7 +1666,7 @@ type GetTrafficResponse struct {
 
 func (x *GetTrafficResponse) Reset() {
 	*x = GetTrafficResponse{}
-	mi := &file_tidegate_v1_traffic_proto_msgTypes[7]
+	mi := &file_tidegate_v1_traffic_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1442,7 +1678,7 @@ func (x *GetTrafficResponse) String() string {
 func (*GetTrafficResponse) ProtoMessage() {}
 
 func (x *GetTrafficResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_traffic_proto_msgTypes[7]
+	mi := &file_tidegate_v1_traffic_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1455,7 +1691,7 @@ func (x *GetTrafficResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetTrafficResponse.ProtoReflect.Descriptor instead.
 func (*GetTrafficResponse) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_traffic_proto_rawDescGZIP(), []int{7}
+	return file_tidegate_v1_traffic_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *GetTrafficResponse) GetStart() *timestamppb.Timestamp {
@@ -1528,7 +1764,7 @@ type TrafficSummary struct {
 
 func (x *TrafficSummary) Reset() {
 	*x = TrafficSummary{}
-	mi := &file_tidegate_v1_traffic_proto_msgTypes[8]
+	mi := &file_tidegate_v1_traffic_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1540,7 +1776,7 @@ func (x *TrafficSummary) String() string {
 func (*TrafficSummary) ProtoMessage() {}
 
 func (x *TrafficSummary) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_traffic_proto_msgTypes[8]
+	mi := &file_tidegate_v1_traffic_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1553,7 +1789,7 @@ func (x *TrafficSummary) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TrafficSummary.ProtoReflect.Descriptor instead.
 func (*TrafficSummary) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_traffic_proto_rawDescGZIP(), []int{8}
+	return file_tidegate_v1_traffic_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *TrafficSummary) GetPeakBitsPerSecond() float64 {
@@ -1656,7 +1892,7 @@ type TrafficPoint struct {
 
 func (x *TrafficPoint) Reset() {
 	*x = TrafficPoint{}
-	mi := &file_tidegate_v1_traffic_proto_msgTypes[9]
+	mi := &file_tidegate_v1_traffic_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1668,7 +1904,7 @@ func (x *TrafficPoint) String() string {
 func (*TrafficPoint) ProtoMessage() {}
 
 func (x *TrafficPoint) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_traffic_proto_msgTypes[9]
+	mi := &file_tidegate_v1_traffic_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1681,7 +1917,7 @@ func (x *TrafficPoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TrafficPoint.ProtoReflect.Descriptor instead.
 func (*TrafficPoint) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_traffic_proto_rawDescGZIP(), []int{9}
+	return file_tidegate_v1_traffic_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *TrafficPoint) GetArrives() float64 {
@@ -1729,7 +1965,7 @@ type GetAttackRequest struct {
 
 func (x *GetAttackRequest) Reset() {
 	*x = GetAttackRequest{}
-	mi := &file_tidegate_v1_traffic_proto_msgTypes[10]
+	mi := &file_tidegate_v1_traffic_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1741,7 +1977,7 @@ func (x *GetAttackRequest) String() string {
 func (*GetAttackRequest) ProtoMessage() {}
 
 func (x *GetAttackRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_traffic_proto_msgTypes[10]
+	mi := &file_tidegate_v1_traffic_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1754,7 +1990,7 @@ func (x *GetAttackRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetAttackRequest.ProtoReflect.Descriptor instead.
 func (*GetAttackRequest) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_traffic_proto_rawDescGZIP(), []int{10}
+	return file_tidegate_v1_traffic_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *GetAttackRequest) GetTarget() string {
@@ -1801,7 +2037,7 @@ type GetAttackResponse struct {
 
 func (x *GetAttackResponse) Reset() {
 	*x = GetAttackResponse{}
-	mi := &file_tidegate_v1_traffic_proto_msgTypes[11]
+	mi := &file_tidegate_v1_traffic_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1813,7 +2049,7 @@ func (x *GetAttackResponse) String() string {
 func (*GetAttackResponse) ProtoMessage() {}
 
 func (x *GetAttackResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_traffic_proto_msgTypes[11]
+	mi := &file_tidegate_v1_traffic_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1826,7 +2062,7 @@ func (x *GetAttackResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetAttackResponse.ProtoReflect.Descriptor instead.
 func (*GetAttackResponse) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_traffic_proto_rawDescGZIP(), []int{11}
+	return file_tidegate_v1_traffic_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *GetAttackResponse) GetSummary() *AttackSummary {
@@ -1895,7 +2131,7 @@ type AttackSummary struct {
 
 func (x *AttackSummary) Reset() {
 	*x = AttackSummary{}
-	mi := &file_tidegate_v1_traffic_proto_msgTypes[12]
+	mi := &file_tidegate_v1_traffic_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1907,7 +2143,7 @@ func (x *AttackSummary) String() string {
 func (*AttackSummary) ProtoMessage() {}
 
 func (x *AttackSummary) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_traffic_proto_msgTypes[12]
+	mi := &file_tidegate_v1_traffic_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1920,7 +2156,7 @@ func (x *AttackSummary) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AttackSummary.ProtoReflect.Descriptor instead.
 func (*AttackSummary) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_traffic_proto_rawDescGZIP(), []int{12}
+	return file_tidegate_v1_traffic_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *AttackSummary) GetAttack() *Attack {
@@ -2012,7 +2248,7 @@ type Incident struct {
 	// The link that is attacked; empty: none.
 	Link  string                 `protobuf:"bytes,5,opt,name=link,proto3" json:"link,omitempty"`
 	Began *timestamppb.Timestamp `protobuf:"bytes,6,opt,name=began,proto3" json:"began,omitempty"`
-	// Unset: it goes on. It is unset again if the attack resumes within 10 minutes.
+	// When its traffic stopped, or else its last report; unset: it goes on. It is unset again if the attack resumes within 10 minutes.
 	Ended *timestamppb.Timestamp `protobuf:"bytes,7,opt,name=ended,proto3" json:"ended,omitempty"`
 	// All that it has had, in the order of their first appearance; at most 256 of each.
 	Targets     []string `protobuf:"bytes,8,rep,name=targets,proto3" json:"targets,omitempty"`
@@ -2047,6 +2283,24 @@ type Incident struct {
 	FalseAlarms []string `protobuf:"bytes,60,rep,name=false_alarms,json=falseAlarms,proto3" json:"false_alarms,omitempty"`
 	// The earlier incident that has all of this one, if nodes recorded the same attack under two IDs. Lists show only that one.
 	DuplicateOf string `protobuf:"bytes,61,opt,name=duplicate_of,json=duplicateOf,proto3" json:"duplicate_of,omitempty"`
+	// As in Attack, of the attack that needs the most attention.
+	Status     string      `protobuf:"bytes,70,opt,name=status,proto3" json:"status,omitempty"`
+	Assessment *Assessment `protobuf:"bytes,71,opt,name=assessment,proto3" json:"assessment,omitempty"`
+	// When its traffic stopped; unset: it goes on, or that is not known. Its rules may be held for longer.
+	QuietSince *timestamppb.Timestamp `protobuf:"bytes,72,opt,name=quiet_since,json=quietSince,proto3" json:"quiet_since,omitempty"`
+	// The need with which the current page began; unspecified: it has no page. Further needs do not page again.
+	PagedFor IncidentNeed `protobuf:"varint,73,opt,name=paged_for,json=pagedFor,proto3,enum=tidegate.v1.IncidentNeed" json:"paged_for,omitempty"`
+	// For how long the customer was harmed, and for how long nothing showed how it fared; unset: an older version recorded it.
+	HarmedFor  *durationpb.Duration `protobuf:"bytes,74,opt,name=harmed_for,json=harmedFor,proto3" json:"harmed_for,omitempty"`
+	UnknownFor *durationpb.Duration `protobuf:"bytes,75,opt,name=unknown_for,json=unknownFor,proto3" json:"unknown_for,omitempty"`
+	// When evidence first showed the customer online after its latest harm; unset: it has not.
+	Back *timestamppb.Timestamp `protobuf:"bytes,76,opt,name=back,proto3" json:"back,omitempty"`
+	// Until when no router had its first rules; unset: they were not found missing.
+	UndeliveredUntil *timestamppb.Timestamp `protobuf:"bytes,77,opt,name=undelivered_until,json=undeliveredUntil,proto3" json:"undelivered_until,omitempty"`
+	// No router has had them yet.
+	Undelivered bool `protobuf:"varint,80,opt,name=undelivered,proto3" json:"undelivered,omitempty"`
+	// Harm, or a leak that needed a person, was recorded after the rules had had time to act.
+	HarmedUnderRules bool `protobuf:"varint,78,opt,name=harmed_under_rules,json=harmedUnderRules,proto3" json:"harmed_under_rules,omitempty"`
 	// In order; at most 500 events, of which the first 100 are always kept.
 	Timeline []*IncidentEvent `protobuf:"bytes,30,rep,name=timeline,proto3" json:"timeline,omitempty"`
 	// The attack traffic of all its attacks together, without the usual traffic.
@@ -2054,14 +2308,16 @@ type Incident struct {
 	// In the order in which they began; at most 256.
 	Attacks []*AttackSummary `protobuf:"bytes,32,rep,name=attacks,proto3" json:"attacks,omitempty"`
 	// Only with GetIncidentRequest.with_sources.
-	Sources       *SampledSources `protobuf:"bytes,33,opt,name=sources,proto3" json:"sources,omitempty"`
+	Sources *SampledSources `protobuf:"bytes,33,opt,name=sources,proto3" json:"sources,omitempty"`
+	// Further charts, by name.
+	Series        []*Series `protobuf:"bytes,79,rep,name=series,proto3" json:"series,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Incident) Reset() {
 	*x = Incident{}
-	mi := &file_tidegate_v1_traffic_proto_msgTypes[13]
+	mi := &file_tidegate_v1_traffic_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2073,7 +2329,7 @@ func (x *Incident) String() string {
 func (*Incident) ProtoMessage() {}
 
 func (x *Incident) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_traffic_proto_msgTypes[13]
+	mi := &file_tidegate_v1_traffic_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2086,7 +2342,7 @@ func (x *Incident) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Incident.ProtoReflect.Descriptor instead.
 func (*Incident) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_traffic_proto_rawDescGZIP(), []int{13}
+	return file_tidegate_v1_traffic_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *Incident) GetId() string {
@@ -2278,6 +2534,76 @@ func (x *Incident) GetDuplicateOf() string {
 	return ""
 }
 
+func (x *Incident) GetStatus() string {
+	if x != nil {
+		return x.Status
+	}
+	return ""
+}
+
+func (x *Incident) GetAssessment() *Assessment {
+	if x != nil {
+		return x.Assessment
+	}
+	return nil
+}
+
+func (x *Incident) GetQuietSince() *timestamppb.Timestamp {
+	if x != nil {
+		return x.QuietSince
+	}
+	return nil
+}
+
+func (x *Incident) GetPagedFor() IncidentNeed {
+	if x != nil {
+		return x.PagedFor
+	}
+	return IncidentNeed_INCIDENT_NEED_UNSPECIFIED
+}
+
+func (x *Incident) GetHarmedFor() *durationpb.Duration {
+	if x != nil {
+		return x.HarmedFor
+	}
+	return nil
+}
+
+func (x *Incident) GetUnknownFor() *durationpb.Duration {
+	if x != nil {
+		return x.UnknownFor
+	}
+	return nil
+}
+
+func (x *Incident) GetBack() *timestamppb.Timestamp {
+	if x != nil {
+		return x.Back
+	}
+	return nil
+}
+
+func (x *Incident) GetUndeliveredUntil() *timestamppb.Timestamp {
+	if x != nil {
+		return x.UndeliveredUntil
+	}
+	return nil
+}
+
+func (x *Incident) GetUndelivered() bool {
+	if x != nil {
+		return x.Undelivered
+	}
+	return false
+}
+
+func (x *Incident) GetHarmedUnderRules() bool {
+	if x != nil {
+		return x.HarmedUnderRules
+	}
+	return false
+}
+
 func (x *Incident) GetTimeline() []*IncidentEvent {
 	if x != nil {
 		return x.Timeline
@@ -2306,6 +2632,13 @@ func (x *Incident) GetSources() *SampledSources {
 	return nil
 }
 
+func (x *Incident) GetSeries() []*Series {
+	if x != nil {
+		return x.Series
+	}
+	return nil
+}
+
 // IncidentEvent is an entry of a timeline.
 type IncidentEvent struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -2324,7 +2657,7 @@ type IncidentEvent struct {
 
 func (x *IncidentEvent) Reset() {
 	*x = IncidentEvent{}
-	mi := &file_tidegate_v1_traffic_proto_msgTypes[14]
+	mi := &file_tidegate_v1_traffic_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2336,7 +2669,7 @@ func (x *IncidentEvent) String() string {
 func (*IncidentEvent) ProtoMessage() {}
 
 func (x *IncidentEvent) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_traffic_proto_msgTypes[14]
+	mi := &file_tidegate_v1_traffic_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2349,7 +2682,7 @@ func (x *IncidentEvent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IncidentEvent.ProtoReflect.Descriptor instead.
 func (*IncidentEvent) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_traffic_proto_rawDescGZIP(), []int{14}
+	return file_tidegate_v1_traffic_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *IncidentEvent) GetAt() *timestamppb.Timestamp {
@@ -2401,7 +2734,7 @@ type IncidentMark struct {
 
 func (x *IncidentMark) Reset() {
 	*x = IncidentMark{}
-	mi := &file_tidegate_v1_traffic_proto_msgTypes[15]
+	mi := &file_tidegate_v1_traffic_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2413,7 +2746,7 @@ func (x *IncidentMark) String() string {
 func (*IncidentMark) ProtoMessage() {}
 
 func (x *IncidentMark) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_traffic_proto_msgTypes[15]
+	mi := &file_tidegate_v1_traffic_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2426,7 +2759,7 @@ func (x *IncidentMark) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IncidentMark.ProtoReflect.Descriptor instead.
 func (*IncidentMark) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_traffic_proto_rawDescGZIP(), []int{15}
+	return file_tidegate_v1_traffic_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *IncidentMark) GetNotAnAttack() bool {
@@ -2468,14 +2801,16 @@ type Harm struct {
 	// The unusual traffic that the rules pass.
 	UnusualBitsPerSecond float64 `protobuf:"fixed64,5,opt,name=unusual_bits_per_second,json=unusualBitsPerSecond,proto3" json:"unusual_bits_per_second,omitempty"`
 	// The address that receives the most of it; empty: there is none.
-	Target        string `protobuf:"bytes,6,opt,name=target,proto3" json:"target,omitempty"`
+	Target string `protobuf:"bytes,6,opt,name=target,proto3" json:"target,omitempty"`
+	// The harm seems to have ended. The finding stays for about a minute, so that its page does not flap.
+	Recovering    bool `protobuf:"varint,7,opt,name=recovering,proto3" json:"recovering,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Harm) Reset() {
 	*x = Harm{}
-	mi := &file_tidegate_v1_traffic_proto_msgTypes[16]
+	mi := &file_tidegate_v1_traffic_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2487,7 +2822,7 @@ func (x *Harm) String() string {
 func (*Harm) ProtoMessage() {}
 
 func (x *Harm) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_traffic_proto_msgTypes[16]
+	mi := &file_tidegate_v1_traffic_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2500,7 +2835,7 @@ func (x *Harm) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Harm.ProtoReflect.Descriptor instead.
 func (*Harm) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_traffic_proto_rawDescGZIP(), []int{16}
+	return file_tidegate_v1_traffic_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *Harm) GetCustomer() string {
@@ -2545,6 +2880,13 @@ func (x *Harm) GetTarget() string {
 	return ""
 }
 
+func (x *Harm) GetRecovering() bool {
+	if x != nil {
+		return x.Recovering
+	}
+	return false
+}
+
 // SampledSources are the senders of an incident's unusual traffic, from flow samples. Sources of the usual traffic are left out.
 type SampledSources struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -2562,7 +2904,7 @@ type SampledSources struct {
 
 func (x *SampledSources) Reset() {
 	*x = SampledSources{}
-	mi := &file_tidegate_v1_traffic_proto_msgTypes[17]
+	mi := &file_tidegate_v1_traffic_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2574,7 +2916,7 @@ func (x *SampledSources) String() string {
 func (*SampledSources) ProtoMessage() {}
 
 func (x *SampledSources) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_traffic_proto_msgTypes[17]
+	mi := &file_tidegate_v1_traffic_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2587,7 +2929,7 @@ func (x *SampledSources) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SampledSources.ProtoReflect.Descriptor instead.
 func (*SampledSources) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_traffic_proto_rawDescGZIP(), []int{17}
+	return file_tidegate_v1_traffic_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *SampledSources) GetSources() []*SampledSource {
@@ -2645,7 +2987,7 @@ type SampledSource struct {
 
 func (x *SampledSource) Reset() {
 	*x = SampledSource{}
-	mi := &file_tidegate_v1_traffic_proto_msgTypes[18]
+	mi := &file_tidegate_v1_traffic_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2657,7 +2999,7 @@ func (x *SampledSource) String() string {
 func (*SampledSource) ProtoMessage() {}
 
 func (x *SampledSource) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_traffic_proto_msgTypes[18]
+	mi := &file_tidegate_v1_traffic_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2670,7 +3012,7 @@ func (x *SampledSource) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SampledSource.ProtoReflect.Descriptor instead.
 func (*SampledSource) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_traffic_proto_rawDescGZIP(), []int{18}
+	return file_tidegate_v1_traffic_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *SampledSource) GetAddress() string {
@@ -2787,7 +3129,7 @@ type ListIncidentsRequest struct {
 
 func (x *ListIncidentsRequest) Reset() {
 	*x = ListIncidentsRequest{}
-	mi := &file_tidegate_v1_traffic_proto_msgTypes[19]
+	mi := &file_tidegate_v1_traffic_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2799,7 +3141,7 @@ func (x *ListIncidentsRequest) String() string {
 func (*ListIncidentsRequest) ProtoMessage() {}
 
 func (x *ListIncidentsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_traffic_proto_msgTypes[19]
+	mi := &file_tidegate_v1_traffic_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2812,7 +3154,7 @@ func (x *ListIncidentsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListIncidentsRequest.ProtoReflect.Descriptor instead.
 func (*ListIncidentsRequest) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_traffic_proto_rawDescGZIP(), []int{19}
+	return file_tidegate_v1_traffic_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *ListIncidentsRequest) GetCustomer() string {
@@ -2885,7 +3227,7 @@ type ListIncidentsResponse struct {
 
 func (x *ListIncidentsResponse) Reset() {
 	*x = ListIncidentsResponse{}
-	mi := &file_tidegate_v1_traffic_proto_msgTypes[20]
+	mi := &file_tidegate_v1_traffic_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2897,7 +3239,7 @@ func (x *ListIncidentsResponse) String() string {
 func (*ListIncidentsResponse) ProtoMessage() {}
 
 func (x *ListIncidentsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_traffic_proto_msgTypes[20]
+	mi := &file_tidegate_v1_traffic_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2910,7 +3252,7 @@ func (x *ListIncidentsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListIncidentsResponse.ProtoReflect.Descriptor instead.
 func (*ListIncidentsResponse) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_traffic_proto_rawDescGZIP(), []int{20}
+	return file_tidegate_v1_traffic_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *ListIncidentsResponse) GetIncidents() []*Incident {
@@ -2953,7 +3295,7 @@ type GetIncidentRequest struct {
 
 func (x *GetIncidentRequest) Reset() {
 	*x = GetIncidentRequest{}
-	mi := &file_tidegate_v1_traffic_proto_msgTypes[21]
+	mi := &file_tidegate_v1_traffic_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2965,7 +3307,7 @@ func (x *GetIncidentRequest) String() string {
 func (*GetIncidentRequest) ProtoMessage() {}
 
 func (x *GetIncidentRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_traffic_proto_msgTypes[21]
+	mi := &file_tidegate_v1_traffic_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2978,7 +3320,7 @@ func (x *GetIncidentRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetIncidentRequest.ProtoReflect.Descriptor instead.
 func (*GetIncidentRequest) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_traffic_proto_rawDescGZIP(), []int{21}
+	return file_tidegate_v1_traffic_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *GetIncidentRequest) GetId() string {
@@ -3014,7 +3356,7 @@ type GetIncidentResponse struct {
 
 func (x *GetIncidentResponse) Reset() {
 	*x = GetIncidentResponse{}
-	mi := &file_tidegate_v1_traffic_proto_msgTypes[22]
+	mi := &file_tidegate_v1_traffic_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3026,7 +3368,7 @@ func (x *GetIncidentResponse) String() string {
 func (*GetIncidentResponse) ProtoMessage() {}
 
 func (x *GetIncidentResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_traffic_proto_msgTypes[22]
+	mi := &file_tidegate_v1_traffic_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3039,7 +3381,7 @@ func (x *GetIncidentResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetIncidentResponse.ProtoReflect.Descriptor instead.
 func (*GetIncidentResponse) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_traffic_proto_rawDescGZIP(), []int{22}
+	return file_tidegate_v1_traffic_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *GetIncidentResponse) GetIncident() *Incident {
@@ -3076,7 +3418,7 @@ type MarkIncidentRequest struct {
 
 func (x *MarkIncidentRequest) Reset() {
 	*x = MarkIncidentRequest{}
-	mi := &file_tidegate_v1_traffic_proto_msgTypes[23]
+	mi := &file_tidegate_v1_traffic_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3088,7 +3430,7 @@ func (x *MarkIncidentRequest) String() string {
 func (*MarkIncidentRequest) ProtoMessage() {}
 
 func (x *MarkIncidentRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_traffic_proto_msgTypes[23]
+	mi := &file_tidegate_v1_traffic_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3101,7 +3443,7 @@ func (x *MarkIncidentRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MarkIncidentRequest.ProtoReflect.Descriptor instead.
 func (*MarkIncidentRequest) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_traffic_proto_rawDescGZIP(), []int{23}
+	return file_tidegate_v1_traffic_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *MarkIncidentRequest) GetId() string {
@@ -3138,7 +3480,7 @@ type MarkIncidentResponse struct {
 
 func (x *MarkIncidentResponse) Reset() {
 	*x = MarkIncidentResponse{}
-	mi := &file_tidegate_v1_traffic_proto_msgTypes[24]
+	mi := &file_tidegate_v1_traffic_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3150,7 +3492,7 @@ func (x *MarkIncidentResponse) String() string {
 func (*MarkIncidentResponse) ProtoMessage() {}
 
 func (x *MarkIncidentResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_traffic_proto_msgTypes[24]
+	mi := &file_tidegate_v1_traffic_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3163,7 +3505,7 @@ func (x *MarkIncidentResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MarkIncidentResponse.ProtoReflect.Descriptor instead.
 func (*MarkIncidentResponse) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_traffic_proto_rawDescGZIP(), []int{24}
+	return file_tidegate_v1_traffic_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *MarkIncidentResponse) GetIncident() *Incident {
@@ -3200,7 +3542,7 @@ type AttackAction struct {
 
 func (x *AttackAction) Reset() {
 	*x = AttackAction{}
-	mi := &file_tidegate_v1_traffic_proto_msgTypes[25]
+	mi := &file_tidegate_v1_traffic_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3212,7 +3554,7 @@ func (x *AttackAction) String() string {
 func (*AttackAction) ProtoMessage() {}
 
 func (x *AttackAction) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_traffic_proto_msgTypes[25]
+	mi := &file_tidegate_v1_traffic_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3225,7 +3567,7 @@ func (x *AttackAction) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AttackAction.ProtoReflect.Descriptor instead.
 func (*AttackAction) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_traffic_proto_rawDescGZIP(), []int{25}
+	return file_tidegate_v1_traffic_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *AttackAction) GetAt() *timestamppb.Timestamp {
@@ -3265,7 +3607,7 @@ type Breakdown struct {
 
 func (x *Breakdown) Reset() {
 	*x = Breakdown{}
-	mi := &file_tidegate_v1_traffic_proto_msgTypes[26]
+	mi := &file_tidegate_v1_traffic_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3277,7 +3619,7 @@ func (x *Breakdown) String() string {
 func (*Breakdown) ProtoMessage() {}
 
 func (x *Breakdown) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_traffic_proto_msgTypes[26]
+	mi := &file_tidegate_v1_traffic_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3290,7 +3632,7 @@ func (x *Breakdown) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Breakdown.ProtoReflect.Descriptor instead.
 func (*Breakdown) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_traffic_proto_rawDescGZIP(), []int{26}
+	return file_tidegate_v1_traffic_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *Breakdown) GetDimension() string {
@@ -3329,7 +3671,7 @@ type TrafficPart struct {
 
 func (x *TrafficPart) Reset() {
 	*x = TrafficPart{}
-	mi := &file_tidegate_v1_traffic_proto_msgTypes[27]
+	mi := &file_tidegate_v1_traffic_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3341,7 +3683,7 @@ func (x *TrafficPart) String() string {
 func (*TrafficPart) ProtoMessage() {}
 
 func (x *TrafficPart) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_traffic_proto_msgTypes[27]
+	mi := &file_tidegate_v1_traffic_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3354,7 +3696,7 @@ func (x *TrafficPart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TrafficPart.ProtoReflect.Descriptor instead.
 func (*TrafficPart) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_traffic_proto_rawDescGZIP(), []int{27}
+	return file_tidegate_v1_traffic_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *TrafficPart) GetValue() string {
@@ -3431,8 +3773,7 @@ const file_tidegate_v1_traffic_proto_rawDesc = "" +
 	"mitigation\x12\x1a\n" +
 	"\bcustomer\x18\x02 \x01(\tR\bcustomer\x12\x18\n" +
 	"\atargets\x18\x03 \x03(\tR\atargets\x12+\n" +
-	"\x06effect\x18\x04 \x01(\v2\x13.tidegate.v1.EffectR\x06effect\"\xa3\n" +
-	"\n" +
+	"\x06effect\x18\x04 \x01(\v2\x13.tidegate.v1.EffectR\x06effect\"\xe1\v\n" +
 	"\x06Effect\x12\x18\n" +
 	"\aunknown\x18\x01 \x01(\tR\aunknown\x12/\n" +
 	"\x05as_of\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x04asOf\x128\n" +
@@ -3463,7 +3804,13 @@ const file_tidegate_v1_traffic_proto_rawDesc = "" +
 	"overblocks\x12\x16\n" +
 	"\x06paused\x18+ \x01(\bR\x06paused\x12 \n" +
 	"\vunconfirmed\x18, \x01(\tR\vunconfirmed\x12%\n" +
-	"\x04line\x18- \x01(\v2\x11.tidegate.v1.LineR\x04lineB\x19\n" +
+	"\x04line\x18- \x01(\v2\x11.tidegate.v1.LineR\x04line\x12\x16\n" +
+	"\x06health\x18. \x01(\tR\x06health\x12\x1a\n" +
+	"\bsettling\x18/ \x01(\bR\bsettling\x12;\n" +
+	"\vquiet_since\x180 \x01(\v2\x1a.google.protobuf.TimestampR\n" +
+	"quietSince\x12\x1a\n" +
+	"\bbypassed\x181 \x01(\bR\bbypassed\x12/\n" +
+	"\x14line_bits_per_second\x182 \x01(\x01R\x11lineBitsPerSecondB\x19\n" +
 	"\x17_attack_bits_per_secondB\x1c\n" +
 	"\x1a_attack_packets_per_secondB\x10\n" +
 	"\x0e_matched_shareB\x0f\n" +
@@ -3472,7 +3819,7 @@ const file_tidegate_v1_traffic_proto_rawDesc = "" +
 	"\x18_dropped_bits_per_secondB\x1d\n" +
 	"\x1b_legitimate_bits_per_secondB\x18\n" +
 	"\x16_legitimate_lost_shareB\x15\n" +
-	"\x13_service_lost_share\"\xc3\r\n" +
+	"\x13_service_lost_share\"\x94\x0e\n" +
 	"\x06Attack\x12\x16\n" +
 	"\x06source\x18\x01 \x01(\tR\x06source\x12\x1b\n" +
 	"\tattack_id\x18\x02 \x01(\tR\battackId\x12\x1a\n" +
@@ -3525,9 +3872,29 @@ const file_tidegate_v1_traffic_proto_rawDesc = "" +
 	"\rcontradiction\x18` \x01(\tR\rcontradiction\x12H\n" +
 	"!measured_capacity_bits_per_second\x18a \x01(\x01R\x1dmeasuredCapacityBitsPerSecond\x12\x1b\n" +
 	"\btransits\x18\xc0\x02 \x03(\tR\btransits\x12*\n" +
-	"\x10provider_request\x18\xc1\x02 \x01(\tR\x0fproviderRequestB\x1a\n" +
+	"\x10provider_request\x18\xc1\x02 \x01(\tR\x0fproviderRequest\x12\x16\n" +
+	"\x06status\x18d \x01(\tR\x06status\x127\n" +
+	"\n" +
+	"assessment\x18e \x01(\v2\x17.tidegate.v1.AssessmentR\n" +
+	"assessmentB\x1a\n" +
 	"\x18_through_bits_per_secondB\x0f\n" +
-	"\r_passed_share\"y\n" +
+	"\r_passed_share\"\x87\x02\n" +
+	"\n" +
+	"Assessment\x12\x16\n" +
+	"\x06reason\x18\x01 \x01(\tR\x06reason\x12\x1a\n" +
+	"\bsentence\x18\x02 \x01(\tR\bsentence\x12\x1a\n" +
+	"\bevidence\x18\x03 \x01(\tR\bevidence\x12\x1a\n" +
+	"\bmeasured\x18\x04 \x01(\bR\bmeasured\x12\x16\n" +
+	"\x06action\x18\x05 \x01(\tR\x06action\x12\x16\n" +
+	"\x06advice\x18\x06 \x01(\tR\x06advice\x12\x1e\n" +
+	"\n" +
+	"mitigation\x18\a \x01(\tR\n" +
+	"mitigation\x12\x16\n" +
+	"\x06target\x18\b \x01(\tR\x06target\x12%\n" +
+	"\x04line\x18\t \x01(\v2\x11.tidegate.v1.LineR\x04line\"S\n" +
+	"\x06Series\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x125\n" +
+	"\x05chart\x18\x02 \x01(\v2\x1f.tidegate.v1.GetTrafficResponseR\x05chart\"y\n" +
 	"\x0fSignatureEffect\x12!\n" +
 	"\fattack_share\x18\x01 \x01(\x01R\vattackShare\x12.\n" +
 	"\x10legitimate_share\x18\x02 \x01(\x01H\x00R\x0flegitimateShare\x88\x01\x01B\x13\n" +
@@ -3603,7 +3970,7 @@ const file_tidegate_v1_traffic_proto_rawDesc = "" +
 	"\amissing\x18\n" +
 	" \x03(\tR\amissing\x12\x16\n" +
 	"\x06origin\x18< \x01(\tR\x06originB\x18\n" +
-	"\x16_usual_bits_per_second\"\xe0\t\n" +
+	"\x16_usual_bits_per_second\"\x92\x0e\n" +
 	"\bIncident\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12-\n" +
 	"\x04kind\x18\x02 \x01(\x0e2\x19.tidegate.v1.IncidentKindR\x04kind\x12\x1a\n" +
@@ -3632,11 +3999,27 @@ const file_tidegate_v1_traffic_proto_rawDesc = "" +
 	"\x05group\x18\x18 \x01(\tR\x05group\x12&\n" +
 	"\x0einfrastructure\x18\x19 \x01(\bR\x0einfrastructure\x12!\n" +
 	"\ffalse_alarms\x18< \x03(\tR\vfalseAlarms\x12!\n" +
-	"\fduplicate_of\x18= \x01(\tR\vduplicateOf\x126\n" +
+	"\fduplicate_of\x18= \x01(\tR\vduplicateOf\x12\x16\n" +
+	"\x06status\x18F \x01(\tR\x06status\x127\n" +
+	"\n" +
+	"assessment\x18G \x01(\v2\x17.tidegate.v1.AssessmentR\n" +
+	"assessment\x12;\n" +
+	"\vquiet_since\x18H \x01(\v2\x1a.google.protobuf.TimestampR\n" +
+	"quietSince\x126\n" +
+	"\tpaged_for\x18I \x01(\x0e2\x19.tidegate.v1.IncidentNeedR\bpagedFor\x128\n" +
+	"\n" +
+	"harmed_for\x18J \x01(\v2\x19.google.protobuf.DurationR\tharmedFor\x12:\n" +
+	"\vunknown_for\x18K \x01(\v2\x19.google.protobuf.DurationR\n" +
+	"unknownFor\x12.\n" +
+	"\x04back\x18L \x01(\v2\x1a.google.protobuf.TimestampR\x04back\x12G\n" +
+	"\x11undelivered_until\x18M \x01(\v2\x1a.google.protobuf.TimestampR\x10undeliveredUntil\x12 \n" +
+	"\vundelivered\x18P \x01(\bR\vundelivered\x12,\n" +
+	"\x12harmed_under_rules\x18N \x01(\bR\x10harmedUnderRules\x126\n" +
 	"\btimeline\x18\x1e \x03(\v2\x1a.tidegate.v1.IncidentEventR\btimeline\x129\n" +
 	"\atraffic\x18\x1f \x01(\v2\x1f.tidegate.v1.GetTrafficResponseR\atraffic\x124\n" +
 	"\aattacks\x18  \x03(\v2\x1a.tidegate.v1.AttackSummaryR\aattacks\x125\n" +
-	"\asources\x18! \x01(\v2\x1b.tidegate.v1.SampledSourcesR\asources\"\x9b\x01\n" +
+	"\asources\x18! \x01(\v2\x1b.tidegate.v1.SampledSourcesR\asources\x12+\n" +
+	"\x06series\x18O \x03(\v2\x13.tidegate.v1.SeriesR\x06series\"\x9b\x01\n" +
 	"\rIncidentEvent\x12*\n" +
 	"\x02at\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\x02at\x12\x12\n" +
 	"\x04what\x18\x02 \x01(\tR\x04what\x12\x12\n" +
@@ -3649,14 +4032,17 @@ const file_tidegate_v1_traffic_proto_rawDesc = "" +
 	"\rnot_an_attack\x18\x01 \x01(\bR\vnotAnAttack\x12\x0e\n" +
 	"\x02by\x18\x02 \x01(\tR\x02by\x12*\n" +
 	"\x02at\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\x02at\x12\x16\n" +
-	"\x06reason\x18\x04 \x01(\tR\x06reason\"\xe5\x01\n" +
+	"\x06reason\x18\x04 \x01(\tR\x06reason\"\x85\x02\n" +
 	"\x04Harm\x12\x1a\n" +
 	"\bcustomer\x18\x01 \x01(\tR\bcustomer\x12,\n" +
 	"\x05cause\x18\x02 \x01(\x0e2\x16.tidegate.v1.HarmCauseR\x05cause\x120\n" +
 	"\x05since\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\x05since\x12\x12\n" +
 	"\x04text\x18\x04 \x01(\tR\x04text\x125\n" +
 	"\x17unusual_bits_per_second\x18\x05 \x01(\x01R\x14unusualBitsPerSecond\x12\x16\n" +
-	"\x06target\x18\x06 \x01(\tR\x06target\"\x9a\x01\n" +
+	"\x06target\x18\x06 \x01(\tR\x06target\x12\x1e\n" +
+	"\n" +
+	"recovering\x18\a \x01(\bR\n" +
+	"recovering\"\x9a\x01\n" +
 	"\x0eSampledSources\x124\n" +
 	"\asources\x18\x01 \x03(\v2\x1a.tidegate.v1.SampledSourceR\asources\x12\x1c\n" +
 	"\ttruncated\x18\x02 \x01(\bR\ttruncated\x12\x18\n" +
@@ -3779,7 +4165,7 @@ func file_tidegate_v1_traffic_proto_rawDescGZIP() []byte {
 }
 
 var file_tidegate_v1_traffic_proto_enumTypes = make([]protoimpl.EnumInfo, 4)
-var file_tidegate_v1_traffic_proto_msgTypes = make([]protoimpl.MessageInfo, 28)
+var file_tidegate_v1_traffic_proto_msgTypes = make([]protoimpl.MessageInfo, 30)
 var file_tidegate_v1_traffic_proto_goTypes = []any{
 	(AttackState)(0),              // 0: tidegate.v1.AttackState
 	(IncidentKind)(0),             // 1: tidegate.v1.IncidentKind
@@ -3790,124 +4176,138 @@ var file_tidegate_v1_traffic_proto_goTypes = []any{
 	(*MitigationEffect)(nil),      // 6: tidegate.v1.MitigationEffect
 	(*Effect)(nil),                // 7: tidegate.v1.Effect
 	(*Attack)(nil),                // 8: tidegate.v1.Attack
-	(*SignatureEffect)(nil),       // 9: tidegate.v1.SignatureEffect
-	(*GetTrafficRequest)(nil),     // 10: tidegate.v1.GetTrafficRequest
-	(*GetTrafficResponse)(nil),    // 11: tidegate.v1.GetTrafficResponse
-	(*TrafficSummary)(nil),        // 12: tidegate.v1.TrafficSummary
-	(*TrafficPoint)(nil),          // 13: tidegate.v1.TrafficPoint
-	(*GetAttackRequest)(nil),      // 14: tidegate.v1.GetAttackRequest
-	(*GetAttackResponse)(nil),     // 15: tidegate.v1.GetAttackResponse
-	(*AttackSummary)(nil),         // 16: tidegate.v1.AttackSummary
-	(*Incident)(nil),              // 17: tidegate.v1.Incident
-	(*IncidentEvent)(nil),         // 18: tidegate.v1.IncidentEvent
-	(*IncidentMark)(nil),          // 19: tidegate.v1.IncidentMark
-	(*Harm)(nil),                  // 20: tidegate.v1.Harm
-	(*SampledSources)(nil),        // 21: tidegate.v1.SampledSources
-	(*SampledSource)(nil),         // 22: tidegate.v1.SampledSource
-	(*ListIncidentsRequest)(nil),  // 23: tidegate.v1.ListIncidentsRequest
-	(*ListIncidentsResponse)(nil), // 24: tidegate.v1.ListIncidentsResponse
-	(*GetIncidentRequest)(nil),    // 25: tidegate.v1.GetIncidentRequest
-	(*GetIncidentResponse)(nil),   // 26: tidegate.v1.GetIncidentResponse
-	(*MarkIncidentRequest)(nil),   // 27: tidegate.v1.MarkIncidentRequest
-	(*MarkIncidentResponse)(nil),  // 28: tidegate.v1.MarkIncidentResponse
-	(*AttackAction)(nil),          // 29: tidegate.v1.AttackAction
-	(*Breakdown)(nil),             // 30: tidegate.v1.Breakdown
-	(*TrafficPart)(nil),           // 31: tidegate.v1.TrafficPart
-	(*timestamppb.Timestamp)(nil), // 32: google.protobuf.Timestamp
-	(*ReadInfo)(nil),              // 33: tidegate.v1.ReadInfo
-	(*Line)(nil),                  // 34: tidegate.v1.Line
-	(*Proposal)(nil),              // 35: tidegate.v1.Proposal
-	(*StartRequest)(nil),          // 36: tidegate.v1.StartRequest
-	(*durationpb.Duration)(nil),   // 37: google.protobuf.Duration
-	(*Delivery)(nil),              // 38: tidegate.v1.Delivery
+	(*Assessment)(nil),            // 9: tidegate.v1.Assessment
+	(*Series)(nil),                // 10: tidegate.v1.Series
+	(*SignatureEffect)(nil),       // 11: tidegate.v1.SignatureEffect
+	(*GetTrafficRequest)(nil),     // 12: tidegate.v1.GetTrafficRequest
+	(*GetTrafficResponse)(nil),    // 13: tidegate.v1.GetTrafficResponse
+	(*TrafficSummary)(nil),        // 14: tidegate.v1.TrafficSummary
+	(*TrafficPoint)(nil),          // 15: tidegate.v1.TrafficPoint
+	(*GetAttackRequest)(nil),      // 16: tidegate.v1.GetAttackRequest
+	(*GetAttackResponse)(nil),     // 17: tidegate.v1.GetAttackResponse
+	(*AttackSummary)(nil),         // 18: tidegate.v1.AttackSummary
+	(*Incident)(nil),              // 19: tidegate.v1.Incident
+	(*IncidentEvent)(nil),         // 20: tidegate.v1.IncidentEvent
+	(*IncidentMark)(nil),          // 21: tidegate.v1.IncidentMark
+	(*Harm)(nil),                  // 22: tidegate.v1.Harm
+	(*SampledSources)(nil),        // 23: tidegate.v1.SampledSources
+	(*SampledSource)(nil),         // 24: tidegate.v1.SampledSource
+	(*ListIncidentsRequest)(nil),  // 25: tidegate.v1.ListIncidentsRequest
+	(*ListIncidentsResponse)(nil), // 26: tidegate.v1.ListIncidentsResponse
+	(*GetIncidentRequest)(nil),    // 27: tidegate.v1.GetIncidentRequest
+	(*GetIncidentResponse)(nil),   // 28: tidegate.v1.GetIncidentResponse
+	(*MarkIncidentRequest)(nil),   // 29: tidegate.v1.MarkIncidentRequest
+	(*MarkIncidentResponse)(nil),  // 30: tidegate.v1.MarkIncidentResponse
+	(*AttackAction)(nil),          // 31: tidegate.v1.AttackAction
+	(*Breakdown)(nil),             // 32: tidegate.v1.Breakdown
+	(*TrafficPart)(nil),           // 33: tidegate.v1.TrafficPart
+	(*timestamppb.Timestamp)(nil), // 34: google.protobuf.Timestamp
+	(*ReadInfo)(nil),              // 35: tidegate.v1.ReadInfo
+	(*Line)(nil),                  // 36: tidegate.v1.Line
+	(*Proposal)(nil),              // 37: tidegate.v1.Proposal
+	(*StartRequest)(nil),          // 38: tidegate.v1.StartRequest
+	(*durationpb.Duration)(nil),   // 39: google.protobuf.Duration
+	(*Delivery)(nil),              // 40: tidegate.v1.Delivery
 }
 var file_tidegate_v1_traffic_proto_depIdxs = []int32{
-	32, // 0: tidegate.v1.ListAttacksRequest.since:type_name -> google.protobuf.Timestamp
-	32, // 1: tidegate.v1.ListAttacksRequest.until:type_name -> google.protobuf.Timestamp
+	34, // 0: tidegate.v1.ListAttacksRequest.since:type_name -> google.protobuf.Timestamp
+	34, // 1: tidegate.v1.ListAttacksRequest.until:type_name -> google.protobuf.Timestamp
 	8,  // 2: tidegate.v1.ListAttacksResponse.attacks:type_name -> tidegate.v1.Attack
-	32, // 3: tidegate.v1.ListAttacksResponse.as_of:type_name -> google.protobuf.Timestamp
-	33, // 4: tidegate.v1.ListAttacksResponse.read:type_name -> tidegate.v1.ReadInfo
+	34, // 3: tidegate.v1.ListAttacksResponse.as_of:type_name -> google.protobuf.Timestamp
+	35, // 4: tidegate.v1.ListAttacksResponse.read:type_name -> tidegate.v1.ReadInfo
 	6,  // 5: tidegate.v1.ListAttacksResponse.unreported:type_name -> tidegate.v1.MitigationEffect
-	16, // 6: tidegate.v1.ListAttacksResponse.recorded:type_name -> tidegate.v1.AttackSummary
-	20, // 7: tidegate.v1.ListAttacksResponse.harmed:type_name -> tidegate.v1.Harm
-	17, // 8: tidegate.v1.ListAttacksResponse.incidents:type_name -> tidegate.v1.Incident
+	18, // 6: tidegate.v1.ListAttacksResponse.recorded:type_name -> tidegate.v1.AttackSummary
+	22, // 7: tidegate.v1.ListAttacksResponse.harmed:type_name -> tidegate.v1.Harm
+	19, // 8: tidegate.v1.ListAttacksResponse.incidents:type_name -> tidegate.v1.Incident
 	7,  // 9: tidegate.v1.MitigationEffect.effect:type_name -> tidegate.v1.Effect
-	32, // 10: tidegate.v1.Effect.as_of:type_name -> google.protobuf.Timestamp
-	34, // 11: tidegate.v1.Effect.line:type_name -> tidegate.v1.Line
-	32, // 12: tidegate.v1.Attack.first_reported:type_name -> google.protobuf.Timestamp
-	32, // 13: tidegate.v1.Attack.last_reported:type_name -> google.protobuf.Timestamp
-	0,  // 14: tidegate.v1.Attack.state:type_name -> tidegate.v1.AttackState
-	7,  // 15: tidegate.v1.Attack.effect:type_name -> tidegate.v1.Effect
-	35, // 16: tidegate.v1.Attack.proposal:type_name -> tidegate.v1.Proposal
-	36, // 17: tidegate.v1.Attack.prepared:type_name -> tidegate.v1.StartRequest
-	9,  // 18: tidegate.v1.Attack.signature_effect:type_name -> tidegate.v1.SignatureEffect
-	37, // 19: tidegate.v1.GetTrafficRequest.last:type_name -> google.protobuf.Duration
-	32, // 20: tidegate.v1.GetTrafficResponse.start:type_name -> google.protobuf.Timestamp
-	37, // 21: tidegate.v1.GetTrafficResponse.step:type_name -> google.protobuf.Duration
-	13, // 22: tidegate.v1.GetTrafficResponse.points:type_name -> tidegate.v1.TrafficPoint
-	7,  // 23: tidegate.v1.GetTrafficResponse.effect:type_name -> tidegate.v1.Effect
-	12, // 24: tidegate.v1.GetTrafficResponse.summary:type_name -> tidegate.v1.TrafficSummary
-	32, // 25: tidegate.v1.TrafficSummary.peak_at:type_name -> google.protobuf.Timestamp
-	37, // 26: tidegate.v1.TrafficSummary.leaked:type_name -> google.protobuf.Duration
-	37, // 27: tidegate.v1.TrafficSummary.harmed:type_name -> google.protobuf.Duration
-	32, // 28: tidegate.v1.GetAttackRequest.at:type_name -> google.protobuf.Timestamp
-	16, // 29: tidegate.v1.GetAttackResponse.summary:type_name -> tidegate.v1.AttackSummary
-	32, // 30: tidegate.v1.GetAttackResponse.earlier:type_name -> google.protobuf.Timestamp
-	33, // 31: tidegate.v1.GetAttackResponse.read:type_name -> tidegate.v1.ReadInfo
-	17, // 32: tidegate.v1.GetAttackResponse.incident:type_name -> tidegate.v1.Incident
-	8,  // 33: tidegate.v1.AttackSummary.attack:type_name -> tidegate.v1.Attack
-	32, // 34: tidegate.v1.AttackSummary.ended:type_name -> google.protobuf.Timestamp
-	11, // 35: tidegate.v1.AttackSummary.traffic:type_name -> tidegate.v1.GetTrafficResponse
-	29, // 36: tidegate.v1.AttackSummary.actions:type_name -> tidegate.v1.AttackAction
-	32, // 37: tidegate.v1.AttackSummary.sampled:type_name -> google.protobuf.Timestamp
-	30, // 38: tidegate.v1.AttackSummary.composition:type_name -> tidegate.v1.Breakdown
-	38, // 39: tidegate.v1.AttackSummary.services:type_name -> tidegate.v1.Delivery
-	1,  // 40: tidegate.v1.Incident.kind:type_name -> tidegate.v1.IncidentKind
-	32, // 41: tidegate.v1.Incident.began:type_name -> google.protobuf.Timestamp
-	32, // 42: tidegate.v1.Incident.ended:type_name -> google.protobuf.Timestamp
-	0,  // 43: tidegate.v1.Incident.state:type_name -> tidegate.v1.AttackState
-	2,  // 44: tidegate.v1.Incident.need:type_name -> tidegate.v1.IncidentNeed
-	32, // 45: tidegate.v1.Incident.mitigated:type_name -> google.protobuf.Timestamp
-	20, // 46: tidegate.v1.Incident.harm:type_name -> tidegate.v1.Harm
-	19, // 47: tidegate.v1.Incident.mark:type_name -> tidegate.v1.IncidentMark
-	37, // 48: tidegate.v1.Incident.followed:type_name -> google.protobuf.Duration
-	18, // 49: tidegate.v1.Incident.timeline:type_name -> tidegate.v1.IncidentEvent
-	11, // 50: tidegate.v1.Incident.traffic:type_name -> tidegate.v1.GetTrafficResponse
-	16, // 51: tidegate.v1.Incident.attacks:type_name -> tidegate.v1.AttackSummary
-	21, // 52: tidegate.v1.Incident.sources:type_name -> tidegate.v1.SampledSources
-	32, // 53: tidegate.v1.IncidentEvent.at:type_name -> google.protobuf.Timestamp
-	32, // 54: tidegate.v1.IncidentMark.at:type_name -> google.protobuf.Timestamp
-	3,  // 55: tidegate.v1.Harm.cause:type_name -> tidegate.v1.HarmCause
-	32, // 56: tidegate.v1.Harm.since:type_name -> google.protobuf.Timestamp
-	22, // 57: tidegate.v1.SampledSources.sources:type_name -> tidegate.v1.SampledSource
-	32, // 58: tidegate.v1.SampledSource.first_seen:type_name -> google.protobuf.Timestamp
-	32, // 59: tidegate.v1.SampledSource.last_seen:type_name -> google.protobuf.Timestamp
-	32, // 60: tidegate.v1.ListIncidentsRequest.since:type_name -> google.protobuf.Timestamp
-	32, // 61: tidegate.v1.ListIncidentsRequest.until:type_name -> google.protobuf.Timestamp
-	17, // 62: tidegate.v1.ListIncidentsResponse.incidents:type_name -> tidegate.v1.Incident
-	33, // 63: tidegate.v1.ListIncidentsResponse.read:type_name -> tidegate.v1.ReadInfo
-	17, // 64: tidegate.v1.GetIncidentResponse.incident:type_name -> tidegate.v1.Incident
-	33, // 65: tidegate.v1.GetIncidentResponse.read:type_name -> tidegate.v1.ReadInfo
-	17, // 66: tidegate.v1.MarkIncidentResponse.incident:type_name -> tidegate.v1.Incident
-	32, // 67: tidegate.v1.AttackAction.at:type_name -> google.protobuf.Timestamp
-	31, // 68: tidegate.v1.Breakdown.parts:type_name -> tidegate.v1.TrafficPart
-	4,  // 69: tidegate.v1.TrafficService.ListAttacks:input_type -> tidegate.v1.ListAttacksRequest
-	14, // 70: tidegate.v1.TrafficService.GetAttack:input_type -> tidegate.v1.GetAttackRequest
-	10, // 71: tidegate.v1.TrafficService.GetTraffic:input_type -> tidegate.v1.GetTrafficRequest
-	23, // 72: tidegate.v1.IncidentService.ListIncidents:input_type -> tidegate.v1.ListIncidentsRequest
-	25, // 73: tidegate.v1.IncidentService.GetIncident:input_type -> tidegate.v1.GetIncidentRequest
-	27, // 74: tidegate.v1.IncidentService.MarkIncident:input_type -> tidegate.v1.MarkIncidentRequest
-	5,  // 75: tidegate.v1.TrafficService.ListAttacks:output_type -> tidegate.v1.ListAttacksResponse
-	15, // 76: tidegate.v1.TrafficService.GetAttack:output_type -> tidegate.v1.GetAttackResponse
-	11, // 77: tidegate.v1.TrafficService.GetTraffic:output_type -> tidegate.v1.GetTrafficResponse
-	24, // 78: tidegate.v1.IncidentService.ListIncidents:output_type -> tidegate.v1.ListIncidentsResponse
-	26, // 79: tidegate.v1.IncidentService.GetIncident:output_type -> tidegate.v1.GetIncidentResponse
-	28, // 80: tidegate.v1.IncidentService.MarkIncident:output_type -> tidegate.v1.MarkIncidentResponse
-	75, // [75:81] is the sub-list for method output_type
-	69, // [69:75] is the sub-list for method input_type
-	69, // [69:69] is the sub-list for extension type_name
-	69, // [69:69] is the sub-list for extension extendee
-	0,  // [0:69] is the sub-list for field type_name
+	34, // 10: tidegate.v1.Effect.as_of:type_name -> google.protobuf.Timestamp
+	36, // 11: tidegate.v1.Effect.line:type_name -> tidegate.v1.Line
+	34, // 12: tidegate.v1.Effect.quiet_since:type_name -> google.protobuf.Timestamp
+	34, // 13: tidegate.v1.Attack.first_reported:type_name -> google.protobuf.Timestamp
+	34, // 14: tidegate.v1.Attack.last_reported:type_name -> google.protobuf.Timestamp
+	0,  // 15: tidegate.v1.Attack.state:type_name -> tidegate.v1.AttackState
+	7,  // 16: tidegate.v1.Attack.effect:type_name -> tidegate.v1.Effect
+	37, // 17: tidegate.v1.Attack.proposal:type_name -> tidegate.v1.Proposal
+	38, // 18: tidegate.v1.Attack.prepared:type_name -> tidegate.v1.StartRequest
+	11, // 19: tidegate.v1.Attack.signature_effect:type_name -> tidegate.v1.SignatureEffect
+	9,  // 20: tidegate.v1.Attack.assessment:type_name -> tidegate.v1.Assessment
+	36, // 21: tidegate.v1.Assessment.line:type_name -> tidegate.v1.Line
+	13, // 22: tidegate.v1.Series.chart:type_name -> tidegate.v1.GetTrafficResponse
+	39, // 23: tidegate.v1.GetTrafficRequest.last:type_name -> google.protobuf.Duration
+	34, // 24: tidegate.v1.GetTrafficResponse.start:type_name -> google.protobuf.Timestamp
+	39, // 25: tidegate.v1.GetTrafficResponse.step:type_name -> google.protobuf.Duration
+	15, // 26: tidegate.v1.GetTrafficResponse.points:type_name -> tidegate.v1.TrafficPoint
+	7,  // 27: tidegate.v1.GetTrafficResponse.effect:type_name -> tidegate.v1.Effect
+	14, // 28: tidegate.v1.GetTrafficResponse.summary:type_name -> tidegate.v1.TrafficSummary
+	34, // 29: tidegate.v1.TrafficSummary.peak_at:type_name -> google.protobuf.Timestamp
+	39, // 30: tidegate.v1.TrafficSummary.leaked:type_name -> google.protobuf.Duration
+	39, // 31: tidegate.v1.TrafficSummary.harmed:type_name -> google.protobuf.Duration
+	34, // 32: tidegate.v1.GetAttackRequest.at:type_name -> google.protobuf.Timestamp
+	18, // 33: tidegate.v1.GetAttackResponse.summary:type_name -> tidegate.v1.AttackSummary
+	34, // 34: tidegate.v1.GetAttackResponse.earlier:type_name -> google.protobuf.Timestamp
+	35, // 35: tidegate.v1.GetAttackResponse.read:type_name -> tidegate.v1.ReadInfo
+	19, // 36: tidegate.v1.GetAttackResponse.incident:type_name -> tidegate.v1.Incident
+	8,  // 37: tidegate.v1.AttackSummary.attack:type_name -> tidegate.v1.Attack
+	34, // 38: tidegate.v1.AttackSummary.ended:type_name -> google.protobuf.Timestamp
+	13, // 39: tidegate.v1.AttackSummary.traffic:type_name -> tidegate.v1.GetTrafficResponse
+	31, // 40: tidegate.v1.AttackSummary.actions:type_name -> tidegate.v1.AttackAction
+	34, // 41: tidegate.v1.AttackSummary.sampled:type_name -> google.protobuf.Timestamp
+	32, // 42: tidegate.v1.AttackSummary.composition:type_name -> tidegate.v1.Breakdown
+	40, // 43: tidegate.v1.AttackSummary.services:type_name -> tidegate.v1.Delivery
+	1,  // 44: tidegate.v1.Incident.kind:type_name -> tidegate.v1.IncidentKind
+	34, // 45: tidegate.v1.Incident.began:type_name -> google.protobuf.Timestamp
+	34, // 46: tidegate.v1.Incident.ended:type_name -> google.protobuf.Timestamp
+	0,  // 47: tidegate.v1.Incident.state:type_name -> tidegate.v1.AttackState
+	2,  // 48: tidegate.v1.Incident.need:type_name -> tidegate.v1.IncidentNeed
+	34, // 49: tidegate.v1.Incident.mitigated:type_name -> google.protobuf.Timestamp
+	22, // 50: tidegate.v1.Incident.harm:type_name -> tidegate.v1.Harm
+	21, // 51: tidegate.v1.Incident.mark:type_name -> tidegate.v1.IncidentMark
+	39, // 52: tidegate.v1.Incident.followed:type_name -> google.protobuf.Duration
+	9,  // 53: tidegate.v1.Incident.assessment:type_name -> tidegate.v1.Assessment
+	34, // 54: tidegate.v1.Incident.quiet_since:type_name -> google.protobuf.Timestamp
+	2,  // 55: tidegate.v1.Incident.paged_for:type_name -> tidegate.v1.IncidentNeed
+	39, // 56: tidegate.v1.Incident.harmed_for:type_name -> google.protobuf.Duration
+	39, // 57: tidegate.v1.Incident.unknown_for:type_name -> google.protobuf.Duration
+	34, // 58: tidegate.v1.Incident.back:type_name -> google.protobuf.Timestamp
+	34, // 59: tidegate.v1.Incident.undelivered_until:type_name -> google.protobuf.Timestamp
+	20, // 60: tidegate.v1.Incident.timeline:type_name -> tidegate.v1.IncidentEvent
+	13, // 61: tidegate.v1.Incident.traffic:type_name -> tidegate.v1.GetTrafficResponse
+	18, // 62: tidegate.v1.Incident.attacks:type_name -> tidegate.v1.AttackSummary
+	23, // 63: tidegate.v1.Incident.sources:type_name -> tidegate.v1.SampledSources
+	10, // 64: tidegate.v1.Incident.series:type_name -> tidegate.v1.Series
+	34, // 65: tidegate.v1.IncidentEvent.at:type_name -> google.protobuf.Timestamp
+	34, // 66: tidegate.v1.IncidentMark.at:type_name -> google.protobuf.Timestamp
+	3,  // 67: tidegate.v1.Harm.cause:type_name -> tidegate.v1.HarmCause
+	34, // 68: tidegate.v1.Harm.since:type_name -> google.protobuf.Timestamp
+	24, // 69: tidegate.v1.SampledSources.sources:type_name -> tidegate.v1.SampledSource
+	34, // 70: tidegate.v1.SampledSource.first_seen:type_name -> google.protobuf.Timestamp
+	34, // 71: tidegate.v1.SampledSource.last_seen:type_name -> google.protobuf.Timestamp
+	34, // 72: tidegate.v1.ListIncidentsRequest.since:type_name -> google.protobuf.Timestamp
+	34, // 73: tidegate.v1.ListIncidentsRequest.until:type_name -> google.protobuf.Timestamp
+	19, // 74: tidegate.v1.ListIncidentsResponse.incidents:type_name -> tidegate.v1.Incident
+	35, // 75: tidegate.v1.ListIncidentsResponse.read:type_name -> tidegate.v1.ReadInfo
+	19, // 76: tidegate.v1.GetIncidentResponse.incident:type_name -> tidegate.v1.Incident
+	35, // 77: tidegate.v1.GetIncidentResponse.read:type_name -> tidegate.v1.ReadInfo
+	19, // 78: tidegate.v1.MarkIncidentResponse.incident:type_name -> tidegate.v1.Incident
+	34, // 79: tidegate.v1.AttackAction.at:type_name -> google.protobuf.Timestamp
+	33, // 80: tidegate.v1.Breakdown.parts:type_name -> tidegate.v1.TrafficPart
+	4,  // 81: tidegate.v1.TrafficService.ListAttacks:input_type -> tidegate.v1.ListAttacksRequest
+	16, // 82: tidegate.v1.TrafficService.GetAttack:input_type -> tidegate.v1.GetAttackRequest
+	12, // 83: tidegate.v1.TrafficService.GetTraffic:input_type -> tidegate.v1.GetTrafficRequest
+	25, // 84: tidegate.v1.IncidentService.ListIncidents:input_type -> tidegate.v1.ListIncidentsRequest
+	27, // 85: tidegate.v1.IncidentService.GetIncident:input_type -> tidegate.v1.GetIncidentRequest
+	29, // 86: tidegate.v1.IncidentService.MarkIncident:input_type -> tidegate.v1.MarkIncidentRequest
+	5,  // 87: tidegate.v1.TrafficService.ListAttacks:output_type -> tidegate.v1.ListAttacksResponse
+	17, // 88: tidegate.v1.TrafficService.GetAttack:output_type -> tidegate.v1.GetAttackResponse
+	13, // 89: tidegate.v1.TrafficService.GetTraffic:output_type -> tidegate.v1.GetTrafficResponse
+	26, // 90: tidegate.v1.IncidentService.ListIncidents:output_type -> tidegate.v1.ListIncidentsResponse
+	28, // 91: tidegate.v1.IncidentService.GetIncident:output_type -> tidegate.v1.GetIncidentResponse
+	30, // 92: tidegate.v1.IncidentService.MarkIncident:output_type -> tidegate.v1.MarkIncidentResponse
+	87, // [87:93] is the sub-list for method output_type
+	81, // [81:87] is the sub-list for method input_type
+	81, // [81:81] is the sub-list for extension type_name
+	81, // [81:81] is the sub-list for extension extendee
+	0,  // [0:81] is the sub-list for field type_name
 }
 
 func init() { file_tidegate_v1_traffic_proto_init() }
@@ -3920,18 +4320,18 @@ func file_tidegate_v1_traffic_proto_init() {
 	file_tidegate_v1_signal_proto_init()
 	file_tidegate_v1_traffic_proto_msgTypes[3].OneofWrappers = []any{}
 	file_tidegate_v1_traffic_proto_msgTypes[4].OneofWrappers = []any{}
-	file_tidegate_v1_traffic_proto_msgTypes[5].OneofWrappers = []any{}
-	file_tidegate_v1_traffic_proto_msgTypes[8].OneofWrappers = []any{}
-	file_tidegate_v1_traffic_proto_msgTypes[9].OneofWrappers = []any{}
-	file_tidegate_v1_traffic_proto_msgTypes[12].OneofWrappers = []any{}
-	file_tidegate_v1_traffic_proto_msgTypes[27].OneofWrappers = []any{}
+	file_tidegate_v1_traffic_proto_msgTypes[7].OneofWrappers = []any{}
+	file_tidegate_v1_traffic_proto_msgTypes[10].OneofWrappers = []any{}
+	file_tidegate_v1_traffic_proto_msgTypes[11].OneofWrappers = []any{}
+	file_tidegate_v1_traffic_proto_msgTypes[14].OneofWrappers = []any{}
+	file_tidegate_v1_traffic_proto_msgTypes[29].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_tidegate_v1_traffic_proto_rawDesc), len(file_tidegate_v1_traffic_proto_rawDesc)),
 			NumEnums:      4,
-			NumMessages:   28,
+			NumMessages:   30,
 			NumExtensions: 0,
 			NumServices:   2,
 		},

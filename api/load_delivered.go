@@ -1,0 +1,57 @@
+package api
+
+import (
+	"cmp"
+	"slices"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/inventory"
+	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+)
+
+// passing estimates what a customer's rules leave of the offered load. It is not known before the harm check has seen them.
+func (s *loadService) passing(st *policy.State, customer string, offered float64) (bits float64, known bool) {
+	known = true
+	for m := range st.ActiveOf(inventory.CustomerID(customer)) {
+		e := s.deps.Traffic.Effects().OfMitigation(m.ID)
+		if e.LineBits > 0 {
+			return min(offered, e.LineBits), true
+		}
+		known = known && e.DroppedBits == 0
+	}
+	return offered, known
+}
+
+// withDelivered returns copies of lines with the load that reaches each, the fullest first.
+func (s *loadService) withDelivered(st *policy.State, lines []*tidegatev1.LineLoad) (out []*tidegatev1.LineLoad) {
+	circuits := map[string]float64{}
+	unknown := map[string]bool{}
+	for _, l := range lines {
+		if c, ok := st.Customer(inventory.CustomerID(l.GetCustomer())); ok && l.GetCircuit() == "" {
+			bits, known := s.passing(st, l.GetCustomer(), l.GetBitsPerSecond())
+			circuits[c.Circuit.Name] += bits
+			unknown[c.Circuit.Name] = unknown[c.Circuit.Name] || !known
+		}
+	}
+	used := map[*tidegatev1.LineLoad]float64{}
+	for _, cached := range lines {
+		l := proto.CloneOf(cached)
+		bits, known := s.passing(st, l.GetCustomer(), l.GetBitsPerSecond())
+		if name := l.GetCircuit(); name != "" {
+			bits = circuits[name]
+			known = !unknown[name]
+		}
+		if capacity := l.GetCapacityBitsPerSecond(); capacity > 0 {
+			used[l] = bits / capacity
+			bits = min(bits, capacity)
+		}
+		if known {
+			l.DeliveredBitsPerSecond = &bits
+		}
+		out = append(out, l)
+	}
+	slices.SortStableFunc(out, func(a, b *tidegatev1.LineLoad) int { return cmp.Compare(used[b], used[a]) })
+	return out
+}

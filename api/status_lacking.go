@@ -1,0 +1,39 @@
+package api
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/tidegate/tidegate/bgp/wanted"
+	"github.com/tidegate/tidegate/internal/incident"
+	"github.com/tidegate/tidegate/policy"
+	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+)
+
+// lacking finds the routers that lack the rules of the first mitigations, and whether no router has a session at all.
+func (s *Server) lacking(ctx context.Context, st *policy.State, ms []*policy.Mitigation) incident.Lacking {
+	out := incident.Lacking{}
+	nodes := s.askAll(ctx, wanted.Part{})
+	peers := sessionsOf(nodes)
+	for id, routers := range s.deliveries(ctx, st, ms[:min(len(ms), incident.MaxVictims)], nodes) {
+		for _, d := range routers {
+			if d.Presence == incident.HasNone {
+				out.Add(id, d.Router, d.Since)
+			}
+		}
+	}
+	established := func(p *tidegatev1.Peer) bool { return p.GetState() == "established" }
+	for router := range st.Routers() {
+		sessions := peers.of[router.Name]
+		switch {
+		case router.Carries == wanted.Upstream || len(sessions) == 0:
+		case slices.ContainsFunc(sessions, established):
+			delete(out, incident.AnyMitigation)
+			return out
+		default:
+			out.Add(incident.AnyMitigation, router.Name, time.Time{})
+		}
+	}
+	return out
+}

@@ -1,0 +1,133 @@
+package incident
+
+import (
+	"cmp"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/tidegate/tidegate/internal/format"
+	"github.com/tidegate/tidegate/internal/line"
+	"github.com/tidegate/tidegate/policy/reason"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
+)
+
+// StatusText is a status as people read it.
+func StatusText(status string) string { return strings.ReplaceAll(status, "_", " ") }
+
+// assessment puts the row's verdict into words.
+func (row *Row) assessment(v Verdict) *pb.Assessment {
+	e := row.Effect
+	out := &pb.Assessment{
+		Reason: string(v.Reason), Sentence: format.RoundRates(row.sentence(v.Reason)) + ".", Mitigation: mitigationText(row.Mitigation),
+		Line: e.Line, Evidence: evidence(e), Measured: line.Source(e.Line.GetSource()).Measured(),
+	}
+	if len(row.Targets) > 0 {
+		out.Target = row.Targets[0].String()
+	}
+	if e.Harms && row.State != Awaiting {
+		out.Mitigation = mitigationText(e.HarmedBy)
+	}
+	out.Action, out.Advice = row.nextAction(v, out.GetMitigation(), out.GetTarget())
+	return out
+}
+
+func (row *Row) sentence(code reason.Code) string {
+	why := format.WithoutOptions(row.Why.Text)
+	if row.Effect.Harms {
+		why = row.Effect.Harm()
+	}
+	lacking := ""
+	if row.Lacking != "" && row.Why.Code != UnreachedCode {
+		lacking = fmt.Sprintf("; M%d is missing on %s", row.Mitigation, row.Lacking)
+	}
+	switch code {
+	case HarmedCode:
+		return "The customer is harmed: " + row.Harm.GetText() + lacking
+	case UnverifiedCode:
+		return "The customer may be offline: " + row.Harm.GetText() + lacking
+	case HarmsCode:
+		return why
+	case ApprovalCode:
+		return "An approval is due: " + why
+	case NoRuleCode, GetsThroughCode, UnreachedCode, TransitFullCode:
+		return "The attack is not stopped: " + why + lacking
+	case ReviewCode:
+		return "The detector cannot tell this traffic from real users: " + why
+	case HeldCode, CostlyCode:
+		return "The customer is online: " + why + lacking
+	case RecoveringCode:
+		return "The customer seems to be recovering, which the next checks must confirm"
+	case SettlingCode:
+		return "The next checks will show how the customer fares: " + why + lacking
+	case UnprovenCode:
+		return "Nothing shows that the customer is online: " + why + lacking
+	case BusyCode:
+		return "The line is busy with what looks like transfers"
+	case QuietCode:
+		return quietText(row.Effect.QuietSince)
+	default:
+		return "No harm is known: " + why
+	}
+}
+
+func quietText(since time.Time) string { return "Quiet since " + since.UTC().Format("15:04:05 UTC") }
+
+// nextAction returns the code of the one action that helps, and the same in words.
+func (row *Row) nextAction(v Verdict, mitigation, target string) (action, advice string) {
+	e := row.Effect
+	blamesRule := e.Harms || v.Reason == CostlyCode || row.Harm.GetCause() == pb.HarmCause_HARM_CAUSE_RULES
+	checkLine := "Check the customer's port, or call them. Probes or port counters would tell: tidegate customer traffic " + string(row.Customer)
+	needsNothing := v.Status != NeedsYou && v.Reason != CostlyCode && v.Reason != UnreachedCode
+	switch {
+	case v.Status == Checking && row.Prepared != nil && v.Reason != RecoveringCode:
+		return "start_rule", "If this is an attack, start the prepared rule: tidegate attack show " + target
+	case v.Reason == UnprovenCode:
+		return "check_line", checkLine
+	case needsNothing:
+		return "", ""
+	case row.State == Awaiting:
+		return "approve", "Approve or reject it: tidegate approval show " + mitigation
+	case row.Link.IsValid() || row.Infrastructure():
+		return "filter_on_routers", "Filter it on the routers: tidegate attack show " + target
+	case row.Why.Code == TransitFullCode:
+		return "call_provider", "Send the provider the prepared request: tidegate attack show " + target
+	case blamesRule && mitigation != "":
+		return "review_rule", "If the customer needs the dropped traffic, narrow or withdraw the rule: tidegate mitigation show " + mitigation
+	case row.Prepared != nil:
+		return "start_rule", "Start the prepared rule: tidegate attack show " + target
+	case row.Acts && (row.Undelivered || e.Bypassed || e.Contradiction != "" || e.Stopped):
+		return "check_routers", "Check that the routers have the rule and enforce it: tidegate mitigation show " + mitigation
+	case v.Reason == UnverifiedCode || target == "":
+		return "check_line", checkLine
+	default:
+		return "suggest_rule", "Derive a rule for what gets through: tidegate mitigation suggest --target " + target
+	}
+}
+
+// evidence says in a sentence what is known of the customer's line.
+func evidence(e *Effect) string {
+	l := e.Line
+	source := line.Source(l.GetSource())
+	witness := strings.ReplaceAll(l.GetSource(), "_", " ")
+	var text string
+	switch {
+	case l == nil:
+		return "The line is not judged: " + cmp.Or(e.NoAttack, NotYet) + "."
+	case source.Measured():
+		text = fmt.Sprintf("The line is %s (measured by %s)", l.GetState(), witness)
+	case e.Health == Harmed:
+		text = "Flow samples suggest harm (estimate)"
+	case source == "":
+		text = "The state of the line is unknown"
+	default:
+		text = fmt.Sprintf("The line is %s (estimated from the %s)", l.GetState(), witness)
+	}
+	if l.ProbeLossShare != nil {
+		text += "; probe loss " + format.Percent(l.GetProbeLossShare())
+	}
+	if delay := l.GetProbeDelay(); delay != nil {
+		text += fmt.Sprintf(", added delay %d ms", delay.AsDuration().Milliseconds())
+	}
+	return text + "."
+}

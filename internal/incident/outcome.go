@@ -1,0 +1,130 @@
+package incident
+
+import (
+	"cmp"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/durationpb"
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/tidegate/tidegate/policy/reason"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
+)
+
+// The outcomes of an incident, as lists and reports word them.
+const (
+	OutcomeProtected   = "protected"
+	OutcomeAnnounced   = "rules announced" // nothing shows what they achieved
+	OutcomeFailed      = "rules fell short"
+	OutcomeUndelivered = "rules not delivered"
+	OutcomeNoRule      = "no rule"
+	OutcomeObserved    = "observe mode"
+	OutcomeLink        = "link address"
+	OutcomeFalseAlarm  = "not an attack"
+	OutcomeManual      = "manual rule"
+	OutcomeExcepted    = "exception"
+	OutcomeHarmless    = "harmless"
+)
+
+// rulesShow is how long after the first rule a harm check may still have samples from before it.
+const rulesShow = 40 * time.Second
+
+// Outcome says in a few words what has become of an incident.
+func Outcome(in *pb.Incident) string {
+	switch {
+	case in.GetKind() == kindManual:
+		return OutcomeManual
+	case in.GetMark().GetNotAnAttack():
+		return OutcomeFalseAlarm
+	case in.GetKind() == kindHarmless:
+		return OutcomeHarmless
+	case in.GetUndelivered():
+		return OutcomeUndelivered
+	case in.GetHarmedUnderRules():
+		return OutcomeFailed
+	case HadRules(in) && in.GetBack() != nil:
+		return OutcomeProtected
+	case HadRules(in):
+		return OutcomeAnnounced
+	case in.GetWhyCode() == string(reason.Excepted) && len(in.GetVectors()) <= 1 && len(in.GetTargets()) <= 1: // the code is that of its last attack only
+		return OutcomeExcepted
+	case in.GetLink() != "":
+		return OutcomeLink
+	case in.GetObserveMode():
+		return OutcomeObserved
+	default:
+		return OutcomeNoRule
+	}
+}
+
+// Delivered returns when the first rules of an incident reached a router; nil if none did, or that was not recorded.
+func Delivered(in *pb.Incident) *timestamppb.Timestamp {
+	if in.GetUndelivered() {
+		return nil
+	}
+	return later(in.GetMitigated(), in.GetUndeliveredUntil())
+}
+
+// addOutcome adds one tick to the outcome. The row is the one that needs the most attention.
+func (t *tick) addOutcome(in *pb.Incident, row *Row, v Verdict) {
+	now := timestamppb.New(t.now)
+	sinceRules := t.now.Sub(later(in.GetMitigated(), in.GetUndeliveredUntil()).AsTime())
+	in.Undelivered = row.Undelivered && (in.GetMitigated() == nil || sinceRules < rulesShow)
+	if in.GetUndelivered() {
+		in.UndeliveredUntil = now
+	}
+	suffers := v.Reason == HarmedCode || v.Reason == HarmsCode || (row.Effect.Health == Harmed && v.Status == Checking && v.Reason != RecoveringCode)
+	passes := v.Status == NeedsYou && (v.Reason == GetsThroughCode || v.Reason == UnreachedCode || v.Reason == TransitFullCode)
+	if (suffers || passes) && in.GetMitigated() != nil && sinceRules >= rulesShow {
+		in.HarmedUnderRules = true
+	}
+	harmed := in.GetHarmedFor().AsDuration()
+	unknown := in.GetUnknownFor().AsDuration()
+	switch {
+	case suffers:
+		harmed += t.elapsed()
+		in.Back = nil
+	case row.online():
+		in.Back = cmp.Or(in.GetBack(), now)
+	case v.Status != Over:
+		unknown += t.elapsed()
+	}
+	in.HarmedFor = durationpb.New(harmed)
+	in.UnknownFor = durationpb.New(unknown)
+}
+
+// Shown returns a copy of an incident as the API answers it: it ends with its traffic, although its record goes on while a detector
+// holds the rules. It returns nil for nil.
+func Shown(in *pb.Incident) *pb.Incident {
+	if in == nil {
+		return nil
+	}
+	out := proto.CloneOf(in)
+	addLegacyOutcome(out)
+	out.Ended = cmp.Or(in.GetQuietSince(), in.GetEnded())
+	if out.GetEnded() != nil {
+		out.Status = Over
+		out.Assessment = overSince(out.GetEnded())
+	}
+	for _, summary := range out.GetAttacks() {
+		ShowEnd(summary)
+	}
+	return out
+}
+
+// ShowEnd does the same to the summary of an attack, in place.
+func ShowEnd(s *pb.AttackSummary) {
+	a := s.GetAttack()
+	if a.GetStatus() == Over {
+		s.Ended = cmp.Or(a.GetEffect().GetQuietSince(), s.GetEnded())
+	}
+	if a != nil && s.GetEnded() != nil {
+		a.Status = Over
+		a.Assessment = overSince(s.GetEnded())
+	}
+}
+
+func overSince(end *timestamppb.Timestamp) *pb.Assessment {
+	return &pb.Assessment{Reason: string(QuietCode), Sentence: quietText(end.AsTime()) + "."}
+}

@@ -1,0 +1,181 @@
+package incident
+
+import (
+	"cmp"
+	"slices"
+
+	"github.com/tidegate/tidegate/internal/line"
+	"github.com/tidegate/tidegate/policy/reason"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
+)
+
+// The statuses of an attack or an incident. Only NeedsYou pages.
+const (
+	NeedsYou  = "needs_you"
+	Checking  = "checking"
+	Protected = "protected"
+	Watching  = "watching"
+	Over      = "over"
+)
+
+// The reasons of a status that are no reason of a State.
+const (
+	ApprovalCode   reason.Code = "approval"
+	NoRuleCode     reason.Code = "no_rule"
+	ReviewCode     reason.Code = "review"
+	CostlyCode     reason.Code = "costly"
+	RecoveringCode reason.Code = "recovering"
+	SettlingCode   reason.Code = "settling"
+	NoHarmCode     reason.Code = "no_harm"
+	BusyCode       reason.Code = "busy"
+	QuietCode      reason.Code = "quiet"
+)
+
+// Health is what the latest harm check found. It is empty without a recent check.
+type Health string
+
+// The results of a harm check.
+const (
+	Online        Health = "online"
+	Harmed        Health = "harmed"
+	Busy          Health = "busy" // with transfers
+	HealthUnknown Health = "unknown"
+)
+
+const (
+	// cutShare is the loss from which a rate limit takes a service offline, however clear it keeps the line.
+	cutShare = 0.9
+	noNeed   = pb.IncidentNeed_INCIDENT_NEED_UNSPECIFIED
+)
+
+// Verdict is a status with its reason.
+type Verdict struct {
+	Status string
+	Reason reason.Code
+}
+
+// Judge returns the status of an attack. It is a pure function of the row, and the only place that decides a status.
+func (row *Row) Judge() Verdict {
+	e := row.Effect
+	trouble := row.trouble()
+	switch {
+	case row.Harm != nil && !Unverified(row.Harm) && !row.Harm.GetRecovering():
+		return Verdict{NeedsYou, HarmedCode}
+	case trouble != "" && !row.tolerates(trouble):
+		return Verdict{NeedsYou, trouble}
+	case Unverified(row.Harm):
+		return Verdict{NeedsYou, UnverifiedCode}
+	case row.quiet():
+		return Verdict{Over, QuietCode}
+	case row.online():
+		return row.judgeOnline()
+	case row.Harm != nil:
+		return Verdict{Checking, RecoveringCode}
+	case row.Harmless, row.Customer == "":
+		return Verdict{Watching, NoHarmCode}
+	case row.State == Observed && e.Health == Busy:
+		return Verdict{Watching, BusyCode}
+	case row.Why.Code == reason.Excepted && e.Health != Harmed:
+		return Verdict{Watching, reason.Excepted}
+	case e.Settling:
+		return Verdict{Checking, SettlingCode}
+	default:
+		return Verdict{Checking, UnprovenCode}
+	}
+}
+
+func (row *Row) judgeOnline() Verdict {
+	switch e := row.Effect; {
+	case !row.Acts:
+		return Verdict{Watching, NoHarmCode}
+	case row.Undelivered || e.Bypassed:
+		return Verdict{Checking, UnreachedCode}
+	case e.Harms || e.Doubtful > 0:
+		return Verdict{Protected, CostlyCode}
+	default:
+		return Verdict{Protected, HeldCode}
+	}
+}
+
+// trouble returns what tidegate cannot fix by itself, whether or not the customer suffers from it; empty if there is nothing.
+func (row *Row) trouble() reason.Code {
+	code := row.Why.Code
+	switch {
+	case row.Customer == "" && !row.Infrastructure():
+		return ""
+	case row.Effect.Harms && !row.tolerates(HarmsCode):
+		return HarmsCode
+	case row.State == Awaiting:
+		return ApprovalCode
+	case code == HarmedCode: // the row only stands for its finding
+		return ""
+	case row.State == Open && (code == GetsThroughCode || code == UnreachedCode || code == TransitFullCode):
+		return code
+	case row.State == Open, row.ObservedOnProtected():
+		return NoRuleCode
+	case row.NeedsPerson && code != reason.SourceQuarantined && code != reason.Excepted:
+		return ReviewCode
+	default:
+		return ""
+	}
+}
+
+// tolerates reports whether a trouble needs nobody now, because the customer is online or that is about to be known.
+func (row *Row) tolerates(trouble reason.Code) bool {
+	e := row.Effect
+	mayWait := e.Health == Online || e.Settling || row.quiet()
+	switch {
+	case trouble == ApprovalCode, trouble == TransitFullCode, row.Infrastructure(): // the customer's line says nothing of these
+		return false
+	case trouble == HarmsCode:
+		return mayWait && row.HarmedByLimit && !e.Overblocks && e.ServiceLost >= 0 && e.ServiceLost < cutShare
+	case row.Link.IsValid(): // only probes show that the attacked router copes
+		return mayWait && (e.Health == "" || e.Line.GetSource() == string(line.ByProbes))
+	default:
+		return mayWait
+	}
+}
+
+// online reports whether evidence other than the arithmetic of the rules shows the customer online.
+func (row *Row) online() bool { return row.Effect.Health == Online && row.Effect.Unconfirmed == "" }
+
+// quiet reports whether the traffic has stopped. A detector that still measures it long afterwards sees more than the flow store.
+func (row *Row) quiet() bool {
+	since := row.Effect.QuietSince
+	return since.After(row.First) && row.Measured.Sub(since) < 2*stillMeasured
+}
+
+// need is the verdict in the older field Incident.need.
+func (v Verdict) need() pb.IncidentNeed {
+	if v.Status != NeedsYou {
+		return noNeed
+	}
+	switch v.Reason {
+	case HarmedCode:
+		return pb.IncidentNeed_INCIDENT_NEED_HARMED
+	case HarmsCode:
+		return pb.IncidentNeed_INCIDENT_NEED_RULE_HARMS
+	case ApprovalCode:
+		return pb.IncidentNeed_INCIDENT_NEED_APPROVAL
+	case GetsThroughCode:
+		return pb.IncidentNeed_INCIDENT_NEED_LEAKS
+	case ReviewCode:
+		return pb.IncidentNeed_INCIDENT_NEED_REVIEW
+	case UnverifiedCode:
+		return pb.IncidentNeed_INCIDENT_NEED_UNVERIFIED
+	default:
+		return pb.IncidentNeed_INCIDENT_NEED_NOT_MITIGATED
+	}
+}
+
+// compare orders verdicts by the attention that they need. Of the needs, an unverified customer is the least.
+func (v Verdict) compare(o Verdict) int {
+	order := []string{Over, Watching, Protected, Checking, NeedsYou}
+	rank := func(v Verdict) pb.IncidentNeed {
+		if v.Reason == UnverifiedCode {
+			return noNeed
+		}
+		return v.need()
+	}
+	return cmp.Or(cmp.Compare(slices.Index(order, v.Status), slices.Index(order, o.Status)), cmp.Compare(rank(v), rank(o)))
+}

@@ -1,0 +1,63 @@
+package report
+
+import (
+	"fmt"
+	"slices"
+)
+
+// Harm is what the incidents of a period did to customers. An incident counts in full in each period that it reaches into.
+type Harm struct {
+	Minutes             float64  `json:"minutes"`
+	UnknownMinutes      float64  `json:"unknown_minutes"`
+	MedianSecondsToBack *float64 `json:"median_seconds_to_back"` // nil: no evidence showed a customer online
+	Unrecorded          int      `json:"unrecorded_incidents"`   // from an older version
+}
+
+func harmOf(attacks []Incident) Harm {
+	var out Harm
+	var back []float64
+	for _, in := range attacks {
+		out.Minutes += orZero(in.HarmMinutes)
+		out.UnknownMinutes += orZero(in.UnknownMinutes)
+		if in.HarmMinutes == nil && in.Ended != nil {
+			out.Unrecorded++
+			out.UnknownMinutes += in.Ended.Sub(in.Began).Minutes()
+		}
+		if in.SecondsToBack != nil {
+			back = append(back, *in.SecondsToBack)
+		}
+	}
+	out.MedianSecondsToBack = median(back)
+	return out
+}
+
+// median sorts its argument. It is nil without values.
+func median(values []float64) *float64 {
+	n := len(values)
+	if n == 0 {
+		return nil
+	}
+	slices.Sort(values)
+	return new((values[(n-1)/2] + values[n/2]) / 2)
+}
+
+// harmFigures lead a report, each beside that of the previous period.
+func (o *Overview) harmFigures() []Figure {
+	figure := func(name string, value func(*Harm) string) Figure {
+		previous := "not recorded"
+		if o.Previous != nil {
+			previous = value(o.Previous)
+		}
+		return Figure{name, value(&o.Harm), "previous period: " + previous}
+	}
+	return []Figure{
+		figure("Minutes of harm", func(h *Harm) string { return fmt.Sprintf("%.1f", h.Minutes) }),
+		figure("Minutes unknown", func(h *Harm) string { return fmt.Sprintf("%.1f", h.UnknownMinutes) }),
+		figure("Median time until seen online", func(h *Harm) string {
+			if h.MedianSecondsToBack == nil {
+				return "unknown"
+			}
+			return delayText(*h.MedianSecondsToBack)
+		}),
+	}
+}
