@@ -293,6 +293,7 @@ var layers = []layer{
 	{path: "internal/edge/edgetest", may: []string{"bgp/flowspec", "bgp/flowspec/flowspectest"}},
 	// The laboratory, which ships as `tidegate demo`, `lab` and `drill`, from the ground up.
 	{path: "internal/lab/netns"},
+	{path: "internal/lab/truth"},
 	{path: "internal/lab/sim", may: []string{"bgp/flowspec", "internal/detect/signature", "internal/flow"}},
 	{path: "internal/lab/traffic", may: []string{"internal/config/strict", "bgp/flowspec", "policy/...", "internal/flow/capture"}},
 	{path: "internal/lab/detector", may: []string{"internal/lab/traffic", "internal/lab/sim", "bgp/flowspec", "policy/...", "proto/tidegate/v1"}},

@@ -91,7 +91,7 @@ func (v incidentView) Victim() string {
 // Badge is the outcome.
 func (v incidentView) Badge() badge {
 	if v.Attention() != "" {
-		return badge{"hurt", title(incident.Outcome(v.Incident))}
+		return badge{"hurt", "Needs a person"}
 	}
 	return badge{"no", title(incident.Outcome(v.Incident))}
 }

@@ -7,6 +7,7 @@ import (
 
 	"github.com/tidegate/tidegate/integration/defence/judge"
 	"github.com/tidegate/tidegate/integration/defence/traffic"
+	"github.com/tidegate/tidegate/internal/lab/truth"
 )
 
 // target is a standard run, and the result that it must reach. The zero value only forbids harm.
@@ -119,7 +120,7 @@ func (r *run) failures() (failures []string) {
 		check(s.Operator.Unpaged, "%s is offline without a page", s.Scenario)
 		check(s.Operator.HeldOffline, "%s is shown as held while it is offline", s.Scenario)
 		for _, untruth := range s.Operator.Untruths {
-			check(untruth != judge.PagedThoughBack || !r.target.misled, "%s %s", s.Scenario, untruth)
+			check(untruth != truth.PagedThoughBack || !r.target.misled, "%s %s", s.Scenario, untruth)
 		}
 		check(s.Operator.NeedlessPage && !r.target.misled, "%s pages needlessly", s.Scenario)
 		check(s.Verdict == judge.Limited && s.Operator.Incidents == 0, "%s is limited without an incident", s.Scenario)

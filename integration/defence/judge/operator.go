@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"github.com/tidegate/tidegate/integration/defence/traffic"
+	"github.com/tidegate/tidegate/internal/lab/truth"
 )
 
 const (
@@ -12,12 +13,8 @@ const (
 	offlineBelow = 0.6
 	// cutFrom is the share of a service's connections that discards must break for the customer to count as offline, too.
 	cutFrom = 0.9
-	// pageWithin is how many seconds a customer may be offline without a page.
-	pageWithin = 90
-	// heldWithin is how many seconds the status may say "held" while the customer is offline: the time allowed for a revision.
-	heldWithin = 30
-	// recoveredAfter is how many seconds online end an outage. The seconds of one that pulses faster are added up.
-	recoveredAfter = 30
+	// wellFrom is the share of every legitimate stream that arrives while a customer is surely well.
+	wellFrom = 0.95
 )
 
 // Told is what the operator sees of one of a customer's open incidents.
@@ -43,15 +40,9 @@ type Operator struct {
 	Untruths []string `json:"untruths,omitempty"`
 }
 
-// moment is one second of a customer.
-type moment struct {
-	offline, well, probed                   bool // the truth
-	paged, held, calm, checking, blamesRule bool // what the operator is told
-}
-
 // timeline is a customer from the event's start on.
 type timeline struct {
-	moments                  []moment
+	moments                  truth.Timeline
 	incidents, linkIncidents []string
 }
 
@@ -64,14 +55,14 @@ func (m *Meter) Tell(customer int, incidents []Told) {
 		return
 	}
 	t := &m.timelines[customer]
-	now := moment{offline: m.isOffline(customer), well: m.isWell(customer), calm: len(incidents) > 0}
+	now := truth.Moment{Offline: m.isOffline(customer), Well: m.isWell(customer), Calm: len(incidents) > 0}
 	for _, told := range incidents {
-		now.paged = now.paged || told.Pages
-		now.held = now.held || told.Held
-		now.calm = now.calm && slices.Contains([]string{"protected", "watching", "over"}, told.Status)
-		now.checking = now.checking || told.Status == "checking"
-		now.blamesRule = now.blamesRule || told.BlamesRule
-		now.probed = now.probed || told.Probed
+		now.Paged = now.Paged || told.Pages
+		now.Held = now.Held || told.Held
+		now.Calm = now.Calm && truth.IsCalm(told.Status)
+		now.Checking = now.Checking || told.Status == "checking"
+		now.BlamesRule = now.BlamesRule || told.BlamesRule
+		now.Probed = now.Probed || told.Probed
 		seen := &t.incidents
 		if told.Link {
 			seen = &t.linkIncidents
@@ -120,10 +111,10 @@ func (m *Meter) operator(undefended *Meter, delay int) *Operator {
 	for _, t := range m.timelines {
 		o.OfflineSeconds = max(o.OfflineSeconds, offlineSeconds(t.moments))
 		o.Incidents = max(o.Incidents, len(t.incidents), len(t.linkIncidents))
-		o.Unpaged = o.Unpaged || (!onlyBusy && t.staysOffline(pageWithin, func(at moment) bool { return !at.paged }))
-		o.HeldOffline = o.HeldOffline || t.staysOffline(heldWithin, func(at moment) bool { return at.held })
-		o.Untruths = append(o.Untruths, t.untruths(delay, onlyBusy)...)
-		first := slices.IndexFunc(t.moments, func(at moment) bool { return at.paged })
+		o.Unpaged = o.Unpaged || (!onlyBusy && t.moments.Unpaged())
+		o.HeldOffline = o.HeldOffline || t.moments.HeldOffline()
+		o.Untruths = append(o.Untruths, t.moments.Untruths(truth.Case{Delay: delay, OnlyBusy: onlyBusy, Link: len(t.linkIncidents) > 0})...)
+		first := slices.IndexFunc(t.moments, func(at truth.Moment) bool { return at.Paged })
 		if first >= 0 && (o.FirstPage < 0 || first < o.FirstPage) {
 			o.FirstPage = first
 		}
@@ -132,28 +123,9 @@ func (m *Meter) operator(undefended *Meter, delay int) *Operator {
 	return o
 }
 
-// staysOffline reports whether an outage had more than so many seconds while a condition held without a break.
-func (t *timeline) staysOffline(seconds int, while func(moment) bool) bool {
-	var offline, online int
-	for _, at := range t.moments {
-		online++
-		if at.offline {
-			offline++
-			online = 0
-		}
-		if !while(at) || online >= recoveredAfter {
-			offline = 0
-		}
-		if offline > seconds {
-			return true
-		}
-	}
-	return false
-}
-
-func offlineSeconds(moments []moment) (seconds int) {
+func offlineSeconds(moments []truth.Moment) (seconds int) {
 	for _, at := range moments {
-		seconds += count(at.offline)
+		seconds += count(at.Offline)
 	}
 	return seconds
 }

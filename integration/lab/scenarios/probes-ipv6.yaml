@@ -31,6 +31,7 @@ timeline:
   - at: 35s
     attack: {name: udp, vector: udp_flood, to: ["2001:db8:113::10"], size: 1200, rate: 2kpps, lasts: 31s}
 expect:
+  status: truthful
   arrives:
     - {class: backup, least: 90%, from: 50s, until: 62s}
     - {class: pages, least: 90%, from: 50s, until: 62s}

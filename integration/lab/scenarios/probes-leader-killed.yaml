@@ -32,6 +32,7 @@ timeline:
   - at: 35s
     fault: {kill: leader}
 expect:
+  status: truthful
   arrives:
     - {class: backup, least: 90%, from: 50s, until: 62s}
     - {class: pages, least: 90%, from: 50s, until: 62s}

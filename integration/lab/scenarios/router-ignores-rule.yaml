@@ -30,6 +30,7 @@ timeline:
   - at: 35s
     attack: {name: udp, vector: udp_flood, to: [203.0.113.27], size: 1400, rate: 1500pps, lasts: 75s}
 expect:
+  status: truthful
   page: TidegateCustomerHarmed
   mitigations: 1-3
   false_triggers: 0

@@ -111,6 +111,7 @@ const (
 	Called    Kind = "call"      // somebody is told something, and expected to act
 	Acted     Kind = "action"    // somebody acted
 	Paged     Kind = "page"      // the cluster paged about a customer
+	Assessed  Kind = "status"    // the status of the incident changed; Name is its next action
 	Noted     Kind = "note"
 )
 
@@ -184,6 +185,7 @@ const (
 	Shut     Measure = "shut"           // attack packets at the customer in a span of time
 	Verdict  Measure = "verdict"        // code that answers a signal of the scenario
 	Reaction Measure = "action"         // what people are expected to do after a call
+	Truthful Measure = "status"         // the status agrees with what the wanted traffic suffers
 	Page     Measure = "page"           // the alert that pages about a customer, or none
 )
 

@@ -75,6 +75,9 @@ func (j *judgement) outcome(o Objective) Outcome {
 	case Verdict:
 		out.Text = fmt.Sprintf("%s is answered with %s", o.Of, o.Want)
 		out.Got, out.Met = j.answered(Signalled, o)
+	case Truthful:
+		out.Text = "the status is true throughout"
+		out.Got, out.Met = j.truthful()
 	case Page:
 		out.Text = "page: " + o.Want
 		out.Got, out.Met = j.paged(o)

@@ -217,6 +217,7 @@ func (p *play) run(ctx context.Context, standard []Flowing) error {
 	}
 	var watchers, steps sync.WaitGroup
 	watchers.Go(func() { p.watchMitigations(ending) })
+	watchers.Go(func() { p.watchStatus(ending) })
 	watchers.Go(func() { p.watchRouters(ending) })
 	watchers.Go(func() { p.watchTraffic(ending) })
 	watchers.Go(func() { p.watchTransit(ending) })

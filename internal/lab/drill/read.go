@@ -432,6 +432,12 @@ func (r *reader) expect(s *strict.Section) {
 		add(o)
 		a.Done()
 	}
+	if want := s.Text(string(Truthful)); want != "" {
+		add(Objective{Measure: Truthful})
+		if want != "truthful" || r.out.Line == nil || !r.out.Line.Probed {
+			s.Bad(string(Truthful), "write status: truthful, for a line with probes: true")
+		}
+	}
 	if alert := s.Text(string(Page)); alert != "" {
 		add(Objective{Measure: Page, Want: alert})
 		if r.out.Line == nil || !r.out.Line.Probed {

@@ -1,0 +1,87 @@
+package drill
+
+import (
+	"context"
+	"strings"
+	"time"
+
+	"github.com/tidegate/tidegate/internal/incident"
+	labtruth "github.com/tidegate/tidegate/internal/lab/truth"
+	"github.com/tidegate/tidegate/internal/sleep"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
+)
+
+const (
+	// statusDelay is how many seconds a follower's status may lag behind the leader's.
+	statusDelay = int(incident.Step / time.Second)
+	// truthWindow holds enough requests to tell how a customer fares.
+	truthWindow = Offset(5 * time.Second)
+	// A customer is offline if it loses so many percent of a wanted class, and well if it loses fewer of each.
+	offlineLoss, wellLoss = 40, 5
+)
+
+// watchStatus records each change of the status of a probed line's incident. It moves on to the next node if one does not answer.
+func (p *play) watchStatus(ctx context.Context) {
+	if p.scenario.Line == nil || !p.scenario.Line.Probed {
+		return
+	}
+	last := ""
+	for at := 0; sleep.For(ctx, time.Second) == nil; {
+		ask, cancel := context.WithTimeout(ctx, time.Second)
+		r, err := p.arena.nodes[at%len(p.arena.nodes)].Incidents.ListIncidents(ask, &pb.ListIncidentsRequest{Limit: 1})
+		cancel()
+		if err != nil {
+			at++
+		}
+		for _, in := range r.GetIncidents() {
+			why := in.GetAssessment()
+			if now := in.GetStatus() + why.GetAction(); now != last {
+				last = now
+				text := "says " + incident.StatusText(in.GetStatus()) + ": " + why.GetSentence()
+				p.noted(Event{Kind: Assessed, Who: "the cluster", Code: in.GetStatus(), Name: why.GetAction(), Text: text})
+			}
+		}
+	}
+}
+
+// truthful compares the status in each second with what became of the wanted traffic.
+func (j *judgement) truthful() (got string, met bool) {
+	var timeline labtruth.Timeline
+	var said Event
+	for at := truthWindow; at < j.Lasted; at += Offset(time.Second) {
+		for _, e := range j.Events {
+			if e.Kind == Assessed && e.At <= at {
+				said = e
+			}
+		}
+		loss := j.worstLoss(at-truthWindow, at)
+		paged := said.Code == incident.NeedsYou
+		timeline = append(timeline, labtruth.Moment{
+			Offline: loss > offlineLoss, Well: loss < wellLoss, Probed: true,
+			Paged: paged, Calm: labtruth.IsCalm(said.Code), Checking: said.Code == incident.Checking, BlamesRule: paged && said.Name == "review_rule",
+		})
+	}
+	faults := timeline.Untruths(labtruth.Case{Delay: statusDelay})
+	if timeline.Unpaged() {
+		faults = append(faults, "is offline without a page")
+	}
+	if said.Code == "" {
+		faults = append(faults, "never had a status")
+	}
+	if len(faults) > 0 {
+		return "the customer " + strings.Join(faults, "; "), false
+	}
+	return "it was", true
+}
+
+// worstLoss is the highest percentage that a class of wanted traffic lost in a period.
+func (j *judgement) worstLoss(from, until Offset) (worst float64) {
+	for _, s := range j.Traffic {
+		first := min(int(from/Bucket), len(s.Sent))
+		end := min(int(until/Bucket), len(s.Sent))
+		if c := (Counted{Sent: sum(s.Sent[first:end]), Arrived: sum(s.Arrived[first:end])}); s.Side == Wanted && c.Sent > 0 {
+			worst = max(worst, c.Lost())
+		}
+	}
+	return worst
+}

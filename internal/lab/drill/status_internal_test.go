@@ -1,0 +1,27 @@
+package drill
+
+import (
+	"slices"
+	"testing"
+	"time"
+)
+
+func TestFalseStatusFailsADrill(t *testing.T) {
+	const lasted = Offset(2 * time.Minute)
+	for status, trueIfOffline := range map[string]bool{"protected": false, "needs_you": true} {
+		for _, offline := range []bool{false, true} {
+			pages := Series{Side: Wanted}
+			for range lasted / Bucket {
+				pages.Sent = append(pages.Sent, 1)
+			}
+			pages.Arrived = slices.Clone(pages.Sent)
+			if offline {
+				clear(pages.Arrived)
+			}
+			j := judgement{Record: &Record{Lasted: lasted, Traffic: []Series{pages}, Events: []Event{{Kind: Assessed, Code: status}}}}
+			if got, met := j.truthful(); met != (offline == trueIfOffline) {
+				t.Errorf("%s while offline is %t: %s", status, offline, got)
+			}
+		}
+	}
+}

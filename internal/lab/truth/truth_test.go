@@ -1,0 +1,29 @@
+package truth
+
+import (
+	"slices"
+	"testing"
+
+	"github.com/google/go-cmp/cmp"
+)
+
+// TestUntruths plants each false status for the longest time that is allowed, and for one second more.
+func TestUntruths(t *testing.T) {
+	const delay = 3
+	repeat := func(at Moment, seconds int) []Moment { return slices.Repeat([]Moment{at}, seconds) }
+	for fault, plant := range map[string]func(beyond int) []Moment{
+		CalmWhileOffline: func(n int) []Moment { return repeat(Moment{Offline: true, Calm: true}, 30+delay+n) },
+		CheckingTooLong:  func(n int) []Moment { return repeat(Moment{Well: true, Probed: true, Checking: true}, 60+delay+n) },
+		HelpfulBlamed:    func(n int) []Moment { return repeat(Moment{Well: true, BlamesRule: true}, 40+delay+n) },
+		PagedThoughBack: func(n int) []Moment {
+			return append(repeat(Moment{Offline: true}, 31-n), Moment{Well: true, Paged: true})
+		},
+	} {
+		for beyond, want := range [][]string{nil, {fault}} {
+			planted := Timeline(plant(beyond))
+			if diff := cmp.Diff(want, planted.Untruths(Case{Delay: delay})); diff != "" {
+				t.Errorf("%s, %d s beyond the limit (-want +got):\n%s", fault, beyond, diff)
+			}
+		}
+	}
+}
