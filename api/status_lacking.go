@@ -14,17 +14,21 @@ import (
 // lacking finds the routers that lack the rules of the first mitigations, and whether no router has a session at all.
 func (s *Server) lacking(ctx context.Context, st *policy.State, ms []*policy.Mitigation) incident.Lacking {
 	out := incident.Lacking{}
+	routers := slices.Collect(st.Routers())
+	if len(routers) == 0 {
+		return out
+	}
 	nodes := s.askAll(ctx, wanted.Part{})
 	peers := sessionsOf(nodes)
-	for id, routers := range s.deliveries(ctx, st, ms[:min(len(ms), incident.MaxVictims)], nodes) {
-		for _, d := range routers {
+	for id, deliveries := range s.deliveries(ctx, st, ms[:min(len(ms), incident.MaxVictims)], nodes) {
+		for _, d := range deliveries {
 			if d.Presence == incident.HasNone {
 				out.Add(id, d.Router, d.Since)
 			}
 		}
 	}
 	established := func(p *tidegatev1.Peer) bool { return p.GetState() == "established" }
-	for router := range st.Routers() {
+	for _, router := range routers {
 		sessions := peers.of[router.Name]
 		switch {
 		case router.Carries == wanted.Upstream || len(sessions) == 0:

@@ -5,8 +5,11 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/google/go-cmp/cmp"
+
 	"github.com/tidegate/tidegate/integration/defence/judge"
 	"github.com/tidegate/tidegate/integration/defence/traffic"
+	"github.com/tidegate/tidegate/internal/lab/truth"
 )
 
 func TestWhatTheOperatorIsTold(t *testing.T) {
@@ -21,6 +24,7 @@ func TestWhatTheOperatorIsTold(t *testing.T) {
 		{"held while offline", flood(9000), "", 50, 31, judge.Operator{FirstPage: 50, HeldOffline: true}},
 		{"an outage that pulses", strings.Replace(flood(9000), "}", ", pulse = [20, 6]}", 1), "", never, 0, judge.Operator{FirstPage: -1, Unpaged: true}},
 		{"really held", flood(9000), "proto udp dport 80", never, never, judge.Operator{FirstPage: -1}},
+		{"a page although it is held", flood(9000), "proto udp dport 80", 40, 0, judge.Operator{FirstPage: 40, Untruths: []string{truth.PagedThoughBack}}},
 		{"a rule cuts a service", flood(1), "dport 443 len 1500", never, 0, judge.Operator{FirstPage: -1, Unpaged: true}},
 		{"a transfer needs no page", uploads(2500, 1), "", never, 0, judge.Operator{FirstPage: -1}},
 		{"a page for a transfer", uploads(2500, 1), "", 60, 0, judge.Operator{FirstPage: 60, NeedlessPage: true}},
@@ -39,7 +43,7 @@ func TestWhatTheOperatorIsTold(t *testing.T) {
 		got := *score(t, meter).Operator
 		row.want.Incidents = 2
 		row.want.OfflineSeconds = got.OfflineSeconds
-		if got != row.want {
+		if !cmp.Equal(got, row.want) {
 			t.Errorf("%s: got %+v, want %+v", row.name, got, row.want)
 		}
 	}

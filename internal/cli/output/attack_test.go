@@ -60,7 +60,7 @@ func TestAttacksFit(t *testing.T) {
 		}
 		out := printed(t, Printer{}, func(p *Printer) error { return p.Attacks(&pb.ListAttacksResponse{Attacks: []*pb.Attack{a}}) })
 		row := strings.Split(out, "\n")[1]
-		if utf8.RuneCountInString(row) > 100 || !strings.Contains(row, longest[:n]+" +199 ") || !strings.Contains(row, "M12345 leak") {
+		if utf8.RuneCountInString(row) > 100 || !strings.Contains(row, longest[:n]+" +199 ") || !strings.Contains(row, "needs you") {
 			t.Errorf("%d columns:\n%s", utf8.RuneCountInString(row), out)
 		}
 	}

@@ -75,7 +75,7 @@ func (t Timeline) Untruths(c Case) (out []string) {
 	add(!c.OnlyBusy && t.staysOffline(heldWithin+c.Delay, func(at Moment) bool { return at.Calm }), CalmWhileOffline)
 	add(t.lasts(checkingWithin+c.Delay, func(at Moment) bool { return at.Well && at.Probed && at.Checking }), CheckingTooLong)
 	add(t.lasts(blameWithin+c.Delay, func(at Moment) bool { return at.Well && at.BlamesRule }), HelpfulBlamed)
-	add(paged && unwell <= backWithin && !c.Link, PagedThoughBack)
+	add(paged && unwell <= backWithin && !c.Link && !c.OnlyBusy, PagedThoughBack)
 	return out
 }
 
