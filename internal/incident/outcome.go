@@ -27,6 +27,9 @@ const (
 	OutcomeHarmless    = "harmless"
 )
 
+// LongestPause exceeds the pauses of most pulse waves. An incident is quiet for so long before its closing message.
+const LongestPause = 90 * time.Second
+
 // rulesShow is how long after the first rule a harm check may still have samples from before it.
 const rulesShow = 40 * time.Second
 
@@ -70,7 +73,8 @@ func Delivered(in *pb.Incident) *timestamppb.Timestamp {
 func (t *tick) addOutcome(in *pb.Incident, row *Row, v Verdict) {
 	now := timestamppb.New(t.now)
 	sinceRules := t.now.Sub(later(in.GetMitigated(), in.GetUndeliveredUntil()).AsTime())
-	in.Undelivered = row.Undelivered && (in.GetMitigated() == nil || sinceRules < rulesShow)
+	tooLate := in.GetUndelivered() && v.Status == Over // a rule that arrives after the attack has mitigated nothing
+	in.Undelivered = tooLate || (row.Undelivered && (in.GetMitigated() == nil || sinceRules < rulesShow))
 	if in.GetUndelivered() {
 		in.UndeliveredUntil = now
 	}
@@ -84,6 +88,9 @@ func (t *tick) addOutcome(in *pb.Incident, row *Row, v Verdict) {
 	switch {
 	case suffers:
 		harmed += t.elapsed()
+		in.Back = nil
+	case v.Reason == UnverifiedCode:
+		unknown += t.elapsed()
 		in.Back = nil
 	case row.online():
 		in.Back = cmp.Or(in.GetBack(), now)

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/tidegate/tidegate/internal/line"
+	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/reason"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
@@ -129,6 +130,8 @@ func (row *Row) tolerates(trouble reason.Code) bool {
 		return false
 	case trouble == HarmsCode:
 		return mayWait && row.HarmedByLimit && !e.Overblocks && e.ServiceLost >= 0 && e.ServiceLost < cutShare
+	case row.Vector == attack.VectorSYNFlood && (trouble == NoRuleCode || trouble == UnreachedCode): // it exhausts a server on a clear line
+		return row.quiet()
 	case row.Link.IsValid(): // only probes show that the attacked router copes
 		return mayWait && (e.Health == "" || e.Line.GetSource() == string(line.ByProbes))
 	default:
@@ -142,6 +145,9 @@ func (row *Row) online() bool { return row.Effect.Health == Online && row.Effect
 // quiet reports whether the traffic has stopped. A detector that still measures it long afterwards sees more than the flow store.
 func (row *Row) quiet() bool {
 	since := row.Effect.QuietSince
+	if row.Effect.Health == Harmed { // the flood may enter at a router whose exports have stopped
+		return false
+	}
 	return since.After(row.First) && row.Measured.Sub(since) < 2*stillMeasured
 }
 

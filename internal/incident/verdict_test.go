@@ -20,6 +20,8 @@ func TestJudge(t *testing.T) {
 	review := func(r *Row) { r.NeedsPerson = true }
 	bypassed := func(r *Row) { r.Effect.Bypassed = true }
 	link := func(r *Row) { r.Link = netip.MustParsePrefix("192.0.2.0/31") }
+	synFlood := func(r *Row) { r.Vector = "syn_flood" }
+	unwell := func(r *Row) { r.Effect.Health = Harmed }
 	leaks := func(r *Row) {
 		r.State = Open
 		r.Why.Code = GetsThroughCode
@@ -54,6 +56,8 @@ func TestJudge(t *testing.T) {
 		"a harmful discard":                {[]change{drops(0.5, false), online}, Verdict{NeedsYou, HarmsCode}},
 		"no rule and no evidence":          {[]change{without(Open)}, Verdict{NeedsYou, NoRuleCode}},
 		"no rule and no harm":              {[]change{without(Open), online}, Verdict{Watching, NoHarmCode}},
+		"a SYN flood on a clear line":      {[]change{without(Open), online, synFlood}, Verdict{NeedsYou, NoRuleCode}},
+		"harm without the flood's flows":   {[]change{without(Open), quiet, unwell}, Verdict{NeedsYou, NoRuleCode}},
 		"a link without probes":            {[]change{without(Open), online, link}, Verdict{NeedsYou, NoRuleCode}},
 		"observed without evidence":        {[]change{without(Observed)}, Verdict{Checking, UnprovenCode}},
 		"an approval never waits":          {[]change{without(Awaiting), online}, Verdict{NeedsYou, ApprovalCode}},

@@ -22,8 +22,6 @@ const (
 	namedInAlert = 3
 	// minAnnounced is how long even a short incident is announced. Alertmanager and mail drop an alert that ends while they wait for others.
 	minAnnounced = 45 * time.Second
-	// closedAfter is how long an incident is quiet before its closing message. Most pulse waves pause for less.
-	closedAfter = 90 * time.Second
 )
 
 // notifiable reports whether an incident is an attack. Whoever started a manual rule knows of it.
@@ -32,7 +30,7 @@ func notifiable(one *pb.Incident) bool {
 }
 
 func isCurrent(one *pb.Incident, now time.Time) bool {
-	if quiet := one.GetQuietSince(); quiet != nil && now.Sub(quiet.AsTime()) > closedAfter {
+	if quiet := one.GetQuietSince(); quiet != nil && now.Sub(quiet.AsTime()) > incident.LongestPause {
 		return false
 	}
 	return one.GetEnded() == nil || now.Sub(one.GetBegan().AsTime()) < minAnnounced

@@ -319,6 +319,8 @@ func (c *suspect) record(s *policy.State, e *evidence, now time.Time) {
 	c.mean.smooth(e.Health, c.credit > 0)
 	cause, text := e.harm()
 	if e.Incomplete && c.harm != nil && cause == pb.HarmCause_HARM_CAUSE_UNSPECIFIED {
+		c.harm = proto.CloneOf(c.harm) // it is published
+		c.harm.Recovering = false
 		return
 	}
 	elapsed := min(now.Sub(c.checked), harmLasts)

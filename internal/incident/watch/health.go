@@ -65,6 +65,14 @@ func (w *watcher) addHealth(v *victim, now time.Time) {
 			e.Health = incident.HealthUnknown
 		}
 	}
+	if v.notePulses(e.Health, now) {
+		if e.Health == incident.Online {
+			e.Health = incident.HealthUnknown
+		}
+		e.QuietSince = time.Time{}
+		e.Settling = false
+		return
+	}
 	if e.Health == incident.Online || !e.QuietSince.IsZero() {
 		v.lastWell = now
 	}
@@ -72,6 +80,17 @@ func (w *watcher) addHealth(v *victim, now time.Time) {
 	revising := v.settling && now.Sub(v.rules.Since) < steady
 	v.settling = waited < settleTime || (revising && waited < maxSettleTime)
 	e.Settling = v.settling
+}
+
+// notePulses reports whether harm keeps returning under the same rules. The pauses of such a pulse wave are no recovery.
+func (v *victim) notePulses(health incident.Health, now time.Time) bool {
+	unanswered := v.lastHarmed.After(v.rules.Since) && now.Sub(v.lastHarmed) < incident.LongestPause
+	relapse := health == incident.Harmed && v.lastWell.After(v.lastHarmed)
+	v.pulses = unanswered && (v.pulses || relapse)
+	if health == incident.Harmed {
+		v.lastHarmed = now
+	}
+	return v.pulses
 }
 
 // noteQuiet adds to the estimate since when the attack is absent from samples or counters that would show it.
@@ -83,6 +102,9 @@ func (v *victim) noteQuiet(m *measurement, store *incident.Store, offloaded bool
 		v.quietSince = time.Time{}
 		v.plainlySeen = v.plainlySeen || m.Samples >= plainSamples
 		return
+	}
+	if len(m.Silent) > 0 { // the attack may enter at that exporter, which is listed as silent for some minutes only
+		v.plainlySeen = false
 	}
 	if !v.plainlySeen || m.Gaps > flow.MaxLost || v.unusable(m.Measurement, m.rules) != "" || m.rules.Upstream != 0 || offloaded {
 		return

@@ -81,3 +81,19 @@ func TestHiddenAttackIsNotOver(t *testing.T) {
 		w.wantStatus(2*time.Minute, incident.Protected)
 	})
 }
+
+func TestPausesOfAPulseWaveAreNoRecovery(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
+		w := onLine(t, 1)
+		for pulse := range 4 {
+			w.backOff(0.9, spoofed(2))
+			w.report(host, 2)
+			w.wait(12 * time.Second)
+			w.flood()
+			w.wait(48 * time.Second)
+			if pulse > 0 {
+				w.wantStatus(0, incident.NeedsYou)
+			}
+		}
+	})
+}

@@ -47,6 +47,8 @@ type victim struct {
 	quietSince  time.Time
 	lastWell    time.Time // when the customer was last online, or the attack quiet
 	settling    bool
+	lastHarmed  time.Time
+	pulses      bool // see notePulses
 
 	// These are about the current rules.
 	contradicted, overblocks latch
