@@ -272,7 +272,7 @@ var layers = []layer{
 		"policy/inventory", "policy/links", "proto/tidegate/v1",
 	}},
 	{path: "internal/replay", may: []string{
-		"bgp/flowspec", "internal/impact", "internal/incident", "internal/incident/watch", "internal/notify", "policy", "policy/attack",
+		"bgp/flowspec", "internal/impact", "internal/incident", "internal/incident/watch", "internal/notify", "policy", "policy/attack", "policy/inventory",
 		"api/offline", "internal/detect", "internal/flow", "internal/flow/capture", "internal/flow/clickhouse", "internal/flow/collector",
 		"internal/flow/decode", "internal/flow/kafka", "internal/flow/nfdump", "internal/flow/ports", "proto/tidegate/v1",
 	}},

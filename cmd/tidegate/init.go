@@ -109,6 +109,11 @@ func (a *app) newNodes(cmd *cobra.Command, p *output.Printer, plan *newnode.Plan
 		startDetection(p, plan)
 		return nil
 	}
+	return addMembers(cmd, p, plan, there)
+}
+
+// addMembers writes the files of new members beside those of an existing node.
+func addMembers(cmd *cobra.Command, p *output.Printer, plan *newnode.Plan, there *node.Config) error {
 	if len(plan.Others) == 0 {
 		p.Sentence("Nothing was written.")
 		return nil

@@ -16,9 +16,9 @@ type probedLoop struct {
 	answer func(load float64) line.Echo
 }
 
-func newProbedLoop(t *testing.T, statedCapacity float64) *probedLoop {
+func newProbedLoop(t *testing.T) *probedLoop {
 	t.Helper()
-	l := &probedLoop{loop: newLoop(t, statedCapacity), probes: line.Probes{SteadyLoss: 0.03}}
+	l := &probedLoop{loop: newLoop(t, 0), probes: line.Probes{SteadyLoss: 0.03}}
 	l.answer = func(load float64) line.Echo { return line.Echo{Lost: l.random.Float64()*load > 1, Late: load > 1} }
 	return l
 }
@@ -50,7 +50,7 @@ func (l *probedLoop) run(seconds int, event ...sim.Stream) (overloaded int) {
 }
 
 func TestProbesSizeALimitAndRememberTheCapacity(t *testing.T) {
-	l := newProbedLoop(t, 0)
+	l := newProbedLoop(t)
 	flood := tunnels(300e3)
 	l.run(3, flood)
 	if len(l.rules) == 0 {
@@ -67,13 +67,13 @@ func TestProbesSizeALimitAndRememberTheCapacity(t *testing.T) {
 
 func TestMisleadingProbesCauseNoRule(t *testing.T) {
 	t.Run("a busy router", func(t *testing.T) {
-		l := newProbedLoop(t, 0)
+		l := newProbedLoop(t)
 		l.answer = func(float64) line.Echo { return line.Echo{Lost: l.random.Float64() < 0.4} }
 		l.run(30, tunnels(60e3))
 		silent(t, l.history)
 	})
 	t.Run("a full outbound direction", func(t *testing.T) {
-		l := newProbedLoop(t, 0)
+		l := newProbedLoop(t)
 		l.answer = func(float64) line.Echo { return line.Echo{Lost: l.random.Float64() < 0.2, Late: true} }
 		l.run(20)
 		l.run(30, tunnels(60e3))
@@ -82,7 +82,7 @@ func TestMisleadingProbesCauseNoRule(t *testing.T) {
 }
 
 func TestSparedProbesRaiseNoLimit(t *testing.T) {
-	l := newProbedLoop(t, 0)
+	l := newProbedLoop(t)
 	l.answer = func(float64) line.Echo { return line.Echo{} }
 	l.run(20, tunnels(400e3))
 	if overloaded := l.run(90, tunnels(400e3)); overloaded > 0 {

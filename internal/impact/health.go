@@ -238,6 +238,11 @@ func (c *comparison) describeUnusual(h *Health, rules Rules) {
 	h.Familiar = most(c.familiar(loads, connections || fewFlows))
 	h.Limited = most(limited)
 	h.Spread = !most(hosts[h.Host])
+	c.addPulses(h, loads, total)
+}
+
+// addPulses raises Unusual from its mean to the peak of its pulses. Loads are those of the current records, and total is their sum.
+func (c *comparison) addPulses(h *Health, loads []float64, total float64) {
 	h.MeanUnusual = h.Unusual
 	if !h.Limited && total > 0 { // a policer flattens pulses
 		peak := 1 + c.pulse(loads)/total

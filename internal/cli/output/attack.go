@@ -18,6 +18,16 @@ const oldAttacks = 30 * time.Second
 // longTarget is the length of a target beyond which the VECTOR column would truncate STATUS.
 const longTarget = 24
 
+func offeredRate(a *pb.Attack, e *pb.Effect) string {
+	switch {
+	case e.GetPaused() || a.GetStatus() == incident.Over:
+		return "quiet"
+	case e.AttackBitsPerSecond != nil:
+		return "~" + format.Rate(e.GetAttackBitsPerSecond())
+	}
+	return orDash(format.KnownRate(cmp.Or(a.GetInboundBitsPerSecond(), a.GetBitsPerSecond())))
+}
+
 // Attacks prints who is attacked, how much arrives and passes, what the rules cost, and what mitigates it.
 func (p *Printer) Attacks(r *pb.ListAttacksResponse) error {
 	if done, err := p.message(r); done {
@@ -34,13 +44,6 @@ func (p *Printer) Attacks(r *pb.ListAttacksResponse) error {
 	doubts := false
 	add := func(a *pb.Attack, target string, state cell) {
 		e := cmp.Or(a.GetEffect(), &pb.Effect{})
-		inbound := orDash(format.KnownRate(cmp.Or(a.GetInboundBitsPerSecond(), a.GetBitsPerSecond())))
-		if e.AttackBitsPerSecond != nil {
-			inbound = "~" + format.Rate(e.GetAttackBitsPerSecond())
-		}
-		if e.GetPaused() || a.GetStatus() == incident.Over {
-			inbound = "quiet"
-		}
 		if len(target) > longTarget {
 			t.optional = []string{"SINCE", "VECTOR"}
 		}
@@ -55,7 +58,7 @@ func (p *Printer) Attacks(r *pb.ListAttacksResponse) error {
 			loss = cell{congestion, red}
 		}
 		estimates = estimates || e.AttackBitsPerSecond != nil || e.ServiceLostShare != nil || e.LegitimateLostShare != nil
-		t.add(cell{orDash(a.GetCustomer()), bold}, cell{text: orDash(target)}, cell{text: orDash(a.GetVector())}, cell{text: inbound},
+		t.add(cell{orDash(a.GetCustomer()), bold}, cell{text: orDash(target)}, cell{text: orDash(a.GetVector())}, cell{text: offeredRate(a, e)},
 			share(e.MatchedShare, true), share(passedShare(a), a.GetEstimated()), share(e.LegitimateLostShare, true), loss, cell{text: orDash(e.GetService())},
 			cell{text: p.ago(a.GetFirstReported())}, state)
 	}

@@ -86,16 +86,19 @@ func (e *evidence) fallenBelow(share float64) bool {
 // oneJob reports whether the unusual traffic has every mark of a backup or a download.
 func (e *evidence) oneJob() bool { return e.Transfer && e.FullSize && e.Partners }
 
+// mayHaveFallen reports whether the usual traffic does not look healthy. An overload has many more samples, and needs no proven fall.
+func (e *evidence) mayHaveFallen() bool {
+	return e.Baseline && e.recentBaseline && !e.Incomplete && (e.Left.Samples == 0 || e.Left.Share < 1-drift)
+}
+
 func (e *evidence) overloaded() bool {
 	unusual, all := e.load()
-	// The load has many more samples than the usual traffic, so here that need not prove a fall. It only must not look healthy.
-	mayHaveFallen := e.Baseline && e.recentBaseline && !e.Incomplete && (e.Left.Samples == 0 || e.Left.Share < 1-drift)
 	leavesNoRoom := unusual > 1 && all > line.CrowdMargin
 	account := e.account()
 	switch {
 	case account.Unharmed() && e.line.Capacity.Packets == 0: // the inventory is wrong
 		return false
-	case leavesNoRoom && mayHaveFallen && !e.oneJob():
+	case leavesNoRoom && e.mayHaveFallen() && !e.oneJob():
 		return true
 	case e.Transfer && e.TCP:
 		return unusual > line.UnconfirmedMargin || unusual > line.CrowdMargin && e.fallenBelow(starved)
@@ -163,6 +166,12 @@ func (e *evidence) seemsLow() bool {
 	return e.Left.Samples > 0 && e.Left.Share < min(impaired, e.Left.Lull)
 }
 
+func (e *evidence) downUnderAttack(account *line.Account) bool {
+	attacked := e.rules || (e.Unusual.Wire() > max(e.Usual.Wire(), leastLoad) && !e.oneJob())
+	down := account.State == line.Down || (e.memory.port.Down && account.Usual == line.Collapsed)
+	return down && attacked
+}
+
 // harm returns the cause and a clause with the figures; no cause if the customer is not harmed.
 func (e *evidence) harm() (pb.HarmCause, string) {
 	unusual := format.Rate(e.Unusual.Wire()) + " of unusual traffic"
@@ -174,10 +183,8 @@ func (e *evidence) harm() (pb.HarmCause, string) {
 	stalls := e.rules && e.recentRules && e.recentBaseline && e.LeftUnderRules.AtMost() < broken && !besideTransfer
 	account := e.account()
 	blamed := account.Blames(e.kind()) || account.HeavyLoss
-	attacked := e.rules || (e.Unusual.Wire() > max(e.Usual.Wire(), leastLoad) && !e.oneJob())
-	down := account.State == line.Down || (e.memory.port.Down && account.Usual == line.Collapsed)
 	switch _, load := e.load(); {
-	case down && attacked:
+	case e.downUnderAttack(account):
 		return pb.HarmCause_HARM_CAUSE_OVERLOAD, "its line is down, or answers no probe, during an attack"
 	case e.ignored() && (account.Measures(line.Congested) || !(dropsUsual || stalls)):
 		return pb.HarmCause_HARM_CAUSE_OVERLOAD,

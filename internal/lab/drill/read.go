@@ -381,6 +381,22 @@ func count(s *strict.Section, key string) (least, most float64, written bool) {
 	return float64(l), float64(h), true
 }
 
+// expectWords reads the objectives for the status and the pages.
+func (r *reader) expectWords(s *strict.Section, add func(Objective)) {
+	if want := s.Text(string(Truthful)); want != "" {
+		add(Objective{Measure: Truthful})
+		if want != "truthful" || r.out.Line == nil || !r.out.Line.Probed {
+			s.Bad(string(Truthful), "write status: truthful, for a line with probes: true")
+		}
+	}
+	if alert := s.Text(string(Page)); alert != "" {
+		add(Objective{Measure: Page, Want: alert})
+		if r.out.Line == nil || !r.out.Line.Probed {
+			s.Bad(string(Page), "pages are recorded only for a line with probes: true")
+		}
+	}
+}
+
 func (r *reader) expect(s *strict.Section) {
 	add := func(o Objective) { r.out.Objectives = append(r.out.Objectives, o) }
 	for _, m := range []Measure{Detect, Decide, Announce, Install, Effect, Answer, Recover} {
@@ -432,18 +448,7 @@ func (r *reader) expect(s *strict.Section) {
 		add(o)
 		a.Done()
 	}
-	if want := s.Text(string(Truthful)); want != "" {
-		add(Objective{Measure: Truthful})
-		if want != "truthful" || r.out.Line == nil || !r.out.Line.Probed {
-			s.Bad(string(Truthful), "write status: truthful, for a line with probes: true")
-		}
-	}
-	if alert := s.Text(string(Page)); alert != "" {
-		add(Objective{Measure: Page, Want: alert})
-		if r.out.Line == nil || !r.out.Line.Probed {
-			s.Bad(string(Page), "pages are recorded only for a line with probes: true")
-		}
-	}
+	r.expectWords(s, add)
 	if _, most, ok := count(s, string(False)); ok {
 		add(Objective{Measure: False, Most: most})
 	}

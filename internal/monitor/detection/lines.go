@@ -78,6 +78,8 @@ func sourceWords(s line.Source) string {
 		return "measured by port counters"
 	case line.ByUsualTraffic:
 		return "estimated from the usual traffic"
+	case line.ByDetector:
+		return "estimated by the detector"
 	case line.ByInventory:
 		return "estimated from the stated capacity"
 	case line.ByPortSpeed:
