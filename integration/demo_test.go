@@ -48,7 +48,7 @@ func TestDemoKeep(t *testing.T) {
 	b.run(chromedp.Navigate(kept[1]), chromedp.Click(chromedp.CSS("main button")), chromedp.WaitVisible(chromedp.CSS("#pulse")))
 	eventually(t, "the first page shows the attacks", func(context.Context) error {
 		page := b.text("main")
-		for _, want := range []string{"University A", "Laboratory C", "School B is being hit", "access list", "Mitigated", "estimate", "kpps"} {
+		for _, want := range []string{"University A", "Laboratory C", "School B needs you", "access list", "Protected", "estimate", "kpps"} {
 			if !strings.Contains(page, want) {
 				return fmt.Errorf("%s is missing: %s", want, page)
 			}

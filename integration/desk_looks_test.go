@@ -73,7 +73,8 @@ func TestDeskLooks(t *testing.T) {
 	for _, p := range []struct{ name, path string }{
 		{"now", "/"},
 		{"attack", "/attacks/M2"},
-		{"summary", "/attack?mitigation=M2"},
+		{"incidents", "/incidents"},
+		{"reports", "/reports"},
 		{"unmitigated", "/attack?target=192.0.3.77"},
 		{"pending", "/attacks/M3"},
 		{"over", "/attacks/M1"},
@@ -123,9 +124,22 @@ func (b *tab) looks(checker, name, address string) {
 		}
 	}
 	b.alarmsAreBrief(name)
+	b.statusFitsPhone(name)
 	if rate := regexp.MustCompile(`\b(\d\.\d{3,}|\d\d\.\d\d+|\d{3}\.\d+)[kMGT]?[bp]ps`).FindString(b.text("body")); rate != "" {
 		b.t.Errorf("%s has a rate with over three digits: %s", name, rate)
 	}
+}
+
+// statusFitsPhone wants an incident's customer, status, sentence and button above the menu of a small phone.
+func (b *tab) statusFitsPhone(what string) {
+	b.t.Helper()
+	const hidden = `scrollTo(0, 0), [...document.querySelectorAll("#status :is(h1, .s, .lead, .b)")]
+		.filter(e => e.getBoundingClientRect().bottom > document.querySelector("#tabs").getBoundingClientRect().top).map(e => e.innerText)`
+	b.run(chromedp.EmulateViewport(360, 640))
+	for _, text := range ask(b, chromedp.Evaluate[[]string](hidden)) {
+		b.t.Errorf("%s: %q is not on the first screen", what, text)
+	}
+	b.look(1440, "light")
 }
 
 // alarmsAreBrief wants each alarm to take at most three lines, and to name no flag.

@@ -167,21 +167,21 @@ func TestDesk(t *testing.T) {
 	b.says("h1", "All quiet")
 	s.as("detector").run("signal", "send", "--attack", "syn", "--target", "203.0.113.10,203.0.113.11", "--vector", "syn_flood", "--bps", "2G")
 	b.run(chromedp.WaitVisible(chromedp.CSS(".alarm"))) // without a reload
-	b.says("h1", "University A is being hit")
+	b.says("h1", "University A needs you")
 	b.keep("alarm")
 
 	b.press("Preview a mitigation", chromedp.WaitVisible(chromedp.CSS("#go")))
 	b.says("#would", "This would act on 2 addresses of University A")
 	b.press("Ask for approval", chromedp.WaitVisible(chromedp.CSS("#M1")))
-	b.says("#M1", "You asked for this", "University A is being hit", "dst 203.0.113.10/31 proto tcp")
+	b.says("#M1", "You asked for this", "University A needs you", "dst 203.0.113.10/31 proto tcp")
 	b.signIn(s, "approver")
-	b.run(chromedp.Navigate(at+"/approvals#M1"), chromedp.WaitVisible(chromedp.CSS("#M1"))) // where the alert leads
-	b.says("#M1", "University A is being hit", "dst 203.0.113.10/31 proto tcp")
+	b.run(chromedp.Navigate(at+"/approvals#M1"), chromedp.WaitVisible(chromedp.CSS("#M1")))
+	b.says("#M1", "University A needs you", "dst 203.0.113.10/31 proto tcp")
 	b.keep("approve")
 	b.run(chromedp.Navigate(at), chromedp.WaitVisible(chromedp.CSS("#yes-M1")))
-	b.says(".alarm", "University A is being hit")
+	b.says(".alarm", "University A needs you")
 	b.says("#todo-M1", "dst 203.0.113.10/31 proto tcp")
-	b.press("Approve:", chromedp.WaitVisible(chromedp.CSS("#works")))
+	b.press("Approve:", chromedp.WaitVisible(chromedp.CSS(".works")))
 	if got := s.as("admin").ok("mitigation", "show", "M1"); !strings.Contains(got, "approver/carol") {
 		t.Errorf("after the third press: %s", got)
 	}
@@ -212,15 +212,15 @@ func TestDeskStartAndChange(t *testing.T) {
 	b.fill("#life", "95m")
 	b.run(button("Limit to 50Mbps, vector ntp_amplification to 203.0.113.10 for 1 h 35 min"))
 	b.fill("#reason", "ticket 4711")
-	b.press("Limit to", chromedp.WaitVisible(chromedp.CSS("#works")))
+	b.press("Limit to", chromedp.WaitVisible(chromedp.CSS(".works")))
 
 	b.run(chromedp.SendKeys(chromedp.CSS(".find input"), "m1\r"), chromedp.WaitVisible(chromedp.CSS("#mit")))
-	b.press("M1,", chromedp.WaitVisible(chromedp.CSS("#works")))
+	b.press("M1,", chromedp.WaitVisible(chromedp.CSS(".works")))
 	b.press("Change M1", chromedp.WaitVisible(chromedp.CSS("#order")), chromedp.Click(chromedp.CSS("[value=discard]")), button("Change M1: discard"))
 	b.says("#would .diff", "rate 50Mbps", "sport 123 => discard")
 	b.fill("#reason", "the limit is not enough")
-	b.press("Change M1:", chromedp.WaitVisible(chromedp.CSS("#works")))
-	b.says("main header", "M2", "Discard for 203.0.113.10")
+	b.press("Change M1:", chromedp.WaitVisible(chromedp.CSS(".works")))
+	b.says(".rule h2", "M2", "discard for 203.0.113.10")
 	if got := s.as("admin").ok("mitigation", "show", "M2", "-o", "json"); !strings.Contains(got, "sport 123") || !strings.Contains(got, "the limit is not enough") {
 		t.Errorf("after the change: %s", got)
 	}

@@ -242,7 +242,7 @@ func (j *jobs) reports() {
 	}
 	j.looks("incident", page)
 	j.looks("incidents", "/incidents?customer=lab")
-	j.shows("/incidents", "Report on a period")
+	j.shows("/reports", "Report on a period")
 	j.b.press("Write the report", chromedp.WaitVisible(chromedp.CSS(".bars")))
 	file := filepath.Join(j.lab.Dir(), "month.html") // the web UI serves reports in a sandbox, in which axe cannot run
 	viewer.ok("report", "--since", "30d", "--overview", "-f", file)

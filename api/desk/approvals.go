@@ -69,7 +69,7 @@ func showApprovals(ctx context.Context, api *API, _ *request) (any, error) {
 			if err != nil {
 				return nil, err
 			}
-			if l := attacks.GetAttacks(); len(l) > 0 && unstopped(l[0]) {
+			if l := attacks.GetAttacks(); len(l) > 0 && l[0].GetHit() {
 				one.Hit = l[0]
 			}
 		}

@@ -3,6 +3,7 @@ package desk
 import (
 	"cmp"
 	"context"
+	"net/http"
 	"slices"
 	"strconv"
 	"strings"
@@ -14,13 +15,39 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// attackPage is one mitigation and the attacks that it is about: how big, does each router enforce it, what can be done.
+// attackPage is a mitigation that belongs to no attack's incident, such as a standing rule.
 func attackPage() *page {
-	return &page{path: "/attacks/{id}", file: "attack.tmpl", tab: "now", show: showAttack, actions: map[string]action{"/attacks/{id}/withdraw": withdraw}}
+	return &page{
+		path: "/attacks/{id}", file: "attack.tmpl", tab: "now", moved: incidentOfMitigation, show: showAttack,
+		actions: map[string]action{"/attacks/{id}/withdraw": withdraw},
+	}
+}
+
+// incidentOfMitigation ignores errors, which the mitigation's own page then shows.
+func incidentOfMitigation(ctx context.Context, api *API, r *http.Request) string {
+	got, err := api.Mitigations.Get(ctx, &pb.GetRequest{Id: r.PathValue("id")})
+	if err != nil {
+		return ""
+	}
+	m := got.GetMitigation()
+	current, _ := api.Traffic.ListAttacks(ctx, &pb.ListAttacksRequest{Mitigation: m.GetId(), Overlapping: m.GetPhase() != "over", Limit: fewAttacks})
+	for _, a := range current.GetAttacks() {
+		answers := a.GetMitigation() == m.GetId() || at(m.GetCreated()).After(at(a.GetFirstReported()))
+		if answers && a.GetIncident() != "" && a.GetCustomer() == m.GetCustomer() && a.GetLink() == "" {
+			return "/incidents/" + a.GetIncident() + "?rule=" + m.GetId()
+		}
+	}
+	past, _ := api.Traffic.GetAttack(ctx, &pb.GetAttackRequest{Mitigation: m.GetId()})
+	if id := past.GetIncident().GetId(); id != "" {
+		return "/incidents/" + id + "?rule=" + m.GetId()
+	}
+	return ""
 }
 
 type attackView struct {
 	M           *pb.Mitigation
+	At          time.Time
+	Staff       bool // the user is no customer
 	Customer    *pb.Customer
 	Now         figures
 	Would       consequences
@@ -53,13 +80,16 @@ type enforcer struct {
 }
 
 func showAttack(ctx context.Context, api *API, r *request) (any, error) {
-	id := r.PathValue("id")
+	return mitigationView(ctx, api, r, r.PathValue("id"))
+}
+
+func mitigationView(ctx context.Context, api *API, r *request, id string) (*attackView, error) {
 	got, err := api.Mitigations.Get(ctx, &pb.GetRequest{Id: id, WithEvidence: api.User.CustomerID() == ""})
 	if err != nil {
 		return nil, err
 	}
 	m := got.GetMitigation()
-	v := attackView{M: m, Would: consequencesOf(m, nil, nil), Since: at(m.GetCreated()), Ends: ending(m), Routers: enforcers(m, got.GetEvidence())}
+	v := &attackView{M: m, At: r.Now, Staff: r.Status != nil, Would: consequencesOf(m, nil, nil), Since: at(m.GetCreated()), Ends: ending(m), Routers: enforcers(m, got.GetEvidence())}
 	if v.Customer, err = customerOf(ctx, api, m.GetCustomer()); err != nil {
 		return nil, err
 	}
@@ -76,10 +106,11 @@ func showAttack(ctx context.Context, api *API, r *request) (any, error) {
 	if v.Curve.Marks, v.Summary = marks(m), t.GetSummary(); v.Now.Effect == nil {
 		v.Now.Effect = t.GetEffect()
 	}
-	v.Now = v.Now.of(m.GetId(), overblocking(attacks))
+	v.Now = v.Now.of(m.GetId())
 	v.Enforcing = len(filter(v.Routers, enforcer.enforces))
 	v.May.Extend, v.May.Withdraw = api.mayEnd(m)
-	v.May.Except = m.GetPolicy() != "" && api.May(pb.MitigationService_RemoveException_FullMethodName)
+	v.May.Except = m.GetPolicy() != "" && m.GetPhase() != "over" && m.GetPhase() != "pending" &&
+		api.May(pb.MitigationService_RemoveException_FullMethodName)
 	v.May.Change, v.Holders = api.May(pb.MitigationService_Change_FullMethodName), holders(pb.MitigationService_Withdraw_FullMethodName)
 	if m.GetAction().GetUpstream() == "" && api.May(pb.MitigationService_Start_FullMethodName) {
 		all, err := upstreams(ctx, api)
@@ -99,18 +130,6 @@ func showAttack(ctx context.Context, api *API, r *request) (any, error) {
 		v.Asks = strings.Join(providers(v.Next.GetAction()), " or ")
 	}
 	return v, nil
-}
-
-// Badge is the state of the mitigation.
-func (v attackView) Badge() badge {
-	switch v.M.GetPhase() {
-	case "over":
-		return badge{"no", "Over"}
-	case "pending":
-		return badge{"hurt", "Awaits approval"}
-	default:
-		return v.Now.State()
-	}
 }
 
 // marks are the moments of a mitigation that a curve shows: when the rules changed.

@@ -28,8 +28,8 @@ type customerView struct {
 	Links    []*pb.Link
 	LinksAll int
 	Alarm    alarm
-	Stale    bool   // who is attacked is not known
-	Steps    []step // that can be taken about it
+	Stale    bool  // who is attacked is not known
+	Step     *step // that can be taken about it
 	Attacks  []*pb.Attack
 	Past     []*pb.Mitigation
 	PastAll  int
@@ -50,10 +50,16 @@ func showCustomer(ctx context.Context, api *API, r *request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	v.Attacks, v.Alarm.Hit, v.Stale = attacks.GetAttacks(), first(1, hitting(attacks)), stale(attacks, r.Now)
+	v.Attacks = attacks.GetAttacks()
+	v.Stale = stale(attacks, r.Now)
+	if v.Alarm.Attacks, err = urgent(ctx, api, attacks, id); err != nil {
+		return nil, err
+	}
+	v.Alarm.Hit = first(1, v.Alarm.Attacks)
 	for _, a := range v.Alarm.Hit {
-		a.CustomerName = c.GetName()
-		v.Steps = filter(nextSteps(api, a, hitting(attacks)), func(s step) bool { return string(s.Href) != r.URL.Path })
+		if next := nextStep(api, a, v.Alarm.Attacks); next != nil && string(next.Href) != r.URL.Path {
+			v.Step = next
+		}
 	}
 	past, err := api.Mitigations.List(ctx, &pb.ListRequest{Customer: id, IncludeOver: true, Limit: maxPast})
 	if err != nil {

@@ -161,7 +161,7 @@ func TestAlarmAmongMany(t *testing.T) {
 		}
 		s.attacks.Add(s.cluster.State(), sig, refused, time.Now(), incident.Facts{})
 	}
-	if _, body, _ := s.do("viewer/vera", http.MethodGet, "/routers", nil); !strings.Contains(body, "is being hit.") {
+	if _, body, _ := s.do("viewer/vera", http.MethodGet, "/routers", nil); !strings.Contains(body, "needs you.") {
 		t.Errorf("no alarm:\n%s", body)
 	}
 }

@@ -20,7 +20,7 @@ import (
 func exceptionsPage() *page {
 	return &page{
 		path: "/exceptions", file: "exceptions.tmpl", tab: "detection", still: true, show: showExceptions,
-		actions: map[string]action{"/exceptions": addException, "/exceptions/{id}/remove": removeException, "/attacks/{id}/legitimate": notAnAttack},
+		actions: map[string]action{"/exceptions": addException, "/exceptions/{id}/remove": removeException},
 	}
 }
 
@@ -44,13 +44,6 @@ func showExceptions(ctx context.Context, api *API, r *request) (any, error) {
 		Once:                   rand.Text(),
 		Doubts:                 exceptionDoubts(r.URL.Query().Get),
 	}, err
-}
-
-// notAnAttack withdraws a mitigation, and stores an exception for its traffic.
-func notAnAttack(ctx context.Context, api *API, f *form) (string, error) {
-	id := f.PathValue("id")
-	_, err := api.Mitigations.Withdraw(ctx, &pb.WithdrawRequest{RequestId: f.once(), Reason: f.reason("not an attack"), Id: id, Legitimate: true})
-	return "/attacks/" + id, err
 }
 
 func removeException(ctx context.Context, api *API, f *form) (string, error) {

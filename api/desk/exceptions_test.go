@@ -37,19 +37,20 @@ func TestNotAnAttack(t *testing.T) {
 	s := newSiteAtNewestLevel(t)
 	s.apply(&pb.Document{Document: &pb.Document_Policy{Policy: &pb.Policy{Name: "all", Action: &pb.Action{Discard: true}}}})
 	s.reportVector("a", attack.VectorNTPAmplification, "203.0.113.10")
+	page := s.incidentPath()
 	for _, who := range []string{"viewer/vera", "customer/uni-a/carl"} {
-		if _, body, _ := s.do(who, http.MethodGet, "/attacks/M1", nil); strings.Contains(body, "/legitimate") {
+		if _, body, _ := s.do(who, http.MethodGet, page, nil); strings.Contains(body, "/mark") {
 			t.Errorf("%s has the button", who)
 		}
 	}
-	s.press("operator/olga", "/attacks/M1", "/attacks/M1/legitimate")
+	s.press("operator/olga", page, page+"/mark")
 	s.reportVector("b", attack.VectorNTPAmplification, "203.0.113.10")
 	list := s.listedAttacks()
 	if list.GetTotal() == 0 || list.GetTotalHit() != 0 || list.GetAttacks()[0].GetWhyCode() != "excepted" {
 		t.Errorf("the excepted traffic is listed as %v", list)
 	}
 	s.shows("operator/olga", "/", "All quiet")
-	s.shows("customer/uni-a/carl", "/attacks/M1", "false alarm")
+	s.shows("customer/uni-a/carl", page, "false alarm")
 	s.shows("customer/uni-a/carl", "/attacks/M1/report", "false alarm")
 	s.shows("viewer/vera", "/attacks/M1/report", "false alarm")
 	if code, _, _ := s.do("customer/uni-a/carl", http.MethodGet, "/exceptions", nil); code != http.StatusNotFound {
@@ -89,7 +90,7 @@ func TestPreparedRuleIsOneMitigation(t *testing.T) {
 			if _, body, _ := s.do("operator/olga", http.MethodGet, "/", nil); !strings.Contains(body, strings.ReplaceAll(link, "&", "&amp;")) {
 				t.Errorf("there is no button:\n%s", body)
 			}
-			s.shows("operator/olga", "/", figure, "83 %")
+			s.shows("operator/olga", "/", figure)
 			s.shows("viewer/vera", "/", "!Start the prepared rule")
 			s.press("operator/olga", link, "/start", figure, "83 %")
 			m, ok := s.cluster.State().Mitigation(1)

@@ -2,9 +2,11 @@ package desk
 
 import (
 	"cmp"
+	"slices"
 	"strings"
 
 	"github.com/tidegate/tidegate/internal/format"
+	"github.com/tidegate/tidegate/internal/incident"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -17,15 +19,12 @@ type figures struct {
 	Estimated bool         // Passed comes from flows, not from counters
 	Effect    *pb.Effect   // of the attack whose rules drop the most legitimate traffic
 	LostBy    string       // the mitigation that does so, if it is another one
-
-	Leaks, Harms bool
-	Mitigated    bool // all of them are
 }
 
 // figuresOf adds up attacks. An estimate covers all traffic to its targets, so it counts once for the attacks that share it. So does an attack
 // that several detectors report.
 func figuresOf(attacks ...*pb.Attack) figures {
-	f := figures{Attacks: attacks, Mitigated: len(attacks) > 0}
+	f := figures{Attacks: attacks}
 	passed, worst, known := 0.0, 0.0, len(attacks) > 0
 	counted := make(map[string]string) // by which detector
 	for _, a := range attacks {
@@ -34,9 +33,11 @@ func figuresOf(attacks ...*pb.Attack) figures {
 		if f.Effect == nil || e.GetServiceLostShare() > f.Effect.GetServiceLostShare() || lossUnknown && f.Effect.GetServiceLostShare() == 0 {
 			f.Effect = e
 		}
-		f.Leaks, f.Harms = f.Leaks || unstopped(a), f.Harms || e.GetHarms()
-		f.Mitigated, f.Estimated = f.Mitigated && a.GetState() == pb.AttackState_ATTACK_STATE_HELD, f.Estimated || a.GetEstimated()
+		f.Estimated = f.Estimated || a.GetEstimated()
 		known, worst = known && a.PassedShare != nil, max(worst, a.GetPassedShare())
+		if a.GetStatus() == incident.Over {
+			continue
+		}
 		key := strings.Join(a.GetTargets(), " ")
 		if e.GetAttackBitsPerSecond() <= 0 {
 			key += " " + a.GetVector()
@@ -59,28 +60,11 @@ func figuresOf(attacks ...*pb.Attack) figures {
 }
 
 // of makes them the figures of one mitigation. Several may act on the same targets: only the one that drops the service overblocks.
-func (f figures) of(id string, culprits map[string]bool) figures {
-	f.Harms = culprits[id]
+func (f figures) of(id string) figures {
 	if by := f.Effect.GetHarmedBy(); by != id {
 		f.LostBy = by
 	}
 	return f
-}
-
-// overblocking returns the mitigations whose rules drop too much of a service.
-func overblocking(list *pb.ListAttacksResponse) map[string]bool {
-	out := make(map[string]bool)
-	for _, a := range hitting(list) {
-		if a.GetEffect().GetHarms() {
-			out[cmp.Or(a.GetEffect().GetHarmedBy(), a.GetMitigation())] = true
-		}
-	}
-	return out
-}
-
-// unstopped reports whether nothing keeps an attack from its customer, or not enough.
-func unstopped(a *pb.Attack) bool {
-	return a.GetHit() && a.GetState() != pb.AttackState_ATTACK_STATE_HELD && a.GetState() != pb.AttackState_ATTACK_STATE_UNPROVEN
 }
 
 const unknown = "unknown"
@@ -88,8 +72,13 @@ const unknown = "unknown"
 // percent keeps a number and its sign on one line.
 func percent(share float64) string { return strings.ReplaceAll(format.Percent(share), " ", "\u00a0") }
 
-// Rate is the inbound rate.
-func (f figures) Rate() string { return cmp.Or(format.KnownRate(f.Inbound), unknown) }
+// Rate is the offered rate.
+func (f figures) Rate() string {
+	if f.Status() == incident.Over {
+		return "none"
+	}
+	return cmp.Or(format.KnownRate(f.Inbound), unknown)
+}
 
 // Size is the bit rate and the packet rate, as far as they are known: a SYN flood is small in bits.
 func (f figures) Size() string {
@@ -124,7 +113,25 @@ func (f figures) Left() string {
 }
 
 // LossKnown reports whether Lost is a figure.
-func (f figures) LossKnown() bool { return f.Effect != nil && f.Effect.LegitimateLostShare != nil }
+// While the customer may suffer from a full line, the loss by our rules would understate it.
+func (f figures) LossKnown() bool {
+	if f.Effect == nil || f.Effect.LegitimateLostShare == nil {
+		return false
+	}
+	health := incident.Health(f.Effect.GetHealth())
+	maySuffer := health == incident.Harmed || (health != incident.Online && f.Status() == incident.NeedsYou)
+	return f.Effect.GetHarms() || !maySuffer
+}
+
+// Status is that of the attack that needs the most attention; empty without an attack.
+func (f figures) Status() string {
+	for _, code := range []string{incident.NeedsYou, incident.Checking, incident.Protected, incident.Watching, incident.Over} {
+		if slices.ContainsFunc(f.Attacks, func(a *pb.Attack) bool { return a.GetStatus() == code }) {
+			return code
+		}
+	}
+	return ""
+}
 
 // Lost is the share of legitimate traffic that the rules drop.
 func (f figures) Lost() string {
@@ -178,39 +185,4 @@ func (f figures) Unknown() []string {
 		out = append(out, why)
 	}
 	return out
-}
-
-// badge is a state in words, and the class of its sign.
-type badge struct{ Class, Text string }
-
-// State is that of an active mitigation with these figures.
-func (f figures) State() badge {
-	switch {
-	case f.Leaks && f.Passed != nil && *f.Passed < 1:
-		return badge{"hurt", "Leaking"}
-	case f.Leaks:
-		return badge{"hurt", "Not mitigated"}
-	case f.Harms:
-		return badge{"hurt", "Harming"}
-	case f.Mitigated:
-		return badge{"", "Mitigated"}
-	case len(f.Attacks) == 0:
-		return badge{"no", "Active"}
-	default:
-		return badge{"no", "Unconfirmed"}
-	}
-}
-
-// through says in a clause how much of an attack reaches its customer, as far as that is known.
-func through(a *pb.Attack) string {
-	switch f := figuresOf(a); {
-	case f.Harms && !f.Leaks:
-		return "rules drop " + cmp.Or(f.Service(), "legitimate traffic")
-	case f.Size() == "":
-		return "the rate is unknown"
-	case f.Inbound > 0 && f.Passed != nil && *f.Passed < 1:
-		return format.Rate(*f.Passed*f.Inbound) + " of " + f.Rate() + " passes"
-	default:
-		return f.Size() + " inbound"
-	}
 }

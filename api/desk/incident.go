@@ -2,32 +2,36 @@ package desk
 
 import (
 	"context"
+	"fmt"
+	"maps"
+	"net/url"
+	"slices"
+	"strconv"
 	"strings"
+	"time"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/tidegate/tidegate/internal/format"
 	"github.com/tidegate/tidegate/internal/incident"
-	"github.com/tidegate/tidegate/internal/report/plot"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 // incidentsPage lists the history.
 func incidentsPage() *page {
-	return &page{path: "/incidents", file: "incidents.tmpl", tab: "now", still: true, show: showIncidents}
+	return &page{path: "/incidents", file: "incidents.tmpl", tab: "incidents", still: true, show: showIncidents}
 }
 
-// incidentPage is one incident: its chart, its attacks and its timeline.
+// incidentPage is one incident: its status and next action, then its rules, charts, attacks and timeline.
 func incidentPage() *page {
 	return &page{
-		path: "/incidents/{id}", file: "incident.tmpl", tab: "now", show: showIncident,
+		path: "/incidents/{id}", file: "incident.tmpl", tab: "incidents", byQuery: true, show: showIncident,
 		actions: map[string]action{"/incidents/{id}/mark": markIncident},
 	}
 }
 
 type incidentsView struct {
-	Incidents []incidentView
+	Incidents []*incidentView
 	Filter    *pb.ListIncidentsRequest
 	Missing   []string
 	Problem   string // with the filter
@@ -47,7 +51,7 @@ func showIncidents(ctx context.Context, api *API, r *request) (any, error) {
 	}
 	v.Missing = list.GetMissing()
 	for _, in := range list.GetIncidents() {
-		v.Incidents = append(v.Incidents, incidentView{Incident: in})
+		v.Incidents = append(v.Incidents, &incidentView{Incident: in, Lead: asAttack(in)})
 	}
 	if token := list.GetNextPageToken(); token != "" {
 		query.Set("before", token)
@@ -56,11 +60,23 @@ func showIncidents(ctx context.Context, api *API, r *request) (any, error) {
 	return v, err
 }
 
+// shownRuleSets is how many mitigations an incident shows in full. Each takes several calls, so a customer, whose calls are limited, gets one.
+const shownRuleSets = 4
+
 type incidentView struct {
 	*pb.Incident
-	Curve   plot.Curve
-	MayMark bool
-	Missing []string
+	Lead      *pb.Attack // what the status is about
+	Step      *step      // the one button; nil: nothing is to be done
+	Stale     bool       // the status is not current
+	Rules     []*attackView
+	MoreRules []string          // the IDs of the other mitigations
+	Shown     *pb.AttackSummary // the attack whose details are shown; nil: none is recorded
+	Start     *step             // starts a rule against it, unless Step does
+	Contacts  []contact
+	MayMark   bool
+	Missing   []string
+
+	query url.Values
 }
 
 func showIncident(ctx context.Context, api *API, r *request) (any, error) {
@@ -71,38 +87,136 @@ func showIncident(ctx context.Context, api *API, r *request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	v := incidentView{Incident: got.GetIncident(), Missing: got.GetMissing(), MayMark: api.May(pb.IncidentService_MarkIncident_FullMethodName)}
-	v.Curve = summaryCurve(&pb.AttackSummary{Traffic: v.GetTraffic()})
-	v.Curve.Alt = "Attack traffic, at most " + format.Rate(v.Curve.Top())
-	return v, nil
+	v := &incidentView{Incident: got.GetIncident(), Lead: asAttack(got.GetIncident()), Missing: got.GetMissing(), query: r.URL.Query()}
+	v.MayMark = api.May(pb.IncidentService_MarkIncident_FullMethodName)
+	v.Shown = v.selectedAttack()
+	if v.GetEnded() == nil {
+		if err := v.addCurrent(ctx, api, r.Now); err != nil {
+			return nil, err
+		}
+	}
+	return v, v.addRules(ctx, api, r)
 }
 
+// selectedAttack is the one that the query names, or else the one that the status is about, or else the latest.
+func (v *incidentView) selectedAttack() (out *pb.AttackSummary) {
+	all := v.GetAttacks()
+	if i, err := strconv.Atoi(v.query.Get("attack")); err == nil && i >= 0 && i < len(all) {
+		return all[i]
+	}
+	for _, out = range all {
+		if out.GetEnded() == nil && v.isAbout(out.GetAttack()) {
+			break
+		}
+	}
+	return out
+}
+
+// isAbout reports whether the incident has its status from an attack. For a customer, who sees no assessment, the status alone decides.
+func (v *incidentView) isAbout(a *pb.Attack) bool {
+	ours := v.GetAssessment()
+	its := a.GetAssessment()
+	return a.GetStatus() == v.GetStatus() && its.GetTarget() == ours.GetTarget() && its.GetAction() == ours.GetAction()
+}
+
+// addCurrent adds what the record lacks: the prepared rules, the next step and whom to call.
+func (v *incidentView) addCurrent(ctx context.Context, api *API, now time.Time) error {
+	list, err := api.Traffic.ListAttacks(ctx, &pb.ListAttacksRequest{Customer: v.GetCustomer(), Limit: maxAttacks})
+	if err != nil && status.Code(err) != codes.NotFound { // the customer may have been deleted
+		return err
+	}
+	v.Stale = stale(list, now)
+	current := filter(list.GetAttacks(), func(a *pb.Attack) bool { return a.GetIncident() == v.GetId() })
+	if i := slices.IndexFunc(current, v.isAbout); i >= 0 {
+		v.Lead = current[i]
+	}
+	v.Step = nextStep(api, v.Lead, current)
+	for _, a := range current {
+		shown := v.Shown.GetAttack()
+		if shown != nil && v.Shown.GetEnded() == nil && a.GetVector() == shown.GetVector() && summaryAt(a) == summaryAt(shown) {
+			v.Shown.Attack = a
+			v.Start = startStep(api, a)
+		}
+	}
+	if v.Start != nil && v.Step != nil && *v.Start == *v.Step {
+		v.Start = nil
+	}
+	if v.GetCustomer() == "" || api.User.CustomerID() != "" {
+		return nil
+	}
+	c, err := customerOf(ctx, api, v.GetCustomer())
+	v.Contacts = contactsOf(c)
+	return err
+}
+
+// addRules adds the mitigations: first the one that the query names, then the one that the status is about, then the latest.
+func (v *incidentView) addRules(ctx context.Context, api *API, r *request) error {
+	most := shownRuleSets
+	if api.User.CustomerID() != "" {
+		most = 1
+	}
+	seen := map[string]bool{"": true}
+	asked := 0
+	for _, id := range slices.Backward(slices.Concat(v.GetMitigations(), []string{v.GetAssessment().GetMitigation(), v.query.Get("rule")})) {
+		if seen[id] {
+			continue
+		}
+		seen[id] = true
+		if asked == most {
+			v.MoreRules = append(v.MoreRules, id)
+			continue
+		}
+		asked++
+		rule, err := mitigationView(ctx, api, r, id)
+		if code := status.Code(err); code == codes.NotFound || code == codes.InvalidArgument { // incidents are kept longer than mitigations
+			continue
+		}
+		if err != nil {
+			return err
+		}
+		reusedID := v.GetEnded() != nil && rule.Since.Sub(at(v.GetEnded())) > incident.ResumeWithin && id != v.query.Get("rule") // after a restore
+		if rule.M.GetCustomer() == v.GetCustomer() && !reusedID {
+			v.Rules = append(v.Rules, rule)
+		}
+	}
+	return nil
+}
+
+// markIncident is "Not an attack". While automatic rules act it withdraws the chosen ones as legitimate, which the history records by itself.
 func markIncident(ctx context.Context, api *API, f *form) (string, error) {
 	req := &pb.MarkIncidentRequest{Id: f.PathValue("id"), NotAnAttack: f.PostFormValue("undo") == "", Reason: f.reason("marked in the web UI")}
-	_, err := api.Incidents.MarkIncident(ctx, req)
-	return "/incidents/" + req.GetId(), err
+	back := "/incidents/" + url.PathEscape(req.GetId())
+	if !f.PostForm.Has("withdraw") {
+		_, err := api.Incidents.MarkIncident(ctx, req)
+		return back, err
+	}
+	if !f.PostForm.Has("rule") {
+		return "", status.Error(codes.InvalidArgument, "Select the mitigations whose traffic is legitimate.")
+	}
+	for _, id := range f.PostForm["rule"] {
+		order := &pb.WithdrawRequest{RequestId: f.once() + id, Reason: req.GetReason(), Id: id, Legitimate: true}
+		if _, err := api.Mitigations.Withdraw(ctx, order); err != nil {
+			return "", err
+		}
+	}
+	return back, nil
 }
 
 // Victim names whom the incident is about.
-func (v incidentView) Victim() string {
-	return customerName(&pb.Attack{Customer: v.GetCustomer(), CustomerName: v.GetCustomerName(), Infrastructure: v.GetInfrastructure()})
+func (v *incidentView) Victim() string { return customerName(v.Lead) }
+
+// Outcome is what has become of the incident.
+func (v *incidentView) Outcome() string { return incident.Outcome(v.Incident) }
+
+// Exceptable returns the shown mitigations that the user can withdraw as legitimate.
+func (v *incidentView) Exceptable() []*attackView {
+	return filter(v.Rules, func(rule *attackView) bool { return rule.May.Except })
 }
 
-// Badge is the outcome.
-func (v incidentView) Badge() badge {
-	if v.Attention() != "" {
-		return badge{"hurt", "Needs a person"}
-	}
-	return badge{"no", title(incident.Outcome(v.Incident))}
-}
-
-// Attention says why a person is needed; empty if none is.
-func (v incidentView) Attention() string {
-	if v.GetNeed() == pb.IncidentNeed_INCIDENT_NEED_HARMED {
-		return incident.NeedText(v.GetNeed()) + ": " + v.GetHarm().GetText()
-	}
-	if v.GetNeed() == pb.IncidentNeed_INCIDENT_NEED_UNVERIFIED {
-		return incident.NeedText(v.GetNeed()) + ": " + v.GetWhy()
-	}
-	return incident.NeedText(v.GetNeed())
+// With is the address of the page with one parameter changed.
+func (v *incidentView) With(name string, value any) string {
+	query := url.Values{}
+	maps.Copy(query, v.query)
+	query.Set(name, fmt.Sprint(value))
+	return "/incidents/" + v.GetId() + "?" + query.Encode()
 }

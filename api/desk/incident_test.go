@@ -2,10 +2,12 @@ package desk
 
 import (
 	"net/http"
+	"net/url"
 	"strings"
 	"testing"
 	"time"
 
+	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/tidegate/tidegate/policy/attack"
@@ -54,6 +56,7 @@ func TestHarmWithoutAReportRaisesTheAlarm(t *testing.T) {
 	s := newSite(t)
 	for _, target := range []string{"203.0.113.10/32", ""} {
 		s.attacks.SetHarms([]*pb.Harm{{Customer: "uni-a", Text: "its line is full", Target: target, Since: timestamppb.Now()}})
+		s.attacks.Tick(s.cluster.State(), true, time.Now())
 		if code, body, _ := s.do("operator/olga", http.MethodGet, "/", nil); code != http.StatusOK || !strings.Contains(body, `id="hurt"`) {
 			t.Errorf("with the target %q: status %d\n%s", target, code, body)
 		}
@@ -66,7 +69,7 @@ func TestUnverifiedCustomerIsNotCalledHit(t *testing.T) {
 		Customer: "uni-a", Cause: pb.HarmCause_HARM_CAUSE_UNVERIFIED, Text: "nothing is measured", Target: "203.0.113.10/32", Since: timestamppb.Now(),
 	}})
 	_, body, _ := s.do("operator/olga", http.MethodGet, "/", nil)
-	if !strings.Contains(body, "may be offline") || !strings.Contains(body, "Nothing is measured") || strings.Contains(body, "being hit") {
+	if !strings.Contains(body, "may be offline") || !strings.Contains(body, "nothing is measured") || strings.Contains(body, "is harmed") {
 		t.Error(body)
 	}
 }
@@ -76,5 +79,60 @@ func TestFailingHarmCheckIsOnTheFirstPage(t *testing.T) {
 	s.attacks.SetUnchecked("the store is down")
 	if _, body, _ := s.do("operator/olga", http.MethodGet, "/", nil); !strings.Contains(body, "may go unnoticed: the store is down") {
 		t.Error(body)
+	}
+}
+
+// incidentPath records the reported attacks, and returns the address of the first incident.
+func (s *site) incidentPath() string {
+	s.attacks.Tick(s.cluster.State(), true, time.Now())
+	return "/incidents/" + s.attacks.Snapshot()[0].GetId()
+}
+
+func TestOneIncidentPage(t *testing.T) {
+	const operator = "operator/olga"
+	s := newSiteAtNewestLevel(t)
+	s.apply(&pb.Document{Document: &pb.Document_Policy{Policy: &pb.Policy{Name: "all", Action: &pb.Action{Discard: true}}}})
+	s.reportVector("a", attack.VectorNTPAmplification, "203.0.113.10")
+	s.reportVector("b", attack.VectorNTPAmplification, "203.0.113.200")
+	s.shows(operator, "/attack?target=203.0.113.10", "Checking", "Withdraw M1") // it has no incident yet
+	page := s.incidentPath()
+	for _, old := range []string{"/attack?target=203.0.113.10", "/attack?mitigation=M2", "/attacks/M1"} {
+		for _, who := range []string{operator, "customer/uni-a/carl"} {
+			if _, _, to := s.do(who, http.MethodGet, old, nil); !strings.HasPrefix(to, page+"?") {
+				t.Errorf("%s leads %s to %q", old, who, to)
+			}
+		}
+	}
+	for _, query := range []string{"", "?range=5m&attack=1&rule=M1", "?range=-1h&attack=99&rule=%3Cb%3E", "?attack=-1&rule=M99"} {
+		_, body, _ := s.do(operator, http.MethodGet, page+query, nil)
+		reads(t, body, "Checking", "Withdraw M1", "Withdraw M2", "Offered: NTP amplification", "no probes measured", "!"+hostile)
+		if n := strings.Count(body, "Not an attack"); n != 1 {
+			t.Errorf("%q has %d buttons for a false alarm", query, n)
+		}
+	}
+
+	if code, _, _ := s.do(operator, http.MethodPost, page+"/mark", url.Values{"withdraw": {"yes"}}); code != http.StatusConflict {
+		t.Errorf("a false alarm without a selected rule gives %d", code)
+	}
+	s.do(operator, http.MethodPost, page+"/mark", url.Values{"withdraw": {"yes"}, "rule": {"M2"}})
+	if s.mitigation("M1").GetPhase() != "active" || !s.mitigation("M2").GetFalseAlarm() {
+		t.Error("want only the selected rule withdrawn")
+	}
+	s.cluster.Lead("")
+	s.shows(operator, page, "Attack status is unknown", "!Checking")
+}
+
+func TestChartsShareTheTimeRange(t *testing.T) {
+	began := timestamppb.Now()
+	series := func(name string, early, late float64) *pb.Series {
+		points := []*pb.TrafficPoint{{Arrives: &early}, {Arrives: &late}}
+		return &pb.Series{Name: name, Chart: &pb.GetTrafficResponse{Start: began, Step: durationpb.New(10 * time.Minute), Points: points}}
+	}
+	in := &pb.Incident{Began: began, Series: []*pb.Series{series("delivered", 1e9, 1e8), series("offered/syn_flood", 3e9, 2e9), series("probe_loss", 0.6, 0)}}
+	for length, tops := range map[string][]string{"all": {"3Gbps", "1Gbps", "60 %"}, "5m": {"2Gbps", "100Mbps", "10 %"}} {
+		charts := (&incidentView{Incident: in, query: url.Values{"range": {length}}}).Charts()
+		for i, top := range tops {
+			reads(t, plain(string(charts[i].Draw())), top)
+		}
 	}
 }

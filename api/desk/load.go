@@ -49,7 +49,7 @@ func (v *loadView) LineWords() detection.LineWords { return detection.DescribeLi
 
 // Full reports whether the traffic fills the customer's line.
 func (v *loadView) Full() bool {
-	return impact.Full(v.GetBitsPerSecond(), v.GetCapacityBitsPerSecond())
+	return impact.Full(v.GetDeliveredBitsPerSecond(), v.GetCapacityBitsPerSecond())
 }
 
 // fullestLines returns nil for a user who may not see them.
@@ -86,9 +86,12 @@ func barWidth(part, whole float64) string {
 	return strconv.FormatFloat(100*min(part/whole, 1), 'f', 1, 64) + "%"
 }
 
-// utilization keeps the number and its percent sign on one line.
-func utilization(bits, capacity float64) string {
-	return strings.ReplaceAll(format.Utilization(bits, capacity), " ", "\u00a0")
+// utilization keeps the number and its percent sign on one line. It is empty if the load is unknown.
+func utilization(delivered *float64, capacity float64) string {
+	if delivered == nil {
+		return ""
+	}
+	return strings.ReplaceAll(format.Utilization(*delivered, capacity), " ", "\u00a0")
 }
 
 // UnexplainedLoad reports whether a line is full although nothing is attacked or mitigated.

@@ -6,7 +6,6 @@ import (
 	"html/template"
 	"math"
 	"slices"
-	"strings"
 	"time"
 
 	"google.golang.org/grpc/codes"
@@ -15,6 +14,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/tidegate/tidegate/internal/format"
+	"github.com/tidegate/tidegate/internal/incident"
 	"github.com/tidegate/tidegate/internal/report/plot"
 	"github.com/tidegate/tidegate/policy/reason"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
@@ -40,36 +40,31 @@ func nowPage() *page {
 }
 
 type nowView struct {
-	Alarm    alarm
-	Stale    bool       // who is attacked is not known
-	Largest  *pb.Attack // that a provider could blackhole; nil: none
-	Hit      []hit      // the first of Alarm.Hit
-	All      []row      // the active mitigations, without names and curves
-	Rows     []row      // the first of them
-	Offline  []string   // prefixes to which all traffic is discarded
-	Left     []*pb.Attack
-	LeftAll  int // attacks that are not mitigated, and raise no alarm
-	Doubtful int // of them
-	Todo     []todo
-	TodoAll  int
-	System   system
-	Last     *pb.Mitigation // that ended last; nil: none is remembered
-	Curve    plot.Curve     // of the one customer that is being hit, or else of all attacks
-	MayAct   bool
-	Lines    *pb.ListLinesResponse // nil: the user does not see them
+	Alarm   alarm
+	Stale   bool       // who is attacked is not known
+	Largest *pb.Attack // that a provider could blackhole; nil: none
+	Hit     []hit      // the first of Alarm.Hit
+	All     []row      // the active mitigations, without names and curves
+	Rows    []row      // the first of them
+	Offline []string   // prefixes to which all traffic is discarded
+	Left    []*pb.Attack
+	LeftAll int // attacks that are not mitigated, and raise no alarm
+	Todo    []todo
+	TodoAll int
+	System  system
+	Last    *pb.Mitigation // that ended last; nil: none is remembered
+	Curve   plot.Curve     // of the one customer that is being hit, or else of all attacks
+	MayAct  bool
+	Lines   *pb.ListLinesResponse // nil: the user does not see them
 
-	api *API
+	api     *API
+	attacks []*pb.Attack // without excepted traffic
 }
 
 // NextStep is what to do about an attack that raises no alarm.
-func (v *nowView) NextStep(a *pb.Attack) step {
-	if a.GetLink() != "" {
-		return nextSteps(v.api, a, nil)[0]
-	}
-	if prepared := preparedStep(a); prepared != nil {
-		return *prepared
-	}
-	return step{startFor(a), "Preview a mitigation"}
+func (v *nowView) NextStep(a *pb.Attack) *step {
+	others := filter(v.attacks, func(b *pb.Attack) bool { return b.GetCustomer() == a.GetCustomer() })
+	return cmp.Or(startStep(v.api, widened(a, others)), nextStep(v.api, a, nil))
 }
 
 // hit is a customer that is being hit.
@@ -78,7 +73,7 @@ type hit struct {
 	More       int          // further attacks that hit it
 	Total      figures      // of all of them
 	Asks       *pb.Approval // what would help awaits approval; nil: nothing does
-	Steps      []step
+	Step       *step
 	Contacts   []contact
 }
 
@@ -126,14 +121,14 @@ func showNow(ctx context.Context, api *API, r *request) (any, error) {
 		if a.GetWhyCode() == string(reason.Excepted) { // nothing is left to decide
 			continue
 		}
-		if !actedOn(a) && !unverified(a) && (!a.GetHit() || a.GetCustomer() == "") {
+		v.attacks = append(v.attacks, a)
+		if !actedOn(a) && (!needsYou(a) || a.GetCustomer() == "") {
 			v.Left = append(v.Left, a)
 		}
 		if a.GetCustomer() != "" && a.GetLink() == "" && !v.Alarm.blackholed(a) && a.GetInboundBitsPerSecond() > v.Largest.GetInboundBitsPerSecond() {
 			v.Largest = a
 		}
 	}
-	v.Doubtful = len(filter(v.Left, (*pb.Attack).GetDoubtful))
 	v.LeftAll, v.Left = len(v.Left), first(maxHit, v.Left)
 	asks, err := approvals(ctx, api)
 	if err == nil {
@@ -159,7 +154,7 @@ func actedOn(a *pb.Attack) bool {
 	case pb.AttackState_ATTACK_STATE_OBSERVED: // a mark or a copy stops nothing
 		return false
 	default:
-		return a.GetMitigation() != "" && a.GetWhyCode() == "gets_through"
+		return a.GetMitigation() != "" && slices.Contains([]string{"gets_through", "unreached"}, a.GetWhyCode())
 	}
 }
 
@@ -180,13 +175,8 @@ func (v *nowView) Quiet() bool {
 	return !v.Stale && v.Alarm.Headline() == "" && len(v.All)+v.LeftAll == 0
 }
 
-// Headline is the answer for somebody who reads nothing else. It says "mitigated" only of what is known to be.
+// Headline is the answer for somebody who reads nothing else.
 func (v *nowView) Headline() string {
-	attacked := filter(v.All, func(r row) bool { return len(r.Attacks) > 0 })
-	distinct := map[*pb.Attack]bool{} // one attack may have several mitigations
-	for _, r := range attacked {
-		distinct[r.Attacks[0]] = true
-	}
 	switch {
 	case v.Alarm.Headline() != "":
 		return v.Alarm.Headline()
@@ -196,35 +186,25 @@ func (v *nowView) Headline() string {
 		return "Attack status is unknown"
 	case v.Quiet():
 		return "All quiet"
-	case v.LeftAll > 0 && v.Doubtful == v.LeftAll:
-		return subject(v.LeftAll, "attack") + " doubtful"
-	case v.LeftAll > 0:
-		return subject(v.LeftAll, "attack") + " not mitigated"
-	case len(attacked) == 0:
+	case len(v.attacks) == 0:
 		return "No attack is reported"
-	case v.Unconfirmed() > 0:
-		return subject(v.Unconfirmed(), "mitigation") + " unconfirmed"
-	case len(distinct) == 1:
-		return "The attack on " + customerName(attacked[0].Attacks[0]) + " is mitigated"
-	default:
-		return subject(len(distinct), "attack") + " mitigated"
 	}
+	worst := v.Status()
+	attacks := filter(v.attacks, func(a *pb.Attack) bool { return a.GetStatus() == worst })
+	if len(attacks) == 1 {
+		return customerName(attacks[0]) + ": " + incident.StatusText(worst)
+	}
+	return format.Plural(len(attacks), "attack") + ": " + incident.StatusText(worst)
 }
 
-// Unconfirmed counts the mitigations of attacks whose effect is unknown.
-func (v *nowView) Unconfirmed() int {
-	return len(filter(v.All, func(r row) bool { return r.State().Text == "Unconfirmed" }))
-}
+// Status is that of the attack that needs the most attention.
+func (v *nowView) Status() string { return figures{Attacks: v.attacks}.Status() }
 
-// Standing counts the mitigations, and those that need attention.
-func (v *nowView) Standing() string {
-	text := format.Plural(len(v.All), "active mitigation")
-	for _, state := range []string{"Not mitigated", "Leaking", "Harming", "Unconfirmed"} {
-		if n := len(filter(v.All, func(r row) bool { return r.State().Text == state })); n > 0 {
-			text += ", " + count(n) + " " + strings.ToLower(state)
-		}
-	}
-	return text
+// Faulty reports whether a rule without a reported attack leaks or drops a service. It has no status, since that may be intended.
+func (v *nowView) Faulty() bool { return slices.ContainsFunc(v.All, row.faulty) }
+
+func (r row) faulty() bool {
+	return len(r.Attacks) == 0 && (r.Effect.GetHarms() || r.Effect.GetLeaks())
 }
 
 // Unknown says why figures of the table are missing, each reason once.
@@ -251,7 +231,7 @@ func (v *nowView) addHits(ctx context.Context, api *API, asks []*pb.Approval) er
 		}
 		a.CustomerName = c.GetName()
 		own := v.Alarm.on(a)
-		one := hit{Attack: a, Steps: nextSteps(api, a, own), More: len(own) - 1, Total: figuresOf(own...)}
+		one := hit{Attack: a, Step: nextStep(api, a, own), More: len(own) - 1, Total: figuresOf(own...)}
 		if api.User.CustomerID() == "" {
 			one.Contacts = filter(contactsOf(c), func(c contact) bool { return c.Call })
 		}
@@ -278,9 +258,8 @@ func (v *nowView) addRows(ctx context.Context, api *API, list *pb.ListAttacksRes
 			}
 		}
 	}
-	culprits := overblocking(list)
 	for id, all := range attacks {
-		v.All = append(v.All, row{figures: figuresOf(all...).of(id, culprits), M: &pb.Mitigation{Id: id}})
+		v.All = append(v.All, row{figures: figuresOf(all...).of(id), M: &pb.Mitigation{Id: id}})
 	}
 	effects := make(map[string]*pb.Effect)
 	for _, m := range list.GetUnreported() {
@@ -293,8 +272,9 @@ func (v *nowView) addRows(ctx context.Context, api *API, list *pb.ListAttacksRes
 		if cutsOff(m) {
 			v.Offline = append(v.Offline, m.GetPieces()...)
 		}
-		if attacks[id] == nil && m.GetPhase() != "pending" && !slices.ContainsFunc(v.Hit, func(h hit) bool { return h.GetMitigation() == id && unstopped(h.Attack) }) {
-			v.All = append(v.All, row{figures: figures{Effect: effects[id]}.of(id, culprits), M: m})
+		inAlarm := slices.ContainsFunc(v.Hit, func(h hit) bool { return h.GetMitigation() == id && h.GetHit() })
+		if attacks[id] == nil && m.GetPhase() != "pending" && !inAlarm {
+			v.All = append(v.All, row{figures: figures{Effect: effects[id]}.of(id), M: m})
 		}
 		if end := ending(m); m.GetPhase() != "pending" && m.GetPolicy() == "" && m.GetExpires() != nil && end.Sub(now) < endsSoon {
 			extend, _ := api.mayEnd(m)
@@ -336,7 +316,7 @@ func (v *nowView) addRows(ctx context.Context, api *API, list *pb.ListAttacksRes
 func compareRows(x, y row) int {
 	rank := func(r row) int {
 		n := int(math.Log2(r.Inbound+1)) + min(len(r.Attacks), 1)
-		if r.Leaks || r.Harms {
+		if r.Status() == incident.NeedsYou || r.faulty() {
 			n += 100
 		}
 		return n

@@ -80,7 +80,13 @@ func TestNowAnswers(t *testing.T) {
 	s := newSite(t)
 	s.start("203.0.113.9", "proto udp sport 53", &pb.Action{Discard: true})
 	estimate := func(state pb.AttackState, code string, passed, lost float64) *pb.Attack {
+		status := incident.NeedsYou
+		if code == "held" {
+			status = incident.Protected
+		}
+		next := map[string]string{"gets_through": "suggest_rule", "harms": "review_rule"}[code]
 		return &pb.Attack{
+			Status: status, Assessment: &pb.Assessment{Sentence: "It is " + code + ".", Action: next, Mitigation: "M1"},
 			Customer: "uni-a", CustomerName: "University", Vector: "dns_amplification", Targets: []string{"203.0.113.9/32"}, FirstReported: timestamppb.Now(),
 			Mitigation: "M1", State: state, WhyCode: code, Hit: code != "held", Estimated: true, BitsPerSecond: 7e9, InboundBitsPerSecond: 10e9, PassedShare: &passed,
 			Effect: &pb.Effect{AttackBitsPerSecond: new(10e9), LegitimateLostShare: new(lost / 2), Service: "udp/53 replies", ServiceLostShare: &lost, Harms: code == "harms"},
@@ -89,6 +95,7 @@ func TestNowAnswers(t *testing.T) {
 	stopped, harms := estimate(pb.AttackState_ATTACK_STATE_HELD, "held", 0.002, 0), estimate(pb.AttackState_ATTACK_STATE_HELD, "harms", 0, 0.98)
 	other := estimate(pb.AttackState_ATTACK_STATE_HELD, "harms", 0, 0.98)
 	other.Effect.HarmedBy = "M7"
+	other.Assessment.Mitigation = "M7"
 	reported := func(source string) *pb.Attack {
 		return &pb.Attack{
 			Source: source, Customer: "uni-a", Mitigation: "M1", State: pb.AttackState_ATTACK_STATE_UNPROVEN, InboundBitsPerSecond: 7e9, Effect: &pb.Effect{},
@@ -101,16 +108,16 @@ func TestNowAnswers(t *testing.T) {
 		words   []string
 	}{
 		{"stopped", []*pb.Attack{stopped}, nil, []string{
-			"The attack on University is mitigated", "No action is needed", "10Gbps >99 % 20Mbps passes estimate 0 % estimate", "!7Gbps", "1 active mitigation Customer",
+			"University: protected", "No action is needed", "10Gbps >99 % 20Mbps passes estimate 0 % estimate", "!7Gbps", "1 active mitigation Customer",
 		}},
 		{"two reports share an estimate", []*pb.Attack{stopped, stopped}, nil, []string{"10Gbps >99 %", "!20Gbps"}},
 		{"leaking", []*pb.Attack{estimate(pb.AttackState_ATTACK_STATE_OPEN, "gets_through", 0.4, 0)}, nil, []string{
-			"is being hit", "1 active mitigation, 1 leaking", "Leaking", "60 % 4Gbps passes", "Suggest rules from flows", "!No action",
+			"needs you", "It is gets_through.", "Needs you", "!0 % estimate", "60 % 4Gbps passes", "Suggest rules from flows", "!No action",
 		}},
-		{"overblocking", []*pb.Attack{harms}, nil, []string{"is losing legitimate traffic", "49 % 98 % of udp/53 replies", "Change M1", "!No action"}},
-		{"another mitigation overblocks", []*pb.Attack{other}, nil, []string{"replies, by M7", "Change M7", "Mitigated", "!Harming"}},
-		{"a manual rule overblocks", nil, harms.GetEffect(), []string{"is losing legitimate traffic", "98 % of udp/53 replies", "Change M1"}},
-		{"a manual rule leaks", nil, &pb.Effect{AttackBitsPerSecond: new(10e9), PassedShare: new(0.6), Leaks: true}, []string{"is being hit", "6Gbps", "!No action"}},
+		{"overblocking", []*pb.Attack{harms}, nil, []string{"needs you", "49 % 98 % of udp/53 replies", "Change M1", "!No action"}},
+		{"another mitigation overblocks", []*pb.Attack{other}, nil, []string{"replies, by M7", "Change M7", "!Change M1"}},
+		{"a manual rule overblocks", nil, harms.GetEffect(), []string{"drops legitimate traffic", "98 % of udp/53 replies", "!No action"}},
+		{"a manual rule leaks", nil, &pb.Effect{AttackBitsPerSecond: new(10e9), PassedShare: new(0.6), Leaks: true}, []string{"A rule leaks", "!No action"}},
 		{"two detectors report one attack", []*pb.Attack{reported("flowmon"), reported("tap")}, nil, []string{"7Gbps", "!14Gbps"}},
 		{"packet rate", []*pb.Attack{{
 			Customer: "uni-a", Mitigation: "M1", State: pb.AttackState_ATTACK_STATE_HELD, InboundBitsPerSecond: 38e6, PacketsPerSecond: 1e3,
@@ -121,12 +128,13 @@ func TestNowAnswers(t *testing.T) {
 		}}, nil, []string{"2Mpps SYN flood"}},
 		{"a link", []*pb.Attack{{
 			Customer: "uni-a", Link: "203.0.113.4/30", State: pb.AttackState_ATTACK_STATE_OPEN, Hit: true, FirstReported: timestamppb.Now(),
+			Status: incident.NeedsYou, Assessment: &pb.Assessment{Action: "filter_on_routers"},
 		}}, nil, []string{"on link 203.0.113.4/30", "Signature and access list", "Call +49 30 1234"}},
 		{"one loss is unknown", []*pb.Attack{stopped, reported("tap")}, nil, []string{"!0 % estimate"}},
 		{"unknown", []*pb.Attack{{
 			Customer: "uni-a", Mitigation: "M1", State: pb.AttackState_ATTACK_STATE_UNPROVEN, InboundBitsPerSecond: 7e9,
-			Effect: &pb.Effect{Unknown: "no flow store", LegitimateUnknown: "no flow store"},
-		}}, nil, []string{"1 mitigation is unconfirmed", "7Gbps unknown unknown", "Unknown: no flow store.", "!%", "!No action"}},
+			Status: incident.Checking, Effect: &pb.Effect{Unknown: "no flow store", LegitimateUnknown: "no flow store"},
+		}}, nil, []string{"uni-a: checking", "7Gbps unknown unknown", "Unknown: no flow store.", "!%", "!No action"}},
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			list := &pb.ListAttacksResponse{AsOf: timestamppb.Now(), Attacks: row.attacks}
@@ -158,10 +166,10 @@ func (s *site) observeAt(target, id string, vector attack.Vector, bits float64) 
 	s.attacks.Add(s.cluster.State(), sig, policy.Verdict{Kind: policy.Observed, Reason: reason.PolicyObserves.Textf("policy p only observes")}, time.Now(), incident.Facts{})
 }
 
-// nextStep is where the first button of the alarm leads an operator.
+// nextStep is where the first preview button of Now leads an operator.
 func (s *site) nextStep() string {
 	_, body, _ := s.do("operator/olga", http.MethodGet, "/", nil)
-	return html.UnescapeString(regexp.MustCompile(`class="b do" href="([^"]*)"`).FindStringSubmatch(body)[1])
+	return html.UnescapeString(regexp.MustCompile(`class="b(?: do)?" href="(/start\?[^"]*)"`).FindStringSubmatch(body)[1])
 }
 
 // TestEndOfAutomaticMitigation: no countdown runs while reports renew a mitigation, and its rules are shown until the hold-down time is over.
@@ -208,7 +216,7 @@ func TestHeadlineIsNotCalm(t *testing.T) {
 		s.shows("operator/olga", "/audit", "Transit circuit transit-a is full")
 		s.observe("a", attack.VectorUDPFlood, 90e9)
 		s.shows("operator/olga", "/", "Blackhole 203.0.113.9 at transit-a")
-		s.shows("customer/uni-a/carl", "/", "is being hit", "!transit")
+		s.shows("customer/uni-a/carl", "/", ": checking", "!transit")
 	})
 	t.Run("carpet bombing", func(t *testing.T) {
 		s := newSite(t)
@@ -217,8 +225,9 @@ func TestHeadlineIsNotCalm(t *testing.T) {
 			s.observeAt(fmt.Sprint("203.0.113.", 100+i), fmt.Sprint(i), attack.VectorUDPFlood, 200e6)
 		}
 		s.observeAt("203.0.113.100", "again", attack.VectorUDPFlood, 100e6)
-		s.shows("operator/olga", "/", "is being hit", "19 more attacks , 4Gbps in total")
-		s.shows("operator/olga", "/audit", "20 attacks, 4Gbps in total")
+		s.attacks.SetHarms([]*pb.Harm{{Customer: "uni-a", Text: "its line is full", Since: timestamppb.Now()}})
+		s.shows("operator/olga", "/", "needs you", "19 more attacks , 4Gbps in total")
+		s.shows("operator/olga", "/audit", "needs you")
 		s.shows("operator/olga", s.nextStep(), "This would act on 20 addresses", "!The others are not mitigated")
 	})
 	t.Run("no customer's addresses", func(t *testing.T) {
@@ -245,16 +254,16 @@ func TestHeadlineIsNotCalm(t *testing.T) {
 		s := newSite(t)
 		s.start("203.0.113.9", "vector udp_flood", &pb.Action{Mark: "cs1"})
 		s.observe("small", attack.VectorUDPFlood, 1e6)
-		s.shows("operator/olga", "/", "1 attack is not mitigated", "only marks")
+		s.shows("operator/olga", "/", "1 attack without a rule", "only marks")
 		s.observe("large", attack.VectorUDPFlood, 40e9)
-		s.shows("operator/olga", "/", "is being hit", "!is mitigated")
+		s.shows("operator/olga", "/", ": checking", "!protected")
 	})
 	t.Run("observed attacks", func(t *testing.T) {
 		s := newSite(t)
 		s.observe("small", attack.VectorUnknown, 1e6)
-		s.shows("operator/olga", "/", "1 attack is not mitigated", "!No action")
+		s.shows("operator/olga", "/", "1 attack without a rule", "!No action")
 		s.observe("large", attack.VectorUnknown, 40e9)
-		s.shows("operator/olga", "/", "is being hit", "40Gbps")
+		s.shows("operator/olga", "/", ": checking", "40Gbps")
 		s.shows("operator/olga", s.nextStep(), "This would act on 1 address") // although the vector is unknown
 	})
 }

@@ -34,6 +34,8 @@ type page struct {
 	byQuery  bool   // it is live, and its query says what it shows
 	// show collects what the template shows. Its errors are those of the API, or notFound.
 	show func(ctx context.Context, api *API, r *request) (any, error)
+	// moved returns the address to redirect to; nil or empty: the page is shown.
+	moved func(ctx context.Context, api *API, r *http.Request) string
 	// actions are what its forms do, by path.
 	actions map[string]action
 
@@ -48,12 +50,13 @@ func allPages() []*page {
 	return []*page{
 		nowPage(), attacksPage(), attackPage(), summaryPage(), storyPage(), mitigationsPage(), startPage(), changePage(), suggestPage(), approvalsPage(),
 		searchPage(), customerPage(), linksPage(), linkPage(), lettersPage(), routersPage(), detectionPage(), policiesPage(), auditPage(),
-		exceptionsPage(), incidentsPage(), incidentPage(), rolloutPage(),
+		exceptionsPage(), incidentsPage(), incidentPage(), reportsPage(), rolloutPage(),
 	}
 }
 
 func (p *page) parse() error {
-	t, err := template.New(p.file).Funcs(functions()).ParseFS(pageFiles, "pages/frame.tmpl", "pages/parts.tmpl", "pages/load.tmpl", "pages/"+p.file)
+	t, err := template.New(p.file).Funcs(functions()).ParseFS(pageFiles,
+		"pages/frame.tmpl", "pages/parts.tmpl", "pages/load.tmpl", "pages/rule.tmpl", "pages/summary.tmpl", "pages/"+p.file)
 	if err != nil {
 		return fmt.Errorf("cannot read page %s: %w", p.path, err)
 	}
@@ -131,6 +134,9 @@ func (d *Desk) render(ctx context.Context, p *page, u signin.User, r *http.Reque
 		}
 	}
 	f.Page, err = p.show(ctx, api, asked)
+	if v, ok := f.Page.(*incidentView); ok { // its header is the alarm
+		f.Alarm.Hit = filter(f.Alarm.Hit, func(a *pb.Attack) bool { return a.GetIncident() != v.GetId() })
+	}
 	return f, err
 }
 
@@ -140,6 +146,12 @@ func (d *Desk) servePage(p *page) http.Handler {
 		u, ok := d.known(w, r)
 		if !ok {
 			return
+		}
+		if api, err := d.conns.of(u); err == nil && p.moved != nil {
+			if to := p.moved(r.Context(), api, r); to != "" {
+				http.Redirect(w, r, to, http.StatusSeeOther)
+				return
+			}
 		}
 		f, err := d.render(r.Context(), p, u, r)
 		if err != nil {

@@ -71,13 +71,3 @@ func preparedCost(a *pb.Attack) string {
 	}
 	return ""
 }
-
-// preparedGain is preparedCost in one line of an alarm.
-func preparedGain(a *pb.Attack) string {
-	p := a.GetProposal()
-	if p == nil {
-		return preparedCost(a)
-	}
-	return "Estimate: " + format.Percent(p.GetDeliveredWith()) + " of legitimate traffic arrives with the rule, " +
-		format.Percent(p.GetDeliveredWithout()) + " without."
-}

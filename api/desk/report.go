@@ -2,6 +2,7 @@ package desk
 
 import (
 	"cmp"
+	"context"
 	"fmt"
 	"io"
 	"net/http"
@@ -17,6 +18,12 @@ import (
 
 // maxReportDays is the longest retention that a node accepts.
 const maxReportDays = 3660
+
+// reportsPage asks for the period of a report.
+func reportsPage() *page {
+	show := func(_ context.Context, _ *API, r *request) (any, error) { return r.URL.Query().Get("customer"), nil }
+	return &page{path: "/reports", file: "reports.tmpl", tab: "reports", still: true, show: show}
+}
 
 // serveReport answers with the report of a mitigation or of a period, which needs no other file and can be kept.
 func (d *Desk) serveReport(w http.ResponseWriter, r *http.Request) {

@@ -3,9 +3,10 @@ package desk
 import (
 	"context"
 	"math"
+	"net/http"
 	"net/url"
 	"slices"
-	"strings"
+	"strconv"
 	"time"
 
 	"google.golang.org/grpc/codes"
@@ -13,29 +14,43 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/tidegate/tidegate/internal/format"
-	"github.com/tidegate/tidegate/internal/incident"
 	"github.com/tidegate/tidegate/internal/report/plot"
-	"github.com/tidegate/tidegate/policy/reason"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// maxMarks is how many actions a curve can label.
-const maxMarks = 5
-
-// summaryPage is one attack, mitigated or not: why it is one, its traffic, what the services get, and what it consists of.
+// summaryPage finds an attack by target or mitigation, and leads to its incident. An attack has none during its first second.
 func summaryPage() *page {
-	return &page{path: "/attack", file: "summary.tmpl", tab: "now", byQuery: true, show: showSummary}
+	return &page{path: "/attack", file: "incident.tmpl", tab: "incidents", byQuery: true, moved: incidentOfAttack, show: showSummary}
 }
 
-type summaryView struct {
-	*pb.AttackSummary
-	Curve   plot.Curve
-	Earlier []*timestamppb.Timestamp
-	Steps   []step // while no mitigation acts on it
-	query   url.Values
+func incidentOfAttack(ctx context.Context, api *API, r *http.Request) string {
+	got, err := findAttack(ctx, api, r)
+	if err != nil || got.GetIncident() == nil {
+		return ""
+	}
+	a := got.GetSummary().GetAttack()
+	i := slices.IndexFunc(got.GetIncident().GetAttacks(), func(s *pb.AttackSummary) bool {
+		return s.GetAttack().GetVector() == a.GetVector() && recordAt(s.GetAttack()) == recordAt(a)
+	})
+	return "/incidents/" + got.GetIncident().GetId() + "?attack=" + strconv.Itoa(i)
 }
 
 func showSummary(ctx context.Context, api *API, r *request) (any, error) {
+	got, err := findAttack(ctx, api, r.Request)
+	if err != nil {
+		return nil, err
+	}
+	if in := got.GetIncident(); in != nil { // it was opened while the page was shown
+		r.SetPathValue("id", in.GetId())
+		return showIncident(ctx, api, r)
+	}
+	a := got.GetSummary().GetAttack()
+	v := &incidentView{Lead: a, Shown: got.GetSummary(), Step: nextStep(api, a, nil)}
+	v.Incident = &pb.Incident{Customer: a.GetCustomer(), Began: a.GetFirstReported(), Targets: a.GetTargets(), Mitigations: a.GetMitigations()}
+	return v, v.addRules(ctx, api, r)
+}
+
+func findAttack(ctx context.Context, api *API, r *http.Request) (*pb.GetAttackResponse, error) {
 	query := r.URL.Query()
 	req := &pb.GetAttackRequest{Target: query.Get("target"), Mitigation: query.Get("mitigation")}
 	if text := query.Get("at"); text != "" {
@@ -49,20 +64,10 @@ func showSummary(ctx context.Context, api *API, r *request) (any, error) {
 	if status.Code(err) == codes.InvalidArgument {
 		return nil, status.Error(codes.NotFound, status.Convert(err).Message())
 	}
-	if err != nil {
-		return nil, err
-	}
-	v := summaryView{AttackSummary: got.GetSummary(), Curve: summaryCurve(got.GetSummary()), Earlier: got.GetEarlier(), query: query}
-	a := v.GetAttack()
-	unanswered := a.GetMitigation() == "" && a.GetWhyCode() != string(reason.Excepted)
-	undecided := unanswered || a.GetState() == pb.AttackState_ATTACK_STATE_AWAITING
-	if undecided && v.GetEnded() == nil && a.GetCustomer() != "" {
-		v.Steps = filter(nextSteps(api, a, nil), func(s step) bool { return !strings.HasPrefix(string(s.Href), "/customers/") })
-	}
-	return v, nil
+	return got, err
 }
 
-// summaryCurve is the traffic of an attack from its first known point on, with the actions marked.
+// summaryCurve is the traffic of an attack from its first known point on.
 func summaryCurve(s *pb.AttackSummary) plot.Curve {
 	c := plot.Of(s.GetTraffic())
 	first := max(slices.IndexFunc(c.Arrives, func(v float64) bool { return !math.IsNaN(v) }), 0)
@@ -73,15 +78,6 @@ func summaryCurve(s *pb.AttackSummary) plot.Curve {
 	c.Usual = s.GetUsualBitsPerSecond()
 	c.Capacity = s.GetCapacityBitsPerSecond()
 	c.Alt = "Traffic to the targets, at most " + format.Rate(c.Top())
-	end := c.Start.Add(time.Duration(len(c.Arrives)-1) * c.Step)
-	actions := s.GetActions()
-	for _, a := range actions[max(len(actions)-maxMarks, 0):] {
-		mark := plot.Mark{At: at(a.GetAt()), Text: a.GetMitigation() + " " + a.GetWhat()}
-		if mark.At.After(end) && mark.At.Before(end.Add(stairWidth*c.Step)) { // the next point is not sampled yet
-			mark.At = end
-		}
-		c.Marks = append(c.Marks, mark)
-	}
 	return c
 }
 
@@ -110,43 +106,4 @@ func recordAt(a *pb.Attack) string {
 		return ""
 	}
 	return summaryAt(a) + "&at=" + url.QueryEscape(at(a.GetFirstReported()).Format(time.RFC3339))
-}
-
-// Badge is the state of the attack.
-func (v summaryView) Badge() badge {
-	switch a := v.GetAttack(); {
-	case v.GetEnded() != nil:
-		return badge{"no", "Over"}
-	case actedOn(a):
-		return figuresOf(a).State()
-	case a.GetWhyCode() == string(reason.Excepted):
-		return badge{"no", "Not an attack"}
-	case a.GetDoubtful():
-		return badge{"no", "Doubtful"}
-	case a.GetObserveMode():
-		return badge{"no", "Observe mode"}
-	case a.GetHit():
-		return badge{"hurt", "Not mitigated"}
-	default:
-		return badge{"no", "Not mitigated"}
-	}
-}
-
-// EarlierAt is the address of the page for an earlier attack.
-func (v summaryView) EarlierAt(began *timestamppb.Timestamp) string {
-	query := url.Values{"at": {at(began).Format(time.RFC3339)}}
-	for _, name := range []string{"target", "mitigation"} {
-		if value := v.query.Get(name); value != "" {
-			query.Set(name, value)
-		}
-	}
-	return "/attack?" + query.Encode()
-}
-
-// Confidence is how sure the detector is.
-func (v summaryView) Confidence() string { return format.Confidence(v.GetAttack().GetConfidence()) }
-
-// Contradiction names the setting that measurements contradict; empty if there is none.
-func (v summaryView) Contradiction() string {
-	return incident.Contradicted(v.GetAttack().GetContradiction(), v.GetAttack().GetMeasuredCapacityBitsPerSecond())
 }

@@ -14,6 +14,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/tidegate/tidegate/internal/format"
+	"github.com/tidegate/tidegate/internal/incident"
 	"github.com/tidegate/tidegate/internal/report/plot"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/reason"
@@ -39,11 +40,10 @@ func functions() template.FuncMap {
 		"strip":  func(s strip) template.HTML { return s.draw("Solid is acted on, outlined is left alone") },
 		"vector": func(v string) string { return attack.Vector(v).Words() },
 		"done":   done, "ending": ending, "state": state, "startFor": startFor, "blackholeAt": blackholeAt,
-		"action": actionText, "rules": shownRules, "targets": targets, "name": customerName, "yaml": asYAML, "actedOn": actedOn,
+		"action": actionText, "rules": shownRules, "targets": targets, "name": customerName, "yaml": asYAML,
 		"figures": figuresOf, "summaryAt": summaryAt, "percent": percent, "plural": format.Plural, "subject": subject,
 		"match":   func(rule string) string { match, _, _ := strings.Cut(rule, " => "); return match },
 		"more":    func(n int, l []string) int { return max(0, len(l)-n) },
-		"through": through,
 		"sub":     func(a, b int) int { return a - b },
 		"short":   short,
 		"change":  format.Change,
@@ -55,8 +55,8 @@ func functions() template.FuncMap {
 		"title": title, "sentence": sentence, "planned": planned, "asks": asks, "place": place, "first": first[string],
 		"sampling": format.Sampling, "timeouts": format.Timeouts, "blind": blindHeadline,
 		"utilization": utilization, "bounds": format.ExceptionBounds, "dimension": format.Dimension, "barWidth": barWidth, "breakdowns": breakdownsOf,
-		"cause": cause, "verdict": verdict, "proposed": preparedAction, "cost": preparedCost, "gain": preparedGain,
-		"preparedStep": preparedStep, "recordAt": recordAt, "firstTarget": firstTarget,
+		"status": statusBadge, "explain": statusSentence, "decision": decision, "proposed": preparedAction, "cost": preparedCost, "gets": format.Gets,
+		"confidence": format.Confidence, "contradicted": incident.Contradicted, "recordAt": recordAt, "firstTarget": firstTarget,
 		"outcome": outcomeText, "reason": format.Reason, "happened": format.Happened, "packets": format.Packets,
 	}
 }

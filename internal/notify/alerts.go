@@ -59,7 +59,7 @@ func (a Alert) with(label, value string) Alert {
 
 // path is that of the web page about the alert, which may be about an incident.
 func (a Alert) path(about *pb.Incident) string {
-	if id := a.Labels["approval"]; id != "" {
+	if id := a.Labels["approval"]; id != "" && id != about.GetAssessment().GetMitigation() {
 		return "/approvals#" + id
 	}
 	if about != nil {

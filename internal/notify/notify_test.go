@@ -399,7 +399,7 @@ func TestPages(t *testing.T) {
 	const site = "https://tidegate.example.net"
 	for pages, want := range map[string][]string{
 		site + "/": {
-			site + "/", site + "/approvals#M1",
+			site + "/",
 			site + "/incidents/" + incidents["customer uni-a"][0].GetId(), site + "/incidents/" + incidents["customer uni-b"][0].GetId(),
 		},
 		"": {""},

@@ -21,6 +21,7 @@ type Curve struct {
 	Step             time.Duration
 	Marks            []Mark
 	Usual, Capacity  float64 // bits per second; 0: not drawn
+	Shares           bool    // the values are from 0 to 1, not rates
 	Alt              string  // what the plot says, for who does not see it
 }
 
@@ -48,7 +49,7 @@ func (c Curve) Top() float64 {
 }
 
 // scaled reports whether the plot has a rate axis.
-func (c Curve) scaled() bool { return !c.Start.IsZero() && c.Top() > 0 }
+func (c Curve) scaled() bool { return !c.Start.IsZero() && (c.Top() > 0 || c.Shares) }
 
 // ceiling is the value at the upper edge. On a rate axis it is a round number, and so is its half.
 func (c Curve) ceiling() float64 {
@@ -57,6 +58,10 @@ func (c Curve) ceiling() float64 {
 		return cmp.Or(top*1.1, 1)
 	}
 	top = max(top, c.drawnCapacity(), c.Usual)
+	if c.Shares {
+		const least = 0.1 // a single lost probe must not fill the plot
+		top = max(top, least)
+	}
 	unit := math.Pow(10, math.Floor(math.Log10(top)))
 	for _, n := range []float64{1, 1.2, 1.6, 2, 3, 4, 5, 6, 8} {
 		if n*unit >= top {
@@ -85,9 +90,9 @@ func (c Curve) Legend() string {
 		known = known || !math.IsNaN(v)
 		unknown = unknown || math.IsNaN(v) && !math.IsNaN(c.Arrives[i])
 	}
-	text := "Line: inbound. Shaded: dropped. Solid: passed to the customer."
+	text := "Line: offered. Shaded: dropped. Solid: passed by the rules."
 	if !known {
-		text = "Line: inbound. How much of it passed is unknown."
+		text = "Line: offered. How much of it passed is unknown."
 	} else if unknown {
 		text += " Unfilled: unknown."
 	}
@@ -203,9 +208,13 @@ func (c Curve) rateAxis(b *strings.Builder) {
 	if !c.scaled() {
 		return
 	}
+	label := format.Rate
+	if c.Shares {
+		label = format.Percent
+	}
 	for i := range 3 {
 		fmt.Fprintf(b, `<line x1="0" x2="100%%" y1="%[1]d%%" y2="%[1]d%%" stroke="currentColor" opacity=".25"/><text x="-6" y="%[1]d%%" dy="4" text-anchor="end">%[2]s</text>`,
-			84-35*i, format.Rate(c.ceiling()*float64(i)/2))
+			84-35*i, label(c.ceiling()*float64(i)/2))
 	}
 }
 
@@ -240,6 +249,30 @@ func (c Curve) Recent(least time.Duration) Curve {
 	n := max(0, min(first-1, len(c.Arrives)-1-int(least/c.Step)))
 	c.Arrives, c.Through, c.Start = c.Arrives[n:], c.Through[n:], c.Start.Add(time.Duration(n)*c.Step)
 	return c
+}
+
+// End is when the last step ends.
+func (c Curve) End() time.Time { return c.Start.Add(time.Duration(len(c.Arrives)) * c.Step) }
+
+// Window returns Arrives alone, for a period in so many steps. Each has the highest value that it overlaps. An empty curve stays empty.
+func (c Curve) Window(from, until time.Time, steps int) Curve {
+	if len(c.Arrives) == 0 {
+		return c
+	}
+	out := c
+	out.Start = from
+	out.Step = until.Sub(from) / time.Duration(steps)
+	out.Arrives = slices.Repeat([]float64{math.NaN()}, steps)
+	out.Through = nil
+	for i, v := range c.Arrives {
+		begins := c.Start.Sub(from) + time.Duration(i)*c.Step
+		for j := max(int(begins/out.Step), 0); j < steps && time.Duration(j)*out.Step < begins+c.Step; j++ {
+			if math.IsNaN(out.Arrives[j]) || v > out.Arrives[j] {
+				out.Arrives[j] = v
+			}
+		}
+	}
+	return out
 }
 
 // Small draws a curve small and without words.

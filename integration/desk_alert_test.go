@@ -1,0 +1,97 @@
+package integration_test
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"net/url"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+
+	"github.com/chromedp/chromedp"
+
+	"github.com/tidegate/tidegate/integration/routers"
+	"github.com/tidegate/tidegate/internal/lab/sim"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
+)
+
+// pagedDocuments have three customers whom no automatic rule helps.
+const pagedDocuments = `{kind: Customer, id: trial, name: Trial College, official: [198.18.1.0/24], capacity: 500Mbps, detection: {mode: observe}}
+---
+{kind: Customer, id: lab, name: Laboratory, official: [198.18.3.0/24], capacity: 500Mbps}
+---
+{kind: Customer, id: school, name: School, official: [198.18.5.0/24], capacity: 500Mbps, links: [{prefix: 198.51.100.0/31}]}
+---
+{kind: Policy, name: asks, priority: 30, vectors: [memcached_amplification], action: {discard: true}, mode: approve}
+`
+
+// TestDeskFromAlert follows three pages from the link in the alert to the remedy, on a follower of three nodes.
+//
+//suite:slow
+func TestDeskFromAlert(t *testing.T) {
+	var links sync.Map // of the pages, by customer
+	pager := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+		var alerts []struct {
+			Labels map[string]string `json:"labels"`
+			Link   string            `json:"generatorURL"`
+		}
+		_ = json.NewDecoder(r.Body).Decode(&alerts) // alerts are sent again
+		for _, a := range alerts {
+			if a.Labels["severity"] == "page" {
+				links.LoadOrStore(a.Labels["customer"], a.Link)
+			}
+		}
+	}))
+	t.Cleanup(pager.Close)
+	c := &cluster{t: t, lab: newLab(t, routers.NewLocal), more: fmt.Sprintf("alerts: {alertmanager: [%q]}\n", pager.URL)}
+	w := &walk{checker: axe(t), b: openBrowser(t), watchedNetwork: startWatchedCluster(c, pagedDocuments)}
+	w.node = w.members[(slices.Index(w.members, w.leader())+1)%len(w.members)]
+	w.b.signInAs(w.on(w.node, "admin"))
+	floods := map[string]int{trialHost: 123, labHost: 11211, schoolLink: 389}
+	for target := range floods {
+		w.send(target, target, sim.Office()...)
+	}
+	w.startCollectors()
+	w.waitDetection("the customers are watched", func(d *pb.GetDetectionResponse) bool { return d.GetWatched() == 3 })
+	for target, port := range floods {
+		w.send("flood "+target, target, answers(port))
+	}
+
+	follow := func(customer, button, next string) string {
+		var link *url.URL
+		w.await("the page for "+customer, func() (err error) {
+			text, ok := links.Load(customer)
+			if !ok {
+				return errors.New("there is none")
+			}
+			link, err = url.Parse(fmt.Sprint(text))
+			return err
+		})
+		if !strings.HasPrefix(link.Path, "/incidents/I") {
+			t.Fatalf("the page for %s leads to %s", customer, link)
+		}
+		w.shows(link.Path, "Needs you", button)
+		w.looks("paged-"+customer, link.Path)
+		w.b.run(chromedp.Click(chromedp.CSS("#status .b")), chromedp.WaitVisible(chromedp.CSS(next)))
+		return link.Path
+	}
+	follow("lab", "Review M1", "#yes-M1")
+	w.b.press("Approve:", chromedp.WaitVisible(chromedp.CSS(".incident .works")))
+	w.waitRules(labHost, "11211")
+
+	trial := follow("trial", "Start the prepared rule", "#go")
+	w.b.run(chromedp.Click(chromedp.CSS("#go button")), chromedp.WaitVisible(chromedp.CSS(".incident .works")))
+	w.waitRules(trialHost, "sport 123")
+
+	follow("school", "Signature and access list", "#suggested")
+	w.b.says("main", "sport 389", "Access list for")
+
+	w.attackOn(trialHost, func(a *pb.Attack) bool { return a.GetStatus() == "protected" })
+	w.shows(trial, "Protected", "Withdraw M", "Offered: NTP amplification", "All traffic that reaches the line")
+	w.looks("protected", trial+"?range=5m")
+	w.b.complained()
+}
