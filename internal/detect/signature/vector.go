@@ -101,6 +101,11 @@ func (d *derivation) conclusion(r *Result, points []*point) string {
 	if transit != "" {
 		bottleneck = "the transit circuit from " + transit
 	}
+	overloads := "It overloads " + bottleneck
+	unproven := d.searched && !r.Overloaded && !d.Account.Observed()
+	if unproven {
+		overloads = "It may overload " + bottleneck
+	}
 	switch r.Verdict {
 	case Surge:
 		return " It looks like a legitimate surge."
@@ -126,12 +131,12 @@ func (d *derivation) conclusion(r *Result, points []*point) string {
 			return " It overloads " + bottleneck + ", and there is no baseline yet: what dominates it is limited to the free capacity."
 		}
 		p := r.Proposals[0]
-		why := "It overloads " + bottleneck + ", and no rule is sure to spare all legitimate traffic"
+		why := overloads + ", and no rule is sure to spare all legitimate traffic"
 		switch {
 		case p.Assumed && !d.harmed:
 			why = "It exceeds what the customer is assumed to take (state its capacity and packet_capacity), so it is only limited"
 		case r.Senders != Flowless:
-			why = "It overloads " + bottleneck + ", but its senders may be legitimate, so they are limited to the free capacity"
+			why = overloads + ", but its senders may be legitimate, so they are limited to the free capacity"
 		}
 		return fmt.Sprintf(" %s: an estimated %s of the usual traffic arrives with the proposed rules, %s without.",
 			why, format.Percent(p.With), format.Percent(p.Without))
@@ -142,6 +147,8 @@ func (d *derivation) conclusion(r *Result, points []*point) string {
 		text = " Nobody asks for such traffic."
 	} else if transit != "" {
 		text = " It overloads " + bottleneck + "."
+	} else if unproven {
+		text = " It may overload the customer, and the rules spare the usual traffic."
 	} else if len(d.Pooled) > 0 && !r.Overloaded {
 		text = " It is part of an attack on many customers."
 	}
