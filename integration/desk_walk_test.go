@@ -199,7 +199,7 @@ func (w *walk) afterFalseAlarm() {
 
 // preparedRules: the button and the command start the rule that the text names, for the same time.
 func (w *walk) preparedRules() {
-	w.send("new", labHost, sim.Stream{PPS: 25e3, Protocol: 17, To: sim.Values{{4500}}, Size: sim.Values{{1400}}})
+	w.send("new", labHost, sim.Stream{PPS: 25e3, Protocol: 17, To: sim.Values{{4500}}, Size: sim.Values{{1400}}, Sources: 1000, Flows: 1000})
 	mail := sim.Office()[0]
 	w.send("imitation", shopHost, mail.Imitation(200e3))
 	doubtful := w.attackOn(labHost, func(a *pb.Attack) bool { return a.GetDoubtful() && a.GetPrepared() != nil })

@@ -242,7 +242,7 @@ var layers = []layer{
 		"bgp/flowspec", "internal/detect/signature", "internal/flow", "internal/format", "internal/impact", "policy", "policy/attack",
 		"policy/decide", "policy/inventory", "policy/reason", "policy/space", "proto/tidegate/v1",
 	}},
-	{path: "internal/incident/history", may: []string{"internal/incident", "policy", "proto/tidegate/v1"}},
+	{path: "internal/incident/history", may: []string{"internal/incident", "policy", "policy/reason", "proto/tidegate/v1"}},
 	{path: "internal/incident/share", may: []string{
 		"bgp/flowspec", "internal/incident", "internal/incident/history", "policy", "policy/inventory", "proto/tidegate/v1",
 	}},

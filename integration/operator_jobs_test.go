@@ -162,11 +162,13 @@ func (j *jobs) flood(on bool) {
 func (j *jobs) manyVictims() {
 	j.flood(true)
 	j.waitRules(labHost, "sport 123")
-	words := []string{"Laboratory: NTP amplification", "Rules were announced", "observe mode", "ACTION NEEDED", "/incidents/I"}
+	words := []string{"Laboratory: NTP amplification", "Rules were announced", "observe mode", "/incidents/I"}
 	for i := range colleges {
 		words = append(words, fmt.Sprintf("College %d: ", i))
 	}
 	j.awaitMail(words...)
+	j.awaitMail("ACTION NEEDED", "198.51.100.0/31")
+	j.awaitMail("ACTION NEEDED", "198.51.100.2/31")
 	j.await("chat and pager", func() error {
 		return errors.Join(j.onCall.got("slack", words...), j.onCall.got("pagerduty", "198.51.100.0/31", "198.51.100.2/31"), j.onCall.got("pagerduty", "Test alert"))
 	})

@@ -46,10 +46,8 @@ func (row *Row) sentence(code reason.Code) string {
 		return "The customer is harmed: " + row.Harm.GetText() + lacking
 	case UnverifiedCode:
 		return "The customer may be offline: " + row.Harm.GetText() + lacking
-	case HarmsCode:
+	case HarmsCode, ApprovalCode:
 		return why
-	case ApprovalCode:
-		return "An approval is due: " + why
 	case NoRuleCode, GetsThroughCode, UnreachedCode, TransitFullCode:
 		return "The attack is not stopped: " + why + lacking
 	case ReviewCode:
