@@ -21,6 +21,9 @@ func (a *analysis) measureHarm() {
 		s.measured = line.Capacity{Bits: s.port.Saturated, Source: line.ByCounters}
 	}
 	a.measureHealth()
+	if a.account.Unharmed() && a.account.Source == line.ByProbes && e.sustained > line.CrowdMargin*s.Capacity { // the line was upgraded
+		s.carried = max(s.carried, e.sustained)
+	}
 	capacity := s.capacity()
 	a.brief = surgeTime(s.surges, a.observed-a.current.Seconds, capacity) < longestBurst
 	load := e.load.passing.Wire()

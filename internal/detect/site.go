@@ -39,7 +39,7 @@ type site struct {
 	overloadedLeft float64  // seconds
 
 	port     port
-	carried  float64 // bits per second on the wire of its usual TCP and QUIC, at the start of the last episode
+	carried  float64 // bits per second on the wire of its usual TCP and QUIC, at the start of the last episode, or as probed since
 	peak     line.Peak
 	measured line.Capacity // by an earlier congestion
 	surges   []surge

@@ -169,7 +169,12 @@ func (r *Result) NeedsPerson() bool {
 	if r.Verdict != Inseparable {
 		return r.Unacknowledged
 	}
-	return len(r.Proposals) == 0 || r.Proposals[0].With < leastDelivered
+	if len(r.Proposals) == 0 {
+		return true
+	}
+	// If the rules spare the usual traffic, only a guessed capacity says that it is lost. The harm check measures that.
+	guessed := r.Proposals[0].Separable && r.Contradiction == CapacityTooHigh
+	return r.Proposals[0].With < leastDelivered && !guessed
 }
 
 // Matches returns the matches of the signatures.

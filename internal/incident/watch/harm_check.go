@@ -271,7 +271,7 @@ func (h *harmCheck) check(s *policy.State, customer *inventory.Customer, c *susp
 		}
 		c.surging = e.substantial() || e.rules
 		memory := h.lineOf(c.id, c.surging, now)
-		e.addLine(memory, h.probesOf(c, now))
+		e.addLine(memory, h.probesOf(c, now), c.rules.Since)
 		c.record(s, &e, now)
 		if c.calm() && !e.rules && e.online() && e.usual() == line.Well {
 			memory.peak.Add(c.passing.Wire(), now)

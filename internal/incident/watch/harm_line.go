@@ -10,9 +10,9 @@ import (
 
 // lineMemory is what the harm check has learned of a customer's line. It takes nothing from the detector.
 type lineMemory struct {
-	port line.Port
-	read time.Time // the end of the port's latest interval
-	peak line.Peak
+	port       line.Port
+	from, read time.Time // the port's latest interval
+	peak       line.Peak
 }
 
 // lineOf returns the memory of a customer's line, after it has taken the port's latest reading.
@@ -37,6 +37,7 @@ func (h *harmCheck) lineOf(id inventory.CustomerID, surging bool, now time.Time)
 		m.port = line.Port{}
 	case end.Sub(m.read) > load.GetInterval().AsDuration()/2: // it is a new one
 		m.port.Add(ports.Reading(load), interval)
+		m.from = end.Add(-load.GetInterval().AsDuration())
 		m.read = end
 	}
 	return m
@@ -56,8 +57,11 @@ func (h *harmCheck) probesOf(c *suspect, now time.Time) line.Signs {
 
 // addLine takes the measurements of the line. A port that carries more than the stated capacity without loss disproves that
 // capacity, unless a loss behind the port would go unnoticed.
-func (e *evidence) addLine(m *lineMemory, probes line.Signs) {
+func (e *evidence) addLine(m *lineMemory, probes line.Signs, rulesSince time.Time) {
 	e.memory = *m
+	if m.from.Before(rulesSince) && e.Filtered.Wire() > e.Unusual.Wire() { // the rules may have ended the discards
+		e.memory.port.IgnoreDiscards()
+	}
 	e.probes = probes
 	capacity := &e.line.Capacity.Bits
 	if e.Pulses { // their mean is no capacity
@@ -74,16 +78,20 @@ func (e *evidence) usual() line.Usual {
 	left := e.Left
 	left.Share = min(left.Share, 1) // an apparent rise does not make up for too few samples
 	notCollapsed := -left.ErrorsBelow(collapsed) > onlineErrors
-	asUsual := e.Left.Share >= min(line.FallenShare, e.Left.Lull) || !e.freshBaseline
 	switch {
 	case e.recentBaseline && e.fallenBelow(starved):
 		return line.Collapsed
 	case e.recentBaseline && e.fallenBelow(collapsed), e.freshBaseline && e.fallenBelow(e.harmfulFall()):
 		return line.Fallen
-	case notCollapsed && asUsual && !e.Left.DNS:
+	case notCollapsed && e.asUsual() && !e.Left.DNS:
 		return line.Well
 	}
 	return line.Unmeasured
+}
+
+// asUsual reports whether the estimate of the usual traffic shows no fall, proven or not.
+func (e *evidence) asUsual() bool {
+	return e.Left.Share >= min(line.FallenShare, e.Left.Lull) || !e.freshBaseline
 }
 
 // harmfulFall returns the share of the usual traffic below which the customer is harmed. Real TCP hides harm: with three quarters

@@ -26,7 +26,7 @@ func (e *evidence) addPort(r line.Reading) {
 	var m lineMemory
 	r.Counted = true
 	m.port.Add(r, line.Surging)
-	e.addLine(&m, line.Signs{})
+	e.addLine(&m, line.Signs{}, time.Time{})
 }
 
 // Each documented margin, just below and just above it. The line has 1 Gbit/s, of which the usual traffic takes a fifth.

@@ -29,7 +29,9 @@ const (
 func (e *evidence) online() bool {
 	account := e.account()
 	lossElsewhere := account.Source == line.ByCounters && e.seemsLow() // a bottleneck may lie behind the port
-	return account.State == line.Clear && !lossElsewhere
+	floodPasses := e.substantial() && !e.Limited && !e.Transfer
+	probesSpared := account.Source == line.ByProbes && floodPasses && e.Left.Samples > 0 && !e.asUsual() // by fair queueing
+	return account.State == line.Clear && !lossElsewhere && !probesSpared
 }
 
 // reliesOnCapacity reports whether the unusual traffic would overload a line with a tenth of the stated capacity. Inventories often
