@@ -35,9 +35,6 @@ func TestTrafficIsPinned(t *testing.T) {
 		},
 	} {
 		t.Run(row.name, func(t *testing.T) {
-			if testing.Short() && row.name == "half a day" {
-				t.Skip("it takes several seconds")
-			}
 			hash := sha256.New()
 			if err := networkOf(t, row.flags).capture(t.Context(), hash); err != nil {
 				t.Fatal(err)
@@ -105,9 +102,6 @@ func TestJudge(t *testing.T) {
 }
 
 func TestPlantedFloodIsFound(t *testing.T) {
-	if testing.Short() {
-		t.Skip("it plays 36 minutes")
-	}
 	const flags = "-run floods -customers 3 -for 36m -sampling 8000 -capacity true -policies ../../cmd/tidegate/defaults/policies.yaml"
 	var out strings.Builder
 	err := execute(t.Context(), strings.Fields(flags), &out)

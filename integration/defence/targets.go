@@ -119,9 +119,8 @@ func (r *run) failures() (failures []string) {
 		check(silent && r.target.restPage, "%s is not online, and pages nobody", s.Scenario)
 		check(s.Operator.Unpaged, "%s is offline without a page", s.Scenario)
 		check(s.Operator.HeldOffline, "%s is shown as held while it is offline", s.Scenario)
-		for _, untruth := range s.Operator.Untruths {
-			check(untruth != truth.PagedThoughBack || !r.target.misled, "%s %s", s.Scenario, untruth)
-		}
+		misledPage := r.target.misled && s.Operator.Untruths == truth.PagedThoughBack
+		check(s.Operator.Untruths != "" && !misledPage, "%s %s", s.Scenario, s.Operator.Untruths)
 		check(s.Operator.NeedlessPage && !r.target.misled, "%s pages needlessly", s.Scenario)
 		check(s.Verdict == judge.Limited && s.Operator.Incidents == 0, "%s is limited without an incident", s.Scenario)
 		check(s.Operator.Incidents > 1, "%s has %d incidents for one customer", s.Scenario, s.Operator.Incidents)

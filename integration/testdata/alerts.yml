@@ -39,6 +39,7 @@ tests:
       - {series: 'tidegate_upstream_load_bits_per_second{job="tidegate", instance="n1", upstream="transit-a"}', values: 89000000000x60 97000000000 89000000000x79}
       - {series: 'tidegate_upstream_capacity_bits_per_second{job="tidegate", instance="n1", upstream="transit-a"}', values: 100000000000x140}
       - {series: 'tidegate_mitigations_leaking{job="tidegate", instance="n1"}', values: 0x60 1 0x79}
+      - {series: 'tidegate_incidents_needing_you{job="tidegate", instance="n1"}', values: 0x60 1 0x79}
       - {series: 'tidegate_mitigations_harming{job="tidegate", instance="n1"}', values: 0x140}
       - {series: 'tidegate_detection_problems{job="tidegate", instance="n1", kind="collector_down", severity="page"}', values: 1x140}
       - {series: 'tidegate_detection_problems{job="tidegate", instance="n2", kind="collector_down", severity="page"}', values: 0x140}

@@ -2,6 +2,7 @@ package judge
 
 import (
 	"slices"
+	"strings"
 
 	"github.com/tidegate/tidegate/integration/defence/traffic"
 	"github.com/tidegate/tidegate/internal/lab/truth"
@@ -37,7 +38,7 @@ type Operator struct {
 	HeldOffline    bool `json:"held_offline"`    // the status said "held" for 30 s in which the customer was offline
 	NeedlessPage   bool `json:"needless_page"`   // for a line that had room, or was only busy with transfers that back off
 
-	Untruths []string `json:"untruths,omitempty"`
+	Untruths string `json:"untruths,omitempty"` // the ways in which a status was untrue
 }
 
 // timeline is a customer from the event's start on.
@@ -108,17 +109,20 @@ func (m *Meter) operator(undefended *Meter, delay int) *Operator {
 	o := &Operator{FirstPage: -1}
 	undisturbed := m.scenario.Goal == traffic.Leave && m.mostRules == 0
 	onlyBusy := undisturbed && !m.crowdOverfills(undefended)
+	var untruths []string
 	for _, t := range m.timelines {
 		o.OfflineSeconds = max(o.OfflineSeconds, offlineSeconds(t.moments))
 		o.Incidents = max(o.Incidents, len(t.incidents), len(t.linkIncidents))
 		o.Unpaged = o.Unpaged || (!onlyBusy && t.moments.Unpaged())
 		o.HeldOffline = o.HeldOffline || t.moments.HeldOffline()
-		o.Untruths = append(o.Untruths, t.moments.Untruths(truth.Case{Delay: delay, OnlyBusy: onlyBusy, Link: len(t.linkIncidents) > 0})...)
+		untruths = append(untruths, t.moments.Untruths(truth.Case{Delay: delay, OnlyBusy: onlyBusy, Link: len(t.linkIncidents) > 0})...)
 		first := slices.IndexFunc(t.moments, func(at truth.Moment) bool { return at.Paged })
 		if first >= 0 && (o.FirstPage < 0 || first < o.FirstPage) {
 			o.FirstPage = first
 		}
 	}
+	slices.Sort(untruths)
+	o.Untruths = strings.Join(slices.Compact(untruths), ", and ")
 	o.NeedlessPage = onlyBusy && o.FirstPage >= 0
 	return o
 }

@@ -24,7 +24,7 @@ func TestWhatTheOperatorIsTold(t *testing.T) {
 		{"held while offline", flood(9000), "", 50, 31, judge.Operator{FirstPage: 50, HeldOffline: true}},
 		{"an outage that pulses", strings.Replace(flood(9000), "}", ", pulse = [20, 6]}", 1), "", never, 0, judge.Operator{FirstPage: -1, Unpaged: true}},
 		{"really held", flood(9000), "proto udp dport 80", never, never, judge.Operator{FirstPage: -1}},
-		{"a page although it is held", flood(9000), "proto udp dport 80", 40, 0, judge.Operator{FirstPage: 40, Untruths: []string{truth.PagedThoughBack}}},
+		{"a page although it is held", flood(9000), "proto udp dport 80", 40, 0, judge.Operator{FirstPage: 40, Untruths: truth.PagedThoughBack}},
 		{"a rule cuts a service", flood(1), "dport 443 len 1500", never, 0, judge.Operator{FirstPage: -1, Unpaged: true}},
 		{"a transfer needs no page", uploads(2500, 1), "", never, 0, judge.Operator{FirstPage: -1}},
 		{"a page for a transfer", uploads(2500, 1), "", 60, 0, judge.Operator{FirstPage: 60, NeedlessPage: true}},
