@@ -106,7 +106,8 @@ func TestJoinWithinReach(t *testing.T) {
 		{"the first is on loopback", "", "192.0.2.2:7500", "n2 at 192.0.2.2:7500, so they are on one machine or cannot reach each other"},
 		{"both are on loopback", "", "", ""},
 	} {
-		n1.ctrl.RaftAddress, n2.ctrl.RaftAddress = row.n1, row.n2
+		n1.ctrl.SetRaftAddress(row.n1)
+		n2.ctrl.SetRaftAddress(row.n2)
 		_, err := admin.Join(t.Context(), &tidegatev1.JoinRequest{RequestId: row.name, Reason: "a new machine", Name: "n2", ApiAddress: n2.addr})
 		if row.text == "" && err == nil {
 			continue

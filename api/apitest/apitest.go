@@ -161,8 +161,17 @@ func (n *Controller) leader() (m controller.Member, self, known bool) {
 	return n.cluster.members[i], id == n.self.ID, true
 }
 
+// SetRaftAddress changes RaftAddress while a server uses the controller.
+func (n *Controller) SetRaftAddress(address string) {
+	n.cluster.mu.Lock()
+	defer n.cluster.mu.Unlock()
+	n.RaftAddress = address
+}
+
 // Members returns the members.
 func (n *Controller) Members() []controller.Member {
+	n.cluster.mu.Lock()
+	defer n.cluster.mu.Unlock()
 	out := slices.Clone(n.cluster.members)
 	for i := range out {
 		if out[i].ID == n.self.ID && n.RaftAddress != "" {
