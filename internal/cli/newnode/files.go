@@ -19,7 +19,7 @@ import (
 
 const tlsLine = "tls: {ca: tls/ca.pem, cert: tls/cert.pem, key: tls/key.pem}"
 
-// ProbesLine enables probes in a node's file.
+// ProbesLine enables probes in node.yaml.
 const ProbesLine = "probes: {enabled: true}"
 
 // at is host:port of a node, the port being counted from that of the API.

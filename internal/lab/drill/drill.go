@@ -185,7 +185,7 @@ const (
 	Shut     Measure = "shut"           // attack packets at the customer in a span of time
 	Verdict  Measure = "verdict"        // code that answers a signal of the scenario
 	Reaction Measure = "action"         // what people are expected to do after a call
-	Truthful Measure = "status"         // the status agrees with what the wanted traffic suffers
+	Truthful Measure = "status"         // the status agrees with what the legitimate traffic suffers
 	Page     Measure = "page"           // the alert that pages about a customer, or none
 )
 

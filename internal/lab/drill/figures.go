@@ -128,7 +128,7 @@ func (r *Report) orphaned() Figure {
 	var sent, arrived uint64
 	for _, run := range r.Runs {
 		i := slices.IndexFunc(run.Record.Events, func(e Event) bool { return e.Kind == Broke && e.Name == string(Kill)+" "+Leader })
-		if i < 0 || run.Record.Line > 0 { // a shaped line is judged by what arrives of the wanted traffic
+		if i < 0 || run.Record.Line > 0 { // a shaped line is judged by what arrives of the legitimate traffic
 			continue
 		}
 		killed := run.Record.Events[i].At

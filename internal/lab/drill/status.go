@@ -44,7 +44,7 @@ func (p *play) watchStatus(ctx context.Context) {
 	}
 }
 
-// truthful compares the status in each second with what became of the wanted traffic.
+// truthful compares the status in each second with what became of the legitimate traffic.
 func (j *judgement) truthful() (got string, met bool) {
 	var timeline labtruth.Timeline
 	var said Event
