@@ -70,8 +70,8 @@ func (a *analysis) guessCapacity() float64 {
 	}
 	guess := line.Between(usual, load)
 	inferred := a.account.Source == line.ByUsualTraffic && a.account.Observed()
-	// Senders that back off offer little more than the line takes. If they do not, the first limit shows that.
-	mayBackOff := !s.limited() && a.account.Observed() && !a.account.HeavyLoss && a.mostlyTransfers()
+	// Senders that back off offer little more than the line takes. If they do not, heavy loss or the first limit shows that.
+	mayBackOff := (!s.limited() || a.account.Source.Measured()) && a.account.Observed() && !a.account.HeavyLoss && a.mostlyTransfers()
 	switch {
 	case mayBackOff && inferred: // without a measurement, a limit is never raised
 		guess = load / line.Step

@@ -65,6 +65,35 @@ func TestProbesSizeALimitAndRememberTheCapacity(t *testing.T) {
 	}
 }
 
+// A line that is just clear for probes still drops bursts, so a search that went a step too far ends below its last clear step.
+func TestHostileLimitLeavesHeadroom(t *testing.T) {
+	l := newProbedLoop(t)
+	highestClear := 0.0
+	for range 80 {
+		if l.run(1, tunnels(300e3)) == 0 {
+			highestClear = max(highestClear, l.load)
+		}
+	}
+	if l.load > 0.97*highestClear {
+		t.Errorf("the load is %.2f, and the line was clear up to %.2f", l.load, highestClear)
+	}
+}
+
+// Visitors offer little more than the line takes, so a guess that suits a flood would leave half of the line idle.
+func TestCrowdKeepsMostOfAnUnknownLine(t *testing.T) {
+	l := newProbedLoop(t)
+	uploads := sim.Stream{PPS: 85e3, Protocol: 6, To: sim.Values{{443}}, Size: sim.Values{{1500}}, Flags: sim.Values{{16}}, Crowd: 13, Sources: 250, Flows: 250}
+	for second := range 60 {
+		l.run(1, uploads)
+		if l.load < 0.7 {
+			t.Fatalf("the load is %.2f after %d s", l.load, second)
+		}
+	}
+	if len(l.rules) == 0 {
+		t.Error("the crowd overloads the line without a limit")
+	}
+}
+
 func TestMisleadingProbesCauseNoRule(t *testing.T) {
 	t.Run("a busy router", func(t *testing.T) {
 		l := newProbedLoop(t)
