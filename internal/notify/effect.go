@@ -111,7 +111,7 @@ func harmed(s *policy.State, harms []*pb.Harm) (out []Alert) {
 		if target := h.GetTarget(); target != "" {
 			advice = fmt.Sprintf("See the traffic: tidegate attack show %s. Derive rules: tidegate mitigation suggest --target %s", target, target)
 		}
-		name := "TidegateCustomerHarmed"
+		name := customerHarmed
 		summary := fmt.Sprintf("%s is harmed: %s.", nameOf(s, c), h.GetText())
 		if incident.Unverified(h) {
 			name = "TidegateCustomerUnverified"

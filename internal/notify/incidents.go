@@ -10,6 +10,7 @@ import (
 	"github.com/tidegate/tidegate/internal/incident"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/reason"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -29,6 +30,15 @@ func notifiable(one *pb.Incident) bool {
 	return one.GetKind() == pb.IncidentKind_INCIDENT_KIND_ATTACK && !one.GetMark().GetNotAnAttack()
 }
 
+// onlyTransfers reports whether an incident is TCP traffic that may be legitimate, and has had neither a rule nor a sign of harm.
+// If the harm check cannot judge it, it is announced after a while.
+func onlyTransfers(one *pb.Incident) bool {
+	doubtfulTCP := one.GetWhyCode() == string(reason.Doubtful) && slices.Equal(one.GetVectors(), []string{string(attack.VectorACKFlood)})
+	troubled := one.GetStatus() == incident.NeedsYou || one.GetHarm() != nil || len(one.GetMitigations()) > 0
+	unclearFor := one.GetHarmedFor().AsDuration() + one.GetUnknownFor().AsDuration()
+	return doubtfulTCP && !troubled && unclearFor < minAnnounced
+}
+
 func isCurrent(one *pb.Incident, now time.Time) bool {
 	if end := incident.End(one); end != nil && now.Sub(end.AsTime()) > incident.LongestPause {
 		return false
@@ -40,7 +50,7 @@ func isCurrent(one *pb.Incident, now time.Time) bool {
 func incidentAlerts(all []*pb.Incident, now time.Time) []Alert {
 	var out []Alert
 	for _, one := range all {
-		if !notifiable(one) || !isCurrent(one, now) {
+		if !notifiable(one) || !isCurrent(one, now) || onlyTransfers(one) {
 			continue
 		}
 		what := victimOf(one) + ": " + attackWords(one)

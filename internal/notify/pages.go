@@ -9,6 +9,7 @@ import (
 )
 
 const (
+	customerHarmed     = "TidegateCustomerHarmed"
 	linkAttacked       = "TidegateLinkAttacked"
 	partlyEnforcedName = "TidegateMitigationPartlyEnforced"
 )
@@ -20,7 +21,7 @@ func pageNames() map[pb.IncidentNeed]string {
 		pb.IncidentNeed_INCIDENT_NEED_NOT_MITIGATED: "TidegateAttackNotMitigated",
 		pb.IncidentNeed_INCIDENT_NEED_LEAKS:         "TidegateAttackGetsThrough",
 		pb.IncidentNeed_INCIDENT_NEED_RULE_HARMS:    "TidegateMitigationHarms",
-		pb.IncidentNeed_INCIDENT_NEED_HARMED:        "TidegateCustomerHarmed",
+		pb.IncidentNeed_INCIDENT_NEED_HARMED:        customerHarmed,
 		pb.IncidentNeed_INCIDENT_NEED_UNVERIFIED:    "TidegateCustomerUnverified",
 	}
 }
@@ -120,6 +121,9 @@ func (a Alert) annotate(about *pb.Incident) {
 	if why := about.GetAssessment(); why != nil {
 		a.Annotations["status"] = about.GetStatus()
 		a.Annotations["evidence"] = why.GetEvidence()
+		if a.Labels["alertname"] == customerHarmed && why.GetAdvice() != "" { // the harm check does not know what helps
+			a.Annotations["description"] = why.GetAdvice()
+		}
 	}
 }
 

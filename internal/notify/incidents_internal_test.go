@@ -1,0 +1,28 @@
+package notify
+
+import (
+	"testing"
+	"time"
+
+	"google.golang.org/protobuf/types/known/durationpb"
+
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
+)
+
+func TestTransfersAreNotAnnounced(t *testing.T) {
+	for name, c := range map[string]struct {
+		change func(*pb.Incident)
+		alerts int
+	}{
+		"only transfers":          {func(*pb.Incident) {}, 0},
+		"UDP":                     {func(in *pb.Incident) { in.Vectors = []string{"udp_flood"} }, 1},
+		"a harm":                  {func(in *pb.Incident) { in.Harm = &pb.Harm{} }, 1},
+		"a long lack of evidence": {func(in *pb.Incident) { in.UnknownFor = durationpb.New(time.Minute) }, 1},
+	} {
+		in := &pb.Incident{Kind: pb.IncidentKind_INCIDENT_KIND_ATTACK, Customer: "a", WhyCode: "doubtful", Vectors: []string{"ack_flood"}}
+		c.change(in)
+		if got := incidentAlerts([]*pb.Incident{in}, time.Now()); len(got) != c.alerts {
+			t.Errorf("%s: %v", name, got)
+		}
+	}
+}
