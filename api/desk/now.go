@@ -115,6 +115,8 @@ func showNow(ctx context.Context, api *API, r *request) (any, error) {
 	v.System.add(v.Alarm)
 	if why := list.GetUnchecked(); why != "" {
 		v.System.Problems = append(v.System.Problems, "harm to customers may go unnoticed: "+why)
+	} else if slices.ContainsFunc(list.GetAttacks(), func(a *pb.Attack) bool { return a.GetEffect().GetUnknown() == incident.NoAnswer }) {
+		v.System.Problems = append(v.System.Problems, incident.NoAnswer)
 	}
 	v.Lines = fullestLines(ctx, api)
 	for _, a := range list.GetAttacks() {

@@ -24,7 +24,7 @@ func (row *Row) assessment(v Verdict) *pb.Assessment {
 	if len(row.Targets) > 0 {
 		out.Target = row.Targets[0].String()
 	}
-	if e.Harms && row.State != Awaiting {
+	if e.Harms && !row.awaitsApproval() {
 		out.Mitigation = mitigationText(e.HarmedBy)
 	}
 	out.Action, out.Advice = row.nextAction(v, out.GetMitigation(), out.GetTarget())
@@ -54,7 +54,12 @@ func (row *Row) sentence(v Verdict) string {
 		return "The customer is harmed: " + row.Harm.GetText() + lacking
 	case UnverifiedCode:
 		return "The customer may be offline: " + cmp.Or(row.Harm.GetText(), why) + lacking
-	case HarmsCode, ApprovalCode:
+	case ApprovalCode:
+		if row.ChangeAwaited {
+			return fmt.Sprintf("A change of M%d awaits approval; %s", row.Mitigation, why)
+		}
+		return why
+	case HarmsCode:
 		return why
 	case NoRuleCode, GetsThroughCode, UnreachedCode, TransitFullCode:
 		return "The attack is not stopped: " + why + lacking
@@ -92,7 +97,7 @@ func (row *Row) nextAction(v Verdict, mitigation, target string) (action, advice
 		return "check_line", checkLine
 	case needsNothing:
 		return "", ""
-	case row.State == Awaiting:
+	case row.awaitsApproval():
 		return "approve", "Approve or reject it: tidegate approval show " + mitigation
 	case row.Link.IsValid() || row.Infrastructure():
 		return "filter_on_routers", "Filter it on the routers: tidegate attack show " + target

@@ -79,6 +79,9 @@ func NoEffect(why string) *Effect {
 // NotYet is why a new attack has no estimate.
 const NotYet = "the first samples are awaited"
 
+// NoAnswer is why figures are missing while the flow store fails.
+const NoAnswer = "the flow store did not answer"
+
 // Awaited is NoEffect on a node that watches the flows: NotYet then means that evidence is on its way.
 func Awaited(why string) *Effect {
 	e := NoEffect(why)
@@ -88,6 +91,9 @@ func Awaited(why string) *Effect {
 
 // Leak says what passes, for a sentence that begins with the mitigation.
 func (e *Effect) Leak() string {
+	if e.Leaks && e.PassedBits < 0 {
+		return "let too much through at the last estimate, and " + e.NoAttack
+	}
 	amount := format.Rate(max(e.PassedBits, 0))
 	if e.Passed >= 0 {
 		amount = Percent(e.Passed)

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"maps"
+	"net/netip"
 	"slices"
 	"strings"
 	"time"
@@ -166,6 +167,29 @@ func (r *record) covers(row *Row) bool {
 	sameTargets := len(targets) == maxListed || space.Covered(row.Targets, space.Fewest(targets))
 	grown := r.markedPeak > 0 && max(row.Bits, row.Inbound) > outgrown*r.markedPeak
 	return sameVector && sameTargets && !grown && !r.superseded
+}
+
+// markDismissed finds the rows that ask for a review which a person has already given.
+func markDismissed(rows []Row, incidents []*pb.Incident) {
+	marked := map[string][]netip.Prefix{}
+	attacked := map[string][]netip.Prefix{}
+	if !slices.ContainsFunc(incidents, func(in *pb.Incident) bool { return in.GetMark().GetNotAnAttack() }) {
+		return
+	}
+	for _, in := range incidents {
+		switch customer := in.GetCustomer(); {
+		case in.GetEnded() != nil || in.GetKind() != kindAttack:
+		case in.GetMark().GetNotAnAttack():
+			marked[customer] = append(marked[customer], Prefixes(in.GetTargets())...)
+		default: // traffic that outgrows a mark opens such an incident
+			attacked[customer] = append(attacked[customer], Prefixes(in.GetTargets())...)
+		}
+	}
+	for i := range rows {
+		row := &rows[i]
+		customer := string(row.Customer)
+		row.dismissed = impact.Overlap(row.Targets, marked[customer]) && !impact.Overlap(row.Targets, attacked[customer])
+	}
 }
 
 // routeHarm returns the subject for a finding of the harm check, given that of the customer's most urgent row.

@@ -61,6 +61,7 @@ func (store *Store) list(s *policy.State, attacks []*Report) *listing {
 	}
 	out.merged = merge(s, out.all)
 	markHarm(s, out.merged, store.Harms())
+	markDismissed(out.merged, store.Snapshot())
 	slices.SortFunc(out.all, func(a, b Listed) int { return a.compare(&b) })
 	slices.SortFunc(out.merged, func(a, b Row) int { return a.compare(&b.Listed) })
 	return out

@@ -84,7 +84,8 @@ func (t *tick) addOutcome(in *pb.Incident, row *Row, v Verdict) {
 	if in.GetUndelivered() {
 		in.UndeliveredUntil = now
 	}
-	suffers := v.Reason == HarmedCode || v.Reason == HarmsCode || (row.Effect.Health == Harmed && v.Status == Checking && v.Reason != RecoveringCode)
+	seemsHarmed := row.Effect.Health == Harmed && Attention(v.Status) >= Attention(Checking) && v.Reason != RecoveringCode
+	suffers := v.Reason == HarmedCode || v.Reason == HarmsCode || seemsHarmed
 	passes := v.Status == NeedsYou && (v.Reason == GetsThroughCode || v.Reason == UnreachedCode || v.Reason == TransitFullCode)
 	if (suffers || passes) && in.GetMitigated() != nil && sinceRules >= rulesShow {
 		in.HarmedUnderRules = true
@@ -95,13 +96,13 @@ func (t *tick) addOutcome(in *pb.Incident, row *Row, v Verdict) {
 	case suffers:
 		harmed += t.elapsed()
 		in.Back = nil
-	case v.Reason == UnverifiedCode:
+	case v.Reason == UnverifiedCode, passes && !row.online():
 		unknown += t.elapsed()
 		in.Back = nil
 	case row.online() && v.Reason == UnreachedCode: // that says nothing about the rules
 	case row.online():
 		in.Back = cmp.Or(in.GetBack(), now)
-	case v.Status != Over:
+	case v.Status != Over && v.Reason != BusyCode:
 		unknown += t.elapsed()
 	}
 	in.HarmedFor = durationpb.New(harmed)

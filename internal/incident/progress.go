@@ -112,16 +112,20 @@ func (t *tick) updateState(r *record, a *activity) {
 	}
 	t.addOutcome(in, row, v)
 	t.addSeries(r, a, row.Effect)
-	r.updatePage(append([]*Row{row}, a.rows...), v)
+	r.updatePage(append([]*Row{row}, a.rows...), v, t.now)
 	t.updateNeed(r, v)
 }
 
 // updatePage keeps the first need of an incident for as long as any lasts.
-func (r *record) updatePage(rows []*Row, v Verdict) {
+func (r *record) updatePage(rows []*Row, v Verdict, now time.Time) {
 	in := r.brief
 	first := cmp.Or(r.inheritedPage, in.GetPagedFor())
-	awaits := slices.ContainsFunc(rows, func(row *Row) bool { return row.State == Awaiting })
-	answered := first == pb.IncidentNeed_INCIDENT_NEED_APPROVAL && !awaits
+	if slices.ContainsFunc(rows, (*Row).awaitsApproval) {
+		r.awaited = now
+	}
+	// The harm that an approved rule is about to end must not page the person who has just approved it.
+	takesEffect := rows[0].Acts && now.Sub(r.awaited) < rulesShow
+	answered := first == pb.IncidentNeed_INCIDENT_NEED_APPROVAL && now.After(r.awaited) && !takesEffect
 	switch {
 	case v.Status != NeedsYou && v.Reason != RecoveringCode:
 		in.PagedFor = noNeed

@@ -24,6 +24,7 @@ type Row struct {
 	Harm     *pb.Harm // the finding about its customer; nil: none
 
 	unstarted []*Report // those with prepared rules and no mitigation
+	dismissed bool      // a person has marked its incident as not an attack
 	lingers   bool      // it stands for a harm that outlasts a reported attack, and is no attack of its own
 }
 

@@ -52,6 +52,7 @@ type Status struct {
 	Hit       bool    // the customer is affected
 
 	Acts          bool   // the mitigation's rules are announced
+	ChangeAwaited bool   // a change of that mitigation awaits approval
 	Undelivered   bool   // no router had them at the last look
 	Lacking       string // the routers that lack them, as a list
 	HarmedByLimit bool   // Effect.HarmedBy is a rate limit
@@ -90,6 +91,7 @@ func (store *Store) Status(s *policy.State, a *Report) Status {
 func (store *Store) addRules(s *policy.State, out *Status) {
 	if m, ok := s.Mitigation(out.Mitigation); ok && acts(m) && out.State != Observed {
 		out.Acts = true
+		out.ChangeAwaited = m.Awaits.Kind != ""
 		_, out.Undelivered = store.notReached().of[m.ID]
 		out.Lacking = store.namesWithout(m.ID)
 	}

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/inventory"
 )
 
 // reconnects is how long no router may receive a mitigation before its attack counts as open: a session that was lost comes back within
@@ -30,7 +31,7 @@ func (u unreached) lasts(id policy.MitigationID) (why string, lasts bool) {
 	return one.Why, is && u.at.Sub(one.Since) >= reconnects
 }
 
-// Announced returns the mitigations that are announced against attacks which detectors report, those of the largest attacks first.
+// Announced returns the mitigations that are announced against reported attacks or for harmed customers, those of the largest attacks first.
 func (store *Store) Announced(s *policy.State, now time.Time) []*policy.Mitigation {
 	type sized struct {
 		id   policy.MitigationID
@@ -41,6 +42,13 @@ func (store *Store) Announced(s *policy.State, now time.Time) []*policy.Mitigati
 	for _, a := range store.Attacks(s, now) {
 		if m, ok := a.mitigation(s); ok && acts(m) {
 			all = append(all, sized{m.ID, max(0, a.Bits), m})
+		}
+	}
+	for _, h := range store.Harms() {
+		for m := range s.ActiveOf(inventory.CustomerID(h.GetCustomer())) {
+			if acts(m) {
+				all = append(all, sized{m.ID, h.GetUnusualBitsPerSecond(), m})
+			}
 		}
 	}
 	slices.SortFunc(all, func(a, b sized) int { return cmp.Or(cmp.Compare(b.bits, a.bits), cmp.Compare(a.id, b.id)) })

@@ -12,7 +12,7 @@ import (
 
 // The statuses of an attack or an incident. Only NeedsYou pages. The guide shows these comments: run make docs after a change.
 const (
-	NeedsYou  = "needs_you" // The customer suffers, or probably does, and tidegate cannot fix it; or an approval is due. Only this status pages.
+	NeedsYou  = "needs_you" // The customer suffers, or probably does, and tidegate cannot fix it; a transit circuit or your infrastructure is at risk; or an approval is due. Only this status pages.
 	Checking  = "checking"  // The attack or its rule is new, or nothing shows whether the customer is online.
 	Protected = "protected" // Rules are in force, and probes, port counters or the usual traffic show that the customer is online.
 	Watching  = "watching"  // There is unusual traffic without known harm, or the line is only busy with transfers.
@@ -107,7 +107,7 @@ func (row *Row) trouble() reason.Code {
 		return ""
 	case row.Effect.Harms && !row.tolerates(HarmsCode):
 		return HarmsCode
-	case row.State == Awaiting:
+	case row.awaitsApproval():
 		return ApprovalCode
 	case code == HarmedCode: // the row only stands for its finding
 		return ""
@@ -115,7 +115,7 @@ func (row *Row) trouble() reason.Code {
 		return code
 	case row.State == Open, row.ObservedOnProtected():
 		return NoRuleCode
-	case row.NeedsPerson && code != reason.SourceQuarantined && code != reason.Excepted:
+	case row.NeedsPerson && !row.dismissed && code != reason.SourceQuarantined && code != reason.Excepted:
 		return ReviewCode
 	case row.Effect.IngressUnknown:
 		return UnverifiedCode
@@ -134,7 +134,8 @@ func (row *Row) tolerates(trouble reason.Code) bool {
 	case trouble == HarmsCode:
 		return mayWait && row.HarmedByLimit && !e.Overblocks && e.ServiceLost >= 0 && e.ServiceLost < cutShare
 	case row.Vector == attack.VectorSYNFlood && (trouble == NoRuleCode || trouble == UnreachedCode): // it exhausts a server on a clear line
-		return row.quiet()
+		mayStillGetRule := e.Settling && e.At.Sub(row.First) < settled
+		return row.quiet() || mayStillGetRule
 	case row.Link.IsValid(): // only probes show that the attacked router copes
 		return mayWait && (e.Health == "" || e.Line.GetSource() == string(line.ByProbes))
 	case trouble == GetsThroughCode && e.Contradiction == "":
@@ -143,6 +144,8 @@ func (row *Row) tolerates(trouble reason.Code) bool {
 		return mayWait
 	}
 }
+
+func (row *Row) awaitsApproval() bool { return row.State == Awaiting || row.ChangeAwaited }
 
 // missesIngress reports whether the rules are, or may be, missing where the attack enters.
 func (row *Row) missesIngress() bool {

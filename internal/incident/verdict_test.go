@@ -18,6 +18,8 @@ func TestJudge(t *testing.T) {
 	harmed := func(r *Row) { r.Harm = &pb.Harm{} }
 	recovering := func(r *Row) { r.Harm = &pb.Harm{Recovering: true} }
 	review := func(r *Row) { r.NeedsPerson = true }
+	dismissed := func(r *Row) { r.dismissed = true }
+	changeAwaited := func(r *Row) { r.ChangeAwaited = true }
 	bypassed := func(r *Row) { r.Effect.Bypassed = true }
 	link := func(r *Row) { r.Link = netip.MustParsePrefix("192.0.2.0/31") }
 	synFlood := func(r *Row) { r.Vector = "syn_flood" }
@@ -53,12 +55,15 @@ func TestJudge(t *testing.T) {
 		"a harmless leak":                  {[]change{leaks, online}, Verdict{Protected, HeldCode}},
 		"a review without evidence":        {[]change{review}, Verdict{NeedsYou, ReviewCode}},
 		"a needless review":                {[]change{review, online}, Verdict{Protected, HeldCode}},
+		"a review that was given":          {[]change{review, dismissed}, Verdict{Checking, UnprovenCode}},
+		"an extension awaits approval":     {[]change{changeAwaited, online}, Verdict{NeedsYou, ApprovalCode}},
 		"a costly limit":                   {[]change{drops(0.5, true), online}, Verdict{Protected, CostlyCode}},
 		"a limit that cuts a service":      {[]change{drops(0.98, true), online}, Verdict{NeedsYou, HarmsCode}},
 		"a harmful discard":                {[]change{drops(0.5, false), online}, Verdict{NeedsYou, HarmsCode}},
 		"no rule and no evidence":          {[]change{without(Open)}, Verdict{NeedsYou, NoRuleCode}},
 		"no rule and no harm":              {[]change{without(Open), online}, Verdict{Watching, NoHarmCode}},
 		"a SYN flood on a clear line":      {[]change{without(Open), online, synFlood}, Verdict{NeedsYou, NoRuleCode}},
+		"a SYN flood that is ramping up":   {[]change{without(Open), settling, synFlood}, Verdict{Checking, SettlingCode}},
 		"harm without the flood's flows":   {[]change{without(Open), quiet, unwell}, Verdict{NeedsYou, NoRuleCode}},
 		"a link without probes":            {[]change{without(Open), online, link}, Verdict{NeedsYou, NoRuleCode}},
 		"observed without evidence":        {[]change{without(Observed)}, Verdict{Checking, UnprovenCode}},
@@ -78,5 +83,39 @@ func TestJudge(t *testing.T) {
 		if c.want.Status == NeedsYou && row.assessment(c.want).GetAction() == "" {
 			t.Errorf("%s: a page without an action", name)
 		}
+	}
+}
+
+func TestApprovedRuleGetsTimeBeforeTheNextPage(t *testing.T) {
+	asked := time.Unix(1_800_000_000, 0)
+	for _, c := range []struct {
+		approved bool
+		after    time.Duration
+		want     pb.IncidentNeed
+	}{
+		{true, time.Second, pb.IncidentNeed_INCIDENT_NEED_APPROVAL},
+		{true, time.Minute, pb.IncidentNeed_INCIDENT_NEED_HARMED},
+		{false, time.Second, pb.IncidentNeed_INCIDENT_NEED_HARMED},
+	} {
+		r := record{brief: &pb.Incident{}}
+		r.updatePage([]*Row{{Listed: Listed{Status: Status{State: Awaiting}}}}, Verdict{NeedsYou, ApprovalCode}, asked)
+		r.updatePage([]*Row{{Listed: Listed{Status: Status{Acts: c.approved}}}}, Verdict{NeedsYou, HarmedCode}, asked.Add(c.after))
+		if got := r.brief.GetPagedFor(); got != c.want {
+			t.Errorf("%+v: paged for %s", c, got)
+		}
+	}
+}
+
+func TestMarkAnswersAReviewUntilANewIncidentOpens(t *testing.T) {
+	targets := []string{"192.0.2.1/32"}
+	marked := &pb.Incident{Kind: kindAttack, Customer: "a", Targets: targets, Mark: &pb.IncidentMark{NotAnAttack: true}}
+	rows := []Row{{Listed: Listed{Report: &Report{Customer: "a", Targets: Prefixes(targets)}}}}
+	markDismissed(rows, []*pb.Incident{marked})
+	if !rows[0].dismissed {
+		t.Error("the marked traffic still asks for a review")
+	}
+	markDismissed(rows, []*pb.Incident{marked, {Kind: kindAttack, Customer: "a", Targets: targets}})
+	if rows[0].dismissed {
+		t.Error("the mark hides a new attack")
 	}
 }

@@ -48,6 +48,7 @@ func (p *Printer) Attacks(r *pb.ListAttacksResponse) error {
 			t.optional = []string{"SINCE", "VECTOR"}
 		}
 		loss := share(e.ServiceLostShare, true)
+		totalLoss := share(e.LegitimateLostShare, true)
 		if e.GetDoubtfulBitsPerSecond() > 0 && !e.GetHarms() {
 			loss = cell{"doubtful", yellow}
 			doubts = true
@@ -56,10 +57,11 @@ func (p *Printer) Attacks(r *pb.ListAttacksResponse) error {
 			loss.tone = red
 		} else if congestion := incident.CongestionLoss(a); congestion != "" {
 			loss = cell{congestion, red}
+			totalLoss = loss
 		}
 		estimates = estimates || e.AttackBitsPerSecond != nil || e.ServiceLostShare != nil || e.LegitimateLostShare != nil
 		t.add(cell{orDash(a.GetCustomer()), bold}, cell{text: orDash(target)}, cell{text: orDash(a.GetVector())}, cell{text: offeredRate(a, e)},
-			share(e.MatchedShare, true), share(passedShare(a), a.GetEstimated()), share(e.LegitimateLostShare, true), loss, cell{text: orDash(e.GetService())},
+			share(e.MatchedShare, true), share(passedShare(a), a.GetEstimated()), totalLoss, loss, cell{text: orDash(e.GetService())},
 			cell{text: p.ago(a.GetFirstReported())}, state)
 	}
 	for _, a := range r.GetAttacks() {

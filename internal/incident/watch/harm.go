@@ -165,6 +165,8 @@ func (e *evidence) seemsLow() bool {
 	return e.Left.Samples > 0 && e.Left.Share < min(impaired, e.Left.Lull)
 }
 
+const downUnderAttack = "its line is down, or answers no probe, during an attack"
+
 func (e *evidence) downUnderAttack(account *line.Account) bool {
 	attacked := e.rules || (e.Unusual.Wire() > max(e.Usual.Wire(), leastLoad) && !e.oneJob())
 	down := account.State == line.Down || (e.memory.port.Down && account.Usual == line.Collapsed)
@@ -184,12 +186,12 @@ func (e *evidence) harm() (pb.HarmCause, string) {
 	blamed := account.Blames(e.kind()) || account.HeavyLoss
 	switch _, load := e.load(); {
 	case e.downUnderAttack(account):
-		return pb.HarmCause_HARM_CAUSE_OVERLOAD, "its line is down, or answers no probe, during an attack"
+		return pb.HarmCause_HARM_CAUSE_OVERLOAD, downUnderAttack
 	case e.ignored() && (account.Measures(line.Congested) || !(dropsUsual || stalls)):
 		return pb.HarmCause_HARM_CAUSE_OVERLOAD,
 			fmt.Sprintf("%s, although the rules should drop %s: a router seems to ignore them", e.congestion(), format.Rate(e.Filtered.Wire()))
 	case e.overloaded():
-		return pb.HarmCause_HARM_CAUSE_OVERLOAD, fmt.Sprintf("%s bring the line to %.0f %% of its capacity (estimate)", unusual, 100*load)
+		return pb.HarmCause_HARM_CAUSE_OVERLOAD, fmt.Sprintf("%s overload the line: it is offered %.1f times its capacity (estimate)", unusual, load)
 	case account.Measures(line.Congested) && blamed && e.Unusual.Wire() > drift*e.Usual.Wire():
 		return pb.HarmCause_HARM_CAUSE_OVERLOAD, e.congestion() + " beside " + unusual
 	case e.displaced():

@@ -19,6 +19,7 @@ import (
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/reason"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -71,6 +72,7 @@ type suspect struct {
 	first  time.Time // when it began to rise
 	harm   *pb.Harm  // nil: it is not harmed
 
+	lineFails    latch // see checkWithoutFlows
 	verification verification
 	recovery
 
@@ -94,12 +96,14 @@ func (h *harmCheck) tick(now time.Time) {
 	}
 	s := h.deps.State()
 	attacked := map[inventory.CustomerID]bool{}
+	ongoing := map[inventory.CustomerID]bool{}
 	for _, in := range h.deps.Incidents.Snapshot() {
 		id := inventory.CustomerID(in.GetCustomer())
 		// Our rules outlast the attack, and so may their harm. Half of the room is kept for customers that nobody reports.
 		concerned := in.GetKind() == pb.IncidentKind_INCIDENT_KIND_ATTACK && (in.GetEnded() == nil || s.ActiveCountOf(id) > 0)
 		if concerned && (h.suspects[id] != nil || len(attacked) < maxChecked/2) {
 			attacked[id] = true
+			ongoing[id] = ongoing[id] || isHostile(in)
 			h.suspect(id, in.GetBegan().AsTime(), now)
 		} else if concerned {
 			h.refused = now
@@ -112,7 +116,8 @@ func (h *harmCheck) tick(now time.Time) {
 	for _, id := range slices.Sorted(maps.Keys(h.suspects)) {
 		c := h.suspects[id]
 		_, exists := s.Customer(id)
-		if now.Sub(c.checked) > unconfirmedFor {
+		h.checkWithoutFlows(c, ongoing[id], now)
+		if now.Sub(c.checked) > unconfirmedFor && !c.lineFails.on {
 			c.harm = nil
 			c.credit = 0
 			c.seemsHarmed = false
@@ -126,6 +131,12 @@ func (h *harmCheck) tick(now time.Time) {
 	}
 	h.deps.Incidents.SetHarms(harms)
 	h.deps.Incidents.SetUnchecked(h.unchecked(now))
+}
+
+// isHostile reports whether an incident goes on, and its traffic is not likely to be a transfer.
+func isHostile(in *pb.Incident) bool {
+	mayBeLegitimate := slices.Contains([]reason.Code{reason.Doubtful, reason.Excepted, reason.LegitimateSurge}, reason.Code(in.GetWhyCode()))
+	return in.GetStatus() != incident.Over && !in.GetMark().GetNotAnAttack() && !mayBeLegitimate
 }
 
 // unchecked says why harm may go unnoticed, as a clause; empty if the check works, or no flow store is configured.
@@ -319,6 +330,9 @@ func (c *suspect) record(s *policy.State, e *evidence, now time.Time) {
 	c.mean.smooth(e.Health, c.credit > 0)
 	if e.rules && c.rules != nil && e.From.Before(c.rules.Since) && !e.substantial() { // the rules may have ended the fall
 		c.mean.left = impact.Remainder{}
+	}
+	if e.Limited && e.usual() == line.Well && !e.probes.Lossy { // a rate limit fills the line on purpose, and a queue alone is no harm
+		e.probes.Queue = false
 	}
 	cause, text := e.harm()
 	if e.Incomplete && c.harm != nil && cause == pb.HarmCause_HARM_CAUSE_UNSPECIFIED {

@@ -3,9 +3,13 @@ package watch
 import (
 	"time"
 
+	"google.golang.org/protobuf/types/known/timestamppb"
+
 	"github.com/tidegate/tidegate/internal/flow/ports"
+	"github.com/tidegate/tidegate/internal/impact"
 	"github.com/tidegate/tidegate/internal/line"
 	"github.com/tidegate/tidegate/policy/inventory"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 // lineMemory is what the harm check has learned of a customer's line. It takes nothing from the detector.
@@ -133,4 +137,32 @@ func (e *evidence) kind() line.Traffic {
 		return line.Crowd
 	}
 	return line.Unresponsive
+}
+
+// checkWithoutFlows judges a line by its probes and its port alone while the flow store does not answer, as when the flood has
+// overwhelmed the collector. Attacked says that an attack on the customer goes on.
+func (h *harmCheck) checkWithoutFlows(c *suspect, attacked bool, now time.Time) {
+	if !attacked || now.Sub(c.checked) < 2*h.interval() {
+		c.lineFails = latch{}
+		return
+	}
+	e := evidence{Health: &impact.Health{}, memory: *h.lineOf(c.id, true, now), probes: h.probesOf(c, now)}
+	account := line.Judge(line.Witnesses{Probes: e.probes, Port: e.memory.port})
+	text := ""
+	switch {
+	case account.Measures(line.Down):
+		text = downUnderAttack
+	case account.Measures(line.Congested):
+		text = e.congestion() + " during an attack"
+	}
+	failed := c.lineFails.on
+	switch fails := c.lineFails.set(text != "", now); {
+	case fails && text != "" && (c.harm == nil || c.harm.GetRecovering()):
+		c.first = now.Add(-steady)
+		c.credit = harmLasts
+		c.harm = &pb.Harm{Customer: string(c.id), Cause: pb.HarmCause_HARM_CAUSE_OVERLOAD, Text: text, Since: timestamppb.New(c.first)}
+	case failed && !fails && account.Measures(line.Clear):
+		c.credit = 0
+		c.harm = nil
+	}
 }

@@ -45,19 +45,24 @@ func TestHarmWitnesses(t *testing.T) {
 			w.start(host, chargen, discard)
 			w.answer(late, late, late, lost)
 		}, "seems to ignore"},
+		"a rate limit leaves a queue": {func(w *world) {
+			w.attack(spoofed(2))
+			w.start(host, chargen, limit(800))
+			w.answer(late)
+		}, ""},
 		"the target is blackholed": {func(w *world) {
 			w.attack(spoofed(2))
 			w.write(&decide.StartRequest{Targets: []netip.Prefix{netip.MustParsePrefix(host)}, Action: discard, AtOnce: "test"})
 		}, ""},
 		"the baseline holds the flood": {func(w *world) {
 			w.set(func() { w.changes = []change{{streams: []sim.Stream{spoofed(2)}}} })
-		}, "of traffic bring the line"},
+		}, "of traffic overload the line"},
 		"a neighbour shares the circuit": {func(w *world) {
 			ring := inventory.Circuit{Name: "ring", Capacity: 1e9 / 8}
 			w.put(&inventory.Customer{ID: "uni-a", Official: official(), Circuit: ring})
 			w.put(&inventory.Customer{ID: "uni-b", Official: []netip.Prefix{netip.MustParsePrefix("198.51.100.0/24")}, Circuit: ring})
 			w.neighbour.Store(true)
-		}, "bring the line"},
+		}, "overload the line"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			faketime.Test(t, func(t *testing.T) {

@@ -9,6 +9,7 @@ import (
 	"github.com/tidegate/tidegate/integration/faketime"
 	"github.com/tidegate/tidegate/internal/flow"
 	"github.com/tidegate/tidegate/internal/incident"
+	"github.com/tidegate/tidegate/internal/line"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/decide"
@@ -177,4 +178,37 @@ func TestPausesOfAPulseWaveAreNoRecovery(t *testing.T) {
 			}
 		}
 	})
+}
+
+func TestProbesPageWhileTheFlowStoreFails(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
+		w := onLine(t, 1)
+		w.attack(spoofed(2))
+		w.start(host, chargen, discard)
+		w.set(func() { w.hangs = true })
+		w.answer(line.Echo{Lost: true})
+		w.wantStatus(time.Minute, incident.NeedsYou)
+		w.report(host, 2)
+		w.answer(line.Echo{})
+		w.wantStatus(30*time.Second, incident.Checking)
+	})
+}
+
+func TestHarmfulRulePagesUntilSamplesClearIt(t *testing.T) {
+	for name, fail := range map[string]func(*world){
+		"the store hangs":       func(w *world) { w.hangs = true },
+		"an exporter is silent": func(w *world) { w.export = func(s *flow.Samples) { s.Silent = []string{"192.0.2.2"} } },
+	} {
+		faketime.Test(t, func(t *testing.T) {
+			w := onLine(t, 1)
+			w.attack(spoofed(0.5))
+			w.start(host, "proto udp sport 19|53", discard)
+			w.wantStatus(50*time.Second, incident.NeedsYou)
+			w.report(host, 0.5)
+			w.set(func() { fail(w) })
+			if why := w.wantStatus(80*time.Second, incident.NeedsYou).GetAssessment(); why.GetReason() != string(incident.HarmsCode) {
+				t.Errorf("%s: %v", name, why)
+			}
+		})
+	}
 }

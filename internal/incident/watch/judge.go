@@ -40,16 +40,19 @@ func (v *victim) judge(cfg Config, m *impact.Measurement, r *impact.Acting, now 
 	v.peak = larger(v.peak, v.reported)
 	// Routers that sample after filtering show only what passes.
 	mayHide := len(r.Rules.Rules) > 0 && !v.beforeFilter && !m.BeforeFilter
-	out := incident.NoEffect(v.unusable(m, r))
-	out.At = m.To
-	if out.NoAttack != "" {
+	if why := v.unusable(m, r); why != "" {
+		out := v.withoutFigures(why, now)
+		out.At = m.To
 		if !m.Baseline && len(m.Silent) == 0 && m.Gaps <= flow.MaxLost && m.BeforeFilter {
 			out.DroppedBits = m.Dropped.Bits
 		}
-		v.leaks.set(false, now)
-		v.harms.set(false, now)
 		return out
 	}
+	if r == v.rules {
+		v.judged = now
+	}
+	out := incident.NoEffect("")
+	out.At = m.To
 	out.ForwardingStatus = m.Status
 	out.Bypassed = m.Bypasses && m.EscapesMoreThan(cfg.MaxThrough)
 	if !mayHide && m.Gaps <= flow.MaxLost {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/tidegate/tidegate/internal/flow"
 	"github.com/tidegate/tidegate/internal/impact"
+	"github.com/tidegate/tidegate/internal/incident"
 )
 
 const (
@@ -18,7 +19,7 @@ const (
 	silenceRest = 10 * time.Second
 
 	// NoAnswer is said when the flow store does not answer in time.
-	NoAnswer = "the flow store did not answer"
+	NoAnswer = incident.NoAnswer
 )
 
 // unfitError says why a victim cannot be measured.

@@ -51,6 +51,7 @@ type victim struct {
 	pulses      bool // see notePulses
 
 	// These are about the current rules.
+	judged                   time.Time // when samples last showed their effect
 	contradicted, overblocks latch
 	doubtful                 float64 // the highest rate of traffic that they have dropped although it may be legitimate
 	matched                  float64 // the highest load that they have matched in the samples
@@ -58,9 +59,28 @@ type victim struct {
 
 func (v *victim) attacked() bool { return len(v.Rows) > 0 || v.Automatic || v.answered }
 
-// loseFigures keeps only the doubt about a rate limit or unmitigated traffic: silence is not health.
-func (v *victim) loseFigures(why string) {
-	none := incident.NoEffect(why)
+// withoutFigures returns the estimate for a time without usable samples. A leak or a harm of the current rules stands,
+// so that its page does not resolve for lack of evidence.
+func (v *victim) withoutFigures(why string, now time.Time) *incident.Effect {
+	out := incident.NoEffect(why)
+	if now.Sub(v.judged) > unconfirmedFor {
+		v.leaks.set(false, now)
+		v.harms.set(false, now)
+		return out
+	}
+	out.Leaks = v.effect.Leaks
+	if v.effect.Harms {
+		out.Harms = true
+		out.HarmedBy = v.effect.HarmedBy
+		out.Service = v.effect.Service
+		out.ServiceLost = v.effect.ServiceLost
+	}
+	return out
+}
+
+// loseFigures also keeps the doubt about a rate limit or unmitigated traffic: silence is not health.
+func (v *victim) loseFigures(why string, now time.Time) {
+	none := v.withoutFigures(why, now)
 	if !v.limited.IsZero() || len(v.Mitigations) == 0 {
 		none.Unconfirmed = v.effect.Unconfirmed
 	}
@@ -164,6 +184,7 @@ func (w *watcher) followRules(s *policy.State, now time.Time) {
 		if !slices.ContainsFunc(next.Rules.Rules, impact.Limits) {
 			v.limited = time.Time{}
 		}
+		v.judged = time.Time{}
 		v.contradicted = latch{}
 		v.overblocks = latch{}
 		v.doubtful = 0

@@ -142,7 +142,7 @@ func (w *watcher) publish(now time.Time) {
 	for _, v := range w.victims {
 		outdated := !v.outdated.IsZero() && now.Sub(v.outdated) > outdatedAfter
 		if (outdated || now.Sub(v.due) > staleAfter) && v.effect.NoAttack != NoAnswer {
-			v.loseFigures(NoAnswer)
+			v.loseFigures(NoAnswer, now)
 		}
 		for _, row := range v.Rows {
 			for _, report := range row.Reports {
@@ -254,7 +254,7 @@ func (w *watcher) record(v *victim, m *measurement, err error, now time.Time) {
 	case !m.official:
 		v.effect = incident.NoEffect("the targets are not official addresses of one customer")
 	case err != nil:
-		v.loseFigures(failure)
+		v.loseFigures(failure, now)
 	default:
 		v.line.Capacity = m.about.Line().Capacity
 		v.effect = v.judge(w.cfg, m.Measurement, m.rules, now)
