@@ -28,15 +28,20 @@ type maker struct {
 	flow    *Flow
 	info    attack.VectorInfo
 	mark    uint32
-	sources []Prefix
+	sources map[bool][]Prefix // by whether they are IPv4
 	chance  *rand.Rand
 	turn    uint64
 }
 
 func newMaker(f *Flow, seed uint64) *maker {
-	m := &maker{flow: f, info: infoOf(f.Vector), mark: markOf(f.Class), sources: f.Sources, chance: rand.New(rand.NewPCG(seed, uint64(markOf(f.Class))))}
-	if len(m.sources) == 0 {
-		m.sources = []Prefix{{netip.MustParsePrefix("198.18.0.0/15")}, {netip.MustParsePrefix("2001:2::/48")}}
+	m := &maker{flow: f, info: infoOf(f.Vector), mark: markOf(f.Class), sources: map[bool][]Prefix{}, chance: rand.New(rand.NewPCG(seed, uint64(markOf(f.Class))))}
+	sources := f.Sources
+	if len(sources) == 0 {
+		sources = []Prefix{{netip.MustParsePrefix("198.18.0.0/15")}, {netip.MustParsePrefix("2001:2::/48")}}
+	}
+	for _, p := range sources {
+		is4 := p.Addr().Is4()
+		m.sources[is4] = append(m.sources[is4], p)
 	}
 	return m
 }
@@ -76,12 +81,7 @@ func (m *maker) destination() netip.Addr {
 
 // source draws an address of the family.
 func (m *maker) source(is4 bool) netip.Addr {
-	var fit []Prefix
-	for _, p := range m.sources {
-		if p.Addr().Is4() == is4 {
-			fit = append(fit, p)
-		}
-	}
+	fit := m.sources[is4]
 	return addressIn(fit[m.chance.IntN(len(fit))].Prefix, m.chance.Uint64())
 }
 
