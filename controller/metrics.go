@@ -107,7 +107,7 @@ func (m *metrics) register(r prometheus.Registerer, c *Controller) error {
 		gauge("tidegate_quarantined_detectors", "Detectors in quarantine, whose signals are observed only.", func() float64 {
 			return float64(c.State().QuarantineCount())
 		}),
-		gauge("tidegate_leader", "1 while this node decides.", func() float64 { return truth(c.leading() != 0) }),
+		gauge("tidegate_leader", "1 while this node is the leader.", func() float64 { return truth(c.leading() != 0) }),
 		tokenEnds{c.State, prometheus.NewDesc("tidegate_token_end_seconds", "Unix time at which a token ends, or has ended; revoked ones are left out.", []string{"token"}, nil)},
 	}
 	for _, col := range collectors {

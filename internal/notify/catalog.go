@@ -25,7 +25,7 @@ func catalog() []catalogEntry {
 		{"TidegateMitigationDoubtful", "info", "policies.md#correct-a-false-alarm", "Rules drop new traffic that may be legitimate."},
 		{"TidegateLargeAttackObserved", "info", "on-call.md#2-act", "A large attack is only observed. This comes in addition to TidegateIncident."},
 		{"TidegateLinkAttacked", "page or info", "on-call.md#a-link-is-attacked", "A link address is attacked."},
-		{"TidegateInfrastructureAttacked", "page", "on-call.md#a-link-is-attacked", "Another protected address is attacked."},
+		{"TidegateInfrastructureAttacked", "page", "on-call.md#a-link-is-attacked", "An infrastructure address is attacked."},
 		{"TidegateApprovalAwaited", "page or info", "on-call.md#approve-a-request", "A request needs a second person."},
 		{"TidegateUpstreamFull", "page", "providers.md#a-transit-circuit-is-full", "A transit circuit stays full."},
 		{"TidegateScrubberDown", "page", "providers.md#a-scrubber-is-down-or-full", "A scrubber is down, or its state is unknown."},
