@@ -137,7 +137,9 @@ func (s *Sampler) StratumOf(f *decode.Flow) *Stratum {
 	if !web {
 		return nil
 	}
-	id := decode.HashNetwork(0, f.Destination)
+	var destination [16]byte
+	decode.PutAddress(&destination, f.Destination)
+	id := decode.NetworkID(&destination)
 	if n := s.networks.Get(id); n != nil {
 		return &n.strata[kind]
 	}

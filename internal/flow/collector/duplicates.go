@@ -126,7 +126,7 @@ func (d *deduplicator) classify(k *key, f *decode.Flow, feed uint16, at time.Tim
 	if f.Twin || d.sampledOnIngress(k, f, now) {
 		return sameRouter
 	}
-	net := networkID(&k.destination)
+	net := decode.NetworkID(&k.destination)
 	if surplus && f.HashTuple(d.seed)%watchedShare != 0 && d.networks[net] == nil {
 		return unique
 	}

@@ -144,12 +144,7 @@ func (c *Collector) admit(l *lane) {
 	c.in.origin = l.origin
 	kept := l.flows
 	if c.in.shedder.active(l.origin.at) {
-		kept = l.flows[:0]
-		for i := range l.flows {
-			if c.in.shedder.keeps(l.origin.at, &l.flows[i]) {
-				kept = append(kept, l.flows[i])
-			}
-		}
+		kept = c.in.shedder.filter(l.origin.at, l.flows)
 	}
 	c.add(kept)
 	l.flows = l.flows[:0]

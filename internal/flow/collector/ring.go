@@ -1,7 +1,6 @@
 package collector
 
 import (
-	"encoding/binary"
 	"iter"
 	"math"
 	"math/rand/v2"
@@ -15,8 +14,8 @@ import (
 )
 
 const (
-	// recordSize is the memory of a record with its bucket and host numbers, in bytes.
-	recordSize = 107
+	// recordSize is the memory of a record with its bucket, tag and host numbers, in bytes.
+	recordSize = 108
 	// retention is how long records are kept.
 	retention = 12 * time.Hour
 	// buckets is the number of hash values of destination networks.
@@ -85,17 +84,20 @@ type segment struct {
 	first, last int64 // Unix milliseconds
 	records     []record
 	buckets     []uint16 // of each record: a query for a few destinations scans only these
+	tags        []uint8  // the low byte of each bucket, which bytes.IndexByte finds with vector instructions
 	hosts       []uint8  // the last octet of each destination, since the links of many customers share a network
 }
 
 // index notes the destination of the next record.
 func (s *segment) index(destination *[16]byte) {
-	s.buckets = append(s.buckets, bucketOf(destination))
+	bucket := bucketOf(destination)
+	s.buckets = append(s.buckets, bucket)
+	s.tags = append(s.tags, uint8(bucket))
 	s.hosts = append(s.hosts, destination[15])
 }
 
 func bucketOf(destination *[16]byte) uint16 {
-	return uint16(networkID(destination) * 0x9e3779b97f4a7c15 >> 50)
+	return uint16(decode.NetworkID(destination) * 0x9e3779b97f4a7c15 >> 50)
 }
 
 // ring keeps recent flows in bounded memory. When it is full, neighbouring segments are thinned into one. So the last seconds stay
@@ -190,11 +192,14 @@ func (r *ring) room() int {
 
 func (r *ring) newSegment(first int64) segment {
 	if len(r.spare) == 0 {
-		return segment{first: first, records: make([]record, 0, r.size), buckets: make([]uint16, 0, r.size), hosts: make([]uint8, 0, r.size)}
+		return segment{
+			first: first, records: make([]record, 0, r.size),
+			buckets: make([]uint16, 0, r.size), tags: make([]uint8, 0, r.size), hosts: make([]uint8, 0, r.size),
+		}
 	}
 	old := r.spare[0]
 	r.spare = slices.Delete(r.spare, 0, 1)
-	return segment{first: first, records: old.records[:0], buckets: old.buckets[:0], hosts: old.hosts[:0]}
+	return segment{first: first, records: old.records[:0], buckets: old.buckets[:0], tags: old.tags[:0], hosts: old.hosts[:0]}
 }
 
 // shrink thins the segments that are the most detailed for their age.
@@ -329,52 +334,4 @@ func (v view) empty() bool {
 		}
 	}
 	return true
-}
-
-// selection is a superset of some destinations.
-type selection struct {
-	some, whole [buckets]bool // some hosts of the bucket's networks are wanted, or all
-	hosts       [256]bool     // the last octets that are wanted in the other buckets
-}
-
-// find appends the places of the wanted records. Nil wants all.
-func (s *segment) find(wanted *selection, found []int) []int {
-	for i, b := range s.buckets {
-		if wanted == nil || (wanted.some[b] && (wanted.whole[b] || wanted.hosts[s.hosts[i]])) {
-			found = append(found, i)
-		}
-	}
-	return found
-}
-
-// selectionOf selects the prefixes. It returns nil if they are about all buckets.
-func selectionOf(prefixes []netip.Prefix) *selection {
-	if len(prefixes) == 0 {
-		return nil
-	}
-	var out selection
-	for _, p := range prefixes {
-		bits := max(flow.Network(p.Addr()).Bits()-p.Bits(), 0)
-		if bits > 12 {
-			return nil
-		}
-		a := p.Masked().Addr().As16()
-		if hostBits := p.Addr().BitLen() - p.Bits(); hostBits < 8 {
-			out.some[bucketOf(&a)] = true
-			for host := range uint8(1) << hostBits {
-				out.hosts[a[15]+host] = true
-			}
-			continue
-		}
-		low := a[4:6] // the last 16 bits of the network
-		if p.Addr().Is4() {
-			low = a[13:15]
-		}
-		for range 1 << bits {
-			out.some[bucketOf(&a)] = true
-			out.whole[bucketOf(&a)] = true
-			binary.BigEndian.PutUint16(low, binary.BigEndian.Uint16(low)+1)
-		}
-	}
-	return &out
 }

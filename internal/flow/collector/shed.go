@@ -33,6 +33,21 @@ func (s *shedder) overloaded(now time.Time) { s.until = now.Add(shedFor) }
 
 func (s *shedder) active(now time.Time) bool { return now.Before(s.until) }
 
+// filter removes flows in place.
+func (s *shedder) filter(now time.Time, flows []decode.Flow) []decode.Flow {
+	kept := 0
+	for i := range flows {
+		if !s.keeps(now, &flows[i]) {
+			continue
+		}
+		if kept != i {
+			flows[kept] = flows[i]
+		}
+		kept++
+	}
+	return flows[:kept]
+}
+
 // keeps reports whether a flow goes on, and raises its rate if others do not.
 func (s *shedder) keeps(now time.Time, f *decode.Flow) bool {
 	if !s.active(now) || f.Rate == 0 {
@@ -45,7 +60,7 @@ func (s *shedder) keeps(now time.Time, f *decode.Flow) bool {
 	}
 	var host [16]byte
 	decode.PutAddress(&host, f.Destination)
-	return s.thin(f, s.hosts.Add(&host)/shedFrom) && s.thin(f, s.networks.Add(new(network(host)))/shedNetworkFrom)
+	return s.thin(f, s.hosts.Add(&host)/shedFrom) && s.thin(f, s.networks.AddID(decode.NetworkID(&host))/shedNetworkFrom)
 }
 
 // thin keeps one in so many flows.

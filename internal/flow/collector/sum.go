@@ -51,7 +51,7 @@ func newRowSums(g grouping) rowSums {
 	case slices.Equal(g.by, []flow.Column{flow.Exporter, flow.Input}):
 		r.rowID = func(k *key) uint64 { return uint64(k.exporter)<<32 | uint64(k.input) }
 	case slices.Equal(g.by, []flow.Column{flow.DestinationNet}):
-		r.rowID = func(k *key) uint64 { return networkID(&k.destination) }
+		r.rowID = func(k *key) uint64 { return decode.NetworkID(&k.destination) }
 	}
 	return r
 }
@@ -201,16 +201,6 @@ func network(a [16]byte) [16]byte {
 	}
 	clear(a[6:])
 	return a
-}
-
-// networkID numbers the /24 or /48 of an address. Those of IPv4 are odd.
-func networkID(a *[16]byte) uint64 {
-	high := binary.BigEndian.Uint64(a[:])
-	low := binary.BigEndian.Uint64(a[8:])
-	if high == 0 && low>>32 == 0xffff {
-		return low>>8<<1 | 1
-	}
-	return high >> 16 << 1
 }
 
 // names has an exporter and one of its interfaces in words.

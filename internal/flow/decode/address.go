@@ -36,3 +36,14 @@ func HashNetwork(h uint64, a netip.Addr) uint64 {
 	}
 	return mix(mix(h, high&^0xffff), 0)
 }
+
+// NetworkID numbers the /24 or /48 of an address. Neighbours get consecutive numbers, and so share the cache lines of a Table.
+func NetworkID(a *[16]byte) uint64 {
+	const isIPv4 = 1 << 48
+	high := binary.BigEndian.Uint64(a[:])
+	low := binary.BigEndian.Uint64(a[8:])
+	if high == 0 && low>>32 == 0xffff {
+		return isIPv4 | low>>8
+	}
+	return high >> 16
+}

@@ -111,6 +111,7 @@ type Decoder struct {
 	fields   []field // of the template that is being read
 	record   record
 	current  Flow
+	reverse  Flow // of a biflow
 }
 
 // exporter is what is known of one.

@@ -225,14 +225,13 @@ func (d *Decoder) flows(e *exporter, set *dataSet, r *record) {
 	if rate.oneIn == 0 {
 		rate = e.rate(set.key, r, f)
 	}
-	var back Flow
-	twoWay := r.backward(f, &back)
+	twoWay := r.backward(f, &d.reverse)
 	r.times.twoWay = twoWay
 	// Exporters keep flows apart by more than addresses and ports.
 	extra := uint64(set.key.id)<<32 | r.values[slotVLAN]<<8&0xffffff00 | r.values[slotClass]&0xff
 	d.direction(e, r, extra, rate, exact)
 	if twoWay {
-		*f = back
+		*f = d.reverse
 		d.direction(e, r, ^extra, rate, false)
 	}
 }

@@ -25,16 +25,27 @@ type record struct {
 // zero counts: exporters fill those of the other family or protocol with zeros.
 func (r *record) read(t *template, b []byte) (rest []byte, whole bool) {
 	*r = record{present: t.present}
-	for _, f := range t.fields {
+	at := 0
+	for i := range t.fields {
+		f := &t.fields[i]
 		length := int(f.length)
-		if f.length == variable {
-			length, b = variableLength(b)
+		// Most fields are numbers. One load and a shift read any of their lengths.
+		if f.slot < numbers && length <= 8 && at+8 <= len(b) {
+			if r.values[f.slot] == 0 {
+				r.values[f.slot] = binary.BigEndian.Uint64(b[at:at+8]) >> ((64 - 8*length) & 63)
+			}
+			at += length
+			continue
 		}
-		if length > len(b) {
+		if f.length == variable {
+			length, b = variableLength(b[at:])
+			at = 0
+		}
+		if at+length > len(b) {
 			return nil, false
 		}
-		value := b[:length]
-		b = b[length:]
+		value := b[at : at+length]
+		at += length
 		switch f.slot {
 		case ignored:
 		case slotSource:
@@ -57,7 +68,7 @@ func (r *record) read(t *template, b []byte) (rest []byte, whole bool) {
 			}
 		}
 	}
-	return b, true
+	return b[at:], true
 }
 
 // variableLength reads the length that stands before a value (RFC 7011 section 7). If it is cut off, it exceeds the rest.
@@ -126,13 +137,13 @@ const (
 )
 
 func (r *record) counters() counters {
-	has := r.present.has
+	p := r.present
 	switch {
-	case has(slotInitiatorBytes) && (has(slotInitiatorPackets) || !has(slotBytes)):
+	case p.has(slotInitiatorBytes) && (p.has(slotInitiatorPackets) || !p.has(slotBytes)):
 		return connectionCounters
-	case has(slotBytes) || has(slotPackets):
+	case p.has(slotBytes) || p.has(slotPackets):
 		return deltaCounters
-	case has(slotTotalBytes) || has(slotTotalPackets):
+	case p.has(slotTotalBytes) || p.has(slotTotalPackets):
 		return totalCounters
 	default:
 		return postCounters
@@ -186,26 +197,26 @@ func (f *Flow) setCounts(packets, bytes uint64) {
 // transport sets the protocol, ports and flags, or marks them as unknown.
 func (r *record) transport(f *Flow) {
 	v := &r.values
-	has := r.present.has
+	p := r.present
 	f.Protocol = uint8(v[slotProtocol])
 	f.SourcePort = uint16(v[slotSourcePort])
 	f.DestinationPort = uint16(v[slotDestinationPort])
 	f.TCPFlags = uint8(v[slotTCPFlags])
 	switch {
-	case !has(slotProtocol):
+	case !p.has(slotProtocol):
 		f.Unknown = unknown.Protocol | unknown.Ports | unknown.TCPFlags
 	case f.Protocol == icmp || f.Protocol == icmpv6:
 		separate := v[slotICMPType]<<8 | v[slotICMPCode]&0xff
 		f.DestinationPort = uint16(cmp.Or(separate, v[slotICMP], v[slotDestinationPort]))
-		typeAlone := has(slotICMPType) && !has(slotICMPCode)
-		if typeAlone || (!has(slotICMPType) && !has(slotICMP) && !has(slotDestinationPort)) {
+		typeAlone := p.has(slotICMPType) && !p.has(slotICMPCode)
+		if typeAlone || (!p.has(slotICMPType) && !p.has(slotICMP) && !p.has(slotDestinationPort)) {
 			f.Unknown = unknown.Ports
 		}
 	case f.Protocol != tcp && f.Protocol != udp:
-	case !has(slotSourcePort) || !has(slotDestinationPort):
+	case !p.has(slotSourcePort) || !p.has(slotDestinationPort):
 		f.Unknown = unknown.Ports
 	}
-	if f.Protocol == tcp && !has(slotTCPFlags) {
+	if f.Protocol == tcp && !p.has(slotTCPFlags) {
 		f.Unknown |= unknown.TCPFlags
 	}
 }

@@ -1,0 +1,90 @@
+package collector
+
+import (
+	"bytes"
+	"encoding/binary"
+	"net/netip"
+	"slices"
+
+	"github.com/tidegate/tidegate/internal/flow"
+)
+
+// fewTags is how many searches for a tag take about as long as one look at every record.
+const fewTags = 16
+
+// selection is a superset of some destinations.
+type selection struct {
+	some, whole [buckets]bool // some hosts of the bucket's networks are wanted, or all
+	hosts       [256]bool     // the last octets that are wanted in the other buckets
+	tags        []uint8       // of the buckets
+}
+
+func (w *selection) add(bucket uint16) {
+	w.some[bucket] = true
+	if !slices.Contains(w.tags, uint8(bucket)) {
+		w.tags = append(w.tags, uint8(bucket))
+	}
+}
+
+func (w *selection) has(s *segment, i int) bool {
+	bucket := s.buckets[i]
+	return w.some[bucket] && (w.whole[bucket] || w.hosts[s.hosts[i]])
+}
+
+// find appends the places of the wanted records. Nil wants all.
+func (s *segment) find(wanted *selection, found []int) []int {
+	if wanted == nil || len(wanted.tags) > fewTags {
+		for i := range s.buckets {
+			if wanted == nil || wanted.has(s, i) {
+				found = append(found, i)
+			}
+		}
+		return found
+	}
+	for _, tag := range wanted.tags {
+		for i := 0; ; i++ {
+			skipped := bytes.IndexByte(s.tags[i:], tag)
+			if skipped < 0 {
+				break
+			}
+			i += skipped
+			if wanted.has(s, i) {
+				found = append(found, i)
+			}
+		}
+	}
+	slices.Sort(found)
+	return found
+}
+
+// selectionOf selects the prefixes. It returns nil if they are about all buckets.
+func selectionOf(prefixes []netip.Prefix) *selection {
+	if len(prefixes) == 0 {
+		return nil
+	}
+	var out selection
+	for _, p := range prefixes {
+		bits := max(flow.Network(p.Addr()).Bits()-p.Bits(), 0)
+		if bits > 12 {
+			return nil
+		}
+		a := p.Masked().Addr().As16()
+		if hostBits := p.Addr().BitLen() - p.Bits(); hostBits < 8 {
+			out.add(bucketOf(&a))
+			for host := range uint8(1) << hostBits {
+				out.hosts[a[15]+host] = true
+			}
+			continue
+		}
+		low := a[4:6] // the last 16 bits of the network
+		if p.Addr().Is4() {
+			low = a[13:15]
+		}
+		for range 1 << bits {
+			out.add(bucketOf(&a))
+			out.whole[bucketOf(&a)] = true
+			binary.BigEndian.PutUint16(low, binary.BigEndian.Uint16(low)+1)
+		}
+	}
+	return &out
+}
