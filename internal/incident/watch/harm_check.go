@@ -328,7 +328,7 @@ func (h *harmCheck) circuit(s *policy.State, customer *inventory.Customer) signa
 // record takes the result of a check.
 func (c *suspect) record(s *policy.State, e *evidence, now time.Time) {
 	c.mean.smooth(e.Health, c.credit > 0)
-	if e.rules && c.rules != nil && e.From.Before(c.rules.Since) && !e.substantial() { // the rules may have ended the fall
+	if e.rules && c.rules != nil && e.mayPredate(c.rules) {
 		c.mean.left = impact.Remainder{}
 	}
 	if e.Limited && e.usual() == line.Well && !e.probes.Lossy { // a rate limit fills the line on purpose, and a queue alone is no harm
@@ -372,6 +372,14 @@ func (c *suspect) record(s *policy.State, e *evidence, now time.Time) {
 	}
 	c.harm = c.finding(s, e, cause, text, c.first)
 	c.harm.Recovering = recovering
+}
+
+// mayPredate reports whether the samples may hold a fall that the rules have ended. Under a rate limit, senders take longer to recover.
+func (e *evidence) mayPredate(rules *impact.Acting) bool {
+	if e.Limited && e.fitsStated() {
+		return e.From.Before(rules.Since.Add(checkInterval))
+	}
+	return e.From.Before(rules.Since) && !e.substantial()
 }
 
 func (c *suspect) finding(s *policy.State, e *evidence, cause pb.HarmCause, text string, since time.Time) *pb.Harm {

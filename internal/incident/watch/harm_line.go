@@ -33,15 +33,20 @@ func (h *harmCheck) lineOf(id inventory.CustomerID, surging bool, now time.Time)
 	load := h.deps.Port(string(id))
 	end := now.Add(-load.GetAge().AsDuration())
 	interval := line.Calm
-	if c := h.suspects[id]; surging || (c != nil && c.surging) {
+	c := h.suspects[id]
+	if surging || (c != nil && c.surging) {
 		interval = line.Surging
 	}
 	switch {
 	case load == nil:
 		m.port = line.Port{}
 	case end.Sub(m.read) > load.GetInterval().AsDuration()/2: // it is a new one
-		m.port.Add(ports.Reading(load), interval)
 		m.from = end.Add(-load.GetInterval().AsDuration())
+		newRules := c != nil && c.rules != nil && len(c.rules.Rules.Rules) > 0 && c.rules.Since.After(m.from)
+		if newRules && m.port.Saturated == 0 { // they may have ended the congestion, and then the mean load is no capacity
+			interval = line.Mixed
+		}
+		m.port.Add(ports.Reading(load), interval)
 		m.read = end
 	}
 	return m
