@@ -153,6 +153,8 @@ func (a *analysis) reached(g group) *incident {
 		case zone == nil || !slices.ContainsFunc(attack.targets, zone.prefix.Overlaps):
 			// Elsewhere the same traffic may be wanted, so it must be harmful too. A window may have seen only half of it.
 			least = p.harmful(a.site).Times(0.5)
+		case a.account.Suspected && least.Reaches(a.site.threshold): // the first samples understate it, and would start a separate attack
+			least = a.site.threshold
 		}
 		if len(matched) >= hostSamples && rateOf(matched, a.current.Seconds).Reaches(least) {
 			return attack
@@ -169,9 +171,9 @@ func (a *analysis) extend(attack *incident, g group) bool {
 	}
 	joined := space.Fewest(slices.Concat(attack.targets, g.targets))
 	candidates := [][]netip.Prefix{joined}
-	// Discarding unwanted traffic costs nothing, so one move is enough for it.
-	unwanted := !attack.stopsLearning()
-	if attack.moves >= 2 || (attack.moves == 1 && unwanted) || len(joined) > maxHosts {
+	// Discarding unwanted traffic costs nothing, and with late flow records each move costs an outage.
+	oneIsEnough := !attack.stopsLearning() || a.exportsLate()
+	if attack.moves >= 2 || (attack.moves == 1 && oneIsEnough) || len(joined) > maxHosts {
 		candidates = slices.Insert(candidates, 0, a.widen(joined))
 	}
 	for _, targets := range candidates {
@@ -184,6 +186,17 @@ func (a *analysis) extend(attack *incident, g group) bool {
 		}
 	}
 	return false
+}
+
+// exportsLate reports whether most samples have waited in their exporter's cache, as those of NetFlow and IPFIX do.
+func (a *analysis) exportsLate() bool {
+	late := 0
+	for i := range a.current.Samples {
+		if a.current.Samples[i].span > shortWindow {
+			late++
+		}
+	}
+	return 2*late > len(a.current.Samples)
 }
 
 // isWide reports whether targets are more than a few hosts.
@@ -231,6 +244,7 @@ func (a *analysis) input(targets []netip.Prefix, link bool, attack *incident) si
 		PortHasRoom:      s.port.hasRoom(s.Capacity),
 		Brief:            a.brief && !attack.acts(),
 		SearchedCapacity: s.episode.search.Bits,
+		Guessed:          s.episode.search.Bits > 0 && !s.episode.congested,
 		Account:          a.account,
 	}
 	if len(in.Shared) >= maxShared { // some are left out, so the services are as unknown as without a baseline
@@ -262,7 +276,7 @@ func (a *analysis) input(targets []netip.Prefix, link bool, attack *incident) si
 	}
 	if attack != nil {
 		in.Previous, in.Proposed = attack.rules()
-		in.Evaded = attack.evaded
+		in.Evaded = attack.evaded || (a.escapes(attack) && a.exportsLate())
 		in.Demoted = attack.demoted
 		in.CostlyRefused = attack.costlyRefused
 		in.Without = slices.Concat(in.Without, attack.without)
@@ -407,8 +421,7 @@ func (a *analysis) update(attack *incident, g group, r signature.Result, separab
 		}
 	}
 	attack.retarget(g.targets)
-	e := a.site.episode
-	escaped := attack.acts() && a.site.settledFor() > 0 && e.triggered == e.age
+	escaped := a.escapes(attack)
 	attack.destinations = max(len(a.destinations(g.targets)), 1)
 	changed := false
 	if separable {
@@ -431,6 +444,12 @@ func (a *analysis) update(attack *incident, g group, r signature.Result, separab
 		attack.evaded = attack.evaded || escaped
 		a.resetMeters(attack)
 	}
+}
+
+// escapes reports whether there is excess beside an attack's rules, although these have had time to act.
+func (a *analysis) escapes(attack *incident) bool {
+	e := a.site.episode
+	return attack.acts() && a.site.settledFor() > 0 && e.triggered == e.age
 }
 
 // dropIdleLimit ends a rate limit whose flood the signatures have taken over. On some routers it would shield the flood from them.

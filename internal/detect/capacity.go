@@ -61,8 +61,12 @@ func (s *site) utilization(load signature.Rate) float64 {
 // noteContradiction adds to a result what the measurements say against the settings.
 func (a *analysis) noteContradiction(r *signature.Result) {
 	c := a.contradiction
-	if measured := a.site.episode.search.Bits; measured > 0 && r.Harmful && a.site.episode.congested {
+	e := a.site.episode
+	if measured := e.search.Bits; measured > 0 && r.Harmful && e.congested {
+		// A first guess rests on samples that understate the flood. It says nothing against a capacity that the flood would fill.
+		explained := !e.search.Lowered && a.site.utilization(r.Excess.Plus(e.reference.load)) >= line.NearlyFull
 		switch stated := a.site.Capacity; {
+		case explained && measured < stated:
 		case stated == 0 || measured*line.Step < stated:
 			c = contradiction{signature.CapacityTooHigh, measured}
 		case measured > line.Step*stated:

@@ -4,6 +4,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/tidegate/tidegate/internal/flow/decode"
 	"github.com/tidegate/tidegate/internal/lab/sim"
 	"github.com/tidegate/tidegate/internal/line"
 )
@@ -131,6 +132,27 @@ func TestEvadedSignatureIsWidened(t *testing.T) {
 	if l.passes(flood(1300)) > 0 {
 		t.Errorf("a fourth length would pass: %+v", l.rules)
 	}
+}
+
+// Each evasion costs the export delay, so the first one widens the rule.
+func TestLateRecordsWidenARuleSooner(t *testing.T) {
+	late := func(f *decode.Flow) { f.Age = 10 * time.Second }
+	flood := func(length int) sim.Stream { return sim.Stream{PPS: 400e3, Protocol: 17, Size: sim.Values{{length}}} }
+	t.Run("another length", func(t *testing.T) {
+		l := newLoop(t, 1e9)
+		l.export = late
+		l.run(25, flood(600))
+		l.run(20, flood(900))
+		if l.passes(flood(1300)) > 0 {
+			t.Errorf("a third length would pass: %+v", l.rules)
+		}
+	})
+	t.Run("another host", func(t *testing.T) {
+		w := learned(t, "{}")
+		w.export = late
+		w.play(25, prefix("10.1.3.3/32"), flood(900))
+		defended(t, w.play(20, prefix("10.1.3.9/32"), flood(900)), prefix("10.1.0.0/20"), flood(900))
+	})
 }
 
 func TestLargeSpoofedTrafficNeedsNoProofOfOverload(t *testing.T) {

@@ -66,11 +66,20 @@ func (r *pruner) widenEvaded(earlier []flowspec.Match) {
 		if r.ranges[f] == nil || len(wide) != 1 || !r.sparesKnown(&wider) {
 			continue
 		}
-		if slices.ContainsFunc(earlier, func(old flowspec.Match) bool { return old.Inside(wide[0]) }) {
+		if slices.ContainsFunc(earlier, func(old flowspec.Match) bool { return nestedOnCommonFields(old, wide[0]) }) {
 			r.box = wider
 			return
 		}
 	}
+}
+
+// nestedOnCommonFields reports whether one match contains the other, apart from the conditions that the second lacks.
+// They need not be equal, since the ends of port ranges vary with the samples.
+func nestedOnCommonFields(old, wide flowspec.Match) bool {
+	old.Components = slices.DeleteFunc(slices.Clone(old.Components), func(c flowspec.Component) bool {
+		return !slices.ContainsFunc(wide.Components, func(kept flowspec.Component) bool { return kept.Type == c.Type })
+	})
+	return old.Inside(wide) || wide.Inside(old)
 }
 
 // pruneLimit is prune for a rate limit. If the routers have no room for the box, it also gives up the conditions that spare assumed

@@ -337,7 +337,8 @@ func (r *planner) usable(p *plan) bool {
 // The rules may then be the only harm that there is. Where the harm cannot be measured, they may take a small part of a service.
 func (r *planner) tooCostly(p *plan) bool {
 	hidesHarm := slices.ContainsFunc(r.Proposed, func(p Proposal) bool { return !p.Separable })
-	onlyAssumed := r.assumesCapacity && !r.harmed && r.Health < Impaired && !hidesHarm
+	unproven := (r.assumesCapacity && !r.harmed) || (r.searched && r.Guessed)
+	onlyAssumed := unproven && r.Health < Impaired && !hidesHarm
 	if (!onlyAssumed && !r.onlySeparable) || (len(p.discards) == 0 && r.baseline.spares(p.limits...)) {
 		return false
 	}

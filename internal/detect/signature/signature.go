@@ -58,7 +58,9 @@ type Input struct {
 	Account line.Account
 	// SearchedCapacity is what the line may take, in bits per second, if its stated capacity is missing or does not explain the account.
 	SearchedCapacity float64
-	Health           Health
+	// Guessed says that no congestion has been observed which supports SearchedCapacity.
+	Guessed bool
+	Health  Health
 	// PortHasRoom says that the port's counters disprove an overload of the stated capacity.
 	PortHasRoom bool
 	// Brief says that the load may be a burst, which harms nobody for long.
