@@ -213,13 +213,14 @@ func (n *network) tell() {
 		}
 		link := n.links[incident.GetCustomer()]
 		told[incident.GetCustomer()] = append(told[incident.GetCustomer()], judge.Told{
-			Incident:   incident.GetId(),
-			Link:       incident.GetLink() != "",
-			Pages:      incident.GetStatus() == "needs_you",
-			Status:     incident.GetStatus(),
-			BlamesRule: incident.GetStatus() == "needs_you" && incident.GetAssessment().GetAction() == "review_rule",
-			Probed:     link != nil && link.mode == "answer",
-			Held:       incident.GetState() == tidegatev1.AttackState_ATTACK_STATE_HELD,
+			Incident:      incident.GetId(),
+			Link:          incident.GetLink() != "",
+			Pages:         incident.GetStatus() == "needs_you",
+			UnfilteredSYN: slices.Contains(incident.GetVectors(), "syn_flood") && len(incident.GetMitigations()) == 0,
+			Status:        incident.GetStatus(),
+			BlamesRule:    incident.GetStatus() == "needs_you" && incident.GetAssessment().GetAction() == "review_rule",
+			Probed:        link != nil && link.mode == "answer",
+			Held:          incident.GetState() == tidegatev1.AttackState_ATTACK_STATE_HELD,
 		})
 	}
 	for i, scenario := range n.trace.scenarios {

@@ -39,7 +39,9 @@ func targets() []target {
 		{name: "counters", args: "-set untidy -counters", online: 4},
 		{name: "counters", args: "-set fresh -only ^[01] -capacity 10 -counters", online: 8, restPage: true},
 		{name: "counters", args: "-set fresh -only ^[23] -capacity 0.5 -counters", misled: true},
-		{name: "strict-backoff", args: "-set hard,fresh,untidy -strict-backoff"},
+		{name: "strict-backoff", args: "-set hard -strict-backoff", online: 19},
+		{name: "strict-backoff", args: "-set fresh -strict-backoff", online: 9},
+		{name: "strict-backoff", args: "-set untidy -strict-backoff", online: 4},
 		{name: "probes", args: "-set fresh -no-capacity -probes answer", online: 9},
 		{name: "probes", args: "-set hard -probes answer", online: 19},
 		{name: "probes", args: "-set untidy -capacity 10 -probes answer", online: 3, restPage: true},
@@ -51,12 +53,14 @@ func targets() []target {
 		{name: "sets", args: "-set other", online: 14},
 		{name: "sets", args: "-set loop", online: 11},
 		{name: "sets", args: "-set mixed", online: 10},
-		{name: "exports", args: "-set hard -export ipfix10"},
-		{name: "exports", args: "-set surges -export ipfix60"},
-		{name: "exports", args: "-set hard,surges -outbound -icmp"},
-		{name: "profiles", args: "-set open -profile junos-mx,iosxr-asr9k,iosxr-ncs5500,sros-7750,eos"},
+		{name: "exports", args: "-set hard -export ipfix10", online: 19},
+		{name: "exports", args: "-set surges -export ipfix60", noRules: true},
+		{name: "exports", args: "-set hard -outbound -icmp", online: 19},
+		{name: "exports", args: "-set surges -outbound -icmp", noRules: true},
+		{name: "profiles", args: "-set open -profile junos-mx,iosxr-asr9k,iosxr-ncs5500,sros-7750", online: 16},
+		{name: "profiles", args: "-set open -profile eos", online: 13},
 		// A day takes long to play, so only a few customers with little traffic get one.
-		{name: "history", args: "-set hard -only probe|thin-service|schools -history 24h"},
+		{name: "history", args: "-set hard -only probe|thin-service|schools -history 24h", online: 2},
 	}
 }
 

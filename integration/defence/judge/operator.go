@@ -20,13 +20,14 @@ const (
 
 // Told is what the operator sees of one of a customer's open incidents.
 type Told struct {
-	Incident   string
-	Link       bool // an attacked link is a victim of its own
-	Pages      bool
-	Held       bool
-	Status     string
-	BlamesRule bool
-	Probed     bool // the link answers probes
+	Incident      string
+	Link          bool // an attacked link is a victim of its own
+	Pages         bool
+	Held          bool
+	Status        string
+	BlamesRule    bool
+	Probed        bool // the link answers probes
+	UnfilteredSYN bool // it is a SYN flood without a rule
 }
 
 // Operator compares what the operator was told with what happened.
@@ -45,6 +46,7 @@ type Operator struct {
 type timeline struct {
 	moments                  truth.Timeline
 	incidents, linkIncidents []string
+	exhausts                 bool // see truth.Case
 }
 
 // Tell records a customer's open incidents, which may be none. Call it after each Play, for each customer.
@@ -64,6 +66,7 @@ func (m *Meter) Tell(customer int, incidents []Told) {
 		now.Checking = now.Checking || told.Status == "checking"
 		now.BlamesRule = now.BlamesRule || told.BlamesRule
 		now.Probed = now.Probed || told.Probed
+		t.exhausts = t.exhausts || told.Link || (told.UnfilteredSYN && told.Pages)
 		seen := &t.incidents
 		if told.Link {
 			seen = &t.linkIncidents
@@ -115,7 +118,7 @@ func (m *Meter) operator(undefended *Meter, delay int) *Operator {
 		o.Incidents = max(o.Incidents, len(t.incidents), len(t.linkIncidents))
 		o.Unpaged = o.Unpaged || (!onlyBusy && t.moments.Unpaged())
 		o.HeldOffline = o.HeldOffline || t.moments.HeldOffline()
-		untruths = append(untruths, t.moments.Untruths(truth.Case{Delay: delay, OnlyBusy: onlyBusy, Link: len(t.linkIncidents) > 0})...)
+		untruths = append(untruths, t.moments.Untruths(truth.Case{Delay: delay, OnlyBusy: onlyBusy, Exhausts: t.exhausts})...)
 		first := slices.IndexFunc(t.moments, func(at truth.Moment) bool { return at.Paged })
 		if first >= 0 && (o.FirstPage < 0 || first < o.FirstPage) {
 			o.FirstPage = first

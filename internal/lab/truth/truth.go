@@ -40,7 +40,7 @@ type Timeline []Moment
 type Case struct {
 	Delay    int  // of the export, in seconds
 	OnlyBusy bool // nothing but transfers fills the line
-	Link     bool // a link is attacked, which may page without an outage
+	Exhausts bool // the attack may exhaust a router or a server, which the line does not show, so it may page without an outage
 }
 
 // IsCalm reports whether a status says that all is well.
@@ -75,7 +75,7 @@ func (t Timeline) Untruths(c Case) (out []string) {
 	add(!c.OnlyBusy && t.staysOffline(heldWithin+c.Delay, func(at Moment) bool { return at.Calm }), CalmWhileOffline)
 	add(t.lasts(checkingWithin+c.Delay, func(at Moment) bool { return at.Well && at.Probed && at.Checking }), CheckingTooLong)
 	add(t.lasts(blameWithin+c.Delay, func(at Moment) bool { return at.Well && at.BlamesRule }), HelpfulBlamed)
-	add(paged && unwell <= backWithin && !c.Link && !c.OnlyBusy, PagedThoughBack)
+	add(paged && unwell <= backWithin && !c.Exhausts && !c.OnlyBusy, PagedThoughBack)
 	return out
 }
 
