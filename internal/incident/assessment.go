@@ -24,7 +24,7 @@ func (row *Row) assessment(v Verdict) *pb.Assessment {
 	if len(row.Targets) > 0 {
 		out.Target = row.Targets[0].String()
 	}
-	if e.Harms && !row.awaitsApproval() {
+	if e.Harms && row.State != Awaiting && v.Reason != ApprovalCode {
 		out.Mitigation = mitigationText(e.HarmedBy)
 	}
 	out.Action, out.Advice = row.nextAction(v, out.GetMitigation(), out.GetTarget())
@@ -97,7 +97,7 @@ func (row *Row) nextAction(v Verdict, mitigation, target string) (action, advice
 		return "check_line", checkLine
 	case needsNothing:
 		return "", ""
-	case row.awaitsApproval():
+	case row.State == Awaiting, v.Reason == ApprovalCode:
 		return "approve", "Approve or reject it: tidegate approval show " + mitigation
 	case row.Link.IsValid() || row.Infrastructure():
 		return "filter_on_routers", "Filter it on the routers: tidegate attack show " + target

@@ -89,7 +89,6 @@ type record struct {
 	logged map[policy.MitigationID]policy.Index
 	// inheritedPage is the page from before a restart, or that of the leader. It keeps its name until this node has evidence of its own.
 	inheritedPage pb.IncidentNeed
-	awaited       time.Time // when an approval was last due
 
 	estimated  bool    // flow samples have contributed to the chart
 	restored   bool    // it was loaded, and has not gone on since

@@ -120,12 +120,11 @@ func (t *tick) updateState(r *record, a *activity) {
 func (r *record) updatePage(rows []*Row, v Verdict, now time.Time) {
 	in := r.brief
 	first := cmp.Or(r.inheritedPage, in.GetPagedFor())
-	if slices.ContainsFunc(rows, (*Row).awaitsApproval) {
-		r.awaited = now
-	}
 	// The harm that an approved rule is about to end must not page the person who has just approved it.
-	takesEffect := rows[0].Acts && now.Sub(r.awaited) < rulesShow
-	answered := first == pb.IncidentNeed_INCIDENT_NEED_APPROVAL && now.After(r.awaited) && !takesEffect
+	awaits := slices.ContainsFunc(rows, func(row *Row) bool {
+		return row.State == Awaiting || row.ChangeAwaited || now.Sub(row.ActsSince) < rulesShow
+	})
+	answered := first == pb.IncidentNeed_INCIDENT_NEED_APPROVAL && !awaits
 	switch {
 	case v.Status != NeedsYou && v.Reason != RecoveringCode:
 		in.PagedFor = noNeed

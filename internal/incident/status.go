@@ -51,11 +51,12 @@ type Status struct {
 	Inbound   float64 // bits per second: Effect's, or else the detector's; 0: unknown
 	Hit       bool    // the customer is affected
 
-	Acts          bool   // the mitigation's rules are announced
-	ChangeAwaited bool   // a change of that mitigation awaits approval
-	Undelivered   bool   // no router had them at the last look
-	Lacking       string // the routers that lack them, as a list
-	HarmedByLimit bool   // Effect.HarmedBy is a rate limit
+	Acts          bool      // the mitigation's rules are announced
+	ActsSince     time.Time // of its approval, or of its present step
+	ChangeAwaited bool      // a change of that mitigation awaits approval
+	Undelivered   bool      // no router had them at the last look
+	Lacking       string    // the routers that lack them, as a list
+	HarmedByLimit bool      // Effect.HarmedBy is a rate limit
 }
 
 // Status says what is done about an attack. Whether an observed one hits depends on the others: List says that.
@@ -91,6 +92,7 @@ func (store *Store) Status(s *policy.State, a *Report) Status {
 func (store *Store) addRules(s *policy.State, out *Status) {
 	if m, ok := s.Mitigation(out.Mitigation); ok && acts(m) && out.State != Observed {
 		out.Acts = true
+		out.ActsSince = slices.MaxFunc([]time.Time{m.ApprovedAt, m.StepSince}, time.Time.Compare)
 		out.ChangeAwaited = m.Awaits.Kind != ""
 		_, out.Undelivered = store.notReached().of[m.ID]
 		out.Lacking = store.namesWithout(m.ID)

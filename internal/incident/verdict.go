@@ -67,6 +67,8 @@ func (row *Row) Judge() Verdict {
 		return Verdict{NeedsYou, trouble}
 	case Unverified(row.Harm):
 		return Verdict{NeedsYou, UnverifiedCode}
+	case row.ChangeAwaited:
+		return Verdict{NeedsYou, ApprovalCode}
 	case row.quiet():
 		return Verdict{Over, QuietCode}
 	case row.online():
@@ -107,7 +109,7 @@ func (row *Row) trouble() reason.Code {
 		return ""
 	case row.Effect.Harms && !row.tolerates(HarmsCode):
 		return HarmsCode
-	case row.awaitsApproval():
+	case row.State == Awaiting:
 		return ApprovalCode
 	case code == HarmedCode: // the row only stands for its finding
 		return ""
@@ -134,8 +136,8 @@ func (row *Row) tolerates(trouble reason.Code) bool {
 	case trouble == HarmsCode:
 		return mayWait && row.HarmedByLimit && !e.Overblocks && e.ServiceLost >= 0 && e.ServiceLost < cutShare
 	case row.Vector == attack.VectorSYNFlood && (trouble == NoRuleCode || trouble == UnreachedCode): // it exhausts a server on a clear line
-		mayStillGetRule := e.Settling && e.At.Sub(row.First) < settled
-		return row.quiet() || mayStillGetRule
+		young := e.NoAttack == NotYet || (!e.At.IsZero() && e.At.Sub(row.First) < settled)
+		return row.quiet() || (e.Settling && young) // its rule may be seconds away
 	case row.Link.IsValid(): // only probes show that the attacked router copes
 		return mayWait && (e.Health == "" || e.Line.GetSource() == string(line.ByProbes))
 	case trouble == GetsThroughCode && e.Contradiction == "":
@@ -144,8 +146,6 @@ func (row *Row) tolerates(trouble reason.Code) bool {
 		return mayWait
 	}
 }
-
-func (row *Row) awaitsApproval() bool { return row.State == Awaiting || row.ChangeAwaited }
 
 // missesIngress reports whether the rules are, or may be, missing where the attack enters.
 func (row *Row) missesIngress() bool {

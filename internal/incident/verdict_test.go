@@ -20,6 +20,7 @@ func TestJudge(t *testing.T) {
 	review := func(r *Row) { r.NeedsPerson = true }
 	dismissed := func(r *Row) { r.dismissed = true }
 	changeAwaited := func(r *Row) { r.ChangeAwaited = true }
+	young := func(r *Row) { r.Effect.At = began.Add(time.Second) }
 	bypassed := func(r *Row) { r.Effect.Bypassed = true }
 	link := func(r *Row) { r.Link = netip.MustParsePrefix("192.0.2.0/31") }
 	synFlood := func(r *Row) { r.Vector = "syn_flood" }
@@ -63,7 +64,8 @@ func TestJudge(t *testing.T) {
 		"no rule and no evidence":          {[]change{without(Open)}, Verdict{NeedsYou, NoRuleCode}},
 		"no rule and no harm":              {[]change{without(Open), online}, Verdict{Watching, NoHarmCode}},
 		"a SYN flood on a clear line":      {[]change{without(Open), online, synFlood}, Verdict{NeedsYou, NoRuleCode}},
-		"a SYN flood that is ramping up":   {[]change{without(Open), settling, synFlood}, Verdict{Checking, SettlingCode}},
+		"a SYN flood that is ramping up":   {[]change{without(Open), settling, synFlood, young}, Verdict{Checking, SettlingCode}},
+		"a SYN flood without an estimate":  {[]change{without(Open), settling, synFlood}, Verdict{NeedsYou, NoRuleCode}},
 		"harm without the flood's flows":   {[]change{without(Open), quiet, unwell}, Verdict{NeedsYou, NoRuleCode}},
 		"a link without probes":            {[]change{without(Open), online, link}, Verdict{NeedsYou, NoRuleCode}},
 		"observed without evidence":        {[]change{without(Observed)}, Verdict{Checking, UnprovenCode}},
@@ -89,17 +91,17 @@ func TestJudge(t *testing.T) {
 func TestApprovedRuleGetsTimeBeforeTheNextPage(t *testing.T) {
 	asked := time.Unix(1_800_000_000, 0)
 	for _, c := range []struct {
-		approved bool
+		approved time.Time
 		after    time.Duration
 		want     pb.IncidentNeed
 	}{
-		{true, time.Second, pb.IncidentNeed_INCIDENT_NEED_APPROVAL},
-		{true, time.Minute, pb.IncidentNeed_INCIDENT_NEED_HARMED},
-		{false, time.Second, pb.IncidentNeed_INCIDENT_NEED_HARMED},
+		{asked, time.Second, pb.IncidentNeed_INCIDENT_NEED_APPROVAL},
+		{asked, time.Minute, pb.IncidentNeed_INCIDENT_NEED_HARMED},
+		{time.Time{}, time.Second, pb.IncidentNeed_INCIDENT_NEED_HARMED},
 	} {
 		r := record{brief: &pb.Incident{}}
 		r.updatePage([]*Row{{Listed: Listed{Status: Status{State: Awaiting}}}}, Verdict{NeedsYou, ApprovalCode}, asked)
-		r.updatePage([]*Row{{Listed: Listed{Status: Status{Acts: c.approved}}}}, Verdict{NeedsYou, HarmedCode}, asked.Add(c.after))
+		r.updatePage([]*Row{{Listed: Listed{Status: Status{ActsSince: c.approved}}}}, Verdict{NeedsYou, HarmedCode}, asked.Add(c.after))
 		if got := r.brief.GetPagedFor(); got != c.want {
 			t.Errorf("%+v: paged for %s", c, got)
 		}

@@ -14,7 +14,7 @@ type catalogEntry struct {
 // catalog lists every alert that a node sends. The alert reference is generated from it.
 func catalog() []catalogEntry {
 	return []catalogEntry{
-		{"TidegateIncident", "info", "on-call.md#1-look", "An incident is in progress, in any mode."},
+		{"TidegateIncident", "info", "on-call.md#1-look", "An incident is in progress, in any mode. TCP transfers that only keep a line busy are not announced."},
 		{"TidegateCustomerHarmed", "page or info", "on-call.md#1-look", "Unusual traffic or a rule harms a customer."},
 		{"TidegateCustomerUnverified", "page or info", "on-call.md#a-customer-may-be-offline", "A flooded customer may be offline."},
 		{"TidegateIncidentNeedsReview", "page", "on-call.md#1-look", "The detector cannot tell the traffic from real users."},

@@ -19,7 +19,6 @@ import (
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/inventory"
-	"github.com/tidegate/tidegate/policy/reason"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -72,8 +71,8 @@ type suspect struct {
 	first  time.Time // when it began to rise
 	harm   *pb.Harm  // nil: it is not harmed
 
-	lineFails    latch // see checkWithoutFlows
-	verification verification
+	lineFails, lineClear latch // see checkWithoutFlows
+	verification         verification
 	recovery
 
 	mean mean
@@ -103,7 +102,7 @@ func (h *harmCheck) tick(now time.Time) {
 		concerned := in.GetKind() == pb.IncidentKind_INCIDENT_KIND_ATTACK && (in.GetEnded() == nil || s.ActiveCountOf(id) > 0)
 		if concerned && (h.suspects[id] != nil || len(attacked) < maxChecked/2) {
 			attacked[id] = true
-			ongoing[id] = ongoing[id] || isHostile(in)
+			ongoing[id] = ongoing[id] || (in.GetStatus() != incident.Over && !in.GetMark().GetNotAnAttack())
 			h.suspect(id, in.GetBegan().AsTime(), now)
 		} else if concerned {
 			h.refused = now
@@ -116,7 +115,7 @@ func (h *harmCheck) tick(now time.Time) {
 	for _, id := range slices.Sorted(maps.Keys(h.suspects)) {
 		c := h.suspects[id]
 		_, exists := s.Customer(id)
-		h.checkWithoutFlows(c, ongoing[id], now)
+		h.checkWithoutFlows(s, c, ongoing[id], now)
 		if now.Sub(c.checked) > unconfirmedFor && !c.lineFails.on {
 			c.harm = nil
 			c.credit = 0
@@ -131,12 +130,6 @@ func (h *harmCheck) tick(now time.Time) {
 	}
 	h.deps.Incidents.SetHarms(harms)
 	h.deps.Incidents.SetUnchecked(h.unchecked(now))
-}
-
-// isHostile reports whether an incident goes on, and its traffic is not likely to be a transfer.
-func isHostile(in *pb.Incident) bool {
-	mayBeLegitimate := slices.Contains([]reason.Code{reason.Doubtful, reason.Excepted, reason.LegitimateSurge}, reason.Code(in.GetWhyCode()))
-	return in.GetStatus() != incident.Over && !in.GetMark().GetNotAnAttack() && !mayBeLegitimate
 }
 
 // unchecked says why harm may go unnoticed, as a clause; empty if the check works, or no flow store is configured.

@@ -1,14 +1,18 @@
 package watch
 
 import (
+	"slices"
 	"time"
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/tidegate/tidegate/internal/flow/ports"
 	"github.com/tidegate/tidegate/internal/impact"
+	"github.com/tidegate/tidegate/internal/incident"
 	"github.com/tidegate/tidegate/internal/line"
+	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/reason"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -145,10 +149,11 @@ func (e *evidence) kind() line.Traffic {
 }
 
 // checkWithoutFlows judges a line by its probes and its port alone while the flow store does not answer, as when the flood has
-// overwhelmed the collector. Attacked says that an attack on the customer goes on.
-func (h *harmCheck) checkWithoutFlows(c *suspect, attacked bool, now time.Time) {
-	if !attacked || now.Sub(c.checked) < 2*h.interval() {
+// overwhelmed the collector. Ongoing says that the customer has an open incident.
+func (h *harmCheck) checkWithoutFlows(s *policy.State, c *suspect, ongoing bool, now time.Time) {
+	if !ongoing || now.Sub(c.checked) < 2*h.interval() {
 		c.lineFails = latch{}
+		c.lineClear = latch{}
 		return
 	}
 	e := evidence{Health: &impact.Health{}, memory: *h.lineOf(c.id, true, now), probes: h.probesOf(c, now)}
@@ -160,14 +165,21 @@ func (h *harmCheck) checkWithoutFlows(c *suspect, attacked bool, now time.Time) 
 	case account.Measures(line.Congested):
 		text = e.congestion() + " during an attack"
 	}
-	failed := c.lineFails.on
-	switch fails := c.lineFails.set(text != "", now); {
-	case fails && text != "" && (c.harm == nil || c.harm.GetRecovering()):
+	fails := text != "" && (s.ActiveCountOf(c.id) > 0 || slices.ContainsFunc(h.deps.Incidents.Rows(s, c.id, now), isHostile))
+	lasts := c.lineFails.set(fails, now)
+	recovered := c.lineClear.set(account.Measures(line.Clear), now)
+	switch {
+	case fails && lasts && (c.harm == nil || c.harm.GetRecovering()):
 		c.first = now.Add(-steady)
 		c.credit = harmLasts
 		c.harm = &pb.Harm{Customer: string(c.id), Cause: pb.HarmCause_HARM_CAUSE_OVERLOAD, Text: text, Since: timestamppb.New(c.first)}
-	case failed && !fails && account.Measures(line.Clear):
+	case recovered && c.harm.GetCause() == pb.HarmCause_HARM_CAUSE_OVERLOAD && c.harm.GetTarget() == "": // no samples speak against the probes
 		c.credit = 0
 		c.harm = nil
 	}
+}
+
+// isHostile reports whether a reported attack is unlikely to be a transfer.
+func isHostile(row incident.Row) bool {
+	return !row.Doubtful && row.Why.Code != reason.Excepted && row.Why.Code != reason.LegitimateSurge
 }

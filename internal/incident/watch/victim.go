@@ -68,8 +68,9 @@ func (v *victim) withoutFigures(why string, now time.Time) *incident.Effect {
 		v.harms.set(false, now)
 		return out
 	}
-	out.Leaks = v.effect.Leaks
-	if v.effect.Harms {
+	tolerated := v.effect.Health == incident.Online || v.effect.Health == incident.Crowded // that must not become a page
+	out.Leaks = v.effect.Leaks && !tolerated
+	if v.effect.Harms && v.harms.on && (!tolerated || v.limited.IsZero()) {
 		out.Harms = true
 		out.HarmedBy = v.effect.HarmedBy
 		out.Service = v.effect.Service
