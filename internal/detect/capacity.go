@@ -62,7 +62,7 @@ func (s *site) utilization(load signature.Rate) float64 {
 func (a *analysis) noteContradiction(r *signature.Result) {
 	c := a.contradiction
 	e := a.site.episode
-	if measured := e.search.Bits; measured > 0 && r.Harmful && e.congested {
+	if measured := e.search.Bits + e.search.Headroom; measured > 0 && r.Harmful && e.congested {
 		// A first guess rests on samples that understate the flood. It says nothing against a capacity that the flood would fill.
 		explained := !e.search.Lowered && a.site.utilization(r.Excess.Plus(e.reference.load)) >= line.NearlyFull
 		switch stated := a.site.Capacity; {

@@ -125,7 +125,7 @@ func (a *analysis) followFeedback() {
 		e.search.Confirmed = true
 	}
 	if e.search.Found && e.search.Confirmed {
-		s.measured = line.Capacity{Bits: capacity, Source: a.account.Source}
+		s.measured = line.Capacity{Bits: capacity + e.search.Headroom, Source: a.account.Source}
 	}
 	// A step too far congests the line for some seconds. Only a crowd is worth that where the inventory may be right.
 	ceiling := math.Inf(1)

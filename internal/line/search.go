@@ -13,6 +13,8 @@ const Step = 1.15
 type Search struct {
 	// Bits is the capacity that limits are to assume now.
 	Bits float64
+	// Headroom is how much more the line has carried.
+	Headroom float64
 	// Lowered says that the line has been congested under a limit.
 	Lowered bool
 	// Found says that the line was clear at Bits, and has no room for another step.
@@ -38,8 +40,11 @@ func (s *Search) Lower(guess float64) {
 	*s = Search{Bits: guess, Lowered: true}
 }
 
-// LeaveHeadroom goes down half a step. A line that is just clear for probes still drops the bursts of calls.
-func (s *Search) LeaveHeadroom() { s.Bits /= math.Sqrt(Step) }
+// LeaveHeadroom goes down a step. A line that is just clear for probes still drops the bursts of calls.
+func (s *Search) LeaveHeadroom() {
+	s.Headroom = s.Bits - s.Bits/Step
+	s.Bits -= s.Headroom
+}
 
 // Raised reports whether the last step went up.
 func (s *Search) Raised() bool { return s.clear > 0 }
