@@ -115,14 +115,16 @@ func (a *analysis) followFeedback() {
 		}
 		return
 	}
+	if a.account.Probes.Busy && a.account.Lasting && !crowd && e.search.Raised() {
+		e.search = line.Search{Bits: capacity, Lowered: true, Found: true, Confirmed: true}
+		e.search.LeaveHeadroom()
+		a.reviseLimits("the line is nearly full under the rate limit")
+		return
+	}
 	// Probes that have not shown this congestion may be spared by the line's queueing.
 	trusted := e.probesTell || (a.account.Source == line.ByCounters && a.account.Unharmed())
 	if !a.account.Measures(line.Clear) || !trusted || !a.account.Lasting || !slices.ContainsFunc(s.attacks, a.fillsLimit) {
 		return
-	}
-	if a.account.Probes.Busy && !crowd && e.search.Raised() {
-		e.search.Found = true
-		e.search.Confirmed = true
 	}
 	if e.search.Found && e.search.Confirmed {
 		s.measured = line.Capacity{Bits: capacity + e.search.Headroom, Source: a.account.Source}

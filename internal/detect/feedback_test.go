@@ -80,6 +80,23 @@ func TestHostileLimitLeavesHeadroom(t *testing.T) {
 	}
 }
 
+func TestBusyLineGetsHeadroom(t *testing.T) {
+	const busy = 0.85
+	l := newProbedLoop(t)
+	overloaded := l.answer
+	sent := 0
+	l.answer = func(load float64) line.Echo {
+		sent++
+		echo := overloaded(load)
+		echo.Late = echo.Late || (load > busy && sent%3 > 0)
+		return echo
+	}
+	l.run(80, tunnels(150e3))
+	if l.load > busy+0.02 || l.load < busy/line.Step {
+		t.Errorf("the load is %.2f", l.load)
+	}
+}
+
 // Visitors offer little more than the line takes, so a guess that suits a flood would leave half of the line idle.
 func TestCrowdKeepsMostOfAnUnknownLine(t *testing.T) {
 	l := newProbedLoop(t)
