@@ -369,7 +369,7 @@ func (c *suspect) record(s *policy.State, e *evidence, now time.Time) {
 
 // mayPredate reports whether the samples may hold a fall that the rules have ended. Under a rate limit, senders take longer to recover.
 func (e *evidence) mayPredate(rules *impact.Acting) bool {
-	if e.Limited && e.fitsStated() {
+	if _, load := e.load(); e.Limited && load >= usesLine && e.fitsStated() { // the limit follows the stated capacity
 		return e.From.Before(rules.Since.Add(checkInterval))
 	}
 	return e.From.Before(rules.Since) && !e.substantial()

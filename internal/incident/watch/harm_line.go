@@ -6,6 +6,7 @@ import (
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/tidegate/tidegate/internal/detect/signature"
 	"github.com/tidegate/tidegate/internal/flow/ports"
 	"github.com/tidegate/tidegate/internal/impact"
 	"github.com/tidegate/tidegate/internal/incident"
@@ -46,8 +47,9 @@ func (h *harmCheck) lineOf(id inventory.CustomerID, surging bool, now time.Time)
 		m.port = line.Port{}
 	case end.Sub(m.read) > load.GetInterval().AsDuration()/2: // it is a new one
 		m.from = end.Add(-load.GetInterval().AsDuration())
-		newRules := c != nil && c.rules != nil && len(c.rules.Rules.Rules) > 0 && c.rules.Since.After(m.from)
-		if newRules && m.port.Saturated == 0 { // they may have ended the congestion, and then the mean load is no capacity
+		discards := func(r signature.Rule) bool { return !impact.Limits(r) }
+		newDiscards := c != nil && c.rules != nil && slices.ContainsFunc(c.rules.Rules.Rules, discards) && c.rules.Since.After(m.from)
+		if newDiscards && m.port.Saturated == 0 { // they may have ended the congestion, and then the mean load is no capacity
 			interval = line.Mixed
 		}
 		m.port.Add(ports.Reading(load), interval)
