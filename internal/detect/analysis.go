@@ -171,7 +171,7 @@ func (a *analysis) extend(attack *incident, g group) bool {
 	}
 	joined := space.Fewest(slices.Concat(attack.targets, g.targets))
 	candidates := [][]netip.Prefix{joined}
-	// Discarding unwanted traffic costs nothing, and with late flow records each move costs an outage.
+	// Discarding unwanted traffic causes no collateral damage. With an export delay, each move causes an outage.
 	oneIsEnough := !attack.stopsLearning() || a.exportsLate()
 	if attack.moves >= 2 || (attack.moves == 1 && oneIsEnough) || len(joined) > maxHosts {
 		candidates = slices.Insert(candidates, 0, a.widen(joined))
