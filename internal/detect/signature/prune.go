@@ -66,11 +66,23 @@ func (r *pruner) widenEvaded(earlier []flowspec.Match) {
 		if r.ranges[f] == nil || len(wide) != 1 || !r.sparesKnown(&wider) {
 			continue
 		}
-		if slices.ContainsFunc(earlier, func(old flowspec.Match) bool { return nestedOnCommonFields(old, wide[0]) }) {
+		evaded := func(old flowspec.Match) bool { return r.hasMoved(f, old) && nestedOnCommonFields(old, wide[0]) }
+		if slices.ContainsFunc(earlier, evaded) {
 			r.box = wider
 			return
 		}
 	}
+}
+
+// hasMoved reports whether at least half of a field's values lie outside an earlier match.
+func (r *pruner) hasMoved(f field, old flowspec.Match) bool {
+	outside := r.ranges[f]
+	for _, taken := range old.Takes(r.component(f)) {
+		outside = outside.minus(span{int32(taken.Lo), int32(taken.Hi)})
+	}
+	all, _ := r.ranges[f].size()
+	moved, _ := outside.size()
+	return 2*moved >= all
 }
 
 // nestedOnCommonFields reports whether one match contains the other, apart from the conditions that the second lacks.
