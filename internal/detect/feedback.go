@@ -115,7 +115,8 @@ func (a *analysis) followFeedback() {
 		}
 		return
 	}
-	if a.account.Probes.Busy && a.account.Lasting && !crowd && e.search.Raised() {
+	remembered := e.search.Bits > 0 && e.search.Bits == s.measured.Bits
+	if a.account.Probes.Busy && a.account.Lasting && !crowd && (e.search.Raised() || remembered) {
 		e.search = line.Search{Bits: capacity, Lowered: true, Found: true, Confirmed: true}
 		e.search.LeaveHeadroom()
 		a.reviseLimits("the line is nearly full under the rate limit")

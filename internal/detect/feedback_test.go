@@ -95,6 +95,11 @@ func TestBusyLineGetsHeadroom(t *testing.T) {
 	if l.load > busy+0.02 || l.load < busy/line.Step {
 		t.Errorf("the load is %.2f", l.load)
 	}
+	l.run(400)
+	l.run(5, tunnels(150e3))
+	if overloaded := l.run(30, tunnels(150e3)); overloaded > 0 || l.load > busy+0.02 {
+		t.Errorf("with the remembered capacity, the load is %.2f after %d s of overload", l.load, overloaded)
+	}
 }
 
 // Visitors offer little more than the line takes, so a guess that suits a flood would leave half of the line idle.
