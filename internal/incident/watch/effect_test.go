@@ -640,6 +640,11 @@ func TestRouterDropsTooMuch(t *testing.T) {
 				if e.Overblocks != row.overblocks || paged != row.overblocks || (e.Lost < 0) != row.overblocks {
 					t.Errorf("paged %v: %+v", paged, e)
 				}
+				w.set(func() { w.hangs = true })
+				w.wait(time.Minute)
+				if e := w.book.Effects().OfMitigation(1); e.NoAttack != incident.NoAnswer || e.Overblocks != row.overblocks {
+					t.Errorf("while the flow store hangs: %+v", e)
+				}
 			})
 		})
 	}

@@ -71,8 +71,11 @@ type suspect struct {
 	first  time.Time // when it began to rise
 	harm   *pb.Harm  // nil: it is not harmed
 
-	lineFails, lineClear latch // see checkWithoutFlows
-	verification         verification
+	// See checkWithoutFlows.
+	lineFails, lineClear latch
+	withoutFlows         *line.Account // nil while the flow store answers
+
+	verification verification
 	recovery
 
 	mean mean

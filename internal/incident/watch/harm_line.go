@@ -156,10 +156,12 @@ func (h *harmCheck) checkWithoutFlows(s *policy.State, c *suspect, ongoing bool,
 	if !ongoing || now.Sub(c.checked) < 2*h.interval() {
 		c.lineFails = latch{}
 		c.lineClear = latch{}
+		c.withoutFlows = nil
 		return
 	}
 	e := evidence{Health: &impact.Health{}, memory: *h.lineOf(c.id, true, now), probes: h.probesOf(c, now)}
 	account := line.Judge(line.Witnesses{Probes: e.probes, Port: e.memory.port})
+	c.withoutFlows = &account
 	text := ""
 	switch {
 	case account.Measures(line.Down):
@@ -167,7 +169,7 @@ func (h *harmCheck) checkWithoutFlows(s *policy.State, c *suspect, ongoing bool,
 	case account.Measures(line.Congested):
 		text = e.congestion() + " during an attack"
 	}
-	fails := text != "" && (s.ActiveCountOf(c.id) > 0 || slices.ContainsFunc(h.deps.Incidents.Rows(s, c.id, now), isHostile))
+	fails := text != "" && (h.defends(slices.Collect(s.ActiveOf(c.id)), c) || slices.ContainsFunc(h.deps.Incidents.Rows(s, c.id, now), isHostile))
 	lasts := c.lineFails.set(fails, now)
 	recovered := c.lineClear.set(account.Measures(line.Clear), now)
 	switch {

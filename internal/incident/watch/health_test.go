@@ -187,7 +187,9 @@ func TestProbesPageWhileTheFlowStoreFails(t *testing.T) {
 		w.start(host, chargen, discard)
 		w.set(func() { w.hangs = true })
 		w.answer(line.Echo{Lost: true})
-		w.wantStatus(time.Minute, incident.NeedsYou)
+		if evidence := w.wantStatus(time.Minute, incident.NeedsYou).GetAssessment().GetLine(); evidence.GetSource() != string(line.ByProbes) {
+			t.Errorf("the page rests on %v", evidence)
+		}
 		w.report(host, 2)
 		w.answer(line.Echo{})
 		w.wantStatus(30*time.Second, incident.Checking)
@@ -209,6 +211,11 @@ func TestHarmfulRulePagesUntilSamplesClearIt(t *testing.T) {
 			if why := w.wantStatus(80*time.Second, incident.NeedsYou).GetAssessment(); why.GetReason() != string(incident.HarmsCode) {
 				t.Errorf("%s: %v", name, why)
 			}
+			w.report(host, 0.5)
+			w.follows.Store(true)
+			w.wait(2 * time.Second)
+			w.follows.Store(false)
+			w.wantStatus(30*time.Second, incident.NeedsYou)
 		})
 	}
 }

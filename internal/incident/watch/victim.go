@@ -85,6 +85,12 @@ func (v *victim) loseFigures(why string, now time.Time) {
 	if !v.limited.IsZero() || len(v.Mitigations) == 0 {
 		none.Unconfirmed = v.effect.Unconfirmed
 	}
+	if v.effect.Overblocks && now.Sub(v.judged) <= unconfirmedFor {
+		none.Overblocks = true
+		none.Harms = true
+		none.HarmedBy = v.effect.HarmedBy
+		none.Contradiction = v.effect.Contradiction
+	}
 	v.effect = none
 }
 
@@ -141,7 +147,8 @@ func (v *victim) inherit(effects incident.Effects, now time.Time) {
 	for _, id := range v.Mitigations {
 		known = cmp.Or(known, effects.Mitigations[id])
 	}
-	if known == nil || now.Sub(known.At) >= staleAfter {
+	unconfirmed := known != nil && known.At.IsZero() && (known.Leaks || known.Harms) // see loseFigures
+	if known == nil || (now.Sub(known.At) >= staleAfter && !unconfirmed) {
 		known = incident.NoEffect(incident.NotYet)
 		known.Settling = now.Sub(v.since) < settleTime
 	}
@@ -151,6 +158,7 @@ func (v *victim) inherit(effects incident.Effects, now time.Time) {
 		v.lastWell = now
 	}
 	v.effect = known
+	v.judged = now
 	v.due = now
 	v.outdated = time.Time{}
 	v.leaks = latch{on: known.Leaks}
@@ -173,8 +181,9 @@ func (w *watcher) followRules(s *policy.State, now time.Time) {
 		if v.rules != nil && next.Equal(v.rules) {
 			continue
 		}
-		if v.rules != nil && v.outdated.IsZero() {
-			v.outdated = now
+		if v.rules != nil {
+			v.outdated = cmp.Or(v.outdated, now)
+			v.judged = time.Time{}
 		}
 		if v.rules != nil && !v.rules.First.IsZero() && v.rules.First.Before(next.First) { // a mitigation has replaced another
 			next.First = v.rules.First
@@ -185,7 +194,6 @@ func (w *watcher) followRules(s *policy.State, now time.Time) {
 		if !slices.ContainsFunc(next.Rules.Rules, impact.Limits) {
 			v.limited = time.Time{}
 		}
-		v.judged = time.Time{}
 		v.contradicted = latch{}
 		v.overblocks = latch{}
 		v.doubtful = 0

@@ -276,7 +276,11 @@ func (w *watcher) record(v *victim, m *measurement, err error, now time.Time) {
 // accountOf returns the harm check's account of a victim's line. It adds the capacity that the detector has sized its limits for.
 func (w *watcher) accountOf(v *victim, now time.Time) line.Account {
 	account := line.Account{State: line.Unknown}
-	if c := w.harm.suspects[v.Customer]; c != nil && c.account != nil && now.Sub(c.checked) < staleAfter {
+	switch c := w.harm.suspects[v.Customer]; {
+	case c == nil:
+	case c.withoutFlows != nil && c.withoutFlows.Source.Measured():
+		account = *c.withoutFlows
+	case c.account != nil && now.Sub(c.checked) < staleAfter:
 		account = *c.account
 	}
 	for _, row := range v.Rows {
