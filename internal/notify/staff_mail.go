@@ -199,24 +199,27 @@ func (m *staffMailer) due(n *mailNews, now time.Time) bool {
 func (m *staffMailer) send(ctx context.Context, n *mailNews, incidents map[string]*pb.Incident) {
 	n.sort()
 	id := rand.Text() + "@" + m.cfg.MailDomain
-	subject := n.subject(incidents)
+	subject := ""
+	if len(n.firing) > 0 {
+		subject = mail.OneLine(n.firing[0].Annotations["summary"])
+	}
 	references := ""
 	if len(n.firing) > 0 && n.firing[0].Labels["incident"] != n.thread { // an incident that resumes returns to its thread
 		references = mail.ThreadReference(m.cfg.Cluster+" staff "+n.thread, m.cfg.MailDomain)
 	}
 	laterReferences := strings.TrimSpace(references + " <" + id + ">")
-	newVictim := slices.ContainsFunc(n.firing, func(a Alert) bool { return a.Labels[incidentIDLabel] != "" })
+	var earlier []string
 	stillFiring := -len(n.resolved)
 	for _, a := range m.mailed {
 		if a.Thread == n.thread {
-			if !newVictim {
-				subject = a.Subject
-			}
+			earlier = append(earlier, a.Incident)
+			subject = a.Subject
 			references = a.References
 			laterReferences = a.References
 			stillFiring++
 		}
 	}
+	subject = cmp.Or(n.subject(incidents, earlier), subject)
 	text := mail.Text{Subject: n.tag(stillFiring) + " " + subject, Body: n.body(m.cfg, incidents, stillFiring)}
 	if err := m.deps.SendMail(ctx, mail.Message{To: m.to, ID: id, References: references, Text: text}); err != nil {
 		if m.failure.Swap(new(err.Error())) == nil && ctx.Err() == nil {

@@ -110,6 +110,19 @@ func TestThirtyVictimsAreOneThread(t *testing.T) {
 	})
 }
 
+func TestSubjectCountsAVictimThatJoinsLater(t *testing.T) {
+	t.Parallel()
+	faketime.Test(t, func(t *testing.T) {
+		s := newStaff(t, "")
+		s.flood(1, "dns_amplification", attack.SignalStart)
+		s.expect(20*time.Second, "[tidegate info] DDoS incident: College 1")
+		s.flood(2, "dns_amplification", attack.SignalStart)
+		s.expect(70*time.Second, "[tidegate info] 2 DDoS incidents: College 2 and 1 more")
+		s.flood(2, "gre_flood", attack.SignalStart)
+		s.expect(15*time.Second, "[tidegate page] 2 DDoS incidents")
+	})
+}
+
 // unfinalized is a cluster whose log cannot hold mailed alerts yet.
 type unfinalized struct{ Cluster }
 

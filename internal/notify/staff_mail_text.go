@@ -34,21 +34,27 @@ func (n *mailNews) sort() {
 	slices.SortFunc(n.resolved, func(a, b *mailedAlert) int { return cmp.Compare(a.Summary, b.Summary) })
 }
 
-// subject is that of a thread which begins with this mail. It stays true while the incidents change.
-func (n *mailNews) subject(incidents map[string]*pb.Incident) string {
+// subject names the victims of a thread, the new ones first; empty if it has none. Earlier are the incidents that were mailed before.
+func (n *mailNews) subject(incidents map[string]*pb.Incident, earlier []string) string {
 	var victims []string
-	for _, a := range n.firing {
-		if one := incidents[a.Labels[incidentIDLabel]]; one != nil {
+	for _, id := range earlier {
+		if one := incidents[id]; one != nil {
 			victims = append(victims, victimOf(one))
 		}
 	}
+	slices.Sort(victims)
+	var joined []string
+	for _, a := range n.firing {
+		if one := incidents[a.Labels[incidentIDLabel]]; one != nil {
+			joined = append(joined, victimOf(one))
+		}
+	}
+	victims = append(joined, victims...)
 	switch {
 	case len(victims) > 1:
 		return mail.OneLine(fmt.Sprintf("%d DDoS incidents: %s and %d more", len(victims), victims[0], len(victims)-1))
 	case len(victims) == 1:
 		return mail.OneLine("DDoS incident: " + victims[0])
-	case len(n.firing) > 0:
-		return mail.OneLine(n.firing[0].Annotations["summary"])
 	default:
 		return ""
 	}

@@ -60,7 +60,7 @@ func (n *Notifier) Test(ctx context.Context, severity, by string) []*pb.AlertDel
 		})
 	}
 	news := &mailNews{firing: []Alert{a}}
-	text := mail.Text{Subject: news.tag(0) + " " + news.subject(nil), Body: news.body(n.cfg, nil, 0)}
+	text := mail.Text{Subject: news.tag(0) + " " + mail.OneLine(a.Annotations["summary"]), Body: news.body(n.cfg, nil, 0)}
 	for _, to := range n.cfg.MailTo {
 		deliver("mail", to, func() error {
 			return n.deps.SendMail(ctx, mail.Message{To: to, ID: rand.Text() + "@" + n.cfg.MailDomain, Text: text})
