@@ -212,8 +212,10 @@ func TestTrialNamesMissedHarmAndObservingDocuments(t *testing.T) {
 
 func TestNewSpaceIsOutsideTheProvidersFilter(t *testing.T) {
 	s := apply(t, network(t), put(&inventory.Router{Name: "transit", Address: netip.MustParseAddr("192.0.2.9"), Provider: true}))
-	got := rollout.Cautions(s, collectors(t), []inventory.Document{customer(1, ""), customer(9, "")}, nil)
-	want := []string{"The provider's filter on transit may reject rules for 198.18.9.0/24; send it the new output of tidegate router setup transit"}
+	dualStack := customer(9, "")
+	dualStack.Official = append(dualStack.Official, netip.MustParsePrefix("2001:db8:9::/48"))
+	got := rollout.Cautions(s, collectors(t), []inventory.Document{customer(1, ""), dualStack}, nil)
+	want := []string{"The provider's filter on transit may reject rules for 198.18.9.0/24, 2001:db8:9::/48; send it the new output of tidegate router setup transit"}
 	if diff := cmp.Diff(want, got); diff != "" {
 		t.Errorf("(-want +got)\n%s", diff)
 	}

@@ -49,6 +49,10 @@ func (w *Walker) Run(marks []Mark) {
 		return
 	}
 	slices.SortFunc(marks, compareMark)
+	if six := slices.IndexFunc(marks, func(m Mark) bool { return m.At.Addr().Is6() }); six > 0 { // no prefix holds both families
+		w.Run(marks[:six])
+		marks = marks[six:]
+	}
 	root := commonPrefix(marks)
 	if w.walk(root, marks, false, false) {
 		w.Pieces = append(w.Pieces, root)
@@ -235,7 +239,7 @@ func Intersect(a, b []netip.Prefix) []netip.Prefix {
 	return out
 }
 
-// Subtract returns the space of a that is not in b, as the fewest CIDRs. Both are of one family.
+// Subtract returns the space of a that is not in b, as the fewest CIDRs.
 func Subtract(a, b []netip.Prefix) []netip.Prefix {
 	marks := make([]Mark, 0, len(a)+len(b))
 	for _, p := range Outermost(a) {
@@ -279,12 +283,7 @@ func Fewest(ps []netip.Prefix) []netip.Prefix {
 	if len(ps) == 1 {
 		return slices.Clone(ps)
 	}
-	ps = Outermost(ps)
-	six := slices.IndexFunc(ps, func(p netip.Prefix) bool { return FamilyOf(p) == flowspec.IPv6 })
-	if six < 0 {
-		return Subtract(ps, nil)
-	}
-	return append(Subtract(ps[:six], nil), Subtract(ps[six:], nil)...)
+	return Subtract(ps, nil)
 }
 
 // List prints prefixes for a sentence, single addresses without their length.
