@@ -1,7 +1,9 @@
 package drill
 
 import (
+	"cmp"
 	"context"
+	"slices"
 	"strings"
 	"time"
 
@@ -28,12 +30,13 @@ func (p *play) watchStatus(ctx context.Context) {
 	last := ""
 	for at := 0; sleep.For(ctx, time.Second) == nil; {
 		ask, cancel := context.WithTimeout(ctx, time.Second)
-		r, err := p.arena.nodes[at%len(p.arena.nodes)].Incidents.ListIncidents(ask, &pb.ListIncidentsRequest{Limit: 1})
+		r, err := p.arena.nodes[at%len(p.arena.nodes)].Incidents.ListIncidents(ask, &pb.ListIncidentsRequest{Customer: p.scenario.Line.Customer})
 		cancel()
 		if err != nil {
 			at++
 		}
-		for _, in := range r.GetIncidents() {
+		if len(r.GetIncidents()) > 0 {
+			in := slices.MaxFunc(r.GetIncidents(), byAttention) // the list also has those of earlier scenarios
 			why := in.GetAssessment()
 			if now := in.GetStatus() + why.GetAction(); now != last {
 				last = now
@@ -42,6 +45,10 @@ func (p *play) watchStatus(ctx context.Context) {
 			}
 		}
 	}
+}
+
+func byAttention(a, b *pb.Incident) int {
+	return cmp.Compare(incident.Attention(a.GetStatus()), incident.Attention(b.GetStatus()))
 }
 
 // truthful compares the status in each second with what became of the legitimate traffic.
@@ -65,8 +72,8 @@ func (j *judgement) truthful() (got string, met bool) {
 	if timeline.Unpaged() {
 		faults = append(faults, "is offline without a page")
 	}
-	if said.Code == "" {
-		faults = append(faults, "never had a status")
+	if !slices.ContainsFunc(j.Events, func(e Event) bool { return e.Kind == Assessed && e.Code != incident.Over }) {
+		faults = append(faults, "never had an open incident")
 	}
 	if len(faults) > 0 {
 		return "the customer " + strings.Join(faults, "; "), false

@@ -25,3 +25,10 @@ func TestFalseStatusFailsADrill(t *testing.T) {
 		}
 	}
 }
+
+func TestStatusOfAnEarlierIncidentFailsADrill(t *testing.T) {
+	j := judgement{Record: &Record{Lasted: Offset(time.Minute), Events: []Event{{Kind: Assessed, Code: "over"}}}}
+	if got, met := j.truthful(); met {
+		t.Error(got)
+	}
+}
