@@ -60,7 +60,7 @@ type step struct {
 func nextStep(api *API, a *pb.Attack, others []*pb.Attack) *step {
 	next := a.GetAssessment().GetAction()
 	id := a.GetAssessment().GetMitigation()
-	suggestion := template.URL("/suggest?target=" + strings.Join(a.GetTargets(), ","))
+	suggestion := template.URL("/suggest?target=" + strings.Join(inLeadFamily(a, a.GetTargets()), ","))
 	switch {
 	case next == "approve":
 		return &step{template.URL(api.asked(id)), "Review " + id}
@@ -112,8 +112,15 @@ func widened(a *pb.Attack, others []*pb.Attack) *pb.Attack {
 	}
 	listed := len(out.GetTargets())
 	slices.Sort(out.GetTargets())
-	out.Targets = slices.Compact(out.GetTargets())
+	out.Targets = inLeadFamily(a, slices.Compact(out.GetTargets()))
 	out.TargetCount -= min(out.GetTargetCount(), uint32(listed-len(out.GetTargets())))
 	out.Targets = first(maxTargets, out.GetTargets())
 	return out
+}
+
+// inLeadFamily returns the targets in the address family that an attack's status is about. A mitigation takes only one family.
+func inLeadFamily(a *pb.Attack, targets []string) []string {
+	isIPv6 := func(target string) bool { return strings.Contains(target, ":") }
+	lead := cmp.Or(a.GetAssessment().GetTarget(), cmp.Or(a.GetTargets()...))
+	return slices.DeleteFunc(slices.Clone(targets), func(target string) bool { return isIPv6(target) != isIPv6(lead) })
 }

@@ -1,0 +1,23 @@
+package desk
+
+import (
+	"slices"
+	"testing"
+
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
+)
+
+func TestNextStepTakesOneAddressFamily(t *testing.T) {
+	targets := []string{"192.0.2.1/32", "192.0.2.2/32", "2001:db8::1/128"}
+	var attacks []*pb.Attack
+	for _, target := range targets {
+		attacks = append(attacks, &pb.Attack{Targets: []string{target}, TargetCount: 1, Hit: true})
+	}
+	if got := widened(attacks[0], attacks); !slices.Equal(got.GetTargets(), targets[:2]) || got.GetTargetCount() != 2 {
+		t.Errorf("the preview is for %v", got)
+	}
+	leaking := &pb.Incident{Targets: targets, Assessment: &pb.Assessment{Action: "suggest_rule", Mitigation: "M1", Target: targets[2]}}
+	if got := nextStep(nil, asAttack(leaking), nil); got.Href != "/suggest?target=2001:db8::1/128" {
+		t.Errorf("the button leads to %s", got.Href)
+	}
+}
