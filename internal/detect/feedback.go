@@ -115,8 +115,7 @@ func (a *analysis) followFeedback() {
 		}
 		return
 	}
-	remembered := e.search.Bits > 0 && e.search.Bits == s.measured.Bits
-	if a.account.Probes.Busy && a.account.Lasting && !crowd && (e.search.Raised() || remembered) {
+	if !crowd && a.lacksHeadroom() {
 		e.search = line.Search{Bits: capacity, Lowered: true, Found: true, Confirmed: true}
 		e.search.LeaveHeadroom()
 		a.reviseLimits("the line is nearly full under the rate limit")
@@ -140,6 +139,13 @@ func (a *analysis) followFeedback() {
 		e.search.Raise(capacity, ceiling)
 		a.reviseLimits("the line has room under the rate limit")
 	}
+}
+
+// lacksHeadroom reports whether probes find the line nearly full after a step up, or at the capacity that an earlier attack measured.
+func (a *analysis) lacksHeadroom() bool {
+	search := &a.site.episode.search
+	remembered := search.Bits > 0 && search.Bits == a.site.measured.Bits
+	return a.account.Probes.Busy && a.account.Lasting && (search.Raised() || remembered)
 }
 
 // limitFails reports whether the line is congested under the present rate limits.
