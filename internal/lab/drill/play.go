@@ -37,6 +37,7 @@ type play struct {
 
 	mu     sync.Mutex // guards what follows and record.Events
 	mends  []func(context.Context) error
+	ends   []*pb.Signal // of the attacks that the drill has reported
 	calls  []*calling
 	rules  map[string]*wanted // by mitigation
 	failed []error
@@ -83,7 +84,7 @@ func (a *Arena) Play(ctx context.Context, s *Scenario) (*Record, error) {
 		return nil, err
 	}
 	p.finish()
-	return p.record, interrupted(ctx, errors.Join(p.mend(ctx), a.reset(ctx), p.transit.close(ctx)))
+	return p.record, interrupted(ctx, errors.Join(p.mend(ctx), a.reset(ctx), p.endAttacks(ctx), p.transit.close(ctx)))
 }
 
 func attacked(s *AttackStep) Attacked {
@@ -339,12 +340,28 @@ func (p *play) signal(ctx context.Context, s *SignalStep) error {
 	if err != nil || len(r.GetVerdicts()) != 1 {
 		return fmt.Errorf("cannot report signal %s: %w", s.Name, err)
 	}
+	p.mu.Lock()
+	p.ends = append(p.ends, &pb.Signal{AttackId: sig.GetAttackId(), Seq: sig.GetSeq() + 1, Kind: pb.SignalKind_SIGNAL_KIND_END})
+	p.mu.Unlock()
 	v := r.GetVerdicts()[0]
 	p.happen(Event{
 		At: at, Kind: Signalled, Who: "the drill, as a detector", Name: s.Name, Targets: sig.GetTargets(), Code: v.GetCode(),
 		Text: fmt.Sprintf("reports %s on %s: %s", sig.GetVector(), strings.Join(sig.GetTargets(), ", "), v.GetText()),
 	})
 	return nil
+}
+
+// endAttacks ends the drill's own reports. Later scenarios would otherwise share their incidents and pages.
+func (p *play) endAttacks(ctx context.Context) error {
+	if len(p.ends) == 0 {
+		return nil
+	}
+	reporter, err := p.arena.connect("detector")
+	if err != nil {
+		return err
+	}
+	_, err = reporter.Report(ctx, &pb.ReportRequest{Signals: p.ends})
+	return errors.Join(err, reporter.Close())
 }
 
 // fault breaks something and mends it in time.
