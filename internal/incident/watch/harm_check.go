@@ -380,7 +380,9 @@ func (e *evidence) mayPredate(rules *impact.Acting) bool {
 
 func (c *suspect) finding(s *policy.State, e *evidence, cause pb.HarmCause, text string, since time.Time) *pb.Harm {
 	harm := &pb.Harm{Customer: string(c.id), Cause: cause, Text: text, Since: timestamppb.New(since), UnusualBitsPerSecond: e.Unusual.Wire()}
-	if cause != pb.HarmCause_HARM_CAUSE_RULES && e.Host.IsValid() {
+	// Host is where most of the passing traffic goes. It is innocent if the flood is one that the rules should drop.
+	innocent := e.rules && !e.substantial() && (e.ignored() || e.downUnderAttack(e.account()))
+	if cause != pb.HarmCause_HARM_CAUSE_RULES && e.Host.IsValid() && !innocent {
 		target := netip.PrefixFrom(e.Host, e.Host.BitLen())
 		if official, owner, ok := s.Owner(target); ok && e.Spread && owner.ID == c.id {
 			target = official

@@ -160,7 +160,10 @@ func (h *harmCheck) checkWithoutFlows(s *policy.State, c *suspect, ongoing bool,
 		return
 	}
 	e := evidence{Health: &impact.Health{}, memory: *h.lineOf(c.id, true, now), probes: h.probesOf(c, now)}
-	account := line.Judge(line.Witnesses{Probes: e.probes, Port: e.memory.port})
+	if customer, ok := s.Customer(c.id); ok {
+		e.line = impact.CustomerVictim(s, customer).Line()
+	}
+	account := line.Judge(line.Witnesses{Probes: e.probes, Port: e.memory.port, Stated: e.line.Capacity.Bits})
 	c.withoutFlows = &account
 	text := ""
 	switch {
@@ -177,7 +180,7 @@ func (h *harmCheck) checkWithoutFlows(s *policy.State, c *suspect, ongoing bool,
 		c.first = now.Add(-steady)
 		c.credit = harmLasts
 		c.harm = &pb.Harm{Customer: string(c.id), Cause: pb.HarmCause_HARM_CAUSE_OVERLOAD, Text: text, Since: timestamppb.New(c.first)}
-	case recovered && c.harm.GetCause() == pb.HarmCause_HARM_CAUSE_OVERLOAD && c.harm.GetTarget() == "": // no samples speak against the probes
+	case recovered && c.harm.GetCause() == pb.HarmCause_HARM_CAUSE_OVERLOAD && c.harm.GetUnusualBitsPerSecond() == 0: // no samples speak against the probes
 		c.credit = 0
 		c.harm = nil
 	}

@@ -219,3 +219,35 @@ func TestHarmfulRulePagesUntilSamplesClearIt(t *testing.T) {
 		})
 	}
 }
+
+func TestIgnoredRuleBlamesNoOtherTraffic(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
+		w := onLine(t, 1)
+		w.backOff(0.9, spoofed(2), bulk(17, 0.02))
+		w.report(host, 2)
+		w.start(host, chargen, discard)
+		w.answer(line.Echo{Lost: true}, line.Echo{Late: true})
+		w.wantStatus(time.Minute, incident.NeedsYou)
+		if harm := w.book.Harms()[0]; !strings.Contains(harm.GetText(), "seems to ignore") || harm.GetTarget() != "" {
+			t.Errorf("want an ignored rule, and no target: %v", harm)
+		}
+	})
+}
+
+func TestStandingRuleMakesNoAttackOfATransfer(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
+		w := onLine(t, 1)
+		w.start(host, chargen, discard)
+		w.wait(10 * time.Minute)
+		w.flood(bulk(6, 0.9))
+		surge := attack.Signal{Source: "d", AttackID: host, Kind: attack.SignalStart, Targets: incident.Prefixes([]string{host}), BitsPerSecond: 9e8}
+		w.book.Add(w.State(), &surge, policy.Verdict{Kind: policy.Observed}, time.Now(), incident.Facts{Doubtful: true})
+		w.wait(20 * time.Second)
+		w.set(func() { w.hangs = true })
+		w.answer(line.Echo{Lost: true}, line.Echo{Late: true})
+		w.wait(2 * time.Minute)
+		if harms := w.book.Harms(); len(harms) > 0 {
+			t.Error(harms)
+		}
+	})
+}
