@@ -209,15 +209,23 @@ func (m *staffMailer) send(ctx context.Context, n *mailNews, incidents map[strin
 	}
 	laterReferences := strings.TrimSpace(references + " <" + id + ">")
 	var earlier []string
+	var threadSubject string
 	stillFiring := -len(n.resolved)
 	for _, a := range m.mailed {
 		if a.Thread == n.thread {
 			earlier = append(earlier, a.Incident)
-			subject = a.Subject
+			threadSubject = a.Subject
 			references = a.References
 			laterReferences = a.References
 			stillFiring++
 		}
+	}
+	switch { // the pages of one thread may be about different customers
+	case slices.ContainsFunc(n.firing, Alert.IsPage):
+	case len(n.resolved) > 0 && n.resolved[0].Incident == "":
+		subject = n.resolved[0].Summary
+	default:
+		subject = cmp.Or(threadSubject, subject)
 	}
 	subject = cmp.Or(n.subject(incidents, earlier), subject)
 	text := mail.Text{Subject: n.tag(stillFiring) + " " + subject, Body: n.body(m.cfg, incidents, stillFiring)}

@@ -142,6 +142,12 @@ func TestStaffMail(t *testing.T) {
 			s.flood(3, "gre_flood", attack.SignalStart)
 			s.expect(20*time.Second, "[tidegate page] College 2: GRE flood")
 		}},
+		{"only pages, of one victim after the other", page, func(s *staff) {
+			s.flood(2, "gre_flood", attack.SignalStart)
+			s.expect(20*time.Second, "[tidegate page] College 2: GRE flood")
+			s.flood(3, "gre_flood", attack.SignalStart)
+			s.expect(20*time.Second, "[tidegate page] College 3: GRE flood")
+		}},
 		{"the mail server fails for a while", "", func(s *staff) {
 			s.failure = errors.New("451 try again")
 			s.flood(1, "dns_amplification", attack.SignalStart)
