@@ -235,6 +235,7 @@ func (store *Store) Mark(id string, mark *pb.IncidentMark) bool {
 	}
 	r.mark(mark)
 	store.publish()
+	store.edits.Add(1)
 	return true
 }
 

@@ -3,6 +3,7 @@ package incident
 import (
 	"cmp"
 	"slices"
+	"sync"
 	"time"
 	"weak"
 
@@ -20,8 +21,14 @@ type Listed struct {
 type listing struct {
 	state  weak.Pointer[policy.State]
 	edits  uint64
+	of     inventory.CustomerID // empty: all
 	all    []Listed
 	merged []Row
+}
+
+type listingCache struct {
+	mu   sync.Mutex
+	last *listing
 }
 
 // List returns the reports of attacks that are not gone, of a customer or of all, those that hit first, by their states, and then the largest
@@ -38,16 +45,21 @@ func (store *Store) Rows(s *policy.State, of inventory.CustomerID, now time.Time
 func (store *Store) listing(s *policy.State, of inventory.CustomerID, now time.Time) *listing {
 	edits := store.edits.Load()
 	attacks := store.current(s, now)
+	cache := &store.listed
 	if of != "" {
-		return store.list(s, slices.DeleteFunc(attacks, func(a *Report) bool { return a.Customer != of }))
+		cache = &store.listedOfCustomer
+		attacks = slices.DeleteFunc(attacks, func(a *Report) bool { return a.Customer != of })
 	}
-	last := store.listed.Load()
+	cache.mu.Lock() // open web pages ask at the same moment, and one of them should do the work
+	defer cache.mu.Unlock()
+	last := cache.last
 	state := weak.Make(s) // compare weak pointers: Value can block during a garbage collection
-	if last == nil || last.state != state || last.edits != store.edits.Load() {
+	if last == nil || last.of != of || last.state != state || last.edits != store.edits.Load() {
 		last = store.list(s, attacks)
 		last.state = state
 		last.edits = edits
-		store.listed.Store(last)
+		last.of = of
+		cache.last = last
 	}
 	return last
 }
@@ -60,8 +72,8 @@ func (store *Store) list(s *policy.State, attacks []*Report) *listing {
 		}
 	}
 	out.merged = merge(s, out.all)
-	markHarm(s, out.merged, store.Harms())
 	markDismissed(out.merged, store.Snapshot())
+	markHarm(s, out.merged, store.Harms())
 	slices.SortFunc(out.all, func(a, b Listed) int { return a.compare(&b) })
 	slices.SortFunc(out.merged, func(a, b Row) int { return a.compare(&b.Listed) })
 	return out

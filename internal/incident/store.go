@@ -108,7 +108,9 @@ type Store struct {
 	counts    atomic.Pointer[map[policy.MitigationID]Count]
 
 	edits  atomic.Uint64 // counted after each change that List may show
-	listed atomic.Pointer[listing]
+	listed listingCache
+	// listedOfCustomer is the latest listing of a single customer. One web page asks for it several times.
+	listedOfCustomer listingCache
 }
 
 // New makes an empty Store.

@@ -210,7 +210,7 @@ func (h *History) Missing(since time.Time) []string {
 		out = append(out, "incidents that ended before "+oldest.UTC().Format(time.DateOnly)+" are no longer kept")
 	}
 	err := h.file.view(func(tx *bolt.Tx) error {
-		if begins := h.begins(tx); !since.IsZero() && since.Before(begins.Truncate(incident.LongSpan)) {
+		if begins := h.begins(tx, since); since.Before(begins.Truncate(incident.LongSpan)) {
 			out = append(out, "the records begin on "+begins.Format(time.DateOnly))
 		}
 		for _, loss := range []struct{ key, what string }{{damagedKey, "found damaged"}, {incompleteKey, "restored from an incomplete backup"}} {
@@ -248,9 +248,10 @@ func (h *History) faults(unreadable error) (out []string) {
 }
 
 // begins returns when the file was made, or the start of its oldest incident if that was migrated, restored or copied.
-func (h *History) begins(tx *bolt.Tx) time.Time {
+// It is zero if the file covers since, which saves reading that incident.
+func (h *History) begins(tx *bolt.Tx, since time.Time) time.Time {
 	var created timestamppb.Timestamp
-	if getMessage(tx, metaBucket, []byte(createdKey), &created) != nil {
+	if since.IsZero() || getMessage(tx, metaBucket, []byte(createdKey), &created) != nil || created.AsTime().Before(since) {
 		return time.Time{}
 	}
 	oldest, _ := bucket(tx, indexBucket).Cursor().First()
