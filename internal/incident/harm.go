@@ -131,10 +131,13 @@ func markHarm(s *policy.State, rows []Row, harms []*pb.Harm) {
 	for _, h := range harms {
 		harmed[inventory.CustomerID(h.GetCustomer())] = h
 	}
+	markBystanders(rows, harmed)
 	loads := map[inventory.CustomerID]float64{}
 	for i := range rows {
 		row := &rows[i]
-		row.Harm = harmed[row.Customer]
+		if !row.bystander {
+			row.Harm = harmed[row.Customer]
+		}
 		found := row.Harm != nil
 		row.Hit = row.Hit || (found && !Unverified(row.Harm) && !row.Harm.GetRecovering())
 		unaffected := !row.Hit && !found && row.Effect.Unconfirmed == ""
@@ -146,6 +149,28 @@ func markHarm(s *policy.State, rows []Row, harms []*pb.Harm) {
 	for i := range rows {
 		row := &rows[i]
 		row.Harmless = row.Harmless && loads[row.Customer] < Large(s, row.Customer)
+	}
+}
+
+// markBystanders finds the attacks on links that are not to blame for their customer's harm, because a larger attack goes to the
+// official addresses. A link has its own incident, whose page would send the operator to the wrong remedy.
+func markBystanders(rows []Row, harmed map[inventory.CustomerID]*pb.Harm) {
+	largest := map[inventory.CustomerID]float64{}
+	for i := range rows {
+		row := &rows[i]
+		legitimate := row.dismissed || row.Why.Code == reason.Excepted || row.Why.Code == reason.LegitimateSurge
+		sampled := !row.Effect.At.IsZero() && row.Effect.QuietSince.IsZero()
+		if !row.Link.IsValid() && !legitimate && sampled {
+			largest[row.Customer] = max(largest[row.Customer], row.Inbound)
+		}
+	}
+	for i := range rows {
+		row := &rows[i]
+		suffers := harmed[row.Customer] != nil || row.Effect.Health == Harmed
+		if suffers && row.Link.IsValid() && max(row.Inbound, 0) < largest[row.Customer] {
+			blamed := Prefixes([]string{harmed[row.Customer].GetTarget()}) // rules may have stopped the larger attack
+			row.bystander = !impact.Overlap(row.Targets, blamed)
+		}
 	}
 }
 

@@ -25,6 +25,7 @@ type Row struct {
 
 	unstarted []*Report // those with prepared rules and no mitigation
 	dismissed bool      // a person has marked its incident as not an attack
+	bystander bool      // see markBystanders
 	lingers   bool      // it stands for a harm that outlasts a reported attack, and is no attack of its own
 }
 

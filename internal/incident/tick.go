@@ -183,7 +183,7 @@ func (t *tick) gather(rows []Row, harms []*pb.Harm) {
 		for _, id := range row.Mitigations {
 			reported[id] = true
 		}
-		if first, known := mostUrgent[row.Customer]; (!known || first.judged != "") && k.kind == kindAttack {
+		if first, known := mostUrgent[row.Customer]; (!known || first.judged != "") && k.kind == kindAttack && !row.bystander {
 			mostUrgent[row.Customer] = k
 		}
 	}

@@ -139,7 +139,8 @@ func (row *Row) tolerates(trouble reason.Code) bool {
 		young := e.NoAttack == NotYet || (!e.At.IsZero() && e.At.Sub(row.First) < settled)
 		return row.quiet() || (e.Settling && young) // its rule may be seconds away
 	case row.Link.IsValid(): // only probes show that the attacked router copes
-		return mayWait && (e.Health == "" || e.Line.GetSource() == string(line.ByProbes))
+		explained := row.bystander && e.Line != nil && e.Line.ProbeLossShare != nil // the larger attack pages for the lost probes
+		return explained || (mayWait && (e.Health == "" || e.Line.GetSource() == string(line.ByProbes)))
 	case trouble == GetsThroughCode && e.Contradiction == "":
 		return mayWait || (e.Health == Crowded && e.PassedVector != attack.VectorSYNFlood)
 	default:

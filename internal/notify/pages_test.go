@@ -8,6 +8,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/tidegate/tidegate/internal/incident"
+	"github.com/tidegate/tidegate/internal/line"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/decide"
@@ -146,5 +147,37 @@ func TestInconclusiveCheckChangesNoAlert(t *testing.T) {
 	}
 	if diff := cmp.Diff(firing(incident.Online), firing(incident.HealthUnknown)); diff != "" {
 		t.Error(diff)
+	}
+}
+
+func TestHarmPagesForTheAttackThatCausesIt(t *testing.T) {
+	t.Parallel()
+	const link = "100.64.0.2/32"
+	congested := line.Account{State: line.Congested, Source: line.ByProbes}
+	for name, c := range map[string]struct {
+		gigabits float64 // on the link
+		blamed   string
+		want     string
+	}{
+		"a decoy on the link":           {0.001, "", "suggest_rule"},
+		"a larger attack on the link":   {50, "", "filter_on_routers"},
+		"the larger attack is filtered": {2, link, "filter_on_routers"},
+	} {
+		w := newWorld(t)
+		w.report("a", "dns_amplification", 42, attack.SignalStart, "203.0.113.10/32")
+		w.report("b", "udp_flood", c.gigabits, attack.SignalStart, link)
+		e := incident.NoEffect("none")
+		e.Health = incident.Harmed
+		e.Line = incident.LineProto(congested)
+		e.Line.ProbeLossShare = new(0.8)
+		e.At = w.State().At()
+		w.book.Publish(incident.Effects{Attacks: map[incident.Key]*incident.Effect{{Source: "flowmon", ID: "a"}: e, {Source: "flowmon", ID: "b"}: e}})
+		w.book.SetHarms([]*pb.Harm{{Customer: "uni-a", Target: c.blamed}})
+		w.wantPages(name, customerHarmed)
+		for _, in := range w.book.Snapshot() {
+			if paged := in.GetStatus() == incident.NeedsYou; paged && in.GetAssessment().GetAction() != c.want {
+				t.Errorf("%s: %v", name, in.GetAssessment())
+			}
+		}
 	}
 }
