@@ -139,13 +139,17 @@ func (row *Row) tolerates(trouble reason.Code) bool {
 		young := e.NoAttack == NotYet || (!e.At.IsZero() && e.At.Sub(row.First) < settled)
 		return row.quiet() || (e.Settling && young) // its rule may be seconds away
 	case row.Link.IsValid(): // only probes show that the attacked router copes
-		explained := row.bystander && e.Line != nil && e.Line.ProbeLossShare != nil // the larger attack pages for the lost probes
-		return explained || (mayWait && (e.Health == "" || e.Line.GetSource() == string(line.ByProbes)))
+		return row.probesLostToAnother() || (mayWait && (e.Health == "" || e.Line.GetSource() == string(line.ByProbes)))
 	case trouble == GetsThroughCode && e.Contradiction == "":
 		return mayWait || (e.Health == Crowded && e.PassedVector != attack.VectorSYNFlood)
 	default:
 		return mayWait
 	}
+}
+
+// probesLostToAnother reports whether a larger attack, which has its own page, explains the lost probes of an attacked link.
+func (row *Row) probesLostToAnother() bool {
+	return row.bystander && row.Effect.Line != nil && row.Effect.Line.ProbeLossShare != nil
 }
 
 // missesIngress reports whether the rules are, or may be, missing where the attack enters.
