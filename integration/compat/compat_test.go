@@ -17,6 +17,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -144,6 +145,9 @@ func pause(t *testing.T) {
 	}
 }
 
+// takenPorts holds the results of freePort. The kernel may offer a port again until its node has started.
+var takenPorts sync.Map
+
 func freePort(t *testing.T) string {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
@@ -151,6 +155,9 @@ func freePort(t *testing.T) string {
 		t.Fatal(err)
 	}
 	defer l.Close()
+	if _, taken := takenPorts.LoadOrStore(l.Addr().String(), true); taken {
+		return freePort(t)
+	}
 	return l.Addr().String()
 }
 
