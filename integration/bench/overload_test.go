@@ -105,7 +105,8 @@ func (a *arena) overload(b *testing.B, s *suite, most float64) {
 	defer tick.Stop()
 	defer look.Stop()
 	began := time.Now()
-	for time.Since(began) < overloadFor {
+	thirdBegan := began
+	for third := 0; third < len(thirds); { // an overloaded node may take seconds to report its memory, so each third ends with a reading
 		select {
 		case <-s.ctx.Done():
 			b.Fatal(s.ctx.Err())
@@ -119,8 +120,12 @@ func (a *arena) overload(b *testing.B, s *suite, most float64) {
 			}
 		case <-look.C:
 			m := a.n.memory(b)
-			h := &thirds[min(2, int(3*time.Since(began)/overloadFor))]
+			h := &thirds[third]
 			h.resident, h.live = max(h.resident, m.resident), max(h.live, m.live)
+			if time.Since(thirdBegan) >= overloadFor/3 {
+				third++
+				thirdBegan = time.Now()
+			}
 		}
 	}
 	took := time.Since(began).Seconds()
@@ -133,9 +138,9 @@ func (a *arena) overload(b *testing.B, s *suite, most float64) {
 	s.report.add(figure{
 		Chapter: chapter, Name: "growth of the node's resident memory", Value: peak - before.resident, Unit: "MiB", AtMost: overloadGrowth,
 		Definition: fmt.Sprintf("resident before %.0f, at most %.0f, %.0f, %.0f in each third, after %.0f MiB; live heap %.0f, %.0f, %.0f, %.0f, %.0f "+
-			"MiB; %s of messages of %d signals on %d streams of one detector that waits for no verdict and heeds no retry_after", before.resident,
+			"MiB; %.0f s of messages of %d signals on %d streams of one detector that waits for no verdict and heeds no retry_after", before.resident,
 			thirds[0].resident, thirds[1].resident, thirds[2].resident, after.resident, before.live, thirds[0].live, thirds[1].live, thirds[2].live,
-			after.live, overloadFor, overloadBatch, overloadStreams),
+			after.live, took, overloadBatch, overloadStreams),
 	})
 	s.report.add(figure{
 		Chapter: chapter, Name: "live heap in the last third, ratio to the second", Value: thirds[2].live / thirds[1].live, Unit: "x", AtMost: 1.25,
