@@ -230,7 +230,7 @@ func (a *analysis) derive(targets []netip.Prefix, link bool, attack *incident) s
 func (a *analysis) input(targets []netip.Prefix, link bool, attack *incident) signature.Input {
 	s := a.site
 	family := space.FamilyOf(targets[0])
-	baseline := s.baselineOf(targets, link, maxPerZone, &s.episode.thinner)
+	baseline := s.baselineOf(targets, link, maxPerZone, s.episode.derivationThinner())
 	in := signature.Input{
 		Learning:       a.tooShort(baseline) || slices.ContainsFunc(a.allocationsIn(targets[0]), func(o *allocation) bool { return !a.ready(o) }),
 		BothDirections: s.seesBothDirections(),
@@ -409,7 +409,7 @@ func (a *analysis) apply(attack *incident, g group, r signature.Result) {
 // update gives an attack, which it starts if that is nil, the signatures of a result if they are to be reported, and its rest if any.
 func (a *analysis) update(attack *incident, g group, r signature.Result, separable bool, rest *signature.Result) {
 	if attack == nil {
-		id := fmt.Sprintf("flows-%s-%d-%04x", g.targets[0].Addr(), a.now.Unix(), a.site.episode.random.Uint32N(1<<16))
+		id := fmt.Sprintf("flows-%s-%d-%04x", g.targets[0].Addr(), a.now.Unix(), a.site.episode.attackIDs.Uint32N(1<<16))
 		attack = newIncident(id, g.link)
 		a.site.attacks = append(a.site.attacks, attack)
 		a.site.episode.reported = true

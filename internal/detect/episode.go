@@ -2,6 +2,7 @@ package detect
 
 import (
 	"math"
+	"math/rand/v2"
 	"slices"
 
 	"github.com/tidegate/tidegate/internal/detect/signature"
@@ -30,9 +31,39 @@ const (
 	newGrowth = 1.25
 )
 
+// An episode has a separate stream of random numbers for each purpose, so that an additional attack
+// or derivation does not change which samples are kept afterwards.
+const (
+	sampleStream = iota
+	attackIDStream
+	// firstDerivationStream is the stream of the episode's first second. Each later second uses the
+	// next number.
+	firstDerivationStream
+)
+
+// episodeSeed determines all random numbers of an episode.
+type episodeSeed struct {
+	start    uint64 // the detector's seed plus the second in which the episode began
+	customer uint64 // a hash of the customer's ID
+}
+
+// stream returns a generator that is positioned at the start of the stream with the given number.
+func (s episodeSeed) stream(number uint64) *rand.Rand {
+	return rand.New(rand.NewPCG(s.start, s.customer+number))
+}
+
+// derivationThinner returns a thinner for one derivation. Its choices depend only on the episode
+// and its age, and not on earlier derivations.
+func (e *episode) derivationThinner() *thinner {
+	return &thinner{random: e.seed.stream(firstDerivationStream + uint64(e.age))}
+}
+
 // episode is a time in which a site has excess traffic, which may or may not be an attack. Times are seconds since its start.
 type episode struct {
 	thinner
+	seed      episodeSeed
+	attackIDs *rand.Rand // draws the random part of attack IDs
+
 	age      float64
 	batches  []batch // one per tick, oldest first
 	waiting  bool    // a trigger waits for the tick's samples

@@ -2,7 +2,6 @@ package detect
 
 import (
 	"hash/fnv"
-	"math/rand/v2"
 	"slices"
 
 	"github.com/tidegate/tidegate/internal/detect/signature"
@@ -122,7 +121,12 @@ func (d *Detector) openEpisode(s *site) {
 	}
 	name := fnv.New64a()
 	name.Write([]byte(s.ID))
-	s.episode = &episode{thinner: thinner{random: rand.New(rand.NewPCG(d.seed+uint64(d.observed), name.Sum64()))}}
+	seed := episodeSeed{start: d.seed + uint64(d.observed), customer: name.Sum64()}
+	s.episode = &episode{
+		thinner:   thinner{random: seed.stream(sampleStream)},
+		seed:      seed,
+		attackIDs: seed.stream(attackIDStream),
+	}
 }
 
 // closeEpisode ends a site's episode, and remembers the load that its line has carried.
