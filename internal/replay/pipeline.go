@@ -31,6 +31,11 @@ const inventoryInterval = 15 * time.Second
 // duplicatesShare is the detector's memory divided by that of the duplicate filter, as in a collector.
 const duplicatesShare = 16
 
+// hashSeed replaces the random hash seeds of a collector, so that the same input always causes the
+// same collisions and therefore the same decisions. The value is arbitrary, but has well-mixed bits
+// like a random seed: it is the fractional part of the square root of 2.
+const hashSeed = 0x6a09e667f3bcc908
+
 // Config configures a Pipeline.
 type Config struct {
 	Documents []*tidegatev1.Document // the inventory and the policies
@@ -78,9 +83,10 @@ func NewPipeline(cfg Config, start time.Time, log *slog.Logger) (*Pipeline, erro
 		return nil, err
 	}
 	p := &Pipeline{Detector: detect.New(cfg.Detect, log), Cluster: cluster, judged: cfg.Judged, probes: cfg.Probes, recorded: cfg.Recorded}
-	p.sieve = collector.NewSieve(cfg.Detect.Memory/duplicatesShare, p.Detector.Calm)
+	p.sieve = collector.NewSieve(cfg.Detect.Memory/duplicatesShare, hashSeed, p.Detector.Calm)
 	p.Ports = ports.New(p.Detector.AddPort)
 	cfg.Decode.Counters = p.Ports.Add
+	cfg.Decode.HashSeed = hashSeed
 	p.Decoder = decode.New(cfg.Decode, log, p.flow)
 	p.watchIncidents(cfg, log)
 	return p, p.poll(context.Background(), start)

@@ -33,9 +33,16 @@ type Sieve struct {
 	places map[netip.Addr]uint16
 }
 
-// NewSieve returns one of about that many bytes. IsCalm is as Config.Calm.
-func NewSieve(bytes int64, isCalm func(netip.Prefix) bool) *Sieve {
-	return &Sieve{sieve: sieve{newDeduplicator(bytes), calm.New(isCalm, 0)}, recent: newRecentDatagrams(), places: map[netip.Addr]uint16{}}
+// NewSieve returns a Sieve that uses about the given number of bytes. The function isCalm has the
+// meaning of Config.Calm. Sieves with the same hashSeed keep the same flows.
+func NewSieve(bytes int64, hashSeed uint64, isCalm func(netip.Prefix) bool) *Sieve {
+	dedup := newDeduplicator(bytes)
+	dedup.seed = hashSeed
+	return &Sieve{
+		sieve:  sieve{dedup, calm.New(isCalm, 0)},
+		recent: newRecentDatagrams(),
+		places: map[netip.Addr]uint16{},
+	}
 }
 
 // Repeats reports whether an exporter's datagram has just been seen before.

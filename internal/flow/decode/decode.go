@@ -55,6 +55,9 @@ type Config struct {
 	Memory int
 	// Counters takes the interface counters of sFlow. If it is nil, they are not read.
 	Counters func(at time.Time, c Counters)
+	// HashSeed seeds the hash tables of flows. If it is 0, the decoder chooses a random seed, so that
+	// senders cannot provoke collisions. Simulations set it to get repeatable results.
+	HashSeed uint64
 }
 
 // RateOf returns the configured sampling rate of an exporter, or 0.
@@ -170,7 +173,8 @@ var errShort = errors.New("it is cut off")
 // New makes a decoder that hands each flow to a function.
 func New(cfg Config, log *slog.Logger, flow func(*Flow)) *Decoder {
 	return &Decoder{
-		cfg: cfg, log: log, flow: flow, exporters: map[netip.Addr]*exporter{}, seed: rand.Uint64(),
+		cfg: cfg, log: log, flow: flow, exporters: map[netip.Addr]*exporter{},
+		seed:   cmp.Or(cfg.HashSeed, rand.Uint64()),
 		memory: memory{limit: cmp.Or(cfg.Memory, defaultMemory)}, fields: make([]field, 0, maxFields),
 	}
 }
