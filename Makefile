@@ -106,6 +106,10 @@ wire: build ## real applications on a flooded line, scored, in about 25 minutes 
 calm: ## ordinary days without an attack: false rules, pages and incidents (CALM='-run morning -capacity true')
 	$(GO) run ./integration/calm $(CALM)
 
+.PHONY: record
+record: ## compare the detector's decisions with the committed record (RECORD='short defence/untidy calm', UPDATE=1)
+	integration/record/run $(if $(UPDATE),update,check) $(RECORD)
+
 .PHONY: bench-flows
 bench-flows: build ## the same flows to tidegate and FastNetMon: fixed and marginal CPU, loss, memory (TIDEGATE_FLOWS=40000)
 	TIDEGATE_BIN=$(CURDIR)/bin/tidegate $(GO) test -v -run '^$$' -bench '^BenchmarkFlows$$/$(BENCH)' -benchtime 1x -timeout 30m ./integration/bench

@@ -7,6 +7,8 @@ import (
 	"io"
 	"strings"
 	"testing"
+
+	"github.com/tidegate/tidegate/integration/record/recordtest"
 )
 
 func networkOf(t *testing.T, flags string) *network {
@@ -104,8 +106,10 @@ func TestJudge(t *testing.T) {
 func TestPlantedFloodIsFound(t *testing.T) {
 	const flags = "-run floods -customers 3 -for 36m -sampling 8000 -capacity true -policies ../../cmd/tidegate/defaults/policies.yaml"
 	var out strings.Builder
-	err := execute(t.Context(), strings.Fields(flags), &out)
+	dir := t.TempDir()
+	err := execute(t.Context(), append(strings.Fields(flags), "-record", dir), &out)
 	if err != nil || !strings.Contains(out.String(), "floods found 1 of 1") || strings.Contains(out.String(), "filtered 0,") {
 		t.Errorf("%v\n%s", err, &out)
 	}
+	recordtest.Check(t, dir, "testdata/record")
 }

@@ -21,8 +21,8 @@ func words(b []byte, w ...uint32) []byte {
 	return b
 }
 
-// record is an entry of a router's flow cache.
-type record struct {
+// cacheEntry is an entry of a router's flow cache.
+type cacheEntry struct {
 	tuple
 	flags          uint8
 	bytes, packets uint32
@@ -37,8 +37,8 @@ type router struct {
 	address, sampling           uint32
 	boot                        time.Time
 	send                        sink
-	cache                       map[tuple]*record
-	records                     []*record
+	cache                       map[tuple]*cacheEntry
+	records                     []*cacheEntry
 	body, out                   []byte
 	n, datagrams, samples, sent uint32
 }
@@ -47,7 +47,7 @@ func (e *router) add(p packet, now time.Time) {
 	if e.cache != nil {
 		r := e.cache[p.tuple]
 		if r == nil {
-			r = &record{tuple: p.tuple, first: now}
+			r = &cacheEntry{tuple: p.tuple, first: now}
 			e.cache[p.tuple] = r
 			e.records = append(e.records, r)
 		}
@@ -104,7 +104,7 @@ func (e *router) expire(now time.Time) {
 		template = words(template, f[0]<<16|f[1])
 	}
 	e.set(2, template, now)
-	e.records = slices.DeleteFunc(e.records, func(r *record) bool {
+	e.records = slices.DeleteFunc(e.records, func(r *cacheEntry) bool {
 		if now.Sub(r.first) < activeTimeout && now.Sub(r.last) < inactiveTimeout {
 			return false
 		}

@@ -10,6 +10,7 @@ import (
 	"io"
 	"os"
 	"os/signal"
+	"path/filepath"
 	"runtime"
 	"runtime/debug"
 	"runtime/pprof"
@@ -44,6 +45,7 @@ func main() {
 type options struct {
 	run
 	names, policies, profile, saveTo string
+	recordDir                        string
 	parallel                         int
 	verbose                          bool
 }
@@ -56,6 +58,7 @@ func parse(args []string) (*options, error) {
 	set.StringVar(&o.policies, "policies", "cmd/tidegate/defaults/policies.yaml", "file of policies")
 	set.StringVar(&o.profile, "cpuprofile", "", "write a CPU profile to this file")
 	set.StringVar(&o.saveTo, "save", "", "only write one run's pcap and inventories to this directory")
+	set.StringVar(&o.recordDir, "record", "", "write the decision record to this directory")
 	set.IntVar(&o.parallel, "parallel", runtime.GOMAXPROCS(0), "runs at a time")
 	set.BoolVar(&o.verbose, "v", false, "print tidegate's log to standard error")
 	if err := set.Parse(args); err != nil {
@@ -64,7 +67,7 @@ func parse(args []string) (*options, error) {
 	if set.NArg() > 0 {
 		return nil, fmt.Errorf("unexpected argument %q", set.Arg(0))
 	}
-	notRepeated := []string{"run", "for", "capacity", "customer", "cpuprofile", "parallel", "v"}
+	notRepeated := []string{"run", "for", "capacity", "customer", "cpuprofile", "parallel", "record", "v"}
 	set.Visit(func(f *flag.Flag) {
 		if f.Name == "from" && o.names == "" {
 			o.names = customRun
@@ -171,6 +174,12 @@ func (o *options) playAll(ctx context.Context, runs []run, out io.Writer) error 
 					s := one.judge(out)
 					fmt.Fprintf(out, "== %s, capacity=%s, %s\n", r.name, one.capacity, &s)
 					total.add(s)
+					if o.recordDir == "" {
+						continue
+					}
+					if err := one.decisions.Write(filepath.Join(o.recordDir, r.name)); err != nil {
+						return err
+					}
 				}
 				return nil
 			})

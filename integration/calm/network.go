@@ -103,7 +103,7 @@ func (n *network) play(ctx context.Context, send sink, step func(t int, now time
 	for i := range routers {
 		routers[i] = &router{address: firstRouter + uint32(i), sampling: uint32(n.sampling), boot: now.Add(-time.Hour), send: send}
 		if n.ipfix {
-			routers[i].cache = map[tuple]*record{}
+			routers[i].cache = map[tuple]*cacheEntry{}
 		}
 	}
 	var due [ticks][]packet

@@ -10,6 +10,7 @@ import (
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/bgp/wanted"
+	"github.com/tidegate/tidegate/integration/record"
 	"github.com/tidegate/tidegate/internal/config/manifest"
 	"github.com/tidegate/tidegate/internal/config/strict"
 	"github.com/tidegate/tidegate/internal/detect"
@@ -53,6 +54,9 @@ type observer struct {
 	rules    []flowspec.Rule // of that state
 	events   []*event        // by their start
 	latest   map[subject]*event
+
+	second    int            // the second that is being played
+	decisions *record.Record // has one scenario, which is named after the capacity
 }
 
 func newObserver(n *network, capacity string, policies []byte, log *slog.Logger) (*observer, error) {
@@ -64,12 +68,17 @@ func newObserver(n *network, capacity string, policies []byte, log *slog.Logger)
 	}
 	o := &observer{network: n, capacity: capacity, random: rand.New(rand.NewPCG(1, 1)), latest: map[subject]*event{}}
 	cfg := replay.Config{Documents: manifest.Protos(documents), Measure: true, Detect: detect.Config{Memory: detectorMemory, Seed: n.seed}}
+	o.decisions = record.New(capacity)
+	cfg.Judged = func(signal *pb.Signal, verdict *pb.Verdict) {
+		o.decisions.AddSignal(capacity, o.second, signal, verdict)
+	}
 	o.pipeline, err = replay.NewPipeline(cfg, date(n.first()), log)
 	return o, err
 }
 
 // step plays second t.
 func (o *observer) step(ctx context.Context, t int, now time.Time) error {
+	o.second = t
 	if err := o.pipeline.Step(ctx, now); err != nil {
 		return err
 	}

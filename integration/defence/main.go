@@ -38,10 +38,15 @@ type flags struct {
 }
 
 func main() {
-	if err := execute(context.Background(), os.Args[1:], os.Stdout); err != nil {
-		fmt.Fprintln(os.Stderr, "defence:", err)
+	err := execute(context.Background(), os.Args[1:], os.Stdout)
+	if err == nil {
+		return
+	}
+	fmt.Fprintln(os.Stderr, "defence:", err)
+	if errors.Is(err, errHarm) {
 		os.Exit(1)
 	}
+	os.Exit(2)
 }
 
 func parseFlags(args []string) (*flags, error) {
@@ -82,6 +87,7 @@ func parseFlags(args []string) (*flags, error) {
 	set.BoolVar(&r.repeats, "vv", false, "like -v, and also signals that get the same verdict again")
 	set.BoolVar(&f.brief, "brief", false, "print only the summary")
 	set.BoolVar(&f.json, "json", false, "print all scores as JSON")
+	set.StringVar(&r.recordDir, "record", "", "write the decision record to this directory")
 	set.IntVar(&f.jobs, "jobs", runtime.GOMAXPROCS(0), "runs at a time")
 	set.StringVar(&f.cpuProfile, "cpuprofile", "", "write a CPU profile to this file")
 	if err := set.Parse(args); err != nil {
@@ -182,6 +188,11 @@ func execute(ctx context.Context, args []string, out io.Writer) (err error) {
 	runs, err := f.runs()
 	if err != nil {
 		return err
+	}
+	if f.template.recordDir != "" {
+		if err := checkRecordPaths(runs); err != nil {
+			return err
+		}
 	}
 	var group errgroup.Group
 	group.SetLimit(max(f.jobs, 1))

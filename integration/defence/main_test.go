@@ -13,39 +13,43 @@ import (
 
 	"github.com/tidegate/tidegate/integration/defence/judge"
 	"github.com/tidegate/tidegate/integration/defence/traffic"
+	"github.com/tidegate/tidegate/integration/record/recordtest"
 )
 
 // play runs the command, and returns its scores.
-func play(t *testing.T, args string) (runs []run, err error) {
+func play(t *testing.T, args string, moreArgs ...string) (runs []run, err error) {
 	t.Helper()
 	const paths = "-json -scenarios scenarios -policies ../../cmd/tidegate/defaults/policies.yaml "
 	var out strings.Builder
-	err = execute(t.Context(), strings.Fields(paths+args), &out)
+	err = execute(t.Context(), append(strings.Fields(paths+args), moreArgs...), &out)
 	if json.Unmarshal([]byte(out.String()), &runs) != nil {
 		t.Fatal(err)
 	}
 	return runs, err
 }
 
-// TestShortBenchmark is the part of make defence that runs in CI.
+// TestShortBenchmark is the part of make defence and of the decision record that runs in CI.
 func TestShortBenchmark(t *testing.T) {
 	for _, row := range []struct {
-		args             string
+		name, args       string
 		online, defended int // at least
 	}{
-		{"-set open -only ^(01|03|07|12|16|17|24) -seconds 200", 5, 5},
-		{"-set open -only ^(01|03|10) -export ipfix10 -seconds 220", 3, 2}, // GRE has recurring flows, and gets a limit
-		{"-set open -only ^(01|07) -profile sros-7750 -seconds 200", 2, 2},
-		{"-set hard -only ^(05|07|10|13|14|17) -seconds 240", 6, 0},
-		{"-set surges -only ^(01|06|08|09) -seconds 200 -outbound -icmp", 0, 0},
-		{"-set untidy -only ^(03|22) -seconds 240 -counters", 1, 0},
+		{"sflow", "-set open -only ^(01|03|07|12|16|17|24) -seconds 200", 5, 5},
+		{"ipfix", "-set open -only ^(01|03|10) -export ipfix10 -seconds 220", 3, 2}, // GRE has recurring flows, and gets a limit
+		{"profile", "-set open -only ^(01|07) -profile sros-7750 -seconds 200", 2, 2},
+		{"hard", "-set hard -only ^(05|07|10|13|14|17) -seconds 240", 6, 0},
+		{"surges", "-set surges -only ^(01|06|08|09) -seconds 200 -outbound -icmp", 0, 0},
+		{"counters", "-set untidy -only ^(03|22) -seconds 240 -counters", 1, 0},
 	} {
-		t.Run(row.args, func(t *testing.T) {
+		t.Run(row.name, func(t *testing.T) {
 			t.Parallel()
-			runs, err := play(t, row.args)
+			dir := t.TempDir()
+			runs, err := play(t, row.args, "-record", dir)
 			if s := runs[0].Summary; err != nil || s.Online < row.online || s.Defended < row.defended {
-				t.Errorf("%v: %+v", err, runs[0].Scores)
+				t.Errorf("%s: %v: %+v", row.args, err, runs[0].Scores)
 			}
+			got := filepath.Join(dir, runs[0].recordPath())
+			recordtest.Check(t, got, filepath.Join("testdata", "record", row.name))
 		})
 	}
 }
@@ -54,6 +58,18 @@ func TestSameSeedSameScores(t *testing.T) {
 	runs, err := play(t, "-set open -only ntp -seed 1,1,2 -seconds 160")
 	if err != nil || !reflect.DeepEqual(runs[0], runs[1]) || reflect.DeepEqual(runs[0].Scores, runs[2].Scores) {
 		t.Errorf("%v: %+v", err, runs)
+	}
+}
+
+func TestRecordRefusesToOverwriteARun(t *testing.T) {
+	args := []string{
+		"-set", "open", "-seed", "1,1", "-record", t.TempDir(),
+		"-policies", "../../cmd/tidegate/defaults/policies.yaml",
+	}
+	const want = "two runs to open-sflow-seed-1"
+	err := execute(t.Context(), args, io.Discard)
+	if err == nil || !strings.Contains(err.Error(), want) {
+		t.Errorf("execute(%q) = %v, want an error that contains %q", args, err, want)
 	}
 }
 

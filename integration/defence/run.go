@@ -12,6 +12,7 @@ import (
 
 	"github.com/tidegate/tidegate/integration/defence/judge"
 	"github.com/tidegate/tidegate/integration/defence/traffic"
+	"github.com/tidegate/tidegate/integration/record"
 )
 
 // run is one set, played once, and its result.
@@ -37,6 +38,7 @@ type run struct {
 	target    target
 	scenarios string // the directory of the sets
 	cesnet    string // the path of an extract, in place of a set
+	recordDir string // where the decision record is written; empty: nowhere
 	policies  []byte
 	verbose   io.Writer
 	repeats   bool
@@ -71,15 +73,23 @@ func (r *run) play(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	var names []string
+	for _, scenario := range scenarios {
+		names = append(names, scenario.Name)
+	}
+	decisions := record.New(names...)
 	for _, group := range networks(scenarios) {
-		if err := r.playNetwork(ctx, group); err != nil {
+		if err := r.playNetwork(ctx, group, decisions); err != nil {
 			return fmt.Errorf("%s, %s: %w", r.title(), group[0].Name, err)
 		}
 	}
 	slices.SortFunc(r.Scores, func(a, b judge.Score) int { return strings.Compare(a.Scenario, b.Scenario) })
 	r.Summary = judge.Summarize(r.Scores)
 	r.Failures = r.failures()
-	return nil
+	if r.recordDir == "" {
+		return nil
+	}
+	return decisions.Write(filepath.Join(r.recordDir, r.recordPath()))
 }
 
 // networks gives each scenario with an edge a network of its own, and one to all others.
@@ -98,8 +108,15 @@ func networks(scenarios []*traffic.Scenario) (groups [][]*traffic.Scenario) {
 	return groups
 }
 
-func (r *run) playNetwork(ctx context.Context, scenarios []*traffic.Scenario) error {
-	trace := &trace{out: r.verbose, repeats: r.repeats, scenarios: scenarios, attacks: map[string]*tracedAttack{}, incidents: map[string]string{}}
+func (r *run) playNetwork(ctx context.Context, scenarios []*traffic.Scenario, decisions *record.Record) error {
+	trace := &trace{
+		out:       r.verbose,
+		repeats:   r.repeats,
+		scenarios: scenarios,
+		decisions: decisions,
+		attacks:   map[string]*tracedAttack{},
+		incidents: map[string]string{},
+	}
 	trace.begin()
 	n, err := newNetwork(r, scenarios, trace)
 	if err != nil {

@@ -13,6 +13,7 @@ import (
 
 	"github.com/tidegate/tidegate/integration/defence/judge"
 	"github.com/tidegate/tidegate/integration/defence/traffic"
+	"github.com/tidegate/tidegate/integration/record"
 	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -21,6 +22,7 @@ type trace struct {
 	out       io.Writer // nil: nothing is printed
 	repeats   bool      // also signals that get the verdict of the one before
 	scenarios []*traffic.Scenario
+	decisions *record.Record
 	second    int
 	attacks   map[string]*tracedAttack
 	incidents map[string]string // the last printed state, by ID
@@ -111,6 +113,7 @@ func (t *trace) judged(signal *tidegatev1.Signal, verdict *tidegatev1.Verdict) {
 		})}
 		t.attacks[signal.GetAttackId()] = attack
 	}
+	t.decisions.AddSignal(attack.scenario, t.second, signal, verdict)
 	if signal.GetKind() != tidegatev1.SignalKind_SIGNAL_KIND_END {
 		attack.last = signal
 	}
@@ -148,9 +151,6 @@ func targetsOf(signal *tidegatev1.Signal) (targets []netip.Prefix) {
 }
 
 func (t *trace) changed(before, after judge.Table) {
-	if t.out == nil {
-		return
-	}
 	missing := func(sign string, some, others judge.Table) {
 		for _, rule := range some {
 			if slices.Contains(others, rule) {
@@ -158,6 +158,7 @@ func (t *trace) changed(before, after judge.Table) {
 			}
 			scenario := t.scenarioOf(func(c *traffic.Customer) bool { return judge.Table{rule}.Touching(c.Prefix) != nil })
 			t.printf(scenario, "%s %s", sign, rule.Text)
+			t.decisions.AddRule(scenario, t.second, sign, rule.Text)
 		}
 	}
 	missing("-", before, after)

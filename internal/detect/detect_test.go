@@ -40,6 +40,8 @@ type world struct {
 	output bytes.Buffer
 	usual  []sim.Stream
 	export func(*decode.Flow)
+
+	onReport func(Report) // called for each report of play; may be nil
 }
 
 func newWorld(t *testing.T, config string) *world {
@@ -77,6 +79,9 @@ func (w *world) play(seconds int, target netip.Prefix, event ...sim.Stream) (rep
 		for _, r := range w.Tick(w.clock) {
 			w.inbox.setAnswer(r.ID, answer{known: !r.Ended, mitigated: len(allMatches(&r.Result)) > 0 && r.Result.Verdict != signature.Doubtful})
 			reports = append(reports, r)
+			if w.onReport != nil {
+				w.onReport(r)
+			}
 		}
 	}
 	return reports
