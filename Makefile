@@ -116,7 +116,7 @@ bench-flows: build ## the same flows to tidegate and FastNetMon: fixed and margi
 
 .PHONY: bench-edge
 bench-edge: ## the lab's edge router: 10,000 rules against one, in turns (root)
-	$(GO) test -run '^$$' -bench '^Benchmark(Edge|HandWritten)$$' -benchtime 1x -timeout 10m ./internal/edge
+	$(GO) test -run '^$$' -bench '^Benchmark(Edge|HandWritten)$$' -benchtime 1x -timeout 10m ./internal/router/enforcer
 
 .PHONY: soak
 soak: build ## faults at random for MINUTES=10, and a scoreboard (root; SEED=)

@@ -37,13 +37,13 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/bgp/wanted"
 	"github.com/tidegate/tidegate/controller"
-	"github.com/tidegate/tidegate/internal/certwatch"
 	"github.com/tidegate/tidegate/internal/flow"
 	"github.com/tidegate/tidegate/internal/incident"
+	"github.com/tidegate/tidegate/internal/incident/analyzer"
 	"github.com/tidegate/tidegate/internal/incident/history"
-	"github.com/tidegate/tidegate/internal/incident/watch"
+	"github.com/tidegate/tidegate/internal/monitor/certwatch"
+	"github.com/tidegate/tidegate/internal/monitor/collectorhealth"
 	"github.com/tidegate/tidegate/internal/monitor/counters"
-	"github.com/tidegate/tidegate/internal/monitor/detection"
 	"github.com/tidegate/tidegate/internal/monitor/probes"
 	"github.com/tidegate/tidegate/internal/notify/mail"
 	"github.com/tidegate/tidegate/policy"
@@ -167,9 +167,9 @@ type Deps struct {
 	// History has the past incidents of Traffic; nil: only those in memory are shown.
 	History *history.History
 	// Scheduler runs the background queries of Flows, and must not run yet; nil: one of its own, which Serve runs.
-	Scheduler *watch.Scheduler
+	Scheduler *analyzer.Scheduler
 	// Collectors knows the states of collectors; nil: one of its own.
-	Collectors *detection.Registry
+	Collectors *collectorhealth.Registry
 	// Probes measures customers' lines; nil: probes are off.
 	Probes *probes.Prober
 	// Counters has what routers count, on the clock Elapsed; nil: a store of its own.
@@ -228,13 +228,13 @@ type Server struct {
 	speakers speakers
 	evidence *counters.Store
 	impacts  *impacts
-	starts   *watch.Limiter // for signals, which wait for less
+	starts   *analyzer.Limiter // for signals, which wait for less
 
 	refusedMatches atomic.Pointer[map[policy.MitigationID]bool] // on the leader, as of its last look
 
-	scheduler   *watch.Scheduler
-	suggestions *watch.Limiter
-	refiner     *watch.Refiner // nil: signals are not refined
+	scheduler   *analyzer.Scheduler
+	suggestions *analyzer.Limiter
+	refiner     *analyzer.Refiner // nil: signals are not refined
 }
 
 // New returns the API of a node. Nothing runs yet. It fails when cfg or deps are incomplete.
@@ -259,7 +259,7 @@ func New(cfg Config, deps Deps) (*Server, error) {
 		deps.History = history.New(history.Config{}, history.Deps{Incidents: deps.Traffic, Now: deps.Now, Logger: deps.Logger})
 	}
 	if deps.Collectors == nil {
-		deps.Collectors = detection.New(deps.Now)
+		deps.Collectors = collectorhealth.New(deps.Now)
 	}
 	if deps.Probes == nil {
 		deps.Probes = probes.New(probes.Deps{Now: deps.Now})
@@ -284,15 +284,15 @@ func New(cfg Config, deps Deps) (*Server, error) {
 		metrics:       m,
 		limiter:       newLimiter(cfg.Limits, deps.Elapsed),
 		drained:       make(chan struct{}),
-		impacts:       &impacts{limiter: watch.NewLimiter(deps.Now, deps.Logger), kept: map[string]keptImpact{}},
-		starts:        watch.NewLimiter(deps.Now, deps.Logger),
+		impacts:       &impacts{limiter: analyzer.NewLimiter(deps.Now, deps.Logger), kept: map[string]keptImpact{}},
+		starts:        analyzer.NewLimiter(deps.Now, deps.Logger),
 		turns: map[string]chan struct{}{
 			tidegatev1.InventoryService_Plan_FullMethodName: make(chan struct{}, 1), tidegatev1.InventoryService_Apply_FullMethodName: make(chan struct{}, 1),
 		},
 	}
 	sampler, _ := deps.Flows.(flow.Sampler)
-	s.scheduler = cmp.Or(deps.Scheduler, watch.NewScheduler(sampler, deps.Now))
-	s.suggestions = watch.NewLimiter(deps.Now, deps.Logger)
+	s.scheduler = cmp.Or(deps.Scheduler, analyzer.NewScheduler(sampler, deps.Now))
+	s.suggestions = analyzer.NewLimiter(deps.Now, deps.Logger)
 	s.refiner = s.newRefiner()
 	s.evidence = deps.Counters
 	s.inside = auth.NewInside(s.admits)

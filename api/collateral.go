@@ -10,7 +10,7 @@ import (
 	"github.com/tidegate/tidegate/controller"
 	"github.com/tidegate/tidegate/internal/flow"
 	"github.com/tidegate/tidegate/internal/impact"
-	"github.com/tidegate/tidegate/internal/incident/watch"
+	"github.com/tidegate/tidegate/internal/incident/analyzer"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/decide"
@@ -108,7 +108,7 @@ func (s *signalService) estimate(ctx context.Context, m *policy.Mitigation, sig 
 		first = now
 	}
 	q := widest(st, m, first)
-	got, unknown := watch.Ask(ctx, s.starts, func() (*attack.Estimate, error) {
+	got, unknown := analyzer.Ask(ctx, s.starts, func() (*attack.Estimate, error) {
 		percent, why, err := impact.Collateral(ctx, store, q, now)
 		return &attack.Estimate{Percent: percent, Unknown: why}, err
 	})

@@ -8,7 +8,7 @@ import (
 	"github.com/tidegate/tidegate/internal/detect/signature"
 	"github.com/tidegate/tidegate/internal/flow"
 	"github.com/tidegate/tidegate/internal/impact"
-	"github.com/tidegate/tidegate/internal/incident/watch"
+	"github.com/tidegate/tidegate/internal/incident/analyzer"
 	"github.com/tidegate/tidegate/policy"
 )
 
@@ -52,7 +52,7 @@ func (s *Server) matchingTraffic(ctx context.Context, targets []netip.Prefix, ma
 	ctx, cancel := context.WithTimeout(ctx, impactTimeout)
 	defer cancel()
 	// Withdrawals are rare, so each has a limiter of its own, and is tried even if other queries have just failed.
-	seen, unknown := watch.Ask(ctx, watch.NewLimiter(s.deps.Now, s.log), func() (*impact.Matching, error) {
+	seen, unknown := analyzer.Ask(ctx, analyzer.NewLimiter(s.deps.Now, s.log), func() (*impact.Matching, error) {
 		return impact.MeasureMatching(ctx, store, targets, matches, s.deps.Now())
 	})
 	if unknown != "" {

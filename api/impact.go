@@ -13,7 +13,7 @@ import (
 	"github.com/tidegate/tidegate/internal/detect/signature"
 	"github.com/tidegate/tidegate/internal/flow"
 	"github.com/tidegate/tidegate/internal/impact"
-	"github.com/tidegate/tidegate/internal/incident/watch"
+	"github.com/tidegate/tidegate/internal/incident/analyzer"
 	"github.com/tidegate/tidegate/policy"
 	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
@@ -29,7 +29,7 @@ const (
 
 // impacts is what the flow store said lately.
 type impacts struct {
-	limiter *watch.Limiter
+	limiter *analyzer.Limiter
 
 	mu   sync.Mutex // guards the field below
 	kept map[string]keptImpact
@@ -60,7 +60,7 @@ func (s *Server) impact(ctx context.Context, st *policy.State, m *policy.Mitigat
 	defer cancel()
 	q := queryOf(st, m, first)
 	q.Before, q.Beside = inForce(st, m, q.Space)
-	out, unknown := watch.Ask(ctx, s.impacts.limiter, func() (*tidegatev1.Impact, error) {
+	out, unknown := analyzer.Ask(ctx, s.impacts.limiter, func() (*tidegatev1.Impact, error) {
 		return s.scheduler.Session(m.Targets, first).Preview(ctx, q, now)
 	})
 	if unknown != "" {
@@ -70,7 +70,7 @@ func (s *Server) impact(ctx context.Context, st *policy.State, m *policy.Mitigat
 			out.CustomerName = c.Name
 		}
 	}
-	if unknown != watch.NoAnswer { // a refusal is kept, too: "too many flows" is the most expensive answer
+	if unknown != analyzer.NoAnswer { // a refusal is kept, too: "too many flows" is the most expensive answer
 		s.impacts.keep(key, out, now)
 	}
 	return out

@@ -7,8 +7,8 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/tidegate/tidegate/internal/congestion"
 	"github.com/tidegate/tidegate/internal/incident"
-	"github.com/tidegate/tidegate/internal/line"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/inventory"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
@@ -38,11 +38,11 @@ func (s *Server) lineReader(st *policy.State) func(*inventory.Customer) lineStat
 		w.Stated = 8 * float64(c.Bottleneck())
 		w.Probes, out.unprobed = s.deps.Probes.Summary(string(c.ID))
 		out.measured = out.unprobed == "" || w.Port.Counted
-		account := line.Judge(w)
+		account := congestion.Judge(w)
 		// The harm check also knows the usual traffic, whose collapse outranks clean probes.
-		if other := judged[c.ID]; other != nil && (account.State == line.Unknown || other.GetState() == string(line.Congested)) {
-			account.State = line.State(other.GetState())
-			account.Source = line.Source(other.GetSource())
+		if other := judged[c.ID]; other != nil && (account.State == congestion.Unknown || other.GetState() == string(congestion.Congested)) {
+			account.State = congestion.State(other.GetState())
+			account.Source = congestion.Source(other.GetSource())
 		}
 		out.account = incident.LineProto(account)
 		return out

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/tidegate/tidegate/internal/flow"
-	"github.com/tidegate/tidegate/internal/incident/watch"
+	"github.com/tidegate/tidegate/internal/incident/analyzer"
 )
 
 const (
@@ -24,7 +24,7 @@ const (
 // loadCache shares the answers of the flow store between callers, and refreshes them in the background, so that live pages neither
 // multiply the queries nor wait for them. It runs one round of queries at a time, because detection needs the store more.
 type loadCache[T any] struct {
-	limiter  *watch.Limiter
+	limiter  *analyzer.Limiter
 	querying sync.Mutex
 
 	mu      sync.Mutex // guards entries, and their fields
@@ -39,7 +39,7 @@ type cachedLoad[T any] struct {
 }
 
 func newLoadCache[T any](deps *Deps) *loadCache[T] {
-	return &loadCache[T]{limiter: watch.NewLimiter(deps.Now, deps.Logger), entries: map[string]*cachedLoad[T]{}}
+	return &loadCache[T]{limiter: analyzer.NewLimiter(deps.Now, deps.Logger), entries: map[string]*cachedLoad[T]{}}
 }
 
 // get returns a recent answer, which the caller must not change, or why there is none. It waits for a first answer until ctx ends.
@@ -87,7 +87,7 @@ func (c *loadCache[T]) refresh(ctx context.Context, s *Server, e *cachedLoad[T],
 	c.querying.Lock()
 	ctx, cancel := context.WithTimeout(ctx, loadTimeout)
 	defer cancel()
-	value, unknown := watch.Ask(ctx, c.limiter, func() (*T, error) { return query(ctx) })
+	value, unknown := analyzer.Ask(ctx, c.limiter, func() (*T, error) { return query(ctx) })
 	c.querying.Unlock()
 
 	c.mu.Lock()

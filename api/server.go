@@ -16,7 +16,7 @@ import (
 	"google.golang.org/grpc/reflection"
 
 	"github.com/tidegate/tidegate/api/auth"
-	"github.com/tidegate/tidegate/internal/incident/share"
+	"github.com/tidegate/tidegate/internal/incident/replication"
 	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -146,7 +146,7 @@ func (s *Server) Serve(ctx context.Context, l net.Listener, cfg *tls.Config) err
 	loops.Go(func() { _ = g.Serve(s.inside) }) // a listener in memory ends with the server and not before
 	loops.Go(func() { s.listen(listening) })
 	loops.Go(func() { s.shareTraffic(listening) })
-	loops.Go(func() { share.Replicate(listening, s.deps.History, s.otherHistories) })
+	loops.Go(func() { replication.Replicate(listening, s.deps.History, s.otherHistories) })
 	loops.Go(func() { s.reportRules(listening) })
 	loops.Go(func() { s.syncCollectors(listening) })
 	if s.deps.Scheduler == nil && s.refiner != nil {

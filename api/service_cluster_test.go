@@ -20,10 +20,10 @@ import (
 	"github.com/tidegate/tidegate/api/auth/pki"
 	"github.com/tidegate/tidegate/bgp/wanted"
 	"github.com/tidegate/tidegate/controller"
-	"github.com/tidegate/tidegate/internal/certwatch"
 	"github.com/tidegate/tidegate/internal/config/manifest"
 	"github.com/tidegate/tidegate/internal/flow"
 	"github.com/tidegate/tidegate/internal/incident"
+	"github.com/tidegate/tidegate/internal/monitor/certwatch"
 	"github.com/tidegate/tidegate/internal/notify/mail"
 	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
 )

@@ -11,7 +11,7 @@ import (
 
 	"github.com/tidegate/tidegate/api/internal/convert"
 	"github.com/tidegate/tidegate/controller"
-	"github.com/tidegate/tidegate/internal/monitor/detection"
+	"github.com/tidegate/tidegate/internal/monitor/collectorhealth"
 	"github.com/tidegate/tidegate/internal/sleep"
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
@@ -48,7 +48,7 @@ func (s *detectionService) ReportCollector(ctx context.Context, req *tidegatev1.
 	if err != nil {
 		return nil, err
 	}
-	if err := convert.CheckCollector(req, detection.MaxExporters); err != nil {
+	if err := convert.CheckCollector(req, collectorhealth.MaxExporters); err != nil {
 		return nil, err
 	}
 	if err := s.deps.Collectors.Report(from.Name, req.GetCollector(), req.GetSentAt().AsTime()); err != nil {
@@ -103,7 +103,7 @@ func (s *memberService) SyncCollectors(_ context.Context, req *tidegatev1.SyncCo
 
 // syncCollectors asks the other members about collectors until ctx ends.
 func (s *Server) syncCollectors(ctx context.Context) {
-	for sleep.For(ctx, detection.ReportEvery) == nil {
+	for sleep.For(ctx, collectorhealth.ReportEvery) == nil {
 		var calls sync.WaitGroup
 		for _, m := range s.others() {
 			calls.Go(func() { s.syncWith(ctx, m) })
@@ -114,7 +114,7 @@ func (s *Server) syncCollectors(ctx context.Context) {
 
 // syncWith learns nothing from a member that is down, or too old to know the call.
 func (s *Server) syncWith(ctx context.Context, m controller.Member) {
-	ctx, cancel := context.WithTimeout(ctx, detection.SyncTimeout)
+	ctx, cancel := context.WithTimeout(ctx, collectorhealth.SyncTimeout)
 	defer cancel()
 	conn, err := s.dial(m)
 	if err != nil {

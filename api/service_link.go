@@ -11,7 +11,7 @@ import (
 	"github.com/tidegate/tidegate/api/internal/convert"
 	"github.com/tidegate/tidegate/bgp/flowspec/spelling"
 	"github.com/tidegate/tidegate/internal/format"
-	judge "github.com/tidegate/tidegate/internal/monitor/links"
+	"github.com/tidegate/tidegate/internal/monitor/linkusage"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
@@ -86,7 +86,7 @@ func (s *linkService) linkProblem(st *policy.State) string {
 	}
 	switch last := st.Ledger().Last(); {
 	case last == 0:
-		return "no flows have been judged yet. With a new flow store, " + judge.FirstVerdict(st.At())
+		return "no flows have been judged yet. With a new flow store, " + linkusage.FirstVerdict(st.At())
 	case links.DayOf(st.At())-last > staleDays:
 		return fmt.Sprintf("no flows have been judged since %s", last)
 	}

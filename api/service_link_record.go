@@ -9,7 +9,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/tidegate/tidegate/internal/format"
-	judge "github.com/tidegate/tidegate/internal/monitor/links"
+	"github.com/tidegate/tidegate/internal/monitor/linkusage"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/links"
 	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
@@ -88,27 +88,27 @@ func linkNote(st *policy.State, l *policy.Link) string {
 
 // whyUnknown says in words why nothing can be said of a link for a day.
 func whyUnknown(why string) string {
-	code, seenAt := judge.SplitReason(why)
+	code, seenAt := linkusage.SplitReason(why)
 	if seenAt != "" {
 		seenAt = "; seen on " + seenAt + ": if that is the link, set its pe and interface to it"
 	}
 	if text, ok := map[string]string{
-		judge.ExporterSilent:  "its router did not report flows all day",
-		judge.QuietCustomer:   "the customer sent less than half of its usual traffic: a holiday, or a line that stands by",
-		judge.NoFlows:         "no flow records tell of its customer, or not for long enough",
-		judge.LowSampling:     "so few packets are sampled that it may have sent 10kbps unseen",
-		judge.UnknownSampling: "its router does not say how many packets it samples",
-		judge.LittleTraffic:   "it sent something, but too little to call it use",
-		judge.OtherInterface:  "it sent by another interface than the inventory has, or others forged its address",
-		judge.WrongInterface:  "it lately sent by another interface than the inventory has",
-		judge.OneWay:          "answers came to it, though it was not seen sending",
-		judge.SeveralLinks:    "only outside interfaces are sampled, and the customer has other links",
-		judge.TooManyFlows:    "there were more flows than can be judged",
-		judge.NoFamily:        "the customer has no other traffic of this address family in the flow store: check that the router exports it",
-		judge.DamagedFile:     "a flow file of that day is damaged: the leader's log names it",
-		links.Receiving:       "it receives traffic that it was not seen answering: a flood, or a one-way stream",
-		links.OverLimit:       "it sends more routing traffic, ICMP or scan replies than a router alone would",
-		links.NotInInventory:  "it was not in the inventory",
+		linkusage.ExporterSilent:  "its router did not report flows all day",
+		linkusage.QuietCustomer:   "the customer sent less than half of its usual traffic: a holiday, or a line that stands by",
+		linkusage.NoFlows:         "no flow records tell of its customer, or not for long enough",
+		linkusage.LowSampling:     "so few packets are sampled that it may have sent 10kbps unseen",
+		linkusage.UnknownSampling: "its router does not say how many packets it samples",
+		linkusage.LittleTraffic:   "it sent something, but too little to call it use",
+		linkusage.OtherInterface:  "it sent by another interface than the inventory has, or others forged its address",
+		linkusage.WrongInterface:  "it lately sent by another interface than the inventory has",
+		linkusage.OneWay:          "answers came to it, though it was not seen sending",
+		linkusage.SeveralLinks:    "only outside interfaces are sampled, and the customer has other links",
+		linkusage.TooManyFlows:    "there were more flows than can be judged",
+		linkusage.NoFamily:        "the customer has no other traffic of this address family in the flow store: check that the router exports it",
+		linkusage.DamagedFile:     "a flow file of that day is damaged: the leader's log names it",
+		links.Receiving:           "it receives traffic that it was not seen answering: a flood, or a one-way stream",
+		links.OverLimit:           "it sends more routing traffic, ICMP or scan replies than a router alone would",
+		links.NotInInventory:      "it was not in the inventory",
 	}[code]; ok {
 		return text + seenAt
 	}
@@ -125,7 +125,7 @@ func linkDays(r *links.Record) []*tidegatev1.LinkDay {
 		out = append(out, &tidegatev1.LinkDay{Day: s.Day.String(), Bytes: float64(s.Bytes)})
 	}
 	for _, g := range r.Gaps {
-		code, _ := judge.SplitReason(g.Why)
+		code, _ := linkusage.SplitReason(g.Why)
 		for d := max(g.From, g.To-links.Kept+1); d <= g.To; d++ {
 			out = append(out, &tidegatev1.LinkDay{Day: d.String(), Unknown: code})
 		}

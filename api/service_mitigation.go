@@ -15,7 +15,7 @@ import (
 	"github.com/tidegate/tidegate/api/internal/convert"
 	"github.com/tidegate/tidegate/controller"
 	"github.com/tidegate/tidegate/internal/format"
-	"github.com/tidegate/tidegate/internal/typed"
+	"github.com/tidegate/tidegate/internal/userinput"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
@@ -77,7 +77,7 @@ func orderVerdict(st *policy.State, d decide.Decision, matches string) *tidegate
 	if m := decided(st, d); m != nil && d.Verdict.Kind != policy.Refused {
 		out.Caution = st.CutsOff(m)
 	}
-	if doubt := typed.MatchDoubt(matches); doubt != "" {
+	if doubt := userinput.MatchDoubt(matches); doubt != "" {
 		out.Caution = strings.TrimSuffix(doubt+"; "+out.GetCaution(), "; ")
 	}
 	return out

@@ -7,7 +7,7 @@ import (
 	"github.com/tidegate/tidegate/api/internal/convert"
 	"github.com/tidegate/tidegate/internal/flow"
 	"github.com/tidegate/tidegate/internal/impact"
-	"github.com/tidegate/tidegate/internal/incident/watch"
+	"github.com/tidegate/tidegate/internal/incident/analyzer"
 	"github.com/tidegate/tidegate/policy"
 	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
@@ -16,16 +16,16 @@ import (
 const suggestTimeout = 8 * time.Second
 
 // newRefiner returns nil if signals are not refined.
-func (s *Server) newRefiner() *watch.Refiner {
+func (s *Server) newRefiner() *analyzer.Refiner {
 	if _, ok := s.deps.Flows.(flow.Sampler); !ok || s.cfg.NoRefinement {
 		return nil
 	}
-	cluster := watch.Cluster{State: s.ctrl.State, Leads: func() bool {
+	cluster := analyzer.Cluster{State: s.ctrl.State, Leads: func() bool {
 		_, self, _ := s.ctrl.Leader()
 		return self
 	}}
-	deps := watch.Deps{Cluster: cluster, Scheduler: s.scheduler, Incidents: s.deps.Traffic, Logger: s.log}
-	return watch.NewRefiner(deps, (&signalService{Server: s}).report)
+	deps := analyzer.Deps{Cluster: cluster, Scheduler: s.scheduler, Incidents: s.deps.Traffic, Logger: s.log}
+	return analyzer.NewRefiner(deps, (&signalService{Server: s}).report)
 }
 
 // Suggest derives rules from this node's flow store.
@@ -93,7 +93,7 @@ func (s *Server) derive(ctx context.Context, st *policy.State, req *tidegatev1.S
 	if since := req.GetSince().AsDuration(); since > 0 {
 		victim.Reported = now.Add(-since)
 	}
-	return watch.Ask(ctx, s.suggestions, func() (*impact.Suggestion, error) {
+	return analyzer.Ask(ctx, s.suggestions, func() (*impact.Suggestion, error) {
 		if req.GetSince().AsDuration() > 0 { // the operator asks for another baseline
 			return impact.NewSession(store).Derive(ctx, victim, now)
 		}

@@ -15,7 +15,7 @@ import (
 	"github.com/tidegate/tidegate/api/internal/convert"
 	"github.com/tidegate/tidegate/controller"
 	"github.com/tidegate/tidegate/internal/incident"
-	"github.com/tidegate/tidegate/internal/incident/share"
+	"github.com/tidegate/tidegate/internal/incident/replication"
 	"github.com/tidegate/tidegate/policy"
 	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
@@ -136,7 +136,7 @@ func (sh *sharer) send(ctx context.Context, whole bool) {
 	if len(others) == 0 {
 		return
 	}
-	requests := share.Encode(update)
+	requests := replication.Encode(update)
 	for _, m := range others {
 		to := sh.members[m.ID]
 		if to == nil {
@@ -171,7 +171,7 @@ func (sh *sharer) sendOne(ctx context.Context, m controller.Member, requests []*
 	if err != nil {
 		return err
 	}
-	share.Send(ctx, stream.Send, requests)
+	replication.Send(ctx, stream.Send, requests)
 	resp, err := stream.CloseAndRecv()
 	if err != nil {
 		return err
@@ -219,7 +219,7 @@ func (s *memberService) ShareTraffic(stream grpc.ClientStreamingServer[tidegatev
 			v.Add("at", "it is missing", "write the time")
 			return v.Err()
 		}
-		if err := share.Decode(&update, req); err != nil {
+		if err := replication.Decode(&update, req); err != nil {
 			return err
 		}
 	}

@@ -15,7 +15,7 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
-	"github.com/tidegate/tidegate/internal/edge"
+	"github.com/tidegate/tidegate/internal/router/enforcer"
 )
 
 // These agents serve the counters of the lab's edge router as Junos and IOS XR are documented to. They prove the transport, not the vendors' names.
@@ -36,7 +36,7 @@ type snmpObject struct {
 }
 
 // junosObjects is jnxFirewallCounterTable, in order. As the MIB says, policers count no bytes.
-func junosObjects(s *edge.Status) (out []snmpObject) {
+func junosObjects(s *enforcer.Status) (out []snmpObject) {
 	add := func(name string, kind int, packets, bytes uint64) {
 		var index []int
 		for _, text := range []string{"__flowspec_default_inet__", name} {
@@ -72,7 +72,7 @@ func passPersist(socket string) int {
 			continue
 		}
 		if time.Since(read) > time.Second {
-			s, err := edge.ReadStatus(context.Background(), socket)
+			s, err := enforcer.ReadStatus(context.Background(), socket)
 			if err != nil {
 				return 1
 			}
@@ -108,7 +108,7 @@ func (a *iosxrAgent) Subscribe(stream gnmi.GNMI_SubscribeServer) error {
 	if err != nil {
 		return err
 	}
-	s, err := edge.ReadStatus(stream.Context(), a.socket)
+	s, err := enforcer.ReadStatus(stream.Context(), a.socket)
 	if err != nil {
 		return err
 	}

@@ -11,7 +11,7 @@ import (
 	"testing"
 
 	"github.com/tidegate/tidegate/api"
-	"github.com/tidegate/tidegate/internal/cli/rehearse"
+	"github.com/tidegate/tidegate/internal/cli/policycheck"
 	"github.com/tidegate/tidegate/internal/config/manifest"
 	"github.com/tidegate/tidegate/internal/detect"
 	"github.com/tidegate/tidegate/internal/node"
@@ -119,12 +119,12 @@ func TestCasesInDocs(t *testing.T) {
 			if b.lang != "yaml cases" {
 				continue
 			}
-			cases, err := rehearse.Parse(page, []byte(b.text))
+			cases, err := policycheck.Parse(page, []byte(b.text))
 			if err != nil {
 				t.Errorf("%s:%d: %v", page, b.line, err)
 				continue
 			}
-			results, err := rehearse.Run(cases, func() (*api.Rehearsal, []*pb.FieldViolation, string) { return api.NewRehearsal(manifest.Protos(docs)) })
+			results, err := policycheck.Run(cases, func() (*api.Rehearsal, []*pb.FieldViolation, string) { return api.NewRehearsal(manifest.Protos(docs)) })
 			if err != nil {
 				t.Fatal(err)
 			}

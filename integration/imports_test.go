@@ -43,7 +43,7 @@ var layers = []layer{
 	// Random rules for everybody's tests. Chance is no pure thing, so it is a layer of its own; what ships may not import it.
 	{path: "bgp/flowspec/flowspectest", may: []string{"bgp/flowspec"}},
 	{path: "bgp/community", pure: true},
-	{path: "internal/line", pure: true},
+	{path: "internal/congestion", pure: true},
 	{path: "bgp/wanted", may: []string{"bgp/flowspec", "bgp/community"}, pure: true},
 	// What a router can do with a rule, and what it costs there; the policy asks before it announces.
 	{path: "bgp/profile", may: []string{"bgp/flowspec", "internal/format"}, pure: true},
@@ -112,8 +112,8 @@ var layers = []layer{
 	{path: "api", may: []string{
 		"bgp/filter",
 		"api/auth", "api/client", "api/internal/convert", "api/offline", "bgp/flowspec", "bgp/wanted", "controller",
-		"internal/certwatch", "internal/config/manifest", "internal/detect/signature", "internal/flow", "internal/format",
-		"internal/rollout", "internal/monitor/canary", "internal/monitor/counters", "internal/monitor/links", "internal/monitor/detection", "internal/incident/...", "internal/monitor/upstream", "internal/impact",
+		"internal/monitor/certwatch", "internal/config/manifest", "internal/detect/signature", "internal/flow", "internal/format",
+		"internal/rollout", "internal/monitor/canary", "internal/monitor/counters", "internal/monitor/linkusage", "internal/monitor/collectorhealth", "internal/incident/...", "internal/monitor/upstream", "internal/impact",
 		"internal/monitor/probes",
 		"internal/notify/mail", "policy", "policy/decide", "policy/attack", "policy/inventory", "policy/links", "policy/reason",
 		"policy/space", "proto/tidegate/v1",
@@ -124,7 +124,7 @@ var layers = []layer{
 		"api", "api/auth", "internal/config/manifest", "internal/config/strict", "policy/reason", "proto/tidegate/v1",
 	}},
 	{path: "internal/cli/fastnetmon", may: []string{"bgp/flowspec", "policy/attack", "proto/tidegate/v1"}},
-	{path: "internal/cli/rehearse", may: []string{
+	{path: "internal/cli/policycheck", may: []string{
 		"api", "bgp/flowspec", "internal/config/manifest", "internal/config/strict", "policy/reason", "proto/tidegate/v1",
 	}},
 	{
@@ -133,9 +133,9 @@ var layers = []layer{
 			"policy", // for the callback that finds a mitigation's incident
 			"api", "api/auth", "api/auth/pki", "api/desk", "api/desk/signin", "api/gateway",
 			"api/webhook", "bgp", "bgp/flowspec", "bgp/remote", "bgp/wanted", "controller",
-			"internal/certwatch", "internal/config/strict", "internal/flow", "internal/flow/clickhouse", "internal/flow/collector", "internal/flow/nfdump",
-			"internal/format", "internal/monitor/links", "internal/incident/...", "internal/monitor/upstream", "internal/notify", "internal/notify/mail",
-			"internal/monitor/counters", "internal/monitor/detection", "internal/monitor/scrubber", "internal/telemetry/...", "proto/tidegate/speaker/v1", "proto/tidegate/v1",
+			"internal/monitor/certwatch", "internal/config/strict", "internal/flow", "internal/flow/clickhouse", "internal/flow/collector", "internal/flow/nfdump",
+			"internal/format", "internal/monitor/linkusage", "internal/incident/...", "internal/monitor/upstream", "internal/notify", "internal/notify/mail",
+			"internal/monitor/counters", "internal/monitor/collectorhealth", "internal/monitor/scrubber", "internal/router/telemetry/...", "proto/tidegate/speaker/v1", "proto/tidegate/v1",
 			"internal/monitor/probes",
 		},
 	},
@@ -143,8 +143,8 @@ var layers = []layer{
 	{
 		path: "internal/cli/output",
 		may: []string{
-			"api/auth", "api/auth/pki", "api/client", "bgp/flowspec", "controller", "internal/cli/rehearse", "internal/replay", "internal/edge",
-			"internal/config/manifest", "internal/format", "internal/importer/routers", "internal/monitor/detection", "internal/incident/...", "internal/impact", "policy/inventory",
+			"api/auth", "api/auth/pki", "api/client", "bgp/flowspec", "controller", "internal/cli/policycheck", "internal/replay", "internal/router/enforcer",
+			"internal/config/manifest", "internal/format", "internal/importer/routers", "internal/monitor/collectorhealth", "internal/incident/...", "internal/impact", "policy/inventory",
 			"policy/reason", "proto/tidegate/speaker/v1", "proto/tidegate/v1",
 		},
 	},
@@ -158,7 +158,7 @@ var layers = []layer{
 	}},
 	{path: "api/desk", may: []string{
 		"api/auth", "api/desk/signin", "bgp/flowspec", "internal/config/manifest", "internal/format", "internal/impact", "internal/incident", "internal/report",
-		"internal/monitor/detection", "internal/report/plot", "policy/attack", "policy/reason", "proto/tidegate/v1",
+		"internal/monitor/collectorhealth", "internal/report/plot", "policy/attack", "policy/reason", "proto/tidegate/v1",
 	}},
 	{path: "api/desk/signin", may: []string{"api/auth", "policy", "policy/inventory"}},
 	{path: "api/gateway", may: []string{
@@ -180,7 +180,7 @@ var layers = []layer{
 	}},
 	{path: "controller/internal/logstore", may: []string{"controller/internal/codec"}},
 	{path: "controller/internal/readahead"},
-	{path: "internal/certwatch", may: []string{"api/auth", "policy"}},
+	{path: "internal/monitor/certwatch", may: []string{"api/auth", "policy"}},
 	{path: "internal/config/manifest", may: []string{"bgp/flowspec", "internal/config/strict", "policy/reason", "proto/tidegate/v1"}},
 	{path: "internal/config/profiledoc", may: []string{"bgp/flowspec", "bgp/profile", "proto/tidegate/v1"}},
 	{path: "internal/detect", may: []string{
@@ -193,26 +193,26 @@ var layers = []layer{
 		pure: true, libraries: []string{"sync"},
 	},
 	{path: "internal/detect/shard"},
-	{path: "internal/qualify", may: []string{
-		"bgp/flowspec", "bgp/profile", "internal/config/profiledoc", "internal/qualify/probe", "policy", "policy/attack", "policy/inventory",
+	{path: "internal/router/qualify", may: []string{
+		"bgp/flowspec", "bgp/profile", "internal/config/profiledoc", "internal/router/qualify/probe", "policy", "policy/attack", "policy/inventory",
 		"policy/space", "proto/tidegate/v1",
 	}},
-	{path: "internal/qualify/probe", may: []string{"bgp/flowspec"}},
-	{path: "internal/qualify/qualifytest", may: []string{"internal/lab/netns"}},
+	{path: "internal/router/qualify/probe", may: []string{"bgp/flowspec"}},
+	{path: "internal/router/qualify/qualifytest", may: []string{"internal/lab/netns"}},
 	{path: "internal/flow", may: []string{"bgp/flowspec", "policy/space"}},
-	{path: "internal/flow/busiest"},
-	{path: "internal/flow/calm", may: []string{"bgp/flowspec", "internal/flow", "internal/flow/decode"}},
+	{path: "internal/flow/topdst"},
+	{path: "internal/flow/downsample", may: []string{"bgp/flowspec", "internal/flow", "internal/flow/decode"}},
 	{path: "internal/flow/capture", may: []string{"bgp/flowspec"}},
 	{path: "internal/flow/clickhouse", may: []string{"bgp/flowspec", "internal/flow", "internal/flow/decode", "policy/space"}},
-	{path: "internal/flow/collector", may: []string{"api/auth", "bgp/flowspec", "internal/flow", "internal/flow/calm", "internal/flow/decode", "policy/space"}},
+	{path: "internal/flow/collector", may: []string{"api/auth", "bgp/flowspec", "internal/flow", "internal/flow/downsample", "internal/flow/decode", "policy/space"}},
 	{path: "internal/flow/decode", may: []string{"bgp/flowspec", "internal/flow/capture"}},
 	{path: "internal/flow/flowstest", may: []string{"bgp/flowspec", "internal/flow"}},
 	{path: "internal/flow/kafka", may: []string{"internal/flow/decode"}},
 	{path: "internal/flow/nfdump", may: []string{"bgp/flowspec", "internal/flow", "internal/flow/decode"}},
 	{path: "internal/flow/ports", may: []string{"internal/detect/signature", "internal/flow/decode", "proto/tidegate/v1"}},
-	{path: "internal/flow/unknown", pure: true},
+	{path: "internal/flow/missingfields", pure: true},
 	{path: "internal/format", pure: true},
-	{path: "internal/typed", may: []string{"bgp/flowspec"}},
+	{path: "internal/userinput", may: []string{"bgp/flowspec"}},
 	{path: "internal/importer", may: []string{"bgp/flowspec", "policy/inventory", "policy/reason", "proto/tidegate/v1"}},
 	{path: "internal/importer/netbox", may: []string{"bgp/flowspec", "internal/importer", "policy/inventory", "policy/reason", "proto/tidegate/v1"}},
 	{path: "internal/importer/routers", may: []string{"bgp/flowspec", "internal/importer", "policy/inventory", "policy/reason", "proto/tidegate/v1"}},
@@ -223,18 +223,18 @@ var layers = []layer{
 	{path: "internal/monitor/canary", may: []string{"bgp/flowspec", "bgp/wanted", "policy", "policy/decide"}},
 	// Not controller: polling shares no lock with decisions. Nor may canary import it: missing counters must not end a trial.
 	{path: "internal/monitor/counters", may: []string{
-		"bgp/flowspec", "bgp/wanted", "internal/incident", "internal/telemetry", "policy", "policy/inventory",
+		"bgp/flowspec", "bgp/wanted", "internal/incident", "internal/router/telemetry", "policy", "policy/inventory",
 		"proto/tidegate/v1",
 	}},
-	{path: "internal/monitor/links", may: []string{
+	{path: "internal/monitor/linkusage", may: []string{
 		"bgp/flowspec", "controller", "internal/flow", "policy", "policy/decide", "policy/inventory", "policy/links",
 		"policy/space",
 	}},
-	{path: "internal/rollout", may: []string{"internal/monitor/detection", "policy", "policy/decide", "policy/inventory", "policy/space", "proto/tidegate/v1"}},
-	{path: "internal/monitor/detection", may: []string{"internal/flow/ports", "internal/telemetry/snmp", "policy/inventory", "internal/detect/shard", "policy", "proto/tidegate/v1"}},
+	{path: "internal/rollout", may: []string{"internal/monitor/collectorhealth", "policy", "policy/decide", "policy/inventory", "policy/space", "proto/tidegate/v1"}},
+	{path: "internal/monitor/collectorhealth", may: []string{"internal/flow/ports", "internal/router/telemetry/snmp", "policy/inventory", "internal/detect/shard", "policy", "proto/tidegate/v1"}},
 	{path: "internal/monitor/probes", may: []string{"bgp/flowspec", "policy", "policy/attack", "policy/inventory", "proto/tidegate/v1"}},
 	{path: "internal/detect/heartbeat", may: []string{
-		"internal/detect", "internal/flow", "internal/flow/collector", "internal/flow/decode", "internal/monitor/detection", "proto/tidegate/v1",
+		"internal/detect", "internal/flow", "internal/flow/collector", "internal/flow/decode", "internal/monitor/collectorhealth", "proto/tidegate/v1",
 		"internal/detect/shard", "internal/flow/kafka", "internal/flow/ports", "bgp/flowspec",
 	}},
 	// What a node knows of attacks. Imports run from its subpackages to it, and on to impact (design decision 9).
@@ -243,10 +243,10 @@ var layers = []layer{
 		"policy/decide", "policy/inventory", "policy/reason", "policy/space", "proto/tidegate/v1",
 	}},
 	{path: "internal/incident/history", may: []string{"internal/incident", "policy", "policy/reason", "proto/tidegate/v1"}},
-	{path: "internal/incident/share", may: []string{
+	{path: "internal/incident/replication", may: []string{
 		"bgp/flowspec", "internal/incident", "internal/incident/history", "policy", "policy/inventory", "proto/tidegate/v1",
 	}},
-	{path: "internal/incident/watch", may: []string{
+	{path: "internal/incident/analyzer", may: []string{
 		"bgp/flowspec", "internal/detect/signature", "internal/flow", "internal/flow/ports", "internal/impact", "internal/incident", "policy", "policy/attack",
 		"policy/decide", "policy/inventory", "policy/reason", "policy/space", "proto/tidegate/v1",
 	}},
@@ -254,7 +254,7 @@ var layers = []layer{
 		"bgp/flowspec", "controller", "internal/incident", "policy", "policy/attack", "policy/inventory",
 	}},
 	{path: "internal/monitor/upstream", may: []string{
-		"bgp/flowspec", "bgp/wanted", "controller", "internal/flow", "internal/telemetry/snmp", "policy",
+		"bgp/flowspec", "bgp/wanted", "controller", "internal/flow", "internal/router/telemetry/snmp", "policy",
 		"policy/inventory",
 	}},
 	{path: "internal/impact", may: []string{
@@ -263,8 +263,8 @@ var layers = []layer{
 	}},
 	{path: "internal/notify", may: []string{
 		"internal/notify/mail", "policy/attack", "policy/decide", "proto/tidegate/v1",
-		"internal/monitor/detection",
-		"controller", "internal/certwatch", "internal/format", "internal/incident", "internal/monitor/upstream", "internal/signing",
+		"internal/monitor/collectorhealth",
+		"controller", "internal/monitor/certwatch", "internal/format", "internal/incident", "internal/monitor/upstream", "internal/signing",
 		"policy", "policy/inventory", "policy/reason",
 	}},
 	{path: "internal/notify/mail", may: []string{
@@ -272,7 +272,7 @@ var layers = []layer{
 		"policy/inventory", "policy/links", "proto/tidegate/v1",
 	}},
 	{path: "internal/replay", may: []string{
-		"bgp/flowspec", "internal/impact", "internal/incident", "internal/incident/watch", "internal/notify", "policy", "policy/attack", "policy/inventory",
+		"bgp/flowspec", "internal/impact", "internal/incident", "internal/incident/analyzer", "internal/notify", "policy", "policy/attack", "policy/inventory",
 		"api/offline", "internal/detect", "internal/flow", "internal/flow/capture", "internal/flow/clickhouse", "internal/flow/collector",
 		"internal/flow/decode", "internal/flow/kafka", "internal/flow/nfdump", "internal/flow/ports", "proto/tidegate/v1",
 	}},
@@ -283,14 +283,14 @@ var layers = []layer{
 	{path: "internal/signing"},
 	{path: "internal/atomicfile"},
 	{path: "internal/sleep"},
-	{path: "internal/telemetry", may: []string{"bgp/flowspec"}},
-	{path: "internal/telemetry/gnmi", may: []string{"bgp/flowspec", "internal/telemetry"}},
-	{path: "internal/telemetry/snmp", may: []string{"bgp/flowspec", "internal/flow", "internal/telemetry", "policy"}},
+	{path: "internal/router/telemetry", may: []string{"bgp/flowspec"}},
+	{path: "internal/router/telemetry/gnmi", may: []string{"bgp/flowspec", "internal/router/telemetry"}},
+	{path: "internal/router/telemetry/snmp", may: []string{"bgp/flowspec", "internal/flow", "internal/router/telemetry", "policy"}},
 	// Enforcement on Linux routers.
 	{path: "internal/bgprouter", may: []string{"bgp", "bgp/flowspec"}},
-	{path: "internal/edge", may: []string{"internal/config/strict", "internal/bgprouter", "bgp", "bgp/flowspec", "bgp/wanted"}},
+	{path: "internal/router/enforcer", may: []string{"internal/config/strict", "internal/bgprouter", "bgp", "bgp/flowspec", "bgp/wanted"}},
 	// Random rules and packets for the tests of the edge router; as flowspectest, it ships nowhere.
-	{path: "internal/edge/edgetest", may: []string{"bgp/flowspec", "bgp/flowspec/flowspectest"}},
+	{path: "internal/router/enforcer/enforcertest", may: []string{"bgp/flowspec", "bgp/flowspec/flowspectest"}},
 	// The laboratory, which ships as `tidegate demo`, `lab` and `drill`, from the ground up.
 	{path: "internal/lab/netns"},
 	{path: "internal/lab/truth"},
@@ -317,7 +317,7 @@ var layers = []layer{
 }
 
 // helpers are small packages that import at most bgp/flowspec. Every layer may use them; a pure layer only the pure ones.
-var helpers = []string{"internal/atomicfile", "internal/flow/busiest", "internal/flow/unknown", "internal/format", "internal/line", "internal/sleep", "internal/typed", "policy/ident"}
+var helpers = []string{"internal/atomicfile", "internal/flow/topdst", "internal/flow/missingfields", "internal/format", "internal/congestion", "internal/sleep", "internal/userinput", "policy/ident"}
 
 // pureStandard is what a pure package may use of the standard library: no I/O, no clock to
 // read (time is there for durations; the linter forbids time.Now), no randomness, no
@@ -342,8 +342,8 @@ var confinedModules = []confinedModule{
 	{"github.com/hashicorp/raft", func(pkg string) bool { return below(pkg, "controller") }, "controller"},
 	{"github.com/hashicorp/raft-boltdb", func(pkg string) bool { return below(pkg, "controller") }, "controller"},
 	{"github.com/hashicorp/raft-wal", func(pkg string) bool { return below(pkg, "controller") }, "controller"},
-	{"github.com/gosnmp/gosnmp", func(pkg string) bool { return pkg == "internal/telemetry/snmp" }, "internal/telemetry/snmp"},
-	{"github.com/openconfig/gnmi", func(pkg string) bool { return pkg == "internal/telemetry/gnmi" }, "internal/telemetry/gnmi"},
+	{"github.com/gosnmp/gosnmp", func(pkg string) bool { return pkg == "internal/router/telemetry/snmp" }, "internal/router/telemetry/snmp"},
+	{"github.com/openconfig/gnmi", func(pkg string) bool { return pkg == "internal/router/telemetry/gnmi" }, "internal/router/telemetry/gnmi"},
 	{"github.com/wneessen/go-mail", func(pkg string) bool { return pkg == "internal/notify/mail" }, "internal/notify/mail"},
 }
 

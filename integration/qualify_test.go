@@ -13,8 +13,8 @@ import (
 	"time"
 
 	"github.com/tidegate/tidegate/integration/routers"
-	"github.com/tidegate/tidegate/internal/qualify"
-	"github.com/tidegate/tidegate/internal/qualify/qualifytest"
+	"github.com/tidegate/tidegate/internal/router/qualify"
+	"github.com/tidegate/tidegate/internal/router/qualify/qualifytest"
 	"github.com/tidegate/tidegate/policy"
 )
 

@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/tidegate/tidegate/integration/routers"
-	"github.com/tidegate/tidegate/internal/telemetry/snmp"
+	"github.com/tidegate/tidegate/internal/router/telemetry/snmp"
 )
 
 // TestSNMPCiphers: Debian's snmpd lists its interfaces with every hash and cipher. With SHA-1, the two variants of AES differ.

@@ -24,7 +24,7 @@ import (
 	"github.com/tidegate/tidegate/controller"
 	"github.com/tidegate/tidegate/internal/flow"
 	"github.com/tidegate/tidegate/internal/incident"
-	"github.com/tidegate/tidegate/internal/monitor/detection"
+	"github.com/tidegate/tidegate/internal/monitor/collectorhealth"
 	"github.com/tidegate/tidegate/internal/notify/mail"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
@@ -53,7 +53,7 @@ type site struct {
 	api     *API // of an admin
 	attacks *incident.Store
 
-	collectors *detection.Registry
+	collectors *collectorhealth.Registry
 }
 
 // hostile is a name that must stay text.
@@ -74,7 +74,7 @@ func newSiteWithFlows(t testing.TB, flows flow.Store) *site {
 		t.Fatal(err)
 	}
 	attacks := incident.New(incident.Config{})
-	collectors := detection.New(time.Now)
+	collectors := collectorhealth.New(time.Now)
 	limits := api.Limits{Customers: 1000} // a quick machine asks for more than 20 pages a second
 	server, err := api.New(api.Config{Cluster: "lab", Limits: limits}, api.Deps{Controller: cluster.Node("n1"), Logger: log, Traffic: attacks, Collectors: collectors, Letters: texts, Flows: flows})
 	if err != nil {

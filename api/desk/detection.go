@@ -3,7 +3,7 @@ package desk
 import (
 	"context"
 
-	"github.com/tidegate/tidegate/internal/monitor/detection"
+	"github.com/tidegate/tidegate/internal/monitor/collectorhealth"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -47,11 +47,11 @@ func (v detectionView) Headline() string {
 func (v detectionView) Customers() int { return int(v.GetWatched() + v.GetLearning() + v.GetUnseen()) }
 
 // Measured says for how many customers the line is measured.
-func (v detectionView) Measured() string { return detection.MeasuredText(v.GetDetectionResponse) }
+func (v detectionView) Measured() string { return collectorhealth.MeasuredText(v.GetDetectionResponse) }
 
 // WhyUnmeasured says why some are not.
 func (detectionView) WhyUnmeasured(group *pb.UnmeasuredLines) string {
-	return detection.UnmeasuredText(group)
+	return collectorhealth.UnmeasuredText(group)
 }
 
 // Badge is the state of a collector, an exporter or a customer.

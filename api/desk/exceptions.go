@@ -12,7 +12,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/tidegate/tidegate/bgp/flowspec/spelling"
-	"github.com/tidegate/tidegate/internal/typed"
+	"github.com/tidegate/tidegate/internal/userinput"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -77,8 +77,8 @@ func addException(ctx context.Context, api *API, f *form) (string, error) {
 }
 
 // exceptionPeriod reads the fields start and end. An empty start is zero.
-func exceptionPeriod(field func(string) string) (start, end typed.Time, err error) {
-	clock := typed.Clock{Now: time.Now().UTC().Truncate(time.Minute)} // a double click makes the same request
+func exceptionPeriod(field func(string) string) (start, end userinput.Time, err error) {
+	clock := userinput.Clock{Now: time.Now().UTC().Truncate(time.Minute)} // a double click makes the same request
 	if text := field("start"); text != "" {
 		if start, err = clock.Start(text); err != nil {
 			return start, end, err
@@ -92,7 +92,7 @@ func exceptionPeriod(field func(string) string) (start, end typed.Time, err erro
 // exceptionDoubts says how the ambiguous fields of the form are read.
 func exceptionDoubts(field func(string) string) []string {
 	_, end, _ := exceptionPeriod(field) // an invalid time has no doubt
-	return filter([]string{typed.RateDoubt(field("rate"), spelling.Bits), end.Doubt}, func(doubt string) bool { return doubt != "" })
+	return filter([]string{userinput.RateDoubt(field("rate"), spelling.Bits), end.Doubt}, func(doubt string) bool { return doubt != "" })
 }
 
 func optionalTime(t time.Time) *timestamppb.Timestamp {

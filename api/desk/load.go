@@ -12,7 +12,7 @@ import (
 
 	"github.com/tidegate/tidegate/internal/format"
 	"github.com/tidegate/tidegate/internal/impact"
-	"github.com/tidegate/tidegate/internal/monitor/detection"
+	"github.com/tidegate/tidegate/internal/monitor/collectorhealth"
 	"github.com/tidegate/tidegate/internal/report/plot"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
@@ -45,7 +45,9 @@ func loadOf(ctx context.Context, api *API, req *pb.GetLoadRequest) *loadView {
 }
 
 // LineWords is the account of the customer's line.
-func (v *loadView) LineWords() detection.LineWords { return detection.DescribeLine(v.GetLine()) }
+func (v *loadView) LineWords() collectorhealth.LineWords {
+	return collectorhealth.DescribeLine(v.GetLine())
+}
 
 // Full reports whether the traffic fills the customer's line.
 func (v *loadView) Full() bool {

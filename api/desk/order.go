@@ -14,7 +14,7 @@ import (
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
 	"github.com/tidegate/tidegate/bgp/flowspec/spelling"
-	"github.com/tidegate/tidegate/internal/typed"
+	"github.com/tidegate/tidegate/internal/userinput"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -99,14 +99,14 @@ func (o order) Taken() string {
 }
 
 // MatchDoubt is not empty if the matches read as the conditions of one rule.
-func (o order) MatchDoubt() string { return typed.MatchDoubt(o.Match) }
+func (o order) MatchDoubt() string { return userinput.MatchDoubt(o.Match) }
 
 // RateDoubt says how an ambiguous rate limit is read.
 func (o order) RateDoubt() string {
 	if o.Do != "rate" {
 		return ""
 	}
-	return typed.RateDoubt(o.Rate, spelling.Anything)
+	return userinput.RateDoubt(o.Rate, spelling.Anything)
 }
 
 // KeepsMatch reports whether a change leaves the match as it is.

@@ -13,7 +13,7 @@ import (
 
 	"github.com/tidegate/tidegate/bgp/flowspec/spelling"
 	"github.com/tidegate/tidegate/internal/report"
-	"github.com/tidegate/tidegate/internal/typed"
+	"github.com/tidegate/tidegate/internal/userinput"
 )
 
 // maxReportDays is the longest retention that a node accepts.
@@ -69,7 +69,7 @@ func reportQuestion(r *http.Request) (report.Question, error) {
 		q.Since = time.Now().AddDate(0, 0, -days)
 		return q, nil
 	}
-	clock := typed.Clock{Now: time.Now().UTC()}
+	clock := userinput.Clock{Now: time.Now().UTC()}
 	from, errFrom := clock.Time(query.Get("from"))
 	to, errTo := clock.Time(query.Get("to"))
 	q.Since = from.At

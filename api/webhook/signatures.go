@@ -11,7 +11,7 @@ import (
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
 	"github.com/tidegate/tidegate/bgp/flowspec/spelling"
-	"github.com/tidegate/tidegate/internal/typed"
+	"github.com/tidegate/tidegate/internal/userinput"
 	"github.com/tidegate/tidegate/policy/attack"
 	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
@@ -26,8 +26,8 @@ func (r *reading) analysis(s *tidegatev1.Signal) {
 		case traits.Mapper:
 			s.Signatures = append(s.Signatures, r.signature(v))
 		case types.String:
-			doubt = cmp.Or(doubt, typed.MatchDoubt(string(v)))
-			for _, match := range typed.Matches(string(v)) {
+			doubt = cmp.Or(doubt, userinput.MatchDoubt(string(v)))
+			for _, match := range userinput.Matches(string(v)) {
 				if strings.TrimSpace(match) != "" {
 					s.Signatures = append(s.Signatures, &tidegatev1.Signature{Match: match})
 				}

@@ -126,7 +126,7 @@ func linuxEdgePBR() *Profile {
 	p.Name, p.Title, p.Quirks = "linux-edge-pbr", "linux-edge with policy routing", nil
 	for i := range p.Actions {
 		if a := &p.Actions[i]; a.Ability == RedirectsToIPv4 || a.Ability == RedirectsToIPv6 {
-			a.Support = Support{OK: true, Basis: Measured, Source: testOf("TestRedirect", "internal/edge")}
+			a.Support = Support{OK: true, Basis: Measured, Source: testOf("TestRedirect", "internal/router/enforcer")}
 		}
 	}
 	return p

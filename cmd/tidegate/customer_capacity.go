@@ -10,7 +10,7 @@ import (
 
 	"github.com/tidegate/tidegate/internal/cli/client"
 	"github.com/tidegate/tidegate/internal/cli/output"
-	"github.com/tidegate/tidegate/internal/monitor/detection"
+	"github.com/tidegate/tidegate/internal/monitor/collectorhealth"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -53,7 +53,7 @@ func withMeasuredCapacity(ctx context.Context, c *client.Client, id string) (*pb
 		return nil, err
 	}
 	for _, row := range status.GetCustomers() {
-		if detection.DescribeLine(row.GetLine()).Adoptable {
+		if collectorhealth.DescribeLine(row.GetLine()).Adoptable {
 			stored.GetDocument().GetCustomer().Capacity = fmt.Sprintf("%.0fMbps", math.Ceil(row.GetLine().GetCapacityBitsPerSecond()/1e6))
 			return stored.GetDocument(), nil
 		}

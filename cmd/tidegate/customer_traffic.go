@@ -11,7 +11,7 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec/spelling"
 	"github.com/tidegate/tidegate/internal/cli/client"
 	"github.com/tidegate/tidegate/internal/cli/output"
-	"github.com/tidegate/tidegate/internal/monitor/detection"
+	"github.com/tidegate/tidegate/internal/monitor/collectorhealth"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -54,7 +54,7 @@ func (a *app) customerTraffic() *cobra.Command {
 // unknownTraffic returns the error for a load without flow samples, with all that is known without them.
 func unknownTraffic(r *pb.GetLoadResponse) error {
 	clauses := append([]string{r.GetUnknown()}, r.GetMissing()...)
-	words := detection.DescribeLine(r.GetLine())
+	words := collectorhealth.DescribeLine(r.GetLine())
 	if words.State != "" {
 		clauses = append(clauses, "the line is "+words.State)
 	}

@@ -11,7 +11,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/tidegate/tidegate/bgp/flowspec/spelling"
-	"github.com/tidegate/tidegate/internal/typed"
+	"github.com/tidegate/tidegate/internal/userinput"
 )
 
 // spelled is a flag whose value is spelled as in files.
@@ -50,7 +50,7 @@ func measuredVar(f *pflag.FlagSet, value *float64, name string, unit spelling.Un
 	read := func(text string) (float64, error) {
 		_, hasSuffix := spelling.Number(text)
 		if unitInName := strings.HasSuffix(name, "ps"); !unitInName || hasSuffix != nil {
-			f.Lookup(name).Annotations = map[string][]string{doubtKey: {typed.RateDoubt(text, unit)}}
+			f.Lookup(name).Annotations = map[string][]string{doubtKey: {userinput.RateDoubt(text, unit)}}
 		}
 		return spelling.Measured(text, unit)
 	}
@@ -64,7 +64,7 @@ const doubtKey = "doubt"
 func (a *app) warnOfRate(f *pflag.Flag) {
 	doubt := strings.Join(f.Annotations[doubtKey], "")
 	if f.Name == "rate" { // a text, which the node reads
-		doubt = typed.RateDoubt(f.Value.String(), spelling.Anything)
+		doubt = userinput.RateDoubt(f.Value.String(), spelling.Anything)
 	}
 	a.warn("--"+f.Name, doubt)
 }

@@ -8,7 +8,7 @@ import (
 
 	"github.com/tidegate/tidegate/internal/cli/client"
 	"github.com/tidegate/tidegate/internal/cli/output"
-	router "github.com/tidegate/tidegate/internal/edge"
+	"github.com/tidegate/tidegate/internal/router/enforcer"
 )
 
 const labEdgeLong = `Runs an edge router: it waits for the BGP sessions of the controllers and has this machine's kernel enforce the rules that they
@@ -28,7 +28,7 @@ func (a *app) labEdge() *cobra.Command {
 	var file string
 	c := a.local("edge --config FILE", "run an edge router that enforces rules with nftables", labEdgeLong, exactly(),
 		func(ctx context.Context, _ *output.Printer, _ []string) error {
-			cfg, err := router.Load(file)
+			cfg, err := enforcer.Load(file)
 			if err != nil {
 				return &client.UsageError{Text: err.Error()}
 			}
@@ -44,13 +44,13 @@ func (a *app) labEdgeStatus(file *string) *cobra.Command {
 	return a.local("status --config FILE", "print what a running edge router knows, as JSON",
 		"Prints the sessions, and of each rule its state, its counters and when it last matched a packet.", exactly(),
 		func(ctx context.Context, p *output.Printer, _ []string) error {
-			cfg, err := router.Load(*file)
+			cfg, err := enforcer.Load(*file)
 			if err != nil {
 				return &client.UsageError{Text: err.Error()}
 			}
 			ctx, cancel := context.WithTimeout(ctx, a.timeout)
 			defer cancel()
-			s, err := router.ReadStatus(ctx, cfg.Socket)
+			s, err := enforcer.ReadStatus(ctx, cfg.Socket)
 			if err != nil {
 				return err
 			}

@@ -10,7 +10,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/tidegate/tidegate/api/client"
-	router "github.com/tidegate/tidegate/internal/edge"
+	"github.com/tidegate/tidegate/internal/router/enforcer"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -19,7 +19,7 @@ import (
 type evidenceReporter struct{ names []*client.Client }
 
 // newEvidenceReporter returns one for the servers of cfg, with the certificates of role router that lie in its directories.
-func newEvidenceReporter(cfg router.Report) (*evidenceReporter, error) {
+func newEvidenceReporter(cfg enforcer.Report) (*evidenceReporter, error) {
 	r := &evidenceReporter{}
 	for _, dir := range append([]string{cfg.TLSDir}, cfg.Further...) {
 		c, err := client.New(client.Config{Servers: cfg.Servers, TLSDir: dir})
@@ -32,7 +32,7 @@ func newEvidenceReporter(cfg router.Report) (*evidenceReporter, error) {
 }
 
 // Report implements router.Reporter.
-func (r *evidenceReporter) Report(ctx context.Context, s *router.Status) error {
+func (r *evidenceReporter) Report(ctx context.Context, s *enforcer.Status) error {
 	report := &pb.ReportEvidenceRequest{Rules: ruleEvidence(s), Incomplete: evidenceText(s.Problem())}
 	var g errgroup.Group
 	for _, c := range r.names {
@@ -51,7 +51,7 @@ func (r *evidenceReporter) Close() error {
 }
 
 // ruleEvidence is what the router says of each rule, with ages in place of times.
-func ruleEvidence(s *router.Status) []*pb.RuleEvidence {
+func ruleEvidence(s *enforcer.Status) []*pb.RuleEvidence {
 	out := make([]*pb.RuleEvidence, 0, len(s.Rules))
 	for i := range s.Rules {
 		r := &s.Rules[i]
@@ -73,15 +73,15 @@ func ruleEvidence(s *router.Status) []*pb.RuleEvidence {
 // evidenceText shortens a text, so that a report with one for each of 10,000 rules fits a message.
 func evidenceText(text string) string { return fmt.Sprintf("%.250s", text) }
 
-func evidenceState(s router.State) pb.EvidenceState {
+func evidenceState(s enforcer.State) pb.EvidenceState {
 	switch s {
-	case router.Refused:
+	case enforcer.Refused:
 		return pb.EvidenceState_EVIDENCE_STATE_REFUSED
-	case router.Accepted:
+	case enforcer.Accepted:
 		return pb.EvidenceState_EVIDENCE_STATE_ACCEPTED
-	case router.Installed:
+	case enforcer.Installed:
 		return pb.EvidenceState_EVIDENCE_STATE_INSTALLED
-	case router.Hitting:
+	case enforcer.Hitting:
 		return pb.EvidenceState_EVIDENCE_STATE_HITTING
 	}
 	return pb.EvidenceState_EVIDENCE_STATE_UNSPECIFIED

@@ -12,14 +12,14 @@ import (
 
 	"github.com/tidegate/tidegate/internal/cli/client"
 	"github.com/tidegate/tidegate/internal/cli/output"
-	"github.com/tidegate/tidegate/internal/typed"
+	"github.com/tidegate/tidegate/internal/userinput"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 // forewarn previews a request that may discard or has an ambiguous match, and prints its caution on standard error, where scripts expect it.
 // A user at a terminal is asked to confirm; otherwise the request goes ahead.
 func (a *app) forewarn(ctx context.Context, p *output.Printer, f *startFlags, order *pb.PreviewRequest) error {
-	doubt := typed.MatchDoubt(f.match)
+	doubt := userinput.MatchDoubt(f.match)
 	if doubt == "" && len(f.actions()) > 0 && !f.action.GetDiscard() && f.action.GetUpstream() == "" {
 		return nil
 	}

@@ -9,7 +9,7 @@ import (
 	"github.com/tidegate/tidegate/api"
 	"github.com/tidegate/tidegate/internal/cli/client"
 	"github.com/tidegate/tidegate/internal/cli/output"
-	"github.com/tidegate/tidegate/internal/cli/rehearse"
+	"github.com/tidegate/tidegate/internal/cli/policycheck"
 	"github.com/tidegate/tidegate/internal/config/strict"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
@@ -70,7 +70,7 @@ func (a *app) policyTest() *cobra.Command {
 				return client.LocateAll(wrong, docs.loaded)
 			}
 			done := a.progress(fmt.Sprintf("judging %d cases", len(list)))
-			results, err := rehearse.Run(list, func() (*api.Rehearsal, []*pb.FieldViolation, string) { return api.NewRehearsal(protos) })
+			results, err := policycheck.Run(list, func() (*api.Rehearsal, []*pb.FieldViolation, string) { return api.NewRehearsal(protos) })
 			done()
 			if err != nil {
 				return &client.UsageError{Text: err.Error()}
@@ -78,7 +78,7 @@ func (a *app) policyTest() *cobra.Command {
 			if err := p.Rehearsed(results, why); err != nil {
 				return err
 			}
-			if n := rehearse.Failed(results); n > 0 {
+			if n := policycheck.Failed(results); n > 0 {
 				return told(fmt.Errorf("%d of %d cases differ", n, len(results)))
 			}
 			return nil
@@ -93,15 +93,15 @@ func (a *app) policyTest() *cobra.Command {
 }
 
 // cases reads those of files and directories.
-func (a *app) cases(paths []string) ([]rehearse.Case, error) {
-	var out []rehearse.Case
+func (a *app) cases(paths []string) ([]policycheck.Case, error) {
+	var out []policycheck.Case
 	for _, path := range paths {
 		files, _, err := strict.Read(path, a.stdin)
 		if err != nil {
 			return nil, err
 		}
 		for _, f := range files {
-			list, err := rehearse.Parse(f.Name, f.Data)
+			list, err := policycheck.Parse(f.Name, f.Data)
 			if err != nil {
 				return nil, err
 			}

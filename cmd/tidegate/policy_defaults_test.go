@@ -10,7 +10,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"github.com/tidegate/tidegate/internal/cli/rehearse"
+	"github.com/tidegate/tidegate/internal/cli/policycheck"
 	"github.com/tidegate/tidegate/internal/config/manifest"
 	"github.com/tidegate/tidegate/policy/attack"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
@@ -92,7 +92,7 @@ func TestDefaultPoliciesAreWhole(t *testing.T) {
 			t.Errorf("%s lacks a hold-down time, a lifetime, a limit or what it matches on, or trusts sources", p.GetName())
 		}
 	}
-	list, err := rehearse.Parse("cases.yaml", []byte(defaultCases))
+	list, err := policycheck.Parse("cases.yaml", []byte(defaultCases))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -12,7 +12,7 @@ import (
 	"github.com/tidegate/tidegate/internal/cli/client"
 	"github.com/tidegate/tidegate/internal/cli/output"
 	"github.com/tidegate/tidegate/internal/monitor/counters"
-	"github.com/tidegate/tidegate/internal/telemetry"
+	"github.com/tidegate/tidegate/internal/router/telemetry"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 

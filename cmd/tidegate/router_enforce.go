@@ -16,7 +16,7 @@ import (
 	"github.com/tidegate/tidegate/bgp/wanted"
 	"github.com/tidegate/tidegate/internal/cli/client"
 	"github.com/tidegate/tidegate/internal/cli/output"
-	enforce "github.com/tidegate/tidegate/internal/edge"
+	"github.com/tidegate/tidegate/internal/router/enforcer"
 )
 
 const routerEnforceLong = `Enforces the cluster's rules on this Linux router, in an nftables table of its own. The nodes connect to it by BGP.
@@ -36,24 +36,24 @@ func (a *app) routerEnforce() *cobra.Command {
 	var file string
 	c := a.local("enforce", "enforce rules on this Linux router with nftables", routerEnforceLong, exactly(),
 		func(ctx context.Context, _ *output.Printer, _ []string) error {
-			cfg, err := enforce.LoadService(file)
+			cfg, err := enforcer.LoadService(file)
 			if err != nil {
 				return &client.UsageError{Text: err.Error()}
 			}
 			// This is no usage error, so that systemd tries again: at boot an interface may appear late.
-			if err := enforce.CheckInterfaces(cfg.Interfaces); err != nil {
+			if err := enforcer.CheckInterfaces(cfg.Interfaces); err != nil {
 				return fmt.Errorf("cannot use %q: %w", file, err)
 			}
 			return a.runEdge(ctx, cfg)
 		})
-	c.PersistentFlags().StringVarP(&file, "config", "c", enforce.DefaultServiceFile, "the service's file")
+	c.PersistentFlags().StringVarP(&file, "config", "c", enforcer.DefaultServiceFile, "the service's file")
 	c.AddCommand(a.routerEnforceStatus(&file))
 	return c
 }
 
 // runEdge enforces rules until ctx ends.
-func (a *app) runEdge(ctx context.Context, cfg enforce.Config) (err error) {
-	deps := enforce.Deps{
+func (a *app) runEdge(ctx context.Context, cfg enforcer.Config) (err error) {
+	deps := enforcer.Deps{
 		Logger: slog.New(slog.NewTextHandler(a.stderr, nil)),
 		Ready:  func() error { return a.tellServiceManager("READY=1") },
 	}
@@ -65,7 +65,7 @@ func (a *app) runEdge(ctx context.Context, cfg enforce.Config) (err error) {
 		defer func() { err = errors.Join(err, r.Close()) }()
 		deps.Reporter = r
 	}
-	e, err := enforce.New(cfg, deps)
+	e, err := enforcer.New(cfg, deps)
 	if err != nil {
 		return err
 	}
@@ -75,13 +75,13 @@ func (a *app) runEdge(ctx context.Context, cfg enforce.Config) (err error) {
 func (a *app) routerEnforceStatus(file *string) *cobra.Command {
 	return a.local("status", "show the sessions of the running service, and what each rule has dropped", "", exactly(),
 		func(ctx context.Context, p *output.Printer, _ []string) error {
-			cfg, err := enforce.LoadService(*file)
+			cfg, err := enforcer.LoadService(*file)
 			if err != nil {
 				return &client.UsageError{Text: err.Error()}
 			}
 			ctx, cancel := context.WithTimeout(ctx, a.timeout)
 			defer cancel()
-			status, err := enforce.ReadStatus(ctx, cfg.Socket)
+			status, err := enforcer.ReadStatus(ctx, cfg.Socket)
 			if err != nil {
 				return err
 			}
@@ -120,7 +120,7 @@ func enforceSetup(c *setup.Config) (text string, open []string, err error) {
 	}
 	const bgpPort = 179
 	var b strings.Builder
-	fmt.Fprintf(&b, "# %s of router %s\n", enforce.DefaultServiceFile, r.Name)
+	fmt.Fprintf(&b, "# %s of router %s\n", enforcer.DefaultServiceFile, r.Name)
 	fmt.Fprintf(&b, "listen: %q\n", netip.AddrPortFrom(r.Address, cmp.Or(r.Port, bgpPort)))
 	fmt.Fprintf(&b, "asn: %d\nrouter_id: %s\n", r.ASN, routerID)
 	fmt.Fprintf(&b, "neighbours: [%s]\ninterfaces: [%s]\n", strings.Join(neighbours, ", "), strings.Join(interfaces, ", "))

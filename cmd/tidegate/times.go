@@ -7,15 +7,15 @@ import (
 
 	"github.com/tidegate/tidegate/bgp/flowspec/spelling"
 	"github.com/tidegate/tidegate/internal/cli/client"
-	"github.com/tidegate/tidegate/internal/typed"
+	"github.com/tidegate/tidegate/internal/userinput"
 )
 
-func (a *app) clock() typed.Clock {
-	return typed.Clock{Now: a.now().In(cmp.Or(a.location, time.UTC))}
+func (a *app) clock() userinput.Clock {
+	return userinput.Clock{Now: a.now().In(cmp.Or(a.location, time.UTC))}
 }
 
 // timeFlag reads the value of a flag, which is zero if it is empty. It prints any doubt, and repeats a time that had to be completed.
-func (a *app) timeFlag(flag, text string, read func(string) (typed.Time, error)) (time.Time, error) {
+func (a *app) timeFlag(flag, text string, read func(string) (userinput.Time, error)) (time.Time, error) {
 	if text == "" {
 		return time.Time{}, nil
 	}
@@ -33,7 +33,7 @@ func (a *app) timeFlag(flag, text string, read func(string) (typed.Time, error))
 		a.warn(flag, t.Doubt)
 	case flag == "--since" && t.At.After(a.now()):
 		a.warn(flag, t.Reading(text)+", which is in the future")
-	case incomplete != nil && noDuration != nil && text != t.At.Format(typed.Layout):
+	case incomplete != nil && noDuration != nil && text != t.At.Format(userinput.Layout):
 		a.notice(flag + " " + t.Reading(text))
 	}
 	return t.At, nil

@@ -18,8 +18,8 @@ import (
 	"github.com/tidegate/tidegate/integration/defence/traffic"
 	"github.com/tidegate/tidegate/internal/config/manifest"
 	"github.com/tidegate/tidegate/internal/config/strict"
+	"github.com/tidegate/tidegate/internal/congestion"
 	"github.com/tidegate/tidegate/internal/detect"
-	"github.com/tidegate/tidegate/internal/line"
 	"github.com/tidegate/tidegate/internal/replay"
 	"github.com/tidegate/tidegate/policy"
 	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
@@ -76,7 +76,7 @@ func newNetwork(r *run, scenarios []*traffic.Scenario, trace *trace) (*network, 
 	}
 	if r.Probes != "" {
 		n.probeLinks(r, scenarios)
-		cfg.Probes = func(customer string) line.Probes { return n.links[customer].probes }
+		cfg.Probes = func(customer string) congestion.Probes { return n.links[customer].probes }
 	}
 	n.pipeline, err = replay.NewPipeline(cfg, epoch().Add(-r.History), trace.logger())
 	return n, err

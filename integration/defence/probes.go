@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/tidegate/tidegate/integration/defence/judge"
-	"github.com/tidegate/tidegate/internal/line"
+	"github.com/tidegate/tidegate/internal/congestion"
 )
 
 const (
@@ -29,7 +29,7 @@ type link struct {
 	start    int // of the event
 	mode     string
 	random   *rand.Rand
-	probes   line.Probes
+	probes   congestion.Probes
 }
 
 // probe adds the requests of the second that the meter played last.
@@ -50,7 +50,7 @@ func (l *link) probe(second int) {
 	}
 	p.Echoes = p.Echoes[max(len(p.Echoes)+echoesPerSecond-echoesKept, 0):]
 	for range echoesPerSecond {
-		echo := line.Echo{Lost: l.random.Float64() > (1-loss)*(1-unanswered), Late: loss > 0}
+		echo := congestion.Echo{Lost: l.random.Float64() > (1-loss)*(1-unanswered), Late: loss > 0}
 		if echo.Late {
 			echo.Delay = queueDelay
 		}

@@ -3,7 +3,7 @@
 //
 // It owns its own reading of BGP, apart from GoBGP, so that a mistake of the speaker's library is not repeated by the
 // witness; rules are decoded by package flowspec. It enforces nothing and forwards nothing. What a session announced is gone
-// when the session is, unless Config.Restart asks for graceful restart. The lab's edge router (internal/edge) hears with it too.
+// when the session is, unless Config.Restart asks for graceful restart. The lab's edge router (internal/router/enforcer) hears with it too.
 package bgprouter
 
 import (

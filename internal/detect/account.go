@@ -3,8 +3,8 @@ package detect
 import (
 	"slices"
 
+	"github.com/tidegate/tidegate/internal/congestion"
 	"github.com/tidegate/tidegate/internal/detect/signature"
-	"github.com/tidegate/tidegate/internal/line"
 )
 
 // measureHarm finds the account of the site's line and the health of its usual traffic, and what they say about its capacity.
@@ -17,18 +17,18 @@ func (a *analysis) measureHarm() {
 		// A flood of ACKs that has just begun proves nothing, so the load must have been there throughout.
 		s.carried = min(responsiveLoad(a.window(longWindow)), e.leastLoad(len(e.batches)))
 	}
-	if s.port.Saturated > 0 && e.leastLoad(longWindow) > line.NearlyFull*s.port.Saturated { // the mean of pulses is no capacity
-		s.measured = line.Capacity{Bits: s.port.Saturated, Source: line.ByCounters}
+	if s.port.Saturated > 0 && e.leastLoad(longWindow) > congestion.NearlyFull*s.port.Saturated { // the mean of pulses is no capacity
+		s.measured = congestion.Capacity{Bits: s.port.Saturated, Source: congestion.ByCounters}
 	}
 	a.measureHealth()
-	if a.account.Unharmed() && a.account.Source == line.ByProbes && e.sustained > line.CrowdMargin*s.Capacity { // the line was upgraded
+	if a.account.Unharmed() && a.account.Source == congestion.ByProbes && e.sustained > congestion.CrowdMargin*s.Capacity { // the line was upgraded
 		s.carried = max(s.carried, e.sustained)
 	}
 	capacity := s.capacity()
 	a.brief = surgeTime(s.surges, a.observed-a.current.Seconds, capacity) < longestBurst
 	load := e.load.passing.Wire()
 	a.contradiction = s.port.contradiction(s.Capacity)
-	if a.health == signature.Healthy && a.contradiction.kind == "" && capacity > 0 && load > line.TransferMargin*capacity {
+	if a.health == signature.Healthy && a.contradiction.kind == "" && capacity > 0 && load > congestion.TransferMargin*capacity {
 		a.contradiction = contradiction{signature.CapacityTooLow, load}
 	}
 	if s.outgrown() {
@@ -50,13 +50,13 @@ func (a *analysis) measureHealth() {
 	if acting && !usual.fallen {
 		a.renewReference()
 	}
-	if usual.load*line.SamplingTolerance < e.tolerated { // the new traffic has fallen too, so flows are missing
+	if usual.load*congestion.SamplingTolerance < e.tolerated { // the new traffic has fallen too, so flows are missing
 		usual.fallen = false
 	}
 	a.usual = a.confirm(usual)
 	a.account = a.judgeLine()
 	a.health = healthOf(usual, &a.account, s.port.hasRoom(s.Capacity), e.age)
-	if a.health == signature.Healthy && usual.left >= line.FallenShare {
+	if a.health == signature.Healthy && usual.left >= congestion.FallenShare {
 		e.tolerate(usual.load, acting)
 	}
 	switch {
@@ -82,7 +82,7 @@ func (a *analysis) worstTrend(seconds float64, selected func(*sample) bool) tren
 // tolerate notes a load beside which the usual traffic is healthy. Acting says that rules may drop a part of it.
 func (e *episode) tolerate(load float64, acting bool) {
 	e.tolerated = max(e.tolerated, load)
-	steady := e.age > longWindow && e.leastLoad(longWindow) > line.FallenShare*load // a burst must not raise the mean
+	steady := e.age > longWindow && e.leastLoad(longWindow) > congestion.FallenShare*load // a burst must not raise the mean
 	if steady && !acting {
 		e.sustained = max(e.sustained, load)
 	}
@@ -114,12 +114,12 @@ func (a *analysis) confirm(all trend) trend {
 }
 
 // judgeLine hears the witnesses about the time since the rules last changed.
-func (a *analysis) judgeLine() line.Account {
+func (a *analysis) judgeLine() congestion.Account {
 	s := a.site
 	e := s.episode
-	w := line.Witnesses{
+	w := congestion.Witnesses{
 		Port: s.port.Port, Usual: a.usual.condition(), Load: e.load.passing.Wire(), UsualLoad: e.reference.load.Wire(),
-		Carried: max(s.peak.Carried(), line.CrowdMargin*e.sustained), Stated: s.capacity(), Measured: s.measured,
+		Carried: max(s.peak.Carried(), congestion.CrowdMargin*e.sustained), Stated: s.capacity(), Measured: s.measured,
 	}
 	seconds := e.age
 	if s.acting() {
@@ -130,11 +130,11 @@ func (a *analysis) judgeLine() line.Account {
 	}
 	w.Probes = e.signs(min(seconds, reportInterval))
 	w.Brief = seconds < settleTime
-	account := line.Judge(w)
+	account := congestion.Judge(w)
 	// A congestion that has just begun shows only in the last few probes.
 	w.Probes = e.signs(min(seconds, shortWindow-1))
 	w.Brief = true
-	if latest := line.Judge(w); latest.Measures(line.Congested) && !account.Measures(line.Congested) {
+	if latest := congestion.Judge(w); latest.Measures(congestion.Congested) && !account.Measures(congestion.Congested) {
 		return latest
 	}
 	return account

@@ -8,8 +8,8 @@ import (
 	"slices"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/internal/congestion"
 	"github.com/tidegate/tidegate/internal/detect/signature"
-	"github.com/tidegate/tidegate/internal/line"
 	policyattack "github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/space"
 )
@@ -34,7 +34,7 @@ type analysis struct {
 	pooled            []flowspec.Match
 	windows           map[float64]pool // see window
 
-	account       line.Account
+	account       congestion.Account
 	usual         trend // on which the account rests
 	health        signature.Health
 	brief         bool // the load may be a burst
@@ -79,7 +79,7 @@ func (d *Detector) analyze(s *site) {
 		e.load = a.load()
 	}
 	// Not learning needs less proof than a rule: two standard errors above the capacity.
-	if s.capacity() > 0 && e.load.passing.Wire()-2*math.Sqrt(e.load.variance.Bits) > s.capacity()*line.CrowdMargin {
+	if s.capacity() > 0 && e.load.passing.Wire()-2*math.Sqrt(e.load.variance.Bits) > s.capacity()*congestion.CrowdMargin {
 		s.overloadedLeft = overloadMemory
 	}
 }
@@ -93,8 +93,8 @@ func (a *analysis) urgent() bool {
 	}
 	bottleneck := s.line()
 	bottleneck = bottleneck.Assumed()
-	full := bottleneck.Utilization(s.episode.load.passing) >= line.NearlyFull || s.circuit.full() || a.anyTransitFull()
-	return a.account.Measures(line.Congested) || (!a.brief && (full || s.episode.search.Bits > 0))
+	full := bottleneck.Utilization(s.episode.load.passing) >= congestion.NearlyFull || s.circuit.full() || a.anyTransitFull()
+	return a.account.Measures(congestion.Congested) || (!a.brief && (full || s.episode.search.Bits > 0))
 }
 
 // examine derives the rules for victims whose excess no rule matches yet. They join an attack if that has reached them.

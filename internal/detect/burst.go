@@ -3,7 +3,7 @@ package detect
 import (
 	"slices"
 
-	"github.com/tidegate/tidegate/internal/line"
+	"github.com/tidegate/tidegate/internal/congestion"
 )
 
 // longestBurst is the time, in seconds, that a load must exceed to count as harmful. A burst of two seconds touches three ticks.
@@ -46,7 +46,7 @@ func surgeTime(surges []surge, since, capacity float64) (seconds float64) {
 		}
 	}
 	if capacity > 0 {
-		level = min(level, line.TransferMargin*capacity)
+		level = min(level, congestion.TransferMargin*capacity)
 	}
 	for _, s := range surges {
 		if s.bits >= level {

@@ -4,9 +4,9 @@ import (
 	"cmp"
 	"fmt"
 
+	"github.com/tidegate/tidegate/internal/congestion"
 	"github.com/tidegate/tidegate/internal/detect/signature"
 	"github.com/tidegate/tidegate/internal/format"
-	"github.com/tidegate/tidegate/internal/line"
 )
 
 // contradiction is a setting that measurements contradict, and the capacity that they suggest, in bits per second.
@@ -64,12 +64,12 @@ func (a *analysis) noteContradiction(r *signature.Result) {
 	e := a.site.episode
 	if measured := e.search.Bits + e.search.Headroom; measured > 0 && r.Harmful && e.congested {
 		// A first guess rests on samples that understate the flood. It says nothing against a capacity that the flood would fill.
-		explained := !e.search.Lowered && a.site.utilization(r.Excess.Plus(e.reference.load)) >= line.NearlyFull
+		explained := !e.search.Lowered && a.site.utilization(r.Excess.Plus(e.reference.load)) >= congestion.NearlyFull
 		switch stated := a.site.Capacity; {
 		case explained && measured < stated:
-		case stated == 0 || measured*line.Step < stated:
+		case stated == 0 || measured*congestion.Step < stated:
 			c = contradiction{signature.CapacityTooHigh, measured}
-		case measured > line.Step*stated:
+		case measured > congestion.Step*stated:
 			c = contradiction{signature.CapacityTooLow, measured}
 		}
 	}

@@ -1,9 +1,9 @@
 package detect
 
 import (
+	"github.com/tidegate/tidegate/internal/congestion"
 	"github.com/tidegate/tidegate/internal/detect/signature"
 	"github.com/tidegate/tidegate/internal/flow"
-	"github.com/tidegate/tidegate/internal/line"
 )
 
 // onlyDownloads reports whether a site's excess is a few bulk flows that could get neither a rule nor a report. Most excess is,
@@ -12,7 +12,7 @@ func (a *analysis) onlyDownloads() bool {
 	s := a.site
 	load := s.episode.load
 	proven := signature.LowerBound(load.passing.Bits, load.variance.Bits) / max(load.passing.Bits, 1)
-	overfull := proven*s.utilization(load.passing) > line.CrowdMargin || s.circuit.full() || a.anyTransitFull()
+	overfull := proven*s.utilization(load.passing) > congestion.CrowdMargin || s.circuit.full() || a.anyTransitFull()
 	mayBeReported := overfull || a.account.Observed()
 	mayBeUnwanted := s.unwanted.recent.Reaches(s.threshold.Times(memberShare)) || len(a.pooled) > 0
 	if mayBeReported || mayBeUnwanted || len(s.attacks) > 0 {
@@ -20,7 +20,7 @@ func (a *analysis) onlyDownloads() bool {
 	}
 	bottleneck := s.line()
 	bottleneck = bottleneck.Assumed()
-	hasRoom := bottleneck.Utilization(load.passing) < line.NearlyFull && !a.account.Suspected
+	hasRoom := bottleneck.Utilization(load.passing) < congestion.NearlyFull && !a.account.Suspected
 	var rest signature.Rate
 	for c, now := range withoutDownloads(a.current, hasRoom) {
 		m := meter{recent: now, usual: s.episode.meters[c].usual}

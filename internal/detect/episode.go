@@ -5,8 +5,8 @@ import (
 	"math/rand/v2"
 	"slices"
 
+	"github.com/tidegate/tidegate/internal/congestion"
 	"github.com/tidegate/tidegate/internal/detect/signature"
-	"github.com/tidegate/tidegate/internal/line"
 )
 
 // In seconds.
@@ -77,10 +77,10 @@ type episode struct {
 	collapse suspicion // of the usual traffic
 
 	reference  reference
-	probes     line.Probes
+	probes     congestion.Probes
 	congested  bool // the line has been, by better evidence than its stated capacity
 	probesTell bool // measurements have shown that
-	search     line.Search
+	search     congestion.Search
 	reported   bool    // some of its traffic was, as an attack or as doubtful
 	tolerated  float64 // the highest load beside which it was healthy without a rule, in bits per second on the wire
 	sustained  float64 // the same for a whole long window, in which no late flow records can hide a fall

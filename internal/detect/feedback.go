@@ -5,8 +5,8 @@ import (
 	"math"
 	"slices"
 
+	"github.com/tidegate/tidegate/internal/congestion"
 	"github.com/tidegate/tidegate/internal/detect/signature"
-	"github.com/tidegate/tidegate/internal/line"
 )
 
 // A rate limit gives a flood what the usual traffic leaves of the line. If the stated capacity is missing or does not explain a
@@ -17,7 +17,7 @@ func (a *analysis) searchCapacity() {
 	s := a.site
 	e := s.episode
 	if !s.acting() {
-		e.search = line.Search{}
+		e.search = congestion.Search{}
 		e.congested = false
 		e.probesTell = false
 	}
@@ -25,21 +25,21 @@ func (a *analysis) searchCapacity() {
 		return
 	}
 	e.congested = e.congested || a.account.Observed()
-	e.probesTell = e.probesTell || a.account.Measures(line.Congested)
+	e.probesTell = e.probesTell || a.account.Measures(congestion.Congested)
 	// The first samples understate a flood, so the stated capacity may explain the congestion after all.
 	offered := e.load.passing.Wire()
 	if s.limited() {
 		offered = max(offered, a.matchedRate().Plus(e.reference.load).Wire())
 	}
-	explained := s.capacity() > 0 && offered >= line.NearlyFull*s.capacity()
+	explained := s.capacity() > 0 && offered >= congestion.NearlyFull*s.capacity()
 	switch {
 	case explained && !e.search.Lowered && e.search.Bits > 0 && e.search.Bits < s.capacity():
-		e.search = line.Search{}
+		e.search = congestion.Search{}
 		a.reviseLimits(freeCapacityChanged)
 	case s.limited():
 		a.followFeedback()
 	case !explained && (a.account.Suspected || a.account.Surged):
-		e.search = line.Search{Bits: a.guessCapacity()}
+		e.search = congestion.Search{Bits: a.guessCapacity()}
 	}
 }
 
@@ -59,8 +59,8 @@ func (a *analysis) guessCapacity() float64 {
 	s := a.site
 	load := s.episode.load.passing.Wire()
 	usual := s.episode.reference.load.Wire()
-	least := line.Step * max(usual, s.threshold.Bits/2)
-	if load < line.Step*least {
+	least := congestion.Step * max(usual, s.threshold.Bits/2)
+	if load < congestion.Step*least {
 		return 0
 	}
 	for _, known := range []float64{s.port.Saturated, s.measured.Bits, s.port.Speed} {
@@ -68,18 +68,18 @@ func (a *analysis) guessCapacity() float64 {
 			return known
 		}
 	}
-	guess := line.Between(usual, load)
-	inferred := a.account.Source == line.ByUsualTraffic && a.account.Observed()
+	guess := congestion.Between(usual, load)
+	inferred := a.account.Source == congestion.ByUsualTraffic && a.account.Observed()
 	// Senders that back off offer little more than the line takes. If they do not, heavy loss or the first limit shows that.
 	mayBackOff := (!s.limited() || a.account.Source.Measured()) && a.account.Observed() && !a.account.HeavyLoss && a.mostlyTransfers()
 	switch {
 	case mayBackOff && inferred: // without a measurement, a limit is never raised
-		guess = load / line.Step
+		guess = load / congestion.Step
 	case mayBackOff:
-		guess = max(guess, load/line.TransferMargin)
+		guess = max(guess, load/congestion.TransferMargin)
 	case inferred: // each step takes long, and senders never fall silent, so a deep fall understates the overload
 		left := a.usual.left
-		guess = min(guess, load*left*min(left/line.CollapsedShare, 1))
+		guess = min(guess, load*left*min(left/congestion.CollapsedShare, 1))
 	}
 	return max(guess, least)
 }
@@ -110,24 +110,24 @@ func (a *analysis) followFeedback() {
 			if e.search.Found && !crowd {
 				e.search.LeaveHeadroom()
 			}
-			e.search.Confirmed = a.account.Measures(line.Congested) || a.account.Probes.Queue
+			e.search.Confirmed = a.account.Measures(congestion.Congested) || a.account.Probes.Queue
 			a.reviseLimits("the line stayed congested under the rate limit")
 		}
 		return
 	}
 	if !crowd && a.lacksHeadroom() {
-		e.search = line.Search{Bits: capacity, Lowered: true, Found: true, Confirmed: true}
+		e.search = congestion.Search{Bits: capacity, Lowered: true, Found: true, Confirmed: true}
 		e.search.LeaveHeadroom()
 		a.reviseLimits("the line is nearly full under the rate limit")
 		return
 	}
 	// Probes that have not shown this congestion may be spared by the line's queueing.
-	trusted := e.probesTell || (a.account.Source == line.ByCounters && a.account.Unharmed())
-	if !a.account.Measures(line.Clear) || !trusted || !a.account.Lasting || !slices.ContainsFunc(s.attacks, a.fillsLimit) {
+	trusted := e.probesTell || (a.account.Source == congestion.ByCounters && a.account.Unharmed())
+	if !a.account.Measures(congestion.Clear) || !trusted || !a.account.Lasting || !slices.ContainsFunc(s.attacks, a.fillsLimit) {
 		return
 	}
 	if e.search.Found && e.search.Confirmed {
-		s.measured = line.Capacity{Bits: capacity + e.search.Headroom, Source: a.account.Source}
+		s.measured = congestion.Capacity{Bits: capacity + e.search.Headroom, Source: a.account.Source}
 	}
 	// A step too far congests the line for some seconds. Only a crowd is worth that where the inventory may be right.
 	ceiling := math.Inf(1)
@@ -155,10 +155,10 @@ func (a *analysis) limitFails(crowd bool) bool {
 	switch {
 	case stated && s.ruledFor() < filterDelay && (crowd || !a.account.Source.Measured()): // a slow router may not have the limit yet
 		return false
-	case stated && a.account.Usual == line.Well: // the probes may be lost in a full outbound direction
+	case stated && a.account.Usual == congestion.Well: // the probes may be lost in a full outbound direction
 		return false
 	case crowd: // its bursts disturb the usual traffic even under the right limit, and it must keep all the free capacity
-		return (a.account.Measures(line.Congested) && a.account.Lasting) || (a.account.Severe && !stated && s.settledFor() > settleTime)
+		return (a.account.Measures(congestion.Congested) && a.account.Lasting) || (a.account.Severe && !stated && s.settledFor() > settleTime)
 	}
 	return a.account.Observed() || a.account.Probes.Queue || (a.account.Probes.Lossy && s.episode.search.Raised())
 }
@@ -167,7 +167,7 @@ func (a *analysis) limitFails(crowd bool) bool {
 func (a *analysis) mayBeCrowd(attack *incident) bool {
 	p := attack.parts[limitPart]
 	bottleneck := a.site.measuredLine()
-	if p == nil || p.Result.Senders == signature.Flowless || bottleneck.Utilization(p.matched) > line.UnconfirmedMargin {
+	if p == nil || p.Result.Senders == signature.Flowless || bottleneck.Utilization(p.matched) > congestion.UnconfirmedMargin {
 		return false
 	}
 	// Visitors fill a line with full-sized packets, or with those that the service usually gets.
@@ -182,7 +182,7 @@ func (a *analysis) mayBeCrowd(attack *incident) bool {
 // fillsLimit reports whether an attack uses up its rate limit. Otherwise a clear line says nothing about that limit.
 func (a *analysis) fillsLimit(attack *incident) bool {
 	p := attack.parts[limitPart]
-	return p != nil && p.unseen == 0 && rateOf(a.matchedBy(attack, p), a.current.Seconds).Bits >= line.NearlyFull*p.used()
+	return p != nil && p.unseen == 0 && rateOf(a.matchedBy(attack, p), a.current.Seconds).Bits >= congestion.NearlyFull*p.used()
 }
 
 // reviseLimits has the site's rate limits fitted to a new capacity.

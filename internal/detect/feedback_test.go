@@ -4,23 +4,25 @@ import (
 	"testing"
 	"time"
 
+	"github.com/tidegate/tidegate/internal/congestion"
 	"github.com/tidegate/tidegate/internal/flow/decode"
 	"github.com/tidegate/tidegate/internal/lab/sim"
-	"github.com/tidegate/tidegate/internal/line"
 )
 
 // probedLoop is a loop whose link is probed.
 type probedLoop struct {
 	*loop
-	probes line.Probes
+	probes congestion.Probes
 	// answer returns the outcome of a request at a load of the line.
-	answer func(load float64) line.Echo
+	answer func(load float64) congestion.Echo
 }
 
 func newProbedLoop(t *testing.T) *probedLoop {
 	t.Helper()
-	l := &probedLoop{loop: newLoop(t, 0), probes: line.Probes{SteadyLoss: 0.03}}
-	l.answer = func(load float64) line.Echo { return line.Echo{Lost: l.random.Float64()*load > 1, Late: load > 1} }
+	l := &probedLoop{loop: newLoop(t, 0), probes: congestion.Probes{SteadyLoss: 0.03}}
+	l.answer = func(load float64) congestion.Echo {
+		return congestion.Echo{Lost: l.random.Float64()*load > 1, Late: load > 1}
+	}
 	return l
 }
 
@@ -44,7 +46,7 @@ func (l *probedLoop) run(seconds int, event ...sim.Stream) (overloaded int) {
 			}
 		}
 		for _, customer := range l.WantsProbes() {
-			l.SetProbes(map[string]line.Probes{customer: l.probes})
+			l.SetProbes(map[string]congestion.Probes{customer: l.probes})
 		}
 	}
 	return overloaded
@@ -61,7 +63,7 @@ func TestProbesSizeALimitAndRememberTheCapacity(t *testing.T) {
 		t.Errorf("the load is %.2f after %d s of overload", l.load, overloaded)
 	}
 	l.restart(t)
-	if got := l.Status().Customers[0].Measured; got.Source != line.ByProbes || got.Bits < 0.85e9 || got.Bits > 1.1e9 {
+	if got := l.Status().Customers[0].Measured; got.Source != congestion.ByProbes || got.Bits < 0.85e9 || got.Bits > 1.1e9 {
 		t.Errorf("after a restart, the measured capacity is %v", got)
 	}
 }
@@ -85,14 +87,14 @@ func TestBusyLineGetsHeadroom(t *testing.T) {
 	l := newProbedLoop(t)
 	overloaded := l.answer
 	sent := 0
-	l.answer = func(load float64) line.Echo {
+	l.answer = func(load float64) congestion.Echo {
 		sent++
 		echo := overloaded(load)
 		echo.Late = echo.Late || (load > busy && sent%3 > 0)
 		return echo
 	}
 	l.run(80, tunnels(150e3))
-	if l.load > busy+0.02 || l.load < busy/line.Step {
+	if l.load > busy+0.02 || l.load < busy/congestion.Step {
 		t.Errorf("the load is %.2f", l.load)
 	}
 	l.run(400)
@@ -120,13 +122,13 @@ func TestCrowdKeepsMostOfAnUnknownLine(t *testing.T) {
 func TestMisleadingProbesCauseNoRule(t *testing.T) {
 	t.Run("a busy router", func(t *testing.T) {
 		l := newProbedLoop(t)
-		l.answer = func(float64) line.Echo { return line.Echo{Lost: l.random.Float64() < 0.4} }
+		l.answer = func(float64) congestion.Echo { return congestion.Echo{Lost: l.random.Float64() < 0.4} }
 		l.run(30, tunnels(60e3))
 		silent(t, l.history)
 	})
 	t.Run("a full outbound direction", func(t *testing.T) {
 		l := newProbedLoop(t)
-		l.answer = func(float64) line.Echo { return line.Echo{Lost: l.random.Float64() < 0.2, Late: true} }
+		l.answer = func(float64) congestion.Echo { return congestion.Echo{Lost: l.random.Float64() < 0.2, Late: true} }
 		l.run(20)
 		l.run(30, tunnels(60e3))
 		silent(t, l.history)
@@ -135,7 +137,7 @@ func TestMisleadingProbesCauseNoRule(t *testing.T) {
 
 func TestSparedProbesRaiseNoLimit(t *testing.T) {
 	l := newProbedLoop(t)
-	l.answer = func(float64) line.Echo { return line.Echo{} }
+	l.answer = func(float64) congestion.Echo { return congestion.Echo{} }
 	l.run(20, tunnels(400e3))
 	if overloaded := l.run(90, tunnels(400e3)); overloaded > 0 {
 		t.Errorf("%d s of overload with %+v", overloaded, l.history)

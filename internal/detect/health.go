@@ -5,8 +5,8 @@ import (
 	"slices"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/internal/congestion"
 	"github.com/tidegate/tidegate/internal/detect/signature"
-	"github.com/tidegate/tidegate/internal/line"
 )
 
 // TCP and QUIC slow down when they lose packets, and flow samples show that even though they are taken in front of the line. So the
@@ -156,7 +156,7 @@ type trend struct {
 	fallen   bool    // by more than sampling explains
 }
 
-func (t trend) collapsed() bool { return t.fallen && t.left < line.CollapsedShare }
+func (t trend) collapsed() bool { return t.fallen && t.left < congestion.CollapsedShare }
 
 // trendOf compares the selected samples of two periods. Services that have grown are left out, since they hold new traffic.
 func trendOf(before, now pool, selected func(*sample) bool) trend {
@@ -201,7 +201,7 @@ func trendOf(before, now pool, selected func(*sample) bool) trend {
 	// otherwise none of four expected ones would be a fall, which chance gives once in 55 looks.
 	weight := (all.now + meanWeight) / (all.samples + 1)
 	standardError := math.Sqrt(weight+all.beforeVariance/all.before) / 2
-	errors := (math.Sqrt(line.FallenShare*all.before) - math.Sqrt(all.now+weight)) / standardError
+	errors := (math.Sqrt(congestion.FallenShare*all.before) - math.Sqrt(all.now+weight)) / standardError
 	return trend{
 		left:     all.now / all.before,
 		load:     load,
@@ -258,32 +258,32 @@ func (a *analysis) unfinished() func(*sample) bool {
 	for _, s := range a.window(max(shortWindow, ref.span)).Samples {
 		delete(silent, s.Src)
 	}
-	return func(s *sample) bool { return silent[s.Src] <= line.LargeSender*all }
+	return func(s *sample) bool { return silent[s.Src] <= congestion.LargeSender*all }
 }
 
 // condition returns the trend as a witness of the line.
-func (t trend) condition() line.Usual {
+func (t trend) condition() congestion.Usual {
 	switch {
 	case t.collapsed():
-		return line.Collapsed
+		return congestion.Collapsed
 	case t.fallen:
-		return line.Fallen
-	case t.measured && t.left >= line.FallenShare && !t.low:
-		return line.Well
+		return congestion.Fallen
+	case t.measured && t.left >= congestion.FallenShare && !t.low:
+		return congestion.Well
 	}
-	return line.Unmeasured
+	return congestion.Unmeasured
 }
 
 // healthOf combines the trend of the usual traffic with the line's measurements, after new traffic has run for some seconds.
 // A fall outweighs a port with room, since the bottleneck may lie behind the port.
-func healthOf(usual trend, account *line.Account, portHasRoom bool, seconds float64) signature.Health {
-	congested := account.Measures(line.Congested) && account.Lasting
+func healthOf(usual trend, account *congestion.Account, portHasRoom bool, seconds float64) signature.Health {
+	congested := account.Measures(congestion.Congested) && account.Lasting
 	switch {
 	case usual.collapsed(), congested && account.HeavyLoss:
 		return signature.Collapsed
 	case usual.fallen, congested:
 		return signature.Impaired
-	case portHasRoom, usual.measured && seconds > settleTime && (!usual.low || account.Measures(line.Clear)):
+	case portHasRoom, usual.measured && seconds > settleTime && (!usual.low || account.Measures(congestion.Clear)):
 		return signature.Healthy
 	case seconds < 2*settleTime, usual.measured:
 		return signature.Pending

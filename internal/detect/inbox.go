@@ -9,10 +9,10 @@ import (
 
 	"github.com/gaissmai/bart"
 
-	"github.com/tidegate/tidegate/internal/flow/busiest"
+	"github.com/tidegate/tidegate/internal/congestion"
 	"github.com/tidegate/tidegate/internal/flow/decode"
-	"github.com/tidegate/tidegate/internal/flow/unknown"
-	"github.com/tidegate/tidegate/internal/line"
+	"github.com/tidegate/tidegate/internal/flow/missingfields"
+	"github.com/tidegate/tidegate/internal/flow/topdst"
 )
 
 const (
@@ -31,15 +31,15 @@ type inbox struct {
 	samples   []sample
 	capacity  int
 	random    *rand.Rand
-	byHost    busiest.Counts // samples offered since the last tick
+	byHost    topdst.Counts // samples offered since the last tick
 	exporters []exporter
 	index     map[netip.Addr]uint16
-	latest    uint16                   // the exporter of the last flow
-	answers   map[string]answer        // by attack ID
-	ports     map[string]portReading   // by customer, since the last tick
-	probes    map[string]line.Probes   // likewise
-	wanted    []string                 // see WantsProbes
-	foreign   *bart.Table[*allocation] // Detector.foreignByPrefix
+	latest    uint16                       // the exporter of the last flow
+	answers   map[string]answer            // by attack ID
+	ports     map[string]portReading       // by customer, since the last tick
+	probes    map[string]congestion.Probes // likewise
+	wanted    []string                     // see WantsProbes
+	foreign   *bart.Table[*allocation]     // Detector.foreignByPrefix
 
 	foreignNetworks *networkSet
 }
@@ -186,7 +186,7 @@ func (in *inbox) keepShare(f *decode.Flow) float64 {
 // unusable says why a flow gives no reliable figure, as a metric label, and what to do about it.
 func (in *inbox) unusable(f *decode.Flow) (reason, advice string) {
 	const mostPackets, highestRate, shortestPacket = 1 << 40, 1 << 24, 20
-	length := unknown.MeanLength(f.Bytes, f.Packets)
+	length := missingfields.MeanLength(f.Bytes, f.Packets)
 	switch {
 	case f.Rate == 0:
 		return "unknown_sampling_rate", "export the sampling rate, or set it with --sampling"

@@ -5,8 +5,8 @@ import (
 	"math"
 	"slices"
 
+	"github.com/tidegate/tidegate/internal/congestion"
 	"github.com/tidegate/tidegate/internal/detect/signature"
-	"github.com/tidegate/tidegate/internal/line"
 )
 
 // routerShare returns the share of a total rate that each router may pass. All routers get the same rule, and one that is offered less
@@ -34,7 +34,7 @@ func (a *analysis) divideLimit(attack *incident) {
 		offered[s.exporter] += s.volume().Bits / a.current.Seconds
 	}
 	for exporter, rate := range offered { // a full policer may hide more, or have made the senders slow down
-		if p.RouterShare > 0 && rate > line.NearlyFull*p.RouterShare*p.used() {
+		if p.RouterShare > 0 && rate > congestion.NearlyFull*p.RouterShare*p.used() {
 			offered[exporter] = math.Inf(1)
 		}
 	}
@@ -42,7 +42,7 @@ func (a *analysis) divideLimit(attack *incident) {
 	if share == 0 || math.Abs(share-p.RouterShare) <= signature.LimitTolerance*p.RouterShare {
 		return
 	}
-	if p.RouterShare > 0 && p.rests() && share*line.TransferMargin > p.RouterShare {
+	if p.RouterShare > 0 && p.rests() && share*congestion.TransferMargin > p.RouterShare {
 		return
 	}
 	if p.RouterShare > 0 && p.Revision == "" {

@@ -9,7 +9,7 @@ import (
 	"github.com/gaissmai/bart"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
-	"github.com/tidegate/tidegate/internal/line"
+	"github.com/tidegate/tidegate/internal/congestion"
 	"github.com/tidegate/tidegate/policy/space"
 	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
@@ -159,8 +159,8 @@ func (s *site) setProfile(p *profile) {
 	old := s.profile
 	s.profile = p
 	if old != nil && old.Capacity != p.Capacity { // the line may have been changed
-		s.measured = line.Capacity{}
-		s.peak = line.Peak{}
+		s.measured = congestion.Capacity{}
+		s.peak = congestion.Peak{}
 	}
 	if old == nil || s.episode == nil {
 		return
@@ -171,7 +171,7 @@ func (s *site) setProfile(p *profile) {
 		return
 	}
 	if !sameLine {
-		s.episode.search = line.Search{}
+		s.episode.search = congestion.Search{}
 	}
 	for _, b := range s.episode.batches {
 		for i := range b.inbound {

@@ -10,10 +10,10 @@ import (
 	"time"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/internal/congestion"
 	"github.com/tidegate/tidegate/internal/detect/signature"
 	"github.com/tidegate/tidegate/internal/flow/decode"
 	"github.com/tidegate/tidegate/internal/lab/sim"
-	"github.com/tidegate/tidegate/internal/line"
 )
 
 // loop is a customer with a line of 1 Gbps, whose downloads (300 Mbps) and web server react to congestion and to the rules.
@@ -291,12 +291,12 @@ func TestLimitMakesRoomForFurtherTraffic(t *testing.T) {
 
 func TestPortCountersCorrectTheCapacity(t *testing.T) {
 	l := newLoop(t, 0)
-	l.AddPort("office", l.clock, line.Reading{Speed: 1e9, Load: 3.2e8})
+	l.AddPort("office", l.clock, congestion.Reading{Speed: 1e9, Load: 3.2e8})
 	l.run(8, tunnels(400e3))
 	l.wantLimit(t, tunnels(400e3))
 
 	l = newLoop(t, 5e8)
-	l.AddPort("office", l.clock, line.Reading{Speed: 1e9, Load: 9e8})
+	l.AddPort("office", l.clock, congestion.Reading{Speed: 1e9, Load: 9e8})
 	l.run(20, tunnels(75e3))
 	silent(t, l.history)
 }

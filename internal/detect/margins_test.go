@@ -5,8 +5,8 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/tidegate/tidegate/internal/congestion"
 	"github.com/tidegate/tidegate/internal/detect/signature"
-	"github.com/tidegate/tidegate/internal/line"
 )
 
 // The figures in this file pin the thresholds of detection.
@@ -32,7 +32,7 @@ func TestHealthMargins(t *testing.T) {
 		"the service is flooded":  {1000, 3000, 16, signature.Unmeasured},
 	} {
 		usual := trendOf(segments(tt.before), segments(tt.now), func(*sample) bool { return true })
-		if got := healthOf(usual, &line.Account{}, false, tt.seconds); got != tt.want {
+		if got := healthOf(usual, &congestion.Account{}, false, tt.seconds); got != tt.want {
 			t.Errorf("%s: got %d, want %d", name, got, tt.want)
 		}
 	}
@@ -40,18 +40,18 @@ func TestHealthMargins(t *testing.T) {
 
 func TestPortAgainstFlows(t *testing.T) {
 	for name, tt := range map[string]struct {
-		reading          line.Reading
+		reading          congestion.Reading
 		sampled, surging float64
 		hasRoom          bool
 		contradiction    signature.Contradiction
 	}{
-		"a shaper":                  {reading: line.Reading{Load: 500, Discards: 0.3}, surging: 1, contradiction: signature.CapacityTooHigh},
-		"a slower port":             {reading: line.Reading{Speed: 100}, contradiction: signature.CapacityTooHigh},
-		"about the capacity":        {reading: line.Reading{Load: 1090}},
-		"more":                      {reading: line.Reading{Load: 1110}, hasRoom: true, contradiction: signature.CapacityTooLow},
-		"flows show 1.4 times":      {reading: line.Reading{Speed: 1000, Load: 500}, sampled: 700},
-		"flows show 1.6 times":      {line.Reading{Speed: 1000, Load: 500}, 800, 0, true, signature.WrongSamplingRate},
-		"a shaper without discards": {reading: line.Reading{Speed: 10000, Load: 1000}, sampled: 3000, surging: 1},
+		"a shaper":                  {reading: congestion.Reading{Load: 500, Discards: 0.3}, surging: 1, contradiction: signature.CapacityTooHigh},
+		"a slower port":             {reading: congestion.Reading{Speed: 100}, contradiction: signature.CapacityTooHigh},
+		"about the capacity":        {reading: congestion.Reading{Load: 1090}},
+		"more":                      {reading: congestion.Reading{Load: 1110}, hasRoom: true, contradiction: signature.CapacityTooLow},
+		"flows show 1.4 times":      {reading: congestion.Reading{Speed: 1000, Load: 500}, sampled: 700},
+		"flows show 1.6 times":      {congestion.Reading{Speed: 1000, Load: 500}, 800, 0, true, signature.WrongSamplingRate},
+		"a shaper without discards": {reading: congestion.Reading{Speed: 10000, Load: 1000}, sampled: 3000, surging: 1},
 	} {
 		var p port
 		for range 2 {

@@ -4,7 +4,7 @@ import (
 	"encoding/binary"
 	"math"
 
-	"github.com/tidegate/tidegate/internal/flow/unknown"
+	"github.com/tidegate/tidegate/internal/flow/missingfields"
 )
 
 // packedSize is the length of a sample in the file of baselines. With gob, millions of samples would take seconds of CPU time.
@@ -51,7 +51,7 @@ func unpack(b []byte) []sample {
 			TCPFlags:      p[53],
 			Fragment:      p[54],
 			FragmentKnown: p[55] == 1,
-			Unknown:       unknown.Fields(p[56]),
+			Unknown:       missingfields.Fields(p[56]),
 			LengthSlack:   p[57],
 		}
 	}

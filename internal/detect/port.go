@@ -3,19 +3,19 @@ package detect
 import (
 	"time"
 
+	"github.com/tidegate/tidegate/internal/congestion"
 	"github.com/tidegate/tidegate/internal/detect/signature"
-	"github.com/tidegate/tidegate/internal/line"
 )
 
 // portReading is a reading of a customer's port, with the time of its arrival.
 type portReading struct {
-	line.Reading
+	congestion.Reading
 	at time.Time
 }
 
 // port is what the counters of a site's port say, and how they compare with its flows.
 type port struct {
-	line.Port
+	congestion.Port
 	from, at   time.Time // the interval of the latest reading
 	overstated int       // calm readings in a row during which the flows showed more than the port got
 
@@ -25,7 +25,7 @@ type port struct {
 }
 
 // AddPort takes a reading of the counters of a customer's ports. It is safe for concurrent use.
-func (d *Detector) AddPort(customer string, at time.Time, r line.Reading) {
+func (d *Detector) AddPort(customer string, at time.Time, r congestion.Reading) {
 	d.inbox.mu.Lock()
 	defer d.inbox.mu.Unlock()
 	if d.inbox.ports == nil {
@@ -43,7 +43,7 @@ func (d *Detector) takePorts() {
 	for _, s := range d.sites {
 		reading, ok := waiting[s.ID]
 		if !ok {
-			if !s.port.at.IsZero() && d.now.Sub(s.port.at) > line.MaxAge {
+			if !s.port.at.IsZero() && d.now.Sub(s.port.at) > congestion.MaxAge {
 				s.port = port{}
 			}
 			continue
@@ -81,20 +81,20 @@ func (p *port) count(zones []*zone, elapsed float64, surging bool) {
 
 func (p *port) read(r portReading) {
 	next := port{Port: p.Port, from: p.at, at: r.at, overstated: p.overstated}
-	interval := line.Mixed
+	interval := congestion.Mixed
 	switch p.surging {
 	case 0:
-		interval = line.Calm
+		interval = congestion.Calm
 	case p.seconds:
-		interval = line.Surging
+		interval = congestion.Surging
 	}
 	next.Add(r.Reading, interval)
 	// During an excess, the missing traffic may be what a shaper drops without counting it.
-	missing := signature.LowerBound(p.bits, p.variance) > line.SamplingTolerance*r.Load*p.seconds
+	missing := signature.LowerBound(p.bits, p.variance) > congestion.SamplingTolerance*r.Load*p.seconds
 	switch {
 	case !missing || r.Down:
 		next.overstated = 0
-	case interval == line.Calm:
+	case interval == congestion.Calm:
 		next.overstated++
 	}
 	*p = next

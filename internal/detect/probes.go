@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/tidegate/tidegate/internal/line"
+	"github.com/tidegate/tidegate/internal/congestion"
 )
 
 // WantsProbes returns the customers whose links should be probed closely, the most urgent first. It is safe for concurrent use.
@@ -17,7 +17,7 @@ func (d *Detector) WantsProbes() []string {
 }
 
 // SetProbes takes the latest probes by customer. They count for the next tick only. It is safe for concurrent use.
-func (d *Detector) SetProbes(probes map[string]line.Probes) {
+func (d *Detector) SetProbes(probes map[string]congestion.Probes) {
 	d.inbox.mu.Lock()
 	defer d.inbox.mu.Unlock()
 	d.inbox.probes = probes
@@ -51,7 +51,7 @@ func (s *site) probesCall() bool {
 
 // signs evaluates the probes of the last seconds. Trouble that began long before the excess has another cause, such as a full
 // outbound direction. Flow records show an excess up to their active timeout late.
-func (e *episode) signs(seconds float64) line.Signs {
+func (e *episode) signs(seconds float64) congestion.Signs {
 	exportDelay := 0.0
 	if len(e.batches) > 0 {
 		for _, x := range e.batches[0].inbound {
@@ -59,7 +59,7 @@ func (e *episode) signs(seconds float64) line.Signs {
 		}
 	}
 	if e.probes.Troubled.Seconds() > e.age+exportDelay+reportInterval {
-		return line.Signs{}
+		return congestion.Signs{}
 	}
 	return e.probes.Last(time.Duration(seconds * float64(time.Second)))
 }

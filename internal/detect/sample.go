@@ -11,7 +11,7 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/internal/detect/signature"
 	"github.com/tidegate/tidegate/internal/flow/decode"
-	"github.com/tidegate/tidegate/internal/flow/unknown"
+	"github.com/tidegate/tidegate/internal/flow/missingfields"
 )
 
 // sample is a flow in sampleSize bytes, without pointers. Its exported fields are saved.
@@ -24,7 +24,7 @@ type sample struct {
 	Protocol, TCPFlags, Fragment uint8
 	FragmentKnown                bool
 	Learned                      uint32 // Detector.observed when it arrived, from 1; 0 in the files of earlier versions
-	Unknown                      unknown.Fields
+	Unknown                      missingfields.Fields
 	LengthSlack                  uint8
 
 	span               uint16 // seconds over which its packets are spread
@@ -54,7 +54,7 @@ func (s *sample) set(f *decode.Flow) {
 	s.Rate = float32(f.Rate)
 	s.SrcPort = f.SourcePort
 	s.DstPort = f.DestinationPort
-	s.Length = uint16(unknown.MeanLength(f.Bytes, f.Packets))
+	s.Length = uint16(missingfields.MeanLength(f.Bytes, f.Packets))
 	s.Count = uint16(min(f.Packets, math.MaxUint16))
 	s.Protocol = f.Protocol
 	s.TCPFlags = f.TCPFlags

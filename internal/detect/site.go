@@ -7,8 +7,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/tidegate/tidegate/internal/congestion"
 	"github.com/tidegate/tidegate/internal/detect/signature"
-	"github.com/tidegate/tidegate/internal/line"
 )
 
 const (
@@ -40,8 +40,8 @@ type site struct {
 
 	port     port
 	carried  float64 // bits per second on the wire of its usual TCP and QUIC, at the start of the last episode, or as probed since
-	peak     line.Peak
-	measured line.Capacity // by an earlier congestion
+	peak     congestion.Peak
+	measured congestion.Capacity // by an earlier congestion
 	surges   []surge
 	episode  *episode
 	attacks  []*incident
@@ -160,7 +160,7 @@ func (s *site) urgency() float64 {
 	e := s.episode
 	capacity := s.Capacity
 	if capacity == 0 {
-		capacity = line.AssumedCapacity
+		capacity = congestion.AssumedCapacity
 	}
 	harm := max(e.excess.Bits/capacity, e.excess.Packets/s.threshold.Packets/100)
 	if e.triggered < e.age {

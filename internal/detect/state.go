@@ -17,8 +17,8 @@ import (
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/internal/atomicfile"
+	"github.com/tidegate/tidegate/internal/congestion"
 	"github.com/tidegate/tidegate/internal/detect/signature"
-	"github.com/tidegate/tidegate/internal/line"
 )
 
 const (
@@ -49,8 +49,8 @@ type state struct {
 }
 
 type savedLine struct {
-	Peak     line.Peak
-	Measured line.Capacity
+	Peak     congestion.Peak
+	Measured congestion.Capacity
 }
 
 type savedZone struct {
@@ -265,6 +265,6 @@ func (d *Detector) restoreAttack(saved savedAttack, mitigated map[string]bool) {
 		d.inbox.setAnswer(r.ID, answer{known: answered, mitigated: mitigated[r.ID]})
 	}
 	if owner := d.moveAttack(a); owner != nil {
-		owner.episode.search = line.Search{Bits: saved.Capacity, Lowered: true}
+		owner.episode.search = congestion.Search{Bits: saved.Capacity, Lowered: true}
 	}
 }

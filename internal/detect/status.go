@@ -6,8 +6,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/tidegate/tidegate/internal/congestion"
 	"github.com/tidegate/tidegate/internal/detect/signature"
-	"github.com/tidegate/tidegate/internal/line"
 )
 
 const (
@@ -54,7 +54,7 @@ type CustomerStatus struct {
 	Usual    signature.Rate
 	Recent   signature.Rate
 	Capacity float64 // bits per second; 0 if it is not stated
-	Measured line.Capacity
+	Measured congestion.Capacity
 	Watched  float64 // for so many seconds, up to the span of a baseline
 }
 

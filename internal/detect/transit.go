@@ -6,8 +6,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/tidegate/tidegate/internal/congestion"
 	"github.com/tidegate/tidegate/internal/detect/signature"
-	"github.com/tidegate/tidegate/internal/line"
 	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -151,7 +151,7 @@ func (d *Detector) attribute(t *transit) {
 			s.episode.trigger(s.growth())
 		}
 		if fills && !known && s.episode != nil {
-			s.episode.search = line.Search{} // the circuit explains the loss that was blamed on the line
+			s.episode.search = congestion.Search{} // the circuit explains the loss that was blamed on the line
 			for _, a := range s.attacks {
 				a.revise("the transit circuit from " + t.name + " is full")
 			}

@@ -4,8 +4,8 @@ import (
 	"hash/fnv"
 	"slices"
 
+	"github.com/tidegate/tidegate/internal/congestion"
 	"github.com/tidegate/tidegate/internal/detect/signature"
-	"github.com/tidegate/tidegate/internal/line"
 )
 
 // earlyShare is the part of the threshold at which the meters trigger, since they lag. The samples are held against all of it.
@@ -134,8 +134,8 @@ func (d *Detector) closeEpisode(s *site) {
 	if !s.episode.reported {
 		s.peak.Add(s.episode.sustained, d.now)
 	}
-	if s.episode.sustained > line.CrowdMargin*s.measured.Bits { // the line has been upgraded
-		s.measured = line.Capacity{}
+	if s.episode.sustained > congestion.CrowdMargin*s.measured.Bits { // the line has been upgraded
+		s.measured = congestion.Capacity{}
 	}
 	s.episode = nil
 }

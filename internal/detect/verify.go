@@ -6,8 +6,8 @@ import (
 	"slices"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/internal/congestion"
 	"github.com/tidegate/tidegate/internal/detect/signature"
-	"github.com/tidegate/tidegate/internal/line"
 )
 
 // Every discard is checked against what happens after it. One that does harm becomes a rate limit, and stays one until the attack ends:
@@ -81,7 +81,7 @@ func (a *analysis) keepsLimit(attack *incident, free float64) bool {
 		return false
 	}
 	proven := signature.LowerBound(e.load.passing.Bits, e.load.variance.Bits) / max(e.load.passing.Bits, 1)
-	circuitFull := a.site.circuit != nil && a.site.circuit.load.passing.Wire() > line.CrowdMargin*a.site.circuit.capacity
+	circuitFull := a.site.circuit != nil && a.site.circuit.load.passing.Wire() > congestion.CrowdMargin*a.site.circuit.capacity
 	return proven*bottleneck.Utilization(e.load.passing) <= 1 && !circuitFull
 }
 

@@ -1,6 +1,6 @@
 package flow
 
-import "github.com/tidegate/tidegate/internal/flow/unknown"
+import "github.com/tidegate/tidegate/internal/flow/missingfields"
 
 // Origin tells apart the exporters and input interfaces of records. The numbers mean nothing else.
 type Origin struct{ Exporter, Input uint64 }
@@ -11,14 +11,14 @@ func MarkUnknown(records []Record, origins []Origin) {
 	if origins == nil {
 		origins = make([]Origin, len(records))
 	}
-	links := map[Origin]*unknown.Learner{}
-	exporters := map[uint64]*unknown.Learner{}
+	links := map[Origin]*missingfields.Learner{}
+	exporters := map[uint64]*missingfields.Learner{}
 	for i, origin := range origins {
 		if links[origin] == nil {
-			links[origin] = &unknown.Learner{}
+			links[origin] = &missingfields.Learner{}
 		}
 		if exporters[origin.Exporter] == nil {
-			exporters[origin.Exporter] = &unknown.Learner{}
+			exporters[origin.Exporter] = &missingfields.Learner{}
 		}
 		reported := records[i].reported()
 		links[origin].Learn(&reported)
@@ -34,8 +34,8 @@ func MarkUnknown(records []Record, origins []Origin) {
 	}
 }
 
-func (r *Record) reported() unknown.Record {
-	return unknown.Record{
+func (r *Record) reported() missingfields.Record {
+	return missingfields.Record{
 		Source: r.Source, Protocol: r.Protocol, TCPFlags: r.TCPFlags, SourcePort: r.SourcePort, DestinationPort: r.DestinationPort,
 		Packets: r.Packets, Bytes: r.Bytes, Unknown: r.Unknown,
 	}

@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"github.com/tidegate/tidegate/internal/flow"
-	"github.com/tidegate/tidegate/internal/flow/unknown"
+	"github.com/tidegate/tidegate/internal/flow/missingfields"
 )
 
 // The true length of every packet must lie within the slack, whatever the flood; ordinary traffic must make it exact.
@@ -47,7 +47,7 @@ func TestMarkUnknownLengths(t *testing.T) {
 		}
 		flow.MarkUnknown(records, nil)
 		for i, r := range records {
-			if !r.Unknown.Has(unknown.Length) && (truth[i] > r.Bytes || truth[i] < r.Bytes-uint64(r.LengthSlack)) {
+			if !r.Unknown.Has(missingfields.Length) && (truth[i] > r.Bytes || truth[i] < r.Bytes-uint64(r.LengthSlack)) {
 				t.Fatalf("%s: a packet of %d has length %d and slack %d", name, truth[i], r.Bytes, r.LengthSlack)
 			}
 		}
@@ -65,7 +65,7 @@ func TestMarkUnknownFlagsByExporter(t *testing.T) {
 		origins = append(origins, flow.Origin{Exporter: uint64(i % 2)})
 	}
 	flow.MarkUnknown(records, origins)
-	if records[38].Unknown != unknown.TCPFlags || records[39].Unknown != 0 {
+	if records[38].Unknown != missingfields.TCPFlags || records[39].Unknown != 0 {
 		t.Errorf("got %+v", records[38:])
 	}
 }
@@ -80,15 +80,15 @@ func TestMarkUnknownByOtherRecords(t *testing.T) {
 	payload6 := flow.Record{Source: v6, Protocol: 6, TCPFlags: 16, DestinationPort: 443, Bytes: 20}
 	for name, row := range map[string]struct {
 		others, record flow.Record
-		want           unknown.Fields
+		want           missingfields.Fields
 	}{
 		"an echo reply":           {echo, flow.Record{Source: v4, Protocol: 1, Bytes: 84}, 0},
-		"type and code as ports":  {echo, flow.Record{Source: v4, Protocol: 1, SourcePort: 3, DestinationPort: 3, Bytes: 84}, unknown.Ports},
-		"type and code swapped":   {echo, flow.Record{Source: v4, Protocol: 1, DestinationPort: 8, Bytes: 84}, unknown.Ports},
-		"types only for IPv4":     {echo, flow.Record{Source: v6, Protocol: 58, Bytes: 104}, unknown.Ports},
-		"ports only for IPv4":     {ack, flow.Record{Source: v6, Protocol: 17, Bytes: 500}, unknown.Ports},
+		"type and code as ports":  {echo, flow.Record{Source: v4, Protocol: 1, SourcePort: 3, DestinationPort: 3, Bytes: 84}, missingfields.Ports},
+		"type and code swapped":   {echo, flow.Record{Source: v4, Protocol: 1, DestinationPort: 8, Bytes: 84}, missingfields.Ports},
+		"types only for IPv4":     {echo, flow.Record{Source: v6, Protocol: 58, Bytes: 104}, missingfields.Ports},
+		"ports only for IPv4":     {ack, flow.Record{Source: v6, Protocol: 17, Bytes: 500}, missingfields.Ports},
 		"a later fragment":        {ack6, flow.Record{Source: v6, Protocol: 17, Bytes: 500}, 0},
-		"IPv6 without its header": {payload6, flow.Record{Source: v6, Protocol: 17, SourcePort: 123, Bytes: 448}, unknown.Length},
+		"IPv6 without its header": {payload6, flow.Record{Source: v6, Protocol: 17, SourcePort: 123, Bytes: 448}, missingfields.Length},
 		"IPv4 beside that":        {payload6, flow.Record{Source: v4, Protocol: 17, SourcePort: 123, Bytes: 468}, 0},
 	} {
 		row.record.Packets = 1

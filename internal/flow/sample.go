@@ -9,7 +9,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/tidegate/tidegate/internal/flow/unknown"
+	"github.com/tidegate/tidegate/internal/flow/missingfields"
 )
 
 // MaxSamples is the highest limit of a SampleQuery.
@@ -113,22 +113,22 @@ func (s *Samples) Interval() time.Duration {
 
 // Record is a sampled packet or a flow record.
 type Record struct {
-	Time                        time.Time      // of receipt, or else the end of the flow
-	Duration                    time.Duration  `json:",omitzero"`
-	Source, Destination         netip.Addr     // see Unmap
-	Protocol, TCPFlags          uint8          `json:",omitzero"`
-	SourcePort, DestinationPort uint16         // for ICMP, the destination port is 256*type + code
-	Fragment                    uint8          `json:",omitzero"` // see flowspec.FragmentBits
-	FragmentKnown               bool           `json:",omitzero"`
-	Packets, Bytes              uint64         // as sampled, not scaled; bytes of IP
-	Rate                        uint64         // one in Rate packets was sampled; 0 if unknown
-	Weight                      float64        // how many records this one stands for; 1 if none was left out
-	Status                      Status         `json:",omitzero"`
-	Unknown                     unknown.Fields `json:",omitzero"` // what was not measured
-	LengthSlack                 uint8          `json:",omitzero"` // by how many octets a packet may be shorter than Bytes says
-	Exporter                    netip.Addr     `json:",omitzero"` // invalid if the store does not say
-	Input                       uint32         `json:",omitzero"` // the exporter's ifIndex; 0 if unknown
-	SourceAS                    uint32         `json:",omitzero"` // as exported, which may be the neighbour's AS; 0 if unknown
+	Time                        time.Time            // of receipt, or else the end of the flow
+	Duration                    time.Duration        `json:",omitzero"`
+	Source, Destination         netip.Addr           // see Unmap
+	Protocol, TCPFlags          uint8                `json:",omitzero"`
+	SourcePort, DestinationPort uint16               // for ICMP, the destination port is 256*type + code
+	Fragment                    uint8                `json:",omitzero"` // see flowspec.FragmentBits
+	FragmentKnown               bool                 `json:",omitzero"`
+	Packets, Bytes              uint64               // as sampled, not scaled; bytes of IP
+	Rate                        uint64               // one in Rate packets was sampled; 0 if unknown
+	Weight                      float64              // how many records this one stands for; 1 if none was left out
+	Status                      Status               `json:",omitzero"`
+	Unknown                     missingfields.Fields `json:",omitzero"` // what was not measured
+	LengthSlack                 uint8                `json:",omitzero"` // by how many octets a packet may be shorter than Bytes says
+	Exporter                    netip.Addr           `json:",omitzero"` // invalid if the store does not say
+	Input                       uint32               `json:",omitzero"` // the exporter's ifIndex; 0 if unknown
+	SourceAS                    uint32               `json:",omitzero"` // as exported, which may be the neighbour's AS; 0 if unknown
 }
 
 // Status says what the exporter did with the packets of a record. Zero is unknown.

@@ -9,7 +9,7 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/internal/flow"
 	"github.com/tidegate/tidegate/internal/flow/capture"
-	"github.com/tidegate/tidegate/internal/flow/unknown"
+	"github.com/tidegate/tidegate/internal/flow/missingfields"
 )
 
 // captureSamples is how many packets are kept of the targets, and how many of their neighbours. The baseline may be a part of them.
@@ -143,9 +143,9 @@ func recordOf(at time.Time, p *flowspec.Packet, seen capture.Seen) flow.Record {
 	}
 	r.SourcePort, r.DestinationPort = capture.FlowPorts(p)
 	if seen == capture.CutOff {
-		r.Unknown = unknown.Ports | unknown.TCPFlags
+		r.Unknown = missingfields.Ports | missingfields.TCPFlags
 		if p.Dst.Is6() { // an extension header may be what was cut
-			r.Unknown |= unknown.Protocol
+			r.Unknown |= missingfields.Protocol
 		}
 	}
 	r.Unknown |= capture.Unknown(p)

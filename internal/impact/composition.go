@@ -11,7 +11,7 @@ import (
 
 	"github.com/tidegate/tidegate/internal/detect/signature"
 	"github.com/tidegate/tidegate/internal/flow"
-	"github.com/tidegate/tidegate/internal/flow/unknown"
+	"github.com/tidegate/tidegate/internal/flow/missingfields"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -61,7 +61,7 @@ func dimensions() []dimension {
 }
 
 func protocolOf(r *flow.Record) string {
-	if r.Unknown.Has(unknown.Protocol) {
+	if r.Unknown.Has(missingfields.Protocol) {
 		return notMeasured
 	}
 	return protocolName(r.Protocol, 0)
@@ -71,7 +71,7 @@ func portOf(r *flow.Record, port uint16) string {
 	switch {
 	case r.Protocol != protocolTCP && r.Protocol != protocolUDP:
 		return ""
-	case r.Unknown.Has(unknown.Ports):
+	case r.Unknown.Has(missingfields.Ports):
 		return notMeasured
 	case r.SourcePort == 0 && r.DestinationPort == 0:
 		return protocolName(r.Protocol, 0) + " fragments or port 0"
@@ -81,7 +81,7 @@ func portOf(r *flow.Record, port uint16) string {
 
 // sizeOf is the range of a record's mean IP length.
 func sizeOf(r *flow.Record) string {
-	if r.Unknown.Has(unknown.Length) {
+	if r.Unknown.Has(missingfields.Length) {
 		return notMeasured
 	}
 	length := r.Bytes / max(r.Packets, 1)
@@ -99,7 +99,7 @@ func flagsOf(r *flow.Record) string {
 	if r.Protocol != protocolTCP {
 		return ""
 	}
-	if r.Unknown.Has(unknown.TCPFlags) {
+	if r.Unknown.Has(missingfields.TCPFlags) {
 		return notMeasured
 	}
 	var set []string

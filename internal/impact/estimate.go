@@ -14,7 +14,7 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/internal/detect/signature"
 	"github.com/tidegate/tidegate/internal/flow"
-	"github.com/tidegate/tidegate/internal/flow/unknown"
+	"github.com/tidegate/tidegate/internal/flow/missingfields"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -290,10 +290,10 @@ func asks(rules []signature.Rule, t flowspec.ComponentType) bool {
 
 // unsureOf returns the components of the rules that some records do not tell.
 func unsureOf(rules []signature.Rule, t *Traffic) []flowspec.ComponentType {
-	fields := map[flowspec.ComponentType]unknown.Fields{
-		flowspec.IPProtocol: unknown.Protocol, flowspec.TCPFlags: unknown.TCPFlags, flowspec.PacketLength: unknown.Length,
-		flowspec.Port: unknown.Ports, flowspec.DestinationPort: unknown.Ports, flowspec.SourcePort: unknown.Ports,
-		flowspec.ICMPType: unknown.Ports, flowspec.ICMPCode: unknown.Ports,
+	fields := map[flowspec.ComponentType]missingfields.Fields{
+		flowspec.IPProtocol: missingfields.Protocol, flowspec.TCPFlags: missingfields.TCPFlags, flowspec.PacketLength: missingfields.Length,
+		flowspec.Port: missingfields.Ports, flowspec.DestinationPort: missingfields.Ports, flowspec.SourcePort: missingfields.Ports,
+		flowspec.ICMPType: missingfields.Ports, flowspec.ICMPCode: missingfields.Ports,
 	}
 	records := t.Current.Records
 	if t.Baseline != nil {

@@ -7,9 +7,9 @@ import (
 	"slices"
 	"time"
 
+	"github.com/tidegate/tidegate/internal/congestion"
 	"github.com/tidegate/tidegate/internal/detect/signature"
 	"github.com/tidegate/tidegate/internal/flow"
-	"github.com/tidegate/tidegate/internal/line"
 )
 
 const (
@@ -148,7 +148,7 @@ func (v *Victim) holdsFlood(b *Baseline) bool {
 			load += v.rateOf(r, b.Duration).Wire()
 		}
 	}
-	return v.Capacity > 0 && load > line.TransferMargin*v.Capacity
+	return v.Capacity > 0 && load > congestion.TransferMargin*v.Capacity
 }
 
 // connection is the addresses and ports of a flow.

@@ -12,9 +12,9 @@ import (
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/tidegate/tidegate/internal/congestion"
 	"github.com/tidegate/tidegate/internal/detect/signature"
 	"github.com/tidegate/tidegate/internal/flow"
-	"github.com/tidegate/tidegate/internal/line"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/space"
@@ -25,7 +25,7 @@ import (
 const maxLoadRows = 20_000
 
 // Full reports whether a load on the wire fills a stated capacity.
-func Full(bits, capacity float64) bool { return capacity > 0 && bits >= line.NearlyFull*capacity }
+func Full(bits, capacity float64) bool { return capacity > 0 && bits >= congestion.NearlyFull*capacity }
 
 // OwnSpace returns a customer's official prefixes and links, without the prefixes and links of other customers inside them.
 func OwnSpace(s *policy.State, c *inventory.Customer) []netip.Prefix {

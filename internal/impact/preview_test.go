@@ -14,7 +14,7 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/internal/detect/signature"
 	"github.com/tidegate/tidegate/internal/flow"
-	"github.com/tidegate/tidegate/internal/flow/unknown"
+	"github.com/tidegate/tidegate/internal/flow/missingfields"
 	"github.com/tidegate/tidegate/internal/impact"
 	"github.com/tidegate/tidegate/internal/lab/sim"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
@@ -158,7 +158,7 @@ func TestPreviewOfPoorFlows(t *testing.T) {
 	}
 	const resets = "proto tcp tcp-flags rst => discard"
 
-	got, err := preview(-120, each(func(r *flow.Record) { r.TCPFlags, r.Unknown = 0, unknown.TCPFlags }), resets)
+	got, err := preview(-120, each(func(r *flow.Record) { r.TCPFlags, r.Unknown = 0, missingfields.TCPFlags }), resets)
 	if err != nil || got.GetTaken().GetLow() != 0 || got.ServiceLostShare != nil {
 		t.Errorf("without TCP flags: %v, %v", got, err)
 	}

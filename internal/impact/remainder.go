@@ -6,9 +6,9 @@ import (
 	"net/netip"
 	"slices"
 
+	"github.com/tidegate/tidegate/internal/congestion"
 	"github.com/tidegate/tidegate/internal/detect/signature"
 	"github.com/tidegate/tidegate/internal/flow"
-	"github.com/tidegate/tidegate/internal/line"
 )
 
 const (
@@ -120,7 +120,7 @@ func (c *comparison) lasting(senders map[netip.Addr]float64, usual float64, tell
 		}
 	}
 	for sender, load := range senders {
-		if load < line.LargeSender*usual || sending[sender] {
+		if load < congestion.LargeSender*usual || sending[sender] {
 			sum += load
 		}
 	}

@@ -6,8 +6,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/tidegate/tidegate/internal/congestion"
 	"github.com/tidegate/tidegate/internal/format"
-	"github.com/tidegate/tidegate/internal/line"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -19,7 +19,7 @@ func (row *Row) assessment(v Verdict) *pb.Assessment {
 	e := row.Effect
 	out := &pb.Assessment{
 		Reason: string(v.Reason), Sentence: format.RoundRates(row.sentence(v)) + ".", Mitigation: mitigationText(row.Mitigation),
-		Line: e.Line, Evidence: evidence(e), Measured: line.Source(e.Line.GetSource()).Measured(),
+		Line: e.Line, Evidence: evidence(e), Measured: congestion.Source(e.Line.GetSource()).Measured(),
 	}
 	if len(row.Targets) > 0 {
 		out.Target = row.Targets[0].String()
@@ -119,7 +119,7 @@ func (row *Row) nextAction(v Verdict, mitigation, target string) (action, advice
 // evidence says in a sentence what is known of the customer's line.
 func evidence(e *Effect) string {
 	l := e.Line
-	source := line.Source(l.GetSource())
+	source := congestion.Source(l.GetSource())
 	witness := strings.ReplaceAll(l.GetSource(), "_", " ")
 	var text string
 	switch {

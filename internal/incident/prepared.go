@@ -8,7 +8,7 @@ import (
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/internal/format"
-	"github.com/tidegate/tidegate/internal/typed"
+	"github.com/tidegate/tidegate/internal/userinput"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/reason"
@@ -150,7 +150,7 @@ func (a *Report) PreparedRules(s *policy.State) *PreparedRules {
 
 // Match returns all matches as --match takes them.
 func (o *PreparedRules) Match() string {
-	return typed.JoinMatches(space.FamilyOfFirst(o.Targets), o.Matches)
+	return userinput.JoinMatches(space.FamilyOfFirst(o.Targets), o.Matches)
 }
 
 // spelledMatches is how many matches a command spells out before it is too long to read.

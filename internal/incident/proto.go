@@ -10,8 +10,8 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/tidegate/tidegate/internal/congestion"
 	"github.com/tidegate/tidegate/internal/format"
-	"github.com/tidegate/tidegate/internal/line"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/inventory"
@@ -53,7 +53,7 @@ func (e *Effect) Proto() *pb.Effect {
 }
 
 // LineProto converts the account of a line.
-func LineProto(a line.Account) *pb.Line {
+func LineProto(a congestion.Account) *pb.Line {
 	out := &pb.Line{State: string(a.State), Source: string(a.Source), CapacityBitsPerSecond: a.Capacity.Bits, CapacitySource: string(a.Capacity.Source)}
 	if a.Probes.Sent > 0 {
 		out.ProbeLossShare = new(a.Probes.Loss())

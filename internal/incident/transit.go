@@ -8,9 +8,9 @@ import (
 	"time"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/internal/congestion"
 	"github.com/tidegate/tidegate/internal/detect/signature"
 	"github.com/tidegate/tidegate/internal/format"
-	"github.com/tidegate/tidegate/internal/line"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
@@ -116,7 +116,7 @@ func (a *Report) ruleCanHelp(s *policy.State) bool {
 	}
 	c, known := s.Customer(a.Customer)
 	load := signature.Rate{Bits: a.Bits, Packets: a.Packets}.Wire()
-	return known && c.Bottleneck() > 0 && load > line.NearlyFull*8*float64(c.Bottleneck())
+	return known && c.Bottleneck() > 0 && load > congestion.NearlyFull*8*float64(c.Bottleneck())
 }
 
 // providerRequest returns the text with which an operator asks the providers of the full circuits for a filter; empty if the attack

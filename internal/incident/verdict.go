@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"slices"
 
-	"github.com/tidegate/tidegate/internal/line"
+	"github.com/tidegate/tidegate/internal/congestion"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/reason"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
@@ -139,7 +139,7 @@ func (row *Row) tolerates(trouble reason.Code) bool {
 		young := e.NoAttack == NotYet || (!e.At.IsZero() && e.At.Sub(row.First) < settled)
 		return row.quiet() || (e.Settling && young) // its rule may be seconds away
 	case row.Link.IsValid(): // only probes show that the attacked router copes
-		return row.probesLostToAnother() || (mayWait && (e.Health == "" || e.Line.GetSource() == string(line.ByProbes)))
+		return row.probesLostToAnother() || (mayWait && (e.Health == "" || e.Line.GetSource() == string(congestion.ByProbes)))
 	case trouble == GetsThroughCode && e.Contradiction == "":
 		return mayWait || (e.Health == Crowded && e.PassedVector != attack.VectorSYNFlood)
 	default:

@@ -1,8 +1,8 @@
 package incident
 
 import (
+	"github.com/tidegate/tidegate/internal/congestion"
 	"github.com/tidegate/tidegate/internal/format"
-	"github.com/tidegate/tidegate/internal/line"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -20,7 +20,7 @@ func CongestionLoss(a *pb.Attack) string {
 	switch {
 	case health == Harmed || a.GetAssessment().GetReason() == string(HarmedCode):
 		return string(Harmed)
-	case a.GetStatus() == NeedsYou && health != Online, a.GetAssessment().GetLine().GetState() == string(line.Congested):
+	case a.GetStatus() == NeedsYou && health != Online, a.GetAssessment().GetLine().GetState() == string(congestion.Congested):
 		return string(HealthUnknown)
 	default:
 		return ""

@@ -9,11 +9,11 @@ import (
 
 	"github.com/tidegate/tidegate/internal/config/strict"
 	"github.com/tidegate/tidegate/internal/incident"
-	"github.com/tidegate/tidegate/internal/incident/watch"
-	"github.com/tidegate/tidegate/internal/monitor/detection"
+	"github.com/tidegate/tidegate/internal/incident/analyzer"
+	"github.com/tidegate/tidegate/internal/monitor/collectorhealth"
 	"github.com/tidegate/tidegate/internal/notify"
 	"github.com/tidegate/tidegate/internal/notify/mail"
-	"github.com/tidegate/tidegate/internal/typed"
+	"github.com/tidegate/tidegate/internal/userinput"
 )
 
 // Alerts is whom this node tells what needs people. Secrets are names among Config.Secrets.
@@ -39,7 +39,7 @@ func readAlerts(s *strict.Section, secrets map[string]string, server Mail) Alert
 	if !ok {
 		return Alerts{}
 	}
-	a := Alerts{Token: secretIn(sub, "token", secrets), MaxThrough: 100 * incident.DefaultMaxThrough, MaxLoss: 100 * watch.DefaultMaxLoss}
+	a := Alerts{Token: secretIn(sub, "token", secrets), MaxThrough: 100 * incident.DefaultMaxThrough, MaxLoss: 100 * analyzer.DefaultMaxLoss}
 	switch a.User, a.Secret = sub.Text("user"), secretIn(sub, "secret", secrets); {
 	case (a.User == "") != (a.Secret == ""):
 		sub.Bad("user", "and secret go together; write both, or neither")
@@ -83,7 +83,7 @@ func (a *Alerts) hasReceiver() bool { return len(a.Alertmanagers)+len(a.Webhooks
 
 func (a *Alerts) readStaffMail(sub *strict.Section, server Mail) {
 	for _, item := range sub.Texts("mail") {
-		addresses := typed.MailAddresses(item.Value)
+		addresses := userinput.MailAddresses(item.Value)
 		if addresses == nil {
 			item.Bad("%q is not a mail address; write one such as soc@example.net", item.Value)
 		}
@@ -117,7 +117,7 @@ func secretIn(s *strict.Section, key string, secrets map[string]string) string {
 }
 
 // notifier returns what tells people on call.
-func (w *wiring) notifier(book *incident.Store, detectors *detection.Registry, mailer *mail.Sender) *notify.Notifier {
+func (w *wiring) notifier(book *incident.Store, detectors *collectorhealth.Registry, mailer *mail.Sender) *notify.Notifier {
 	cfg := w.n.cfg
 	mailServer := w.mailConfig()
 	to := notify.Config{

@@ -11,8 +11,8 @@ import (
 
 	"github.com/tidegate/tidegate/internal/config/strict"
 	"github.com/tidegate/tidegate/internal/monitor/counters"
-	"github.com/tidegate/tidegate/internal/telemetry/gnmi"
-	"github.com/tidegate/tidegate/internal/telemetry/snmp"
+	"github.com/tidegate/tidegate/internal/router/telemetry/gnmi"
+	"github.com/tidegate/tidegate/internal/router/telemetry/snmp"
 )
 
 // counterPoller returns the poller, and what it shares with the API.

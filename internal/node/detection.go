@@ -4,7 +4,7 @@ import (
 	"path/filepath"
 	"time"
 
-	"github.com/tidegate/tidegate/internal/monitor/detection"
+	"github.com/tidegate/tidegate/internal/monitor/collectorhealth"
 )
 
 // staleCollectors is the age from which the file of collectors is that of a stopped node: a running one writes it every minute.
@@ -15,7 +15,7 @@ func (c Config) collectorsFile() string { return filepath.Join(c.DataDir, "colle
 // detection reports what the node last knew of its collectors. A problem is a caution, since a node works without them.
 func (c *checker) detection() {
 	const what = "detection"
-	summary, at, err := detection.Saved(c.cfg.collectorsFile())
+	summary, at, err := collectorhealth.Saved(c.cfg.collectorsFile())
 	switch {
 	case err != nil:
 		c.add(Caution, what, "%s", err)
@@ -24,7 +24,7 @@ func (c *checker) detection() {
 		for _, p := range summary.GetProblems() {
 			c.add(Caution, what, "%s (as of %s)", p.GetText(), at.UTC().Format(time.RFC3339))
 		}
-	case summary.GetState() != detection.OK || c.now.Sub(at) > staleCollectors:
+	case summary.GetState() != collectorhealth.OK || c.now.Sub(at) > staleCollectors:
 		c.add(Caution, what, "not known since %s; while the node runs, see tidegate detector status", at.UTC().Format(time.RFC3339))
 	default:
 		c.add(Good, what, "%d of %d collectors work", summary.GetCollectorsWorking(), summary.GetCollectors())

@@ -11,9 +11,9 @@ import (
 	"github.com/tidegate/tidegate/internal/config/strict"
 	"github.com/tidegate/tidegate/internal/flow"
 	"github.com/tidegate/tidegate/internal/incident"
+	"github.com/tidegate/tidegate/internal/incident/analyzer"
 	"github.com/tidegate/tidegate/internal/incident/history"
-	"github.com/tidegate/tidegate/internal/incident/watch"
-	"github.com/tidegate/tidegate/internal/monitor/detection"
+	"github.com/tidegate/tidegate/internal/monitor/collectorhealth"
 	"github.com/tidegate/tidegate/internal/monitor/probes"
 )
 
@@ -65,10 +65,10 @@ func restoreHistory(cfg Config, b *controller.Backup) error {
 
 // watchIncidents returns the scheduler that keeps the incidents up to date, and registers their metrics.
 func (w *wiring) watchIncidents(
-	incidents *incident.Store, past *history.History, store flow.Store, collectors *detection.Registry, prober *probes.Prober,
-) *watch.Scheduler {
-	cluster := watch.Cluster{State: w.controller.State, Leads: w.leads}
-	w.registry.MustRegister(watch.NewCollector(cluster, incidents), prometheus.NewGaugeFunc(prometheus.GaugeOpts{
+	incidents *incident.Store, past *history.History, store flow.Store, collectors *collectorhealth.Registry, prober *probes.Prober,
+) *analyzer.Scheduler {
+	cluster := analyzer.Cluster{State: w.controller.State, Leads: w.leads}
+	w.registry.MustRegister(analyzer.NewCollector(cluster, incidents), prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 		Name: "tidegate_history_failing", Help: "1 while this node cannot write its incident history; else 0.",
 	}, func() float64 {
 		if past.Failing() {
@@ -77,8 +77,8 @@ func (w *wiring) watchIncidents(
 		return 0
 	}))
 	sampler, _ := store.(flow.Sampler)
-	scheduler := watch.NewScheduler(sampler, time.Now)
-	watch.Watch(watch.Config{MaxThrough: w.n.cfg.Alerts.MaxThrough / 100, MaxLoss: w.n.cfg.Alerts.MaxLoss / 100},
-		watch.Deps{Cluster: cluster, Scheduler: scheduler, Incidents: incidents, Port: collectors.Port, Probes: prober.Want, Logger: w.n.log.With("part", "incidents")})
+	scheduler := analyzer.NewScheduler(sampler, time.Now)
+	analyzer.Watch(analyzer.Config{MaxThrough: w.n.cfg.Alerts.MaxThrough / 100, MaxLoss: w.n.cfg.Alerts.MaxLoss / 100},
+		analyzer.Deps{Cluster: cluster, Scheduler: scheduler, Incidents: incidents, Port: collectors.Port, Probes: prober.Want, Logger: w.n.log.With("part", "incidents")})
 	return scheduler
 }

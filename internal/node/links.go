@@ -2,12 +2,12 @@ package node
 
 import (
 	"github.com/tidegate/tidegate/internal/flow"
-	"github.com/tidegate/tidegate/internal/monitor/links"
+	"github.com/tidegate/tidegate/internal/monitor/linkusage"
 )
 
 // linkWatcher returns what finds out which links send, while this node leads.
-func (w *wiring) linkWatcher(store flow.Store) (*links.Watcher, error) {
-	return links.New(links.Deps{
+func (w *wiring) linkWatcher(store flow.Store) (*linkusage.Watcher, error) {
+	return linkusage.New(linkusage.Deps{
 		Node: w.n.cfg.Node, Cluster: w.controller, Store: store, Logger: w.n.log.With("part", "links"), Registerer: w.registry,
 	})
 }

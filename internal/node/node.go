@@ -26,10 +26,10 @@ import (
 	"github.com/tidegate/tidegate/bgp/wanted"
 	"github.com/tidegate/tidegate/controller"
 	"github.com/tidegate/tidegate/controller/audit"
-	"github.com/tidegate/tidegate/internal/certwatch"
 	"github.com/tidegate/tidegate/internal/config/strict"
 	"github.com/tidegate/tidegate/internal/incident"
-	"github.com/tidegate/tidegate/internal/monitor/detection"
+	"github.com/tidegate/tidegate/internal/monitor/certwatch"
+	"github.com/tidegate/tidegate/internal/monitor/collectorhealth"
 	"github.com/tidegate/tidegate/internal/monitor/scrubber"
 	"github.com/tidegate/tidegate/internal/monitor/upstream"
 	"github.com/tidegate/tidegate/internal/notify"
@@ -239,8 +239,8 @@ func (w *wiring) parts() ([]part, error) {
 		return nil, err
 	}
 	book := incident.New(incident.Config{MaxThrough: cfg.Alerts.MaxThrough / 100})
-	detectors := detection.New(time.Now)
-	collectorsFile := detection.OpenFile(detectors, cfg.collectorsFile(), log.With("part", "detection"))
+	detectors := collectorhealth.New(time.Now)
+	collectorsFile := collectorhealth.OpenFile(detectors, cfg.collectorsFile(), log.With("part", "detection"))
 	signIn, err := w.signIn()
 	if err != nil {
 		return nil, err
@@ -284,7 +284,7 @@ func (w *wiring) parts() ([]part, error) {
 		Name: "tidegate_certificate_end_seconds", Help: "Expiry of this node's certificate, in Unix time.",
 	}, func() float64 { return float64(w.keys.Expires().Unix()) }))
 	w.registry.MustRegister(upstream.NewCollector(w.controller), scrubber.NewCollector(w.controller.State))
-	w.registry.MustRegister(detection.NewMetrics(detectors, w.controller.State))
+	w.registry.MustRegister(collectorhealth.NewMetrics(detectors, w.controller.State))
 	w.registry.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 		Name: "tidegate_ready", Help: "1 when this node is ready for work, as /readyz says; else 0.",
 	}, func() float64 {

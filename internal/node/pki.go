@@ -16,7 +16,7 @@ import (
 
 	"github.com/tidegate/tidegate/api/auth"
 	"github.com/tidegate/tidegate/api/auth/pki"
-	"github.com/tidegate/tidegate/internal/certwatch"
+	"github.com/tidegate/tidegate/internal/monitor/certwatch"
 )
 
 // OwnPKI is where a single node without certificates keeps its own authority, and the directories of the identities

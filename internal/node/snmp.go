@@ -7,9 +7,9 @@ import (
 	"strings"
 
 	"github.com/tidegate/tidegate/internal/config/strict"
-	"github.com/tidegate/tidegate/internal/monitor/detection"
+	"github.com/tidegate/tidegate/internal/monitor/collectorhealth"
 	"github.com/tidegate/tidegate/internal/monitor/upstream"
-	"github.com/tidegate/tidegate/internal/telemetry/snmp"
+	"github.com/tidegate/tidegate/internal/router/telemetry/snmp"
 )
 
 // SNMP is how this node asks routers for counters. The zero value: not at all. Secrets are names among
@@ -69,7 +69,7 @@ func (w *wiring) routerMeter() upstream.Routers {
 }
 
 // portPoller reads the counters of customers' ports; nil: they are not polled.
-func (w *wiring) portPoller() detection.Poller {
+func (w *wiring) portPoller() collectorhealth.Poller {
 	if w.n.cfg.SNMP == (SNMP{}) {
 		return nil
 	}

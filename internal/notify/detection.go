@@ -1,7 +1,7 @@
 package notify
 
 import (
-	"github.com/tidegate/tidegate/internal/monitor/detection"
+	"github.com/tidegate/tidegate/internal/monitor/collectorhealth"
 	"github.com/tidegate/tidegate/policy"
 )
 
@@ -17,11 +17,11 @@ func (n *Notifier) detectionAlerts(s *policy.State) []Alert {
 	for _, p := range n.deps.Collectors.Problems(s) {
 		name := "TidegateDetectionDegraded"
 		summary := "Detection is degraded: "
-		if p.GetSeverity() == detection.Page {
+		if p.GetSeverity() == collectorhealth.Page {
 			name = "TidegateDetectionLost"
 			summary = "Attacks may go unmitigated: "
 		}
-		if p.GetKind() == detection.Quarantine {
+		if p.GetKind() == collectorhealth.Quarantine {
 			name = "TidegateDetectorQuarantined"
 		}
 		a := newAlert(name, p.GetSeverity(), detectionIncident, summary+p.GetText()+".", p.GetAdvice())

@@ -21,9 +21,9 @@ import (
 	"time"
 
 	"github.com/tidegate/tidegate/controller"
-	"github.com/tidegate/tidegate/internal/certwatch"
 	"github.com/tidegate/tidegate/internal/incident"
-	"github.com/tidegate/tidegate/internal/monitor/detection"
+	"github.com/tidegate/tidegate/internal/monitor/certwatch"
+	"github.com/tidegate/tidegate/internal/monitor/collectorhealth"
 	"github.com/tidegate/tidegate/internal/notify/mail"
 	"github.com/tidegate/tidegate/internal/signing"
 	"github.com/tidegate/tidegate/internal/sleep"
@@ -104,7 +104,7 @@ type Deps struct {
 	Logger  *slog.Logger
 	Client  *http.Client // nil: one that follows no redirect
 
-	Collectors   *detection.Registry                       // the states of collectors; nil: none
+	Collectors   *collectorhealth.Registry                 // the states of collectors; nil: none
 	Certificates func() []certwatch.Warning                // of this node and its clients; nil: none
 	MailFailures func() map[inventory.CustomerID][]string  // why mail was not accepted lately; nil: none
 	SendMail     func(context.Context, mail.Message) error // needed with Config.MailTo
@@ -182,7 +182,7 @@ func (n *Notifier) Run(ctx context.Context) error {
 		n.look(ctx, time.Now())
 		wait := resendEvery
 		if n.deps.Collectors != nil && !n.deps.Collectors.Empty() {
-			wait = detection.ReportEvery // silence announces itself by no event
+			wait = collectorhealth.ReportEvery // silence announces itself by no event
 		}
 		if len(n.deaf)+len(n.held) > 0 {
 			wait = retryEvery

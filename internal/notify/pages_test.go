@@ -7,8 +7,8 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/tidegate/tidegate/internal/congestion"
 	"github.com/tidegate/tidegate/internal/incident"
-	"github.com/tidegate/tidegate/internal/line"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/decide"
@@ -153,7 +153,7 @@ func TestInconclusiveCheckChangesNoAlert(t *testing.T) {
 func TestHarmPagesForTheAttackThatCausesIt(t *testing.T) {
 	t.Parallel()
 	const link = "100.64.0.2/32"
-	congested := line.Account{State: line.Congested, Source: line.ByProbes}
+	congested := congestion.Account{State: congestion.Congested, Source: congestion.ByProbes}
 	for name, c := range map[string]struct {
 		gigabits float64 // on the link
 		blamed   string

@@ -10,6 +10,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/tidegate/tidegate/api/offline"
+	"github.com/tidegate/tidegate/internal/congestion"
 	"github.com/tidegate/tidegate/internal/detect"
 	"github.com/tidegate/tidegate/internal/flow"
 	"github.com/tidegate/tidegate/internal/flow/collector"
@@ -17,8 +18,7 @@ import (
 	"github.com/tidegate/tidegate/internal/flow/ports"
 	"github.com/tidegate/tidegate/internal/impact"
 	"github.com/tidegate/tidegate/internal/incident"
-	"github.com/tidegate/tidegate/internal/incident/watch"
-	"github.com/tidegate/tidegate/internal/line"
+	"github.com/tidegate/tidegate/internal/incident/analyzer"
 	"github.com/tidegate/tidegate/internal/notify"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
@@ -46,7 +46,7 @@ type Config struct {
 	// Measure keeps recent flows for the leader's estimates and its harm check. As in a collector, they get as much memory as the detector.
 	Measure bool
 	// Probes stands in for the leader's prober. It may be nil.
-	Probes func(customer string) line.Probes
+	Probes func(customer string) congestion.Probes
 	// Recorded says that the routers never had the rules. That they forwarded a packet then does not show that a rule fails.
 	Recorded bool
 }
@@ -64,7 +64,7 @@ type Pipeline struct {
 	Flows, Duplicates uint64
 
 	judged        func(*tidegatev1.Signal, *tidegatev1.Verdict)
-	probes        func(customer string) line.Probes
+	probes        func(customer string) congestion.Probes
 	recorded      bool
 	sieve         *collector.Sieve
 	received      time.Time     // of the datagram that is being decoded
@@ -72,7 +72,7 @@ type Pipeline struct {
 	delay         time.Duration // by which it is late
 	inventory     *tidegatev1.ListTargetsResponse
 	nextInventory time.Time
-	scheduler     *watch.Scheduler
+	scheduler     *analyzer.Scheduler
 	samples       *collector.Simulated // nil without Config.Measure
 }
 
@@ -103,13 +103,13 @@ func (p *Pipeline) watchIncidents(cfg Config, log *slog.Logger) {
 		store = p.samples
 	}
 	p.Incidents = incident.New(incident.Config{})
-	p.scheduler = watch.NewScheduler(store, p.Cluster.Now)
-	leader := watch.Cluster{State: p.Cluster.State, Leads: func() bool { return true }}
+	p.scheduler = analyzer.NewScheduler(store, p.Cluster.Now)
+	leader := analyzer.Cluster{State: p.Cluster.State, Leads: func() bool { return true }}
 	port := func(customer string) *tidegatev1.PortLoad {
 		load, _ := p.Ports.Load(customer, p.Cluster.Now())
 		return load
 	}
-	watch.Watch(watch.Config{}, watch.Deps{Cluster: leader, Scheduler: p.scheduler, Incidents: p.Incidents, Port: port, Probes: p.probes, Logger: log})
+	analyzer.Watch(analyzer.Config{}, analyzer.Deps{Cluster: leader, Scheduler: p.scheduler, Incidents: p.Incidents, Port: port, Probes: p.probes, Logger: log})
 	p.Cluster.Judged = func(sent *tidegatev1.Signal, signal *attack.Signal, verdict policy.Verdict) {
 		p.Incidents.Add(p.Cluster.State(), signal, verdict, p.Cluster.Now(), incident.FactsOf(sent))
 	}
@@ -169,7 +169,7 @@ func (p *Pipeline) Step(ctx context.Context, now time.Time) error {
 		}
 	}
 	if p.probes != nil {
-		wanted := map[string]line.Probes{}
+		wanted := map[string]congestion.Probes{}
 		for _, customer := range p.Detector.WantsProbes() {
 			wanted[customer] = p.probes(customer)
 		}

@@ -14,7 +14,7 @@ import (
 
 	"github.com/tidegate/tidegate/internal/detect"
 	"github.com/tidegate/tidegate/internal/flow/decode"
-	"github.com/tidegate/tidegate/internal/flow/unknown"
+	"github.com/tidegate/tidegate/internal/flow/missingfields"
 	"github.com/tidegate/tidegate/internal/lab/sim"
 	"github.com/tidegate/tidegate/internal/replay"
 )
@@ -96,7 +96,7 @@ func TestStoreWithoutTimesAndFlags(t *testing.T) {
 		for i := range 50 {
 			f := decode.Flow{
 				Exporter: router, Source: sim.RemoteHost(uint32(i) << 20), Destination: victim, Protocol: 6, SourcePort: 443,
-				DestinationPort: uint16(40000 + i), Packets: 1, Bytes: 300, Rate: 1000, Unknown: unknown.TCPFlags,
+				DestinationPort: uint16(40000 + i), Packets: 1, Bytes: 300, Rate: 1000, Unknown: missingfields.TCPFlags,
 			}
 			at := noon.Add(time.Duration(second) * time.Second)
 			events = append(events, replay.Event{At: at, Flow: decode.Stored{Flow: f}})

@@ -3,7 +3,7 @@ package rollout
 import (
 	"slices"
 
-	"github.com/tidegate/tidegate/internal/monitor/detection"
+	"github.com/tidegate/tidegate/internal/monitor/collectorhealth"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
@@ -23,7 +23,7 @@ func capacityAdvice(s *policy.State, selected func(customer string) bool) []*pb.
 			names = append(names, string(c.ID))
 		}
 	}
-	return detection.NewAdvice("no_capacity", names, "Customers without a capacity (%[2]d): %[1]s. "+
+	return collectorhealth.NewAdvice("no_capacity", names, "Customers without a capacity (%[2]d): %[1]s. "+
 		"The detector has to guess when they are overloaded. Add capacity to their documents or to the imported table.", len(names))
 }
 
@@ -46,7 +46,7 @@ func proposalAdvice(s *policy.State) []*pb.Advice {
 	if s.Level() < policy.LevelOutcome {
 		fix += " after tidegate cluster finalize"
 	}
-	return detection.NewAdvice("no_proposal_policy", names,
+	return collectorhealth.NewAdvice("no_proposal_policy", names,
 		"None of the policies (%s) has require: proposal, so a flood that resembles legitimate traffic may get no rule. %s.", fix)
 }
 
@@ -75,10 +75,10 @@ func confidenceAdvice(s *policy.State, detectors []string) (out []*pb.Advice) {
 				high = append(high, ref.String())
 			}
 		}
-		advice := detection.NewAdvice("legacy_confidence", legacy, "Written for an earlier version's confidence: %s. To keep that working, "+
+		advice := collectorhealth.NewAdvice("legacy_confidence", legacy, "Written for an earlier version's confidence: %s. To keep that working, "+
 			"harmful floods are still reported with 0.9, to all policies. Lower the threshold to accept %.4g, their current confidence.", flood)
 		if len(legacy) == 0 {
-			advice = detection.NewAdvice("high_confidence", high, "The confidence threshold of %s is above that of harmful floods (%.4g). "+
+			advice = collectorhealth.NewAdvice("high_confidence", high, "The confidence threshold of %s is above that of harmful floods (%.4g). "+
 				"Lower it to mitigate them, or write %.4g to select only unwanted traffic.", flood, trust*unwantedConfidence)
 		}
 		out = append(out, advice...)

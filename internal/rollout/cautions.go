@@ -4,13 +4,13 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/tidegate/tidegate/internal/monitor/detection"
+	"github.com/tidegate/tidegate/internal/monitor/collectorhealth"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/inventory"
 )
 
 // Cautions says what an apply does to detection modes, and which of its detection settings have no effect. S is the state before it.
-func Cautions(s *policy.State, collectors *detection.Registry, applied []inventory.Document, removed []inventory.DocumentRef) (out []string) {
+func Cautions(s *policy.State, collectors *collectorhealth.Registry, applied []inventory.Document, removed []inventory.DocumentRef) (out []string) {
 	var ignored, dropped []string
 	changed := map[inventory.DetectionMode][]string{}
 	losesMode := func(ref inventory.DocumentRef) bool {
@@ -39,13 +39,13 @@ func Cautions(s *policy.State, collectors *detection.Registry, applied []invento
 		}
 	}
 	all := slices.Concat(
-		detection.NewAdvice("", changed[inventory.DetectionMitigate], "The detection mode of %s becomes mitigate (live)."),
-		detection.NewAdvice("", changed[inventory.DetectionObserve], "The detection mode of %s becomes observe."),
-		detection.NewAdvice("", dropped, "This removes detection.mode from %s, which may start or stop automatic mitigation. See tidegate detector status."),
-		detection.NewAdvice("", ignored, "The detection.mode of %s has no effect: tidegate detector live or observe has set the other mode since."),
-		detection.NewAdvice("", keptModes(s, applied, detectors),
+		collectorhealth.NewAdvice("", changed[inventory.DetectionMitigate], "The detection mode of %s becomes mitigate (live)."),
+		collectorhealth.NewAdvice("", changed[inventory.DetectionObserve], "The detection mode of %s becomes observe."),
+		collectorhealth.NewAdvice("", dropped, "This removes detection.mode from %s, which may start or stop automatic mitigation. See tidegate detector status."),
+		collectorhealth.NewAdvice("", ignored, "The detection.mode of %s has no effect: tidegate detector live or observe has set the other mode since."),
+		collectorhealth.NewAdvice("", keptModes(s, applied, detectors),
 			"These customers keep the mode that an earlier tidegate detector live or observe gave them: %s. See tidegate detector trial."),
-		detection.UnusedSettings(applied, detectors),
+		collectorhealth.UnusedSettings(applied, detectors),
 		collectors.Overrides(statedLive(s, applied, detectors)),
 	)
 	for _, advice := range all {

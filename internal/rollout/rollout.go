@@ -6,7 +6,7 @@ import (
 	"cmp"
 	"slices"
 
-	"github.com/tidegate/tidegate/internal/monitor/detection"
+	"github.com/tidegate/tidegate/internal/monitor/collectorhealth"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/inventory"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
@@ -15,7 +15,7 @@ import (
 // Facts is what a node knows about a trial.
 type Facts struct {
 	State            *policy.State
-	Collectors       *detection.Registry
+	Collectors       *collectorhealth.Registry
 	Routers          []*pb.Qualification
 	Incidents        []*pb.Incident
 	HasAlertReceiver bool
@@ -65,7 +65,7 @@ func (f Facts) missedHarm(selected func(customer string) bool) []*pb.Advice {
 			ids = append(ids, in.GetId())
 		}
 	}
-	return detection.NewAdvice("missed_harm", ids,
+	return collectorhealth.NewAdvice("missed_harm", ids,
 		"Incidents that harmed a customer, and were neither mitigated nor reported in observe mode: %s. Review them with tidegate attack show.")
 }
 
@@ -78,7 +78,7 @@ func (f Facts) observedByDocument(selected func(customer string) bool) []*pb.Adv
 			names = append(names, string(c.ID))
 		}
 	}
-	return detection.NewAdvice("observed_by_document", names, "Customers whose own document asks for observe mode: %s. Going live overrides that.")
+	return collectorhealth.NewAdvice("observed_by_document", names, "Customers whose own document asks for observe mode: %s. Going live overrides that.")
 }
 
 func count(tally *pb.TrialTally, in *pb.Incident) {
@@ -117,7 +117,7 @@ func (f Facts) missingInNetwork() (out []*pb.Advice) {
 			unqualified = append(unqualified, r.GetRouter())
 		}
 	}
-	routers := detection.NewAdvice("unqualified_routers", unqualified,
+	routers := collectorhealth.NewAdvice("unqualified_routers", unqualified,
 		"Routers that are not qualified: %s. They may drop more or less than a rule says. See tidegate router qualify --help.")
 	return slices.Concat(out, routers, policyAdvice(f.State, f.Collectors.Detectors()))
 }
@@ -141,7 +141,7 @@ func (f Facts) withoutPolicy(selected func(customer string) bool) []*pb.Advice {
 			names = append(names, string(c.ID))
 		}
 	}
-	return detection.NewAdvice("no_policy", names,
+	return collectorhealth.NewAdvice("no_policy", names,
 		"Customers that get no automatic rule even when live: %s. They have mitigation: manual or none, or no policy acts on their attacks.")
 }
 
@@ -154,7 +154,7 @@ func (f Facts) missingDetection(customers []*pb.CustomerTrial) []*pb.Advice {
 			unwatched = append(unwatched, id)
 		}
 	}
-	advice := detection.NewAdvice("not_watched", unwatched,
+	advice := collectorhealth.NewAdvice("not_watched", unwatched,
 		"Customers whose usual traffic is not known yet: %s. A rule cannot spare services that were never seen. See tidegate detector status.")
 	return append(advice, f.Collectors.Overrides(all)...)
 }

@@ -12,7 +12,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/tidegate/tidegate/internal/monitor/detection"
+	"github.com/tidegate/tidegate/internal/monitor/collectorhealth"
 	"github.com/tidegate/tidegate/internal/rollout"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/decide"
@@ -45,11 +45,11 @@ func network(t *testing.T) *policy.State {
 	return apply(t, s, &policy.PutDetectionMode{For: customer(3, "").Ref(), Mode: live})
 }
 
-func collectors(t *testing.T, localModes ...string) *detection.Registry {
+func collectors(t *testing.T, localModes ...string) *collectorhealth.Registry {
 	t.Helper()
-	r := detection.New(time.Now)
+	r := collectorhealth.New(time.Now)
 	for i, mode := range localModes {
-		c := &pb.Collector{Name: fmt.Sprint("site", i), LocalMode: mode, Observe: mode != detection.FollowsCluster, Started: timestamppb.Now()}
+		c := &pb.Collector{Name: fmt.Sprint("site", i), LocalMode: mode, Observe: mode != collectorhealth.FollowsCluster, Started: timestamppb.Now()}
 		if err := r.Report("flows", c, time.Now()); err != nil {
 			t.Fatal(err)
 		}
@@ -66,14 +66,14 @@ func kinds(all []*pb.Advice) (out []string) {
 
 func TestLiveCount(t *testing.T) {
 	for name, tt := range map[string]struct{ collectors, want []string }{
-		"no flag":            {[]string{detection.FollowsCluster}, []string{"2 of 3 live"}},
-		"until live":         {[]string{detection.ObservesUntilLive}, []string{"1 of 3 live"}},
-		"plain --observe":    {[]string{detection.AlwaysObserves}, []string{"mode_overridden c3", "0 of 3 live"}},
+		"no flag":            {[]string{collectorhealth.FollowsCluster}, []string{"2 of 3 live"}},
+		"until live":         {[]string{collectorhealth.ObservesUntilLive}, []string{"1 of 3 live"}},
+		"plain --observe":    {[]string{collectorhealth.AlwaysObserves}, []string{"mode_overridden c3", "0 of 3 live"}},
 		"an older collector": {[]string{""}, []string{"mode_overridden c3", "0 of 3 live"}},
-		"one lacks the flag": {[]string{detection.ObservesUntilLive, detection.FollowsCluster}, []string{"modes_differ site1", "2 of 3 live"}},
+		"one lacks the flag": {[]string{collectorhealth.ObservesUntilLive, collectorhealth.FollowsCluster}, []string{"modes_differ site1", "2 of 3 live"}},
 	} {
 		summary := collectors(t, tt.collectors...).Summary(network(t))
-		if diff := cmp.Diff(tt.want, append(kinds(summary.GetWarnings()), detection.LiveText(summary))); diff != "" {
+		if diff := cmp.Diff(tt.want, append(kinds(summary.GetWarnings()), collectorhealth.LiveText(summary))); diff != "" {
 			t.Errorf("%s (-want +got):\n%s", name, diff)
 		}
 	}
@@ -98,7 +98,7 @@ func TestCautions(t *testing.T) {
 		"a customer stays live":    {detector("flows", observe), "gave them: c3"},
 		"a collector's name":       {detector("site0", observe), "certificate: flows"},
 	} {
-		got := strings.Join(rollout.Cautions(network(t), collectors(t, detection.AlwaysObserves), []inventory.Document{tt.document}, nil), "\n")
+		got := strings.Join(rollout.Cautions(network(t), collectors(t, collectorhealth.AlwaysObserves), []inventory.Document{tt.document}, nil), "\n")
 		if !strings.Contains(got, tt.want) || (tt.want == "") != (got == "") {
 			t.Errorf("%s: got %q, want %q", name, got, tt.want)
 		}
@@ -107,7 +107,7 @@ func TestCautions(t *testing.T) {
 
 func TestTrial(t *testing.T) {
 	got := rollout.Trial(rollout.Facts{
-		State: network(t), Collectors: collectors(t, detection.ObservesUntilLive),
+		State: network(t), Collectors: collectors(t, collectorhealth.ObservesUntilLive),
 		Routers: []*pb.Qualification{{Router: "good", State: "qualified"}, {Router: "bad", State: "failed"}},
 		Incidents: []*pb.Incident{
 			{Customer: "c1", ObserveMode: true},
@@ -163,7 +163,7 @@ func TestTrialNamesCustomersWithoutAnActingPolicy(t *testing.T) {
 	manual.Mitigation = inventory.ConsentManual
 	s := apply(t, network(t), put(manual), put(&inventory.Policy{Name: "observes", Mode: inventory.ModeObserve}),
 		put(&inventory.Policy{Name: "acts", Customers: []inventory.CustomerID{"c1", "c2"}}))
-	got := kinds(rollout.Trial(rollout.Facts{State: s, Collectors: collectors(t, detection.ObservesUntilLive)}, nil).GetMissing())
+	got := kinds(rollout.Trial(rollout.Facts{State: s, Collectors: collectors(t, collectorhealth.ObservesUntilLive)}, nil).GetMissing())
 	if !slices.Contains(got, "no_policy c2 c3") {
 		t.Errorf("missing: %q", got)
 	}
@@ -172,10 +172,10 @@ func TestTrialNamesCustomersWithoutAnActingPolicy(t *testing.T) {
 func TestOneLiveCustomerAmongShards(t *testing.T) {
 	for _, survivor := range []uint32{1, 2} {
 		now := time.Now()
-		r := detection.New(func() time.Time { return now })
+		r := collectorhealth.New(func() time.Time { return now })
 		report := func(shard uint32) {
 			c := &pb.Collector{
-				Name: fmt.Sprint("site", shard), Shard: shard, Shards: 2, LocalMode: detection.ObservesUntilLive, Observe: shard == 1,
+				Name: fmt.Sprint("site", shard), Shard: shard, Shards: 2, LocalMode: collectorhealth.ObservesUntilLive, Observe: shard == 1,
 				Started: timestamppb.New(now.Add(time.Duration(shard)*time.Minute - time.Hour)), LastTick: timestamppb.New(now),
 			}
 			if err := r.Report("flows", c, now); err != nil {
@@ -186,13 +186,13 @@ func TestOneLiveCustomerAmongShards(t *testing.T) {
 		report(1)
 		report(2)
 		for _, problem := range r.Problems(network(t)) {
-			if problem.GetKind() == detection.ShardUnserved {
+			if problem.GetKind() == collectorhealth.ShardUnserved {
 				t.Error(problem)
 			}
 		}
 		now = now.Add(time.Hour)
 		report(survivor)
-		if got := detection.LiveText(r.Summary(network(t))); got != "1 of 3 live" {
+		if got := collectorhealth.LiveText(r.Summary(network(t))); got != "1 of 3 live" {
 			t.Errorf("with only shard %d running: %s", survivor, got)
 		}
 	}

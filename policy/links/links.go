@@ -1,5 +1,5 @@
 // Package links is the ledger of links: which customers still send traffic from the address of their own link, and since when others do
-// not. It owns what the records mean; policy.State keeps them, and internal/monitor/links finds out what a link sent.
+// not. It owns what the records mean; policy.State keeps them, and internal/monitor/linkusage finds out what a link sent.
 package links
 
 import (

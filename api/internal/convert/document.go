@@ -14,7 +14,7 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/bgp/wanted"
 	"github.com/tidegate/tidegate/internal/config/profiledoc"
-	"github.com/tidegate/tidegate/internal/typed"
+	"github.com/tidegate/tidegate/internal/userinput"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/decide"
@@ -115,7 +115,7 @@ func customerFrom(v *Violations, in *tidegatev1.Customer) *inventory.Customer {
 		ID:             inventory.CustomerID(in.GetId()),
 		Name:           in.GetName(),
 		Within:         inventory.CustomerID(in.GetWithin()),
-		Contacts:       typed.Contacts(in.GetContacts()),
+		Contacts:       userinput.Contacts(in.GetContacts()),
 		Tags:           slices.Clone(in.GetTags()),
 		MaxMitigations: int(in.GetMaxMitigations()),
 		MaxRules:       int(in.GetMaxRules()),
@@ -129,7 +129,7 @@ func customerFrom(v *Violations, in *tidegatev1.Customer) *inventory.Customer {
 			Capacity: v.capacity("circuit.capacity", in.GetCircuit().GetCapacity()),
 		},
 		Mail: inventory.Mail{
-			To: typed.Contacts(in.GetMail().GetTo()), Language: in.GetMail().GetLanguage(), QuietHours: in.GetMail().GetQuietHours(),
+			To: userinput.Contacts(in.GetMail().GetTo()), Language: in.GetMail().GetLanguage(), QuietHours: in.GetMail().GetQuietHours(),
 		},
 	}
 	for _, p := range in.GetPorts() {

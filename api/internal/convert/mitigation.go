@@ -14,7 +14,7 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/bgp/wanted"
 	"github.com/tidegate/tidegate/internal/format"
-	"github.com/tidegate/tidegate/internal/typed"
+	"github.com/tidegate/tidegate/internal/userinput"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/decide"
@@ -32,8 +32,8 @@ func StartRequest(v *Violations, in *tidegatev1.StartRequest) *decide.StartReque
 		BreakGlass: in.GetBreakGlass(),
 	}
 	family := space.FamilyOfFirst(out.Targets)
-	texts := typed.Matches(in.GetMatch())
-	if doubt := typed.MatchDoubt(in.GetMatch()); doubt != "" && strings.TrimSpace(texts[len(texts)-1]) == "" {
+	texts := userinput.Matches(in.GetMatch())
+	if doubt := userinput.MatchDoubt(in.GetMatch()); doubt != "" && strings.TrimSpace(texts[len(texts)-1]) == "" {
 		v.Add("match", "it ends with a semicolon", doubt)
 		texts = texts[:1]
 	}
@@ -115,7 +115,7 @@ func (v *Violations) match(field, s string, family flowspec.Family) flowspec.Mat
 	m, err := flowspec.ParseMatch(text)
 	if err != nil {
 		problem, fix := matchProblem(err, shift)
-		if one := typed.OneMatch(s); one != "" && strings.Contains(s, ";") {
+		if one := userinput.OneMatch(s); one != "" && strings.Contains(s, ";") {
 			problem = "only one match is possible here, without semicolons"
 			fix = fmt.Sprintf("for one rule with all conditions, write %q", one)
 		}

@@ -6,7 +6,7 @@ import (
 	"strings"
 
 	"github.com/tidegate/tidegate/internal/format"
-	"github.com/tidegate/tidegate/internal/monitor/detection"
+	"github.com/tidegate/tidegate/internal/monitor/collectorhealth"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -17,9 +17,9 @@ func (p *Printer) Detection(r *pb.GetDetectionResponse) error {
 	}
 	p.detectionLine(r.GetSummary())
 	p.detectionProblems(r.GetSummary())
-	p.line("lines", detection.MeasuredText(r))
+	p.line("lines", collectorhealth.MeasuredText(r))
 	for _, group := range r.GetUnmeasured() {
-		p.line(" ", oneLine(detection.UnmeasuredText(group)))
+		p.line(" ", oneLine(collectorhealth.UnmeasuredText(group)))
 	}
 	if len(r.GetCollectors()) == 0 {
 		p.Sentence("To detect attacks in your routers' flows, see tidegate init --help. Other detectors: tidegate detector list")
@@ -41,12 +41,12 @@ func (p *Printer) detectionLine(s *pb.DetectionSummary) {
 	working := fmt.Sprintf("%d of %s working", s.GetCollectorsWorking(), format.Plural(int(s.GetCollectors()), "collector"))
 	line := cell{s.GetState() + ", " + working, detectionTone(s.GetState())}
 	switch s.GetState() {
-	case detection.None:
+	case collectorhealth.None:
 		line = cell{text: "no collector has reported"}
-	case detection.Unknown:
+	case collectorhealth.Unknown:
 		line.text = "unknown: the node has just started, and waits for its collectors"
 	}
-	if live := detection.LiveText(s); live != "" {
+	if live := collectorhealth.LiveText(s); live != "" {
 		line.text += ", " + live
 	}
 	if s.GetObserve() {
@@ -58,7 +58,7 @@ func (p *Printer) detectionLine(s *pb.DetectionSummary) {
 func (p *Printer) detectionProblems(s *pb.DetectionSummary) {
 	for _, problem := range s.GetProblems() {
 		colour := yellow
-		if problem.GetSeverity() == detection.Page {
+		if problem.GetSeverity() == collectorhealth.Page {
 			colour = red
 		}
 		p.warn(colour, "%s. %s", oneLine(problem.GetText()), oneLine(problem.GetAdvice()))
@@ -68,16 +68,16 @@ func (p *Printer) detectionProblems(s *pb.DetectionSummary) {
 
 // Blind warns below a list of attacks that it may lack some.
 func (p *Printer) Blind(s *pb.DetectionSummary) {
-	if s.GetState() == detection.Lost {
+	if s.GetState() == collectorhealth.Lost {
 		p.warn(red, "Attacks may be missing: %s. See tidegate detector status.", s.GetProblems()[0].GetText())
 	}
 }
 
 func detectionTone(state string) tone {
 	switch state {
-	case detection.OK, "working", "watched":
+	case collectorhealth.OK, "working", "watched":
 		return green
-	case detection.Degraded, detection.Unknown, "learning", "unseen", "idle":
+	case collectorhealth.Degraded, collectorhealth.Unknown, "learning", "unseen", "idle":
 		return yellow
 	default:
 		return red
@@ -122,13 +122,13 @@ func (p *Printer) collectors(all []*pb.Collector) {
 		}
 		row = slices.Concat(row, figures, plainCells(orDash(c.GetVersion())))
 		if sharded {
-			row = append(row, cell{text: detection.ShardText(c)})
+			row = append(row, cell{text: collectorhealth.ShardText(c)})
 		}
 		if fromKafka {
-			row = append(row, cell{text: detection.LagText(c)})
+			row = append(row, cell{text: collectorhealth.LagText(c)})
 		}
 		if withInventory {
-			row = append(row, cell{text: detection.InventoryText(c)})
+			row = append(row, cell{text: collectorhealth.InventoryText(c)})
 		}
 		t.add(row...)
 	}
@@ -160,7 +160,7 @@ func (p *Printer) exporters(all []*pb.Collector) {
 			row := []cell{{e.GetAddress(), bold}, {text: c.GetName()}, {e.GetState(), detectionTone(e.GetState())}}
 			flows := fmt.Sprintf("%.1f", e.GetFlowsPerSecond())
 			lost := format.Percent(e.GetLostShare())
-			if e.GetState() == detection.Unknown {
+			if e.GetState() == collectorhealth.Unknown {
 				flows = "-"
 				lost = "-"
 			}

@@ -5,11 +5,11 @@ import (
 	"fmt"
 	"strings"
 
-	"github.com/tidegate/tidegate/internal/edge"
+	"github.com/tidegate/tidegate/internal/router/enforcer"
 )
 
 // Enforcement prints the status of tidegate router enforce.
-func (p *Printer) Enforcement(s *edge.Status) error {
+func (p *Printer) Enforcement(s *enforcer.Status) error {
 	if done, err := p.Value(s); done {
 		return err
 	}

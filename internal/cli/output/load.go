@@ -5,7 +5,7 @@ import (
 	"fmt"
 
 	"github.com/tidegate/tidegate/internal/format"
-	"github.com/tidegate/tidegate/internal/monitor/detection"
+	"github.com/tidegate/tidegate/internal/monitor/collectorhealth"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -43,7 +43,7 @@ func (p *Printer) lineAccount(r *pb.GetLoadResponse) {
 	if r.GetLine() == nil {
 		return
 	}
-	words := detection.DescribeLine(r.GetLine())
+	words := collectorhealth.DescribeLine(r.GetLine())
 	p.line("Carries", words.Capacity)
 	if words.Adoptable {
 		p.line(" ", "To store that: tidegate customer adopt-capacity "+r.GetCustomer())

@@ -16,7 +16,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/tidegate/tidegate/internal/cli/rehearse"
+	"github.com/tidegate/tidegate/internal/cli/policycheck"
 	speakerv1 "github.com/tidegate/tidegate/proto/tidegate/speaker/v1"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
@@ -509,7 +509,7 @@ func answers() map[string]func(p *Printer) error {
 		},
 		"condition-variables": func(p *Printer) error { return p.ConditionVariables() },
 		"rehearsed": func(p *Printer) error {
-			return p.Rehearsed([]rehearse.Result{
+			return p.Rehearsed([]policycheck.Result{
 				{Name: "as expected", Place: "cases.yaml:1:3", Verdict: "mitigated", Code: "mitigated", Policy: "reflected", Rules: []string{"dst 203.0.113.9/32 => discard"}},
 				{Name: "otherwise", Place: "cases.yaml:7:3", Verdict: "observed", Code: "no_policy", Text: "there is no policy at all, so that nothing is done about any signal: tidegate policy defaults prints some", Differences: []string{`verdict: expected "mitigated", got "observed"`}},
 				{Name: "with its story", Place: "cases.yaml:13:3", Verdict: "ended", Code: "attack_over", Mitigation: ended(), Now: stamp(0).AsTime()},

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/tidegate/tidegate/internal/cli/rehearse"
+	"github.com/tidegate/tidegate/internal/cli/policycheck"
 	"github.com/tidegate/tidegate/internal/format"
 	"github.com/tidegate/tidegate/policy/inventory"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
@@ -99,7 +99,7 @@ func (p *Printer) ConditionVariables() error {
 }
 
 // Rehearsed prints how cases came out: a line for each, under it what differs, and with why the history of its mitigation.
-func (p *Printer) Rehearsed(results []rehearse.Result, why bool) error {
+func (p *Printer) Rehearsed(results []policycheck.Result, why bool) error {
 	if done, err := p.Value(results); done {
 		return err
 	}
@@ -129,6 +129,6 @@ func (p *Printer) Rehearsed(results []rehearse.Result, why bool) error {
 			p.Sentence("")
 		}
 	}
-	p.Sentence("%s, %d with differences.", format.Plural(len(results), "case"), rehearse.Failed(results))
+	p.Sentence("%s, %d with differences.", format.Plural(len(results), "case"), policycheck.Failed(results))
 	return nil
 }

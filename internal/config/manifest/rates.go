@@ -9,7 +9,7 @@ import (
 	"google.golang.org/protobuf/reflect/protorange"
 
 	"github.com/tidegate/tidegate/bgp/flowspec/spelling"
-	"github.com/tidegate/tidegate/internal/typed"
+	"github.com/tidegate/tidegate/internal/userinput"
 )
 
 // AmbiguousRates returns a warning for each rate that is valid, but that its author may have meant differently.
@@ -27,7 +27,7 @@ func (d *Document) AmbiguousRates() (warnings []string) {
 		} else if field.TextName() == "rate" { // that of an action needs its unit
 			unit = spelling.Anything
 		}
-		if doubt := typed.RateDoubt(text, unit); doubt != "" {
+		if doubt := userinput.RateDoubt(text, unit); doubt != "" {
 			belowKind := strings.TrimPrefix(p.Path[2:].String(), ".")
 			warnings = append(warnings, fmt.Sprintf("%s: %s %s", d.Ref(), belowKind, doubt))
 		}

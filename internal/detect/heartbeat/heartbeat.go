@@ -1,4 +1,4 @@
-// Package heartbeat reports the state of a collector and its detector to the nodes, which judge it (internal/monitor/detection).
+// Package heartbeat reports the state of a collector and its detector to the nodes, which judge it (internal/monitor/collectorhealth).
 // It runs beside the detector, so that the nodes can tell a hung detector from a dead process. `tidegate flows --detect` starts it.
 package heartbeat
 
@@ -20,7 +20,7 @@ import (
 	"github.com/tidegate/tidegate/internal/flow/collector"
 	"github.com/tidegate/tidegate/internal/flow/kafka"
 	"github.com/tidegate/tidegate/internal/flow/ports"
-	"github.com/tidegate/tidegate/internal/monitor/detection"
+	"github.com/tidegate/tidegate/internal/monitor/collectorhealth"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -106,11 +106,11 @@ func New(cfg Config, deps Deps) *Reporter {
 
 // Run reports until ctx ends.
 func (r *Reporter) Run(ctx context.Context) error {
-	tick := time.NewTicker(detection.ReportEvery)
+	tick := time.NewTicker(collectorhealth.ReportEvery)
 	defer tick.Stop()
 	failing := false
 	for {
-		call, cancel := context.WithTimeout(ctx, detection.ReportEvery)
+		call, cancel := context.WithTimeout(ctx, collectorhealth.ReportEvery)
 		answer, err := r.deps.Send(call, r.report(time.Now()))
 		cancel()
 		r.takeServices(answer)
@@ -253,7 +253,7 @@ func (r *Reporter) exporter(e collector.ExporterStatus, counts detect.ExporterSt
 		unusedFrom = h.blindFrom
 	}
 	out.UnusedSince = relative(unusedFrom, now)
-	lasting := !unusedFrom.IsZero() && now.Sub(unusedFrom) >= detection.UnusedAfter
+	lasting := !unusedFrom.IsZero() && now.Sub(unusedFrom) >= collectorhealth.UnusedAfter
 	if lasting && !h.warned {
 		r.deps.Logger.Warn("few or no samples of an exporter reach a customer, so attacks through it are not detected",
 			"exporter", e.Address, "advice", out.GetAdvice()[0])
@@ -305,10 +305,10 @@ func duration(d time.Duration) *durationpb.Duration {
 func localMode(s *detect.Status) string {
 	switch {
 	case s.Forced:
-		return detection.AlwaysObserves
+		return collectorhealth.AlwaysObserves
 	case s.UntilLive:
-		return detection.ObservesUntilLive
+		return collectorhealth.ObservesUntilLive
 	default:
-		return detection.FollowsCluster
+		return collectorhealth.FollowsCluster
 	}
 }

@@ -9,7 +9,7 @@ import (
 	"github.com/tidegate/tidegate/internal/detect"
 	"github.com/tidegate/tidegate/internal/flow/collector"
 	"github.com/tidegate/tidegate/internal/flow/decode"
-	"github.com/tidegate/tidegate/internal/monitor/detection"
+	"github.com/tidegate/tidegate/internal/monitor/collectorhealth"
 	"github.com/tidegate/tidegate/policy"
 )
 
@@ -62,9 +62,9 @@ func TestStates(t *testing.T) {
 					return detect.Status{LastTick: now, Customers: []detect.CustomerStatus{{ID: "a"}}, Exporters: []detect.ExporterStatus{counts, other}}
 				},
 			})
-			node := detection.New(func() time.Time { return now })
+			node := collectorhealth.New(func() time.Time { return now })
 			for i := range 12 {
-				now = now.Add(detection.ReportEvery)
+				now = now.Add(collectorhealth.ReportEvery)
 				counts.Samples += tc.samples
 				counts.ForCustomers += tc.forCustomers
 				counts.Inbound += tc.forCustomers - tc.outbound

@@ -2,7 +2,7 @@ package signature
 
 import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
-	"github.com/tidegate/tidegate/internal/flow/unknown"
+	"github.com/tidegate/tidegate/internal/flow/missingfields"
 )
 
 const (
@@ -43,7 +43,7 @@ func (b *baseline) assumeUnseen(current []*point) {
 // anyLength makes an assumed packet stand for all lengths.
 func (p *point) anyLength() {
 	p.Length = 576
-	p.Unknown |= unknown.Length
+	p.Unknown |= missingfields.Length
 }
 
 // assume adds a service of n packets, which shape completes.
@@ -81,7 +81,7 @@ func (b *baseline) assumeCommonServices(blank Sample) {
 		b.assume(serviceKey{protocol: protoUDP, side: side, port: 53}, blank, 100, func(i int, p *point) {
 			p.Length = p.ipHeader() + 8 + 30 + uint32(i*i/20) // mostly short, up to about 512 bytes
 			if side == destinationPort {
-				p.Unknown |= unknown.Length
+				p.Unknown |= missingfields.Length
 			}
 		})
 	}

@@ -6,7 +6,7 @@ import (
 	"net/netip"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
-	"github.com/tidegate/tidegate/internal/flow/unknown"
+	"github.com/tidegate/tidegate/internal/flow/missingfields"
 )
 
 const (
@@ -187,7 +187,7 @@ func (b *baseline) unpackRecords() {
 				c.Length, c.TCPFlags = donor.Length, donor.TCPFlags
 				c.rate.Bits = c.rate.Packets * 8 * float64(c.Length)
 			} else {
-				c.Unknown |= unknown.Length // only a mean is known, so no length condition is sure to spare it
+				c.Unknown |= missingfields.Length // only a mean is known, so no length condition is sure to spare it
 				if c.TCPFlags&flowspec.ACK != 0 {
 					c.TCPFlags &= flowspec.ACK | flowspec.PSH*uint16(i%2)
 				}

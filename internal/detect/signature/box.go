@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
-	"github.com/tidegate/tidegate/internal/flow/unknown"
+	"github.com/tidegate/tidegate/internal/flow/missingfields"
 )
 
 // field is a numeric header field. For ICMP, type and code take the place of the ports.
@@ -45,7 +45,7 @@ type class struct {
 
 func (p *point) class() class {
 	c := class{protocol: p.Protocol, ipv6: p.Dst.Is6(), ports: p.ports(), icmp: p.icmp()}
-	c.anyProtocol = p.Unknown.Has(unknown.Protocol)
+	c.anyProtocol = p.Unknown.Has(missingfields.Protocol)
 	if c.anyProtocol || slices.Contains([]uint8{protoTCP, protoUDP, protoICMP, protoICMPv6}, p.Protocol) {
 		c.fragment = p.laterFragment()
 	}
@@ -102,13 +102,13 @@ func (b *box) contains(p *point) bool {
 			return false
 		}
 	}
-	if b.ranges[length] != nil && !p.Unknown.Has(unknown.Length) {
+	if b.ranges[length] != nil && !p.Unknown.Has(missingfields.Length) {
 		overlaps := func(s span) bool { return s.lo-int32(b.slack) <= int32(p.Length) && int32(p.shortest()) <= s.hi }
 		if !slices.ContainsFunc(b.ranges[length], overlaps) {
 			return false
 		}
 	}
-	if p.TCPFlags&(b.set|b.unset) != b.set && !p.Unknown.Has(unknown.TCPFlags) {
+	if p.TCPFlags&(b.set|b.unset) != b.set && !p.Unknown.Has(missingfields.TCPFlags) {
 		return false
 	}
 	return b.sources == nil || slices.ContainsFunc(b.sources, func(s netip.Prefix) bool { return s.Contains(p.Src) })

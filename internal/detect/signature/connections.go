@@ -4,7 +4,7 @@ import (
 	"math"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
-	"github.com/tidegate/tidegate/internal/flow/unknown"
+	"github.com/tidegate/tidegate/internal/flow/missingfields"
 )
 
 // A discard also takes every retransmission, so it costs each connection that needs one matched packet, however few bytes those are.
@@ -31,7 +31,7 @@ func (s *Sample) tunnel() bool {
 
 // established reports whether the packet may be a segment of an open TCP connection.
 func (s *Sample) established() bool {
-	acknowledges := s.TCPFlags&flowspec.ACK != 0 || s.Unknown.Has(unknown.TCPFlags)
+	acknowledges := s.TCPFlags&flowspec.ACK != 0 || s.Unknown.Has(missingfields.TCPFlags)
 	return s.Protocol == protoTCP && s.ports() && acknowledges && s.handshake() == 0
 }
 

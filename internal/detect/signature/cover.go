@@ -4,7 +4,7 @@ import (
 	"slices"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
-	"github.com/tidegate/tidegate/internal/line"
+	"github.com/tidegate/tidegate/internal/congestion"
 	"github.com/tidegate/tidegate/policy/attack"
 )
 
@@ -260,7 +260,7 @@ func (d *derivation) judge(s *search, t *traits, load totals) action {
 
 // worthListing reports whether a person may want to see harmless new traffic. Transfers and known peers are everyday events.
 func (d *derivation) worthListing(t *traits) bool {
-	transfer := t.bulk && (t.senders == FewNetworks || (t.senders == ManyNetworks && t.tcp)) && t.kind() != line.Bots
+	transfer := t.bulk && (t.senders == FewNetworks || (t.senders == ManyNetworks && t.tcp)) && t.kind() != congestion.Bots
 	return !d.Learning && !t.familiar && !transfer && t.gain >= fringeShare
 }
 

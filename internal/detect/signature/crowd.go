@@ -4,12 +4,12 @@ import (
 	"math"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
-	"github.com/tidegate/tidegate/internal/line"
+	"github.com/tidegate/tidegate/internal/congestion"
 )
 
 // mayBeCrowd reports whether legitimate clients could cause the overload.
 func (r *planner) mayBeCrowd() bool {
-	return !r.mayDiscard && r.unrelieved*line.UnconfirmedMargin > 1
+	return !r.mayDiscard && r.unrelieved*congestion.UnconfirmedMargin > 1
 }
 
 // anyClient widens the search for a limit on a crowd, and bars conditions on its addresses and ephemeral ports: the next connections

@@ -1,6 +1,6 @@
 package signature
 
-import "github.com/tidegate/tidegate/internal/line"
+import "github.com/tidegate/tidegate/internal/congestion"
 
 // The decision on traffic that someone may want has two steps: does it harm the customer (harms), and which action do its senders
 // permit (actionFor)? Package detect asks afterwards whether the rule has helped.
@@ -45,22 +45,22 @@ type strain struct {
 // harms reports whether new traffic needs a rule. The more its senders resemble legitimate ones, the more evidence that takes.
 func harms(who Senders, s strain) bool {
 	switch {
-	case s.proven > line.UnconfirmedMargin:
+	case s.proven > congestion.UnconfirmedMargin:
 		return true
-	case s.offered < line.NearlyFull:
+	case s.offered < congestion.NearlyFull:
 		return false
 	case who == Flowless || s.suspect:
 		// The demand is a lower bound, and a measured fall makes up for its margin.
-		return s.demand > 1 || (s.health >= Impaired && s.demand > line.NearlyFull)
+		return s.demand > 1 || (s.health >= Impaired && s.demand > congestion.NearlyFull)
 	case who == FewNetworks:
 		// Such a load, if real, makes the usual traffic collapse. A mere fall means that the capacity is stated too low.
 		confirmed := s.health == Collapsed || (s.health == Unmeasured && (s.novel || s.dozens)) || (s.health == Impaired && s.dozens)
-		return confirmed && s.proven > line.TransferMargin
+		return confirmed && s.proven > congestion.TransferMargin
 	}
-	forced := (s.health == Pending || s.unresponsive) && s.proven > line.TransferMargin
-	unlikeACrowd := forced || s.offered > line.UnconfirmedMargin || (s.health <= Pending && s.novel)
+	forced := (s.health == Pending || s.unresponsive) && s.proven > congestion.TransferMargin
+	unlikeACrowd := forced || s.offered > congestion.UnconfirmedMargin || (s.health <= Pending && s.novel)
 	confirmed := s.health >= Impaired || unlikeACrowd
-	return confirmed && s.demand > line.CrowdMargin
+	return confirmed && s.demand > congestion.CrowdMargin
 }
 
 // harm is how well an overload is established.

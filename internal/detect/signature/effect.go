@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
-	"github.com/tidegate/tidegate/internal/flow/unknown"
+	"github.com/tidegate/tidegate/internal/flow/missingfields"
 	"github.com/tidegate/tidegate/policy/attack"
 )
 
@@ -317,11 +317,11 @@ func (e *Effect) measureAttack(excess []*point, fates map[*point]fate) {
 
 // asExported returns the point with its length taken at face value, which is the best guess where MayMatch gives the upper bound.
 func (p *point) asExported() *point {
-	if !p.Unknown.Has(unknown.Length) && p.LengthSlack == 0 {
+	if !p.Unknown.Has(missingfields.Length) && p.LengthSlack == 0 {
 		return p
 	}
 	exact := *p
-	exact.Unknown &^= unknown.Length
+	exact.Unknown &^= missingfields.Length
 	exact.LengthSlack = 0
 	return &exact
 }

@@ -3,7 +3,7 @@ package signature
 import (
 	"slices"
 
-	"github.com/tidegate/tidegate/internal/line"
+	"github.com/tidegate/tidegate/internal/congestion"
 )
 
 // causeShare is the part of the load from which traffic counts as a cause of an overload, whatever else the line carries.
@@ -14,11 +14,11 @@ func (d *derivation) harmBy(t *traits, load totals) harm {
 	// Without a baseline, connections above the capacity more likely mean that the capacity is stated too low.
 	unjudged := d.Learning && t.senders != Flowless && (t.tcp || t.senders == FewNetworks)
 	blamed := d.blames(t)
-	if unjudged || (d.Brief && !(blamed && d.Account.Measures(line.Congested))) {
+	if unjudged || (d.Brief && !(blamed && d.Account.Measures(congestion.Congested))) {
 		return harmless
 	}
 	// A transfer displaces other traffic on any line, so that shows no narrower one.
-	searched := blamed || (d.searched && t.kind() < line.Tunnel)
+	searched := blamed || (d.searched && t.kind() < congestion.Tunnel)
 	lines := d.bottlenecks(searched)
 	overloads := func(l Line) bool {
 		if l.Transit != "" {
@@ -63,7 +63,7 @@ func (d *derivation) blames(t *traits) bool {
 // congestedBy reports whether traffic is large enough to have caused a congestion. A few senders must overfill the line by themselves.
 func (l *Line) congestedBy(t *traits, load Rate) bool {
 	if t.senders == FewNetworks && !t.dozens {
-		return l.Utilization(l.atOneTime(t.provenExcess())) > line.CrowdMargin && l.Utilization(t.excess) > line.TransferMargin
+		return l.Utilization(l.atOneTime(t.provenExcess())) > congestion.CrowdMargin && l.Utilization(t.excess) > congestion.TransferMargin
 	}
 	return l.Utilization(t.excess, l.Usual) > 1 && l.burdenedBy(t, load)
 }
@@ -75,8 +75,8 @@ func (l *Line) burdenedBy(t *traits, load Rate) bool {
 	if t.senders != FewNetworks && t.novel {
 		own = l.Utilization(t.excess, rivals)
 	}
-	major := own >= min(causeShare*l.Utilization(load, l.Elsewhere), line.NearlyFull)
-	fullAnyway := l.Utilization(l.Elsewhere)-l.Utilization(rivals) > line.NearlyFull
+	major := own >= min(causeShare*l.Utilization(load, l.Elsewhere), congestion.NearlyFull)
+	fullAnyway := l.Utilization(l.Elsewhere)-l.Utilization(rivals) > congestion.NearlyFull
 	return major || (own >= floodShare && !fullAnyway)
 }
 
@@ -88,7 +88,7 @@ func (d *derivation) strainOn(l Line, t *traits, load totals) strain {
 	own := l.Utilization(l.atOneTime(t.provenExcess()), l.Usual)
 	s.demand = max(s.proven, own)
 	if d.harmed { // the overload is proven, and a further vector must not keep the line full
-		s.demand = max(s.demand, line.CrowdMargin*l.Utilization(t.excess, l.Usual))
+		s.demand = max(s.demand, congestion.CrowdMargin*l.Utilization(t.excess, l.Usual))
 		s.offered = max(s.offered, l.Utilization(t.excess, l.Usual))
 	}
 	if t.senders != Flowless { // conversations are not to blame for a flood beside them
@@ -123,6 +123,6 @@ func (d *derivation) fullest(load Rate) Line {
 
 // overloaded reports whether a load surely exceeds a stated capacity, be that harmful or not.
 func (d *derivation) overloaded(load totals) bool {
-	exceeded := func(l Line) bool { return l.Full || (l.Transit == "" && l.surely(load) > line.CrowdMargin) }
+	exceeded := func(l Line) bool { return l.Full || (l.Transit == "" && l.surely(load) > congestion.CrowdMargin) }
 	return exceeded(d.Line) || slices.ContainsFunc(d.Circuits, exceeded)
 }

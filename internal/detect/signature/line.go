@@ -3,7 +3,7 @@ package signature
 import (
 	"math"
 
-	"github.com/tidegate/tidegate/internal/line"
+	"github.com/tidegate/tidegate/internal/congestion"
 )
 
 const (
@@ -68,7 +68,7 @@ func (l *Line) atOneTime(load Rate) Rate {
 func (l *Line) Assumed() Line {
 	out := *l
 	if out.Capacity.Bits == 0 {
-		out.Capacity.Bits = max(line.AssumedCapacity, usualHeadroom*l.Usual.Wire())
+		out.Capacity.Bits = max(congestion.AssumedCapacity, usualHeadroom*l.Usual.Wire())
 	}
 	if out.Capacity.Packets == 0 { // whoever has a line can fill it with transfers
 		out.Capacity.Packets = max(AssumedPacketCapacity, usualHeadroom*l.Usual.Packets, out.Capacity.Bits/(8*fullPacket))

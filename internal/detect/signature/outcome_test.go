@@ -12,7 +12,7 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/bgp/profile"
 	"github.com/tidegate/tidegate/internal/detect/signature"
-	"github.com/tidegate/tidegate/internal/flow/unknown"
+	"github.com/tidegate/tidegate/internal/flow/missingfields"
 	"github.com/tidegate/tidegate/internal/lab/sim"
 )
 
@@ -287,7 +287,7 @@ func TestRulesUseOnlyWhatWasMeasured(t *testing.T) {
 	}{
 		"flags that are absent": {0, acks, []stream{acks}, func(r *signature.Record) {
 			r.TCPFlags = 0
-			r.Unknown = unknown.TCPFlags
+			r.Unknown = missingfields.TCPFlags
 		}},
 		"flags that are always 0": {0, acks, []stream{acks}, func(r *signature.Record) { r.TCPFlags = 0 }},
 		"frame lengths": {0, oneSize, []stream{oneSize}, func(r *signature.Record) {
@@ -300,7 +300,7 @@ func TestRulesUseOnlyWhatWasMeasured(t *testing.T) {
 			[]stream{first, later},
 			func(r *signature.Record) {
 				if r.Bytes > 1500 {
-					r.Unknown = unknown.Length
+					r.Unknown = missingfields.Length
 				}
 			},
 		},

@@ -5,7 +5,7 @@ import (
 	"net/netip"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
-	"github.com/tidegate/tidegate/internal/flow/unknown"
+	"github.com/tidegate/tidegate/internal/flow/missingfields"
 )
 
 const (
@@ -27,7 +27,7 @@ type Record struct {
 	FragmentKnown               bool
 	Packets, Bytes              uint64 // before scaling by Rate
 	Rate                        uint64 // one in Rate packets was sampled
-	Unknown                     unknown.Fields
+	Unknown                     missingfields.Fields
 	LengthSlack                 uint8 // by how many octets a packet may be shorter than Bytes says
 }
 
@@ -43,7 +43,7 @@ type Sample struct {
 	// Forwarded and Dropped are the forwarding status, if it is exported.
 	Forwarded, Dropped bool
 	// Unknown are the fields that were not measured, and LengthSlack is by how many octets Length may be too large.
-	Unknown     unknown.Fields
+	Unknown     missingfields.Fields
 	LengthSlack uint8
 	// First and Last are the times of the packets, in seconds on any one clock; 0 if unknown. They tell services from bursts.
 	First, Last float64
@@ -58,14 +58,14 @@ func FromRecord(r Record) Sample {
 	s := Sample{
 		Packet: flowspec.Packet{
 			Src: r.Source, Dst: r.Destination, Protocol: r.Protocol, Fragment: r.Fragment,
-			Length: uint32(min(unknown.MeanLength(r.Bytes, count), math.MaxUint16)),
+			Length: uint32(min(missingfields.MeanLength(r.Bytes, count), math.MaxUint16)),
 		},
 		Count: uint32(min(count, math.MaxUint32)), Packets: packets, NoFragmentInfo: !r.FragmentKnown, unthinned: packets,
 		Unknown: r.Unknown, LengthSlack: r.LengthSlack,
 	}
 	if s.Protocol == protoFrag && s.Dst.Is6() {
 		// Routers match the upper-layer protocol (RFC 8956 section 3.3). Most fragments are not the first.
-		s.Unknown |= unknown.Protocol | unknown.Ports
+		s.Unknown |= missingfields.Protocol | missingfields.Ports
 		if s.Fragment == 0 {
 			s.Fragment = flowspec.IsFragment
 		}
@@ -98,11 +98,11 @@ func (s *Sample) icmp() bool {
 }
 
 // hasHeader reports whether the sample shows a transport header.
-func (s *Sample) hasHeader() bool { return !s.laterFragment() && !s.Unknown.Has(unknown.Ports) }
+func (s *Sample) hasHeader() bool { return !s.laterFragment() && !s.Unknown.Has(missingfields.Ports) }
 
 // shortest returns the least that the IP length can be.
 func (s *Sample) shortest() uint32 {
-	if s.Unknown.Has(unknown.Length) {
+	if s.Unknown.Has(missingfields.Length) {
 		return 0
 	}
 	return s.Length - min(uint32(s.LengthSlack), s.Length)
@@ -143,13 +143,13 @@ func (s *Sample) MayMatch(m *flowspec.Match) bool {
 func (s *Sample) lacks(t flowspec.ComponentType) bool {
 	switch t {
 	case flowspec.IPProtocol:
-		return s.Unknown.Has(unknown.Protocol)
+		return s.Unknown.Has(missingfields.Protocol)
 	case flowspec.Port, flowspec.SourcePort, flowspec.DestinationPort, flowspec.ICMPType, flowspec.ICMPCode:
-		return s.Unknown.Has(unknown.Ports) && !s.laterFragment()
+		return s.Unknown.Has(missingfields.Ports) && !s.laterFragment()
 	case flowspec.TCPFlags:
-		return s.Unknown.Has(unknown.TCPFlags|unknown.Ports) && !s.laterFragment()
+		return s.Unknown.Has(missingfields.TCPFlags|missingfields.Ports) && !s.laterFragment()
 	case flowspec.PacketLength:
-		return s.Unknown.Has(unknown.Length)
+		return s.Unknown.Has(missingfields.Length)
 	default:
 		return false
 	}
@@ -275,7 +275,7 @@ func (w Window) points() []*point {
 // i-th record stands for one of these lengths.
 func (p *point) splitReassembled(i int) *point {
 	const leastMTU, ethernetMTU = 1280, 1500
-	if !p.Unknown.Has(unknown.Length) || p.Length <= ethernetMTU || p.Protocol != protoUDP || !p.ports() {
+	if !p.Unknown.Has(missingfields.Length) || p.Length <= ethernetMTU || p.Protocol != protoUDP || !p.ports() {
 		return nil
 	}
 	later := *p
@@ -288,7 +288,7 @@ func (p *point) splitReassembled(i int) *point {
 	p.rate.Bits -= later.rate.Bits
 	p.Fragment = flowspec.FirstFragment
 	p.NoFragmentInfo = false
-	p.Unknown &^= unknown.Length
+	p.Unknown &^= missingfields.Length
 	if i%2 == 0 {
 		p.Length = ethernetMTU
 	}

@@ -7,7 +7,7 @@ import (
 	"slices"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
-	"github.com/tidegate/tidegate/internal/flow/unknown"
+	"github.com/tidegate/tidegate/internal/flow/missingfields"
 )
 
 // search narrows a box around the excess of one class until it spares the baseline.
@@ -22,7 +22,7 @@ type search struct {
 	abilities     *abilities
 	protected     func(netip.Prefix) bool
 	barred        []flowspec.ComponentType // get no further condition
-	unknown       unknown.Fields           // that the excess lacks
+	unknown       missingfields.Fields     // that the excess lacks
 	room          int                      // rules left
 	selective     bool                     // a cut gave up part of the excess
 }
@@ -42,7 +42,7 @@ func (d *derivation) newSearch(c class, excess, usual []*point) search {
 	s.abilities = &d.abilities
 	// Nodes would read an IPv4-mapped source as IPv4.
 	s.protected = func(p netip.Prefix) bool { return p.Addr().Is4In6() || (d.Protected != nil && d.Protected(p)) }
-	for _, f := range []unknown.Fields{unknown.TCPFlags, unknown.Length} {
+	for _, f := range []missingfields.Fields{missingfields.TCPFlags, missingfields.Length} {
 		if share(s.attack, func(p *point) bool { return p.Unknown.Has(f) }) > fewUnknown {
 			s.unknown |= f
 		}
@@ -104,9 +104,9 @@ func (s *search) usable(t flowspec.ComponentType) bool {
 	}
 	switch t {
 	case flowspec.TCPFlags:
-		return s.abilities.has(t) && s.ports && s.protocol == protoTCP && !s.unknown.Has(unknown.TCPFlags)
+		return s.abilities.has(t) && s.ports && s.protocol == protoTCP && !s.unknown.Has(missingfields.TCPFlags)
 	case flowspec.PacketLength:
-		return s.abilities.has(t) && !s.unknown.Has(unknown.Length)
+		return s.abilities.has(t) && !s.unknown.Has(missingfields.Length)
 	default:
 		return s.abilities.has(t)
 	}
@@ -188,7 +188,7 @@ func (s *search) histogram(f field) histogram {
 		if p.service.side == f {
 			b.usual *= wellSampled // one sample is proof of a service's own port
 		}
-		if f != length || !p.Unknown.Has(unknown.Length) {
+		if f != length || !p.Unknown.Has(missingfields.Length) {
 			out = append(out, b)
 		}
 	}

@@ -7,7 +7,7 @@ import (
 	"slices"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
-	"github.com/tidegate/tidegate/internal/flow/unknown"
+	"github.com/tidegate/tidegate/internal/flow/missingfields"
 	"github.com/tidegate/tidegate/policy/space"
 )
 
@@ -74,7 +74,7 @@ func (p *point) extentKey() (extentKey, bool) {
 	key := extentKey{serviceKey: p.service.serviceKey}
 	key.handshake = 0
 	switch {
-	case p.assumed || p.icmp() || p.Unknown.Has(unknown.Protocol|unknown.Ports):
+	case p.assumed || p.icmp() || p.Unknown.Has(missingfields.Protocol|missingfields.Ports):
 		return key, false
 	case p.laterFragment():
 		return extentKey{serviceKey: serviceKey{protocol: p.Protocol}, fragment: true}, true
@@ -93,7 +93,7 @@ func (e *extent) add(p *point) {
 		e.high[f] = max(e.high[f], p.value(f))
 	}
 	e.low[length] = min(e.low[length], uint16(p.shortest()))
-	e.unknownLength = e.unknownLength || p.Unknown.Has(unknown.Length)
+	e.unknownLength = e.unknownLength || p.Unknown.Has(missingfields.Length)
 	bits := min(e.hosts.Bits(), space.CommonBits(e.first.Dst, p.Dst))
 	e.hosts = netip.PrefixFrom(p.Dst, bits).Masked()
 	e.evidence += p.evidence

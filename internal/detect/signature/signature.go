@@ -14,8 +14,8 @@ import (
 	"slices"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
-	"github.com/tidegate/tidegate/internal/flow/unknown"
-	"github.com/tidegate/tidegate/internal/line"
+	"github.com/tidegate/tidegate/internal/congestion"
+	"github.com/tidegate/tidegate/internal/flow/missingfields"
 	"github.com/tidegate/tidegate/policy/attack"
 )
 
@@ -55,7 +55,7 @@ type Input struct {
 	Line     Line
 	Circuits []Line
 	// Account is the verdict on the customer's line.
-	Account line.Account
+	Account congestion.Account
 	// SearchedCapacity is what the line may take, in bits per second, if its stated capacity is missing or does not explain the account.
 	SearchedCapacity float64
 	// Guessed says that no congestion has been observed which supports SearchedCapacity.
@@ -288,7 +288,7 @@ func distrustZeroFlags(points []*point) {
 	}
 	for _, p := range points {
 		if p.Protocol == protoTCP {
-			p.Unknown |= unknown.TCPFlags
+			p.Unknown |= missingfields.TCPFlags
 		}
 	}
 }
@@ -389,7 +389,7 @@ func (d *derivation) judgeRest(r Result, c cover) Result {
 	r.Displaces = d.Account.Observed() && t.excess.Wire() > d.Line.Usual.Wire()
 	r.Unacknowledged = (r.Displaces || d.Unacknowledged) && t.connections && !t.familiar && d.unacknowledged(excess)
 	unstated := (&Line{Usual: d.Line.Usual}).Assumed()
-	large := max(d.Line.Utilization(t.excess, d.Line.Usual), unstated.Utilization(t.excess)) >= line.NearlyFull
+	large := max(d.Line.Utilization(t.excess, d.Line.Usual), unstated.Utilization(t.excess)) >= congestion.NearlyFull
 	planner := d.newPlanner(c.signatures)
 	switch {
 	case imitates || len(c.limitable) > 0:

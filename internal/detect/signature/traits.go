@@ -4,7 +4,7 @@ import (
 	"net/netip"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
-	"github.com/tidegate/tidegate/internal/line"
+	"github.com/tidegate/tidegate/internal/congestion"
 )
 
 const (
@@ -52,27 +52,27 @@ type traits struct {
 }
 
 // kind says how much the traffic resembles legitimate use.
-func (t *traits) kind() line.Traffic {
+func (t *traits) kind() congestion.Traffic {
 	few := t.senders == FewNetworks
 	servers := few && (t.tcp || t.sources <= manyNetworks)
 	expected := t.requested || t.familiar || !t.novel
 	switch {
 	case t.senders == Flowless && (expected || t.transactions):
-		return line.Unresponsive
+		return congestion.Unresponsive
 	case t.senders == Flowless || (t.suspect && t.novel):
-		return line.Spoofed
+		return congestion.Spoofed
 	case servers && t.bulk && t.connections && !t.dozens:
-		return line.Transfer
+		return congestion.Transfer
 	case servers && t.fullSize:
-		return line.Stream
+		return congestion.Stream
 	case servers && t.bulk && !t.dozens:
-		return line.Tunnel
+		return congestion.Tunnel
 	case expected, t.mayYield && (t.fullSize || t.transactions):
-		return line.Crowd
+		return congestion.Crowd
 	case t.mayYield:
-		return line.Bots
+		return congestion.Bots
 	}
-	return line.Unresponsive
+	return congestion.Unresponsive
 }
 
 // provenExcess returns the lower confidence bound of the excess.

@@ -3,7 +3,7 @@ package signature
 import (
 	"slices"
 
-	"github.com/tidegate/tidegate/internal/line"
+	"github.com/tidegate/tidegate/internal/congestion"
 )
 
 // A transit circuit is a bottleneck like a line, with one difference: flows are sampled behind it. They never show more than it carries,
@@ -55,7 +55,7 @@ func (t *traits) strange() bool {
 
 // mayBeLegitimate reports whether limited traffic could be a crowd or a transfer, whose target must not be blackholed.
 func (d *derivation) mayBeLegitimate(t *traits) bool {
-	beyondAnyCrowd := d.Line.Utilization(t.provenExcess()) > line.UnconfirmedMargin
+	beyondAnyCrowd := d.Line.Utilization(t.provenExcess()) > congestion.UnconfirmedMargin
 	bots := t.strange() && t.senders == ManyNetworks && d.Health == Collapsed
 	return t.senders != Flowless && !t.suspect && !beyondAnyCrowd && !bots
 }

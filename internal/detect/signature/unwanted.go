@@ -4,7 +4,7 @@ import (
 	"slices"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
-	"github.com/tidegate/tidegate/internal/flow/unknown"
+	"github.com/tidegate/tidegate/internal/flow/missingfields"
 	"github.com/tidegate/tidegate/policy/attack"
 )
 
@@ -70,13 +70,13 @@ func (s *Sample) largePing() bool {
 
 // invalidTCP reports whether no TCP stack sends such a segment: a SYN without options or with a payload, or impossible flags.
 func (s *Sample) invalidTCP() bool {
-	if s.Protocol != protoTCP || !s.ports() || s.Unknown.Has(unknown.TCPFlags) {
+	if s.Protocol != protoTCP || !s.ports() || s.Unknown.Has(missingfields.TCPFlags) {
 		return false
 	}
 	flags := s.TCPFlags & tcpFlags
 	switch {
 	case flags == flowspec.SYN:
-		bare := s.Length <= s.ipHeader()+bareHandshake && !s.Unknown.Has(unknown.Length)
+		bare := s.Length <= s.ipHeader()+bareHandshake && !s.Unknown.Has(missingfields.Length)
 		return bare || s.shortest() > s.ipHeader()+longestHandshake
 	case flags == flowspec.RST:
 		return false

@@ -5,7 +5,7 @@ import (
 	"net/netip"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
-	"github.com/tidegate/tidegate/internal/flow/unknown"
+	"github.com/tidegate/tidegate/internal/flow/missingfields"
 )
 
 // Seen says how much of a packet can be judged.
@@ -124,18 +124,18 @@ func FlowPorts(p *flowspec.Packet) (source, destination uint16) {
 }
 
 // Unknown returns the fields that a packet's captured part does not show.
-func Unknown(p *flowspec.Packet) unknown.Fields {
-	fields := unknown.OfProtocol(p.Protocol, p.Dst.Is6()) | unknown.OfLength(p.Protocol, p.Length)
+func Unknown(p *flowspec.Packet) missingfields.Fields {
+	fields := missingfields.OfProtocol(p.Protocol, p.Dst.Is6()) | missingfields.OfLength(p.Protocol, p.Length)
 	if p.HasPorts || p.Fragment&flowspec.IsFragment != 0 {
 		return fields
 	}
 	switch p.Protocol {
 	case 1, 17, 58:
-		fields |= unknown.Ports
+		fields |= missingfields.Ports
 	case 6:
-		fields |= unknown.TCPFlags
+		fields |= missingfields.TCPFlags
 		if p.SrcPort == 0 && p.DstPort == 0 {
-			fields |= unknown.Ports
+			fields |= missingfields.Ports
 		}
 	}
 	return fields

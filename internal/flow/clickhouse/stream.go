@@ -16,7 +16,7 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/internal/flow"
 	"github.com/tidegate/tidegate/internal/flow/decode"
-	"github.com/tidegate/tidegate/internal/flow/unknown"
+	"github.com/tidegate/tidegate/internal/flow/missingfields"
 )
 
 // Reader reads all flows of a table, period by period.
@@ -146,7 +146,7 @@ func (r *Reader) parse(line string, f *decode.Flow) (time.Time, error) {
 	f.Egress = number() == 1
 	f.SourceAS = uint32(number())
 	if f.Protocol == tcp && !r.table.has["TCPFlags"] {
-		f.Unknown |= unknown.TCPFlags
+		f.Unknown |= missingfields.TCPFlags
 	}
 	if failed != nil || line != "" {
 		return at, errAnswer

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/tidegate/tidegate/internal/flow/decode"
-	"github.com/tidegate/tidegate/internal/flow/unknown"
+	"github.com/tidegate/tidegate/internal/flow/missingfields"
 )
 
 const streamedLine = "::ffff:192.0.2.1\t::ffff:198.51.100.1\t::ffff:203.0.113.7\t1797854400\t6\t0\t443\t5000\t2\t3000\t1000\t0\t128\t7\t1\t64500\n"
@@ -16,7 +16,7 @@ func TestStream(t *testing.T) {
 	want := decode.Flow{
 		Exporter: netip.MustParseAddr("192.0.2.1"), Source: netip.MustParseAddr("198.51.100.1"), Destination: netip.MustParseAddr("203.0.113.7"),
 		Protocol: 6, SourcePort: 443, DestinationPort: 5000, Packets: 2, Bytes: 3000, Rate: 1000, Input: 7, Egress: true, Dropped: true,
-		Unknown: unknown.TCPFlags, SourceAS: 64500,
+		Unknown: missingfields.TCPFlags, SourceAS: 64500,
 	}
 	for _, tail := range []string{"", streamedLine[:40], "Code: 241. DB::Exception: Memory limit exceeded\n"} {
 		reader := &Reader{store: store(t, &server{answer: text(streamedLine + tail)})}

@@ -21,8 +21,8 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/tidegate/tidegate/internal/flow"
-	"github.com/tidegate/tidegate/internal/flow/calm"
 	"github.com/tidegate/tidegate/internal/flow/decode"
+	"github.com/tidegate/tidegate/internal/flow/downsample"
 )
 
 // Config says where a collector listens and what it keeps.
@@ -100,7 +100,7 @@ func NewWithClock(cfg Config, log *slog.Logger, now func() time.Time) (*Collecto
 	c.addresses.Store(&[]netip.Addr{})
 	c.in.places = map[netip.Addr]uint16{}
 	c.in.dedup = newDeduplicator(min(cfg.Memory/16, 1<<30))
-	c.in.calm = calm.New(cfg.Calm, uint64(now().UnixNano()))
+	c.in.calm = downsample.New(cfg.Calm, uint64(now().UnixNano()))
 	c.openLanes()
 	if err := os.MkdirAll(cfg.Dir, 0o700); IsDiskFull(err) {
 		log.Error("cannot make the directory of the collector; nothing is saved until the disk has room", "error", err)

@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"github.com/tidegate/tidegate/internal/flow"
-	"github.com/tidegate/tidegate/internal/flow/calm"
 	"github.com/tidegate/tidegate/internal/flow/decode"
+	"github.com/tidegate/tidegate/internal/flow/downsample"
 )
 
 // The readers decode datagrams in lanes. The intake then removes duplicates, which needs the flows of all exporters, and feeds the
@@ -25,8 +25,8 @@ const (
 type intake struct {
 	mu sync.Mutex // guards all fields; others hold it only to copy figures
 	sieve
-	strata     []*calm.Stratum // of the flows in add
-	wanted     []*decode.Flow  // those of them that are likely to be kept
+	strata     []*downsample.Stratum // of the flows in add
+	wanted     []*decode.Flow        // those of them that are likely to be kept
 	shedder    shedder
 	exporters  []exporter
 	places     map[netip.Addr]uint16

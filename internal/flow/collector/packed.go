@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/tidegate/tidegate/internal/flow"
-	"github.com/tidegate/tidegate/internal/flow/unknown"
+	"github.com/tidegate/tidegate/internal/flow/missingfields"
 )
 
 // The harm check fetches thousands of samples a second. As JSON they would take half of a node's CPU time, so a node asks for them
@@ -103,7 +103,7 @@ func unpackRecord(b []byte) flow.Record {
 		Fragment:        b[62],
 		FragmentKnown:   b[63] == 1,
 		Status:          flow.Status(b[64]),
-		Unknown:         unknown.Fields(b[65]),
+		Unknown:         missingfields.Fields(b[65]),
 		LengthSlack:     b[66],
 		Source:          unpackAddress(b[packedNumbers:]),
 		Destination:     unpackAddress(b[packedNumbers+packedAddress:]),

@@ -10,7 +10,7 @@ import (
 
 	"github.com/tidegate/tidegate/internal/flow"
 	"github.com/tidegate/tidegate/internal/flow/decode"
-	"github.com/tidegate/tidegate/internal/flow/unknown"
+	"github.com/tidegate/tidegate/internal/flow/missingfields"
 )
 
 const (
@@ -39,7 +39,7 @@ type record struct {
 	fragment       uint8
 	fragmentKnown  bool
 	status         flow.Status
-	unknown        unknown.Fields
+	unknown        missingfields.Fields
 	lengthSlack    uint8
 }
 

@@ -4,8 +4,8 @@ import (
 	"math/rand/v2"
 	"time"
 
-	"github.com/tidegate/tidegate/internal/flow/busiest"
 	"github.com/tidegate/tidegate/internal/flow/decode"
+	"github.com/tidegate/tidegate/internal/flow/topdst"
 )
 
 const (
@@ -24,8 +24,8 @@ const (
 type shedder struct {
 	until           time.Time
 	second          int64
-	hosts, networks busiest.Counts // in that second
-	shed            uint64         // flows
+	hosts, networks topdst.Counts // in that second
+	shed            uint64        // flows
 	warned          time.Time
 }
 

@@ -4,18 +4,18 @@ import (
 	"net/netip"
 	"time"
 
-	"github.com/tidegate/tidegate/internal/flow/calm"
 	"github.com/tidegate/tidegate/internal/flow/decode"
+	"github.com/tidegate/tidegate/internal/flow/downsample"
 )
 
 // sieve decides which decoded flows go on to the detector and the ring, live and in replays.
 type sieve struct {
 	dedup *deduplicator
-	calm  *calm.Sampler
+	calm  *downsample.Sampler
 }
 
 // weigh marks a duplicate in its key, and returns how many flows one stands for; 0 if another stands for it.
-func (s *sieve) weigh(k *key, f *decode.Flow, stratum *calm.Stratum, feed uint16, at time.Time) uint64 {
+func (s *sieve) weigh(k *key, f *decode.Flow, stratum *downsample.Stratum, feed uint16, at time.Time) uint64 {
 	k.duplicate = s.dedup.classify(k, f, feed, at, stratum.SkipsNext())
 	if k.duplicate != unique {
 		return 1
@@ -39,7 +39,7 @@ func NewSieve(bytes int64, hashSeed uint64, isCalm func(netip.Prefix) bool) *Sie
 	dedup := newDeduplicator(bytes)
 	dedup.seed = hashSeed
 	return &Sieve{
-		sieve:  sieve{dedup, calm.New(isCalm, 0)},
+		sieve:  sieve{dedup, downsample.New(isCalm, 0)},
 		recent: newRecentDatagrams(),
 		places: map[netip.Addr]uint16{},
 	}

@@ -8,8 +8,8 @@ import (
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/internal/flow"
-	"github.com/tidegate/tidegate/internal/flow/calm"
 	"github.com/tidegate/tidegate/internal/flow/decode"
+	"github.com/tidegate/tidegate/internal/flow/downsample"
 )
 
 func TestThinningKeepsTotals(t *testing.T) {
@@ -19,7 +19,7 @@ func TestThinningKeepsTotals(t *testing.T) {
 		tolerance float64
 	}{"one router": {seconds, 0}, "a second one in series": {8, 0.02}} {
 		b := newBench(t, t.TempDir(), noon)
-		b.in.calm = calm.New(func(netip.Prefix) bool { return true }, 1)
+		b.in.calm = downsample.New(func(netip.Prefix) bool { return true }, 1)
 		var tapped, packets float64
 		b.cfg.Tap = eachFlow(func(_ time.Time, f *decode.Flow) {
 			tapped++

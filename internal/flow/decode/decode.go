@@ -12,7 +12,7 @@ import (
 	"net/netip"
 	"time"
 
-	"github.com/tidegate/tidegate/internal/flow/unknown"
+	"github.com/tidegate/tidegate/internal/flow/missingfields"
 )
 
 // Flow is packets of the same addresses and ports, as an exporter reported them.
@@ -39,7 +39,7 @@ type Flow struct {
 	Lossy         bool // over a tenth of the exporter's recent datagrams may be missing, so a fall of its traffic proves nothing
 	ClockOff      bool // the exporter's clock is wrong; Duration and Age do not depend on it
 
-	Unknown unknown.Fields // what the exporter did not measure
+	Unknown missingfields.Fields // what the exporter did not measure
 	// LengthSlack is by how many octets Bytes may exceed the IP length of each packet, because the exporter may count the link layer.
 	// It is 0 if Bytes is known to count IP only, or has been corrected.
 	LengthSlack uint8

@@ -14,7 +14,7 @@ import (
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/internal/flow/decode"
-	"github.com/tidegate/tidegate/internal/flow/unknown"
+	"github.com/tidegate/tidegate/internal/flow/missingfields"
 	"github.com/tidegate/tidegate/internal/lab/sim"
 )
 
@@ -189,7 +189,7 @@ func TestSampledHeaders(t *testing.T) {
 	portless := one(udp, 128)
 	portless.SourcePort, portless.DestinationPort = 0, 0
 	cut := portless
-	cut.Unknown = unknown.Ports
+	cut.Unknown = missingfields.Ports
 	last := portless
 	last.Fragment = flowspec.IsFragment | flowspec.LastFragment
 	for _, row := range []struct {
@@ -278,7 +278,7 @@ func FuzzDecode(f *testing.F) {
 		flows := uint64(0)
 		d := decode.New(decode.Config{Memory: 64 << 10}, slog.New(slog.DiscardHandler), func(f *decode.Flow) {
 			flows++
-			if f.Rate > 1<<24 || f.Duration < 0 || f.Duration > time.Hour || f.LengthSlack > unknown.MaxOverhead {
+			if f.Rate > 1<<24 || f.Duration < 0 || f.Duration > time.Hour || f.LengthSlack > missingfields.MaxOverhead {
 				t.Errorf("flow %+v", f)
 			}
 			if !f.Source.IsValid() || f.Source.Is4() != f.Destination.Is4() || f.Destination.Is4In6() {

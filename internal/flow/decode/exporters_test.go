@@ -15,7 +15,7 @@ import (
 	"time"
 
 	"github.com/tidegate/tidegate/internal/flow/decode"
-	"github.com/tidegate/tidegate/internal/flow/unknown"
+	"github.com/tidegate/tidegate/internal/flow/missingfields"
 	"github.com/tidegate/tidegate/internal/lab/sim"
 )
 
@@ -244,7 +244,7 @@ func TestTotalsThatFallBack(t *testing.T) {
 func TestFrameOctets(t *testing.T) {
 	for template, want := range map[string]uint64{"352:8": 1042, "352:8 1:8": 1028} {
 		r := newRouter(t, "8:4 12:4 4:1 7:2 11:2 2:8 "+template)
-		if f := r.export(values{4: 17, 352: 1042, 1: 1028})[0]; f.Bytes != want || f.LengthSlack != unknown.MaxOverhead {
+		if f := r.export(values{4: 17, 352: 1042, 1: 1028})[0]; f.Bytes != want || f.LengthSlack != missingfields.MaxOverhead {
 			t.Errorf("%s: %d octets, slack %d", template, f.Bytes, f.LengthSlack)
 		}
 	}
@@ -297,24 +297,24 @@ func TestFlowSampling(t *testing.T) {
 }
 
 func TestUnknownFields(t *testing.T) {
-	const all = unknown.Protocol | unknown.Ports | unknown.TCPFlags
+	const all = missingfields.Protocol | missingfields.Ports | missingfields.TCPFlags
 	for name, row := range map[string]struct {
 		template string
 		flags    uint64 // of earlier flows
 		record   values
-		want     unknown.Fields
+		want     missingfields.Fields
 	}{
-		"no flags in the template": {"8:4 12:4 4:1 7:2 11:2 1:8 2:8", 16, values{}, unknown.TCPFlags},
-		"flags always zero":        {basic, 0, values{}, unknown.TCPFlags},
+		"no flags in the template": {"8:4 12:4 4:1 7:2 11:2 1:8 2:8", 16, values{}, missingfields.TCPFlags},
+		"flags always zero":        {basic, 0, values{}, missingfields.TCPFlags},
 		"a true null packet":       {basic, 16, values{}, 0},
-		"no ports":                 {"8:4 12:4 4:1 1:8 2:8", 16, values{4: 17}, unknown.Ports},
-		"no ICMP type":             {"8:4 12:4 4:1 1:8 2:8", 16, values{4: 1}, unknown.Ports},
-		"ICMP type without code":   {"8:4 12:4 4:1 176:1 1:8 2:8", 16, values{4: 1, 176: 3}, unknown.Ports},
+		"no ports":                 {"8:4 12:4 4:1 1:8 2:8", 16, values{4: 17}, missingfields.Ports},
+		"no ICMP type":             {"8:4 12:4 4:1 1:8 2:8", 16, values{4: 1}, missingfields.Ports},
+		"ICMP type without code":   {"8:4 12:4 4:1 176:1 1:8 2:8", 16, values{4: 1, 176: 3}, missingfields.Ports},
 		"ICMP type and code":       {"8:4 12:4 4:1 176:1 177:1 1:8 2:8", 16, values{4: 1, 176: 3, 177: 3}, 0},
 		"no protocol":              {"8:4 12:4 1:8 2:8", 16, values{}, all},
-		"reassembled":              {basic, 16, values{4: 17, 1: 3796}, unknown.Length},
-		"payload counters":         {"8:4 12:4 4:1 7:2 11:2 231:8 298:8", 16, values{4: 17, 231: 900, 298: 1}, unknown.Length},
-		"flags of one direction":   {basic + " 29305/1:8 29305/2:8", 16, values{6: 2, reverse + 1: 60, reverse + 2: 1}, unknown.TCPFlags},
+		"reassembled":              {basic, 16, values{4: 17, 1: 3796}, missingfields.Length},
+		"payload counters":         {"8:4 12:4 4:1 7:2 11:2 231:8 298:8", 16, values{4: 17, 231: 900, 298: 1}, missingfields.Length},
+		"flags of one direction":   {basic + " 29305/1:8 29305/2:8", 16, values{6: 2, reverse + 1: 60, reverse + 2: 1}, missingfields.TCPFlags},
 	} {
 		r := newRouter(t, row.template)
 		for source := range uint64(20) {
@@ -357,7 +357,7 @@ func TestCutHeaderWithSummary(t *testing.T) {
 	syn.Protocol = 6
 	syn.TCPFlags = 2
 	b := sim.Sampled(router, 1000, 7, sim.Frame(syn, 0)[:40])
-	if f := decodeOne(t, noon, b); f.Unknown != unknown.TCPFlags || f.SourcePort != 53 {
+	if f := decodeOne(t, noon, b); f.Unknown != missingfields.TCPFlags || f.SourcePort != 53 {
 		t.Errorf("without a summary: %+v", f)
 	}
 	for _, word := range []uint32{3, 32, 58, 6, 0xc6336401, 0xcb007107, 53, 40000, 2, 0} {

@@ -12,7 +12,7 @@ import (
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/internal/flow/decode"
-	"github.com/tidegate/tidegate/internal/flow/unknown"
+	"github.com/tidegate/tidegate/internal/flow/missingfields"
 	"github.com/tidegate/tidegate/internal/lab/sim"
 )
 
@@ -61,7 +61,7 @@ func TestOptionalFields(t *testing.T) {
 				sim.IPFIX(noon, 3, sim.Set(2, template), data, make([]byte, 64)),
 				sim.V9(noon, 3, sim.Set(0, template), data, make([]byte, 7)),
 			} {
-				if diff := cmp.Diff(w, decodeOne(t, noon.Add(24*time.Hour), b), cmpopts.IgnoreTypes(netip.Addr{}, unknown.Fields(0))); diff != "" {
+				if diff := cmp.Diff(w, decodeOne(t, noon.Add(24*time.Hour), b), cmpopts.IgnoreTypes(netip.Addr{}, missingfields.Fields(0))); diff != "" {
 					t.Errorf("version %d (-want +got):\n%s", b[1], diff)
 				}
 			}

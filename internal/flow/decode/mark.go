@@ -4,7 +4,7 @@ import (
 	"time"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
-	"github.com/tidegate/tidegate/internal/flow/unknown"
+	"github.com/tidegate/tidegate/internal/flow/missingfields"
 )
 
 const (
@@ -18,8 +18,8 @@ const (
 
 // learners find out what an exporter measures. Interfaces differ in their VLAN tags and line cards, so each has its own.
 type learners struct {
-	exporter unknown.Learner
-	links    map[uint32]*unknown.Learner
+	exporter missingfields.Learner
+	links    map[uint32]*missingfields.Learner
 	aged     time.Time
 }
 
@@ -34,7 +34,7 @@ func (l *learners) advance(now time.Time) {
 	}
 }
 
-func (d *Decoder) learnerOf(e *exporter, number uint32) *unknown.Learner {
+func (d *Decoder) learnerOf(e *exporter, number uint32) *missingfields.Learner {
 	l := &e.learners
 	if link := l.links[number]; link != nil {
 		return link
@@ -43,9 +43,9 @@ func (d *Decoder) learnerOf(e *exporter, number uint32) *unknown.Learner {
 		return &l.exporter
 	}
 	if l.links == nil {
-		l.links = map[uint32]*unknown.Learner{}
+		l.links = map[uint32]*missingfields.Learner{}
 	}
-	link := &unknown.Learner{}
+	link := &missingfields.Learner{}
 	l.links[number] = link
 	return link
 }
@@ -64,7 +64,7 @@ func (d *Decoder) mark(e *exporter, f *Flow) {
 
 // markFields is mark without a trace in the exporter's status. It returns the overhead that it took off the flow's bytes.
 func (d *Decoder) markFields(e *exporter, f *Flow) (overhead uint8, known bool) {
-	r := unknown.Record{
+	r := missingfields.Record{
 		Source: f.Source, Protocol: f.Protocol, TCPFlags: f.TCPFlags, SourcePort: f.SourcePort, DestinationPort: f.DestinationPort,
 		Packets: f.Packets, Bytes: f.Bytes, Unknown: f.Unknown,
 	}
@@ -79,7 +79,7 @@ func (d *Decoder) markFields(e *exporter, f *Flow) (overhead uint8, known bool) 
 	f.Bytes = r.Bytes
 	f.Unknown = r.Unknown
 	f.LengthSlack = r.LengthSlack
-	if f.Unknown.Has(unknown.Length) && f.Fragment&fragmented == 0 {
+	if f.Unknown.Has(missingfields.Length) && f.Fragment&fragmented == 0 {
 		f.FragmentKnown = false // it may have been reassembled
 		f.Fragment = 0
 	}

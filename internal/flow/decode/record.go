@@ -6,7 +6,7 @@ import (
 	"net/netip"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
-	"github.com/tidegate/tidegate/internal/flow/unknown"
+	"github.com/tidegate/tidegate/internal/flow/missingfields"
 )
 
 const icmp, tcp, udp, icmpv6 = 1, 6, 17, 58
@@ -184,7 +184,7 @@ func (r *record) forward(f *Flow) (exact bool) {
 		f.setCounts(v[slotPostPackets], v[slotPostBytes])
 	case connectionCounters:
 		f.setCounts(cmp.Or(v[slotInitiatorPackets], v[slotPackets]), v[slotInitiatorBytes])
-		f.Unknown |= unknown.Length // IANA defines initiatorOctets as the payload of layer 4
+		f.Unknown |= missingfields.Length // IANA defines initiatorOctets as the payload of layer 4
 	}
 	return false
 }
@@ -204,20 +204,20 @@ func (r *record) transport(f *Flow) {
 	f.TCPFlags = uint8(v[slotTCPFlags])
 	switch {
 	case !p.has(slotProtocol):
-		f.Unknown = unknown.Protocol | unknown.Ports | unknown.TCPFlags
+		f.Unknown = missingfields.Protocol | missingfields.Ports | missingfields.TCPFlags
 	case f.Protocol == icmp || f.Protocol == icmpv6:
 		separate := v[slotICMPType]<<8 | v[slotICMPCode]&0xff
 		f.DestinationPort = uint16(cmp.Or(separate, v[slotICMP], v[slotDestinationPort]))
 		typeAlone := p.has(slotICMPType) && !p.has(slotICMPCode)
 		if typeAlone || (!p.has(slotICMPType) && !p.has(slotICMP) && !p.has(slotDestinationPort)) {
-			f.Unknown = unknown.Ports
+			f.Unknown = missingfields.Ports
 		}
 	case f.Protocol != tcp && f.Protocol != udp:
 	case !p.has(slotSourcePort) || !p.has(slotDestinationPort):
-		f.Unknown = unknown.Ports
+		f.Unknown = missingfields.Ports
 	}
 	if f.Protocol == tcp && !p.has(slotTCPFlags) {
-		f.Unknown |= unknown.TCPFlags
+		f.Unknown |= missingfields.TCPFlags
 	}
 }
 
@@ -231,7 +231,7 @@ func (r *record) fragment(f *Flow) {
 		return
 	}
 	portless := (f.Protocol == tcp || f.Protocol == udp) && f.SourcePort == 0 && f.DestinationPort == 0
-	if portless && !r.present.has(slotFragmentOffset) && !f.Unknown.Has(unknown.Ports) {
+	if portless && !r.present.has(slotFragmentOffset) && !f.Unknown.Has(missingfields.Ports) {
 		offset = 1
 	}
 	f.Fragment = flowspec.FragmentBits(flags&dontFragment != 0 && f.Source.Is4(), flags&moreFragments != 0 || !hasFlags, offset)
@@ -260,16 +260,16 @@ func (r *record) backward(f, back *Flow) bool {
 	*back = Flow{
 		Source: f.Destination, Destination: f.Source, Protocol: f.Protocol, TCPFlags: uint8(v[slotReverseTCPFlags]),
 		SourcePort: f.DestinationPort, DestinationPort: f.SourcePort, Input: f.Output, Output: f.Input,
-		Packets: packets, Bytes: bytes, Duration: f.Duration, Age: f.Age, Domain: f.Domain, Unknown: f.Unknown &^ unknown.TCPFlags,
+		Packets: packets, Bytes: bytes, Duration: f.Duration, Age: f.Age, Domain: f.Domain, Unknown: f.Unknown &^ missingfields.TCPFlags,
 	}
 	switch {
 	case f.Protocol == tcp && !r.present.has(slotReverseTCPFlags):
-		back.Unknown |= unknown.TCPFlags
+		back.Unknown |= missingfields.TCPFlags
 	case f.Protocol == icmp || f.Protocol == icmpv6:
 		back.SourcePort = 0
 		back.DestinationPort = uint16(v[slotReverseICMP])
 		if !r.present.has(slotReverseICMP) {
-			back.Unknown |= unknown.Ports
+			back.Unknown |= missingfields.Ports
 		}
 	}
 	return true

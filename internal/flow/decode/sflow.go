@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"net/netip"
 
-	"github.com/tidegate/tidegate/internal/flow/unknown"
+	"github.com/tidegate/tidegate/internal/flow/missingfields"
 )
 
 // The layouts are those of "sFlow Version 5" (sflow.org/sflow_version_5.txt), section 5.
@@ -208,16 +208,16 @@ func readSummary(f *Flow, b []byte) {
 
 // complete takes what a header that is cut off lacks from the agent's summary of the same packet.
 func (d *Decoder) complete(e *exporter, f *Flow, summary []byte) {
-	s := Flow{Input: f.Input, Output: f.Output, Egress: f.Egress, Packets: 1, Unknown: unknown.Length}
+	s := Flow{Input: f.Input, Output: f.Output, Egress: f.Egress, Packets: 1, Unknown: missingfields.Length}
 	readSummary(&s, summary)
-	samePacket := s.Source == f.Source && s.Destination == f.Destination && (s.Protocol == f.Protocol || f.Unknown.Has(unknown.Protocol))
+	samePacket := s.Source == f.Source && s.Destination == f.Destination && (s.Protocol == f.Protocol || f.Unknown.Has(missingfields.Protocol))
 	if !samePacket { // it describes a tunnel's payload
 		return
 	}
 	d.markFields(e, &s)
 	f.Protocol = s.Protocol
 	f.TCPFlags = s.TCPFlags
-	if f.Unknown.Has(unknown.Ports) {
+	if f.Unknown.Has(missingfields.Ports) {
 		f.SourcePort = s.SourcePort
 		f.DestinationPort = s.DestinationPort
 	}

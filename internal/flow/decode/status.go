@@ -4,7 +4,7 @@ import (
 	"net/netip"
 	"time"
 
-	"github.com/tidegate/tidegate/internal/flow/unknown"
+	"github.com/tidegate/tidegate/internal/flow/missingfields"
 )
 
 // RateOrigin says where an exporter's sampling rate comes from.
@@ -53,7 +53,7 @@ type Status struct {
 	// Overhead is how many octets it counts for each packet beside the IP packet. Until that is known, rules match a range of lengths.
 	Overhead      uint8
 	OverheadKnown bool
-	Missing       unknown.Fields // what most of its recent flows lack
+	Missing       missingfields.Fields // what most of its recent flows lack
 }
 
 // statusPeriod is how long a flow counts as recent, at least; at most, twice as long.
@@ -105,10 +105,10 @@ func (a *activity) add(now time.Time, f *Flow, rate uint64, exported samplingRat
 	t.pool = t.pool || exported.pool > 1
 	t.samplesFlows = t.samplesFlows || exported.flows
 	t.longest = max(t.longest, f.Duration)
-	t.protocol += count(f.Unknown.Has(unknown.Protocol))
-	t.ports += count(f.Unknown.Has(unknown.Ports))
-	t.flags += count(f.Protocol == tcp && f.Unknown.Has(unknown.TCPFlags))
-	t.length += count(f.Unknown.Has(unknown.Length))
+	t.protocol += count(f.Unknown.Has(missingfields.Protocol))
+	t.ports += count(f.Unknown.Has(missingfields.Ports))
+	t.flags += count(f.Protocol == tcp && f.Unknown.Has(missingfields.TCPFlags))
+	t.length += count(f.Unknown.Has(missingfields.Length))
 }
 
 func count(holds bool) int {
@@ -165,11 +165,11 @@ func (d *Decoder) Status(address netip.Addr) Status {
 	case flows > 0 && 10*(a.withoutRate+b.withoutRate) <= flows:
 		s.RateOrigin = RateExported
 	}
-	for field, mostLackIt := range map[unknown.Fields]bool{
-		unknown.Protocol: 2*(a.protocol+b.protocol) > flows,
-		unknown.Ports:    2*(a.ports+b.ports) > flows,
-		unknown.TCPFlags: 2*(a.flags+b.flags) > a.tcp+b.tcp,
-		unknown.Length:   2*(a.length+b.length) > flows,
+	for field, mostLackIt := range map[missingfields.Fields]bool{
+		missingfields.Protocol: 2*(a.protocol+b.protocol) > flows,
+		missingfields.Ports:    2*(a.ports+b.ports) > flows,
+		missingfields.TCPFlags: 2*(a.flags+b.flags) > a.tcp+b.tcp,
+		missingfields.Length:   2*(a.length+b.length) > flows,
 	} {
 		if mostLackIt {
 			s.Missing |= field

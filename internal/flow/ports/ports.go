@@ -1,6 +1,6 @@
 // Package ports measures customers' lines in a collector. It turns the sFlow counter samples of the ports that the inventory names
 // into rates, and hands them to the detector, as well as those that nodes poll by SNMP. It keeps nothing of other interfaces.
-// `tidegate flows --detect` and internal/replay use it; internal/monitor/detection judges the readings on the nodes.
+// `tidegate flows --detect` and internal/replay use it; internal/monitor/collectorhealth judges the readings on the nodes.
 package ports
 
 import (
@@ -14,16 +14,16 @@ import (
 
 	"google.golang.org/protobuf/types/known/durationpb"
 
+	"github.com/tidegate/tidegate/internal/congestion"
 	"github.com/tidegate/tidegate/internal/flow/decode"
-	"github.com/tidegate/tidegate/internal/line"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 // MaxAge is how long a reading counts.
-const MaxAge = line.MaxAge
+const MaxAge = congestion.MaxAge
 
 // Sink takes the reading of a customer's line for an interval that ended at a time. The intervals of a customer do not overlap.
-type Sink func(customer string, at time.Time, reading line.Reading)
+type Sink func(customer string, at time.Time, reading congestion.Reading)
 
 // key names an interface as a document does: by its name or its ifIndex.
 type key struct {
@@ -106,8 +106,8 @@ func (m *Meter) deliver(customer string, at time.Time, load *pb.PortLoad) {
 }
 
 // Reading converts the sum of a customer's ports.
-func Reading(load *pb.PortLoad) line.Reading {
-	return line.Reading{
+func Reading(load *pb.PortLoad) congestion.Reading {
+	return congestion.Reading{
 		Speed:    load.GetSpeedBitsPerSecond(),
 		Load:     load.GetBitsPerSecond(),
 		Discards: load.GetDiscardShare(),

@@ -10,8 +10,8 @@ import (
 
 	"google.golang.org/protobuf/types/known/durationpb"
 
+	"github.com/tidegate/tidegate/internal/congestion"
 	"github.com/tidegate/tidegate/internal/flow/decode"
-	"github.com/tidegate/tidegate/internal/line"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -35,21 +35,21 @@ func inventory(interfaces ...string) *pb.ListTargetsResponse {
 	return &pb.ListTargetsResponse{Targets: []*pb.DetectionTarget{target}}
 }
 
-func newMeter(interfaces ...string) (*Meter, *[]line.Reading) {
-	var got []line.Reading
-	m := New(func(_ string, _ time.Time, reading line.Reading) { got = append(got, reading) })
+func newMeter(interfaces ...string) (*Meter, *[]congestion.Reading) {
+	var got []congestion.Reading
+	m := New(func(_ string, _ time.Time, reading congestion.Reading) { got = append(got, reading) })
 	m.SetInventory(inventory(interfaces...))
 	return m, &got
 }
 
 func TestSecondSample(t *testing.T) {
-	right := []line.Reading{{Speed: 1e9, Load: 800e6, Discards: 0.2, Counted: true}}
+	right := []congestion.Reading{{Speed: 1e9, Load: 800e6, Discards: 0.2, Counted: true}}
 	unchanged := func(*decode.Counters) {}
 	for _, row := range []struct {
 		name           string
 		sent, received uint32
 		change         func(*decode.Counters)
-		want           []line.Reading
+		want           []congestion.Reading
 	}{
 		{"counters wrap", 20, 20, unchanged, right},
 		{"delayed on the way", 20, 26, unchanged, right},
@@ -65,8 +65,8 @@ func TestSecondSample(t *testing.T) {
 		{"packets fell", 20, 20, func(c *decode.Counters) { c.Packets = 3e9 }, nil},
 		{"discards fell", 20, 20, func(c *decode.Counters) { c.Discards = 3e9 }, nil},
 		{"faster than the port", 20, 20, func(c *decode.Counters) { c.Octets += 1e10 }, nil},
-		{"no discard counter", 20, 20, func(c *decode.Counters) { c.HasDiscards = false }, []line.Reading{{Speed: 1e9, Load: 800e6}}},
-		{"down", 20, 20, func(c *decode.Counters) { c.Up = false }, []line.Reading{{Load: 800e6}}},
+		{"no discard counter", 20, 20, func(c *decode.Counters) { c.HasDiscards = false }, []congestion.Reading{{Speed: 1e9, Load: 800e6}}},
+		{"down", 20, 20, func(c *decode.Counters) { c.Up = false }, []congestion.Reading{{Load: 800e6}}},
 	} {
 		m, got := newMeter("swp1")
 		m.Add(at(0), sample(1, 0))
@@ -99,7 +99,7 @@ func TestLineNeedsAllOfItsPorts(t *testing.T) {
 	for _, second := range []uint32{25, 45, 65} {
 		m.Add(at(second), sample(2, second))
 	}
-	if want := []line.Reading{{Speed: 2e9, Load: 1600e6, Discards: 0.2, Counted: true}}; !slices.Equal(*got, want) {
+	if want := []congestion.Reading{{Speed: 2e9, Load: 1600e6, Discards: 0.2, Counted: true}}; !slices.Equal(*got, want) {
 		t.Errorf("got %v, want %v", *got, want)
 	}
 	wantProblem(111, "has stopped")
@@ -111,7 +111,7 @@ func TestPolledReadingsDoNotOverlap(t *testing.T) {
 		load := &pb.PortLoad{BitsPerSecond: float64(second), Interval: durationpb.New(40 * time.Second)}
 		m.AddPolled(at(second), map[string]*pb.PortLoad{"a": load, "unknown": load})
 	}
-	if want := []line.Reading{{Load: 0}, {Load: 40}}; !slices.Equal(*got, want) {
+	if want := []congestion.Reading{{Load: 0}, {Load: 40}}; !slices.Equal(*got, want) {
 		t.Errorf("got %v, want %v", *got, want)
 	}
 }

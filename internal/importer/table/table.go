@@ -15,7 +15,7 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/bgp/flowspec/spelling"
 	"github.com/tidegate/tidegate/internal/importer"
-	"github.com/tidegate/tidegate/internal/typed"
+	"github.com/tidegate/tidegate/internal/userinput"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
@@ -378,8 +378,8 @@ func (r *reader) row(t table, i int, row []cell, id string) {
 func (r *reader) property(id string, c *column, text, place string) {
 	switch c.field {
 	case Contacts:
-		whole := strings.Join(typed.Contacts([]string{text}), ",") // a quoted name may have a comma
-		for _, s := range typed.Contacts(pieces(whole)) {
+		whole := strings.Join(userinput.Contacts([]string{text}), ",") // a quoted name may have a comma
+		for _, s := range userinput.Contacts(pieces(whole)) {
 			if !r.first(id, Contacts, s) {
 				continue
 			}

@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
-	"github.com/tidegate/tidegate/internal/edge"
 	"github.com/tidegate/tidegate/internal/lab/topology"
+	"github.com/tidegate/tidegate/internal/router/enforcer"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -19,11 +19,11 @@ func edges() []string { return []string{"edge1", "edge2"} }
 const edgeSocket = "/lab/data/edge.sock"
 
 // router asks an edge router what it does.
-func (a *Arena) router(ctx context.Context, name string) (edge.Status, error) {
-	var out edge.Status
+func (a *Arena) router(ctx context.Context, name string) (enforcer.Status, error) {
+	var out enforcer.Status
 	node := a.net.Node(name)
 	err := node.Do(func() (err error) {
-		out, err = edge.ReadStatus(ctx, node.Path(edgeSocket))
+		out, err = enforcer.ReadStatus(ctx, node.Path(edgeSocket))
 		return err
 	})
 	if err != nil {
@@ -109,7 +109,7 @@ func (p *play) watchRouters(ctx context.Context) {
 }
 
 // routed tells of each mitigation whose rules a router has, all of them.
-func (p *play) routed(router string, rules []edge.Rule) {
+func (p *play) routed(router string, rules []enforcer.Rule) {
 	type moments struct{ heard, installed time.Time }
 	has := map[flowspec.Key]moments{}
 	for _, r := range rules {

@@ -8,7 +8,7 @@ import (
 	"path/filepath"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
-	"github.com/tidegate/tidegate/internal/edge"
+	"github.com/tidegate/tidegate/internal/router/enforcer"
 )
 
 func (t *transit) filterSocket() string { return filepath.Join(t.provider.Dir(), "filter.sock") }
@@ -37,9 +37,9 @@ func (t *transit) filtered(ctx context.Context) (out []netip.Prefix, err error) 
 	if t.Filter == nil {
 		return nil, nil
 	}
-	var status edge.Status
+	var status enforcer.Status
 	err = t.provider.Do(func() (err error) {
-		status, err = edge.ReadStatus(context.WithoutCancel(ctx), t.filterSocket())
+		status, err = enforcer.ReadStatus(context.WithoutCancel(ctx), t.filterSocket())
 		return err
 	})
 	for _, r := range status.Rules {

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/tidegate/tidegate/internal/line"
+	"github.com/tidegate/tidegate/internal/congestion"
 	"github.com/tidegate/tidegate/policy/inventory"
 )
 
@@ -58,34 +58,34 @@ func (c *customer) want(now time.Time) {
 }
 
 // probes returns the echoes of the worst link. A silent link counts only if all are silent: it may be an unused backup.
-func (c *customer) probes(now time.Time) line.Probes {
+func (c *customer) probes(now time.Time) congestion.Probes {
 	links := slices.DeleteFunc(slices.Clone(c.links), func(l *link) bool { return l.calibrated == nil || l.paused != "" })
 	if slices.ContainsFunc(links, func(l *link) bool { return !l.silent() }) {
 		links = slices.DeleteFunc(links, (*link).silent)
 	}
 	if len(links) == 0 {
-		return line.Probes{}
+		return congestion.Probes{}
 	}
-	var all []line.Probes
+	var all []congestion.Probes
 	for _, l := range links {
 		all = append(all, l.probes(now))
 	}
-	worst := slices.MaxFunc(all, func(a, b line.Probes) int { return cmp.Compare(severity(recent(a)), severity(recent(b))) })
+	worst := slices.MaxFunc(all, func(a, b congestion.Probes) int { return cmp.Compare(severity(recent(a)), severity(recent(b))) })
 	provisional := slices.ContainsFunc(links, func(l *link) bool { return l.calibrated.provisional })
 	worst.Partial = provisional || !c.coveredBy(links)
 	return worst
 }
 
 // recent evaluates the echoes of recentPeriod, or of as much longer as a verdict needs.
-func recent(p line.Probes) line.Signs {
+func recent(p congestion.Probes) congestion.Signs {
 	if len(p.Echoes) == 0 {
-		return line.Signs{}
+		return congestion.Signs{}
 	}
 	return p.Last(max(recentPeriod, p.Echoes[max(len(p.Echoes)-silentEchoes, 0)].Age))
 }
 
 // severity orders links. A queue outranks loss, which may be that of a policer.
-func severity(s line.Signs) float64 {
+func severity(s congestion.Signs) float64 {
 	const clean, unknown, lossy, queue = 0, 1, 2, 3
 	switch {
 	case s.Queue:
@@ -115,10 +115,10 @@ func (c *customer) coveredBy(links []*link) bool {
 }
 
 // summary returns what the latest probes show, or why there are none.
-func (c *customer) summary(now time.Time) (signs line.Signs, unprobed string) {
+func (c *customer) summary(now time.Time) (signs congestion.Signs, unprobed string) {
 	probes := c.probes(now)
 	signs = recent(probes)
-	allUnheard := !slices.ContainsFunc(probes.Echoes, func(e line.Echo) bool { return !e.Lost || !e.ControlLost })
+	allUnheard := !slices.ContainsFunc(probes.Echoes, func(e congestion.Echo) bool { return !e.Lost || !e.ControlLost })
 	switch {
 	case c.document.Probe == inventory.ProbeOff:
 		return signs, reasonOptedOut
@@ -127,7 +127,7 @@ func (c *customer) summary(now time.Time) (signs line.Signs, unprobed string) {
 	case len(probes.Echoes) == 0:
 		return signs, cmp.Or(c.links[0].paused, c.links[0].problem)
 	case signs.Sent == 0 || allUnheard:
-		return line.Signs{}, reasonOnTheWay
+		return congestion.Signs{}, reasonOnTheWay
 	}
 	return signs, ""
 }

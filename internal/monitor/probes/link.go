@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/tidegate/tidegate/internal/line"
+	"github.com/tidegate/tidegate/internal/congestion"
 )
 
 const (
@@ -48,7 +48,7 @@ func (r *round) complete() bool {
 }
 
 type echo struct {
-	line.Echo
+	congestion.Echo
 	sent time.Time
 }
 
@@ -183,10 +183,10 @@ func (l *link) remember(e echo) {
 }
 
 // measure compares a round with the calibration.
-func (l *link) measure(r *round) line.Echo {
+func (l *link) measure(r *round) congestion.Echo {
 	c := l.calibrated
 	far := r.to(l.ends[c.far])
-	e := line.Echo{Lost: !far.answered}
+	e := congestion.Echo{Lost: !far.answered}
 	delay := far.roundTrip - c.roundTrip
 	if c.controlled {
 		near := r.to(l.ends[1-c.far])
@@ -223,8 +223,8 @@ func (l *link) silent() bool {
 	return len(l.echoes) >= silentEchoes && !slices.ContainsFunc(l.echoes[len(l.echoes)-silentEchoes:], answered)
 }
 
-func (l *link) probes(now time.Time) line.Probes {
-	out := line.Probes{Echoes: make([]line.Echo, len(l.echoes)), SteadyLoss: l.calibrated.steadyLoss, Troubled: l.troubledFor(now)}
+func (l *link) probes(now time.Time) congestion.Probes {
+	out := congestion.Probes{Echoes: make([]congestion.Echo, len(l.echoes)), SteadyLoss: l.calibrated.steadyLoss, Troubled: l.troubledFor(now)}
 	for i, e := range l.echoes {
 		out.Echoes[i] = e.Echo
 		out.Echoes[i].Age = now.Sub(e.sent)

@@ -7,7 +7,7 @@ import (
 
 	"google.golang.org/protobuf/types/known/durationpb"
 
-	"github.com/tidegate/tidegate/internal/line"
+	"github.com/tidegate/tidegate/internal/congestion"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -15,7 +15,7 @@ import (
 const copyLasts = 15 * time.Second
 
 // Summary returns what the latest probes of a customer show, or why they do not measure its line. Every node can answer.
-func (p *Prober) Summary(id string) (signs line.Signs, unprobed string) {
+func (p *Prober) Summary(id string) (signs congestion.Signs, unprobed string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	now := p.deps.Now()
@@ -33,7 +33,7 @@ func (p *Prober) Summary(id string) (signs line.Signs, unprobed string) {
 	case !fresh || s == nil:
 		return signs, reasonNoLeader
 	}
-	return line.Signs{
+	return congestion.Signs{
 		Sent: int(s.GetSent()), Lost: int(s.GetLost()), Delay: s.GetDelay().AsDuration(),
 		Lossy: s.GetLossy(), Queue: s.GetQueue(), Silent: s.GetSilent(), Clean: s.GetClean(),
 	}, s.GetUnprobed()

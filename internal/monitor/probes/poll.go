@@ -8,7 +8,7 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/types/known/durationpb"
 
-	"github.com/tidegate/tidegate/internal/line"
+	"github.com/tidegate/tidegate/internal/congestion"
 	"github.com/tidegate/tidegate/internal/sleep"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
@@ -45,7 +45,7 @@ func (p *Prober) Answer(customers []string) *pb.PollProbesResponse {
 type Detector interface {
 	// WantsProbes returns customers, the most urgent first.
 	WantsProbes() []string
-	SetProbes(map[string]line.Probes)
+	SetProbes(map[string]congestion.Probes)
 }
 
 // Poll gives a detector the probes that it wants, until ctx ends. After a failed call it has none, and judges by other evidence.
@@ -65,12 +65,12 @@ func Poll(ctx context.Context, d Detector, ask func(context.Context, []string) (
 	return nil
 }
 
-func probesFrom(answer *pb.PollProbesResponse) map[string]line.Probes {
-	out := map[string]line.Probes{}
+func probesFrom(answer *pb.PollProbesResponse) map[string]congestion.Probes {
+	out := map[string]congestion.Probes{}
 	for id, in := range answer.GetProbes() {
-		probes := line.Probes{SteadyLoss: in.GetSteadyLossShare(), Troubled: in.GetTroubled().AsDuration(), Partial: in.GetPartial()}
+		probes := congestion.Probes{SteadyLoss: in.GetSteadyLossShare(), Troubled: in.GetTroubled().AsDuration(), Partial: in.GetPartial()}
 		for _, e := range in.GetEchoes() {
-			probes.Echoes = append(probes.Echoes, line.Echo{
+			probes.Echoes = append(probes.Echoes, congestion.Echo{
 				Age: e.GetAge().AsDuration(), Lost: e.GetLost(), Delay: e.GetDelay().AsDuration(), Late: e.GetLate(), ControlLost: e.GetControlLost(),
 			})
 		}

@@ -11,7 +11,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/tidegate/tidegate/internal/line"
+	"github.com/tidegate/tidegate/internal/congestion"
 	"github.com/tidegate/tidegate/policy"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
@@ -111,11 +111,11 @@ func (p *Prober) step() {
 }
 
 // Want returns the latest echoes of a customer, and has it probed more often for a while. It returns the zero value on a follower.
-func (p *Prober) Want(id string) line.Probes {
+func (p *Prober) Want(id string) congestion.Probes {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.scheduler == nil || p.scheduler.customers[id] == nil {
-		return line.Probes{}
+		return congestion.Probes{}
 	}
 	now := p.deps.Now()
 	c := p.scheduler.customers[id]

@@ -16,7 +16,7 @@ import (
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/integration/faketime"
-	"github.com/tidegate/tidegate/internal/line"
+	"github.com/tidegate/tidegate/internal/congestion"
 	"github.com/tidegate/tidegate/policy"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
@@ -322,7 +322,7 @@ type pollingDetector struct{ sets int }
 
 func (*pollingDetector) WantsProbes() []string { return make([]string, 2*MaxPolled) }
 
-func (d *pollingDetector) SetProbes(map[string]line.Probes) { d.sets++ }
+func (d *pollingDetector) SetProbes(map[string]congestion.Probes) { d.sets++ }
 
 func TestPoll(t *testing.T) {
 	for _, tc := range []struct {

@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tidegate/tidegate/internal/line"
+	"github.com/tidegate/tidegate/internal/congestion"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/inventory"
 )
@@ -154,7 +154,7 @@ func (w *world) verdict(id string, period time.Duration) string {
 	return verdictOf(probes.Last(period))
 }
 
-func verdictOf(s line.Signs) string {
+func verdictOf(s congestion.Signs) string {
 	switch {
 	case s.Silent:
 		return "silent"

@@ -12,7 +12,7 @@ import (
 	"github.com/tidegate/tidegate/integration/faketime"
 	"github.com/tidegate/tidegate/internal/format"
 	"github.com/tidegate/tidegate/internal/monitor/upstream"
-	"github.com/tidegate/tidegate/internal/telemetry/snmp"
+	"github.com/tidegate/tidegate/internal/router/telemetry/snmp"
 	"github.com/tidegate/tidegate/policy/inventory"
 )
 

@@ -1,0 +1,102 @@
+package policycheck_test
+
+import (
+	"testing"
+
+	"github.com/google/go-cmp/cmp"
+
+	"github.com/tidegate/tidegate/internal/cli/policycheck"
+)
+
+const transit = inventory + `
+---
+kind: Router
+name: edge1-transit
+address: 192.0.2.31
+asn: 65010
+profile: frr
+carries: upstream
+discard_ipv4: 192.0.2.1
+max_prefix: 100
+---
+kind: Upstream
+name: transit-a
+asn: 64510
+routers: [{router: edge1-transit}]
+capacity: 10Gbps
+tag: "65010:9001"
+communities: ["65535:666"]
+---
+kind: Upstream
+name: transit-b
+asn: 64511
+routers: [{router: edge1-transit}]
+tag: "65010:9002"
+communities: ["65535:666"]
+---
+kind: Policy
+name: asking
+vectors: [memcached_amplification]
+ladder:
+  - action: {discard: true}
+  - action: {upstream: transit-a}
+    after: 1m
+lifetime: 10m
+`
+
+// TestUpstreamSteps holds that a test of policies says when a step that asks an upstream would be taken, and takes it while a case says that the
+// link is full.
+func TestUpstreamSteps(t *testing.T) {
+	cases, err := policycheck.Parse("cases.yaml", []byte(`
+- name: room is left
+  signals:
+    - {vector: memcached_amplification, targets: [203.0.113.9/32]}
+    - {vector: memcached_amplification, targets: [203.0.113.9/32], kind: update, after: 2m}
+  expect: {step: 1}
+- name: the link is full
+  signals:
+    - {vector: memcached_amplification, targets: [203.0.113.9/32]}
+    - {vector: memcached_amplification, targets: [203.0.113.9/32], kind: update, after: 2m, full: [transit-a]}
+  expect: {step: 2, rules: [dst 203.0.113.9/32 => upstream transit-a]}
+- name: it fills later
+  signals:
+    - {vector: memcached_amplification, targets: [203.0.113.9/32]}
+    - {vector: memcached_amplification, targets: [203.0.113.9/32], kind: update, after: 2m}
+    - {full: [transit-a]}
+  expect: {step: 2}
+- name: no such link
+  signals:
+    - {vector: memcached_amplification, targets: [203.0.113.9/32], full: [transit-z]}
+  expect: {step: 1}
+- name: nobody knows what the link carries
+  signals:
+    - {vector: memcached_amplification, targets: [203.0.113.9/32], full: [transit-b]}
+  expect: {step: 1}
+`))
+	if err != nil {
+		t.Fatal(err)
+	}
+	results, err := policycheck.Run(cases, begin(t, transit))
+	if err != nil {
+		t.Fatal(err)
+	}
+	const next = "step 2 (upstream transit-a) waits until the circuit is full: 9Gbps or more from transit-a, from 1m after the start on"
+	type came struct {
+		Next        string
+		Differences []string
+	}
+	want := []came{
+		{next, nil},
+		{"", nil},
+		{"", nil},
+		{next, []string{`full: there is no upstream "transit-z" in the inventory`}},
+		{next, []string{`full: upstream "transit-b" has no capacity, so its transit circuits never count as full: add capacity to its document`}},
+	}
+	var got []came
+	for _, r := range results {
+		got = append(got, came{r.Next, r.Differences})
+	}
+	if diff := cmp.Diff(want, got); diff != "" {
+		t.Errorf("results (-want +got):\n%s", diff)
+	}
+}

@@ -1,0 +1,169 @@
+package congestion_test
+
+import (
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/tidegate/tidegate/internal/congestion"
+)
+
+// signs evaluates echoes that are written as: . prompt, d delayed, x lost, c only the control lost, b both lost.
+func signs(echoes string, times int) congestion.Signs {
+	p := congestion.Probes{SteadyLoss: 0.03}
+	for _, c := range strings.Repeat(echoes, times) {
+		p.Echoes = append(p.Echoes, congestion.Echo{Lost: c == 'x' || c == 'b', Late: c == 'd', ControlLost: c == 'c' || c == 'b'})
+	}
+	return p.Last(time.Minute)
+}
+
+// port takes calm readings, and then the last one twice during an event.
+func port(readings ...congestion.Reading) (p congestion.Port) {
+	for i, r := range append(readings, readings[len(readings)-1]) {
+		r.Counted = true
+		interval := congestion.Calm
+		if i >= len(readings)-1 {
+			interval = congestion.Surging
+		}
+		p.Add(r, interval)
+	}
+	return p
+}
+
+// The usual load is 400 Mbit/s, and the present one 900 unless a row states it.
+func TestJudge(t *testing.T) {
+	type w = congestion.Witnesses
+	clean := signs(".", 40)
+	lossy := signs("..x.x", 8)
+	steady := congestion.Reading{Load: 4e8, Discards: 0.03}
+	for name, tt := range map[string]struct {
+		witnesses w
+		state     congestion.State
+		source    congestion.Source
+	}{
+		"no witness":                             {w{}, congestion.Unknown, ""},
+		"a stated capacity proves no room":       {w{Stated: 1e10}, congestion.Unknown, ""},
+		"a load above it":                        {w{Stated: 5e8}, congestion.Congested, congestion.ByInventory},
+		"the usual traffic outranks it":          {w{Stated: 5e8, Usual: congestion.Well}, congestion.Clear, congestion.ByUsualTraffic},
+		"clean probes":                           {w{Probes: clean}, congestion.Clear, congestion.ByProbes},
+		"too few of them":                        {w{Probes: signs(".", 7)}, congestion.Unknown, ""},
+		"a link's steady loss":                   {w{Probes: signs("...................x", 2)}, congestion.Clear, congestion.ByProbes},
+		"bursts":                                 {w{Probes: signs("dd...", 8)}, congestion.Clear, congestion.ByProbes},
+		"loss alone":                             {w{Probes: lossy}, congestion.Unknown, ""},
+		"loss and delay":                         {w{Probes: signs("ddddx", 8)}, congestion.Congested, congestion.ByProbes},
+		"loss and a fall":                        {w{Probes: lossy, Usual: congestion.Fallen}, congestion.Congested, congestion.ByProbes},
+		"loss and load":                          {w{Probes: lossy, Stated: 5e8}, congestion.Congested, congestion.ByProbes},
+		"delay alone":                            {w{Probes: signs("d", 40)}, congestion.Unknown, ""},
+		"delay under a surge":                    {w{Probes: signs("d", 4), Load: 2e9}, congestion.Congested, congestion.ByProbes},
+		"no reply":                               {w{Probes: signs("x", 40)}, congestion.Down, congestion.ByProbes},
+		"no reply from a working line":           {w{Probes: signs("x", 40), Usual: congestion.Well}, congestion.Clear, congestion.ByUsualTraffic},
+		"the node has lost its network":          {w{Probes: signs("b", 40)}, congestion.Unknown, ""},
+		"a lossy path to our router":             {w{Probes: signs(".xc.b", 8), Stated: 5e8}, congestion.Congested, congestion.ByInventory},
+		"our router polices its replies":         {w{Probes: signs(".c", 20)}, congestion.Clear, congestion.ByProbes},
+		"clean probes beside a fall":             {w{Probes: clean, Usual: congestion.Fallen}, congestion.Unknown, ""},
+		"clean probes beside a collapse":         {w{Probes: clean, Usual: congestion.Collapsed}, congestion.Congested, congestion.ByUsualTraffic},
+		"clean probes beside discards":           {w{Probes: clean, Port: port(congestion.Reading{Discards: 0.1})}, congestion.Congested, congestion.ByCounters},
+		"a collapse below a carried load":        {w{Usual: congestion.Collapsed, Carried: 2e9}, congestion.Unknown, ""},
+		"measured congestion below it":           {w{Probes: signs("ddddx", 8), Carried: 2e9}, congestion.Congested, congestion.ByProbes},
+		"a port that sends all":                  {w{Port: port(congestion.Reading{Load: 9e8})}, congestion.Clear, congestion.ByCounters},
+		"a shaper that counts no discards":       {w{Port: port(congestion.Reading{Speed: 1e10, Load: 3e8})}, congestion.Unknown, ""},
+		"discards from before the event":         {w{Port: port(steady, steady, steady)}, congestion.Unknown, ""},
+		"discards that have grown":               {w{Port: port(steady, steady, congestion.Reading{Discards: 0.2})}, congestion.Congested, congestion.ByCounters},
+		"a port at its speed":                    {w{Port: port(congestion.Reading{Speed: 5e8, Load: 5e8})}, congestion.Congested, congestion.ByCounters},
+		"a speed that a load has disproved":      {w{Port: port(congestion.Reading{Speed: 1e8, Load: 3e8}, congestion.Reading{Speed: 1e8, Load: 1e8})}, congestion.Unknown, ""},
+		"a backup carries the traffic":           {w{Port: port(congestion.Reading{Down: true}), Usual: congestion.Well}, congestion.Clear, congestion.ByUsualTraffic},
+		"the backup is flooded":                  {w{Port: port(congestion.Reading{Down: true}), Usual: congestion.Collapsed}, congestion.Congested, congestion.ByUsualTraffic},
+		"the customer blocks ICMP":               {w{Probes: signs("x", 40), Port: port(congestion.Reading{Load: 9e8})}, congestion.Unknown, ""},
+		"clean probes beside a surge and a fall": {w{Probes: clean, Usual: congestion.Fallen, Load: 2e9}, congestion.Congested, congestion.ByUsualTraffic},
+		"a port that is down":                    {w{Port: port(congestion.Reading{Down: true})}, congestion.Down, congestion.ByCounters},
+	} {
+		tt.witnesses.UsualLoad = 4e8
+		tt.witnesses.Load = max(tt.witnesses.Load, 9e8)
+		if got := congestion.Judge(tt.witnesses); got.State != tt.state || got.Source != tt.source {
+			t.Errorf("%s: %s by %q, want %s by %q", name, got.State, got.Source, tt.state, tt.source)
+		}
+	}
+}
+
+func TestCapacityByItsBestSource(t *testing.T) {
+	var w congestion.Witnesses
+	want := func(bits float64, source congestion.Source) {
+		t.Helper()
+		if got := congestion.Judge(w).Capacity; got != (congestion.Capacity{Bits: bits, Source: source}) {
+			t.Errorf("got %v, want %v by %q", got, bits, source)
+		}
+	}
+	want(0, "")
+	w.Port = port(congestion.Reading{Speed: 1000})
+	want(1000, congestion.ByPortSpeed)
+	w.Stated = 500
+	want(500, congestion.ByInventory)
+	w.Measured = congestion.Capacity{Bits: 300, Source: congestion.ByProbes}
+	want(300, congestion.ByProbes)
+	w.Port = port(congestion.Reading{Speed: 1000, Load: 200, Discards: 0.3})
+	want(200, congestion.ByCounters)
+}
+
+func TestPortRemembersItsShaperWhileTheExcessLasts(t *testing.T) {
+	for name, tt := range map[string]struct {
+		speed, load float64
+		interval    congestion.Interval
+		want        float64
+	}{
+		"a limit ends the congestion":    {1000, 190, congestion.Surging, 200},
+		"a member of the bundle returns": {2000, 190, congestion.Surging, 0},
+		"the port carries more":          {1000, 230, congestion.Surging, 0},
+		"the excess is over":             {1000, 50, congestion.Mixed, 0},
+	} {
+		p := port(congestion.Reading{Speed: 1000, Load: 200, Discards: 0.3})
+		p.Add(congestion.Reading{Speed: tt.speed, Load: tt.load}, tt.interval)
+		if p.Saturated != tt.want {
+			t.Errorf("%s: got %v, want %v", name, p.Saturated, tt.want)
+		}
+	}
+}
+
+func TestBlames(t *testing.T) {
+	all := []congestion.Traffic{congestion.Spoofed, congestion.Unresponsive, congestion.Bots, congestion.Crowd, congestion.Tunnel, congestion.Stream, congestion.Transfer}
+	queue := signs("dddddddddx", 4)
+	for name, tt := range map[string]struct {
+		congestion.Witnesses
+		blamed int // so many of all
+	}{
+		"a clear line":                    {congestion.Witnesses{Probes: signs(".", 40), Load: 2e9}, 0},
+		"a busy router":                   {congestion.Witnesses{Probes: signs(".x", 20), Load: 2e9}, 1},
+		"a full outbound direction":       {congestion.Witnesses{Probes: queue, Load: 8e8, Usual: congestion.Well}, 2},
+		"a burst":                         {congestion.Witnesses{Probes: queue, Load: 2e9, Brief: true}, 3},
+		"a lasting queue":                 {congestion.Witnesses{Probes: queue, Load: 2e9}, 4},
+		"most probes are lost":            {congestion.Witnesses{Probes: signs("dxxx", 10), Load: 2e9}, 6},
+		"half of them are":                {congestion.Witnesses{Probes: signs("ddxxx", 8), Load: 2e9}, 5},
+		"a busy router on a healthy line": {congestion.Witnesses{Probes: signs(".x", 20), Load: 2e9, Usual: congestion.Well}, 0},
+	} {
+		tt.UsualLoad = 4e8
+		account := congestion.Judge(tt.Witnesses)
+		got := slices.DeleteFunc(slices.Clone(all), func(kind congestion.Traffic) bool { return !account.Blames(kind) })
+		if !slices.Equal(got, all[:tt.blamed]) {
+			t.Errorf("%s: blames %v", name, got)
+		}
+	}
+}
+
+func TestSearchFindsAnyCapacity(t *testing.T) {
+	const capacity = 1000.0
+	for _, usual := range []float64{1, 50, 400, 800} {
+		for _, flood := range []float64{1100, 2000, 9000, 100_000} {
+			s := congestion.Search{Bits: congestion.Between(usual, flood)}
+			for steps := 0; !s.Found && steps < 14; steps++ {
+				if s.Bits > capacity {
+					s.Lower(congestion.Between(usual, s.Bits))
+				} else {
+					s.Raise(s.Bits, flood)
+				}
+			}
+			if !s.Found || s.Bits > capacity || s.Bits*congestion.Step < capacity {
+				t.Errorf("usual %v, flood %v: %+v", usual, flood, s)
+			}
+		}
+	}
+}

@@ -1,0 +1,92 @@
+package downsample_test
+
+import (
+	"math"
+	"net/netip"
+	"testing"
+	"time"
+
+	"github.com/tidegate/tidegate/internal/flow/decode"
+	"github.com/tidegate/tidegate/internal/flow/downsample"
+)
+
+type rig struct {
+	*downsample.Sampler
+	now  time.Time
+	calm bool
+}
+
+func newRig() *rig {
+	r := &rig{now: time.Unix(1e9, 0), calm: true}
+	r.Sampler = downsample.New(func(netip.Prefix) bool { return r.calm }, 1)
+	return r
+}
+
+func download(destination string) decode.Flow {
+	return decode.Flow{Destination: netip.MustParseAddr(destination), Protocol: 6, TCPFlags: 16, SourcePort: 443, Packets: 1, Bytes: 1500, Rate: 100}
+}
+
+// play sends a flow at some rate beside other load, and returns how many are kept, and how many they stand for.
+func (r *rig) play(seconds int, f decode.Flow, rate, otherRate int) (kept, weight float64) {
+	for range seconds {
+		r.now = r.now.Add(time.Second)
+		r.Advance(r.now)
+		for range otherRate {
+			r.StratumOf(&decode.Flow{})
+		}
+		for range rate {
+			w := float64(r.Weigh(r.StratumOf(&f), f.Rate))
+			kept += min(w, 1)
+			weight += w
+		}
+	}
+	return kept, weight
+}
+
+func TestWhatIsThinned(t *testing.T) {
+	const seconds, busy = 20, 20_000
+	for name, row := range map[string]struct {
+		change           func(*decode.Flow)
+		rate, load, kept int
+	}{
+		"a large customer":      {nil, 1601, busy, 100},
+		"IPv6":                  {func(f *decode.Flow) { *f = download("2001:db8::1") }, 1601, busy, 100},
+		"a medium one":          {nil, 60, busy, 12},
+		"a small one":           {nil, 15, busy, 15},
+		"an idle collector":     {nil, 1600, 0, 1600},
+		"handshakes":            {func(f *decode.Flow) { f.TCPFlags = 18 }, 1600, busy, 1600},
+		"another service":       {func(f *decode.Flow) { f.SourcePort = 22 }, 1600, busy, 1600},
+		"records of many":       {func(f *decode.Flow) { f.Packets = 2 }, 1600, busy, 1600},
+		"an unknown rate":       {func(f *decode.Flow) { f.Rate = 0 }, 1600, busy, 1600},
+		"what a router dropped": {func(f *decode.Flow) { f.Dropped = true }, 1600, busy, 1600},
+	} {
+		f := download("203.0.113.7")
+		if row.change != nil {
+			row.change(&f)
+		}
+		r := newRig()
+		_, earlier := r.play(seconds, f, row.rate, row.load)
+		kept, weight := r.play(seconds, f, row.rate, row.load)
+		if math.Abs(kept/seconds-float64(row.kept)) > 1 || math.Abs(earlier+weight-float64(2*seconds*row.rate)) >= 16 {
+			t.Errorf("%s: %.1f flows a second are kept, want %d; all stand for %.0f", name, kept/seconds, row.kept, earlier+weight)
+		}
+	}
+}
+
+func TestSurgesAreKept(t *testing.T) {
+	r := newRig()
+	f := download("203.0.113.7")
+	r.play(20, f, 200, 20_000)
+	if kept, _ := r.play(1, f, 2000, 20_000); kept < 1600 {
+		t.Errorf("%.0f flows are kept in the first second of a surge of 1,800", kept)
+	}
+	r.play(40, f, 200, 20_000)
+	f.Rate *= 10
+	if kept, _ := r.play(1, f, 200, 20_000); kept < 150 {
+		t.Errorf("%.0f of 200 flows are kept of a surge that an adaptive sampler hides", kept)
+	}
+	r.calm = false
+	if kept, _ := r.play(20, f, 2000, 20_000); kept != 40_000 {
+		t.Errorf("%.0f of 40,000 flows are kept while the detector looks at them", kept)
+	}
+}

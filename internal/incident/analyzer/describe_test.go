@@ -1,0 +1,278 @@
+package analyzer_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"net/netip"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/integration/faketime"
+	"github.com/tidegate/tidegate/internal/flow"
+	"github.com/tidegate/tidegate/internal/impact"
+	"github.com/tidegate/tidegate/internal/incident"
+	"github.com/tidegate/tidegate/internal/lab/sim"
+	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/decide"
+	"github.com/tidegate/tidegate/policy/inventory"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
+)
+
+// threeSources is 3 Gbit/s of CharGen from three hosts.
+func threeSources() sim.Stream {
+	return sim.Stream{PPS: 300e3, Protocol: 17, From: sim.Values{{19}}, Size: sim.Values{{1250}}, Crowd: 8, Sources: 3}
+}
+
+// onLine returns a running world whose customer has a capacity, and whose flows enter at edge1.
+func onLine(t *testing.T, gigabits float64) *world {
+	w := newWorld(t)
+	w.write(&decide.FinalizeRequest{Level: policy.LevelMax})
+	w.put(&inventory.Customer{ID: "uni-a", Official: official(), Capacity: flowspec.BytesPerSecond(gigabits * 1e9 / 8)})
+	w.export = func(s *flow.Samples) {
+		for i := range s.Records {
+			s.Records[i].Exporter = netip.MustParseAddr("192.0.2.1")
+			s.Records[i].Input = 7
+		}
+	}
+	w.run(w)
+	return w
+}
+
+func official() []netip.Prefix { return []netip.Prefix{netip.MustParsePrefix("203.0.113.0/24")} }
+
+func (w *world) put(d inventory.Document) {
+	if err := w.Put(&policy.PutDocument{Document: d}); err != nil {
+		w.t.Fatal(err)
+	}
+}
+
+// attack begins a flood, and reports it.
+func (w *world) attack(streams ...sim.Stream) {
+	w.flood(streams...)
+	w.wait(5 * time.Second)
+	w.report(host, 3)
+}
+
+func (w *world) incident() *pb.Incident {
+	w.t.Helper()
+	all := w.book.Snapshot()
+	if len(all) != 1 {
+		w.t.Fatalf("%d incidents: %v", len(all), all)
+	}
+	return w.book.Incident(all[0].GetId(), true)
+}
+
+func (w *world) summary() *pb.AttackSummary { return w.incident().GetAttacks()[0] }
+
+func parts(s *pb.AttackSummary, dimension string) []*pb.TrafficPart {
+	for _, b := range s.GetComposition() {
+		if b.GetDimension() == dimension {
+			return b.GetParts()
+		}
+	}
+	return nil
+}
+
+func near(t *testing.T, what string, got, want float64) {
+	t.Helper()
+	if math.Abs(got-want) > want/5 {
+		t.Errorf("%s is %g, want about %g", what, got, want)
+	}
+}
+
+func TestSummaryFollowsAnAttack(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
+		w := onLine(t, 1)
+		w.attack(threeSources())
+		w.wait(25 * time.Second)
+		s := w.summary()
+		if len(s.GetMissing()) > 0 || len(s.GetServices()) == 0 {
+			t.Fatalf("the unmitigated attack: %v", s)
+		}
+		port := parts(s, "source_port")[0]
+		if port.GetValue() != "udp/19" || port.UsualShare == nil || port.GetUsualShare() > 0.01 {
+			t.Errorf("the top source port is %v", port)
+		}
+		near(t, "the top port's rate", port.GetBitsPerSecond(), 3e9)
+		for _, source := range parts(s, "source")[:3] {
+			near(t, "the rate of "+source.GetValue(), source.GetBitsPerSecond(), 1e9)
+		}
+		if got := parts(s, "interface")[0].GetValue(); got != "edge1 ifIndex 7" {
+			t.Errorf("it enters at %q", got)
+		}
+		usual := s.GetUsualBitsPerSecond()
+		congested := 1e9 / (3e9 + usual)
+		near(t, "delivery without rules", s.GetServices()[0].GetWithRules(), congested)
+		near(t, "the traffic before the attack", s.GetTraffic().GetPoints()[25].GetArrives(), usual)
+		if before := s.GetTraffic().GetPoints()[0]; before.Arrives != nil {
+			t.Errorf("before the store began, the chart says %v", before)
+		}
+
+		w.start(host, chargen, discard)
+		w.wait(30 * time.Second)
+		s = w.summary()
+		near(t, "delivery with the rule", s.GetServices()[0].GetWithRules(), 1)
+		near(t, "delivery without it", s.GetServices()[0].GetWithoutRules(), congested)
+		last := s.GetTraffic().GetPoints()[len(s.GetTraffic().GetPoints())-1]
+		near(t, "offered", last.GetArrives(), 3e9+usual)
+		// The flood leaves about 40 samples for the legitimate traffic, so its rate is rough.
+		if passed := last.GetThrough(); passed < usual/4 || passed > 3*usual {
+			t.Errorf("%g passes, want about %g", passed, usual)
+		}
+
+		sources := w.incident().GetSources().GetSources()
+		if len(sources) != 3 {
+			t.Fatalf("the sources are not just the three attackers: %v", sources)
+		}
+		for _, one := range sources {
+			seconds := one.GetLastSeen().AsTime().Sub(one.GetFirstSeen().AsTime()).Seconds()
+			near(t, "the recorded rate of "+one.GetAddress(), 8*one.GetBytes()/seconds, 1e9)
+		}
+	})
+}
+
+// shape has a letter for each point from a step on: F for the flood, u for the usual traffic, and - for a gap.
+func shape(chart *pb.GetTrafficResponse, from time.Time) string {
+	var out []byte
+	for _, p := range chart.GetPoints()[from.Sub(chart.GetStart().AsTime())/incident.Step:] {
+		switch {
+		case p.Arrives == nil:
+			out = append(out, '-')
+		case p.GetArrives() > 2.7e9:
+			out = append(out, 'F')
+		case p.GetArrives() < 0.3e9:
+			out = append(out, 'u')
+		default:
+			out = append(out, '?')
+		}
+	}
+	return string(out)
+}
+
+// The flood is mitigated and stays reported. After 40 seconds something happens, and 60 more pass.
+func TestChartShowsOnlyWhatWasMeasured(t *testing.T) {
+	for name, row := range map[string]struct {
+		then func(*world)
+		want string
+	}{
+		"the flood ends": {func(w *world) { w.flood() }, "FFFFuuuuu"},
+		"the store hangs, and has the flows afterwards": {func(w *world) {
+			w.set(func() { w.hangs = true })
+			time.AfterFunc(20*time.Second, func() { w.set(func() { w.hangs = false }) })
+		}, "FFFFFFFF"},
+		"the exporter pauses": {func(w *world) {
+			from := time.Now()
+			paused := func(r flow.Record) bool { return !r.Time.Before(from) && r.Time.Sub(from) < 20*time.Second }
+			w.set(func() { w.export = func(s *flow.Samples) { s.Records = slices.DeleteFunc(s.Records, paused) } })
+		}, "FFFF--FFF"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			faketime.Test(t, func(t *testing.T) {
+				began := time.Now()
+				w := onLine(t, 1)
+				w.attack(threeSources())
+				w.start(host, chargen, discard)
+				w.wait(35 * time.Second)
+				row.then(w)
+				w.wait(time.Minute)
+				if got := shape(w.summary().GetTraffic(), began); !strings.HasPrefix(got, row.want) {
+					t.Errorf("the chart is %s, want %s", got, row.want)
+				}
+			})
+		})
+	}
+}
+
+func TestChartShowsNoLeakWhenALimitIsReplaced(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
+		w := onLine(t, 1)
+		w.attack(threeSources())
+		w.start(host, chargen, limit(300))
+		w.wait(35 * time.Second)
+		w.write(&decide.WithdrawRequest{ID: 1})
+		w.start(host, chargen, limit(400))
+		w.wait(25 * time.Second)
+		points := w.summary().GetTraffic().GetPoints()
+		for _, p := range points[len(points)-4:] {
+			if p.GetThrough() > 1e9 {
+				t.Errorf("%g bit/s get through", p.GetThrough())
+			}
+		}
+	})
+}
+
+// Neither the mean of the last minute nor a repeated report keeps a flood in the customer's curve after its end.
+func TestCurveEndsWithTheFlood(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
+		w := onLine(t, 1)
+		w.attack(threeSources())
+		w.start(host, chargen, discard)
+		w.wait(35 * time.Second)
+		w.flood()
+		w.wait(incident.Step)
+		for i := range 7 {
+			w.wait(incident.Step)
+			w.report(host, 3)
+			if sum := w.book.Step(w.State(), nil, time.Now()).Sums[0]; sum.Arrives > 0 {
+				t.Errorf("%d steps after the end, %g arrives", i+2, sum.Arrives)
+			}
+		}
+	})
+}
+
+// A period that has only the last seconds of a flood does not describe it.
+func TestCompositionIsNotThatOfTheEnd(t *testing.T) {
+	for _, lasts := range []time.Duration{47 * time.Second, 50 * time.Second, 53 * time.Second} {
+		faketime.Test(t, func(t *testing.T) {
+			w := onLine(t, 1)
+			w.attack(threeSources())
+			w.wait(lasts)
+			w.flood()
+			w.wait(40 * time.Second)
+			near(t, "the flood of "+lasts.String(), parts(w.summary(), "source_port")[0].GetBitsPerSecond(), 3e9)
+		})
+	}
+}
+
+func TestWithoutFlowsTheReportedRateIsPlottedOnce(t *testing.T) {
+	for _, name := range []string{"no store", "dead store"} {
+		t.Run(name, func(t *testing.T) {
+			faketime.Test(t, func(t *testing.T) {
+				began := time.Now()
+				w := newWorld(t)
+				w.store.Fault = func(context.Context) error { return errors.New("connection refused") }
+				w.run(map[string]flow.Sampler{"dead store": w}[name])
+				const attacks = 100
+				for i := range attacks {
+					w.report(fmt.Sprintf("203.0.113.%d/32", 2*i), 3)
+				}
+				w.wait(35 * time.Second)
+				for _, s := range w.incident().GetAttacks()[:attacks] {
+					claims := len(s.GetComposition())+len(s.GetServices()) > 0 || s.UsualBitsPerSecond != nil || s.GetTraffic().GetEstimated()
+					if claims || len(s.GetMissing()) != 1 || shape(s.GetTraffic(), began) != "F" {
+						t.Fatalf("%v", s)
+					}
+				}
+			})
+		})
+	}
+}
+
+// The estimate, the description and a suggestion all use the baseline that was sampled first.
+func TestOneBaselineForEachVictim(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
+		w := onLine(t, 1)
+		w.attack(threeSources())
+		request := &impact.Request{Victim: impact.Victim{Targets: []netip.Prefix{netip.MustParsePrefix(host)}, Reported: time.Now()}}
+		w.wait(3 * time.Minute)
+		suggestion, err := w.scheduler.Session(request.Targets, request.Reported).Derive(t.Context(), request, time.Now())
+		if err != nil || suggestion.Excess.Bits < 2.5e9 || w.baselines.Load() != 1 {
+			t.Errorf("%d baselines; %+v, %v", w.baselines.Load(), suggestion, err)
+		}
+	})
+}

@@ -1,0 +1,651 @@
+package analyzer_test
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"math"
+	"math/rand/v2"
+	"net/netip"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/tidegate/tidegate/api/apitest"
+	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/controller"
+	"github.com/tidegate/tidegate/integration/faketime"
+	"github.com/tidegate/tidegate/internal/congestion"
+	"github.com/tidegate/tidegate/internal/detect/signature"
+	"github.com/tidegate/tidegate/internal/flow"
+	"github.com/tidegate/tidegate/internal/impact"
+	"github.com/tidegate/tidegate/internal/incident"
+	"github.com/tidegate/tidegate/internal/incident/analyzer"
+	"github.com/tidegate/tidegate/internal/lab/sim"
+	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/attack"
+	"github.com/tidegate/tidegate/policy/decide"
+	"github.com/tidegate/tidegate/policy/inventory"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
+)
+
+const (
+	host    = "203.0.113.10/32"
+	chargen = "proto udp sport 19"
+	unknown = incident.Unknown
+)
+
+var discard = attack.Action{Kind: attack.Discard}
+
+func limit(megabits float64) attack.Action {
+	return attack.Action{Kind: attack.RateLimit, Rate: flowspec.BytesPerSecond(megabits * 1e6 / 8)}
+}
+
+// world is a leader whose flow store has two minutes of an office's traffic.
+type world struct {
+	*apitest.Cluster
+	t         testing.TB
+	book      *incident.Store
+	store     *sim.Store
+	queries   atomic.Int64
+	baselines atomic.Int64 // the queries for one of the host
+	scheduler *analyzer.Scheduler
+
+	mu      sync.Mutex // guards the fields below
+	changes []change
+	export  func(*flow.Samples) // may be nil
+	hangs   bool
+
+	port      atomic.Pointer[pb.PortLoad]
+	probes    atomic.Pointer[congestion.Probes]
+	follows   atomic.Bool
+	neighbour atomic.Bool // 198.51.100.0/24 gets the same load
+}
+
+type change struct {
+	at      time.Time
+	streams []sim.Stream
+	tcpLoss float64 // the share by which the office's TCP backs off
+}
+
+func (w *world) Sample(ctx context.Context, q flow.SampleQuery) (*flow.Samples, error) {
+	w.queries.Add(1)
+	if q.To.Sub(q.From) == impact.BaselinePeriod && q.Targets[0].IsSingleIP() {
+		w.baselines.Add(1)
+	}
+	w.mu.Lock()
+	if w.hangs {
+		w.mu.Unlock()
+		<-ctx.Done()
+		return nil, ctx.Err()
+	}
+	defer w.mu.Unlock()
+	q.Targets = []netip.Prefix{netip.MustParsePrefix(host)} // nothing goes to its neighbours
+	s, err := w.store.Sample(ctx, q)
+	if err == nil && w.export != nil {
+		w.export(s)
+	}
+	return s, err
+}
+
+func (w *world) Coverage(ctx context.Context, targets []netip.Prefix) (flow.Coverage, error) {
+	return w.store.Coverage(ctx, targets)
+}
+
+func (w *world) set(f func()) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	f()
+}
+
+func newWorld(t testing.TB) *world {
+	w := &world{Cluster: apitest.NewCluster(time.Now(), controller.Member{ID: "n1"}), t: t, book: incident.New(incident.Config{})}
+	w.store = &sim.Store{Since: time.Now().Truncate(time.Second).Add(-2 * time.Minute), Streams: func(at time.Time) []sim.Stream {
+		for _, c := range slices.Backward(w.changes) {
+			if !at.Before(c.at) {
+				office := sim.Office()
+				office[0].PPS *= 1 - c.tcpLoss
+				return append(office, c.streams...)
+			}
+		}
+		return sim.Office()
+	}}
+	w.write(&decide.ApplyRequest{Documents: []inventory.Document{
+		&inventory.Customer{ID: "uni-a", Official: []netip.Prefix{netip.MustParsePrefix("203.0.113.0/24")}},
+		&inventory.Router{
+			Name: "edge1", Address: netip.MustParseAddr("192.0.2.1"), ASN: 65010, Group: "edge", Families: []flowspec.Family{flowspec.IPv4},
+			Validation: inventory.ValidationDisabled, Profile: "gobgp", MaxPrefix: 1000,
+		},
+	}})
+	return w
+}
+
+// run watches until the test ends.
+func (w *world) run(store flow.Sampler) {
+	w.probes.Store(&congestion.Probes{})
+	w.scheduler = analyzer.NewScheduler(store, time.Now)
+	analyzer.Watch(analyzer.Config{}, analyzer.Deps{
+		Cluster: w.cluster(), Scheduler: w.scheduler, Incidents: w.book, Logger: slog.New(slog.DiscardHandler),
+		Port:   func(string) *pb.PortLoad { return w.port.Load() },
+		Probes: func(string) congestion.Probes { return *w.probes.Load() },
+	})
+	runScheduler(w.t, w.scheduler)
+}
+
+func runScheduler(t testing.TB, scheduler *analyzer.Scheduler) {
+	var running sync.WaitGroup
+	running.Go(func() {
+		if err := scheduler.Run(t.Context()); err != nil {
+			t.Error(err)
+		}
+	})
+	t.Cleanup(running.Wait)
+}
+
+func (w *world) cluster() analyzer.Cluster {
+	return analyzer.Cluster{State: w.State, Leads: func() bool { return !w.follows.Load() }}
+}
+
+func (w *world) write(r decide.Request) {
+	w.t.Helper()
+	out, err := w.Node("n1").Write(w.t.Context(), controller.Command{By: "operator/ann", Reason: "test", Request: r})
+	if err != nil || out.Decision.Verdict.Kind == policy.Refused {
+		w.t.Fatalf("%v %+v", err, out.Decision.Verdict)
+	}
+}
+
+func (w *world) flood(streams ...sim.Stream) {
+	w.set(func() { w.changes = append(w.changes, change{at: time.Now(), streams: streams}) })
+}
+
+// report reports an attack that no policy takes.
+func (w *world) report(target string, gigabits float64) {
+	s := attack.Signal{Source: "d", AttackID: target, Kind: attack.SignalStart, Vector: attack.VectorUDPFlood, Targets: []netip.Prefix{netip.MustParsePrefix(target)}, BitsPerSecond: gigabits * 1e9}
+	verdicts, err := w.Node("n1").Report(w.t.Context(), "detector/d", []attack.Signal{s})
+	if err != nil {
+		w.t.Fatal(err)
+	}
+	w.book.Add(w.State(), &s, verdicts[0], time.Now(), incident.Facts{})
+}
+
+// start starts a mitigation. One for UDP has the vector of the reported attack; any other is only linked to it by its effect.
+func (w *world) start(target, match string, a attack.Action) {
+	w.t.Helper()
+	m, err := flowspec.ParseMatch("ipv4 " + match)
+	if err != nil {
+		w.t.Fatal(err)
+	}
+	order := &decide.StartRequest{Targets: []netip.Prefix{netip.MustParsePrefix(target)}, Match: m, Action: a, AtOnce: "test"}
+	if strings.Contains(match, "udp") {
+		order.Vector = attack.VectorUDPFlood
+	}
+	w.write(order)
+}
+
+func (w *world) wait(d time.Duration) {
+	<-time.After(d)
+	w.Advance(d)
+	synctest.Wait()
+}
+
+// status gives the answers of CharGen a forwarding status.
+func (w *world) status(status flow.Status) {
+	w.set(func() {
+		w.export = func(s *flow.Samples) {
+			for i := range s.Records {
+				if s.Records[i].SourcePort == 19 {
+					s.Records[i].Status = status
+				}
+			}
+		}
+	})
+}
+
+// filterFirst has the router sample only one in so many answers of CharGen from now on.
+func (w *world) filterFirst(oneIn int) {
+	from, n := time.Now(), 0
+	w.set(func() {
+		w.export = func(s *flow.Samples) {
+			s.Records = slices.DeleteFunc(s.Records, func(r flow.Record) bool { n++; return r.SourcePort == 19 && !r.Time.Before(from) && n%oneIn != 0 })
+		}
+	})
+}
+
+// lose has the collector lose one in so many datagrams from now on.
+func (w *world) lose(oneIn int) {
+	from, n := time.Now(), 0
+	w.set(func() {
+		w.export = func(s *flow.Samples) {
+			s.Records = slices.DeleteFunc(s.Records, func(r flow.Record) bool { n++; return !r.Time.Before(from) && n%oneIn == 0 })
+			s.Lost = 1 / float64(oneIn)
+		}
+	})
+}
+
+// metrics returns the first series of each metric, as name and value.
+func (w *world) metrics() (out []string) {
+	registry := prometheus.NewPedanticRegistry()
+	registry.MustRegister(analyzer.NewCollector(w.cluster(), w.book))
+	families, err := registry.Gather()
+	if err != nil {
+		w.t.Fatal(err)
+	}
+	for _, f := range families {
+		out = append(out, fmt.Sprint(f.GetName(), " ", f.GetMetric()[0].GetGauge().GetValue()))
+	}
+	return out
+}
+
+func TestEstimates(t *testing.T) {
+	reflection, resets := sim.Reflection(), sim.Resets() // 2.59 Gbit/s in 350 kpps, and 128 Mbit/s in 400 kpps
+	answers := dnsAnswers()
+	begin := func(w *world, streams ...sim.Stream) {
+		w.flood(streams...)
+		w.wait(3 * time.Second)
+		w.report(host, 2.5)
+	}
+	type figures struct{ gigabits, matched, passed, lost, serviceLost float64 }
+	for _, row := range []struct {
+		name    string
+		do      func(*world)
+		want    figures
+		service string
+		state   incident.State
+		hit     bool
+		why     string // part of the sentence, or of why figures are unknown
+	}{
+		{"unmitigated", func(w *world) { begin(w, reflection) }, figures{2.59, 0, 1, 0, 0}, "", incident.Open, true, "no policy"},
+		{"stopped", func(w *world) {
+			begin(w, reflection)
+			w.start(host, chargen, discard)
+		}, figures{2.59, 1, 0, 0, 0}, "", incident.Held, false, "M1 lets nothing through (estimate)"},
+		{"a full rate limit starves a small service", func(w *world) {
+			begin(w, answers)
+			w.start(host, "proto udp sport 53", limit(50))
+		}, figures{2.08, 1, 0.024, 0.014, 0.976}, "udp/53 replies", incident.Held, true, "M1 drops 98 % of legitimate udp/53 replies"},
+		{"a limit on SYNs refuses new connections", func(w *world) {
+			begin(w, sim.Stream{PPS: 300e3, Protocol: 6, To: sim.Values{{587}}, Size: sim.Values{{40}}, Flags: sim.Values{{2}}})
+			w.start(host, "proto tcp tcp-flags syn", limit(5))
+		}, figures{0.096, 1, 0.05, 0.007, 0.95}, "new tcp/587 connections", incident.Held, true, "M1 drops"},
+		{"a wide rate limit stops only a part", func(w *world) {
+			begin(w, reflection)
+			w.start(host, chargen, limit(780))
+		}, figures{2.59, 1, 0.3, 0, 0}, "", incident.Unproven, false, "% through (estimate)"},
+		{"a discard goes before a limit on the prefix", func(w *world) {
+			begin(w, reflection)
+			w.start("203.0.113.0/24", "proto udp", limit(100))
+			w.start(host, chargen, discard)
+		}, figures{2.59, 1, 0, 0, 0}, "", incident.Held, false, "lets nothing through"},
+		{"small packets count by their number", func(w *world) {
+			begin(w, reflection, resets)
+			w.start(host, chargen, discard)
+		}, figures{2.72, 0.47, 0.53, 0, 0}, "", incident.Open, true, "mostly RST flood"},
+		{"the vector shifts after the baseline has expired", func(w *world) {
+			begin(w, reflection)
+			w.start(host, chargen, discard)
+			w.wait(20 * time.Second)
+			w.set(func() { w.store.Since = time.Now().Truncate(time.Second) })
+			w.flood(resets)
+		}, figures{0.128, 0, 1, 0, 0}, "", incident.Open, true, "M1 lets 100 % through (estimate)"},
+		{"the router says that it drops", func(w *world) {
+			begin(w, reflection)
+			w.start(host, chargen, discard)
+			w.status(flow.Dropped)
+		}, figures{2.59, 1, 0, 0, 0}, "", incident.Held, false, "lets nothing through"},
+		{"the router says that it forwards", func(w *world) {
+			begin(w, reflection)
+			w.start(host, chargen, discard)
+			w.status(flow.Forwarded)
+		}, figures{2.59, 1, 1, 0, 0}, "", incident.Open, true, "M1 lets 100 % through"},
+		{"sampled after a discard", func(w *world) {
+			begin(w, reflection)
+			w.start(host, chargen, discard)
+			w.filterFirst(math.MaxInt)
+			w.wait(30 * time.Second)
+		}, figures{unknown, unknown, unknown, 0, 0}, "", incident.Unproven, false, "after filtering"},
+		{"sampled after a rate limit", func(w *world) {
+			begin(w, reflection)
+			w.start(host, "proto udp", limit(300))
+			w.filterFirst(10)
+		}, figures{unknown, unknown, unknown, unknown, unknown}, "", incident.Unproven, false, "after filtering"},
+		{"a few datagrams are lost", func(w *world) {
+			begin(w, reflection)
+			w.start(host, chargen, limit(780))
+			w.lose(50)
+		}, figures{2.59, 1, 0.3, 0, 0}, "", incident.Unproven, false, "% through (estimate)"},
+		{"lost datagrams hide the load of a rate limit", func(w *world) {
+			begin(w, answers)
+			w.start(host, "proto udp sport 53", limit(1200))
+			w.lose(2)
+		}, figures{unknown, unknown, unknown, unknown, unknown}, "", incident.Unproven, false, "50 % of the flow datagrams were lost"},
+		{"lost datagrams hide no harm", func(w *world) {
+			begin(w, answers)
+			w.start(host, "proto udp sport 53", limit(50))
+			w.lose(4)
+		}, figures{unknown, unknown, unknown, unknown, 0.976}, "udp/53 replies", incident.Unproven, true, "of legitimate udp/53 replies"},
+		{"lost datagrams hide no leak", func(w *world) {
+			begin(w, reflection, resets)
+			w.start(host, chargen, discard)
+			w.lose(4)
+		}, figures{unknown, unknown, unknown, 0, 0}, "", incident.Open, true, "mostly RST flood"},
+		{"the exporter falls silent", func(w *world) {
+			begin(w, reflection)
+			w.start(host, chargen, discard)
+			w.wait(10 * time.Second)
+			w.set(func() { w.export = func(s *flow.Samples) { s.Records = nil } })
+		}, figures{unknown, unknown, unknown, unknown, unknown}, "", incident.Unproven, false, "silent"},
+		{"no baseline", func(w *world) {
+			w.set(func() { w.store.Since = time.Now().Truncate(time.Second) })
+			begin(w, reflection)
+			w.start(host, chargen, discard)
+		}, figures{unknown, unknown, unknown, unknown, unknown}, "", incident.Unproven, false, "no flows from before"},
+		{"the store hangs", func(w *world) {
+			begin(w, reflection)
+			w.start(host, chargen, discard)
+			w.wait(10 * time.Second)
+			w.set(func() { w.hangs = true })
+		}, figures{unknown, unknown, unknown, unknown, unknown}, "", incident.Unproven, false, "did not answer"},
+	} {
+		t.Run(row.name, func(t *testing.T) {
+			faketime.Test(t, func(t *testing.T) {
+				w := newWorld(t)
+				w.run(w)
+				row.do(w)
+				w.wait(50 * time.Second)
+				got := w.book.List(w.State(), "", time.Now())[0]
+				e := got.Effect
+				near := func(name string, got, want, within float64) {
+					if (got < 0) != (want < 0) || want >= 0 && math.Abs(got-want) > within {
+						t.Errorf("%s is %.3f, want %.3f", name, got, want)
+					}
+				}
+				near("the rate", e.Bits/1e9, row.want.gigabits, row.want.gigabits/10)
+				near("matched", e.Matched, row.want.matched, 0.04)
+				near("passed", e.Passed, row.want.passed, 0.04)
+				near("lost", e.Lost, row.want.lost, 0.02)
+				near("the service's loss", e.ServiceLost, row.want.serviceLost, 0.04)
+				if e.Service != row.service || got.State != row.state || got.Hit != row.hit || !strings.Contains(got.Why.Text+e.NoAttack, row.why) {
+					t.Errorf("state %d, hit %v: %s\n%+v", got.State, got.Hit, got.Why.Text, e)
+				}
+				if got.State == incident.Held && !got.Estimated {
+					t.Error("it is not labelled an estimate")
+				}
+				for name, want := range map[string]bool{
+					"customers_hit": row.hit, "mitigations_harming": row.want.serviceLost > 0, "mitigations_leaking": row.state == incident.Open && got.Mitigation != 0,
+				} {
+					if metrics := w.metrics(); slices.Contains(metrics, "tidegate_"+name+" 1") != want {
+						t.Errorf("%s should be %v: %q", name, want, metrics)
+					}
+				}
+			})
+		})
+	}
+}
+
+// A manual mitigation has an effect, a curve and metrics although no detector reports anything.
+func TestWithoutReport(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
+		w := newWorld(t)
+		w.run(w)
+		w.flood(sim.Reflection())
+		w.wait(20 * time.Second)
+		w.start(host, "proto udp", discard)
+		w.wait(30 * time.Second)
+		w.book.Step(w.State(), nil, time.Now())
+		m, _ := w.State().Mitigation(1)
+		h := w.book.History(m).GetSummary()
+		if h.GetPeakBitsPerSecond() < 2.3e9 || incident.FigureFrom(h.PassedShare) != 0 || h.GetServiceLostShare() != 1 ||
+			h.GetHarmed().AsDuration() != incident.Step || !h.GetEstimated() {
+			t.Errorf("%v", h)
+		}
+		for _, want := range []string{"tidegate_effect_matched_ratio 1", "tidegate_effect_passed_ratio 0", "tidegate_effect_service_lost_ratio 1", "tidegate_mitigations_leaking 0"} {
+			if got := w.metrics(); !slices.Contains(got, want) {
+				t.Errorf("no %q in %q", want, got)
+			}
+		}
+	})
+}
+
+// Routers' counters overrule an estimate, but only if all routers report: the attack may enter at any of them.
+func TestCountersContradict(t *testing.T) {
+	for name, row := range map[string]struct {
+		count  incident.Count
+		passed float64
+	}{
+		"the rule counts nothing":     {incident.Count{Routers: 1}, 1},
+		"it counts a fifth":           {incident.Count{Met: 0.52e9, Routers: 1}, 0.8},
+		"it counts a little less":     {incident.Count{Met: 2e9, Routers: 1}, 0},
+		"the router does not report":  {incident.Count{}, 0},
+		"it gives no rate for a rule": {incident.Count{Passed: unknown, Routers: 1}, 0},
+	} {
+		t.Run(name, func(t *testing.T) {
+			faketime.Test(t, func(t *testing.T) {
+				w := newWorld(t)
+				w.run(w)
+				w.flood(sim.Reflection())
+				w.wait(3 * time.Second)
+				w.report(host, 2.5)
+				w.start(host, chargen, discard)
+				for range 4 {
+					w.wait(incident.Step)
+					w.book.Step(w.State(), map[policy.MitigationID]incident.Count{1: row.count}, time.Now())
+				}
+				got := w.book.List(w.State(), "", time.Now())[0]
+				leaks := row.passed > 0
+				if math.Abs(got.Share-row.passed) > 0.03 || (got.Effect.Contradiction != "") != leaks || got.Hit != leaks {
+					t.Errorf("%g passes: %s\n%+v", got.Share, got.Why.Text, got.Effect)
+				}
+			})
+		})
+	}
+}
+
+// A transfer dies under a false alarm's rule. The estimate goes on saying that the traffic may have been legitimate.
+func TestDoubtOutlastsTheTraffic(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
+		w := newWorld(t)
+		w.run(w)
+		w.flood(sim.Stream{PPS: 20e3, Protocol: 17, To: sim.Values{{4500}}, Size: sim.Values{{1250}}, Sources: 30})
+		w.wait(10 * time.Second)
+		w.report(host, 0.2)
+		w.start(host, "proto udp dport 4500", discard)
+		w.wait(5 * time.Second)
+		w.flood()
+		w.wait(90 * time.Second)
+		if e := w.book.List(w.State(), "", time.Now())[0].Effect; math.Abs(e.Doubtful/200e6-1) > 0.3 {
+			t.Errorf("%+v", e)
+		}
+	})
+}
+
+func TestEstimateOfOtherRulesExpires(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
+		w := newWorld(t)
+		w.run(w)
+		w.flood(sim.Reflection())
+		w.report(host, 2.5)
+		w.wait(8 * time.Second)
+		before := w.book.List(w.State(), "", time.Now())[0].Effect
+		w.set(func() { w.hangs = true })
+		w.start(host, chargen, discard)
+		w.wait(13 * time.Second)
+		if after := w.book.List(w.State(), "", time.Now())[0].Effect; before.Passed != 1 || after.Passed != unknown {
+			t.Errorf("%v passed before the rule, and %v with it", before.Passed, after.Passed)
+		}
+	})
+}
+
+func TestWithoutStore(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
+		w := newWorld(t)
+		w.run(nil)
+		w.report(host, 2)
+		w.wait(2 * time.Second)
+		if e := w.book.List(w.State(), "", time.Now())[0].Effect; e.NoAttack != "the leader has no flow store" || e.Passed != unknown || e.Lost != unknown {
+			t.Errorf("%+v", e)
+		}
+	})
+}
+
+// The queries are bounded however many attacks there are, and the largest attacks get them.
+func TestManyAttacks(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
+		w := newWorld(t)
+		w.store.Fault = func(context.Context) error { return flow.ErrNoFlows }
+		w.run(w)
+		for i := range 250 {
+			w.report(fmt.Sprintf("203.0.113.%d/32", i), float64(1+i))
+		}
+		w.wait(4 * time.Second)
+		list := w.book.List(w.State(), "", time.Now())
+		if first, last := list[0].Effect.NoAttack, list[249].Effect.NoAttack; !strings.Contains(last, "200 largest") || first == last || w.queries.Load() > 3*200+5 {
+			t.Errorf("%d queries; the largest: %s; the smallest: %s", w.queries.Load(), first, last)
+		}
+	})
+}
+
+// BenchmarkEstimate is the leader's work for one victim, once it has the baseline and the store's answer.
+func BenchmarkEstimate(b *testing.B) {
+	r, target := rand.New(rand.NewPCG(1, 1)), netip.MustParsePrefix(host)
+	window := func(seconds float64, streams ...sim.Stream) signature.Window {
+		w := signature.Window{Seconds: seconds}
+		for _, record := range sim.Sample(r, target, 2000, seconds, streams...) {
+			w.Samples = append(w.Samples, signature.FromRecord(record))
+		}
+		return w
+	}
+	legitimate, current := signature.NewLegitimate(window(600, sim.Office()...), target.Addr()), window(8, append(sim.Office(), sim.Reflection())...)
+	var rules []signature.Rule
+	for port := range 8 {
+		m, err := flowspec.ParseMatch(fmt.Sprintf("ipv4 dst %s proto udp sport %d", host, 12+port))
+		if err != nil {
+			b.Fatal(err)
+		}
+		rules = append(rules, signature.Rule{Match: m, Owner: 1})
+	}
+	for b.Loop() {
+		if e := signature.Measure(legitimate, current, signature.Window{}, rules); e.Matched < 0.99 {
+			b.Fatalf("%+v", e)
+		}
+	}
+}
+
+// Only a rule that leaves a service worse off than no rule is harmful. The flood imitates the answers to the office's DNS queries.
+func TestHarmIsJudgedAgainstNoRule(t *testing.T) {
+	for name, row := range map[string]struct {
+		gigabits float64
+		action   attack.Action
+		harms    bool
+	}{
+		"a limit at the free capacity":  {1, limit(800), false},
+		"a limit that wastes the line":  {1, limit(400), true},
+		"a limit on a line with room":   {10, limit(800), true},
+		"a discard on an overfull line": {0.1, discard, true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			faketime.Test(t, func(t *testing.T) {
+				w := onLine(t, row.gigabits)
+				w.attack(dnsAnswers())
+				w.start(host, "proto udp sport 53", row.action)
+				w.wait(30 * time.Second)
+				if e := w.book.Effects().OfMitigation(1); e.Harms != row.harms || e.ServiceLost < 0.5 {
+					t.Errorf("%+v", e)
+				}
+			})
+		})
+	}
+}
+
+// dnsAnswers is 2.08 Gbit/s.
+func dnsAnswers() sim.Stream {
+	return sim.Stream{PPS: 200e3, Protocol: 17, From: sim.Values{{53}}, Size: sim.Values{{1200, 1400}}, Crowd: 8, Sources: 900}
+}
+
+// Four routers have a limit of 400 Mbit/s each, and the customer's 10 Gbit/s line hangs on a circuit of 1 Gbit/s.
+func TestLimitsActAtEachIngressRouter(t *testing.T) {
+	for name, row := range map[string]struct {
+		ingress  []byte // the router of each record, in turn
+		megabits float64
+	}{
+		"at one router":       {[]byte{1}, 400},
+		"a tenth at a second": {[]byte{1, 1, 1, 1, 1, 1, 1, 1, 1, 2}, 700},
+		"at all four":         {[]byte{1, 2, 3, 4}, 1600},
+	} {
+		t.Run(name, func(t *testing.T) {
+			faketime.Test(t, func(t *testing.T) {
+				w := onLine(t, 10)
+				w.put(&inventory.Customer{ID: "uni-a", Official: official(), Capacity: 10e9 / 8, Circuit: inventory.Circuit{Name: "ring", Capacity: 1e9 / 8}})
+				address := func(n byte) netip.Addr { return netip.AddrFrom4([4]byte{192, 0, 2, n}) }
+				for n := byte(2); n <= 4; n++ {
+					router := *slices.Collect(w.State().Routers())[0]
+					router.Name = fmt.Sprint("edge", n)
+					router.Address = address(n)
+					w.put(&router)
+				}
+				w.set(func() {
+					w.export = func(s *flow.Samples) {
+						for i := range s.Records {
+							s.Records[i].Exporter = address(row.ingress[i%len(row.ingress)])
+						}
+					}
+				})
+				w.attack(threeSources())
+				w.start(host, chargen, limit(400))
+				w.wait(30 * time.Second)
+				e := w.book.Effects().OfMitigation(1)
+				near(t, "what passes", e.PassedBits, row.megabits*1e6)
+				if capacity := w.summary().GetCapacityBitsPerSecond(); e.Leaks != (row.megabits > 1000) || capacity != 1e9 {
+					t.Errorf("with a capacity of %g: %+v", capacity, e)
+				}
+				if large := incident.Large(w.State(), "uni-a"); large != 0.5e9 {
+					t.Errorf("an attack is large from %g", large)
+				}
+			})
+		})
+	}
+}
+
+// A rule matches 600 Mbit/s, beside 1.5 Gbit/s of other UDP.
+func TestRouterDropsTooMuch(t *testing.T) {
+	for name, row := range map[string]struct {
+		dropped    float64
+		overblocks bool
+	}{
+		"what the rule matches":             {0.6e9, false},
+		"less than twice that":              {1.15e9, false},
+		"more than twice that":              {1.6e9, true},
+		"an attack that the exporters miss": {20e9, false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			faketime.Test(t, func(t *testing.T) {
+				w := onLine(t, 10)
+				quic := sim.Stream{PPS: 150e3, Protocol: 17, To: sim.Values{{443}}, Size: sim.Values{{1250}}, Sources: 200}
+				flood := threeSources()
+				flood.PPS = 60e3
+				w.set(func() { w.changes = []change{{streams: []sim.Stream{quic}}} })
+				w.attack(quic, flood)
+				w.start(host, chargen, discard)
+				for range 4 {
+					w.wait(incident.Step)
+					w.book.Step(w.State(), map[policy.MitigationID]incident.Count{1: {Met: row.dropped, Routers: 1}}, time.Now())
+				}
+				e := w.book.Effects().OfMitigation(1)
+				paged := w.incident().GetNeed() == pb.IncidentNeed_INCIDENT_NEED_RULE_HARMS
+				if e.Overblocks != row.overblocks || paged != row.overblocks || (e.Lost < 0) != row.overblocks {
+					t.Errorf("paged %v: %+v", paged, e)
+				}
+				w.set(func() { w.hangs = true })
+				w.wait(time.Minute)
+				if e := w.book.Effects().OfMitigation(1); e.NoAttack != incident.NoAnswer || e.Overblocks != row.overblocks {
+					t.Errorf("while the flow store hangs: %+v", e)
+				}
+			})
+		})
+	}
+}

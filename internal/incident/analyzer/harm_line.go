@@ -1,0 +1,192 @@
+package analyzer
+
+import (
+	"slices"
+	"time"
+
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/tidegate/tidegate/internal/congestion"
+	"github.com/tidegate/tidegate/internal/detect/signature"
+	"github.com/tidegate/tidegate/internal/flow/ports"
+	"github.com/tidegate/tidegate/internal/impact"
+	"github.com/tidegate/tidegate/internal/incident"
+	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/reason"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
+)
+
+// lineMemory is what the harm check has learned of a customer's line. It takes nothing from the detector.
+type lineMemory struct {
+	port       congestion.Port
+	from, read time.Time // the port's latest interval
+	peak       congestion.Peak
+}
+
+// lineOf returns the memory of a customer's line, after it has taken the port's latest reading.
+// Surging says that the customer has unusual traffic.
+func (h *harmCheck) lineOf(id inventory.CustomerID, surging bool, now time.Time) *lineMemory {
+	m := h.lines[id]
+	if m == nil {
+		m = &lineMemory{}
+		h.lines[id] = m
+	}
+	if h.deps.Port == nil {
+		return m
+	}
+	load := h.deps.Port(string(id))
+	end := now.Add(-load.GetAge().AsDuration())
+	interval := congestion.Calm
+	c := h.suspects[id]
+	if surging || (c != nil && c.surging) {
+		interval = congestion.Surging
+	}
+	switch {
+	case load == nil:
+		m.port = congestion.Port{}
+	case end.Sub(m.read) > load.GetInterval().AsDuration()/2: // it is a new one
+		m.from = end.Add(-load.GetInterval().AsDuration())
+		discards := func(r signature.Rule) bool { return !impact.Limits(r) }
+		newDiscards := c != nil && c.rules != nil && slices.ContainsFunc(c.rules.Rules.Rules, discards) && c.rules.Since.After(m.from)
+		if newDiscards && m.port.Saturated == 0 { // they may have ended the congestion, and then the mean load is no capacity
+			interval = congestion.Mixed
+		}
+		m.port.Add(ports.Reading(load), interval)
+		m.read = end
+	}
+	return m
+}
+
+// probesOf evaluates the probes since the previous check. Trouble from long before the unusual traffic has another cause.
+func (h *harmCheck) probesOf(c *suspect, now time.Time) congestion.Signs {
+	if h.deps.Probes == nil {
+		return congestion.Signs{}
+	}
+	probes := h.deps.Probes(string(c.id))
+	if probes.Troubled > now.Sub(c.since)+congestion.MaxAge {
+		return congestion.Signs{}
+	}
+	return probes.Last(checkInterval)
+}
+
+// addLine takes the measurements of the line. A port that carries more than the stated capacity without loss disproves that
+// capacity, unless a loss behind the port would go unnoticed.
+func (e *evidence) addLine(m *lineMemory, probes congestion.Signs, rulesSince time.Time) {
+	e.memory = *m
+	if m.from.Before(rulesSince) && e.Filtered.Wire() > e.Unusual.Wire() { // the rules may have ended the discards
+		e.memory.port.IgnoreDiscards()
+	}
+	e.probes = probes
+	capacity := &e.line.Capacity.Bits
+	if e.Pulses { // their mean is no capacity
+		e.memory.port.Saturated = 0
+	}
+	*capacity = e.memory.port.Corrects(*capacity)
+	if m.port.Counted && m.port.Discards == 0 && e.UsualTCP && m.port.Exceeds(*capacity) {
+		*capacity = m.port.Speed
+	}
+}
+
+// usual returns the usual TCP traffic as a witness of the line.
+func (e *evidence) usual() congestion.Usual {
+	left := e.Left
+	left.Share = min(left.Share, 1) // an apparent rise does not make up for too few samples
+	notCollapsed := -left.ErrorsBelow(collapsed) > onlineErrors
+	switch {
+	case e.recentBaseline && e.fallenBelow(starved):
+		return congestion.Collapsed
+	case e.recentBaseline && e.fallenBelow(collapsed), e.freshBaseline && e.fallenBelow(e.harmfulFall()):
+		return congestion.Fallen
+	case notCollapsed && e.asUsual() && !e.Left.DNS:
+		return congestion.Well
+	}
+	return congestion.Unmeasured
+}
+
+// asUsual reports whether the estimate of the usual traffic shows no fall, proven or not.
+func (e *evidence) asUsual() bool {
+	return e.Left.Share >= min(congestion.FallenShare, e.Left.Lull) || !e.freshBaseline
+}
+
+// harmfulFall returns the share of the usual traffic below which the customer is harmed. Real TCP hides harm: with three quarters
+// of its bytes still offered, half of the pages failed. So any proven fall counts beside a flood that no download resembles.
+func (e *evidence) harmfulFall() float64 {
+	flood := e.Filtered
+	if !e.FullSize && e.kind() < congestion.Tunnel {
+		flood = flood.Plus(e.Unusual)
+	}
+	if flood.Wire() > congestion.UnconfirmedMargin*e.Usual.Wire() {
+		return congestion.FallenShare
+	}
+	return impaired
+}
+
+// account judges the line under what the rules pass.
+func (e *evidence) account() *congestion.Account { return e.accountWith(e.Unusual.Wire()) }
+
+// accountWith judges the line as if so much unusual traffic reached it.
+func (e *evidence) accountWith(unusual float64) *congestion.Account {
+	return new(congestion.Judge(congestion.Witnesses{
+		Probes: e.probes, Port: e.memory.port, Usual: e.usual(), Carried: e.memory.peak.Carried(), Stated: e.line.Capacity.Bits,
+		Load: unusual + e.Kept.Wire(), UsualLoad: e.Usual.Wire(),
+	}))
+}
+
+// kind says how much the unusual traffic resembles legitimate use. A page needs less proof than a rule, and a limit is meant to clear the line.
+func (e *evidence) kind() congestion.Traffic {
+	switch {
+	case e.Limited:
+		return congestion.Unresponsive
+	case e.Transfer && e.TCP && (e.FullSize || e.Partners):
+		return congestion.Transfer
+	case e.Transfer && e.FullSize:
+		return congestion.Stream
+	case e.Transfer && e.Partners:
+		return congestion.Tunnel
+	case e.Transfer || e.TCP || e.Familiar || !e.Baseline:
+		return congestion.Crowd
+	}
+	return congestion.Unresponsive
+}
+
+// checkWithoutFlows judges a line by its probes and its port alone while the flow store does not answer, as when the flood has
+// overwhelmed the collector. Ongoing says that the customer has an open incident.
+func (h *harmCheck) checkWithoutFlows(s *policy.State, c *suspect, ongoing bool, now time.Time) {
+	if !ongoing || now.Sub(c.checked) < 2*h.interval() {
+		c.lineFails = latch{}
+		c.lineClear = latch{}
+		c.withoutFlows = nil
+		return
+	}
+	e := evidence{Health: &impact.Health{}, memory: *h.lineOf(c.id, true, now), probes: h.probesOf(c, now)}
+	if customer, ok := s.Customer(c.id); ok {
+		e.line = impact.CustomerVictim(s, customer).Line()
+	}
+	account := congestion.Judge(congestion.Witnesses{Probes: e.probes, Port: e.memory.port, Stated: e.line.Capacity.Bits})
+	c.withoutFlows = &account
+	text := ""
+	switch {
+	case account.Measures(congestion.Down):
+		text = downUnderAttack
+	case account.Measures(congestion.Congested):
+		text = e.congestion() + " during an attack"
+	}
+	fails := text != "" && (h.defends(slices.Collect(s.ActiveOf(c.id)), c) || slices.ContainsFunc(h.deps.Incidents.Rows(s, c.id, now), isHostile))
+	lasts := c.lineFails.set(fails, now)
+	recovered := c.lineClear.set(account.Measures(congestion.Clear), now)
+	switch {
+	case fails && lasts && (c.harm == nil || c.harm.GetRecovering()):
+		c.first = now.Add(-steady)
+		c.credit = harmLasts
+		c.harm = &pb.Harm{Customer: string(c.id), Cause: pb.HarmCause_HARM_CAUSE_OVERLOAD, Text: text, Since: timestamppb.New(c.first)}
+	case recovered && c.harm.GetCause() == pb.HarmCause_HARM_CAUSE_OVERLOAD && c.harm.GetUnusualBitsPerSecond() == 0: // no samples speak against the probes
+		c.credit = 0
+		c.harm = nil
+	}
+}
+
+// isHostile reports whether a reported attack is unlikely to be a transfer.
+func isHostile(row incident.Row) bool {
+	return !row.Doubtful && row.Why.Code != reason.Excepted && row.Why.Code != reason.LegitimateSurge
+}

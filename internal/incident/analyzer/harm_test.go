@@ -1,0 +1,275 @@
+package analyzer
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/internal/congestion"
+	"github.com/tidegate/tidegate/internal/detect/signature"
+	"github.com/tidegate/tidegate/internal/impact"
+	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/inventory"
+)
+
+func load(gigabits float64) signature.Rate { return signature.Rate{Bits: gigabits * 1e9} }
+
+// left is a share of steady traffic, measured exactly.
+func left(share float64) impact.Remainder {
+	return impact.Remainder{Share: share, Samples: 1e6, BaselineSamples: 1e6, Lull: 0.85}
+}
+
+func (e *evidence) addPort(r congestion.Reading) {
+	var m lineMemory
+	r.Counted = true
+	m.port.Add(r, congestion.Surging)
+	e.addLine(&m, congestion.Signs{}, time.Time{})
+}
+
+// Each documented margin, just below and just above it. The line has 1 Gbit/s, of which the usual traffic takes a fifth.
+func TestHarmMargins(t *testing.T) {
+	stream := impact.Health{Transfer: true, FullSize: true, Partners: true}
+	backup := impact.Health{Transfer: true, FullSize: true, Partners: true, TCP: true}
+	strangers := impact.Health{Transfer: true, FullSize: true, TCP: true}
+	fall := func(e *evidence, v float64) { e.Left = left(v) }
+	loadLeaving := func(share float64) func(*evidence, float64) {
+		return func(e *evidence, v float64) {
+			e.Unusual = load(v)
+			e.Left = left(share)
+		}
+	}
+	for name, row := range map[string]struct {
+		senders      impact.Health
+		well, harmed float64
+		set          func(*evidence, float64) // nil: the figures are the unusual load
+	}{
+		"a flood":                      {well: 0.84, harmed: 0.86},
+		"a TCP crowd":                  {senders: impact.Health{TCP: true}, well: 1.04, harmed: 1.06},
+		"small TCP packets":            {senders: impact.Health{TCP: true, Requests: true}, well: 0.89, harmed: 0.91},
+		"TCP pulses":                   {senders: impact.Health{TCP: true, Pulses: true}, well: 0.89, harmed: 0.91},
+		"what a limit passes":          {senders: impact.Health{Limited: true}, well: 1.04, harmed: 1.06},
+		"a few UDP streams":            {senders: stream, well: 1.39, harmed: 1.41},
+		"TCP transfers":                {senders: backup, well: 2.59, harmed: 2.61},
+		"a fall beside a flood":        {well: 0.67, harmed: 0.66, set: fall},
+		"a fall beside a large stream": {stream, 0.34, 0.33, func(e *evidence, v float64) { loadLeaving(v)(e, 0.9) }},
+		"a fall beside a small one":    {stream, 0.79, 0.81, loadLeaving(0.1)},
+		"a fall beside a large flood":  {well: 0.81, harmed: 0.79, set: func(e *evidence, v float64) { loadLeaving(v)(e, 0.6) }},
+		"a fall below a load that the line has carried": {well: 0.71, harmed: 0.69, set: func(e *evidence, v float64) {
+			e.Left = left(0.1)
+			e.memory.peak.Bits = v * 1e9
+		}},
+		"a fall under the rules": {well: 0.34, harmed: 0.32, set: func(e *evidence, v float64) { e.LeftUnderRules = left(v) }},
+		"what the rules pass":    {well: 0.51, harmed: 0.49, set: func(e *evidence, v float64) { e.Kept = e.Usual.Times(v) }},
+		"the port's discards":    {well: 0.01, harmed: 0.03, set: func(e *evidence, v float64) { e.addPort(congestion.Reading{Discards: v}) }},
+		"the port's speed":       {well: 1e10, harmed: 1e8, set: func(e *evidence, v float64) { e.addPort(congestion.Reading{Speed: v, Load: 1e8}) }},
+		"a port above the stated capacity": {well: 0, harmed: 0.03, set: func(e *evidence, v float64) {
+			e.Unusual = load(1.5)
+			e.addPort(congestion.Reading{Speed: 1e10, Load: 1.7e9, Discards: v})
+		}},
+		"usual traffic above the stated capacity": {impact.Health{TCP: true}, 1.26, 1.24, func(e *evidence, v float64) {
+			e.Usual = load(v)
+			e.Kept = load(v)
+		}},
+		"a lossless port without usual TCP": {well: 1, harmed: 0, set: func(e *evidence, v float64) {
+			e.Unusual = load(1.5)
+			e.UsualTCP = v > 0
+			e.Left.Samples *= v
+			e.addPort(congestion.Reading{Speed: 1e10, Load: 1.7e9})
+		}},
+		"the port's discards beside TCP": {backup, 0.49, 0.51, func(e *evidence, v float64) { e.addPort(congestion.Reading{Discards: v}) }},
+		"UDP streams beside a collapse":  {stream, 1.09, 1.11, loadLeaving(0.4)},
+		"TCP that starves a line with room": {backup, 8.81, 8.79, func(e *evidence, v float64) {
+			loadLeaving(0.2)(e, v)
+			e.line.Capacity = load(10)
+		}},
+		"TCP that starves a line by overfilling it":      {backup, 1.09, 1.11, loadLeaving(0.3)},
+		"strangers that leave no room":                   {strangers, 0.99, 1.01, loadLeaving(0.7)},
+		"a fall beside strangers":                        {strangers, 0.51, 0.49, fall},
+		"a fall beside half-filled packets":              {impact.Health{Transfer: true, Partners: true}, 0.67, 0.66, fall},
+		"a fall beside a limited stream":                 {impact.Health{Transfer: true, FullSize: true, Partners: true, Limited: true}, 0.67, 0.66, fall},
+		"strangers on a line that is faster than stated": {strangers, 0.76, 0.74, func(e *evidence, v float64) { loadLeaving(v)(e, 2) }},
+		"strangers without usual TCP, unless flows are lost": {strangers, 1, 0, func(e *evidence, v float64) {
+			e.Unusual = load(1.2)
+			e.Left = impact.Remainder{}
+			e.Incomplete = v > 0
+		}},
+		"a fall in few samples": {well: 60, harmed: 90, set: func(e *evidence, v float64) {
+			e.Left = left(0.6)
+			e.Left.Samples = v
+		}},
+		"a fall from a baseline of few samples": {well: 50, harmed: 70, set: func(e *evidence, v float64) {
+			e.Left = left(0.6)
+			e.Left.BaselineSamples = v
+		}},
+		"a fall in few samples on a full line": {impact.Health{TCP: true}, 20, 35, func(e *evidence, v float64) {
+			loadLeaving(0.6)(e, 0.95)
+			e.Left.Samples = v
+		}},
+		"the end of a page beside one job": {backup, 0.67, 0.66, func(e *evidence, v float64) {
+			loadLeaving(v)(e, 1)
+			e.paged = true
+		}},
+		"a fall of bursty traffic": {well: 0.51, harmed: 0.49, set: func(e *evidence, v float64) {
+			e.Left = left(v)
+			e.Left.Lull = 0.3
+		}},
+		"a fall from an old baseline": {well: 0.51, harmed: 0.49, set: func(e *evidence, v float64) {
+			e.Left = left(v)
+			e.freshBaseline = false
+		}},
+		"a flood on a line whose usual TCP exceeds the stated capacity": {well: 6.3, harmed: 6.5, set: func(e *evidence, v float64) {
+			e.Usual = load(2)
+			e.Kept = load(2)
+			e.Unusual = load(v)
+		}},
+		"others on the circuit": {well: 1.59, harmed: 1.61, set: func(e *evidence, v float64) {
+			e.circuit = signature.Line{Capacity: load(2), Elsewhere: load(v)}
+		}},
+	} {
+		for figure, want := range map[float64]bool{row.well: false, row.harmed: true} {
+			e := evidence{
+				Health: &impact.Health{
+					Baseline: true, UsualTCP: true, Usual: load(0.2), Kept: load(0.2), Unusual: load(0.3), Left: left(1), LeftUnderRules: left(1),
+					TCP: row.senders.TCP, Transfer: row.senders.Transfer, Limited: row.senders.Limited, Requests: row.senders.Requests,
+					FullSize: row.senders.FullSize, Partners: row.senders.Partners, Pulses: row.senders.Pulses,
+				},
+				line: signature.Line{Capacity: load(1)}, rules: true, recentBaseline: true, recentRules: true, freshBaseline: true,
+			}
+			if row.set == nil {
+				e.Unusual = load(figure)
+			} else {
+				row.set(&e, figure)
+			}
+			if cause, text := e.harm(); (cause != 0) != want {
+				t.Errorf("%s at %g: %v, %s", name, figure, cause, text)
+			}
+		}
+	}
+}
+
+// Loads are in Mbit/s, before and now. Customers whose name begins with "shares" are on one circuit of 1 Gbit/s.
+func TestScreening(t *testing.T) {
+	rows := map[inventory.CustomerID]struct {
+		before, now, capacity float64
+		suspect               bool
+	}{
+		"busy": {790, 790, 1000, false}, "nearly-full": {810, 810, 1000, true},
+		"steady": {600, 890, 0, false}, "risen": {600, 910, 0, true}, "tiny": {1, 49, 0, false},
+		"shares-a": {450, 450, 0, true}, "shares-b": {450, 450, 0, true}, "shares-idle": {10, 10, 0, false},
+		"by-chance":  {40, 70, 0, false},
+		"lossy-port": {100, 100, 10000, true},
+	}
+	var changes []policy.Change
+	before := map[inventory.CustomerID]signature.Rate{}
+	now := map[inventory.CustomerID]signature.Rate{}
+	for id, row := range rows {
+		c := &inventory.Customer{ID: id, Capacity: flowspec.BytesPerSecond(row.capacity * 1e6 / 8)}
+		if strings.HasPrefix(string(id), "shares") {
+			c.Circuit = inventory.Circuit{Name: "ring", Capacity: 1e9 / 8}
+		}
+		changes = append(changes, &policy.PutDocument{Document: c})
+		before[id] = signature.Rate{Bits: row.before * 1e6}
+		now[id] = signature.Rate{Bits: row.now * 1e6}
+	}
+	s, err := policy.NewState().Apply(policy.Entry{Index: 1}, changes)
+	if err != nil {
+		t.Fatal(err)
+	}
+	port := func(id inventory.CustomerID, _ bool) bool { return id == "lossy-port" }
+	samples := map[inventory.CustomerID]uint64{"risen": 1000, "by-chance": 60}
+	var sc screening
+	sc.record(s, &impact.Loads{Rates: before, Seconds: 10}, port)
+	got := sc.record(s, &impact.Loads{Rates: now, Samples: samples, Seconds: 10}, port)
+	for id, row := range rows {
+		if slices.Contains(got, id) != row.suspect {
+			t.Errorf("%s should be suspect: %v", id, row.suspect)
+		}
+	}
+}
+
+func TestHarmWithFewSamples(t *testing.T) {
+	for name, row := range map[string]struct {
+		loads         []float64
+		standardError float64
+		harmed        bool
+	}{
+		"dips within the sampling error": {[]float64{1.3, 1.2, 0.9, 0.95}, 0.2, true},
+		"the same, measured exactly":     {[]float64{1.3, 1.2, 0.9, 0.95}, 0.02, false},
+		"one outlier":                    {[]float64{1.2, 0.8, 0.9, 0.8}, 0.2, false},
+		"a burst":                        {[]float64{9, 9, 0.5, 0.5}, 0.2, false},
+	} {
+		var c suspect
+		now := time.Now()
+		for _, figure := range row.loads {
+			now = now.Add(checkInterval)
+			deviation := load(row.standardError).Wire()
+			h := &impact.Health{Baseline: true, Left: left(1), Unusual: load(figure), UnusualVariance: deviation * deviation}
+			c.record(nil, &evidence{Health: h, line: signature.Line{Capacity: load(1)}}, now)
+		}
+		if (c.harm != nil) != row.harmed {
+			t.Errorf("%s: %v", name, c.harm)
+		}
+		if row.harmed && c.account.State == congestion.Clear {
+			t.Errorf("%s: the overloaded line is called clear", name)
+		}
+	}
+}
+
+// No single check of 24 samples proves that half is left. Several do, unless a store on disk gives each the same flows.
+func TestFallWithFewSamples(t *testing.T) {
+	for step, want := range map[time.Duration]bool{checkInterval: true, 0: false} {
+		var c suspect
+		now := time.Now()
+		from := now
+		for i := range 6 {
+			now = now.Add(checkInterval)
+			from = from.Add(step)
+			fluctuating := load(1 + 0.1*float64(i%2))
+			h := &impact.Health{From: from, To: from.Add(2 * checkInterval), Baseline: true, Unusual: fluctuating, Left: left(0.5)}
+			h.Left.Samples = 24
+			c.record(nil, &evidence{Health: h, recentBaseline: true, freshBaseline: true}, now)
+		}
+		if (c.harm != nil) != want {
+			t.Errorf("with new flows every %v: %v", step, c.harm)
+		}
+	}
+}
+
+func TestHealthySuspectsMakeRoom(t *testing.T) {
+	now := time.Now()
+	h := &harmCheck{suspects: map[inventory.CustomerID]*suspect{}}
+	for i := range maxChecked {
+		c := h.suspect(inventory.CustomerID(fmt.Sprint(i)), now, now)
+		c.passing = &signature.Rate{}
+		c.credit = harmLasts
+	}
+	now = now.Add(time.Minute)
+	if h.suspect("new", now, now) != nil || !h.refused.Equal(now) {
+		t.Error("a harmed customer has made room")
+	}
+	h.suspects["7"].credit = 0
+	if h.suspect("new", now, now) == nil || h.suspects["7"] != nil {
+		t.Error("the healthy customer has not made room")
+	}
+}
+
+func TestNoPortVerifiesWhatItDoesNotDeliver(t *testing.T) {
+	for name, row := range map[string]struct {
+		congestion.Reading
+		online bool
+	}{
+		"it sends all":             {congestion.Reading{Load: 2.1e9}, true},
+		"heavy loss":               {Reading: congestion.Reading{Load: 2.1e9, Discards: 0.45}},
+		"a shaper counts no drops": {Reading: congestion.Reading{Load: 0.7e9}},
+		"it is down":               {Reading: congestion.Reading{Down: true}},
+	} {
+		e := unmeasured(impact.Health{TCP: true})
+		e.addPort(row.Reading)
+		if e.online() != row.online {
+			t.Errorf("%s: %+v", name, e.account())
+		}
+	}
+}

@@ -1,0 +1,253 @@
+package analyzer_test
+
+import (
+	"net/netip"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/tidegate/tidegate/integration/faketime"
+	"github.com/tidegate/tidegate/internal/congestion"
+	"github.com/tidegate/tidegate/internal/flow"
+	"github.com/tidegate/tidegate/internal/incident"
+	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/attack"
+	"github.com/tidegate/tidegate/policy/decide"
+	"github.com/tidegate/tidegate/policy/inventory"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
+)
+
+func (w *world) wantStatus(after time.Duration, status string) *pb.Incident {
+	w.t.Helper()
+	w.wait(after)
+	in := incident.Shown(w.incident())
+	if in.GetStatus() != status {
+		w.t.Fatalf("%s, want %s: %v", in.GetStatus(), status, in.GetAssessment())
+	}
+	return in
+}
+
+func TestStatusFromPageToEnd(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
+		w := onLine(t, 1)
+		w.backOff(0.9, spoofed(2))
+		w.report(host, 2)
+		w.wantStatus(20*time.Second, incident.Checking)
+		w.wantStatus(40*time.Second, incident.NeedsYou)
+		w.start(host, chargen, discard)
+		w.flood(spoofed(2))
+		w.wantStatus(12*time.Second, incident.Checking)
+		w.wantStatus(30*time.Second, incident.Protected)
+		w.flood()
+		stopped := time.Now()
+		in := w.wantStatus(30*time.Second, incident.Over)
+		if late := in.GetEnded().AsTime().Sub(stopped); late.Abs() > 10*time.Second {
+			t.Errorf("the end is wrong by %s", late)
+		}
+		if harm := in.GetHarmedFor().AsDuration(); (harm-time.Minute).Abs() > 20*time.Second || incident.Outcome(in) != incident.OutcomeProtected {
+			t.Errorf("%s after %s of harm, want protected after about a minute", incident.Outcome(in), harm)
+		}
+	})
+}
+
+// withoutRuleOnEdge1 has a flood and its rule, which only edge2 (192.0.2.2) has.
+func withoutRuleOnEdge1(t *testing.T, exporter netip.Addr, tcpLoss float64) *world {
+	t.Helper()
+	w := onLine(t, 1)
+	first, _ := w.State().Router("edge1")
+	second := *first
+	second.Name = "edge2"
+	second.Address = first.Address.Next()
+	w.write(&decide.ApplyRequest{Documents: []inventory.Document{&second}})
+	w.set(func() {
+		w.export = func(s *flow.Samples) {
+			for i := range s.Records {
+				s.Records[i].Exporter = exporter
+			}
+		}
+	})
+	w.backOff(tcpLoss, spoofed(2))
+	w.report(host, 2)
+	w.start(host, chargen, discard)
+	w.book.SetLacking(incident.Lacking{1: {"edge1": time.Now().Add(-time.Hour)}}, time.Now())
+	return w
+}
+
+func TestUnmatchedExporterProvesNothing(t *testing.T) {
+	for _, exporter := range []netip.Addr{{}, netip.MustParseAddr("192.0.2.99")} {
+		for tcpLoss, want := range map[float64]string{0: incident.Checking, 0.4: incident.NeedsYou, 0.9: incident.NeedsYou} {
+			faketime.Test(t, func(t *testing.T) {
+				in := withoutRuleOnEdge1(t, exporter, tcpLoss).wantStatus(80*time.Second, want)
+				a := in.GetAttacks()[0].GetAttack()
+				if a.PassedShare != nil || a.GetEffect().GetStopped() || in.GetAssessment().GetAction() != "check_routers" {
+					t.Errorf("exporter %s, loss %g: %v", exporter, tcpLoss, a)
+				}
+			})
+		}
+	}
+}
+
+// The report comes late, and ends before the harm check has seen the recovery.
+func TestPeriodIsThatOfTheTraffic(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
+		w := onLine(t, 1)
+		w.wait(3 * time.Second)
+		began := time.Now()
+		w.backOff(0.9, spoofed(2))
+		w.wait(25 * time.Second)
+		reported := time.Now()
+		w.report(host, 2)
+		w.wantStatus(70*time.Second, incident.NeedsYou)
+		w.flood()
+		stopped := time.Now()
+		w.wait(18 * time.Second)
+		end := attack.Signal{Source: "d", AttackID: host, Kind: attack.SignalEnd}
+		w.book.Add(w.State(), &end, policy.Verdict{Kind: policy.Observed}, time.Now(), incident.Facts{})
+		w.wait(5 * time.Second)
+		if rows := w.book.AllRows(w.State(), "", time.Now()); len(rows) > 0 || len(w.book.Harms()) == 0 {
+			t.Errorf("want a harm without an attack: %v, %v", w.book.Harms(), rows)
+		}
+		in := w.wantStatus(3*time.Minute, incident.Over)
+		if len(in.GetAttacks()) != 1 || !incident.FirstReported(in).Equal(reported) {
+			t.Fatalf("%d attacks, first reported at %s", len(in.GetAttacks()), incident.FirstReported(in))
+		}
+		for name, off := range map[string]time.Duration{
+			"beginning":    in.GetBegan().AsTime().Sub(began),
+			"end":          in.GetEnded().AsTime().Sub(stopped),
+			"attack's end": in.GetAttacks()[0].GetEnded().AsTime().Sub(stopped),
+		} {
+			if off.Abs() > 10*time.Second {
+				t.Errorf("the %s is wrong by %s", name, off)
+			}
+		}
+	})
+}
+
+func TestOutageThatEndsWithItsAttackIsNotProtected(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
+		w := onLine(t, 1)
+		w.backOff(0.9, spoofed(2))
+		w.report(host, 2)
+		w.start(host, chargen, discard)
+		w.wait(20 * time.Second)
+		w.flood()
+		in := w.wantStatus(2*time.Minute, incident.Over)
+		if got := incident.Outcome(in); got != incident.OutcomeAnnounced || in.GetBack() == nil {
+			t.Errorf("%s, back at %v", got, in.GetBack())
+		}
+	})
+}
+
+func TestRuleCountsOnlyWhereItIs(t *testing.T) {
+	for ingress, want := range map[string]string{"192.0.2.1": incident.NeedsYou, "192.0.2.2": incident.Protected} {
+		faketime.Test(t, func(t *testing.T) {
+			w := withoutRuleOnEdge1(t, netip.MustParseAddr(ingress), 0)
+			in := w.wantStatus(70*time.Second, want)
+			why := in.GetAssessment()
+			failed := incident.Outcome(in) == incident.OutcomeFailed && why.GetAction() == "check_routers"
+			if failed != (want == incident.NeedsYou) || !strings.Contains(why.GetSentence(), "edge1") {
+				t.Errorf("entering at %s: %s, %v", ingress, incident.Outcome(in), why)
+			}
+		})
+	}
+}
+
+func TestHiddenAttackIsNotOver(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
+		w := onLine(t, 1)
+		w.flood(spoofed(2))
+		w.report(host, 2)
+		w.wait(10 * time.Second)
+		w.start(host, chargen, discard)
+		w.flood() // as if the router sampled after its filter
+		w.wantStatus(2*time.Minute, incident.Protected)
+	})
+}
+
+func TestPausesOfAPulseWaveAreNoRecovery(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
+		w := onLine(t, 1)
+		for pulse := range 4 {
+			w.backOff(0.9, spoofed(2))
+			w.report(host, 2)
+			w.wait(12 * time.Second)
+			w.flood()
+			w.wait(48 * time.Second)
+			if pulse > 0 {
+				w.wantStatus(0, incident.NeedsYou)
+			}
+		}
+	})
+}
+
+func TestProbesPageWhileTheFlowStoreFails(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
+		w := onLine(t, 1)
+		w.attack(spoofed(2))
+		w.start(host, chargen, discard)
+		w.set(func() { w.hangs = true })
+		w.answer(congestion.Echo{Lost: true})
+		if evidence := w.wantStatus(time.Minute, incident.NeedsYou).GetAssessment().GetLine(); evidence.GetSource() != string(congestion.ByProbes) {
+			t.Errorf("the page rests on %v", evidence)
+		}
+		w.report(host, 2)
+		w.answer(congestion.Echo{})
+		w.wantStatus(30*time.Second, incident.Checking)
+	})
+}
+
+func TestHarmfulRulePagesUntilSamplesClearIt(t *testing.T) {
+	for name, fail := range map[string]func(*world){
+		"the store hangs":       func(w *world) { w.hangs = true },
+		"an exporter is silent": func(w *world) { w.export = func(s *flow.Samples) { s.Silent = []string{"192.0.2.2"} } },
+	} {
+		faketime.Test(t, func(t *testing.T) {
+			w := onLine(t, 1)
+			w.attack(spoofed(0.5))
+			w.start(host, "proto udp sport 19|53", discard)
+			w.wantStatus(50*time.Second, incident.NeedsYou)
+			w.report(host, 0.5)
+			w.set(func() { fail(w) })
+			if why := w.wantStatus(80*time.Second, incident.NeedsYou).GetAssessment(); why.GetReason() != string(incident.HarmsCode) {
+				t.Errorf("%s: %v", name, why)
+			}
+			w.report(host, 0.5)
+			w.follows.Store(true)
+			w.wait(2 * time.Second)
+			w.follows.Store(false)
+			w.wantStatus(30*time.Second, incident.NeedsYou)
+		})
+	}
+}
+
+func TestIgnoredRuleBlamesNoOtherTraffic(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
+		w := onLine(t, 1)
+		w.backOff(0.9, spoofed(2), bulk(17, 0.02))
+		w.report(host, 2)
+		w.start(host, chargen, discard)
+		w.answer(congestion.Echo{Lost: true}, congestion.Echo{Late: true})
+		w.wantStatus(time.Minute, incident.NeedsYou)
+		if harm := w.book.Harms()[0]; !strings.Contains(harm.GetText(), "seems to ignore") || harm.GetTarget() != "" {
+			t.Errorf("want an ignored rule, and no target: %v", harm)
+		}
+	})
+}
+
+func TestStandingRuleMakesNoAttackOfATransfer(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
+		w := onLine(t, 1)
+		w.start(host, chargen, discard)
+		w.wait(10 * time.Minute)
+		w.flood(bulk(6, 0.9))
+		surge := attack.Signal{Source: "d", AttackID: host, Kind: attack.SignalStart, Targets: incident.Prefixes([]string{host}), BitsPerSecond: 9e8}
+		w.book.Add(w.State(), &surge, policy.Verdict{Kind: policy.Observed}, time.Now(), incident.Facts{Doubtful: true})
+		w.wait(20 * time.Second)
+		w.set(func() { w.hangs = true })
+		w.answer(congestion.Echo{Lost: true}, congestion.Echo{Late: true})
+		w.wait(2 * time.Minute)
+		if harms := w.book.Harms(); len(harms) > 0 {
+			t.Error(harms)
+		}
+	})
+}

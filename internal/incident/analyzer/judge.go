@@ -1,0 +1,202 @@
+package analyzer
+
+import (
+	"slices"
+	"time"
+
+	"github.com/tidegate/tidegate/internal/detect/signature"
+	"github.com/tidegate/tidegate/internal/flow"
+	"github.com/tidegate/tidegate/internal/impact"
+	"github.com/tidegate/tidegate/internal/incident"
+	"github.com/tidegate/tidegate/policy"
+)
+
+// steady is how long a leak or a harm must last before it counts, and be gone before it no longer does.
+const steady = 20 * time.Second
+
+// maxLimited is the share of an attack that a rate limit may pass by design while the attack counts as stopped.
+const maxLimited = 0.2
+
+// latch is a condition without its short changes.
+type latch struct {
+	on    bool
+	since time.Time // from when the condition has differed from on; zero: it does not
+}
+
+func (l *latch) set(on bool, now time.Time) bool {
+	switch {
+	case on == l.on:
+		l.since = time.Time{}
+	case l.since.IsZero():
+		l.since = now
+	case now.Sub(l.since) >= steady:
+		*l = latch{on: on}
+	}
+	return l.on
+}
+
+// judge turns a measurement into the figures that it supports.
+func (v *victim) judge(cfg Config, m *impact.Measurement, r *impact.Acting, now time.Time) *incident.Effect {
+	v.peak = larger(v.peak, v.reported)
+	// Routers that sample after filtering show only what passes.
+	mayHide := len(r.Rules.Rules) > 0 && !v.beforeFilter && !m.BeforeFilter
+	if why := v.unusable(m, r); why != "" {
+		out := v.withoutFigures(why, now)
+		out.At = m.To
+		if !m.Baseline && len(m.Silent) == 0 && m.Gaps <= flow.MaxLost && m.BeforeFilter {
+			out.DroppedBits = m.Dropped.Bits
+		}
+		return out
+	}
+	if r == v.rules {
+		v.judged = now
+	}
+	out := incident.NoEffect("")
+	out.At = m.To
+	out.ForwardingStatus = m.Status
+	out.Bypassed = m.Bypasses && m.EscapesMoreThan(cfg.MaxThrough)
+	if !mayHide && m.Gaps <= flow.MaxLost {
+		out.DroppedBits = m.Dropped.Bits
+	}
+	out.Paused = m.Paused && v.sawAttack && !mayHide
+	// A transfer dies under a discard, so the doubt stays while the rules do.
+	v.doubtful = max(v.doubtful, impact.Doubtful(&m.Effect))
+	out.Doubtful = v.doubtful
+	leaks := v.judgeAttack(out, cfg, m, r, mayHide)
+	harms := v.judgeLoss(out, cfg, m, r, mayHide)
+	// Without a reported attack, the harm is that of these mitigations only if their own rules cause it.
+	harms = harms && !r.Deliberate[out.HarmedBy] && (len(v.Rows) > 0 || slices.Contains(v.Mitigations, out.HarmedBy))
+	out.Leaks = v.leaks.set(leaks && v.attacked(), now) && out.PassedBits >= 0
+	out.Harms = v.harms.set(harms, now) && out.HarmedBy != 0
+	out.Stopped = out.Stopped && !out.Leaks
+	return out
+}
+
+// unusable says why a measurement shows nothing.
+func (v *victim) unusable(m *impact.Measurement, r *impact.Acting) string {
+	switch {
+	case len(m.Silent) > 0:
+		return "an exporter is silent" // unnamed, since customers read this
+	case m.To.Before(v.since):
+		return "the flow store has no flows since the attack began"
+	case !m.Baseline:
+		return "the flow store has no flows from before the attack"
+	case m.Missing && r.Upstream == 0:
+		return "the target's usual traffic is missing from the flows: an exporter may be silent"
+	}
+	return ""
+}
+
+// judgeAttack sets the figures of the attack, and reports whether too much of it passes.
+func (v *victim) judgeAttack(out *incident.Effect, cfg Config, m *impact.Measurement, r *impact.Acting, mayHide bool) (leaks bool) {
+	const afterFilter = "the routers may sample after filtering"
+	if !m.Sampled() {
+		out.NoAttack = "too few samples of attack traffic"
+		if mayHide {
+			out.NoAttack += ": it has paused, or " + afterFilter
+		}
+		return false
+	}
+	v.sawAttack = true
+	v.peak = larger(v.peak, m.Attack)
+	out.PassedBits = m.Passed.Bits
+	out.PassedVector = m.PassedVector
+	out.StoppedBy = policy.MitigationID(m.StoppedBy)
+	// What is left of a faded attack, or a little more legitimate traffic than before, is no leak.
+	matters := m.Passed.Reaches(v.peak.Times(cfg.MaxThrough)) || m.Passed.Bits >= v.large/5
+	overloads := v.line.Utilization(m.Passed, m.Kept) > busyLoad && m.PassedShare > cfg.MaxThrough
+	escapes := m.EscapesMoreThan(cfg.MaxThrough)
+	leaks = len(r.Rules.Rules) > 0 && matters && (escapes || overloads)
+	switch {
+	case r.Upstream != 0:
+		out.NoAttack = "what a provider discards is not sampled"
+		return false
+	case m.Gaps > flow.MaxLost: // what is seen to leak does leak
+		out.NoAttack = lostDatagrams(m)
+		return leaks
+	case mayHide && (m.AtLimit || !m.Attack.Reaches(v.peak.Times(0.5))):
+		out.NoAttack = afterFilter
+		return leaks
+	}
+	out.Bits = m.Attack.Bits
+	out.Packets = m.Attack.Packets
+	v.answered = v.answered || m.Matched > 0.5
+	switch {
+	case !m.Conclusive():
+		out.NoAttack = "too few samples of attack traffic"
+	case m.Redirected > cfg.MaxThrough:
+		out.Matched = m.Matched
+		out.NoAttack = "what the scrubber returns is not measured"
+	default:
+		out.Matched = m.Matched
+		out.Passed = m.PassedShare
+		out.Stopped = !escapes && !overloads && m.PassedShare <= max(maxLimited, cfg.MaxThrough) && out.StoppedBy != 0
+	}
+	return leaks
+}
+
+// judgeLoss sets the figures of the legitimate traffic, and reports whether a service surely loses too much.
+func (v *victim) judgeLoss(out *incident.Effect, cfg Config, m *impact.Measurement, r *impact.Acting, mayHide bool) (harms bool) {
+	switch {
+	case r.Offline:
+		out.Lost = 1
+		out.ServiceLost = 1
+		out.HarmedBy = r.Upstream
+		out.Service = "traffic through the provider"
+	case r.Upstream != 0:
+		out.NoLegitimate = "what a provider discards is not sampled"
+	case m.Thin && len(r.Rules.Rules) > 0:
+		out.NoLegitimate = "too few samples from before the attack"
+	case mayHide && m.AtLimit:
+		out.NoLegitimate = "a rate limit is full, and the routers may sample after filtering"
+	case !v.sawAttack && v.reported.Bits > 0 && m.Lost.Bits > v.reported.Bits/2:
+		out.NoLegitimate = "the flows from before the report may already contain the attack"
+	default:
+		out.LegitimateBits = m.Usual.Bits
+		out.HarmedBy = policy.MitigationID(m.HarmedBy)
+		if m.Worst.Share > 0 {
+			out.Service = impact.ServiceName(m.Service)
+		}
+		// A rate limit is fuller than the samples show, so it may drop more. A harm that they show is real.
+		skewed := m.Gaps > flow.MaxLost && slices.ContainsFunc(r.Rules.Rules, impact.Limits)
+		if skewed {
+			m.Loss.High += (1 - m.Loss.High) * m.Gaps
+			m.Worst.High += (1 - m.Worst.High) * m.Gaps
+		}
+		if m.Loss.Known() {
+			out.Lost = m.Loss.Share
+		}
+		if m.Worst.Known() {
+			out.ServiceLost = m.Worst.Share
+		}
+		if out.Lost < 0 || out.ServiceLost < 0 {
+			out.NoLegitimate = "the samples of a service are too few, or lack packet lengths"
+			if slices.ContainsFunc(r.Rules.Rules, func(r signature.Rule) bool { return r.Redirect }) {
+				out.NoLegitimate = "what the scrubber returns is not measured"
+			} else if skewed {
+				out.NoLegitimate = lostDatagrams(m)
+			}
+		}
+		return v.worseThanNoRule(cfg, m, r)
+	}
+	return false
+}
+
+// usesLine is the utilization from which a rate limit leaves no capacity unused, apart from its safety margin.
+const usesLine = 0.75
+
+// worseThanNoRule reports whether the worst-hit service surely gets much less than it would on the line without any rule.
+func (v *victim) worseThanNoRule(cfg Config, m *impact.Measurement, r *impact.Acting) bool {
+	loadWith := v.line.Utilization(m.Passing, v.line.Elsewhere)
+	loadWithout := v.line.Utilization(m.Total, v.line.Elsewhere)
+	with := (1 - m.Worst.Low) / max(loadWith, 1)
+	without := 1 / max(loadWithout, 1)
+	// A limit at the free capacity drops no more than the full line would. It only moves the loss away from the other services.
+	discards := slices.ContainsFunc(r.Rules.Rules, func(rule signature.Rule) bool { return rule.Owner == m.HarmedBy && rule.Limit == 0 })
+	necessary := !discards && loadWithout > 1 && loadWith >= usesLine
+	return with < (1-cfg.MaxLoss)*without && !necessary
+}
+
+func lostDatagrams(m *impact.Measurement) string {
+	return incident.Percent(m.Gaps) + " of the flow datagrams were lost"
+}

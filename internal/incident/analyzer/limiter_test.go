@@ -1,0 +1,43 @@
+package analyzer
+
+import (
+	"context"
+	"log/slog"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/tidegate/tidegate/integration/faketime"
+	"github.com/tidegate/tidegate/internal/impact"
+)
+
+// TestStoreThatHangs: a store that never returns holds nobody up for longer than the time for it, and no more calls than the turns.
+func TestStoreThatHangs(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
+		a := NewLimiter(time.Now, slog.New(slog.DiscardHandler))
+		release, calls := make(chan struct{}), atomic.Int64{}
+		for range 3 * maxAsked {
+			start := time.Now()
+			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+			_, unknown := Ask(ctx, a, func() (*impact.Traffic, error) {
+				calls.Add(1)
+				<-release
+				return nil, context.Canceled
+			})
+			cancel()
+			if took := time.Since(start); unknown != NoAnswer || took != time.Second {
+				t.Errorf("%q after %s", unknown, took)
+			}
+			time.Sleep(silenceRest) // it is asked again
+		}
+		if n := calls.Load(); n != maxAsked {
+			t.Errorf("%d calls hang", n)
+		}
+		close(release)
+		synctest.Wait()
+		if _, unknown := Ask(t.Context(), a, func() (*impact.Traffic, error) { return &impact.Traffic{}, nil }); unknown != "" {
+			t.Errorf("after it has returned: %s", unknown)
+		}
+	})
+}

@@ -1,0 +1,246 @@
+package analyzer
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/tidegate/tidegate/internal/detect/signature"
+	"github.com/tidegate/tidegate/internal/impact"
+	"github.com/tidegate/tidegate/internal/incident"
+	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/attack"
+	"github.com/tidegate/tidegate/policy/inventory"
+)
+
+// maxAnalyses bounds those that run at once. All turns but one are kept for new victims, whose signals wait.
+const maxAnalyses = 4
+
+func (r *Refiner) tick(time.Time) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.active() {
+		r.adopt()
+		return
+	}
+	r.leading = false
+	clear(r.attacks)
+	clear(r.victims)
+}
+
+// next repeats a signal whose finding has changed, or else starts the analysis that is most overdue, that of a new victim first.
+func (r *Refiner) next(now time.Time) *job {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.expire()
+	for _, a := range r.attacks {
+		if a.victim == nil || a.version == a.victim.version || a.deciding > 0 || a.repeating != nil || now.Before(a.retry) {
+			continue
+		}
+		a.version = a.victim.version
+		if !a.adopted || a.victim.finding.applies(&a.signal) {
+			return r.repeat(a)
+		}
+	}
+	var v *analysis
+	for _, one := range r.victims {
+		if !one.running && !one.due.After(now) && (v == nil || one.due.Before(v.due)) {
+			v = one
+		}
+	}
+	if v == nil || r.running >= maxAnalyses || !v.due.IsZero() && r.running > 0 {
+		return nil
+	}
+	return r.analyse(v, now)
+}
+
+// undecided is the version of an attack whose repetition has to be tried again.
+const undecided = -1
+
+// repeat has an attack's signal decided again with the current finding.
+func (r *Refiner) repeat(a *tracked) *job {
+	by := a.by
+	signals := []attack.Signal{a.victim.finding.apply(a.signal)}
+	facts := a.facts
+	facts.Refined = a.victim.finding.applies(&a.signal)
+	a.repeating = make(chan struct{})
+	var verdicts []policy.Verdict
+	query := func(ctx context.Context) (err error) {
+		verdicts, err = r.decide(ctx, by, signals)
+		return err
+	}
+	return &job{query, func(err error, now time.Time) {
+		decided := err == nil && verdicts[0].Kind != policy.Retry
+		if s := &signals[0]; decided {
+			r.deps.Incidents.Add(r.deps.State(), s, verdicts[0], now, facts)
+			r.deps.Logger.Info("refined a signal", "detector", s.Source, "attack", s.AttackID, "explanation", s.Explanation, "verdict", verdicts[0].Reason.Text)
+		}
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		close(a.repeating)
+		a.repeating = nil
+		if !decided {
+			a.version = undecided
+			a.retry = now.Add(time.Second)
+		}
+	}}
+}
+
+// mitigationOf returns the mitigation that an attack has caused, or nil.
+func mitigationOf(s *policy.State, key incident.Key) *policy.Mitigation {
+	a, _ := s.Attack(key.Source, key.ID)
+	m, _ := s.Mitigation(a.Mitigation)
+	return m
+}
+
+// adopt takes over the attacks that the previous leader refined, since their detectors may never report again.
+func (r *Refiner) adopt() {
+	if r.leading {
+		return
+	}
+	r.leading = true
+	s := r.deps.State()
+	for _, a := range r.deps.Incidents.Attacks(s, r.deps.Scheduler.now()) {
+		explanation := strings.TrimPrefix(a.Explanation, incident.RefinedPrefix)
+		stored, known := s.Attack(a.Source, a.ID)
+		if !a.Refined || !known || stored.Ended {
+			continue
+		}
+		v := r.victimOf(stored.Targets, a.Source, a.First)
+		if v == nil {
+			continue
+		}
+		r.attacks[a.Key] = &tracked{victim: v, by: policy.Principal("detector/" + a.Source), adopted: true, facts: a.Facts, last: a.Last, signal: attack.Signal{
+			Source: a.Source, AttackID: a.ID, Seq: stored.Seq, Kind: attack.SignalUpdate, Targets: stored.Targets,
+			Vector: stored.Vector, Confidence: stored.Confidence, BitsPerSecond: a.Bits, PacketsPerSecond: a.Packets,
+		}}
+		if signatures := cleanSignatures(s, mitigationOf(s, a.Key)); len(signatures) > 0 {
+			v.finding = finding{verdict: signature.Separable, signatures: signatures, explanation: explanation}
+		}
+	}
+}
+
+// cleanSignatures returns the matches of an active mitigation if its policy has accepted them as clean.
+func cleanSignatures(s *policy.State, m *policy.Mitigation) (out []attack.Signature) {
+	if m == nil || m.Phase != policy.Active || len(m.Variants) > attack.MaxSignatures {
+		return nil
+	}
+	for p := range s.Policies() {
+		if p.Name != m.Policy || p.Require != inventory.RequireCleanSignature {
+			continue
+		}
+		for _, match := range m.Variants {
+			out = append(out, attack.Signature{Match: match, Measured: true, LegitimateShare: attack.CleanShare})
+		}
+	}
+	return out
+}
+
+// expire forgets attacks whose mitigation is over or whose report is too old, and findings that the store no longer confirms.
+func (r *Refiner) expire() {
+	s := r.deps.State()
+	now := r.deps.Scheduler.now()
+	used := map[*analysis]bool{}
+	for key, a := range r.attacks {
+		over := now.Sub(a.last) > s.Safeguards().DefaultLifetime
+		if m := mitigationOf(s, key); m != nil {
+			over = m.Phase == policy.Over && (over || m.EndedAt.After(a.last))
+		}
+		if a.deciding == 0 && a.repeating == nil && (a.victim == nil || over) {
+			delete(r.attacks, key)
+		} else {
+			used[a.victim] = true
+		}
+	}
+	for key, v := range r.victims {
+		if !used[v] && v.waiting == 0 {
+			delete(r.victims, key)
+		} else if len(v.finding.signatures) == 0 && (now.Sub(r.answered) > staleAfter || !v.failing.IsZero() && now.Sub(v.failing) > staleAfter) {
+			v.update(finding{})
+		}
+	}
+}
+
+func (v *analysis) update(f finding) {
+	if f.differs(v.finding) {
+		v.version++
+	}
+	v.finding = f
+}
+
+// noteContradiction distrusts a victim's samples for the rest of its attack, once routers have contradicted what they show.
+func (r *Refiner) noteContradiction(v *analysis) {
+	effects := r.deps.Incidents.Effects()
+	for key, a := range r.attacks {
+		if e := effects.Attacks[key]; a.victim == v && e != nil && e.Contradiction != "" {
+			v.distrusted = impact.DoubtfulConditions(e.Overblocks)
+		}
+	}
+}
+
+// analyse derives signatures for a victim. mu is held.
+func (r *Refiner) analyse(v *analysis, start time.Time) *job {
+	v.running = true
+	r.running++
+	r.noteContradiction(v)
+	before := v.finding
+	var result *impact.Suggestion
+	query := func(ctx context.Context) error {
+		state := r.deps.State()
+		about, err := impact.RequestFor(state, v.targets, v.detector)
+		if err != nil {
+			return err
+		}
+		about.Reported = v.first
+		about.Previous = before.matches()
+		about.Proposed = before.proposals
+		about.Without = slices.Concat(about.Without, v.distrusted)
+		result, err = v.session.Derive(ctx, about, start)
+		if err == nil && state.Level() < policy.LevelOutcome {
+			result.ProposalsToSignatures()
+		}
+		return err
+	}
+	return &job{query, func(err error, now time.Time) {
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		if err == nil {
+			r.answered = now
+			v.record(before, result)
+		} else {
+			v.failing = cmp.Or(v.failing, start)
+			r.failures.explain(err, "refining signals, which are used as reported meanwhile", now)
+		}
+		if v.due.IsZero() {
+			close(v.analysed)
+		}
+		r.slow = r.slow && now.Sub(start) >= firstWait
+		r.running--
+		v.running = false
+		v.due = now.Add(r.interval(now.Sub(v.first), now.Sub(start)))
+	}}
+}
+
+// record takes a derivation.
+func (v *analysis) record(before finding, result *impact.Suggestion) {
+	v.failing = time.Time{}
+	if result.Verdict == signature.Inseparable {
+		before.signatures = slices.DeleteFunc(slices.Clone(before.signatures), func(g attack.Signature) bool {
+			return impact.HasCondition(g.Match, v.distrusted) // routers do not match it as the samples do
+		})
+	}
+	if v.first.Sub(result.To) < incident.Step { // else the store lags, and shows the time before the attack
+		v.update(before.next(result))
+	}
+}
+
+// interval is short while an attack is young, and grows with the cost. Repeated analyses run one at a time anyway.
+func (r *Refiner) interval(age, cost time.Duration) time.Duration {
+	interval := min(max(age/4, time.Second), 5*time.Second)
+	if !r.deps.Scheduler.live() {
+		interval *= slower
+	}
+	return max(interval, min(2*cost*time.Duration(len(r.victims)), 10*time.Second))
+}

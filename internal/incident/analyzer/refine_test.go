@@ -1,0 +1,282 @@
+package analyzer_test
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"net/netip"
+	"slices"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/tidegate/tidegate/api/apitest"
+	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/controller"
+	"github.com/tidegate/tidegate/integration/faketime"
+	"github.com/tidegate/tidegate/internal/impact"
+	"github.com/tidegate/tidegate/internal/incident"
+	"github.com/tidegate/tidegate/internal/incident/analyzer"
+	"github.com/tidegate/tidegate/internal/lab/sim"
+	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/attack"
+	"github.com/tidegate/tidegate/policy/decide"
+	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/reason"
+)
+
+// refining is a refiner before the real policy engine, in fake time.
+type refining struct {
+	*apitest.Cluster
+	t                     *testing.T
+	refiner               *analyzer.Refiner
+	book                  *incident.Store
+	signal                attack.Signal
+	decided               atomic.Int64
+	latest                atomic.Pointer[attack.Signal]
+	follows, hangs, fails atomic.Bool
+}
+
+// run plays a test in which one flood has just begun, and another replaces it after ten seconds.
+func run(t *testing.T, first, then []sim.Stream, test func(*refining)) {
+	faketime.Test(t, func(t *testing.T) {
+		start := time.Now()
+		w := &refining{Cluster: apitest.NewCluster(start, controller.Member{ID: "n1"}), t: t, book: incident.New(incident.Config{}), signal: attack.Signal{
+			Source: "fnm", AttackID: "a", Seq: 1, Kind: attack.SignalStart, Vector: "udp_flood", Targets: []netip.Prefix{netip.MustParsePrefix("203.0.113.9/32")},
+		}}
+		if err := w.Put(&policy.PutLevel{Level: policy.LevelDefence}); err != nil {
+			t.Fatal(err)
+		}
+		w.write(&decide.ApplyRequest{Documents: []inventory.Document{
+			&inventory.Customer{ID: "uni-a", Official: []netip.Prefix{netip.MustParsePrefix("203.0.113.0/24")}, Capacity: 1e9 / 8},
+			&inventory.Policy{Name: "signature", Priority: 1, Require: inventory.RequireCleanSignature, Action: attack.Action{Kind: attack.Discard}},
+			&inventory.Policy{Name: "coarse", Vectors: []attack.Vector{"udp_flood"}, Action: attack.Action{Kind: attack.RateLimit, Rate: 100e6 / 8}},
+			&inventory.Router{
+				Name: "edge1", Address: netip.MustParseAddr("192.0.2.1"), ASN: 65010, Group: "edge", Families: []flowspec.Family{flowspec.IPv4},
+				Validation: inventory.ValidationDisabled, Profile: "bird", MaxPrefix: 1000,
+			},
+		}})
+		store := &sim.Store{Since: start.Add(-3 * time.Minute), Fault: w.fault, Streams: func(at time.Time) []sim.Stream {
+			if at.Sub(start) >= 10*time.Second {
+				return append(sim.Office(), then...)
+			}
+			return sim.OfficeWith(start.Add(-3*time.Second), first...)(at)
+		}}
+		deps := analyzer.Deps{
+			Cluster:   analyzer.Cluster{State: w.State, Leads: func() bool { return !w.follows.Load() }},
+			Scheduler: analyzer.NewScheduler(store, time.Now), Incidents: w.book, Logger: slog.New(slog.DiscardHandler),
+		}
+		w.refiner = analyzer.NewRefiner(deps, func(ctx context.Context, by policy.Principal, s []attack.Signal) ([]policy.Verdict, error) {
+			w.decided.Add(1)
+			w.latest.Store(&s[0])
+			return w.Node("n1").Report(ctx, by, s)
+		})
+		runScheduler(t, deps.Scheduler)
+		test(w)
+	})
+}
+
+func (w *refining) fault(ctx context.Context) error {
+	if w.fails.Load() {
+		return errors.New("connection refused")
+	}
+	if w.hangs.Load() {
+		<-ctx.Done()
+	}
+	return ctx.Err()
+}
+
+func (w *refining) write(r decide.Request) {
+	w.t.Helper()
+	out, err := w.Node("n1").Write(w.t.Context(), controller.Command{By: "operator/ann", Reason: "test", Request: r})
+	if err != nil || out.Decision.Verdict.Kind == policy.Refused {
+		w.t.Fatalf("%+v, %v", out.Decision, err)
+	}
+}
+
+func (w *refining) report() policy.Verdict {
+	w.t.Helper()
+	signals := []attack.Signal{w.signal}
+	facts := make([]incident.Facts, 1)
+	v, err := w.refiner.Report(w.t.Context(), "detector/fnm", signals, facts)
+	if err != nil {
+		w.t.Fatal(err)
+	}
+	w.book.Add(w.State(), &signals[0], v[0], time.Now(), facts[0])
+	return v[0]
+}
+
+func (w *refining) pass(seconds int) {
+	for range seconds {
+		w.Advance(time.Second)
+		<-time.After(time.Second)
+		synctest.Wait()
+	}
+}
+
+// want checks which policy's mitigation is active, and what it matches.
+func (w *refining) want(name string, stopped ...sim.Stream) {
+	w.t.Helper()
+	var got string
+	var matches []flowspec.Match
+	for m := range w.State().ActiveOf("uni-a") {
+		if m.Phase == policy.Active {
+			got, matches = got+m.Policy, append(matches, m.Variants...)
+		}
+	}
+	if got != name {
+		w.t.Fatalf("policy %q is active, want %q", got, name)
+	}
+	for _, s := range stopped {
+		if s.Matched(w.signal.Targets[0], matches) < 0.95 {
+			w.t.Errorf("%v misses %s", matches, s.Name)
+		}
+	}
+	for _, s := range sim.Office() {
+		if name == "signature" && s.Matched(w.signal.Targets[0], matches) > 0.05 {
+			w.t.Errorf("%v hits %s", matches, s.Name)
+		}
+	}
+}
+
+func reflection() []sim.Stream { return []sim.Stream{sim.Reflection()} }
+func resets() []sim.Stream     { return []sim.Stream{sim.Resets()} }
+
+func TestVectorShift(t *testing.T) {
+	for name, between := range map[string]func(*refining){
+		"reported once": func(*refining) {},
+		"new leader":    func(w *refining) { w.follows.Store(true); w.pass(2); w.follows.Store(false) },
+		"overload":      func(w *refining) { w.Overload(true); w.pass(12); w.Overload(false) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			run(t, reflection(), resets(), func(w *refining) {
+				w.report()
+				w.want("signature", reflection()...)
+				if w.pass(5); w.decided.Load() != 1 {
+					w.t.Errorf("%d decisions about a steady attack", w.decided.Load())
+				}
+				between(w)
+				w.pass(15)
+				w.want("signature", resets()...)
+				w.signal.Kind, w.signal.Seq = attack.SignalEnd, 2
+				if v := w.report(); v.Kind != policy.Ended {
+					w.t.Errorf("the detector's end: %+v", v)
+				}
+			})
+		})
+	}
+}
+
+func TestEndIsFinal(t *testing.T) {
+	for name, end := range map[string]func(*refining){
+		"by the detector": func(w *refining) { w.signal.Kind = attack.SignalEnd; w.report() },
+		"by an operator":  func(w *refining) { w.write(&decide.WithdrawRequest{ID: 1}) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			run(t, reflection(), resets(), func(w *refining) {
+				w.signal.Seq = 0
+				w.report()
+				end(w)
+				w.pass(20)
+				w.want("")
+			})
+		})
+	}
+}
+
+func TestFilterHidesAttack(t *testing.T) {
+	run(t, reflection(), nil, func(w *refining) {
+		w.report()
+		w.pass(30)
+		w.signal.Kind, w.signal.Seq = attack.SignalUpdate, 2
+		w.report()
+		w.want("signature", reflection()...)
+	})
+}
+
+// Once routers contradict the estimate, no rule rests on a packet length: the exporter may count more than the packets have.
+func TestContradiction(t *testing.T) {
+	long := []sim.Stream{{PPS: 400e3, Protocol: 17, From: sim.Values{{53}}, Size: sim.Values{{1200, 1400}}, Crowd: 8, Sources: 900}}
+	run(t, long, long, func(w *refining) {
+		doubtful := func() bool {
+			return slices.ContainsFunc(w.latest.Load().Signatures, func(g attack.Signature) bool { return impact.HasCondition(g.Match, impact.DoubtfulConditions(false)) })
+		}
+		w.report()
+		w.pass(5)
+		if !doubtful() {
+			w.t.Fatalf("the answers are not told apart by their length: %+v", w.latest.Load())
+		}
+		w.book.Publish(incident.Effects{Attacks: map[incident.Key]*incident.Effect{{Source: "fnm", ID: "a"}: {Contradiction: "routers count nothing"}}})
+		w.pass(6)
+		w.book.Publish(incident.Effects{})
+		w.pass(10)
+		if doubtful() {
+			w.t.Errorf("%+v", w.latest.Load())
+		}
+	})
+}
+
+func TestSurge(t *testing.T) {
+	surge := sim.Office()
+	for i := range surge {
+		surge[i].PPS *= 7
+	}
+	run(t, surge, surge, func(w *refining) {
+		if v := w.report(); v.Reason.Code != reason.LegitimateSurge {
+			w.t.Errorf("got %+v", v)
+		}
+		w.fails.Store(true)
+		w.pass(30)
+		w.want("")
+		w.pass(40)
+		w.want("coarse")
+	})
+	run(t, surge, surge, func(w *refining) {
+		w.signal.BitsPerSecond = 20e9 // by a path that is not sampled
+		w.report()
+		w.want("coarse")
+	})
+}
+
+func TestHungStore(t *testing.T) {
+	run(t, reflection(), reflection(), func(w *refining) {
+		w.hangs.Store(true)
+		start := time.Now()
+		for _, w.signal.AttackID = range []string{"a", "b", "c"} {
+			w.report()
+		}
+		if waited := time.Since(start); waited > time.Second {
+			w.t.Errorf("signals waited for %s", waited)
+		}
+		w.want("coarse")
+		w.hangs.Store(false)
+		w.pass(55)
+		w.want("signature", reflection()...)
+	})
+}
+
+func TestDetectorsOwnVerdictStands(t *testing.T) {
+	run(t, reflection(), resets(), func(w *refining) {
+		w.report()
+		w.signal.Seq, w.signal.Inseparable = 2, true
+		w.report()
+		w.pass(20)
+		w.want("")
+	})
+}
+
+// A flood from a few sources gets a limit where the cluster takes one. Either way, the policy for clean signatures answers it.
+func TestAFloodFromFewSourcesIsMitigatedAtEveryLevel(t *testing.T) {
+	flood := []sim.Stream{threeSources()}
+	for level := policy.LevelDefence; level <= policy.LevelMax; level++ {
+		run(t, flood, flood, func(w *refining) {
+			if level > w.State().Level() {
+				w.write(&decide.FinalizeRequest{Level: level})
+			}
+			w.report()
+			w.pass(8)
+			w.want("signature", flood...)
+		})
+	}
+}

@@ -1,0 +1,294 @@
+package analyzer
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"log/slog"
+	"maps"
+	"net/netip"
+	"slices"
+	"time"
+	"weak"
+
+	"github.com/tidegate/tidegate/internal/congestion"
+	"github.com/tidegate/tidegate/internal/detect/signature"
+	"github.com/tidegate/tidegate/internal/impact"
+	"github.com/tidegate/tidegate/internal/incident"
+	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/inventory"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
+)
+
+const (
+	// DefaultMaxLoss is Config.MaxLoss where none is stated.
+	DefaultMaxLoss = 0.1
+	// interval is the least time between measurements of a victim. It is slower times as long without an attack, or with a store on disk.
+	interval = 5 * time.Second
+	slower   = 6
+	// staleAfter is how long a result stands without a newer answer from the store.
+	staleAfter = time.Minute
+	// outdatedAfter is how long an estimate is shown after the rules have changed.
+	outdatedAfter = 10 * time.Second
+	// maxRules bounds the cost of a measurement, which matches each sample against each rule.
+	maxRules = 1000
+)
+
+// Config says when a mitigation leaks or harms. Zero values are the defaults.
+type Config struct {
+	MaxThrough float64 // share of an attack that may pass
+	MaxLoss    float64 // share of a service that may be dropped
+}
+
+// Cluster is what is watched.
+type Cluster struct {
+	State func() *policy.State
+	Leads func() bool
+}
+
+// Deps are the neighbours of Watch and the Refiner.
+type Deps struct {
+	Cluster
+	Scheduler *Scheduler
+	Incidents *incident.Store
+	Logger    *slog.Logger
+	// Port returns the latest reading of a customer's ports, or nil. It may be nil itself.
+	Port func(customer string) *pb.PortLoad
+	// Probes returns the latest probes of a customer's link, and asks for more. It may be nil.
+	Probes func(customer string) congestion.Probes
+}
+
+// reached returns the mitigations of a customer that routers receive.
+func (d *Deps) reached(s *policy.State, customer inventory.CustomerID) []*policy.Mitigation {
+	return slices.DeleteFunc(slices.Collect(s.ActiveOf(customer)), func(m *policy.Mitigation) bool {
+		return !m.Announced() || !d.Incidents.Reached(m.ID)
+	})
+}
+
+// actingOn is impact.ActingOn with the routers that lack the rules. Exporters are matched to routers by their addresses.
+func (d *Deps) actingOn(s *policy.State, mitigations []*policy.Mitigation, targets []netip.Prefix) *impact.Acting {
+	out := impact.ActingOn(s, mitigations, targets)
+	out.Lacking = map[impact.RuleAt]bool{}
+	for id := range out.Deliberate {
+		for _, name := range d.Incidents.RoutersWithout(id) {
+			if router, ok := s.Router(name); ok && !router.Provider {
+				out.Lacking[impact.RuleAt{Owner: uint64(id), Exporter: router.Address}] = true
+				out.Lacking[impact.RuleAt{Owner: uint64(id)}] = true
+			}
+		}
+	}
+	if len(out.Lacking) > 0 {
+		out.Routers = map[netip.Addr]bool{}
+		for router := range s.Routers() {
+			out.Routers[router.Address] = true
+		}
+	}
+	return out
+}
+
+// watcher ticks the incidents, and measures their victims. Only the scheduler's goroutine uses it.
+type watcher struct {
+	cfg  Config
+	deps Deps
+	harm *harmCheck
+
+	turn      turn
+	failures  failureLog
+	leads     bool
+	victims   map[string]*victim
+	overflow  bool // more than incident.MaxVictims
+	seen      weak.Pointer[policy.State]
+	published incident.Effects
+	followed  time.Time
+}
+
+// Watch has the scheduler keep the incidents up to date, measure their victims, and run the harm check.
+func Watch(cfg Config, deps Deps) {
+	cfg.MaxThrough = cmp.Or(cfg.MaxThrough, incident.DefaultMaxThrough)
+	cfg.MaxLoss = cmp.Or(cfg.MaxLoss, DefaultMaxLoss)
+	failures := failureLog{log: deps.Logger}
+	harm := &harmCheck{deps: deps, failures: failures}
+	deps.Scheduler.tasks = append(deps.Scheduler.tasks, harm, &watcher{cfg: cfg, deps: deps, harm: harm, failures: failures})
+}
+
+func (w *watcher) tick(now time.Time) {
+	leads := w.deps.Leads()
+	if leads && !w.leads {
+		w.published = incident.Effects{}
+		for _, v := range w.victims {
+			v.inherit(w.deps.Incidents.Effects(), now)
+		}
+	}
+	w.leads = leads
+	if !w.overflow || now.Sub(w.followed) >= incident.Step { // sorting 20,000 attacks each second would delay decisions
+		s := w.deps.State()
+		w.deps.Incidents.Tick(s, leads, now)
+		w.follow(s, now)
+	}
+	if leads {
+		w.publish(now)
+	}
+}
+
+// publish hands the estimates to the store, if they have changed.
+func (w *watcher) publish(now time.Time) {
+	next := incident.Effects{Attacks: map[incident.Key]*incident.Effect{}, Mitigations: map[policy.MitigationID]*incident.Effect{}}
+	why := incident.NotYet
+	if w.deps.Scheduler.store == nil {
+		why = "the leader has no flow store"
+	} else if w.overflow {
+		why = fmt.Sprintf("only the %d largest attacks are estimated", incident.MaxVictims)
+	}
+	for _, v := range w.victims {
+		outdated := !v.outdated.IsZero() && now.Sub(v.outdated) > outdatedAfter
+		if (outdated || now.Sub(v.due) > staleAfter) && v.effect.NoAttack != NoAnswer {
+			v.loseFigures(NoAnswer, now)
+		}
+		for _, row := range v.Rows {
+			for _, report := range row.Reports {
+				next.Attacks[report.Key] = v.effect
+			}
+		}
+		for _, id := range v.Mitigations {
+			next.Mitigations[id] = v.effect
+		}
+	}
+	same := w.published.Others != nil && w.published.Others.NoAttack == why
+	if !same || !maps.Equal(next.Attacks, w.published.Attacks) || !maps.Equal(next.Mitigations, w.published.Mitigations) {
+		next.Others = incident.Awaited(why)
+		w.published = next
+		w.deps.Incidents.Publish(next)
+	}
+}
+
+// measurement is the queries about one victim, and their result.
+type measurement struct {
+	session  *impact.Session
+	about    *impact.Victim
+	official bool // a mitigation can act on the targets
+	rules    *impact.Acting
+	began    time.Time
+	// chartFrom is zero unless the victim is described too. Beside are then the rules on the rest of its customer's space.
+	chartFrom time.Time
+	beside    []signature.Rule
+
+	*impact.Description
+	chart *impact.Chart
+}
+
+// next measures a new victim, or else the one that is most overdue.
+func (w *watcher) next(now time.Time) *job {
+	var v *victim
+	for _, one := range w.victims {
+		wanted := w.leads || w.describes(one, now)
+		if wanted && !one.due.After(now) && (v == nil || one.before(v)) {
+			v = one
+		}
+	}
+	if v == nil || !w.turn.free(now) {
+		return nil
+	}
+	s := w.deps.State()
+	m := &measurement{session: v.session, rules: v.rules, began: now}
+	m.about, m.official = v.lookUp(s)
+	m.about.Reported = v.since
+	m.about.Capacity = cmp.Or(w.accountOf(v, now).Capacity.Bits, m.about.Capacity)
+	if w.describes(v, now) {
+		m.chartFrom = v.description.chartFrom(now)
+		beside := impact.InForce(s, w.deps.reached(s, v.Customer), m.about.Space)
+		m.beside = beside[:min(len(beside), maxRules)]
+	}
+	return w.turn.take(job{m.query, func(err error, now time.Time) { w.record(v, m, err, now) }}, now, len(w.victims))
+}
+
+// describes reports whether a victim's description is due: once in each step of its chart.
+func (w *watcher) describes(v *victim, now time.Time) bool {
+	return len(v.Rows) > 0 && now.Sub(v.description.at) >= incident.Step
+}
+
+func (m *measurement) query(ctx context.Context) (err error) {
+	if len(m.rules.Rules.Rules) > maxRules {
+		return unfitError(fmt.Sprintf("more than %d rules act on the target", maxRules))
+	}
+	if m.chartFrom.IsZero() {
+		m.Description = &impact.Description{}
+		if m.official {
+			m.Measurement, err = m.session.Measure(ctx, m.about, m.rules.Rules, m.began)
+		}
+		return err
+	}
+	m.Description, err = m.session.Describe(ctx, m.about, m.rules.Rules, m.beside, m.began)
+	if err == nil {
+		m.chart, err = m.session.Chart(ctx, m.about, m.rules.Rules, m.chartFrom, m.began, incident.Step)
+	}
+	return err
+}
+
+func (w *watcher) record(v *victim, m *measurement, err error, now time.Time) {
+	wait := interval
+	if !w.deps.Scheduler.live() || !v.attacked() && now.Sub(v.since) > impact.BaselinePeriod {
+		wait *= slower
+	}
+	v.asked = true
+	v.outdated = time.Time{}
+	v.due = now.Add(wait)
+	if m.rules != v.rules {
+		v.due = now
+		v.outdated = m.began
+	}
+	var failure string
+	if err != nil {
+		failure = w.failures.explain(err, "measuring an attack", now)
+	} else if m.Measurement != nil {
+		v.beforeFilter = v.beforeFilter || m.BeforeFilter && m.Settled
+	}
+	s := w.deps.State()
+	if !m.chartFrom.IsZero() {
+		w.deps.Incidents.SetMeasurement(s, v.Victim, v.describe(s, m, failure))
+	}
+	if !w.leads {
+		return
+	}
+	account := w.accountOf(v, now)
+	switch {
+	case !m.official:
+		v.effect = incident.NoEffect("the targets are not official addresses of one customer")
+	case err != nil:
+		v.loseFigures(failure, now)
+	default:
+		v.line.Capacity = m.about.Line().Capacity
+		v.effect = v.judge(w.cfg, m.Measurement, m.rules, now)
+		v.effect.Unconfirmed = w.harm.doubt(v, m.Measurement)
+		v.believeRouters(v.effect, m.Measurement, m.rules, w.deps.Incidents, now)
+		v.checkOverblocking(s, m.Measurement, m.rules, w.deps.Incidents, now)
+		v.noteQuiet(m, w.deps.Incidents, slices.ContainsFunc(v.Mitigations, func(id policy.MitigationID) bool {
+			one, ok := s.Mitigation(id)
+			return ok && len(one.OffloadedTo()) > 0
+		}))
+	}
+	v.effect.Line = incident.LineProto(account)
+	w.addHealth(v, now)
+	if err == nil && m.official && m.MayBypass {
+		v.effect.DoubtIngress()
+	}
+}
+
+// accountOf returns the harm check's account of a victim's line. It adds the capacity that the detector has sized its limits for.
+func (w *watcher) accountOf(v *victim, now time.Time) congestion.Account {
+	account := congestion.Account{State: congestion.Unknown}
+	switch c := w.harm.suspects[v.Customer]; {
+	case c == nil:
+	case c.withoutFlows != nil && c.withoutFlows.Source.Measured():
+		account = *c.withoutFlows
+	case c.account != nil && now.Sub(c.checked) < staleAfter:
+		account = *c.account
+	}
+	for _, row := range v.Rows {
+		for _, report := range row.Reports {
+			if report.MeasuredCapacity > 0 && !account.Capacity.Source.Measured() {
+				account.Capacity = congestion.Capacity{Bits: report.MeasuredCapacity, Source: congestion.ByDetector}
+			}
+		}
+	}
+	return account
+}

@@ -1,0 +1,180 @@
+// Package replication carries what nodes know of incidents between them, outside the raft log: the leader's updates to its followers, and each
+// node's history to all others. Package api has the connections, and checks who calls.
+package replication
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/tidegate/tidegate/bgp/flowspec/spelling"
+	"github.com/tidegate/tidegate/internal/incident"
+	"github.com/tidegate/tidegate/internal/sleep"
+	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/inventory"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
+)
+
+const (
+	// perMessage is how many reports or sums one message holds.
+	perMessage = 2000
+	// rest follows each message that is full of reports. Without it all nodes encode or decode 20,000 at the same moment, and decisions
+	// wait. All rests together are shorter than the second between two updates.
+	rest = 50 * time.Millisecond
+)
+
+// Encode returns an update in messages that are not too long.
+func Encode(u incident.Update) []*pb.ShareTrafficRequest {
+	var out []*pb.ShareTrafficRequest
+	next := func() *pb.ShareTrafficRequest {
+		out = append(out, &pb.ShareTrafficRequest{At: incident.TimeProto(u.At), Whole: u.Whole})
+		return out[len(out)-1]
+	}
+	first := next()
+	first.NamesIncidents = u.Incidents != nil
+	first.Incidents = map[string]string{}
+	first.IncidentGroups = map[string]string{}
+	first.IncidentPages = map[string]pb.IncidentNeed{}
+	for key, name := range u.Incidents {
+		first.Incidents[key] = name.ID
+		first.IncidentGroups[key] = name.Group
+		first.IncidentPages[key] = name.PagedFor
+	}
+	first.Harmed = u.Harms
+	first.Unchecked = u.Unchecked
+	for _, k := range u.Ended {
+		first.Ended = append(first.Ended, &pb.Attack{Source: k.Source, AttackId: k.ID})
+	}
+	if u.Effects.Others != nil {
+		first.EffectUnknown = u.Effects.Others.NoAttack
+	}
+	for some := range slices.Chunk(slices.Sorted(maps.Keys(u.Effects.Mitigations)), perMessage) {
+		r := next()
+		for _, id := range some {
+			r.Effects = append(r.Effects, &pb.MitigationEffect{Mitigation: fmt.Sprintf("M%d", id), Effect: u.Effects.Mitigations[id].Proto()})
+		}
+	}
+	for some := range slices.Chunk(u.Attacks, perMessage) {
+		r := next()
+		for _, report := range some {
+			one := report.Shared()
+			if e := u.Effects.Attacks[report.Key]; e != nil {
+				one.Attack.Effect = e.Proto()
+			}
+			r.Attacks = append(r.Attacks, one)
+		}
+	}
+	for some := range slices.Chunk(slices.Sorted(maps.Keys(u.Unreached)), perMessage) {
+		r := next()
+		for _, id := range some {
+			one := u.Unreached[id]
+			r.Unreached = append(r.Unreached, &pb.UnreachedMitigation{Mitigation: uint64(id), Since: incident.TimeProto(one.Since), Why: one.Why})
+		}
+	}
+	var lacking []*pb.UnreachedMitigation
+	for id, routers := range u.Lacking {
+		for name, since := range routers {
+			lacking = append(lacking, &pb.UnreachedMitigation{Mitigation: uint64(id), Router: name, Since: incident.TimeProto(since)})
+		}
+	}
+	for some := range slices.Chunk(lacking, perMessage) {
+		next().Lacking = some
+	}
+	for some := range slices.Chunk(u.Sums, perMessage) {
+		r := next()
+		for _, sum := range some {
+			r.Sums = append(r.Sums, &pb.TrafficSum{
+				Mitigation: uint64(sum.Mitigation), Customer: string(sum.Customer), Point: sum.Proto(), Estimated: sum.Estimated,
+			})
+		}
+	}
+	return out
+}
+
+// Send sends messages until one fails; the end of the stream says why.
+func Send(ctx context.Context, send func(*pb.ShareTrafficRequest) error, requests []*pb.ShareTrafficRequest) {
+	for _, r := range requests {
+		if send(r) != nil || len(r.GetAttacks()) == perMessage && sleep.For(ctx, rest) != nil {
+			return
+		}
+	}
+}
+
+// Decode adds the next message to an update. It also reads those of older leaders.
+func Decode(u *incident.Update, r *pb.ShareTrafficRequest) error {
+	if len(u.Attacks)+len(r.GetAttacks()) > incident.MaxAttacks {
+		return fmt.Errorf("cannot take more than %d attacks", incident.MaxAttacks)
+	}
+	u.At = r.GetAt().AsTime()
+	u.Whole = r.GetWhole()
+	u.Harms = append(u.Harms, r.GetHarmed()...)
+	u.Unchecked = cmp.Or(u.Unchecked, r.GetUnchecked())
+	if r.GetNamesIncidents() {
+		u.Incidents = map[string]incident.Name{}
+		for key, id := range r.GetIncidents() {
+			u.Incidents[key] = incident.Name{ID: id, Group: r.GetIncidentGroups()[key], PagedFor: r.GetIncidentPages()[key]}
+		}
+	}
+	for _, k := range r.GetEnded() {
+		u.Ended = append(u.Ended, incident.Key{Source: k.GetSource(), ID: k.GetAttackId()})
+	}
+	for _, in := range r.GetAttacks() {
+		report, err := incident.ReportFrom(in)
+		if err != nil {
+			return err
+		}
+		if u.Incidents == nil {
+			report.AddLegacyFacts()
+		}
+		u.Attacks = append(u.Attacks, report)
+	}
+	for _, in := range r.GetUnreached() {
+		if u.Unreached == nil {
+			u.Unreached = map[policy.MitigationID]incident.Unreached{}
+		}
+		u.Unreached[policy.MitigationID(in.GetMitigation())] = incident.Unreached{Since: incident.TimeFrom(in.GetSince()), Why: in.GetWhy()}
+	}
+	for _, in := range r.GetLacking() {
+		if u.Lacking == nil {
+			u.Lacking = incident.Lacking{}
+		}
+		u.Lacking.Add(policy.MitigationID(in.GetMitigation()), in.GetRouter(), incident.TimeFrom(in.GetSince()))
+	}
+	for _, sum := range r.GetSums() {
+		u.Sums = append(u.Sums, incident.Sum{
+			Mitigation: policy.MitigationID(sum.GetMitigation()), Customer: inventory.CustomerID(sum.GetCustomer()),
+			Point: incident.PointFrom(sum.GetPoint()), Estimated: sum.GetEstimated(),
+		})
+	}
+	return decodeEffects(&u.Effects, r)
+}
+
+func decodeEffects(to *incident.Effects, r *pb.ShareTrafficRequest) error {
+	if r.GetEffectUnknown() != "" {
+		*to = incident.Effects{
+			Attacks: map[incident.Key]*incident.Effect{}, Mitigations: map[policy.MitigationID]*incident.Effect{},
+			Others: incident.Awaited(r.GetEffectUnknown()),
+		}
+	}
+	if to.Others == nil {
+		return nil
+	}
+	for _, in := range r.GetAttacks() {
+		if a := in.GetAttack(); a.GetEffect() != nil {
+			to.Attacks[incident.Key{Source: a.GetSource(), ID: a.GetAttackId()}] = incident.EffectFrom(a.GetEffect())
+		}
+	}
+	for _, in := range r.GetEffects() {
+		_, id, err := spelling.ID(in.GetMitigation(), "M")
+		if err != nil {
+			return fmt.Errorf("cannot read an estimate: %w", err)
+		}
+		if in.GetEffect() != nil {
+			to.Mitigations[policy.MitigationID(id)] = incident.EffectFrom(in.GetEffect())
+		}
+	}
+	return nil
+}

@@ -1,0 +1,123 @@
+package replication
+
+import (
+	"net/netip"
+	"testing"
+	"time"
+
+	"github.com/google/go-cmp/cmp"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/tidegate/tidegate/integration/faketime"
+	"github.com/tidegate/tidegate/internal/incident"
+	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/reason"
+	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+)
+
+// TestEncodeAndDecode: members hear what the leader knows, in messages that are not too long.
+func TestEncodeAndDecode(t *testing.T) {
+	now := time.Date(2026, 12, 1, 3, 0, 0, 0, time.UTC)
+	full := &incident.Report{
+		Key: incident.Key{Source: "fnm", ID: "a/1"}, First: now.Add(-time.Hour), Last: now, Vector: "udp_flood", Bits: 42e9, Packets: 5e6, Peak: 50e9,
+		Targets: []netip.Prefix{netip.MustParsePrefix("100.64.0.2/32"), netip.MustParsePrefix("2001:db8::/64")}, TargetCount: 20,
+		Unlisted: []netip.Prefix{netip.MustParsePrefix("100.64.0.3/32")},
+		Facts: incident.Facts{
+			ObserveMode: true, AllVectors: true, Doubtful: true, Harmful: true, NeedsPerson: true, Refined: true,
+			Contradiction: "capacity_too_low", MeasuredCapacity: 2e9,
+		},
+		Measured: now, Customer: "uni-a", Link: netip.MustParsePrefix("100.64.0.0/30"),
+		Verdict: policy.Verdict{Kind: policy.Refused, Reason: reason.Reason{Code: reason.TargetProtected, Text: "it is a link"}, Mitigation: 7, Omitted: "one"},
+	}
+	whole := incident.Update{At: now, Incidents: map[string]incident.Name{"1 uni-a ": {ID: "I2", Group: "I1", PagedFor: 2}}, Whole: true, Sums: []incident.Sum{
+		{Mitigation: 7, Customer: "uni-a", Point: incident.Point{Arrives: 42e9, Through: 0}, Estimated: true}, {Customer: "uni-b", Point: incident.Point{Arrives: incident.Unknown, Through: incident.Unknown}},
+	}}
+	effect := &incident.Effect{
+		At: now, NoLegitimate: "few", Overblocks: true, Paused: true, Unconfirmed: "no check",
+		Bits: 1, Packets: 2, Matched: 0.3, Passed: 0.4, PassedBits: 5, DroppedBits: 6, PassedVector: "syn_flood", LegitimateBits: 7,
+		Lost: incident.Unknown, Service: "esp", ServiceLost: 0.9, ForwardingStatus: true, Stopped: true, Leaks: true, Harms: true, StoppedBy: 7, HarmedBy: 8,
+	}
+	whole.Effects = incident.Effects{
+		Attacks: map[incident.Key]*incident.Effect{full.Key: effect}, Mitigations: map[policy.MitigationID]*incident.Effect{7: effect}, Others: incident.NoEffect("none"),
+	}
+	for range perMessage + 1 {
+		whole.Attacks = append(whole.Attacks, full)
+	}
+	for _, row := range []struct {
+		name     string
+		news     incident.Update
+		messages int
+	}{
+		{"nothing", incident.Update{At: now}, 1},
+		{"what is new", incident.Update{At: now, Incidents: map[string]incident.Name{"1 uni-a ": {ID: "I2", Group: "I1"}}, Attacks: []*incident.Report{full, {Key: incident.Key{Source: "b"}, First: now, Last: now}}, Ended: []incident.Key{{Source: "fnm", ID: "2"}}}, 2},
+		{"a step", whole, 5},
+	} {
+		t.Run(row.name, func(t *testing.T) {
+			var got incident.Update
+			messages := Encode(row.news)
+			for _, m := range messages {
+				raw, err := proto.Marshal(m)
+				if err != nil {
+					t.Fatal(err)
+				}
+				heard := &tidegatev1.ShareTrafficRequest{}
+				if err := proto.Unmarshal(raw, heard); err != nil {
+					t.Fatal(err)
+				}
+				if err := Decode(&got, heard); err != nil {
+					t.Fatal(err)
+				}
+			}
+			if diff := cmp.Diff(row.news, got, cmp.Comparer(func(a, b netip.Prefix) bool { return a == b })); diff != "" || len(messages) != row.messages {
+				t.Errorf("%d messages (-want +got)\n%s", len(messages), diff)
+			}
+		})
+	}
+}
+
+// A few attacks are told at once. Many are spread over some time, which ends before the next telling.
+func TestManyAttacksAreToldWithRests(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
+		for attacks, want := range map[int]time.Duration{perMessage - 1: 0, incident.MaxAttacks: 10 * rest} {
+			news, began, told := incident.Update{Attacks: make([]*incident.Report, attacks)}, time.Now(), 0
+			for i := range news.Attacks {
+				news.Attacks[i] = &incident.Report{}
+			}
+			Send(t.Context(), func(r *tidegatev1.ShareTrafficRequest) error {
+				told += len(r.GetAttacks())
+				return nil
+			}, Encode(news))
+			if took := time.Since(began); told != attacks || took != want || took >= time.Second {
+				t.Errorf("%d of %d attacks were told in %v, want %v", told, attacks, took, want)
+			}
+		}
+	})
+}
+
+// An older leader states facts only in IDs and sentences. A detector's own words still set none.
+func TestDecodeFromAnOlderLeader(t *testing.T) {
+	const omitted = policy.OmittedSignature + "7"
+	for name, row := range map[string]struct {
+		sent    *tidegatev1.Attack
+		facts   incident.Facts
+		omitted string
+	}{
+		"a collector": {
+			&tidegatev1.Attack{AttackId: "flows-2001:db8::1-1798677957-d475-rest", WhyCode: "observe_mode"},
+			incident.Facts{AllVectors: true, ObserveMode: true},
+			"",
+		},
+		"a similar ID":         {&tidegatev1.Attack{AttackId: "flows-a"}, incident.Facts{}, ""},
+		"a refined signal":     {&tidegatev1.Attack{Explanation: "Flow analysis: NTP"}, incident.Facts{Refined: true}, ""},
+		"an omitted signature": {&tidegatev1.Attack{Why: "M1 discards; " + omitted}, incident.Facts{}, omitted},
+		"a detector's words":   {&tidegatev1.Attack{Why: "M1 discards [" + omitted + "]", Explanation: omitted}, incident.Facts{}, ""},
+	} {
+		var got incident.Update
+		if err := Decode(&got, &tidegatev1.ShareTrafficRequest{Attacks: []*tidegatev1.ReportedAttack{{Attack: row.sent}}}); err != nil {
+			t.Fatal(err)
+		}
+		if a := got.Attacks[0]; a.Facts != row.facts || a.Verdict.Omitted != row.omitted {
+			t.Errorf("%s: %+v, omitted %q", name, a.Facts, a.Verdict.Omitted)
+		}
+	}
+}

@@ -1,0 +1,301 @@
+package collectorhealth
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/google/go-cmp/cmp"
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/tidegate/tidegate/policy"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
+)
+
+// sent is the clock of all collectors, which is years away from that of any node.
+var sent = time.Date(2020, 1, 1, 0, 0, 0, 0, time.UTC)
+
+func ago(seconds int) *timestamppb.Timestamp {
+	return timestamppb.New(sent.Add(-time.Duration(seconds) * time.Second))
+}
+
+type clock struct{ at time.Time }
+
+func newClock() *clock            { return &clock{time.Date(2026, 12, 1, 3, 0, 0, 0, time.UTC)} }
+func (c *clock) now() time.Time   { return c.at }
+func (c *clock) pass(seconds int) { c.at = c.at.Add(time.Duration(seconds) * time.Second) }
+
+// sound returns a collector that hears two exporters.
+func sound(name string) *pb.Collector {
+	c := &pb.Collector{Name: name, Started: ago(600), LastTick: ago(1), Customers: []*pb.CustomerDetection{{Customer: "a", State: watched}}}
+	for _, address := range []string{"192.0.2.1", "192.0.2.2"} {
+		c.Exporters = append(c.Exporters, &pb.Exporter{Address: address, Protocol: "IPFIX", LastDatagram: ago(1), LastFlow: ago(1)})
+	}
+	return c
+}
+
+func report(t *testing.T, r *Registry, c *pb.Collector) {
+	t.Helper()
+	if err := r.Report("flows", c, sent); err != nil {
+		t.Fatal(err)
+	}
+}
+
+func want(t *testing.T, r *Registry, stateAndProblems ...string) {
+	t.Helper()
+	s := r.Summary(nil)
+	got := []string{s.GetState()}
+	for _, p := range s.GetProblems() {
+		got = append(got, p.GetKind()+" "+p.GetSeverity())
+	}
+	if diff := cmp.Diff(stateAndProblems, got); diff != "" {
+		t.Errorf("(-want +got):\n%s", diff)
+	}
+}
+
+func exchange(from, to *Registry) { to.Merge(proto.CloneOf(from.Newer(to.Digest()))) }
+
+func TestFaultsPageUnlessCovered(t *testing.T) {
+	for _, tc := range []struct {
+		name, kind string
+		fault      func(*pb.Collector)
+	}{
+		{"hung", CollectorHung, func(c *pb.Collector) { c.LastTick = ago(31) }},
+		{"never ticked", CollectorHung, func(c *pb.Collector) { c.LastTick = nil }},
+		{"no exporter", NoFlows, func(c *pb.Collector) { c.Exporters = nil }},
+		{"no customers", NoCustomers, func(c *pb.Collector) { c.Customers = nil }},
+		{"overloaded", Loss, func(c *pb.Collector) { c.LossySince = ago(41) }},
+		{"silent", ExporterSilent, func(c *pb.Collector) { c.Exporters[0].LastDatagram = ago(66) }},
+		{"tunnelled", ExporterUnused, func(c *pb.Collector) { c.Exporters[0].UnusedSince = ago(21) }},
+		{"lossy path", Loss, func(c *pb.Collector) { c.Exporters[0].LossySince = ago(41) }},
+	} {
+		t.Run(tc.name, func(t *testing.T) {
+			r := New(newClock().now)
+			faulty := sound("a")
+			tc.fault(faulty)
+			report(t, r, faulty)
+			want(t, r, Lost, tc.kind+" page")
+
+			observer := sound("b")
+			observer.Observe = true
+			report(t, r, observer)
+			want(t, r, Lost, tc.kind+" page")
+
+			report(t, r, sound("b"))
+			want(t, r, Degraded, tc.kind+" warning")
+		})
+	}
+}
+
+func TestNoFalseAlarm(t *testing.T) {
+	r := New(newClock().now)
+	want(t, r, None)
+	report(t, r, &pb.Collector{Name: "new", Started: ago(10)})
+	slow := sound("a")
+	slow.LossySince = ago(30)
+	slow.Exporters[0].LastDatagram = ago(60)
+	slow.Exporters[0].LastFlow = ago(60)
+	report(t, r, slow)
+	want(t, r, OK)
+}
+
+func TestHalfTheFlowsDoNotCover(t *testing.T) {
+	c := newClock()
+	r := New(c.now)
+	report(t, r, sound("a"))
+	c.pass(31)
+	half := sound("b")
+	half.Exporters = half.GetExporters()[:1]
+	report(t, r, half)
+	want(t, r, Lost, "collector_down page")
+}
+
+func TestRestartedCollectorStillMissesAnExporter(t *testing.T) {
+	c := newClock()
+	r := New(c.now)
+	report(t, r, sound("a"))
+	c.pass(70)
+	restarted := func() *pb.Collector {
+		one := sound("a")
+		one.Exporters = one.GetExporters()[:1]
+		return one
+	}
+	report(t, r, restarted())
+	want(t, r, Lost, "exporter_silent page")
+
+	fresh := New(c.now)
+	report(t, fresh, restarted())
+	exchange(r, fresh)
+	want(t, fresh, Lost, "exporter_silent page")
+
+	fresh.Forget("192.0.2.2")
+	exchange(fresh, r)
+	want(t, r, OK)
+}
+
+func TestNodesAgree(t *testing.T) {
+	first := newClock()
+	second := newClock()
+	second.pass(3600)
+	a := New(first.now)
+	b := New(second.now)
+	report(t, a, sound("a"))
+	exchange(a, b)
+	want(t, b, OK)
+	for range 8 { // slow exchanges must not keep it alive
+		for _, pair := range [][2]*Registry{{a, b}, {b, a}} {
+			news := proto.CloneOf(pair[0].Newer(&pb.CollectorMemory{}))
+			first.pass(2)
+			second.pass(2)
+			pair[1].Merge(news)
+		}
+	}
+	want(t, a, Lost, "collector_down page")
+	want(t, b, Lost, "collector_down page")
+
+	if !b.Knows("a") || !b.Knows("192.0.2.1") || b.Knows("nobody") {
+		t.Error("it does not know which names there are")
+	}
+	b.Forget("a")
+	exchange(a, b)
+	exchange(b, a)
+	want(t, a, None)
+	want(t, b, None)
+
+	first.pass(5)
+	second.pass(5)
+	report(t, a, sound("a"))
+	exchange(a, b)
+	want(t, b, OK)
+}
+
+func TestRestartedNode(t *testing.T) {
+	c := newClock()
+	path := filepath.Join(t.TempDir(), "collectors")
+	log := slog.New(slog.DiscardHandler)
+	r := New(c.now)
+	file := OpenFile(r, path, log)
+	restart := func() {
+		if err := file.save(); err != nil {
+			t.Fatal(err)
+		}
+		c.pass(300)
+		r = New(c.now)
+		file = OpenFile(r, path, log)
+	}
+	report(t, r, sound("a"))
+	restart()
+	want(t, r, Unknown)
+	c.pass(21)
+	want(t, r, Lost, "collector_down page")
+	restart()
+	want(t, r, Lost, "collector_down page")
+	if s, _, err := Saved(path); err != nil || s.GetState() != Lost {
+		t.Errorf("saved state %q, %v", s.GetState(), err)
+	}
+
+	if err := os.WriteFile(path, []byte("\xff damaged"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	r = New(c.now)
+	ctx, stop := context.WithCancel(t.Context())
+	stop()
+	if err := OpenFile(r, path, log).Run(ctx); err != nil {
+		t.Error(err)
+	}
+	want(t, r, None)
+}
+
+func TestQuarantinePagesUnlessCovered(t *testing.T) {
+	c := newClock()
+	r := New(c.now)
+	report(t, r, sound("a"))
+	s, err := policy.NewState().Apply(policy.Entry{Index: 1, At: c.at}, []policy.Change{&policy.PutQuarantine{Quarantine: policy.Quarantine{Source: "flows"}}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if got := New(c.now).Summary(s).GetProblems(); len(got) > 0 {
+		t.Errorf("without collectors: %v", got)
+	}
+	if got := r.Summary(s).GetState(); got != Lost {
+		t.Errorf("alone: %s", got)
+	}
+	if err := r.Report("other", sound("b"), sent); err != nil {
+		t.Fatal(err)
+	}
+	if got := r.Summary(s).GetState(); got != Degraded {
+		t.Errorf("beside another detector: %s", got)
+	}
+}
+
+func TestCollectorsAreBounded(t *testing.T) {
+	r := New(newClock().now)
+	for i := range MaxCollectors {
+		report(t, r, sound(fmt.Sprint(i)))
+	}
+	if r.Report("flows", sound("more"), sent) == nil || r.Report("other", sound("more"), sent) != nil {
+		t.Error("the bound is not that of one detector")
+	}
+}
+
+func TestLongestDeadCollectorGivesWay(t *testing.T) {
+	c := newClock()
+	r := New(c.now)
+	for i := range MaxCollectors {
+		report(t, r, sound(fmt.Sprint(i)))
+		c.pass(1)
+	}
+	other := New(c.now)
+	exchange(r, other)
+	report(t, r, sound("live"))
+	exchange(other, r)
+	exchange(r, other)
+	for _, node := range []*Registry{r, other} {
+		if all := node.all(); len(all) != MaxCollectors || all[0].GetName() != "1" || all[len(all)-1].GetName() != "live" {
+			t.Errorf("%d collectors, from %s to %s", len(all), all[0].GetName(), all[len(all)-1].GetName())
+		}
+	}
+}
+
+func TestMissingTemplateIsNoStandby(t *testing.T) {
+	r := New(newClock().now)
+	c := sound("a")
+	c.Exporters[0].LastFlow = nil
+	report(t, r, proto.CloneOf(c))
+	want(t, r, Degraded, "exporter_silent warning")
+	c.Exporters[0].UnusedSince = ago(21)
+	report(t, r, c)
+	want(t, r, Lost, "exporter_unused page")
+	report(t, r, sound("b"))
+	want(t, r, Degraded, "exporter_unused warning")
+}
+
+// The slowest fault is a silent IPFIX exporter. Its way is a report, an exchange between nodes, a scrape and an evaluation.
+func TestPrometheusAlertsWithin90Seconds(t *testing.T) {
+	total := silentAfter + 2*ReportEvery
+	for file, key := range map[string]string{
+		"docs/guide/alerts.md":                        "scrape_interval",
+		"cmd/packaging/monitoring/tidegate.rules.yml": "interval",
+	} {
+		text, err := os.ReadFile("../../../" + file)
+		if err != nil {
+			t.Fatal(err)
+		}
+		_, rest, _ := strings.Cut(string(text), " "+key+": ")
+		value, _, _ := strings.Cut(rest, "\n")
+		interval, err := time.ParseDuration(value)
+		if err != nil {
+			t.Fatalf("%s in %s: %v", key, file, err)
+		}
+		total += interval
+	}
+	if total > 90*time.Second {
+		t.Errorf("the alert may take %s", total)
+	}
+}

@@ -1,0 +1,124 @@
+package collectorhealth
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"log/slog"
+	"os"
+	"strings"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/tidegate/tidegate/internal/atomicfile"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
+)
+
+// saveEvery is how often the file is written while only times and rates change. It shares a disk with the raft log.
+const saveEvery = time.Minute
+
+// File keeps a Registry on disk, so that a restarted node still misses a dead collector. Its failures are only logged.
+type File struct {
+	registry *Registry
+	path     string
+	log      *slog.Logger
+	outline  string // of what was saved last
+}
+
+// OpenFile loads what there is at path into a new Registry.
+func OpenFile(r *Registry, path string, log *slog.Logger) *File {
+	if err := r.load(path); err != nil {
+		log.Warn("cannot read the list of collectors: one that is down now is not missed, unless another node knows it", "error", err)
+	}
+	return &File{registry: r, path: path, log: log, outline: r.outline()}
+}
+
+// Saved returns the state when a node last wrote its file, and that time. It knows nothing of quarantines.
+func Saved(path string) (*pb.DetectionSummary, time.Time, error) {
+	r := New(time.Now)
+	if err := r.load(path); err != nil {
+		return nil, time.Time{}, err
+	}
+	return r.judge(r.savedAt, nil).summary(modes{}), r.savedAt, nil
+}
+
+func (r *Registry) load(path string) error {
+	data, err := os.ReadFile(path)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	m := &pb.CollectorMemory{}
+	if err := proto.Unmarshal(data, m); err != nil {
+		return fmt.Errorf("cannot decode %q: %w", path, err)
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.savedAt = m.GetSentAt().AsTime()
+	for name, at := range m.GetForgotten() {
+		r.forgotten[name] = at.AsTime()
+	}
+	for _, c := range m.GetCollectors() {
+		r.put(c, nil)
+	}
+	return nil
+}
+
+// outline changes when a collector or an exporter comes, goes, or changes its state.
+func (r *Registry) outline() string {
+	var b strings.Builder
+	for _, c := range r.judge(r.now(), nil).collectors {
+		fmt.Fprintln(&b, c.GetDetector(), c.GetName(), c.GetState())
+		for _, e := range c.GetExporters() {
+			fmt.Fprintln(&b, e.GetAddress(), e.GetState())
+		}
+	}
+	return b.String()
+}
+
+// Run saves the Registry when it changes, and when ctx ends.
+func (f *File) Run(ctx context.Context) error {
+	tick := time.NewTicker(time.Second)
+	defer tick.Stop()
+	var saved time.Time
+	failed := false
+	for ctx.Err() == nil {
+		select {
+		case <-ctx.Done():
+		case <-tick.C:
+		}
+		outline := f.registry.outline()
+		due := ctx.Err() != nil || time.Since(saved) >= saveEvery
+		if outline == f.outline && (outline == "" || !due) {
+			continue
+		}
+		f.outline = outline
+		saved = time.Now()
+		err := f.save()
+		if err != nil && !failed {
+			f.log.Warn("cannot save the list of collectors", "error", err)
+		}
+		failed = err != nil
+	}
+	return nil
+}
+
+// save keeps one customer of each collector, which shows that it has some: the others come with its next report.
+func (f *File) save() error {
+	m := f.registry.memory()
+	for _, c := range f.registry.all() {
+		c = shallow(c)
+		c.Customers = c.GetCustomers()[:min(1, len(c.GetCustomers()))]
+		c.Services = nil
+		m.Collectors = append(m.Collectors, c)
+	}
+	data, err := proto.Marshal(m)
+	if err != nil {
+		return err
+	}
+	return atomicfile.Write(f.path, data)
+}

@@ -1,0 +1,88 @@
+package collectorhealth
+
+import (
+	"slices"
+
+	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/inventory"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
+)
+
+// headStart is by how many seconds longer a collector must have watched a customer to count as its former shard. It exceeds the time
+// between two reports, so that two collectors never wait for each other.
+const headStart = 15
+
+// defendedElsewhere returns the customers of a collector that another shard has watched for longer, and still does.
+func (r *Registry) defendedElsewhere(state *policy.State, own *pb.Collector, all []*pb.Collector) (customers []string) {
+	former := slices.DeleteFunc(slices.Clone(all), func(other *pb.Collector) bool {
+		otherShard := other.GetDetector() == own.GetDetector() && ShardText(other) != ShardText(own)
+		stale := lasts(other, other.GetInventoryConfirmed(), staleAfter)
+		return !otherShard || stale || r.collectorState(other, r.now()) != working || len(missingAt(other, own)) > 0
+	})
+	if len(former) == 0 || state == nil {
+		return nil
+	}
+	ownSeconds := map[string]uint32{}
+	for _, c := range own.GetCustomers() {
+		ownSeconds[c.GetCustomer()] = c.GetWatchedSeconds()
+	}
+	for _, other := range former {
+		partial := partialCircuits(state, other)
+		restarting := sinceOrStart(other, nil) < startGrace
+		for _, c := range other.GetCustomers() {
+			defends := !c.GetObserve() && (c.GetState() != unseen || restarting)
+			seconds, listed := ownSeconds[c.GetCustomer()] // also those that are leaving it
+			longer := c.GetWatchedSeconds() > seconds+headStart
+			document, exists := state.Customer(inventory.CustomerID(c.GetCustomer()))
+			if !defends || !longer || !exists || partial[document.Circuit.Name] {
+				continue
+			}
+			if listed || ShardOf(own).Has(c.GetCustomer(), document.Circuit.Name) {
+				customers = append(customers, c.GetCustomer())
+			}
+		}
+	}
+	slices.Sort(customers)
+	return slices.Compact(customers)
+}
+
+// partialCircuits returns the circuits of which a collector lacks some customer, so that it would miss their overload.
+func partialCircuits(state *policy.State, c *pb.Collector) map[string]bool {
+	watched := map[string]bool{}
+	for _, one := range c.GetCustomers() {
+		watched[one.GetCustomer()] = true
+	}
+	partial := map[string]bool{}
+	for customer := range state.Customers() {
+		if customer.Circuit.Name != "" && !watched[string(customer.ID)] {
+			partial[customer.Circuit.Name] = true
+		}
+	}
+	return partial
+}
+
+// baselinesLostWith counts the customers of a stopped collector that have moved to other shards, and have only shorter baselines there.
+func (j *judgement) baselinesLostWith(stopped *judged) (n int) {
+	longest := map[string]uint32{}
+	moved := map[string]bool{}
+	for _, other := range j.collectors {
+		if other.GetState() != working || other.GetDetector() != stopped.GetDetector() {
+			continue
+		}
+		otherShard := ShardText(other.Collector) != ShardText(stopped.Collector)
+		for _, c := range other.customers {
+			id := c.GetCustomer()
+			if c.GetState() != learning { // nothing is learned during an attack
+				longest[id] = max(longest[id], c.GetWatchedSeconds())
+			}
+			moved[id] = moved[id] || otherShard
+		}
+	}
+	for _, c := range stopped.customers {
+		longer := c.GetWatchedSeconds() > longest[c.GetCustomer()]+headStart
+		if moved[c.GetCustomer()] && c.GetState() == watched && longer {
+			n++
+		}
+	}
+	return n
+}

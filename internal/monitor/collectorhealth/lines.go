@@ -1,0 +1,110 @@
+package collectorhealth
+
+import (
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/tidegate/tidegate/internal/congestion"
+	"github.com/tidegate/tidegate/internal/format"
+	"github.com/tidegate/tidegate/policy"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
+)
+
+// Witnesses returns what port counters and collectors know of lines, by customer. Of several measured capacities it takes the
+// highest, since a collector may see only a part of the traffic.
+func (r *Registry) Witnesses(s *policy.State) map[string]congestion.Witnesses {
+	out := map[string]congestion.Witnesses{}
+	for id, l := range r.allLines() {
+		if l.load == nil {
+			continue
+		}
+		w := congestion.Witnesses{Port: congestion.Port{Reading: l.port.Reading}}
+		if s.ActiveCountOf(l.customer.ID) == 0 { // samples include what rules drop
+			w.Load = l.sampledMax
+			w.UsualLoad = l.sampledMax
+		}
+		out[id] = w
+	}
+	now := r.now()
+	for _, c := range r.all() {
+		if _, quarantined := s.Quarantined(c.GetDetector(), now); quarantined || r.collectorState(c, now) != working {
+			continue
+		}
+		for _, view := range c.GetCustomers() {
+			w := out[view.GetCustomer()]
+			if bits := view.GetLine().GetCapacityBitsPerSecond(); bits > w.Measured.Bits {
+				w.Measured = congestion.Capacity{Bits: bits, Source: congestion.Source(view.GetLine().GetCapacitySource())}
+				out[view.GetCustomer()] = w
+			}
+		}
+	}
+	return out
+}
+
+// LineWords is the account of a line for people. What is not known is empty.
+type LineWords struct {
+	State    string // such as "congested (measured by probes)"
+	Probes   string // such as "25 % lost, 48.0 ms of added delay"
+	Capacity string // unless it is the stated one
+	// Adoptable says that the capacity is a measurement, which tidegate customer adopt-capacity accepts.
+	Adoptable bool
+}
+
+// DescribeLine words the account of a line, which may be nil.
+func DescribeLine(l *pb.Line) LineWords {
+	var out LineWords
+	if l.GetSource() != "" {
+		out.State = fmt.Sprintf("%s (%s)", l.GetState(), sourceWords(congestion.Source(l.GetSource())))
+	}
+	if l != nil && l.ProbeLossShare != nil {
+		out.Probes = format.Percent(l.GetProbeLossShare()) + " lost"
+	}
+	if delay := l.GetProbeDelay(); delay != nil {
+		out.Probes += fmt.Sprintf(", %.1f ms of added delay", float64(delay.AsDuration())/float64(time.Millisecond))
+	}
+	if source := congestion.Source(l.GetCapacitySource()); l.GetCapacityBitsPerSecond() > 0 && source != congestion.ByInventory {
+		out.Capacity = fmt.Sprintf("~%s (%s)", format.Rate(l.GetCapacityBitsPerSecond()), sourceWords(source))
+		out.Adoptable = source.Measured()
+	}
+	return out
+}
+
+func sourceWords(s congestion.Source) string {
+	switch s {
+	case congestion.ByProbes:
+		return "measured by probes"
+	case congestion.ByCounters:
+		return "measured by port counters"
+	case congestion.ByUsualTraffic:
+		return "estimated from the usual traffic"
+	case congestion.ByDetector:
+		return "estimated by the detector"
+	case congestion.ByInventory:
+		return "estimated from the stated capacity"
+	case congestion.ByPortSpeed:
+		return "the speed of its ports"
+	}
+	return "estimated"
+}
+
+// MeasuredText says for how many customers the line is measured. It is empty without customers, or if the node is too old to say.
+func MeasuredText(r *pb.GetDetectionResponse) string {
+	total := r.GetLinesMeasured()
+	for _, group := range r.GetUnmeasured() {
+		total += group.GetCount()
+	}
+	if total == 0 {
+		return ""
+	}
+	return fmt.Sprintf("measured for %d of %s", r.GetLinesMeasured(), format.Plural(int(total), "customer"))
+}
+
+// UnmeasuredText names customers whose lines are not measured, and says why.
+func UnmeasuredText(group *pb.UnmeasuredLines) string {
+	names := strings.Join(group.GetCustomers(), ", ")
+	if more := int(group.GetCount()) - len(group.GetCustomers()); more > 0 {
+		names += fmt.Sprintf(" and %d more", more)
+	}
+	return fmt.Sprintf("Not measured for %s: %s", names, group.GetReason())
+}

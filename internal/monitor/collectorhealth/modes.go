@@ -1,0 +1,179 @@
+package collectorhealth
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+
+	"github.com/tidegate/tidegate/internal/format"
+	"github.com/tidegate/tidegate/policy/inventory"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
+)
+
+// The values of Collector.local_mode.
+const (
+	AlwaysObserves    = "observe"
+	ObservesUntilLive = "until-live"
+	FollowsCluster    = "cluster"
+)
+
+const (
+	// namesInText fit one line of a terminal.
+	namesInText = 5
+	// maxNames keeps a status small in a network with many customers.
+	maxNames = 1000
+)
+
+// NewAdvice returns advice about some names, or nothing if there are none. The first verb of the text is replaced by a short list of them.
+func NewAdvice(kind string, names []string, text string, args ...any) []*pb.Advice {
+	if len(names) == 0 {
+		return nil
+	}
+	args = append([]any{format.Some(names, namesInText)}, args...)
+	return []*pb.Advice{{Kind: kind, Text: fmt.Sprintf(text, args...), Names: names[:min(len(names), maxNames)]}}
+}
+
+// LiveText says how many customers are live, such as "5 of 41 live"; empty if that is not known.
+func LiveText(s *pb.DetectionSummary) string {
+	if s.GetCustomers() == 0 {
+		return ""
+	}
+	return fmt.Sprintf("%d of %d live", s.GetCustomersLive(), s.GetCustomers())
+}
+
+// modes is the result of the cluster's modes and the collectors' own settings together.
+type modes struct {
+	live     map[inventory.CustomerID]bool
+	warnings []*pb.Advice
+}
+
+// modes reads the cluster's part from the state, so a change shows before the collectors have fetched it.
+func (j *judgement) modes() modes {
+	m := modes{live: map[inventory.CustomerID]bool{}}
+	if j.state == nil || len(j.collectors) == 0 {
+		return m
+	}
+	collectors := slices.DeleteFunc(slices.Clone(j.collectors), j.replaced)
+	for _, c := range collectors {
+		live, overridden := j.modesAt(c)
+		for _, id := range live {
+			m.live[id] = true
+		}
+		m.warnings = append(m.warnings, overrideAdvice(c.Collector, overridden)...)
+	}
+	var detectors []string
+	for _, c := range j.collectors {
+		detectors = append(detectors, c.GetDetector())
+	}
+	documents := slices.Collect(j.state.Documents(inventory.KindDetector))
+	m.warnings = slices.Concat(m.warnings, j.differingModes(collectors), UnusedSettings(documents, slices.Compact(detectors)))
+	return m
+}
+
+// modesAt returns the customers for which a collector asks for rules, and those that only its own settings keep in observe mode.
+func (j *judgement) modesAt(c *judged) (live []inventory.CustomerID, overridden []string) {
+	network := j.state.DetectorMode(c.GetDetector())
+	shard := ShardOf(c.Collector)
+	forces := forcedBy(c.Collector, c.customers)
+	for customer := range j.state.Customers() {
+		mode := cmp.Or(j.state.CustomerMode(customer), network)
+		waits := mode == "" && c.GetLocalMode() == ObservesUntilLive
+		switch {
+		case mode == inventory.DetectionObserve || waits || !shard.Has(string(customer.ID), customer.Circuit.Name):
+		case !forces(string(customer.ID)):
+			live = append(live, customer.ID)
+		case mode == inventory.DetectionMitigate:
+			overridden = append(overridden, string(customer.ID))
+		}
+	}
+	return live, overridden
+}
+
+func alwaysObserves(c *pb.Collector) bool {
+	return c.GetLocalMode() == AlwaysObserves || (c.GetLocalMode() == "" && c.GetObserve())
+}
+
+// replaced reports whether a collector is down, and one that is not watches all of its customers. Otherwise its last settings still count.
+func (j *judgement) replaced(c *judged) bool {
+	return c.GetState() == down && slices.ContainsFunc(j.collectors, func(other *judged) bool {
+		return other.GetState() != down && other.watchesAllOf(c)
+	})
+}
+
+// forcedBy returns a test of whether a collector's own settings keep a customer in observe mode. An older collector does not say
+// why it observes, so it counts as forcing that until it reports otherwise.
+func forcedBy(c *pb.Collector, views []*pb.CustomerDetection) func(customer string) bool {
+	older := c.GetLocalMode() == ""
+	byDefault := alwaysObserves(c)
+	exceptions := map[string]bool{}
+	for _, view := range views {
+		forced := view.GetObserveForced() || (older && view.GetObserve())
+		if forced != byDefault {
+			exceptions[view.GetCustomer()] = true
+		}
+	}
+	return func(customer string) bool { return byDefault != exceptions[customer] }
+}
+
+// Overrides warns of the collectors whose own settings would keep some customers in observe mode.
+func (r *Registry) Overrides(customers []string) (out []*pb.Advice) {
+	for _, c := range r.all() {
+		forces := forcedBy(c, c.GetCustomers())
+		forced := slices.DeleteFunc(slices.Clone(customers), func(id string) bool { return !forces(id) })
+		out = append(out, overrideAdvice(c, forced)...)
+	}
+	return out
+}
+
+func overrideAdvice(c *pb.Collector, customers []string) []*pb.Advice {
+	if c.GetLocalMode() == "" {
+		return NewAdvice("mode_overridden", customers, "Collector %[2]s still observes %[1]s, and is too old to report why. It follows mode mitigate "+
+			"within 15 seconds, unless its --observe flag or its --detect-config file overrides that.", c.GetName())
+	}
+	return NewAdvice("mode_overridden", customers, "Mode mitigate has no effect for %s on collector %s, whose own settings override it. "+
+		"Add --until-live to its --observe flag, or remove observe from its --detect-config file, and restart it.", c.GetName())
+}
+
+// differingModes warns of collectors that mitigate while the others of their detector wait for customers to go live.
+func (j *judgement) differingModes(collectors []*judged) []*pb.Advice {
+	var names []string
+	for _, c := range collectors {
+		waits := func(other *judged) bool {
+			return other.GetDetector() == c.GetDetector() && other.GetLocalMode() == ObservesUntilLive
+		}
+		mitigatesAll := c.GetLocalMode() == FollowsCluster && j.state.DetectorMode(c.GetDetector()) == ""
+		if mitigatesAll && slices.ContainsFunc(collectors, waits) {
+			names = append(names, c.GetName())
+		}
+	}
+	return NewAdvice("modes_differ", names, "Unlike the other collectors, %s runs without --observe and mitigates. "+
+		"Set one mode for all with tidegate detector observe --all, or tidegate detector live --all.")
+}
+
+// Detectors returns the names in the certificates of the known collectors.
+func (r *Registry) Detectors() (names []string) {
+	for _, c := range r.all() {
+		names = append(names, c.GetDetector())
+	}
+	return slices.Compact(names)
+}
+
+// UnusedSettings warns of the documents whose detection settings reach none of the detectors that have collectors.
+func UnusedSettings(documents []inventory.Document, detectors []string) []*pb.Advice {
+	var unused []string
+	for _, d := range documents {
+		settings := inventory.DetectionOf(d)
+		reaches := len(detectors) > 0
+		if d.Ref().Kind == inventory.KindDetector {
+			reaches = slices.Contains(detectors, d.Ref().Name)
+		}
+		if !settings.IsZero() && !reaches {
+			unused = append(unused, d.Ref().String())
+		}
+	}
+	fix := "A Detector document needs the name in the collectors' certificate: " + format.Some(detectors, namesInText) + "."
+	if len(detectors) == 0 {
+		fix = "None has reported yet; those that tidegate init sets up use the Detector document named flows."
+	}
+	return NewAdvice("unused_settings", unused, "The detection settings of %s reach no collector. %s", fix)
+}

@@ -1,0 +1,179 @@
+package collectorhealth
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"strings"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/durationpb"
+
+	"github.com/tidegate/tidegate/internal/flow/ports"
+	"github.com/tidegate/tidegate/internal/router/telemetry/snmp"
+	"github.com/tidegate/tidegate/internal/sleep"
+	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/inventory"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
+)
+
+// pollEvery is how often a node reads customers' ports. SNMP rates are means over twenty such periods or more.
+const pollEvery = 2 * time.Second
+
+// Poller reads outbound interface counters. It is an *snmp.Meter.
+type Poller interface {
+	Ask(ctx context.Context, ports []snmp.Port)
+	Load(p snmp.Port, now time.Time) (snmp.Load, string)
+	Close()
+}
+
+// reading is what is known of a customer's line at one time.
+type reading struct {
+	load    *pb.PortLoad // nil: see missing
+	missing string
+	// The traffic that samples show. Collectors may get the same samples or different ones, so it lies between these.
+	sampledMax, sampledSum float64
+	sampled                bool
+}
+
+// WatchPorts reads the ports that customers name until ctx ends. Poller is nil if the node has no SNMP credentials.
+// Every node does so by itself, so that the readings need no leader.
+func (r *Registry) WatchPorts(ctx context.Context, current func() *policy.State, poller Poller) error {
+	if poller != nil {
+		defer poller.Close()
+	}
+	for sleep.For(ctx, pollEvery) == nil {
+		r.readPorts(ctx, current(), poller)
+	}
+	return nil
+}
+
+func (r *Registry) readPorts(ctx context.Context, s *policy.State, poller Poller) {
+	now := r.now()
+	before := r.allLines()
+	lines := map[string]customerLine{}
+	hosts := map[inventory.CustomerID]bool{}
+	for c := range s.Customers() {
+		hosts[c.Within] = true
+		if len(c.Ports) > 0 {
+			lines[string(c.ID)] = nextLine(before[string(c.ID)], c)
+		}
+	}
+	r.takeReports(lines, s, now)
+	var polled []snmp.Port
+	for id, l := range lines {
+		if own := snmpPorts(l.customer); len(own) > 0 {
+			polled = append(polled, own...)
+			l.load, l.missing = poll(poller, own, now)
+		}
+		l.check(now, s.ActiveCountOf(l.customer.ID) > 0, hosts[l.customer.ID])
+		lines[id] = l
+	}
+	if poller != nil {
+		poller.Ask(ctx, polled)
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.lines = lines
+}
+
+// takeReports gives each line the newest reading of a working collector, and the traffic that the collectors' samples show.
+func (r *Registry) takeReports(lines map[string]customerLine, s *policy.State, now time.Time) {
+	for _, c := range r.all() {
+		if _, quarantined := s.Quarantined(c.GetDetector(), now); quarantined || r.collectorState(c, now) != working {
+			continue
+		}
+		for _, view := range c.GetCustomers() {
+			l, wanted := lines[view.GetCustomer()]
+			if !wanted {
+				continue
+			}
+			l.missing = cmp.Or(strings.Join(view.GetPortProblems(), "; "), l.missing)
+			l.sampled = l.sampled || view.SampledBitsPerSecond != nil
+			l.sampledMax = max(l.sampledMax, view.GetSampledBitsPerSecond())
+			l.sampledSum += view.GetSampledBitsPerSecond()
+			age := view.GetPort().GetAge().AsDuration() + now.Sub(c.GetLastContact().AsTime())
+			newest := l.load == nil || age < l.load.GetAge().AsDuration()
+			if view.GetPort() != nil && age <= ports.MaxAge && newest {
+				l.load = proto.CloneOf(view.GetPort())
+				l.load.Age = durationpb.New(age)
+			}
+			lines[view.GetCustomer()] = l
+		}
+	}
+}
+
+func snmpPorts(c *inventory.Customer) (out []snmp.Port) {
+	for _, p := range c.Ports {
+		if agent, err := inventory.ParseAgent(p.SNMP); err == nil {
+			out = append(out, snmp.Port{Agent: agent, Interface: p.Interface})
+		}
+	}
+	return out
+}
+
+// poll adds up the last answers about some ports, or says why it cannot.
+func poll(poller Poller, all []snmp.Port, now time.Time) (sum *pb.PortLoad, missing string) {
+	if poller == nil {
+		return nil, "this node's config file has no snmp section"
+	}
+	var loads []*pb.PortLoad
+	var counted []snmp.Port // as the routers name them
+	for _, p := range all {
+		one, why := poller.Load(p, now)
+		if why != "" {
+			return nil, p.Agent.Addr().String() + " " + why
+		}
+		p.Interface = one.Name
+		if slices.Contains(counted, p) {
+			continue
+		}
+		counted = append(counted, p)
+		load := &pb.PortLoad{
+			BitsPerSecond: 8 * float64(one.Rate), PacketsPerSecond: one.Packets, SpeedBitsPerSecond: 8 * float64(one.Speed),
+			Interval: durationpb.New(one.Over), Age: durationpb.New(max(now.Sub(one.At), 0)),
+		}
+		if one.HasDiscards {
+			load.DiscardsPerSecond = &one.Discards
+		}
+		if one.Down {
+			load.PortsDown = 1
+		}
+		loads = append(loads, load)
+	}
+	return ports.Sum(loads), ""
+}
+
+func (r *Registry) allLines() map[string]customerLine {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.lines
+}
+
+// Port returns what the counters of a customer's ports show, or nil without a fresh reading. The caller must not modify it.
+func (r *Registry) Port(customer string) *pb.PortLoad { return r.allLines()[customer].load }
+
+// PolledPorts returns the readings by SNMP, which collectors need for detection.
+func (r *Registry) PolledPorts() map[string]*pb.PortLoad {
+	out := map[string]*pb.PortLoad{}
+	for id, l := range r.allLines() {
+		if l.load != nil && l.customer.Ports[0].SNMP != "" {
+			out[id] = l.load
+		}
+	}
+	return out
+}
+
+// sendsOnlyCounters reports whether an exporter is an access switch that samples no packets, so that detection does not depend on it.
+func (j *judgement) sendsOnlyCounters(c *judged, e *pb.Exporter) bool {
+	if e.GetLastFlow() != nil || !slices.ContainsFunc(c.GetExporters(), delivers) {
+		return false
+	}
+	for _, l := range j.lines {
+		if slices.Contains(l.agents, e.GetAddress()) {
+			return true
+		}
+	}
+	return false
+}

@@ -1,0 +1,133 @@
+package collectorhealth
+
+import (
+	"context"
+	"net/netip"
+	"testing"
+	"time"
+
+	"google.golang.org/protobuf/types/known/durationpb"
+
+	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/internal/router/telemetry/snmp"
+	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/inventory"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
+)
+
+// portRig is a node with one customer, whose access switch sends counters and no flows.
+type portRig struct {
+	*Registry
+	clock  *clock
+	mbps   float64 // the stated capacity
+	port   inventory.Port
+	poller Poller
+}
+
+func newPortRig() *portRig {
+	clock := newClock()
+	return &portRig{Registry: New(clock.now), clock: clock, mbps: 1000, port: inventory.Port{SFlow: "192.0.2.9", Interface: "7"}}
+}
+
+func (r *portRig) run(t *testing.T, seconds int, load *pb.PortLoad, sampledMbps float64) {
+	t.Helper()
+	customer := &inventory.Customer{
+		ID: "a", Official: []netip.Prefix{netip.MustParsePrefix("203.0.113.0/24")},
+		Capacity: flowspec.BytesPerSecond(r.mbps * 1e6 / 8), Ports: []inventory.Port{r.port},
+	}
+	s, err := policy.NewState().Apply(policy.Entry{Index: 1, At: r.clock.at}, []policy.Change{&policy.PutDocument{Document: customer}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	for range seconds / 10 {
+		r.clock.pass(10)
+		c := sound("one")
+		if r.port.SFlow != "" {
+			c.Exporters = append(c.Exporters, &pb.Exporter{Address: r.port.SFlow, Protocol: "sFlow v5", LastDatagram: ago(50)})
+		}
+		c.Customers[0].Port = load
+		c.Customers[0].SampledBitsPerSecond = new(sampledMbps * 1e6)
+		report(t, r.Registry, c)
+		r.readPorts(t.Context(), s, r.poller)
+	}
+}
+
+func portLoad(speedMbps, mbps, discards float64) *pb.PortLoad {
+	return &pb.PortLoad{SpeedBitsPerSecond: speedMbps * 1e6, BitsPerSecond: mbps * 1e6, DiscardShare: &discards}
+}
+
+func TestCountersContradict(t *testing.T) {
+	for _, row := range []struct {
+		name    string
+		load    *pb.PortLoad
+		sampled float64
+		kind    string
+	}{
+		{"a shaped line on a faster port", portLoad(10_000, 400, 0), 400, ""},
+		{"no counters", nil, 400, PortCounters},
+		{"stale counters", &pb.PortLoad{Age: durationpb.New(91 * time.Second)}, 400, PortCounters},
+		{"a slower port", portLoad(100, 40, 0), 40, Capacity},
+		{"one port is down", &pb.PortLoad{SpeedBitsPerSecond: 500e6, PortsDown: 1}, 400, ""},
+		{"just above the capacity", portLoad(10_000, 1190, 0), 1190, ""},
+		{"well above it", portLoad(10_000, 1230, 0), 1230, Capacity},
+		{"a flood fills the line", portLoad(10_000, 840, 0.8), 5000, ""},
+		{"it fills below the capacity", portLoad(10_000, 810, 0.021), 900, Capacity},
+		{"microbursts", portLoad(10_000, 400, 0.019), 400, ""},
+		{"samples show somewhat more", portLoad(1000, 100, 0), 145, ""},
+		{"samples show far more", portLoad(1000, 100, 0), 155, SamplingRate},
+		{"samples show less", portLoad(1000, 100, 0), 32, ""},
+		{"samples show far less", portLoad(1000, 100, 0), 28, SamplingRate},
+		{"too little to compare", portLoad(1000, 48, 0), 0, ""},
+	} {
+		t.Run(row.name, func(t *testing.T) {
+			r := newPortRig()
+			r.run(t, 170, row.load, row.sampled)
+			want(t, r.Registry, OK)
+			r.run(t, 150, row.load, row.sampled)
+			if row.kind == "" {
+				want(t, r.Registry, OK)
+			} else {
+				want(t, r.Registry, Degraded, row.kind+" warning")
+			}
+			if got := r.Port("a"); (got == nil) != (row.kind == PortCounters) {
+				t.Errorf("the reading is %v", got)
+			}
+		})
+	}
+}
+
+func TestWrongCapacityIsReportedUntilCorrected(t *testing.T) {
+	r := newPortRig()
+	r.run(t, 200, portLoad(10_000, 1900, 0), 1900)
+	r.run(t, 3600, portLoad(10_000, 100, 0), 100)
+	want(t, r.Registry, Degraded, "capacity warning")
+	r.mbps = 2000
+	r.run(t, 10, portLoad(10_000, 100, 0), 100)
+	want(t, r.Registry, OK)
+}
+
+// fullPort answers once it has been asked.
+type fullPort struct{ asked []snmp.Port }
+
+func (f *fullPort) Ask(_ context.Context, ports []snmp.Port) { f.asked = ports }
+func (f *fullPort) Close()                                   {}
+
+func (f *fullPort) Load(p snmp.Port, now time.Time) (snmp.Load, string) {
+	if len(f.asked) == 0 || f.asked[0] != p {
+		return snmp.Load{}, "was not asked"
+	}
+	return snmp.Load{At: now, Rate: 125e6, Speed: 125e6, Packets: 75_000, Discards: 25_000, HasDiscards: true}, ""
+}
+
+func TestPolledPorts(t *testing.T) {
+	r := newPortRig()
+	r.port = inventory.Port{SNMP: "192.0.2.9", Interface: "7"}
+	r.run(t, 200, nil, 0)
+	want(t, r.Registry, Degraded, "port_counters warning")
+	r.poller = &fullPort{}
+	r.run(t, 20, nil, 0)
+	want(t, r.Registry, OK)
+	if got := r.PolledPorts()["a"]; got.GetBitsPerSecond() != 1e9 || got.GetDiscardShare() != 0.25 {
+		t.Errorf("collectors get %v", got)
+	}
+}

@@ -1,0 +1,238 @@
+package collectorhealth
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/tidegate/tidegate/internal/format"
+	"github.com/tidegate/tidegate/policy"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
+)
+
+// The states of detection as a whole.
+const (
+	None     = "none"
+	OK       = "ok"
+	Unknown  = "unknown"
+	Degraded = "degraded"
+	Lost     = "lost"
+)
+
+// The severities of a problem.
+const (
+	Page    = "page"
+	Warning = "warning"
+)
+
+// The kinds of problem.
+const (
+	CollectorDown  = "collector_down"
+	CollectorHung  = "collector_hung"
+	NoFlows        = "no_flows"
+	NoCustomers    = "no_customers"
+	StaleInventory = "stale_inventory"
+	Loss           = "loss"
+	ExporterSilent = "exporter_silent"
+	ExporterUnused = "exporter_unused"
+	Kafka          = "kafka"
+	ShardUnserved  = "shard_unserved"
+	Quarantine     = "quarantine"
+)
+
+// bearableLoss is the loss up to which corrected rates still show an attack in time.
+const bearableLoss = 0.2
+
+// judgement is the state of all collectors at one time.
+type judgement struct {
+	now        time.Time
+	state      *policy.State // nil: not known
+	collectors []*judged
+	lines      map[string]customerLine
+	problems   []*pb.DetectionProblem
+}
+
+// judged is a copy of a collector with its states set.
+type judged struct {
+	*pb.Collector
+	customers []*pb.CustomerDetection
+	exporters map[string]*pb.Exporter
+}
+
+func (r *Registry) judge(now time.Time, s *policy.State) *judgement {
+	j := &judgement{now: now, state: s, lines: r.allLines()}
+	for _, c := range r.all() {
+		one := &judged{Collector: withoutCustomers(c), customers: c.GetCustomers(), exporters: map[string]*pb.Exporter{}}
+		one.State = r.collectorState(c, now)
+		for _, e := range one.GetExporters() {
+			e.State = Unknown
+			if one.GetState() == working {
+				e.State = exporterState(c, e)
+			}
+			if e.GetState() == silent || e.GetState() == Unknown {
+				e.FlowsPerSecond = 0
+				e.CustomerShare = nil
+			}
+			one.exporters[e.GetAddress()] = e
+		}
+		j.collectors = append(j.collectors, one)
+	}
+	for _, c := range j.collectors {
+		j.checkCollector(c)
+		for _, e := range c.GetExporters() {
+			j.checkExporter(c, e)
+		}
+		j.adviseFullExport(c)
+	}
+	j.checkShards()
+	j.checkPorts()
+	j.checkQuarantines()
+	slices.SortStableFunc(j.problems, func(a, b *pb.DetectionProblem) int { return cmp.Compare(a.GetSeverity(), b.GetSeverity()) })
+	return j
+}
+
+// add notes a problem, which pages unless it is covered. E may be nil.
+func (j *judgement) add(kind string, covered bool, c *judged, e *pb.Exporter, text, advice string) {
+	p := &pb.DetectionProblem{
+		Kind: kind, Severity: Page, Detector: c.GetDetector(), Collector: c.GetName(), Exporter: e.GetAddress(), Text: text, Advice: advice,
+	}
+	if covered {
+		p.Severity = Warning
+	}
+	j.problems = append(j.problems, p)
+}
+
+func (j *judgement) checkCollector(c *judged) {
+	name := "collector " + c.GetName()
+	switch {
+	case c.GetState() == Unknown:
+	case c.GetState() == down:
+		j.addDown(c)
+	case c.GetState() == hung:
+		j.add(CollectorHung, j.covered(c), c, nil,
+			name+" runs, but has not examined flows for "+seconds(sinceOrStart(c.Collector, c.GetLastTick())),
+			"Restart it. SIGQUIT first writes its stack traces to the log.")
+	case c.GetKafkaProblem() != "":
+		j.add(Kafka, j.covered(c), c, nil, name+" misses flows from Kafka: "+c.GetKafkaProblem(),
+			"Reading resumes by itself. Check the brokers and the --kafka flags; for old messages, the clocks and the collector's load.")
+	case len(c.GetExporters()) == 0 && sinceOrStart(c.Collector, nil) >= silentAfter:
+		j.add(NoFlows, j.covered(c), c, nil, name+" receives no flows",
+			"Check that the routers export to its --listen address or to akvorado, and that --from lists them.")
+	case len(c.customers) == 0 && sinceOrStart(c.Collector, nil) >= silentAfter:
+		nothingToDefend := j.state != nil && !j.hasCustomers(ShardOf(c.Collector))
+		j.add(NoCustomers, nothingToDefend || j.covered(c), c, nil, name+" knows no customers",
+			"Import the customers. If there are some, its log says why it cannot fetch them.")
+	case c.overloaded():
+		j.add(Loss, j.covered(c), c, nil, name+" drops "+format.Percent(c.GetLostShare())+" of the datagrams",
+			"Give it more CPU, raise net.core.rmem_max, or sample fewer packets.")
+	case lasts(c.Collector, c.GetInventoryConfirmed(), staleAfter): // it still defends the prefixes that it knows, so this does not page
+		j.add(StaleInventory, true, c, nil,
+			name+" has had no current inventory for "+seconds(sinceOrStart(c.Collector, c.GetInventoryConfirmed()))+", and misses changes",
+			"List all nodes in its --server, and check them with tidegate cluster status.")
+	}
+}
+
+func (j *judgement) addDown(c *judged) {
+	text := "collector " + c.GetName() + " has not reported for " + seconds(j.now.Sub(c.GetLastContact().AsTime()))
+	retire := "tidegate detector forget " + c.GetName()
+	if n := j.baselinesLostWith(c); n > 0 {
+		text += ", and other shards have taken over " + format.Plural(n, "customer") + " without its baselines and running attacks"
+		retire = "restart the others with --merge-baselines and its baselines file, then " + retire
+	}
+	j.add(CollectorDown, j.covered(c), c, nil, text, "Start it, or check its certificate and its connection to the nodes. If it is retired: "+retire)
+}
+
+func (j *judgement) checkExporter(c *judged, e *pb.Exporter) {
+	name := "exporter " + e.GetAddress()
+	at := "collector " + c.GetName()
+	if c.GetKafkaProblem() != "" { // that is the problem
+		return
+	}
+	if j.sendsOnlyCounters(c, e) {
+		return
+	}
+	covered := j.coveredAt(c, e.GetAddress())
+	switch e.GetState() {
+	case silent:
+		j.add(ExporterSilent, covered, c, e,
+			fmt.Sprintf("%s has sent nothing to %s for %s", name, at, seconds(sinceOrStart(c.Collector, e.GetLastDatagram()))),
+			"Check the router's export and the path to the collector. If it is retired: tidegate detector forget "+e.GetAddress())
+	case idle: // a standby router has nothing to sample
+		others := slices.ContainsFunc(c.GetExporters(), usable)
+		j.add(ExporterSilent, covered || others, c, e,
+			fmt.Sprintf("%s sends datagrams to %s, but no flows", name, at),
+			"If the router carries traffic, check that its interfaces are sampled and that it sends templates.")
+	case unused:
+		if len(c.customers) > 0 { // else that is the problem
+			j.add(ExporterUnused, covered, c, e, fmt.Sprintf("few or no samples that %s sends to %s reach a customer", name, at),
+				strings.Join(e.GetAdvice(), " "))
+		}
+	case lossy:
+		if !c.overloaded() { // else that is the problem
+			bearable := e.GetLossCorrected() && e.GetLostShare() < bearableLoss
+			j.add(Loss, covered || bearable, c, e,
+				fmt.Sprintf("%s of what %s sends to %s is lost", format.Percent(e.GetLostShare()), name, at),
+				"Check the path to the collector, and the router's export rate limit.")
+		}
+	}
+}
+
+func (j *judgement) checkQuarantines() {
+	if j.state == nil || len(j.collectors) == 0 { // an installation without collectors gets no alarm from here
+		return
+	}
+	for q := range j.state.Quarantines() {
+		if !j.quarantined(q.Source) {
+			continue
+		}
+		own := slices.DeleteFunc(slices.Clone(j.collectors), func(c *judged) bool { return c.GetDetector() != q.Source })
+		covered := len(own) > 0 && !slices.ContainsFunc(own, func(c *judged) bool { return !j.covered(c) })
+		j.add(Quarantine, covered, &judged{Collector: &pb.Collector{Detector: q.Source}}, nil,
+			"detector "+q.Source+" is quarantined",
+			fmt.Sprintf("Its signals start nothing (%s). When it is fixed: tidegate detector release %s --reason TEXT", q.Reason, q.Source))
+	}
+}
+
+func (j *judgement) quarantined(detector string) bool {
+	if j.state == nil {
+		return false
+	}
+	_, is := j.state.Quarantined(detector, j.now)
+	return is
+}
+
+func (c *judged) overloaded() bool { return lasts(c.Collector, c.GetLossySince(), sustained) }
+
+func usable(e *pb.Exporter) bool { return e.GetState() == OK }
+
+// standsIn reports whether other would start the mitigations that c cannot.
+func (j *judgement) standsIn(other, c *judged) bool {
+	sound := other.GetState() == working && len(other.customers) > 0 && !other.overloaded() && other.GetKafkaProblem() == ""
+	acts := !other.GetObserve() || c.GetObserve()
+	return other != c && sound && acts && other.watchesAllOf(c) && !j.quarantined(other.GetDetector())
+}
+
+// coveredAt reports whether another collector stands in for c at an exporter.
+func (j *judgement) coveredAt(c *judged, exporter string) bool {
+	return slices.ContainsFunc(j.collectors, func(other *judged) bool {
+		return j.standsIn(other, c) && usable(other.exporters[exporter])
+	})
+}
+
+// covered reports whether other collectors see all traffic that c saw.
+func (j *judgement) covered(c *judged) bool {
+	for _, e := range c.GetExporters() {
+		state := exporterState(c.Collector, e)
+		delivered := state == OK || state == lossy
+		if delivered && !j.coveredAt(c, e.GetAddress()) {
+			return false
+		}
+	}
+	return slices.ContainsFunc(j.collectors, func(other *judged) bool {
+		return j.standsIn(other, c) && slices.ContainsFunc(other.GetExporters(), usable)
+	})
+}
+
+func seconds(d time.Duration) string { return d.Round(time.Second).String() }

@@ -1,0 +1,114 @@
+package collectorhealth
+
+import (
+	"maps"
+	"math/rand/v2"
+	"slices"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/tidegate/tidegate/policy"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
+)
+
+// maxAnswer is the size in bytes from which an answer takes no further collector's services. gRPC clients accept 4 MiB.
+const maxAnswer = 2 << 20
+
+// Answer returns the answer to a collector's report: the latest services of the collectors that get flows which it does not get, and
+// whether one needs its own. Collectors with the same exporters exchange nothing. A service weakens the rules that spare it,
+// so the answer also names those whose services no longer count.
+func (r *Registry) Answer(state *policy.State, detector, name string) *pb.ReportCollectorResponse {
+	out := &pb.ReportCollectorResponse{}
+	all := r.all()
+	i := slices.IndexFunc(all, func(c *pb.Collector) bool { return keyOf(c) == key{detector, name} })
+	if i < 0 {
+		return out
+	}
+	own := all[i]
+	out.UntrustedDetectors = untrustedDetectors(state, all, r.now())
+	out.ForgottenCollectors = r.forgottenCollectors(all)
+	out.DefendedElsewhere = r.defendedElsewhere(state, own, all)
+	size := 0
+	for _, n := range rand.Perm(len(all)) { // so that each gets its turn when the answer is full
+		other := all[n]
+		if other == own || r.collectorState(other, r.now()) != working || !shareCustomers(own, other) {
+			continue
+		}
+		out.ServicesWanted = out.GetServicesWanted() || len(missingAt(other, own)) > 0
+		untrusted := slices.Contains(out.GetUntrustedDetectors(), other.GetDetector())
+		if untrusted || len(missingAt(own, other)) == 0 || size >= maxAnswer {
+			continue
+		}
+		from := other.GetDetector() + "/" + other.GetName()
+		for _, z := range other.GetServices() {
+			zone := &pb.ZoneServices{Collector: from, Prefix: z.GetPrefix(), Services: z.GetServices()}
+			size += proto.Size(zone)
+			out.Services = append(out.Services, zone)
+		}
+	}
+	return out
+}
+
+// untrustedDetectors returns those of the collectors' detectors that are quarantined or have a trust of 0.
+func untrustedDetectors(state *policy.State, collectors []*pb.Collector, now time.Time) []string {
+	var out []string
+	for _, c := range collectors {
+		_, quarantined := state.Quarantined(c.GetDetector(), now)
+		document, hasDocument := state.Detector(c.GetDetector())
+		if quarantined || (hasDocument && document.Trust == 0) {
+			out = append(out, c.GetDetector())
+		}
+	}
+	return slices.Compact(out)
+}
+
+// forgottenCollectors returns the forgotten names, except those of the collectors that have reported again.
+func (r *Registry) forgottenCollectors(known []*pb.Collector) []string {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return slices.DeleteFunc(slices.Sorted(maps.Keys(r.forgotten)), func(name string) bool {
+		return slices.ContainsFunc(known, func(c *pb.Collector) bool { return c.GetName() == name })
+	})
+}
+
+// shareCustomers reports whether some customer may be watched by both collectors.
+func shareCustomers(a, b *pb.Collector) bool {
+	return a.GetShards() != b.GetShards() || a.GetShard() == b.GetShard()
+}
+
+// missingAt returns the addresses of the exporters whose flows other gets, and c does not.
+func missingAt(c, other *pb.Collector) []string {
+	delivers := func(to *pb.Collector, e *pb.Exporter) bool {
+		state := exporterState(to, e)
+		return e.GetLastFlow() != nil && (state == OK || state == lossy)
+	}
+	has := map[string]bool{}
+	for _, e := range c.GetExporters() {
+		has[e.GetAddress()] = delivers(c, e)
+	}
+	var out []string
+	for _, e := range other.GetExporters() {
+		if delivers(other, e) && !has[e.GetAddress()] {
+			out = append(out, e.GetAddress())
+		}
+	}
+	return out
+}
+
+// adviseFullExport says at each exporter of c if a working collector lacks it. That one sees only a part of each customer's load.
+func (j *judgement) adviseFullExport(c *judged) {
+	advised := map[string]bool{}
+	for _, other := range j.collectors {
+		if other == c || c.GetState() != working || other.GetState() != working {
+			continue
+		}
+		for _, address := range missingAt(other.Collector, c.Collector) {
+			if !advised[address] {
+				advised[address] = true
+				e := c.exporters[address]
+				e.Advice = append(e.Advice, "Export to collector "+other.GetName()+" too: with a part of the flows, it can miss an overload.")
+			}
+		}
+	}
+}

@@ -1,0 +1,99 @@
+package collectorhealth
+
+import (
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/inventory"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
+)
+
+func TestServicesGoToCollectorsThatLackAnExporter(t *testing.T) {
+	for _, tc := range []struct {
+		name   string
+		change func(full, part *pb.Collector)
+		passed int // seconds between the two reports
+		shared bool
+	}{
+		{"the same exporters", func(_, _ *pb.Collector) {}, 0, false},
+		{"one is missing", func(_, part *pb.Collector) { part.Exporters = part.GetExporters()[:1] }, 0, true},
+		{"one has fallen silent", func(_, part *pb.Collector) { part.Exporters[1].LastDatagram = ago(300) }, 0, true},
+		{"the other collector is down", func(_, part *pb.Collector) { part.Exporters = nil }, 60, false},
+		{"other customers", func(full, part *pb.Collector) {
+			part.Exporters = nil
+			full.Shard = 1
+			full.Shards = 2
+			part.Shard = 2
+			part.Shards = 2
+		}, 0, false},
+	} {
+		t.Run(tc.name, func(t *testing.T) {
+			clock := newClock()
+			r := New(clock.now)
+			full := sound("full")
+			part := sound("part")
+			full.Services = []*pb.ZoneServices{{Prefix: "198.51.100.0/24", Services: []string{"ipv4 proto udp dport 51820"}}}
+			part.Services = []*pb.ZoneServices{{Prefix: "198.51.100.0/24", Services: []string{"ipv4 proto tcp dport 443"}}}
+			tc.change(full, part)
+			report(t, r, full)
+			clock.pass(tc.passed)
+			report(t, r, part)
+
+			toPart := r.Answer(policy.NewState(), "flows", "part")
+			if got := len(toPart.GetServices()) == 1; got != tc.shared || toPart.GetServicesWanted() {
+				t.Errorf("the collector with fewer exporters gets %v", toPart)
+			}
+			toFull := r.Answer(policy.NewState(), "flows", "full")
+			if tc.passed == 0 && (toFull.GetServicesWanted() != tc.shared || len(toFull.GetServices()) > 0) {
+				t.Errorf("the collector with all exporters gets %v", toFull)
+			}
+			shown := r.judge(clock.now(), nil).collectors[0]
+			if advised := len(shown.GetExporters()[1].GetAdvice()) > 0; len(shown.GetServices()) > 0 || (tc.shared && !advised) {
+				t.Errorf("the status shows %v", shown.Collector)
+			}
+		})
+	}
+}
+
+func TestServicesOfUntrustedDetectorsAreIgnored(t *testing.T) {
+	clock := newClock()
+	trust := func(share float64) policy.Change {
+		return &policy.PutDocument{Document: &inventory.Detector{Name: "tap", Trust: share}}
+	}
+	for _, tc := range []struct {
+		name   string
+		change policy.Change
+		shared bool
+	}{
+		{"some trust", trust(0.1), true},
+		{"no trust", trust(0), false},
+		{"quarantined", &policy.PutQuarantine{Quarantine: policy.Quarantine{Source: "tap", Until: clock.now().Add(time.Hour)}}, false},
+	} {
+		t.Run(tc.name, func(t *testing.T) {
+			state, err := policy.NewState().Apply(policy.Entry{Index: 1, At: clock.now()}, []policy.Change{tc.change})
+			if err != nil {
+				t.Fatal(err)
+			}
+			r := New(clock.now)
+			full := sound("full")
+			full.Services = []*pb.ZoneServices{{Prefix: "198.51.100.0/24", Services: []string{"ipv4 proto udp dport 51820"}}}
+			if err := r.Report("tap", full, sent); err != nil {
+				t.Fatal(err)
+			}
+			part := sound("part")
+			part.Exporters = nil
+			report(t, r, part)
+
+			got := r.Answer(state, "flows", "part")
+			if (len(got.GetServices()) > 0) != tc.shared || slices.Contains(got.GetUntrustedDetectors(), "tap") == tc.shared {
+				t.Errorf("the answer is %v", got)
+			}
+			r.Forget("full")
+			if got := r.Answer(state, "flows", "part").GetForgottenCollectors(); !slices.Equal(got, []string{"full"}) {
+				t.Errorf("forgotten: %v", got)
+			}
+		})
+	}
+}

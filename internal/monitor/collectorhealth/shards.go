@@ -1,0 +1,124 @@
+package collectorhealth
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/tidegate/tidegate/internal/detect/shard"
+	"github.com/tidegate/tidegate/internal/format"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
+)
+
+// namedCustomers is how many fit into an alert. The status lists all.
+const namedCustomers = 10
+
+// ShardOf returns the part of the customers that a collector watches.
+func ShardOf(c *pb.Collector) shard.Shard {
+	return shard.Shard{Index: c.GetShard(), Count: c.GetShards()}
+}
+
+// ShardText returns that part for a table.
+func ShardText(c *pb.Collector) string {
+	if ShardOf(c).Whole() {
+		return "all"
+	}
+	return ShardOf(c).String()
+}
+
+// watchesAllOf reports whether c has all customers of other.
+func (c *judged) watchesAllOf(other *judged) bool {
+	own := ShardOf(c.Collector)
+	return own.Whole() || own == ShardOf(other.Collector)
+}
+
+// newestSharded returns the collector whose number of shards is the intended one; nil if there is none, or if all have just started.
+func (j *judgement) newestSharded() *judged {
+	var newest *judged
+	settled := false
+	for _, c := range j.collectors {
+		if ShardOf(c.Collector).Whole() {
+			continue
+		}
+		settled = settled || j.now.Sub(c.GetStarted().AsTime()) >= downAfter
+		if newest == nil || c.GetStarted().AsTime().After(newest.GetStarted().AsTime()) {
+			newest = c
+		}
+	}
+	if !settled {
+		return nil
+	}
+	return newest
+}
+
+// checkShards finds the customers that no collector watches, also where a shard's collector has never reported.
+func (j *judgement) checkShards() {
+	newest := j.newestSharded()
+	if newest == nil {
+		return
+	}
+	var served []shard.Shard
+	for _, c := range j.collectors {
+		alive := c.GetState() == working || c.GetState() == Unknown
+		acts := !alwaysObserves(c.Collector) || alwaysObserves(newest.Collector)
+		if alive && acts {
+			served = append(served, ShardOf(c.Collector))
+		}
+	}
+	if slices.ContainsFunc(served, shard.Shard.Whole) {
+		return
+	}
+	var missing []string
+	for index := range newest.GetShards() {
+		if s := (shard.Shard{Index: index + 1, Count: newest.GetShards()}); !slices.Contains(served, s) {
+			missing = append(missing, s.String())
+		}
+	}
+	if len(missing) == 0 {
+		return
+	}
+	text := "no collector serves shard " + strings.Join(missing, ", ")
+	customers := j.unserved(served)
+	if len(customers) > 0 {
+		named := customers[:min(len(customers), namedCustomers)]
+		text += fmt.Sprintf(", with %s: %s", format.Plural(len(customers), "customer"), strings.Join(named, ", "))
+	}
+	if more := len(customers) - namedCustomers; more > 0 {
+		text += fmt.Sprintf(" and %d more", more)
+	}
+	harmless := j.state != nil && len(customers) == 0 && slices.ContainsFunc(served, shard.Shard.HasInfrastructure)
+	j.add(ShardUnserved, harmless, &judged{}, nil, text,
+		"Start a collector with --shard "+missing[0]+". tidegate detector status lists its customers as unseen.")
+}
+
+// unserved returns the customers that are in none of the shards, sorted.
+func (j *judgement) unserved(served []shard.Shard) []string {
+	if j.state == nil {
+		return nil
+	}
+	var out []string
+	for c := range j.state.Customers() {
+		own := map[uint32]shard.Shard{} // by the number of shards
+		has := func(s shard.Shard) bool {
+			if _, known := own[s.Count]; !known {
+				own[s.Count] = shard.Of(string(c.ID), c.Circuit.Name, s.Count)
+			}
+			return own[s.Count] == s
+		}
+		if !slices.ContainsFunc(served, has) {
+			out = append(out, string(c.ID))
+		}
+	}
+	slices.Sort(out)
+	return out
+}
+
+// hasCustomers reports whether the inventory has any in a shard.
+func (j *judgement) hasCustomers(s shard.Shard) bool {
+	for c := range j.state.Customers() {
+		if s.Has(string(c.ID), c.Circuit.Name) {
+			return true
+		}
+	}
+	return false
+}

@@ -1,0 +1,163 @@
+package collectorhealth
+
+import (
+	"fmt"
+	"net/netip"
+	"strings"
+	"testing"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/tidegate/tidegate/internal/detect/shard"
+	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/inventory"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
+)
+
+// part returns a collector that serves one of two shards.
+func part(name string, index uint32) *pb.Collector {
+	c := sound(name)
+	c.Shard = index
+	c.Shards = 2
+	return c
+}
+
+func TestShardsDoNotStandInForEachOther(t *testing.T) {
+	clock := newClock()
+	r := New(clock.now)
+	starting := part("one", 1)
+	starting.Started = ago(5)
+	report(t, r, starting)
+	want(t, r, OK)
+	report(t, r, part("one", 1))
+	want(t, r, Lost, "shard_unserved page")
+	report(t, r, part("two", 2))
+	want(t, r, OK)
+
+	clock.pass(31)
+	report(t, r, part("one", 1))
+	want(t, r, Lost, "collector_down page", "shard_unserved page")
+	observer := sound("observer")
+	observer.Observe = true
+	report(t, r, observer)
+	want(t, r, Lost, "collector_down page", "shard_unserved page")
+	report(t, r, part("spare", 2))
+	want(t, r, Degraded, "collector_down warning")
+}
+
+func TestUnservedShardNamesItsCustomers(t *testing.T) {
+	clock := newClock()
+	var ids []string
+	var changes []policy.Change
+	for i := range 8 {
+		ids = append(ids, fmt.Sprint("school-", i))
+		own := netip.PrefixFrom(netip.AddrFrom4([4]byte{20, 0, byte(i)}), 24)
+		customer := &inventory.Customer{ID: inventory.CustomerID(ids[i]), Official: []netip.Prefix{own}}
+		changes = append(changes, &policy.PutDocument{Document: customer})
+	}
+	s, err := policy.NewState().Apply(policy.Entry{Index: 1, At: clock.at}, changes)
+	if err != nil {
+		t.Fatal(err)
+	}
+	r := New(clock.now)
+	report(t, r, part("one", 1))
+	problems := r.Summary(s).GetProblems()
+	if len(problems) != 1 || problems[0].GetSeverity() != Page {
+		t.Fatalf("the problems are %v", problems)
+	}
+	for _, id := range ids {
+		own := shard.Of(id, "", 2)
+		if named := strings.Contains(problems[0].GetText(), id); named != (own.Index == 2) {
+			t.Errorf("%s is in shard %s, and the text is %q", id, own, problems[0].GetText())
+		}
+	}
+}
+
+func TestKafkaFaultPagesOnce(t *testing.T) {
+	r := New(newClock().now)
+	c := sound("one")
+	c.KafkaProblem = "the topic does not exist"
+	c.Exporters[0].LastDatagram = ago(70)
+	report(t, r, c)
+	want(t, r, Lost, "kafka page")
+	report(t, r, sound("two"))
+	want(t, r, Degraded, "kafka warning")
+}
+
+func TestNewShardDefersToTheFormer(t *testing.T) {
+	clock := newClock()
+	var changes []policy.Change
+	for _, id := range []inventory.CustomerID{"a", "b"} {
+		changes = append(changes, &policy.PutDocument{Document: &inventory.Customer{ID: id, Circuit: inventory.Circuit{Name: "ring", Capacity: 1e9}}})
+	}
+	s, err := policy.NewState().Apply(policy.Entry{Index: 1, At: clock.at}, changes)
+	if err != nil {
+		t.Fatal(err)
+	}
+	index := shard.Of("a", "ring", 2).Index
+	for name, row := range map[string]struct {
+		change   func(former *pb.Collector)
+		deferred int
+	}{
+		"it has moved":             {func(*pb.Collector) {}, 1},
+		"a spare of the same":      {func(c *pb.Collector) { c.Shard = index }, 0},
+		"both have learned alike":  {func(c *pb.Collector) { c.Customers[0].WatchedSeconds = 5 }, 0},
+		"it has half a circuit":    {func(c *pb.Collector) { c.Customers = c.GetCustomers()[:1] }, 0},
+		"its inventory is stale":   {func(c *pb.Collector) { c.InventoryConfirmed = ago(61) }, 0},
+		"the former hangs":         {func(c *pb.Collector) { c.LastTick = ago(31) }, 0},
+		"the former only observes": {func(c *pb.Collector) { c.Customers[0].Observe = true }, 0},
+		"it lacks an exporter":     {func(c *pb.Collector) { c.Exporters = c.GetExporters()[:1] }, 0},
+	} {
+		r := New(clock.now)
+		former := part("former", 3-index)
+		former.Customers[0].WatchedSeconds = 3600
+		former.Customers = append(former.Customers, &pb.CustomerDetection{Customer: "b"})
+		row.change(former)
+		report(t, r, former)
+		report(t, r, part("new", index))
+		got := r.Answer(s, "flows", "new").GetDefendedElsewhere()
+		if len(got) != row.deferred || len(r.Answer(s, "flows", "former").GetDefendedElsewhere()) > 0 {
+			t.Errorf("%s: the new shard defers %q", name, got)
+		}
+	}
+	r := New(clock.now)
+	heir := part("heir", index)
+	heir.Customers = []*pb.CustomerDetection{{Customer: "a", WatchedSeconds: 3600}, {Customer: "b"}}
+	report(t, r, heir)
+	report(t, r, part("interim", 3-index))
+	if got := r.Answer(s, "flows", "interim").GetDefendedElsewhere(); len(got) != 1 {
+		t.Errorf("a shard that had the customer only briefly defers %q", got)
+	}
+}
+
+func TestRetiredShardNamesLostBaselines(t *testing.T) {
+	clock := newClock()
+	r := New(clock.now)
+	retired := part("two", 2)
+	retired.Customers[0].WatchedSeconds = 3600
+	report(t, r, retired)
+	clock.pass(31)
+	for seconds, lost := range map[uint32]bool{30: true, 3630: false} {
+		heir := sound("one")
+		heir.Customers[0].WatchedSeconds = seconds
+		report(t, r, heir)
+		if p := r.Summary(nil).GetProblems()[0]; strings.Contains(p.GetAdvice(), "--merge-baselines") != lost {
+			t.Errorf("with a baseline of %d s: %v", seconds, p)
+		}
+	}
+}
+
+func TestStaleInventoryWarns(t *testing.T) {
+	r := New(newClock().now)
+	for age, state := range map[int][]string{59: {OK}, 61: {Degraded, "stale_inventory warning"}} {
+		c := sound("one")
+		c.InventoryConfirmed = ago(age)
+		report(t, r, c)
+		want(t, r, state...)
+	}
+	registry := prometheus.NewRegistry()
+	registry.MustRegister(NewMetrics(r, policy.NewState))
+	if families, err := registry.Gather(); err != nil || !strings.Contains(fmt.Sprint(families), StaleInventory) {
+		t.Errorf("no metric has that kind of problem: %v", err)
+	}
+}

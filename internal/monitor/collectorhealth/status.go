@@ -1,0 +1,155 @@
+package collectorhealth
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+
+	"github.com/tidegate/tidegate/policy"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
+)
+
+// The states of a customer.
+const (
+	unseen   = "unseen"
+	learning = "learning"
+	watched  = "watched"
+)
+
+// Summary says whether attacks are detected now.
+func (r *Registry) Summary(s *policy.State) *pb.DetectionSummary {
+	j := r.judge(r.now(), s)
+	return j.summary(j.modes())
+}
+
+// Problems returns the problems of Summary, without the cost of counting the live customers.
+func (r *Registry) Problems(s *policy.State) []*pb.DetectionProblem {
+	return r.judge(r.now(), s).problems
+}
+
+func (j *judgement) summary(m modes) *pb.DetectionSummary {
+	out := &pb.DetectionSummary{Problems: j.problems, Collectors: uint32(len(j.collectors))}
+	var observing uint32
+	waiting := false
+	for _, c := range j.collectors {
+		waiting = waiting || c.GetState() == Unknown
+		if c.GetState() != working {
+			continue
+		}
+		out.CollectorsWorking++
+		if c.GetObserve() {
+			observing++
+		}
+	}
+	out.Observe = observing > 0 && observing == out.GetCollectorsWorking()
+	out.Warnings = m.warnings
+	if j.state != nil && j.state.CustomerCount() > 0 && len(j.collectors) > 0 {
+		out.Customers = uint32(j.state.CustomerCount())
+		out.CustomersLive = uint32(len(m.live))
+		out.Observe = len(m.live) == 0
+	}
+	switch {
+	case len(j.collectors) == 0:
+		out.State = None
+	case len(j.problems) > 0 && j.problems[0].GetSeverity() == Page:
+		out.State = Lost
+	case len(j.problems) > 0:
+		out.State = Degraded
+	case waiting:
+		out.State = Unknown
+	default:
+		out.State = OK
+	}
+	return out
+}
+
+// Status returns all collectors, and all customers or the named one.
+func (r *Registry) Status(s *policy.State, customer string) *pb.GetDetectionResponse {
+	j := r.judge(r.now(), s)
+	m := j.modes()
+	out := &pb.GetDetectionResponse{Summary: j.summary(m)}
+	for _, c := range j.collectors {
+		out.Collectors = append(out.Collectors, c.Collector)
+	}
+	if len(j.collectors) == 0 {
+		return out
+	}
+	best := j.bestViews()
+	for c := range s.Customers() {
+		if customer != "" && string(c.ID) != customer {
+			continue
+		}
+		view := best[string(c.ID)]
+		ports := j.lines[string(c.ID)]
+		one := &pb.CustomerDetection{
+			Customer: string(c.ID), Name: c.Name, CapacityBitsPerSecond: 8 * float64(c.Capacity),
+			State: cmp.Or(view.GetState(), unseen), Observe: !m.live[c.ID],
+			UsualBitsPerSecond: view.GetUsualBitsPerSecond(), UsualPacketsPerSecond: view.GetUsualPacketsPerSecond(),
+			Port: ports.load, PortProblems: ports.problems(),
+		}
+		switch one.GetState() {
+		case watched:
+			out.Watched++
+		case learning:
+			out.Learning++
+		default:
+			out.Unseen++
+		}
+		out.Customers = append(out.Customers, one)
+	}
+	slices.SortStableFunc(out.Customers, func(a, b *pb.CustomerDetection) int {
+		return cmp.Or(cmp.Compare(readiness(a), readiness(b)), cmp.Compare(fullness(b), fullness(a)))
+	})
+	return out
+}
+
+// bestViews returns each customer as the collector sees it that is furthest with it. One without flows sees nobody.
+func (j *judgement) bestViews() map[string]*pb.CustomerDetection {
+	best := map[string]*pb.CustomerDetection{}
+	for _, c := range j.collectors {
+		if !slices.ContainsFunc(c.GetExporters(), delivers) {
+			continue
+		}
+		for _, view := range c.customers {
+			old := best[view.GetCustomer()]
+			order := cmp.Or(cmp.Compare(readiness(view), readiness(old)), cmp.Compare(view.GetUsualBitsPerSecond(), old.GetUsualBitsPerSecond()))
+			if old == nil || order > 0 {
+				best[view.GetCustomer()] = view
+			}
+		}
+	}
+	return best
+}
+
+// InventoryText returns the log index of a collector's inventory for a table.
+func InventoryText(c *pb.Collector) string {
+	switch {
+	case c.GetInventoryIndex() == 0:
+		return "-"
+	case lasts(c, c.GetInventoryConfirmed(), staleAfter):
+		return fmt.Sprint(c.GetInventoryIndex(), " (stale)")
+	}
+	return fmt.Sprint(c.GetInventoryIndex())
+}
+
+// LagText returns a collector's lag behind Kafka for a table. It is a dash unless the collector is reading.
+func LagText(c *pb.Collector) string {
+	reading := c.GetKafkaProblem() != "" || slices.ContainsFunc(c.GetExporters(), delivers)
+	if c.GetKafkaLag().AsDuration() == 0 || c.GetState() != working || !reading {
+		return "-"
+	}
+	return fmt.Sprintf("%.1fs", c.GetKafkaLag().AsDuration().Seconds())
+}
+
+func delivers(e *pb.Exporter) bool { return usable(e) || e.GetState() == lossy }
+
+func readiness(c *pb.CustomerDetection) int {
+	return slices.Index([]string{unseen, learning, watched}, c.GetState())
+}
+
+func fullness(c *pb.CustomerDetection) float64 {
+	if c.GetCapacityBitsPerSecond() <= 0 {
+		return 0
+	}
+	return c.GetUsualBitsPerSecond() / c.GetCapacityBitsPerSecond()
+}

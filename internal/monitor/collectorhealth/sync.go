@@ -1,0 +1,84 @@
+package collectorhealth
+
+import (
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
+)
+
+// Digest returns what another node needs for Newer.
+func (r *Registry) Digest() *pb.CollectorMemory {
+	out := &pb.CollectorMemory{SentAt: timestamppb.New(r.now())}
+	for _, c := range r.all() {
+		short := &pb.Collector{Name: c.GetName(), Detector: c.GetDetector(), LastContact: c.GetLastContact()}
+		for _, e := range c.GetExporters() {
+			short.Exporters = append(short.Exporters, &pb.Exporter{Address: e.GetAddress()})
+		}
+		out.Collectors = append(out.Collectors, short)
+	}
+	return out
+}
+
+// Newer returns what the node with this digest lacks. The caller must not modify it.
+func (r *Registry) Newer(digest *pb.CollectorMemory) *pb.CollectorMemory {
+	out := r.memory()
+	skew := out.GetSentAt().AsTime().Sub(digest.GetSentAt().AsTime())
+	theirs := map[key]*pb.Collector{}
+	for _, c := range digest.GetCollectors() {
+		theirs[keyOf(c)] = c
+	}
+	for _, c := range r.all() {
+		known := theirs[keyOf(c)]
+		ahead := c.GetLastContact().AsTime().Sub(known.GetLastContact().AsTime().Add(skew))
+		if known == nil || ahead > newerBy || hasMoreExporters(c, known) {
+			out.Collectors = append(out.Collectors, c)
+		}
+	}
+	return out
+}
+
+func hasMoreExporters(c, other *pb.Collector) bool {
+	known := map[string]bool{}
+	for _, e := range other.GetExporters() {
+		known[e.GetAddress()] = true
+	}
+	for _, e := range c.GetExporters() {
+		if !known[e.GetAddress()] {
+			return true
+		}
+	}
+	return false
+}
+
+// memory returns the time and the forgotten names.
+func (r *Registry) memory() *pb.CollectorMemory {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	out := &pb.CollectorMemory{SentAt: timestamppb.New(r.now()), Forgotten: map[string]*timestamppb.Timestamp{}}
+	for name, at := range r.forgotten {
+		out.Forgotten[name] = timestamppb.New(at)
+	}
+	return out
+}
+
+// Merge takes what Newer returned on another node, and keeps parts of it.
+func (r *Registry) Merge(m *pb.CollectorMemory) {
+	skew := r.now().Sub(m.GetSentAt().AsTime())
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for name, theirs := range m.GetForgotten() {
+		at := theirs.AsTime().Add(skew)
+		if at.Sub(r.forgotten[name]) > newerBy {
+			r.forget(name, at)
+		}
+	}
+	for _, c := range m.GetCollectors() {
+		shift(c, skew)
+		own := r.collectors[keyOf(c)]
+		if own == nil || c.GetLastContact().AsTime().Sub(own.GetLastContact().AsTime()) > newerBy {
+			r.put(c, own)
+		} else {
+			r.put(own, c)
+		}
+	}
+}

@@ -1,0 +1,266 @@
+package linkusage
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net/netip"
+	"slices"
+	"time"
+
+	"github.com/tidegate/tidegate/internal/flow"
+	ledger "github.com/tidegate/tidegate/policy/links"
+	"github.com/tidegate/tidegate/policy/space"
+)
+
+const (
+	// answerTime bounds one question.
+	answerTime = 2 * time.Minute
+	// patience is how often the questions about a day may fail while the store answers others.
+	patience = 3
+	// maxGap is how much of an hour may be missing on a clean day.
+	maxGap = 10 * time.Minute
+)
+
+// asker asks a store about hours, and remembers what was usual.
+type asker struct {
+	store  flow.Store
+	usual  *usual
+	joins  joins
+	failed map[failure]int
+	probed time.Time // when the store was last found working
+}
+
+// failure is a day of which something cannot be found out.
+type failure struct {
+	day   ledger.Day
+	usual bool // only what was usual
+}
+
+func newAsker(s flow.Store) *asker {
+	return &asker{store: s, usual: newUsual(), joins: make(joins), failed: make(map[failure]int)}
+}
+
+// hopeless reports whether nothing more will be found out about a day.
+func (a *asker) hopeless(d ledger.Day) bool { return a.failed[failure{day: d}] >= patience }
+
+// fill asks about the hours of a day that are over, and before about what is usual.
+func (a *asker) fill(ctx context.Context, n *network, d *day, now time.Time) error {
+	for earlier := d.day - 1; earlier >= d.day-askedDays; earlier-- {
+		if f := (failure{day: earlier, usual: true}); !a.usual.knows(earlier) && a.failed[f] < patience {
+			err := a.learn(ctx, n, earlier)
+			if err != nil {
+				err = a.blame(ctx, f, now, err)
+			}
+			if err != nil && !errors.As(err, new(dayError)) { // the other days tell what is usual
+				return err
+			}
+		}
+	}
+	over := hoursOver(d.day, now)
+	var pending error
+	for hour := range hoursOfDay {
+		if d.hours&(1<<hour) != 0 || over&(1<<hour) == 0 {
+			continue
+		}
+		from := d.day.Time().Add(time.Duration(hour) * time.Hour)
+		switch h, err := a.hour(ctx, n, d, from, now); {
+		case incomplete(err):
+			pending = errPending
+		case err != nil:
+			return a.blame(ctx, failure{day: d.day}, now, err)
+		default:
+			d.add(n, hour, h)
+		}
+	}
+	if d.over() && len(d.entered) == 0 {
+		err := fmt.Errorf("cannot judge %s: %w", d.day, cmp.Or(d.damage, flow.ErrNoFlows))
+		*d = *newDay(d.day) // it is asked about again if the whole store is empty
+		return a.blame(ctx, failure{day: d.day}, now, err)
+	}
+	if pending != nil {
+		return cmp.Or(a.probe(ctx, now), pending)
+	}
+	return nil
+}
+
+// register sends the hourly queries for an hour that has not begun. That costs a store nothing, and makes the collector count them from now on.
+func (a *asker) register(ctx context.Context, n *network, now time.Time) error {
+	from, h := now.Truncate(time.Hour).Add(time.Hour), &hourly{}
+	for _, q := range append(a.queries(n, newDay(0), from, h), query{Question: sent(from, from.Add(time.Hour), n.space)}) {
+		if _, err := a.ask(ctx, q.Question, h); err != nil && !incomplete(err) {
+			return err
+		}
+	}
+	return nil
+}
+
+// query is a question, and where its rows go.
+type query struct {
+	flow.Question
+	rows *[]flow.Row
+}
+
+// queries returns the queries about an hour, without that for the volume.
+func (a *asker) queries(n *network, d *day, from time.Time, h *hourly) []query {
+	to := from.Add(time.Hour)
+	out := []query{{withFlags(sent(from, to, n.space)), &h.sent}, {answers(from, to, n.space), &h.answers}, {arrived(from, to, n.space), &h.arrived}}
+	for f := range families {
+		if n.has[f] {
+			out = append(out, query{familyVolume(from, to, f), &h.family[f]})
+		}
+	}
+	if official := a.blind(n, d); len(official) > 0 {
+		out = append(out, query{received(from, to, official), &h.received})
+	}
+	return out
+}
+
+// learn finds out what entered on a day.
+func (a *asker) learn(ctx context.Context, n *network, of ledger.Day) error {
+	d, h, from, to := newDay(of), hourly{}, of.Time(), (of + 1).Time()
+	var err error
+	if h.volume, err = a.ask(ctx, volume(from, to), &h); err != nil {
+		return err
+	}
+	d.add(n, 0, &h)
+	if official := a.blind(n, d); len(official) > 0 {
+		h = hourly{}
+		if h.received, err = a.ask(ctx, received(from, to, official), &h); err != nil {
+			return err
+		}
+		d.add(n, 0, &h)
+	}
+	a.usual.add(d)
+	return nil
+}
+
+// hour asks about an hour. What the store still does not have after some time was not recorded.
+func (a *asker) hour(ctx context.Context, n *network, d *day, from, now time.Time) (*hourly, error) {
+	h, to := &hourly{}, from.Add(time.Hour)
+	late := now.After(to.Add(lateStore))
+	for i, q := range append([]query{{volume(from, to), &h.volume}}, a.queries(n, d, from, h)...) {
+		rows, err := a.ask(ctx, q.Question, h)
+		if q.rows == &h.sent && (len(rows) >= maxRows || errors.Is(err, flow.ErrNoFlows)) { // flags multiply rows, and older counters lack them
+			rows, err = a.ask(ctx, sent(from, to, n.space), h)
+		}
+		*q.rows, h.missing = rows, h.missing || err != nil
+		switch {
+		case err == nil:
+		case errors.Is(err, flow.ErrDamaged):
+			h.damage = err
+			return h, nil
+		case !late || !incomplete(err):
+			return nil, err
+		case i == 0 && len(rows) == 0:
+			return h, nil
+		}
+	}
+	return h, nil
+}
+
+// incomplete reports whether the store works, but lacks flows of the queried time.
+func incomplete(err error) bool { return errors.Is(err, flow.ErrNoFlows) || errors.Is(err, errNotAll) }
+
+// errPending says that a working store may still deliver a recent hour.
+var errPending = errors.New("waiting for the flow store")
+
+// dayError is a failure that does not affect other days.
+type dayError struct{ error }
+
+// errLacking is the error of stores that lack a column.
+var errLacking = errors.New("without them nothing can be said of links")
+
+// errNotAll comes with the rows of a store that does not have all of that time yet.
+var errNotAll = errors.New("the store does not have all flows of that time yet")
+
+// ask puts one question. An answer that does not tell apart what the question is about is none.
+func (a *asker) ask(ctx context.Context, q flow.Question, h *hourly) ([]flow.Row, error) {
+	ctx, cancel := context.WithTimeout(ctx, answerTime)
+	defer cancel()
+	answer, err := a.store.Sum(ctx, q)
+	if err == nil && len(q.Where) == 0 && len(answer.Rows) == 0 {
+		err = flow.ErrNoFlows
+	}
+	if err != nil {
+		return nil, fmt.Errorf("cannot query the flows of %s: %w", q.From.Format("2006-01-02 15:04"), err)
+	}
+	for _, u := range answer.Unknown {
+		if what := lacking(u); what != "" {
+			return nil, fmt.Errorf("the flow store does not record %s: %w", what, errLacking)
+		}
+	}
+	if !slices.Contains(q.By, flow.DestinationNet) { // official prefixes may contain links
+		h.uncounted = append(h.uncounted, answer.Uncounted...)
+	}
+	h.missing = h.missing || answer.Missing > maxGap
+	if !answer.Until.IsZero() && answer.Until.Before(q.To) {
+		return answer.Rows, errNotAll
+	}
+	return answer.Rows, nil
+}
+
+// lacking names what a store must record; empty: it can do without.
+func lacking(u flow.Unknown) string {
+	switch {
+	case u.Component != 0:
+		return "the " + u.Component.String() + " of packets"
+	case u.Column == flow.Source, u.Column == flow.Destination, u.Column == flow.DestinationNet:
+		return "addresses"
+	case u.Column == flow.Protocol:
+		return "protocols"
+	case u.Column == flow.SourceService, u.Column == flow.DestinationService:
+		return "ports"
+	}
+	return ""
+}
+
+// blame finds out whether a failure is that of a day, and not of the whole store. What the store has no flows of is given up at once, without
+// an error, and other days after some failures.
+func (a *asker) blame(ctx context.Context, f failure, now time.Time, err error) error {
+	if errors.Is(err, errLacking) {
+		return err
+	}
+	if err := a.probe(ctx, now); err != nil {
+		return err
+	}
+	a.failed[f]++
+	if incomplete(err) || errors.Is(err, flow.ErrDamaged) {
+		a.failed[f] = patience
+		return nil
+	}
+	return dayError{err}
+}
+
+// probe returns nil if the store has recent flows. A new collector has only the last minute, and nfcapd only finished files.
+func (a *asker) probe(ctx context.Context, now time.Time) error {
+	if now.Equal(a.probed) {
+		return nil
+	}
+	hour, minute := now.Add(-lateStore).Truncate(time.Hour), now.Truncate(time.Minute)
+	var err error
+	for _, q := range []flow.Question{volume(hour.Add(-time.Hour), hour), volume(hour, now), volume(minute.Add(-time.Minute), minute)} {
+		var rows []flow.Row
+		if rows, err = a.ask(ctx, q, &hourly{}); len(rows) > 0 {
+			a.probed = now
+			return nil
+		}
+		if !incomplete(err) && !errors.Is(err, flow.ErrDamaged) {
+			break
+		}
+	}
+	return err
+}
+
+// blind returns the space of the customers whose links are not seen by the interfaces where they end.
+func (a *asker) blind(n *network, d *day) []netip.Prefix {
+	var out []netip.Prefix
+	j := judgement{day: d, usual: a.usual}
+	for _, l := range n.links {
+		if len(l.customer.places) == 1 && !j.seesOwn(l) {
+			out = append(out, l.customer.official...)
+		}
+	}
+	return space.Fewest(out)
+}

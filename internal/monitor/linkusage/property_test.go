@@ -1,0 +1,86 @@
+package linkusage
+
+import (
+	"net/netip"
+	"testing"
+
+	ledger "github.com/tidegate/tidegate/policy/links"
+)
+
+// TestPropertyJudge judges a week of a network whose links are known to be in use or not.
+func TestPropertyJudge(t *testing.T) {
+	customers := 2000
+	if testing.Short() {
+		customers = 150
+	}
+	g := generate(1, customers)
+	u := g.earlier()
+	type judged struct {
+		sending, clean int  // days
+		elsewhere      bool // it sent by another interface than the inventory has
+	}
+	links := make(map[netip.Prefix]*judged)
+	for _, l := range g.links {
+		links[l.prefix] = &judged{}
+	}
+	why := map[string]int{}
+	for day := range week {
+		d := newDay(firstDay + ledger.Day(day))
+		for hour := range hoursOfDay {
+			d.add(g.net, hour, g.hour(day, hour))
+		}
+		r := judge(g.net, d, u, func(l *link) past { return past{elsewhere: links[l.prefix].elsewhere} })
+		u.add(d)
+		said := make(map[netip.Prefix]bool)
+		for _, s := range r.Sending {
+			said[s.Prefix] = true
+			links[s.Prefix].sending++
+		}
+		for _, s := range r.Unknown {
+			said[s.Prefix] = true
+			why[s.Why]++
+			links[s.Prefix].elsewhere = links[s.Prefix].elsewhere || s.Why == OtherInterface
+		}
+		for _, l := range g.links {
+			if said[l.prefix] {
+				continue
+			}
+			links[l.prefix].clean++
+			if l.inUse(day) {
+				t.Errorf("%s of %s is called clean on day %d, though it is in use: %+v", l.prefix, l.customer.id, day, *l)
+			}
+		}
+	}
+	var found, right, wanted, missed, unused, clean int
+	for _, l := range g.links {
+		j := links[l.prefix]
+		if j.sending > 0 {
+			found++
+			if l.speed > 0 {
+				right++
+			} else {
+				t.Logf("wrongly %+v %+v", *l, *j)
+			}
+		}
+		if l.speed >= 1e4 && l.enters == l.place {
+			wanted++
+			if j.sending == 0 {
+				missed++
+				t.Logf("missed %+v", *l)
+			}
+		}
+		if l.speed == 0 && l.other > 0 && (!l.outside || len(l.customer.places) == 1) {
+			unused++
+			if j.clean > 0 {
+				clean++
+			}
+		}
+	}
+	t.Logf("%d links, %d in use at 10 kbit/s or more, %d found, %d of them rightly, %d missed, %d unused of which %d are clean; %v", len(g.links), wanted, found, right, missed, unused, clean, why)
+	if right*100 < found*99 || missed*100 > wanted {
+		t.Error("precision or recall is below 99 %")
+	}
+	if clean*100 < unused*80 {
+		t.Error("too few unused links are called clean")
+	}
+}

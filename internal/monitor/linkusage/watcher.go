@@ -1,0 +1,376 @@
+package linkusage
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net/netip"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/tidegate/tidegate/controller"
+	"github.com/tidegate/tidegate/internal/flow"
+	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/decide"
+	ledger "github.com/tidegate/tidegate/policy/links"
+)
+
+const (
+	// lookEvery is the time between two looks at whether an hour is over.
+	lookEvery = 5 * time.Second
+	// settled is how long after its end an hour is asked about: routers report flows late. lateStore is how long a store is waited for that
+	// has nothing of an hour, or not all.
+	settled, lateStore = 10 * time.Minute, 2 * time.Hour
+	// After a store failed it is left alone for firstPause, then for ever longer pauses up to lastPause.
+	firstPause, lastPause = time.Minute, 30 * time.Minute
+	// recordTimeout bounds one attempt to record.
+	recordTimeout = 10 * time.Second
+	// missedDays is for how many days stores are asked that nobody judged: most keep flows for two weeks.
+	missedDays = 14
+)
+
+// Cluster has the inventory and the ledger; *controller.Controller is one.
+type Cluster interface {
+	State() *policy.State
+	Leader() (m controller.Member, self, known bool)
+	Barrier(ctx context.Context) error
+	Write(ctx context.Context, cmd controller.Command) (controller.Outcome, error)
+}
+
+// Deps is what a Watcher works with.
+type Deps struct {
+	Node       string
+	Cluster    Cluster
+	Store      flow.Store // nil: none
+	Logger     *slog.Logger
+	Registerer prometheus.Registerer
+}
+
+// Watcher asks a store of flows which links send, while this node leads, and tells the ledger. Nothing waits for it. Make one with New.
+type Watcher struct {
+	deps        Deps
+	metrics     *metrics
+	asker       *asker
+	days        map[ledger.Day]*day // that are not over, or not recorded yet
+	length      time.Duration       // of the pause
+	until       time.Time           // the pause ends
+	network     *network            // as last registered with the store
+	count       int                 // links in the inventory then
+	registered  time.Time
+	backfilled  bool      // all links of network have their history
+	damage      string    // names the last damaged file
+	damageUntil time.Time // until when it is reported
+
+	mu      sync.Mutex // guards what follows
+	problem string
+}
+
+// New makes an inert Watcher.
+func New(deps Deps) (*Watcher, error) {
+	m, err := newMetrics(deps.Registerer)
+	if err != nil {
+		return nil, err
+	}
+	return &Watcher{deps: deps, metrics: m, asker: newAsker(deps.Store), days: make(map[ledger.Day]*day)}, nil
+}
+
+// Problem says why the ledger is not being updated. Empty: all is well, or another node leads.
+func (w *Watcher) Problem() string {
+	if w.deps.Store == nil {
+		return "no flow store is configured: add a section flows to the file of each node"
+	}
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.problem
+}
+
+func (w *Watcher) say(problem string) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.problem = problem
+}
+
+// Run looks until ctx is done.
+func (w *Watcher) Run(ctx context.Context) error {
+	for ctx.Err() == nil && w.deps.Store != nil {
+		w.look(ctx)
+		select {
+		case <-ctx.Done():
+		case <-time.After(lookEvery):
+		}
+	}
+	<-ctx.Done()
+	return nil
+}
+
+// look does what is due, and pauses after a failure.
+func (w *Watcher) look(ctx context.Context) {
+	if _, leads, _ := w.deps.Cluster.Leader(); !leads {
+		clear(w.days) // while others lead they judge
+		w.length, w.until, w.network = 0, time.Time{}, nil
+		w.say("")
+		return
+	}
+	began := time.Now()
+	if began.Before(w.until) {
+		return
+	}
+	if began.After(w.damageUntil) {
+		w.damage = ""
+	}
+	worked, err := w.work(ctx, began)
+	switch {
+	case ctx.Err() != nil:
+	case errors.Is(err, errPending):
+		w.length, w.until = 0, time.Now().Add(firstPause)
+		w.say(w.damage)
+	case incomplete(err) && w.deps.Cluster.State().Ledger().Last() == 0: // a new store, which may have flows in a minute
+		w.metrics.errors.Inc()
+		w.until = time.Now().Add(firstPause)
+		w.say("the flow store has no flows of a whole minute yet; if this lasts, run tidegate check. Once flows arrive, " + FirstVerdict(began))
+	case err != nil:
+		w.metrics.errors.Inc()
+		w.length = min(max(2*w.length, firstPause), lastPause)
+		w.until = time.Now().Add(w.length)
+		w.say(err.Error())
+		w.deps.Logger.Warn("cannot find out which links send", "error", err, "again_in", w.length)
+	default:
+		if worked {
+			w.metrics.seconds.Set(time.Since(began).Seconds())
+		}
+		w.length = 0
+		w.say(w.damage)
+	}
+}
+
+// FirstVerdict says when results are due for a flow store without history.
+func FirstVerdict(now time.Time) string {
+	tomorrow := ledger.DayOf(now.Add(-settled)) + 1
+	return fmt.Sprintf("links that send are listed after the first full hour. The first daily verdict is due on %s UTC, and the first clean link on %s at the earliest",
+		tomorrow.Time().Add(settled).Format("2006-01-02 at 15:04"), tomorrow+fewestDays+ledger.CleanDays)
+}
+
+// work judges the days that were missed, then the running one. It reports whether there was anything to do.
+func (w *Watcher) work(ctx context.Context, now time.Time) (bool, error) {
+	st := w.deps.Cluster.State()
+	if st.LinkCount() == 0 {
+		return false, nil
+	}
+	if st.Level() < policy.LevelRelease {
+		return false, errors.New("the ledger of links begins when the upgrade is finished: run tidegate cluster finalize")
+	}
+	if len(w.due(st, now)) == 0 && w.network != nil && w.count == st.LinkCount() && w.backfilled {
+		return false, nil
+	}
+	n := networkOf(st)
+	if err := w.register(ctx, n, st.LinkCount(), now); err != nil {
+		return true, err
+	}
+	var failed, pending error
+	for _, of := range w.due(st, now) {
+		switch err := w.judgeDay(ctx, n, of, now); {
+		case errors.Is(err, errPending):
+			pending = err
+		case errors.As(err, new(dayError)):
+			failed = err
+		case err != nil:
+			return true, err
+		}
+	}
+	err := w.backfill(ctx, n, now)
+	w.backfilled = err == nil
+	return true, cmp.Or(failed, err, pending)
+}
+
+// register tells the store which links to count, every hour and whenever links were added.
+func (w *Watcher) register(ctx context.Context, n *network, count int, now time.Time) error {
+	added := w.network == nil || slices.ContainsFunc(n.links, func(l *link) bool {
+		_, known := w.network.byPrefix.Get(l.prefix)
+		return !known
+	})
+	if added {
+		clear(w.days) // their hours so far lack the new links
+	}
+	if added || now.Sub(w.registered) >= time.Hour {
+		if err := w.asker.register(ctx, n, now); err != nil {
+			return err
+		}
+		w.registered = now
+	}
+	w.network, w.count = n, count
+	return nil
+}
+
+// judgeDay queries the outstanding hours of a day, and records the result.
+func (w *Watcher) judgeDay(ctx context.Context, n *network, of ledger.Day, now time.Time) error {
+	if w.days[of] == nil {
+		w.days[of] = newDay(of)
+	}
+	d := w.days[of]
+	n.join(w.asker.joins, w.asker.usual, d)
+	intact := d.damage == nil
+	err := w.asker.fill(ctx, n, d, now)
+	if intact && d.damage != nil {
+		w.damage, w.damageUntil = fmt.Sprintf("%s counts as clean for no link: %v", of, d.damage), now.Add(24*time.Hour)
+		w.deps.Logger.Warn("skipped an hour of flows", "error", d.damage)
+	}
+	if w.asker.hopeless(of) || d.hours == d.told || err != nil && !errors.Is(err, errPending) {
+		return err
+	}
+	return cmp.Or(w.tell(ctx, n, d), err)
+}
+
+// backfill judges past days for links that were added since.
+func (w *Watcher) backfill(ctx context.Context, n *network, now time.Time) error {
+	st, today := w.deps.Cluster.State(), ledger.DayOf(now)
+	if st.Level() < policy.LevelDefence {
+		return nil
+	}
+	for of := today - missedDays; of < today; of++ {
+		var added []netip.Prefix
+		for _, l := range n.links {
+			if st.Ledger().Lacks(l.prefix, of) {
+				added = append(added, l.prefix)
+			}
+		}
+		if len(added) == 0 || w.asker.hopeless(of) {
+			continue
+		}
+		d := newDay(of)
+		err := w.asker.fill(ctx, n, d, now)
+		if err == nil && d.over() {
+			r := w.report(n, d)
+			r.Backfill = added
+			err = w.record(ctx, r)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// due returns the days of which hours are over that the ledger does not know of.
+func (w *Watcher) due(st *policy.State, now time.Time) []ledger.Day {
+	var out []ledger.Day
+	today := ledger.DayOf(now)
+	for d := today - missedDays; d <= today; d++ {
+		told := uint32(0)
+		if known := w.days[d]; known != nil {
+			told = known.told
+		}
+		switch {
+		case isJudged(st, d), w.asker.hopeless(d):
+			delete(w.days, d)
+		case hoursOver(d, now) != told:
+			out = append(out, d)
+		}
+	}
+	return out
+}
+
+// hoursOver returns the hours of a day that stores can be asked about, a bit each.
+func hoursOver(d ledger.Day, now time.Time) uint32 {
+	n := max(0, now.Add(-settled).Sub(d.Time())/time.Hour)
+	return 1<<min(n, hoursOfDay) - 1
+}
+
+// report judges a day, in the terms that all nodes of the cluster understand.
+func (w *Watcher) report(n *network, d *day) ledger.Report {
+	st := w.deps.Cluster.State()
+	n.join(w.asker.joins, w.asker.usual, d)
+	r := judge(n, d, w.asker.usual, func(l *link) past { return pastOf(st, l, d.day) })
+	if st.Level() < policy.LevelDefence {
+		for i := range r.Sending {
+			r.Sending[i].Basis = ""
+		}
+		for i := range r.Unknown {
+			u := &r.Unknown[i]
+			if u.Why, _ = SplitReason(u.Why); u.Why == ledger.Receiving || u.Why == ledger.OverLimit {
+				u.Why = OneWay // older nodes would derive another stage from these
+			}
+		}
+	}
+	return r
+}
+
+// tell writes into the ledger what is known of a day.
+func (w *Watcher) tell(ctx context.Context, n *network, d *day) error {
+	report := w.report(n, d)
+	if len(report.Sending) > 0 || report.Over {
+		if err := w.record(ctx, report); err != nil {
+			return err
+		}
+	}
+	if !report.Over {
+		d.told = d.hours
+		return nil
+	}
+	if !d.missing {
+		w.asker.usual.add(d)
+	}
+	delete(w.days, d.day)
+	w.metrics.judged.Set(float64(d.day.Time().Unix()))
+	return nil
+}
+
+// record writes a report into the log. A leader that was replaced without knowing it writes nothing.
+func (w *Watcher) record(ctx context.Context, r ledger.Report) error {
+	ctx, cancel := context.WithTimeout(ctx, recordTimeout)
+	defer cancel()
+	if err := w.deps.Cluster.Barrier(ctx); err != nil {
+		return fmt.Errorf("cannot reach the cluster: %w", err)
+	}
+	out, err := w.deps.Cluster.Write(ctx, controller.Command{
+		By: policy.Principal("member/" + w.deps.Node), Reason: "flows of " + r.Day.String(), Request: &decide.ReportLinksRequest{Report: r},
+	})
+	if err != nil {
+		return fmt.Errorf("cannot record which links sent: %w", err)
+	}
+	if v := out.Decision.Verdict; v.Kind == policy.Refused {
+		return fmt.Errorf("cannot record which links sent: %s", v.Reason.Text)
+	}
+	return nil
+}
+
+// isJudged reports whether the ledger has a day.
+func isJudged(st *policy.State, d ledger.Day) bool {
+	return slices.ContainsFunc(st.Ledger().Judged(), func(s ledger.Span) bool { return s.From <= d && d <= s.To })
+}
+
+// pastOf returns what the ledger knows of a link from the days before one.
+func pastOf(st *policy.State, l *link, before ledger.Day) (p past) {
+	r, ok := st.Ledger().Record(l.prefix)
+	if !ok {
+		return p
+	}
+	for _, s := range r.Gaps {
+		days := min(s.To+1, before) - max(s.From, before-ledger.CleanWindow)
+		switch code, at := SplitReason(s.Why); {
+		case days <= 0:
+		case code == OtherInterface:
+			p.elsewhere, p.seenAt = true, at
+		case code == OneWay:
+			p.inbound += int(days)
+		}
+	}
+	for _, s := range r.Sent {
+		if s.Day < before && s.Day >= before-ledger.CleanWindow {
+			p.inbound++
+		}
+	}
+	for ; p.unseen < missedDays; p.unseen++ {
+		d := before - 1 - ledger.Day(p.unseen)
+		sent := slices.ContainsFunc(r.Sent, func(s ledger.Sent) bool { return s.Day == d })
+		other := slices.ContainsFunc(r.Gaps, func(s ledger.Span) bool { return s.From <= d && d <= s.To && s.Why != LowSampling })
+		if sent || other || d < r.Since || !isJudged(st, d) {
+			break
+		}
+	}
+	return p
+}

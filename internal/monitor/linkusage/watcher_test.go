@@ -1,0 +1,295 @@
+package linkusage
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"net/netip"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/google/go-cmp/cmp"
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/tidegate/tidegate/api/apitest"
+	"github.com/tidegate/tidegate/controller"
+	"github.com/tidegate/tidegate/integration/faketime"
+	"github.com/tidegate/tidegate/internal/flow"
+	"github.com/tidegate/tidegate/internal/flow/flowstest"
+	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/decide"
+	"github.com/tidegate/tidegate/policy/inventory"
+	ledger "github.com/tidegate/tidegate/policy/links"
+)
+
+// world is a cluster whose customers have a link each: that of the school sends, that of the library does not.
+type world struct {
+	t *testing.T
+	*apitest.Cluster
+	node    *apitest.Controller
+	store   flowstest.Store
+	watcher *Watcher
+	until   time.Time // up to when the store has flows
+	relapse time.Time // from then on the library sends as well; zero: never
+	numbers bool      // the router does not tell the names of its interfaces
+}
+
+var school, library = netip.MustParsePrefix("198.18.0.0/31"), netip.MustParsePrefix("198.18.0.2/31")
+
+func customers(without ...inventory.CustomerID) []inventory.Document {
+	var docs []inventory.Document
+	for id, p := range map[inventory.CustomerID]netip.Prefix{"school": school, "library": library} {
+		if slices.Contains(without, id) {
+			continue
+		}
+		space := netip.PrefixFrom(netip.AddrFrom4([4]byte{203, 0, 113, p.Addr().As4()[3] << 6}), 26)
+		docs = append(docs, &inventory.Customer{ID: id, Name: string(id), Official: []netip.Prefix{space}, Links: []inventory.Link{{Prefix: p, PE: "pe1", Interface: string(id)}}})
+	}
+	return docs
+}
+
+func newWorld(t *testing.T, without ...inventory.CustomerID) *world {
+	t.Helper()
+	now := time.Now().UTC()
+	w := &world{t: t, Cluster: apitest.NewCluster(now, controller.Member{ID: "n1"}, controller.Member{ID: "n2"}), until: now.Add(-20 * 24 * time.Hour)}
+	w.write(&decide.FinalizeRequest{Level: policy.LevelMax})
+	w.write(&decide.ApplyRequest{Documents: customers(without...)})
+	var err error
+	w.node = w.Node("n1")
+	if w.watcher, err = New(Deps{Node: "n1", Cluster: w.node, Store: &w.store, Logger: slog.New(slog.DiscardHandler), Registerer: prometheus.NewRegistry()}); err != nil {
+		t.Fatal(err)
+	}
+	return w
+}
+
+func (w *world) write(r decide.Request) {
+	w.t.Helper()
+	out, err := w.Node("n1").Write(w.t.Context(), controller.Command{By: "operator/ann", Reason: "test", Request: r})
+	if err != nil || out.Decision.Verdict.Kind == policy.Refused {
+		w.t.Fatalf("%v %+v", err, out.Decision)
+	}
+}
+
+// run starts the watcher, until the test ends.
+func (w *world) run() {
+	ctx, cancel := context.WithCancel(w.t.Context())
+	ended := make(chan error)
+	go func() { ended <- w.watcher.Run(ctx) }()
+	w.t.Cleanup(func() {
+		cancel()
+		if err := <-ended; err != nil {
+			w.t.Error(err)
+		}
+	})
+}
+
+// record has the routers report what there was up to now.
+func (w *world) record() {
+	for ; w.until.Before(time.Now().Add(-time.Hour + time.Second)); w.until = w.until.Add(time.Hour) {
+		row := flow.Row{
+			Time: w.until, Destination: netip.MustParseAddr("192.0.2.1"), Protocol: tcp, SourcePort: 50000, DestinationPort: 443,
+			Exporter: "pe1", Bytes: 1e9, Packets: 2e6, Samples: 2000, Rate: 1000,
+		}
+		for i, id := range []string{"school", "library"} {
+			row.Input, row.Source = id, netip.AddrFrom4([4]byte{203, 0, 113, byte(i<<7) + 1})
+			if w.numbers {
+				row.Input = []string{"512", "513"}[i]
+			}
+			w.store.Add(row)
+			bfd := row
+			bfd.Source, bfd.Protocol, bfd.DestinationPort, bfd.Bytes, bfd.Packets, bfd.Samples = netip.AddrFrom4([4]byte{198, 18, 0, byte(i<<1) + 1}), udp, 3784, 1e6, 15000, 15
+			w.store.Add(bfd)
+			if id == "school" || !w.relapse.IsZero() && !w.until.Before(w.relapse) {
+				row.Source = netip.AddrFrom4([4]byte{198, 18, 0, byte(i<<1) + 1})
+				w.store.Add(row)
+			}
+		}
+	}
+}
+
+// pass lets time pass, an hour after the other.
+func (w *world) pass(hours int) {
+	w.t.Helper()
+	for range hours {
+		w.record()
+		time.Sleep(time.Hour)
+		w.Advance(time.Hour)
+	}
+	synctest.Wait()
+}
+
+// stages are those of the school and the library.
+func (w *world) stages() [2]ledger.Stage {
+	w.t.Helper()
+	var out [2]ledger.Stage
+	for i, p := range []netip.Prefix{school, library} {
+		if r, ok := w.State().Ledger().Record(p); ok {
+			out[i] = w.State().Ledger().Find(r).Stage
+		}
+	}
+	return out
+}
+
+func (w *world) want(judged int, school, library ledger.Stage) {
+	w.t.Helper()
+	days := 0
+	for _, s := range w.State().Ledger().Judged() {
+		days += int(s.To-s.From) + 1
+	}
+	if days != judged {
+		w.t.Errorf("%d days are judged, want %d", days, judged)
+	}
+	if diff := cmp.Diff([2]ledger.Stage{school, library}, w.stages()); diff != "" {
+		w.t.Errorf("stages of the school and the library (-want +got):\n%s", diff)
+	}
+}
+
+// TestWatcher judges the days before it led, then each day, and notices within the hour that a link sends again.
+func TestWatcher(t *testing.T) {
+	t.Run("names", func(t *testing.T) { faketime.Test(t, func(t *testing.T) { testWatcher(t, false) }) })
+	t.Run("numbers", func(t *testing.T) { faketime.Test(t, func(t *testing.T) { testWatcher(t, true) }) })
+}
+
+func testWatcher(t *testing.T, numbers bool) {
+	w := newWorld(t)
+	w.numbers = numbers
+	w.record()
+	w.run()
+	w.pass(12)
+	w.want(missedDays, ledger.StageSending, ledger.StageClean)
+	w.relapse = time.Now()
+	w.pass(2) // the hour, and the time until it is asked about
+	w.want(missedDays, ledger.StageSending, ledger.StageSending)
+	w.pass(12)
+	w.want(missedDays+1, ledger.StageSending, ledger.StageSending)
+	if p := w.watcher.Problem(); p != "" {
+		t.Errorf("there is a problem: %s", p)
+	}
+}
+
+// TestWatcherStore has stores that answer badly. The days are judged when they answer again.
+func TestWatcherStore(t *testing.T) {
+	tests := []struct {
+		name  string
+		spoil func(w *world)
+		want  string // part of the problem
+	}{
+		{"refuses", func(w *world) { w.store.Fail(errors.New("wrong password")) }, "wrong password"},
+		{"hangs", func(w *world) { w.store.Hang(true) }, "deadline exceeded"},
+		{"does not record addresses", func(w *world) { w.store.Lack(flow.Source) }, "does not record addresses"},
+		{"has no flows", func(w *world) { w.store.Fail(flow.ErrNoFlows) }, "no flows"},
+	}
+	for _, tt := range tests {
+		t.Run(tt.name, func(t *testing.T) {
+			faketime.Test(t, func(t *testing.T) {
+				w := newWorld(t)
+				w.record()
+				tt.spoil(w)
+				w.run()
+				w.pass(3)
+				w.want(0, "", "")
+				if p := w.watcher.Problem(); !strings.Contains(p, tt.want) {
+					t.Errorf("the problem is %q, want one with %q", p, tt.want)
+				}
+				w.store.Fail(nil)
+				w.store.Hang(false)
+				w.store.Lack()
+				w.pass(2)
+				w.want(missedDays, ledger.StageSending, ledger.StageClean)
+				if p := w.watcher.Problem(); p != "" {
+					t.Errorf("there still is a problem: %s", p)
+				}
+			})
+		})
+	}
+}
+
+// TestWatcherFollows: a node that does not lead asks nothing, and one that only believes that it does writes nothing.
+func TestWatcherFollows(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
+		w := newWorld(t)
+		w.Lead("n2")
+		w.run()
+		w.pass(2)
+		if n := len(w.store.Asked()); n > 0 {
+			t.Errorf("a follower asked %d questions", n)
+		}
+		w.node.Cut.Store(true)
+		w.Lead("n1")
+		w.pass(2)
+		if len(w.store.Asked()) == 0 {
+			t.Error("a leader asked nothing")
+		}
+		w.want(0, "", "")
+	})
+}
+
+// faultyStore fails every query that covers one moment.
+type faultyStore struct {
+	flow.Store
+	at  time.Time
+	err error
+}
+
+func (s faultyStore) Sum(ctx context.Context, q flow.Question) (*flow.Answer, error) {
+	if !s.at.Before(q.From) && s.at.Before(q.To) {
+		return nil, s.err
+	}
+	return s.Store.Sum(ctx, q)
+}
+
+func TestOneBadHourHoldsUpNothing(t *testing.T) {
+	for err, judged := range map[error]int{flow.ErrDamaged: missedDays, errors.New("out of memory"): missedDays - 1} {
+		faketime.Test(t, func(t *testing.T) {
+			w := newWorld(t)
+			w.pass(5)
+			w.record()
+			w.watcher.asker.store = faultyStore{&w.store, time.Now().AddDate(0, 0, -10), err}
+			w.run()
+			synctest.Wait()
+			w.want(judged, ledger.StageSending, ledger.StageClean)
+			if p := w.watcher.Problem(); !strings.Contains(p, err.Error()) {
+				t.Errorf("the problem is %q, want %q", p, err)
+			}
+		})
+	}
+}
+
+func TestNewStore(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
+		w := newWorld(t)
+		w.Advance(5 * time.Hour)
+		time.Sleep(5 * time.Hour)
+		w.until = time.Now()
+		w.run()
+		synctest.Wait()
+		if !slices.ContainsFunc(w.store.Asked(), func(q flow.Question) bool { return slices.Contains(q.By, flow.Source) }) {
+			t.Error("the query about links is not registered at once")
+		}
+		if p := w.watcher.Problem(); !strings.Contains(p, "due on 2000-01-02 at 00:10 UTC") {
+			t.Errorf("the problem is %q", p)
+		}
+		w.pass(2)
+		w.want(0, ledger.StageSending, "")
+	})
+}
+
+func TestAddedLinkGetsHistory(t *testing.T) {
+	for _, id := range []inventory.CustomerID{"school", "library"} {
+		faketime.Test(t, func(t *testing.T) {
+			w := newWorld(t, id)
+			w.record()
+			w.run()
+			w.pass(3)
+			w.write(&decide.ApplyRequest{Documents: customers()})
+			w.pass(1)
+			w.want(missedDays, ledger.StageSending, ledger.StageClean)
+			if r, _ := w.State().Ledger().Record(school); len(r.Sent) < missedDays || len(r.Gaps) > 0 {
+				t.Errorf("incomplete history: %+v", r)
+			}
+		})
+	}
+}

@@ -1,0 +1,169 @@
+package enforcer_test
+
+import (
+	"encoding/binary"
+	"fmt"
+	"math/rand/v2"
+	"net/netip"
+	"slices"
+	"testing"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/internal/router/enforcer"
+	"github.com/tidegate/tidegate/internal/router/enforcer/enforcertest"
+)
+
+const (
+	benchTurns  = 400
+	benchBatch  = 1000 // packets of a turn: so short that many turns are not disturbed by what else the machine does
+	leastRatio  = 0.6  // of the rate with one rule
+	benchFrames = 4096 // different packets
+)
+
+// spread returns rules that discard UDP to so many destinations, so many for each, by source port.
+func spread(b *testing.B, destinations, each int) flowspec.RuleSet {
+	b.Helper()
+	var rules []flowspec.Rule
+	for d := range destinations {
+		dst := netip.PrefixFrom(netip.AddrFrom4([4]byte{203, byte(d >> 16), byte(d >> 8), byte(d)}), 32)
+		for p := range each {
+			m, err := flowspec.NewMatch(flowspec.IPv4, flowspec.Destination(dst), flowspec.Proto(17), flowspec.Ports(flowspec.SourcePort, flowspec.One(uint64(1000+p))))
+			if err != nil {
+				b.Fatal(err)
+			}
+			rules = append(rules, flowspec.Rule{Match: m, Actions: []flowspec.Action{flowspec.Discard()}})
+		}
+	}
+	set, err := flowspec.NewRuleSet(rules)
+	if err != nil {
+		b.Fatal(err)
+	}
+	return set
+}
+
+// framesFor are packets that the rules discard, each drawn from all of them.
+func framesFor(set flowspec.RuleSet) [][]byte {
+	r := rand.New(rand.NewPCG(1, 1))
+	var out [][]byte
+	for range benchFrames {
+		p := enforcertest.Packet(r, set)
+		p.Length, p.Fragment = 60, 0
+		out = append(out, frame(enforcertest.Bytes(&p, 0)))
+	}
+	return out
+}
+
+// flood sends a turn's packets in at an interface and returns how long they took, from the sender to where it is discarded:
+// a virtual wire does that in the sender's own time.
+func (c *course) flood(name string, frames [][]byte, from, count int) (time.Duration, error) {
+	var took time.Duration
+	err := c.world.Namespace().Do(func() error {
+		start := time.Now()
+		for i := range count {
+			if _, err := unix.Write(c.send[name], frames[(from+i)%len(frames)]); err != nil {
+				return err
+			}
+		}
+		took = time.Since(start)
+		return nil
+	})
+	return took, err
+}
+
+// undisturbed is what a turn takes when nothing else runs: the tenth part of all turns was quicker.
+func undisturbed(turns []time.Duration) time.Duration {
+	slices.Sort(turns)
+	return turns[len(turns)/10]
+}
+
+// BenchmarkEdge is the figure of the lab's edge router: 10,000 rules discard at 0.6 times the rate of one rule or more, all
+// for one host as well as for thousands. Both are loaded at once, on a wire each, and take turns, so that whatever else the
+// machine does hits both.
+//
+// The rate is that at which one processor takes packets from a wire and discards them, which a virtual wire does in the
+// sender's time; so his work is in it, as that of a network card's driver would be. What the kernel does behind it is shown
+// besides, as ns-one and ns-many. It is more for many rules even if only one is tried: one rule is in the processor's cache,
+// and of thousands that packets meet at random most are not.
+func BenchmarkEdge(b *testing.B) {
+	for _, shape := range []struct{ destinations, each int }{{1, 10000}, {1000, 10}, {10000, 1}} {
+		b.Run(fmt.Sprintf("%dx%d", shape.destinations, shape.each), func(b *testing.B) {
+			c := newCourse(b)
+			sets := map[string]flowspec.RuleSet{"in": spread(b, 1, 1), "beside": spread(b, shape.destinations, shape.each)}
+			frames := map[string][][]byte{}
+			for name, set := range sets {
+				frames[name] = framesFor(set)
+				table, plan := enforcer.NewTable("tidegate_"+name, []string{name}), enforcer.Compile(set, nil)
+				start := time.Now()
+				inRouter(b, c, func() error { _, err := table.Program(&plan); return err })
+				if name == "beside" {
+					b.ReportMetric(float64(time.Since(start).Milliseconds()), "ms-to-load")
+				}
+			}
+			// What comes for another station is thrown away where it arrives.
+			other := slices.Clone(frames["in"][0])
+			binary.BigEndian.PutUint16(other[4:], 0xffff)
+			var alone, one, many []time.Duration
+			for n := range benchTurns {
+				for _, turn := range []struct {
+					name   string
+					frames [][]byte
+					to     *[]time.Duration
+				}{{"in", [][]byte{other}, &alone}, {"in", frames["in"], &one}, {"beside", frames["beside"], &many}} {
+					took, err := c.flood(turn.name, turn.frames, n*benchBatch, benchBatch)
+					if err != nil {
+						b.Fatal(err)
+					}
+					*turn.to = append(*turn.to, took)
+				}
+			}
+			a, o, m := undisturbed(alone), undisturbed(one), undisturbed(many)
+			ratio := float64(o) / float64(m)
+			b.ReportMetric(0, "ns/op")
+			b.ReportMetric(float64(a)/benchBatch, "ns-sender")
+			b.ReportMetric(float64(o-a)/benchBatch, "ns-one")
+			b.ReportMetric(float64(m-a)/benchBatch, "ns-many")
+			b.ReportMetric(1e6*benchBatch/float64(o.Nanoseconds()), "kpps-one-rule")
+			b.ReportMetric(1e6*benchBatch/float64(m.Nanoseconds()), "kpps-10000-rules")
+			b.ReportMetric(ratio, "ratio")
+			if ratio < leastRatio {
+				b.Errorf("10,000 rules discard at %.2f of the rate of one, want %.2f", ratio, leastRatio)
+			}
+		})
+	}
+}
+
+// BenchmarkHandWritten compares the service's table with one nftables rule, in turns and including the sender.
+func BenchmarkHandWritten(b *testing.B) {
+	const mostRatio = 1.3
+	const batch = 200 // fits a time slice on a busy machine
+	dropped := flowspec.Packet{
+		Src: netip.MustParseAddr("198.51.100.7"), Dst: netip.MustParseAddr("203.0.0.0"), Protocol: 17, HasPorts: true, SrcPort: 1000, Length: 60,
+	}
+	fragment := dropped
+	fragment.Fragment = flowspec.FirstFragment
+	forwarded := dropped
+	forwarded.Dst = netip.MustParseAddr("203.1.0.0")
+	for name, p := range map[string]flowspec.Packet{"dropped": dropped, "fragment": fragment, "forwarded": forwarded} {
+		b.Run(name, func(b *testing.B) {
+			ours := newCourse(b)
+			ours.enforce(b, spread(b, 2000, 1), time.Hour)
+			theirs := newCourse(b)
+			theirs.load(b, "table inet t { chain c { type filter hook prerouting priority -450; ip daddr 203.0.0.0 udp sport 1000 counter drop; }; }\n")
+			turns := map[*course][]time.Duration{}
+			for _, c := range slices.Repeat([]*course{ours, theirs}, benchTurns) {
+				took, err := c.flood("in", [][]byte{frame(enforcertest.Bytes(&p, 0))}, 0, batch)
+				must(b, err)
+				turns[c] = append(turns[c], took)
+			}
+			ratio := float64(undisturbed(turns[ours])) / float64(undisturbed(turns[theirs]))
+			b.ReportMetric(float64(undisturbed(turns[ours]))/batch, "ns/op")
+			b.ReportMetric(ratio, "ratio")
+			if ratio > mostRatio {
+				b.Errorf("a packet costs %.2f times as much as with a hand-written rule, want %.1f", ratio, mostRatio)
+			}
+		})
+	}
+}

@@ -1,0 +1,253 @@
+package enforcer_test
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/netip"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/integration/routers"
+)
+
+const (
+	patience = 30 * time.Second
+	look     = 50 * time.Millisecond
+	apiAt    = "127.0.0.1:7400"
+)
+
+const nodeFile = `node: n1
+data_dir: n1
+api: 127.0.0.1:7400
+http: 127.0.0.1:7401
+bgp: {asn: 65001, router_id: 192.0.2.251, local_address: 127.0.0.1}
+speaker: {process: in-process}
+`
+
+const edgeFile = `listen: 127.0.0.1:1790
+asn: 65010
+router_id: 192.0.2.11
+interfaces: [in]
+report: {servers: ["127.0.0.1:7400"], tls_dir: edge1}
+`
+
+// The customer's link lies inside of its official space.
+const inventory = `kind: Customer
+id: uni-a
+name: University A
+official: [203.0.113.0/24]
+links: [{prefix: 203.0.113.4/30, pe: edge1, interface: customer1, state: in-use}]
+contacts: [noc@uni-a.example]
+---
+kind: Router
+name: edge1
+address: 127.0.0.1
+port: 1790
+asn: 65010
+group: edge
+families: [ipv4, ipv6]
+validation: disabled-by-import-policy
+profile: gobgp
+max_prefix: 3000
+`
+
+// program returns the program under test: $TIDEGATE_BIN, or one that is built.
+func program(t *testing.T) string {
+	t.Helper()
+	if path := os.Getenv("TIDEGATE_BIN"); path != "" {
+		abs, err := filepath.Abs(path)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return abs
+	}
+	path := filepath.Join(t.TempDir(), "tidegate")
+	build := exec.CommandContext(t.Context(), "go", "build", "-o", path, "github.com/tidegate/tidegate/cmd/tidegate")
+	build.Env = append(os.Environ(), "CGO_ENABLED=0")
+	if out, err := build.CombinedOutput(); err != nil {
+		t.Fatalf("cannot build tidegate: %v\n%s", err, out)
+	}
+	return path
+}
+
+// site is a node and the edge router that it feeds, both on the router of a course.
+type site struct {
+	*course
+	t      *testing.T
+	binary string
+}
+
+func (s *site) write(name, text string) string {
+	s.t.Helper()
+	path := filepath.Join(s.router.Dir(), name)
+	if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
+		s.t.Fatal(err)
+	}
+	return path
+}
+
+// admin runs the command line of the node's first admin.
+func (s *site) admin(ctx context.Context, args ...string) (string, error) {
+	env := []string{"TIDEGATE_SERVER=" + apiAt, "TIDEGATE_TLS_DIR=" + filepath.Join(s.router.Dir(), "n1/pki/admin")}
+	r, err := s.router.Run(ctx, env, append([]string{s.binary}, args...)...)
+	if err == nil && r.Code != 0 {
+		err = fmt.Errorf("tidegate %s: exit code %d: %s%s", strings.Join(args, " "), r.Code, r.Stderr, r.Stdout)
+	}
+	return r.Stdout, err
+}
+
+func (s *site) until(what string, cond func(context.Context) error) {
+	s.t.Helper()
+	ctx, cancel := context.WithTimeoutCause(s.t.Context(), patience, errors.New("not in time: "+what))
+	defer cancel()
+	if err := routers.Until(ctx, look, cond); err != nil {
+		s.t.Fatal(err)
+	}
+}
+
+// shown is what the test reads of tidegate rules -o json.
+type shown struct {
+	Rules []struct {
+		Rule     string `json:"rule"`
+		Evidence []struct {
+			Router    string      `json:"router"`
+			State     string      `json:"state"`
+			Packets   json.Number `json:"packets"`
+			Discarded json.Number `json:"discarded_packets"`
+		} `json:"evidence"`
+	} `json:"rules"`
+}
+
+// untilProven waits until every rule has that state and so many packets on edge1.
+func (s *site) untilProven(state string, packets json.Number) {
+	s.t.Helper()
+	s.until("the rules are "+state, func(ctx context.Context) error {
+		out, err := s.admin(ctx, "rules", "-o", "json")
+		if err != nil {
+			return err
+		}
+		var r shown
+		if err := json.Unmarshal([]byte(out), &r); err != nil {
+			return err
+		}
+		if len(r.Rules) != 1 || len(r.Rules[0].Evidence) != 1 {
+			return fmt.Errorf("want one rule with the evidence of one router: %s", out)
+		}
+		if e := r.Rules[0].Evidence[0]; e.Router != "edge1" || e.State != state || e.Packets != packets || e.Discarded != packets {
+			return fmt.Errorf("want %s with %s packets: %s", state, packets, out)
+		}
+		return nil
+	})
+}
+
+// start starts tidegate with these arguments; what it says is shown if the test fails.
+func (s *site) start(name string, args ...string) *routers.Process {
+	s.t.Helper()
+	p, err := s.router.Start(name, append([]string{s.binary}, args...)...)
+	if err != nil {
+		s.t.Fatal(err)
+	}
+	s.t.Cleanup(func() {
+		if s.t.Failed() {
+			s.t.Logf("%s:\n%s", name, strings.Join(p.Tail(30), "\n"))
+		}
+	})
+	return p
+}
+
+// do runs a command as soon as the node takes it.
+func (s *site) do(args ...string) {
+	s.t.Helper()
+	s.until(strings.Join(args, " "), func(ctx context.Context) error { _, err := s.admin(ctx, args...); return err })
+}
+
+// begin starts the node with its inventory, and the edge router with certificates for its names, which it returns.
+func (s *site) begin(inventory, file string, names ...string) *routers.Process {
+	s.t.Helper()
+	s.start("n1", "serve", "--config", s.write("n1.yaml", nodeFile))
+	s.do("apply", "-f", s.write("inventory.yaml", inventory), "--reason", "first inventory")
+	for _, name := range names {
+		s.do("pki", "issue", "router/"+name, "--dir", filepath.Join(s.router.Dir(), "n1/pki/authority"), "--out", filepath.Join(s.router.Dir(), name))
+	}
+	return s.start("edge1", "lab", "edge", "--config", s.write("edge1.yaml", file))
+}
+
+// TestEdgeEnforces: an order on a node becomes discarded packets on the edge router, the address of the customer's link is
+// left alone, and the router proves it to the node.
+//
+//suite:root
+func TestEdgeEnforces(t *testing.T) {
+	s := &site{course: newCourse(t), t: t, binary: program(t)}
+	router := s.begin(inventory, edgeFile, "edge1")
+	s.do("mitigation", "start", "--target", "203.0.113.0/29", "--discard", "--reason", "a test", "--request-id", "one")
+	s.untilProven("installed", "") // 0 is left out
+
+	var packets []flowspec.Packet
+	for host := range byte(8) {
+		packets = append(packets, flowspec.Packet{
+			Src: netip.MustParseAddr("198.51.100.7"), Dst: netip.AddrFrom4([4]byte{203, 0, 113, host}), Protocol: 17, HasPorts: true, SrcPort: 53, DstPort: 4242, Length: 100,
+		})
+	}
+	through, err := s.pass(packets)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for i := range packets {
+		_, ok := through[uint64(i)]
+		if link := i >= 4; ok != link {
+			t.Errorf("a packet to %s came through: %t, want %t", packets[i].Dst, ok, link)
+		}
+	}
+	s.untilProven("hitting", "4")
+
+	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	defer cancel()
+	if code, err := router.Stop(ctx); err != nil || code != 0 {
+		t.Errorf("the edge router ended with code %d, %v", code, err)
+	}
+	left, err := s.router.Run(ctx, nil, "nft", "list", "tables")
+	if err != nil || strings.Contains(left.Stdout, "tidegate") {
+		t.Errorf("tables are left: %q, %v", left.Stdout, err)
+	}
+}
+
+// TestEdgeProvesBlackholes: a router has a document and a name of its own for its session with blackhole routes, and proves
+// those under that name.
+//
+//suite:root
+func TestEdgeProvesBlackholes(t *testing.T) {
+	s := &site{course: newCourse(t), t: t, binary: program(t)}
+	s.begin(inventory+`---
+kind: Router
+name: edge1-blackholes
+address: 127.0.0.2
+port: 1790
+asn: 65010
+group: edge
+carries: rtbh
+discard_ipv4: 192.0.2.66
+max_prefix: 100
+`, strings.NewReplacer("127.0.0.1:1790", "0.0.0.0:1790", "tls_dir: edge1", "tls_dir: edge1, further: [edge1-blackholes]").Replace(edgeFile), "edge1", "edge1-blackholes")
+	s.do("mitigation", "start", "--target", "203.0.113.9", "--rtbh", "--reason", "a test", "--request-id", "one")
+	s.until("the blackhole route is proven", func(ctx context.Context) error {
+		out, err := s.admin(ctx, "rules", "-o", "json")
+		if err != nil {
+			return err
+		}
+		var r shown
+		if err := json.Unmarshal([]byte(out), &r); err != nil {
+			return err
+		}
+		if len(r.Rules) != 1 || len(r.Rules[0].Evidence) != 1 || r.Rules[0].Evidence[0].Router != "edge1-blackholes" || r.Rules[0].Evidence[0].State != "installed" {
+			return fmt.Errorf("want one route, installed on edge1-blackholes: %s", out)
+		}
+		return nil
+	})
+}

@@ -1,0 +1,374 @@
+package enforcer
+
+import (
+	"cmp"
+	"fmt"
+	"hash/crc32"
+	"math"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/bgp/wanted"
+)
+
+// Bits of the packet's mark in which a plan remembers what earlier rules have said of a packet, until the evaluation ends
+// and they are cleared. They are used only while there is a rule that marks or samples and lets later rules see the packet
+// (the T bit): those must see it as it arrived, and may not overrule the first (see flowspec.RuleSet.Evaluate).
+const (
+	sampledBit = 1 << 31
+	markedBit  = 1 << 30 // the DSCP is in the six bits below
+	dscpShift  = 24
+	remembered = 0xff << dscpShift
+)
+
+// hopBits are the bits of the mark that select the routing table of a redirect.
+const hopBits = 1<<dscpShift - 1
+
+// hopMark is the mark and routing table of a next hop: a hash, above the tables that the kernel reserves.
+func hopMark(hop netip.Addr) uint32 {
+	return crc32.ChecksumIEEE(hop.AsSlice())&hopBits | 1<<(dscpShift-1)
+}
+
+// deepest is how many chains a packet goes through at most. The kernel follows 16; wider destinations beyond that are
+// written into the chain itself.
+const deepest = 11
+
+// Compile turns rules, and destinations all of whose traffic is discarded (RTBH), into a plan. It never fails: a rule that
+// the kernel cannot follow stands in Plan.Rules with the reason, and packets meet the rules after it as if it were not
+// there.
+func Compile(set flowspec.RuleSet, rtbh []netip.Prefix) Plan {
+	return compile(set, rtbh, nil, offload{})
+}
+
+// compile is Compile that also refuses the redirects to some next hops, each with its reason, and allows for receive offload.
+func compile(set flowspec.RuleSet, rtbh []netip.Prefix, badHops map[netip.Addr]string, merging offload) Plan {
+	c := compiler{remembers: remembers(set), badHops: badHops, offload: merging}
+	base := Chain{Name: Base}
+	c.blackholes(&base, rtbh)
+	lines := make([][]Line, 0, set.Len())
+	for _, r := range set.All() {
+		p, l := c.rule(r, r.Match.Key())
+		c.out.Rules, lines = append(c.out.Rules, p), append(lines, l)
+	}
+	c.zones(&base, "", set, lines)
+	if c.remembers {
+		base.Lines = append(base.Lines, c.settle(set)...)
+	}
+	c.out.Chains = append([]Chain{base, c.victims(set)}, c.out.Chains...)
+	return c.out
+}
+
+type compiler struct {
+	remembers bool // whether marks and samples are remembered until the end
+	badHops   map[netip.Addr]string
+	offload   offload
+	out       Plan
+}
+
+// wish is the actions of a rule, one by one.
+type wish struct {
+	rate                    *flowspec.Action
+	mark                    *flowspec.Action
+	sample, goesOn, discard bool
+	hop                     netip.Addr
+	refused                 string
+}
+
+func wishOf(r *flowspec.Rule) wish {
+	var w wish
+	for i := range r.Actions {
+		switch a := &r.Actions[i]; a.Type {
+		case flowspec.TrafficRateBytes, flowspec.TrafficRatePackets:
+			w.rate, w.discard = a, a.Discards()
+		case flowspec.TrafficAction:
+			w.sample, w.goesOn = a.Sample, a.Continue
+		case flowspec.TrafficMarking:
+			w.mark = a
+		case flowspec.RTRedirect:
+			w.refused = fmt.Sprintf("%q: this router has no VRFs", a)
+		case flowspec.RedirectToIP:
+			if w.hop = a.Address; a.Copy {
+				w.refused = fmt.Sprintf("%q: this router copies nothing", a)
+			}
+		}
+	}
+	return w
+}
+
+// remembers reports whether an earlier rule can say of a packet what a later one has to respect.
+func remembers(set flowspec.RuleSet) bool {
+	for _, r := range set.All() {
+		if w := wishOf(&r); w.refused == "" && w.goesOn && (w.sample || w.mark != nil) {
+			return true
+		}
+	}
+	return false
+}
+
+// rule plans one rule, and returns its lines.
+func (c *compiler) rule(r flowspec.Rule, key flowspec.Key) (Planned, []Line) {
+	w := wishOf(&r)
+	merging := c.offload.effectOn(&r)
+	p := Planned{Rule: r, Key: key, Refused: cmp.Or(w.refused, c.badHops[w.hop], merging.refused)}
+	p.Falsified = merging.refused != "" || merging.inexact != ""
+	if p.Refused != "" {
+		return p, nil
+	}
+	p.Inexact = merging.inexact
+	p.Matched, p.NextHop = objectName("m", string(key)), w.hop
+	limit := ""
+	if w.rate != nil && !w.discard {
+		p.Discarded = objectName("d", string(key))
+		limit = c.limit(key, w.rate)
+		if w.rate.Rate > highestRate(w.rate) {
+			p.Inexact = cmp.Or(p.Inexact, "the limit is lowered to the highest that nftables has, 144Gbps or 1Gpps")
+		}
+	}
+	var lines []Line
+	when := matching(r.Match, merging.skipped)
+	for _, way := range when.either {
+		lines = append(lines, c.lines(slices.Concat(when.common, way), &w, &p, limit)...)
+	}
+	if len(lines) > 0 {
+		lines[0].Comment = clip(r.String())
+	}
+	return p, lines
+}
+
+// lines are what is done to the packets that pass the tests.
+func (c *compiler) lines(tests []Test, w *wish, p *Planned, limit string) []Line {
+	var out []Line
+	add := func(also []Test, steps ...Step) {
+		out = append(out, Line{Tests: slices.Concat(tests, also), Steps: steps})
+	}
+	if w.sample {
+		if c.remembers {
+			add([]Test{markTest(sampledBit, 0)}, Step{Do: Remember, Value: sampledBit}, Step{Do: Log})
+		} else {
+			add(nil, Step{Do: Log})
+		}
+	}
+	steps := []Step{{Do: Count, Name: p.Matched}}
+	switch {
+	case w.discard:
+		add(nil, append(steps, Step{Do: Drop})...)
+		return out
+	case limit != "":
+		add(nil, append(steps, Step{Do: Exceeds, Name: limit}, Step{Do: Count, Name: p.Discarded}, Step{Do: Drop})...)
+		steps = nil
+	}
+	if w.mark != nil {
+		dscp := uint32(w.mark.DSCP)
+		if c.remembers {
+			add([]Test{markTest(markedBit, 0)}, Step{Do: Remember, Value: markedBit | dscp<<dscpShift})
+		} else {
+			steps = append(steps, Step{Do: setDSCP(p.Rule.Match.Family), Value: dscp})
+		}
+	}
+	if w.hop.IsValid() {
+		steps = append(steps, Step{Do: Forget, Value: hopBits}, Step{Do: Remember, Value: hopMark(w.hop)})
+	}
+	if !w.goesOn {
+		steps = append(steps, Step{Do: c.end()})
+	}
+	if len(steps) > 0 {
+		add(nil, steps...)
+	}
+	return out
+}
+
+// end ends the evaluation for a packet that is let through.
+func (c *compiler) end() Verb {
+	if c.remembers {
+		return ReturnTop
+	}
+	return Accept
+}
+
+func setDSCP(f flowspec.Family) Verb {
+	if f == flowspec.IPv6 {
+		return SetDSCP6
+	}
+	return SetDSCP
+}
+
+// markTest asks for some bits of the packet's mark.
+func markTest(mask, value uint64) Test {
+	return Test{Field: PacketMark, Length: 4, Mask: number(mask, 4), Equal: number(value, 4)}
+}
+
+// settle ends the evaluation of packets of which something is remembered.
+func (c *compiler) settle(set flowspec.RuleSet) []Line {
+	var out []Line
+	seen := map[Step]bool{}
+	for _, r := range set.All() {
+		w := wishOf(&r)
+		if w.refused != "" || w.mark == nil {
+			continue
+		}
+		step := Step{Do: setDSCP(r.Match.Family), Value: uint32(w.mark.DSCP)}
+		if seen[step] {
+			continue
+		}
+		seen[step] = true
+		marked := uint64(markedBit | step.Value<<dscpShift)
+		out = append(out, Line{Tests: []Test{version(r.Match.Family), markTest(remembered&^sampledBit, marked)}, Steps: []Step{step}})
+	}
+	some := markTest(remembered, 0)
+	some.Not = true
+	return append(out, Line{Tests: []Test{some}, Steps: []Step{{Do: Forget, Value: remembered}}})
+}
+
+func version(f flowspec.Family) Test {
+	v := byte(4)
+	if f == flowspec.IPv6 {
+		v = 6
+	}
+	return Test{Field: IPVersion, Length: 1, Equal: []byte{v}}
+}
+
+// The greatest rates that the kernel counts with: bytes times nanoseconds must fit 64 bits, and a packet costs a nanosecond.
+const (
+	mostBytes   = 18e9
+	mostPackets = 1e9
+)
+
+func highestRate(a *flowspec.Action) float32 {
+	if a.Type == flowspec.TrafficRatePackets {
+		return mostPackets
+	}
+	return mostBytes
+}
+
+// limit adds the policer of a rule and returns its name. It hangs on the rate too: the kernel cannot change it.
+func (c *compiler) limit(key flowspec.Key, a *flowspec.Action) string {
+	l := Limit{Packets: a.Type == flowspec.TrafficRatePackets}
+	l.Rate = max(1, uint64(math.Round(float64(min(a.Rate, highestRate(a)))))) // the kernel rejects 0
+	if l.Packets {
+		// A tenth of a second's worth; of bytes the kernel always has a whole second's.
+		l.Burst = uint32(max(1, l.Rate/10))
+	}
+	l.Name = objectName("l", string(key), fmt.Sprint(l.Packets, l.Rate))
+	c.out.Limits = append(c.out.Limits, l)
+	return l.Name
+}
+
+// blackholes plans the destinations that get nothing, whatever the rules say: a route is looked up after the rules were
+// applied, and a packet that they let through is discarded all the same.
+func (c *compiler) blackholes(base *Chain, rtbh []netip.Prefix) {
+	rules := make([]flowspec.Rule, 0, len(rtbh))
+	for _, p := range rtbh {
+		f := flowspec.IPv6
+		if p.Addr().Is4() {
+			f = flowspec.IPv4
+		}
+		rules = append(rules, flowspec.Rule{Match: flowspec.Match{Family: f, Components: []flowspec.Component{flowspec.Destination(p)}}, Actions: []flowspec.Action{flowspec.Discard()}})
+	}
+	set, err := flowspec.NewRuleSet(rules)
+	if err != nil {
+		return // a prefix that stands twice or is none: the table of the BGP side has neither
+	}
+	var lines [][]Line
+	for _, r := range set.All() {
+		dst, _ := r.Match.Destination()
+		p, l := c.rule(r, wanted.RTBHKey(dst))
+		p.RTBH = true
+		c.out.Rules, lines = append(c.out.Rules, p), append(lines, l)
+	}
+	c.zones(base, "rtbh_", set, lines)
+}
+
+// zones makes a chain for each destination and has the base chain lead there.
+func (c *compiler) zones(base *Chain, prefix string, set flowspec.RuleSet, lines [][]Line) {
+	for _, f := range []flowspec.Family{flowspec.IPv4, flowspec.IPv6} {
+		zones := set.Zones(f)
+		if len(zones) == 0 {
+			continue
+		}
+		depth := make([]int, len(zones))
+		for i := len(zones) - 1; i >= 0; i-- { // wider ones come later
+			depth[i] = 1
+			if a := zones[i].Around; a >= 0 {
+				depth[i] += depth[a]
+			}
+		}
+		var ways []Way
+		for i := range zones {
+			name := chainName(prefix, f, zones[i].Prefix)
+			chain := Chain{Name: name}
+			for at := i; at >= 0; at = zones[at].Around {
+				if at != i && depth[at] <= deepest {
+					chain.Lines = append(chain.Lines, Line{Steps: []Step{{Do: GoTo, Name: chainName(prefix, f, zones[at].Prefix)}}})
+					break
+				}
+				chain.Lines = append(chain.Lines, slices.Concat(lines[zones[at].Begin:zones[at].End]...)...)
+				if ends(chain.Lines) {
+					break
+				}
+			}
+			chain.Lines = c.sortOut(name, chain.Lines, levels)
+			c.out.Chains = append(c.out.Chains, chain)
+			for _, s := range zones[i].Spans {
+				ways = append(ways, Way{First: s.First, Last: s.Last, Chain: name})
+			}
+		}
+		base.Lines = append(base.Lines, c.enter(f, ways)...)
+	}
+}
+
+// enter leads from the base chain to the others. Most rules are for single addresses, which the kernel finds at once in a map
+// of their own; in one with ranges it has to search.
+func (c *compiler) enter(f flowspec.Family, ways []Way) []Line {
+	slices.SortFunc(ways, func(a, b Way) int { return a.First.Compare(b.First) })
+	var singles, ranges []Way
+	for _, w := range ways {
+		if w.First == w.Last {
+			singles = append(singles, w)
+		} else {
+			ranges = append(ranges, w)
+		}
+	}
+	var out []Line
+	for _, m := range [][]Way{singles, ranges} {
+		if len(m) > 0 {
+			out = append(out, Line{Tests: []Test{version(f)}, Map: m, Back: c.remembers})
+		}
+	}
+	return out
+}
+
+// ends reports whether no packet gets beyond the last line.
+func ends(lines []Line) bool {
+	if len(lines) == 0 {
+		return false
+	}
+	last := &lines[len(lines)-1]
+	if len(last.Tests) > 0 || len(last.Steps) == 0 || slices.ContainsFunc(last.Steps, func(s Step) bool { return s.Do == Exceeds }) {
+		return false
+	}
+	switch last.Steps[len(last.Steps)-1].Do {
+	case Drop, Accept, GoTo, ReturnTop:
+		return true
+	case Count, Exceeds, Log, SetDSCP, SetDSCP6, Remember, Forget:
+	}
+	return false
+}
+
+// chainName is the name of the chain for a destination, in letters that nft reads.
+func chainName(prefix string, f flowspec.Family, p netip.Prefix) string {
+	if !p.IsValid() {
+		return prefix + "any_" + strings.ToLower(f.String())
+	}
+	return prefix + "to_" + strings.ReplaceAll(p.String(), ":", "_")
+}
+
+// clip shortens a text to what the kernel keeps as a comment.
+func clip(s string) string {
+	const most = 120
+	if len(s) > most {
+		return s[:most-3] + "..."
+	}
+	return s
+}

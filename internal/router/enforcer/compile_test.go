@@ -1,0 +1,239 @@
+package enforcer_test
+
+import (
+	"bytes"
+	"encoding/binary"
+	"net/netip"
+	"slices"
+	"testing"
+
+	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/bgp/flowspec/flowspectest"
+	"github.com/tidegate/tidegate/internal/router/enforcer"
+	"github.com/tidegate/tidegate/internal/router/enforcer/enforcertest"
+)
+
+// machine does to a packet what the kernel does by a plan: the same lines, in Go.
+type machine struct {
+	t       *testing.T
+	chains  map[string][]enforcer.Line
+	p       []byte
+	mark    uint32
+	dscp    int // that the packet got, -1: its own
+	counts  map[string]int
+	logs    int
+	depth   int
+	verdict enforcer.Verb // Drop or Accept, when it has ended
+}
+
+func run(t *testing.T, plan *enforcer.Plan, packet []byte) *machine {
+	m := &machine{t: t, chains: map[string][]enforcer.Line{}, p: packet, dscp: -1, counts: map[string]int{}, verdict: enforcer.Count}
+	for _, c := range plan.Chains {
+		m.chains[c.Name] = c.Lines
+	}
+	m.chain(enforcer.Base)
+	return m
+}
+
+// chain runs a chain and those that it goes to, and reports whether the packet came back.
+func (m *machine) chain(name string) bool {
+	lines, ok := m.chains[name]
+	if !ok {
+		m.t.Fatalf("there is no chain %q", name)
+	}
+	if m.depth++; m.depth > 15 {
+		m.t.Fatalf("chain %q is too deep for the kernel", name)
+	}
+	defer func() { m.depth-- }()
+	for i := range lines {
+		l := &lines[i]
+		if slices.ContainsFunc(l.Tests, func(t enforcer.Test) bool { return !m.passes(&t) }) {
+			continue
+		}
+		for _, w := range l.Map {
+			if d := m.destination(); d.Compare(w.First) >= 0 && d.Compare(w.Last) <= 0 {
+				if back := m.chain(w.Chain); !l.Back || !back {
+					return false
+				}
+				break
+			}
+		}
+		if l.By != nil {
+			for _, c := range l.Cases {
+				by := *l.By
+				by.In = []flowspec.Range{c.Values}
+				if m.passes(&by) {
+					if !m.chain(c.Chain) {
+						return false
+					}
+					break
+				}
+			}
+		}
+		for _, s := range l.Steps {
+			switch s.Do {
+			case enforcer.Count:
+				m.counts[s.Name]++
+			case enforcer.Exceeds: // no packet of these tests does
+				goto next
+			case enforcer.Log:
+				m.logs++
+			case enforcer.SetDSCP, enforcer.SetDSCP6:
+				if (s.Do == enforcer.SetDSCP) != (m.p[0]>>4 == 4) {
+					m.t.Fatal("the DSCP of the other family is set")
+				}
+				m.dscp = int(s.Value)
+			case enforcer.Remember:
+				m.mark |= s.Value
+			case enforcer.Forget:
+				m.mark &^= s.Value
+			case enforcer.Drop, enforcer.Accept:
+				m.verdict = s.Do
+				return false
+			case enforcer.GoTo:
+				return m.chain(s.Name)
+			case enforcer.ReturnTop:
+				return true
+			}
+		}
+	next:
+	}
+	return true
+}
+
+func (m *machine) destination() netip.Addr {
+	if m.p[0]>>4 == 4 {
+		return netip.AddrFrom4([4]byte(m.p[16:20]))
+	}
+	return netip.AddrFrom16([16]byte(m.p[24:40]))
+}
+
+// headers finds what follows the IP header: the protocol, the transport header if there is one, and the fragment header.
+func (m *machine) headers() (protocol byte, transport, fragment []byte) {
+	if m.p[0]>>4 == 4 {
+		if binary.BigEndian.Uint16(m.p[6:])&0x1fff == 0 {
+			transport = m.p[20:]
+		}
+		return m.p[9], transport, nil
+	}
+	if m.p[6] != 44 {
+		return m.p[6], m.p[40:], nil
+	}
+	if fragment = m.p[40:48]; binary.BigEndian.Uint16(fragment[2:])&0xfff8 == 0 {
+		transport = m.p[48:]
+	}
+	return fragment[0], transport, fragment
+}
+
+func (m *machine) passes(t *enforcer.Test) bool {
+	protocol, transport, fragment := m.headers()
+	if transport == nil && t.Field == enforcer.Transport {
+		transport = m.p[20:] // the kernel takes anything for it
+	}
+	var from []byte
+	switch t.Field {
+	case enforcer.Network:
+		from = m.p
+	case enforcer.Transport:
+		from = transport
+	case enforcer.Protocol:
+		from = []byte{protocol}
+	case enforcer.IPVersion:
+		from = []byte{m.p[0] >> 4}
+	case enforcer.FragmentBox:
+		from = fragment
+	case enforcer.NoFragment:
+		return fragment == nil
+	case enforcer.FirstFragment:
+		return transport != nil
+	case enforcer.PacketMark:
+		from = binary.BigEndian.AppendUint32(nil, m.mark)
+	}
+	if len(from) < int(t.Offset)+int(t.Length) {
+		return false
+	}
+	v := bytes.Clone(from[t.Offset:][:t.Length])
+	for i := range t.Mask {
+		v[i] &= t.Mask[i]
+	}
+	if t.Equal != nil {
+		return bytes.Equal(v, t.Equal) != t.Not
+	}
+	n := binary.BigEndian.Uint64(append(make([]byte, 8-len(v)), v...))
+	return slices.ContainsFunc(t.In, func(r flowspec.Range) bool { return r.Lo <= n && n <= r.Hi }) != t.Not
+}
+
+// TestPropertyPlan: what a plan does to a packet is what RuleSet.Evaluate says, for random rules and packets that are made
+// to meet them. The kernel is held against the same in integration.
+func TestPropertyPlan(t *testing.T) {
+	r := flowspectest.New(1)
+	seen := map[string]int{}
+	for range 1500 {
+		set := enforcertest.Rules(r, 1+r.IntN(12))
+		plan := enforcer.Compile(set, nil)
+		for range 60 {
+			p := enforcertest.Packet(r, set)
+			check(t, set, &plan, &p, seen)
+		}
+	}
+	for _, what := range []string{"discarded", "marked", "sampled", "two rules", "accepted by a rule"} {
+		if seen[what] < 1000 {
+			t.Errorf("%s: %d packets; the test sees too few", what, seen[what])
+		}
+	}
+	t.Log(seen)
+}
+
+// TestPropertyCrowd is TestPropertyPlan for many rules of one host, which the kernel looks up by their values.
+func TestPropertyCrowd(t *testing.T) {
+	r := flowspectest.New(1)
+	seen, lookedUp := map[string]int{}, 0
+	for range 1000 {
+		set := enforcertest.Crowd(r, 1+r.IntN(60))
+		plan := enforcer.Compile(set, nil)
+		for _, c := range plan.Chains {
+			for i := range c.Lines {
+				lookedUp += len(c.Lines[i].Cases)
+			}
+		}
+		for range 100 {
+			p := enforcertest.Packet(r, set)
+			check(t, set, &plan, &p, seen)
+		}
+	}
+	if lookedUp < 5000 || seen["two rules"] < 1000 || seen["discarded"] < 1000 {
+		t.Errorf("%d values are looked up, %v: the test sees too few", lookedUp, seen)
+	}
+	t.Log(lookedUp, seen)
+}
+
+func check(t *testing.T, set flowspec.RuleSet, plan *enforcer.Plan, p *flowspec.Packet, seen map[string]int) {
+	t.Helper()
+	want := enforcertest.Expect(set, p)
+	got := run(t, plan, enforcertest.Bytes(p, 0))
+	discarded := got.verdict == enforcer.Drop
+	logs := 0
+	if want.Sampled {
+		logs = 1
+	}
+	if discarded != want.Discarded || !discarded && got.dscp != want.DSCP || got.logs != logs || got.mark != 0 && !discarded {
+		t.Fatalf("packet %+v: discarded %t, DSCP %d, sampled %d, mark %x, want %+v\nrules:\n%s", *p, discarded, got.dscp, got.logs, got.mark, want, enforcertest.Text(set))
+	}
+	for i, planned := range plan.Rules {
+		n := 0
+		if slices.Contains(want.Rules, i) {
+			n = 1
+		}
+		if got.counts[planned.Matched] != n {
+			t.Fatalf("packet %+v: rule %d counted %d, want %d\nrules:\n%s", *p, i, got.counts[planned.Matched], n, enforcertest.Text(set))
+		}
+	}
+	for what, is := range map[string]bool{
+		"discarded": discarded, "marked": got.dscp >= 0, "sampled": logs > 0, "two rules": len(want.Rules) > 1,
+		"accepted by a rule": !discarded && len(want.Rules) > 0,
+	} {
+		if is {
+			seen[what]++
+		}
+	}
+}

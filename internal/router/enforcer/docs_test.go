@@ -1,0 +1,11 @@
+package enforcer
+
+import (
+	"testing"
+
+	"github.com/tidegate/tidegate/internal/docstest"
+)
+
+func TestMetricsInDocs(t *testing.T) {
+	docstest.Metrics(t, "router metrics", newMetrics(&Edge{}).registry)
+}

@@ -1,0 +1,350 @@
+// Package enforcertest makes random rules that the lab's edge router can follow, and packets that are likely to meet them, as
+// values and as octets. The tests of the plan and those of the kernel draw from it, and hold both against
+// flowspec.RuleSet.Evaluate.
+package enforcertest
+
+import (
+	"encoding/binary"
+	"math/rand/v2"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/bgp/flowspec/flowspectest"
+)
+
+// IP protocol numbers.
+const (
+	icmp, tcp, udp, icmpv6 = 1, 6, 17, 58
+	fragmentHeader         = 44
+)
+
+// Rules returns a set of up to n rules with actions that the edge can follow. Limits are so high that no packet of a test
+// exceeds them.
+func Rules(r *rand.Rand, n int) flowspec.RuleSet {
+	seen := map[flowspec.Key]bool{}
+	var rules []flowspec.Rule
+	for range n {
+		m := match(r)
+		if seen[m.Key()] {
+			continue
+		}
+		seen[m.Key()] = true
+		rule, err := flowspec.NewRule(m, actions(r)...)
+		if err != nil {
+			panic(err)
+		}
+		rules = append(rules, rule)
+	}
+	set, err := flowspec.NewRuleSet(rules)
+	if err != nil {
+		panic(err)
+	}
+	return set
+}
+
+// Crowd returns up to n rules for one host that differ in protocols, ports and lengths: many are for values of their own, and
+// some have values that others have too. None both marks or samples a packet and hands it on, which Rules has.
+func Crowd(r *rand.Rand, n int) flowspec.RuleSet {
+	seen := map[flowspec.Key]bool{}
+	var rules []flowspec.Rule
+	values := func(many uint64) flowspec.Range {
+		v := flowspec.One(r.Uint64N(many))
+		if r.IntN(5) == 0 {
+			v.Hi += r.Uint64N(4)
+		}
+		return v
+	}
+	ports := []flowspec.ComponentType{flowspec.SourcePort, flowspec.DestinationPort, flowspec.Port}[r.IntN(3)]
+	for range n {
+		components := []flowspec.Component{flowspec.Destination(netip.MustParsePrefix("203.0.2.7/32"))}
+		switch protocol := []uint8{tcp, udp, uint8(r.IntN(200))}[r.IntN(3)]; protocol {
+		case tcp, udp:
+			components = append(components, flowspec.Proto(protocol), flowspec.Ports(ports, values(60)))
+		default:
+			components = append(components, flowspec.Proto(protocol))
+		}
+		if r.IntN(4) == 0 {
+			components = append(components, flowspec.Length(flowspec.Range{Lo: 100, Hi: 100 + r.Uint64N(3)}))
+		}
+		m, err := flowspec.NewMatch(flowspec.IPv4, components...)
+		if err != nil {
+			panic(err)
+		}
+		if seen[m.Key()] {
+			continue
+		}
+		seen[m.Key()] = true
+		rules = append(rules, flowspec.Rule{Match: m, Actions: [][]flowspec.Action{
+			{flowspec.Discard()}, {flowspec.Continue()}, {flowspec.RateLimit(2e9)}, {flowspec.RatePackets(1e8), flowspec.Continue()}, {flowspec.Mark(uint8(r.IntN(64)))},
+		}[r.IntN(5)]})
+	}
+	set, err := flowspec.NewRuleSet(rules)
+	if err != nil {
+		panic(err)
+	}
+	return set
+}
+
+// match is one of any shape, of which two thirds have few components: those with many meet few packets.
+func match(r *rand.Rand) flowspec.Match {
+	m := flowspectest.Match(r)
+	if r.IntN(3) > 0 && len(m.Components) > 2 {
+		r.Shuffle(len(m.Components), func(i, k int) { m.Components[i], m.Components[k] = m.Components[k], m.Components[i] })
+		few, err := flowspec.NewMatch(m.Family, m.Components[:2]...)
+		if err != nil {
+			panic(err)
+		}
+		return few
+	}
+	return m
+}
+
+func actions(r *rand.Rand) []flowspec.Action {
+	var out []flowspec.Action
+	if r.IntN(4) == 0 {
+		if out = append(out, flowspec.Discard()); r.IntN(3) == 0 {
+			out = append(out, flowspec.Sample())
+		}
+		return out
+	}
+	switch r.IntN(6) {
+	case 0:
+		out = append(out, flowspec.RateLimit(2e9))
+	case 1:
+		out = append(out, flowspec.RatePackets(1e8))
+	}
+	switch r.IntN(4) {
+	case 0:
+		out = append(out, flowspec.Sample())
+	case 1:
+		out = append(out, flowspec.Continue())
+	case 2:
+		out = append(out, flowspec.SampleAndContinue())
+	}
+	if r.IntN(3) == 0 {
+		out = append(out, flowspec.Mark(uint8(r.IntN(64))))
+	}
+	return out
+}
+
+// Packet returns one that most often meets a rule of set, and else one of its neighbours.
+func Packet(r *rand.Rand, set flowspec.RuleSet) flowspec.Packet {
+	m := set.Rule(r.IntN(set.Len())).Match
+	pick := func(t flowspec.ComponentType) uint64 {
+		values := m.Takes(t)
+		if len(values) == 0 || r.IntN(30) == 0 {
+			return r.Uint64N(256)
+		}
+		v := values[r.IntN(len(values))]
+		switch r.IntN(3) { // the ends of a range are where mistakes are
+		case 0:
+			return v.Lo
+		case 1:
+			return v.Hi
+		}
+		return v.Lo + r.Uint64N(v.Hi-v.Lo+1)
+	}
+	p := flowspec.Packet{
+		Dst: address(r, m, flowspec.DestinationPrefix), Src: address(r, m, flowspec.SourcePrefix),
+		Protocol: uint8(pick(flowspec.IPProtocol)), SrcPort: uint16(pick(flowspec.SourcePort)), DstPort: uint16(pick(flowspec.DestinationPort)),
+		ICMPType: uint8(pick(flowspec.ICMPType)), ICMPCode: uint8(pick(flowspec.ICMPCode)),
+		Length: uint32(pick(flowspec.PacketLength)), DSCP: uint8(pick(flowspec.DSCP)) & 63,
+	}
+	if _, ok := m.Component(flowspec.Port); ok {
+		if r.IntN(2) == 0 {
+			p.SrcPort = uint16(pick(flowspec.Port))
+		} else {
+			p.DstPort = uint16(pick(flowspec.Port))
+		}
+	}
+	if named, values := m.TakesFlags(); len(values) > 0 {
+		p.TCPFlags = values[r.IntN(len(values))] | uint16(r.IntN(1<<12))&^named
+	}
+	if m.Family == flowspec.IPv6 {
+		p.FlowLabel = uint32(pick(flowspec.FlowLabel))
+	}
+	if f := m.TakesFragments(); len(f) > 0 && r.IntN(3) > 0 {
+		p.Fragment = f[r.IntN(len(f))]
+	}
+	return possible(r, m, p)
+}
+
+// possible makes p one that can be: the protocol fits the components of m, and there is room for the headers.
+func possible(r *rand.Rand, m flowspec.Match, p flowspec.Packet) flowspec.Packet {
+	own := uint8(icmp)
+	if m.Family == flowspec.IPv6 {
+		own = icmpv6
+	}
+	takes := func(protocol uint8) bool {
+		return slices.ContainsFunc(m.Takes(flowspec.IPProtocol), func(x flowspec.Range) bool { return x.Lo <= uint64(protocol) && uint64(protocol) <= x.Hi })
+	}
+	for _, c := range m.Components {
+		switch c.Type {
+		case flowspec.TCPFlags:
+			p.Protocol = tcp
+		case flowspec.Port, flowspec.SourcePort, flowspec.DestinationPort:
+			if p.Protocol = tcp; r.IntN(2) == 0 && takes(udp) || !takes(tcp) {
+				p.Protocol = udp
+			}
+		case flowspec.ICMPType, flowspec.ICMPCode:
+			p.Protocol = own
+		default:
+		}
+	}
+	if m.Family == flowspec.IPv6 && slices.Contains([]uint8{0, 43, fragmentHeader, 51, 60, 135, 139, 140}, p.Protocol) {
+		p.Protocol = udp // those are extension headers
+	}
+	p.HasPorts = p.Fragment&flowspec.IsFragment == 0 && slices.Contains([]uint8{tcp, udp, own}, p.Protocol)
+	p.Length = max(p.Length, uint32(headers(&p)+room))
+	most := uint32(65535)
+	if m.Family == flowspec.IPv6 {
+		most += 40
+	}
+	p.Length = min(p.Length, most)
+	return p
+}
+
+// room is what a packet has behind its headers at least: the tag.
+const room = 8
+
+// headers is the length of all headers of p.
+func headers(p *flowspec.Packet) int {
+	n := 20
+	if p.Dst.Is6() {
+		if n = 40; p.Fragment != 0 {
+			n += 8
+		}
+	}
+	if p.Protocol == tcp {
+		return n + 20
+	}
+	return n + 8
+}
+
+// address returns one that a prefix takes, or one near it.
+func address(r *rand.Rand, m flowspec.Match, t flowspec.ComponentType) netip.Addr {
+	near := []byte{203, byte(r.IntN(2)), byte(r.IntN(4)), byte(r.Uint32())} // where flowspectest has its prefixes
+	if m.Family == flowspec.IPv6 {
+		near = []byte{0: 0x20, 1: 1, 7: byte(r.IntN(2)), 13: byte(r.IntN(2)), 14: byte(r.IntN(4)), 15: byte(r.Uint32())}
+	}
+	c, ok := m.Component(t)
+	if ok {
+		want := c.Prefix.Addr().AsSlice()
+		for i := int(c.Offset); i < c.Prefix.Bits(); i++ {
+			bit := byte(0x80 >> (i % 8))
+			near[i/8] = near[i/8]&^bit | want[i/8]&bit
+		}
+	}
+	a, _ := netip.AddrFromSlice(near)
+	return a
+}
+
+// Wanted is what has to happen to a packet.
+type Wanted struct {
+	Discarded, Sampled bool
+	DSCP               int   // that it gets, -1: none
+	Rules              []int // that act on it
+}
+
+// Expect returns what flowspec.RuleSet.Evaluate says of p.
+func Expect(set flowspec.RuleSet, p *flowspec.Packet) Wanted {
+	o := set.Evaluate(p)
+	w := Wanted{Discarded: o.Discarded, DSCP: -1, Rules: o.Rules}
+	for _, a := range o.Actions {
+		switch a.Action.Type {
+		case flowspec.TrafficMarking:
+			w.DSCP = int(a.Action.DSCP)
+		case flowspec.TrafficAction:
+			w.Sampled = true
+		default:
+		}
+	}
+	return w
+}
+
+// Text is the rules of a set, one in a line.
+func Text(set flowspec.RuleSet) string {
+	var b strings.Builder
+	for _, r := range set.All() {
+		b.WriteString(r.String() + "\n")
+	}
+	return b.String()
+}
+
+// Bytes returns p as an IP packet whose last eight octets are tag.
+func Bytes(p *flowspec.Packet, tag uint64) []byte {
+	b := make([]byte, p.Length)
+	rest := b[20:]
+	if p.Dst.Is4() {
+		header4(b, p)
+	} else {
+		rest = header6(b, p)
+	}
+	if p.Fragment&flowspec.IsFragment == 0 {
+		transport(rest, p)
+	}
+	binary.BigEndian.PutUint64(b[len(b)-room:], tag)
+	return b
+}
+
+func header4(b []byte, p *flowspec.Packet) {
+	b[0], b[1], b[8], b[9] = 0x45, p.DSCP<<2, 64, p.Protocol
+	binary.BigEndian.PutUint16(b[2:], uint16(len(b)))
+	var field uint16
+	if p.Fragment&flowspec.DontFragment != 0 {
+		field |= 0x4000
+	}
+	if p.Fragment&flowspec.IsFragment != 0 {
+		field |= 185
+	}
+	if p.Fragment&flowspec.FirstFragment != 0 || p.Fragment&(flowspec.IsFragment|flowspec.LastFragment) == flowspec.IsFragment {
+		field |= 0x2000
+	}
+	binary.BigEndian.PutUint16(b[6:], field)
+	copy(b[12:], p.Src.AsSlice())
+	copy(b[16:], p.Dst.AsSlice())
+	var sum uint32
+	for i := 0; i < 20; i += 2 {
+		sum += uint32(binary.BigEndian.Uint16(b[i:]))
+	}
+	sum = sum>>16 + sum&0xffff
+	binary.BigEndian.PutUint16(b[10:], ^uint16(sum+sum>>16))
+}
+
+func header6(b []byte, p *flowspec.Packet) (rest []byte) {
+	binary.BigEndian.PutUint32(b, 6<<28|uint32(p.DSCP)<<22|p.FlowLabel)
+	binary.BigEndian.PutUint16(b[4:], uint16(len(b)-40))
+	b[6], b[7] = p.Protocol, 64
+	copy(b[8:], p.Src.AsSlice())
+	copy(b[24:], p.Dst.AsSlice())
+	if p.Fragment == 0 {
+		return b[40:]
+	}
+	b[6], b[40] = fragmentHeader, p.Protocol
+	var field uint16
+	if p.Fragment&flowspec.IsFragment != 0 {
+		field |= 185 << 3
+	}
+	if p.Fragment&flowspec.LastFragment == 0 {
+		field |= 1
+	}
+	binary.BigEndian.PutUint16(b[42:], field)
+	return b[48:]
+}
+
+func transport(b []byte, p *flowspec.Packet) {
+	switch p.Protocol {
+	case tcp, udp:
+		binary.BigEndian.PutUint16(b, p.SrcPort)
+		binary.BigEndian.PutUint16(b[2:], p.DstPort)
+		if p.Protocol == udp {
+			binary.BigEndian.PutUint16(b[4:], uint16(len(b)))
+		} else {
+			binary.BigEndian.PutUint16(b[12:], 5<<12|p.TCPFlags)
+		}
+	case icmp, icmpv6:
+		b[0], b[1] = p.ICMPType, p.ICMPCode
+	}
+}

@@ -1,0 +1,312 @@
+package enforcer
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/internal/bgprouter"
+)
+
+// held is a rule that at least one controller announces.
+type held struct {
+	best      bgprouter.Route
+	from      []netip.Addr
+	reason    string    // it is refused
+	inexact   string    // why it is installed and not exact
+	falsified bool      // GRO makes it refused or inexact
+	installed time.Time // zero: it is not in the kernel
+	matched   total
+	discarded total
+	lastHit   time.Time
+	names     [2]string // of the kernel's counters
+
+	restoredUntil time.Time // zero unless it is left from the previous process
+}
+
+// total goes on when the kernel's counter begins anew.
+type total struct{ sum, last Counts }
+
+// add takes a reading, and reports whether there was anything new.
+func (t *total) add(now Counts) bool {
+	if now.Packets < t.last.Packets || now.Bytes < t.last.Bytes {
+		t.last = Counts{}
+	}
+	grown := now.Packets > t.last.Packets
+	t.sum.Packets += now.Packets - t.last.Packets
+	t.sum.Bytes += now.Bytes - t.last.Bytes
+	t.last = now
+	return grown
+}
+
+// blackhole is the community of routes whose traffic is to be discarded (RFC 7999).
+const blackhole = 65535<<16 | 666
+
+// program brings the kernel to the best routes of all sessions.
+func (e *Edge) program(ctx context.Context) error {
+	restored := e.restored.snapshot() // first, so that a rule that is announced meanwhile is in one of the two
+	table := e.router.Table()
+	if ctx.Err() != nil { // the sessions are being closed, which withdraws nothing
+		return nil
+	}
+	set, rtbh, same := e.take(table, restored)
+	if same {
+		return nil
+	}
+	defer e.save()
+	plan, changed, err := e.programKernel(set, rtbh)
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	defer poke(e.news)
+	now := time.Now()
+	if err != nil {
+		e.trouble = err.Error()
+		for _, h := range e.rules {
+			h.installed = time.Time{} // nobody knows
+		}
+		return err
+	}
+	if e.trouble = ""; changed {
+		e.changed = now
+	}
+	e.order = e.order[:0]
+	for i := range plan.Rules {
+		p := &plan.Rules[i]
+		h := e.rules[p.Key]
+		if h == nil {
+			continue
+		}
+		e.order = append(e.order, p.Key)
+		h.reason, h.names = p.Refused, [2]string{p.Matched, p.Discarded}
+		h.inexact = p.Inexact
+		h.falsified = p.Falsified
+		if h.reason != "" {
+			h.installed = time.Time{}
+		} else if h.installed.IsZero() {
+			h.installed = now
+		}
+	}
+	return nil
+}
+
+// redirectError says that the kernel refused the policy routing for a next hop.
+type redirectError struct {
+	hop netip.Addr
+	err error
+}
+
+func (e *redirectError) Error() string { return fmt.Sprintf("cannot redirect to %s: %v", e.hop, e.err) }
+
+// programKernel programs the rules. A redirect that cannot be set up is refused, so that the other rules are still enforced.
+func (e *Edge) programKernel(set flowspec.RuleSet, rtbh []netip.Prefix) (Plan, bool, error) {
+	logged := e.badHops
+	e.badHops = map[netip.Addr]string{}
+	for {
+		plan := compile(set, rtbh, e.badHops, e.compiledFor)
+		changed, err := e.kernel.Program(&plan)
+		var failed *redirectError
+		if !errors.As(err, &failed) {
+			return plan, changed, err
+		}
+		if logged[failed.hop] == "" {
+			e.log.Error("refusing the rules that redirect to a next hop", "error", err)
+		}
+		e.badHops[failed.hop] = err.Error()
+	}
+}
+
+// take notes what is announced, and returns the rules to enforce, or that they are those of the last time.
+func (e *Edge) take(table bgprouter.Table, restored map[flowspec.Key]restoredRoute) (set flowspec.RuleSet, rtbh []netip.Prefix, same bool) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	var rules []flowspec.Rule
+	keys := table.Keys()
+	for k := range restored {
+		if !table.Has(k) {
+			keys = append(keys, k)
+		}
+	}
+	same = len(keys) == len(e.rules) && !e.changed.IsZero() && e.trouble == "" && len(e.badHops) == 0 && e.compiledFor == e.ingress.offload
+	e.compiledFor = e.ingress.offload
+	next := make(map[flowspec.Key]*held, len(keys))
+	for _, k := range keys {
+		paths := table.Paths(k)
+		best := restored[k]
+		if len(paths) > 0 {
+			best = restoredRoute{Route: paths[0]}
+		}
+		h := e.rules[k]
+		if h == nil || !slices.Equal(h.best.Rule.Actions, best.Rule.Actions) || h.best.Unicast && !slices.Equal(h.best.Communities, best.Communities) {
+			same = false
+			fresh := &held{}
+			if h != nil { // its counter goes on
+				fresh.matched, fresh.lastHit = h.matched, h.lastHit
+			}
+			h = fresh
+		}
+		same = same && h.restoredUntil.Equal(best.until)
+		h.restoredUntil = best.until
+		h.best = best.Route
+		h.from = h.from[:0]
+		for _, p := range paths {
+			h.from = append(h.from, p.From)
+		}
+		next[k] = h
+		switch {
+		case !h.best.Unicast:
+			if err := h.best.Rule.Validate(); err != nil {
+				h.reason = err.Error()
+				continue
+			}
+			rules = append(rules, h.best.Rule)
+		case slices.Contains(h.best.Communities, blackhole):
+			rtbh = append(rtbh, h.best.Prefix)
+		default:
+			h.reason = "a route without the community BLACKHOLE: this router has no other use for routes"
+		}
+	}
+	e.rules = next
+	if same {
+		return set, nil, true
+	}
+	set, err := flowspec.NewRuleSet(rules)
+	if err != nil { // each was valid, and no key is there twice
+		e.trouble = err.Error()
+	}
+	return set, rtbh, false
+}
+
+func (e *Edge) troubled() bool {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	return e.trouble != ""
+}
+
+// count reads the counters.
+func (e *Edge) count() {
+	now, err := e.kernel.Counters()
+	if err != nil {
+		e.log.Warn("cannot count", "error", err)
+		return
+	}
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	at := time.Now()
+	for _, h := range e.rules {
+		if h.installed.IsZero() {
+			continue
+		}
+		before := h.dropped()
+		if h.matched.add(now[h.names[0]]) {
+			if at.Sub(h.lastHit) >= HitFor {
+				poke(e.news)
+			}
+			h.lastHit = at
+		}
+		if h.names[1] != "" {
+			h.discarded.add(now[h.names[1]])
+		}
+		e.metrics.discardedPackets.Add(float64(h.dropped().Packets - before.Packets))
+		e.metrics.discardedBytes.Add(float64(h.dropped().Bytes - before.Bytes))
+	}
+}
+
+// dropped returns what the rule has discarded.
+func (h *held) dropped() Counts {
+	switch {
+	case h.names[1] != "":
+		return h.discarded.sum
+	case h.best.Unicast || slices.ContainsFunc(h.best.Rule.Actions, flowspec.Action.Discards):
+		return h.matched.sum
+	}
+	return Counts{}
+}
+
+// Status returns what the router knows of itself now.
+func (e *Edge) Status() Status {
+	now := time.Now()
+	s := Status{At: now, RouterID: e.cfg.RouterID.String(), Sessions: e.sessions(now)}
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	s.Programmed = e.changed
+	s.Trouble = cmp.Or(e.trouble, e.ingress.bypass)
+	s.Firewall = e.ingress.firewall
+	s.Doubt = e.ingress.doubt
+	s.Offload = e.ingress.offload.caution()
+	s.Reported = e.reported
+	s.ReportTrouble = e.unheard
+	seen := make(map[flowspec.Key]bool, len(e.rules))
+	for _, k := range e.order {
+		if h := e.rules[k]; h != nil && !seen[k] {
+			seen[k] = true
+			s.Rules = append(s.Rules, h.status(k, now))
+		}
+	}
+	var rest []Rule // not in the plan: refused before, or not programmed yet
+	for k, h := range e.rules {
+		if !seen[k] {
+			rest = append(rest, h.status(k, now))
+		}
+	}
+	slices.SortFunc(rest, func(a, b Rule) int { return strings.Compare(a.Key, b.Key) })
+	s.Rules = append(s.Rules, rest...)
+	return s
+}
+
+func (h *held) status(k flowspec.Key, now time.Time) Rule {
+	r := Rule{
+		Key: k.String(), Rule: h.best.Rule.String(), Kind: "flowspec", State: Accepted, Reason: h.reason, From: slices.Clone(h.from), MED: h.best.MED,
+		Heard: h.best.Since, Installed: h.installed, Packets: h.matched.sum.Packets, Bytes: h.matched.sum.Bytes, LastHit: h.lastHit,
+	}
+	if h.best.Unicast {
+		r.Rule, r.Kind = "dst "+h.best.Prefix.String()+" => discard", "rtbh"
+	}
+	if h.inexact != "" {
+		r.Reason = "inexact: " + h.inexact
+	}
+	r.DiscardedPackets = h.dropped().Packets
+	r.DiscardedBytes = h.dropped().Bytes
+	switch {
+	case h.reason != "":
+		r.State = Refused
+	case h.installed.IsZero():
+	case !h.lastHit.IsZero() && now.Sub(h.lastHit) < HitFor:
+		r.State = Hitting
+	default:
+		r.State = Installed
+	}
+	return r
+}
+
+// sessions are those that matter now.
+func (e *Edge) sessions(now time.Time) []Session {
+	if e.router == nil {
+		return nil
+	}
+	var out []Session
+	table, all := e.router.Table(), e.router.Sessions()
+	count := map[bgprouter.SessionID]int{}
+	for _, k := range table.Keys() {
+		for _, p := range table.Paths(k) {
+			count[p.Session]++
+		}
+	}
+	for i := range all {
+		s := &all[i]
+		if !s.Down.IsZero() && !s.KeptUntil.After(now) {
+			continue
+		}
+		one := Session{RouterID: s.RouterID, Remote: s.Remote.String(), ASN: s.ASN, Up: s.Up, Down: s.Down, Why: s.Why, Rules: count[s.ID]}
+		if !s.KeptUntil.IsZero() {
+			one.KeptUntil = s.KeptUntil
+		}
+		out = append(out, one)
+	}
+	return out
+}

@@ -1,0 +1,149 @@
+package enforcer
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+
+	"github.com/google/nftables"
+	"github.com/vishvananda/netlink"
+)
+
+// CheckInterfaces returns an error if rules on one of the interfaces would match no packet.
+func CheckInterfaces(names []string) error {
+	for _, name := range names {
+		link, err := netlink.LinkByName(name)
+		if err != nil {
+			return fmt.Errorf("interfaces: cannot find %q (%w); ip link lists the names", name, err)
+		}
+		if primary := link.Attrs().Name; primary != name {
+			return fmt.Errorf("interfaces: %q is an alternative name, which nftables does not match; write %s", name, primary)
+		}
+		if link.Attrs().MasterIndex == 0 {
+			continue
+		}
+		master, err := netlink.LinkByIndex(link.Attrs().MasterIndex)
+		if err == nil && (master.Type() == "bridge" || master.Type() == "bond") {
+			return fmt.Errorf("interfaces: %q is a port of a %s, on which its packets arrive; write %s", name, master.Type(), master.Attrs().Name)
+		}
+	}
+	return nil
+}
+
+// inspect finds out how packets from the configured interfaces reach the rules. After an error only a bypass may be known.
+func inspect(cfg *Config) (ingress, error) {
+	var in ingress
+	if len(cfg.Interfaces) == 0 {
+		return in, nil
+	}
+	if err := CheckInterfaces(cfg.Interfaces); err != nil {
+		in.bypass = err.Error()
+	}
+	list, err := netlink.LinkList()
+	if err != nil {
+		return in, fmt.Errorf("cannot list the interfaces: %w", err)
+	}
+	addresses, err := netlink.AddrList(nil, netlink.FAMILY_ALL)
+	if err != nil {
+		return in, fmt.Errorf("cannot list the addresses: %w", err)
+	}
+	flowtables, err := listFlowtables()
+	if err != nil {
+		return in, fmt.Errorf("cannot list the flowtables: %w", err)
+	}
+	all := links(list)
+	devices := all.withLower(cfg.Interfaces)
+	bypass, doubt := all.checkStacking(cfg, addresses)
+	in.bypass = cmp.Or(in.bypass, bypass, devices.checkFlowtables(flowtables))
+	in.doubt = doubt
+	in.offload, err = all.offloadOf(devices)
+	return in, err
+}
+
+// links are network devices.
+type links []netlink.Link
+
+func (all links) named(names []string) links {
+	return slices.DeleteFunc(slices.Clone(all), func(l netlink.Link) bool { return !slices.Contains(names, l.Attrs().Name) })
+}
+
+// isStacked reports whether upper is a subinterface or tunnel on lower. The "parent" of a veth is its peer.
+func isStacked(upper, lower netlink.Link) bool {
+	return upper.Attrs().ParentIndex == lower.Attrs().Index && upper.Attrs().NetNsID < 0 && upper.Type() != "veth"
+}
+
+func isSubinterface(upper, lower netlink.Link) bool {
+	return isStacked(upper, lower) && slices.Contains([]string{"vlan", "macvlan", "ipvlan"}, upper.Type())
+}
+
+// withLower returns the named devices, and those that their packets have come through: parents and ports.
+func (all links) withLower(names []string) links {
+	found := all.named(names)
+	for i := 0; i < len(found); i++ {
+		for _, l := range all {
+			isLower := isStacked(found[i], l) || l.Attrs().MasterIndex == found[i].Attrs().Index
+			if isLower && !slices.Contains(found, l) {
+				found = append(found, l)
+			}
+		}
+	}
+	return found
+}
+
+// checkStacking looks for packets that enter at a configured interface, and reach nftables under another name or not at all.
+// If the interface has an address of its own, its subinterfaces may be meant to stay unfiltered, so that is only a doubt.
+func (all links) checkStacking(cfg *Config, addresses []netlink.Addr) (bypass, doubt string) {
+	const advice = "interfaces: rules do not act on %q, which is stacked on %q; add it to interfaces, or to unfiltered if that is intended"
+	known := all.withLower(slices.Concat(cfg.Interfaces, cfg.Unfiltered))
+	for _, parent := range all.named(cfg.Interfaces) {
+		name := parent.Attrs().Name
+		routed := slices.ContainsFunc(addresses, func(a netlink.Addr) bool { return a.LinkIndex == parent.Attrs().Index && a.IP.IsGlobalUnicast() })
+		if !routed && parent.Type() == "bridge" {
+			doubt = fmt.Sprintf("interfaces: the bridge %q has no address, and rules act only on routed packets", name)
+		}
+		for _, upper := range all {
+			mayBePPPoE := upper.Attrs().EncapType == "ppp" // the kernel does not name its parent
+			switch {
+			case slices.Contains(known, upper):
+			case upper.Attrs().Index == parent.Attrs().MasterIndex && upper.Type() != "vrf": // a VRF's ports pass prerouting themselves
+				bypass = fmt.Sprintf(advice, upper.Attrs().Name, name)
+			case !routed && (isStacked(upper, parent) || mayBePPPoE):
+				bypass = fmt.Sprintf(advice, upper.Attrs().Name, name)
+			case isSubinterface(upper, parent):
+				doubt = fmt.Sprintf(advice, upper.Attrs().Name, name)
+			}
+		}
+	}
+	return bypass, doubt
+}
+
+// checkFlowtables names a flowtable on one of the devices. Its connections skip prerouting (the kernel's nf_flowtable.rst).
+func (all links) checkFlowtables(flowtables []*nftables.Flowtable) string {
+	for _, f := range flowtables {
+		if devices := all.named(f.Devices); len(devices) > 0 {
+			return fmt.Sprintf("connections in the flowtable %q of table %q bypass the rules; remove %q from its devices",
+				f.Name, f.Table.Name, devices[0].Attrs().Name)
+		}
+	}
+	return ""
+}
+
+func listFlowtables() ([]*nftables.Flowtable, error) {
+	c, err := connect()
+	if err != nil {
+		return nil, err
+	}
+	tables, err := c.ListTables()
+	if err != nil {
+		return nil, err
+	}
+	var all []*nftables.Flowtable
+	for _, table := range tables {
+		some, err := c.ListFlowtables(table)
+		if err != nil {
+			return nil, err
+		}
+		all = append(all, some...)
+	}
+	return all, nil
+}

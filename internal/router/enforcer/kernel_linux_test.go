@@ -1,0 +1,87 @@
+package enforcer_test
+
+import (
+	"testing"
+	"time"
+
+	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/bgp/flowspec/flowspectest"
+	"github.com/tidegate/tidegate/internal/router/enforcer"
+	"github.com/tidegate/tidegate/internal/router/enforcer/enforcertest"
+)
+
+// TestEdgeKernel: what the kernel does to packets by the lab edge's table is what flowspec.RuleSet.Evaluate says, for
+// random rules and packets, and the counters say which rules did it.
+//
+//suite:slow
+func TestEdgeKernel(t *testing.T) {
+	c := newCourse(t)
+	// The world's own neighbour discovery would be counted as well.
+	command(t, "ip", "netns", "exec", c.world.Namespace().Name(), "sysctl", "-qw", "net.ipv6.conf.in.disable_ipv6=1", "net.ipv6.conf.beside.disable_ipv6=1")
+	table := enforcer.NewTable("tidegate", []string{"in"})
+	r := flowspectest.New(uint64(time.Now().UnixNano()))
+	passed, discarded := 0, 0
+	for round := range 300 {
+		set := enforcertest.Rules(r, 1+r.IntN(25))
+		if round%3 == 0 {
+			set = enforcertest.Crowd(r, 1+r.IntN(60))
+		}
+		plan := enforcer.Compile(set, nil)
+		inRouter(t, c, func() error { _, err := table.Program(&plan); return err })
+		before := counters(t, c, table)
+		packets := make([]flowspec.Packet, 80)
+		for i := range packets {
+			for packets[i] = enforcertest.Packet(r, set); packets[i].Length > 60000; {
+				packets[i] = enforcertest.Packet(r, set)
+			}
+		}
+		got, err := c.pass(packets)
+		if err != nil {
+			t.Fatalf("round %d: %v", round, err)
+		}
+		counts := map[string]uint64{}
+		for i := range packets {
+			p := &packets[i]
+			want := enforcertest.Expect(set, p)
+			dscp, through := got[uint64(i)]
+			wantDSCP := want.DSCP
+			if wantDSCP < 0 {
+				wantDSCP = int(p.DSCP)
+			}
+			if through == want.Discarded || through && dscp != wantDSCP {
+				t.Fatalf("packet %+v: came through %t with DSCP %d, want %+v\nrules:\n%s", *p, through, dscp, want, enforcertest.Text(set))
+			}
+			if through {
+				passed++
+			} else {
+				discarded++
+			}
+			for _, n := range want.Rules {
+				counts[plan.Rules[n].Matched]++
+			}
+		}
+		after := counters(t, c, table)
+		for _, p := range plan.Rules {
+			if got := after[p.Matched].Packets - before[p.Matched].Packets; got != counts[p.Matched] {
+				t.Fatalf("rule %q counted %d packets, want %d\nrules:\n%s", p.Rule.String(), got, counts[p.Matched], enforcertest.Text(set))
+			}
+		}
+	}
+	if passed < 1000 || discarded < 1000 {
+		t.Errorf("%d packets came through and %d were discarded: the test sees too few", passed, discarded)
+	}
+	inRouter(t, c, table.Close)
+}
+
+func inRouter(t testing.TB, c *course, f func() error) {
+	t.Helper()
+	if err := c.router.Namespace().Do(f); err != nil {
+		t.Fatal(err)
+	}
+}
+
+func counters(t testing.TB, c *course, table *enforcer.Table) (out map[string]enforcer.Counts) {
+	t.Helper()
+	inRouter(t, c, func() (err error) { out, err = table.Counters(); return err })
+	return out
+}

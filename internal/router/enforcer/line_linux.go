@@ -1,0 +1,253 @@
+package enforcer
+
+import (
+	"encoding/binary"
+	"slices"
+
+	"github.com/google/nftables"
+	"github.com/google/nftables/expr"
+	"golang.org/x/sys/unix"
+
+	"github.com/tidegate/tidegate/bgp/flowspec"
+)
+
+// line turns a line into the expressions of one nftables rule. Each works on register 1.
+func (w *writer) line(l *Line) ([]expr.Any, error) {
+	var out []expr.Any
+	for i := range l.Tests {
+		e, err := w.test(&l.Tests[i])
+		if err != nil {
+			return nil, err
+		}
+		out = append(out, e...)
+	}
+	switch {
+	case l.Map != nil:
+		return w.ways(out, l)
+	case l.Cases != nil:
+		return w.cases(out, l)
+	}
+	for _, s := range l.Steps {
+		out = append(out, step(s)...)
+	}
+	return out, nil
+}
+
+// test loads a value and compares it.
+func (w *writer) test(t *Test) ([]expr.Any, error) {
+	op, equal := expr.CmpOpEq, t.Equal
+	if t.Not {
+		op = expr.CmpOpNeq
+	}
+	out, mask := load(t), t.Mask
+	switch t.Field {
+	case NoFragment:
+		return append(out, &expr.Cmp{Op: op, Register: 1, Data: []byte{0}}), nil
+	case FirstFragment: // to load it is the test, but nft lists only what is compared
+		return append(out, &expr.Range{Op: expr.CmpOpEq, Register: 1, FromData: []byte{0, 0, 0}, ToData: []byte{0xff, 0xff, 0xff}}), nil
+	case IPVersion:
+		equal = []byte{unix.NFPROTO_IPV4}
+		if t.Equal[0] == 6 {
+			equal = []byte{unix.NFPROTO_IPV6}
+		}
+	case PacketMark: // the one number that the kernel has in its own order
+		mask, equal = native(mask), native(equal)
+	case Network, Transport, Protocol, FragmentBox:
+	}
+	out = append(out, masked(mask)...)
+	switch {
+	case equal != nil:
+		return append(out, &expr.Cmp{Op: op, Register: 1, Data: equal}), nil
+	case len(t.In) == 1:
+		return append(out, &expr.Range{Op: op, Register: 1, FromData: number(t.In[0].Lo, t.Length), ToData: number(t.In[0].Hi, t.Length)}), nil
+	}
+	lookup, err := w.values(t.In, t.Length)
+	if err != nil {
+		return nil, err
+	}
+	lookup.Invert = t.Not
+	return append(out, lookup), nil
+}
+
+// masked keeps some bits of what was loaded; nil: all.
+func masked(mask []byte) []expr.Any {
+	if mask == nil {
+		return nil
+	}
+	return []expr.Any{&expr.Bitwise{SourceRegister: 1, DestRegister: 1, Len: uint32(len(mask)), Mask: mask, Xor: make([]byte, len(mask))}}
+}
+
+func load(t *Test) []expr.Any {
+	payload := func(base expr.PayloadBase) []expr.Any {
+		return []expr.Any{&expr.Payload{DestRegister: 1, Base: base, Offset: uint32(t.Offset), Len: uint32(t.Length)}}
+	}
+	switch t.Field {
+	case Network:
+		return payload(expr.PayloadBaseNetworkHeader)
+	case Transport:
+		return payload(expr.PayloadBaseTransportHeader)
+	case Protocol:
+		return []expr.Any{&expr.Meta{Key: expr.MetaKeyL4PROTO, Register: 1}}
+	case IPVersion:
+		return []expr.Any{&expr.Meta{Key: expr.MetaKeyNFPROTO, Register: 1}}
+	case PacketMark:
+		return []expr.Any{&expr.Meta{Key: expr.MetaKeyMARK, Register: 1}}
+	case FirstFragment: // three octets, so that the kernel takes the long way, on which it looks for the fragment's offset
+		return []expr.Any{&expr.Payload{DestRegister: 1, Base: expr.PayloadBaseTransportHeader, Len: 3}}
+	case FragmentBox:
+		return []expr.Any{&expr.Exthdr{DestRegister: 1, Type: unix.IPPROTO_FRAGMENT, Offset: uint32(t.Offset), Len: uint32(t.Length), Op: expr.ExthdrOpIpv6}}
+	case NoFragment:
+		return []expr.Any{&expr.Exthdr{DestRegister: 1, Type: unix.IPPROTO_FRAGMENT, Len: 1, Flags: unix.NFT_EXTHDR_F_PRESENT, Op: expr.ExthdrOpIpv6}}
+	}
+	return nil
+}
+
+// native turns a number of four octets into the order of this machine.
+func native(b []byte) []byte {
+	return binary.NativeEndian.AppendUint32(nil, binary.BigEndian.Uint32(b))
+}
+
+// kindOf is the type of a set of values of so many octets. With any type but integer, nft lists names that it cannot read back.
+func kindOf(length uint8) nftables.SetDatatype {
+	kind := nftables.TypeInteger
+	kind.Bytes = uint32(length)
+	return kind
+}
+
+// values makes a set of ranges.
+func (w *writer) values(ranges []flowspec.Range, length uint8) (*expr.Lookup, error) {
+	interval := slices.ContainsFunc(ranges, isRange)
+	var elements []nftables.SetElement
+	for _, r := range ranges {
+		elements = append(elements, between(r, length, interval, nil)...)
+	}
+	return w.set(kindOf(length), elements, interval)
+}
+
+func isRange(r flowspec.Range) bool { return r.Lo != r.Hi }
+
+// between are the elements of a range: its begin, with what it leads to, and in a set with intervals what is behind it.
+func between(r flowspec.Range, length uint8, interval bool, to *expr.Verdict) []nftables.SetElement {
+	out := []nftables.SetElement{{Key: number(r.Lo, length), VerdictData: to}}
+	if interval && r.Hi < 1<<(8*length)-1 {
+		out = append(out, nftables.SetElement{Key: number(r.Hi+1, length), IntervalEnd: true})
+	}
+	return out
+}
+
+// cases looks up the value of a field in a map of chains.
+func (w *writer) cases(out []expr.Any, l *Line) ([]expr.Any, error) {
+	interval := slices.ContainsFunc(l.Cases, func(c Case) bool { return isRange(c.Values) })
+	var elements []nftables.SetElement
+	for _, c := range l.Cases {
+		elements = append(elements, between(c.Values, l.By.Length, interval, &expr.Verdict{Kind: expr.VerdictJump, Chain: c.Chain})...)
+	}
+	lookup, err := w.verdicts(kindOf(l.By.Length), elements, interval)
+	if err != nil {
+		return nil, err
+	}
+	return append(append(append(out, load(l.By)...), masked(l.By.Mask)...), lookup), nil
+}
+
+// ways looks up the destination in a map of chains.
+func (w *writer) ways(out []expr.Any, l *Line) ([]expr.Any, error) {
+	kind, at, kindOfWay := nftables.TypeIPAddr, uint32(16), expr.VerdictGoto
+	if l.Map[0].First.Is6() {
+		kind, at = nftables.TypeIP6Addr, 24
+	}
+	if l.Back {
+		kindOfWay = expr.VerdictJump
+	}
+	interval := slices.ContainsFunc(l.Map, func(w Way) bool { return w.First != w.Last })
+	var elements []nftables.SetElement
+	for _, way := range l.Map {
+		elements = append(elements, nftables.SetElement{Key: way.First.AsSlice(), VerdictData: &expr.Verdict{Kind: kindOfWay, Chain: way.Chain}})
+		if end := way.Last.Next(); interval && end.IsValid() {
+			elements = append(elements, nftables.SetElement{Key: end.AsSlice(), IntervalEnd: true})
+		}
+	}
+	lookup, err := w.verdicts(kind, elements, interval)
+	if err != nil {
+		return nil, err
+	}
+	return append(out, &expr.Payload{DestRegister: 1, Base: expr.PayloadBaseNetworkHeader, Offset: at, Len: kind.Bytes}, lookup), nil
+}
+
+// verdicts adds a map to verdicts and returns the look-up of register 1 in it.
+func (w *writer) verdicts(key nftables.SetDatatype, elements []nftables.SetElement, interval bool) (*expr.Lookup, error) {
+	lookup, err := w.fillSet(&nftables.Set{
+		Table: w.table, Anonymous: true, Constant: true, Interval: interval, IsMap: true, KeyType: key, DataType: nftables.TypeVerdict,
+	}, elements)
+	if err != nil {
+		return nil, err
+	}
+	lookup.IsDestRegSet = true // register 0 is the verdict
+	return lookup, nil
+}
+
+// Samples of a rule: copies of the first octets go to whoever listens to the group, at most so many a second.
+const (
+	SampleGroup   = 133 // of NFLOG: tcpdump -i nflog:133
+	sampleRate    = 100
+	sampleOctets  = 128
+	headerOctets  = 2 // that hold the DSCP, in both families
+	checksumIPv4  = 10
+	objectCounter = int(nftables.ObjTypeCounter)
+	objectLimit   = int(nftables.ObjTypeLimit)
+)
+
+// step turns a step into expressions.
+func step(s Step) []expr.Any {
+	switch s.Do {
+	case Count:
+		return []expr.Any{&expr.Objref{Type: objectCounter, Name: s.Name}}
+	case Exceeds:
+		return []expr.Any{&expr.Objref{Type: objectLimit, Name: s.Name}}
+	case Log:
+		return []expr.Any{
+			&expr.Limit{Type: expr.LimitTypePkts, Rate: sampleRate, Burst: sampleRate, Unit: expr.LimitTimeSecond},
+			&expr.Log{Key: 1<<unix.NFTA_LOG_GROUP | 1<<unix.NFTA_LOG_SNAPLEN, Group: SampleGroup, Snaplen: sampleOctets},
+		}
+	case SetDSCP:
+		return rewrite([]byte{0xff, 0x03}, number(uint64(s.Value)<<2, headerOctets), true)
+	case SetDSCP6:
+		return rewrite([]byte{0xf0, 0x3f}, number(uint64(s.Value)<<6, headerOctets), false)
+	case Remember, Forget:
+		set := native(number(uint64(s.Value), 4))
+		keep := native(number(uint64(^s.Value), 4))
+		if s.Do == Forget {
+			set = make([]byte, 4)
+		}
+		return []expr.Any{
+			&expr.Meta{Key: expr.MetaKeyMARK, Register: 1},
+			&expr.Bitwise{SourceRegister: 1, DestRegister: 1, Len: 4, Mask: keep, Xor: set},
+			&expr.Meta{Key: expr.MetaKeyMARK, Register: 1, SourceRegister: true},
+		}
+	case Drop:
+		return verdict(expr.VerdictGoto, discardChain)
+	case Accept:
+		return verdict(expr.VerdictAccept, "")
+	case GoTo:
+		return verdict(expr.VerdictGoto, s.Name)
+	case ReturnTop:
+		return verdict(expr.VerdictReturn, "")
+	}
+	return nil
+}
+
+func verdict(kind expr.VerdictKind, chain string) []expr.Any {
+	return []expr.Any{&expr.Verdict{Kind: kind, Chain: chain}}
+}
+
+// rewrite changes the first two octets of the IP header, and the checksum where there is one.
+func rewrite(keep, set []byte, checksum bool) []expr.Any {
+	write := &expr.Payload{OperationType: expr.PayloadWrite, SourceRegister: 1, Base: expr.PayloadBaseNetworkHeader, Len: headerOctets}
+	if checksum {
+		write.CsumType, write.CsumOffset = expr.CsumTypeInet, checksumIPv4
+	}
+	return []expr.Any{
+		&expr.Payload{DestRegister: 1, Base: expr.PayloadBaseNetworkHeader, Len: headerOctets},
+		&expr.Bitwise{SourceRegister: 1, DestRegister: 1, Len: headerOctets, Mask: keep, Xor: set},
+		write,
+	}
+}

@@ -1,0 +1,123 @@
+package enforcer_test
+
+import (
+	"maps"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/bgp/flowspec/flowspectest"
+	"github.com/tidegate/tidegate/internal/router/enforcer"
+	"github.com/tidegate/tidegate/internal/router/enforcer/enforcertest"
+)
+
+// nft runs nft on the router, and returns what it prints.
+func (c *course) nft(t testing.TB, args ...string) string {
+	t.Helper()
+	r, err := c.router.Run(t.Context(), nil, append([]string{"nft"}, args...)...)
+	if err != nil || r.Code != 0 || r.Stderr != "" {
+		t.Errorf("nft %s: exit code %d, %v\n%s", strings.Join(args, " "), r.Code, err, r.Stderr)
+	}
+	return r.Stdout
+}
+
+// load replaces the router's ruleset, as a boot does.
+func (c *course) load(t testing.TB, ruleset string) {
+	t.Helper()
+	file := filepath.Join(c.router.Dir(), "saved.nft")
+	if err := os.WriteFile(file, []byte("flush ruleset\n"+ruleset), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	c.nft(t, "-f", file)
+}
+
+// enforce programs a new table for the interface "in".
+func (c *course) enforce(t testing.TB, set flowspec.RuleSet, lease time.Duration) *enforcer.Table {
+	t.Helper()
+	table := enforcer.NewLeasedTable("tidegate", []string{"in"}, lease, netip.MustParsePrefix("198.18.90.0/24"), netip.MustParsePrefix("2001:db8:90::/48"))
+	plan := enforcer.Compile(set, nil)
+	inRouter(t, c, func() error {
+		_, err := table.Program(&plan)
+		return err
+	})
+	return table
+}
+
+// passing returns the DSCP of each packet that passes, by its index.
+func (c *course) passing(t testing.TB, packets ...flowspec.Packet) map[uint64]int {
+	t.Helper()
+	through, err := c.pass(packets)
+	if err != nil {
+		t.Fatal(err)
+	}
+	maps.DeleteFunc(through, func(tag uint64, _ int) bool { return tag >= uint64(len(packets)) }) // neighbour discovery
+	return through
+}
+
+// A ruleset that is saved during an attack loads, and drops nothing that the original lets pass.
+//
+//suite:root
+func TestSavedRulesetLoads(t *testing.T) {
+	c := newCourse(t)
+	r := flowspectest.New(1)
+	rounds := 150
+	if testing.Short() {
+		rounds = 6
+	}
+	for round := range rounds {
+		set := enforcertest.Rules(r, 25)
+		if round%4 == 0 {
+			set = enforcertest.Crowd(r, 80)
+		}
+		if round == 1 {
+			set = ruleSet(t,
+				"dst 203.0.1.1 tcp-flags syn&!any:ack len 40|60 => discard",
+				"dst 203.0.1.2 tcp-flags syn&!any:fin+rst+psh+ack+urg+ece+cwr => discard",
+				"dst 203.0.1.3 tcp-flags !any:syn+ack+rst => discard",
+				"dst 203.0.1.4 tcp-flags any:fin+rst => discard",
+				"dst 203.0.1.5 icmp-type 0|8 => rate 400Gbps",
+				"dst 2001::1 tcp-flags rst => discard",
+			)
+		}
+		var packets []flowspec.Packet
+		for len(packets) < 100 {
+			if p := enforcertest.Packet(r, set); p.Length < 60000 {
+				packets = append(packets, p)
+			}
+		}
+		c.enforce(t, set, time.Minute)
+		before := c.passing(t, packets...)
+		saved := c.nft(t, "list", "ruleset")
+		c.load(t, saved)
+		after := c.passing(t, packets...)
+		for i := range before {
+			if _, passes := after[i]; !passes {
+				t.Errorf("the saved copy drops %+v", packets[i])
+			}
+		}
+	}
+}
+
+// A service that starts beside such a copy would otherwise restore the rules of its last run, however old they are.
+//
+//suite:root
+func TestOldCopyIsNotLeased(t *testing.T) {
+	c := newCourse(t)
+	table := c.enforce(t, flowspec.RuleSet{}, time.Minute)
+	saved := c.nft(t, "list", "ruleset")
+	old := regexp.MustCompile(`meta time > "[^"]*"`).ReplaceAllString(saved, `meta time > "2020-01-01 00:00:00"`)
+	for want, ruleset := range map[bool]string{true: saved, false: old} {
+		c.load(t, ruleset)
+		inRouter(t, c, func() error {
+			if got := table.Leased(); got != want {
+				t.Errorf("leased: %t, with\n%s", got, ruleset)
+			}
+			return nil
+		})
+	}
+}

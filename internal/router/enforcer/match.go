@@ -1,0 +1,366 @@
+package enforcer
+
+import (
+	"encoding/binary"
+	"math"
+	"slices"
+
+	"github.com/tidegate/tidegate/bgp/flowspec"
+)
+
+// IP protocol numbers whose headers components look at.
+const (
+	protoICMP   = 1
+	protoTCP    = 6
+	protoUDP    = 17
+	protoICMPv6 = 58
+)
+
+// ipv6Header is the length of the IPv6 header, which its length field does not count.
+const ipv6Header = 40
+
+// conditions are what a packet must pass for a match: all of common, and all of one of the either. No packet passes two of
+// these, so that none is counted twice. With an empty either there is no way to match.
+type conditions struct {
+	common []Test
+	either [][]Test
+}
+
+// never is the conditions of a match that takes no packet.
+func never() conditions { return conditions{} }
+
+// alsoEither adds a choice.
+func (c *conditions) alsoEither(ways ...[]Test) {
+	var all [][]Test
+	for _, before := range c.either {
+		for _, w := range ways {
+			all = append(all, slices.Concat(before, w))
+		}
+	}
+	c.either = all
+}
+
+// protocolsOf returns the protocols that a match can have, and whether it reads their headers.
+func protocolsOf(m flowspec.Match) (protocols []flowspec.Range, headers bool) {
+	protocols = m.Takes(flowspec.IPProtocol)
+	for i := range m.Components {
+		switch m.Components[i].Type {
+		case flowspec.Port, flowspec.DestinationPort, flowspec.SourcePort:
+			protocols = meet(protocols, protoTCP, protoUDP)
+		case flowspec.TCPFlags:
+			protocols = meet(protocols, protoTCP)
+		case flowspec.ICMPType, flowspec.ICMPCode:
+			protocols = meet(protocols, icmpOf(m.Family))
+		case flowspec.DestinationPrefix, flowspec.SourcePrefix, flowspec.IPProtocol, flowspec.PacketLength, flowspec.DSCP, flowspec.Fragment, flowspec.FlowLabel:
+			continue
+		}
+		headers = true
+	}
+	return protocols, headers
+}
+
+// matching turns a match into conditions, without the skipped protocols. That on the destination is left out: the way to the chain
+// is one already, save for a destination with an offset.
+func matching(m flowspec.Match, skipped []uint64) conditions {
+	c := conditions{either: [][]Test{nil}}
+	protocols, headers := protocolsOf(m)
+	if !c.value(Test{Field: Protocol, Length: 1}, except(protocols, skipped), 255) {
+		return never()
+	}
+	if headers {
+		c.common = append(c.common, firstFragment(m.Family))
+	}
+	for i := range m.Components {
+		if !c.component(m, &m.Components[i]) {
+			return never()
+		}
+	}
+	return c
+}
+
+// firstFragment asks for a packet that has its transport header. The kernel does not: it looks for ports in later fragments
+// too, where there is anything (Linux 6.18, in its short cut for values of 1, 2 and 4 octets).
+func firstFragment(f flowspec.Family) Test {
+	if f == flowspec.IPv6 {
+		return Test{Field: FirstFragment}
+	}
+	return Test{Field: Network, Offset: 6, Length: 2, Mask: number(offsetMask, 2), Equal: []byte{0, 0}}
+}
+
+func icmpOf(f flowspec.Family) uint64 {
+	if f == flowspec.IPv6 {
+		return protoICMPv6
+	}
+	return protoICMP
+}
+
+// component adds what a component asks; it returns false if no packet has that.
+func (c *conditions) component(m flowspec.Match, part *flowspec.Component) bool {
+	v6 := m.Family == flowspec.IPv6
+	switch part.Type {
+	case flowspec.DestinationPrefix:
+		if part.Offset > 0 {
+			c.address(part, 24)
+		}
+	case flowspec.SourcePrefix:
+		at := uint8(12)
+		if v6 {
+			at = 8
+		}
+		c.address(part, at)
+	case flowspec.IPProtocol: // matching has it
+	case flowspec.Port:
+		return c.port(m)
+	case flowspec.SourcePort:
+		return c.value(Test{Field: Transport, Offset: 0, Length: 2}, m.Takes(part.Type), 1<<16-1)
+	case flowspec.DestinationPort:
+		return c.value(Test{Field: Transport, Offset: 2, Length: 2}, m.Takes(part.Type), 1<<16-1)
+	case flowspec.ICMPType:
+		return c.value(Test{Field: Transport, Offset: 0, Length: 1}, m.Takes(part.Type), 255)
+	case flowspec.ICMPCode:
+		return c.value(Test{Field: Transport, Offset: 1, Length: 1}, m.Takes(part.Type), 255)
+	case flowspec.TCPFlags:
+		return c.flags(m)
+	case flowspec.PacketLength, flowspec.DSCP, flowspec.Fragment, flowspec.FlowLabel:
+		if v6 {
+			return c.header6(m, part.Type)
+		}
+		return c.header4(m, part.Type)
+	}
+	return true
+}
+
+// header4 is component for what stands in the header of IPv4.
+func (c *conditions) header4(m flowspec.Match, t flowspec.ComponentType) bool {
+	switch t {
+	case flowspec.PacketLength:
+		return c.value(Test{Field: Network, Offset: 2, Length: 2}, m.Takes(t), 1<<16-1)
+	case flowspec.DSCP:
+		return c.value(Test{Field: Network, Offset: 1, Length: 1, Mask: []byte{0xfc}}, shifted(m.Takes(t), 2), 63<<2)
+	default:
+		return c.fragments(m)
+	}
+}
+
+// header6 is component for what stands in the headers of IPv6.
+func (c *conditions) header6(m flowspec.Match, t flowspec.ComponentType) bool {
+	switch t {
+	case flowspec.PacketLength:
+		return c.value(Test{Field: Network, Offset: 4, Length: 2}, payloads(m.Takes(t)), 1<<16-1)
+	case flowspec.DSCP:
+		return c.value(Test{Field: Network, Offset: 0, Length: 2, Mask: []byte{0x0f, 0xc0}}, shifted(m.Takes(t), 6), 63<<6)
+	case flowspec.FlowLabel:
+		return c.value(Test{Field: Network, Offset: 0, Length: 4, Mask: []byte{0, 0x0f, 0xff, 0xff}}, m.Takes(t), 1<<20-1)
+	default:
+		return c.fragments6(m)
+	}
+}
+
+// value adds that a field has one of the values, of 0 to most; it returns false if there are none.
+func (c *conditions) value(t Test, values []flowspec.Range, most uint64) bool {
+	if len(values) == 0 {
+		return false
+	}
+	if len(values) > 1 || values[0] != (flowspec.Range{Hi: most}) {
+		c.common = append(c.common, t.in(values))
+	}
+	return true
+}
+
+// in is t for some values.
+func (t Test) in(values []flowspec.Range) Test {
+	if len(values) == 1 && values[0].Lo == values[0].Hi {
+		t.Equal = number(values[0].Lo, t.Length)
+		return t
+	}
+	t.In = values
+	return t
+}
+
+// number is v in so many octets.
+func number(v uint64, octets uint8) []byte {
+	return binary.BigEndian.AppendUint64(nil, v)[8-octets:]
+}
+
+// address adds that the address at an offset of the header is in a prefix.
+func (c *conditions) address(part *flowspec.Component, at uint8) {
+	bits, raw := part.Prefix.Bits(), part.Prefix.Addr().AsSlice()
+	if bits == 0 {
+		return
+	}
+	first := part.Offset / 8
+	end := uint8((bits + 7) / 8)
+	t := Test{Field: Network, Offset: at + first, Length: end - first, Equal: raw[first:end]}
+	if part.Offset%8 != 0 || bits%8 != 0 {
+		t.Mask = make([]byte, len(t.Equal))
+		for i := int(part.Offset); i < bits; i++ {
+			t.Mask[i/8-int(first)] |= 0x80 >> (i % 8)
+		}
+	}
+	c.common = append(c.common, t)
+}
+
+// port adds that one of the two ports has a value: the source port, or else the destination port.
+func (c *conditions) port(m flowspec.Match) bool {
+	values := m.Takes(flowspec.Port)
+	if len(values) == 0 {
+		return false
+	}
+	src, dst := Test{Field: Transport, Length: 2}.in(values), Test{Field: Transport, Offset: 2, Length: 2}.in(values)
+	if len(values) == 1 && values[0] == (flowspec.Range{Hi: 1<<16 - 1}) {
+		return true
+	}
+	other := src
+	other.Not = true
+	c.alsoEither([]Test{src}, []Test{other, dst})
+	return true
+}
+
+// flags adds what is asked of octets 13 and 14 of the TCP header.
+func (c *conditions) flags(m flowspec.Match) bool {
+	const allFlags = 0x0fff
+	named, values := m.TakesFlags()
+	if len(values) == 0 {
+		return false
+	}
+	if named > math.MaxUint8 { // nft may list a mask with reserved bits as "tcp flags", and then cannot read the values back
+		var all []uint16
+		for flags := range uint16(allFlags + 1) {
+			if _, matches := slices.BinarySearch(values, flags&named); matches {
+				all = append(all, flags)
+			}
+		}
+		named = allFlags
+		values = all
+	}
+	t := Test{Field: Transport, Offset: 12, Length: 2, Mask: number(uint64(named), 2)}
+	c.common = append(c.common, t.in(ranges(values)))
+	return true
+}
+
+// ranges joins ascending values that touch.
+func ranges(values []uint16) []flowspec.Range {
+	var out []flowspec.Range
+	for _, v := range values {
+		if n := len(out); n > 0 && out[n-1].Hi+1 == uint64(v) {
+			out[n-1].Hi++
+			continue
+		}
+		out = append(out, flowspec.One(uint64(v)))
+	}
+	return out
+}
+
+// Bits of the field of an IPv4 header that holds flags and fragment offset (RFC 791 section 3.1).
+const (
+	dontFragment  = 0x4000
+	moreFragments = 0x2000
+	offsetMask    = 0x1fff
+)
+
+// fragments adds what is asked of an IPv4 packet's fragment field, as values of the field without its reserved bit.
+func (c *conditions) fragments(m flowspec.Match) bool {
+	var all []flowspec.Range
+	for _, v := range m.TakesFragments() {
+		var r flowspec.Range
+		switch v &^ flowspec.DontFragment {
+		case 0: // whole
+		case flowspec.FirstFragment:
+			r = flowspec.One(moreFragments)
+		case flowspec.IsFragment:
+			r = flowspec.Range{Lo: moreFragments + 1, Hi: moreFragments + offsetMask}
+		default: // the last
+			r = flowspec.Range{Lo: 1, Hi: offsetMask}
+		}
+		if v&flowspec.DontFragment != 0 {
+			r.Lo, r.Hi = r.Lo|dontFragment, r.Hi|dontFragment
+		}
+		all = append(all, r)
+	}
+	return c.value(Test{Field: Network, Offset: 6, Length: 2, Mask: []byte{0x7f, 0xff}}, joined(all), 1<<15-1)
+}
+
+// fragments6 adds what is asked of an IPv6 packet's fragment header: an offset in 13 bits, two reserved ones, and the one of
+// more fragments. A packet without that header is whole, and so is one that is its own only fragment (RFC 8200 section 4.5).
+func (c *conditions) fragments6(m flowspec.Match) bool {
+	takes := m.TakesFragments()
+	if len(takes) == 4 { // whole, first, middle, last
+		return true
+	}
+	field := func(mask, value uint64, not bool) Test {
+		return Test{Field: FragmentBox, Offset: 2, Length: 2, Mask: number(mask, 2), Equal: number(value, 2), Not: not}
+	}
+	const offset, more = 0xfff8, 1 // tested one by one, or nft lists only one of them
+	var ways [][]Test
+	for _, v := range takes {
+		switch v {
+		case 0:
+			ways = append(ways, []Test{{Field: NoFragment}}, []Test{field(offset, 0, false), field(more, 0, false)})
+		case flowspec.FirstFragment:
+			ways = append(ways, []Test{field(offset, 0, false), field(more, more, false)})
+		case flowspec.IsFragment:
+			ways = append(ways, []Test{field(offset, 0, true), field(more, more, false)})
+		default: // the last
+			ways = append(ways, []Test{field(offset, 0, true), field(more, 0, false)})
+		}
+	}
+	c.alsoEither(ways...)
+	return len(ways) > 0
+}
+
+// meet leaves those of the numbers that are in the ranges.
+func meet(in []flowspec.Range, numbers ...uint64) []flowspec.Range {
+	var out []flowspec.Range
+	for _, n := range numbers {
+		if slices.ContainsFunc(in, func(r flowspec.Range) bool { return r.Lo <= n && n <= r.Hi }) {
+			out = append(out, flowspec.One(n))
+		}
+	}
+	return out
+}
+
+// shifted moves values to where they stand in their octets.
+func shifted(in []flowspec.Range, bits int) []flowspec.Range {
+	out := slices.Clone(in)
+	for i := range out {
+		out[i].Lo, out[i].Hi = out[i].Lo<<bits, out[i].Hi<<bits
+	}
+	return out
+}
+
+// payloads turns lengths of IPv6 packets into those of their payload, which is what the header has. An operator cannot tell
+// apart what is longer than 65535.
+func payloads(in []flowspec.Range) []flowspec.Range {
+	var out []flowspec.Range
+	for _, r := range in {
+		if r.Hi < ipv6Header {
+			continue
+		}
+		if r.Lo = max(r.Lo, ipv6Header) - ipv6Header; r.Hi > 1<<16-1 {
+			r.Hi = 1<<16 - 1
+		} else {
+			r.Hi -= ipv6Header
+		}
+		out = append(out, r)
+	}
+	return out
+}
+
+// joined sorts ranges that do not overlap, and joins those that touch.
+func joined(in []flowspec.Range) []flowspec.Range {
+	slices.SortFunc(in, func(a, b flowspec.Range) int {
+		if a.Lo < b.Lo {
+			return -1
+		}
+		return 1
+	})
+	var out []flowspec.Range
+	for _, r := range in {
+		if n := len(out); n > 0 && out[n-1].Hi+1 == r.Lo {
+			out[n-1].Hi = r.Hi
+			continue
+		}
+		out = append(out, r)
+	}
+	return out
+}

@@ -1,0 +1,88 @@
+package enforcer
+
+import (
+	"context"
+	"errors"
+	"net/http"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/client_golang/prometheus/promhttp"
+)
+
+// metrics are the counters of an Edge. Its gauges are read at each scrape.
+type metrics struct {
+	registry                         *prometheus.Registry
+	repairs, rejected                prometheus.Counter
+	discardedPackets, discardedBytes prometheus.Counter
+}
+
+func newMetrics(e *Edge) *metrics {
+	m := &metrics{registry: prometheus.NewRegistry()}
+	counter := func(name, help string) prometheus.Counter {
+		c := prometheus.NewCounter(prometheus.CounterOpts{Name: name, Help: help})
+		m.registry.MustRegister(c)
+		return c
+	}
+	gauge := func(name, help string, read func() int) {
+		m.registry.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: name, Help: help}, func() float64 { return float64(read()) }))
+	}
+	m.repairs = counter("tidegate_enforce_repairs_total", "Times that the nftables table was found changed by another program.")
+	m.rejected = counter("tidegate_enforce_rejected_connections_total", "Connections from addresses that are no neighbours.")
+	m.discardedPackets = counter("tidegate_enforce_discarded_packets_total", "Packets that rules discarded.")
+	m.discardedBytes = counter("tidegate_enforce_discarded_bytes_total", "IP bytes that rules discarded.")
+	gauge("tidegate_enforce_sessions", "Established BGP sessions.", e.establishedSessions)
+	gauge("tidegate_enforce_installed_rules", "Rules in the kernel.", func() int { return e.countRules(true) })
+	gauge("tidegate_enforce_unenforced_rules", "Rules that were received and are not in the kernel.", func() int { return e.countRules(false) })
+	gauge("tidegate_enforce_healthy", "1 if the table is programmed, no traffic bypasses it, and GRO falsifies no rule.", e.healthy)
+	return m
+}
+
+func (e *Edge) establishedSessions() (n int) {
+	for _, s := range e.sessions(time.Now()) {
+		if s.Down.IsZero() {
+			n++
+		}
+	}
+	return n
+}
+
+func (e *Edge) countRules(installed bool) (n int) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	for _, h := range e.rules {
+		if h.installed.IsZero() != installed {
+			n++
+		}
+	}
+	return n
+}
+
+func (e *Edge) healthy() int {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	if e.trouble != "" || e.ingress.bypass != "" {
+		return 0
+	}
+	for _, h := range e.rules {
+		if h.falsified {
+			return 0
+		}
+	}
+	return 1
+}
+
+// serveMetrics answers at /metrics until ctx ends, if an address is configured. A failure is logged, and does not stop enforcement.
+func (e *Edge) serveMetrics(ctx context.Context) {
+	if !e.cfg.Metrics.IsValid() {
+		return
+	}
+	mux := http.NewServeMux()
+	mux.Handle("GET /metrics", promhttp.HandlerFor(e.metrics.registry, promhttp.HandlerOpts{}))
+	server := &http.Server{Addr: e.cfg.Metrics.String(), Handler: mux, ReadTimeout: answerWithin, WriteTimeout: answerWithin}
+	stop := context.AfterFunc(ctx, func() { _ = server.Close() }) // it ends ListenAndServe
+	defer stop()
+	if err := server.ListenAndServe(); !errors.Is(err, http.ErrServerClosed) {
+		e.log.Error("cannot serve metrics; rules are still enforced", "error", err)
+	}
+}

@@ -1,0 +1,65 @@
+package enforcer
+
+import (
+	"errors"
+	"maps"
+	"net/netip"
+
+	"github.com/vishvananda/netlink"
+	"golang.org/x/sys/unix"
+)
+
+// A redirect is policy routing: its rule marks the packet, and the mark selects a routing table with a default route to the next hop.
+
+// redirectPriority is ahead of the main table's 32766.
+const redirectPriority = 1000
+
+func policyRule(hop netip.Addr) *netlink.Rule {
+	r := netlink.NewRule()
+	r.Priority, r.Mark, r.Mask, r.Table, r.Family = redirectPriority, hopMark(hop), new(uint32(hopBits)), int(hopMark(hop)), netlink.FAMILY_V6
+	if hop.Is4() {
+		r.Family = netlink.FAMILY_V4
+	}
+	return r
+}
+
+func defaultRoute(hop netip.Addr) *netlink.Route {
+	all, _ := netlink.ParseIPNet("::/0")
+	if hop.Is4() {
+		all, _ = netlink.ParseIPNet("0.0.0.0/0")
+	}
+	return &netlink.Route{Dst: all, Table: int(hopMark(hop))}
+}
+
+// route sets up the next hops. One without a route is left out, and its packets are forwarded as usual
+// (draft-ietf-idr-flowspec-redirect-ip section 2).
+func (t *Table) route(hops map[netip.Addr]bool) error {
+	for hop := range hops {
+		found, err := netlink.RouteGet(hop.AsSlice())
+		if err != nil || len(found) == 0 || found[0].Type != unix.RTN_UNICAST {
+			continue
+		}
+		r := defaultRoute(hop)
+		if r.LinkIndex, r.Gw = found[0].LinkIndex, found[0].Gw; r.Gw == nil {
+			r.Gw = hop.AsSlice()
+		}
+		t.hops[hop] = true // also after a failure, so that unroute removes a route without its rule
+		if err = netlink.RouteReplace(r); err == nil {
+			err = netlink.RuleAdd(policyRule(hop))
+		}
+		if err != nil && !errors.Is(err, unix.EEXIST) {
+			return &redirectError{hop: hop, err: err}
+		}
+	}
+	return nil
+}
+
+// unroute removes all next hops but these.
+func (t *Table) unroute(keep map[netip.Addr]bool) {
+	maps.DeleteFunc(t.hops, func(hop netip.Addr, _ bool) bool {
+		if !keep[hop] { // either may be gone with its interface; no packet has the mark any more
+			_, _ = netlink.RuleDel(policyRule(hop)), netlink.RouteDel(defaultRoute(hop))
+		}
+		return !keep[hop]
+	})
+}

@@ -1,0 +1,86 @@
+package enforcer_test
+
+import (
+	"net/netip"
+	"os/exec"
+	"strings"
+	"testing"
+
+	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/internal/router/enforcer"
+)
+
+// TestRedirect: matching packets leave toward the next hop instead of by the default route, and nothing stays behind.
+//
+//suite:root
+func TestRedirect(t *testing.T) {
+	c := newCourse(t)
+	ip := func(argv string) []string {
+		return append([]string{"ip", "-n", c.router.Namespace().Name()}, strings.Fields(argv)...)
+	}
+	// The next hops are on "out", where the course receives. Without a redirect the packets have no way there.
+	command(t, ip("route add blackhole 203.0.113.0/24")...)
+	command(t, ip("route add blackhole 2001:db8:113::/48")...)
+	var rules []flowspec.Rule
+	for _, text := range []string{"dst 203.0.113.7/32 => redirect-ip 192.0.2.2", "dst 2001:db8:113::7/128 => redirect-ip 2001:db8:ffff::2"} {
+		r, err := flowspec.ParseRule(text)
+		if err != nil {
+			t.Fatal(err)
+		}
+		rules = append(rules, r)
+	}
+	set, err := flowspec.NewRuleSet(rules)
+	if err != nil {
+		t.Fatal(err)
+	}
+	var packets []flowspec.Packet
+	for _, way := range [][2]string{
+		{"198.51.100.1", "198.18.0.7"}, // by the default route, which the course's end marker needs
+		{"198.51.100.1", "203.0.113.7"}, {"2001:db8:1::1", "2001:db8:113::7"}, {"198.51.100.1", "203.0.113.8"}, {"2001:db8:1::1", "2001:db8:113::8"},
+	} {
+		packets = append(packets, flowspec.Packet{Src: netip.MustParseAddr(way[0]), Dst: netip.MustParseAddr(way[1]), Protocol: 17, HasPorts: true, Length: 200})
+	}
+	table, plan := enforcer.NewTable("tidegate", []string{"in"}), enforcer.Compile(set, nil)
+	for range 2 {
+		inRouter(t, c, func() error { _, err := table.Program(&plan); return err })
+	}
+	got, err := c.pass(packets)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for i, p := range packets {
+		if _, arrived := got[uint64(i)]; arrived != (i < 3) {
+			t.Errorf("packet to %s reaches the next hop: %t", p.Dst, arrived)
+		}
+	}
+	inRouter(t, c, table.Close)
+	for _, list := range []string{"-4 rule", "-6 rule"} {
+		argv := ip(list)
+		if out, err := exec.CommandContext(t.Context(), argv[0], argv[1:]...).Output(); err != nil || strings.Contains(string(out), "fwmark") {
+			t.Errorf("ip %s: %v\n%s", list, err, out)
+		}
+	}
+}
+
+//suite:root
+func TestFailedRedirectLeavesOtherRules(t *testing.T) {
+	router := newCourse(t).router.Namespace()
+	// The kernel refuses this gateway in a route without the onlink flag.
+	command(t, "ip", "-n", router.Name(), "route", "add", "198.18.0.1", "via", "198.18.9.9", "dev", "out", "onlink")
+	table := enforcer.NewTable("tidegate", []string{"in"})
+	listen, socket := start(t, &kernel{table: func(p *enforcer.Plan) error {
+		return router.Do(func() error {
+			_, err := table.Program(p)
+			return err
+		})
+	}})
+	node := controller(t, listen, "192.0.2.1")
+	announce(t, node, 100, rule(t, "dst 203.0.113.7/32 => redirect-ip 198.18.0.1"))
+	announce(t, node, 100, rule(t, "dst 203.0.113.8/32 => discard"))
+	s := until(t, socket, func(s *enforcer.Status) bool { return len(s.Rules) == 2 && s.Rules[1].State == enforcer.Installed })
+	if s.Trouble != "" || !strings.Contains(s.Rules[0].Reason, "cannot redirect to 198.18.0.1") {
+		t.Errorf("got %+v, want a refused redirect and no trouble, which would stop lease renewals", s)
+	}
+	command(t, "ip", "-n", router.Name(), "route", "delete", "198.18.0.1")
+	until(t, socket, func(s *enforcer.Status) bool { return s.Rules[0].State == enforcer.Installed })
+}

@@ -1,0 +1,239 @@
+package enforcer_test
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"net"
+	"net/netip"
+	"path/filepath"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/google/go-cmp/cmp"
+
+	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/internal/bgprouter"
+	"github.com/tidegate/tidegate/internal/router/enforcer"
+)
+
+// kernel takes every plan and counts what it is told to.
+type kernel struct {
+	mu     sync.Mutex // guards what follows
+	plan   enforcer.Plan
+	fails  bool
+	counts map[string]enforcer.Counts
+	closed bool
+	table  func(*enforcer.Plan) error // programs a real table; it may be nil
+}
+
+func (k *kernel) Program(p *enforcer.Plan) (bool, error) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if k.fails {
+		return false, errors.New("no buffer space available")
+	}
+	k.plan = *p
+	if k.table != nil {
+		return true, k.table(p)
+	}
+	return true, nil
+}
+
+func (k *kernel) Counters() (map[string]enforcer.Counts, error) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	return k.counts, nil
+}
+
+func (k *kernel) Close() error {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	k.closed = true
+	return nil
+}
+
+// hit makes every rule in the kernel meet packets.
+func (k *kernel) hit(packets, bytes uint64) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	k.counts = map[string]enforcer.Counts{}
+	for _, p := range k.plan.Rules {
+		k.counts[p.Matched] = enforcer.Counts{Packets: packets, Bytes: bytes}
+	}
+}
+
+// start runs an edge router until the test ends, and returns where it listens and its socket.
+func start(t *testing.T, k *kernel, options ...func(*enforcer.Config)) (listen netip.AddrPort, socket string) {
+	t.Helper()
+	free, err := bgprouter.NewRouter(bgprouter.Config{}) // finds a port
+	if err != nil {
+		t.Fatal(err)
+	}
+	listen = free.Addr()
+	over, stopNow := context.WithCancel(t.Context())
+	stopNow()
+	if err := free.Run(over); err != nil {
+		t.Fatal(err)
+	}
+	socket = filepath.Join(t.TempDir(), "edge.sock")
+	cfg := enforcer.Config{Listen: listen, ASN: 65010, RouterID: netip.MustParseAddr("192.0.2.11"), Socket: socket}
+	for _, option := range options {
+		option(&cfg)
+	}
+	e, err := enforcer.New(cfg, enforcer.Deps{Logger: slog.New(slog.DiscardHandler), Kernel: k})
+	if err != nil {
+		t.Fatal(err)
+	}
+	ctx, cancel := context.WithCancel(context.Background())
+	done := make(chan error, 1)
+	go func() { done <- e.Run(ctx) }()
+	t.Cleanup(func() {
+		cancel()
+		if err := <-done; err != nil {
+			t.Errorf("Run: %v", err)
+		}
+		if !k.closed {
+			t.Error("the table is still there")
+		}
+	})
+	return listen, socket
+}
+
+// until asks for the status until it is as cond wants it.
+func until(t *testing.T, socket string, cond func(*enforcer.Status) bool) enforcer.Status {
+	t.Helper()
+	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
+	defer cancel()
+	again := time.NewTicker(10 * time.Millisecond)
+	defer again.Stop()
+	var last enforcer.Status
+	for {
+		if s, err := enforcer.ReadStatus(ctx, socket); err == nil {
+			if last = s; cond(&s) {
+				return s
+			}
+		}
+		select {
+		case <-again.C:
+		case <-ctx.Done():
+			t.Fatalf("the status does not become what it should; it is %+v", last)
+		}
+	}
+}
+
+// controller is a speaker that announces rules.
+func controller(t *testing.T, to netip.AddrPort, routerID string) *bgprouter.Router {
+	t.Helper()
+	c, err := bgprouter.NewRouter(bgprouter.Config{ASN: 65001, RouterID: netip.MustParseAddr(routerID), Unicast: []flowspec.Family{flowspec.IPv4}, Families: []flowspec.Family{flowspec.IPv4}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	ctx, cancel := context.WithCancel(context.Background())
+	done := make(chan error, 1)
+	go func() { done <- c.Run(ctx) }()
+	t.Cleanup(func() { cancel(); <-done })
+	for dialled := false; !dialled; { // the edge router may still be starting
+		dialled = c.Dial(t.Context(), to) == nil
+	}
+	return c
+}
+
+func rule(t *testing.T, text string) flowspec.Rule {
+	t.Helper()
+	r, err := flowspec.ParseRule(text)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return r
+}
+
+func announce(t *testing.T, c *bgprouter.Router, med uint32, r flowspec.Rule) {
+	t.Helper()
+	if err := c.Announce(bgprouter.Route{Rule: r, MED: med, HasMED: true}); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// TestControllers: the lowest MED is what counts, and a rule leaves when the last controller has withdrawn it.
+func TestControllers(t *testing.T) {
+	k := &kernel{}
+	listen, socket := start(t, k)
+	n1, n2 := controller(t, listen, "192.0.2.1"), controller(t, listen, "192.0.2.2")
+	slow, fast := rule(t, "dst 203.0.113.7/32 proto udp => rate 1Mbps"), rule(t, "dst 203.0.113.7/32 proto udp => discard")
+	announce(t, n1, 200, slow)
+	until(t, socket, func(s *enforcer.Status) bool { return len(s.Rules) == 1 && s.Rules[0].State == enforcer.Installed })
+	k.hit(7, 700)
+	until(t, socket, func(s *enforcer.Status) bool { return s.Rules[0].State == enforcer.Hitting })
+	announce(t, n2, 100, fast)
+	s := until(t, socket, func(s *enforcer.Status) bool { return s.Rules[0].Rule == fast.String() && len(s.Rules[0].From) == 2 })
+	if got := s.Rules[0]; got.From[0] != netip.MustParseAddr("192.0.2.2") || got.MED != 100 || got.Packets != 7 {
+		t.Errorf("rule %+v, want that of 192.0.2.2, with its 7 packets", got)
+	}
+	for _, c := range []*bgprouter.Router{n2, n1} {
+		if err := c.Withdraw(fast.Match); err != nil {
+			t.Fatal(err)
+		}
+		if c == n2 {
+			until(t, socket, func(s *enforcer.Status) bool { return len(s.Rules) == 1 && s.Rules[0].Rule == slow.String() })
+		}
+	}
+	until(t, socket, func(s *enforcer.Status) bool { return len(s.Rules) == 0 })
+}
+
+// TestRefusals: what the router cannot do it says, and a route is a blackhole only with the community.
+func TestRefusals(t *testing.T) {
+	listen, socket := start(t, &kernel{})
+	c := controller(t, listen, "192.0.2.1")
+	announce(t, c, 1, rule(t, "dst 203.0.113.7/32 => redirect 65001:7"))
+	hop := netip.MustParseAddr("192.0.2.9")
+	for prefix, communities := range map[string][]uint32{"203.0.113.8/32": {65535<<16 | 666}, "203.0.113.9/32": nil} {
+		if err := c.Announce(bgprouter.Route{Unicast: true, Prefix: netip.MustParsePrefix(prefix), NextHop: hop, Communities: communities}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	s := until(t, socket, func(s *enforcer.Status) bool { return len(s.Rules) == 3 })
+	got := map[string]string{}
+	for _, r := range s.Rules {
+		got[r.Rule] = string(r.State) + ": " + r.Reason
+	}
+	want := map[string]string{
+		"dst 203.0.113.7/32 => redirect 65001:7": `refused: "redirect 65001:7": this router has no VRFs`,
+		"dst 203.0.113.8/32 => discard":          "installed: ",
+		"dst 203.0.113.9/32 => discard":          "refused: a route without the community BLACKHOLE: this router has no other use for routes",
+	}
+	if diff := cmp.Diff(want, got); diff != "" {
+		t.Errorf("rules (-want +got):\n%s", diff)
+	}
+}
+
+// TestKernelFails: a rule that is not in the kernel is not called installed, and the router tries again.
+func TestKernelFails(t *testing.T) {
+	k := &kernel{}
+	listen, socket := start(t, k)
+	until(t, socket, func(*enforcer.Status) bool { return true })
+	k.mu.Lock()
+	k.fails = true
+	k.mu.Unlock()
+	announce(t, controller(t, listen, "192.0.2.1"), 1, rule(t, "dst 203.0.113.7/32 => discard"))
+	until(t, socket, func(s *enforcer.Status) bool {
+		return len(s.Rules) == 1 && s.Rules[0].State == enforcer.Accepted && s.Trouble != ""
+	})
+	k.mu.Lock()
+	k.fails = false
+	k.mu.Unlock()
+	until(t, socket, func(s *enforcer.Status) bool { return s.Rules[0].State == enforcer.Installed && s.Trouble == "" })
+}
+
+func TestTakenMetricsPort(t *testing.T) {
+	taken, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer taken.Close()
+	listen, socket := start(t, &kernel{}, func(c *enforcer.Config) { c.Metrics = netip.MustParseAddrPort(taken.Addr().String()) })
+	until(t, socket, func(*enforcer.Status) bool { return true })
+	announce(t, controller(t, listen, "192.0.2.1"), 100, rule(t, "dst 203.0.113.7/32 => discard"))
+	until(t, socket, func(s *enforcer.Status) bool { return len(s.Rules) == 1 && s.Rules[0].State == enforcer.Installed })
+}

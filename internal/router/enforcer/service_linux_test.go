@@ -1,0 +1,256 @@
+package enforcer_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/netip"
+	"path/filepath"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/integration/routers"
+)
+
+const serviceFile = `listen: 127.0.0.1:1790
+asn: 65010
+router_id: 192.0.2.11
+neighbours: [127.0.0.1]
+interfaces: [in]
+socket: enforce.sock
+untracked: [203.0.113.240/28, "2001:db8:ffff::/124"]
+metrics: 127.0.0.1:7495
+`
+
+// service is router enforce on a production router, with a node that has it discard the traffic to 203.0.113.9.
+type service struct {
+	*site
+	file          string
+	node, process *routers.Process
+}
+
+func newService(t *testing.T, expiry string) *service {
+	t.Helper()
+	s := &service{site: &site{course: newCourse(t), t: t, binary: program(t)}}
+	s.file = s.write("enforce.yaml", serviceFile+"expire_after: "+expiry+"\n")
+	files, err := filepath.Abs(production)
+	must(t, err)
+	s.command(files+".sh", "in")
+	_, err = s.router.Start("bird", "bird", "-f", "-c", files+".conf", "-s", "bird.ctl")
+	must(t, err)
+	s.run()
+	s.node = s.start("n1", "serve", "--config", s.write("n1.yaml", nodeFile))
+	s.do("apply", "-f", s.write("inventory.yaml", inventory), "--reason", "first inventory")
+	s.do("mitigation", "start", "--target", "203.0.113.9", "--discard", "--reason", "a test", "--request-id", "one")
+	s.untilDropping(true)
+	return s
+}
+
+func (s *service) run() { s.process = s.start("enforce", "router", "enforce", "--config", s.file) }
+
+// stop ends the process with a signal, and waits for that.
+func (s *service) stop(signal syscall.Signal) {
+	s.process.Signal(signal)
+	<-s.process.Ended()
+}
+
+func (s *service) drops() bool {
+	s.t.Helper()
+	through, err := s.pass([]flowspec.Packet{{
+		Src: netip.MustParseAddr("198.51.100.7"), Dst: netip.MustParseAddr("203.0.113.9"), Protocol: 17, HasPorts: true, SrcPort: 53, DstPort: 4242, Length: 100,
+	}})
+	if err != nil {
+		s.t.Fatal(err)
+	}
+	_, passed := through[0] // neighbour discovery arrives too
+	return !passed
+}
+
+func (s *service) untilDropping(want bool) {
+	s.t.Helper()
+	s.until(fmt.Sprint("dropping is ", want), func(context.Context) error {
+		if s.drops() != want {
+			return errors.New("not yet")
+		}
+		return nil
+	})
+}
+
+// exchange sends a text from one loopback address of the router to another, and returns the whole answer.
+func (s *service) exchange(from, to, text string) (answer string, err error) {
+	err = s.router.Namespace().Do(func() error {
+		dialer := net.Dialer{LocalAddr: net.TCPAddrFromAddrPort(netip.MustParseAddrPort(from + ":0"))}
+		conn, err := dialer.DialContext(s.t.Context(), "tcp", to)
+		if err != nil {
+			return err
+		}
+		defer conn.Close()
+		if _, err := io.WriteString(conn, text); err != nil {
+			return err
+		}
+		all, err := io.ReadAll(conn)
+		answer = string(all)
+		return err
+	})
+	return answer, err
+}
+
+func (s *service) hasMetric(line string) error {
+	text, err := s.exchange("127.0.0.1", "127.0.0.1:7495", "GET /metrics HTTP/1.0\r\n\r\n")
+	if !strings.Contains(text, "\ntidegate_enforce_"+line+"\n") {
+		return errors.Join(err, fmt.Errorf("no %q in:\n%s", line, text))
+	}
+	return nil
+}
+
+func (s *service) untilMetric(line string) {
+	s.t.Helper()
+	s.until(line, func(context.Context) error { return s.hasMetric(line) })
+}
+
+func (s *service) command(argv ...string) {
+	s.t.Helper()
+	r, err := s.router.Run(s.t.Context(), nil, argv...)
+	if err != nil || r.Code != 0 {
+		s.t.Fatalf("%v: %v %s", argv, err, r.Stderr)
+	}
+}
+
+//suite:root
+func TestServiceRepairsItsTable(t *testing.T) {
+	s := newService(t, "1m")
+	s.untilMetric("discarded_packets_total 1")
+	s.untilSaid(`of table "firewall" sees forwarded packets`, "router", "enforce", "status", "--config", s.file)
+	damages := []string{
+		"flush ruleset; add table inet filter; add chain inet filter mine",
+		"flush table inet tidegate",
+		"insert rule inet tidegate prerouting accept",
+		"add table inet tidegate { flags dormant; }",
+		"flush set inet tidegate interfaces",
+		"flush set inet tidegate lease0; flush set inet tidegate lease1",
+	}
+	for _, damage := range damages {
+		s.command("nft", damage)
+		s.untilDropping(true)
+		s.untilMetric("healthy 1") // the handover table drops packets before the repair is complete
+	}
+	s.untilMetric("repairs_total 5") // a lease is only renewed
+	s.command("nft", "list chain inet filter mine")
+}
+
+//suite:root
+func TestServiceChecksNeighboursAndInterfaces(t *testing.T) {
+	s := newService(t, "1m")
+	if answer, _ := s.exchange("127.0.0.9", "127.0.0.1:1790", ""); answer != "" {
+		t.Errorf("an unknown neighbour was sent %q", answer)
+	}
+	s.untilMetric("rejected_connections_total 1")
+
+	for want, file := range map[string]string{
+		`"inn"`:        strings.Replace(serviceFile, "[in]", "[inn]", 1),
+		"enforce.sock": strings.Replace(serviceFile, ":1790", ":1791", 1),
+	} {
+		_, err := s.admin(t.Context(), "router", "enforce", "--config", s.write("second.yaml", file))
+		if err == nil || !strings.Contains(err.Error(), want) || !s.drops() {
+			t.Errorf("got %v, want %q and an untouched table", err, want)
+		}
+	}
+	s.untilMetric("healthy 1")
+	s.command("ip", "link", "delete", "in")
+	s.untilMetric("healthy 0")
+}
+
+//suite:slow
+func TestServiceFiltersAcrossRestarts(t *testing.T) {
+	s := newService(t, "5m")
+	for _, signal := range []syscall.Signal{syscall.SIGTERM, syscall.SIGKILL} {
+		s.stop(signal)
+		if !s.drops() {
+			t.Fatalf("after signal %d a packet passed while the service is down", signal)
+		}
+		s.run()
+		sent := 0
+		for began := time.Now(); s.hasMetric("sessions 1") != nil; sent++ {
+			if !s.drops() || time.Since(began) > patience {
+				t.Fatalf("after signal %d, packet %d passed or the session is still down", signal, sent)
+			}
+		}
+		t.Logf("signal %d: all %d packets were dropped until the session was back", signal, sent)
+	}
+	s.stop(syscall.SIGKILL)
+	s.do("mitigation", "withdraw", "M1", "--reason", "while the service is down")
+	s.run()
+	s.untilDropping(false)
+}
+
+//suite:slow
+func TestServiceRulesExpire(t *testing.T) {
+	s := newService(t, "4s")
+	for began := time.Now(); time.Since(began) < 6*time.Second; {
+		if !s.drops() {
+			t.Fatal("a packet passed while the service renews its lease")
+		}
+	}
+	s.stop(syscall.SIGKILL)
+	saved := s.nft(t, "list", "ruleset")
+	s.untilDropping(false)
+	s.load(t, saved)
+	if s.drops() {
+		t.Error("a saved copy drops packets after its lease")
+	}
+
+	s.run()
+	s.untilDropping(true)
+	s.stop(syscall.SIGTERM)
+	s.node.Kill()
+	s.run()
+	s.untilMetric("installed_rules 1")
+	s.untilDropping(false) // no node confirms the restored rule
+}
+
+// untilSaid waits until a command prints a text.
+func (s *service) untilSaid(text string, args ...string) {
+	s.t.Helper()
+	s.until(text, func(ctx context.Context) error {
+		said, err := s.admin(ctx, args...)
+		if !strings.Contains(strings.Join(strings.Fields(said), " "), text) {
+			return errors.Join(err, errors.New(said))
+		}
+		return nil
+	})
+}
+
+//suite:slow
+func TestNodesLearnWhatIsNotEnforced(t *testing.T) {
+	s := newService(t, "1m")
+	s.do("pki", "issue", "router/edge1", "--dir", "n1/pki/authority", "--out", "edge1")
+	s.stop(syscall.SIGTERM)
+	s.write("enforce.yaml", serviceFile+`report: {servers: ["127.0.0.1:7400"], tls_dir: edge1}`)
+	s.run()
+	s.untilMetric("sessions 1")
+	for _, tt := range []struct{ change, undo, said string }{
+		{"ip link add br0 type bridge; ip link set dev in master br0", "ip link delete br0", "port of a bridge"},
+		{"ip link set dev in down; ip link set dev in name wan", "ip link set dev wan name in; ip link set dev in up", "cannot find"},
+		{
+			"ip link set dev in down; ip link set dev port down; ip link set dev in name sub; ip link set dev port name in",
+			"ip link set dev in name port; ip link set dev sub name in; ip link set dev port up; ip link set dev in up", "stacked on",
+		},
+	} {
+		s.command("sh", "-ec", tt.change)
+		s.untilSaid("edge1 enforces 0 of 1", "mitigation", "show", "M1")
+		s.untilSaid(tt.said, "router", "counters")
+		s.command("sh", "-ec", tt.undo)
+		s.untilSaid("edge1 enforces 1 of 1", "mitigation", "show", "M1")
+	}
+	s.do("mitigation", "start", "--target", "203.0.113.10", "--match", "proto tcp len >=1000", "--discard", "--reason", "a test")
+	s.untilSaid("run ethtool -K port gro off", "mitigation", "show", "M2")
+	s.untilMetric("healthy 0")
+	s.command("ethtool", "-K", "port", "gro", "off")
+	s.untilSaid("edge1 enforces 1 of 1", "mitigation", "show", "M2")
+	s.untilMetric("healthy 1")
+}

@@ -1,0 +1,92 @@
+package enforcer
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"net"
+	"os"
+	"path/filepath"
+	"sync"
+	"time"
+)
+
+// answerWithin bounds how long one who asks for the status may take to read it.
+const answerWithin = 10 * time.Second
+
+// serve answers everybody who connects to the socket with the status, until ctx ends.
+func (e *Edge) serve(ctx context.Context, l net.Listener) error {
+	if l == nil {
+		return nil
+	}
+	stop := context.AfterFunc(ctx, func() { _ = l.Close() }) // it ends Accept
+	defer stop()
+	var all sync.WaitGroup
+	defer all.Wait()
+	for {
+		conn, err := l.Accept()
+		if ctx.Err() != nil {
+			return nil
+		}
+		if err != nil {
+			return fmt.Errorf("cannot answer on %q: %w", e.cfg.Socket, err)
+		}
+		all.Go(func() {
+			s := e.Status()
+			err := conn.SetDeadline(time.Now().Add(answerWithin))
+			if err == nil {
+				err = json.NewEncoder(conn).Encode(&s)
+			}
+			if err = errors.Join(err, conn.Close()); err != nil {
+				e.log.Debug("cannot tell the status", "error", err)
+			}
+		})
+	}
+}
+
+// listenAlone opens the socket for its owner only. One that is left over from a process that was killed is removed. Without a
+// path it returns nil.
+func listenAlone(ctx context.Context, path string) (net.Listener, error) {
+	if path == "" {
+		return nil, nil
+	}
+	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
+		return nil, fmt.Errorf("cannot create the directory of the socket: %w", err)
+	}
+	var d net.Dialer
+	if conn, err := d.DialContext(ctx, "unix", path); err == nil {
+		return nil, errors.Join(fmt.Errorf("cannot listen on %q: another edge router answers there", path), conn.Close())
+	}
+	if info, err := os.Lstat(path); err == nil && info.Mode()&fs.ModeSocket != 0 {
+		if err := os.Remove(path); err != nil {
+			return nil, fmt.Errorf("cannot remove what is left of a socket: %w", err)
+		}
+	}
+	l, err := net.Listen("unix", path)
+	if err != nil {
+		return nil, fmt.Errorf("cannot listen on %q: %w", path, err)
+	}
+	if err := os.Chmod(path, 0o600); err != nil {
+		return nil, errors.Join(fmt.Errorf("cannot keep %q to its owner: %w", path, err), l.Close())
+	}
+	return l, nil
+}
+
+// ReadStatus asks a running edge router at its socket.
+func ReadStatus(ctx context.Context, socket string) (Status, error) {
+	var d net.Dialer
+	conn, err := d.DialContext(ctx, "unix", socket)
+	if err != nil {
+		return Status{}, fmt.Errorf("cannot ask the edge router (does it run, and with this file?): %w", err)
+	}
+	defer conn.Close() //nolint:errcheck // it was only read from
+	stop := context.AfterFunc(ctx, func() { _ = conn.Close() })
+	defer stop()
+	var s Status
+	if err := json.NewDecoder(conn).Decode(&s); err != nil {
+		return Status{}, fmt.Errorf("cannot read the status of the edge router: %w", err)
+	}
+	return s, nil
+}

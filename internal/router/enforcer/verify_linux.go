@@ -1,0 +1,135 @@
+package enforcer
+
+import (
+	"bytes"
+	"crypto/sha256"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/google/nftables"
+	"github.com/mdlayher/netlink"
+	"golang.org/x/sys/unix"
+)
+
+// nfgenmsgSize is the length of the header that precedes the attributes of every netfilter message.
+const nfgenmsgSize = 4
+
+// verified is the table as the last check found it. It is zero after the table was programmed.
+type verified struct {
+	generation uint32 // of the whole ruleset; every commit of any program raises it
+	digest     []byte // of the table's rules
+
+	ruleset firewall // the other tables, in that generation
+}
+
+// verify returns an error if another program has changed the table's rules. It reads them only after somebody has made a commit.
+func (t *Table) verify() error {
+	generation, err := rulesetGeneration()
+	if err != nil || (t.verified.digest != nil && generation == t.verified.generation) {
+		return err
+	}
+	rules, err := dumpRules(t.table)
+	if err != nil {
+		return err
+	}
+	if want := t.ruleCount(); len(rules) != want {
+		return fmt.Errorf("it has %d nftables rules instead of %d", len(rules), want)
+	}
+	hash := sha256.New()
+	for _, rule := range rules {
+		hash.Write(rule.Data[nfgenmsgSize:])
+	}
+	digest := hash.Sum(nil)
+	if t.verified.digest != nil && !bytes.Equal(digest, t.verified.digest) {
+		return errors.New("some of its nftables rules were replaced")
+	}
+	ruleset, err := t.readRuleset()
+	if err != nil {
+		return err
+	}
+	t.verified = verified{generation, digest, ruleset}
+	return t.verifyActive()
+}
+
+// verifyActive returns an error if the rules are intact, and another program has kept them from acting.
+func (t *Table) verifyActive() error {
+	c, err := connect()
+	if err != nil {
+		return err
+	}
+	table, err := c.ListTableOfFamily(t.table.Name, t.table.Family)
+	if err != nil {
+		return err
+	}
+	elements, err := c.GetSetElements(&nftables.Set{Table: t.table, Name: interfaceSet})
+	if err != nil {
+		return err
+	}
+	var names []string
+	for _, e := range elements {
+		names = append(names, unix.ByteSliceToString(e.Key))
+	}
+	slices.Sort(names)
+	switch {
+	case table.Flags != 0:
+		return errors.New("it is dormant")
+	case !slices.Equal(names, t.interfaces):
+		return errors.New("its interfaces were changed")
+	}
+	return nil
+}
+
+// ruleCount returns how many nftables rules the table should have.
+func (t *Table) ruleCount() (n int) {
+	for _, lines := range t.chains {
+		n += len(lines)
+	}
+	for _, rules := range t.fixedRules {
+		n += rules
+	}
+	return n
+}
+
+// dumpRules returns the rules of a table without decoding them, which the library cannot do for every expression.
+func dumpRules(table *nftables.Table, filters ...netlink.Attribute) ([]netlink.Message, error) {
+	name := netlink.Attribute{Type: unix.NFTA_RULE_TABLE, Data: []byte(table.Name + "\x00")}
+	return query(table.Family, unix.NFT_MSG_GETRULE, netlink.Dump, append(filters, name)...)
+}
+
+func rulesetGeneration() (uint32, error) {
+	answers, err := query(nftables.TableFamilyINet, unix.NFT_MSG_GETGEN, 0)
+	if err != nil {
+		return 0, err
+	}
+	for _, answer := range answers {
+		attributes, err := netlink.UnmarshalAttributes(answer.Data[nfgenmsgSize:])
+		if err != nil {
+			return 0, err
+		}
+		for _, a := range attributes {
+			if a.Type == unix.NFTA_GEN_ID {
+				return binary.BigEndian.Uint32(a.Data), nil
+			}
+		}
+	}
+	return 0, errors.New("the kernel names no generation of its ruleset")
+}
+
+// query sends a request. The nftables library can neither ask for the generation nor list the rules of a whole table.
+func query(family nftables.TableFamily, message int, flags netlink.HeaderFlags, attributes ...netlink.Attribute) ([]netlink.Message, error) {
+	data, err := netlink.MarshalAttributes(attributes)
+	if err != nil {
+		return nil, err
+	}
+	conn, err := netlink.Dial(unix.NETLINK_NETFILTER, nil)
+	if err != nil {
+		return nil, err
+	}
+	defer conn.Close() //nolint:errcheck // the request changes nothing
+	return conn.Execute(netlink.Message{
+		Header: netlink.Header{Type: netlink.HeaderType(unix.NFNL_SUBSYS_NFTABLES<<8 | message), Flags: netlink.Request | flags},
+		Data:   append([]byte{byte(family), unix.NFNETLINK_V0, 0, 0}, data...),
+	})
+}

@@ -1,0 +1,203 @@
+package qualify_test
+
+import (
+	"net/netip"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/bgp/profile"
+	"github.com/tidegate/tidegate/internal/router/qualify"
+	"github.com/tidegate/tidegate/policy"
+)
+
+func changing(change func(flowspec.Rule) flowspec.Rule) reader {
+	return func(r flowspec.Rule, _ []flowspec.Rule) []flowspec.Rule { return []flowspec.Rule{change(r)} }
+}
+
+func matchingLaterFragments(t flowspec.ComponentType) reader {
+	return func(r flowspec.Rule, _ []flowspec.Rule) []flowspec.Rule {
+		if !has(r, t) {
+			return []flowspec.Rule{r}
+		}
+		return []flowspec.Rule{r, having(lacking(r, t), flowspec.Fragments(flowspec.IsFragment))}
+	}
+}
+
+// sourceLength changes the length of source networks.
+func sourceLength(change func(int) int) reader {
+	return changing(func(r flowspec.Rule) flowspec.Rule {
+		c, ok := r.Match.Component(flowspec.SourcePrefix)
+		if !ok || c.Prefix.IsSingleIP() {
+			return r
+		}
+		c.Prefix = netip.PrefixFrom(c.Prefix.Addr(), change(c.Prefix.Bits())).Masked()
+		return having(r, c)
+	})
+}
+
+// byArrival puts new rules behind those that are held. Within one update it keeps the order of RFC 8955.
+func byArrival(held, announced []flowspec.Rule) []flowspec.Rule {
+	out := slices.DeleteFunc(slices.Clone(held), func(r flowspec.Rule) bool { return !slices.ContainsFunc(announced, r.Equal) })
+	fresh := slices.DeleteFunc(slices.Clone(announced), func(r flowspec.Rule) bool { return slices.ContainsFunc(held, r.Equal) })
+	slices.SortFunc(fresh, func(a, b flowspec.Rule) int { return flowspec.Compare(a.Match, b.Match) })
+	return append(out, fresh...)
+}
+
+func keepingActions(held, announced []flowspec.Rule) []flowspec.Rule {
+	out := slices.Clone(announced)
+	for i, r := range out {
+		if j := slices.IndexFunc(held, func(o flowspec.Rule) bool { return o.Match.Equal(r.Match) }); j >= 0 {
+			out[i] = held[j]
+		}
+	}
+	return out
+}
+
+// plausibleMisreadings were not seen on a router.
+var plausibleMisreadings = []misreading{
+	{
+		name: "a rule with flags loses only its destination",
+		reads: changing(func(r flowspec.Rule) flowspec.Rule {
+			if has(r, flowspec.TCPFlags) {
+				return lacking(r, flowspec.DestinationPrefix)
+			}
+			return r
+		}),
+		check: "TCP flag", outcome: policy.CheckTooMuch, want: without("tcp-flags"),
+	},
+	{
+		name:  "a full table takes no further rule",
+		reads: skipping(func(r flowspec.Rule, all []flowspec.Rule) bool { return slices.IndexFunc(all, r.Equal) >= 40 }),
+		check: "many rules at once", outcome: policy.CheckStopsUpdates, want: profile.Restrictions{MaxRules: 25},
+	},
+	{
+		name:  "a full table evicts rules",
+		reads: skipping(func(r flowspec.Rule, all []flowspec.Rule) bool { return slices.IndexFunc(all, r.Equal) < len(all)-40 }),
+		check: "many rules at once", outcome: policy.CheckTooLittle, want: profile.Restrictions{MaxRules: 39}, // beside the marker
+	},
+	{
+		name: "a full table resets the session", resets: func(_ flowspec.Rule, all []flowspec.Rule) bool { return len(all) > 40 },
+		check: "many rules at once", outcome: policy.CheckResets, want: profile.Restrictions{MaxRules: 25},
+	},
+	{
+		name: "only a packet limit shields a discard",
+		reads: skipping(func(r flowspec.Rule, all []flowspec.Rule) bool {
+			shields := func(o flowspec.Rule) bool {
+				return o.Actions[0].Type == flowspec.TrafficRatePackets && r.Match.Inside(o.Match)
+			}
+			return r.Actions[0].Discards() && slices.ContainsFunc(all, shields)
+		}),
+		check: "discard in a packet-limited prefix", outcome: policy.CheckTooLittle, want: without(profile.Overlaps),
+	},
+	{
+		name: "rules act in order of arrival", receives: byArrival,
+		reads: skipping(func(r flowspec.Rule, all []flowspec.Rule) bool {
+			return slices.ContainsFunc(all[:slices.IndexFunc(all, r.Equal)], func(o flowspec.Rule) bool { return r.Match.Inside(o.Match) })
+		}),
+		check: "discard before and after a limit", outcome: policy.CheckTooLittle, want: without(profile.Overlaps),
+	},
+	{
+		name:  "markings ignored",
+		reads: skipping(func(r flowspec.Rule, _ []flowspec.Rule) bool { return r.Actions[0].Type == flowspec.TrafficMarking }),
+		check: "DSCP marking", outcome: policy.CheckTooLittle, want: without("mark"),
+	},
+	{
+		name: "a new action is ignored", receives: keepingActions,
+		check: "limit replaced by discard, and back", outcome: policy.CheckTooMuch, want: without("rate-bytes", "rate-packets", "mark"),
+	},
+	{
+		name: "a long rule loses its last component",
+		reads: changing(func(r flowspec.Rule) flowspec.Rule {
+			if isLong(r, nil) {
+				r.Match.Components = r.Match.Components[:len(r.Match.Components)-1]
+			}
+			return r
+		}),
+		check: "rule of 64 octets", outcome: policy.CheckTooMuch, want: profile.Restrictions{MaxRuleOctets: 63},
+	},
+	{
+		name: "a source network is widened to whole octets", reads: sourceLength(func(bits int) int { return bits / 8 * 8 }),
+		check: "source network", outcome: policy.CheckTooMuch, want: without("source"),
+	},
+	{
+		name: "flags match later fragments", reads: matchingLaterFragments(flowspec.TCPFlags),
+		check: "TCP reset flag", outcome: policy.CheckTooMuch, want: without("tcp-flags"),
+	},
+	{
+		name: "the ICMP type matches later fragments", reads: matchingLaterFragments(flowspec.ICMPType),
+		check: "ICMP type", outcome: policy.CheckTooMuch, want: without("icmp-type"),
+	},
+}
+
+func TestLongRulesWithoutLists(t *testing.T) {
+	base, _ := profile.Lookup("linux-edge")
+	have := without(profile.Lists)
+	current := base.Restrict("current", have)
+	for _, m := range []misreading{{name: "reset", resets: isLong}, {name: "ignored", reads: skipping(isLong)}} {
+		result := simulate(t, &plantedRouter{misreading: m, have: have}, &simulatedPath{})
+		fails := slices.ContainsFunc(result.Checks(), func(c policy.CheckResult) bool { return c.TooLong && c.Outcome.Differs() && c.PermittedBy(current) })
+		got, _ := result.Restrict(current, have)
+		if !fails || got.MaxRuleOctets != 55 {
+			t.Errorf("%s: the router fails: %t; max_rule_octets is %d, want 55", m.name, fails, got.MaxRuleOctets)
+		}
+	}
+}
+
+func TestOneSessionFlapIsNoDifference(t *testing.T) {
+	for name, during := range map[string]func(flowspec.Rule, []flowspec.Rule) bool{
+		"the first rule": func(flowspec.Rule, []flowspec.Rule) bool { return true },
+		"many rules":     func(_ flowspec.Rule, all []flowspec.Rule) bool { return len(all) > 50 },
+		"a long rule":    isLong,
+	} {
+		t.Run(name, func(t *testing.T) {
+			flapped := false
+			once := func(r flowspec.Rule, all []flowspec.Rule) bool {
+				if flapped {
+					return false
+				}
+				flapped = during(r, all)
+				return flapped
+			}
+			misreadings[0].verify(t, simulate(t, &plantedRouter{misreading: misreading{resets: once}}, &simulatedPath{}))
+			if !flapped {
+				t.Error("the session did not flap")
+			}
+		})
+	}
+}
+
+func TestResettingFamilyLeavesTheOtherMeasured(t *testing.T) {
+	for _, broken := range []flowspec.Family{flowspec.IPv4, flowspec.IPv6} {
+		m := misreading{resets: func(r flowspec.Rule, _ []flowspec.Rule) bool { return r.Match.Family == broken }}
+		for _, c := range simulate(t, &plantedRouter{misreading: m, idle: time.Minute}, &simulatedPath{}).Checks() {
+			want := policy.CheckNotMeasured
+			switch {
+			case c.Family != broken:
+				want = policy.CheckExact
+			case c.Name == "destination":
+				want = policy.CheckResets
+			}
+			if c.Outcome != want {
+				t.Errorf("%s resets: %s, %s is %s: %s", broken, c.Family, c.Name, c.Outcome, c.Detail)
+			}
+		}
+	}
+}
+
+func TestProtectedSpaceNearTheSender(t *testing.T) {
+	link := netip.MustParsePrefix("192.0.2.0/31")
+	refuses := func(rules []flowspec.Rule) error {
+		for _, r := range rules {
+			if c, ok := r.Match.Component(flowspec.SourcePrefix); ok && c.Prefix.Overlaps(link) {
+				return &qualify.RefusedError{Text: "the source is protected"}
+			}
+		}
+		return nil
+	}
+	ignored := misreading{reads: sourceLength(func(int) int { return 1 }), check: "source network", outcome: policy.CheckTooMuch, want: without("source")}
+	for _, m := range []misreading{misreadings[0], ignored} {
+		m.verify(t, simulate(t, &plantedRouter{misreading: m, refuses: refuses}, &simulatedPath{}))
+	}
+}

@@ -1,0 +1,201 @@
+package qualify_test
+
+import (
+	"cmp"
+	"errors"
+	"net/netip"
+	"os/exec"
+	"strings"
+	"sync"
+	"testing"
+
+	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/integration/routers"
+	"github.com/tidegate/tidegate/internal/lab/netns"
+	"github.com/tidegate/tidegate/internal/router/enforcer"
+	"github.com/tidegate/tidegate/internal/router/qualify/probe"
+	"github.com/tidegate/tidegate/internal/router/qualify/qualifytest"
+	"github.com/tidegate/tidegate/policy"
+)
+
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+// kernelPath returns the namespaces of the sender and the router. A receiver runs behind them until the test ends.
+func kernelPath(t *testing.T) (front, router *netns.Namespace) {
+	t.Helper()
+	var spaces []*netns.Namespace
+	for range 3 {
+		ns, err := netns.New()
+		must(t, err)
+		t.Cleanup(func() { must(t, ns.Close()) })
+		spaces = append(spaces, ns)
+	}
+	qualifytest.Connect(t, spaces[0], spaces[1], spaces[2])
+	var receiver *probe.Receiver
+	must(t, spaces[2].Do(func() (err error) {
+		receiver, err = probe.Listen(qualifytest.Receiver, prefixes)
+		return err
+	}))
+	served := make(chan error)
+	go func() { served <- receiver.Serve(t.Context(), func(string) {}) }()
+	t.Cleanup(func() { must(t, <-served) })
+	return spaces[0], spaces[1]
+}
+
+func dial(t *testing.T, front *netns.Namespace, to ...netip.Prefix) (sender *probe.Sender, err error) {
+	err = front.Do(func() (err error) {
+		sender, err = probe.Dial(t.Context(), qualifytest.Receiver, to)
+		return err
+	})
+	if err == nil {
+		t.Cleanup(func() { must(t, sender.Close()) })
+	}
+	return sender, err
+}
+
+// TestMisreadingsInTheKernel plants each misreading in the nftables table of the edge, and finds it with real packets.
+//
+//suite:slow
+func TestMisreadingsInTheKernel(t *testing.T) {
+	routers.Require(t)
+	var all sync.WaitGroup
+	var programming sync.Mutex       // the nftables library numbers sets with an unguarded global
+	places := make(chan struct{}, 6) // the runs mostly wait, so more fit than -parallel allows
+	for _, m := range misreadings {
+		all.Go(func() {
+			places <- struct{}{}
+			defer func() { <-places }()
+			t.Run(m.name, func(t *testing.T) {
+				front, router := kernelPath(t)
+				sender, err := dial(t, front, prefixes...)
+				must(t, err)
+				table := enforcer.NewTable("tidegate", []string{"front"})
+				planted := &plantedRouter{misreading: m, program: func(set flowspec.RuleSet) error {
+					plan := enforcer.Compile(set, nil)
+					programming.Lock()
+					defer programming.Unlock()
+					return router.Do(func() error {
+						_, err := table.Program(&plan)
+						return err
+					})
+				}}
+				result, err := planted.qualify(t.Context(), sender)
+				must(t, errors.Join(err, router.Do(table.Close)))
+				m.verify(t, result)
+			})
+		})
+	}
+	all.Wait()
+}
+
+//suite:root
+func TestProbesStayInTheTestPrefix(t *testing.T) {
+	routers.Require(t)
+	front, _ := kernelPath(t)
+	_, err := dial(t, front, netip.MustParsePrefix("203.0.113.0/24"))
+	if err == nil || !strings.Contains(err.Error(), "the receiver listens for") {
+		t.Errorf("a prefix wider than the receiver's: %v", err)
+	}
+	sender, err := dial(t, front, prefixes...)
+	must(t, err)
+	inside := prefixes[0].Addr().Next()
+	own := sender.Source(inside)
+	for name, p := range map[string]flowspec.Packet{
+		"another destination": {Src: own, Dst: netip.MustParseAddr(qualifytest.Router), Length: 100},
+		"a forged source":     {Src: own.Next(), Dst: inside, Length: 100},
+		"a long packet":       {Src: own, Dst: inside, Length: probe.MaxLength + 1},
+	} {
+		if _, err := sender.Exchange(t.Context(), []probe.Burst{{p}}); err == nil {
+			t.Errorf("%s was sent", name)
+		}
+	}
+	for _, prefix := range prefixes {
+		p := flowspec.Packet{Src: sender.Source(prefix.Addr()), Dst: prefix.Addr().Next(), Protocol: probe.UDP, Length: 100, DSCP: 10}
+		arrived := false
+		for try := 0; try < 30 && !arrived; try++ { // neighbour discovery comes first
+			fates, err := sender.Exchange(t.Context(), []probe.Burst{{p}})
+			must(t, err)
+			arrived = fates[0].Arrived && fates[0].DSCP == p.DSCP
+		}
+		if !arrived {
+			t.Errorf("no probe reached %s", p.Dst)
+		}
+	}
+}
+
+// TestProductionFaults: behind a stateful firewall every check is measured. A table that ignores GRO and strands fragments is found.
+//
+//suite:slow
+func TestProductionFaults(t *testing.T) {
+	routers.Require(t)
+	front, router := kernelPath(t)
+	shell := func(ns *netns.Namespace, script string) {
+		if out, err := exec.CommandContext(t.Context(), "ip", "netns", "exec", ns.Name(), "sh", "-ec", script).CombinedOutput(); err != nil {
+			t.Fatalf("%s: %v: %s", script, err, out)
+		}
+	}
+	// A veth merges only what a peer without TSO sends, and the timeout stands in for a card's interrupt moderation.
+	shell(front, "ethtool -K front tso off")
+	shell(router, "../../../integration/routers/testdata/production.sh front 100; echo 500000 >/sys/class/net/port/gro_flush_timeout")
+	sender, err := dial(t, front, prefixes...)
+	must(t, err)
+	table := enforcer.NewTable("tidegate", []string{"front"})
+	planted := &plantedRouter{all: true, program: func(set flowspec.RuleSet) error {
+		defer shell(router, "nft flush chain inet tidegate survivors")
+		plan := enforcer.Compile(set, nil)
+		return router.Do(func() error {
+			_, err := table.Program(&plan)
+			return err
+		})
+	}}
+	result, err := planted.qualify(t.Context(), sender)
+	must(t, err)
+	differences := map[string]policy.CheckOutcome{
+		"length of consecutive segments":       policy.CheckTooLittle,
+		"packet limit on consecutive segments": policy.CheckTooLittle,
+		"bystander of a fragmented flood":      policy.CheckTooMuch,
+	}
+	for _, c := range result.Checks() {
+		if want := cmp.Or(differences[c.Name], policy.CheckExact); c.Outcome != want {
+			t.Errorf("%s, %s is %s, want %s: %s", c.Family, c.Name, c.Outcome, want, c.Detail)
+		}
+	}
+}
+
+// TestTrackedTestPrefixes: if the test prefixes are not listed under untracked, the run ends, and each difference says so.
+//
+//suite:slow
+func TestTrackedTestPrefixes(t *testing.T) {
+	routers.Require(t)
+	front, router := kernelPath(t)
+	const setup = "../../../integration/routers/testdata/production.sh front 100; ethtool -K port gro off"
+	must(t, exec.CommandContext(t.Context(), "ip", "netns", "exec", router.Name(), "sh", "-ec", setup).Run())
+	sender, err := dial(t, front, prefixes...)
+	must(t, err)
+	table := enforcer.NewTable("tidegate", []string{"front"})
+	planted := &plantedRouter{all: true, program: func(set flowspec.RuleSet) error {
+		plan := enforcer.Compile(set, nil)
+		return router.Do(func() error {
+			_, err := table.Program(&plan)
+			return err
+		})
+	}}
+	result, err := planted.qualify(t.Context(), sender)
+	must(t, err)
+	advised := false
+	for _, c := range result.Checks() {
+		if strings.Contains(c.Detail, "under untracked") {
+			advised = true
+		} else if c.Outcome != policy.CheckExact {
+			t.Errorf("%s, %s is %s without advice: %s", c.Family, c.Name, c.Outcome, c.Detail)
+		}
+	}
+	if !advised {
+		t.Error("no check names the missing setting")
+	}
+}

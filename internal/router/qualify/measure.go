@@ -1,0 +1,232 @@
+package qualify
+
+import (
+	"context"
+	"fmt"
+	"math"
+	"slices"
+	"time"
+
+	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/internal/router/qualify/probe"
+	"github.com/tidegate/tidegate/internal/sleep"
+	"github.com/tidegate/tidegate/policy"
+)
+
+const (
+	// copies is how often each probe is sent. It counts as dropped only if no copy arrives, and all its controls do.
+	copies = 3
+	// attempts bounds the measurements of a check. A difference counts only if two in a row agree.
+	attempts = 4
+
+	// streamPackets last four seconds, of which the first empties the policer's burst allowance and is not counted.
+	streamPackets = 4 * probe.PacketsPerSecond
+	streamWarmUp  = probe.PacketsPerSecond
+	// controlEvery makes each fifth packet of the stream a control.
+	controlEvery = 5
+	// limitTolerance is the factor by which a rate may be off. A policer that refills once a second is off by a third in three seconds.
+	limitTolerance = 1.5
+	// maxStreamLoss is the share of the stream's controls that may be lost. It is small beside limitTolerance.
+	maxStreamLoss = 0.05
+)
+
+// measure probes a check whose rules are installed.
+func (r *run) measure(ctx context.Context, t *trial) (verdict, error) {
+	var last verdict
+	for range attempts {
+		began := time.Now()
+		v, err := r.measureMatch(ctx, t)
+		if err == nil && v.outcome == policy.CheckExact && t.check.kind == limitKind {
+			v, err = r.measureLimit(ctx, t)
+		}
+		if err == nil && v.outcome == policy.CheckExact && t.check.kind == floodKind {
+			return r.measureFlood(ctx, t) // once: its effect lasts
+		}
+		if v.outcome == policy.CheckExact && t.check.kind == countKind {
+			v.detail = fmt.Sprintf("%d rules were in force within %s", len(t.Rules), began.Sub(r.requested).Round(10*time.Millisecond))
+		}
+		confirmed := v == last
+		if t.check.kind == limitKind { // the rates in the detail vary, and a busy host needs all attempts
+			confirmed = v.outcome.Differs() && v.outcome == last.outcome
+		}
+		if err != nil || v.outcome == policy.CheckExact || confirmed {
+			return v, err
+		}
+		last = v
+		if err := sleep.For(ctx, time.Until(r.settled)); err != nil {
+			return verdict{}, err
+		}
+	}
+	if last.outcome == policy.CheckNotMeasured {
+		return last, nil
+	}
+	return notMeasured("repeated measurements disagree, the last: " + last.detail), nil
+}
+
+// measureMatch sends each probe beside a control: the same packet to an address without a rule.
+func (r *run) measureMatch(ctx context.Context, t *trial) (verdict, error) {
+	probes := t.probes()
+	var round []flowspec.Packet
+	for _, p := range probes {
+		round = append(round, p, t.site.control(p))
+	}
+	burstOf := r.burstOf
+	if t.check.segments {
+		burstOf = consecutiveSegments
+	}
+	fates, err := r.exchangeAs(ctx, t.site, slices.Repeat(round, copies), burstOf)
+	if err != nil {
+		return verdict{}, err
+	}
+	var tooMuch, tooLittle, unknown []string
+	t.enforced = 0
+	for i, p := range probes {
+		mustDrop, dscp := t.expected(p)
+		var arrived, marked, controls int
+		for at := 2 * i; at < len(fates); at += len(round) {
+			control := fates[at+1]
+			arrived += count(fates[at].Arrived)
+			marked += count(fates[at].Arrived && fates[at].DSCP == dscp)
+			controls += count(control.Arrived && (!t.usesDSCP() || control.DSCP == p.DSCP))
+		}
+		switch text := t.site.describe(p); {
+		case controls < copies:
+			unknown = append(unknown, "the control packet was lost or changed: "+text)
+		case mustDrop && arrived > 0:
+			tooLittle = append(tooLittle, "passed "+text)
+		case mustDrop:
+			t.enforced++
+		case slices.ContainsFunc(burstOf(t.site, p), t.drops): // its datagram cannot be reassembled
+		case arrived == 0:
+			tooMuch = append(tooMuch, "dropped "+text+r.fragmentAdvice(t.site, p))
+		case t.usesDSCP() && marked == 0 && dscp == p.DSCP:
+			tooMuch = append(tooMuch, "marked "+text)
+		case t.usesDSCP() && marked == 0:
+			tooLittle = append(tooLittle, "did not mark "+text)
+		}
+	}
+	switch {
+	case len(tooMuch) > 0:
+		return verdict{policy.CheckTooMuch, firstOf(tooMuch)}, nil
+	case len(unknown) > 0 && (len(tooLittle) == 0 || t.check.caveat != ""): // a caveat needs all its probes
+		return notMeasured(firstOf(unknown)), nil
+	case len(tooLittle) > 0:
+		return verdict{policy.CheckTooLittle, firstOf(tooLittle)}, nil
+	}
+	return verdict{outcome: policy.CheckExact}, nil
+}
+
+// fragmentAdvice names the usual remedy for a lost fragment on a path that reassembles; it is empty for any other loss.
+func (r *run) fragmentAdvice(s site, p flowspec.Packet) string {
+	if isFragment(p) && r.reassembles[s.family()] {
+		return " (for router enforce, list the test prefixes under untracked)"
+	}
+	return ""
+}
+
+// expected returns what RFC 8955 does to a probe: the first rule that matches acts.
+func (t *trial) expected(p flowspec.Packet) (dropped bool, dscp uint8) {
+	for _, rule := range t.set.All() {
+		if !rule.Match.Matches(&p) {
+			continue
+		}
+		if rule.Actions[0].Type == flowspec.TrafficMarking {
+			return false, rule.Actions[0].DSCP
+		}
+		return rule.Actions[0].Discards(), p.DSCP
+	}
+	return false, p.DSCP
+}
+
+func (t *trial) drops(p flowspec.Packet) bool {
+	dropped, _ := t.expected(p)
+	return dropped
+}
+
+// consecutiveSegments repeats a TCP probe as segments that receive offload can merge. They fit between two controls of a stream.
+func consecutiveSegments(_ site, p flowspec.Packet) probe.Burst {
+	if p.Protocol != probe.TCP {
+		return probe.Burst{p}
+	}
+	return slices.Repeat(probe.Burst{p}, controlEvery-1)
+}
+
+// usesDSCP reports whether a path that rewrites the DSCP makes the check meaningless.
+func (t *trial) usesDSCP() bool {
+	_, matches := t.Rules[0].Match.Component(flowspec.DSCP)
+	return matches || t.Rules[0].Actions[0].Type == flowspec.TrafficMarking
+}
+
+// measureLimit sends a stream above the limit, and compares the rate that arrives.
+func (r *run) measureLimit(ctx context.Context, t *trial) (verdict, error) {
+	dst, _ := t.Rules[0].Match.Destination()
+	packet := satisfy(t.Rules[0].Match, t.site.packet(dst.Addr()))
+	packet.Length = probe.MaxLength
+	burst := consecutiveSegments(t.site, packet)
+	round := append([]probe.Burst{{t.site.control(packet)}}, slices.Repeat([]probe.Burst{burst}, (controlEvery-1)/len(burst))...)
+	fates, err := r.exchangeBursts(ctx, t.site, slices.Repeat(round, streamPackets/controlEvery))
+	if err != nil {
+		return verdict{}, err
+	}
+	var offered, passed, controls, lost float64 // packets per second
+	each := 1 / fates[len(fates)-1].Sent.Sub(fates[streamWarmUp].Sent).Seconds()
+	for i := streamWarmUp; i < len(fates); i++ {
+		arrived := each * float64(count(fates[i].Arrived))
+		if i%controlEvery == 0 {
+			controls += each
+			lost += each - arrived
+		} else {
+			offered += each
+			passed += arrived
+		}
+	}
+	action := t.Rules[0].Actions[0]
+	limit := float64(action.Rate)
+	text := func(packets float64) string { return flowspec.PacketsPerSecond(math.Round(packets)).String() }
+	if action.Type == flowspec.TrafficRateBytes {
+		limit /= probe.MaxLength
+		text = func(packets float64) string {
+			return flowspec.BytesPerSecond(math.Round(packets) * probe.MaxLength).String()
+		}
+	}
+	detail := fmt.Sprintf("%s of %s passed a limit of %s", text(passed), text(offered), text(limit))
+	switch {
+	case lost > maxStreamLoss*controls:
+		return notMeasured("control packets of the stream were lost"), nil
+	case offered < limit*limitTolerance*limitTolerance:
+		return notMeasured("this host sent only " + text(offered)), nil
+	case passed < limit*sendingShare(fates[streamWarmUp:], limit)/limitTolerance:
+		return verdict{policy.CheckTooMuch, detail}, nil
+	case passed < limit/limitTolerance:
+		return notMeasured("this host is too busy to send a steady stream"), nil
+	case passed > limit*limitTolerance:
+		return verdict{policy.CheckTooLittle, detail}, nil
+	}
+	return verdict{policy.CheckExact, detail}, nil
+}
+
+// sendingShare returns the share of a stream's duration in which it offered at least limit packets per second. A policer with a small
+// burst allowance does not make up for the sender's pauses.
+func sendingShare(fates []probe.Fate, limit float64) float64 {
+	var sending, total float64
+	for i := 1; i < len(fates); i++ {
+		gap := fates[i].Sent.Sub(fates[i-1].Sent).Seconds()
+		sending += min(gap, 1/limit)
+		total += gap
+	}
+	return sending / total
+}
+
+func count(yes bool) int {
+	if yes {
+		return 1
+	}
+	return 0
+}
+
+func firstOf(list []string) string {
+	if len(list) == 1 {
+		return list[0]
+	}
+	return fmt.Sprintf("%s (and %d more)", list[0], len(list)-1)
+}

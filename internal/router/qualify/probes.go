@@ -1,0 +1,233 @@
+package qualify
+
+import (
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/internal/router/qualify/probe"
+)
+
+// The ports of a probe whose ports do not matter.
+const (
+	plainSourcePort      = 39001
+	plainDestinationPort = 39002
+)
+
+// probes returns, for each rule, a packet that matches it and those that differ from that packet in one field.
+func (t *trial) probes() []flowspec.Packet {
+	var all []flowspec.Packet
+	add := func(packets ...flowspec.Packet) {
+		for _, p := range packets {
+			if sendable(p) && !slices.Contains(all, p) {
+				all = append(all, p)
+			}
+		}
+	}
+	for _, rule := range t.Rules {
+		dst, _ := rule.Match.Destination()
+		plain := t.site.packet(dst.Addr())
+		if t.check.kind == sizeKind { // its TCP flags may come without a protocol
+			plain.Protocol = probe.TCP
+		}
+		matching := satisfy(rule.Match, plain)
+		switch t.check.kind {
+		case limitKind: // the stream tests what matches
+			if matching.Protocol == probe.UDP {
+				plain.Protocol = probe.TCP
+			}
+			add(plain)
+		case countKind, floodKind: // other checks test the conditions
+			add(matching, plain)
+		case matchKind, sizeKind:
+			add(matching)
+			for _, c := range rule.Match.Components {
+				add(vary(c, matching)...)
+			}
+		}
+		if t.check.probes != nil {
+			add(t.check.probes(matching)...)
+		}
+	}
+	return all
+}
+
+// sendable reports whether p is a well-formed probe. The data of a fragment is a multiple of eight octets.
+func sendable(p flowspec.Packet) bool {
+	data := p.Length
+	if p.Dst.Is4() {
+		data -= 20
+	}
+	return p.Length >= probe.MinLength(&p) && (!isFragment(p) || data%8 == 0)
+}
+
+// satisfy changes the fields of p that keep it from matching.
+func satisfy(m flowspec.Match, p flowspec.Packet) flowspec.Packet {
+	for _, c := range m.Components {
+		alone := flowspec.Match{Family: m.Family, Components: []flowspec.Component{c}}
+		if alone.Matches(&p) {
+			continue
+		}
+		for _, other := range vary(c, p) {
+			if alone.Matches(&other) {
+				p = other
+			}
+		}
+	}
+	return p
+}
+
+// vary returns copies of p with the values that tell whether a router reads the component correctly.
+func vary(c flowspec.Component, p flowspec.Packet) []flowspec.Packet {
+	switch c.Type {
+	case flowspec.DestinationPrefix:
+		pair := netip.PrefixFrom(p.Dst, p.Dst.BitLen()-1).Masked().Addr()
+		return each(p, []netip.Addr{pair, pair.Next()}, func(q *flowspec.Packet, a netip.Addr) { q.Dst = a })
+	case flowspec.IPProtocol:
+		protocols := []uint8{probe.TCP, probe.UDP}
+		for _, other := range otherProtocols(p) {
+			if slices.Contains(c.Ops, flowspec.Op{Flags: flowspec.EQ, Value: uint64(other.Protocol)}) {
+				protocols = append(protocols, other.Protocol)
+			}
+		}
+		return each(p, protocols, func(q *flowspec.Packet, n uint8) { q.Protocol = n })
+	case flowspec.Port, flowspec.SourcePort, flowspec.DestinationPort:
+		return varyPorts(c, p)
+	case flowspec.ICMPType:
+		return each(p, icmpTypes(p.Dst), func(q *flowspec.Packet, n uint8) { q.ICMPType = n })
+	case flowspec.ICMPCode:
+		return each(p, around(c), func(q *flowspec.Packet, n uint64) { q.ICMPCode = uint8(n) })
+	case flowspec.TCPFlags:
+		const syn, ack, rst = flowspec.SYN, flowspec.ACK, flowspec.RST
+		flags := []uint16{syn, syn | ack, ack, ack | flowspec.PSH, ack | flowspec.FIN, rst, rst | ack}
+		return each(p, flags, func(q *flowspec.Packet, f uint16) { q.TCPFlags = f })
+	case flowspec.PacketLength:
+		return each(p, around(c), func(q *flowspec.Packet, n uint64) { q.Length = uint32(n) })
+	case flowspec.DSCP:
+		return each(p, around(c), func(q *flowspec.Packet, n uint64) { q.DSCP = uint8(n) })
+	case flowspec.FlowLabel:
+		return each(p, around(c), func(q *flowspec.Packet, n uint64) { q.FlowLabel = uint32(n) })
+	case flowspec.Fragment:
+		whole := []uint8{0}
+		if p.Dst.Is4() {
+			whole = append(whole, flowspec.DontFragment)
+		}
+		return append(each(p, whole, setFragment), fragments(p)...)
+	default: // the sender forges no source
+		return nil
+	}
+}
+
+func varyPorts(c flowspec.Component, p flowspec.Packet) []flowspec.Packet {
+	swapped := p
+	swapped.SrcPort = p.DstPort
+	swapped.DstPort = p.SrcPort
+	out := []flowspec.Packet{swapped}
+	if c.Type == flowspec.Port {
+		p.SrcPort = plainSourcePort
+		p.DstPort = plainDestinationPort
+	}
+	if c.Type != flowspec.DestinationPort {
+		out = append(out, each(p, around(c), func(q *flowspec.Packet, n uint64) { q.SrcPort = uint16(n) })...)
+	}
+	if c.Type != flowspec.SourcePort {
+		out = append(out, each(p, around(c), func(q *flowspec.Packet, n uint64) { q.DstPort = uint16(n) })...)
+	}
+	return out
+}
+
+func each[V any](p flowspec.Packet, values []V, set func(*flowspec.Packet, V)) []flowspec.Packet {
+	out := slices.Repeat([]flowspec.Packet{p}, len(values))
+	for i, v := range values {
+		set(&out[i], v)
+	}
+	return out
+}
+
+// around returns the values that a numeric component names, and their neighbours.
+func around(c flowspec.Component) (values []uint64) {
+	for _, op := range c.Ops {
+		values = append(values, max(op.Value, 1)-1, op.Value, op.Value+1)
+	}
+	return values
+}
+
+func icmpOf(a netip.Addr) uint8 {
+	if a.Is4() {
+		return probe.ICMP
+	}
+	return probe.ICMPv6
+}
+
+// icmpTypes returns echo request, echo reply and the errors, among them that of path MTU discovery.
+func icmpTypes(a netip.Addr) []uint8 {
+	if a.Is4() {
+		return []uint8{8, 0, 3, 11}
+	}
+	return []uint8{128, 129, 1, 2, 3}
+}
+
+func otherProtocols(p flowspec.Packet) []flowspec.Packet {
+	return each(p, []uint8{probe.TCP, icmpOf(p.Dst), probe.GRE, probe.ESP}, func(q *flowspec.Packet, n uint8) { q.Protocol = n })
+}
+
+func nullFlags(p flowspec.Packet) []flowspec.Packet {
+	return each(p, []uint16{0, flowspec.FIN}, func(q *flowspec.Packet, f uint16) { q.TCPFlags = f })
+}
+
+func setFragment(p *flowspec.Packet, bits uint8) { p.Fragment = bits }
+
+// lookalikeFragments returns a middle and a last fragment whose data starts like the header of p.
+func lookalikeFragments(p flowspec.Packet) []flowspec.Packet {
+	return each(p, []uint8{flowspec.IsFragment, flowspec.IsFragment | flowspec.LastFragment}, setFragment)
+}
+
+// laterFragments returns a middle and a last fragment with other data.
+func laterFragments(p flowspec.Packet) []flowspec.Packet {
+	p.SrcPort = plainSourcePort
+	p.DstPort = plainDestinationPort
+	return lookalikeFragments(p)
+}
+
+// fragments returns a first, a middle and a last fragment of p.
+func fragments(p flowspec.Packet) []flowspec.Packet {
+	p.Fragment = flowspec.FirstFragment
+	return append([]flowspec.Packet{p}, laterFragments(p)...)
+}
+
+// udpFragments returns fragments of UDP, and a GRE packet to show that a rule for the other protocols is in force.
+func udpFragments(p flowspec.Packet) []flowspec.Packet {
+	gre := p
+	gre.Protocol = probe.GRE
+	p.Protocol = probe.UDP
+	return append(fragments(p), gre)
+}
+
+// describe returns a probe in the words of a match, without the fields that have their ordinary value.
+func (s site) describe(p flowspec.Packet) string {
+	words := []string{flowspec.Proto(p.Protocol).String()}
+	add := func(show bool, name string, value any) {
+		if show {
+			words = append(words, fmt.Sprint(name, " ", value))
+		}
+	}
+	hasHeader := p.Fragment&flowspec.IsFragment == 0
+	hasPorts := hasHeader && (p.Protocol == probe.TCP || p.Protocol == probe.UDP)
+	isICMP := hasHeader && p.Protocol == icmpOf(p.Dst)
+	add(hasPorts && p.SrcPort != plainSourcePort, "sport", p.SrcPort)
+	add(hasPorts && p.DstPort != plainDestinationPort, "dport", p.DstPort)
+	add(isICMP, "icmp-type", p.ICMPType)
+	add(isICMP && p.ICMPCode != 0, "icmp-code", p.ICMPCode)
+	add(p.Length != s.packet(p.Dst).Length, "len", p.Length)
+	add(p.DSCP != 0, "dscp", p.DSCP)
+	add(p.FlowLabel != 0, "label", p.FlowLabel)
+	if hasPorts && p.Protocol == probe.TCP && p.TCPFlags != 0 {
+		words = append(words, flowspec.Flags(p.TCPFlags).String())
+	}
+	if p.Fragment != 0 {
+		words = append(words, strings.Replace(flowspec.Fragments(p.Fragment).String(), "any:", "", 1))
+	}
+	return strings.Join(words, " ")
+}

@@ -1,0 +1,233 @@
+package qualify_test
+
+import (
+	"errors"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/bgp/profile"
+	"github.com/tidegate/tidegate/integration/faketime"
+	"github.com/tidegate/tidegate/internal/router/qualify"
+	"github.com/tidegate/tidegate/policy"
+)
+
+// simulate qualifies a simulated router on the fake clock.
+func simulate(t *testing.T, router *plantedRouter, path *simulatedPath) (result *qualify.Result) {
+	t.Helper()
+	faketime.Test(t, func(t *testing.T) {
+		began := time.Now()
+		router.program = path.program
+		var err error
+		result, err = router.qualify(t.Context(), path)
+		if err != nil || time.Since(began) > qualify.TimeLimit {
+			t.Fatalf("after %s: %v", time.Since(began), err)
+		}
+	})
+	return result
+}
+
+func TestMisreadings(t *testing.T) {
+	others := []misreading{
+		{
+			name: "bytes read as bits",
+			reads: func(r flowspec.Rule, _ []flowspec.Rule) []flowspec.Rule {
+				if a := r.Actions[0]; a.Type == flowspec.TrafficRateBytes {
+					r.Actions = []flowspec.Action{flowspec.RateLimit(flowspec.BytesPerSecond(a.Rate / 8))}
+				}
+				return []flowspec.Rule{r}
+			},
+			check: "rate limit in bits", outcome: policy.CheckTooMuch, want: without("rate-bytes"),
+		},
+		{
+			name: "a rule loses its destination",
+			reads: func(r flowspec.Rule, _ []flowspec.Rule) []flowspec.Rule {
+				if has(r, flowspec.Fragment) {
+					r = lacking(r, flowspec.DestinationPrefix, flowspec.Fragment)
+				}
+				return []flowspec.Rule{r}
+			},
+			check: "non-initial fragments", outcome: policy.CheckTooMuch, want: without("fragment"),
+		},
+		{
+			name: "two matches together stop updates",
+			stalls: func(r flowspec.Rule, all []flowspec.Rule) bool {
+				return has(r, flowspec.DSCP) && slices.ContainsFunc(all, func(o flowspec.Rule) bool { return has(o, flowspec.PacketLength) })
+			},
+			check: "DSCP list", outcome: policy.CheckNotMeasured, remains: true,
+		},
+	}
+	for _, m := range slices.Concat(misreadings, others, plausibleMisreadings) {
+		t.Run(m.name, func(t *testing.T) {
+			m.verify(t, simulate(t, &plantedRouter{misreading: m}, &simulatedPath{delay: 100 * time.Millisecond}))
+		})
+	}
+}
+
+// A check that passes without its rules, or under rules that act on everything, could not fail.
+func TestEveryCheckCanFail(t *testing.T) {
+	isMarker := func(r flowspec.Rule, all []flowspec.Rule) bool { return r.Equal(all[len(all)-1]) }
+	nothing := skipping(func(r flowspec.Rule, all []flowspec.Rule) bool { return !isMarker(r, all) })
+	for _, c := range simulate(t, &plantedRouter{misreading: misreading{reads: nothing}, all: true}, &simulatedPath{}).Checks() {
+		if c.Outcome != policy.CheckTooLittle || c.Caveat {
+			t.Errorf("without its rules %s, %s is %s", c.Family, c.Name, c.Outcome)
+		}
+	}
+	everything := func(r flowspec.Rule, _ []flowspec.Rule) []flowspec.Rule {
+		r.Match.Components = r.Match.Components[:1]
+		r.Actions = []flowspec.Action{flowspec.Discard()}
+		return []flowspec.Rule{r}
+	}
+	for _, c := range simulate(t, &plantedRouter{misreading: misreading{reads: everything}, all: true}, &simulatedPath{}).Checks() {
+		if c.Outcome != policy.CheckTooMuch && len(c.Rules[0].Match.Components) > 1 {
+			t.Errorf("without its conditions %s, %s is %s", c.Family, c.Name, c.Outcome)
+		}
+	}
+}
+
+// freeRtr reads the value of a fragment condition as another component: "don't fragment" then replaces the destination.
+func TestFailedMatchIsNotSentAgain(t *testing.T) {
+	router := &plantedRouter{misreading: misreading{reads: ignoring(flowspec.Fragment)}, refuses: func(rules []flowspec.Rule) error {
+		for _, r := range rules {
+			if c, ok := r.Match.Component(flowspec.Fragment); ok && !c.Equal(flowspec.Fragments(flowspec.IsFragment)) {
+				t.Errorf("%s was announced", r)
+			}
+		}
+		return nil
+	}}
+	simulate(t, router, &simulatedPath{})
+}
+
+func TestEveryFeatureIsChecked(t *testing.T) {
+	invisible := []profile.Feature{"continue", "sample", "redirect", "redirect-ip", "copy"} // the manual names them
+	checks := simulate(t, &plantedRouter{}, &simulatedPath{}).Checks()
+	base, _ := profile.Lookup("linux-edge")
+	for _, feature := range profile.Features() {
+		p := base.Restrict("test", without(feature))
+		checked := slices.ContainsFunc(checks, func(c policy.CheckResult) bool { return !p.Permits(c.Rules) })
+		if checked == slices.Contains(invisible, feature) {
+			t.Errorf("%s: checked is %t", feature, checked)
+		}
+	}
+}
+
+// Whatever the path or the cluster does to a correct router, no check may differ.
+func TestNotMeasured(t *testing.T) {
+	random := rand.New(rand.NewPCG(1, 1))
+	sent := 0
+	refuseSources := func(rules []flowspec.Rule) error {
+		if slices.ContainsFunc(rules, func(r flowspec.Rule) bool { return has(r, flowspec.SourcePrefix) }) {
+			return &qualify.RefusedError{Text: "the source is protected"}
+		}
+		return nil
+	}
+	for _, tt := range []struct {
+		name     string
+		path     simulatedPath
+		refuses  func([]flowspec.Rule) error
+		detail   string
+		minExact int
+	}{
+		{name: "no path", path: simulatedPath{loses: func(*flowspec.Packet) bool { return true }}, detail: "do not arrive"},
+		{name: "no IPv6", path: simulatedPath{loses: func(p *flowspec.Packet) bool { return p.Dst.Is6() }}, detail: "do not arrive", minExact: 75},
+		{name: "one address is dead", path: simulatedPath{loses: func(p *flowspec.Packet) bool { return p.Dst.As16()[15] == 246 }}, detail: "203.0.113.246", minExact: 75},
+		{name: "fragments are filtered", path: simulatedPath{loses: func(p *flowspec.Packet) bool { return p.Fragment > 1 }}, detail: "frag", minExact: 120},
+		{name: "random loss", path: simulatedPath{loses: func(*flowspec.Packet) bool { return random.IntN(10) == 0 }}, detail: "control"},
+		{name: "the DSCP is cleared", detail: "dscp", minExact: 140, path: simulatedPath{loses: func(p *flowspec.Packet) bool {
+			p.DSCP = 0
+			return false
+		}}},
+		{name: "the path fails midway", detail: "stopped early", minExact: 10, path: simulatedPath{loses: func(*flowspec.Packet) bool {
+			sent++
+			return sent > 2000
+		}}},
+		{name: "the sender pauses", path: simulatedPath{pause: time.Second}, detail: "too busy", minExact: 150},
+		{name: "a very slow router", path: simulatedPath{delay: 20 * time.Second}, detail: "time limit", minExact: 50},
+		{name: "a safeguard refuses", refuses: refuseSources, detail: "the source is protected", minExact: 150},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			exact := 0
+			explained := false
+			for _, c := range simulate(t, &plantedRouter{refuses: tt.refuses}, &tt.path).Checks() {
+				switch c.Outcome {
+				case policy.CheckExact:
+					exact++
+				case policy.CheckNotMeasured:
+					explained = explained || strings.Contains(c.Detail, tt.detail)
+				default:
+					t.Errorf("%s, %s is %s: %s", c.Family, c.Name, c.Outcome, c.Detail)
+				}
+			}
+			if exact < tt.minExact || !explained {
+				t.Errorf("%d checks are exact, want %d; one names %q: %t", exact, tt.minExact, tt.detail, explained)
+			}
+		})
+	}
+}
+
+func TestSlowClusterIsNoDifference(t *testing.T) {
+	held := 0
+	slow := func(rules []flowspec.Rule) error {
+		if len(rules) > held+50 {
+			time.Sleep(31 * time.Second) // on the fake clock, and longer than a router may take
+		}
+		held = len(rules)
+		return nil
+	}
+	misreadings[0].verify(t, simulate(t, &plantedRouter{refuses: slow}, &simulatedPath{}))
+}
+
+func TestSilentNodeIsNoReset(t *testing.T) {
+	router := &plantedRouter{}
+	router.refuses = func(rules []flowspec.Rule) error {
+		router.silentNode = len(rules) > 50
+		return nil
+	}
+	misreadings[0].verify(t, simulate(t, router, &simulatedPath{}))
+}
+
+// The router ignores a rule, while a stale rule from the speaker of a dead node drops the same packets for two seconds.
+func TestStaleDiscardMasksNothing(t *testing.T) {
+	var withdrawn time.Time
+	var stale flowspec.Rule
+	m := misreading{check: "ICMP type", outcome: policy.CheckTooLittle}
+	m.reads = skipping(func(r flowspec.Rule, _ []flowspec.Rule) bool {
+		if has(r, flowspec.ICMPType) && withdrawn.IsZero() {
+			stale = r
+			withdrawn = time.Now().Add(2 * time.Second)
+		}
+		return r.Equal(stale)
+	})
+	m.want.WithoutIPv4 = []profile.Feature{"icmp-type"}
+	path := &simulatedPath{loses: func(p *flowspec.Packet) bool { return time.Now().Before(withdrawn) && stale.Match.Matches(p) }}
+	m.verify(t, simulate(t, &plantedRouter{misreading: m, silentNode: true}, path))
+}
+
+func TestSlowRouter(t *testing.T) {
+	const delay = 4 * time.Second // the manual promises it
+	result := simulate(t, &plantedRouter{}, &simulatedPath{delay: delay})
+	misreadings[0].verify(t, result)
+	if (result.InstallTime - delay).Abs() > 50*time.Millisecond {
+		t.Errorf("the time to install is %s, want %s", result.InstallTime, delay)
+	}
+}
+
+func TestEndedRunHasNoResult(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
+		ended := &qualify.RefusedError{Text: "the router carries mitigations"}
+		at := time.Now().Add(5 * time.Second)
+		path := &simulatedPath{}
+		router := &plantedRouter{program: path.program, refuses: func([]flowspec.Rule) error {
+			if time.Now().After(at) {
+				return ended
+			}
+			return nil
+		}}
+		if result, err := router.qualify(t.Context(), path); result != nil || !errors.Is(err, ended) {
+			t.Errorf("got a result: %t, and the error %v", result != nil, err)
+		}
+	})
+}

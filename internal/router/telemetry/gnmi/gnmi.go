@@ -1,0 +1,164 @@
+// Package gnmi reads the counters of FlowSpec rules from IOS XR by gNMI, for package counters. It is untested on hardware.
+package gnmi
+
+import (
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"io"
+	"net/netip"
+	"slices"
+	"strings"
+
+	pb "github.com/openconfig/gnmi/proto/gnmi"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/credentials"
+	"google.golang.org/grpc/credentials/insecure"
+	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/encoding/prototext"
+
+	"github.com/tidegate/tidegate/internal/router/telemetry"
+)
+
+// maxMessage bounds one response, in bytes: a router may send a whole table at once.
+const maxMessage = 64 << 20
+
+// Config is how to connect to a router and sign in.
+type Config struct {
+	User, Password string
+	// Trusted are CAs, or the router's own certificate; empty: the CAs of the system.
+	Trusted []*x509.Certificate
+	// ServerName is expected in a certificate that a CA issued; empty: the router's address.
+	ServerName string
+	Client     []tls.Certificate // for mutual TLS
+	Plaintext  bool              // without TLS
+}
+
+// transport verifies the router. Its own certificate is compared as a whole, because the one that IOS XR generates may lack a subject alternative name.
+func (c Config) transport(at netip.AddrPort) credentials.TransportCredentials {
+	if c.Plaintext {
+		return insecure.NewCredentials()
+	}
+	verify := x509.VerifyOptions{DNSName: c.ServerName}
+	if c.ServerName == "" {
+		verify.DNSName = at.Addr().WithZone("").String()
+	}
+	if len(c.Trusted) > 0 {
+		verify.Roots = x509.NewCertPool()
+		for _, cert := range c.Trusted {
+			verify.Roots.AddCert(cert)
+		}
+	}
+	return credentials.NewTLS(&tls.Config{
+		MinVersion: tls.VersionTLS12, ServerName: c.ServerName, Certificates: c.Client,
+		InsecureSkipVerify: true, // VerifyConnection replaces the default verification
+		VerifyConnection: func(s tls.ConnectionState) error {
+			leaf := s.PeerCertificates[0] // never empty on a client
+			if slices.ContainsFunc(c.Trusted, leaf.Equal) {
+				return nil
+			}
+			opts := verify
+			opts.Intermediates = x509.NewCertPool()
+			for _, cert := range s.PeerCertificates[1:] {
+				opts.Intermediates.AddCert(cert)
+			}
+			_, err := leaf.Verify(opts)
+			return err
+		},
+	})
+}
+
+// client is a connection that is kept between polls.
+type client struct {
+	cfg  Config
+	at   netip.AddrPort
+	conn *grpc.ClientConn // nil: none
+}
+
+// Close is part of telemetry.Reader.
+func (c *client) Close() {
+	if c.conn != nil {
+		_ = c.conn.Close() // no call is in flight
+		c.conn = nil
+	}
+}
+
+// errNoPath is a router's refusal of one path; others may work.
+var errNoPath = errors.New("the router does not serve the path")
+
+// once subscribes to a path in mode ONCE and calls take for each notification. It returns nil only if the router marked the end of its answer.
+func (c *client) once(ctx context.Context, origin, path string, raw io.Writer, take func(*pb.Notification) error) error {
+	if c.conn == nil {
+		conn, err := grpc.NewClient("passthrough:///"+strings.ReplaceAll(c.at.String(), "%", "%25"), grpc.WithTransportCredentials(c.cfg.transport(c.at)),
+			grpc.WithNoProxy(), grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(maxMessage)))
+		if err != nil {
+			return c.failure(err)
+		}
+		c.conn = conn
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	if c.cfg.User != "" {
+		ctx = metadata.AppendToOutgoingContext(ctx, "username", c.cfg.User, "password", c.cfg.Password)
+	}
+	stream, err := pb.NewGNMIClient(c.conn).Subscribe(ctx)
+	if err != nil {
+		return c.failure(err)
+	}
+	p := &pb.Path{Origin: origin}
+	for name := range strings.SplitSeq(path, "/") {
+		p.Elem = append(p.Elem, &pb.PathElem{Name: name})
+	}
+	if raw != nil {
+		fmt.Fprintf(raw, "# subscribe once %s:%s\n", origin, path)
+	}
+	list := &pb.SubscriptionList{Mode: pb.SubscriptionList_ONCE, Encoding: pb.Encoding_JSON_IETF, Subscription: []*pb.Subscription{{Path: p}}}
+	if err := stream.Send(&pb.SubscribeRequest{Request: &pb.SubscribeRequest_Subscribe{Subscribe: list}}); err != nil && !errors.Is(err, io.EOF) {
+		return c.failure(err) // after io.EOF, Recv has the reason
+	}
+	for {
+		answer, err := stream.Recv()
+		if err != nil {
+			err = c.failure(err)
+			if raw != nil {
+				fmt.Fprintf(raw, "# error: %q\n", err)
+			}
+			return err
+		}
+		if raw != nil {
+			fmt.Fprintln(raw, telemetry.Redact(prototext.MarshalOptions{}.Format(answer), c.cfg.Password))
+		}
+		if answer.GetSyncResponse() {
+			return nil
+		}
+		if err := take(answer.GetUpdate()); err != nil {
+			return err
+		}
+	}
+}
+
+// failure explains an error of gRPC. It drops a connection that may be broken, so that the next poll does not wait for gRPC's backoff.
+func (c *client) failure(err error) error {
+	said := fmt.Sprintf("%.300q", telemetry.Redact(status.Convert(err).Message(), c.cfg.Password))
+	switch status.Code(err) {
+	case codes.NotFound, codes.InvalidArgument, codes.Unimplemented:
+		return fmt.Errorf("%w: %s", errNoPath, said)
+	case codes.Unauthenticated, codes.PermissionDenied:
+		return fmt.Errorf("%s refuses the gNMI user: check its name, password and task group (%s)", c.at, said)
+	default:
+		c.Close()
+	}
+	switch {
+	case errors.Is(err, io.EOF):
+		return fmt.Errorf("%s ended its answer without sync_response", c.at)
+	case status.Code(err) == codes.DeadlineExceeded:
+		return fmt.Errorf("the gNMI poll of %s timed out: check the address, or raise counters.interval if the router is slow", c.at)
+	case strings.Contains(said, "x509:"):
+		return fmt.Errorf("cannot verify the certificate of %s: set gnmi.ca to its CA or to the certificate itself (%s)", c.at, said)
+	}
+	return fmt.Errorf("cannot poll %s by gNMI: %s", c.at, said)
+}

@@ -1,0 +1,292 @@
+package snmp
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/netip"
+	"slices"
+	"strconv"
+	"strings"
+	"syscall"
+	"time"
+
+	"github.com/gosnmp/gosnmp"
+
+	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/internal/router/telemetry"
+)
+
+// jnxFirewallCounterTable of JUNIPER-FIREWALL-MIB. Its index is the filter's name and the counter's name, each after its length, and the type.
+const (
+	jnxEntry   = ".1.3.6.1.4.1.2636.3.5.2.1."
+	jnxPackets = jnxEntry + "4"
+	jnxBytes   = jnxEntry + "5"
+	jnxCounter = 2
+	jnxPolicer = 3
+	// jnxLongestName is the MIB's limit.
+	jnxLongestName = 127
+	// jnxLongestIndex is what a column's 12 sub-identifiers leave of the 128 of an OID (RFC 2578 section 3.5).
+	jnxLongestIndex = 128 - 12
+	// jnxRowsPerPacket keeps an answer with two columns of long OIDs from being fragmented.
+	jnxRowsPerPacket = 5
+)
+
+// Junos reads the counters of the firewall filters that Junos builds from FlowSpec rules. It is untested on hardware.
+type Junos struct {
+	cfg      Config
+	at       netip.AddrPort
+	instance string
+}
+
+// NewJunos returns a reader for a routing instance; empty: the default one.
+func NewJunos(c Config, at netip.AddrPort, instance string) *Junos {
+	return &Junos{cfg: c, at: at, instance: cmp.Or(instance, "default")}
+}
+
+// Close is part of telemetry.Reader. Each poll has a socket of its own.
+func (*Junos) Close() {}
+
+// getBulk returns the successors of the OIDs, interleaved.
+type getBulk func(oids ...string) ([]gosnmp.SnmpPDU, error)
+
+// Read is part of telemetry.Reader.
+func (j *Junos) Read(ctx context.Context, raw io.Writer) (*telemetry.Table, error) {
+	x, err := j.cfg.connect(ctx, j.at)
+	if err != nil {
+		return nil, j.failure(ctx, err)
+	}
+	conn := x.Conn
+	hangUp := func() { _ = conn.Close() } // nothing is on its way
+	defer hangUp()
+	defer context.AfterFunc(ctx, hangUp)()
+	x.Retries = 2
+	return j.read(func(oids ...string) ([]gosnmp.SnmpPDU, error) {
+		answer, err := x.GetBulk(oids, 0, jnxRowsPerPacket)
+		if err != nil {
+			return nil, j.failure(ctx, err)
+		}
+		if answer.Error != gosnmp.NoError {
+			return nil, fmt.Errorf("%s answers SNMP with %s: check the view of the community or user", j.at, answer.Error)
+		}
+		if raw != nil {
+			for _, v := range answer.Variables {
+				j.record(raw, v)
+			}
+		}
+		return answer.Variables, nil
+	})
+}
+
+// record writes an object. A walk overruns its table, and what follows may be the router's communities: of that only the type is written.
+func (j *Junos) record(w io.Writer, v gosnmp.SnmpPDU) {
+	if n, ok := v.Value.(uint64); ok && strings.HasPrefix(v.Name, jnxEntry) {
+		fmt.Fprintf(w, "%s = %s: %d\n", v.Name, v.Type, n)
+	} else if strings.HasPrefix(v.Name, jnxEntry) {
+		fmt.Fprintf(w, "%s = %s\n", v.Name, v.Type)
+	} else {
+		fmt.Fprintf(w, "(outside the table) = %s\n", v.Type)
+	}
+}
+
+// failure explains an error of gosnmp, whose own text may quote a packet with the community.
+func (j *Junos) failure(ctx context.Context, err error) error {
+	network, isNetwork := errors.AsType[*net.OpError](err)
+	switch {
+	case errors.Is(err, syscall.ECONNREFUSED):
+		return fmt.Errorf("no SNMP agent at %s: enable it, or correct the address", j.at)
+	case ctx.Err() != nil, errors.Is(err, context.DeadlineExceeded):
+		return fmt.Errorf("the SNMP walk of %s timed out: raise counters.interval if the router is slow", j.at)
+	case errors.Is(err, gosnmp.ErrMaxRetriesExceeded):
+		return fmt.Errorf("no SNMP answer from %s: check the address, the credentials, the cipher and the router's client list", j.at)
+	case errors.Is(err, gosnmp.ErrUnknownUsername), errors.Is(err, gosnmp.ErrWrongDigest), errors.Is(err, gosnmp.ErrDecryption), strings.Contains(err.Error(), "not authentic"):
+		return fmt.Errorf("%s refuses the SNMP user: check its name, passwords, hash and cipher", j.at)
+	case isNetwork:
+		return fmt.Errorf("cannot poll %s by SNMP: %w", j.at, network.Err)
+	}
+	return fmt.Errorf("cannot decode the SNMP answer of %s: check the SNMP version and the credentials", j.at)
+}
+
+func (j *Junos) filter(f flowspec.Family) string {
+	if f == flowspec.IPv6 {
+		return "__flowspec_" + j.instance + "_inet6__"
+	}
+	return "__flowspec_" + j.instance + "_inet__"
+}
+
+// room is how many characters of a name fit into an OID, beside two lengths, the filter and the type.
+func (j *Junos) room(f flowspec.Family) int { return jnxLongestIndex - 3 - len(j.filter(f)) }
+
+func (j *Junos) read(get getBulk) (*telemetry.Table, error) {
+	table, start := &telemetry.Table{}, time.Now()
+	for _, f := range []flowspec.Family{flowspec.IPv4, flowspec.IPv6} {
+		w := &filterWalk{get: get, start: start, filter: []uint32{uint32(len(j.filter(f)))}}
+		for _, c := range []byte(j.filter(f)) {
+			w.filter = append(w.filter, uint32(c))
+		}
+		err := w.run()
+		table.Rules = append(table.Rules, junosRules(f, w.rows, j.room(f))...)
+		if err != nil && len(table.Rules) == 0 {
+			return nil, err
+		}
+		if err != nil {
+			table.Incomplete = "the walk broke off: " + err.Error()
+			break
+		}
+		table.Incomplete = cmp.Or(table.Incomplete, w.incomplete)
+	}
+	table.Omits = junosOmits(table.Rules, j.room)
+	return table, nil
+}
+
+// counterRow is a row of the table.
+type counterRow struct {
+	index   []uint32 // after the filter
+	count   telemetry.Count
+	counted bool // both columns are there, as Counter64
+	after   time.Duration
+}
+
+// filterWalk reads the rows of one filter, both columns at once so that packets and bytes are of the same moment.
+type filterWalk struct {
+	get        getBulk
+	start      time.Time
+	filter     []uint32
+	rows       []counterRow
+	last       []uint32 // the index of the last row
+	incomplete string
+}
+
+func (w *filterWalk) run() error {
+	for cursor := w.filter; len(w.rows) < telemetry.MaxRules; {
+		answer, err := w.get(jnxPackets+oidText(cursor), jnxBytes+oidText(cursor))
+		if err != nil {
+			return err
+		}
+		before := len(w.rows)
+		switch ended := w.take(answer); {
+		case ended:
+			return nil
+		case len(w.rows) > before:
+			// Junos sends OIDs that are too long to ask for. A shortened one sorts before its row, which is then repeated.
+			if cursor = w.last; len(cursor) > jnxLongestIndex {
+				cursor, w.incomplete = cursor[:jnxLongestIndex], "some counter names are too long for an SNMP OID, so the walk may skip others"
+			}
+		case len(w.last) > jnxLongestIndex && slices.Equal(cursor, w.last[:jnxLongestIndex]):
+			cursor = slices.Clone(cursor) // more rows begin alike than an answer holds: skip them
+			cursor[len(cursor)-1]++
+		default:
+			return errors.New("the router's OIDs do not increase")
+		}
+	}
+	return fmt.Errorf("the router lists more than %d counters", telemetry.MaxRules)
+}
+
+// take adds the new rows of an answer, and reports whether the filter has no more.
+func (w *filterWalk) take(answer []gosnmp.SnmpPDU) (ended bool) {
+	bytes := map[string]any{}
+	for i := 1; i < len(answer); i += 2 {
+		bytes[strings.TrimPrefix(answer[i].Name, jnxBytes)] = answer[i].Value
+	}
+	before := len(w.rows)
+	for i := 0; i < len(answer); i += 2 {
+		v := answer[i]
+		if v.Type == gosnmp.EndOfMibView || !strings.HasPrefix(v.Name, jnxEntry) {
+			// The column of bytes follows that of packets, so a whole walk ends inside the table.
+			w.incomplete = "the walk left jnxFirewallCounterTable early: the router has no filters, its view lacks the table, or its agent failed"
+			return true
+		}
+		text, inColumn := strings.CutPrefix(v.Name, jnxPackets+".")
+		index := oidNumbers(text)
+		if !inColumn || len(index) <= len(w.filter) || !slices.Equal(index[:len(w.filter)], w.filter) {
+			return true
+		}
+		if slices.Compare(index, w.last) <= 0 {
+			continue
+		}
+		packets, hasPackets := v.Value.(uint64)
+		octets, hasBytes := bytes["."+text].(uint64)
+		if !hasBytes && len(w.rows) > before {
+			return false // the answer was cut, or the table changed: ask again from here
+		}
+		w.last = index
+		w.rows = append(w.rows, counterRow{index[len(w.filter):], telemetry.Count{Packets: packets, Bytes: octets}, hasPackets && hasBytes, time.Since(w.start)})
+	}
+	return false
+}
+
+func oidText(numbers []uint32) string {
+	var b []byte
+	for _, n := range numbers {
+		b = strconv.AppendUint(append(b, '.'), uint64(n), 10)
+	}
+	return string(b)
+}
+
+// oidNumbers parses a part of an OID that gosnmp has decoded.
+func oidNumbers(text string) []uint32 {
+	out := make([]uint32, 0, len(text)/3)
+	for part := range strings.SplitSeq(text, ".") {
+		n, _ := strconv.ParseUint(part, 10, 32)
+		out = append(out, uint32(n))
+	}
+	return out
+}
+
+// name returns the name and the type of a row. The type is 0 if the index is malformed or the name may be truncated.
+func (r *counterRow) name(room int) (name string, kind uint32) {
+	if len(r.index) < 2 {
+		return "", 0
+	}
+	chars := make([]byte, len(r.index)-2)
+	for i := range chars {
+		chars[i] = byte(r.index[1+i])
+	}
+	if int(r.index[0]) != len(chars) || len(chars) == room || len(chars) >= jnxLongestName {
+		return string(chars), 0
+	}
+	return string(chars), r.index[len(r.index)-1]
+}
+
+// junosRules joins counters with their policers. Under a rate limit the counter has what passed, and the policers what was dropped.
+func junosRules(f flowspec.Family, rows []counterRow, room int) []telemetry.Rule {
+	var rules []telemetry.Rule
+	var hasCounter []bool
+	byName := make(map[string]int, len(rows))
+	for _, row := range rows {
+		name, kind := row.name(room)
+		if _, rest, ok := strings.Cut(name, "_"); ok && kind != jnxCounter { // the rate, which may have overflowed
+			name = rest
+		}
+		i, seen := byName[name]
+		if !seen || kind != jnxCounter && kind != jnxPolicer {
+			components, err := parseJunosName(f, name)
+			if i = len(rules); kind == jnxCounter || kind == jnxPolicer {
+				byName[name] = i
+			} else {
+				err = errors.New("it may be truncated")
+			}
+			rules, hasCounter = append(rules, telemetry.Named(name, f, components, err)), append(hasCounter, false)
+		}
+		r := &rules[i]
+		if !row.counted {
+			r.Problem = cmp.Or(r.Problem, "the router has no 64-bit packet and byte counters for the rule")
+		}
+		r.Matched.Packets, r.Matched.Bytes, r.After = r.Matched.Packets+row.count.Packets, r.Matched.Bytes+row.count.Bytes, row.after
+		if kind == jnxPolicer {
+			r.Dropped.Packets, r.Dropped.Bytes = r.Dropped.Packets+row.count.Packets, r.Dropped.Bytes+row.count.Bytes
+			r.HasDropped, r.Policers = true, r.Policers+1
+		} else {
+			hasCounter[i] = true
+		}
+	}
+	for i := range rules {
+		if !hasCounter[i] {
+			rules[i].Problem = cmp.Or(rules[i].Problem, "the router lists the rule's policer without its counter")
+		}
+	}
+	return rules
+}

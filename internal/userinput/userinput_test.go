@@ -1,0 +1,74 @@
+package userinput
+
+import (
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/tidegate/tidegate/bgp/flowspec/spelling"
+)
+
+// says reports whether a doubt has the wanted part, and is empty if none is wanted.
+func says(doubt, want string) bool {
+	return strings.Contains(doubt, want) && (doubt == "") == (want == "")
+}
+
+func TestMatchDoubt(t *testing.T) {
+	for text, want := range map[string]string{
+		"proto 17; sport 123":                  `write "proto 17 sport 123". For separate rules, write "proto 17; or sport 123"`,
+		"protocol udp;\n source-port =123;\n":  `"protocol udp source-port =123"`,
+		"next header 17; label 5":              `"next header 17 label 5"`,
+		"ipv6 proto udp; src 2001:db8::/32":    "2 separate matches",
+		"proto 17; sport 123; sport 53":        `"proto 17 sport 123"`,
+		"proto gre; or proto udp; sport 123":   `"proto udp" alone`,
+		"proto 17; or sport 123":               "",
+		"proto 17 sport 53; proto 17 sport 19": "",
+		"ipv4 proto 17; ipv4 sport 123":        "",
+		"proto udp;":                           "",
+		"":                                     "",
+	} {
+		if got := MatchDoubt(text); !says(got, want) {
+			t.Errorf("%q: %q, want %q", text, got, want)
+		}
+	}
+}
+
+func TestRateDoubt(t *testing.T) {
+	for text, want := range map[string]string{
+		"8000": "write 8000Mbps", "8.000 Mbps": "write 8000 Mbps", "8 GB": "64Gbps", "8G": "", "8GB/s": "", "8000000000": "", "0": "", "fast": "",
+	} {
+		if got := RateDoubt(text, spelling.Bits); !says(got, want) {
+			t.Errorf("%q: %q, want %q", text, got, want)
+		}
+	}
+}
+
+func TestContacts(t *testing.T) {
+	got := Contacts([]string{`"Müller, A." <a@example.net>`, "b@example.net; NOC <c@example.net>", "+49 30 1234567", "d@example.net, 112"})
+	if want := []string{"a@example.net", "b@example.net", "c@example.net", "+49 30 1234567", "d@example.net, 112"}; !slices.Equal(got, want) {
+		t.Errorf("%q, want %q", got, want)
+	}
+}
+
+func FuzzTyped(f *testing.F) {
+	for _, seed := range []string{"proto 17; sport 123", "yesterday 22:00 CET", "2026-12-21 04:03 +01:00", "8.000 Mbps", "NOC <a@b>, c@d"} {
+		f.Add(seed)
+	}
+	c := Clock{Now: time.Date(2027, 1, 15, 12, 0, 0, 0, zone(f, "Europe/Brussels"))}
+	f.Fuzz(func(t *testing.T, text string) {
+		got, err := c.Time(text)
+		if old, errOld := spelling.Time(text, c.Now.Location()); errOld == nil && (err != nil || !got.At.Equal(old)) {
+			t.Errorf("%s, %v; in a file it is %s", got.At, err, old)
+		}
+		if MatchDoubt(text) != "" && MatchDoubt(strings.Join(pieces(text), "; or ")) != "" {
+			t.Error("the suggested spelling is doubted too")
+		}
+		if _, _, err := spelling.Rate(strings.TrimSpace(text), spelling.Bits); RateDoubt(text, spelling.Bits) != "" && err != nil {
+			t.Error("an invalid rate has a reading")
+		}
+		if list := MailAddresses(text); strings.ContainsAny(strings.Join(list, ""), "\r\n<>") {
+			t.Errorf("%q are not bare addresses", list)
+		}
+	})
+}

@@ -1,0 +1,81 @@
+package userinput
+
+import (
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/tidegate/tidegate/bgp/flowspec/spelling"
+)
+
+// zoneSuffix finds an abbreviation or an offset after a time, but not the month in "31 Dec".
+//
+//nolint:gochecknoglobals // Compiled once, and never written to.
+var zoneSuffix = spelling.Pattern(`^(.{2,}[0-9],?) ([A-Za-z]{3,5}|[+-][0-9:]{2,5})$`)
+
+func cutZone(s string) (rest, zone string) {
+	if m := zoneSuffix().FindStringSubmatch(s); m != nil {
+		return m[1], strings.ToUpper(m[2])
+	}
+	return s, ""
+}
+
+// inZone returns the time at which the clocks of a zone show the same as those of t.
+func inZone(t time.Time, zone *time.Location) time.Time {
+	return time.Date(t.Year(), t.Month(), t.Day(), t.Hour(), t.Minute(), t.Second(), t.Nanosecond(), zone)
+}
+
+// zoneNamed resolves an offset or an abbreviation. The zone of near comes first, since CST or IST mean different offsets around
+// the world. time.Parse is of no use here: it reads an unknown abbreviation as UTC.
+func zoneNamed(name string, near time.Time) (*time.Location, bool) {
+	if name == "" {
+		return near.Location(), true
+	}
+	if offset, ok := localOffset(name, near); ok {
+		return time.FixedZone(name, offset), true
+	}
+	for _, layout := range []string{"-07", "-0700", "-07:00"} {
+		if t, err := time.ParseInLocation(layout, name, time.UTC); err == nil {
+			return t.Location(), true
+		}
+	}
+	// Each has a single current meaning in the IANA time zone database.
+	hours, ok := map[string]int{
+		"UTC": 0, "GMT": 0, "WET": 0, "WEST": 1, "BST": 1, "CET": 1, "CEST": 2, "EET": 2, "EEST": 3, "MSK": 3,
+		"WAT": 1, "CAT": 2, "SAST": 2, "EAT": 3, "HKT": 8, "JST": 9, "KST": 9, "AWST": 8, "AEST": 10, "AEDT": 11, "NZST": 12, "NZDT": 13,
+		"EST": -5, "EDT": -4, "MST": -7, "MDT": -6, "PDT": -7,
+	}[name]
+	return time.FixedZone(name, hours*int(time.Hour/time.Second)), ok
+}
+
+// localOffset looks for an abbreviation in the zone of a time: then, or beyond the previous or the next change of clocks.
+func localOffset(name string, near time.Time) (seconds int, ok bool) {
+	start, end := near.ZoneBounds()
+	for _, t := range []time.Time{near, end, start.Add(-time.Second)} {
+		recent := t.Sub(near).Abs() < 366*24*time.Hour // a zone that no longer changes its clocks has no second name
+		if abbreviation, offset := t.Zone(); recent && strings.EqualFold(abbreviation, name) {
+			return offset, true
+		}
+	}
+	return 0, false
+}
+
+// zoneAdvice says how daylight saving time makes a wall clock time doubtful that was read as at; empty if it does not.
+func zoneAdvice(wall time.Time, name string, at time.Time) string {
+	shifted := !inZone(at, time.UTC).Equal(wall)
+	_, local := localOffset(name, at)
+	switch {
+	case local && shifted:
+		return name + " is not in effect then, so leave it out for local time"
+	case name == "" && (shifted || repeated(at)):
+		return "the clocks change then, so add an offset such as " + at.Format("-07:00")
+	}
+	return ""
+}
+
+// repeated reports whether the clocks show a time twice, because they are set back by an hour or half an hour.
+func repeated(t time.Time) bool {
+	return slices.ContainsFunc([]time.Duration{-time.Hour, -time.Hour / 2, time.Hour / 2, time.Hour}, func(d time.Duration) bool {
+		return t.Add(d).Format(time.TimeOnly) == t.Format(time.TimeOnly)
+	})
+}
