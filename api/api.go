@@ -49,7 +49,7 @@ import (
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/decide"
-	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 // Limits of what a caller may send.
@@ -191,7 +191,7 @@ type Deps struct {
 	// Letters writes letters to customers about their links; nil: this node sends no mail.
 	Letters *mail.Texts
 	// TestAlert sends a test alert to this node's receivers; nil: it has none.
-	TestAlert func(ctx context.Context, severity, by string) []*tidegatev1.AlertDelivery
+	TestAlert func(ctx context.Context, severity, by string) []*pb.AlertDelivery
 	// HasAlertReceiver reports that this node sends alerts somewhere.
 	HasAlertReceiver bool
 	// Registerer takes the metrics; nil: none are registered.
@@ -216,9 +216,9 @@ type Server struct {
 
 	turns map[string]chan struct{} // of long requests, by method
 
-	loads         *loadCache[tidegatev1.GetLoadResponse]
-	customerLoads *loadCache[tidegatev1.GetLoadResponse] // apart, so that customers cannot keep staff waiting
-	lines         *loadCache[tidegatev1.ListLinesResponse]
+	loads         *loadCache[pb.GetLoadResponse]
+	customerLoads *loadCache[pb.GetLoadResponse] // apart, so that customers cannot keep staff waiting
+	lines         *loadCache[pb.ListLinesResponse]
 
 	drainOnce sync.Once
 	drained   chan struct{} // closed when streams have to end
@@ -278,16 +278,16 @@ func New(cfg Config, deps Deps) (*Server, error) {
 		ctrl:          deps.Controller,
 		auth:          auth.Authenticator{Cluster: cfg.Cluster, Rights: auth.Table(), Tokens: book{deps.Controller}, Now: deps.Now, Belongs: deps.Controller.Belongs, Revoked: book{deps.Controller}.revoked},
 		health:        health.NewServer(),
-		loads:         newLoadCache[tidegatev1.GetLoadResponse](&deps),
-		customerLoads: newLoadCache[tidegatev1.GetLoadResponse](&deps),
-		lines:         newLoadCache[tidegatev1.ListLinesResponse](&deps),
+		loads:         newLoadCache[pb.GetLoadResponse](&deps),
+		customerLoads: newLoadCache[pb.GetLoadResponse](&deps),
+		lines:         newLoadCache[pb.ListLinesResponse](&deps),
 		metrics:       m,
 		limiter:       newLimiter(cfg.Limits, deps.Elapsed),
 		drained:       make(chan struct{}),
 		impacts:       &impacts{limiter: analyzer.NewLimiter(deps.Now, deps.Logger), kept: map[string]keptImpact{}},
 		starts:        analyzer.NewLimiter(deps.Now, deps.Logger),
 		turns: map[string]chan struct{}{
-			tidegatev1.InventoryService_Plan_FullMethodName: make(chan struct{}, 1), tidegatev1.InventoryService_Apply_FullMethodName: make(chan struct{}, 1),
+			pb.InventoryService_Plan_FullMethodName: make(chan struct{}, 1), pb.InventoryService_Apply_FullMethodName: make(chan struct{}, 1),
 		},
 	}
 	sampler, _ := deps.Flows.(flow.Sampler)

@@ -22,15 +22,15 @@ import (
 	"github.com/tidegate/tidegate/api/auth"
 	"github.com/tidegate/tidegate/controller"
 	"github.com/tidegate/tidegate/internal/config/manifest"
-	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 // startMitigation starts a mitigation for one address and returns it.
-func startMitigation(t *testing.T, conn *grpc.ClientConn, target string) *tidegatev1.Mitigation {
+func startMitigation(t *testing.T, conn *grpc.ClientConn, target string) *pb.Mitigation {
 	t.Helper()
-	resp, err := tidegatev1.NewMitigationServiceClient(conn).Start(t.Context(), &tidegatev1.StartRequest{
+	resp, err := pb.NewMitigationServiceClient(conn).Start(t.Context(), &pb.StartRequest{
 		RequestId: "start-" + target, Reason: "flood", Targets: []string{target}, Match: "proto udp sport 53",
-		Action: &tidegatev1.Action{Rate: "8Mbps"}, Lifetime: durationpb.New(30 * time.Minute),
+		Action: &pb.Action{Rate: "8Mbps"}, Lifetime: durationpb.New(30 * time.Minute),
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -43,16 +43,16 @@ func TestByHandThroughFollower(t *testing.T) {
 	l := newLab(t, "n1", "n2", "n3")
 	l.load()
 	conn := l.dial("n2", auth.Operator, "alice")
-	client := tidegatev1.NewMitigationServiceClient(conn)
+	client := pb.NewMitigationServiceClient(conn)
 	ctx := t.Context()
 
-	preview, err := client.Preview(ctx, &tidegatev1.PreviewRequest{Start: &tidegatev1.StartRequest{
-		Targets: []string{"203.0.113.0/24"}, Match: "proto udp", Action: &tidegatev1.Action{Rate: "80Mbps"},
+	preview, err := client.Preview(ctx, &pb.PreviewRequest{Start: &pb.StartRequest{
+		Targets: []string{"203.0.113.0/24"}, Match: "proto udp", Action: &pb.Action{Rate: "80Mbps"},
 	}})
 	if err != nil {
 		t.Fatal(err)
 	}
-	if k := preview.GetVerdict().GetKind(); k != tidegatev1.VerdictKind_VERDICT_KIND_MITIGATED {
+	if k := preview.GetVerdict().GetKind(); k != pb.VerdictKind_VERDICT_KIND_MITIGATED {
 		t.Errorf("preview: %v", preview.GetVerdict())
 	}
 	var exempt []string
@@ -67,41 +67,41 @@ func TestByHandThroughFollower(t *testing.T) {
 	}
 
 	m := startMitigation(t, conn, "203.0.113.77")
-	want := &tidegatev1.Mitigation{
+	want := &pb.Mitigation{
 		Id: "M1", Customer: "uni-a", Origin: "operator", By: "operator/alice", Phase: "active",
-		Targets: []string{"203.0.113.77/32"}, Pieces: []string{"203.0.113.77/32"}, Action: &tidegatev1.Action{Rate: "8Mbps"},
+		Targets: []string{"203.0.113.77/32"}, Pieces: []string{"203.0.113.77/32"}, Action: &pb.Action{Rate: "8Mbps"},
 		Routers: []string{"edge1", "edge2"}, RatePerRule: "8Mbps", RateTotal: "16Mbps",
 		Rules: []string{"dst 203.0.113.77/32 proto udp sport 53 => rate 8Mbps"},
-		Prices: []*tidegatev1.Price{{Profile: "gobgp", Unit: "routes", Entries: 1, RuleEntries: []uint32{1}, Routers: []*tidegatev1.RouterRoom{
+		Prices: []*pb.Price{{Profile: "gobgp", Unit: "routes", Entries: 1, RuleEntries: []uint32{1}, Routers: []*pb.RouterRoom{
 			{Router: "edge1", Rules: 1, RulesStop: 800}, {Router: "edge2", Rules: 1, RulesStop: 800},
 		}}},
 	}
-	ignore := protocmp.IgnoreFields(&tidegatev1.Mitigation{}, "notes", "lifetime", "created", "expires", "reason_code", "reason", "changed", "history")
+	ignore := protocmp.IgnoreFields(&pb.Mitigation{}, "notes", "lifetime", "created", "expires", "reason_code", "reason", "changed", "history")
 	if diff := cmp.Diff(want, m, protocmp.Transform(), ignore); diff != "" {
 		t.Errorf("mitigation (-want +got):\n%s", diff)
 	}
 
 	// The same request again is answered and not done again.
-	again, err := client.Start(ctx, &tidegatev1.StartRequest{
+	again, err := client.Start(ctx, &pb.StartRequest{
 		RequestId: "start-203.0.113.77", Reason: "flood", Targets: []string{"203.0.113.77"}, Match: "proto udp sport 53",
-		Action: &tidegatev1.Action{Rate: "8Mbps"}, Lifetime: durationpb.New(30 * time.Minute),
+		Action: &pb.Action{Rate: "8Mbps"}, Lifetime: durationpb.New(30 * time.Minute),
 	})
 	if err != nil || !again.GetWrite().GetRepeatedRequest() || again.GetMitigation().GetId() != "M1" || l.fake.State().ActiveCount() != 1 {
 		t.Errorf("repeated Start() = %v, %v", again, err)
 	}
 
-	ext, err := client.Extend(ctx, &tidegatev1.ExtendRequest{RequestId: "e", Reason: "goes on", Id: "M1", Lifetime: durationpb.New(3 * time.Hour)})
+	ext, err := client.Extend(ctx, &pb.ExtendRequest{RequestId: "e", Reason: "goes on", Id: "M1", Lifetime: durationpb.New(3 * time.Hour)})
 	if err != nil {
 		t.Fatal(err)
 	}
 	if got := ext.GetMitigation().GetExpires().AsTime(); !got.Equal(start0.Add(3 * time.Hour)) {
 		t.Errorf("expires %v", got)
 	}
-	got, err := client.Get(ctx, &tidegatev1.GetRequest{Id: "M1"})
+	got, err := client.Get(ctx, &pb.GetRequest{Id: "M1"})
 	if err != nil || got.GetRead().GetNode() != "n2" || got.GetRead().GetAge().AsDuration() != 50*time.Millisecond || got.GetRead().GetIndex() == 0 {
 		t.Errorf("Get() = %v, %v", got.GetRead(), err)
 	}
-	wd, err := client.Withdraw(ctx, &tidegatev1.WithdrawRequest{RequestId: "w", Reason: "over", Id: "M1"})
+	wd, err := client.Withdraw(ctx, &pb.WithdrawRequest{RequestId: "w", Reason: "over", Id: "M1"})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -109,17 +109,17 @@ func TestByHandThroughFollower(t *testing.T) {
 	if !wd.GetGoneAtLatest().AsTime().Equal(start0.Add(time.Hour)) || wd.GetMitigation().GetPhase() != "over" || wd.GetMitigation().GetEnd() != "withdrawn" {
 		t.Errorf("Withdraw() = %v", wd)
 	}
-	list, err := client.List(ctx, &tidegatev1.ListRequest{})
+	list, err := client.List(ctx, &pb.ListRequest{})
 	if err != nil || len(list.GetMitigations()) != 0 {
 		t.Errorf("List() = %v, %v", list, err)
 	}
 	startMitigation(t, conn, "203.0.113.8")
 	startMitigation(t, conn, "203.0.113.9")
-	list, err = client.List(ctx, &tidegatev1.ListRequest{IncludeOver: true, Limit: 2})
+	list, err = client.List(ctx, &pb.ListRequest{IncludeOver: true, Limit: 2})
 	if err != nil || len(list.GetMitigations()) != 2 || list.GetMitigations()[0].GetId() != "M3" || list.GetMitigations()[1].GetId() != "M2" {
 		t.Errorf("List(2) = %v, %v", list, err)
 	}
-	all, err := client.WithdrawAll(ctx, &tidegatev1.WithdrawAllRequest{RequestId: "wa", Reason: "over", Customer: "uni-a"})
+	all, err := client.WithdrawAll(ctx, &pb.WithdrawAllRequest{RequestId: "wa", Reason: "over", Customer: "uni-a"})
 	if err != nil || !cmp.Equal([]string{"M2", "M3"}, all.GetIds()) || !all.GetGoneAtLatest().AsTime().Equal(start0.Add(30*time.Minute)) {
 		t.Errorf("WithdrawAll() = %v, %v", all, err)
 	}
@@ -136,12 +136,12 @@ func TestOneHop(t *testing.T) {
 	l.load()
 	l.nodes["n2"].ctrl.Believes = "n3"
 	l.nodes["n3"].ctrl.Believes = "n2"
-	client := tidegatev1.NewMitigationServiceClient(l.dial("n2", auth.Operator, "alice"))
-	_, err := client.WithdrawAll(t.Context(), &tidegatev1.WithdrawAllRequest{RequestId: "x", Reason: "y"})
+	client := pb.NewMitigationServiceClient(l.dial("n2", auth.Operator, "alice"))
+	_, err := client.WithdrawAll(t.Context(), &pb.WithdrawAllRequest{RequestId: "x", Reason: "y"})
 	if status.Code(err) != codes.Unavailable || api.ErrorReason(err) != api.ReasonNoLeader {
 		t.Errorf("got %v", err)
 	}
-	_, err = client.Preview(t.Context(), &tidegatev1.PreviewRequest{Start: &tidegatev1.StartRequest{Targets: []string{"203.0.113.77"}, Action: &tidegatev1.Action{Discard: true}}})
+	_, err = client.Preview(t.Context(), &pb.PreviewRequest{Start: &pb.StartRequest{Targets: []string{"203.0.113.77"}, Action: &pb.Action{Discard: true}}})
 	if status.Code(err) != codes.Unavailable || api.ErrorReason(err) != api.ReasonNoLeader {
 		t.Errorf("preview: got %v", err)
 	}
@@ -171,8 +171,8 @@ func TestUnavailable(t *testing.T) {
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			row.setup()
-			client := tidegatev1.NewMitigationServiceClient(l.dial(row.at, auth.Operator, "alice"))
-			_, err := client.WithdrawAll(t.Context(), &tidegatev1.WithdrawAllRequest{RequestId: row.name, Reason: "y"})
+			client := pb.NewMitigationServiceClient(l.dial(row.at, auth.Operator, "alice"))
+			_, err := client.WithdrawAll(t.Context(), &pb.WithdrawAllRequest{RequestId: row.name, Reason: "y"})
 			if status.Code(err) != row.code || api.ErrorReason(err) != row.want {
 				t.Errorf("got %v %q, want %v %q", err, api.ErrorReason(err), row.code, row.want)
 			}
@@ -186,23 +186,23 @@ func TestUnavailable(t *testing.T) {
 	}
 }
 
-func signal(attack string, seq uint64, kind tidegatev1.SignalKind) *tidegatev1.Signal {
-	return &tidegatev1.Signal{AttackId: attack, Seq: seq, Kind: kind, Targets: []string{"203.0.113.77"}, Vector: "dns_amplification"}
+func signal(attack string, seq uint64, kind pb.SignalKind) *pb.Signal {
+	return &pb.Signal{AttackId: attack, Seq: seq, Kind: kind, Targets: []string{"203.0.113.77"}, Vector: "dns_amplification"}
 }
 
 // One stream through a follower lives through malformed signals, overload, the loss of the leader and a new one.
 func TestStreamLives(t *testing.T) {
 	l := newLab(t, "n1", "n2", "n3")
 	l.load()
-	stream, err := tidegatev1.NewSignalServiceClient(l.dial("n2", auth.Detector, "fnm")).StreamSignals(t.Context())
+	stream, err := pb.NewSignalServiceClient(l.dial("n2", auth.Detector, "fnm")).StreamSignals(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}
 	batch := uint64(0)
-	send := func(signals ...*tidegatev1.Signal) string {
+	send := func(signals ...*pb.Signal) string {
 		t.Helper()
 		batch++
-		if err := stream.Send(&tidegatev1.StreamSignalsRequest{BatchId: batch, Signals: signals}); err != nil {
+		if err := stream.Send(&pb.StreamSignalsRequest{BatchId: batch, Signals: signals}); err != nil {
 			t.Fatal(err)
 		}
 		resp, err := stream.Recv()
@@ -225,31 +225,31 @@ func TestStreamLives(t *testing.T) {
 		}
 		return strings.Join(out, ", ")
 	}
-	const begin, end = tidegatev1.SignalKind_SIGNAL_KIND_START, tidegatev1.SignalKind_SIGNAL_KIND_END
+	const begin, end = pb.SignalKind_SIGNAL_KIND_START, pb.SignalKind_SIGNAL_KIND_END
 	bad := signal("bad", 1, begin)
 	bad.Targets = []string{"203.0.113.7/24"}
 	for _, row := range []struct {
 		name  string
 		setup func()
-		in    []*tidegatev1.Signal
+		in    []*pb.Signal
 		want  string
 	}{
 		{"nothing", func() {}, nil, ""},
-		{"malformed among good ones", func() {}, []*tidegatev1.Signal{bad, signal("a", 1, begin)}, "REFUSED malformed targets[0], MITIGATED mitigated"},
-		{"repetition", func() {}, []*tidegatev1.Signal{signal("a", 1, begin)}, "MERGED repetition"},
-		{"overload", func() { l.fake.Overload(true) }, []*tidegatev1.Signal{signal("b", 1, begin)}, "RETRY overloaded later"},
-		{"no leader", func() { l.fake.Overload(false); l.fake.Lead("") }, []*tidegatev1.Signal{bad, signal("b", 1, begin)}, "REFUSED malformed targets[0], RETRY no_leader later"},
-		{"this node leads", func() { l.fake.Lead("n2") }, []*tidegatev1.Signal{signal("b", 1, begin)}, "MERGED merged"},
-		{"outcome unknown", func() { l.fake.Fail(controller.ErrOutcomeUnknown) }, []*tidegatev1.Signal{signal("b", 2, end)}, "RETRY outcome_unknown later"},
-		{"stopped, asked through another node", func() { l.fake.Lead("n3"); l.fake.Fail(controller.ErrStopped) }, []*tidegatev1.Signal{signal("b", 2, end)}, "RETRY stopped later"},
-		{"panic of the leader", func() { l.fake.Fail(nil); l.fake.Panic(true) }, []*tidegatev1.Signal{signal("b", 2, end)}, "RETRY internal later"},
-		{"a third node leads", func() { l.fake.Panic(false) }, []*tidegatev1.Signal{signal("b", 2, end), signal("a", 2, end)}, "ENDED attack_over, ENDED attack_over"},
-		{"the leader is killed", func() { l.nodes["n3"].stop() }, []*tidegatev1.Signal{signal("c", 1, begin)}, "RETRY no_leader later"},
-		{"and another one elected", func() { l.fake.Lead("n1") }, []*tidegatev1.Signal{signal("c", 1, begin)}, "MITIGATED mitigated"},
+		{"malformed among good ones", func() {}, []*pb.Signal{bad, signal("a", 1, begin)}, "REFUSED malformed targets[0], MITIGATED mitigated"},
+		{"repetition", func() {}, []*pb.Signal{signal("a", 1, begin)}, "MERGED repetition"},
+		{"overload", func() { l.fake.Overload(true) }, []*pb.Signal{signal("b", 1, begin)}, "RETRY overloaded later"},
+		{"no leader", func() { l.fake.Overload(false); l.fake.Lead("") }, []*pb.Signal{bad, signal("b", 1, begin)}, "REFUSED malformed targets[0], RETRY no_leader later"},
+		{"this node leads", func() { l.fake.Lead("n2") }, []*pb.Signal{signal("b", 1, begin)}, "MERGED merged"},
+		{"outcome unknown", func() { l.fake.Fail(controller.ErrOutcomeUnknown) }, []*pb.Signal{signal("b", 2, end)}, "RETRY outcome_unknown later"},
+		{"stopped, asked through another node", func() { l.fake.Lead("n3"); l.fake.Fail(controller.ErrStopped) }, []*pb.Signal{signal("b", 2, end)}, "RETRY stopped later"},
+		{"panic of the leader", func() { l.fake.Fail(nil); l.fake.Panic(true) }, []*pb.Signal{signal("b", 2, end)}, "RETRY internal later"},
+		{"a third node leads", func() { l.fake.Panic(false) }, []*pb.Signal{signal("b", 2, end), signal("a", 2, end)}, "ENDED attack_over, ENDED attack_over"},
+		{"the leader is killed", func() { l.nodes["n3"].stop() }, []*pb.Signal{signal("c", 1, begin)}, "RETRY no_leader later"},
+		{"and another one elected", func() { l.fake.Lead("n1") }, []*pb.Signal{signal("c", 1, begin)}, "MITIGATED mitigated"},
 		{"a leader is elected meanwhile", func() {
 			l.fake.Lead("")
 			time.AfterFunc(50*time.Millisecond, func() { l.fake.Lead("n1") })
-		}, []*tidegatev1.Signal{signal("d", 1, begin)}, "MERGED merged"},
+		}, []*pb.Signal{signal("d", 1, begin)}, "MERGED merged"},
 	} {
 		row.setup()
 		if got := send(row.in...); got != row.want {
@@ -270,25 +270,25 @@ func TestStreamLives(t *testing.T) {
 
 func TestStreamEndsOnTooLongBatch(t *testing.T) {
 	l := newLab(t, "n1")
-	client := tidegatev1.NewSignalServiceClient(l.dial("n1", auth.Detector, "fnm"))
-	long := make([]*tidegatev1.Signal, api.MaxBatch+1)
+	client := pb.NewSignalServiceClient(l.dial("n1", auth.Detector, "fnm"))
+	long := make([]*pb.Signal, api.MaxBatch+1)
 	for i := range long {
-		long[i] = &tidegatev1.Signal{}
+		long[i] = &pb.Signal{}
 	}
 	stream, err := client.StreamSignals(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := stream.Send(&tidegatev1.StreamSignalsRequest{Signals: long}); err != nil {
+	if err := stream.Send(&pb.StreamSignalsRequest{Signals: long}); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := stream.Recv(); status.Code(err) != codes.InvalidArgument || len(api.FieldViolations(err)) != 1 {
 		t.Errorf("stream: got %v", err)
 	}
-	if _, err := client.Report(t.Context(), &tidegatev1.ReportRequest{Signals: long}); status.Code(err) != codes.InvalidArgument {
+	if _, err := client.Report(t.Context(), &pb.ReportRequest{Signals: long}); status.Code(err) != codes.InvalidArgument {
 		t.Errorf("report: got %v", err)
 	}
-	resp, err := client.Report(t.Context(), &tidegatev1.ReportRequest{Signals: long[:api.MaxBatch]})
+	resp, err := client.Report(t.Context(), &pb.ReportRequest{Signals: long[:api.MaxBatch]})
 	if err != nil || len(resp.GetVerdicts()) != api.MaxBatch {
 		t.Errorf("a batch of %d: %d verdicts, %v", api.MaxBatch, len(resp.GetVerdicts()), err)
 	}
@@ -298,17 +298,17 @@ func TestStreamEndsOnTooLongBatch(t *testing.T) {
 func TestStreamsEndWithServer(t *testing.T) {
 	l := newLab(t, "n1")
 	l.load()
-	stream, err := tidegatev1.NewSignalServiceClient(l.dial("n1", auth.Detector, "fnm")).StreamSignals(t.Context())
+	stream, err := pb.NewSignalServiceClient(l.dial("n1", auth.Detector, "fnm")).StreamSignals(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := stream.Send(&tidegatev1.StreamSignalsRequest{BatchId: 1}); err != nil {
+	if err := stream.Send(&pb.StreamSignalsRequest{BatchId: 1}); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := stream.Recv(); err != nil {
 		t.Fatal(err)
 	}
-	watch, err := tidegatev1.NewMitigationServiceClient(l.dial("n1", auth.Viewer, "v")).Watch(t.Context(), &tidegatev1.WatchRequest{})
+	watch, err := pb.NewMitigationServiceClient(l.dial("n1", auth.Viewer, "v")).Watch(t.Context(), &pb.WatchRequest{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -330,7 +330,7 @@ func TestWatch(t *testing.T) {
 	op := l.dial("n1", auth.Operator, "alice")
 	startMitigation(t, op, "203.0.113.77")
 	ctx, cancel := context.WithCancel(t.Context())
-	watch, err := tidegatev1.NewMitigationServiceClient(l.dial("n2", auth.Viewer, "v")).Watch(ctx, &tidegatev1.WatchRequest{Customer: "uni-a"})
+	watch, err := pb.NewMitigationServiceClient(l.dial("n2", auth.Viewer, "v")).Watch(ctx, &pb.WatchRequest{Customer: "uni-a"})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -350,7 +350,7 @@ func TestWatch(t *testing.T) {
 		t.Errorf("started: %s", got)
 	}
 	startMitigation(t, op, "203.0.113.130") // another customer's
-	if _, err := tidegatev1.NewMitigationServiceClient(op).Withdraw(t.Context(), &tidegatev1.WithdrawRequest{RequestId: "w", Reason: "r", Id: "M1"}); err != nil {
+	if _, err := pb.NewMitigationServiceClient(op).Withdraw(t.Context(), &pb.WithdrawRequest{RequestId: "w", Reason: "r", Id: "M1"}); err != nil {
 		t.Fatal(err)
 	}
 	if got := next(); got != "M1 over" {
@@ -365,7 +365,7 @@ func TestWatch(t *testing.T) {
 func TestLookup(t *testing.T) {
 	l := newLab(t, "n1")
 	l.load()
-	client := tidegatev1.NewInventoryServiceClient(l.dial("n1", auth.Viewer, "v"))
+	client := pb.NewInventoryServiceClient(l.dial("n1", auth.Viewer, "v"))
 	for _, row := range []struct{ address, want string }{
 		{"203.0.113.77", "Rules may act on packets to 203.0.113.77: it is in an official prefix of customer uni-a (203.0.113.0/24) and not protected."},
 		{"203.0.113.130", "Rules may act on packets to 203.0.113.130: it is in an official prefix of customer lab-b (203.0.113.128/26) and not protected."},
@@ -376,13 +376,13 @@ func TestLookup(t *testing.T) {
 		{"2001:db8:a::1", "Rules may act on packets to 2001:db8:a::1: it is in an official prefix of customer uni-a (2001:db8:a::/48) and not protected."},
 	} {
 		t.Run(row.address, func(t *testing.T) {
-			resp, err := client.Lookup(t.Context(), &tidegatev1.LookupRequest{Address: row.address})
+			resp, err := client.Lookup(t.Context(), &pb.LookupRequest{Address: row.address})
 			if err != nil || resp.GetText() != row.want {
 				t.Errorf("got %q, %v; want %q", resp.GetText(), err, row.want)
 			}
 		})
 	}
-	link, err := client.Lookup(t.Context(), &tidegatev1.LookupRequest{Address: "203.0.113.5"})
+	link, err := client.Lookup(t.Context(), &pb.LookupRequest{Address: "203.0.113.5"})
 	if err != nil || link.GetLink().GetInterface() != "xe-0/0/1" || link.GetLinkCustomer() != "uni-a" || !link.GetProtected() {
 		t.Errorf("link: %v, %v", link, err)
 	}
@@ -392,20 +392,20 @@ func TestLookup(t *testing.T) {
 func TestDocuments(t *testing.T) {
 	l := newLab(t, "n1", "n2")
 	l.load()
-	client := tidegatev1.NewInventoryServiceClient(l.dial("n2", auth.Admin, "root"))
+	client := pb.NewInventoryServiceClient(l.dial("n2", auth.Admin, "root"))
 	for _, want := range sampleDocuments(t) {
-		var ref *tidegatev1.DocumentRef
+		var ref *pb.DocumentRef
 		switch d := want.GetDocument().(type) {
-		case *tidegatev1.Document_Customer:
-			ref = &tidegatev1.DocumentRef{Kind: "Customer", Name: d.Customer.GetId()}
-		case *tidegatev1.Document_ProtectedBlock:
-			ref = &tidegatev1.DocumentRef{Kind: "ProtectedBlock", Name: d.ProtectedBlock.GetName()}
-		case *tidegatev1.Document_Router:
-			ref = &tidegatev1.DocumentRef{Kind: "Router", Name: d.Router.GetName()}
-		case *tidegatev1.Document_Policy:
-			ref = &tidegatev1.DocumentRef{Kind: "Policy", Name: d.Policy.GetName()}
+		case *pb.Document_Customer:
+			ref = &pb.DocumentRef{Kind: "Customer", Name: d.Customer.GetId()}
+		case *pb.Document_ProtectedBlock:
+			ref = &pb.DocumentRef{Kind: "ProtectedBlock", Name: d.ProtectedBlock.GetName()}
+		case *pb.Document_Router:
+			ref = &pb.DocumentRef{Kind: "Router", Name: d.Router.GetName()}
+		case *pb.Document_Policy:
+			ref = &pb.DocumentRef{Kind: "Policy", Name: d.Policy.GetName()}
 		}
-		got, err := client.GetDocument(t.Context(), &tidegatev1.GetDocumentRequest{Ref: ref})
+		got, err := client.GetDocument(t.Context(), &pb.GetDocumentRequest{Ref: ref})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -413,12 +413,12 @@ func TestDocuments(t *testing.T) {
 			t.Errorf("%v (-want +got):\n%s", ref, diff)
 		}
 	}
-	list, err := client.ListDocuments(t.Context(), &tidegatev1.ListDocumentsRequest{Kind: "Customer"})
+	list, err := client.ListDocuments(t.Context(), &pb.ListDocumentsRequest{Kind: "Customer"})
 	if err != nil || len(list.GetDocuments()) != 2 {
 		t.Errorf("ListDocuments() = %v, %v", list, err)
 	}
 	var b strings.Builder
-	all, err := client.ListDocuments(t.Context(), &tidegatev1.ListDocumentsRequest{})
+	all, err := client.ListDocuments(t.Context(), &pb.ListDocumentsRequest{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -429,11 +429,11 @@ func TestDocuments(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	plan, err := client.Plan(t.Context(), &tidegatev1.PlanRequest{Documents: manifest.Protos(docs), Prune: true})
+	plan, err := client.Plan(t.Context(), &pb.PlanRequest{Documents: manifest.Protos(docs), Prune: true})
 	if err != nil || plan.GetPlan().GetUnchanged() != uint32(len(docs)) || len(plan.GetPlan().GetChanged())+len(plan.GetPlan().GetAdded())+len(plan.GetPlan().GetRemoved()) != 0 {
 		t.Errorf("applying what was listed changes something: %v, %v", plan, err)
 	}
-	if _, err := client.GetDocument(t.Context(), &tidegatev1.GetDocumentRequest{Ref: &tidegatev1.DocumentRef{Kind: "Customer", Name: "none"}}); status.Code(err) != codes.NotFound {
+	if _, err := client.GetDocument(t.Context(), &pb.GetDocumentRequest{Ref: &pb.DocumentRef{Kind: "Customer", Name: "none"}}); status.Code(err) != codes.NotFound {
 		t.Errorf("missing document: %v", err)
 	}
 }
@@ -442,21 +442,21 @@ func TestDocuments(t *testing.T) {
 func TestBrake(t *testing.T) {
 	l := newLab(t, "n1", "n2")
 	l.load()
-	client := tidegatev1.NewInventoryServiceClient(l.dial("n2", auth.Admin, "root"))
+	client := pb.NewInventoryServiceClient(l.dial("n2", auth.Admin, "root"))
 	half := sampleDocuments(t)[2:3] // the nested customer only
 	half[0].GetCustomer().Within = ""
 	before := l.fake.State().Index()
-	plan, err := client.Plan(t.Context(), &tidegatev1.PlanRequest{Documents: half, Prune: true})
-	if err != nil || plan.GetVerdict().GetKind() != tidegatev1.VerdictKind_VERDICT_KIND_REFUSED || plan.GetPlan().GetRemovalsToAllow() == 0 {
+	plan, err := client.Plan(t.Context(), &pb.PlanRequest{Documents: half, Prune: true})
+	if err != nil || plan.GetVerdict().GetKind() != pb.VerdictKind_VERDICT_KIND_REFUSED || plan.GetPlan().GetRemovalsToAllow() == 0 {
 		t.Errorf("Plan() = %v, %v", plan, err)
 	}
-	_, err = client.Apply(t.Context(), &tidegatev1.ApplyRequest{RequestId: "half", Reason: "oops", Documents: half, Prune: true})
+	_, err = client.Apply(t.Context(), &pb.ApplyRequest{RequestId: "half", Reason: "oops", Documents: half, Prune: true})
 	if status.Code(err) != codes.FailedPrecondition || api.ErrorReason(err) != "removals_need_number" {
 		t.Errorf("Apply() = %v %q", err, api.ErrorReason(err))
 	}
-	var told *tidegatev1.Plan
+	var told *pb.Plan
 	for _, d := range status.Convert(err).Details() {
-		if p, ok := d.(*tidegatev1.Plan); ok {
+		if p, ok := d.(*pb.Plan); ok {
 			told = p
 		}
 	}
@@ -485,9 +485,9 @@ func TestHealth(t *testing.T) {
 // A request of 10 MB is refused before anything is read from it.
 func TestMessageLimit(t *testing.T) {
 	l := newLab(t, "n1")
-	client := tidegatev1.NewInventoryServiceClient(l.dial("n1", auth.Admin, "root"))
-	doc := &tidegatev1.Document{Document: &tidegatev1.Document_ProtectedBlock{ProtectedBlock: &tidegatev1.ProtectedBlock{Name: "b", Note: strings.Repeat("x", 10<<20)}}}
-	_, err := client.Apply(t.Context(), &tidegatev1.ApplyRequest{RequestId: "r", Reason: "r", Documents: []*tidegatev1.Document{doc}})
+	client := pb.NewInventoryServiceClient(l.dial("n1", auth.Admin, "root"))
+	doc := &pb.Document{Document: &pb.Document_ProtectedBlock{ProtectedBlock: &pb.ProtectedBlock{Name: "b", Note: strings.Repeat("x", 10<<20)}}}
+	_, err := client.Apply(t.Context(), &pb.ApplyRequest{RequestId: "r", Reason: "r", Documents: []*pb.Document{doc}})
 	if status.Code(err) != codes.ResourceExhausted {
 		t.Errorf("got %v", err)
 	}
@@ -496,9 +496,9 @@ func TestMessageLimit(t *testing.T) {
 // The standard details say the same as ours, for clients that know only those.
 func TestBadRequestDetails(t *testing.T) {
 	l := newLab(t, "n1")
-	client := tidegatev1.NewInventoryServiceClient(l.dial("n1", auth.Admin, "root"))
-	_, err := client.Apply(t.Context(), &tidegatev1.ApplyRequest{RequestId: "r", Reason: "r", Documents: []*tidegatev1.Document{
-		{Document: &tidegatev1.Document_ProtectedBlock{ProtectedBlock: &tidegatev1.ProtectedBlock{
+	client := pb.NewInventoryServiceClient(l.dial("n1", auth.Admin, "root"))
+	_, err := client.Apply(t.Context(), &pb.ApplyRequest{RequestId: "r", Reason: "r", Documents: []*pb.Document{
+		{Document: &pb.Document_ProtectedBlock{ProtectedBlock: &pb.ProtectedBlock{
 			Name: "b", Purpose: "resolver", Prefixes: []string{"203.0.113.1/24"},
 		}}},
 	}})

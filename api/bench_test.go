@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"github.com/tidegate/tidegate/api/auth"
-	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 // BenchmarkStreamSignals measures signals answered on one stream of batches of 100, mutual TLS, with the real
@@ -16,14 +16,14 @@ func BenchmarkStreamSignals(b *testing.B) {
 		b.Run(name, func(b *testing.B) {
 			l := newLab(b, "n1", "n2")
 			l.load()
-			stream, err := tidegatev1.NewSignalServiceClient(l.dial(at, auth.Detector, "fnm")).StreamSignals(b.Context())
+			stream, err := pb.NewSignalServiceClient(l.dial(at, auth.Detector, "fnm")).StreamSignals(b.Context())
 			if err != nil {
 				b.Fatal(err)
 			}
 			const size = 100
-			batch := &tidegatev1.StreamSignalsRequest{}
+			batch := &pb.StreamSignalsRequest{}
 			for i := range size {
-				batch.Signals = append(batch.Signals, signal(fmt.Sprintf("a%d", i), 1, tidegatev1.SignalKind_SIGNAL_KIND_START))
+				batch.Signals = append(batch.Signals, signal(fmt.Sprintf("a%d", i), 1, pb.SignalKind_SIGNAL_KIND_START))
 			}
 			b.ResetTimer()
 			sent := make(chan error, 1)

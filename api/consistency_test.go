@@ -12,7 +12,7 @@ import (
 	"github.com/tidegate/tidegate/api"
 	"github.com/tidegate/tidegate/api/auth"
 	"github.com/tidegate/tidegate/api/gateway"
-	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 // TestConsistentReads: who asks for it is answered by the leader, whoever was asked, and not by one that was cut off.
@@ -20,12 +20,12 @@ func TestConsistentReads(t *testing.T) {
 	l := newLab(t, "n1", "n2")
 	l.load()
 	ctx := metadata.AppendToOutgoingContext(t.Context(), auth.Consistency, "linearizable")
-	client := tidegatev1.NewMitigationServiceClient(l.dial("n2", auth.Viewer, "v"))
+	client := pb.NewMitigationServiceClient(l.dial("n2", auth.Viewer, "v"))
 	list := func() (string, error) {
-		r, err := client.List(ctx, &tidegatev1.ListRequest{})
+		r, err := client.List(ctx, &pb.ListRequest{})
 		return r.GetRead().GetNode(), err
 	}
-	if r, err := client.List(t.Context(), &tidegatev1.ListRequest{}); err != nil || r.GetRead().GetNode() != "n2" {
+	if r, err := client.List(t.Context(), &pb.ListRequest{}); err != nil || r.GetRead().GetNode() != "n2" {
 		t.Errorf("without asking: %v, %v", r, err)
 	}
 	if node, err := list(); err != nil || node != "n1" {
@@ -39,14 +39,14 @@ func TestConsistentReads(t *testing.T) {
 	if node, err := list(); status.Code(err) != codes.Unavailable {
 		t.Errorf("a leader that was cut off answered as %q, %v", node, err)
 	}
-	if _, err := client.List(t.Context(), &tidegatev1.ListRequest{}); err != nil {
+	if _, err := client.List(t.Context(), &pb.ListRequest{}); err != nil {
 		t.Errorf("without asking: %v", err)
 	}
 	wrong := metadata.AppendToOutgoingContext(t.Context(), auth.Consistency, "eventually")
-	if _, err := client.List(wrong, &tidegatev1.ListRequest{}); status.Code(err) != codes.InvalidArgument {
+	if _, err := client.List(wrong, &pb.ListRequest{}); status.Code(err) != codes.InvalidArgument {
 		t.Errorf("an unknown word: %v", err)
 	}
-	w, err := client.Watch(ctx, &tidegatev1.WatchRequest{})
+	w, err := client.Watch(ctx, &pb.WatchRequest{})
 	if err == nil {
 		_, err = w.Recv()
 	}

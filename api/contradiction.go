@@ -9,7 +9,7 @@ import (
 	"github.com/tidegate/tidegate/internal/incident"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
-	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 // noteRefusedMatches records the mitigations that match on lengths or TCP flags and that a router refuses, as Linux does while GRO is on.
@@ -29,7 +29,7 @@ func (s *Server) noteRefusedMatches(ctx context.Context, st *policy.State, ms []
 
 // contradicted returns the matches of a signal's own signatures and proposal that its detector should derive again, because routers
 // refuse them or contradict the estimate of their effect. Sent is the signal as the detector wrote it.
-func (s *Server) contradicted(sig *attack.Signal, sent *tidegatev1.Signal, v policy.Verdict) (matches []string) {
+func (s *Server) contradicted(sig *attack.Signal, sent *pb.Signal, v policy.Verdict) (matches []string) {
 	effect := s.deps.Traffic.Effects().Attacks[incident.Key{Source: sig.Source, ID: sig.AttackID}]
 	misses := effect != nil && effect.Contradiction != "" && !effect.Overblocks
 	if refused := s.refusedMatches.Load(); refused != nil && (*refused)[v.Mitigation] {
@@ -55,7 +55,7 @@ func (s *Server) contradicted(sig *attack.Signal, sent *tidegatev1.Signal, v pol
 
 // overreaching returns all matches of a signal if routers drop far more at its mitigation than it should match. Counters are summed
 // for each mitigation, so they do not tell which match is to blame.
-func (s *Server) overreaching(sig *attack.Signal, sent *tidegatev1.Signal, v policy.Verdict) (matches []string) {
+func (s *Server) overreaching(sig *attack.Signal, sent *pb.Signal, v policy.Verdict) (matches []string) {
 	effect := s.deps.Traffic.Effects().Attacks[incident.Key{Source: sig.Source, ID: sig.AttackID}]
 	if effect == nil || !effect.Overblocks || effect.HarmedBy != v.Mitigation {
 		return nil

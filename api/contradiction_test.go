@@ -7,7 +7,7 @@ import (
 
 	"github.com/tidegate/tidegate/api/auth"
 	"github.com/tidegate/tidegate/internal/incident"
-	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 func TestVerdictNamesContradictedMatches(t *testing.T) {
@@ -15,22 +15,22 @@ func TestVerdictNamesContradictedMatches(t *testing.T) {
 		plain    = "proto udp sport 123"
 		doubtful = "proto udp sport 53 len 1400-1500"
 	)
-	for name, sig := range map[string]*tidegatev1.Signal{
-		"signatures": {Signatures: []*tidegatev1.Signature{{Match: plain}, {Match: doubtful}}},
-		"proposal":   {Inseparable: true, Proposal: &tidegatev1.Proposal{Matches: []string{plain, doubtful}, DeliveredWith: 0.9}},
+	for name, sig := range map[string]*pb.Signal{
+		"signatures": {Signatures: []*pb.Signature{{Match: plain}, {Match: doubtful}}},
+		"proposal":   {Inseparable: true, Proposal: &pb.Proposal{Matches: []string{plain, doubtful}, DeliveredWith: 0.9}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			l := newLab(t, "n1")
 			l.load()
 			sig.AttackId = "a"
-			sig.Kind = tidegatev1.SignalKind_SIGNAL_KIND_START
+			sig.Kind = pb.SignalKind_SIGNAL_KIND_START
 			sig.Targets = []string{"203.0.113.77"}
 			sig.Vector = "dns_amplification"
-			client := tidegatev1.NewSignalServiceClient(l.dial("n1", auth.Detector, "fnm"))
+			client := pb.NewSignalServiceClient(l.dial("n1", auth.Detector, "fnm"))
 			expect := func(want []string) {
 				t.Helper()
 				sig.Seq++
-				r, err := client.Report(t.Context(), &tidegatev1.ReportRequest{Signals: []*tidegatev1.Signal{sig}})
+				r, err := client.Report(t.Context(), &pb.ReportRequest{Signals: []*pb.Signal{sig}})
 				if err != nil {
 					t.Fatal(err)
 				}

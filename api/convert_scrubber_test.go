@@ -16,25 +16,25 @@ import (
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
-	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 // TestScrubberOverTheAPI: the document comes back as it was sent, and is not used before its first health check.
 func TestScrubberOverTheAPI(t *testing.T) {
 	l := newLab(t, "n1")
 	l.load()
-	want := &tidegatev1.Scrubber{
-		Name: "dc1", Ipv4: &tidegatev1.ScrubberTarget{RouteTarget: "65001:666"}, Ipv6: &tidegatev1.ScrubberTarget{NextHop: "2001:db8:fffe::50"}, Capacity: "40Gbps",
-		HealthCheck: &tidegatev1.HealthCheck{Url: "tcp://192.0.2.50:443", Interval: durationpb.New(5 * time.Second)}, Note: "rack 7",
+	want := &pb.Scrubber{
+		Name: "dc1", Ipv4: &pb.ScrubberTarget{RouteTarget: "65001:666"}, Ipv6: &pb.ScrubberTarget{NextHop: "2001:db8:fffe::50"}, Capacity: "40Gbps",
+		HealthCheck: &pb.HealthCheck{Url: "tcp://192.0.2.50:443", Interval: durationpb.New(5 * time.Second)}, Note: "rack 7",
 	}
-	doc := &tidegatev1.Document{Document: &tidegatev1.Document_Scrubber{Scrubber: want}}
+	doc := &pb.Document{Document: &pb.Document_Scrubber{Scrubber: want}}
 	if _, err := putDocument(t, l, "scrubber", doc); err != nil {
 		t.Fatal(err)
 	}
 	if diff := cmp.Diff(want, getDocument(t, l, "Scrubber", "dc1").GetScrubber(), protocmp.Transform()); diff != "" {
 		t.Errorf("scrubber (-want +got):\n%s", diff)
 	}
-	list, err := tidegatev1.NewScrubberServiceClient(l.dial("n1", auth.Viewer, "vic")).ListScrubbers(t.Context(), &tidegatev1.ListScrubbersRequest{})
+	list, err := pb.NewScrubberServiceClient(l.dial("n1", auth.Viewer, "vic")).ListScrubbers(t.Context(), &pb.ListScrubbersRequest{})
 	if all := list.GetScrubbers(); err != nil || len(all) != 1 || all[0].GetState() != "unknown" || all[0].GetCapacityBitsPerSecond() != 40e9 {
 		t.Errorf("%v, %v", list, err)
 	}
@@ -45,7 +45,7 @@ func TestScrubberOverTheAPI(t *testing.T) {
 }
 
 // diverted adds a mitigation of customer uni-a that uses scrubber dc1, and returns it as the viewer and the customer see it.
-func diverted(t *testing.T, m *policy.Mitigation, rule string) (viewer, customer *tidegatev1.Mitigation) {
+func diverted(t *testing.T, m *policy.Mitigation, rule string) (viewer, customer *pb.Mitigation) {
 	t.Helper()
 	l := newLab(t, "n1")
 	l.load()
@@ -59,8 +59,8 @@ func diverted(t *testing.T, m *policy.Mitigation, rule string) (viewer, customer
 	if err := l.fake.Put(&policy.PutMitigation{Mitigation: m}); err != nil {
 		t.Fatal(err)
 	}
-	get := func(role auth.Role, name string) *tidegatev1.Mitigation {
-		got, err := tidegatev1.NewMitigationServiceClient(l.dial("n1", role, name)).Get(t.Context(), &tidegatev1.GetRequest{Id: "M1"})
+	get := func(role auth.Role, name string) *pb.Mitigation {
+		got, err := pb.NewMitigationServiceClient(l.dial("n1", role, name)).Get(t.Context(), &pb.GetRequest{Id: "M1"})
 		if err != nil {
 			t.Fatal(err)
 		}

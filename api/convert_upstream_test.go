@@ -10,20 +10,20 @@ import (
 
 	"github.com/tidegate/tidegate/api"
 	"github.com/tidegate/tidegate/api/auth"
-	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-func edgeRouter() *tidegatev1.Document {
-	return &tidegatev1.Document{Document: &tidegatev1.Document_Router{Router: &tidegatev1.Router{
+func edgeRouter() *pb.Document {
+	return &pb.Document{Document: &pb.Document_Router{Router: &pb.Router{
 		Name: "edge1-upstream", Address: "127.0.0.31", Asn: 65001, Carries: "upstream", DiscardIpv4: "192.0.2.1", DiscardIpv6: "100::1", MaxPrefix: 100,
 	}}}
 }
 
-func transitA() *tidegatev1.Upstream {
-	return &tidegatev1.Upstream{
+func transitA() *pb.Upstream {
+	return &pb.Upstream{
 		Name: "transit-a", Asn: 64510, Capacity: "100Gbps", Tag: "65001:9001", Communities: []string{"65535:666", "rt:64510:666"}, MaxRoutes: 100,
-		Routers: []*tidegatev1.UpstreamRouter{{Router: "edge1-upstream", Neighbour: "2001:db8::1", Interface: "xe-0/0/0", Snmp: "192.0.2.31"}},
-		Classes: []*tidegatev1.UpstreamClass{{Name: "ntp", Protocol: "udp", SourcePorts: []string{"123", "8000-8100"}, Tag: "65001:1:9002", Communities: []string{"64510:123"}}},
+		Routers: []*pb.UpstreamRouter{{Router: "edge1-upstream", Neighbour: "2001:db8::1", Interface: "xe-0/0/0", Snmp: "192.0.2.31"}},
+		Classes: []*pb.UpstreamClass{{Name: "ntp", Protocol: "udp", SourcePorts: []string{"123", "8000-8100"}, Tag: "65001:1:9002", Communities: []string{"64510:123"}}},
 	}
 }
 
@@ -35,8 +35,8 @@ func TestUpstreamOverTheAPI(t *testing.T) {
 		t.Fatal(err)
 	}
 	want := transitA()
-	document := func(u *tidegatev1.Upstream) *tidegatev1.Document {
-		return &tidegatev1.Document{Document: &tidegatev1.Document_Upstream{Upstream: u}}
+	document := func(u *pb.Upstream) *pb.Document {
+		return &pb.Document{Document: &pb.Document_Upstream{Upstream: u}}
 	}
 	if r, err := putDocument(t, l, "upstream", document(want)); err != nil || len(r.GetPlan().GetCautions()) > 0 {
 		t.Fatalf("%v, %v", r, err)
@@ -57,25 +57,25 @@ func TestUpstreamOverTheAPI(t *testing.T) {
 
 	full := transitA()
 	full.Capacity, full.Rpki = "", "origin"
-	plan, err := tidegatev1.NewInventoryServiceClient(l.dial("n1", auth.Viewer, "eve")).Plan(t.Context(), &tidegatev1.PlanRequest{Documents: []*tidegatev1.Document{document(full)}})
+	plan, err := pb.NewInventoryServiceClient(l.dial("n1", auth.Viewer, "eve")).Plan(t.Context(), &pb.PlanRequest{Documents: []*pb.Document{document(full)}})
 	if err != nil || len(plan.GetPlan().GetCautions()) != 2 || !strings.Contains(plan.GetPlan().GetCautions()[0], "capacity: 100Gbps") {
 		t.Errorf("%v, %v; want cautions about the capacity and RPKI", plan, err)
 	}
 
 	for _, row := range []struct {
 		name   string
-		change func(*tidegatev1.Upstream)
+		change func(*pb.Upstream)
 		want   string
 	}{
-		{"packets", func(u *tidegatev1.Upstream) { u.Capacity = "5kpps" }, `capacity: "5kpps" is a rate of packets`},
-		{"a link of 100 bits", func(u *tidegatev1.Upstream) { u.Capacity = "100" }, "capacity: 100bps is not a plausible capacity for transit circuits of a provider"},
-		{"/300", func(u *tidegatev1.Upstream) { u.LongestIpv4 = 300 }, "longest_ipv4: 300 is too great"},
-		{"no protocol", func(u *tidegatev1.Upstream) { u.Classes[0].Protocol = "" }, "classes[0].protocol: the protocol is missing"},
-		{"a misspelt protocol", func(u *tidegatev1.Upstream) { u.Classes[0].Protocol = "upd" }, `classes[0].protocol: "upd" is not a protocol`},
-		{"a misspelt port", func(u *tidegatev1.Upstream) { u.Classes[0].DestinationPorts = []string{"x"} }, `classes[0].destination_ports[0]: "x" is neither a number`},
-		{"a neighbour that is none", func(u *tidegatev1.Upstream) { u.Routers[0].Neighbour = "transit" }, `routers[0].neighbour: "transit" is not an IP address`},
+		{"packets", func(u *pb.Upstream) { u.Capacity = "5kpps" }, `capacity: "5kpps" is a rate of packets`},
+		{"a link of 100 bits", func(u *pb.Upstream) { u.Capacity = "100" }, "capacity: 100bps is not a plausible capacity for transit circuits of a provider"},
+		{"/300", func(u *pb.Upstream) { u.LongestIpv4 = 300 }, "longest_ipv4: 300 is too great"},
+		{"no protocol", func(u *pb.Upstream) { u.Classes[0].Protocol = "" }, "classes[0].protocol: the protocol is missing"},
+		{"a misspelt protocol", func(u *pb.Upstream) { u.Classes[0].Protocol = "upd" }, `classes[0].protocol: "upd" is not a protocol`},
+		{"a misspelt port", func(u *pb.Upstream) { u.Classes[0].DestinationPorts = []string{"x"} }, `classes[0].destination_ports[0]: "x" is neither a number`},
+		{"a neighbour that is none", func(u *pb.Upstream) { u.Routers[0].Neighbour = "transit" }, `routers[0].neighbour: "transit" is not an IP address`},
 	} {
-		bad, _ := proto.Clone(want).(*tidegatev1.Upstream)
+		bad, _ := proto.Clone(want).(*pb.Upstream)
 		row.change(bad)
 		_, err := putDocument(t, l, row.name, document(bad))
 		var got []string

@@ -20,7 +20,7 @@ import (
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/reason"
-	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 // Domain is the domain of the ErrorInfo of every refusal.
@@ -241,10 +241,10 @@ func refusal(d decide.Decision, details ...protoadapt.MessageV1) error {
 }
 
 // FieldViolations returns the violations that a status error of this API carries, for clients.
-func FieldViolations(err error) []*tidegatev1.FieldViolation {
-	var out []*tidegatev1.FieldViolation
+func FieldViolations(err error) []*pb.FieldViolation {
+	var out []*pb.FieldViolation
 	for _, d := range status.Convert(err).Details() {
-		if f, ok := d.(*tidegatev1.FieldViolation); ok {
+		if f, ok := d.(*pb.FieldViolation); ok {
 			out = append(out, f)
 		}
 	}

@@ -16,7 +16,7 @@ import (
 	"github.com/tidegate/tidegate/controller"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/decide"
-	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 // message is a pointer to a response.
@@ -36,7 +36,7 @@ func onLeader[T any, P message[T]](ctx context.Context, s *Server, method string
 	if err := s.forward(ctx, follower, method, req, out); err != nil {
 		return nil, err
 	}
-	if w, ok := any(out).(interface{ GetWrite() *tidegatev1.WriteInfo }); ok {
+	if w, ok := any(out).(interface{ GetWrite() *pb.WriteInfo }); ok {
 		s.follow(ctx, policy.Index(w.GetWrite().GetIndex()))
 	}
 	return out, nil
@@ -128,7 +128,7 @@ var (
 // lastAnswerTime is how long a leader that was replaced may take to answer what it was sent before. Signals get a shorter wait: they are
 // urgent, and this node sends them to the new leader by itself.
 func lastAnswerTime(method string) time.Duration {
-	if method == tidegatev1.SignalService_Report_FullMethodName {
+	if method == pb.SignalService_Report_FullMethodName {
 		return lookForLeader
 	}
 	return 500 * time.Millisecond
@@ -201,10 +201,10 @@ func (s *Server) carryOut(ctx context.Context, v *convert.Violations, w write, r
 }
 
 // readInfo says what an answer from the state s was made from.
-func (s *Server) readInfo(st *policy.State) *tidegatev1.ReadInfo {
+func (s *Server) readInfo(st *policy.State) *pb.ReadInfo {
 	now := s.ctrl.Status()
 	age := now.SinceLeaderContact
-	info := &tidegatev1.ReadInfo{Index: uint64(st.Index()), Node: now.NodeID}
+	info := &pb.ReadInfo{Index: uint64(st.Index()), Node: now.NodeID}
 	// Never heard of a leader: as old as the process.
 	if age < 0 {
 		info.NoLeaderSinceStart = !now.Leader
@@ -220,8 +220,8 @@ func (s *Server) readInfo(st *policy.State) *tidegatev1.ReadInfo {
 
 // writeInfo says what a write did to the log. A decision without changes has no entry: the index of its outcome is that
 // of the state that it was judged on.
-func writeInfo(out controller.Outcome) *tidegatev1.WriteInfo {
-	info := &tidegatev1.WriteInfo{RepeatedRequest: out.Repeated}
+func writeInfo(out controller.Outcome) *pb.WriteInfo {
+	info := &pb.WriteInfo{RepeatedRequest: out.Repeated}
 	if out.Repeated || len(out.Decision.Changes) > 0 {
 		info.Index = uint64(out.Index)
 	}

@@ -14,7 +14,7 @@ import (
 	"github.com/tidegate/tidegate/api/auth"
 	"github.com/tidegate/tidegate/controller"
 	"github.com/tidegate/tidegate/integration/faketime"
-	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 // frozen is a connection to a node that keeps it and answers nothing.
@@ -33,9 +33,9 @@ func (frozen) NewStream(ctx context.Context, _ *grpc.StreamDesc, _ string, _ ...
 // TestForwardedToAFrozenLeader: who waits for a leader that stands still is sent away as soon as another one leads. A large network's
 // documents take time at a leader that works, too.
 func TestForwardedToAFrozenLeader(t *testing.T) {
-	long := &tidegatev1.Document{Document: &tidegatev1.Document_ProtectedBlock{ProtectedBlock: &tidegatev1.ProtectedBlock{Note: strings.Repeat("x", PartSize)}}}
-	const apply, report = tidegatev1.InventoryService_Apply_FullMethodName, tidegatev1.SignalService_Report_FullMethodName
-	many := &tidegatev1.ApplyRequest{Documents: []*tidegatev1.Document{long}}
+	long := &pb.Document{Document: &pb.Document_ProtectedBlock{ProtectedBlock: &pb.ProtectedBlock{Note: strings.Repeat("x", PartSize)}}}
+	const apply, report = pb.InventoryService_Apply_FullMethodName, pb.SignalService_Report_FullMethodName
+	many := &pb.ApplyRequest{Documents: []*pb.Document{long}}
 	for _, row := range []struct {
 		name   string
 		leads  string // after two seconds
@@ -43,11 +43,11 @@ func TestForwardedToAFrozenLeader(t *testing.T) {
 		method string
 		req    any
 	}{
-		{"another node leads", "n3", 3 * time.Second, apply, &tidegatev1.ApplyRequest{}},
-		{"nobody leads", "", 10 * time.Second, apply, &tidegatev1.ApplyRequest{}},
+		{"another node leads", "n3", 3 * time.Second, apply, &pb.ApplyRequest{}},
+		{"nobody leads", "", 10 * time.Second, apply, &pb.ApplyRequest{}},
 		{"very many documents", "", time.Minute, apply, many},
 		{"very many documents, and another node leads", "n3", 3 * time.Second, apply, many},
-		{"signals, and another node leads", "n3", 2050 * time.Millisecond, report, &tidegatev1.ReportRequest{}},
+		{"signals, and another node leads", "n3", 2050 * time.Millisecond, report, &pb.ReportRequest{}},
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			faketime.Test(t, func(t *testing.T) {
@@ -63,7 +63,7 @@ func TestForwardedToAFrozenLeader(t *testing.T) {
 				start := time.Now()
 				time.AfterFunc(2*time.Second, func() { cluster.Lead(row.leads) })
 				leader, _, known := s.ctrl.Leader()
-				err = s.forward(ctx, &controller.NotLeaderError{Leader: leader, Known: known}, row.method, row.req, &tidegatev1.ApplyResponse{})
+				err = s.forward(ctx, &controller.NotLeaderError{Leader: leader, Known: known}, row.method, row.req, &pb.ApplyResponse{})
 				if took := time.Since(start); ErrorReason(err) != ReasonNoLeader || took < row.within/2 || took > row.within {
 					t.Errorf("after %s: %v", took, err)
 				}

@@ -15,7 +15,7 @@ import (
 	"github.com/tidegate/tidegate/internal/impact"
 	"github.com/tidegate/tidegate/internal/incident/analyzer"
 	"github.com/tidegate/tidegate/policy"
-	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 const (
@@ -36,12 +36,12 @@ type impacts struct {
 }
 
 type keptImpact struct {
-	*tidegatev1.Impact
+	*pb.Impact
 	until time.Time
 }
 
 // impact is what the rules of m would take of recent traffic; nil if there is no rule, or no flow store.
-func (s *Server) impact(ctx context.Context, st *policy.State, m *policy.Mitigation) *tidegatev1.Impact {
+func (s *Server) impact(ctx context.Context, st *policy.State, m *policy.Mitigation) *pb.Impact {
 	store, ok := s.deps.Flows.(flow.Sampler)
 	if !ok || m == nil || len(m.Rules) == 0 || m.Phase == policy.Over {
 		return nil
@@ -60,11 +60,11 @@ func (s *Server) impact(ctx context.Context, st *policy.State, m *policy.Mitigat
 	defer cancel()
 	q := queryOf(st, m, first)
 	q.Before, q.Beside = inForce(st, m, q.Space)
-	out, unknown := analyzer.Ask(ctx, s.impacts.limiter, func() (*tidegatev1.Impact, error) {
+	out, unknown := analyzer.Ask(ctx, s.impacts.limiter, func() (*pb.Impact, error) {
 		return s.scheduler.Session(m.Targets, first).Preview(ctx, q, now)
 	})
 	if unknown != "" {
-		out = &tidegatev1.Impact{Unknown: unknown}
+		out = &pb.Impact{Unknown: unknown}
 	} else {
 		if c, ok := st.Customer(m.Customer); ok {
 			out.CustomerName = c.Name
@@ -119,7 +119,7 @@ func (s *Server) firstReport(st *policy.State, m *policy.Mitigation) (first time
 	return first
 }
 
-func (i *impacts) known(key string, now time.Time) *tidegatev1.Impact {
+func (i *impacts) known(key string, now time.Time) *pb.Impact {
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	if k := i.kept[key]; now.Before(k.until) {
@@ -128,7 +128,7 @@ func (i *impacts) known(key string, now time.Time) *tidegatev1.Impact {
 	return nil
 }
 
-func (i *impacts) keep(key string, v *tidegatev1.Impact, now time.Time) {
+func (i *impacts) keep(key string, v *pb.Impact, now time.Time) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	maps.DeleteFunc(i.kept, func(_ string, k keptImpact) bool { return !now.Before(k.until) })

@@ -12,7 +12,7 @@ import (
 	"github.com/tidegate/tidegate/api/auth"
 	"github.com/tidegate/tidegate/internal/flow"
 	"github.com/tidegate/tidegate/internal/impact"
-	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 // steady is a period of unchanging traffic to an address, a multiple of 4 Mbit/s.
@@ -41,13 +41,13 @@ func TestImpact(t *testing.T) {
 		return steady(q, netip.MustParseAddr("203.0.113.8"), 17, 1), nil
 	}
 	l.flows.answer.Store(&answer)
-	preview := func(targets string, with bool) (p *tidegatev1.PreviewResponse) {
+	preview := func(targets string, with bool) (p *pb.PreviewResponse) {
 		t.Helper()
 		req := wide("", false)
 		req.Targets = strings.Fields(targets)
 		for range 3 { // on a busy machine the store may answer too late: it is asked again a minute later
 			var err error
-			if p, err = m.Preview(t.Context(), &tidegatev1.PreviewRequest{Start: req, WithImpact: with}); err != nil {
+			if p, err = m.Preview(t.Context(), &pb.PreviewRequest{Start: req, WithImpact: with}); err != nil {
 				t.Fatal(err)
 			}
 			if hangs.Load() || p.GetImpact().GetUnknown() != "the flow store did not answer" {
@@ -67,7 +67,7 @@ func TestImpact(t *testing.T) {
 	if _, err := m.Start(t.Context(), wide("s", false)); err != nil {
 		t.Fatal(err)
 	}
-	shown, err := a.GetApproval(t.Context(), &tidegatev1.GetApprovalRequest{Id: "M1", WithImpact: true})
+	shown, err := a.GetApproval(t.Context(), &pb.GetApprovalRequest{Id: "M1", WithImpact: true})
 	if err != nil || shown.GetImpact().GetTaken().GetHigh() == 0 {
 		t.Errorf("%v, %v", shown.GetImpact(), err)
 	}
@@ -100,7 +100,7 @@ func TestImpactIsCached(t *testing.T) {
 	l.flows.answer.Store(&answer)
 	refresh := func() string {
 		t.Helper()
-		shown, err := a.GetApproval(t.Context(), &tidegatev1.GetApprovalRequest{Id: "M1", WithImpact: true})
+		shown, err := a.GetApproval(t.Context(), &pb.GetApprovalRequest{Id: "M1", WithImpact: true})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -125,9 +125,9 @@ func TestImpactIsCached(t *testing.T) {
 func TestMaxCollateral(t *testing.T) {
 	l := newLab(t, "n1", "n2")
 	l.load()
-	if _, err := tidegatev1.NewInventoryServiceClient(l.dial("n1", auth.Admin, "root")).Apply(t.Context(), &tidegatev1.ApplyRequest{
-		RequestId: "careful", Reason: "test", Documents: []*tidegatev1.Document{{Document: &tidegatev1.Document_Policy{Policy: &tidegatev1.Policy{
-			Name: "careful", Priority: 100, Vectors: []string{"ack_flood"}, MaxCollateral: 1, Action: &tidegatev1.Action{Discard: true},
+	if _, err := pb.NewInventoryServiceClient(l.dial("n1", auth.Admin, "root")).Apply(t.Context(), &pb.ApplyRequest{
+		RequestId: "careful", Reason: "test", Documents: []*pb.Document{{Document: &pb.Document_Policy{Policy: &pb.Policy{
+			Name: "careful", Priority: 100, Vectors: []string{"ack_flood"}, MaxCollateral: 1, Action: &pb.Action{Discard: true},
 		}}}},
 	}); err != nil {
 		t.Fatal(err)
@@ -140,24 +140,24 @@ func TestMaxCollateral(t *testing.T) {
 		}
 		l.flows.answer.Store(&f)
 	}
-	detector := tidegatev1.NewSignalServiceClient(l.dial("n2", auth.Detector, "fnm-1"))
-	report := func(signals ...*tidegatev1.Signal) string {
+	detector := pb.NewSignalServiceClient(l.dial("n2", auth.Detector, "fnm-1"))
+	report := func(signals ...*pb.Signal) string {
 		t.Helper()
-		r, err := detector.Report(t.Context(), &tidegatev1.ReportRequest{Signals: signals})
+		r, err := detector.Report(t.Context(), &pb.ReportRequest{Signals: signals})
 		if err != nil {
 			t.Fatal(err)
 		}
 		var out []string
 		for _, v := range r.GetVerdicts() {
 			out = append(out, strings.TrimPrefix(v.GetKind().String(), "VERDICT_KIND_"))
-			if v.GetKind() == tidegatev1.VerdictKind_VERDICT_KIND_PENDING {
+			if v.GetKind() == pb.VerdictKind_VERDICT_KIND_PENDING {
 				out = append(out, v.GetText())
 			}
 		}
 		return strings.Join(out, " ")
 	}
-	signal := func(id, vector, target string) *tidegatev1.Signal {
-		return &tidegatev1.Signal{AttackId: id, Seq: 1, Kind: tidegatev1.SignalKind_SIGNAL_KIND_START, Targets: []string{target}, Vector: vector}
+	signal := func(id, vector, target string) *pb.Signal {
+		return &pb.Signal{AttackId: id, Seq: 1, Kind: pb.SignalKind_SIGNAL_KIND_START, Targets: []string{target}, Vector: vector}
 	}
 	// flood reports an attack, and others until the store has answered in time: a signal waits for it for 300 ms only.
 	flood := func(id string, host int) string {

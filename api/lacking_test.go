@@ -8,7 +8,7 @@ import (
 	"github.com/tidegate/tidegate/api/auth"
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/bgp/wanted"
-	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 // A session that is up and does not carry what it should says so, and what to activate.
@@ -39,7 +39,7 @@ func TestPeersSayWhatIsNotCarried(t *testing.T) {
 	for _, r := range rows {
 		t.Run(r.name, func(t *testing.T) {
 			l.nodes["n1"].ctrl.Speaker = func() wanted.Status { return wanted.Status{Sessions: []wanted.SessionStatus{r.session}} }
-			got, err := tidegatev1.NewRuleServiceClient(l.dial("n1", auth.Viewer, "v")).ListPeers(t.Context(), &tidegatev1.ListPeersRequest{})
+			got, err := pb.NewRuleServiceClient(l.dial("n1", auth.Viewer, "v")).ListPeers(t.Context(), &pb.ListPeersRequest{})
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -12,21 +12,21 @@ import (
 	"github.com/tidegate/tidegate/api"
 	"github.com/tidegate/tidegate/api/auth"
 	"github.com/tidegate/tidegate/policy/reason"
-	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 // climbing is a policy with a ladder of two steps.
-func climbing() *tidegatev1.Policy {
-	return &tidegatev1.Policy{Name: "climbing", Priority: 9, Vectors: []string{"ntp_amplification"}, Quiet: durationpb.New(2 * time.Minute), Relax: "auto", Ladder: []*tidegatev1.Step{
-		{Action: &tidegatev1.Action{Rate: "8Mbps"}},
-		{Action: &tidegatev1.Action{Discard: true}, After: durationpb.New(3 * time.Minute), MinConfidence: 0.5},
+func climbing() *pb.Policy {
+	return &pb.Policy{Name: "climbing", Priority: 9, Vectors: []string{"ntp_amplification"}, Quiet: durationpb.New(2 * time.Minute), Relax: "auto", Ladder: []*pb.Step{
+		{Action: &pb.Action{Rate: "8Mbps"}},
+		{Action: &pb.Action{Discard: true}, After: durationpb.New(3 * time.Minute), MinConfidence: 0.5},
 	}}
 }
 
-func putPolicy(t *testing.T, l *lab, id string, p *tidegatev1.Policy) error {
+func putPolicy(t *testing.T, l *lab, id string, p *pb.Policy) error {
 	t.Helper()
-	_, err := tidegatev1.NewInventoryServiceClient(l.dial("n1", auth.Admin, "root")).Apply(t.Context(), &tidegatev1.ApplyRequest{
-		RequestId: id, Reason: "test", Documents: []*tidegatev1.Document{{Document: &tidegatev1.Document_Policy{Policy: p}}},
+	_, err := pb.NewInventoryServiceClient(l.dial("n1", auth.Admin, "root")).Apply(t.Context(), &pb.ApplyRequest{
+		RequestId: id, Reason: "test", Documents: []*pb.Document{{Document: &pb.Document_Policy{Policy: p}}},
 	})
 	return err
 }
@@ -38,24 +38,24 @@ func TestLadder(t *testing.T) {
 	if err := putPolicy(t, l, "climbing", climbing()); err != nil {
 		t.Fatal(err)
 	}
-	got, err := tidegatev1.NewInventoryServiceClient(l.dial("n1", auth.Viewer, "eve")).GetDocument(t.Context(),
-		&tidegatev1.GetDocumentRequest{Ref: &tidegatev1.DocumentRef{Kind: "Policy", Name: "climbing"}})
+	got, err := pb.NewInventoryServiceClient(l.dial("n1", auth.Viewer, "eve")).GetDocument(t.Context(),
+		&pb.GetDocumentRequest{Ref: &pb.DocumentRef{Kind: "Policy", Name: "climbing"}})
 	if err != nil {
 		t.Fatal(err)
 	}
 	if diff := cmp.Diff(climbing(), got.GetDocument().GetPolicy(), protocmp.Transform()); diff != "" {
 		t.Errorf("(-want +got):\n%s", diff)
 	}
-	detector := tidegatev1.NewSignalServiceClient(l.dial("n1", auth.Detector, "fnm"))
+	detector := pb.NewSignalServiceClient(l.dial("n1", auth.Detector, "fnm"))
 	for i, id := range []string{"a", "b"} {
-		r, err := detector.Report(t.Context(), &tidegatev1.ReportRequest{Signals: []*tidegatev1.Signal{{
-			AttackId: id, Seq: 1, Kind: tidegatev1.SignalKind_SIGNAL_KIND_START, Targets: []string{"203.0.113.9/32"}, Vector: "ntp_amplification",
+		r, err := detector.Report(t.Context(), &pb.ReportRequest{Signals: []*pb.Signal{{
+			AttackId: id, Seq: 1, Kind: pb.SignalKind_SIGNAL_KIND_START, Targets: []string{"203.0.113.9/32"}, Vector: "ntp_amplification",
 		}}})
 		if err != nil || r.GetVerdicts()[0].GetMitigation() != "M1" {
 			t.Fatalf("signal %d: %v, %v", i, r, err)
 		}
 	}
-	m, err := tidegatev1.NewMitigationServiceClient(l.dial("n1", auth.Viewer, "eve")).Get(t.Context(), &tidegatev1.GetRequest{Id: "M1"})
+	m, err := pb.NewMitigationServiceClient(l.dial("n1", auth.Viewer, "eve")).Get(t.Context(), &pb.GetRequest{Id: "M1"})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -83,15 +83,15 @@ func TestNoStepByHandOnly(t *testing.T) {
 	if err := putPolicy(t, l, "climbing", climbing()); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := tidegatev1.NewSignalServiceClient(l.dial("n1", auth.Detector, "fnm")).Report(t.Context(), &tidegatev1.ReportRequest{Signals: []*tidegatev1.Signal{{
-		AttackId: "a", Seq: 1, Kind: tidegatev1.SignalKind_SIGNAL_KIND_START, Targets: []string{"203.0.113.9/32"}, Vector: "ntp_amplification",
+	if _, err := pb.NewSignalServiceClient(l.dial("n1", auth.Detector, "fnm")).Report(t.Context(), &pb.ReportRequest{Signals: []*pb.Signal{{
+		AttackId: "a", Seq: 1, Kind: pb.SignalKind_SIGNAL_KIND_START, Targets: []string{"203.0.113.9/32"}, Vector: "ntp_amplification",
 	}}}); err != nil {
 		t.Fatal(err)
 	}
-	inventory := tidegatev1.NewInventoryServiceClient(l.dial("n1", auth.Admin, "root"))
-	mitigations := tidegatev1.NewMitigationServiceClient(l.dial("n1", auth.Viewer, "eve"))
-	shown := func() *tidegatev1.Mitigation {
-		r, err := mitigations.Get(t.Context(), &tidegatev1.GetRequest{Id: "M1"})
+	inventory := pb.NewInventoryServiceClient(l.dial("n1", auth.Admin, "root"))
+	mitigations := pb.NewMitigationServiceClient(l.dial("n1", auth.Viewer, "eve"))
+	shown := func() *pb.Mitigation {
+		r, err := mitigations.Get(t.Context(), &pb.GetRequest{Id: "M1"})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -101,12 +101,12 @@ func TestNoStepByHandOnly(t *testing.T) {
 	if before.GetNextStep() == nil || before.GetBlocked() != "" {
 		t.Fatalf("next step %v, blocked by %q", before.GetNextStep(), before.GetBlocked())
 	}
-	owner, err := inventory.GetDocument(t.Context(), &tidegatev1.GetDocumentRequest{Ref: &tidegatev1.DocumentRef{Kind: "Customer", Name: before.GetCustomer()}})
+	owner, err := inventory.GetDocument(t.Context(), &pb.GetDocumentRequest{Ref: &pb.DocumentRef{Kind: "Customer", Name: before.GetCustomer()}})
 	if err != nil {
 		t.Fatal(err)
 	}
 	owner.GetDocument().GetCustomer().Mitigation = "manual"
-	if _, err := inventory.Apply(t.Context(), &tidegatev1.ApplyRequest{RequestId: "manual", Reason: "test", Documents: []*tidegatev1.Document{owner.GetDocument()}}); err != nil {
+	if _, err := inventory.Apply(t.Context(), &pb.ApplyRequest{RequestId: "manual", Reason: "test", Documents: []*pb.Document{owner.GetDocument()}}); err != nil {
 		t.Fatal(err)
 	}
 	if m := shown(); m.GetNextStep() != nil || m.GetNext() != 0 || m.GetBlockedCode() != string(reason.CustomerOptedOut) || !strings.Contains(m.GetBlocked(), "manually only") {
@@ -121,24 +121,24 @@ func TestEndingIsShown(t *testing.T) {
 	if err := putPolicy(t, l, "climbing", climbing()); err != nil {
 		t.Fatal(err)
 	}
-	detector := tidegatev1.NewSignalServiceClient(l.dial("n1", auth.Detector, "fnm"))
-	for _, sig := range []*tidegatev1.Signal{
-		{AttackId: "a", Seq: 1, Kind: tidegatev1.SignalKind_SIGNAL_KIND_START, Targets: []string{"203.0.113.9/32"}, Vector: "ntp_amplification"},
-		{AttackId: "a", Seq: 2, Kind: tidegatev1.SignalKind_SIGNAL_KIND_END},
+	detector := pb.NewSignalServiceClient(l.dial("n1", auth.Detector, "fnm"))
+	for _, sig := range []*pb.Signal{
+		{AttackId: "a", Seq: 1, Kind: pb.SignalKind_SIGNAL_KIND_START, Targets: []string{"203.0.113.9/32"}, Vector: "ntp_amplification"},
+		{AttackId: "a", Seq: 2, Kind: pb.SignalKind_SIGNAL_KIND_END},
 	} {
-		if _, err := detector.Report(t.Context(), &tidegatev1.ReportRequest{Signals: []*tidegatev1.Signal{sig}}); err != nil {
+		if _, err := detector.Report(t.Context(), &pb.ReportRequest{Signals: []*pb.Signal{sig}}); err != nil {
 			t.Fatal(err)
 		}
 	}
-	client := tidegatev1.NewMitigationServiceClient(l.dial("n1", auth.Operator, "alice"))
-	list, err := client.List(t.Context(), &tidegatev1.ListRequest{})
+	client := pb.NewMitigationServiceClient(l.dial("n1", auth.Operator, "alice"))
+	list, err := client.List(t.Context(), &pb.ListRequest{})
 	if err != nil || len(list.GetMitigations()) != 1 {
 		t.Fatalf("%v, %v", list, err)
 	}
 	if m := list.GetMitigations()[0]; m.GetPhase() != "ending" || m.GetEndsAt() == nil || len(m.GetRouters()) == 0 {
 		t.Errorf("phase %s until %v, routers %v", m.GetPhase(), m.GetEndsAt(), m.GetRouters())
 	}
-	r, err := client.Withdraw(t.Context(), &tidegatev1.WithdrawRequest{RequestId: "w", Reason: "quiet enough", Id: "M1"})
+	r, err := client.Withdraw(t.Context(), &pb.WithdrawRequest{RequestId: "w", Reason: "quiet enough", Id: "M1"})
 	if err != nil || r.GetMitigation().GetPhase() != "over" {
 		t.Errorf("%v, %v", r, err)
 	}
@@ -150,8 +150,8 @@ func TestLadderIsReadWhole(t *testing.T) {
 	l.load()
 	bad := climbing()
 	bad.Ladder[0].After = durationpb.New(0) // may be written
-	bad.Ladder[1].Action = &tidegatev1.Action{Rate: "0bps"}
-	bad.Ladder = append(bad.Ladder, &tidegatev1.Step{After: durationpb.New(-time.Second)})
+	bad.Ladder[1].Action = &pb.Action{Rate: "0bps"}
+	bad.Ladder = append(bad.Ladder, &pb.Step{After: durationpb.New(-time.Second)})
 	var fields []string
 	for _, f := range api.FieldViolations(putPolicy(t, l, "bad", bad)) {
 		fields = append(fields, f.GetField())

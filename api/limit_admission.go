@@ -11,7 +11,7 @@ import (
 	"google.golang.org/grpc/tap"
 
 	"github.com/tidegate/tidegate/api/auth"
-	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 // admittedKey marks a call that admit has counted.
@@ -83,12 +83,12 @@ func (s *Server) admits(ctx context.Context, who credentials.AuthInfo, authoriza
 
 // takesDocuments reports whether the requests of a method are long: the documents of a whole network.
 func takesDocuments(method string) bool {
-	return method == tidegatev1.InventoryService_Apply_FullMethodName || method == tidegatev1.InventoryService_Plan_FullMethodName || comesInParts(method)
+	return method == pb.InventoryService_Apply_FullMethodName || method == pb.InventoryService_Plan_FullMethodName || comesInParts(method)
 }
 
 // comesInParts reports whether a method takes one request, though in several messages.
 func comesInParts(method string) bool {
-	return method == tidegatev1.InventoryService_ApplyParts_FullMethodName || method == tidegatev1.InventoryService_PlanParts_FullMethodName
+	return method == pb.InventoryService_ApplyParts_FullMethodName || method == pb.InventoryService_PlanParts_FullMethodName
 }
 
 // tooHeavy is the answer to a message that would take too much memory.

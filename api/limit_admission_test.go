@@ -16,7 +16,7 @@ import (
 
 	"github.com/tidegate/tidegate/api/auth"
 	"github.com/tidegate/tidegate/api/gateway"
-	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 // TestRefusedBeforeTheBody: who may not call is told so while nothing of the message has come, over gRPC and HTTP alike.
@@ -53,9 +53,9 @@ func TestRefusedBeforeTheBody(t *testing.T) {
 			if row.role == "" {
 				return // the handshake turns it away
 			}
-			stream, err := l.dial("n1", row.role, "eve").NewStream(ctx, &grpc.StreamDesc{ClientStreams: true}, tidegatev1.InventoryService_Apply_FullMethodName)
+			stream, err := l.dial("n1", row.role, "eve").NewStream(ctx, &grpc.StreamDesc{ClientStreams: true}, pb.InventoryService_Apply_FullMethodName)
 			if err == nil {
-				err = stream.RecvMsg(&tidegatev1.ApplyResponse{})
+				err = stream.RecvMsg(&pb.ApplyResponse{})
 			}
 			if status.Code(err) != row.grpc {
 				t.Errorf("gRPC answered %v, want %v", err, row.grpc)

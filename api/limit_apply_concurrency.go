@@ -12,7 +12,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/tidegate/tidegate/api/auth"
-	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 // A plan or an apply with many documents takes much memory, from when it is decoded until it is answered. So there is one at a time for
@@ -29,7 +29,7 @@ const undecoded = 0
 // waits reports whether a message is to be decoded by Server.decode.
 func waits(m proto.Message, size, weight int) bool {
 	switch m.(type) {
-	case *tidegatev1.PlanRequest, *tidegatev1.ApplyRequest:
+	case *pb.PlanRequest, *pb.ApplyRequest:
 		return size > PartSize || weight > longWeight
 	default:
 		return false

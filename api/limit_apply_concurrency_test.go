@@ -15,7 +15,7 @@ import (
 	"github.com/tidegate/tidegate/api"
 	"github.com/tidegate/tidegate/api/auth"
 	"github.com/tidegate/tidegate/api/gateway"
-	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 // atOnce makes calls at the same time and returns their errors.
@@ -68,7 +68,7 @@ func TestGreedyPrincipal(t *testing.T) {
 	var calls []func() error
 	for i := range open {
 		calls = append(calls, func() error {
-			return conn.Invoke(t.Context(), tidegatev1.InventoryService_Plan_FullMethodName, documents, nil, grpc.ForceCodecV2(rawCodec{}))
+			return conn.Invoke(t.Context(), pb.InventoryService_Plan_FullMethodName, documents, nil, grpc.ForceCodecV2(rawCodec{}))
 		}, planJSON(t, web, url, text, i%2 == 0))
 	}
 	var errs []error
@@ -90,7 +90,7 @@ func TestGreedyPrincipal(t *testing.T) {
 func TestLongRequestsByEachWay(t *testing.T) {
 	l := newLab(t, "n1", "n2")
 	l.load()
-	long := &tidegatev1.PlanRequest{Documents: manyCustomers(1)} // and a long field that no node knows: that takes no time
+	long := &pb.PlanRequest{Documents: manyCustomers(1)} // and a long field that no node knows: that takes no time
 	long.ProtoReflect().SetUnknown([]byte(field(1000, strings.Repeat("x", 2*api.PartSize))))
 	const short = `{"documents":[{"customer":{"id":"one","name":"One","official":["10.1.0.0/24"]}}]}`
 	text := short + strings.Repeat(" ", 2*api.PartSize)
@@ -100,14 +100,14 @@ func TestLongRequestsByEachWay(t *testing.T) {
 		conn, url := l.dial(node, auth.Admin, "root"), l.rest(node, gateway.Config{})
 		calls = append(calls,
 			func() error {
-				r, err := tidegatev1.NewInventoryServiceClient(conn).Plan(t.Context(), long)
+				r, err := pb.NewInventoryServiceClient(conn).Plan(t.Context(), long)
 				if n := len(r.GetPlan().GetAdded()); err == nil && n != 1 {
 					err = fmt.Errorf("planned are %d documents", n)
 				}
 				return err
 			},
 			func() error {
-				return api.Invoke(t.Context(), conn, tidegatev1.InventoryService_Plan_FullMethodName, long, &tidegatev1.PlanResponse{})
+				return api.Invoke(t.Context(), conn, pb.InventoryService_Plan_FullMethodName, long, &pb.PlanResponse{})
 			},
 			planJSON(t, web, url+"/v1/documents:plan", text, true),
 			planJSON(t, web, url+"/v1/documents:plan", text, false),
@@ -118,16 +118,16 @@ func TestLongRequestsByEachWay(t *testing.T) {
 		t.Error(err)
 	}
 
-	idle, err := tidegatev1.NewInventoryServiceClient(l.dial("n1", auth.Admin, "root")).PlanParts(t.Context())
+	idle, err := pb.NewInventoryServiceClient(l.dial("n1", auth.Admin, "root")).PlanParts(t.Context())
 	if err == nil {
-		err = idle.Send(&tidegatev1.PlanPartsRequest{Part: &tidegatev1.PlanRequest{Documents: manyCustomers(1)}})
+		err = idle.Send(&pb.PlanPartsRequest{Part: &pb.PlanRequest{Documents: manyCustomers(1)}})
 	}
 	if err != nil {
 		t.Fatal(err)
 	}
 	url := l.rest("n1", gateway.Config{}) + "/v1/documents:plan"
 	err = errors.Join(atOnce(planJSON(t, web, url, short, true), planJSON(t, web, url, short, false), func() error {
-		_, err := tidegatev1.NewInventoryServiceClient(l.dial("n1", auth.Admin, "root")).Plan(t.Context(), &tidegatev1.PlanRequest{Documents: manyCustomers(1)})
+		_, err := pb.NewInventoryServiceClient(l.dial("n1", auth.Admin, "root")).Plan(t.Context(), &pb.PlanRequest{Documents: manyCustomers(1)})
 		return err
 	})...)
 	if err != nil {

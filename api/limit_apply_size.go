@@ -9,7 +9,7 @@ import (
 
 	"github.com/tidegate/tidegate/controller"
 	"github.com/tidegate/tidegate/internal/config/manifest"
-	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 // The refusals of an apply past its limits.
@@ -86,7 +86,7 @@ func (s *ApplySize) Estimate(sample manifest.Sample) error {
 	}
 	text, request := NewApplySize(), NewApplySize()
 	_, _ = text.compressor.Write(sample.Text) // a counter takes everything
-	for part := range partsOf((&tidegatev1.PlanRequest{Documents: sample.Documents}).ProtoReflect()) {
+	for part := range partsOf((&pb.PlanRequest{Documents: sample.Documents}).ProtoReflect()) {
 		if err := request.addPart(part.Interface()); err != nil {
 			return err
 		}

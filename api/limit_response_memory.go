@@ -11,7 +11,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/tidegate/tidegate/api/auth"
-	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 // What the answers to one principal may take of a node's memory. Whoever asks for more waits for its own answers, and nobody else does.
@@ -27,9 +27,9 @@ const (
 // Lists reports whether the answers of a method may be long, or take much to put together.
 func Lists(method string) bool {
 	switch method {
-	case tidegatev1.MitigationService_List_FullMethodName, tidegatev1.TrafficService_ListAttacks_FullMethodName, tidegatev1.RuleService_ListRules_FullMethodName,
-		tidegatev1.InventoryService_ListDocuments_FullMethodName, tidegatev1.AuditService_List_FullMethodName,
-		tidegatev1.LinkService_ListLinks_FullMethodName, tidegatev1.LinkService_GetLinkSummary_FullMethodName, tidegatev1.ApprovalService_GetApproval_FullMethodName:
+	case pb.MitigationService_List_FullMethodName, pb.TrafficService_ListAttacks_FullMethodName, pb.RuleService_ListRules_FullMethodName,
+		pb.InventoryService_ListDocuments_FullMethodName, pb.AuditService_List_FullMethodName,
+		pb.LinkService_ListLinks_FullMethodName, pb.LinkService_GetLinkSummary_FullMethodName, pb.ApprovalService_GetApproval_FullMethodName:
 		return true
 	default:
 		return false

@@ -14,12 +14,12 @@ import (
 
 	"github.com/tidegate/tidegate/api/auth"
 	"github.com/tidegate/tidegate/integration/faketime"
-	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 // longAnswer is one of some n octets.
-func longAnswer(n int) *tidegatev1.ListResponse {
-	return &tidegatev1.ListResponse{Mitigations: []*tidegatev1.Mitigation{{Reason: strings.Repeat("x", n)}}}
+func longAnswer(n int) *pb.ListResponse {
+	return &pb.ListResponse{Mitigations: []*pb.Mitigation{{Reason: strings.Repeat("x", n)}}}
 }
 
 // Who does not read its long answers gets no more of them, and others do.
@@ -61,7 +61,7 @@ func TestAnswersLeave(t *testing.T) {
 	g := grpc.NewServer(grpc.ForceServerCodecV2(newCodec()), grpc.UnaryInterceptor(func(context.Context, any, *grpc.UnaryServerInfo, grpc.UnaryHandler) (any, error) {
 		return &unreadAnswer{longAnswer(1 << 20), func() { left <- struct{}{} }}, nil
 	}))
-	tidegatev1.RegisterMitigationServiceServer(g, tidegatev1.UnimplementedMitigationServiceServer{})
+	pb.RegisterMitigationServiceServer(g, pb.UnimplementedMitigationServiceServer{})
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -79,14 +79,14 @@ func TestAnswersLeave(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer func() { _ = conn.Close() }()
-	if _, err := tidegatev1.NewMitigationServiceClient(conn).List(t.Context(), &tidegatev1.ListRequest{}); err != nil {
+	if _, err := pb.NewMitigationServiceClient(conn).List(t.Context(), &pb.ListRequest{}); err != nil {
 		t.Fatal(err)
 	}
 	<-left
 	ctx, gone := context.WithCancel(t.Context())
-	s, err := conn.NewStream(ctx, &grpc.StreamDesc{ServerStreams: true}, tidegatev1.MitigationService_List_FullMethodName)
+	s, err := conn.NewStream(ctx, &grpc.StreamDesc{ServerStreams: true}, pb.MitigationService_List_FullMethodName)
 	if err == nil {
-		err = s.SendMsg(&tidegatev1.ListRequest{})
+		err = s.SendMsg(&pb.ListRequest{})
 	}
 	if err == nil {
 		err = s.CloseSend()

@@ -8,7 +8,7 @@ import (
 
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/inventory"
-	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 // passing estimates what a customer's rules leave of the offered load. It is not known before the harm check has seen them.
@@ -25,7 +25,7 @@ func (s *loadService) passing(st *policy.State, customer string, offered float64
 }
 
 // withDelivered returns copies of lines with the load that reaches each, the fullest first.
-func (s *loadService) withDelivered(st *policy.State, lines []*tidegatev1.LineLoad) (out []*tidegatev1.LineLoad) {
+func (s *loadService) withDelivered(st *policy.State, lines []*pb.LineLoad) (out []*pb.LineLoad) {
 	circuits := map[string]float64{}
 	unknown := map[string]bool{}
 	for _, l := range lines {
@@ -35,7 +35,7 @@ func (s *loadService) withDelivered(st *policy.State, lines []*tidegatev1.LineLo
 			unknown[c.Circuit.Name] = unknown[c.Circuit.Name] || !known
 		}
 	}
-	used := map[*tidegatev1.LineLoad]float64{}
+	used := map[*pb.LineLoad]float64{}
 	for _, cached := range lines {
 		l := proto.CloneOf(cached)
 		bits, known := s.passing(st, l.GetCustomer(), l.GetBitsPerSecond())
@@ -52,6 +52,6 @@ func (s *loadService) withDelivered(st *policy.State, lines []*tidegatev1.LineLo
 		}
 		out = append(out, l)
 	}
-	slices.SortStableFunc(out, func(a, b *tidegatev1.LineLoad) int { return cmp.Compare(used[b], used[a]) })
+	slices.SortStableFunc(out, func(a, b *pb.LineLoad) int { return cmp.Compare(used[b], used[a]) })
 	return out
 }

@@ -17,10 +17,10 @@ import (
 	"github.com/tidegate/tidegate/api"
 	"github.com/tidegate/tidegate/api/auth"
 	"github.com/tidegate/tidegate/policy/reason"
-	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-func lines(list []*tidegatev1.FieldViolation) []string {
+func lines(list []*pb.FieldViolation) []string {
 	var out []string
 	for _, f := range list {
 		out = append(out, strings.TrimPrefix(f.GetDocument()+": ", ": ")+f.GetField()+": "+f.GetProblem()+"; "+f.GetFix())
@@ -34,65 +34,65 @@ func TestBadStart(t *testing.T) {
 	l := newLab(t, "n1", "n2")
 	l.load()
 	before := l.fake.State().Index()
-	good := func() *tidegatev1.StartRequest {
-		return &tidegatev1.StartRequest{
+	good := func() *pb.StartRequest {
+		return &pb.StartRequest{
 			RequestId: "r", Reason: "flood", Targets: []string{"203.0.113.77"}, Match: "proto udp sport 53",
-			Action: &tidegatev1.Action{Discard: true}, Lifetime: durationpb.New(time.Hour),
+			Action: &pb.Action{Discard: true}, Lifetime: durationpb.New(time.Hour),
 		}
 	}
 	for _, row := range []struct {
 		name   string
-		change func(*tidegatev1.StartRequest)
+		change func(*pb.StartRequest)
 		want   string // the violations, or the code of the refusal
 	}{
-		{"no request id", func(r *tidegatev1.StartRequest) { r.RequestId = "" }, "request_id: it is missing; choose a new one, such as a UUID, and use it again to repeat the same request"},
-		{"long request id", func(r *tidegatev1.StartRequest) { r.RequestId = strings.Repeat("x", 129) }, "request_id: it has 129 bytes; use at most 128"},
-		{"no reason", func(r *tidegatev1.StartRequest) { r.Reason = " " }, "reason: it is missing; say why, for those who look at it later"},
-		{"long reason", func(r *tidegatev1.StartRequest) { r.Reason = strings.Repeat("ü", 1001) }, "reason: it has 1001 characters; use at most 1000"},
-		{"reason of two lines", func(r *tidegatev1.StartRequest) { r.Reason = "a\nb" }, "reason: it has control characters; write one line of plain text"},
-		{"no target", func(r *tidegatev1.StartRequest) { r.Targets = nil }, "targets: there is none; name at least one prefix or address"},
-		{"host bits", func(r *tidegatev1.StartRequest) { r.Targets = []string{"203.0.113.1/30"} }, `targets[0]: 203.0.113.1/30 has host bits; write 203.0.113.0/30`},
-		{"no prefix", func(r *tidegatev1.StartRequest) { r.Targets = []string{"203.0.113"} }, `targets[0]: "203.0.113" is not an IP prefix; write a prefix such as 203.0.113.0/24 or 2001:db8::/32`},
-		{"empty prefix", func(r *tidegatev1.StartRequest) { r.Targets = []string{""} }, `targets[0]: it is empty; write a prefix such as 203.0.113.0/24 or 2001:db8::/32`},
-		{"length 33", func(r *tidegatev1.StartRequest) { r.Targets = []string{"203.0.113.0/33"} }, `targets[0]: "203.0.113.0/33" has no valid prefix length; write a length from 0 to 32 after the /`},
-		{"length +24", func(r *tidegatev1.StartRequest) { r.Targets = []string{"203.0.113.0/+24"} }, `targets[0]: "203.0.113.0/+24" has no valid prefix length; write a length from 0 to 32 after the /`},
-		{"mapped, wider than IPv4", func(r *tidegatev1.StartRequest) { r.Targets = []string{"::ffff:0.0.0.0/90"} }, `targets[0]: "::ffff:0.0.0.0/90" is an IPv4-mapped IPv6 prefix; write the prefix of IPv4`},
-		{"zone", func(r *tidegatev1.StartRequest) { r.Targets = []string{"fe80::1%eth0"} }, `targets[0]: "fe80::1%eth0" has a zone, which means nothing outside of one machine; leave out the % and what follows`},
-		{"two families", func(r *tidegatev1.StartRequest) { r.Targets = []string{"203.0.113.77", "2001:db8:a::1"} }, `targets[1]: 2001:db8:a::1/128 is IPv6, but 203.0.113.77/32 is IPv4; send one request per address family`},
-		{"v4 target and v6 source", func(r *tidegatev1.StartRequest) { r.Match = "src 2001:db8::/32" }, `match: the match is IPv6, but 203.0.113.77/32 is IPv4; write an IPv4 match`},
-		{"destination in the match", func(r *tidegatev1.StartRequest) { r.Match = "dst 203.0.113.77/32 proto udp" }, `match: the match names a destination, "dst 203.0.113.77/32", beside the targets; name it in the targets, and leave it out here`},
-		{"port 70000", func(r *tidegatev1.StartRequest) { r.Match = "proto udp dport 70000" }, `match: column 17: "70000": destination port is above 65535; write conditions such as "proto udp sport 53", without a destination`},
-		{"a list with a comma", func(r *tidegatev1.StartRequest) { r.Match = "proto udp sport 53,54" }, `match: column 19: ",": a comma joins nothing here; use | for a list, such as sport 53|123, and a space between conditions`},
-		{"an accept rule", func(r *tidegatev1.StartRequest) { r.Match = "proto udp => accept" }, `match: column 11: "=>": a match has no action; give the action separately; accept rules are not supported`},
-		{"another word for len", func(r *tidegatev1.StartRequest) { r.Match = "proto udp lengths 100" }, `match: column 11: "lengths": unknown condition; did you mean len?`},
-		{"length 70000", func(r *tidegatev1.StartRequest) { r.Match = "len 70000" }, `match: column 5: "70000": packet length is above 65535; write conditions such as "proto udp sport 53", without a destination`},
-		{"no action", func(r *tidegatev1.StartRequest) { r.Action = nil }, "action: it is not said what to do; write discard: true, a rate such as 10Mbps or 5kpps, redirect, redirect_ip, mark, rtbh: true, or upstream or scrubber with the name of one"},
-		{"two actions", func(r *tidegatev1.StartRequest) { r.Action = &tidegatev1.Action{Discard: true, Rate: "1Mbps"} }, "action: discard and rate exclude each other; leave all but one out"},
-		{"mark 64", func(r *tidegatev1.StartRequest) { r.Action = &tidegatev1.Action{Mark: "64"} }, "action.mark: DSCP 64 is above 63; write a DSCP from 0 to 63, or a name such as ef, cs1 or af31"},
-		{"blackhole with a match", func(r *tidegatev1.StartRequest) { r.Action = &tidegatev1.Action{Rtbh: true} }, `match: a blackhole route takes every packet to its destination, whatever the match says: "ipv4 proto udp sport 53"; leave the match out, or discard by a rule`},
-		{"blackhole of a /24", func(r *tidegatev1.StartRequest) {
-			r.Action, r.Match, r.Targets = &tidegatev1.Action{Rtbh: true}, "", []string{"203.0.113.0/24"}
+		{"no request id", func(r *pb.StartRequest) { r.RequestId = "" }, "request_id: it is missing; choose a new one, such as a UUID, and use it again to repeat the same request"},
+		{"long request id", func(r *pb.StartRequest) { r.RequestId = strings.Repeat("x", 129) }, "request_id: it has 129 bytes; use at most 128"},
+		{"no reason", func(r *pb.StartRequest) { r.Reason = " " }, "reason: it is missing; say why, for those who look at it later"},
+		{"long reason", func(r *pb.StartRequest) { r.Reason = strings.Repeat("ü", 1001) }, "reason: it has 1001 characters; use at most 1000"},
+		{"reason of two lines", func(r *pb.StartRequest) { r.Reason = "a\nb" }, "reason: it has control characters; write one line of plain text"},
+		{"no target", func(r *pb.StartRequest) { r.Targets = nil }, "targets: there is none; name at least one prefix or address"},
+		{"host bits", func(r *pb.StartRequest) { r.Targets = []string{"203.0.113.1/30"} }, `targets[0]: 203.0.113.1/30 has host bits; write 203.0.113.0/30`},
+		{"no prefix", func(r *pb.StartRequest) { r.Targets = []string{"203.0.113"} }, `targets[0]: "203.0.113" is not an IP prefix; write a prefix such as 203.0.113.0/24 or 2001:db8::/32`},
+		{"empty prefix", func(r *pb.StartRequest) { r.Targets = []string{""} }, `targets[0]: it is empty; write a prefix such as 203.0.113.0/24 or 2001:db8::/32`},
+		{"length 33", func(r *pb.StartRequest) { r.Targets = []string{"203.0.113.0/33"} }, `targets[0]: "203.0.113.0/33" has no valid prefix length; write a length from 0 to 32 after the /`},
+		{"length +24", func(r *pb.StartRequest) { r.Targets = []string{"203.0.113.0/+24"} }, `targets[0]: "203.0.113.0/+24" has no valid prefix length; write a length from 0 to 32 after the /`},
+		{"mapped, wider than IPv4", func(r *pb.StartRequest) { r.Targets = []string{"::ffff:0.0.0.0/90"} }, `targets[0]: "::ffff:0.0.0.0/90" is an IPv4-mapped IPv6 prefix; write the prefix of IPv4`},
+		{"zone", func(r *pb.StartRequest) { r.Targets = []string{"fe80::1%eth0"} }, `targets[0]: "fe80::1%eth0" has a zone, which means nothing outside of one machine; leave out the % and what follows`},
+		{"two families", func(r *pb.StartRequest) { r.Targets = []string{"203.0.113.77", "2001:db8:a::1"} }, `targets[1]: 2001:db8:a::1/128 is IPv6, but 203.0.113.77/32 is IPv4; send one request per address family`},
+		{"v4 target and v6 source", func(r *pb.StartRequest) { r.Match = "src 2001:db8::/32" }, `match: the match is IPv6, but 203.0.113.77/32 is IPv4; write an IPv4 match`},
+		{"destination in the match", func(r *pb.StartRequest) { r.Match = "dst 203.0.113.77/32 proto udp" }, `match: the match names a destination, "dst 203.0.113.77/32", beside the targets; name it in the targets, and leave it out here`},
+		{"port 70000", func(r *pb.StartRequest) { r.Match = "proto udp dport 70000" }, `match: column 17: "70000": destination port is above 65535; write conditions such as "proto udp sport 53", without a destination`},
+		{"a list with a comma", func(r *pb.StartRequest) { r.Match = "proto udp sport 53,54" }, `match: column 19: ",": a comma joins nothing here; use | for a list, such as sport 53|123, and a space between conditions`},
+		{"an accept rule", func(r *pb.StartRequest) { r.Match = "proto udp => accept" }, `match: column 11: "=>": a match has no action; give the action separately; accept rules are not supported`},
+		{"another word for len", func(r *pb.StartRequest) { r.Match = "proto udp lengths 100" }, `match: column 11: "lengths": unknown condition; did you mean len?`},
+		{"length 70000", func(r *pb.StartRequest) { r.Match = "len 70000" }, `match: column 5: "70000": packet length is above 65535; write conditions such as "proto udp sport 53", without a destination`},
+		{"no action", func(r *pb.StartRequest) { r.Action = nil }, "action: it is not said what to do; write discard: true, a rate such as 10Mbps or 5kpps, redirect, redirect_ip, mark, rtbh: true, or upstream or scrubber with the name of one"},
+		{"two actions", func(r *pb.StartRequest) { r.Action = &pb.Action{Discard: true, Rate: "1Mbps"} }, "action: discard and rate exclude each other; leave all but one out"},
+		{"mark 64", func(r *pb.StartRequest) { r.Action = &pb.Action{Mark: "64"} }, "action.mark: DSCP 64 is above 63; write a DSCP from 0 to 63, or a name such as ef, cs1 or af31"},
+		{"blackhole with a match", func(r *pb.StartRequest) { r.Action = &pb.Action{Rtbh: true} }, `match: a blackhole route takes every packet to its destination, whatever the match says: "ipv4 proto udp sport 53"; leave the match out, or discard by a rule`},
+		{"blackhole of a /24", func(r *pb.StartRequest) {
+			r.Action, r.Match, r.Targets = &pb.Action{Rtbh: true}, "", []string{"203.0.113.0/24"}
 		}, "rtbh_too_wide"},
-		{"blackhole that no router takes", func(r *tidegatev1.StartRequest) { r.Action, r.Match = &tidegatev1.Action{Rtbh: true}, "" }, "no_router"},
-		{"redirect to the other family", func(r *tidegatev1.StartRequest) { r.Action = &tidegatev1.Action{RedirectIp: "2001:db8::1"} }, "action.redirect_ip: IPv4 packets cannot be redirected to 2001:db8::1, which is of the other family; write an IPv4 address"},
-		{"rate 0", func(r *tidegatev1.StartRequest) { r.Action = &tidegatev1.Action{Rate: "0bps"} }, `action.rate: "0bps" lets nothing through; write discard: true if that is meant`},
-		{"negative lifetime", func(r *tidegatev1.StartRequest) { r.Lifetime = durationpb.New(-time.Hour) }, "lifetime: the lifetime -1h is negative; send a positive duration"},
-		{"lifetime 0", func(r *tidegatev1.StartRequest) { r.Lifetime = durationpb.New(0) }, "lifetime: it is zero; write a duration such as 30m or 2h, or leave it out for the default"},
-		{"lifetime beyond all", func(r *tidegatev1.StartRequest) { r.Lifetime = &durationpb.Duration{Seconds: math.MaxInt64} }, "lifetime: it is not a valid duration; write a duration such as 30m or 2h"},
+		{"blackhole that no router takes", func(r *pb.StartRequest) { r.Action, r.Match = &pb.Action{Rtbh: true}, "" }, "no_router"},
+		{"redirect to the other family", func(r *pb.StartRequest) { r.Action = &pb.Action{RedirectIp: "2001:db8::1"} }, "action.redirect_ip: IPv4 packets cannot be redirected to 2001:db8::1, which is of the other family; write an IPv4 address"},
+		{"rate 0", func(r *pb.StartRequest) { r.Action = &pb.Action{Rate: "0bps"} }, `action.rate: "0bps" lets nothing through; write discard: true if that is meant`},
+		{"negative lifetime", func(r *pb.StartRequest) { r.Lifetime = durationpb.New(-time.Hour) }, "lifetime: the lifetime -1h is negative; send a positive duration"},
+		{"lifetime 0", func(r *pb.StartRequest) { r.Lifetime = durationpb.New(0) }, "lifetime: it is zero; write a duration such as 30m or 2h, or leave it out for the default"},
+		{"lifetime beyond all", func(r *pb.StartRequest) { r.Lifetime = &durationpb.Duration{Seconds: math.MaxInt64} }, "lifetime: it is not a valid duration; write a duration such as 30m or 2h"},
 
-		{"nobody's", func(r *tidegatev1.StartRequest) { r.Targets = []string{"8.8.8.8"} }, "target_not_official"},
-		{"link", func(r *tidegatev1.StartRequest) { r.Targets = []string{"203.0.113.5"} }, "target_protected"},
-		{"multicast", func(r *tidegatev1.StartRequest) { r.Targets = []string{"224.0.0.1"} }, "target_built_in"},
-		{"everything", func(r *tidegatev1.StartRequest) { r.Targets = []string{"0.0.0.0/0"} }, "target_everything"},
-		{"everything of IPv6", func(r *tidegatev1.StartRequest) { r.Targets = []string{"::/0"}; r.Match = "" }, "target_everything"},
-		{"too wide", func(r *tidegatev1.StartRequest) { r.Targets = []string{"203.0.0.0/16"} }, "too_wide"},
-		{"lifetime too long", func(r *tidegatev1.StartRequest) { r.Lifetime = durationpb.New(1000 * time.Hour) }, "lifetime_too_long"},
+		{"nobody's", func(r *pb.StartRequest) { r.Targets = []string{"8.8.8.8"} }, "target_not_official"},
+		{"link", func(r *pb.StartRequest) { r.Targets = []string{"203.0.113.5"} }, "target_protected"},
+		{"multicast", func(r *pb.StartRequest) { r.Targets = []string{"224.0.0.1"} }, "target_built_in"},
+		{"everything", func(r *pb.StartRequest) { r.Targets = []string{"0.0.0.0/0"} }, "target_everything"},
+		{"everything of IPv6", func(r *pb.StartRequest) { r.Targets = []string{"::/0"}; r.Match = "" }, "target_everything"},
+		{"too wide", func(r *pb.StartRequest) { r.Targets = []string{"203.0.0.0/16"} }, "too_wide"},
+		{"lifetime too long", func(r *pb.StartRequest) { r.Lifetime = durationpb.New(1000 * time.Hour) }, "lifetime_too_long"},
 	} {
 		for _, at := range []string{"n1", "n2"} {
 			t.Run(row.name+" at "+at, func(t *testing.T) {
 				req := good()
 				row.change(req)
-				_, err := tidegatev1.NewMitigationServiceClient(l.dial(at, auth.Operator, "alice")).Start(t.Context(), req)
+				_, err := pb.NewMitigationServiceClient(l.dial(at, auth.Operator, "alice")).Start(t.Context(), req)
 				if strings.Contains(row.want, "; ") {
 					if got := strings.Join(lines(api.FieldViolations(err)), "\n"); status.Code(err) != codes.InvalidArgument || got != row.want {
 						t.Errorf("got %v:\n%s\nwant\n%s", err, got, row.want)
@@ -108,8 +108,8 @@ func TestBadStart(t *testing.T) {
 	// What rates are refused with are flowspec's own words; that it is the rate, and malformed, is the point here.
 	for _, rate := range []string{"0.1bps", "7bps", "-1Mbps", "10", "1e400Gbps", "NaNbps", "fast", "10 apples"} {
 		req := good()
-		req.Action = &tidegatev1.Action{Rate: rate}
-		_, err := tidegatev1.NewMitigationServiceClient(l.dial("n1", auth.Operator, "alice")).Start(t.Context(), req)
+		req.Action = &pb.Action{Rate: rate}
+		_, err := pb.NewMitigationServiceClient(l.dial("n1", auth.Operator, "alice")).Start(t.Context(), req)
 		if list := api.FieldViolations(err); status.Code(err) != codes.InvalidArgument || len(list) != 1 || list[0].GetField() != "action.rate" {
 			t.Errorf("rate %q: got %v", rate, err)
 		}
@@ -118,7 +118,7 @@ func TestBadStart(t *testing.T) {
 		t.Errorf("index went from %d to %d", before, after)
 	}
 	req := good()
-	if _, err := tidegatev1.NewMitigationServiceClient(l.dial("n2", auth.Operator, "alice")).Start(t.Context(), req); err != nil {
+	if _, err := pb.NewMitigationServiceClient(l.dial("n2", auth.Operator, "alice")).Start(t.Context(), req); err != nil {
 		t.Errorf("the good request: %v", err)
 	}
 }
@@ -127,51 +127,51 @@ func TestBadStart(t *testing.T) {
 func TestBadSignals(t *testing.T) {
 	l := newLab(t, "n1")
 	l.load()
-	client := tidegatev1.NewSignalServiceClient(l.dial("n1", auth.Detector, "fnm"))
+	client := pb.NewSignalServiceClient(l.dial("n1", auth.Detector, "fnm"))
 	for _, row := range []struct {
 		name   string
-		change func(*tidegatev1.Signal)
+		change func(*pb.Signal)
 		want   string // how the violations begin, or the code of the verdict
 	}{
-		{"host bits", func(s *tidegatev1.Signal) { s.Targets = []string{"203.0.113.1/30"} }, `targets[0]: 203.0.113.1/30 has host bits; write 203.0.113.0/30`},
-		{"two families", func(s *tidegatev1.Signal) { s.SourcePrefixes = []string{"2001:db8::/32"} }, `source_prefixes: they are IPv6, the targets are IPv4; send one signal per address family`},
-		{"no attack id", func(s *tidegatev1.Signal) { s.AttackId = "" }, `attack_id: it is missing; name the attack, as in later signals about it`},
-		{"long attack id", func(s *tidegatev1.Signal) { s.AttackId = strings.Repeat("x", 129) }, `attack_id: it has 129 bytes; use at most 128`},
-		{"no kind", func(s *tidegatev1.Signal) { s.Kind = 0 }, `kind: it is missing; say start, update or end`},
-		{"unknown kind", func(s *tidegatev1.Signal) { s.Kind = 17 }, `kind: 17 is not a kind of signal; say start, update or end`},
-		{"no target", func(s *tidegatev1.Signal) { s.Targets = nil }, `targets: there is none; name at least one prefix or address`},
-		{"too many targets", func(s *tidegatev1.Signal) { s.Targets = slices.Repeat(s.GetTargets(), 1025) }, `targets: there are 1025; send at most 1024`},
-		{"no vector", func(s *tidegatev1.Signal) { s.Vector = "" }, `vector: it is missing; write one of dns_amplification, `},
-		{"unknown vector", func(s *tidegatev1.Signal) { s.Vector = "bad_vibes" }, `vector: "bad_vibes" is not a known vector; write one of dns_amplification, `},
-		{"protocol 256", func(s *tidegatev1.Signal) { s.Protocols = []uint32{17, 256} }, `protocols[1]: protocol 256 is above 255; write an IP protocol number, such as 17 for UDP`},
-		{"port 70000", func(s *tidegatev1.Signal) { s.DestinationPorts = []*tidegatev1.Range{{Low: 70000}} }, `destination_ports[0].low: port 70000 is above 65535; write a number from 0 to 65535`},
-		{"port range to 70000", func(s *tidegatev1.Signal) { s.SourcePorts = []*tidegatev1.Range{{Low: 1, High: 70000}} }, `source_ports[0].high: port 70000 is above 65535; write a number from 0 to 65535`},
-		{"backwards", func(s *tidegatev1.Signal) { s.SourcePorts = []*tidegatev1.Range{{Low: 9, High: 3}} }, `source_ports[0]: the range 9-3 ends before it begins; write 3-9`},
-		{"packet length 99971", func(s *tidegatev1.Signal) { s.PacketLengths = []*tidegatev1.Range{{Low: 99971, High: 99985}} }, `packet_lengths[0].low: packet length 99971 is above 65535; write a number from 0 to 65535`},
-		{"confidence 2", func(s *tidegatev1.Signal) { s.Confidence = 2 }, `confidence: 2 is not between 0 and 1; write a number from 0 to 1, or 0 for not stated`},
-		{"confidence NaN", func(s *tidegatev1.Signal) { s.Confidence = math.NaN() }, `confidence: NaN is not between 0 and 1; write a number from 0 to 1, or 0 for not stated`},
-		{"negative rate", func(s *tidegatev1.Signal) { s.BitsPerSecond = -1 }, `bits_per_second: -1 is not a rate; write a number from 0, or 0 for not measured`},
-		{"infinite rate", func(s *tidegatev1.Signal) { s.PacketsPerSecond = math.Inf(1) }, `packets_per_second: +Inf is not a rate; write a number from 0, or 0 for not measured`},
-		{"time before time", func(s *tidegatev1.Signal) { s.DetectedAt = &timestamppb.Timestamp{Seconds: math.MinInt64} }, `detected_at: it is not a valid time; write a time between the years 1 and 9999`},
-		{"nobody's", func(s *tidegatev1.Signal) { s.Targets = []string{"8.8.8.8"} }, "target_not_official"},
-		{"link", func(s *tidegatev1.Signal) { s.Targets = []string{"203.0.113.5"} }, "target_protected"},
-		{"multicast", func(s *tidegatev1.Signal) { s.Targets = []string{"ff02::1"} }, "target_built_in"},
-		{"everything", func(s *tidegatev1.Signal) { s.Targets = []string{"0.0.0.0/0"} }, "target_everything"},
-		{"same seq, other body", func(s *tidegatev1.Signal) { s.AttackId = "good"; s.Targets = []string{"203.0.113.79"} }, "seq_conflict"},
+		{"host bits", func(s *pb.Signal) { s.Targets = []string{"203.0.113.1/30"} }, `targets[0]: 203.0.113.1/30 has host bits; write 203.0.113.0/30`},
+		{"two families", func(s *pb.Signal) { s.SourcePrefixes = []string{"2001:db8::/32"} }, `source_prefixes: they are IPv6, the targets are IPv4; send one signal per address family`},
+		{"no attack id", func(s *pb.Signal) { s.AttackId = "" }, `attack_id: it is missing; name the attack, as in later signals about it`},
+		{"long attack id", func(s *pb.Signal) { s.AttackId = strings.Repeat("x", 129) }, `attack_id: it has 129 bytes; use at most 128`},
+		{"no kind", func(s *pb.Signal) { s.Kind = 0 }, `kind: it is missing; say start, update or end`},
+		{"unknown kind", func(s *pb.Signal) { s.Kind = 17 }, `kind: 17 is not a kind of signal; say start, update or end`},
+		{"no target", func(s *pb.Signal) { s.Targets = nil }, `targets: there is none; name at least one prefix or address`},
+		{"too many targets", func(s *pb.Signal) { s.Targets = slices.Repeat(s.GetTargets(), 1025) }, `targets: there are 1025; send at most 1024`},
+		{"no vector", func(s *pb.Signal) { s.Vector = "" }, `vector: it is missing; write one of dns_amplification, `},
+		{"unknown vector", func(s *pb.Signal) { s.Vector = "bad_vibes" }, `vector: "bad_vibes" is not a known vector; write one of dns_amplification, `},
+		{"protocol 256", func(s *pb.Signal) { s.Protocols = []uint32{17, 256} }, `protocols[1]: protocol 256 is above 255; write an IP protocol number, such as 17 for UDP`},
+		{"port 70000", func(s *pb.Signal) { s.DestinationPorts = []*pb.Range{{Low: 70000}} }, `destination_ports[0].low: port 70000 is above 65535; write a number from 0 to 65535`},
+		{"port range to 70000", func(s *pb.Signal) { s.SourcePorts = []*pb.Range{{Low: 1, High: 70000}} }, `source_ports[0].high: port 70000 is above 65535; write a number from 0 to 65535`},
+		{"backwards", func(s *pb.Signal) { s.SourcePorts = []*pb.Range{{Low: 9, High: 3}} }, `source_ports[0]: the range 9-3 ends before it begins; write 3-9`},
+		{"packet length 99971", func(s *pb.Signal) { s.PacketLengths = []*pb.Range{{Low: 99971, High: 99985}} }, `packet_lengths[0].low: packet length 99971 is above 65535; write a number from 0 to 65535`},
+		{"confidence 2", func(s *pb.Signal) { s.Confidence = 2 }, `confidence: 2 is not between 0 and 1; write a number from 0 to 1, or 0 for not stated`},
+		{"confidence NaN", func(s *pb.Signal) { s.Confidence = math.NaN() }, `confidence: NaN is not between 0 and 1; write a number from 0 to 1, or 0 for not stated`},
+		{"negative rate", func(s *pb.Signal) { s.BitsPerSecond = -1 }, `bits_per_second: -1 is not a rate; write a number from 0, or 0 for not measured`},
+		{"infinite rate", func(s *pb.Signal) { s.PacketsPerSecond = math.Inf(1) }, `packets_per_second: +Inf is not a rate; write a number from 0, or 0 for not measured`},
+		{"time before time", func(s *pb.Signal) { s.DetectedAt = &timestamppb.Timestamp{Seconds: math.MinInt64} }, `detected_at: it is not a valid time; write a time between the years 1 and 9999`},
+		{"nobody's", func(s *pb.Signal) { s.Targets = []string{"8.8.8.8"} }, "target_not_official"},
+		{"link", func(s *pb.Signal) { s.Targets = []string{"203.0.113.5"} }, "target_protected"},
+		{"multicast", func(s *pb.Signal) { s.Targets = []string{"ff02::1"} }, "target_built_in"},
+		{"everything", func(s *pb.Signal) { s.Targets = []string{"0.0.0.0/0"} }, "target_everything"},
+		{"same seq, other body", func(s *pb.Signal) { s.AttackId = "good"; s.Targets = []string{"203.0.113.79"} }, "seq_conflict"},
 	} {
 		t.Run(row.name, func(t *testing.T) {
-			s := signal(row.name, 1, tidegatev1.SignalKind_SIGNAL_KIND_START)
+			s := signal(row.name, 1, pb.SignalKind_SIGNAL_KIND_START)
 			row.change(s)
-			good := signal("good", 1, tidegatev1.SignalKind_SIGNAL_KIND_START)
-			resp, err := client.Report(t.Context(), &tidegatev1.ReportRequest{Signals: []*tidegatev1.Signal{good, s, good}})
+			good := signal("good", 1, pb.SignalKind_SIGNAL_KIND_START)
+			resp, err := client.Report(t.Context(), &pb.ReportRequest{Signals: []*pb.Signal{good, s, good}})
 			if err != nil {
 				t.Fatal(err)
 			}
 			v := resp.GetVerdicts()
-			if v[0].GetKind() == tidegatev1.VerdictKind_VERDICT_KIND_REFUSED || v[2].GetCode() != "repetition" {
+			if v[0].GetKind() == pb.VerdictKind_VERDICT_KIND_REFUSED || v[2].GetCode() != "repetition" {
 				t.Errorf("the neighbours were answered %v and %v", v[0], v[2])
 			}
-			if v[1].GetKind() != tidegatev1.VerdictKind_VERDICT_KIND_REFUSED || v[1].GetText() == "" {
+			if v[1].GetKind() != pb.VerdictKind_VERDICT_KIND_REFUSED || v[1].GetText() == "" {
 				t.Errorf("answered %v", v[1])
 			}
 			if strings.Contains(row.want, "; ") {
@@ -191,31 +191,31 @@ func TestBadSignals(t *testing.T) {
 // Documents: everything wrong in all of them is said at once, each with document, field and fix.
 func TestBadDocuments(t *testing.T) {
 	l := newLab(t, "n1")
-	client := tidegatev1.NewInventoryServiceClient(l.dial("n1", auth.Admin, "root"))
-	customer := &tidegatev1.Customer{
-		Id: "c", Name: "C", Official: []string{"203.0.113.1/24", "203.0.113.0"}, Links: []*tidegatev1.Link{{Prefix: "x"}, {Prefix: "198.51.100.0/31", State: "gone"}},
+	client := pb.NewInventoryServiceClient(l.dial("n1", auth.Admin, "root"))
+	customer := &pb.Customer{
+		Id: "c", Name: "C", Official: []string{"203.0.113.1/24", "203.0.113.0"}, Links: []*pb.Link{{Prefix: "x"}, {Prefix: "198.51.100.0/31", State: "gone"}},
 	}
-	router := &tidegatev1.Router{
+	router := &pb.Router{
 		Name: "r", Address: "192.0.2.1:179", Port: 70000, Asn: 65010, Group: "g", Families: []string{"ipv5"}, Validation: "none", MaxPrefix: 100, Multihop: 300,
 	}
-	pol := &tidegatev1.Policy{Name: "p", Vectors: []string{"x"}, Action: &tidegatev1.Action{Rate: "0.1bps"}, Lifetime: durationpb.New(-time.Second)}
+	pol := &pb.Policy{Name: "p", Vectors: []string{"x"}, Action: &pb.Action{Rate: "0.1bps"}, Lifetime: durationpb.New(-time.Second)}
 	widest := uint32(300)
-	docs := []*tidegatev1.Document{
-		{Document: &tidegatev1.Document_Customer{Customer: customer}},
-		{Document: &tidegatev1.Document_Customer{Customer: &tidegatev1.Customer{Id: "c", Official: []string{"192.0.2.0/24"}}}},
-		{Document: &tidegatev1.Document_Router{Router: router}},
-		{Document: &tidegatev1.Document_Policy{Policy: pol}},
-		{Document: &tidegatev1.Document_ProtectedBlock{ProtectedBlock: &tidegatev1.ProtectedBlock{Name: "b", Purpose: "x", Prefixes: []string{"198.18.0.0/24"}}}},
-		{Document: &tidegatev1.Document_Safeguards{Safeguards: &tidegatev1.Safeguards{Name: "other", WidestIpv4: &widest, MaxLifetime: durationpb.New(-1)}}},
+	docs := []*pb.Document{
+		{Document: &pb.Document_Customer{Customer: customer}},
+		{Document: &pb.Document_Customer{Customer: &pb.Customer{Id: "c", Official: []string{"192.0.2.0/24"}}}},
+		{Document: &pb.Document_Router{Router: router}},
+		{Document: &pb.Document_Policy{Policy: pol}},
+		{Document: &pb.Document_ProtectedBlock{ProtectedBlock: &pb.ProtectedBlock{Name: "b", Purpose: "x", Prefixes: []string{"198.18.0.0/24"}}}},
+		{Document: &pb.Document_Safeguards{Safeguards: &pb.Safeguards{Name: "other", WidestIpv4: &widest, MaxLifetime: durationpb.New(-1)}}},
 		{},
 	}
 	for _, call := range []func() error{
 		func() error {
-			_, err := client.Plan(t.Context(), &tidegatev1.PlanRequest{Documents: docs})
+			_, err := client.Plan(t.Context(), &pb.PlanRequest{Documents: docs})
 			return err
 		},
 		func() error {
-			_, err := client.Apply(t.Context(), &tidegatev1.ApplyRequest{RequestId: "r", Reason: "r", Documents: docs})
+			_, err := client.Apply(t.Context(), &pb.ApplyRequest{RequestId: "r", Reason: "r", Documents: docs})
 			return err
 		},
 	} {
@@ -249,13 +249,13 @@ func TestBadDocuments(t *testing.T) {
 //suite:norace
 func TestManyViolations(t *testing.T) {
 	l := newLab(t, "n1")
-	client := tidegatev1.NewInventoryServiceClient(l.dial("n1", auth.Admin, "root"))
-	customer := &tidegatev1.Customer{Id: "c", Name: "C"}
+	client := pb.NewInventoryServiceClient(l.dial("n1", auth.Admin, "root"))
+	customer := &pb.Customer{Id: "c", Name: "C"}
 	for i := range 5000 {
 		customer.Official = append(customer.Official, fmt.Sprintf("bad-%d-%s", i, strings.Repeat("x", 500)))
 	}
-	_, err := client.Apply(t.Context(), &tidegatev1.ApplyRequest{RequestId: "r", Reason: "r", Documents: []*tidegatev1.Document{
-		{Document: &tidegatev1.Document_Customer{Customer: customer}},
+	_, err := client.Apply(t.Context(), &pb.ApplyRequest{RequestId: "r", Reason: "r", Documents: []*pb.Document{
+		{Document: &pb.Document_Customer{Customer: customer}},
 	}})
 	if n := len(api.FieldViolations(err)); status.Code(err) != codes.InvalidArgument || n != 100 || !strings.Contains(err.Error(), "(and 4999 more)") {
 		t.Errorf("%d violations, %.300v", n, err)
@@ -265,56 +265,56 @@ func TestManyViolations(t *testing.T) {
 func TestBadReads(t *testing.T) {
 	l := newLab(t, "n1")
 	conn := l.dial("n1", auth.Operator, "alice")
-	m, inv, rules := tidegatev1.NewMitigationServiceClient(conn), tidegatev1.NewInventoryServiceClient(conn), tidegatev1.NewRuleServiceClient(conn)
-	signals := tidegatev1.NewSignalServiceClient(conn)
+	m, inv, rules := pb.NewMitigationServiceClient(conn), pb.NewInventoryServiceClient(conn), pb.NewRuleServiceClient(conn)
+	signals := pb.NewSignalServiceClient(conn)
 	ctx := t.Context()
 	for _, row := range []struct {
 		name string
 		call func() error
 		want codes.Code
 	}{
-		{"id with X", func() error { _, err := m.Get(ctx, &tidegatev1.GetRequest{Id: "X17"}); return err }, codes.InvalidArgument},
-		{"id M0", func() error { _, err := m.Get(ctx, &tidegatev1.GetRequest{Id: "M0"}); return err }, codes.InvalidArgument},
-		{"id M017", func() error { _, err := m.Get(ctx, &tidegatev1.GetRequest{Id: "M017"}); return err }, codes.InvalidArgument},
+		{"id with X", func() error { _, err := m.Get(ctx, &pb.GetRequest{Id: "X17"}); return err }, codes.InvalidArgument},
+		{"id M0", func() error { _, err := m.Get(ctx, &pb.GetRequest{Id: "M0"}); return err }, codes.InvalidArgument},
+		{"id M017", func() error { _, err := m.Get(ctx, &pb.GetRequest{Id: "M017"}); return err }, codes.InvalidArgument},
 		{"id beyond 64 bits", func() error {
-			_, err := m.Get(ctx, &tidegatev1.GetRequest{Id: "M99999999999999999999"})
+			_, err := m.Get(ctx, &pb.GetRequest{Id: "M99999999999999999999"})
 			return err
 		}, codes.InvalidArgument},
-		{"no such mitigation", func() error { _, err := m.Get(ctx, &tidegatev1.GetRequest{Id: "M9"}); return err }, codes.NotFound},
+		{"no such mitigation", func() error { _, err := m.Get(ctx, &pb.GetRequest{Id: "M9"}); return err }, codes.NotFound},
 		{"withdraw what is not there", func() error {
-			_, err := m.Withdraw(ctx, &tidegatev1.WithdrawRequest{RequestId: "a", Reason: "b", Id: "M9"})
+			_, err := m.Withdraw(ctx, &pb.WithdrawRequest{RequestId: "a", Reason: "b", Id: "M9"})
 			return err
 		}, codes.NotFound},
 		{"extend without a lifetime", func() error {
-			_, err := m.Extend(ctx, &tidegatev1.ExtendRequest{RequestId: "a", Reason: "b", Id: "M9"})
+			_, err := m.Extend(ctx, &pb.ExtendRequest{RequestId: "a", Reason: "b", Id: "M9"})
 			return err
 		}, codes.InvalidArgument},
-		{"limit", func() error { _, err := m.List(ctx, &tidegatev1.ListRequest{Limit: 10001}); return err }, codes.InvalidArgument},
+		{"limit", func() error { _, err := m.List(ctx, &pb.ListRequest{Limit: 10001}); return err }, codes.InvalidArgument},
 		{"kind", func() error {
-			_, err := inv.ListDocuments(ctx, &tidegatev1.ListDocumentsRequest{Kind: "customer"})
+			_, err := inv.ListDocuments(ctx, &pb.ListDocumentsRequest{Kind: "customer"})
 			return err
 		}, codes.InvalidArgument},
-		{"no kind", func() error { _, err := inv.GetDocument(ctx, &tidegatev1.GetDocumentRequest{}); return err }, codes.InvalidArgument},
+		{"no kind", func() error { _, err := inv.GetDocument(ctx, &pb.GetDocumentRequest{}); return err }, codes.InvalidArgument},
 		{"lookup of a prefix", func() error {
-			_, err := inv.Lookup(ctx, &tidegatev1.LookupRequest{Address: "203.0.113.0/24"})
+			_, err := inv.Lookup(ctx, &pb.LookupRequest{Address: "203.0.113.0/24"})
 			return err
 		}, codes.InvalidArgument},
 		{"lookup of a name", func() error {
-			_, err := inv.Lookup(ctx, &tidegatev1.LookupRequest{Address: "localhost"})
+			_, err := inv.Lookup(ctx, &pb.LookupRequest{Address: "localhost"})
 			return err
 		}, codes.InvalidArgument},
 		{"rules of no mitigation", func() error {
-			_, err := rules.ListRules(ctx, &tidegatev1.ListRulesRequest{Mitigation: "M9"})
+			_, err := rules.ListRules(ctx, &pb.ListRulesRequest{Mitigation: "M9"})
 			return err
 		}, codes.NotFound},
-		{"plan of nothing", func() error { _, err := inv.Plan(ctx, &tidegatev1.PlanRequest{}); return err }, codes.InvalidArgument},
-		{"preview of nothing", func() error { _, err := m.Preview(ctx, &tidegatev1.PreviewRequest{}); return err }, codes.InvalidArgument},
+		{"plan of nothing", func() error { _, err := inv.Plan(ctx, &pb.PlanRequest{}); return err }, codes.InvalidArgument},
+		{"preview of nothing", func() error { _, err := m.Preview(ctx, &pb.PreviewRequest{}); return err }, codes.InvalidArgument},
 		{"preview of no signal", func() error {
-			_, err := signals.Preview(ctx, &tidegatev1.SignalServicePreviewRequest{})
+			_, err := signals.Preview(ctx, &pb.SignalServicePreviewRequest{})
 			return err
 		}, codes.InvalidArgument},
 		{"preview for a strange source", func() error {
-			_, err := signals.Preview(ctx, &tidegatev1.SignalServicePreviewRequest{Source: "a/b", Signal: signal("a", 1, 1)})
+			_, err := signals.Preview(ctx, &pb.SignalServicePreviewRequest{Source: "a/b", Signal: signal("a", 1, 1)})
 			return err
 		}, codes.InvalidArgument},
 	} {
@@ -342,12 +342,12 @@ func TestSignalPreview(t *testing.T) {
 		{"operator for a detector", auth.Operator, "other", codes.OK},
 	} {
 		t.Run(row.name, func(t *testing.T) {
-			client := tidegatev1.NewSignalServiceClient(l.dial("n2", row.role, "someone"))
-			resp, err := client.Preview(t.Context(), &tidegatev1.SignalServicePreviewRequest{Source: row.source, Signal: signal("a", 1, tidegatev1.SignalKind_SIGNAL_KIND_START)})
+			client := pb.NewSignalServiceClient(l.dial("n2", row.role, "someone"))
+			resp, err := client.Preview(t.Context(), &pb.SignalServicePreviewRequest{Source: row.source, Signal: signal("a", 1, pb.SignalKind_SIGNAL_KIND_START)})
 			if status.Code(err) != row.want {
 				t.Errorf("got %v, want %v", err, row.want)
 			}
-			if err == nil && (len(resp.GetMitigations()) != 1 || resp.GetVerdict().GetKind() != tidegatev1.VerdictKind_VERDICT_KIND_MITIGATED) {
+			if err == nil && (len(resp.GetMitigations()) != 1 || resp.GetVerdict().GetKind() != pb.VerdictKind_VERDICT_KIND_MITIGATED) {
 				t.Errorf("got %v", resp)
 			}
 		})
@@ -361,21 +361,21 @@ func TestSignalPreview(t *testing.T) {
 func TestDrill(t *testing.T) {
 	l := newLab(t, "n1", "n2")
 	l.load()
-	client := tidegatev1.NewSignalServiceClient(l.dial("n2", auth.Detector, "someone"))
-	drill := signal("a", 1, tidegatev1.SignalKind_SIGNAL_KIND_START)
+	client := pb.NewSignalServiceClient(l.dial("n2", auth.Detector, "someone"))
+	drill := signal("a", 1, pb.SignalKind_SIGNAL_KIND_START)
 	drill.Drill = true
 	before := l.fake.State().Index()
-	preview, err := client.Preview(t.Context(), &tidegatev1.SignalServicePreviewRequest{Signal: drill})
+	preview, err := client.Preview(t.Context(), &pb.SignalServicePreviewRequest{Signal: drill})
 	if err != nil {
 		t.Fatal(err)
 	}
 	if code := preview.GetVerdict().GetCode(); code != string(reason.Drill) {
 		t.Errorf("the verdict on the drill is %s", code)
 	}
-	if preview.GetWould().GetKind() != tidegatev1.VerdictKind_VERDICT_KIND_MITIGATED || len(preview.GetMitigations()) != 1 {
+	if preview.GetWould().GetKind() != pb.VerdictKind_VERDICT_KIND_MITIGATED || len(preview.GetMitigations()) != 1 {
 		t.Errorf("a real signal would get %v", preview)
 	}
-	report, err := client.Report(t.Context(), &tidegatev1.ReportRequest{Signals: []*tidegatev1.Signal{drill}})
+	report, err := client.Report(t.Context(), &pb.ReportRequest{Signals: []*pb.Signal{drill}})
 	if err != nil || len(report.GetVerdicts()) != 1 || report.GetVerdicts()[0].GetCode() != string(reason.Drill) {
 		t.Errorf("the report of the drill: %v, %v", report, err)
 	}
@@ -388,7 +388,7 @@ func TestDrill(t *testing.T) {
 func TestMatchText(t *testing.T) {
 	l := newLab(t, "n1")
 	l.load()
-	client := tidegatev1.NewMitigationServiceClient(l.dial("n1", auth.Operator, "alice"))
+	client := pb.NewMitigationServiceClient(l.dial("n1", auth.Operator, "alice"))
 	for _, row := range []struct{ name, target, match, want string }{
 		{"empty", "203.0.113.77", "", "dst 203.0.113.77/32 => discard"},
 		{"conditions", "203.0.113.77", "proto udp sport 53", "dst 203.0.113.77/32 proto udp sport 53 => discard"},
@@ -399,8 +399,8 @@ func TestMatchText(t *testing.T) {
 		{"IPv6 source", "2001:db8:a::1", "src 2001:db8:ffff::/48", "dst 2001:db8:a::1/128 src 2001:db8:ffff::/48 => discard"},
 	} {
 		t.Run(row.name, func(t *testing.T) {
-			resp, err := client.Preview(t.Context(), &tidegatev1.PreviewRequest{Start: &tidegatev1.StartRequest{
-				Targets: []string{row.target}, Match: row.match, Action: &tidegatev1.Action{Discard: true},
+			resp, err := client.Preview(t.Context(), &pb.PreviewRequest{Start: &pb.StartRequest{
+				Targets: []string{row.target}, Match: row.match, Action: &pb.Action{Discard: true},
 			}})
 			if err != nil {
 				t.Fatal(err)

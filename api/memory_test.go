@@ -20,7 +20,7 @@ import (
 	"github.com/tidegate/tidegate/api/auth"
 	"github.com/tidegate/tidegate/api/gateway"
 	"github.com/tidegate/tidegate/api/webhook"
-	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 // rawCodec sends octets as they are.
@@ -134,7 +134,7 @@ func TestNoRequestTakesMuchMemory(t *testing.T) {
 			return err
 		}
 	}
-	plan := call(auth.Viewer, tidegatev1.InventoryService_Plan_FullMethodName)
+	plan := call(auth.Viewer, pb.InventoryService_Plan_FullMethodName)
 	planJSON := post(auth.Viewer, "/v1/documents:plan", "")
 	for _, row := range []struct {
 		name string
@@ -156,7 +156,7 @@ func TestNoRequestTakesMuchMemory(t *testing.T) {
 			})
 		}},
 		{"empty documents", plan, 145_000, func(n int) string { return strings.Repeat(field(1, ""), n) }},
-		{"signals", call(auth.Detector, tidegatev1.SignalService_Report_FullMethodName), 700, func(n int) string {
+		{"signals", call(auth.Detector, pb.SignalService_Report_FullMethodName), 700, func(n int) string {
 			return each(n, func(i int) string {
 				return field(1, field(1, fmt.Sprint(i))+"\x10\x01\x18\x01"+field(5, "dns_amplification")+each(1000, func(j int) string { return field(4, host(j)) }))
 			})

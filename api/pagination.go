@@ -12,7 +12,7 @@ import (
 	"github.com/tidegate/tidegate/api/internal/convert"
 	"github.com/tidegate/tidegate/internal/format"
 	"github.com/tidegate/tidegate/policy/inventory"
-	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 const (
@@ -36,7 +36,7 @@ func answerTooLarge(what, how string) error {
 }
 
 // ListDocuments shows the documents of one kind, or all: a page of them, or the whole if nothing is said of pages.
-func (s *inventoryService) ListDocuments(ctx context.Context, req *tidegatev1.ListDocumentsRequest) (*tidegatev1.ListDocumentsResponse, error) {
+func (s *inventoryService) ListDocuments(ctx context.Context, req *pb.ListDocumentsRequest) (*pb.ListDocumentsResponse, error) {
 	kinds := convert.DocumentKinds()
 	v := &convert.Violations{}
 	if req.GetKind() != "" {
@@ -50,7 +50,7 @@ func (s *inventoryService) ListDocuments(ctx context.Context, req *tidegatev1.Li
 		return nil, err
 	}
 	st := s.ctrl.State()
-	out := &tidegatev1.ListDocumentsResponse{Read: s.readInfo(st)}
+	out := &pb.ListDocumentsResponse{Read: s.readInfo(st)}
 	if c, _ := auth.CallerFrom(ctx); c.Role == auth.Customer { // the others are not for it, and need not be put together
 		if d, ok := st.Customer(c.CustomerID()); ok {
 			visible := *d

@@ -12,7 +12,7 @@ import (
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/inventory"
-	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 // TestReflectorClients: rates and prices are those of the routers that act on the rules. Two reflectors of a group have the same clients.
@@ -56,14 +56,14 @@ func TestReflectorClients(t *testing.T) {
 	if diff := cmp.Diff(map[string]uint32{"rr1": 20, "rr2": 18, "rr3": 10}, behind); diff != "" {
 		t.Errorf("clients (-want +got):\n%s", diff)
 	}
-	var sessions []*tidegatev1.RuleOnSession
+	var sessions []*pb.RuleOnSession
 	for _, r := range []string{"edge1", "rr1", "rr2", "rr3"} {
-		sessions = append(sessions, &tidegatev1.RuleOnSession{Node: "n1", Router: r})
+		sessions = append(sessions, &pb.RuleOnSession{Node: "n1", Router: r})
 	}
 	if all := summaries(s, sessions); len(all) != 1 || all[0].GetRouterCount() != 4 || all[0].GetClientCount() != 30 {
 		t.Errorf("summaries: %v, want one of 4 routers with 30 clients", all)
 	}
-	want := []*tidegatev1.Reflector{{Router: "rr1", Clients: 20}, {Router: "rr2", Clients: 18}, {Router: "rr3", Clients: 10}}
+	want := []*pb.Reflector{{Router: "rr1", Clients: 20}, {Router: "rr2", Clients: 18}, {Router: "rr3", Clients: 10}}
 	if diff := cmp.Diff(want, reflectors(s), protocmp.Transform()); diff != "" {
 		t.Errorf("reflectors (-want +got):\n%s", diff)
 	}

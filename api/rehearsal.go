@@ -9,7 +9,7 @@ import (
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/inventory"
-	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 // Rehearsal judges signals against documents without a cluster: by the very functions that read and judge them there. It
@@ -21,7 +21,7 @@ func rehearsed() time.Time { return time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC) 
 
 // NewRehearsal makes one with the documents as the whole inventory. What is wrong with them is returned as violations;
 // the sentence is set if they are sound one by one but not together.
-func NewRehearsal(docs []*tidegatev1.Document) (*Rehearsal, []*tidegatev1.FieldViolation, string) {
+func NewRehearsal(docs []*pb.Document) (*Rehearsal, []*pb.FieldViolation, string) {
 	cluster, err := offline.New(docs, rehearsed())
 	if invalid, ok := errors.AsType[*offline.InvalidError](err); ok {
 		return nil, invalid.Violations, ""
@@ -64,7 +64,7 @@ func (r *Rehearsal) Pass(d time.Duration) {
 // Judge judges a signal of a detector as the leader would, lets it take a step that is due by that, and returns the
 // mitigation that the verdict names as it is then, nil for none. A later call sees what earlier ones did. Collateral is how much of the
 // customer's wanted traffic the rules take, in percent; nil: that is not known.
-func (r *Rehearsal) Judge(source string, in *tidegatev1.Signal, collateral *float64) (*tidegatev1.Verdict, *tidegatev1.Mitigation) {
+func (r *Rehearsal) Judge(source string, in *pb.Signal, collateral *float64) (*pb.Verdict, *pb.Mitigation) {
 	var estimate *attack.Estimate
 	if collateral != nil {
 		estimate = &attack.Estimate{Percent: *collateral}
@@ -75,7 +75,7 @@ func (r *Rehearsal) Judge(source string, in *tidegatev1.Signal, collateral *floa
 }
 
 // Mitigation returns a mitigation as it is now, nil if there is none with that id.
-func (r *Rehearsal) Mitigation(id string) *tidegatev1.Mitigation { return r.cluster.Mitigation(id) }
+func (r *Rehearsal) Mitigation(id string) *pb.Mitigation { return r.cluster.Mitigation(id) }
 
 // Now is the time of the rehearsal.
 func (r *Rehearsal) Now() time.Time { return r.cluster.Now() }

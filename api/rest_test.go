@@ -27,7 +27,7 @@ import (
 
 	"github.com/tidegate/tidegate/api/auth"
 	"github.com/tidegate/tidegate/api/gateway"
-	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 // rest starts the gateway of a node and returns its URL.
@@ -184,7 +184,7 @@ func TestRolesOverREST(t *testing.T) {
 	info := l.nodes["n1"].server.GRPC(&tls.Config{MinVersion: tls.VersionTLS13}).GetServiceInfo()
 	streams := map[string]bool{}
 	for service, s := range info {
-		betweenNodes := service == tidegatev1.MemberService_ServiceDesc.ServiceName || service == tidegatev1.HistoryService_ServiceDesc.ServiceName
+		betweenNodes := service == pb.MemberService_ServiceDesc.ServiceName || service == pb.HistoryService_ServiceDesc.ServiceName
 		if betweenNodes || !strings.HasPrefix(service, "tidegate.") {
 			continue
 		}
@@ -534,8 +534,8 @@ func TestInside(t *testing.T) {
 		t.Fatal(err)
 	}
 	report := func(conn *grpc.ClientConn) error {
-		_, err := tidegatev1.NewSignalServiceClient(conn).Report(t.Context(), &tidegatev1.ReportRequest{Signals: []*tidegatev1.Signal{
-			{AttackId: "a", Seq: 1, Kind: tidegatev1.SignalKind_SIGNAL_KIND_START, Targets: []string{"203.0.113.20"}, Vector: "dns_amplification"},
+		_, err := pb.NewSignalServiceClient(conn).Report(t.Context(), &pb.ReportRequest{Signals: []*pb.Signal{
+			{AttackId: "a", Seq: 1, Kind: pb.SignalKind_SIGNAL_KIND_START, Targets: []string{"203.0.113.20"}, Vector: "dns_amplification"},
 		}})
 		return err
 	}
@@ -545,7 +545,7 @@ func TestInside(t *testing.T) {
 	if _, known := l.fake.State().Attack("hook", "a"); !known {
 		t.Error("the signal of the vouched detector is not under its name")
 	}
-	if _, err := tidegatev1.NewMitigationServiceClient(dial(vouched)).List(t.Context(), &tidegatev1.ListRequest{}); status.Code(err) != codes.PermissionDenied {
+	if _, err := pb.NewMitigationServiceClient(dial(vouched)).List(t.Context(), &pb.ListRequest{}); status.Code(err) != codes.PermissionDenied {
 		t.Errorf("a vouched detector lists: %v", err)
 	}
 	for name, who := range map[string]credentials.AuthInfo{

@@ -15,7 +15,7 @@ import (
 	"google.golang.org/protobuf/types/known/emptypb"
 
 	"github.com/tidegate/tidegate/api/auth"
-	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 // golden says, for every RPC there is, who may call it: m member, a admin, o operator, v viewer, d detector,
@@ -223,9 +223,9 @@ func TestTableIsGolden(t *testing.T) {
 func TestOnBehalfOf(t *testing.T) {
 	l := newLab(t, "n1", "n2")
 	l.load()
-	start := tidegatev1.MitigationService_Start_FullMethodName
-	report := tidegatev1.SignalService_Report_FullMethodName
-	local := tidegatev1.MemberService_LocalStatus_FullMethodName
+	start := pb.MitigationService_Start_FullMethodName
+	report := pb.SignalService_Report_FullMethodName
+	local := pb.MemberService_LocalStatus_FullMethodName
 	for _, row := range []struct {
 		name   string
 		role   auth.Role

@@ -4,13 +4,13 @@ import (
 	"github.com/tidegate/tidegate/api/internal/convert"
 	"github.com/tidegate/tidegate/bgp/wanted"
 	"github.com/tidegate/tidegate/policy/inventory"
-	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 // RouterSession is the BGP session that a Router document describes, for those who work with one outside of a cluster. What is
 // wrong with the document comes back as violations.
-func RouterSession(in *tidegatev1.Router) (wanted.Router, []*tidegatev1.FieldViolation) {
-	docs, list := convert.DocumentsFrom([]*tidegatev1.Document{{Document: &tidegatev1.Document_Router{Router: in}}})
+func RouterSession(in *pb.Router) (wanted.Router, []*pb.FieldViolation) {
+	docs, list := convert.DocumentsFrom([]*pb.Document{{Document: &pb.Document_Router{Router: in}}})
 	var out wanted.Router
 	for _, d := range docs {
 		if r, ok := d.(*inventory.Router); ok {
@@ -21,7 +21,7 @@ func RouterSession(in *tidegatev1.Router) (wanted.Router, []*tidegatev1.FieldVio
 }
 
 // CheckDocuments reports what is wrong with documents by themselves, for those who work with them outside of a cluster.
-func CheckDocuments(in []*tidegatev1.Document) []*tidegatev1.FieldViolation {
+func CheckDocuments(in []*pb.Document) []*pb.FieldViolation {
 	_, list := convert.DocumentsFrom(in)
 	return convert.ViolationsProto(list)
 }

@@ -5,16 +5,16 @@ import (
 	"github.com/tidegate/tidegate/bgp/wanted"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/inventory"
-	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 // pricedProto is mitigationProto with what the rules cost on each router.
-func pricedProto(s *policy.State, m *policy.Mitigation) *tidegatev1.Mitigation {
+func pricedProto(s *policy.State, m *policy.Mitigation) *pb.Mitigation {
 	out := convert.MitigationProto(s, m)
 	if m.Phase != policy.Active && m.Phase != policy.Pending || m.Action.RouteKind() != wanted.FlowSpec {
 		return out
 	}
-	byProfile := map[string]*tidegatev1.Price{}
+	byProfile := map[string]*pb.Price{}
 	add := func(r *inventory.Router, name string, clients int) {
 		price := byProfile[r.Profile]
 		if price == nil {
@@ -23,7 +23,7 @@ func pricedProto(s *policy.State, m *policy.Mitigation) *tidegatev1.Mitigation {
 			out.Prices = append(out.Prices, price)
 		}
 		room := s.Room(r)
-		price.Routers = append(price.Routers, &tidegatev1.RouterRoom{
+		price.Routers = append(price.Routers, &pb.RouterRoom{
 			Router: name, Rules: uint32(room.Routes), RulesStop: uint32(room.RoutesStop),
 			Entries: uint32(room.Entries), EntriesStop: uint32(room.EntriesStop), Clients: uint32(clients),
 		})
@@ -38,8 +38,8 @@ func pricedProto(s *policy.State, m *policy.Mitigation) *tidegatev1.Mitigation {
 }
 
 // priceProto is what the rules cost on a router of this profile.
-func priceProto(s *policy.State, m *policy.Mitigation, r *inventory.Router) *tidegatev1.Price {
-	out := &tidegatev1.Price{Profile: r.Profile}
+func priceProto(s *policy.State, m *policy.Mitigation, r *inventory.Router) *pb.Price {
+	out := &pb.Price{Profile: r.Profile}
 	p := s.Profile(r)
 	if p == nil {
 		return out

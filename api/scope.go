@@ -21,7 +21,7 @@ import (
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
 	"github.com/tidegate/tidegate/policy/space"
-	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 // What a customer may see. The interceptors narrow what a customer asks for to what is its own (scope), and hold back of
@@ -49,47 +49,47 @@ func (s *Server) scope(c auth.Caller, req any) error {
 		return narrowToOwn(customer, own)
 	}
 	switch r := req.(type) {
-	case *tidegatev1.ListRequest:
+	case *pb.ListRequest:
 		return narrowToOwn(&r.Customer, own)
-	case *tidegatev1.WatchRequest:
+	case *pb.WatchRequest:
 		return narrowToOwn(&r.Customer, own)
-	case *tidegatev1.GetRequest:
+	case *pb.GetRequest:
 		return s.scopeGet(own, r.GetId(), "id")
-	case *tidegatev1.ListAttacksRequest:
+	case *pb.ListAttacksRequest:
 		return narrowAttacks(r.GetMitigation(), &r.Customer)
-	case *tidegatev1.GetAttackRequest:
+	case *pb.GetAttackRequest:
 		return narrowAttacks(r.GetMitigation(), &r.Customer)
-	case *tidegatev1.ListIncidentsRequest:
+	case *pb.ListIncidentsRequest:
 		return narrowToOwn(&r.Customer, own)
-	case *tidegatev1.GetIncidentRequest:
+	case *pb.GetIncidentRequest:
 		return narrowToOwn(&r.Customer, own)
-	case *tidegatev1.GetTrafficRequest:
+	case *pb.GetTrafficRequest:
 		if r.GetMitigation() != "" {
 			return s.scopeGet(own, r.GetMitigation(), "mitigation")
 		}
 		return narrowToOwn(&r.Customer, own)
-	case *tidegatev1.GetLoadRequest:
+	case *pb.GetLoadRequest:
 		return narrowToOwn(&r.Customer, own)
-	case *tidegatev1.ListLinksRequest:
+	case *pb.ListLinksRequest:
 		r.Block = "" // blocks are the operator's business
 		return narrowToOwn(&r.Customer, own)
-	case *tidegatev1.GetLinkRequest:
+	case *pb.GetLinkRequest:
 		return s.scopeLink(own, r.GetLink())
-	case *tidegatev1.GetDocumentRequest:
+	case *pb.GetDocumentRequest:
 		if k := r.GetRef().GetKind(); k != string(inventory.KindCustomer) || r.GetRef().GetName() != string(own) {
 			return notOwn(fmt.Sprintf("there is no %s named %s for you, only Customer %s", convert.Quote(k), convert.Quote(r.GetRef().GetName()), own))
 		}
 		return nil
-	case *tidegatev1.ListDocumentsRequest:
+	case *pb.ListDocumentsRequest:
 		if r.GetKind() != "" && r.GetKind() != string(inventory.KindCustomer) {
 			return notOwn(fmt.Sprintf("there is no document of kind %s for you, only Customer %s", convert.Quote(r.GetKind()), own))
 		}
 		r.Kind = string(inventory.KindCustomer)
 		return nil
-	case *tidegatev1.StartRequest, *tidegatev1.PreviewRequest, *tidegatev1.ExtendRequest, *tidegatev1.WithdrawRequest, *tidegatev1.LookupRequest:
+	case *pb.StartRequest, *pb.PreviewRequest, *pb.ExtendRequest, *pb.WithdrawRequest, *pb.LookupRequest:
 		return nil // policy judges the first four, and scoped what is told of an address
 	}
-	if _, link := req.(*tidegatev1.CreateLinkRequest); link || isHealth(req) {
+	if _, link := req.(*pb.CreateLinkRequest); link || isHealth(req) {
 		return nil
 	}
 	return errUnscoped(req)
@@ -149,31 +149,31 @@ func (s *Server) scoped(c auth.Caller, resp any) (any, error) {
 	}
 	o := &owner{id: c.CustomerID(), state: s.ctrl.State()}
 	switch r := resp.(type) {
-	case *tidegatev1.StartResponse:
-		return &tidegatev1.StartResponse{Verdict: o.verdict(r.GetVerdict()), Mitigation: o.mitigation(r.GetMitigation()), Write: r.GetWrite()}, nil
-	case *tidegatev1.PreviewResponse:
-		out := &tidegatev1.PreviewResponse{Verdict: o.verdict(r.GetVerdict()), Mitigation: o.mitigation(r.GetMitigation()), Read: r.GetRead()}
+	case *pb.StartResponse:
+		return &pb.StartResponse{Verdict: o.verdict(r.GetVerdict()), Mitigation: o.mitigation(r.GetMitigation()), Write: r.GetWrite()}, nil
+	case *pb.PreviewResponse:
+		out := &pb.PreviewResponse{Verdict: o.verdict(r.GetVerdict()), Mitigation: o.mitigation(r.GetMitigation()), Read: r.GetRead()}
 		if out.GetMitigation() != nil { // it is about the customer's own traffic
 			out.Impact = r.GetImpact()
 		}
 		return out, nil
-	case *tidegatev1.ExtendResponse:
-		return &tidegatev1.ExtendResponse{Verdict: o.verdict(r.GetVerdict()), Mitigation: o.mitigation(r.GetMitigation()), Write: r.GetWrite(), Caution: r.GetCaution()}, nil
-	case *tidegatev1.WithdrawResponse:
-		return &tidegatev1.WithdrawResponse{Mitigation: o.mitigation(r.GetMitigation()), Write: r.GetWrite(), GoneAtLatest: r.GetGoneAtLatest()}, nil
-	case *tidegatev1.GetResponse:
-		return &tidegatev1.GetResponse{Mitigation: o.mitigation(r.GetMitigation()), Read: r.GetRead()}, nil
-	case *tidegatev1.ListResponse:
-		out := &tidegatev1.ListResponse{Read: r.GetRead(), Total: r.GetTotal(), NextPageToken: r.GetNextPageToken()}
+	case *pb.ExtendResponse:
+		return &pb.ExtendResponse{Verdict: o.verdict(r.GetVerdict()), Mitigation: o.mitigation(r.GetMitigation()), Write: r.GetWrite(), Caution: r.GetCaution()}, nil
+	case *pb.WithdrawResponse:
+		return &pb.WithdrawResponse{Mitigation: o.mitigation(r.GetMitigation()), Write: r.GetWrite(), GoneAtLatest: r.GetGoneAtLatest()}, nil
+	case *pb.GetResponse:
+		return &pb.GetResponse{Mitigation: o.mitigation(r.GetMitigation()), Read: r.GetRead()}, nil
+	case *pb.ListResponse:
+		out := &pb.ListResponse{Read: r.GetRead(), Total: r.GetTotal(), NextPageToken: r.GetNextPageToken()}
 		for _, m := range r.GetMitigations() {
 			if own := o.mitigation(m); own != nil {
 				out.Mitigations = append(out.Mitigations, own)
 			}
 		}
 		return out, nil
-	case *tidegatev1.WatchResponse:
-		return &tidegatev1.WatchResponse{Mitigation: o.mitigation(r.GetMitigation()), Read: r.GetRead()}, nil
-	case *tidegatev1.GetTrafficResponse, *tidegatev1.CreateLinkResponse: // of what the request was narrowed to, or of the caller
+	case *pb.WatchResponse:
+		return &pb.WatchResponse{Mitigation: o.mitigation(r.GetMitigation()), Read: r.GetRead()}, nil
+	case *pb.GetTrafficResponse, *pb.CreateLinkResponse: // of what the request was narrowed to, or of the caller
 		return r, nil
 	}
 	return o.attacks(resp)
@@ -182,31 +182,31 @@ func (s *Server) scoped(c auth.Caller, resp any) (any, error) {
 // inventory is scoped for what is told of documents and addresses.
 func (o *owner) inventory(resp any) (any, error) {
 	switch r := resp.(type) {
-	case *tidegatev1.ListLinksResponse:
-		out := &tidegatev1.ListLinksResponse{Total: r.GetTotal(), NextPageToken: r.GetNextPageToken(), Read: r.GetRead()}
+	case *pb.ListLinksResponse:
+		out := &pb.ListLinksResponse{Total: r.GetTotal(), NextPageToken: r.GetNextPageToken(), Read: r.GetRead()}
 		for _, l := range r.GetLinks() {
 			out.Links = append(out.Links, o.link(l))
 		}
 		return out, nil
-	case *tidegatev1.GetLinkResponse:
-		out := &tidegatev1.GetLinkResponse{Link: o.link(r.GetLink()), Days: r.GetDays(), Read: r.GetRead()}
+	case *pb.GetLinkResponse:
+		out := &pb.GetLinkResponse{Link: o.link(r.GetLink()), Days: r.GetDays(), Read: r.GetRead()}
 		if p := r.GetPlan(); p != nil {
-			out.Plan = &tidegatev1.LinkPlan{Customer: p.GetCustomer(), Deadline: p.GetDeadline(), MovesTo: p.GetMovesTo()}
+			out.Plan = &pb.LinkPlan{Customer: p.GetCustomer(), Deadline: p.GetDeadline(), MovesTo: p.GetMovesTo()}
 		}
 		return out, nil
-	case *tidegatev1.GetLoadResponse: // the request was narrowed to the customer, and no router is named
+	case *pb.GetLoadResponse: // the request was narrowed to the customer, and no router is named
 		return r, nil
-	case *tidegatev1.GetDocumentResponse:
-		return &tidegatev1.GetDocumentResponse{Document: o.document(r.GetDocument()), Read: r.GetRead()}, nil
-	case *tidegatev1.ListDocumentsResponse:
-		out := &tidegatev1.ListDocumentsResponse{Read: r.GetRead()}
+	case *pb.GetDocumentResponse:
+		return &pb.GetDocumentResponse{Document: o.document(r.GetDocument()), Read: r.GetRead()}, nil
+	case *pb.ListDocumentsResponse:
+		out := &pb.ListDocumentsResponse{Read: r.GetRead()}
 		for _, d := range r.GetDocuments() {
 			if own := o.document(d); own != nil {
 				out.Documents = append(out.Documents, own)
 			}
 		}
 		return out, nil
-	case *tidegatev1.LookupResponse:
+	case *pb.LookupResponse:
 		return o.lookup(r), nil
 	}
 	return nil, errUnscoped(resp)
@@ -315,16 +315,16 @@ func (o *owner) isOwn(by string) bool {
 	return scoped && id == o.id
 }
 
-func (o *owner) verdict(in *tidegatev1.Verdict) *tidegatev1.Verdict {
+func (o *owner) verdict(in *pb.Verdict) *pb.Verdict {
 	if in == nil {
 		return nil
 	}
-	out := &tidegatev1.Verdict{
+	out := &pb.Verdict{
 		Kind: in.GetKind(), Code: in.GetCode(), Text: in.GetText(), Mitigation: in.GetMitigation(), RetryAfter: in.GetRetryAfter(), Violations: in.GetViolations(),
 		Caution: in.GetCaution(),
 	}
 	switch {
-	case in.GetKind() == tidegatev1.VerdictKind_VERDICT_KIND_PENDING:
+	case in.GetKind() == pb.VerdictKind_VERDICT_KIND_PENDING:
 		out.Text = "it awaits approval by the operator"
 	case in.GetCode() == string(reason.AlreadyActive):
 		out.Text = fmt.Sprintf("%s already does exactly this", in.GetMitigation())
@@ -336,11 +336,11 @@ func (o *owner) verdict(in *tidegatev1.Verdict) *tidegatev1.Verdict {
 
 // mitigation is what a customer sees of one of its own; nil for another's. What the operator's network is like, what
 // detectors there are, and why exactly a decision fell does not pass.
-func (o *owner) mitigation(in *tidegatev1.Mitigation) *tidegatev1.Mitigation {
+func (o *owner) mitigation(in *pb.Mitigation) *pb.Mitigation {
 	if in == nil || in.GetCustomer() != string(o.id) {
 		return nil
 	}
-	out := &tidegatev1.Mitigation{
+	out := &pb.Mitigation{
 		Id: in.GetId(), Customer: in.GetCustomer(), Origin: in.GetOrigin(), Policy: in.GetPolicy(), Vector: in.GetVector(), Targets: in.GetTargets(),
 		Action: in.GetAction(), Rules: in.GetRules(), Pieces: in.GetPieces(), Unprotected: in.GetUnprotected(), Rounded: in.GetRounded(),
 		Lifetime: in.GetLifetime(), Created: in.GetCreated(), Expires: in.GetExpires(), By: o.by(in.GetBy()), ReasonCode: in.GetReasonCode(),
@@ -358,19 +358,19 @@ func (o *owner) mitigation(in *tidegatev1.Mitigation) *tidegatev1.Mitigation {
 	}
 	for _, e := range in.GetExempt() {
 		if e.GetName() != string(o.id) {
-			e = &tidegatev1.Exemption{Prefix: e.GetPrefix(), Kind: e.GetKind()}
+			e = &pb.Exemption{Prefix: e.GetPrefix(), Kind: e.GetKind()}
 		}
 		out.Exempt = append(out.Exempt, e)
 	}
 	for _, ev := range in.GetHistory() {
-		own := &tidegatev1.Event{At: ev.GetAt(), What: ev.GetWhat(), By: o.by(ev.GetBy())}
+		own := &pb.Event{At: ev.GetAt(), What: ev.GetWhat(), By: o.by(ev.GetBy())}
 		if o.isOwn(ev.GetBy()) && ev.GetWhat() != "asked" {
 			own.Text = ev.GetText()
 		}
 		out.History = append(out.History, own)
 	}
 	if a := in.GetAwaits(); a != nil {
-		out.Awaits = &tidegatev1.Awaiting{Kind: a.GetKind(), What: a.GetWhat(), By: o.by(a.GetBy()), At: a.GetAt(), Until: a.GetUntil()}
+		out.Awaits = &pb.Awaiting{Kind: a.GetKind(), What: a.GetWhat(), By: o.by(a.GetBy()), At: a.GetAt(), Until: a.GetUntil()}
 	}
 	if in.GetScrubberFallback() != "" {
 		out.ScrubberFallback = "traffic is not being scrubbed: ask the operator"
@@ -382,7 +382,7 @@ func (o *owner) mitigation(in *tidegatev1.Mitigation) *tidegatev1.Mitigation {
 const hiddenScrubber = "(undisclosed)"
 
 // withoutScrubbers hides the names and targets of scrubbers, like those of routers.
-func withoutScrubbers(m *tidegatev1.Mitigation) *tidegatev1.Mitigation {
+func withoutScrubbers(m *pb.Mitigation) *pb.Mitigation {
 	m = proto.CloneOf(m)
 	if m.GetAction().GetScrubber() != "" {
 		for i, r := range m.GetRules() {
@@ -390,7 +390,7 @@ func withoutScrubbers(m *tidegatev1.Mitigation) *tidegatev1.Mitigation {
 			m.Rules[i] = match + " => scrubber " + hiddenScrubber
 		}
 	}
-	hide := func(a *tidegatev1.Action) {
+	hide := func(a *pb.Action) {
 		if name := a.GetScrubber(); name != "" {
 			if a.Scrubber = hiddenScrubber; m.GetAwaits() != nil {
 				m.Awaits.What = strings.ReplaceAll(m.GetAwaits().GetWhat(), "scrubber "+name, "scrubber "+hiddenScrubber)
@@ -406,11 +406,11 @@ func withoutScrubbers(m *tidegatev1.Mitigation) *tidegatev1.Mitigation {
 
 // attack is what a customer sees of an attack on it; nil for one on another. Which detector reports it, and why exactly nothing holds
 // it, does not pass.
-func (o *owner) attack(in *tidegatev1.Attack) *tidegatev1.Attack {
+func (o *owner) attack(in *pb.Attack) *pb.Attack {
 	if in.GetCustomer() != string(o.id) {
 		return nil
 	}
-	out := &tidegatev1.Attack{
+	out := &pb.Attack{
 		Customer: in.GetCustomer(), CustomerName: in.GetCustomerName(), Link: in.GetLink(), Vector: in.GetVector(), Targets: in.GetTargets(),
 		TargetCount: in.GetTargetCount(), BitsPerSecond: in.GetBitsPerSecond(), PacketsPerSecond: in.GetPacketsPerSecond(),
 		ThroughBitsPerSecond: in.ThroughBitsPerSecond, FirstReported: in.GetFirstReported(), LastReported: in.GetLastReported(),
@@ -425,7 +425,7 @@ func (o *owner) attack(in *tidegatev1.Attack) *tidegatev1.Attack {
 	}
 	about := []string{string(incident.HeldCode), string(incident.GetsThroughCode), string(incident.UnprovenCode), string(incident.HarmsCode)} // the customer's own mitigation
 	switch {
-	case in.GetState() == tidegatev1.AttackState_ATTACK_STATE_AWAITING:
+	case in.GetState() == pb.AttackState_ATTACK_STATE_AWAITING:
 		out.Why = in.GetMitigation() + " awaits approval by the operator"
 	case !slices.Contains(append(about, ownReasons()...), in.GetWhyCode()):
 		out.WhyCode, out.Why = ReasonAskOperator, askOperator
@@ -447,11 +447,11 @@ func (o *owner) owns(prefix string) bool {
 }
 
 // link is what the ledger knows of a link of the customer; nil for any other.
-func (o *owner) link(l *tidegatev1.LinkRecord) *tidegatev1.LinkRecord {
+func (o *owner) link(l *pb.LinkRecord) *pb.LinkRecord {
 	if l.GetCustomer() != string(o.id) {
 		return nil
 	}
-	return &tidegatev1.LinkRecord{
+	return &pb.LinkRecord{
 		Prefix: l.GetPrefix(), Customer: l.GetCustomer(), CustomerName: l.GetCustomerName(), Pe: l.GetPe(), Interface: l.GetInterface(), Use: l.GetUse(),
 		Since: l.GetSince(), LastSent: l.GetLastSent(), BitsPerSecond: l.GetBitsPerSecond(), Services: l.GetServices(), Agreed: l.GetAgreed(),
 		CleanDays: l.GetCleanDays(), Note: l.GetNote(), LastLetter: l.GetLastLetter(), Letters: l.GetLetters(), Attacks: l.GetAttacks(),
@@ -459,26 +459,26 @@ func (o *owner) link(l *tidegatev1.LinkRecord) *tidegatev1.LinkRecord {
 }
 
 // document is the customer's own document; nil for any other.
-func (o *owner) document(in *tidegatev1.Document) *tidegatev1.Document {
+func (o *owner) document(in *pb.Document) *pb.Document {
 	c := in.GetCustomer()
 	if c == nil || c.GetId() != string(o.id) {
 		return nil
 	}
-	own := &tidegatev1.Customer{
+	own := &pb.Customer{
 		Id: c.GetId(), Name: c.GetName(), Official: c.GetOfficial(), Contacts: c.GetContacts(), MaxMitigations: c.GetMaxMitigations(),
 		Capacity: c.GetCapacity(), MaxRules: c.GetMaxRules(), Mitigation: c.GetMitigation(), ManualVectors: c.GetManualVectors(), Services: c.GetServices(), SelfService: c.GetSelfService(),
 		Mail: c.GetMail(), PacketCapacity: c.GetPacketCapacity(), Probe: c.GetProbe(),
 	}
 	for _, l := range c.GetLinks() {
-		own.Links = append(own.Links, &tidegatev1.Link{Prefix: l.GetPrefix(), Pe: l.GetPe(), Interface: l.GetInterface(), State: l.GetState()})
+		own.Links = append(own.Links, &pb.Link{Prefix: l.GetPrefix(), Pe: l.GetPe(), Interface: l.GetInterface(), State: l.GetState()})
 	}
-	return &tidegatev1.Document{Document: &tidegatev1.Document_Customer{Customer: own}}
+	return &pb.Document{Document: &pb.Document_Customer{Customer: own}}
 }
 
 // lookup is what a customer is told of an address: whether it is its own, and whether it is protected there. An address of
 // somebody else, protected or not, looks like one of nobody.
-func (o *owner) lookup(in *tidegatev1.LookupResponse) *tidegatev1.LookupResponse {
-	out := &tidegatev1.LookupResponse{Read: in.GetRead()}
+func (o *owner) lookup(in *pb.LookupResponse) *pb.LookupResponse {
+	out := &pb.LookupResponse{Read: in.GetRead()}
 	ownLink := in.GetLink() != nil && in.GetLinkCustomer() == string(o.id)
 	switch {
 	case in.GetCustomer() != string(o.id) && !ownLink:
@@ -494,7 +494,7 @@ func (o *owner) lookup(in *tidegatev1.LookupResponse) *tidegatev1.LookupResponse
 	out.Protected = true
 	out.Text = fmt.Sprintf("No rule ever acts on packets to the address: it is protected, and customer %s has it in %s.", o.id, in.GetOfficial())
 	if ownLink {
-		out.Link, out.LinkCustomer = &tidegatev1.Link{Prefix: in.GetLink().GetPrefix(), Pe: in.GetLink().GetPe(), Interface: in.GetLink().GetInterface(), State: in.GetLink().GetState()}, in.GetLinkCustomer()
+		out.Link, out.LinkCustomer = &pb.Link{Prefix: in.GetLink().GetPrefix(), Pe: in.GetLink().GetPe(), Interface: in.GetLink().GetInterface(), State: in.GetLink().GetState()}, in.GetLinkCustomer()
 		out.Text = fmt.Sprintf("No rule ever acts on packets to the address: it lies in link %s of customer %s.", in.GetLink().GetPrefix(), o.id)
 	}
 	if len(in.GetStillCarried()) > 0 {

@@ -5,16 +5,16 @@ import (
 
 	"github.com/tidegate/tidegate/internal/incident"
 	"github.com/tidegate/tidegate/policy/reason"
-	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 // incident is what a customer sees of an incident: no detector, no verdict, no person, and nothing of other customers' addresses.
 // It returns nil for another customer's.
-func (o *owner) incident(in *tidegatev1.Incident) *tidegatev1.Incident {
+func (o *owner) incident(in *pb.Incident) *pb.Incident {
 	if in.GetCustomer() != string(o.id) {
 		return nil
 	}
-	out := &tidegatev1.Incident{
+	out := &pb.Incident{
 		Id: in.GetId(), Kind: in.GetKind(), Customer: in.GetCustomer(), CustomerName: in.GetCustomerName(), Link: in.GetLink(),
 		Began: in.GetBegan(), Ended: in.GetEnded(), Mitigated: in.GetMitigated(), State: in.GetState(), ObserveMode: in.GetObserveMode(),
 		Vectors: in.GetVectors(), Mitigations: in.GetMitigations(), FalseAlarms: in.GetFalseAlarms(), Attacks: o.summaries(in.GetAttacks()),
@@ -27,7 +27,7 @@ func (o *owner) incident(in *tidegatev1.Incident) *tidegatev1.Incident {
 		out.WhyCode = in.GetWhyCode()
 	}
 	if mark := in.GetMark(); mark != nil {
-		out.Mark = &tidegatev1.IncidentMark{NotAnAttack: mark.GetNotAnAttack(), At: mark.GetAt()}
+		out.Mark = &pb.IncidentMark{NotAnAttack: mark.GetNotAnAttack(), At: mark.GetAt()}
 		if incident.EndsFalseAlarm(mark) { // reports count a false alarm for it
 			out.Mark.By = incident.Automatic
 			out.Mark.Reason = incident.NewAttack + " after a false alarm"
@@ -42,15 +42,15 @@ func (o *owner) incident(in *tidegatev1.Incident) *tidegatev1.Incident {
 	out.Sources = in.GetSources()
 	for _, e := range in.GetTimeline() {
 		if e.GetWhat() != "need" && e.GetWhat() != "relief" {
-			out.Timeline = append(out.Timeline, &tidegatev1.IncidentEvent{At: e.GetAt(), What: e.GetWhat(), Text: e.GetText(), Mitigation: e.GetMitigation()})
+			out.Timeline = append(out.Timeline, &pb.IncidentEvent{At: e.GetAt(), What: e.GetWhat(), Text: e.GetText(), Mitigation: e.GetMitigation()})
 		}
 	}
 	return out
 }
 
 // incidents is incident for a list.
-func (o *owner) incidents(all []*tidegatev1.Incident) []*tidegatev1.Incident {
-	var out []*tidegatev1.Incident
+func (o *owner) incidents(all []*pb.Incident) []*pb.Incident {
+	var out []*pb.Incident
 	for _, in := range all {
 		if own := o.incident(in); own != nil {
 			out = append(out, own)
@@ -62,8 +62,8 @@ func (o *owner) incidents(all []*tidegatev1.Incident) []*tidegatev1.Incident {
 // attacks is scoped for what is told of attacks and incidents.
 func (o *owner) attacks(resp any) (any, error) {
 	switch r := resp.(type) {
-	case *tidegatev1.ListAttacksResponse:
-		out := &tidegatev1.ListAttacksResponse{Total: r.GetTotal(), TotalOpen: r.GetTotalOpen(), AsOf: r.GetAsOf(), Read: r.GetRead(), TotalHit: r.GetTotalHit()}
+	case *pb.ListAttacksResponse:
+		out := &pb.ListAttacksResponse{Total: r.GetTotal(), TotalOpen: r.GetTotalOpen(), AsOf: r.GetAsOf(), Read: r.GetRead(), TotalHit: r.GetTotalHit()}
 		out.Unreported = r.GetUnreported() // the request was narrowed to the customer
 		for _, a := range r.GetAttacks() {
 			if own := o.attack(a); own != nil {
@@ -75,16 +75,16 @@ func (o *owner) attacks(resp any) (any, error) {
 		out.HiddenHarmless = r.GetHiddenHarmless()
 		out.Missing = r.GetMissing()
 		return out, nil
-	case *tidegatev1.GetAttackResponse: // the request was narrowed to the customer
-		return &tidegatev1.GetAttackResponse{
+	case *pb.GetAttackResponse: // the request was narrowed to the customer
+		return &pb.GetAttackResponse{
 			Summary: o.summary(r.GetSummary()), Incident: o.incident(r.GetIncident()), Earlier: r.GetEarlier(), Missing: r.GetMissing(), Read: r.GetRead(),
 		}, nil
-	case *tidegatev1.ListIncidentsResponse:
-		return &tidegatev1.ListIncidentsResponse{
+	case *pb.ListIncidentsResponse:
+		return &pb.ListIncidentsResponse{
 			Incidents: o.incidents(r.GetIncidents()), NextPageToken: r.GetNextPageToken(), Missing: r.GetMissing(), Read: r.GetRead(),
 		}, nil
-	case *tidegatev1.GetIncidentResponse:
-		return &tidegatev1.GetIncidentResponse{Incident: o.incident(r.GetIncident()), Missing: r.GetMissing(), Read: r.GetRead()}, nil
+	case *pb.GetIncidentResponse:
+		return &pb.GetIncidentResponse{Incident: o.incident(r.GetIncident()), Missing: r.GetMissing(), Read: r.GetRead()}, nil
 	}
 	return o.inventory(resp)
 }

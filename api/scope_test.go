@@ -19,7 +19,7 @@ import (
 	"github.com/tidegate/tidegate/api"
 	"github.com/tidegate/tidegate/api/auth"
 	"github.com/tidegate/tidegate/policy/reason"
-	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 // customerCall is one call of somebody of customer uni-a, who must get what is its own and nothing else.
@@ -34,63 +34,63 @@ type customerCall struct {
 // customerCalls has rows for every RPC that a customer may call: one at least that shows what is its own, and one that asks
 // for what is not, or that would show it.
 func customerCalls() []customerCall {
-	start := func(id, target string) *tidegatev1.StartRequest {
-		return &tidegatev1.StartRequest{
-			RequestId: id, Reason: "mine", Targets: []string{target}, Match: "proto udp sport 123", Action: &tidegatev1.Action{Discard: true},
+	start := func(id, target string) *pb.StartRequest {
+		return &pb.StartRequest{
+			RequestId: id, Reason: "mine", Targets: []string{target}, Match: "proto udp sport 123", Action: &pb.Action{Discard: true},
 			Lifetime: durationpb.New(30 * time.Minute),
 		}
 	}
-	document := func(kind, name string) *tidegatev1.GetDocumentRequest {
-		return &tidegatev1.GetDocumentRequest{Ref: &tidegatev1.DocumentRef{Kind: kind, Name: name}}
+	document := func(kind, name string) *pb.GetDocumentRequest {
+		return &pb.GetDocumentRequest{Ref: &pb.DocumentRef{Kind: kind, Name: name}}
 	}
 	notYours, unknown := string(reason.NotYours), string(reason.UnknownMitigation)
 	return []customerCall{
-		{method: tidegatev1.MitigationService_List_FullMethodName, req: &tidegatev1.ListRequest{IncludeOver: true}, has: []string{`id:"M1"`, `id:"M3"`, `by:"operator"`}},
-		{method: tidegatev1.MitigationService_List_FullMethodName, req: &tidegatev1.ListRequest{Customer: "lab-b"}, code: codes.NotFound, reason: notYours},
-		{method: tidegatev1.MitigationService_List_FullMethodName, req: &tidegatev1.ListRequest{Customer: "nobody"}, code: codes.NotFound, reason: notYours},
-		{method: tidegatev1.MitigationService_Get_FullMethodName, req: &tidegatev1.GetRequest{Id: "M1"}, has: []string{`id:"M1"`, "203.0.113.9/32"}},
-		{method: tidegatev1.MitigationService_Get_FullMethodName, req: &tidegatev1.GetRequest{Id: "M2"}, code: codes.NotFound, reason: unknown, has: []string{"there is no mitigation M2"}},
-		{method: tidegatev1.MitigationService_Get_FullMethodName, req: &tidegatev1.GetRequest{Id: "M99"}, code: codes.NotFound, reason: unknown, has: []string{"there is no mitigation M99"}},
-		{method: tidegatev1.MitigationService_Watch_FullMethodName, req: &tidegatev1.WatchRequest{}, has: []string{`id:"M1"`}},
-		{method: tidegatev1.MitigationService_Watch_FullMethodName, req: &tidegatev1.WatchRequest{Customer: "lab-b"}, code: codes.NotFound, reason: notYours},
-		{method: tidegatev1.MitigationService_Preview_FullMethodName, req: &tidegatev1.PreviewRequest{Start: start("", "203.0.113.0/24")}, has: []string{`prefix:"203.0.113.128/26" kind:"nested-customer"}`, "MITIGATED"}},
-		{method: tidegatev1.MitigationService_Preview_FullMethodName, req: &tidegatev1.PreviewRequest{Start: start("", "203.0.113.130")}, has: []string{"REFUSED", notYours}},
-		{method: tidegatev1.MitigationService_Start_FullMethodName, req: start("c1", "203.0.113.40"), has: []string{`by:"customer/uni-a/bob"`, `reason:"mine"`}},
-		{method: tidegatev1.MitigationService_Start_FullMethodName, req: start("c2", "203.0.113.130"), code: codes.FailedPrecondition, reason: notYours},
-		{method: tidegatev1.MitigationService_Start_FullMethodName, req: start("c3", "203.0.113.5"), code: codes.FailedPrecondition, reason: api.ReasonAskOperator},
-		{method: tidegatev1.MitigationService_Start_FullMethodName, req: start("start-203.0.113.9", "203.0.113.41"), has: []string{"M"}}, // the fake cluster answers by id alone
-		{method: tidegatev1.MitigationService_Extend_FullMethodName, req: &tidegatev1.ExtendRequest{RequestId: "c4", Reason: "mine", Id: "M3", Lifetime: durationpb.New(time.Hour)}, has: []string{`id:"M3"`}},
-		{method: tidegatev1.MitigationService_Extend_FullMethodName, req: &tidegatev1.ExtendRequest{RequestId: "c5", Reason: "mine", Id: "M2", Lifetime: durationpb.New(time.Hour)}, code: codes.NotFound, reason: unknown},
-		{method: tidegatev1.MitigationService_Withdraw_FullMethodName, req: &tidegatev1.WithdrawRequest{RequestId: "c6", Reason: "mine", Id: "M3"}, has: []string{`id:"M3"`, "withdrawn"}},
-		{method: tidegatev1.MitigationService_Withdraw_FullMethodName, req: &tidegatev1.WithdrawRequest{RequestId: "c7", Reason: "mine", Id: "M2"}, code: codes.NotFound, reason: unknown},
-		{method: tidegatev1.TrafficService_ListAttacks_FullMethodName, req: &tidegatev1.ListAttacksRequest{}, has: []string{"read:"}},
-		{method: tidegatev1.TrafficService_ListAttacks_FullMethodName, req: &tidegatev1.ListAttacksRequest{Customer: "lab-b"}, code: codes.NotFound, reason: notYours},
-		{method: tidegatev1.TrafficService_ListAttacks_FullMethodName, req: &tidegatev1.ListAttacksRequest{Mitigation: "M2"}, code: codes.NotFound, reason: unknown},
-		{method: tidegatev1.TrafficService_GetAttack_FullMethodName, req: &tidegatev1.GetAttackRequest{Mitigation: "M2"}, code: codes.NotFound, reason: unknown},
-		{method: tidegatev1.TrafficService_GetAttack_FullMethodName, req: &tidegatev1.GetAttackRequest{Target: "0.0.0.0/0", Customer: "lab-b"}, code: codes.NotFound, reason: notYours},
-		{method: tidegatev1.IncidentService_ListIncidents_FullMethodName, req: &tidegatev1.ListIncidentsRequest{Customer: "lab-b"}, code: codes.NotFound, reason: notYours},
-		{method: tidegatev1.IncidentService_ListIncidents_FullMethodName, req: &tidegatev1.ListIncidentsRequest{}, has: []string{"read:"}},
-		{method: tidegatev1.IncidentService_GetIncident_FullMethodName, req: &tidegatev1.GetIncidentRequest{Id: "I20200101-000000-00000000"}, code: codes.NotFound, reason: api.ReasonNotFound},
-		{method: tidegatev1.IncidentService_GetIncident_FullMethodName, req: &tidegatev1.GetIncidentRequest{Customer: "lab-b"}, code: codes.NotFound, reason: notYours},
-		{method: tidegatev1.TrafficService_GetTraffic_FullMethodName, req: &tidegatev1.GetTrafficRequest{}, has: []string{"step:"}},
-		{method: tidegatev1.TrafficService_GetTraffic_FullMethodName, req: &tidegatev1.GetTrafficRequest{Customer: "lab-b"}, code: codes.NotFound, reason: notYours},
-		{method: tidegatev1.TrafficService_GetTraffic_FullMethodName, req: &tidegatev1.GetTrafficRequest{Mitigation: "M2"}, code: codes.NotFound, reason: unknown},
-		{method: tidegatev1.LoadService_GetLoad_FullMethodName, req: &tidegatev1.GetLoadRequest{}, has: []string{`customer:"uni-a"`}},
-		{method: tidegatev1.LoadService_GetLoad_FullMethodName, req: &tidegatev1.GetLoadRequest{Customer: "lab-b"}, code: codes.NotFound, reason: notYours},
-		{method: tidegatev1.LoadService_GetLoad_FullMethodName, req: &tidegatev1.GetLoadRequest{Target: "100.64.0.1"}, code: codes.NotFound, reason: notYours},
-		{method: tidegatev1.LinkService_ListLinks_FullMethodName, req: &tidegatev1.ListLinksRequest{}, has: []string{"203.0.113.4/30", "198.51.100.0/31"}},
-		{method: tidegatev1.LinkService_ListLinks_FullMethodName, req: &tidegatev1.ListLinksRequest{Customer: "lab-b"}, code: codes.NotFound, reason: notYours},
-		{method: tidegatev1.LinkService_GetLink_FullMethodName, req: &tidegatev1.GetLinkRequest{Link: "203.0.113.5"}, has: []string{"203.0.113.4/30"}},
-		{method: tidegatev1.LinkService_GetLink_FullMethodName, req: &tidegatev1.GetLinkRequest{Link: "100.64.0.1"}, code: codes.NotFound, has: []string{"in no link"}},
-		{method: tidegatev1.InventoryService_ListDocuments_FullMethodName, req: &tidegatev1.ListDocumentsRequest{}, has: []string{`id:"uni-a"`, "203.0.113.4/30"}},
-		{method: tidegatev1.InventoryService_ListDocuments_FullMethodName, req: &tidegatev1.ListDocumentsRequest{Kind: "Router"}, code: codes.NotFound, reason: notYours},
-		{method: tidegatev1.InventoryService_GetDocument_FullMethodName, req: document("Customer", "uni-a"), has: []string{`id:"uni-a"`}},
-		{method: tidegatev1.InventoryService_GetDocument_FullMethodName, req: document("Customer", "lab-b"), code: codes.NotFound, reason: notYours},
-		{method: tidegatev1.InventoryService_GetDocument_FullMethodName, req: document("Router", "edge1"), code: codes.NotFound, reason: notYours},
-		{method: tidegatev1.InventoryService_Lookup_FullMethodName, req: &tidegatev1.LookupRequest{Address: "203.0.113.9"}, has: []string{`customer:"uni-a"`}},
-		{method: tidegatev1.InventoryService_Lookup_FullMethodName, req: &tidegatev1.LookupRequest{Address: "203.0.113.5"}, has: []string{"protected:true", "203.0.113.4/30"}},
-		{method: tidegatev1.InventoryService_Lookup_FullMethodName, req: &tidegatev1.LookupRequest{Address: "203.0.113.130"}, has: []string{"not in an official prefix of customer uni-a"}},
-		{method: tidegatev1.InventoryService_Lookup_FullMethodName, req: &tidegatev1.LookupRequest{Address: "100.64.0.1"}, has: []string{"not in an official prefix of customer uni-a"}},
+		{method: pb.MitigationService_List_FullMethodName, req: &pb.ListRequest{IncludeOver: true}, has: []string{`id:"M1"`, `id:"M3"`, `by:"operator"`}},
+		{method: pb.MitigationService_List_FullMethodName, req: &pb.ListRequest{Customer: "lab-b"}, code: codes.NotFound, reason: notYours},
+		{method: pb.MitigationService_List_FullMethodName, req: &pb.ListRequest{Customer: "nobody"}, code: codes.NotFound, reason: notYours},
+		{method: pb.MitigationService_Get_FullMethodName, req: &pb.GetRequest{Id: "M1"}, has: []string{`id:"M1"`, "203.0.113.9/32"}},
+		{method: pb.MitigationService_Get_FullMethodName, req: &pb.GetRequest{Id: "M2"}, code: codes.NotFound, reason: unknown, has: []string{"there is no mitigation M2"}},
+		{method: pb.MitigationService_Get_FullMethodName, req: &pb.GetRequest{Id: "M99"}, code: codes.NotFound, reason: unknown, has: []string{"there is no mitigation M99"}},
+		{method: pb.MitigationService_Watch_FullMethodName, req: &pb.WatchRequest{}, has: []string{`id:"M1"`}},
+		{method: pb.MitigationService_Watch_FullMethodName, req: &pb.WatchRequest{Customer: "lab-b"}, code: codes.NotFound, reason: notYours},
+		{method: pb.MitigationService_Preview_FullMethodName, req: &pb.PreviewRequest{Start: start("", "203.0.113.0/24")}, has: []string{`prefix:"203.0.113.128/26" kind:"nested-customer"}`, "MITIGATED"}},
+		{method: pb.MitigationService_Preview_FullMethodName, req: &pb.PreviewRequest{Start: start("", "203.0.113.130")}, has: []string{"REFUSED", notYours}},
+		{method: pb.MitigationService_Start_FullMethodName, req: start("c1", "203.0.113.40"), has: []string{`by:"customer/uni-a/bob"`, `reason:"mine"`}},
+		{method: pb.MitigationService_Start_FullMethodName, req: start("c2", "203.0.113.130"), code: codes.FailedPrecondition, reason: notYours},
+		{method: pb.MitigationService_Start_FullMethodName, req: start("c3", "203.0.113.5"), code: codes.FailedPrecondition, reason: api.ReasonAskOperator},
+		{method: pb.MitigationService_Start_FullMethodName, req: start("start-203.0.113.9", "203.0.113.41"), has: []string{"M"}}, // the fake cluster answers by id alone
+		{method: pb.MitigationService_Extend_FullMethodName, req: &pb.ExtendRequest{RequestId: "c4", Reason: "mine", Id: "M3", Lifetime: durationpb.New(time.Hour)}, has: []string{`id:"M3"`}},
+		{method: pb.MitigationService_Extend_FullMethodName, req: &pb.ExtendRequest{RequestId: "c5", Reason: "mine", Id: "M2", Lifetime: durationpb.New(time.Hour)}, code: codes.NotFound, reason: unknown},
+		{method: pb.MitigationService_Withdraw_FullMethodName, req: &pb.WithdrawRequest{RequestId: "c6", Reason: "mine", Id: "M3"}, has: []string{`id:"M3"`, "withdrawn"}},
+		{method: pb.MitigationService_Withdraw_FullMethodName, req: &pb.WithdrawRequest{RequestId: "c7", Reason: "mine", Id: "M2"}, code: codes.NotFound, reason: unknown},
+		{method: pb.TrafficService_ListAttacks_FullMethodName, req: &pb.ListAttacksRequest{}, has: []string{"read:"}},
+		{method: pb.TrafficService_ListAttacks_FullMethodName, req: &pb.ListAttacksRequest{Customer: "lab-b"}, code: codes.NotFound, reason: notYours},
+		{method: pb.TrafficService_ListAttacks_FullMethodName, req: &pb.ListAttacksRequest{Mitigation: "M2"}, code: codes.NotFound, reason: unknown},
+		{method: pb.TrafficService_GetAttack_FullMethodName, req: &pb.GetAttackRequest{Mitigation: "M2"}, code: codes.NotFound, reason: unknown},
+		{method: pb.TrafficService_GetAttack_FullMethodName, req: &pb.GetAttackRequest{Target: "0.0.0.0/0", Customer: "lab-b"}, code: codes.NotFound, reason: notYours},
+		{method: pb.IncidentService_ListIncidents_FullMethodName, req: &pb.ListIncidentsRequest{Customer: "lab-b"}, code: codes.NotFound, reason: notYours},
+		{method: pb.IncidentService_ListIncidents_FullMethodName, req: &pb.ListIncidentsRequest{}, has: []string{"read:"}},
+		{method: pb.IncidentService_GetIncident_FullMethodName, req: &pb.GetIncidentRequest{Id: "I20200101-000000-00000000"}, code: codes.NotFound, reason: api.ReasonNotFound},
+		{method: pb.IncidentService_GetIncident_FullMethodName, req: &pb.GetIncidentRequest{Customer: "lab-b"}, code: codes.NotFound, reason: notYours},
+		{method: pb.TrafficService_GetTraffic_FullMethodName, req: &pb.GetTrafficRequest{}, has: []string{"step:"}},
+		{method: pb.TrafficService_GetTraffic_FullMethodName, req: &pb.GetTrafficRequest{Customer: "lab-b"}, code: codes.NotFound, reason: notYours},
+		{method: pb.TrafficService_GetTraffic_FullMethodName, req: &pb.GetTrafficRequest{Mitigation: "M2"}, code: codes.NotFound, reason: unknown},
+		{method: pb.LoadService_GetLoad_FullMethodName, req: &pb.GetLoadRequest{}, has: []string{`customer:"uni-a"`}},
+		{method: pb.LoadService_GetLoad_FullMethodName, req: &pb.GetLoadRequest{Customer: "lab-b"}, code: codes.NotFound, reason: notYours},
+		{method: pb.LoadService_GetLoad_FullMethodName, req: &pb.GetLoadRequest{Target: "100.64.0.1"}, code: codes.NotFound, reason: notYours},
+		{method: pb.LinkService_ListLinks_FullMethodName, req: &pb.ListLinksRequest{}, has: []string{"203.0.113.4/30", "198.51.100.0/31"}},
+		{method: pb.LinkService_ListLinks_FullMethodName, req: &pb.ListLinksRequest{Customer: "lab-b"}, code: codes.NotFound, reason: notYours},
+		{method: pb.LinkService_GetLink_FullMethodName, req: &pb.GetLinkRequest{Link: "203.0.113.5"}, has: []string{"203.0.113.4/30"}},
+		{method: pb.LinkService_GetLink_FullMethodName, req: &pb.GetLinkRequest{Link: "100.64.0.1"}, code: codes.NotFound, has: []string{"in no link"}},
+		{method: pb.InventoryService_ListDocuments_FullMethodName, req: &pb.ListDocumentsRequest{}, has: []string{`id:"uni-a"`, "203.0.113.4/30"}},
+		{method: pb.InventoryService_ListDocuments_FullMethodName, req: &pb.ListDocumentsRequest{Kind: "Router"}, code: codes.NotFound, reason: notYours},
+		{method: pb.InventoryService_GetDocument_FullMethodName, req: document("Customer", "uni-a"), has: []string{`id:"uni-a"`}},
+		{method: pb.InventoryService_GetDocument_FullMethodName, req: document("Customer", "lab-b"), code: codes.NotFound, reason: notYours},
+		{method: pb.InventoryService_GetDocument_FullMethodName, req: document("Router", "edge1"), code: codes.NotFound, reason: notYours},
+		{method: pb.InventoryService_Lookup_FullMethodName, req: &pb.LookupRequest{Address: "203.0.113.9"}, has: []string{`customer:"uni-a"`}},
+		{method: pb.InventoryService_Lookup_FullMethodName, req: &pb.LookupRequest{Address: "203.0.113.5"}, has: []string{"protected:true", "203.0.113.4/30"}},
+		{method: pb.InventoryService_Lookup_FullMethodName, req: &pb.LookupRequest{Address: "203.0.113.130"}, has: []string{"not in an official prefix of customer uni-a"}},
+		{method: pb.InventoryService_Lookup_FullMethodName, req: &pb.LookupRequest{Address: "100.64.0.1"}, has: []string{"not in an official prefix of customer uni-a"}},
 	}
 }
 
@@ -104,13 +104,13 @@ func newCustomerLab(t *testing.T) (*lab, *grpc.ClientConn) {
 	t.Helper()
 	l := newLab(t, "n1", "n2")
 	l.load()
-	inventory := tidegatev1.NewInventoryServiceClient(l.dial("n1", auth.Admin, "root"))
-	got, err := inventory.GetDocument(t.Context(), &tidegatev1.GetDocumentRequest{Ref: &tidegatev1.DocumentRef{Kind: "Customer", Name: "uni-a"}})
+	inventory := pb.NewInventoryServiceClient(l.dial("n1", auth.Admin, "root"))
+	got, err := inventory.GetDocument(t.Context(), &pb.GetDocumentRequest{Ref: &pb.DocumentRef{Kind: "Customer", Name: "uni-a"}})
 	if err != nil {
 		t.Fatal(err)
 	}
 	got.GetDocument().GetCustomer().SelfService = []string{"start", "withdraw"}
-	if _, err := inventory.Apply(t.Context(), &tidegatev1.ApplyRequest{RequestId: "self", Reason: "test", Documents: []*tidegatev1.Document{got.GetDocument()}}); err != nil {
+	if _, err := inventory.Apply(t.Context(), &pb.ApplyRequest{RequestId: "self", Reason: "test", Documents: []*pb.Document{got.GetDocument()}}); err != nil {
 		t.Fatal(err)
 	}
 	alice := l.dial("n1", auth.Operator, "alice")
@@ -127,7 +127,7 @@ func newCustomerLab(t *testing.T) (*lab, *grpc.ClientConn) {
 func (c customerCall) call(t *testing.T, conn *grpc.ClientConn) (string, error) {
 	t.Helper()
 	reply := newReply(t, c.method)
-	if c.method != tidegatev1.MitigationService_Watch_FullMethodName {
+	if c.method != pb.MitigationService_Watch_FullMethodName {
 		err := conn.Invoke(t.Context(), c.method, c.req, reply)
 		return text(reply), err
 	}
@@ -194,26 +194,26 @@ func TestCustomerSees(t *testing.T) {
 // mitigation are there or not.
 func TestCustomerCannotTell(t *testing.T) {
 	l, bob := newCustomerLab(t)
-	inventory := tidegatev1.NewInventoryServiceClient(l.dial("n1", auth.Admin, "root"))
-	list, err := inventory.ListDocuments(t.Context(), &tidegatev1.ListDocumentsRequest{})
+	inventory := pb.NewInventoryServiceClient(l.dial("n1", auth.Admin, "root"))
+	list, err := inventory.ListDocuments(t.Context(), &pb.ListDocumentsRequest{})
 	if err != nil {
 		t.Fatal(err)
 	}
-	far := &tidegatev1.Document{Document: &tidegatev1.Document_Customer{Customer: &tidegatev1.Customer{Id: "far-c", Official: []string{"100.99.0.0/24"}}}}
-	preview := &tidegatev1.PreviewRequest{Start: &tidegatev1.StartRequest{Reason: "r", Targets: []string{"100.99.0.7"}, Action: &tidegatev1.Action{Discard: true}}}
+	far := &pb.Document{Document: &pb.Document_Customer{Customer: &pb.Customer{Id: "far-c", Official: []string{"100.99.0.0/24"}}}}
+	preview := &pb.PreviewRequest{Start: &pb.StartRequest{Reason: "r", Targets: []string{"100.99.0.7"}, Action: &pb.Action{Discard: true}}}
 	calls := []customerCall{
-		{method: tidegatev1.MitigationService_List_FullMethodName, req: &tidegatev1.ListRequest{IncludeOver: true}},
-		{method: tidegatev1.MitigationService_List_FullMethodName, req: &tidegatev1.ListRequest{Customer: "far-c"}},
-		{method: tidegatev1.MitigationService_Get_FullMethodName, req: &tidegatev1.GetRequest{Id: "M4"}},
-		{method: tidegatev1.MitigationService_Preview_FullMethodName, req: preview},
-		{method: tidegatev1.MitigationService_Start_FullMethodName, req: &tidegatev1.StartRequest{
-			RequestId: "far", Reason: "r", Targets: []string{"100.99.0.7"}, Action: &tidegatev1.Action{Discard: true},
+		{method: pb.MitigationService_List_FullMethodName, req: &pb.ListRequest{IncludeOver: true}},
+		{method: pb.MitigationService_List_FullMethodName, req: &pb.ListRequest{Customer: "far-c"}},
+		{method: pb.MitigationService_Get_FullMethodName, req: &pb.GetRequest{Id: "M4"}},
+		{method: pb.MitigationService_Preview_FullMethodName, req: preview},
+		{method: pb.MitigationService_Start_FullMethodName, req: &pb.StartRequest{
+			RequestId: "far", Reason: "r", Targets: []string{"100.99.0.7"}, Action: &pb.Action{Discard: true},
 		}},
-		{method: tidegatev1.MitigationService_Withdraw_FullMethodName, req: &tidegatev1.WithdrawRequest{RequestId: "far", Reason: "r", Id: "M4"}},
-		{method: tidegatev1.MitigationService_Extend_FullMethodName, req: &tidegatev1.ExtendRequest{RequestId: "far", Reason: "r", Id: "M4", Lifetime: durationpb.New(time.Hour)}},
-		{method: tidegatev1.InventoryService_ListDocuments_FullMethodName, req: &tidegatev1.ListDocumentsRequest{}},
-		{method: tidegatev1.InventoryService_GetDocument_FullMethodName, req: &tidegatev1.GetDocumentRequest{Ref: &tidegatev1.DocumentRef{Kind: "Customer", Name: "far-c"}}},
-		{method: tidegatev1.InventoryService_Lookup_FullMethodName, req: &tidegatev1.LookupRequest{Address: "100.99.0.7"}},
+		{method: pb.MitigationService_Withdraw_FullMethodName, req: &pb.WithdrawRequest{RequestId: "far", Reason: "r", Id: "M4"}},
+		{method: pb.MitigationService_Extend_FullMethodName, req: &pb.ExtendRequest{RequestId: "far", Reason: "r", Id: "M4", Lifetime: durationpb.New(time.Hour)}},
+		{method: pb.InventoryService_ListDocuments_FullMethodName, req: &pb.ListDocumentsRequest{}},
+		{method: pb.InventoryService_GetDocument_FullMethodName, req: &pb.GetDocumentRequest{Ref: &pb.DocumentRef{Kind: "Customer", Name: "far-c"}}},
+		{method: pb.InventoryService_Lookup_FullMethodName, req: &pb.LookupRequest{Address: "100.99.0.7"}},
 	}
 	ask := func() (out []string) {
 		for _, row := range calls {
@@ -226,7 +226,7 @@ func TestCustomerCannotTell(t *testing.T) {
 		return out
 	}
 	without := ask()
-	if _, err := inventory.Apply(t.Context(), &tidegatev1.ApplyRequest{RequestId: "far-c", Reason: "new", Documents: append(list.GetDocuments(), far)}); err != nil {
+	if _, err := inventory.Apply(t.Context(), &pb.ApplyRequest{RequestId: "far-c", Reason: "new", Documents: append(list.GetDocuments(), far)}); err != nil {
 		t.Fatal(err)
 	}
 	if m := startMitigation(t, l.dial("n1", auth.Operator, "alice"), "100.99.0.7"); m.GetId() != "M4" {
@@ -241,8 +241,8 @@ func TestCustomerCannotTell(t *testing.T) {
 func TestCustomerFindsNoLinks(t *testing.T) {
 	l, bob := newCustomerLab(t)
 	ask := func(conn *grpc.ClientConn, source string) string {
-		resp, err := tidegatev1.NewMitigationServiceClient(conn).Preview(t.Context(), &tidegatev1.PreviewRequest{Start: &tidegatev1.StartRequest{
-			Reason: "r", Targets: []string{"203.0.113.9"}, Match: "src " + source, Action: &tidegatev1.Action{Discard: true},
+		resp, err := pb.NewMitigationServiceClient(conn).Preview(t.Context(), &pb.PreviewRequest{Start: &pb.StartRequest{
+			Reason: "r", Targets: []string{"203.0.113.9"}, Match: "src " + source, Action: &pb.Action{Discard: true},
 		}})
 		if err != nil {
 			t.Fatal(err)
@@ -263,8 +263,8 @@ func TestCustomerFindsNoLinks(t *testing.T) {
 	if got := ask(bob, far); !strings.Contains(got, "MITIGATED") {
 		t.Errorf("far from it: %s", got)
 	}
-	_, err := tidegatev1.NewMitigationServiceClient(bob).Start(t.Context(), &tidegatev1.StartRequest{
-		RequestId: "near", Reason: "r", Targets: []string{"203.0.113.9"}, Match: "src " + beside, Action: &tidegatev1.Action{Discard: true},
+	_, err := pb.NewMitigationServiceClient(bob).Start(t.Context(), &pb.StartRequest{
+		RequestId: "near", Reason: "r", Targets: []string{"203.0.113.9"}, Match: "src " + beside, Action: &pb.Action{Discard: true},
 	})
 	if api.ErrorReason(err) != api.ReasonAskOperator {
 		t.Errorf("Start() beside the link: %v", err)
@@ -279,11 +279,11 @@ func TestMitigationFieldsAreScoped(t *testing.T) {
 		"near_misses", "source", "router_count",
 	}
 	l, bob := newCustomerLab(t)
-	m, err := tidegatev1.NewMitigationServiceClient(bob).Get(t.Context(), &tidegatev1.GetRequest{Id: "M3"})
+	m, err := pb.NewMitigationServiceClient(bob).Get(t.Context(), &pb.GetRequest{Id: "M3"})
 	if err != nil {
 		t.Fatal(err)
 	}
-	full, err := tidegatev1.NewMitigationServiceClient(l.dial("n1", auth.Viewer, "v")).Get(t.Context(), &tidegatev1.GetRequest{Id: "M3"})
+	full, err := pb.NewMitigationServiceClient(l.dial("n1", auth.Viewer, "v")).Get(t.Context(), &pb.GetRequest{Id: "M3"})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -17,37 +17,37 @@ import (
 
 	"github.com/tidegate/tidegate/api/auth"
 	"github.com/tidegate/tidegate/internal/incident/replication"
-	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 // Services returns the names of the services that the health service answers for, besides "" for the whole node.
 func Services() []string {
 	return []string{
-		tidegatev1.SignalService_ServiceDesc.ServiceName,
-		tidegatev1.MitigationService_ServiceDesc.ServiceName,
-		tidegatev1.ApprovalService_ServiceDesc.ServiceName,
-		tidegatev1.InventoryService_ServiceDesc.ServiceName,
-		tidegatev1.RuleService_ServiceDesc.ServiceName,
-		tidegatev1.EvidenceService_ServiceDesc.ServiceName,
-		tidegatev1.UpstreamService_ServiceDesc.ServiceName,
-		tidegatev1.ScrubberService_ServiceDesc.ServiceName,
-		tidegatev1.LoadService_ServiceDesc.ServiceName,
-		tidegatev1.AlertService_ServiceDesc.ServiceName,
-		tidegatev1.ExceptionService_ServiceDesc.ServiceName,
-		tidegatev1.QualificationService_ServiceDesc.ServiceName,
-		tidegatev1.RolloutService_ServiceDesc.ServiceName,
-		tidegatev1.TrafficService_ServiceDesc.ServiceName,
-		tidegatev1.IncidentService_ServiceDesc.ServiceName,
-		tidegatev1.DetectionService_ServiceDesc.ServiceName,
-		tidegatev1.ProbeService_ServiceDesc.ServiceName,
-		tidegatev1.ClusterService_ServiceDesc.ServiceName,
-		tidegatev1.AuditService_ServiceDesc.ServiceName,
-		tidegatev1.TokenService_ServiceDesc.ServiceName,
-		tidegatev1.DeskService_ServiceDesc.ServiceName,
-		tidegatev1.CertificateService_ServiceDesc.ServiceName,
-		tidegatev1.LinkService_ServiceDesc.ServiceName,
-		tidegatev1.MemberService_ServiceDesc.ServiceName,
-		tidegatev1.HistoryService_ServiceDesc.ServiceName,
+		pb.SignalService_ServiceDesc.ServiceName,
+		pb.MitigationService_ServiceDesc.ServiceName,
+		pb.ApprovalService_ServiceDesc.ServiceName,
+		pb.InventoryService_ServiceDesc.ServiceName,
+		pb.RuleService_ServiceDesc.ServiceName,
+		pb.EvidenceService_ServiceDesc.ServiceName,
+		pb.UpstreamService_ServiceDesc.ServiceName,
+		pb.ScrubberService_ServiceDesc.ServiceName,
+		pb.LoadService_ServiceDesc.ServiceName,
+		pb.AlertService_ServiceDesc.ServiceName,
+		pb.ExceptionService_ServiceDesc.ServiceName,
+		pb.QualificationService_ServiceDesc.ServiceName,
+		pb.RolloutService_ServiceDesc.ServiceName,
+		pb.TrafficService_ServiceDesc.ServiceName,
+		pb.IncidentService_ServiceDesc.ServiceName,
+		pb.DetectionService_ServiceDesc.ServiceName,
+		pb.ProbeService_ServiceDesc.ServiceName,
+		pb.ClusterService_ServiceDesc.ServiceName,
+		pb.AuditService_ServiceDesc.ServiceName,
+		pb.TokenService_ServiceDesc.ServiceName,
+		pb.DeskService_ServiceDesc.ServiceName,
+		pb.CertificateService_ServiceDesc.ServiceName,
+		pb.LinkService_ServiceDesc.ServiceName,
+		pb.MemberService_ServiceDesc.ServiceName,
+		pb.HistoryService_ServiceDesc.ServiceName,
 	}
 }
 
@@ -65,31 +65,31 @@ func (s *Server) SetServing(serving bool) {
 
 // Register registers tidegate's own services with r. The interceptors have to be r's own, see Options.
 func (s *Server) Register(r grpc.ServiceRegistrar) {
-	tidegatev1.RegisterSignalServiceServer(r, &signalService{Server: s})
-	tidegatev1.RegisterMitigationServiceServer(r, &mitigationService{Server: s})
-	tidegatev1.RegisterApprovalServiceServer(r, &approvalService{Server: s})
-	tidegatev1.RegisterInventoryServiceServer(r, &inventoryService{Server: s})
-	tidegatev1.RegisterRuleServiceServer(r, &ruleService{Server: s})
-	tidegatev1.RegisterEvidenceServiceServer(r, &evidenceService{Server: s})
-	tidegatev1.RegisterUpstreamServiceServer(r, &upstreamService{Server: s})
-	tidegatev1.RegisterScrubberServiceServer(r, &scrubberService{Server: s})
-	tidegatev1.RegisterLoadServiceServer(r, &loadService{Server: s})
-	tidegatev1.RegisterAlertServiceServer(r, &alertService{Server: s})
-	tidegatev1.RegisterExceptionServiceServer(r, &exceptionService{Server: s})
-	tidegatev1.RegisterQualificationServiceServer(r, &qualificationService{Server: s})
-	tidegatev1.RegisterRolloutServiceServer(r, &rolloutService{Server: s})
-	tidegatev1.RegisterTrafficServiceServer(r, &trafficService{Server: s})
-	tidegatev1.RegisterIncidentServiceServer(r, &incidentService{Server: s})
-	tidegatev1.RegisterDetectionServiceServer(r, &detectionService{Server: s})
-	tidegatev1.RegisterProbeServiceServer(r, &probeService{Server: s})
-	tidegatev1.RegisterClusterServiceServer(r, &clusterService{Server: s})
-	tidegatev1.RegisterAuditServiceServer(r, &auditService{Server: s})
-	tidegatev1.RegisterTokenServiceServer(r, &tokenService{Server: s})
-	tidegatev1.RegisterDeskServiceServer(r, &deskService{Server: s})
-	tidegatev1.RegisterCertificateServiceServer(r, &certificateService{Server: s})
-	tidegatev1.RegisterLinkServiceServer(r, &linkService{Server: s})
-	tidegatev1.RegisterMemberServiceServer(r, &memberService{Server: s})
-	tidegatev1.RegisterHistoryServiceServer(r, &historyService{Server: s})
+	pb.RegisterSignalServiceServer(r, &signalService{Server: s})
+	pb.RegisterMitigationServiceServer(r, &mitigationService{Server: s})
+	pb.RegisterApprovalServiceServer(r, &approvalService{Server: s})
+	pb.RegisterInventoryServiceServer(r, &inventoryService{Server: s})
+	pb.RegisterRuleServiceServer(r, &ruleService{Server: s})
+	pb.RegisterEvidenceServiceServer(r, &evidenceService{Server: s})
+	pb.RegisterUpstreamServiceServer(r, &upstreamService{Server: s})
+	pb.RegisterScrubberServiceServer(r, &scrubberService{Server: s})
+	pb.RegisterLoadServiceServer(r, &loadService{Server: s})
+	pb.RegisterAlertServiceServer(r, &alertService{Server: s})
+	pb.RegisterExceptionServiceServer(r, &exceptionService{Server: s})
+	pb.RegisterQualificationServiceServer(r, &qualificationService{Server: s})
+	pb.RegisterRolloutServiceServer(r, &rolloutService{Server: s})
+	pb.RegisterTrafficServiceServer(r, &trafficService{Server: s})
+	pb.RegisterIncidentServiceServer(r, &incidentService{Server: s})
+	pb.RegisterDetectionServiceServer(r, &detectionService{Server: s})
+	pb.RegisterProbeServiceServer(r, &probeService{Server: s})
+	pb.RegisterClusterServiceServer(r, &clusterService{Server: s})
+	pb.RegisterAuditServiceServer(r, &auditService{Server: s})
+	pb.RegisterTokenServiceServer(r, &tokenService{Server: s})
+	pb.RegisterDeskServiceServer(r, &deskService{Server: s})
+	pb.RegisterCertificateServiceServer(r, &certificateService{Server: s})
+	pb.RegisterLinkServiceServer(r, &linkService{Server: s})
+	pb.RegisterMemberServiceServer(r, &memberService{Server: s})
+	pb.RegisterHistoryServiceServer(r, &historyService{Server: s})
 }
 
 // The windows of HTTP/2 flow control, in octets: how much of one stream, and of one connection, may have arrived and

@@ -6,30 +6,30 @@ import (
 	"slices"
 
 	"github.com/tidegate/tidegate/api/internal/convert"
-	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 type alertService struct {
-	tidegatev1.UnimplementedAlertServiceServer
+	pb.UnimplementedAlertServiceServer
 	*Server
 }
 
 // TestAlert sends a test alert from the leader, which also sends the real ones.
-func (s *alertService) TestAlert(ctx context.Context, req *tidegatev1.TestAlertRequest) (*tidegatev1.TestAlertResponse, error) {
-	const method = tidegatev1.AlertService_TestAlert_FullMethodName
+func (s *alertService) TestAlert(ctx context.Context, req *pb.TestAlertRequest) (*pb.TestAlertResponse, error) {
+	const method = pb.AlertService_TestAlert_FullMethodName
 	severity := cmp.Or(req.GetSeverity(), "info")
 	if !slices.Contains([]string{"info", "warning", "page"}, severity) {
 		v := &convert.Violations{}
 		v.Add("severity", convert.Quote(severity)+" is not a severity", "write info, warning or page")
 		return nil, v.Err()
 	}
-	return onLeaderFirst(ctx, s.Server, method, req, func(ctx context.Context) (*tidegatev1.TestAlertResponse, error) {
+	return onLeaderFirst(ctx, s.Server, method, req, func(ctx context.Context) (*pb.TestAlertResponse, error) {
 		who, err := caller(ctx)
 		if err != nil {
 			return nil, err
 		}
 		leader, _, _ := s.ctrl.Leader()
-		out := &tidegatev1.TestAlertResponse{Node: leader.ID}
+		out := &pb.TestAlertResponse{Node: leader.ID}
 		if s.deps.TestAlert != nil {
 			out.Deliveries = s.deps.TestAlert(ctx, severity, who.Principal().Who())
 		}

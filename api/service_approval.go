@@ -11,11 +11,11 @@ import (
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/reason"
-	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 type approvalService struct {
-	tidegatev1.UnimplementedApprovalServiceServer
+	pb.UnimplementedApprovalServiceServer
 	*Server
 }
 
@@ -24,22 +24,22 @@ type approvalService struct {
 const somebody policy.Principal = "whoever approves it"
 
 // ListApprovals lists the requests that await approval, the first to lapse first, and then decided ones, the last first.
-func (s *approvalService) ListApprovals(_ context.Context, req *tidegatev1.ListApprovalsRequest) (*tidegatev1.ListApprovalsResponse, error) {
+func (s *approvalService) ListApprovals(_ context.Context, req *pb.ListApprovalsRequest) (*pb.ListApprovalsResponse, error) {
 	st := s.ctrl.State()
-	out := &tidegatev1.ListApprovalsResponse{Read: s.readInfo(st)}
+	out := &pb.ListApprovalsResponse{Read: s.readInfo(st)}
 	for m := range st.Awaiting() {
 		out.Approvals = append(out.Approvals, mitigationApproval(m))
 	}
 	for o := range st.OpenOrders() {
 		out.Approvals = append(out.Approvals, orderApproval(o))
 	}
-	slices.SortStableFunc(out.GetApprovals(), func(a, b *tidegatev1.Approval) int {
+	slices.SortStableFunc(out.GetApprovals(), func(a, b *pb.Approval) int {
 		return a.GetUntil().AsTime().Compare(b.GetUntil().AsTime())
 	})
 	if !req.GetIncludeDecided() {
 		return out, nil
 	}
-	var decided []*tidegatev1.Approval
+	var decided []*pb.Approval
 	for o := range st.Orders() {
 		if o.Status != policy.OrderPending {
 			decided = append(decided, orderApproval(o))
@@ -51,8 +51,8 @@ func (s *approvalService) ListApprovals(_ context.Context, req *tidegatev1.ListA
 }
 
 // mitigationApproval is what of m awaits a second person.
-func mitigationApproval(m *policy.Mitigation) *tidegatev1.Approval {
-	out := &tidegatev1.Approval{
+func mitigationApproval(m *policy.Mitigation) *pb.Approval {
+	out := &pb.Approval{
 		Id: convert.FormatID(m.ID), Kind: string(m.Awaits.Kind), Status: string(policy.OrderPending), Customer: string(m.Customer), What: m.Asked(),
 		Why: format.RoundRates(m.Awaits.Why.Text),
 		By:  string(m.Awaits.By), At: convert.TimeProto(m.Awaits.At), Until: convert.TimeProto(m.Awaits.Until),
@@ -64,8 +64,8 @@ func mitigationApproval(m *policy.Mitigation) *tidegatev1.Approval {
 	return out
 }
 
-func orderApproval(o *policy.PendingRequest) *tidegatev1.Approval {
-	return &tidegatev1.Approval{
+func orderApproval(o *policy.PendingRequest) *pb.Approval {
+	return &pb.Approval{
 		Id: convert.FormatApproval(o.ID), Kind: string(o.Kind), Status: string(o.Status), Customer: string(o.Customer), What: o.What(), Why: o.Why.Text,
 		By: string(o.By), Reason: o.Reason, At: convert.TimeProto(o.At), Until: convert.TimeProto(o.Until),
 		DecidedBy: string(o.DecidedBy), DecidedAt: convert.TimeProto(o.DecidedAt), Note: o.Note,
@@ -73,13 +73,13 @@ func orderApproval(o *policy.PendingRequest) *tidegatev1.Approval {
 }
 
 // GetApproval shows one of them, and judges what approving it would do now.
-func (s *approvalService) GetApproval(ctx context.Context, req *tidegatev1.GetApprovalRequest) (*tidegatev1.GetApprovalResponse, error) {
+func (s *approvalService) GetApproval(ctx context.Context, req *pb.GetApprovalRequest) (*pb.GetApprovalResponse, error) {
 	v := &convert.Violations{}
 	id, order := v.ApprovalID("id", req.GetId())
 	if err := v.Err(); err != nil {
 		return nil, err
 	}
-	return onLeaderFirst(ctx, s.Server, tidegatev1.ApprovalService_GetApproval_FullMethodName, req, func(ctx context.Context) (*tidegatev1.GetApprovalResponse, error) {
+	return onLeaderFirst(ctx, s.Server, pb.ApprovalService_GetApproval_FullMethodName, req, func(ctx context.Context) (*pb.GetApprovalResponse, error) {
 		d, index, err := s.ctrl.Preview(ctx, controller.Command{By: somebody, Request: &decide.ApproveRequest{Mitigation: id, Order: order}})
 		if err != nil {
 			return nil, err
@@ -88,7 +88,7 @@ func (s *approvalService) GetApproval(ctx context.Context, req *tidegatev1.GetAp
 			return nil, refusal(d)
 		}
 		st := s.ctrl.State()
-		out := &tidegatev1.GetApprovalResponse{Verdict: orderVerdict(st, d, ""), Plan: convert.PlanProto(d.Plan), Read: s.readInfoAt(st, index)}
+		out := &pb.GetApprovalResponse{Verdict: orderVerdict(st, d, ""), Plan: convert.PlanProto(d.Plan), Read: s.readInfoAt(st, index)}
 		for _, m := range d.Mitigations {
 			out.After = append(out.After, pricedProto(st, m))
 		}
@@ -128,7 +128,7 @@ func (s *approvalService) decide(ctx context.Context, w write, request func(m po
 }
 
 // subject is the mitigation that a decision is about; nil for an order.
-func (s *approvalService) subject(out controller.Outcome) *tidegatev1.Mitigation {
+func (s *approvalService) subject(out controller.Outcome) *pb.Mitigation {
 	st := s.ctrl.State()
 	if m, ok := st.Mitigation(out.Decision.Verdict.Mitigation); ok {
 		return pricedProto(st, m)
@@ -149,15 +149,15 @@ func touched(out controller.Outcome) []string {
 }
 
 // Approve carries out what somebody else requested.
-func (s *approvalService) Approve(ctx context.Context, req *tidegatev1.ApproveRequest) (*tidegatev1.ApproveResponse, error) {
-	return onLeader(ctx, s.Server, tidegatev1.ApprovalService_Approve_FullMethodName, req, func(ctx context.Context) (*tidegatev1.ApproveResponse, error) {
+func (s *approvalService) Approve(ctx context.Context, req *pb.ApproveRequest) (*pb.ApproveResponse, error) {
+	return onLeader(ctx, s.Server, pb.ApprovalService_Approve_FullMethodName, req, func(ctx context.Context) (*pb.ApproveResponse, error) {
 		out, err := s.decide(ctx, req, func(m policy.MitigationID, o policy.ApprovalID) decide.Request {
 			return &decide.ApproveRequest{Mitigation: m, Order: o}
 		}, req.GetId())
 		if err != nil {
 			return nil, err
 		}
-		return &tidegatev1.ApproveResponse{
+		return &pb.ApproveResponse{
 			Verdict: convert.VerdictProto(out.Decision.Verdict), Mitigation: s.subject(out), Ids: touched(out), Plan: convert.PlanProto(out.Decision.Plan), Write: writeInfo(out),
 			StillCarried: s.carriedAfter(ctx, &out),
 		}, nil
@@ -165,28 +165,28 @@ func (s *approvalService) Approve(ctx context.Context, req *tidegatev1.ApproveRe
 }
 
 // Reject says no.
-func (s *approvalService) Reject(ctx context.Context, req *tidegatev1.RejectRequest) (*tidegatev1.RejectResponse, error) {
-	return onLeader(ctx, s.Server, tidegatev1.ApprovalService_Reject_FullMethodName, req, func(ctx context.Context) (*tidegatev1.RejectResponse, error) {
+func (s *approvalService) Reject(ctx context.Context, req *pb.RejectRequest) (*pb.RejectResponse, error) {
+	return onLeader(ctx, s.Server, pb.ApprovalService_Reject_FullMethodName, req, func(ctx context.Context) (*pb.RejectResponse, error) {
 		out, err := s.decide(ctx, req, func(m policy.MitigationID, o policy.ApprovalID) decide.Request {
 			return &decide.RejectRequest{Mitigation: m, Order: o}
 		}, req.GetId())
 		if err != nil {
 			return nil, err
 		}
-		return &tidegatev1.RejectResponse{Verdict: convert.VerdictProto(out.Decision.Verdict), Mitigation: s.subject(out), Write: writeInfo(out)}, nil
+		return &pb.RejectResponse{Verdict: convert.VerdictProto(out.Decision.Verdict), Mitigation: s.subject(out), Write: writeInfo(out)}, nil
 	})
 }
 
 // BreakGlass carries out a request without approval.
-func (s *approvalService) BreakGlass(ctx context.Context, req *tidegatev1.BreakGlassRequest) (*tidegatev1.BreakGlassResponse, error) {
-	return onLeader(ctx, s.Server, tidegatev1.ApprovalService_BreakGlass_FullMethodName, req, func(ctx context.Context) (*tidegatev1.BreakGlassResponse, error) {
+func (s *approvalService) BreakGlass(ctx context.Context, req *pb.BreakGlassRequest) (*pb.BreakGlassResponse, error) {
+	return onLeader(ctx, s.Server, pb.ApprovalService_BreakGlass_FullMethodName, req, func(ctx context.Context) (*pb.BreakGlassResponse, error) {
 		out, err := s.decide(ctx, req, func(m policy.MitigationID, o policy.ApprovalID) decide.Request {
 			return &decide.ApproveRequest{Mitigation: m, Order: o, BreakGlass: true}
 		}, req.GetId())
 		if err != nil {
 			return nil, err
 		}
-		return &tidegatev1.BreakGlassResponse{
+		return &pb.BreakGlassResponse{
 			Verdict: convert.VerdictProto(out.Decision.Verdict), Mitigation: s.subject(out), Ids: touched(out), Plan: convert.PlanProto(out.Decision.Plan), Write: writeInfo(out),
 			StillCarried: s.carriedAfter(ctx, &out),
 		}, nil

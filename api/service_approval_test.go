@@ -14,34 +14,34 @@ import (
 	"github.com/tidegate/tidegate/api"
 	"github.com/tidegate/tidegate/api/auth"
 	"github.com/tidegate/tidegate/policy/reason"
-	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 // twoPersons are safeguards under which a discard of two addresses, or the end of two mitigations, takes two persons.
-func twoPersons() *tidegatev1.Safeguards {
+func twoPersons() *pb.Safeguards {
 	addresses, withdrawals, removals := uint32(2), uint32(1), uint32(7)
-	return &tidegatev1.Safeguards{
+	return &pb.Safeguards{
 		Name: "default", ApprovalAddresses: &addresses, ApprovalWithdrawals: &withdrawals, ApprovalRemovals: &removals,
 		ApprovalTimeout: durationpb.New(5 * time.Minute), BreakGlassLifetime: durationpb.New(2 * time.Minute),
 	}
 }
 
 // approvals is a lab of two nodes under these safeguards; calls go to the follower.
-func approvals(t *testing.T) (*lab, tidegatev1.MitigationServiceClient, tidegatev1.ApprovalServiceClient) {
+func approvals(t *testing.T) (*lab, pb.MitigationServiceClient, pb.ApprovalServiceClient) {
 	t.Helper()
 	l := newLab(t, "n1", "n2")
 	l.load()
-	if _, err := tidegatev1.NewInventoryServiceClient(l.dial("n1", auth.Admin, "root")).Apply(t.Context(), &tidegatev1.ApplyRequest{
-		RequestId: "two", Reason: "test", Documents: []*tidegatev1.Document{{Document: &tidegatev1.Document_Safeguards{Safeguards: twoPersons()}}},
+	if _, err := pb.NewInventoryServiceClient(l.dial("n1", auth.Admin, "root")).Apply(t.Context(), &pb.ApplyRequest{
+		RequestId: "two", Reason: "test", Documents: []*pb.Document{{Document: &pb.Document_Safeguards{Safeguards: twoPersons()}}},
 	}); err != nil {
 		t.Fatal(err)
 	}
-	return l, tidegatev1.NewMitigationServiceClient(l.dial("n2", auth.Operator, "alice")), tidegatev1.NewApprovalServiceClient(l.dial("n2", auth.Approver, "bob"))
+	return l, pb.NewMitigationServiceClient(l.dial("n2", auth.Operator, "alice")), pb.NewApprovalServiceClient(l.dial("n2", auth.Approver, "bob"))
 }
 
-func wide(id string, breakGlass bool) *tidegatev1.StartRequest {
-	return &tidegatev1.StartRequest{
-		RequestId: id, Reason: "flood", Targets: []string{"203.0.113.8/31"}, Match: "proto udp", Action: &tidegatev1.Action{Discard: true}, BreakGlass: breakGlass,
+func wide(id string, breakGlass bool) *pb.StartRequest {
+	return &pb.StartRequest{
+		RequestId: id, Reason: "flood", Targets: []string{"203.0.113.8/31"}, Match: "proto udp", Action: &pb.Action{Discard: true}, BreakGlass: breakGlass,
 	}
 }
 
@@ -53,38 +53,38 @@ func TestApproval(t *testing.T) {
 		t.Fatal(err)
 	}
 	v, got := started.GetVerdict(), started.GetMitigation()
-	if v.GetKind() != tidegatev1.VerdictKind_VERDICT_KIND_PENDING || v.GetApproval() != "M1" || got.GetPhase() != "pending" || len(got.GetRules()) != 1 ||
+	if v.GetKind() != pb.VerdictKind_VERDICT_KIND_PENDING || v.GetApproval() != "M1" || got.GetPhase() != "pending" || len(got.GetRules()) != 1 ||
 		len(got.GetRouters()) == 0 || got.GetAwaits().GetKind() != "start" || got.GetHistory()[0].GetWhat() != "requested" {
 		t.Fatalf("%v\n%v", v, got)
 	}
-	preview, err := m.Preview(t.Context(), &tidegatev1.PreviewRequest{Start: wide("", false)})
-	if err != nil || preview.GetVerdict().GetKind() != tidegatev1.VerdictKind_VERDICT_KIND_PENDING {
+	preview, err := m.Preview(t.Context(), &pb.PreviewRequest{Start: wide("", false)})
+	if err != nil || preview.GetVerdict().GetKind() != pb.VerdictKind_VERDICT_KIND_PENDING {
 		t.Errorf("preview: %v, %v", preview.GetVerdict(), err)
 	}
-	list, err := a.ListApprovals(t.Context(), &tidegatev1.ListApprovalsRequest{})
+	list, err := a.ListApprovals(t.Context(), &pb.ListApprovalsRequest{})
 	if err != nil || len(list.GetApprovals()) != 1 || list.GetApprovals()[0].GetBy() != "operator/alice" || list.GetApprovals()[0].GetReason() != "flood" {
 		t.Fatalf("%v, %v", list, err)
 	}
-	shown, err := a.GetApproval(t.Context(), &tidegatev1.GetApprovalRequest{Id: "M1"})
+	shown, err := a.GetApproval(t.Context(), &pb.GetApprovalRequest{Id: "M1"})
 	if err != nil || len(shown.GetAfter()) != 1 || shown.GetAfter()[0].GetPhase() != "active" {
 		t.Fatalf("%v, %v", shown, err)
 	}
 	if diff := cmp.Diff(got.GetRules(), shown.GetAfter()[0].GetRules()); diff != "" {
 		t.Errorf("rules asked for, and as they would be (-want +got):\n%s", diff)
 	}
-	own := tidegatev1.NewApprovalServiceClient(l.dial("n2", auth.Admin, "alice"))
-	if _, err := own.Approve(t.Context(), &tidegatev1.ApproveRequest{RequestId: "x", Reason: "r", Id: "M9"}); status.Code(err) != codes.NotFound || api.ErrorReason(err) != string(reason.UnknownApproval) {
+	own := pb.NewApprovalServiceClient(l.dial("n2", auth.Admin, "alice"))
+	if _, err := own.Approve(t.Context(), &pb.ApproveRequest{RequestId: "x", Reason: "r", Id: "M9"}); status.Code(err) != codes.NotFound || api.ErrorReason(err) != string(reason.UnknownApproval) {
 		t.Errorf("no such mitigation: %v", err)
 	}
-	approved, err := a.Approve(t.Context(), &tidegatev1.ApproveRequest{RequestId: "y", Reason: "seen", Id: "M1"})
+	approved, err := a.Approve(t.Context(), &pb.ApproveRequest{RequestId: "y", Reason: "seen", Id: "M1"})
 	if err != nil || approved.GetMitigation().GetPhase() != "active" || approved.GetMitigation().GetApprovedBy() != "approver/bob" {
 		t.Fatalf("%v, %v", approved, err)
 	}
-	again, err := a.Approve(t.Context(), &tidegatev1.ApproveRequest{RequestId: "y", Reason: "seen", Id: "M1"})
+	again, err := a.Approve(t.Context(), &pb.ApproveRequest{RequestId: "y", Reason: "seen", Id: "M1"})
 	if err != nil || !again.GetWrite().GetRepeatedRequest() {
 		t.Errorf("repeated: %v, %v", again, err)
 	}
-	if _, err := a.Approve(t.Context(), &tidegatev1.ApproveRequest{RequestId: "z", Reason: "seen", Id: "M1"}); api.ErrorReason(err) != string(reason.ApprovalOver) {
+	if _, err := a.Approve(t.Context(), &pb.ApproveRequest{RequestId: "z", Reason: "seen", Id: "M1"}); api.ErrorReason(err) != string(reason.ApprovalOver) {
 		t.Errorf("approved twice: %v", err)
 	}
 	story := approved.GetMitigation().GetHistory()
@@ -97,14 +97,14 @@ func TestApproval(t *testing.T) {
 func TestApprovalOfOneself(t *testing.T) {
 	l, _, a := approvals(t)
 	conn := l.dial("n2", auth.Admin, "root")
-	if _, err := tidegatev1.NewMitigationServiceClient(conn).Start(t.Context(), wide("s", false)); err != nil {
+	if _, err := pb.NewMitigationServiceClient(conn).Start(t.Context(), wide("s", false)); err != nil {
 		t.Fatal(err)
 	}
-	_, err := tidegatev1.NewApprovalServiceClient(conn).Approve(t.Context(), &tidegatev1.ApproveRequest{RequestId: "y", Reason: "mine", Id: "M1"})
+	_, err := pb.NewApprovalServiceClient(conn).Approve(t.Context(), &pb.ApproveRequest{RequestId: "y", Reason: "mine", Id: "M1"})
 	if status.Code(err) != codes.FailedPrecondition || api.ErrorReason(err) != string(reason.SecondPerson) {
 		t.Errorf("%v", err)
 	}
-	rejected, err := a.Reject(t.Context(), &tidegatev1.RejectRequest{RequestId: "n", Reason: "too wide", Id: "M1"})
+	rejected, err := a.Reject(t.Context(), &pb.RejectRequest{RequestId: "n", Reason: "too wide", Id: "M1"})
 	if err != nil || rejected.GetMitigation().GetEnd() != "rejected" || rejected.GetMitigation().GetEndNote() != "too wide" {
 		t.Errorf("%v, %v", rejected, err)
 	}
@@ -115,18 +115,18 @@ func TestApprovalOfOrders(t *testing.T) {
 	l, m, a := approvals(t)
 	startMitigation(t, l.dial("n1", auth.Operator, "alice"), "203.0.113.9")
 	startMitigation(t, l.dial("n1", auth.Operator, "alice"), "203.0.113.10")
-	asked, err := m.WithdrawAll(t.Context(), &tidegatev1.WithdrawAllRequest{RequestId: "w", Reason: "wrong"})
+	asked, err := m.WithdrawAll(t.Context(), &pb.WithdrawAllRequest{RequestId: "w", Reason: "wrong"})
 	if err != nil || asked.GetVerdict().GetApproval() != "A1" || len(asked.GetIds()) != 0 {
 		t.Fatalf("%v, %v", asked, err)
 	}
-	approved, err := a.Approve(t.Context(), &tidegatev1.ApproveRequest{RequestId: "y", Reason: "seen", Id: "A1"})
+	approved, err := a.Approve(t.Context(), &pb.ApproveRequest{RequestId: "y", Reason: "seen", Id: "A1"})
 	if err != nil {
 		t.Fatal(err)
 	}
 	if diff := cmp.Diff([]string{"M1", "M2"}, approved.GetIds()); diff != "" {
 		t.Errorf("ended (-want +got):\n%s", diff)
 	}
-	all, err := a.ListApprovals(t.Context(), &tidegatev1.ListApprovalsRequest{IncludeDecided: true})
+	all, err := a.ListApprovals(t.Context(), &pb.ListApprovalsRequest{IncludeDecided: true})
 	if err != nil || len(all.GetApprovals()) != 1 || all.GetApprovals()[0].GetStatus() != "approved" || all.GetApprovals()[0].GetDecidedBy() != "approver/bob" {
 		t.Errorf("%v, %v", all, err)
 	}
@@ -139,11 +139,11 @@ func TestBreakGlass(t *testing.T) {
 	if err != nil || !got.GetMitigation().GetBreakGlass() || got.GetMitigation().GetLifetime().AsDuration() != 2*time.Minute {
 		t.Fatalf("%v, %v", got, err)
 	}
-	longer, err := m.Extend(t.Context(), &tidegatev1.ExtendRequest{RequestId: "e", Reason: "goes on", Id: "M1", Lifetime: durationpb.New(time.Hour)})
-	if err != nil || longer.GetVerdict().GetKind() != tidegatev1.VerdictKind_VERDICT_KIND_PENDING {
+	longer, err := m.Extend(t.Context(), &pb.ExtendRequest{RequestId: "e", Reason: "goes on", Id: "M1", Lifetime: durationpb.New(time.Hour)})
+	if err != nil || longer.GetVerdict().GetKind() != pb.VerdictKind_VERDICT_KIND_PENDING {
 		t.Errorf("%v, %v", longer, err)
 	}
-	st, err := tidegatev1.NewClusterServiceClient(l.dial("n1", auth.Viewer, "v")).Status(t.Context(), &tidegatev1.StatusRequest{})
+	st, err := pb.NewClusterServiceClient(l.dial("n1", auth.Viewer, "v")).Status(t.Context(), &pb.StatusRequest{})
 	if err != nil || st.GetBreakGlassMitigations() != 1 || st.GetPendingApprovals() != 1 {
 		t.Errorf("%v, %v", st, err)
 	}
@@ -152,14 +152,14 @@ func TestBreakGlass(t *testing.T) {
 // TestSafeguardsOfApprovals: the bounds come back as they were sent.
 func TestSafeguardsOfApprovals(t *testing.T) {
 	l, _, _ := approvals(t)
-	got, err := tidegatev1.NewInventoryServiceClient(l.dial("n1", auth.Viewer, "v")).GetDocument(t.Context(),
-		&tidegatev1.GetDocumentRequest{Ref: &tidegatev1.DocumentRef{Kind: "Safeguards", Name: "default"}})
+	got, err := pb.NewInventoryServiceClient(l.dial("n1", auth.Viewer, "v")).GetDocument(t.Context(),
+		&pb.GetDocumentRequest{Ref: &pb.DocumentRef{Kind: "Safeguards", Name: "default"}})
 	if err != nil {
 		t.Fatal(err)
 	}
 	sg := got.GetDocument().GetSafeguards()
 	want := twoPersons()
-	have := &tidegatev1.Safeguards{
+	have := &pb.Safeguards{
 		Name: sg.GetName(), ApprovalAddresses: sg.ApprovalAddresses, ApprovalWithdrawals: sg.ApprovalWithdrawals, ApprovalRemovals: sg.ApprovalRemovals,
 		ApprovalTimeout: sg.GetApprovalTimeout(), BreakGlassLifetime: sg.GetBreakGlassLifetime(),
 	}

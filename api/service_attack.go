@@ -15,14 +15,14 @@ import (
 	"github.com/tidegate/tidegate/internal/incident/history"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/space"
-	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 // maxEarlier is how many earlier attacks fit into a line of links.
 const maxEarlier = 10
 
 // GetAttack shows an attack as this node has recorded it.
-func (s *trafficService) GetAttack(_ context.Context, req *tidegatev1.GetAttackRequest) (*tidegatev1.GetAttackResponse, error) {
+func (s *trafficService) GetAttack(_ context.Context, req *pb.GetAttackRequest) (*pb.GetAttackResponse, error) {
 	st := s.ctrl.State()
 	f, err := attackFilter(st, req)
 	if err != nil {
@@ -33,7 +33,7 @@ func (s *trafficService) GetAttack(_ context.Context, req *tidegatev1.GetAttackR
 	over := out.GetSummary() == nil || out.GetSummary().GetEnded() != nil && f.Until.IsZero()
 	for _, row := range s.deps.Traffic.Rows(st, "", s.deps.Now()) {
 		if over && selectsRow(f, st, &row) {
-			out = &tidegatev1.GetAttackResponse{Read: out.GetRead(), Summary: &tidegatev1.AttackSummary{
+			out = &pb.GetAttackResponse{Read: out.GetRead(), Summary: &pb.AttackSummary{
 				Attack:  row.Proto(st),
 				Missing: []string{"its traffic is not recorded yet: it has just begun, or too many attacks are more urgent"},
 			}}
@@ -56,14 +56,14 @@ func (s *trafficService) GetAttack(_ context.Context, req *tidegatev1.GetAttackR
 // selectsRow converts only the rows that come into question: there may be 20,000.
 func selectsRow(f history.Filter, st *policy.State, row *incident.Row) bool {
 	candidate := string(row.Customer) == f.Customer || slices.ContainsFunc(row.Targets, f.Target.Overlaps)
-	return candidate && f.SelectsAttack(&tidegatev1.AttackSummary{Attack: row.Proto(st)})
+	return candidate && f.SelectsAttack(&pb.AttackSummary{Attack: row.Proto(st)})
 }
 
 // recorded returns the latest selected attack with its incident. Without a time in the filter, one that goes on comes first.
-func (s *trafficService) recorded(f history.Filter) *tidegatev1.GetAttackResponse {
-	out := &tidegatev1.GetAttackResponse{}
-	var found []*tidegatev1.AttackSummary
-	incidents := map[*tidegatev1.AttackSummary]*tidegatev1.Incident{}
+func (s *trafficService) recorded(f history.Filter) *pb.GetAttackResponse {
+	out := &pb.GetAttackResponse{}
+	var found []*pb.AttackSummary
+	incidents := map[*pb.AttackSummary]*pb.Incident{}
 	for summary, in := range s.deps.History.Attacks(s.deps.History.List(f, 1+maxEarlier), f) {
 		found = append(found, summary)
 		incidents[summary] = in
@@ -72,7 +72,7 @@ func (s *trafficService) recorded(f history.Filter) *tidegatev1.GetAttackRespons
 		return out
 	}
 	slices.SortStableFunc(found, latestFirst)
-	if i := slices.IndexFunc(found, func(one *tidegatev1.AttackSummary) bool { return one.GetEnded() == nil }); i > 0 && f.Until.IsZero() {
+	if i := slices.IndexFunc(found, func(one *pb.AttackSummary) bool { return one.GetEnded() == nil }); i > 0 && f.Until.IsZero() {
 		found = found[i:]
 	}
 	out.Summary = found[0]
@@ -87,7 +87,7 @@ func (s *trafficService) recorded(f history.Filter) *tidegatev1.GetAttackRespons
 }
 
 // latestFirst puts an attack before the harmless surge that it began as.
-func latestFirst(a, b *tidegatev1.AttackSummary) int {
+func latestFirst(a, b *pb.AttackSummary) int {
 	order := b.GetAttack().GetFirstReported().AsTime().Compare(a.GetAttack().GetFirstReported().AsTime())
 	switch {
 	case order != 0 || a.GetAttack().GetHarmless() == b.GetAttack().GetHarmless():
@@ -100,18 +100,18 @@ func latestFirst(a, b *tidegatev1.AttackSummary) int {
 }
 
 // briefAttack is a summary for a list: without traffic, estimate or prepared rule.
-func briefAttack(s *tidegatev1.AttackSummary) *tidegatev1.AttackSummary {
-	a := proto.CloneOf(cmp.Or(s.GetAttack(), &tidegatev1.Attack{}))
+func briefAttack(s *pb.AttackSummary) *pb.AttackSummary {
+	a := proto.CloneOf(cmp.Or(s.GetAttack(), &pb.Attack{}))
 	a.Effect = nil
 	a.Assessment = nil
 	a.Proposal = nil
 	a.Prepared = nil
 	a.StartCommands = nil
 	a.ProviderRequest = ""
-	return &tidegatev1.AttackSummary{Attack: a, Ended: s.GetEnded()}
+	return &pb.AttackSummary{Attack: a, Ended: s.GetEnded()}
 }
 
-func attackFilter(st *policy.State, req *tidegatev1.GetAttackRequest) (history.Filter, error) {
+func attackFilter(st *policy.State, req *pb.GetAttackRequest) (history.Filter, error) {
 	v := &convert.Violations{}
 	f := history.Filter{Customer: req.GetCustomer()}
 	if (req.GetTarget() == "") == (req.GetMitigation() == "") {
@@ -151,8 +151,8 @@ func recordedMitigation(st *policy.State, id, customer string, ended *timestampp
 }
 
 // actionsAgainst returns when the rules of an attack's mitigations changed.
-func actionsAgainst(st *policy.State, s *tidegatev1.AttackSummary) []*tidegatev1.AttackAction {
-	var out []*tidegatev1.AttackAction
+func actionsAgainst(st *policy.State, s *pb.AttackSummary) []*pb.AttackAction {
+	var out []*pb.AttackAction
 	for _, id := range s.GetAttack().GetMitigations() {
 		m := recordedMitigation(st, id, s.GetAttack().GetCustomer(), s.GetEnded())
 		if m == nil {
@@ -161,22 +161,22 @@ func actionsAgainst(st *policy.State, s *tidegatev1.AttackSummary) []*tidegatev1
 		for _, e := range convert.MitigationProto(st, m).GetHistory() {
 			switch e.GetWhat() {
 			case "requested", "started", "approved", "escalated", "relaxed", "narrowed", "changed", "ended":
-				out = append(out, &tidegatev1.AttackAction{At: e.GetAt(), Mitigation: id, What: e.GetWhat()})
+				out = append(out, &pb.AttackAction{At: e.GetAt(), Mitigation: id, What: e.GetWhat()})
 			}
 		}
 	}
-	slices.SortStableFunc(out, func(x, y *tidegatev1.AttackAction) int { return x.GetAt().AsTime().Compare(y.GetAt().AsTime()) })
+	slices.SortStableFunc(out, func(x, y *pb.AttackAction) int { return x.GetAt().AsTime().Compare(y.GetAt().AsTime()) })
 	return out
 }
 
 // summary is what a customer sees of an attack on it: no router, and no traffic if some of it goes to the addresses of others.
-func (o *owner) summary(in *tidegatev1.AttackSummary) *tidegatev1.AttackSummary {
+func (o *owner) summary(in *pb.AttackSummary) *pb.AttackSummary {
 	a := o.attack(in.GetAttack())
 	if a == nil {
 		return nil
 	}
 	a.Confidence = in.GetAttack().GetConfidence()
-	out := &tidegatev1.AttackSummary{Attack: a, Ended: in.GetEnded(), CapacityBitsPerSecond: in.GetCapacityBitsPerSecond(), Actions: in.GetActions()}
+	out := &pb.AttackSummary{Attack: a, Ended: in.GetEnded(), CapacityBitsPerSecond: in.GetCapacityBitsPerSecond(), Actions: in.GetActions()}
 	if len(a.GetTargets()) < len(in.GetAttack().GetTargets()) || o.mayShowNested(in.GetAttack()) {
 		a.Effect = nil
 		out.Missing = []string{"its traffic is not shown, since some of it goes to other addresses: ask the operator"}
@@ -196,7 +196,7 @@ func (o *owner) summary(in *tidegatev1.AttackSummary) *tidegatev1.AttackSummary 
 }
 
 // mayShowNested reports whether an attack was recorded by an older version, which also sampled the customers inside its targets.
-func (o *owner) mayShowNested(a *tidegatev1.Attack) bool {
+func (o *owner) mayShowNested(a *pb.Attack) bool {
 	c, ok := o.state.Customer(o.id)
 	if migrated := len(a.GetAttackIds()) == 0; !migrated || !ok {
 		return false
@@ -209,8 +209,8 @@ func (o *owner) mayShowNested(a *tidegatev1.Attack) bool {
 }
 
 // summaries is summary for a list.
-func (o *owner) summaries(all []*tidegatev1.AttackSummary) []*tidegatev1.AttackSummary {
-	var out []*tidegatev1.AttackSummary
+func (o *owner) summaries(all []*pb.AttackSummary) []*pb.AttackSummary {
+	var out []*pb.AttackSummary
 	for _, one := range all {
 		if own := o.summary(one); own != nil {
 			out = append(out, own)

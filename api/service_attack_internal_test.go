@@ -9,7 +9,7 @@ import (
 	"github.com/tidegate/tidegate/controller"
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
-	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 func TestCustomerSeesOnlyItsOwnTraffic(t *testing.T) {
@@ -19,10 +19,10 @@ func TestCustomerSeesOnlyItsOwnTraffic(t *testing.T) {
 	if _, err := cluster.Node("n1").Write(t.Context(), apply); err != nil {
 		t.Fatal(err)
 	}
-	in := &tidegatev1.AttackSummary{
-		Attack:      &tidegatev1.Attack{Customer: "uni-a", Targets: []string{"203.0.113.10/32"}, Explanation: "seen at edge1", Detectors: []string{"d"}},
-		Traffic:     &tidegatev1.GetTrafficResponse{},
-		Composition: []*tidegatev1.Breakdown{{Dimension: "router"}, {Dimension: "source"}, {Dimension: "interface"}},
+	in := &pb.AttackSummary{
+		Attack:      &pb.Attack{Customer: "uni-a", Targets: []string{"203.0.113.10/32"}, Explanation: "seen at edge1", Detectors: []string{"d"}},
+		Traffic:     &pb.GetTrafficResponse{},
+		Composition: []*pb.Breakdown{{Dimension: "router"}, {Dimension: "source"}, {Dimension: "interface"}},
 	}
 	own := &owner{id: "uni-a", state: cluster.State()}
 	got := own.summary(in)
@@ -52,16 +52,16 @@ func TestMigratedSummaryHidesNestedCustomer(t *testing.T) {
 	}
 	own := &owner{id: "uni-a", state: cluster.State()}
 	for name, row := range map[string]struct {
-		attack *tidegatev1.Attack
+		attack *pb.Attack
 		shown  bool
 	}{
-		"around the nested customer": {&tidegatev1.Attack{Targets: []string{"203.0.113.0/24"}}, false},
-		"beside it":                  {&tidegatev1.Attack{Targets: []string{"203.0.113.0/25"}}, true},
-		"with unlisted targets":      {&tidegatev1.Attack{Targets: []string{"203.0.113.9/32"}, TargetCount: 99}, false},
-		"not migrated":               {&tidegatev1.Attack{Targets: []string{"203.0.113.0/24"}, AttackIds: []string{"a"}}, true},
+		"around the nested customer": {&pb.Attack{Targets: []string{"203.0.113.0/24"}}, false},
+		"beside it":                  {&pb.Attack{Targets: []string{"203.0.113.0/25"}}, true},
+		"with unlisted targets":      {&pb.Attack{Targets: []string{"203.0.113.9/32"}, TargetCount: 99}, false},
+		"not migrated":               {&pb.Attack{Targets: []string{"203.0.113.0/24"}, AttackIds: []string{"a"}}, true},
 	} {
 		row.attack.Customer = "uni-a"
-		got := own.summary(&tidegatev1.AttackSummary{Attack: row.attack, Composition: []*tidegatev1.Breakdown{{Dimension: "source"}}})
+		got := own.summary(&pb.AttackSummary{Attack: row.attack, Composition: []*pb.Breakdown{{Dimension: "source"}}})
 		if got == nil || (len(got.GetComposition()) > 0) != row.shown {
 			t.Errorf("%s: the customer sees %v", name, got)
 		}

@@ -17,7 +17,7 @@ import (
 	"github.com/tidegate/tidegate/api/auth"
 	"github.com/tidegate/tidegate/api/internal/convert"
 	"github.com/tidegate/tidegate/policy"
-	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 // maxAudited bounds the records of one answer, defaultAudited is what an answer has unless told.
@@ -34,12 +34,12 @@ type AuditFiles interface {
 }
 
 type auditService struct {
-	tidegatev1.UnimplementedAuditServiceServer
+	pb.UnimplementedAuditServiceServer
 	*Server
 }
 
 // List shows records of the chain.
-func (s *auditService) List(_ context.Context, req *tidegatev1.AuditServiceListRequest) (*tidegatev1.AuditServiceListResponse, error) {
+func (s *auditService) List(_ context.Context, req *pb.AuditServiceListRequest) (*pb.AuditServiceListResponse, error) {
 	v := &convert.Violations{}
 	limit := int(req.GetLimit())
 	if limit > maxAudited {
@@ -52,7 +52,7 @@ func (s *auditService) List(_ context.Context, req *tidegatev1.AuditServiceListR
 		limit = defaultAudited
 	}
 	st := s.ctrl.State()
-	out := &tidegatev1.AuditServiceListResponse{Read: s.readInfo(st)}
+	out := &pb.AuditServiceListResponse{Read: s.readInfo(st)}
 	if head, _ := st.AuditHead(); head != nil {
 		out.Newest, out.Oldest = head.Seq, oldestAudit(st)
 	}
@@ -78,7 +78,7 @@ func oldestAudit(st *policy.State) uint64 {
 }
 
 // audited yields the records that were asked for, in the order that was asked for.
-func audited(st *policy.State, req *tidegatev1.AuditServiceListRequest) iter.Seq[*policy.AuditRecord] {
+func audited(st *policy.State, req *pb.AuditServiceListRequest) iter.Seq[*policy.AuditRecord] {
 	all := st.AuditFrom(req.GetAfter() + 1)
 	if req.GetNewestFirst() {
 		list := slices.Collect(all)
@@ -94,7 +94,7 @@ func audited(st *policy.State, req *tidegatev1.AuditServiceListRequest) iter.Seq
 	}
 }
 
-func wantsAudit(req *tidegatev1.AuditServiceListRequest, r *policy.AuditRecord) bool {
+func wantsAudit(req *pb.AuditServiceListRequest, r *policy.AuditRecord) bool {
 	role, _, _ := strings.Cut(string(r.By), "/")
 	kind := func(k policy.AuditKind) bool { return k.Kind == req.GetChange() }
 	switch {
@@ -108,23 +108,23 @@ func wantsAudit(req *tidegatev1.AuditServiceListRequest, r *policy.AuditRecord) 
 	return true
 }
 
-func auditProto(r *policy.AuditRecord) *tidegatev1.AuditRecord {
+func auditProto(r *policy.AuditRecord) *pb.AuditRecord {
 	if r == nil {
 		return nil
 	}
-	out := &tidegatev1.AuditRecord{
+	out := &pb.AuditRecord{
 		Seq: r.Seq, Index: uint64(r.Index), At: convert.TimeProto(r.At), By: string(r.By), RequestId: string(r.RequestID), Reason: r.Reason,
 		Objects: r.Objects, More: uint32(r.More), Digest: hex.EncodeToString(r.Digest[:]), Prev: hex.EncodeToString(r.Prev[:]),
 		Hash: hex.EncodeToString(r.Hash[:]), Differences: r.Differences,
 	}
 	for _, k := range r.Kinds {
-		out.Changes = append(out.Changes, &tidegatev1.AuditChange{Kind: k.Kind, Count: uint32(k.Count)})
+		out.Changes = append(out.Changes, &pb.AuditChange{Kind: k.Kind, Count: uint32(k.Count)})
 	}
 	return out
 }
 
 // AuditRecordFrom is the record that the API shows as in. It fails for what no node sends.
-func AuditRecordFrom(in *tidegatev1.AuditRecord) (*policy.AuditRecord, error) {
+func AuditRecordFrom(in *pb.AuditRecord) (*policy.AuditRecord, error) {
 	out := &policy.AuditRecord{
 		Seq: in.GetSeq(), Index: policy.Index(in.GetIndex()), At: in.GetAt().AsTime(), By: policy.Principal(in.GetBy()),
 		RequestID: policy.RequestID(in.GetRequestId()), Reason: in.GetReason(), Objects: in.GetObjects(), More: int(in.GetMore()),
@@ -150,10 +150,10 @@ func AuditRecordFrom(in *tidegatev1.AuditRecord) (*policy.AuditRecord, error) {
 }
 
 // Verify checks the records that the node holds, and compares one with the caller's.
-func (s *auditService) Verify(_ context.Context, req *tidegatev1.VerifyRequest) (*tidegatev1.VerifyResponse, error) {
+func (s *auditService) Verify(_ context.Context, req *pb.VerifyRequest) (*pb.VerifyResponse, error) {
 	st := s.ctrl.State()
 	head, _ := st.AuditHead()
-	out := &tidegatev1.VerifyResponse{Head: auditProto(head), Oldest: oldestAudit(st), Read: s.readInfo(st)}
+	out := &pb.VerifyResponse{Head: auditProto(head), Oldest: oldestAudit(st), Read: s.readInfo(st)}
 	if s.deps.AuditFiles != nil {
 		out.FileSeq, out.FileProblem = s.deps.AuditFiles.Written()
 	}
@@ -172,20 +172,20 @@ func (s *auditService) Verify(_ context.Context, req *tidegatev1.VerifyRequest) 
 	return out, nil
 }
 
-func matchAudit(st *policy.State, req *tidegatev1.VerifyRequest, head *policy.AuditRecord) tidegatev1.AuditMatch {
+func matchAudit(st *policy.State, req *pb.VerifyRequest, head *policy.AuditRecord) pb.AuditMatch {
 	if head == nil || req.GetSeq() > head.Seq {
-		return tidegatev1.AuditMatch_AUDIT_MATCH_AHEAD
+		return pb.AuditMatch_AUDIT_MATCH_AHEAD
 	}
 	for r := range st.AuditFrom(req.GetSeq()) {
 		switch {
 		case r.Seq != req.GetSeq():
-			return tidegatev1.AuditMatch_AUDIT_MATCH_TOO_OLD
+			return pb.AuditMatch_AUDIT_MATCH_TOO_OLD
 		case hex.EncodeToString(r.Hash[:]) == req.GetHash():
-			return tidegatev1.AuditMatch_AUDIT_MATCH_SAME
+			return pb.AuditMatch_AUDIT_MATCH_SAME
 		}
 		break
 	}
-	return tidegatev1.AuditMatch_AUDIT_MATCH_OTHER
+	return pb.AuditMatch_AUDIT_MATCH_OTHER
 }
 
 // elsewhere marks a call whose answer is another node's: that node counts what it refuses.

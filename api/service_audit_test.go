@@ -21,7 +21,7 @@ import (
 	"github.com/tidegate/tidegate/api"
 	"github.com/tidegate/tidegate/api/auth"
 	"github.com/tidegate/tidegate/policy/reason"
-	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 // mutations are requests that change something, one for each RPC that can: the first ones make what later ones need.
@@ -36,76 +36,76 @@ func mutations() []struct {
 		req    proto.Message
 	}
 	minutes := func(n int64) *durationpb.Duration { return &durationpb.Duration{Seconds: 60 * n} }
-	start := func(id, target string) *tidegatev1.StartRequest {
-		return &tidegatev1.StartRequest{
-			RequestId: id, Reason: "flood", Targets: []string{target}, Match: "proto udp", Action: &tidegatev1.Action{Discard: true}, Lifetime: minutes(30),
+	start := func(id, target string) *pb.StartRequest {
+		return &pb.StartRequest{
+			RequestId: id, Reason: "flood", Targets: []string{target}, Match: "proto udp", Action: &pb.Action{Discard: true}, Lifetime: minutes(30),
 		}
 	}
-	signal := func(id string) *tidegatev1.ReportRequest {
-		return &tidegatev1.ReportRequest{Signals: []*tidegatev1.Signal{{
-			AttackId: id, Seq: 1, Kind: tidegatev1.SignalKind_SIGNAL_KIND_START, Targets: []string{"203.0.113.99"}, Vector: "dns_amplification", BitsPerSecond: 1e9,
+	signal := func(id string) *pb.ReportRequest {
+		return &pb.ReportRequest{Signals: []*pb.Signal{{
+			AttackId: id, Seq: 1, Kind: pb.SignalKind_SIGNAL_KIND_START, Targets: []string{"203.0.113.99"}, Vector: "dns_amplification", BitsPerSecond: 1e9,
 		}}}
 	}
-	asks := func(id, target string) *tidegatev1.StartRequest { // its source is protected: it awaits a second person
+	asks := func(id, target string) *pb.StartRequest { // its source is protected: it awaits a second person
 		r := start(id, target)
 		r.Match = "src 198.51.100.9/32"
 		return r
 	}
 	one := uint32(1)
 	return []row{
-		{tidegatev1.MitigationService_Start_FullMethodName, auth.Operator, start("s1", "203.0.113.9")},
-		{tidegatev1.MitigationService_Start_FullMethodName, auth.Operator, start("s2", "203.0.113.10")},
-		{tidegatev1.MitigationService_Extend_FullMethodName, auth.Operator, &tidegatev1.ExtendRequest{RequestId: "e", Reason: "goes on", Id: "M1", Lifetime: minutes(50)}},
-		{tidegatev1.MitigationService_Change_FullMethodName, auth.Operator, &tidegatev1.ChangeRequest{RequestId: "c", Reason: "another port", Id: "M2", Match: wrapperspb.String("proto udp sport 123")}},
-		{tidegatev1.MitigationService_Withdraw_FullMethodName, auth.Operator, &tidegatev1.WithdrawRequest{RequestId: "w", Reason: "over", Id: "M1"}},
-		{tidegatev1.MitigationService_WithdrawAll_FullMethodName, auth.Operator, &tidegatev1.WithdrawAllRequest{RequestId: "wa", Reason: "over"}},
-		{tidegatev1.InventoryService_Apply_FullMethodName, auth.Admin, &tidegatev1.ApplyRequest{RequestId: "a", Reason: "new", Documents: []*tidegatev1.Document{{
-			Document: &tidegatev1.Document_Policy{Policy: &tidegatev1.Policy{Name: "dns-2", Vectors: []string{"dns_amplification"}, Action: &tidegatev1.Action{Discard: true}, Lifetime: minutes(10)}},
+		{pb.MitigationService_Start_FullMethodName, auth.Operator, start("s1", "203.0.113.9")},
+		{pb.MitigationService_Start_FullMethodName, auth.Operator, start("s2", "203.0.113.10")},
+		{pb.MitigationService_Extend_FullMethodName, auth.Operator, &pb.ExtendRequest{RequestId: "e", Reason: "goes on", Id: "M1", Lifetime: minutes(50)}},
+		{pb.MitigationService_Change_FullMethodName, auth.Operator, &pb.ChangeRequest{RequestId: "c", Reason: "another port", Id: "M2", Match: wrapperspb.String("proto udp sport 123")}},
+		{pb.MitigationService_Withdraw_FullMethodName, auth.Operator, &pb.WithdrawRequest{RequestId: "w", Reason: "over", Id: "M1"}},
+		{pb.MitigationService_WithdrawAll_FullMethodName, auth.Operator, &pb.WithdrawAllRequest{RequestId: "wa", Reason: "over"}},
+		{pb.InventoryService_Apply_FullMethodName, auth.Admin, &pb.ApplyRequest{RequestId: "a", Reason: "new", Documents: []*pb.Document{{
+			Document: &pb.Document_Policy{Policy: &pb.Policy{Name: "dns-2", Vectors: []string{"dns_amplification"}, Action: &pb.Action{Discard: true}, Lifetime: minutes(10)}},
 		}}}},
-		{tidegatev1.SignalService_Report_FullMethodName, auth.Detector, signal("att-1")},
-		{tidegatev1.ClusterService_Freeze_FullMethodName, auth.Operator, &tidegatev1.FreezeRequest{RequestId: "f", Reason: "stop"}},
-		{tidegatev1.ClusterService_Unfreeze_FullMethodName, auth.Operator, &tidegatev1.UnfreezeRequest{RequestId: "u", Reason: "go"}},
-		{tidegatev1.ClusterService_QuarantineDetector_FullMethodName, auth.Operator, &tidegatev1.QuarantineDetectorRequest{RequestId: "q", Reason: "bad", Detector: "fnm"}},
-		{tidegatev1.ClusterService_ReleaseDetector_FullMethodName, auth.Operator, &tidegatev1.ReleaseDetectorRequest{RequestId: "r", Reason: "good", Detector: "fnm"}},
-		{tidegatev1.MitigationService_Start_FullMethodName, auth.Operator, asks("s4", "203.0.113.20")},
-		{tidegatev1.ApprovalService_Approve_FullMethodName, auth.Approver, &tidegatev1.ApproveRequest{RequestId: "y", Reason: "seen", Id: "M5"}},
-		{tidegatev1.MitigationService_Start_FullMethodName, auth.Operator, asks("s5", "203.0.113.21")},
-		{tidegatev1.ApprovalService_Reject_FullMethodName, auth.Approver, &tidegatev1.RejectRequest{RequestId: "n", Reason: "spoofed", Id: "M6"}},
-		{tidegatev1.InventoryService_Apply_FullMethodName, auth.Admin, &tidegatev1.ApplyRequest{RequestId: "a2", Reason: "two persons", Documents: []*tidegatev1.Document{{
-			Document: &tidegatev1.Document_Safeguards{Safeguards: &tidegatev1.Safeguards{Name: "default", ApprovalAddresses: &one}},
+		{pb.SignalService_Report_FullMethodName, auth.Detector, signal("att-1")},
+		{pb.ClusterService_Freeze_FullMethodName, auth.Operator, &pb.FreezeRequest{RequestId: "f", Reason: "stop"}},
+		{pb.ClusterService_Unfreeze_FullMethodName, auth.Operator, &pb.UnfreezeRequest{RequestId: "u", Reason: "go"}},
+		{pb.ClusterService_QuarantineDetector_FullMethodName, auth.Operator, &pb.QuarantineDetectorRequest{RequestId: "q", Reason: "bad", Detector: "fnm"}},
+		{pb.ClusterService_ReleaseDetector_FullMethodName, auth.Operator, &pb.ReleaseDetectorRequest{RequestId: "r", Reason: "good", Detector: "fnm"}},
+		{pb.MitigationService_Start_FullMethodName, auth.Operator, asks("s4", "203.0.113.20")},
+		{pb.ApprovalService_Approve_FullMethodName, auth.Approver, &pb.ApproveRequest{RequestId: "y", Reason: "seen", Id: "M5"}},
+		{pb.MitigationService_Start_FullMethodName, auth.Operator, asks("s5", "203.0.113.21")},
+		{pb.ApprovalService_Reject_FullMethodName, auth.Approver, &pb.RejectRequest{RequestId: "n", Reason: "spoofed", Id: "M6"}},
+		{pb.InventoryService_Apply_FullMethodName, auth.Admin, &pb.ApplyRequest{RequestId: "a2", Reason: "two persons", Documents: []*pb.Document{{
+			Document: &pb.Document_Safeguards{Safeguards: &pb.Safeguards{Name: "default", ApprovalAddresses: &one}},
 		}}}},
-		{tidegatev1.MitigationService_Start_FullMethodName, auth.Operator, start("s6", "203.0.113.22")},
-		{tidegatev1.ApprovalService_BreakGlass_FullMethodName, auth.Operator, &tidegatev1.BreakGlassRequest{RequestId: "b", Reason: "nobody there", Id: "M7"}},
-		{tidegatev1.TokenService_CreateToken_FullMethodName, auth.Admin, &tidegatev1.CreateTokenRequest{
+		{pb.MitigationService_Start_FullMethodName, auth.Operator, start("s6", "203.0.113.22")},
+		{pb.ApprovalService_BreakGlass_FullMethodName, auth.Operator, &pb.BreakGlassRequest{RequestId: "b", Reason: "nobody there", Id: "M7"}},
+		{pb.TokenService_CreateToken_FullMethodName, auth.Admin, &pb.CreateTokenRequest{
 			RequestId: "t", Reason: "bot", Name: "ci", Role: "viewer", Lifetime: minutes(60), Hash: strings.Repeat("ab", 32),
 		}},
-		{tidegatev1.TokenService_RevokeToken_FullMethodName, auth.Admin, &tidegatev1.RevokeTokenRequest{RequestId: "tr", Reason: "lost", Name: "ci"}},
-		{tidegatev1.LinkService_PlanLinks_FullMethodName, auth.Operator, &tidegatev1.PlanLinksRequest{
-			RequestId: "lp", Reason: "called", Plan: &tidegatev1.LinkPlan{Customer: "uni-a", Owner: "Kim"},
+		{pb.TokenService_RevokeToken_FullMethodName, auth.Admin, &pb.RevokeTokenRequest{RequestId: "tr", Reason: "lost", Name: "ci"}},
+		{pb.LinkService_PlanLinks_FullMethodName, auth.Operator, &pb.PlanLinksRequest{
+			RequestId: "lp", Reason: "called", Plan: &pb.LinkPlan{Customer: "uni-a", Owner: "Kim"},
 		}},
-		{tidegatev1.LinkService_FilterLinks_FullMethodName, auth.Operator, &tidegatev1.FilterLinksRequest{RequestId: "lf", Reason: "ticket 7", Block: "links-1", Filter: "counting"}},
-		{tidegatev1.CertificateService_RevokeCertificates_FullMethodName, auth.Admin, &tidegatev1.RevokeCertificatesRequest{
+		{pb.LinkService_FilterLinks_FullMethodName, auth.Operator, &pb.FilterLinksRequest{RequestId: "lf", Reason: "ticket 7", Block: "links-1", Filter: "counting"}},
+		{pb.CertificateService_RevokeCertificates_FullMethodName, auth.Admin, &pb.RevokeCertificatesRequest{
 			RequestId: "rc", Reason: "left", Identity: "operator/dave", Serials: []string{"1f"},
 		}},
-		{tidegatev1.DeskService_RevokeSignIns_FullMethodName, auth.Admin, &tidegatev1.RevokeSignInsRequest{RequestId: "si", Reason: "left", Name: "alice"}},
+		{pb.DeskService_RevokeSignIns_FullMethodName, auth.Admin, &pb.RevokeSignInsRequest{RequestId: "si", Reason: "left", Name: "alice"}},
 	}
 }
 
 // audited without a request id: what cannot be told apart by one, and what needs more than one call.
 func unaudited() map[string]string {
 	return map[string]string{
-		tidegatev1.SignalService_StreamSignals_FullMethodName:              "judges as Report does",
-		tidegatev1.ClusterService_Join_FullMethodName:                      "needs a node that waits: see TestMembership",
-		tidegatev1.ClusterService_Remove_FullMethodName:                    "the same",
-		tidegatev1.ClusterService_TransferLeader_FullMethodName:            "the same",
-		tidegatev1.ClusterService_FinalizeLevel_FullMethodName:             "changes nothing in a new cluster: see controller's TestOldClusterBeginsOnDemand",
-		tidegatev1.LinkService_NotifyLinks_FullMethodName:                  "no role may call it",
-		tidegatev1.MitigationService_RemoveException_FullMethodName:        "needs an exception: see TestExceptions",
-		tidegatev1.ExceptionService_AddException_FullMethodName:            "needs level 6: see TestPlannedException",
-		tidegatev1.QualificationService_SetTestRules_FullMethodName:        "needs level 6: see TestQualifyCommand",
-		tidegatev1.QualificationService_FinishQualification_FullMethodName: "needs level 6: see TestQualifyCommand",
-		tidegatev1.RolloutService_SetMode_FullMethodName:                   "needs level 6: see TestGoingLive",
-		tidegatev1.RuleService_ReleaseRules_FullMethodName:                 "needs a rule that a router did not bear: see TestConvictions",
+		pb.SignalService_StreamSignals_FullMethodName:              "judges as Report does",
+		pb.ClusterService_Join_FullMethodName:                      "needs a node that waits: see TestMembership",
+		pb.ClusterService_Remove_FullMethodName:                    "the same",
+		pb.ClusterService_TransferLeader_FullMethodName:            "the same",
+		pb.ClusterService_FinalizeLevel_FullMethodName:             "changes nothing in a new cluster: see controller's TestOldClusterBeginsOnDemand",
+		pb.LinkService_NotifyLinks_FullMethodName:                  "no role may call it",
+		pb.MitigationService_RemoveException_FullMethodName:        "needs an exception: see TestExceptions",
+		pb.ExceptionService_AddException_FullMethodName:            "needs level 6: see TestPlannedException",
+		pb.QualificationService_SetTestRules_FullMethodName:        "needs level 6: see TestQualifyCommand",
+		pb.QualificationService_FinishQualification_FullMethodName: "needs level 6: see TestQualifyCommand",
+		pb.RolloutService_SetMode_FullMethodName:                   "needs level 6: see TestGoingLive",
+		pb.RuleService_ReleaseRules_FullMethodName:                 "needs a rule that a router did not bear: see TestConvictions",
 	}
 }
 
@@ -198,8 +198,8 @@ func TestAuditList(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	client := tidegatev1.NewAuditServiceClient(l.dial("n2", auth.Viewer, "v"))
-	seqs := func(req *tidegatev1.AuditServiceListRequest) (out []uint64, more bool) {
+	client := pb.NewAuditServiceClient(l.dial("n2", auth.Viewer, "v"))
+	seqs := func(req *pb.AuditServiceListRequest) (out []uint64, more bool) {
 		t.Helper()
 		resp, err := client.List(t.Context(), req)
 		if err != nil {
@@ -214,14 +214,14 @@ func TestAuditList(t *testing.T) {
 		}
 		return out, resp.GetMore()
 	}
-	all, more := seqs(&tidegatev1.AuditServiceListRequest{})
+	all, more := seqs(&pb.AuditServiceListRequest{})
 	if len(all) != len(mutations())+1 || more || all[0] != 1 {
 		t.Fatalf("all: %v", all)
 	}
 	var paged []uint64
 	for after, more := uint64(0), true; more; after = paged[len(paged)-1] {
 		var page []uint64
-		page, more = seqs(&tidegatev1.AuditServiceListRequest{After: after, Limit: 3})
+		page, more = seqs(&pb.AuditServiceListRequest{After: after, Limit: 3})
 		paged = append(paged, page...)
 	}
 	if diff := cmp.Diff(all, paged); diff != "" {
@@ -229,33 +229,33 @@ func TestAuditList(t *testing.T) {
 	}
 	for _, row := range []struct {
 		name string
-		req  *tidegatev1.AuditServiceListRequest
+		req  *pb.AuditServiceListRequest
 		want []uint64
 	}{
-		{"of a role", &tidegatev1.AuditServiceListRequest{By: "detector"}, []uint64{9}},
-		{"of a principal", &tidegatev1.AuditServiceListRequest{By: "operator/someone"}, []uint64{2, 3, 4, 5, 6, 7, 10, 11, 12, 13, 14, 16, 19, 20, 23, 24}},
-		{"of nobody", &tidegatev1.AuditServiceListRequest{By: "operator/some"}, nil},
-		{"of a kind", &tidegatev1.AuditServiceListRequest{Change: "EndMitigation"}, []uint64{5, 6, 7, 17}},
-		{"of an object", &tidegatev1.AuditServiceListRequest{Object: "Mitigation/M1"}, []uint64{2, 4, 6}},
-		{"newest first", &tidegatev1.AuditServiceListRequest{NewestFirst: true, Limit: 2}, []uint64{all[len(all)-1], all[len(all)-2]}},
+		{"of a role", &pb.AuditServiceListRequest{By: "detector"}, []uint64{9}},
+		{"of a principal", &pb.AuditServiceListRequest{By: "operator/someone"}, []uint64{2, 3, 4, 5, 6, 7, 10, 11, 12, 13, 14, 16, 19, 20, 23, 24}},
+		{"of nobody", &pb.AuditServiceListRequest{By: "operator/some"}, nil},
+		{"of a kind", &pb.AuditServiceListRequest{Change: "EndMitigation"}, []uint64{5, 6, 7, 17}},
+		{"of an object", &pb.AuditServiceListRequest{Object: "Mitigation/M1"}, []uint64{2, 4, 6}},
+		{"newest first", &pb.AuditServiceListRequest{NewestFirst: true, Limit: 2}, []uint64{all[len(all)-1], all[len(all)-2]}},
 	} {
 		if got, _ := seqs(row.req); !slices.Equal(got, row.want) {
 			t.Errorf("%s: %v, want %v", row.name, got, row.want)
 		}
 	}
-	if _, err := client.List(t.Context(), &tidegatev1.AuditServiceListRequest{Limit: 10_001}); status.Code(err) != codes.InvalidArgument {
+	if _, err := client.List(t.Context(), &pb.AuditServiceListRequest{Limit: 10_001}); status.Code(err) != codes.InvalidArgument {
 		t.Errorf("too many: %v", err)
 	}
 	head, _ := l.fake.State().AuditHead()
 	for _, row := range []struct {
 		name string
-		req  *tidegatev1.VerifyRequest
-		want tidegatev1.AuditMatch
+		req  *pb.VerifyRequest
+		want pb.AuditMatch
 	}{
-		{"nothing", &tidegatev1.VerifyRequest{}, tidegatev1.AuditMatch_AUDIT_MATCH_UNSPECIFIED},
-		{"the head", &tidegatev1.VerifyRequest{Seq: head.Seq, Hash: fmt.Sprintf("%x", head.Hash)}, tidegatev1.AuditMatch_AUDIT_MATCH_SAME},
-		{"another", &tidegatev1.VerifyRequest{Seq: head.Seq, Hash: fmt.Sprintf("%x", head.Prev)}, tidegatev1.AuditMatch_AUDIT_MATCH_OTHER},
-		{"ahead", &tidegatev1.VerifyRequest{Seq: head.Seq + 1}, tidegatev1.AuditMatch_AUDIT_MATCH_AHEAD},
+		{"nothing", &pb.VerifyRequest{}, pb.AuditMatch_AUDIT_MATCH_UNSPECIFIED},
+		{"the head", &pb.VerifyRequest{Seq: head.Seq, Hash: fmt.Sprintf("%x", head.Hash)}, pb.AuditMatch_AUDIT_MATCH_SAME},
+		{"another", &pb.VerifyRequest{Seq: head.Seq, Hash: fmt.Sprintf("%x", head.Prev)}, pb.AuditMatch_AUDIT_MATCH_OTHER},
+		{"ahead", &pb.VerifyRequest{Seq: head.Seq + 1}, pb.AuditMatch_AUDIT_MATCH_AHEAD},
 	} {
 		resp, err := client.Verify(t.Context(), row.req)
 		if err != nil || resp.GetMatch() != row.want || resp.GetChecked() != head.Seq || resp.GetProblem() != "" {
@@ -301,15 +301,15 @@ func TestRefusalsAreNoted(t *testing.T) {
 		there, leader string
 	}{
 		{"a role that may not", func() { call(auth.Viewer, mutations()[0].method, mutations()[0].req) }, "viewer/eve PermissionDenied\n", ""},
-		{"malformed", func() { call(auth.Operator, mutations()[0].method, &tidegatev1.StartRequest{}) }, "operator/eve InvalidArgument\n", ""},
+		{"malformed", func() { call(auth.Operator, mutations()[0].method, &pb.StartRequest{}) }, "operator/eve InvalidArgument\n", ""},
 		{"refused by policy", func() {
-			req := proto.CloneOf(mutations()[0].req.(*tidegatev1.StartRequest))
+			req := proto.CloneOf(mutations()[0].req.(*pb.StartRequest))
 			req.Targets = []string{"198.18.0.1"}
 			call(auth.Operator, mutations()[0].method, req)
 		}, "", "operator/eve " + string(reason.TargetNotOfficial) + "\n"},
 		{"a signal", func() {
-			call(auth.Detector, tidegatev1.SignalService_Report_FullMethodName, &tidegatev1.ReportRequest{Signals: []*tidegatev1.Signal{{
-				AttackId: "att-1", Seq: 1, Kind: tidegatev1.SignalKind_SIGNAL_KIND_START, Targets: []string{"198.18.0.1"}, Vector: "dns_amplification",
+			call(auth.Detector, pb.SignalService_Report_FullMethodName, &pb.ReportRequest{Signals: []*pb.Signal{{
+				AttackId: "att-1", Seq: 1, Kind: pb.SignalKind_SIGNAL_KIND_START, Targets: []string{"198.18.0.1"}, Vector: "dns_amplification",
 			}}})
 		}, "", "detector/eve " + string(reason.TargetNotOfficial) + "\n"},
 		{"nothing is refused", func() { call(auth.Operator, mutations()[0].method, mutations()[0].req) }, "", ""},

@@ -11,12 +11,12 @@ import (
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/decide"
-	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 func (s *Server) tellCanary(ctx context.Context, result decide.CanaryRequest) {
-	req := &tidegatev1.ReportCanaryRequest{Id: convert.FormatID(result.ID), Router: result.Router, Borne: result.Accepted, Said: result.Said}
-	err := s.atLeader(ctx, func(ctx context.Context, c tidegatev1.MemberServiceClient) error {
+	req := &pb.ReportCanaryRequest{Id: convert.FormatID(result.ID), Router: result.Router, Borne: result.Accepted, Said: result.Said}
+	err := s.atLeader(ctx, func(ctx context.Context, c pb.MemberServiceClient) error {
 		_, err := c.ReportCanary(ctx, req)
 		return err
 	}, func(ctx context.Context, m *memberService) error {
@@ -29,7 +29,7 @@ func (s *Server) tellCanary(ctx context.Context, result decide.CanaryRequest) {
 }
 
 // ReportCanary records whether the canary accepted a mitigation's rules. Only the leader can.
-func (s *memberService) ReportCanary(ctx context.Context, req *tidegatev1.ReportCanaryRequest) (*tidegatev1.ReportCanaryResponse, error) {
+func (s *memberService) ReportCanary(ctx context.Context, req *pb.ReportCanaryRequest) (*pb.ReportCanaryResponse, error) {
 	c, err := caller(ctx)
 	if err != nil {
 		return nil, err
@@ -46,7 +46,7 @@ func (s *memberService) ReportCanary(ctx context.Context, req *tidegatev1.Report
 	if err != nil {
 		return nil, err
 	}
-	return &tidegatev1.ReportCanaryResponse{Text: out.Decision.Verdict.Reason.Text}, refusal(out.Decision)
+	return &pb.ReportCanaryResponse{Text: out.Decision.Verdict.Reason.Text}, refusal(out.Decision)
 }
 
 // atOnce says why an order with an unusual match goes to all routers at once: an operator asked for that, or a node may still run a

@@ -10,13 +10,13 @@ import (
 
 	"github.com/tidegate/tidegate/api/auth"
 	"github.com/tidegate/tidegate/bgp/wanted"
-	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 // unusual is an order on packets of a length.
-func unusual(id, target string, atOnce bool) *tidegatev1.StartRequest {
-	return &tidegatev1.StartRequest{
-		RequestId: id, Reason: "test", Targets: []string{target}, Match: "proto udp len 468", Action: &tidegatev1.Action{Discard: true},
+func unusual(id, target string, atOnce bool) *pb.StartRequest {
+	return &pb.StartRequest{
+		RequestId: id, Reason: "test", Targets: []string{target}, Match: "proto udp len 468", Action: &pb.Action{Discard: true},
 		Lifetime: durationpb.New(10 * time.Minute), AtOnce: atOnce,
 	}
 }
@@ -26,7 +26,7 @@ func unusual(id, target string, atOnce bool) *tidegatev1.StartRequest {
 func TestCanaryReports(t *testing.T) {
 	l := newLab(t, "n1", "n2")
 	l.load()
-	alice := tidegatev1.NewMitigationServiceClient(l.dial("n1", auth.Operator, "alice"))
+	alice := pb.NewMitigationServiceClient(l.dial("n1", auth.Operator, "alice"))
 	var sent atomic.Int64 // when the rules were sent, in seconds before now
 	var ends atomic.Bool  // the session does, once the node has seen the third rule on it
 	var looks atomic.Int64
@@ -103,7 +103,7 @@ func TestCanaryEndsAtOnce(t *testing.T) {
 				}
 				return wanted.Status{Sessions: []wanted.SessionStatus{s}}
 			}
-			alice := tidegatev1.NewMitigationServiceClient(l.dial("n1", auth.Operator, "alice"))
+			alice := pb.NewMitigationServiceClient(l.dial("n1", auth.Operator, "alice"))
 			for id, target := range map[string]string{"s1": "203.0.113.9", "s2": "203.0.113.10"} {
 				if _, err := alice.Start(t.Context(), unusual(id, target, false)); err != nil {
 					t.Fatal(err)
@@ -143,7 +143,7 @@ func TestCanaryOutlastsTheHoldTime(t *testing.T) {
 		}
 		return wanted.Status{Sessions: []wanted.SessionStatus{s}}
 	}
-	if _, err := tidegatev1.NewMitigationServiceClient(l.dial("n1", auth.Operator, "alice")).Start(t.Context(), unusual("s1", "203.0.113.9", false)); err != nil {
+	if _, err := pb.NewMitigationServiceClient(l.dial("n1", auth.Operator, "alice")).Start(t.Context(), unusual("s1", "203.0.113.9", false)); err != nil {
 		t.Fatal(err)
 	}
 	for range 2 { // the first look is done when there is a second one

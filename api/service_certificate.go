@@ -14,25 +14,25 @@ import (
 	"github.com/tidegate/tidegate/bgp/wanted"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/decide"
-	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 type certificateService struct {
-	tidegatev1.UnimplementedCertificateServiceServer
+	pb.UnimplementedCertificateServiceServer
 	*Server
 }
 
 // ListCertificates returns the certificates in use at all nodes that answer, and the revocation list.
-func (s *certificateService) ListCertificates(ctx context.Context, _ *tidegatev1.ListCertificatesRequest) (*tidegatev1.ListCertificatesResponse, error) {
+func (s *certificateService) ListCertificates(ctx context.Context, _ *pb.ListCertificatesRequest) (*pb.ListCertificatesResponse, error) {
 	by, err := caller(ctx)
 	if err != nil {
 		return nil, err
 	}
 	st := s.ctrl.State()
-	out := &tidegatev1.ListCertificatesResponse{Read: s.readInfo(st)}
+	out := &pb.ListCertificatesResponse{Read: s.readInfo(st)}
 	if s.deps.Clients != nil {
 		for _, u := range s.deps.Clients.InUse() {
-			out.Certificates = append(out.Certificates, &tidegatev1.Certificate{
+			out.Certificates = append(out.Certificates, &pb.Certificate{
 				Identity: string(u.Identity), Serial: u.Serial, Expires: convert.TimeProto(u.Expires), LastUsed: convert.TimeProto(u.Last),
 			})
 		}
@@ -41,7 +41,7 @@ func (s *certificateService) ListCertificates(ctx context.Context, _ *tidegatev1
 		out.Certificates = mergeUses(st, append(out.Certificates, s.usedElsewhere(ctx, by)...))
 	}
 	for r := range st.RevokedCertificates() {
-		out.Certificates = append(out.Certificates, &tidegatev1.Certificate{
+		out.Certificates = append(out.Certificates, &pb.Certificate{
 			Identity: string(r.Identity), Serial: r.Serial, Revoked: convert.TimeProto(r.At), RevokedBy: string(r.By),
 		})
 	}
@@ -49,18 +49,18 @@ func (s *certificateService) ListCertificates(ctx context.Context, _ *tidegatev1
 }
 
 // usedElsewhere returns the certificates that the other nodes list within StatusTimeout.
-func (s *certificateService) usedElsewhere(ctx context.Context, by auth.Caller) []*tidegatev1.Certificate {
+func (s *certificateService) usedElsewhere(ctx context.Context, by auth.Caller) []*pb.Certificate {
 	ctx, cancel := context.WithTimeout(auth.Forward(ctx, by), s.cfg.StatusTimeout)
 	defer cancel()
 	others := s.others()
-	lists := make([][]*tidegatev1.Certificate, len(others))
+	lists := make([][]*pb.Certificate, len(others))
 	var all sync.WaitGroup
 	for i, m := range others {
 		all.Go(func() {
-			var r *tidegatev1.ListCertificatesResponse
+			var r *pb.ListCertificatesResponse
 			conn, err := s.dial(m)
 			if err == nil {
-				r, err = tidegatev1.NewCertificateServiceClient(conn).ListCertificates(ctx, &tidegatev1.ListCertificatesRequest{})
+				r, err = pb.NewCertificateServiceClient(conn).ListCertificates(ctx, &pb.ListCertificatesRequest{})
 			}
 			if err != nil {
 				s.log.DebugContext(ctx, "member does not list its certificates", "node", m.ID, "error", err)
@@ -73,26 +73,26 @@ func (s *certificateService) usedElsewhere(ctx context.Context, by auth.Caller) 
 }
 
 // mergeUses sorts the certificates that are not revoked by identity and expiry, and keeps the latest use of each.
-func mergeUses(st *policy.State, list []*tidegatev1.Certificate) []*tidegatev1.Certificate {
-	list = slices.DeleteFunc(list, func(c *tidegatev1.Certificate) bool {
+func mergeUses(st *policy.State, list []*pb.Certificate) []*pb.Certificate {
+	list = slices.DeleteFunc(list, func(c *pb.Certificate) bool {
 		return st.CertificateRevoked(policy.Principal(c.GetIdentity()), c.GetSerial())
 	})
-	slices.SortFunc(list, func(a, b *tidegatev1.Certificate) int {
+	slices.SortFunc(list, func(a, b *pb.Certificate) int {
 		return cmp.Or(cmp.Compare(a.GetIdentity(), b.GetIdentity()), a.GetExpires().AsTime().Compare(b.GetExpires().AsTime()),
 			cmp.Compare(a.GetSerial(), b.GetSerial()), b.GetLastUsed().AsTime().Compare(a.GetLastUsed().AsTime()))
 	})
-	return slices.CompactFunc(list, func(a, b *tidegatev1.Certificate) bool {
+	return slices.CompactFunc(list, func(a, b *pb.Certificate) bool {
 		return a.GetIdentity() == b.GetIdentity() && a.GetSerial() == b.GetSerial()
 	})
 }
 
 // RevokeCertificates adds certificates to the revocation list.
-func (s *certificateService) RevokeCertificates(ctx context.Context, req *tidegatev1.RevokeCertificatesRequest) (*tidegatev1.RevokeCertificatesResponse, error) {
+func (s *certificateService) RevokeCertificates(ctx context.Context, req *pb.RevokeCertificatesRequest) (*pb.RevokeCertificatesResponse, error) {
 	if err := s.checkLockout(ctx, req); err != nil {
 		return nil, err
 	}
-	const method = tidegatev1.CertificateService_RevokeCertificates_FullMethodName
-	return onLeader(ctx, s.Server, method, req, func(ctx context.Context) (*tidegatev1.RevokeCertificatesResponse, error) {
+	const method = pb.CertificateService_RevokeCertificates_FullMethodName
+	return onLeader(ctx, s.Server, method, req, func(ctx context.Context) (*pb.RevokeCertificatesResponse, error) {
 		v := &convert.Violations{}
 		id, err := auth.ParseIdentity(req.GetIdentity())
 		if err != nil || id.Token != "" || id.Account != "" {
@@ -102,13 +102,13 @@ func (s *certificateService) RevokeCertificates(ctx context.Context, req *tidega
 		if err != nil {
 			return nil, err
 		}
-		return &tidegatev1.RevokeCertificatesResponse{Write: writeInfo(out), Text: out.Decision.Verdict.Reason.Text}, nil
+		return &pb.RevokeCertificatesResponse{Write: writeInfo(out), Text: out.Decision.Verdict.Reason.Text}, nil
 	})
 }
 
 // checkLockout refuses to revoke the certificate of a running node, which could cost the quorum, or that of the caller,
 // who would get no answer.
-func (s *certificateService) checkLockout(ctx context.Context, req *tidegatev1.RevokeCertificatesRequest) error {
+func (s *certificateService) checkLockout(ctx context.Context, req *pb.RevokeCertificatesRequest) error {
 	named := func(identity, serial string) bool {
 		return identity == req.GetIdentity() && slices.ContainsFunc(req.GetSerials(), func(text string) bool {
 			parsed, _ := policy.ParseSerial(text)

@@ -7,7 +7,7 @@ import (
 
 	"github.com/tidegate/tidegate/api/auth"
 	"github.com/tidegate/tidegate/policy"
-	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 // Revoking by name uses this list, so it must have what any node has seen.
@@ -23,7 +23,7 @@ func TestListCertificatesOfAllNodes(t *testing.T) {
 	}
 	expect := func(want ...string) {
 		t.Helper()
-		r, err := tidegatev1.NewCertificateServiceClient(l.dial("n1", auth.Viewer, "v")).ListCertificates(t.Context(), &tidegatev1.ListCertificatesRequest{})
+		r, err := pb.NewCertificateServiceClient(l.dial("n1", auth.Viewer, "v")).ListCertificates(t.Context(), &pb.ListCertificatesRequest{})
 		var got []string
 		for _, c := range r.GetCertificates() {
 			got = append(got, c.GetSerial())

@@ -20,25 +20,25 @@ import (
 	"github.com/tidegate/tidegate/internal/rollout"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/inventory"
-	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 type clusterService struct {
-	tidegatev1.UnimplementedClusterServiceServer
+	pb.UnimplementedClusterServiceServer
 	*Server
 }
 
 type memberService struct {
-	tidegatev1.UnimplementedMemberServiceServer
+	pb.UnimplementedMemberServiceServer
 	*Server
 }
 
 // Status shows the cluster as this node and its neighbours see it.
-func (s *clusterService) Status(ctx context.Context, _ *tidegatev1.StatusRequest) (*tidegatev1.StatusResponse, error) {
+func (s *clusterService) Status(ctx context.Context, _ *pb.StatusRequest) (*pb.StatusResponse, error) {
 	nodes := s.askAll(ctx, wanted.Part{})
 	tellApart(nodes)
 	st := s.ctrl.State()
-	out := &tidegatev1.StatusResponse{
+	out := &pb.StatusResponse{
 		Cluster: s.cfg.Cluster, Term: s.ctrl.Status().Term, ActiveMitigations: uint32(st.ActiveCount()),
 		Customers: uint32(st.CustomerCount()), Links: uint32(st.LinkCount()), Rules: uint32(st.RuleCount()), Read: s.readInfo(st),
 		Freeze: convert.FreezeProto(st), PendingApprovals: uint32(st.AwaitingCount()), BreakGlassMitigations: uint32(st.UnapprovedCount()),
@@ -57,7 +57,7 @@ func (s *clusterService) Status(ctx context.Context, _ *tidegatev1.StatusRequest
 	if s.deps.History.Failing() {
 		node := s.ctrl.Status().NodeID
 		text := fmt.Sprintf("Node %s cannot write its incident history. Check its disk and its log.", node)
-		out.Advice = append(out.Advice, &tidegatev1.Advice{Kind: "history_failing", Text: text, Names: []string{node}})
+		out.Advice = append(out.Advice, &pb.Advice{Kind: "history_failing", Text: text, Names: []string{node}})
 	}
 	leader, _, known := s.ctrl.Leader()
 	if known {
@@ -69,7 +69,7 @@ func (s *clusterService) Status(ctx context.Context, _ *tidegatev1.StatusRequest
 		}
 		node := n.node
 		if node == nil {
-			node = &tidegatev1.Node{Voter: !slices.Contains(s.ctrl.Status().Nonvoters, n.member.ID), Detail: n.silence()}
+			node = &pb.Node{Voter: !slices.Contains(s.ctrl.Status().Nonvoters, n.member.ID), Detail: n.silence()}
 		}
 		// Identity and addresses are those of the members' list, whoever answers.
 		node.Id, node.RaftAddress, node.ApiAddress = n.member.ID, n.member.RaftAddress, n.member.APIAddress
@@ -80,7 +80,7 @@ func (s *clusterService) Status(ctx context.Context, _ *tidegatev1.StatusRequest
 }
 
 // LocalStatus is what this node alone knows.
-func (s *memberService) LocalStatus(_ context.Context, req *tidegatev1.LocalStatusRequest) (*tidegatev1.LocalStatusResponse, error) {
+func (s *memberService) LocalStatus(_ context.Context, req *pb.LocalStatusRequest) (*pb.LocalStatusResponse, error) {
 	return s.local(partOf(req)), nil
 }
 
@@ -121,7 +121,7 @@ func Unready(c interface {
 }
 
 // partOf are the rules that another node asks for.
-func partOf(req *tidegatev1.LocalStatusRequest) wanted.Part {
+func partOf(req *pb.LocalStatusRequest) wanted.Part {
 	if !req.GetWithRules() {
 		return wanted.Part{}
 	}
@@ -136,8 +136,8 @@ func partOf(req *tidegatev1.LocalStatusRequest) wanted.Part {
 }
 
 // requestFor is the inverse of partOf.
-func requestFor(p wanted.Part) *tidegatev1.LocalStatusRequest {
-	out := &tidegatev1.LocalStatusRequest{
+func requestFor(p wanted.Part) *pb.LocalStatusRequest {
+	out := &pb.LocalStatusRequest{
 		WithRules: p.Most > 0, After: []byte(p.After), Until: []byte(p.Until), Most: uint32(min(p.Most, math.MaxUint32)), Router: p.Router,
 	}
 	for _, k := range p.Keys {
@@ -147,9 +147,9 @@ func requestFor(p wanted.Part) *tidegatev1.LocalStatusRequest {
 }
 
 // local is this node and its speaker, with the rules of p.
-func (s *Server) local(p wanted.Part) *tidegatev1.LocalStatusResponse {
+func (s *Server) local(p wanted.Part) *pb.LocalStatusResponse {
 	st, speaker := s.ctrl.Status(), s.ctrl.SpeakerStatus(p)
-	node := &tidegatev1.Node{
+	node := &pb.Node{
 		Id: st.NodeID, Leader: st.Leader, Voter: st.Voter, Answered: true, Detail: cmp.Or(st.StoppedBecause, st.Detail, speaker.Late, waitingText(speaker.Waiting)),
 		AppliedIndex: uint64(st.AppliedIndex), CommitIndex: uint64(st.CommitIndex),
 		LeaseRemaining: convert.DurationProto(st.LeaseRemaining),
@@ -177,7 +177,7 @@ func (s *Server) local(p wanted.Part) *tidegatev1.LocalStatusResponse {
 	if st.SinceLeaderContact >= 0 { // else it never heard of one
 		node.SinceLeaderContact = convert.DurationProto(st.SinceLeaderContact)
 	}
-	out := &tidegatev1.SpeakerStatus{Node: st.NodeID, Revision: speaker.Revision, LeaseRemaining: convert.DurationProto(st.LeaseRemaining), Out: node.GetOut()}
+	out := &pb.SpeakerStatus{Node: st.NodeID, Revision: speaker.Revision, LeaseRemaining: convert.DurationProto(st.LeaseRemaining), Out: node.GetOut()}
 	out.Unconfirmed = UnconfirmedProto(speaker.Unconfirmed)
 	for i := range speaker.Sessions {
 		session := &speaker.Sessions[i]
@@ -194,13 +194,13 @@ func (s *Server) local(p wanted.Part) *tidegatev1.LocalStatusResponse {
 		for i := range session.Routes {
 			r := &session.Routes[i]
 			state, detail := ruleState(r)
-			out.Rules = append(out.Rules, &tidegatev1.RuleOnSessionByKey{Key: keyText(r.Key), Session: &tidegatev1.RuleOnSession{
+			out.Rules = append(out.Rules, &pb.RuleOnSessionByKey{Key: keyText(r.Key), Session: &pb.RuleOnSession{
 				Node: st.NodeID, Router: session.Router.Name, State: state, Since: convert.TimeProto(r.Since), Detail: detail,
 			}})
 		}
 	}
 	s.hearers.own.Store(&sessionReport{s.deps.Elapsed(), sessionsOf([]nodeAnswer{{speaker: out}})})
-	answer := &tidegatev1.LocalStatusResponse{Node: node, Speaker: out, Cut: []byte(speaker.Cut), Term: st.Term}
+	answer := &pb.LocalStatusResponse{Node: node, Speaker: out, Cut: []byte(speaker.Cut), Term: st.Term}
 	if leader, _, known := s.ctrl.Leader(); known {
 		answer.Leader = leader.ID
 	}
@@ -214,8 +214,8 @@ func (s *Server) local(p wanted.Part) *tidegatev1.LocalStatusResponse {
 	return answer
 }
 
-func peerProto(node string, in *wanted.SessionStatus) *tidegatev1.Peer {
-	out := &tidegatev1.Peer{
+func peerProto(node string, in *wanted.SessionStatus) *pb.Peer {
+	out := &pb.Peer{
 		Node: node, Router: in.Router.Name, Address: in.Router.Address.String(), Asn: uint32(in.Router.ASN),
 		State: string(in.State), Since: convert.TimeProto(in.Since), LastError: in.LastError,
 		Carries:   in.Router.Carries.String(),
@@ -266,38 +266,38 @@ func outText(o *wanted.Out) string {
 }
 
 // outProto says who requested that a node stays out; nil: it is not out.
-func outProto(node string, o *wanted.Out) *tidegatev1.SpeakerOut {
+func outProto(node string, o *wanted.Out) *pb.SpeakerOut {
 	if o == nil {
 		return nil
 	}
-	return &tidegatev1.SpeakerOut{Node: node, Since: convert.TimeProto(o.Since), By: o.By, Reason: o.Reason, Trouble: o.Trouble}
+	return &pb.SpeakerOut{Node: node, Since: convert.TimeProto(o.Since), By: o.By, Reason: o.Reason, Trouble: o.Trouble}
 }
 
 // ruleState is the state of a rule on a session, and what there is to say about it beyond that.
-func ruleState(r *wanted.RouteStatus) (state tidegatev1.RuleState, detail string) {
+func ruleState(r *wanted.RouteStatus) (state pb.RuleState, detail string) {
 	switch r.State {
 	case wanted.RouteQueued, wanted.RoutePaced, wanted.RouteSending:
-		return tidegatev1.RuleState_RULE_STATE_COMMITTED, waitingDetail(r)
+		return pb.RuleState_RULE_STATE_COMMITTED, waitingDetail(r)
 	case wanted.RouteSent:
-		return tidegatev1.RuleState_RULE_STATE_SENT, ""
+		return pb.RuleState_RULE_STATE_SENT, ""
 	case wanted.RouteSuperseded:
-		return tidegatev1.RuleState_RULE_STATE_SENT, withReason("being replaced", r.Detail)
+		return pb.RuleState_RULE_STATE_SENT, withReason("being replaced", r.Detail)
 	case wanted.RouteWithdrawing:
-		return tidegatev1.RuleState_RULE_STATE_SENT, withReason("being withdrawn", r.Detail)
+		return pb.RuleState_RULE_STATE_SENT, withReason("being withdrawn", r.Detail)
 	case wanted.RouteRefused:
-		return tidegatev1.RuleState_RULE_STATE_REFUSED, r.Detail
+		return pb.RuleState_RULE_STATE_REFUSED, r.Detail
 	case wanted.RouteOverBudget:
-		return tidegatev1.RuleState_RULE_STATE_OVER_BUDGET, cmp.Or(r.Detail, "the router's budget is used up")
+		return pb.RuleState_RULE_STATE_OVER_BUDGET, cmp.Or(r.Detail, "the router's budget is used up")
 	case wanted.RouteExpired:
-		return tidegatev1.RuleState_RULE_STATE_COMMITTED, "its lifetime or the lease is over, so it is not announced"
+		return pb.RuleState_RULE_STATE_COMMITTED, "its lifetime or the lease is over, so it is not announced"
 	case wanted.RouteOut:
-		return tidegatev1.RuleState_RULE_STATE_COMMITTED, "the node is out at an operator's request, so it is not announced"
+		return pb.RuleState_RULE_STATE_COMMITTED, "the node is out at an operator's request, so it is not announced"
 	case wanted.RouteNoSession:
-		return tidegatev1.RuleState_RULE_STATE_NO_SESSION, "the session is not established"
+		return pb.RuleState_RULE_STATE_NO_SESSION, "the session is not established"
 	case wanted.RouteNoFamily:
-		return tidegatev1.RuleState_RULE_STATE_NO_SESSION, "the session does not carry the rule's family"
+		return pb.RuleState_RULE_STATE_NO_SESSION, "the session does not carry the rule's family"
 	default:
-		return tidegatev1.RuleState_RULE_STATE_UNKNOWN, "the speaker reports state " + convert.Quote(string(r.State))
+		return pb.RuleState_RULE_STATE_UNKNOWN, "the speaker reports state " + convert.Quote(string(r.State))
 	}
 }
 
@@ -323,11 +323,11 @@ func withReason(what, why string) string {
 // nodeAnswer is what one node said of itself; node and speaker are nil when it said nothing.
 type nodeAnswer struct {
 	member  controller.Member
-	node    *tidegatev1.Node
-	speaker *tidegatev1.SpeakerStatus
+	node    *pb.Node
+	speaker *pb.SpeakerStatus
 	// evidence is what routers have reported to the node.
-	evidence []*tidegatev1.RouterReport
-	counters []*tidegatev1.CounterSource
+	evidence []*pb.RouterReport
+	counters []*pb.CounterSource
 	cut      flowspec.Key // the last key that it was asked for and told, if there are more; else empty
 	since    time.Time    // when it last answered; zero: not since this node started
 	detail   string
@@ -335,7 +335,7 @@ type nodeAnswer struct {
 	term     uint64
 }
 
-func answerOf(m controller.Member, l *tidegatev1.LocalStatusResponse) nodeAnswer {
+func answerOf(m controller.Member, l *pb.LocalStatusResponse) nodeAnswer {
 	return nodeAnswer{
 		member: m, node: l.GetNode(), speaker: l.GetSpeaker(), cut: flowspec.Key(l.GetCut()), leader: l.GetLeader(), term: l.GetTerm(),
 		evidence: slices.Concat(l.GetEvidence(), l.GetIncompleteEvidence()), counters: l.GetCounterSources(),
@@ -395,12 +395,12 @@ func (s *Server) ask(ctx context.Context, m controller.Member, p wanted.Part) no
 	return answerOf(m, l)
 }
 
-func (s *Server) askOther(ctx context.Context, m controller.Member, p wanted.Part) (*tidegatev1.LocalStatusResponse, error) {
+func (s *Server) askOther(ctx context.Context, m controller.Member, p wanted.Part) (*pb.LocalStatusResponse, error) {
 	conn, err := s.dial(m)
 	if err != nil {
 		return nil, err
 	}
-	l, err := tidegatev1.NewMemberServiceClient(conn).LocalStatus(ctx, requestFor(p))
+	l, err := pb.NewMemberServiceClient(conn).LocalStatus(ctx, requestFor(p))
 	if err == nil && (l.GetNode() == nil || l.GetSpeaker() == nil) {
 		return nil, status.Error(status.Code(err), "the answer is empty")
 	}
@@ -416,11 +416,11 @@ func addressText(a netip.Addr) string {
 }
 
 // silent lists the nodes that said nothing.
-func silent(nodes []nodeAnswer) []*tidegatev1.SilentNode {
-	var out []*tidegatev1.SilentNode
+func silent(nodes []nodeAnswer) []*pb.SilentNode {
+	var out []*pb.SilentNode
 	for _, n := range nodes {
 		if n.speaker == nil {
-			out = append(out, &tidegatev1.SilentNode{Node: n.member.ID, Since: convert.TimeProto(n.since), Detail: n.detail})
+			out = append(out, &pb.SilentNode{Node: n.member.ID, Since: convert.TimeProto(n.since), Detail: n.detail})
 		}
 	}
 	return out

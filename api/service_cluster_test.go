@@ -25,7 +25,7 @@ import (
 	"github.com/tidegate/tidegate/internal/incident"
 	"github.com/tidegate/tidegate/internal/monitor/certwatch"
 	"github.com/tidegate/tidegate/internal/notify/mail"
-	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 const testCluster = "lab"
@@ -263,7 +263,7 @@ action: {discard: true}
 lifetime: 10m
 `
 
-func sampleDocuments(t testing.TB) []*tidegatev1.Document {
+func sampleDocuments(t testing.TB) []*pb.Document {
 	t.Helper()
 	docs, err := manifest.Parse("sample.yaml", []byte(sample))
 	if err != nil {
@@ -280,7 +280,7 @@ func (l *lab) load() {
 		at = name
 		break
 	}
-	_, err := tidegatev1.NewInventoryServiceClient(l.dial(at, auth.Admin, "root")).Apply(l.t.Context(), &tidegatev1.ApplyRequest{
+	_, err := pb.NewInventoryServiceClient(l.dial(at, auth.Admin, "root")).Apply(l.t.Context(), &pb.ApplyRequest{
 		RequestId: "load", Reason: "test", Documents: sampleDocuments(l.t),
 	})
 	if err != nil {

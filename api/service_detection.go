@@ -15,16 +15,16 @@ import (
 	"github.com/tidegate/tidegate/internal/sleep"
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
-	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 type detectionService struct {
-	tidegatev1.UnimplementedDetectionServiceServer
+	pb.UnimplementedDetectionServiceServer
 	*Server
 }
 
 // GetDetection shows collectors, exporters and customers as this node knows them.
-func (s *detectionService) GetDetection(_ context.Context, req *tidegatev1.GetDetectionRequest) (*tidegatev1.GetDetectionResponse, error) {
+func (s *detectionService) GetDetection(_ context.Context, req *pb.GetDetectionRequest) (*pb.GetDetectionResponse, error) {
 	if req.GetLimit() > MaxListed {
 		v := &convert.Violations{}
 		v.Add("limit", fmt.Sprintf("%d is too great", req.GetLimit()), fmt.Sprintf("ask for at most %d, and for the rest with offset", MaxListed))
@@ -43,7 +43,7 @@ func (s *detectionService) GetDetection(_ context.Context, req *tidegatev1.GetDe
 }
 
 // ReportCollector takes the state of one of the caller's collectors.
-func (s *detectionService) ReportCollector(ctx context.Context, req *tidegatev1.ReportCollectorRequest) (*tidegatev1.ReportCollectorResponse, error) {
+func (s *detectionService) ReportCollector(ctx context.Context, req *pb.ReportCollectorRequest) (*pb.ReportCollectorResponse, error) {
 	from, err := caller(ctx)
 	if err != nil {
 		return nil, err
@@ -61,7 +61,7 @@ func (s *detectionService) ReportCollector(ctx context.Context, req *tidegatev1.
 
 // ForgetCollector forgets a collector or an exporter here and on the leader, which audits it. The other nodes follow
 // with their next exchange.
-func (s *detectionService) ForgetCollector(ctx context.Context, req *tidegatev1.ForgetCollectorRequest) (*tidegatev1.ForgetCollectorResponse, error) {
+func (s *detectionService) ForgetCollector(ctx context.Context, req *pb.ForgetCollectorRequest) (*pb.ForgetCollectorResponse, error) {
 	from, err := caller(ctx)
 	if err != nil {
 		return nil, err
@@ -75,15 +75,15 @@ func (s *detectionService) ForgetCollector(ctx context.Context, req *tidegatev1.
 	if address, err := netip.ParseAddr(name); err == nil {
 		name = address.String()
 	}
-	const method = tidegatev1.DetectionService_ForgetCollector_FullMethodName
-	resp, err := onLeaderFirst(ctx, s.Server, method, req, func(ctx context.Context) (*tidegatev1.ForgetCollectorResponse, error) {
+	const method = pb.DetectionService_ForgetCollector_FullMethodName
+	resp, err := onLeaderFirst(ctx, s.Server, method, req, func(ctx context.Context) (*pb.ForgetCollectorResponse, error) {
 		if !s.deps.Collectors.Knows(name) {
 			return nil, WithReason(codes.NotFound, ReasonNotFound,
 				fmt.Sprintf("there is no collector or exporter %s; tidegate detector status lists them", convert.Quote(name))).Err()
 		}
 		text := name + " is forgotten until it sends again"
 		_, err := s.ctrl.Write(ctx, controller.Command{By: from.Principal(), Reason: "detector forget " + name, Request: &decide.NoteRequest{Line: text}})
-		return &tidegatev1.ForgetCollectorResponse{Text: text}, err
+		return &pb.ForgetCollectorResponse{Text: text}, err
 	})
 	if err != nil {
 		return nil, err
@@ -93,8 +93,8 @@ func (s *detectionService) ForgetCollector(ctx context.Context, req *tidegatev1.
 }
 
 // SyncCollectors answers another node.
-func (s *memberService) SyncCollectors(_ context.Context, req *tidegatev1.SyncCollectorsRequest) (*tidegatev1.SyncCollectorsResponse, error) {
-	out := &tidegatev1.SyncCollectorsResponse{Newer: s.deps.Collectors.Newer(req.GetKnown())}
+func (s *memberService) SyncCollectors(_ context.Context, req *pb.SyncCollectorsRequest) (*pb.SyncCollectorsResponse, error) {
+	out := &pb.SyncCollectorsResponse{Newer: s.deps.Collectors.Newer(req.GetKnown())}
 	if _, leads, _ := s.ctrl.Leader(); leads {
 		out.Probes = s.deps.Probes.Memory()
 	}
@@ -120,8 +120,8 @@ func (s *Server) syncWith(ctx context.Context, m controller.Member) {
 	if err != nil {
 		return
 	}
-	req := &tidegatev1.SyncCollectorsRequest{Known: s.deps.Collectors.Digest()}
-	resp, err := tidegatev1.NewMemberServiceClient(conn).SyncCollectors(ctx, req)
+	req := &pb.SyncCollectorsRequest{Known: s.deps.Collectors.Digest()}
+	resp, err := pb.NewMemberServiceClient(conn).SyncCollectors(ctx, req)
 	if err == nil {
 		s.deps.Collectors.Merge(resp.GetNewer())
 		s.deps.Probes.Copy(resp.GetProbes())

@@ -13,7 +13,7 @@ import (
 	"github.com/tidegate/tidegate/api/auth"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/inventory"
-	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 // TestForgetCollectorIsAudited goes through a follower.
@@ -25,17 +25,17 @@ func TestForgetCollectorIsAudited(t *testing.T) {
 	}
 	nodes := []string{"n1", "n2"}
 	for _, node := range nodes {
-		report := &tidegatev1.ReportCollectorRequest{Collector: &tidegatev1.Collector{Name: "paris", Started: timestamppb.Now()}, SentAt: timestamppb.Now()}
-		if _, err := tidegatev1.NewDetectionServiceClient(l.dial(node, auth.Detector, "flows")).ReportCollector(t.Context(), report); err != nil {
+		report := &pb.ReportCollectorRequest{Collector: &pb.Collector{Name: "paris", Started: timestamppb.Now()}, SentAt: timestamppb.Now()}
+		if _, err := pb.NewDetectionServiceClient(l.dial(node, auth.Detector, "flows")).ReportCollector(t.Context(), report); err != nil {
 			t.Fatal(err)
 		}
 	}
-	operator := func(node string) tidegatev1.DetectionServiceClient {
-		return tidegatev1.NewDetectionServiceClient(l.dial(node, auth.Operator, "olga"))
+	operator := func(node string) pb.DetectionServiceClient {
+		return pb.NewDetectionServiceClient(l.dial(node, auth.Operator, "olga"))
 	}
 	before, _ := l.fake.State().AuditHead()
 	for _, want := range []codes.Code{codes.OK, codes.NotFound} {
-		if _, err := operator("n2").ForgetCollector(t.Context(), &tidegatev1.ForgetCollectorRequest{Name: "paris"}); status.Code(err) != want {
+		if _, err := operator("n2").ForgetCollector(t.Context(), &pb.ForgetCollectorRequest{Name: "paris"}); status.Code(err) != want {
 			t.Fatalf("got %v, want %s", err, want)
 		}
 	}
@@ -44,7 +44,7 @@ func TestForgetCollectorIsAudited(t *testing.T) {
 		t.Errorf("record %+v", head)
 	}
 	for _, node := range nodes {
-		if got, err := operator(node).GetDetection(t.Context(), &tidegatev1.GetDetectionRequest{}); err != nil || len(got.GetCollectors()) > 0 {
+		if got, err := operator(node).GetDetection(t.Context(), &pb.GetDetectionRequest{}); err != nil || len(got.GetCollectors()) > 0 {
 			t.Errorf("%s: %v, %v", node, got.GetCollectors(), err)
 		}
 	}
@@ -60,13 +60,13 @@ func TestLeaderEnforcesObserveMode(t *testing.T) {
 	if err := errors.Join(l.fake.Put(&policy.PutLevel{Level: policy.LevelMax}), l.fake.Put(&policy.PutDocument{Document: &observed})); err != nil {
 		t.Fatal(err)
 	}
-	report := &tidegatev1.ReportCollectorRequest{Collector: &tidegatev1.Collector{Name: "paris", Started: timestamppb.Now()}, SentAt: timestamppb.Now()}
-	if _, err := tidegatev1.NewDetectionServiceClient(l.dial("n1", auth.Detector, "flows")).ReportCollector(t.Context(), report); err != nil {
+	report := &pb.ReportCollectorRequest{Collector: &pb.Collector{Name: "paris", Started: timestamppb.Now()}, SentAt: timestamppb.Now()}
+	if _, err := pb.NewDetectionServiceClient(l.dial("n1", auth.Detector, "flows")).ReportCollector(t.Context(), report); err != nil {
 		t.Fatal(err)
 	}
 	for mitigations, detector := range []string{"flows", "fnm"} {
-		request := &tidegatev1.ReportRequest{Signals: []*tidegatev1.Signal{signal("a", 1, tidegatev1.SignalKind_SIGNAL_KIND_START)}}
-		answer, err := tidegatev1.NewSignalServiceClient(l.dial("n2", auth.Detector, detector)).Report(t.Context(), request)
+		request := &pb.ReportRequest{Signals: []*pb.Signal{signal("a", 1, pb.SignalKind_SIGNAL_KIND_START)}}
+		answer, err := pb.NewSignalServiceClient(l.dial("n2", auth.Detector, detector)).Report(t.Context(), request)
 		if err != nil || l.fake.State().ActiveCountOf(owner.ID) != mitigations {
 			t.Errorf("%s: %v, %v", detector, answer, err)
 		}

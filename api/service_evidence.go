@@ -17,17 +17,17 @@ import (
 	"github.com/tidegate/tidegate/api/internal/convert"
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/internal/monitor/counters"
-	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 type evidenceService struct {
-	tidegatev1.UnimplementedEvidenceServiceServer
+	pb.UnimplementedEvidenceServiceServer
 	*Server
 }
 
 // ReportEvidence keeps what the calling router says of its rules. Nobody else is asked whether it is true: a router knows
 // what it did, and is told about in its own name only.
-func (s *evidenceService) ReportEvidence(ctx context.Context, req *tidegatev1.ReportEvidenceRequest) (*tidegatev1.ReportEvidenceResponse, error) {
+func (s *evidenceService) ReportEvidence(ctx context.Context, req *pb.ReportEvidenceRequest) (*pb.ReportEvidenceResponse, error) {
 	caller, _ := auth.CallerFrom(ctx)
 	if err := s.knownRouter(caller.Name); err != nil {
 		return nil, err
@@ -43,16 +43,16 @@ func (s *evidenceService) ReportEvidence(ctx context.Context, req *tidegatev1.Re
 	if err := s.evidence.Put(caller.Name, req, s.deps.Elapsed()); err != nil {
 		return nil, status.Errorf(codes.FailedPrecondition, "cannot take the report of %s: %v; remove it from counters in the config file", caller.Name, err)
 	}
-	return &tidegatev1.ReportEvidenceResponse{}, nil
+	return &pb.ReportEvidenceResponse{}, nil
 }
 
 // validateEvidence checks a router's report on one rule.
-func validateEvidence(v *convert.Violations, field string, r *tidegatev1.RuleEvidence) {
+func validateEvidence(v *convert.Violations, field string, r *pb.RuleEvidence) {
 	if raw, err := hex.DecodeString(r.GetKey()); err != nil || len(raw) == 0 || keyText(flowspec.Key(raw)) != r.GetKey() {
 		v.Add(field+".key", convert.Quote(r.GetKey())+" is no key of a rule", "write its bytes in lower-case hex, as Rule.key has them")
 	}
-	if st := r.GetState(); st != tidegatev1.EvidenceState_EVIDENCE_STATE_UNKNOWN &&
-		(st < tidegatev1.EvidenceState_EVIDENCE_STATE_REFUSED || st > tidegatev1.EvidenceState_EVIDENCE_STATE_HITTING) {
+	if st := r.GetState(); st != pb.EvidenceState_EVIDENCE_STATE_UNKNOWN &&
+		(st < pb.EvidenceState_EVIDENCE_STATE_REFUSED || st > pb.EvidenceState_EVIDENCE_STATE_HITTING) {
 		v.Add(field+".state", fmt.Sprintf("%s says nothing of a rule that the router has", st), "say unknown, refused, accepted, installed or hitting")
 	}
 	if d := r.GetSinceHit(); d != nil && (d.CheckValid() != nil || d.AsDuration() < 0) {
@@ -83,7 +83,7 @@ type proof struct {
 type routerReport struct {
 	age             time.Duration
 	incomplete, via string
-	rules           map[string]*tidegatev1.RuleEvidence
+	rules           map[string]*pb.RuleEvidence
 }
 
 // prove merges what the nodes were told. A router reports to one node at a time, so that the youngest report is the last.
@@ -95,7 +95,7 @@ func prove(nodes []nodeAnswer, now time.Time) *proof {
 			if old, ok := p.reports[r.GetRouter()]; ok && old.age <= age || age < 0 || age > maxAge {
 				continue
 			}
-			rules := make(map[string]*tidegatev1.RuleEvidence, len(r.GetRules()))
+			rules := make(map[string]*pb.RuleEvidence, len(r.GetRules()))
 			for _, rule := range r.GetRules() {
 				rules[rule.GetKey()] = rule
 			}
@@ -111,8 +111,8 @@ func prove(nodes []nodeAnswer, now time.Time) *proof {
 }
 
 // of is what a router says of a rule.
-func (p *proof) of(router, key string) *tidegatev1.RouterEvidence {
-	out := &tidegatev1.RouterEvidence{Router: router, State: tidegatev1.EvidenceState_EVIDENCE_STATE_UNKNOWN}
+func (p *proof) of(router, key string) *pb.RouterEvidence {
+	out := &pb.RouterEvidence{Router: router, State: pb.EvidenceState_EVIDENCE_STATE_UNKNOWN}
 	r, ok := p.reports[router]
 	if !ok {
 		return out
@@ -122,7 +122,7 @@ func (p *proof) of(router, key string) *tidegatev1.RouterEvidence {
 	said := r.rules[key]
 	if said == nil {
 		if out.Detail = r.incomplete; r.incomplete == "" {
-			out.State = tidegatev1.EvidenceState_EVIDENCE_STATE_ABSENT
+			out.State = pb.EvidenceState_EVIDENCE_STATE_ABSENT
 		}
 		return out
 	}
@@ -135,7 +135,7 @@ func (p *proof) of(router, key string) *tidegatev1.RouterEvidence {
 }
 
 // add gives a rule what the routers on its sessions and their clients say of it, in their order, and the same in words.
-func (p *proof) add(rule *tidegatev1.Rule) {
+func (p *proof) add(rule *pb.Rule) {
 	var routers, words []string
 	for _, s := range rule.GetSessions() {
 		if slices.Contains(routers, s.GetRouter()) {
@@ -161,8 +161,8 @@ func (p *proof) add(rule *tidegatev1.Rule) {
 }
 
 // counterSources merges the nodes' sources, one for each router: that of the node that polls it, or that it reported to last.
-func counterSources(nodes []nodeAnswer) []*tidegatev1.CounterSource {
-	best := make(map[string]*tidegatev1.CounterSource)
+func counterSources(nodes []nodeAnswer) []*pb.CounterSource {
+	best := make(map[string]*pb.CounterSource)
 	for _, n := range nodes {
 		for _, s := range n.counters {
 			old := best[s.GetRouter()]
@@ -172,9 +172,9 @@ func counterSources(nodes []nodeAnswer) []*tidegatev1.CounterSource {
 			}
 		}
 	}
-	return slices.SortedFunc(maps.Values(best), func(a, b *tidegatev1.CounterSource) int { return cmp.Compare(a.GetRouter(), b.GetRouter()) })
+	return slices.SortedFunc(maps.Values(best), func(a, b *pb.CounterSource) int { return cmp.Compare(a.GetRouter(), b.GetRouter()) })
 }
 
-func evidenceWord(s tidegatev1.EvidenceState) string {
+func evidenceWord(s pb.EvidenceState) string {
 	return strings.ToLower(strings.TrimPrefix(s.String(), "EVIDENCE_STATE_"))
 }

@@ -10,7 +10,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/tidegate/tidegate/api/auth"
-	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 // TestEvidence: what a router tells one node, every node shows, under the router's own name, and not for long.
@@ -18,10 +18,10 @@ func TestEvidence(t *testing.T) {
 	l := newLab(t, "n1", "n2")
 	l.load()
 	m := startMitigation(t, l.dial("n1", auth.Operator, "alice"), "203.0.113.77")
-	rules := tidegatev1.NewRuleServiceClient(l.dial("n1", auth.Viewer, "v"))
-	show := func() *tidegatev1.Rule {
+	rules := pb.NewRuleServiceClient(l.dial("n1", auth.Viewer, "v"))
+	show := func() *pb.Rule {
 		t.Helper()
-		r, err := rules.ListRules(t.Context(), &tidegatev1.ListRulesRequest{})
+		r, err := rules.ListRules(t.Context(), &pb.ListRulesRequest{})
 		if err != nil || len(r.GetRules()) != 1 {
 			t.Fatalf("rules %v, %v", r.GetRules(), err)
 		}
@@ -36,14 +36,14 @@ func TestEvidence(t *testing.T) {
 	const unknown = "unknown: routers give no evidence over FlowSpec sessions"
 	words(unknown)
 
-	report := func(node, router string, said ...*tidegatev1.RuleEvidence) error {
-		_, err := tidegatev1.NewEvidenceServiceClient(l.dial(node, auth.Router, router)).ReportEvidence(t.Context(), &tidegatev1.ReportEvidenceRequest{Rules: said})
+	report := func(node, router string, said ...*pb.RuleEvidence) error {
+		_, err := pb.NewEvidenceServiceClient(l.dial(node, auth.Router, router)).ReportEvidence(t.Context(), &pb.ReportEvidenceRequest{Rules: said})
 		return err
 	}
-	said := func(s tidegatev1.EvidenceState) *tidegatev1.RuleEvidence {
-		return &tidegatev1.RuleEvidence{Key: show().GetKey(), State: s, Packets: 7, Bytes: 700, DiscardedPackets: 7, SinceHit: durationpb.New(2 * time.Second)}
+	said := func(s pb.EvidenceState) *pb.RuleEvidence {
+		return &pb.RuleEvidence{Key: show().GetKey(), State: s, Packets: 7, Bytes: 700, DiscardedPackets: 7, SinceHit: durationpb.New(2 * time.Second)}
 	}
-	if err := report("n2", "edge1", said(tidegatev1.EvidenceState_EVIDENCE_STATE_HITTING)); err != nil {
+	if err := report("n2", "edge1", said(pb.EvidenceState_EVIDENCE_STATE_HITTING)); err != nil {
 		t.Fatal(err)
 	}
 	words("edge1 hitting, edge2 unknown")
@@ -51,8 +51,8 @@ func TestEvidence(t *testing.T) {
 	if len(e) != 2 || e[0].GetPackets() != 7 || e[0].GetLastHit().AsTime().After(start0.Add(-2*time.Second)) || e[1].GetReported() != nil {
 		t.Errorf("evidence %v", e)
 	}
-	got, err := tidegatev1.NewMitigationServiceClient(l.dial("n1", auth.Viewer, "w")).Get(t.Context(), &tidegatev1.GetRequest{Id: m.GetId(), WithEvidence: true})
-	if err != nil || len(got.GetEvidence()) != 1 || got.GetEvidence()[0].GetRouters()[0].GetState() != tidegatev1.EvidenceState_EVIDENCE_STATE_HITTING {
+	got, err := pb.NewMitigationServiceClient(l.dial("n1", auth.Viewer, "w")).Get(t.Context(), &pb.GetRequest{Id: m.GetId(), WithEvidence: true})
+	if err != nil || len(got.GetEvidence()) != 1 || got.GetEvidence()[0].GetRouters()[0].GetState() != pb.EvidenceState_EVIDENCE_STATE_HITTING {
 		t.Errorf("the mitigation's evidence is %v, %v", got.GetEvidence(), err)
 	}
 
@@ -63,20 +63,20 @@ func TestEvidence(t *testing.T) {
 	words("edge1 absent, edge2 unknown")
 
 	// What an incomplete report leaves out is unknown, on every node, and so is what a router cannot tell.
-	unsure := said(tidegatev1.EvidenceState_EVIDENCE_STATE_UNKNOWN)
+	unsure := said(pb.EvidenceState_EVIDENCE_STATE_UNKNOWN)
 	unsure.Detail = "a truncated name"
-	for detail, req := range map[string]*tidegatev1.ReportEvidenceRequest{
-		"half a walk": {Incomplete: "half a walk"}, unsure.GetDetail(): {Rules: []*tidegatev1.RuleEvidence{unsure}},
+	for detail, req := range map[string]*pb.ReportEvidenceRequest{
+		"half a walk": {Incomplete: "half a walk"}, unsure.GetDetail(): {Rules: []*pb.RuleEvidence{unsure}},
 	} {
 		l.later.Add(int64(time.Second))
-		if _, err := tidegatev1.NewEvidenceServiceClient(l.dial("n2", auth.Router, "edge1")).ReportEvidence(t.Context(), req); err != nil {
+		if _, err := pb.NewEvidenceServiceClient(l.dial("n2", auth.Router, "edge1")).ReportEvidence(t.Context(), req); err != nil {
 			t.Fatal(err)
 		}
 		words("edge1 unknown, edge2 unknown")
 		if e := show().GetEvidence(); e[0].GetDetail() != detail || e[0].GetReported() == nil || e[0].GetPackets() != 0 || e[1].GetDetail() != "" {
 			t.Errorf("evidence %v, want the detail %q", e, detail)
 		}
-		peers, err := rules.ListPeers(t.Context(), &tidegatev1.ListPeersRequest{})
+		peers, err := rules.ListPeers(t.Context(), &pb.ListPeersRequest{})
 		if s := peers.GetCounterSources(); err != nil || len(s) != 1 || s[0].GetRouter() != "edge1" || s[0].GetNode() != "n2" || s[0].GetState() != "incomplete" {
 			t.Errorf("sources %v, %v", s, err)
 		}
@@ -88,21 +88,21 @@ func TestEvidence(t *testing.T) {
 func TestEvidenceRefused(t *testing.T) {
 	l := newLab(t, "n1")
 	l.load()
-	good := &tidegatev1.RuleEvidence{Key: "01", State: tidegatev1.EvidenceState_EVIDENCE_STATE_INSTALLED}
+	good := &pb.RuleEvidence{Key: "01", State: pb.EvidenceState_EVIDENCE_STATE_INSTALLED}
 	tests := []struct {
 		name, router string
-		said         *tidegatev1.RuleEvidence
+		said         *pb.RuleEvidence
 		code         codes.Code
 		text         string
 	}{
 		{"a router without a document", "edge9", good, codes.NotFound, `there is no router "edge9"; there is edge1, edge2`},
-		{"no key", "edge1", &tidegatev1.RuleEvidence{Key: "dst", State: good.GetState()}, codes.InvalidArgument, "rules[0].key"},
-		{"absent", "edge1", &tidegatev1.RuleEvidence{Key: "01", State: tidegatev1.EvidenceState_EVIDENCE_STATE_ABSENT}, codes.InvalidArgument, "rules[0].state"},
-		{"a hit to come", "edge1", &tidegatev1.RuleEvidence{Key: "01", State: good.GetState(), SinceHit: durationpb.New(-1)}, codes.InvalidArgument, "rules[0].since_hit"},
+		{"no key", "edge1", &pb.RuleEvidence{Key: "dst", State: good.GetState()}, codes.InvalidArgument, "rules[0].key"},
+		{"absent", "edge1", &pb.RuleEvidence{Key: "01", State: pb.EvidenceState_EVIDENCE_STATE_ABSENT}, codes.InvalidArgument, "rules[0].state"},
+		{"a hit to come", "edge1", &pb.RuleEvidence{Key: "01", State: good.GetState(), SinceHit: durationpb.New(-1)}, codes.InvalidArgument, "rules[0].since_hit"},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			_, err := tidegatev1.NewEvidenceServiceClient(l.dial("n1", auth.Router, tt.router)).ReportEvidence(t.Context(), &tidegatev1.ReportEvidenceRequest{Rules: []*tidegatev1.RuleEvidence{tt.said}})
+			_, err := pb.NewEvidenceServiceClient(l.dial("n1", auth.Router, tt.router)).ReportEvidence(t.Context(), &pb.ReportEvidenceRequest{Rules: []*pb.RuleEvidence{tt.said}})
 			if status.Code(err) != tt.code || !strings.Contains(status.Convert(err).Message(), tt.text) {
 				t.Errorf("error %v, want %v with %q", err, tt.code, tt.text)
 			}

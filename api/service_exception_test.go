@@ -15,7 +15,7 @@ import (
 
 	"github.com/tidegate/tidegate/api/auth"
 	"github.com/tidegate/tidegate/policy"
-	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 func TestExceptions(t *testing.T) {
@@ -25,19 +25,19 @@ func TestExceptions(t *testing.T) {
 		t.Fatal(err)
 	}
 	conn := l.dial("n1", auth.Operator, "alice")
-	mitigations := tidegatev1.NewMitigationServiceClient(conn)
+	mitigations := pb.NewMitigationServiceClient(conn)
 	id := startMitigation(t, conn, "203.0.113.77").GetId()
-	withdrawn, err := mitigations.Withdraw(t.Context(), &tidegatev1.WithdrawRequest{RequestId: "w", Reason: "survey", Id: id, Legitimate: true})
+	withdrawn, err := mitigations.Withdraw(t.Context(), &pb.WithdrawRequest{RequestId: "w", Reason: "survey", Id: id, Legitimate: true})
 	if err != nil || withdrawn.GetException().GetId() != id {
 		t.Fatalf("withdrawn: %v, %v", withdrawn, err)
 	}
-	list, err := mitigations.ListExceptions(t.Context(), &tidegatev1.ListExceptionsRequest{})
+	list, err := mitigations.ListExceptions(t.Context(), &pb.ListExceptionsRequest{})
 	if err != nil || len(list.GetExceptions()) != 1 || list.GetExceptions()[0].GetReason() != "survey" {
 		t.Fatalf("listed: %v, %v", list, err)
 	}
 
-	targets, err := tidegatev1.NewSignalServiceClient(l.dial("n1", auth.Detector, "flows")).ListTargets(t.Context(), &tidegatev1.ListTargetsRequest{})
-	var told []*tidegatev1.Exception
+	targets, err := pb.NewSignalServiceClient(l.dial("n1", auth.Detector, "flows")).ListTargets(t.Context(), &pb.ListTargetsRequest{})
+	var told []*pb.Exception
 	for _, target := range targets.GetTargets() {
 		told = append(told, target.GetExceptions()...)
 	}
@@ -46,7 +46,7 @@ func TestExceptions(t *testing.T) {
 	}
 
 	for i, want := range []codes.Code{codes.OK, codes.NotFound} {
-		_, err := mitigations.RemoveException(t.Context(), &tidegatev1.RemoveExceptionRequest{RequestId: want.String(), Reason: "over", Id: id})
+		_, err := mitigations.RemoveException(t.Context(), &pb.RemoveExceptionRequest{RequestId: want.String(), Reason: "over", Id: id})
 		if status.Code(err) != want {
 			t.Errorf("removal %d: %v, want %s", i+1, err, want)
 		}
@@ -60,8 +60,8 @@ func TestPlannedException(t *testing.T) {
 		t.Fatal(err)
 	}
 	conn := l.dial("n1", auth.Operator, "alice")
-	add := func(ahead time.Duration, rate float64, sources ...string) (*tidegatev1.AddExceptionResponse, error) {
-		return tidegatev1.NewExceptionServiceClient(conn).AddException(t.Context(), &tidegatev1.AddExceptionRequest{
+	add := func(ahead time.Duration, rate float64, sources ...string) (*pb.AddExceptionResponse, error) {
+		return pb.NewExceptionServiceClient(conn).AddException(t.Context(), &pb.AddExceptionRequest{
 			RequestId: ahead.String(), Reason: "transfer", Targets: []string{"203.0.113.77"}, Match: "proto udp", Sources: sources,
 			Starts: timestamppb.New(l.fake.State().At().Add(ahead)), Lifetime: durationpb.New(time.Hour), MaxBitsPerSecond: rate,
 		})
@@ -79,7 +79,7 @@ func TestPlannedException(t *testing.T) {
 	if err := errors.Join(errLater, errSoon); err != nil {
 		t.Fatal(err)
 	}
-	targets, err := tidegatev1.NewSignalServiceClient(conn).ListTargets(t.Context(), &tidegatev1.ListTargetsRequest{})
+	targets, err := pb.NewSignalServiceClient(conn).ListTargets(t.Context(), &pb.ListTargetsRequest{})
 	var told []string
 	for _, target := range targets.GetTargets() {
 		for _, x := range target.GetExceptions() {
@@ -90,8 +90,8 @@ func TestPlannedException(t *testing.T) {
 	if err != nil || !slices.Equal(told, []string{want}) {
 		t.Errorf("collectors get %q, %v; want %q", told, err, want)
 	}
-	removal := &tidegatev1.RemoveExceptionRequest{RequestId: "r", Reason: "cancelled", Id: later.GetException().GetId()}
-	if _, err := tidegatev1.NewMitigationServiceClient(conn).RemoveException(t.Context(), removal); err != nil {
+	removal := &pb.RemoveExceptionRequest{RequestId: "r", Reason: "cancelled", Id: later.GetException().GetId()}
+	if _, err := pb.NewMitigationServiceClient(conn).RemoveException(t.Context(), removal); err != nil {
 		t.Error(err)
 	}
 }

@@ -7,75 +7,75 @@ import (
 
 	"github.com/tidegate/tidegate/api/internal/convert"
 	"github.com/tidegate/tidegate/policy/decide"
-	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 // Freeze stops policies.
-func (s *clusterService) Freeze(ctx context.Context, req *tidegatev1.FreezeRequest) (*tidegatev1.FreezeResponse, error) {
-	return onLeader(ctx, s.Server, tidegatev1.ClusterService_Freeze_FullMethodName, req, func(ctx context.Context) (*tidegatev1.FreezeResponse, error) {
+func (s *clusterService) Freeze(ctx context.Context, req *pb.FreezeRequest) (*pb.FreezeResponse, error) {
+	return onLeader(ctx, s.Server, pb.ClusterService_Freeze_FullMethodName, req, func(ctx context.Context) (*pb.FreezeResponse, error) {
 		v := &convert.Violations{}
 		out, err := s.carryOut(ctx, v, req, &decide.FreezeRequest{Duration: v.Duration("duration", req.GetDuration(), false)})
 		if err != nil {
 			return nil, err
 		}
-		return &tidegatev1.FreezeResponse{Freeze: convert.FreezeProto(s.ctrl.State()), Write: writeInfo(out), Text: out.Decision.Verdict.Reason.Text}, nil
+		return &pb.FreezeResponse{Freeze: convert.FreezeProto(s.ctrl.State()), Write: writeInfo(out), Text: out.Decision.Verdict.Reason.Text}, nil
 	})
 }
 
 // Unfreeze lets policies decide again.
-func (s *clusterService) Unfreeze(ctx context.Context, req *tidegatev1.UnfreezeRequest) (*tidegatev1.UnfreezeResponse, error) {
-	return onLeader(ctx, s.Server, tidegatev1.ClusterService_Unfreeze_FullMethodName, req, func(ctx context.Context) (*tidegatev1.UnfreezeResponse, error) {
+func (s *clusterService) Unfreeze(ctx context.Context, req *pb.UnfreezeRequest) (*pb.UnfreezeResponse, error) {
+	return onLeader(ctx, s.Server, pb.ClusterService_Unfreeze_FullMethodName, req, func(ctx context.Context) (*pb.UnfreezeResponse, error) {
 		out, err := s.carryOut(ctx, &convert.Violations{}, req, &decide.UnfreezeRequest{})
 		if err != nil {
 			return nil, err
 		}
-		return &tidegatev1.UnfreezeResponse{Write: writeInfo(out), Text: out.Decision.Verdict.Reason.Text}, nil
+		return &pb.UnfreezeResponse{Write: writeInfo(out), Text: out.Decision.Verdict.Reason.Text}, nil
 	})
 }
 
 // QuarantineDetector has a detector's signals observed only.
-func (s *clusterService) QuarantineDetector(ctx context.Context, req *tidegatev1.QuarantineDetectorRequest) (*tidegatev1.QuarantineDetectorResponse, error) {
-	const method = tidegatev1.ClusterService_QuarantineDetector_FullMethodName
-	return onLeader(ctx, s.Server, method, req, func(ctx context.Context) (*tidegatev1.QuarantineDetectorResponse, error) {
+func (s *clusterService) QuarantineDetector(ctx context.Context, req *pb.QuarantineDetectorRequest) (*pb.QuarantineDetectorResponse, error) {
+	const method = pb.ClusterService_QuarantineDetector_FullMethodName
+	return onLeader(ctx, s.Server, method, req, func(ctx context.Context) (*pb.QuarantineDetectorResponse, error) {
 		v := &convert.Violations{}
 		v.Detector(req.GetDetector())
 		out, err := s.carryOut(ctx, v, req, &decide.QuarantineRequest{Source: req.GetDetector(), Duration: v.Duration("duration", req.GetDuration(), false)})
 		if err != nil {
 			return nil, err
 		}
-		return &tidegatev1.QuarantineDetectorResponse{Write: writeInfo(out), Text: out.Decision.Verdict.Reason.Text}, nil
+		return &pb.QuarantineDetectorResponse{Write: writeInfo(out), Text: out.Decision.Verdict.Reason.Text}, nil
 	})
 }
 
 // ReleaseDetector ends the quarantine of a detector.
-func (s *clusterService) ReleaseDetector(ctx context.Context, req *tidegatev1.ReleaseDetectorRequest) (*tidegatev1.ReleaseDetectorResponse, error) {
-	const method = tidegatev1.ClusterService_ReleaseDetector_FullMethodName
-	return onLeader(ctx, s.Server, method, req, func(ctx context.Context) (*tidegatev1.ReleaseDetectorResponse, error) {
+func (s *clusterService) ReleaseDetector(ctx context.Context, req *pb.ReleaseDetectorRequest) (*pb.ReleaseDetectorResponse, error) {
+	const method = pb.ClusterService_ReleaseDetector_FullMethodName
+	return onLeader(ctx, s.Server, method, req, func(ctx context.Context) (*pb.ReleaseDetectorResponse, error) {
 		v := &convert.Violations{}
 		v.Detector(req.GetDetector())
 		out, err := s.carryOut(ctx, v, req, &decide.ReleaseRequest{Source: req.GetDetector()})
 		if err != nil {
 			return nil, err
 		}
-		return &tidegatev1.ReleaseDetectorResponse{Write: writeInfo(out), Text: out.Decision.Verdict.Reason.Text}, nil
+		return &pb.ReleaseDetectorResponse{Write: writeInfo(out), Text: out.Decision.Verdict.Reason.Text}, nil
 	})
 }
 
 // ListDetectors shows the detectors that started what is active, and those in quarantine.
-func (s *clusterService) ListDetectors(context.Context, *tidegatev1.ListDetectorsRequest) (*tidegatev1.ListDetectorsResponse, error) {
+func (s *clusterService) ListDetectors(context.Context, *pb.ListDetectorsRequest) (*pb.ListDetectorsResponse, error) {
 	st := s.ctrl.State()
-	out := &tidegatev1.ListDetectorsResponse{Read: s.readInfo(st)}
+	out := &pb.ListDetectorsResponse{Read: s.readInfo(st)}
 	most, _ := st.Safeguards().MostOfSource()
-	quarantined := map[string]*tidegatev1.Quarantine{}
+	quarantined := map[string]*pb.Quarantine{}
 	for q := range st.Quarantines() {
 		quarantined[q.Source] = convert.QuarantineProto(&q)
 	}
 	for name := range st.Sources() {
 		mitigations, rules := st.StartedBy(name)
-		out.Detectors = append(out.Detectors, &tidegatev1.DetectorStatus{
+		out.Detectors = append(out.Detectors, &pb.DetectorStatus{
 			Name: name, Mitigations: uint32(mitigations), Rules: uint32(rules), Most: uint32(most), Quarantine: quarantined[name],
 		})
 	}
-	slices.SortFunc(out.Detectors, func(a, b *tidegatev1.DetectorStatus) int { return cmp.Compare(a.GetName(), b.GetName()) })
+	slices.SortFunc(out.Detectors, func(a, b *pb.DetectorStatus) int { return cmp.Compare(a.GetName(), b.GetName()) })
 	return out, nil
 }

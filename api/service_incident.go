@@ -17,16 +17,16 @@ import (
 	"github.com/tidegate/tidegate/internal/incident"
 	"github.com/tidegate/tidegate/internal/incident/history"
 	"github.com/tidegate/tidegate/policy/inventory"
-	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 type incidentService struct {
-	tidegatev1.UnimplementedIncidentServiceServer
+	pb.UnimplementedIncidentServiceServer
 	*Server
 }
 
 // ListIncidents lists a page of this node's history.
-func (s *incidentService) ListIncidents(_ context.Context, req *tidegatev1.ListIncidentsRequest) (*tidegatev1.ListIncidentsResponse, error) {
+func (s *incidentService) ListIncidents(_ context.Context, req *pb.ListIncidentsRequest) (*pb.ListIncidentsResponse, error) {
 	v := &convert.Violations{}
 	f := history.Filter{
 		Customer: req.GetCustomer(), Vector: req.GetVector(), HideHarmless: !req.GetWithHarmless(), Before: req.GetPageToken(),
@@ -48,7 +48,7 @@ func (s *incidentService) ListIncidents(_ context.Context, req *tidegatev1.ListI
 		return nil, noCustomer(s.ctrl.State(), f.Customer)
 	}
 	size := pageSize(req.GetLimit())
-	out := &tidegatev1.ListIncidentsResponse{Incidents: shownIncidents(s.deps.History.List(f, size+1)), Read: s.readInfo(s.ctrl.State())}
+	out := &pb.ListIncidentsResponse{Incidents: shownIncidents(s.deps.History.List(f, size+1)), Read: s.readInfo(s.ctrl.State())}
 	out.Missing = s.deps.History.Missing(f.Since)
 	if len(out.GetIncidents()) > size {
 		out.Incidents = out.GetIncidents()[:size]
@@ -82,19 +82,19 @@ func optionalTarget(v *convert.Violations, text string) netip.Prefix {
 }
 
 // GetIncident returns one incident.
-func (s *incidentService) GetIncident(_ context.Context, req *tidegatev1.GetIncidentRequest) (*tidegatev1.GetIncidentResponse, error) {
+func (s *incidentService) GetIncident(_ context.Context, req *pb.GetIncidentRequest) (*pb.GetIncidentResponse, error) {
 	in, err := s.find(req)
 	if err != nil {
 		return nil, err
 	}
 	s.deps.History.WithholdLegitimate(in)
-	return &tidegatev1.GetIncidentResponse{
+	return &pb.GetIncidentResponse{
 		Incident: incident.Shown(in), Missing: s.deps.History.Missing(in.GetBegan().AsTime()), Read: s.readInfo(s.ctrl.State()),
 	}, nil
 }
 
 // find refuses another customer's incident in the words for one that does not exist.
-func (s *incidentService) find(req *tidegatev1.GetIncidentRequest) (*tidegatev1.Incident, error) {
+func (s *incidentService) find(req *pb.GetIncidentRequest) (*pb.Incident, error) {
 	if !incident.IsID(req.GetId()) {
 		v := &convert.Violations{}
 		v.Add("id", convert.Quote(req.GetId())+" is not the ID of an incident", "take one from tidegate attack list --since 24h")
@@ -114,7 +114,7 @@ func (s *Server) notRecorded(what string) error {
 }
 
 // MarkIncident records a judgement in this node's history, from which the other nodes take it.
-func (s *incidentService) MarkIncident(ctx context.Context, req *tidegatev1.MarkIncidentRequest) (*tidegatev1.MarkIncidentResponse, error) {
+func (s *incidentService) MarkIncident(ctx context.Context, req *pb.MarkIncidentRequest) (*pb.MarkIncidentResponse, error) {
 	by, err := caller(ctx)
 	if err != nil {
 		return nil, err
@@ -125,19 +125,19 @@ func (s *incidentService) MarkIncident(ctx context.Context, req *tidegatev1.Mark
 		v.Add("reason", "it is missing, too long, or not one line", fmt.Sprintf("say what the traffic was, in at most %d characters", MaxReason))
 		return nil, v.Err()
 	}
-	in, err := s.find(&tidegatev1.GetIncidentRequest{Id: req.GetId()})
+	in, err := s.find(&pb.GetIncidentRequest{Id: req.GetId()})
 	if err != nil {
 		return nil, err
 	}
 	// The later mark wins, and the previous one may be from a node whose clock is ahead.
 	at := slices.MaxFunc([]time.Time{s.deps.Now(), in.GetMark().GetAt().AsTime().Add(time.Millisecond)}, time.Time.Compare)
-	in.Mark = &tidegatev1.IncidentMark{NotAnAttack: req.GetNotAnAttack(), By: string(by.Principal()), At: convert.TimeProto(at), Reason: why}
+	in.Mark = &pb.IncidentMark{NotAnAttack: req.GetNotAnAttack(), By: string(by.Principal()), At: convert.TimeProto(at), Reason: why}
 	if err := s.deps.History.Mark(in.GetId(), in.GetMark()); err != nil {
 		return nil, status.Errorf(codes.Unavailable, "cannot save the mark: %v; try another node", err)
 	}
 	s.log.InfoContext(ctx, "an incident was marked", "incident", in.GetId(), "not_an_attack", req.GetNotAnAttack(), "by", by.Principal(), "reason", why)
 	incident.StripDetails(in)
-	out := &tidegatev1.MarkIncidentResponse{Incident: incident.Shown(in)}
+	out := &pb.MarkIncidentResponse{Incident: incident.Shown(in)}
 	if !s.awaitCopy(ctx) {
 		out.Missing = []string{"no other node has a copy of this mark yet"}
 	}
@@ -167,12 +167,12 @@ func (s *incidentService) awaitCopy(ctx context.Context) bool {
 }
 
 type historyService struct {
-	tidegatev1.UnimplementedHistoryServiceServer
+	pb.UnimplementedHistoryServiceServer
 	*Server
 }
 
 // SyncHistory answers another node.
-func (s *historyService) SyncHistory(_ context.Context, req *tidegatev1.SyncHistoryRequest) (*tidegatev1.SyncHistoryResponse, error) {
+func (s *historyService) SyncHistory(_ context.Context, req *pb.SyncHistoryRequest) (*pb.SyncHistoryResponse, error) {
 	out, err := s.deps.History.Serve(req)
 	if err != nil {
 		return nil, status.Error(codes.Unavailable, err.Error())
@@ -181,17 +181,17 @@ func (s *historyService) SyncHistory(_ context.Context, req *tidegatev1.SyncHist
 }
 
 // otherHistories returns a client for each other member.
-func (s *Server) otherHistories() map[string]tidegatev1.HistoryServiceClient {
-	out := map[string]tidegatev1.HistoryServiceClient{}
+func (s *Server) otherHistories() map[string]pb.HistoryServiceClient {
+	out := map[string]pb.HistoryServiceClient{}
 	for _, m := range s.others() {
 		if conn, err := s.dial(m); err == nil {
-			out[m.ID] = tidegatev1.NewHistoryServiceClient(conn)
+			out[m.ID] = pb.NewHistoryServiceClient(conn)
 		}
 	}
 	return out
 }
 
-func shownIncidents(all []*tidegatev1.Incident) (out []*tidegatev1.Incident) {
+func shownIncidents(all []*pb.Incident) (out []*pb.Incident) {
 	for _, in := range all {
 		out = append(out, incident.Shown(in))
 	}

@@ -13,29 +13,29 @@ import (
 
 	"github.com/tidegate/tidegate/api/auth"
 	"github.com/tidegate/tidegate/internal/incident"
-	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 // incidentLab has an incident of uni-a with two vectors on one host, and one of lab-b. It returns their IDs by customer.
 func incidentLab(t *testing.T) (*lab, map[string]string) {
 	l := newLab(t, "n1")
 	l.load()
-	var signals []*tidegatev1.Signal
+	var signals []*pb.Signal
 	for i, one := range [][2]string{{"203.0.113.50", "dns_amplification"}, {"203.0.113.50", "gre_flood"}, {"203.0.113.130", "gre_flood"}} {
-		signals = append(signals, &tidegatev1.Signal{
-			AttackId: fmt.Sprint(i), Seq: 1, Kind: tidegatev1.SignalKind_SIGNAL_KIND_START, Targets: one[:1], Vector: one[1],
+		signals = append(signals, &pb.Signal{
+			AttackId: fmt.Sprint(i), Seq: 1, Kind: pb.SignalKind_SIGNAL_KIND_START, Targets: one[:1], Vector: one[1],
 			BitsPerSecond: float64(1+i) * 1e9,
 		})
 	}
-	detector := tidegatev1.NewSignalServiceClient(l.dial("n1", auth.Detector, "fnm"))
-	if _, err := detector.Report(t.Context(), &tidegatev1.ReportRequest{Signals: signals}); err != nil {
+	detector := pb.NewSignalServiceClient(l.dial("n1", auth.Detector, "fnm"))
+	if _, err := detector.Report(t.Context(), &pb.ReportRequest{Signals: signals}); err != nil {
 		t.Fatal(err)
 	}
 	l.nodes["n1"].attacks.Tick(l.fake.State(), true, start0)
 
 	ids := map[string]string{}
-	client := tidegatev1.NewIncidentServiceClient(l.dial("n1", auth.Viewer, "v"))
-	req := &tidegatev1.ListIncidentsRequest{Limit: 1}
+	client := pb.NewIncidentServiceClient(l.dial("n1", auth.Viewer, "v"))
+	req := &pb.ListIncidentsRequest{Limit: 1}
 	for range 2 {
 		page, err := client.ListIncidents(t.Context(), req)
 		if err != nil || len(page.GetIncidents()) != 1 {
@@ -52,7 +52,7 @@ func incidentLab(t *testing.T) (*lab, map[string]string) {
 
 func TestGetAttackShowsThatOfTheMitigation(t *testing.T) {
 	l, ids := incidentLab(t)
-	r, err := tidegatev1.NewTrafficServiceClient(l.dial("n1", auth.Viewer, "v")).GetAttack(t.Context(), &tidegatev1.GetAttackRequest{Mitigation: "M1"})
+	r, err := pb.NewTrafficServiceClient(l.dial("n1", auth.Viewer, "v")).GetAttack(t.Context(), &pb.GetAttackRequest{Mitigation: "M1"})
 	a := r.GetSummary().GetAttack()
 	if a.GetVector() != "dns_amplification" || a.GetPeakBitsPerSecond() != 1e9 || a.GetIncident() != ids["uni-a"] || r.GetIncident().GetPeakBitsPerSecond() != 3e9 {
 		t.Errorf("%v, %v", r, err)
@@ -61,8 +61,8 @@ func TestGetAttackShowsThatOfTheMitigation(t *testing.T) {
 
 func TestMarkIncident(t *testing.T) {
 	l, ids := incidentLab(t)
-	client := tidegatev1.NewIncidentServiceClient(l.dial("n1", auth.Operator, "alice"))
-	for req, want := range map[*tidegatev1.MarkIncidentRequest]codes.Code{
+	client := pb.NewIncidentServiceClient(l.dial("n1", auth.Operator, "alice"))
+	for req, want := range map[*pb.MarkIncidentRequest]codes.Code{
 		{Id: ids["uni-a"]}:                             codes.InvalidArgument,
 		{Id: ids["uni-a"], Reason: "a\x1b[2J"}:         codes.InvalidArgument,
 		{Id: "M1", Reason: "a"}:                        codes.InvalidArgument,
@@ -73,11 +73,11 @@ func TestMarkIncident(t *testing.T) {
 		}
 	}
 	for _, marked := range []bool{true, false} { // the clock stands still
-		r, err := client.MarkIncident(t.Context(), &tidegatev1.MarkIncidentRequest{Id: ids["uni-a"], NotAnAttack: marked, Reason: "a survey"})
+		r, err := client.MarkIncident(t.Context(), &pb.MarkIncidentRequest{Id: ids["uni-a"], NotAnAttack: marked, Reason: "a survey"})
 		if err != nil || !slices.Equal(r.GetAnnounced(), []string{"M1"}) {
 			t.Fatalf("%v, %v", r, err)
 		}
-		got, err := client.GetIncident(t.Context(), &tidegatev1.GetIncidentRequest{Id: ids["uni-a"]})
+		got, err := client.GetIncident(t.Context(), &pb.GetIncidentRequest{Id: ids["uni-a"]})
 		if mark := got.GetIncident().GetMark(); mark.GetNotAnAttack() != marked || mark.GetBy() != "operator/alice" {
 			t.Errorf("%v, %v", mark, err)
 		}
@@ -86,15 +86,15 @@ func TestMarkIncident(t *testing.T) {
 
 func TestCustomerIncidents(t *testing.T) {
 	l, ids := incidentLab(t)
-	client := tidegatev1.NewIncidentServiceClient(l.dial("n1", auth.Customer, "uni-a/bob"))
-	if _, err := client.GetIncident(t.Context(), &tidegatev1.GetIncidentRequest{Id: ids["lab-b"]}); status.Code(err) != codes.NotFound {
+	client := pb.NewIncidentServiceClient(l.dial("n1", auth.Customer, "uni-a/bob"))
+	if _, err := client.GetIncident(t.Context(), &pb.GetIncidentRequest{Id: ids["lab-b"]}); status.Code(err) != codes.NotFound {
 		t.Errorf("another customer's incident: %v", err)
 	}
-	list, err := client.ListIncidents(t.Context(), &tidegatev1.ListIncidentsRequest{})
+	list, err := client.ListIncidents(t.Context(), &pb.ListIncidentsRequest{})
 	if err != nil || len(list.GetIncidents()) != 1 {
 		t.Errorf("%v, %v", list, err)
 	}
-	own, err := client.GetIncident(t.Context(), &tidegatev1.GetIncidentRequest{Id: ids["uni-a"]})
+	own, err := client.GetIncident(t.Context(), &pb.GetIncidentRequest{Id: ids["uni-a"]})
 	if err != nil || len(own.GetIncident().GetTimeline()) == 0 {
 		t.Fatalf("%v, %v", own, err)
 	}
@@ -107,9 +107,9 @@ func TestCustomerIncidents(t *testing.T) {
 
 func TestListAttacksUntil(t *testing.T) {
 	l, _ := incidentLab(t)
-	client := tidegatev1.NewTrafficServiceClient(l.dial("n1", auth.Viewer, "v"))
+	client := pb.NewTrafficServiceClient(l.dial("n1", auth.Viewer, "v"))
 	for end, want := range map[time.Duration]int{-time.Minute: 0, time.Minute: 3} {
-		req := &tidegatev1.ListAttacksRequest{Since: timestamppb.New(start0.Add(-time.Hour)), Until: timestamppb.New(start0.Add(end))}
+		req := &pb.ListAttacksRequest{Since: timestamppb.New(start0.Add(-time.Hour)), Until: timestamppb.New(start0.Add(end))}
 		list, err := client.ListAttacks(t.Context(), req)
 		if err != nil || len(list.GetRecorded()) != want {
 			t.Errorf("until %s after their start: %v, %v", end, list.GetRecorded(), err)
@@ -119,12 +119,12 @@ func TestListAttacksUntil(t *testing.T) {
 
 func TestIncidentsOfAnUnknownCustomer(t *testing.T) {
 	l, _ := incidentLab(t)
-	deleted := &tidegatev1.Incident{Id: "I20200101-000000-00000000", Customer: "deleted", Ended: timestamppb.New(start0)}
+	deleted := &pb.Incident{Id: "I20200101-000000-00000000", Customer: "deleted", Ended: timestamppb.New(start0)}
 	l.nodes["n1"].attacks.Resume(incident.Entry(deleted), start0)
 	l.nodes["n1"].attacks.Tick(l.fake.State(), true, start0)
-	client := tidegatev1.NewIncidentServiceClient(l.dial("n1", auth.Viewer, "v"))
+	client := pb.NewIncidentServiceClient(l.dial("n1", auth.Viewer, "v"))
 	for customer, want := range map[string]codes.Code{"uni-a": codes.OK, "deleted": codes.OK, "uni-x": codes.NotFound} {
-		if _, err := client.ListIncidents(t.Context(), &tidegatev1.ListIncidentsRequest{Customer: customer}); status.Code(err) != want {
+		if _, err := client.ListIncidents(t.Context(), &pb.ListIncidentsRequest{Customer: customer}); status.Code(err) != want {
 			t.Errorf("%s: %v, want %v", customer, err, want)
 		}
 	}

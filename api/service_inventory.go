@@ -17,16 +17,16 @@ import (
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/space"
-	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 type inventoryService struct {
-	tidegatev1.UnimplementedInventoryServiceServer
+	pb.UnimplementedInventoryServiceServer
 	*Server
 }
 
 // applyRequest reads the documents of a plan or an apply.
-func applyRequest(v *convert.Violations, docs []*tidegatev1.Document, deletes []*tidegatev1.DocumentRef, prune bool, allow uint32) *decide.ApplyRequest {
+func applyRequest(v *convert.Violations, docs []*pb.Document, deletes []*pb.DocumentRef, prune bool, allow uint32) *decide.ApplyRequest {
 	if len(docs)+len(deletes) == 0 {
 		v.Add("documents", "there is none", "send at least one document, or name one in deletes")
 	}
@@ -40,7 +40,7 @@ func applyRequest(v *convert.Violations, docs []*tidegatev1.Document, deletes []
 }
 
 // planProto is the plan with what is to be said of the documents' routers and detection settings.
-func (s *inventoryService) planProto(before *policy.State, p *decide.ApplyPlan, docs []inventory.Document) *tidegatev1.Plan {
+func (s *inventoryService) planProto(before *policy.State, p *decide.ApplyPlan, docs []inventory.Document) *pb.Plan {
 	out := convert.PlanProto(p)
 	if out == nil {
 		return nil
@@ -57,7 +57,7 @@ func (s *inventoryService) planProto(before *policy.State, p *decide.ApplyPlan, 
 }
 
 // Plan says what Apply would do. A refusal is a verdict here: it is what was asked for, and the plan explains it.
-func (s *inventoryService) Plan(ctx context.Context, req *tidegatev1.PlanRequest) (*tidegatev1.PlanResponse, error) {
+func (s *inventoryService) Plan(ctx context.Context, req *pb.PlanRequest) (*pb.PlanResponse, error) {
 	kept := s.keepUnknownFields(ctx, req.GetDocuments())
 	by, err := caller(ctx)
 	if err != nil {
@@ -68,7 +68,7 @@ func (s *inventoryService) Plan(ctx context.Context, req *tidegatev1.PlanRequest
 	if err := v.Err(); err != nil {
 		return nil, err
 	}
-	answer, err := onLeaderFirst(ctx, s.Server, tidegatev1.InventoryService_Plan_FullMethodName, req, func(ctx context.Context) (*tidegatev1.PlanResponse, error) {
+	answer, err := onLeaderFirst(ctx, s.Server, pb.InventoryService_Plan_FullMethodName, req, func(ctx context.Context) (*pb.PlanResponse, error) {
 		d, index, err := s.ctrl.Preview(ctx, controller.Command{By: by.Principal(), Request: apply})
 		if err != nil {
 			return nil, err
@@ -76,7 +76,7 @@ func (s *inventoryService) Plan(ctx context.Context, req *tidegatev1.PlanRequest
 		if len(d.Violations) > 0 {
 			return nil, refusal(d)
 		}
-		resp := &tidegatev1.PlanResponse{Verdict: planVerdict(d.Verdict), Plan: s.planProto(s.ctrl.State(), d.Plan, apply.Documents), Read: s.readInfoAt(s.ctrl.State(), index)}
+		resp := &pb.PlanResponse{Verdict: planVerdict(d.Verdict), Plan: s.planProto(s.ctrl.State(), d.Plan, apply.Documents), Read: s.readInfoAt(s.ctrl.State(), index)}
 		resp.StillCarried = s.notFollowing(ctx, s.recut(resp.GetPlan()), impaired)
 		return resp, nil
 	})
@@ -86,21 +86,21 @@ func (s *inventoryService) Plan(ctx context.Context, req *tidegatev1.PlanRequest
 
 // planVerdict is the verdict on documents. What is not refused is neither mitigated nor any other kind of verdict: those
 // are about attacks.
-func planVerdict(in policy.Verdict) *tidegatev1.Verdict {
+func planVerdict(in policy.Verdict) *pb.Verdict {
 	out := convert.VerdictProto(in)
 	if in.Kind != policy.Refused && in.Kind != policy.Retry && in.Kind != policy.AwaitsApproval {
-		out.Kind = tidegatev1.VerdictKind_VERDICT_KIND_UNSPECIFIED
+		out.Kind = pb.VerdictKind_VERDICT_KIND_UNSPECIFIED
 	}
 	return out
 }
 
 // Apply changes documents.
-func (s *inventoryService) Apply(ctx context.Context, req *tidegatev1.ApplyRequest) (*tidegatev1.ApplyResponse, error) {
+func (s *inventoryService) Apply(ctx context.Context, req *pb.ApplyRequest) (*pb.ApplyResponse, error) {
 	if err := s.refuseOlderCLIIfBehind(ctx); err != nil {
 		return nil, err
 	}
 	kept := s.keepUnknownFields(ctx, req.GetDocuments())
-	answer, err := onLeader(ctx, s.Server, tidegatev1.InventoryService_Apply_FullMethodName, req, func(ctx context.Context) (*tidegatev1.ApplyResponse, error) {
+	answer, err := onLeader(ctx, s.Server, pb.InventoryService_Apply_FullMethodName, req, func(ctx context.Context) (*pb.ApplyResponse, error) {
 		v := &convert.Violations{}
 		cmd, err := command(ctx, v, req)
 		if err != nil {
@@ -124,7 +124,7 @@ func (s *inventoryService) Apply(ctx context.Context, req *tidegatev1.ApplyReque
 		if err := refusal(out.Decision, details...); err != nil {
 			return nil, err
 		}
-		resp := &tidegatev1.ApplyResponse{Plan: plan, Write: writeInfo(out)}
+		resp := &pb.ApplyResponse{Plan: plan, Write: writeInfo(out)}
 		if out.Decision.Verdict.Kind == policy.AwaitsApproval {
 			resp.Verdict = convert.VerdictProto(out.Decision.Verdict)
 			return resp, nil
@@ -146,7 +146,7 @@ func protects(d inventory.Document) bool {
 }
 
 // recut describes the earlier rules of the mitigations that a plan narrows or ends.
-func (s *Server) recut(p *tidegatev1.Plan) staleRules {
+func (s *Server) recut(p *pb.Plan) staleRules {
 	var ms []*policy.Mitigation
 	st := s.ctrl.State()
 	for _, id := range slices.Concat(p.GetNarrowed(), p.GetEnded()) {
@@ -165,8 +165,8 @@ func maxTime(a, b time.Time) time.Time {
 }
 
 // shortened is a plan that fits into the header of a refusal: the numbers, and the first of each list.
-func shortened(p *tidegatev1.Plan) *tidegatev1.Plan {
-	return &tidegatev1.Plan{
+func shortened(p *pb.Plan) *pb.Plan {
+	return &pb.Plan{
 		Added: first(p.GetAdded()), Changed: first(p.GetChanged()), Removed: first(p.GetRemoved()), Unchanged: p.GetUnchanged(),
 		LinksBefore: p.GetLinksBefore(), LinksAfter: p.GetLinksAfter(),
 		LinksRemoved: first(p.GetLinksRemoved()), ProtectedRemoved: first(p.GetProtectedRemoved()),
@@ -178,7 +178,7 @@ func shortened(p *tidegatev1.Plan) *tidegatev1.Plan {
 func first[T any](list []T) []T { return list[:min(len(list), convert.MaxDetails)] }
 
 // GetDocument shows one document.
-func (s *inventoryService) GetDocument(_ context.Context, req *tidegatev1.GetDocumentRequest) (*tidegatev1.GetDocumentResponse, error) {
+func (s *inventoryService) GetDocument(_ context.Context, req *pb.GetDocumentRequest) (*pb.GetDocumentResponse, error) {
 	v := &convert.Violations{Prefix: "ref."}
 	kind := documentKind(v, req.GetRef().GetKind())
 	name := req.GetRef().GetName()
@@ -196,7 +196,7 @@ func (s *inventoryService) GetDocument(_ context.Context, req *tidegatev1.GetDoc
 	if !ok {
 		return nil, &notFoundError{what: fmt.Sprintf("there is no %s named %s", kind, convert.Quote(name))}
 	}
-	return &tidegatev1.GetDocumentResponse{Document: convert.DocumentProto(d), Read: s.readInfo(st)}, nil
+	return &pb.GetDocumentResponse{Document: convert.DocumentProto(d), Read: s.readInfo(st)}, nil
 }
 
 func documentKind(v *convert.Violations, s string) inventory.DocumentKind {
@@ -214,7 +214,7 @@ func documentKind(v *convert.Violations, s string) inventory.DocumentKind {
 }
 
 // Lookup says whose an address is, and whether it is protected.
-func (s *inventoryService) Lookup(ctx context.Context, req *tidegatev1.LookupRequest) (*tidegatev1.LookupResponse, error) {
+func (s *inventoryService) Lookup(ctx context.Context, req *pb.LookupRequest) (*pb.LookupResponse, error) {
 	v := &convert.Violations{}
 	p := v.Address("address", req.GetAddress())
 	if err := v.Err(); err != nil {
@@ -232,7 +232,7 @@ func (s *inventoryService) Lookup(ctx context.Context, req *tidegatev1.LookupReq
 }
 
 // earlierRules says that rules from before an address was protected may still act on it.
-func earlierRules(nodes []*tidegatev1.Carrier) string {
+func earlierRules(nodes []*pb.Carrier) string {
 	var names []string
 	for _, n := range nodes {
 		names = append(names, n.GetNode())
@@ -240,9 +240,9 @@ func earlierRules(nodes []*tidegatev1.Carrier) string {
 	return fmt.Sprintf("A rule from before it was protected may still be announced by %s.", strings.Join(slices.Compact(names), ", "))
 }
 
-func lookupProto(st *policy.State, a netip.Addr, read *tidegatev1.ReadInfo) *tidegatev1.LookupResponse {
+func lookupProto(st *policy.State, a netip.Addr, read *pb.ReadInfo) *pb.LookupResponse {
 	l := st.Lookup(a)
-	out := &tidegatev1.LookupResponse{Protected: l.Protected, Read: read}
+	out := &pb.LookupResponse{Protected: l.Protected, Read: read}
 	if l.Customer != nil {
 		out.Customer, out.CustomerName, out.Official = string(l.Customer.ID), l.Customer.Name, l.Official.String()
 	}
@@ -257,7 +257,7 @@ func lookupProto(st *policy.State, a netip.Addr, read *tidegatev1.ReadInfo) *tid
 }
 
 // linkAt is the link that protects an address, and whose it is: the exemption of a link carries the customer's name.
-func linkAt(st *policy.State, l inventory.Lookup) (*tidegatev1.Link, string) {
+func linkAt(st *policy.State, l inventory.Lookup) (*pb.Link, string) {
 	c, ok := st.Customer(inventory.CustomerID(l.Protection.Name))
 	if !ok {
 		return nil, ""
@@ -270,7 +270,7 @@ func linkAt(st *policy.State, l inventory.Lookup) (*tidegatev1.Link, string) {
 	return nil, string(c.ID)
 }
 
-func lookupText(a netip.Addr, l inventory.Lookup, out *tidegatev1.LookupResponse) string {
+func lookupText(a netip.Addr, l inventory.Lookup, out *pb.LookupResponse) string {
 	switch {
 	case l.Protected && out.GetLink() != nil:
 		return fmt.Sprintf("No rule ever acts on packets to %s: it lies in link %s of customer %s.", a, l.Protection.Prefix, out.GetLinkCustomer())

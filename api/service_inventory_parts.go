@@ -16,7 +16,7 @@ import (
 
 	"github.com/tidegate/tidegate/api/auth"
 	"github.com/tidegate/tidegate/api/internal/convert"
-	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 // The documents of a large network do not fit into one message. PlanParts and ApplyParts take a request in parts, and then go the way
@@ -43,7 +43,7 @@ func GoesInParts(method string, req any) bool {
 	if !ok || !takesDocuments(method) {
 		return false
 	}
-	if r, ok := req.(interface{ GetDocuments() []*tidegatev1.Document }); ok {
+	if r, ok := req.(interface{ GetDocuments() []*pb.Document }); ok {
 		size := 0
 		for _, d := range r.GetDocuments() { // the first ones tell, and to measure all takes long
 			if size += proto.Size(d); size > PartSize {
@@ -64,22 +64,22 @@ func Invoke(ctx context.Context, cc grpc.ClientConnInterface, method string, req
 	if err := documentsFit(m.ProtoReflect()); err != nil {
 		return err
 	}
-	client := tidegatev1.NewInventoryServiceClient(cc)
+	client := pb.NewInventoryServiceClient(cc)
 	var answer proto.Message
 	var err error
 	switch m := m.(type) {
-	case *tidegatev1.PlanRequest:
-		var r *tidegatev1.PlanPartsResponse
+	case *pb.PlanRequest:
+		var r *pb.PlanPartsResponse
 		stream, serr := client.PlanParts(ctx, opts...)
-		r, err = send(stream, serr, m, func(part *tidegatev1.PlanRequest) *tidegatev1.PlanPartsRequest {
-			return &tidegatev1.PlanPartsRequest{Part: part}
+		r, err = send(stream, serr, m, func(part *pb.PlanRequest) *pb.PlanPartsRequest {
+			return &pb.PlanPartsRequest{Part: part}
 		})
 		answer = r.GetResponse()
-	case *tidegatev1.ApplyRequest:
-		var r *tidegatev1.ApplyPartsResponse
+	case *pb.ApplyRequest:
+		var r *pb.ApplyPartsResponse
 		stream, serr := client.ApplyParts(ctx, opts...)
-		r, err = send(stream, serr, m, func(part *tidegatev1.ApplyRequest) *tidegatev1.ApplyPartsRequest {
-			return &tidegatev1.ApplyPartsRequest{Part: part}
+		r, err = send(stream, serr, m, func(part *pb.ApplyRequest) *pb.ApplyPartsRequest {
+			return &pb.ApplyPartsRequest{Part: part}
 		})
 		answer = r.GetResponse()
 	}
@@ -164,27 +164,27 @@ func add(whole, part protoreflect.Message) {
 }
 
 // PlanParts is Plan for a request in parts.
-func (s *inventoryService) PlanParts(stream grpc.ClientStreamingServer[tidegatev1.PlanPartsRequest, tidegatev1.PlanPartsResponse]) error {
-	resp, err := receive(stream.Context(), s.Server, tidegatev1.InventoryService_Plan_FullMethodName, s.Plan, func() (*tidegatev1.PlanRequest, error) {
+func (s *inventoryService) PlanParts(stream grpc.ClientStreamingServer[pb.PlanPartsRequest, pb.PlanPartsResponse]) error {
+	resp, err := receive(stream.Context(), s.Server, pb.InventoryService_Plan_FullMethodName, s.Plan, func() (*pb.PlanRequest, error) {
 		part, err := stream.Recv()
 		return part.GetPart(), err
 	})
 	if err != nil {
 		return err
 	}
-	return stream.SendAndClose(&tidegatev1.PlanPartsResponse{Response: resp})
+	return stream.SendAndClose(&pb.PlanPartsResponse{Response: resp})
 }
 
 // ApplyParts is Apply for a request in parts.
-func (s *inventoryService) ApplyParts(stream grpc.ClientStreamingServer[tidegatev1.ApplyPartsRequest, tidegatev1.ApplyPartsResponse]) error {
-	resp, err := receive(stream.Context(), s.Server, tidegatev1.InventoryService_Apply_FullMethodName, s.Apply, func() (*tidegatev1.ApplyRequest, error) {
+func (s *inventoryService) ApplyParts(stream grpc.ClientStreamingServer[pb.ApplyPartsRequest, pb.ApplyPartsResponse]) error {
+	resp, err := receive(stream.Context(), s.Server, pb.InventoryService_Apply_FullMethodName, s.Apply, func() (*pb.ApplyRequest, error) {
 		part, err := stream.Recv()
 		return part.GetPart(), err
 	})
 	if err != nil {
 		return err
 	}
-	return stream.SendAndClose(&tidegatev1.ApplyPartsResponse{Response: resp})
+	return stream.SendAndClose(&pb.ApplyPartsResponse{Response: resp})
 }
 
 // receive puts a request together and has it answered as if it had come whole. It has its turn only once all of it is there, so that a

@@ -19,17 +19,17 @@ import (
 	"github.com/tidegate/tidegate/api/auth"
 	"github.com/tidegate/tidegate/api/gateway"
 	"github.com/tidegate/tidegate/policy/inventory"
-	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 // manyID is the id of one of many customers: long, so that an answer that names them all is, too.
 func manyID(i int) string { return fmt.Sprintf("many-%04d-%s", i, strings.Repeat("x", 54)) }
 
 // manyCustomers are more than go into one message.
-func manyCustomers(n int) []*tidegatev1.Document {
-	var docs []*tidegatev1.Document
+func manyCustomers(n int) []*pb.Document {
+	var docs []*pb.Document
 	for i := range n {
-		docs = append(docs, &tidegatev1.Document{Document: &tidegatev1.Document_Customer{Customer: &tidegatev1.Customer{
+		docs = append(docs, &pb.Document{Document: &pb.Document_Customer{Customer: &pb.Customer{
 			Id: manyID(i), Name: strings.Repeat("University ", 15), Official: []string{fmt.Sprintf("10.%d.%d.0/24", i>>8, i&255)},
 		}}})
 	}
@@ -64,22 +64,22 @@ func TestDocumentsInParts(t *testing.T) {
 	docs := manyCustomers(4000)
 	before := l.fake.State().LinkCount()
 
-	var planned tidegatev1.PlanResponse
-	if err := api.Invoke(ctx, conn, tidegatev1.InventoryService_Plan_FullMethodName, &tidegatev1.PlanRequest{Documents: docs}, &planned); err != nil {
+	var planned pb.PlanResponse
+	if err := api.Invoke(ctx, conn, pb.InventoryService_Plan_FullMethodName, &pb.PlanRequest{Documents: docs}, &planned); err != nil {
 		t.Fatal(err)
 	}
 	if n := len(planned.GetPlan().GetAdded()); n != len(docs) {
 		t.Errorf("planned are %d documents, want %d", n, len(docs))
 	}
-	req := &tidegatev1.ApplyRequest{RequestId: "r1", Reason: "test", Documents: docs, Deletes: []*tidegatev1.DocumentRef{{Kind: "ProtectedBlock", Name: "nobody"}}}
-	err := api.Invoke(ctx, conn, tidegatev1.InventoryService_Apply_FullMethodName, req, &tidegatev1.ApplyResponse{})
+	req := &pb.ApplyRequest{RequestId: "r1", Reason: "test", Documents: docs, Deletes: []*pb.DocumentRef{{Kind: "ProtectedBlock", Name: "nobody"}}}
+	err := api.Invoke(ctx, conn, pb.InventoryService_Apply_FullMethodName, req, &pb.ApplyResponse{})
 	if v := api.FieldViolations(err); len(v) != 1 || v[0].GetField() != "deletes[0]" {
 		t.Errorf("a document is to be deleted that does not exist: %v", err)
 	}
 	req.Deletes = nil
 	for _, repeated := range []bool{false, true} {
-		var applied tidegatev1.ApplyResponse
-		if err := api.Invoke(ctx, conn, tidegatev1.InventoryService_Apply_FullMethodName, req, &applied); err != nil || applied.GetWrite().GetRepeatedRequest() != repeated {
+		var applied pb.ApplyResponse
+		if err := api.Invoke(ctx, conn, pb.InventoryService_Apply_FullMethodName, req, &applied); err != nil || applied.GetWrite().GetRepeatedRequest() != repeated {
 			t.Fatalf("%v: %v", applied.GetWrite(), err)
 		}
 	}
@@ -91,11 +91,11 @@ func TestDocumentsInParts(t *testing.T) {
 	}
 
 	old := &counted{ClientConnInterface: l.dial("n1", auth.Admin, "root"), old: true}
-	if err := api.Invoke(t.Context(), old, tidegatev1.InventoryService_Apply_FullMethodName, req, &tidegatev1.ApplyResponse{}); err != nil || old.unary != 1 {
+	if err := api.Invoke(t.Context(), old, pb.InventoryService_Apply_FullMethodName, req, &pb.ApplyResponse{}); err != nil || old.unary != 1 {
 		t.Errorf("an older node: %d calls: %v", old.unary, err)
 	}
 	viewer := l.dial("n1", auth.Viewer, "eve")
-	if err := api.Invoke(t.Context(), viewer, tidegatev1.InventoryService_Apply_FullMethodName, req, &tidegatev1.ApplyResponse{}); status.Code(err) != codes.PermissionDenied {
+	if err := api.Invoke(t.Context(), viewer, pb.InventoryService_Apply_FullMethodName, req, &pb.ApplyResponse{}); status.Code(err) != codes.PermissionDenied {
 		t.Errorf("a viewer: %v", err)
 	}
 }
@@ -132,30 +132,30 @@ func TestDocumentsInPartsOverREST(t *testing.T) {
 //suite:norace
 func TestTooManyDocuments(t *testing.T) {
 	l := newLab(t, "n1")
-	long := &tidegatev1.Document{Document: &tidegatev1.Document_ProtectedBlock{ProtectedBlock: &tidegatev1.ProtectedBlock{Name: "b", Note: strings.Repeat("x", 7<<20)}}}
+	long := &pb.Document{Document: &pb.Document_ProtectedBlock{ProtectedBlock: &pb.ProtectedBlock{Name: "b", Note: strings.Repeat("x", 7<<20)}}}
 	noise := make([]byte, 3<<20)
 	_, _ = rand.Read(noise) // never fails
-	noisy := &tidegatev1.Document{Document: &tidegatev1.Document_ProtectedBlock{ProtectedBlock: &tidegatev1.ProtectedBlock{Name: "b", Note: base64.StdEncoding.EncodeToString(noise)}}}
-	empty := make([]*tidegatev1.Document, 100_000)
+	noisy := &pb.Document{Document: &pb.Document_ProtectedBlock{ProtectedBlock: &pb.ProtectedBlock{Name: "b", Note: base64.StdEncoding.EncodeToString(noise)}}}
+	empty := make([]*pb.Document, 100_000)
 	for i := range empty {
-		empty[i] = &tidegatev1.Document{}
+		empty[i] = &pb.Document{}
 	}
 	for _, row := range []struct {
 		name string
-		part []*tidegatev1.Document
+		part []*pb.Document
 		most int // parts that are taken
 		text string
 	}{
-		{"octets", []*tidegatev1.Document{long}, 9, "64 MiB uncompressed"},
-		{"compressed", []*tidegatev1.Document{noisy}, 2, "8 MiB compressed"},
+		{"octets", []*pb.Document{long}, 9, "64 MiB uncompressed"},
+		{"compressed", []*pb.Document{noisy}, 2, "8 MiB compressed"},
 		{"memory", empty, 3, "more memory than one request may: 80 MiB"},
 	} {
-		stream, err := tidegatev1.NewInventoryServiceClient(l.dial("n1", auth.Viewer, "eve")).PlanParts(t.Context())
+		stream, err := pb.NewInventoryServiceClient(l.dial("n1", auth.Viewer, "eve")).PlanParts(t.Context())
 		if err != nil {
 			t.Fatal(err)
 		}
 		for range row.most + 1 {
-			if stream.Send(&tidegatev1.PlanPartsRequest{Part: &tidegatev1.PlanRequest{Documents: row.part}}) != nil {
+			if stream.Send(&pb.PlanPartsRequest{Part: &pb.PlanRequest{Documents: row.part}}) != nil {
 				break
 			}
 		}
@@ -168,10 +168,10 @@ func TestTooManyDocuments(t *testing.T) {
 // TestPartsInTurn: a principal sends one request in parts at a time, whatever connections it has.
 func TestPartsInTurn(t *testing.T) {
 	l := newLab(t, "n1")
-	open := func() grpc.ClientStreamingClient[tidegatev1.PlanPartsRequest, tidegatev1.PlanPartsResponse] {
-		s, err := tidegatev1.NewInventoryServiceClient(l.dial("n1", auth.Admin, "root")).PlanParts(t.Context())
+	open := func() grpc.ClientStreamingClient[pb.PlanPartsRequest, pb.PlanPartsResponse] {
+		s, err := pb.NewInventoryServiceClient(l.dial("n1", auth.Admin, "root")).PlanParts(t.Context())
 		if err == nil {
-			err = s.Send(&tidegatev1.PlanPartsRequest{Part: &tidegatev1.PlanRequest{Documents: manyCustomers(1)}})
+			err = s.Send(&pb.PlanPartsRequest{Part: &pb.PlanRequest{Documents: manyCustomers(1)}})
 		}
 		if err != nil {
 			t.Fatal(err)
@@ -179,8 +179,8 @@ func TestPartsInTurn(t *testing.T) {
 		return s
 	}
 	first := open()
-	short := &tidegatev1.PlanRequest{Documents: manyCustomers(1)}
-	if _, err := tidegatev1.NewInventoryServiceClient(l.dial("n1", auth.Admin, "root")).Plan(t.Context(), short); err != nil {
+	short := &pb.PlanRequest{Documents: manyCustomers(1)}
+	if _, err := pb.NewInventoryServiceClient(l.dial("n1", auth.Admin, "root")).Plan(t.Context(), short); err != nil {
 		t.Errorf("a short plan waits for a long one: %v", err)
 	}
 	var second chan error
@@ -210,16 +210,16 @@ func TestPartsInTurn(t *testing.T) {
 // TestIdleParts: who sends nothing keeps only itself waiting.
 func TestIdleParts(t *testing.T) {
 	l := newLab(t, "n1")
-	idle, err := tidegatev1.NewInventoryServiceClient(l.dial("n1", auth.Viewer, "eve")).PlanParts(t.Context())
+	idle, err := pb.NewInventoryServiceClient(l.dial("n1", auth.Viewer, "eve")).PlanParts(t.Context())
 	if err == nil {
-		err = idle.Send(&tidegatev1.PlanPartsRequest{Part: &tidegatev1.PlanRequest{Documents: manyCustomers(1)}})
+		err = idle.Send(&pb.PlanPartsRequest{Part: &pb.PlanRequest{Documents: manyCustomers(1)}})
 	}
 	if err != nil {
 		t.Fatal(err)
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 	defer cancel()
-	if err := api.Invoke(ctx, l.dial("n1", auth.Admin, "root"), tidegatev1.InventoryService_Plan_FullMethodName, &tidegatev1.PlanRequest{Documents: manyCustomers(4000)}, &tidegatev1.PlanResponse{}); err != nil {
+	if err := api.Invoke(ctx, l.dial("n1", auth.Admin, "root"), pb.InventoryService_Plan_FullMethodName, &pb.PlanRequest{Documents: manyCustomers(4000)}, &pb.PlanResponse{}); err != nil {
 		t.Errorf("an administrator's plan: %v", err)
 	}
 	if _, err := idle.CloseAndRecv(); err != nil {

@@ -18,11 +18,11 @@ import (
 	"github.com/tidegate/tidegate/policy/links"
 	"github.com/tidegate/tidegate/policy/reason"
 	"github.com/tidegate/tidegate/policy/space"
-	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 type linkService struct {
-	tidegatev1.UnimplementedLinkServiceServer
+	pb.UnimplementedLinkServiceServer
 	*Server
 }
 
@@ -33,10 +33,10 @@ const maxHeldBack = 10
 const staleDays = 2
 
 // GetLinkSummary counts links by state, in all and for each block.
-func (s *linkService) GetLinkSummary(context.Context, *tidegatev1.GetLinkSummaryRequest) (*tidegatev1.GetLinkSummaryResponse, error) {
+func (s *linkService) GetLinkSummary(context.Context, *pb.GetLinkSummaryRequest) (*pb.GetLinkSummaryResponse, error) {
 	st := s.ctrl.State()
-	out := &tidegatev1.GetLinkSummaryResponse{
-		Links: &tidegatev1.LinkCounts{}, Judged: st.Ledger().Last().String(), Problem: s.linkProblem(st), Read: s.readInfo(st),
+	out := &pb.GetLinkSummaryResponse{
+		Links: &pb.LinkCounts{}, Judged: st.Ledger().Last().String(), Problem: s.linkProblem(st), Read: s.readInfo(st),
 	}
 	blocks := map[string]*blockSum{}
 	for d := range st.Documents(inventory.KindProtectedBlock) {
@@ -70,8 +70,8 @@ func (s *linkService) GetLinkSummary(context.Context, *tidegatev1.GetLinkSummary
 	for _, b := range blocks {
 		out.Blocks = append(out.Blocks, b.proto(st.LinkBlock(b.block.Name)))
 	}
-	slices.SortFunc(out.Blocks, func(a, b *tidegatev1.LinkBlock) int {
-		due := func(b *tidegatev1.LinkBlock) string { return cmp.Or(b.GetDue(), "~") } // those without a date behind the others
+	slices.SortFunc(out.Blocks, func(a, b *pb.LinkBlock) int {
+		due := func(b *pb.LinkBlock) string { return cmp.Or(b.GetDue(), "~") } // those without a date behind the others
 		return cmp.Or(compareBool(isFree(a), isFree(b)), cmp.Compare(due(a), due(b)), cmp.Compare(a.GetName(), b.GetName()))
 	})
 	return out, nil
@@ -104,12 +104,12 @@ func compareBool(a, b bool) int {
 }
 
 // isFree reports whether no link sends, as far as that is known of each. Behind a filter some still may.
-func isFree(b *tidegatev1.LinkBlock) bool {
+func isFree(b *pb.LinkBlock) bool {
 	n := b.GetLinks()
 	return b.GetHeldBack() == 0 && n.GetSending()+n.GetAgreed()+n.GetUnknown() == 0
 }
 
-func countLink(n *tidegatev1.LinkCounts, l *policy.Link) {
+func countLink(n *pb.LinkCounts, l *policy.Link) {
 	switch l.Stage {
 	case links.StageUnknown:
 		n.Unknown++
@@ -130,7 +130,7 @@ func countLink(n *tidegatev1.LinkCounts, l *policy.Link) {
 // blockSum adds up the links of a block.
 type blockSum struct {
 	block  *inventory.ProtectedBlock
-	links  tidegatev1.LinkCounts
+	links  pb.LinkCounts
 	sends  map[inventory.CustomerID]uint64 // what customers sent on the last day on which they did
 	since  links.Day                       // the first day on which all were clean, as far as they are
 	open   bool                            // one is not
@@ -145,8 +145,8 @@ func (b *blockSum) add(l *policy.Link) {
 	b.since, b.open = max(b.since, l.Finding.Since), b.open || l.Finding.Stage != links.StageClean
 }
 
-func (b *blockSum) proto(recorded *links.Block) *tidegatev1.LinkBlock {
-	out := &tidegatev1.LinkBlock{
+func (b *blockSum) proto(recorded *links.Block) *pb.LinkBlock {
+	out := &pb.LinkBlock{
 		Name: b.block.Name, Due: recorded.Due.String(), Links: &b.links, HeldBack: uint32(len(b.sends) + len(b.strays)), Filter: string(recorded.Filter),
 	}
 	for _, p := range b.block.Prefixes {
@@ -170,7 +170,7 @@ func (b *blockSum) proto(recorded *links.Block) *tidegatev1.LinkBlock {
 }
 
 // ListLinks shows the links that are asked for, those that send the most first.
-func (s *linkService) ListLinks(_ context.Context, req *tidegatev1.ListLinksRequest) (*tidegatev1.ListLinksResponse, error) {
+func (s *linkService) ListLinks(_ context.Context, req *pb.ListLinksRequest) (*pb.ListLinksResponse, error) {
 	from := 0
 	if req.GetPageToken() != "" {
 		var err error
@@ -203,7 +203,7 @@ func (s *linkService) ListLinks(_ context.Context, req *tidegatev1.ListLinksRequ
 	slices.SortFunc(all, func(a, b *policy.Link) int {
 		return cmp.Or(cmp.Compare(sends(b), sends(a)), a.Prefix.Compare(b.Prefix))
 	})
-	out := &tidegatev1.ListLinksResponse{Total: uint32(len(all)), Read: s.readInfo(st)}
+	out := &pb.ListLinksResponse{Total: uint32(len(all)), Read: s.readInfo(st)}
 	from = min(from, len(all))
 	end := min(from+pageSize(req.GetPageSize()), len(all))
 	for _, l := range all[from:end] {
@@ -216,7 +216,7 @@ func (s *linkService) ListLinks(_ context.Context, req *tidegatev1.ListLinksRequ
 }
 
 // GetLink shows one link.
-func (s *linkService) GetLink(_ context.Context, req *tidegatev1.GetLinkRequest) (*tidegatev1.GetLinkResponse, error) {
+func (s *linkService) GetLink(_ context.Context, req *pb.GetLinkRequest) (*pb.GetLinkResponse, error) {
 	v := &convert.Violations{}
 	p, err := spelling.Prefix(req.GetLink())
 	v.Read("link", err)
@@ -228,7 +228,7 @@ func (s *linkService) GetLink(_ context.Context, req *tidegatev1.GetLinkRequest)
 	if !ok {
 		return nil, noLink(p)
 	}
-	out := &tidegatev1.GetLinkResponse{Link: linkRecordProto(st, l), Days: linkDays(l.Record), Events: linkEvents(st, l), Read: s.readInfo(st)}
+	out := &pb.GetLinkResponse{Link: linkRecordProto(st, l), Days: linkDays(l.Record), Events: linkEvents(st, l), Read: s.readInfo(st)}
 	if !l.Plan.Empty() {
 		out.Plan = planOfLinksProto(l.Plan)
 	}
@@ -240,8 +240,8 @@ func noLink(p netip.Prefix) error {
 }
 
 // PlanLinks records what was agreed with a customer, or when a block has to be free.
-func (s *linkService) PlanLinks(ctx context.Context, req *tidegatev1.PlanLinksRequest) (*tidegatev1.PlanLinksResponse, error) {
-	return onLeader(ctx, s.Server, tidegatev1.LinkService_PlanLinks_FullMethodName, req, func(ctx context.Context) (*tidegatev1.PlanLinksResponse, error) {
+func (s *linkService) PlanLinks(ctx context.Context, req *pb.PlanLinksRequest) (*pb.PlanLinksResponse, error) {
+	return onLeader(ctx, s.Server, pb.LinkService_PlanLinks_FullMethodName, req, func(ctx context.Context) (*pb.PlanLinksResponse, error) {
 		v := &convert.Violations{}
 		p := req.GetPlan()
 		out, err := s.carryOut(ctx, v, req, &decide.PlanLinksRequest{
@@ -254,13 +254,13 @@ func (s *linkService) PlanLinks(ctx context.Context, req *tidegatev1.PlanLinksRe
 		if err != nil {
 			return nil, err
 		}
-		return &tidegatev1.PlanLinksResponse{Write: writeInfo(out), Text: out.Decision.Verdict.Reason.Text}, nil
+		return &pb.PlanLinksResponse{Write: writeInfo(out), Text: out.Decision.Verdict.Reason.Text}, nil
 	})
 }
 
 // FilterLinks records what filter stands at the edge for a block.
-func (s *linkService) FilterLinks(ctx context.Context, req *tidegatev1.FilterLinksRequest) (*tidegatev1.FilterLinksResponse, error) {
-	return onLeader(ctx, s.Server, tidegatev1.LinkService_FilterLinks_FullMethodName, req, func(ctx context.Context) (*tidegatev1.FilterLinksResponse, error) {
+func (s *linkService) FilterLinks(ctx context.Context, req *pb.FilterLinksRequest) (*pb.FilterLinksResponse, error) {
+	return onLeader(ctx, s.Server, pb.LinkService_FilterLinks_FullMethodName, req, func(ctx context.Context) (*pb.FilterLinksResponse, error) {
 		v := &convert.Violations{}
 		filter := links.Filter(req.GetFilter())
 		switch filter {
@@ -274,6 +274,6 @@ func (s *linkService) FilterLinks(ctx context.Context, req *tidegatev1.FilterLin
 		if err != nil {
 			return nil, err
 		}
-		return &tidegatev1.FilterLinksResponse{Write: writeInfo(out), Text: out.Decision.Verdict.Reason.Text}, nil
+		return &pb.FilterLinksResponse{Write: writeInfo(out), Text: out.Decision.Verdict.Reason.Text}, nil
 	})
 }

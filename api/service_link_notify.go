@@ -13,15 +13,15 @@ import (
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/links"
 	"github.com/tidegate/tidegate/policy/reason"
-	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 // maxLetterTexts is how many letters a preview has whole.
 const maxLetterTexts = 20
 
 // NotifyLinks queues letters to customers, which the leader sends, or says what they would be.
-func (s *linkService) NotifyLinks(ctx context.Context, req *tidegatev1.NotifyLinksRequest) (*tidegatev1.NotifyLinksResponse, error) {
-	return onLeader(ctx, s.Server, tidegatev1.LinkService_NotifyLinks_FullMethodName, req, func(ctx context.Context) (*tidegatev1.NotifyLinksResponse, error) {
+func (s *linkService) NotifyLinks(ctx context.Context, req *pb.NotifyLinksRequest) (*pb.NotifyLinksResponse, error) {
+	return onLeader(ctx, s.Server, pb.LinkService_NotifyLinks_FullMethodName, req, func(ctx context.Context) (*pb.NotifyLinksResponse, error) {
 		st := s.ctrl.State()
 		if _, ok := st.Block(req.GetBlock()); req.GetBlock() != "" && !ok {
 			return nil, &notFoundError{what: "there is no protected block " + convert.Quote(req.GetBlock()), code: reason.UnknownBlock}
@@ -37,9 +37,9 @@ func (s *linkService) NotifyLinks(ctx context.Context, req *tidegatev1.NotifyLin
 			}
 		}
 		due, without := decide.LettersDue(st, queue, links.DayOf(st.At()))
-		out := &tidegatev1.NotifyLinksResponse{Without: without}
+		out := &pb.NotifyLinksResponse{Without: without}
 		for _, l := range due {
-			out.Letters = append(out.Letters, &tidegatev1.LinkLetter{Customer: string(l.Customer.ID), Kind: l.Kind, To: l.To})
+			out.Letters = append(out.Letters, &pb.LinkLetter{Customer: string(l.Customer.ID), Kind: l.Kind, To: l.To})
 		}
 		if req.GetPreview() {
 			return out, s.writeLetters(st, due, out.GetLetters())
@@ -57,7 +57,7 @@ func (s *linkService) NotifyLinks(ctx context.Context, req *tidegatev1.NotifyLin
 }
 
 // writeLetters adds the text of the first letters.
-func (s *linkService) writeLetters(st *policy.State, due []decide.LetterDue, letters []*tidegatev1.LinkLetter) error {
+func (s *linkService) writeLetters(st *policy.State, due []decide.LetterDue, letters []*pb.LinkLetter) error {
 	texts := s.deps.Letters
 	if texts == nil {
 		var err error

@@ -14,35 +14,35 @@ import (
 	"github.com/tidegate/tidegate/policy/decide"
 	ledger "github.com/tidegate/tidegate/policy/links"
 	"github.com/tidegate/tidegate/policy/reason"
-	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 // TestNotifyLinks goes through a follower: letters are shown, then queued once, however often that is asked for.
 func TestNotifyLinks(t *testing.T) {
 	l := newLab(t, "n1", "n2")
 	l.load()
-	inventory := tidegatev1.NewInventoryServiceClient(l.dial("n1", auth.Admin, "root"))
-	d, err := inventory.GetDocument(t.Context(), &tidegatev1.GetDocumentRequest{Ref: &tidegatev1.DocumentRef{Kind: "Customer", Name: "uni-a"}})
+	inventory := pb.NewInventoryServiceClient(l.dial("n1", auth.Admin, "root"))
+	d, err := inventory.GetDocument(t.Context(), &pb.GetDocumentRequest{Ref: &pb.DocumentRef{Kind: "Customer", Name: "uni-a"}})
 	if err != nil {
 		t.Fatal(err)
 	}
 	d.GetDocument().GetCustomer().Contacts = []string{"noc@uni-a.example", "it@uni-a.example"}
-	if _, err := inventory.Apply(t.Context(), &tidegatev1.ApplyRequest{RequestId: "contacts", Reason: "test", Documents: []*tidegatev1.Document{d.GetDocument()}}); err != nil {
+	if _, err := inventory.Apply(t.Context(), &pb.ApplyRequest{RequestId: "contacts", Reason: "test", Documents: []*pb.Document{d.GetDocument()}}); err != nil {
 		t.Fatal(err)
 	}
 	r := ledger.Report{Day: ledger.DayOf(start0) - 1, Over: true, Sending: []ledger.Use{{Prefix: netip.MustParsePrefix("198.51.100.0/31"), Bytes: 1e9}}}
 	if _, err := l.nodes["n1"].ctrl.Write(t.Context(), controller.Command{By: "member/n1", Reason: "flows", Request: &decide.ReportLinksRequest{Report: r}}); err != nil {
 		t.Fatal(err)
 	}
-	links := tidegatev1.NewLinkServiceClient(l.dial("n2", auth.Operator, "alice"))
-	notify := func(req *tidegatev1.NotifyLinksRequest) (*tidegatev1.NotifyLinksResponse, error) {
+	links := pb.NewLinkServiceClient(l.dial("n2", auth.Operator, "alice"))
+	notify := func(req *pb.NotifyLinksRequest) (*pb.NotifyLinksResponse, error) {
 		return links.NotifyLinks(t.Context(), req)
 	}
-	shown, err := notify(&tidegatev1.NotifyLinksRequest{Preview: true, Block: "links-1"})
+	shown, err := notify(&pb.NotifyLinksRequest{Preview: true, Block: "links-1"})
 	if err != nil || len(shown.GetLetters()) != 1 || !strings.Contains(shown.GetLetters()[0].GetText(), "198.51.100.0/31") || shown.GetWrite() != nil {
 		t.Fatalf("preview: %v, %v", shown, err)
 	}
-	send := &tidegatev1.NotifyLinksRequest{RequestId: "a", Reason: "batch 1"}
+	send := &pb.NotifyLinksRequest{RequestId: "a", Reason: "batch 1"}
 	for range 2 {
 		if out, err := notify(send); err != nil || out.GetWrite().GetIndex() == 0 {
 			t.Errorf("sending: %v, %v", out, err)
@@ -57,13 +57,13 @@ func TestNotifyLinks(t *testing.T) {
 	}
 	for _, row := range []struct {
 		name string
-		req  *tidegatev1.NotifyLinksRequest
+		req  *pb.NotifyLinksRequest
 		code codes.Code
 		why  string
 	}{
-		{"nobody", &tidegatev1.NotifyLinksRequest{Preview: true, Customers: []string{"x"}}, codes.NotFound, string(reason.UnknownCustomer)},
-		{"no block", &tidegatev1.NotifyLinksRequest{Preview: true, Block: "x"}, codes.NotFound, string(reason.UnknownBlock)},
-		{"no reason", &tidegatev1.NotifyLinksRequest{RequestId: "b"}, codes.InvalidArgument, ""},
+		{"nobody", &pb.NotifyLinksRequest{Preview: true, Customers: []string{"x"}}, codes.NotFound, string(reason.UnknownCustomer)},
+		{"no block", &pb.NotifyLinksRequest{Preview: true, Block: "x"}, codes.NotFound, string(reason.UnknownBlock)},
+		{"no reason", &pb.NotifyLinksRequest{RequestId: "b"}, codes.InvalidArgument, ""},
 	} {
 		if _, err := notify(row.req); status.Code(err) != row.code || api.ErrorReason(err) != row.why {
 			t.Errorf("%s: %v", row.name, err)

@@ -12,28 +12,28 @@ import (
 	"github.com/tidegate/tidegate/internal/monitor/linkusage"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/links"
-	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-func useProto(s links.Stage) tidegatev1.LinkUse {
+func useProto(s links.Stage) pb.LinkUse {
 	switch s {
 	case links.StageUnknown:
-		return tidegatev1.LinkUse_LINK_USE_UNKNOWN
+		return pb.LinkUse_LINK_USE_UNKNOWN
 	case links.StageSending:
-		return tidegatev1.LinkUse_LINK_USE_SENDING
+		return pb.LinkUse_LINK_USE_SENDING
 	case links.StageAgreed:
-		return tidegatev1.LinkUse_LINK_USE_AGREED
+		return pb.LinkUse_LINK_USE_AGREED
 	case links.StageClean:
-		return tidegatev1.LinkUse_LINK_USE_CLEAN
+		return pb.LinkUse_LINK_USE_CLEAN
 	case links.StageFiltered:
-		return tidegatev1.LinkUse_LINK_USE_FILTERED
+		return pb.LinkUse_LINK_USE_FILTERED
 	}
-	return tidegatev1.LinkUse_LINK_USE_UNSPECIFIED
+	return pb.LinkUse_LINK_USE_UNSPECIFIED
 }
 
-func linkRecordProto(st *policy.State, l *policy.Link) *tidegatev1.LinkRecord {
+func linkRecordProto(st *policy.State, l *policy.Link) *pb.LinkRecord {
 	f := &l.Finding
-	out := &tidegatev1.LinkRecord{
+	out := &pb.LinkRecord{
 		Prefix: l.Prefix.String(), Customer: string(l.Customer.ID), CustomerName: l.Customer.Name, Pe: l.Document.PE, Interface: l.Document.Interface, Block: l.Block,
 		Use: useProto(l.Stage), Since: l.Since.String(), LastSent: f.Last.Day.String(), BitsPerSecond: float64(f.Last.Bytes) * 8 / (24 * time.Hour).Seconds(),
 		Agreed: l.Plan.Deadline.String(), CleanDays: uint32(f.CleanDays), Note: linkNote(st, l), Owner: l.Plan.Owner, Due: st.LinkBlock(l.Block).Due.String(),
@@ -44,7 +44,7 @@ func linkRecordProto(st *policy.State, l *policy.Link) *tidegatev1.LinkRecord {
 	}
 	for record := range st.LinkAttacks(l.Customer.ID) {
 		if a := record.Attack; a.Link == l.Prefix {
-			one := &tidegatev1.LinkAttack{Day: record.Day.String(), Began: timestamppb.New(a.Began), Vector: a.Vector}
+			one := &pb.LinkAttack{Day: record.Day.String(), Began: timestamppb.New(a.Began), Vector: a.Vector}
 			if a.BitsPerSecond > 0 {
 				one.PeakBitsPerSecond = new(float64(a.BitsPerSecond))
 			}
@@ -116,27 +116,27 @@ func whyUnknown(why string) string {
 }
 
 // linkDays are the latest days on which a link sent, or of which nothing is known.
-func linkDays(r *links.Record) []*tidegatev1.LinkDay {
+func linkDays(r *links.Record) []*pb.LinkDay {
 	if r == nil {
 		return nil
 	}
-	var out []*tidegatev1.LinkDay
+	var out []*pb.LinkDay
 	for _, s := range r.Sent {
-		out = append(out, &tidegatev1.LinkDay{Day: s.Day.String(), Bytes: float64(s.Bytes)})
+		out = append(out, &pb.LinkDay{Day: s.Day.String(), Bytes: float64(s.Bytes)})
 	}
 	for _, g := range r.Gaps {
 		code, _ := linkusage.SplitReason(g.Why)
 		for d := max(g.From, g.To-links.Kept+1); d <= g.To; d++ {
-			out = append(out, &tidegatev1.LinkDay{Day: d.String(), Unknown: code})
+			out = append(out, &pb.LinkDay{Day: d.String(), Unknown: code})
 		}
 	}
-	slices.SortFunc(out, func(a, b *tidegatev1.LinkDay) int { return strings.Compare(a.GetDay(), b.GetDay()) })
+	slices.SortFunc(out, func(a, b *pb.LinkDay) int { return strings.Compare(a.GetDay(), b.GetDay()) })
 	return out[max(0, len(out)-links.Kept):]
 }
 
 // linkEvents are what flows and people say of a link, the latest last.
-func linkEvents(st *policy.State, l *policy.Link) []*tidegatev1.LinkEvent {
-	var out []*tidegatev1.LinkEvent
+func linkEvents(st *policy.State, l *policy.Link) []*pb.LinkEvent {
+	var out []*pb.LinkEvent
 	add := func(at time.Time, by, text, why string) {
 		if at.IsZero() {
 			return
@@ -144,7 +144,7 @@ func linkEvents(st *policy.State, l *policy.Link) []*tidegatev1.LinkEvent {
 		if why != "" {
 			text += ": " + why
 		}
-		out = append(out, &tidegatev1.LinkEvent{At: timestamppb.New(at), By: by, Text: text})
+		out = append(out, &pb.LinkEvent{At: timestamppb.New(at), By: by, Text: text})
 	}
 	const flows = "flows"
 	switch f := &l.Finding; f.Stage {
@@ -179,12 +179,12 @@ func linkEvents(st *policy.State, l *policy.Link) []*tidegatev1.LinkEvent {
 		}
 		add(letter.Day.Time(), "mail", text, letter.Failed)
 	}
-	slices.SortStableFunc(out, func(a, b *tidegatev1.LinkEvent) int { return a.GetAt().AsTime().Compare(b.GetAt().AsTime()) })
+	slices.SortStableFunc(out, func(a, b *pb.LinkEvent) int { return a.GetAt().AsTime().Compare(b.GetAt().AsTime()) })
 	return out
 }
 
-func planOfLinksProto(p *links.Plan) *tidegatev1.LinkPlan {
-	out := &tidegatev1.LinkPlan{Customer: p.Customer, Owner: p.Owner, Deadline: p.Deadline.String(), Notes: p.Notes}
+func planOfLinksProto(p *links.Plan) *pb.LinkPlan {
+	out := &pb.LinkPlan{Customer: p.Customer, Owner: p.Owner, Deadline: p.Deadline.String(), Notes: p.Notes}
 	for _, at := range p.MovesTo {
 		out.MovesTo = append(out.MovesTo, at.String())
 	}

@@ -18,7 +18,7 @@ import (
 	"github.com/tidegate/tidegate/policy/decide"
 	ledger "github.com/tidegate/tidegate/policy/links"
 	"github.com/tidegate/tidegate/policy/reason"
-	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 // TestLinkService goes through a follower: what flows and people say of links, and what is shown of it.
@@ -33,32 +33,32 @@ func TestLinkService(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	links := tidegatev1.NewLinkServiceClient(l.dial("n2", auth.Operator, "alice"))
-	plan := &tidegatev1.LinkPlan{Customer: "uni-a", Owner: "Kim", Deadline: (today + 10).String(), MovesTo: []string{"203.0.113.9"}}
-	said, err := links.PlanLinks(t.Context(), &tidegatev1.PlanLinksRequest{RequestId: "a", Reason: "called", Plan: plan})
+	links := pb.NewLinkServiceClient(l.dial("n2", auth.Operator, "alice"))
+	plan := &pb.LinkPlan{Customer: "uni-a", Owner: "Kim", Deadline: (today + 10).String(), MovesTo: []string{"203.0.113.9"}}
+	said, err := links.PlanLinks(t.Context(), &pb.PlanLinksRequest{RequestId: "a", Reason: "called", Plan: plan})
 	if err != nil || !strings.Contains(said.GetText(), "moves to 203.0.113.9") {
 		t.Fatalf("PlanLinks() = %v, %v", said, err)
 	}
-	if _, err := links.PlanLinks(t.Context(), &tidegatev1.PlanLinksRequest{RequestId: "b", Reason: "plan", Block: "links-1", Due: (today + 20).String()}); err != nil {
+	if _, err := links.PlanLinks(t.Context(), &pb.PlanLinksRequest{RequestId: "b", Reason: "plan", Block: "links-1", Due: (today + 20).String()}); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := links.FilterLinks(t.Context(), &tidegatev1.FilterLinksRequest{RequestId: "c", Reason: "ticket 7", Block: "links-1", Filter: "counting"}); err != nil {
+	if _, err := links.FilterLinks(t.Context(), &pb.FilterLinksRequest{RequestId: "c", Reason: "ticket 7", Block: "links-1", Filter: "counting"}); err != nil {
 		t.Fatal(err)
 	}
-	sum, err := links.GetLinkSummary(t.Context(), &tidegatev1.GetLinkSummaryRequest{})
+	sum, err := links.GetLinkSummary(t.Context(), &pb.GetLinkSummaryRequest{})
 	if err != nil {
 		t.Fatal(err)
 	}
 	sum.Read = nil
-	list, err := links.ListLinks(t.Context(), &tidegatev1.ListLinksRequest{PageSize: 1})
+	list, err := links.ListLinks(t.Context(), &pb.ListLinksRequest{PageSize: 1})
 	if err != nil {
 		t.Fatal(err)
 	}
-	next, err := links.ListLinks(t.Context(), &tidegatev1.ListLinksRequest{PageToken: list.GetNextPageToken()})
+	next, err := links.ListLinks(t.Context(), &pb.ListLinksRequest{PageToken: list.GetNextPageToken()})
 	if err != nil {
 		t.Fatal(err)
 	}
-	one, err := links.GetLink(t.Context(), &tidegatev1.GetLinkRequest{Link: "198.51.100.1"})
+	one, err := links.GetLink(t.Context(), &pb.GetLinkRequest{Link: "198.51.100.1"})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -85,7 +85,7 @@ func TestLinkService(t *testing.T) {
 	if err := l.fake.Put(&policy.PutLease{}); err != nil {
 		t.Fatal(err)
 	}
-	if sum, err = links.GetLinkSummary(t.Context(), &tidegatev1.GetLinkSummaryRequest{}); sum.GetProblem() != "no flows have been judged since "+(today-1).String() {
+	if sum, err = links.GetLinkSummary(t.Context(), &pb.GetLinkSummaryRequest{}); sum.GetProblem() != "no flows have been judged since "+(today-1).String() {
 		t.Errorf("problem %q, %v", sum.GetProblem(), err)
 	}
 }
@@ -98,7 +98,7 @@ func TestLinkStrays(t *testing.T) {
 	if _, err := l.nodes["n1"].ctrl.Write(t.Context(), controller.Command{By: "member/n1", Reason: "flows", Request: &decide.ReportLinksRequest{Report: r}}); err != nil {
 		t.Fatal(err)
 	}
-	sum, err := tidegatev1.NewLinkServiceClient(l.dial("n1", auth.Operator, "alice")).GetLinkSummary(t.Context(), &tidegatev1.GetLinkSummaryRequest{})
+	sum, err := pb.NewLinkServiceClient(l.dial("n1", auth.Operator, "alice")).GetLinkSummary(t.Context(), &pb.GetLinkSummaryRequest{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -111,33 +111,33 @@ func TestLinkStrays(t *testing.T) {
 func TestLinkServiceRefuses(t *testing.T) {
 	l := newLab(t, "n1")
 	l.load()
-	links := tidegatev1.NewLinkServiceClient(l.dial("n1", auth.Operator, "alice"))
-	planned := func(p *tidegatev1.LinkPlan) error {
-		_, err := links.PlanLinks(t.Context(), &tidegatev1.PlanLinksRequest{RequestId: "a", Reason: "r", Plan: p})
+	links := pb.NewLinkServiceClient(l.dial("n1", auth.Operator, "alice"))
+	planned := func(p *pb.LinkPlan) error {
+		_, err := links.PlanLinks(t.Context(), &pb.PlanLinksRequest{RequestId: "a", Reason: "r", Plan: p})
 		return err
 	}
-	listed := func(r *tidegatev1.ListLinksRequest) error {
+	listed := func(r *pb.ListLinksRequest) error {
 		_, err := links.ListLinks(t.Context(), r)
 		return err
 	}
 	filtered := func(block, filter string) error {
-		_, err := links.FilterLinks(t.Context(), &tidegatev1.FilterLinksRequest{RequestId: "a", Reason: "r", Block: block, Filter: filter})
+		_, err := links.FilterLinks(t.Context(), &pb.FilterLinksRequest{RequestId: "a", Reason: "r", Block: block, Filter: filter})
 		return err
 	}
-	_, noLink := links.GetLink(t.Context(), &tidegatev1.GetLinkRequest{Link: "203.0.113.9"})
-	_, noAddress := links.GetLink(t.Context(), &tidegatev1.GetLinkRequest{Link: "pe1"})
+	_, noLink := links.GetLink(t.Context(), &pb.GetLinkRequest{Link: "203.0.113.9"})
+	_, noAddress := links.GetLink(t.Context(), &pb.GetLinkRequest{Link: "pe1"})
 	for _, row := range []struct {
 		name string
 		err  error
 		code codes.Code
 		why  string
 	}{
-		{"a day in words", planned(&tidegatev1.LinkPlan{Customer: "uni-a", Deadline: "soon"}), codes.InvalidArgument, ""},
-		{"no address", planned(&tidegatev1.LinkPlan{Customer: "uni-a", MovesTo: []string{"nat"}}), codes.InvalidArgument, ""},
-		{"a plan for nobody", planned(&tidegatev1.LinkPlan{Customer: "x"}), codes.NotFound, string(reason.UnknownCustomer)},
-		{"links of nobody", listed(&tidegatev1.ListLinksRequest{Customer: "x"}), codes.NotFound, string(reason.UnknownCustomer)},
-		{"links in no block", listed(&tidegatev1.ListLinksRequest{Block: "x"}), codes.NotFound, string(reason.UnknownBlock)},
-		{"another page token", listed(&tidegatev1.ListLinksRequest{PageToken: "x"}), codes.InvalidArgument, ""},
+		{"a day in words", planned(&pb.LinkPlan{Customer: "uni-a", Deadline: "soon"}), codes.InvalidArgument, ""},
+		{"no address", planned(&pb.LinkPlan{Customer: "uni-a", MovesTo: []string{"nat"}}), codes.InvalidArgument, ""},
+		{"a plan for nobody", planned(&pb.LinkPlan{Customer: "x"}), codes.NotFound, string(reason.UnknownCustomer)},
+		{"links of nobody", listed(&pb.ListLinksRequest{Customer: "x"}), codes.NotFound, string(reason.UnknownCustomer)},
+		{"links in no block", listed(&pb.ListLinksRequest{Block: "x"}), codes.NotFound, string(reason.UnknownBlock)},
+		{"another page token", listed(&pb.ListLinksRequest{PageToken: "x"}), codes.InvalidArgument, ""},
 		{"no filter", filtered("links-1", ""), codes.InvalidArgument, ""},
 		{"another filter", filtered("links-1", "open"), codes.InvalidArgument, ""},
 		{"a filter for no block", filtered("x", "none"), codes.NotFound, string(reason.UnknownBlock)},

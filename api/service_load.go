@@ -18,7 +18,7 @@ import (
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/space"
-	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 const (
@@ -35,12 +35,12 @@ const (
 )
 
 type loadService struct {
-	tidegatev1.UnimplementedLoadServiceServer
+	pb.UnimplementedLoadServiceServer
 	*Server
 }
 
 // GetLoad shows the traffic to a customer or an address, whether or not it is attacked.
-func (s *loadService) GetLoad(ctx context.Context, req *tidegatev1.GetLoadRequest) (*tidegatev1.GetLoadResponse, error) {
+func (s *loadService) GetLoad(ctx context.Context, req *pb.GetLoadRequest) (*pb.GetLoadResponse, error) {
 	v := &convert.Violations{}
 	last := cmp.Or(v.Duration("last", req.GetLast(), false), defaultLoadChart)
 	if last < minLoadChart || last > maxLoadChart {
@@ -56,7 +56,7 @@ func (s *loadService) GetLoad(ctx context.Context, req *tidegatev1.GetLoadReques
 		return nil, err
 	}
 	st := s.ctrl.State()
-	out := &tidegatev1.GetLoadResponse{Customer: cmp.Or(req.GetCustomer(), ownerOfTarget(st, targets)), Read: s.readInfo(st)}
+	out := &pb.GetLoadResponse{Customer: cmp.Or(req.GetCustomer(), ownerOfTarget(st, targets)), Read: s.readInfo(st)}
 	if out.GetCustomer() != "" {
 		c, ok := st.Customer(inventory.CustomerID(out.GetCustomer()))
 		if !ok {
@@ -126,13 +126,13 @@ func ownerOfTarget(st *policy.State, targets []netip.Prefix) string {
 }
 
 // measuredLoad returns the fields of the response that come from the flow store.
-func (s *loadService) measuredLoad(ctx context.Context, targets []netip.Prefix, last time.Duration) *tidegatev1.GetLoadResponse {
+func (s *loadService) measuredLoad(ctx context.Context, targets []netip.Prefix, last time.Duration) *pb.GetLoadResponse {
 	store, ok := s.deps.Flows.(flow.Sampler)
 	if !ok {
-		return &tidegatev1.GetLoadResponse{Unknown: noFlowStore}
+		return &pb.GetLoadResponse{Unknown: noFlowStore}
 	}
 	if len(targets) == 0 {
-		return &tidegatev1.GetLoadResponse{Unknown: "the customer has no addresses of its own"}
+		return &pb.GetLoadResponse{Unknown: "the customer has no addresses of its own"}
 	}
 	ctx, cancel := context.WithTimeout(ctx, suggestTimeout)
 	defer cancel()
@@ -140,31 +140,31 @@ func (s *loadService) measuredLoad(ctx context.Context, targets []netip.Prefix, 
 	if who, _ := auth.CallerFrom(ctx); who.Role == auth.Customer {
 		cache = s.customerLoads
 	}
-	load, unknown := cache.get(ctx, s.Server, fmt.Sprint(targets, last), func(ctx context.Context) (*tidegatev1.GetLoadResponse, error) {
+	load, unknown := cache.get(ctx, s.Server, fmt.Sprint(targets, last), func(ctx context.Context) (*pb.GetLoadResponse, error) {
 		return impact.DescribeLoad(ctx, store, targets, last, s.deps.Now())
 	})
 	if unknown != "" {
-		return &tidegatev1.GetLoadResponse{Unknown: unknown}
+		return &pb.GetLoadResponse{Unknown: unknown}
 	}
 	return load
 }
 
 // ListLines shows the fullest lines.
-func (s *loadService) ListLines(ctx context.Context, req *tidegatev1.ListLinesRequest) (*tidegatev1.ListLinesResponse, error) {
+func (s *loadService) ListLines(ctx context.Context, req *pb.ListLinesRequest) (*pb.ListLinesResponse, error) {
 	ctx, cancel := context.WithTimeout(ctx, suggestTimeout)
 	defer cancel()
 	all := s.allLines(ctx)
 	shown := min(len(all.GetLines()), cmp.Or(int(req.GetLimit()), defaultLines))
-	return &tidegatev1.ListLinesResponse{Lines: s.withDelivered(s.ctrl.State(), all.GetLines())[:shown], Unknown: all.GetUnknown(), Sampled: all.GetSampled(), Read: s.readInfo(s.ctrl.State())}, nil
+	return &pb.ListLinesResponse{Lines: s.withDelivered(s.ctrl.State(), all.GetLines())[:shown], Unknown: all.GetUnknown(), Sampled: all.GetSampled(), Read: s.readInfo(s.ctrl.State())}, nil
 }
 
 // allLines returns an answer that the caller must not change.
-func (s *loadService) allLines(ctx context.Context) *tidegatev1.ListLinesResponse {
+func (s *loadService) allLines(ctx context.Context) *pb.ListLinesResponse {
 	if s.deps.Flows == nil {
-		return &tidegatev1.ListLinesResponse{Unknown: noFlowStore}
+		return &pb.ListLinesResponse{Unknown: noFlowStore}
 	}
-	all, unknown := s.lines.get(ctx, s.Server, "", func(ctx context.Context) (*tidegatev1.ListLinesResponse, error) {
+	all, unknown := s.lines.get(ctx, s.Server, "", func(ctx context.Context) (*pb.ListLinesResponse, error) {
 		return impact.FullestLines(ctx, s.deps.Flows, s.ctrl.State(), s.deps.Now())
 	})
-	return cmp.Or(all, &tidegatev1.ListLinesResponse{Unknown: unknown})
+	return cmp.Or(all, &pb.ListLinesResponse{Unknown: unknown})
 }

@@ -21,7 +21,7 @@ import (
 	"github.com/tidegate/tidegate/internal/rollout"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/decide"
-	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 // The reasons for which nobody joins and nothing is finalized.
@@ -34,8 +34,8 @@ const (
 const askNewcomer = 5 * time.Second
 
 // Join makes a node a member that says itself, with a member's certificate in its name, that it waits for that.
-func (s *clusterService) Join(ctx context.Context, req *tidegatev1.JoinRequest) (*tidegatev1.JoinResponse, error) {
-	return onLeaderFirst(ctx, s.Server, tidegatev1.ClusterService_Join_FullMethodName, req, func(ctx context.Context) (*tidegatev1.JoinResponse, error) {
+func (s *clusterService) Join(ctx context.Context, req *pb.JoinRequest) (*pb.JoinResponse, error) {
+	return onLeaderFirst(ctx, s.Server, pb.ClusterService_Join_FullMethodName, req, func(ctx context.Context) (*pb.JoinResponse, error) {
 		v := &convert.Violations{}
 		cmd, err := command(ctx, v, req)
 		if err != nil {
@@ -59,7 +59,7 @@ func (s *clusterService) Join(ctx context.Context, req *tidegatev1.JoinRequest) 
 		if err != nil {
 			return nil, err
 		}
-		return &tidegatev1.JoinResponse{Write: writeInfo(out), Text: out.Decision.Verdict.Reason.Text}, nil
+		return &pb.JoinResponse{Write: writeInfo(out), Text: out.Decision.Verdict.Reason.Text}, nil
 	})
 }
 
@@ -78,7 +78,7 @@ func (s *Server) askNewMember(ctx context.Context, m controller.Member) (raftAdd
 	}
 	ctx, cancel := context.WithTimeout(ctx, askNewcomer)
 	defer cancel()
-	resp, err := tidegatev1.NewMemberServiceClient(conn).LocalStatus(ctx, &tidegatev1.LocalStatusRequest{})
+	resp, err := pb.NewMemberServiceClient(conn).LocalStatus(ctx, &pb.LocalStatusRequest{})
 	if err != nil {
 		return refuse("at %s there is no node %s that could join (%s): start it with join: true in the cluster section of its config file; its certificate must name %s",
 			m.APIAddress, m.ID, silence(ctx, err), auth.Identity{Role: auth.Member, Name: m.ID}.URI(s.cfg.Cluster))
@@ -141,8 +141,8 @@ func isLoopback(address string) bool {
 }
 
 // Remove ends a membership.
-func (s *clusterService) Remove(ctx context.Context, req *tidegatev1.RemoveRequest) (*tidegatev1.RemoveResponse, error) {
-	return onLeader(ctx, s.Server, tidegatev1.ClusterService_Remove_FullMethodName, req, func(ctx context.Context) (*tidegatev1.RemoveResponse, error) {
+func (s *clusterService) Remove(ctx context.Context, req *pb.RemoveRequest) (*pb.RemoveResponse, error) {
+	return onLeader(ctx, s.Server, pb.ClusterService_Remove_FullMethodName, req, func(ctx context.Context) (*pb.RemoveResponse, error) {
 		v := &convert.Violations{}
 		cmd, err := command(ctx, v, req)
 		if err != nil {
@@ -158,7 +158,7 @@ func (s *clusterService) Remove(ctx context.Context, req *tidegatev1.RemoveReque
 		if err != nil {
 			return nil, err
 		}
-		resp := &tidegatev1.RemoveResponse{Write: writeInfo(out), Text: out.Decision.Verdict.Reason.Text}
+		resp := &pb.RemoveResponse{Write: writeInfo(out), Text: out.Decision.Verdict.Reason.Text}
 		if out.Decision.Verdict.Kind == policy.Ended {
 			resp.SilentAtLatest = convert.TimeProto(latest)
 			resp.Text += fmt.Sprintf(". It withdraws its routes as soon as it learns of this; if it is cut off, routers may keep them until %s", latest.UTC().Format(time.RFC3339))
@@ -168,9 +168,9 @@ func (s *clusterService) Remove(ctx context.Context, req *tidegatev1.RemoveReque
 }
 
 // TransferLeader hands leadership over. The request is committed first.
-func (s *clusterService) TransferLeader(ctx context.Context, req *tidegatev1.TransferLeaderRequest) (*tidegatev1.TransferLeaderResponse, error) {
-	const method = tidegatev1.ClusterService_TransferLeader_FullMethodName
-	return onLeader(ctx, s.Server, method, req, func(ctx context.Context) (*tidegatev1.TransferLeaderResponse, error) {
+func (s *clusterService) TransferLeader(ctx context.Context, req *pb.TransferLeaderRequest) (*pb.TransferLeaderResponse, error) {
+	const method = pb.ClusterService_TransferLeader_FullMethodName
+	return onLeader(ctx, s.Server, method, req, func(ctx context.Context) (*pb.TransferLeaderResponse, error) {
 		v := &convert.Violations{}
 		cmd, err := command(ctx, v, req)
 		if err != nil {
@@ -187,7 +187,7 @@ func (s *clusterService) TransferLeader(ctx context.Context, req *tidegatev1.Tra
 		if err != nil {
 			return nil, err
 		}
-		resp := &tidegatev1.TransferLeaderResponse{Write: writeInfo(out), Text: out.Decision.Verdict.Reason.Text}
+		resp := &pb.TransferLeaderResponse{Write: writeInfo(out), Text: out.Decision.Verdict.Reason.Text}
 		if !out.Repeated && len(out.Decision.Changes) > 0 {
 			ctx, cancel := context.WithTimeout(ctx, s.cfg.ForwardTimeout)
 			defer cancel()
@@ -205,9 +205,9 @@ func (s *clusterService) TransferLeader(ctx context.Context, req *tidegatev1.Tra
 }
 
 // FinalizeLevel raises the cluster to the newest level that this node knows, when every other one knows it too.
-func (s *clusterService) FinalizeLevel(ctx context.Context, req *tidegatev1.FinalizeLevelRequest) (*tidegatev1.FinalizeLevelResponse, error) {
-	const method = tidegatev1.ClusterService_FinalizeLevel_FullMethodName
-	return onLeaderFirst(ctx, s.Server, method, req, func(ctx context.Context) (*tidegatev1.FinalizeLevelResponse, error) {
+func (s *clusterService) FinalizeLevel(ctx context.Context, req *pb.FinalizeLevelRequest) (*pb.FinalizeLevelResponse, error) {
+	const method = pb.ClusterService_FinalizeLevel_FullMethodName
+	return onLeaderFirst(ctx, s.Server, method, req, func(ctx context.Context) (*pb.FinalizeLevelResponse, error) {
 		v := &convert.Violations{}
 		cmd, err := command(ctx, v, req)
 		if err != nil {
@@ -227,7 +227,7 @@ func (s *clusterService) FinalizeLevel(ctx context.Context, req *tidegatev1.Fina
 			return nil, err
 		}
 		st := s.ctrl.State()
-		return &tidegatev1.FinalizeLevelResponse{
+		return &pb.FinalizeLevelResponse{
 			Write: writeInfo(out), Text: out.Decision.Verdict.Reason.Text, Level: uint32(st.Level()),
 			Advice: rollout.Advice(st, s.deps.Collectors.Detectors()),
 		}, nil
@@ -266,16 +266,16 @@ const backupPart = 32 << 10
 
 // partWriter sends what is written to it.
 type partWriter struct {
-	stream tidegatev1.ClusterService_BackupServer
+	stream pb.ClusterService_BackupServer
 }
 
 // Write implements io.Writer.
 func (w partWriter) Write(b []byte) (int, error) {
-	return len(b), w.stream.Send(&tidegatev1.BackupResponse{Part: b})
+	return len(b), w.stream.Send(&pb.BackupResponse{Part: b})
 }
 
 // Backup sends the state of this node, whoever leads: a backup is wanted most when nobody does.
-func (s *clusterService) Backup(_ *tidegatev1.BackupRequest, stream tidegatev1.ClusterService_BackupServer) error {
+func (s *clusterService) Backup(_ *pb.BackupRequest, stream pb.ClusterService_BackupServer) error {
 	out := bufio.NewWriterSize(partWriter{stream}, backupPart)
 	if _, err := s.backup(out); err != nil {
 		return err

@@ -14,16 +14,16 @@ import (
 	"github.com/tidegate/tidegate/api/auth"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/reason"
-	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 // TestMembership goes through a member's life, through a follower: it joins, leads, is removed, and is nobody then.
 func TestMembership(t *testing.T) {
 	l := newLab(t, "n1", "n2", "n3")
 	l.load()
-	admin := tidegatev1.NewClusterServiceClient(l.dial("n2", auth.Admin, "root"))
+	admin := pb.NewClusterServiceClient(l.dial("n2", auth.Admin, "root"))
 	join := func(name, address string) error {
-		_, err := admin.Join(t.Context(), &tidegatev1.JoinRequest{RequestId: name + address, Reason: "a new machine", Name: name, ApiAddress: address})
+		_, err := admin.Join(t.Context(), &pb.JoinRequest{RequestId: name + address, Reason: "a new machine", Name: name, ApiAddress: address})
 		return err
 	}
 	audited := func(object string) {
@@ -62,31 +62,31 @@ func TestMembership(t *testing.T) {
 		t.Fatal(err)
 	}
 	audited("Member/n3")
-	moved, err := admin.TransferLeader(t.Context(), &tidegatev1.TransferLeaderRequest{RequestId: "t", Reason: "n1 is upgraded", To: "n3"})
+	moved, err := admin.TransferLeader(t.Context(), &pb.TransferLeaderRequest{RequestId: "t", Reason: "n1 is upgraded", To: "n3"})
 	if err != nil || moved.GetLeader() != "n3" {
 		t.Fatalf("%v, %v", moved, err)
 	}
 	audited("Member/n3")
-	again, err := admin.TransferLeader(t.Context(), &tidegatev1.TransferLeaderRequest{RequestId: "t", Reason: "n1 is upgraded", To: "n3"})
+	again, err := admin.TransferLeader(t.Context(), &pb.TransferLeaderRequest{RequestId: "t", Reason: "n1 is upgraded", To: "n3"})
 	if err != nil || !again.GetWrite().GetRepeatedRequest() {
 		t.Errorf("a repeated transfer: %v, %v", again, err)
 	}
 	l.fake.Lead("n1")
-	removed, err := admin.Remove(t.Context(), &tidegatev1.RemoveRequest{RequestId: "r", Reason: "broken", Name: "n3"})
+	removed, err := admin.Remove(t.Context(), &pb.RemoveRequest{RequestId: "r", Reason: "broken", Name: "n3"})
 	if err != nil || removed.GetSilentAtLatest() == nil || !strings.Contains(removed.GetText(), "n1, n2") {
 		t.Fatalf("%v, %v", removed, err)
 	}
 	audited("Member/n3")
-	if _, err := admin.Remove(t.Context(), &tidegatev1.RemoveRequest{RequestId: "r2", Reason: "x", Name: "n9"}); status.Code(err) != codes.NotFound {
+	if _, err := admin.Remove(t.Context(), &pb.RemoveRequest{RequestId: "r2", Reason: "x", Name: "n9"}); status.Code(err) != codes.NotFound {
 		t.Errorf("nobody was removed: %v", err)
 	}
 	// Its certificate is as good as ever, and no use any more: it could speak for anybody otherwise.
-	_, err = tidegatev1.NewMemberServiceClient(l.dial("n1", auth.Member, "n3")).LocalStatus(t.Context(), &tidegatev1.LocalStatusRequest{})
+	_, err = pb.NewMemberServiceClient(l.dial("n1", auth.Member, "n3")).LocalStatus(t.Context(), &pb.LocalStatusRequest{})
 	if status.Code(err) != codes.Unauthenticated || !strings.Contains(err.Error(), "n3 is no member") {
 		t.Errorf("a removed member was heard: %v", err)
 	}
 	// Whoever asks it is not the one who is unknown, and has to ask another node.
-	_, err = tidegatev1.NewClusterServiceClient(l.dial("n3", auth.Admin, "root")).Freeze(t.Context(), &tidegatev1.FreezeRequest{RequestId: "f", Reason: "x"})
+	_, err = pb.NewClusterServiceClient(l.dial("n3", auth.Admin, "root")).Freeze(t.Context(), &pb.FreezeRequest{RequestId: "f", Reason: "x"})
 	if status.Code(err) != codes.Unavailable {
 		t.Errorf("a write through a removed member: %v", err)
 	}
@@ -98,7 +98,7 @@ func TestJoinWithinReach(t *testing.T) {
 	l.load()
 	n1, n2 := l.nodes["n1"], l.nodes["n2"]
 	n2.ctrl.Joining.Store(true)
-	admin := tidegatev1.NewClusterServiceClient(l.dial("n1", auth.Admin, "root"))
+	admin := pb.NewClusterServiceClient(l.dial("n1", auth.Admin, "root"))
 	for _, row := range []struct{ name, n1, n2, text string }{
 		{"the first runs by itself", "n1", "", "n1 runs by itself and listens for no other"},
 		{"the second runs by itself", "", "n2", `the raft address of n2 cannot be used: "n2" is not host:port`},
@@ -108,7 +108,7 @@ func TestJoinWithinReach(t *testing.T) {
 	} {
 		n1.ctrl.SetRaftAddress(row.n1)
 		n2.ctrl.SetRaftAddress(row.n2)
-		_, err := admin.Join(t.Context(), &tidegatev1.JoinRequest{RequestId: row.name, Reason: "a new machine", Name: "n2", ApiAddress: n2.addr})
+		_, err := admin.Join(t.Context(), &pb.JoinRequest{RequestId: row.name, Reason: "a new machine", Name: "n2", ApiAddress: n2.addr})
 		if row.text == "" && err == nil {
 			continue
 		}
@@ -123,8 +123,8 @@ func TestLeaderStays(t *testing.T) {
 	l := newLab(t, "n1", "n2")
 	l.load()
 	l.nodes["n1"].ctrl.Cut.Store(true)
-	admin := tidegatev1.NewClusterServiceClient(l.dial("n1", auth.Admin, "root"))
-	_, err := admin.TransferLeader(t.Context(), &tidegatev1.TransferLeaderRequest{RequestId: "t", Reason: "n1 is upgraded"})
+	admin := pb.NewClusterServiceClient(l.dial("n1", auth.Admin, "root"))
+	_, err := admin.TransferLeader(t.Context(), &pb.TransferLeaderRequest{RequestId: "t", Reason: "n1 is upgraded"})
 	if status.Code(err) != codes.FailedPrecondition || !strings.Contains(err.Error(), "nobody is level") {
 		t.Errorf("%v", err)
 	}
@@ -135,11 +135,11 @@ func TestFinalizeWaitsForAllNodes(t *testing.T) {
 	l := newLab(t, "n1", "n2", "n3")
 	l.fake.Old()
 	l.load()
-	client := tidegatev1.NewClusterServiceClient(l.dial("n2", auth.Admin, "root"))
-	finalize := func() (*tidegatev1.FinalizeLevelResponse, error) {
-		return client.FinalizeLevel(t.Context(), &tidegatev1.FinalizeLevelRequest{RequestId: "f", Reason: "all upgraded"})
+	client := pb.NewClusterServiceClient(l.dial("n2", auth.Admin, "root"))
+	finalize := func() (*pb.FinalizeLevelResponse, error) {
+		return client.FinalizeLevel(t.Context(), &pb.FinalizeLevelRequest{RequestId: "f", Reason: "all upgraded"})
 	}
-	if st, err := client.Status(t.Context(), &tidegatev1.StatusRequest{}); err != nil || st.GetLevel() != 1 || st.GetNodes()[2].GetLevel() != uint32(policy.LevelMax) {
+	if st, err := client.Status(t.Context(), &pb.StatusRequest{}); err != nil || st.GetLevel() != 1 || st.GetNodes()[2].GetLevel() != uint32(policy.LevelMax) {
 		t.Errorf("%v, %v", st, err)
 	}
 	done, err := finalize()
@@ -154,7 +154,7 @@ func TestFinalizeWaitsForAllNodes(t *testing.T) {
 	l.fake.Old()
 	l.load()
 	l.nodes["n3"].stop()
-	client = tidegatev1.NewClusterServiceClient(l.dial("n2", auth.Admin, "root"))
+	client = pb.NewClusterServiceClient(l.dial("n2", auth.Admin, "root"))
 	if _, err := finalize(); api.ErrorReason(err) != api.ReasonLevelTooEarly || !strings.Contains(err.Error(), "n3 (does not answer)") {
 		t.Errorf("with a silent node: %v", err)
 	}
@@ -168,14 +168,14 @@ func TestCanaryTimeAtTheFirstLevel(t *testing.T) {
 	l := newLab(t, "n1")
 	l.fake.Old()
 	l.load()
-	client := tidegatev1.NewInventoryServiceClient(l.dial("n1", auth.Admin, "root"))
+	client := pb.NewInventoryServiceClient(l.dial("n1", auth.Admin, "root"))
 	for _, row := range []struct {
 		time time.Duration
 		ok   bool
 	}{{30 * time.Second, true}, {time.Minute, false}} {
 		pieces := uint32(31)
-		_, err := client.Apply(t.Context(), &tidegatev1.ApplyRequest{RequestId: row.time.String(), Reason: "test", Documents: []*tidegatev1.Document{{
-			Document: &tidegatev1.Document_Safeguards{Safeguards: &tidegatev1.Safeguards{Name: "default", MaxPieces: &pieces, CanaryTime: durationpb.New(row.time)}},
+		_, err := client.Apply(t.Context(), &pb.ApplyRequest{RequestId: row.time.String(), Reason: "test", Documents: []*pb.Document{{
+			Document: &pb.Document_Safeguards{Safeguards: &pb.Safeguards{Name: "default", MaxPieces: &pieces, CanaryTime: durationpb.New(row.time)}},
 		}}})
 		if (err == nil) != row.ok || err != nil && api.ErrorReason(err) != string(reason.Level) {
 			t.Errorf("%s: %v", row.time, err)

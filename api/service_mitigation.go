@@ -20,17 +20,17 @@ import (
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
-	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 type mitigationService struct {
-	tidegatev1.UnimplementedMitigationServiceServer
+	pb.UnimplementedMitigationServiceServer
 	*Server
 }
 
 // Start starts a mitigation by hand.
-func (s *mitigationService) Start(ctx context.Context, req *tidegatev1.StartRequest) (*tidegatev1.StartResponse, error) {
-	return onLeader(ctx, s.Server, tidegatev1.MitigationService_Start_FullMethodName, req, func(ctx context.Context) (*tidegatev1.StartResponse, error) {
+func (s *mitigationService) Start(ctx context.Context, req *pb.StartRequest) (*pb.StartResponse, error) {
+	return onLeader(ctx, s.Server, pb.MitigationService_Start_FullMethodName, req, func(ctx context.Context) (*pb.StartResponse, error) {
 		v := &convert.Violations{}
 		cmd, err := command(ctx, v, req)
 		if err != nil {
@@ -48,13 +48,13 @@ func (s *mitigationService) Start(ctx context.Context, req *tidegatev1.StartRequ
 		if err != nil {
 			return nil, err
 		}
-		return &tidegatev1.StartResponse{Verdict: orderVerdict(s.ctrl.State(), out.Decision, req.GetMatch()), Mitigation: m, Write: writeInfo(out), StillCarried: s.carriedAfter(ctx, &out)}, nil
+		return &pb.StartResponse{Verdict: orderVerdict(s.ctrl.State(), out.Decision, req.GetMatch()), Mitigation: m, Write: writeInfo(out), StillCarried: s.carriedAfter(ctx, &out)}, nil
 	})
 }
 
 // Change has another mitigation take the place of a running one.
-func (s *mitigationService) Change(ctx context.Context, req *tidegatev1.ChangeRequest) (*tidegatev1.ChangeResponse, error) {
-	return onLeader(ctx, s.Server, tidegatev1.MitigationService_Change_FullMethodName, req, func(ctx context.Context) (*tidegatev1.ChangeResponse, error) {
+func (s *mitigationService) Change(ctx context.Context, req *pb.ChangeRequest) (*pb.ChangeResponse, error) {
+	return onLeader(ctx, s.Server, pb.MitigationService_Change_FullMethodName, req, func(ctx context.Context) (*pb.ChangeResponse, error) {
 		v := &convert.Violations{}
 		cmd, err := command(ctx, v, req)
 		if err != nil {
@@ -67,12 +67,12 @@ func (s *mitigationService) Change(ctx context.Context, req *tidegatev1.ChangeRe
 		if err != nil {
 			return nil, err
 		}
-		return &tidegatev1.ChangeResponse{Verdict: orderVerdict(s.ctrl.State(), out.Decision, ""), Mitigation: m, Write: writeInfo(out), StillCarried: s.carriedAfter(ctx, &out)}, nil
+		return &pb.ChangeResponse{Verdict: orderVerdict(s.ctrl.State(), out.Decision, ""), Mitigation: m, Write: writeInfo(out), StillCarried: s.carriedAfter(ctx, &out)}, nil
 	})
 }
 
 // orderVerdict is the verdict on an order, with what must not be overlooked of what it starts.
-func orderVerdict(st *policy.State, d decide.Decision, matches string) *tidegatev1.Verdict {
+func orderVerdict(st *policy.State, d decide.Decision, matches string) *pb.Verdict {
 	out := convert.VerdictProto(d.Verdict)
 	if m := decided(st, d); m != nil && d.Verdict.Kind != policy.Refused {
 		out.Caution = st.CutsOff(m)
@@ -84,7 +84,7 @@ func orderVerdict(st *policy.State, d decide.Decision, matches string) *tidegate
 }
 
 // write carries out a command about one mitigation. A refusal is an error.
-func (s *mitigationService) write(ctx context.Context, v *convert.Violations, cmd controller.Command) (controller.Outcome, *tidegatev1.Mitigation, error) {
+func (s *mitigationService) write(ctx context.Context, v *convert.Violations, cmd controller.Command) (controller.Outcome, *pb.Mitigation, error) {
 	if err := v.Err(); err != nil {
 		return controller.Outcome{}, nil, err
 	}
@@ -94,7 +94,7 @@ func (s *mitigationService) write(ctx context.Context, v *convert.Violations, cm
 	}
 	st := s.ctrl.State()
 	m := decided(st, out.Decision)
-	var shown *tidegatev1.Mitigation
+	var shown *pb.Mitigation
 	if m != nil {
 		shown = pricedProto(st, m)
 	}
@@ -121,7 +121,7 @@ func decided(st *policy.State, d decide.Decision) *policy.Mitigation {
 }
 
 // Preview is the decision that Start or Change would take. A refusal is a verdict here: it is what was asked for.
-func (s *mitigationService) Preview(ctx context.Context, req *tidegatev1.PreviewRequest) (*tidegatev1.PreviewResponse, error) {
+func (s *mitigationService) Preview(ctx context.Context, req *pb.PreviewRequest) (*pb.PreviewResponse, error) {
 	by, err := caller(ctx)
 	if err != nil {
 		return nil, err
@@ -132,7 +132,7 @@ func (s *mitigationService) Preview(ctx context.Context, req *tidegatev1.Preview
 	case req.GetChange() == nil:
 		start := convert.StartRequest(v, req.GetStart())
 		if d := s.sourcesNear(by, start.Match); d.Verdict.Kind == policy.Refused && v.Err() == nil {
-			return &tidegatev1.PreviewResponse{Verdict: convert.VerdictProto(d.Verdict), Read: s.readInfo(s.ctrl.State())}, nil
+			return &pb.PreviewResponse{Verdict: convert.VerdictProto(d.Verdict), Read: s.readInfo(s.ctrl.State())}, nil
 		}
 		start.AtOnce = s.atOnce(ctx, req.GetStart().GetAtOnce(), start.CanaryMatch(), start.Action)
 		order = start
@@ -146,7 +146,7 @@ func (s *mitigationService) Preview(ctx context.Context, req *tidegatev1.Preview
 	if err := v.Err(); err != nil {
 		return nil, err
 	}
-	return onLeaderFirst(ctx, s.Server, tidegatev1.MitigationService_Preview_FullMethodName, req, func(ctx context.Context) (*tidegatev1.PreviewResponse, error) {
+	return onLeaderFirst(ctx, s.Server, pb.MitigationService_Preview_FullMethodName, req, func(ctx context.Context) (*pb.PreviewResponse, error) {
 		why := cmp.Or(req.GetStart().GetReason(), req.GetChange().GetReason())
 		d, index, err := s.ctrl.Preview(ctx, controller.Command{By: by.Principal(), Reason: why, Request: order})
 		if err != nil {
@@ -156,7 +156,7 @@ func (s *mitigationService) Preview(ctx context.Context, req *tidegatev1.Preview
 			return nil, refusal(d)
 		}
 		st := s.ctrl.State()
-		out := &tidegatev1.PreviewResponse{Verdict: orderVerdict(st, d, req.GetStart().GetMatch()), Read: s.readInfoAt(st, index)}
+		out := &pb.PreviewResponse{Verdict: orderVerdict(st, d, req.GetStart().GetMatch()), Read: s.readInfoAt(st, index)}
 		if m := decided(st, d); m != nil {
 			out.Mitigation = pricedProto(st, m)
 			if req.GetWithImpact() {
@@ -168,7 +168,7 @@ func (s *mitigationService) Preview(ctx context.Context, req *tidegatev1.Preview
 }
 
 // Get shows one mitigation.
-func (s *mitigationService) Get(ctx context.Context, req *tidegatev1.GetRequest) (*tidegatev1.GetResponse, error) {
+func (s *mitigationService) Get(ctx context.Context, req *pb.GetRequest) (*pb.GetResponse, error) {
 	v := &convert.Violations{}
 	id := v.MitigationID("id", req.GetId())
 	if err := v.Err(); err != nil {
@@ -179,22 +179,22 @@ func (s *mitigationService) Get(ctx context.Context, req *tidegatev1.GetRequest)
 	if !ok {
 		return nil, noMitigation(id)
 	}
-	out := &tidegatev1.GetResponse{Mitigation: pricedProto(st, m), Read: s.readInfo(st)}
+	out := &pb.GetResponse{Mitigation: pricedProto(st, m), Read: s.readInfo(st)}
 	if caller, _ := auth.CallerFrom(ctx); !req.GetWithEvidence() || caller.Role == auth.Customer {
 		return out, nil
 	}
-	rules, err := (&ruleService{Server: s.Server}).ListRules(ctx, &tidegatev1.ListRulesRequest{Mitigation: req.GetId()})
+	rules, err := (&ruleService{Server: s.Server}).ListRules(ctx, &pb.ListRulesRequest{Mitigation: req.GetId()})
 	if err != nil {
 		return nil, err
 	}
 	for _, r := range rules.GetRules() {
-		out.Evidence = append(out.Evidence, &tidegatev1.RuleOnRouters{Rule: r.GetRule(), Key: r.GetKey(), Routers: r.GetEvidence()})
+		out.Evidence = append(out.Evidence, &pb.RuleOnRouters{Rule: r.GetRule(), Key: r.GetKey(), Routers: r.GetEvidence()})
 	}
 	return out, nil
 }
 
 // List shows mitigations, newest first.
-func (s *mitigationService) List(_ context.Context, req *tidegatev1.ListRequest) (*tidegatev1.ListResponse, error) {
+func (s *mitigationService) List(_ context.Context, req *pb.ListRequest) (*pb.ListResponse, error) {
 	if req.GetPageSize() > 0 || req.GetPageToken() != "" {
 		return s.listPage(req)
 	}
@@ -213,7 +213,7 @@ func (s *mitigationService) List(_ context.Context, req *tidegatev1.ListRequest)
 	if err != nil {
 		return nil, err
 	}
-	out := &tidegatev1.ListResponse{Read: s.readInfo(st), Freeze: convert.FreezeProto(st), Total: uint32(all)}
+	out := &pb.ListResponse{Read: s.readInfo(st), Freeze: convert.FreezeProto(st), Total: uint32(all)}
 	octets := 0
 	for _, m := range list[min(first, len(list)):] {
 		one := convert.MitigationProto(st, m)
@@ -226,7 +226,7 @@ func (s *mitigationService) List(_ context.Context, req *tidegatev1.ListRequest)
 }
 
 // newest are the most mitigations that a request selects and that began last before one, newest first, and how many it selects in all.
-func newest(st *policy.State, req *tidegatev1.ListRequest, before policy.MitigationID, most int) (list []*policy.Mitigation, all int, err error) {
+func newest(st *policy.State, req *pb.ListRequest, before policy.MitigationID, most int) (list []*policy.Mitigation, all int, err error) {
 	c := inventory.CustomerID(req.GetCustomer())
 	if c == "" {
 		list, all = st.Newest(before, most, req.GetIncludeOver())
@@ -244,7 +244,7 @@ func newest(st *policy.State, req *tidegatev1.ListRequest, before policy.Mitigat
 }
 
 // listPage shows the mitigations that began before those of the last page.
-func (s *mitigationService) listPage(req *tidegatev1.ListRequest) (*tidegatev1.ListResponse, error) {
+func (s *mitigationService) listPage(req *pb.ListRequest) (*pb.ListResponse, error) {
 	v := &convert.Violations{}
 	var before policy.MitigationID
 	if req.GetPageToken() != "" {
@@ -259,7 +259,7 @@ func (s *mitigationService) listPage(req *tidegatev1.ListRequest) (*tidegatev1.L
 	if err != nil {
 		return nil, err
 	}
-	out := &tidegatev1.ListResponse{Read: s.readInfo(st), Freeze: convert.FreezeProto(st), Total: uint32(all)}
+	out := &pb.ListResponse{Read: s.readInfo(st), Freeze: convert.FreezeProto(st), Total: uint32(all)}
 	for _, m := range list {
 		if n := len(out.GetMitigations()); n == size || octets > pageOctets {
 			out.NextPageToken = out.GetMitigations()[n-1].GetId()
@@ -302,8 +302,8 @@ func concat(lists ...iter.Seq[*policy.Mitigation]) iter.Seq[*policy.Mitigation] 
 }
 
 // Extend sets the remaining lifetime.
-func (s *mitigationService) Extend(ctx context.Context, req *tidegatev1.ExtendRequest) (*tidegatev1.ExtendResponse, error) {
-	return onLeader(ctx, s.Server, tidegatev1.MitigationService_Extend_FullMethodName, req, func(ctx context.Context) (*tidegatev1.ExtendResponse, error) {
+func (s *mitigationService) Extend(ctx context.Context, req *pb.ExtendRequest) (*pb.ExtendResponse, error) {
+	return onLeader(ctx, s.Server, pb.MitigationService_Extend_FullMethodName, req, func(ctx context.Context) (*pb.ExtendResponse, error) {
 		v := &convert.Violations{}
 		cmd, err := command(ctx, v, req)
 		if err != nil {
@@ -317,7 +317,7 @@ func (s *mitigationService) Extend(ctx context.Context, req *tidegatev1.ExtendRe
 		if err != nil {
 			return nil, err
 		}
-		resp := &tidegatev1.ExtendResponse{Mitigation: m, Write: writeInfo(out)}
+		resp := &pb.ExtendResponse{Mitigation: m, Write: writeInfo(out)}
 		if before != nil && !out.Repeated { // a repeated one may be forgotten by now
 			if sooner := before.Expires.Sub(m.GetExpires().AsTime()); sooner >= time.Second {
 				resp.Caution = fmt.Sprintf("%s ends %s sooner than before", m.GetId(), reason.Span(sooner.Truncate(time.Second)))
@@ -332,8 +332,8 @@ func (s *mitigationService) Extend(ctx context.Context, req *tidegatev1.ExtendRe
 }
 
 // Withdraw ends one mitigation.
-func (s *mitigationService) Withdraw(ctx context.Context, req *tidegatev1.WithdrawRequest) (*tidegatev1.WithdrawResponse, error) {
-	return onLeader(ctx, s.Server, tidegatev1.MitigationService_Withdraw_FullMethodName, req, func(ctx context.Context) (*tidegatev1.WithdrawResponse, error) {
+func (s *mitigationService) Withdraw(ctx context.Context, req *pb.WithdrawRequest) (*pb.WithdrawResponse, error) {
+	return onLeader(ctx, s.Server, pb.MitigationService_Withdraw_FullMethodName, req, func(ctx context.Context) (*pb.WithdrawResponse, error) {
 		v := &convert.Violations{}
 		cmd, err := command(ctx, v, req)
 		if err != nil {
@@ -349,7 +349,7 @@ func (s *mitigationService) Withdraw(ctx context.Context, req *tidegatev1.Withdr
 		if err != nil {
 			return nil, err
 		}
-		resp := &tidegatev1.WithdrawResponse{Mitigation: shown, Write: writeInfo(out)}
+		resp := &pb.WithdrawResponse{Mitigation: shown, Write: writeInfo(out)}
 		for x := range s.ctrl.State().Exceptions(s.deps.Now()) {
 			if x.Withdrawal.Mitigation == id {
 				resp.Exception = convert.ExceptionProto(x)
@@ -364,8 +364,8 @@ func (s *mitigationService) Withdraw(ctx context.Context, req *tidegatev1.Withdr
 }
 
 // WithdrawAll ends all active mitigations, or those of one customer.
-func (s *mitigationService) WithdrawAll(ctx context.Context, req *tidegatev1.WithdrawAllRequest) (*tidegatev1.WithdrawAllResponse, error) {
-	return onLeader(ctx, s.Server, tidegatev1.MitigationService_WithdrawAll_FullMethodName, req, func(ctx context.Context) (*tidegatev1.WithdrawAllResponse, error) {
+func (s *mitigationService) WithdrawAll(ctx context.Context, req *pb.WithdrawAllRequest) (*pb.WithdrawAllResponse, error) {
+	return onLeader(ctx, s.Server, pb.MitigationService_WithdrawAll_FullMethodName, req, func(ctx context.Context) (*pb.WithdrawAllResponse, error) {
 		v := &convert.Violations{}
 		cmd, err := command(ctx, v, req)
 		if err != nil {
@@ -379,7 +379,7 @@ func (s *mitigationService) WithdrawAll(ctx context.Context, req *tidegatev1.Wit
 		if err != nil {
 			return nil, err
 		}
-		resp := &tidegatev1.WithdrawAllResponse{Write: writeInfo(out), Freeze: convert.FreezeProto(s.ctrl.State())}
+		resp := &pb.WithdrawAllResponse{Write: writeInfo(out), Freeze: convert.FreezeProto(s.ctrl.State())}
 		for _, change := range out.Decision.Changes {
 			if ended, ok := change.(*policy.PutQualificationRun); ok {
 				resp.CancelledQualification = ended.Run.Router

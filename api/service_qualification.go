@@ -5,24 +5,24 @@ import (
 
 	"github.com/tidegate/tidegate/api/internal/convert"
 	"github.com/tidegate/tidegate/policy/decide"
-	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 type qualificationService struct {
-	tidegatev1.UnimplementedQualificationServiceServer
+	pb.UnimplementedQualificationServiceServer
 	*Server
 }
 
 // SetTestRules replaces the test rules of one router.
-func (s *qualificationService) SetTestRules(ctx context.Context, req *tidegatev1.SetTestRulesRequest) (*tidegatev1.SetTestRulesResponse, error) {
-	const method = tidegatev1.QualificationService_SetTestRules_FullMethodName
-	return onLeader(ctx, s.Server, method, req, func(ctx context.Context) (*tidegatev1.SetTestRulesResponse, error) {
+func (s *qualificationService) SetTestRules(ctx context.Context, req *pb.SetTestRulesRequest) (*pb.SetTestRulesResponse, error) {
+	const method = pb.QualificationService_SetTestRules_FullMethodName
+	return onLeader(ctx, s.Server, method, req, func(ctx context.Context) (*pb.SetTestRulesResponse, error) {
 		v := &convert.Violations{}
 		out, err := s.carryOut(ctx, v, req, convert.TestRulesRequest(v, req))
 		if err != nil {
 			return nil, err
 		}
-		resp := &tidegatev1.SetTestRulesResponse{Write: writeInfo(out)}
+		resp := &pb.SetTestRulesResponse{Write: writeInfo(out)}
 		st := s.ctrl.State()
 		if r, ok := st.Router(req.GetRouter()); ok {
 			resp.MaxRules = uint32(decide.TestRuleRoom(st, r))
@@ -32,15 +32,15 @@ func (s *qualificationService) SetTestRules(ctx context.Context, req *tidegatev1
 }
 
 // FinishQualification withdraws the test rules and stores the results.
-func (s *qualificationService) FinishQualification(ctx context.Context, req *tidegatev1.FinishQualificationRequest) (*tidegatev1.FinishQualificationResponse, error) {
-	const method = tidegatev1.QualificationService_FinishQualification_FullMethodName
-	return onLeader(ctx, s.Server, method, req, func(ctx context.Context) (*tidegatev1.FinishQualificationResponse, error) {
+func (s *qualificationService) FinishQualification(ctx context.Context, req *pb.FinishQualificationRequest) (*pb.FinishQualificationResponse, error) {
+	const method = pb.QualificationService_FinishQualification_FullMethodName
+	return onLeader(ctx, s.Server, method, req, func(ctx context.Context) (*pb.FinishQualificationResponse, error) {
 		v := &convert.Violations{}
 		out, err := s.carryOut(ctx, v, req, convert.FinishQualificationRequest(v, req))
 		if err != nil {
 			return nil, err
 		}
-		resp := &tidegatev1.FinishQualificationResponse{Write: writeInfo(out)}
+		resp := &pb.FinishQualificationResponse{Write: writeInfo(out)}
 		st := s.ctrl.State()
 		if r, ok := st.Router(req.GetRouter()); ok {
 			resp.Qualification = convert.QualificationProto(st, r, s.deps.Now())
@@ -50,13 +50,13 @@ func (s *qualificationService) FinishQualification(ctx context.Context, req *tid
 }
 
 // GetQualification answers from the replicated state, so any node can.
-func (s *qualificationService) GetQualification(_ context.Context, req *tidegatev1.GetQualificationRequest) (*tidegatev1.GetQualificationResponse, error) {
+func (s *qualificationService) GetQualification(_ context.Context, req *pb.GetQualificationRequest) (*pb.GetQualificationResponse, error) {
 	st := s.ctrl.State()
 	r, ok := st.Router(req.GetRouter())
 	if !ok {
 		return nil, &notFoundError{what: "there is no router " + convert.Quote(req.GetRouter())}
 	}
-	return &tidegatev1.GetQualificationResponse{
+	return &pb.GetQualificationResponse{
 		Qualification: convert.QualificationProto(st, r, s.deps.Now()),
 		Checks:        convert.QualificationChecks(st, r),
 		Read:          s.readInfo(st),

@@ -18,7 +18,7 @@ import (
 	"github.com/tidegate/tidegate/internal/monitor/canary"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/decide"
-	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 // reportEvery is how often the speaker is asked for such rules. A node that the leader refuses tries again less often.
@@ -62,8 +62,8 @@ func (s *Server) reportRules(ctx context.Context) {
 
 // quarantineRule has the leader quarantine a rule that a router does not accept.
 func (s *Server) quarantineRule(ctx context.Context, k wanted.Withheld) error {
-	req := &tidegatev1.ConvictRuleRequest{Router: k.Router, Key: keyText(k.Key), Said: k.Why}
-	return s.atLeader(ctx, func(ctx context.Context, c tidegatev1.MemberServiceClient) error {
+	req := &pb.ConvictRuleRequest{Router: k.Router, Key: keyText(k.Key), Said: k.Why}
+	return s.atLeader(ctx, func(ctx context.Context, c pb.MemberServiceClient) error {
 		_, err := c.ConvictRule(ctx, req)
 		return err
 	}, func(ctx context.Context, m *memberService) error {
@@ -73,7 +73,7 @@ func (s *Server) quarantineRule(ctx context.Context, k wanted.Withheld) error {
 }
 
 // atLeader makes a call of this node at the leader, by local if that is this node itself.
-func (s *Server) atLeader(ctx context.Context, remote func(context.Context, tidegatev1.MemberServiceClient) error, local func(context.Context, *memberService) error) error {
+func (s *Server) atLeader(ctx context.Context, remote func(context.Context, pb.MemberServiceClient) error, local func(context.Context, *memberService) error) error {
 	ctx, cancel := context.WithTimeout(ctx, s.cfg.ForwardTimeout)
 	defer cancel()
 	leader, self, known := s.ctrl.Leader()
@@ -88,11 +88,11 @@ func (s *Server) atLeader(ctx context.Context, remote func(context.Context, tide
 	if err != nil {
 		return err
 	}
-	return remote(ctx, tidegatev1.NewMemberServiceClient(conn))
+	return remote(ctx, pb.NewMemberServiceClient(conn))
 }
 
 // ConvictRule quarantines a rule that a router does not accept. Only the leader can.
-func (s *memberService) ConvictRule(ctx context.Context, req *tidegatev1.ConvictRuleRequest) (*tidegatev1.ConvictRuleResponse, error) {
+func (s *memberService) ConvictRule(ctx context.Context, req *pb.ConvictRuleRequest) (*pb.ConvictRuleResponse, error) {
 	c, err := caller(ctx)
 	if err != nil {
 		return nil, err
@@ -111,12 +111,12 @@ func (s *memberService) ConvictRule(ctx context.Context, req *tidegatev1.Convict
 	if err := refusal(out.Decision); err != nil {
 		return nil, err
 	}
-	return &tidegatev1.ConvictRuleResponse{Text: out.Decision.Verdict.Reason.Text}, nil
+	return &pb.ConvictRuleResponse{Text: out.Decision.Verdict.Reason.Text}, nil
 }
 
 // ReleaseRules ends the quarantine of rules at a router, which then receives them again.
-func (s *ruleService) ReleaseRules(ctx context.Context, req *tidegatev1.ReleaseRulesRequest) (*tidegatev1.ReleaseRulesResponse, error) {
-	return onLeader(ctx, s.Server, tidegatev1.RuleService_ReleaseRules_FullMethodName, req, func(ctx context.Context) (*tidegatev1.ReleaseRulesResponse, error) {
+func (s *ruleService) ReleaseRules(ctx context.Context, req *pb.ReleaseRulesRequest) (*pb.ReleaseRulesResponse, error) {
+	return onLeader(ctx, s.Server, pb.RuleService_ReleaseRules_FullMethodName, req, func(ctx context.Context) (*pb.ReleaseRulesResponse, error) {
 		v := &convert.Violations{}
 		cmd, err := command(ctx, v, req)
 		if err != nil {
@@ -137,18 +137,18 @@ func (s *ruleService) ReleaseRules(ctx context.Context, req *tidegatev1.ReleaseR
 		if err := refusal(out.Decision); err != nil {
 			return nil, err
 		}
-		return &tidegatev1.ReleaseRulesResponse{Write: writeInfo(out), Text: out.Decision.Verdict.Reason.Text}, nil
+		return &pb.ReleaseRulesResponse{Write: writeInfo(out), Text: out.Decision.Verdict.Reason.Text}, nil
 	})
 }
 
 // withheld are the routers at which a rule is quarantined.
-func withheld(st *policy.State) map[flowspec.Key][]*tidegatev1.KeptOff {
+func withheld(st *policy.State) map[flowspec.Key][]*pb.KeptOff {
 	if st.QuarantinedRuleCount() == 0 {
 		return nil
 	}
-	out := make(map[flowspec.Key][]*tidegatev1.KeptOff)
+	out := make(map[flowspec.Key][]*pb.KeptOff)
 	for u := range st.QuarantinedRules() {
-		out[u.Key] = append(out[u.Key], &tidegatev1.KeptOff{Router: u.Router, Said: u.Said, By: string(u.By), Since: convert.TimeProto(u.Since), Until: convert.TimeProto(u.Until)})
+		out[u.Key] = append(out[u.Key], &pb.KeptOff{Router: u.Router, Said: u.Said, By: string(u.By), Since: convert.TimeProto(u.Since), Until: convert.TimeProto(u.Until)})
 	}
 	return out
 }

@@ -14,7 +14,7 @@ import (
 	"github.com/tidegate/tidegate/api/auth"
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/bgp/wanted"
-	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 // until waits for a State in which cond holds.
@@ -49,7 +49,7 @@ func TestConvictions(t *testing.T) {
 	l.nodes["n2"].convicted.Store(&[]wanted.Withheld{{Router: "edge1", Key: key, Code: wanted.RefusedQuarantined, Why: "code 3(update message error)"}})
 	l.until("the record", func() bool { return l.fake.State().QuarantinedRuleCount() == 1 })
 	l.nodes["n2"].convicted.Store(nil)
-	rules, err := tidegatev1.NewRuleServiceClient(alice).ListRules(t.Context(), &tidegatev1.ListRulesRequest{})
+	rules, err := pb.NewRuleServiceClient(alice).ListRules(t.Context(), &pb.ListRulesRequest{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -57,15 +57,15 @@ func TestConvictions(t *testing.T) {
 	if len(off) != 1 || off[0].GetRouter() != "edge1" || off[0].GetBy() != "member/n2" || off[0].GetSaid() != "code 3(update message error)" {
 		t.Errorf("kept off: %v", off)
 	}
-	release := &tidegatev1.ReleaseRulesRequest{RequestId: "r1", Reason: "its software is new", Router: "edge1"}
-	r, err := tidegatev1.NewRuleServiceClient(alice).ReleaseRules(t.Context(), release)
+	release := &pb.ReleaseRulesRequest{RequestId: "r1", Reason: "its software is new", Router: "edge1"}
+	r, err := pb.NewRuleServiceClient(alice).ReleaseRules(t.Context(), release)
 	if err != nil || !strings.Contains(r.GetText(), "1 rule") || l.fake.State().QuarantinedRuleCount() != 0 {
 		t.Errorf("released: %v, %v", r, err)
 	}
 	if head, _ := l.fake.State().AuditHead(); head.By != "operator/alice" || head.RequestID != "r1" || !slices.Contains(head.Objects, "Router/edge1") {
 		t.Errorf("the audit's last record is %+v", head)
 	}
-	got, err := tidegatev1.NewMitigationServiceClient(alice).Get(t.Context(), &tidegatev1.GetRequest{Id: started.GetId()})
+	got, err := pb.NewMitigationServiceClient(alice).Get(t.Context(), &pb.GetRequest{Id: started.GetId()})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -77,7 +77,7 @@ func TestConvictions(t *testing.T) {
 		t.Errorf("the story is %s", text)
 	}
 	release.RequestId, release.Key = "r2", "x"
-	if _, err := tidegatev1.NewRuleServiceClient(alice).ReleaseRules(t.Context(), release); status.Code(err) != codes.InvalidArgument {
+	if _, err := pb.NewRuleServiceClient(alice).ReleaseRules(t.Context(), release); status.Code(err) != codes.InvalidArgument {
 		t.Errorf("a key that is none: %v", err)
 	}
 }

@@ -12,7 +12,7 @@ import (
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
-	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 const (
@@ -23,12 +23,12 @@ const (
 )
 
 type rolloutService struct {
-	tidegatev1.UnimplementedRolloutServiceServer
+	pb.UnimplementedRolloutServiceServer
 	*Server
 }
 
 // GetTrial answers from this node's history, also without a leader.
-func (s *rolloutService) GetTrial(_ context.Context, req *tidegatev1.GetTrialRequest) (*tidegatev1.GetTrialResponse, error) {
+func (s *rolloutService) GetTrial(_ context.Context, req *pb.GetTrialRequest) (*pb.GetTrialResponse, error) {
 	v := &convert.Violations{}
 	if req.GetLimit() > MaxListed {
 		v.Add("limit", fmt.Sprintf("%d is too great", req.GetLimit()), fmt.Sprintf("ask for at most %d, and for the rest with offset", MaxListed))
@@ -70,19 +70,19 @@ func (s *rolloutService) GetTrial(_ context.Context, req *tidegatev1.GetTrialReq
 }
 
 // SetMode takes customers live, or back to observe mode.
-func (s *rolloutService) SetMode(ctx context.Context, req *tidegatev1.SetModeRequest) (*tidegatev1.SetModeResponse, error) {
-	const method = tidegatev1.RolloutService_SetMode_FullMethodName
-	return onLeader(ctx, s.Server, method, req, func(ctx context.Context) (*tidegatev1.SetModeResponse, error) {
+func (s *rolloutService) SetMode(ctx context.Context, req *pb.SetModeRequest) (*pb.SetModeResponse, error) {
+	const method = pb.RolloutService_SetMode_FullMethodName
+	return onLeader(ctx, s.Server, method, req, func(ctx context.Context) (*pb.SetModeResponse, error) {
 		order := &decide.SetModeRequest{Mode: inventory.DetectionMode(req.GetMode()), Customers: req.GetCustomers(), All: req.GetAll()}
 		out, err := s.carryOut(ctx, &convert.Violations{}, req, order)
 		if err != nil {
 			return nil, err
 		}
 		st := s.ctrl.State()
-		resp := &tidegatev1.SetModeResponse{Write: writeInfo(out), Text: out.Decision.Verdict.Reason.Text, Summary: s.deps.Collectors.Summary(st)}
+		resp := &pb.SetModeResponse{Write: writeInfo(out), Text: out.Decision.Verdict.Reason.Text, Summary: s.deps.Collectors.Summary(st)}
 		if s.deps.Collectors.Empty() {
 			const text = "No collector has reported, so this mode has no effect yet. It does not apply to other detectors, or to collectors that are too old to report."
-			resp.Summary.Warnings = append(resp.Summary.Warnings, &tidegatev1.Advice{Kind: "no_collector", Text: text})
+			resp.Summary.Warnings = append(resp.Summary.Warnings, &pb.Advice{Kind: "no_collector", Text: text})
 		}
 		if order.Mode == inventory.DetectionObserve {
 			resp.Running = s.automaticMitigations(st, order)

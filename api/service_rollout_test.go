@@ -6,20 +6,20 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/tidegate/tidegate/api/auth"
-	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 // TestGoingLive: a mode that is set through a follower reaches the collectors, and the leader enforces it for one that ignores it.
 func TestGoingLive(t *testing.T) {
 	l := newLab(t, "n1", "n2")
 	l.load()
-	rollout := tidegatev1.NewRolloutServiceClient(l.dial("n2", auth.Operator, "alice"))
+	rollout := pb.NewRolloutServiceClient(l.dial("n2", auth.Operator, "alice"))
 	conn := l.dial("n1", auth.Detector, "flows")
-	report := &tidegatev1.ReportCollectorRequest{Collector: &tidegatev1.Collector{Name: "paris", Started: timestamppb.Now()}, SentAt: timestamppb.Now()}
-	if _, err := tidegatev1.NewDetectionServiceClient(conn).ReportCollector(t.Context(), report); err != nil {
+	report := &pb.ReportCollectorRequest{Collector: &pb.Collector{Name: "paris", Started: timestamppb.Now()}, SentAt: timestamppb.Now()}
+	if _, err := pb.NewDetectionServiceClient(conn).ReportCollector(t.Context(), report); err != nil {
 		t.Fatal(err)
 	}
-	collector := tidegatev1.NewSignalServiceClient(conn)
+	collector := pb.NewSignalServiceClient(conn)
 	for _, step := range []struct {
 		name, mode, target string
 		running, active    int
@@ -28,17 +28,17 @@ func TestGoingLive(t *testing.T) {
 		{"live", "mitigate", "203.0.113.77", 0, 1},
 		{"back", "observe", "203.0.113.99", 1, 1},
 	} {
-		set, err := rollout.SetMode(t.Context(), &tidegatev1.SetModeRequest{RequestId: step.name, Reason: step.name, Mode: step.mode, All: true})
+		set, err := rollout.SetMode(t.Context(), &pb.SetModeRequest{RequestId: step.name, Reason: step.name, Mode: step.mode, All: true})
 		if err != nil || len(set.GetRunning()) != step.running {
 			t.Fatalf("%s: %v, %v", step.name, set, err)
 		}
-		targets, err := collector.ListTargets(t.Context(), &tidegatev1.ListTargetsRequest{})
+		targets, err := collector.ListTargets(t.Context(), &pb.ListTargetsRequest{})
 		if err != nil || targets.GetDetection().GetMode() != step.mode {
 			t.Errorf("%s: collectors get %v, %v", step.name, targets.GetDetection(), err)
 		}
-		signals := []*tidegatev1.Signal{signal(step.name, 1, tidegatev1.SignalKind_SIGNAL_KIND_START)}
+		signals := []*pb.Signal{signal(step.name, 1, pb.SignalKind_SIGNAL_KIND_START)}
 		signals[0].Targets = []string{step.target}
-		answer, err := collector.Report(t.Context(), &tidegatev1.ReportRequest{Signals: signals})
+		answer, err := collector.Report(t.Context(), &pb.ReportRequest{Signals: signals})
 		if err != nil || l.fake.State().ActiveCount() != step.active {
 			t.Errorf("%s: %v, %v", step.name, answer, err)
 		}
@@ -48,8 +48,8 @@ func TestGoingLive(t *testing.T) {
 func TestModeWithoutACollectorWarns(t *testing.T) {
 	l := newLab(t, "n1")
 	l.load()
-	rollout := tidegatev1.NewRolloutServiceClient(l.dial("n1", auth.Operator, "alice"))
-	set, err := rollout.SetMode(t.Context(), &tidegatev1.SetModeRequest{RequestId: "a", Reason: "test", Mode: "observe", All: true})
+	rollout := pb.NewRolloutServiceClient(l.dial("n1", auth.Operator, "alice"))
+	set, err := rollout.SetMode(t.Context(), &pb.SetModeRequest{RequestId: "a", Reason: "test", Mode: "observe", All: true})
 	warnings := set.GetSummary().GetWarnings()
 	if err != nil || len(warnings) != 1 || warnings[0].GetKind() != "no_collector" {
 		t.Errorf("%v, %v", set, err)

@@ -12,23 +12,23 @@ import (
 	"github.com/tidegate/tidegate/bgp/wanted"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
-	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 // noEvidence is what is known of what a router made of a rule.
 const noEvidence = "unknown: routers give no evidence over FlowSpec sessions"
 
 type ruleService struct {
-	tidegatev1.UnimplementedRuleServiceServer
+	pb.UnimplementedRuleServiceServer
 	*Server
 }
 
 // ListPeers shows every node's sessions.
-func (s *ruleService) ListPeers(ctx context.Context, _ *tidegatev1.ListPeersRequest) (*tidegatev1.ListPeersResponse, error) {
+func (s *ruleService) ListPeers(ctx context.Context, _ *pb.ListPeersRequest) (*pb.ListPeersResponse, error) {
 	nodes := s.askAll(ctx, wanted.Part{})
 	tellApart(nodes)
 	st := s.ctrl.State()
-	out := &tidegatev1.ListPeersResponse{Silent: silent(nodes), Read: s.readInfo(st), StillCarried: s.knownCarriers(nodes), CounterSources: counterSources(nodes)}
+	out := &pb.ListPeersResponse{Silent: silent(nodes), Read: s.readInfo(st), StillCarried: s.knownCarriers(nodes), CounterSources: counterSources(nodes)}
 	for _, n := range nodes {
 		if o := n.speaker.GetOut(); o != nil {
 			out.Out = append(out.Out, o)
@@ -45,7 +45,7 @@ func (s *ruleService) ListPeers(ctx context.Context, _ *tidegatev1.ListPeersRequ
 		// What a silent node's sessions do is not known; that it should have them is. A node that has not heard from a
 		// leader opens none.
 		for r := range st.Routers() {
-			out.Peers = append(out.Peers, &tidegatev1.Peer{
+			out.Peers = append(out.Peers, &pb.Peer{
 				Node: n.member.ID, Router: r.Name, Address: r.Address.String(), Asn: uint32(r.ASN), State: state,
 				Since: convert.TimeProto(n.since), LastError: why, Carries: r.Kind().String(),
 			})
@@ -55,11 +55,11 @@ func (s *ruleService) ListPeers(ctx context.Context, _ *tidegatev1.ListPeersRequ
 }
 
 // reflectors are the routers that pass rules on.
-func reflectors(st *policy.State) []*tidegatev1.Reflector {
-	var out []*tidegatev1.Reflector
+func reflectors(st *policy.State) []*pb.Reflector {
+	var out []*pb.Reflector
 	for r := range st.Routers() {
 		if r.Clients > 0 {
-			out = append(out, &tidegatev1.Reflector{Router: r.Name, Clients: uint32(r.Clients)})
+			out = append(out, &pb.Reflector{Router: r.Name, Clients: uint32(r.Clients)})
 		}
 	}
 	return out
@@ -69,8 +69,8 @@ func reflectors(st *policy.State) []*tidegatev1.Reflector {
 type onSession struct{ node, router string }
 
 // indexSessions sorts what the nodes said of their sessions by key, as far as it is in p: older nodes tell all.
-func indexSessions(nodes []nodeAnswer, p wanted.Part) map[flowspec.Key]map[onSession]*tidegatev1.RuleOnSession {
-	out := make(map[flowspec.Key]map[onSession]*tidegatev1.RuleOnSession)
+func indexSessions(nodes []nodeAnswer, p wanted.Part) map[flowspec.Key]map[onSession]*pb.RuleOnSession {
+	out := make(map[flowspec.Key]map[onSession]*pb.RuleOnSession)
 	for _, n := range nodes {
 		for _, r := range n.speaker.GetRules() {
 			raw, err := hex.DecodeString(r.GetKey())
@@ -82,7 +82,7 @@ func indexSessions(nodes []nodeAnswer, p wanted.Part) map[flowspec.Key]map[onSes
 				continue
 			}
 			if out[k] == nil {
-				out[k] = make(map[onSession]*tidegatev1.RuleOnSession)
+				out[k] = make(map[onSession]*pb.RuleOnSession)
 			}
 			out[k][onSession{n.member.ID, r.GetSession().GetRouter()}] = r.GetSession()
 		}
@@ -91,9 +91,9 @@ func indexSessions(nodes []nodeAnswer, p wanted.Part) map[flowspec.Key]map[onSes
 }
 
 // ruleProto is one rule on all sessions that should carry it; nil when the router that was asked for does not.
-func ruleProto(st *policy.State, k flowspec.Key, r *policy.RouteState, nodes []nodeAnswer, known map[onSession]*tidegatev1.RuleOnSession, router string) *tidegatev1.Rule {
+func ruleProto(st *policy.State, k flowspec.Key, r *policy.RouteState, nodes []nodeAnswer, known map[onSession]*pb.RuleOnSession, router string) *pb.Rule {
 	action := routeAction(st, k, r.Kind, router)
-	out := &tidegatev1.Rule{
+	out := &pb.Rule{
 		Rule: convert.RuleText(action, &r.Rule), Key: keyText(k), Med: ^uint32(0) - uint32(r.Changed), Expires: convert.TimeProto(r.Expires),
 		Kind: r.Kind.String(), Actions: convert.ActionTexts(action, &r.Rule),
 	}
@@ -135,17 +135,17 @@ func routeAction(st *policy.State, k flowspec.Key, kind wanted.Kind, router stri
 }
 
 // sessionRow is how far a rule is known to have come on one session.
-func sessionRow(n nodeAnswer, router string, known map[onSession]*tidegatev1.RuleOnSession) *tidegatev1.RuleOnSession {
-	row := &tidegatev1.RuleOnSession{Node: n.member.ID, Router: router}
+func sessionRow(n nodeAnswer, router string, known map[onSession]*pb.RuleOnSession) *pb.RuleOnSession {
+	row := &pb.RuleOnSession{Node: n.member.ID, Router: router}
 	if n.speaker == nil {
-		row.State, row.Since = tidegatev1.RuleState_RULE_STATE_UNKNOWN, convert.TimeProto(n.since)
+		row.State, row.Since = pb.RuleState_RULE_STATE_UNKNOWN, convert.TimeProto(n.since)
 		row.Detail = "the node does not answer: " + n.detail
 		return row
 	}
 	if r, ok := known[onSession{n.member.ID, router}]; ok {
 		return r
 	}
-	row.State = tidegatev1.RuleState_RULE_STATE_COMMITTED
+	row.State = pb.RuleState_RULE_STATE_COMMITTED
 	row.Detail = "the node's speaker has not received it yet"
 	if n.speaker.GetOut() != nil {
 		row.Detail = "not announced: the node is out at an operator's request"
@@ -157,8 +157,8 @@ func sessionRow(n nodeAnswer, router string, known map[onSession]*tidegatev1.Rul
 
 // leftovers are rules that nodes still announce although no mitigation asks for them any more: they are on their way
 // out, or the node is cut off from the others.
-func leftovers(sessions map[flowspec.Key]map[onSession]*tidegatev1.RuleOnSession, router string) []*tidegatev1.Rule {
-	var out []*tidegatev1.Rule
+func leftovers(sessions map[flowspec.Key]map[onSession]*pb.RuleOnSession, router string) []*pb.Rule {
+	var out []*pb.Rule
 	for k, rows := range sessions {
 		text, kind := "cannot be shown", wanted.FlowSpec
 		if p, of := wanted.UnicastPrefix(k); of != 0 {
@@ -166,7 +166,7 @@ func leftovers(sessions map[flowspec.Key]map[onSession]*tidegatev1.RuleOnSession
 		} else if m, err := k.Match(); err == nil {
 			text = m.String()
 		}
-		rule := &tidegatev1.Rule{Rule: text, Key: keyText(k), Kind: kind.String()}
+		rule := &pb.Rule{Rule: text, Key: keyText(k), Kind: kind.String()}
 		for _, row := range rows {
 			if router == "" || row.GetRouter() == router {
 				rule.Sessions = append(rule.Sessions, row)
@@ -175,12 +175,12 @@ func leftovers(sessions map[flowspec.Key]map[onSession]*tidegatev1.RuleOnSession
 		if len(rule.Sessions) == 0 {
 			continue
 		}
-		slices.SortFunc(rule.Sessions, func(a, b *tidegatev1.RuleOnSession) int {
+		slices.SortFunc(rule.Sessions, func(a, b *pb.RuleOnSession) int {
 			return cmp.Or(strings.Compare(a.GetRouter(), b.GetRouter()), strings.Compare(a.GetNode(), b.GetNode()))
 		})
 		out = append(out, rule)
 	}
-	slices.SortFunc(out, func(a, b *tidegatev1.Rule) int { return strings.Compare(a.GetKey(), b.GetKey()) })
+	slices.SortFunc(out, func(a, b *pb.Rule) int { return strings.Compare(a.GetKey(), b.GetKey()) })
 	return out
 }
 

@@ -17,7 +17,7 @@ import (
 	"github.com/tidegate/tidegate/controller"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/inventory"
-	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 // rowsAtOnce is how many sessions of rules are looked at for one page.
@@ -34,7 +34,7 @@ type ruleQuery struct {
 }
 
 // ListRules shows rules, and how far they have come on every session: a page of them, or all if nothing is said of pages.
-func (s *ruleService) ListRules(ctx context.Context, req *tidegatev1.ListRulesRequest) (*tidegatev1.ListRulesResponse, error) {
+func (s *ruleService) ListRules(ctx context.Context, req *pb.ListRulesRequest) (*pb.ListRulesResponse, error) {
 	q, err := s.ruleQuery(req)
 	if err != nil {
 		return nil, err
@@ -45,7 +45,7 @@ func (s *ruleService) ListRules(ctx context.Context, req *tidegatev1.ListRulesRe
 	return s.allRules(ctx, &q)
 }
 
-func (s *ruleService) ruleQuery(req *tidegatev1.ListRulesRequest) (ruleQuery, error) {
+func (s *ruleService) ruleQuery(req *pb.ListRulesRequest) (ruleQuery, error) {
 	q := ruleQuery{router: req.GetRouter(), most: int(req.GetMostRouters())}
 	if q.most == 0 {
 		q.most = math.MaxInt
@@ -142,7 +142,7 @@ func (q *ruleQuery) part(st *policy.State, size, nodes int) wanted.Part {
 }
 
 // rulePage shows the next rules, size of them at most.
-func (s *ruleService) rulePage(ctx context.Context, q *ruleQuery, size int) (*tidegatev1.ListRulesResponse, error) {
+func (s *ruleService) rulePage(ctx context.Context, q *ruleQuery, size int) (*pb.ListRulesResponse, error) {
 	size = min(size, max(1, rowsAtOnce/max(1, s.evidence.Len()))) // polled clients of reflectors have rows, but no documents
 	part := q.part(s.ctrl.State(), size, len(s.ctrl.Members()))
 	nodes := s.askAll(ctx, part)
@@ -152,7 +152,7 @@ func (s *ruleService) rulePage(ctx context.Context, q *ruleQuery, size int) (*ti
 		}
 	}
 	st := s.ctrl.State() // as new as the answers
-	out := &tidegatev1.ListRulesResponse{
+	out := &pb.ListRulesResponse{
 		Silent: silent(nodes), Read: s.readInfo(st), StillCarried: s.knownCarriers(nodes), NextPageToken: keyText(part.Until),
 		Reflectors: reflectors(st),
 	}
@@ -189,7 +189,7 @@ func (s *ruleService) rulePage(ctx context.Context, q *ruleQuery, size int) (*ti
 }
 
 // summarise puts summaries in the place of what grows with the routers.
-func summarise(st *policy.State, rule *tidegatev1.Rule) {
+func summarise(st *policy.State, rule *pb.Rule) {
 	rule.Summaries = summaries(st, rule.GetSessions())
 	if rule.GetRouterEvidence() != noEvidence {
 		var words []string
@@ -210,10 +210,10 @@ func summarise(st *policy.State, rule *tidegatev1.Rule) {
 }
 
 // evidenceStates are all, the best first.
-func evidenceStates() []tidegatev1.EvidenceState {
-	var out []tidegatev1.EvidenceState
-	for n := range tidegatev1.EvidenceState_name {
-		out = append(out, tidegatev1.EvidenceState(n))
+func evidenceStates() []pb.EvidenceState {
+	var out []pb.EvidenceState
+	for n := range pb.EvidenceState_name {
+		out = append(out, pb.EvidenceState(n))
 	}
 	slices.Sort(out)
 	slices.Reverse(out)
@@ -245,14 +245,14 @@ func (q *ruleQuery) fits(st *policy.State, nodes []controller.Member) bool {
 }
 
 // allRules shows all rules in one answer, for programs that know nothing of pages.
-func (s *ruleService) allRules(ctx context.Context, q *ruleQuery) (*tidegatev1.ListRulesResponse, error) {
+func (s *ruleService) allRules(ctx context.Context, q *ruleQuery) (*pb.ListRulesResponse, error) {
 	tooMany := func() error {
 		return answerTooLarge(fmt.Sprintf("%d rules with all of their sessions", s.ctrl.State().RuleCount()), "page_size, or for one mitigation, customer or router")
 	}
 	if !q.fits(s.ctrl.State(), s.ctrl.Members()) {
 		return nil, tooMany()
 	}
-	var out *tidegatev1.ListRulesResponse
+	var out *pb.ListRulesResponse
 	octets := 0
 	for {
 		page, err := s.rulePage(ctx, q, MaxPage)

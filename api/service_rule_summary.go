@@ -4,7 +4,7 @@ import (
 	"slices"
 
 	"github.com/tidegate/tidegate/policy"
-	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 // namedRouters is how many routers a summary names.
@@ -12,13 +12,13 @@ const namedRouters = 8
 
 // summaries puts the sessions of one rule together that are in the same state for the same reason: first the nodes of each router, whose
 // sessions follow each other, then the routers.
-func summaries(st *policy.State, sessions []*tidegatev1.RuleOnSession) []*tidegatev1.SessionSummary {
-	var each, out []*tidegatev1.SessionSummary
-	same := func(a, b *tidegatev1.SessionSummary) bool {
+func summaries(st *policy.State, sessions []*pb.RuleOnSession) []*pb.SessionSummary {
+	var each, out []*pb.SessionSummary
+	same := func(a, b *pb.SessionSummary) bool {
 		return a.GetState() == b.GetState() && a.GetDetail() == b.GetDetail()
 	}
 	for _, s := range sessions {
-		one := &tidegatev1.SessionSummary{State: s.GetState(), Detail: s.GetDetail(), Routers: []string{s.GetRouter()}, RouterCount: 1}
+		one := &pb.SessionSummary{State: s.GetState(), Detail: s.GetDetail(), Routers: []string{s.GetRouter()}, RouterCount: 1}
 		i := len(each) - 1
 		for i >= 0 && each[i].GetRouters()[0] == s.GetRouter() && !same(each[i], one) {
 			i--
@@ -29,7 +29,7 @@ func summaries(st *policy.State, sessions []*tidegatev1.RuleOnSession) []*tidega
 		each[i].Nodes = append(each[i].Nodes, s.GetNode())
 	}
 	for _, one := range each {
-		i := slices.IndexFunc(out, func(o *tidegatev1.SessionSummary) bool {
+		i := slices.IndexFunc(out, func(o *pb.SessionSummary) bool {
 			return same(o, one) && slices.Equal(o.GetNodes(), one.GetNodes())
 		})
 		if i < 0 {

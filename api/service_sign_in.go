@@ -10,7 +10,7 @@ import (
 	"github.com/tidegate/tidegate/api/auth"
 	"github.com/tidegate/tidegate/api/internal/convert"
 	"github.com/tidegate/tidegate/policy/decide"
-	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 // Links makes links that sign somebody in to the pages of this node.
@@ -20,12 +20,12 @@ type Links interface {
 }
 
 type deskService struct {
-	tidegatev1.UnimplementedDeskServiceServer
+	pb.UnimplementedDeskServiceServer
 	*Server
 }
 
 // CreateLink makes a link for the caller. It leads to this node, whose memory knows it, so another one cannot answer.
-func (s *deskService) CreateLink(ctx context.Context, _ *tidegatev1.CreateLinkRequest) (*tidegatev1.CreateLinkResponse, error) {
+func (s *deskService) CreateLink(ctx context.Context, _ *pb.CreateLinkRequest) (*pb.CreateLinkResponse, error) {
 	c, err := caller(ctx)
 	if err != nil {
 		return nil, err
@@ -37,16 +37,16 @@ func (s *deskService) CreateLink(ctx context.Context, _ *tidegatev1.CreateLinkRe
 		return nil, WithReason(codes.FailedPrecondition, ReasonNoProof, "a link is for whoever shows this node a certificate or a token: ask the node itself").Err()
 	}
 	url, expires := s.deps.Links.Link(c.Identity, auth.PeerCertificate(ctx))
-	return &tidegatev1.CreateLinkResponse{Url: url, Expires: timestamppb.New(expires)}, nil
+	return &pb.CreateLinkResponse{Url: url, Expires: timestamppb.New(expires)}, nil
 }
 
 // RevokeSignIns signs somebody out on all nodes.
-func (s *deskService) RevokeSignIns(ctx context.Context, req *tidegatev1.RevokeSignInsRequest) (*tidegatev1.RevokeSignInsResponse, error) {
-	return onLeader(ctx, s.Server, tidegatev1.DeskService_RevokeSignIns_FullMethodName, req, func(ctx context.Context) (*tidegatev1.RevokeSignInsResponse, error) {
+func (s *deskService) RevokeSignIns(ctx context.Context, req *pb.RevokeSignInsRequest) (*pb.RevokeSignInsResponse, error) {
+	return onLeader(ctx, s.Server, pb.DeskService_RevokeSignIns_FullMethodName, req, func(ctx context.Context) (*pb.RevokeSignInsResponse, error) {
 		out, err := s.carryOut(ctx, &convert.Violations{}, req, &decide.RevokeSignInsRequest{Name: req.GetName()})
 		if err != nil {
 			return nil, err
 		}
-		return &tidegatev1.RevokeSignInsResponse{Write: writeInfo(out), Text: out.Decision.Verdict.Reason.Text}, nil
+		return &pb.RevokeSignInsResponse{Write: writeInfo(out), Text: out.Decision.Verdict.Reason.Text}, nil
 	})
 }

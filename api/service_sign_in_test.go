@@ -12,7 +12,7 @@ import (
 
 	"github.com/tidegate/tidegate/api"
 	"github.com/tidegate/tidegate/api/auth"
-	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 // links says in a link who asked which node, and whether the proof ends by itself.
@@ -40,22 +40,22 @@ func TestCreateLink(t *testing.T) {
 	got := map[string]string{}
 	for _, row := range []struct {
 		name string
-		call func() (*tidegatev1.CreateLinkResponse, error)
+		call func() (*pb.CreateLinkResponse, error)
 	}{
-		{"leader", func() (*tidegatev1.CreateLinkResponse, error) {
-			return tidegatev1.NewDeskServiceClient(l.dial("n1", auth.Operator, "alice")).CreateLink(t.Context(), &tidegatev1.CreateLinkRequest{})
+		{"leader", func() (*pb.CreateLinkResponse, error) {
+			return pb.NewDeskServiceClient(l.dial("n1", auth.Operator, "alice")).CreateLink(t.Context(), &pb.CreateLinkRequest{})
 		}},
-		{"follower", func() (*tidegatev1.CreateLinkResponse, error) {
-			return tidegatev1.NewDeskServiceClient(l.dial("n2", auth.Customer, "uni-a/bob")).CreateLink(t.Context(), &tidegatev1.CreateLinkRequest{})
+		{"follower", func() (*pb.CreateLinkResponse, error) {
+			return pb.NewDeskServiceClient(l.dial("n2", auth.Customer, "uni-a/bob")).CreateLink(t.Context(), &pb.CreateLinkRequest{})
 		}},
-		{"token", func() (*tidegatev1.CreateLinkResponse, error) {
-			return tidegatev1.NewDeskServiceClient(l.bare("n2", token)).CreateLink(t.Context(), &tidegatev1.CreateLinkRequest{})
+		{"token", func() (*pb.CreateLinkResponse, error) {
+			return pb.NewDeskServiceClient(l.bare("n2", token)).CreateLink(t.Context(), &pb.CreateLinkRequest{})
 		}},
-		{"somebody who is signed in", func() (*tidegatev1.CreateLinkResponse, error) {
-			return tidegatev1.NewDeskServiceClient(inside).CreateLink(t.Context(), &tidegatev1.CreateLinkRequest{})
+		{"somebody who is signed in", func() (*pb.CreateLinkResponse, error) {
+			return pb.NewDeskServiceClient(inside).CreateLink(t.Context(), &pb.CreateLinkRequest{})
 		}},
-		{"forwarded", func() (*tidegatev1.CreateLinkResponse, error) {
-			return tidegatev1.NewDeskServiceClient(l.dial("n2", auth.Operator, "alice")).CreateLink(linearizable, &tidegatev1.CreateLinkRequest{})
+		{"forwarded", func() (*pb.CreateLinkResponse, error) {
+			return pb.NewDeskServiceClient(l.dial("n2", auth.Operator, "alice")).CreateLink(linearizable, &pb.CreateLinkRequest{})
 		}},
 	} {
 		r, err := row.call()
@@ -75,7 +75,7 @@ func TestCreateLink(t *testing.T) {
 func TestVouchFor(t *testing.T) {
 	l := newLab(t, "n1", "n2")
 	l.load()
-	dial := func(id auth.Identity) tidegatev1.MitigationServiceClient {
+	dial := func(id auth.Identity) pb.MitigationServiceClient {
 		who, err := auth.VouchFor(id)
 		if err != nil {
 			t.Fatal(err)
@@ -85,9 +85,9 @@ func TestVouchFor(t *testing.T) {
 			t.Fatal(err)
 		}
 		t.Cleanup(func() { _ = conn.Close() })
-		return tidegatev1.NewMitigationServiceClient(conn)
+		return pb.NewMitigationServiceClient(conn)
 	}
-	start := &tidegatev1.StartRequest{RequestId: "a", Reason: "test", Targets: []string{"203.0.113.9"}, Match: "proto udp", Action: &tidegatev1.Action{Discard: true}}
+	start := &pb.StartRequest{RequestId: "a", Reason: "test", Targets: []string{"203.0.113.9"}, Match: "proto udp", Action: &pb.Action{Discard: true}}
 	r, err := dial(auth.Identity{Role: auth.Operator, Name: "alice", Account: "a1"}).Start(t.Context(), start)
 	if by := r.GetMitigation().GetBy(); err != nil || by != "operator/alice;account=a1" {
 		t.Errorf("started by %q, %v", by, err)
@@ -97,11 +97,11 @@ func TestVouchFor(t *testing.T) {
 	}
 	l.token("eyes", "viewer")
 	eyes := dial(auth.Identity{Role: auth.Viewer, Name: "eyes", Token: "eyes"})
-	if _, err := eyes.List(t.Context(), &tidegatev1.ListRequest{}); err != nil {
+	if _, err := eyes.List(t.Context(), &pb.ListRequest{}); err != nil {
 		t.Errorf("with a token: %v", err)
 	}
 	l.revoke("eyes")
-	if _, err := eyes.List(t.Context(), &tidegatev1.ListRequest{}); status.Code(err) != codes.Unauthenticated {
+	if _, err := eyes.List(t.Context(), &pb.ListRequest{}); status.Code(err) != codes.Unauthenticated {
 		t.Errorf("with a token that was revoked: %v", err)
 	}
 	for _, id := range []auth.Identity{
@@ -124,12 +124,12 @@ func TestVouchFor(t *testing.T) {
 func TestRevokeSignIns(t *testing.T) {
 	l := newLab(t, "n1", "n2")
 	l.load()
-	desk := tidegatev1.NewDeskServiceClient(l.dial("n2", auth.Admin, "root"))
-	r, err := desk.RevokeSignIns(t.Context(), &tidegatev1.RevokeSignInsRequest{RequestId: "a", Reason: "left", Name: "alice"})
+	desk := pb.NewDeskServiceClient(l.dial("n2", auth.Admin, "root"))
+	r, err := desk.RevokeSignIns(t.Context(), &pb.RevokeSignInsRequest{RequestId: "a", Reason: "left", Name: "alice"})
 	if err != nil || l.fake.State().SignInsRevoked("operator/alice;account=x") == 0 || r.GetText() == "" {
 		t.Errorf("%v, %v", r, err)
 	}
-	_, err = desk.RevokeSignIns(t.Context(), &tidegatev1.RevokeSignInsRequest{RequestId: "b", Reason: "left", Name: "a b"})
+	_, err = desk.RevokeSignIns(t.Context(), &pb.RevokeSignInsRequest{RequestId: "b", Reason: "left", Name: "a b"})
 	if f := api.FieldViolations(err); len(f) != 1 || f[0].GetField() != "name" {
 		t.Errorf("a name that is none: %v", err)
 	}

@@ -17,26 +17,26 @@ import (
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/reason"
-	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 type signalService struct {
-	tidegatev1.UnimplementedSignalServiceServer
+	pb.UnimplementedSignalServiceServer
 	*Server
 }
 
 // Report judges a batch.
-func (s *signalService) Report(ctx context.Context, req *tidegatev1.ReportRequest) (*tidegatev1.ReportResponse, error) {
+func (s *signalService) Report(ctx context.Context, req *pb.ReportRequest) (*pb.ReportResponse, error) {
 	verdicts, err := s.judge(ctx, req.GetSignals())
 	if err != nil {
 		return nil, err
 	}
-	return &tidegatev1.ReportResponse{Verdicts: verdicts}, nil
+	return &pb.ReportResponse{Verdicts: verdicts}, nil
 }
 
 // judge answers every signal of a batch. Its errors end a stream, so there are few: a batch that is too long, a
 // caller who is not allowed, a call that its maker gave up.
-func (s *signalService) judge(ctx context.Context, in []*tidegatev1.Signal) ([]*tidegatev1.Verdict, error) {
+func (s *signalService) judge(ctx context.Context, in []*pb.Signal) ([]*pb.Verdict, error) {
 	by, err := caller(ctx)
 	if err != nil {
 		return nil, err
@@ -49,7 +49,7 @@ func (s *signalService) judge(ctx context.Context, in []*tidegatev1.Signal) ([]*
 	if len(in) == 0 {
 		return nil, nil
 	}
-	out := make([]*tidegatev1.Verdict, len(in))
+	out := make([]*pb.Verdict, len(in))
 	good, at := s.parse(by, in, out)
 	end := s.waitsUntil(ctx)
 	err = s.decide(ctx, by, in, good, at, out)
@@ -76,7 +76,7 @@ func (s *signalService) judge(ctx context.Context, in []*tidegatev1.Signal) ([]*
 }
 
 // parse reads signals. Those that are malformed are answered in out; good are the others, at their places in the batch.
-func (s *signalService) parse(by auth.Caller, in []*tidegatev1.Signal, out []*tidegatev1.Verdict) (good []attack.Signal, at []int) {
+func (s *signalService) parse(by auth.Caller, in []*pb.Signal, out []*pb.Verdict) (good []attack.Signal, at []int) {
 	good, at = make([]attack.Signal, 0, len(in)), make([]int, 0, len(in))
 	for i, p := range in {
 		v := &convert.Violations{}
@@ -92,7 +92,7 @@ func (s *signalService) parse(by auth.Caller, in []*tidegatev1.Signal, out []*ti
 }
 
 // decide has the good signals judged, here or at the leader, and puts the verdicts in their places.
-func (s *signalService) decide(ctx context.Context, by auth.Caller, in []*tidegatev1.Signal, good []attack.Signal, at []int, out []*tidegatev1.Verdict) error {
+func (s *signalService) decide(ctx context.Context, by auth.Caller, in []*pb.Signal, good []attack.Signal, at []int, out []*pb.Verdict) error {
 	if len(good) == 0 {
 		return nil
 	}
@@ -112,7 +112,7 @@ func (s *signalService) decide(ctx context.Context, by auth.Caller, in []*tidega
 	if len(verdicts) != len(good) {
 		return fmt.Errorf("cannot answer %d signals with %d verdicts", len(good), len(verdicts))
 	}
-	said := make([]*tidegatev1.Verdict, len(verdicts))
+	said := make([]*pb.Verdict, len(verdicts))
 	for i, v := range verdicts {
 		said[i] = convert.VerdictProto(v)
 		said[i].ContradictedSignatures = s.contradicted(&good[i], in[at[i]], v)
@@ -135,13 +135,13 @@ func (s *signalService) refineAndReport(ctx context.Context, by policy.Principal
 }
 
 // decideThere has the leader judge the signals at the given places.
-func (s *signalService) decideThere(ctx context.Context, to *controller.NotLeaderError, in []*tidegatev1.Signal, at []int, out []*tidegatev1.Verdict) error {
-	req := &tidegatev1.ReportRequest{Signals: make([]*tidegatev1.Signal, len(at))}
+func (s *signalService) decideThere(ctx context.Context, to *controller.NotLeaderError, in []*pb.Signal, at []int, out []*pb.Verdict) error {
+	req := &pb.ReportRequest{Signals: make([]*pb.Signal, len(at))}
 	for i, j := range at {
 		req.Signals[i] = in[j]
 	}
-	resp := &tidegatev1.ReportResponse{}
-	if err := s.forward(ctx, to, tidegatev1.SignalService_Report_FullMethodName, req, resp); err != nil {
+	resp := &pb.ReportResponse{}
+	if err := s.forward(ctx, to, pb.SignalService_Report_FullMethodName, req, resp); err != nil {
 		return err
 	}
 	if len(resp.GetVerdicts()) != len(at) {
@@ -195,7 +195,7 @@ func endsStream(ctx context.Context, err error) bool {
 
 // retry answers the signals at the given places with: again, later. They were perhaps judged; sending them again is
 // safe, because (source, attack_id, seq) tells.
-func (s *signalService) retry(ctx context.Context, err error, at []int, out []*tidegatev1.Verdict) {
+func (s *signalService) retry(ctx context.Context, err error, at []int, out []*pb.Verdict) {
 	st, known := statusOf(err)
 	text, code := st.Message(), ErrorReason(st.Err())
 	if !known {
@@ -212,27 +212,27 @@ func (s *signalService) retry(ctx context.Context, err error, at []int, out []*t
 		after = againAfter
 	}
 	for _, i := range at {
-		out[i] = &tidegatev1.Verdict{
-			Kind: tidegatev1.VerdictKind_VERDICT_KIND_RETRY, Code: code, Text: text, RetryAfter: convert.DurationProto(after),
+		out[i] = &pb.Verdict{
+			Kind: pb.VerdictKind_VERDICT_KIND_RETRY, Code: code, Text: text, RetryAfter: convert.DurationProto(after),
 		}
 	}
 }
 
-func verdictLabel(k tidegatev1.VerdictKind) string {
+func verdictLabel(k pb.VerdictKind) string {
 	switch k {
-	case tidegatev1.VerdictKind_VERDICT_KIND_MITIGATED:
+	case pb.VerdictKind_VERDICT_KIND_MITIGATED:
 		return "mitigated"
-	case tidegatev1.VerdictKind_VERDICT_KIND_MERGED:
+	case pb.VerdictKind_VERDICT_KIND_MERGED:
 		return "merged"
-	case tidegatev1.VerdictKind_VERDICT_KIND_OBSERVED:
+	case pb.VerdictKind_VERDICT_KIND_OBSERVED:
 		return "observed"
-	case tidegatev1.VerdictKind_VERDICT_KIND_ENDED:
+	case pb.VerdictKind_VERDICT_KIND_ENDED:
 		return "ended"
-	case tidegatev1.VerdictKind_VERDICT_KIND_REFUSED:
+	case pb.VerdictKind_VERDICT_KIND_REFUSED:
 		return "refused"
-	case tidegatev1.VerdictKind_VERDICT_KIND_RETRY:
+	case pb.VerdictKind_VERDICT_KIND_RETRY:
 		return "retry"
-	case tidegatev1.VerdictKind_VERDICT_KIND_PENDING:
+	case pb.VerdictKind_VERDICT_KIND_PENDING:
 		return "pending"
 	default:
 		return "unknown"
@@ -240,7 +240,7 @@ func verdictLabel(k tidegatev1.VerdictKind) string {
 }
 
 // Preview judges one signal and changes nothing.
-func (s *signalService) Preview(ctx context.Context, req *tidegatev1.SignalServicePreviewRequest) (*tidegatev1.SignalServicePreviewResponse, error) {
+func (s *signalService) Preview(ctx context.Context, req *pb.SignalServicePreviewRequest) (*pb.SignalServicePreviewResponse, error) {
 	by, err := caller(ctx)
 	if err != nil {
 		return nil, err
@@ -261,8 +261,8 @@ func (s *signalService) Preview(ctx context.Context, req *tidegatev1.SignalServi
 	if err := v.Err(); err != nil {
 		return nil, err
 	}
-	const method = tidegatev1.SignalService_Preview_FullMethodName
-	return onLeaderFirst(ctx, s.Server, method, req, func(ctx context.Context) (*tidegatev1.SignalServicePreviewResponse, error) {
+	const method = pb.SignalService_Preview_FullMethodName
+	return onLeaderFirst(ctx, s.Server, method, req, func(ctx context.Context) (*pb.SignalServicePreviewResponse, error) {
 		if m := s.limited(ctx, by.Principal(), &sig); m != nil {
 			s.estimate(ctx, m, &sig)
 		}
@@ -274,7 +274,7 @@ func (s *signalService) Preview(ctx context.Context, req *tidegatev1.SignalServi
 			return nil, refusal(d)
 		}
 		st := s.ctrl.State()
-		out := &tidegatev1.SignalServicePreviewResponse{Verdict: convert.VerdictProto(d.Verdict), Read: s.readInfoAt(st, index)}
+		out := &pb.SignalServicePreviewResponse{Verdict: convert.VerdictProto(d.Verdict), Read: s.readInfoAt(st, index)}
 		if sig.Drill {
 			// An exercise wants to know the rules too, not only in words. Preview changes nothing, marked or not.
 			meant := sig
@@ -292,16 +292,16 @@ func (s *signalService) Preview(ctx context.Context, req *tidegatev1.SignalServi
 }
 
 // readInfoAt is readInfo with the index that the controller states.
-func (s *Server) readInfoAt(st *policy.State, index policy.Index) *tidegatev1.ReadInfo {
+func (s *Server) readInfoAt(st *policy.State, index policy.Index) *pb.ReadInfo {
 	info := s.readInfo(st)
 	info.Index = uint64(index)
 	return info
 }
 
 // MalformedVerdict answers a signal that cannot be read.
-func MalformedVerdict(list []reason.Violation) *tidegatev1.Verdict {
-	return &tidegatev1.Verdict{
-		Kind:       tidegatev1.VerdictKind_VERDICT_KIND_REFUSED,
+func MalformedVerdict(list []reason.Violation) *pb.Verdict {
+	return &pb.Verdict{
+		Kind:       pb.VerdictKind_VERDICT_KIND_REFUSED,
 		Code:       string(reason.Malformed),
 		Text:       reason.Sentence(list),
 		Violations: convert.ViolationsProto(list),

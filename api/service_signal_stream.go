@@ -9,11 +9,11 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/proto"
 
-	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 // signalStream is the stream of a detector.
-type signalStream = grpc.BidiStreamingServer[tidegatev1.StreamSignalsRequest, tidegatev1.StreamSignalsResponse]
+type signalStream = grpc.BidiStreamingServer[pb.StreamSignalsRequest, pb.StreamSignalsResponse]
 
 // StreamSignals answers batch after batch; the end of an attack never overtakes its start. Batches that wait are judged as one:
 // a detector that sends each signal by itself is then not held to one signal for each entry of the log.
@@ -32,7 +32,7 @@ func (s *signalService) StreamSignals(stream signalStream) error {
 		if err != nil {
 			return err
 		}
-		var signals []*tidegatev1.Signal
+		var signals []*pb.Signal
 		for _, b := range batches {
 			signals = append(signals, b.GetSignals()...)
 		}
@@ -42,7 +42,7 @@ func (s *signalService) StreamSignals(stream signalStream) error {
 		}
 		for _, b := range batches {
 			n := len(b.GetSignals())
-			if err := stream.Send(&tidegatev1.StreamSignalsResponse{BatchId: b.GetBatchId(), Verdicts: verdicts[:n]}); err != nil {
+			if err := stream.Send(&pb.StreamSignalsResponse{BatchId: b.GetBatchId(), Verdicts: verdicts[:n]}); err != nil {
 				return err
 			}
 			verdicts = verdicts[n:]
@@ -59,7 +59,7 @@ type readAhead struct {
 }
 
 type waitingBatch struct {
-	*tidegatev1.StreamSignalsRequest
+	*pb.StreamSignalsRequest
 	weight int64 // in signals
 }
 
@@ -71,7 +71,7 @@ func newReadAhead() *readAhead {
 }
 
 // read reads until recv fails or ctx is done.
-func (r *readAhead) read(ctx context.Context, recv func() (*tidegatev1.StreamSignalsRequest, error)) {
+func (r *readAhead) read(ctx context.Context, recv func() (*pb.StreamSignalsRequest, error)) {
 	defer close(r.batches)
 	for {
 		var b waitingBatch

@@ -11,30 +11,30 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/tidegate/tidegate/integration/faketime"
-	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 // TestReadAhead: batches that wait are taken together and in order, as long as they make no more than one batch.
 func TestReadAhead(t *testing.T) {
-	of := func(signals int) *tidegatev1.StreamSignalsRequest {
-		return &tidegatev1.StreamSignalsRequest{Signals: slices.Repeat([]*tidegatev1.Signal{{}}, signals)}
+	of := func(signals int) *pb.StreamSignalsRequest {
+		return &pb.StreamSignalsRequest{Signals: slices.Repeat([]*pb.Signal{{}}, signals)}
 	}
-	large := &tidegatev1.StreamSignalsRequest{Signals: []*tidegatev1.Signal{{AttackId: strings.Repeat("x", MaxBatch*signalOctets)}}}
+	large := &pb.StreamSignalsRequest{Signals: []*pb.Signal{{AttackId: strings.Repeat("x", MaxBatch*signalOctets)}}}
 	rows := []struct {
 		name string
-		sent []*tidegatev1.StreamSignalsRequest
+		sent []*pb.StreamSignalsRequest
 		want [][]int // signals of each batch, as they are taken
 	}{
-		{"small ones", []*tidegatev1.StreamSignalsRequest{of(1), of(0), of(2)}, [][]int{{1, 0, 2}}},
-		{"more than a batch", []*tidegatev1.StreamSignalsRequest{of(600), of(400), of(1)}, [][]int{{600, 400}, {1}}},
-		{"one that is too long is alone", []*tidegatev1.StreamSignalsRequest{of(1), of(MaxBatch + 1), of(0)}, [][]int{{1}, {MaxBatch + 1}, {0}}},
-		{"so is one of many octets", []*tidegatev1.StreamSignalsRequest{large, large}, [][]int{{1}, {1}}},
+		{"small ones", []*pb.StreamSignalsRequest{of(1), of(0), of(2)}, [][]int{{1, 0, 2}}},
+		{"more than a batch", []*pb.StreamSignalsRequest{of(600), of(400), of(1)}, [][]int{{600, 400}, {1}}},
+		{"one that is too long is alone", []*pb.StreamSignalsRequest{of(1), of(MaxBatch + 1), of(0)}, [][]int{{1}, {MaxBatch + 1}, {0}}},
+		{"so is one of many octets", []*pb.StreamSignalsRequest{large, large}, [][]int{{1}, {1}}},
 	}
 	for _, row := range rows {
 		t.Run(row.name, func(t *testing.T) {
 			faketime.Test(t, func(t *testing.T) {
 				ahead, left := newReadAhead(), row.sent
-				go ahead.read(t.Context(), func() (next *tidegatev1.StreamSignalsRequest, _ error) {
+				go ahead.read(t.Context(), func() (next *pb.StreamSignalsRequest, _ error) {
 					if len(left) == 0 {
 						return nil, io.EOF
 					}

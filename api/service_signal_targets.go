@@ -8,19 +8,19 @@ import (
 
 	"github.com/tidegate/tidegate/api/internal/convert"
 	"github.com/tidegate/tidegate/bgp/wanted"
-	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 // ListTargets returns a page of what the calling detector needs to know.
-func (s *signalService) ListTargets(ctx context.Context, req *tidegatev1.ListTargetsRequest) (*tidegatev1.ListTargetsResponse, error) {
+func (s *signalService) ListTargets(ctx context.Context, req *pb.ListTargetsRequest) (*pb.ListTargetsResponse, error) {
 	by, err := caller(ctx)
 	if err != nil {
 		return nil, err
 	}
 	if req.GetTransitsOnly() {
-		const method = tidegatev1.SignalService_ListTargets_FullMethodName
-		return onLeaderFirst(ctx, s.Server, method, req, func(context.Context) (*tidegatev1.ListTargetsResponse, error) {
-			return &tidegatev1.ListTargetsResponse{Transits: s.transitLoads(s.ctrl.State())}, nil
+		const method = pb.SignalService_ListTargets_FullMethodName
+		return onLeaderFirst(ctx, s.Server, method, req, func(context.Context) (*pb.ListTargetsResponse, error) {
+			return &pb.ListTargetsResponse{Transits: s.transitLoads(s.ctrl.State())}, nil
 		})
 	}
 	if behind := s.ctrl.Status().Behind; behind != "" { // also collectors that do not know the field stale then ask the next node

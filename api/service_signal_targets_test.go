@@ -10,44 +10,44 @@ import (
 
 	"github.com/tidegate/tidegate/api/auth"
 	"github.com/tidegate/tidegate/policy"
-	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 func TestDetectionSettings(t *testing.T) {
 	l := newLab(t, "n1")
-	inventory := tidegatev1.NewInventoryServiceClient(l.dial("n1", auth.Admin, "root"))
-	apply := func(id string, settings *tidegatev1.DetectionSettings) error {
-		customer := &tidegatev1.Customer{Id: "lab", Name: "Lab", Official: []string{"198.18.0.0/24"}, Detection: settings}
-		_, err := inventory.Apply(t.Context(), &tidegatev1.ApplyRequest{RequestId: id, Reason: "test", Documents: []*tidegatev1.Document{
-			{Document: &tidegatev1.Document_Customer{Customer: customer}},
-			{Document: &tidegatev1.Document_Detector{Detector: &tidegatev1.Detector{Name: "flows", Detection: settings}}},
+	inventory := pb.NewInventoryServiceClient(l.dial("n1", auth.Admin, "root"))
+	apply := func(id string, settings *pb.DetectionSettings) error {
+		customer := &pb.Customer{Id: "lab", Name: "Lab", Official: []string{"198.18.0.0/24"}, Detection: settings}
+		_, err := inventory.Apply(t.Context(), &pb.ApplyRequest{RequestId: id, Reason: "test", Documents: []*pb.Document{
+			{Document: &pb.Document_Customer{Customer: customer}},
+			{Document: &pb.Document_Detector{Detector: &pb.Detector{Name: "flows", Detection: settings}}},
 		}})
 		return err
 	}
-	good := &tidegatev1.DetectionSettings{Mode: "observe", MinRate: "200Mbps", MinPackets: "50kpps", Trusted: []string{"198.51.100.0/24"}}
+	good := &pb.DetectionSettings{Mode: "observe", MinRate: "200Mbps", MinPackets: "50kpps", Trusted: []string{"198.51.100.0/24"}}
 	if err := apply("early", good); err == nil {
 		t.Error("settings are stored below level 5")
 	}
 	if err := l.fake.Put(&policy.PutLevel{Level: policy.LevelMax}); err != nil {
 		t.Fatal(err)
 	}
-	for name, bad := range map[string]*tidegatev1.DetectionSettings{
+	for name, bad := range map[string]*pb.DetectionSettings{
 		"mode": {Mode: "off"}, "min_rate": {MinRate: "200bps"}, "min_packets": {MinPackets: "5Mbps"}, "trusted": {Trusted: []string{"0.0.0.0/0"}},
 	} {
 		if err := apply(name, bad); status.Code(err) != codes.InvalidArgument || !strings.Contains(err.Error(), "detection."+name) {
 			t.Errorf("a bad %s: %v", name, err)
 		}
 	}
-	asInTheFile := &tidegatev1.DetectionSettings{MinPackets: "50000", Trusted: []string{"192.0.2.7"}}
+	asInTheFile := &pb.DetectionSettings{MinPackets: "50000", Trusted: []string{"192.0.2.7"}}
 	if err := apply("bare", asInTheFile); err != nil {
 		t.Error(err)
 	}
 	if err := apply("good", good); err != nil {
 		t.Fatal(err)
 	}
-	for detector, want := range map[string]*tidegatev1.DetectionSettings{"flows": good, "other": nil} {
-		signals := tidegatev1.NewSignalServiceClient(l.dial("n1", auth.Detector, detector))
-		told, err := signals.ListTargets(t.Context(), &tidegatev1.ListTargetsRequest{})
+	for detector, want := range map[string]*pb.DetectionSettings{"flows": good, "other": nil} {
+		signals := pb.NewSignalServiceClient(l.dial("n1", auth.Detector, detector))
+		told, err := signals.ListTargets(t.Context(), &pb.ListTargetsRequest{})
 		if err != nil || !proto.Equal(told.GetDetection(), want) || !proto.Equal(told.GetTargets()[0].GetDetection(), good) {
 			t.Errorf("%s is told %v, %v", detector, told, err)
 		}

@@ -12,7 +12,7 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/bgp/wanted"
 	"github.com/tidegate/tidegate/policy"
-	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 const (
@@ -32,7 +32,7 @@ type withdrawn struct {
 	index       policy.Index
 	announced   uint32        // routes that it has left
 	heard       time.Duration // by the elapsed clock
-	unconfirmed []*tidegatev1.UnconfirmedSession
+	unconfirmed []*pb.UnconfirmedSession
 }
 
 func (s *speakers) note(node string, w withdrawn) {
@@ -52,7 +52,7 @@ func (s *speakers) last(node string) (withdrawn, bool) {
 }
 
 // WantedRoutes tells the speaker of another node which routes are wanted. A node that does not follow the log itself does not say.
-func (s *memberService) WantedRoutes(ctx context.Context, req *tidegatev1.WantedRoutesRequest) (*tidegatev1.WantedRoutesResponse, error) {
+func (s *memberService) WantedRoutes(ctx context.Context, req *pb.WantedRoutesRequest) (*pb.WantedRoutesResponse, error) {
 	c, err := caller(ctx)
 	if err != nil {
 		return nil, err
@@ -62,7 +62,7 @@ func (s *memberService) WantedRoutes(ctx context.Context, req *tidegatev1.Wanted
 	}
 	s.speakers.note(c.Name, withdrawn{policy.Index(req.GetRevision()), req.GetAnnounced(), s.deps.Elapsed(), req.GetUnconfirmed()})
 	st := s.ctrl.State()
-	out := &tidegatev1.WantedRoutesResponse{Revision: uint64(st.Index())}
+	out := &pb.WantedRoutesResponse{Revision: uint64(st.Index())}
 	if m, ok := st.Member(c.Name); ok && !m.Removed.IsZero() {
 		out.Removed = true
 		return out, nil
@@ -77,11 +77,11 @@ func (s *memberService) WantedRoutes(ctx context.Context, req *tidegatev1.Wanted
 //
 // Of a rule that some router must not receive only the key is said to an older speaker: it does not ask for those routers, and would
 // announce the rule there.
-func wantedRoutes(st *policy.State, now time.Time, req *tidegatev1.WantedRoutesRequest) []*tidegatev1.WantedRoute {
-	var out []*tidegatev1.WantedRoute
+func wantedRoutes(st *policy.State, now time.Time, req *pb.WantedRoutesRequest) []*pb.WantedRoute {
+	var out []*pb.WantedRoute
 	if !req.GetWithRules() {
 		for k, r := range st.Routes() {
-			out = append(out, &tidegatev1.WantedRoute{Key: []byte(k), Groups: r.Groups})
+			out = append(out, &pb.WantedRoute{Key: []byte(k), Groups: r.Groups})
 		}
 		return out
 	}
@@ -89,12 +89,12 @@ func wantedRoutes(st *policy.State, now time.Time, req *tidegatev1.WantedRoutesR
 		Deadline: func(m *policy.Mitigation) wanted.Instant { return wanted.Instant(m.Left(now)) },
 		Now:      math.MinInt64, // a route is wanted until the log ends it, whatever the clock of this node says
 	}).Set
-	withheld := make(map[flowspec.Key][]*tidegatev1.WantedRoute_Withheld, len(set.Withheld))
+	withheld := make(map[flowspec.Key][]*pb.WantedRoute_Withheld, len(set.Withheld))
 	for _, k := range set.Withheld {
-		withheld[k.Key] = append(withheld[k.Key], &tidegatev1.WantedRoute_Withheld{Router: k.Router, Code: string(k.Code), Why: k.Why})
+		withheld[k.Key] = append(withheld[k.Key], &pb.WantedRoute_Withheld{Router: k.Router, Code: string(k.Code), Why: k.Why})
 	}
 	for _, r := range set.Routes {
-		w := &tidegatev1.WantedRoute{Key: []byte(r.Key), Groups: r.Groups, Upstreams: r.Upstreams}
+		w := &pb.WantedRoute{Key: []byte(r.Key), Groups: r.Groups, Upstreams: r.Upstreams}
 		if off := withheld[r.Key]; len(off) == 0 || req.GetWithWithheld() {
 			w.Rule, w.Med, w.Remaining, w.Withheld = r.Rule.String(), r.MED, durationpb.New(time.Duration(r.NotAfter)), off
 		}

@@ -13,11 +13,11 @@ import (
 	"github.com/tidegate/tidegate/api/auth"
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/internal/config/manifest"
-	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 // withLink is customer uni-a with one more link, inside what startMitigation acts on.
-func withLink(t *testing.T, link string) []*tidegatev1.Document {
+func withLink(t *testing.T, link string) []*pb.Document {
 	t.Helper()
 	docs, err := manifest.Parse("more.yaml", []byte("kind: ProtectedBlock\nname: late\npurpose: infrastructure\nprefixes: ["+link+"]\n"))
 	if err != nil {
@@ -42,8 +42,8 @@ func TestProtectionWhileANodeDoesNotFollow(t *testing.T) {
 			l.load()
 			startMitigation(t, l.dial("n1", auth.Operator, "alice"), "203.0.113.77")
 			tt.fail(l)
-			client := tidegatev1.NewInventoryServiceClient(l.dial("n1", auth.Admin, "root"))
-			check := func(what string, got []*tidegatev1.Carrier, err error) {
+			client := pb.NewInventoryServiceClient(l.dial("n1", auth.Admin, "root"))
+			check := func(what string, got []*pb.Carrier, err error) {
 				t.Helper()
 				if err != nil {
 					t.Fatalf("%s: %v", what, err)
@@ -53,30 +53,30 @@ func TestProtectionWhileANodeDoesNotFollow(t *testing.T) {
 					t.Errorf("%s names %v, want n3 which %s", what, got, tt.detail)
 				}
 			}
-			applied, err := client.Apply(t.Context(), &tidegatev1.ApplyRequest{RequestId: "a", Reason: "a link", Documents: withLink(t, "203.0.113.77/32")})
+			applied, err := client.Apply(t.Context(), &pb.ApplyRequest{RequestId: "a", Reason: "a link", Documents: withLink(t, "203.0.113.77/32")})
 			check("apply", applied.GetStillCarried(), err)
 			startMitigation(t, l.dial("n1", auth.Operator, "alice"), "203.0.113.78")
-			planned, err := client.Plan(t.Context(), &tidegatev1.PlanRequest{Documents: withLink(t, "203.0.113.76/30")})
+			planned, err := client.Plan(t.Context(), &pb.PlanRequest{Documents: withLink(t, "203.0.113.76/30")})
 			check("plan", planned.GetStillCarried(), err)
-			found, err := client.Lookup(t.Context(), &tidegatev1.LookupRequest{Address: "203.0.113.77"})
+			found, err := client.Lookup(t.Context(), &pb.LookupRequest{Address: "203.0.113.77"})
 			check("lookup", found.GetStillCarried(), err)
 			if !strings.Contains(found.GetText(), "may still be announced by n3") {
 				t.Errorf("lookup says %q", found.GetText())
 			}
 
 			// The speaker of n3 asks what is wanted, and says how far it has come.
-			member := tidegatev1.NewMemberServiceClient(l.dial("n1", auth.Member, "n3"))
-			answer, err := member.WantedRoutes(t.Context(), &tidegatev1.WantedRoutesRequest{Revision: 1, WithRoutes: true})
+			member := pb.NewMemberServiceClient(l.dial("n1", auth.Member, "n3"))
+			answer, err := member.WantedRoutes(t.Context(), &pb.WantedRoutesRequest{Revision: 1, WithRoutes: true})
 			if err != nil || answer.GetRevision() != uint64(l.fake.State().Index()) || len(answer.GetRoutes()) != 1 {
 				t.Errorf("wanted are %v, %v; want the one route of 203.0.113.78", answer, err)
 			}
-			if _, err := member.WantedRoutes(t.Context(), &tidegatev1.WantedRoutesRequest{Revision: answer.GetRevision() + 1}); err != nil {
+			if _, err := member.WantedRoutes(t.Context(), &pb.WantedRoutesRequest{Revision: answer.GetRevision() + 1}); err != nil {
 				t.Fatal(err)
 			}
-			if found, err = client.Lookup(t.Context(), &tidegatev1.LookupRequest{Address: "203.0.113.77"}); err != nil || len(found.GetStillCarried()) != 0 {
+			if found, err = client.Lookup(t.Context(), &pb.LookupRequest{Address: "203.0.113.77"}); err != nil || len(found.GetStillCarried()) != 0 {
 				t.Errorf("after its speaker has followed: %v, %v", found, err)
 			}
-			applied, err = client.Apply(t.Context(), &tidegatev1.ApplyRequest{RequestId: "b", Reason: "a link", Documents: withLink(t, "203.0.113.76/30")})
+			applied, err = client.Apply(t.Context(), &pb.ApplyRequest{RequestId: "b", Reason: "a link", Documents: withLink(t, "203.0.113.76/30")})
 			if err != nil || len(applied.GetPlan().GetEnded()) != 1 || len(applied.GetStillCarried()) != 0 {
 				t.Errorf("apply after its speaker has followed: %v, %v", applied, err)
 			}
@@ -89,38 +89,38 @@ func TestRemovedSpeaker(t *testing.T) {
 	l := newLab(t, "n1", "n2", "n3")
 	l.load()
 	root := l.dial("n1", auth.Admin, "root")
-	cluster, rules := tidegatev1.NewClusterServiceClient(root), tidegatev1.NewRuleServiceClient(root)
+	cluster, rules := pb.NewClusterServiceClient(root), pb.NewRuleServiceClient(root)
 	l.nodes["n3"].ctrl.Joining.Store(true)
-	if _, err := cluster.Join(t.Context(), &tidegatev1.JoinRequest{RequestId: "j", Reason: "a new machine", Name: "n3", ApiAddress: l.nodes["n3"].addr}); err != nil {
+	if _, err := cluster.Join(t.Context(), &pb.JoinRequest{RequestId: "j", Reason: "a new machine", Name: "n3", ApiAddress: l.nodes["n3"].addr}); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := cluster.Remove(t.Context(), &tidegatev1.RemoveRequest{RequestId: "r", Reason: "its machine is sold", Name: "n3"}); err != nil {
+	if _, err := cluster.Remove(t.Context(), &pb.RemoveRequest{RequestId: "r", Reason: "its machine is sold", Name: "n3"}); err != nil {
 		t.Fatal(err)
 	}
 	shown := func(want int) {
 		t.Helper()
-		st, err := cluster.Status(t.Context(), &tidegatev1.StatusRequest{})
+		st, err := cluster.Status(t.Context(), &pb.StatusRequest{})
 		if err != nil || len(st.GetStillCarried()) != want {
 			t.Errorf("status: %v, %v; want %d", st.GetStillCarried(), err, want)
 		}
-		list, err := rules.ListRules(t.Context(), &tidegatev1.ListRulesRequest{})
+		list, err := rules.ListRules(t.Context(), &pb.ListRulesRequest{})
 		if err != nil || len(list.GetStillCarried()) != want {
 			t.Errorf("rules: %v, %v; want %d", list.GetStillCarried(), err, want)
 		}
 	}
 	shown(1)
 	conn := l.dial("n1", auth.Member, "n3")
-	member := tidegatev1.NewMemberServiceClient(conn)
-	answer, err := member.WantedRoutes(t.Context(), &tidegatev1.WantedRoutesRequest{Revision: 1, WithRoutes: true, Announced: 2})
+	member := pb.NewMemberServiceClient(conn)
+	answer, err := member.WantedRoutes(t.Context(), &pb.WantedRoutesRequest{Revision: 1, WithRoutes: true, Announced: 2})
 	if err != nil || !answer.GetRemoved() || len(answer.GetRoutes()) != 0 {
 		t.Errorf("its speaker is told %v, %v", answer, err)
 	}
 	shown(1)
-	if _, err := member.WantedRoutes(t.Context(), &tidegatev1.WantedRoutesRequest{Revision: answer.GetRevision()}); err != nil {
+	if _, err := member.WantedRoutes(t.Context(), &pb.WantedRoutesRequest{Revision: answer.GetRevision()}); err != nil {
 		t.Fatal(err)
 	}
 	shown(0)
-	if _, err := member.LocalStatus(t.Context(), &tidegatev1.LocalStatusRequest{}); status.Code(err) != codes.Unauthenticated {
+	if _, err := member.LocalStatus(t.Context(), &pb.LocalStatusRequest{}); status.Code(err) != codes.Unauthenticated {
 		t.Errorf("it may call other methods: %v", err)
 	}
 }
@@ -146,20 +146,20 @@ func TestWantedRules(t *testing.T) {
 			l := newLab(t, "n1", "n2")
 			l.load()
 			order := unusual("s1", "203.0.113.77", !tt.canary)
-			if _, err := tidegatev1.NewMitigationServiceClient(l.dial("n1", auth.Operator, "alice")).Start(t.Context(), order); err != nil {
+			if _, err := pb.NewMitigationServiceClient(l.dial("n1", auth.Operator, "alice")).Start(t.Context(), order); err != nil {
 				t.Fatal(err)
 			}
-			member := tidegatev1.NewMemberServiceClient(l.dial("n1", auth.Member, "n2"))
+			member := pb.NewMemberServiceClient(l.dial("n1", auth.Member, "n2"))
 			for k := range l.fake.State().Routes() {
 				if !tt.quarantine {
 					break
 				}
-				said := &tidegatev1.ConvictRuleRequest{Router: "edge1", Key: hex.EncodeToString([]byte(k)), Said: "code 3(update message error)"}
+				said := &pb.ConvictRuleRequest{Router: "edge1", Key: hex.EncodeToString([]byte(k)), Said: "code 3(update message error)"}
 				if _, err := member.ConvictRule(t.Context(), said); err != nil {
 					t.Fatal(err)
 				}
 			}
-			answer, err := member.WantedRoutes(t.Context(), &tidegatev1.WantedRoutesRequest{Revision: 1, WithRoutes: true, WithRules: tt.ask, WithWithheld: tt.askWithheld})
+			answer, err := member.WantedRoutes(t.Context(), &pb.WantedRoutesRequest{Revision: 1, WithRoutes: true, WithRules: tt.ask, WithWithheld: tt.askWithheld})
 			if err != nil || len(answer.GetRoutes()) != 1 {
 				t.Fatalf("%v, %v", answer, err)
 			}

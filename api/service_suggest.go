@@ -9,7 +9,7 @@ import (
 	"github.com/tidegate/tidegate/internal/impact"
 	"github.com/tidegate/tidegate/internal/incident/analyzer"
 	"github.com/tidegate/tidegate/policy"
-	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 // suggestTimeout is how long Suggest waits for the flow store.
@@ -29,7 +29,7 @@ func (s *Server) newRefiner() *analyzer.Refiner {
 }
 
 // Suggest derives rules from this node's flow store.
-func (s *mitigationService) Suggest(ctx context.Context, req *tidegatev1.SuggestRequest) (*tidegatev1.SuggestResponse, error) {
+func (s *mitigationService) Suggest(ctx context.Context, req *pb.SuggestRequest) (*pb.SuggestResponse, error) {
 	v := &convert.Violations{}
 	targets := v.Prefixes("targets", req.GetTargets())
 	if len(targets) > MaxBatch {
@@ -66,8 +66,8 @@ func (s *mitigationService) Suggest(ctx context.Context, req *tidegatev1.Suggest
 }
 
 // suggestionFrame returns the fields of a response that come from the inventory.
-func (s *Server) suggestionFrame(st *policy.State, victim *impact.Request) *tidegatev1.SuggestResponse {
-	out := &tidegatev1.SuggestResponse{
+func (s *Server) suggestionFrame(st *policy.State, victim *impact.Request) *pb.SuggestResponse {
+	out := &pb.SuggestResponse{
 		Targets: convert.PrefixText(victim.Targets), Exempt: convert.PrefixText(victim.Exempt), CapacityBitsPerSecond: victim.Capacity, Read: s.readInfo(st),
 	}
 	for _, t := range victim.Without {
@@ -83,7 +83,7 @@ func (s *Server) suggestionFrame(st *policy.State, victim *impact.Request) *tide
 }
 
 // derive analyses the victim's flows, or says why it cannot.
-func (s *Server) derive(ctx context.Context, st *policy.State, req *tidegatev1.SuggestRequest, victim *impact.Request) (*impact.Suggestion, string) {
+func (s *Server) derive(ctx context.Context, st *policy.State, req *pb.SuggestRequest, victim *impact.Request) (*impact.Suggestion, string) {
 	store, ok := s.deps.Flows.(flow.Sampler)
 	if !ok {
 		return nil, noFlowStore + ": set flows in its config file, or use a capture (--pcap)"

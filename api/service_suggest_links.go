@@ -15,7 +15,7 @@ import (
 	"github.com/tidegate/tidegate/internal/impact"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/space"
-	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 // maxFilteredLinks keeps an access list within the 1,000 entry numbers that it has on SR OS, at about ten entries for each link.
@@ -76,7 +76,7 @@ func (s *Server) attackedLinkTargets(st *policy.State) (targets, skipped []netip
 }
 
 // suggestAccessLists derives the signatures of each link from its own traffic, and writes one access list for all links in each format.
-func (s *Server) suggestAccessLists(ctx context.Context, st *policy.State, req *tidegatev1.SuggestRequest, targets []netip.Prefix) *tidegatev1.SuggestResponse {
+func (s *Server) suggestAccessLists(ctx context.Context, st *policy.State, req *pb.SuggestRequest, targets []netip.Prefix) *pb.SuggestResponse {
 	wanted, _ := groupByLink(st, targets)
 	reported, skipped := s.attackedLinkTargets(st)
 	attacked, _ := groupByLink(st, slices.Concat(targets, reported))
@@ -92,11 +92,11 @@ func (s *Server) suggestAccessLists(ctx context.Context, st *policy.State, req *
 		out.Targets = append(out.Targets, one.GetTargets()...)
 	}
 	why := out.GetLinks()[0].GetNotCovered()
-	if !slices.ContainsFunc(out.GetLinks(), func(l *tidegatev1.LinkSuggestion) bool { return l.GetSuggestion() != nil }) {
+	if !slices.ContainsFunc(out.GetLinks(), func(l *pb.LinkSuggestion) bool { return l.GetSuggestion() != nil }) {
 		out.Unknown = why
 		return out
 	}
-	out.Suggestion = cmp.Or(out.GetLinks()[0].GetSuggestion(), &tidegatev1.Suggestion{Verdict: "too_few_samples", Notes: []string{why}})
+	out.Suggestion = cmp.Or(out.GetLinks()[0].GetSuggestion(), &pb.Suggestion{Verdict: "too_few_samples", Notes: []string{why}})
 	out.Link = out.GetLinks()[0].GetLink()
 	if others := len(attacked) - len(wanted); others > 0 {
 		note := fmt.Sprintf("this leaves out %s, and an interface takes one list: add --all-links", format.Plural(others, "other attacked link"))
@@ -114,7 +114,7 @@ func (s *Server) suggestAccessLists(ctx context.Context, st *policy.State, req *
 			text = filter.PrintAttack(f, attacks[0])
 		}
 		if text != "" {
-			out.AccessLists = append(out.AccessLists, &tidegatev1.AccessList{Format: string(f), Text: text})
+			out.AccessLists = append(out.AccessLists, &pb.AccessList{Format: string(f), Text: text})
 		}
 	}
 	for router := range st.RuleTables() {
@@ -130,14 +130,14 @@ func (s *Server) suggestAccessLists(ctx context.Context, st *policy.State, req *
 }
 
 // suggestForLinks returns each link's part of an access list. A link that cannot be analysed gets a warning, and costs no other its part.
-func (s *Server) suggestForLinks(ctx context.Context, st *policy.State, req *tidegatev1.SuggestRequest, all []attackedLink) ([]*tidegatev1.LinkSuggestion, []filter.Attack) {
-	results := make([]*tidegatev1.LinkSuggestion, len(all))
+func (s *Server) suggestForLinks(ctx context.Context, st *policy.State, req *pb.SuggestRequest, all []attackedLink) ([]*pb.LinkSuggestion, []filter.Attack) {
+	results := make([]*pb.LinkSuggestion, len(all))
 	parts := make([]filter.Attack, len(all))
 	var group errgroup.Group
 	group.SetLimit(parallelLinks)
 	for i, link := range all {
 		group.Go(func() error {
-			one := &tidegatev1.LinkSuggestion{Link: link.Prefix.String(), Customer: link.Name, Targets: convert.PrefixText(link.targets)}
+			one := &pb.LinkSuggestion{Link: link.Prefix.String(), Customer: link.Name, Targets: convert.PrefixText(link.targets)}
 			if i < maxFilteredLinks {
 				one.Suggestion, parts[i], one.NotCovered = s.suggestForLink(ctx, st, req, link)
 			} else {
@@ -155,7 +155,7 @@ func (s *Server) suggestForLinks(ctx context.Context, st *policy.State, req *tid
 }
 
 // suggestForLink returns one link's part of an access list, and the reason if that discards nothing.
-func (s *Server) suggestForLink(ctx context.Context, st *policy.State, req *tidegatev1.SuggestRequest, link attackedLink) (*tidegatev1.Suggestion, filter.Attack, string) {
+func (s *Server) suggestForLink(ctx context.Context, st *policy.State, req *pb.SuggestRequest, link attackedLink) (*pb.Suggestion, filter.Attack, string) {
 	victim, _ := impact.LinkRequest(st, link.targets)
 	result, unknown := s.derive(ctx, st, req, victim)
 	if unknown != "" {

@@ -10,11 +10,11 @@ import (
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
-	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 type tokenService struct {
-	tidegatev1.UnimplementedTokenServiceServer
+	pb.UnimplementedTokenServiceServer
 	*Server
 }
 
@@ -25,9 +25,9 @@ type book struct{ View }
 func (b book) Token(name string) (policy.Token, bool) { return b.State().Token(name) }
 
 // CreateToken makes a token known by its hash.
-func (s *tokenService) CreateToken(ctx context.Context, req *tidegatev1.CreateTokenRequest) (*tidegatev1.CreateTokenResponse, error) {
-	const method = tidegatev1.TokenService_CreateToken_FullMethodName
-	return onLeaderFirst(ctx, s.Server, method, req, func(ctx context.Context) (*tidegatev1.CreateTokenResponse, error) {
+func (s *tokenService) CreateToken(ctx context.Context, req *pb.CreateTokenRequest) (*pb.CreateTokenResponse, error) {
+	const method = pb.TokenService_CreateToken_FullMethodName
+	return onLeaderFirst(ctx, s.Server, method, req, func(ctx context.Context) (*pb.CreateTokenResponse, error) {
 		v := &convert.Violations{}
 		cmd, err := command(ctx, v, req)
 		if err != nil {
@@ -54,12 +54,12 @@ func (s *tokenService) CreateToken(ctx context.Context, req *tidegatev1.CreateTo
 		if err := refusal(out.Decision); err != nil {
 			return nil, err
 		}
-		return &tidegatev1.CreateTokenResponse{Token: s.named(req.GetName()), Write: writeInfo(out)}, nil
+		return &pb.CreateTokenResponse{Token: s.named(req.GetName()), Write: writeInfo(out)}, nil
 	})
 }
 
 // named is a token as it is shown; nil if there is none.
-func (s *tokenService) named(name string) *tidegatev1.Token {
+func (s *tokenService) named(name string) *pb.Token {
 	t, ok := s.ctrl.State().Token(name)
 	if !ok {
 		return nil
@@ -68,7 +68,7 @@ func (s *tokenService) named(name string) *tidegatev1.Token {
 }
 
 // tokenProto is a token without its hash: nobody needs that.
-func (s *tokenService) tokenProto(t *policy.Token) *tidegatev1.Token {
+func (s *tokenService) tokenProto(t *policy.Token) *pb.Token {
 	state := "good"
 	switch {
 	case !t.Revoked.IsZero():
@@ -76,7 +76,7 @@ func (s *tokenService) tokenProto(t *policy.Token) *tidegatev1.Token {
 	case !t.Good(s.deps.Now()):
 		state = "expired"
 	}
-	return &tidegatev1.Token{
+	return &pb.Token{
 		Name: t.Name, Role: t.Role, Customer: string(t.Customer), Source: t.Source, PerSecond: uint32(t.PerSecond), Principal: string(t.Principal()),
 		By: string(t.By), Reason: t.Reason, Created: convert.TimeProto(t.Created), Expires: convert.TimeProto(t.Expires), Revoked: convert.TimeProto(t.Revoked),
 		RevokedBy: string(t.RevokedBy), State: state, Person: t.Person,
@@ -84,9 +84,9 @@ func (s *tokenService) tokenProto(t *policy.Token) *tidegatev1.Token {
 }
 
 // ListTokens shows the tokens that are remembered.
-func (s *tokenService) ListTokens(context.Context, *tidegatev1.ListTokensRequest) (*tidegatev1.ListTokensResponse, error) {
+func (s *tokenService) ListTokens(context.Context, *pb.ListTokensRequest) (*pb.ListTokensResponse, error) {
 	st := s.ctrl.State()
-	out := &tidegatev1.ListTokensResponse{Read: s.readInfo(st)}
+	out := &pb.ListTokensResponse{Read: s.readInfo(st)}
 	for t := range st.Tokens() {
 		out.Tokens = append(out.Tokens, s.tokenProto(&t))
 	}
@@ -94,8 +94,8 @@ func (s *tokenService) ListTokens(context.Context, *tidegatev1.ListTokensRequest
 }
 
 // RevokeToken ends a token.
-func (s *tokenService) RevokeToken(ctx context.Context, req *tidegatev1.RevokeTokenRequest) (*tidegatev1.RevokeTokenResponse, error) {
-	return onLeader(ctx, s.Server, tidegatev1.TokenService_RevokeToken_FullMethodName, req, func(ctx context.Context) (*tidegatev1.RevokeTokenResponse, error) {
+func (s *tokenService) RevokeToken(ctx context.Context, req *pb.RevokeTokenRequest) (*pb.RevokeTokenResponse, error) {
+	return onLeader(ctx, s.Server, pb.TokenService_RevokeToken_FullMethodName, req, func(ctx context.Context) (*pb.RevokeTokenResponse, error) {
 		v := &convert.Violations{}
 		cmd, err := command(ctx, v, req)
 		if err != nil {
@@ -115,7 +115,7 @@ func (s *tokenService) RevokeToken(ctx context.Context, req *tidegatev1.RevokeTo
 		if err := refusal(out.Decision); err != nil {
 			return nil, err
 		}
-		return &tidegatev1.RevokeTokenResponse{Token: s.named(req.GetName()), Write: writeInfo(out), Text: out.Decision.Verdict.Reason.Text}, nil
+		return &pb.RevokeTokenResponse{Token: s.named(req.GetName()), Write: writeInfo(out), Text: out.Decision.Verdict.Reason.Text}, nil
 	})
 }
 

@@ -18,24 +18,24 @@ import (
 	"github.com/tidegate/tidegate/api"
 	"github.com/tidegate/tidegate/api/auth"
 	"github.com/tidegate/tidegate/api/gateway"
-	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 // token makes a token known to the lab and returns it.
-func (l *lab) token(name, role string, change ...func(*tidegatev1.CreateTokenRequest)) string {
+func (l *lab) token(name, role string, change ...func(*pb.CreateTokenRequest)) string {
 	l.t.Helper()
 	text, err := auth.NewToken(testCluster, name)
 	if err != nil {
 		l.t.Fatal(err)
 	}
 	hash := auth.TokenHash(text)
-	req := &tidegatev1.CreateTokenRequest{
+	req := &pb.CreateTokenRequest{
 		RequestId: "token-" + name, Reason: "test", Name: name, Role: role, Lifetime: durationpb.New(time.Hour), Hash: hex.EncodeToString(hash[:]),
 	}
 	for _, f := range change {
 		f(req)
 	}
-	if _, err := tidegatev1.NewTokenServiceClient(l.dial("n2", auth.Admin, "root")).CreateToken(l.t.Context(), req); err != nil {
+	if _, err := pb.NewTokenServiceClient(l.dial("n2", auth.Admin, "root")).CreateToken(l.t.Context(), req); err != nil {
 		l.t.Fatal(err)
 	}
 	return text
@@ -44,8 +44,8 @@ func (l *lab) token(name, role string, change ...func(*tidegatev1.CreateTokenReq
 // revoke ends a token.
 func (l *lab) revoke(name string) {
 	l.t.Helper()
-	req := &tidegatev1.RevokeTokenRequest{RequestId: "revoke-" + name, Reason: "lost", Name: name}
-	if _, err := tidegatev1.NewTokenServiceClient(l.dial("n1", auth.Admin, "root")).RevokeToken(l.t.Context(), req); err != nil {
+	req := &pb.RevokeTokenRequest{RequestId: "revoke-" + name, Reason: "lost", Name: name}
+	if _, err := pb.NewTokenServiceClient(l.dial("n1", auth.Admin, "root")).RevokeToken(l.t.Context(), req); err != nil {
 		l.t.Fatal(err)
 	}
 }
@@ -72,7 +72,7 @@ func (l *lab) bare(to, token string) *grpc.ClientConn {
 
 func list(t *testing.T, conn grpc.ClientConnInterface) error {
 	t.Helper()
-	_, err := tidegatev1.NewMitigationServiceClient(conn).List(t.Context(), &tidegatev1.ListRequest{})
+	_, err := pb.NewMitigationServiceClient(conn).List(t.Context(), &pb.ListRequest{})
 	return err
 }
 
@@ -84,8 +84,8 @@ func TestTokens(t *testing.T) {
 		t.Errorf("without any token a certificate is demanded in the handshake: %v", err)
 	}
 	operator, viewer := l.token("bot", "operator"), l.token("eyes", "viewer")
-	detector := l.token("probe", "detector", func(r *tidegatev1.CreateTokenRequest) { r.Source = "fnm-1" })
-	customer := l.token("portal", "customer", func(r *tidegatev1.CreateTokenRequest) { r.Customer = "uni-a" })
+	detector := l.token("probe", "detector", func(r *pb.CreateTokenRequest) { r.Source = "fnm-1" })
+	customer := l.token("portal", "customer", func(r *pb.CreateTokenRequest) { r.Customer = "uni-a" })
 	if err := list(t, l.bare("n1", "")); status.Code(err) != codes.Unauthenticated {
 		t.Errorf("neither a certificate nor a token: %v", err)
 	}
@@ -99,15 +99,15 @@ func TestTokens(t *testing.T) {
 	if err := list(t, l.bare("n2", viewer)); err != nil {
 		t.Error(err)
 	}
-	if _, err := tidegatev1.NewTokenServiceClient(l.bare("n1", operator)).ListTokens(t.Context(), &tidegatev1.ListTokensRequest{}); status.Code(err) != codes.PermissionDenied {
+	if _, err := pb.NewTokenServiceClient(l.bare("n1", operator)).ListTokens(t.Context(), &pb.ListTokensRequest{}); status.Code(err) != codes.PermissionDenied {
 		t.Errorf("an operator's token lists tokens: %v", err)
 	}
-	own, err := tidegatev1.NewMitigationServiceClient(l.bare("n1", customer)).List(t.Context(), &tidegatev1.ListRequest{})
+	own, err := pb.NewMitigationServiceClient(l.bare("n1", customer)).List(t.Context(), &pb.ListRequest{})
 	if err != nil || len(own.GetMitigations()) != 1 || own.GetMitigations()[0].GetCustomer() != "uni-a" {
 		t.Errorf("a customer's token sees %v, %v", own, err)
 	}
-	reported, err := tidegatev1.NewSignalServiceClient(l.bare("n2", detector)).Report(t.Context(), &tidegatev1.ReportRequest{Signals: []*tidegatev1.Signal{{
-		AttackId: "a", Seq: 1, Kind: tidegatev1.SignalKind_SIGNAL_KIND_START, Targets: []string{"203.0.113.99"}, Vector: "dns_amplification", BitsPerSecond: 1e9,
+	reported, err := pb.NewSignalServiceClient(l.bare("n2", detector)).Report(t.Context(), &pb.ReportRequest{Signals: []*pb.Signal{{
+		AttackId: "a", Seq: 1, Kind: pb.SignalKind_SIGNAL_KIND_START, Targets: []string{"203.0.113.99"}, Vector: "dns_amplification", BitsPerSecond: 1e9,
 	}}})
 	if err != nil || reported.GetVerdicts()[0].GetMitigation() == "" {
 		t.Fatalf("a detector's token reports: %v, %v", reported, err)
@@ -146,7 +146,7 @@ func TestTokensRefused(t *testing.T) {
 		}
 		return s
 	}
-	nearly := l.token("nearly", "viewer", func(r *tidegatev1.CreateTokenRequest) {
+	nearly := l.token("nearly", "viewer", func(r *pb.CreateTokenRequest) {
 		digit := "0"
 		if strings.HasSuffix(r.GetHash(), digit) {
 			digit = "1"
@@ -179,14 +179,14 @@ func TestTokensRefused(t *testing.T) {
 	})
 	t.Run("beside a certificate", func(t *testing.T) {
 		ctx := metadata.AppendToOutgoingContext(t.Context(), auth.Authorization, "Bearer "+good)
-		_, err := tidegatev1.NewMitigationServiceClient(l.dial("n1", auth.Viewer, "v")).List(ctx, &tidegatev1.ListRequest{})
+		_, err := pb.NewMitigationServiceClient(l.dial("n1", auth.Viewer, "v")).List(ctx, &pb.ListRequest{})
 		if status.Code(err) != codes.Unauthenticated || !strings.Contains(err.Error(), "show one of them") {
 			t.Errorf("%v", err)
 		}
 	})
 	t.Run("beside another one", func(t *testing.T) {
 		ctx := metadata.AppendToOutgoingContext(t.Context(), auth.Authorization, "Bearer "+revoked)
-		_, err := tidegatev1.NewMitigationServiceClient(l.bare("n1", good)).List(ctx, &tidegatev1.ListRequest{})
+		_, err := pb.NewMitigationServiceClient(l.bare("n1", good)).List(ctx, &pb.ListRequest{})
 		if status.Code(err) != codes.Unauthenticated || !strings.Contains(err.Error(), "want one "+auth.Authorization) {
 			t.Errorf("%v", err)
 		}
@@ -197,7 +197,7 @@ func TestTokensRefused(t *testing.T) {
 			"operator/good;token=good": codes.Unauthenticated, "admin/root;token=good": codes.Unauthenticated,
 		} {
 			ctx := metadata.NewOutgoingContext(t.Context(), metadata.Pairs(auth.OnBehalfOf, behalf, auth.Hop, "1"))
-			_, err := tidegatev1.NewMitigationServiceClient(l.dial("n1", auth.Member, "n2")).List(ctx, &tidegatev1.ListRequest{})
+			_, err := pb.NewMitigationServiceClient(l.dial("n1", auth.Member, "n2")).List(ctx, &pb.ListRequest{})
 			if status.Code(err) != want {
 				t.Errorf("%s: %v, want %v", behalf, err, want)
 			}
@@ -218,7 +218,7 @@ func TestTokenEndsStreams(t *testing.T) {
 	l.load()
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
-	stream, err := tidegatev1.NewMitigationServiceClient(l.bare("n2", l.token("eyes", "viewer"))).Watch(ctx, &tidegatev1.WatchRequest{})
+	stream, err := pb.NewMitigationServiceClient(l.bare("n2", l.token("eyes", "viewer"))).Watch(ctx, &pb.WatchRequest{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -235,7 +235,7 @@ func TestTokenEndsStreams(t *testing.T) {
 func TestTokenLimit(t *testing.T) {
 	l := newLab(t, "n1", "n2")
 	l.load()
-	slow := l.bare("n1", l.token("slow", "viewer", func(r *tidegatev1.CreateTokenRequest) { r.PerSecond = 1 }))
+	slow := l.bare("n1", l.token("slow", "viewer", func(r *pb.CreateTokenRequest) { r.PerSecond = 1 }))
 	var last error
 	for range 200 { // far more than pass in the time that they take
 		if last = list(t, slow); last != nil {

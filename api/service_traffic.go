@@ -15,16 +15,16 @@ import (
 	"github.com/tidegate/tidegate/internal/incident/history"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/inventory"
-	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 type trafficService struct {
-	tidegatev1.UnimplementedTrafficServiceServer
+	pb.UnimplementedTrafficServiceServer
 	*Server
 }
 
 // ListAttacks shows the attacks that detectors report now, as this node knows them.
-func (s *trafficService) ListAttacks(_ context.Context, req *tidegatev1.ListAttacksRequest) (*tidegatev1.ListAttacksResponse, error) {
+func (s *trafficService) ListAttacks(_ context.Context, req *pb.ListAttacksRequest) (*pb.ListAttacksResponse, error) {
 	v := &convert.Violations{}
 	if req.GetOverlapping() && req.GetMitigation() == "" {
 		v.Add("overlapping", "it needs a mitigation", "name one, such as M17")
@@ -37,7 +37,7 @@ func (s *trafficService) ListAttacks(_ context.Context, req *tidegatev1.ListAtta
 	if err != nil {
 		return nil, err
 	}
-	out := &tidegatev1.ListAttacksResponse{AsOf: convert.TimeProto(s.deps.Traffic.AsOf()), Read: s.readInfo(st)}
+	out := &pb.ListAttacksResponse{AsOf: convert.TimeProto(s.deps.Traffic.AsOf()), Read: s.readInfo(st)}
 	if _, leads, _ := s.ctrl.Leader(); leads { // it hears of each signal
 		out.AsOf = convert.TimeProto(now)
 	}
@@ -50,7 +50,7 @@ func (s *trafficService) ListAttacks(_ context.Context, req *tidegatev1.ListAtta
 	}
 	for _, m := range s.deps.Traffic.Unreported(st, s.deps.Traffic.List(st, customer, now)) {
 		if (customer == "" || m.Customer == customer) && (mitigation == 0 || m.ID == mitigation) {
-			out.Unreported = append(out.Unreported, &tidegatev1.MitigationEffect{
+			out.Unreported = append(out.Unreported, &pb.MitigationEffect{
 				Mitigation: convert.FormatID(m.ID), Customer: string(m.Customer), Targets: convert.PrefixText(m.Targets[:min(len(m.Targets), incident.MaxTargets)]),
 				Effect: s.deps.Traffic.Effects().OfMitigation(m.ID).Proto(),
 			})
@@ -65,7 +65,7 @@ func (s *trafficService) ListAttacks(_ context.Context, req *tidegatev1.ListAtta
 }
 
 // addCurrent adds the selected rows, and counts them.
-func (s *trafficService) addCurrent(out *tidegatev1.ListAttacksResponse, st *policy.State, req *tidegatev1.ListAttacksRequest, mitigation policy.MitigationID) {
+func (s *trafficService) addCurrent(out *pb.ListAttacksResponse, st *policy.State, req *pb.ListAttacksRequest, mitigation policy.MitigationID) {
 	var around []netip.Prefix
 	if m, ok := st.Mitigation(mitigation); ok && req.GetOverlapping() {
 		around = m.Targets
@@ -95,7 +95,7 @@ func (s *trafficService) addCurrent(out *tidegatev1.ListAttacksResponse, st *pol
 }
 
 // addPrepared adds the rules that an operator can start.
-func addPrepared(out *tidegatev1.Attack, st *policy.State, row *incident.Row) {
+func addPrepared(out *pb.Attack, st *policy.State, row *incident.Row) {
 	if row.Prepared == nil {
 		return
 	}
@@ -106,7 +106,7 @@ func addPrepared(out *tidegatev1.Attack, st *policy.State, row *incident.Row) {
 }
 
 // addRecorded adds the latest incidents and their attacks.
-func (s *trafficService) addRecorded(out *tidegatev1.ListAttacksResponse, f history.Filter) {
+func (s *trafficService) addRecorded(out *pb.ListAttacksResponse, f history.Filter) {
 	const maxRecorded = 2000 // about 2 MB
 	out.Incidents = shownIncidents(s.deps.History.List(f, maxRecorded))
 	for summary := range s.deps.History.Attacks(out.GetIncidents(), f) {
@@ -146,7 +146,7 @@ func trafficOf(v *convert.Violations, st *policy.State, req interface {
 }
 
 // GetTraffic is traffic over time, as this node knows it.
-func (s *trafficService) GetTraffic(_ context.Context, req *tidegatev1.GetTrafficRequest) (*tidegatev1.GetTrafficResponse, error) {
+func (s *trafficService) GetTraffic(_ context.Context, req *pb.GetTrafficRequest) (*pb.GetTrafficResponse, error) {
 	v, last := &convert.Violations{}, incident.Span
 	if req.GetLast() != nil {
 		last = v.Duration("last", req.GetLast(), true)
@@ -161,7 +161,7 @@ func (s *trafficService) GetTraffic(_ context.Context, req *tidegatev1.GetTraffi
 		return nil, err
 	}
 	start, step, points := store.Curve(customer, mitigation, last, s.deps.Now())
-	out := &tidegatev1.GetTrafficResponse{Estimated: store.EstimatedSince(customer, mitigation, start)}
+	out := &pb.GetTrafficResponse{Estimated: store.EstimatedSince(customer, mitigation, start)}
 	if m, ok := st.Mitigation(mitigation); ok && (customer == "" || customer == m.Customer) {
 		if m.Announced() {
 			out.Effect = store.Effects().OfMitigation(m.ID).Proto()

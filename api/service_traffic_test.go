@@ -13,40 +13,40 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/tidegate/tidegate/api/auth"
-	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 // TestTrafficIsShared: every member tells of an attack soon after it was reported, the next leader knows it, and honours its end.
 func TestTrafficIsShared(t *testing.T) {
 	l := newLab(t, "n1", "n2", "n3")
 	l.load()
-	report := func(kind tidegatev1.SignalKind, seq uint64) {
+	report := func(kind pb.SignalKind, seq uint64) {
 		t.Helper()
-		s := &tidegatev1.Signal{AttackId: "a", Seq: seq, Kind: kind, Targets: []string{"203.0.113.77"}, Vector: "dns_amplification", BitsPerSecond: 42e9}
-		if _, err := tidegatev1.NewSignalServiceClient(l.dial("n3", auth.Detector, "fnm")).Report(t.Context(), &tidegatev1.ReportRequest{Signals: []*tidegatev1.Signal{s}}); err != nil {
+		s := &pb.Signal{AttackId: "a", Seq: seq, Kind: kind, Targets: []string{"203.0.113.77"}, Vector: "dns_amplification", BitsPerSecond: 42e9}
+		if _, err := pb.NewSignalServiceClient(l.dial("n3", auth.Detector, "fnm")).Report(t.Context(), &pb.ReportRequest{Signals: []*pb.Signal{s}}); err != nil {
 			t.Fatal(err)
 		}
 	}
-	held := func(all []*tidegatev1.Attack) bool {
+	held := func(all []*pb.Attack) bool {
 		return len(all) == 1 && all[0].GetSource() == "fnm" && all[0].GetCustomer() == "uni-a" && all[0].GetMitigation() == "M1" &&
-			all[0].GetState() == tidegatev1.AttackState_ATTACK_STATE_UNPROVEN && all[0].GetBitsPerSecond() == 42e9
+			all[0].GetState() == pb.AttackState_ATTACK_STATE_UNPROVEN && all[0].GetBitsPerSecond() == 42e9
 	}
-	report(tidegatev1.SignalKind_SIGNAL_KIND_START, 1)
+	report(pb.SignalKind_SIGNAL_KIND_START, 1)
 	listsUntil(t, l, "n1", held)
 	listsUntil(t, l, "n2", held)
 	l.fake.Lead("n2")
 	if all := listAttacks(t, l, "n2"); !held(all) {
 		t.Errorf("the next leader lists %v", all)
 	}
-	report(tidegatev1.SignalKind_SIGNAL_KIND_END, 2)
+	report(pb.SignalKind_SIGNAL_KIND_END, 2)
 	if all := listAttacks(t, l, "n2"); len(all) != 0 {
 		t.Errorf("after the end the next leader lists %v", all)
 	}
 }
 
-func listAttacks(t *testing.T, l *lab, node string) []*tidegatev1.Attack {
+func listAttacks(t *testing.T, l *lab, node string) []*pb.Attack {
 	t.Helper()
-	r, err := tidegatev1.NewTrafficServiceClient(l.dial(node, auth.Viewer, "v")).ListAttacks(t.Context(), &tidegatev1.ListAttacksRequest{})
+	r, err := pb.NewTrafficServiceClient(l.dial(node, auth.Viewer, "v")).ListAttacks(t.Context(), &pb.ListAttacksRequest{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -54,7 +54,7 @@ func listAttacks(t *testing.T, l *lab, node string) []*tidegatev1.Attack {
 }
 
 // listsUntil waits until a node lists what is wanted.
-func listsUntil(t *testing.T, l *lab, node string, good func([]*tidegatev1.Attack) bool) {
+func listsUntil(t *testing.T, l *lab, node string, good func([]*pb.Attack) bool) {
 	t.Helper()
 	deadline := time.Now().Add(20 * time.Second)
 	for all := listAttacks(t, l, node); !good(all); all = listAttacks(t, l, node) {
@@ -69,18 +69,18 @@ func listsUntil(t *testing.T, l *lab, node string, good func([]*tidegatev1.Attac
 func TestGetTraffic(t *testing.T) {
 	l := newLab(t, "n1")
 	l.load()
-	client := tidegatev1.NewTrafficServiceClient(l.dial("n1", auth.Viewer, "v"))
+	client := pb.NewTrafficServiceClient(l.dial("n1", auth.Viewer, "v"))
 	for _, row := range []struct {
 		name   string
-		req    *tidegatev1.GetTrafficRequest
+		req    *pb.GetTrafficRequest
 		points int
 		step   time.Duration
 	}{
-		{"an hour", &tidegatev1.GetTrafficRequest{}, 360, 10 * time.Second},
-		{"a minute of a customer", &tidegatev1.GetTrafficRequest{Customer: "uni-a", Last: durationpb.New(time.Minute)}, 6, 10 * time.Second},
-		{"a day of a customer", &tidegatev1.GetTrafficRequest{Customer: "uni-a", Last: durationpb.New(24 * time.Hour)}, 360, 10 * time.Second},
-		{"a day", &tidegatev1.GetTrafficRequest{Last: durationpb.New(24 * time.Hour)}, 288, 5 * time.Minute},
-		{"years", &tidegatev1.GetTrafficRequest{Last: durationpb.New(100_000 * time.Hour)}, 288, 5 * time.Minute},
+		{"an hour", &pb.GetTrafficRequest{}, 360, 10 * time.Second},
+		{"a minute of a customer", &pb.GetTrafficRequest{Customer: "uni-a", Last: durationpb.New(time.Minute)}, 6, 10 * time.Second},
+		{"a day of a customer", &pb.GetTrafficRequest{Customer: "uni-a", Last: durationpb.New(24 * time.Hour)}, 360, 10 * time.Second},
+		{"a day", &pb.GetTrafficRequest{Last: durationpb.New(24 * time.Hour)}, 288, 5 * time.Minute},
+		{"years", &pb.GetTrafficRequest{Last: durationpb.New(100_000 * time.Hour)}, 288, 5 * time.Minute},
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			r, err := client.GetTraffic(t.Context(), row.req)
@@ -104,31 +104,31 @@ func TestOverlappingAttacksAndPeak(t *testing.T) {
 	l := newLab(t, "n1")
 	l.load()
 	operator := l.dial("n1", auth.Operator, "ann")
-	_, err := tidegatev1.NewMitigationServiceClient(operator).Start(t.Context(), &tidegatev1.StartRequest{
+	_, err := pb.NewMitigationServiceClient(operator).Start(t.Context(), &pb.StartRequest{
 		RequestId: "r", Reason: "a scanner", Targets: []string{"203.0.113.64/28"}, Match: "src 198.51.100.200/32",
-		Action: &tidegatev1.Action{Discard: true},
+		Action: &pb.Action{Discard: true},
 	})
 	if err != nil {
 		t.Fatal(err)
 	}
-	signal := func(id, target string) *tidegatev1.Signal {
-		return &tidegatev1.Signal{AttackId: id, Seq: 1, Kind: tidegatev1.SignalKind_SIGNAL_KIND_START, Targets: []string{target}, Vector: "dns_amplification", BitsPerSecond: 42e9}
+	signal := func(id, target string) *pb.Signal {
+		return &pb.Signal{AttackId: id, Seq: 1, Kind: pb.SignalKind_SIGNAL_KIND_START, Targets: []string{target}, Vector: "dns_amplification", BitsPerSecond: 42e9}
 	}
-	signals := []*tidegatev1.Signal{signal("inside", "203.0.113.77"), signal("outside", "203.0.113.10")}
-	if _, err := tidegatev1.NewSignalServiceClient(l.dial("n1", auth.Detector, "fnm")).Report(t.Context(), &tidegatev1.ReportRequest{Signals: signals}); err != nil {
+	signals := []*pb.Signal{signal("inside", "203.0.113.77"), signal("outside", "203.0.113.10")}
+	if _, err := pb.NewSignalServiceClient(l.dial("n1", auth.Detector, "fnm")).Report(t.Context(), &pb.ReportRequest{Signals: signals}); err != nil {
 		t.Fatal(err)
 	}
-	client := tidegatev1.NewTrafficServiceClient(operator)
+	client := pb.NewTrafficServiceClient(operator)
 	for overlapping, want := range map[bool]uint32{false: 0, true: 1} {
-		if r, err := client.ListAttacks(t.Context(), &tidegatev1.ListAttacksRequest{Mitigation: "M1", Overlapping: overlapping}); err != nil || r.GetTotal() != want {
+		if r, err := client.ListAttacks(t.Context(), &pb.ListAttacksRequest{Mitigation: "M1", Overlapping: overlapping}); err != nil || r.GetTotal() != want {
 			t.Errorf("overlapping %v: %v, %v", overlapping, r, err)
 		}
 	}
-	r, err := client.GetTraffic(t.Context(), &tidegatev1.GetTrafficRequest{Mitigation: "M2", History: true})
+	r, err := client.GetTraffic(t.Context(), &pb.GetTrafficRequest{Mitigation: "M2", History: true})
 	if err != nil || r.GetSummary().GetPeakBitsPerSecond() != 42e9 || r.GetSummary().LegitimateLostShare != nil || r.GetEffect().GetUnknown() == "" {
 		t.Errorf("%v, %v", r, err)
 	}
-	if _, err := client.GetTraffic(t.Context(), &tidegatev1.GetTrafficRequest{History: true}); err == nil {
+	if _, err := client.GetTraffic(t.Context(), &pb.GetTrafficRequest{History: true}); err == nil {
 		t.Error("a history without a mitigation is not refused")
 	}
 }
@@ -136,19 +136,19 @@ func TestOverlappingAttacksAndPeak(t *testing.T) {
 // TestCustomerAttacks: a customer sees the attacks on itself, without the detector and its reasons.
 func TestCustomerAttacks(t *testing.T) {
 	l, bob := newCustomerLab(t)
-	signal := func(id, target, vector string) *tidegatev1.Signal {
-		return &tidegatev1.Signal{AttackId: id, Seq: 1, Kind: tidegatev1.SignalKind_SIGNAL_KIND_START, Targets: []string{target}, Vector: vector, BitsPerSecond: 1e9}
+	signal := func(id, target, vector string) *pb.Signal {
+		return &pb.Signal{AttackId: id, Seq: 1, Kind: pb.SignalKind_SIGNAL_KIND_START, Targets: []string{target}, Vector: vector, BitsPerSecond: 1e9}
 	}
 	shared := signal("unanswered", "203.0.113.51", "gre_flood")
 	shared.Targets = append(shared.Targets, "203.0.113.131") // of another customer
-	_, err := tidegatev1.NewSignalServiceClient(l.dial("n1", auth.Detector, "fnm")).Report(t.Context(), &tidegatev1.ReportRequest{Signals: []*tidegatev1.Signal{
+	_, err := pb.NewSignalServiceClient(l.dial("n1", auth.Detector, "fnm")).Report(t.Context(), &pb.ReportRequest{Signals: []*pb.Signal{
 		signal("own", "203.0.113.50", "dns_amplification"), shared, signal("other", "203.0.113.130", "gre_flood"),
 	}})
 	if err != nil {
 		t.Fatal(err)
 	}
-	listsUntil(t, l, "n2", func(all []*tidegatev1.Attack) bool { return len(all) == 3 }) // where bob asks
-	r, err := tidegatev1.NewTrafficServiceClient(bob).ListAttacks(t.Context(), &tidegatev1.ListAttacksRequest{})
+	listsUntil(t, l, "n2", func(all []*pb.Attack) bool { return len(all) == 3 }) // where bob asks
+	r, err := pb.NewTrafficServiceClient(bob).ListAttacks(t.Context(), &pb.ListAttacksRequest{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -174,34 +174,34 @@ func TestTrafficCurve(t *testing.T) {
 		steps++
 		l.later.Add(int64(10 * time.Second))
 		report := func() {
-			var said []*tidegatev1.RuleEvidence
+			var said []*pb.RuleEvidence
 			for key := range l.fake.State().Routes() {
-				said = append(said, &tidegatev1.RuleEvidence{
-					Key: hex.EncodeToString([]byte(key)), State: tidegatev1.EvidenceState_EVIDENCE_STATE_HITTING, Bytes: uint64(steps) * 1000, DiscardedBytes: uint64(steps) * 900,
+				said = append(said, &pb.RuleEvidence{
+					Key: hex.EncodeToString([]byte(key)), State: pb.EvidenceState_EVIDENCE_STATE_HITTING, Bytes: uint64(steps) * 1000, DiscardedBytes: uint64(steps) * 900,
 				})
 			}
-			if _, err := tidegatev1.NewEvidenceServiceClient(l.dial("n3", auth.Router, "edge1")).ReportEvidence(t.Context(), &tidegatev1.ReportEvidenceRequest{Rules: said}); err != nil {
+			if _, err := pb.NewEvidenceServiceClient(l.dial("n3", auth.Router, "edge1")).ReportEvidence(t.Context(), &pb.ReportEvidenceRequest{Rules: said}); err != nil {
 				t.Fatal(err)
 			}
 		}
 		report()
 		l.wall.Add(int64(8 * time.Second))
-		s := &tidegatev1.Signal{
-			AttackId: strconv.Itoa(steps), Seq: 1, Kind: tidegatev1.SignalKind_SIGNAL_KIND_START, Targets: []string{"203.0.113.77"}, Vector: vector, BitsPerSecond: 1e9,
+		s := &pb.Signal{
+			AttackId: strconv.Itoa(steps), Seq: 1, Kind: pb.SignalKind_SIGNAL_KIND_START, Targets: []string{"203.0.113.77"}, Vector: vector, BitsPerSecond: 1e9,
 		}
-		if _, err := tidegatev1.NewSignalServiceClient(l.dial(leader, auth.Detector, "fnm")).Report(t.Context(), &tidegatev1.ReportRequest{Signals: []*tidegatev1.Signal{s}}); err != nil {
+		if _, err := pb.NewSignalServiceClient(l.dial(leader, auth.Detector, "fnm")).Report(t.Context(), &pb.ReportRequest{Signals: []*pb.Signal{s}}); err != nil {
 			t.Fatal(err)
 		}
-		listsUntil(t, l, other, func(all []*tidegatev1.Attack) bool { return len(all) == steps })
+		listsUntil(t, l, other, func(all []*pb.Attack) bool { return len(all) == steps })
 		report() // as a router does when it has a new rule: the first counter is only a baseline
 		l.wall.Add(int64(2 * time.Second))
 	}
 	// until waits until a node tells this of the last steps, in Gbit/s.
 	until := func(node string, want ...string) {
 		t.Helper()
-		client := tidegatev1.NewTrafficServiceClient(l.dial(node, auth.Viewer, "v"))
+		client := pb.NewTrafficServiceClient(l.dial(node, auth.Viewer, "v"))
 		for deadline := time.Now().Add(20 * time.Second); ; <-time.After(50 * time.Millisecond) {
-			r, err := client.GetTraffic(t.Context(), &tidegatev1.GetTrafficRequest{Customer: "uni-a", Last: durationpb.New(time.Duration(len(want)) * 10 * time.Second)})
+			r, err := client.GetTraffic(t.Context(), &pb.GetTrafficRequest{Customer: "uni-a", Last: durationpb.New(time.Duration(len(want)) * 10 * time.Second)})
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -16,7 +16,7 @@ import (
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
-	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 const (
@@ -27,19 +27,19 @@ const (
 )
 
 type upstreamService struct {
-	tidegatev1.UnimplementedUpstreamServiceServer
+	pb.UnimplementedUpstreamServiceServer
 	*Server
 }
 
 // ReportLoad has the leader note how much arrives from an upstream. Whoever is not to be believed is refused: full links are a reason to give up
 // an address.
-func (s *upstreamService) ReportLoad(ctx context.Context, req *tidegatev1.ReportLoadRequest) (*tidegatev1.ReportLoadResponse, error) {
+func (s *upstreamService) ReportLoad(ctx context.Context, req *pb.ReportLoadRequest) (*pb.ReportLoadResponse, error) {
 	by, err := caller(ctx)
 	if err != nil {
 		return nil, err
 	}
-	const method = tidegatev1.UpstreamService_ReportLoad_FullMethodName
-	return onLeaderFirst(ctx, s.Server, method, req, func(context.Context) (*tidegatev1.ReportLoadResponse, error) {
+	const method = pb.UpstreamService_ReportLoad_FullMethodName
+	return onLeaderFirst(ctx, s.Server, method, req, func(context.Context) (*pb.ReportLoadResponse, error) {
 		st := s.ctrl.State()
 		u, err := upstreamNamed(st, req.GetUpstream())
 		if err != nil {
@@ -63,13 +63,13 @@ func (s *upstreamService) ReportLoad(ctx context.Context, req *tidegatev1.Report
 			return nil, err
 		}
 		if _, yes := st.Quarantined(by.Name, s.deps.Now()); yes && by.Role == auth.Detector {
-			return &tidegatev1.ReportLoadResponse{Text: by.Name + " is quarantined, so its report was ignored"}, nil
+			return &pb.ReportLoadResponse{Text: by.Name + " is quarantined, so its report was ignored"}, nil
 		}
 		load := policy.LinkLoad{Upstream: u.Name, Rate: rate, At: s.deps.Now(), Over: over, Source: by.Principal().Who()}
 		s.ctrl.ReportLoad(load)
 		arrives := cmp.Or(format.KnownRate(8*float64(rate)), "nothing") + " arrives"
 		if u.Capacity == 0 {
-			return &tidegatev1.ReportLoadResponse{Text: fmt.Sprintf("%s from %s; %s", arrives, u.Name, noCapacity)}, nil
+			return &pb.ReportLoadResponse{Text: fmt.Sprintf("%s from %s; %s", arrives, u.Name, noCapacity)}, nil
 		}
 		full := "not full"
 		if st.Fills(load) {
@@ -79,7 +79,7 @@ func (s *upstreamService) ReportLoad(ctx context.Context, req *tidegatev1.Report
 		if rate > 0 {
 			text += fmt.Sprintf(", and they carry %s", u.Capacity)
 		}
-		return &tidegatev1.ReportLoadResponse{Text: text}, nil
+		return &pb.ReportLoadResponse{Text: text}, nil
 	})
 }
 
@@ -99,11 +99,11 @@ func upstreamNamed(st *policy.State, name string) (*inventory.Upstream, error) {
 }
 
 // ListUpstreams answers from what the leader knows. Without a leader this node says what it knows itself: everything but the loads.
-func (s *upstreamService) ListUpstreams(ctx context.Context, req *tidegatev1.ListUpstreamsRequest) (*tidegatev1.ListUpstreamsResponse, error) {
-	const method = tidegatev1.UpstreamService_ListUpstreams_FullMethodName
+func (s *upstreamService) ListUpstreams(ctx context.Context, req *pb.ListUpstreamsRequest) (*pb.ListUpstreamsResponse, error) {
+	const method = pb.UpstreamService_ListUpstreams_FullMethodName
 	soon, cancel := context.WithTimeout(ctx, 2*s.cfg.StatusTimeout)
 	defer cancel()
-	out, err := onLeaderFirst(soon, s.Server, method, req, func(ctx context.Context) (*tidegatev1.ListUpstreamsResponse, error) {
+	out, err := onLeaderFirst(soon, s.Server, method, req, func(ctx context.Context) (*pb.ListUpstreamsResponse, error) {
 		return s.upstreams(ctx, s.ctrl.Loads(), ""), nil
 	})
 	if err != nil && ctx.Err() == nil {
@@ -113,16 +113,16 @@ func (s *upstreamService) ListUpstreams(ctx context.Context, req *tidegatev1.Lis
 }
 
 // upstreams lists all upstreams. Silent says why nothing is known of loads; empty: loads has what was reported.
-func (s *upstreamService) upstreams(ctx context.Context, loads []policy.LinkLoad, silent string) *tidegatev1.ListUpstreamsResponse {
+func (s *upstreamService) upstreams(ctx context.Context, loads []policy.LinkLoad, silent string) *pb.ListUpstreamsResponse {
 	st, now := s.ctrl.State(), s.deps.Now()
-	out := &tidegatev1.ListUpstreamsResponse{Read: s.readInfo(st)}
+	out := &pb.ListUpstreamsResponse{Read: s.readInfo(st)}
 	all := slices.Collect(st.Upstreams())
 	if len(all) == 0 {
 		return out
 	}
 	asked, peers := upstream.Asked(st), sessionsOf(s.askAll(ctx, wanted.Part{}))
 	for _, u := range all {
-		one := &tidegatev1.UpstreamStatus{
+		one := &pb.UpstreamStatus{
 			Name: u.Name, Asn: uint32(u.ASN), CapacityBitsPerSecond: 8 * float64(u.Capacity), Routes: uint32(len(asked[u.Name])),
 			MaxRoutes: uint32(u.MaxRoutes), Effect: "full",
 		}
@@ -148,7 +148,7 @@ func (s *upstreamService) upstreams(ctx context.Context, loads []policy.LinkLoad
 			}
 		}
 		for _, r := range u.Routers {
-			if slices.ContainsFunc(one.GetSessions(), func(s *tidegatev1.UpstreamSession) bool { return s.GetRouter() == r.Router }) {
+			if slices.ContainsFunc(one.GetSessions(), func(s *pb.UpstreamSession) bool { return s.GetRouter() == r.Router }) {
 				continue // it has two sessions with the provider
 			}
 			session := upstreamSession(r.Router, peers.of[r.Router])
@@ -172,14 +172,14 @@ func (s *upstreamService) upstreams(ctx context.Context, loads []policy.LinkLoad
 }
 
 // transitLoads returns the current load of each upstream that has a capacity, on the leader.
-func (s *Server) transitLoads(st *policy.State) []*tidegatev1.TransitLoad {
-	var out []*tidegatev1.TransitLoad
+func (s *Server) transitLoads(st *policy.State) []*pb.TransitLoad {
+	var out []*pb.TransitLoad
 	now := s.deps.Now()
 	for u := range st.Upstreams() {
 		if u.Capacity == 0 {
 			continue
 		}
-		one := &tidegatev1.TransitLoad{Upstream: u.Name, CapacityBitsPerSecond: 8 * float64(u.Capacity)}
+		one := &pb.TransitLoad{Upstream: u.Name, CapacityBitsPerSecond: 8 * float64(u.Capacity)}
 		load, known := upstream.LoadOf(u, s.ctrl.Loads(), now)
 		if known && now.Sub(load.At) <= policy.LoadFreshness {
 			one.BitsPerSecond = 8 * float64(load.Rate)
@@ -201,8 +201,8 @@ func (s *upstreamService) unmeasured(name string) string {
 	return text + ": write the interface of each of its routers, and snmp in the file of each node; or report it with tidegate upstream load"
 }
 
-func upstreamRouteProto(r upstream.Route) *tidegatev1.UpstreamRoute {
-	out := &tidegatev1.UpstreamRoute{Prefix: r.Prefix.String(), Until: convert.TimeProto(r.Until()), Classes: r.Classes}
+func upstreamRouteProto(r upstream.Route) *pb.UpstreamRoute {
+	out := &pb.UpstreamRoute{Prefix: r.Prefix.String(), Until: convert.TimeProto(r.Until()), Classes: r.Classes}
 	for _, m := range r.For {
 		out.Customer = string(m.Customer)
 		out.Mitigations = append(out.Mitigations, convert.FormatID(m.ID))

@@ -10,12 +10,12 @@ import (
 	"github.com/tidegate/tidegate/internal/format"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/inventory"
-	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 // upstreamSession lists the nodes that announce to a router.
-func upstreamSession(router string, peers []*tidegatev1.Peer) *tidegatev1.UpstreamSession {
-	session := &tidegatev1.UpstreamSession{Router: router}
+func upstreamSession(router string, peers []*pb.Peer) *pb.UpstreamSession {
+	session := &pb.UpstreamSession{Router: router}
 	for _, p := range peers {
 		if p.GetState() == string(wanted.SessionEstablished) && !p.GetOut() {
 			session.Nodes = append(session.Nodes, p.GetNode())
@@ -25,8 +25,8 @@ func upstreamSession(router string, peers []*tidegatev1.Peer) *tidegatev1.Upstre
 }
 
 // providerPeer returns the rules for one FlowSpec peer of an upstream, and what is wrong with it.
-func providerPeer(st *policy.State, r *inventory.Router, peers []*tidegatev1.Peer) (out *tidegatev1.ProviderPeer, cautions []string) {
-	out = &tidegatev1.ProviderPeer{Session: upstreamSession(r.Name, peers), Quota: uint32(st.Room(r).RoutesStop)}
+func providerPeer(st *policy.State, r *inventory.Router, peers []*pb.Peer) (out *pb.ProviderPeer, cautions []string) {
+	out = &pb.ProviderPeer{Session: upstreamSession(r.Name, peers), Quota: uint32(st.Room(r).RoutesStop)}
 	sent := map[flowspec.Key]bool{}
 	omitted := 0
 	for _, rule := range st.ProviderRules(r) {
@@ -43,7 +43,7 @@ func providerPeer(st *policy.State, r *inventory.Router, peers []*tidegatev1.Pee
 	if len(out.GetSession().GetNodes()) == 0 {
 		cautions = append(cautions, "no node has a session with "+r.Name+", so it gets no rules")
 	}
-	if slices.ContainsFunc(peers, func(p *tidegatev1.Peer) bool { return p.GetRefused() > 0 }) {
+	if slices.ContainsFunc(peers, func(p *pb.Peer) bool { return p.GetRefused() > 0 }) {
 		cautions = append(cautions, "a node holds rules back: see tidegate rules --router "+r.Name)
 	}
 	if omitted > 0 {
@@ -52,24 +52,24 @@ func providerPeer(st *policy.State, r *inventory.Router, peers []*tidegatev1.Pee
 	return out, cautions
 }
 
-func providerRuleProto(rule policy.ProviderRule) *tidegatev1.ProviderRule {
+func providerRuleProto(rule policy.ProviderRule) *pb.ProviderRule {
 	m := rule.Mitigation
 	until := m.OffloadsEnd().Add(-policy.ProbeTime)
 	if m.Expires.Before(until) {
 		until = m.Expires
 	}
-	return &tidegatev1.ProviderRule{
+	return &pb.ProviderRule{
 		Rule: rule.Rule.String(), Mitigation: convert.FormatID(m.ID), Customer: string(m.Customer),
 		Until: convert.TimeProto(until), Omitted: rule.Omitted,
 	}
 }
 
 // providerRows returns what the speakers say of a rule on their sessions with providers, or with the one router that is named.
-func providerRows(st *policy.State, nodes []nodeAnswer, known map[onSession]*tidegatev1.RuleOnSession, router string) []*tidegatev1.RuleOnSession {
+func providerRows(st *policy.State, nodes []nodeAnswer, known map[onSession]*pb.RuleOnSession, router string) []*pb.RuleOnSession {
 	if st.OffloadedCount() == 0 {
 		return nil
 	}
-	var rows []*tidegatev1.RuleOnSession
+	var rows []*pb.RuleOnSession
 	for r := range st.Routers() {
 		if !r.Provider || (router != "" && r.Name != router) {
 			continue

@@ -17,7 +17,7 @@ import (
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/inventory"
-	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 // upstreams are two providers behind one edge router.
@@ -46,7 +46,7 @@ func TestReportLoad(t *testing.T) {
 	l := newLab(t, "n1", "n2")
 	l.load()
 	l.upstreams()
-	if _, err := tidegatev1.NewClusterServiceClient(l.dial("n1", auth.Operator, "alice")).QuarantineDetector(t.Context(), &tidegatev1.QuarantineDetectorRequest{
+	if _, err := pb.NewClusterServiceClient(l.dial("n1", auth.Operator, "alice")).QuarantineDetector(t.Context(), &pb.QuarantineDetectorRequest{
 		RequestId: "q", Reason: "it is wrong", Detector: "mad",
 	}); err != nil {
 		t.Fatal(err)
@@ -77,11 +77,11 @@ func TestReportLoad(t *testing.T) {
 		{"over less than nothing", auth.Detector, "x", "transit-a", "97Gbps", -time.Second, codes.InvalidArgument, "over: ", false},
 	} {
 		t.Run(row.name, func(t *testing.T) {
-			req := &tidegatev1.ReportLoadRequest{Upstream: row.upstream, Rate: row.rate}
+			req := &pb.ReportLoadRequest{Upstream: row.upstream, Rate: row.rate}
 			if row.over != 0 {
 				req.Over = durationpb.New(row.over)
 			}
-			resp, err := tidegatev1.NewUpstreamServiceClient(l.dial("n2", row.role, row.who)).ReportLoad(t.Context(), req)
+			resp, err := pb.NewUpstreamServiceClient(l.dial("n2", row.role, row.who)).ReportLoad(t.Context(), req)
 			if got := resp.GetText() + status.Convert(err).Message(); status.Code(err) != row.code || !strings.Contains(got, row.text) {
 				t.Errorf("got %v %q, want %v %q", status.Code(err), got, row.code, row.text)
 			}
@@ -109,12 +109,12 @@ func TestListUpstreams(t *testing.T) {
 	}}); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := tidegatev1.NewUpstreamServiceClient(l.dial("n1", auth.Detector, "flowmon")).ReportLoad(t.Context(), &tidegatev1.ReportLoadRequest{Upstream: "transit-a", Rate: "97Gbps"}); err != nil {
+	if _, err := pb.NewUpstreamServiceClient(l.dial("n1", auth.Detector, "flowmon")).ReportLoad(t.Context(), &pb.ReportLoadRequest{Upstream: "transit-a", Rate: "97Gbps"}); err != nil {
 		t.Fatal(err)
 	}
-	list := func() (a, b *tidegatev1.UpstreamStatus) {
+	list := func() (a, b *pb.UpstreamStatus) {
 		t.Helper()
-		r, err := tidegatev1.NewUpstreamServiceClient(l.dial("n2", auth.Viewer, "v")).ListUpstreams(t.Context(), &tidegatev1.ListUpstreamsRequest{})
+		r, err := pb.NewUpstreamServiceClient(l.dial("n2", auth.Viewer, "v")).ListUpstreams(t.Context(), &pb.ListUpstreamsRequest{})
 		if err != nil || len(r.GetUpstreams()) != 2 || r.GetRead().GetNode() == "" {
 			t.Fatalf("%v, %v", r, err)
 		}
@@ -171,12 +171,12 @@ func TestListUpstreamsSaysThatEscalationStopped(t *testing.T) {
 	l.upstreams()
 	l.blackhole(7)
 	l.blackhole(8)
-	client := tidegatev1.NewUpstreamServiceClient(l.dial("n1", auth.Operator, "alice"))
+	client := pb.NewUpstreamServiceClient(l.dial("n1", auth.Operator, "alice"))
 	for _, rate := range []string{"97Gbps", "40Gbps"} {
-		if _, err := client.ReportLoad(t.Context(), &tidegatev1.ReportLoadRequest{Upstream: "transit-a", Rate: rate}); err != nil {
+		if _, err := client.ReportLoad(t.Context(), &pb.ReportLoadRequest{Upstream: "transit-a", Rate: rate}); err != nil {
 			t.Fatal(err)
 		}
-		r, err := client.ListUpstreams(t.Context(), &tidegatev1.ListUpstreamsRequest{})
+		r, err := client.ListUpstreams(t.Context(), &pb.ListUpstreamsRequest{})
 		if err != nil {
 			t.Fatal(err)
 		}

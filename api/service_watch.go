@@ -11,7 +11,7 @@ import (
 	"github.com/tidegate/tidegate/api/internal/convert"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/inventory"
-	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 // watchShare is the part of the time, as a divisor, that all streams of one principal together look for changes.
@@ -19,7 +19,7 @@ const watchShare = 20
 
 // Watch sends the active mitigations, then each one as it changes. A watcher that reads slowly misses states in
 // between, never the last one.
-func (s *mitigationService) Watch(req *tidegatev1.WatchRequest, stream grpc.ServerStreamingServer[tidegatev1.WatchResponse]) error {
+func (s *mitigationService) Watch(req *pb.WatchRequest, stream grpc.ServerStreamingServer[pb.WatchResponse]) error {
 	ctx := stream.Context()
 	// The headers tell the watcher that it is listened to, even when there is nothing to send yet.
 	if err := stream.SendHeader(nil); err != nil {
@@ -39,7 +39,7 @@ func (s *mitigationService) Watch(req *tidegatev1.WatchRequest, stream grpc.Serv
 			if m == nil {
 				continue
 			}
-			if err := stream.Send(&tidegatev1.WatchResponse{Mitigation: convert.MitigationProto(st, m), Read: s.readInfo(st)}); err != nil {
+			if err := stream.Send(&pb.WatchResponse{Mitigation: convert.MitigationProto(st, m), Read: s.readInfo(st)}); err != nil {
 				pause.Stop()
 				return err
 			}

@@ -11,21 +11,21 @@ import (
 
 	"github.com/tidegate/tidegate/api"
 	"github.com/tidegate/tidegate/api/auth"
-	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 // putDocument applies one document and returns the answer.
-func putDocument(t *testing.T, l *lab, id string, d *tidegatev1.Document) (*tidegatev1.ApplyResponse, error) {
+func putDocument(t *testing.T, l *lab, id string, d *pb.Document) (*pb.ApplyResponse, error) {
 	t.Helper()
-	return tidegatev1.NewInventoryServiceClient(l.dial("n1", auth.Admin, "root")).Apply(t.Context(), &tidegatev1.ApplyRequest{
-		RequestId: id, Reason: "test", Documents: []*tidegatev1.Document{d},
+	return pb.NewInventoryServiceClient(l.dial("n1", auth.Admin, "root")).Apply(t.Context(), &pb.ApplyRequest{
+		RequestId: id, Reason: "test", Documents: []*pb.Document{d},
 	})
 }
 
-func getDocument(t *testing.T, l *lab, kind, name string) *tidegatev1.Document {
+func getDocument(t *testing.T, l *lab, kind, name string) *pb.Document {
 	t.Helper()
-	got, err := tidegatev1.NewInventoryServiceClient(l.dial("n1", auth.Viewer, "eve")).GetDocument(t.Context(),
-		&tidegatev1.GetDocumentRequest{Ref: &tidegatev1.DocumentRef{Kind: kind, Name: name}})
+	got, err := pb.NewInventoryServiceClient(l.dial("n1", auth.Viewer, "eve")).GetDocument(t.Context(),
+		&pb.GetDocumentRequest{Ref: &pb.DocumentRef{Kind: kind, Name: name}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -37,14 +37,14 @@ func getDocument(t *testing.T, l *lab, kind, name string) *tidegatev1.Document {
 func TestServicesAndDetectors(t *testing.T) {
 	l := newLab(t, "n1")
 	l.load()
-	client := tidegatev1.NewMitigationServiceClient(l.dial("n1", auth.Operator, "alice"))
-	if _, err := client.Start(t.Context(), &tidegatev1.StartRequest{
-		RequestId: "s", Reason: "flood", Targets: []string{"203.0.113.53/32"}, Match: "proto udp", Action: &tidegatev1.Action{Discard: true},
+	client := pb.NewMitigationServiceClient(l.dial("n1", auth.Operator, "alice"))
+	if _, err := client.Start(t.Context(), &pb.StartRequest{
+		RequestId: "s", Reason: "flood", Targets: []string{"203.0.113.53/32"}, Match: "proto udp", Action: &pb.Action{Discard: true},
 	}); err != nil {
 		t.Fatal(err)
 	}
 	customer := getDocument(t, l, "Customer", "uni-a")
-	customer.GetCustomer().Services = []*tidegatev1.Service{
+	customer.GetCustomer().Services = []*pb.Service{
 		{Prefixes: []string{"203.0.113.53/32"}, Protocol: "udp", Ports: []string{"53", "4000-4100"}, Note: "name server"}, {Protocol: "50"},
 	}
 	applied, err := putDocument(t, l, "services", customer)
@@ -54,7 +54,7 @@ func TestServicesAndDetectors(t *testing.T) {
 	if diff := cmp.Diff(customer, getDocument(t, l, "Customer", "uni-a"), protocmp.Transform()); diff != "" {
 		t.Errorf("customer (-want +got):\n%s", diff)
 	}
-	got, err := client.Get(t.Context(), &tidegatev1.GetRequest{Id: "M1"})
+	got, err := client.Get(t.Context(), &pb.GetRequest{Id: "M1"})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -69,8 +69,8 @@ func TestServicesAndDetectors(t *testing.T) {
 
 	half, full := 0.5, 1.0
 	for name, trust := range map[string]*float64{"fnm": &half, "other": nil} {
-		want := &tidegatev1.Detector{Name: name, Trust: trust, Note: "sampled"}
-		if _, err := putDocument(t, l, "detector "+name, &tidegatev1.Document{Document: &tidegatev1.Document_Detector{Detector: want}}); err != nil {
+		want := &pb.Detector{Name: name, Trust: trust, Note: "sampled"}
+		if _, err := putDocument(t, l, "detector "+name, &pb.Document{Document: &pb.Document_Detector{Detector: want}}); err != nil {
 			t.Fatal(err)
 		}
 		if trust == nil {
@@ -82,7 +82,7 @@ func TestServicesAndDetectors(t *testing.T) {
 	}
 
 	bad := getDocument(t, l, "Customer", "uni-a")
-	bad.GetCustomer().Services = []*tidegatev1.Service{{Protocol: "tpc", Ports: []string{"80-70"}, Prefixes: []string{"203.0.113.1/24"}}}
+	bad.GetCustomer().Services = []*pb.Service{{Protocol: "tpc", Ports: []string{"80-70"}, Prefixes: []string{"203.0.113.1/24"}}}
 	_, err = putDocument(t, l, "bad", bad)
 	var fields []string
 	for _, f := range api.FieldViolations(err) {
@@ -98,7 +98,7 @@ func TestServicesAndDetectors(t *testing.T) {
 func TestQuorumOverTheAPI(t *testing.T) {
 	l := newLab(t, "n1")
 	l.load()
-	want := &tidegatev1.Policy{Name: "two", Priority: 9, Vectors: []string{"ntp_amplification"}, Quorum: 2, Action: &tidegatev1.Action{Discard: true}}
+	want := &pb.Policy{Name: "two", Priority: 9, Vectors: []string{"ntp_amplification"}, Quorum: 2, Action: &pb.Action{Discard: true}}
 	if err := putPolicy(t, l, "two", want); err != nil {
 		t.Fatal(err)
 	}
@@ -109,14 +109,14 @@ func TestQuorumOverTheAPI(t *testing.T) {
 		source, code string
 		confidence   float64
 	}{{"fnm", "quorum", 0.6}, {"tap", "mitigated", 0.5}} {
-		r, err := tidegatev1.NewSignalServiceClient(l.dial("n1", auth.Detector, c.source)).Report(t.Context(), &tidegatev1.ReportRequest{Signals: []*tidegatev1.Signal{{
-			AttackId: "a", Seq: 1, Kind: tidegatev1.SignalKind_SIGNAL_KIND_START, Targets: []string{"203.0.113.9/32"}, Vector: "ntp_amplification", Confidence: c.confidence,
+		r, err := pb.NewSignalServiceClient(l.dial("n1", auth.Detector, c.source)).Report(t.Context(), &pb.ReportRequest{Signals: []*pb.Signal{{
+			AttackId: "a", Seq: 1, Kind: pb.SignalKind_SIGNAL_KIND_START, Targets: []string{"203.0.113.9/32"}, Vector: "ntp_amplification", Confidence: c.confidence,
 		}}})
 		if err != nil || r.GetVerdicts()[0].GetCode() != c.code {
 			t.Fatalf("signal %d: %v, %v, want %s", i, r, err, c.code)
 		}
 	}
-	m, err := tidegatev1.NewMitigationServiceClient(l.dial("n1", auth.Viewer, "eve")).Get(t.Context(), &tidegatev1.GetRequest{Id: "M1"})
+	m, err := pb.NewMitigationServiceClient(l.dial("n1", auth.Viewer, "eve")).Get(t.Context(), &pb.GetRequest{Id: "M1"})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -135,8 +135,8 @@ func TestAggregateOverTheAPI(t *testing.T) {
 	l := newLab(t, "n1")
 	l.load()
 	share := 40.0
-	if err := putPolicy(t, l, "carpets", &tidegatev1.Policy{
-		Name: "carpets", Priority: 99, Vectors: []string{"udp_flood"}, Action: &tidegatev1.Action{Discard: true}, Aggregate: &tidegatev1.Aggregate{MinShare: &share},
+	if err := putPolicy(t, l, "carpets", &pb.Policy{
+		Name: "carpets", Priority: 99, Vectors: []string{"udp_flood"}, Action: &pb.Action{Discard: true}, Aggregate: &pb.Aggregate{MinShare: &share},
 	}); err != nil {
 		t.Fatal(err)
 	}
@@ -144,15 +144,15 @@ func TestAggregateOverTheAPI(t *testing.T) {
 	if a.GetMinTargets() != 8 || a.GetMinShare() != 40 || a.GetWidestIpv4() != 22 || a.GetWidestIpv6() != 48 {
 		t.Errorf("aggregate %v", a)
 	}
-	sig := &tidegatev1.Signal{AttackId: "a", Seq: 1, Kind: tidegatev1.SignalKind_SIGNAL_KIND_START, Vector: "udp_flood"}
+	sig := &pb.Signal{AttackId: "a", Seq: 1, Kind: pb.SignalKind_SIGNAL_KIND_START, Vector: "udp_flood"}
 	for i := range 8 {
 		sig.Targets = append(sig.Targets, fmt.Sprintf("203.0.113.%d/32", 16+2*i))
 	}
-	r, err := tidegatev1.NewSignalServiceClient(l.dial("n1", auth.Detector, "fnm")).Report(t.Context(), &tidegatev1.ReportRequest{Signals: []*tidegatev1.Signal{sig}})
+	r, err := pb.NewSignalServiceClient(l.dial("n1", auth.Detector, "fnm")).Report(t.Context(), &pb.ReportRequest{Signals: []*pb.Signal{sig}})
 	if err != nil || !strings.Contains(r.GetVerdicts()[0].GetText(), "8 official addresses that were not reported are acted on as well (50.0 %)") {
 		t.Fatalf("%v, %v", r, err)
 	}
-	m, err := tidegatev1.NewMitigationServiceClient(l.dial("n1", auth.Viewer, "eve")).Get(t.Context(), &tidegatev1.GetRequest{Id: "M1"})
+	m, err := pb.NewMitigationServiceClient(l.dial("n1", auth.Viewer, "eve")).Get(t.Context(), &pb.GetRequest{Id: "M1"})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -19,7 +19,7 @@ import (
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/inventory"
-	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 // grow fills the lab with customers, routers and mitigations of one rule each.
@@ -63,8 +63,8 @@ func address(i int) netip.Addr {
 func TestRulePages(t *testing.T) {
 	l := newLab(t, "n1", "n2")
 	l.grow(20, 12, 50)
-	rules := tidegatev1.NewRuleServiceClient(l.dial("n2", auth.Viewer, "v"))
-	ask := func(req *tidegatev1.ListRulesRequest) *tidegatev1.ListRulesResponse {
+	rules := pb.NewRuleServiceClient(l.dial("n2", auth.Viewer, "v"))
+	ask := func(req *pb.ListRulesRequest) *pb.ListRulesResponse {
 		t.Helper()
 		for {
 			r, err := rules.ListRules(t.Context(), req)
@@ -77,12 +77,12 @@ func TestRulePages(t *testing.T) {
 			l.later.Add(int64(time.Minute)) // a busy machine: the other node is asked again
 		}
 	}
-	whole := ask(&tidegatev1.ListRulesRequest{})
+	whole := ask(&pb.ListRulesRequest{})
 	if n := len(whole.GetRules()); n != 50 || len(whole.GetRules()[0].GetSessions()) != 24 || whole.GetNextPageToken() != "" {
 		t.Fatalf("all rules: %d, the first with %d sessions", n, len(whole.GetRules()[0].GetSessions()))
 	}
-	var pages []*tidegatev1.Rule
-	for req := (&tidegatev1.ListRulesRequest{PageSize: 7}); ; {
+	var pages []*pb.Rule
+	for req := (&pb.ListRulesRequest{PageSize: 7}); ; {
 		r := ask(req)
 		if len(r.GetRules()) > 7 {
 			t.Errorf("a page of %d rules", len(r.GetRules()))
@@ -95,23 +95,23 @@ func TestRulePages(t *testing.T) {
 	if diff := cmp.Diff(whole.GetRules(), pages, protocmp.Transform()); diff != "" {
 		t.Errorf("pages (-whole +pages):\n%s", diff)
 	}
-	own := ask(&tidegatev1.ListRulesRequest{Customer: "customer00003", PageSize: 2})
+	own := ask(&pb.ListRulesRequest{Customer: "customer00003", PageSize: 2})
 	if len(own.GetRules()) != 2 || own.GetRules()[0].GetCustomer() != "customer00003" || own.GetNextPageToken() == "" {
 		t.Errorf("rules of a customer: %v", own)
 	}
-	own = ask(&tidegatev1.ListRulesRequest{Customer: "customer00003", PageToken: own.GetNextPageToken()})
+	own = ask(&pb.ListRulesRequest{Customer: "customer00003", PageToken: own.GetNextPageToken()})
 	if len(own.GetRules()) != 1 || own.GetNextPageToken() != "" {
 		t.Errorf("the last rules of a customer: %v", own)
 	}
-	short := ask(&tidegatev1.ListRulesRequest{PageSize: 1, MostRouters: 11}).GetRules()[0]
-	want := []*tidegatev1.SessionSummary{{
-		State: tidegatev1.RuleState_RULE_STATE_SENT, Nodes: []string{"n1", "n2"}, RouterCount: 12,
+	short := ask(&pb.ListRulesRequest{PageSize: 1, MostRouters: 11}).GetRules()[0]
+	want := []*pb.SessionSummary{{
+		State: pb.RuleState_RULE_STATE_SENT, Nodes: []string{"n1", "n2"}, RouterCount: 12,
 		Routers: []string{"edge000", "edge001", "edge002", "edge003", "edge004", "edge005", "edge006", "edge007"},
 	}}
 	if diff := cmp.Diff(want, short.GetSummaries(), protocmp.Transform()); diff != "" || len(short.GetSessions())+len(short.GetEvidence()) > 0 {
 		t.Errorf("summaries (-want +got):\n%s", diff)
 	}
-	if _, err := rules.ListRules(t.Context(), &tidegatev1.ListRulesRequest{PageToken: "x"}); status.Code(err) != codes.InvalidArgument {
+	if _, err := rules.ListRules(t.Context(), &pb.ListRulesRequest{PageToken: "x"}); status.Code(err) != codes.InvalidArgument {
 		t.Errorf("with a token that no answer gave: %v", err)
 	}
 }
@@ -121,13 +121,13 @@ func TestListPages(t *testing.T) {
 	l := newLab(t, "n1")
 	l.grow(20, 3, 50)
 	conn := l.dial("n1", auth.Viewer, "v")
-	mitigations, documents := tidegatev1.NewMitigationServiceClient(conn), tidegatev1.NewInventoryServiceClient(conn)
-	whole, err := mitigations.List(t.Context(), &tidegatev1.ListRequest{})
+	mitigations, documents := pb.NewMitigationServiceClient(conn), pb.NewInventoryServiceClient(conn)
+	whole, err := mitigations.List(t.Context(), &pb.ListRequest{})
 	if err != nil {
 		t.Fatal(err)
 	}
-	var pages []*tidegatev1.Mitigation
-	for req := (&tidegatev1.ListRequest{PageSize: 20}); ; {
+	var pages []*pb.Mitigation
+	for req := (&pb.ListRequest{PageSize: 20}); ; {
 		r, err := mitigations.List(t.Context(), req)
 		if err != nil {
 			t.Fatal(err)
@@ -140,12 +140,12 @@ func TestListPages(t *testing.T) {
 	if diff := cmp.Diff(whole.GetMitigations(), pages, protocmp.Transform()); diff != "" || len(pages) != 50 {
 		t.Errorf("%d mitigations in pages (-whole +pages):\n%s", len(pages), diff)
 	}
-	all, err := documents.ListDocuments(t.Context(), &tidegatev1.ListDocumentsRequest{})
+	all, err := documents.ListDocuments(t.Context(), &pb.ListDocumentsRequest{})
 	if err != nil {
 		t.Fatal(err)
 	}
-	var docs []*tidegatev1.Document
-	for req := (&tidegatev1.ListDocumentsRequest{PageSize: 7}); ; {
+	var docs []*pb.Document
+	for req := (&pb.ListDocumentsRequest{PageSize: 7}); ; {
 		r, err := documents.ListDocuments(t.Context(), req)
 		if err != nil {
 			t.Fatal(err)
@@ -167,20 +167,20 @@ func TestAnswersAtFullSize(t *testing.T) {
 	l := newLab(t, "n1", "n2", "n3")
 	l.grow(20_000, 50, 20_000)
 	conn := l.dial("n2", auth.Viewer, "v")
-	rules, mitigations := tidegatev1.NewRuleServiceClient(conn), tidegatev1.NewMitigationServiceClient(conn)
-	st, err := tidegatev1.NewClusterServiceClient(conn).Status(t.Context(), &tidegatev1.StatusRequest{})
+	rules, mitigations := pb.NewRuleServiceClient(conn), pb.NewMitigationServiceClient(conn)
+	st, err := pb.NewClusterServiceClient(conn).Status(t.Context(), &pb.StatusRequest{})
 	if err != nil || proto.Size(st) > 2000 || st.GetRules() != 20_000 {
 		t.Errorf("status has %d octets: %v", proto.Size(st), err)
 	}
 	refused := heapPeak(func() {
-		if _, err := rules.ListRules(t.Context(), &tidegatev1.ListRulesRequest{}); api.ErrorReason(err) != api.ReasonAnswerTooLarge {
+		if _, err := rules.ListRules(t.Context(), &pb.ListRulesRequest{}); api.ErrorReason(err) != api.ReasonAnswerTooLarge {
 			t.Errorf("all rules in one answer: %v", err)
 		}
 	})
 	if refused > 100<<20 {
 		t.Errorf("refusing all rules in one answer took %d MiB", refused>>20)
 	}
-	page, err := rules.ListRules(t.Context(), &tidegatev1.ListRulesRequest{PageSize: 10_000})
+	page, err := rules.ListRules(t.Context(), &pb.ListRulesRequest{PageSize: 10_000})
 	if err != nil || len(page.GetRules()) == 0 || proto.Size(page) > 4<<20 {
 		t.Errorf("a page of rules has %d octets: %v", proto.Size(page), err)
 	}
@@ -189,7 +189,7 @@ func TestAnswersAtFullSize(t *testing.T) {
 		var all sync.WaitGroup
 		for range calls {
 			all.Go(func() {
-				_, err := mitigations.List(t.Context(), &tidegatev1.ListRequest{Limit: 10_000})
+				_, err := mitigations.List(t.Context(), &pb.ListRequest{Limit: 10_000})
 				if err != nil && api.ErrorReason(err) != api.ReasonRateLimited {
 					t.Errorf("one of many lists: %v", err)
 				}

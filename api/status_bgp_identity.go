@@ -5,7 +5,7 @@ import (
 	"slices"
 	"strings"
 
-	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 // tellApart adds to what nodes say of themselves that routers cannot tell them apart.
@@ -40,7 +40,7 @@ func tellApart(nodes []nodeAnswer) {
 type bgpSource struct{ key, address string }
 
 // shared is a source of a that is one of b, too; zero if there is none.
-func shared(a, b *tidegatev1.Node) bgpSource {
+func shared(a, b *pb.Node) bgpSource {
 	all := bgpSources(b)
 	for _, s := range bgpSources(a) {
 		if s.address != "" && slices.ContainsFunc(all, func(o bgpSource) bool { return o.address == s.address }) {
@@ -50,7 +50,7 @@ func shared(a, b *tidegatev1.Node) bgpSource {
 	return bgpSource{}
 }
 
-func bgpSources(n *tidegatev1.Node) []bgpSource {
+func bgpSources(n *pb.Node) []bgpSource {
 	return []bgpSource{
 		{"local_address", n.GetBgpAddress()},
 		{"local_address_ipv6", n.GetBgpAddressIpv6()},

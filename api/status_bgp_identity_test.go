@@ -8,7 +8,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/tidegate/tidegate/controller"
-	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 // TestTellApart: nodes that routers cannot tell apart are named, in the status and at their sessions.
@@ -19,24 +19,24 @@ func TestTellApart(t *testing.T) {
 	)
 	for _, tt := range []struct {
 		name  string
-		first *tidegatev1.Node
+		first *pb.Node
 		want  string
 	}{
-		{"they differ", &tidegatev1.Node{BgpAddress: "192.0.2.2", RouterId: "192.0.2.2"}, ""},
-		{"the kernel chooses the address", &tidegatev1.Node{RouterId: "192.0.2.2"}, ""},
-		{"an older node does not say", &tidegatev1.Node{}, ""},
-		{"one address", &tidegatev1.Node{BgpAddress: "192.0.2.1", RouterId: "192.0.2.1"}, fmt.Sprintf(address, "local_address")},
-		{"one address, for blackholes", &tidegatev1.Node{BgpAddress: "192.0.2.2", RtbhAddress: "192.0.2.1", RouterId: "192.0.2.2"}, fmt.Sprintf(address, "rtbh_address")},
-		{"one address, for providers", &tidegatev1.Node{BgpAddress: "192.0.2.2", UpstreamAddress: "192.0.2.1", RouterId: "192.0.2.2"}, fmt.Sprintf(address, "upstream_address")},
-		{"one IPv6 address, for providers", &tidegatev1.Node{UpstreamAddressIpv6: "2001:db8::1"}, strings.Replace(fmt.Sprintf(address, "upstream_address_ipv6"), "192.0.2.1", "2001:db8::1", 1)},
-		{"one router ID", &tidegatev1.Node{BgpAddress: "192.0.2.2", RouterId: "192.0.2.1"}, id},
-		{"beside something else", &tidegatev1.Node{RouterId: "192.0.2.1", Detail: "disk full"}, "disk full; " + id},
+		{"they differ", &pb.Node{BgpAddress: "192.0.2.2", RouterId: "192.0.2.2"}, ""},
+		{"the kernel chooses the address", &pb.Node{RouterId: "192.0.2.2"}, ""},
+		{"an older node does not say", &pb.Node{}, ""},
+		{"one address", &pb.Node{BgpAddress: "192.0.2.1", RouterId: "192.0.2.1"}, fmt.Sprintf(address, "local_address")},
+		{"one address, for blackholes", &pb.Node{BgpAddress: "192.0.2.2", RtbhAddress: "192.0.2.1", RouterId: "192.0.2.2"}, fmt.Sprintf(address, "rtbh_address")},
+		{"one address, for providers", &pb.Node{BgpAddress: "192.0.2.2", UpstreamAddress: "192.0.2.1", RouterId: "192.0.2.2"}, fmt.Sprintf(address, "upstream_address")},
+		{"one IPv6 address, for providers", &pb.Node{UpstreamAddressIpv6: "2001:db8::1"}, strings.Replace(fmt.Sprintf(address, "upstream_address_ipv6"), "192.0.2.1", "2001:db8::1", 1)},
+		{"one router ID", &pb.Node{BgpAddress: "192.0.2.2", RouterId: "192.0.2.1"}, id},
+		{"beside something else", &pb.Node{RouterId: "192.0.2.1", Detail: "disk full"}, "disk full; " + id},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			peer := &tidegatev1.Peer{}
+			peer := &pb.Peer{}
 			nodes := []nodeAnswer{
-				{member: controller.Member{ID: "n1"}, node: tt.first, speaker: &tidegatev1.SpeakerStatus{Peers: []*tidegatev1.Peer{peer}}},
-				{member: controller.Member{ID: "n2"}, node: &tidegatev1.Node{BgpAddress: "192.0.2.1", RouterId: "192.0.2.1", UpstreamAddressIpv6: "2001:db8::1"}},
+				{member: controller.Member{ID: "n1"}, node: tt.first, speaker: &pb.SpeakerStatus{Peers: []*pb.Peer{peer}}},
+				{member: controller.Member{ID: "n2"}, node: &pb.Node{BgpAddress: "192.0.2.1", RouterId: "192.0.2.1", UpstreamAddressIpv6: "2001:db8::1"}},
 				{member: controller.Member{ID: "n3"}},
 			}
 			tellApart(nodes)

@@ -14,7 +14,7 @@ import (
 	"github.com/tidegate/tidegate/internal/incident"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/reason"
-	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 // Unreached says which of these mitigations no router receives or enforces, and why. It sums up Deliveries.
@@ -99,12 +99,12 @@ func receivers(st *policy.State, m *policy.Mitigation, hearers []string) []strin
 
 // sessions are those of all nodes.
 type sessions struct {
-	of     map[string][]*tidegatev1.Peer // by router
-	silent []string                      // nodes that did not answer
+	of     map[string][]*pb.Peer // by router
+	silent []string              // nodes that did not answer
 }
 
 func sessionsOf(nodes []nodeAnswer) sessions {
-	out := sessions{of: make(map[string][]*tidegatev1.Peer)}
+	out := sessions{of: make(map[string][]*pb.Peer)}
 	for _, n := range nodes {
 		if n.speaker == nil {
 			out.silent = append(out.silent, n.member.ID)

@@ -8,7 +8,7 @@ import (
 	"github.com/tidegate/tidegate/bgp/wanted"
 	"github.com/tidegate/tidegate/internal/incident"
 	"github.com/tidegate/tidegate/policy"
-	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 // lacking finds the routers that lack the rules of the first mitigations, and whether no router has a session at all.
@@ -27,7 +27,7 @@ func (s *Server) lacking(ctx context.Context, st *policy.State, ms []*policy.Mit
 			}
 		}
 	}
-	established := func(p *tidegatev1.Peer) bool { return p.GetState() == "established" }
+	established := func(p *pb.Peer) bool { return p.GetState() == "established" }
 	for _, router := range routers {
 		sessions := peers.of[router.Name]
 		switch {

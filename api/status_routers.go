@@ -11,7 +11,7 @@ import (
 	"github.com/tidegate/tidegate/bgp/wanted"
 	"github.com/tidegate/tidegate/internal/incident"
 	"github.com/tidegate/tidegate/policy"
-	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 // maxLookedUp bounds the rules that are looked up one by one. They are those of the first mitigations.
@@ -72,14 +72,14 @@ type deliveryView struct {
 	sessions sessions
 	troubled map[string]bool // has each router that reports or is polled: whether it may lack a rule
 	proof    *proof
-	rules    map[ruleAtRouter][]*tidegatev1.RuleOnSession
+	rules    map[ruleAtRouter][]*pb.RuleOnSession
 }
 
 type ruleAtRouter struct{ key, router string }
 
 func (v *deliveryView) addRules(nodes []nodeAnswer) {
 	v.proof = prove(nodes, v.proof.now)
-	v.rules = map[ruleAtRouter][]*tidegatev1.RuleOnSession{}
+	v.rules = map[ruleAtRouter][]*pb.RuleOnSession{}
 	for _, n := range nodes {
 		for _, r := range n.speaker.GetRules() {
 			at := ruleAtRouter{r.GetKey(), r.GetSession().GetRouter()}
@@ -121,7 +121,7 @@ func (v *deliveryView) byRule(m *policy.Mitigation, d incident.Delivery) inciden
 	for _, key := range keys {
 		if why := v.whyMissing(m, key, d); why != "" {
 			missing = append(missing, why)
-			d.Refuses = d.Refuses || v.proof.of(d.Router, keyText(key)).GetState() == tidegatev1.EvidenceState_EVIDENCE_STATE_REFUSED
+			d.Refuses = d.Refuses || v.proof.of(d.Router, keyText(key)).GetState() == pb.EvidenceState_EVIDENCE_STATE_REFUSED
 		}
 	}
 	switch {
@@ -147,9 +147,9 @@ func (v *deliveryView) whyMissing(m *policy.Mitigation, key flowspec.Key, d inci
 	}
 	why = cmp.Or(why, heldBack(id, v.rules[ruleAtRouter{keyText(key), d.Router}]))
 	switch said := v.proof.of(d.Router, keyText(key)); said.GetState() {
-	case tidegatev1.EvidenceState_EVIDENCE_STATE_INSTALLED, tidegatev1.EvidenceState_EVIDENCE_STATE_HITTING:
+	case pb.EvidenceState_EVIDENCE_STATE_INSTALLED, pb.EvidenceState_EVIDENCE_STATE_HITTING:
 		return ""
-	case tidegatev1.EvidenceState_EVIDENCE_STATE_REFUSED, tidegatev1.EvidenceState_EVIDENCE_STATE_ABSENT:
+	case pb.EvidenceState_EVIDENCE_STATE_REFUSED, pb.EvidenceState_EVIDENCE_STATE_ABSENT:
 		return cmp.Or(why, fmt.Sprintf("%s does not enforce %s: %s", d.Router, id, cmp.Or(said.GetDetail(), "it has not installed the rule")))
 	default:
 		return why
@@ -157,14 +157,14 @@ func (v *deliveryView) whyMissing(m *policy.Mitigation, key flowspec.Key, d inci
 }
 
 // heldBack says why none of the sessions with one router carries a rule; empty if one does or is about to.
-func heldBack(id string, all []*tidegatev1.RuleOnSession) (why string) {
+func heldBack(id string, all []*pb.RuleOnSession) (why string) {
 	for _, s := range all {
 		switch s.GetState() {
-		case tidegatev1.RuleState_RULE_STATE_OVER_BUDGET:
+		case pb.RuleState_RULE_STATE_OVER_BUDGET:
 			why = fmt.Sprintf("%s has no room for %s: %s", s.GetRouter(), id, s.GetDetail())
-		case tidegatev1.RuleState_RULE_STATE_REFUSED:
+		case pb.RuleState_RULE_STATE_REFUSED:
 			why = fmt.Sprintf("the rules of %s are refused: %s", id, s.GetDetail())
-		case tidegatev1.RuleState_RULE_STATE_NO_SESSION:
+		case pb.RuleState_RULE_STATE_NO_SESSION:
 		default:
 			return ""
 		}

@@ -12,7 +12,7 @@ import (
 	"github.com/tidegate/tidegate/api/internal/convert"
 	"github.com/tidegate/tidegate/bgp/wanted"
 	"github.com/tidegate/tidegate/policy"
-	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 const (
@@ -47,11 +47,11 @@ type hearers struct {
 // caution says in the verdicts that name an active mitigation which routers do not receive it: its detector's operator would take the
 // attack for mitigated there. That a verdict has none proves nothing. Only the leader can tell: it has applied what it decided, and a
 // follower that forwards the signal may not have received the mitigation yet.
-func (s *signalService) caution(verdicts []*tidegatev1.Verdict) {
+func (s *signalService) caution(verdicts []*pb.Verdict) {
 	st := s.ctrl.State()
 	said := map[string]string{} // by mitigation: many signals of a batch are about one attack
 	for _, v := range verdicts {
-		if v.GetKind() != tidegatev1.VerdictKind_VERDICT_KIND_MITIGATED && v.GetKind() != tidegatev1.VerdictKind_VERDICT_KIND_MERGED {
+		if v.GetKind() != pb.VerdictKind_VERDICT_KIND_MITIGATED && v.GetKind() != pb.VerdictKind_VERDICT_KIND_MERGED {
 			continue
 		}
 		text, known := said[v.GetMitigation()]

@@ -12,7 +12,7 @@ import (
 	"github.com/tidegate/tidegate/api/auth"
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/bgp/wanted"
-	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 // reportUntil reports an attack on an IPv4 address until the caution of its verdict is as it should be: what the nodes say of their sessions
@@ -21,9 +21,9 @@ func (l *lab) reportUntil(what string, fine func(caution string) bool) {
 	l.t.Helper()
 	ctx, cancel := context.WithTimeout(l.t.Context(), time.Minute)
 	defer cancel()
-	client := tidegatev1.NewSignalServiceClient(l.dial("n1", auth.Detector, "fnm"))
+	client := pb.NewSignalServiceClient(l.dial("n1", auth.Detector, "fnm"))
 	for {
-		r, err := client.Report(ctx, &tidegatev1.ReportRequest{Signals: []*tidegatev1.Signal{signal("a", 1, tidegatev1.SignalKind_SIGNAL_KIND_START)}})
+		r, err := client.Report(ctx, &pb.ReportRequest{Signals: []*pb.Signal{signal("a", 1, pb.SignalKind_SIGNAL_KIND_START)}})
 		if err != nil || r.GetVerdicts()[0].GetMitigation() == "" {
 			l.t.Fatalf("%s: %v, %v", what, r, err)
 		}
@@ -69,13 +69,13 @@ func TestVerdictsCautionAtOnce(t *testing.T) {
 	l.reportUntil("the leader knows of the sessions", func(text string) bool { return text != "" })
 	for _, node := range []string{"n1", "n2"} {
 		l.nodes["n2"].ctrl.Applied.Store(l.fake.State())
-		client := tidegatev1.NewSignalServiceClient(l.dial(node, auth.Detector, "fnm"))
-		start := func(attack string) *tidegatev1.Signal {
-			return signal(node+attack, 1, tidegatev1.SignalKind_SIGNAL_KIND_START)
+		client := pb.NewSignalServiceClient(l.dial(node, auth.Detector, "fnm"))
+		start := func(attack string) *pb.Signal {
+			return signal(node+attack, 1, pb.SignalKind_SIGNAL_KIND_START)
 		}
 		nobodys := start("b")
 		nobodys.Targets = []string{"8.8.8.8"}
-		check := func(how string, verdicts []*tidegatev1.Verdict, err error, want ...bool) {
+		check := func(how string, verdicts []*pb.Verdict, err error, want ...bool) {
 			t.Helper()
 			var said []bool
 			for _, v := range verdicts {
@@ -85,13 +85,13 @@ func TestVerdictsCautionAtOnce(t *testing.T) {
 				t.Errorf("%s to %s: cautions %v, want %v: %v, %v", how, node, said, want, verdicts, err)
 			}
 		}
-		r, err := client.Report(t.Context(), &tidegatev1.ReportRequest{Signals: []*tidegatev1.Signal{start("a")}})
+		r, err := client.Report(t.Context(), &pb.ReportRequest{Signals: []*pb.Signal{start("a")}})
 		check("a report", r.GetVerdicts(), err, true)
 		stream, err := client.StreamSignals(t.Context())
 		if err != nil {
 			t.Fatal(err)
 		}
-		if err := stream.Send(&tidegatev1.StreamSignalsRequest{BatchId: 1, Signals: []*tidegatev1.Signal{start("c"), start("c"), nobodys}}); err != nil {
+		if err := stream.Send(&pb.StreamSignalsRequest{BatchId: 1, Signals: []*pb.Signal{start("c"), start("c"), nobodys}}); err != nil {
 			t.Fatal(err)
 		}
 		streamed, err := stream.Recv()
@@ -137,11 +137,11 @@ func TestCautionKnowsWhatPeersShows(t *testing.T) {
 	l.reportUntil("no session is up", func(text string) bool { return text != "" })
 	state.Store(wanted.SessionEstablished)
 	l.later.Add(1) // less than the age at which the nodes are asked again
-	if _, err := tidegatev1.NewRuleServiceClient(l.dial("n1", auth.Viewer, "v")).ListPeers(t.Context(), &tidegatev1.ListPeersRequest{}); err != nil {
+	if _, err := pb.NewRuleServiceClient(l.dial("n1", auth.Viewer, "v")).ListPeers(t.Context(), &pb.ListPeersRequest{}); err != nil {
 		t.Fatal(err)
 	}
-	r, err := tidegatev1.NewSignalServiceClient(l.dial("n1", auth.Detector, "fnm")).Report(t.Context(),
-		&tidegatev1.ReportRequest{Signals: []*tidegatev1.Signal{signal("seen", 1, tidegatev1.SignalKind_SIGNAL_KIND_START)}})
+	r, err := pb.NewSignalServiceClient(l.dial("n1", auth.Detector, "fnm")).Report(t.Context(),
+		&pb.ReportRequest{Signals: []*pb.Signal{signal("seen", 1, pb.SignalKind_SIGNAL_KIND_START)}})
 	if err != nil || r.GetVerdicts()[0].GetCaution() != "" {
 		t.Errorf("%v, %v", r, err)
 	}
@@ -154,11 +154,11 @@ func TestFirstVerdictCautions(t *testing.T) {
 	l.nodes["n1"].ctrl.Speaker = func() wanted.Status {
 		return wanted.Status{Sessions: []wanted.SessionStatus{{Router: wanted.Router{Name: "edge1"}, State: wanted.SessionConnecting}}}
 	}
-	if _, err := tidegatev1.NewRuleServiceClient(l.dial("n1", auth.Viewer, "v")).ListPeers(t.Context(), &tidegatev1.ListPeersRequest{}); err != nil {
+	if _, err := pb.NewRuleServiceClient(l.dial("n1", auth.Viewer, "v")).ListPeers(t.Context(), &pb.ListPeersRequest{}); err != nil {
 		t.Fatal(err)
 	}
-	r, err := tidegatev1.NewSignalServiceClient(l.dial("n1", auth.Detector, "fnm")).Report(t.Context(),
-		&tidegatev1.ReportRequest{Signals: []*tidegatev1.Signal{signal("a", 1, tidegatev1.SignalKind_SIGNAL_KIND_START)}})
+	r, err := pb.NewSignalServiceClient(l.dial("n1", auth.Detector, "fnm")).Report(t.Context(),
+		&pb.ReportRequest{Signals: []*pb.Signal{signal("a", 1, pb.SignalKind_SIGNAL_KIND_START)}})
 	if err != nil || !strings.Contains(r.GetVerdicts()[0].GetCaution(), "no router receives it") {
 		t.Errorf("%v, %v", r, err)
 	}
@@ -176,11 +176,11 @@ func TestVerdictsWaitForNoSpeaker(t *testing.T) {
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
 	defer cancel()
-	client := tidegatev1.NewSignalServiceClient(l.dial("n1", auth.Detector, "fnm"))
+	client := pb.NewSignalServiceClient(l.dial("n1", auth.Detector, "fnm"))
 	for i := range 50 {
-		sig := signal(fmt.Sprint(i), 1, tidegatev1.SignalKind_SIGNAL_KIND_START)
+		sig := signal(fmt.Sprint(i), 1, pb.SignalKind_SIGNAL_KIND_START)
 		sig.Targets = []string{fmt.Sprintf("203.0.113.%d", 100+i)}
-		r, err := client.Report(ctx, &tidegatev1.ReportRequest{Signals: []*tidegatev1.Signal{sig}})
+		r, err := client.Report(ctx, &pb.ReportRequest{Signals: []*pb.Signal{sig}})
 		if err != nil || r.GetVerdicts()[0].GetMitigation() == "" || r.GetVerdicts()[0].GetCaution() != "" {
 			t.Fatalf("%v, %v", r, err)
 		}

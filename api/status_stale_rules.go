@@ -11,7 +11,7 @@ import (
 	"github.com/tidegate/tidegate/bgp/wanted"
 	"github.com/tidegate/tidegate/controller"
 	"github.com/tidegate/tidegate/policy"
-	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 // A Carrier names a node from which routers may still hold withdrawn rules, those routers, and a deadline. Either the node's speaker is not
@@ -56,7 +56,7 @@ func (s *Server) pastRules() staleRules {
 }
 
 // carriedAfter is stillCarried for the mitigations that a write ended or replaced, and for the documents that it applied.
-func (s *Server) carriedAfter(ctx context.Context, out *controller.Outcome) []*tidegatev1.Carrier {
+func (s *Server) carriedAfter(ctx context.Context, out *controller.Outcome) []*pb.Carrier {
 	if out.Decision.Plan != nil {
 		return s.stillCarried(ctx, s.pastRules(), out.Index)
 	}
@@ -65,17 +65,17 @@ func (s *Server) carriedAfter(ctx context.Context, out *controller.Outcome) []*t
 }
 
 // stillCarried waits up to StatusTimeout until the routers have acknowledged a log entry to every node, and names those that have not.
-func (s *Server) stillCarried(ctx context.Context, rules staleRules, entry policy.Index) []*tidegatev1.Carrier {
-	unconfirmed := func(u *tidegatev1.UnconfirmedSession) bool { return policy.Index(u.GetRevision()) < entry }
-	return s.eachCarrier(ctx, rules, func(ctx context.Context, m controller.Member) []*tidegatev1.Carrier {
+func (s *Server) stillCarried(ctx context.Context, rules staleRules, entry policy.Index) []*pb.Carrier {
+	unconfirmed := func(u *pb.UnconfirmedSession) bool { return policy.Index(u.GetRevision()) < entry }
+	return s.eachCarrier(ctx, rules, func(ctx context.Context, m controller.Member) []*pb.Carrier {
 		return s.awaitEntry(ctx, m, entry, rules, unconfirmed)
 	})
 }
 
 // notFollowing names the nodes whose speakers do not follow the cluster now, and the selected sessions of the others.
-func (s *Server) notFollowing(ctx context.Context, rules staleRules, selects sessionFilter) []*tidegatev1.Carrier {
+func (s *Server) notFollowing(ctx context.Context, rules staleRules, selects sessionFilter) []*pb.Carrier {
 	entry := s.ctrl.State().Index()
-	return s.eachCarrier(ctx, rules, func(ctx context.Context, m controller.Member) []*tidegatev1.Carrier {
+	return s.eachCarrier(ctx, rules, func(ctx context.Context, m controller.Member) []*pb.Carrier {
 		if w, ok := s.speakers.last(m.ID); ok && s.deps.Elapsed()-w.heard <= followFresh {
 			return s.sessionCarriers(m.ID, w.unconfirmed, rules, selects)
 		}
@@ -84,14 +84,14 @@ func (s *Server) notFollowing(ctx context.Context, rules staleRules, selects ses
 }
 
 // eachCarrier checks all members concurrently, and adds the removed ones.
-func (s *Server) eachCarrier(ctx context.Context, rules staleRules, check func(context.Context, controller.Member) []*tidegatev1.Carrier) []*tidegatev1.Carrier {
+func (s *Server) eachCarrier(ctx context.Context, rules staleRules, check func(context.Context, controller.Member) []*pb.Carrier) []*pb.Carrier {
 	if len(rules.routers) == 0 {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, s.cfg.StatusTimeout)
 	defer cancel()
 	others := s.others()
-	found := make([][]*tidegatev1.Carrier, len(others))
+	found := make([][]*pb.Carrier, len(others))
 	var all sync.WaitGroup
 	for i, m := range others {
 		all.Go(func() { found[i] = check(ctx, m) })
@@ -102,8 +102,8 @@ func (s *Server) eachCarrier(ctx context.Context, rules staleRules, check func(c
 }
 
 // awaitEntry polls a member until its speaker has the entry and no selected session is about to confirm it, or until ctx ends.
-func (s *Server) awaitEntry(ctx context.Context, m controller.Member, entry policy.Index, rules staleRules, selects sessionFilter) []*tidegatev1.Carrier {
-	inTransit := func(u *tidegatev1.UnconfirmedSession) bool {
+func (s *Server) awaitEntry(ctx context.Context, m controller.Member, entry policy.Index, rules staleRules, selects sessionFilter) []*pb.Carrier {
+	inTransit := func(u *pb.UnconfirmedSession) bool {
 		return selects(u) && !u.GetOverdue() && policy.Index(u.GetRevision()) < entry && slices.Contains(rules.routers, u.GetRouter())
 	}
 	last, self := nodeAnswer{member: m}, m.ID == s.ctrl.Status().NodeID
@@ -127,19 +127,19 @@ func (s *Server) awaitEntry(ctx context.Context, m controller.Member, entry poli
 			}
 		}
 		if !has {
-			return []*tidegatev1.Carrier{s.nodeCarrier(&last, rules)}
+			return []*pb.Carrier{s.nodeCarrier(&last, rules)}
 		}
 		return s.sessionCarriers(m.ID, sessions, rules, selects)
 	}
 }
 
 // knownCarriers names what the answers of the nodes show, without waiting.
-func (s *Server) knownCarriers(nodes []nodeAnswer) []*tidegatev1.Carrier {
+func (s *Server) knownCarriers(nodes []nodeAnswer) []*pb.Carrier {
 	rules := s.anyRules()
 	if len(rules.routers) == 0 {
 		return nil
 	}
-	var out []*tidegatev1.Carrier
+	var out []*pb.Carrier
 	for i := range nodes {
 		n := &nodes[i]
 		w, heard := s.speakers.last(n.member.ID)
@@ -164,7 +164,7 @@ const (
 )
 
 // nodeCarrier names a node whose speaker is not known to have a change.
-func (s *Server) nodeCarrier(n *nodeAnswer, rules staleRules) *tidegatev1.Carrier {
+func (s *Server) nodeCarrier(n *nodeAnswer, rules staleRules) *pb.Carrier {
 	st, detail := s.ctrl.State(), n.silence()
 	if n.node != nil {
 		detail = withReason("has not applied what the cluster decided", n.node.GetUnready())
@@ -174,22 +174,22 @@ func (s *Server) nodeCarrier(n *nodeAnswer, rules staleRules) *tidegatev1.Carrie
 			rules.until = maxTime(rules.until, st.At().Add(cmp.Or(r.HoldTime, defaultHoldTime)+maxRestartTime))
 		}
 	}
-	return &tidegatev1.Carrier{Node: n.member.ID, Routers: rules.routers, Detail: detail, Until: convert.TimeProto(rules.until)}
+	return &pb.Carrier{Node: n.member.ID, Routers: rules.routers, Detail: detail, Until: convert.TimeProto(rules.until)}
 }
 
-type sessionFilter func(*tidegatev1.UnconfirmedSession) bool
+type sessionFilter func(*pb.UnconfirmedSession) bool
 
 // overdue selects the sessions whose routers may hold rules that were withdrawn.
-func overdue(u *tidegatev1.UnconfirmedSession) bool { return u.GetOverdue() }
+func overdue(u *pb.UnconfirmedSession) bool { return u.GetOverdue() }
 
 // impaired selects the sessions that would not deliver a withdrawal now.
-func impaired(u *tidegatev1.UnconfirmedSession) bool {
+func impaired(u *pb.UnconfirmedSession) bool {
 	return u.GetOverdue() || u.GetState() != string(wanted.SessionEstablished)
 }
 
 // sessionCarriers names the selected sessions of a node, with one Carrier for each cause.
-func (s *Server) sessionCarriers(node string, sessions []*tidegatev1.UnconfirmedSession, rules staleRules, selects sessionFilter) []*tidegatev1.Carrier {
-	var out []*tidegatev1.Carrier
+func (s *Server) sessionCarriers(node string, sessions []*pb.UnconfirmedSession, rules staleRules, selects sessionFilter) []*pb.Carrier {
+	var out []*pb.Carrier
 	now := maxTime(s.ctrl.State().At(), s.deps.Now())
 	for _, u := range sessions {
 		if !selects(u) || !slices.Contains(rules.routers, u.GetRouter()) {
@@ -202,9 +202,9 @@ func (s *Server) sessionCarriers(node string, sessions []*tidegatev1.Unconfirmed
 		case string(wanted.SessionEstablished):
 			detail = "has BGP updates that are not acknowledged yet"
 		}
-		i := slices.IndexFunc(out, func(c *tidegatev1.Carrier) bool { return c.GetDetail() == detail })
+		i := slices.IndexFunc(out, func(c *pb.Carrier) bool { return c.GetDetail() == detail })
 		if i < 0 {
-			i, out = len(out), append(out, &tidegatev1.Carrier{Node: node, Detail: detail})
+			i, out = len(out), append(out, &pb.Carrier{Node: node, Detail: detail})
 		}
 		out[i].Routers = append(out[i].Routers, u.GetRouter())
 		out[i].Until = convert.TimeProto(maxTime(out[i].GetUntil().AsTime(), now.Add(u.GetRemaining().AsDuration())))
@@ -213,10 +213,10 @@ func (s *Server) sessionCarriers(node string, sessions []*tidegatev1.Unconfirmed
 }
 
 // UnconfirmedProto converts the unconfirmed sessions of a speaker.
-func UnconfirmedProto(sessions []wanted.Unconfirmed) []*tidegatev1.UnconfirmedSession {
-	var out []*tidegatev1.UnconfirmedSession
+func UnconfirmedProto(sessions []wanted.Unconfirmed) []*pb.UnconfirmedSession {
+	var out []*pb.UnconfirmedSession
 	for _, u := range sessions {
-		out = append(out, &tidegatev1.UnconfirmedSession{
+		out = append(out, &pb.UnconfirmedSession{
 			Router: u.Router, State: string(u.State), Revision: u.Revision, Remaining: convert.DurationProto(u.Remaining), Overdue: u.Overdue,
 		})
 	}
@@ -224,16 +224,16 @@ func UnconfirmedProto(sessions []wanted.Unconfirmed) []*tidegatev1.UnconfirmedSe
 }
 
 // removedCarriers are the nodes that were removed and are not known to have withdrawn everything, for as long as they may announce.
-func (s *Server) removedCarriers() []*tidegatev1.Carrier {
+func (s *Server) removedCarriers() []*pb.Carrier {
 	st := s.ctrl.State()
-	var out []*tidegatev1.Carrier
+	var out []*pb.Carrier
 	for m := range st.Removed() {
 		until := m.Removed.Add(s.ctrl.SilentAtLatest().Sub(st.At()))
 		if w, ok := s.speakers.last(m.Name); ok && w.announced == 0 || !st.At().Before(until) {
 			continue
 		}
 		if routers := s.anyRules().routers; len(routers) > 0 {
-			out = append(out, &tidegatev1.Carrier{
+			out = append(out, &pb.Carrier{
 				Node: m.Name, Routers: routers, Until: convert.TimeProto(until),
 				Detail: "was removed at " + m.Removed.UTC().Format(time.RFC3339) + " and has not said that it withdrew everything",
 			})

@@ -10,7 +10,7 @@ import (
 
 	"github.com/tidegate/tidegate/api/auth"
 	"github.com/tidegate/tidegate/bgp/wanted"
-	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 // Every answer names node, router and deadline while a router may hold a rule, whichever node it came from.
@@ -38,7 +38,7 @@ func TestAnswersNameRoutersThatMayHoldARule(t *testing.T) {
 			for _, target := range []string{"203.0.113.77", "203.0.113.88", "203.0.113.99"} {
 				startMitigation(t, root, target)
 			}
-			check := func(r interface{ GetStillCarried() []*tidegatev1.Carrier }, err error) {
+			check := func(r interface{ GetStillCarried() []*pb.Carrier }, err error) {
 				t.Helper()
 				got := r.GetStillCarried()
 				if len(got) != 1 || got[0].GetNode() != row.node || got[0].GetRouters()[0] != "edge1" || !strings.Contains(got[0].GetDetail(), row.detail) ||
@@ -46,18 +46,18 @@ func TestAnswersNameRoutersThatMayHoldARule(t *testing.T) {
 					t.Errorf("%T names %v: %v", r, got, err)
 				}
 			}
-			documents, mitigations := tidegatev1.NewInventoryServiceClient(root), tidegatev1.NewMitigationServiceClient(root)
-			apply := &tidegatev1.ApplyRequest{RequestId: "a", Reason: "a link", Documents: withLink(t, "203.0.113.77/32")}
-			check(documents.Plan(ctx, &tidegatev1.PlanRequest{Documents: apply.GetDocuments()}))
+			documents, mitigations := pb.NewInventoryServiceClient(root), pb.NewMitigationServiceClient(root)
+			apply := &pb.ApplyRequest{RequestId: "a", Reason: "a link", Documents: withLink(t, "203.0.113.77/32")}
+			check(documents.Plan(ctx, &pb.PlanRequest{Documents: apply.GetDocuments()}))
 			check(documents.Apply(ctx, apply))
 			check(documents.Apply(ctx, apply)) // a retry
-			check(documents.Lookup(ctx, &tidegatev1.LookupRequest{Address: "203.0.113.77"}))
-			check(mitigations.Extend(ctx, &tidegatev1.ExtendRequest{RequestId: "e", Reason: "shorter", Id: "M2", Lifetime: durationpb.New(time.Minute)}))
-			check(mitigations.Withdraw(ctx, &tidegatev1.WithdrawRequest{RequestId: "w", Reason: "over", Id: "M2"}))
-			check(documents.Apply(ctx, &tidegatev1.ApplyRequest{RequestId: "b", Reason: "inside M2", Documents: withLink(t, "203.0.113.77/32, 203.0.113.88/32")}))
-			check(mitigations.Change(ctx, &tidegatev1.ChangeRequest{RequestId: "c", Reason: "wrong host", Id: "M3", Targets: []string{"203.0.113.100"}}))
-			check(tidegatev1.NewRuleServiceClient(root).ListRules(ctx, &tidegatev1.ListRulesRequest{}))
-			check(tidegatev1.NewClusterServiceClient(root).Status(ctx, &tidegatev1.StatusRequest{}))
+			check(documents.Lookup(ctx, &pb.LookupRequest{Address: "203.0.113.77"}))
+			check(mitigations.Extend(ctx, &pb.ExtendRequest{RequestId: "e", Reason: "shorter", Id: "M2", Lifetime: durationpb.New(time.Minute)}))
+			check(mitigations.Withdraw(ctx, &pb.WithdrawRequest{RequestId: "w", Reason: "over", Id: "M2"}))
+			check(documents.Apply(ctx, &pb.ApplyRequest{RequestId: "b", Reason: "inside M2", Documents: withLink(t, "203.0.113.77/32, 203.0.113.88/32")}))
+			check(mitigations.Change(ctx, &pb.ChangeRequest{RequestId: "c", Reason: "wrong host", Id: "M3", Targets: []string{"203.0.113.100"}}))
+			check(pb.NewRuleServiceClient(root).ListRules(ctx, &pb.ListRulesRequest{}))
+			check(pb.NewClusterServiceClient(root).Status(ctx, &pb.StatusRequest{}))
 		})
 	}
 }
@@ -71,7 +71,7 @@ func TestWithdrawalNamesRoutersOfKeptStep(t *testing.T) {
 	l.load()
 	l.upstreams()
 	l.blackhole(7)
-	r, err := tidegatev1.NewMitigationServiceClient(l.dial("n1", auth.Admin, "root")).Withdraw(t.Context(), &tidegatev1.WithdrawRequest{RequestId: "w", Reason: "over", Id: "M7"})
+	r, err := pb.NewMitigationServiceClient(l.dial("n1", auth.Admin, "root")).Withdraw(t.Context(), &pb.WithdrawRequest{RequestId: "w", Reason: "over", Id: "M7"})
 	if got := r.GetStillCarried(); len(got) != 1 || got[0].GetRouters()[0] != "edge1" {
 		t.Errorf("the answer names %v: %v", got, err)
 	}
@@ -81,7 +81,7 @@ func TestStatusFindsTheLeaderOfAnotherNode(t *testing.T) {
 	l := newLab(t, "n1", "n2", "n3")
 	l.nodes["n3"].ctrl.Believes = "nobody"
 	l.nodes["n1"].stop()
-	got, err := tidegatev1.NewClusterServiceClient(l.dial("n3", auth.Viewer, "v")).Status(t.Context(), &tidegatev1.StatusRequest{})
+	got, err := pb.NewClusterServiceClient(l.dial("n3", auth.Viewer, "v")).Status(t.Context(), &pb.StatusRequest{})
 	if got.GetLeader() != "n1" {
 		t.Errorf("the leader is %q: %v", got.GetLeader(), err)
 	}

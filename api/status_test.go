@@ -17,11 +17,11 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/bgp/wanted"
 	"github.com/tidegate/tidegate/policy/reason"
-	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 // rulesAsText is a list of rules, one line per session.
-func rulesAsText(list []*tidegatev1.Rule) []string {
+func rulesAsText(list []*pb.Rule) []string {
 	var out []string
 	for _, r := range list {
 		for _, s := range r.GetSessions() {
@@ -66,8 +66,8 @@ func TestListRules(t *testing.T) {
 		}}
 	}
 	l.nodes["n3"].stop()
-	client := tidegatev1.NewRuleServiceClient(l.dial("n1", auth.Viewer, "v"))
-	resp, err := client.ListRules(t.Context(), &tidegatev1.ListRulesRequest{})
+	client := pb.NewRuleServiceClient(l.dial("n1", auth.Viewer, "v"))
+	resp, err := client.ListRules(t.Context(), &pb.ListRulesRequest{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -103,24 +103,24 @@ func TestListRules(t *testing.T) {
 	if s := resp.GetSilent(); len(s) != 1 || s[0].GetNode() != "n3" || s[0].GetSince() != nil {
 		t.Errorf("silent: %v", s)
 	}
-	only, err := client.ListRules(t.Context(), &tidegatev1.ListRulesRequest{Mitigation: "M2", Router: "edge2"})
+	only, err := client.ListRules(t.Context(), &pb.ListRulesRequest{Mitigation: "M2", Router: "edge2"})
 	if err != nil || len(only.GetRules()) != 0 {
 		t.Errorf("rules of M2 on a router without IPv6: %v, %v", only, err)
 	}
-	only, err = client.ListRules(t.Context(), &tidegatev1.ListRulesRequest{Mitigation: "M1", Router: "edge2"})
+	only, err = client.ListRules(t.Context(), &pb.ListRulesRequest{Mitigation: "M1", Router: "edge2"})
 	if err != nil || len(only.GetRules()) != 1 || len(only.GetRules()[0].GetSessions()) != 3 {
 		t.Errorf("rules of M1 on edge2: %v, %v", only, err)
 	}
 
-	_, err = client.ListRules(t.Context(), &tidegatev1.ListRulesRequest{Router: "nope"})
+	_, err = client.ListRules(t.Context(), &pb.ListRulesRequest{Router: "nope"})
 	if want := `there is no router "nope"; there is edge1, edge2`; status.Code(err) != codes.NotFound || status.Convert(err).Message() != want {
 		t.Errorf("rules of a router that there is not: %v, want %s", err, want)
 	}
-	_, err = client.ListRules(t.Context(), &tidegatev1.ListRulesRequest{Mitigation: "M99"})
+	_, err = client.ListRules(t.Context(), &pb.ListRulesRequest{Mitigation: "M99"})
 	if status.Code(err) != codes.NotFound || api.ErrorReason(err) != string(reason.UnknownMitigation) {
 		t.Errorf("rules of a mitigation that there is not: %v", err)
 	}
-	peers, err := client.ListPeers(t.Context(), &tidegatev1.ListPeersRequest{})
+	peers, err := client.ListPeers(t.Context(), &pb.ListPeersRequest{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -142,7 +142,7 @@ func TestClusterStatus(t *testing.T) {
 	l.load()
 	startMitigation(t, l.dial("n1", auth.Operator, "alice"), "203.0.113.77")
 	l.nodes["n3"].stop()
-	resp, err := tidegatev1.NewClusterServiceClient(l.dial("n2", auth.Viewer, "v")).Status(t.Context(), &tidegatev1.StatusRequest{})
+	resp, err := pb.NewClusterServiceClient(l.dial("n2", auth.Viewer, "v")).Status(t.Context(), &pb.StatusRequest{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -187,7 +187,7 @@ func TestDialerWantsThatMember(t *testing.T) {
 		t.Fatal(err)
 	}
 	conn := l.dialTLS("n2", auth.ForMember(cfg, testCluster, "n3"))
-	_, err = tidegatev1.NewMemberServiceClient(conn).LocalStatus(t.Context(), &tidegatev1.LocalStatusRequest{})
+	_, err = pb.NewMemberServiceClient(conn).LocalStatus(t.Context(), &pb.LocalStatusRequest{})
 	if status.Code(err) != codes.Unavailable || !strings.Contains(err.Error(), `was called`) {
 		t.Errorf("got %v", err)
 	}
@@ -200,7 +200,7 @@ func TestNodeBehind(t *testing.T) {
 	startMitigation(t, l.dial("n1", auth.Operator, "alice"), "203.0.113.77")
 	l.nodes["n2"].ctrl.Behind.Store(true)
 	conn := l.dial("n2", auth.Viewer, "v")
-	st, err := tidegatev1.NewClusterServiceClient(conn).Status(t.Context(), &tidegatev1.StatusRequest{})
+	st, err := pb.NewClusterServiceClient(conn).Status(t.Context(), &pb.StatusRequest{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -208,7 +208,7 @@ func TestNodeBehind(t *testing.T) {
 	if n := st.GetNodes(); n[0].GetUnready() != "" || n[1].GetUnready() != why || !st.GetRead().GetNoLeaderSinceStart() {
 		t.Errorf("status: %v", st)
 	}
-	peers, err := tidegatev1.NewRuleServiceClient(conn).ListPeers(t.Context(), &tidegatev1.ListPeersRequest{})
+	peers, err := pb.NewRuleServiceClient(conn).ListPeers(t.Context(), &pb.ListPeersRequest{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -220,7 +220,7 @@ func TestNodeBehind(t *testing.T) {
 	if diff := cmp.Diff(want, rows); diff != "" {
 		t.Errorf("peers (-want +got):\n%s", diff)
 	}
-	rules, err := tidegatev1.NewRuleServiceClient(conn).ListRules(t.Context(), &tidegatev1.ListRulesRequest{Router: "edge1"})
+	rules, err := pb.NewRuleServiceClient(conn).ListRules(t.Context(), &pb.ListRulesRequest{Router: "edge1"})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -233,10 +233,10 @@ func TestNodeBehind(t *testing.T) {
 func TestOverridden(t *testing.T) {
 	l := newLab(t, "n1")
 	l.load()
-	client := tidegatev1.NewMitigationServiceClient(l.dial("n1", auth.Operator, "alice"))
-	for i, req := range []*tidegatev1.StartRequest{
-		{Targets: []string{"203.0.113.9"}, Action: &tidegatev1.Action{Rate: "10Mbps"}},
-		{Targets: []string{"203.0.113.9", "203.0.113.77"}, Action: &tidegatev1.Action{Discard: true}},
+	client := pb.NewMitigationServiceClient(l.dial("n1", auth.Operator, "alice"))
+	for i, req := range []*pb.StartRequest{
+		{Targets: []string{"203.0.113.9"}, Action: &pb.Action{Rate: "10Mbps"}},
+		{Targets: []string{"203.0.113.9", "203.0.113.77"}, Action: &pb.Action{Discard: true}},
 	} {
 		req.RequestId, req.Reason = "r"+string(rune('0'+i)), "test"
 		if _, err := client.Start(t.Context(), req); err != nil {
@@ -244,7 +244,7 @@ func TestOverridden(t *testing.T) {
 		}
 	}
 	for id, want := range map[string]string{"M1": "M2", "M2": ""} {
-		resp, err := client.Get(t.Context(), &tidegatev1.GetRequest{Id: id})
+		resp, err := client.Get(t.Context(), &pb.GetRequest{Id: id})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -267,17 +267,17 @@ func TestWithdrawWhileANodeIsSilent(t *testing.T) {
 	for _, target := range []string{"203.0.113.77", "203.0.113.78", "2001:db8:a::1"} {
 		startMitigation(t, op, target)
 	}
-	client := tidegatev1.NewMitigationServiceClient(op)
-	wd, err := client.Withdraw(t.Context(), &tidegatev1.WithdrawRequest{RequestId: "w1", Reason: "over", Id: "M1"})
+	client := pb.NewMitigationServiceClient(op)
+	wd, err := client.Withdraw(t.Context(), &pb.WithdrawRequest{RequestId: "w1", Reason: "over", Id: "M1"})
 	if err != nil || wd.GetGoneAtLatest() == nil || len(wd.GetStillCarried()) != 0 {
 		t.Errorf("with every node there: %v, %v", wd, err)
 	}
 	l.nodes["n3"].stop()
-	wd, err = client.Withdraw(t.Context(), &tidegatev1.WithdrawRequest{RequestId: "w2", Reason: "over", Id: "M2"})
+	wd, err = client.Withdraw(t.Context(), &pb.WithdrawRequest{RequestId: "w2", Reason: "over", Id: "M2"})
 	if err != nil {
 		t.Fatal(err)
 	}
-	check := func(what string, got []*tidegatev1.Carrier, routers []string, until *timestamppb.Timestamp) {
+	check := func(what string, got []*pb.Carrier, routers []string, until *timestamppb.Timestamp) {
 		t.Helper()
 		if len(got) != 1 {
 			t.Fatalf("%s: %v", what, got)
@@ -288,7 +288,7 @@ func TestWithdrawWhileANodeIsSilent(t *testing.T) {
 		}
 	}
 	check("one", wd.GetStillCarried(), []string{"edge1", "edge2"}, wd.GetGoneAtLatest())
-	all, err := client.WithdrawAll(t.Context(), &tidegatev1.WithdrawAllRequest{RequestId: "w3", Reason: "over"})
+	all, err := client.WithdrawAll(t.Context(), &pb.WithdrawAllRequest{RequestId: "w3", Reason: "over"})
 	if err != nil {
 		t.Fatal(err)
 	}

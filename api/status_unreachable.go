@@ -13,7 +13,7 @@ import (
 
 	"github.com/tidegate/tidegate/controller"
 	"github.com/tidegate/tidegate/policy"
-	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 // heard remembers when each node last answered, so that silence has a beginning.
@@ -114,15 +114,15 @@ func (s *Server) listenTo(ctx context.Context, m controller.Member) {
 		return
 	}
 	s.heard.now(m.ID, s.deps.Now())
-	s.compare(ctx, tidegatev1.NewMemberServiceClient(conn), m.ID)
+	s.compare(ctx, pb.NewMemberServiceClient(conn), m.ID)
 }
 
 // compare asks the other node what its state was after certain entries.
-func (s *Server) compare(ctx context.Context, c tidegatev1.MemberServiceClient, node string) {
+func (s *Server) compare(ctx context.Context, c pb.MemberServiceClient, node string) {
 	if len(s.ctrl.Checkpoints()) == 0 {
 		return
 	}
-	resp, err := c.Checkpoints(ctx, &tidegatev1.CheckpointsRequest{})
+	resp, err := c.Checkpoints(ctx, &pb.CheckpointsRequest{})
 	if err != nil {
 		return // older than this question, or gone: asked again soon
 	}
@@ -136,10 +136,10 @@ func (s *Server) compare(ctx context.Context, c tidegatev1.MemberServiceClient, 
 }
 
 // Checkpoints says what this node's state was after certain entries.
-func (s *memberService) Checkpoints(context.Context, *tidegatev1.CheckpointsRequest) (*tidegatev1.CheckpointsResponse, error) {
-	out := &tidegatev1.CheckpointsResponse{}
+func (s *memberService) Checkpoints(context.Context, *pb.CheckpointsRequest) (*pb.CheckpointsResponse, error) {
+	out := &pb.CheckpointsResponse{}
 	for _, p := range s.ctrl.Checkpoints() {
-		out.Checkpoints = append(out.Checkpoints, &tidegatev1.Checkpoint{Index: uint64(p.Index), Digest: p.Digest[:]})
+		out.Checkpoints = append(out.Checkpoints, &pb.Checkpoint{Index: uint64(p.Index), Digest: p.Digest[:]})
 	}
 	return out, nil
 }

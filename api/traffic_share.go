@@ -17,7 +17,7 @@ import (
 	"github.com/tidegate/tidegate/internal/incident"
 	"github.com/tidegate/tidegate/internal/incident/replication"
 	"github.com/tidegate/tidegate/policy"
-	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 const (
@@ -160,14 +160,14 @@ func (sh *sharer) send(ctx context.Context, whole bool) {
 	}
 }
 
-func (sh *sharer) sendOne(ctx context.Context, m controller.Member, requests []*tidegatev1.ShareTrafficRequest) error {
+func (sh *sharer) sendOne(ctx context.Context, m controller.Member, requests []*pb.ShareTrafficRequest) error {
 	ctx, cancel := context.WithTimeout(ctx, shareTime)
 	defer cancel()
 	conn, err := sh.dial(m)
 	if err != nil {
 		return err
 	}
-	stream, err := tidegatev1.NewMemberServiceClient(conn).ShareTraffic(ctx)
+	stream, err := pb.NewMemberServiceClient(conn).ShareTraffic(ctx)
 	if err != nil {
 		return err
 	}
@@ -204,7 +204,7 @@ func (sh *sharer) counted(st *policy.State) map[policy.MitigationID]incident.Cou
 }
 
 // ShareTraffic takes what the leader knows of traffic.
-func (s *memberService) ShareTraffic(stream grpc.ClientStreamingServer[tidegatev1.ShareTrafficRequest, tidegatev1.ShareTrafficResponse]) error {
+func (s *memberService) ShareTraffic(stream grpc.ClientStreamingServer[pb.ShareTrafficRequest, pb.ShareTrafficResponse]) error {
 	var update incident.Update
 	for {
 		req, err := stream.Recv()
@@ -231,9 +231,9 @@ func (s *memberService) ShareTraffic(stream grpc.ClientStreamingServer[tidegatev
 	if leader, self, known := s.ctrl.Leader(); !self && known && leader.ID == from.Name && !update.At.IsZero() { // else it leads no more, and does not know it yet
 		s.deps.Traffic.Apply(st, update)
 	}
-	out := &tidegatev1.ShareTrafficResponse{}
+	out := &pb.ShareTrafficResponse{}
 	for id, c := range s.evidence.Rates(st, s.deps.Elapsed()) {
-		out.Counts = append(out.Counts, &tidegatev1.MitigationCount{Mitigation: uint64(id), Met: c.Met, Passed: c.Passed, Routers: uint32(c.Routers)})
+		out.Counts = append(out.Counts, &pb.MitigationCount{Mitigation: uint64(id), Met: c.Met, Passed: c.Passed, Routers: uint32(c.Routers)})
 	}
 	return stream.SendAndClose(out)
 }

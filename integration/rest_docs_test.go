@@ -6,7 +6,7 @@ import (
 
 	"google.golang.org/protobuf/encoding/protojson"
 
-	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 // TestRequestInDocs: the JSON in docs/reference/cli.md is a request.
@@ -16,7 +16,7 @@ func TestRequestInDocs(t *testing.T) {
 	for _, b := range blocks("cli.md", pages(t)["../docs/reference/cli.md"]) {
 		if b.lang == "json" && strings.Contains(b.text, "request_id") {
 			examples++
-			if err := protojson.Unmarshal([]byte(b.text), &tidegatev1.StartRequest{}); err != nil {
+			if err := protojson.Unmarshal([]byte(b.text), &pb.StartRequest{}); err != nil {
 				t.Errorf("line %d: %v", b.line, err)
 			}
 		}

@@ -12,7 +12,7 @@ import (
 	"google.golang.org/grpc/peer"
 	"google.golang.org/grpc/status"
 
-	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 // The metadata of a forwarded call.
@@ -47,7 +47,7 @@ type Authenticator struct {
 func (a *Authenticator) Authorize(ctx context.Context, fullMethod string) (Caller, error) {
 	id, perSecond, err := a.peer(ctx)
 	// The speaker of a node that was removed learns there that it has to withdraw everything, and nothing else.
-	if err == nil && id.Role == Member && a.Belongs != nil && fullMethod != tidegatev1.MemberService_WantedRoutes_FullMethodName && !a.Belongs(id.Name) {
+	if err == nil && id.Role == Member && a.Belongs != nil && fullMethod != pb.MemberService_WantedRoutes_FullMethodName && !a.Belongs(id.Name) {
 		err = fmt.Errorf("cannot tell who is calling: %w: %s is no member of the cluster, or is none any more", ErrIdentity, id.Name)
 	}
 	if err != nil {

@@ -30,7 +30,7 @@ import (
 
 	"github.com/tidegate/tidegate/api/auth"
 	"github.com/tidegate/tidegate/internal/sleep"
-	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 // Config says how to reach a cluster.
@@ -112,18 +112,18 @@ func (c *Client) Close() error {
 // Then the error wraps that of ctx, and the verdicts are the last ones, if there were any.
 //
 // A refusal is a verdict. An error is about the caller (the certificate's role, too many signals), or about ctx.
-func (c *Client) Report(ctx context.Context, signals ...*tidegatev1.Signal) ([]*tidegatev1.Verdict, error) {
+func (c *Client) Report(ctx context.Context, signals ...*pb.Signal) ([]*pb.Verdict, error) {
 	if len(signals) == 0 {
 		return nil, nil
 	}
-	out := make([]*tidegatev1.Verdict, len(signals))
+	out := make([]*pb.Verdict, len(signals))
 	left := make([]int, len(signals)) // places of what is not judged yet
 	for i := range left {
 		left[i] = i
 	}
 	var last error
 	for patience := silence; ; patience *= 2 {
-		req := &tidegatev1.ReportRequest{}
+		req := &pb.ReportRequest{}
 		for _, i := range left {
 			req.Signals = append(req.Signals, signals[i])
 		}
@@ -156,11 +156,11 @@ func (c *Client) Report(ctx context.Context, signals ...*tidegatev1.Signal) ([]*
 // ReportOnce sends a batch to the first server that answers, and returns the verdicts as they are, in the order of the signals.
 // Unlike Report it repeats nothing, so a verdict RETRY delays no other: the caller sends that signal again after its retry_after.
 // If no server answers, the error has the code Unavailable.
-func (c *Client) ReportOnce(ctx context.Context, signals ...*tidegatev1.Signal) ([]*tidegatev1.Verdict, error) {
+func (c *Client) ReportOnce(ctx context.Context, signals ...*pb.Signal) ([]*pb.Verdict, error) {
 	if len(signals) == 0 {
 		return nil, nil
 	}
-	req := &tidegatev1.ReportRequest{Signals: signals}
+	req := &pb.ReportRequest{Signals: signals}
 	resp, err := c.once(ctx, silence, req)
 	if status.Code(err) == codes.Unavailable && ctx.Err() == nil {
 		resp, err = c.once(ctx, longest, req) // all servers may be slow, as during an election
@@ -175,11 +175,11 @@ func (c *Client) ReportOnce(ctx context.Context, signals ...*tidegatev1.Signal) 
 }
 
 // place puts verdicts in their places, and returns those that ask to come again, and when.
-func place(verdicts []*tidegatev1.Verdict, at []int, out []*tidegatev1.Verdict) (again []int, wait time.Duration) {
+func place(verdicts []*pb.Verdict, at []int, out []*pb.Verdict) (again []int, wait time.Duration) {
 	wait = longest
 	for j, v := range verdicts {
 		out[at[j]] = v
-		if v.GetKind() == tidegatev1.VerdictKind_VERDICT_KIND_RETRY {
+		if v.GetKind() == pb.VerdictKind_VERDICT_KIND_RETRY {
 			again = append(again, at[j])
 			wait = min(wait, max(v.GetRetryAfter().AsDuration(), pause))
 		}
@@ -188,9 +188,9 @@ func place(verdicts []*tidegatev1.Verdict, at []int, out []*tidegatev1.Verdict) 
 }
 
 // once has one server judge signals.
-func (c *Client) once(ctx context.Context, patience time.Duration, req *tidegatev1.ReportRequest) (resp *tidegatev1.ReportResponse, err error) {
+func (c *Client) once(ctx context.Context, patience time.Duration, req *pb.ReportRequest) (resp *pb.ReportResponse, err error) {
 	err = c.ask(ctx, patience, func(ctx context.Context, conn *grpc.ClientConn) error {
-		resp, err = tidegatev1.NewSignalServiceClient(conn).Report(ctx, req)
+		resp, err = pb.NewSignalServiceClient(conn).Report(ctx, req)
 		return err
 	})
 	return resp, err
@@ -236,18 +236,18 @@ func (c *Client) Attack(id string, seq uint64) *Attack {
 
 // Start reports that the attack has begun. Targets and Vector of the signal are mandatory; AttackId, Seq and Kind are
 // filled in. See Report for errors; a start that failed may be sent again with Start.
-func (a *Attack) Start(ctx context.Context, s *tidegatev1.Signal) (*tidegatev1.Verdict, error) {
-	return a.send(ctx, s, tidegatev1.SignalKind_SIGNAL_KIND_START)
+func (a *Attack) Start(ctx context.Context, s *pb.Signal) (*pb.Verdict, error) {
+	return a.send(ctx, s, pb.SignalKind_SIGNAL_KIND_START)
 }
 
 // Update reports the attack as it is now, whole.
-func (a *Attack) Update(ctx context.Context, s *tidegatev1.Signal) (*tidegatev1.Verdict, error) {
-	return a.send(ctx, s, tidegatev1.SignalKind_SIGNAL_KIND_UPDATE)
+func (a *Attack) Update(ctx context.Context, s *pb.Signal) (*pb.Verdict, error) {
+	return a.send(ctx, s, pb.SignalKind_SIGNAL_KIND_UPDATE)
 }
 
 // End reports that the attack is over.
-func (a *Attack) End(ctx context.Context) (*tidegatev1.Verdict, error) {
-	return a.send(ctx, &tidegatev1.Signal{}, tidegatev1.SignalKind_SIGNAL_KIND_END)
+func (a *Attack) End(ctx context.Context) (*pb.Verdict, error) {
+	return a.send(ctx, &pb.Signal{}, pb.SignalKind_SIGNAL_KIND_END)
 }
 
 // Seq returns the number of the last signal that was sent.
@@ -257,7 +257,7 @@ func (a *Attack) Seq() uint64 {
 	return a.seq
 }
 
-func (a *Attack) send(ctx context.Context, s *tidegatev1.Signal, kind tidegatev1.SignalKind) (*tidegatev1.Verdict, error) {
+func (a *Attack) send(ctx context.Context, s *pb.Signal, kind pb.SignalKind) (*pb.Verdict, error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.seq++

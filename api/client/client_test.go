@@ -28,7 +28,7 @@ import (
 	"github.com/tidegate/tidegate/internal/config/manifest"
 	"github.com/tidegate/tidegate/policy"
 	inv "github.com/tidegate/tidegate/policy/inventory"
-	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 const inventory = `
@@ -126,7 +126,7 @@ func (l *lab) load() error {
 	}
 	docs, err := manifest.Parse("inventory.yaml", []byte(inventory))
 	if err == nil {
-		_, err = tidegatev1.NewInventoryServiceClient(conn).Apply(context.Background(), &tidegatev1.ApplyRequest{RequestId: "load", Reason: "test", Documents: manifest.Protos(docs)})
+		_, err = pb.NewInventoryServiceClient(conn).Apply(context.Background(), &pb.ApplyRequest{RequestId: "load", Reason: "test", Documents: manifest.Protos(docs)})
 	}
 	return errors.Join(err, conn.Close())
 }
@@ -171,7 +171,7 @@ func Example() {
 	defer cancel()
 
 	attack := c.Attack("a-17", 0)
-	signal := &tidegatev1.Signal{Targets: []string{"203.0.113.10"}, Vector: "dns_amplification", BitsPerSecond: 4e9}
+	signal := &pb.Signal{Targets: []string{"203.0.113.10"}, Vector: "dns_amplification", BitsPerSecond: 4e9}
 	verdict, err := attack.Start(ctx, signal)
 	if err != nil {
 		log.Fatal(err)
@@ -214,8 +214,8 @@ func TestReportUntilJudged(t *testing.T) {
 	done := make(chan error, 1)
 	attack := c.Attack("a", 41)
 	go func() {
-		v, err := attack.Start(ctx, &tidegatev1.Signal{Targets: []string{"203.0.113.10"}, Vector: "dns_amplification"})
-		if err == nil && v.GetKind() != tidegatev1.VerdictKind_VERDICT_KIND_MITIGATED {
+		v, err := attack.Start(ctx, &pb.Signal{Targets: []string{"203.0.113.10"}, Vector: "dns_amplification"})
+		if err == nil && v.GetKind() != pb.VerdictKind_VERDICT_KIND_MITIGATED {
 			err = fmt.Errorf("verdict %v", v)
 		}
 		done <- err
@@ -237,11 +237,11 @@ func TestReportUntilJudged(t *testing.T) {
 
 // hanging takes signals and never says anything about them.
 type hanging struct {
-	tidegatev1.UnimplementedSignalServiceServer
+	pb.UnimplementedSignalServiceServer
 	asked chan struct{}
 }
 
-func (h *hanging) Report(ctx context.Context, _ *tidegatev1.ReportRequest) (*tidegatev1.ReportResponse, error) {
+func (h *hanging) Report(ctx context.Context, _ *pb.ReportRequest) (*pb.ReportResponse, error) {
 	h.asked <- struct{}{}
 	<-ctx.Done()
 	return nil, ctx.Err()
@@ -263,7 +263,7 @@ func TestReportPassesOverWhoHangs(t *testing.T) {
 		t.Fatal(err)
 	}
 	server, service := grpc.NewServer(grpc.Creds(credentials.NewTLS(cfg))), &hanging{asked: make(chan struct{}, 9)}
-	tidegatev1.RegisterSignalServiceServer(server, service)
+	pb.RegisterSignalServiceServer(server, service)
 	served := make(chan error, 1)
 	go func() { served <- server.Serve(ln) }()
 	defer func() {
@@ -275,7 +275,7 @@ func TestReportPassesOverWhoHangs(t *testing.T) {
 	defer cancel()
 	attack := c.Attack("a", 0)
 	for range 2 {
-		v, err := attack.Start(ctx, &tidegatev1.Signal{Targets: []string{"203.0.113.10"}, Vector: "dns_amplification"})
+		v, err := attack.Start(ctx, &pb.Signal{Targets: []string{"203.0.113.10"}, Vector: "dns_amplification"})
 		if err != nil || v.GetMitigation() != "M1" {
 			t.Fatalf("got %v, %v", v, err)
 		}
@@ -287,12 +287,12 @@ func TestReportPassesOverWhoHangs(t *testing.T) {
 
 func TestReportGivesUp(t *testing.T) {
 	l, c := start(t)
-	signal := &tidegatev1.Signal{AttackId: "a", Seq: 1, Kind: tidegatev1.SignalKind_SIGNAL_KIND_START, Targets: []string{"203.0.113.10"}, Vector: "dns_amplification"}
+	signal := &pb.Signal{AttackId: "a", Seq: 1, Kind: pb.SignalKind_SIGNAL_KIND_START, Targets: []string{"203.0.113.10"}, Vector: "dns_amplification"}
 	l.fake.Overload(true)
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Second)
 	defer cancel()
 	v, err := c.Report(ctx, signal)
-	if !errors.Is(err, context.DeadlineExceeded) || len(v) != 1 || v[0].GetKind() != tidegatev1.VerdictKind_VERDICT_KIND_RETRY {
+	if !errors.Is(err, context.DeadlineExceeded) || len(v) != 1 || v[0].GetKind() != pb.VerdictKind_VERDICT_KIND_RETRY {
 		t.Errorf("got %v, %v", v, err)
 	}
 	l.stop()
@@ -310,9 +310,9 @@ func TestReportGivesUp(t *testing.T) {
 func TestReportErrors(t *testing.T) {
 	l, c := start(t)
 	v, err := c.Report(t.Context(),
-		&tidegatev1.Signal{AttackId: "a", Seq: 1, Kind: tidegatev1.SignalKind_SIGNAL_KIND_START, Targets: []string{"203.0.113.1/24"}, Vector: "dns_amplification"},
-		&tidegatev1.Signal{AttackId: "b", Seq: 1, Kind: tidegatev1.SignalKind_SIGNAL_KIND_START, Targets: []string{"203.0.113.10"}, Vector: "dns_amplification"})
-	if err != nil || len(v) != 2 || len(v[0].GetViolations()) != 1 || v[1].GetKind() != tidegatev1.VerdictKind_VERDICT_KIND_MITIGATED {
+		&pb.Signal{AttackId: "a", Seq: 1, Kind: pb.SignalKind_SIGNAL_KIND_START, Targets: []string{"203.0.113.1/24"}, Vector: "dns_amplification"},
+		&pb.Signal{AttackId: "b", Seq: 1, Kind: pb.SignalKind_SIGNAL_KIND_START, Targets: []string{"203.0.113.10"}, Vector: "dns_amplification"})
+	if err != nil || len(v) != 2 || len(v[0].GetViolations()) != 1 || v[1].GetKind() != pb.VerdictKind_VERDICT_KIND_MITIGATED {
 		t.Errorf("got %v, %v", v, err)
 	}
 	dir, err := l.issue(auth.Operator, "alice")
@@ -355,11 +355,11 @@ func TestReportLoad(t *testing.T) {
 
 // isolated is a node that knows no leader.
 type isolated struct {
-	tidegatev1.UnimplementedSignalServiceServer
+	pb.UnimplementedSignalServiceServer
 }
 
-func (isolated) ListTargets(context.Context, *tidegatev1.ListTargetsRequest) (*tidegatev1.ListTargetsResponse, error) {
-	return &tidegatev1.ListTargetsResponse{Stale: true, Index: 1 << 30}, nil
+func (isolated) ListTargets(context.Context, *pb.ListTargetsRequest) (*pb.ListTargetsResponse, error) {
+	return &pb.ListTargetsResponse{Stale: true, Index: 1 << 30}, nil
 }
 
 func TestTargetsPassesOverAStaleNode(t *testing.T) {
@@ -377,7 +377,7 @@ func TestTargetsPassesOverAStaleNode(t *testing.T) {
 		t.Fatal(err)
 	}
 	server := grpc.NewServer(grpc.Creds(credentials.NewTLS(cfg)))
-	tidegatev1.RegisterSignalServiceServer(server, isolated{})
+	pb.RegisterSignalServiceServer(server, isolated{})
 	go func() { _ = server.Serve(ln) }()
 	defer server.Stop()
 	if got, err := c.Targets(t.Context()); err != nil || got.GetStale() || len(got.GetTargets()) == 0 {

@@ -8,20 +8,20 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 // ReportEvidence tells what a router made of the rules that it heard: all of them, each time. It takes a certificate of
 // role router, whose name is that of the Router document. The first server that answers takes it; the others ask that one.
 // It is not tried again: the next report says more.
-func (c *Client) ReportEvidence(ctx context.Context, rules []*tidegatev1.RuleEvidence) error {
-	return c.SendEvidence(ctx, &tidegatev1.ReportEvidenceRequest{Rules: rules})
+func (c *Client) ReportEvidence(ctx context.Context, rules []*pb.RuleEvidence) error {
+	return c.SendEvidence(ctx, &pb.ReportEvidenceRequest{Rules: rules})
 }
 
 // SendEvidence is ReportEvidence with all fields of the request.
-func (c *Client) SendEvidence(ctx context.Context, req *tidegatev1.ReportEvidenceRequest) error {
+func (c *Client) SendEvidence(ctx context.Context, req *pb.ReportEvidenceRequest) error {
 	err := c.ask(ctx, silence, func(ctx context.Context, conn *grpc.ClientConn) error {
-		_, err := tidegatev1.NewEvidenceServiceClient(conn).ReportEvidence(ctx, req)
+		_, err := pb.NewEvidenceServiceClient(conn).ReportEvidence(ctx, req)
 		return err
 	})
 	if status.Code(err) == codes.Unavailable {

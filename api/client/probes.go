@@ -5,13 +5,13 @@ import (
 
 	"google.golang.org/grpc"
 
-	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 // PollProbes returns the latest echoes on the links of at most 256 customers, and has those probed more often for 15 seconds.
-func (c *Client) PollProbes(ctx context.Context, customers []string) (answer *tidegatev1.PollProbesResponse, err error) {
+func (c *Client) PollProbes(ctx context.Context, customers []string) (answer *pb.PollProbesResponse, err error) {
 	err = c.ask(ctx, silence, func(ctx context.Context, conn *grpc.ClientConn) error {
-		answer, err = tidegatev1.NewProbeServiceClient(conn).PollProbes(ctx, &tidegatev1.PollProbesRequest{Customers: customers})
+		answer, err = pb.NewProbeServiceClient(conn).PollProbes(ctx, &pb.PollProbesRequest{Customers: customers})
 		return err
 	})
 	return answer, err

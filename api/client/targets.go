@@ -8,12 +8,12 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 // Targets returns the prefixes and capacities of all customers, with all pages in one response. It does not retry.
-func (c *Client) Targets(ctx context.Context) (*tidegatev1.ListTargetsResponse, error) {
-	var all *tidegatev1.ListTargetsResponse
+func (c *Client) Targets(ctx context.Context) (*pb.ListTargetsResponse, error) {
+	var all *pb.ListTargetsResponse
 	for all == nil || all.GetNextPageToken() != "" {
 		page, err := c.targetsPage(ctx, all.GetNextPageToken())
 		if err != nil {
@@ -32,9 +32,9 @@ func (c *Client) Targets(ctx context.Context) (*tidegatev1.ListTargetsResponse, 
 }
 
 // targetsPage returns the page of the first node that is up to date, or else the newest one.
-func (c *Client) targetsPage(ctx context.Context, token string) (best *tidegatev1.ListTargetsResponse, err error) {
+func (c *Client) targetsPage(ctx context.Context, token string) (best *pb.ListTargetsResponse, err error) {
 	err = c.ask(ctx, longest, func(ctx context.Context, conn *grpc.ClientConn) error {
-		page, err := tidegatev1.NewSignalServiceClient(conn).ListTargets(ctx, &tidegatev1.ListTargetsRequest{PageToken: token})
+		page, err := pb.NewSignalServiceClient(conn).ListTargets(ctx, &pb.ListTargetsRequest{PageToken: token})
 		if err != nil {
 			return err
 		}
@@ -53,10 +53,10 @@ func (c *Client) targetsPage(ctx context.Context, token string) (best *tidegatev
 }
 
 // Transits returns the measured loads of the transit circuits. It does not retry. A cluster of an earlier version has none.
-func (c *Client) Transits(ctx context.Context) ([]*tidegatev1.TransitLoad, error) {
-	var loads []*tidegatev1.TransitLoad
+func (c *Client) Transits(ctx context.Context) ([]*pb.TransitLoad, error) {
+	var loads []*pb.TransitLoad
 	err := c.ask(ctx, longest, func(ctx context.Context, conn *grpc.ClientConn) error {
-		answer, err := tidegatev1.NewSignalServiceClient(conn).ListTargets(ctx, &tidegatev1.ListTargetsRequest{TransitsOnly: true})
+		answer, err := pb.NewSignalServiceClient(conn).ListTargets(ctx, &pb.ListTargetsRequest{TransitsOnly: true})
 		loads = answer.GetTransits()
 		return err
 	})

@@ -35,7 +35,7 @@ import (
 
 	"github.com/tidegate/tidegate/api"
 	"github.com/tidegate/tidegate/api/auth"
-	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 // Limits of what a caller may send and hold.
@@ -109,8 +109,8 @@ func New(cfg Config, deps Deps) (*Gateway, error) {
 		cfg: cfg, deps: deps, log: deps.Logger, guard: http.NewCrossOriginProtection(),
 		streams: map[string]bool{"POST /v1/signals:stream": true, "GET /v1/mitigations:watch": true, "GET /v1/cluster:backup": true},
 		parts: map[string]string{
-			"POST /v1/documents:plan_parts":  tidegatev1.InventoryService_PlanParts_FullMethodName,
-			"POST /v1/documents:apply_parts": tidegatev1.InventoryService_ApplyParts_FullMethodName,
+			"POST /v1/documents:plan_parts":  pb.InventoryService_PlanParts_FullMethodName,
+			"POST /v1/documents:apply_parts": pb.InventoryService_ApplyParts_FullMethodName,
 		},
 	}
 	g.mux = runtime.NewServeMux(
@@ -141,29 +141,29 @@ func nothing(string) (string, bool) { return "", false }
 func (g *Gateway) register() error {
 	conn, ctx := perCaller{}, context.Background()
 	err := errors.Join(
-		tidegatev1.RegisterSignalServiceHandlerClient(ctx, g.mux, tidegatev1.NewSignalServiceClient(conn)),
-		tidegatev1.RegisterMitigationServiceHandlerClient(ctx, g.mux, tidegatev1.NewMitigationServiceClient(conn)),
-		tidegatev1.RegisterApprovalServiceHandlerClient(ctx, g.mux, tidegatev1.NewApprovalServiceClient(conn)),
-		tidegatev1.RegisterInventoryServiceHandlerClient(ctx, g.mux, tidegatev1.NewInventoryServiceClient(conn)),
-		tidegatev1.RegisterRuleServiceHandlerClient(ctx, g.mux, tidegatev1.NewRuleServiceClient(conn)),
-		tidegatev1.RegisterEvidenceServiceHandlerClient(ctx, g.mux, tidegatev1.NewEvidenceServiceClient(conn)),
-		tidegatev1.RegisterUpstreamServiceHandlerClient(ctx, g.mux, tidegatev1.NewUpstreamServiceClient(conn)),
-		tidegatev1.RegisterScrubberServiceHandlerClient(ctx, g.mux, tidegatev1.NewScrubberServiceClient(conn)),
-		tidegatev1.RegisterLoadServiceHandlerClient(ctx, g.mux, tidegatev1.NewLoadServiceClient(conn)),
-		tidegatev1.RegisterAlertServiceHandlerClient(ctx, g.mux, tidegatev1.NewAlertServiceClient(conn)),
-		tidegatev1.RegisterExceptionServiceHandlerClient(ctx, g.mux, tidegatev1.NewExceptionServiceClient(conn)),
-		tidegatev1.RegisterQualificationServiceHandlerClient(ctx, g.mux, tidegatev1.NewQualificationServiceClient(conn)),
-		tidegatev1.RegisterRolloutServiceHandlerClient(ctx, g.mux, tidegatev1.NewRolloutServiceClient(conn)),
-		tidegatev1.RegisterDetectionServiceHandlerClient(ctx, g.mux, tidegatev1.NewDetectionServiceClient(conn)),
-		tidegatev1.RegisterProbeServiceHandlerClient(ctx, g.mux, tidegatev1.NewProbeServiceClient(conn)),
-		tidegatev1.RegisterTrafficServiceHandlerClient(ctx, g.mux, tidegatev1.NewTrafficServiceClient(conn)),
-		tidegatev1.RegisterIncidentServiceHandlerClient(ctx, g.mux, tidegatev1.NewIncidentServiceClient(conn)),
-		tidegatev1.RegisterClusterServiceHandlerClient(ctx, g.mux, tidegatev1.NewClusterServiceClient(conn)),
-		tidegatev1.RegisterTokenServiceHandlerClient(ctx, g.mux, tidegatev1.NewTokenServiceClient(conn)),
-		tidegatev1.RegisterDeskServiceHandlerClient(ctx, g.mux, tidegatev1.NewDeskServiceClient(conn)),
-		tidegatev1.RegisterCertificateServiceHandlerClient(ctx, g.mux, tidegatev1.NewCertificateServiceClient(conn)),
-		tidegatev1.RegisterLinkServiceHandlerClient(ctx, g.mux, tidegatev1.NewLinkServiceClient(conn)),
-		tidegatev1.RegisterAuditServiceHandlerClient(ctx, g.mux, tidegatev1.NewAuditServiceClient(conn)),
+		pb.RegisterSignalServiceHandlerClient(ctx, g.mux, pb.NewSignalServiceClient(conn)),
+		pb.RegisterMitigationServiceHandlerClient(ctx, g.mux, pb.NewMitigationServiceClient(conn)),
+		pb.RegisterApprovalServiceHandlerClient(ctx, g.mux, pb.NewApprovalServiceClient(conn)),
+		pb.RegisterInventoryServiceHandlerClient(ctx, g.mux, pb.NewInventoryServiceClient(conn)),
+		pb.RegisterRuleServiceHandlerClient(ctx, g.mux, pb.NewRuleServiceClient(conn)),
+		pb.RegisterEvidenceServiceHandlerClient(ctx, g.mux, pb.NewEvidenceServiceClient(conn)),
+		pb.RegisterUpstreamServiceHandlerClient(ctx, g.mux, pb.NewUpstreamServiceClient(conn)),
+		pb.RegisterScrubberServiceHandlerClient(ctx, g.mux, pb.NewScrubberServiceClient(conn)),
+		pb.RegisterLoadServiceHandlerClient(ctx, g.mux, pb.NewLoadServiceClient(conn)),
+		pb.RegisterAlertServiceHandlerClient(ctx, g.mux, pb.NewAlertServiceClient(conn)),
+		pb.RegisterExceptionServiceHandlerClient(ctx, g.mux, pb.NewExceptionServiceClient(conn)),
+		pb.RegisterQualificationServiceHandlerClient(ctx, g.mux, pb.NewQualificationServiceClient(conn)),
+		pb.RegisterRolloutServiceHandlerClient(ctx, g.mux, pb.NewRolloutServiceClient(conn)),
+		pb.RegisterDetectionServiceHandlerClient(ctx, g.mux, pb.NewDetectionServiceClient(conn)),
+		pb.RegisterProbeServiceHandlerClient(ctx, g.mux, pb.NewProbeServiceClient(conn)),
+		pb.RegisterTrafficServiceHandlerClient(ctx, g.mux, pb.NewTrafficServiceClient(conn)),
+		pb.RegisterIncidentServiceHandlerClient(ctx, g.mux, pb.NewIncidentServiceClient(conn)),
+		pb.RegisterClusterServiceHandlerClient(ctx, g.mux, pb.NewClusterServiceClient(conn)),
+		pb.RegisterTokenServiceHandlerClient(ctx, g.mux, pb.NewTokenServiceClient(conn)),
+		pb.RegisterDeskServiceHandlerClient(ctx, g.mux, pb.NewDeskServiceClient(conn)),
+		pb.RegisterCertificateServiceHandlerClient(ctx, g.mux, pb.NewCertificateServiceClient(conn)),
+		pb.RegisterLinkServiceHandlerClient(ctx, g.mux, pb.NewLinkServiceClient(conn)),
+		pb.RegisterAuditServiceHandlerClient(ctx, g.mux, pb.NewAuditServiceClient(conn)),
 	)
 	if err != nil {
 		return fmt.Errorf("cannot register the services over HTTP: %w", err)

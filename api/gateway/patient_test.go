@@ -19,18 +19,18 @@ import (
 
 	"github.com/tidegate/tidegate/api/auth"
 	"github.com/tidegate/tidegate/integration/faketime"
-	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 // inventory is a server with documents of some size.
 type inventory struct {
-	tidegatev1.UnimplementedInventoryServiceServer
+	pb.UnimplementedInventoryServiceServer
 	size int
 }
 
-func (i inventory) ListDocuments(context.Context, *tidegatev1.ListDocumentsRequest) (*tidegatev1.ListDocumentsResponse, error) {
-	return &tidegatev1.ListDocumentsResponse{Documents: []*tidegatev1.Document{
-		{Document: &tidegatev1.Document_ProtectedBlock{ProtectedBlock: &tidegatev1.ProtectedBlock{Note: strings.Repeat("x", i.size)}}},
+func (i inventory) ListDocuments(context.Context, *pb.ListDocumentsRequest) (*pb.ListDocumentsResponse, error) {
+	return &pb.ListDocumentsResponse{Documents: []*pb.Document{
+		{Document: &pb.Document_ProtectedBlock{ProtectedBlock: &pb.ProtectedBlock{Note: strings.Repeat("x", i.size)}}},
 	}}, nil
 }
 
@@ -75,7 +75,7 @@ func TestSlowReader(t *testing.T) {
 					return nil
 				})
 				node := grpc.NewServer(grpc.Creds(auth.Credentials(insecure.NewCredentials())))
-				tidegatev1.RegisterInventoryServiceServer(node, inventory{size: row.size})
+				pb.RegisterInventoryServiceServer(node, inventory{size: row.size})
 				go func() { _ = node.Serve(inside) }()
 				defer node.Stop()
 				g, err := New(Config{}, Deps{Inside: inside, Logger: slog.New(slog.DiscardHandler)})

@@ -9,7 +9,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/tidegate/tidegate/api"
-	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 // stream answers a call whose answer goes on until one of both ends it.
@@ -29,7 +29,7 @@ func (g *Gateway) stream(w http.ResponseWriter, r *http.Request) {
 		WriteError(w, api.Malformed("query", "a stream takes its fields in the body", "leave out what follows the question mark"))
 		return
 	}
-	if err := g.admitted(ctx, r, tidegatev1.SignalService_StreamSignals_FullMethodName); err != nil {
+	if err := g.admitted(ctx, r, pb.SignalService_StreamSignals_FullMethodName); err != nil {
 		WriteError(w, status.Convert(err))
 		return
 	}

@@ -17,7 +17,7 @@ import (
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/reason"
-	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 // Detector is the name under which Report and Targets speak to the cluster.
@@ -28,7 +28,7 @@ type Cluster struct {
 	// Full is the links to upstreams that count as full.
 	Full []policy.LinkLoad
 	// Judged is told of each well-formed signal, as sent and as read, and of its verdict. It may be nil.
-	Judged func(*tidegatev1.Signal, *attack.Signal, policy.Verdict)
+	Judged func(*pb.Signal, *attack.Signal, policy.Verdict)
 
 	state      *policy.State
 	start, now time.Time
@@ -42,7 +42,7 @@ type lastReport struct {
 }
 
 // InvalidError lists what is wrong with documents.
-type InvalidError struct{ Violations []*tidegatev1.FieldViolation }
+type InvalidError struct{ Violations []*pb.FieldViolation }
 
 func (e *InvalidError) Error() string {
 	first := e.Violations[0]
@@ -54,7 +54,7 @@ func (e *InvalidError) Error() string {
 }
 
 // New returns a new cluster with the documents as its whole inventory.
-func New(documents []*tidegatev1.Document, now time.Time) (*Cluster, error) {
+func New(documents []*pb.Document, now time.Time) (*Cluster, error) {
 	const operator = "operator/rehearsal"
 	valid, violations := convert.DocumentsFrom(documents)
 	if len(violations) > 0 {
@@ -125,12 +125,12 @@ func (c *Cluster) healthyScrubbers() *decide.ScrubberRequest {
 }
 
 // Judge answers a detector's signal. The estimate is what a flow store would say that the rules cost; nil if there is none.
-func (c *Cluster) Judge(source string, in *tidegatev1.Signal, estimate *attack.Estimate) *tidegatev1.Verdict {
+func (c *Cluster) Judge(source string, in *pb.Signal, estimate *attack.Estimate) *pb.Verdict {
 	var violations convert.Violations
 	signal := violations.Signal(source, in)
 	if len(violations.List) > 0 {
-		return &tidegatev1.Verdict{
-			Kind: tidegatev1.VerdictKind_VERDICT_KIND_REFUSED, Code: string(reason.Malformed),
+		return &pb.Verdict{
+			Kind: pb.VerdictKind_VERDICT_KIND_REFUSED, Code: string(reason.Malformed),
 			Text: reason.Sentence(violations.List), Violations: convert.ViolationsProto(violations.List),
 		}
 	}
@@ -154,7 +154,7 @@ func (c *Cluster) Judge(source string, in *tidegatev1.Signal, estimate *attack.E
 }
 
 // Mitigation returns the mitigation that a verdict names, as it is now; nil if there is none.
-func (c *Cluster) Mitigation(id string) *tidegatev1.Mitigation {
+func (c *Cluster) Mitigation(id string) *pb.Mitigation {
 	_, number, err := spelling.ID(id, "M")
 	if err != nil {
 		return nil
@@ -167,7 +167,7 @@ func (c *Cluster) Mitigation(id string) *tidegatev1.Mitigation {
 }
 
 // Targets returns what a detector learns of the inventory, all pages in one.
-func (c *Cluster) Targets(context.Context) (*tidegatev1.ListTargetsResponse, error) {
+func (c *Cluster) Targets(context.Context) (*pb.ListTargetsResponse, error) {
 	all := convert.Targets(c.state, Detector, "")
 	for all.GetNextPageToken() != "" {
 		page := convert.Targets(c.state, Detector, all.GetNextPageToken())
@@ -195,4 +195,4 @@ func (c *Cluster) decide(by policy.Principal, request decide.Request) decide.Dec
 }
 
 // Transits returns no circuits: their past loads are not known.
-func (c *Cluster) Transits(context.Context) ([]*tidegatev1.TransitLoad, error) { return nil, nil }
+func (c *Cluster) Transits(context.Context) ([]*pb.TransitLoad, error) { return nil, nil }

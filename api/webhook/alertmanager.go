@@ -11,7 +11,7 @@ import (
 
 	"github.com/tidegate/tidegate/bgp/flowspec/spelling"
 	"github.com/tidegate/tidegate/policy/reason"
-	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 const (
@@ -89,13 +89,13 @@ func (r *reading) alert(item any, received time.Time) thing {
 		r.bad("fingerprint", "it is missing", "post what Alertmanager posts")
 	}
 	starts := r.instant(alert, "startsAt", received)
-	s := &tidegatev1.Signal{AttackId: id, Kind: tidegatev1.SignalKind_SIGNAL_KIND_START, Drill: r.truth(fieldDrill)}
+	s := &pb.Signal{AttackId: id, Kind: pb.SignalKind_SIGNAL_KIND_START, Drill: r.truth(fieldDrill)}
 	s.Seq = uint64(max(starts.UnixNano(), 0) + max(received.Sub(starts).Milliseconds(), 0))
 	switch status, _ := alert["status"].(string); status {
 	case "firing":
 	case "resolved":
 		ends := r.instant(alert, "endsAt", received)
-		s.Kind = tidegatev1.SignalKind_SIGNAL_KIND_END
+		s.Kind = pb.SignalKind_SIGNAL_KIND_END
 		s.Seq = uint64(max(ends.UnixNano(), starts.Add(time.Second).UnixNano(), 0))
 		return r.thing(s)
 	default:

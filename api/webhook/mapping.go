@@ -17,7 +17,7 @@ import (
 	"github.com/tidegate/tidegate/api"
 	"github.com/tidegate/tidegate/bgp/flowspec/spelling"
 	"github.com/tidegate/tidegate/policy/attack"
-	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 // Limits of a mapping, and of what it makes.
@@ -76,9 +76,9 @@ type mapping struct {
 // thing is what becomes one signal.
 type thing struct {
 	// forms are the signal, as it should be reported first, and otherwise; see judge.
-	forms     []*tidegatev1.Signal
-	malformed *tidegatev1.Verdict // nil: it could be read
-	caution   string              // what could not be read and was not needed; empty: nothing
+	forms     []*pb.Signal
+	malformed *pb.Verdict // nil: it could be read
+	caution   string      // what could not be read and was not needed; empty: nothing
 }
 
 // expressions returns those of a webhook, with what its kind adds.
@@ -233,7 +233,7 @@ func malformed(field, problem, fix string) error { return api.Malformed(field, p
 
 // outdated reports whether a verdict says that the number of a signal was below that of one before, or the same with
 // another body.
-func outdated(v *tidegatev1.Verdict) bool {
+func outdated(v *pb.Verdict) bool {
 	return v.GetCode() == codeStale || v.GetCode() == codeSeqConflict
 }
 

@@ -13,13 +13,13 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
-	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 // An attack is judged by what can be read of it. Each row posts one value more or another one, as systems really write it.
 func TestReadsWhatIsThere(t *testing.T) {
 	now := time.Date(2026, 3, 1, 3, 0, 0, 0, time.UTC)
-	type signal = tidegatev1.Signal
+	type signal = pb.Signal
 	rows := []struct {
 		name, field, value string
 		change             func(*signal)
@@ -62,7 +62,7 @@ func TestReadsWhatIsThere(t *testing.T) {
 		{"a protocol by name", fieldProtocols, `"UDP"`, func(s *signal) { s.Protocols = []uint32{17} }, ""},
 		{"a protocol that is none", fieldProtocols, `[6,"<9"]`, func(s *signal) { s.Protocols = []uint32{6} }, `"<9" is not a protocol`},
 		{"ports in one text", fieldPorts, `"80 123,443/tcp,1000-2000"`, func(s *signal) {
-			s.DestinationPorts = []*tidegatev1.Range{{Low: 80, High: 80}, {Low: 123, High: 123}, {Low: 443, High: 443}, {Low: 1000, High: 2000}}
+			s.DestinationPorts = []*pb.Range{{Low: 80, High: 80}, {Low: 123, High: 123}, {Low: 443, High: 443}, {Low: 1000, High: 2000}}
 		}, ""},
 		{"a range that ends before it begins", fieldPorts, `["2000-1000"]`, func(*signal) {}, `"2000-1000" ends before it begins`},
 		{"a port beyond", fieldPorts, `70000`, func(*signal) {}, `"70000" is neither`},
@@ -71,13 +71,13 @@ func TestReadsWhatIsThere(t *testing.T) {
 		{"sources of the other family", fieldSources, `["2001:db8::1","198.51.100.7"]`, func(s *signal) { s.SourcePrefixes = []string{"198.51.100.7/32"} }, "another address family"},
 
 		{"signatures in an annotation", fieldSignatures, `"proto gre;proto esp"`, func(s *signal) {
-			s.Signatures = []*tidegatev1.Signature{{Match: "proto gre"}, {Match: "proto esp"}}
+			s.Signatures = []*pb.Signature{{Match: "proto gre"}, {Match: "proto esp"}}
 		}, ""},
 		{"signatures that read as one", fieldSignatures, `"proto 17;sport 123"`, func(s *signal) {
-			s.Signatures = []*tidegatev1.Signature{{Match: "proto 17"}, {Match: "sport 123"}}
+			s.Signatures = []*pb.Signature{{Match: "proto 17"}, {Match: "sport 123"}}
 		}, `write "proto 17 sport 123"`},
 		{"a measured signature", fieldSignatures, `[{"match":"proto gre","attack_share":"50%","legitimate_share":0}]`, func(s *signal) {
-			s.Signatures = []*tidegatev1.Signature{{Match: "proto gre", AttackShare: 0.5, LegitimateShare: wrapperspb.Double(0)}}
+			s.Signatures = []*pb.Signature{{Match: "proto gre", AttackShare: 0.5, LegitimateShare: wrapperspb.Double(0)}}
 		}, ""},
 		{"a baseline", fieldBaselinePackets, `"3kpps"`, func(s *signal) { s.BaselinePacketsPerSecond = 3000 }, ""},
 		{"inseparable", fieldInseparable, `true`, func(s *signal) { s.Inseparable = true }, ""},
@@ -112,7 +112,7 @@ func TestReadsWhatIsThere(t *testing.T) {
 			if err != nil || len(things) != 1 || things[0].malformed != nil {
 				t.Fatalf("got %v, %v", things, err)
 			}
-			want := &signal{AttackId: "a", Seq: uint64(now.UnixNano()), Kind: tidegatev1.SignalKind_SIGNAL_KIND_START, Targets: []string{"203.0.113.9/32"}, Vector: "udp_flood"}
+			want := &signal{AttackId: "a", Seq: uint64(now.UnixNano()), Kind: pb.SignalKind_SIGNAL_KIND_START, Targets: []string{"203.0.113.9/32"}, Vector: "udp_flood"}
 			r.change(want)
 			if diff := cmp.Diff(want, things[0].forms[0], protocmp.Transform()); diff != "" {
 				t.Errorf("signal (-want +got):\n%s", diff)

@@ -16,7 +16,7 @@ import (
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
-	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 // reading is the making of one signal. An attack is not lost for a value that it can be judged without: such a value is
@@ -54,7 +54,7 @@ func (r *reading) need(field string) {
 	}
 }
 
-func (r *reading) thing(forms ...*tidegatev1.Signal) thing {
+func (r *reading) thing(forms ...*pb.Signal) thing {
 	if len(r.list) > 0 {
 		return thing{malformed: api.MalformedVerdict(r.list)}
 	}
@@ -75,8 +75,8 @@ func (r *reading) caution() string {
 
 // generic reads a signal of which the mapping says everything. Without a number of its own it has the time in ns.
 func (r *reading) generic(at time.Time) thing {
-	s := &tidegatev1.Signal{AttackId: r.id(), Kind: r.kind(), Seq: r.seq(at)}
-	if s.GetKind() != tidegatev1.SignalKind_SIGNAL_KIND_END {
+	s := &pb.Signal{AttackId: r.id(), Kind: r.kind(), Seq: r.seq(at)}
+	if s.GetKind() != pb.SignalKind_SIGNAL_KIND_END {
 		r.describe(s)
 	}
 	s.Drill = r.truth(fieldDrill)
@@ -84,7 +84,7 @@ func (r *reading) generic(at time.Time) thing {
 }
 
 // describe reads what an attack is; an end says nothing of that.
-func (r *reading) describe(s *tidegatev1.Signal) {
+func (r *reading) describe(s *pb.Signal) {
 	s.Targets = r.prefixes(fieldTargets, inventory.MaxTargets)
 	if len(s.GetTargets()) == 0 {
 		r.need(fieldTargets)
@@ -103,7 +103,7 @@ func (r *reading) describe(s *tidegatev1.Signal) {
 
 // narrow refuses a signal whose vector stands for all packets to the targets, when nothing could be read of what would have
 // narrowed them: the rule would be far wider than the detector meant.
-func (r *reading) narrow(s *tidegatev1.Signal) {
+func (r *reading) narrow(s *pb.Signal) {
 	if len(r.left) == 0 || len(r.m.vectors[attack.Vector(s.GetVector())].Protocols) > 0 {
 		return
 	}
@@ -124,22 +124,22 @@ func (r *reading) narrow(s *tidegatev1.Signal) {
 }
 
 // kind reads where in the attack the signal stands: a start unless the mapping says otherwise.
-func (r *reading) kind() tidegatev1.SignalKind {
+func (r *reading) kind() pb.SignalKind {
 	if _, ok := r.m.of[fieldKind]; !ok {
-		return tidegatev1.SignalKind_SIGNAL_KIND_START
+		return pb.SignalKind_SIGNAL_KIND_START
 	}
 	text := r.text(fieldKind)
 	switch strings.ToLower(text) {
 	case "":
 		r.need(fieldKind)
 	case "start":
-		return tidegatev1.SignalKind_SIGNAL_KIND_START
+		return pb.SignalKind_SIGNAL_KIND_START
 	case "update":
-		return tidegatev1.SignalKind_SIGNAL_KIND_UPDATE
+		return pb.SignalKind_SIGNAL_KIND_UPDATE
 	case "end":
-		return tidegatev1.SignalKind_SIGNAL_KIND_END
+		return pb.SignalKind_SIGNAL_KIND_END
 	default:
 		r.bad(fieldKind, fmt.Sprintf("%q is not a kind of signal", spelling.Short(text)), "let it be start, update or end")
 	}
-	return tidegatev1.SignalKind_SIGNAL_KIND_UNSPECIFIED
+	return pb.SignalKind_SIGNAL_KIND_UNSPECIFIED
 }

@@ -19,7 +19,7 @@ import (
 	"github.com/tidegate/tidegate/api"
 	"github.com/tidegate/tidegate/api/auth"
 	"github.com/tidegate/tidegate/api/gateway"
-	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 // ServeHTTP takes one request. The answer is a ReportResponse, with the verdict on each signal, as soon as there is one; see
@@ -151,12 +151,12 @@ func (h *Handler) report(ctx context.Context, w http.ResponseWriter, one *hook, 
 		return false, err
 	}
 	defer done()
-	verdicts := make([]*tidegatev1.Verdict, len(things))
+	verdicts := make([]*pb.Verdict, len(things))
 	if err := judge(ctx, client, things, verdicts); err != nil {
 		return false, repeatable(err)
 	}
 	h.say(ctx, one, things, verdicts)
-	out, err := protojson.MarshalOptions{UseProtoNames: true, EmitUnpopulated: true}.Marshal(&tidegatev1.ReportResponse{Verdicts: verdicts})
+	out, err := protojson.MarshalOptions{UseProtoNames: true, EmitUnpopulated: true}.Marshal(&pb.ReportResponse{Verdicts: verdicts})
 	if err != nil {
 		return true, err
 	}
@@ -171,7 +171,7 @@ func (h *Handler) report(ctx context.Context, w http.ResponseWriter, one *hook, 
 }
 
 // say adds to the verdicts what could not be read, and logs the first of it.
-func (h *Handler) say(ctx context.Context, one *hook, things []thing, verdicts []*tidegatev1.Verdict) {
+func (h *Handler) say(ctx context.Context, one *hook, things []thing, verdicts []*pb.Verdict) {
 	first, count := "", 0
 	for i, v := range verdicts {
 		problem := things[i].caution
@@ -195,13 +195,13 @@ func (h *Handler) say(ctx context.Context, one *hook, things []thing, verdicts [
 //
 // A signal that cannot be read makes it 400, which tells who wrote the sender. Not so when Alertmanager has others in the same
 // group: it takes everything but 200 for a notification that nobody heard, and never tells when the others end.
-func statusOf(kind Kind, verdicts []*tidegatev1.Verdict) (code int, wait time.Duration) {
+func statusOf(kind Kind, verdicts []*pb.Verdict) (code int, wait time.Duration) {
 	unread := 0
 	for _, v := range verdicts {
 		if len(v.GetViolations()) > 0 {
 			unread++
 		}
-		if v.GetKind() == tidegatev1.VerdictKind_VERDICT_KIND_RETRY {
+		if v.GetKind() == pb.VerdictKind_VERDICT_KIND_RETRY {
 			wait = max(wait, v.GetRetryAfter().AsDuration(), time.Second)
 		}
 	}
@@ -227,7 +227,7 @@ func repeatable(err error) error {
 
 // judge reports things, each in the first of its forms that is neither older than what is known of its attack nor
 // contradicts it.
-func judge(ctx context.Context, client tidegatev1.SignalServiceClient, things []thing, verdicts []*tidegatev1.Verdict) error {
+func judge(ctx context.Context, client pb.SignalServiceClient, things []thing, verdicts []*pb.Verdict) error {
 	var at []int
 	for i, t := range things {
 		if verdicts[i] = t.malformed; t.malformed == nil {
@@ -243,9 +243,9 @@ func judge(ctx context.Context, client tidegatev1.SignalServiceClient, things []
 }
 
 // judgePart reports the things at the given places.
-func judgePart(ctx context.Context, client tidegatev1.SignalServiceClient, things []thing, at []int, verdicts []*tidegatev1.Verdict) error {
+func judgePart(ctx context.Context, client pb.SignalServiceClient, things []thing, at []int, verdicts []*pb.Verdict) error {
 	for form := 0; len(at) > 0; form++ {
-		req := &tidegatev1.ReportRequest{}
+		req := &pb.ReportRequest{}
 		for _, i := range at {
 			req.Signals = append(req.Signals, things[i].forms[form])
 		}

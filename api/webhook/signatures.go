@@ -13,12 +13,12 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec/spelling"
 	"github.com/tidegate/tidegate/internal/userinput"
 	"github.com/tidegate/tidegate/policy/attack"
-	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 // analysis reads signatures, baseline, classification and explanation. An unreadable signature or classification refuses the signal:
 // without it the rule would be wider than the detector meant.
-func (r *reading) analysis(s *tidegatev1.Signal) {
+func (r *reading) analysis(s *pb.Signal) {
 	skipped := len(r.left)
 	var doubt string
 	for _, v := range r.values(fieldSignatures) {
@@ -29,7 +29,7 @@ func (r *reading) analysis(s *tidegatev1.Signal) {
 			doubt = cmp.Or(doubt, userinput.MatchDoubt(string(v)))
 			for _, match := range userinput.Matches(string(v)) {
 				if strings.TrimSpace(match) != "" {
-					s.Signatures = append(s.Signatures, &tidegatev1.Signature{Match: match})
+					s.Signatures = append(s.Signatures, &pb.Signature{Match: match})
 				}
 			}
 		default:
@@ -46,8 +46,8 @@ func (r *reading) analysis(s *tidegatev1.Signal) {
 	s.Explanation = strings.ToValidUTF8(line[:min(len(line), attack.MaxExplanation)], "")
 }
 
-func (r *reading) signature(object traits.Mapper) *tidegatev1.Signature {
-	out := &tidegatev1.Signature{}
+func (r *reading) signature(object traits.Mapper) *pb.Signature {
+	out := &pb.Signature{}
 	for it := object.Iterator(); it.HasNext() == types.True; {
 		key := it.Next()
 		value := object.Get(key)

@@ -17,7 +17,7 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec/spelling"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/decide"
-	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 // eval returns the value of a field; nil when there is no expression for it, or it has none.
@@ -210,13 +210,13 @@ func (r *reading) protocols() []uint32 {
 }
 
 // ranges reads numbers, and ranges such as "1024-65535". An attack on more ports than a signal can name is one on all.
-func (r *reading) ranges(field string) []*tidegatev1.Range {
-	var out []*tidegatev1.Range
+func (r *reading) ranges(field string) []*pb.Range {
+	var out []*pb.Range
 	for _, text := range r.texts(field) {
 		text, _, _ = strings.Cut(text, "/") // 80/tcp
 		low, high, err := spelling.Ports(text)
 		if !r.unread(field, err) {
-			out = append(out, &tidegatev1.Range{Low: uint32(low), High: uint32(high)})
+			out = append(out, &pb.Range{Low: uint32(low), High: uint32(high)})
 		}
 	}
 	if len(out) > decide.MaxRanges {

@@ -23,7 +23,7 @@ import (
 	"google.golang.org/grpc/credentials"
 
 	"github.com/tidegate/tidegate/api/auth"
-	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 // Limits.
@@ -234,13 +234,13 @@ func (h *Handler) Close() {
 
 // client returns a way to report in the name of whoever posts, and a function that gives it back. State is that of a
 // request that proved itself by its certificate; nil: it proved itself by its secret.
-func (h *Handler) client(one *hook, state *tls.ConnectionState) (tidegatev1.SignalServiceClient, func(), error) {
+func (h *Handler) client(one *hook, state *tls.ConnectionState) (pb.SignalServiceClient, func(), error) {
 	if state != nil {
 		conn, err := h.deps.Inside.Dial(credentials.TLSInfo{State: *state})
 		if err != nil {
 			return nil, nil, err
 		}
-		return tidegatev1.NewSignalServiceClient(conn), func() { _ = conn.Close() }, nil // it fails only when it is closed already
+		return pb.NewSignalServiceClient(conn), func() { _ = conn.Close() }, nil // it fails only when it is closed already
 	}
 	one.mu.Lock()
 	defer one.mu.Unlock()
@@ -251,7 +251,7 @@ func (h *Handler) client(one *hook, state *tls.ConnectionState) (tidegatev1.Sign
 		}
 		one.conn = conn
 	}
-	return tidegatev1.NewSignalServiceClient(one.conn), func() {}, nil
+	return pb.NewSignalServiceClient(one.conn), func() {}, nil
 }
 
 // named is the webhook that the path ends with.

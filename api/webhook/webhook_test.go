@@ -30,7 +30,7 @@ import (
 	"github.com/tidegate/tidegate/controller"
 	"github.com/tidegate/tidegate/internal/config/manifest"
 	"github.com/tidegate/tidegate/internal/signing"
-	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 const inventory = `
@@ -157,7 +157,7 @@ func (l *lab) load(inside *auth.Inside) {
 		l.t.Fatal(err)
 	}
 	defer conn.Close()
-	_, err = tidegatev1.NewInventoryServiceClient(conn).Apply(l.t.Context(), &tidegatev1.ApplyRequest{RequestId: "load", Reason: "test", Documents: manifest.Protos(docs)})
+	_, err = pb.NewInventoryServiceClient(conn).Apply(l.t.Context(), &pb.ApplyRequest{RequestId: "load", Reason: "test", Documents: manifest.Protos(docs)})
 	if err != nil {
 		l.t.Fatal(err)
 	}

@@ -11,7 +11,7 @@ import (
 
 	"github.com/tidegate/tidegate/api"
 	"github.com/tidegate/tidegate/internal/config/manifest"
-	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 // manyRow are attacks that come all at once, and must all end mitigated.
@@ -65,10 +65,10 @@ func (row manyRow) run(t *testing.T) {
 	for _, detector := range row.detectors {
 		for _, target := range row.targets {
 			for _, vector := range row.vectors {
-				v, _ := r.Judge(detector, &tidegatev1.Signal{
-					AttackId: vector + target, Seq: 1, Kind: tidegatev1.SignalKind_SIGNAL_KIND_START, Vector: vector, Targets: []string{target}, Protocols: []uint32{17},
+				v, _ := r.Judge(detector, &pb.Signal{
+					AttackId: vector + target, Seq: 1, Kind: pb.SignalKind_SIGNAL_KIND_START, Vector: vector, Targets: []string{target}, Protocols: []uint32{17},
 				}, nil)
-				if k := v.GetKind(); k != tidegatev1.VerdictKind_VERDICT_KIND_MITIGATED && k != tidegatev1.VerdictKind_VERDICT_KIND_MERGED {
+				if k := v.GetKind(); k != pb.VerdictKind_VERDICT_KIND_MITIGATED && k != pb.VerdictKind_VERDICT_KIND_MERGED {
 					t.Fatalf("%s on %s, reported by %s: %s: %s", vector, target, detector, v.GetCode(), v.GetText())
 				}
 				named[v.GetMitigation()] = true
@@ -77,7 +77,7 @@ func (row manyRow) run(t *testing.T) {
 	}
 	for _, target := range row.targets {
 		if row.ends != "" {
-			r.Judge(row.ends, &tidegatev1.Signal{AttackId: row.vectors[0] + target, Seq: 2, Kind: tidegatev1.SignalKind_SIGNAL_KIND_END}, nil)
+			r.Judge(row.ends, &pb.Signal{AttackId: row.vectors[0] + target, Seq: 2, Kind: pb.SignalKind_SIGNAL_KIND_END}, nil)
 		}
 	}
 	covered := map[string][]netip.Prefix{} // by vector
@@ -126,18 +126,18 @@ official: [10.0.0.0/16]
 func TestPropertyMassAttacks(t *testing.T) {
 	for _, row := range []struct {
 		name       string
-		signal     *tidegatev1.Signal
+		signal     *pb.Signal
 		attacks    int
 		matches    []string // of the rules, without the destination
 		collateral float64  // addresses at most that nobody reported
 	}{
 		{
-			"1,000 attacks", &tidegatev1.Signal{Vector: "dns_amplification"}, 1000,
+			"1,000 attacks", &pb.Signal{Vector: "dns_amplification"}, 1000,
 			[]string{"proto udp sport 53", "proto udp frag any:is-fragment"},
 			36_000,
 		},
 		{
-			"a carpet of 20,000 hosts", &tidegatev1.Signal{Vector: "carpet_bombing", Protocols: []uint32{17}}, 20_000,
+			"a carpet of 20,000 hosts", &pb.Signal{Vector: "carpet_bombing", Protocols: []uint32{17}}, 20_000,
 			[]string{"proto udp"},
 			1<<16 - 20_000,
 		},
@@ -155,9 +155,9 @@ func TestPropertyMassAttacks(t *testing.T) {
 			for i, host := range rand.New(rand.NewPCG(1, 1)).Perm(1 << 16)[:row.attacks] {
 				s := row.signal
 				s.Targets = []string{netip.AddrFrom4([4]byte(binary.BigEndian.AppendUint32(nil, 10<<24|uint32(host)))).String()}
-				s.AttackId, s.Seq, s.Kind = s.GetTargets()[0], 1, tidegatev1.SignalKind_SIGNAL_KIND_START
+				s.AttackId, s.Seq, s.Kind = s.GetTargets()[0], 1, pb.SignalKind_SIGNAL_KIND_START
 				v, _ := r.Judge("flowmon", s, nil)
-				if k := v.GetKind(); k != tidegatev1.VerdictKind_VERDICT_KIND_MITIGATED && k != tidegatev1.VerdictKind_VERDICT_KIND_MERGED {
+				if k := v.GetKind(); k != pb.VerdictKind_VERDICT_KIND_MITIGATED && k != pb.VerdictKind_VERDICT_KIND_MERGED {
 					t.Fatalf("attack %d on %s: %s: %s", i+1, s.GetTargets()[0], v.GetCode(), v.GetText())
 				}
 				started[v.GetMitigation()] = true

@@ -7,11 +7,11 @@ import (
 	"github.com/tidegate/tidegate/bgp/wanted"
 	"github.com/tidegate/tidegate/integration/defence/judge"
 	"github.com/tidegate/tidegate/integration/defence/traffic"
-	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 // wouldDefend reports whether the rules that the signals name would defend a scenario, if an operator announced them all.
-func wouldDefend(scenario *traffic.Scenario, signals []*tidegatev1.Signal, seconds int) (bool, error) {
+func wouldDefend(scenario *traffic.Scenario, signals []*pb.Signal, seconds int) (bool, error) {
 	var table judge.Table
 	for _, signal := range signals {
 		rules, err := namedRules(signal)
@@ -26,7 +26,7 @@ func wouldDefend(scenario *traffic.Scenario, signals []*tidegatev1.Signal, secon
 }
 
 // namedRules returns a signal's proposal, or else its signatures as discards.
-func namedRules(signal *tidegatev1.Signal) (table judge.Table, err error) {
+func namedRules(signal *pb.Signal) (table judge.Table, err error) {
 	matches := signal.GetProposal().GetMatches()
 	for _, signature := range signal.GetSignatures() {
 		matches = append(matches, signature.GetMatch())

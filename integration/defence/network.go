@@ -22,7 +22,7 @@ import (
 	"github.com/tidegate/tidegate/internal/detect"
 	"github.com/tidegate/tidegate/internal/replay"
 	"github.com/tidegate/tidegate/policy"
-	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 // detectorMemory is what `tidegate flows --detect` gives its detector by default.
@@ -119,7 +119,7 @@ func (n *network) routerFor(scenario *traffic.Scenario, format string, core bool
 }
 
 // inventory returns the customers, the filtering router and the policies. With counters, it connects the customers to the switch.
-func (n *network) inventory(r *run, scenarios []*traffic.Scenario) ([]*tidegatev1.Document, error) {
+func (n *network) inventory(r *run, scenarios []*traffic.Scenario) ([]*pb.Document, error) {
 	type object = map[string]any
 	edge := object{
 		"kind": "Router", "name": "edge", "address": "127.0.0.2", "asn": 65001, "group": "edge",
@@ -208,7 +208,7 @@ func (n *network) tell() {
 	told := map[string][]judge.Told{}
 	for _, incident := range n.pipeline.Incidents.Snapshot() {
 		n.trace.incident(incident)
-		if incident.GetEnded() != nil || incident.GetKind() == tidegatev1.IncidentKind_INCIDENT_KIND_HARMLESS {
+		if incident.GetEnded() != nil || incident.GetKind() == pb.IncidentKind_INCIDENT_KIND_HARMLESS {
 			continue
 		}
 		link := n.links[incident.GetCustomer()]
@@ -220,7 +220,7 @@ func (n *network) tell() {
 			Status:        incident.GetStatus(),
 			BlamesRule:    incident.GetStatus() == "needs_you" && incident.GetAssessment().GetAction() == "review_rule",
 			Probed:        link != nil && link.mode == "answer",
-			Held:          incident.GetState() == tidegatev1.AttackState_ATTACK_STATE_HELD,
+			Held:          incident.GetState() == pb.AttackState_ATTACK_STATE_HELD,
 		})
 	}
 	for i, scenario := range n.trace.scenarios {

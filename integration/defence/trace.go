@@ -14,7 +14,7 @@ import (
 	"github.com/tidegate/tidegate/integration/defence/judge"
 	"github.com/tidegate/tidegate/integration/defence/traffic"
 	"github.com/tidegate/tidegate/integration/record"
-	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 // trace keeps the signals, and prints what happens in a network, each line with its second and scenario.
@@ -30,13 +30,13 @@ type trace struct {
 
 type tracedAttack struct {
 	scenario string
-	verdict  *tidegatev1.Verdict
-	last     *tidegatev1.Signal    // but for its end
-	verdicts []*tidegatev1.Verdict // each that had a new code or mitigation
+	verdict  *pb.Verdict
+	last     *pb.Signal    // but for its end
+	verdicts []*pb.Verdict // each that had a new code or mitigation
 }
 
 // reports returns the last signal of each attack on a scenario.
-func (t *trace) reports(scenario string) (signals []*tidegatev1.Signal) {
+func (t *trace) reports(scenario string) (signals []*pb.Signal) {
 	for _, id := range slices.Sorted(maps.Keys(t.attacks)) {
 		if attack := t.attacks[id]; attack.scenario == scenario {
 			signals = append(signals, attack.last)
@@ -105,7 +105,7 @@ func (t *trace) scenarioOf(touches func(*traffic.Customer) bool) string {
 	return "nobody"
 }
 
-func (t *trace) judged(signal *tidegatev1.Signal, verdict *tidegatev1.Verdict) {
+func (t *trace) judged(signal *pb.Signal, verdict *pb.Verdict) {
 	attack := t.attacks[signal.GetAttackId()]
 	if attack == nil {
 		attack = &tracedAttack{scenario: t.scenarioOf(func(c *traffic.Customer) bool {
@@ -114,7 +114,7 @@ func (t *trace) judged(signal *tidegatev1.Signal, verdict *tidegatev1.Verdict) {
 		t.attacks[signal.GetAttackId()] = attack
 	}
 	t.decisions.AddSignal(attack.scenario, t.second, signal, verdict)
-	if signal.GetKind() != tidegatev1.SignalKind_SIGNAL_KIND_END {
+	if signal.GetKind() != pb.SignalKind_SIGNAL_KIND_END {
 		attack.last = signal
 	}
 	if verdict.GetCode() != attack.verdict.GetCode() || verdict.GetMitigation() != attack.verdict.GetMitigation() {
@@ -129,7 +129,7 @@ func (t *trace) judged(signal *tidegatev1.Signal, verdict *tidegatev1.Verdict) {
 }
 
 // incident prints an incident whose state has changed.
-func (t *trace) incident(i *tidegatev1.Incident) {
+func (t *trace) incident(i *pb.Incident) {
 	if t.out == nil {
 		return
 	}
@@ -141,7 +141,7 @@ func (t *trace) incident(i *tidegatev1.Incident) {
 	}
 }
 
-func targetsOf(signal *tidegatev1.Signal) (targets []netip.Prefix) {
+func targetsOf(signal *pb.Signal) (targets []netip.Prefix) {
 	for _, text := range signal.GetTargets() {
 		if prefix, err := netip.ParsePrefix(text); err == nil {
 			targets = append(targets, prefix)

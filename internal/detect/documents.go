@@ -4,7 +4,7 @@ import (
 	"net/netip"
 
 	"github.com/tidegate/tidegate/bgp/flowspec/spelling"
-	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 // observeMode is the mode of a document that announces nothing.
@@ -17,7 +17,7 @@ type Documented struct {
 	Trusted             []netip.Prefix
 }
 
-func documentedOf(in *tidegatev1.DetectionSettings) Documented {
+func documentedOf(in *pb.DetectionSettings) Documented {
 	return Documented{
 		Mode:       in.GetMode(),
 		MinRate:    statedRate(in.GetMinRate(), spelling.Bits),

@@ -6,11 +6,11 @@ import (
 	"testing"
 
 	"github.com/tidegate/tidegate/internal/lab/sim"
-	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 func TestDocumentsAndFile(t *testing.T) {
-	type document = tidegatev1.DetectionSettings
+	type document = pb.DetectionSettings
 	type outcome struct {
 		observe, trusts bool
 		minRate         float64
@@ -52,7 +52,7 @@ func TestModeChangesDuringAnAttack(t *testing.T) {
 	w.play(5, host, sim.Reflection())
 	for _, mode := range []string{"observe", "mitigate"} {
 		inventory := officeInventory()
-		inventory.Detection = &tidegatev1.DetectionSettings{Mode: mode}
+		inventory.Detection = &pb.DetectionSettings{Mode: mode}
 		w.SetInventory(inventory)
 		r := defended(t, w.play(1, host, sim.Reflection()), host, sim.Reflection())
 		if want := mode == "observe"; r.Observe != want || w.Status().Observe != want {
@@ -78,7 +78,7 @@ func TestObserveUntilLive(t *testing.T) {
 	w.settings.ObserveUntilLive()
 	for _, mode := range []string{"", "mitigate", "observe"} {
 		inventory := officeInventory()
-		inventory.GetTargets()[0].Detection = &tidegatev1.DetectionSettings{Mode: mode}
+		inventory.GetTargets()[0].Detection = &pb.DetectionSettings{Mode: mode}
 		w.SetInventory(inventory)
 		if s := w.sites[0]; s.observe != (mode != "mitigate") || s.forced {
 			t.Errorf("mode %q: observe is %t, forced is %t", mode, s.observe, s.forced)

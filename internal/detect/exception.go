@@ -9,7 +9,7 @@ import (
 	"github.com/tidegate/tidegate/internal/detect/signature"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/space"
-	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 // Exception is traffic that an operator declared legitimate. Like that of trusted sources, it is learned and raises no alarm.
@@ -27,7 +27,7 @@ type Exception struct {
 	MaxSources uint32
 }
 
-func exceptionOf(in *tidegatev1.Exception) Exception {
+func exceptionOf(in *pb.Exception) Exception {
 	x := Exception{
 		ID: in.GetId(), Vector: attack.Vector(in.GetVector()), Targets: space.Fewest(parsePrefixes(in.GetTargets())),
 		Expires: in.GetExpires().AsTime(), Starts: in.GetStarts().AsTime(), MaxSources: in.GetMaxSources(),

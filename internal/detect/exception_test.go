@@ -11,20 +11,20 @@ import (
 	"github.com/tidegate/tidegate/internal/detect/signature"
 	"github.com/tidegate/tidegate/internal/lab/sim"
 	"github.com/tidegate/tidegate/policy/reason"
-	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-func officeInventory() *tidegatev1.ListTargetsResponse {
-	return &tidegatev1.ListTargetsResponse{
+func officeInventory() *pb.ListTargetsResponse {
+	return &pb.ListTargetsResponse{
 		Level:   outcomeLevel,
-		Targets: []*tidegatev1.DetectionTarget{{Customer: "office", Prefixes: []string{"10.1.0.0/20"}, CapacityBitsPerSecond: 8e8}},
+		Targets: []*pb.DetectionTarget{{Customer: "office", Prefixes: []string{"10.1.0.0/20"}, CapacityBitsPerSecond: 8e8}},
 	}
 }
 
 // except stores an exception for the host, for ten minutes.
 func (w *world) except(vector string, matches ...string) {
 	inventory := officeInventory()
-	inventory.GetTargets()[0].Exceptions = []*tidegatev1.Exception{{
+	inventory.GetTargets()[0].Exceptions = []*pb.Exception{{
 		Id: "M1", Vector: vector, Targets: []string{host.String()}, Matches: matches, Expires: timestamppb.New(w.clock.Add(10 * time.Minute)),
 	}}
 	w.SetInventory(inventory)
@@ -132,11 +132,11 @@ func TestExceptedVerdictFetchesTheInventory(t *testing.T) {
 	w := learned(t, "{}")
 	r := last(t, w.play(3, host, sim.Reflection()))
 	out := newSender(w.Detector, nil)
-	out.note(r, &tidegatev1.Verdict{Kind: tidegatev1.VerdictKind_VERDICT_KIND_MITIGATED})
+	out.note(r, &pb.Verdict{Kind: pb.VerdictKind_VERDICT_KIND_MITIGATED})
 	if len(out.withdrawn) != 0 {
 		t.Error("a mitigation fetches the inventory")
 	}
-	out.note(r, &tidegatev1.Verdict{Kind: tidegatev1.VerdictKind_VERDICT_KIND_OBSERVED, Code: string(reason.Excepted)})
+	out.note(r, &pb.Verdict{Kind: pb.VerdictKind_VERDICT_KIND_OBSERVED, Code: string(reason.Excepted)})
 	if len(out.withdrawn) != 1 || w.inbox.answer(r.ID).mitigated {
 		t.Error("the exception is not noticed")
 	}

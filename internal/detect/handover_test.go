@@ -9,7 +9,7 @@ import (
 
 	"github.com/tidegate/tidegate/internal/detect/shard"
 	"github.com/tidegate/tidegate/internal/lab/sim"
-	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 func TestFormerShardGoesOnDefending(t *testing.T) {
@@ -110,7 +110,7 @@ func TestStaleInventory(t *testing.T) {
 		saved := w.snapshot()
 		w = newWorld(t, "{}")
 		w.restore(saved)
-		accepted := w.acceptInventory(&tidegatev1.ListTargetsResponse{Index: step.index, Stale: step.stale})
+		accepted := w.acceptInventory(&pb.ListTargetsResponse{Index: step.index, Stale: step.stale})
 		if got := w.Status().Inventory; accepted != step.accepted || (got.Index == step.index) != accepted || got.Confirmed.IsZero() != step.stale {
 			t.Errorf("%+v: accepted %t, and it uses %+v", step, accepted, got)
 		}

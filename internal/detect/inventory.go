@@ -11,7 +11,7 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/internal/congestion"
 	"github.com/tidegate/tidegate/policy/space"
-	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 // Infrastructure stands in place of a customer's ID for the network's own addresses. No customer can have it.
@@ -43,7 +43,7 @@ type allocation struct {
 }
 
 // SetInventory replaces the customers and the routers' limits. Run calls it by itself.
-func (d *Detector) SetInventory(inventory *tidegatev1.ListTargetsResponse) {
+func (d *Detector) SetInventory(inventory *pb.ListTargetsResponse) {
 	if len(inventory.GetTargets()) == 0 { // also the answer of a node that is still joining, which must not cost the baselines
 		d.log.Warn("the cluster lists no customers; import them to detect attacks")
 		return
@@ -73,13 +73,13 @@ func (d *Detector) SetInventory(inventory *tidegatev1.ListTargetsResponse) {
 	}
 	d.log.Info("monitoring customers", "customers", watched, "learning_time", d.settings.Learn)
 	for _, o := range d.settings.Customers {
-		if !slices.ContainsFunc(inventory.GetTargets(), func(t *tidegatev1.DetectionTarget) bool { return t.GetCustomer() == o.ID }) {
+		if !slices.ContainsFunc(inventory.GetTargets(), func(t *pb.DetectionTarget) bool { return t.GetCustomer() == o.ID }) {
 			d.log.Warn("the detection config names an unknown customer", "customer", o.ID)
 		}
 	}
 }
 
-func customerOf(t *tidegatev1.DetectionTarget) Customer {
+func customerOf(t *pb.DetectionTarget) Customer {
 	c := Customer{
 		ID:              t.GetCustomer(),
 		Links:           parsePrefixes(t.GetLinks()),

@@ -20,7 +20,7 @@ import (
 	"github.com/tidegate/tidegate/internal/flow/decode"
 	"github.com/tidegate/tidegate/internal/lab/sim"
 	"github.com/tidegate/tidegate/policy/space"
-	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 func tunnels(pps float64) sim.Stream {
@@ -217,10 +217,10 @@ func TestInventoryChangesKeepBaselinesAndAttacks(t *testing.T) {
 
 func TestLinksAndInfrastructureAreReportedApart(t *testing.T) {
 	w := newWorld(t, "{}")
-	w.SetInventory(&tidegatev1.ListTargetsResponse{
+	w.SetInventory(&pb.ListTargetsResponse{
 		Level:          outcomeLevel,
 		Infrastructure: []string{"192.0.2.0/24"},
-		Targets:        []*tidegatev1.DetectionTarget{{Customer: "office", Prefixes: []string{"10.1.2.0/24"}, Links: []string{"10.1.2.252/30"}}},
+		Targets:        []*pb.DetectionTarget{{Customer: "office", Prefixes: []string{"10.1.2.0/24"}, Links: []string{"10.1.2.252/30"}}},
 	})
 	w.play(120, host)
 	got := map[string]string{}
@@ -238,7 +238,7 @@ func TestLinksAndInfrastructureAreReportedApart(t *testing.T) {
 }
 
 func TestDeclaredServicesApplyToBothFamilies(t *testing.T) {
-	c := customerOf(&tidegatev1.DetectionTarget{Services: []string{"proto udp dport 5000", "no such match"}})
+	c := customerOf(&pb.DetectionTarget{Services: []string{"proto udp dport 5000", "no such match"}})
 	if len(c.Services) != 2 || c.Services[0].Family == c.Services[1].Family {
 		t.Errorf("got %v", c.Services)
 	}
@@ -396,12 +396,12 @@ type busyCluster struct {
 	calls map[string]int
 }
 
-func (c *busyCluster) ReportOnce(_ context.Context, signals ...*tidegatev1.Signal) (verdicts []*tidegatev1.Verdict, err error) {
+func (c *busyCluster) ReportOnce(_ context.Context, signals ...*pb.Signal) (verdicts []*pb.Verdict, err error) {
 	for _, s := range signals {
 		c.calls[s.GetAttackId()]++
-		v := &tidegatev1.Verdict{Kind: tidegatev1.VerdictKind_VERDICT_KIND_MITIGATED}
+		v := &pb.Verdict{Kind: pb.VerdictKind_VERDICT_KIND_MITIGATED}
 		if s.GetAttackId() == "busy" {
-			v = &tidegatev1.Verdict{Kind: tidegatev1.VerdictKind_VERDICT_KIND_RETRY, RetryAfter: durationpb.New(time.Hour)}
+			v = &pb.Verdict{Kind: pb.VerdictKind_VERDICT_KIND_RETRY, RetryAfter: durationpb.New(time.Hour)}
 		}
 		verdicts = append(verdicts, v)
 	}

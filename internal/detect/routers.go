@@ -11,7 +11,7 @@ import (
 	routerprofile "github.com/tidegate/tidegate/bgp/profile"
 	"github.com/tidegate/tidegate/internal/config/profiledoc"
 	"github.com/tidegate/tidegate/internal/detect/signature"
-	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 const (
@@ -42,7 +42,7 @@ type routerKind struct {
 	attacks                int // that ask for any
 }
 
-func newClusterLimits(inventory *tidegatev1.ListTargetsResponse, customers []Customer) clusterLimits {
+func newClusterLimits(inventory *pb.ListTargetsResponse, customers []Customer) clusterLimits {
 	c := clusterLimits{legacy: inventory.GetLevel() < outcomeLevel, protected: &bart.Lite{}}
 	c.legacyConfidence = c.legacy || inventory.GetLegacyConfidence()
 	c.unsupported = map[flowspec.Family][]flowspec.ComponentType{

@@ -10,7 +10,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 const (
@@ -25,19 +25,19 @@ const (
 
 // Cluster is the part of api/client that the detector uses.
 type Cluster interface {
-	ReportOnce(ctx context.Context, signals ...*tidegatev1.Signal) ([]*tidegatev1.Verdict, error)
-	Targets(ctx context.Context) (*tidegatev1.ListTargetsResponse, error)
-	Transits(ctx context.Context) ([]*tidegatev1.TransitLoad, error)
+	ReportOnce(ctx context.Context, signals ...*pb.Signal) ([]*pb.Verdict, error)
+	Targets(ctx context.Context) (*pb.ListTargetsResponse, error)
+	Transits(ctx context.Context) ([]*pb.TransitLoad, error)
 }
 
 // Run detects and reports attacks until ctx ends, and saves its state to a file. Detection waits for neither the cluster nor the disk.
 // Attacks are not ended at shutdown: the next run resumes them.
 func (d *Detector) Run(ctx context.Context, cluster Cluster, file string) error {
-	inventories, snapshots := make(chan *tidegatev1.ListTargetsResponse), make(chan *state)
+	inventories, snapshots := make(chan *pb.ListTargetsResponse), make(chan *state)
 	out := newSender(d, cluster)
 	var workers sync.WaitGroup
 	workers.Go(func() { d.poll(ctx, cluster, inventories, out.withdrawn) })
-	transits := make(chan []*tidegatev1.TransitLoad)
+	transits := make(chan []*pb.TransitLoad)
 	workers.Go(func() { pollTransits(ctx, cluster, transits) })
 	workers.Go(func() { out.run(ctx) })
 	workers.Go(func() {
@@ -50,7 +50,7 @@ func (d *Detector) Run(ctx context.Context, cluster Cluster, file string) error 
 	ticker := time.NewTicker(time.Second)
 	defer ticker.Stop()
 	nextSave := time.Now().Add(min(d.settings.Learn+20*time.Second, saveInterval))
-	var inventory *tidegatev1.ListTargetsResponse
+	var inventory *pb.ListTargetsResponse
 	for ctx.Err() == nil {
 		select {
 		case <-ctx.Done():
@@ -86,8 +86,8 @@ func (d *Detector) Run(ctx context.Context, cluster Cluster, file string) error 
 
 // poll fetches the inventory, and does so early after a withdrawal, which may have stored an exception.
 // While the cluster does not answer, the last one stays in use.
-func (d *Detector) poll(ctx context.Context, cluster Cluster, out chan<- *tidegatev1.ListTargetsResponse, withdrawn <-chan struct{}) {
-	var last *tidegatev1.ListTargetsResponse
+func (d *Detector) poll(ctx context.Context, cluster Cluster, out chan<- *pb.ListTargetsResponse, withdrawn <-chan struct{}) {
+	var last *pb.ListTargetsResponse
 	for failing := false; ctx.Err() == nil; {
 		call, cancel := context.WithTimeout(ctx, 3*callTimeout)
 		inventory, err := cluster.Targets(call)
@@ -118,7 +118,7 @@ func (d *Detector) poll(ctx context.Context, cluster Cluster, out chan<- *tidega
 
 // acceptInventory notes the version of an answer, and removes it, since it changes more often than the inventory. It reports false for
 // a stale answer that is older than the last one. A current answer may be older, after the restore of a backup.
-func (d *Detector) acceptInventory(inventory *tidegatev1.ListTargetsResponse) bool {
+func (d *Detector) acceptInventory(inventory *pb.ListTargetsResponse) bool {
 	fetched := *cmp.Or(d.fetched.Load(), &Inventory{})
 	if inventory.GetStale() && inventory.GetIndex() < fetched.Index {
 		return false

@@ -12,33 +12,33 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/integration/faketime"
 	"github.com/tidegate/tidegate/internal/lab/sim"
-	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 type cluster struct {
 	down    atomic.Bool
-	signals []*tidegatev1.Signal
+	signals []*pb.Signal
 }
 
-func (c *cluster) ReportOnce(ctx context.Context, signals ...*tidegatev1.Signal) (verdicts []*tidegatev1.Verdict, err error) {
+func (c *cluster) ReportOnce(ctx context.Context, signals ...*pb.Signal) (verdicts []*pb.Verdict, err error) {
 	if c.down.Load() {
 		<-ctx.Done()
 		return nil, ctx.Err()
 	}
 	for _, s := range signals {
-		c.signals, verdicts = append(c.signals, s), append(verdicts, &tidegatev1.Verdict{Kind: tidegatev1.VerdictKind_VERDICT_KIND_MITIGATED})
+		c.signals, verdicts = append(c.signals, s), append(verdicts, &pb.Verdict{Kind: pb.VerdictKind_VERDICT_KIND_MITIGATED})
 	}
 	return verdicts, nil
 }
 
-func (*cluster) Transits(context.Context) ([]*tidegatev1.TransitLoad, error) { return nil, nil }
+func (*cluster) Transits(context.Context) ([]*pb.TransitLoad, error) { return nil, nil }
 
-func (c *cluster) Targets(context.Context) (*tidegatev1.ListTargetsResponse, error) {
+func (c *cluster) Targets(context.Context) (*pb.ListTargetsResponse, error) {
 	if c.down.Load() {
 		return nil, errors.New("down")
 	}
-	return &tidegatev1.ListTargetsResponse{
-		Targets:         []*tidegatev1.DetectionTarget{{Customer: "office", CapacityBitsPerSecond: 8e8, Prefixes: []string{"10.1.2.0/24"}}},
+	return &pb.ListTargetsResponse{
+		Targets:         []*pb.DetectionTarget{{Customer: "office", CapacityBitsPerSecond: 8e8, Prefixes: []string{"10.1.2.0/24"}}},
 		Level:           outcomeLevel,
 		UnsupportedIpv4: []uint32{uint32(flowspec.PacketLength)},
 	}, nil
@@ -72,7 +72,7 @@ func TestRunAcrossAnOutage(t *testing.T) {
 			t.Fatalf("%d signals, error %v", len(c.signals), err)
 		}
 		first, last := c.signals[0], c.signals[len(c.signals)-1]
-		if first.GetKind() != tidegatev1.SignalKind_SIGNAL_KIND_START || len(first.GetSignatures()) != 2 || first.GetExplanation() == "" {
+		if first.GetKind() != pb.SignalKind_SIGNAL_KIND_START || len(first.GetSignatures()) != 2 || first.GetExplanation() == "" {
 			t.Errorf("the first signal must start the attack with both vectors: %v", first)
 		}
 		for _, s := range first.GetSignatures() {
@@ -81,7 +81,7 @@ func TestRunAcrossAnOutage(t *testing.T) {
 				t.Errorf("the routers cannot use %q: %v", s.GetMatch(), err)
 			}
 		}
-		if last.GetKind() != tidegatev1.SignalKind_SIGNAL_KIND_END || last.GetAttackId() != first.GetAttackId() || last.GetSeq() <= first.GetSeq() {
+		if last.GetKind() != pb.SignalKind_SIGNAL_KIND_END || last.GetAttackId() != first.GetAttackId() || last.GetSeq() <= first.GetSeq() {
 			t.Errorf("the last signal must end it: %v", last)
 		}
 	})

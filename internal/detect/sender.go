@@ -12,7 +12,7 @@ import (
 	"github.com/tidegate/tidegate/internal/detect/signature"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/reason"
-	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 const maxBatch = 100
@@ -109,7 +109,7 @@ func (s *sender) run(ctx context.Context) {
 
 func (s *sender) send(ctx context.Context, batch []Report) error {
 	s.seq = max(s.seq+1, uint64(time.Now().UnixMilli())) // from the clock, so that it grows across restarts
-	signals := make([]*tidegatev1.Signal, len(batch))
+	signals := make([]*pb.Signal, len(batch))
 	for i, r := range batch {
 		signals[i] = r.signal(s.seq, s.logged[r.ID] != "")
 	}
@@ -126,14 +126,14 @@ func (s *sender) send(ctx context.Context, batch []Report) error {
 }
 
 // note tells the detector and the log of a verdict.
-func (s *sender) note(r Report, v *tidegatev1.Verdict) {
+func (s *sender) note(r Report, v *pb.Verdict) {
 	in := &s.detector.inbox
 	log := s.detector.log
 	kind := v.GetKind()
 	if r.Revision != "" {
 		log.Info("rules are revised", "attack", r.ID, "customer", r.Customer, "reason", r.Revision)
 	}
-	if kind == tidegatev1.VerdictKind_VERDICT_KIND_RETRY {
+	if kind == pb.VerdictKind_VERDICT_KIND_RETRY {
 		s.retry(r, v.GetRetryAfter().AsDuration())
 	} else if r.Ended {
 		in.setAnswer(r.ID, answer{})
@@ -145,7 +145,7 @@ func (s *sender) note(r Report, v *tidegatev1.Verdict) {
 	if r.Ended {
 		return
 	}
-	accepted := kind == tidegatev1.VerdictKind_VERDICT_KIND_MITIGATED || kind == tidegatev1.VerdictKind_VERDICT_KIND_MERGED
+	accepted := kind == pb.VerdictKind_VERDICT_KIND_MITIGATED || kind == pb.VerdictKind_VERDICT_KIND_MERGED
 	// A refused update leaves the earlier rules in force.
 	code := reason.Code(v.GetCode())
 	withdrawn := code == reason.StaysWithdrawn || code == reason.Excepted
@@ -179,12 +179,12 @@ func (s *sender) note(r Report, v *tidegatev1.Verdict) {
 	}
 }
 
-func (r *Report) signal(seq uint64, started bool) *tidegatev1.Signal {
+func (r *Report) signal(seq uint64, started bool) *pb.Signal {
 	if r.Ended { // also in observe mode, which may have been turned on during the attack
-		return &tidegatev1.Signal{AttackId: r.ID, Seq: seq, Kind: tidegatev1.SignalKind_SIGNAL_KIND_END, Revision: r.Revision}
+		return &pb.Signal{AttackId: r.ID, Seq: seq, Kind: pb.SignalKind_SIGNAL_KIND_END, Revision: r.Revision}
 	}
-	s := &tidegatev1.Signal{
-		AttackId: r.ID, Seq: seq, Kind: tidegatev1.SignalKind_SIGNAL_KIND_START, Drill: r.Observe, Confidence: r.Result.Confidence,
+	s := &pb.Signal{
+		AttackId: r.ID, Seq: seq, Kind: pb.SignalKind_SIGNAL_KIND_START, Drill: r.Observe, Confidence: r.Result.Confidence,
 		Vector: string(r.Result.Vector), Explanation: r.Result.Explanation, PartOf: r.PartOf, RenewOnly: r.RenewOnly,
 		Inseparable: r.Result.Verdict != signature.Separable, Doubtful: r.Result.Verdict == signature.Doubtful,
 		BitsPerSecond: r.Result.Excess.Bits, PacketsPerSecond: r.Result.Excess.Packets,
@@ -198,7 +198,7 @@ func (r *Report) signal(seq uint64, started bool) *tidegatev1.Signal {
 		s.RenewOnly = true // for older nodes
 	}
 	if started {
-		s.Kind = tidegatev1.SignalKind_SIGNAL_KIND_UPDATE
+		s.Kind = pb.SignalKind_SIGNAL_KIND_UPDATE
 	}
 	if r.Result.Vector == attack.VectorUnknown {
 		s.Protocols = []uint32{uint32(r.Result.Protocol)}
@@ -207,19 +207,19 @@ func (r *Report) signal(seq uint64, started bool) *tidegatev1.Signal {
 		s.Targets = append(s.Targets, t.String())
 	}
 	for _, one := range r.Result.Signatures {
-		s.Signatures = append(s.Signatures, &tidegatev1.Signature{
+		s.Signatures = append(s.Signatures, &pb.Signature{
 			Match: one.Match.String(), AttackShare: one.Share,
 			LegitimateShare: wrapperspb.Double(one.ServiceShare), LegitimateBitsPerSecond: one.Legitimate.Bits,
 		})
 	}
 	for _, p := range r.Result.Proposals {
 		limit, routers := r.perRouter(p.Limit)
-		s.Proposal = &tidegatev1.Proposal{
+		s.Proposal = &pb.Proposal{
 			LimitBitsPerSecond: limit, IngressRouters: routers, Separable: p.Separable && !s.GetDoubtful(),
 			DeliveredWith: p.With, DeliveredWithout: p.Without, LegitimateShare: p.ServiceShare, MayBeLegitimate: !r.Result.Hostile,
 		}
 		for _, one := range p.Shares {
-			s.Proposal.Shares = append(s.Proposal.Shares, &tidegatev1.LimitShare{Prefix: one.Prefix.String(), Share: one.Share})
+			s.Proposal.Shares = append(s.Proposal.Shares, &pb.LimitShare{Prefix: one.Prefix.String(), Share: one.Share})
 		}
 		for _, m := range p.Matches {
 			s.Proposal.Matches = append(s.Proposal.Matches, m.String())

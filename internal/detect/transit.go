@@ -8,7 +8,7 @@ import (
 
 	"github.com/tidegate/tidegate/internal/congestion"
 	"github.com/tidegate/tidegate/internal/detect/signature"
-	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 const (
@@ -37,7 +37,7 @@ type transit struct {
 }
 
 // SetTransits replaces the measured loads of the transit circuits. Run calls it by itself.
-func (d *Detector) SetTransits(loads []*tidegatev1.TransitLoad) {
+func (d *Detector) SetTransits(loads []*pb.TransitLoad) {
 	known := d.transits
 	d.transits = nil
 	for _, l := range loads {
@@ -80,7 +80,7 @@ func (d *Detector) restoreTransits(saved []savedTransit) {
 }
 
 // pollTransits fetches the loads. The poll of the inventory logs it if the cluster does not answer.
-func pollTransits(ctx context.Context, cluster Cluster, out chan<- []*tidegatev1.TransitLoad) {
+func pollTransits(ctx context.Context, cluster Cluster, out chan<- []*pb.TransitLoad) {
 	wait := transitPoll
 	for ctx.Err() == nil {
 		call, cancel := context.WithTimeout(ctx, callTimeout)

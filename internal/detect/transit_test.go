@@ -7,7 +7,7 @@ import (
 
 	"github.com/tidegate/tidegate/internal/detect/signature"
 	"github.com/tidegate/tidegate/internal/lab/sim"
-	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 const transitCapacity = 3e9
@@ -38,7 +38,7 @@ func (l *loop) crossTransit(left float64, toVictim, toNeighbour []sim.Stream) {
 		load += rateOfStream(s).Wire()
 	}
 	l.load = load / transitCapacity
-	l.SetTransits([]*tidegatev1.TransitLoad{{Upstream: "a", CapacityBitsPerSecond: transitCapacity, BitsPerSecond: load, Full: l.load >= 0.9}})
+	l.SetTransits([]*pb.TransitLoad{{Upstream: "a", CapacityBitsPerSecond: transitCapacity, BitsPerSecond: load, Full: l.load >= 0.9}})
 	l.send(neighbourHost, append(toNeighbour, usual)...)
 	for _, r := range l.play(1, host, toVictim...) {
 		delete(l.rules, r.ID)

@@ -15,7 +15,7 @@ import (
 	"github.com/tidegate/tidegate/api"
 	"github.com/tidegate/tidegate/api/auth"
 	"github.com/tidegate/tidegate/api/desk/signin"
-	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 // TestDeskByLink: a link that a node makes signs in at its pages.
@@ -33,7 +33,7 @@ func TestDeskByLink(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer conn.Close()
-	link, err := tidegatev1.NewDeskServiceClient(conn).CreateLink(t.Context(), &tidegatev1.CreateLinkRequest{})
+	link, err := pb.NewDeskServiceClient(conn).CreateLink(t.Context(), &pb.CreateLinkRequest{})
 	if err != nil {
 		t.Fatal(err)
 	}

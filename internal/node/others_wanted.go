@@ -14,7 +14,7 @@ import (
 	"github.com/tidegate/tidegate/bgp/remote"
 	"github.com/tidegate/tidegate/bgp/wanted"
 	"github.com/tidegate/tidegate/controller"
-	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 const (
@@ -55,7 +55,7 @@ func (f *othersWanted) run(ctx context.Context) error {
 	err := every(ctx, followEvery, func() { f.follow(ctx) })
 	last, cancel := context.WithTimeout(context.WithoutCancel(ctx), followEvery)
 	defer cancel()
-	f.ask(last, &tidegatev1.WantedRoutesRequest{Revision: f.speaker.Standing().Withdrawn})
+	f.ask(last, &pb.WantedRoutesRequest{Revision: f.speaker.Standing().Withdrawn})
 	return err
 }
 
@@ -87,7 +87,7 @@ func (f *othersWanted) once(ctx context.Context) bool {
 	}
 	behind := f.behind(at.Told, at.Routes)
 	asked := f.speaker.Elapsed() // before the others answer, so that no rule stays longer than they say
-	a := f.ask(ctx, &tidegatev1.WantedRoutesRequest{
+	a := f.ask(ctx, &pb.WantedRoutesRequest{
 		Revision: at.Withdrawn, WithRoutes: behind, WithRules: true, WithWithheld: true, Announced: uint32(at.Routes),
 		Unconfirmed: api.UnconfirmedProto(f.speaker.Report(wanted.Part{}).Unconfirmed),
 	})
@@ -132,7 +132,7 @@ func (f *othersWanted) behind(told uint64, routes int) bool {
 
 // viewOf reads what another node wants, which was asked at that instant. One of an older version does not say what its rules do, or
 // when they end.
-func viewOf(a *tidegatev1.WantedRoutesResponse, asked wanted.Instant) (remote.View, error) {
+func viewOf(a *pb.WantedRoutesResponse, asked wanted.Instant) (remote.View, error) {
 	v := remote.View{Revision: a.GetRevision(), Routes: make([]*wanted.Route, len(a.GetRoutes()))}
 	for i, r := range a.GetRoutes() {
 		out := &wanted.Route{Kind: wanted.FlowSpec, Key: flowspec.Key(r.GetKey()), MED: r.GetMed(), Groups: r.GetGroups(), Upstreams: r.GetUpstreams()}
@@ -157,11 +157,11 @@ func viewOf(a *tidegatev1.WantedRoutesResponse, asked wanted.Instant) (remote.Vi
 }
 
 // ask returns the newest answer of the other nodes; nil if there is none.
-func (f *othersWanted) ask(ctx context.Context, req *tidegatev1.WantedRoutesRequest) *tidegatev1.WantedRoutesResponse {
+func (f *othersWanted) ask(ctx context.Context, req *pb.WantedRoutesRequest) *pb.WantedRoutesResponse {
 	ctx, cancel := context.WithTimeout(ctx, followTimeout)
 	defer cancel()
 	var mu sync.Mutex // guards newest
-	var newest *tidegatev1.WantedRoutesResponse
+	var newest *pb.WantedRoutesResponse
 	var all sync.WaitGroup
 	for _, m := range f.members() {
 		if m.ID == f.self {
@@ -172,7 +172,7 @@ func (f *othersWanted) ask(ctx context.Context, req *tidegatev1.WantedRoutesRequ
 			if err != nil {
 				return // the dialer is closed: this process ends
 			}
-			a, err := tidegatev1.NewMemberServiceClient(conn).WantedRoutes(ctx, req, grpc.MaxCallRecvMsgSize(maxWanted))
+			a, err := pb.NewMemberServiceClient(conn).WantedRoutes(ctx, req, grpc.MaxCallRecvMsgSize(maxWanted))
 			if err != nil {
 				return // the next question is soon
 			}

@@ -19,7 +19,7 @@ import (
 	"github.com/tidegate/tidegate/bgp/remote"
 	"github.com/tidegate/tidegate/bgp/wanted"
 	"github.com/tidegate/tidegate/controller"
-	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 // sets is a speaker that remembers how many routes it was told.
@@ -33,7 +33,7 @@ func (*sets) OwnQuarantined() []wanted.Withheld           { return nil }
 // answers is a connection to a node that answers like that; nil: it does not.
 type answers struct {
 	grpc.ClientConnInterface
-	say *tidegatev1.WantedRoutesResponse
+	say *pb.WantedRoutesResponse
 }
 
 func (a answers) Invoke(_ context.Context, _ string, req, resp any, _ ...grpc.CallOption) error {
@@ -41,7 +41,7 @@ func (a answers) Invoke(_ context.Context, _ string, req, resp any, _ ...grpc.Ca
 		return status.Error(codes.Unavailable, "gone")
 	}
 	out := proto.CloneOf(a.say)
-	if !req.(*tidegatev1.WantedRoutesRequest).GetWithRoutes() {
+	if !req.(*pb.WantedRoutesRequest).GetWithRoutes() {
 		out.Routes = nil
 	}
 	proto.Merge(resp.(proto.Message), out)
@@ -50,16 +50,16 @@ func (a answers) Invoke(_ context.Context, _ string, req, resp any, _ ...grpc.Ca
 
 // TestFollower: a speaker withdraws what the others want no more when its controller does not, and not before.
 func TestFollower(t *testing.T) {
-	says := func(revision uint64, keys ...string) *tidegatev1.WantedRoutesResponse {
-		out := &tidegatev1.WantedRoutesResponse{Revision: revision}
+	says := func(revision uint64, keys ...string) *pb.WantedRoutesResponse {
+		out := &pb.WantedRoutesResponse{Revision: revision}
 		for _, k := range keys {
-			out.Routes = append(out.Routes, &tidegatev1.WantedRoute{Key: []byte(k)})
+			out.Routes = append(out.Routes, &pb.WantedRoute{Key: []byte(k)})
 		}
 		return out
 	}
 	for _, tt := range []struct {
 		name    string
-		n2, n3  *tidegatev1.WantedRoutesResponse
+		n2, n3  *pb.WantedRoutesResponse
 		between func(*remote.Narrowed) // two questions
 		want    int
 		removed bool
@@ -74,8 +74,8 @@ func TestFollower(t *testing.T) {
 		}},
 		{name: "nothing is newer", n2: says(10), n3: says(9), want: 2},
 		{name: "nobody answers", want: 2},
-		{name: "the node was removed", n2: &tidegatev1.WantedRoutesResponse{Revision: 12, Removed: true}, removed: true},
-		{name: "a node that is behind takes it for removed", n2: &tidegatev1.WantedRoutesResponse{Revision: 9, Removed: true}, want: 2},
+		{name: "the node was removed", n2: &pb.WantedRoutesResponse{Revision: 12, Removed: true}, removed: true},
+		{name: "a node that is behind takes it for removed", n2: &pb.WantedRoutesResponse{Revision: 9, Removed: true}, want: 2},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			s := &sets{}
@@ -86,7 +86,7 @@ func TestFollower(t *testing.T) {
 				speaker: narrowed, self: "n1", log: slog.New(slog.DiscardHandler), removed: func() { removed = true },
 				members: func() []Member { return []Member{{ID: "n1"}, {ID: "n2"}, {ID: "n3"}} },
 				dial: func(m controller.Member) (grpc.ClientConnInterface, error) {
-					return answers{say: map[string]*tidegatev1.WantedRoutesResponse{"n2": tt.n2, "n3": tt.n3}[m.ID]}, nil
+					return answers{say: map[string]*pb.WantedRoutesResponse{"n2": tt.n2, "n3": tt.n3}[m.ID]}, nil
 				},
 			}
 			if err := narrowed.Set(t.Context(), wanted.Set{Revision: 10, Routes: routes("a", "b")}); err != nil {
@@ -122,7 +122,7 @@ func TestSlowControllerIsWaitedFor(t *testing.T) {
 		{"creeps", 1, func(q uint64) uint64 { return q }, 8},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			s, say := &sets{}, &tidegatev1.WantedRoutesResponse{}
+			s, say := &sets{}, &pb.WantedRoutesResponse{}
 			q, got := uint64(3), uint64(0)
 			narrowed := &remote.Narrowed{Announcer: s, Elapsed: func() wanted.Instant { return wanted.Instant(q) * wanted.Instant(followEvery) }}
 			f := &othersWanted{
@@ -160,9 +160,9 @@ func TestViewOf(t *testing.T) {
 		{Kind: wanted.FlowSpec, Key: rule.Match.Key()},
 	}
 	off := wanted.Withheld{Router: "edge1", Key: want[0].Key, Code: wanted.RefusedQuarantined, Why: "code 3(update message error)"}
-	a := &tidegatev1.WantedRoutesResponse{Revision: 12}
+	a := &pb.WantedRoutesResponse{Revision: 12}
 	for _, r := range want {
-		out := &tidegatev1.WantedRoute{Key: []byte(r.Key), Groups: r.Groups, Med: r.MED, Upstreams: r.Upstreams}
+		out := &pb.WantedRoute{Key: []byte(r.Key), Groups: r.Groups, Med: r.MED, Upstreams: r.Upstreams}
 		if r.MED != 0 {
 			out.Rule = r.Rule.String()
 		}
@@ -171,7 +171,7 @@ func TestViewOf(t *testing.T) {
 		}
 		a.Routes = append(a.Routes, out)
 	}
-	a.Routes[0].Withheld = []*tidegatev1.WantedRoute_Withheld{{Router: off.Router, Code: string(off.Code), Why: off.Why}}
+	a.Routes[0].Withheld = []*pb.WantedRoute_Withheld{{Router: off.Router, Code: string(off.Code), Why: off.Why}}
 	got, err := viewOf(a, 100)
 	if err != nil {
 		t.Fatal(err)

@@ -8,7 +8,7 @@ import (
 
 	"github.com/tidegate/tidegate/api/offline"
 	"github.com/tidegate/tidegate/internal/incident"
-	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 // These bound the memory of a result.
@@ -59,11 +59,11 @@ type attackList struct {
 }
 
 type answer struct {
-	signal  *tidegatev1.Signal
-	verdict *tidegatev1.Verdict
+	signal  *pb.Signal
+	verdict *pb.Verdict
 }
 
-func (l *attackList) judged(signal *tidegatev1.Signal, verdict *tidegatev1.Verdict) {
+func (l *attackList) judged(signal *pb.Signal, verdict *pb.Verdict) {
 	l.answers = append(l.answers, answer{signal, verdict})
 }
 
@@ -89,7 +89,7 @@ func (l *attackList) follow(p *Pipeline) {
 	for _, one := range l.answers {
 		id := one.signal.GetAttackId()
 		stale := one.signal.GetRenewOnly() && !one.signal.GetListOnly()
-		fresh := one.signal.GetKind() != tidegatev1.SignalKind_SIGNAL_KIND_END && !stale
+		fresh := one.signal.GetKind() != pb.SignalKind_SIGNAL_KIND_END && !stale
 		if a := running[id]; a != nil && fresh {
 			a.add(p.Cluster, one, reports[id].SignatureEffect)
 		}
@@ -154,11 +154,11 @@ func (a *Attack) add(cluster *offline.Cluster, one answer, effect *incident.Sign
 	}
 }
 
-func (a *Attack) describe(signal *tidegatev1.Signal, verdict *tidegatev1.Verdict, effect *incident.SignatureEffect, acts bool) {
+func (a *Attack) describe(signal *pb.Signal, verdict *pb.Verdict, effect *incident.SignatureEffect, acts bool) {
 	a.Vector = signal.GetVector()
 	a.Doubtful = signal.GetDoubtful()
 	a.Explanation = signal.GetExplanation()
-	isRepetition := acts && verdict.GetKind() != tidegatev1.VerdictKind_VERDICT_KIND_MITIGATED
+	isRepetition := acts && verdict.GetKind() != pb.VerdictKind_VERDICT_KIND_MITIGATED
 	if !isRepetition || a.Verdict != "mitigated" {
 		a.Verdict = strings.ToLower(strings.TrimPrefix(verdict.GetKind().String(), "VERDICT_KIND_"))
 		a.Code = verdict.GetCode()
@@ -172,7 +172,7 @@ func (a *Attack) describe(signal *tidegatev1.Signal, verdict *tidegatev1.Verdict
 }
 
 // update takes the figures that a signal states, and returns its matches.
-func (e *Estimate) update(signal *tidegatev1.Signal, effect *incident.SignatureEffect) (matches []string) {
+func (e *Estimate) update(signal *pb.Signal, effect *incident.SignatureEffect) (matches []string) {
 	if proposal := signal.GetProposal(); proposal != nil {
 		e.DeliveredWith = new(proposal.GetDeliveredWith())
 		e.DeliveredWithout = new(proposal.GetDeliveredWithout())

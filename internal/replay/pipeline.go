@@ -22,7 +22,7 @@ import (
 	"github.com/tidegate/tidegate/internal/notify"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
-	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 // inventoryInterval is how often the detector asks for the inventory, as it does in a collector.
@@ -38,11 +38,11 @@ const hashSeed = 0x6a09e667f3bcc908
 
 // Config configures a Pipeline.
 type Config struct {
-	Documents []*tidegatev1.Document // the inventory and the policies
+	Documents []*pb.Document // the inventory and the policies
 	Decode    decode.Config
 	Detect    detect.Config
 	// Judged is told of every signal and its verdict. It may be nil.
-	Judged func(*tidegatev1.Signal, *tidegatev1.Verdict)
+	Judged func(*pb.Signal, *pb.Verdict)
 	// Measure keeps recent flows for the leader's estimates and its harm check. As in a collector, they get as much memory as the detector.
 	Measure bool
 	// Probes stands in for the leader's prober. It may be nil.
@@ -63,14 +63,14 @@ type Pipeline struct {
 	// Flows counts those that were decoded, and Duplicates those of them that others account for.
 	Flows, Duplicates uint64
 
-	judged        func(*tidegatev1.Signal, *tidegatev1.Verdict)
+	judged        func(*pb.Signal, *pb.Verdict)
 	probes        func(customer string) congestion.Probes
 	recorded      bool
 	sieve         *collector.Sieve
 	received      time.Time     // of the datagram that is being decoded
 	feed          uint16        // its port and protocol version
 	delay         time.Duration // by which it is late
-	inventory     *tidegatev1.ListTargetsResponse
+	inventory     *pb.ListTargetsResponse
 	nextInventory time.Time
 	scheduler     *analyzer.Scheduler
 	samples       *collector.Simulated // nil without Config.Measure
@@ -105,12 +105,12 @@ func (p *Pipeline) watchIncidents(cfg Config, log *slog.Logger) {
 	p.Incidents = incident.New(incident.Config{})
 	p.scheduler = analyzer.NewScheduler(store, p.Cluster.Now)
 	leader := analyzer.Cluster{State: p.Cluster.State, Leads: func() bool { return true }}
-	port := func(customer string) *tidegatev1.PortLoad {
+	port := func(customer string) *pb.PortLoad {
 		load, _ := p.Ports.Load(customer, p.Cluster.Now())
 		return load
 	}
 	analyzer.Watch(analyzer.Config{}, analyzer.Deps{Cluster: leader, Scheduler: p.scheduler, Incidents: p.Incidents, Port: port, Probes: p.probes, Logger: log})
-	p.Cluster.Judged = func(sent *tidegatev1.Signal, signal *attack.Signal, verdict policy.Verdict) {
+	p.Cluster.Judged = func(sent *pb.Signal, signal *attack.Signal, verdict policy.Verdict) {
 		p.Incidents.Add(p.Cluster.State(), signal, verdict, p.Cluster.Now(), incident.FactsOf(sent))
 	}
 }
@@ -203,11 +203,11 @@ func (p *Pipeline) poll(ctx context.Context, now time.Time) error {
 // connection is the detector's view of the cluster.
 type connection struct {
 	*offline.Cluster
-	judged func(*tidegatev1.Signal, *tidegatev1.Verdict)
+	judged func(*pb.Signal, *pb.Verdict)
 }
 
-func (c connection) Report(_ context.Context, signals ...*tidegatev1.Signal) ([]*tidegatev1.Verdict, error) {
-	verdicts := make([]*tidegatev1.Verdict, len(signals))
+func (c connection) Report(_ context.Context, signals ...*pb.Signal) ([]*pb.Verdict, error) {
+	verdicts := make([]*pb.Verdict, len(signals))
 	for i, signal := range signals {
 		verdicts[i] = c.Judge(offline.Detector, signal, nil)
 		if c.judged != nil {
@@ -218,6 +218,6 @@ func (c connection) Report(_ context.Context, signals ...*tidegatev1.Signal) ([]
 }
 
 // ReportOnce is Report, which never retries either.
-func (c connection) ReportOnce(ctx context.Context, signals ...*tidegatev1.Signal) ([]*tidegatev1.Verdict, error) {
+func (c connection) ReportOnce(ctx context.Context, signals ...*pb.Signal) ([]*pb.Verdict, error) {
 	return c.Report(ctx, signals...)
 }

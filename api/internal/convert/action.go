@@ -11,14 +11,14 @@ import (
 	"github.com/tidegate/tidegate/bgp/wanted"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/inventory"
-	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 const actionExample = "write discard: true, a rate such as 10Mbps or 5kpps, redirect, redirect_ip, mark, rtbh: true, or upstream or scrubber with the name of one"
 
 // action reads an action: exactly one of discard, rate, redirect, redirect_ip, mark, rtbh, upstream and scrubber. Whether it can be done to
 // the targets is for policy to say.
-func (v *Violations) action(a *tidegatev1.Action) attack.Action {
+func (v *Violations) action(a *pb.Action) attack.Action {
 	const field = "action" // of a policy and of an order alike
 	var said []string
 	for _, main := range []struct {
@@ -57,7 +57,7 @@ func (v *Violations) action(a *tidegatev1.Action) attack.Action {
 }
 
 // mainAction reads the one that is said.
-func (v *Violations) mainAction(field string, a *tidegatev1.Action) attack.Action {
+func (v *Violations) mainAction(field string, a *pb.Action) attack.Action {
 	switch {
 	case a.GetDiscard():
 		return attack.Action{Kind: attack.Discard}
@@ -187,8 +187,8 @@ func parseDSCP(s string) (uint8, bool) {
 }
 
 // actionProto is an action in the API's form: what it reads again as the same action.
-func actionProto(a attack.Action) *tidegatev1.Action {
-	out := &tidegatev1.Action{Sample: a.Sample, Continue: a.Continue, Copy: a.Copy}
+func actionProto(a attack.Action) *pb.Action {
+	out := &pb.Action{Sample: a.Sample, Continue: a.Continue, Copy: a.Copy}
 	if a.Scrubber != "" {
 		out.Scrubber = a.Scrubber
 		return out

@@ -9,7 +9,7 @@ import (
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/policy/attack"
-	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 // TestActionBothWays: what the API says of an action it also understands.
@@ -51,31 +51,31 @@ func TestActionBothWays(t *testing.T) {
 func TestBadAction(t *testing.T) {
 	for _, row := range []struct {
 		name   string
-		action *tidegatev1.Action
+		action *pb.Action
 		want   string
 	}{
 		{"none", nil, "action: it is not said what to do"},
-		{"sample alone", &tidegatev1.Action{Sample: true}, "action: sample and continue go with an action, and there is none"},
-		{"copy alone", &tidegatev1.Action{Copy: true}, "action: it is not said what to do"},
-		{"copy of a discard", &tidegatev1.Action{Discard: true, Copy: true}, "action.copy: there is no address to copy to"},
-		{"three actions", &tidegatev1.Action{Discard: true, Mark: "1", Rtbh: true}, "action: discard and mark and rtbh exclude each other"},
-		{"rate without a unit", &tidegatev1.Action{Rate: "10"}, `action.rate: "10" has no unit`},
-		{"no packets", &tidegatev1.Action{Rate: "0pps"}, `action.rate: "0pps" lets nothing through`},
-		{"half a packet", &tidegatev1.Action{Rate: "0.5pps"}, "action.rate: 0.5 packets/s is below 1 packet/s"},
-		{"no unit of packets", &tidegatev1.Action{Rate: "5xpps"}, `action.rate: "5xpps" has an unknown unit`},
-		{"no route target", &tidegatev1.Action{Redirect: "scrubber"}, `action.redirect: "scrubber" is no route target`},
-		{"route target without a number", &tidegatev1.Action{Redirect: "65001:"}, `action.redirect: "65001:" is no route target`},
-		{"route target that is too great", &tidegatev1.Action{Redirect: "4200000000:70000"}, `action.redirect: "4200000000:70000" is no route target`},
-		{"two route targets", &tidegatev1.Action{Redirect: "65001:1 65001:2"}, `action.redirect: "65001:1 65001:2" is no route target`},
-		{"prefix as address", &tidegatev1.Action{RedirectIp: "192.0.2.0/24"}, `action.redirect_ip: "192.0.2.0/24" is not an IP address`},
-		{"blackhole here and upstream", &tidegatev1.Action{Rtbh: true, Upstream: "transit-a"}, "action: rtbh and upstream exclude each other"},
-		{"upstream by a sentence", &tidegatev1.Action{Upstream: "transit a"}, `action.upstream: "transit a" does not name upstreams`},
-		{"upstream and nothing", &tidegatev1.Action{Upstream: "transit-a,"}, `action.upstream: "transit-a," does not name upstreams`},
-		{"class of a class", &tidegatev1.Action{Upstream: "transit-a/ntp/v4"}, `action.upstream: "transit-a/ntp/v4" does not name upstreams`},
-		{"class without a name", &tidegatev1.Action{Upstream: "transit-a/"}, `action.upstream: "transit-a/" does not name upstreams`},
-		{"DSCP by a wrong name", &tidegatev1.Action{Mark: "af44"}, `action.mark: "af44" is not a DSCP`},
-		{"DSCP with a sign", &tidegatev1.Action{Mark: "+4"}, `action.mark: "+4" is not a DSCP`},
-		{"DSCP 300", &tidegatev1.Action{Mark: "300"}, `action.mark: "300" is not a DSCP`},
+		{"sample alone", &pb.Action{Sample: true}, "action: sample and continue go with an action, and there is none"},
+		{"copy alone", &pb.Action{Copy: true}, "action: it is not said what to do"},
+		{"copy of a discard", &pb.Action{Discard: true, Copy: true}, "action.copy: there is no address to copy to"},
+		{"three actions", &pb.Action{Discard: true, Mark: "1", Rtbh: true}, "action: discard and mark and rtbh exclude each other"},
+		{"rate without a unit", &pb.Action{Rate: "10"}, `action.rate: "10" has no unit`},
+		{"no packets", &pb.Action{Rate: "0pps"}, `action.rate: "0pps" lets nothing through`},
+		{"half a packet", &pb.Action{Rate: "0.5pps"}, "action.rate: 0.5 packets/s is below 1 packet/s"},
+		{"no unit of packets", &pb.Action{Rate: "5xpps"}, `action.rate: "5xpps" has an unknown unit`},
+		{"no route target", &pb.Action{Redirect: "scrubber"}, `action.redirect: "scrubber" is no route target`},
+		{"route target without a number", &pb.Action{Redirect: "65001:"}, `action.redirect: "65001:" is no route target`},
+		{"route target that is too great", &pb.Action{Redirect: "4200000000:70000"}, `action.redirect: "4200000000:70000" is no route target`},
+		{"two route targets", &pb.Action{Redirect: "65001:1 65001:2"}, `action.redirect: "65001:1 65001:2" is no route target`},
+		{"prefix as address", &pb.Action{RedirectIp: "192.0.2.0/24"}, `action.redirect_ip: "192.0.2.0/24" is not an IP address`},
+		{"blackhole here and upstream", &pb.Action{Rtbh: true, Upstream: "transit-a"}, "action: rtbh and upstream exclude each other"},
+		{"upstream by a sentence", &pb.Action{Upstream: "transit a"}, `action.upstream: "transit a" does not name upstreams`},
+		{"upstream and nothing", &pb.Action{Upstream: "transit-a,"}, `action.upstream: "transit-a," does not name upstreams`},
+		{"class of a class", &pb.Action{Upstream: "transit-a/ntp/v4"}, `action.upstream: "transit-a/ntp/v4" does not name upstreams`},
+		{"class without a name", &pb.Action{Upstream: "transit-a/"}, `action.upstream: "transit-a/" does not name upstreams`},
+		{"DSCP by a wrong name", &pb.Action{Mark: "af44"}, `action.mark: "af44" is not a DSCP`},
+		{"DSCP with a sign", &pb.Action{Mark: "+4"}, `action.mark: "+4" is not a DSCP`},
+		{"DSCP 300", &pb.Action{Mark: "300"}, `action.mark: "300" is not a DSCP`},
 	} {
 		v := &Violations{}
 		v.action(row.action)

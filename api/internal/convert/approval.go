@@ -6,11 +6,11 @@ import (
 	"github.com/tidegate/tidegate/internal/format"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/inventory"
-	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 // approvals fills in what a second person has to do with m.
-func approvals(out *tidegatev1.Mitigation, m *policy.Mitigation) {
+func approvals(out *pb.Mitigation, m *policy.Mitigation) {
 	out.Awaits = awaitingProto(m)
 	out.ApprovedBy, out.ApprovedAt = string(m.ApprovedBy), TimeProto(m.ApprovedAt)
 	out.BreakGlass, out.BreakGlassUntil = m.BreakGlass(), TimeProto(m.BreakGlassUntil)
@@ -18,7 +18,7 @@ func approvals(out *tidegatev1.Mitigation, m *policy.Mitigation) {
 }
 
 // approvalBounds reads what safeguards say of a second person.
-func approvalBounds(v *Violations, out *inventory.Safeguards, in *tidegatev1.Safeguards) {
+func approvalBounds(v *Violations, out *inventory.Safeguards, in *pb.Safeguards) {
 	if in.ApprovalAddresses != nil {
 		out.ApprovalAddresses = int(in.GetApprovalAddresses())
 	}
@@ -58,11 +58,11 @@ func approvalOf(v policy.Verdict) string {
 }
 
 // awaitingProto is what of m awaits a second person; nil if nothing does.
-func awaitingProto(m *policy.Mitigation) *tidegatev1.Awaiting {
+func awaitingProto(m *policy.Mitigation) *pb.Awaiting {
 	if m.Awaits.Kind == "" || m.Phase == policy.Over {
 		return nil
 	}
-	return &tidegatev1.Awaiting{
+	return &pb.Awaiting{
 		Kind: string(m.Awaits.Kind), What: m.Asked(), Why: format.RoundRates(m.Awaits.Why.Text), By: string(m.Awaits.By),
 		At: TimeProto(m.Awaits.At), Until: TimeProto(m.Awaits.Until),
 	}

@@ -4,10 +4,10 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/bgp/flowspec/spelling"
 	"github.com/tidegate/tidegate/policy/inventory"
-	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-func (v *Violations) detection(in *tidegatev1.DetectionSettings) inventory.Detection {
+func (v *Violations) detection(in *pb.DetectionSettings) inventory.Detection {
 	return inventory.Detection{
 		Mode:       inventory.DetectionMode(in.GetMode()),
 		MinRate:    v.threshold("detection.min_rate", in.GetMinRate()),
@@ -27,11 +27,11 @@ func (v *Violations) minPackets(field, text string) flowspec.PacketsPerSecond {
 }
 
 // detectionProto converts detection settings; nil if they override nothing.
-func detectionProto(d *inventory.Detection) *tidegatev1.DetectionSettings {
+func detectionProto(d *inventory.Detection) *pb.DetectionSettings {
 	if d.IsZero() {
 		return nil
 	}
-	out := &tidegatev1.DetectionSettings{Mode: string(d.Mode), Trusted: PrefixText(d.Trusted)}
+	out := &pb.DetectionSettings{Mode: string(d.Mode), Trusted: PrefixText(d.Trusted)}
 	if d.MinRate != 0 {
 		out.MinRate = d.MinRate.String()
 	}

@@ -20,12 +20,12 @@ import (
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
-	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 // DocumentsFrom reads documents. It collects the violations of all of them, those that policy finds in each document
 // by itself included, so that a whole inventory is mended in one go.
-func DocumentsFrom(in []*tidegatev1.Document) ([]inventory.Document, []reason.Violation) {
+func DocumentsFrom(in []*pb.Document) ([]inventory.Document, []reason.Violation) {
 	const size = 1000 // of a part; several are read at a time
 	parts := slices.Collect(slices.Chunk(in, size))
 	docs, lists := make([][]inventory.Document, len(parts)), make([][]reason.Violation, len(parts))
@@ -52,7 +52,7 @@ func DocumentsFrom(in []*tidegatev1.Document) ([]inventory.Document, []reason.Vi
 }
 
 // partFrom reads the documents from the first one on, until maxNoted violations are noted in all parts together.
-func partFrom(in []*tidegatev1.Document, first int, noted *atomic.Int64) (out []inventory.Document, list []reason.Violation) {
+func partFrom(in []*pb.Document, first int, noted *atomic.Int64) (out []inventory.Document, list []reason.Violation) {
 	for i, d := range in {
 		if noted.Load() >= maxNoted {
 			break
@@ -73,36 +73,36 @@ func partFrom(in []*tidegatev1.Document, first int, noted *atomic.Int64) (out []
 }
 
 // documentFrom reads one document; nil when there is none in it.
-func documentFrom(v *Violations, d *tidegatev1.Document) inventory.Document {
+func documentFrom(v *Violations, d *pb.Document) inventory.Document {
 	name := func(k inventory.DocumentKind, s string) {
 		v.document = inventory.DocumentRef{Kind: k, Name: s}.String()
 	}
 	switch x := d.GetDocument().(type) {
-	case *tidegatev1.Document_Customer:
+	case *pb.Document_Customer:
 		name(inventory.KindCustomer, x.Customer.GetId())
 		return customerFrom(v, x.Customer)
-	case *tidegatev1.Document_ProtectedBlock:
+	case *pb.Document_ProtectedBlock:
 		name(inventory.KindProtectedBlock, x.ProtectedBlock.GetName())
 		return blockFrom(v, x.ProtectedBlock)
-	case *tidegatev1.Document_Router:
+	case *pb.Document_Router:
 		name(inventory.KindRouter, x.Router.GetName())
 		return routerFrom(v, x.Router)
-	case *tidegatev1.Document_Policy:
+	case *pb.Document_Policy:
 		name(inventory.KindPolicy, x.Policy.GetName())
 		return policyFrom(v, x.Policy)
-	case *tidegatev1.Document_Safeguards:
+	case *pb.Document_Safeguards:
 		name(inventory.KindSafeguards, x.Safeguards.GetName())
 		return safeguardsFrom(v, x.Safeguards)
-	case *tidegatev1.Document_Detector:
+	case *pb.Document_Detector:
 		name(inventory.KindDetector, x.Detector.GetName())
 		return detectorFrom(v, x.Detector)
-	case *tidegatev1.Document_Upstream:
+	case *pb.Document_Upstream:
 		name(inventory.KindUpstream, x.Upstream.GetName())
 		return upstreamFrom(v, x.Upstream)
-	case *tidegatev1.Document_Scrubber:
+	case *pb.Document_Scrubber:
 		name(inventory.KindScrubber, x.Scrubber.GetName())
 		return scrubberFrom(v, x.Scrubber)
-	case *tidegatev1.Document_Profile:
+	case *pb.Document_Profile:
 		name(inventory.KindProfile, x.Profile.GetName())
 		return profileFrom(x.Profile)
 	default:
@@ -110,7 +110,7 @@ func documentFrom(v *Violations, d *tidegatev1.Document) inventory.Document {
 	}
 }
 
-func customerFrom(v *Violations, in *tidegatev1.Customer) *inventory.Customer {
+func customerFrom(v *Violations, in *pb.Customer) *inventory.Customer {
 	out := &inventory.Customer{
 		ID:             inventory.CustomerID(in.GetId()),
 		Name:           in.GetName(),
@@ -162,13 +162,13 @@ func customerFrom(v *Violations, in *tidegatev1.Customer) *inventory.Customer {
 	return out
 }
 
-func blockFrom(v *Violations, in *tidegatev1.ProtectedBlock) *inventory.ProtectedBlock {
+func blockFrom(v *Violations, in *pb.ProtectedBlock) *inventory.ProtectedBlock {
 	out := &inventory.ProtectedBlock{Name: in.GetName(), Kind: inventory.BlockKind(in.GetPurpose()), Note: in.GetNote()}
 	out.Prefixes = v.networks("prefixes", in.GetPrefixes())
 	return out
 }
 
-func routerFrom(v *Violations, in *tidegatev1.Router) *inventory.Router {
+func routerFrom(v *Violations, in *pb.Router) *inventory.Router {
 	out := &inventory.Router{
 		Name:           in.GetName(),
 		ASN:            flowspec.ASN(in.GetAsn()),
@@ -241,7 +241,7 @@ func (v *Violations) nextHop(field, s string) netip.Addr {
 	return a
 }
 
-func safeguardsFrom(v *Violations, in *tidegatev1.Safeguards) *inventory.Safeguards {
+func safeguardsFrom(v *Violations, in *pb.Safeguards) *inventory.Safeguards {
 	out := *inventory.DefaultSafeguards()
 	out.Name = in.GetName()
 	if in.WidestIpv4 != nil {
@@ -289,35 +289,35 @@ func (v *Violations) octet(field string, n uint32, what string) uint8 {
 }
 
 // DocumentProto is a document in the API's form.
-func DocumentProto(d inventory.Document) *tidegatev1.Document {
+func DocumentProto(d inventory.Document) *pb.Document {
 	switch x := d.(type) {
 	case *inventory.Customer:
-		return &tidegatev1.Document{Document: &tidegatev1.Document_Customer{Customer: customerProto(x)}}
+		return &pb.Document{Document: &pb.Document_Customer{Customer: customerProto(x)}}
 	case *inventory.ProtectedBlock:
-		return &tidegatev1.Document{Document: &tidegatev1.Document_ProtectedBlock{ProtectedBlock: &tidegatev1.ProtectedBlock{
+		return &pb.Document{Document: &pb.Document_ProtectedBlock{ProtectedBlock: &pb.ProtectedBlock{
 			Name: x.Name, Purpose: string(x.Kind), Prefixes: PrefixText(x.Prefixes), Note: x.Note,
 		}}}
 	case *inventory.Router:
-		return &tidegatev1.Document{Document: &tidegatev1.Document_Router{Router: routerProto(x)}}
+		return &pb.Document{Document: &pb.Document_Router{Router: routerProto(x)}}
 	case *inventory.Policy:
-		return &tidegatev1.Document{Document: &tidegatev1.Document_Policy{Policy: policyProto(x)}}
+		return &pb.Document{Document: &pb.Document_Policy{Policy: policyProto(x)}}
 	case *inventory.Safeguards:
-		return &tidegatev1.Document{Document: &tidegatev1.Document_Safeguards{Safeguards: safeguardsProto(x)}}
+		return &pb.Document{Document: &pb.Document_Safeguards{Safeguards: safeguardsProto(x)}}
 	case *inventory.Detector:
-		return &tidegatev1.Document{Document: &tidegatev1.Document_Detector{Detector: detectorProto(x)}}
+		return &pb.Document{Document: &pb.Document_Detector{Detector: detectorProto(x)}}
 	case *inventory.Upstream:
-		return &tidegatev1.Document{Document: &tidegatev1.Document_Upstream{Upstream: upstreamProto(x)}}
+		return &pb.Document{Document: &pb.Document_Upstream{Upstream: upstreamProto(x)}}
 	case *inventory.Profile:
-		return &tidegatev1.Document{Document: &tidegatev1.Document_Profile{Profile: profileProto(x)}}
+		return &pb.Document{Document: &pb.Document_Profile{Profile: profileProto(x)}}
 	case *inventory.Scrubber:
-		return &tidegatev1.Document{Document: &tidegatev1.Document_Scrubber{Scrubber: scrubberProto(x)}}
+		return &pb.Document{Document: &pb.Document_Scrubber{Scrubber: scrubberProto(x)}}
 	default:
 		return nil
 	}
 }
 
-func customerProto(x *inventory.Customer) *tidegatev1.Customer {
-	out := &tidegatev1.Customer{
+func customerProto(x *inventory.Customer) *pb.Customer {
+	out := &pb.Customer{
 		Id: string(x.ID), Name: x.Name, Official: PrefixText(x.Official), Within: string(x.Within),
 		Contacts: x.Contacts, Tags: x.Tags, MaxMitigations: uint32(x.MaxMitigations), MaxRules: uint32(x.MaxRules),
 		Mitigation: string(x.Mitigation), Services: servicesProto(x.Services), Detection: detectionProto(&x.Detection), Probe: x.Probe,
@@ -329,13 +329,13 @@ func customerProto(x *inventory.Customer) *tidegatev1.Customer {
 		out.PacketCapacity = x.PacketCapacity.String()
 	}
 	if x.Circuit != (inventory.Circuit{}) {
-		out.Circuit = &tidegatev1.Circuit{Name: x.Circuit.Name, Capacity: x.Circuit.Capacity.String()}
+		out.Circuit = &pb.Circuit{Name: x.Circuit.Name, Capacity: x.Circuit.Capacity.String()}
 	}
 	if m := x.Mail; len(m.To) > 0 || m.Language != "" || m.QuietHours != "" {
-		out.Mail = &tidegatev1.Mail{To: m.To, Language: m.Language, QuietHours: m.QuietHours}
+		out.Mail = &pb.Mail{To: m.To, Language: m.Language, QuietHours: m.QuietHours}
 	}
 	for _, p := range x.Ports {
-		out.Ports = append(out.Ports, &tidegatev1.CustomerPort{Sflow: p.SFlow, Snmp: p.SNMP, Interface: p.Interface})
+		out.Ports = append(out.Ports, &pb.CustomerPort{Sflow: p.SFlow, Snmp: p.SNMP, Interface: p.Interface})
 	}
 	for _, v := range x.ManualVectors {
 		out.ManualVectors = append(out.ManualVectors, string(v))
@@ -350,16 +350,16 @@ func customerProto(x *inventory.Customer) *tidegatev1.Customer {
 }
 
 // LinkProto converts a customer's link.
-func LinkProto(l inventory.Link) *tidegatev1.Link {
+func LinkProto(l inventory.Link) *pb.Link {
 	state := string(l.State)
 	if l.State == inventory.LinkUnstated {
 		state = "" // the default, as it was left out
 	}
-	return &tidegatev1.Link{Prefix: l.Prefix.String(), Pe: l.PE, Interface: l.Interface, Block: l.Block, State: state}
+	return &pb.Link{Prefix: l.Prefix.String(), Pe: l.PE, Interface: l.Interface, Block: l.Block, State: state}
 }
 
-func routerProto(x *inventory.Router) *tidegatev1.Router {
-	out := &tidegatev1.Router{
+func routerProto(x *inventory.Router) *pb.Router {
+	out := &pb.Router{
 		Name: x.Name, Address: x.Address.String(), Port: uint32(x.Port), Asn: uint32(x.ASN), Group: x.Group,
 		Validation: string(x.Validation), Profile: x.Profile, MaxPrefix: uint32(x.MaxPrefix),
 		RulesPerSecond: uint32(x.RulesPerSecond), PasswordSecret: x.PasswordSecret, TtlSecurity: x.TTLSecurity,
@@ -396,12 +396,12 @@ func FamilyWord(f flowspec.Family) string {
 	return "ipv4"
 }
 
-func safeguardsProto(x *inventory.Safeguards) *tidegatev1.Safeguards {
+func safeguardsProto(x *inventory.Safeguards) *pb.Safeguards {
 	v4, v6 := uint32(x.WidestIPv4), uint32(x.WidestIPv6)
 	pieces, most, percent := uint32(x.MaxPieces), uint32(x.MaxMitigations), x.MaxRemovedLinksPercent
 	rtbh4, rtbh6, routes := uint32(x.ShortestRTBH(flowspec.IPv4)), uint32(x.ShortestRTBH(flowspec.IPv6)), uint32(x.RTBHRoutes())
 	addresses, withdrawals, removals := uint32(x.ApprovalAddresses), uint32(x.ApprovalWithdrawals), uint32(x.UnapprovedRemovals())
-	out := &tidegatev1.Safeguards{
+	out := &pb.Safeguards{
 		Name: x.Name, WidestIpv4: &v4, WidestIpv6: &v6, MaxPieces: &pieces, MaxMitigations: &most,
 		DefaultLifetime: DurationProto(x.DefaultLifetime), MaxLifetime: DurationProto(x.MaxLifetime),
 		MaxRemovedLinksPercent: &percent, ShortestRtbhIpv4: &rtbh4, ShortestRtbhIpv6: &rtbh6, MaxRtbhRoutes: &routes,
@@ -416,17 +416,17 @@ func safeguardsProto(x *inventory.Safeguards) *tidegatev1.Safeguards {
 	return out
 }
 
-func refProto(ref inventory.DocumentRef) *tidegatev1.DocumentRef {
-	return &tidegatev1.DocumentRef{Kind: string(ref.Kind), Name: ref.Name}
+func refProto(ref inventory.DocumentRef) *pb.DocumentRef {
+	return &pb.DocumentRef{Kind: string(ref.Kind), Name: ref.Name}
 }
 
 // PlanProto converts the plan of an apply.
-func PlanProto(p *decide.ApplyPlan) *tidegatev1.Plan {
+func PlanProto(p *decide.ApplyPlan) *pb.Plan {
 	if p == nil {
 		return nil
 	}
-	refs := func(list []inventory.DocumentRef) []*tidegatev1.DocumentRef {
-		var out []*tidegatev1.DocumentRef
+	refs := func(list []inventory.DocumentRef) []*pb.DocumentRef {
+		var out []*pb.DocumentRef
 		for _, r := range list {
 			out = append(out, refProto(r))
 		}
@@ -443,11 +443,11 @@ func PlanProto(p *decide.ApplyPlan) *tidegatev1.Plan {
 	for _, r := range p.Resets {
 		resets = append(resets, r.Router+": "+r.Why)
 	}
-	var differences []*tidegatev1.Difference
+	var differences []*pb.Difference
 	for _, d := range p.Differences {
-		differences = append(differences, &tidegatev1.Difference{Document: refProto(d.Document), Field: d.Field, Was: d.Was, Now: d.Now})
+		differences = append(differences, &pb.Difference{Document: refProto(d.Document), Field: d.Field, Was: d.Was, Now: d.Now})
 	}
-	return &tidegatev1.Plan{
+	return &pb.Plan{
 		Differences: differences,
 		Resets:      resets, GroupsGone: p.GroupsGone, GivesUp: p.GivesUp, Cautions: p.Cautions,
 		Added: refs(p.Added), Changed: refs(p.Changed), Removed: refs(p.Removed), Unchanged: uint32(len(p.Unchanged)),

@@ -15,7 +15,7 @@ import (
 	"github.com/tidegate/tidegate/bgp/wanted"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/inventory"
-	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 // fillDocument sets every field of v, at any depth, to a value that an operator may write and that is not the default.
@@ -131,7 +131,7 @@ func TestEveryFieldOfDocuments(t *testing.T) {
 			}
 		}
 	}
-	check((&tidegatev1.Document{}).ProtoReflect().Descriptor())
+	check((&pb.Document{}).ProtoReflect().Descriptor())
 }
 
 // noteFields notes the fields that are set in m, at any depth.

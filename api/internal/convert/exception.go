@@ -13,11 +13,11 @@ import (
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/space"
-	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 // ExceptionLifetime reads how long a withdrawal's exception holds; 0 if it asks for none.
-func (v *Violations) ExceptionLifetime(in *tidegatev1.WithdrawRequest) time.Duration {
+func (v *Violations) ExceptionLifetime(in *pb.WithdrawRequest) time.Duration {
 	lifetime := v.Duration("legitimate_for", in.GetLegitimateFor(), false)
 	if in.GetLegitimate() {
 		return cmp.Or(lifetime, policy.DefaultExceptionLifetime)
@@ -29,8 +29,8 @@ func (v *Violations) ExceptionLifetime(in *tidegatev1.WithdrawRequest) time.Dura
 }
 
 // ExceptionProto converts an exception.
-func ExceptionProto(x *policy.Exception) *tidegatev1.Exception {
-	out := &tidegatev1.Exception{
+func ExceptionProto(x *policy.Exception) *pb.Exception {
+	out := &pb.Exception{
 		Id:       x.ID(),
 		Customer: string(x.Customer),
 		Targets:  PrefixText(x.Withdrawal.Targets),
@@ -51,7 +51,7 @@ func ExceptionProto(x *policy.Exception) *tidegatev1.Exception {
 }
 
 // AddExceptionRequest reads a planned exception. Each sender becomes the source of one match.
-func AddExceptionRequest(v *Violations, in *tidegatev1.AddExceptionRequest) *decide.AddExceptionRequest {
+func AddExceptionRequest(v *Violations, in *pb.AddExceptionRequest) *decide.AddExceptionRequest {
 	out := &decide.AddExceptionRequest{
 		Targets:  v.Prefixes("targets", in.GetTargets()),
 		From:     v.Time("starts", in.GetStarts()),

@@ -11,11 +11,11 @@ import (
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
-	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 // policyAction reads what a policy does: an action, or else a ladder. With both it is for policy to say so.
-func (v *Violations) policyAction(in *tidegatev1.Policy) attack.Action {
+func (v *Violations) policyAction(in *pb.Policy) attack.Action {
 	statedElsewhere := len(in.GetLadder()) > 0 || in.GetRequire() == string(inventory.RequireProposal)
 	if in.GetAction() == nil && statedElsewhere {
 		return attack.Action{}
@@ -24,7 +24,7 @@ func (v *Violations) policyAction(in *tidegatev1.Policy) attack.Action {
 }
 
 // ladder reads the steps of a policy.
-func (v *Violations) ladder(in []*tidegatev1.Step) []inventory.Step {
+func (v *Violations) ladder(in []*pb.Step) []inventory.Step {
 	if v.tooMany("ladder", len(in), inventory.MaxSteps) {
 		return nil
 	}
@@ -54,10 +54,10 @@ func relax(s string) inventory.Relax {
 	return inventory.Relax(s)
 }
 
-func laddersProto(in []inventory.Step) []*tidegatev1.Step {
-	var out []*tidegatev1.Step
+func laddersProto(in []inventory.Step) []*pb.Step {
+	var out []*pb.Step
 	for _, s := range in {
-		step := &tidegatev1.Step{Action: actionProto(s.Action), MinConfidence: s.MinConfidence, Mode: string(s.Mode)}
+		step := &pb.Step{Action: actionProto(s.Action), MinConfidence: s.MinConfidence, Mode: string(s.Mode)}
 		if s.After != 0 {
 			step.After = DurationProto(s.After)
 		}
@@ -67,7 +67,7 @@ func laddersProto(in []inventory.Step) []*tidegatev1.Step {
 }
 
 // life fills in where m stands in its life, and how it came there.
-func life(out *tidegatev1.Mitigation, s *policy.State, m *policy.Mitigation) {
+func life(out *pb.Mitigation, s *policy.State, m *policy.Mitigation) {
 	out.Ladder = laddersProto(m.Ladder)
 	if len(m.Ladder) > 0 {
 		out.Step, out.StepSince = uint32(m.Step)+1, TimeProto(m.StepSince)
@@ -91,18 +91,18 @@ func life(out *tidegatev1.Mitigation, s *policy.State, m *policy.Mitigation) {
 }
 
 // history tells the story of m from its start to its end.
-func history(m *policy.Mitigation) []*tidegatev1.Event {
-	out := []*tidegatev1.Event{{
+func history(m *policy.Mitigation) []*pb.Event {
+	out := []*pb.Event{{
 		At: TimeProto(m.Created), What: beginning(m), By: string(m.By), Code: string(m.Reason.Code), Text: begun(m),
 	}}
 	for _, ev := range m.History {
-		out = append(out, &tidegatev1.Event{
+		out = append(out, &pb.Event{
 			At: TimeProto(ev.At), Index: uint64(ev.Index), What: string(ev.What), By: string(ev.By), Code: string(ev.Code),
 			Text: format.Words(string(ev.By), ev.Text),
 		})
 	}
 	if m.Phase == policy.Over {
-		out = append(out, &tidegatev1.Event{
+		out = append(out, &pb.Event{
 			At: TimeProto(m.EndedAt), Index: uint64(m.Changed), What: "ended", By: string(m.EndedBy), Code: string(m.End),
 			Text: format.Words(string(m.EndedBy), m.EndNote),
 		})

@@ -20,11 +20,11 @@ import (
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/space"
-	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 // StartRequest reads an operator's order. Which values it may have is for policy to say.
-func StartRequest(v *Violations, in *tidegatev1.StartRequest) *decide.StartRequest {
+func StartRequest(v *Violations, in *pb.StartRequest) *decide.StartRequest {
 	out := &decide.StartRequest{
 		Targets:    v.Prefixes("targets", in.GetTargets()),
 		Lifetime:   v.Duration("lifetime", in.GetLifetime(), false),
@@ -55,12 +55,12 @@ func StartRequest(v *Violations, in *tidegatev1.StartRequest) *decide.StartReque
 }
 
 // PreparedProto writes the request for prepared rules.
-func PreparedProto(targets []netip.Prefix, match string, action attack.Action) *tidegatev1.StartRequest {
-	return &tidegatev1.StartRequest{Targets: PrefixText(targets), Match: match, Action: actionProto(action)}
+func PreparedProto(targets []netip.Prefix, match string, action attack.Action) *pb.StartRequest {
+	return &pb.StartRequest{Targets: PrefixText(targets), Match: match, Action: actionProto(action)}
 }
 
 // ChangeRequest reads what a mitigation is to become. Policy judges it together with what the mitigation is.
-func ChangeRequest(v *Violations, st *policy.State, in *tidegatev1.ChangeRequest) *decide.ChangeRequest {
+func ChangeRequest(v *Violations, st *policy.State, in *pb.ChangeRequest) *decide.ChangeRequest {
 	out := &decide.ChangeRequest{
 		ID:         v.MitigationID("id", in.GetId()),
 		Targets:    v.Prefixes("targets", in.GetTargets()),
@@ -147,13 +147,13 @@ func TimeProto(t time.Time) *timestamppb.Timestamp {
 }
 
 // ExemptionProto converts a prefix that a mitigation exempts.
-func ExemptionProto(e space.Exemption) *tidegatev1.Exemption {
-	return &tidegatev1.Exemption{Prefix: e.Prefix.String(), Kind: string(e.Kind), Name: e.Name}
+func ExemptionProto(e space.Exemption) *pb.Exemption {
+	return &pb.Exemption{Prefix: e.Prefix.String(), Kind: string(e.Kind), Name: e.Name}
 }
 
 // MitigationProto is m with what follows for the routers of s.
-func MitigationProto(s *policy.State, m *policy.Mitigation) *tidegatev1.Mitigation {
-	out := &tidegatev1.Mitigation{
+func MitigationProto(s *policy.State, m *policy.Mitigation) *pb.Mitigation {
+	out := &pb.Mitigation{
 		Id:          FormatID(m.ID),
 		Customer:    string(m.Customer),
 		Origin:      originText(m.Origin),
@@ -189,14 +189,14 @@ func MitigationProto(s *policy.State, m *policy.Mitigation) *tidegatev1.Mitigati
 	for i, r := range m.Rules {
 		out.Rules[i] = RuleText(m.Action, &r)
 		if by := overriding(s, m, &r); by != 0 {
-			out.Overridden = append(out.Overridden, &tidegatev1.Override{Rule: out.Rules[i], By: FormatID(by)})
+			out.Overridden = append(out.Overridden, &pb.Override{Rule: out.Rules[i], By: FormatID(by)})
 		}
 	}
 	for _, e := range m.Cut.Exempt {
 		out.Exempt = append(out.Exempt, ExemptionProto(e))
 	}
 	for _, c := range m.Causes {
-		out.Causes = append(out.Causes, &tidegatev1.Cause{Source: c.Source, AttackId: c.AttackID, Since: TimeProto(c.Since)})
+		out.Causes = append(out.Causes, &pb.Cause{Source: c.Source, AttackId: c.AttackID, Since: TimeProto(c.Since)})
 	}
 	if m.Announced() || m.Phase == policy.Pending { // those that would hear it
 		out.Routers = s.Receivers(m)
@@ -229,7 +229,7 @@ func overriding(s *policy.State, m *policy.Mitigation, r *flowspec.Rule) policy.
 }
 
 // rates says what the rate comes to: for one rule, and for all rules on so many routers together.
-func rates(out *tidegatev1.Mitigation, m *policy.Mitigation, routers int) {
+func rates(out *pb.Mitigation, m *policy.Mitigation, routers int) {
 	var sum, most float64
 	for _, r := range m.Rules {
 		for _, a := range r.Actions {

@@ -7,13 +7,13 @@ import (
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/inventory"
-	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 // modeAuto is the word for the mode that a policy has if it says nothing.
 const modeAuto = "auto"
 
-func policyFrom(v *Violations, in *tidegatev1.Policy) *inventory.Policy {
+func policyFrom(v *Violations, in *pb.Policy) *inventory.Policy {
 	out := &inventory.Policy{
 		Name:           in.GetName(),
 		Priority:       int(in.GetPriority()),
@@ -76,8 +76,8 @@ func (v *Violations) packets(field, s string) flowspec.PacketsPerSecond {
 	return r
 }
 
-func policyProto(x *inventory.Policy) *tidegatev1.Policy {
-	out := &tidegatev1.Policy{
+func policyProto(x *inventory.Policy) *pb.Policy {
+	out := &pb.Policy{
 		Name: x.Name, Priority: int32(x.Priority), Sources: x.Sources, Tags: x.Tags, MinConfidence: x.MinConfidence, When: x.When,
 		Mode: string(x.Mode), MaxMatches: uint32(x.MaxMatches), MaxMitigations: uint32(x.MaxMitigations), MaxPerHour: uint32(x.MaxPerHour), Quorum: uint32(x.Quorum),
 		Ladder: laddersProto(x.Ladder), Groups: x.Groups, MaxCollateral: x.MaxCollateral,
@@ -111,10 +111,10 @@ func policyProto(x *inventory.Policy) *tidegatev1.Policy {
 	return out
 }
 
-func nearMissesProto(list []policy.NearMiss) []*tidegatev1.NearMiss {
-	var out []*tidegatev1.NearMiss
+func nearMissesProto(list []policy.NearMiss) []*pb.NearMiss {
+	var out []*pb.NearMiss
 	for _, n := range list {
-		out = append(out, &tidegatev1.NearMiss{Policy: n.Policy, Why: n.Why})
+		out = append(out, &pb.NearMiss{Policy: n.Policy, Why: n.Why})
 	}
 	return out
 }

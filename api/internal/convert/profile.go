@@ -4,10 +4,10 @@ import (
 	"github.com/tidegate/tidegate/internal/config/profiledoc"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/inventory"
-	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-func profileFrom(in *tidegatev1.Profile) *inventory.Profile {
+func profileFrom(in *pb.Profile) *inventory.Profile {
 	r := profiledoc.Restrictions(in)
 	return &inventory.Profile{
 		Name:          in.GetName(),
@@ -21,8 +21,8 @@ func profileFrom(in *tidegatev1.Profile) *inventory.Profile {
 	}
 }
 
-func profileProto(d *inventory.Profile) *tidegatev1.Profile {
-	return &tidegatev1.Profile{
+func profileProto(d *inventory.Profile) *pb.Profile {
+	return &pb.Profile{
 		Name:          d.Name,
 		Base:          d.Base,
 		Without:       profiledoc.Names(d.Without),
@@ -35,7 +35,7 @@ func profileProto(d *inventory.Profile) *tidegatev1.Profile {
 }
 
 // ProfileRestrictions returns a Profile document without its note, for those who derive rules; nil for a built-in profile.
-func ProfileRestrictions(st *policy.State, name string) *tidegatev1.Profile {
+func ProfileRestrictions(st *policy.State, name string) *pb.Profile {
 	doc, _ := st.Document(inventory.DocumentRef{Kind: inventory.KindProfile, Name: name})
 	d, ok := doc.(*inventory.Profile)
 	if !ok {

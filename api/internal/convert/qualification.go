@@ -10,19 +10,19 @@ import (
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
-	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 // maxTestRuleText is several times the text of the longest rule that a qualification announces.
 const maxTestRuleText = 1024
 
 // TestRulesRequest reads the test rules of a qualification.
-func TestRulesRequest(v *Violations, in *tidegatev1.SetTestRulesRequest) *decide.TestRulesRequest {
+func TestRulesRequest(v *Violations, in *pb.SetTestRulesRequest) *decide.TestRulesRequest {
 	return &decide.TestRulesRequest{Router: in.GetRouter(), Run: in.GetRun(), Start: in.GetStart(), Rules: v.testRules("rules", in.GetRules())}
 }
 
 // FinishQualificationRequest reads the results of a qualification.
-func FinishQualificationRequest(v *Violations, in *tidegatev1.FinishQualificationRequest) *decide.FinishQualificationRequest {
+func FinishQualificationRequest(v *Violations, in *pb.FinishQualificationRequest) *decide.FinishQualificationRequest {
 	out := &decide.FinishQualificationRequest{Router: in.GetRouter(), Run: in.GetRun(), InstallTime: v.pause("install_time", in.GetInstallTime())}
 	if v.tooMany("checks", len(in.GetChecks()), decide.MaxCheckedRules) {
 		return out
@@ -63,7 +63,7 @@ func (v *Violations) testRules(field string, texts []string) (rules []flowspec.R
 }
 
 // Qualifications returns the qualification of each of the network's routers with a FlowSpec session.
-func Qualifications(st *policy.State, now time.Time) (out []*tidegatev1.Qualification) {
+func Qualifications(st *policy.State, now time.Time) (out []*pb.Qualification) {
 	for r := range st.Routers() {
 		if r.Hears(wanted.FlowSpec, nil, flowspec.IPv4) || r.Hears(wanted.FlowSpec, nil, flowspec.IPv6) {
 			out = append(out, QualificationProto(st, r, now))
@@ -73,9 +73,9 @@ func Qualifications(st *policy.State, now time.Time) (out []*tidegatev1.Qualific
 }
 
 // QualificationProto says whether and when a router was qualified.
-func QualificationProto(st *policy.State, r *inventory.Router, now time.Time) *tidegatev1.Qualification {
+func QualificationProto(st *policy.State, r *inventory.Router, now time.Time) *pb.Qualification {
 	status := st.QualificationStatus(r)
-	out := &tidegatev1.Qualification{
+	out := &pb.Qualification{
 		Router:      r.Name,
 		Profile:     r.Profile,
 		State:       string(status.State),
@@ -98,13 +98,13 @@ func QualificationProto(st *policy.State, r *inventory.Router, now time.Time) *t
 }
 
 // QualificationChecks returns the results of a router's last qualification.
-func QualificationChecks(st *policy.State, r *inventory.Router) (out []*tidegatev1.QualificationCheck) {
+func QualificationChecks(st *policy.State, r *inventory.Router) (out []*pb.QualificationCheck) {
 	last := st.QualificationStatus(r).Last
 	if last == nil {
 		return nil
 	}
 	for _, c := range last.Checks {
-		check := &tidegatev1.QualificationCheck{
+		check := &pb.QualificationCheck{
 			Name:      c.Name,
 			Family:    FamilyWord(c.Family),
 			Outcome:   string(c.Outcome),

@@ -3,7 +3,7 @@ package convert
 import (
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/inventory"
-	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 // consentAuto is the word for the consent that a customer has given who says nothing.
@@ -17,7 +17,7 @@ func consent(s string) inventory.Consent {
 }
 
 // bounds reads what the safeguards bound by action, by share and by time, into what holds without it.
-func (v *Violations) bounds(out *inventory.Safeguards, in *tidegatev1.Safeguards) {
+func (v *Violations) bounds(out *inventory.Safeguards, in *pb.Safeguards) {
 	out.Widest = inventory.WidestByAction{
 		Discard:  v.widths("widest.discard", in.GetWidest().GetDiscard()),
 		Rate:     v.widths("widest.rate", in.GetWidest().GetRate()),
@@ -37,7 +37,7 @@ func (v *Violations) bounds(out *inventory.Safeguards, in *tidegatev1.Safeguards
 	}
 	q := in.GetQuarantine()
 	if q == nil {
-		q = &tidegatev1.QuarantineThresholds{}
+		q = &pb.QuarantineThresholds{}
 	}
 	for _, n := range []struct {
 		to   *int
@@ -64,7 +64,7 @@ func (v *Violations) bounds(out *inventory.Safeguards, in *tidegatev1.Safeguards
 	}
 }
 
-func (v *Violations) widths(field string, in *tidegatev1.Widths) inventory.Widths {
+func (v *Violations) widths(field string, in *pb.Widths) inventory.Widths {
 	return inventory.Widths{
 		IPv4: v.octet(field+".ipv4", in.GetIpv4(), "a prefix length, such as 24"),
 		IPv6: v.octet(field+".ipv6", in.GetIpv6(), "a prefix length, such as 48"),
@@ -72,16 +72,16 @@ func (v *Violations) widths(field string, in *tidegatev1.Widths) inventory.Width
 }
 
 // boundsProto is the way back of bounds.
-func boundsProto(out *tidegatev1.Safeguards, x *inventory.Safeguards) {
+func boundsProto(out *pb.Safeguards, x *inventory.Safeguards) {
 	w := &x.Widest
-	out.Widest = &tidegatev1.WidestByAction{
+	out.Widest = &pb.WidestByAction{
 		Discard: widthsProto(w.Discard), Rate: widthsProto(w.Rate), Redirect: widthsProto(w.Redirect), Rtbh: widthsProto(w.RTBH), Mark: widthsProto(w.Mark),
 	}
 	if *w == (inventory.WidestByAction{}) {
 		out.Widest = nil
 	}
 	if f := x.MinConfidence; f != (inventory.ConfidenceByAction{}) {
-		out.MinConfidence = &tidegatev1.ConfidenceByAction{Discard: f.Discard, Rate: f.Rate, Redirect: f.Redirect, Rtbh: f.RTBH, Mark: f.Mark}
+		out.MinConfidence = &pb.ConfidenceByAction{Discard: f.Discard, Rate: f.Rate, Redirect: f.Redirect, Rtbh: f.RTBH, Mark: f.Mark}
 	}
 	number := func(n int) *uint32 { v := uint32(n); return &v }
 	operators, source := x.OperatorShare, x.SourceShare
@@ -89,31 +89,31 @@ func boundsProto(out *tidegatev1.Safeguards, x *inventory.Safeguards) {
 	out.MaxRules, out.MaxRulesPerMinute = number(x.MaxRules), number(x.MaxRulesPerMinute)
 	out.MaxStartsPerMinute, out.MaxStartsPerMinutePerSource = number(x.MaxStartsPerMinute), number(x.MaxStartsPerMinutePerSource)
 	q := &x.Quarantine
-	out.Quarantine = &tidegatev1.QuarantineThresholds{
+	out.Quarantine = &pb.QuarantineThresholds{
 		WrongTargets: number(q.WrongTargets), SeqConflicts: number(q.SeqConflicts), TooFastMinutes: number(q.TooFastMinutes),
 		Duration: DurationProto(x.QuarantineFor()),
 	}
 }
 
-func widthsProto(w inventory.Widths) *tidegatev1.Widths {
+func widthsProto(w inventory.Widths) *pb.Widths {
 	if w == (inventory.Widths{}) {
 		return nil
 	}
-	return &tidegatev1.Widths{Ipv4: uint32(w.IPv4), Ipv6: uint32(w.IPv6)}
+	return &pb.Widths{Ipv4: uint32(w.IPv4), Ipv6: uint32(w.IPv6)}
 }
 
 // FreezeProto is the freeze of s; nil if there is none.
-func FreezeProto(s *policy.State) *tidegatev1.Freeze {
+func FreezeProto(s *policy.State) *pb.Freeze {
 	f, frozen := s.Frozen()
 	if !frozen {
 		return nil
 	}
-	return &tidegatev1.Freeze{By: string(f.By), Reason: f.Reason, Since: TimeProto(f.Since), Until: TimeProto(f.Until)}
+	return &pb.Freeze{By: string(f.By), Reason: f.Reason, Since: TimeProto(f.Since), Until: TimeProto(f.Until)}
 }
 
 // QuarantineProto converts the quarantine of a detector.
-func QuarantineProto(q *policy.Quarantine) *tidegatev1.Quarantine {
-	return &tidegatev1.Quarantine{
+func QuarantineProto(q *policy.Quarantine) *pb.Quarantine {
+	return &pb.Quarantine{
 		Detector: q.Source, By: string(q.By), Reason: q.Reason, Since: TimeProto(q.Since), Until: TimeProto(q.Until), Automatic: q.Automatic,
 	}
 }

@@ -4,10 +4,10 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/inventory"
-	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-func scrubberFrom(v *Violations, in *tidegatev1.Scrubber) *inventory.Scrubber {
+func scrubberFrom(v *Violations, in *pb.Scrubber) *inventory.Scrubber {
 	check := in.GetHealthCheck()
 	return &inventory.Scrubber{
 		Name: in.GetName(), IPv4: v.scrubberTarget("ipv4", in.GetIpv4()), IPv6: v.scrubberTarget("ipv6", in.GetIpv6()),
@@ -20,7 +20,7 @@ func scrubberFrom(v *Violations, in *tidegatev1.Scrubber) *inventory.Scrubber {
 	}
 }
 
-func (v *Violations) scrubberTarget(field string, in *tidegatev1.ScrubberTarget) (out inventory.ScrubberTarget) {
+func (v *Violations) scrubberTarget(field string, in *pb.ScrubberTarget) (out inventory.ScrubberTarget) {
 	if text := in.GetRouteTarget(); text != "" {
 		out.RouteTarget, _ = v.routeTarget(field+".route_target", text)
 	}
@@ -30,33 +30,33 @@ func (v *Violations) scrubberTarget(field string, in *tidegatev1.ScrubberTarget)
 	return out
 }
 
-func scrubberProto(x *inventory.Scrubber) *tidegatev1.Scrubber {
-	check := &tidegatev1.HealthCheck{Url: x.HealthCheck.URL}
+func scrubberProto(x *inventory.Scrubber) *pb.Scrubber {
+	check := &pb.HealthCheck{Url: x.HealthCheck.URL}
 	if x.HealthCheck.Interval != 0 {
 		check.Interval = DurationProto(x.HealthCheck.Interval)
 	}
 	if x.HealthCheck.HoldDown != 0 {
 		check.HoldDown = DurationProto(x.HealthCheck.HoldDown)
 	}
-	return &tidegatev1.Scrubber{
+	return &pb.Scrubber{
 		Name: x.Name, Ipv4: scrubberTargetProto(x.IPv4), Ipv6: scrubberTargetProto(x.IPv6), Capacity: x.Capacity.String(),
 		HealthCheck: check, Disabled: x.Disabled, Note: x.Note,
 	}
 }
 
-func scrubberTargetProto(t inventory.ScrubberTarget) *tidegatev1.ScrubberTarget {
+func scrubberTargetProto(t inventory.ScrubberTarget) *pb.ScrubberTarget {
 	switch {
 	case t.NextHop.IsValid():
-		return &tidegatev1.ScrubberTarget{NextHop: t.NextHop.String()}
+		return &pb.ScrubberTarget{NextHop: t.NextHop.String()}
 	case t.RouteTarget != flowspec.RouteTarget{}:
-		return &tidegatev1.ScrubberTarget{RouteTarget: t.RouteTarget.String()}
+		return &pb.ScrubberTarget{RouteTarget: t.RouteTarget.String()}
 	}
 	return nil
 }
 
 // ScrubberStatusProto converts the state of a scrubber.
-func ScrubberStatusProto(d *inventory.Scrubber, r policy.ScrubberReport) *tidegatev1.ScrubberStatus {
-	out := &tidegatev1.ScrubberStatus{
+func ScrubberStatusProto(d *inventory.Scrubber, r policy.ScrubberReport) *pb.ScrubberStatus {
+	out := &pb.ScrubberStatus{
 		Name: d.Name, State: string(r.State), Since: TimeProto(r.Since), Problem: r.Problem,
 		CapacityBitsPerSecond: 8 * float64(d.Capacity), Unmeasured: uint32(r.Unmeasured),
 	}

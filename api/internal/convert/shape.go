@@ -10,14 +10,14 @@ import (
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/inventory"
-	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 // The protocols that a service may be named by.
 const tcp, udp = "tcp", "udp"
 
 // services reads the services of a customer.
-func (v *Violations) services(in []*tidegatev1.Service) []attack.Service {
+func (v *Violations) services(in []*pb.Service) []attack.Service {
 	var out []attack.Service
 	for i, s := range in {
 		at := item("services", i)
@@ -59,10 +59,10 @@ func (v *Violations) ports(field, s string) flowspec.Range {
 	return flowspec.Range{Lo: uint64(low), Hi: uint64(high)}
 }
 
-func servicesProto(in []attack.Service) []*tidegatev1.Service {
-	var out []*tidegatev1.Service
+func servicesProto(in []attack.Service) []*pb.Service {
+	var out []*pb.Service
 	for _, s := range in {
-		out = append(out, &tidegatev1.Service{Prefixes: PrefixText(s.Prefixes), Protocol: protocolText(s.Protocol), Ports: portTexts(s.Ports), Note: s.Note})
+		out = append(out, &pb.Service{Prefixes: PrefixText(s.Prefixes), Protocol: protocolText(s.Protocol), Ports: portTexts(s.Ports), Note: s.Note})
 	}
 	return out
 }
@@ -94,7 +94,7 @@ func ServicesText(list []attack.Service) string {
 	return strings.Join(words, ", ")
 }
 
-func detectorFrom(v *Violations, in *tidegatev1.Detector) *inventory.Detector {
+func detectorFrom(v *Violations, in *pb.Detector) *inventory.Detector {
 	out := &inventory.Detector{Name: in.GetName(), Trust: 1, Note: in.GetNote(), Detection: v.detection(in.GetDetection())}
 	if in.Trust != nil {
 		out.Trust = in.GetTrust()
@@ -102,25 +102,25 @@ func detectorFrom(v *Violations, in *tidegatev1.Detector) *inventory.Detector {
 	return out
 }
 
-func detectorProto(x *inventory.Detector) *tidegatev1.Detector {
+func detectorProto(x *inventory.Detector) *pb.Detector {
 	trust := x.Trust
-	return &tidegatev1.Detector{Name: x.Name, Trust: &trust, Note: x.Note, Detection: detectionProto(&x.Detection)}
+	return &pb.Detector{Name: x.Name, Trust: &trust, Note: x.Note, Detection: detectionProto(&x.Detection)}
 }
 
 // shapeOf says what the rules leave alone, and how sure the detectors are.
-func shapeOf(out *tidegatev1.Mitigation, m *policy.Mitigation) {
+func shapeOf(out *pb.Mitigation, m *policy.Mitigation) {
 	for _, s := range m.Services {
 		out.Spared = append(out.Spared, s.Text())
 	}
 	out.Confidence = m.Confidence
 	if len(m.Reported) > 0 {
 		addresses, share := m.Collateral()
-		out.Collateral = &tidegatev1.Collateral{Reported: PrefixText(m.Reported), Addresses: addresses, Percent: share * 100}
+		out.Collateral = &pb.Collateral{Reported: PrefixText(m.Reported), Addresses: addresses, Percent: share * 100}
 	}
 }
 
 // aggregate reads when a policy aggregates; what is left out keeps its default, and nothing at all says nothing.
-func (v *Violations) aggregate(in *tidegatev1.Aggregate) inventory.Aggregate {
+func (v *Violations) aggregate(in *pb.Aggregate) inventory.Aggregate {
 	if in == nil {
 		return inventory.Aggregate{}
 	}
@@ -140,10 +140,10 @@ func (v *Violations) aggregate(in *tidegatev1.Aggregate) inventory.Aggregate {
 	return out
 }
 
-func aggregateProto(a inventory.Aggregate) *tidegatev1.Aggregate {
+func aggregateProto(a inventory.Aggregate) *pb.Aggregate {
 	if a == (inventory.Aggregate{}) {
 		return nil
 	}
 	targets, v4, v6 := uint32(a.MinTargets), uint32(a.WidestIPv4), uint32(a.WidestIPv6)
-	return &tidegatev1.Aggregate{MinTargets: &targets, MinShare: &a.MinShare, WidestIpv4: &v4, WidestIpv6: &v6}
+	return &pb.Aggregate{MinTargets: &targets, MinShare: &a.MinShare, WidestIpv4: &v4, WidestIpv6: &v6}
 }

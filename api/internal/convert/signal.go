@@ -12,12 +12,12 @@ import (
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/space"
-	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 // Signal reads a signal of the source. It refuses what an attack.Signal cannot hold; which values it may have is for policy to say. With
 // violations the signal means nothing.
-func (v *Violations) Signal(source string, in *tidegatev1.Signal) attack.Signal {
+func (v *Violations) Signal(source string, in *pb.Signal) attack.Signal {
 	out := attack.Signal{
 		Source:           source,
 		AttackID:         in.GetAttackId(),
@@ -75,7 +75,7 @@ func (v *Violations) Signal(source string, in *tidegatev1.Signal) attack.Signal 
 }
 
 // proposal reads a proposal, which may be missing. One match beyond the limit is enough for policy to refuse it.
-func (v *Violations) proposal(in *tidegatev1.Proposal, family flowspec.Family) *attack.Proposal {
+func (v *Violations) proposal(in *pb.Proposal, family flowspec.Family) *attack.Proposal {
 	if in == nil {
 		return nil
 	}
@@ -99,7 +99,7 @@ func (v *Violations) proposal(in *tidegatev1.Proposal, family flowspec.Family) *
 }
 
 // ranges reads ranges; a high end of 0 stands for that of one number.
-func ranges(list []*tidegatev1.Range) []flowspec.Range {
+func ranges(list []*pb.Range) []flowspec.Range {
 	var out []flowspec.Range
 	for _, r := range list {
 		out = append(out, flowspec.Range{Lo: uint64(r.GetLow()), Hi: uint64(cmp.Or(r.GetHigh(), r.GetLow()))})
@@ -108,8 +108,8 @@ func ranges(list []*tidegatev1.Range) []flowspec.Range {
 }
 
 // VerdictProto converts a verdict.
-func VerdictProto(in policy.Verdict) *tidegatev1.Verdict {
-	out := &tidegatev1.Verdict{
+func VerdictProto(in policy.Verdict) *pb.Verdict {
+	out := &pb.Verdict{
 		Code:       string(in.Reason.Code),
 		Text:       format.RoundRates(in.Reason.Text),
 		Mitigation: FormatID(in.Mitigation),
@@ -122,23 +122,23 @@ func VerdictProto(in policy.Verdict) *tidegatev1.Verdict {
 	return out
 }
 
-func verdictKind(k policy.VerdictKind) tidegatev1.VerdictKind {
+func verdictKind(k policy.VerdictKind) pb.VerdictKind {
 	switch k {
 	case policy.Mitigated:
-		return tidegatev1.VerdictKind_VERDICT_KIND_MITIGATED
+		return pb.VerdictKind_VERDICT_KIND_MITIGATED
 	case policy.Merged:
-		return tidegatev1.VerdictKind_VERDICT_KIND_MERGED
+		return pb.VerdictKind_VERDICT_KIND_MERGED
 	case policy.Observed:
-		return tidegatev1.VerdictKind_VERDICT_KIND_OBSERVED
+		return pb.VerdictKind_VERDICT_KIND_OBSERVED
 	case policy.Ended:
-		return tidegatev1.VerdictKind_VERDICT_KIND_ENDED
+		return pb.VerdictKind_VERDICT_KIND_ENDED
 	case policy.Refused:
-		return tidegatev1.VerdictKind_VERDICT_KIND_REFUSED
+		return pb.VerdictKind_VERDICT_KIND_REFUSED
 	case policy.Retry:
-		return tidegatev1.VerdictKind_VERDICT_KIND_RETRY
+		return pb.VerdictKind_VERDICT_KIND_RETRY
 	case policy.AwaitsApproval:
-		return tidegatev1.VerdictKind_VERDICT_KIND_PENDING
+		return pb.VerdictKind_VERDICT_KIND_PENDING
 	default:
-		return tidegatev1.VerdictKind_VERDICT_KIND_UNSPECIFIED
+		return pb.VerdictKind_VERDICT_KIND_UNSPECIFIED
 	}
 }

@@ -11,7 +11,7 @@ import (
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
-	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 // A page of targets ends at whichever comes first. Both are far below the largest gRPC message.
@@ -26,8 +26,8 @@ const exceptionLead = time.Minute
 
 // Targets returns a page of what the detector named source needs to know: the customers' prefixes and capacities, and on the
 // first page the routers' limits and the protected space. Detectors see nothing else of the inventory.
-func Targets(st *policy.State, source, pageToken string) *tidegatev1.ListTargetsResponse {
-	out := &tidegatev1.ListTargetsResponse{
+func Targets(st *policy.State, source, pageToken string) *pb.ListTargetsResponse {
+	out := &pb.ListTargetsResponse{
 		UnsupportedIpv4: componentNumbers(st.UnsupportedComponents(flowspec.IPv4)),
 		UnsupportedIpv6: componentNumbers(st.UnsupportedComponents(flowspec.IPv6)),
 		Level:           uint32(st.Level()),
@@ -45,7 +45,7 @@ func Targets(st *policy.State, source, pageToken string) *tidegatev1.ListTargets
 		out.Detection = detectionProto(&settings)
 		out.LegacyConfidence = slices.ContainsFunc(decide.AboveFloodConfidence(st, source), st.HasLegacyConfidence)
 	}
-	exceptions := map[inventory.CustomerID][]*tidegatev1.Exception{}
+	exceptions := map[inventory.CustomerID][]*pb.Exception{}
 	for x := range st.Exceptions(st.At()) {
 		if x.From.After(st.At().Add(exceptionLead)) {
 			continue
@@ -72,10 +72,10 @@ func Targets(st *policy.State, source, pageToken string) *tidegatev1.ListTargets
 	return out
 }
 
-func targetProto(c *inventory.Customer, mode inventory.DetectionMode) *tidegatev1.DetectionTarget {
+func targetProto(c *inventory.Customer, mode inventory.DetectionMode) *pb.DetectionTarget {
 	settings := c.Detection
 	settings.Mode = mode
-	out := &tidegatev1.DetectionTarget{
+	out := &pb.DetectionTarget{
 		Customer:                 string(c.ID),
 		Prefixes:                 PrefixText(c.Official),
 		CapacityBitsPerSecond:    8 * float64(c.Capacity),
@@ -89,7 +89,7 @@ func targetProto(c *inventory.Customer, mode inventory.DetectionMode) *tidegatev
 	}
 	for _, p := range c.Ports {
 		if p.SFlow != "" {
-			out.Ports = append(out.Ports, &tidegatev1.CustomerPort{Sflow: p.SFlow, Interface: p.Interface})
+			out.Ports = append(out.Ports, &pb.CustomerPort{Sflow: p.SFlow, Interface: p.Interface})
 		}
 	}
 	for _, service := range c.Services {
@@ -122,8 +122,8 @@ func protectedSpace(st *policy.State) (infrastructure, others []string) {
 	return infrastructure, others
 }
 
-func routerLimitsProto(st *policy.State, in decide.RouterLimits) *tidegatev1.RouterLimits {
-	out := &tidegatev1.RouterLimits{
+func routerLimitsProto(st *policy.State, in decide.RouterLimits) *pb.RouterLimits {
+	out := &pb.RouterLimits{
 		Profile:         in.Router.Profile,
 		ExtraComponents: componentNumbers(in.Router.ExtraComponents()),
 		Ipv4:            in.Router.Speaks(flowspec.IPv4),

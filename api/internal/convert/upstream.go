@@ -8,13 +8,13 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/bgp/flowspec/spelling"
 	"github.com/tidegate/tidegate/policy/inventory"
-	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 // The words for what an upstream does if its document says nothing.
 const effectFull, rpkiExempt = "full", "exempt"
 
-func upstreamFrom(v *Violations, in *tidegatev1.Upstream) *inventory.Upstream {
+func upstreamFrom(v *Violations, in *pb.Upstream) *inventory.Upstream {
 	out := &inventory.Upstream{
 		Name: in.GetName(), ASN: flowspec.ASN(in.GetAsn()), Capacity: v.capacity("capacity", in.GetCapacity()),
 		Tag: communityText(in.GetTag()), Communities: communityTexts(in.GetCommunities()),
@@ -90,8 +90,8 @@ func communityTexts(list []string) []string {
 	return out
 }
 
-func upstreamProto(x *inventory.Upstream) *tidegatev1.Upstream {
-	out := &tidegatev1.Upstream{
+func upstreamProto(x *inventory.Upstream) *pb.Upstream {
+	out := &pb.Upstream{
 		Name: x.Name, Asn: uint32(x.ASN), Tag: x.Tag, Communities: x.Communities,
 		ShortestIpv4: uint32(x.ShortestIPv4), LongestIpv4: uint32(x.LongestIPv4), ShortestIpv6: uint32(x.ShortestIPv6), LongestIpv6: uint32(x.LongestIPv6),
 		MaxRoutes: uint32(x.MaxRoutes), Effect: string(x.Effect), Rpki: string(x.RPKI), Note: x.Note, Flowspec: x.FlowSpec,
@@ -100,10 +100,10 @@ func upstreamProto(x *inventory.Upstream) *tidegatev1.Upstream {
 		out.Capacity = x.Capacity.String()
 	}
 	for _, r := range x.Routers {
-		out.Routers = append(out.Routers, &tidegatev1.UpstreamRouter{Router: r.Router, Neighbour: r.Neighbour, Interface: r.Interface, Snmp: r.SNMP})
+		out.Routers = append(out.Routers, &pb.UpstreamRouter{Router: r.Router, Neighbour: r.Neighbour, Interface: r.Interface, Snmp: r.SNMP})
 	}
 	for _, k := range x.Classes {
-		out.Classes = append(out.Classes, &tidegatev1.UpstreamClass{
+		out.Classes = append(out.Classes, &pb.UpstreamClass{
 			Name: k.Name, Protocol: protocolText(k.Protocol), SourcePorts: portTexts(k.SourcePorts), DestinationPorts: portTexts(k.DestinationPorts),
 			Tag: k.Tag, Communities: k.Communities,
 		})

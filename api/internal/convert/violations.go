@@ -21,7 +21,7 @@ import (
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/links"
 	"github.com/tidegate/tidegate/policy/reason"
-	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 // Violations collects what is malformed in one request, document or signal, field by field.
@@ -296,10 +296,10 @@ func (v *Violations) Member(field, name string) {
 }
 
 // ViolationsProto are violations as they are sent, no more than a response header may hold.
-func ViolationsProto(list []reason.Violation) []*tidegatev1.FieldViolation {
-	var out []*tidegatev1.FieldViolation
+func ViolationsProto(list []reason.Violation) []*pb.FieldViolation {
+	var out []*pb.FieldViolation
 	for _, v := range list[:min(len(list), MaxDetails)] {
-		out = append(out, &tidegatev1.FieldViolation{Document: v.Document, Field: v.Field, Problem: v.Problem, Fix: v.Fix})
+		out = append(out, &pb.FieldViolation{Document: v.Document, Field: v.Field, Problem: v.Problem, Fix: v.Fix})
 	}
 	return out
 }

@@ -18,7 +18,7 @@ import (
 
 	"github.com/tidegate/tidegate/bgp/flowspec/spelling"
 	"github.com/tidegate/tidegate/internal/config/strict"
-	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 // kindKey is the key that selects what a document is. No field of a document may bear this name; a test sees to it.
@@ -270,7 +270,7 @@ func spelled(text string, name protoreflect.FullName) (proto.Message, error) {
 		return wrapperspb.Double(v), err
 	}
 	low, high, err := spelling.Ports(text)
-	return &tidegatev1.Range{Low: uint32(low), High: uint32(high)}, err
+	return &pb.Range{Low: uint32(low), High: uint32(high)}, err
 }
 
 func keysOf(d protoreflect.MessageDescriptor) []string {

@@ -29,12 +29,12 @@ import (
 
 	"github.com/tidegate/tidegate/internal/config/strict"
 	"github.com/tidegate/tidegate/policy/reason"
-	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 // Document is one document and where it stands.
 type Document struct {
-	Proto *tidegatev1.Document
+	Proto *pb.Document
 	Kind  string // as in a DocumentRef, e.g. "Customer"
 	Name  string
 	part  *part
@@ -105,8 +105,8 @@ func ParseFiles(files ...strict.File) ([]*Document, error) {
 // Sample is a small part of some files.
 type Sample struct {
 	Text      []byte
-	Documents []*tidegatev1.Document // those in Text
-	Share     float64                // of the text of all files
+	Documents []*pb.Document // those in Text
+	Share     float64        // of the text of all files
 }
 
 // ParseSample parses about size octets of the files. What is wrong in them is passed over.
@@ -121,8 +121,8 @@ func ParseSample(files []strict.File, size int) Sample {
 }
 
 // Protos returns the documents as a request holds them.
-func Protos(docs []*Document) []*tidegatev1.Document {
-	out := make([]*tidegatev1.Document, len(docs))
+func Protos(docs []*Document) []*pb.Document {
+	out := make([]*pb.Document, len(docs))
 	for i, d := range docs {
 		out[i] = d.Proto
 	}
@@ -131,7 +131,7 @@ func Protos(docs []*Document) []*tidegatev1.Document {
 
 // Locate returns the server's violation with its place in the files. One about a document that is in none of them has the name of
 // that document for a place.
-func Locate(docs []*Document, v *tidegatev1.FieldViolation) strict.Problem {
+func Locate(docs []*Document, v *pb.FieldViolation) strict.Problem {
 	text := reason.Violation{Problem: v.GetProblem(), Fix: v.GetFix()}.String()
 	for _, d := range docs {
 		if d.Ref() == v.GetDocument() {
@@ -175,7 +175,7 @@ func read(r *strict.Reader, f strict.File) (docs []*Document, trees []*yaml.Node
 	})}
 	for _, top := range r.Documents(f.Data) {
 		for _, n := range listed(top) {
-			m := &tidegatev1.Document{}
+			m := &pb.Document{}
 			if name, field, keys := document(r, n, m.ProtoReflect(), ""); field != nil {
 				docs = append(docs, &Document{m, string(field.Message().Name()), name, p, len(docs)})
 				trees = append(trees, keys)

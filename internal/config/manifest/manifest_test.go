@@ -20,7 +20,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/tidegate/tidegate/internal/config/strict"
-	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 const inventory = `# the campus
@@ -66,28 +66,28 @@ max_removed_links_percent: 2.5
 max_lifetime: 24h
 `
 
-func wantInventory() []*tidegatev1.Document {
-	return []*tidegatev1.Document{
-		{Document: &tidegatev1.Document_Customer{Customer: &tidegatev1.Customer{
+func wantInventory() []*pb.Document {
+	return []*pb.Document{
+		{Document: &pb.Document_Customer{Customer: &pb.Customer{
 			Id: "uni-a", Name: "University A", Official: []string{"203.0.113.0/24", "2001:db8:a::/48"},
-			Links: []*tidegatev1.Link{
+			Links: []*pb.Link{
 				{Prefix: "203.0.113.4/30", Pe: "pe1", Interface: "xe-0/0/1", Block: "links-1"},
 				{Prefix: "2001:db8:f::/127", Pe: "pe2", Interface: "1/1/1"},
 			},
 			Contacts: []string{"noc@uni-a.example"}, MaxMitigations: 20,
 		}}},
-		{Document: &tidegatev1.Document_ProtectedBlock{ProtectedBlock: &tidegatev1.ProtectedBlock{
+		{Document: &pb.Document_ProtectedBlock{ProtectedBlock: &pb.ProtectedBlock{
 			Name: "links-1", Purpose: "link-block", Prefixes: []string{"198.51.100.0/24"},
 		}}},
-		{Document: &tidegatev1.Document_Router{Router: &tidegatev1.Router{
+		{Document: &pb.Document_Router{Router: &pb.Router{
 			Name: "edge1", Address: "192.0.2.1", Asn: 65001, Group: "transit", Families: []string{"ipv4", "ipv6"},
 			Validation: "ibgp-9117", MaxPrefix: 3000, TtlSecurity: true,
 		}}},
-		{Document: &tidegatev1.Document_Policy{Policy: &tidegatev1.Policy{
-			Name: "dns", Priority: -5, Vectors: []string{"dns_amplification"}, Action: &tidegatev1.Action{Rate: "10Mbps"},
+		{Document: &pb.Document_Policy{Policy: &pb.Policy{
+			Name: "dns", Priority: -5, Vectors: []string{"dns_amplification"}, Action: &pb.Action{Rate: "10Mbps"},
 			Lifetime: durationpb.New(90 * time.Minute),
 		}}},
-		{Document: &tidegatev1.Document_Safeguards{Safeguards: &tidegatev1.Safeguards{
+		{Document: &pb.Document_Safeguards{Safeguards: &pb.Safeguards{
 			Name: "default", WidestIpv4: proto.Uint32(20), MaxRemovedLinksPercent: proto.Float64(2.5), MaxLifetime: durationpb.New(24 * time.Hour),
 		}}},
 	}
@@ -141,7 +141,7 @@ func TestRoundTripOfAwkwardText(t *testing.T) {
 		"yes", "no", "null", "~", "true", "010", "1e3", "0x10", "2024-01-01", "- x", "a: b", "#x", "", " lead", "trail ",
 		"multi\nline", "tab\tin", "quote\"'", "<<", "*a", "&a", "!x", "12:30:00", "ünï", "...", "---", "\u2028", "emoji 🙂", "=",
 	} {
-		doc := &tidegatev1.Document{Document: &tidegatev1.Document_ProtectedBlock{ProtectedBlock: &tidegatev1.ProtectedBlock{
+		doc := &pb.Document{Document: &pb.Document_ProtectedBlock{ProtectedBlock: &pb.ProtectedBlock{
 			Name: "b", Note: s, Prefixes: []string{s},
 		}}}
 		var b bytes.Buffer
@@ -260,7 +260,7 @@ func TestLocate(t *testing.T) {
 		{"not in the file", "Customer/other", "official", "Customer/other"},
 	} {
 		t.Run(row.name, func(t *testing.T) {
-			e := Locate(docs, &tidegatev1.FieldViolation{Document: row.document, Field: row.field, Problem: "p", Fix: "f"})
+			e := Locate(docs, &pb.FieldViolation{Document: row.document, Field: row.field, Problem: "p", Fix: "f"})
 			if e.Place() != row.want || e.Text != "p; f" {
 				t.Errorf("Locate() = %v, want %v", e, row.want)
 			}
@@ -320,7 +320,7 @@ func TestLoad(t *testing.T) {
 
 // The key kind selects the document, so no document may have a field of that name.
 func TestNoFieldIsCalledKind(t *testing.T) {
-	kinds := (&tidegatev1.Document{}).ProtoReflect().Descriptor().Oneofs().Get(0).Fields()
+	kinds := (&pb.Document{}).ProtoReflect().Descriptor().Oneofs().Get(0).Fields()
 	for i := range kinds.Len() {
 		if kinds.Get(i).Message().Fields().ByName(kindKey) != nil {
 			t.Errorf("%s has a field %q", kinds.Get(i).Message().Name(), kindKey)
@@ -334,15 +334,15 @@ func TestPrint(t *testing.T) {
 		in   proto.Message
 		want string
 	}{
-		{"mitigation", &tidegatev1.Mitigation{
-			Id: "M17", Targets: []string{"203.0.113.7/32"}, Action: &tidegatev1.Action{Discard: true}, Lifetime: durationpb.New(time.Hour),
+		{"mitigation", &pb.Mitigation{
+			Id: "M17", Targets: []string{"203.0.113.7/32"}, Action: &pb.Action{Discard: true}, Lifetime: durationpb.New(time.Hour),
 			Created: timestamppb.New(time.Date(2026, 3, 1, 2, 3, 4, 0, time.UTC)),
 		}, "id: M17\ntargets:\n- 203.0.113.7/32\naction:\n  discard: true\nrules: []\npieces: []\nexempt: []\nunprotected: []\nnotes: []\n" +
 			"groups: []\nlifetime: 1h\ncreated: '2026-03-01T02:03:04Z'\ncauses: []\nrouters: []\noverridden: []\nladder: []\nhistory: []\nprices: []\nspared: []\nnear_misses: []\n"},
-		{"enum", &tidegatev1.Verdict{Kind: tidegatev1.VerdictKind_VERDICT_KIND_MITIGATED}, "kind: mitigated\nviolations: []\ncontradicted_signatures: []\noverreaching_signatures: []\n"},
-		{"unknown enum", &tidegatev1.Verdict{Kind: 99}, "kind: '99'\nviolations: []\ncontradicted_signatures: []\noverreaching_signatures: []\n"},
+		{"enum", &pb.Verdict{Kind: pb.VerdictKind_VERDICT_KIND_MITIGATED}, "kind: mitigated\nviolations: []\ncontradicted_signatures: []\noverreaching_signatures: []\n"},
+		{"unknown enum", &pb.Verdict{Kind: 99}, "kind: '99'\nviolations: []\ncontradicted_signatures: []\noverreaching_signatures: []\n"},
 		{
-			"document inside", &tidegatev1.GetDocumentResponse{Document: wantInventory()[1], Read: &tidegatev1.ReadInfo{Index: 7}},
+			"document inside", &pb.GetDocumentResponse{Document: wantInventory()[1], Read: &pb.ReadInfo{Index: 7}},
 			"document:\n  kind: ProtectedBlock\n  name: links-1\n  purpose: link-block\n  prefixes:\n  - 198.51.100.0/24\nread:\n  index: 7\n",
 		},
 	} {
@@ -387,11 +387,11 @@ func FuzzParse(f *testing.F) {
 
 // JSON says what Print says.
 func TestJSON(t *testing.T) {
-	got, err := JSON(&tidegatev1.ListResponse{
-		Mitigations: []*tidegatev1.Mitigation{{
+	got, err := JSON(&pb.ListResponse{
+		Mitigations: []*pb.Mitigation{{
 			Id: "M17", Rules: []string{`dst 203.0.113.7/32 => "x"`}, Lifetime: durationpb.New(90 * time.Second), Rounded: true, Changed: 1 << 60,
 		}},
-		Read: &tidegatev1.ReadInfo{Index: 7},
+		Read: &pb.ReadInfo{Index: 7},
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -412,29 +412,29 @@ func TestJSON(t *testing.T) {
 func TestParseActions(t *testing.T) {
 	for _, row := range []struct {
 		in   string
-		want *tidegatev1.Action
+		want *pb.Action
 	}{
-		{"{rate: 5kpps, sample: true}", &tidegatev1.Action{Rate: "5kpps", Sample: true}},
-		{"{redirect: 65001:666}", &tidegatev1.Action{Redirect: "65001:666"}},
-		{"{redirect: 65001:59}", &tidegatev1.Action{Redirect: "65001:59"}}, // sixty to the minute in YAML 1.1
-		{"{redirect: 192.0.2.1:666}", &tidegatev1.Action{Redirect: "192.0.2.1:666"}},
-		{`{redirect: "[2001:db8::1]:666"}`, &tidegatev1.Action{Redirect: "[2001:db8::1]:666"}},
-		{"{redirect_ip: 2001:db8::1, copy: true}", &tidegatev1.Action{RedirectIp: "2001:db8::1", Copy: true}},
-		{"{mark: 46}", &tidegatev1.Action{Mark: "46"}},
-		{"{mark: 0, continue: true}", &tidegatev1.Action{Mark: "0", Continue: true}},
-		{"{mark: af31}", &tidegatev1.Action{Mark: "af31"}},
-		{"{mark: '8'}", &tidegatev1.Action{Mark: "8"}},
-		{"{rtbh: true}", &tidegatev1.Action{Rtbh: true}},
-		{"{upstream: transit-a/ntp}", &tidegatev1.Action{Upstream: "transit-a/ntp"}},
-		{"{upstream: [transit-a, transit-b]}", &tidegatev1.Action{Upstream: "transit-a,transit-b"}},
-		{`{upstream: "transit-a,transit-b"}`, &tidegatev1.Action{Upstream: "transit-a,transit-b"}},
+		{"{rate: 5kpps, sample: true}", &pb.Action{Rate: "5kpps", Sample: true}},
+		{"{redirect: 65001:666}", &pb.Action{Redirect: "65001:666"}},
+		{"{redirect: 65001:59}", &pb.Action{Redirect: "65001:59"}}, // sixty to the minute in YAML 1.1
+		{"{redirect: 192.0.2.1:666}", &pb.Action{Redirect: "192.0.2.1:666"}},
+		{`{redirect: "[2001:db8::1]:666"}`, &pb.Action{Redirect: "[2001:db8::1]:666"}},
+		{"{redirect_ip: 2001:db8::1, copy: true}", &pb.Action{RedirectIp: "2001:db8::1", Copy: true}},
+		{"{mark: 46}", &pb.Action{Mark: "46"}},
+		{"{mark: 0, continue: true}", &pb.Action{Mark: "0", Continue: true}},
+		{"{mark: af31}", &pb.Action{Mark: "af31"}},
+		{"{mark: '8'}", &pb.Action{Mark: "8"}},
+		{"{rtbh: true}", &pb.Action{Rtbh: true}},
+		{"{upstream: transit-a/ntp}", &pb.Action{Upstream: "transit-a/ntp"}},
+		{"{upstream: [transit-a, transit-b]}", &pb.Action{Upstream: "transit-a,transit-b"}},
+		{`{upstream: "transit-a,transit-b"}`, &pb.Action{Upstream: "transit-a,transit-b"}},
 	} {
 		docs, err := Parse("f", []byte("kind: Policy\nname: p\naction: "+row.in+"\n"))
 		if err != nil {
 			t.Errorf("%s: %v", row.in, err)
 			continue
 		}
-		want := []*tidegatev1.Document{{Document: &tidegatev1.Document_Policy{Policy: &tidegatev1.Policy{Name: "p", Action: row.want}}}}
+		want := []*pb.Document{{Document: &pb.Document_Policy{Policy: &pb.Policy{Name: "p", Action: row.want}}}}
 		if diff := cmp.Diff(want, Protos(docs), protocmp.Transform()); diff != "" {
 			t.Errorf("%s (-want +got):\n%s", row.in, diff)
 		}

@@ -16,12 +16,12 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/tidegate/tidegate/bgp/flowspec/spelling"
-	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 // Write writes documents so that Parse reads the same ones again: kind first, then the fields in their order, those
 // that are not set left out.
-func Write(w io.Writer, docs ...*tidegatev1.Document) error {
+func Write(w io.Writer, docs ...*pb.Document) error {
 	for i, d := range docs {
 		m := d.ProtoReflect()
 		f := m.WhichOneof(m.Descriptor().Oneofs().Get(0))
@@ -44,7 +44,7 @@ func Write(w io.Writer, docs ...*tidegatev1.Document) error {
 // RFC 3339, unset fields left out but for lists, which are empty then: who reads a list need not ask whether there is
 // one. A tidegate.v1.Document is printed as Write does.
 func Print(w io.Writer, m proto.Message) error {
-	if d, ok := m.(*tidegatev1.Document); ok {
+	if d, ok := m.(*pb.Document); ok {
 		return Write(w, d)
 	}
 	return dump(w, printer{lists: true}.mapping(m.ProtoReflect()))
@@ -198,7 +198,7 @@ func (p printer) messageNode(m protoreflect.Message) *yaml.Node {
 		return text(formatDuration(x.AsDuration()))
 	case *timestamppb.Timestamp:
 		return text(x.AsTime().UTC().Format(time.RFC3339Nano))
-	case *tidegatev1.Document:
+	case *pb.Document:
 		if f := m.WhichOneof(m.Descriptor().Oneofs().Get(0)); f != nil {
 			return p.documentNode(m, f)
 		}

@@ -12,7 +12,7 @@ import (
 	"github.com/tidegate/tidegate/internal/incident"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/reason"
-	tidegatev1 "github.com/tidegate/tidegate/proto/tidegate/v1"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 // TestEncodeAndDecode: members hear what the leader knows, in messages that are not too long.
@@ -60,7 +60,7 @@ func TestEncodeAndDecode(t *testing.T) {
 				if err != nil {
 					t.Fatal(err)
 				}
-				heard := &tidegatev1.ShareTrafficRequest{}
+				heard := &pb.ShareTrafficRequest{}
 				if err := proto.Unmarshal(raw, heard); err != nil {
 					t.Fatal(err)
 				}
@@ -83,7 +83,7 @@ func TestManyAttacksAreToldWithRests(t *testing.T) {
 			for i := range news.Attacks {
 				news.Attacks[i] = &incident.Report{}
 			}
-			Send(t.Context(), func(r *tidegatev1.ShareTrafficRequest) error {
+			Send(t.Context(), func(r *pb.ShareTrafficRequest) error {
 				told += len(r.GetAttacks())
 				return nil
 			}, Encode(news))
@@ -98,22 +98,22 @@ func TestManyAttacksAreToldWithRests(t *testing.T) {
 func TestDecodeFromAnOlderLeader(t *testing.T) {
 	const omitted = policy.OmittedSignature + "7"
 	for name, row := range map[string]struct {
-		sent    *tidegatev1.Attack
+		sent    *pb.Attack
 		facts   incident.Facts
 		omitted string
 	}{
 		"a collector": {
-			&tidegatev1.Attack{AttackId: "flows-2001:db8::1-1798677957-d475-rest", WhyCode: "observe_mode"},
+			&pb.Attack{AttackId: "flows-2001:db8::1-1798677957-d475-rest", WhyCode: "observe_mode"},
 			incident.Facts{AllVectors: true, ObserveMode: true},
 			"",
 		},
-		"a similar ID":         {&tidegatev1.Attack{AttackId: "flows-a"}, incident.Facts{}, ""},
-		"a refined signal":     {&tidegatev1.Attack{Explanation: "Flow analysis: NTP"}, incident.Facts{Refined: true}, ""},
-		"an omitted signature": {&tidegatev1.Attack{Why: "M1 discards; " + omitted}, incident.Facts{}, omitted},
-		"a detector's words":   {&tidegatev1.Attack{Why: "M1 discards [" + omitted + "]", Explanation: omitted}, incident.Facts{}, ""},
+		"a similar ID":         {&pb.Attack{AttackId: "flows-a"}, incident.Facts{}, ""},
+		"a refined signal":     {&pb.Attack{Explanation: "Flow analysis: NTP"}, incident.Facts{Refined: true}, ""},
+		"an omitted signature": {&pb.Attack{Why: "M1 discards; " + omitted}, incident.Facts{}, omitted},
+		"a detector's words":   {&pb.Attack{Why: "M1 discards [" + omitted + "]", Explanation: omitted}, incident.Facts{}, ""},
 	} {
 		var got incident.Update
-		if err := Decode(&got, &tidegatev1.ShareTrafficRequest{Attacks: []*tidegatev1.ReportedAttack{{Attack: row.sent}}}); err != nil {
+		if err := Decode(&got, &pb.ShareTrafficRequest{Attacks: []*pb.ReportedAttack{{Attack: row.sent}}}); err != nil {
 			t.Fatal(err)
 		}
 		if a := got.Attacks[0]; a.Facts != row.facts || a.Verdict.Omitted != row.omitted {
